@@ -75,7 +75,11 @@ func severed(t *testing.T, s *scene) {
 		if d == nil || d.Connections == 0 {
 			return false, fmt.Errorf("the severer's report in %s is %+v", f.Name, d)
 		}
-		s.line.say("%d connections severed", d.Connections)
+		if by := f.Status.MovedBy; by.Severed <= by.OwnTimeout {
+			return false, fmt.Errorf("the clients of %s moved by %+v, want most of them severed", f.Name, by)
+		}
+		s.line.say("%d connections severed, the first after %s and the last after %s", d.Connections,
+			seconds(d.FirstAt.Sub(s.began)), seconds(d.LastAt.Sub(s.began)))
 		return true, nil
 	})
 	resume()

@@ -28,8 +28,6 @@ type Service struct {
 	// Left is how many connections the server has, and below 0 if that isn't known. Elsewhere is
 	// how many the other servers have.
 	Left, Elsewhere int
-	// Severed is the severer's report on this Failover, or nil. It is newer than Left.
-	Severed *v1alpha1.Severed
 }
 
 // Counts are what a leader remembers of these connections.
@@ -46,16 +44,16 @@ type Counts struct {
 }
 
 // closed is how many connections the severer has closed.
-func (s *Service) closed() int {
-	if s.Severed == nil {
+func (f Facts) closed() int {
+	if f.Severed == nil {
 		return 0
 	}
-	return int(s.Severed.Connections)
+	return int(f.Severed.Connections)
 }
 
 // left is how many connections the server has, and below 0 if that isn't known.
 func (s Step) left(f Facts) int {
-	switch d := f.Service.Severed; {
+	switch d := f.Severed; {
 	case !f.Server.Known || f.Server.Record.Incarnation != s.Memory.Incarnation:
 		return 0 // they ended with their pod
 	case s.Status.Sever != nil && d != nil && d.Port != 0 && f.State != verdict.Dead:
@@ -68,14 +66,14 @@ func (s Step) left(f Facts) int {
 // servers count as moved, up to the number that this server has lost.
 func (s Step) connections(fo *v1alpha1.Failover, f Facts) Step {
 	c, left := &s.Memory.Counts, s.left(f)
-	if left < 0 && s.Memory.Clients == 0 && f.Service.closed() == 0 && s.Status.Moved == 0 {
+	if left < 0 && s.Memory.Clients == 0 && f.closed() == 0 && s.Status.Moved == 0 {
 		return s.uncounted(fo, f)
 	}
 	// Clients may have come since the connections were last counted.
-	clients := max(s.Memory.Clients, left+f.Service.closed())
+	clients := max(s.Memory.Clients, left+f.closed())
 	crowd := clients > s.Memory.Clients
 	s.Memory.Clients = clients
-	young := f.Now.Sub(s.Memory.Began) < settleWithin && f.Service.closed() == 0 && s.Status.Moved == 0
+	young := f.Now.Sub(s.Memory.Began) < settleWithin && f.closed() == 0 && s.Status.Moved == 0
 	if !c.Known || young {
 		c.Elsewhere = f.Service.Elsewhere - int(s.Status.Moved)
 	}
@@ -113,7 +111,7 @@ func (s Step) connections(fo *v1alpha1.Failover, f Facts) Step {
 	if left < 0 {
 		pending = max(0, clients-moved)
 	}
-	severed := min(moved, f.Service.closed())
+	severed := min(moved, f.closed())
 	s.Status.Moved, s.Status.Pending = int32(moved), int32(pending)
 	s.Status.MovedBy = v1alpha1.MovedBy{Severed: int32(severed), OwnTimeout: int32(moved - severed)}
 
@@ -121,7 +119,7 @@ func (s Step) connections(fo *v1alpha1.Failover, f Facts) Step {
 	switch over := f.Now.Sub(timing.Latest(c.Emptied, s.Memory.Grown, s.Memory.Began)) >= arriveWithin; {
 	case left == 0 && over:
 		return s.end(fo, f, v1alpha1.ReasonMoved, fmt.Sprintf(
-			"The server has no connections left. It had %d: the severer closed %d, and the other servers gained %d.", clients, f.Service.closed(), moved))
+			"The server has no connections left. It had %d: the severer closed %d, and the other servers gained %d.", clients, f.closed(), moved))
 	case left < 0 && f.State == verdict.Dead && clients > 0 && pending == 0 && over:
 		return s.end(fo, f, v1alpha1.ReasonMoved, fmt.Sprintf("The other servers gained %d connections, as many as the failed server had.", moved))
 	case faulty(fo) && f.State == verdict.Alive:
@@ -172,7 +170,7 @@ func (f Facts) why() string {
 		return ". To have them closed, set servers.failover.sever.mode to " + string(v1alpha1.SeverPaced)
 	case !f.Sever.Out:
 		return ": Services still route new connections to the server"
-	case f.Service.Severed == nil:
+	case f.Severed == nil:
 		return ": no severer has acted on its node (Helm value agent.sever.enabled)"
 	}
 	return ""

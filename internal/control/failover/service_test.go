@@ -140,7 +140,7 @@ func TestFailoverStatusFollowsConnectionCounts(t *testing.T) {
 				facts.Now = facts.Now.Add(l.after)
 				facts.Service = &Service{Left: l.left, Elsewhere: l.elsewhere}
 				if l.remaining >= 0 {
-					facts.Service.Severed = &v1alpha1.Severed{Port: 8080, Connections: int32(l.ended), Remaining: int32(l.remaining)}
+					facts.Severed = &v1alpha1.Severed{Port: 8080, Connections: int32(l.ended), Remaining: int32(l.remaining)}
 				}
 				if l.change != nil {
 					l.change(&facts)

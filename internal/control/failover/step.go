@@ -57,6 +57,9 @@ type Facts struct {
 	Surplus Surplus
 	// Sever is what the severer on the server's node may do.
 	Sever Severing
+	// Severed is the severer's last report, or nil. It is newer than Service.Left. The status that a
+	// step gets is the leader's own copy, which doesn't follow these reports.
+	Severed *v1alpha1.Severed
 	// Choice contains the servers that receive the clients, if the Failover begins now.
 	Choice Choice
 }
@@ -282,7 +285,7 @@ func (s Step) count(fo *v1alpha1.Failover, f Facts) Step {
 		s.Memory.Grown, s.Memory.Remaining = f.Now, -1
 	}
 	if grown.Total() == moved {
-		s.Status.MovedBy = movedBy(grown, fo.Status.Severed)
+		s.Status.MovedBy = movedBy(grown, f.Severed)
 	}
 	s.Status.Moved = int32(moved)
 	s.Memory.baseline(f)
@@ -328,11 +331,12 @@ func (s Step) count(fo *v1alpha1.Failover, f Facts) Step {
 }
 
 // movedBy tells why clients have moved. Those that don't use the SDK give no reason: either the severer closed
-// their connection, or they noticed the failure themselves.
+// their connection, or they noticed the failure themselves. Clients arrive sooner than the severer's next report,
+// so the connections that it was about to close count, too.
 func movedBy(t store.Takeovers, by *v1alpha1.Severed) v1alpha1.MovedBy {
 	severed := 0
 	if by != nil {
-		severed = min(t.Severed, int(by.Connections))
+		severed = min(t.Severed, int(by.Connections+by.Remaining))
 	}
 	return v1alpha1.MovedBy{Directive: int32(t.Directive), OwnTimeout: int32(t.OwnTimeout() + t.Severed - severed), Severed: int32(severed)}
 }

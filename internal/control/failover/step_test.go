@@ -344,7 +344,7 @@ func TestMovedClientsCountAsSeveredOnlyIfSevererClosedThem(t *testing.T) {
 	} {
 		fo, m, f := stuck()
 		if closed > 0 {
-			fo.Status.Severed = &v1alpha1.Severed{Connections: closed}
+			f.Severed = &v1alpha1.Severed{Connections: closed - 5, Remaining: 5} // its last report hasn't come yet
 		}
 		f.TakenOver = func(string) store.Takeovers { return store.Takeovers{Directive: 30, Late: 8, Broken: 2, Severed: 20} }
 		if got := Advance(fo, m, f).Status; got.Moved != 60 || got.MovedBy != want {

@@ -81,8 +81,8 @@ func gained(fo *v1alpha1.Failover, connections map[string]int) (n int) {
 
 // trim closes surplus connections until no server has any, or nothing more can be closed.
 func (s Step) trim(fo *v1alpha1.Failover, f Facts) Step {
-	closed, left := f.Service.closed(), int(fo.Spec.Clients)
-	if d := f.Service.Severed; d != nil && d.Port != 0 {
+	closed, left := f.closed(), int(fo.Spec.Clients)
+	if d := f.Severed; d != nil && d.Port != 0 {
 		left = int(d.Remaining)
 	}
 	keep := int(*fo.Spec.Keep)

@@ -118,7 +118,7 @@ func TestSurplusConnectionsAreClosedStepByStep(t *testing.T) {
 			for i, l := range looks {
 				facts.Now, facts.Surplus, memory.Pace.Held = facts.Now.Add(l.after), l.surplus, l.held
 				facts.Surplus.Closed = int(l.closed)
-				facts.Service = &Service{Severed: trimmed(l.severing, l.closed, l.left).Status.Severed}
+				facts.Service, facts.Severed = &Service{}, trimmed(l.severing, l.closed, l.left).Status.Severed
 				step := Advance(fo, memory, facts)
 				memory, fo.Status = step.Memory, step.Status
 				rate := int32(-1)

@@ -19,7 +19,7 @@ func (j *Judge) Facts(r *Result, fo *v1alpha1.Failover) (f failover.Facts, known
 	}
 	server := fo.Namespace + "/" + fo.Spec.Server
 	f = failover.Facts{
-		Now: r.World.Now, Server: r.Servers[server], TakenOver: j.cfg.Evidence.Takeovers, State: verdict.Unknown,
+		Now: r.World.Now, Server: r.Servers[server], TakenOver: j.cfg.Evidence.Takeovers, State: verdict.Unknown, Severed: fo.Status.Severed,
 	}
 	if d, ok := j.cfg.Evidence.Directives()[server]; ok && !d.Refuse {
 		f.Directive = &d
@@ -43,7 +43,7 @@ func (j *Judge) Facts(r *Result, fo *v1alpha1.Failover) (f failover.Facts, known
 	pod, exists := r.Pod(server)
 	diverted, out := true, pod.Accepting == "false"
 	if !pop.Presence.Spec.Servers.Probe.Heartbeats() {
-		f.Service = pop.service(server, fo.Status.Severed)
+		f.Service = pop.service(server)
 		diverted, out = pop.Diversion.From(pod), pop.Diversion.Past(pod)
 	}
 	if exists && (!pod.Terminating || pod.Lingers) {
@@ -132,8 +132,8 @@ func choose(r *Result, pop *Population, fo *v1alpha1.Failover) failover.Choice {
 }
 
 // service counts the connections of a server and of the others of its Presence.
-func (p *Population) service(server string, severed *v1alpha1.Severed) *failover.Service {
-	s := &failover.Service{Severed: severed, Left: -1}
+func (p *Population) service(server string) *failover.Service {
+	s := &failover.Service{Left: -1}
 	for name, e := range p.Evidence {
 		switch {
 		case name == server && e.Kernel.Online:
