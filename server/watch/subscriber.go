@@ -75,7 +75,7 @@ func (p *Place) settle(ctx context.Context) error {
 // changes sends the changes from a position on, without those up to the revision known.
 func (p *Place) changes(ctx context.Context, at position, known int64, sink Sink) error {
 	for {
-		changes, next, more, err := p.feed.after(at)
+		changes, next, err := p.feed.after(at)
 		if err != nil {
 			return err
 		}
@@ -99,10 +99,8 @@ func (p *Place) changes(ctx context.Context, at position, known int64, sink Sink
 		if err := sink.Flush(ctx); err != nil {
 			return err
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-more:
+		if at, err = p.feed.await(ctx, at, p.topic.Client); err != nil {
+			return err
 		}
 	}
 }
@@ -167,11 +165,10 @@ func (p *Place) tellAll(ctx context.Context, sink Sink) (int64, error) {
 
 func (p *Place) tellOne(ctx context.Context, sink Sink) (int64, error) {
 	key := store.SessionKey{Namespace: p.topic.Namespace, Presence: p.topic.Presence, Client: p.topic.Client}
-	found, err := p.hub.cfg.Store.ReadSessions(ctx, []store.SessionKey{key})
+	r, err := p.feed.reader.read(ctx, key)
 	if err != nil {
 		return 0, fmt.Errorf("read: %w", err)
 	}
-	r := found[0]
 	state := wire.PresenceState{State: wire.StateOffline, Revision: r.AsOf}
 	if r.Current != nil && r.Current.Incarnation != "" {
 		state = stateOf(r.Current, r.Revision)

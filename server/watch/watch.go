@@ -109,7 +109,7 @@ func (h *Hub) Join(t Topic) (*Place, error) {
 	of := presence{t.Namespace, t.Presence}
 	f := h.feeds[of]
 	if f == nil {
-		f = newFeed(h.cfg.Log)
+		f = newFeed(h.cfg.Log, h.cfg.Store)
 		h.feeds[of] = f
 	}
 	if f.subscribers >= h.cfg.Subscribers || t.Client == "" && f.listeners >= h.cfg.Listeners {
@@ -123,6 +123,7 @@ func (h *Hub) Join(t Topic) (*Place, error) {
 		ctx, cancel := context.WithCancel(context.Background())
 		f.end = cancel
 		f.done.Go(func() { h.cfg.Store.FollowPresence(ctx, of.namespace, of.name, f.take) })
+		f.done.Go(func() { f.reader.run(ctx) })
 	}
 	return &Place{hub: h, feed: f, topic: t}, nil
 }

@@ -30,6 +30,7 @@ type fake struct {
 	followers map[int]func(store.SessionEvents)
 	next      int
 	lists     int
+	reads     int
 	away      bool
 }
 
@@ -76,11 +77,16 @@ func (f *fake) ListPresence(_ context.Context, _, _ string, each func(store.Keye
 func (f *fake) ReadSessions(_ context.Context, keys []store.SessionKey) ([]store.SessionResult, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	r := store.SessionResult{AsOf: f.revision}
-	if k, ok := f.records[keys[0].Client]; ok {
-		r.Current, r.Revision = k.Session, k.Revision
+	if f.away {
+		return nil, errAway
 	}
-	return []store.SessionResult{r}, nil
+	f.reads++
+	var found []store.SessionResult
+	for _, key := range keys {
+		k := f.records[key.Client]
+		found = append(found, store.SessionResult{AsOf: f.revision, Current: k.Session, Revision: k.Revision})
+	}
+	return found, nil
 }
 
 // put writes a record. The watch reports it if told is true.
@@ -112,6 +118,7 @@ func (f *fake) gap(history uint32) {
 type sink struct {
 	mu      sync.Mutex
 	got     []string
+	flushes int
 	blocked chan struct{} // nil: it isn't blocked
 }
 
@@ -145,7 +152,12 @@ func (s *sink) Send(ctx context.Context, m watch.Message) error {
 	return nil
 }
 
-func (s *sink) Flush(context.Context) error { return nil }
+func (s *sink) Flush(context.Context) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.flushes++
+	return nil
+}
 
 // take returns the messages since the last call.
 func (s *sink) take() []string {
