@@ -21,6 +21,10 @@ const (
 	// takes 1 to 10 ms to commit a batch of any size, so few large batches cost less than many
 	// small ones.
 	linger = 20 * time.Millisecond
+	// If clients keep coming, as in a failover, only the first smallBurst batches go that soon. Then
+	// one batch goes in smallEvery, unless it is urgent.
+	smallBurst = 5
+	smallEvery = 100 * time.Millisecond
 )
 
 // write sends batches until the context ends.
@@ -28,16 +32,9 @@ func (r *Recorder) write(ctx context.Context) error {
 	var b batch
 	backoff := 100 * time.Millisecond
 	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-r.wake:
+		if err := r.gather(ctx); err != nil {
+			return err
 		}
-		if !r.gathering.TryLock() {
-			continue // the other writer will write the entry
-		}
-		_ = timing.Sleep(ctx, linger)
-		r.gathering.Unlock()
 		for more := true; more && ctx.Err() == nil; {
 			sent, err := r.flush(ctx, &b)
 			if err != nil {
@@ -55,6 +52,34 @@ func (r *Recorder) write(ctx context.Context) error {
 			}
 		}
 	}
+}
+
+// gather waits for an entry, and then for others to join its batch. One writer gathers at a time, so
+// the entries that follow wake no goroutine.
+func (r *Recorder) gather(ctx context.Context) error {
+	r.gathering <- struct{}{}
+	defer func() { <-r.gathering }()
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-r.wake:
+	}
+	err := timing.Sleep(ctx, linger)
+	for err == nil && !r.urgent() && !r.small.Allow() {
+		err = timing.Sleep(ctx, linger)
+	}
+	select {
+	case <-r.wake: // this writer takes those entries, too
+	default:
+	}
+	return err
+}
+
+// urgent reports whether the next batch is full, or says that an agent is offline.
+func (r *Recorder) urgent() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.waiting >= store.MaxBatch || len(r.first) > 0
 }
 
 // Waiting returns how many clients wait to be written.

@@ -44,6 +44,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/time/rate"
 
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/timing"
@@ -105,6 +106,7 @@ type Recorder struct {
 	cfg     Config
 	metrics *metrics
 	buckets *buckets
+	small   *rate.Limiter // for batches that aren't urgent
 
 	mu      sync.Mutex
 	entries *entries
@@ -117,8 +119,8 @@ type Recorder struct {
 	wake    chan struct{}
 	// doubtful are clients that must send a packet before they can be recorded, and since when.
 	doubtful map[*entry]time.Time
-	// gathering is held by the writer that waits for a batch to fill.
-	gathering sync.Mutex
+	// gathering holds a value while a writer waits for a batch to fill.
+	gathering chan struct{}
 	// gaps is the number of gaps that was handled. held: the watch hasn't caught up since the
 	// last one, and nothing is written until it has.
 	gaps uint32
@@ -143,7 +145,8 @@ func New(cfg Config) (*Recorder, error) {
 	}
 	r := &Recorder{
 		cfg: cfg, metrics: newMetrics(cfg.Registerer), buckets: &buckets{cfg: &cfg},
-		entries: newEntries(), wake: make(chan struct{}, 1), started: make(chan struct{}), doubtful: map[*entry]time.Time{},
+		entries: newEntries(), doubtful: map[*entry]time.Time{}, small: rate.NewLimiter(rate.Every(smallEvery), smallBurst),
+		wake: make(chan struct{}, 1), gathering: make(chan struct{}, 1), started: make(chan struct{}),
 		gaps: cfg.Gaps(), history: cfg.Store.Rewinds(), takeovers: map[string]store.Takeovers{},
 	}
 	return r, nil

@@ -174,8 +174,8 @@ func TestBurstOfNewClientsIsWrittenInBatches(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		synctest.Wait()
-		if s.batches > clients/4 || s.rev != 10+clients {
-			t.Errorf("%d clients were written in %d batches, want %d in at most %d", s.rev-10, s.batches, clients, clients/4)
+		if s.batches > clients/15 || s.rev != 10+clients {
+			t.Errorf("%d clients were written in %d batches, want %d in at most %d", s.rev-10, s.batches, clients, clients/15)
 		}
 		alone := time.Now()
 		comes("alone")
@@ -185,6 +185,39 @@ func TestBurstOfNewClientsIsWrittenInBatches(t *testing.T) {
 			t.Errorf("a single client was written after %v, want within 25 ms", took)
 		}
 	})
+}
+
+func TestUrgentBatchesDoNotWaitForThePace(t *testing.T) {
+	for name, happen := range map[string]func(*Recorder){
+		"an agent is offline": func(r *Recorder) { r.Offline(key("agent"), 1, time.Now(), time.Now().Add(-time.Second)) },
+		"the batch is full": func(r *Recorder) {
+			for i := range store.MaxBatch - 1 {
+				r.Online(Arrival{Key: key(fmt.Sprint("c", i)), Number: 1, Proof: 10})
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := writing(t, &hiccups{rev: 10}, nobody)
+				waitingSoon := func() int {
+					time.Sleep(linger)
+					synctest.Wait()
+					return r.Waiting()
+				}
+				r.Online(Arrival{Key: key("agent"), Number: 1, Proof: 10, Witness: true})
+				for i := 0; waitingSoon() == 0; i++ {
+					if i > 2*smallBurst {
+						t.Fatal("small batches never wait")
+					}
+					r.Online(Arrival{Key: key(fmt.Sprint("early", i)), Number: 1, Proof: 10})
+				}
+				happen(r)
+				if n := waitingSoon(); n != 0 {
+					t.Errorf("%d clients still wait after %v, want none", n, linger)
+				}
+			})
+		})
+	}
 }
 
 // When a node fails, its agent goes offline at the moment when all its clients reconnect
