@@ -52,6 +52,10 @@ type outcome struct {
 // GetHeader returns the header, like the methods of etcd's own answers.
 func (o *outcome) GetHeader() *pb.ResponseHeader { return &o.header }
 
+// txnBuffers have the sizes of usual batches. For more than 32 KiB, gRPC's own pool clears a buffer of
+// 1 MiB each time.
+var txnBuffers = mem.NewTieredBufferPool(4<<10, 16<<10, 64<<10, 128<<10)
+
 // txnCodec is gRPC's codec for commitAll.
 type txnCodec struct{}
 
@@ -64,10 +68,9 @@ func (txnCodec) Marshal(v any) (mem.BufferSlice, error) {
 	if !ok {
 		return nil, fmt.Errorf("store: encode %T, want a txnRequest", v)
 	}
-	pool := mem.DefaultBufferPool()
-	b := pool.Get(r.most())
+	b := txnBuffers.Get(r.most())
 	*b = r.append((*b)[:0])
-	return mem.BufferSlice{mem.NewBuffer(b, pool)}, nil
+	return mem.BufferSlice{mem.NewBuffer(b, txnBuffers)}, nil
 }
 
 // Unmarshal decodes a pb.TxnResponse into an outcome.
