@@ -126,6 +126,7 @@ type Listeners struct {
 
 // New returns Listeners without an address.
 func New(cfg Config) *Listeners {
+	reserveDescriptors(cfg.MaxConnections)
 	return &Listeners{
 		cfg: cfg, handshakes: newHandshakes(), carriers: map[Listener]carrier{},
 		limits: limits{
