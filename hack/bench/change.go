@@ -102,5 +102,12 @@ func (p plan) change(ctx context.Context, resume bool) (c change, err error) {
 	c.cpu = (processorTime(servers[1].pid) - cpu) / time.Duration(p.changers)
 	var pinging error
 	c.p99, pinging = others.p99()
-	return c, errors.Join(err, pinging)
+	if err = errors.Join(err, pinging); err != nil {
+		return c, err
+	}
+	// A client forgets its ticket if an attempt fails, so not all of them have to resume.
+	if n := after.resumed(); resume && n < p.changers/2 {
+		return c, fmt.Errorf("only %d of %d clients have resumed their TLS session", n, p.changers)
+	}
+	return c, nil
 }

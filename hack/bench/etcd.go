@@ -6,6 +6,7 @@ import (
 	"bufio"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"strconv"
 	"strings"
@@ -19,7 +20,7 @@ const calm = 2 * time.Second
 
 // look has some of etcd's metrics. Each write has a revision of its own, however many records it
 // puts.
-type look struct{ revision, puts, size, resident float64 }
+type look struct{ revision, puts, keys, size, resident float64 }
 
 func lookAt(ctx context.Context, etcd *controlplane.Etcd) (l look, err error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, etcd.Endpoint()+"/metrics", http.NoBody)
@@ -34,7 +35,7 @@ func lookAt(ctx context.Context, etcd *controlplane.Etcd) (l look, err error) {
 	for lines := bufio.NewScanner(answer.Body); lines.Scan(); {
 		name, value, _ := strings.Cut(lines.Text(), " ")
 		into := map[string]*float64{
-			"etcd_debugging_mvcc_current_revision": &l.revision, "etcd_mvcc_put_total": &l.puts,
+			"etcd_debugging_mvcc_current_revision": &l.revision, "etcd_mvcc_put_total": &l.puts, "etcd_debugging_mvcc_keys_total": &l.keys,
 			"etcd_mvcc_db_total_size_in_bytes": &l.size, "process_resident_memory_bytes": &l.resident,
 		}[name]
 		if into != nil {
@@ -47,6 +48,21 @@ func lookAt(ctx context.Context, etcd *controlplane.Etcd) (l look, err error) {
 		return l, errors.New("etcd does not tell its revision")
 	}
 	return l, nil
+}
+
+// awaitKeys waits until etcd has n keys.
+func awaitKeys(ctx context.Context, etcd *controlplane.Etcd, n int) error {
+	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	defer cancel()
+	for {
+		l, err := lookAt(ctx, etcd)
+		if err != nil || int(l.keys) >= n {
+			return err
+		}
+		if err := rest(ctx, 20*time.Millisecond); err != nil {
+			return fmt.Errorf("etcd has %.0f of %d keys: %w", l.keys, n, err)
+		}
+	}
 }
 
 // written waits until everything is written. It returns when that was.

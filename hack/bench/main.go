@@ -151,6 +151,9 @@ func (p plan) measure(ctx context.Context, s subject) (f figures, err error) {
 	defer l.close()
 	cpu := processorTime(server.pid)
 	took, err := l.connect(p.connections, p.inFlight)
+	if err == nil && server.etcd != nil {
+		err = awaitKeys(ctx, server.etcd, p.connections) // Rollcall writes sessions after CONNACK, and that work counts
+	}
 	if err != nil {
 		return f, err
 	}

@@ -35,6 +35,7 @@ type running struct {
 	pid     int
 	address string
 	stop    func() error
+	etcd    *controlplane.Etcd // has its sessions; nil: it keeps them in memory only
 }
 
 // subjects returns Rollcall, and all peers that are installed. First come the servers for plain TCP.
@@ -64,6 +65,7 @@ func startRollcall(serve string) func(context.Context, plan) (*running, error) {
 		if err != nil {
 			return nil, errors.Join(err, s.stop())
 		}
+		r.etcd = s.etcd
 		return r, nil
 	}
 }

@@ -116,6 +116,16 @@ func (l *tlsLoad) dial(ctx context.Context, i int) (*tls.Conn, error) {
 	return c.(*tls.Conn), c.SetDeadline(time.Time{})
 }
 
+// resumed returns how many clients have resumed a TLS session.
+func (l *tlsLoad) resumed() (n int) {
+	for _, c := range l.conns {
+		if c.ConnectionState().DidResume {
+			n++
+		}
+	}
+	return n
+}
+
 // listen reads a client's answers until its connection ends.
 func (l *tlsLoad) listen(i int) {
 	var pong [2]byte
