@@ -37,6 +37,9 @@ const retryEvery = time.Second
 // ErrChanged means that another pod changed the record first.
 var ErrChanged = errors.New("the record has changed")
 
+// errNoTurn means that this pod must name itself in [Record.Joining] before it joins.
+var errNoTurn = errors.New("this pod hasn't taken its turn to join")
+
 // Kubernetes stores the record and knows the pods. Each member has the name of its pod.
 type Kubernetes interface {
 	// Record returns the zero Record if there is none, and a version for SetRecord.
@@ -129,7 +132,7 @@ func (m *preparation) try(ctx context.Context) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("reading which pods hold the cluster's data: %w", err)
 	}
-	pods, err := m.Kubernetes.Pods(ctx, slices.Collect(maps.Keys(record.with(name, Holder{}).Members)))
+	pods, err := m.Kubernetes.Pods(ctx, record.names(name))
 	if err != nil {
 		return false, fmt.Errorf("looking for the other members' pods: %w", err)
 	}
@@ -157,6 +160,10 @@ func (m *preparation) try(ctx context.Context) (bool, error) {
 		record = record.successor(token, name, me, pods)
 	case join:
 		entries, err := m.join(ctx, record, pods)
+		if errors.Is(err, errNoTurn) {
+			record.Joining = name
+			break
+		}
 		if err != nil {
 			return false, fmt.Errorf("joining the other members: %w", err)
 		}
@@ -230,6 +237,11 @@ func (m *preparation) join(ctx context.Context, record Record, pods map[string]s
 				return entries, nil // this pod or its predecessor was added and never started, so it hasn't voted
 			case !quorum:
 				continue
+			case len(entries) == 1 && record.Joining != name:
+				if pods[record.Joining] != "" {
+					return nil, fmt.Errorf("pod %s joins first", record.Joining)
+				}
+				return nil, errNoTurn
 			case i >= 0:
 				if err := m.Etcd.Remove(ctx, via, entries[i].ID); err != nil {
 					return nil, fmt.Errorf("removing the former member: %w", err)

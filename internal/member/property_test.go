@@ -346,6 +346,12 @@ func (a api) Add(ctx context.Context, via, peerURL string) ([]Entry, error) {
 	if size := len(c.voters) + 1; size > 2 && started < size/2+1 {
 		return nil, errors.New("not enough started members")
 	}
+	// The only member of a cluster accepts another request until it has applied this one.
+	if len(c.voters) == 1 {
+		if err := a.pause(ctx); err != nil {
+			return nil, err
+		}
+	}
 	a.w.serial++
 	c.voters = append(c.voters, &voter{Entry: Entry{ID: uint64(a.w.serial), PeerURL: peerURL}})
 	return c.entries(), a.lost()

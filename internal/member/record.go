@@ -1,6 +1,9 @@
 package member
 
-import "maps"
+import (
+	"maps"
+	"slices"
+)
 
 // Record says which pods have the data of the present cluster. It is stored in Kubernetes. A pod
 // can change it only if no other pod has changed it since it was read.
@@ -13,6 +16,11 @@ type Record struct {
 	// Remnants are pods with data of earlier clusters, as UIDs by name. These clusters can never
 	// have a quorum again, so the pods are deleted.
 	Remnants map[string]string `json:"remnants,omitempty"`
+	// Joining names the only pod that may become the second member. Empty: no pod has asked yet.
+	//
+	// An etcd with one member accepts two new members if they ask at the same time. The first one
+	// then has an incomplete list of members, and its etcd never starts.
+	Joining string `json:"joining,omitempty"`
 }
 
 // Holder is the disk with a member's data.
@@ -62,6 +70,16 @@ func (r Record) possible(pods map[string]string) bool {
 	return len(r.holders(pods)) > len(r.Members)/2
 }
 
+// names returns the pods that a decision of the named pod depends on.
+func (r Record) names(name string) []string {
+	names := append(sorted(r.Members), name)
+	if r.Joining != "" {
+		names = append(names, r.Joining)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
 // holders returns the UIDs of the pods that still have data of the cluster, by name.
 func (r Record) holders(pods map[string]string) map[string]string {
 	there := map[string]string{}
@@ -81,6 +99,9 @@ func (r Record) with(name string, h Holder) Record {
 	}
 	r.Members[name] = h
 	delete(r.Remnants, name)
+	if r.Joining == name {
+		r.Joining = ""
+	}
 	return r
 }
 
