@@ -124,6 +124,7 @@ func (l *loop) free() {
 func (l *loop) run() error {
 	l.nextTick = time.Now().Add(loopTick)
 	timeout := int(loopTick / time.Millisecond)
+	var y yielder
 	for {
 		n, err := unix.EpollWait(l.epoll, l.events, timeout)
 		if err != nil && !errors.Is(err, unix.EINTR) {
@@ -147,6 +148,7 @@ func (l *loop) run() error {
 		if l.tick(now) {
 			return nil
 		}
+		y.yield(now)
 		timeout = l.end(now)
 	}
 }

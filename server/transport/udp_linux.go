@@ -35,6 +35,7 @@ type multiple struct {
 	ready [1]unix.PollFd // the socket
 	next  time.Time      // the earliest time to read again
 	due   int            // how many answers wait for flush
+	yielder
 
 	in, out         [udpBatch]udpMessage
 	inRoom, outRoom [udpBatch]unix.Iovec
@@ -73,6 +74,7 @@ func (l *multiple) close() error { return unix.Close(int(l.ready[0].Fd)) }
 
 // read waits for a datagram, for at most loopTick, and then for those that follow closely.
 func (l *multiple) read(before func() Moment) (int, Moment, error) {
+	l.yield(time.Now())
 	if n, err := unix.Poll(l.ready[:], int(loopTick/time.Millisecond)); n <= 0 {
 		if errors.Is(err, unix.EINTR) {
 			err = nil
