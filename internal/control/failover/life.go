@@ -17,7 +17,8 @@ import (
 
 const (
 	// statusEvery is the shortest time between two writes of a status in which only counts change.
-	statusEvery = 250 * time.Millisecond
+	// Each write costs the API server tens of milliseconds, and every severer receives it.
+	statusEvery = time.Second
 	// surplusEvery is the same for Failovers that close surplus connections. There can be one for each
 	// server.
 	surplusEvery = 2 * time.Second
@@ -204,6 +205,9 @@ func compare(old, now v1alpha1.FailoverStatus) (same, urgent bool) {
 	}
 	if (old.FirstMovedAt == nil) != (now.FirstMovedAt == nil) || (old.Sever == nil) != (now.Sever == nil) {
 		return false, true
+	}
+	if old.Sever != nil && now.Sever.ClientsPerSecond < old.Sever.ClientsPerSecond {
+		return false, true // the receivers need the slower pace now
 	}
 	for _, c := range now.Conditions {
 		was := meta.FindStatusCondition(old.Conditions, c.Type)
