@@ -80,6 +80,12 @@ func (c *PatientConfig) mqtt5(ctx context.Context, id, token string, secure *tls
 		ServerUrls: []*url.URL{{Scheme: "tls", Host: c.Address}}, TlsCfg: secure,
 		KeepAlive: uint16(c.KeepAlive), ReconnectBackoff: autopaho.NewConstantBackoff(backAfter),
 		ConnectUsername: c.User, ConnectPassword: []byte(token),
+		// Paho allocates a queue of this length for each connection. The default takes 512 KiB, and with
+		// hundreds of clients in one process, its garbage collection takes as long as their handshakes.
+		ConnectPacketBuilder: func(connect *paho.Connect, _ *url.URL) (*paho.Connect, error) {
+			connect.Properties = &paho.ConnectProperties{ReceiveMaximum: new(uint16(16)), RequestProblemInfo: true}
+			return connect, nil
+		},
 		OnConnectionUp: func(m *autopaho.ConnectionManager, _ *paho.Connack) {
 			_, err := m.Subscribe(ctx, &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{{Topic: c.topic(id)}}})
 			complain(id, err)
