@@ -138,8 +138,8 @@ failstatic: ## Stop each part of an installation for 5 minutes (FOR=20s is quick
 	@dir=$$($(ASSETS)) && set -x && KUBEBUILDER_ASSETS="$$dir" go test ./test/failstatic -count 1 -v -timeout 2h -args -for $(FOR)
 
 .PHONY: bench
-bench: ## Run all benchmarks.
-	go test -run '^$$' -bench . -benchmem ./...
+bench: build ## Run all Go benchmarks. Takes 11 minutes.
+	@dir=$$($(ASSETS)) && set -x && KUBEBUILDER_ASSETS="$$dir" go test -run '^$$' -bench . -benchmem ./...
 
 .PHONY: bench-server
 bench-server: ## Compare the heartbeat server with every Mosquitto and FlashMQ in PATH, and with mochi-mqtt, for docs/contributing/benchmarks.md. ARGS="-rounds 1" is quick.
