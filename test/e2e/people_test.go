@@ -107,7 +107,8 @@ spec:
       args: {{.Args}}
       {{- end}}
       # Real clients have computers of their own. These must not be the first to lack CPU time.
-      resources: {requests: {cpu: 100m}}
+      # Hundreds of clients in one process need a larger share of a busy node than a few.
+      resources: {requests: {cpu: {{if gt .Count 100}}500m{{else}}100m{{end}}}}
       volumeMounts:
         - {name: authority, mountPath: /etc/rollcall/tls, readOnly: true}
         - {name: token, mountPath: /var/run/rollcall, readOnly: true}
