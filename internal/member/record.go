@@ -16,7 +16,7 @@ type Record struct {
 	// Remnants are pods with data of earlier clusters, as UIDs by name. These clusters can never
 	// have a quorum again, so the pods are deleted.
 	Remnants map[string]string `json:"remnants,omitempty"`
-	// Joining names the only pod that may become the second member. Empty: no pod has asked yet.
+	// Joining names the only pod that may become the second member. Empty: no pod is joining.
 	//
 	// An etcd with one member accepts two new members if they ask at the same time. The first one
 	// then has an incomplete list of members, and its etcd never starts.

@@ -10,7 +10,7 @@ const yieldEvery = 7 * time.Millisecond
 
 // yielder lets a goroutine that only waits in system calls pass through Go's scheduler now and then.
 //
-// The runtime takes such a goroutine for one that never stops computing. Every 10 ms it sends it a
+// Otherwise the runtime assumes that the goroutine computes all the time. Every 10 ms it sends it a
 // signal and takes its processor away. After that, the runtime's monitor thread wakes about 50 times
 // in a row. All of this delays answers and costs more CPU time than yielding.
 type yielder struct{ next time.Time }
