@@ -2,7 +2,6 @@ package service
 
 import (
 	"maps"
-	"math"
 	"slices"
 	"sync"
 	"time"
@@ -38,7 +37,7 @@ type Client struct {
 }
 
 // Turn is an event in the record of a client. With an Error, it is a failure. Otherwise it is a remarkable
-// answer: a late one, the first one after a failure, or the first one from another pod.
+// answer: a late one, the first one after a failure or a late one, or the first one from another pod.
 type Turn struct {
 	At    time.Time     `json:"at"`
 	Pod   string        `json:"pod,omitempty"`
@@ -60,8 +59,7 @@ func (c *Client) Answered(from, now time.Time) (time.Time, bool) {
 			at, failed = t.At, false
 		}
 	}
-	waits := !c.Asking.IsZero() && now.Sub(c.Asking) > Late
-	return at, !failed && !waits
+	return at, !failed && !c.waits(now)
 }
 
 // Longest returns the longest time without answers after a failure. It ignores everything before the time
@@ -92,20 +90,49 @@ func AnsweredWithin(clients []Client, share float64, from, now time.Time) (time.
 			times = append(times, at.Sub(from))
 		}
 	}
-	slices.Sort(times)
-	needed := int(math.Ceil(share * float64(len(clients))))
-	if needed == 0 || len(times) < needed {
-		return 0, false
+	return quantile(times, share, len(clients))
+}
+
+// Recovered returns when a client of the pod victim had answers again after that pod's fault, which began at from.
+// The first answer of another pod is final: later delays have other causes. While the client stays with the victim,
+// only answers in time count. Recovered returns from if the client noticed nothing, and false if it still suffers.
+func (c *Client) Recovered(victim string, from, now time.Time) (time.Time, bool) {
+	at, well := from, true
+	for _, t := range c.Turns {
+		switch late := t.Took > Late; {
+		case t.At.Before(from):
+		case t.Error != "", late && t.Pod == victim:
+			well = false
+		case t.Pod != victim && well && !late:
+			return at, true
+		case t.Pod != victim:
+			return t.At, true
+		case !well:
+			at, well = t.At, true
+		}
 	}
-	return times[needed-1], true
+	return at, well && !c.waits(now)
+}
+
+func (c *Client) waits(now time.Time) bool { return !c.Asking.IsZero() && now.Sub(c.Asking) > Late }
+
+// RecoveredWithin is like AnsweredWithin, for the clients of the pod victim. It uses Client.Recovered.
+func RecoveredWithin(clients []Client, victim string, share float64, from, now time.Time) (time.Duration, bool) {
+	var times []time.Duration
+	for i := range clients {
+		if at, ok := clients[i].Recovered(victim, from, now); ok {
+			times = append(times, at.Sub(from))
+		}
+	}
+	return quantile(times, share, len(clients))
 }
 
 // record collects the events of one client. Its methods can be called concurrently.
 type record struct {
-	mu     sync.Mutex
-	client Client
-	failed bool  // the latest request failed
-	line   *line // the connection that requests use
+	mu       sync.Mutex
+	client   Client
+	troubled bool  // the latest request failed, or its answer was late
+	line     *line // the connection that requests use
 }
 
 func newRecord(id int) *record {
@@ -126,10 +153,10 @@ func (r *record) answered(now time.Time, pod string) {
 	defer r.mu.Unlock()
 	c := &r.client
 	took := now.Sub(c.Asking)
-	if r.failed || took > Late || pod != c.Pod {
+	if r.troubled || took > Late || pod != c.Pod {
 		r.turn(Turn{At: now, Pod: pod, Took: took})
 	}
-	c.Pod, c.Asking, r.failed = pod, time.Time{}, false
+	c.Pod, c.Asking, r.troubled = pod, time.Time{}, took > Late
 	c.Answers[pod]++
 	if r.line != nil {
 		r.line.pod = pod
@@ -139,7 +166,7 @@ func (r *record) answered(now time.Time, pod string) {
 func (r *record) fails(now time.Time, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.client.Asking, r.failed = time.Time{}, true
+	r.client.Asking, r.troubled = time.Time{}, true
 	r.client.Failures++
 	r.turn(Turn{At: now, Error: err.Error()})
 }

@@ -94,3 +94,31 @@ func TestRecordKeepsLimitedNumberOfTurns(t *testing.T) {
 		t.Errorf("the record counts %d failures, want %d", c.Failures, 3*maxTurns)
 	}
 }
+
+func TestRecoveredIsFinalAfterAnAnswerOfAnotherPod(t *testing.T) {
+	fault := time.Unix(1000, 0)
+	at := func(s int) time.Time { return fault.Add(time.Duration(s) * time.Second) }
+	late := func(s int, pod string) Turn { return Turn{At: at(s), Pod: pod, Took: 2 * time.Second} }
+	inTime := func(s int, pod string) Turn { return Turn{At: at(s), Pod: pod} }
+	failed := func(s int) Turn { return Turn{At: at(s), Error: "reset"} }
+	const never = -1
+	for _, c := range []struct {
+		name   string
+		client Client
+		want   int
+	}{
+		{"it notices nothing", Client{Turns: []Turn{failed(-2), inTime(-1, "victim")}}, 0},
+		{"it moves without noticing", Client{Turns: []Turn{inTime(3, "other")}}, 0},
+		{"its library repeats the request elsewhere", Client{Turns: []Turn{late(4, "other")}}, 4},
+		{"it moves, and waits at the end", Client{Turns: []Turn{failed(3), inTime(4, "other")}, Asking: at(14)}, 4},
+		{"it moves, and has a late answer later", Client{Turns: []Turn{failed(3), inTime(4, "other"), late(12, "other")}}, 4},
+		{"it waits for the victim", Client{Asking: at(1)}, never},
+		{"the victim answers late", Client{Turns: []Turn{late(15, "victim")}, Asking: at(15)}, never},
+		{"the victim answers in time again", Client{Turns: []Turn{late(5, "victim"), inTime(6, "victim")}}, 6},
+	} {
+		got, ok := c.client.Recovered("victim", fault, at(16))
+		if ok != (c.want != never) || ok && !got.Equal(at(c.want)) {
+			t.Errorf("%s: recovered after %s (%t), want %d s", c.name, got.Sub(fault), ok, c.want)
+		}
+	}
+}

@@ -2,6 +2,7 @@
 //
 //	service serve -speech grpc
 //	service use -speech grpc -address chat.shop:8080 -count 300
+//	service post -address web.shop:8080 -kept-alive 60 -fresh 15
 //	service wait -address rollcall:8883 -user im/apps -count 500 -keepalive 60
 package main
 
@@ -41,8 +42,10 @@ func run(ctx context.Context, args []string) error {
 		do = serve(flags)
 	case len(args) > 0 && args[0] == "use":
 		do = use(flags)
+	case len(args) > 0 && args[0] == "post":
+		do = post(flags)
 	default:
-		return errors.New("the first argument must be serve, use or wait")
+		return errors.New("the first argument must be serve, use, post or wait")
 	}
 	if err := flags.Parse(args[1:]); err != nil {
 		return err
@@ -100,5 +103,20 @@ func use(flags *flag.FlagSet) func(context.Context, service.Speech, net.Listener
 	return func(ctx context.Context, speech service.Speech, control net.Listener) error {
 		c.Speech, c.Control = speech, control
 		return service.Use(ctx, c)
+	}
+}
+
+func post(flags *flag.FlagSet) func(context.Context, service.Speech, net.Listener) error {
+	c := service.PostConfig{}
+	flags.StringVar(&c.Address, "address", "", "`host:port` of the service")
+	keptAlive := flags.Int("kept-alive", 0, "number of clients that keep their connection")
+	fresh := flags.Int("fresh", 0, "number of clients that open a connection for each request")
+	slow := flags.Int("slow", 0, "number of clients that ask for /slow now and then")
+	flags.DurationVar(&c.Every, "every", time.Second, "mean time between two requests of a client")
+	flags.DurationVar(&c.Backoff, "backoff", 100*time.Millisecond, "shortest time that a client waits after a failure")
+	return func(ctx context.Context, _ service.Speech, control net.Listener) error {
+		c.Control = control
+		c.Clients = map[service.ClientKind]int{service.KeptAlive: *keptAlive, service.Fresh: *fresh, service.SlowRequests: *slow}
+		return service.Post(ctx, c)
 	}
 }

@@ -1,0 +1,221 @@
+package service
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"os"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// slowEvery is the mean time between two requests of a client of the kind SlowRequests.
+const slowEvery = 12 * time.Second
+
+// PostConfig configures clients that send POSTs. They have no timeout for answers, and never repeat a request.
+type PostConfig struct {
+	// Address is the host:port of the service.
+	Address string
+	// Clients is the number of clients of each kind.
+	Clients map[ClientKind]int
+	// Every is the mean time between two requests of a client. It is longer if an answer takes longer.
+	Every time.Duration
+	// Backoff is the shortest time that a client waits after a failure.
+	Backoff time.Duration
+	// Control is a listener for HTTP. GET /requests returns the clients' Requests, and its parameter since
+	// (RFC 3339) omits those that ended earlier. After PUT /reconnect, each client opens a new connection for
+	// its next request.
+	Control net.Listener
+}
+
+func (c *PostConfig) validate() error {
+	switch {
+	case c.Address == "" || c.Control == nil:
+		return errors.New("address and control are required")
+	case c.Every <= 0 || c.Backoff < 0:
+		return fmt.Errorf("every is %s and backoff %s: every must be above 0, and backoff must not be negative", c.Every, c.Backoff)
+	}
+	return nil
+}
+
+// Post runs the clients until ctx ends. Then it closes the control listener.
+func Post(ctx context.Context, c PostConfig) error {
+	if err := c.validate(); err != nil {
+		return err
+	}
+	log := &requestLog{waiting: map[int]Request{}}
+	var generation atomic.Int64
+	mux := http.NewServeMux()
+	mux.Handle("GET /requests", log)
+	mux.HandleFunc("PUT /reconnect", func(http.ResponseWriter, *http.Request) { generation.Add(1) })
+	return together(ctx, func(ctx context.Context) error { return serveHTTP(ctx, c.Control, mux) }, func(ctx context.Context) error {
+		var all sync.WaitGroup
+		id := 0
+		for kind, count := range c.Clients {
+			for range count {
+				p := &poster{config: &c, id: id, kind: kind, path: "/", every: c.Every, log: log, generation: &generation}
+				if kind == SlowRequests {
+					p.path, p.every = "/slow", slowEvery
+				}
+				all.Go(func() { p.run(ctx) })
+				id++
+			}
+		}
+		all.Wait()
+		return nil
+	})
+}
+
+// poster is one client. It doesn't use http.Transport, which hides connections that end while they are idle.
+type poster struct {
+	config *PostConfig
+	id     int
+	kind   ClientKind
+	path   string
+	every  time.Duration
+	log    *requestLog
+	// generation grows when all clients must reconnect.
+	generation *atomic.Int64
+}
+
+func (p *poster) run(ctx context.Context) {
+	for next := time.Now().Add(rand.N(p.every)); pause(ctx, time.Until(next)) == nil; {
+		var failed bool
+		if next, failed = p.useConnection(ctx); failed && time.Until(next) < p.config.Backoff {
+			next = time.Now().Add(p.config.Backoff)
+		}
+	}
+}
+
+// useConnection opens a connection, and sends requests until it ends. It returns when the next request is due.
+func (p *poster) useConnection(ctx context.Context) (next time.Time, failed bool) {
+	generation := p.generation.Load()
+	request, next := p.begin()
+	conn, err := (&net.Dialer{Timeout: dialWithin}).DialContext(ctx, "tcp", p.config.Address)
+	if err != nil {
+		p.log.end(request, err)
+		return next, true
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	reader := bufio.NewReader(conn)
+	for {
+		var last bool
+		request.Pod, last, err = p.post(conn, reader)
+		p.log.end(request, err)
+		if err != nil || last {
+			return next, err != nil
+		}
+		if err := stayIdle(conn, reader, next); err != nil {
+			p.log.end(Request{Client: p.id, Kind: p.kind, Start: time.Now(), Pod: request.Pod, Idle: true}, err)
+			return next, true
+		}
+		if generation != p.generation.Load() {
+			return next, false
+		}
+		request, next = p.begin()
+	}
+}
+
+// begin records that a request begins now, and returns when the next one is due.
+func (p *poster) begin() (Request, time.Time) {
+	r := Request{Client: p.id, Kind: p.kind, Start: time.Now()}
+	p.log.begin(r)
+	return r, r.Start.Add(p.every/2 + rand.N(p.every))
+}
+
+// post sends a request, and returns the pod that answered. last is true if either side has announced that it
+// closes the connection.
+func (p *poster) post(conn net.Conn, reader *bufio.Reader) (pod string, last bool, err error) {
+	request, err := http.NewRequest(http.MethodPost, "http://"+p.config.Address+p.path, strings.NewReader("order"))
+	if err != nil {
+		return "", true, err
+	}
+	request.Close = p.kind != KeptAlive
+	if err := request.Write(conn); err != nil {
+		return "", true, err
+	}
+	response, err := http.ReadResponse(reader, request)
+	if err != nil {
+		return "", true, err
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(response.Body, maxName))
+	if err != nil {
+		return "", true, err
+	}
+	if response.StatusCode != http.StatusOK {
+		return "", true, fmt.Errorf("the server answers %s", response.Status)
+	}
+	return string(body), request.Close || response.Close, nil
+}
+
+// stayIdle waits until the given time. It returns an error as soon as the connection ends.
+func stayIdle(conn net.Conn, reader *bufio.Reader, until time.Time) error {
+	conn.SetReadDeadline(until)
+	defer conn.SetReadDeadline(time.Time{})
+	switch _, err := reader.Peek(1); {
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		return nil
+	case err == nil:
+		return errors.New("the server sent data without a request")
+	default:
+		return err
+	}
+}
+
+// requestLog collects the requests of all clients. Its methods can be called concurrently.
+type requestLog struct {
+	mu      sync.Mutex
+	ended   Requests
+	waiting map[int]Request // by client
+}
+
+func (l *requestLog) begin(r Request) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.waiting[r.Client] = r
+}
+
+func (l *requestLog) end(r Request, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	r.End = time.Now()
+	if err != nil {
+		r.Error = err.Error()
+	}
+	delete(l.waiting, r.Client)
+	l.ended = append(l.ended, r)
+}
+
+func (l *requestLog) since(from time.Time) Requests {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	all, now := l.ended.Since(from), time.Now()
+	for _, r := range l.waiting {
+		r.End, r.Waiting = now, true
+		all = append(all, r)
+	}
+	return all
+}
+
+// ServeHTTP returns the requests as JSON.
+func (l *requestLog) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
+	var from time.Time
+	if since := r.URL.Query().Get("since"); since != "" {
+		if err := from.UnmarshalText([]byte(since)); err != nil {
+			http.Error(rw, err.Error(), http.StatusBadRequest)
+			return
+		}
+	}
+	rw.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(rw).Encode(l.since(from))
+}
