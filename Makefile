@@ -220,6 +220,10 @@ e2e: ## Run the end-to-end tests on the cluster of KUBECONFIG, which they break,
 e2e-services: ## Run the end-to-end tests for HTTP, gRPC and WebSocket services whose pods hang.
 	hack/e2e '^TestServices$$' $(ARGS)
 
+.PHONY: e2e-harm
+e2e-harm: ## Check that Rollcall harms no working service, and compare it with HAProxy and a liveness probe.
+	hack/e2e '^Test(Harm|Pauses)$$' $(ARGS)
+
 .PHONY: e2e-causes
 e2e-causes: ## Run the end-to-end tests that tell unrelated failures from those with a common cause.
 	hack/e2e '^TestCauses$$' $(ARGS)

@@ -17,6 +17,10 @@ import (
 	"github.com/rollcall-dev/rollcall/test/e2e/service"
 )
 
+// onsetFor is how long no other fault begins after the outage of the dependency has begun. Pods of several Presences
+// that stall together on one node have a common cause, so the tests take turns.
+const onsetFor = 15 * time.Second
+
 // TestCauses tests that Rollcall distinguishes unrelated failures from failures with a common cause.
 func TestCauses(t *testing.T) {
 	w := givenCluster(t)
@@ -66,12 +70,13 @@ func (w *world) shared(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	over := w.turns(t)
 	store.signal(t, &pods[0], "STOP")
 	resume := sync.OnceFunc(func() { store.signal(t, &pods[0], "CONT") })
 	t.Cleanup(resume)
-	if err := pause(t.Context(), *outageFor); err != nil {
-		t.Fatal(err)
-	}
+	wait(t, min(onsetFor, *outageFor))
+	over()
+	wait(t, *outageFor-onsetFor)
 	resume()
 	back := time.Now()
 	text := fmt.Sprintf("| six pods lose a dependency for %s | restarts | all of them serve again after |\n|---|---|---|\n", *outageFor)
@@ -139,9 +144,10 @@ func (w *world) serving(t *testing.T, from time.Time, services ...*served) []tim
 // answers from other pods.
 func (w *world) deleted(t *testing.T) {
 	w.space(t, "shop-deleted")
-	s := w.deploy(t, workload{Namespace: "shop-deleted", Name: "web", Speech: service.WebSocket, Probes: soonNotReady, Accepting: true})
+	s := w.deploy(t, workload{Namespace: "shop-deleted", Name: "web", Speech: service.WebSocket, Probes: soonNotReady})
 	s.lookAfter(t)
 	w.fresh(t, serviceClients, 0, s)
+	defer w.turns(t)()
 	victim, on := s.choose(t)
 	hung := time.Now()
 	s.signal(t, victim, "STOP") // Otherwise it would end at once.
@@ -156,7 +162,7 @@ func (w *world) deleted(t *testing.T) {
 // of both must get answers from other pods.
 func (w *world) unrelated(t *testing.T) {
 	w.space(t, "shop-unrelated")
-	s := w.deploy(t, workload{Namespace: "shop-unrelated", Name: "web", Pods: 5, Speech: service.WebSocket, Probes: soonNotReady, Accepting: true})
+	s := w.deploy(t, workload{Namespace: "shop-unrelated", Name: "web", Pods: 5, Speech: service.WebSocket, Probes: soonNotReady})
 	s.lookAfter(t)
 	w.fresh(t, serviceClients, 0, s)
 	text := ""
@@ -166,11 +172,13 @@ func (w *world) unrelated(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+		over := w.turns(t)
 		victim, on := s.choose(t)
 		hung := time.Now()
 		s.signal(t, victim, "STOP")
 		t.Cleanup(func() { s.signal(t, victim, "CONT") })
 		took := s.answered(t, victim, on, hung)
+		over()
 		text += fmt.Sprintf("| %s | %d | %s |\n", []string{"one pod of five", fmt.Sprintf("another one, %s later", *apartFor)}[i], len(on), seconds(took))
 	}
 	text = "| what hangs | its clients | 90 % of them have answers again after |\n|---|---|---|\n" + text

@@ -23,6 +23,15 @@ func imageValues(t *testing.T) []string {
 	return []string{"--set", "image.repository=" + (*image)[:i], "--set-string", "image.tag=" + (*image)[i+1:]}
 }
 
+// flagValues returns helm's arguments for the flags -image and -set.
+func flagValues(t *testing.T) []string {
+	t.Helper()
+	if *extraValues == "" {
+		return imageValues(t)
+	}
+	return append(imageValues(t), "--set", *extraValues)
+}
+
 // refused installs the chart with wrong values. Helm must fail with a message that says what to
 // change.
 func (w *world) refused(t *testing.T) {

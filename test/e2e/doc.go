@@ -10,6 +10,9 @@
 //   - SERVICE: an image with the program service/cmd as its entry point.
 //   - MOSQUITTO: an image with mosquitto_sub and a shell. Default: eclipse-mosquitto:2.
 //
+// TestHarm and TestPauses need the lab. Their pods run this machine's Node, Java, gunicorn, nginx and HAProxy
+// through a hostPath volume. programs/build installs these, and builds the servers.
+//
 // Flags, as in make e2e ARGS="-loss 20s":
 //
 //   - -loss: how long the network loses packets.
@@ -17,6 +20,9 @@
 //   - -apart: the time between two unrelated failures.
 //   - -outage: how long a dependency of several pods is down.
 //   - -busy: how long inference engines are slow.
+//   - -set: more values for each installation, such as endpointSlices.admission=Webhook.
+//   - -installed: use the release rollcall in rollcall-system, and leave it installed. It must have the
+//     profile that the test would install. TestReadme can't use it.
 //   - -keep: after a failure, don't uninstall anything.
 //   - -docs: update the tables in docs/contributing/benchmarks.md.
 //   - -bystander: how long to watch the healthy service at least.

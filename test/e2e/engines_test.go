@@ -66,7 +66,7 @@ func (w *world) engines(t *testing.T) {
 	manifests := []string{fmt.Sprintf(enginePresence, s.Namespace, s.Name, stalledAfter)}
 	for i := range pods {
 		clients := s.clientsPod(fmt.Sprintf("%s-%d", s.crowd(), i), engineClients, 0)
-		manifests = append(manifests, strings.Replace(clients, `-address, "`+s.Name, `-address, "`+pods[i].Status.PodIP, 1))
+		manifests = append(manifests, strings.Replace(clients, s.Name+":8080", pods[i].Status.PodIP+":8080", 1))
 	}
 	if err := w.apply(t.Context(), strings.Join(manifests, "---")); err != nil {
 		t.Fatal(err)

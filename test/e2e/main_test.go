@@ -17,6 +17,8 @@ const gate = "ROLLCALL_E2E"
 var (
 	image        = flag.String("image", "", "Rollcall's image, `repository:tag` (default: the image that the chart names)")
 	profile      = flag.String("profile", "full", "the chart's `profile` for TestServices: full or small")
+	extraValues  = flag.String("set", "", "more `values` for each installation, as for helm's --set")
+	installed    = flag.Bool("installed", false, "use the installation that exists, and don't uninstall it")
 	mosquitto    = flag.String("mosquitto", "eclipse-mosquitto:2", "`image` with mosquitto_sub and a shell")
 	serviceImage = flag.String("service", "", "`image` with the program of test/e2e/service/cmd as its entry point")
 
@@ -79,6 +81,14 @@ func pause(ctx context.Context, d time.Duration) error {
 		return ctx.Err()
 	case <-timer.C:
 		return nil
+	}
+}
+
+// wait waits for d. If the test is cancelled before that, it fails.
+func wait(t *testing.T, d time.Duration) {
+	t.Helper()
+	if err := pause(t.Context(), d); err != nil {
+		t.Fatal(err)
 	}
 }
 

@@ -13,7 +13,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/yaml"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/test/e2e/service"
@@ -42,66 +44,171 @@ func blocks(t *testing.T, page, heading, language string) []string {
 	return all
 }
 
-// TestReadme protects a Deployment of WebSocket servers with the exact commands of the README. Then
-// one of the pods hangs, and its clients must get answers from other pods. The Service must always
-// have endpoints.
+// presenceIn returns the first Presence on a page.
+func presenceIn(t *testing.T, page string) string {
+	t.Helper()
+	all := blocks(t, page, "", "yaml")
+	i := slices.IndexFunc(all, func(block string) bool { return strings.Contains(block, "kind: Presence") })
+	if i < 0 {
+		t.Fatalf("%s has no Presence", page)
+	}
+	return all[i]
+}
+
+// protectAs creates the first Presence on a page. It only changes the name, the namespace and the selector.
+func (s *served) protectAs(t *testing.T, page string) {
+	t.Helper()
+	var p unstructured.Unstructured
+	if err := yaml.Unmarshal([]byte(presenceIn(t, page)), &p); err != nil {
+		t.Fatal(err)
+	}
+	p.SetName(s.Name)
+	p.SetNamespace(s.Namespace)
+	if err := unstructured.SetNestedStringMap(p.Object, map[string]string{"app": s.Name}, "spec", "servers", "selector", "matchLabels"); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.api.Create(t.Context(), &p); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// hangHandledWithin is how soon the clients of a hung pod must have answers again, with the default settings.
+const hangHandledWithin = 7 * time.Second
+
+// TestReadme protects a running Deployment of WebSocket servers with the exact commands of the README, and another
+// one with the Presence of docs/services.md. To test the webhook, add the flag -set endpointSlices.admission=Webhook.
 func TestReadme(t *testing.T) {
 	w := givenCluster(t)
 	needService(t)
 	w.needFaults(t)
 	w.small = true
 	t.Cleanup(func() { w.spawner.Close() })
-	w.space(t, "shop")
-	s := w.deploy(t, workload{Namespace: "shop", Name: "web", Speech: service.WebSocket, Probes: soonNotReady})
-	s.await(t)
-	fewest := s.watchEndpoints(t)
+	if _, err := w.run(t.Context(), "", w.helm, "status", release, "--namespace", namespace); err == nil {
+		t.Fatalf("Rollcall is installed, but this test installs it. Run: helm uninstall %s -n %s", release, namespace)
+	}
+	var both []*served
+	for _, space := range []string{"shop", "shop-guide"} {
+		w.space(t, space)
+		both = append(both, w.deploy(t, workload{Namespace: space, Name: "web", Speech: service.WebSocket, Probes: soonNotReady}))
+	}
+	t.Cleanup(func() {
+		if !*keep || !t.Failed() {
+			w.uninstall(t)
+		}
+	})
+	text := both[0].protectThenHang(t, "The README's two commands protect", func() { w.followReadme(t) })
+	publish(t, "readme", text, text)
+	t.Run("guide", func(t *testing.T) {
+		t.Log(both[1].protectThenHang(t, "The guide's Presence protects", func() { both[1].protectAs(t, filepath.Join(w.root, "docs", "services.md")) }))
+	})
+}
 
+// followReadme runs the commands of the README. It adds the values of the flags -image and -set to helm's.
+func (w *world) followReadme(t *testing.T) {
+	t.Helper()
 	page, here := filepath.Join(w.root, "README.md"), t.TempDir()
 	if err := os.Symlink(filepath.Join(w.root, "charts"), filepath.Join(here, "charts")); err != nil {
 		t.Fatal(err)
 	}
-	presence := blocks(t, page, "Protect a Service", "yaml")
-	if len(presence) != 1 {
-		t.Fatalf("the README has %d Presences", len(presence))
-	}
-	if err := os.WriteFile(filepath.Join(here, "web.yaml"), []byte(presence[0]), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(here, "web.yaml"), []byte(presenceIn(t, page)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { w.uninstall(t) })
-	began, commands := time.Now(), 0
+	var commands []string
 	for _, heading := range []string{"Install", "Protect a Service"} {
 		for _, block := range blocks(t, page, heading, "sh") {
-			said, err := w.run(t.Context(), "", "/bin/sh", "-ec", `cd "$1" && `+block, "sh", here)
-			if err != nil {
-				t.Fatal(err)
-			}
-			commands += strings.Count(strings.ReplaceAll(block, "\\\n", ""), "\n") + 1
-			t.Logf("$ %s\n%s", block, said)
+			commands = append(commands, strings.Split(strings.ReplaceAll(block, "\\\n", ""), "\n")...)
 		}
 	}
-	if commands > 3 {
-		t.Errorf("the README needs %d commands, want at most 3", commands)
+	if len(commands) != 2 || !strings.HasPrefix(commands[0], "helm install ") {
+		t.Fatalf("the README has the commands %q, want helm install and one more", commands)
 	}
-	s.protected(t)
-	took := time.Since(began)
+	for _, word := range flagValues(t) {
+		commands[0] += " " + quoted(word)
+	}
+	for _, command := range commands {
+		said, err := w.run(t.Context(), "", "/bin/sh", "-ec", `cd "$1" && `+command, "sh", here)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Logf("$ %s\n%s", command, said)
+	}
+}
 
-	w.fresh(t, serviceClients, 0, s)
-	victim, on := s.choose(t)
-	s.signal(t, victim, "STOP")
-	t.Cleanup(func() { s.signal(t, victim, "CONT") })
-	answered := s.answered(t, victim, on, time.Now())
-	shown, err := w.run(t.Context(), "", w.kubectl, "get", "presence", "-A")
+// protectThenHang calls protect while clients use the service. No pod may restart or change, and no connection may end.
+// Then a pod hangs, and its clients must get answers from other pods. It returns the results as a text that begins
+// with subject.
+func (s *served) protectThenHang(t *testing.T, subject string, protect func()) string {
+	t.Helper()
+	s.await(t)
+	s.fresh(t, serviceClients, 0, s)
+	before, err := s.podsOf(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Logf("$ kubectl get presence -A\n%s", shown)
-	few := fewest()
-	if few == 0 {
-		t.Error("there was a moment without endpoints")
+	defer s.keepAfterFailure(t, s.Namespace)
+	fewest, began := s.watchEndpoints(t), time.Now()
+	protect()
+	s.protected(t)
+	took := time.Since(began)
+	s.calm(t, serviceClients, plainCalm)
+	s.closedOnly(t)
+
+	victim, on := s.choose(t)
+	s.signal(t, victim, "STOP")
+	defer s.signal(t, victim, "CONT")
+	answered := s.answered(t, victim, on, time.Now())
+	if answered > hangHandledWithin {
+		t.Errorf("the clients of the hung pod had answers again after %s, want at most %s", seconds(answered), hangHandledWithin)
 	}
-	text := fmt.Sprintf("The README's %d commands protect a Deployment of WebSocket servers within %s. Then a pod hung, and its %d clients had answers from other pods after %s. "+
-		"The Service always had at least %d endpoints.\n", commands, seconds(took), len(on), seconds(answered), few)
-	publish(t, "readme", text, text)
+	shown, err := s.run(t.Context(), "", s.kubectl, "get", "presences,failovers", "-A")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Logf("$ kubectl get presences,failovers -A\n%s", shown)
+	s.closedOnly(t, victim.Name, "") // A client may reconnect to the victim before kube-proxy knows, and gets no answer there.
+	s.unchanged(t, before)
+	few := fewest()
+	if few < len(before)-1 {
+		t.Errorf("the Service had only %d endpoints at some moment, want at least %d", few, len(before)-1)
+	}
+	if err := s.delete(t.Context(), s.crowd()); err != nil {
+		t.Error(err)
+	}
+	return fmt.Sprintf("%s a running Deployment of WebSocket servers within %s, without a restart. Then a pod hung, and its %d clients had answers from other pods after %s. "+
+		"The Service always had at least %d endpoints.\n", subject, seconds(took), len(on), seconds(answered), few)
+}
+
+// closedOnly checks that no connections have ended, except to the given pods.
+func (s *served) closedOnly(t *testing.T, pods ...string) {
+	t.Helper()
+	all, err := s.ask(t.Context(), s.crowd())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for pod, n := range closings(all) {
+		if !slices.Contains(pods, pod) {
+			t.Errorf("%d connections to the healthy pod %q were closed", n, pod)
+		}
+	}
+}
+
+// unchanged checks that no pod was replaced or restarted, and that none has got a label or a readiness gate.
+func (s *served) unchanged(t *testing.T, before []corev1.Pod) {
+	t.Helper()
+	describe := func(pods []corev1.Pod) (lines []string) {
+		for i := range pods {
+			p := &pods[i]
+			lines = append(lines, fmt.Sprintf("%s (%s): %d restarts, labels %v, gates %v", p.Name, p.UID, restarts(p), p.Labels, p.Spec.ReadinessGates))
+		}
+		return lines
+	}
+	now, err := s.podsOf(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, want := describe(now), describe(before); !slices.Equal(got, want) {
+		t.Errorf("the pods are\n%s\nbut were\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
+	}
 }
 
 // protected waits until Rollcall would move the clients of a pod that hangs.
@@ -139,7 +246,7 @@ func (s *served) answered(t *testing.T, victim *corev1.Pod, on []int, hung time.
 			return false, err
 		}
 		var ok bool
-		took, ok = service.AnsweredWithin(of(all, on), answeredShare, hung, time.Now())
+		took, ok = service.RecoveredWithin(of(all, on), victim.Name, answeredShare, hung, time.Now())
 		return ok, nil
 	}); err != nil {
 		t.Fatal(err)

@@ -47,7 +47,7 @@ func (w *world) nodesReady(ctx context.Context) error {
 func (w *world) podsReady(ctx context.Context) error {
 	counts := map[string]int{"controller": 2, "server": 3, "etcd": 3, "agent": 0}
 	if w.small {
-		counts = map[string]int{"server": 1, "agent": 0}
+		counts = map[string]int{"server": 3, "agent": 0}
 	}
 	for component, count := range counts {
 		pods, err := w.part(ctx, component)

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -143,9 +142,9 @@ func readyEndpoints(s *discoveryv1.EndpointSlice) int {
 	return n
 }
 
-// TestAServiceAdoptedByTheDocsKeepsItsEndpoints runs the commands of docs/services.md for older versions of
-// Kubernetes, on a running Deployment. It installs only Rollcall's CRDs, and needs the kubectl plugin.
-func TestAServiceAdoptedByTheDocsKeepsItsEndpoints(t *testing.T) {
+// TestAdopt runs `kubectl presence adopt` on a running Deployment, and applies its manifests again. The Services must
+// keep their endpoints. It installs only Rollcall's CRDs, and needs the kubectl plugin.
+func TestAdopt(t *testing.T) {
 	w := givenCluster(t)
 	needService(t)
 	if _, err := w.run(t.Context(), "", w.kubectl, "apply", "--server-side", "-f", filepath.Join(w.root, "config", "crd", "bases")); err != nil {
@@ -185,21 +184,13 @@ func TestAServiceAdoptedByTheDocsKeepsItsEndpoints(t *testing.T) {
 		t.Fatal(err)
 	}
 	fewest, fewestPods := s.watchEndpoints(t), pods.watchEndpoints(t)
-	guide := filepath.Join(w.root, "docs", "services.md")
-	if err := w.apply(t.Context(), blocks(t, guide, "1. Create a Presence", "yaml")[0]); err != nil {
-		t.Fatal(err)
-	}
-	steps := blocks(t, guide, "On older versions of Kubernetes", "sh")
-	if len(steps) != 1 || !strings.Contains(steps[0], "adopt web ") {
-		t.Fatalf("docs/services.md must have one code block with `adopt web`, but has %q", steps)
-	}
+	s.protectAs(t, filepath.Join(w.root, "docs", "services.md"))
 	for _, name := range []string{"web", "web-pods"} {
-		script := `PATH="$1:$PATH" && ` + strings.ReplaceAll(steps[0], "adopt web ", "adopt "+name+" ")
-		said, err := w.run(t.Context(), "y\n", "/bin/sh", "-ec", script, "sh", filepath.Join(w.root, "bin"))
+		said, err := w.run(t.Context(), "y\n", filepath.Join(w.root, "bin", "kubectl-presence"), "adopt", name, "-n", "shop")
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Logf("$ %s\n%s", steps[0], said)
+		t.Logf("$ kubectl presence adopt %s -n shop\n%s", name, said)
 	}
 	s.follows(t, old)
 	deploy() // Applying the old manifests again must not undo the changes.

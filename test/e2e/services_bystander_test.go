@@ -42,7 +42,7 @@ type bystander struct {
 func (w *world) bystander(t *testing.T, others func()) {
 	w.space(t, "shop-"+bystanderName)
 	b := &bystander{served: w.deploy(t, workload{
-		Namespace: "shop-" + bystanderName, Name: bystanderName, Speech: service.HTTP, Accepting: true, CPU: bystanderCPU, Probes: soonNotReady,
+		Namespace: "shop-" + bystanderName, Name: bystanderName, Speech: service.HTTP, CPU: bystanderCPU, Probes: soonNotReady,
 	})}
 	b.lookAfter(t)
 	w.fresh(t, bystanderClients, 0, b.served)

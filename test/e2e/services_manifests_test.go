@@ -3,6 +3,7 @@ package e2e
 import (
 	"bytes"
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"text/template"
 	"time"
@@ -16,7 +17,12 @@ type workload struct {
 	// Pods is the number of pods. The default is 3.
 	Pods   int
 	Speech service.Speech
-	// Accepting is true if the pods have the label rollcall.dev/accepting and the Service selects it.
+	// Program is a shell command that the pods run on their node's file system, instead of the test's own server.
+	Program string
+	// Node is the name of the node for all pods. If it is empty, they spread over all nodes.
+	Node string
+	// Accepting is true if the pods have the label rollcall.dev/accepting and the Service selects it. Without
+	// Accepting and Gated, Rollcall takes pods out of service in their EndpointSlices.
 	Accepting bool
 	// Port is the name of the port. The default is app.
 	Port string
@@ -35,6 +41,9 @@ type workload struct {
 // soonNotReady is a readiness probe with a shorter period than the default.
 const soonNotReady = "readinessProbe: {tcpSocket: {port: app}, periodSeconds: 2}"
 
+// startsListening is a probe that makes a pod ready when its program listens, and does nothing after that.
+const startsListening = "startupProbe: {tcpSocket: {port: app}, periodSeconds: 1, failureThreshold: 300}"
+
 var workloadManifest = template.Must(template.New("workload").Parse(`
 apiVersion: apps/v1
 kind: Deployment
@@ -49,13 +58,26 @@ spec:
       {{- if .Gated}}
       readinessGates: [{conditionType: rollcall.dev/accepting}]
       {{- end}}
+      {{- if .Node}}
+      nodeSelector: {kubernetes.io/hostname: {{.Node}}}
+      {{- else}}
       topologySpreadConstraints:
         - {maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: DoNotSchedule, labelSelector: {matchLabels: {app: {{.Name}}}}, matchLabelKeys: [pod-template-hash]}
+      {{- end}}
+      {{- if .Program}}
+      volumes: [{name: host, hostPath: {path: /}}]
+      {{- end}}
       containers:
         - name: server
-          image: {{.Image}}
           imagePullPolicy: IfNotPresent
+          {{- if .Program}}
+          image: busybox:stable
+          command: [chroot, /host, /bin/sh, -c, {{printf "%q" .Program}}]
+          volumeMounts: [{name: host, mountPath: /host}]
+          {{- else}}
+          image: {{.Image}}
           args: [serve, -speech, {{.Speech}}{{with .Needs}}, -needs, "{{.}}"{{end}}]
+          {{- end}}
           ports: [{name: {{or .Port "app"}}, containerPort: 8080}]
           {{- with .CPU}}
           resources: {limits: {cpu: {{.}}}}
@@ -91,19 +113,33 @@ spec:
     selector: {matchLabels: {app: {{.Name}}}}
     port: app
     probe: {{if eq .Speech "grpc"}}{grpc: {}}{{else}}{http: {path: /healthz}}{{end}}
-    failover: {mode: Automatic, clientsPerSecond: 100, sever: {mode: Paced}, divert: {{if .Gated}}ReadinessGate{{else}}Label{{end}}}
+    failover: {mode: Automatic, clientsPerSecond: 100, sever: {after: {{.SeverAfter}}}{{if .Gated}}, divert: ReadinessGate{{end}}}
 `))
+
+// fixedSeverAfter is the default of sever.after. The tests set it, because they repair hangs after some seconds.
+// Rollcall would learn from that to wait longer.
+const fixedSeverAfter = 4 * time.Second
 
 // presenceManifest returns the Presence for the workload, with typical settings.
 func (l workload) presenceManifest() (string, error) {
 	var b bytes.Buffer
-	err := servicePresence.Execute(&b, l)
+	err := servicePresence.Execute(&b, struct {
+		workload
+		SeverAfter time.Duration
+	}{l, fixedSeverAfter})
 	return b.String(), err
 }
 
 // clientsPod returns the manifest of a pod with count clients. units is the work that the server does for
 // each answer. 0 is the default.
 func (s *served) clientsPod(name string, count, units int) string {
+	return s.podWith(name, "use", "-speech", string(s.Speech), "-address", s.Name+":8080", "-count", fmt.Sprint(count), "-units", fmt.Sprint(units),
+		"-every", cmp.Or(s.Every, time.Second).String())
+}
+
+// podWith returns the manifest of a pod on the clients' node. args are for the program of test/e2e/service/cmd.
+func (s *served) podWith(name string, args ...string) string {
+	list, _ := json.Marshal(args) // Strings always marshal.
 	return fmt.Sprintf(`
 apiVersion: v1
 kind: Pod
@@ -117,6 +153,6 @@ spec:
     - name: clients
       image: %s
       imagePullPolicy: IfNotPresent
-      args: [use, -speech, %s, -address, "%s:8080", -count, "%d", -units, "%d", -every, %s]
-`, name, s.Namespace, s.node, *serviceImage, s.Speech, s.Name, count, units, cmp.Or(s.Every, time.Second))
+      args: %s
+`, name, s.Namespace, s.node, *serviceImage, list)
 }

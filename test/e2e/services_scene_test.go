@@ -26,10 +26,9 @@ type serviceScene struct {
 	victim *corev1.Pod // the pod with the fault
 	// on has the IDs of the victim's clients.
 	on []int
-	// earlier has the number of closed connections to each pod before the fault. New clients
-	// load the nodes, so Rollcall may already have moved some of them.
-	earlier map[string]int
-	line    serviceLine
+	// recovered is after how long most of these clients had answers again. It is nil until the test has seen that.
+	recovered *time.Duration
+	line      serviceLine
 }
 
 // scene runs the test of one fault with new clients. f makes the fault and repairs it. Everything must be
@@ -70,7 +69,9 @@ func (s *serviceScene) come() (over func()) {
 	s.svc.calm(s.t, serviceClients, calmBefore)
 	over = s.turns(s.t)
 	s.svc.calm(s.t, serviceClients, calmBefore)
-	s.earlier = closings(s.clients())
+	if closed := closings(s.clients()); len(closed) > 0 {
+		s.fail("connections were closed before the fault. By pod: %v", closed)
+	}
 	s.victim, s.on = s.svc.choose(s.t)
 	s.line.On = len(s.on)
 	return over
@@ -103,10 +104,17 @@ func (s *serviceScene) answered(limit time.Duration) {
 		if err != nil {
 			return false, err
 		}
-		now := time.Now()
-		_, ok := service.AnsweredWithin(of(all, s.on), answeredShare, s.began, now)
-		return ok, fmt.Errorf("less than %.0f %% of %d clients have", 100*answeredShare, len(s.on))
+		s.noteRecovery(all, time.Now())
+		return s.recovered != nil, fmt.Errorf("less than %.0f %% of %d clients have", 100*answeredShare, len(s.on))
 	})
+}
+
+// noteRecovery records when most of the victim's clients had answers again, if they have. Otherwise it keeps what an
+// earlier snapshot has shown.
+func (s *serviceScene) noteRecovery(all []service.Client, now time.Time) {
+	if took, ok := service.RecoveredWithin(of(all, s.on), s.victim.Name, answeredShare, s.began, now); ok {
+		s.recovered = &took
+	}
 }
 
 // spared records when the victim's clients had answers again, and how many connections were closed. The test
@@ -115,14 +123,13 @@ func (s *serviceScene) spared() {
 	s.t.Helper()
 	all, now := s.clients(), time.Now()
 	if s.victim != nil {
-		if took, ok := service.AnsweredWithin(of(all, s.on), answeredShare, s.began, now); ok {
-			s.line.Answered = seconds(took)
+		if s.noteRecovery(all, now); s.recovered != nil {
+			s.line.Answered = seconds(*s.recovered)
 		} else {
 			s.line.Answered = "not within " + seconds(now.Sub(s.began))
 		}
 	}
 	for pod, n := range closings(all) {
-		n -= s.earlier[pod]
 		switch {
 		case pod == "":
 			s.line.Unknown += n
@@ -133,7 +140,7 @@ func (s *serviceScene) spared() {
 		}
 	}
 	if s.line.Wrongly > 0 {
-		s.t.Errorf("%d connections to healthy pods were closed", s.line.Wrongly)
+		s.fail("%d connections to healthy pods were closed", s.line.Wrongly)
 	}
 }
 

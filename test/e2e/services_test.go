@@ -2,7 +2,9 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"sync"
 	"testing"
@@ -20,6 +22,11 @@ const (
 	serviceClients = 300
 	// faultFor is how long a fault lasts at least.
 	faultFor = 15 * time.Second
+	// slowFor is how long a fault lasts at most if the pod may keep its clients.
+	slowFor = 45 * time.Second
+	// untouchedFor is how long a pod that finishes requests must keep all its connections. Rollcall closes idle
+	// ones after three times sever.after.
+	untouchedFor = 3*fixedSeverAfter - 2*time.Second
 	// countedFor is how long a fault lasts after its Failover has ended. Then the severer reports how many
 	// connections it has closed in total.
 	countedFor = 4 * time.Second
@@ -58,14 +65,16 @@ func TestServices(t *testing.T) {
 
 // lookedAfter makes all faults in one service that Rollcall protects.
 func (w *world) lookedAfter(t *testing.T, r *servicesReport, speech service.Speech) {
-	s := w.serve(t, speech, false)
+	s := w.serve(t, speech, v1alpha1.DivertEndpointSlice)
 	for _, c := range serviceFaults {
-		s.scene(t, r, c.name, func(s *serviceScene) { s.hang(c.hang) })
+		s.scene(t, r, c.name, func(s *serviceScene) { s.hang(c) })
 	}
 	if speech == service.HTTP {
 		s.scene(t, r, "all three overloaded by load", func(s *serviceScene) { s.flood(r) })
-		gated := w.serve(t, speech, true)
-		gated.scene(t, r, "stopped, with a readiness gate", func(s *serviceScene) { s.hang(serviceFaults[0].hang) })
+		labelled := w.serve(t, speech, v1alpha1.DivertLabel)
+		labelled.scene(t, r, "stopped, with the label", func(s *serviceScene) { s.hang(serviceFaults[0]) })
+		gated := w.serve(t, speech, v1alpha1.DivertReadinessGate)
+		gated.scene(t, r, "stopped, with a readiness gate", func(s *serviceScene) { s.hang(serviceFaults[0]) })
 	}
 	if speech != service.WebSocket { // The result would be the same as for gRPC, which is a stream, too.
 		s.scene(t, r, "stopped, and Rollcall only looks on", func(s *serviceScene) { s.lookOn(serviceFaults[0].hang) })
@@ -75,18 +84,26 @@ func (w *world) lookedAfter(t *testing.T, r *servicesReport, speech service.Spee
 // hang returns a function that makes a pod hang, and one that repairs it.
 type hang func(t *testing.T, s *served, pod *corev1.Pod) (do, mend func())
 
-// serviceFaults are the ways in which a pod of a service hangs.
-var serviceFaults = []struct {
+// serviceFault is a way in which a pod of a service fails.
+type serviceFault struct {
 	name string
 	hang hang
-}{
-	{"stopped", func(t *testing.T, s *served, pod *corev1.Pod) (do, mend func()) {
+	// progresses is true if the pod finishes requests all the time.
+	progresses bool
+	// busy is true if the pod answers so late that its connections are never idle. Rollcall doesn't close those
+	// while the pod finishes requests, so the Failover need not end.
+	busy bool
+}
+
+var serviceFaults = []serviceFault{
+	{name: "stopped", hang: func(t *testing.T, s *served, pod *corev1.Pod) (do, mend func()) {
 		return func() { s.signal(t, pod, "STOP") }, func() { s.signal(t, pod, "CONT") }
 	}},
-	{"deadlocked", mode(service.Deadlocked)},
-	{"answers in 5 s", mode(service.Slow)},
-	{"accepts no more", mode(service.NotAccepting)},
-	{"has 2 % of a CPU", func(t *testing.T, s *served, pod *corev1.Pod) (do, mend func()) {
+	{name: "deadlocked", hang: mode(service.Deadlocked)},
+	// This pod finishes nothing in the first 5 s, which is longer than sever.after.
+	{name: "answers in 5 s", hang: mode(service.Slow), busy: true},
+	{name: "accepts no more", hang: mode(service.NotAccepting), progresses: true},
+	{name: "has 2 % of a CPU", progresses: true, busy: true, hang: func(t *testing.T, s *served, pod *corev1.Pod) (do, mend func()) {
 		return func() { s.work(t, pod, starvedWork); s.quota(t, pod, 20_000) }, func() { s.quota(t, pod, 0); s.work(t, pod, 1) }
 	}},
 }
@@ -121,22 +138,38 @@ func (s *served) quota(t *testing.T, pod *corev1.Pod, microseconds int) {
 	}
 }
 
-// hang makes a pod hang. Its clients must get answers from other pods, without disturbing other clients.
-func (s *serviceScene) hang(hang hang) {
-	do, mend := hang(s.t, s.svc, s.victim)
+// hang makes a pod fail. Rollcall must take it out of service, without disturbing the clients of other pods. Unless the
+// pod is busy with them, its clients must get answers from other pods.
+func (s *serviceScene) hang(c serviceFault) {
+	do, mend := c.hang(s.t, s.svc, s.victim)
 	s.begin()
 	resume := s.fault(do, mend)
 	f := s.decided()
 	s.line.Detected, s.line.Decided = s.after(f.Spec.DetectedAt), s.after(f.Status.DecidedAt)
-	s.answered(time.Minute)
+	s.await(s.victim.Name+" to be out of service", 10*time.Second, func() (bool, error) {
+		routed, err := s.svc.routed(s.t.Context())
+		return err == nil && !slices.Contains(routed, s.victim.Name), errors.Join(err, fmt.Errorf("the Service routes to %q", routed))
+	})
+	if c.progresses && time.Since(s.began) < untouchedFor {
+		s.lasts(untouchedFor)
+		if n := closings(s.clients())[s.victim.Name]; n > 0 {
+			s.fail("%d connections were closed within %s, although the pod finishes requests", n, seconds(time.Since(s.began)))
+		}
+	}
+	if !c.busy {
+		s.answered(time.Minute)
+	}
 	s.await("the Failover to end", time.Minute, func() (bool, error) {
-		var err error
-		if f, err = s.failover(); err != nil {
+		now, err := s.failover()
+		if err != nil {
 			return false, err
 		}
-		return f.Status.CompletedAt != nil, fmt.Errorf("the status of %s is %+v", f.Name, f.Status)
+		f = now
+		return f.Status.CompletedAt != nil || c.busy && time.Since(s.began) > slowFor, fmt.Errorf("the status of %s is %+v", f.Name, f.Status)
 	})
-	s.lasts(max(faultFor, f.Status.CompletedAt.Sub(s.began)+countedFor))
+	if f.Status.CompletedAt != nil {
+		s.lasts(max(faultFor, f.Status.CompletedAt.Sub(s.began)+countedFor))
+	}
 	f, err := s.failover()
 	s.must(err)
 	s.note(f)

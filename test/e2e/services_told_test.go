@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/yaml"
 
 	"github.com/rollcall-dev/rollcall/test/e2e/service"
 )
@@ -140,6 +141,7 @@ func TestServiceManifestsMatchWorkloadSettings(t *testing.T) {
 	adopted := workload{Namespace: "shop-grpc", Name: "grpc", Speech: service.GRPC, Accepting: true, Probes: soonNotReady}
 	gated := workload{Namespace: "shop-web", Name: "web", Speech: service.HTTP, Gated: true}
 	plain := workload{Namespace: "shop", Name: "web", Speech: service.HTTP, CPU: "200m", Probes: probeKinds[3].yaml}
+	program := workload{Namespace: "harm", Name: "nginx", Node: "node1", Program: `exec '/a b' -g "pid $HOSTNAME;"`, Probes: startsListening}
 	for _, c := range []struct {
 		name    string
 		l       workload
@@ -147,6 +149,7 @@ func TestServiceManifestsMatchWorkloadSettings(t *testing.T) {
 	}{
 		{"a service that uses the label", adopted, []string{`{app: grpc, rollcall.dev/accepting: "true"}`, "[serve, -speech, grpc]", "probe: {grpc: {}}", "readinessProbe: {tcpSocket"}, []string{"resources"}},
 		{"a service without the label, with a CPU limit", plain, []string{"selector: {app: web}", "resources: {limits: {cpu: 200m}}", "failureThreshold: 2", "probe: {http: {path: /healthz}}"}, []string{"accepting"}},
+		{"a program of the node", program, []string{`-c, "exec '/a b' -g \"pid $HOSTNAME;\""]`, "hostname: node1}", "sever: {after: 4s}}"}, []string{"serve,", "topologySpread", "divert"}},
 		{"a service with a readiness gate", gated, []string{"      readinessGates: [{conditionType: rollcall.dev/accepting}]", "divert: ReadinessGate}", "selector: {app: web}"}, []string{"accepting:"}},
 	} {
 		text, err := c.l.manifest("image:dev")
@@ -156,6 +159,11 @@ func TestServiceManifestsMatchWorkloadSettings(t *testing.T) {
 		presence, err := c.l.presenceManifest()
 		if err != nil {
 			t.Fatal(err)
+		}
+		for _, object := range append(strings.Split(text, "---"), presence) {
+			if _, err := yaml.YAMLToJSONStrict([]byte(object)); err != nil {
+				t.Errorf("%s: %v:\n%s", c.name, err, object)
+			}
 		}
 		text += presence
 		for _, part := range c.has {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
@@ -51,15 +52,17 @@ func (w *world) space(t *testing.T, name string) {
 	}
 }
 
-// serve creates a service in a new namespace, and its Presence. If gated is true, Rollcall takes pods out of
-// service by their readiness gate. Otherwise it uses their label.
-func (w *world) serve(t *testing.T, speech service.Speech, gated bool) *served {
+// serve creates a service in a new namespace, and its Presence. divert is how Rollcall takes its pods out of service.
+func (w *world) serve(t *testing.T, speech service.Speech, divert v1alpha1.DivertMode) *served {
 	t.Helper()
-	name := string(speech)
-	if gated {
-		name += "-gated"
+	l := workload{Name: string(speech), Speech: speech, Probes: soonNotReady}
+	switch divert {
+	case v1alpha1.DivertLabel:
+		l.Name, l.Accepting = l.Name+"-labelled", true
+	case v1alpha1.DivertReadinessGate:
+		l.Name, l.Gated = l.Name+"-gated", true
 	}
-	l := workload{Namespace: "shop-" + name, Name: name, Speech: speech, Accepting: !gated, Gated: gated, Probes: soonNotReady}
+	l.Namespace = "shop-" + l.Name
 	w.space(t, l.Namespace)
 	w.line.alsoPodsOf(l.Namespace)
 	s := w.deploy(t, l)
@@ -275,7 +278,28 @@ func (s *served) takesClients(ctx context.Context) error {
 			return fmt.Errorf("pod %s is not ready, or out of service: its label rollcall.dev/accepting is %q", pods[i].Name, label)
 		}
 	}
-	return nil
+	routed, err := s.routed(ctx)
+	if err == nil && len(routed) != len(pods) {
+		err = fmt.Errorf("the Service %s routes to %q, want %d pods", s.Name, routed, len(pods))
+	}
+	return err
+}
+
+// routed returns the names of the pods that get new connections from the Service.
+func (s *served) routed(ctx context.Context) ([]string, error) {
+	list, err := s.kube.DiscoveryV1().EndpointSlices(s.Namespace).List(ctx, metav1.ListOptions{LabelSelector: discoveryv1.LabelServiceName + "=" + s.Name})
+	if err != nil {
+		return nil, err
+	}
+	var names []string
+	for i := range list.Items {
+		for _, e := range list.Items[i].Endpoints {
+			if e.TargetRef != nil && (e.Conditions.Ready == nil || *e.Conditions.Ready) {
+				names = append(names, e.TargetRef.Name)
+			}
+		}
+	}
+	return names, nil
 }
 
 // well returns an error if the Presence reports a problem, or if a Failover is in progress.

@@ -109,7 +109,7 @@ func (w *world) image(t *testing.T) string {
 }
 
 // install installs the chart with its default values and records how long it takes. When the test
-// ends, it uninstalls the chart. Only the flag -image changes a value.
+// ends, it uninstalls the chart. Only the flags -image and -set change values.
 func (w *world) install(t *testing.T) {
 	t.Helper()
 	began := time.Now()
@@ -128,14 +128,23 @@ func (w *world) install(t *testing.T) {
 
 // installWith installs the chart and waits until everything is Ready. When the test ends, it
 // uninstalls the chart. values are arguments for helm, such as "--set", "a=b". It returns how long
-// helm took.
+// helm took. With the flag -installed, it only waits for Rollcall's pods.
 func (w *world) installWith(t *testing.T, values ...string) time.Duration {
 	t.Helper()
 	t.Cleanup(func() { w.spawner.Close() })
+	if *installed {
+		if err := poll(t.Context(), "the pods of the existing installation to be Ready", time.Minute, func() (bool, error) {
+			err := w.podsReady(t.Context())
+			return err == nil, err
+		}); err != nil {
+			t.Fatal(err)
+		}
+		return 0
+	}
 	args := []string{
 		"install", release, filepath.Join(w.root, "charts", "rollcall"), "--namespace", namespace, "--create-namespace", "--wait", "--timeout", "5m",
 	}
-	args = append(append(args, imageValues(t)...), values...)
+	args = append(append(args, values...), flagValues(t)...)
 	began := time.Now()
 	out, err := w.run(t.Context(), "", w.helm, args...)
 	if err != nil {

@@ -42,7 +42,7 @@ type world struct {
 	helm, kubectl string
 	spawner       *process.Spawner
 	// small is true if the chart's profile is small. Then the heartbeat server, the controller and etcd
-	// run in the same pod.
+	// share each of three pods.
 	small bool
 
 	// faults is nil if the tests can't break nodes in this cluster. Then noFaults says why.
