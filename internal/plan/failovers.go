@@ -74,6 +74,8 @@ const (
 //   - It isn't exempt or out of service.
 //   - No more than MaxServers are then out of service. Old failures (verdict.Verdict.Old) don't count.
 //   - The receivers have enough free capacity, after all moves that are in progress or decided before.
+//   - With Policy.Stay, the load of the other servers stays within Policy.MaxLoad. This doesn't apply to a
+//     Dead server, because its clients go to the others anyway.
 //
 // If so many servers have just become Suspect that the failures may have a common cause, clients stay for
 // a moment (verdict.Brake.Doubt).
@@ -103,13 +105,13 @@ func Failovers(now time.Time, p Policy, brake verdict.Brake, servers []Server, a
 		return d
 	}
 	d.Readmit = readmit
-	d.restart(now, p, f)
 	stuck := false
 	if len(faults) > 0 && now.Before(brake.Doubt) {
 		d.again(brake.Doubt)
 	} else {
-		stuck = d.move(p, f, faults)
+		stuck = d.move(now, p, f, faults)
 	}
+	d.restart(now, p, f)
 	d.keepShedding(p.Mode, f)
 	d.release(f, restless, stuck)
 	if p.Mode == Automatic && !p.Stay && len(d.Moves) == 0 && len(active) == 0 && len(faults) == 0 {
@@ -123,7 +125,7 @@ func Failovers(now time.Time, p Policy, brake verdict.Brake, servers []Server, a
 }
 
 // Drain plans the move for a server that a person takes out of service. It ignores the brake, the
-// verdict on the server, and MaxServers, but the receivers must have enough free capacity. If they
+// verdict on the server, MaxServers and MaxLoad, but the receivers must have enough free capacity. If they
 // don't, blocked explains it. Otherwise blocked is empty.
 func Drain(p Policy, server string, servers []Server, active []Active) (m Move, blocked string) {
 	p = p.withDefaults()
@@ -149,6 +151,7 @@ type fleet struct {
 	slow    time.Duration   // a server with this answer time is too slow to receive clients
 	servers []*Server       // sorted by name. Never changed.
 	leaving map[string]bool // the servers that a Failover takes out of service
+	needed  []*Server       // the Overloaded servers that stay in service because of Policy.MaxLoad
 	out     int             // how many servers are out of service, or soon will be
 	coming  map[string]int  // how many clients are still on their way to each server
 	active  int             // how many Failovers are in progress
@@ -256,9 +259,9 @@ func (f *fleet) serving() bool {
 
 // move plans a move for each failed server, as far as the limits allow. stuck is true if the clients of a
 // failed server can't move, and one more server in service could help.
-func (d *Decision) move(p Policy, f *fleet, faults []*Server) (stuck bool) {
+func (d *Decision) move(now time.Time, p Policy, f *fleet, faults []*Server) (stuck bool) {
 	allowed := max(1, p.MaxServers(len(f.servers)))
-	r := f.receivers()
+	r, load := f.receivers(), f.forecastLoad(now, p.Mode)
 	for _, s := range faults {
 		if f.out >= allowed {
 			stuck = true
@@ -274,6 +277,15 @@ func (d *Decision) move(p Policy, f *fleet, faults []*Server) (stuck bool) {
 			}
 			d.block("%s keeps its clients: %s", s.Name, blocked)
 			continue
+		}
+		if p.Stay && s.Verdict.State == verdict.Overloaded {
+			if why := load.exceeds(p.MaxLoad); why != "" {
+				stuck, d.NoHeadroom, f.needed = true, true, append(f.needed, s)
+				d.block("%s stays in service: %s", s.Name, why)
+				d.again(load.changes)
+				continue
+			}
+			load.incoming++
 		}
 		f.out++
 		d.Moves = append(d.Moves, Move{
@@ -291,9 +303,10 @@ func (d *Decision) move(p Policy, f *fleet, faults []*Server) (stuck bool) {
 }
 
 // restart chooses a server whose process should be restarted. The server is out of service, so its clients
-// have moved. After Policy.RestartAfter it is still Overloaded, or its process runs but doesn't listen any
-// more. If a process has ended, Kubernetes restarts it. Only one server restarts at a time, so restart
-// chooses none while another one is being replaced.
+// have moved, or the other servers can't carry its load, so only a restart helps its clients. After
+// Policy.RestartAfter it is still Overloaded, or its process runs but doesn't listen any more. If a process
+// has ended, Kubernetes restarts it. Only one server restarts at a time, so restart chooses none while
+// another one is being replaced.
 func (d *Decision) restart(now time.Time, p Policy, f *fleet) {
 	if p.Mode != Automatic || p.RestartAfter <= 0 || slices.ContainsFunc(f.servers, func(s *Server) bool { return s.Replacing }) {
 		return
@@ -301,7 +314,7 @@ func (d *Decision) restart(now time.Time, p Policy, f *fleet) {
 	var first time.Time
 	for _, s := range f.servers {
 		hangs := s.Verdict.State == verdict.Overloaded || s.Verdict.State == verdict.Dead && s.Verdict.Reason == verdict.ReasonRefused && s.Runs
-		if !s.Out || s.Exempt || s.Drained || f.leaving[s.Name] || !hangs || !s.Verdict.Proven {
+		if !s.Out && !slices.Contains(f.needed, s) || s.Exempt || s.Drained || f.leaving[s.Name] || !hangs || !s.Verdict.Proven {
 			continue
 		}
 		if at := s.Verdict.Since.Add(p.RestartAfter); now.Before(at) {

@@ -7,6 +7,8 @@
 //
 //   - Clients leave a server that is Overloaded or Dead, if the receivers have enough free capacity.
 //     Otherwise they stay, and an overloaded server refuses new clients for a while.
+//   - An Overloaded server that can't refuse clients (Policy.Stay) stays in service if the other servers
+//     would otherwise be busier than Policy.MaxLoad.
 //   - While clients move, Adjust adapts the pace to the receivers. The move pauses while failover is
 //     stopped and while a receiver is slow. A move that only evens the load also pauses while clients
 //     leave a failed server.
@@ -54,8 +56,11 @@ type Policy struct {
 	Stay bool
 	// Spread has the settings for closing surplus connections if Stay is true.
 	Spread Spread
-	// RestartAfter is how long a server that is out of service must have been Overloaded until its
-	// process is restarted. Zero: never.
+	// MaxLoad is the highest Server.Load, in percent, that the other servers may reach if an Overloaded
+	// server goes out of service. It only applies if Stay is true. Zero: DefaultMaxLoad.
+	MaxLoad int
+	// RestartAfter is how long a server must have been Overloaded until its process is restarted. The
+	// server must be out of service, or stay in service because of MaxLoad. Zero: never.
 	RestartAfter time.Duration
 	// Memory is the Memory of the last Decision.
 	Memory Memory
@@ -88,6 +93,9 @@ func (p Policy) withDefaults() Policy {
 	if p.AnswerTime <= 0 {
 		p.AnswerTime = verdict.DefaultAnswerTime
 	}
+	if p.MaxLoad <= 0 {
+		p.MaxLoad = DefaultMaxLoad
+	}
 	if p.MaxServers == nil {
 		p.MaxServers = func(total int) int { return total / 10 }
 	}
@@ -101,6 +109,7 @@ type Server struct {
 	Address     string // where clients reach it. Empty: not known, so it can't receive clients.
 	Sessions    int    // how many clients it has
 	Capacity    int    // how many clients it can have. Zero: not known.
+	Load        int    // how busy it is, in percent. Zero: low, or not known.
 	Verdict     verdict.Verdict
 	// Exempt is true if the server is starting, terminating, or exempt by annotation. No clients move
 	// from or to it.
@@ -179,12 +188,13 @@ type Decision struct {
 	Moves []Move
 	// Readmit are the servers to put back in service.
 	Readmit []string
-	// Restart is the server whose process should be restarted. It is out of service. Empty: none.
+	// Restart is the server whose process should be restarted. It is out of service, or stays in service
+	// because of Policy.MaxLoad. Empty: none.
 	Restart string
 	// Blocked explains what isn't done now, and why. Empty: everything is done.
 	Blocked string
 	// NoHeadroom is true if clients of a failed server stay there, because the receivers don't have
-	// enough free capacity.
+	// enough free capacity, or would be busier than Policy.MaxLoad.
 	NoHeadroom bool
 	// Shed are the servers that should refuse new clients now. All others should accept them.
 	Shed []Shed

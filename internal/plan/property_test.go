@@ -105,6 +105,45 @@ func TestDecisionsUnderRandomLoad(t *testing.T) {
 	})
 }
 
+// TestLoadOnlyKeepsOverloadedServersOfServices compares each decision with the one for idle servers.
+func TestLoadOnlyKeepsOverloadedServersOfServices(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		p := plan.Policy{
+			Mode: plan.Automatic, Stay: !rarely(t, "heartbeats"), MaxLoad: rapid.IntRange(10, 200).Draw(t, "maxLoad"),
+			MaxServers: func(n int) int { return n },
+		}
+		idle := drawFleet(t)
+		for i := range idle {
+			idle[i].Verdict, idle[i].Capacity = drawVerdict(t, epoch), 0
+			idle[i].Verdict.Since = epoch
+		}
+		fleet, working, total := slices.Clone(idle), 0.0, 0.0
+		for i := range fleet {
+			s := &fleet[i]
+			if s.Load = rapid.IntRange(0, 100).Draw(t, "load"); !s.Verdict.State.Bad() && s.Address != "" {
+				working, total = working+1, total+float64(s.Load)
+			}
+		}
+		d, without := plan.Failovers(epoch, p, verdict.Brake{}, fleet, nil), plan.Failovers(epoch, p, verdict.Brake{}, idle, nil)
+		if dd := cmp.Diff(without, d); dd != "" && !p.Stay {
+			t.Fatalf("the load of heartbeat servers matters:\n%s", dd)
+		}
+		if dd := cmp.Diff(without.Shed, d.Shed); dd != "" {
+			t.Fatalf("a server refuses new clients because of the load:\n%s", dd)
+		}
+		for _, m := range without.Moves {
+			moves := slices.ContainsFunc(d.Moves, func(o plan.Move) bool { return o.Server == m.Server })
+			if !moves && (m.Reason != plan.Overloaded || !d.NoHeadroom) {
+				t.Fatalf("%s is %s and stays in service: %+v", m.Server, m.Reason, d)
+			}
+			after := total / working * (working + float64(len(d.Moves))) / working
+			if moves && p.Stay && m.Reason == plan.Overloaded && after > float64(p.MaxLoad+1) {
+				t.Fatalf("the load rises to %v %%, want at most %d %%: %+v", after, p.MaxLoad, d)
+			}
+		}
+	})
+}
+
 func find(fleet []plan.Server, name string) *plan.Server {
 	i := slices.IndexFunc(fleet, func(s plan.Server) bool { return s.Name == name })
 	return &fleet[i]

@@ -17,10 +17,10 @@ import (
 
 // TestScenarios replays testdata/*.txt. These lines are possible:
 //
-//	policy    mode=MODE maxServers=N rate=N answer=D stay restart=D
+//	policy    mode=MODE maxServers=N rate=N answer=D stay restart=D maxLoad=N
 //	          spread=MODE spreadRate=N barred=REASON busy=REASON
 //	frozen REASON | thawed | doubt D
-//	server S  state=STATE unproven old suppressed=D sessions=N capacity=N queueDelay=D answer=D
+//	server S  state=STATE unproven old suppressed=D sessions=N capacity=N load=N queueDelay=D answer=D
 //	          noAddress exempt astray out drained returned advised shedding newest replacing deaf
 //	                                                    (KEY=false resets it)
 //	active F  server=S reason=REASON pending=N targets=S:WEIGHT,… rate=N waits  | done
@@ -192,6 +192,8 @@ func (b *bench) policyArg(a scenario.Arg) (err error) {
 		b.policy.MaxServers = func(int) int { return n }
 	case "restart":
 		b.policy.RestartAfter, err = time.ParseDuration(a.Value)
+	case "maxLoad":
+		b.policy.MaxLoad, err = strconv.Atoi(a.Value)
 	case "stay":
 		b.policy.Stay = a.Value == "true"
 	case "spread":
@@ -236,6 +238,8 @@ func serverArg(now time.Time, s *plan.Server, a scenario.Arg) (err error) {
 		s.Sessions, err = strconv.Atoi(a.Value)
 	case "capacity":
 		s.Capacity, err = strconv.Atoi(a.Value)
+	case "load":
+		s.Load, err = strconv.Atoi(a.Value)
 	case "queueDelay":
 		s.QueueDelay, err = time.ParseDuration(a.Value)
 	case "answer":

@@ -1,0 +1,64 @@
+package plan
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/timing"
+	"github.com/rollcall-dev/rollcall/internal/verdict"
+)
+
+const (
+	// DefaultMaxLoad is the default of Policy.MaxLoad, in percent.
+	DefaultMaxLoad = 90
+	// loadLag is how long it takes until Server.Load includes the work that comes from a failed server.
+	loadLag = 30 * time.Second
+)
+
+// loadForecast tells how busy the working servers will be if failed ones go out of service. The load of
+// a failed server can't be measured. The forecast assumes that it is the mean of the working servers,
+// and that the Service divides it evenly among them.
+type loadForecast struct {
+	working int // how many servers are in service and haven't failed
+	total   int // the sum of their loads
+	// incoming is how many failed servers pass on work that total doesn't include yet.
+	incoming int
+	// changes is when incoming next falls. Zero: never.
+	changes time.Time
+}
+
+// forecastLoad returns the forecast before any Overloaded server of this decision goes out of service.
+func (f *fleet) forecastLoad(now time.Time, m Mode) loadForecast {
+	var l loadForecast
+	for _, s := range f.servers {
+		switch v := &s.Verdict; {
+		case !v.State.Bad():
+			if !s.Out && !s.Replacing && s.Address != "" {
+				l.working++
+				l.total += s.Load
+			}
+		case s.Out || v.State == verdict.Dead:
+			if measured := v.Since.Add(loadLag); now.Before(measured) {
+				l.incoming++
+				l.changes = timing.Earliest(l.changes, measured)
+			}
+		case f.leaving[s.Name] || m == Advise && s.Advised:
+			l.incoming++
+		}
+	}
+	return l
+}
+
+// exceeds explains why the working servers can't take the work of one more server. It returns "" if they
+// can.
+func (l loadForecast) exceeds(maxLoad int) string {
+	if l.working == 0 {
+		return ""
+	}
+	after := l.total * (l.working + l.incoming + 1) / (l.working * l.working)
+	if after <= maxLoad {
+		return ""
+	}
+	return fmt.Sprintf("the load of the other servers is %d %% and would rise to %d %%, above the limit of %d %%. "+
+		"Add pods, or raise servers.failover.maxLoad", l.total/l.working, after, maxLoad)
+}
