@@ -1,7 +1,8 @@
 // Package sampler reads what the kernel of this node knows about the servers on it, except
 // heartbeat servers. It counts their connections, and finds out whether the servers accept and read
 // them (internal/kernel). For that it enters the network namespaces of their pods. From the pods'
-// cgroups it learns what keeps them from running, such as a CPU limit (internal/cgroup).
+// cgroups it learns what keeps them from running, such as a CPU limit, and how much of that limit
+// they use (internal/cgroup).
 //
 // It reports changes to the heartbeat servers, as agents do, under the name that
 // wire.KernelObserver returns. It changes nothing in any pod. It runs in the process of the

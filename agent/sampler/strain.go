@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/cgroup"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 // leastWindow is the shortest time over which the sampler judges cgroups. Pauses of a second are
@@ -13,6 +14,7 @@ const leastWindow = time.Second
 // cgroups reads the cgroups of one pod.
 type cgroups interface {
 	Look(now time.Time, over time.Duration) (cgroup.Strain, error)
+	Load() int
 	Close()
 }
 
@@ -22,6 +24,7 @@ type strained struct {
 	openAt time.Time // when to try to open them again
 	failed bool      // the last attempt failed, and this was logged
 	now    cgroup.Strain
+	load   int // for wire.Observation.Load
 }
 
 // strain reads the cgroups. It returns when to do so again, or never if they can't be read now.
@@ -49,6 +52,7 @@ func (w *watch) strain(now time.Time) time.Duration {
 		s.leave()
 		return never
 	}
+	s.load = wire.SteadyLoad(s.load, s.pod.Load())
 	if s.now.Rising {
 		return uneasy
 	}
@@ -60,5 +64,5 @@ func (s *strained) leave() {
 	if s.pod != nil {
 		s.pod.Close()
 	}
-	s.pod, s.now = nil, cgroup.Strain{}
+	s.pod, s.now, s.load = nil, cgroup.Strain{}, 0
 }

@@ -16,6 +16,7 @@ import (
 // playedCgroups return what the test sets.
 type playedCgroups struct {
 	says   cgroup.Strain
+	load   int
 	fails  error
 	over   time.Duration // of the last call
 	looks  int
@@ -27,6 +28,8 @@ func (p *playedCgroups) Look(_ time.Time, over time.Duration) (cgroup.Strain, er
 	p.looks++
 	return p.says, p.fails
 }
+
+func (p *playedCgroups) Load() int { return p.load }
 
 func (p *playedCgroups) Close() { p.closed++ }
 
@@ -89,6 +92,26 @@ func TestCPUThrottlingIsReported(t *testing.T) {
 	w.look(t.Context(), now.Add(enterAgain))
 	if o := last(); *opened != 2 || o.Strain.Kind != "throttled" {
 		t.Errorf("the cgroup was opened %d times, and the report is %+v; want twice, and throttled", *opened, o)
+	}
+}
+
+func TestOnlyClearChangesOfCPULoadAreReported(t *testing.T) {
+	c := &playedCgroups{}
+	w, told, _ := newStrainedWatch(&played{queue: sockets.Queue{Limit: 8}}, c)
+	now := time.Unix(1, 0)
+	look := func() int {
+		now = now.Add(w.look(t.Context(), now))
+		return (*told)[len(*told)-1].Load
+	}
+	for _, tt := range []struct{ used, want int }{{5, 0}, {29, 0}, {30, 30}, {21, 30}, {60, 60}, {69, 60}, {51, 60}, {19, 0}, {80, 80}} {
+		c.load = tt.used
+		if got := look(); got != tt.want {
+			t.Errorf("the pod uses %d %%: got a load of %d %%, want %d %%", tt.used, got, tt.want)
+		}
+	}
+	c.fails = errors.New("no such device")
+	if got := look(); got != 0 {
+		t.Errorf("after the cgroup disappeared: got a load of %d %%, want none", got)
 	}
 }
 

@@ -152,7 +152,7 @@ func (w *watch) look(ctx context.Context, now time.Time) time.Duration {
 	if wait := w.socketsAt.Sub(now); soon == never || wait < calm/4 {
 		w.socketsAt = now.Add(w.sockets(ctx, now))
 	}
-	if w.said.Band != "" && w.said.Strain.Kind != string(w.strained.now.Kind) {
+	if w.said.Band != "" && (w.said.Strain.Kind != string(w.strained.now.Kind) || w.said.Load != w.strained.load) {
 		w.say(w.said, now)
 	}
 	return min(soon, w.socketsAt.Sub(now))
@@ -371,7 +371,7 @@ func (w *watch) observation(band wire.Band, detail string) wire.Observation {
 
 // say reports an observation, and logs changes.
 func (w *watch) say(o wire.Observation, now time.Time) {
-	o.Strain = wire.Strain{}
+	o.Strain, o.Load = wire.Strain{}, w.strained.load
 	if s := w.strained.now; s.Kind != "" {
 		o.Strain = wire.Strain{Kind: string(s.Kind), Detail: s.String()}
 	}

@@ -2,7 +2,7 @@
 // limit, a lack of processors, or a lack of memory. It reads cgroups of version 1 and 2. It doesn't
 // judge whether this is a problem: a batch job may be throttled all the time.
 //
-// The result is how long the pod was kept from running, and not how busy it is:
+// A Strain is how long the pod was kept from running, and not how busy it is:
 //
 //   - CPU limit (cpu.stat): the throttled time, as a share of the time that has passed, or of the
 //     time that the pod wanted to run. The smaller share counts, because the kernel adds up the
@@ -14,6 +14,8 @@
 //
 // The number of times that the pod hit its memory limit isn't used. It also grows for pods that
 // just read many files.
+//
+// Pod.Load tells how busy the pod is, if it has a CPU limit.
 package cgroup
 
 import (
@@ -44,6 +46,7 @@ type group struct {
 	dir   string
 	files []file
 	meter Meter
+	usage usageMeter
 }
 
 // file is an open file and the function that reads its content.
@@ -110,6 +113,7 @@ func (p *Pod) Look(now time.Time, over time.Duration) (Strain, error) {
 		if err != nil {
 			return Strain{}, err
 		}
+		g.usage.add(now, c)
 		s := g.meter.See(now, c, over, p.said)
 		rising = rising || s.Rising
 		if s.Kind != "" && (worst.Kind == "" || s.Share > worst.Share) {
@@ -119,6 +123,16 @@ func (p *Pod) Look(now time.Time, over time.Duration) (Strain, error) {
 	worst.Rising = rising
 	p.said = worst.Kind
 	return worst, nil
+}
+
+// Load returns how much of its CPU limit the pod or one of its containers used in the 30 s before the
+// last Look, in percent. The highest value counts. It is zero without a limit, and for the first 10 s.
+func (p *Pod) Load() int {
+	load := 0
+	for _, g := range p.groups {
+		load = max(load, g.usage.percent)
+	}
+	return load
 }
 
 func (p *Pod) read(g *group) (Counters, error) {

@@ -38,7 +38,7 @@ func TestCgroupsOfPodsAreFound(t *testing.T) {
 			for _, g := range p.groups {
 				files += len(g.files)
 			}
-			if want := map[bool]int{false: 6, true: 4}[l.v1]; files != want {
+			if want := 8; files != want {
 				t.Errorf("%d files are open, want %d", files, want)
 			}
 		})
@@ -68,7 +68,7 @@ func TestErrorExplainsMissingCgroup(t *testing.T) {
 	if _, err := Open(away{n, ".pressure"}, uid, []string{web}); err != nil {
 		t.Errorf("where pressure is switched off: %v", err)
 	}
-	if _, err := Open(away{away{n, ".pressure"}, ".stat"}, uid, nil); !errors.Is(err, ErrNone) {
+	if _, err := Open(away{away{away{n, ".pressure"}, ".stat"}, ".max"}, uid, nil); !errors.Is(err, ErrNone) {
 		t.Errorf("where nothing is there: %v", err)
 	}
 	if err := Mounted(fstest.MapFS{}); !errors.Is(err, ErrNone) {

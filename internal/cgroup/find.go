@@ -23,8 +23,11 @@ type wanted struct {
 // These are the files of version 2 and 1. In version 1, each controller has a hierarchy of its own.
 // Linux distributions mount them under these names, or link to them.
 var (
-	second = []wanted{{".", "cpu.stat", readStat}, {".", "cpu.pressure", readProcessors}, {".", "memory.pressure", readMemory}}
-	first  = []wanted{{"cpu", "cpu.stat", readStat}, {"cpuacct", "cpuacct.usage", readUsage}}
+	second = []wanted{{".", "cpu.stat", readStat}, {".", "cpu.max", readMax}, {".", "cpu.pressure", readProcessors}, {".", "memory.pressure", readMemory}}
+	first  = []wanted{
+		{"cpu", "cpu.stat", readStat}, {"cpuacct", "cpuacct.usage", readUsage},
+		{"cpu", "cpu.cfs_quota_us", readQuota}, {"cpu", "cpu.cfs_period_us", readPeriod},
+	}
 )
 
 // Mounted returns an error if fsys contains no cgroups.

@@ -1,10 +1,12 @@
 package cgroup
 
 import (
+	"cmp"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -74,13 +76,20 @@ func (n node) overwrite(name, text string) {
 
 // set writes the counters of a cgroup.
 func (n node) set(dir string, c Counters) {
+	quota := ""
+	if c.Quota > 0 {
+		quota = strconv.FormatInt(c.Quota.Microseconds(), 10)
+	}
 	if n.v1 {
+		n.overwrite("cpu/"+dir+"/cpu.cfs_quota_us", cmp.Or(quota, "-1")+"\n")
+		n.overwrite("cpu/"+dir+"/cpu.cfs_period_us", "100000\n")
 		n.overwrite("cpu/"+dir+"/cpu.stat", fmt.Sprintf("nr_periods 812\nnr_throttled 340\nthrottled_time %d\nnr_bursts 0\nburst_time 0\n", c.Throttled.Nanoseconds()))
 		n.overwrite("cpuacct/"+dir+"/cpuacct.usage", fmt.Sprintf("%d\n", c.Used.Nanoseconds()))
 		return
 	}
 	n.overwrite(dir+"/cpu.stat", fmt.Sprintf("usage_usec %d\nuser_usec 1\nsystem_usec 2\ncore_sched.force_idle_usec 0\nnr_periods 812\nnr_throttled 340\nthrottled_usec %d\nnr_bursts 0\nburst_usec 0\n",
 		c.Used.Microseconds(), c.Throttled.Microseconds()))
+	n.overwrite(dir+"/cpu.max", cmp.Or(quota, "max")+" 100000\n")
 	n.overwrite(dir+"/cpu.pressure", pressure(c.Processors))
 	n.overwrite(dir+"/memory.pressure", pressure(c.Memory))
 }

@@ -57,12 +57,14 @@ func (s Strain) String() string {
 	return "not kept from running"
 }
 
-// Counters are the values of one cgroup. They only grow. Unknown values are zero.
+// Counters are the values of one cgroup. Except for the limit, they only grow. Unknown values are zero.
 type Counters struct {
 	// Used and Throttled are summed over all processors.
 	Used, Throttled time.Duration
 	// Processors and Memory are the time in which no process ran because of a lack of either.
 	Processors, Memory time.Duration
+	// Quota is the CPU limit: how much processor time the cgroup may use in each Period.
+	Quota, Period time.Duration
 }
 
 type shares [3]float64 // of the time, in the order of Kinds

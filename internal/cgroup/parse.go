@@ -35,6 +35,19 @@ func readUsage(c *Counters, b []byte) {
 	set(&c.Used, line, time.Nanosecond)
 }
 
+// readMax reads cpu.max of version 2. Without a limit, the quota is "max".
+func readMax(c *Counters, b []byte) {
+	quota, period, _ := bytes.Cut(b, space)
+	readQuota(c, quota)
+	readPeriod(c, period)
+}
+
+// readQuota reads cpu.cfs_quota_us of version 1. Without a limit, it is -1.
+func readQuota(c *Counters, b []byte) { set(&c.Quota, bytes.TrimSpace(b), time.Microsecond) }
+
+// readPeriod reads cpu.cfs_period_us of version 1.
+func readPeriod(c *Counters, b []byte) { set(&c.Period, bytes.TrimSpace(b), time.Microsecond) }
+
 func readProcessors(c *Counters, b []byte) { readPressure(&c.Processors, b) }
 func readMemory(c *Counters, b []byte)     { readPressure(&c.Memory, b) }
 

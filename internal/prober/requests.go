@@ -3,6 +3,7 @@ package prober
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"net"
 	"slices"
 	"time"
@@ -26,6 +27,9 @@ const (
 	// hangups is how many connections in a row the server must end without an answer before
 	// the probe takes that for a refusal.
 	hangups = 2
+	// maxJitter is the longest random delay of a question on a new connection. Without it, the probe
+	// could always come at the same moment of a regular load, and see the server always busy or never.
+	maxJitter = 200 * time.Millisecond
 )
 
 // ServiceEvery returns the time in which each observer asks two questions. The more observers
@@ -50,9 +54,11 @@ type requests struct {
 	fresh    []*line // connections for one question, oldest first: one, or two after forgo
 	keepAt   time.Time
 	freshAt  time.Time     // when to ask on a new connection
+	jitter   time.Duration // the random part of freshAt
 	overdue  bool          // freshAt has passed while a question was unanswered
 	patience time.Duration // how long to wait before asking beside an unanswered question
 	hungUp   int           // connections in a row that the server ended without an answer
+	load     probe.LoadMeter
 }
 
 // line is one connection. A goroutine connects it and asks on it: see speak.
@@ -111,9 +117,8 @@ func (r *requests) ask(ctx context.Context, now time.Time) bool {
 		}
 	}
 	if !now.Before(r.freshAt) {
-		if asking, r.freshAt = true, next(r.freshAt, now, r.interval()); r.cfg.Turn != nil {
-			r.freshAt = r.cfg.Turn(now)
-		}
+		asking = true
+		r.schedule(now)
 		if r.overdue = !r.mayAsk(now); !r.overdue {
 			r.fresh = append(r.fresh, r.dial(ctx, now))
 		}
@@ -125,6 +130,17 @@ func (r *requests) ask(ctx context.Context, now time.Time) bool {
 		}
 	}
 	return asking
+}
+
+// schedule sets when to ask on the next new connection.
+func (r *requests) schedule(now time.Time) {
+	if r.cfg.Turn != nil {
+		r.freshAt = r.cfg.Turn(now)
+		return
+	}
+	tick := next(r.freshAt.Add(-r.jitter), now, r.interval())
+	r.jitter = rand.N(maxJitter)
+	r.freshAt = tick.Add(r.jitter)
 }
 
 // mayAsk reports whether the probe may open another connection beside those that wait.
@@ -255,6 +271,7 @@ func (r *requests) answered(l *line, err error, at, now time.Time) {
 	case err == nil:
 		if took, ok := r.evidence.Answered(l.id, probe.Request, 0, r.cfg.Limits.AnswerTime, at); ok {
 			r.cfg.Metrics.answers.Observe(took.Seconds())
+			r.measure(l, took, at)
 		}
 	case isWrong:
 		r.evidence.Wrong(l.id, probe.Request, wrong.Got, at)
@@ -277,7 +294,7 @@ func (r *requests) answered(l *line, err error, at, now time.Time) {
 	}
 	r.patience = r.forgo()
 	if r.overdue && len(r.fresh) == 0 && r.cfg.Turn == nil {
-		r.overdue, r.freshAt = false, now
+		r.overdue, r.freshAt, r.jitter = false, now, 0
 	}
 	if !heard || l == r.kept {
 		return
@@ -291,6 +308,16 @@ func (r *requests) answered(l *line, err error, at, now time.Time) {
 	if k := r.kept; k != nil && k.busy && k.asked.Before(l.asked) && now.Sub(k.asked) >= r.forgo() {
 		r.drop(k, now)
 	}
+}
+
+// measure updates the server's load with a good answer. Only like questions can be compared, so those
+// on the connection that stays open don't count. Neither do pages of metrics, whose time varies.
+func (r *requests) measure(l *line, took time.Duration, at time.Time) {
+	if l == r.kept || r.cfg.Turn != nil || l.began.Before(r.cfg.Stall.Last()) {
+		return
+	}
+	r.load.Add(at, l.asked.Sub(l.began), took)
+	r.seen.Load = r.load.Load()
 }
 
 // ended handles the end of a connection with an unanswered question. If the server was silent

@@ -388,7 +388,7 @@ func TestLostRequestIsDroppedAfterLaterAnswers(t *testing.T) {
 		{"once others have been answered for long", forgo, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p := &requests{Prober: &Prober{cfg: Config{Limits: limits, Metrics: metrics}, evidence: probe.NewEvidence(begun)}}
+			p := &requests{Prober: &Prober{cfg: Config{Limits: limits, Stall: &stall.Watch{}, Metrics: metrics}, evidence: probe.NewEvidence(begun)}}
 			ask := func(id int, now time.Time) *line {
 				l := &line{id: id, began: now, stop: func() {}, ask: make(chan struct{}, 1)}
 				p.evidence.Dialed(id, now, now, probe.DialConnected, probe.Kernel{})

@@ -140,7 +140,7 @@ func (b *Board) Take(r *wire.Report) (about map[string]bool, ok bool) {
 // can tell what other limits would have done. A new reason matters where people read it.
 func differ(a, b wire.Observation, limit time.Duration) bool {
 	l := limit.Microseconds()
-	return a.Band != b.Band || a.Address != b.Address || a.Incarnation != b.Incarnation || a.Strain.Kind != b.Strain.Kind || a.Progress != b.Progress ||
+	return a.Band != b.Band || a.Address != b.Address || a.Incarnation != b.Incarnation || a.Strain.Kind != b.Strain.Kind || a.Progress != b.Progress || a.Load != b.Load ||
 		(b.Band == wire.BandBlind || b.Band == wire.BandUnasked) && a.Detail != b.Detail ||
 		(wire.ErrorOf(a.Band, a.Detail) == "") != (wire.ErrorOf(b.Band, b.Detail) == "") ||
 		(a.Connections == nil) != (b.Connections == nil) || a.Connections != nil && *a.Connections != *b.Connections ||

@@ -124,6 +124,21 @@ func TestBoardReportsConnectionsOrWhyTheyAreUnknown(t *testing.T) {
 	}
 }
 
+func TestBoardReportsChangesOfLoad(t *testing.T) {
+	b := NewBoard()
+	var told []int
+	for _, load := range []int{0, 0, 60, 60, 0} {
+		b.Observe("s", time.Second, wire.Observation{Band: wire.BandOK, Load: load})
+		var r wire.Report
+		if _, ok := b.Take(&r); ok {
+			told = append(told, r.Observations["s"].Load)
+		}
+	}
+	if want := []int{0, 60, 0}; !slices.Equal(told, want) {
+		t.Errorf("got loads %v, want %v", told, want)
+	}
+}
+
 func TestBoardReportsStartAndEndOfStrain(t *testing.T) {
 	b := NewBoard()
 	var told []string

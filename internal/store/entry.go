@@ -21,6 +21,7 @@ type entry struct {
 	unwell               bool // the observer itself has problems, so its report doesn't count
 	answer, queueDelay   int64
 	connections          int // -1: unknown
+	load                 int
 	strain               string
 	progress             wire.Progress
 }
@@ -77,7 +78,7 @@ func (o Observation) entry() entry {
 	return entry{
 		boot: o.Boot, seq: o.Seq, state: string(o.Band), since: o.Since, node: o.Node, zone: o.Zone,
 		address: o.Address, incarnation: o.Incarnation, unwell: o.Health > 0,
-		answer: o.Answer, queueDelay: o.QueueDelay, connections: connections, strain: o.Strain.Kind, progress: o.Progress,
+		answer: o.Answer, queueDelay: o.QueueDelay, connections: connections, load: o.Load, strain: o.Strain.Kind, progress: o.Progress,
 	}
 }
 

@@ -194,6 +194,7 @@ func TestOnlyRelevantChangesOfReportAreWritten(t *testing.T) {
 		{"the band", func(_ *wire.Report, o *wire.Observation) { o.Band = wire.BandSlow }, true},
 		{"the start of the band", func(_ *wire.Report, o *wire.Observation) { o.Since = time.Unix(5, 0) }, true},
 		{"the number of connections", func(_ *wire.Report, o *wire.Observation) { o.Connections = new(int) }, true},
+		{"the load", func(_ *wire.Report, o *wire.Observation) { o.Load = 60 }, true},
 		{"the kind of strain", func(_ *wire.Report, o *wire.Observation) { o.Strain.Kind = "throttled" }, true},
 		{"the details of the strain", func(_ *wire.Report, o *wire.Observation) { o.Strain.Detail = "throttled 90 %" }, false},
 		{"the incarnation", func(_ *wire.Report, o *wire.Observation) { o.Incarnation = "2" }, true},

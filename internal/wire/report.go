@@ -44,6 +44,10 @@ type Observation struct {
 	QueueDelay int64 `json:"queueDelay,omitempty"`
 	// Connections is the number of the server's clients, counted by its kernel. nil: unknown.
 	Connections *int `json:"connections,omitempty"`
+	// Load is how busy the server is, in percent: see SteadyLoad. A KernelObserver reports how much of
+	// its CPU limit the pod uses, and other observers how many probes had to wait. It is never set for
+	// heartbeat servers. 0: low, or unknown.
+	Load int `json:"load,omitempty"`
 	// Strain is what the server's processes wait for. Only a KernelObserver reports it. Zero:
 	// nothing, or unknown.
 	Strain Strain `json:"strain,omitzero"`

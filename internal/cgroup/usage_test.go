@@ -1,0 +1,72 @@
+package cgroup
+
+import (
+	"fmt"
+	"os"
+	"testing"
+	"time"
+)
+
+func TestLoadIsTheUsedShareOfTheCPULimit(t *testing.T) {
+	const ms = time.Millisecond
+	for _, v1 := range []bool{false, true} {
+		pod := "kubepods/pod" + uid
+		n, dir := newNode(v1, pod, "%s"), t.TempDir()
+		n.onDisk(t, dir)
+		p, err := Open(os.DirFS(dir), uid, []string{web})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer p.Close()
+		now, used := time.Unix(1, 0), time.Duration(0)
+		for _, tt := range []struct {
+			name               string
+			lasts              time.Duration
+			perSecond          time.Duration
+			podQuota, ownQuota time.Duration // per 100 ms
+			want               int
+		}{
+			{"the first seconds don't count", 10 * time.Second, 300 * ms, 0, 50 * ms, 0},
+			{"the container has a limit", 5 * time.Second, 300 * ms, 0, 50 * ms, 60},
+			{"the higher share counts", 5 * time.Second, 300 * ms, 100 * ms, 50 * ms, 60},
+			{"only the pod has a limit", 5 * time.Second, 300 * ms, 100 * ms, 0, 30},
+			{"there is no limit", 10 * time.Second, 300 * ms, 0, 0, 0},
+			{"the limit was lowered", 5 * time.Second, 300 * ms, 0, 10 * ms, 100},
+			{"the container was idle for half of the time", 15 * time.Second, 0, 0, 50 * ms, 30},
+			{"the container was idle all the time", 15 * time.Second, 0, 0, 50 * ms, 0},
+		} {
+			for range tt.lasts / usageStep {
+				now, used = now.Add(usageStep), used+tt.perSecond*(usageStep/time.Second)
+				n.set(pod, Counters{Used: used, Quota: tt.podQuota})
+				n.set(fmt.Sprint(pod, "/", web), Counters{Used: used, Quota: tt.ownQuota})
+				n.onDisk(t, dir)
+				if _, err := p.Look(now, 2*time.Second); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if got := p.Load(); got != tt.want {
+				t.Errorf("version 1 is %v, %s: got %d %%, want %d %%", v1, tt.name, got, tt.want)
+			}
+		}
+	}
+}
+
+func TestUsageStartsAgainAfterResetOrGap(t *testing.T) {
+	for name, next := range map[string]struct{ after, used time.Duration }{
+		"the counter starts again": {time.Second, 0},
+		"the last reading is old":  {time.Minute, time.Minute},
+	} {
+		var u usageMeter
+		start := time.Unix(1, 0)
+		add := func(after, used time.Duration) {
+			u.add(start.Add(after), Counters{Used: used, Quota: time.Second, Period: time.Second})
+		}
+		add(0, 0)
+		add(usageMinWindow, usageMinWindow/2)
+		before := u.percent
+		add(usageMinWindow+next.after, next.used)
+		if before != 50 || u.percent != 0 {
+			t.Errorf("%s: got %d %% and then %d %%, want 50 %% and none", name, before, u.percent)
+		}
+	}
+}
