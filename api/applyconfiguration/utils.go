@@ -82,6 +82,8 @@ func ForKind(kind schema.GroupVersionKind) interface{} {
 		return &apiv1alpha1.SeverOrderApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("SeverPolicy"):
 		return &apiv1alpha1.SeverPolicyApplyConfiguration{}
+	case v1alpha1.SchemeGroupVersion.WithKind("SeverStatus"):
+		return &apiv1alpha1.SeverStatusApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("SignedBeats"):
 		return &apiv1alpha1.SignedBeatsApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("TCPProbe"):

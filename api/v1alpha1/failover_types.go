@@ -222,14 +222,23 @@ type SeverOrder struct {
 	// How the pod is taken out of service, as in the Presence. Absent: Label.
 	// +optional
 	Divert DivertMode `json:"divert,omitempty"`
-	// The pace after the first wave. 0: the severer chooses the connections to close, and
-	// closes none yet. That is only possible if the Failover has spec.keep.
+	// The pace after the first wave. 0: the severer watches the connections, and closes none
+	// yet, except for gentlePerSecond.
 	// +kubebuilder:validation:Minimum=0
 	ClientsPerSecond int32 `json:"clientsPerSecond"`
 	// How many connections may be closed at once at the beginning.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	FirstWave int32 `json:"firstWave,omitempty"`
+	// How long the server's kernel must have shown no progress before the severer closes a
+	// wave. Absent: the severer doesn't check.
+	// +optional
+	After *metav1.Duration `json:"after,omitempty"`
+	// The pace for long-lived connections of a server that is slow but makes progress. Idle
+	// connections come first. Absent: they stay open.
+	// +kubebuilder:validation:Minimum=0
+	// +optional
+	GentlePerSecond int32 `json:"gentlePerSecond,omitempty"`
 	// When the controller last renewed this order. It is valid for 5 s.
 	RenewedAt metav1.MicroTime `json:"renewedAt"`
 }

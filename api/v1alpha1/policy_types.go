@@ -41,10 +41,16 @@ type FailoverPolicy struct {
 	// +kubebuilder:validation:XValidation:rule="type(self) == int ? self >= 1 && self <= 1000 : self.matches('^([1-9][0-9]?|100)%$')",message="failover.minHealthy must be a number from 1 to 1000, or a share from 1% to 100%, such as 50%"
 	// +optional
 	MinHealthy intstr.IntOrString `json:"minHealthy,omitempty,omitzero"`
-	// How a failed pod is taken out of service. Label changes its label
-	// rollcall.dev/accepting. ReadinessGate makes it not ready. None leaves it in service, so
-	// no clients are moved. Absent: the label if the Services select it, otherwise the
-	// readiness gate if new pods get one. Heartbeat servers: Label only.
+	// The highest load, in percent, that the other servers may have with the clients of an
+	// overloaded server. Above it, the server stays in service. Absent: 90. Not for heartbeat
+	// servers, which report their capacity.
+	// +kubebuilder:validation:XValidation:rule="self >= 10 && self <= 1000",message="failover.maxLoad must be a number from 10 to 1000, such as 90"
+	// +optional
+	MaxLoad int32 `json:"maxLoad,omitempty"`
+	// How a failed pod is taken out of service. EndpointSlice marks its endpoints as
+	// terminating. Label changes its label rollcall.dev/accepting. ReadinessGate makes it not
+	// ready. None leaves it in service, so no clients are moved. Absent: Label if the Services
+	// select the label, otherwise EndpointSlice. Heartbeat servers: Label only.
 	// +optional
 	Divert DivertMode `json:"divert,omitempty"`
 	// What to do about the open connections of a server that hangs.
@@ -57,11 +63,14 @@ type FailoverPolicy struct {
 
 // DivertMode says how a server is taken out of service.
 //
-// +kubebuilder:validation:Enum=Label;ReadinessGate;None
+// +kubebuilder:validation:Enum=EndpointSlice;Label;ReadinessGate;None
 type DivertMode string
 
 // The ways to take a server out of service.
 const (
+	// DivertEndpointSlice names the server's pod in an annotation of its EndpointSlices: see
+	// OutOfServiceAnnotation. Neither the pod nor its Services need a change.
+	DivertEndpointSlice DivertMode = "EndpointSlice"
 	// DivertLabel changes the label AcceptingLabel of the server's pod to "false". The Services
 	// of the pod must select "true".
 	DivertLabel DivertMode = "Label"
@@ -106,6 +115,12 @@ type SeverPolicy struct {
 	// the chart. Off leaves them open. Absent: Paced.
 	// +optional
 	Mode SeverMode `json:"mode,omitempty"`
+	// How long a server may make no progress before its connections are closed. Absent: 4s, and
+	// up to 15s if the servers have recovered from longer pauses (status.sever). Heartbeat
+	// servers: 0s.
+	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) <= duration('5m')",message="failover.sever.after must be a duration from 0s to 5m, such as 4s"
+	// +optional
+	After *metav1.Duration `json:"after,omitempty"`
 	// A slower pace for closing connections. Absent: the pace of the Failover.
 	// +kubebuilder:validation:Minimum=1
 	// +kubebuilder:validation:Maximum=100000

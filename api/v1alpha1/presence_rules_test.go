@@ -24,7 +24,9 @@ const (
 	msgMaxServers  = "failover.maxServers must be a number from 1 to 1000, or a share from 1% to 100%, such as 10%"
 	msgMaxFailed   = "failover.maxFailed must be a number from 1 to 1000, or a share from 1% to 100%, such as 15%"
 	msgMinHealthy  = "failover.minHealthy must be a number from 1 to 1000, or a share from 1% to 100%, such as 50%"
-	msgDivert      = "failover.divert must be Label for heartbeat servers (probe.mqtt), which their Service selects by their label: ReadinessGate and None are for servers probed by http, grpc or tcp"
+	msgDivert      = "failover.divert must be Label for heartbeat servers (probe.mqtt), which their Service selects by their label: EndpointSlice, ReadinessGate and None are for servers probed by http, grpc or tcp"
+	msgSeverAfter  = "failover.sever.after must be a duration from 0s to 5m, such as 4s"
+	msgMaxLoad     = "failover.maxLoad must be a number from 10 to 1000, such as 90"
 	msgRebalance   = "servers.rebalance is for servers probed by http, grpc or tcp: remove it, because heartbeat servers (probe.mqtt) always even their load"
 	msgGrace       = "clients.grace must be a duration from 0s to 1h, such as 5s"
 	msgRetention   = "clients.retention must be a duration from 1m to 720h, such as 24h"
@@ -138,7 +140,15 @@ var presenceRules = []struct {
 	{"heartbeat servers may be taken out of service by their label", `servers: {selector: {matchLabels: {a: b}}, port: mqtt, failover: {divert: Label}}`, nil},
 	{"a readiness gate for heartbeat servers is refused", `servers: {selector: {matchLabels: {a: b}}, port: mqtt, failover: {divert: ReadinessGate}}`, []refusal{{"spec.servers.failover.divert", msgDivert}}},
 	{"divert None for heartbeat servers is refused", `servers: {selector: {matchLabels: {a: b}}, port: mqtt, probe: {mqtt: {}}, failover: {divert: None}}`, []refusal{{"spec.servers.failover.divert", msgDivert}}},
-	{"an unknown way to divert is refused", `servers: {selector: {matchLabels: {a: b}}, port: web, probe: {grpc: {}}, failover: {divert: Annotation}}`, []refusal{{"spec.servers.failover.divert", `supported values: "Label", "ReadinessGate", "None"`}}},
+	{"an unknown way to divert is refused", `servers: {selector: {matchLabels: {a: b}}, port: web, probe: {grpc: {}}, failover: {divert: Annotation}}`, []refusal{{"spec.servers.failover.divert", `supported values: "EndpointSlice", "Label", "ReadinessGate", "None"`}}},
+	{"other servers may be taken out of service in EndpointSlices", `servers: {selector: {matchLabels: {a: b}}, port: web, probe: {http: {}}, failover: {divert: EndpointSlice}}`, nil},
+	{"connections may be severed at once", `servers: {selector: {matchLabels: {a: b}}, port: web, failover: {sever: {after: 0s}}}`, nil},
+	{"connections may be severed after five minutes", `servers: {selector: {matchLabels: {a: b}}, port: web, failover: {sever: {after: 5m}}}`, nil},
+	{"a longer wait is refused", `servers: {selector: {matchLabels: {a: b}}, port: web, failover: {sever: {after: 5m1s}}}`, []refusal{{"spec.servers.failover.sever.after", msgSeverAfter}}},
+	{"a negative wait is refused", `servers: {selector: {matchLabels: {a: b}}, port: web, failover: {sever: {after: -1s}}}`, []refusal{{"spec.servers.failover.sever.after", msgSeverAfter}}},
+	{"a wait that is no duration is refused", `servers: {selector: {matchLabels: {a: b}}, port: web, failover: {sever: {after: soon}}}`, []refusal{{"spec.servers.failover.sever.after", msgSeverAfter}}},
+	{"a load of 1000 % may be allowed", `servers: {selector: {matchLabels: {a: b}}, port: web, failover: {maxLoad: 1000}}`, nil},
+	{"a limit of 9 % on the load is refused", `servers: {selector: {matchLabels: {a: b}}, port: web, failover: {maxLoad: 9}}`, []refusal{{"spec.servers.failover.maxLoad", msgMaxLoad}}},
 	{"connections may be severed", `servers: {selector: {matchLabels: {a: b}}, port: mqtt, failover: {sever: {mode: Paced, clientsPerSecond: 1}}}`, nil},
 	{"an unknown mode of severing is refused", `servers: {selector: {matchLabels: {a: b}}, port: mqtt, failover: {sever: {mode: AtOnce}}}`, []refusal{{"spec.servers.failover.sever.mode", `supported values: "Off", "Paced", "false"`}}},
 	{"a restart after 60s is accepted", `servers: {selector: {matchLabels: {a: b}}, port: mqtt, failover: {restart: {after: 60s}}}`, nil},

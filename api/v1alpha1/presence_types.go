@@ -79,7 +79,7 @@ const (
 
 // ServersSpec selects servers, and sets when they are overloaded and what Rollcall does then.
 //
-// +kubebuilder:validation:XValidation:rule="!has(self.failover) || !has(self.failover.divert) || self.failover.divert == 'Label' || has(self.probe) && !has(self.probe.mqtt)",message="failover.divert must be Label for heartbeat servers (probe.mqtt), which their Service selects by their label: ReadinessGate and None are for servers probed by http, grpc or tcp",fieldPath=".failover.divert"
+// +kubebuilder:validation:XValidation:rule="!has(self.failover) || !has(self.failover.divert) || self.failover.divert == 'Label' || has(self.probe) && !has(self.probe.mqtt)",message="failover.divert must be Label for heartbeat servers (probe.mqtt), which their Service selects by their label: EndpointSlice, ReadinessGate and None are for servers probed by http, grpc or tcp",fieldPath=".failover.divert"
 // +kubebuilder:validation:XValidation:rule="!has(self.rebalance) || has(self.probe) && !has(self.probe.mqtt)",message="servers.rebalance is for servers probed by http, grpc or tcp: remove it, because heartbeat servers (probe.mqtt) always even their load",fieldPath=".rebalance"
 type ServersSpec struct {
 	// Selects pods by label in the Presence's namespace. Must not be empty.
@@ -199,6 +199,10 @@ type PresenceStatus struct {
 	// +kubebuilder:validation:MaxItems=40
 	// +optional
 	AdvisedIntervals []AdvisedInterval `json:"advisedIntervals,omitempty"`
+	// How long Rollcall waits before it closes connections. Absent for heartbeat servers, and if
+	// it closes none.
+	// +optional
+	Sever *SeverStatus `json:"sever,omitempty"`
 	// The conditions of the Presence.
 	// +listType=map
 	// +listMapKey=type
@@ -234,6 +238,16 @@ type PresenceCounts struct {
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	Dead int32 `json:"dead"`
+}
+
+// SeverStatus shows how long a server may pause without losing its connections.
+type SeverStatus struct {
+	// How long a server may make no progress before its connections are closed.
+	After metav1.Duration `json:"after"`
+	// When a server recovered from the pause that Rollcall has learned this time from. Rollcall
+	// forgets it after a week. Absent: the time is the default, or from the spec.
+	// +optional
+	LearnedAt *metav1.Time `json:"learnedAt,omitempty"`
 }
 
 // AdvisedInterval is the interval that Rollcall suggests for one kind of network.

@@ -12,9 +12,12 @@ const (
 	ReasonNotDiverted = "NotDiverted"
 	// ReasonNoSurplus (Severing=False): no surplus connections are left to close.
 	ReasonNoSurplus = "NoSurplus"
-	// ReasonWaiting (Severing=False): the severer has chosen surplus connections, and closes them
-	// when the controller says so.
+	// ReasonWaiting (Severing=False): the severer watches the connections, and closes them when the
+	// controller says so.
 	ReasonWaiting = "Waiting"
+	// ReasonServerProgresses (Severing=False): the server finishes requests, so those in progress
+	// stay open.
+	ReasonServerProgresses = "ServerProgresses"
 	// ReasonSeveringEnded (Severing=False): the controller no longer asks for it.
 	ReasonSeveringEnded = "SeveringEnded"
 	// ReasonHostNetwork (Severing=False): the pod uses its node's network, where its
@@ -113,7 +116,8 @@ const (
 	// annotation rollcall.dev/paused. Run rollcall resume, or remove the annotation.
 	ReasonPaused = "Paused"
 	// ReasonNoHeadroom (Frozen=True on a Presence, Processing=True on a Failover): no server
-	// has capacity left, so clients stay. Add servers.
+	// has capacity left, or the load would be above servers.failover.maxLoad, so clients stay. Add
+	// servers.
 	ReasonNoHeadroom = "NoHeadroom"
 )
 
@@ -148,14 +152,16 @@ const (
 
 // Reasons of Diverted.
 const (
-	// ReasonDiverted (Diverted=True): the Services of the servers select the label
-	// rollcall.dev/accepting, or follow the pods' readiness.
+	// ReasonDiverted (Diverted=True): the Services of the servers stop routing to a pod that is
+	// out of service.
 	ReasonDiverted = "Diverted"
-	// ReasonNotFollowing (Diverted=False): a Service routes to the servers and doesn't select
-	// the label. Run kubectl presence adopt.
+	// ReasonNotFollowing (Diverted=False): a Service would go on routing to a pod that is out of
+	// service. The message says what to change.
 	ReasonNotFollowing = "NotFollowing"
-	// ReasonNoService (Diverted=False): no Service that selects the label routes to the
-	// servers. Run kubectl presence adopt.
+	// ReasonNoAdmission (Diverted=False): Rollcall can't change EndpointSlices, or the API server
+	// doesn't apply its admission policy or webhook. Check endpointSlices.admission in the chart.
+	ReasonNoAdmission = "NoAdmission"
+	// ReasonNoService (Diverted=False): no Service that can take a pod out routes to the servers.
 	ReasonNoService = "NoService"
 	// ReasonNoPort (Diverted=False): no container of the servers has a port with the name in
 	// servers.port. Correct it.

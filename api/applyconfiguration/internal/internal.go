@@ -126,6 +126,9 @@ var schemaYAML = typed.YAMLObject(`types:
       type:
         namedType: io.k8s.apimachinery.pkg.util.intstr.IntOrString
       default: 15%
+    - name: maxLoad
+      type:
+        scalar: numeric
     - name: maxServers
       type:
         namedType: io.k8s.apimachinery.pkg.util.intstr.IntOrString
@@ -542,6 +545,9 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: reason
       type:
         scalar: string
+    - name: sever
+      type:
+        namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.SeverStatus
     - name: subject
       type:
         scalar: string
@@ -662,6 +668,9 @@ var schemaYAML = typed.YAMLObject(`types:
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.SeverOrder
   map:
     fields:
+    - name: after
+      type:
+        namedType: io.k8s.apimachinery.pkg.apis.meta.v1.Duration
     - name: clientsPerSecond
       type:
         scalar: numeric
@@ -669,6 +678,9 @@ var schemaYAML = typed.YAMLObject(`types:
       type:
         namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.DivertMode
     - name: firstWave
+      type:
+        scalar: numeric
+    - name: gentlePerSecond
       type:
         scalar: numeric
     - name: installation
@@ -689,12 +701,24 @@ var schemaYAML = typed.YAMLObject(`types:
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.SeverPolicy
   map:
     fields:
+    - name: after
+      type:
+        namedType: io.k8s.apimachinery.pkg.apis.meta.v1.Duration
     - name: clientsPerSecond
       type:
         scalar: numeric
     - name: mode
       type:
         namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.SeverMode
+- name: com.github.rollcall-dev.rollcall.api.v1alpha1.SeverStatus
+  map:
+    fields:
+    - name: after
+      type:
+        namedType: io.k8s.apimachinery.pkg.apis.meta.v1.Duration
+    - name: learnedAt
+      type:
+        namedType: io.k8s.apimachinery.pkg.apis.meta.v1.Time
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.Severed
   map:
     fields:

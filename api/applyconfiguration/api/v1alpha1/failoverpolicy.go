@@ -28,10 +28,14 @@ type FailoverPolicyApplyConfiguration struct {
 	// How many servers must be healthy, as a number or a percentage. With fewer, Rollcall
 	// moves no clients. Servers that refuse the probe count as healthy.
 	MinHealthy *intstr.IntOrString `json:"minHealthy,omitempty"`
-	// How a failed pod is taken out of service. Label changes its label
-	// rollcall.dev/accepting. ReadinessGate makes it not ready. None leaves it in service, so
-	// no clients are moved. Absent: the label if the Services select it, otherwise the
-	// readiness gate if new pods get one. Heartbeat servers: Label only.
+	// The highest load, in percent, that the other servers may have with the clients of an
+	// overloaded server. Above it, the server stays in service. Absent: 90. Not for heartbeat
+	// servers, which report their capacity.
+	MaxLoad *int32 `json:"maxLoad,omitempty"`
+	// How a failed pod is taken out of service. EndpointSlice marks its endpoints as
+	// terminating. Label changes its label rollcall.dev/accepting. ReadinessGate makes it not
+	// ready. None leaves it in service, so no clients are moved. Absent: Label if the Services
+	// select the label, otherwise EndpointSlice. Heartbeat servers: Label only.
 	Divert *apiv1alpha1.DivertMode `json:"divert,omitempty"`
 	// What to do about the open connections of a server that hangs.
 	Sever *SeverPolicyApplyConfiguration `json:"sever,omitempty"`
@@ -82,6 +86,14 @@ func (b *FailoverPolicyApplyConfiguration) WithClientsPerSecond(value int32) *Fa
 // If called multiple times, the MinHealthy field is set to the value of the last call.
 func (b *FailoverPolicyApplyConfiguration) WithMinHealthy(value intstr.IntOrString) *FailoverPolicyApplyConfiguration {
 	b.MinHealthy = &value
+	return b
+}
+
+// WithMaxLoad sets the MaxLoad field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the MaxLoad field is set to the value of the last call.
+func (b *FailoverPolicyApplyConfiguration) WithMaxLoad(value int32) *FailoverPolicyApplyConfiguration {
+	b.MaxLoad = &value
 	return b
 }
 

@@ -30,6 +30,9 @@ type PresenceStatusApplyConfiguration struct {
 	// For each kind of network, the longest interval that 99 % of the connections survive, as
 	// clients report it. You can set it as clients.interval.max.
 	AdvisedIntervals []AdvisedIntervalApplyConfiguration `json:"advisedIntervals,omitempty"`
+	// How long Rollcall waits before it closes connections. Absent for heartbeat servers, and if
+	// it closes none.
+	Sever *SeverStatusApplyConfiguration `json:"sever,omitempty"`
 	// The conditions of the Presence.
 	Conditions []v1.ConditionApplyConfiguration `json:"conditions,omitempty"`
 }
@@ -116,6 +119,14 @@ func (b *PresenceStatusApplyConfiguration) WithAdvisedIntervals(values ...*Advis
 		}
 		b.AdvisedIntervals = append(b.AdvisedIntervals, *values[i])
 	}
+	return b
+}
+
+// WithSever sets the Sever field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the Sever field is set to the value of the last call.
+func (b *PresenceStatusApplyConfiguration) WithSever(value *SeverStatusApplyConfiguration) *PresenceStatusApplyConfiguration {
+	b.Sever = value
 	return b
 }
 

@@ -26,11 +26,17 @@ type SeverOrderApplyConfiguration struct {
 	Port *intstr.IntOrString `json:"port,omitempty"`
 	// How the pod is taken out of service, as in the Presence. Absent: Label.
 	Divert *apiv1alpha1.DivertMode `json:"divert,omitempty"`
-	// The pace after the first wave. 0: the severer chooses the connections to close, and
-	// closes none yet. That is only possible if the Failover has spec.keep.
+	// The pace after the first wave. 0: the severer watches the connections, and closes none
+	// yet, except for gentlePerSecond.
 	ClientsPerSecond *int32 `json:"clientsPerSecond,omitempty"`
 	// How many connections may be closed at once at the beginning.
 	FirstWave *int32 `json:"firstWave,omitempty"`
+	// How long the server's kernel must have shown no progress before the severer closes a
+	// wave. Absent: the severer doesn't check.
+	After *v1.Duration `json:"after,omitempty"`
+	// The pace for long-lived connections of a server that is slow but makes progress. Idle
+	// connections come first. Absent: they stay open.
+	GentlePerSecond *int32 `json:"gentlePerSecond,omitempty"`
 	// When the controller last renewed this order. It is valid for 5 s.
 	RenewedAt *v1.MicroTime `json:"renewedAt,omitempty"`
 }
@@ -94,6 +100,22 @@ func (b *SeverOrderApplyConfiguration) WithClientsPerSecond(value int32) *SeverO
 // If called multiple times, the FirstWave field is set to the value of the last call.
 func (b *SeverOrderApplyConfiguration) WithFirstWave(value int32) *SeverOrderApplyConfiguration {
 	b.FirstWave = &value
+	return b
+}
+
+// WithAfter sets the After field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the After field is set to the value of the last call.
+func (b *SeverOrderApplyConfiguration) WithAfter(value v1.Duration) *SeverOrderApplyConfiguration {
+	b.After = &value
+	return b
+}
+
+// WithGentlePerSecond sets the GentlePerSecond field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the GentlePerSecond field is set to the value of the last call.
+func (b *SeverOrderApplyConfiguration) WithGentlePerSecond(value int32) *SeverOrderApplyConfiguration {
+	b.GentlePerSecond = &value
 	return b
 }
 

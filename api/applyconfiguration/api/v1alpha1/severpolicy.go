@@ -4,6 +4,7 @@ package v1alpha1
 
 import (
 	apiv1alpha1 "github.com/rollcall-dev/rollcall/api/v1alpha1"
+	v1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
 // SeverPolicyApplyConfiguration represents a declarative configuration of the SeverPolicy type for use
@@ -15,6 +16,10 @@ type SeverPolicyApplyConfiguration struct {
 	// Paced closes the connections of a server that hangs. Needs agent.sever.enabled=true in
 	// the chart. Off leaves them open. Absent: Paced.
 	Mode *apiv1alpha1.SeverMode `json:"mode,omitempty"`
+	// How long a server may make no progress before its connections are closed. Absent: 4s, and
+	// up to 15s if the servers have recovered from longer pauses (status.sever). Heartbeat
+	// servers: 0s.
+	After *v1.Duration `json:"after,omitempty"`
 	// A slower pace for closing connections. Absent: the pace of the Failover.
 	ClientsPerSecond *int32 `json:"clientsPerSecond,omitempty"`
 }
@@ -30,6 +35,14 @@ func SeverPolicy() *SeverPolicyApplyConfiguration {
 // If called multiple times, the Mode field is set to the value of the last call.
 func (b *SeverPolicyApplyConfiguration) WithMode(value apiv1alpha1.SeverMode) *SeverPolicyApplyConfiguration {
 	b.Mode = &value
+	return b
+}
+
+// WithAfter sets the After field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the After field is set to the value of the last call.
+func (b *SeverPolicyApplyConfiguration) WithAfter(value v1.Duration) *SeverPolicyApplyConfiguration {
+	b.After = &value
 	return b
 }
 
