@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
+	"slices"
 	"sync/atomic"
 
 	corev1 "k8s.io/api/core/v1"
@@ -108,7 +109,7 @@ func (k *kubeCluster) target(ctx context.Context, fo *v1alpha1.Failover, order *
 		if err := outOfService(&pod, order); err != nil {
 			return t, err
 		}
-		if err := k.diverted(ctx, &pod, order.Divert); err != nil {
+		if err := k.diverted(ctx, &pod, order); err != nil {
 			return t, err
 		}
 	}
@@ -147,52 +148,65 @@ func targetOf(pod *corev1.Pod, exists bool, order *v1alpha1.SeverOrder, node str
 
 // outOfService checks that Rollcall has taken a pod out of service.
 func outOfService(pod *corev1.Pod, order *v1alpha1.SeverOrder) error {
-	if order.Divert == v1alpha1.DivertReadinessGate {
+	switch order.Divert {
+	case v1alpha1.DivertEndpointSlice: // the pod itself doesn't change
+	case v1alpha1.DivertReadinessGate:
 		if v1alpha1.GateOf(pod) != corev1.ConditionFalse {
 			return refusal{v1alpha1.ReasonNotDiverted, "The pod's condition " + v1alpha1.AcceptingGate + " isn't False yet, so clients would reconnect to the pod."}
 		}
-		return nil
-	}
-	if pod.Labels[v1alpha1.AcceptingLabel] != "false" {
-		return refusal{v1alpha1.ReasonNotDiverted, "The pod's label " + v1alpha1.AcceptingLabel + ` isn't "false" yet, so clients would reconnect to the pod.`}
+	default:
+		if pod.Labels[v1alpha1.AcceptingLabel] != "false" {
+			return refusal{v1alpha1.ReasonNotDiverted, "The pod's label " + v1alpha1.AcceptingLabel + ` isn't "false" yet, so clients would reconnect to the pod.`}
+		}
 	}
 	return nil
 }
 
 // diverted checks that clients would reconnect to other pods: at least one Service stops routing to
 // the pod while it is out of service, and no such Service routes to it now.
-func (k *kubeCluster) diverted(ctx context.Context, pod *corev1.Pod, mode v1alpha1.DivertMode) error {
+func (k *kubeCluster) diverted(ctx context.Context, pod *corev1.Pod, order *v1alpha1.SeverOrder) error {
+	mode := order.Divert
 	var services corev1.ServiceList
 	if err := k.api.List(ctx, &services, client.InNamespace(pod.Namespace)); err != nil {
 		return fmt.Errorf("list Services: %w", err)
 	}
+	if mode == v1alpha1.DivertEndpointSlice { // Services for other ports may keep the pod as their last endpoint
+		services.Items = slices.DeleteFunc(services.Items, func(s corev1.Service) bool {
+			return !pods.RoutesTo(&s, pod, order.Port) || pods.GivesName(&s, pod)
+		})
+	}
 	following := followers(pod, services.Items, mode)
 	if len(following) == 0 {
-		if mode == v1alpha1.DivertReadinessGate {
+		if byConditions(mode) {
 			return refusal{v1alpha1.ReasonNotDiverted, "No Service stops routing to the pod while it isn't ready, so clients would reconnect to it."}
 		}
 		return refusal{v1alpha1.ReasonNotDiverted, "No Service of the pod selects " + v1alpha1.AcceptingLabel +
 			", so clients would reconnect to the pod. Run for the Service that they use: kubectl presence adopt SERVICE -n " + pod.Namespace}
 	}
 	for _, name := range following {
-		var slices discoveryv1.EndpointSliceList
-		err := k.api.List(ctx, &slices, client.InNamespace(pod.Namespace), client.MatchingLabels{discoveryv1.LabelServiceName: name})
+		var endpoints discoveryv1.EndpointSliceList
+		err := k.api.List(ctx, &endpoints, client.InNamespace(pod.Namespace), client.MatchingLabels{discoveryv1.LabelServiceName: name})
 		if err != nil {
 			return fmt.Errorf("list the endpoints of Service %s: %w", name, err)
 		}
-		if leads(slices.Items, pod, mode) {
+		if leads(endpoints.Items, pod, mode) {
 			return refusal{v1alpha1.ReasonNotDiverted, "Service " + pod.Namespace + "/" + name + " still routes to the pod."}
 		}
 	}
 	return nil
 }
 
+// byConditions tells whether a pod that is out of service stays in its EndpointSlices, and isn't ready there.
+func byConditions(mode v1alpha1.DivertMode) bool {
+	return mode == v1alpha1.DivertEndpointSlice || mode == v1alpha1.DivertReadinessGate
+}
+
 // followers returns the Services that stop routing to a pod while it is out of service. Depending
-// on mode, they do so because of its label or its readiness.
+// on mode, they do so because of its label or its endpoints' conditions.
 func followers(pod *corev1.Pod, services []corev1.Service, mode v1alpha1.DivertMode) []string {
 	follows := func(s *corev1.Service) bool { return s.Spec.Selector[v1alpha1.AcceptingLabel] == "true" }
 	accepting := maps.Clone(pod.Labels)
-	if mode == v1alpha1.DivertReadinessGate {
+	if byConditions(mode) {
 		follows = func(s *corev1.Service) bool { return len(s.Spec.Selector) > 0 && !s.Spec.PublishNotReadyAddresses }
 	} else {
 		accepting[v1alpha1.AcceptingLabel] = "true"
@@ -207,15 +221,15 @@ func followers(pod *corev1.Pod, services []corev1.Service, mode v1alpha1.DivertM
 	return names
 }
 
-// leads reports whether any endpoint routes to a pod. If the pod is out of service because of its
-// readiness, endpoints that aren't ready don't count. An endpoint without this condition is ready.
-func leads(slices []discoveryv1.EndpointSlice, pod *corev1.Pod, mode v1alpha1.DivertMode) bool {
-	for _, s := range slices {
+// leads reports whether any endpoint routes to a pod. With byConditions, endpoints that aren't ready
+// don't count. An endpoint without this condition is ready.
+func leads(all []discoveryv1.EndpointSlice, pod *corev1.Pod, mode v1alpha1.DivertMode) bool {
+	for _, s := range all {
 		for _, e := range s.Endpoints {
 			if e.TargetRef == nil || e.TargetRef.UID != pod.UID {
 				continue
 			}
-			if mode != v1alpha1.DivertReadinessGate || e.Conditions.Ready == nil || *e.Conditions.Ready {
+			if !byConditions(mode) || e.Conditions.Ready == nil || *e.Conditions.Ready {
 				return true
 			}
 		}

@@ -25,6 +25,10 @@ const (
 	// listEvery is the shortest time between two lists of connections. After listAnew, a new list
 	// replaces the old one even if that has connections left.
 	listEvery, listAnew = 100 * time.Millisecond, time.Second
+	// If the order asks for a check of the server's progress, each wave has a list of its own. The
+	// severer then rests restFactor times as long as the list took. While it closes no waves, it lists
+	// the connections every watchEvery.
+	restFactor, watchEvery = 2, 200 * time.Millisecond
 	// lookAgain is how often the severer checks that the pod is still the right one, and that no
 	// Service routes to it. While a Service still does, waitAgain is the time between checks.
 	lookAgain, waitAgain = time.Second, 200 * time.Millisecond
@@ -81,6 +85,8 @@ type job struct {
 	stray    stray
 	listedAt time.Time
 	surplus  surplus
+	progress progressTracker
+	gentle   gentleMove
 	hold     time.Time // do nothing before this time
 	reporter reporter
 }
@@ -149,6 +155,7 @@ func (j *job) leave() {
 	if j.ns != nil {
 		_ = j.ns.Close() // nothing was written
 	}
+	j.progress = progressTracker{last: j.progress.last}
 	j.ns, j.found, j.lookedAt, j.triedAt, j.listedAt = nil, sample[sockets.Socket]{}, time.Time{}, time.Time{}, time.Time{}
 }
 
@@ -187,10 +194,18 @@ func (j *job) step(ctx context.Context, now time.Time) time.Duration {
 	if err := j.list(ctx, order, now); err != nil {
 		return j.refused(ctx, err, now)
 	}
-	if err := j.end(ctx, order, now); err != nil {
+	rest := restFactor * time.Since(now)
+	act, pause := j.end, tick
+	if !j.mayCloseAll(order, now) {
+		act, pause = j.spare, watchEvery
+	}
+	if err := act(ctx, order, now); err != nil {
 		return j.refused(ctx, err, now)
 	}
-	return tick + rand.N(jitter)
+	if order.After != nil {
+		pause = max(pause, rest)
+	}
+	return pause + rand.N(jitter)
 }
 
 // look checks the pod and opens its network namespace, unless the last check is recent. It returns
@@ -228,9 +243,11 @@ func (j *job) look(ctx context.Context, fo *v1alpha1.Failover, order *v1alpha1.S
 	return true, nil
 }
 
-// list finds the connections of clients, if the last list is used up or old.
+// list finds the connections of clients. Unless it must check the server's progress, it does so only
+// if the last list is used up or old.
 func (j *job) list(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time) error {
-	if age := now.Sub(j.listedAt); !j.listedAt.IsZero() && (age < listEvery || age < listAnew && len(j.found.kept) > 0) {
+	checks := order.After != nil
+	if age := now.Sub(j.listedAt); !checks && !j.listedAt.IsZero() && (age < listEvery || age < listAnew && len(j.found.kept) > 0) {
 		return nil
 	}
 	size := int(order.ClientsPerSecond) + 1
@@ -238,16 +255,23 @@ func (j *job) list(ctx context.Context, order *v1alpha1.SeverOrder, now time.Tim
 		size += int(order.FirstWave)
 	}
 	j.found, j.strayed = sample[sockets.Socket]{size: min(size, sampleMost)}, nil
+	j.progress.beginScan()
+	j.gentle.beginScan(order, now)
 	spared := 0
-	err := j.ns.List(ctx, sockets.Query{Port: j.target.port}, func(s sockets.Socket) error {
+	err := j.ns.List(ctx, sockets.Query{Port: j.target.port, Info: checks}, func(s sockets.Socket) error {
+		if !j.target.client(s) {
+			return nil
+		}
+		observer := j.target.spared[s.Remote.Addr().WithZone("")]
+		reused := j.progress.observe(s, !observer, now)
 		switch {
-		case !j.target.client(s):
-		case j.target.spared[s.Remote.Addr().WithZone("")]:
+		case observer:
 			spared++
 		case j.stray.has(s.Remote):
 			j.strayed = append(j.strayed, s)
 		default:
 			j.found.show(s)
+			j.gentle.consider(s, reused, now)
 		}
 		return nil
 	})
@@ -336,8 +360,18 @@ func (j *job) destroy(ctx context.Context, list *[]sockets.Socket, most int, now
 	return ended, gone, nil
 }
 
-// account reports how many connections were closed now, and how many are left.
+// account is like count. If connections were closed, it also says so in the condition.
 func (j *job) account(ended, left int, now time.Time) {
+	j.count(ended, left, now)
+	if ended > 0 {
+		j.reporter.say(saying{metav1.ConditionTrue, v1alpha1.ReasonSevering,
+			fmt.Sprintf("Closing client connections to port %d.", j.target.port)})
+	}
+}
+
+// count reports how many connections were closed now, and how many are left.
+func (j *job) count(ended, left int, now time.Time) {
+	j.s.metrics.connections.Add(float64(ended))
 	at := metav1.NewMicroTime(now)
 	j.reporter.count(func(d *v1alpha1.Severed) {
 		d.Port, d.Remaining = int32(j.target.port), int32(left)
@@ -350,11 +384,6 @@ func (j *job) account(ended, left int, now time.Time) {
 			d.FirstAt = &at
 		}
 	})
-	if ended > 0 {
-		j.s.metrics.connections.Add(float64(ended))
-		j.reporter.say(saying{metav1.ConditionTrue, v1alpha1.ReasonSevering,
-			fmt.Sprintf("Closing client connections to port %d.", j.target.port)})
-	}
 }
 
 // refused reports why no connections are closed, and returns when to try again.

@@ -3,6 +3,7 @@ package sever
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -20,6 +21,9 @@ const (
 	// reportWithin limits one update.
 	reportWithin = 5 * time.Second
 )
+
+// passing are the reasons of Severing=False that hold only while the Failover lasts.
+var passing = []string{v1alpha1.ReasonNoneLeft, v1alpha1.ReasonWaiting, v1alpha1.ReasonServerProgresses}
 
 // state is what the status of a Failover says about severing.
 type state struct {
@@ -123,7 +127,7 @@ func (r *reporter) write(ctx context.Context) error {
 // were closed in total. If the Failover isn't over, the next severer continues from this status.
 func (r *reporter) finish(ctx context.Context, asked, over bool, log *slog.Logger) int32 {
 	r.mu.Lock()
-	if over && (r.now.reason == "" || r.now.status == metav1.ConditionTrue || r.now.reason == v1alpha1.ReasonNoneLeft) {
+	if over && (r.now.reason == "" || r.now.status == metav1.ConditionTrue || slices.Contains(passing, r.now.reason)) {
 		r.now.saying = saying{metav1.ConditionFalse, v1alpha1.ReasonSeveringEnded, "The controller no longer asks for it."}
 	}
 	n := r.now.Connections

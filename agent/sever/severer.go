@@ -2,7 +2,8 @@
 // elsewhere. The controller asks for it in the status of a Failover, and keeps renewing this order
 // for as long as it stands. The severer acts on pods of its own node only. It enters the pod's
 // network namespace and has the kernel reset connections to the given port, at the given pace. This
-// works whatever the server's process does.
+// works whatever the server's process does. Before each wave, it checks that the server still makes
+// no progress, if the order says so.
 //
 // It doesn't end MQTT sessions: these last until their lease expires. It runs in a process of its
 // own, because it needs privileges that an agent must not have.

@@ -173,7 +173,7 @@ func attribute(b []byte) (kind uint16, value, rest []byte, err error) {
 // parseInfo reads a struct tcp_info of at least infoSize bytes.
 func parseInfo(b []byte) *Info {
 	u32 := func(at int) uint32 { return binary.NativeEndian.Uint32(b[at:]) }
-	return &Info{
+	info := &Info{
 		Unacknowledged: u32(24),
 		SinceSent:      time.Duration(u32(44)) * time.Millisecond,
 		SinceReceived:  time.Duration(u32(52)) * time.Millisecond,
@@ -182,6 +182,10 @@ func parseInfo(b []byte) *Info {
 		Acknowledged:   binary.NativeEndian.Uint64(b[120:]),
 		Received:       binary.NativeEndian.Uint64(b[128:]),
 	}
+	if len(b) >= 160 {
+		info.DataSegmentsSent = u32(156)
+	}
+	return info
 }
 
 // parseInUse reads the number of TCP sockets from /proc/net/sockstat ("TCP: inuse 21 orphan 0 …")

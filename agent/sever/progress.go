@@ -1,0 +1,97 @@
+package sever
+
+import (
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/sockets"
+)
+
+const (
+	// controlFrame is the largest size of what a server's runtime sends while the program hangs, in
+	// bytes per TCP segment: a WebSocket ping, or a window update and a ping of HTTP/2, in a TLS record.
+	controlFrame = 64
+	// settled is how long data must be unread before it counts as waiting, and how long a connection
+	// must be quiet before it counts as idle.
+	settled = 200 * time.Millisecond
+)
+
+// progressTracker tells from the connections of a server whether it finishes requests. The signs are:
+//
+//   - The server accepts a connection or reads data that had to wait. Prompt reads are no sign, because
+//     a runtime such as Go's also reads while all handlers are deadlocked.
+//   - The server writes more than control frames to a client.
+//
+// The zero value is ready to use.
+type progressTracker struct {
+	// last is when the server last made progress. Zero: not since the first scan.
+	last time.Time
+	// before and current are the connections of the last two scans, by cookie. New connections are
+	// left out while there are more than sampleMost.
+	before, current map[uint64]connectionState
+}
+
+// connectionState is what one scan has found on a connection.
+type connectionState struct {
+	unread   uint32
+	queued   bool      // the server hasn't accepted the connection
+	waiting  time.Time // since when the connection is queued or has unread data; zero if neither
+	overdue  bool      // it has been waiting for the time settled
+	received uint64    // bytes that have arrived
+	written  uint64    // bytes that the server has written
+	segments uint32    // segments with data that the kernel has sent
+	// asked and answered tell that the client and the server have sent data since the first scan.
+	asked, answered bool
+}
+
+// beginScan starts a scan. Call observe for each connection then.
+func (p *progressTracker) beginScan() {
+	p.before, p.current = p.current, p.before
+	if p.current == nil {
+		p.current = map[uint64]connectionState{}
+	}
+	clear(p.current)
+}
+
+// observe compares a connection with the last scan. client is false for a probe: an answer to it isn't
+// work for a client. reused tells that the connection carries one request after the other.
+func (p *progressTracker) observe(s sockets.Socket, client bool, now time.Time) (reused bool) {
+	was, known := p.before[s.Cookie]
+	if s.Info == nil || !known && max(len(p.before), len(p.current)) >= sampleMost {
+		return false
+	}
+	is := connectionState{
+		unread: s.ReadQueue, queued: s.Inode == 0, received: s.Info.Received,
+		written: s.Info.Acknowledged + uint64(s.WriteQueue), segments: s.Info.DataSegmentsSent,
+	}
+	// The kernel doesn't read its counters at one moment. So only a shorter queue proves a read.
+	taken := known && (is.unread < was.unread || was.queued && !is.queued)
+	switch {
+	case is.unread == 0 && !is.queued:
+	case known && !taken && !was.waiting.IsZero():
+		is.waiting = was.waiting
+	default:
+		is.waiting = now.Add(-s.Info.SinceReceived)
+	}
+	is.overdue = !is.waiting.IsZero() && now.Sub(is.waiting) >= settled
+	if known {
+		wrote := is.written > was.written+controlFrame*uint64(max(1, is.segments-was.segments))
+		if taken && was.overdue || client && wrote {
+			p.last = now
+		}
+		is.asked, is.answered = was.asked || is.received > was.received, was.answered || is.written > was.written
+	}
+	p.current[s.Cookie] = is
+	return is.asked && is.answered
+}
+
+// within tells whether the server has made progress in the last period.
+func (p *progressTracker) within(period time.Duration, now time.Time) bool {
+	return !p.last.IsZero() && now.Sub(p.last) < period
+}
+
+// idle tells whether a connection is between two requests: the server has sent last, and nothing has
+// happened since. If both sides sent within the same tick of the kernel's clock, the order is unknown.
+func idle(s sockets.Socket) bool {
+	return s.Info != nil && s.ReadQueue == 0 && s.WriteQueue == 0 && s.Info.Acknowledged > 0 &&
+		s.Info.SinceSent >= settled && s.Info.SinceSent < s.Info.SinceReceived
+}

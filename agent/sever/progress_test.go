@@ -1,0 +1,146 @@
+package sever
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/sockets"
+)
+
+func TestProgressIsWorkThatGetsDone(t *testing.T) {
+	connection := func(unread uint32, age time.Duration, change func(*sockets.Socket)) sockets.Socket {
+		s := sockets.Socket{Cookie: 1, Inode: 7, ReadQueue: unread, Info: &sockets.Info{Received: 500, Acknowledged: 900, DataSegmentsSent: 9, SinceReceived: age}}
+		if change != nil {
+			change(&s)
+		}
+		return s
+	}
+	wrote := func(bytes uint64, segments uint32) func(*sockets.Socket) {
+		return func(s *sockets.Socket) { s.Info.Acknowledged += bytes; s.Info.DataSegmentsSent += segments }
+	}
+	quiet, waiting := connection(0, time.Second, nil), connection(80, time.Second, nil)
+	for _, c := range []struct {
+		name          string
+		before, after sockets.Socket
+		probe, want   bool
+	}{
+		{name: "nothing happens", before: waiting, after: waiting},
+		{name: "more requests arrive", before: waiting, after: connection(160, 0, func(s *sockets.Socket) { s.Info.Received += 80 })},
+		{name: "a request arrives while the kernel reads its counters", before: waiting, after: connection(80, 0, func(s *sockets.Socket) { s.Info.Received += 80 })},
+		{name: "a request that had to wait is read", before: waiting, after: quiet, want: true},
+		{name: "a probe that had to wait is read", before: waiting, after: quiet, probe: true, want: true},
+		{name: "a runtime reads a request at once", before: connection(80, time.Millisecond, nil), after: quiet},
+		{name: "a queued connection is accepted", before: connection(0, time.Second, func(s *sockets.Socket) { s.Inode = 0 }), after: quiet, want: true},
+		{name: "a client gets an answer", before: quiet, after: connection(0, 0, wrote(200, 1)), want: true},
+		{name: "a probe gets an answer", before: quiet, after: connection(0, 0, wrote(200, 1)), probe: true},
+		{name: "a runtime sends control frames", before: quiet, after: connection(0, 0, wrote(10*52, 10))},
+		{name: "the kernel sends what a stopped process has written", before: connection(0, 0, func(s *sockets.Socket) { s.WriteQueue = 5000 }), after: connection(0, 0, wrote(5000, 4))},
+		{name: "a new connection has its TLS handshake", before: quiet, after: connection(0, 0, func(s *sockets.Socket) { s.Cookie++; wrote(3000, 2)(s) })},
+	} {
+		var p progressTracker
+		now := time.Now()
+		for _, s := range []sockets.Socket{c.before, c.after} {
+			now = now.Add(100 * time.Millisecond)
+			p.beginScan()
+			p.observe(s, !c.probe, now)
+		}
+		if got := p.within(time.Second, now); got != c.want {
+			t.Errorf("%s: progress is %t, want %t", c.name, got, c.want)
+		}
+	}
+}
+
+// patientScene returns a scene with clients whose requests the server has read, and not answered.
+func patientScene(t *testing.T, clients int) *scene {
+	t.Helper()
+	s := newScene(t, clients)
+	s.change(func(i int, c *sockets.Socket) {
+		c.Cookie, c.Inode = uint64(i+1), 1
+		c.Info = &sockets.Info{Received: 100, Acknowledged: 100, SinceSent: 2 * time.Second, SinceReceived: time.Second}
+	})
+	s.shows()
+	return s
+}
+
+// change changes each connection. The severer's copies stay as they are.
+func (s *scene) change(do func(i int, c *sockets.Socket)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i := range s.clients {
+		if c := &s.clients[i]; c.Info != nil {
+			c.Info = new(*c.Info)
+		}
+		do(i, &s.clients[i])
+	}
+}
+
+// orders keeps an order up for some seconds. Each second, it changes the connections.
+func (s *scene) orders(rate, gentle int32, seconds int, each func(i int, c *sockets.Socket)) {
+	for range seconds {
+		s.asks(0, 0)
+		order := s.fo.Status.Sever
+		order.ClientsPerSecond, order.GentlePerSecond, order.After = rate, gentle, &metav1.Duration{Duration: 4 * time.Second}
+		s.shows()
+		if each != nil {
+			s.change(each)
+		}
+		time.Sleep(time.Second)
+	}
+	synctest.Wait()
+}
+
+func answers(_ int, c *sockets.Socket) { c.Info.Acknowledged += 300 }
+
+func TestWavesStopAsSoonAsTheServerWorksAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := patientScene(t, 1000)
+		if s.orders(0, 0, 2, nil); s.count() != 0 || s.last().reason != v1alpha1.ReasonWaiting {
+			t.Fatalf("while it only watches, the severer has closed %d connections, and says %+v", s.count(), s.last())
+		}
+		s.orders(100, 0, 2, nil)
+		closed := s.count()
+		if closed < 150 {
+			t.Fatalf("the severer has closed %d connections of a hung server, want about 200", closed)
+		}
+		if s.orders(100, 0, 10, answers); s.count() != closed || s.last().reason != v1alpha1.ReasonServerProgresses {
+			t.Fatalf("the severer has closed %d connections of a server that answers, and says %+v", s.count()-closed, s.last())
+		}
+		if s.orders(100, 0, 2, nil); s.count() != closed {
+			t.Fatalf("the severer has closed %d connections 3 s after an answer", s.count()-closed)
+		}
+		if s.orders(100, 0, 3, nil); s.count() == closed {
+			t.Error("the severer closes no connections, although the server hangs again")
+		}
+	})
+}
+
+func TestASlowServerLosesOnlyLongLivedConnections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const each = 10
+		s := patientScene(t, 4*each)
+		kinds := []func(*sockets.Info){
+			func(i *sockets.Info) { i.SinceSent, i.SinceReceived = time.Second, 2*time.Second }, // idle
+			func(i *sockets.Info) { i.Received += 100; i.Acknowledged += 300 },                  // one request after the other
+			func(*sockets.Info) {}, // one long request
+			func(i *sockets.Info) { i.Acknowledged, i.SinceSent = i.Acknowledged+5000, 0 }, // a download
+		}
+		use := func(_ int, c *sockets.Socket) { kinds[(c.Cookie-1)/each](c.Info) }
+		left := func() (n [4]int) {
+			s.change(func(_ int, c *sockets.Socket) { n[(c.Cookie-1)/each]++ })
+			return n
+		}
+		if s.orders(0, 2, 3, use); s.count() < 4 || s.count() > 6 {
+			t.Errorf("after 3 s at 2 per second, %d connections are closed", s.count())
+		}
+		if s.orders(0, 2, 15, use); left() != [4]int{0, each, each, each} {
+			t.Errorf("left are %v, want all but the idle ones", left())
+		}
+		if s.orders(0, 2, 60, use); left() != [4]int{0, 0, each, each} {
+			t.Errorf("left are %v, want the long requests and the downloads", left())
+		}
+	})
+}
