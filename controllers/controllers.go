@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	authorizationv1 "k8s.io/api/authorization/v1"
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/runtime"
 	clientgoscheme "k8s.io/client-go/kubernetes/scheme"
@@ -71,6 +72,9 @@ type Config struct {
 	// GatesNewPods tells that an admission policy adds the readiness gate AcceptingGate to new pods of Presences
 	// that use it.
 	GatesNewPods bool
+	// DivertsInSlices tells that admission keeps the pods out of service that an annotation of their
+	// EndpointSlices names: see v1alpha1.OutOfServiceAnnotation.
+	DivertsInSlices bool
 	// ID names this replica in the election, such as its pod's name.
 	ID     string
 	Logger *slog.Logger
@@ -143,7 +147,7 @@ func (c *Controllers) assemble() (err error) {
 	}
 	core := control.Config{
 		Installation: v1alpha1.Installation{Namespace: cfg.Namespace, LabelledOnly: cfg.LabelledOnly},
-		Apart:        cfg.GossipOnNodes, GatesNewPods: cfg.GatesNewPods,
+		Apart:        cfg.GossipOnNodes, GatesNewPods: cfg.GatesNewPods, DivertsInSlices: cfg.DivertsInSlices,
 	}
 	if cfg.Witness != nil {
 		self := cfg.Witness.StandIn()
@@ -214,6 +218,7 @@ func newManager(to *rest.Config, log *slog.Logger, metrics, health string) (mana
 		Cache: cache.Options{ByObject: map[client.Object]cache.ByObject{
 			&corev1.Pod{}: {Transform: cluster.Slim}, &corev1.Node{}: {Transform: cluster.Slim}, &corev1.Service{}: {Transform: cluster.Slim},
 			&v1alpha1.Presence{}: {Transform: cluster.Slim}, &v1alpha1.Failover{}: {Transform: cluster.Slim},
+			&discoveryv1.EndpointSlice{}: {Transform: cluster.Slim},
 		}},
 	})
 }
@@ -226,6 +231,7 @@ func kinds(*rest.Config, *http.Client) (meta.RESTMapper, error) {
 	m.Add(corev1.SchemeGroupVersion.WithKind("Node"), meta.RESTScopeRoot)
 	m.Add(corev1.SchemeGroupVersion.WithKind("Service"), meta.RESTScopeNamespace)
 	m.Add(corev1.SchemeGroupVersion.WithKind("ConfigMap"), meta.RESTScopeNamespace)
+	m.Add(discoveryv1.SchemeGroupVersion.WithKind("EndpointSlice"), meta.RESTScopeNamespace)
 	m.Add(authorizationv1.SchemeGroupVersion.WithKind("SelfSubjectAccessReview"), meta.RESTScopeRoot)
 	m.Add(v1alpha1.GroupVersion.WithKind("Presence"), meta.RESTScopeNamespace)
 	m.Add(v1alpha1.GroupVersion.WithKind("Failover"), meta.RESTScopeNamespace)
@@ -258,7 +264,7 @@ func (c *Controllers) run(ctx context.Context) error {
 	})
 	g.Go(func() error {
 		// Without all objects, the controller must neither judge nor lead.
-		if err := watchKubernetes(parts, c.manager.GetCache(), c.retry, c.loop); err != nil {
+		if err := watchKubernetes(parts, c.manager.GetCache(), c.kindsToWatch(), c.retry, c.loop); err != nil {
 			return err
 		}
 		c.pause.Read(parts)
@@ -274,6 +280,16 @@ func (c *Controllers) run(ctx context.Context) error {
 		return err
 	}
 	return nil // ending with the context is no failure
+}
+
+// kindsToWatch returns the kinds that the core needs. Roles of older installations may lack the permission
+// for EndpointSlices.
+func (c *Controllers) kindsToWatch() []client.Object {
+	all := []client.Object{&v1alpha1.Presence{}, &corev1.Pod{}, &corev1.Node{}, &corev1.Service{}, &v1alpha1.Failover{}}
+	if c.cfg.DivertsInSlices {
+		all = append(all, &discoveryv1.EndpointSlice{})
+	}
+	return all
 }
 
 // makeDefaults creates the default Presences each time this replica becomes the leader.

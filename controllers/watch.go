@@ -8,6 +8,7 @@ import (
 
 	coordinationv1 "k8s.io/api/coordination/v1"
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	toolscache "k8s.io/client-go/tools/cache"
@@ -89,9 +90,9 @@ func ReadStore(ctx context.Context, s *store.Store, namespace string) error {
 }
 
 // watchKubernetes hands every change of an object to the core. It returns when the core has all objects.
-func watchKubernetes(ctx context.Context, objects cache.Cache, r *retry.Retrier, l *loop) error {
+func watchKubernetes(ctx context.Context, objects cache.Cache, kinds []client.Object, r *retry.Retrier, l *loop) error {
 	var synced []toolscache.InformerSynced
-	for _, kind := range []client.Object{&v1alpha1.Presence{}, &corev1.Pod{}, &corev1.Node{}, &corev1.Service{}, &v1alpha1.Failover{}} {
+	for _, kind := range kinds {
 		var informer cache.Informer
 		// The API server may be down, or may not know Rollcall's kinds yet.
 		err := r.Do(ctx, "watch", func(ctx context.Context) (err error) {
@@ -132,6 +133,9 @@ func (l *loop) take(o any, deleted bool) {
 		in.Pod = o
 	case *corev1.Service:
 		in.Service = o
+	case *discoveryv1.EndpointSlice:
+		l.Take(control.Slice{Slice: o, Deleted: deleted})
+		return
 	default:
 		return
 	}

@@ -41,6 +41,8 @@ type world struct {
 	seq       int64
 	said      map[string]wire.Report // by node
 	servers   map[string]*server     // by pod
+	// divertsInSlices is Config.DivertsInSlices of the controllers.
+	divertsInSlices bool
 
 	mu         sync.Mutex
 	directives map[string]store.Directive
@@ -303,7 +305,7 @@ func (w *world) controllerAs(id string, config *rest.Config) (c *Controllers, st
 		level = slog.LevelInfo
 	}
 	c, err := New(Config{
-		Store: w.open(), RestConfig: config, Namespace: w.namespace, ID: id,
+		Store: w.open(), RestConfig: config, Namespace: w.namespace, ID: id, DivertsInSlices: w.divertsInSlices,
 		RecordingTime: 30 * time.Second, RecordingMemory: 1 << 30, // so a segment takes 5 s
 		Logger:     slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})).With("replica", id),
 		Registerer: prometheus.NewRegistry(),

@@ -10,6 +10,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	policyv1 "k8s.io/api/policy/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -69,7 +70,8 @@ func (p *plugin) configured() (*cluster, error) {
 		return nil, err
 	}
 	scheme := runtime.NewScheme()
-	if err := errors.Join(corev1.AddToScheme(scheme), appsv1.AddToScheme(scheme), policyv1.AddToScheme(scheme), networkingv1.AddToScheme(scheme), v1alpha1.AddToScheme(scheme)); err != nil {
+	if err := errors.Join(corev1.AddToScheme(scheme), appsv1.AddToScheme(scheme), policyv1.AddToScheme(scheme), networkingv1.AddToScheme(scheme),
+		discoveryv1.AddToScheme(scheme), v1alpha1.AddToScheme(scheme)); err != nil {
 		return nil, err
 	}
 	if c.Client, err = client.New(config, client.Options{Scheme: scheme, Mapper: mapper()}); err != nil {
@@ -86,6 +88,7 @@ func mapper() meta.RESTMapper {
 		v1alpha1.GroupVersion:               {"Presence", "Failover"},
 		corev1.SchemeGroupVersion:           {"Pod", "Service"},
 		appsv1.SchemeGroupVersion:           {"Deployment", "ReplicaSet", "StatefulSet", "DaemonSet"},
+		discoveryv1.SchemeGroupVersion:      {"EndpointSlice"},
 		policyv1.SchemeGroupVersion:         {"PodDisruptionBudget"},
 		networkingv1.SchemeGroupVersion:     {"NetworkPolicy"},
 		adoption.RolloutKind.GroupVersion(): {adoption.RolloutKind.Kind},

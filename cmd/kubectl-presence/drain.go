@@ -88,7 +88,7 @@ func (c *cluster) drainable(ctx context.Context, key client.ObjectKey, presence 
 	}
 	of, why := chosen(s.presences, s.pod, presence)
 	if why == "" {
-		why = obstacle(of, s.pod, s.failovers)
+		why = obstacle(of, s)
 	}
 	if why != "" {
 		return nil, fail("can't drain pod %s: %s", key.Name, why)
@@ -118,7 +118,8 @@ func chosen(all []v1alpha1.Presence, pod *corev1.Pod, name string) (of *v1alpha1
 
 // obstacle returns why a drain would have no effect, and how to solve that. It returns "" if it
 // finds no reason.
-func obstacle(of *v1alpha1.Presence, pod *corev1.Pod, about []v1alpha1.Failover) string {
+func obstacle(of *v1alpha1.Presence, s *subject) string {
+	pod, about := s.pod, s.failovers
 	if c := meta.FindStatusCondition(of.Status.Conditions, v1alpha1.ConditionAccepted); c != nil && c.Status == metav1.ConditionFalse {
 		return fmt.Sprintf("Rollcall doesn't apply its Presence %s (%s): %s", of.Name, c.Reason, c.Message)
 	}
@@ -130,7 +131,7 @@ func obstacle(of *v1alpha1.Presence, pod *corev1.Pod, about []v1alpha1.Failover)
 			return fmt.Sprintf("Failover %s is already moving its clients. To follow it: kubectl get failover %s -n %s -w", fo.Name, fo.Name, fo.Namespace)
 		}
 	}
-	if fo := drainOf(pod, about); fo != nil {
+	if fo := drainOf(s); fo != nil {
 		return fmt.Sprintf("Failover %s has drained it already. To put the server back in service: %s", fo.Name, backInService(fo))
 	}
 	if c := stuck(of, pod); c != nil {

@@ -116,7 +116,7 @@ func TestDrainIsRefusedWithReason(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			of, pod := presenceOf("brokers", nil), podOf(nil)
 			tt.change(&of, pod)
-			if why := obstacle(&of, pod, tt.about); !strings.Contains(why, tt.because) || (why == "") != (tt.because == "") {
+			if why := obstacle(&of, &subject{pod: pod, failovers: tt.about}); !strings.Contains(why, tt.because) || (why == "") != (tt.because == "") {
 				t.Errorf("%q, want %q", why, tt.because)
 			}
 		})

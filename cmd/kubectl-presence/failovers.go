@@ -24,9 +24,10 @@ func state(fo *v1alpha1.Failover) string {
 }
 
 // drainOf returns the Failover that has drained a server, if it still keeps the server out of
-// service. Otherwise it returns nil. about has the Failovers of the server, the newest first.
-func drainOf(pod *corev1.Pod, about []v1alpha1.Failover) *v1alpha1.Failover {
-	if pod.Labels[v1alpha1.AcceptingLabel] != "false" && v1alpha1.GateOf(pod) != corev1.ConditionFalse {
+// service. Otherwise it returns nil. The server's pod must exist.
+func drainOf(s *subject) *v1alpha1.Failover {
+	pod, about := s.pod, s.failovers
+	if pod.Labels[v1alpha1.AcceptingLabel] != "false" && v1alpha1.GateOf(pod) != corev1.ConditionFalse && len(s.outOf) == 0 {
 		return nil
 	}
 	for i := range about {

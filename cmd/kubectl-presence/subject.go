@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
@@ -21,6 +22,8 @@ type subject struct {
 	pod       *corev1.Pod         // nil: it doesn't exist
 	presences []v1alpha1.Presence // all Presences of servers in the namespace, the oldest first
 	failovers []v1alpha1.Failover // those of the server, the newest first
+	// outOf are the Services whose EndpointSlices name the pod as out of service.
+	outOf []string
 }
 
 // subject reads a server.
@@ -43,7 +46,34 @@ func (c *cluster) subject(ctx context.Context, key client.ObjectKey) (*subject, 
 	slices.SortFunc(s.failovers, func(a, b v1alpha1.Failover) int {
 		return cmp.Or(b.CreationTimestamp.Compare(a.CreationTimestamp.Time), strings.Compare(a.Name, b.Name))
 	})
+	if s.pod != nil && len(s.failovers) > 0 { // only a Failover takes a pod out of service
+		s.outOf = c.servicesWithout(ctx, s.pod)
+	}
 	return s, nil
+}
+
+// servicesWithout returns the Services in whose EndpointSlices Rollcall has taken a pod out of service. It
+// returns none if the user may not list them: the rest of an answer is still useful.
+func (c *cluster) servicesWithout(ctx context.Context, pod *corev1.Pod) (names []string) {
+	var all discoveryv1.EndpointSliceList
+	if c.List(ctx, &all, client.InNamespace(pod.Namespace)) != nil {
+		return nil
+	}
+	for i := range all.Items {
+		slice := &all.Items[i]
+		if !slices.ContainsFunc(slice.Endpoints, func(e discoveryv1.Endpoint) bool {
+			return e.TargetRef != nil && e.TargetRef.UID == pod.UID && e.Conditions.Ready != nil && !*e.Conditions.Ready
+		}) {
+			continue
+		}
+		for key, pods := range slice.Annotations {
+			if strings.HasPrefix(key, v1alpha1.OutOfServicePrefix) && slices.Contains(strings.Split(pods, ","), string(pod.UID)) {
+				names = append(names, slice.Labels[discoveryv1.LabelServiceName])
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // unknown returns the error for a server that doesn't exist, or that no Presence selects.

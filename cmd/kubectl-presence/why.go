@@ -104,6 +104,8 @@ type podState struct {
 	// it.
 	Gate        corev1.ConditionStatus `json:"gate,omitempty"`
 	Terminating bool                   `json:"terminating,omitempty"`
+	// OutOf are the Services in whose EndpointSlices Rollcall has taken the pod out of service.
+	OutOf []string `json:"outOf,omitempty"`
 	// Drained is the name of the Failover of a drain that took the pod out of service.
 	Drained string `json:"drained,omitempty"`
 }
@@ -153,11 +155,11 @@ func (r *report) read(s *subject) *v1alpha1.Presence {
 	var of *v1alpha1.Presence
 	if s.pod != nil {
 		pod, of = s.pod, responsible(s.presences, s.pod)
-		r.Pod = &podState{Accepting: pod.Labels[v1alpha1.AcceptingLabel], Gate: v1alpha1.GateOf(pod), Terminating: pod.DeletionTimestamp != nil}
+		r.Pod = &podState{Accepting: pod.Labels[v1alpha1.AcceptingLabel], Gate: v1alpha1.GateOf(pod), OutOf: s.outOf, Terminating: pod.DeletionTimestamp != nil}
 		if _, ok := pod.Annotations[v1alpha1.PausedAnnotation]; ok {
 			r.Exempt = append(r.Exempt, "pod/"+pod.Name)
 		}
-		if fo := drainOf(pod, s.failovers); fo != nil {
+		if fo := drainOf(s); fo != nil {
 			r.Pod.Drained = fo.Name
 		}
 	}

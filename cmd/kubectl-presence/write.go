@@ -203,6 +203,8 @@ func (r *report) service() string {
 		out += "label " + v1alpha1.AcceptingLabel + " is false."
 	case r.Pod.Gate == corev1.ConditionFalse:
 		out += "condition " + v1alpha1.AcceptingGate + " is False, so it isn't Ready."
+	case len(r.Pod.OutOf) > 0:
+		out += "endpoints aren't ready in the EndpointSlices of " + strings.Join(r.Pod.OutOf, ", ") + "."
 	default:
 		return ""
 	}

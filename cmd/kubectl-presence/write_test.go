@@ -116,6 +116,9 @@ func TestWhyReportsMatchGoldenFiles(t *testing.T) {
 			Server: "im/server-2", Presence: "im/servers", Mode: "Automatic", Pod: &podState{Accepting: "false"},
 			Judgement: hung(), Failovers: []v1alpha1.Failover{moving, earlier},
 		},
+		"out-of-its-endpointslices": {
+			Server: "im/server-2", Presence: "im/servers", Mode: "Automatic", Pod: &podState{OutOf: []string{"chat"}, Drained: "server-2-9dq2z"}, Judgement: well,
+		},
 		"alive": {Server: "im/server-2", Presence: "im/servers", Mode: "Advise", Pod: &podState{Accepting: "true"}, Judgement: well},
 		"not-ready": {
 			Server: "im/server-2", Presence: "im/servers", Mode: "Automatic", Pod: &podState{Accepting: "true", Gate: corev1.ConditionFalse}, Judgement: hung(),

@@ -47,6 +47,7 @@ type Results interface{ Take(control.Input) }
 type Executor struct {
 	cfg     Config
 	pods    readiness.Pods
+	slices  readiness.Slices
 	nodes   taint.Nodes
 	metrics *metrics
 	said    sync.Map // warnings that are logged once
@@ -64,6 +65,7 @@ func New(cfg Config) (*Executor, error) {
 	}
 	return &Executor{
 		cfg: cfg, pods: readiness.Pods{API: cfg.API, Live: cfg.Live},
+		slices:  readiness.Slices{API: cfg.API, Installation: cfg.Installation.Namespace},
 		nodes:   taint.Nodes{API: cfg.API, Live: cfg.Live, Installation: cfg.Installation.Namespace},
 		metrics: m, running: map[string]context.CancelFunc{},
 	}, nil
@@ -136,6 +138,12 @@ func (x *Executor) try(ctx context.Context, t *lead.Tenure, e effect.Effect) (r 
 		if err = x.pods.SetGate(ctx, e.Server, e.UID, e.Status); err == nil {
 			log.Info("Readiness gate changed", "server", e.Server, "accepting", string(e.Status))
 		}
+	case effect.SetOutOfService:
+		if err = x.slices.SetOutOfService(ctx, e.Slice, e.Pods, e.Resync); err == nil {
+			log.Info("EndpointSlice changed", "endpointSlice", e.Slice.String(), "outOfService", e.Pods)
+		}
+	case effect.TestAdmission:
+		r.Yes, err = x.slices.TestAdmission(ctx, e.Slice, e.Pod)
 	case effect.Evict:
 		if r.Yes, err = x.pods.Evict(ctx, e.Server, e.UID); r.Yes {
 			log.Warn("Server evicted, because it hangs", "server", e.Server)
@@ -182,6 +190,8 @@ func operation(e effect.Effect) string {
 		return "label"
 	case effect.SetGate:
 		return "gate"
+	case effect.SetOutOfService, effect.TestAdmission:
+		return "endpointSlice"
 	case effect.Evict:
 		return "evict"
 	case effect.WritePresence:

@@ -72,6 +72,10 @@ func (x *Executor) writeFailover(ctx context.Context, e effect.WriteFailover) (r
 		if o.Divert != "" {
 			order.WithDivert(o.Divert)
 		}
+		if o.GentlePerSecond > 0 {
+			order.WithGentlePerSecond(o.GentlePerSecond)
+		}
+		order.After = o.After
 		status.WithSever(order)
 	}
 	status.DetectedAt, status.DecidedAt = s.DetectedAt, s.DecidedAt
@@ -117,6 +121,11 @@ func WritePresence(ctx context.Context, api client.Client, e effect.WritePresenc
 	}
 	if s.Reason != "" {
 		status.WithReason(s.Reason)
+	}
+	if s.Sever != nil {
+		sever := ac.SeverStatus().WithAfter(s.Sever.After)
+		sever.LearnedAt = s.Sever.LearnedAt
+		status.WithSever(sever)
 	}
 	for _, m := range s.NotAlive {
 		status.WithNotAlive(ac.MemberStatus().WithName(m.Name).WithState(m.State).WithSince(m.Since).WithMessage(m.Message))

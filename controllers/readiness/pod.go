@@ -1,6 +1,6 @@
-// Package readiness changes whether pods accept new clients. It sets the label AcceptingLabel, which Services
-// select, and the condition AcceptingGate. A pod with this readiness gate isn't ready until the condition is
-// True.
+// Package readiness changes whether pods accept new clients. It annotates their EndpointSlices, and sets
+// the label AcceptingLabel, which Services select, and the condition AcceptingGate. A pod with this readiness
+// gate isn't ready until the condition is True.
 package readiness
 
 import (

@@ -27,7 +27,7 @@ const (
 var Operations = []string{
 	"createFailover", "failoverStatus", "pruneFailovers", "putDirective", "deleteDirective", "countSessions", "label", "gate", "mayGate",
 	"evict", "mayEvict", "presenceStatus", "presenceRepair", "taint", "mayTaint", "markNode", "mayMarkNodes", "defaultPresence", "watch", "keep", "keepPause",
-	"unseat", "readWorkload",
+	"unseat", "readWorkload", "endpointSlice",
 }
 
 // Retrier repeats calls.

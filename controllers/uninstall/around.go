@@ -99,7 +99,7 @@ func Around(ctx context.Context, cfg Config, run func(context.Context) error) er
 func report(cfg Config, err error) {
 	if err != nil {
 		cfg.Logger.Error("Rollcall could not undo all its changes. Remove the taint rollcall.dev/unreachable from nodes, "+
-			"and set the label rollcall.dev/accepting of pods to \"true\"", "error", err)
+			"set the label rollcall.dev/accepting of pods to \"true\", and restore EndpointSlices as docs/operations.md says", "error", err)
 		return
 	}
 	cfg.Logger.Info("Rollcall has undone its changes in the cluster")

@@ -16,11 +16,13 @@ import (
 
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/kubernetes"
 	clientgoscheme "k8s.io/client-go/kubernetes/scheme"
@@ -78,6 +80,7 @@ func newClient(cfg Config) (client.Client, error) {
 	kinds.Add(corev1.SchemeGroupVersion.WithKind("Pod"), meta.RESTScopeNamespace)
 	kinds.Add(corev1.SchemeGroupVersion.WithKind("Node"), meta.RESTScopeRoot)
 	kinds.Add(v1alpha1.GroupVersion.WithKind("Presence"), meta.RESTScopeNamespace)
+	kinds.Add(discoveryv1.SchemeGroupVersion.WithKind("EndpointSlice"), meta.RESTScopeNamespace)
 	kinds.Add(rbacv1.SchemeGroupVersion.WithKind("RoleBinding"), meta.RESTScopeNamespace)
 	return client.New(rc, client.Options{Scheme: scheme, Mapper: kinds})
 }
@@ -87,6 +90,7 @@ func newClient(cfg Config) (client.Client, error) {
 func putBack(ctx context.Context, api client.Client, cfg Config) error {
 	presences, err := owned(ctx, api, cfg)
 	steps := []func() error{
+		func() error { return restoreEndpoints(ctx, api, cfg) },
 		func() error { return ungate(ctx, api, cfg) },
 		func() error { return letIn(ctx, api, cfg, presences) },
 		func() error { return untaint(ctx, api, cfg) },
@@ -94,6 +98,22 @@ func putBack(ctx context.Context, api client.Client, cfg Config) error {
 		func() error { return retire(ctx, api, presences) },
 	}
 	return errors.Join(err, each(steps, func(step *func() error) error { return (*step)() }))
+}
+
+// restoreEndpoints puts all pods back in service that this installation has named in EndpointSlices.
+func restoreEndpoints(ctx context.Context, api client.Client, cfg Config) error {
+	all := readiness.Slices{API: api, Installation: cfg.Installation.Namespace}
+	annotated, err := all.Annotated(ctx)
+	if apierrors.IsForbidden(err) {
+		cfg.Logger.Warn("Endpoints may stay out of service until their Service changes, because the controller isn't allowed to list EndpointSlices", "error", err)
+		return nil
+	}
+	return errors.Join(err, each(annotated, func(slice *types.NamespacedName) error {
+		if err := all.SetOutOfService(ctx, *slice, nil, true); err != nil {
+			return fmt.Errorf("restoring the endpoints of EndpointSlice %s: %w", slice, err)
+		}
+		return nil
+	}))
 }
 
 // ungate makes sure that no pod waits forever for a controller to set its readiness gate. New pods

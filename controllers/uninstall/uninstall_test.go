@@ -8,6 +8,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -130,6 +131,11 @@ func TestUninstallRevertsOnlyOwnChanges(t *testing.T) {
 	c.make(gating)
 	waiting := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: foreign, Name: "new"}, Spec: *out.Spec.DeepCopy()}
 	c.make(waiting)
+	slice := &discoveryv1.EndpointSlice{AddressType: discoveryv1.AddressTypeIPv4, ObjectMeta: metav1.ObjectMeta{
+		Namespace: foreign, Name: "chat-abc", // no Presence of this installation selects its pods any more
+		Annotations: map[string]string{v1alpha1.OutOfServiceAnnotation(home): "a", v1alpha1.OutOfServiceAnnotation(others): "b"},
+	}}
+	c.make(slice)
 
 	for range 2 { // Run can be repeated.
 		err := Run(t.Context(), Config{
@@ -141,6 +147,13 @@ func TestUninstallRevertsOnlyOwnChanges(t *testing.T) {
 	}
 	if err := c.Get(t.Context(), client.ObjectKeyFromObject(gating), gating); !apierrors.IsNotFound(err) {
 		t.Errorf("new pods still get readiness gates: %v", err)
+	}
+	restored := &discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{Namespace: slice.Namespace, Name: slice.Name}}
+	if c.read(restored); len(cluster.OutOfService(restored, home)) != 0 || len(cluster.OutOfService(restored, others)) != 1 {
+		t.Errorf("the EndpointSlice has the annotations %v, want only that of the other installation", restored.Annotations)
+	}
+	if restored.Generation != slice.Generation+1 {
+		t.Errorf("the EndpointSlice has generation %d, want %d: otherwise Kubernetes doesn't restore its endpoints", restored.Generation, slice.Generation+1)
 	}
 	if c.read(waiting); v1alpha1.GateOf(waiting) != corev1.ConditionTrue {
 		t.Error("a new pod still waits for its readiness gate")

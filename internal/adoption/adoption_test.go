@@ -136,6 +136,7 @@ func TestPlansMatchGoldenFiles(t *testing.T) {
 		}},
 		{"no-pods-undone", Options{Undo: true}, adopted(shop()), func(s *State) { s.Pods = nil }},
 		{"a-presence-that-leads-nobody-past", Options{}, diverting(gateway("OnDelete"), v1alpha1.DivertNone, 0), nil},
+		{"a-presence-that-uses-endpointslices", Options{}, diverting(shop(), v1alpha1.DivertEndpointSlice, 0), nil},
 		{"a-presence-that-goes-by-labels", Options{}, diverting(gateway("OnDelete"), v1alpha1.DivertLabel, 0), nil},
 		{"pods-with-the-readiness-gate", Options{}, diverting(shop(), v1alpha1.DivertReadinessGate, 2), nil},
 		{"pods-that-got-the-readiness-gate", Options{}, diverting(shop(), "", 2), nil},

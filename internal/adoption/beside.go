@@ -8,19 +8,14 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
-)
 
-// Names reports whether a headless Service gives a pod a DNS name, such as db-0.db. Kubernetes does
-// so if the pod's subdomain is the name of the Service, as in a StatefulSet. The name resolves only
-// while the Service selects the pod.
-func Names(s *corev1.Service, pod *corev1.Pod) bool {
-	return s.Spec.ClusterIP == corev1.ClusterIPNone && pod.Spec.Hostname != "" && pod.Spec.Subdomain == s.Name
-}
+	"github.com/rollcall-dev/rollcall/internal/pods"
+)
 
 // named returns an error if pods would lose their DNS names while they are out of service. The
 // members of a database use these names to find each other, even then.
 func (p *planner) named() error {
-	i := slices.IndexFunc(p.live, func(pod *corev1.Pod) bool { return Names(&p.Service, pod) })
+	i := slices.IndexFunc(p.live, func(pod *corev1.Pod) bool { return pods.GivesName(&p.Service, pod) })
 	if i < 0 || p.following() {
 		return nil
 	}
@@ -57,7 +52,7 @@ func (p *planner) beside() {
 		if s.Spec.Selector[key] == on {
 			continue
 		}
-		if slices.ContainsFunc(p.live, func(pod *corev1.Pod) bool { return Names(s, pod) }) {
+		if slices.ContainsFunc(p.live, func(pod *corev1.Pod) bool { return pods.GivesName(s, pod) }) {
 			p.note("Headless Service %s gives these pods their DNS names, and is best left as it is. Clients that use it to find all pods reconnect to a failed pod: give them another headless Service, and adopt that one.", s.Name)
 			continue
 		}

@@ -12,8 +12,8 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// gated reports whether Rollcall takes the pods out of service by their readiness, so that the
-// Service doesn't need the label. It returns an error if pods lack the readiness gate. The plan
+// gated reports whether Rollcall takes the pods out of service by their readiness or in their
+// EndpointSlices, so that the Service doesn't need the label. It returns an error if pods lack the readiness gate. The plan
 // doesn't add the gate, because that would restart all pods.
 func (p *planner) gated() (bool, error) {
 	of := p.presence()
@@ -23,7 +23,13 @@ func (p *planner) gated() (bool, error) {
 	lacks := func(pod *corev1.Pod) bool { return !v1alpha1.Gated(pod) }
 	switch of.Spec.Servers.Failover.Divert {
 	case v1alpha1.DivertReadinessGate:
+	case v1alpha1.DivertEndpointSlice:
+		p.note("Presence %s has failover.divert: %s. The Service doesn't need the label.", of.Name, v1alpha1.DivertEndpointSlice)
+		return true, nil
 	case "":
+		if p.ReplaceLivenessProbe && !p.following() && apimeta.IsStatusConditionTrue(of.Status.Conditions, v1alpha1.ConditionDiverted) {
+			return true, nil // the command is only about the probe
+		}
 		if p.following() || p.Service.Spec.PublishNotReadyAddresses || slices.ContainsFunc(p.live, lacks) {
 			return false, nil
 		}

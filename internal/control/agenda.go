@@ -97,7 +97,7 @@ func status(e effect.Effect) bool {
 // each about one server or node.
 func urgency(e effect.Effect) int {
 	switch e.(type) {
-	case effect.CreateFailover, effect.Direct, effect.SetLabel, effect.SetGate:
+	case effect.CreateFailover, effect.Direct, effect.SetLabel, effect.SetGate, effect.SetOutOfService:
 		return 0
 	case effect.WritePresence:
 		return 1
@@ -120,7 +120,7 @@ func announces(e effect.Effect) bool {
 func answers(e effect.Effect) bool {
 	switch e.(type) {
 	case effect.CreateFailover, effect.WriteFailover, effect.WritePresence, effect.CountSessions, effect.ReadLives, effect.Sweep,
-		effect.AskPermission, effect.ReadWorkload:
+		effect.AskPermission, effect.ReadWorkload, effect.TestAdmission:
 		return true
 	}
 	return false

@@ -57,6 +57,9 @@ type Config struct {
 	Apart bool
 	// GatesNewPods tells that an admission policy adds the readiness gate to new pods.
 	GatesNewPods bool
+	// DivertsInSlices tells that admission keeps the pods out of service that the annotation of an
+	// EndpointSlice names.
+	DivertsInSlices bool `json:",omitempty"`
 	// StandIn is this controller as an observer of servers. It is nil if it can't observe any.
 	StandIn *store.StandIn
 }
@@ -70,6 +73,7 @@ type Core struct {
 
 	book      *evidence.Book
 	objects   *cluster.Objects
+	endpoints *cluster.Endpoints
 	roster    *cluster.Roster // nil: objects have changed
 	failovers *failover.Failovers
 	judge     *judge.Judge
@@ -83,6 +87,7 @@ type Core struct {
 	rewound    time.Time // when etcd last turned out to have lost data
 	last       *judge.Result
 	rights     rights
+	admission  admissionTest
 	workloads  workloads
 	duplicates duplicates
 	agenda     agenda
@@ -91,12 +96,12 @@ type Core struct {
 
 // New makes the Core of a controller that starts now.
 func New(cfg Config, now time.Time) *Core {
-	book, objects := evidence.New(), cluster.NewObjects()
+	book, objects, endpoints := evidence.New(), cluster.NewObjects(), cluster.NewEndpoints()
 	failovers := failover.New(cfg.Installation, objects)
 	return &Core{
-		cfg: cfg, started: now, due: now, book: book, objects: objects, failovers: failovers,
+		cfg: cfg, started: now, due: now, book: book, objects: objects, endpoints: endpoints, failovers: failovers,
 		judge: judge.New(judge.Config{
-			Evidence: book, Failovers: failovers, Installation: cfg.Installation, Apart: cfg.Apart, StandIn: cfg.StandIn,
+			Evidence: book, Endpoints: endpoints, Failovers: failovers, Installation: cfg.Installation, Apart: cfg.Apart, StandIn: cfg.StandIn,
 		}, now),
 		nodes:  nodes.Keeper{Installation: cfg.Installation.Namespace},
 		rights: rights{}, workloads: workloads{}, duplicates: duplicates{}, agenda: agenda{},
@@ -129,11 +134,11 @@ func (c *Core) gap() time.Duration {
 // Decide judges everything and returns what to do. storeAway is how long etcd hasn't answered.
 func (c *Core) Decide(now time.Time, storeAway time.Duration) Decision {
 	if c.roster == nil {
-		c.roster = cluster.Read(c.objects, c.cfg.Installation, c.cfg.GatesNewPods)
+		c.roster = cluster.Read(c.objects, c.cfg.Installation, cluster.Admission{Slices: c.cfg.DivertsInSlices, Gates: c.cfg.GatesNewPods})
 	}
 	r := c.judge.Judge(judge.Situation{
 		Now: now, Leading: c.term != 0, StoreAway: storeAway, Roster: c.roster,
-		GatesForbidden: c.rights.refused(gatePods), Binds: c.workloads.binding(),
+		GatesForbidden: c.rights.refused(gatePods), AdmissionProblem: c.admission.problem(), Binds: c.workloads.binding(),
 	})
 	c.last = r
 	wanted, next := c.act(r)
@@ -201,7 +206,9 @@ func (c *Core) warm(r *judge.Result) (wanted []effect.Effect, next time.Time) {
 	wanted = append(wanted, c.serving.Decide(serving.State{
 		Result: r, Directives: c.book.Directives(), Draining: c.failovers.Draining(), Creating: c.failovers.Creating(),
 		Workloads: c.workloads, MayGate: mayGate, Exists: c.failovers.Exists,
+		Endpoints: c.endpoints, Installation: c.cfg.Installation.Namespace,
 	})...)
+	wanted = append(wanted, c.admission.run(now, r.Roster, c.endpoints)...)
 	wanted = append(wanted, c.kept.Decide(r, c.term, c.book)...)
 	wanted = append(wanted, c.failovers.Prune(r.Failovers, func(fo *v1alpha1.Failover) bool {
 		return c.book.Directives()[fo.Namespace+"/"+fo.Spec.Server].Failover == fo.Namespace+"/"+fo.Name
@@ -297,6 +304,8 @@ func (c *Core) done(now time.Time, r effect.Result) wake {
 		}
 	case effect.AskPermission:
 		c.rights.answered(now, of, r)
+	case effect.TestAdmission:
+		c.admission.answered(now, r)
 	case effect.ReadWorkload:
 		c.workloads.answered(now, of, r)
 	case effect.SetGate:

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -96,6 +97,12 @@ type Object struct {
 	Deleted  bool               `json:",omitempty"`
 }
 
+// Slice is an EndpointSlice that was created, changed or deleted.
+type Slice struct {
+	Slice   *discoveryv1.EndpointSlice
+	Deleted bool `json:",omitempty"`
+}
+
 // Lease is the Lease of a node's kubelet.
 type Lease struct{ evidence.Lease }
 
@@ -171,6 +178,18 @@ func (in Lead) apply(c *Core, _ time.Time) wake {
 }
 
 func (in Done) apply(c *Core, now time.Time) wake { return c.done(now, in.Result) }
+
+func (in Slice) apply(c *Core, _ time.Time) wake {
+	if in.Deleted {
+		c.endpoints.Delete(in.Slice)
+	} else {
+		c.endpoints.Put(in.Slice)
+	}
+	if len(c.book.Directives()) == 0 && len(c.endpoints.Annotated()) == 0 { // all pods are in service
+		return later
+	}
+	return soon
+}
 
 func (in Object) apply(c *Core, now time.Time) wake {
 	if in.Failover != nil {

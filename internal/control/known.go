@@ -15,6 +15,9 @@ func (c *Core) Known() (all []Input) {
 	for p := range c.objects.Pods {
 		all = append(all, Object{Pod: p})
 	}
+	for s := range c.endpoints.All {
+		all = append(all, Slice{Slice: s})
+	}
 	for fo := range c.failovers.All {
 		all = append(all, Object{Failover: fo})
 	}
@@ -31,6 +34,9 @@ func (c *Core) Known() (all []Input) {
 func everything[V any](records map[string]V) store.Update[string, V] {
 	return store.Update[string, V]{Reset: true, Put: maps.Clone(records)}
 }
+
+// Installation returns the namespace of this installation.
+func (c *Core) Installation() string { return c.cfg.Installation.Namespace }
 
 // Leads tells whether this controller leads.
 func (c *Core) Leads() bool { return c.term != 0 }

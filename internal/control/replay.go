@@ -17,7 +17,7 @@ var inputs = map[string]reflect.Type{}
 func init() {
 	for _, in := range []Input{
 		Servers{}, Observations{}, Suspicions{}, Beats{}, Directives{}, Pause{}, Assignments{}, Due{}, Penalties{}, Rewound{},
-		Object{}, Lease{}, Lead{}, Done{},
+		Object{}, Slice{}, Lease{}, Lead{}, Done{},
 	} {
 		inputs[reflect.TypeOf(in).Name()] = reflect.TypeOf(in)
 	}

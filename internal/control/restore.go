@@ -8,6 +8,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/control/cluster"
@@ -23,7 +24,7 @@ import (
 // so a snapshot can share them with the Core.
 var memory = snapshot.Codec{
 	Shared: append(evidence.Shared(),
-		reflect.TypeFor[corev1.Node](), reflect.TypeFor[corev1.Pod](), reflect.TypeFor[corev1.Service](),
+		reflect.TypeFor[corev1.Node](), reflect.TypeFor[corev1.Pod](), reflect.TypeFor[corev1.Service](), reflect.TypeFor[discoveryv1.EndpointSlice](),
 		reflect.TypeFor[v1alpha1.Presence](), reflect.TypeFor[v1alpha1.Failover](),
 		reflect.TypeFor[store.Server](), reflect.TypeFor[store.Observation](), reflect.TypeFor[store.Suspicion](),
 		reflect.TypeFor[cluster.Roster](), reflect.TypeFor[judge.Result](), reflect.TypeFor[verdict.Electorate](), reflect.TypeFor[verdict.Judgement](),

@@ -29,6 +29,8 @@ func deed(e effect.Effect) (Effect, bool) {
 		return service(e.Server, e.Value != "false"), true
 	case effect.SetGate:
 		return service(e.Server, e.Status != corev1.ConditionFalse), true
+	case effect.SetOutOfService: // only if it has failed: see tellEndpoints
+		return Effect{About: e.Slice.String(), Does: "changes the EndpointSlice"}, true
 	case effect.Evict:
 		return Effect{About: e.Server, Does: "evicts the pod", Why: "it hung for failover.restart.after"}, true
 	case effect.Taint:

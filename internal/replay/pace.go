@@ -54,7 +54,7 @@ func (p *pace) take(now time.Time, in control.Input) (first bool) {
 // matters tells whether an input can lead to another state of a server or a node.
 func (p *pace) matters(in control.Input) bool {
 	switch in := in.(type) {
-	case control.Servers, control.Done:
+	case control.Servers, control.Slice, control.Done:
 		return false
 	case control.Object:
 		return in.Presence != nil || in.Failover != nil || in.Deleted

@@ -40,6 +40,7 @@ type rerun struct {
 	etcd     *standin.Etcd
 	api      *standin.API
 	objects  objects
+	slices   endpoints
 	clients  *clients
 	severers *severers
 	reports  []report                 // what observers would have reported about the servers in limits
@@ -75,6 +76,7 @@ func (r *Recording) Play(change func(*v1alpha1.Presence) error) (*Story, error) 
 	x := &rerun{
 		core: core, tell: newTeller(r.began), pace: newPace(r.began), change: s.change, now: r.began, reports: reports, limits: s.limits,
 		etcd: standin.NewEtcd(), api: standin.NewAPI(), objects: newObjects(), clients: newClients(), severers: newSeverers(), answers: r.answers(),
+		slices: newEndpoints(core.Installation()),
 	}
 	core.Abandon()
 	for _, in := range core.Known() {
@@ -128,7 +130,7 @@ func (r *Recording) answers() map[string]effect.Result {
 			continue
 		}
 		switch done.Of.Effect.(type) {
-		case effect.AskPermission, effect.ReadWorkload:
+		case effect.AskPermission, effect.TestAdmission, effect.ReadWorkload:
 			all[done.Of.Key()] = done.Result
 		}
 	}
@@ -236,7 +238,9 @@ func (x *rerun) carryOut(of effect.Effect) (r effect.Result) {
 		x.clients.stop(of.Server)
 	case effect.CountSessions:
 		r.Count = x.clients.on(of.Server, of.Incarnation)
-	case effect.AskPermission:
+	case effect.SetOutOfService:
+		x.take(x.slices.do(of))
+	case effect.AskPermission, effect.TestAdmission:
 		if answer, known := x.answers[of.Key()]; known {
 			return answer
 		}
@@ -275,6 +279,8 @@ func (x *rerun) evidence(in control.Input) (control.Input, error) {
 			return nil, nil
 		}
 		x.etcd.Adopt(in)
+	case control.Slice:
+		return x.slices.recorded(is, !x.decided), nil
 	case control.Object:
 		switch {
 		case is.Failover != nil:

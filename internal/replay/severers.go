@@ -1,6 +1,7 @@
 package replay
 
 import (
+	"cmp"
 	"maps"
 	"time"
 
@@ -115,7 +116,7 @@ func (s *severers) close(now time.Time, api *standin.API, directives map[string]
 			continue
 		}
 		s.next = now.Add(moveEvery)
-		o.allowed += float64(o.ClientsPerSecond) * now.Sub(o.since).Seconds()
+		o.allowed += float64(cmp.Or(o.ClientsPerSecond, o.GentlePerSecond)) * now.Sub(o.since).Seconds()
 		o.since = now
 		server, keep := fo.Namespace+"/"+fo.Spec.Server, 0
 		if fo.Spec.Keep != nil {

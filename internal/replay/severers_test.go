@@ -9,6 +9,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
@@ -32,7 +33,7 @@ func ofService(t *testing.T, hangs time.Duration) []byte {
 	now := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 	var b bytes.Buffer
 	to := control.NewRecorder(&b)
-	if err := to.Begin(now, control.New(control.Config{Installation: installation}, now).Snapshot()); err != nil {
+	if err := to.Begin(now, control.New(control.Config{Installation: installation, DivertsInSlices: true}, now).Snapshot()); err != nil {
 		t.Fatal(err)
 	}
 	take := func(all ...control.Input) {
@@ -42,7 +43,14 @@ func ofService(t *testing.T, hangs time.Duration) []byte {
 			}
 		}
 	}
-	labels := map[string]string{"app": "web", v1alpha1.AcceptingLabel: "true"}
+	labels := map[string]string{"app": "web"}
+	slice := &discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web-abc", Labels: map[string]string{
+		discoveryv1.LabelServiceName: "web", discoveryv1.LabelManagedBy: "endpointslice-controller.k8s.io",
+	}}}
+	for n := range shops {
+		slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{TargetRef: &corev1.ObjectReference{UID: types.UID(fmt.Sprint("web-", n))}})
+	}
+	take(control.Slice{Slice: slice})
 	take(control.Object{Presence: &v1alpha1.Presence{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web", UID: "web"},
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
@@ -117,7 +125,9 @@ func TestSeverersMoveTheClientsOfAService(t *testing.T) {
 	} {
 		t.Run(c.hangs.String(), func(t *testing.T) {
 			recording := ofService(t, c.hangs)
-			would := with(t, recording, func(s *v1alpha1.ServersSpec) { s.Failover.Mode = v1alpha1.ModeAutomatic })
+			would := with(t, recording, func(s *v1alpha1.ServersSpec) {
+				s.Failover.Mode, s.Failover.Sever.After = v1alpha1.ModeAutomatic, &metav1.Duration{}
+			})
 			if got := compare(with(t, recording, func(*v1alpha1.ServersSpec) {}), would).Answer; !strings.HasPrefix(got, c.want) {
 				t.Error(got)
 			}
@@ -134,6 +144,24 @@ func TestSeverersMoveTheClientsOfAService(t *testing.T) {
 				t.Errorf("at the end, the servers have %v", last)
 			}
 		})
+	}
+}
+
+func TestAPauseTakesAPodOutOfServiceAndClosesNothing(t *testing.T) {
+	would := with(t, ofService(t, 2*time.Second), func(s *v1alpha1.ServersSpec) { s.Failover.Mode = v1alpha1.ModeAutomatic })
+	if all := failoversOf(would, "shop/web-1"); len(all) != 1 || all[0].State != v1alpha1.ReasonRecovered || all[0].Left != 0 {
+		t.Errorf("%+v", all)
+	}
+	var did []string
+	for _, m := range would.Moments {
+		for _, e := range m.Effects {
+			if e.About == "shop/web-1" && strings.HasSuffix(e.Does, "its Services") {
+				did = append(did, e.Does)
+			}
+		}
+	}
+	if !slices.Equal(did, []string{"takes the pod out of its Services", "puts the pod back into its Services"}) {
+		t.Errorf("the controller %q", did)
 	}
 }
 

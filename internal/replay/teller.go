@@ -30,6 +30,8 @@ type teller struct {
 	failovers map[string]Failover
 	stopped   map[string]bool   // effects that weren't needed any more, by key
 	done      map[string]string // what the last effect with each key did to each pod
+	// outOfService has the first EndpointSlice that has taken each pod out of service.
+	outOfService map[types.UID]types.NamespacedName
 }
 
 func newTeller(began time.Time) *teller {
@@ -37,6 +39,7 @@ func newTeller(began time.Time) *teller {
 		story: Story{Began: began, Moments: []Moment{}}, faults: faults{all: []Fault{}, open: map[subject]int{}, by: map[string]int{}},
 		presences: map[types.NamespacedName]Presence{}, servers: map[string]Server{}, nodes: map[string]Node{},
 		reports: map[string][]Report{}, failovers: map[string]Failover{}, stopped: map[string]bool{}, done: map[string]string{},
+		outOfService: map[types.UID]types.NamespacedName{},
 	}
 }
 
@@ -64,6 +67,10 @@ func (t *teller) decided(d control.Decision) (news bool) {
 	})
 	t.tellFailovers(r)
 	for _, e := range d.Start {
+		if e, ok := e.(effect.SetOutOfService); ok {
+			t.tellEndpoints(r, e)
+			continue
+		}
 		key := e.Key() + string(podOf(e))
 		if told, ok := deed(e); ok && t.done[key] != told.Does { // otherwise it is only tried again, or has another pace
 			t.done[key] = told.Does

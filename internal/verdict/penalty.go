@@ -38,8 +38,11 @@ const (
 // A controller that has just started uses the penalties that the previous leader stored. If the
 // server has failed at that moment, the stored penalties may already include this failure, so flap
 // adds none.
-func (v *Verdict) flap(w World, was State, last Verdict, past Past) {
-	now := w.Now
+//
+// An Overloaded service may only pause, which costs its clients little. Its penalty is added once the
+// failure has lasted for MaxPause, and never if its node is the cause.
+func (v *Verdict) flap(w World, was State, last Verdict, e *ServerEvidence) {
+	now, past := w.Now, e.Past
 	if !w.Warm && !past.At.IsZero() {
 		last.Incarnation, last.Penalty, last.PenaltyAt, last.Suppressed = past.Incarnation, past.Penalty, past.At, past.Suppressed
 		was = v.State
@@ -47,9 +50,14 @@ func (v *Verdict) flap(w World, was State, last Verdict, past Past) {
 	if pod(v.Incarnation) == pod(last.Incarnation) || last.Incarnation == "" {
 		v.Penalty, v.PenaltyAt, v.Suppressed = last.Penalty, last.PenaltyAt, last.Suppressed
 	}
+	unpaid := v.State.Bad() && last.Excused
 	if v.State.Bad() && !was.Bad() {
-		v.Penalty = min(decayed(v.Penalty, now.Sub(v.PenaltyAt))+FlapPenalty, FlapCeiling)
-		v.PenaltyAt = now
+		v.Penalty, v.PenaltyAt, unpaid = decayed(v.Penalty, now.Sub(v.PenaltyAt)), now, true
+	}
+	v.Excused = unpaid && e.Service && v.State == Overloaded &&
+		(now.Sub(v.PenaltyAt) < MaxPause || v.Reason == ReasonRecovering || v.StalledWithNode)
+	if unpaid && !v.Excused {
+		v.Penalty = min(v.Penalty+FlapPenalty, FlapCeiling)
 		if v.Penalty >= FlapSuppress || !v.Suppressed.IsZero() {
 			v.Suppressed = now.Add(untilReuse(v.Penalty))
 		}
@@ -66,6 +74,15 @@ func (v *Verdict) flap(w World, was State, last Verdict, past Past) {
 	}
 	v.Message += fmt.Sprintf(". It fails too often. If it is out of service, it stays out until %s, unless it is needed. A new pod in its place can serve at once",
 		v.Suppressed.UTC().Format("15:04:05 MST"))
+}
+
+// excusedUntil returns when the present failure stops counting as a short pause. Zero: there is no such
+// time after now.
+func (v *Verdict) excusedUntil(now time.Time) time.Time {
+	if until := v.PenaltyAt.Add(MaxPause); v.Excused && until.After(now) {
+		return until
+	}
+	return time.Time{}
 }
 
 // Spent returns true if the penalty has decayed so far that the controller can forget it.

@@ -48,7 +48,7 @@ func Servers(w World, p ServerPolicy, ev []ServerEvidence, prev map[string]Verdi
 		if until := v.Recovering.Add(p.Recovery); !v.Recovering.IsZero() {
 			j.Next = timing.Earliest(j.Next, until)
 		}
-		j.Next = timing.Earliest(j.Next, v.Suppressed, judge.grown)
+		j.Next = timing.Earliest(j.Next, v.Suppressed, judge.grown, v.excusedUntil(w.Now))
 		if e.Starting || e.Terminating && !v.State.Bad() {
 			continue
 		}
@@ -119,7 +119,8 @@ func (j *serverJudge) judge(e *ServerEvidence, last Verdict, known bool) Verdict
 		}
 	}
 	j.exempt(&v, e, was, last.State)
-	v.flap(j.w, was, last, e.Past)
+	j.trackStall(&v, e, last)
+	v.flap(j.w, was, last, e)
 
 	v.Detected = j.detected(&v, last)
 	switch {

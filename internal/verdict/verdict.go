@@ -24,7 +24,8 @@
 //   - If a server has few workers and all of them are busy with clients, observers that wait aren't
 //     evidence of a failure.
 //   - The agent on a service's own node observes it only if fewer than two agents on other nodes can.
-//   - A server that fails again and again stays out of service for some time (see penalty.go).
+//   - A server that fails again and again stays out of service for some time (see penalty.go). A
+//     service's short pauses don't count (see pause.go).
 //
 // Some evidence proves nothing alone, but confirms what observers in one failure domain report:
 //
@@ -128,6 +129,14 @@ type Verdict struct {
 	// Suppressed is set for a server that fails too often. If it is taken out of service, it stays
 	// out until this time, even if it answers.
 	Suppressed time.Time
+	// Excused is true while the present failure has added no penalty, because it may be a short pause.
+	Excused bool
+	// Stalled is when a failed server stopped answering, at the latest. Zero: observers get answers, even
+	// if they are late or wrong. LongestPause is the longest stall of this failure that has ended.
+	Stalled      time.Time
+	LongestPause time.Duration
+	// StalledWithNode is true if servers of other Presences on the same node stalled at the same time.
+	StalledWithNode bool
 }
 
 // Bad returns true for the states in which the controller moves clients or Pods away.
@@ -196,6 +205,9 @@ type Observation struct {
 	Detail             string
 	// Progress is what the server's metrics say about its work. Band takes it into account.
 	Progress wire.Progress
+	// Load is how busy the server is, in percent, judged by the probes that had to wait. Zero: the load
+	// is low, or not known.
+	Load int
 }
 
 // Kernel is what the severer on a server's node reads from the kernel about this server. The zero
@@ -214,6 +226,8 @@ type Kernel struct {
 	Strain, StrainDetail string
 	// CannotClose is true if the severer can't close connections on this node.
 	CannotClose bool
+	// Load is how much of its CPU limit the pod uses, in percent. Zero: little, or not known.
+	Load int
 }
 
 // counts returns true if the severer's report can be used.
@@ -277,6 +291,8 @@ type ServerEvidence struct {
 	Kernel     Kernel
 	// Moved is true if a Failover has taken the server out of service and has ended.
 	Moved bool
+	// NodeStalls are the Verdict.Stalled of Overloaded servers of other Presences on the same node.
+	NodeStalls []time.Time
 	// Past is what the previous leader of the controllers stored. Zero: nothing.
 	Past Past
 }

@@ -34,10 +34,12 @@ func (d Diversion) Say() (holds bool, reason, message string) {
 	switch {
 	case d.Mode == v1alpha1.DivertNone:
 		return false, v1alpha1.ReasonNotAsked,
-			"Not moving clients: failover.divert is None. Set it to Label or ReadinessGate."
+			"Not moving clients: failover.divert is None. Remove this setting."
 	case d.Portless != "":
 		return false, v1alpha1.ReasonNoPort, fmt.Sprintf(
 			"Not probing these servers, and not moving clients: no container has a port named %q. Set servers.port to the port's name or number.", d.Portless)
+	case d.Mode == v1alpha1.DivertEndpointSlice:
+		return d.saySlices()
 	case d.Mode == v1alpha1.DivertReadinessGate:
 		return d.sayGates()
 	case len(d.Straying) > 0:
@@ -80,12 +82,49 @@ func (d Diversion) sayHeld() (reason, message string) {
 		firstOf(slices.Compact(slices.Sorted(maps.Values(d.Held)))), label, d.Following[0], d.in())
 }
 
-// sayGates is like Say, for the mode ReadinessGate.
-func (d Diversion) sayGates() (holds bool, reason, message string) {
+// useGates is the advice where EndpointSlices don't work.
+const useGates = "Set failover.divert to ReadinessGate, and restart the pods."
+
+// saySlices is like Say, for the mode EndpointSlice.
+func (d Diversion) saySlices() (holds bool, reason, message string) {
 	switch {
 	case d.Forbidden:
+		return false, v1alpha1.ReasonNoAdmission,
+			"Not moving clients: this installation doesn't take pods out of service in EndpointSlices. Set the Helm value endpointSlices.admission=auto."
+	case d.AdmissionProblem != "":
+		return false, v1alpha1.ReasonNoAdmission, "Not moving clients: " + d.AdmissionProblem +
+			". Check the Helm value endpointSlices.admission. With a webhook, the API server must reach the controller's pods."
+	case d.Ambient:
+		return false, v1alpha1.ReasonNotFollowing,
+			"Not moving clients: Istio's ambient mode ignores EndpointSlices, so clients would reconnect to the failed pod. " + useGates
+	case len(d.NodeLocal) > 0:
+		return false, v1alpha1.ReasonNotFollowing, fmt.Sprintf(
+			"Not moving clients: %s internalTrafficPolicy Local, so clients may reconnect to the failed pod. %s",
+			d.services(d.NodeLocal, "has", "have"), d.run(`kubectl patch service %s --type merge -p '{"spec":{"internalTrafficPolicy":"Cluster"}}'`, d.NodeLocal))
+	case len(d.Following) == 0 && len(d.Straying) == 0:
+		return false, v1alpha1.ReasonNoService,
+			"Not moving clients: no Service routes to servers.port of these pods. Clients must connect through a Service. A headless Service that gives the pods their DNS names doesn't count."
+	}
+	holds, reason, message = d.sayReadiness("its endpoints aren't ready")
+	if holds && d.AWS {
+		message += " The AWS Load Balancer Controller follows this from v2.14, or with --enable-endpoint-slices. Is yours older? " + useGates
+	}
+	return holds, reason, message
+}
+
+// sayGates is like Say, for the mode ReadinessGate.
+func (d Diversion) sayGates() (holds bool, reason, message string) {
+	if d.Forbidden {
 		return false, v1alpha1.ReasonMayNotSetGates, fmt.Sprintf(
 			"Not moving clients: the controller isn't allowed to write the status of pods. New pods with the readiness gate %s never become ready. Set the Helm value controller.readinessGates=true.", gate)
+	}
+	return d.sayReadiness("the pod isn't ready")
+}
+
+// sayReadiness has the cases that the modes EndpointSlice and ReadinessGate share. because says why
+// Services don't route to a pod that is out of service.
+func (d Diversion) sayReadiness(because string) (holds bool, reason, message string) {
+	switch {
 	case len(d.Straying) > 0:
 		return false, v1alpha1.ReasonNotFollowing, fmt.Sprintf(
 			"Not moving clients: %s also to pods that aren't ready, so clients would reconnect to the failed pod. %s",
@@ -107,7 +146,7 @@ func (d Diversion) sayGates() (holds bool, reason, message string) {
 			d.services(d.Following, "", ""), d.services(d.Headless, "routes", "route"), d.patch(d.Headless))
 	default:
 		return true, v1alpha1.ReasonDiverted, fmt.Sprintf(
-			"%s to a pod that is out of service, because the pod isn't ready then.", d.services(d.Following, "doesn't route", "don't route"))
+			"%s to a pod that is out of service, because %s then.", d.services(d.Following, "doesn't route", "don't route"), because)
 	}
 }
 

@@ -139,12 +139,12 @@ func TestMessageHasCommandThatAddsReadinessGate(t *testing.T) {
 				pods[i].Labels[c.label] = "6c9bdf9978"
 			}
 		}
-		_, reason, message := divert(spec, true, pointers(pods), pointers([]corev1.Service{routing("web", false)})).Say()
+		_, reason, message := divert(spec, Admission{Gates: true}, pointers(pods), pointers([]corev1.Service{routing("web", false)})).Say()
 		if reason != v1alpha1.ReasonNotGated || !strings.HasSuffix(message, c.says) {
 			t.Errorf("got %s: %s, want it to end with %s", reason, message, c.says)
 		}
 		pods[0].Spec.ReadinessGates = []corev1.PodReadinessGate{{ConditionType: v1alpha1.AcceptingGate}}
-		if d := divert(spec, true, pointers(pods), pointers([]corev1.Service{routing("web", false)})); !d.From(Pod{Gated: true}) || d.From(Pod{}) {
+		if d := divert(spec, Admission{Gates: true}, pointers(pods), pointers([]corev1.Service{routing("web", false)})); !d.From(Pod{Gated: true}) || d.From(Pod{}) {
 			t.Error("during a rollout, want clients moved off pods with the gate, and not off others")
 		}
 	}
@@ -171,7 +171,7 @@ func TestDefaultDivertModeDependsOnServicesAndGates(t *testing.T) {
 		{"the Presence sets the mode", v1alpha1.DivertLabel, true, gated, []corev1.Service{routing("web", false)}, v1alpha1.DivertLabel},
 	} {
 		spec := &v1alpha1.ServersSpec{Port: intstr.FromInt32(80), Failover: v1alpha1.FailoverPolicy{Divert: c.mode}}
-		if d := divert(spec, c.gating, pointers(c.pods), pointers(c.services)); d.Mode != c.want {
+		if d := divert(spec, Admission{Gates: c.gating}, pointers(c.pods), pointers(c.services)); d.Mode != c.want {
 			t.Errorf("%s: got mode %s, want %s", c.name, d.Mode, c.want)
 		}
 	}

@@ -13,7 +13,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/adoption"
 	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
@@ -46,13 +45,21 @@ type Diversion struct {
 	Headless []string
 	// Affine are the Services that send each client back to the same pod (sessionAffinity).
 	Affine []string
-	// Ready is only set with the mode ReadinessGate. For each Service, by name, it contains
-	// the pods ("namespace/pod") that the Service routes to while they are ready. Services for
-	// other ports are included, because they can lose their last endpoint, too.
+	// NodeLocal are those of Straying that send clients only to pods on their own node. Ambient tells
+	// that the pods are in Istio's ambient mode, and AWS that they are targets of its load balancers.
+	// These three are only set with the mode EndpointSlice.
+	NodeLocal    []string
+	Ambient, AWS bool
+	// Ready is only set with the modes EndpointSlice and ReadinessGate. For each Service, by name,
+	// it contains the pods ("namespace/pod") that the Service routes to while they are ready.
+	// Services for other ports are included, because they can lose their last endpoint, too.
 	Ready map[string][]string
-	// Forbidden tells that the mode is ReadinessGate, but the controller isn't allowed to
-	// write the status of pods.
+	// Forbidden tells that the installation can't use the mode: the controller isn't allowed to
+	// write the status of pods, or there is no admission for EndpointSlices.
 	Forbidden bool
+	// AdmissionProblem says why the last tests of admission for EndpointSlices have failed. Rollcall
+	// still tries to take pods out of service.
+	AdmissionProblem string
 	// Held are the pods ("namespace/pod") whose label must not change, because the selector of
 	// their workload requires it. Each has the name of its workload, such as "Deployment web".
 	Held map[string]string
@@ -70,12 +77,15 @@ type workload struct {
 // Holds tells whether clients can be moved, as far as this depends on the Services. From also
 // checks the pod.
 func (d Diversion) Holds() bool {
-	return d.Mode != v1alpha1.DivertNone && !d.Forbidden && len(d.Following) > 0 && len(d.Straying) == 0
+	return d.Mode != v1alpha1.DivertNone && !d.Forbidden && !d.Ambient && len(d.Following) > 0 && len(d.Straying) == 0
 }
 
 // From tells whether clients can be moved off a pod.
 func (d Diversion) From(p Pod) bool {
-	if d.Mode == v1alpha1.DivertReadinessGate {
+	switch d.Mode {
+	case v1alpha1.DivertEndpointSlice:
+		return d.Holds()
+	case v1alpha1.DivertReadinessGate:
 		return d.Holds() && p.Gated
 	}
 	_, held := d.Held[p.Name]
@@ -84,8 +94,11 @@ func (d Diversion) From(p Pod) bool {
 
 // Past tells whether a pod is out of service, so that no Service routes to it, or none will in
 // a moment.
-func (d Diversion) Past(p Pod) bool {
-	if d.Mode == v1alpha1.DivertReadinessGate {
+func (d Diversion) Past(p Pod, endpoints *Endpoints) bool {
+	switch d.Mode {
+	case v1alpha1.DivertEndpointSlice:
+		return d.From(p) && !slices.ContainsFunc(d.Following, func(service string) bool { return endpoints.routes(d.Namespace, service, p.UID) })
+	case v1alpha1.DivertReadinessGate:
 		return d.From(p) && p.Gate == corev1.ConditionFalse
 	}
 	return d.From(p) && p.Accepting == "false"
@@ -94,15 +107,18 @@ func (d Diversion) Past(p Pod) bool {
 // To tells whether new clients reach a pod while it is in service. If no Service selects the label, the
 // pod doesn't need it.
 func (d Diversion) To(p Pod) bool {
-	return p.Labelled || len(d.Following) == 0 || d.Mode == v1alpha1.DivertReadinessGate || d.Mode == v1alpha1.DivertNone
+	return p.Labelled || len(d.Following) == 0 || !d.ByLabel()
 }
+
+// ByLabel tells whether the label AcceptingLabel takes pods out of service.
+func (d Diversion) ByLabel() bool { return d.Mode == "" || d.Mode == v1alpha1.DivertLabel }
 
 // Hold fills Held. binds contains the workloads whose selector requires the label, by UID.
 // Workloads whose selector isn't known yet aren't in it. Package serving waits for the
 // selector before it changes a label.
 func (d *Diversion) Hold(binds map[types.UID]bool) {
 	d.Held = nil
-	if d.Mode == v1alpha1.DivertNone || d.Mode == v1alpha1.DivertReadinessGate {
+	if !d.ByLabel() {
 		return
 	}
 	for uid, w := range d.workloads {
@@ -118,17 +134,39 @@ func (d *Diversion) Hold(binds map[types.UID]bool) {
 	}
 }
 
-// divert returns the Diversion of a Presence. If failover.divert isn't set, it chooses the
-// mode. It prefers Label if the Services select the label, because running pods can get the
-// label without a restart. gating tells whether new pods get the readiness gate.
-func divert(s *v1alpha1.ServersSpec, gating bool, servers []*corev1.Pod, services []*corev1.Service) Diversion {
+// Admission says what the installation's admission policies or webhook do.
+type Admission struct {
+	// Slices tells that the annotation of an EndpointSlice takes endpoints out of service.
+	Slices bool
+	// Gates tells that new pods get the readiness gate if their Presence asks for it. Without Slices, they
+	// also get it if failover.divert isn't set.
+	Gates bool
+}
+
+// divert returns the Diversion of a Presence. If failover.divert isn't set, it chooses the mode. Services
+// that select the label keep using it. Pods with the readiness gate keep using that where EndpointSlices
+// may not work.
+func divert(s *v1alpha1.ServersSpec, a Admission, servers []*corev1.Pod, services []*corev1.Service) Diversion {
 	mode := s.Failover.Divert
-	d := diversion(cmp.Or(mode, v1alpha1.DivertLabel), servers, services, s.Port)
-	followed := len(d.Following) > 0 && len(d.Straying) == 0
-	if mode == "" && !followed && (gating || slices.ContainsFunc(servers, v1alpha1.Gated)) {
-		d = diversion(v1alpha1.DivertReadinessGate, servers, services, s.Port)
+	with := func(m v1alpha1.DivertMode) Diversion {
+		d := diversion(m, servers, services, s.Port)
+		d.Gating = a.Gates && (mode != "" || !a.Slices)
+		d.Forbidden = m == v1alpha1.DivertEndpointSlice && !a.Slices
+		return d
 	}
-	d.Gating = gating
+	d := with(cmp.Or(mode, v1alpha1.DivertLabel))
+	if mode != "" || d.Holds() {
+		return d
+	}
+	gated := slices.ContainsFunc(servers, v1alpha1.Gated)
+	if a.Slices {
+		if d = with(v1alpha1.DivertEndpointSlice); !gated || d.Holds() && !d.AWS {
+			return d
+		}
+	}
+	if a.Gates || gated {
+		return with(v1alpha1.DivertReadinessGate)
+	}
 	return d
 }
 
@@ -163,23 +201,26 @@ func diversion(mode v1alpha1.DivertMode, servers []*corev1.Pod, services []*core
 				}
 			}
 			if s.Spec.SessionAffinity == corev1.ServiceAffinityClientIP && !slices.Contains(d.Affine, s.Name) &&
-				matches(s.Spec.Selector, pod.Labels, true) && leads(s, pod, port) {
+				matches(s.Spec.Selector, pod.Labels, true) && pods.RoutesTo(s, pod, port) {
 				d.Affine = append(d.Affine, s.Name)
 			}
-			if mode == v1alpha1.DivertNone || !matches(s.Spec.Selector, pod.Labels, mode != v1alpha1.DivertReadinessGate) {
+			if mode == v1alpha1.DivertNone || !matches(s.Spec.Selector, pod.Labels, d.ByLabel()) {
 				continue
 			}
-			follows := d.follows(s)
-			if follows && mode == v1alpha1.DivertReadinessGate {
+			follows := d.follows(s, pod)
+			if follows && !d.ByLabel() {
 				d.Ready[s.Name] = append(d.Ready[s.Name], pod.Namespace+"/"+pod.Name)
 			}
+			if !pods.RoutesTo(s, pod, port) {
+				continue
+			}
+			d.noteProxies(s, pod)
 			switch {
-			case !leads(s, pod, port):
 			case follows:
 				following[s.Name] = true
 			case s.Spec.ClusterIP != corev1.ClusterIPNone:
 				straying[s.Name] = true
-			case !adoption.Names(s, pod): // otherwise peers need its DNS names, also of a failed pod
+			case !pods.GivesName(s, pod): // otherwise peers need its DNS names, also of a failed pod
 				headless[s.Name] = true
 			}
 		}
@@ -190,6 +231,7 @@ func diversion(mode v1alpha1.DivertMode, servers []*corev1.Pod, services []*core
 	slices.Sort(d.Lacking)
 	d.Following, d.Straying, d.Headless = slices.Sorted(maps.Keys(following)), slices.Sorted(maps.Keys(straying)), slices.Sorted(maps.Keys(headless))
 	slices.Sort(d.Affine)
+	slices.Sort(d.NodeLocal)
 	maps.DeleteFunc(lacking, func(name string, _ bool) bool { return routed[name] })
 	d.Emptied = slices.Sorted(maps.Keys(lacking))
 	return d
@@ -224,16 +266,24 @@ func (d *Diversion) employ(pod *corev1.Pod) {
 
 // carries tells whether a pod has what it needs to be taken out of service.
 func (d Diversion) carries(pod *corev1.Pod) bool {
-	if d.Mode == v1alpha1.DivertReadinessGate {
+	switch d.Mode {
+	case v1alpha1.DivertEndpointSlice:
+		return true
+	case v1alpha1.DivertReadinessGate:
 		return v1alpha1.Gated(pod)
 	}
 	_, labelled := pod.Labels[v1alpha1.AcceptingLabel]
 	return labelled
 }
 
-// follows tells whether a Service stops routing to pods that are out of service.
-func (d Diversion) follows(s *corev1.Service) bool {
-	if d.Mode == v1alpha1.DivertReadinessGate {
+// follows tells whether a Service stops routing to a pod that is out of service. Rollcall leaves the
+// EndpointSlices alone if peers find the pod by them. A node-local Service falls back to a terminating
+// endpoint.
+func (d Diversion) follows(s *corev1.Service, pod *corev1.Pod) bool {
+	switch d.Mode {
+	case v1alpha1.DivertEndpointSlice:
+		return !s.Spec.PublishNotReadyAddresses && !pods.GivesName(s, pod) && !isNodeLocal(s)
+	case v1alpha1.DivertReadinessGate:
 		return !s.Spec.PublishNotReadyAddresses
 	}
 	return s.Spec.Selector[v1alpha1.AcceptingLabel] != ""
@@ -253,17 +303,4 @@ func matches(selector, labels map[string]string, accepting bool) bool {
 		}
 	}
 	return len(selector) > 0
-}
-
-// leads tells whether a Service routes to a port of a pod.
-func leads(s *corev1.Service, pod *corev1.Pod, port intstr.IntOrString) bool {
-	wanted, ok := pods.PortOf(pod, port)
-	return ok && slices.ContainsFunc(s.Spec.Ports, func(p corev1.ServicePort) bool {
-		target := p.TargetPort
-		if target == (intstr.IntOrString{}) {
-			target = intstr.FromInt32(p.Port)
-		}
-		number, ok := pods.PortOf(pod, target)
-		return ok && number == wanted
-	})
 }

@@ -214,7 +214,7 @@ func TestPodsLeaveServiceByLabelOrReadinessGate(t *testing.T) {
 		{"mode None, without the label", none, neither, false, false, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if from, past, to := c.d.From(c.pod), c.d.Past(c.pod), c.d.To(c.pod); from != c.from || past != c.past || to != c.to {
+			if from, past, to := c.d.From(c.pod), c.d.Past(c.pod, NewEndpoints()), c.d.To(c.pod); from != c.from || past != c.past || to != c.to {
 				t.Errorf("got From %v, Past %v, To %v", from, past, to)
 			}
 		})

@@ -52,7 +52,7 @@ func (o *Objects) Put(object metav1.Object) bool {
 			pods.IsAgent(now) && ails(was) != ails(now)
 	case *corev1.Service:
 		was := put(o.services, now.Namespace, now.Name, now)
-		return was == nil || !equality.Semantic.DeepEqual(was.Spec, now.Spec)
+		return was == nil || !equality.Semantic.DeepEqual(was.Spec, now.Spec) || !maps.Equal(was.Annotations, now.Annotations)
 	}
 	return false
 }

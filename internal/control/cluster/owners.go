@@ -1,7 +1,5 @@
 package cluster
 
-import "github.com/rollcall-dev/rollcall/api/v1alpha1"
-
 // Workload is the owner of pods in a namespace.
 type Workload struct {
 	Namespace string `json:"namespace"`
@@ -11,7 +9,7 @@ type Workload struct {
 // labelled adds the workloads of the pods whose label AcceptingLabel Rollcall may change. If the
 // selector of such a workload requires the label, the workload would lose the pod.
 func (r *Roster) labelled(s *Selection) {
-	if s.Diversion.Mode != "" && s.Diversion.Mode != v1alpha1.DivertLabel {
+	if !s.Diversion.ByLabel() {
 		return
 	}
 	for _, p := range s.Pods {

@@ -60,9 +60,8 @@ func SubjectOf(p *v1alpha1.Presence) string {
 	}
 }
 
-// Read makes the roster of an installation. gating tells whether an admission policy adds the
-// readiness gate to new pods.
-func Read(o *Objects, ours v1alpha1.Installation, gating bool) *Roster {
+// Read makes the roster of an installation.
+func Read(o *Objects, ours v1alpha1.Installation, admission Admission) *Roster {
 	r := &Roster{Nodes: make(map[string]Node, len(o.nodes)), Selected: map[string]bool{}, Taken: map[string]string{}, Workloads: map[types.UID]Workload{}}
 	for _, n := range o.nodes {
 		if !canRunAgent(n) {
@@ -82,7 +81,7 @@ func Read(o *Objects, ours v1alpha1.Installation, gating bool) *Roster {
 	slices.SortFunc(all, older)
 	dir := newDirectory(o)
 	for _, p := range all {
-		s := r.selected(dir, p, ours, gating)
+		s := r.selected(dir, p, ours, admission)
 		own := ours.Owns(p)
 		for _, pod := range s.Pods {
 			r.Taken[pod.Name] = p.Namespace + "/" + p.Name
@@ -107,7 +106,7 @@ func older(a, b *v1alpha1.Presence) int {
 
 // selected finds the members of a Presence. r.Taken already contains the pods of older
 // Presences.
-func (r *Roster) selected(dir *directory, p *v1alpha1.Presence, ours v1alpha1.Installation, gating bool) Selection {
+func (r *Roster) selected(dir *directory, p *v1alpha1.Presence, ours v1alpha1.Installation, admission Admission) Selection {
 	s := Selection{Presence: p, Subject: SubjectOf(p)}
 	switch s.Subject {
 	case v1alpha1.SubjectNodes:
@@ -140,7 +139,7 @@ func (r *Roster) selected(dir *directory, p *v1alpha1.Presence, ours v1alpha1.In
 			}
 		}
 		if ours.Owns(p) && !p.Spec.Servers.Probe.Heartbeats() {
-			s.Diversion = divert(p.Spec.Servers, gating, found, dir.services(p.Namespace, found))
+			s.Diversion = divert(p.Spec.Servers, admission, found, dir.services(p.Namespace, found))
 		}
 	}
 	return s

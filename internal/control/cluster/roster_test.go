@@ -24,7 +24,7 @@ func TestNodesThatCannotHaveAnAgentAreNotWatched(t *testing.T) {
 	} {
 		objects.Put(o)
 	}
-	r := Read(objects, v1alpha1.Installation{Namespace: "rc"}, false)
+	r := Read(objects, v1alpha1.Installation{Namespace: "rc"}, Admission{})
 	want := []string{"ec2", "gpu"}
 	if got := r.Presences[0].Nodes; !slices.Equal(got, want) {
 		t.Errorf("the Presence has the nodes %v, want %v", got, want)

@@ -2,8 +2,10 @@ package cluster
 
 import (
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -21,6 +23,8 @@ func Slim(o any) (any, error) {
 		return slimNode(o), nil
 	case *corev1.Service:
 		return slimService(o), nil
+	case *discoveryv1.EndpointSlice:
+		return slimSlice(o), nil
 	case *v1alpha1.Presence:
 		slim := *o
 		slim.Annotations, slim.ManagedFields = only(o.Annotations, v1alpha1.PausedAnnotation), managers(o.ManagedFields)
@@ -71,9 +75,31 @@ func managers(all []metav1.ManagedFieldsEntry) []metav1.ManagedFieldsEntry {
 
 func slimService(s *corev1.Service) *corev1.Service {
 	slim := &corev1.Service{TypeMeta: s.TypeMeta, ObjectMeta: s.ObjectMeta}
-	slim.ManagedFields, slim.Annotations = nil, nil
+	slim.ManagedFields, slim.Annotations = nil, only(s.Annotations, nlbTargets, albTargets)
 	slim.Spec.Selector, slim.Spec.Ports, slim.Spec.ClusterIP = s.Spec.Selector, s.Spec.Ports, s.Spec.ClusterIP
 	slim.Spec.PublishNotReadyAddresses, slim.Spec.SessionAffinity = s.Spec.PublishNotReadyAddresses, s.Spec.SessionAffinity
+	slim.Spec.InternalTrafficPolicy = s.Spec.InternalTrafficPolicy
+	return slim
+}
+
+func slimSlice(s *discoveryv1.EndpointSlice) *discoveryv1.EndpointSlice {
+	slim := &discoveryv1.EndpointSlice{TypeMeta: s.TypeMeta, ObjectMeta: metav1.ObjectMeta{
+		Namespace: s.Namespace, Name: s.Name, ResourceVersion: s.ResourceVersion,
+		Labels: only(s.Labels, discoveryv1.LabelServiceName, discoveryv1.LabelManagedBy),
+	}}
+	for key, value := range s.Annotations {
+		if strings.HasPrefix(key, v1alpha1.OutOfServicePrefix) {
+			metav1.SetMetaDataAnnotation(&slim.ObjectMeta, key, value)
+		}
+	}
+	slim.Endpoints = make([]discoveryv1.Endpoint, 0, len(s.Endpoints))
+	for i := range s.Endpoints {
+		if e := &s.Endpoints[i]; e.TargetRef != nil {
+			slim.Endpoints = append(slim.Endpoints, discoveryv1.Endpoint{
+				Conditions: discoveryv1.EndpointConditions{Ready: e.Conditions.Ready}, TargetRef: &corev1.ObjectReference{UID: e.TargetRef.UID},
+			})
+		}
+	}
 	return slim
 }
 
@@ -91,11 +117,13 @@ func slimNode(n *corev1.Node) *corev1.Node {
 
 func slimPod(p *corev1.Pod) *corev1.Pod {
 	slim := &corev1.Pod{TypeMeta: p.TypeMeta, ObjectMeta: p.ObjectMeta}
-	slim.ManagedFields, slim.Annotations = nil, only(p.Annotations, v1alpha1.PausedAnnotation)
+	slim.ManagedFields, slim.Annotations = nil, only(p.Annotations, v1alpha1.PausedAnnotation, ambientAnnotation)
 	slim.Spec.NodeName, slim.Spec.Hostname, slim.Spec.Subdomain = p.Spec.NodeName, p.Spec.Hostname, p.Spec.Subdomain
 	slim.Spec.Containers, slim.Spec.InitContainers = ports(p.Spec.Containers), ports(p.Spec.InitContainers)
-	if v1alpha1.Gated(p) {
-		slim.Spec.ReadinessGates = []corev1.PodReadinessGate{{ConditionType: v1alpha1.AcceptingGate}}
+	for _, g := range p.Spec.ReadinessGates {
+		if g.ConditionType == v1alpha1.AcceptingGate || isAWSGate(g) {
+			slim.Spec.ReadinessGates = append(slim.Spec.ReadinessGates, g)
+		}
 	}
 	agent := pods.IsAgent(p)
 	if agent {

@@ -47,8 +47,8 @@ type Result struct {
 	Lives []store.Life `json:",omitempty"`
 	// Next answers Sweep: when to sweep again. It is zero if no client is left.
 	Next time.Time `json:",omitzero"`
-	// Yes answers AskPermission (allowed), ReadWorkload (the selector requires the label), and Taint
-	// and Evict (the object was changed).
+	// Yes answers AskPermission (allowed), ReadWorkload (the selector requires the label),
+	// TestAdmission (it works), and Taint and Evict (the object was changed).
 	Yes bool `json:",omitempty"`
 	// Fixed answers ReadWorkload: the API server refuses to change this selector.
 	Fixed bool `json:",omitempty"`
@@ -140,6 +140,21 @@ type SetGate struct {
 	Server string
 	UID    types.UID
 	Status corev1.ConditionStatus
+}
+
+// SetOutOfService names the pods that are out of service in the annotation of an EndpointSlice.
+type SetOutOfService struct {
+	Slice types.NamespacedName
+	// Pods is empty if the annotation should be removed.
+	Pods []types.UID `json:",omitempty"`
+	// Resync tells that a pod returns to service, so Kubernetes must write the slice again.
+	Resync bool `json:",omitempty"`
+}
+
+// TestAdmission finds out with a dry run whether the annotation would take a pod out of service.
+type TestAdmission struct {
+	Slice types.NamespacedName
+	Pod   types.UID
 }
 
 // Evict evicts a pod.
@@ -290,6 +305,12 @@ func (e SetLabel) Key() string { return "label " + e.Server }
 
 // Key implements Effect.
 func (e SetGate) Key() string { return "gate " + e.Server }
+
+// Key implements Effect.
+func (e SetOutOfService) Key() string { return "endpoints " + e.Slice.String() }
+
+// Key implements Effect.
+func (e TestAdmission) Key() string { return "admission" }
 
 // Key implements Effect.
 func (e Evict) Key() string { return "evict " + e.Server }

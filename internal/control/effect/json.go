@@ -20,6 +20,7 @@ var kinds = map[string]reflect.Type{}
 func init() {
 	for _, e := range []Effect{
 		CreateFailover{}, WriteFailover{}, DeleteFailover{}, Direct{}, Withdraw{}, CountSessions{}, ReadLives{}, Sweep{}, SetLabel{}, SetGate{},
+		SetOutOfService{}, TestAdmission{},
 		Evict{}, Taint{}, MarkNode{}, WritePresence{}, Keep{}, Forget{}, Unseat{}, AskPermission{}, ReadWorkload{}, StateChanged{}, Event{},
 	} {
 		kinds[reflect.TypeOf(e).Name()] = reflect.TypeOf(e)

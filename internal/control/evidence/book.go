@@ -171,6 +171,7 @@ func (b *Book) Observations(now time.Time, server string, assigned []verdict.Obs
 			QueueDelay:  time.Duration(said.QueueDelay) * time.Microsecond,
 			Detail:      said.Detail,
 			Progress:    said.Progress,
+			Load:        said.Load,
 		})
 	}
 	return all
@@ -187,7 +188,7 @@ func (b *Book) Kernel(now time.Time, server, node, incarnation string) verdict.K
 	k := verdict.Kernel{
 		Band: string(said.Band), Seen: said.seen, Booted: b.authors[by].since, Healthy: said.Health == 0, Online: b.online(now, by, never),
 		Connections: -1, Detail: said.Detail, Strain: said.Strain.Kind, StrainDetail: said.Strain.Detail,
-		CannotClose: said.CannotClose,
+		CannotClose: said.CannotClose, Load: said.Load,
 	}
 	if said.Connections != nil {
 		k.Connections = *said.Connections

@@ -223,6 +223,18 @@ func TestKernelReportMustMatchNodeAndPod(t *testing.T) {
 	}
 }
 
+func TestLoadsOfObserverAndKernelAreEvidence(t *testing.T) {
+	b, c := newBook()
+	b.UpdateObservations(c.now, store.Update[store.ObservationKey, store.Observation]{Put: map[store.ObservationKey]store.Observation{
+		{Server: "shop/web-0", Observer: "n2"}:                      {Observation: wire.Observation{Band: wire.BandOK, Load: 60}},
+		{Server: "shop/web-0", Observer: wire.KernelObserver("n1")}: {Observation: wire.Observation{Band: wire.BandOK, Incarnation: "u", Load: 40}},
+	}})
+	all, k := b.Observations(c.now, "shop/web-0", []verdict.Observer{{Name: "n2"}}, never), b.Kernel(c.now, "shop/web-0", "n1", "u")
+	if len(all) != 1 || all[0].Load != 60 || k.Load != 40 {
+		t.Errorf("got %+v and %+v, want loads of 60 and 40", all, k)
+	}
+}
+
 func TestSeenIsTimeOfLastBandChange(t *testing.T) {
 	b, c := newBook()
 	key := store.ObservationKey{Server: "im/a", Observer: "n1"}

@@ -32,7 +32,7 @@ func (s Step) pace(fo *v1alpha1.Failover, f Facts) Step {
 	s.Memory.slow(now.Rate)
 	s.After = min(s.After, now.Next.Sub(f.Now))
 	if now.Held != last.Held {
-		message := "Clients are being moved."
+		message := movingMessage
 		if now.Held != "" {
 			message = "Paused: " + now.Held + "."
 		}

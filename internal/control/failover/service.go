@@ -38,8 +38,8 @@ type Counts struct {
 	// lowest number that the server itself has had.
 	Elsewhere, Least int
 	// Emptied is when the server lost its last connection, and zero while it has some. Progress
-	// is when Least last fell. While the Failover is paused or the severer gets no orders,
-	// Progress is the current time.
+	// is when Least last fell. While the Failover is paused, the severer gets no orders, or Rollcall
+	// leaves connections open on purpose, Progress is the current time.
 	Emptied, Progress time.Time
 }
 
@@ -83,7 +83,7 @@ func (s Step) connections(fo *v1alpha1.Failover, f Facts) Step {
 	}
 	// While the API server is down, the severer gets no orders.
 	unheard := s.Status.Sever != nil && f.Now.Sub(s.Status.Sever.RenewedAt.Time) > v1alpha1.SeverOrderGood
-	if unheard || s.Memory.Pace.Held != "" {
+	if unheard || s.Memory.Pace.Held != "" || s.Status.Sever != nil && f.spares() {
 		c.Progress = f.Now
 	}
 	c.Known = true
@@ -172,6 +172,8 @@ func (f Facts) why() string {
 		return ": Services still route new connections to the server"
 	case f.Severed == nil:
 		return ": no severer has acted on its node (Helm value agent.sever.enabled)"
+	case f.Sever.Progresses:
+		return ": the server is slow, but finishes their requests"
 	}
 	return ""
 }

@@ -32,6 +32,8 @@ const (
 	echo = 2 * time.Second
 )
 
+const movingMessage = "Clients are being moved."
+
 // Facts are everything that a step depends on, besides the Failover itself.
 type Facts struct {
 	Now time.Time
@@ -182,7 +184,7 @@ func (s Step) adopt(fo *v1alpha1.Failover, f Facts) Step {
 	s.Memory.Put, s.Memory.Began = f.Now, f.Now
 	s.Memory.slow(f.Directive.Rate)
 	s.Status.Receivers = int32(len(f.Directive.Targets))
-	s.state(fo, f, metav1.ConditionTrue, metav1.ConditionUnknown, v1alpha1.ReasonMoving, "Clients are being moved.")
+	s.state(fo, f, metav1.ConditionTrue, metav1.ConditionUnknown, v1alpha1.ReasonMoving, movingMessage)
 	return s.move(fo, f)
 }
 
@@ -226,7 +228,7 @@ func (s Step) begin(fo *v1alpha1.Failover, f Facts) Step {
 		s.Memory.Began = f.Now
 	}
 	s.Status.Receivers = int32(len(s.Put.Targets))
-	s.state(fo, f, metav1.ConditionTrue, metav1.ConditionUnknown, v1alpha1.ReasonMoving, "Clients are being moved.")
+	s.state(fo, f, metav1.ConditionTrue, metav1.ConditionUnknown, v1alpha1.ReasonMoving, movingMessage)
 	return s.count(fo, f)
 }
 

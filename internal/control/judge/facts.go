@@ -31,7 +31,8 @@ func (j *Judge) Facts(r *Result, fo *v1alpha1.Failover) (f failover.Facts, known
 	}
 	policy := pop.Presence.Spec.Servers.Failover
 	f.Mode, f.Rate = policy.Mode, float64(policy.ClientsPerSecond)
-	f.State, f.Proven = pop.Judgement.Verdicts[server].State, pop.Judgement.Verdicts[server].Proven
+	v := pop.Judgement.Verdicts[server]
+	f.State, f.Proven = v.State, v.Proven
 	rebalance := pop.Presence.Spec.Servers.Rebalance
 	if fo.Trims() {
 		f.Mode, f.Surplus = v1alpha1.ModeAutomatic, pop.surplus(r, j.cfg.Failovers.Creating())
@@ -44,12 +45,14 @@ func (j *Judge) Facts(r *Result, fo *v1alpha1.Failover) (f failover.Facts, known
 	diverted, out := true, pod.Accepting == "false"
 	if !pop.Presence.Spec.Servers.Probe.Heartbeats() {
 		f.Service = pop.service(server)
-		diverted, out = pop.Diversion.From(pod), pop.Diversion.Past(pod)
+		diverted, out = pop.Diversion.From(pod), pop.Diversion.Past(pod, j.cfg.Endpoints)
 	}
 	if exists && (!pod.Terminating || pod.Lingers) {
 		f.Sever = failover.Severing{
 			Policy: policy.Sever, Installation: j.cfg.Installation.Namespace, Port: pop.Presence.Spec.Servers.Port,
 			Node: pod.Node, PodUID: pod.UID, Divert: pop.Diversion.Mode, Out: out,
+			After: pop.SeverAfter(v), Stalled: v.Stalled, ByMetrics: v.Reason == verdict.ReasonStalled, Restarts: policy.Restart != nil,
+			Progresses: failover.Progresses(fo),
 		}
 	}
 	_, paused := pop.Presence.Annotations[v1alpha1.PausedAnnotation]

@@ -25,9 +25,10 @@ import (
 // can it tell a silent server from one that it hasn't heard of yet.
 const Warmup = 2 * time.Second
 
-// Config of a Judge. Evidence, Failovers and Installation are needed.
+// Config of a Judge. Evidence, Endpoints, Failovers and Installation are needed.
 type Config struct {
 	Evidence     *evidence.Book
+	Endpoints    *cluster.Endpoints
 	Failovers    *failover.Failovers
 	Installation v1alpha1.Installation
 	// Apart tells that agents gossip over the nodes' network and send heartbeats over the pod
@@ -45,9 +46,10 @@ type Judge struct {
 	roster    *cluster.Roster
 	observers observers
 	nodes     verdict.Judgement
-	servers   map[types.NamespacedName]verdict.Judgement // this and the next two by Presence
+	servers   map[types.NamespacedName]verdict.Judgement // this and the next three by Presence
 	usual     map[types.NamespacedName]verdict.Calibration
 	memory    map[types.NamespacedName]plan.Memory
+	pauses    map[types.NamespacedName]verdict.ExpectedPause
 	last      *Result
 
 	begun map[types.UID]bool   // pods that were ready or had a record at least once
@@ -66,6 +68,7 @@ func New(cfg Config, now time.Time) *Judge {
 		servers: map[types.NamespacedName]verdict.Judgement{},
 		memory:  map[types.NamespacedName]plan.Memory{},
 		usual:   map[types.NamespacedName]verdict.Calibration{},
+		pauses:  map[types.NamespacedName]verdict.ExpectedPause{},
 		begun:   map[types.UID]bool{},
 		alive:   map[string]time.Time{},
 		runs:    map[string]int32{},
@@ -81,6 +84,8 @@ type Situation struct {
 	Roster    *cluster.Roster
 	// GatesForbidden tells that the controller may not write the status of pods.
 	GatesForbidden bool
+	// AdmissionProblem says why EndpointSlices can't take pods out of service. Empty: none is known.
+	AdmissionProblem string
 	// Binds has the workloads whose selector requires the label AcceptingLabel, by UID.
 	Binds map[types.UID]bool
 }
@@ -102,6 +107,7 @@ func (j *Judge) Judge(s Situation) *Result {
 		Directives:  maps.Clone(j.cfg.Evidence.Directives()),
 		pods:        map[string]cluster.Pod{},
 		verdicts:    map[string]verdict.Verdict{},
+		stalls:      map[string][]stall{},
 	}
 	j.observers.renew(s.Roster, j.cfg.Evidence)
 	j.nodes = j.judgeNodes(r.World)
@@ -123,7 +129,10 @@ func (j *Judge) Judge(s Situation) *Result {
 			pop.Judgement = only(r.Nodes, pop.Nodes)
 			r.announceTaints(pop)
 		case v1alpha1.SubjectServers:
-			pop.Diversion.Forbidden = pop.Diversion.Mode == v1alpha1.DivertReadinessGate && s.GatesForbidden
+			if pop.Diversion.Mode == v1alpha1.DivertReadinessGate {
+				pop.Diversion.Forbidden = s.GatesForbidden
+			}
+			pop.Diversion.AdmissionProblem = s.AdmissionProblem
 			pop.Diversion.Hold(s.Binds)
 			for _, pod := range pop.Pods {
 				pop.Members = append(pop.Members, pod.Name)
@@ -156,6 +165,7 @@ func (j *Judge) forget(r *Result) {
 	maps.DeleteFunc(j.servers, func(key types.NamespacedName, _ verdict.Judgement) bool { return r.Populations[key] == nil })
 	maps.DeleteFunc(j.usual, func(key types.NamespacedName, _ verdict.Calibration) bool { return r.Populations[key] == nil })
 	maps.DeleteFunc(j.memory, func(key types.NamespacedName, _ plan.Memory) bool { return r.Populations[key] == nil })
+	maps.DeleteFunc(j.pauses, func(key types.NamespacedName, _ verdict.ExpectedPause) bool { return r.Populations[key] == nil })
 }
 
 // world returns the controller's own situation, for example whether etcd answers.

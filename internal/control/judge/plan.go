@@ -55,6 +55,7 @@ func policyOf(spec *v1alpha1.ServersSpec) plan.Policy {
 		MaxServers: func(total int) int { return scaled(spec.Failover.MaxServers, total, false) },
 		Rate:       float64(spec.Failover.ClientsPerSecond),
 		AnswerTime: spec.Overload.AnswerTime.Duration,
+		MaxLoad:    int(spec.Failover.MaxLoad),
 		Stay:       !spec.Probe.Heartbeats(),
 	}
 	if r := spec.Failover.Restart; r != nil {
@@ -82,7 +83,7 @@ func (j *Judge) planned(r *Result, pop *Population, p cluster.Pod, e verdict.Ser
 		Sessions: s.Record.Total(), Capacity: s.Record.Capacity,
 		Verdict: v, Exempt: e.Starting || e.Terminating && !v.State.Bad() || e.Paused, Replacing: e.Starting || e.Terminating && !e.Lingers,
 		Astray:     e.Service && !pop.Diversion.From(p),
-		QueueDelay: queueDelay(s), Answer: answer(e.Observations),
+		QueueDelay: queueDelay(s), Answer: answer(e.Observations), Load: load(&e),
 	}
 	if s.Receives() && (!e.Service || pop.Diversion.To(p)) {
 		one.Address = s.Record.Address

@@ -37,6 +37,7 @@ type Result struct {
 
 	pods     map[string]cluster.Pod // the servers of all Presences that aren't refused
 	verdicts map[string]verdict.Verdict
+	stalls   map[string][]stall // by node
 }
 
 // Population is a Presence, its members and their states.
@@ -53,6 +54,8 @@ type Population struct {
 	Policy      verdict.ServerPolicy
 	Calibration verdict.Calibration
 	Decision    plan.Decision
+	// ExpectedPause is what Rollcall has learned about the pauses of the servers.
+	ExpectedPause verdict.ExpectedPause
 	// Paid are the servers that were due to get clients back, but no longer are.
 	Paid []string
 	// plans, Fleet and Active are the input of the plan.

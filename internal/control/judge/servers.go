@@ -29,6 +29,7 @@ func (j *Judge) judgeServers(r *Result, s Situation, pop *Population, mine []*v1
 			r.Servers[p.Name] = connections(pop.Key().String(), p, e.Kernel)
 		}
 		e.Moved = j.moved(mine, p.Name, e.Incarnation)
+		e.NodeStalls = j.nodeStalls(e.Node, pop.Presence)
 	}
 	last := j.servers[pop.Key()]
 	policy := verdict.ServerPolicy{
@@ -45,6 +46,8 @@ func (j *Judge) judgeServers(r *Result, s Situation, pop *Population, mine []*v1
 	for _, e := range all {
 		pop.Evidence[e.Name] = e
 	}
+	r.noteStalls(pop)
+	j.learnPauses(w.Now, pop, last.Verdicts)
 	for name, v := range pop.Judgement.Verdicts {
 		if v.State == verdict.Alive {
 			j.alive[name], j.runs[name] = w.Now, r.pods[name].Restarts

@@ -88,7 +88,7 @@ func penalties(r *judge.Result, now map[string]store.Penalty) (effects []effect.
 				continue
 			}
 			delete(spent, server)
-			if is, exists := now[server]; exists && is.At.Equal(v.PenaltyAt) && is.Suppressed.Equal(v.Suppressed) {
+			if is, exists := now[server]; exists && is.Sum == v.Penalty && is.At.Equal(v.PenaltyAt) && is.Suppressed.Equal(v.Suppressed) {
 				continue
 			}
 			effects = append(effects, effect.Keep{Server: server, Penalty: &store.Penalty{

@@ -65,6 +65,7 @@ func Status(last v1alpha1.PresenceStatus, r *judge.Result, p *judge.Population) 
 	observers(p, p.Watched(r), set)
 	calibration(&s, p, set)
 	diverted(&s, p, set)
+	s.Sever = severStatus(p)
 	if !ready && meta.FindStatusCondition(last.Conditions, v1alpha1.ConditionHealthy) != nil {
 		// Keep the last known state.
 		s.Counts, s.NotAlive, s.AdvisedIntervals = last.Counts, last.NotAlive, last.AdvisedIntervals
@@ -77,6 +78,18 @@ func Status(last v1alpha1.PresenceStatus, r *judge.Result, p *judge.Population) 
 		set(v1alpha1.ConditionHealthy, metav1.ConditionFalse, why, shorten(message))
 	}
 	s.Reason = Reason(p.Presence, s.Conditions)
+	return s
+}
+
+// severStatus shows how long servers may pause. It is nil if Rollcall doesn't wait for them.
+func severStatus(p *judge.Population) *v1alpha1.SeverStatus {
+	if spec := p.Presence.Spec.Servers; spec == nil || spec.Probe.Heartbeats() || !spec.Failover.Sever.Severs() {
+		return nil
+	}
+	s := &v1alpha1.SeverStatus{After: metav1.Duration{Duration: p.SeverAfter(verdict.Verdict{})}}
+	if at := p.ExpectedPause.LearnedAt; !at.IsZero() {
+		s.LearnedAt = new(cluster.Time(at))
+	}
 	return s
 }
 

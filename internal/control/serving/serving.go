@@ -1,6 +1,6 @@
-// Package serving takes servers out of service and puts them back. It decides on the label that
-// Services select, on the readiness gate, and on directives that are no longer needed. All of it
-// follows from what is in etcd and from the Failovers, so any leader can go on.
+// Package serving takes servers out of service and puts them back. It decides on the annotations of
+// EndpointSlices, on the label that Services select, on the readiness gate, and on directives that are no
+// longer needed. All of it follows from what is in etcd and from the Failovers, so any leader can go on.
 package serving
 
 import (
@@ -32,6 +32,9 @@ type State struct {
 	Directives, Draining map[string]store.Directive
 	Creating             []plan.Active
 	Workloads            Workloads
+	Endpoints            *cluster.Endpoints
+	// Installation is the namespace of this installation.
+	Installation string
 	// MayGate tells that the controller may write the status of pods.
 	MayGate bool
 	// Exists tells whether there is a Failover, of this installation or another.
@@ -59,12 +62,22 @@ func (k *Keeper) Decide(s State) (effects []effect.Effect) {
 	r := s.Result
 	out, leaving := s.out(), s.leaving()
 	stay := map[types.NamespacedName][]string{}
+	effects, last := s.endpoints(out, leaving)
 	for key, pop := range r.Populations {
 		effects = append(effects, labels(pop, out, leaving, s.Workloads)...)
+		var changes []effect.Effect
+		var kept []string
 		if s.MayGate {
-			changes, kept := gates(pop.Diversion, pop.Pods, out, leaving)
-			effects = append(effects, changes...)
-			if stay[key] = kept; len(kept) > 0 && !slices.Equal(kept, k.stay[key]) {
+			changes, kept = gates(pop.Diversion, pop.Pods, out, leaving)
+		}
+		effects = append(effects, changes...)
+		for _, pod := range pop.Pods {
+			if last[pod.UID] && !pop.Diversion.Past(pod, s.Endpoints) {
+				kept = append(kept, pod.Name)
+			}
+		}
+		if len(kept) > 0 {
+			if stay[key] = kept; !slices.Equal(kept, k.stay[key]) {
 				effects = append(effects, stays(pop.Presence, kept))
 			}
 		}
@@ -73,7 +86,7 @@ func (k *Keeper) Decide(s State) (effects []effect.Effect) {
 				effects = append(effects, effect.Withdraw{Server: server, Failover: d.Failover, Because: "the server may serve again"})
 			}
 		}
-		if pod, ok := r.Pod(pop.Decision.Restart); ok && evictable(pop.Diversion, pod) {
+		if pod, ok := r.Pod(pop.Decision.Restart); ok && s.evictable(pop.Diversion, pod, out[pod.Name]) {
 			effects = append(effects, effect.Evict{Server: pod.Name, UID: pod.UID, Presence: effect.RefOf("Presence", pop.Presence)})
 		}
 	}
@@ -113,7 +126,7 @@ func (s State) leaving() map[string]bool {
 // labels sets the label of each pod to "false" while the pod is out of service, and otherwise to
 // "true". A pod that was created without the label never gets it.
 func labels(pop *judge.Population, out, leaving map[string]bool, workloads Workloads) (effects []effect.Effect) {
-	byLabel := pop.Diversion.Mode == "" || pop.Diversion.Mode == v1alpha1.DivertLabel
+	byLabel := pop.Diversion.ByLabel()
 	for _, pod := range pop.Pods {
 		switch {
 		case !pod.Labelled || pod.Terminating && !pod.Lingers:
@@ -181,9 +194,18 @@ func stays(presence *v1alpha1.Presence, kept []string) effect.Event {
 	}
 }
 
-// evictable tells whether a pod may be evicted. A pod that stays in service may not.
-func evictable(d cluster.Diversion, pod cluster.Pod) bool {
-	return !pod.Terminating && (d.Mode != v1alpha1.DivertReadinessGate || pod.Gate == corev1.ConditionFalse)
+// evictable tells whether a pod may be evicted. A pod that should be out of service may not while it is
+// the last endpoint of a Service.
+func (s State) evictable(d cluster.Diversion, pod cluster.Pod, out bool) bool {
+	switch {
+	case pod.Terminating:
+		return false
+	case out && d.Mode == v1alpha1.DivertEndpointSlice:
+		return d.Past(pod, s.Endpoints)
+	case out && d.Mode == v1alpha1.DivertReadinessGate:
+		return pod.Gate == corev1.ConditionFalse
+	}
+	return true
 }
 
 // ended withdraws directives whose Failover was deleted, which cancels it, and directives whose
@@ -206,12 +228,19 @@ func (s State) ended() (effects []effect.Effect) {
 				Server: server, Failover: d.Failover, Because: "its Failover was deleted",
 				Confirm: !s.Exists(types.NamespacedName{Namespace: namespace, Name: name}),
 			})
-		case failover.Finished(fo) && (!selected || pod.Gated && pod.Other(d.Incarnation)):
-			// A new pod with the readiness gate can't become ready before the directive is gone.
+		case failover.Finished(fo) && (!selected || pod.Other(d.Incarnation) && (pod.Gated || s.inSlices(fo))):
+			// A new pod with the readiness gate can't become ready before the directive is gone. In
+			// EndpointSlices, a new pod is in service from the start.
 			effects = append(effects, effect.Withdraw{Server: server, Failover: d.Failover, Because: "its pod is gone"})
 		}
 	}
 	return effects
+}
+
+// inSlices tells whether the server of a Failover is taken out of service in its EndpointSlices.
+func (s State) inSlices(fo *v1alpha1.Failover) bool {
+	pop := s.Result.Of(fo.Namespace, fo.Spec.Presence)
+	return pop != nil && pop.Diversion.Mode == v1alpha1.DivertEndpointSlice
 }
 
 // shed makes overloaded servers refuse new clients while no other server has room for the

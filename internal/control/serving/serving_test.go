@@ -100,7 +100,7 @@ func TestOnlyPodsOutOfServiceMayBeEvicted(t *testing.T) {
 		{"a pod kept in service", v1alpha1.DivertReadinessGate, gated("a", corev1.ConditionTrue), false},
 		{"a pod that is being deleted", v1alpha1.DivertReadinessGate, ending, false},
 	} {
-		if may := evictable(cluster.Diversion{Mode: c.mode}, c.pod); may != c.may {
+		if may := (State{}).evictable(cluster.Diversion{Mode: c.mode}, c.pod, true); may != c.may {
 			t.Errorf("%s: got %v, want %v", c.name, may, c.may)
 		}
 	}

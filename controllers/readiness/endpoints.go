@@ -1,0 +1,79 @@
+package readiness
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/control/cluster"
+	"github.com/rollcall-dev/rollcall/internal/control/effect"
+)
+
+// +kubebuilder:rbac:groups=discovery.k8s.io,resources=endpointslices,verbs=get;list;watch;patch
+
+// Slices takes pods out of service in EndpointSlices. It changes only their metadata: admission marks the
+// endpoints, and Kubernetes' EndpointSlice controller restores them. Both fields are needed.
+type Slices struct {
+	API client.Client
+	// Installation is the namespace of this installation.
+	Installation string
+}
+
+// SetOutOfService names pods in the annotation of a slice. Without pods, it removes the annotation. Set
+// resync if a pod returns to service.
+func (s Slices) SetOutOfService(ctx context.Context, slice types.NamespacedName, pods []types.UID, resync bool) error {
+	_, err := s.patch(ctx, slice, pods, resync)
+	return client.IgnoreNotFound(err)
+}
+
+// TestAdmission tells whether the annotation would take a pod out of service. It changes nothing.
+func (s Slices) TestAdmission(ctx context.Context, slice types.NamespacedName, pod types.UID) (works bool, err error) {
+	admitted, err := s.patch(ctx, slice, []types.UID{pod}, false, client.DryRunAll)
+	return err == nil && !slices.Contains(cluster.ReadyPods(admitted), pod), err
+}
+
+func (s Slices) patch(ctx context.Context, key types.NamespacedName, pods []types.UID, resync bool, options ...client.PatchOption) (*discoveryv1.EndpointSlice, error) {
+	var value *string // null removes the annotation
+	if len(pods) > 0 {
+		uids := make([]string, len(pods))
+		for i, uid := range pods {
+			uids[i] = string(uid)
+		}
+		value = new(strings.Join(uids, ","))
+	}
+	metadata := map[string]any{"annotations": map[string]*string{v1alpha1.OutOfServiceAnnotation(s.Installation): value}}
+	if resync {
+		metadata["labels"] = map[string]string{v1alpha1.ResyncLabel: strconv.FormatInt(time.Now().UnixMicro(), 10)}
+	}
+	patch, err := json.Marshal(map[string]any{"metadata": metadata})
+	if err != nil {
+		return nil, err
+	}
+	slice := &discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name}}
+	return slice, s.API.Patch(ctx, slice, client.RawPatch(types.MergePatchType, patch), append(options, client.FieldOwner(effect.FieldManager))...)
+}
+
+// Annotated finds the slices in which this installation takes pods out of service, in all namespaces.
+func (s Slices) Annotated(ctx context.Context) (found []types.NamespacedName, err error) {
+	all := &metav1.PartialObjectMetadataList{}
+	all.SetGroupVersionKind(discoveryv1.SchemeGroupVersion.WithKind("EndpointSliceList"))
+	if err := s.API.List(ctx, all); err != nil {
+		return nil, fmt.Errorf("listing EndpointSlices: %w", err)
+	}
+	for i := range all.Items {
+		if _, named := all.Items[i].Annotations[v1alpha1.OutOfServiceAnnotation(s.Installation)]; named {
+			found = append(found, client.ObjectKeyFromObject(&all.Items[i]))
+		}
+	}
+	return found, nil
+}

@@ -1,0 +1,117 @@
+package cluster
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+)
+
+// sliceController is the value of the label managed-by on the EndpointSlices that Kubernetes makes from
+// the selector of a Service. Rollcall leaves other slices alone, because nothing would restore them.
+const sliceController = "endpointslice-controller.k8s.io"
+
+// Endpoints are the EndpointSlices that the controller has seen. They are shared with its cache: read
+// them only.
+type Endpoints struct {
+	byService map[types.NamespacedName]map[string]*discoveryv1.EndpointSlice
+	// annotated are the slices in which any installation takes pods out of service.
+	annotated map[types.NamespacedName]*discoveryv1.EndpointSlice
+}
+
+// NewEndpoints makes an empty collection.
+func NewEndpoints() *Endpoints {
+	return &Endpoints{
+		byService: map[types.NamespacedName]map[string]*discoveryv1.EndpointSlice{},
+		annotated: map[types.NamespacedName]*discoveryv1.EndpointSlice{},
+	}
+}
+
+// Put adds or replaces a slice.
+func (e *Endpoints) Put(s *discoveryv1.EndpointSlice) {
+	e.Delete(s)
+	if s.Labels[discoveryv1.LabelManagedBy] != sliceController {
+		return
+	}
+	service := serviceOf(s)
+	if e.byService[service] == nil {
+		e.byService[service] = map[string]*discoveryv1.EndpointSlice{}
+	}
+	e.byService[service][s.Name] = s
+	for key := range s.Annotations {
+		if strings.HasPrefix(key, v1alpha1.OutOfServicePrefix) {
+			e.annotated[KeyOf(s)] = s
+		}
+	}
+}
+
+// Delete removes a slice.
+func (e *Endpoints) Delete(s *discoveryv1.EndpointSlice) {
+	service := serviceOf(s)
+	if delete(e.byService[service], s.Name); len(e.byService[service]) == 0 {
+		delete(e.byService, service)
+	}
+	delete(e.annotated, KeyOf(s))
+}
+
+func serviceOf(s *discoveryv1.EndpointSlice) types.NamespacedName {
+	return types.NamespacedName{Namespace: s.Namespace, Name: s.Labels[discoveryv1.LabelServiceName]}
+}
+
+// Of returns the slices of a Service, by name.
+func (e *Endpoints) Of(namespace, service string) []*discoveryv1.EndpointSlice {
+	return slices.SortedFunc(maps.Values(e.byService[types.NamespacedName{Namespace: namespace, Name: service}]),
+		func(a, b *discoveryv1.EndpointSlice) int { return cmp.Compare(a.Name, b.Name) })
+}
+
+// All iterates over all slices, in no order.
+func (e *Endpoints) All(yield func(*discoveryv1.EndpointSlice) bool) {
+	for _, some := range e.byService {
+		for _, s := range some {
+			if !yield(s) {
+				return
+			}
+		}
+	}
+}
+
+// Annotated returns the slices in which any installation takes pods out of service. Callers must not
+// change the map.
+func (e *Endpoints) Annotated() map[types.NamespacedName]*discoveryv1.EndpointSlice {
+	return e.annotated
+}
+
+// OutOfService returns the pods that an installation has named in the annotation of a slice.
+func OutOfService(s *discoveryv1.EndpointSlice, installation string) (pods []types.UID) {
+	for uid := range strings.SplitSeq(s.Annotations[v1alpha1.OutOfServiceAnnotation(installation)], ",") {
+		if uid != "" {
+			pods = append(pods, types.UID(uid))
+		}
+	}
+	return pods
+}
+
+// Lists tells whether a slice has an endpoint for a pod, ready or not.
+func Lists(s *discoveryv1.EndpointSlice, pod types.UID) bool {
+	return slices.ContainsFunc(s.Endpoints, func(e discoveryv1.Endpoint) bool { return e.TargetRef != nil && e.TargetRef.UID == pod })
+}
+
+// ReadyPods returns the pods whose endpoints in a slice are ready. An endpoint without this condition is.
+func ReadyPods(s *discoveryv1.EndpointSlice) (pods []types.UID) {
+	for i := range s.Endpoints {
+		if e := &s.Endpoints[i]; e.TargetRef != nil && (e.Conditions.Ready == nil || *e.Conditions.Ready) {
+			pods = append(pods, e.TargetRef.UID)
+		}
+	}
+	return pods
+}
+
+// routes tells whether a Service sends new clients to a pod.
+func (e *Endpoints) routes(namespace, service string, pod types.UID) bool {
+	return slices.ContainsFunc(e.Of(namespace, service), func(s *discoveryv1.EndpointSlice) bool { return slices.Contains(ReadyPods(s), pod) })
+}

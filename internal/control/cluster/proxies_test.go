@@ -1,0 +1,72 @@
+package cluster
+
+import (
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+)
+
+func TestEndpointSlicesAreTheDefaultWhereTheyWork(t *testing.T) {
+	const inSlices, byGate = v1alpha1.DivertEndpointSlice, v1alpha1.DivertReadinessGate
+	type change = func(*corev1.Pod, *corev1.Service)
+	gated := func(p *corev1.Pod, _ *corev1.Service) {
+		p.Spec.ReadinessGates = append(p.Spec.ReadinessGates, corev1.PodReadinessGate{ConditionType: v1alpha1.AcceptingGate})
+	}
+	aws := func(p *corev1.Pod, _ *corev1.Service) {
+		p.Spec.ReadinessGates = append(p.Spec.ReadinessGates, corev1.PodReadinessGate{ConditionType: "target-health.elbv2.k8s.aws/web"})
+	}
+	ambient := func(p *corev1.Pod, _ *corev1.Service) {
+		p.Annotations = map[string]string{ambientAnnotation: "enabled"}
+	}
+	headless := func(_ *corev1.Pod, s *corev1.Service) { s.Spec.ClusterIP = corev1.ClusterIPNone }
+	for _, c := range []struct {
+		name         string
+		changes      []change
+		mode         v1alpha1.DivertMode
+		reason, says string
+	}{
+		{"an ordinary Service", nil, inSlices, v1alpha1.ReasonDiverted, "its endpoints aren't ready"},
+		{"pods with the readiness gate", []change{gated}, inSlices, v1alpha1.ReasonDiverted, ""},
+		{"a Service that selects the label", []change{func(_ *corev1.Pod, s *corev1.Service) { *s = routing("web", true) }}, v1alpha1.DivertLabel, v1alpha1.ReasonDiverted, ""},
+		{"a headless Service", []change{headless}, inSlices, v1alpha1.ReasonDiverted, ""},
+		{"a headless Service that gives pods their names", []change{headless, func(p *corev1.Pod, _ *corev1.Service) { p.Spec.Hostname, p.Spec.Subdomain = p.Name, "web" }},
+			inSlices, v1alpha1.ReasonNoService, "DNS names"},
+		{"a Service that publishes all addresses", []change{func(_ *corev1.Pod, s *corev1.Service) { s.Spec.PublishNotReadyAddresses = true }},
+			inSlices, v1alpha1.ReasonNotFollowing, "publishNotReadyAddresses"},
+		{"a node-local Service", []change{func(_ *corev1.Pod, s *corev1.Service) {
+			s.Spec.InternalTrafficPolicy = new(corev1.ServiceInternalTrafficPolicyLocal)
+		}}, inSlices, v1alpha1.ReasonNotFollowing, "internalTrafficPolicy"},
+		{"Istio's ambient mode", []change{ambient}, inSlices, v1alpha1.ReasonNotFollowing, "ReadinessGate"},
+		{"Istio's ambient mode with the gate", []change{ambient, gated}, byGate, v1alpha1.ReasonDiverted, ""},
+		{"targets of AWS", []change{aws}, inSlices, v1alpha1.ReasonDiverted, "v2.14"},
+		{"targets of AWS with the gate", []change{aws, gated}, byGate, v1alpha1.ReasonDiverted, ""},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			service := routing("web", false)
+			var pods []*corev1.Pod
+			for _, pod := range pointers(fleet("")) {
+				for _, change := range c.changes {
+					change(pod, &service)
+				}
+				pods = append(pods, slimPod(pod))
+			}
+			d := divert(&v1alpha1.ServersSpec{Port: intstr.FromInt32(80)}, Admission{Slices: true, Gates: true}, pods, []*corev1.Service{slimService(&service)})
+			holds, reason, message := d.Say()
+			if d.Mode != c.mode || reason != c.reason || !strings.Contains(message, c.says) || holds != d.Holds() {
+				t.Errorf("got %s, %s, %t: %s; want %s, %s, and %q", d.Mode, reason, holds, message, c.mode, c.reason, c.says)
+			}
+		})
+	}
+}
+
+func TestEndpointSlicesNeedAdmission(t *testing.T) {
+	spec := &v1alpha1.ServersSpec{Port: intstr.FromInt32(80), Failover: v1alpha1.FailoverPolicy{Divert: v1alpha1.DivertEndpointSlice}}
+	d := divert(spec, Admission{}, pointers(fleet("")), pointers([]corev1.Service{routing("web", false)}))
+	if _, reason, message := d.Say(); d.Holds() || reason != v1alpha1.ReasonNoAdmission || !strings.Contains(message, "endpointSlices.admission") {
+		t.Errorf("got %s: %s", reason, message)
+	}
+}
