@@ -34,10 +34,11 @@ const (
 	secretEtcdCA     = "-etcd-ca-key"
 	secretEtcd       = "-etcd-tls"
 	secretEtcdClient = "-etcd-client"
+	secretWebhook    = "-webhook-tls"
 	secretGossip     = "-gossip"
 )
 
-var secretSuffixes = []string{secretCA, secretServer, secretAgent, secretRSACA, secretServerRSA, secretEtcdCA, secretEtcd, secretEtcdClient, secretGossip}
+var secretSuffixes = []string{secretCA, secretServer, secretAgent, secretRSACA, secretServerRSA, secretEtcdCA, secretEtcd, secretEtcdClient, secretWebhook, secretGossip}
 
 // madeByCertManager are the Secrets of cert-manager's authorities, if it issues the certificates.
 var madeByCertManager = []string{"-ca-issuer", "-rsa-ca-issuer", "-etcd-ca-issuer"}
@@ -51,6 +52,8 @@ func certificatesCommand() *cobra.Command {
 		kubeOptions
 		namespace, prefix, instance string
 		serverNames, etcdNames      []string
+		webhookNames                []string
+		webhookConfiguration        string
 		gossipOnly, remove, rsa     bool
 		owner                       string
 		issued                      []string
@@ -72,6 +75,9 @@ makes agents use it, and the last removes the old key.`,
 			if !o.gossipOnly && !o.remove && len(o.serverNames) == 0 {
 				c.fail("server-names", "is needed: the names and addresses of the heartbeat servers, comma separated")
 			}
+			if o.webhookConfiguration != "" && (len(o.webhookNames) == 0 || o.gossipOnly) {
+				c.fail("webhook-configuration", "needs the webhook's certificate: set --webhook-names, and not --gossip-only")
+			}
 			if err := c.err(); err != nil {
 				return err
 			}
@@ -85,7 +91,7 @@ makes agents use it, and the last removes the old key.`,
 					return err
 				}
 				m := mint{
-					api: client.CoreV1().Secrets(o.namespace), prefix: o.prefix, rsa: o.rsa, log: o.logger(), now: time.Now(),
+					api: client.CoreV1().Secrets(o.namespace), prefix: o.prefix, rsa: o.rsa, webhookNames: o.webhookNames, log: o.logger(), now: time.Now(),
 					labels: map[string]string{"app.kubernetes.io/name": "rollcall", "app.kubernetes.io/component": "certificates"},
 				}
 				if o.instance != "" {
@@ -94,14 +100,22 @@ makes agents use it, and the last removes the old key.`,
 				if o.remove {
 					return m.removeAll(ctx)
 				}
-				if err := m.makeAll(ctx, o.serverNames, o.etcdNames, o.gossipOnly); err != nil || o.owner == "" {
+				if err := m.makeAll(ctx, o.serverNames, o.etcdNames, o.gossipOnly); err != nil {
 					return err
 				}
-				objects, err := metadata.NewForConfig(config)
-				if err != nil {
-					return err
+				if o.owner != "" {
+					objects, err := metadata.NewForConfig(config)
+					if err != nil {
+						return err
+					}
+					if err := (&owner{&m, objects, o.namespace, o.owner}).ownAll(ctx, o.issued); err != nil {
+						return err
+					}
 				}
-				return (&owner{&m, objects, o.namespace, o.owner}).ownAll(ctx, o.issued)
+				if o.webhookConfiguration == "" {
+					return nil
+				}
+				return m.writeCABundle(ctx, client.AdmissionregistrationV1().MutatingWebhookConfigurations(), o.webhookConfiguration)
 			})
 		},
 	}
@@ -109,10 +123,12 @@ makes agents use it, and the last removes the old key.`,
 	o.common.flags(f)
 	o.kubeOptions.flags(f)
 	f.StringVar(&o.namespace, "namespace", "", "the installation's `namespace`")
-	f.StringVar(&o.prefix, "prefix", "", "beginning of the Secrets' names, before -ca-key, -server-tls, -agent-tls, -etcd-ca-key, -etcd-tls, -etcd-client and -gossip")
+	f.StringVar(&o.prefix, "prefix", "", "beginning of the Secrets' names, before -ca-key, -server-tls, -agent-tls, -etcd-ca-key, -etcd-tls, -etcd-client, -webhook-tls and -gossip")
 	f.StringVar(&o.instance, "instance", "", "value of the Secrets' label app.kubernetes.io/instance")
 	f.StringSliceVar(&o.serverNames, "server-names", nil, "`names` and addresses of the heartbeat servers, comma separated")
 	f.StringSliceVar(&o.etcdNames, "etcd-names", nil, "`names` and addresses of etcd's members, comma separated; empty: no certificates for etcd")
+	f.StringSliceVar(&o.webhookNames, "webhook-names", nil, "`names` of the Services of the controllers' webhook, comma separated; empty: no certificate for it")
+	f.StringVar(&o.webhookConfiguration, "webhook-configuration", "", "`name` of a MutatingWebhookConfiguration that gets the authority of the webhook's certificate as its caBundle; empty: none")
 	f.BoolVar(&o.rsa, "rsa", false, "also create an RSA certificate for servers, in the Secret …-server-rsa, and its authority, in …-rsa-ca-key")
 	f.BoolVar(&o.gossipOnly, "gossip-only", false, "create only the gossip key, for example because cert-manager issues the certificates")
 	f.BoolVar(&o.remove, "remove", false, "delete the Secrets instead")
@@ -123,12 +139,13 @@ makes agents use it, and the last removes the old key.`,
 
 // mint creates the Secrets of one installation.
 type mint struct {
-	api    typedcorev1.SecretInterface
-	prefix string
-	rsa    bool // also create an RSA certificate for servers
-	labels map[string]string
-	log    *slog.Logger
-	now    time.Time
+	api          typedcorev1.SecretInterface
+	prefix       string
+	rsa          bool     // also create an RSA certificate for servers
+	webhookNames []string // empty: the webhook gets no certificate
+	labels       map[string]string
+	log          *slog.Logger
+	now          time.Time
 }
 
 func (m *mint) makeAll(ctx context.Context, serverNames, etcdNames []string, gossipOnly bool) error {
@@ -136,7 +153,11 @@ func (m *mint) makeAll(ctx context.Context, serverNames, etcdNames []string, gos
 		return err
 	}
 	server := pki.Leaf{Name: "rollcall-server", Names: serverNames}
-	err := m.family(ctx, secretCA, pki.ECDSA, map[string]pki.Leaf{secretServer: server, secretAgent: {Name: "rollcall-agent"}})
+	leaves := map[string]pki.Leaf{secretServer: server, secretAgent: {Name: "rollcall-agent"}}
+	if len(m.webhookNames) > 0 {
+		leaves[secretWebhook] = pki.Leaf{Name: "rollcall-webhook", Names: m.webhookNames}
+	}
+	err := m.family(ctx, secretCA, pki.ECDSA, leaves)
 	if err == nil && m.rsa {
 		err = m.family(ctx, secretRSACA, pki.RSA, map[string]pki.Leaf{secretServerRSA: server})
 	}

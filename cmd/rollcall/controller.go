@@ -25,9 +25,11 @@ func controllerCommand() *cobra.Command {
 		installationOptions
 		witnessOptions
 		recordingOptions
-		id            string
-		gossipOnNodes bool
-		gateNewPods   bool
+		webhookOptions
+		id             string
+		gossipOnNodes  bool
+		gateNewPods    bool
+		divertInSlices bool
 	}
 	cmd := &cobra.Command{
 		Use:   "controller",
@@ -40,6 +42,7 @@ func controllerCommand() *cobra.Command {
 			o.installationOptions.check(&c)
 			o.witnessOptions.check(&c)
 			o.recordingOptions.check(&c)
+			o.webhookOptions.check(&c)
 			if err := c.err(); err != nil {
 				return err
 			}
@@ -50,6 +53,7 @@ func controllerCommand() *cobra.Command {
 			return runPart(cmd.Context(), func(ctx context.Context, group *errgroup.Group) error {
 				log, metrics := o.logger(), registry()
 				web := o.serveHTTP(ctx, group, metrics)
+				group.Go(func() error { return o.serveWebhook(ctx, o.namespace, log) })
 				// This comes first, because Rollcall may be uninstalled while etcd is down.
 				return uninstall.Around(ctx, uninstall.Config{RestConfig: config, Installation: o.installation(), Logger: log}, func(ctx context.Context) error {
 					waiting, opened := context.WithCancel(ctx)
@@ -67,7 +71,8 @@ func controllerCommand() *cobra.Command {
 						return err
 					}
 					manager, err := controllers.New(controllers.Config{
-						Store: records, RestConfig: config, Namespace: o.namespace, LabelledOnly: !o.defaultInstallation, GossipOnNodes: o.gossipOnNodes, GatesNewPods: o.gateNewPods,
+						Store: records, RestConfig: config, Namespace: o.namespace, LabelledOnly: !o.defaultInstallation, GossipOnNodes: o.gossipOnNodes,
+						GatesNewPods: o.gateNewPods, DivertsInSlices: o.divertInSlices,
 						ID: o.id, Witness: observer, RecordingTime: o.recordingOptions.time, RecordingMemory: o.recordingOptions.bytes(),
 						Logger: log, Registerer: metrics,
 					})
@@ -89,10 +94,12 @@ func controllerCommand() *cobra.Command {
 	hostname, _ := os.Hostname()
 	f.BoolVar(&o.gossipOnNodes, "gossip-on-nodes", false, "set it if agents gossip over the nodes' network (hostNetwork). The status of a node then names the network that failed")
 	f.BoolVar(&o.gateNewPods, "gate-new-pods", false, "set it if a MutatingAdmissionPolicy adds the readiness gate rollcall.dev/accepting to new pods, like the chart's")
+	f.BoolVar(&o.divertInSlices, "divert-in-slices", false, "take pods out of service in their EndpointSlices. It needs the chart's MutatingAdmissionPolicy or its webhook (--webhook-listen)")
 	f.StringVar(&o.id, "id", hostname, "`name` of this replica in the election of the leader")
 	o.installationOptions.flags(f)
 	o.witnessOptions.flags(f, "")
 	o.recordingOptions.flags(f)
+	o.webhookOptions.flags(f)
 	f.StringVar(&o.node, "node", "", "name of this `node`, required with --token-file")
 	f.StringVar(&o.zone, "zone", "", "topology.kubernetes.io/zone of this node")
 	return cmd

@@ -1,0 +1,66 @@
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/rollcall-dev/rollcall/controllers/webhook"
+	"github.com/rollcall-dev/rollcall/internal/certificate"
+)
+
+// webhookOptions are the settings of the controller's admission webhook.
+type webhookOptions struct{ listen, cert, key string }
+
+func (o *webhookOptions) flags(f *pflag.FlagSet) {
+	f.StringVar(&o.listen, "webhook-listen", "", "`address` for the admission webhook that keeps pods out of service in EndpointSlices; empty: off")
+	f.StringVar(&o.cert, "webhook-cert", "", "PEM `file` with the webhook's certificate")
+	f.StringVar(&o.key, "webhook-key", "", "PEM `file` with the key of --webhook-cert")
+}
+
+func (o *webhookOptions) check(c *checks) {
+	if o.listen == "" {
+		if o.cert != "" || o.key != "" {
+			c.fail("webhook-listen", "is needed with --webhook-cert and --webhook-key")
+		}
+		return
+	}
+	c.address("webhook-listen", o.listen, true)
+	c.needed("webhook-cert", o.cert)
+	c.needed("webhook-key", o.key)
+}
+
+// serveWebhook serves the webhook until ctx ends, if --webhook-listen is set.
+func (o *webhookOptions) serveWebhook(ctx context.Context, installation string, log *slog.Logger) error {
+	if o.listen == "" {
+		return nil
+	}
+	files, err := certificate.New(certificate.Config{Cert: o.cert, Key: o.key, Logger: log})
+	if err != nil {
+		return fmt.Errorf("--webhook-cert, --webhook-key: %w", err)
+	}
+	var config net.ListenConfig
+	config.SetMultipathTCP(false) // like the heartbeat server's listeners
+	listener, err := config.Listen(ctx, "tcp", o.listen)
+	if err != nil {
+		return portInUse("webhook-listen", o.listen, err)
+	}
+	server := &http.Server{
+		Handler: webhook.Handler(installation), ReadTimeout: 5 * time.Second, WriteTimeout: 10 * time.Second,
+		IdleTimeout: 2 * time.Minute, // longer than the API server's 90 s, so it never sends on a closing connection
+		ErrorLog:    slog.NewLogLogger(log.Handler(), slog.LevelWarn),
+	}
+	done := context.AfterFunc(ctx, func() { _ = server.Close() })
+	defer done()
+	if err := server.Serve(tls.NewListener(listener, files.Server(false))); !errors.Is(err, http.ErrServerClosed) {
+		return fmt.Errorf("serving --webhook-listen: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,95 @@
+// Package webhook keeps pods out of service in their EndpointSlices, on clusters without
+// MutatingAdmissionPolicies. It must behave like the chart's policy: test/chart runs one table against
+// both.
+//
+// An answer depends only on the request. So every controller serves the webhook, without etcd, a
+// cache or leadership.
+package webhook
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strings"
+
+	admissionv1 "k8s.io/api/admission/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"sigs.k8s.io/controller-runtime/pkg/webhook/admission"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+)
+
+// Path is where the API server sends updates of EndpointSlices.
+const Path = "/endpointslices"
+
+// Handler returns the webhook of the installation in a namespace. It allows every request, because a
+// denial would stop Kubernetes from updating a Service's endpoints.
+func Handler(installation string) http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle("POST "+Path, &admission.Webhook{
+		Handler: admission.HandlerFunc(func(_ context.Context, request admission.Request) admission.Response {
+			return review(request, installation)
+		}),
+		// Recovering would deny the request. A broken connection counts as a failed call, which the
+		// API server ignores.
+		RecoverPanic: new(false),
+	})
+	return mux
+}
+
+func review(request admission.Request, installation string) admission.Response {
+	if request.Operation != admissionv1.Update {
+		return admission.Allowed("")
+	}
+	var slice discoveryv1.EndpointSlice
+	if err := json.Unmarshal(request.Object.Raw, &slice); err != nil {
+		return unchanged(err)
+	}
+	// The patch is the difference between two encodings of ours. Against the request, it would also
+	// remove the fields that a newer Kubernetes has added.
+	before, err := json.Marshal(&slice)
+	if err != nil {
+		return unchanged(err)
+	}
+	after, err := json.Marshal(MarkOutOfService(&slice, installation))
+	if err != nil {
+		return unchanged(err)
+	}
+	response := admission.PatchResponseFromRaw(before, after)
+	if !response.Allowed {
+		return unchanged(response.Result.Message)
+	}
+	return response
+}
+
+func unchanged(cause any) admission.Response {
+	return admission.Allowed("").WithWarnings(fmt.Sprint("Rollcall can't keep pods out of service in this EndpointSlice: ", cause))
+}
+
+// MarkOutOfService returns a copy of the slice in which the pods that the installation's annotation
+// names are terminating and not ready, like pods in a rolling update. The condition Serving stays.
+//
+// It marks none unless another endpoint of the slice is ready. So a Service keeps its last endpoint,
+// even if no controller removes the annotation.
+func MarkOutOfService(slice *discoveryv1.EndpointSlice, installation string) *discoveryv1.EndpointSlice {
+	uids := map[types.UID]bool{}
+	for uid := range strings.SplitSeq(slice.Annotations[v1alpha1.OutOfServiceAnnotation(installation)], ",") {
+		uids[types.UID(uid)] = uid != ""
+	}
+	marked := slice.DeepCopy()
+	anotherIsReady := false
+	for i := range marked.Endpoints {
+		switch e := &marked.Endpoints[i]; {
+		case e.TargetRef != nil && uids[e.TargetRef.UID]:
+			e.Conditions.Ready, e.Conditions.Terminating = new(false), new(true)
+		case e.Conditions.Ready == nil || *e.Conditions.Ready:
+			anotherIsReady = true
+		}
+	}
+	if !anotherIsReady {
+		return slice.DeepCopy()
+	}
+	return marked
+}
