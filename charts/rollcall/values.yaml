@@ -7,12 +7,12 @@ fullnameOverride: ""
 # -- DNS domain of the cluster.
 clusterDomain: cluster.local
 
-# -- `full`: heartbeat servers, controllers and etcd each have their own pods, and etcd has volumes. `small`: one pod runs all three and needs no volume. `helm upgrade` switches both ways.
+# -- `full`: heartbeat servers, controllers and etcd each have their own pods, and etcd has volumes. `small`: each pod runs all three and needs no volume. `helm upgrade` switches both ways.
 profile: full
 
 small:
-  # -- With `profile: small`: number of pods. 1, or 3 for high availability.
-  replicas: 1
+  # -- With `profile: small`: number of pods, 3 or 1. Three pods on three nodes survive the loss of any one node. With fewer nodes, they share them. `auto`: 3, or 1 if there is only one address for heartbeat servers, as with a fixed `server.advertise`.
+  replicas: auto
   # -- With `profile: small`: requests and limits of the containers. `server.nodeSelector`, `.tolerations`, `.affinity`, `.podAnnotations` and `.priorityClassName` apply to the pods, and each part's `extraFlags` to its container.
   resources:
     server:
@@ -317,10 +317,16 @@ rbac:
   # -- Allow everybody with the ClusterRoles view and edit to view and edit Presences and Failovers.
   aggregate: true
 
+endpointSlices:
+  # -- What keeps a failed pod out of service in its EndpointSlices. `Policy`: a MutatingAdmissionPolicy (Kubernetes 1.36). `Webhook`: the controllers. `Off`: nothing, so pods need the label or the readiness gate. `auto`: `Policy` if the cluster supports it, otherwise `Webhook`; `Off` without `admissionPolicy.enabled`.
+  admission: auto
+  # -- Port of the webhook in the controllers' pods. The API server must be able to reach it.
+  webhookPort: 9443
+
 admissionPolicy:
-  # -- Reject Presences of nodes outside the namespaces of installations.
+  # -- Create admission policies. They restrict what Rollcall can change in pods, EndpointSlices and its webhook, and reject Presences of nodes outside the namespaces of installations.
   enabled: true
-  # -- With `controller.readinessGates`: add the readiness gate to new pods of a Presence, without a change to their Deployment. `auto`: if the cluster supports it (Kubernetes 1.36). After an upgrade of the cluster, run `helm upgrade` once.
+  # -- With `controller.readinessGates`: add the readiness gate to new pods of a Presence with `divert: ReadinessGate`, without a change to their Deployment. With `endpointSlices.admission: Off`, also of a Presence without `divert`. `auto`: if the cluster supports it (Kubernetes 1.36). After an upgrade of the cluster, run `helm upgrade` once.
   readinessGates: auto
 
 priorityClass:
@@ -328,6 +334,8 @@ priorityClass:
   create: true
   # -- Its value.
   value: 900000000
+  # -- `Never`: on a full node, Rollcall's pods wait for room, ahead of other pods. `PreemptLowerPriority`: the scheduler evicts other pods for them.
+  preemptionPolicy: Never
 
 podDisruptionBudgets:
   # -- Allow the eviction of at most one controller, server and etcd member at the same time.

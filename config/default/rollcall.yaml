@@ -4,7 +4,7 @@
 apiVersion: scheduling.k8s.io/v1
 kind: PriorityClass
 metadata:
-  name: rollcall.rollcall-system
+  name: rollcall-non-preempting.rollcall-system
   labels:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
@@ -12,6 +12,7 @@ metadata:
     app.kubernetes.io/version: "0.1.0"
     helm.sh/chart: rollcall-0.1.0
 value: 900000000
+preemptionPolicy: Never
 description: Rollcall, which must outlive what it watches
 ---
 # Source: rollcall/templates/networkpolicies.yaml
@@ -35,6 +36,8 @@ spec:
   policyTypes: [Ingress]
   ingress:
     - ports: [{port: http}]
+    # No selector matches the API server. The webhook only computes an answer from the request.
+    - ports: [{port: webhook}]
 ---
 # Source: rollcall/templates/networkpolicies.yaml
 apiVersion: networking.k8s.io/v1
@@ -631,10 +634,15 @@ spec:
                 description: 'What the severer on the server''s node should do. Absent:
                   nothing.'
                 properties:
+                  after:
+                    description: |-
+                      How long the server's kernel must have shown no progress before the severer closes a
+                      wave. Absent: the severer doesn't check.
+                    type: string
                   clientsPerSecond:
                     description: |-
-                      The pace after the first wave. 0: the severer chooses the connections to close, and
-                      closes none yet. That is only possible if the Failover has spec.keep.
+                      The pace after the first wave. 0: the severer watches the connections, and closes none
+                      yet, except for gentlePerSecond.
                     format: int32
                     minimum: 0
                     type: integer
@@ -642,12 +650,20 @@ spec:
                     description: 'How the pod is taken out of service, as in the Presence.
                       Absent: Label.'
                     enum:
+                    - EndpointSlice
                     - Label
                     - ReadinessGate
                     - None
                     type: string
                   firstWave:
                     description: How many connections may be closed at once at the beginning.
+                    format: int32
+                    minimum: 0
+                    type: integer
+                  gentlePerSecond:
+                    description: |-
+                      The pace for long-lived connections of a server that is slow but makes progress. Idle
+                      connections come first. Absent: they stay open.
                     format: int32
                     minimum: 0
                     type: integer
@@ -1077,11 +1093,12 @@ spec:
                         type: integer
                       divert:
                         description: |-
-                          How a failed pod is taken out of service. Label changes its label
-                          rollcall.dev/accepting. ReadinessGate makes it not ready. None leaves it in service, so
-                          no clients are moved. Absent: the label if the Services select it, otherwise the
-                          readiness gate if new pods get one. Heartbeat servers: Label only.
+                          How a failed pod is taken out of service. EndpointSlice marks its endpoints as
+                          terminating. Label changes its label rollcall.dev/accepting. ReadinessGate makes it not
+                          ready. None leaves it in service, so no clients are moved. Absent: Label if the Services
+                          select the label, otherwise EndpointSlice. Heartbeat servers: Label only.
                         enum:
+                        - EndpointSlice
                         - Label
                         - ReadinessGate
                         - None
@@ -1100,6 +1117,17 @@ spec:
                         - message: failover.maxFailed must be a number from 1 to 1000,
                             or a share from 1% to 100%, such as 15%
                           rule: 'type(self) == int ? self >= 1 && self <= 1000 : self.matches(''^([1-9][0-9]?|100)%$'')'
+                      maxLoad:
+                        description: |-
+                          The highest load, in percent, that the other servers may have with the clients of an
+                          overloaded server. Above it, the server stays in service. Absent: 90. Not for heartbeat
+                          servers, which report their capacity.
+                        format: int32
+                        type: integer
+                        x-kubernetes-validations:
+                        - message: failover.maxLoad must be a number from 10 to 1000,
+                            such as 90
+                          rule: self >= 10 && self <= 1000
                       maxServers:
                         anyOf:
                         - type: integer
@@ -1160,6 +1188,17 @@ spec:
                         description: What to do about the open connections of a server
                           that hangs.
                         properties:
+                          after:
+                            description: |-
+                              How long a server may make no progress before its connections are closed. Absent: 4s, and
+                              up to 15s if the servers have recovered from longer pauses (status.sever). Heartbeat
+                              servers: 0s.
+                            type: string
+                            x-kubernetes-validations:
+                            - message: failover.sever.after must be a duration from
+                                0s to 5m, such as 4s
+                              rule: self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$')
+                                && duration(self) <= duration('5m')
                           clientsPerSecond:
                             description: 'A slower pace for closing connections. Absent:
                               the pace of the Failover.'
@@ -1743,8 +1782,8 @@ spec:
                 x-kubernetes-validations:
                 - fieldPath: .failover.divert
                   message: 'failover.divert must be Label for heartbeat servers (probe.mqtt),
-                    which their Service selects by their label: ReadinessGate and None
-                    are for servers probed by http, grpc or tcp'
+                    which their Service selects by their label: EndpointSlice, ReadinessGate
+                    and None are for servers probed by http, grpc or tcp'
                   rule: '!has(self.failover) || !has(self.failover.divert) || self.failover.divert
                     == ''Label'' || has(self.probe) && !has(self.probe.mqtt)'
                 - fieldPath: .rebalance
@@ -1988,6 +2027,24 @@ spec:
                   Absent if there is neither.
                 maxLength: 64
                 type: string
+              sever:
+                description: |-
+                  How long Rollcall waits before it closes connections. Absent for heartbeat servers, and if
+                  it closes none.
+                properties:
+                  after:
+                    description: How long a server may make no progress before its connections
+                      are closed.
+                    type: string
+                  learnedAt:
+                    description: |-
+                      When a server recovered from the pause that Rollcall has learned this time from. Rollcall
+                      forgets it after a week. Absent: the time is the default, or from the spec.
+                    format: date-time
+                    type: string
+                required:
+                - after
+                type: object
               subject:
                 description: Nodes, Servers or Clients.
                 enum:
@@ -2007,6 +2064,24 @@ spec:
     storage: true
     subresources:
       status: {}
+---
+# Source: rollcall/templates/certificates/cabundle.yaml
+# The Jobs for certificates write the authority into the webhook's configuration.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: rollcall-certificates.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: certificates
+    app.kubernetes.io/version: "0.1.0"
+    helm.sh/chart: rollcall-0.1.0
+rules:
+  - apiGroups: [admissionregistration.k8s.io]
+    resources: [mutatingwebhookconfigurations]
+    resourceNames: [rollcall-out-of-service.rollcall-system]
+    verbs: [get, patch]
 ---
 # Source: rollcall/templates/installation.yaml
 # Marks the cluster's default installation. The name is the same for all releases, so there can be
@@ -2083,6 +2158,14 @@ rules:
     - list
     - watch
   - apiGroups:
+    - discovery.k8s.io
+    resources:
+    - endpointslices
+    verbs:
+    - get
+    - list
+    - watch
+  - apiGroups:
     - coordination.k8s.io
     resources:
     - leases
@@ -2113,6 +2196,26 @@ rules:
     - events
     verbs:
     - create
+    - patch
+---
+# Source: rollcall/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: rollcall-diverter.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: diverter
+    app.kubernetes.io/version: "0.1.0"
+    helm.sh/chart: rollcall-0.1.0
+  annotations: {argocd.argoproj.io/sync-wave: "-1"}
+rules:
+  - apiGroups:
+    - discovery.k8s.io
+    resources:
+    - endpointslices
+    verbs:
     - patch
 ---
 # Source: rollcall/templates/rbac.yaml
@@ -2338,6 +2441,21 @@ rules:
     resources: [presences/clients]
     verbs: [connect, impersonate, watch]
 ---
+# Source: rollcall/templates/certificates/cabundle.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: rollcall-certificates.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: certificates
+    app.kubernetes.io/version: "0.1.0"
+    helm.sh/chart: rollcall-0.1.0
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-certificates.rollcall-system}
+subjects:
+  - {kind: ServiceAccount, name: rollcall-certificates, namespace: rollcall-system}
+---
 # Source: rollcall/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -2386,6 +2504,22 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall
 subjects:
   - {kind: ServiceAccount, name: rollcall-agent, namespace: rollcall-system}
 ---
+# Source: rollcall/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: rollcall-diverter.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: diverter
+    app.kubernetes.io/version: "0.1.0"
+    helm.sh/chart: rollcall-0.1.0
+  annotations: {argocd.argoproj.io/sync-wave: "-1"}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-diverter.rollcall-system}
+subjects:
+  - {kind: ServiceAccount, name: rollcall-controller, namespace: rollcall-system}
+---
 # Source: rollcall/templates/admission.yaml
 # Marks this namespace as an installation's: the account below has a permission here. The account
 # needn't exist. Users can only grant permissions that they have, so no tenant can mark a namespace.
@@ -2425,7 +2559,7 @@ rules:
   # On OpenShift, changing the owner of an object requires the permission to delete it.
   - apiGroups: [""]
     resources: [secrets]
-    resourceNames: ["rollcall-gossip","rollcall-ca-key","rollcall-server-tls","rollcall-agent-tls","rollcall-rsa-ca-key","rollcall-server-rsa","rollcall-etcd-ca-key","rollcall-etcd-tls","rollcall-etcd-client"]
+    resourceNames: ["rollcall-gossip","rollcall-ca-key","rollcall-server-tls","rollcall-agent-tls","rollcall-rsa-ca-key","rollcall-server-rsa","rollcall-etcd-ca-key","rollcall-etcd-tls","rollcall-etcd-client","rollcall-webhook-tls"]
     verbs: [get, update, delete]
   - apiGroups: [""]
     resources: [configmaps]
@@ -2543,6 +2677,50 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall
 subjects:
   - {kind: ServiceAccount, name: rollcall-controller, namespace: rollcall-system}
 ---
+# Source: rollcall/templates/endpointslices/webhook.yaml
+# The ready controllers.
+apiVersion: v1
+kind: Service
+metadata:
+  name: rollcall-webhook
+  namespace: rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: webhook
+    app.kubernetes.io/version: "0.1.0"
+    helm.sh/chart: rollcall-0.1.0
+spec:
+  selector:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: controller
+  ports:
+    - {name: https, port: 443, targetPort: webhook}
+---
+# Source: rollcall/templates/endpointslices/webhook.yaml
+# All controllers. One that waits for etcd isn't ready, but serves the webhook. This can't be the only
+# Service, because it also keeps the pods of dead nodes.
+apiVersion: v1
+kind: Service
+metadata:
+  name: rollcall-webhook-fallback
+  namespace: rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: webhook-fallback
+    app.kubernetes.io/version: "0.1.0"
+    helm.sh/chart: rollcall-0.1.0
+spec:
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: controller
+  ports:
+    - {name: https, port: 443, targetPort: webhook}
+---
 # Source: rollcall/templates/etcd/service.yaml
 apiVersion: v1
 kind: Service
@@ -2659,7 +2837,7 @@ spec:
       # Without this, a Service called rollcall would set ROLLCALL_SERVICE_HOST, and Rollcall reads all
       # variables that begin with ROLLCALL_ as settings.
       enableServiceLinks: false
-      priorityClassName: rollcall.rollcall-system
+      priorityClassName: rollcall-non-preempting.rollcall-system
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -2805,7 +2983,7 @@ spec:
       # Without this, a Service called rollcall would set ROLLCALL_SERVICE_HOST, and Rollcall reads all
       # variables that begin with ROLLCALL_ as settings.
       enableServiceLinks: false
-      priorityClassName: rollcall.rollcall-system
+      priorityClassName: rollcall-non-preempting.rollcall-system
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -2861,6 +3039,10 @@ spec:
             - --id=$(POD_NAME)
             - --namespace=$(POD_NAMESPACE)
             - --default-installation=true
+            - --divert-in-slices
+            - --webhook-listen=:9443
+            - --webhook-cert=/etc/rollcall/webhook/tls.crt
+            - --webhook-key=/etc/rollcall/webhook/tls.key
             - --recording-time=1h
             - --recording-memory=64Mi
             # If there are too few agents, the leader observes servers too.
@@ -2899,6 +3081,7 @@ spec:
           ports:
             # kubectl presence finds the port by this name.
             - {name: http, containerPort: 8080}
+            - {name: webhook, containerPort: 9443}
           livenessProbe:
             httpGet: {path: /healthz, port: http}
             periodSeconds: 10
@@ -2918,6 +3101,7 @@ spec:
           volumeMounts:
             - {name: token, mountPath: /var/run/secrets/rollcall, readOnly: true}
             - {name: client-tls, mountPath: /etc/rollcall/tls, readOnly: true}
+            - {name: webhook-tls, mountPath: /etc/rollcall/webhook, readOnly: true}
             
             - {name: etcd-client, mountPath: /etc/rollcall/etcd, readOnly: true}
       volumes:
@@ -2929,6 +3113,10 @@ spec:
         - name: client-tls
           secret:
             secretName: rollcall-agent-tls
+            defaultMode: 0440
+        - name: webhook-tls
+          secret:
+            secretName: rollcall-webhook-tls
             defaultMode: 0440
         - name: etcd-client
           secret:
@@ -2980,7 +3168,7 @@ spec:
       # Without this, a Service called rollcall would set ROLLCALL_SERVICE_HOST, and Rollcall reads all
       # variables that begin with ROLLCALL_ as settings.
       enableServiceLinks: false
-      priorityClassName: rollcall.rollcall-system
+      priorityClassName: rollcall-non-preempting.rollcall-system
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -3150,7 +3338,7 @@ spec:
       # Without this, a Service called rollcall would set ROLLCALL_SERVICE_HOST, and Rollcall reads all
       # variables that begin with ROLLCALL_ as settings.
       enableServiceLinks: false
-      priorityClassName: rollcall.rollcall-system
+      priorityClassName: rollcall-non-preempting.rollcall-system
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -3300,7 +3488,7 @@ kind: Job
 metadata:
   # The pod template of a Job can't be changed, so a different one needs a Job with another name.
   # The name also has the revision. So each "helm upgrade" creates missing certificates again.
-  name: rollcall-certificates-a3b661da
+  name: rollcall-certificates-49dd6c89
   namespace: rollcall-system
   labels:
     app.kubernetes.io/name: rollcall
@@ -3355,6 +3543,8 @@ spec:
             - --owner=rollcall-installation
             - --server-names=rollcall.rollcall-system.svc.cluster.local,*.rollcall-server.rollcall-system.svc.cluster.local,rollcall,rollcall.rollcall-system,rollcall.rollcall-system.svc,*.rollcall-server.rollcall-system.svc,localhost
             - --etcd-names=rollcall-etcd.rollcall-system.svc.cluster.local,*.rollcall-etcd.rollcall-system.svc.cluster.local,rollcall-etcd.rollcall-system.svc,*.rollcall-etcd.rollcall-system.svc,localhost,127.0.0.1,::1,*.rollcall-server.rollcall-system.svc.cluster.local
+            - --webhook-names=rollcall-webhook.rollcall-system.svc,rollcall-webhook-fallback.rollcall-system.svc
+            - --webhook-configuration=rollcall-out-of-service.rollcall-system
             - --namespace=rollcall-system
             - --log-level=info
             - --log-format=json
@@ -3430,6 +3620,8 @@ spec:
                 - --owner=rollcall-installation
                 - --server-names=rollcall.rollcall-system.svc.cluster.local,*.rollcall-server.rollcall-system.svc.cluster.local,rollcall,rollcall.rollcall-system,rollcall.rollcall-system.svc,*.rollcall-server.rollcall-system.svc,localhost
                 - --etcd-names=rollcall-etcd.rollcall-system.svc.cluster.local,*.rollcall-etcd.rollcall-system.svc.cluster.local,rollcall-etcd.rollcall-system.svc,*.rollcall-etcd.rollcall-system.svc,localhost,127.0.0.1,::1,*.rollcall-server.rollcall-system.svc.cluster.local
+                - --webhook-names=rollcall-webhook.rollcall-system.svc,rollcall-webhook-fallback.rollcall-system.svc
+                - --webhook-configuration=rollcall-out-of-service.rollcall-system
                 - --namespace=rollcall-system
                 - --log-level=info
                 - --log-format=json
@@ -3520,6 +3712,74 @@ spec:
                 secretName: rollcall-etcd-client
                 defaultMode: 0440
 ---
+# Source: rollcall/templates/endpointslices/webhook.yaml
+# Marks the endpoints of the pods that an EndpointSlice's annotation names. If both calls fail, the
+# update passes unchanged.
+#
+# It has no caBundle here, so an upgrade keeps the one that cert-manager or the Job for certificates
+# has written.
+apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingWebhookConfiguration
+metadata:
+  name: rollcall-out-of-service.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: out-of-service
+    app.kubernetes.io/version: "0.1.0"
+    helm.sh/chart: rollcall-0.1.0
+webhooks:
+  - name: webhook.out-of-service.rollcall.dev
+    admissionReviewVersions: [v1]
+    clientConfig:
+      service: {name: rollcall-webhook, namespace: rollcall-system, port: 443, path: /endpointslices}
+    failurePolicy: Ignore
+    sideEffects: None
+    timeoutSeconds: 1
+    rules:
+      - apiGroups: [discovery.k8s.io]
+        apiVersions: [v1]
+        resources: [endpointslices]
+        operations: [UPDATE]
+    matchConditions:
+      - name: names-a-pod
+        expression: >-
+          object.metadata.?annotations[?'out-of-service.rollcall.dev/rollcall-system'].orValue('') != ''
+          && has(object.endpoints) && object.endpoints != null
+          && authorizer.serviceAccount('rollcall-system', 'rollcall-installation').group('rollcall.dev').resource('presences').subresource('nodes').namespace('rollcall-system').check('own').allowed()
+      # So the fallback isn't called after the first webhook has marked the endpoints. The list with
+      # one item stands in for a variable, which webhooks don't have.
+      - name: not-marked-yet
+        expression: >-
+          object.metadata.?annotations[?'out-of-service.rollcall.dev/rollcall-system'].hasValue()
+          && [object.metadata.annotations['out-of-service.rollcall.dev/rollcall-system'].split(',').filter(uid, uid != '')].exists(uids,
+          object.endpoints.exists(e, !(!e.?conditions.?ready.orValue(true) && e.?conditions.?terminating.orValue(false)) && e.?targetRef.?uid.orValue('') in uids))
+  - name: webhook-fallback.out-of-service.rollcall.dev
+    admissionReviewVersions: [v1]
+    clientConfig:
+      service: {name: rollcall-webhook-fallback, namespace: rollcall-system, port: 443, path: /endpointslices}
+    failurePolicy: Ignore
+    sideEffects: None
+    timeoutSeconds: 2
+    rules:
+      - apiGroups: [discovery.k8s.io]
+        apiVersions: [v1]
+        resources: [endpointslices]
+        operations: [UPDATE]
+    matchConditions:
+      - name: names-a-pod
+        expression: >-
+          object.metadata.?annotations[?'out-of-service.rollcall.dev/rollcall-system'].orValue('') != ''
+          && has(object.endpoints) && object.endpoints != null
+          && authorizer.serviceAccount('rollcall-system', 'rollcall-installation').group('rollcall.dev').resource('presences').subresource('nodes').namespace('rollcall-system').check('own').allowed()
+      # So the fallback isn't called after the first webhook has marked the endpoints. The list with
+      # one item stands in for a variable, which webhooks don't have.
+      - name: not-marked-yet
+        expression: >-
+          object.metadata.?annotations[?'out-of-service.rollcall.dev/rollcall-system'].hasValue()
+          && [object.metadata.annotations['out-of-service.rollcall.dev/rollcall-system'].split(',').filter(uid, uid != '')].exists(uids,
+          object.endpoints.exists(e, !(!e.?conditions.?ready.orValue(true) && e.?conditions.?terminating.orValue(false)) && e.?targetRef.?uid.orValue('') in uids))
+---
 # Source: rollcall/templates/admission.yaml
 # Each installation has this policy. They are identical, so they don't conflict.
 apiVersion: admissionregistration.k8s.io/v1
@@ -3589,6 +3849,52 @@ spec:
         'a Presence in the namespace of a Rollcall installation belongs to that one: give it the label rollcall.dev/installation: ' + request.namespace
       reason: Forbidden
 ---
+# Source: rollcall/templates/certificates/cabundle.yaml
+# They can't change anything else. With other rules, a webhook could change every object of the cluster.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: rollcall-certificates.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: certificates
+    app.kubernetes.io/version: "0.1.0"
+    helm.sh/chart: rollcall-0.1.0
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [admissionregistration.k8s.io]
+        apiVersions: [v1]
+        resources: [mutatingwebhookconfigurations]
+        operations: [UPDATE]
+  matchConditions:
+    - name: by-the-job
+      expression: request.userInfo.username == 'system:serviceaccount:rollcall-system:rollcall-certificates'
+  validations:
+    - expression: >-
+        has(object.webhooks) &&
+        object.metadata.?labels == oldObject.metadata.?labels &&
+        object.metadata.?annotations == oldObject.metadata.?annotations &&
+        object.metadata.?finalizers == oldObject.metadata.?finalizers &&
+        object.metadata.?ownerReferences == oldObject.metadata.?ownerReferences &&
+        object.webhooks.map(w, w.?clientConfig.?service) == oldObject.webhooks.map(w, w.?clientConfig.?service) &&
+        object.webhooks.map(w, w.?clientConfig.?url) == oldObject.webhooks.map(w, w.?clientConfig.?url) &&
+        object.webhooks.map(w, w.?rules) == oldObject.webhooks.map(w, w.?rules) &&
+        object.webhooks.map(w, w.?matchPolicy) == oldObject.webhooks.map(w, w.?matchPolicy) &&
+        object.webhooks.map(w, w.?matchConditions) == oldObject.webhooks.map(w, w.?matchConditions) &&
+        object.webhooks.map(w, w.?namespaceSelector) == oldObject.webhooks.map(w, w.?namespaceSelector) &&
+        object.webhooks.map(w, w.?objectSelector) == oldObject.webhooks.map(w, w.?objectSelector) &&
+        object.webhooks.map(w, w.?failurePolicy) == oldObject.webhooks.map(w, w.?failurePolicy) &&
+        object.webhooks.map(w, w.?sideEffects) == oldObject.webhooks.map(w, w.?sideEffects) &&
+        object.webhooks.map(w, w.?timeoutSeconds) == oldObject.webhooks.map(w, w.?timeoutSeconds) &&
+        object.webhooks.map(w, w.?reinvocationPolicy) == oldObject.webhooks.map(w, w.?reinvocationPolicy) &&
+        object.webhooks.map(w, w.?admissionReviewVersions) == oldObject.webhooks.map(w, w.?admissionReviewVersions) &&
+        object.webhooks.map(w, w.name) == oldObject.webhooks.map(w, w.name)
+      message: "Rollcall's Job for certificates may change only the caBundle of a webhook"
+      reason: Forbidden
+---
 # Source: rollcall/templates/controller/deployment.yaml
 # RBAC can't restrict fields. This policy does: a controller can only change one label of a pod. With
 # permission to change the image, it could run any program.
@@ -3629,6 +3935,83 @@ spec:
       message: "of a pod Rollcall's controller may change the label rollcall.dev/accepting only"
       reason: Forbidden
 ---
+# Source: rollcall/templates/endpointslices/restriction.yaml
+# RBAC can't restrict fields. This policy does: a controller can only change one annotation and one
+# label of an EndpointSlice. With permission to change addresses, it could receive any Service's traffic.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: rollcall-diverter.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: diverter
+    app.kubernetes.io/version: "0.1.0"
+    helm.sh/chart: rollcall-0.1.0
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [discovery.k8s.io]
+        apiVersions: [v1]
+        resources: [endpointslices]
+        operations: [UPDATE]
+  matchConditions:
+    - name: by-the-controller
+      expression: request.userInfo.username == 'system:serviceaccount:rollcall-system:rollcall-controller'
+  variables:
+    - name: labels
+      expression: object.metadata.?labels.orValue({})
+    - name: oldLabels
+      expression: oldObject.metadata.?labels.orValue({})
+    - name: annotations
+      expression: object.metadata.?annotations.orValue({})
+    - name: oldAnnotations
+      expression: oldObject.metadata.?annotations.orValue({})
+    - name: sameEndpoints
+      expression: object.?endpoints == oldObject.?endpoints
+    # Of all installations, because the admission of each one sees this update.
+    - name: uids
+      expression: >-
+        variables.annotations.filter(k, k.startsWith('out-of-service.rollcall.dev/'))
+        .map(k, string(variables.annotations[k])).join(',').split(',').filter(uid, uid != '')
+    # Before Kubernetes 1.33, CEL can't walk two lists side by side. So the conditions of each endpoint
+    # become two letters, and the old ones must match the new ones as a regular expression. An endpoint
+    # that admission has marked matches any.
+    - name: oldConditions
+      expression: >-
+        oldObject.endpoints.map(e, (e.?conditions.?ready.orValue(true) ? 'R' : 'r') + (e.?conditions.?terminating.orValue(false) ? 'T' : 't')).join()
+    - name: conditions
+      expression: >-
+        object.endpoints.map(e, (!e.?conditions.?ready.orValue(true) && e.?conditions.?terminating.orValue(false)) && e.?targetRef.?uid.orValue('') in variables.uids
+        ? '..' : (e.?conditions.?ready.orValue(true) ? 'R' : 'r') + (e.?conditions.?terminating.orValue(false) ? 'T' : 't')).join()
+  validations:
+    - expression: >-
+        object.?ports == oldObject.?ports
+        && object.metadata.?finalizers == oldObject.metadata.?finalizers
+        && object.metadata.?ownerReferences == oldObject.metadata.?ownerReferences
+        && variables.oldLabels.all(k, k == 'rollcall.dev/resync' || k in variables.labels)
+        && variables.labels.all(k, k == 'rollcall.dev/resync' || variables.oldLabels[?k] == variables.labels[?k])
+        && variables.oldAnnotations.all(k, k == 'out-of-service.rollcall.dev/rollcall-system' || k in variables.annotations)
+        && variables.annotations.all(k, k == 'out-of-service.rollcall.dev/rollcall-system' || variables.oldAnnotations[?k] == variables.annotations[?k])
+      message: "Rollcall's controller may change only the annotation out-of-service.rollcall.dev/rollcall-system and the label rollcall.dev/resync of an EndpointSlice"
+      reason: Forbidden
+    # Validation comes after the mutation, so it must allow what that does.
+    - expression: >-
+        variables.sameEndpoints || (
+        has(object.endpoints) && object.endpoints != null && has(oldObject.endpoints) && oldObject.endpoints != null &&
+        object.endpoints.map(e, e.?addresses) == oldObject.endpoints.map(e, e.?addresses) &&
+        object.endpoints.map(e, e.?hostname) == oldObject.endpoints.map(e, e.?hostname) &&
+        object.endpoints.map(e, e.?targetRef) == oldObject.endpoints.map(e, e.?targetRef) &&
+        object.endpoints.map(e, e.?nodeName) == oldObject.endpoints.map(e, e.?nodeName) &&
+        object.endpoints.map(e, e.?zone) == oldObject.endpoints.map(e, e.?zone) &&
+        object.endpoints.map(e, e.?hints) == oldObject.endpoints.map(e, e.?hints) &&
+        object.endpoints.map(e, e.?conditions.?serving) == oldObject.endpoints.map(e, e.?conditions.?serving) &&
+        variables.oldConditions.matches('^' + variables.conditions + '$')
+        && object.endpoints.exists(e, e.?conditions.?ready.orValue(true)))
+      message: "Rollcall's controller may change only the annotation out-of-service.rollcall.dev/rollcall-system and the label rollcall.dev/resync of an EndpointSlice, not its endpoints"
+      reason: Forbidden
+---
 # Source: rollcall/templates/admission.yaml
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
@@ -3659,6 +4042,21 @@ spec:
   policyName: rollcall-installation.rollcall-system
   validationActions: [Deny]
 ---
+# Source: rollcall/templates/certificates/cabundle.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: rollcall-certificates.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: certificates
+    app.kubernetes.io/version: "0.1.0"
+    helm.sh/chart: rollcall-0.1.0
+spec:
+  policyName: rollcall-certificates.rollcall-system
+  validationActions: [Deny]
+---
 # Source: rollcall/templates/controller/deployment.yaml
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
@@ -3672,4 +4070,19 @@ metadata:
     helm.sh/chart: rollcall-0.1.0
 spec:
   policyName: rollcall-controller.rollcall-system
+  validationActions: [Deny]
+---
+# Source: rollcall/templates/endpointslices/restriction.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: rollcall-diverter.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: diverter
+    app.kubernetes.io/version: "0.1.0"
+    helm.sh/chart: rollcall-0.1.0
+spec:
+  policyName: rollcall-diverter.rollcall-system
   validationActions: [Deny]

@@ -20,6 +20,9 @@ rules:
   - apiGroups: [""]
     resources: [nodes, services] # Services: whether they select that label
     verbs: [get, list, watch]
+  - apiGroups: [discovery.k8s.io]
+    resources: [endpointslices] # which Services route to a pod, and whether it is out of service
+    verbs: [get, list, watch]
   - apiGroups: [coordination.k8s.io]
     resources: [leases] # in kube-node-lease: whether the kubelet of a silent node is alive
     verbs: [get, list]
@@ -36,6 +39,17 @@ rules:
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create, patch]
+---
+# For the controller, with --divert-in-slices. The chart's ValidatingAdmissionPolicy restricts what it
+# can change.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: rollcall-diverter
+rules:
+  - apiGroups: [discovery.k8s.io]
+    resources: [endpointslices]
+    verbs: [patch] # the annotation out-of-service.rollcall.dev/NAMESPACE, and the label rollcall.dev/resync
 ---
 # For the controller, if a Presence of nodes has onDead: {mode: Taint}.
 apiVersion: rbac.authorization.k8s.io/v1

@@ -100,7 +100,7 @@ func (c *cluster) apply(t *testing.T, o *unstructured.Unstructured, dryRun ...st
 var sets = map[string]string{
 	"defaults":              `{}`,
 	"to try it out":         `{etcd: {ephemeral: true}, server: {replicas: 1}, controller: {replicas: 1}}`,
-	"small":                 `{profile: small}`,
+	"small with one pod":    `{profile: small, small: {replicas: 1}, endpointSlices: {admission: Policy}, admissionPolicy: {readinessGates: true}}`,
 	"small with three pods": `{profile: small, small: {replicas: 3}, server: {http: {enabled: true}, udp: {enabled: true}}}`,
 	"an etcd elsewhere":     `{etcd: {endpoints: ["https://a.example.com:2379", "https://b.example.com:2379"], tls: {secretName: mine}}}`,
 	"outside by load balancers": `

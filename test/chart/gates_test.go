@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -52,6 +53,13 @@ func TestReadinessGatePolicyNeedsClusterSupport(t *testing.T) {
 	}
 }
 
+// withoutSlices makes the readiness gate the default of Presences.
+var withoutSlices = []string{"--set", "endpointSlices.admission=Off"}
+
+func diverted(mode v1alpha1.DivertMode) func(*v1alpha1.Presence) {
+	return func(p *v1alpha1.Presence) { p.Spec.Servers.Failover.Divert = mode }
+}
+
 // gating installs the policy that adds readiness gates to new pods. The function that it returns
 // waits until the policy knows all Presences that you have created.
 func gating(t *testing.T, c *cluster, args ...string) (known func()) {
@@ -71,7 +79,7 @@ func gating(t *testing.T, c *cluster, args ...string) (known func()) {
 	return func() {
 		t.Helper()
 		last := controlplane.ForTest(t).Namespace(t, "last") // the policy gets Presences in the order of their creation
-		c.watch(t, last, "last", metav1.LabelSelector{MatchLabels: map[string]string{"app": "last"}}, nil)
+		c.watch(t, last, "last", metav1.LabelSelector{MatchLabels: map[string]string{"app": "last"}}, diverted(v1alpha1.DivertReadinessGate))
 		harness.Eventually(t, "the policy knows the Presences", func() bool { return c.gates(t, last, nil, map[string]string{"app": "last"}) == 1 })
 	}
 }
@@ -123,18 +131,15 @@ func (c *cluster) gates(t *testing.T, namespace string, change func(*corev1.Pod)
 
 func TestReadinessGateIsAddedOnlyToSelectedPods(t *testing.T) {
 	c := newCluster(t)
-	known := gating(t, c)
+	known := gating(t, c, withoutSlices...)
 	app := map[string]string{"app": "web"}
 	selector := metav1.LabelSelector{MatchLabels: app}
-	diverted := func(mode v1alpha1.DivertMode) func(*v1alpha1.Presence) {
-		return func(p *v1alpha1.Presence) { p.Spec.Servers.Failover.Divert = mode }
-	}
 	of := func(installation string) func(*v1alpha1.Presence) {
 		return func(p *v1alpha1.Presence) { p.Labels = map[string]string{v1alpha1.InstallationLabel: installation} }
 	}
-	gate := func(types ...corev1.PodConditionType) func(*corev1.Pod) {
+	gate := func(gates ...corev1.PodConditionType) func(*corev1.Pod) {
 		return func(p *corev1.Pod) {
-			for _, g := range types {
+			for _, g := range gates {
 				p.Spec.ReadinessGates = append(p.Spec.ReadinessGates, corev1.PodReadinessGate{ConditionType: g})
 			}
 		}
@@ -185,6 +190,65 @@ func TestReadinessGateIsAddedOnlyToSelectedPods(t *testing.T) {
 	}
 }
 
+func TestWithEndpointSlicesOnlyPresencesThatAskGetTheGate(t *testing.T) {
+	c := newCluster(t)
+	known := gating(t, c)
+	app := map[string]string{"app": "web"}
+	for mode, want := range map[v1alpha1.DivertMode]int{"": 0, v1alpha1.DivertEndpointSlice: 0, v1alpha1.DivertReadinessGate: 1} {
+		home := controlplane.ForTest(t).Namespace(t, "gates")
+		c.watch(t, home, "web", metav1.LabelSelector{MatchLabels: app}, diverted(mode))
+		known()
+		harness.Eventually(t, fmt.Sprintf("with divert %q, a pod gets %d gates", mode, want), func() bool { return c.gates(t, home, nil, app) == want })
+	}
+}
+
+func TestGatesOpenWithoutAController(t *testing.T) {
+	c := newCluster(t)
+	c.install(t, render(t, "--api-versions="+mutatingPolicies, "--set", small), "rollcall-open-gates."+namespace)
+	pods := c.core.CoreV1().Pods(controlplane.ForTest(t).Namespace(t, "opened"))
+	// written creates a pod, and returns it after the patches of its status.
+	written := func(gate corev1.PodConditionType, patches ...string) *corev1.Pod {
+		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{GenerateName: "web-"}, Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "web", Image: "web:1"}}}}
+		if gate != "" {
+			pod.Spec.ReadinessGates = []corev1.PodReadinessGate{{ConditionType: gate}}
+		}
+		pod, err := pods.Create(t.Context(), pod, metav1.CreateOptions{})
+		for _, patch := range patches {
+			if err == nil {
+				pod, err = pods.Patch(t.Context(), pod.Name, types.StrategicMergePatchType, []byte(patch), metav1.PatchOptions{}, "status")
+			}
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		return pod
+	}
+	const (
+		started  = `{"status": {"phase": "Running"}}`
+		kubelet  = `{"status": {"$setElementOrder/conditions": [{"type": "ContainersReady"}], "conditions": [{"type": "ContainersReady", "status": "True"}]}}`
+		takenOut = `{"status": {"conditions": [{"type": "rollcall.dev/accepting", "status": "False"}]}}`
+	)
+	harness.Eventually(t, "the API server applies the policy", func() bool {
+		return v1alpha1.GateOf(written(v1alpha1.AcceptingGate, kubelet)) == corev1.ConditionTrue
+	})
+	for _, tt := range []struct {
+		name       string
+		pod        *corev1.Pod
+		want       corev1.ConditionStatus
+		conditions int
+	}{
+		{"the kubelet's status opens the gate once", written(v1alpha1.AcceptingGate, kubelet, started, kubelet), corev1.ConditionTrue, 2},
+		{"a status without conditions opens it", written(v1alpha1.AcceptingGate, started), corev1.ConditionTrue, 1},
+		{"a pod that is out of service stays so", written(v1alpha1.AcceptingGate, started, takenOut, kubelet), corev1.ConditionFalse, 2},
+		{"a pod with another gate is left alone", written("example.com/ready", kubelet), "", 1},
+		{"a pod without a gate is left alone", written("", kubelet), "", 1},
+	} {
+		if got := v1alpha1.GateOf(tt.pod); got != tt.want || len(tt.pod.Status.Conditions) != tt.conditions {
+			t.Errorf("%s: the conditions are %+v", tt.name, tt.pod.Status.Conditions)
+		}
+	}
+}
+
 // The policy, which is written in CEL, must select the same pods as the controller, which uses the
 // Kubernetes library.
 func TestReadinessGatePolicyMatchesLabelSelectors(t *testing.T) {
@@ -223,7 +287,7 @@ func TestReadinessGatePolicyMatchesLabelSelectors(t *testing.T) {
 	}
 
 	c := newCluster(t)
-	known := gating(t, c)
+	known := gating(t, c, withoutSlices...)
 	type population struct {
 		namespace string
 		selectors []metav1.LabelSelector

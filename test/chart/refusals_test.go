@@ -62,6 +62,10 @@ func TestInvalidValuesAreRefused(t *testing.T) {
 		{"agents on the nodes' network that a NetworkPolicy blocks", `{agent: {gossip: {hostNetwork: true}}, networkPolicies: {clients: [{namespaceSelector: {}}]}}`, "add the nodes' network to networkPolicies.clients"},
 		{"an unknown log level", `logLevel: loud`, "value must be one of 'debug', 'info', 'warn', 'error'"},
 		{"an invalid name for objects", `fullnameOverride: Rollcall_1`, "at '/fullnameOverride'"},
+		{"an unknown kind of admission", `endpointSlices: {admission: webhook}`, "value must be one of 'auto', 'Policy', 'Webhook', 'Off'"},
+		{"a policy without admission policies", `{endpointSlices: {admission: Policy}, admissionPolicy: {enabled: false}}`, "set endpointSlices.admission to Webhook"},
+		{"a webhook on the port of etcd", `{profile: small, endpointSlices: {webhookPort: 2379}}`, "choose another port, such as 9443"},
+		{"an unknown preemption policy", `priorityClass: {preemptionPolicy: Always}`, "value must be one of 'Never', 'PreemptLowerPriority'"},
 		{"a priority reserved for the system", `priorityClass: {value: 2000000000}`, "at '/priorityClass/value': maximum"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

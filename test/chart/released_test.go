@@ -118,6 +118,27 @@ podDisruptionBudgets: {enabled: false}
 networkPolicies: {enabled: false}
 monitoring: {podMonitors: false, serviceMonitor: false, rules: false}
 `,
+	"small, for browsers": `
+profile: small
+small:
+  replicas: 3
+  resources:
+    server: {requests: {cpu: 103m, memory: 65Mi}, limits: {memory: 514Mi}}
+    controller: {requests: {cpu: 52m, memory: 66Mi}, limits: {memory: 515Mi}}
+    etcd: {requests: {cpu: 53m, memory: 67Mi}, limits: {memory: 3Gi}}
+openshift: true
+image: {registry: mirror.example/all}
+controller: {nodeCondition: true, recording: {time: 7m, memory: 7Mi}}
+server:
+  tls: {secretName: for-browsers, rsa: true}
+  webSocket: {enabled: true, advertise: "$(POD_NAME).ws.example.com:443"}
+  allowedOrigins: [https://app.example.com]
+  balanced: {enabled: true, trusted: [10.0.1.0/24], preservesClientAddress: true}
+  service: {type: LoadBalancer, ipFamilyPolicy: PreferDualStack, ipFamilies: [IPv6], externalTrafficPolicy: Local}
+agent: {affinity: {nodeAffinity: {x: of-agents}}}
+access: {idSuffixes: false}
+admissionPolicy: {readinessGates: true}
+`,
 	"with an etcd elsewhere": `
 etcd: {endpoints: ["https://a.example.com:2379"], tls: {secretName: mine}}
 `,
@@ -199,7 +220,8 @@ func TestEveryReleasedValueStillWorks(t *testing.T) {
 				continue
 			}
 			for path, value := range leaves("", values) {
-				if s, ok := value.(string); ok && !strings.Contains(out, s) {
+				// The name of the profile is in no object.
+				if s, ok := value.(string); ok && path != "profile" && !strings.Contains(out, s) {
 					t.Errorf("%s, %s: %s=%s changes nothing", chart, name, path, s)
 				}
 			}

@@ -54,7 +54,8 @@ func TestComponentsHaveOnlyNeededPermissions(t *testing.T) {
 		needs   []string
 		refused []string
 	}{
-		{"controller", []string{"patch rollcall.dev/presences/status", "create rollcall.dev/failovers", "patch /pods"}, []string{"patch rollcall.dev/failovers", "patch /services"}},
+		{"controller", []string{"patch rollcall.dev/presences/status", "create rollcall.dev/failovers", "patch /pods", "watch discovery.k8s.io/endpointslices", "patch discovery.k8s.io/endpointslices"},
+			[]string{"patch rollcall.dev/failovers", "patch /services", "create discovery.k8s.io/endpointslices", "delete discovery.k8s.io/endpointslices"}},
 		{"server", []string{"watch rollcall.dev/presences", "create authorization.k8s.io/subjectaccessreviews"}, []string{"list /pods", "list /nodes", "patch rollcall.dev/presences/status", "list rollcall.dev/failovers"}},
 		{"agent", []string{"watch rollcall.dev/presences", "watch /pods"}, []string{"patch /pods", "list /services", "patch rollcall.dev/presences/status", "list rollcall.dev/failovers"}},
 		{"sever", []string{"watch rollcall.dev/failovers", "patch rollcall.dev/failovers/status"}, []string{"patch /pods", "create rollcall.dev/failovers", "patch rollcall.dev/presences/status"}},

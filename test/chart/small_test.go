@@ -33,7 +33,7 @@ func inPods(t *testing.T, r rendering, kind, name string) map[string]corev1.Cont
 	return all
 }
 
-func TestSmallProfileRunsControlPlaneInOnePod(t *testing.T) {
+func TestSmallProfileRunsAllPartsInEachPod(t *testing.T) {
 	r := render(t, "--set", small)
 	var workloads []string
 	for _, o := range r {
@@ -48,9 +48,19 @@ func TestSmallProfileRunsControlPlaneInOnePod(t *testing.T) {
 	if want := []string{"rollcall-agent", "rollcall-server", "rollcall-sever"}; !slices.Equal(workloads, want) {
 		t.Errorf("the workloads are %v, want %v", workloads, want)
 	}
-	for set, want := range map[string]float64{small: 1, small + ",small.replicas=3": 3, small + ",server.replicas=5": 1} {
-		set := render(t, "--set", set).find(t, "StatefulSet", "rollcall-server")
-		if got, _, _ := unstructured.NestedNumberAsFloat64(set.Object, "spec", "replicas"); got != want {
+	for set, want := range map[string]float64{
+		small: 3, small + ",small.replicas=1": 1, small + ",server.replicas=5": 3,
+		small + ",server.advertise=$(POD_NAME).example.com:8883":                              3,
+		small + ",server.perPod.type=NodePort":                                                3,
+		small + ",server.perPod.type=LoadBalancer,server.perPod.host=$(POD_NAME).example.com": 3,
+		// These values have an address for only one server.
+		small + ",server.advertise=mqtt.example.com:8883":                                                 1,
+		small + ",server.http.enabled=true,server.http.advertise=beats.example.com:443":                   1,
+		small + ",server.perPod.type=LoadBalancer,server.perPod.host=mqtt.example.com":                    1,
+		small + ",server.perPod.type=NodePort,server.service.type=NodePort,server.service.nodePort=31881": 1,
+	} {
+		servers := render(t, "--set", set).find(t, "StatefulSet", "rollcall-server")
+		if got, _, _ := unstructured.NestedNumberAsFloat64(servers.Object, "spec", "replicas"); got != want {
 			t.Errorf("%v: %v pods, want %v", set, got, want)
 		}
 	}
@@ -77,9 +87,53 @@ func TestSmallProfileRunsControlPlaneInOnePod(t *testing.T) {
 	}
 }
 
+func TestSmallProfileSpreadsItsPodsAndLetsNodesGo(t *testing.T) {
+	r := render(t, "--set", small)
+	pod := podTemplate(t, r.find(t, "StatefulSet", "rollcall-server"))
+	// With minDomains, pods would stay Pending on one node. With matchLabelKeys, they could share a node after an upgrade.
+	if !slices.ContainsFunc(pod.Spec.TopologySpreadConstraints, func(c corev1.TopologySpreadConstraint) bool {
+		return c.TopologyKey == corev1.LabelHostname && c.MaxSkew == 1 && c.WhenUnsatisfiable == corev1.DoNotSchedule && c.MinDomains == nil && len(c.MatchLabelKeys) == 0
+	}) {
+		t.Errorf("the pods may share a node while another has none: %+v", pod.Spec.TopologySpreadConstraints)
+	}
+	evictable := strings.Split(pod.Annotations["cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes"], ",")
+	for _, v := range pod.Spec.Volumes {
+		if (v.EmptyDir != nil || v.HostPath != nil) && !slices.Contains(evictable, v.Name) {
+			t.Errorf("the volume %s keeps the cluster autoscaler from removing the node", v.Name)
+		}
+	}
+	if n, _, _ := unstructured.NestedNumberAsFloat64(r.find(t, "PodDisruptionBudget", "rollcall-server").Object, "spec", "maxUnavailable"); n != 1 {
+		t.Errorf("%v pods can be evicted at once, want 1", n)
+	}
+}
+
+// The preemptionPolicy of a PriorityClass can't be changed, so an upgrade must replace the class.
+func TestPodsPreemptOthersOnlyIfAsked(t *testing.T) {
+	c := newCluster(t)
+	home := controlplane.ForTest(t).Namespace(t, "priority")
+	helm := c.helm(t, home)
+	for _, tt := range []struct {
+		set  string
+		want corev1.PreemptionPolicy
+	}{
+		{small + ",priorityClass.preemptionPolicy=PreemptLowerPriority", corev1.PreemptLowerPriority},
+		{small, corev1.PreemptNever},
+	} {
+		helm("upgrade", "--install", "rollcall", theHelm(t).Chart(), "--set", tt.set)
+		agents, err := c.core.AppsV1().DaemonSets(home).Get(t.Context(), "rollcall-agent", metav1.GetOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		class, err := c.core.SchedulingV1().PriorityClasses().Get(t.Context(), agents.Spec.Template.Spec.PriorityClassName, metav1.GetOptions{})
+		if err != nil || *class.PreemptionPolicy != tt.want {
+			t.Errorf("with %s, the PriorityClass is %v (%v), want %s", tt.set, class, err, tt.want)
+		}
+	}
+}
+
 // Volumes, ports and ServiceAccounts that pods refer to must exist, or the pods wouldn't start.
 func TestPodReferencesExist(t *testing.T) {
-	for _, set := range []string{"profile=full", small, small + ",small.replicas=3", small + ",server.tls.enabled=false", small + ",etcd.endpoints={https://etcd.example.com:2379}"} {
+	for _, set := range []string{"profile=full", small, small + ",small.replicas=1", small + ",server.tls.enabled=false", small + ",etcd.endpoints={https://etcd.example.com:2379}"} {
 		r := render(t, "--set", set)
 		for _, o := range r {
 			template := podTemplate(t, o)
@@ -130,7 +184,7 @@ func TestSmallProfilePodHasPermissionsOfAllComponents(t *testing.T) {
 
 // The command rollcall etcd can read the settings that the chart writes.
 func TestEtcdMemberSettingsAreReadable(t *testing.T) {
-	for set, members := range map[string]int{small: 1, small + ",small.replicas=3": 3} {
+	for set, members := range map[string]int{small: 3, small + ",small.replicas=1": 1} {
 		spec := podTemplate(t, render(t, "--set", set).find(t, "StatefulSet", "rollcall-server")).Spec
 		i := slices.IndexFunc(spec.InitContainers, func(c corev1.Container) bool { return c.Name == "etcd-member" })
 		if i < 0 {
@@ -223,7 +277,7 @@ small: {resources: {controller: {limits: {memory: 1Gi}}}}
 		t.Errorf("etcd is %s", c.Image)
 	}
 	pod := podTemplate(t, r.find(t, "StatefulSet", "rollcall-server"))
-	if settings := flag(t, pod.Spec.InitContainers[0].Args, "settings"); !strings.Contains(settings, `"quota-backend-bytes":1073741824`) {
+	if settings := flag(t, pod.Spec.InitContainers[1].Args, "settings"); !strings.Contains(settings, `"quota-backend-bytes":1073741824`) {
 		t.Errorf("etcd's settings are %s", settings)
 	}
 	if pod.Annotations["team"] != "im" || pod.Spec.NodeSelector["disk"] != "fast" || pod.Spec.PriorityClassName != "high" {

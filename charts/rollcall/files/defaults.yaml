@@ -7,8 +7,12 @@ controller.nodeCondition: false
 controller.recording:
   memory: 64Mi
   time: 1h
+endpointSlices:
+  admission: auto
+  webhookPort: 9443
 image.registry: ""
 openshift: auto
+priorityClass.preemptionPolicy: Never
 profile: full
 server.allowedOrigins: []
 server.balanced.preservesClientAddress: false
@@ -21,7 +25,7 @@ server.webSocket:
   advertise: ""
   enabled: false
 small:
-  replicas: 1
+  replicas: auto
   resources:
     controller:
       limits:

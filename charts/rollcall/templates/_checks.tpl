@@ -111,6 +111,13 @@ the cluster. Each message says what to change. */}}
 {{- if and (eq .Values.certificates.provider "certManager") (not (.Capabilities.APIVersions.Has "cert-manager.io/v1")) -}}
 {{- fail "certificates.provider is certManager, but cert-manager isn't installed in the cluster: install cert-manager first, or set it to auto or job (helm template: add --api-versions cert-manager.io/v1)" -}}
 {{- end -}}
+{{- if and (eq (include "rollcall.slices.admission" .) "Policy") (not .Values.admissionPolicy.enabled) -}}
+{{- fail "endpointSlices.admission is Policy, but admissionPolicy.enabled is false: set it to true, or set endpointSlices.admission to Webhook" -}}
+{{- end -}}
+{{- $port := int .Values.endpointSlices.webhookPort -}}
+{{- if and (include "rollcall.webhook" .) (has $port (ternary (list 1883 2379 2380 2381 8080 8081 8083 8084 8090 8443 8883 8885 8886 8887) (list 8080) (include "rollcall.small" . | eq "true"))) -}}
+{{- fail (printf "endpointSlices.webhookPort is %d, which the controllers' pods use for something else: choose another port, such as 9443" $port) -}}
+{{- end -}}
 {{- range list .Values.controller .Values.server .Values.agent .Values.agent.sever -}}
 {{- range $name, $_ := .extraFlags -}}
 {{- if not (regexMatch "^[a-z][a-z0-9-]*$" $name) -}}

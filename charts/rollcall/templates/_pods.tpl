@@ -81,12 +81,15 @@ nodeAffinity:
 {{- end }}
 {{- end -}}
 
+{{/* rollcall.priorityClassName (list $ "the user's class"). The preemptionPolicy of a PriorityClass can't
+be changed, so each policy has its own name, and an upgrade replaces the class. */}}
 {{- define "rollcall.priorityClassName" -}}
 {{- $ := first . -}}
 {{- if last . -}}
 {{- last . -}}
 {{- else if $.Values.priorityClass.create -}}
-{{- printf "%s.%s" (include "rollcall.fullname" $) $.Release.Namespace -}}
+{{- $suffix := ternary "-non-preempting" "" (eq $.Values.priorityClass.preemptionPolicy "Never") -}}
+{{- printf "%s%s.%s" (include "rollcall.fullname" $) $suffix $.Release.Namespace -}}
 {{- end -}}
 {{- end -}}
 

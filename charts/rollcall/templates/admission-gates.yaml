@@ -2,7 +2,7 @@
 otherwise empty. It needs a controller with permission to write the status of pods. */}}
 {{- define "rollcall.gatesNewPods" -}}
 {{- $asked := toString .Values.admissionPolicy.readinessGates -}}
-{{- $served := .Capabilities.APIVersions.Has "admissionregistration.k8s.io/v1/MutatingAdmissionPolicy" -}}
+{{- $served := include "rollcall.hasMutatingPolicies" . -}}
 {{- if and (include "rollcall.gates" .) .Values.admissionPolicy.enabled (ne $asked "false") (or $served (eq $asked "true")) -}}
 true
 {{- end -}}
@@ -67,10 +67,11 @@ spec:
       expression: "!object.metadata.?annotations[?'kubernetes.io/config.mirror'].hasValue()"
     - name: presence-of-this-installation
       expression: "params.metadata.?labels[?'rollcall.dev/installation'].orValue('') in [{{ if .Values.installation.default }}'', {{ end }}'{{ .Release.Namespace }}']"
+    # A Presence without "divert" uses EndpointSlices if the installation can.
     - name: by-readiness-gate
       expression: >-
         has(params.spec.servers) && !has(params.spec.servers.probe.mqtt)
-        && params.spec.servers.?failover.?divert.orValue('ReadinessGate') == 'ReadinessGate'
+        && params.spec.servers.?failover.?divert.orValue('{{ if include "rollcall.slices.admission" . }}EndpointSlice{{ else }}ReadinessGate{{ end }}') == 'ReadinessGate'
     - name: has-the-labels
       expression: >-
         params.spec.?servers.?selector.?matchLabels.orValue({}).all(k,
@@ -109,4 +110,48 @@ spec:
   policyName: {{ include "rollcall.clusterName" $part }}
   # The Presences of the pod's own namespace.
   paramRef: {selector: {}, parameterNotFoundAction: Allow}
+{{- end }}
+{{- if or (include "rollcall.gatesNewPods" .) (and (include "rollcall.gates" .) .Values.admissionPolicy.enabled (include "rollcall.hasMutatingPolicies" .)) }}
+{{- $part := list . "open-gates" }}
+---
+# Opens the readiness gate of a new pod when the kubelet first writes its status, so that the pod becomes
+# ready without a controller. The kubelet keeps conditions that aren't its own, and computes Ready again
+# when one of them changes. This policy takes no pod out of service, so it may outlive the installation.
+apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingAdmissionPolicy
+metadata:
+  {{- include "rollcall.clusterMetadata" $part | nindent 2 }}
+spec:
+  failurePolicy: Ignore
+  reinvocationPolicy: Never
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [""]
+        apiVersions: [v1]
+        resources: [pods/status]
+        operations: [UPDATE]
+  matchConditions:
+    - name: waits-for-the-gate
+      expression: >-
+        object.spec.?readinessGates.orValue([]).exists(g, g.conditionType == 'rollcall.dev/accepting')
+        && !object.?status.?conditions.orValue([]).exists(c, c.type == 'rollcall.dev/accepting')
+  variables:
+    # CEL has no clock.
+    - name: condition
+      expression: >-
+        {'type': 'rollcall.dev/accepting', 'status': 'True', 'reason': 'Accepting', 'lastTransitionTime': string(oldObject.metadata.creationTimestamp)}
+  mutations:
+    - patchType: JSONPatch
+      jsonPatch:
+        expression: >-
+          object.?status.?conditions.hasValue()
+          ? [JSONPatch{op: 'add', path: '/status/conditions/-', value: variables.condition}]
+          : [JSONPatch{op: 'add', path: '/status/conditions', value: [variables.condition]}]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingAdmissionPolicyBinding
+metadata:
+  {{- include "rollcall.clusterMetadata" $part | nindent 2 }}
+spec:
+  policyName: {{ include "rollcall.clusterName" $part }}
 {{- end }}

@@ -18,6 +18,10 @@ spec:
       from:
         {{- toYaml . | nindent 8 }}
       {{- end }}
+    {{- if include "rollcall.webhook" . }}
+    # No selector matches the API server. The webhook only computes an answer from the request.
+    - ports: [{port: webhook}]
+    {{- end }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

@@ -6,5 +6,6 @@ metadata:
   labels:
     {{- include "rollcall.labels" (list . "priority") | nindent 4 }}
 value: {{ int .Values.priorityClass.value }}
+preemptionPolicy: {{ .Values.priorityClass.preemptionPolicy }}
 description: Rollcall, which must outlive what it watches
 {{- end }}

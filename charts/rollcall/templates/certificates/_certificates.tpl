@@ -28,6 +28,9 @@ job
 {{- if include "rollcall.etcd.own" . -}}
 {{- $parts = concat $parts (list "etcd-ca-key" "etcd-tls" "etcd-client") -}}
 {{- end -}}
+{{- if include "rollcall.webhook" . -}}
+{{- $parts = append $parts "webhook-tls" -}}
+{{- end -}}
 {{- end -}}
 {{- include "rollcall.certificates.names" (list . $parts) -}}
 {{- end -}}
@@ -40,6 +43,9 @@ job
 {{- end -}}
 {{- if include "rollcall.etcd.own" . -}}
 {{- $parts = concat $parts (list "etcd-ca-issuer" "etcd-tls" "etcd-client") -}}
+{{- end -}}
+{{- if include "rollcall.webhook" . -}}
+{{- $parts = append $parts "webhook-tls" -}}
 {{- end -}}
 {{- include "rollcall.certificates.names" (list . $parts) -}}
 {{- end -}}
@@ -67,6 +73,10 @@ job
 {{- end -}}
 {{- if include "rollcall.etcd.own" . -}}
 {{- $args = append $args (printf "--etcd-names=%s" (include "rollcall.etcd.names" .)) -}}
+{{- end -}}
+{{- if include "rollcall.webhook" . -}}
+{{- $args = append $args (printf "--webhook-names=%s" (include "rollcall.webhook.names" .)) -}}
+{{- $args = append $args (printf "--webhook-configuration=%s" (include "rollcall.clusterName" (list . "out-of-service"))) -}}
 {{- end -}}
 {{- end -}}
 {{- include "rollcall.jobPod" (list . "certificates" (include "rollcall.name" (list . "certificates")) $args) -}}

@@ -51,6 +51,9 @@ spec:
   (dict "part" "etcd-tls" "issuer" "etcd-ca" "names" (include "rollcall.etcd.names" .))
   (dict "part" "etcd-client" "issuer" "etcd-ca" "names" "rollcall")) }}
 {{- end }}
+{{- if include "rollcall.webhook" . }}
+{{- $certificates = append $certificates (dict "part" "webhook-tls" "issuer" "ca" "names" (include "rollcall.webhook.names" .)) }}
+{{- end }}
 {{- range $certificates }}
 {{- $dns := list }}
 {{- $ips := list }}

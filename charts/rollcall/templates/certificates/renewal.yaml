@@ -48,7 +48,7 @@ rules:
     verbs: [get, update, delete]
   - apiGroups: [cert-manager.io]
     resources: [certificates]
-    resourceNames: {{ include "rollcall.certificates.names" (list . (list "ca" "server-tls" "agent-tls" "etcd-ca" "etcd-tls" "etcd-client")) }}
+    resourceNames: {{ include "rollcall.certificates.names" (list . (list "ca" "server-tls" "agent-tls" "etcd-ca" "etcd-tls" "etcd-client" "webhook-tls")) }}
     verbs: [get]
   {{- end }}
 ---

@@ -23,6 +23,14 @@ the same pod already has a port called "http". */}}
     {{- if include "rollcall.gatesNewPods" . }}
     - --gate-new-pods
     {{- end }}
+    {{- if include "rollcall.slices.admission" . }}
+    - --divert-in-slices
+    {{- end }}
+    {{- if include "rollcall.webhook" . }}
+    - --webhook-listen=:{{ int .Values.endpointSlices.webhookPort }}
+    - --webhook-cert=/etc/rollcall/webhook/tls.crt
+    - --webhook-key=/etc/rollcall/webhook/tls.key
+    {{- end }}
     - --recording-time={{ .Values.controller.recording.time }}
     - --recording-memory={{ .Values.controller.recording.memory }}
     # If there are too few agents, the leader observes servers too.
@@ -37,6 +45,9 @@ the same pod already has a port called "http". */}}
   ports:
     # kubectl presence finds the port by this name.
     - {name: {{ include "rollcall.controller.httpName" . }}, containerPort: {{ include "rollcall.httpPort" $part }}}
+    {{- if include "rollcall.webhook" . }}
+    - {name: webhook, containerPort: {{ int .Values.endpointSlices.webhookPort }}}
+    {{- end }}
   {{- if include "rollcall.small" . }}
   # A startup probe and no readiness probe: the heartbeat server in this pod accepts clients while the
   # controller waits for the Kubernetes API.
@@ -58,10 +69,16 @@ the same pod already has a port called "http". */}}
   volumeMounts:
     - {name: token, mountPath: /var/run/secrets/rollcall, readOnly: true}
     - {name: client-tls, mountPath: /etc/rollcall/tls, readOnly: true}
+    {{- if include "rollcall.webhook" . }}
+    - {name: webhook-tls, mountPath: /etc/rollcall/webhook, readOnly: true}
+    {{- end }}
     {{- include "rollcall.etcd.mount" . | nindent 4 }}
 {{- end -}}
 
-{{/* Certificate with which a controller connects to servers to observe them. */}}
-{{- define "rollcall.controller.volume" -}}
+{{/* Certificate with which a controller connects to servers to observe them, and that of its webhook. */}}
+{{- define "rollcall.controller.volumes" -}}
 {{- include "rollcall.secretVolume" (list "client-tls" (include "rollcall.name" (list . "agent-tls"))) -}}
+{{- if include "rollcall.webhook" . -}}
+{{- include "rollcall.secretVolume" (list "webhook-tls" (include "rollcall.name" (list . "webhook-tls"))) | nindent 0 -}}
+{{- end -}}
 {{- end -}}

@@ -24,7 +24,7 @@ spec:
         {{- include "rollcall.controller.container" . | nindent 8 }}
       volumes:
         {{- include "rollcall.tokenVolume" . | nindent 8 }}
-        {{- include "rollcall.controller.volume" . | nindent 8 }}
+        {{- include "rollcall.controller.volumes" . | nindent 8 }}
         {{- include "rollcall.etcd.volume" . | nindent 8 }}
 {{- if and .Values.podDisruptionBudgets.enabled (gt (int .Values.controller.replicas) 1) }}
 ---

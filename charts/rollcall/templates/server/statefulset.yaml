@@ -19,7 +19,7 @@ spec:
         # The controller sets it to "false" while it moves the server's clients away.
         rollcall.dev/accepting: "true"
       annotations:
-        {{- include "rollcall.podAnnotations" .Values.server.podAnnotations | nindent 8 }}
+        {{- include "rollcall.podAnnotations" (merge dict (default dict .Values.server.podAnnotations) (include "rollcall.small.annotations" . | fromYaml)) | nindent 8 }}
     spec:
       {{- include "rollcall.podSpec" $part | nindent 6 }}
       {{- include "rollcall.spread" (list . "server" list) | nindent 6 }}

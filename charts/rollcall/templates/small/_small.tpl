@@ -34,11 +34,25 @@ true
 {{- end -}}
 
 {{- define "rollcall.server.replicas" -}}
-{{- if include "rollcall.small" . -}}
+{{- if not (include "rollcall.small" .) -}}
+{{- int .Values.server.replicas -}}
+{{- else if ne (toString .Values.small.replicas) "auto" -}}
 {{- int .Values.small.replicas -}}
 {{- else -}}
-{{- int .Values.server.replicas -}}
+{{- ternary 1 3 (include "rollcall.small.oneAddress" . | ne "") -}}
 {{- end -}}
+{{- end -}}
+
+{{/* Not empty if the values leave no address or node port for a second and third server. rollcall.checks
+would refuse them with three. */}}
+{{- define "rollcall.small.oneAddress" -}}
+{{- $s := .Values.server -}}
+{{- range list (ternary $s.advertise "" (eq $s.perPod.type "None")) $s.webSocket.advertise $s.http.advertise $s.udp.advertise -}}
+{{- if and . (not (contains "$(" .)) }}true{{ end -}}
+{{- end -}}
+{{- if and (eq $s.perPod.type "LoadBalancer") (not $s.advertise) (not (regexMatch "\\$\\(POD_(NAME|INDEX)\\)" $s.perPod.host)) }}true{{ end -}}
+{{- $offset := sub (int $s.service.nodePort) (int $s.perPod.nodePortBase) | int -}}
+{{- if and (eq $s.perPod.type "NodePort") (has $offset (list 1 2 11 12 21 22 31 32)) }}true{{ end -}}
 {{- end -}}
 
 {{/* rollcall.podSelector (list $ "part"): selects the pods in which a part runs. */}}
@@ -81,6 +95,13 @@ initContainers:
   {{- include "rollcall.etcd.container" . | nindent 2 }}
 {{- end -}}
 {{- end -}}
+{{- define "rollcall.small.annotations" -}}
+{{- if and (include "rollcall.small" .) (include "rollcall.etcd.own" .) -}}
+# The cluster autoscaler keeps a node with an emptyDir. This one can go: the next pod gets etcd's data from
+# the other members, and the PodDisruptionBudget keeps their quorum.
+cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: data
+{{- end -}}
+{{- end -}}
 {{- define "rollcall.small.containers" -}}
 {{- if include "rollcall.small" . -}}
 {{- include "rollcall.controller.container" . -}}
@@ -88,7 +109,7 @@ initContainers:
 {{- end -}}
 {{- define "rollcall.small.volumes" -}}
 {{- if include "rollcall.small" . -}}
-{{- include "rollcall.controller.volume" . -}}
+{{- include "rollcall.controller.volumes" . -}}
 {{- if include "rollcall.etcd.own" . -}}
 {{- include "rollcall.etcd.volumes" . | nindent 0 -}}
 {{- end -}}

@@ -1,0 +1,148 @@
+package chart
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/test/controlplane"
+	"github.com/rollcall-dev/rollcall/test/harness"
+)
+
+func TestValuesAndClusterChooseTheAdmission(t *testing.T) {
+	for _, tt := range []struct {
+		name, values string
+		served       bool // the cluster has MutatingAdmissionPolicies
+		want         string
+	}{
+		{"Kubernetes 1.36 gets the policy", `{}`, true, "Policy"},
+		{"an older cluster gets the webhook", `{}`, false, "Webhook"},
+		{"the webhook can be forced", `endpointSlices: {admission: Webhook}`, true, "Webhook"},
+		{"the policy can be rendered without a cluster", `endpointSlices: {admission: Policy}`, false, "Policy"},
+		{"it can be off", `endpointSlices: {admission: "Off"}`, true, ""},
+		{"Off needs no quotes", `endpointSlices: {admission: Off}`, true, ""},
+		{"it is off if no policy can restrict the controller", `admissionPolicy: {enabled: false}`, true, ""},
+		{"the webhook can be forced without policies", `{admissionPolicy: {enabled: false}, endpointSlices: {admission: Webhook}}`, true, "Webhook"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			args := []string{"--values", valuesFile(t, tt.values)}
+			if tt.served {
+				args = append(args, "--api-versions="+mutatingPolicies)
+			}
+			r := render(t, args...)
+			flags := r.args(t, "Deployment", "rollcall-controller")
+			for what, is := range map[string][2]bool{
+				"the policy":              {r.has("MutatingAdmissionPolicy", outOfService), tt.want == "Policy"},
+				"the webhook":             {r.has("MutatingWebhookConfiguration", outOfService), tt.want == "Webhook"},
+				"--webhook-listen":        {slices.Contains(flags, "--webhook-listen=:9443"), tt.want == "Webhook"},
+				"the Job's permission":    {r.has("ClusterRole", "rollcall-certificates."+namespace), tt.want == "Webhook"},
+				"--divert-in-slices":      {slices.Contains(flags, "--divert-in-slices"), tt.want != ""},
+				"the permission to patch": {r.has("ClusterRoleBinding", "rollcall-diverter."+namespace), tt.want != ""},
+			} {
+				if is[0] != is[1] {
+					t.Errorf("%s is rendered: %v, want %v", what, is[0], is[1])
+				}
+			}
+		})
+	}
+}
+
+func TestAPIServerCanReachAndTrustTheWebhook(t *testing.T) {
+	for profile, workload := range map[string][2]string{"full": {"Deployment", "rollcall-controller"}, "small": {"StatefulSet", "rollcall-server"}} {
+		for _, provider := range []string{"job", "certManager"} {
+			t.Run(profile+" with certificates by "+provider, func(t *testing.T) {
+				r := render(t, "--api-versions=cert-manager.io/v1", "--set", "endpointSlices.webhookPort=10250,profile="+profile+",certificates.provider="+provider)
+				controller := inPods(t, r, workload[0], workload[1])["controller"]
+				if !slices.Contains(controller.Ports, corev1.ContainerPort{Name: "webhook", ContainerPort: 10250}) || flag(t, controller.Args, "webhook-listen") != ":10250" {
+					t.Errorf("the controller has the ports %v and the flags %v", controller.Ports, controller.Args)
+				}
+				ingress, _, _ := unstructured.NestedSlice(r.find(t, "NetworkPolicy", "rollcall-controller").Object, "spec", "ingress")
+				if !strings.Contains(fmt.Sprint(ingress), "map[ports:[map[port:webhook]]]") {
+					t.Errorf("the NetworkPolicy allows only %v", ingress)
+				}
+
+				configuration := r.find(t, "MutatingWebhookConfiguration", outOfService)
+				var names []string
+				var writes bool
+				if job := r.args(t, "CronJob", "rollcall-certificates"); provider == "job" {
+					names, writes = strings.Split(flag(t, job, "webhook-names"), ","), flag(t, job, "webhook-configuration") == outOfService
+				} else {
+					names, _, _ = unstructured.NestedStringSlice(r.find(t, "Certificate", "rollcall-webhook-tls").Object, "spec", "dnsNames")
+					writes = configuration.GetAnnotations()["cert-manager.io/inject-ca-from"] == namespace+"/rollcall-webhook-tls"
+				}
+				if !writes {
+					t.Error("nothing writes the caBundle")
+				}
+				var notReady []bool
+				for _, w := range configuration.Object["webhooks"].([]any) {
+					name, _, _ := unstructured.NestedString(w.(map[string]any), "clientConfig", "service", "name")
+					if !slices.Contains(names, name+"."+namespace+".svc") {
+						t.Errorf("the certificate is for %v, and not for the Service %s", names, name)
+					}
+					publishes, _, _ := unstructured.NestedBool(r.find(t, "Service", name).Object, "spec", "publishNotReadyAddresses")
+					notReady = append(notReady, publishes)
+				}
+				if !slices.Equal(notReady, []bool{false, true}) {
+					t.Errorf("the webhooks call controllers that aren't ready: %v, want only the second", notReady)
+				}
+			})
+		}
+	}
+}
+
+const caBundlePatch = `[{"op": "add", "path": "/webhooks/0/clientConfig/caBundle", "value": "YQ=="}]`
+
+func TestUpgradeKeepsTheCABundle(t *testing.T) {
+	c := newCluster(t)
+	home := controlplane.ForTest(t).Namespace(t, "bundle")
+	helm, name := c.helm(t, home), "rollcall-out-of-service."+home
+	configurations := c.core.AdmissionregistrationV1().MutatingWebhookConfigurations()
+	helm("install", "rollcall", theHelm(t).Chart(), "--set", small+",endpointSlices.admission=Webhook")
+	if _, err := configurations.Patch(t.Context(), name, types.JSONPatchType, []byte(caBundlePatch), metav1.PatchOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	helm("upgrade", "rollcall", theHelm(t).Chart(), "--reuse-values", "--set", "logLevel=debug")
+	got, err := configurations.Get(t.Context(), name, metav1.GetOptions{})
+	if err != nil || string(got.Webhooks[0].ClientConfig.CABundle) != "a" {
+		t.Errorf("after the upgrade, the configuration is %v (%v)", got, err)
+	}
+	helm("uninstall", "rollcall")
+}
+
+// With other rules or another address, a webhook could change every object of the cluster.
+func TestCertificateJobCanChangeOnlyTheCABundle(t *testing.T) {
+	c := newCluster(t)
+	c.install(t, render(t), outOfService, "rollcall-certificates."+namespace)
+	configurations := as(t, "rollcall-certificates").AdmissionregistrationV1().MutatingWebhookConfigurations()
+	patch := func(text string) error {
+		_, err := configurations.Patch(t.Context(), outOfService, types.JSONPatchType, []byte(text), dryRun)
+		return err
+	}
+	refused := func(path, value string) bool {
+		err := patch(fmt.Sprintf(`[{"op": "add", "path": %q, "value": %s}]`, path, value))
+		return err != nil && strings.Contains(err.Error(), "may change only the caBundle")
+	}
+	harness.Eventually(t, "the API server applies the policy", func() bool { return refused("/webhooks/0/timeoutSeconds", "30") })
+	if err := patch(caBundlePatch); err != nil {
+		t.Errorf("the caBundle: %v", err)
+	}
+	for path, value := range map[string]string{
+		"/webhooks/0/rules/0/resources":         `["*"]`,
+		"/webhooks/1/clientConfig":              `{"url": "https://webhook.example.com"}`,
+		"/webhooks/0/clientConfig/service/name": `"other"`,
+		"/webhooks/0/matchConditions":           `[]`,
+		"/webhooks/0/failurePolicy":             `"Fail"`,
+		"/webhooks/-":                           `{"name": "a.example.com", "clientConfig": {"url": "https://webhook.example.com"}, "sideEffects": "None", "admissionReviewVersions": ["v1"]}`,
+		"/webhooks":                             `[]`,
+	} {
+		if !refused(path, value) {
+			t.Errorf("the Job can set %s", path)
+		}
+	}
+}
