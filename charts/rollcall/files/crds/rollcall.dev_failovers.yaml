@@ -323,10 +323,15 @@ spec:
                 description: 'What the severer on the server''s node should do. Absent:
                   nothing.'
                 properties:
+                  after:
+                    description: |-
+                      How long the server's kernel must have shown no progress before the severer closes a
+                      wave. Absent: the severer doesn't check.
+                    type: string
                   clientsPerSecond:
                     description: |-
-                      The pace after the first wave. 0: the severer chooses the connections to close, and
-                      closes none yet. That is only possible if the Failover has spec.keep.
+                      The pace after the first wave. 0: the severer watches the connections, and closes none
+                      yet, except for gentlePerSecond.
                     format: int32
                     minimum: 0
                     type: integer
@@ -334,6 +339,7 @@ spec:
                     description: 'How the pod is taken out of service, as in the Presence.
                       Absent: Label.'
                     enum:
+                    - EndpointSlice
                     - Label
                     - ReadinessGate
                     - None
@@ -341,6 +347,13 @@ spec:
                   firstWave:
                     description: How many connections may be closed at once at the
                       beginning.
+                    format: int32
+                    minimum: 0
+                    type: integer
+                  gentlePerSecond:
+                    description: |-
+                      The pace for long-lived connections of a server that is slow but makes progress. Idle
+                      connections come first. Absent: they stay open.
                     format: int32
                     minimum: 0
                     type: integer

@@ -343,11 +343,12 @@ spec:
                         type: integer
                       divert:
                         description: |-
-                          How a failed pod is taken out of service. Label changes its label
-                          rollcall.dev/accepting. ReadinessGate makes it not ready. None leaves it in service, so
-                          no clients are moved. Absent: the label if the Services select it, otherwise the
-                          readiness gate if new pods get one. Heartbeat servers: Label only.
+                          How a failed pod is taken out of service. EndpointSlice marks its endpoints as
+                          terminating. Label changes its label rollcall.dev/accepting. ReadinessGate makes it not
+                          ready. None leaves it in service, so no clients are moved. Absent: Label if the Services
+                          select the label, otherwise EndpointSlice. Heartbeat servers: Label only.
                         enum:
+                        - EndpointSlice
                         - Label
                         - ReadinessGate
                         - None
@@ -366,6 +367,17 @@ spec:
                         - message: failover.maxFailed must be a number from 1 to 1000,
                             or a share from 1% to 100%, such as 15%
                           rule: 'type(self) == int ? self >= 1 && self <= 1000 : self.matches(''^([1-9][0-9]?|100)%$'')'
+                      maxLoad:
+                        description: |-
+                          The highest load, in percent, that the other servers may have with the clients of an
+                          overloaded server. Above it, the server stays in service. Absent: 90. Not for heartbeat
+                          servers, which report their capacity.
+                        format: int32
+                        type: integer
+                        x-kubernetes-validations:
+                        - message: failover.maxLoad must be a number from 10 to 1000,
+                            such as 90
+                          rule: self >= 10 && self <= 1000
                       maxServers:
                         anyOf:
                         - type: integer
@@ -427,6 +439,17 @@ spec:
                         description: What to do about the open connections of a server
                           that hangs.
                         properties:
+                          after:
+                            description: |-
+                              How long a server may make no progress before its connections are closed. Absent: 4s, and
+                              up to 15s if the servers have recovered from longer pauses (status.sever). Heartbeat
+                              servers: 0s.
+                            type: string
+                            x-kubernetes-validations:
+                            - message: failover.sever.after must be a duration from
+                                0s to 5m, such as 4s
+                              rule: self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$')
+                                && duration(self) <= duration('5m')
                           clientsPerSecond:
                             description: 'A slower pace for closing connections. Absent:
                               the pace of the Failover.'
@@ -1018,8 +1041,8 @@ spec:
                 x-kubernetes-validations:
                 - fieldPath: .failover.divert
                   message: 'failover.divert must be Label for heartbeat servers (probe.mqtt),
-                    which their Service selects by their label: ReadinessGate and
-                    None are for servers probed by http, grpc or tcp'
+                    which their Service selects by their label: EndpointSlice, ReadinessGate
+                    and None are for servers probed by http, grpc or tcp'
                   rule: '!has(self.failover) || !has(self.failover.divert) || self.failover.divert
                     == ''Label'' || has(self.probe) && !has(self.probe.mqtt)'
                 - fieldPath: .rebalance
@@ -1263,6 +1286,24 @@ spec:
                   Absent if there is neither.
                 maxLength: 64
                 type: string
+              sever:
+                description: |-
+                  How long Rollcall waits before it closes connections. Absent for heartbeat servers, and if
+                  it closes none.
+                properties:
+                  after:
+                    description: How long a server may make no progress before its
+                      connections are closed.
+                    type: string
+                  learnedAt:
+                    description: |-
+                      When a server recovered from the pause that Rollcall has learned this time from. Rollcall
+                      forgets it after a week. Absent: the time is the default, or from the spec.
+                    format: date-time
+                    type: string
+                required:
+                - after
+                type: object
               subject:
                 description: Nodes, Servers or Clients.
                 enum:
