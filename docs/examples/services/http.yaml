@@ -1,9 +1,5 @@
 # An HTTP/1.1 service. Answer /healthz with the same threads that answer clients. If
 # /healthz has a thread of its own, it still answers when all others hang.
-#
-# Clients are moved only after you have restarted the pods once. Before Kubernetes 1.36, adopt the
-# Service instead:
-#   kubectl presence adopt api -n shop
 apiVersion: rollcall.dev/v1alpha1
 kind: Presence
 metadata:

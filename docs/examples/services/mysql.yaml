@@ -4,10 +4,6 @@
 # on the primary, for the addresses of the agents' pods only:
 #
 #   CREATE USER rollcall@'10.0.0.0/255.0.0.0';
-#
-# Clients are moved only after you have restarted the pods once. Before Kubernetes 1.36, adopt the
-# Service instead:
-#   kubectl presence adopt mysql-replicas -n shop
 apiVersion: rollcall.dev/v1alpha1
 kind: Presence
 metadata:

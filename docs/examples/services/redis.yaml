@@ -1,9 +1,5 @@
 # Read replicas of Redis or Valkey. A slow command, such as KEYS, blocks the whole server. Don't select
 # the primary: clients have nowhere else to write.
-#
-# Clients are moved only after you have restarted the pods once. Before Kubernetes 1.36, adopt the
-# Service instead:
-#   kubectl presence adopt redis-replicas -n shop
 apiVersion: rollcall.dev/v1alpha1
 kind: Presence
 metadata:

@@ -1,8 +1,4 @@
 # A chat over WebSockets. Rollcall probes it over HTTP, on the same port.
-#
-# Clients are moved only after you have restarted the pods once. Before Kubernetes 1.36, adopt the
-# Service instead:
-#   kubectl presence adopt chat -n shop
 apiVersion: rollcall.dev/v1alpha1
 kind: Presence
 metadata:
