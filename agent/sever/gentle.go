@@ -14,9 +14,12 @@ import (
 const (
 	// leastStall is the shortest time without progress before a wave, whatever the order says.
 	leastStall = time.Second
+	// The severer gets its order after the stall has begun, so it can't watch all of order.After. It must
+	// have watched one part in watchShare.
+	watchShare = 3
 	// idleFirst is how long a gentle move closes only idle connections. Some connections never look
 	// idle, such as those of gRPC. After this time, it also closes those that carry one request after
-	// the other. A connection with a single long request always stays.
+	// the other, right after an answer. A connection on which a long request waits stays.
 	idleFirst = 20 * time.Second
 )
 
@@ -36,7 +39,7 @@ func (g *gentleMove) beginScan(order *v1alpha1.SeverOrder, now time.Time) {
 	g.closable = sample[sockets.Socket]{size: min(int(order.GentlePerSecond), sampleMost)}
 }
 
-// consider takes a client's connection. reused tells that it carries one request after the other.
+// consider takes a client's connection. reused is the result of progressTracker.observe.
 func (g *gentleMove) consider(s sockets.Socket, reused bool, now time.Time) {
 	if g.closable.size > 0 && (idle(s) || reused && now.Sub(g.began) >= idleFirst) {
 		g.closable.show(s)
@@ -45,7 +48,8 @@ func (g *gentleMove) consider(s sockets.Socket, reused bool, now time.Time) {
 
 // mayCloseAll tells whether the next wave may close connections with requests in progress.
 func (j *job) mayCloseAll(order *v1alpha1.SeverOrder, now time.Time) bool {
-	return order.ClientsPerSecond > 0 && !j.progresses(order, now)
+	watched := order.After == nil || now.Sub(j.progress.began) >= order.After.Duration/watchShare
+	return order.ClientsPerSecond > 0 && watched && !j.progresses(order, now)
 }
 
 // progresses tells whether the server has made progress within the time that the order names.
@@ -63,14 +67,14 @@ func (j *job) spare(ctx context.Context, order *v1alpha1.SeverOrder, now time.Ti
 	j.count(ended, left, now)
 	switch {
 	case j.found.seen == 0: // list has said so
-	case j.progresses(order, now) || order.ClientsPerSecond == 0 && order.GentlePerSecond > 0:
+	case j.progresses(order, now):
 		message := "The server makes progress, so requests in progress stay open."
 		if order.GentlePerSecond > 0 {
 			message = fmt.Sprintf("The server is slow but makes progress. Closing %d long-lived connections per second, idle ones first.", order.GentlePerSecond)
 		}
 		j.reporter.say(saying{metav1.ConditionFalse, v1alpha1.ReasonServerProgresses, message})
 	default:
-		j.reporter.say(saying{metav1.ConditionFalse, v1alpha1.ReasonWaiting, "The severer watches whether the server makes progress, and closes no connections yet."})
+		j.reporter.say(saying{metav1.ConditionFalse, v1alpha1.ReasonWaiting, "The severer watches whether the server makes progress, and leaves requests in progress open."})
 	}
 	return err
 }

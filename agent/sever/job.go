@@ -255,7 +255,7 @@ func (j *job) list(ctx context.Context, order *v1alpha1.SeverOrder, now time.Tim
 		size += int(order.FirstWave)
 	}
 	j.found, j.strayed = sample[sockets.Socket]{size: min(size, sampleMost)}, nil
-	j.progress.beginScan()
+	j.progress.beginScan(now)
 	j.gentle.beginScan(order, now)
 	spared := 0
 	err := j.ns.List(ctx, sockets.Query{Port: j.target.port, Info: checks}, func(s sockets.Socket) error {

@@ -23,8 +23,9 @@ const (
 //
 // The zero value is ready to use.
 type progressTracker struct {
-	// last is when the server last made progress. Zero: not since the first scan.
-	last time.Time
+	// began is the time of the first scan. last is when the server last made progress, and zero if it
+	// hasn't.
+	began, last time.Time
 	// before and current are the connections of the last two scans, by cookie. New connections are
 	// left out while there are more than sampleMost.
 	before, current map[uint64]connectionState
@@ -39,12 +40,14 @@ type connectionState struct {
 	received uint64    // bytes that have arrived
 	written  uint64    // bytes that the server has written
 	segments uint32    // segments with data that the kernel has sent
-	// asked and answered tell that the client and the server have sent data since the first scan.
-	asked, answered bool
+	asked    bool      // the client has sent data since the first scan
 }
 
 // beginScan starts a scan. Call observe for each connection then.
-func (p *progressTracker) beginScan() {
+func (p *progressTracker) beginScan(now time.Time) {
+	if p.began.IsZero() {
+		p.began = now
+	}
 	p.before, p.current = p.current, p.before
 	if p.current == nil {
 		p.current = map[uint64]connectionState{}
@@ -53,7 +56,8 @@ func (p *progressTracker) beginScan() {
 }
 
 // observe compares a connection with the last scan. client is false for a probe: an answer to it isn't
-// work for a client. reused tells that the connection carries one request after the other.
+// work for a client. reused tells that the connection carries one request after the other, and that the
+// server has just answered on it.
 func (p *progressTracker) observe(s sockets.Socket, client bool, now time.Time) (reused bool) {
 	was, known := p.before[s.Cookie]
 	if s.Info == nil || !known && max(len(p.before), len(p.current)) >= sampleMost {
@@ -78,10 +82,10 @@ func (p *progressTracker) observe(s sockets.Socket, client bool, now time.Time) 
 		if taken && was.overdue || client && wrote {
 			p.last = now
 		}
-		is.asked, is.answered = was.asked || is.received > was.received, was.answered || is.written > was.written
+		is.asked = was.asked || is.received > was.received
 	}
 	p.current[s.Cookie] = is
-	return is.asked && is.answered
+	return is.asked && is.written > was.written
 }
 
 // within tells whether the server has made progress in the last period.

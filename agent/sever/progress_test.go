@@ -45,7 +45,7 @@ func TestProgressIsWorkThatGetsDone(t *testing.T) {
 		now := time.Now()
 		for _, s := range []sockets.Socket{c.before, c.after} {
 			now = now.Add(100 * time.Millisecond)
-			p.beginScan()
+			p.beginScan(now)
 			p.observe(s, !c.probe, now)
 		}
 		if got := p.within(time.Second, now); got != c.want {
@@ -114,6 +114,18 @@ func TestWavesStopAsSoonAsTheServerWorksAgain(t *testing.T) {
 		}
 		if s.orders(100, 0, 3, nil); s.count() == closed {
 			t.Error("the severer closes no connections, although the server hangs again")
+		}
+	})
+}
+
+func TestASevererThatStartsLateWatchesBeforeItCloses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := patientScene(t, 100)
+		if s.orders(100, 0, 1, nil); s.count() != 0 {
+			t.Errorf("the severer has closed %d connections in its first second", s.count())
+		}
+		if s.orders(100, 0, 2, nil); s.count() != 100 {
+			t.Errorf("the severer has closed %d connections of a hung server, want all", s.count())
 		}
 	})
 }

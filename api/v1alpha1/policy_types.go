@@ -50,7 +50,8 @@ type FailoverPolicy struct {
 	// How a failed pod is taken out of service. EndpointSlice marks its endpoints as
 	// terminating. Label changes its label rollcall.dev/accepting. ReadinessGate makes it not
 	// ready. None leaves it in service, so no clients are moved. Absent: Label if the Services
-	// select the label, otherwise EndpointSlice. Heartbeat servers: Label only.
+	// select the label, ReadinessGate if all pods have the gate, otherwise EndpointSlice.
+	// Heartbeat servers: Label only.
 	// +optional
 	Divert DivertMode `json:"divert,omitempty"`
 	// What to do about the open connections of a server that hangs.

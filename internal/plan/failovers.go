@@ -314,7 +314,9 @@ func (d *Decision) restart(now time.Time, p Policy, f *fleet) {
 	var first time.Time
 	for _, s := range f.servers {
 		hangs := s.Verdict.State == verdict.Overloaded || s.Verdict.State == verdict.Dead && s.Verdict.Reason == verdict.ReasonRefused && s.Runs
-		if !s.Out && !slices.Contains(f.needed, s) || s.Exempt || s.Drained || f.leaving[s.Name] || !hangs || !s.Verdict.Proven {
+		// A server that is only slow still serves its clients.
+		needed := slices.Contains(f.needed, s) && !s.Verdict.Stalled.IsZero()
+		if !s.Out && !needed || s.Exempt || s.Drained || f.leaving[s.Name] || !hangs || !s.Verdict.Proven {
 			continue
 		}
 		if at := s.Verdict.Since.Add(p.RestartAfter); now.Before(at) {

@@ -116,6 +116,7 @@ func TestLoadOnlyKeepsOverloadedServersOfServices(t *testing.T) {
 		for i := range idle {
 			idle[i].Verdict, idle[i].Capacity = drawVerdict(t, epoch), 0
 			idle[i].Verdict.Since = epoch
+			idle[i].Shedding = false // a server that already refuses clients continues while it keeps its own
 		}
 		fleet, working, total := slices.Clone(idle), 0.0, 0.0
 		for i := range fleet {

@@ -230,6 +230,8 @@ func serverArg(now time.Time, s *plan.Server, a scenario.Arg) (err error) {
 		if s.Verdict.State.Bad() {
 			s.Verdict.Proven, s.Verdict.Detected = true, now
 		}
+	case "stalled":
+		s.Verdict.Stalled = now
 	case "unproven":
 		s.Verdict.Proven = false
 	case "old":

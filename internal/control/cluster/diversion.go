@@ -144,8 +144,7 @@ type Admission struct {
 }
 
 // divert returns the Diversion of a Presence. If failover.divert isn't set, it chooses the mode. Services
-// that select the label keep using it. Pods with the readiness gate keep using that where EndpointSlices
-// may not work.
+// that select the label keep using it. So do pods with the readiness gate, while all of them have it.
 func divert(s *v1alpha1.ServersSpec, a Admission, servers []*corev1.Pod, services []*corev1.Service) Diversion {
 	mode := s.Failover.Divert
 	with := func(m v1alpha1.DivertMode) Diversion {
@@ -158,13 +157,12 @@ func divert(s *v1alpha1.ServersSpec, a Admission, servers []*corev1.Pod, service
 	if mode != "" || d.Holds() {
 		return d
 	}
-	gated := slices.ContainsFunc(servers, v1alpha1.Gated)
-	if a.Slices {
-		if d = with(v1alpha1.DivertEndpointSlice); !gated || d.Holds() && !d.AWS {
-			return d
-		}
-	}
-	if a.Gates || gated {
+	someGated := slices.ContainsFunc(servers, v1alpha1.Gated)
+	allGated := someGated && !slices.ContainsFunc(servers, func(p *corev1.Pod) bool { return !v1alpha1.Gated(p) })
+	switch {
+	case a.Slices && !allGated:
+		return with(v1alpha1.DivertEndpointSlice)
+	case a.Gates || someGated:
 		return with(v1alpha1.DivertReadinessGate)
 	}
 	return d

@@ -30,7 +30,12 @@ func TestEndpointSlicesAreTheDefaultWhereTheyWork(t *testing.T) {
 		reason, says string
 	}{
 		{"an ordinary Service", nil, inSlices, v1alpha1.ReasonDiverted, "its endpoints aren't ready"},
-		{"pods with the readiness gate", []change{gated}, inSlices, v1alpha1.ReasonDiverted, ""},
+		{"all pods have the readiness gate", []change{gated}, byGate, v1alpha1.ReasonDiverted, ""},
+		{"a new pod doesn't have it", []change{func(p *corev1.Pod, s *corev1.Service) {
+			if p.Name == "web-0" {
+				gated(p, s)
+			}
+		}}, inSlices, v1alpha1.ReasonDiverted, ""},
 		{"a Service that selects the label", []change{func(_ *corev1.Pod, s *corev1.Service) { *s = routing("web", true) }}, v1alpha1.DivertLabel, v1alpha1.ReasonDiverted, ""},
 		{"a headless Service", []change{headless}, inSlices, v1alpha1.ReasonDiverted, ""},
 		{"a headless Service that gives pods their names", []change{headless, func(p *corev1.Pod, _ *corev1.Service) { p.Spec.Hostname, p.Spec.Subdomain = p.Name, "web" }},
@@ -41,9 +46,7 @@ func TestEndpointSlicesAreTheDefaultWhereTheyWork(t *testing.T) {
 			s.Spec.InternalTrafficPolicy = new(corev1.ServiceInternalTrafficPolicyLocal)
 		}}, inSlices, v1alpha1.ReasonNotFollowing, "internalTrafficPolicy"},
 		{"Istio's ambient mode", []change{ambient}, inSlices, v1alpha1.ReasonNotFollowing, "ReadinessGate"},
-		{"Istio's ambient mode with the gate", []change{ambient, gated}, byGate, v1alpha1.ReasonDiverted, ""},
 		{"targets of AWS", []change{aws}, inSlices, v1alpha1.ReasonDiverted, "v2.14"},
-		{"targets of AWS with the gate", []change{aws, gated}, byGate, v1alpha1.ReasonDiverted, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			service := routing("web", false)

@@ -209,8 +209,8 @@ func compare(old, now v1alpha1.FailoverStatus) (same, urgent bool) {
 	if old.Sever != nil && now.Sever.ClientsPerSecond < old.Sever.ClientsPerSecond {
 		return false, true // the receivers need the slower pace now
 	}
-	if old.Sever != nil && old.Sever.After != nil && old.Sever.ClientsPerSecond == 0 && now.Sever.ClientsPerSecond > 0 {
-		return false, true // the clients of a hung server have waited long enough
+	if old.Sever != nil && old.Sever.ClientsPerSecond == 0 && now.Sever.ClientsPerSecond > 0 {
+		return false, true // clients wait for the severer to begin
 	}
 	for _, c := range now.Conditions {
 		was := meta.FindStatusCondition(old.Conditions, c.Type)

@@ -29,10 +29,10 @@ func TestAServiceKeepsItsConnectionsUntilItHasStalledForLong(t *testing.T) {
 		{"after 3 s, the severer only watches", 0, nil, 0, 0, 0, true},
 		{"after 4 s, too", time.Second, nil, 0, 0, 0, true},
 		{"a moment later, it closes all connections", time.Second + verdict.PauseTolerance, nil, 400, 20, 0, true},
-		{"with after 0s, it does so at once", 0, func(s *Severing) { s.After = 0 }, 400, 20, 10, true},
+		{"with after 0s, it does so at once", 0, func(s *Severing) { s.After = 0 }, 400, 20, 0, true},
 		{"a learned time counts", 5 * time.Second, func(s *Severing) { s.After = 10 * time.Second }, 0, 0, 0, true},
 		{"a server that answers late keeps all connections at first", 10 * time.Second, func(s *Severing) { s.Stalled = time.Time{} }, 0, 0, 0, true},
-		{"then it loses a tenth of them per second", 11 * time.Second, func(s *Severing) { s.Stalled = time.Time{} }, 0, 0, 10, true},
+		{"then it loses a tenth of them per second, or all if its kernel shows no progress", 11 * time.Second, func(s *Severing) { s.Stalled = time.Time{} }, 400, 20, 10, true},
 		{"the kernel can't overrule the server's metrics", 2 * time.Second, func(s *Severing) { s.ByMetrics = true }, 400, 20, 0, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -45,6 +45,14 @@ func TestAServiceKeepsItsConnectionsUntilItHasStalledForLong(t *testing.T) {
 				t.Errorf("got %+v, want the rate %d, the first wave %d, the gentle rate %d, and checks: %t", o, c.rate, c.wave, c.gentle, c.checks)
 			}
 		})
+	}
+}
+
+func TestAServerThatAnswersProbesMustShowNoProgressForLonger(t *testing.T) {
+	fo, m, f := stalledService()
+	f.Sever.Stalled = time.Time{}
+	if o := Advance(fo, m, f).Status.Sever; o == nil || o.After.Duration != 12*time.Second {
+		t.Errorf("got %+v, want an order that asks for 12s without progress", o)
 	}
 }
 
@@ -68,9 +76,8 @@ func TestAFailoverDoesNotTimeOutWhileConnectionsAreSpared(t *testing.T) {
 		outcome string
 	}{
 		{"a long wait for a stalled server", func(s *Severing) { s.After = 5 * time.Minute }, v1alpha1.ReasonMoving},
-		{"a server that answers late", func(s *Severing) { s.Stalled = time.Time{} }, v1alpha1.ReasonMoving},
 		{"a server that the severer sees finish requests", func(s *Severing) { s.Progresses = true }, v1alpha1.ReasonMoving},
-		{"a slow server that is to be restarted", func(s *Severing) { s.Stalled, s.Restarts = time.Time{}, true }, v1alpha1.ReasonTimedOut},
+		{"a slow server that is to be restarted", func(s *Severing) { s.Progresses, s.Restarts = true, true }, v1alpha1.ReasonTimedOut},
 		{"a hung server whose connections can't be closed", func(*Severing) {}, v1alpha1.ReasonTimedOut},
 	} {
 		fo, m, f := stalledService()

@@ -21,6 +21,8 @@ const (
 	// connections. At a low rate it is the time in which unmovedClients would move.
 	unmoved        = 500 * time.Millisecond
 	unmovedClients = 3
+	// proxiesFollow is the same for a service, which never obeys: the time for proxies to stop routing to it.
+	proxiesFollow = 250 * time.Millisecond
 	// renewSever is how often the order to the severer is renewed. An order expires after
 	// v1alpha1.SeverOrderGood.
 	renewSever = v1alpha1.SeverOrderGood / 3
@@ -61,19 +63,24 @@ func Progresses(fo *v1alpha1.Failover) bool {
 	return c != nil && c.Reason == v1alpha1.ReasonServerProgresses
 }
 
-// closeAt returns when a server has stalled for too long. It is zero if the server answers probes.
-func (s Severing) closeAt() time.Time {
-	if s.Stalled.IsZero() {
-		return time.Time{}
+// slowFor is how long a server that gives signs of life keeps all its connections.
+func (s Severing) slowFor() time.Duration { return slowFactor * max(s.After, time.Second) }
+
+// closeAt returns from when the severer may close all connections, and for how long the kernel must have
+// shown no progress then. A server that answers probes late or with errors gets more time. Its handlers
+// may still be stuck.
+func (s Step) closeAt(f Facts) (at time.Time, quiet time.Duration) {
+	if f.Sever.Stalled.IsZero() {
+		return s.Memory.Began.Add(f.Sever.slowFor()), f.Sever.slowFor()
 	}
-	return s.Stalled.Add(s.After + verdict.PauseTolerance)
+	return f.Sever.Stalled.Add(f.Sever.After + verdict.PauseTolerance), f.Sever.After
 }
 
 // spares tells whether Rollcall leaves connections open on purpose, so that the Failover must not time
 // out. A slow server that is to be restarted has only the usual time.
-func (f Facts) spares() bool {
-	slow := f.Sever.Stalled.IsZero() || f.Sever.Progresses
-	return f.Now.Before(f.Sever.closeAt()) || slow && !f.Sever.Restarts && f.Severed != nil
+func (s Step) spares(f Facts) bool {
+	closeAt, _ := s.closeAt(f)
+	return s.Status.Sever != nil && (f.Now.Before(closeAt) || f.Sever.Progresses && !f.Sever.Restarts)
 }
 
 // sever gives the severer an order while all of this is true:
@@ -100,10 +107,10 @@ func (s Step) sever(fo *v1alpha1.Failover, f Facts) Step {
 		s.Status.Sever = nil
 		return s
 	}
-	patience := max(unmoved, time.Duration(unmovedClients/rate*float64(time.Second)))
-	begin := timing.Latest(s.Memory.Put, s.Memory.Acted).Add(patience)
+	begin := s.Memory.Put.Add(proxiesFollow)
 	if f.Service == nil {
-		begin = timing.Latest(begin, s.Memory.Began.Add(f.Sever.After))
+		patience := max(unmoved, time.Duration(unmovedClients/rate*float64(time.Second)))
+		begin = timing.Latest(timing.Latest(s.Memory.Put, s.Memory.Acted).Add(patience), s.Memory.Began.Add(f.Sever.After))
 	}
 	if wait := begin.Sub(f.Now); wait > 0 {
 		s.Status.Sever = nil
@@ -121,29 +128,23 @@ func (s Step) sever(fo *v1alpha1.Failover, f Facts) Step {
 }
 
 // withPatience limits an order, because closing a connection destroys its requests. All connections are
-// closed only after the server has stalled for sever.after, and while the severer sees no progress either.
-// A server that stays slow loses its long-lived connections gently.
+// closed only after closeAt, and while the severer sees no progress either. A server that stays slow
+// loses its long-lived connections gently.
 func (s Step) withPatience(fo *v1alpha1.Failover, f Facts, order v1alpha1.SeverOrder) Step {
-	closeAt, gentleAt := f.Sever.closeAt(), s.Memory.Began.Add(slowFactor*f.Sever.After)
+	closeAt, quiet := s.closeAt(f)
 	if !f.Sever.ByMetrics {
-		order.After = &metav1.Duration{Duration: f.Sever.After}
+		order.After = &metav1.Duration{Duration: quiet}
 	}
-	if !f.Now.Before(gentleAt) {
+	if !f.Now.Before(s.Memory.Began.Add(f.Sever.slowFor())) {
 		order.GentlePerSecond = min(order.ClientsPerSecond, int32(max(1, float64(s.Memory.Clients)/gentleFor.Seconds())))
 	}
-	waits := closeAt.IsZero() || f.Now.Before(closeAt)
-	if waits {
-		order.ClientsPerSecond, order.FirstWave = 0, 0
-	}
-	if wait := closeAt.Sub(f.Now); wait > 0 {
-		s.After = min(s.After, wait)
-	}
 	message := movingMessage
-	switch {
-	case closeAt.IsZero() || f.Sever.Progresses:
-		message = fmt.Sprintf("The server is out of service, but finishes requests. Rollcall moves its long-lived connections if it stays slow for %v.", slowFactor*f.Sever.After)
-	case waits:
-		message = fmt.Sprintf("The server is out of service. Rollcall closes its connections if it makes no progress for %v.", f.Sever.After)
+	if wait := closeAt.Sub(f.Now); wait > 0 {
+		order.ClientsPerSecond, order.FirstWave, s.After = 0, 0, min(s.After, wait)
+		message = fmt.Sprintf("The server is out of service. Rollcall closes its connections if it makes no progress for %v.", quiet)
+	}
+	if f.Sever.Progresses {
+		message = fmt.Sprintf("The server is out of service, but finishes requests. Rollcall moves its long-lived connections if it stays slow for %v.", f.Sever.slowFor())
 	}
 	s.state(fo, f, metav1.ConditionTrue, metav1.ConditionUnknown, v1alpha1.ReasonMoving, message)
 	return s.order(f, order)

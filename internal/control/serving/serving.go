@@ -190,7 +190,7 @@ func spared(services map[string][]string, pod string, in map[string]bool) bool {
 func stays(presence *v1alpha1.Presence, kept []string) effect.Event {
 	return effect.Event{
 		Regarding: effect.RefOf("Presence", presence), Type: corev1.EventTypeWarning, Reason: "ServerStays", Action: "Divert",
-		Note: "Failed, but still in service, because their Services have no other ready pod: " + strings.Join(kept[:min(len(kept), 5)], ", "),
+		Note: "Failed, but still in service, because one of their Services or EndpointSlices has no other ready pod: " + strings.Join(kept[:min(len(kept), 5)], ", "),
 	}
 }
 
