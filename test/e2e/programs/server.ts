@@ -29,7 +29,7 @@ server.keepAliveTimeout = 0;
 server.listen(port);
 
 createServer((request, response) => {
-  const milliseconds = Number(/^\/pause\/(\d+)$/.exec(request.url ?? "")?.[1]);
+  const milliseconds = Number(/^\/pause\/(\d+)(\?|$)/.exec(request.url ?? "")?.[1]);
   if (request.method !== "PUT" || Number.isNaN(milliseconds)) {
     response.writeHead(404).end("use PUT /pause/MILLISECONDS");
     return;
