@@ -92,6 +92,9 @@ func Failovers(now time.Time, p Policy, brake verdict.Brake, servers []Server, a
 	d := Decision{Memory: f.remember(now, p.Memory, brake, active)}
 	faults := f.faults(p.Mode)
 	readmit, restless := f.readmit(p.Mode)
+	if p.Stay {
+		d.Relief = f.relief()
+	}
 
 	if brake.Frozen {
 		if n := len(faults) + len(readmit); n > 0 {
@@ -316,7 +319,8 @@ func (d *Decision) restart(now time.Time, p Policy, f *fleet) {
 		hangs := s.Verdict.State == verdict.Overloaded || s.Verdict.State == verdict.Dead && s.Verdict.Reason == verdict.ReasonRefused && s.Runs
 		// A server that is only slow still serves its clients.
 		needed := slices.Contains(f.needed, s) && !s.Verdict.Stalled.IsZero()
-		if !s.Out && !needed || s.Exempt || s.Drained || f.leaving[s.Name] || !hangs || !s.Verdict.Proven {
+		out := s.Out && !slices.Contains(d.Relief, s.Name)
+		if !out && !needed || s.Exempt || s.Drained || f.leaving[s.Name] || !hangs || !s.Verdict.Proven {
 			continue
 		}
 		if at := s.Verdict.Since.Add(p.RestartAfter); now.Before(at) {

@@ -62,3 +62,18 @@ func (l loadForecast) exceeds(maxLoad int) string {
 	return fmt.Sprintf("the load of the other servers is %d %% and would rise to %d %%, above the limit of %d %%. "+
 		"Add pods, or raise servers.failover.maxLoad", l.total/l.working, after, maxLoad)
 }
+
+// relief corrects a forecast that was too low. If all servers in service have failed, they need the help of
+// those that are out of service and answer, even if late.
+func (f *fleet) relief() (names []string) {
+	for _, s := range f.servers {
+		switch v := &s.Verdict; {
+		case s.Exempt || s.Drained:
+		case !s.Out && !f.leaving[s.Name] && !v.State.Bad():
+			return nil
+		case s.Out && v.State == verdict.Overloaded && (v.Reason == verdict.ReasonAnswersLate || v.Reason == verdict.ReasonRecovering):
+			names = append(names, s.Name)
+		}
+	}
+	return names
+}

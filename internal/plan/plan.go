@@ -188,6 +188,8 @@ type Decision struct {
 	Moves []Move
 	// Readmit are the servers to put back in service.
 	Readmit []string
+	// Relief are failed servers that must get clients for now, although a Failover takes them out of service.
+	Relief []string
 	// Restart is the server whose process should be restarted. It is out of service, or stays in service
 	// because of Policy.MaxLoad. Empty: none.
 	Restart string

@@ -20,7 +20,7 @@ import (
 //	policy    mode=MODE maxServers=N rate=N answer=D stay restart=D maxLoad=N
 //	          spread=MODE spreadRate=N barred=REASON busy=REASON
 //	frozen REASON | thawed | doubt D
-//	server S  state=STATE unproven old suppressed=D sessions=N capacity=N load=N queueDelay=D answer=D
+//	server S  state=STATE reason=REASON stalled unproven old suppressed=D sessions=N capacity=N load=N queueDelay=D answer=D
 //	          noAddress exempt astray out drained returned advised shedding newest replacing deaf
 //	                                                    (KEY=false resets it)
 //	active F  server=S reason=REASON pending=N targets=S:WEIGHT,… rate=N waits  | done
@@ -88,6 +88,9 @@ func (b *bench) Judge(at time.Duration) (news []string, next time.Duration) {
 	}
 	if len(d.Readmit) > 0 {
 		news = append(news, "readmit "+strings.Join(d.Readmit, " "))
+	}
+	if len(d.Relief) > 0 {
+		news = append(news, "relief by "+strings.Join(d.Relief, " "))
 	}
 	if d.Restart != "" {
 		news = append(news, "restart "+d.Restart)
@@ -230,6 +233,8 @@ func serverArg(now time.Time, s *plan.Server, a scenario.Arg) (err error) {
 		if s.Verdict.State.Bad() {
 			s.Verdict.Proven, s.Verdict.Detected = true, now
 		}
+	case "reason":
+		s.Verdict.Reason = a.Value
 	case "stalled":
 		s.Verdict.Stalled = now
 	case "unproven":

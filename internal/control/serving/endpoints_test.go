@@ -45,6 +45,7 @@ func TestAnnotationsNameThePodsThatAreOutOfService(t *testing.T) {
 		name        string
 		slices      some
 		out         map[string]string // the incarnation in the directive, by pod
+		relief      []string
 		want, stays []string
 	}{
 		{name: "all pods are in service", slices: some{slice("web", "web-1", "ABC", "")}},
@@ -55,6 +56,7 @@ func TestAnnotationsNameThePodsThatAreOutOfService(t *testing.T) {
 		{name: "the webhook has missed a write", out: map[string]string{"a": "a"}, slices: some{slice("web", "web-1", "ABC", "a")}, want: []string{"web-1 [a]"}},
 		{name: "the last ready endpoint stays", out: map[string]string{"a": "a"}, slices: some{slice("web", "web-1", "Abc", "a")}, stays: []string{"ServerStays"}},
 		{name: "one of two pods returns", out: map[string]string{"b": "b"}, slices: some{slice("web", "web-1", "abC", "a,b")}, want: []string{"web-1 [b] resync"}},
+		{name: "the other pods need its help", out: map[string]string{"a": "a"}, relief: []string{"a"}, slices: some{slice("web", "web-1", "aBC", "a")}, want: []string{"web-1 [] resync"}},
 		{name: "no Presence selects the pods any more", slices: some{slice("old", "old-1", "xY", "x")}, want: []string{"old-1 [] resync"}},
 		{name: "a new pod has the name of the failed one", out: map[string]string{"a": "z"}, slices: some{slice("web", "web-1", "ABC", "")}},
 		{name: "another installation has taken a pod out", slices: some{foreign}},
@@ -64,6 +66,7 @@ func TestAnnotationsNameThePodsThatAreOutOfService(t *testing.T) {
 			pop := &judge.Population{Selection: cluster.Selection{Presence: &v1alpha1.Presence{}, Diversion: cluster.Diversion{
 				Namespace: "shop", Mode: v1alpha1.DivertEndpointSlice, Following: []string{"web"}, Ready: map[string][]string{"web": nil, "metrics": nil},
 			}}}
+			pop.Decision.Relief = c.relief
 			s := State{
 				Result:    &judge.Result{Populations: map[types.NamespacedName]*judge.Population{{}: pop}},
 				Endpoints: cluster.NewEndpoints(), Installation: "rc", Draining: map[string]store.Directive{},

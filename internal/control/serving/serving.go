@@ -61,6 +61,12 @@ func NeedsGates(r *judge.Result) bool {
 func (k *Keeper) Decide(s State) (effects []effect.Effect) {
 	r := s.Result
 	out, leaving := s.out(), s.leaving()
+	for _, pop := range r.Populations {
+		for _, server := range pop.Decision.Relief {
+			delete(out, server)
+			delete(leaving, server)
+		}
+	}
 	stay := map[types.NamespacedName][]string{}
 	effects, last := s.endpoints(out, leaving)
 	for key, pop := range r.Populations {
