@@ -282,10 +282,11 @@ func (d *Decision) move(now time.Time, p Policy, f *fleet, faults []*Server) (st
 			continue
 		}
 		if p.Stay && s.Verdict.State == verdict.Overloaded {
-			if why := load.exceeds(p.MaxLoad); why != "" {
-				stuck, d.NoHeadroom, f.needed = true, true, append(f.needed, s)
+			expected := load.atLeast(p.Memory.Busy, s.Verdict.Since, now)
+			if why := expected.exceeds(p.MaxLoad); why != "" {
+				stuck, d.NoHeadroom, f.needed, d.Memory.Busy = true, true, append(f.needed, s), expected.Load
 				d.block("%s stays in service: %s", s.Name, why)
-				d.again(load.changes)
+				d.again(expected.changes)
 				continue
 			}
 			load.incoming++

@@ -15,13 +15,19 @@ const (
 	loadLag = 30 * time.Second
 )
 
+// Load is the load of the servers that are in service and haven't failed.
+type Load struct {
+	Servers int
+	// Total is the sum of their loads, in percent.
+	Total int
+}
+
 // loadForecast tells how busy the working servers will be if failed ones go out of service. The load of
 // a failed server can't be measured. The forecast assumes that it is the mean of the working servers,
 // and that the Service divides it evenly among them.
 type loadForecast struct {
-	working int // how many servers are in service and haven't failed
-	total   int // the sum of their loads
-	// incoming is how many failed servers pass on work that total doesn't include yet.
+	Load
+	// incoming is how many failed servers pass on work that Total doesn't include yet.
 	incoming int
 	// changes is when incoming next falls. Zero: never.
 	changes time.Time
@@ -34,8 +40,8 @@ func (f *fleet) forecastLoad(now time.Time, m Mode) loadForecast {
 		switch v := &s.Verdict; {
 		case !v.State.Bad():
 			if !s.Out && !s.Replacing && s.Address != "" {
-				l.working++
-				l.total += s.Load
+				l.Servers++
+				l.Total += s.Load
 			}
 		case s.Out || v.State == verdict.Dead:
 			if measured := v.Since.Add(loadLag); now.Before(measured) {
@@ -49,18 +55,27 @@ func (f *fleet) forecastLoad(now time.Time, m Mode) loadForecast {
 	return l
 }
 
+// atLeast raises the forecast to an earlier load of as many servers, until loadLag after a failure. Clients that
+// wait for a hung server send no more requests, so the other servers soon look idle.
+func (l loadForecast) atLeast(earlier Load, failed, now time.Time) loadForecast {
+	if until := failed.Add(loadLag); now.Before(until) && earlier.Servers == l.Servers && earlier.Total > l.Total {
+		l.Total, l.changes = earlier.Total, timing.Earliest(l.changes, until)
+	}
+	return l
+}
+
 // exceeds explains why the working servers can't take the work of one more server. It returns "" if they
 // can.
 func (l loadForecast) exceeds(maxLoad int) string {
-	if l.working == 0 {
+	if l.Servers == 0 {
 		return ""
 	}
-	after := l.total * (l.working + l.incoming + 1) / (l.working * l.working)
+	after := l.Total * (l.Servers + l.incoming + 1) / (l.Servers * l.Servers)
 	if after <= maxLoad {
 		return ""
 	}
 	return fmt.Sprintf("the load of the other servers is %d %% and would rise to %d %%, above the limit of %d %%. "+
-		"Add pods, or raise servers.failover.maxLoad", l.total/l.working, after, maxLoad)
+		"Add pods, or raise servers.failover.maxLoad", l.Total/l.Servers, after, maxLoad)
 }
 
 // relief corrects a forecast that was too low. If all servers in service have failed, they need the help of

@@ -84,6 +84,8 @@ type Memory struct {
 	// Came has the servers that were out of service and haven't got their share of clients since. The
 	// value is when a server came back. Zero: it is still out. Each decision makes a new map.
 	Came map[string]time.Time
+	// Busy is the load that last kept a failed server in service.
+	Busy Load
 }
 
 func (p Policy) withDefaults() Policy {
