@@ -169,6 +169,7 @@ func TestSecretsAreRemoved(t *testing.T) {
 
 func TestSecretsAreOwnedByInstallation(t *testing.T) {
 	m := newMint(t, "owned")
+	m.webhookNames = []string{"webhook"}
 	cp := controlplane.ForTest(t)
 	core, err := kubernetes.NewForConfig(cp.AdminConfig())
 	if err != nil {

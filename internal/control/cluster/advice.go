@@ -107,7 +107,7 @@ func (d Diversion) saySlices() (holds bool, reason, message string) {
 	}
 	holds, reason, message = d.sayReadiness("its endpoints aren't ready")
 	if holds && d.AWS {
-		message += " The AWS Load Balancer Controller follows this from v2.14, or with --enable-endpoint-slices. Is yours older? " + useGates
+		message += " The AWS Load Balancer Controller follows this from v2.14, or with --enable-endpoint-slices. Otherwise it still routes to the pod. " + useGates
 	}
 	return holds, reason, message
 }
