@@ -54,7 +54,7 @@ func TestProgressIsWorkThatGetsDone(t *testing.T) {
 	}
 }
 
-// patientScene returns a scene with clients whose requests the server has read, and not answered.
+// patientScene returns a scene in which the server has read each client's request, and answered none.
 func patientScene(t *testing.T, clients int) *scene {
 	t.Helper()
 	s := newScene(t, clients)
@@ -78,7 +78,7 @@ func (s *scene) change(do func(i int, c *sockets.Socket)) {
 	}
 }
 
-// orders keeps an order up for some seconds. Each second, it changes the connections.
+// orders keeps an order up for some seconds of synctest's clock. Each second, it changes the connections.
 func (s *scene) orders(rate, gentle int32, seconds int, each func(i int, c *sockets.Socket)) {
 	for range seconds {
 		s.asks(0, 0)

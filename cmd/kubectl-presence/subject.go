@@ -22,7 +22,7 @@ type subject struct {
 	pod       *corev1.Pod         // nil: it doesn't exist
 	presences []v1alpha1.Presence // all Presences of servers in the namespace, the oldest first
 	failovers []v1alpha1.Failover // those of the server, the newest first
-	// outOf are the Services whose EndpointSlices name the pod as out of service.
+	// outOf are the Services that Rollcall has taken the pod out of.
 	outOf []string
 }
 
@@ -52,7 +52,7 @@ func (c *cluster) subject(ctx context.Context, key client.ObjectKey) (*subject, 
 	return s, nil
 }
 
-// servicesWithout returns the Services in whose EndpointSlices Rollcall has taken a pod out of service. It
+// servicesWithout returns the Services that Rollcall has taken a pod out of. It reads their EndpointSlices, and
 // returns none if the user may not list them: the rest of an answer is still useful.
 func (c *cluster) servicesWithout(ctx context.Context, pod *corev1.Pod) (names []string) {
 	var all discoveryv1.EndpointSliceList

@@ -104,7 +104,7 @@ type podState struct {
 	// it.
 	Gate        corev1.ConditionStatus `json:"gate,omitempty"`
 	Terminating bool                   `json:"terminating,omitempty"`
-	// OutOf are the Services in whose EndpointSlices Rollcall has taken the pod out of service.
+	// OutOf are the Services that Rollcall has taken the pod out of, in their EndpointSlices.
 	OutOf []string `json:"outOf,omitempty"`
 	// Drained is the name of the Failover of a drain that took the pod out of service.
 	Drained string `json:"drained,omitempty"`

@@ -101,7 +101,7 @@ func Lists(s *discoveryv1.EndpointSlice, pod types.UID) bool {
 	return slices.ContainsFunc(s.Endpoints, func(e discoveryv1.Endpoint) bool { return e.TargetRef != nil && e.TargetRef.UID == pod })
 }
 
-// ReadyPods returns the pods whose endpoints in a slice are ready. An endpoint without this condition is.
+// ReadyPods returns the pods with a ready endpoint in a slice. A missing condition counts as ready.
 func ReadyPods(s *discoveryv1.EndpointSlice) (pods []types.UID) {
 	for i := range s.Endpoints {
 		if e := &s.Endpoints[i]; e.TargetRef != nil && (e.Conditions.Ready == nil || *e.Conditions.Ready) {

@@ -14,8 +14,8 @@ import (
 const (
 	// ambientAnnotation is "enabled" on pods in Istio's ambient mode, which reads the readiness of pods.
 	ambientAnnotation = "ambient.istio.io/redirection"
-	// awsGatePrefix begins the readiness gates of the AWS Load Balancer Controller. nlbTargets and
-	// albTargets are "ip" on Services whose pods it registers. Before v2.14, it reads Endpoints by default.
+	// awsGatePrefix begins the readiness gates of the AWS Load Balancer Controller. Before v2.14, that
+	// controller reads Endpoints by default. It registers a Service's pods if nlbTargets or albTargets is "ip".
 	awsGatePrefix = "target-health."
 	nlbTargets    = "service.beta.kubernetes.io/aws-load-balancer-nlb-target-type"
 	albTargets    = "alb.ingress.kubernetes.io/target-type"
