@@ -50,6 +50,12 @@ func ForKind(kind schema.GroupVersionKind) interface{} {
 		return &apiv1alpha1.MemberStatusApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("MovedBy"):
 		return &apiv1alpha1.MovedByApplyConfiguration{}
+	case v1alpha1.SchemeGroupVersion.WithKind("NodeFailoverPolicy"):
+		return &apiv1alpha1.NodeFailoverPolicyApplyConfiguration{}
+	case v1alpha1.SchemeGroupVersion.WithKind("NodeFailoverStatus"):
+		return &apiv1alpha1.NodeFailoverStatusApplyConfiguration{}
+	case v1alpha1.SchemeGroupVersion.WithKind("NodeSevered"):
+		return &apiv1alpha1.NodeSeveredApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("NodesSpec"):
 		return &apiv1alpha1.NodesSpecApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("OnDeadPolicy"):
@@ -86,6 +92,8 @@ func ForKind(kind schema.GroupVersionKind) interface{} {
 		return &apiv1alpha1.SeverStatusApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("SignedBeats"):
 		return &apiv1alpha1.SignedBeatsApplyConfiguration{}
+	case v1alpha1.SchemeGroupVersion.WithKind("SweepOrder"):
+		return &apiv1alpha1.SweepOrderApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("TCPProbe"):
 		return &apiv1alpha1.TCPProbeApplyConfiguration{}
 

@@ -45,8 +45,8 @@ const (
 	// servers, other servers and the controller then help out. Negative polarity.
 	ConditionFewObservers = "FewObservers"
 	// ConditionKernelAsked is True if the severer on every server's node reports what the
-	// kernel knows. Otherwise Rollcall relies on probes alone and can't count connections.
-	// Positive polarity.
+	// kernel knows. Otherwise Rollcall relies on probes alone and can't count connections. For
+	// nodes: True if every severer can close connections to a dead node. Positive polarity.
 	ConditionKernelAsked = "KernelAsked"
 	// ConditionDiverted is True if Services stop routing new clients to a failed server.
 	// Otherwise Rollcall doesn't move clients, or not off all servers. Positive polarity.

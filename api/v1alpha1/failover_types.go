@@ -8,7 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
-// Failover moves clients off one server, and records why, how far the move is and how it ended. To
+// Failover moves clients off one server or node, and records why, how far the move is and how it ended. To
 // drain a server, create one.
 //
 // +kubebuilder:object:root=true
@@ -71,18 +71,22 @@ const (
 // +kubebuilder:validation:XValidation:rule="!has(self.targets) || self.targets.all(t, t.server != self.server)",message="spec.targets must not contain spec.server, whose clients are moved away: remove it from the targets",fieldPath=".targets"
 // +kubebuilder:validation:XValidation:rule="!has(self.targets) || self.targets.size() == 0 || self.targets.exists(t, t.weight > 0)",message="spec.targets needs a server with a weight above 0: add one, or leave out spec.targets so that the controller chooses",fieldPath=".targets"
 // +kubebuilder:validation:XValidation:rule="!has(self.keep) || has(self.count)",message="spec.keep needs spec.count: set how many connections may be closed at most",fieldPath=".keep"
+// +kubebuilder:validation:XValidation:rule="!has(self.scope) || self.scope != 'Node' || has(self.reason) && self.reason in ['Dead', 'Overloaded']",message="spec.scope Node is for nodes that have failed: to empty a node that works, run kubectl drain",fieldPath=".scope"
 // +kubebuilder:validation:XValidation:rule="self == oldSelf",message="the spec of a Failover is immutable: delete the Failover, which cancels it, and create another one"
 type FailoverSpec struct {
-	// The Presence of servers that the server belongs to, in the same namespace.
+	// The Presence that the server belongs to, in the same namespace.
 	// +kubebuilder:validation:MaxLength=63
 	// +kubebuilder:validation:XValidation:rule="self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')",message="spec.presence must be the name of a servers Presence in this namespace"
 	// +required
 	Presence string `json:"presence"`
-	// The pod whose clients are moved, in the same namespace.
+	// The pod whose clients are moved, in the same namespace. With scope Node: the node.
 	// +kubebuilder:validation:MaxLength=253
 	// +kubebuilder:validation:XValidation:rule="self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')",message="spec.server must be the name of a pod in this namespace, such as server-2"
 	// +required
 	Server string `json:"server"`
+	// Node: the clients of all pods of a failed node are moved. Absent: Pod.
+	// +optional
+	Scope FailoverScope `json:"scope,omitempty"`
 	// The run of the server's process whose clients are moved. Absent: the one that runs when the
 	// controller first sees the Failover.
 	// +kubebuilder:validation:MaxLength=253
@@ -147,7 +151,8 @@ type FailoverStatus struct {
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	Receivers int32 `json:"receivers"`
-	// How many clients have reached other servers.
+	// How many clients have reached other servers. For a node: how many connections the
+	// severers have closed.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	Moved int32 `json:"moved"`
@@ -181,6 +186,9 @@ type FailoverStatus struct {
 	// What the severer has done. Only the severer writes it.
 	// +optional
 	Severed *Severed `json:"severed,omitempty"`
+	// Only with scope Node: the endpoints and connections of the node's pods.
+	// +optional
+	Node *NodeFailoverStatus `json:"node,omitempty"`
 	// Processing, Succeeded and Severing.
 	// +listType=map
 	// +listMapKey=type

@@ -17,6 +17,34 @@ type NodesSpec struct {
 	// +kubebuilder:default={}
 	// +optional
 	OnDead OnDeadPolicy `json:"onDead,omitempty,omitzero"`
+	// What to do for the clients of pods whose node is dead, frozen or cut off.
+	// +optional
+	Failover NodeFailoverPolicy `json:"failover,omitempty,omitzero"`
+}
+
+// NodeFailoverPolicy sets what Rollcall does for the clients of a failed node's pods.
+type NodeFailoverPolicy struct {
+	// Automatic removes all pods of the node from their Services, and closes their clients'
+	// connections. Advise records what it would do. Off does neither. Pods of a Presence in mode
+	// Automatic are always handled. Absent: Advise, or Off if onDead.mode is Off.
+	// +optional
+	Mode FailoverMode `json:"mode,omitempty"`
+	// How long the node must be silent before connections are closed. Absent: 4s, or 8s for a
+	// frozen node. The pods of a Presence wait at least for its failover.sever.after.
+	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) <= duration('5m')",message="nodes.failover.severAfter must be a duration from 0s to 5m, such as 4s"
+	// +optional
+	SeverAfter *metav1.Duration `json:"severAfter,omitempty"`
+}
+
+// FailoverMode returns failover.mode, or its default.
+func (s *NodesSpec) FailoverMode() FailoverMode {
+	switch {
+	case s.Failover.Mode != "":
+		return s.Failover.Mode
+	case s.OnDead.Mode == OnDeadOff:
+		return ModeOff
+	}
+	return ModeAdvise
 }
 
 // OnDeadMode says what Rollcall does about a dead node.

@@ -168,7 +168,8 @@ type PresenceStatus struct {
 	// +kubebuilder:validation:Enum=Nodes;Servers;Clients
 	// +optional
 	Subject string `json:"subject,omitempty"`
-	// The mode of nodes.onDead or servers.failover. Absent for clients.
+	// The mode of servers.failover. For nodes: Taint if nodes.onDead has it, else Automatic if
+	// nodes.failover has it, else the mode of nodes.onDead. Absent for clients.
 	// +kubebuilder:validation:Enum=Automatic;Taint;Advise;Off
 	// +optional
 	Mode string `json:"mode,omitempty"`

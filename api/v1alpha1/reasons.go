@@ -148,6 +148,9 @@ const (
 	// ReasonCannotClose (KernelAsked=False): a node's kernel can't close connections, so that
 	// clients of a hung server there reconnect only after their own timeout.
 	ReasonCannotClose = "CannotClose"
+	// ReasonNoConntrack (KernelAsked=False): a severer can't read its node's conntrack table. When
+	// another node dies, it can't close connections through Services. The message says why.
+	ReasonNoConntrack = "NoConntrack"
 )
 
 // Reasons of Diverted.
@@ -224,8 +227,8 @@ const (
 	ReasonCancelled = "Cancelled"
 	// ReasonTimedOut (Processing=False, Succeeded=False): clients were left at the deadline.
 	ReasonTimedOut = "TimedOut"
-	// ReasonNotCounted (Processing=False, Succeeded=False): no severer counted the server's
-	// connections, so Rollcall can't tell whether clients are left.
+	// ReasonNotCounted (Processing=False, Succeeded=False): a severer didn't report, or couldn't
+	// see the connections, so Rollcall can't tell whether clients are left.
 	ReasonNotCounted = "NotCounted"
 )
 

@@ -149,6 +149,8 @@ var schemaYAML = typed.YAMLObject(`types:
         namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.SeverPolicy
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.FailoverReason
   scalar: string
+- name: com.github.rollcall-dev.rollcall.api.v1alpha1.FailoverScope
+  scalar: string
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.FailoverSpec
   map:
     fields:
@@ -177,6 +179,9 @@ var schemaYAML = typed.YAMLObject(`types:
       type:
         namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.FailoverReason
       default: Drain
+    - name: scope
+      type:
+        namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.FailoverScope
     - name: server
       type:
         scalar: string
@@ -223,6 +228,9 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: movedBy
       type:
         namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.MovedBy
+    - name: node
+      type:
+        namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.NodeFailoverStatus
     - name: observedGeneration
       type:
         scalar: numeric
@@ -396,9 +404,56 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: severed
       type:
         scalar: numeric
+- name: com.github.rollcall-dev.rollcall.api.v1alpha1.NodeFailoverPolicy
+  map:
+    fields:
+    - name: mode
+      type:
+        namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.FailoverMode
+    - name: severAfter
+      type:
+        namedType: io.k8s.apimachinery.pkg.apis.meta.v1.Duration
+- name: com.github.rollcall-dev.rollcall.api.v1alpha1.NodeFailoverStatus
+  map:
+    fields:
+    - name: endpointsRemoved
+      type:
+        scalar: numeric
+    - name: pods
+      type:
+        scalar: numeric
+    - name: returnedAt
+      type:
+        namedType: io.k8s.apimachinery.pkg.apis.meta.v1.MicroTime
+    - name: severed
+      type:
+        list:
+          elementType:
+            namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.NodeSevered
+          elementRelationship: associative
+          keys:
+          - node
+    - name: sweep
+      type:
+        namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.SweepOrder
+- name: com.github.rollcall-dev.rollcall.api.v1alpha1.NodeSevered
+  map:
+    fields:
+    - name: connections
+      type:
+        scalar: numeric
+    - name: flows
+      type:
+        scalar: numeric
+    - name: node
+      type:
+        scalar: string
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.NodesSpec
   map:
     fields:
+    - name: failover
+      type:
+        namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.NodeFailoverPolicy
     - name: onDead
       type:
         namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.OnDeadPolicy
@@ -747,6 +802,33 @@ var schemaYAML = typed.YAMLObject(`types:
       type:
         namedType: io.k8s.apimachinery.pkg.apis.meta.v1.Duration
       default: 30s
+- name: com.github.rollcall-dev.rollcall.api.v1alpha1.SweepOrder
+  map:
+    fields:
+    - name: addresses
+      type:
+        list:
+          elementType:
+            scalar: string
+          elementRelationship: atomic
+    - name: except
+      type:
+        list:
+          elementType:
+            scalar: string
+          elementRelationship: atomic
+    - name: frozen
+      type:
+        scalar: boolean
+    - name: renewedAt
+      type:
+        namedType: io.k8s.apimachinery.pkg.apis.meta.v1.MicroTime
+    - name: round
+      type:
+        scalar: numeric
+    - name: silentFor
+      type:
+        namedType: io.k8s.apimachinery.pkg.apis.meta.v1.Duration
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.TCPPreset
   scalar: string
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.TCPProbe

@@ -243,6 +243,32 @@ spec:
                 description: Watches the cluster's nodes. Works only in the installation's
                   namespace.
                 properties:
+                  failover:
+                    description: What to do for the clients of pods whose node is
+                      dead, frozen or cut off.
+                    properties:
+                      mode:
+                        description: |-
+                          Automatic removes all pods of the node from their Services, and closes their clients'
+                          connections. Advise records what it would do. Off does neither. Pods of a Presence in mode
+                          Automatic are always handled. Absent: Advise, or Off if onDead.mode is Off.
+                        enum:
+                        - Automatic
+                        - Advise
+                        - "Off"
+                        - false
+                        x-kubernetes-preserve-unknown-fields: true
+                      severAfter:
+                        description: |-
+                          How long the node must be silent before connections are closed. Absent: 4s, or 8s for a
+                          frozen node. The pods of a Presence wait at least for its failover.sever.after.
+                        type: string
+                        x-kubernetes-validations:
+                        - message: nodes.failover.severAfter must be a duration from
+                            0s to 5m, such as 4s
+                          rule: self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$')
+                            && duration(self) <= duration('5m')
+                    type: object
                   onDead:
                     default: {}
                     description: What to do about dead nodes.
@@ -1239,8 +1265,9 @@ spec:
                 - node
                 x-kubernetes-list-type: map
               mode:
-                description: The mode of nodes.onDead or servers.failover. Absent
-                  for clients.
+                description: |-
+                  The mode of servers.failover. For nodes: Taint if nodes.onDead has it, else Automatic if
+                  nodes.failover has it, else the mode of nodes.onDead. Absent for clients.
                 enum:
                 - Automatic
                 - Taint

@@ -14,7 +14,7 @@ import (
 // FailoverApplyConfiguration represents a declarative configuration of the Failover type for use
 // with apply.
 //
-// Failover moves clients off one server, and records why, how far the move is and how it ended. To
+// Failover moves clients off one server or node, and records why, how far the move is and how it ended. To
 // drain a server, create one.
 type FailoverApplyConfiguration struct {
 	v1.TypeMetaApplyConfiguration    `json:""`

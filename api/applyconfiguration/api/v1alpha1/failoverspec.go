@@ -12,10 +12,12 @@ import (
 //
 // FailoverSpec says whose clients to move, and where to. It can't be changed.
 type FailoverSpecApplyConfiguration struct {
-	// The Presence of servers that the server belongs to, in the same namespace.
+	// The Presence that the server belongs to, in the same namespace.
 	Presence *string `json:"presence,omitempty"`
-	// The pod whose clients are moved, in the same namespace.
+	// The pod whose clients are moved, in the same namespace. With scope Node: the node.
 	Server *string `json:"server,omitempty"`
+	// Node: the clients of all pods of a failed node are moved. Absent: Pod.
+	Scope *apiv1alpha1.FailoverScope `json:"scope,omitempty"`
 	// The run of the server's process whose clients are moved. Absent: the one that runs when the
 	// controller first sees the Failover.
 	Incarnation *string `json:"incarnation,omitempty"`
@@ -59,6 +61,14 @@ func (b *FailoverSpecApplyConfiguration) WithPresence(value string) *FailoverSpe
 // If called multiple times, the Server field is set to the value of the last call.
 func (b *FailoverSpecApplyConfiguration) WithServer(value string) *FailoverSpecApplyConfiguration {
 	b.Server = &value
+	return b
+}
+
+// WithScope sets the Scope field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the Scope field is set to the value of the last call.
+func (b *FailoverSpecApplyConfiguration) WithScope(value apiv1alpha1.FailoverScope) *FailoverSpecApplyConfiguration {
+	b.Scope = &value
 	return b
 }
 

@@ -16,7 +16,8 @@ type FailoverStatusApplyConfiguration struct {
 	ObservedGeneration *int64 `json:"observedGeneration,omitempty"`
 	// How many servers receive clients.
 	Receivers *int32 `json:"receivers,omitempty"`
-	// How many clients have reached other servers.
+	// How many clients have reached other servers. For a node: how many connections the
+	// severers have closed.
 	Moved *int32 `json:"moved,omitempty"`
 	// What made them leave.
 	MovedBy *MovedByApplyConfiguration `json:"movedBy,omitempty"`
@@ -37,6 +38,8 @@ type FailoverStatusApplyConfiguration struct {
 	Sever *SeverOrderApplyConfiguration `json:"sever,omitempty"`
 	// What the severer has done. Only the severer writes it.
 	Severed *SeveredApplyConfiguration `json:"severed,omitempty"`
+	// Only with scope Node: the endpoints and connections of the node's pods.
+	Node *NodeFailoverStatusApplyConfiguration `json:"node,omitempty"`
 	// Processing, Succeeded and Severing.
 	Conditions []metav1.ConditionApplyConfiguration `json:"conditions,omitempty"`
 }
@@ -140,6 +143,14 @@ func (b *FailoverStatusApplyConfiguration) WithSever(value *SeverOrderApplyConfi
 // If called multiple times, the Severed field is set to the value of the last call.
 func (b *FailoverStatusApplyConfiguration) WithSevered(value *SeveredApplyConfiguration) *FailoverStatusApplyConfiguration {
 	b.Severed = value
+	return b
+}
+
+// WithNode sets the Node field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the Node field is set to the value of the last call.
+func (b *FailoverStatusApplyConfiguration) WithNode(value *NodeFailoverStatusApplyConfiguration) *FailoverStatusApplyConfiguration {
+	b.Node = value
 	return b
 }
 

@@ -15,6 +15,8 @@ type NodesSpecApplyConfiguration struct {
 	Selector *v1.LabelSelectorApplyConfiguration `json:"selector,omitempty"`
 	// What to do about dead nodes.
 	OnDead *OnDeadPolicyApplyConfiguration `json:"onDead,omitempty"`
+	// What to do for the clients of pods whose node is dead, frozen or cut off.
+	Failover *NodeFailoverPolicyApplyConfiguration `json:"failover,omitempty"`
 }
 
 // NodesSpecApplyConfiguration constructs a declarative configuration of the NodesSpec type for use with
@@ -36,5 +38,13 @@ func (b *NodesSpecApplyConfiguration) WithSelector(value *v1.LabelSelectorApplyC
 // If called multiple times, the OnDead field is set to the value of the last call.
 func (b *NodesSpecApplyConfiguration) WithOnDead(value *OnDeadPolicyApplyConfiguration) *NodesSpecApplyConfiguration {
 	b.OnDead = value
+	return b
+}
+
+// WithFailover sets the Failover field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the Failover field is set to the value of the last call.
+func (b *NodesSpecApplyConfiguration) WithFailover(value *NodeFailoverPolicyApplyConfiguration) *NodesSpecApplyConfiguration {
+	b.Failover = value
 	return b
 }

@@ -16,7 +16,8 @@ type PresenceStatusApplyConfiguration struct {
 	ObservedGeneration *int64 `json:"observedGeneration,omitempty"`
 	// Nodes, Servers or Clients.
 	Subject *string `json:"subject,omitempty"`
-	// The mode of nodes.onDead or servers.failover. Absent for clients.
+	// The mode of servers.failover. For nodes: Taint if nodes.onDead has it, else Automatic if
+	// nodes.failover has it, else the mode of nodes.onDead. Absent for clients.
 	Mode *string `json:"mode,omitempty"`
 	// The first thing that needs your attention, or else why Rollcall wouldn't act on a failure.
 	// Absent if there is neither.

@@ -51,7 +51,7 @@ spec:
     schema:
       openAPIV3Schema:
         description: |-
-          Failover moves clients off one server, and records why, how far the move is and how it ended. To
+          Failover moves clients off one server or node, and records why, how far the move is and how it ended. To
           drain a server, create one.
         properties:
           apiVersion:
@@ -108,8 +108,8 @@ spec:
                 minimum: 1
                 type: integer
               presence:
-                description: The Presence of servers that the server belongs to, in
-                  the same namespace.
+                description: The Presence that the server belongs to, in the same
+                  namespace.
                 maxLength: 63
                 type: string
                 x-kubernetes-validations:
@@ -128,8 +128,16 @@ spec:
                 - Rebalance
                 - Drain
                 type: string
+              scope:
+                description: 'Node: the clients of all pods of a failed node are moved.
+                  Absent: Pod.'
+                enum:
+                - Pod
+                - Node
+                type: string
               server:
-                description: The pod whose clients are moved, in the same namespace.
+                description: 'The pod whose clients are moved, in the same namespace.
+                  With scope Node: the node.'
                 maxLength: 253
                 type: string
                 x-kubernetes-validations:
@@ -191,6 +199,11 @@ spec:
               message: 'spec.keep needs spec.count: set how many connections may be
                 closed at most'
               rule: '!has(self.keep) || has(self.count)'
+            - fieldPath: .scope
+              message: 'spec.scope Node is for nodes that have failed: to empty a
+                node that works, run kubectl drain'
+              rule: '!has(self.scope) || self.scope != ''Node'' || has(self.reason)
+                && self.reason in [''Dead'', ''Overloaded'']'
             - message: 'the spec of a Failover is immutable: delete the Failover,
                 which cancels it, and create another one'
               rule: self == oldSelf
@@ -281,7 +294,9 @@ spec:
                 minimum: 0
                 type: integer
               moved:
-                description: How many clients have reached other servers.
+                description: |-
+                  How many clients have reached other servers. For a node: how many connections the
+                  severers have closed.
                 format: int32
                 minimum: 0
                 type: integer
@@ -304,6 +319,110 @@ spec:
                     format: int32
                     minimum: 0
                     type: integer
+                type: object
+              node:
+                description: 'Only with scope Node: the endpoints and connections
+                  of the node''s pods.'
+                properties:
+                  endpointsRemoved:
+                    description: How many of their endpoints Rollcall has removed
+                      from Services.
+                    format: int32
+                    minimum: 0
+                    type: integer
+                  pods:
+                    description: How many pods of the node Rollcall moves clients
+                      from.
+                    format: int32
+                    minimum: 0
+                    type: integer
+                  returnedAt:
+                    description: |-
+                      When the node was back or deleted, or the Failover was cancelled. Until then, its pods
+                      stay out of their Services.
+                    format: date-time
+                    type: string
+                  severed:
+                    description: What the severers have closed on each node. Lists
+                      the 100 nodes with the most connections.
+                    items:
+                      description: NodeSevered is what the severer on one node has
+                        closed.
+                      properties:
+                        connections:
+                          description: How many TCP connections of clients on this
+                            node it has closed.
+                          format: int32
+                          minimum: 0
+                          type: integer
+                        flows:
+                          description: |-
+                            How many other conntrack entries it has removed: UDP, clients outside the node, and
+                            connections that their clients had given up.
+                          format: int32
+                          minimum: 0
+                          type: integer
+                        node:
+                          description: The severer's node.
+                          maxLength: 253
+                          type: string
+                      required:
+                      - node
+                      type: object
+                    maxItems: 100
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - node
+                    x-kubernetes-list-type: map
+                  sweep:
+                    description: 'What the severers on the other nodes should do.
+                      Absent: nothing.'
+                    properties:
+                      addresses:
+                        description: 'The pods'' IP addresses. For pods with hostNetwork:
+                          address:port.'
+                        items:
+                          maxLength: 64
+                          type: string
+                        maxItems: 4096
+                        type: array
+                        x-kubernetes-list-type: atomic
+                      except:
+                        description: |-
+                          The cluster IPs of Services that still route to these pods. Connections through them
+                          stay open.
+                        items:
+                          maxLength: 64
+                          type: string
+                        maxItems: 4096
+                        type: array
+                        x-kubernetes-list-type: atomic
+                      frozen:
+                        description: The node's kernel still answers, so only data
+                          counts as a sign of life.
+                        type: boolean
+                      renewedAt:
+                        description: When the controller last renewed this order.
+                        format: date-time
+                        type: string
+                      round:
+                        description: |-
+                          Grows when the order begins, or names other addresses. Severers report which round they
+                          have done.
+                        format: int32
+                        minimum: 1
+                        type: integer
+                      silentFor:
+                        description: |-
+                          How long the node has been silent. Connections that have received something in this
+                          time stay open.
+                        type: string
+                    required:
+                    - addresses
+                    - renewedAt
+                    - round
+                    - silentFor
+                    type: object
                 type: object
               observedGeneration:
                 description: The generation of the spec that this status belongs to.

@@ -1,0 +1,106 @@
+package v1alpha1
+
+import (
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// FailoverLabel is a label of Namespaces and Services. With the value "Off", Rollcall leaves their pods
+// alone when a node fails.
+const FailoverLabel = "rollcall.dev/failover"
+
+// OptsOut reports whether labels have FailoverLabel with the value "Off" or "false", in any case.
+func OptsOut(labels map[string]string) bool {
+	value := labels[FailoverLabel]
+	return strings.EqualFold(value, string(ModeOff)) || strings.EqualFold(value, "false")
+}
+
+// FailoverScope says whether a Failover moves the clients of one pod, or of all pods of a node.
+//
+// +kubebuilder:validation:Enum=Pod;Node
+type FailoverScope string
+
+// The scopes of a Failover.
+const (
+	// ScopePod: spec.server is a pod. The default.
+	ScopePod FailoverScope = "Pod"
+	// ScopeNode: spec.server is a node that has failed.
+	ScopeNode FailoverScope = "Node"
+)
+
+// OfNode reports whether the Failover moves the clients of all pods of a node.
+func (f *Failover) OfNode() bool { return f.Spec.Scope == ScopeNode }
+
+// MaxSeveredNodes is how many nodes NodeFailoverStatus.Severed lists at most.
+const MaxSeveredNodes = 100
+
+// NodeFailoverStatus shows what Rollcall has done for the clients of a failed node's pods.
+type NodeFailoverStatus struct {
+	// How many pods of the node Rollcall moves clients from.
+	// +kubebuilder:validation:Minimum=0
+	// +optional
+	Pods int32 `json:"pods"`
+	// How many of their endpoints Rollcall has removed from Services.
+	// +kubebuilder:validation:Minimum=0
+	// +optional
+	EndpointsRemoved int32 `json:"endpointsRemoved"`
+	// What the severers have closed on each node. Lists the 100 nodes with the most connections.
+	// +kubebuilder:validation:MaxItems=100
+	// +listType=map
+	// +listMapKey=node
+	// +optional
+	Severed []NodeSevered `json:"severed,omitempty"`
+	// What the severers on the other nodes should do. Absent: nothing.
+	// +optional
+	Sweep *SweepOrder `json:"sweep,omitempty"`
+	// When the node was back or deleted, or the Failover was cancelled. Until then, its pods
+	// stay out of their Services.
+	// +optional
+	ReturnedAt *metav1.MicroTime `json:"returnedAt,omitempty"`
+}
+
+// NodeSevered is what the severer on one node has closed.
+type NodeSevered struct {
+	// The severer's node.
+	// +kubebuilder:validation:MaxLength=253
+	Node string `json:"node"`
+	// How many TCP connections of clients on this node it has closed.
+	// +kubebuilder:validation:Minimum=0
+	// +optional
+	Connections int32 `json:"connections"`
+	// How many other conntrack entries it has removed: UDP, clients outside the node, and
+	// connections that their clients had given up.
+	// +kubebuilder:validation:Minimum=0
+	// +optional
+	Flows int32 `json:"flows"`
+}
+
+// SweepOrder asks the severers on all other nodes to close the connections to a failed node's pods. A
+// severer sweeps its node once for each renewal, so no connections are closed while no controller runs.
+type SweepOrder struct {
+	// Grows when the order begins, or names other addresses. Severers report which round they
+	// have done.
+	// +kubebuilder:validation:Minimum=1
+	Round int32 `json:"round"`
+	// The pods' IP addresses. For pods with hostNetwork: address:port.
+	// +kubebuilder:validation:MaxItems=4096
+	// +kubebuilder:validation:items:MaxLength=64
+	// +listType=atomic
+	Addresses []string `json:"addresses"`
+	// The cluster IPs of Services that still route to these pods. Connections through them
+	// stay open.
+	// +kubebuilder:validation:MaxItems=4096
+	// +kubebuilder:validation:items:MaxLength=64
+	// +listType=atomic
+	// +optional
+	Except []string `json:"except,omitempty"`
+	// How long the node has been silent. Connections that have received something in this
+	// time stay open.
+	SilentFor metav1.Duration `json:"silentFor"`
+	// The node's kernel still answers, so only data counts as a sign of life.
+	// +optional
+	Frozen bool `json:"frozen,omitempty"`
+	// When the controller last renewed this order.
+	RenewedAt metav1.MicroTime `json:"renewedAt"`
+}
