@@ -75,6 +75,9 @@ type Config struct {
 	// DivertsInSlices tells that admission keeps the pods out of service that an annotation of their
 	// EndpointSlices names: see v1alpha1.OutOfServiceAnnotation.
 	DivertsInSlices bool
+	// NodeFailover makes the default Presence of nodes move the clients of failed nodes. It doesn't change a
+	// Presence that exists.
+	NodeFailover bool
 	// ID names this replica in the election, such as its pod's name.
 	ID     string
 	Logger *slog.Logger
@@ -218,7 +221,7 @@ func newManager(to *rest.Config, log *slog.Logger, metrics, health string) (mana
 		Cache: cache.Options{ByObject: map[client.Object]cache.ByObject{
 			&corev1.Pod{}: {Transform: cluster.Slim}, &corev1.Node{}: {Transform: cluster.Slim}, &corev1.Service{}: {Transform: cluster.Slim},
 			&v1alpha1.Presence{}: {Transform: cluster.Slim}, &v1alpha1.Failover{}: {Transform: cluster.Slim},
-			&discoveryv1.EndpointSlice{}: {Transform: cluster.Slim},
+			&discoveryv1.EndpointSlice{}: {Transform: cluster.Slim}, &corev1.Namespace{}: {Transform: cluster.Slim},
 		}},
 	})
 }
@@ -229,6 +232,7 @@ func kinds(*rest.Config, *http.Client) (meta.RESTMapper, error) {
 	m := meta.NewDefaultRESTMapper(nil)
 	m.Add(corev1.SchemeGroupVersion.WithKind("Pod"), meta.RESTScopeNamespace)
 	m.Add(corev1.SchemeGroupVersion.WithKind("Node"), meta.RESTScopeRoot)
+	m.Add(corev1.SchemeGroupVersion.WithKind("Namespace"), meta.RESTScopeRoot)
 	m.Add(corev1.SchemeGroupVersion.WithKind("Service"), meta.RESTScopeNamespace)
 	m.Add(corev1.SchemeGroupVersion.WithKind("ConfigMap"), meta.RESTScopeNamespace)
 	m.Add(discoveryv1.SchemeGroupVersion.WithKind("EndpointSlice"), meta.RESTScopeNamespace)
@@ -283,23 +287,27 @@ func (c *Controllers) run(ctx context.Context) error {
 }
 
 // kindsToWatch returns the kinds that the core needs. Roles of older installations may lack the permission
-// for EndpointSlices.
+// for EndpointSlices and Namespaces.
 func (c *Controllers) kindsToWatch() []client.Object {
 	all := []client.Object{&v1alpha1.Presence{}, &corev1.Pod{}, &corev1.Node{}, &corev1.Service{}, &v1alpha1.Failover{}}
 	if c.cfg.DivertsInSlices {
-		all = append(all, &discoveryv1.EndpointSlice{})
+		all = append(all, &discoveryv1.EndpointSlice{}, &corev1.Namespace{})
 	}
 	return all
 }
 
 // makeDefaults creates the default Presences each time this replica becomes the leader.
 func (c *Controllers) makeDefaults(ctx context.Context) error {
+	var options []defaults.Option
+	if c.cfg.NodeFailover {
+		options = append(options, defaults.NodeFailover)
+	}
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case t := <-c.terms:
-			err := defaults.Ensure(t.Context, c.manager.GetClient(), c.retry, c.cfg.Logger, c.cfg.Namespace)
+			err := defaults.Ensure(t.Context, c.manager.GetClient(), c.retry, c.cfg.Logger, c.cfg.Namespace, options...)
 			if err != nil && t.Context.Err() == nil {
 				c.cfg.Logger.Error("The default Presences could not be created", "error", err)
 			}

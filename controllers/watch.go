@@ -133,6 +133,8 @@ func (l *loop) take(o any, deleted bool) {
 		in.Pod = o
 	case *corev1.Service:
 		in.Service = o
+	case *corev1.Namespace:
+		in.Namespace = o
 	case *discoveryv1.EndpointSlice:
 		l.Take(control.Slice{Slice: o, Deleted: deleted})
 		return

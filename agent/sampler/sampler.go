@@ -170,6 +170,15 @@ func New(cfg Config) (*Sampler, error) {
 	return s, nil
 }
 
+// ReportSweep reports what this node's severer has done about another node. About this node, it reports
+// whether the severer could do that.
+func (s *Sampler) ReportSweep(node string, sweep wire.Sweep) {
+	s.board.Suspect(node, wire.Suspicion{Word: wire.NodeSweep, Sweep: sweep})
+}
+
+// ForgetSweep takes the report about a node back.
+func (s *Sampler) ForgetSweep(node string) { s.board.Absolve(node) }
+
 // Run observes and reports until ctx ends.
 func (s *Sampler) Run(ctx context.Context) error {
 	if _, err := os.ReadDir(s.cfg.Namespaces); err != nil {

@@ -41,8 +41,18 @@ type Config struct {
 	// Namespaces is the directory where the container runtime mounts the network namespaces of
 	// pods. Its default is /run/netns.
 	Namespaces string
+	// Sweeper gets the Failovers of nodes. Nil: the severer ignores them.
+	Sweeper    Sweeper
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
+}
+
+// Sweeper closes the connections of this node's clients to the pods of a failed node. Its methods must not
+// block.
+type Sweeper interface {
+	// Follow takes the current state of a Failover, and Forget one that was deleted.
+	Follow(*v1alpha1.Failover)
+	Forget(*v1alpha1.Failover)
 }
 
 func (c *Config) validate() error {
@@ -183,6 +193,12 @@ func (s *Severer) see(o any) {
 	if !ok {
 		return
 	}
+	if fo.OfNode() {
+		if s.cfg.Sweeper != nil {
+			s.cfg.Sweeper.Follow(fo)
+		}
+		return
+	}
 	key, order := client.ObjectKeyFromObject(fo), s.asked(fo)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -209,11 +225,17 @@ func (s *Severer) see(o any) {
 }
 
 func (s *Severer) gone(o any) {
-	key, err := toolscache.DeletionHandlingObjectToName(o)
-	if err != nil {
+	if last, ok := o.(toolscache.DeletedFinalStateUnknown); ok {
+		o = last.Obj
+	}
+	fo, ok := o.(*v1alpha1.Failover)
+	if !ok {
 		return
 	}
-	name := types.NamespacedName{Namespace: key.Namespace, Name: key.Name}
+	if fo.OfNode() && s.cfg.Sweeper != nil {
+		s.cfg.Sweeper.Forget(fo)
+	}
+	name := client.ObjectKeyFromObject(fo)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if j := s.jobs[name]; j != nil {

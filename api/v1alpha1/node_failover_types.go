@@ -95,8 +95,8 @@ type SweepOrder struct {
 	// +listType=atomic
 	// +optional
 	Except []string `json:"except,omitempty"`
-	// How long the node has been silent. Connections that have received something in this
-	// time stay open.
+	// How long a pod must have been silent. If any connection has received something from it
+	// in this time, all its connections stay open.
 	SilentFor metav1.Duration `json:"silentFor"`
 	// The node's kernel still answers, so only data counts as a sign of life.
 	// +optional

@@ -222,6 +222,8 @@ agent:
     askKernel: true
     # -- Directory where the node's container runtime binds the network namespaces of pods.
     networkNamespaces: /run/netns
+    # -- Directory with the namespaces of the node itself. When another node fails, the severer finds connections through Services in this node's conntrack table. For that it gets CAP_SYS_PTRACE and no AppArmor profile; empty: off.
+    nodeNamespaces: /proc/1/ns
     # -- With `askKernel`: directory where the node's cgroups are mounted (version 1 or 2). The severer then also reports servers that a CPU limit throttles, or that wait for a processor or memory; empty: off.
     cgroups: /sys/fs/cgroup
     # -- Requests and limits.

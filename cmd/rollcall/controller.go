@@ -30,6 +30,7 @@ func controllerCommand() *cobra.Command {
 		gossipOnNodes  bool
 		gateNewPods    bool
 		divertInSlices bool
+		nodeFailover   bool
 	}
 	cmd := &cobra.Command{
 		Use:   "controller",
@@ -72,7 +73,7 @@ func controllerCommand() *cobra.Command {
 					}
 					manager, err := controllers.New(controllers.Config{
 						Store: records, RestConfig: config, Namespace: o.namespace, LabelledOnly: !o.defaultInstallation, GossipOnNodes: o.gossipOnNodes,
-						GatesNewPods: o.gateNewPods, DivertsInSlices: o.divertInSlices,
+						GatesNewPods: o.gateNewPods, DivertsInSlices: o.divertInSlices, NodeFailover: o.nodeFailover,
 						ID: o.id, Witness: observer, RecordingTime: o.recordingOptions.time, RecordingMemory: o.recordingOptions.bytes(),
 						Logger: log, Registerer: metrics,
 					})
@@ -95,6 +96,7 @@ func controllerCommand() *cobra.Command {
 	f.BoolVar(&o.gossipOnNodes, "gossip-on-nodes", false, "set it if agents gossip over the nodes' network (hostNetwork). The status of a node then names the network that failed")
 	f.BoolVar(&o.gateNewPods, "gate-new-pods", false, "set it if a MutatingAdmissionPolicy adds the readiness gate rollcall.dev/accepting to new pods, like the chart's")
 	f.BoolVar(&o.divertInSlices, "divert-in-slices", false, "take pods out of service in their EndpointSlices. It needs the chart's MutatingAdmissionPolicy or its webhook (--webhook-listen)")
+	f.BoolVar(&o.nodeFailover, "node-failover", false, "create the Presence nodes with nodes.failover.mode Automatic. It doesn't change a Presence that exists")
 	f.StringVar(&o.id, "id", hostname, "`name` of this replica in the election of the leader")
 	o.installationOptions.flags(f)
 	o.witnessOptions.flags(f, "")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/agent/sampler"
 	"github.com/rollcall-dev/rollcall/agent/sever"
+	"github.com/rollcall-dev/rollcall/agent/sweep"
 	"github.com/rollcall-dev/rollcall/client"
 	"github.com/rollcall-dev/rollcall/internal/sockets"
 )
@@ -21,14 +22,14 @@ func severCommand() *cobra.Command {
 		tlsClientOptions
 		installationOptions
 		node, zone, netns   string
-		cgroups             string
+		cgroups, nodeNetns  string
 		presence, tokenFile string
 		servers             []string
 		checkKernel         bool
 	}
 	cmd := &cobra.Command{
 		Use:   "sever",
-		Short: "Run a node's severer, which closes connections of servers that hang",
+		Short: "Run a node's severer, which closes connections to hung pods and dead nodes",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if o.checkKernel {
 				if err := kernelSevers(); err != nil {
@@ -70,32 +71,40 @@ func severCommand() *cobra.Command {
 			oneProcessor()
 			return runPart(cmd.Context(), func(ctx context.Context, group *errgroup.Group) error {
 				web := o.serveHTTP(ctx, group, metrics)
+				sweeping := sweep.Config{
+					Node: o.node, Namespace: o.namespace, Namespaces: o.netns, NodeNamespace: o.nodeNetns, Logger: log, Registerer: metrics,
+				}
+				if len(o.servers) > 0 {
+					cluster, err := sampler.NewCluster(config, o.installation(), o.node)
+					if err != nil {
+						return err
+					}
+					kernel, err := sampler.New(sampler.Config{
+						CannotClose: errors.Is(unable, sockets.ErrCannotEnd),
+						Node:        o.node, Zone: o.zone, Cluster: cluster, Namespaces: o.netns, Cgroups: o.cgroups, Presence: o.presence, Servers: o.servers,
+						Token: client.TokenFile(o.tokenFile), TLS: secure, Logger: log, Registerer: metrics,
+					})
+					if err != nil {
+						return err
+					}
+					group.Go(func() error { return cluster.Run(ctx) })
+					group.Go(func() error { return kernel.Run(ctx) })
+					sweeping.Reporter, sweeping.Observers = kernel, cluster.Observers
+				}
+				sweeper, err := sweep.New(sweeping)
+				if err != nil {
+					return err
+				}
 				s, err := sever.New(sever.Config{
-					RestConfig: config, Node: o.node, Namespace: o.namespace, Namespaces: o.netns, Logger: log, Registerer: metrics,
+					RestConfig: config, Node: o.node, Namespace: o.namespace, Namespaces: o.netns, Sweeper: sweeper, Logger: log, Registerer: metrics,
 				})
 				if err != nil {
 					return err
 				}
+				group.Go(func() error { return sweeper.Run(ctx) })
 				group.Go(func() error { return s.Run(ctx) })
 				group.Go(func() error { return releasePages(ctx, log) })
 				web.readyWhen(s.Ready)
-				if len(o.servers) == 0 {
-					return nil
-				}
-				cluster, err := sampler.NewCluster(config, o.installation(), o.node)
-				if err != nil {
-					return err
-				}
-				kernel, err := sampler.New(sampler.Config{
-					CannotClose: errors.Is(unable, sockets.ErrCannotEnd),
-					Node:        o.node, Zone: o.zone, Cluster: cluster, Namespaces: o.netns, Cgroups: o.cgroups, Presence: o.presence, Servers: o.servers,
-					Token: client.TokenFile(o.tokenFile), TLS: secure, Logger: log, Registerer: metrics,
-				})
-				if err != nil {
-					return err
-				}
-				group.Go(func() error { return cluster.Run(ctx) })
-				group.Go(func() error { return kernel.Run(ctx) })
 				return nil
 			})
 		},
@@ -112,6 +121,7 @@ func severCommand() *cobra.Command {
 	f.StringVar(&o.tokenFile, "token-file", "", "`file` with the credential for heartbeat servers. It is read again for each connection")
 	f.StringVar(&o.cgroups, "cgroups", "", "`directory` where this node's cgroups are mounted. The severer also reports what keeps a watched server from running: a CPU limit, or a lack of processors or memory; empty: off")
 	f.StringVar(&o.netns, "netns", "/run/netns", "`directory` where this node's container runtime mounts the network namespaces of pods")
+	f.StringVar(&o.nodeNetns, "node-netns", "", "`file` of this node's own network namespace, such as its /proc/1/ns/net. When another node dies, the conntrack table there shows which connections through Services lead to it; empty: these stay open")
 	f.BoolVar(&o.checkKernel, "check-kernel", false, "only print whether this node's kernel can close connections, and exit")
 	return cmd
 }

@@ -722,8 +722,8 @@ spec:
                         type: integer
                       silentFor:
                         description: |-
-                          How long the node has been silent. Connections that have received something in this
-                          time stay open.
+                          How long a pod must have been silent. If any connection has received something from it
+                          in this time, all its connections stay open.
                         type: string
                     required:
                     - addresses
@@ -2297,6 +2297,14 @@ rules:
     resources:
     - nodes
     - services
+    verbs:
+    - get
+    - list
+    - watch
+  - apiGroups:
+    - ""
+    resources:
+    - namespaces
     verbs:
     - get
     - list

@@ -20,6 +20,9 @@ rules:
   - apiGroups: [""]
     resources: [nodes, services] # Services: whether they select that label
     verbs: [get, list, watch]
+  - apiGroups: [""]
+    resources: [namespaces] # their label rollcall.dev/failover
+    verbs: [get, list, watch]
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices] # which Services route to a pod, and whether it is out of service
     verbs: [get, list, watch]

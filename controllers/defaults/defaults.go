@@ -27,10 +27,23 @@ const (
 	Nodes   = evidence.NodesPresence
 )
 
+// Option changes a default Presence before it is created.
+type Option func(*v1alpha1.Presence)
+
+// NodeFailover is an Option that has the clients of failed nodes moved.
+func NodeFailover(p *v1alpha1.Presence) {
+	if p.Spec.Nodes != nil {
+		p.Spec.Nodes.Failover.Mode = v1alpha1.ModeAutomatic
+	}
+}
+
 // Ensure creates the default Presences that don't exist yet. If the API server doesn't answer, it
 // tries again until the context ends.
-func Ensure(ctx context.Context, c client.Client, r *retry.Retrier, logger *slog.Logger, namespace string) error {
+func Ensure(ctx context.Context, c client.Client, r *retry.Retrier, logger *slog.Logger, namespace string, options ...Option) error {
 	for _, p := range []*v1alpha1.Presence{servers(namespace), nodes(namespace)} {
+		for _, change := range options {
+			change(p)
+		}
 		err := r.Do(ctx, "defaultPresence", func(ctx context.Context) error { return c.Create(ctx, p.DeepCopy()) })
 		switch {
 		case apierrors.IsAlreadyExists(err):

@@ -78,6 +78,9 @@ func (x *Executor) writeFailover(ctx context.Context, e effect.WriteFailover) (r
 		order.After = o.After
 		status.WithSever(order)
 	}
+	if s.Node != nil {
+		status.WithNode(nodeStatus(s.Node))
+	}
 	status.DetectedAt, status.DecidedAt = s.DetectedAt, s.DecidedAt
 	status.FirstMovedAt, status.CompletedAt = s.FirstMovedAt, s.CompletedAt
 	config := ac.Failover(fo.Name, fo.Namespace).WithUID(fo.UID).WithStatus(status)
@@ -88,7 +91,7 @@ func (x *Executor) writeFailover(ctx context.Context, e effect.WriteFailover) (r
 	if config.ResourceVersion != nil {
 		made.ResourceVersion = *config.ResourceVersion
 	}
-	if failover.Finished(made) {
+	if failover.Finished(made) && !e.Ended {
 		x.metrics.finished.WithLabelValues(failover.Outcome(made)).Inc()
 	}
 	if e.News {
@@ -96,6 +99,19 @@ func (x *Executor) writeFailover(ctx context.Context, e effect.WriteFailover) (r
 			"moved", s.Moved, "pending", s.Pending, "lost", s.Lost)
 	}
 	return effect.Result{Failover: made}, nil
+}
+
+func nodeStatus(s *v1alpha1.NodeFailoverStatus) *ac.NodeFailoverStatusApplyConfiguration {
+	node := ac.NodeFailoverStatus().WithPods(s.Pods).WithEndpointsRemoved(s.EndpointsRemoved)
+	node.ReturnedAt = s.ReturnedAt
+	for _, n := range s.Severed {
+		node.WithSevered(ac.NodeSevered().WithNode(n.Node).WithConnections(n.Connections).WithFlows(n.Flows))
+	}
+	if o := s.Sweep; o != nil {
+		node.WithSweep(ac.SweepOrder().WithRound(o.Round).WithAddresses(o.Addresses...).WithExcept(o.Except...).
+			WithSilentFor(o.SilentFor).WithFrozen(o.Frozen).WithRenewedAt(o.RenewedAt))
+	}
+	return node
 }
 
 func (x *Executor) writePresence(ctx context.Context, e effect.WritePresence) (r effect.Result, err error) {

@@ -1,8 +1,12 @@
 package control
 
 import (
+	"cmp"
+	"iter"
 	"slices"
 	"time"
+
+	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/control/cluster"
@@ -30,20 +34,46 @@ func (a *admissionTest) run(now time.Time, roster *cluster.Roster, endpoints *cl
 	if now.Before(a.due) {
 		return nil
 	}
+	allServices := false
 	for i := range roster.Presences {
-		d := &roster.Presences[i].Diversion
+		p := &roster.Presences[i]
+		d, nodes := &p.Diversion, p.Presence.Spec.Nodes
+		allServices = allServices || nodes != nil && p.Refused == "" && nodes.FailoverMode() == v1alpha1.ModeAutomatic
 		if d.Mode != v1alpha1.DivertEndpointSlice || d.Forbidden {
 			continue
 		}
 		for _, service := range d.Following {
-			for _, slice := range endpoints.Of(d.Namespace, service) {
-				if ready := slices.Compact(cluster.ReadyPods(slice)); len(ready) > 1 {
-					return []effect.Effect{effect.TestAdmission{Slice: cluster.KeyOf(slice), Pod: ready[0]}}
-				}
+			if test := testOn(slices.Values(endpoints.Of(d.Namespace, service))); test != nil {
+				return test
 			}
 		}
 	}
-	return nil
+	if !allServices {
+		return nil
+	}
+	test := testOn(endpoints.All)
+	if test == nil {
+		a.due = now.Add(retestAdmission) // don't go through all slices in every decision
+	}
+	return test
+}
+
+// testOn returns a test on the first slice, by name, that has an endpoint to spare. It is nil if none has.
+func testOn(all iter.Seq[*discoveryv1.EndpointSlice]) []effect.Effect {
+	var first effect.TestAdmission
+	for slice := range all {
+		key := cluster.KeyOf(slice)
+		if first.Pod != "" && cmp.Or(cmp.Compare(key.Namespace, first.Slice.Namespace), cmp.Compare(key.Name, first.Slice.Name)) > 0 {
+			continue
+		}
+		if ready := slices.Compact(cluster.ReadyPods(slice)); len(ready) > 1 {
+			first = effect.TestAdmission{Slice: key, Pod: ready[0]}
+		}
+	}
+	if first.Pod == "" {
+		return nil
+	}
+	return []effect.Effect{first}
 }
 
 // answered applies the result of a test. A test that didn't reach the API server says nothing.

@@ -6,8 +6,8 @@
 //
 //   - evidence and cluster hold what etcd and the Kubernetes API say.
 //   - judge finds the state of nodes and servers, and plans which clients to move.
-//   - failover carries the moves out, serving takes servers out of service, nodes taints dead nodes,
-//     and orphans finds clients that are offline.
+//   - failover carries the moves out, serving takes servers out of service, outage moves the clients
+//     of failed nodes, nodes taints dead nodes, and orphans finds clients that are offline.
 //   - presence writes all of this into the statuses of Presences, and kept stores what the next
 //     leader must know.
 package control
@@ -28,6 +28,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/control/kept"
 	"github.com/rollcall-dev/rollcall/internal/control/nodes"
 	"github.com/rollcall-dev/rollcall/internal/control/orphans"
+	"github.com/rollcall-dev/rollcall/internal/control/outage"
 	"github.com/rollcall-dev/rollcall/internal/control/presence"
 	"github.com/rollcall-dev/rollcall/internal/control/serving"
 	"github.com/rollcall-dev/rollcall/internal/plan"
@@ -79,6 +80,7 @@ type Core struct {
 	judge     *judge.Judge
 	serving   serving.Keeper
 	nodes     nodes.Keeper
+	outages   outage.Reconciler
 	kept      kept.Keeper
 	orphans   orphans.Keeper
 	presence  presence.Keeper
@@ -168,6 +170,14 @@ func (c *Core) act(r *judge.Result) (wanted []effect.Effect, next time.Time) {
 			c.failovers.Open(now, pop.Presence, m, baseline(r, m))
 		}
 	}
+	var outages outage.Decision
+	if r.World.Warm {
+		outages = c.outages.Decide(outage.State{
+			Result: r, Judge: c.judge, Term: c.term, Objects: c.objects, Endpoints: c.endpoints, Failovers: c.failovers,
+			Installation: c.cfg.Installation.Namespace, DivertsInSlices: c.cfg.DivertsInSlices,
+		})
+		add(outages.Effects, outages.Next)
+	}
 	add(c.failovers.Create(now), time.Time{})
 	for _, fo := range r.Failovers {
 		if failover.Finished(fo) {
@@ -178,7 +188,7 @@ func (c *Core) act(r *judge.Result) (wanted []effect.Effect, next time.Time) {
 		}
 	}
 	if r.World.Warm {
-		add(c.warm(r))
+		add(c.warm(r, outages))
 	}
 	add(c.duplicates.due(r), time.Time{})
 	add(c.workloads.read(now, r.Roster), time.Time{})
@@ -194,7 +204,7 @@ func (c *Core) act(r *judge.Result) (wanted []effect.Effect, next time.Time) {
 }
 
 // warm returns the effects that a leader may want only after it has received all evidence.
-func (c *Core) warm(r *judge.Result) (wanted []effect.Effect, next time.Time) {
+func (c *Core) warm(r *judge.Result, outages outage.Decision) (wanted []effect.Effect, next time.Time) {
 	now := r.World.Now
 	if restarts(r) {
 		c.rights.may(now, evictPods, &wanted)
@@ -206,13 +216,14 @@ func (c *Core) warm(r *judge.Result) (wanted []effect.Effect, next time.Time) {
 	wanted = append(wanted, c.serving.Decide(serving.State{
 		Result: r, Directives: c.book.Directives(), Draining: c.failovers.Draining(), Creating: c.failovers.Creating(),
 		Workloads: c.workloads, MayGate: mayGate, Exists: c.failovers.Exists,
-		Endpoints: c.endpoints, Installation: c.cfg.Installation.Namespace,
+		Endpoints: c.endpoints, OnFailedNodes: outages.OutOfService, Installation: c.cfg.Installation.Namespace,
 	})...)
 	wanted = append(wanted, c.admission.run(now, r.Roster, c.endpoints)...)
 	wanted = append(wanted, c.kept.Decide(r, c.term, c.book)...)
 	wanted = append(wanted, c.failovers.Prune(r.Failovers, func(fo *v1alpha1.Failover) bool {
 		return c.book.Directives()[fo.Namespace+"/"+fo.Spec.Server].Failover == fo.Namespace+"/"+fo.Name
 	})...)
+	wanted = append(wanted, c.failovers.Prune(r.NodeFailovers, func(fo *v1alpha1.Failover) bool { return !failover.Returned(fo) })...)
 	s := nodes.State{Result: r, Term: c.term, Pods: c.objects.Pods}
 	if nodes.WantsTaints(r) {
 		s.MayTaint = c.rights.may(now, taintNodes, &wanted)

@@ -89,12 +89,13 @@ type (
 
 // Object is a Kubernetes object that was created, changed or deleted. One of the pointers is set.
 type Object struct {
-	Presence *v1alpha1.Presence `json:",omitempty"`
-	Failover *v1alpha1.Failover `json:",omitempty"`
-	Node     *corev1.Node       `json:",omitempty"`
-	Pod      *corev1.Pod        `json:",omitempty"`
-	Service  *corev1.Service    `json:",omitempty"`
-	Deleted  bool               `json:",omitempty"`
+	Presence  *v1alpha1.Presence `json:",omitempty"`
+	Failover  *v1alpha1.Failover `json:",omitempty"`
+	Node      *corev1.Node       `json:",omitempty"`
+	Pod       *corev1.Pod        `json:",omitempty"`
+	Service   *corev1.Service    `json:",omitempty"`
+	Namespace *corev1.Namespace  `json:",omitempty"`
+	Deleted   bool               `json:",omitempty"`
 }
 
 // Slice is an EndpointSlice that was created, changed or deleted.
@@ -227,6 +228,8 @@ func (in Object) object() metav1.Object {
 		return in.Node
 	case in.Pod != nil:
 		return in.Pod
+	case in.Namespace != nil:
+		return in.Namespace
 	}
 	return in.Service
 }

@@ -151,18 +151,19 @@ func Drain(p Policy, server string, servers []Server, active []Active) (m Move, 
 
 // fleet is all servers, with the effects of the Failovers in progress.
 type fleet struct {
-	slow    time.Duration   // a server with this answer time is too slow to receive clients
-	servers []*Server       // sorted by name. Never changed.
-	leaving map[string]bool // the servers that a Failover takes out of service
-	needed  []*Server       // the Overloaded servers that stay in service because of Policy.MaxLoad
-	out     int             // how many servers are out of service, or soon will be
-	coming  map[string]int  // how many clients are still on their way to each server
-	active  int             // how many Failovers are in progress
-	spreads bool            // Rollcall closes surplus connections
+	slow     time.Duration   // a server with this answer time is too slow to receive clients
+	servers  []*Server       // sorted by name. Never changed.
+	leaving  map[string]bool // the servers that a Failover takes out of service
+	needed   []*Server       // the Overloaded servers that stay in service because of Policy.MaxLoad
+	out      int             // how many servers are out of service, or soon will be
+	outNodes map[string]bool // the failed nodes that out has counted
+	coming   map[string]int  // how many clients are still on their way to each server
+	active   int             // how many Failovers are in progress
+	spreads  bool            // Rollcall closes surplus connections
 }
 
 func newFleet(p Policy, servers []Server, active []Active) *fleet {
-	f := &fleet{slow: p.AnswerTime / 2, servers: make([]*Server, len(servers)), leaving: map[string]bool{}, coming: map[string]int{}, active: len(active), spreads: p.spreads()}
+	f := &fleet{slow: p.AnswerTime / 2, servers: make([]*Server, len(servers)), leaving: map[string]bool{}, outNodes: map[string]bool{}, coming: map[string]int{}, active: len(active), spreads: p.spreads()}
 	for i := range servers {
 		f.servers[i] = &servers[i]
 	}
@@ -188,10 +189,20 @@ func newFleet(p Policy, servers []Server, active []Active) *fleet {
 	for _, s := range f.servers {
 		gone := s.Out || p.Mode == Advise && s.Advised && s.Verdict.State.Bad()
 		if gone && !s.Verdict.Old || f.leaving[s.Name] && !waits[s.Name] {
-			f.out++
+			f.takeOut(s)
 		}
 	}
 	return f
+}
+
+// takeOut counts a server as out of service, unless another server of the same failed node is.
+func (f *fleet) takeOut(s *Server) {
+	if !f.outNodes[s.FailedNode] {
+		f.out++
+	}
+	if s.FailedNode != "" {
+		f.outNodes[s.FailedNode] = true
+	}
 }
 
 // faults returns the failed servers that clients should leave. The oldest failure comes first.
@@ -266,7 +277,7 @@ func (d *Decision) move(now time.Time, p Policy, f *fleet, faults []*Server) (st
 	allowed := max(1, p.MaxServers(len(f.servers)))
 	r, load := f.receivers(), f.forecastLoad(now, p.Mode)
 	for _, s := range faults {
-		if f.out >= allowed {
+		if f.out >= allowed && !f.outNodes[s.FailedNode] {
 			stuck = true
 			d.block("%s stays in service: %d of at most %d servers are out of service already", s.Name, f.out, allowed)
 			continue
@@ -291,7 +302,7 @@ func (d *Decision) move(now time.Time, p Policy, f *fleet, faults []*Server) (st
 			}
 			load.incoming++
 		}
-		f.out++
+		f.takeOut(s)
 		d.Moves = append(d.Moves, Move{
 			Server: s.Name, Incarnation: s.Incarnation, Reason: string(s.Verdict.State), Evidence: s.Verdict.Message,
 			Clients: s.Sessions, Targets: targets, Rate: r.pace(p.Rate, targets), FirstWave: firstWave(s.Sessions),

@@ -113,6 +113,9 @@ type Server struct {
 	Capacity    int    // how many clients it can have. Zero: not known.
 	Load        int    // how busy it is, in percent. Zero: low, or not known.
 	Verdict     verdict.Verdict
+	// FailedNode is its node, if that is dead, cut off or frozen. All its servers count as one for
+	// Policy.MaxServers.
+	FailedNode string
 	// Exempt is true if the server is starting, terminating, or exempt by annotation. No clients move
 	// from or to it.
 	Exempt bool

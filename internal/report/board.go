@@ -68,7 +68,7 @@ func (b *Board) Suspect(node string, s wire.Suspicion) {
 	defer b.mu.Unlock()
 	old := b.suspicions[node]
 	b.suspicions[node] = s
-	if old.Word != s.Word {
+	if old.Word != s.Word || old.Sweep != s.Sweep {
 		b.tell()
 	}
 }

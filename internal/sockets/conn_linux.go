@@ -6,71 +6,32 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"runtime"
 	"slices"
-	"sync"
 
 	"golang.org/x/sys/unix"
 )
 
-// receiveTimeout limits how long to wait for an answer of the kernel. It answers at once unless it
-// has a fault.
-var receiveTimeout = unix.Timeval{Sec: 5}
-
-const (
-	// receiveSize is the size of the buffer for an answer. The kernel sends at most 32 KiB at a
-	// time.
-	receiveSize = 64 << 10
-	// askedAtOnce is the number of connections to ask about before the answers are read. Until
-	// then, the answers stay in the socket's buffer of 208 KiB. Each takes about 2 KiB.
-	askedAtOnce = 32
-)
+// askedAtOnce is the number of connections to ask about before the answers are read. Until then, the
+// answers stay in the socket's buffer of 208 KiB. Each takes about 2 KiB.
+const askedAtOnce = 32
 
 // Conn asks the kernel about one network namespace. Its methods work on every thread, and may be
 // called concurrently.
 type Conn struct {
-	mu  sync.Mutex
-	fd  int // -1 after Close
-	seq uint32
-	buf *[receiveSize]byte // only while locked
+	netlinkSocket
 	// stats are the files that count IPv4 and IPv6 sockets. They show the namespace in which they
 	// were opened. Without IPv6, there is only one.
 	stats []*os.File
 }
 
-// buffers are shared, because there may be hundreds of Conns, and few are in use at a time.
-var buffers = sync.Pool{New: func() any { return new([receiveSize]byte) }}
-
-func (c *Conn) lock() {
-	c.mu.Lock()
-	c.buf = buffers.Get().(*[receiveSize]byte)
-}
-
-func (c *Conn) unlock() {
-	buffers.Put(c.buf)
-	c.buf = nil
-	c.mu.Unlock()
-}
-
 // Open connects to the kernel for a network namespace. Nil means the namespace of the caller. ns
 // may be closed afterwards.
 func Open(ns *os.File) (*Conn, error) {
-	c := &Conn{fd: -1}
+	c := &Conn{netlinkSocket: netlinkSocket{fd: -1}}
 	open := func() error {
-		fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_SOCK_DIAG)
-		if err != nil {
+		if err := c.open(unix.NETLINK_SOCK_DIAG); err != nil {
 			return fmt.Errorf("open a sock_diag socket: %w", meaning(err))
 		}
-		if err := unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &receiveTimeout); err != nil {
-			_ = unix.Close(fd)
-			return fmt.Errorf("bound a sock_diag socket: %w", err)
-		}
-		// After this, the socket only receives messages from the kernel.
-		if err := unix.Connect(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); err != nil {
-			_ = unix.Close(fd)
-			return fmt.Errorf("connect a sock_diag socket: %w", err)
-		}
-		c.fd = fd
 		for _, name := range []string{"sockstat", "sockstat6"} {
 			if f, err := os.Open("/proc/thread-self/net/" + name); err == nil { // otherwise InUse returns an error, or counts only the other IP version
 				c.stats = append(c.stats, f)
@@ -78,25 +39,15 @@ func Open(ns *os.File) (*Conn, error) {
 		}
 		return nil
 	}
-	if ns == nil {
-		return c, open()
-	}
 	return c, Do(ns, open)
 }
 
 // Close closes the connection to the kernel.
 func (c *Conn) Close() error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	fd := c.fd
-	c.fd = -1
-	if fd < 0 {
-		return os.ErrClosed
-	}
 	for _, f := range c.stats {
 		_ = f.Close() // it was only read
 	}
-	return unix.Close(fd)
+	return c.close()
 }
 
 // InUse returns the number of TCP sockets in the namespace, except those in the state TIME_WAIT.
@@ -251,13 +202,13 @@ func (c *Conn) look(connections []Socket, each func(Socket)) error {
 	return nil
 }
 
-// Destroy closes an established connection with a reset to both sides. It returns ErrGone if the
-// connection has already ended.
+// Destroy closes a connection. The other side gets a reset, and the socket's own process the error
+// ECONNABORTED. Destroy returns ErrGone if the connection has already ended.
 func (c *Conn) Destroy(ctx context.Context, s Socket) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if s.State != Established {
+	if s.State == Listen {
 		return fmt.Errorf("destroy the socket %v: %w", s.Local, ErrNotConnected)
 	}
 	// Without a cookie, the kernel could close the listening socket instead.
@@ -275,8 +226,8 @@ func (c *Conn) Destroy(ctx context.Context, s Socket) error {
 // destroy closes a socket. The caller holds the lock.
 func (c *Conn) destroy(id identity) error {
 	err := c.ask(request{kind: unix.SOCK_DESTROY, flags: unix.NLM_F_REQUEST | unix.NLM_F_ACK, id: id, states: 1 << Established})
-	for done := false; err == nil && !done; {
-		done, err = c.receive(func(message) error { return nil })
+	if err == nil {
+		err = c.receiveAll(discard)
 	}
 	switch {
 	case errors.Is(err, unix.ENOENT):
@@ -315,107 +266,4 @@ func meaning(err error) error {
 func (c *Conn) ask(r request) error {
 	c.seq++
 	return c.send(r.append(c.buf[:0], c.seq))
-}
-
-func (c *Conn) send(b []byte) error {
-	if c.fd < 0 {
-		return os.ErrClosed
-	}
-	return ignoringInterrupts(func() error {
-		_, err := unix.Write(c.fd, b)
-		return err
-	})
-}
-
-// receive reads one datagram of the answer to the last request. done means that the answer is
-// complete.
-func (c *Conn) receive(each func(message) error) (done bool, err error) {
-	err = c.read(func(m message) error {
-		switch {
-		case done || m.seq != c.seq:
-			// This is a late answer to an earlier request.
-		case m.kind == typeError || m.kind == typeDone:
-			done = true
-			number, err := m.failure()
-			if err == nil && number != 0 {
-				err = unix.Errno(number)
-			}
-			return err
-		case m.kind == unix.SOCK_DIAG_BY_FAMILY:
-			return each(m)
-		}
-		return nil
-	})
-	return done, err
-}
-
-// read reads one datagram.
-func (c *Conn) read(each func(message) error) error {
-	var n int
-	err := ignoringInterrupts(func() (err error) {
-		n, err = unix.Read(c.fd, c.buf[:])
-		return err
-	})
-	switch {
-	case err != nil:
-		return fmt.Errorf("read the kernel's answer: %w", err)
-	case n == len(c.buf):
-		return fmt.Errorf("%w: it has %d bytes, or more", errMalformed, n)
-	}
-	for rest := c.buf[:n]; len(rest) > 0; {
-		var m message
-		if m, rest, err = next(rest); err != nil {
-			return err
-		}
-		if err := each(m); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func ignoringInterrupts(do func() error) error {
-	for {
-		if err := do(); !errors.Is(err, unix.EINTR) {
-			return err
-		}
-	}
-}
-
-// Do calls f in a network namespace, on a thread of its own. Sockets that f opens stay in the
-// namespace. Goroutines that f starts don't run there.
-func Do(ns *os.File, f func() error) error {
-	return apart(func() error {
-		if err := enter(ns); err != nil {
-			return err
-		}
-		return f()
-	})
-}
-
-// enter moves the current thread into a namespace. Call it only in a function that you pass to apart.
-func enter(ns *os.File) error {
-	if err := unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); err != nil {
-		return fmt.Errorf("enter the network namespace %s: %w", ns.Name(), meaning(err))
-	}
-	return nil
-}
-
-// apart runs f on a thread that ends afterwards.
-func apart(f func() error) error {
-	done := make(chan error, 1)
-	go func() {
-		// The thread stays locked, so it ends with this goroutine. No other goroutine ever runs in
-		// the wrong namespace.
-		runtime.LockOSThread()
-		if unix.Gettid() == unix.Getpid() {
-			// The first thread of a process never ends. It would stay in the namespace, and
-			// /proc/self would show that. So hold this thread while another one runs f.
-			done <- apart(f)
-			runtime.UnlockOSThread()
-			return
-		}
-		done <- f()
-	}()
-	return <-done
 }

@@ -63,14 +63,19 @@ type request struct {
 
 // append appends the request as a netlink message.
 func (r request) append(b []byte, seq uint32) []byte {
-	b = binary.NativeEndian.AppendUint32(b, headerSize+requestSize)
-	b = binary.NativeEndian.AppendUint16(b, r.kind)
-	b = binary.NativeEndian.AppendUint16(b, r.flags)
-	b = binary.NativeEndian.AppendUint32(b, seq)
-	b = binary.NativeEndian.AppendUint32(b, 0) // sender; the kernel knows it
+	b = appendHeader(b, headerSize+requestSize, r.kind, r.flags, seq)
 	b = append(b, r.id.family, protocolTCP, r.extensions, 0)
 	b = binary.NativeEndian.AppendUint32(b, r.states)
 	return append(b, r.id.id[:]...)
+}
+
+// appendHeader appends the header of a netlink message. size includes the header.
+func appendHeader(b []byte, size uint32, kind, flags uint16, seq uint32) []byte {
+	b = binary.NativeEndian.AppendUint32(b, size)
+	b = binary.NativeEndian.AppendUint16(b, kind)
+	b = binary.NativeEndian.AppendUint16(b, flags)
+	b = binary.NativeEndian.AppendUint32(b, seq)
+	return binary.NativeEndian.AppendUint32(b, 0) // sender; the kernel knows it
 }
 
 // anyOf returns the identity for a list of all sockets with a local port.
@@ -120,7 +125,7 @@ func parseSocket(b []byte) (Socket, error) {
 	if len(b) < socketSize {
 		return Socket{}, fmt.Errorf("%w: %d bytes are no socket", errMalformed, len(b))
 	}
-	s := Socket{State: State(b[1]), id: identity{family: b[0]}}
+	s := Socket{State: State(b[1]), Timeouts: b[3], id: identity{family: b[0]}}
 	copy(s.id.id[:], b[4:])
 	var err error
 	if s.Local, s.Remote, err = s.id.ends(); err != nil {
@@ -174,13 +179,14 @@ func attribute(b []byte) (kind uint16, value, rest []byte, err error) {
 func parseInfo(b []byte) *Info {
 	u32 := func(at int) uint32 { return binary.NativeEndian.Uint32(b[at:]) }
 	info := &Info{
-		Unacknowledged: u32(24),
-		SinceSent:      time.Duration(u32(44)) * time.Millisecond,
-		SinceReceived:  time.Duration(u32(52)) * time.Millisecond,
-		RoundTrip:      time.Duration(u32(68)) * time.Microsecond,
-		Retransmitted:  u32(100),
-		Acknowledged:   binary.NativeEndian.Uint64(b[120:]),
-		Received:       binary.NativeEndian.Uint64(b[128:]),
+		Unacknowledged:    u32(24),
+		SinceSent:         time.Duration(u32(44)) * time.Millisecond,
+		SinceReceived:     time.Duration(u32(52)) * time.Millisecond,
+		SinceAcknowledged: time.Duration(u32(56)) * time.Millisecond,
+		RoundTrip:         time.Duration(u32(68)) * time.Microsecond,
+		Retransmitted:     u32(100),
+		Acknowledged:      binary.NativeEndian.Uint64(b[120:]),
+		Received:          binary.NativeEndian.Uint64(b[128:]),
 	}
 	if len(b) >= 160 {
 		info.DataSegmentsSent = u32(156)

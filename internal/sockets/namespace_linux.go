@@ -1,6 +1,7 @@
 package sockets
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,6 +33,30 @@ func OpenNamespace(path string) (*os.File, error) {
 	}
 	_ = f.Close() // it was only read
 	return nil, err
+}
+
+// EachNamespace calls each for every network namespace in dir, and closes the namespace afterwards. After an
+// error it goes on with the others, and returns the first error.
+func EachNamespace(ctx context.Context, dir string, each func(ns *os.File) error) error {
+	entries, first := os.ReadDir(dir)
+	if first != nil {
+		return fmt.Errorf("look for network namespaces: %w", meaning(first))
+	}
+	for _, entry := range entries {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		ns, err := OpenNamespace(filepath.Join(dir, entry.Name()))
+		switch {
+		case errors.Is(err, os.ErrNotExist), errors.Is(err, ErrNoNamespace):
+			continue // the namespace is being created or removed
+		case err == nil:
+			err = each(ns)
+			closeAll(ns)
+		}
+		first = cmp.Or(first, err)
+	}
+	return first
 }
 
 // FindNamespace opens the network namespace in dir that has all of the addresses. dir is usually

@@ -1,6 +1,6 @@
-// Package sockets lists the TCP sockets in a network namespace, and closes established connections.
-// It asks the kernel (sock_diag), so it also works if the process with the sockets is stopped: the
-// kernel itself sends the reset (SOCK_DESTROY).
+// Package sockets lists the TCP sockets in a network namespace, and closes connections. It asks the
+// kernel (sock_diag), so it also works if the process with the sockets is stopped: the kernel itself
+// sends the reset (SOCK_DESTROY). The conntrack table tells to which pod a Service has sent a connection.
 //
 // Closing connections needs CAP_NET_ADMIN, and entering the namespace of another pod needs
 // CAP_SYS_ADMIN. The callers decide which connections to close.
@@ -25,8 +25,10 @@ var (
 	ErrNotPermitted = errors.New("not permitted: CAP_NET_ADMIN and CAP_SYS_ADMIN are needed, and SELinux or AppArmor must allow it")
 	// ErrGone means that the socket no longer exists.
 	ErrGone = errors.New("the socket is gone")
-	// ErrNotConnected means that the socket isn't an established connection.
-	ErrNotConnected = errors.New("not an established connection")
+	// ErrNotConnected means that the socket isn't a connection.
+	ErrNotConnected = errors.New("not a connection")
+	// ErrNoConntrack means that the kernel doesn't offer its conntrack table.
+	ErrNoConntrack = errors.New("this node's kernel doesn't offer its conntrack table: load the kernel module nf_conntrack_netlink")
 	// ErrNoNamespace means that no network namespace has the addresses.
 	ErrNoNamespace = errors.New("no network namespace has the addresses")
 	// ErrAmbiguous means that several network namespaces have the addresses.
@@ -48,6 +50,9 @@ type State uint8
 // The states that Rollcall needs.
 const (
 	Established State = 1
+	SynSent     State = 2
+	FinWait1    State = 4
+	FinWait2    State = 5
 	CloseWait   State = 8
 	Listen      State = 10
 )
@@ -56,6 +61,12 @@ func (s State) String() string {
 	switch s {
 	case Established:
 		return "established"
+	case SynSent:
+		return "syn-sent"
+	case FinWait1:
+		return "fin-wait-1"
+	case FinWait2:
+		return "fin-wait-2"
 	case CloseWait:
 		return "close-wait"
 	case Listen:
@@ -100,8 +111,10 @@ type Socket struct {
 	WriteQueue uint32
 	// Cookie is a unique number for the socket.
 	Cookie uint64
-	// Inode is 0 while the connection waits in the accept queue.
+	// Inode is 0 while the connection waits in the accept queue, and after its process has closed it.
 	Inode uint32
+	// Timeouts is how often in a row the retransmission timer has expired.
+	Timeouts uint8
 	// Info is nil if the query didn't ask for it, or the kernel doesn't have it.
 	Info *Info
 
@@ -113,6 +126,8 @@ type Info struct {
 	// SinceReceived and SinceSent are the times since data last arrived and was last sent, in whole
 	// milliseconds.
 	SinceReceived, SinceSent time.Duration
+	// SinceAcknowledged is the time since any segment with an acknowledgement last arrived.
+	SinceAcknowledged time.Duration
 	// RoundTrip is the kernel's estimate of the round-trip time.
 	RoundTrip time.Duration
 	// Acknowledged is the number of sent bytes that the other side has acknowledged. Received is

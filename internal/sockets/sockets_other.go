@@ -6,6 +6,7 @@ import (
 	"context"
 	"net/netip"
 	"os"
+	"time"
 )
 
 // Conn only works on Linux.
@@ -42,3 +43,26 @@ func OpenNamespace(string) (*os.File, error) { return nil, ErrUnsupported }
 func FindNamespace(context.Context, string, []netip.Addr) (*os.File, error) {
 	return nil, ErrUnsupported
 }
+
+// EachNamespace returns ErrUnsupported.
+func EachNamespace(context.Context, string, func(*os.File) error) error { return ErrUnsupported }
+
+// Answering returns ErrUnsupported.
+func Answering(*os.File, []netip.AddrPort, time.Duration) ([]netip.AddrPort, error) {
+	return nil, ErrUnsupported
+}
+
+// Conntrack only works on Linux.
+type Conntrack struct{}
+
+// OpenConntrack returns ErrUnsupported.
+func OpenConntrack(*os.File) (*Conntrack, error) { return nil, ErrUnsupported }
+
+// Close returns ErrUnsupported.
+func (*Conntrack) Close() error { return ErrUnsupported }
+
+// List returns ErrUnsupported.
+func (*Conntrack) List(func(Flow)) error { return ErrUnsupported }
+
+// Delete returns ErrUnsupported.
+func (*Conntrack) Delete(Flow) error { return ErrUnsupported }

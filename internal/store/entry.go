@@ -24,6 +24,7 @@ type entry struct {
 	load                 int
 	strain               string
 	progress             wire.Progress
+	sweep                wire.Sweep
 }
 
 // differs reports whether e must replace old in etcd. Small changes of times and counts never
@@ -83,5 +84,5 @@ func (o Observation) entry() entry {
 }
 
 func (u Suspicion) entry() entry {
-	return entry{boot: u.Boot, seq: u.Seq, state: string(u.Word), since: u.Since, zone: u.Zone, unwell: u.Health > 0}
+	return entry{boot: u.Boot, seq: u.Seq, state: string(u.Word), since: u.Since, zone: u.Zone, unwell: u.Health > 0, sweep: u.Sweep}
 }

@@ -35,6 +35,9 @@ const (
 	DialsUntilDead = 3
 	// settledEvery is the time between pings, and between attempts to connect, after the decision.
 	settledEvery = time.Second
+	// During the first returnsWithin of a failure, a node gets a ping every returnEvery even after the
+	// decision. If it returns in this time, its connections must not be closed.
+	returnEvery, returnsWithin = 200 * time.Millisecond, 10 * time.Second
 	// gossipDecides is the longest time until memberlist declares a silent agent dead. Such an agent
 	// answers neither UDP nor TCP. If memberlist still counts an agent as alive after that, only UDP
 	// is blocked.
@@ -89,6 +92,8 @@ func (s *Subject) Pinging(now time.Time) {
 	s.asked = now
 	s.pingAt = now.Add(PingEvery)
 	switch {
+	case s.settled() && s.unanswered > 0 && now.Sub(s.doubted) < returnsWithin:
+		s.pingAt = now.Add(returnEvery)
 	case s.settled():
 		s.pingAt = now.Add(settledEvery)
 	case s.unanswered > 0:

@@ -36,6 +36,7 @@ func Servers(w World, p ServerPolicy, ev []ServerEvidence, prev map[string]Verdi
 	j := Judgement{Verdicts: make(map[string]Verdict, len(ev))}
 	c, lost := census{what: "servers"}, []loss(nil)
 	var suspected, missing []time.Time
+	failedNodes := map[string]bool{} // those that have a server in the census
 	judge := serverJudge{w: w, p: p, leases: w.storeTrusted(), common: common(w.Now, ev)}
 	for i := range ev {
 		e := &ev[i]
@@ -51,6 +52,12 @@ func Servers(w World, p ServerPolicy, ev []ServerEvidence, prev map[string]Verdi
 		j.Next = timing.Earliest(j.Next, v.Suppressed, judge.grown, v.excusedUntil(w.Now))
 		if e.Starting || e.Terminating && !v.State.Bad() {
 			continue
+		}
+		if e.NodeFailed && v.State != Alive {
+			if failedNodes[e.Node] {
+				continue
+			}
+			failedNodes[e.Node] = true
 		}
 		c.total++
 		if v.State == Suspect && judge.against() > 0 {

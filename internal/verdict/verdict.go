@@ -53,7 +53,8 @@
 // machine, and a heartbeat server reports that the agent's heartbeats have stopped.
 //
 // If too many members fail at once, Brake stops failover. It counts a Suspect server as healthy while
-// most observers get answers. It ignores servers that start or terminate.
+// most observers get answers. It ignores servers that start or terminate. The servers of a failed node
+// count as one, because the cause is known.
 package verdict
 
 import (
@@ -276,6 +277,8 @@ type ServerEvidence struct {
 	Lease        Lease
 	// NodeState is the verdict on the server's node.
 	NodeState State
+	// NodeFailed is true if that node is dead, cut off or frozen. Its servers then count as one failure.
+	NodeFailed bool
 	// LeftLate counts the clients that recently left because of this server's late answers, as they
 	// told their new server.
 	LeftLate int

@@ -165,6 +165,27 @@ type Suspicion struct {
 	Word   NodeWord  `json:"word"`
 	Since  time.Time `json:"since"`
 	Detail string    `json:"detail,omitempty"`
+	// Sweep is only set with NodeSweep.
+	Sweep Sweep `json:"sweep,omitzero"`
+}
+
+// Sweep is what a KernelObserver has done about the connections to a failed node's pods. In the
+// report about its own node, only Problem and Detail are set: they say whether it could sweep.
+type Sweep struct {
+	// Failover is the UID of the node's Failover, and Round the last round of its order that is done.
+	Failover string `json:"failover,omitempty"`
+	Round    int32  `json:"round,omitempty"`
+	// Connections and Flows count the closed sockets and the other deleted conntrack entries, of all
+	// rounds.
+	Connections int32 `json:"connections,omitempty"`
+	Flows       int32 `json:"flows,omitempty"`
+	// Answering is how many of the pods' addresses gave a sign of life in the last sweep. Their
+	// connections stayed open.
+	Answering int32 `json:"answering,omitempty"`
+	// Problem is a reason of the condition KernelAsked=False, and Detail its cause and fix. Both are
+	// empty if all connections could be seen and closed.
+	Problem string `json:"problem,omitempty"`
+	Detail  string `json:"detail,omitempty"`
 }
 
 // NodeWord is the state of a node, from gossip and direct pings.
@@ -186,6 +207,8 @@ const (
 	NodeNoUDP NodeWord = "noUDP"
 	// NodeLeft means that the agent has announced its end.
 	NodeLeft NodeWord = "left"
+	// NodeSweep says nothing about the node's state. The report has a Sweep. Older controllers ignore it.
+	NodeSweep NodeWord = "sweep"
 )
 
 // AnswerFloor is the answer time below which changes aren't reported, unless they cross a limit.

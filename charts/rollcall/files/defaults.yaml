@@ -3,6 +3,7 @@
 access.idSuffixes: true
 admissionPolicy.readinessGates: auto
 agent.affinity: {}
+agent.sever.nodeNamespaces: /proc/1/ns
 controller.nodeCondition: false
 controller.recording:
   memory: 64Mi

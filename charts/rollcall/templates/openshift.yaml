@@ -1,7 +1,7 @@
 {{- if include "rollcall.openshift" . }}
 {{- if include "rollcall.severs" . }}
 {{- $part := list . "sever" }}
-# The severer needs two capabilities, root, two directories of the node, and an SELinux context that
+# The severer needs its capabilities, root, directories of the node, and an SELinux context that
 # can enter the network namespaces of other pods. All of OpenShift's own constraints that allow this
 # allow more.
 apiVersion: security.openshift.io/v1
@@ -19,7 +19,7 @@ allowHostIPC: false
 allowHostNetwork: false
 allowHostPID: false
 allowHostPorts: false
-allowedCapabilities: [NET_ADMIN, SYS_ADMIN]
+allowedCapabilities: [NET_ADMIN, SYS_ADMIN{{ if .Values.agent.sever.nodeNamespaces }}, SYS_PTRACE{{ end }}]
 readOnlyRootFilesystem: true
 runAsUser: {type: RunAsAny}
 seLinuxContext: {type: RunAsAny}

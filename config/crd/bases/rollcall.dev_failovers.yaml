@@ -414,8 +414,8 @@ spec:
                         type: integer
                       silentFor:
                         description: |-
-                          How long the node has been silent. Connections that have received something in this
-                          time stay open.
+                          How long a pod must have been silent. If any connection has received something from it
+                          in this time, all its connections stay open.
                         type: string
                     required:
                     - addresses

@@ -101,10 +101,13 @@ func Lists(s *discoveryv1.EndpointSlice, pod types.UID) bool {
 	return slices.ContainsFunc(s.Endpoints, func(e discoveryv1.Endpoint) bool { return e.TargetRef != nil && e.TargetRef.UID == pod })
 }
 
-// ReadyPods returns the pods with a ready endpoint in a slice. A missing condition counts as ready.
+// IsReady tells whether an endpoint is ready. A missing condition counts as ready.
+func IsReady(e *discoveryv1.Endpoint) bool { return e.Conditions.Ready == nil || *e.Conditions.Ready }
+
+// ReadyPods returns the pods with a ready endpoint in a slice.
 func ReadyPods(s *discoveryv1.EndpointSlice) (pods []types.UID) {
 	for i := range s.Endpoints {
-		if e := &s.Endpoints[i]; e.TargetRef != nil && (e.Conditions.Ready == nil || *e.Conditions.Ready) {
+		if e := &s.Endpoints[i]; e.TargetRef != nil && IsReady(e) {
 			pods = append(pods, e.TargetRef.UID)
 		}
 	}

@@ -3,6 +3,7 @@
 package cluster
 
 import (
+	"iter"
 	"maps"
 	"slices"
 
@@ -22,6 +23,7 @@ type Objects struct {
 	nodes     map[string]*corev1.Node
 	pods      map[string]map[string]*corev1.Pod // by namespace and name
 	services  map[string]map[string]*corev1.Service
+	optedOut  map[string]bool // the namespaces whose label opts out of the failover of nodes
 }
 
 // NewObjects makes an empty collection.
@@ -50,6 +52,10 @@ func (o *Objects) Put(object metav1.Object) bool {
 		was := put(o.pods, now.Namespace, now.Name, now)
 		return was == nil || PodOf(was) != PodOf(now) || was.Status.Phase != now.Status.Phase || !maps.Equal(was.Labels, now.Labels) ||
 			pods.IsAgent(now) && ails(was) != ails(now)
+	case *corev1.Namespace:
+		if delete(o.optedOut, now.Name); v1alpha1.OptsOut(now.Labels) {
+			o.optedOut = with(o.optedOut, now.Name, true)
+		}
 	case *corev1.Service:
 		was := put(o.services, now.Namespace, now.Name, now)
 		return was == nil || !equality.Semantic.DeepEqual(was.Spec, now.Spec) || !maps.Equal(was.Annotations, now.Annotations)
@@ -66,18 +72,34 @@ func (o *Objects) Delete(object metav1.Object) {
 		delete(o.nodes, gone.Name)
 	case *corev1.Pod:
 		delete(o.pods[gone.Namespace], gone.Name)
+	case *corev1.Namespace:
+		delete(o.optedOut, gone.Name)
 	case *corev1.Service:
 		delete(o.services[gone.Namespace], gone.Name)
 	}
 }
 
 func put[T any](all map[string]map[string]*T, namespace, name string, object *T) (was *T) {
-	if all[namespace] == nil {
-		all[namespace] = map[string]*T{}
-	}
 	was = all[namespace][name]
-	all[namespace][name] = object
+	all[namespace] = with(all[namespace], name, object)
 	return was
+}
+
+// with sets an entry of a map that may be nil.
+func with[V any](all map[string]V, key string, value V) map[string]V {
+	if all == nil {
+		all = map[string]V{}
+	}
+	all[key] = value
+	return all
+}
+
+// OptsOut tells whether a namespace has opted out of the failover of nodes.
+func (o *Objects) OptsOut(namespace string) bool { return o.optedOut[namespace] }
+
+// Services iterates over the Services of a namespace, in no order.
+func (o *Objects) Services(namespace string) iter.Seq[*corev1.Service] {
+	return maps.Values(o.services[namespace])
 }
 
 // Presence returns a Presence, of this installation or another. It is nil if there is none.

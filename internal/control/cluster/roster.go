@@ -17,7 +17,7 @@ import (
 )
 
 // +kubebuilder:rbac:groups=rollcall.dev,resources=presences,verbs=get;list;watch
-// +kubebuilder:rbac:groups="",resources=pods;nodes;services,verbs=get;list;watch
+// +kubebuilder:rbac:groups="",resources=pods;nodes;services;namespaces,verbs=get;list;watch
 
 // Roster says which nodes there are, and what each Presence selects. It never changes.
 type Roster struct {
@@ -122,6 +122,7 @@ func (r *Roster) selected(dir *directory, p *v1alpha1.Presence, ours v1alpha1.In
 			}
 		}
 		slices.Sort(s.Nodes)
+		s.Diversion.Forbidden = !admission.Slices
 	case v1alpha1.SubjectServers:
 		found := dir.pods(p.Namespace, s.selector(&p.Spec.Servers.Selector))
 		slices.SortFunc(found, func(a, b *corev1.Pod) int { return strings.Compare(a.Name, b.Name) })
@@ -153,6 +154,12 @@ func (s *Selection) selector(by *metav1.LabelSelector) labels.Selector {
 		return labels.Nothing()
 	}
 	return selector
+}
+
+// SelectsNode tells whether Rollcall applies the Presence to a node.
+func (s *Selection) SelectsNode(name string) bool {
+	_, found := slices.BinarySearch(s.Nodes, name)
+	return found && s.Refused == ""
 }
 
 // Key names the Presence.

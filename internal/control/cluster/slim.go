@@ -23,6 +23,9 @@ func Slim(o any) (any, error) {
 		return slimNode(o), nil
 	case *corev1.Service:
 		return slimService(o), nil
+	case *corev1.Namespace:
+		meta := metav1.ObjectMeta{Name: o.Name, ResourceVersion: o.ResourceVersion, Labels: only(o.Labels, v1alpha1.FailoverLabel)}
+		return &corev1.Namespace{TypeMeta: o.TypeMeta, ObjectMeta: meta}, nil
 	case *discoveryv1.EndpointSlice:
 		return slimSlice(o), nil
 	case *v1alpha1.Presence:
@@ -78,7 +81,7 @@ func slimService(s *corev1.Service) *corev1.Service {
 	slim.ManagedFields, slim.Annotations = nil, only(s.Annotations, nlbTargets, albTargets)
 	slim.Spec.Selector, slim.Spec.Ports, slim.Spec.ClusterIP = s.Spec.Selector, s.Spec.Ports, s.Spec.ClusterIP
 	slim.Spec.PublishNotReadyAddresses, slim.Spec.SessionAffinity = s.Spec.PublishNotReadyAddresses, s.Spec.SessionAffinity
-	slim.Spec.InternalTrafficPolicy = s.Spec.InternalTrafficPolicy
+	slim.Spec.InternalTrafficPolicy, slim.Spec.ClusterIPs = s.Spec.InternalTrafficPolicy, s.Spec.ClusterIPs
 	return slim
 }
 
@@ -129,7 +132,8 @@ func slimPod(p *corev1.Pod) *corev1.Pod {
 	if agent {
 		slim.Spec.Affinity = p.Spec.Affinity // names the node of a pod that isn't scheduled yet
 	}
-	slim.Status.Phase, slim.Status.PodIP = p.Status.Phase, p.Status.PodIP
+	slim.Spec.HostNetwork = p.Spec.HostNetwork
+	slim.Status.Phase, slim.Status.PodIP, slim.Status.PodIPs = p.Status.Phase, p.Status.PodIP, p.Status.PodIPs
 	for _, c := range p.Status.Conditions {
 		if c.Type == corev1.PodReady || c.Type == v1alpha1.AcceptingGate || agent && c.Type == corev1.PodScheduled && c.Status == corev1.ConditionFalse {
 			slim.Status.Conditions = append(slim.Status.Conditions, c)

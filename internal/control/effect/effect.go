@@ -67,6 +67,8 @@ type WriteFailover struct {
 	Failover *v1alpha1.Failover
 	// News tells that more than counts have changed.
 	News bool `json:",omitempty"`
+	// Ended tells that an earlier write has ended the Failover.
+	Ended bool `json:",omitempty"`
 }
 
 // DeleteFailover deletes an old Failover.

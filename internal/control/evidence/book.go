@@ -238,3 +238,11 @@ func (b *Book) Words(now time.Time, node string, reporters []verdict.Observer, f
 	}
 	return all
 }
+
+// Sweep returns what the severer on one node reports about the connections to another, or about itself. It
+// returns false if the severer isn't online or has sent no such report.
+func (b *Book) Sweep(now time.Time, about, severerNode string) (wire.Sweep, bool) {
+	by := wire.KernelObserver(severerNode)
+	said, ok := b.words[store.SuspicionKey{Node: about, Reporter: by}]
+	return said.Sweep, ok && b.online(now, by, never)
+}

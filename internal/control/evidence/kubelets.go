@@ -73,3 +73,13 @@ func (b *Book) Kubelet(now time.Time, node string) (verdict.Word, bool) {
 	}
 	return w, true
 }
+
+// KubeletRenewal returns a time after which a node's kubelet has renewed its Lease, and for how long reads have
+// shown no renewal since. Both are zero if that isn't known.
+func (b *Book) KubeletRenewal(now time.Time, node string) (renewed time.Time, silent time.Duration) {
+	k, known := b.kubelets[node]
+	if !known || now.Sub(k.last.Began) > leaseStale {
+		return time.Time{}, 0
+	}
+	return k.renewed, k.last.Began.Sub(timing.Latest(k.since, k.noticed))
+}

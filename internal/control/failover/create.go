@@ -24,6 +24,8 @@ const (
 	again = 5 * time.Second
 	// maxEvidence is the API's limit for spec.evidence, in characters.
 	maxEvidence = 1024
+	// maxNamePrefix leaves room for the suffix in a name of 253 characters.
+	maxNamePrefix = 247
 )
 
 // creation is a decision whose Failover object doesn't exist yet.
@@ -92,23 +94,9 @@ func (f *Failovers) Created(now time.Time, r effect.Result, of effect.CreateFail
 // record makes the object for a decision.
 func record(now time.Time, presence *v1alpha1.Presence, m plan.Move, base evidence.Baseline) *v1alpha1.Failover {
 	_, pod, _ := strings.Cut(m.Server, "/")
-	fo := &v1alpha1.Failover{
-		ObjectMeta: metav1.ObjectMeta{
-			Namespace: presence.Namespace, Name: pod + "-" + suffix(m.Server, now),
-			OwnerReferences: []metav1.OwnerReference{{
-				APIVersion: v1alpha1.GroupVersion.String(), Kind: "Presence",
-				Name: presence.Name, UID: presence.UID, Controller: new(true),
-			}},
-		},
-		Spec: v1alpha1.FailoverSpec{
-			Presence: presence.Name, Server: pod, Incarnation: m.Incarnation,
-			Reason: v1alpha1.FailoverReason(m.Reason), Evidence: shorten(m.Evidence, maxEvidence),
-			Clients: int32(base.Clients), TakenOver: int32(base.TakenOver.Total()),
-		},
-	}
-	if name := v1alpha1.InstallationOf(presence); name != "" {
-		fo.Labels = map[string]string{v1alpha1.InstallationLabel: name} // in case the Presence is deleted
-	}
+	fo := newFailover(now, presence, pod)
+	fo.Spec.Incarnation, fo.Spec.Reason, fo.Spec.Evidence = m.Incarnation, v1alpha1.FailoverReason(m.Reason), shorten(m.Evidence, maxEvidence)
+	fo.Spec.Clients, fo.Spec.TakenOver = int32(base.Clients), int32(base.TakenOver.Total())
 	if m.Count > 0 {
 		count := int32(m.Count)
 		fo.Spec.Count = &count
@@ -123,6 +111,24 @@ func record(now time.Time, presence *v1alpha1.Presence, m plan.Move, base eviden
 	for _, t := range m.Targets {
 		_, receiver, _ := strings.Cut(t.Server, "/")
 		fo.Spec.Targets = append(fo.Spec.Targets, v1alpha1.FailoverTarget{Server: receiver, Weight: int32(t.Weight)})
+	}
+	return fo
+}
+
+// newFailover makes the object for a pod or a node, with the name of its Presence and of itself.
+func newFailover(now time.Time, presence *v1alpha1.Presence, server string) *v1alpha1.Failover {
+	name := strings.TrimRight(server[:min(len(server), maxNamePrefix)], ".-") + "-" + suffix(presence.Namespace+"/"+server, now)
+	fo := &v1alpha1.Failover{
+		ObjectMeta: metav1.ObjectMeta{Namespace: presence.Namespace, Name: name},
+		Spec:       v1alpha1.FailoverSpec{Presence: presence.Name, Server: server},
+	}
+	if presence.UID != "" {
+		fo.OwnerReferences = []metav1.OwnerReference{{
+			APIVersion: v1alpha1.GroupVersion.String(), Kind: "Presence", Name: presence.Name, UID: presence.UID, Controller: new(true),
+		}}
+	}
+	if name := v1alpha1.InstallationOf(presence); name != "" {
+		fo.Labels = map[string]string{v1alpha1.InstallationLabel: name} // in case the Presence is deleted
 	}
 	return fo
 }

@@ -10,6 +10,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/control/effect"
 )
 
+// maxNote is how much of a message an Event quotes, in characters.
+const maxNote = 700
+
 // created announces a decision on the Presence.
 func created(presence *v1alpha1.Presence, fo *v1alpha1.Failover, advised bool) effect.Event {
 	e := effect.Event{
@@ -23,7 +26,9 @@ func created(presence *v1alpha1.Presence, fo *v1alpha1.Failover, advised bool) e
 	if advised {
 		does = "would move"
 	}
-	if fo.Trims() {
+	if fo.OfNode() {
+		who = "the clients of the pods"
+	} else if fo.Trims() {
 		does, who = "closes", fmt.Sprintf("up to %d connections", *fo.Spec.Count)
 	} else if fo.Spec.Count != nil {
 		who = fmt.Sprintf("%d clients", *fo.Spec.Count)
@@ -47,6 +52,10 @@ func ended(fo *v1alpha1.Failover) []effect.Effect {
 		e.Type, e.Reason = corev1.EventTypeWarning, "FailoverFailed"
 	}
 	c := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing)
+	if fo.OfNode() {
+		e.Note = fmt.Sprintf("%s, node %s: %s", c.Reason, fo.Spec.Server, shorten(c.Message, maxNote))
+		return []effect.Effect{e}
+	}
 	e.Note = fmt.Sprintf("%s, server %s, %d moved: %s", c.Reason, fo.Spec.Server, fo.Status.Moved, c.Message)
 	return []effect.Effect{e}
 }

@@ -131,18 +131,20 @@ func (f *Failovers) Seen(fo *v1alpha1.Failover) time.Time {
 	return time.Time{}
 }
 
-// Creating are the Failovers that are being created, in the order of their servers.
+// Creating are the Failovers of pods that are being created, in the order of their servers.
 func (f *Failovers) Creating() []plan.Active {
 	all := make([]plan.Active, 0, len(f.creations))
 	for _, server := range slices.Sorted(maps.Keys(f.creations)) {
-		all = append(all, f.creations[server].active)
+		if c := f.creations[server]; !c.object.OfNode() {
+			all = append(all, c.active)
+		}
 	}
 	return all
 }
 
-// Prune returns effects that delete the oldest finished Failovers of each Presence. Those whose
-// directive is still in etcd stay: they say why a server is out of service.
-func (f *Failovers) Prune(ours []*v1alpha1.Failover, directed func(fo *v1alpha1.Failover) bool) (effects []effect.Effect) {
+// Prune returns effects that delete the oldest finished Failovers of each Presence. Those that
+// still keep pods out of service stay: they say why.
+func (f *Failovers) Prune(ours []*v1alpha1.Failover, holdsPods func(fo *v1alpha1.Failover) bool) (effects []effect.Effect) {
 	finished := map[types.NamespacedName][]*v1alpha1.Failover{}
 	for _, fo := range ours {
 		if Finished(fo) && fo.Status.CompletedAt != nil {
@@ -156,7 +158,7 @@ func (f *Failovers) Prune(ours []*v1alpha1.Failover, directed func(fo *v1alpha1.
 		}
 		slices.SortStableFunc(some, func(a, b *v1alpha1.Failover) int { return b.Status.CompletedAt.Compare(a.Status.CompletedAt.Time) })
 		for _, fo := range some[History:] {
-			if !directed(fo) {
+			if !holdsPods(fo) {
 				effects = append(effects, effect.DeleteFailover{Failover: cluster.KeyOf(fo), UID: fo.UID})
 			}
 		}

@@ -31,6 +31,7 @@ const (
 type life struct {
 	term   int64 // of the leader; zero: this controller hasn't begun
 	memory Memory
+	sweep  sweepMemory // instead of memory, for a node
 	// status is the newest status, written is the one that the API server has, and writing is the one
 	// that is being written.
 	status, written v1alpha1.FailoverStatus
@@ -164,7 +165,7 @@ func (l *life) write(fo *v1alpha1.Failover, now time.Time) (e *effect.WriteFailo
 	}
 	object := fo.DeepCopy()
 	object.Status = *l.writing.DeepCopy()
-	return &effect.WriteFailover{Failover: object, News: l.news}, time.Time{}
+	return &effect.WriteFailover{Failover: object, News: l.news, Ended: meta.IsStatusConditionFalse(l.written.Conditions, v1alpha1.ConditionProcessing)}, time.Time{}
 }
 
 // Wrote applies the result of WriteFailover. It returns the Event that announces the end.
@@ -211,6 +212,9 @@ func compare(old, now v1alpha1.FailoverStatus) (same, urgent bool) {
 	}
 	if old.Sever != nil && old.Sever.ClientsPerSecond == 0 && now.Sever.ClientsPerSecond > 0 {
 		return false, true // clients wait for the severer to begin
+	}
+	if now.Node != nil && (old.Node == nil || !equality.Semantic.DeepEqual(old.Node.Sweep, now.Node.Sweep) || old.Node.ReturnedAt == nil && now.Node.ReturnedAt != nil) {
+		return false, true // severers only sweep when their order changes
 	}
 	for _, c := range now.Conditions {
 		was := meta.FindStatusCondition(old.Conditions, c.Type)

@@ -4,8 +4,6 @@ import (
 	"slices"
 	"time"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/plan"
 	"github.com/rollcall-dev/rollcall/internal/store"
@@ -36,7 +34,7 @@ func (s Step) pace(fo *v1alpha1.Failover, f Facts) Step {
 		if now.Held != "" {
 			message = "Paused: " + now.Held + "."
 		}
-		s.state(fo, f, metav1.ConditionTrue, metav1.ConditionUnknown, v1alpha1.ReasonMoving, message)
+		s.state(fo, f, v1alpha1.ReasonMoving, message)
 	}
 	if now.Rate == last.Rate && slices.Equal(now.Targets, last.Targets) {
 		return s

@@ -66,7 +66,7 @@ func (s Step) left(f Facts) int {
 // servers count as moved, up to the number that this server has lost.
 func (s Step) connections(fo *v1alpha1.Failover, f Facts) Step {
 	c, left := &s.Memory.Counts, s.left(f)
-	if left < 0 && s.Memory.Clients == 0 && f.closed() == 0 && s.Status.Moved == 0 {
+	if left < 0 && s.Memory.Clients == 0 && f.closed() == 0 && s.Status.Moved == 0 && f.NodeSweep.Failover == "" {
 		return s.uncounted(fo, f)
 	}
 	// Clients may have come since the connections were last counted.
@@ -97,7 +97,7 @@ func (s Step) connections(fo *v1alpha1.Failover, f Facts) Step {
 	switch {
 	case left >= 0:
 		gone = max(0, clients-left)
-	case f.State == verdict.Dead:
+	case f.State == verdict.Dead || f.NodeSweep.Failover != "":
 		gone = clients
 	}
 	moved := max(int(s.Status.Moved), min(gone, f.Service.Elsewhere-c.Elsewhere))
@@ -115,6 +115,10 @@ func (s Step) connections(fo *v1alpha1.Failover, f Facts) Step {
 	s.Status.Moved, s.Status.Pending = int32(moved), int32(pending)
 	s.Status.MovedBy = v1alpha1.MovedBy{Severed: int32(severed), OwnTimeout: int32(moved - severed)}
 
+	if f.NodeSweep.Failover != "" && f.State != verdict.Alive {
+		return s.followNode(fo, f)
+	}
+
 	deadline := c.Progress.Add(MinDeadline)
 	switch over := f.Now.Sub(timing.Latest(c.Emptied, s.Memory.Grown, s.Memory.Began)) >= arriveWithin; {
 	case left == 0 && over:
@@ -125,13 +129,29 @@ func (s Step) connections(fo *v1alpha1.Failover, f Facts) Step {
 	case faulty(fo) && f.State == verdict.Alive:
 		return s.end(fo, f, v1alpha1.ReasonRecovered, fmt.Sprintf("The server answers again and keeps its clients. Connections left: %d.", pending))
 	case !f.Now.Before(deadline) && left < 0:
-		return s.end(fo, f, v1alpha1.ReasonTimedOut, fmt.Sprintf(
+		return s.end(fo, f, v1alpha1.ReasonNotCounted, fmt.Sprintf(
 			"Connections left when last counted: %d. No severer has reported from the server's node for %v.", pending, MinDeadline))
 	case !f.Now.Before(deadline):
 		return s.end(fo, f, v1alpha1.ReasonTimedOut, fmt.Sprintf("Connections left: %d. None closed in the last %v%s.", pending, MinDeadline, f.why()))
 	}
 	s.After = min(lookAgain, deadline.Sub(f.Now))
 	return s.pace(fo, f).sever(fo, f)
+}
+
+// followNode ends together with the sweep of the server's node. The server's own severer can't count anything.
+func (s Step) followNode(fo *v1alpha1.Failover, f Facts) Step {
+	const failed = "The server's node has failed. "
+	sweep := f.NodeSweep
+	switch {
+	case !sweep.Done:
+		s.Memory.Counts.Progress, s.Status.Sever, s.After = f.Now, nil, lookAgain
+		s.state(fo, f, v1alpha1.ReasonMoving, failed+"Failover "+sweep.Failover+" closes the connections to all its pods.")
+		return s
+	case sweep.Gaps != "":
+		return s.end(fo, f, v1alpha1.ReasonNotCounted, failed+"Failover "+sweep.Failover+" may have missed connections. "+sweep.Gaps)
+	}
+	s.Status.Pending, s.Status.MovedBy = 0, v1alpha1.MovedBy{Severed: s.Status.Moved}
+	return s.end(fo, f, v1alpha1.ReasonMoved, failed+"Failover "+sweep.Failover+" has closed the connections to all its pods, and counts them.")
 }
 
 // uncounted handles a server whose connections were never counted. A person's drain ends soon,

@@ -53,6 +53,8 @@ type Severing struct {
 	ByMetrics bool
 	// Progresses tells that the severer sees the server finish requests.
 	Progresses bool
+	// NodeFailed tells that the server's node has failed. If it returns, its severer must find no order.
+	NodeFailed bool
 	// Restarts tells that a server that stays Overloaded is evicted after its Failover has ended.
 	Restarts bool
 }
@@ -87,7 +89,7 @@ func (s Step) spares(f Facts) bool {
 //   - The Presence allows it.
 //   - Current evidence proves that the server has failed.
 //   - Its directive is in etcd, and the Failover isn't paused.
-//   - No Service routes to it any more.
+//   - No Service routes to it any more, and its node works.
 //   - It has ignored its directive for a while.
 //
 // For a service, the order may only be to watch: see withPatience.
@@ -100,7 +102,7 @@ func (s Step) sever(fo *v1alpha1.Failover, f Facts) Step {
 	if s.Memory.Pace.At.IsZero() && own {
 		rate = f.Directive.Rate // another leader wrote it
 	}
-	may := f.Sever.Policy.Severs() && f.Sever.Node != "" && f.Sever.PodUID != "" && f.Sever.Out &&
+	may := f.Sever.Policy.Severs() && f.Sever.Node != "" && f.Sever.PodUID != "" && f.Sever.Out && !f.Sever.NodeFailed &&
 		Drains(fo) && f.Proven && f.State.Bad() && own && rate > 0 &&
 		(f.Service == nil || f.Server.Record.Incarnation == s.Memory.Incarnation)
 	if !may {
@@ -146,7 +148,7 @@ func (s Step) withPatience(fo *v1alpha1.Failover, f Facts, order v1alpha1.SeverO
 	if f.Sever.Progresses {
 		message = fmt.Sprintf("The server is out of service, but finishes requests. Rollcall moves its long-lived connections if it stays slow for %v.", f.Sever.slowFor())
 	}
-	s.state(fo, f, metav1.ConditionTrue, metav1.ConditionUnknown, v1alpha1.ReasonMoving, message)
+	s.state(fo, f, v1alpha1.ReasonMoving, message)
 	return s.order(f, order)
 }
 

@@ -62,6 +62,8 @@ type Facts struct {
 	// Severed is the severer's last report, or nil. It is newer than Service.Left. The status that a
 	// step gets is the leader's own copy, which doesn't follow these reports.
 	Severed *v1alpha1.Severed
+	// NodeSweep is set if the server's node has failed, and the severers of other nodes close its connections.
+	NodeSweep NodeSweep
 	// Choice contains the servers that receive the clients, if the Failover begins now.
 	Choice Choice
 }
@@ -184,7 +186,7 @@ func (s Step) adopt(fo *v1alpha1.Failover, f Facts) Step {
 	s.Memory.Put, s.Memory.Began = f.Now, f.Now
 	s.Memory.slow(f.Directive.Rate)
 	s.Status.Receivers = int32(len(f.Directive.Targets))
-	s.state(fo, f, metav1.ConditionTrue, metav1.ConditionUnknown, v1alpha1.ReasonMoving, movingMessage)
+	s.state(fo, f, v1alpha1.ReasonMoving, movingMessage)
 	return s.move(fo, f)
 }
 
@@ -228,13 +230,13 @@ func (s Step) begin(fo *v1alpha1.Failover, f Facts) Step {
 		s.Memory.Began = f.Now
 	}
 	s.Status.Receivers = int32(len(s.Put.Targets))
-	s.state(fo, f, metav1.ConditionTrue, metav1.ConditionUnknown, v1alpha1.ReasonMoving, movingMessage)
+	s.state(fo, f, v1alpha1.ReasonMoving, movingMessage)
 	return s.count(fo, f)
 }
 
 // wait leaves everything as it is until the Failover may begin.
 func (s Step) wait(fo *v1alpha1.Failover, f Facts, reason, message string) Step {
-	s.state(fo, f, metav1.ConditionTrue, metav1.ConditionUnknown, reason, message)
+	s.state(fo, f, reason, message)
 	s.After = lookAgain
 	return s
 }
@@ -363,14 +365,10 @@ func (m *Memory) slow(rate float64) {
 // readmits it. A server that only gave away some clients accepts clients at once, and so does one
 // whose Failover is cancelled.
 func (s Step) end(fo *v1alpha1.Failover, f Facts, reason, message string) Step {
-	succeeded := metav1.ConditionFalse
-	if reason == v1alpha1.ReasonMoved || reason == v1alpha1.ReasonRecovered {
-		succeeded = metav1.ConditionTrue
-	}
 	if fo.Spec.Reason == v1alpha1.FailoverDrain && Drains(fo) && reason != v1alpha1.ReasonCancelled {
 		message += fmt.Sprintf(" The server stays out of service. To put it back: kubectl delete failover %s -n %s", fo.Name, fo.Namespace)
 	}
-	s.state(fo, f, metav1.ConditionFalse, succeeded, reason, message)
+	s.state(fo, f, reason, message)
 	s.Status.CompletedAt = new(cluster.MicroTime(f.Now))
 	s.Status.Sever = nil
 	s.Withdraw = f.directs(fo) && (!Drains(fo) || reason == v1alpha1.ReasonCancelled)
@@ -378,12 +376,24 @@ func (s Step) end(fo *v1alpha1.Failover, f Facts, reason, message string) Step {
 	return s
 }
 
-func (s *Step) state(fo *v1alpha1.Failover, f Facts, processing, succeeded metav1.ConditionStatus, reason, message string) {
-	condition := metav1.Condition{Reason: reason, Message: message, ObservedGeneration: fo.Generation, LastTransitionTime: cluster.Time(f.Now)}
+func (s *Step) state(fo *v1alpha1.Failover, f Facts, reason, message string) {
+	setState(&s.Status, fo.Generation, f.Now, reason, message)
+}
+
+// setState sets the conditions Processing and Succeeded, which both follow from the reason.
+func setState(status *v1alpha1.FailoverStatus, generation int64, now time.Time, reason, message string) {
+	processing, succeeded := metav1.ConditionFalse, metav1.ConditionFalse
+	switch reason {
+	case v1alpha1.ReasonPending, v1alpha1.ReasonNoHeadroom, v1alpha1.ReasonMoving:
+		processing, succeeded = metav1.ConditionTrue, metav1.ConditionUnknown
+	case v1alpha1.ReasonMoved, v1alpha1.ReasonRecovered:
+		succeeded = metav1.ConditionTrue
+	}
+	condition := metav1.Condition{Reason: reason, Message: message, ObservedGeneration: generation, LastTransitionTime: cluster.Time(now)}
 	condition.Type, condition.Status = v1alpha1.ConditionProcessing, processing
-	meta.SetStatusCondition(&s.Status.Conditions, condition)
+	meta.SetStatusCondition(&status.Conditions, condition)
 	condition.Type, condition.Status = v1alpha1.ConditionSucceeded, succeeded
-	meta.SetStatusCondition(&s.Status.Conditions, condition)
+	meta.SetStatusCondition(&status.Conditions, condition)
 }
 
 // faulty tells whether the reason of a Failover is that its server has failed.

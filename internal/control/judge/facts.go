@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"k8s.io/apimachinery/pkg/types"
+
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/control/failover"
 	"github.com/rollcall-dev/rollcall/internal/plan"
@@ -44,7 +46,7 @@ func (j *Judge) Facts(r *Result, fo *v1alpha1.Failover) (f failover.Facts, known
 	pod, exists := r.Pod(server)
 	diverted, out := true, pod.Accepting == "false"
 	if !pop.Presence.Spec.Servers.Probe.Heartbeats() {
-		f.Service = pop.service(server)
+		f.Service, f.NodeSweep = pop.service(server), j.cfg.Failovers.SweepOf(r.NodeFailovers, types.UID(fo.Spec.Incarnation))
 		diverted, out = pop.Diversion.From(pod), pop.Diversion.Past(pod, j.cfg.Endpoints)
 	}
 	if exists && (!pod.Terminating || pod.Lingers) {
@@ -52,7 +54,7 @@ func (j *Judge) Facts(r *Result, fo *v1alpha1.Failover) (f failover.Facts, known
 			Policy: policy.Sever, Installation: j.cfg.Installation.Namespace, Port: pop.Presence.Spec.Servers.Port,
 			Node: pod.Node, PodUID: pod.UID, Divert: pop.Diversion.Mode, Out: out,
 			After: pop.SeverAfter(v), Stalled: v.Stalled, ByMetrics: v.Reason == verdict.ReasonStalled, Restarts: policy.Restart != nil,
-			Progresses: failover.Progresses(fo),
+			Progresses: failover.Progresses(fo), NodeFailed: r.Outages[pod.Node].Cause != "",
 		}
 	}
 	_, paused := pop.Presence.Annotations[v1alpha1.PausedAnnotation]

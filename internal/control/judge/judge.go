@@ -112,9 +112,14 @@ func (j *Judge) Judge(s Situation) *Result {
 	j.observers.renew(s.Roster, j.cfg.Evidence)
 	j.nodes = j.judgeNodes(r.World)
 	r.Nodes = j.nodes
-	ours := j.cfg.Failovers.Ours(s.Now)
-	of := byPresence(ours)
-	r.Failovers = ours
+	for _, fo := range j.cfg.Failovers.Ours(s.Now) {
+		if fo.OfNode() {
+			r.NodeFailovers = append(r.NodeFailovers, fo)
+		} else {
+			r.Failovers = append(r.Failovers, fo)
+		}
+	}
+	of := byPresence(r.Failovers)
 	for i := range s.Roster.Presences {
 		selection := &s.Roster.Presences[i]
 		pop := &Population{Selection: *selection}
@@ -127,6 +132,7 @@ func (j *Judge) Judge(s Situation) *Result {
 		case v1alpha1.SubjectNodes:
 			pop.Members = pop.Nodes
 			pop.Judgement = only(r.Nodes, pop.Nodes)
+			pop.Diversion.AdmissionProblem = s.AdmissionProblem
 			r.announceTaints(pop)
 		case v1alpha1.SubjectServers:
 			if pop.Diversion.Mode == v1alpha1.DivertReadinessGate {
@@ -143,9 +149,13 @@ func (j *Judge) Judge(s Situation) *Result {
 			maps.Copy(r.verdicts, pop.Judgement.Verdicts)
 		}
 	}
+	j.judgeOutages(r)
 	for key, pop := range r.Populations {
-		if pop.Subject == v1alpha1.SubjectClients {
+		switch pop.Subject {
+		case v1alpha1.SubjectClients:
 			pop.Counts, pop.Advised = countClients(r, key.String()), advised(r, key.String())
+		case v1alpha1.SubjectNodes:
+			pop.UnableSeverers = j.unableSeverers(r)
 		}
 	}
 	j.forget(r)

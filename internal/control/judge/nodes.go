@@ -50,17 +50,7 @@ func (j *Judge) witnesses(now time.Time, node string, servers []verdict.Observat
 		all = append(all, verdict.Word{Reporter: verdict.Observer{Name: who}, Says: says, Online: true, Healthy: true})
 		return &all[len(all)-1]
 	}
-	online, offline := false, time.Time{}
-	for _, b := range j.cfg.Evidence.Beats(now, wire.KernelObserver(node), j.lastState) {
-		switch {
-		case b.Deserted || b.ServerState != verdict.Alive: // the server can't tell
-		case b.Online:
-			online = true
-		default:
-			offline = timing.Latest(offline, b.Seen)
-		}
-	}
-	if online {
+	if online, offline := j.severerSession(now, node); online {
 		add(verdict.SevererWitness, verdict.SaysLives)
 	} else if !offline.IsZero() {
 		add(verdict.SevererWitness, verdict.SaysGone).Seen = offline

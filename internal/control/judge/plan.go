@@ -85,6 +85,9 @@ func (j *Judge) planned(r *Result, pop *Population, p cluster.Pod, e verdict.Ser
 		Astray:     e.Service && !pop.Diversion.From(p),
 		QueueDelay: queueDelay(s), Answer: answer(e.Observations), Load: load(&e),
 	}
+	if e.NodeFailed {
+		one.FailedNode = e.Node
+	}
 	if s.Receives() && (!e.Service || pop.Diversion.To(p)) {
 		one.Address = s.Record.Address
 	}

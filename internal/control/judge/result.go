@@ -2,6 +2,7 @@ package judge
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"k8s.io/apimachinery/pkg/types"
@@ -9,6 +10,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/control/cluster"
 	"github.com/rollcall-dev/rollcall/internal/control/evidence"
+	"github.com/rollcall-dev/rollcall/internal/control/failover"
 	"github.com/rollcall-dev/rollcall/internal/plan"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/timing"
@@ -24,8 +26,12 @@ type Result struct {
 	Nodes       verdict.Judgement
 	Populations map[types.NamespacedName]*Population // by Presence
 	Servers     map[string]evidence.Server
-	// Failovers are the Failovers of this installation.
-	Failovers []*v1alpha1.Failover
+	// Outages are the nodes whose pods don't serve their clients, by name. OutageBrake tells whether their
+	// clients may be moved.
+	Outages     map[string]verdict.Outage
+	OutageBrake verdict.Brake
+	// Failovers are this installation's Failovers of pods, and NodeFailovers those of nodes.
+	Failovers, NodeFailovers []*v1alpha1.Failover
 	// Assignments are the observers that should stand in for missing agents, by server.
 	Assignments map[string]store.Assignment
 	// Pause is set while a person has stopped all actions.
@@ -63,6 +69,9 @@ type Population struct {
 	Fleet  []plan.Server
 	Active []plan.Active
 
+	// UnableSeverers is set for Presences of nodes. These severers couldn't close the connections to a failed node.
+	UnableSeverers []failover.SevererReport
+
 	// Counts is set for Presences of clients.
 	Counts ClientCounts
 	// Advised are the longest heartbeat intervals that the clients' connections survive, by kind
@@ -90,6 +99,12 @@ func (r *Result) Next() time.Time {
 // Of finds the population of a Presence. It is nil if there is none.
 func (r *Result) Of(namespace, name string) *Population {
 	return r.Populations[types.NamespacedName{Namespace: namespace, Name: name}]
+}
+
+// PopulationOf finds the population of a server. It is nil if no Presence of this installation selects it.
+func (r *Result) PopulationOf(server string) *Population {
+	namespace, name, _ := strings.Cut(r.Roster.Taken[server], "/")
+	return r.Of(namespace, name)
 }
 
 // Pod finds a server that a Presence of this installation selects.
@@ -127,7 +142,12 @@ func (r *Result) Clients() (all []string) {
 
 // Brake tells whether all actions for the servers of a Presence are stopped. Failed servers and failed
 // nodes can both be the cause.
-func (p *Population) Brake(r *Result) verdict.Brake { return p.Judgement.Brake.Or(r.Nodes.Brake) }
+func (p *Population) Brake(r *Result) verdict.Brake {
+	if p.Subject == v1alpha1.SubjectNodes {
+		return r.OutageBrake
+	}
+	return p.Judgement.Brake.Or(r.Nodes.Brake)
+}
 
 // Kernels are the severers' reports by server. They are nil for heartbeat servers.
 func (p *Population) Kernels() map[string]verdict.Kernel {

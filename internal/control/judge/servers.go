@@ -81,7 +81,7 @@ func (j *Judge) gather(r *Result, s Situation, spec *v1alpha1.ServersSpec, p clu
 		Service:  service,
 		Starting: !j.hasBegun(p, server), Terminating: p.Terminating, Lingers: p.Lingers, Paused: p.Paused,
 		Assigned: assigned, Observations: j.discount(book.Observations(r.World.Now, p.Name, assigned, j.fails), s.Leading),
-		Lease: server.Lease(), NodeState: r.Nodes.Verdicts[node].Reach(),
+		Lease: server.Lease(), NodeState: r.Nodes.Verdicts[node].Reach(), NodeFailed: j.hasFailed(r, node),
 		LeftLate: server.LeftLate, LeftBroken: server.LeftBroken, Sessions: server.Well.Clients,
 		QueueDelay: queueDelay(server), Past: j.past(p.Name),
 		Kernel: book.Kernel(r.World.Now, p.Name, node, string(p.UID)),

@@ -21,8 +21,8 @@ func Reason(p *v1alpha1.Presence, conditions []metav1.Condition) string {
 		}
 	}
 	diverted := find(v1alpha1.ConditionDiverted)
-	stuck := p.Spec.Servers != nil && diverted != nil && diverted.Status != metav1.ConditionTrue
-	if stuck && p.Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic && !partial(diverted.Reason) {
+	stuck := diverted != nil && diverted.Status != metav1.ConditionTrue
+	if stuck && automatic(p) && !partial(diverted.Reason) {
 		return diverted.Reason
 	}
 	if c := find(v1alpha1.ConditionFewObservers); c != nil && c.Reason == v1alpha1.ReasonOneSource && acts(p) {
@@ -46,7 +46,7 @@ func Reason(p *v1alpha1.Presence, conditions []metav1.Condition) string {
 		return diverted.Reason
 	}
 	if c := find(v1alpha1.ConditionKernelAsked); c != nil && c.Status != metav1.ConditionTrue && acts(p) &&
-		p.Spec.Servers.Failover.Sever.Severs() {
+		(movesClients(p) || p.Spec.Servers != nil && p.Spec.Servers.Failover.Sever.Severs()) {
 		return c.Reason // the severer should close connections, and can't
 	}
 	if c := find(v1alpha1.ConditionBalanced); c != nil && hopeless(c.Reason) {
@@ -62,8 +62,7 @@ func idle(p *v1alpha1.Presence) string {
 		return ""
 	case !acts(p):
 		return v1alpha1.ReasonModeOff
-	case p.Spec.Servers != nil && p.Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic,
-		p.Spec.Nodes != nil && p.Spec.Nodes.OnDead.Mode == v1alpha1.OnDeadTaint:
+	case automatic(p), p.Spec.Nodes != nil && p.Spec.Nodes.OnDead.Mode == v1alpha1.OnDeadTaint:
 		return ""
 	}
 	return v1alpha1.ReasonModeAdvise
@@ -81,7 +80,12 @@ func partial(reason string) bool {
 // acts tells whether the mode isn't Off.
 func acts(p *v1alpha1.Presence) bool {
 	return p.Spec.Servers != nil && p.Spec.Servers.Failover.Mode != v1alpha1.ModeOff ||
-		p.Spec.Nodes != nil && p.Spec.Nodes.OnDead.Mode != v1alpha1.OnDeadOff
+		p.Spec.Nodes != nil && p.Spec.Nodes.OnDead.Mode != v1alpha1.OnDeadOff || movesClients(p)
+}
+
+// automatic tells whether Rollcall moves clients.
+func automatic(p *v1alpha1.Presence) bool {
+	return p.Spec.Servers != nil && p.Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic || movesClients(p)
 }
 
 // agentsRun is what to check where agents are missing.

@@ -38,7 +38,7 @@ func Status(last v1alpha1.PresenceStatus, r *judge.Result, p *judge.Population) 
 	case v1alpha1.SubjectServers:
 		s.Mode = string(p.Presence.Spec.Servers.Failover.Mode)
 	case v1alpha1.SubjectNodes:
-		s.Mode = string(p.Presence.Spec.Nodes.OnDead.Mode)
+		s.Mode = nodesMode(p.Presence)
 	}
 	if p.Refused != "" {
 		set(v1alpha1.ConditionAccepted, metav1.ConditionFalse, p.Refused, p.Why)
@@ -64,14 +64,20 @@ func Status(last v1alpha1.PresenceStatus, r *judge.Result, p *judge.Population) 
 	frozen(p, p.Brake(r), set)
 	observers(p, p.Watched(r), set)
 	calibration(&s, p, set)
-	diverted(&s, p, set)
+	if p.Subject != v1alpha1.SubjectNodes {
+		diverted(&s, p, set)
+	}
 	s.Sever = severStatus(p)
 	if !ready && meta.FindStatusCondition(last.Conditions, v1alpha1.ConditionHealthy) != nil {
 		// Keep the last known state.
 		s.Counts, s.NotAlive, s.AdvisedIntervals = last.Counts, last.NotAlive, last.AdvisedIntervals
 	} else {
 		healthy(&s, p, set)
-		kernels(&s, p.Kernels(), set)
+		if p.Subject == v1alpha1.SubjectNodes {
+			nodeFailover(&s, r, p, set)
+		} else {
+			kernels(&s, p.Kernels(), set)
+		}
 		balanced(&s, p, set)
 	}
 	if why, message := p.Diversion.Outage(); why != "" { // the servers may be alive, but no client reaches them
@@ -103,6 +109,8 @@ func allowed(p *judge.Population) string {
 		return "Failover isn't stopped, but the mode is Off: Rollcall takes no action."
 	case p.Subject == v1alpha1.SubjectNodes && p.Presence.Spec.Nodes.OnDead.Mode == v1alpha1.OnDeadTaint:
 		return "Nothing stops Rollcall from tainting a dead node."
+	case movesClients(p.Presence):
+		return "Nothing stops Rollcall from moving the clients of a failed node."
 	case p.Subject == v1alpha1.SubjectServers && p.Presence.Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic:
 		if !p.Presence.Spec.Servers.Probe.Heartbeats() && !p.Diversion.Holds() {
 			return "Failover isn't stopped, but the condition Diverted says why clients can't be moved."

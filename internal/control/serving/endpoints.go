@@ -24,6 +24,7 @@ func (s State) endpoints(out, leaving map[string]bool) (effects []effect.Effect,
 	last = map[types.UID]bool{}
 	for key, a := range s.annotations(out, leaving) {
 		slices.Sort(a.pods)
+		a.pods = slices.Compact(a.pods)
 		named := cluster.OutOfService(a.slice, s.Installation)
 		ready := cluster.ReadyPods(a.slice)
 		inService := slices.DeleteFunc(slices.Clone(a.pods), func(pod types.UID) bool { return !slices.Contains(ready, pod) })
@@ -45,6 +46,9 @@ func (s State) annotations(out, leaving map[string]bool) map[types.NamespacedNam
 	all := map[types.NamespacedName]annotation{}
 	for key, slice := range s.Endpoints.Annotated() {
 		all[key] = annotation{slice: slice}
+	}
+	for slice, pods := range s.OnFailedNodes {
+		all[cluster.KeyOf(slice)] = annotation{slice, pods}
 	}
 	for _, pop := range s.Result.Populations {
 		if d := &pop.Diversion; d.Mode == v1alpha1.DivertEndpointSlice && !d.Forbidden {

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -33,6 +34,8 @@ type State struct {
 	Creating             []plan.Active
 	Workloads            Workloads
 	Endpoints            *cluster.Endpoints
+	// OnFailedNodes are more pods that each slice must name, whether or not a Presence selects them.
+	OnFailedNodes map[*discoveryv1.EndpointSlice][]types.UID
 	// Installation is the namespace of this installation.
 	Installation string
 	// MayGate tells that the controller may write the status of pods.

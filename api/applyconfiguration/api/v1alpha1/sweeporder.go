@@ -20,8 +20,8 @@ type SweepOrderApplyConfiguration struct {
 	// The cluster IPs of Services that still route to these pods. Connections through them
 	// stay open.
 	Except []string `json:"except,omitempty"`
-	// How long the node has been silent. Connections that have received something in this
-	// time stay open.
+	// How long a pod must have been silent. If any connection has received something from it
+	// in this time, all its connections stay open.
 	SilentFor *v1.Duration `json:"silentFor,omitempty"`
 	// The node's kernel still answers, so only data counts as a sign of life.
 	Frozen *bool `json:"frozen,omitempty"`

@@ -1,7 +1,7 @@
 {{- if include "rollcall.severs" . }}
 {{- $part := list . "sever" }}
 # This is separate from the agent, so that the agent needs none of these privileges. The namespace
-# must allow hostPath volumes and the two capabilities: Pod Security level "privileged".
+# must allow hostPath volumes and its capabilities: Pod Security level "privileged".
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -37,11 +37,16 @@ spec:
             # The default SELinux context can't enter the network namespaces of other pods.
             seLinuxOptions: {type: spc_t}
             {{- end }}
+            {{- if .Values.agent.sever.nodeNamespaces }}
+            # The default profiles forbid opening the namespaces of the node's first process.
+            appArmorProfile: {type: Unconfined}
+            {{- end }}
             capabilities:
               drop: [ALL]
               # SYS_ADMIN: enter the network namespace of a server's pod.
               # NET_ADMIN: make the kernel close a connection there.
-              add: [NET_ADMIN, SYS_ADMIN]
+              # SYS_PTRACE: open the node's own network namespace, for its conntrack table.
+              add: [NET_ADMIN, SYS_ADMIN{{ if .Values.agent.sever.nodeNamespaces }}, SYS_PTRACE{{ end }}]
           args:
             - sever
             - --node=$(NODE_NAME)
@@ -49,6 +54,9 @@ spec:
             - --namespace=$(POD_NAMESPACE)
             - --default-installation={{ .Values.installation.default }}
             - --netns=/run/netns
+            {{- if .Values.agent.sever.nodeNamespaces }}
+            - --node-netns=/host/ns/net
+            {{- end }}
             {{- if .Values.agent.sever.askKernel }}
             - --servers={{ include "rollcall.server.clientAddress" . }}
             - --token-file=/var/run/secrets/rollcall/token
@@ -68,6 +76,9 @@ spec:
           volumeMounts:
             # HostToContainer: also see the namespaces of pods that start later.
             - {name: netns, mountPath: /run/netns, readOnly: true, mountPropagation: HostToContainer}
+            {{- if .Values.agent.sever.nodeNamespaces }}
+            - {name: node-ns, mountPath: /host/ns, readOnly: true}
+            {{- end }}
             {{- if .Values.agent.sever.askKernel }}
             {{- if .Values.agent.sever.cgroups }}
             # The cgroups of other pods show what keeps their servers from running. The mount is
@@ -85,6 +96,10 @@ spec:
         - name: cgroups
           hostPath: {path: {{ . | quote }}, type: Directory}
         {{- end }}
+        {{- end }}
+        {{- with .Values.agent.sever.nodeNamespaces }}
+        - name: node-ns
+          hostPath: {path: {{ . | quote }}, type: Directory}
         {{- end }}
         - name: netns
           hostPath: {path: {{ .Values.agent.sever.networkNamespaces | quote }}, type: DirectoryOrCreate}
@@ -127,7 +142,7 @@ spec:
       expression: request.userInfo.username == 'system:serviceaccount:{{ .Release.Namespace }}:{{ include "rollcall.name" $part }}'
   validations:
     - expression: >-
-        {{- range $i, $field := list "observedGeneration" "receivers" "moved" "movedBy" "pending" "lost" "detectedAt" "decidedAt" "firstMovedAt" "completedAt" "sever" }}
+        {{- range $i, $field := list "observedGeneration" "receivers" "moved" "movedBy" "pending" "lost" "detectedAt" "decidedAt" "firstMovedAt" "completedAt" "sever" "node" }}
         {{ if $i }}&& {{ end }}object.status.?{{ $field }} == oldObject.?status.?{{ $field }}
         {{- end }}
       message: "of a Failover's status the severer may write severed and the condition Severing only"

@@ -25,6 +25,9 @@ the same pod already has a port called "http". */}}
     {{- end }}
     {{- if include "rollcall.slices.admission" . }}
     - --divert-in-slices
+    {{- if and (include "rollcall.small" .) (include "rollcall.severs" .) .Values.installation.default }}
+    - --node-failover
+    {{- end }}
     {{- end }}
     {{- if include "rollcall.webhook" . }}
     - --webhook-listen=:{{ int .Values.endpointSlices.webhookPort }}

@@ -1,0 +1,76 @@
+package sweep
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/sockets"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// errNodeNetwork wraps every reason why the node's conntrack table can't be read.
+var errNodeNetwork = errors.New("connections through Services can't be found")
+
+// openNode opens the node's own network namespace and its conntrack table. The caller closes both.
+func (s *Sweeper) openNode() (*os.File, *sockets.Conntrack, error) {
+	if s.cfg.NodeNamespace == "" {
+		return nil, nil, fmt.Errorf("%w: set the Helm value agent.sever.nodeNamespaces to /proc/1/ns", errNodeNetwork)
+	}
+	node, err := sockets.OpenNamespace(s.cfg.NodeNamespace)
+	if errors.Is(err, sockets.ErrNotPermitted) {
+		return nil, nil, fmt.Errorf("%w: opening the node's network namespace needs CAP_SYS_PTRACE, and SELinux or AppArmor must allow it", errNodeNetwork)
+	}
+	if err != nil {
+		return nil, nil, fmt.Errorf("%w: %w", errNodeNetwork, err)
+	}
+	table, err := sockets.OpenConntrack(node)
+	if err != nil {
+		_ = node.Close() // it was only read
+		return nil, nil, fmt.Errorf("%w: %w", errNodeNetwork, err)
+	}
+	return node, table, nil
+}
+
+// check returns nil if a sweep would work. It lists no connections.
+func (s *Sweeper) check(ctx context.Context) error {
+	node, table, nodeErr := s.openNode()
+	if nodeErr == nil {
+		nodeErr = errors.Join(node.Close(), table.Close())
+	}
+	entered := false
+	err := sockets.EachNamespace(ctx, s.cfg.Namespaces, func(ns *os.File) error {
+		if entered {
+			return nil
+		}
+		entered = true
+		conn, err := sockets.Open(ns)
+		if err != nil {
+			return err
+		}
+		return cmp.Or(conn.CanDestroy(), conn.Close())
+	})
+	if err == nil && !entered { // the severer's own pod has a namespace
+		err = fmt.Errorf("%s has no network namespaces: set the Helm value agent.sever.networkNamespaces to where the container runtime keeps them", s.cfg.Namespaces)
+	}
+	return cmp.Or(err, nodeErr)
+}
+
+// withProblem adds an error to a report.
+func withProblem(s wire.Sweep, err error) wire.Sweep {
+	switch {
+	case err == nil:
+		return s
+	case errors.Is(err, errNodeNetwork):
+		s.Problem = v1alpha1.ReasonNoConntrack
+	case errors.Is(err, sockets.ErrCannotEnd):
+		s.Problem = v1alpha1.ReasonCannotClose
+	default:
+		s.Problem = v1alpha1.ReasonKernelBlind
+	}
+	s.Detail = err.Error()
+	return s
+}

@@ -1,0 +1,145 @@
+// Package outage moves the clients of all pods of a node that is dead, frozen or cut off. It opens one Failover for
+// the node, chooses the pods, and says which endpoints must be out of service. Package failover has the steps of
+// that Failover, and package serving changes the EndpointSlices.
+//
+// It never changes a pod: database operators start their own failovers when a pod isn't Ready.
+package outage
+
+import (
+	"time"
+
+	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/control/cluster"
+	"github.com/rollcall-dev/rollcall/internal/control/effect"
+	"github.com/rollcall-dev/rollcall/internal/control/evidence"
+	"github.com/rollcall-dev/rollcall/internal/control/failover"
+	"github.com/rollcall-dev/rollcall/internal/control/judge"
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+// State is what a decision depends on.
+type State struct {
+	Result    *judge.Result
+	Judge     *judge.Judge
+	Term      int64
+	Objects   *cluster.Objects
+	Endpoints *cluster.Endpoints
+	Failovers *failover.Failovers
+	// Installation is the namespace of this installation.
+	Installation string
+	// DivertsInSlices tells that the controller sees EndpointSlices and Namespaces, and that admission
+	// takes endpoints out of service.
+	DivertsInSlices bool
+}
+
+// Decision is what to do now.
+type Decision struct {
+	Effects []effect.Effect
+	// OutOfService are the pods that the annotation of each EndpointSlice must name.
+	OutOfService map[*discoveryv1.EndpointSlice][]types.UID
+	// Next is when to decide again, even if nothing changes.
+	Next time.Time
+}
+
+// Reconciler remembers the pods of failed nodes.
+type Reconciler struct {
+	residents map[string]*residents // by node
+}
+
+// Decide opens Failovers for nodes that have failed, and takes the next step of all others.
+func (k *Reconciler) Decide(s State) Decision {
+	r := s.Result
+	k.updateResidents(s)
+	d := Decision{OutOfService: map[*discoveryv1.EndpointSlice][]types.UID{}}
+	open := map[string][]*v1alpha1.Failover{}
+	for _, fo := range r.NodeFailovers {
+		if !failover.Returned(fo) {
+			open[fo.Spec.Server] = append(open[fo.Spec.Server], fo)
+		}
+	}
+	for node := range r.Outages {
+		if len(open[node]) == 0 && k.mayOpen(s, node, &d) {
+			k.open(s, k.survey(s, node), nil)
+		}
+	}
+	for node, failovers := range open {
+		found := k.survey(s, node)
+		for _, fo := range failovers {
+			d.step(s, fo, found)
+		}
+		if k.mayOpen(s, node, &d) {
+			k.open(s, found, failovers)
+		}
+	}
+	return d
+}
+
+// step takes the next step of one Failover.
+func (d *Decision) step(s State, fo *v1alpha1.Failover, found survey) {
+	facts := found.NodeFacts
+	switch {
+	case fo.Namespace != s.Installation:
+		facts.Forbidden = "spec.scope Node works only in Rollcall's own namespace, " + s.Installation + "."
+	case !failover.Finished(fo):
+		facts.Severers = s.Judge.Severers(s.Result, fo.Spec.Server)
+	}
+	effects, out, next := s.Failovers.StepNode(fo, s.Term, facts)
+	d.Effects, d.Next = append(d.Effects, effects...), timing.Earliest(d.Next, next)
+	if out {
+		for slice, pods := range found.endpoints {
+			d.OutOfService[slice] = append(d.OutOfService[slice], pods...)
+		}
+	}
+}
+
+// mayOpen tells whether the evidence and the brake allow a new Failover for a node.
+func (k *Reconciler) mayOpen(s State, node string, d *Decision) bool {
+	brake := s.Result.OutageBrake
+	if s.Result.World.Now.Before(brake.Doubt) {
+		d.Next = timing.Earliest(d.Next, brake.Doubt)
+		return false
+	}
+	return s.Result.Outages[node].Proven && !brake.Frozen
+}
+
+// open opens a Failover for a node. If the node has some already, they must have ended and left out pods that are
+// to be moved now, for example because somebody has changed the mode.
+func (k *Reconciler) open(s State, found survey, existing []*v1alpha1.Failover) {
+	for _, fo := range existing {
+		if fo.Namespace == s.Installation && (!failover.Finished(fo) || fo.Status.Node == nil || len(found.Pods) <= int(fo.Status.Node.Pods)) {
+			return
+		}
+	}
+	if found.Forbidden == "" && len(found.Pods)+found.Advised > 0 {
+		s.Failovers.OpenNode(found.Now, found.presence, found.node, found.Outage, len(found.Pods) == 0)
+	}
+}
+
+// presenceOf returns the Presence that selects a node. Of several, it prefers mode Automatic, and then the oldest.
+// Without one, only the pods of other Presences are moved, and the result has mode Off.
+func presenceOf(s State, node string) *v1alpha1.Presence {
+	var found *v1alpha1.Presence
+	for i := range s.Result.Roster.Presences {
+		p := &s.Result.Roster.Presences[i]
+		if p.SelectsNode(node) && (found == nil || !automatic(found) && automatic(p.Presence)) {
+			found = p.Presence
+		}
+	}
+	if found != nil {
+		return found
+	}
+	return &v1alpha1.Presence{
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace: s.Installation, Name: evidence.NodesPresence, Labels: map[string]string{v1alpha1.InstallationLabel: s.Installation},
+		},
+		Spec: v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{Failover: v1alpha1.NodeFailoverPolicy{Mode: v1alpha1.ModeOff}}},
+	}
+}
+
+func automatic(p *v1alpha1.Presence) bool {
+	return p.Spec.Nodes.FailoverMode() == v1alpha1.ModeAutomatic
+}

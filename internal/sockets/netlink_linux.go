@@ -1,0 +1,145 @@
+package sockets
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"sync"
+
+	"golang.org/x/sys/unix"
+)
+
+// receiveTimeout limits how long to wait for an answer of the kernel. It answers at once unless it
+// has a fault.
+var receiveTimeout = unix.Timeval{Sec: 5}
+
+// receiveSize is the size of the buffer for an answer. The kernel sends at most 32 KiB at a time.
+const receiveSize = 64 << 10
+
+// buffers are shared, because there may be hundreds of sockets, and few are in use at a time.
+var buffers = sync.Pool{New: func() any { return new([receiveSize]byte) }}
+
+// netlinkSocket sends requests to the kernel, and reads the answers one datagram at a time. So a list of
+// any length needs no more memory than that.
+type netlinkSocket struct {
+	mu  sync.Mutex
+	fd  int // -1 before open and after close
+	seq uint32
+	buf *[receiveSize]byte // only while locked
+}
+
+// open creates the socket in the network namespace of the current thread.
+func (c *netlinkSocket) open(protocol int) error {
+	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, protocol)
+	if err != nil {
+		return err
+	}
+	// After Connect, the socket only receives messages from the kernel.
+	err = errors.Join(unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &receiveTimeout),
+		unix.Connect(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}))
+	if err != nil {
+		_ = unix.Close(fd)
+		return err
+	}
+	c.fd = fd
+	return nil
+}
+
+func (c *netlinkSocket) close() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	fd := c.fd
+	c.fd = -1
+	if fd < 0 {
+		return os.ErrClosed
+	}
+	return unix.Close(fd)
+}
+
+func (c *netlinkSocket) lock() {
+	c.mu.Lock()
+	c.buf = buffers.Get().(*[receiveSize]byte)
+}
+
+func (c *netlinkSocket) unlock() {
+	buffers.Put(c.buf)
+	c.buf = nil
+	c.mu.Unlock()
+}
+
+func (c *netlinkSocket) send(b []byte) error {
+	if c.fd < 0 {
+		return os.ErrClosed
+	}
+	return ignoringInterrupts(func() error {
+		_, err := unix.Write(c.fd, b)
+		return err
+	})
+}
+
+// receive reads one datagram of the answer to the last request. done means that the answer is
+// complete.
+func (c *netlinkSocket) receive(each func(message) error) (done bool, err error) {
+	err = c.read(func(m message) error {
+		switch {
+		case done || m.seq != c.seq:
+			// This is a late answer to an earlier request.
+		case m.kind == typeError || m.kind == typeDone:
+			done = true
+			number, err := m.failure()
+			if err == nil && number != 0 {
+				err = unix.Errno(number)
+			}
+			return err
+		case m.kind >= unix.NLMSG_MIN_TYPE:
+			return each(m)
+		}
+		return nil
+	})
+	return done, err
+}
+
+// receiveAll reads the whole answer to the last request.
+func (c *netlinkSocket) receiveAll(each func(message) error) error {
+	for {
+		if done, err := c.receive(each); done || err != nil {
+			return err
+		}
+	}
+}
+
+// discard is for requests whose answer only says whether they succeeded.
+func discard(message) error { return nil }
+
+// read reads one datagram.
+func (c *netlinkSocket) read(each func(message) error) error {
+	var n int
+	err := ignoringInterrupts(func() (err error) {
+		n, err = unix.Read(c.fd, c.buf[:])
+		return err
+	})
+	switch {
+	case err != nil:
+		return fmt.Errorf("read the kernel's answer: %w", err)
+	case n == len(c.buf):
+		return fmt.Errorf("%w: it has %d bytes, or more", errMalformed, n)
+	}
+	for rest := c.buf[:n]; len(rest) > 0; {
+		var m message
+		if m, rest, err = next(rest); err != nil {
+			return err
+		}
+		if err := each(m); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func ignoringInterrupts(do func() error) error {
+	for {
+		if err := do(); !errors.Is(err, unix.EINTR) {
+			return err
+		}
+	}
+}
