@@ -41,6 +41,8 @@ type findings struct {
 	// backends are the pods to which Services have sent TCP connections.
 	backends map[connection]netip.AddrPort
 	stuck    []stuckSocket
+	// undecided are the connections that a later sweep has to judge.
+	undecided map[connection]bool
 	// ports has a port in use for each pod that was found. alive are the pods that gave a sign of life.
 	ports map[netip.Addr]netip.AddrPort
 	alive map[netip.Addr]bool
@@ -51,7 +53,10 @@ type findings struct {
 // sweep closes all connections to the targets that give no sign of life. After an error it does as much as it
 // can, and returns the first error.
 func (s *Sweeper) sweep(ctx context.Context, t targets) (wire.Sweep, error) {
-	f := &findings{targets: t, backends: map[connection]netip.AddrPort{}, ports: map[netip.Addr]netip.AddrPort{}, alive: map[netip.Addr]bool{}}
+	f := &findings{
+		targets: t, backends: map[connection]netip.AddrPort{}, undecided: map[connection]bool{},
+		ports: map[netip.Addr]netip.AddrPort{}, alive: map[netip.Addr]bool{},
+	}
 	defer f.release()
 	node, table, nodeErr := s.openNode()
 	if nodeErr == nil {
@@ -85,8 +90,12 @@ func (f *findings) addSockets(ctx context.Context, ns *os.File, observers map[ne
 	if err != nil {
 		return err
 	}
+	query := waiting
+	if query.Families = conn.FamiliesInUse(); len(query.Families) == 0 {
+		return conn.Close()
+	}
 	listening, before := map[uint16]bool{}, len(f.stuck)
-	err = conn.List(ctx, waiting, func(s sockets.Socket) error {
+	err = conn.List(ctx, query, func(s sockets.Socket) error {
 		if s.State == sockets.Listen {
 			listening[s.Local.Port()] = true
 		} else if !observers[s.Local.Addr()] {
@@ -123,6 +132,8 @@ func (f *findings) addSocket(namespace *sockets.Conn, s sockets.Socket) {
 	case peerSilent:
 		s.Info = nil // it needs more memory than the rest
 		f.stuck = append(f.stuck, stuckSocket{s, pod.Addr(), namespace})
+	case peerUndecided:
+		f.undecided[connection{s.Local, s.Remote}] = true
 	case peerUnknown:
 	}
 }
@@ -155,8 +166,11 @@ func (f *findings) close(ctx context.Context, table *sockets.Conntrack) (done wi
 		}
 	}
 	for _, flow := range f.flows {
-		_, open := f.backends[connection{flow.Source, flow.Destination}]
-		if !f.alive[flow.Backend.Addr()] && succeeded(table.Delete(flow)) && (open || !flow.TCP()) {
+		c := connection{flow.Source, flow.Destination}
+		if f.alive[flow.Backend.Addr()] || f.undecided[c] {
+			continue
+		}
+		if _, uncounted := f.backends[c]; succeeded(table.Delete(flow)) && (uncounted || !flow.TCP()) {
 			done.Flows++
 		}
 	}

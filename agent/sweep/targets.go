@@ -57,8 +57,11 @@ func (t targets) routes(f sockets.Flow) bool {
 type peerState int
 
 const (
-	// peerUnknown: the connection is too new to tell, or its process has closed it.
+	// peerUnknown: the socket's process has closed it, or its first SYN is on the way. Without its conntrack
+	// entry, the next SYN reaches another pod.
 	peerUnknown peerState = iota
+	// peerUndecided: the connection is too new to tell. The next sweep needs its conntrack entry.
+	peerUndecided
 	peerSilent
 	peerAlive
 )
@@ -76,7 +79,7 @@ func (t targets) peerOf(s sockets.Socket) peerState {
 	case s.Info.Received > 0 && s.Info.SinceReceived < t.silence:
 		return peerAlive
 	case t.frozen && s.Info.SinceReceived < firstAnswer: // without data, this is the connection's age
-		return peerUnknown
+		return peerUndecided
 	}
 	return peerSilent
 }

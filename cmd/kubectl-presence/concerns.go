@@ -74,11 +74,11 @@ func idleness(p *v1alpha1.Presence) *concern {
 		c.What, c.Todo = "Rollcall doesn't watch it yet.", findController
 		return c
 	}
-	setting, value := "servers.failover.mode", string(v1alpha1.ModeAutomatic)
+	setting := "servers.failover.mode"
 	if p.Spec.Nodes != nil {
-		setting, value = "nodes.onDead.mode", string(v1alpha1.OnDeadTaint)
+		setting = "nodes.failover.mode"
 	}
-	change := fmt.Sprintf("To have it act, set %s to %s: kubectl edit presence %s -n %s", setting, value, p.Name, p.Namespace)
+	change := fmt.Sprintf("To have it act, set %s to Automatic: kubectl edit presence %s -n %s", setting, p.Name, p.Namespace)
 	switch r := cmp.Or(reason, rights(p.Status.Reason)); r {
 	case "":
 		return nil
@@ -171,12 +171,45 @@ func failing(p *v1alpha1.Presence, healthy *metav1.Condition, idle *concern, fai
 	default:
 		c.What = fmt.Sprintf("%d of %d %ss aren't alive", p.Status.Counts.Members-p.Status.Counts.Alive, p.Status.Counts.Members, kind)
 	}
-	if todo, ok := running[healthy.Reason]; ok {
-		c.Does, c.Todo = "Nothing. Rollcall acts only on dead nodes.", todo
-		return c
+	if fo := nodeFailover(p, failovers); fo != nil {
+		c.followNode(p, fo)
+	} else if todo, ok := running[healthy.Reason]; ok {
+		c.Does, c.Todo = "Nothing. Rollcall acts only on nodes that are dead, frozen or cut off.", todo
+	} else {
+		c.respond(p, bad, idle, failovers)
 	}
-	c.respond(p, bad, idle, failovers)
 	return c
+}
+
+// nodeFailover returns the first Failover of a Presence that keeps the pods of a node out of service, or nil.
+func nodeFailover(p *v1alpha1.Presence, failovers []v1alpha1.Failover) *v1alpha1.Failover {
+	for i := range failovers {
+		fo := &failovers[i]
+		if node := fo.Status.Node; fo.Namespace == p.Namespace && fo.Spec.Presence == p.Name && node != nil && node.Pods > 0 && node.ReturnedAt == nil {
+			return fo
+		}
+	}
+	return nil
+}
+
+// followNode says what the Failover of a node does.
+func (c *concern) followNode(p *v1alpha1.Presence, fo *v1alpha1.Failover) {
+	c.Level = levelFailed
+	if len(c.Members) == 1 {
+		cause, _, _ := strings.Cut(fo.Spec.Evidence, ":")
+		c.What = strings.Replace(cause, "The node", "Node "+fo.Spec.Server, 1)
+	}
+	if processing := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing); processing != nil {
+		c.Does, c.Todo = remedy(processing.Message)
+	}
+	if p.Spec.Nodes != nil && p.Spec.Nodes.OnDead.Mode == v1alpha1.OnDeadTaint {
+		c.Does += " " + taints(p)
+	}
+	c.Todo = cmp.Or(c.Todo, "Repair or replace node "+fo.Spec.Server+". Its pods return to their Services when it works again.")
+}
+
+func taints(p *v1alpha1.Presence) string {
+	return fmt.Sprintf("Rollcall taints a node that stays dead for %v. Kubernetes then replaces its pods.", p.Spec.Nodes.OnDead.TaintAfter())
 }
 
 // loner says what is wrong with the only member that isn't alive.
@@ -227,8 +260,8 @@ func (c *concern) respond(p *v1alpha1.Presence, bad []v1alpha1.MemberStatus, idl
 		}
 	case c.Level == levelSuspect:
 		c.Does = "Nothing yet, because the evidence isn't enough to act."
-	case p.Spec.Nodes != nil:
-		c.Does = fmt.Sprintf("Rollcall taints a node that stays dead for %v. Kubernetes then replaces its pods.", p.Spec.Nodes.OnDead.TaintAfter())
+	case p.Spec.Nodes != nil && p.Spec.Nodes.OnDead.Mode == v1alpha1.OnDeadTaint:
+		c.Does = taints(p)
 	default:
 		c.Does = fmt.Sprintf("Rollcall is about to move %s clients.", its)
 	}

@@ -7,9 +7,18 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/control/effect"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
+
+// subjectOf names the pod or the node of a Failover.
+func subjectOf(fo *v1alpha1.Failover) string {
+	if fo.OfNode() {
+		return fo.Spec.Server
+	}
+	return fo.Namespace + "/" + fo.Spec.Server
+}
 
 // deed describes an effect. It returns false for those that change nothing that people care about, such as a
 // question or a status.
@@ -17,7 +26,7 @@ func deed(e effect.Effect) (Effect, bool) {
 	switch e := e.(type) {
 	case effect.CreateFailover:
 		fo := e.Failover
-		return Effect{About: fo.Namespace + "/" + fo.Spec.Server, Does: "creates Failover " + fo.Name, Why: fo.Spec.Evidence}, true
+		return Effect{About: subjectOf(fo), Does: "creates Failover " + fo.Name, Why: fo.Spec.Evidence}, true
 	case effect.Direct:
 		if e.Directive.Refuse {
 			return Effect{About: e.Server, Does: "has it refuse new clients"}, true

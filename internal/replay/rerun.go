@@ -41,6 +41,7 @@ type rerun struct {
 	api      *standin.API
 	objects  objects
 	slices   endpoints
+	sweeps   sweeps
 	clients  *clients
 	severers *severers
 	reports  []report                 // what observers would have reported about the servers in limits
@@ -76,7 +77,7 @@ func (r *Recording) Play(change func(*v1alpha1.Presence) error) (*Story, error) 
 	x := &rerun{
 		core: core, tell: newTeller(r.began), pace: newPace(r.began), change: s.change, now: r.began, reports: reports, limits: s.limits,
 		etcd: standin.NewEtcd(), api: standin.NewAPI(), objects: newObjects(), clients: newClients(), severers: newSeverers(), answers: r.answers(),
-		slices: newEndpoints(core.Installation()),
+		slices: newEndpoints(core.Installation()), sweeps: r.sweeps(),
 	}
 	core.Abandon()
 	for _, in := range core.Known() {
@@ -226,6 +227,7 @@ func (x *rerun) carryOut(of effect.Effect) (r effect.Result) {
 			x.severers.follow(x.now, r.Failover, before)
 		}
 		x.take([]control.Input{control.Object{Failover: r.Failover}})
+		x.take(x.sweeps.follow(r.Failover, x.last))
 	case effect.DeleteFailover:
 		if fo := x.api.Delete(of.UID); fo != nil {
 			x.take([]control.Input{control.Object{Failover: fo, Deleted: true}})
@@ -272,6 +274,8 @@ func (x *rerun) evidence(in control.Input) (control.Input, error) {
 		}
 		is.Put = x.severers.recorded(is.Put)
 		return is, nil
+	case control.Suspicions:
+		return withoutSweeps(is), nil
 	case control.Servers:
 		return control.Servers{Update: x.clients.recorded(is.Update)}, nil
 	case control.Directives, control.Due, control.Penalties, control.Assignments:

@@ -208,9 +208,9 @@ func (t *teller) tellReports(server string, e *verdict.ServerEvidence) {
 
 func (t *teller) tellFailovers(r *judge.Result) {
 	here := make(map[string]bool, len(r.Failovers))
-	for _, fo := range r.Failovers {
+	for _, fo := range slices.Concat(r.Failovers, r.NodeFailovers) {
 		f := Failover{
-			Name: fo.Namespace + "/" + fo.Name, Presence: fo.Namespace + "/" + fo.Spec.Presence, Server: fo.Namespace + "/" + fo.Spec.Server,
+			Name: fo.Namespace + "/" + fo.Name, Presence: fo.Namespace + "/" + fo.Spec.Presence, Server: subjectOf(fo),
 			Reason: string(fo.Spec.Reason), Evidence: fo.Spec.Evidence, Clients: int(fo.Spec.Clients),
 			Arrived: int(fo.Status.Moved), Lost: int(fo.Status.Lost), Finished: failover.Finished(fo),
 		}

@@ -159,7 +159,9 @@ func (f *failoverObject) finished() bool { return failover.Finished(f.object) }
 
 func (a *api) create(fo *v1alpha1.Failover) *v1alpha1.Failover {
 	made := a.Create(epoch.Add(a.w.now), fo)
-	a.w.failovers = append(a.w.failovers, &failoverObject{object: made, server: a.w.byName[made.Namespace+"/"+made.Spec.Server]})
+	if !made.OfNode() {
+		a.w.failovers = append(a.w.failovers, &failoverObject{object: made, server: a.w.byName[made.Namespace+"/"+made.Spec.Server]})
+	}
 	a.w.publish(control.Object{Failover: made})
 	return made
 }

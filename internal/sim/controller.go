@@ -274,7 +274,9 @@ func (c *controller) carryOut(e effect.Effect) {
 	}
 	switch e := e.(type) {
 	case effect.CreateFailover:
-		w.out.opened(c.result, e.Failover)
+		if !e.Failover.OfNode() { // the simulated nodes have no severers
+			w.out.opened(c.result, e.Failover)
+		}
 		api(func() effect.Result { return effect.Result{Failover: w.api.create(e.Failover)} })
 	case effect.WriteFailover:
 		api(func() effect.Result { return effect.Result{Failover: w.api.update(e.Failover)} })

@@ -60,17 +60,39 @@ func (c *Conn) InUse() (int, error) {
 	}
 	sum := 0
 	for _, f := range c.stats {
-		n, err := f.ReadAt(c.buf[:], 0)
-		if err != nil && !errors.Is(err, io.EOF) {
-			return 0, fmt.Errorf("read how many sockets there are: %w", err)
-		}
-		one, err := parseInUse(c.buf[:n])
+		n, err := c.inUse(f)
 		if err != nil {
 			return 0, err
 		}
-		sum += one
+		sum += n
 	}
 	return sum, nil
+}
+
+// FamiliesInUse returns the IP versions that may have TCP sockets in the namespace. To list the sockets of one
+// version, the kernel goes through those of the whole machine, so it pays to leave out the others.
+func (c *Conn) FamiliesInUse() (used []Family) {
+	c.lock()
+	defer c.unlock()
+	all := []Family{FamilyIPv4, FamilyIPv6}
+	if len(c.stats) != len(all) {
+		return all
+	}
+	for i, f := range c.stats {
+		if n, err := c.inUse(f); n > 0 || err != nil {
+			used = append(used, all[i])
+		}
+	}
+	return used
+}
+
+// inUse reads one of the files stats. The caller holds the lock.
+func (c *Conn) inUse(f *os.File) (int, error) {
+	n, err := f.ReadAt(c.buf[:], 0)
+	if err != nil && !errors.Is(err, io.EOF) {
+		return 0, fmt.Errorf("read how many sockets there are: %w", err)
+	}
+	return parseInUse(c.buf[:n])
 }
 
 // List calls each for every socket that matches the query, in no particular order. If each returns

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"net/netip"
+	"slices"
 	"testing"
 	"time"
 )
@@ -154,6 +155,10 @@ func FuzzMessages(f *testing.F) {
 	f.Add(append(framed(20, 1, socket), framed(typeDone, 1, make([]byte, 4))...))
 	f.Add(framed(typeError, 1, []byte{254, 255, 255, 255}))
 	f.Add(framed(20, 1, socket[:50]))
+	original := Flow{Source: netip.MustParseAddrPort("10.0.0.1:2"), Destination: netip.MustParseAddrPort("10.0.0.2:80"), protocol: protocolTCP}.appendKey(nil)
+	reply := bytes.Clone(original)
+	binary.NativeEndian.PutUint16(reply[2:], flowReply)
+	f.Add(framed(conntrackGet, 1, slices.Concat(make([]byte, netfilterHeaderSize), original, reply)))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		for rest := b; len(rest) > 0; {
 			m, after, err := next(rest)
@@ -166,6 +171,9 @@ func FuzzMessages(f *testing.F) {
 			rest = after
 			if n, err := m.failure(); err == nil && (n < 0 || n > 4095) {
 				t.Fatalf("error number %d", n)
+			}
+			if flow, err := parseFlow(m.body); err == nil && (!flow.Source.IsValid() || !flow.Destination.IsValid() || !flow.Backend.IsValid()) {
+				t.Fatalf("got flow %+v", flow)
 			}
 			s, err := parseSocket(m.body)
 			if err != nil {

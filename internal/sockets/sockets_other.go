@@ -21,6 +21,9 @@ func (*Conn) Close() error { return ErrUnsupported }
 // InUse returns ErrUnsupported.
 func (*Conn) InUse() (int, error) { return 0, ErrUnsupported }
 
+// FamiliesInUse returns nil.
+func (*Conn) FamiliesInUse() []Family { return nil }
+
 // List returns ErrUnsupported.
 func (*Conn) List(context.Context, Query, func(Socket) error) error { return ErrUnsupported }
 

@@ -116,13 +116,13 @@ func TestNodeStateFollowsPingsAndConnections(t *testing.T) {
 		"errors of the observer itself don't count": {
 			[]phase{ok, {lasts: 4 * sec, ports: contacts{unknown, unknown}}}, "alive@10 suspect@4780"},
 		"an agent that answers over TCP only lacks UDP": {
-			[]phase{ok, {lasts: 30 * sec, ports: contacts{none, made}}}, "alive@10 suspect@4780 agentDown@5340 noUDP@14470"},
+			[]phase{ok, {lasts: 30 * sec, ports: contacts{none, made}}}, "alive@10 suspect@4780 agentDown@5340 noUDP@14100"},
 		"a machine that answered over TCP only, and fails, is dead": {
-			[]phase{{lasts: 30 * sec, ports: contacts{none, made}}, {lasts: 10 * sec}}, "suspect@780 agentDown@1340 noUDP@10470 dead@32210"},
+			[]phase{{lasts: 30 * sec, ports: contacts{none, made}}, {lasts: 10 * sec}}, "suspect@780 agentDown@1340 noUDP@10100 dead@32210"},
 		"a short silence doesn't count": {
 			[]phase{ok, {lasts: 600 * time.Millisecond}, ok}, "alive@10"},
 		"any answer makes the node alive again": {
-			[]phase{ok, {lasts: 4 * sec}, ok}, "alive@10 suspect@4780 dead@5460 agentDown@8470 alive@8520"},
+			[]phase{ok, {lasts: 4 * sec}, ok}, "alive@10 suspect@4780 dead@5460 alive@8120"},
 		"a machine that dies under its dead agent is dead": {
 			[]phase{ok, {lasts: 4 * sec, ports: contacts{made, refused}}, {lasts: 5 * sec}}, "alive@10 suspect@4780 agentDown@5340 dead@10210"},
 		"a machine that comes back without its agent is agentDown": {
@@ -136,7 +136,7 @@ func TestNodeStateFollowsPingsAndConnections(t *testing.T) {
 		"a node that never answered can't be judged": {
 			[]phase{{lasts: 4 * sec}}, "suspect@780 silent@1460"},
 		"silence before the reporter was stalled counts after it": {
-			[]phase{ok, {lasts: 1200 * time.Millisecond}, {lasts: sec, stalled: true}, ok}, "alive@10 suspect@4780 dead@5960 agentDown@6970 alive@7000"},
+			[]phase{ok, {lasts: 1200 * time.Millisecond}, {lasts: sec, stalled: true}, ok}, "alive@10 suspect@4780 dead@5960 alive@6400"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			start := time.Unix(1000, 0)

@@ -19,7 +19,7 @@ export interface Presence {
 
 export interface Failover {
   metadata: { namespace: string; name: string; creationTimestamp: string }
-  spec: { presence: string; server: string; reason?: string; evidence?: string; clients?: number; count?: number; targets?: { server: string; weight: number }[] }
+  spec: { presence: string; server: string; scope?: 'Pod' | 'Node'; reason?: string; evidence?: string; clients?: number; count?: number; targets?: { server: string; weight: number }[] }
   status?: {
     receivers: number
     moved: number
@@ -31,6 +31,7 @@ export interface Failover {
     firstMovedAt?: string
     completedAt?: string
     sever?: { clientsPerSecond: number }
+    node?: { severed?: { node: string; connections: number; flows: number }[]; returnedAt?: string }
     conditions?: Condition[]
   }
 }

@@ -17,6 +17,7 @@ export function Failover({ name, now, samples, run }: { name: string; now: Situa
   const open = inProgress(f)
   const done = s?.conditions?.some(c => c.type === 'Succeeded' && c.status === 'True')
   const all = (s?.moved ?? 0) + (s?.pending ?? 0) + (s?.lost ?? 0)
+  const ofNode = f.spec.scope === 'Node'
   const seen = samples.get(name) ?? []
   return (
     <>
@@ -24,15 +25,17 @@ export function Failover({ name, now, samples, run }: { name: string; now: Situa
       <header class="headline">
         <h1 tabIndex={-1}><Sign level={open ? 'act' : done ? 'well' : 'suspect'} />
           {open ? 'Clients are leaving ' : done ? 'Clients have left ' : 'Not all clients have left '}{f.spec.server}</h1>
-        <p>{reasons[f.spec.reason ?? 'Drain']} {f.spec.evidence && stop(f.spec.evidence)}</p>
+        <p>{!ofNode && reasons[f.spec.reason ?? 'Drain']} {f.spec.evidence && stop(f.spec.evidence)}</p>
       </header>
       <section>
-        <p class="big"><strong>{count(s?.moved ?? 0)}</strong> of {many(all, 'client')} {all === 1 ? 'has' : 'have'} reached other servers</p>
-        <progress value={s?.moved ?? 0} max={all || 1} aria-label="Clients that have moved" />
-        <p class="quiet">{count(s?.pending ?? 0)} left{!!s?.lost && `, ${count(s.lost)} went offline instead`}</p>
+        {!ofNode && <>
+          <p class="big"><strong>{count(s?.moved ?? 0)}</strong> of {many(all, 'client')} {all === 1 ? 'has' : 'have'} reached other servers</p>
+          <progress value={s?.moved ?? 0} max={all || 1} aria-label="Clients that have moved" />
+          <p class="quiet">{count(s?.pending ?? 0)} left{!!s?.lost && `, ${count(s.lost)} went offline instead`}</p>
+        </>}
         {processing?.message && <p><Advice text={processing.message} run={run} /></p>}
       </section>
-      {(open || seen.length > 2) && <section>
+      {!ofNode && (open || seen.length > 2) && <section>
         <h2>Pace</h2>
         <Pace failover={f} now={now} />
         {seen.length > 2 && <Chart label="Clients per second" from={seen[0]!.at} to={seen.at(-1)!.at} say={v => count(Math.round(v))} lines={[
@@ -41,6 +44,7 @@ export function Failover({ name, now, samples, run }: { name: string; now: Situa
         ]} />}
       </section>}
       <Receivers failover={f} now={now} />
+      <Severed failover={f} />
       <Times failover={f} />
     </>
   )
@@ -96,9 +100,26 @@ function Receivers({ failover: f, now }: { failover: Type; now: Situation }) {
   )
 }
 
+/** Lists what the severers have closed for a failed node. */
+function Severed({ failover: f }: { failover: Type }) {
+  const nodes = f.status?.node?.severed ?? []
+  if (!nodes.length) return null
+  return (
+    <section>
+      <h2 id="severed">Where its clients were</h2>
+      <table aria-labelledby="severed">
+        <thead><tr><th scope="col">Node</th><th scope="col" class="number">Connections closed</th><th scope="col" class="number">Other flows removed</th></tr></thead>
+        <tbody>{nodes.map(n =>
+          <tr key={n.node}><th scope="row">{n.node}</th><td class="number">{count(n.connections)}</td><td class="number">{count(n.flows)}</td></tr>)}
+        </tbody>
+      </table>
+    </section>
+  )
+}
+
 function Times({ failover: f }: { failover: Type }) {
   const s = f.status
-  const times = [['First evidence', s?.detectedAt], ['Decision', s?.decidedAt], ['First client moved', s?.firstMovedAt], ['End', s?.completedAt]] as const
+  const times = [['First evidence', s?.detectedAt], ['Decision', s?.decidedAt], ['First client moved', s?.firstMovedAt], ['End', s?.completedAt], ['Node back', s?.node?.returnedAt]] as const
   return (
     <section>
       <h2>When</h2>

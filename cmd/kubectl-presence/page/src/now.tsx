@@ -112,9 +112,11 @@ export function Progress({ failover: f }: { failover: Failover }) {
   const { namespace, name } = f.metadata
   const moved = f.status?.moved ?? 0
   const all = moved + (f.status?.pending ?? 0) + (f.status?.lost ?? 0)
+  const title = <><a href={`#/failover/${namespace}/${name}`}>{f.spec.server}</a> <span class="quiet">{f.spec.reason}</span></>
+  if (f.spec.scope === 'Node') return <li>{title}<span>{many(moved, 'connection')} closed</span></li>
   return (
     <li>
-      <a href={`#/failover/${namespace}/${name}`}>{f.spec.server}</a> <span class="quiet">{f.spec.reason}</span>
+      {title}
       <progress value={moved} max={all || 1} aria-label={`Clients of ${f.spec.server} that have moved`} />
       <span>{all ? `${count(moved)} of ${many(all, 'client')}` : 'not counted yet'}</span>
     </li>

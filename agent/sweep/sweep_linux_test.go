@@ -1,0 +1,295 @@
+package sweep
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/sockets"
+	"github.com/rollcall-dev/rollcall/internal/sockets/namespacetest"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+	"github.com/rollcall-dev/rollcall/test/harness"
+)
+
+// failingPod orders a sweep of the pod that fails, however short its silence is.
+func failingPod() *v1alpha1.SweepOrder {
+	return &v1alpha1.SweepOrder{Round: 1, Addresses: []string{"10.0.2.2", "fd00:2::2"}, Except: []string{"10.96.0.9"}}
+}
+
+func (n *network) wantSweep(order *v1alpha1.SweepOrder, want wire.Sweep) {
+	n.t.Helper()
+	if got, err := n.sweeper.sweep(n.t.Context(), newTargets(order)); err != nil || got != want {
+		n.t.Fatalf("The sweep has done %+v (%v), want %+v", got, err, want)
+	}
+}
+
+func wantAborted(t *testing.T, what string, err error) {
+	t.Helper()
+	if !errors.Is(err, syscall.ECONNABORTED) {
+		t.Errorf("The client %s got %v, want ECONNABORTED", what, err)
+	}
+}
+
+func TestEveryKindOfClientOfADeadPodIsFreedAndNoOther(t *testing.T) {
+	n := newNetwork(t)
+	n.serve(hostFailing)
+	n.serve(hostLiving)
+	pod := n.hosts[hostClient]
+	idle := map[string]net.Conn{
+		"of a Service":                n.dial(pod, "tcp", toFailing),
+		"of an IPv6 Service":          n.dial(pod, "tcp", toFailing6),
+		"of the pod's address":        n.dial(pod, "tcp", "10.0.2.2:8080"),
+		"of the pod's IPv6 address":   n.dial(pod, "tcp", "[fd00:2::2]:8080"),
+		"on the node, of a Service":   n.dial(n.node, "tcp", toFailing),
+		"on the node, of the address": n.dial(n.node, "tcp", "10.0.2.2:8080"),
+	}
+	busy, halfClosed := n.dial(pod, "tcp", toFailing), n.dial(pod, "tcp", toFailing).(*net.TCPConn)
+	living := []net.Conn{n.dial(pod, "tcp", toLiving), n.dial(pod, "tcp", "10.0.3.2:8080")}
+	spared, outside, udp := n.dial(pod, "tcp", toSpared), n.dial(n.hosts[hostOutside], "tcp", nodePort), n.dial(pod, "udp", toFailing)
+	if host, err := ask(udp); err != nil || host != hostFailing {
+		t.Fatalf("Host %d has answered over UDP (%v)", host, err)
+	}
+	listener := namespacetest.Listen(t, pod, "tcp", ":5432")
+	n.dial(n.hosts[hostFailing], "tcp", "10.0.1.2:5432")
+	accepted, err := listener.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer accepted.Close()
+
+	n.powerOff()
+	if _, err := busy.Write([]byte("question")); errors.Join(err, halfClosed.CloseWrite()) != nil {
+		t.Fatal(err)
+	}
+	idle["that has sent a question"], idle["that has closed its half"] = busy, halfClosed
+	connecting := make(chan error, 1)
+	go func() {
+		_, err := namespacetest.TryDial(t, pod, "10.0.1.2", toFailing)
+		connecting <- err
+	}()
+	harness.Eventually(t, "the client has sent its SYN again", func() bool {
+		return slices.ContainsFunc(n.sockets(sockets.SynSent), func(s sockets.Socket) bool { return s.Timeouts > 0 })
+	})
+	n.routeTo(hostLiving)
+	n.wantSweep(failingPod(), wire.Sweep{Connections: int32(len(idle)) + 1, Flows: 2})
+
+	for what, c := range idle {
+		_, err := c.Read(make([]byte, 1))
+		wantAborted(t, what, err)
+	}
+	wantAborted(t, "in SYN_SENT", <-connecting)
+	if _, err := ask(outside); !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("The client of the NodePort got %v, want a reset from the living pod", err)
+	}
+	if host, err := ask(udp); err != nil || host != hostLiving {
+		t.Errorf("Host %d has answered over UDP (%v), want the living pod", host, err)
+	}
+	for _, c := range living {
+		if _, err := ask(c); err != nil {
+			t.Errorf("The client of the living pod at %v got %v", c.RemoteAddr(), err)
+		}
+	}
+	if !n.established(spared) || !n.established(accepted) {
+		t.Errorf("Still open: through the excepted Service %t, from the dead pod %t; want both", n.established(spared), n.established(accepted))
+	}
+	n.wantSweep(failingPod(), wire.Sweep{})
+}
+
+func TestWhichConnectionsStayOpen(t *testing.T) {
+	aMinute := metav1.Duration{Duration: time.Minute}
+	for name, c := range map[string]struct {
+		prepare func(*network, *v1alpha1.SweepOrder, net.Conn)
+		want    wire.Sweep
+	}{
+		"a pod answers, because its node is back or another pod has its address": {
+			func(*network, *v1alpha1.SweepOrder, net.Conn) {}, wire.Sweep{Answering: 1},
+		},
+		"a pod has acknowledged something, though a firewall stops the severer": {
+			func(n *network, o *v1alpha1.SweepOrder, _ net.Conn) { n.powerOff(); o.SilentFor = aMinute }, wire.Sweep{Answering: 1},
+		},
+		"a pod of a frozen node has sent data": {
+			func(n *network, o *v1alpha1.SweepOrder, c net.Conn) { ask(c); o.Frozen, o.SilentFor = true, aMinute }, wire.Sweep{Answering: 1},
+		},
+		"a pod with hostNetwork has another port": {
+			func(n *network, o *v1alpha1.SweepOrder, _ net.Conn) {
+				n.powerOff()
+				o.Addresses = []string{"10.0.2.2:9090"}
+			}, wire.Sweep{},
+		},
+		"the client is an observer": {
+			func(n *network, _ *v1alpha1.SweepOrder, _ net.Conn) {
+				n.powerOff()
+				n.sweeper.cfg.Observers = func() map[netip.Addr]bool { return map[netip.Addr]bool{netip.MustParseAddr("10.0.1.2"): true} }
+			}, wire.Sweep{},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n, order := newNetwork(t), failingPod()
+			n.serve(hostFailing)
+			client := n.dial(n.hosts[hostClient], "tcp", "10.0.2.2:8080")
+			c.prepare(n, order, client)
+			if n.wantSweep(order, c.want); !n.established(client) {
+				t.Error("The connection is closed")
+			}
+		})
+	}
+}
+
+func TestAcknowledgementsOfAFrozenNodeAreNoSignOfLife(t *testing.T) {
+	n, order := newNetwork(t), failingPod()
+	namespacetest.Listen(t, n.hosts[hostFailing], "tcp", ":8080") // only its kernel works
+	client := n.dial(n.hosts[hostClient], "tcp", toFailing)
+	order.Frozen, order.SilentFor, order.Addresses = true, metav1.Duration{Duration: time.Minute}, []string{"10.0.2.2:8080"}
+	harness.Eventually(t, "the connection is old enough to be closed", func() bool {
+		done, err := n.sweeper.sweep(t.Context(), newTargets(order))
+		return err == nil && done.Connections == 1
+	})
+	_, err := ask(client)
+	wantAborted(t, "of the frozen node", err)
+}
+
+func TestWithoutTheNodesNamespaceOnlyDirectConnectionsAreClosed(t *testing.T) {
+	n := newNetwork(t)
+	if err := n.sweeper.check(t.Context()); err != nil {
+		t.Fatalf("With all privileges, the check says: %v", err)
+	}
+	n.sweeper.cfg.NodeNamespace = ""
+	if got := withProblem(wire.Sweep{}, n.sweeper.check(t.Context())); got.Problem != v1alpha1.ReasonNoConntrack || !strings.Contains(got.Detail, "agent.sever.nodeNamespaces") {
+		t.Errorf("The check says %+v, want NoConntrack and the Helm value", got)
+	}
+	n.serve(hostFailing)
+	direct, routed := n.dial(n.hosts[hostClient], "tcp", "10.0.2.2:8080"), n.dial(n.hosts[hostClient], "tcp", toFailing)
+	n.powerOff()
+	n.in(n.node, func() error { // the probe must not leave the test's network
+		done, err := n.sweeper.sweep(t.Context(), newTargets(failingPod()))
+		if got := withProblem(done, err); got.Connections != 1 || got.Problem != v1alpha1.ReasonNoConntrack {
+			t.Errorf("The sweep reports %+v, want 1 connection and NoConntrack", got)
+		}
+		return nil
+	})
+	if n.established(direct) || !n.established(routed) {
+		t.Errorf("Still open: direct %t, through the Service %t; want only the second", n.established(direct), n.established(routed))
+	}
+}
+
+func TestCheckNamesAWrongDirectory(t *testing.T) {
+	n := newNetwork(t)
+	n.sweeper.cfg.Namespaces = t.TempDir()
+	if got := withProblem(wire.Sweep{}, n.sweeper.check(t.Context())); got.Problem != v1alpha1.ReasonKernelBlind || !strings.Contains(got.Detail, "agent.sever.networkNamespaces") {
+		t.Errorf("The check says %+v, want KernelBlind and the Helm value", got)
+	}
+}
+
+// reports is a Reporter that keeps the last report about each node.
+type reports struct{ sync.Map }
+
+func (r *reports) ReportSweep(node string, s wire.Sweep) { r.Store(node, s) }
+func (r *reports) ForgetSweep(node string)               { r.Delete(node) }
+
+func TestOnlyRenewedOrdersOfTheInstallationAreFollowed(t *testing.T) {
+	n, said := newNetwork(t), &reports{}
+	n.sweeper.cfg.Reporter = said
+	n.serve(hostFailing)
+	client := n.dial(n.hosts[hostClient], "tcp", toFailing)
+	n.powerOff()
+	ordered := func(namespace, node string, renewal int64) *v1alpha1.Failover {
+		order := failingPod()
+		order.RenewedAt = metav1.NewMicroTime(time.Unix(renewal, 0))
+		return &v1alpha1.Failover{
+			ObjectMeta: metav1.ObjectMeta{Namespace: namespace, UID: "uid"},
+			Spec:       v1alpha1.FailoverSpec{Scope: v1alpha1.ScopeNode, Server: node},
+			Status:     v1alpha1.FailoverStatus{Node: &v1alpha1.NodeFailoverStatus{Sweep: order}},
+		}
+	}
+	for _, fo := range []*v1alpha1.Failover{
+		ordered("shop", "node-2", 1), ordered("shop", "node-2", 2), // a user's
+		ordered("rollcall-system", "node-1", 1), ordered("rollcall-system", "node-1", 2), // about the severer's own node
+		ordered("rollcall-system", "node-2", 1), ordered("rollcall-system", "node-2", 1), // from before the severer started
+	} {
+		if n.sweeper.Follow(fo); len(n.sweeper.takeDue()) > 0 {
+			t.Fatalf("The sweeper follows the order in namespace %s about %s", fo.Namespace, fo.Spec.Server)
+		}
+	}
+	harness.Start(t, n.sweeper)
+	renewed := ordered("rollcall-system", "node-2", 2)
+	n.sweeper.Follow(renewed)
+	harness.Eventually(t, "the sweeper reports the sweep, and that it has no problem", func() bool {
+		other, _ := said.Load("node-2")
+		own, _ := said.Load("node-1")
+		return other == wire.Sweep{Failover: "uid", Round: 1, Connections: 1} && own == wire.Sweep{}
+	})
+	_, err := ask(client)
+	wantAborted(t, "of the Service", err)
+	n.sweeper.Forget(renewed)
+	if last, stays := said.Load("node-2"); stays {
+		t.Errorf("The report %+v stays after the Failover", last)
+	}
+}
+
+// BenchmarkSweep closes connections through a Service, on a node with 100 pods. It includes the time
+// answerWithin, in which the dead pod could answer.
+func BenchmarkSweep(b *testing.B) {
+	for _, connections := range []int{1000, 10000} {
+		b.Run(fmt.Sprint(connections), func(b *testing.B) {
+			n := newNetwork(b)
+			for i := range 99 {
+				pod := namespacetest.New(b)
+				namespacetest.Listen(b, pod, "tcp4", ":80")
+				namespacetest.Bind(b, pod, n.sweeper.cfg.Namespaces, fmt.Sprint(i))
+			}
+			listener := namespacetest.Listen(b, n.hosts[hostFailing], "tcp", ":8080")
+			b.ReportAllocs()
+			for b.Loop() {
+				b.StopTimer()
+				n.nft(n.hosts[hostFailing], "flush ruleset")
+				clients := n.crowd(listener, connections)
+				n.powerOff()
+				runtime.GC()
+				b.StartTimer()
+				n.wantSweep(failingPod(), wire.Sweep{Connections: int32(connections)})
+				b.StopTimer()
+				for _, c := range clients {
+					c.Close()
+				}
+				b.StartTimer()
+			}
+		})
+	}
+}
+
+// crowd opens many connections through the Service. The server forgets each without a packet, so that they need
+// half as many files.
+func (n *network) crowd(listener *net.TCPListener, size int) (clients []net.Conn) {
+	const tcpRepair = 19
+	n.in(n.hosts[hostClient], func() error {
+		for range size {
+			client, err := (&net.Dialer{KeepAlive: -1}).Dial("tcp", toFailing)
+			if err != nil {
+				return err
+			}
+			clients = append(clients, client)
+			server, err := listener.AcceptTCP()
+			if err != nil {
+				return err
+			}
+			raw, _ := server.SyscallConn()
+			raw.Control(func(fd uintptr) { err = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, tcpRepair, 1) })
+			if err := errors.Join(err, server.Close()); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	return clients
+}
