@@ -139,7 +139,7 @@ const (
 	ReasonKernelAsked = "KernelAsked"
 	// ReasonPortClosed (KernelAsked=True): nothing listens on servers.port of a server.
 	ReasonPortClosed = "PortClosed"
-	// ReasonNoSeverer (KernelAsked=False): no severer reports from a server's node. Set
+	// ReasonNoSeverer (KernelAsked=False): no severer reports from a node. Set
 	// agent.sever.enabled=true in the chart.
 	ReasonNoSeverer = "NoSeverer"
 	// ReasonKernelBlind (KernelAsked=False): a severer can't query the kernel. The message
@@ -216,7 +216,7 @@ const (
 	// ReasonMoved (Processing=False, Succeeded=True): every client has reached another server,
 	// or is gone.
 	ReasonMoved = "Moved"
-	// ReasonRecovered (Processing=False, Succeeded=True): the server answers again and keeps
+	// ReasonRecovered (Processing=False, Succeeded=True): the server or node answers again and keeps
 	// the remaining clients.
 	ReasonRecovered = "Recovered"
 	// ReasonAdvised (Processing=False, Succeeded=False): the mode is Advise, so nothing was
