@@ -5,6 +5,7 @@ package fault
 import (
 	"context"
 	"fmt"
+	"os/exec"
 	"strings"
 	"time"
 )
@@ -14,6 +15,11 @@ type Faults interface {
 	// On runs a command as root on a node, and returns its output. The command sees the processes of
 	// all containers.
 	On(ctx context.Context, node string, command ...string) (string, error)
+	// Outside returns a command that will run in the nodes' network, but on none of the nodes.
+	Outside(ctx context.Context, command ...string) *exec.Cmd
+	// Freeze suspends all processes of a node. Its kernel still answers. Thaw lets them continue.
+	Freeze(ctx context.Context, node string) error
+	Thaw(ctx context.Context, node string) error
 	// PowerOff stops a node without a shutdown. PowerOn starts it again.
 	PowerOff(ctx context.Context, node string) error
 	PowerOn(ctx context.Context, node string) error

@@ -92,6 +92,11 @@ func (l *Lab) On(ctx context.Context, node string, command ...string) (string, e
 	return l.run(ctx, append([]string{"on", node}, command...)...)
 }
 
+// Outside implements Faults.
+func (l *Lab) Outside(ctx context.Context, command ...string) *exec.Cmd {
+	return exec.CommandContext(ctx, l.program, append([]string{"run"}, command...)...)
+}
+
 // PowerOff implements Faults.
 func (l *Lab) PowerOff(ctx context.Context, node string) error { return l.do(ctx, "kill", node) }
 

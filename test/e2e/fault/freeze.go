@@ -1,0 +1,76 @@
+package fault
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+)
+
+// Freeze implements Faults.
+func (l *Lab) Freeze(_ context.Context, node string) error {
+	// A process can start a child between the first search and its signal.
+	return errors.Join(l.signalNode(node, stop), l.signalNode(node, stop))
+}
+
+// Thaw implements Faults.
+func (l *Lab) Thaw(_ context.Context, node string) error { return l.signalNode(node, resume) }
+
+// signalNode sends a signal to all descendants of a node's first process, which itself only reaps them.
+func (l *Lab) signalNode(node string, signal func(*os.Process) error) error {
+	first, err := l.firstProcess(node)
+	if err != nil {
+		return fmt.Errorf("finding the processes of %s: %w", node, err)
+	}
+	children := childrenByParent()
+	var errs []error
+	for queue := children[first]; len(queue) > 0; queue = append(queue[1:], children[queue[0]]...) {
+		p, err := os.FindProcess(queue[0])
+		if err == nil {
+			err = errors.Join(signal(p), p.Release())
+		}
+		if err != nil && !errors.Is(err, os.ErrProcessDone) {
+			errs = append(errs, fmt.Errorf("signalling process %d of %s: %w", queue[0], node, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// firstProcess returns the ID of the process that owns a node's PID namespace.
+func (l *Lab) firstProcess(node string) (int, error) {
+	text, err := os.ReadFile(filepath.Join(l.state, "nodes", node, "init.pid"))
+	if err != nil {
+		return 0, err
+	}
+	pid, err := strconv.Atoi(strings.TrimSpace(string(text)))
+	if err != nil {
+		return 0, err
+	}
+	// If the node is off, the ID may belong to another process by now.
+	command, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
+	if err != nil {
+		return 0, err
+	}
+	if !strings.Contains(string(command), "\x00"+node+"\x00") || same(fmt.Sprintf("/proc/%d/ns/pid", pid), "/proc/self/ns/pid") {
+		return 0, fmt.Errorf("process %d isn't the node's first process", pid)
+	}
+	return pid, nil
+}
+
+// childrenByParent lists the processes of this machine.
+func childrenByParent() map[int][]int {
+	children := map[int][]int{}
+	files, _ := filepath.Glob("/proc/[0-9]*/status") // The pattern is valid.
+	for _, file := range files {
+		status, _ := os.ReadFile(file) // The process may have ended.
+		_, rest, _ := strings.Cut(string(status), "\nPid:")
+		var pid, parent int
+		if _, err := fmt.Sscanf(rest, "%d\nPPid: %d", &pid, &parent); err == nil {
+			children[parent] = append(children[parent], pid)
+		}
+	}
+	return children
+}
