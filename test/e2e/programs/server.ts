@@ -1,4 +1,4 @@
-// A Node server for the harm suite. Each answer is the name of its pod.
+// A Node server for the harm suite. Each answer is the name of its pod. Below /connection/, the client's port follows.
 //
 //	node server.js PORT CONTROL-PORT MILLISECONDS
 //
@@ -21,7 +21,7 @@ const server = createServer((request, response) => {
     if (request.method === "POST") {
       blockEventLoop(cost);
     }
-    response.end(name);
+    response.end(request.url?.startsWith("/connection/") ? `${name} ${request.socket.remotePort}` : name);
   });
 });
 // By default, Node closes idle connections after 5 s. The tests would count that as a failure.

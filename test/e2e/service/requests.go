@@ -37,6 +37,8 @@ type Request struct {
 	// Pod is the pod that answered. With Idle, it is the pod of the connection.
 	Pod   string `json:"pod,omitempty"`
 	Error string `json:"error,omitempty"`
+	// Connection tells the client's connections to Pod apart. Only ParseRequests sets it.
+	Connection string `json:"connection,omitempty"`
 	// Idle is true if the connection ended between two requests, and the server hadn't announced that.
 	Idle bool `json:"idle,omitempty"`
 	// Waiting is true if the request has no answer yet. Then End is when the log was read.

@@ -3,6 +3,7 @@
 //	service serve -speech grpc
 //	service use -speech grpc -address chat.shop:8080 -count 300
 //	service post -address web.shop:8080 -kept-alive 60 -fresh 15
+//	service ask grpc 10.96.0.7:8080 15
 //	service wait -address rollcall:8883 -user im/apps -count 500 -keepalive 60
 package main
 
@@ -14,6 +15,7 @@ import (
 	"net"
 	"os"
 	"os/signal"
+	"strconv"
 	"syscall"
 	"time"
 
@@ -33,6 +35,9 @@ func run(ctx context.Context, args []string) error {
 	if len(args) > 0 && args[0] == "wait" {
 		return wait(ctx, args[1:])
 	}
+	if len(args) > 0 && args[0] == "ask" {
+		return ask(ctx, args[1:])
+	}
 	flags := flag.NewFlagSet("service", flag.ContinueOnError)
 	speech := flags.String("speech", string(service.HTTP), "`protocol`: http, grpc, websocket or engine")
 	control := flags.String("control", ":8081", "`address` for commands of the tests")
@@ -45,7 +50,7 @@ func run(ctx context.Context, args []string) error {
 	case len(args) > 0 && args[0] == "post":
 		do = post(flags)
 	default:
-		return errors.New("the first argument must be serve, use, post or wait")
+		return errors.New("the first argument must be serve, use, post, ask or wait")
 	}
 	if err := flags.Parse(args[1:]); err != nil {
 		return err
@@ -55,6 +60,18 @@ func run(ctx context.Context, args []string) error {
 		return err
 	}
 	return do(ctx, service.Speech(*speech), l)
+}
+
+// ask runs clients of a library at its default settings.
+func ask(ctx context.Context, args []string) error {
+	if len(args) != 3 {
+		return errors.New("ask needs a library, an address and the number of clients")
+	}
+	count, err := strconv.ParseUint(args[2], 10, 16)
+	if err != nil {
+		return fmt.Errorf("reading the number of clients: %w", err)
+	}
+	return service.Ask(ctx, os.Stdout, args[0], args[1], int(count))
 }
 
 // wait runs clients of heartbeat servers, which only subscribe and wait.

@@ -1,0 +1,83 @@
+package service
+
+import (
+	"fmt"
+	"strings"
+	"time"
+)
+
+// released is the Connection of an answer after which the client closed the connection itself.
+const released = "released"
+
+// ParseRequests reads the log of Ask, or of the clients in test/e2e/programs. Each line is one of these, with
+// times in Unix milliseconds:
+//
+//	CLIENT START END POD [CONNECTION]
+//	CLIENT START END !ERROR
+//
+// It ignores an incomplete last line, because the clients may still be running.
+func ParseRequests(log string) (Requests, error) {
+	var all Requests
+	for line := range strings.Lines(log[:strings.LastIndexByte(log, '\n')+1]) {
+		r := Request{Kind: KeptAlive}
+		var start, end int64
+		if _, err := fmt.Sscan(line, &r.Client, &start, &end, &r.Pod); err != nil {
+			return nil, fmt.Errorf("reading the line %q: %w", line, err)
+		}
+		r.Start, r.End = time.UnixMilli(start), time.UnixMilli(end)
+		result := strings.Join(strings.Fields(line)[3:], " ")
+		if failure, failed := strings.CutPrefix(result, "!"); failed {
+			r.Pod, r.Error = "", failure
+		} else {
+			_, r.Connection, _ = strings.Cut(result, " ")
+		}
+		all = append(all, r)
+	}
+	return all, nil
+}
+
+// NotFrom omits the answers of a pod.
+func (all Requests) NotFrom(pod string) Requests {
+	return all.where(func(r Request) bool { return r.Pod != pod })
+}
+
+// Disconnected returns a request for each client that lost the connection that it had at the given time. The
+// request is the client's first error, or its first answer on another connection. Its Pod is that of the lost connection.
+func (all Requests) Disconnected(at time.Time) Requests {
+	var lost Requests
+	connected := map[int]Request{}
+	for _, r := range all {
+		before, ok := connected[r.Client]
+		switch {
+		case !r.End.After(at):
+			connected[r.Client] = r
+		case !ok || !before.answered() || before.Connection == released:
+		case r.Connection == released:
+			delete(connected, r.Client)
+		case r.Pod != before.Pod || r.Connection != before.Connection:
+			r.Pod = before.Pod
+			lost = append(lost, r)
+			delete(connected, r.Client)
+		}
+	}
+	return lost
+}
+
+// PromptAfter returns how long after a fault the last request began that failed or was late. It suits clients that
+// reach another pod with each request. It returns false if such a request ended just before now, or if a client waits.
+func (all Requests) PromptAfter(began, now time.Time) (time.Duration, bool) {
+	const silence = askEvery + Late
+	latest, prompt := began, true
+	heard := map[int]time.Time{}
+	for _, r := range all {
+		heard[r.Client] = r.End
+		if (r.Error != "" || r.End.Sub(r.Start) > Late) && r.Start.After(latest) {
+			latest = r.Start
+			prompt = prompt && now.Sub(r.End) > silence
+		}
+	}
+	for _, at := range heard {
+		prompt = prompt && now.Sub(at) <= silence
+	}
+	return latest.Sub(began), prompt
+}
