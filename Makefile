@@ -240,6 +240,11 @@ e2e-rebalance: ## Run the end-to-end tests in which long-lived connections becom
 e2e-power: ## Power off nodes 30 times (ROUNDS), and list how soon Rollcall reports each as Dead.
 	hack/e2e '^TestPower$$' -rounds $(ROUNDS) $(ARGS)
 
+.PHONY: e2e-nodes
+e2e-nodes: ROUNDS = 10
+e2e-nodes: ## Power off, split and freeze nodes, and list how soon the clients of real libraries are served again.
+	hack/e2e '^TestDeadNodes$$' -rounds $(ROUNDS) $(ARGS)
+
 .PHONY: clean
 clean: ## Remove all that was built, except the tools, etcd and kube-apiserver.
 	rm -rf dist

@@ -10,8 +10,8 @@
 //   - SERVICE: an image with the program service/cmd as its entry point.
 //   - MOSQUITTO: an image with mosquitto_sub and a shell. Default: eclipse-mosquitto:2.
 //
-// TestHarm and TestPauses need the lab. Their pods run this machine's Node, Java, gunicorn, nginx and HAProxy
-// through a hostPath volume. programs/build installs these, and builds the servers.
+// TestHarm, TestPauses and TestDeadNodes need the lab. Their pods run this machine's programs, such as Node, Java,
+// nginx and PostgreSQL, through a hostPath volume. programs/build installs these, and builds the servers and clients.
 //
 // Flags, as in make e2e ARGS="-loss 20s":
 //
@@ -20,6 +20,8 @@
 //   - -apart: the time between two unrelated failures.
 //   - -outage: how long a dependency of several pods is down.
 //   - -busy: how long inference engines are slow.
+//   - -rounds: how many times a node is powered off.
+//   - -watch: how long TestDeadNodes watches the clients of a failed node.
 //   - -set: more values for each installation, such as endpointSlices.admission=Webhook.
 //   - -installed: use the release rollcall in rollcall-system, and leave it installed. It must have the
 //     profile that the test would install. TestReadme can't use it.
@@ -32,6 +34,7 @@
 // examples for kind:
 //
 //	on NODE COMMAND…    runs a command on a node: docker exec NODE COMMAND…
+//	run COMMAND…        runs a command in the nodes' network, outside the nodes: exec COMMAND…
 //	kill NODE           powers the node off: docker kill NODE
 //	start NODE          powers the node on: docker start NODE
 //	cut NODE            disconnects its network: docker network disconnect kind NODE
@@ -41,7 +44,7 @@
 //	join                undoes every split
 //	lose NODE PERCENT   drops this share of the packets to the node: iptables -m statistic
 //	env                 prints export KUBECONFIG=…; next to this file, run/apiserver.pid must contain
-//	                    the process ID of the API server
+//	                    the process ID of the API server, and nodes/NODE/init.pid that of a node's first process
 //
 // By default, Linux retries a connection to a failed server for 131 s. Therefore the tests set
 // net.ipv4.tcp_syn_retries in the clients' pods. mosquitto_sub 2.0.11 can exit or hang if its

@@ -152,7 +152,7 @@ func (w *world) contenders(t *testing.T) []*contender {
 	if err != nil {
 		t.Fatal(err)
 	}
-	proxy := w.deploy(t, workload{Namespace: pausesNamespace, Name: "haproxy", Pods: 1, Node: w.home(t), Program: p.haproxy(pods), Probes: startsListening})
+	proxy := w.deploy(t, workload{Namespace: pausesNamespace, Name: "haproxy", Pods: 1, Node: w.home(t), Program: p.haproxy("haproxy.cfg", pods), Probes: startsListening})
 	proxy.await(t)
 	proxied.front = proxy.Name
 	if err := ours.allWell(t.Context()); err != nil {

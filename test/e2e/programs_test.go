@@ -79,13 +79,13 @@ func (p programs) java(collection time.Duration) string {
 		p.path("java"), flags, p.file(""), collection.Milliseconds())
 }
 
-// haproxy returns a proxy for three pods.
-func (p programs) haproxy(pods []corev1.Pod) string {
+// haproxy returns a proxy for three pods. config is the name of its configuration file.
+func (p programs) haproxy(config string, pods []corev1.Pod) string {
 	var env strings.Builder
 	for i := range pods {
 		fmt.Fprintf(&env, "SERVER_%d=%s:8080 ", i, pods[i].Status.PodIP)
 	}
-	return fmt.Sprintf("%sexec %s -db -f %s", env.String(), p.path("haproxy"), p.file("haproxy.cfg"))
+	return fmt.Sprintf("%sexec %s -db -f %s", env.String(), p.path("haproxy"), p.file(config))
 }
 
 // installBeside installs Rollcall as the README does, while the pods of a namespace start. It begins the timeline.
