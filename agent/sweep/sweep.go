@@ -16,7 +16,7 @@ import (
 
 // answerWithin is how long a pod has to answer the sweeper's own attempt to connect. Every client waits
 // that much longer.
-const answerWithin = 150 * time.Millisecond
+const answerWithin = 100 * time.Millisecond
 
 // waiting lists the sockets whose process may wait for the other side. The listening ones tell which
 // connections were accepted.

@@ -35,6 +35,7 @@ var failoverRules = []struct {
 	{"a reason that doesn't exist is refused", `{presence: servers, server: server-2, reason: Bored}`, []refusal{{"spec.reason", `supported values: "Overloaded", "Dead", "Returned", "Rebalance", "Drain"`}}},
 	{"a count of 0 is refused", `{presence: servers, server: server-2, count: 0}`, []refusal{{"spec.count", "should be greater than or equal to 1"}}},
 	{"a server may keep some connections", `{presence: web, server: web-2, count: 100, keep: 500}`, nil},
+	{"a node can't be drained", `{presence: nodes, server: node-2, scope: Node}`, []refusal{{"spec.scope", "spec.scope Node is for nodes that have failed: to empty a node that works, run kubectl drain"}}},
 	{"keep without a count is refused", `{presence: web, server: web-2, keep: 500}`, []refusal{{"spec.keep", "spec.keep needs spec.count: set how many connections may be closed at most"}}},
 	{"a negative number of clients is refused", `{presence: servers, server: server-2, clients: -1}`, []refusal{{"spec.clients", "should be greater than or equal to 0"}}},
 	{"a negative baseline is refused", `{presence: servers, server: server-2, takenOver: -1}`, []refusal{{"spec.takenOver", "should be greater than or equal to 0"}}},

@@ -122,6 +122,7 @@ var presenceRules = []struct {
 	{"the mode true is refused", `servers: {selector: {matchLabels: {a: b}}, port: mqtt, failover: {mode: true}}`, []refusal{{"spec.servers.failover.mode", `supported values: "Automatic", "Advise", "Off", "false"`}}},
 	{"a dead node may be tainted at once", `nodes: {onDead: {after: 0s}}`, nil},
 	{"a dead node may be tainted after a day", `nodes: {onDead: {mode: Taint, after: 24h}}`, nil},
+	{"a long wait for a node is refused", `nodes: {failover: {severAfter: 6m}}`, []refusal{{"spec.nodes.failover.severAfter", "nodes.failover.severAfter must be a duration from 0s to 5m, such as 4s"}}},
 	{"a longer time is refused", `nodes: {onDead: {after: 24h1s}}`, []refusal{{"spec.nodes.onDead.after", msgAfter}}},
 	{"a negative time is refused", `nodes: {onDead: {after: -1m}}`, []refusal{{"spec.nodes.onDead.after", msgAfter}}},
 	{"a time without a unit is refused", `nodes: {onDead: {after: "300"}}`, []refusal{{"spec.nodes.onDead.after", msgAfter}}},

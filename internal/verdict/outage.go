@@ -13,6 +13,9 @@ const (
 	kubeletOverdue = 12 * time.Second
 	// freezeWithin is the longest time between the signs of one freeze.
 	freezeWithin = 5 * time.Second
+	// noticedAfter is how long a node has been silent when the first evidence arrives, less PauseTolerance. An
+	// agent needs eight unanswered pings, which take 700 ms.
+	noticedAfter = 700*time.Millisecond - PauseTolerance
 	// outageProvenWithin is how long before its proof an outage may have begun. Older evidence is about
 	// another failure of the node, such as that of its agent.
 	outageProvenWithin = 10 * time.Second
@@ -74,7 +77,7 @@ func JudgeOutage(now time.Time, e OutageEvidence, last Outage) (Outage, bool) {
 	case last.Proven:
 		o.Since = last.Since
 	case recent || o.Cause == OutageFrozen && last.Cause == "":
-		o.Since = e.Node.Detected
+		o.Since = e.Node.Detected.Add(-noticedAfter)
 	default:
 		o.Since = now
 	}

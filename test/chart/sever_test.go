@@ -42,18 +42,18 @@ func TestSevererHasMinimalPrivileges(t *testing.T) {
 	if s.Privileged != nil && *s.Privileged || *s.AllowPrivilegeEscalation || !*s.ReadOnlyRootFilesystem {
 		t.Errorf("the severer has the security context %+v", s)
 	}
-	if !slices.Equal(s.Capabilities.Drop, []corev1.Capability{"ALL"}) || !slices.Equal(s.Capabilities.Add, []corev1.Capability{"NET_ADMIN", "SYS_ADMIN"}) {
+	if !slices.Equal(s.Capabilities.Drop, []corev1.Capability{"ALL"}) || !slices.Equal(s.Capabilities.Add, []corev1.Capability{"NET_ADMIN", "SYS_ADMIN", "SYS_PTRACE"}) {
 		t.Errorf("the severer has the capabilities %+v", s.Capabilities)
 	}
 	var volumes []string
 	for _, v := range spec.Volumes {
 		volumes = append(volumes, v.Name)
-		if v.HostPath != nil && v.HostPath.Path != "/run/netns" && v.HostPath.Path != "/sys/fs/cgroup" {
+		if v.HostPath != nil && !slices.Contains([]string{"/run/netns", "/sys/fs/cgroup", "/proc/1/ns"}, v.HostPath.Path) {
 			t.Errorf("the severer mounts %s of the host", v.HostPath.Path)
 		}
 	}
 	slices.Sort(volumes)
-	if !slices.Equal(volumes, []string{"cgroups", "netns", "tls", "token"}) {
+	if !slices.Equal(volumes, []string{"cgroups", "netns", "node-ns", "tls", "token"}) {
 		t.Errorf("the severer has the volumes %v", volumes)
 	}
 	for _, m := range c.VolumeMounts {
@@ -68,6 +68,28 @@ func TestSevererHasMinimalPrivileges(t *testing.T) {
 	agent := podTemplate(t, r.find(t, "DaemonSet", "rollcall-agent")).Spec
 	if len(agent.Containers[0].SecurityContext.Capabilities.Add) > 0 || slices.ContainsFunc(agent.Volumes, func(v corev1.Volume) bool { return v.HostPath != nil }) {
 		t.Error("the agent is privileged too")
+	}
+}
+
+func TestSevererNeedsLessWithoutTheNodesNamespaces(t *testing.T) {
+	r := render(t, "--set", "agent.sever.enabled=true", "--set", "agent.sever.nodeNamespaces=")
+	c := podTemplate(t, r.find(t, "DaemonSet", "rollcall-sever")).Spec.Containers[0]
+	if s := c.SecurityContext; s.AppArmorProfile != nil || slices.Contains(s.Capabilities.Add, "SYS_PTRACE") || slices.Contains(c.Args, "--node-netns=/host/ns/net") {
+		t.Errorf("the severer has the security context %+v and the flags %q", s, c.Args)
+	}
+}
+
+// The flag only affects a new Presence, so upgrades go on advising.
+func TestOnlyTheSmallProfileMovesTheClientsOfNodes(t *testing.T) {
+	moves := func(kind, name string, flags ...string) bool {
+		containers := podTemplate(t, render(t, flags...).find(t, kind, name)).Spec.Containers
+		return slices.ContainsFunc(containers, func(c corev1.Container) bool { return slices.Contains(c.Args, "--node-failover") })
+	}
+	if !moves("StatefulSet", "rollcall-server", "--set", "profile=small") {
+		t.Error("the small profile only advises")
+	}
+	if moves("StatefulSet", "rollcall-server", "--set", "profile=small,agent.sever.enabled=false") || moves("Deployment", "rollcall-controller") {
+		t.Error("an installation without severers moves the clients of nodes")
 	}
 }
 
@@ -89,7 +111,7 @@ func TestSevererGetsServerTokenOnlyForKernelReports(t *testing.T) {
 	if !reports(with) {
 		t.Error("the severer has no permission to report")
 	}
-	without := render(t, "--set", "agent.sever.enabled=true", "--set", "agent.sever.askKernel=false")
+	without := render(t, "--set", "agent.sever.enabled=true", "--set", "agent.sever.askKernel=false", "--set", "agent.sever.nodeNamespaces=")
 	spec := podTemplate(t, without.find(t, "DaemonSet", "rollcall-sever")).Spec
 	if len(spec.Volumes) != 1 || len(spec.Containers[0].VolumeMounts) != 1 || slices.ContainsFunc(spec.Containers[0].Args, func(a string) bool { return strings.HasPrefix(a, "--servers") }) {
 		t.Errorf("with askKernel=false, the severer has the volumes %+v and the flags %q", spec.Volumes, spec.Containers[0].Args)
