@@ -10,6 +10,9 @@ const (
 	// controlFrame is the largest size of what a server's runtime sends while the program hangs, in
 	// bytes per TCP segment: a WebSocket ping, or a window update and a ping of HTTP/2, in a TLS record.
 	controlFrame = 64
+	// keepaliveApart is the shortest usual time between two keepalive pings of a client. Questions that follow
+	// each other sooner are requests.
+	keepaliveApart = 5 * time.Second
 	// settled is how long data must be unread before it counts as waiting, and how long a connection
 	// must be quiet before it counts as idle.
 	settled = 200 * time.Millisecond
@@ -20,6 +23,8 @@ const (
 //   - The server accepts a connection or reads data that had to wait. Prompt reads are no sign, because
 //     a runtime such as Go's also reads while all handlers are deadlocked.
 //   - The server writes more than control frames to a client.
+//   - The server answers a client's questions one by one, however short the answers are. Control frames look
+//     different: a client acknowledges a ping and so sends more segments than it gets, and its own pings are rare.
 //
 // The zero value is ready to use.
 type progressTracker struct {
@@ -41,6 +46,11 @@ type connectionState struct {
 	written  uint64    // bytes that the server has written
 	segments uint32    // segments with data that the kernel has sent
 	asked    bool      // the client has sent data since the first scan
+	// questions is the number of segments with data that have arrived. unanswered is by how many they have grown
+	// more than segments since the first scan. caughtUp is when an answer last left none unanswered.
+	questions  uint32
+	unanswered int32
+	caughtUp   time.Time
 }
 
 // beginScan starts a scan. Call observe for each connection then.
@@ -65,7 +75,7 @@ func (p *progressTracker) observe(s sockets.Socket, client bool, now time.Time) 
 	}
 	is := connectionState{
 		unread: s.ReadQueue, queued: s.Inode == 0, received: s.Info.Received,
-		written: s.Info.Acknowledged + uint64(s.WriteQueue), segments: s.Info.DataSegmentsSent,
+		written: s.Info.Acknowledged + uint64(s.WriteQueue), segments: s.Info.DataSegmentsSent, questions: s.Info.DataSegmentsReceived,
 	}
 	// The kernel doesn't read its counters at one moment. So only a shorter queue proves a read.
 	taken := known && (is.unread < was.unread || was.queued && !is.queued)
@@ -79,13 +89,25 @@ func (p *progressTracker) observe(s sockets.Socket, client bool, now time.Time) 
 	is.overdue = !is.waiting.IsZero() && now.Sub(is.waiting) >= settled
 	if known {
 		wrote := is.written > was.written+controlFrame*uint64(max(1, is.segments-was.segments))
-		if taken && was.overdue || client && wrote {
+		if conversing := is.converse(was, now); taken && was.overdue || client && (wrote || conversing) {
 			p.last = now
 		}
 		is.asked = was.asked || is.received > was.received
 	}
 	p.current[s.Cookie] = is
 	return is.asked && is.written > was.written
+}
+
+// converse updates unanswered and caughtUp. It tells whether the server has now answered the second question in a
+// short time.
+func (is *connectionState) converse(was connectionState, now time.Time) bool {
+	asked, answered := int32(is.questions-was.questions), int32(is.segments-was.segments)
+	is.unanswered, is.caughtUp = max(0, was.unanswered+asked-answered), was.caughtUp
+	if answered == 0 || was.unanswered+asked == 0 || is.unanswered > 0 {
+		return false
+	}
+	is.caughtUp = now
+	return now.Sub(was.caughtUp) < keepaliveApart
 }
 
 // within tells whether the server has made progress in the last period.

@@ -54,6 +54,37 @@ func TestProgressIsWorkThatGetsDone(t *testing.T) {
 	}
 }
 
+func TestShortAnswersAreProgressAndControlFramesAreNot(t *testing.T) {
+	type exchange struct{ in, out uint32 } // segments with data between two scans
+	for _, c := range []struct {
+		name      string
+		apart     time.Duration
+		exchanges []exchange
+		want      bool
+	}{
+		{"a server answers each question", time.Second, []exchange{{1, 1}, {1, 1}}, true},
+		{"its answers come after the next scan", 200 * time.Millisecond, []exchange{{1, 0}, {0, 1}, {1, 0}, {0, 1}}, true},
+		{"one answer may be that to a ping", time.Second, []exchange{{0, 0}, {1, 1}}, false},
+		{"a runtime answers keepalive pings", 20 * time.Second, []exchange{{1, 1}, {1, 1}, {1, 1}}, false},
+		{"gRPC's runtime pings after each request", time.Second, []exchange{{2, 1}, {2, 1}, {2, 1}}, false},
+		{"the answers to its pings come after the next scan", 200 * time.Millisecond, []exchange{{1, 1}, {1, 0}, {1, 1}, {1, 0}, {1, 1}}, false},
+		{"a runtime pings by itself", time.Second, []exchange{{0, 1}, {0, 1}, {0, 1}}, false},
+	} {
+		var p progressTracker
+		now, info := time.Now(), sockets.Info{}
+		for _, e := range append([]exchange{{}}, c.exchanges...) {
+			info.DataSegmentsReceived, info.Received = info.DataSegmentsReceived+e.in, info.Received+20*uint64(e.in)
+			info.DataSegmentsSent, info.Acknowledged = info.DataSegmentsSent+e.out, info.Acknowledged+30*uint64(e.out)
+			now = now.Add(c.apart)
+			p.beginScan(now)
+			p.observe(sockets.Socket{Cookie: 1, Inode: 7, Info: &info}, true, now)
+		}
+		if got := p.within(time.Minute, now); got != c.want {
+			t.Errorf("%s: progress is %t, want %t", c.name, got, c.want)
+		}
+	}
+}
+
 // patientScene returns a scene in which the server has read each client's request, and answered none.
 func patientScene(t *testing.T, clients int) *scene {
 	t.Helper()

@@ -189,7 +189,7 @@ func parseInfo(b []byte) *Info {
 		Received:          binary.NativeEndian.Uint64(b[128:]),
 	}
 	if len(b) >= 160 {
-		info.DataSegmentsSent = u32(156)
+		info.DataSegmentsReceived, info.DataSegmentsSent = u32(152), u32(156)
 	}
 	return info
 }

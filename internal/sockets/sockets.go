@@ -136,8 +136,8 @@ type Info struct {
 	// Retransmitted is the number of segments that were sent again. Unacknowledged is the number of
 	// segments on their way.
 	Retransmitted, Unacknowledged uint32
-	// DataSegmentsSent is the number of segments with data that were sent. It is 0 before Linux 4.6.
-	DataSegmentsSent uint32
+	// DataSegmentsReceived and DataSegmentsSent count the segments with data. They are 0 before Linux 4.6.
+	DataSegmentsReceived, DataSegmentsSent uint32
 }
 
 // Family returns the IP version of the socket.
