@@ -120,12 +120,16 @@ func (o *outage) failed() (n int) {
 	return n
 }
 
-// served returns the time that the slowest library needed.
-func (o *outage) served() (slowest time.Duration) {
+// served returns the time that the slowest library in the cluster needed, and that of the clients outside.
+func (o *outage) served() (inside, outside time.Duration) {
 	for _, e := range o.effects {
-		slowest = max(slowest, e.served)
+		if e.route == byNodePort {
+			outside = e.served
+		} else {
+			inside = max(inside, e.served)
+		}
 	}
-	return slowest
+	return inside, outside
 }
 
 // serversReady returns an error unless the node's pods are Ready. With restarted, they must have new containers,
@@ -161,8 +165,12 @@ func (s *stack) awaitReturn(ctx context.Context, o *outage, restarted bool) erro
 func (o *outage) wantServed(t *testing.T, within time.Duration) {
 	t.Helper()
 	for _, e := range o.effects {
-		if e.served > within {
-			t.Errorf("%s: the clients were served after %s, want at most %s", e.name, waited(e.served), seconds(within))
+		limit := within
+		if e.route == byNodePort {
+			limit = outsideServedWithin
+		}
+		if e.served > limit {
+			t.Errorf("%s: the clients were served after %s, want at most %s", e.name, waited(e.served), seconds(limit))
 		}
 		if len(e.others) > 0 {
 			t.Errorf("%s: %d connections to other pods were closed:\n%s", e.name, len(e.others), listed(e.others))

@@ -106,8 +106,10 @@ func usualError(all []outages, library int) string {
 type nodeFaultsReport struct{ rows [][]string }
 
 func (r *nodeFaultsReport) add(t *testing.T, fault string, o outages) {
+	inside, outside := o.watched.served()
+	twin, _ := o.twin.served()
 	r.rows = append(r.rows, []string{
-		fault + missedIf(t.Failed()), waited(o.watched.served()), waited(o.twin.served()), fmt.Sprint(o.watched.others()), seconds(o.watched.back),
+		fault + missedIf(t.Failed()), fmt.Sprintf("%s (NodePort: %s)", waited(inside), waited(outside)), waited(twin), fmt.Sprint(o.watched.others()), seconds(o.watched.back),
 	})
 }
 

@@ -19,6 +19,9 @@ const (
 	powerGoneWithin, powerServedWithin = 4 * time.Second, 7 * time.Second
 	// The limits until the clients have answers again, if the node's kubelet or kernel still answers.
 	splitServedWithin, frozenServedWithin = 20 * time.Second, 25 * time.Second
+	// outsideServedWithin is the limit for the clients of a NodePort. Rollcall can't reach their sockets, so they
+	// wait until they send again: with a retransmission, or with Go's TCP keepalive after 30 s.
+	outsideServedWithin = 35 * time.Second
 	// backWithin is the limit from the return of a node's pods until their endpoints are back.
 	backWithin = 15 * time.Second
 	// blipFor is the length of a blip. blipTail is the time after it in which TCP repeats what was lost.

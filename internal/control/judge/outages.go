@@ -9,6 +9,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
+// severerStartsWithin is how much later than its agent the severer of a node may begin to report.
+const severerStartsWithin = 10 * time.Second
+
 // judgeOutages finds the nodes whose pods don't serve their clients. It needs the verdicts on nodes and servers.
 func (j *Judge) judgeOutages(r *Result) {
 	now, before := r.World.Now, j.outagesBefore(r)
@@ -86,11 +89,21 @@ func (j *Judge) Severers(r *Result, about string) []failover.SevererReport {
 	return all
 }
 
+// HasSeverers tells whether any severer reports.
+func (j *Judge) HasSeverers(r *Result) bool {
+	return slices.ContainsFunc(r.Roster.Candidates, func(c verdict.Candidate) bool {
+		_, reports := j.cfg.Evidence.Sweep(r.World.Now, c.Name, c.Name)
+		return reports
+	})
+}
+
 // unableSeverers returns the severers that couldn't close all connections to a dead node. A node that isn't Alive
-// has a greater problem, and isn't listed.
+// has a greater problem, and isn't listed. Nor is one that has just returned.
 func (j *Judge) unableSeverers(r *Result) []failover.SevererReport {
 	return slices.DeleteFunc(j.Severers(r, ""), func(s failover.SevererReport) bool {
-		return s.Reports && s.Problem == "" || r.Nodes.Verdicts[s.Node].State != verdict.Alive
+		node := r.Nodes.Verdicts[s.Node]
+		starting := !s.Reports && r.World.Now.Sub(node.Since) < severerStartsWithin
+		return s.Reports && s.Problem == "" || node.State != verdict.Alive || starting
 	})
 }
 

@@ -113,6 +113,18 @@ func TestAdviseMovesOnlyThePodsOfAutomaticPresences(t *testing.T) {
 	w.wantSwept("chat-2", "web-2")
 }
 
+func TestAnInstallationWithoutSeverersOnlyAdvises(t *testing.T) {
+	w := shop(t, "")
+	w.presence(system, "server", v1alpha1.ProbeSpec{MQTT: &v1alpha1.MQTTProbe{}}, automatic)
+	w.pod(system, "server", 2, victim)
+	for _, node := range nodeNames {
+		w.session(wire.KernelObserver(node), false)
+	}
+	w.powerOff()
+	w.pass(settle)
+	w.wantStates("Advised")
+}
+
 func TestWhichPodsAreMoved(t *testing.T) {
 	for name, c := range map[string]struct {
 		prepare    func(*world)

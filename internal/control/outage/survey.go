@@ -94,7 +94,8 @@ func modeOf(s State, one *resident, nodes *v1alpha1.Presence) v1alpha1.FailoverM
 	switch {
 	case paused(one.pod):
 		return v1alpha1.ModeOff
-	case one.watchedAutomatically():
+	case one.watchedAutomatically() && (!one.presence.Spec.Servers.Probe.Heartbeats() || s.Judge.HasSeverers(s.Result)):
+		// Without severers, the Failover of a heartbeat server does all that can be done.
 		return v1alpha1.ModeAutomatic
 	case !s.DivertsInSlices || s.Objects.OptsOut(one.pod.Namespace):
 		return v1alpha1.ModeOff
