@@ -49,7 +49,7 @@ func TestADeadNodeLosesItsEndpointsThenItsConnectionsAndGetsTheEndpointsBack(t *
 	w.powerOff()
 	w.pass(5 * tick)
 	w.wantOut("web/web-2")
-	w.pass(3500 * time.Millisecond)
+	w.pass(3300 * time.Millisecond) // real evidence comes 700 ms after the failure
 	w.wantSwept()
 	w.pass(10 * tick)
 	w.wantSwept("job-0", "web-2")
@@ -80,7 +80,7 @@ func TestABlipClosesNothing(t *testing.T) {
 	w.deploy("web", nodeNames...)
 	w.pass(settle)
 	w.powerOff()
-	w.pass(3500 * time.Millisecond) // the agents notice a failure half a second late at best
+	w.pass(3500 * time.Millisecond) // a blip of 4.2 s, because real evidence comes 700 ms late
 	w.wantOut("web/web-2")
 	w.powerOn()
 	w.pass(7 * second)
