@@ -151,7 +151,7 @@ func (f *findings) probe(node *os.File) error {
 	return err
 }
 
-// close closes the sockets first, so that their resets still find their way. table is nil if there are no flows.
+// close closes the sockets first, so that their resets still find their way. If table is nil, there are no flows.
 func (f *findings) close(ctx context.Context, table *sockets.Conntrack) (done wire.Sweep, first error) {
 	succeeded := func(err error) bool {
 		if !errors.Is(err, sockets.ErrGone) {

@@ -157,7 +157,12 @@ func (c *Core) Decide(now time.Time, storeAway time.Duration) Decision {
 func (c *Core) act(r *judge.Result) (wanted []effect.Effect, next time.Time) {
 	now := r.World.Now
 	statuses := presence.State{Result: r, Term: c.term, Objects: c.objects, Nodes: &c.nodes, MayNotEvict: c.rights.refused(evictPods)}
+	failedNodes := outage.State{
+		Result: r, Judge: c.judge, Term: c.term, Objects: c.objects, Endpoints: c.endpoints, Failovers: c.failovers,
+		Installation: c.cfg.Installation.Namespace, DivertsInSlices: c.cfg.DivertsInSlices,
+	}
 	if c.term == 0 {
+		c.outages.Observe(failedNodes)
 		wanted, next = c.presence.Decide(statuses)
 		return append(wanted, c.succeed(r)...), next
 	}
@@ -172,10 +177,7 @@ func (c *Core) act(r *judge.Result) (wanted []effect.Effect, next time.Time) {
 	}
 	var outages outage.Decision
 	if r.World.Warm {
-		outages = c.outages.Decide(outage.State{
-			Result: r, Judge: c.judge, Term: c.term, Objects: c.objects, Endpoints: c.endpoints, Failovers: c.failovers,
-			Installation: c.cfg.Installation.Namespace, DivertsInSlices: c.cfg.DivertsInSlices,
-		})
+		outages = c.outages.Decide(failedNodes)
 		add(outages.Effects, outages.Next)
 	}
 	add(c.failovers.Create(now), time.Time{})

@@ -13,8 +13,8 @@ const (
 	kubeletOverdue = 12 * time.Second
 	// freezeWithin is the longest time between the signs of one freeze.
 	freezeWithin = 5 * time.Second
-	// noticedAfter is how long a node has been silent when the first evidence arrives, less PauseTolerance. An
-	// agent needs eight unanswered pings, which take 700 ms.
+	// noticedAfter is how much of its wait a node has spent when the first evidence arrives. An agent needs 700 ms
+	// for eight unanswered pings. PauseTolerance is kept in reserve.
 	noticedAfter = 700*time.Millisecond - PauseTolerance
 	// outageProvenWithin is how long before its proof an outage may have begun. Older evidence is about
 	// another failure of the node, such as that of its agent.
@@ -36,11 +36,13 @@ const (
 // for NodeRecovery.
 type Outage struct {
 	Cause OutageCause
-	// Since is when the node fell silent, at the latest.
+	// Since is when the node last fell silent, at the latest.
 	Since time.Time
 	// Proven is true if the present evidence is enough. ProvenAt is when it last was.
 	Proven   bool
 	ProvenAt time.Time
+	// Answered is true if the node has given a sign of life since then.
+	Answered bool
 	Message  string
 }
 
@@ -49,9 +51,12 @@ type OutageEvidence struct {
 	Node Verdict
 	// Servers are the verdicts on the servers that run on the node.
 	Servers []Verdict
-	// SevererOnline is true if the node's severer reports. AgentAils is true if Kubernetes knows why no
-	// agent runs there.
-	SevererOnline, AgentAils bool
+	// SevererSilent is true if the node has a severer, and it doesn't report any more. SevererEnded is when its
+	// last session ended. Zero: not known.
+	SevererSilent bool
+	SevererEnded  time.Time
+	// AgentAils is true if Kubernetes knows why no agent runs there.
+	AgentAils bool
 	// KubeletRenewed is a time after which the kubelet has renewed its Lease. Zero: no renewal was seen.
 	// KubeletSilent is for how long reads of the Lease have shown none.
 	KubeletRenewed time.Time
@@ -71,24 +76,28 @@ func JudgeOutage(now time.Time, e OutageEvidence, last Outage) (Outage, bool) {
 		o.Cause, o.Message = OutageFrozen, o.Message+"; "+frozen
 	default:
 		last.Proven = false
+		last.Answered = last.Answered || !e.Node.Recovering.IsZero() || e.Node.State == Alive
 		return last, last.Cause != "" && !e.back(now, last.ProvenAt)
 	}
 	switch recent := now.Sub(e.Node.Detected) <= outageProvenWithin; {
-	case last.Proven:
-		o.Since = last.Since
-	case recent || o.Cause == OutageFrozen && last.Cause == "":
+	case last.Cause == "" && (recent || o.Cause == OutageFrozen):
 		o.Since = e.Node.Detected.Add(-noticedAfter)
+	case last.Cause == "" || last.Answered || o.Cause == OutageDead && last.Cause != OutageDead:
+		o.Since = now.Add(-noticedAfter) // the node has failed again, or in a worse way
 	default:
-		o.Since = now
+		o.Since = last.Since
 	}
 	return o, true
 }
 
 // frozen returns the evidence that a node whose agent is down has frozen. Empty: there isn't enough. Its severer
-// must be silent too, and its servers or its kubelet must have stopped together with the agent.
+// must have stopped together with the agent, and so must its servers or its kubelet.
 func (e OutageEvidence) frozen() string {
 	began := e.Node.Detected
-	if e.Node.State != AgentDown || e.Node.Reason != ReasonMachineAnswers || e.SevererOnline || e.AgentAils || e.KubeletRenewed.After(began) {
+	if e.Node.State != AgentDown || e.Node.Reason != ReasonMachineAnswers || e.AgentAils || e.KubeletRenewed.After(began) {
+		return ""
+	}
+	if !e.SevererSilent || !e.SevererEnded.IsZero() && e.SevererEnded.Sub(began).Abs() > freezeWithin {
 		return ""
 	}
 	stalled := 0

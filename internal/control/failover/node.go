@@ -21,10 +21,10 @@ type NodeFacts struct {
 	Now time.Time
 	// Forbidden says why the Failover must not go on. It is empty if it may.
 	Forbidden string
-	// Outage has no Cause if the node works again, or was deleted.
+	// Outage has no Cause if the node works again, or if it was deleted and the Failover has ended.
 	Outage verdict.Outage
 	Brake  verdict.Brake
-	// Pods are the node's pods whose clients Rollcall moves, by name. Advised is how many more it would
+	// Pods are the node's pods whose clients Rollcall moves, by UID. Advised is how many more it would
 	// move in mode Automatic.
 	Pods    []NodePod
 	Advised int
@@ -44,8 +44,9 @@ type NodePod struct {
 	Addresses []string
 	// After is how long the node must be silent before connections are closed.
 	After time.Duration
-	// Stuck tells that all its clients would reconnect to it, or to no pod.
-	Stuck bool
+	// Stuck tells that all its clients would reconnect to it, or to no pod. PartlyStuck tells that those of at
+	// least one Service would.
+	Stuck, PartlyStuck bool
 }
 
 // Returned tells whether the pods of a node's Failover are no longer kept out of service.
@@ -110,6 +111,9 @@ func (s *nodeStep) advance() {
 	if Begun(s.fo) {
 		s.countSevered()
 	}
+	if Begun(s.fo) && len(s.Pods) == 0 && s.Outage.Cause != "" {
+		s.Forbidden = cmp.Or(s.Forbidden, "The node's pods are no longer to be moved: a mode or a label has changed.")
+	}
 	switch {
 	case Finished(s.fo):
 	case s.Forbidden != "":
@@ -147,6 +151,8 @@ func (s *nodeStep) move() {
 		s.hold(fmt.Sprintf("The node's pods leave their Services. Rollcall closes their connections if the node stays silent for %v.", wait))
 	case len(s.Stuck) > 0:
 		s.hold(fmt.Sprintf("%s Connections to %s stay open until another pod takes over.", s.summary(), some(s.Stuck)))
+	case len(s.sweep.Swept) == 0:
+		s.end(v1alpha1.ReasonNotCounted, s.summary()+" Clients may still wait, because the connections of these pods are to stay open.")
 	case s.sweep.Gaps != "":
 		s.end(v1alpha1.ReasonNotCounted, s.summary()+" Clients may still wait. "+s.sweep.Gaps)
 	default:

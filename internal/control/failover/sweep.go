@@ -82,7 +82,7 @@ func (s *nodeStep) runSweep(pods []NodePod) bool {
 	}
 	if m.Done {
 		for _, p := range pods {
-			m.Swept[p.UID] = true
+			m.Swept[p.UID] = !p.PartlyStuck
 		}
 		return false
 	}
@@ -144,7 +144,7 @@ func (s *nodeStep) gaps() (text string, final bool) {
 	}
 	var sentences []string
 	if len(silent) > 0 {
-		sentences = append(sentences, fmt.Sprintf("No severer has reported from %s (Helm value agent.sever.enabled).", some(silent)))
+		sentences = append(sentences, fmt.Sprintf("No severer has reported from %s (Helm values agent.sever.enabled and agent.sever.askKernel).", some(silent)))
 	}
 	if len(unable) > 0 {
 		sentences = append(sentences, fmt.Sprintf("The severer has a problem on %s: %s.", some(unable), shorten(detail, maxEvidence)))

@@ -26,14 +26,16 @@ func (j *Judge) judgeOutages(r *Result) {
 			servers = r.serversByNode()
 		}
 		e := verdict.OutageEvidence{Node: v, Servers: servers[name], AgentAils: r.Roster.Ailing[name] != ""}
-		e.SevererOnline, _ = j.severerSession(now, name)
+		online, ended := j.severerSession(now, name)
+		e.SevererSilent, e.SevererEnded = !online && j.cfg.Evidence.HasAgent(wire.KernelObserver(name)), ended
 		e.KubeletRenewed, e.KubeletSilent = j.cfg.Evidence.KubeletRenewal(now, name)
 		if o, failed := verdict.JudgeOutage(now, e, last); failed {
 			r.Outages[name] = o
 		}
 	}
 	r.OutageBrake = verdict.OutageBrake(now, r.Nodes.Brake, r.Outages, len(r.Roster.Nodes))
-	// Clouds soon delete the Node of a dead machine. Its clients still wait.
+	// Clouds soon delete the Node of a dead machine. Its clients still wait. Kubernetes itself drops the endpoints
+	// of pods without a Node, so the outage can end with the Failover.
 	for _, fo := range r.NodeFailovers {
 		o, known := before[fo.Spec.Server]
 		if _, exists := r.Roster.Nodes[fo.Spec.Server]; known && !exists && !failover.Finished(fo) {
@@ -51,8 +53,8 @@ func (j *Judge) outagesBefore(r *Result) map[string]verdict.Outage {
 	}
 	known := map[string]verdict.Outage{}
 	for _, fo := range r.NodeFailovers {
-		if !failover.Returned(fo) {
-			known[fo.Spec.Server] = verdict.Outage{Cause: verdict.OutageDead, Since: r.World.Now, ProvenAt: r.World.Now}
+		if at := fo.Spec.DetectedAt; at != nil && !failover.Returned(fo) && at.After(known[fo.Spec.Server].Since) {
+			known[fo.Spec.Server] = verdict.Outage{Cause: verdict.OutageDead, Since: at.Time, ProvenAt: r.World.Now}
 		}
 	}
 	return known

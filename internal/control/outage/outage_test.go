@@ -89,6 +89,52 @@ func TestABlipClosesNothing(t *testing.T) {
 	w.wantStates("Recovered", "closed 0 connections")
 }
 
+func TestTwoBlipsDoNotAddUp(t *testing.T) {
+	w := shop(t, v1alpha1.ModeAutomatic)
+	for range 2 {
+		w.powerOff()
+		w.pass(3 * second)
+		w.powerOn()
+		w.pass(2 * second)
+	}
+	w.pass(settle)
+	w.wantSwept()
+	w.wantStates("Recovered")
+}
+
+func TestANodeThatFailsAgainIsSweptAgain(t *testing.T) {
+	w := shop(t, v1alpha1.ModeAutomatic)
+	w.powerOff()
+	w.pass(settle)
+	w.restart() // a new controller alone is no reason
+	w.pass(settle)
+	w.wantStates("Moved")
+	w.wantSwept("web-2")
+	w.powerOn()
+	w.pass(2 * second)
+	w.powerOff()
+	w.pass(settle)
+	w.wantStates("Moved Moved")
+	w.wantSwept("web-2")
+	w.powerOn()
+	w.pass(settle)
+	w.wantOut()
+}
+
+func TestMovedIsOnlySaidAfterASweep(t *testing.T) {
+	w := shop(t, v1alpha1.ModeAutomatic)
+	w.powerOff()
+	w.pass(second)
+	w.changeNodes(func(p *v1alpha1.Presence) { p.Spec.Nodes.Failover.Mode = v1alpha1.ModeOff })
+	w.pass(settle)
+	w.wantStates("Cancelled", "a mode or a label has changed")
+	w.wantOut()
+	w.watch("web", v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic, Sever: v1alpha1.SeverPolicy{Mode: v1alpha1.SeverOff}})
+	w.pass(settle)
+	w.wantStates("Cancelled NotCounted", "are to stay open")
+	w.wantOut("web/web-2")
+}
+
 func TestAdviseMovesOnlyThePodsOfAutomaticPresences(t *testing.T) {
 	w := shop(t, "")
 	w.powerOff()
@@ -184,14 +230,20 @@ func TestClientsOfAnOnlyPodKeepTheirConnectionsUntilAnotherTakesOver(t *testing.
 	w := shop(t, v1alpha1.ModeAutomatic)
 	w.deploy("db", victim)
 	w.service("primary", map[string]string{"pod": "web-2"})
+	w.service("any-db", map[string]string{"app": "db"}, func(s *corev1.Service) { s.Spec.PublishNotReadyAddresses = true })
+	w.watch("web", automatic)
+	w.pass(settle)
 	w.powerOff()
 	w.pass(time.Minute)
 	w.wantOut("web/web-2")
-	if except := w.orders[0].Except; !slices.Equal(except, []string{"10.96.0.2", "10.96.0.3"}) {
-		t.Errorf("The order spares %v, want the Services db and primary", except)
+	if except := w.orders[0].Except; !slices.Equal(except, []string{"10.96.0.2", "10.96.0.3", "10.96.0.4"}) {
+		t.Errorf("The order spares %v, want the Services db, primary and any-db", except)
 	}
 	w.wantSwept("web-2")
-	w.wantStates("Moving", "Connections to Service shop/db, Service shop/primary stay open")
+	w.wantStates("Moving", "Connections to Service shop/any-db, Service shop/db, Service shop/primary stay open")
+	if pods := w.failovers(false); len(pods) != 1 || failover.Finished(pods[0]) {
+		t.Fatalf("The pod has the Failovers %+v, want one that waits for the clients of Service primary", pods)
+	}
 	w.pod("shop", "db", 1, "node-0")
 	w.service("primary", map[string]string{"pod": "web-0"})
 	w.pass(settle)
@@ -271,7 +323,12 @@ func TestNodesThatStillAnswerSomething(t *testing.T) {
 		"frozen, with a watched pod":     {watched: true, fail: freeze, out: second, swept: 9 * second, cause: "frozen"},
 		"only Rollcall's pods fail":      {fail: func(w *world) { freeze(w); w.renewing = true }},
 		"its severer still works":        {fail: func(w *world) { freeze(w); w.session(wire.KernelObserver(victim), true) }},
-		"a watched pod still answers":    {watched: true, fail: func(w *world) { w.fail(wire.NodeAgentDown, wire.BandOK) }},
+		"its severer has stopped long before": {fail: func(w *world) {
+			w.session(wire.KernelObserver(victim), false)
+			w.pass(time.Minute)
+			freeze(w)
+		}},
+		"a watched pod still answers": {watched: true, fail: func(w *world) { w.fail(wire.NodeAgentDown, wire.BandOK) }},
 		"its kubelet stops long after its agent": {fail: func(w *world) {
 			freeze(w)
 			w.renewing = true

@@ -6,6 +6,7 @@
 package outage
 
 import (
+	"slices"
 	"time"
 
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -53,7 +54,7 @@ type Reconciler struct {
 // Decide opens Failovers for nodes that have failed, and takes the next step of all others.
 func (k *Reconciler) Decide(s State) Decision {
 	r := s.Result
-	k.updateResidents(s)
+	k.Observe(s)
 	d := Decision{OutOfService: map[*discoveryv1.EndpointSlice][]types.UID{}}
 	open := map[string][]*v1alpha1.Failover{}
 	for _, fo := range r.NodeFailovers {
@@ -106,17 +107,24 @@ func (k *Reconciler) mayOpen(s State, node string, d *Decision) bool {
 	return s.Result.Outages[node].Proven && !brake.Frozen
 }
 
-// open opens a Failover for a node. If the node has some already, they must have ended and left out pods that are
-// to be moved now, for example because somebody has changed the mode.
+// open opens a Failover for a node, unless one of the existing ones is enough.
 func (k *Reconciler) open(s State, found survey, existing []*v1alpha1.Failover) {
-	for _, fo := range existing {
-		if fo.Namespace == s.Installation && (!failover.Finished(fo) || fo.Status.Node == nil || len(found.Pods) <= int(fo.Status.Node.Pods)) {
-			return
-		}
+	if slices.ContainsFunc(existing, func(fo *v1alpha1.Failover) bool { return fo.Namespace == s.Installation && covers(fo, found) }) {
+		return
 	}
 	if found.Forbidden == "" && len(found.Pods)+found.Advised > 0 {
 		s.Failovers.OpenNode(found.Now, found.presence, found.node, found.Outage, len(found.Pods) == 0)
 	}
+}
+
+// covers tells whether a Failover does all that a node needs. One that has ended doesn't if the node has failed
+// again, or if more pods are to be moved now.
+func covers(fo *v1alpha1.Failover, found survey) bool {
+	status := fo.Status
+	if !failover.Finished(fo) || status.Node == nil || status.CompletedAt == nil {
+		return true
+	}
+	return len(found.Pods) <= int(status.Node.Pods) && !found.Outage.Since.After(status.CompletedAt.Time)
 }
 
 // presenceOf returns the Presence that selects a node. Of several, it prefers mode Automatic, and then the oldest.

@@ -31,8 +31,9 @@ type resident struct {
 	optedOut bool
 }
 
-// updateResidents goes through all pods of the cluster, but only during an outage and after pods have changed.
-func (k *Reconciler) updateResidents(s State) {
+// Observe notes the pods of failed nodes. A standby calls it too, so that it knows deleted pods when it takes over.
+// It goes through all pods of the cluster, but only during an outage and after pods have changed.
+func (k *Reconciler) Observe(s State) {
 	r := s.Result
 	maps.DeleteFunc(k.residents, func(node string, _ *residents) bool { return r.Outages[node].Cause == "" })
 	stale := false

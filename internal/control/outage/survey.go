@@ -108,7 +108,7 @@ func modeOf(s State, one *resident, nodes *v1alpha1.Presence) v1alpha1.FailoverM
 // works again if the node returns.
 func (f *survey) addService(s State, service *corev1.Service, chosen map[types.UID]*resident, routed map[types.UID]routes) {
 	var members []types.UID
-	stillRoutes, hasOthers := false, false
+	stillRoutes, hasOthers, headless := false, false, service.Spec.ClusterIP == corev1.ClusterIPNone
 	for _, slice := range s.Endpoints.Of(service.Namespace, service.Name) {
 		for i := range slice.Endpoints {
 			e := &slice.Endpoints[i]
@@ -121,8 +121,9 @@ func (f *survey) addService(s State, service *corev1.Service, chosen map[types.U
 				hasOthers = hasOthers || ready
 			case v1alpha1.OptsOut(service.Labels) && !one.watchedAutomatically():
 				one.optedOut = true
-			case service.Spec.PublishNotReadyAddresses: // Kubernetes keeps these endpoints too
-				stillRoutes = true
+			case service.Spec.PublishNotReadyAddresses && headless: // peers find each other by it
+			case service.Spec.PublishNotReadyAddresses: // Kubernetes never removes these endpoints either
+				members = append(members, uid)
 			default:
 				members, stillRoutes = append(members, uid), stillRoutes || ready
 				f.addEndpoint(s, slice, uid, ready)
@@ -133,10 +134,10 @@ func (f *survey) addService(s State, service *corev1.Service, chosen map[types.U
 	for _, uid := range members {
 		routed[uid] = routes{moved: routed[uid].moved || !stuck, stuck: routed[uid].stuck || stuck}
 	}
-	if stuck && service.Spec.ClusterIP != corev1.ClusterIPNone {
+	if stuck && !headless {
 		f.Except = append(f.Except, service.Spec.ClusterIPs...)
 	}
-	if stuck && len(members) > 0 {
+	if stuck {
 		f.Stuck = append(f.Stuck, "Service "+service.Namespace+"/"+service.Name)
 	}
 }
@@ -153,7 +154,7 @@ func (f *survey) addEndpoint(s State, slice *discoveryv1.EndpointSlice, pod type
 }
 
 func (f *survey) addPod(s State, one *resident, routed routes, reused map[string]bool) {
-	p := failover.NodePod{UID: one.pod.UID, After: f.severAfter(one), Stuck: routed.stuck && !routed.moved}
+	p := failover.NodePod{UID: one.pod.UID, After: f.severAfter(one), Stuck: routed.stuck && !routed.moved, PartlyStuck: routed.stuck}
 	if pod := cluster.PodOf(one.pod); !s.DivertsInSlices && !one.gone && pod.Ready && pod.Accepting != "false" {
 		p.Stuck = true // only the pod tells whether Services route to it
 		f.Stuck = append(f.Stuck, "pod "+pod.Name)

@@ -52,7 +52,7 @@ func nodeFailover(s *v1alpha1.PresenceStatus, r *judge.Result, p *judge.Populati
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionKernelAsked)
 	case len(unable) > 0:
 		set(v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, v1alpha1.ReasonNoSeverer,
-			fmt.Sprintf("No severer is reporting from %d of %d nodes, for example %s. %s Run the severer on all nodes (Helm value agent.sever.enabled=true).", len(unable), nodes, unable[0].Node, wait))
+			fmt.Sprintf("No severer is reporting from %d of %d nodes, for example %s. %s Set the Helm values agent.sever.enabled=true and agent.sever.askKernel=true.", len(unable), nodes, unable[0].Node, wait))
 	default:
 		set(v1alpha1.ConditionKernelAsked, metav1.ConditionTrue, v1alpha1.ReasonKernelAsked, "The severer on every node can close the connections to a failed node.")
 	}
