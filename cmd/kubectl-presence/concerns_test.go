@@ -90,6 +90,36 @@ func TestConcernsIncludeNextStep(t *testing.T) {
 	}
 }
 
+func TestConcernsTellWhatTheFailoverOfANodeDoes(t *testing.T) {
+	nodes := v1alpha1.Presence{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "rollcall-system", Name: "nodes"},
+		Spec:       v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{Failover: v1alpha1.NodeFailoverPolicy{Mode: v1alpha1.ModeAutomatic}}},
+		Status: v1alpha1.PresenceStatus{
+			Subject: v1alpha1.SubjectNodes, NotAlive: []v1alpha1.MemberStatus{{Name: "node-2", State: "AgentDown"}},
+			Conditions: []metav1.Condition{
+				condition(v1alpha1.ConditionAccepted, metav1.ConditionTrue, v1alpha1.ReasonHonoured, ""),
+				condition(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonAgentDown, ""),
+			},
+		},
+	}
+	const summary = "Rollcall removed 3 endpoints of 5 pods from Services, and closed 34 connections."
+	frozen := v1alpha1.Failover{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "rollcall-system", Name: "node-2-x"},
+		Spec:       v1alpha1.FailoverSpec{Presence: "nodes", Server: "node-2", Scope: v1alpha1.ScopeNode, Evidence: "The node is frozen: Its heartbeats stopped"},
+		Status:     v1alpha1.FailoverStatus{Node: &v1alpha1.NodeFailoverStatus{Pods: 5}, Conditions: progress(metav1.ConditionFalse, v1alpha1.ReasonMoved, summary)},
+	}
+	concern := func() concern {
+		return concerns([]v1alpha1.Presence{nodes}, []v1alpha1.Failover{frozen}, func(*v1alpha1.Presence) bool { return false })[0]
+	}
+	if c := concern(); c.Level != levelFailed || c.What != "Node node-2 is frozen" || c.Does != summary || !strings.Contains(c.Todo, "replace node node-2") {
+		t.Errorf("while its pods are out of service: %+v", c)
+	}
+	frozen.Status.Node.ReturnedAt = &metav1.MicroTime{}
+	if c := concern(); c.Level != levelSuspect || !strings.HasPrefix(c.Does, "Nothing.") {
+		t.Errorf("after its pods have returned: %+v", c)
+	}
+}
+
 // facts are the first words of sentences that state a fact and not an
 // instruction.
 var facts = strings.Fields("Agents All At But Clients Enough Every Everything Failover Healthy Heartbeat If It Its Measuring Moving Namespace New No Not Nothing " +

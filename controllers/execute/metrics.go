@@ -21,7 +21,7 @@ func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
 			Name: "rollcall_failovers_decided_total", Help: "Failovers that this controller has created, by reason.",
 		}, []string{"reason"}),
 		finished: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "rollcall_failovers_finished_total", Help: "Failovers that have ended, by outcome.",
+			Name: "rollcall_failovers_finished_total", Help: "Failovers that have ended, by outcome. Failovers of nodes that only advise are left out.",
 		}, []string{"outcome"}),
 		directed: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name:    "rollcall_failover_directed_seconds",

@@ -91,8 +91,9 @@ func (x *Executor) writeFailover(ctx context.Context, e effect.WriteFailover) (r
 	if config.ResourceVersion != nil {
 		made.ResourceVersion = *config.ResourceVersion
 	}
-	if failover.Finished(made) && !e.Ended {
-		x.metrics.finished.WithLabelValues(failover.Outcome(made)).Inc()
+	// Advice raises a critical alert. Nodes get advice by default, and their failures are routine.
+	if outcome := failover.Outcome(made); failover.Finished(made) && !e.Ended && (!made.OfNode() || outcome != v1alpha1.ReasonAdvised) {
+		x.metrics.finished.WithLabelValues(outcome).Inc()
 	}
 	if e.News {
 		x.cfg.Logger.Info("Failover changed", "failover", fo.Namespace+"/"+fo.Name, "state", failover.Outcome(made),

@@ -13,9 +13,10 @@ const (
 	kubeletOverdue = 12 * time.Second
 	// freezeWithin is the longest time between the signs of one freeze.
 	freezeWithin = 5 * time.Second
-	// noticedAfter is how much of its wait a node has spent when the first evidence arrives. An agent needs 700 ms
-	// for eight unanswered pings. PauseTolerance is kept in reserve.
-	noticedAfter = 700*time.Millisecond - PauseTolerance
+	// A node has been silent for at least noticedAfter when the first evidence arrives, and for provenAfter when the
+	// evidence is enough. An agent needs 700 ms for eight unanswered pings, and 1.5 s for fifteen. PauseTolerance is
+	// kept in reserve. Both count, because reports can be late while etcd elects a leader.
+	noticedAfter, provenAfter = 700*time.Millisecond - PauseTolerance, 1500*time.Millisecond - PauseTolerance
 	// outageProvenWithin is how long before its proof an outage may have begun. Older evidence is about
 	// another failure of the node, such as that of its agent.
 	outageProvenWithin = 10 * time.Second
@@ -81,9 +82,9 @@ func JudgeOutage(now time.Time, e OutageEvidence, last Outage) (Outage, bool) {
 	}
 	switch recent := now.Sub(e.Node.Detected) <= outageProvenWithin; {
 	case last.Cause == "" && (recent || o.Cause == OutageFrozen):
-		o.Since = e.Node.Detected.Add(-noticedAfter)
+		o.Since = timing.Earliest(e.Node.Detected.Add(-noticedAfter), now.Add(-provenAfter))
 	case last.Cause == "" || last.Answered || o.Cause == OutageDead && last.Cause != OutageDead:
-		o.Since = now.Add(-noticedAfter) // the node has failed again, or in a worse way
+		o.Since = now.Add(-provenAfter) // the node has failed again, or in a worse way
 	default:
 		o.Since = last.Since
 	}

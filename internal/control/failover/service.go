@@ -129,7 +129,11 @@ func (s Step) connections(fo *v1alpha1.Failover, f Facts) Step {
 	case faulty(fo) && f.State == verdict.Alive:
 		return s.end(fo, f, v1alpha1.ReasonRecovered, fmt.Sprintf("The server answers again and keeps its clients. Connections left: %d.", pending))
 	case !f.Now.Before(deadline) && left < 0:
-		return s.end(fo, f, v1alpha1.ReasonNotCounted, fmt.Sprintf(
+		reason := v1alpha1.ReasonTimedOut
+		if f.State == verdict.Dead { // pending is only the difference of two estimates
+			reason = v1alpha1.ReasonNotCounted
+		}
+		return s.end(fo, f, reason, fmt.Sprintf(
 			"Connections left when last counted: %d. No severer has reported from the server's node for %v.", pending, MinDeadline))
 	case !f.Now.Before(deadline):
 		return s.end(fo, f, v1alpha1.ReasonTimedOut, fmt.Sprintf("Connections left: %d. None closed in the last %v%s.", pending, MinDeadline, f.why()))

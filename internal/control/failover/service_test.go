@@ -96,6 +96,12 @@ func TestFailoverStatusFollowsConnectionCounts(t *testing.T) {
 			{after: time.Second, left: -1, elsewhere: 310, ended: 10, remaining: 90, outcome: v1alpha1.ReasonMoving, moved: 100, severed: 10, ownTimeout: 90},
 			{after: arriveWithin, left: -1, elsewhere: 310, ended: 10, remaining: 90, outcome: v1alpha1.ReasonMoved, moved: 100, severed: 10, ownTimeout: 90},
 		}},
+		{"the estimates for a dead server differ", []look{
+			quietly(look{left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			quietly(look{after: settleWithin, left: -1, elsewhere: 280, change: func(f *Facts) { f.State, f.Sever.NodeFailed = verdict.Dead, true },
+				outcome: v1alpha1.ReasonMoving, moved: 80, pending: 20, ownTimeout: 80}),
+			quietly(look{after: MinDeadline, left: -1, elsewhere: 280, outcome: v1alpha1.ReasonNotCounted, moved: 80, pending: 20, ownTimeout: 80}),
+		}},
 		{"the severer of a hung server stops reporting for a while", []look{
 			quietly(look{left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
 			quietly(look{after: settleWithin, left: -1, elsewhere: 900, outcome: v1alpha1.ReasonMoving, pending: 100}),

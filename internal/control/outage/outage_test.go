@@ -49,7 +49,7 @@ func TestADeadNodeLosesItsEndpointsThenItsConnectionsAndGetsTheEndpointsBack(t *
 	w.powerOff()
 	w.pass(5 * tick)
 	w.wantOut("web/web-2")
-	w.pass(3300 * time.Millisecond) // real evidence comes 700 ms after the failure
+	w.pass(2500 * time.Millisecond) // real proof comes 1.5 s after the failure, or later
 	w.wantSwept()
 	w.pass(10 * tick)
 	w.wantSwept("job-0", "web-2")
@@ -80,7 +80,7 @@ func TestABlipClosesNothing(t *testing.T) {
 	w.deploy("web", nodeNames...)
 	w.pass(settle)
 	w.powerOff()
-	w.pass(3500 * time.Millisecond) // a blip of 4.2 s, because real evidence comes 700 ms late
+	w.pass(2700 * time.Millisecond) // a blip of 4.2 s, because real proof comes 1.5 s after the failure, or later
 	w.wantOut("web/web-2")
 	w.powerOn()
 	w.pass(7 * second)
@@ -93,7 +93,7 @@ func TestTwoBlipsDoNotAddUp(t *testing.T) {
 	w := shop(t, v1alpha1.ModeAutomatic)
 	for range 2 {
 		w.powerOff()
-		w.pass(3 * second)
+		w.pass(2500 * time.Millisecond)
 		w.powerOn()
 		w.pass(2 * second)
 	}

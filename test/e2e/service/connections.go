@@ -63,15 +63,17 @@ func (all Requests) Disconnected(at time.Time) Requests {
 	return lost
 }
 
-// PromptAfter returns how long after a fault the last request began that failed or was late. It suits clients that
+// PromptAfter returns how long after a fault the last request began that failed or timed out once. It suits clients that
 // reach another pod with each request. It returns false if such a request ended just before now, or if a client waits.
 func (all Requests) PromptAfter(began, now time.Time) (time.Duration, bool) {
-	const silence = askEvery + Late
+	// A resolver repeats a lookup after 5 s. A busy machine delays requests by less than timedOut.
+	const timedOut = 2 * time.Second
+	const silence = askEvery + timedOut
 	latest, prompt := began, true
 	heard := map[int]time.Time{}
 	for _, r := range all {
 		heard[r.Client] = r.End
-		if (r.Error != "" || r.End.Sub(r.Start) > Late) && r.Start.After(latest) {
+		if (r.Error != "" || r.End.Sub(r.Start) > timedOut) && r.Start.After(latest) {
 			latest = r.Start
 			prompt = prompt && now.Sub(r.End) > silence
 		}
