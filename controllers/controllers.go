@@ -298,16 +298,16 @@ func (c *Controllers) kindsToWatch() []client.Object {
 
 // makeDefaults creates the default Presences each time this replica becomes the leader.
 func (c *Controllers) makeDefaults(ctx context.Context) error {
-	var options []defaults.Option
+	ensure := defaults.Ensure
 	if c.cfg.NodeFailover {
-		options = append(options, defaults.NodeFailover)
+		ensure = defaults.EnsureWithNodeFailover
 	}
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case t := <-c.terms:
-			err := defaults.Ensure(t.Context, c.manager.GetClient(), c.retry, c.cfg.Logger, c.cfg.Namespace, options...)
+			err := ensure(t.Context, c.manager.GetClient(), c.retry, c.cfg.Logger, c.cfg.Namespace)
 			if err != nil && t.Context.Err() == nil {
 				c.cfg.Logger.Error("The default Presences could not be created", "error", err)
 			}

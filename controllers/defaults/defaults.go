@@ -27,30 +27,28 @@ const (
 	Nodes   = evidence.NodesPresence
 )
 
-// Option changes a default Presence before it is created.
-type Option func(*v1alpha1.Presence)
-
-// NodeFailover is an Option that has the clients of failed nodes moved.
-func NodeFailover(p *v1alpha1.Presence) {
-	if p.Spec.Nodes != nil {
-		p.Spec.Nodes.Failover.Mode = v1alpha1.ModeAutomatic
-	}
-}
-
 // Ensure creates the default Presences that don't exist yet. If the API server doesn't answer, it
 // tries again until the context ends.
-func Ensure(ctx context.Context, c client.Client, r *retry.Retrier, logger *slog.Logger, namespace string, options ...Option) error {
-	for _, p := range []*v1alpha1.Presence{servers(namespace), nodes(namespace)} {
-		for _, change := range options {
-			change(p)
-		}
+func Ensure(ctx context.Context, c client.Client, r *retry.Retrier, logger *slog.Logger, namespace string) error {
+	return create(ctx, c, r, logger, servers(namespace), nodes(namespace))
+}
+
+// EnsureWithNodeFailover is like Ensure, but a new Presence of nodes has the failover mode Automatic.
+func EnsureWithNodeFailover(ctx context.Context, c client.Client, r *retry.Retrier, logger *slog.Logger, namespace string) error {
+	automatic := nodes(namespace)
+	automatic.Spec.Nodes.Failover.Mode = v1alpha1.ModeAutomatic
+	return create(ctx, c, r, logger, servers(namespace), automatic)
+}
+
+func create(ctx context.Context, c client.Client, r *retry.Retrier, logger *slog.Logger, presences ...*v1alpha1.Presence) error {
+	for _, p := range presences {
 		err := r.Do(ctx, "defaultPresence", func(ctx context.Context) error { return c.Create(ctx, p.DeepCopy()) })
 		switch {
 		case apierrors.IsAlreadyExists(err):
 		case err != nil:
-			return fmt.Errorf("creating the default Presence %s/%s: %w", namespace, p.Name, err)
+			return fmt.Errorf("creating the default Presence %s/%s: %w", p.Namespace, p.Name, err)
 		default:
-			logger.Info("Default Presence created", "presence", namespace+"/"+p.Name)
+			logger.Info("Default Presence created", "presence", p.Namespace+"/"+p.Name)
 		}
 	}
 	return nil
