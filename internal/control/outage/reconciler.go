@@ -56,15 +56,13 @@ func (k *Reconciler) Decide(s State) Decision {
 	r := s.Result
 	k.Observe(s)
 	d := Decision{OutOfService: map[*discoveryv1.EndpointSlice][]types.UID{}}
-	open := map[string][]*v1alpha1.Failover{}
+	open := map[string][]*v1alpha1.Failover{} // by node
+	for node := range r.Outages {
+		open[node] = nil
+	}
 	for _, fo := range r.NodeFailovers {
 		if !failover.Returned(fo) {
 			open[fo.Spec.Server] = append(open[fo.Spec.Server], fo)
-		}
-	}
-	for node := range r.Outages {
-		if len(open[node]) == 0 && k.mayOpen(s, node, &d) {
-			k.open(s, k.survey(s, node), nil)
 		}
 	}
 	for node, failovers := range open {
@@ -72,8 +70,8 @@ func (k *Reconciler) Decide(s State) Decision {
 		for _, fo := range failovers {
 			d.step(s, fo, found)
 		}
-		if k.mayOpen(s, node, &d) {
-			k.open(s, found, failovers)
+		if d.mayOpen(s, node) {
+			openFailover(s, found, failovers)
 		}
 	}
 	return d
@@ -98,7 +96,7 @@ func (d *Decision) step(s State, fo *v1alpha1.Failover, found survey) {
 }
 
 // mayOpen tells whether the evidence and the brake allow a new Failover for a node.
-func (k *Reconciler) mayOpen(s State, node string, d *Decision) bool {
+func (d *Decision) mayOpen(s State, node string) bool {
 	brake := s.Result.OutageBrake
 	if s.Result.World.Now.Before(brake.Doubt) {
 		d.Next = timing.Earliest(d.Next, brake.Doubt)
@@ -107,8 +105,8 @@ func (k *Reconciler) mayOpen(s State, node string, d *Decision) bool {
 	return s.Result.Outages[node].Proven && !brake.Frozen
 }
 
-// open opens a Failover for a node, unless one of the existing ones is enough.
-func (k *Reconciler) open(s State, found survey, existing []*v1alpha1.Failover) {
+// openFailover opens a Failover for a node, unless one of the existing ones is enough.
+func openFailover(s State, found survey, existing []*v1alpha1.Failover) {
 	if slices.ContainsFunc(existing, func(fo *v1alpha1.Failover) bool { return fo.Namespace == s.Installation && covers(fo, found) }) {
 		return
 	}
