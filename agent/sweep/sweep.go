@@ -18,8 +18,8 @@ import (
 // that much longer.
 const answerWithin = 100 * time.Millisecond
 
-// waiting lists the sockets whose process may wait for the other side. The listening ones tell which
-// connections were accepted.
+// waiting lists the states in which a client can wait for a pod. It also lists listening sockets, because
+// their ports tell accepted connections from those of clients.
 var waiting = sockets.Query{
 	States: []sockets.State{sockets.Listen, sockets.SynSent, sockets.Established, sockets.FinWait1, sockets.FinWait2}, Info: true,
 }
@@ -27,7 +27,7 @@ var waiting = sockets.Query{
 // connection identifies a TCP connection by the addresses that its client uses.
 type connection struct{ client, server netip.AddrPort }
 
-// stuckSocket is a client's socket whose pod is silent.
+// stuckSocket is a client's connection to a silent pod.
 type stuckSocket struct {
 	sockets.Socket
 	pod       netip.Addr

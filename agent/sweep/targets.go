@@ -15,7 +15,7 @@ const firstAnswer = time.Second
 type targets struct {
 	// pods have port 0, unless they use their node's address.
 	pods map[netip.AddrPort]bool
-	// except are the cluster IPs whose connections stay.
+	// except are cluster IPs. Connections through them stay open.
 	except map[netip.Addr]bool
 	// silence is how long a pod must have given no sign of life.
 	silence time.Duration
