@@ -24,9 +24,9 @@ const (
 
 // admissionTest finds out before an incident whether an annotation takes endpoints out of service.
 type admissionTest struct {
-	due      time.Time
-	failures int
-	err      string // the API server's last refusal; empty if it accepted the annotation
+	due      time.Time `snapshot:"due"`
+	failures int       `snapshot:"failures"`
+	err      string    `snapshot:"err"` // the API server's last refusal; empty if it accepted the annotation
 }
 
 // run returns the effect that tests admission, if a test is due and a slice has an endpoint to spare.

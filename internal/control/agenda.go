@@ -19,10 +19,10 @@ const echo = 2 * time.Second
 type agenda map[string]*job
 
 type job struct {
-	of effect.Effect
+	of effect.Effect `snapshot:"of"`
 	// until is when the same effect may begin again. It is zero while the effect is in progress.
-	until   time.Time
-	stopped bool
+	until   time.Time `snapshot:"until"`
+	stopped bool      `snapshot:"stopped"`
 }
 
 // plan compares the wanted effects with those in progress. It returns the effects to start, and the

@@ -52,48 +52,48 @@ const (
 
 // Config of a Core. Only Installation is needed.
 type Config struct {
-	Installation v1alpha1.Installation
+	Installation v1alpha1.Installation `json:"Installation"`
 	// Apart tells that agents gossip over the nodes' network and send heartbeats over the pod
 	// network. Then a message about a node can name the network that has failed.
-	Apart bool
+	Apart bool `json:"Apart"`
 	// GatesNewPods tells that an admission policy adds the readiness gate to new pods.
-	GatesNewPods bool
+	GatesNewPods bool `json:"GatesNewPods"`
 	// DivertsInSlices tells that admission keeps the pods out of service that the annotation of an
 	// EndpointSlice names.
-	DivertsInSlices bool `json:",omitempty"`
+	DivertsInSlices bool `json:"DivertsInSlices,omitempty"`
 	// StandIn is this controller as an observer of servers. It is nil if it can't observe any.
-	StandIn *store.StandIn
+	StandIn *store.StandIn `json:"StandIn"`
 }
 
 // Core decides. It isn't safe for concurrent use.
 type Core struct {
-	cfg     Config
-	started time.Time
-	decided time.Time // when the last decision was made
-	due     time.Time // see Due
+	cfg     Config    `snapshot:"cfg"`
+	started time.Time `snapshot:"started"`
+	decided time.Time `snapshot:"decided"` // when the last decision was made
+	due     time.Time `snapshot:"due"`     // see Due
 
-	book      *evidence.Book
-	objects   *cluster.Objects
-	endpoints *cluster.Endpoints
-	roster    *cluster.Roster // nil: objects have changed
-	failovers *failover.Failovers
-	judge     *judge.Judge
-	serving   serving.Keeper
-	nodes     nodes.Keeper
-	outages   outage.Reconciler
-	kept      kept.Keeper
-	orphans   orphans.Keeper
-	presence  presence.Keeper
+	book      *evidence.Book      `snapshot:"book"`
+	objects   *cluster.Objects    `snapshot:"objects"`
+	endpoints *cluster.Endpoints  `snapshot:"endpoints"`
+	roster    *cluster.Roster     `snapshot:"roster"` // nil: objects have changed
+	failovers *failover.Failovers `snapshot:"failovers"`
+	judge     *judge.Judge        `snapshot:"judge"`
+	serving   serving.Keeper      `snapshot:"serving"`
+	nodes     nodes.Keeper        `snapshot:"nodes"`
+	outages   outage.Reconciler   `snapshot:"outages"`
+	kept      kept.Keeper         `snapshot:"kept"`
+	orphans   orphans.Keeper      `snapshot:"orphans"`
+	presence  presence.Keeper     `snapshot:"presence"`
 
-	term       int64     // zero: this controller doesn't lead
-	rewound    time.Time // when etcd last turned out to have lost data
-	last       *judge.Result
-	rights     rights
-	admission  admissionTest
-	workloads  workloads
-	duplicates duplicates
-	agenda     agenda
-	events     []effect.Effect // caused by results, and not sent yet
+	term       int64           `snapshot:"term"`    // zero: this controller doesn't lead
+	rewound    time.Time       `snapshot:"rewound"` // when etcd last turned out to have lost data
+	last       *judge.Result   `snapshot:"last"`
+	rights     rights          `snapshot:"rights"`
+	admission  admissionTest   `snapshot:"admission"`
+	workloads  workloads       `snapshot:"workloads"`
+	duplicates duplicates      `snapshot:"duplicates"`
+	agenda     agenda          `snapshot:"agenda"`
+	events     []effect.Effect `snapshot:"events"` // caused by results, and not sent yet
 }
 
 // New makes the Core of a controller that starts now.

@@ -28,7 +28,10 @@ const (
 // duplicates are the client IDs that several devices use, each with the time of its last Event.
 type duplicates map[duplicate]time.Time
 
-type duplicate struct{ presence, client string }
+type duplicate struct {
+	presence string `snapshot:"presence"`
+	client   string `snapshot:"client"`
+}
 
 // due returns the Events to send now.
 func (d duplicates) due(r *judge.Result) (events []effect.Effect) {

@@ -89,19 +89,19 @@ type (
 
 // Object is a Kubernetes object that was created, changed or deleted. One of the pointers is set.
 type Object struct {
-	Presence  *v1alpha1.Presence `json:",omitempty"`
-	Failover  *v1alpha1.Failover `json:",omitempty"`
-	Node      *corev1.Node       `json:",omitempty"`
-	Pod       *corev1.Pod        `json:",omitempty"`
-	Service   *corev1.Service    `json:",omitempty"`
-	Namespace *corev1.Namespace  `json:",omitempty"`
-	Deleted   bool               `json:",omitempty"`
+	Presence  *v1alpha1.Presence `json:"Presence,omitempty"`
+	Failover  *v1alpha1.Failover `json:"Failover,omitempty"`
+	Node      *corev1.Node       `json:"Node,omitempty"`
+	Pod       *corev1.Pod        `json:"Pod,omitempty"`
+	Service   *corev1.Service    `json:"Service,omitempty"`
+	Namespace *corev1.Namespace  `json:"Namespace,omitempty"`
+	Deleted   bool               `json:"Deleted,omitempty"`
 }
 
 // Slice is an EndpointSlice that was created, changed or deleted.
 type Slice struct {
-	Slice   *discoveryv1.EndpointSlice
-	Deleted bool `json:",omitempty"`
+	Slice   *discoveryv1.EndpointSlice `json:"Slice"`
+	Deleted bool                       `json:"Deleted,omitempty"`
 }
 
 // Lease is the Lease of a node's kubelet.
@@ -111,7 +111,9 @@ type Lease struct{ evidence.Lease }
 const LeasesEvery = 2 * time.Second
 
 // Lead says that this controller leads from now on, in a term. In term 0, it doesn't.
-type Lead struct{ Term int64 }
+type Lead struct {
+	Term int64 `json:"Term"`
+}
 
 // Done is the result of an effect.
 type Done struct{ effect.Result }

@@ -25,8 +25,8 @@ const askAgain = 30 * time.Second
 type rights map[effect.AskPermission]right
 
 type right struct {
-	asked   time.Time // zero: ask again
-	allowed bool
+	asked   time.Time `snapshot:"asked"` // zero: ask again
+	allowed bool      `snapshot:"allowed"`
 }
 
 // may tells whether the controller certainly has a permission. If the answer is old, it adds the
@@ -68,8 +68,8 @@ const (
 type workloads map[types.UID]workload
 
 type workload struct {
-	binds bool
-	until time.Time // when to read it again; zero: never
+	binds bool      `snapshot:"binds"`
+	until time.Time `snapshot:"until"` // when to read it again; zero: never
 }
 
 // read returns the effects that read the selectors of workloads.

@@ -78,7 +78,11 @@ func (r *Recorder) Input(now time.Time, in Input) error {
 	if err != nil {
 		return err
 	}
-	return r.lines.Encode(line{At: now, Kind: reflect.TypeOf(in).Name(), Input: value})
+	kind, err := inputKinds.NameOf(reflect.TypeOf(in))
+	if err != nil {
+		return err
+	}
+	return r.lines.Encode(line{At: now, Kind: kind, Input: value})
 }
 
 // Decision writes what the Core has decided.

@@ -9,18 +9,27 @@ import (
 	"iter"
 	"reflect"
 	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/control/snapshot"
 )
 
-// inputs are the types of inputs, by their names.
-var inputs = map[string]reflect.Type{}
-
-func init() {
-	for _, in := range []Input{
-		Servers{}, Observations{}, Suspicions{}, Beats{}, Directives{}, Pause{}, Assignments{}, Due{}, Penalties{}, Rewound{},
-		Object{}, Slice{}, Lease{}, Lead{}, Done{},
-	} {
-		inputs[reflect.TypeOf(in).Name()] = reflect.TypeOf(in)
-	}
+// inputKinds are the types of inputs by their names in recordings. The names must never change.
+var inputKinds = snapshot.Kinds{
+	"Servers":      reflect.TypeFor[Servers](),
+	"Observations": reflect.TypeFor[Observations](),
+	"Suspicions":   reflect.TypeFor[Suspicions](),
+	"Beats":        reflect.TypeFor[Beats](),
+	"Directives":   reflect.TypeFor[Directives](),
+	"Pause":        reflect.TypeFor[Pause](),
+	"Assignments":  reflect.TypeFor[Assignments](),
+	"Due":          reflect.TypeFor[Due](),
+	"Penalties":    reflect.TypeFor[Penalties](),
+	"Rewound":      reflect.TypeFor[Rewound](),
+	"Object":       reflect.TypeFor[Object](),
+	"Slice":        reflect.TypeFor[Slice](),
+	"Lease":        reflect.TypeFor[Lease](),
+	"Lead":         reflect.TypeFor[Lead](),
+	"Done":         reflect.TypeFor[Done](),
 }
 
 // Entry is one line of a recording: an input or a decision.
@@ -89,14 +98,16 @@ func (r *Reader) next() (Entry, error) {
 	}
 	e := Entry{At: l.At, Decided: l.Decision}
 	if e.Decided != nil {
-		var was struct{ StoreAway time.Duration }
+		var was struct {
+			StoreAway time.Duration `json:"storeAway"`
+		}
 		if err := json.Unmarshal(l.Decision, &was); err != nil {
 			return Entry{}, fmt.Errorf("line %d: %w", r.n, err)
 		}
 		e.StoreAway = was.StoreAway
 		return e, nil
 	}
-	kind, known := inputs[l.Kind]
+	kind, known := inputKinds[l.Kind]
 	if !known {
 		return Entry{}, fmt.Errorf("line %d: unknown input %q", r.n, l.Kind)
 	}

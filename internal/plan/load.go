@@ -17,9 +17,9 @@ const (
 
 // Load is the load of the servers that are in service and haven't failed.
 type Load struct {
-	Servers int
+	Servers int `snapshot:"Servers"`
 	// Total is the sum of their loads, in percent.
-	Total int
+	Total int `snapshot:"Total"`
 }
 
 // loadForecast tells how busy the working servers will be if failed ones go out of service. The load of

@@ -27,20 +27,20 @@ const (
 // started the move.
 type Pace struct {
 	// Rate is how many clients move per second. Zero: the move pauses.
-	Rate    float64
-	Targets []Target
+	Rate    float64  `snapshot:"Rate"`
+	Targets []Target `snapshot:"Targets"`
 	// Held explains why the move pauses. Empty: it doesn't.
-	Held string
+	Held string `snapshot:"Held"`
 	// Next is when to call Adjust again.
-	Next time.Time
+	Next time.Time `snapshot:"Next"`
 
 	// The next call of Adjust needs the following fields unchanged.
 
 	// Want is the rate without a pause. After a pause, the move continues with it.
-	Want float64
+	Want float64 `snapshot:"Want"`
 	// At is when the pace was last adjusted. Slow is true if a receiver was slow then.
-	At   time.Time
-	Slow bool
+	At   time.Time `snapshot:"At"`
+	Slow bool      `snapshot:"Slow"`
 }
 
 // Adjust returns the next pace of the move m, at most once in PaceEvery. active are all moves in

@@ -18,19 +18,20 @@ import (
 type Spread struct {
 	// Mode tells whether Rollcall closes connections (Automatic) or only says what it would do (Advise).
 	// Off or empty: neither.
-	Mode Mode
+	Mode Mode `snapshot:"Mode"`
 	// Rate is how many connections are closed per second, on all servers together. Each busy server
 	// loses at least one per second.
-	Rate float64
+	Rate float64 `snapshot:"Rate"`
 	// Barred is why connections can't be closed at all, and Busy why they can't be closed now. They are
 	// empty if the cluster allows it.
-	Barred, Busy Balance
+	Barred Balance `snapshot:"Barred"`
+	Busy   Balance `snapshot:"Busy"`
 }
 
 // Balance says how even the connections are, or why Rollcall doesn't even them.
 type Balance struct {
-	Reason  string // reason of the condition Balanced in the API
-	Message string
+	Reason  string `snapshot:"Reason"` // reason of the condition Balanced in the API
+	Message string `snapshot:"Message"`
 }
 
 // Reasons of a Balance.

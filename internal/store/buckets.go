@@ -151,7 +151,10 @@ func (s *Store) keysOf(ctx context.Context, id BucketID) ([]SessionKey, error) {
 }
 
 // Life is one incarnation of a server.
-type Life struct{ Server, Incarnation string }
+type Life struct {
+	Server      string `json:"Server"`
+	Incarnation string `json:"Incarnation"`
+}
 
 // Lives returns all incarnations that have buckets, and so may have sessions.
 func (s *Store) Lives(ctx context.Context) (map[Life]bool, error) {

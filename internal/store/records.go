@@ -142,21 +142,21 @@ type Session struct {
 
 // Observation is the latest report of one observer about one server. Its key contains both.
 type Observation struct {
-	wire.Observation
-	Node   string `json:"node"`
-	Zone   string `json:"zone,omitempty"`
-	Boot   int64  `json:"boot"`
-	Seq    int64  `json:"seq"`
-	Health int    `json:"health,omitempty"`
+	wire.Observation `snapshot:"Observation"`
+	Node             string `json:"node"`
+	Zone             string `json:"zone,omitempty"`
+	Boot             int64  `json:"boot"`
+	Seq              int64  `json:"seq"`
+	Health           int    `json:"health,omitempty"`
 }
 
 // Suspicion is the latest report of one agent about another node. Its key contains both.
 type Suspicion struct {
-	wire.Suspicion
-	Zone   string `json:"zone,omitempty"`
-	Boot   int64  `json:"boot"`
-	Seq    int64  `json:"seq"`
-	Health int    `json:"health,omitempty"`
+	wire.Suspicion `snapshot:"Suspicion"`
+	Zone           string `json:"zone,omitempty"`
+	Boot           int64  `json:"boot"`
+	Seq            int64  `json:"seq"`
+	Health         int    `json:"health,omitempty"`
 }
 
 // Directive tells one incarnation of a server to move clients. It applies until it is deleted.

@@ -8,11 +8,11 @@ import (
 // Update is a set of changes. Reset is set in the first update of a watch, and in the first one
 // after the watch has missed changes. Put then has all records that exist.
 type Update[K comparable, V any] struct {
-	Reset bool
+	Reset bool `json:"Reset"`
 	// Revision up to which the watch has seen everything.
-	Revision int64
-	Put      map[K]V
-	Deleted  []K
+	Revision int64   `json:"Revision"`
+	Put      map[K]V `json:"Put"`
+	Deleted  []K     `json:"Deleted"`
 }
 
 // updates merges updates for a slow reader.

@@ -10,7 +10,10 @@ import (
 )
 
 // ObservationKey names an observer and the server that it reports on.
-type ObservationKey struct{ Server, Observer string }
+type ObservationKey struct {
+	Server   string `json:"Server"`
+	Observer string `json:"Observer"`
+}
 
 // MarshalText implements encoding.TextMarshaler, for JSON objects with such keys.
 func (k ObservationKey) MarshalText() ([]byte, error) {
@@ -24,7 +27,10 @@ func (k *ObservationKey) UnmarshalText(text []byte) error {
 }
 
 // SuspicionKey names a node, and the node whose agent reports on it.
-type SuspicionKey struct{ Node, Reporter string }
+type SuspicionKey struct {
+	Node     string `json:"Node"`
+	Reporter string `json:"Reporter"`
+}
 
 // MarshalText implements encoding.TextMarshaler, for JSON objects with such keys.
 func (k SuspicionKey) MarshalText() ([]byte, error) { return []byte(k.Node + " " + k.Reporter), nil }

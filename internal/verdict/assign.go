@@ -3,14 +3,14 @@ package verdict
 // Electorate holds the candidates for assignments. With 5,000 nodes, one assignment takes about
 // 40 µs. An Electorate never changes.
 type Electorate struct {
-	voters []voter
-	zones  int // how many zones there are
+	voters []voter `snapshot:"voters"`
+	zones  int     `snapshot:"zones"` // how many zones there are
 }
 
 type voter struct {
-	*Candidate
-	hash uint64
-	zone int // the number of its zone, from 0
+	*Candidate `snapshot:"Candidate"`
+	hash       uint64 `snapshot:"hash"`
+	zone       int    `snapshot:"zone"` // the number of its zone, from 0
 }
 
 // NewElectorate returns an Electorate with these candidates. The caller must not change them

@@ -17,11 +17,11 @@ const (
 // Calibration measures how long the healthy servers of a Presence usually take to answer.
 type Calibration struct {
 	// Usual is the usual answer time. Zero: not known yet.
-	Usual time.Duration
+	Usual time.Duration `snapshot:"Usual"`
 	// candidate is the answer time that servers have had since the time from, if it isn't similar to
 	// Usual. After CalibrateFor, candidate becomes Usual.
-	candidate time.Duration
-	from      time.Time
+	candidate time.Duration `snapshot:"candidate"`
+	from      time.Time     `snapshot:"from"`
 }
 
 // Hear adds a measurement: the answer time of the slowest healthy server, or zero if there is none.

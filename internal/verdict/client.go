@@ -11,11 +11,11 @@ import (
 type ClientPolicy struct {
 	// MissesUntilLate is the number of intervals without a heartbeat after which a client is Late.
 	// At least 1.
-	MissesUntilLate int
+	MissesUntilLate int `json:"MissesUntilLate"`
 	// MissesUntilOffline and Grace set when a client is Offline: after MissesUntilOffline times 1.5
 	// intervals, plus Grace, without a heartbeat. MissesUntilOffline is at least 1.
-	MissesUntilOffline int
-	Grace              time.Duration
+	MissesUntilOffline int           `json:"MissesUntilOffline"`
+	Grace              time.Duration `json:"Grace"`
 }
 
 // Lease returns the time without a heartbeat after which a client is Offline.

@@ -36,15 +36,15 @@ const (
 // Outage is a time in which the pods of a node don't serve their clients. It lasts until the node has worked
 // for NodeRecovery.
 type Outage struct {
-	Cause OutageCause
+	Cause OutageCause `snapshot:"Cause"`
 	// Since is when the node last fell silent, at the latest.
-	Since time.Time
+	Since time.Time `snapshot:"Since"`
 	// Proven is true if the present evidence is enough. ProvenAt is when it last was.
-	Proven   bool
-	ProvenAt time.Time
+	Proven   bool      `snapshot:"Proven"`
+	ProvenAt time.Time `snapshot:"ProvenAt"`
 	// Answered is true if the node has given a sign of life since then.
-	Answered bool
-	Message  string
+	Answered bool   `snapshot:"Answered"`
+	Message  string `snapshot:"Message"`
 }
 
 // OutageEvidence is what tells a frozen node from one whose agent has failed.

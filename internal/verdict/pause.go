@@ -25,9 +25,9 @@ const (
 // ExpectedPause is what Rollcall has learned about the pauses of a Presence's servers. The zero value
 // means that it has seen none longer than DefaultPause.
 type ExpectedPause struct {
-	Length time.Duration
+	Length time.Duration `snapshot:"Length"`
 	// LearnedAt is when a server last recovered from a pause of nearly this length.
-	LearnedAt time.Time
+	LearnedAt time.Time `snapshot:"LearnedAt"`
 }
 
 // Learn returns what to expect after a server has recovered from a pause by itself. The next pause may be

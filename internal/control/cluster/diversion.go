@@ -20,58 +20,61 @@ import (
 // clients reach other servers. It is empty for heartbeat servers. Services are names in the
 // Presence's namespace.
 type Diversion struct {
-	Namespace string
+	Namespace string `snapshot:"Namespace"`
 	// Mode is failover.divert of the Presence. If that isn't set, it is the mode that the
 	// function divert chooses. Empty means Label.
-	Mode v1alpha1.DivertMode
+	Mode v1alpha1.DivertMode `snapshot:"Mode"`
 	// Gating tells that new pods of the Presence get the readiness gate from an admission
 	// policy.
-	Gating bool
+	Gating bool `snapshot:"Gating"`
 	// Pods is the number of pods. Lacking are the names of those without AcceptingLabel or,
 	// with the mode ReadinessGate, without AcceptingGate.
-	Pods    int
-	Lacking []string
+	Pods    int      `snapshot:"Pods"`
+	Lacking []string `snapshot:"Lacking"`
 	// Portless is the port name in servers.port if no pod has a port with this name.
-	Portless string
+	Portless string `snapshot:"Portless"`
 	// Emptied are the Services that have no endpoints among the pods, only because they select
 	// AcceptingLabel and the pods don't have it.
-	Emptied []string
+	Emptied []string `snapshot:"Emptied"`
 	// Following are the Services that stop routing to a server that is out of service,
 	// and Straying those that don't.
-	Following, Straying []string
+	Following []string `snapshot:"Following"`
+	Straying  []string `snapshot:"Straying"`
 	// Headless are headless Services that don't stop either. Their clients find the pods by
 	// DNS, and reconnect to a failed pod as long as it exists. Rollcall still moves the
 	// clients of other Services.
-	Headless []string
+	Headless []string `snapshot:"Headless"`
 	// Affine are the Services that send each client back to the same pod (sessionAffinity).
-	Affine []string
+	Affine []string `snapshot:"Affine"`
 	// NodeLocal are those of Straying that send clients only to pods on their own node. Ambient tells
 	// that the pods are in Istio's ambient mode, and AWS that they are targets of its load balancers.
 	// These three are only set with the mode EndpointSlice.
-	NodeLocal    []string
-	Ambient, AWS bool
+	NodeLocal []string `snapshot:"NodeLocal"`
+	Ambient   bool     `snapshot:"Ambient"`
+	AWS       bool     `snapshot:"AWS"`
 	// Ready is only set with the modes EndpointSlice and ReadinessGate. For each Service, by name,
 	// it contains the pods ("namespace/pod") that the Service routes to while they are ready.
 	// Services for other ports are included, because they can lose their last endpoint, too.
-	Ready map[string][]string
+	Ready map[string][]string `snapshot:"Ready"`
 	// Forbidden tells that the installation can't use the mode: the controller isn't allowed to
 	// write the status of pods, or there is no admission for EndpointSlices.
-	Forbidden bool
+	Forbidden bool `snapshot:"Forbidden"`
 	// AdmissionProblem says why the last tests of admission for EndpointSlices have failed. Rollcall
 	// still tries to take pods out of service.
-	AdmissionProblem string
+	AdmissionProblem string `snapshot:"AdmissionProblem"`
 	// Held are the pods ("namespace/pod") whose label must not change, because the selector of
 	// their workload requires it. Each has the name of its workload, such as "Deployment web".
-	Held map[string]string
+	Held map[string]string `snapshot:"Held"`
 
-	workloads map[types.UID]*workload
+	workloads map[types.UID]*workload `snapshot:"workloads"`
 }
 
 // workload is the owner of some of the pods. kind and name are those that users know, for
 // example of the Deployment and not of its ReplicaSet.
 type workload struct {
-	kind, name string
-	pods       []string
+	kind string   `snapshot:"kind"`
+	name string   `snapshot:"name"`
+	pods []string `snapshot:"pods"`
 }
 
 // Holds tells whether clients can be moved, as far as this depends on the Services. From also

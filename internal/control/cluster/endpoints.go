@@ -19,9 +19,9 @@ const sliceController = "endpointslice-controller.k8s.io"
 // Endpoints are the EndpointSlices that the controller has seen. They are shared with its cache: read
 // them only.
 type Endpoints struct {
-	byService map[types.NamespacedName]map[string]*discoveryv1.EndpointSlice
+	byService map[types.NamespacedName]map[string]*discoveryv1.EndpointSlice `snapshot:"byService"`
 	// annotated are the slices in which any installation takes pods out of service.
-	annotated map[types.NamespacedName]*discoveryv1.EndpointSlice
+	annotated map[types.NamespacedName]*discoveryv1.EndpointSlice `snapshot:"annotated"`
 }
 
 // NewEndpoints makes an empty collection.

@@ -12,24 +12,25 @@ import (
 
 // Node is a node that can run an agent.
 type Node struct {
-	Name, Zone string
-	Marks
-	labels labels.Set
-	repels []string // the taints that keep new pods away
+	Name   string `snapshot:"Name"`
+	Zone   string `snapshot:"Zone"`
+	Marks  `snapshot:"Marks"`
+	labels labels.Set `snapshot:"labels"`
+	repels []string   `snapshot:"repels"` // the taints that keep new pods away
 }
 
 // Marks are what people and Rollcall have written on a Node object.
 type Marks struct {
 	// HasTaint tells that the node has the taint for dead nodes. Tainted is when it was added,
 	// and zero if that isn't known. TaintedBy is the installation in TaintedByAnnotation.
-	HasTaint  bool
-	Tainted   time.Time
-	TaintedBy string
+	HasTaint  bool      `snapshot:"HasTaint"`
+	Tainted   time.Time `snapshot:"Tainted"`
+	TaintedBy string    `snapshot:"TaintedBy"`
 	// DeadBy is the installation that has set the condition v1alpha1.NodeDead to True. It is
 	// empty if none has.
-	DeadBy string
+	DeadBy string `snapshot:"DeadBy"`
 	// Paused tells that a person's annotation excludes the node from all actions.
-	Paused bool
+	Paused bool `snapshot:"Paused"`
 }
 
 // Ours tells whether an installation has added the taint. The annotation alone doesn't prove

@@ -19,11 +19,11 @@ import (
 // Objects are the Kubernetes objects that the controller has seen. They are shared with its
 // cache: read them only.
 type Objects struct {
-	presences map[types.NamespacedName]*v1alpha1.Presence
-	nodes     map[string]*corev1.Node
-	pods      map[string]map[string]*corev1.Pod // by namespace and name
-	services  map[string]map[string]*corev1.Service
-	optedOut  map[string]bool // the namespaces whose label opts out of the failover of nodes
+	presences map[types.NamespacedName]*v1alpha1.Presence `snapshot:"presences"`
+	nodes     map[string]*corev1.Node                     `snapshot:"nodes"`
+	pods      map[string]map[string]*corev1.Pod           `snapshot:"pods"` // by namespace and name
+	services  map[string]map[string]*corev1.Service       `snapshot:"services"`
+	optedOut  map[string]bool                             `snapshot:"optedOut"` // the namespaces whose label opts out of the failover of nodes
 }
 
 // NewObjects makes an empty collection.

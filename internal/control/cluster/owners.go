@@ -3,7 +3,7 @@ package cluster
 // Workload is the owner of pods in a namespace.
 type Workload struct {
 	Namespace string `json:"namespace"`
-	Owner
+	Owner     `snapshot:"Owner"`
 }
 
 // labelled adds the workloads of the pods whose label AcceptingLabel Rollcall may change. If the

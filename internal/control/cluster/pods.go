@@ -19,35 +19,37 @@ const lingers = time.Minute
 
 // Pod is a server, as Kubernetes knows it.
 type Pod struct {
-	Name string // "namespace/pod"
-	UID  types.UID
-	Node string
+	Name string    `snapshot:"Name"` // "namespace/pod"
+	UID  types.UID `snapshot:"UID"`
+	Node string    `snapshot:"Node"`
 	// IP is its address, and Address the host:port that Rollcall probes. Either is empty if it
 	// isn't known, or can't be reached.
-	IP, Address string
+	IP      string `snapshot:"IP"`
+	Address string `snapshot:"Address"`
 	// Accepting is the value of AcceptingLabel, and Labelled tells whether the pod has the label.
-	Accepting string
-	Labelled  bool
+	Accepting string `snapshot:"Accepting"`
+	Labelled  bool   `snapshot:"Labelled"`
 	// Gate is the status of the condition AcceptingGate. It is empty if nobody has set it. Gated
 	// tells whether the pod has the readiness gate.
-	Gate  corev1.ConditionStatus
-	Gated bool
-	Ready bool
+	Gate  corev1.ConditionStatus `snapshot:"Gate"`
+	Gated bool                   `snapshot:"Gated"`
+	Ready bool                   `snapshot:"Ready"`
 	// Begun tells whether the pod was ready at least once since its containers started.
-	Begun bool
+	Begun bool `snapshot:"Begun"`
 	// Running tells whether all containers run. Restarts is how often they were restarted.
-	Running             bool
-	Restarts            int32
-	Terminating, Paused bool
+	Running     bool  `snapshot:"Running"`
+	Restarts    int32 `snapshot:"Restarts"`
+	Terminating bool  `snapshot:"Terminating"`
+	Paused      bool  `snapshot:"Paused"`
 	// Lingers tells whether a pod that is being deleted can keep its clients for longer than
 	// lingers.
-	Lingers bool
+	Lingers bool `snapshot:"Lingers"`
 	// Revision is the revision of the pod template. Created is in Unix seconds by the API
 	// server's clock, and only compared with other pods.
-	Revision string
-	Created  int64
+	Revision string `snapshot:"Revision"`
+	Created  int64  `snapshot:"Created"`
 	// Owner is the workload that controls the pod. Its UID is empty if there is none.
-	Owner Owner
+	Owner Owner `snapshot:"Owner"`
 }
 
 // Owner is a workload that controls pods, such as a ReplicaSet.

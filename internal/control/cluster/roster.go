@@ -21,31 +21,32 @@ import (
 
 // Roster says which nodes there are, and what each Presence selects. It never changes.
 type Roster struct {
-	Nodes map[string]Node
+	Nodes map[string]Node `snapshot:"Nodes"`
 	// Candidates are the nodes that may observe servers and other nodes, by name.
-	Candidates []verdict.Candidate
+	Candidates []verdict.Candidate `snapshot:"Candidates"`
 	// Presences are the Presences of this installation, the oldest first.
-	Presences []Selection
+	Presences []Selection `snapshot:"Presences"`
 	// Selected are the pods that these Presences select. Taken are the pods that the Presences
 	// of all installations select, each with its Presence.
-	Selected map[string]bool
-	Taken    map[string]string
+	Selected map[string]bool   `snapshot:"Selected"`
+	Taken    map[string]string `snapshot:"Taken"`
 	// Workloads own the pods whose label AcceptingLabel Rollcall may change, by UID.
-	Workloads map[types.UID]Workload
+	Workloads map[types.UID]Workload `snapshot:"Workloads"`
 	// Ailing says why the agent of a node doesn't work, by node.
-	Ailing map[string]string
+	Ailing map[string]string `snapshot:"Ailing"`
 }
 
 // Selection is a Presence and its members.
 type Selection struct {
-	Presence *v1alpha1.Presence
-	Subject  string // as status.subject names it
+	Presence *v1alpha1.Presence `snapshot:"Presence"`
+	Subject  string             `snapshot:"Subject"` // as status.subject names it
 	// Refused is the reason of Accepted=False, and Why its message. Both are empty if Rollcall
 	// applies the Presence.
-	Refused, Why string
-	Pods         []Pod    // of servers, by name
-	Nodes        []string // of nodes, by name
-	Diversion    Diversion
+	Refused   string    `snapshot:"Refused"`
+	Why       string    `snapshot:"Why"`
+	Pods      []Pod     `snapshot:"Pods"`  // of servers, by name
+	Nodes     []string  `snapshot:"Nodes"` // of nodes, by name
+	Diversion Diversion `snapshot:"Diversion"`
 }
 
 // SubjectOf returns what a Presence is about, as status.subject names it.

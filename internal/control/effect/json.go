@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"reflect"
+
+	"github.com/rollcall-dev/rollcall/internal/control/snapshot"
 )
 
 // Named is an effect together with the name of its type, so that it can be read from JSON.
@@ -14,23 +16,31 @@ type named struct {
 	Value json.RawMessage `json:"value"`
 }
 
-// kinds are the types of effects, by name.
-var kinds = map[string]reflect.Type{}
-
-func init() {
-	for _, e := range []Effect{
-		CreateFailover{}, WriteFailover{}, DeleteFailover{}, Direct{}, Withdraw{}, CountSessions{}, ReadLives{}, Sweep{}, SetLabel{}, SetGate{},
-		SetOutOfService{}, TestAdmission{},
-		Evict{}, Taint{}, MarkNode{}, WritePresence{}, Keep{}, Forget{}, Unseat{}, AskPermission{}, ReadWorkload{}, StateChanged{}, Event{},
-	} {
-		kinds[reflect.TypeOf(e).Name()] = reflect.TypeOf(e)
-	}
-}
-
-// Kind returns the type of effect with a name.
-func Kind(name string) (t reflect.Type, known bool) {
-	t, known = kinds[name]
-	return t, known
+// Kinds are the types of effects by their names in recordings. The names must never change.
+var Kinds = snapshot.Kinds{
+	"CreateFailover":  reflect.TypeFor[CreateFailover](),
+	"WriteFailover":   reflect.TypeFor[WriteFailover](),
+	"DeleteFailover":  reflect.TypeFor[DeleteFailover](),
+	"Direct":          reflect.TypeFor[Direct](),
+	"Withdraw":        reflect.TypeFor[Withdraw](),
+	"CountSessions":   reflect.TypeFor[CountSessions](),
+	"ReadLives":       reflect.TypeFor[ReadLives](),
+	"Sweep":           reflect.TypeFor[Sweep](),
+	"SetLabel":        reflect.TypeFor[SetLabel](),
+	"SetGate":         reflect.TypeFor[SetGate](),
+	"SetOutOfService": reflect.TypeFor[SetOutOfService](),
+	"TestAdmission":   reflect.TypeFor[TestAdmission](),
+	"Evict":           reflect.TypeFor[Evict](),
+	"Taint":           reflect.TypeFor[Taint](),
+	"MarkNode":        reflect.TypeFor[MarkNode](),
+	"WritePresence":   reflect.TypeFor[WritePresence](),
+	"Keep":            reflect.TypeFor[Keep](),
+	"Forget":          reflect.TypeFor[Forget](),
+	"Unseat":          reflect.TypeFor[Unseat](),
+	"AskPermission":   reflect.TypeFor[AskPermission](),
+	"ReadWorkload":    reflect.TypeFor[ReadWorkload](),
+	"StateChanged":    reflect.TypeFor[StateChanged](),
+	"Event":           reflect.TypeFor[Event](),
 }
 
 // MarshalJSON implements json.Marshaler.
@@ -39,7 +49,11 @@ func (n Named) MarshalJSON() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return json.Marshal(named{reflect.TypeOf(n.Effect).Name(), value})
+	kind, err := Kinds.NameOf(reflect.TypeOf(n.Effect))
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(named{kind, value})
 }
 
 // UnmarshalJSON implements json.Unmarshaler.
@@ -48,7 +62,7 @@ func (n *Named) UnmarshalJSON(text []byte) error {
 	if err := json.Unmarshal(text, &is); err != nil {
 		return err
 	}
-	kind, known := kinds[is.Kind]
+	kind, known := Kinds[is.Kind]
 	if !known {
 		return fmt.Errorf("unknown effect %q", is.Kind)
 	}

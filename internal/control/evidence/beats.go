@@ -26,13 +26,14 @@ func ByAgent(namespace string, key store.SessionKey) bool {
 
 // beat is one of an agent's two sessions.
 type beat struct {
-	online bool
-	silent bool      // the server has ended the session because the agent was silent
-	seen   time.Time // when online last changed
+	online bool      `snapshot:"online"`
+	silent bool      `snapshot:"silent"` // the server has ended the session because the agent was silent
+	seen   time.Time `snapshot:"seen"`   // when online last changed
 	// server ("namespace/name") and incarnation identify the server process that has the session. held is
 	// when it got the session.
-	server, incarnation string
-	held                time.Time
+	server      string    `snapshot:"server"`
+	incarnation string    `snapshot:"incarnation"`
+	held        time.Time `snapshot:"held"`
 }
 
 // sessions are the sessions of one agent, by client ID. A changed map replaces the old one, which never

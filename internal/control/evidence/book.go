@@ -35,23 +35,23 @@ const (
 // Book is the evidence. It isn't safe for concurrent use. Callers must not change the maps
 // that it returns.
 type Book struct {
-	filled   source
-	filledAt time.Time // when the last source delivered its first snapshot; zero: one hasn't yet
+	filled   source    `snapshot:"filled"`
+	filledAt time.Time `snapshot:"filledAt"` // when the last source delivered its first snapshot; zero: one hasn't yet
 
-	servers      map[string]*server // by "namespace/pod"
-	origins      map[string]*origin // by incarnation
-	observations map[store.ObservationKey]observation
-	words        map[store.SuspicionKey]word
-	beats        map[string]sessions // of agents, by node
-	crew         int                 // changes whenever a node is added to beats or removed
-	authors      map[string]author   // of observations and words, by observer
-	kubelets     map[string]kubelet  // by node
+	servers      map[string]*server                   `snapshot:"servers"` // by "namespace/pod"
+	origins      map[string]*origin                   `snapshot:"origins"` // by incarnation
+	observations map[store.ObservationKey]observation `snapshot:"observations"`
+	words        map[store.SuspicionKey]word          `snapshot:"words"`
+	beats        map[string]sessions                  `snapshot:"beats"`    // of agents, by node
+	crew         int                                  `snapshot:"crew"`     // changes whenever a node is added to beats or removed
+	authors      map[string]author                    `snapshot:"authors"`  // of observations and words, by observer
+	kubelets     map[string]kubelet                   `snapshot:"kubelets"` // by node
 
-	directives  map[string]store.Directive // this and the next three by server
-	assignments map[string]store.Assignment
-	due         map[string]store.Due
-	penalties   map[string]store.Penalty
-	pause       *store.Pause
+	directives  map[string]store.Directive  `snapshot:"directives"` // this and the next three by server
+	assignments map[string]store.Assignment `snapshot:"assignments"`
+	due         map[string]store.Due        `snapshot:"due"`
+	penalties   map[string]store.Penalty    `snapshot:"penalties"`
+	pause       *store.Pause                `snapshot:"pause"`
 }
 
 // New makes an empty Book.
@@ -103,10 +103,10 @@ func merge[K comparable, V, H any](held map[K]H, u store.Update[K, V], keep func
 // author is the current process of an observer: of an agent, a heartbeat server or a
 // controller.
 type author struct {
-	boot int64
+	boot int64 `snapshot:"boot"`
 	// since is when the controller first received a report from this process. It is zero if
 	// that report was in the first snapshot.
-	since time.Time
+	since time.Time `snapshot:"since"`
 }
 
 // heard notes which process of an observer has sent a report. boot identifies the process.
@@ -124,8 +124,8 @@ func (b *Book) heard(who string, boot int64, now time.Time, first bool) {
 
 // observation is what one observer reports about one server.
 type observation struct {
-	store.Observation
-	seen time.Time // when the observer first reported this band for this incarnation
+	store.Observation `snapshot:"Observation"`
+	seen              time.Time `snapshot:"seen"` // when the observer first reported this band for this incarnation
 }
 
 // UpdateObservations applies what observers report about servers.
@@ -202,8 +202,8 @@ func never(string, string) bool { return false }
 
 // word is what one agent reports about another node.
 type word struct {
-	store.Suspicion
-	seen time.Time
+	store.Suspicion `snapshot:"Suspicion"`
+	seen            time.Time `snapshot:"seen"`
 }
 
 // UpdateSuspicions applies what agents report about other nodes.

@@ -28,12 +28,13 @@ type Lease struct {
 
 // kubelet is what repeated reads of one Lease have shown.
 type kubelet struct {
-	last Lease
+	last Lease `snapshot:"last"`
 	// since is when the controller began to read the Lease without a long break.
-	since time.Time
+	since time.Time `snapshot:"since"`
 	// The kubelet has renewed the Lease after the time renewed. noticed is when the read began that
 	// showed this renewal. Both are zero if no renewal was seen.
-	renewed, noticed time.Time
+	renewed time.Time `snapshot:"renewed"`
+	noticed time.Time `snapshot:"noticed"`
 }
 
 // UpdateLease applies a read of a Lease. It tells whether the kubelet has renewed the Lease

@@ -25,36 +25,36 @@ const (
 
 // server is the last known record of a server.
 type server struct {
-	record store.Server
+	record store.Server `snapshot:"record"`
 	// live tells whether etcd still has the record. It last changed at the time changed.
-	live    bool
-	changed time.Time
+	live    bool      `snapshot:"live"`
+	changed time.Time `snapshot:"changed"`
 	// registered is when this incarnation appeared. It is zero for the first snapshot.
-	registered time.Time
-	written    time.Time // when the record was last written
-	writes     int       // how often the record was written
-	takenOver  int       // how many clients other servers had taken over when the record was written
-	well       Baseline
-	wellFrom   int // the value of writes when well.Clients was set
+	registered time.Time `snapshot:"registered"`
+	written    time.Time `snapshot:"written"`   // when the record was last written
+	writes     int       `snapshot:"writes"`    // how often the record was written
+	takenOver  int       `snapshot:"takenOver"` // how many clients other servers had taken over when the record was written
+	well       Baseline  `snapshot:"well"`
+	wellFrom   int       `snapshot:"wellFrom"` // the value of writes when well.Clients was set
 }
 
 // Baseline is what a server held when it was last healthy.
 type Baseline struct {
-	Clients int
+	Clients int `snapshot:"Clients"`
 	// TakenOver counts the clients that other servers had taken over from it by then.
-	TakenOver store.Takeovers
+	TakenOver store.Takeovers `snapshot:"TakenOver"`
 }
 
 // origin counts the clients that other servers have taken over from one incarnation.
 type origin struct {
-	total  store.Takeovers
-	growth []growth // the totals after each recent change, oldest first
-	last   time.Time
+	total  store.Takeovers `snapshot:"total"`
+	growth []growth        `snapshot:"growth"` // the totals after each recent change, oldest first
+	last   time.Time       `snapshot:"last"`
 }
 
 type growth struct {
-	at    time.Time
-	total store.Takeovers
+	at    time.Time       `snapshot:"at"`
+	total store.Takeovers `snapshot:"total"`
 }
 
 // before is the total at an earlier time.
@@ -173,27 +173,31 @@ func (b *Book) Takeovers(incarnation string) store.Takeovers {
 
 // Server is what is known about one server.
 type Server struct {
-	Record store.Server
+	Record store.Server `snapshot:"Record"`
 	// Known tells whether a record was ever seen, and Live whether etcd still has it.
-	Known, Live bool
+	Known bool `snapshot:"Known"`
+	Live  bool `snapshot:"Live"`
 	// Registered is when its incarnation appeared. It is zero if that was before this
 	// controller started.
-	Registered time.Time
+	Registered time.Time `snapshot:"Registered"`
 	// Changed is when Live last changed, and Written when the record was last written.
-	Changed, Written time.Time
+	Changed time.Time `snapshot:"Changed"`
+	Written time.Time `snapshot:"Written"`
 	// Well is what it held when it was last healthy.
-	Well Baseline
+	Well Baseline `snapshot:"Well"`
 	// TakenOver counts the clients that other servers have taken over from its incarnation.
-	TakenOver store.Takeovers
+	TakenOver store.Takeovers `snapshot:"TakenOver"`
 	// Left is how many clients in the record other servers have taken over since the record was
 	// written.
-	Left int
+	Left int `snapshot:"Left"`
 	// Moved is how many of its clients others have taken over within LeftWindow. LeftLate of
 	// them reported late answers, and LeftBroken a broken connection.
-	Moved, LeftLate, LeftBroken int
+	Moved      int `snapshot:"Moved"`
+	LeftLate   int `snapshot:"LeftLate"`
+	LeftBroken int `snapshot:"LeftBroken"`
 	// Service tells that it isn't a heartbeat server. Such a server has no record. Package judge
 	// makes one from its pod and its connections.
-	Service bool
+	Service bool `snapshot:"Service"`
 }
 
 // Lease tells whether etcd has the server's record.

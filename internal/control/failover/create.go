@@ -30,12 +30,12 @@ const (
 
 // creation is a decision whose Failover object doesn't exist yet.
 type creation struct {
-	object *v1alpha1.Failover
-	choice Choice
-	active plan.Active // the move, as package plan counts it
-	until  time.Time   // when it is given up
-	failed bool
-	advise bool
+	object *v1alpha1.Failover `snapshot:"object"`
+	choice Choice             `snapshot:"choice"`
+	active plan.Active        `snapshot:"active"` // the move, as package plan counts it
+	until  time.Time          `snapshot:"until"`  // when it is given up
+	failed bool               `snapshot:"failed"`
+	advise bool               `snapshot:"advise"`
 }
 
 // Open records a decision to move clients of a server. base is what the server held when the

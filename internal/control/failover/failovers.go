@@ -34,23 +34,23 @@ const (
 
 // Failovers are all Failovers that this controller knows.
 type Failovers struct {
-	ours    v1alpha1.Installation
-	objects *cluster.Objects
-	all     map[types.NamespacedName]*entry
+	ours    v1alpha1.Installation           `snapshot:"ours"`
+	objects *cluster.Objects                `snapshot:"objects"`
+	all     map[types.NamespacedName]*entry `snapshot:"all"`
 	// creations are the decisions whose Failover objects don't exist yet, by server.
-	creations map[string]*creation
+	creations map[string]*creation `snapshot:"creations"`
 }
 
 // entry is one Failover.
 type entry struct {
 	// object is the newest known version. It is shared with the cache, so it is replaced and
 	// never changed.
-	object *v1alpha1.Failover
+	object *v1alpha1.Failover `snapshot:"object"`
 	// made is when this controller created the object. It is zero once the cache has shown it.
-	made time.Time
+	made time.Time `snapshot:"made"`
 	// seen is when this controller first knew of it.
-	seen time.Time
-	life life
+	seen time.Time `snapshot:"seen"`
+	life life      `snapshot:"life"`
 }
 
 // New makes an empty collection for an installation. The Presences in objects say which

@@ -29,21 +29,22 @@ const (
 
 // life is what a leader remembers of a Failover that it carries out.
 type life struct {
-	term   int64 // of the leader; zero: this controller hasn't begun
-	memory Memory
-	sweep  sweepMemory // instead of memory, for a node
+	term   int64       `snapshot:"term"` // of the leader; zero: this controller hasn't begun
+	memory Memory      `snapshot:"memory"`
+	sweep  sweepMemory `snapshot:"sweep"` // instead of memory, for a node
 	// status is the newest status, written is the one that the API server has, and writing is the one
 	// that is being written.
-	status, written v1alpha1.FailoverStatus
-	writing         *v1alpha1.FailoverStatus
-	news            bool      // writing changes more than counts
-	wrote           time.Time // when the last write began
+	status  v1alpha1.FailoverStatus  `snapshot:"status"`
+	written v1alpha1.FailoverStatus  `snapshot:"written"`
+	writing *v1alpha1.FailoverStatus `snapshot:"writing"`
+	news    bool                     `snapshot:"news"`  // writing changes more than counts
+	wrote   time.Time                `snapshot:"wrote"` // when the last write began
 	// choice contains the receivers that were decided on. It is nil if another leader, or a person,
 	// made the Failover.
-	choice *Choice
+	choice *Choice `snapshot:"choice"`
 	// pending is a step whose directive isn't in etcd yet, and since is its time.
-	pending *Step
-	since   time.Time
+	pending *Step     `snapshot:"pending"`
+	since   time.Time `snapshot:"since"`
 }
 
 // Step takes the next step of a Failover and returns its effects. next is when to take another

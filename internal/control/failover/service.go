@@ -33,14 +33,16 @@ type Service struct {
 // Counts are what a leader remembers of these connections.
 type Counts struct {
 	// Known tells whether the other fields are set.
-	Known bool
+	Known bool `snapshot:"Known"`
 	// Elsewhere is how many connections the other servers had before the Failover. Least is the
 	// lowest number that the server itself has had.
-	Elsewhere, Least int
+	Elsewhere int `snapshot:"Elsewhere"`
+	Least     int `snapshot:"Least"`
 	// Emptied is when the server lost its last connection, and zero while it has some. Progress
 	// is when Least last fell. While the Failover is paused, the severer gets no orders, or Rollcall
 	// leaves connections open on purpose, Progress is the current time.
-	Emptied, Progress time.Time
+	Emptied  time.Time `snapshot:"Emptied"`
+	Progress time.Time `snapshot:"Progress"`
 }
 
 // closed is how many connections the severer has closed.

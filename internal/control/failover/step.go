@@ -78,11 +78,11 @@ type Plan struct {
 
 // Choice contains the servers that receive the clients, and how fast.
 type Choice struct {
-	Targets   []plan.Target
-	Rate      float64
-	FirstWave int
+	Targets   []plan.Target `snapshot:"Targets"`
+	Rate      float64       `snapshot:"Rate"`
+	FirstWave int           `snapshot:"FirstWave"`
 	// Blocked says why no server can receive clients. It is empty if there are Targets.
-	Blocked string
+	Blocked string `snapshot:"Blocked"`
 }
 
 // Memory is what a leader remembers of a Failover between two steps. The next leader rebuilds
@@ -90,46 +90,49 @@ type Choice struct {
 type Memory struct {
 	// Incarnation is the server process whose clients move. Clients is how many clients should
 	// move.
-	Incarnation string
-	Clients     int
+	Incarnation string `snapshot:"Incarnation"`
+	Clients     int    `snapshot:"Clients"`
 	// Base is how many clients had left that incarnation before the Failover began.
-	Base store.Takeovers
+	Base store.Takeovers `snapshot:"Base"`
 	// Grown is when a client last arrived elsewhere, and Put when the directive was last
 	// written. Began is when it was first written, or when this leader took over.
-	Grown, Put, Began time.Time
+	Grown time.Time `snapshot:"Grown"`
+	Put   time.Time `snapshot:"Put"`
+	Began time.Time `snapshot:"Began"`
 	// Pace is the last rate and its receivers. Slowest is the lowest rate so far, in clients per
 	// second, and 0 before the first. Stood is how long the Failover was paused in total.
-	Pace    plan.Pace
-	Slowest float64
-	Stood   time.Duration
+	Pace    plan.Pace     `snapshot:"Pace"`
+	Slowest float64       `snapshot:"Slowest"`
+	Stood   time.Duration `snapshot:"Stood"`
 	// Ended is how many sessions the server had declared offline when this leader began, and -1
 	// until the server's record shows it. Lost is how many clients had been lost by then.
-	Ended, Lost int
+	Ended int `snapshot:"Ended"`
+	Lost  int `snapshot:"Lost"`
 	// Told is how many clients the server has told to reconnect, or how many surplus connections
 	// the severers of all servers have closed. Acted is when that last grew.
-	Told  int
-	Acted time.Time
+	Told  int       `snapshot:"Told"`
+	Acted time.Time `snapshot:"Acted"`
 	// Remaining is how many clients etcd still has on the server. It is read when no client
 	// arrives any more, and -1 before that.
-	Remaining int
-	Counts    Counts
+	Remaining int    `snapshot:"Remaining"`
+	Counts    Counts `snapshot:"Counts"`
 }
 
 // Step is what to do next.
 type Step struct {
-	Status v1alpha1.FailoverStatus
-	Memory Memory
+	Status v1alpha1.FailoverStatus `snapshot:"Status"`
+	Memory Memory                  `snapshot:"Memory"`
 	// Put is a directive to write, or nil. Paced tells that it only changes the rate or the
 	// receivers of one that exists.
-	Put   *store.Directive
-	Paced bool
+	Put   *store.Directive `snapshot:"Put"`
+	Paced bool             `snapshot:"Paced"`
 	// Withdraw deletes the directive. The server then accepts clients again.
-	Withdraw bool
+	Withdraw bool `snapshot:"Withdraw"`
 	// Stalled tells that no client has arrived for a while. The controller then counts the
 	// remaining sessions in etcd.
-	Stalled bool
+	Stalled bool `snapshot:"Stalled"`
 	// After is when to look again, even if nothing changes. Zero means never.
-	After time.Duration
+	After time.Duration `snapshot:"After"`
 }
 
 // Drains tells whether a Failover moves all clients, and so takes its server out of service.

@@ -29,26 +29,28 @@ const (
 
 // SevererReport is the last report of one node's severer.
 type SevererReport struct {
-	Node string
+	Node string `snapshot:"Node"`
 	// Reports is false if the severer isn't connected, or has sent no such report.
-	Reports bool
-	wire.Sweep
+	Reports    bool `snapshot:"Reports"`
+	wire.Sweep `snapshot:"Sweep"`
 }
 
 // sweepMemory is what a leader remembers of the sweeps of a node's Failover. The next leader begins another round.
 type sweepMemory struct {
 	// Round is the number of the last round, which is about Addresses and Except. It began at Began, and a
 	// severer last found a flow at Found. Done tells that it has ended.
-	Round             int32
-	Addresses, Except []string
-	Began, Found      time.Time
-	Done              bool
+	Round     int32     `snapshot:"Round"`
+	Addresses []string  `snapshot:"Addresses"`
+	Except    []string  `snapshot:"Except"`
+	Began     time.Time `snapshot:"Began"`
+	Found     time.Time `snapshot:"Found"`
+	Done      bool      `snapshot:"Done"`
 	// Gaps says which connections the last finished round may have missed.
-	Gaps string
+	Gaps string `snapshot:"Gaps"`
 	// Swept has the pods whose connections are to be closed. The value is true once a round has done that.
-	Swept map[types.UID]bool
+	Swept map[types.UID]bool `snapshot:"Swept"`
 	// Severed has the highest counts that each severer has reported, by node.
-	Severed map[string]v1alpha1.NodeSevered
+	Severed map[string]v1alpha1.NodeSevered `snapshot:"Severed"`
 }
 
 // cover notes the pods whose connections are to be closed.

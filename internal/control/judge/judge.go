@@ -27,38 +27,38 @@ const Warmup = 2 * time.Second
 
 // Config of a Judge. Evidence, Endpoints, Failovers and Installation are needed.
 type Config struct {
-	Evidence     *evidence.Book
-	Endpoints    *cluster.Endpoints
-	Failovers    *failover.Failovers
-	Installation v1alpha1.Installation
+	Evidence     *evidence.Book        `snapshot:"Evidence"`
+	Endpoints    *cluster.Endpoints    `snapshot:"Endpoints"`
+	Failovers    *failover.Failovers   `snapshot:"Failovers"`
+	Installation v1alpha1.Installation `snapshot:"Installation"`
 	// Apart tells that agents gossip over the nodes' network and send heartbeats over the pod
 	// network.
-	Apart bool
+	Apart bool `snapshot:"Apart"`
 	// StandIn is this controller as an observer of servers. It is nil if it can't observe any.
-	StandIn *store.StandIn
+	StandIn *store.StandIn `snapshot:"StandIn"`
 }
 
 // Judge remembers the last judgement.
 type Judge struct {
-	cfg     Config
-	started time.Time
+	cfg     Config    `snapshot:"cfg"`
+	started time.Time `snapshot:"started"`
 
-	roster    *cluster.Roster
-	observers observers
-	nodes     verdict.Judgement
-	servers   map[types.NamespacedName]verdict.Judgement // this and the next three by Presence
-	usual     map[types.NamespacedName]verdict.Calibration
-	memory    map[types.NamespacedName]plan.Memory
-	pauses    map[types.NamespacedName]verdict.ExpectedPause
-	last      *Result
+	roster    *cluster.Roster                                `snapshot:"roster"`
+	observers observers                                      `snapshot:"observers"`
+	nodes     verdict.Judgement                              `snapshot:"nodes"`
+	servers   map[types.NamespacedName]verdict.Judgement     `snapshot:"servers"` // this and the next three by Presence
+	usual     map[types.NamespacedName]verdict.Calibration   `snapshot:"usual"`
+	memory    map[types.NamespacedName]plan.Memory           `snapshot:"memory"`
+	pauses    map[types.NamespacedName]verdict.ExpectedPause `snapshot:"pauses"`
+	last      *Result                                        `snapshot:"last"`
 
-	begun map[types.UID]bool   // pods that were ready or had a record at least once
-	alive map[string]time.Time // when each server was last Alive
-	runs  map[string]int32     // cluster.Pod.Restarts at that time
+	begun map[types.UID]bool   `snapshot:"begun"` // pods that were ready or had a record at least once
+	alive map[string]time.Time `snapshot:"alive"` // when each server was last Alive
+	runs  map[string]int32     `snapshot:"runs"`  // cluster.Pod.Restarts at that time
 	// away tells whether etcd didn't answer at the last judgement, and back is when it last
 	// answered again.
-	away bool
-	back time.Time
+	away bool      `snapshot:"away"`
+	back time.Time `snapshot:"back"`
 }
 
 // New makes a Judge for a controller that starts now.

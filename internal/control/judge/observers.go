@@ -15,29 +15,30 @@ import (
 // observers assigns agents to servers and nodes. It remembers the assignments, because one takes
 // 40 µs in a large cluster, and each judgement needs one for every server and node.
 type observers struct {
-	voters *verdict.Electorate
+	voters *verdict.Electorate `snapshot:"voters"`
 	// from and crew are what voters was made from.
-	from     *cluster.Roster
-	crew     int
-	assigned map[subject][]verdict.Observer
+	from     *cluster.Roster                `snapshot:"from"`
+	crew     int                            `snapshot:"crew"`
+	assigned map[subject][]verdict.Observer `snapshot:"assigned"`
 	// answered contains the observers that each server of a Service has answered. round counts
 	// how often voters was made. An entry that hasn't been used for more than two rounds is
 	// removed.
-	answered map[string]*answered
-	round    int
+	answered map[string]*answered `snapshot:"answered"`
+	round    int                  `snapshot:"round"`
 }
 
 type subject struct {
-	name, node string
-	observers  int
-	service    bool
+	name      string `snapshot:"name"`
+	node      string `snapshot:"node"`
+	observers int    `snapshot:"observers"`
+	service   bool   `snapshot:"service"`
 }
 
 // answered are the observers that one process has answered.
 type answered struct {
-	incarnation string
-	by          map[string]bool
-	round       int
+	incarnation string          `snapshot:"incarnation"`
+	by          map[string]bool `snapshot:"by"`
+	round       int             `snapshot:"round"`
 }
 
 // renew starts again if nodes or agents have come or gone.

@@ -9,8 +9,8 @@ import (
 
 // stall is an Overloaded server that answers no probes.
 type stall struct {
-	presence *v1alpha1.Presence
-	since    time.Time
+	presence *v1alpha1.Presence `snapshot:"presence"`
+	since    time.Time          `snapshot:"since"`
 }
 
 // noteStalls adds the stalled servers of a Presence to the result, for the next judgement.

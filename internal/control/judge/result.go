@@ -20,71 +20,74 @@ import (
 
 // Result is one judgement of everything. It never changes, so any goroutine may read it.
 type Result struct {
-	World  verdict.World
-	Roster *cluster.Roster
+	World  verdict.World   `snapshot:"World"`
+	Roster *cluster.Roster `snapshot:"Roster"`
 	// Nodes is the judgement of all nodes, whether or not a Presence selects them.
-	Nodes       verdict.Judgement
-	Populations map[types.NamespacedName]*Population // by Presence
-	Servers     map[string]evidence.Server
+	Nodes       verdict.Judgement                    `snapshot:"Nodes"`
+	Populations map[types.NamespacedName]*Population `snapshot:"Populations"` // by Presence
+	Servers     map[string]evidence.Server           `snapshot:"Servers"`
 	// Outages are the nodes whose pods don't serve their clients, by name. OutageBrake tells whether their
 	// clients may be moved.
-	Outages     map[string]verdict.Outage
-	OutageBrake verdict.Brake
+	Outages     map[string]verdict.Outage `snapshot:"Outages"`
+	OutageBrake verdict.Brake             `snapshot:"OutageBrake"`
 	// Failovers are this installation's Failovers of pods, and NodeFailovers those of nodes.
-	Failovers, NodeFailovers []*v1alpha1.Failover
+	Failovers     []*v1alpha1.Failover `snapshot:"Failovers"`
+	NodeFailovers []*v1alpha1.Failover `snapshot:"NodeFailovers"`
 	// Assignments are the observers that should stand in for missing agents, by server.
-	Assignments map[string]store.Assignment
+	Assignments map[string]store.Assignment `snapshot:"Assignments"`
 	// Pause is set while a person has stopped all actions.
-	Pause *store.Pause
+	Pause *store.Pause `snapshot:"Pause"`
 	// Directives are the directives in etcd, by server.
-	Directives map[string]store.Directive
+	Directives map[string]store.Directive `snapshot:"Directives"`
 	// Duplicates are the client IDs that several devices use.
-	Duplicates []store.Duplicate
+	Duplicates []store.Duplicate `snapshot:"Duplicates"`
 
-	pods     map[string]cluster.Pod // the servers of all Presences that aren't refused
-	verdicts map[string]verdict.Verdict
-	stalls   map[string][]stall // by node
+	pods     map[string]cluster.Pod     `snapshot:"pods"` // the servers of all Presences that aren't refused
+	verdicts map[string]verdict.Verdict `snapshot:"verdicts"`
+	stalls   map[string][]stall         `snapshot:"stalls"` // by node
 }
 
 // Population is a Presence, its members and their states.
 type Population struct {
-	cluster.Selection
+	cluster.Selection `snapshot:"Selection"`
 	// Members are the names of nodes, or of servers ("namespace/pod").
-	Members   []string
-	Judgement verdict.Judgement
+	Members   []string          `snapshot:"Members"`
+	Judgement verdict.Judgement `snapshot:"Judgement"`
 
 	// Evidence, World and Policy are what servers were judged on. Calibration is how long they
 	// usually take to answer, and Decision what to do about them.
-	Evidence    map[string]verdict.ServerEvidence
-	World       verdict.World
-	Policy      verdict.ServerPolicy
-	Calibration verdict.Calibration
-	Decision    plan.Decision
+	Evidence    map[string]verdict.ServerEvidence `snapshot:"Evidence"`
+	World       verdict.World                     `snapshot:"World"`
+	Policy      verdict.ServerPolicy              `snapshot:"Policy"`
+	Calibration verdict.Calibration               `snapshot:"Calibration"`
+	Decision    plan.Decision                     `snapshot:"Decision"`
 	// ExpectedPause is what Rollcall has learned about the pauses of the servers.
-	ExpectedPause verdict.ExpectedPause
+	ExpectedPause verdict.ExpectedPause `snapshot:"ExpectedPause"`
 	// Paid are the servers that were due to get clients back, but no longer are.
-	Paid []string
+	Paid []string `snapshot:"Paid"`
 	// plans, Fleet and Active are the input of the plan.
-	plans  plan.Policy
-	Fleet  []plan.Server
-	Active []plan.Active
+	plans  plan.Policy   `snapshot:"plans"`
+	Fleet  []plan.Server `snapshot:"Fleet"`
+	Active []plan.Active `snapshot:"Active"`
 
 	// UnableSeverers is set for Presences of nodes. These severers couldn't close the connections to a failed node.
-	UnableSeverers []failover.SevererReport
+	UnableSeverers []failover.SevererReport `snapshot:"UnableSeverers"`
 
 	// Counts is set for Presences of clients.
-	Counts ClientCounts
+	Counts ClientCounts `snapshot:"Counts"`
 	// Advised are the longest heartbeat intervals that the clients' connections survive, by kind
 	// of network, as the clients have reported.
-	Advised map[string]time.Duration
+	Advised map[string]time.Duration `snapshot:"Advised"`
 }
 
 // ClientCounts are the clients of one Presence by state.
 type ClientCounts struct {
-	Online, Late, Orphaned int
+	Online   int `snapshot:"Online"`
+	Late     int `snapshot:"Late"`
+	Orphaned int `snapshot:"Orphaned"`
 	// Moved is how many clients of all Presences have changed servers in the last seconds. Two
 	// servers may still count such a client.
-	Moved int
+	Moved int `snapshot:"Moved"`
 }
 
 // Next is when to judge again, even if nothing changes. It is zero if there is no need to.

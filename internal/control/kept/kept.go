@@ -20,8 +20,8 @@ const patience = 5 * time.Second
 
 // Keeper remembers how long agents have been missing.
 type Keeper struct {
-	few  map[string]time.Time // by server
-	term int64
+	few  map[string]time.Time `snapshot:"few"` // by server
+	term int64                `snapshot:"term"`
 }
 
 // Decide returns what to change in etcd now.

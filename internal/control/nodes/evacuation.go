@@ -19,29 +19,31 @@ const (
 // Pod is a pod that its workload recreates elsewhere. Pods of a DaemonSet and pods without a
 // workload aren't recreated elsewhere.
 type Pod struct {
-	UID, Name string // "namespace/name"
+	UID  string `snapshot:"UID"`
+	Name string `snapshot:"Name"` // "namespace/name"
 	// Owner is the UID of its workload, and OwnerKind the kind.
-	Owner, OwnerKind string
-	Node             string
-	Ready            bool
+	Owner     string `snapshot:"Owner"`
+	OwnerKind string `snapshot:"OwnerKind"`
+	Node      string `snapshot:"Node"`
+	Ready     bool   `snapshot:"Ready"`
 	// Terminating tells that the pod is being deleted.
-	Terminating bool
+	Terminating bool `snapshot:"Terminating"`
 	// Created is in whole seconds, by the API server's clock.
-	Created time.Time
+	Created time.Time `snapshot:"Created"`
 }
 
 // Evacuation counts the pods of one tainted node that run elsewhere by now.
 type Evacuation struct {
-	Node string
+	Node string `snapshot:"Node"`
 	// Since is when the node was tainted.
-	Since time.Time
+	Since time.Time `snapshot:"Since"`
 
 	// evicted are the pods that were deleted because of the taint.
-	evicted   map[string]Pod
-	elsewhere int
-	waiting   []string
+	evicted   map[string]Pod `snapshot:"evicted"`
+	elsewhere int            `snapshot:"elsewhere"`
+	waiting   []string       `snapshot:"waiting"`
 	// reached is when elsewhere last changed.
-	reached time.Time
+	reached time.Time `snapshot:"reached"`
 }
 
 // NewEvacuation begins to count the pods of a node that was tainted at a time.

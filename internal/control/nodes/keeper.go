@@ -41,22 +41,22 @@ type State struct {
 // Keeper remembers the pods of tainted nodes.
 type Keeper struct {
 	// Installation is the namespace of this installation.
-	Installation string
+	Installation string `snapshot:"Installation"`
 
-	term        int64
-	evacuations map[string]*evacuation // by node
-	counted     time.Time
-	held        []string
-	refused     bool
-	wants       map[types.NamespacedName]bool // the Presences that want dead nodes tainted
+	term        int64                         `snapshot:"term"`
+	evacuations map[string]*evacuation        `snapshot:"evacuations"` // by node
+	counted     time.Time                     `snapshot:"counted"`
+	held        []string                      `snapshot:"held"`
+	refused     bool                          `snapshot:"refused"`
+	wants       map[types.NamespacedName]bool `snapshot:"wants"` // the Presences that want dead nodes tainted
 }
 
 // evacuation of one node, for a Presence.
 type evacuation struct {
-	*Evacuation
-	presence effect.Ref
-	counted  bool // pods were counted at least once
-	told     bool // an Event has said how long it took
+	*Evacuation `snapshot:"Evacuation"`
+	presence    effect.Ref `snapshot:"presence"`
+	counted     bool       `snapshot:"counted"` // pods were counted at least once
+	told        bool       `snapshot:"told"`    // an Event has said how long it took
 }
 
 // WantsTaints tells whether a Presence wants dead nodes tainted.

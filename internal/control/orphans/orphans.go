@@ -44,25 +44,25 @@ type State struct {
 
 // Keeper remembers the server processes that may still have clients on record in etcd.
 type Keeper struct {
-	lives  map[store.Life]*finding
-	looked time.Time // when Decide last looked for lost servers
+	lives  map[store.Life]*finding `snapshot:"lives"`
+	looked time.Time               `snapshot:"looked"` // when Decide last looked for lost servers
 	// read is when lives was last read from etcd. In a new term, and after etcd has lost data,
 	// the Keeper starts again.
-	read    time.Time
-	term    int64
-	rewound time.Time
+	read    time.Time `snapshot:"read"`
+	term    int64     `snapshot:"term"`
+	rewound time.Time `snapshot:"rewound"`
 	// mute is the last time at which a server without a record may still have served clients.
-	mute    time.Time
-	effects []effect.Effect
+	mute    time.Time       `snapshot:"mute"`
+	effects []effect.Effect `snapshot:"effects"`
 }
 
 // finding is what is known of one process of a server.
 type finding struct {
-	noticed time.Time // when this controller first heard of it
-	lost    time.Time // zero: it isn't
-	next    time.Time // when to look at its clients; zero: never
+	noticed time.Time `snapshot:"noticed"` // when this controller first heard of it
+	lost    time.Time `snapshot:"lost"`    // zero: it isn't
+	next    time.Time `snapshot:"next"`    // when to look at its clients; zero: never
 	// frozen tells that failover was stopped when the controller last looked at its clients.
-	frozen bool
+	frozen bool `snapshot:"frozen"`
 }
 
 // Decide returns what to do, and when to decide again.

@@ -48,7 +48,7 @@ type Decision struct {
 
 // Reconciler remembers the pods of failed nodes.
 type Reconciler struct {
-	residents map[string]*residents // by node
+	residents map[string]*residents `snapshot:"residents"` // by node
 }
 
 // Decide opens Failovers for nodes that have failed, and takes the next step of all others.

@@ -13,22 +13,22 @@ import (
 // residents are the pods that a node had during its outage. Clients wait for a deleted pod as for any other.
 type residents struct {
 	// roster is the one for which the other fields are up to date.
-	roster *cluster.Roster
+	roster *cluster.Roster `snapshot:"roster"`
 	// presence is the last Presence that selected the node. None selects a deleted Node.
-	presence *v1alpha1.Presence
-	pods     map[types.UID]*resident
+	presence *v1alpha1.Presence      `snapshot:"presence"`
+	pods     map[types.UID]*resident `snapshot:"pods"`
 	// reused are the addresses of these pods that a pod on another node has now.
-	reused map[string]bool
+	reused map[string]bool `snapshot:"reused"`
 }
 
 // resident is one pod of a failed node.
 type resident struct {
-	pod  *corev1.Pod
-	gone bool
+	pod  *corev1.Pod `snapshot:"pod"`
+	gone bool        `snapshot:"gone"`
 	// presence is the last Presence of servers that selected the pod, or nil.
-	presence *v1alpha1.Presence
+	presence *v1alpha1.Presence `snapshot:"presence"`
 	// optedOut tells that one of its Services had the label that opts out, when the pod last existed.
-	optedOut bool
+	optedOut bool `snapshot:"optedOut"`
 }
 
 // Observe notes the pods of failed nodes. A standby calls it too, so that it knows deleted pods when it takes over.

@@ -33,33 +33,33 @@ type State struct {
 
 // Keeper remembers the statuses that this controller has written.
 type Keeper struct {
-	all  map[types.NamespacedName]*page
-	told *judge.Result // the last result that Events were made from
+	all  map[types.NamespacedName]*page `snapshot:"all"`
+	told *judge.Result                  `snapshot:"told"` // the last result that Events were made from
 }
 
 // page is the status of one Presence.
 type page struct {
-	written
-	crowd
+	written `snapshot:"written"`
+	crowd   `snapshot:"crowd"`
 	// writing is the status that is being written, and leading the term in which the write began.
 	// by is the program that has overwritten the last status.
-	writing *v1alpha1.PresenceStatus
-	leading int64
-	by      string
+	writing *v1alpha1.PresenceStatus `snapshot:"writing"`
+	leading int64                    `snapshot:"leading"`
+	by      string                   `snapshot:"by"`
 }
 
 // written is the status that this controller wrote last, in one term.
 type written struct {
-	uid    types.UID
-	term   int64 // zero: it has written none
-	status v1alpha1.PresenceStatus
-	at     time.Time
+	uid    types.UID               `snapshot:"uid"`
+	term   int64                   `snapshot:"term"` // zero: it has written none
+	status v1alpha1.PresenceStatus `snapshot:"status"`
+	at     time.Time               `snapshot:"at"`
 	// version is the resource version of the object after the write. It is empty if that isn't
 	// known.
-	version string
-	repairs repairs
+	version string  `snapshot:"version"`
+	repairs repairs `snapshot:"repairs"`
 	// moving tells that clients were changing servers, so that the counts weren't exact.
-	moving bool
+	moving bool `snapshot:"moving"`
 }
 
 // Decide returns the statuses to write and the Events to send, and when to decide again.

@@ -23,9 +23,9 @@ func once(c v1alpha1.PresenceCounts, before int32, moved int) v1alpha1.PresenceC
 // crowd is what is remembered of the clients of one Presence.
 type crowd struct {
 	// settled is how many clients there were when none had moved lately.
-	settled int32
+	settled int32 `snapshot:"settled"`
 	// differs is since when the counts differ from the written ones. It is zero if they don't.
-	differs time.Time
+	differs time.Time `snapshot:"differs"`
 }
 
 // remember notes the counts of a Presence. differ tells whether they differ from the written ones.

@@ -25,8 +25,8 @@ const (
 
 // repairs counts the repairs of one status.
 type repairs struct {
-	times int
-	last  time.Time
+	times int       `snapshot:"times"`
+	last  time.Time `snapshot:"last"`
 }
 
 // wait returns how long the next repair has to wait. The repair is due if the result is 0 or less.

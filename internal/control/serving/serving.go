@@ -46,7 +46,7 @@ type State struct {
 
 // Keeper remembers which pods stay in service because their Service has no others.
 type Keeper struct {
-	stay map[types.NamespacedName][]string // by Presence
+	stay map[types.NamespacedName][]string `snapshot:"stay"` // by Presence
 }
 
 // NeedsGates tells whether any Presence uses readiness gates. Pods can have the gate before

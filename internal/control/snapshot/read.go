@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"reflect"
 	"strconv"
+	"strings"
 	"time"
 )
 
@@ -20,7 +21,7 @@ type reader struct {
 	Codec
 	from    *json.Decoder
 	known   map[int]reflect.Value
-	structs map[reflect.Type]map[string]int // the fields of structs, by name
+	structs map[reflect.Type]map[string]int // the fields of structs, by lower-case name
 }
 
 // value reads the next value into v.
@@ -119,7 +120,9 @@ func (r *reader) object(v reflect.Value) error {
 	if !known {
 		fields = map[string]int{}
 		for i := range v.NumField() {
-			fields[v.Type().Field(i).Name] = i
+			if name := FieldName(v.Type(), v.Type().Field(i)); name != "" {
+				fields[strings.ToLower(name)] = i
+			}
 		}
 		r.structs[v.Type()] = fields
 	}
@@ -128,7 +131,7 @@ func (r *reader) object(v reflect.Value) error {
 		if err != nil {
 			return err
 		}
-		i, known := fields[name.(string)] // the decoder accepts no other key
+		i, known := fields[strings.ToLower(name.(string))] // the decoder accepts no other key
 		if !known {
 			return fmt.Errorf("%s has no field %s", v.Type(), name)
 		}
@@ -145,7 +148,7 @@ func (r *reader) kind(v reflect.Value) error {
 	if err := r.value(reflect.ValueOf(&name).Elem()); err != nil {
 		return err
 	}
-	kind, known := r.Kind(name)
+	kind, known := r.Kinds[name]
 	if !known || !kind.AssignableTo(v.Type()) {
 		return mismatch(v, name)
 	}

@@ -1,12 +1,16 @@
-// Package snapshot copies values with everything that they refer to, and writes them as JSON. It
-// includes unexported fields, so a new field of the core is in its snapshots without further code.
+// Package snapshot deep-copies values and writes them as JSON, including their unexported fields. Each
+// field has a fixed name in the JSON (see FieldName), so renaming it in Go doesn't change the format.
 //
-// Two references to the same thing stay that way. So the JSON has a number with the first one, as in
-// [7, {"Name": "node-a"}], and the number alone afterwards. Fields with their zero value are left out.
+// The format preserves shared references. The first reference to a value has a number, as in
+// [7, {"Name": "node-a"}], and later references are that number alone. Fields with their zero value are
+// left out.
 package snapshot
 
 import (
+	"cmp"
+	"fmt"
 	"reflect"
+	"strings"
 	"time"
 	"unsafe"
 )
@@ -19,8 +23,32 @@ type Codec struct {
 	Clone map[reflect.Type]func(any) any
 	// Replace changes structs of some types while they are written.
 	Replace map[reflect.Type]func(any) any
-	// Kind returns the type with a name. Interfaces need it to be read.
-	Kind func(name string) (reflect.Type, bool)
+	// Kinds are the types that a field of an interface type can hold.
+	Kinds Kinds
+}
+
+// Kinds gives types fixed names, so that a reader knows which type to create.
+type Kinds map[string]reflect.Type
+
+// NameOf returns the name of a type.
+func (k Kinds) NameOf(t reflect.Type) (string, error) {
+	for name, kind := range k {
+		if kind == t {
+			return name, nil
+		}
+	}
+	return "", fmt.Errorf("the type %s has no name in recordings", t)
+}
+
+// FieldName returns the name of a field in snapshots: its tag `snapshot`, or else the name in its tag
+// `json`. Readers ignore the case, as encoding/json does. The public types of Kubernetes and Rollcall
+// use their Go names, because those never change. The name is empty if the field lacks a tag.
+func FieldName(owner reflect.Type, f reflect.StructField) string {
+	if path := owner.PkgPath(); path != "" && !strings.Contains(path, "/internal/") {
+		return f.Name
+	}
+	jsonName, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+	return cmp.Or(f.Tag.Get("snapshot"), jsonName)
 }
 
 var timeType = reflect.TypeFor[time.Time]()

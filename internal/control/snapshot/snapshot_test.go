@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"bytes"
+	"io"
 	"math"
 	"reflect"
 	"strings"
@@ -11,31 +12,35 @@ import (
 
 type shape interface{ Sides() int }
 
-type square struct{ size float64 }
+type square struct {
+	size float64 `snapshot:"size"`
+}
 
 func (square) Sides() int { return 4 }
 
 type node struct {
-	name  string
-	next  *node
-	tags  map[key][]string
-	seen  time.Time
-	form  shape
-	fixed *frozen
+	name  string           `snapshot:"name"`
+	next  *node            `snapshot:"next"`
+	tags  map[key][]string `snapshot:"tags"`
+	seen  time.Time        `snapshot:"seen"`
+	form  shape            `snapshot:"form"`
+	fixed *frozen          `snapshot:"fixed"`
 	do    func()
-	list  [2]int8
+	list  [2]int8 `snapshot:"list"`
 }
 
 type key struct {
-	a string
-	b uint8
+	a string `snapshot:"a"`
+	b uint8  `snapshot:"b"`
 }
 
-type frozen struct{ text string }
+type frozen struct {
+	text string `snapshot:"text"`
+}
 
 var codec = Codec{
 	Shared: []reflect.Type{reflect.TypeFor[frozen]()},
-	Kind:   func(name string) (reflect.Type, bool) { return reflect.TypeFor[square](), name == "square" },
+	Kinds:  Kinds{"square": reflect.TypeFor[square]()},
 }
 
 // ring returns two nodes that refer to each other, and share a slice.
@@ -109,5 +114,31 @@ func TestInvalidSnapshotIsRefused(t *testing.T) {
 		if err := Read(codec, []byte(text), &node{}); err == nil || !strings.Contains(err.Error(), why) || strings.Contains(err.Error(), "%!") {
 			t.Errorf("%s: got error %v, want one with %q", text, err, why)
 		}
+	}
+}
+
+func TestRenamedFieldReadsOlderSnapshot(t *testing.T) {
+	type before struct {
+		book  string `snapshot:"book"`
+		Count int    `json:"count,omitempty"`
+	}
+	type after struct {
+		cache string `snapshot:"book"`
+		Total int    `json:"Count"`
+	}
+	var text bytes.Buffer
+	if err := Write(codec, &text, &before{"a", 7}); err != nil {
+		t.Fatal(err)
+	}
+	var got after
+	if err := Read(codec, text.Bytes(), &got); err != nil || got != (after{"a", 7}) {
+		t.Errorf("read %+v from %s, error %v", got, text.String(), err)
+	}
+}
+
+func TestFieldWithoutTagIsRefused(t *testing.T) {
+	type untagged struct{ size int }
+	if err := Write(codec, io.Discard, &untagged{1}); err == nil || !strings.Contains(err.Error(), "needs the tag") {
+		t.Errorf("got error %v, want one that asks for a tag", err)
 	}
 }

@@ -36,17 +36,24 @@ type field struct {
 	name  string // as the key of a JSON object: "Name":
 }
 
-func (w *writer) fields(t reflect.Type) []field {
+func (w *writer) fields(t reflect.Type) ([]field, error) {
 	all, known := w.structs[t]
-	if !known {
-		for i := range t.NumField() {
-			if t.Field(i).Type.Kind() != reflect.Func {
-				all = append(all, field{i, strconv.Quote(t.Field(i).Name) + ":"})
-			}
-		}
-		w.structs[t] = all
+	if known {
+		return all, nil
 	}
-	return all
+	for i := range t.NumField() {
+		f := t.Field(i)
+		if f.Type.Kind() == reflect.Func {
+			continue
+		}
+		name := FieldName(t, f)
+		if name == "" {
+			return nil, fmt.Errorf("snapshot: the field %s of %s needs the tag snapshot or json", f.Name, t)
+		}
+		all = append(all, field{i, strconv.Quote(name) + ":"})
+	}
+	w.structs[t] = all
+	return all, nil
 }
 
 func (w *writer) text(s string) { _, _ = w.to.WriteString(s) } // Flush returns the first error
@@ -74,8 +81,12 @@ func (w *writer) value(v reflect.Value) error {
 			w.text("null")
 			return nil
 		}
-		w.text("[" + strconv.Quote(v.Elem().Type().Name()) + ",")
-		err := w.value(addressable(v.Elem()))
+		kind, err := w.Kinds.NameOf(v.Elem().Type())
+		if err != nil {
+			return err
+		}
+		w.text("[" + strconv.Quote(kind) + ",")
+		err = w.value(addressable(v.Elem()))
 		w.text("]")
 		return err
 	case reflect.Pointer, reflect.Map, reflect.Slice:
@@ -110,8 +121,12 @@ func (w *writer) object(v reflect.Value) error {
 	if replace := w.Replace[v.Type()]; replace != nil {
 		v = addressable(reflect.ValueOf(replace(v.Interface())))
 	}
+	fields, err := w.fields(v.Type())
+	if err != nil {
+		return err
+	}
 	separator := "{"
-	for _, f := range w.fields(v.Type()) {
+	for _, f := range fields {
 		is := v.Field(f.index)
 		if is.IsZero() {
 			continue
