@@ -35,25 +35,19 @@ const (
 // watchStore hands every change in etcd to the core, until the context ends.
 func watchStore(ctx context.Context, s *store.Store, namespace string, l *loop) {
 	var wg sync.WaitGroup
-	follow(ctx, &wg, l, s.WatchServers(ctx), func(u store.Update[string, store.Server]) control.Input { return control.Servers{Update: u} })
-	follow(ctx, &wg, l, s.WatchObservations(ctx), func(u store.Update[store.ObservationKey, store.Observation]) control.Input {
-		return control.Observations{Update: u}
-	})
-	follow(ctx, &wg, l, s.WatchSuspicions(ctx), func(u store.Update[store.SuspicionKey, store.Suspicion]) control.Input {
-		return control.Suspicions{Update: u}
-	})
-	follow(ctx, &wg, l, s.WatchPresence(ctx, namespace, evidence.NodesPresence), func(u store.Update[store.SessionKey, store.Session]) control.Input {
-		return control.Beats{Update: u}
-	})
-	follow(ctx, &wg, l, s.WatchDirectives(ctx), func(u store.Update[string, store.Directive]) control.Input { return control.Directives{Update: u} })
-	follow(ctx, &wg, l, s.WatchPause(ctx), func(u store.Update[string, store.Pause]) control.Input { return control.Pause{Update: u} })
-	follow(ctx, &wg, l, s.WatchAssignments(ctx), func(u store.Update[string, store.Assignment]) control.Input { return control.Assignments{Update: u} })
-	follow(ctx, &wg, l, s.WatchDue(ctx), func(u store.Update[string, store.Due]) control.Input { return control.Due{Update: u} })
-	follow(ctx, &wg, l, s.WatchPenalties(ctx), func(u store.Update[string, store.Penalty]) control.Input { return control.Penalties{Update: u} })
+	follow(ctx, &wg, l, s.WatchServers(ctx))
+	follow(ctx, &wg, l, s.WatchObservations(ctx))
+	follow(ctx, &wg, l, s.WatchSuspicions(ctx))
+	follow(ctx, &wg, l, s.WatchPresence(ctx, namespace, evidence.NodesPresence))
+	follow(ctx, &wg, l, s.WatchDirectives(ctx))
+	follow(ctx, &wg, l, s.WatchPause(ctx))
+	follow(ctx, &wg, l, s.WatchAssignments(ctx))
+	follow(ctx, &wg, l, s.WatchDue(ctx))
+	follow(ctx, &wg, l, s.WatchPenalties(ctx))
 	wg.Wait()
 }
 
-func follow[K comparable, V any](ctx context.Context, wg *sync.WaitGroup, l *loop, updates <-chan store.Update[K, V], input func(store.Update[K, V]) control.Input) {
+func follow[K comparable, V any](ctx context.Context, wg *sync.WaitGroup, l *loop, updates <-chan store.Update[K, V]) {
 	wg.Go(func() {
 		for {
 			select {
@@ -63,7 +57,7 @@ func follow[K comparable, V any](ctx context.Context, wg *sync.WaitGroup, l *loo
 				if !ok {
 					return
 				}
-				l.Take(input(u))
+				l.Take(control.StoreUpdate[K, V](u))
 			}
 		}
 	})

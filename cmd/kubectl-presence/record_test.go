@@ -28,9 +28,9 @@ func recorder(id string, leading bool) *http.ServeMux {
 	core := control.New(control.Config{Installation: v1alpha1.Installation{Namespace: "system"}}, now)
 	r.Begin(now, core.Snapshot())
 	for range 60 {
-		in := control.Servers{Update: store.Update[string, store.Server]{Put: map[string]store.Server{
+		in := control.Servers{Put: map[string]store.Server{
 			"im/server-0": {Incarnation: id, Duplicates: []store.Duplicate{{Presence: "im/apps", Client: "phone-4711"}}},
-		}}}
+		}}
 		r.Input(now, in)
 		core.Take(now, in)
 		r.Decision(now, 0, core.Decide(now, 0))

@@ -100,15 +100,15 @@ func big(cfg Config) *loop {
 		pod(fmt.Sprintf("team-%d", n%100), fmt.Sprintf("worker-%d-%d", n/10, n%10), n, map[string]string{"app": "worker", "pod-template-hash": "6d4cf56db6"})
 	}
 	for _, in := range []control.Input{
-		control.Servers{Update: store.Update[string, store.Server]{Reset: true}},
-		control.Observations{Update: store.Update[store.ObservationKey, store.Observation]{Reset: true, Put: observations}},
-		control.Suspicions{Update: store.Update[store.SuspicionKey, store.Suspicion]{Reset: true}},
-		control.Beats{Update: store.Update[store.SessionKey, store.Session]{Reset: true, Put: beats}},
-		control.Directives{Update: store.Update[string, store.Directive]{Reset: true}},
-		control.Pause{Update: store.Update[string, store.Pause]{Reset: true}},
-		control.Assignments{Update: store.Update[string, store.Assignment]{Reset: true}},
-		control.Due{Update: store.Update[string, store.Due]{Reset: true}},
-		control.Penalties{Update: store.Update[string, store.Penalty]{Reset: true}},
+		control.Servers{Reset: true},
+		control.Observations{Reset: true, Put: observations},
+		control.Suspicions{Reset: true},
+		control.Beats{Reset: true, Put: beats},
+		control.Directives{Reset: true},
+		control.Pause{Reset: true},
+		control.Assignments{Reset: true},
+		control.Due{Reset: true},
+		control.Penalties{Reset: true},
 		control.Lead{Term: 1},
 	} {
 		take(in)
@@ -174,8 +174,8 @@ func (l *loop) zoneFails() {
 			}
 		}
 		for _, in := range []control.Input{
-			control.Observations{Update: store.Update[store.ObservationKey, store.Observation]{Put: observations}},
-			control.Suspicions{Update: store.Update[store.SuspicionKey, store.Suspicion]{Put: suspicions}},
+			control.Observations{Put: observations},
+			control.Suspicions{Put: suspicions},
 		} {
 			l.Input(l.now, in)
 			l.core.Take(l.now, in)

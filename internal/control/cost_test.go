@@ -78,15 +78,15 @@ func manyServices(presences int) *Core {
 		}
 	}
 	take(
-		Servers{store.Update[string, store.Server]{Reset: true}},
-		Observations{store.Update[store.ObservationKey, store.Observation]{Reset: true, Put: observations}},
-		Suspicions{store.Update[store.SuspicionKey, store.Suspicion]{Reset: true}},
-		Beats{store.Update[store.SessionKey, store.Session]{Reset: true, Put: beats}},
-		Directives{store.Update[string, store.Directive]{Reset: true}},
-		Pause{store.Update[string, store.Pause]{Reset: true}},
-		Assignments{store.Update[string, store.Assignment]{Reset: true}},
-		Due{store.Update[string, store.Due]{Reset: true}},
-		Penalties{store.Update[string, store.Penalty]{Reset: true}},
+		Servers{Reset: true},
+		Observations{Reset: true, Put: observations},
+		Suspicions{Reset: true},
+		Beats{Reset: true, Put: beats},
+		Directives{Reset: true},
+		Pause{Reset: true},
+		Assignments{Reset: true},
+		Due{Reset: true},
+		Penalties{Reset: true},
 	)
 	return c
 }

@@ -45,47 +45,24 @@ func (c *Core) Take(now time.Time, in Input) {
 	}
 }
 
-// These inputs are changes in etcd.
+// StoreUpdate is a change of one kind of records in etcd.
+type StoreUpdate[K comparable, V any] store.Update[K, V]
+
+// The kinds of StoreUpdate that the core reads.
 type (
-	// Servers are records of heartbeat servers.
-	Servers struct {
-		store.Update[string, store.Server]
-	}
-	// Observations are reports about servers.
-	Observations struct {
-		store.Update[store.ObservationKey, store.Observation]
-	}
-	// Suspicions are reports about nodes.
-	Suspicions struct {
-		store.Update[store.SuspicionKey, store.Suspicion]
-	}
-	// Beats are the sessions of agents.
-	Beats struct {
-		store.Update[store.SessionKey, store.Session]
-	}
-	// Directives tell servers to move clients.
-	Directives struct {
-		store.Update[string, store.Directive]
-	}
-	// Pause is the pause that `rollcall pause` sets.
-	Pause struct {
-		store.Update[string, store.Pause]
-	}
-	// Assignments list the observers that stand in for missing agents.
-	Assignments struct {
-		store.Update[string, store.Assignment]
-	}
-	// Due says which servers should get clients back.
-	Due struct {
-		store.Update[string, store.Due]
-	}
-	// Penalties say how often servers fail.
-	Penalties struct {
-		store.Update[string, store.Penalty]
-	}
-	// Rewound says that etcd has lost data.
-	Rewound struct{}
+	Servers      = StoreUpdate[string, store.Server]
+	Observations = StoreUpdate[store.ObservationKey, store.Observation]
+	Suspicions   = StoreUpdate[store.SuspicionKey, store.Suspicion]
+	Beats        = StoreUpdate[store.SessionKey, store.Session]
+	Directives   = StoreUpdate[string, store.Directive]
+	Pause        = StoreUpdate[string, store.Pause]
+	Assignments  = StoreUpdate[string, store.Assignment]
+	Due          = StoreUpdate[string, store.Due]
+	Penalties    = StoreUpdate[string, store.Penalty]
 )
+
+// Rewound says that etcd has lost data.
+type Rewound struct{}
 
 // Object is a Kubernetes object that was created, changed or deleted. One of the pointers is set.
 type Object struct {
@@ -118,48 +95,8 @@ type Lead struct {
 // Done is the result of an effect.
 type Done struct{ effect.Result }
 
-func (in Servers) apply(c *Core, now time.Time) wake {
-	c.book.UpdateServers(now, in.Update)
-	return soon
-}
-
-func (in Observations) apply(c *Core, now time.Time) wake {
-	c.book.UpdateObservations(now, in.Update)
-	return soon
-}
-
-func (in Suspicions) apply(c *Core, now time.Time) wake {
-	c.book.UpdateSuspicions(now, in.Update)
-	return soon
-}
-
-func (in Beats) apply(c *Core, now time.Time) wake {
-	c.book.UpdateBeats(now, in.Update)
-	return soon
-}
-
-func (in Directives) apply(c *Core, now time.Time) wake {
-	c.book.UpdateDirectives(now, in.Update)
-	return soon
-}
-
-func (in Pause) apply(c *Core, now time.Time) wake {
-	c.book.UpdatePause(now, in.Update)
-	return soon
-}
-
-func (in Assignments) apply(c *Core, now time.Time) wake {
-	c.book.UpdateAssignments(now, in.Update)
-	return soon
-}
-
-func (in Due) apply(c *Core, now time.Time) wake {
-	c.book.UpdateDue(now, in.Update)
-	return soon
-}
-
-func (in Penalties) apply(c *Core, now time.Time) wake {
-	c.book.UpdatePenalties(now, in.Update)
+func (in StoreUpdate[K, V]) apply(c *Core, now time.Time) wake {
+	c.book.Apply(now, store.Update[K, V](in))
 	return soon
 }
 

@@ -2,8 +2,6 @@ package control
 
 import (
 	"maps"
-
-	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
 // Known returns everything that effects can change, as inputs. A simulation that carries out the
@@ -22,17 +20,17 @@ func (c *Core) Known() (all []Input) {
 		all = append(all, Object{Failover: fo})
 	}
 	return append(all,
-		Servers{Update: everything(c.book.Records())},
-		Directives{Update: everything(c.book.Directives())},
-		Assignments{Update: everything(c.book.Assignments())},
-		Due{Update: everything(c.book.Due())},
-		Penalties{Update: everything(c.book.Penalties())},
-		Observations{Update: store.Update[store.ObservationKey, store.Observation]{Reset: true, Put: c.book.Reports()}},
+		everything(c.book.Records()),
+		everything(c.book.Directives()),
+		everything(c.book.Assignments()),
+		everything(c.book.Due()),
+		everything(c.book.Penalties()),
+		Observations{Reset: true, Put: c.book.Reports()},
 	)
 }
 
-func everything[V any](records map[string]V) store.Update[string, V] {
-	return store.Update[string, V]{Reset: true, Put: maps.Clone(records)}
+func everything[V any](records map[string]V) StoreUpdate[string, V] {
+	return StoreUpdate[string, V]{Reset: true, Put: maps.Clone(records)}
 }
 
 // Installation returns the namespace of this installation.

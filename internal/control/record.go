@@ -74,7 +74,7 @@ func (r *Recorder) Input(now time.Time, in Input) error {
 	if r == nil {
 		return nil
 	}
-	value, err := json.Marshal(in)
+	value, err := marshalInput(in)
 	if err != nil {
 		return err
 	}
@@ -122,9 +122,13 @@ type session struct {
 	Session store.Session    `json:"session"`
 }
 
-// MarshalJSON implements json.Marshaler. It writes only what the core reads. The attributes of sessions
-// stay private.
-func (in Beats) MarshalJSON() ([]byte, error) {
+// marshalInput encodes an input. It keeps only the fields of a session that the core reads, so the
+// attributes stay private.
+func marshalInput(input Input) ([]byte, error) {
+	in, hasSessions := input.(Beats)
+	if !hasSessions {
+		return json.Marshal(input)
+	}
 	s := sessions{Reset: in.Reset, Revision: in.Revision, Deleted: in.Deleted}
 	for k, v := range in.Put {
 		s.Put = append(s.Put, session{k, store.Session{Server: v.Server, Incarnation: v.Incarnation, Offline: v.Offline, Since: v.Since, LastSeen: v.LastSeen}})
@@ -132,16 +136,20 @@ func (in Beats) MarshalJSON() ([]byte, error) {
 	return json.Marshal(s)
 }
 
-// UnmarshalJSON implements json.Unmarshaler.
-func (in *Beats) UnmarshalJSON(text []byte) error {
+// unmarshalInput decodes an input of a type.
+func unmarshalInput(kind reflect.Type, text []byte) (Input, error) {
+	if kind != reflect.TypeFor[Beats]() {
+		in := reflect.New(kind)
+		err := json.Unmarshal(text, in.Interface())
+		return in.Elem().Interface().(Input), err
+	}
 	var s sessions
 	if err := json.Unmarshal(text, &s); err != nil {
-		return err
+		return nil, err
 	}
-	in.Reset, in.Revision, in.Deleted = s.Reset, s.Revision, s.Deleted
-	in.Put = make(map[store.SessionKey]store.Session, len(s.Put))
+	in := Beats{Reset: s.Reset, Revision: s.Revision, Deleted: s.Deleted, Put: make(map[store.SessionKey]store.Session, len(s.Put))}
 	for _, one := range s.Put {
 		in.Put[one.Key] = one.Session
 	}
-	return nil
+	return in, nil
 }

@@ -39,7 +39,7 @@ func TestRecordingWithRenamedClientsReplaysTheSame(t *testing.T) {
 		return all
 	}
 	server := func(clients ...string) Servers {
-		return Servers{store.Update[string, store.Server]{Put: map[string]store.Server{"im/server-0": {Incarnation: "a", Duplicates: shared(clients...)}}}}
+		return Servers{Put: map[string]store.Server{"im/server-0": {Incarnation: "a", Duplicates: shared(clients...)}}}
 	}
 	c.Take(now, Object{Presence: &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "apps"}, Spec: v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{}}}})
 	c.Take(now, Lead{Term: 1})

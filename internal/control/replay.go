@@ -111,11 +111,9 @@ func (r *Reader) next() (Entry, error) {
 	if !known {
 		return Entry{}, fmt.Errorf("line %d: unknown input %q", r.n, l.Kind)
 	}
-	in := reflect.New(kind)
-	if err := json.Unmarshal(l.Input, in.Interface()); err != nil {
+	if e.Input, err = unmarshalInput(kind, l.Input); err != nil {
 		return Entry{}, fmt.Errorf("line %d: %w", r.n, err)
 	}
-	e.Input = in.Elem().Interface().(Input)
 	return e, nil
 }
 

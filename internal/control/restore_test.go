@@ -18,8 +18,8 @@ func TestCoreRestoresSnapshotOfOlderVersion(t *testing.T) {
 	}
 	now := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 	for _, in := range []Input{
-		Servers{store.Update[string, store.Server]{Reset: true, Put: map[string]store.Server{"ns/a": {Incarnation: "1"}}}},
-		Beats{store.Update[store.SessionKey, store.Session]{Reset: true, Put: map[store.SessionKey]store.Session{{Client: "node-a:0"}: {}}}},
+		Servers{Reset: true, Put: map[string]store.Server{"ns/a": {Incarnation: "1"}}},
+		Beats{Reset: true, Put: map[store.SessionKey]store.Session{{Client: "node-a:0"}: {}}},
 		Object{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "node-a"}}},
 		Lead{Term: 1},
 	} {

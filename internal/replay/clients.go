@@ -44,7 +44,7 @@ func newClients() *clients {
 }
 
 // recorded adapts recorded changes to this run.
-func (c *clients) recorded(u store.Update[string, store.Server]) store.Update[string, store.Server] {
+func (c *clients) recorded(u control.Servers) control.Servers {
 	put := make(map[string]store.Server, len(u.Put))
 	for name, now := range u.Put {
 		before := c.records[name]
@@ -198,7 +198,7 @@ func (c *clients) move(now time.Time, last *judge.Result) []control.Input {
 	if len(put) == 0 {
 		return nil
 	}
-	return []control.Input{control.Servers{Update: store.Update[string, store.Server]{Put: put}}}
+	return []control.Input{control.Servers{Put: put}}
 }
 
 // share divides n clients among the targets of a directive, by weight.

@@ -157,9 +157,9 @@ func (x *rerun) until(end time.Time) {
 		case len(x.reports) > 0 && !x.reports[0].at.After(next):
 			r := x.reports[0]
 			x.reports = x.reports[1:]
-			in := control.Observations{Update: store.Update[store.ObservationKey, store.Observation]{
+			in := control.Observations{
 				Put: x.severers.recorded(map[store.ObservationKey]store.Observation{r.key: r.Observation}),
-			}}
+			}
 			if x.pace.take(next, in) {
 				x.decide()
 			}
@@ -277,7 +277,7 @@ func (x *rerun) evidence(in control.Input) (control.Input, error) {
 	case control.Suspicions:
 		return withoutSweeps(is), nil
 	case control.Servers:
-		return control.Servers{Update: x.clients.recorded(is.Update)}, nil
+		return x.clients.recorded(is), nil
 	case control.Directives, control.Due, control.Penalties, control.Assignments:
 		if x.decided {
 			return nil, nil

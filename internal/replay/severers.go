@@ -152,7 +152,7 @@ func (s *severers) close(now time.Time, api *standin.API, directives map[string]
 			says.Status, says.Reason = metav1.ConditionFalse, v1alpha1.ReasonNoSurplus
 		}
 		meta.SetStatusCondition(&made.Status.Conditions, says)
-		reports = append(reports, control.Observations{Update: store.Update[store.ObservationKey, store.Observation]{Put: put}},
+		reports = append(reports, control.Observations{Put: put},
 			control.Object{Failover: api.Update(made)})
 	}
 	return reports

@@ -92,18 +92,18 @@ func ofService(t *testing.T, hangs time.Duration) []byte {
 				put[store.ObservationKey{Server: server, Observer: node}] = store.Observation{Observation: wire.Observation{Band: band, Answered: true}, Node: node, Zone: node, Boot: 1}
 			}
 		}
-		take(control.Observations{Update: store.Update[store.ObservationKey, store.Observation]{Reset: first, Put: put}})
+		take(control.Observations{Reset: first, Put: put})
 	}
 	observe(true, wire.BandOK)
 	take(
-		control.Servers{Update: store.Update[string, store.Server]{Reset: true, Put: map[string]store.Server{"rollcall-system/server-0": {Incarnation: "1"}}}},
-		control.Beats{Update: store.Update[store.SessionKey, store.Session]{Reset: true, Put: sessions}},
-		control.Suspicions{Update: store.Update[store.SuspicionKey, store.Suspicion]{Reset: true}},
-		control.Directives{Update: store.Update[string, store.Directive]{Reset: true}},
-		control.Pause{Update: store.Update[string, store.Pause]{Reset: true}},
-		control.Assignments{Update: store.Update[string, store.Assignment]{Reset: true}},
-		control.Due{Update: store.Update[string, store.Due]{Reset: true}},
-		control.Penalties{Update: store.Update[string, store.Penalty]{Reset: true}},
+		control.Servers{Reset: true, Put: map[string]store.Server{"rollcall-system/server-0": {Incarnation: "1"}}},
+		control.Beats{Reset: true, Put: sessions},
+		control.Suspicions{Reset: true},
+		control.Directives{Reset: true},
+		control.Pause{Reset: true},
+		control.Assignments{Reset: true},
+		control.Due{Reset: true},
+		control.Penalties{Reset: true},
 		control.Lead{Term: 1},
 	)
 	now = now.Add(20 * time.Second)

@@ -49,5 +49,5 @@ func (s sweeps) follow(fo *v1alpha1.Failover, r *judge.Result) []control.Input {
 		said.Word, said.Sweep.Failover, said.Sweep.Round = wire.NodeSweep, string(fo.UID), fo.Status.Node.Sweep.Round
 		put[key] = said
 	}
-	return []control.Input{control.Suspicions{Update: store.Update[store.SuspicionKey, store.Suspicion]{Put: put}}}
+	return []control.Input{control.Suspicions{Put: put}}
 }

@@ -5,7 +5,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/control"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
@@ -344,9 +343,9 @@ func (w *world) doHerd(s *Step, _ []int) {
 // doPause pauses failover, as `rollcall pause` does.
 func (w *world) doPause(s *Step, _ []int) {
 	w.paused = true
-	w.publish(control.Pause{Update: put(store.PauseKey, store.Pause{By: "somebody"})})
+	w.publish(put(store.PauseKey, store.Pause{By: "somebody"}))
 	w.after(s.lasts(), func() {
 		w.paused = false
-		w.publish(control.Pause{Update: deleted[store.Pause](store.PauseKey)})
+		w.publish(deleted[store.Pause](store.PauseKey))
 	})
 }

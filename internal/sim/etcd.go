@@ -50,16 +50,16 @@ func (s stamp) after(o stamp) bool { return s.boot > o.boot || s.boot == o.boot 
 
 // put returns the update that a watch shows for a new value. The function deleted returns the one for a
 // deleted key, and everything returns the one for the start of the watch.
-func put[K comparable, V any](key K, value V) store.Update[K, V] {
-	return store.Update[K, V]{Put: map[K]V{key: value}}
+func put[K comparable, V any](key K, value V) control.StoreUpdate[K, V] {
+	return control.StoreUpdate[K, V]{Put: map[K]V{key: value}}
 }
 
-func deleted[V any, K comparable](key K) store.Update[K, V] {
-	return store.Update[K, V]{Deleted: []K{key}}
+func deleted[V any, K comparable](key K) control.StoreUpdate[K, V] {
+	return control.StoreUpdate[K, V]{Deleted: []K{key}}
 }
 
-func everything[K comparable, V any](values map[K]V) store.Update[K, V] {
-	return store.Update[K, V]{Reset: true, Put: values}
+func everything[K comparable, V any](values map[K]V) control.StoreUpdate[K, V] {
+	return control.StoreUpdate[K, V]{Reset: true, Put: values}
 }
 
 // write sends a write from a place to etcd, which calls f to apply it. If a packet is lost, the writer tries
@@ -117,7 +117,7 @@ func (e *etcd) handle(_ int, server int64) {
 // expire removes a server's record.
 func (e *etcd) expire(server int) {
 	e.leases[server].live = false
-	e.w.publish(control.Servers{Update: deleted[store.Server](serverName(server))})
+	e.w.publish(deleted[store.Server](serverName(server)))
 }
 
 // renew renews a server's lease. If there is none, it registers the server.
@@ -140,7 +140,7 @@ func (e *etcd) renew(s *server) {
 func (e *etcd) put(server int, r store.Server) {
 	e.records[server] = r
 	e.w.hints.stale = true
-	e.w.publish(control.Servers{Update: put(serverName(server), r)})
+	e.w.publish(put(serverName(server), r))
 }
 
 // do carries out an effect of a controller.
@@ -210,15 +210,15 @@ func (e *etcd) snapshot() []control.Input {
 		pause[store.PauseKey] = store.Pause{By: "somebody"}
 	}
 	return []control.Input{
-		control.Servers{Update: everything(servers)},
-		control.Observations{Update: everything(observations)},
-		control.Suspicions{Update: everything(suspicions)},
-		control.Beats{Update: everything(beats)},
-		control.Directives{Update: everything(maps.Clone(e.Directives))},
-		control.Pause{Update: everything(pause)},
-		control.Assignments{Update: everything(maps.Clone(e.Assignments))},
-		control.Due{Update: everything(maps.Clone(e.Due))},
-		control.Penalties{Update: everything(maps.Clone(e.Penalties))},
+		everything(servers),
+		everything(observations),
+		everything(suspicions),
+		everything(beats),
+		everything(maps.Clone(e.Directives)),
+		everything(pause),
+		everything(maps.Clone(e.Assignments)),
+		everything(maps.Clone(e.Due)),
+		everything(maps.Clone(e.Penalties)),
 	}
 }
 
@@ -234,5 +234,5 @@ func (w *world) session(life int, offline bool) store.Session {
 
 // beat writes the record of an agent's session.
 func (e *etcd) beat(node, half, life int, offline bool) {
-	e.w.publish(control.Beats{Update: put(agentKey(node, half), e.w.session(life, offline))})
+	e.w.publish(put(agentKey(node, half), e.w.session(life, offline)))
 }

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/cgroup"
-	"github.com/rollcall-dev/rollcall/internal/control"
 	"github.com/rollcall-dev/rollcall/internal/control/evidence"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/wire"
@@ -50,9 +49,9 @@ func (e *etcd) strained(s *server, is cgroup.Strain) {
 	if is.Kind != "" {
 		o.Strain.Detail = is.String()
 	}
-	e.w.publish(control.Observations{Update: put(store.ObservationKey{Server: s.name, Observer: by}, o)})
+	e.w.publish(put(store.ObservationKey{Server: s.name, Observer: by}, o))
 	// The severer reports through another server.
 	through := e.w.servers[(s.id+1)%len(e.w.servers)].life
 	key := store.SessionKey{Namespace: installation.Namespace, Presence: evidence.NodesPresence, Client: by + ":0"}
-	e.w.publish(control.Beats{Update: put(key, e.w.session(through, false))})
+	e.w.publish(put(key, e.w.session(through, false)))
 }

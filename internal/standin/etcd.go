@@ -46,24 +46,24 @@ func (e *Etcd) Adopt(in control.Input) {
 func (e *Etcd) Do(now time.Time, of effect.Effect) (changes []control.Input) {
 	switch of := of.(type) {
 	case effect.Direct:
-		return []control.Input{control.Directives{Update: put(e.Directives, of.Server, of.Directive)}}
+		return []control.Input{put(e.Directives, of.Server, of.Directive)}
 	case effect.Withdraw:
 		return e.withdraw(now, of)
 	case effect.Keep:
 		if of.Penalty != nil {
-			changes = append(changes, control.Penalties{Update: put(e.Penalties, of.Server, *of.Penalty)})
+			changes = append(changes, put(e.Penalties, of.Server, *of.Penalty))
 		}
 		if of.Assignment != nil {
-			changes = append(changes, control.Assignments{Update: put(e.Assignments, of.Server, *of.Assignment)})
+			changes = append(changes, put(e.Assignments, of.Server, *of.Assignment))
 		}
 	case effect.Forget:
 		switch of.What {
 		case effect.Due:
-			return []control.Input{control.Due{Update: remove(e.Due, of.Server)}}
+			return []control.Input{remove(e.Due, of.Server)}
 		case effect.Penalty:
-			return []control.Input{control.Penalties{Update: remove(e.Penalties, of.Server)}}
+			return []control.Input{remove(e.Penalties, of.Server)}
 		case effect.Assignment:
-			return []control.Input{control.Assignments{Update: remove(e.Assignments, of.Server)}}
+			return []control.Input{remove(e.Assignments, of.Server)}
 		}
 	}
 	return changes
@@ -76,19 +76,19 @@ func (e *Etcd) withdraw(now time.Time, of effect.Withdraw) []control.Input {
 	if !known || d.Failover != of.Failover {
 		return nil
 	}
-	changes := []control.Input{control.Directives{Update: remove(e.Directives, of.Server)}}
+	changes := []control.Input{remove(e.Directives, of.Server)}
 	if d.Drain {
-		changes = append(changes, control.Due{Update: put(e.Due, of.Server, store.Due{Failover: of.Failover, At: now})})
+		changes = append(changes, put(e.Due, of.Server, store.Due{Failover: of.Failover, At: now}))
 	}
 	return changes
 }
 
-func put[V any](into map[string]V, key string, value V) store.Update[string, V] {
+func put[V any](into map[string]V, key string, value V) control.StoreUpdate[string, V] {
 	into[key] = value
-	return store.Update[string, V]{Put: map[string]V{key: value}}
+	return control.StoreUpdate[string, V]{Put: map[string]V{key: value}}
 }
 
-func remove[V any](from map[string]V, key string) store.Update[string, V] {
+func remove[V any](from map[string]V, key string) control.StoreUpdate[string, V] {
 	delete(from, key)
-	return store.Update[string, V]{Deleted: []string{key}}
+	return control.StoreUpdate[string, V]{Deleted: []string{key}}
 }

@@ -128,6 +128,30 @@ type observation struct {
 	seen              time.Time `snapshot:"seen"` // when the observer first reported this band for this incarnation
 }
 
+// Apply applies a store.Update. It ignores kinds of records that the controller doesn't read.
+func (b *Book) Apply(now time.Time, update any) {
+	switch u := update.(type) {
+	case store.Update[string, store.Server]:
+		b.UpdateServers(now, u)
+	case store.Update[store.ObservationKey, store.Observation]:
+		b.UpdateObservations(now, u)
+	case store.Update[store.SuspicionKey, store.Suspicion]:
+		b.UpdateSuspicions(now, u)
+	case store.Update[store.SessionKey, store.Session]:
+		b.UpdateBeats(now, u)
+	case store.Update[string, store.Directive]:
+		b.UpdateDirectives(now, u)
+	case store.Update[string, store.Pause]:
+		b.UpdatePause(now, u)
+	case store.Update[string, store.Assignment]:
+		b.UpdateAssignments(now, u)
+	case store.Update[string, store.Due]:
+		b.UpdateDue(now, u)
+	case store.Update[string, store.Penalty]:
+		b.UpdatePenalties(now, u)
+	}
+}
+
 // UpdateObservations applies what observers report about servers.
 func (b *Book) UpdateObservations(now time.Time, u store.Update[store.ObservationKey, store.Observation]) {
 	first := u.Reset && b.filled&fromObservations == 0

@@ -73,15 +73,15 @@ func newWorld(t *testing.T, mode v1alpha1.FailoverMode) *world {
 		severers: map[string]wire.Sweep{"node-0": {Connections: 7, Flows: 2}, "node-1": {Connections: 3}},
 	}
 	w.inputs = []control.Input{
-		control.Servers{Update: store.Update[string, store.Server]{Reset: true, Put: map[string]store.Server{heartbeats: {Incarnation: "1"}}}},
-		control.Beats{Update: store.Update[store.SessionKey, store.Session]{Reset: true}},
-		control.Observations{Update: store.Update[store.ObservationKey, store.Observation]{Reset: true}},
-		control.Suspicions{Update: store.Update[store.SuspicionKey, store.Suspicion]{Reset: true}},
-		control.Directives{Update: store.Update[string, store.Directive]{Reset: true}},
-		control.Pause{Update: store.Update[string, store.Pause]{Reset: true}},
-		control.Assignments{Update: store.Update[string, store.Assignment]{Reset: true}},
-		control.Due{Update: store.Update[string, store.Due]{Reset: true}},
-		control.Penalties{Update: store.Update[string, store.Penalty]{Reset: true}},
+		control.Servers{Reset: true, Put: map[string]store.Server{heartbeats: {Incarnation: "1"}}},
+		control.Beats{Reset: true},
+		control.Observations{Reset: true},
+		control.Suspicions{Reset: true},
+		control.Directives{Reset: true},
+		control.Pause{Reset: true},
+		control.Assignments{Reset: true},
+		control.Due{Reset: true},
+		control.Penalties{Reset: true},
 	}
 	w.restart()
 	w.nodes = &v1alpha1.Presence{ObjectMeta: object(system, "nodes"), Spec: v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{
@@ -126,9 +126,9 @@ func (w *world) take(inputs ...control.Input) {
 }
 
 func (w *world) report(about, by string, s wire.Suspicion) {
-	w.take(control.Suspicions{Update: store.Update[store.SuspicionKey, store.Suspicion]{
+	w.take(control.Suspicions{
 		Put: map[store.SuspicionKey]store.Suspicion{{Node: about, Reporter: by}: {Suspicion: s, Boot: 1}},
-	}})
+	})
 }
 
 // hear sets whether the agent and the severer of a node send heartbeats, and what the other agents say about it.
@@ -144,9 +144,9 @@ func (w *world) hear(node string, beats bool, word wire.NodeWord) {
 
 func (w *world) session(client string, online bool) {
 	key := store.SessionKey{Namespace: system, Presence: evidence.NodesPresence, Client: client + ":0"}
-	w.take(control.Beats{Update: store.Update[store.SessionKey, store.Session]{
+	w.take(control.Beats{
 		Put: map[store.SessionKey]store.Session{key: {Server: heartbeats, Incarnation: "1", Offline: !online}},
-	}})
+	})
 }
 
 // observe sets what all agents see of the pods on a node.
@@ -161,7 +161,7 @@ func (w *world) observe(node string, band wire.Band) {
 			}
 		}
 	}
-	w.take(control.Observations{Update: store.Update[store.ObservationKey, store.Observation]{Put: put}})
+	w.take(control.Observations{Put: put})
 }
 
 func (w *world) fail(word wire.NodeWord, band wire.Band) {

@@ -102,15 +102,15 @@ func (r *rollcall) fill() {
 		}
 	}
 	r.take(
-		control.Servers{Update: store.Update[string, store.Server]{Reset: true, Put: map[string]store.Server{server: {Incarnation: "1"}}}},
-		control.Beats{Update: store.Update[store.SessionKey, store.Session]{Reset: true, Put: sessions}},
-		control.Observations{Update: store.Update[store.ObservationKey, store.Observation]{Reset: true}},
-		control.Suspicions{Update: store.Update[store.SuspicionKey, store.Suspicion]{Reset: true}},
-		control.Directives{Update: store.Update[string, store.Directive]{Reset: true}},
-		control.Pause{Update: store.Update[string, store.Pause]{Reset: true}},
-		control.Assignments{Update: store.Update[string, store.Assignment]{Reset: true}},
-		control.Due{Update: store.Update[string, store.Due]{Reset: true}},
-		control.Penalties{Update: store.Update[string, store.Penalty]{Reset: true}},
+		control.Servers{Reset: true, Put: map[string]store.Server{server: {Incarnation: "1"}}},
+		control.Beats{Reset: true, Put: sessions},
+		control.Observations{Reset: true},
+		control.Suspicions{Reset: true},
+		control.Directives{Reset: true},
+		control.Pause{Reset: true},
+		control.Assignments{Reset: true},
+		control.Due{Reset: true},
+		control.Penalties{Reset: true},
 	)
 }
 
@@ -181,7 +181,7 @@ func (r *rollcall) observe() {
 			Observation: wire.Observation{Band: wire.BandOK, Incarnation: p.name, Connections: &connections}, Node: by, Boot: 1,
 		}
 	}
-	r.take(control.Observations{Update: store.Update[store.ObservationKey, store.Observation]{Put: put}})
+	r.take(control.Observations{Put: put})
 }
 
 // carryOut carries out an effect at once.
@@ -214,10 +214,10 @@ func (r *rollcall) carryOut(e effect.Effect) {
 		delete(r.failovers, e.Failover.Name)
 	case effect.Direct:
 		r.directives[e.Server] = e.Directive
-		r.take(control.Directives{Update: store.Update[string, store.Directive]{Put: map[string]store.Directive{e.Server: e.Directive}}})
+		r.take(control.Directives{Put: map[string]store.Directive{e.Server: e.Directive}})
 	case effect.Withdraw:
 		delete(r.directives, e.Server)
-		r.take(control.Directives{Update: store.Update[string, store.Directive]{Deleted: []string{e.Server}}})
+		r.take(control.Directives{Deleted: []string{e.Server}})
 	case effect.WritePresence:
 		r.presence = r.presence.DeepCopy()
 		r.presence.Status = e.Status

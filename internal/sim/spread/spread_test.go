@@ -7,7 +7,6 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/control"
 	"github.com/rollcall-dev/rollcall/internal/control/failover"
-	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
 func TestRollcallEvensConnectionsAndMovesNoClientTwice(t *testing.T) {
@@ -44,7 +43,7 @@ func TestNextLeaderContinuesRebalancing(t *testing.T) {
 		r.take(control.Object{Failover: fo})
 	}
 	r.fill()
-	r.take(control.Directives{Update: store.Update[string, store.Directive]{Reset: true, Put: r.directives}}, control.Lead{Term: 2})
+	r.take(control.Directives{Reset: true, Put: r.directives}, control.Lead{Term: 2})
 	r.observe()
 	s.run(s.now + 15*time.Minute)
 	if s.out.Even < 0 || s.out.Most != 1 || len(r.failovers) != 3 {
