@@ -1,9 +1,14 @@
 package control
 
 import (
+	"bytes"
+	"compress/gzip"
+	"fmt"
+	"os"
 	"reflect"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/control/effect"
 	"github.com/rollcall-dev/rollcall/internal/control/snapshot"
@@ -64,5 +69,29 @@ func TestEveryFieldOfInputsAndEffectsHasFixedName(t *testing.T) {
 		for _, kind := range kinds {
 			visitStructs(kind, seen, check)
 		}
+	}
+}
+
+// The simulator of commit a91074b0, which defines version 1 of the format, wrote this recording. Never replace it.
+func TestRecordingOfVersion1ReplaysWithSameEffects(t *testing.T) {
+	file, err := os.Open("testdata/version1.jsonl.gz")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close()
+	recording, err := gzip.NewReader(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	effects := 0
+	err = Replay(recording, func(_ time.Time, replayed, recorded []byte) error {
+		effects += bytes.Count(recorded, []byte(`"kind"`))
+		if !bytes.Equal(replayed, recorded) {
+			return fmt.Errorf("the core decides\n%s\nand the recording has\n%s", replayed, recorded)
+		}
+		return nil
+	})
+	if err != nil || effects == 0 {
+		t.Errorf("compared %d effects, error: %v", effects, err)
 	}
 }
