@@ -21,6 +21,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/agenttest"
 	"github.com/rollcall-dev/rollcall/internal/probe"
 	"github.com/rollcall-dev/rollcall/internal/prober"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 	"github.com/rollcall-dev/rollcall/internal/timing"
@@ -86,17 +87,17 @@ func open(t *testing.T, endpoints []string) *store.Store {
 	return s
 }
 
-// record tracks the observations and suspicions in the store.
-type record struct {
+// storeView tracks the observations and suspicions in the store.
+type storeView struct {
 	t            *testing.T
 	news         chan struct{}
 	mu           sync.Mutex
-	observations map[store.ObservationKey]store.Observation
-	suspicions   map[store.SuspicionKey]store.Suspicion
+	observations map[record.ObservationKey]record.Observation
+	suspicions   map[record.SuspicionKey]record.Suspicion
 	writes       int
 }
 
-func follow[K comparable, V any](r *record, updates <-chan store.Update[K, V], all map[K]V) {
+func follow[K comparable, V any](r *storeView, updates <-chan record.Update[K, V], all map[K]V) {
 	for u := range updates {
 		r.mu.Lock()
 		if u.Reset {
@@ -112,10 +113,10 @@ func follow[K comparable, V any](r *record, updates <-chan store.Update[K, V], a
 	}
 }
 
-func newRecord(t *testing.T, s *store.Store) *record {
-	r := &record{
+func newStoreView(t *testing.T, s *store.Store) *storeView {
+	r := &storeView{
 		t: t, news: make(chan struct{}, 1),
-		observations: map[store.ObservationKey]store.Observation{}, suspicions: map[store.SuspicionKey]store.Suspicion{},
+		observations: map[record.ObservationKey]record.Observation{}, suspicions: map[record.SuspicionKey]record.Suspicion{},
 	}
 	begin(t, "record", func(ctx context.Context) error {
 		var watches sync.WaitGroup
@@ -128,7 +129,7 @@ func newRecord(t *testing.T, s *store.Store) *record {
 }
 
 // until waits for a condition, and returns how long that took.
-func (r *record) until(what string, ok func() bool) time.Duration {
+func (r *storeView) until(what string, ok func() bool) time.Duration {
 	r.t.Helper()
 	at, timeout := time.Now(), time.After(patience)
 	for {
@@ -149,7 +150,7 @@ func (r *record) until(what string, ok func() bool) time.Duration {
 }
 
 // says counts the observers that report a band for a server.
-func (r *record) says(server string, b wire.Band) (n int) {
+func (r *storeView) says(server string, b wire.Band) (n int) {
 	for k, o := range r.observations {
 		if k.Server == server && o.Band == b {
 			n++
@@ -159,7 +160,7 @@ func (r *record) says(server string, b wire.Band) (n int) {
 }
 
 // tells counts the agents that report a state for a node.
-func (r *record) tells(node string, w wire.NodeWord) (n int) {
+func (r *storeView) tells(node string, w wire.NodeWord) (n int) {
 	for k, s := range r.suspicions {
 		if k.Node == node && s.Word == w {
 			n++
@@ -206,7 +207,7 @@ func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 	t.Parallel()
 	limits := probe.Limits{AnswerTime: 500 * time.Millisecond, Window: time.Second}
 	etcd := storetest.Etcd(t)
-	rec := newRecord(t, open(t, etcd))
+	rec := newStoreView(t, open(t, etcd))
 	c := &fakeCluster{}
 	for i := range 2 {
 		name := fmt.Sprintf("s-%d", i)

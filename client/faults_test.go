@@ -13,7 +13,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/client"
 	"github.com/rollcall-dev/rollcall/internal/crowd"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/test/harness"
 	"github.com/rollcall-dev/rollcall/test/servers"
 )
@@ -92,9 +92,9 @@ func total(s crowd.Snapshot) int {
 // recorded waits until the store names the current server of every client.
 func (p *people) recorded() {
 	p.t.Helper()
-	var keys []store.SessionKey
+	var keys []record.SessionKey
 	for n := range faultClients {
-		keys = append(keys, store.SessionKey{Namespace: "im", Presence: "android", Client: fmt.Sprintf("crowd-%d", n)})
+		keys = append(keys, record.SessionKey{Namespace: "im", Presence: "android", Client: fmt.Sprintf("crowd-%d", n)})
 	}
 	harness.Eventually(p.t, "the sessions are recorded", func() bool {
 		got, err := p.site.Store.ReadSessions(p.t.Context(), keys)
@@ -198,9 +198,9 @@ func drain(t *testing.T, s *servers.Site) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := leader.PutDirective(ctx, s.Servers[0].Name, store.Directive{
+	if err := leader.PutDirective(ctx, s.Servers[0].Name, record.Directive{
 		Failover: "test/drain", Incarnation: servers.Incarnation("server-0"), Drain: true, Rate: 50, FirstWave: 2,
-		Targets: []store.Target{{Server: s.Servers[2].Name, Address: s.Servers[2].Address, Weight: 1}},
+		Targets: []record.Target{{Server: s.Servers[2].Name, Address: s.Servers[2].Address, Weight: 1}},
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -241,7 +241,7 @@ func TestRealServerAcceptsBeatsAndRefusesReports(t *testing.T) {
 	if err := c.Report(ctx, []byte("{}")); !errors.As(err, &refusal) {
 		t.Errorf("error %v, want a refusal: this client has no right to report", err)
 	}
-	key := []store.SessionKey{{Namespace: "im", Presence: "android", Client: "ann"}}
+	key := []record.SessionKey{{Namespace: "im", Presence: "android", Client: "ann"}}
 	recorded := func(offline bool) func() bool {
 		return func() bool {
 			got, err := s.Store.ReadSessions(t.Context(), key)

@@ -14,7 +14,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/client"
 	"github.com/rollcall-dev/rollcall/internal/crowd"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/test/servers"
 )
 
@@ -64,9 +64,9 @@ func BenchmarkLeaving(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
-			d := store.Directive{Failover: "test/drain", Incarnation: servers.Incarnation("server-0"), Drain: true, Rate: leavingRate, FirstWave: 1}
+			d := record.Directive{Failover: "test/drain", Incarnation: servers.Incarnation("server-0"), Drain: true, Rate: leavingRate, FirstWave: 1}
 			for _, to := range s.Servers[1:] {
-				d.Targets = append(d.Targets, store.Target{Server: to.Name, Address: to.Address, Weight: 1})
+				d.Targets = append(d.Targets, record.Target{Server: to.Name, Address: to.Address, Weight: 1})
 			}
 			if err := leader.PutDirective(ctx, s.Servers[0].Name, d); err != nil {
 				b.Fatal(err)

@@ -16,7 +16,7 @@ import (
 	"github.com/rollcall-dev/rollcall/client"
 	"github.com/rollcall-dev/rollcall/internal/certificate"
 	"github.com/rollcall-dev/rollcall/internal/certificate/certificatetest"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/test/harness"
 	"github.com/rollcall-dev/rollcall/test/servers"
 )
@@ -152,7 +152,7 @@ func next(t *testing.T, events <-chan client.Event, kind client.Kind) client.Eve
 func gone(t *testing.T, s *servers.Site, member string) {
 	t.Helper()
 	harness.Eventually(t, member+" is offline", func() bool {
-		got, err := s.Store.ReadSessions(t.Context(), []store.SessionKey{{Namespace: "im", Presence: "android", Client: member}})
+		got, err := s.Store.ReadSessions(t.Context(), []record.SessionKey{{Namespace: "im", Presence: "android", Client: member}})
 		return err == nil && got[0].Current != nil && got[0].Current.Offline
 	})
 }
@@ -266,9 +266,9 @@ func TestUDPClientMovesOffDrainedServer(t *testing.T) {
 	}
 	defer func() { _ = leader.Resign(context.Background()) }()
 	to := s.Servers[1]
-	if err := leader.PutDirective(t.Context(), s.Servers[0].Name, store.Directive{
+	if err := leader.PutDirective(t.Context(), s.Servers[0].Name, record.Directive{
 		Failover: "test/drain", Term: leader.Term(), Incarnation: servers.Incarnation("server-0"), Drain: true, Rate: 10, FirstWave: 10,
-		Targets: []store.Target{{Server: to.Name, Address: to.Address, Weight: 1}},
+		Targets: []record.Target{{Server: to.Name, Address: to.Address, Weight: 1}},
 	}); err != nil {
 		t.Fatal(err)
 	}

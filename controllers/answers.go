@@ -5,7 +5,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 	"github.com/rollcall-dev/rollcall/controllers/recording"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 // Handle adds the HTTP routes of packages explain and recording.
@@ -51,7 +51,7 @@ func (c *Controllers) Clients() []string {
 }
 
 // Duplicates returns the client IDs that several devices use at the same time.
-func (c *Controllers) Duplicates() []store.Duplicate {
+func (c *Controllers) Duplicates() []record.Duplicate {
 	if r := c.loop.last(); r != nil {
 		return r.Duplicates
 	}
@@ -59,7 +59,7 @@ func (c *Controllers) Duplicates() []store.Duplicate {
 }
 
 // Paused returns the pause that this replica obeys. It returns nil if Rollcall isn't paused.
-func (c *Controllers) Paused() *store.Pause {
+func (c *Controllers) Paused() *record.Pause {
 	if r := c.loop.last(); r != nil {
 		return r.Pause
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/readiness"
 	"github.com/rollcall-dev/rollcall/internal/control/failover"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -39,7 +39,7 @@ func (w *world) gated(name, node string, labels map[string]string) *server {
 	if err := w.api.Status().Patch(w.t.Context(), pod, client.MergeFrom(before)); err != nil {
 		w.t.Fatal(err)
 	}
-	return &server{w: w, pod: pod, record: store.Server{Address: name + ".example:8080"}}
+	return &server{w: w, pod: pod, record: record.Server{Address: name + ".example:8080"}}
 }
 
 // gate returns the status of a pod's readiness gate.
@@ -274,7 +274,7 @@ func TestNewPodsBecomeReadyWithoutALeader(t *testing.T) {
 // of the pod's Presence are, and even if no Presence selects the pod.
 func TestEveryNewPodWithTheGateBecomesReady(t *testing.T) {
 	w := newWorld(t, 0)
-	if err := w.store.SetPause(t.Context(), store.Pause{By: "ada", Why: "a test", Since: time.Now()}); err != nil {
+	if err := w.store.SetPause(t.Context(), record.Pause{By: "ada", Why: "a test", Since: time.Now()}); err != nil {
 		t.Fatal(err)
 	}
 	watched := func(name string, change func(*v1alpha1.Presence)) {

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -50,11 +50,11 @@ func TestBrokenConnectionsAreNoEvidenceOfOverload(t *testing.T) {
 	c, _ := w.controller("one")
 	w.ready(c)
 	left, hung := w.servers["server-0"], w.servers["server-2"]
-	left.record.Takeovers = map[string]store.Takeovers{hung.record.Incarnation: {Broken: 50}}
+	left.record.Takeovers = map[string]record.Takeovers{hung.record.Incarnation: {Broken: 50}}
 	left.holds(150)
 	w.hear(hung, wire.BandHung, "a")
 	w.always("one observer and broken connections aren't enough to move clients", 500*time.Millisecond, func() bool { return w.directive("server-2") == nil })
-	left.record.Takeovers = map[string]store.Takeovers{hung.record.Incarnation: {Broken: 50, Late: 5}}
+	left.record.Takeovers = map[string]record.Takeovers{hung.record.Incarnation: {Broken: 50, Late: 5}}
 	left.holds(155)
 	w.directed("server-2")
 	w.outcome("server-2", v1alpha1.FailoverOverloaded, v1alpha1.ReasonMoving)

@@ -8,7 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/verdict"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -30,10 +30,10 @@ func TestNewControllerRestoresPenaltiesAndReturningClients(t *testing.T) {
 	}
 	failed := time.Now().Add(-time.Minute)
 	for what, err := range map[string]error{
-		"the directive": term.PutDirective(t.Context(), back.name(), store.Directive{
+		"the directive": term.PutDirective(t.Context(), back.name(), record.Directive{
 			Failover: w.namespace + "/earlier", Incarnation: back.record.Incarnation, Drain: true, Rate: 10,
 		}),
-		"the penalty": term.PutPenalty(t.Context(), back.name(), store.Penalty{
+		"the penalty": term.PutPenalty(t.Context(), back.name(), record.Penalty{
 			Incarnation: back.record.Incarnation, Sum: 5500, At: failed,
 		}),
 	} {
@@ -77,7 +77,7 @@ func TestNewControllerRestoresPenaltiesAndReturningClients(t *testing.T) {
 }
 
 // snapshot returns the current content of a watch.
-func snapshot[V any](t *testing.T, watch func(context.Context) <-chan store.Update[string, V]) map[string]V {
+func snapshot[V any](t *testing.T, watch func(context.Context) <-chan record.Update[string, V]) map[string]V {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

@@ -10,7 +10,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/controllers/pause"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 // note reads the copy of the pause in Kubernetes.
@@ -46,7 +46,7 @@ func TestPauseSurvivesEtcdDataLoss(t *testing.T) {
 	}
 	unpaused := w.etcd.Save()
 
-	p := store.Pause{By: "ann", Why: "network maintenance", Since: time.Now().UTC().Truncate(time.Second)}
+	p := record.Pause{By: "ann", Why: "network maintenance", Since: time.Now().UTC().Truncate(time.Second)}
 	if err := w.store.SetPause(t.Context(), p); err != nil {
 		t.Fatal(err)
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 	"github.com/rollcall-dev/rollcall/internal/control/failover"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -80,7 +80,7 @@ func TestPauseStopsNewAndRunningFailovers(t *testing.T) {
 	w.ready(c)
 	w.hear(w.servers["server-2"], wire.BandHung, "a", "b", "c")
 	w.directed("server-2")
-	if err := w.store.SetPause(t.Context(), store.Pause{By: "ada", Why: "a test", Since: time.Now()}); err != nil {
+	if err := w.store.SetPause(t.Context(), record.Pause{By: "ada", Why: "a test", Since: time.Now()}); err != nil {
 		t.Fatal(err)
 	}
 	w.outcome("server-2", v1alpha1.FailoverOverloaded, v1alpha1.ReasonCancelled)
@@ -110,7 +110,7 @@ func TestClientsThatFindNoNewServerGoOffline(t *testing.T) {
 	w.outcome("server-2", v1alpha1.FailoverDead, v1alpha1.ReasonMoving)
 	offline := func() int {
 		n := 0
-		found, err := w.store.ReadSessions(t.Context(), []store.SessionKey{
+		found, err := w.store.ReadSessions(t.Context(), []record.SessionKey{
 			{Namespace: w.namespace, Presence: "apps", Client: "phone-1"}, {Namespace: w.namespace, Presence: "apps", Client: "phone-2"},
 		})
 		if err != nil {
@@ -136,7 +136,7 @@ func TestClientsOfServerLostWithoutLeaderGoOffline(t *testing.T) {
 	w.sessions(w.namespace+"/lost", "lost.1", "apps", "phone")
 	w.controller("one")
 	w.eventually("the client goes offline", func() bool {
-		found, err := w.store.ReadSessions(t.Context(), []store.SessionKey{{Namespace: w.namespace, Presence: "apps", Client: "phone"}})
+		found, err := w.store.ReadSessions(t.Context(), []record.SessionKey{{Namespace: w.namespace, Presence: "apps", Client: "phone"}})
 		return err == nil && found[0].Current != nil && found[0].Current.Offline
 	})
 }

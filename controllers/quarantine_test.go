@@ -18,6 +18,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -46,8 +47,8 @@ func (m *mortal) beats(online bool) {
 	m.w.t.Helper()
 	s := m.w.servers["server-0"]
 	write := store.SessionWrite{
-		Key:     store.SessionKey{Namespace: m.w.namespace, Presence: "nodes", Client: m.name + ":0"},
-		Session: store.Session{Server: s.name(), Incarnation: s.record.Incarnation, Since: time.Now().UnixMilli(), Interval: 1000, Offline: !online},
+		Key:     record.SessionKey{Namespace: m.w.namespace, Presence: "nodes", Client: m.name + ":0"},
+		Session: record.Session{Server: s.name(), Incarnation: s.record.Incarnation, Since: time.Now().UnixMilli(), Interval: 1000, Offline: !online},
 	}
 	write.Revision = m.revision
 	if online {

@@ -15,7 +15,7 @@ import (
 	ac "github.com/rollcall-dev/rollcall/api/applyconfiguration/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/control/failover"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -49,7 +49,7 @@ func (w *world) service(name, node string) *server {
 	if err := w.api.Status().Update(w.t.Context(), pod); err != nil {
 		w.t.Fatal(err)
 	}
-	return &server{w: w, pod: pod, record: store.Server{Address: name + ".example:8080"}}
+	return &server{w: w, pod: pod, record: record.Server{Address: name + ".example:8080"}}
 }
 
 // watchWeb creates the Presence for these pods.

@@ -19,6 +19,7 @@ import (
 	"github.com/rollcall-dev/rollcall/controllers/retry"
 	"github.com/rollcall-dev/rollcall/internal/control"
 	"github.com/rollcall-dev/rollcall/internal/control/evidence"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
@@ -47,7 +48,7 @@ func watchStore(ctx context.Context, s *store.Store, namespace string, l *loop) 
 	wg.Wait()
 }
 
-func follow[K comparable, V any](ctx context.Context, wg *sync.WaitGroup, l *loop, updates <-chan store.Update[K, V]) {
+func follow[K comparable, V any](ctx context.Context, wg *sync.WaitGroup, l *loop, updates <-chan record.Update[K, V]) {
 	wg.Go(func() {
 		for {
 			select {

@@ -20,6 +20,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/control"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 	"github.com/rollcall-dev/rollcall/internal/wire"
@@ -45,7 +46,7 @@ type world struct {
 	divertsInSlices bool
 
 	mu         sync.Mutex
-	directives map[string]store.Directive
+	directives map[string]record.Directive
 	noted      chan struct{} // closed and replaced when directives changes
 }
 
@@ -53,7 +54,7 @@ type world struct {
 type server struct {
 	w            *world
 	pod          *corev1.Pod
-	record       store.Server
+	record       record.Server
 	registration *store.Registration
 }
 
@@ -74,7 +75,7 @@ func newWorldOf(t *testing.T, servers int, zones ...string) *world {
 	w := &world{
 		t: t, cp: cp, namespace: cp.Namespace(t, "rollcall"), etcd: storetest.Start(t),
 		boot: time.Now().UnixNano(), said: map[string]wire.Report{}, servers: map[string]*server{},
-		directives: map[string]store.Directive{}, noted: make(chan struct{}),
+		directives: map[string]record.Directive{}, noted: make(chan struct{}),
 	}
 	scheme := runtime.NewScheme()
 	for _, add := range []func(*runtime.Scheme) error{clientgoscheme.AddToScheme, v1alpha1.AddToScheme} {
@@ -89,7 +90,7 @@ func newWorldOf(t *testing.T, servers int, zones ...string) *world {
 	t.Cleanup(w.clear)
 	w.store = w.open()
 	go w.follow(w.store.WatchDirectives(t.Context()))
-	elsewhere, err := w.store.Register(t.Context(), w.namespace+"/elsewhere", store.Server{Incarnation: "elsewhere.1"})
+	elsewhere, err := w.store.Register(t.Context(), w.namespace+"/elsewhere", record.Server{Incarnation: "elsewhere.1"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -134,7 +135,7 @@ func (w *world) open() *store.Store {
 	return s
 }
 
-func (w *world) follow(updates <-chan store.Update[string, store.Directive]) {
+func (w *world) follow(updates <-chan record.Update[string, record.Directive]) {
 	for u := range updates {
 		w.mu.Lock()
 		if u.Reset {
@@ -153,7 +154,7 @@ func (w *world) follow(updates <-chan store.Update[string, store.Directive]) {
 }
 
 // directive returns the current directive for a server, or nil.
-func (w *world) directive(pod string) *store.Directive {
+func (w *world) directive(pod string) *record.Directive {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if d, ok := w.directives[w.namespace+"/"+pod]; ok {
@@ -163,7 +164,7 @@ func (w *world) directive(pod string) *store.Directive {
 }
 
 // directed waits for a directive for a server. It also returns when the directive arrived.
-func (w *world) directed(pod string) (store.Directive, time.Time) {
+func (w *world) directed(pod string) (record.Directive, time.Time) {
 	w.t.Helper()
 	deadline := time.After(harness.Patience)
 	for {
@@ -205,8 +206,8 @@ func (w *world) sessions(server, incarnation, presence string, clients ...string
 	var writes []store.SessionWrite
 	for _, c := range clients {
 		writes = append(writes, store.SessionWrite{
-			Key:     store.SessionKey{Namespace: w.namespace, Presence: presence, Client: c},
-			Session: store.Session{Server: server, Incarnation: incarnation, Since: time.Now().UnixMilli(), Interval: 1000},
+			Key:     record.SessionKey{Namespace: w.namespace, Presence: presence, Client: c},
+			Session: record.Session{Server: server, Incarnation: incarnation, Since: time.Now().UnixMilli(), Interval: 1000},
 			Bucket:  bucket.ID,
 		})
 	}
@@ -225,9 +226,9 @@ func (w *world) serve(name string, clients int) *server {
 		Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "server", Image: "none"}}},
 	}
 	w.create(pod)
-	s := &server{w: w, pod: pod, record: store.Server{
+	s := &server{w: w, pod: pod, record: record.Server{
 		Incarnation: string(pod.UID) + ".1", Address: name + ".example:1883", Capacity: 1000,
-		Sessions: map[string]int{w.namespace + "/apps": clients}, Takeovers: map[string]store.Takeovers{},
+		Sessions: map[string]int{w.namespace + "/apps": clients}, Takeovers: map[string]record.Takeovers{},
 	}}
 	w.servers[name] = s
 	s.register()
@@ -267,11 +268,11 @@ func (s *server) takes(from *server, directive, ownTimeout int) {
 	s.w.t.Helper()
 	was := s.record.Takeovers[from.record.Incarnation]
 	more := directive + ownTimeout - was.Total()
-	takeovers := map[string]store.Takeovers{}
+	takeovers := map[string]record.Takeovers{}
 	for origin, t := range s.record.Takeovers {
 		takeovers[origin] = t
 	}
-	takeovers[from.record.Incarnation] = store.Takeovers{Directive: directive, Late: ownTimeout}
+	takeovers[from.record.Incarnation] = record.Takeovers{Directive: directive, Late: ownTimeout}
 	s.record.Takeovers = takeovers
 	s.holds(s.record.Total() + more)
 }

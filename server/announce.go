@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/server/presences"
 	"github.com/rollcall-dev/rollcall/server/transport"
@@ -57,7 +58,7 @@ func (s *Server) registered(ctx context.Context) string {
 
 // keep updates the record when it changes. It returns true when the record is lost, and false when
 // the context ends.
-func (s *Server) keep(ctx context.Context, r *store.Registration, said store.Server) (lost bool) {
+func (s *Server) keep(ctx context.Context, r *store.Registration, said record.Server) (lost bool) {
 	tick := time.NewTicker(announceEvery)
 	defer tick.Stop()
 	for {
@@ -83,9 +84,9 @@ func (s *Server) unregister(r *store.Registration) {
 }
 
 // record returns the server's record for the store.
-func (s *Server) record() store.Server {
+func (s *Server) record() record.Server {
 	tick := s.clock.Stamp().Tick
-	r := store.Server{
+	r := record.Server{
 		Incarnation: s.cfg.Incarnation, Address: s.cfg.Advertise, Zone: s.cfg.Zone, Node: s.cfg.Node, Capacity: s.cfg.Capacity,
 		QueueDelay: s.queueBand.Of(s.queueDelay(), tick),
 		Takeovers:  s.recorder.Takeovers(), Drain: s.drain.Progress(), Leaving: s.leaving.Load(), Behind: s.recorder.Behind(),

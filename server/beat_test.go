@@ -95,7 +95,7 @@ func TestUnsignedHeartbeatsAreRefusedIfRequired(t *testing.T) {
 		t.Errorf("a signature of another connection: got code %#x, want not authorized", code)
 	}
 	eventually(t, "the signed heartbeat is recorded", func() bool {
-		got, _ := record(t, a.store, "signed", "c")
+		got, _ := readSession(t, a.store, "signed", "c")
 		return got.Attributes["a"] == "b" && got.Interval == 9000
 	})
 }
@@ -257,7 +257,7 @@ func TestLastAttributesAreRecorded(t *testing.T) {
 	}
 	c.conn.Close() // the session goes on until its lease ends
 	eventually(t, "the last attributes are recorded", func() bool {
-		got, _ := record(t, a.store, "phone", "c")
+		got, _ := readSession(t, a.store, "phone", "c")
 		return got.Attributes["says"] == "4"
 	})
 }
@@ -274,7 +274,7 @@ func TestLastAttributesAreRecordedOnDisconnect(t *testing.T) {
 		t.Fatal(err)
 	}
 	eventually(t, "the client is recorded offline, with its last attributes", func() bool {
-		got, _ := record(t, a.store, "phone", "c")
+		got, _ := readSession(t, a.store, "phone", "c")
 		return got.Offline && got.Attributes["says"] == "two"
 	})
 }
@@ -302,7 +302,7 @@ func TestSDKSignsHeartbeatsIfRequired(t *testing.T) {
 	if len(events) != 1 {
 		t.Errorf("%d events, want Connected only", len(events))
 	}
-	got, _ := record(t, a.store, "signed", "sdk")
+	got, _ := readSession(t, a.store, "signed", "sdk")
 	if got.Offline || got.Attributes["by"] != "sdk" {
 		t.Errorf("recorded: %+v", got)
 	}

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 	"github.com/rollcall-dev/rollcall/server"
 	"github.com/rollcall-dev/rollcall/server/transport"
@@ -117,7 +117,7 @@ func TestHTTPHeartbeatsKeepSession(t *testing.T) {
 		t.Fatalf("got the answer %+v", got)
 	}
 	online(t, a, "phone", "c")
-	s, revision := record(t, a.store, "phone", "c")
+	s, revision := readSession(t, a.store, "phone", "c")
 	if s.Principal != "alice" || s.Interval != 30000 || s.Attributes["by"] != "curl" {
 		t.Errorf("got record %+v, want that of alice's heartbeat", s)
 	}
@@ -129,8 +129,8 @@ func TestHTTPHeartbeatsKeepSession(t *testing.T) {
 	if got := alice.ask(http.MethodPut, "/v1/beats/im/phone/c?interval=1s", ""); got.status != 200 || got.Interval != 5000 {
 		t.Errorf("an interval below the minimum: got %+v, want 5000 ms", got)
 	}
-	eventually(t, "another interval is recorded", func() bool { s, _ := record(t, a.store, "phone", "c"); return s.Interval == 5000 })
-	if _, now := record(t, a.store, "phone", "c"); now <= revision {
+	eventually(t, "another interval is recorded", func() bool { s, _ := readSession(t, a.store, "phone", "c"); return s.Interval == 5000 })
+	if _, now := readSession(t, a.store, "phone", "c"); now <= revision {
 		t.Errorf("the new interval wasn't written: the record was at revision %d, and is at %d", revision, now)
 	}
 	if all := history(t, etcd.Client(), "phone", "c"); len(all) != 2 {
@@ -142,7 +142,7 @@ func TestHTTPHeartbeatsKeepSession(t *testing.T) {
 	alice.beat("c", `{"attributes":{"by":"another"}}`)
 	eventually(t, "other attributes are recorded", func() bool {
 		alice.beat("c", "") // if the server was suspended, it waits for a heartbeat
-		s, _ := record(t, a.store, "phone", "c")
+		s, _ := readSession(t, a.store, "phone", "c")
 		return s.Attributes["by"] == "another"
 	})
 
@@ -168,7 +168,7 @@ func TestHTTPHeartbeatsKeepSession(t *testing.T) {
 	if got := alice.ask(http.MethodDelete, "/v1/beats/im/phone/c", ""); got.status != http.StatusNoContent {
 		t.Errorf("DELETE: %+v", got)
 	}
-	eventually(t, "the client is recorded as left", func() bool { s, _ := record(t, a.store, "phone", "c"); return s.Offline && s.LastSeen == s.Since })
+	eventually(t, "the client is recorded as left", func() bool { s, _ := readSession(t, a.store, "phone", "c"); return s.Offline && s.LastSeen == s.Since })
 	if got := alice.ask(http.MethodDelete, "/v1/beats/im/phone/c", ""); got.status != http.StatusNotFound {
 		t.Errorf("DELETE of an offline client: got %+v, want 404", got)
 	}
@@ -183,7 +183,10 @@ func TestHTTPClientGoesOfflineAfterLease(t *testing.T) {
 	}
 	online(t, a, "quick", "once")
 	r.client.CloseIdleConnections() // the session doesn't depend on the connection
-	eventually(t, "the client is offline", func() bool { s, _ := record(t, a.store, "quick", "once"); return s.Offline && s.LastSeen < s.Since })
+	eventually(t, "the client is offline", func() bool {
+		s, _ := readSession(t, a.store, "quick", "once")
+		return s.Offline && s.LastSeen < s.Since
+	})
 }
 
 func TestHTTPClientMovesToAnotherServer(t *testing.T) {
@@ -200,13 +203,13 @@ func TestHTTPClientMovesToAnotherServer(t *testing.T) {
 				if got := to.beat("c", ""); got.status != 200 {
 					t.Fatalf("got the answer %+v", got)
 				}
-				s, _ := record(t, to.at.store, "phone", "c")
+				s, _ := readSession(t, to.at.store, "phone", "c")
 				return s.Incarnation == to.at.config.Incarnation && !s.Offline
 			})
 			eventually(t, to.from.name+" has no session left", func() bool { return to.from.metric("rollcall_server_sessions", "kind", "client") == 0 })
 		}
 	}
-	if s, _ := record(t, b.store, "phone", "c"); s.Offline {
+	if s, _ := readSession(t, b.store, "phone", "c"); s.Offline {
 		t.Error("the client was recorded offline, though it sends heartbeats")
 	}
 }
@@ -265,8 +268,8 @@ func TestDrainingServerRedirectsHTTPHeartbeats(t *testing.T) {
 		got := alice.beat("c", "")
 		return len(got.Servers) == 1 && got.Servers[0].Address == want
 	})
-	direct(t, lead(t, b.store), a, store.Directive{
-		Failover: "im/f1", Drain: true, Targets: []store.Target{{Server: b.name, Address: b.addr(), Weight: 1}}, Rate: 100,
+	direct(t, lead(t, b.store), a, record.Directive{
+		Failover: "im/f1", Drain: true, Targets: []record.Target{{Server: b.name, Address: b.addr(), Weight: 1}}, Rate: 100,
 	})
 	var got beaten
 	eventually(t, "heartbeats are refused", func() bool {
@@ -281,7 +284,7 @@ func TestDrainingServerRedirectsHTTPHeartbeats(t *testing.T) {
 		if got := byHTTP(t, b, "alice").beat("c", ""); got.status != 200 {
 			t.Fatalf("got the answer %+v", got)
 		}
-		s, _ := record(t, b.store, "phone", "c")
+		s, _ := readSession(t, b.store, "phone", "c")
 		return s.Incarnation == b.config.Incarnation && !s.Offline
 	})
 }

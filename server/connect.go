@@ -12,11 +12,11 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/certificate"
 	"github.com/rollcall-dev/rollcall/internal/mqtt"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/server/auth"
 	"github.com/rollcall-dev/rollcall/server/presences"
-	"github.com/rollcall-dev/rollcall/server/record"
+	"github.com/rollcall-dev/rollcall/server/recorder"
 	"github.com/rollcall-dev/rollcall/server/refusals"
 	"github.com/rollcall-dev/rollcall/server/session"
 	"github.com/rollcall-dev/rollcall/server/transport"
@@ -41,7 +41,7 @@ func (p *peer) connect(frame []byte, m transport.Moment) {
 		p.unreadable(err)
 		return
 	}
-	p.extra().entering = entering{key: store.SessionKey{Client: c.ClientID}, mayView: true}
+	p.extra().entering = entering{key: record.SessionKey{Client: c.ClientID}, mayView: true}
 	if r := p.admit(c); r != nil {
 		p.refuse(*r)
 		return
@@ -351,9 +351,9 @@ func (p *peer) begin(c mqtt.Connect, m transport.Moment) *refusal {
 		attached.Before.goodbye(mqtt.Goodbye{Reason: mqtt.SessionTakenOver})
 	}
 	if !p.probe {
-		s.recorder.Online(record.Arrival{
+		s.recorder.Online(recorder.Arrival{
 			Key: e.key, Number: attached.Arrival, Proof: m.Proof(), Gaps: m.Stamp.Gaps, Left: reasonLeft(c.User), Witness: p.rights.Has(auth.Report),
-			Session: store.Session{Principal: e.principal.Name, Since: attached.Began, Interval: interval.Milliseconds(), Will: e.will},
+			Session: record.Session{Principal: e.principal.Name, Since: attached.Began, Interval: interval.Milliseconds(), Will: e.will},
 		})
 		s.checkHeld(e.key, attached, now)
 	}
@@ -388,7 +388,7 @@ func (p *peer) begin(c mqtt.Connect, m transport.Moment) *refusal {
 }
 
 // checkHeld records a client as offline if its session has ended before it was recorded.
-func (s *Server) checkHeld(key store.SessionKey, a session.Attached[peer], now time.Time) {
+func (s *Server) checkHeld(key record.SessionKey, a session.Attached[peer], now time.Time) {
 	if !s.table.Holds(a.Session, a.Arrival) {
 		s.recorder.Offline(key, a.Arrival, now, now)
 	}

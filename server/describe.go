@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 
@@ -15,13 +15,13 @@ const describeEvery = 10 * time.Second
 // descriptions are the clients whose attributes or interval were written within describeEvery.
 type descriptions struct {
 	mu  sync.Mutex
-	all map[store.SessionKey]*description
+	all map[record.SessionKey]*description
 	due []*description // the same, in the order in which they may be written again
 }
 
 // description is a client, with the changes that wait to be written.
 type description struct {
-	key store.SessionKey
+	key record.SessionKey
 	said
 	at session.Tick // when it may be written
 }
@@ -37,7 +37,7 @@ func (s said) nothing() bool { return s.attributes == nil && !s.renewed }
 
 // take reports whether a change may be written at once. Otherwise it keeps the change for
 // later.
-func (d *descriptions) take(key store.SessionKey, what said, now session.Tick) bool {
+func (d *descriptions) take(key record.SessionKey, what said, now session.Tick) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if x := d.all[key]; x != nil {
@@ -48,7 +48,7 @@ func (d *descriptions) take(key store.SessionKey, what said, now session.Tick) b
 		return false
 	}
 	if d.all == nil {
-		d.all = map[store.SessionKey]*description{}
+		d.all = map[record.SessionKey]*description{}
 	}
 	x := &description{key: key, at: now + session.Ticks(describeEvery)}
 	d.all[key] = x
@@ -85,7 +85,7 @@ func (d *descriptions) rest() (out []description) {
 }
 
 // last returns the changes that wait for one client.
-func (d *descriptions) last(key store.SessionKey) []description {
+func (d *descriptions) last(key record.SessionKey) []description {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if x := d.all[key]; x != nil {
@@ -104,7 +104,7 @@ func (d *description) appendTo(out []description) []description {
 }
 
 // describe records attributes and a new interval, at once or as soon as that is allowed.
-func (s *Server) describe(key store.SessionKey, what said, now session.Tick) {
+func (s *Server) describe(key record.SessionKey, what said, now session.Tick) {
 	if !what.nothing() && s.descriptions.take(key, what, now) {
 		s.recordDescriptions([]description{{key: key, said: what}})
 	}

@@ -3,12 +3,12 @@ package server
 import (
 	"testing"
 
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 
-func named(name string) store.SessionKey {
-	return store.SessionKey{Namespace: "im", Presence: "phone", Client: name}
+func named(name string) record.SessionKey {
+	return record.SessionKey{Namespace: "im", Presence: "phone", Client: name}
 }
 
 func says(what string) said {

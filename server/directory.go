@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -17,7 +17,7 @@ type directory struct {
 	self string
 
 	mu       sync.Mutex
-	servers  map[string]store.Server
+	servers  map[string]record.Server
 	draining map[string]string // the incarnations that accept no clients, by server
 
 	// The fields below are computed when they are needed, and are nil until then.
@@ -27,18 +27,18 @@ type directory struct {
 }
 
 // update takes changes of the servers' records.
-func (d *directory) update(u store.Update[string, store.Server]) {
+func (d *directory) update(u record.Update[string, record.Server]) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	apply(&d.servers, u, func(s store.Server) store.Server { return s })
+	apply(&d.servers, u, func(s record.Server) record.Server { return s })
 	d.mqtt, d.http, d.webSocket = nil, nil, nil
 }
 
 // direct takes changes of the directives.
-func (d *directory) direct(u store.Update[string, store.Directive]) {
+func (d *directory) direct(u record.Update[string, record.Directive]) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	apply(&d.draining, u, func(x store.Directive) string {
+	apply(&d.draining, u, func(x record.Directive) string {
 		if !x.Drain && !x.Refuse {
 			return ""
 		}
@@ -47,7 +47,7 @@ func (d *directory) direct(u store.Update[string, store.Directive]) {
 	d.mqtt, d.http = nil, nil
 }
 
-func apply[V, W any](m *map[string]W, u store.Update[string, V], f func(V) W) {
+func apply[V, W any](m *map[string]W, u record.Update[string, V], f func(V) W) {
 	if u.Reset || *m == nil {
 		*m = map[string]W{}
 	}
@@ -62,15 +62,15 @@ func apply[V, W any](m *map[string]W, u store.Update[string, V], f func(V) W) {
 // hints returns the other servers that accept clients, the least loaded first. The caller must
 // not change them.
 func (d *directory) hints() []wire.ServerHint {
-	return d.cached(&d.mqtt, func(s store.Server) string { return s.Address })
+	return d.cached(&d.mqtt, func(s record.Server) string { return s.Address })
 }
 
 // hintsByHTTP is hints for clients without MQTT.
 func (d *directory) hintsByHTTP() []wire.ServerHint {
-	return d.cached(&d.http, func(s store.Server) string { return s.Beats })
+	return d.cached(&d.http, func(s record.Server) string { return s.Beats })
 }
 
-func (d *directory) cached(l *[]wire.ServerHint, address func(store.Server) string) []wire.ServerHint {
+func (d *directory) cached(l *[]wire.ServerHint, address func(record.Server) string) []wire.ServerHint {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if *l == nil {
@@ -98,7 +98,7 @@ func (d *directory) byWebSocket(servers []wire.ServerHint) []wire.ServerHint {
 	return l
 }
 
-func (d *directory) list(address func(store.Server) string) []wire.ServerHint {
+func (d *directory) list(address func(record.Server) string) []wire.ServerHint {
 	l := []wire.ServerHint{}
 	for name, s := range d.servers {
 		if name == d.self || d.draining[name] == s.Incarnation || s.Leaving || s.Behind || address(s) == "" {

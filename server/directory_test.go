@@ -3,12 +3,12 @@ package server
 import (
 	"testing"
 
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 func TestServerHintsListOnlyAvailableServers(t *testing.T) {
 	d := &directory{self: "im/self"}
-	d.update(store.Update[string, store.Server]{Reset: true, Put: map[string]store.Server{
+	d.update(record.Update[string, record.Server]{Reset: true, Put: map[string]record.Server{
 		"im/self":    {Incarnation: "self.1", Address: "self:8883"},
 		"im/well":    {Incarnation: "well.1", Address: "well:8883", Capacity: 100, Sessions: map[string]int{"im/app": 50}},
 		"im/empty":   {Incarnation: "empty.1", Address: "empty:8883", Capacity: 100},
@@ -17,7 +17,7 @@ func TestServerHintsListOnlyAvailableServers(t *testing.T) {
 		"im/behind":  {Incarnation: "behind.1", Address: "behind:8883", Behind: true},
 		"im/drained": {Incarnation: "drained.1", Address: "drained:8883"},
 	}})
-	d.direct(store.Update[string, store.Directive]{Put: map[string]store.Directive{"im/drained": {Drain: true, Incarnation: "drained.1"}}})
+	d.direct(record.Update[string, record.Directive]{Put: map[string]record.Directive{"im/drained": {Drain: true, Incarnation: "drained.1"}}})
 	got := d.hints()
 	if len(got) != 2 || got[0].Address != "empty:8883" || got[1].Address != "well:8883" {
 		t.Errorf("got servers %v, want empty:8883 and then well:8883", got)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/eclipse/paho.golang/paho"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 	"github.com/rollcall-dev/rollcall/internal/wire"
@@ -40,7 +41,7 @@ func (l *leader) campaign(t testing.TB) {
 	l.Leadership = won
 }
 
-func direct(t testing.TB, l *leader, to *running, d store.Directive) {
+func direct(t testing.TB, l *leader, to *running, d record.Directive) {
 	t.Helper()
 	if d.Incarnation == "" {
 		d.Incarnation = to.config.Incarnation
@@ -88,9 +89,9 @@ func TestDrainedServerRefusesNewClients(t *testing.T) {
 	eventually(t, "all sessions are counted", func() bool { return entry(t, a.store, a.name).Sessions["im/phone"] == 9 })
 
 	l := lead(t, b.store)
-	targets := []store.Target{{Server: b.name, Address: b.addr(), Weight: 3}, {Server: "rollcall-system/c", Address: "192.0.2.1:1883", Weight: 1}}
-	direct(t, l, a, store.Directive{Failover: "im/f0", Incarnation: "another.1", Drain: true, Targets: targets, Rate: 100, FirstWave: 8})
-	direct(t, l, a, store.Directive{Failover: "im/f1", Drain: true, Targets: targets, Rate: 100, FirstWave: 2})
+	targets := []record.Target{{Server: b.name, Address: b.addr(), Weight: 3}, {Server: "rollcall-system/c", Address: "192.0.2.1:1883", Weight: 1}}
+	direct(t, l, a, record.Directive{Failover: "im/f0", Incarnation: "another.1", Drain: true, Targets: targets, Rate: 100, FirstWave: 8})
+	direct(t, l, a, record.Directive{Failover: "im/f1", Drain: true, Targets: targets, Rate: 100, FirstWave: 2})
 	sent := map[string]int{}
 	for _, c := range clients {
 		d := c.ends(t)
@@ -108,7 +109,7 @@ func TestDrainedServerRefusesNewClients(t *testing.T) {
 	}
 	eventually(t, "the server's record shows that the drain is done", func() bool {
 		d := entry(t, b.store, a.name).Drain
-		return d != nil && *d == store.DrainProgress{Failover: "im/f1", Told: 8, Done: true}
+		return d != nil && *d == record.DrainProgress{Failover: "im/f1", Told: 8, Done: true}
 	})
 
 	c := connect5(t, a.addr(), id("new"))
@@ -159,9 +160,9 @@ func TestPartialDrainMovesOnlyRequestedCount(t *testing.T) {
 		}()
 	}
 	l := lead(t, b.store)
-	direct(t, l, a, store.Directive{
+	direct(t, l, a, record.Directive{
 		Failover: "im/back", Count: 4, Rate: 1000,
-		Targets: []store.Target{{Server: b.name, Address: b.addr(), Weight: 1}},
+		Targets: []record.Target{{Server: b.name, Address: b.addr(), Weight: 1}},
 	})
 	eventually(t, "the move is done", func() bool {
 		d := entry(t, b.store, a.name).Drain
@@ -192,9 +193,9 @@ func TestDrainWithUnreachableTargetKeepsClientsOnline(t *testing.T) {
 	c := must(t, a.addr(), id("c"), user("im/quick"), every(2))
 	online(t, a, "quick", "c")
 	l := lead(t, a.store)
-	direct(t, l, a, store.Directive{
+	direct(t, l, a, record.Directive{
 		Failover: "im/f", Drain: true, Rate: 100, FirstWave: 10,
-		Targets: []store.Target{{Server: "rollcall-system/b", Address: "127.0.0.1:1", Weight: 1}},
+		Targets: []record.Target{{Server: "rollcall-system/b", Address: "127.0.0.1:1", Weight: 1}},
 	})
 	if d := c.ends(t); d.ReasonCode != 0x9c {
 		t.Fatalf("got DISCONNECT %#x, want use another server", d.ReasonCode)

@@ -9,8 +9,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/rollcall-dev/rollcall/internal/store"
-	"github.com/rollcall-dev/rollcall/server/record"
+	"github.com/rollcall-dev/rollcall/internal/record"
+	"github.com/rollcall-dev/rollcall/server/recorder"
 	"github.com/rollcall-dev/rollcall/server/refusals"
 )
 
@@ -31,7 +31,7 @@ const (
 // duplicates finds client IDs that several devices share.
 type duplicates struct {
 	mu       sync.Mutex
-	contests map[store.SessionKey]*contest
+	contests map[record.SessionKey]*contest
 	swept    time.Time
 }
 
@@ -40,12 +40,12 @@ type contest struct {
 	times       int
 	began, last time.Time
 	addresses   []string // of both connections when the session was last taken
-	told        store.Duplicate
+	told        record.Duplicate
 	toldAt      time.Time // zero: the ID doesn't count as shared
 }
 
 func newDuplicates(r prometheus.Registerer) *duplicates {
-	d := &duplicates{contests: map[store.SessionKey]*contest{}}
+	d := &duplicates{contests: map[record.SessionKey]*contest{}}
 	if r == nil {
 		return d
 	}
@@ -59,7 +59,7 @@ func newDuplicates(r prometheus.Registerer) *duplicates {
 // taken notes that another connection has taken the session from an open one. by is the
 // address of the other connection. It is empty if that is on another server. taken returns
 // true when the client ID begins to count as shared.
-func (d *duplicates) taken(key store.SessionKey, from, by string, now time.Time) bool {
+func (d *duplicates) taken(key record.SessionKey, from, by string, now time.Time) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	c := d.contests[key]
@@ -84,7 +84,7 @@ func (d *duplicates) taken(key store.SessionKey, from, by string, now time.Time)
 		return false
 	}
 	first := c.toldAt.IsZero()
-	c.told = store.Duplicate{Presence: key.Namespace + "/" + key.Presence, Client: key.Client, Addresses: c.addresses, Since: c.began.UTC().Truncate(time.Second)}
+	c.told = record.Duplicate{Presence: key.Namespace + "/" + key.Presence, Client: key.Client, Addresses: c.addresses, Since: c.began.UTC().Truncate(time.Second)}
 	c.toldAt = now
 	return first
 }
@@ -95,21 +95,21 @@ func (d *duplicates) sweep(now time.Time) {
 		return
 	}
 	d.swept = now
-	maps.DeleteFunc(d.contests, func(_ store.SessionKey, c *contest) bool { return now.Sub(c.last) > duplicateGap })
+	maps.DeleteFunc(d.contests, func(_ record.SessionKey, c *contest) bool { return now.Sub(c.last) > duplicateGap })
 }
 
 // says returns the shared client IDs for the server's record, the oldest first.
-func (d *duplicates) says(now time.Time) []store.Duplicate {
+func (d *duplicates) says(now time.Time) []record.Duplicate {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.sweep(now)
-	var all []store.Duplicate
+	var all []record.Duplicate
 	for _, c := range d.contests {
 		if !c.toldAt.IsZero() && now.Sub(c.last) <= duplicateGap {
 			all = append(all, c.told)
 		}
 	}
-	slices.SortFunc(all, func(a, b store.Duplicate) int {
+	slices.SortFunc(all, func(a, b record.Duplicate) int {
 		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Presence, b.Presence), cmp.Compare(a.Client, b.Client))
 	})
 	return all[:min(len(all), maxDuplicates)]
@@ -123,13 +123,13 @@ func (s *Server) takenHere(before, by *peer) {
 }
 
 // takenElsewhere notes that another server took the session of an open connection.
-func (s *Server) takenElsewhere(key store.SessionKey, from *peer, why record.Loss) {
-	if why == record.Taken {
+func (s *Server) takenElsewhere(key record.SessionKey, from *peer, why recorder.Loss) {
+	if why == recorder.Taken {
 		s.taken(key, from.link.Remote(), "")
 	}
 }
 
-func (s *Server) taken(key store.SessionKey, from, by string) {
+func (s *Server) taken(key record.SessionKey, from, by string) {
 	if !s.duplicates.taken(key, from, by, time.Now()) {
 		return
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/eclipse/paho.golang/autopaho"
 	"github.com/eclipse/paho.golang/paho"
 
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 )
 
@@ -44,7 +44,7 @@ func TestDuplicateClientIDIsReported(t *testing.T) {
 				devices = append(devices, d)
 			}
 			told := func(at *running) bool {
-				return slices.ContainsFunc(entry(t, at.store, at.name).Duplicates, func(d store.Duplicate) bool {
+				return slices.ContainsFunc(entry(t, at.store, at.name).Duplicates, func(d record.Duplicate) bool {
 					return d.Presence == "im/phone" && d.Client == c.client && len(d.Addresses) > 0
 				})
 			}

@@ -8,11 +8,11 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 func TestRepeatedTakeoversCountAsDuplicateClientID(t *testing.T) {
-	key := store.SessionKey{Namespace: "im", Presence: "phone", Client: "c"}
+	key := record.SessionKey{Namespace: "im", Presence: "phone", Client: "c"}
 	for _, c := range []struct {
 		name  string
 		every time.Duration
@@ -54,7 +54,7 @@ func TestDuplicateClientIDsUseBoundedMemory(t *testing.T) {
 	d, now := newDuplicates(prometheus.NewRegistry()), time.Unix(1000, 0)
 	for i := range 3 * maxContests {
 		for range duplicateAfter {
-			d.taken(store.SessionKey{Namespace: "im", Presence: "phone", Client: fmt.Sprint(i)}, "a", "b", now)
+			d.taken(record.SessionKey{Namespace: "im", Presence: "phone", Client: fmt.Sprint(i)}, "a", "b", now)
 		}
 	}
 	if n, told := len(d.contests), len(d.says(now)); n != maxContests || told != maxDuplicates {

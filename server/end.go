@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/mqtt"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/server/drain"
 	"github.com/rollcall-dev/rollcall/server/refusals"
@@ -49,14 +49,14 @@ func (s *Server) sendAway(ctx context.Context) {
 		case <-tick.C:
 		}
 		now := time.Now()
-		var targets []store.Target
+		var targets []record.Target
 		for _, h := range s.directory.hints() {
-			targets = append(targets, store.Target{Server: h.Address, Address: h.Address, Weight: 101 - h.Load})
+			targets = append(targets, record.Target{Server: h.Address, Address: h.Address, Weight: 101 - h.Load})
 		}
 		if len(targets) == 0 || now.Sub(begun) > drain.SearchEvery && s.untold() == 0 {
 			return
 		}
-		d.Follow(now, &store.Directive{Failover: "end", Drain: true, Rate: rate, Targets: targets})
+		d.Follow(now, &record.Directive{Failover: "end", Drain: true, Rate: rate, Targets: targets})
 		moves := d.Next(now, s.movable)
 		for i := range moves {
 			moves[i].By = drain.ServerEnds

@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/server"
 	"github.com/rollcall-dev/rollcall/server/auth"
@@ -131,17 +132,17 @@ func start(t testing.TB, endpoints []string, name string, change ...func(*server
 // eventually waits until something is true.
 var eventually = harness.Eventually
 
-// record reads a client's record.
-func record(t testing.TB, s *store.Store, presence, client string) (store.Session, int64) {
+// readSession reads a client's record.
+func readSession(t testing.TB, s *store.Store, presence, client string) (record.Session, int64) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	got, err := s.ReadSessions(ctx, []store.SessionKey{{Namespace: "im", Presence: presence, Client: client}})
+	got, err := s.ReadSessions(ctx, []record.SessionKey{{Namespace: "im", Presence: presence, Client: client}})
 	if err != nil {
 		t.Fatalf("read %s: %v", client, err)
 	}
 	if got[0].Current == nil {
-		return store.Session{}, 0
+		return record.Session{}, 0
 	}
 	return *got[0].Current, got[0].Revision
 }
@@ -151,7 +152,7 @@ func online(t testing.TB, at *running, presence, client string) int64 {
 	t.Helper()
 	var revision int64
 	eventually(t, client+" is online at "+at.name, func() bool {
-		s, r := record(t, at.store, presence, client)
+		s, r := readSession(t, at.store, presence, client)
 		revision = r
 		return s.Incarnation == at.config.Incarnation && !s.Offline
 	})
@@ -164,19 +165,19 @@ func onlineBeating(t testing.TB, at *running, presence, client string, conn net.
 	t.Helper()
 	eventually(t, client+" is online at "+at.name, func() bool {
 		ping(t, conn)
-		s, _ := record(t, at.store, presence, client)
+		s, _ := readSession(t, at.store, presence, client)
 		return s.Incarnation == at.config.Incarnation && !s.Offline
 	})
 	return online(t, at, presence, client)
 }
 
 // history returns all versions of a client's record, the oldest first.
-func history(t testing.TB, c *clientv3.Client, presence, client string) []store.Session {
+func history(t testing.TB, c *clientv3.Client, presence, client string) []record.Session {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	path := "/rollcall/v1/sessions/im/" + presence + "/" + client
-	var all []store.Session
+	var all []record.Session
 	for opts := []clientv3.OpOption(nil); ; {
 		got, err := c.Get(ctx, path, opts...)
 		if err != nil {
@@ -185,7 +186,7 @@ func history(t testing.TB, c *clientv3.Client, presence, client string) []store.
 		if len(got.Kvs) == 0 {
 			return all
 		}
-		var s store.Session
+		var s record.Session
 		if err := json.Unmarshal(got.Kvs[0].Value, &s); err != nil {
 			t.Fatalf("history of %s: %v", client, err)
 		}
@@ -195,7 +196,7 @@ func history(t testing.TB, c *clientv3.Client, presence, client string) []store.
 }
 
 // entry returns a server's own record.
-func entry(t testing.TB, s *store.Store, name string) store.Server {
+func entry(t testing.TB, s *store.Store, name string) record.Server {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 	"github.com/rollcall-dev/rollcall/server/drain"
@@ -29,10 +30,10 @@ func TestWithdrawnDirectiveIsIgnored(t *testing.T) {
 	defer func() { _ = leader.Resign(context.Background()) }()
 	s := &Server{name: "ns/a", log: slog.New(slog.DiscardHandler), drain: drain.New()}
 	s.cfg.Store, s.cfg.Incarnation = etcd, "a.1"
-	old := store.Directive{Failover: "im/old", Incarnation: "a.1", Term: leader.Term(), Drain: true, Rate: 100}
+	old := record.Directive{Failover: "im/old", Incarnation: "a.1", Term: leader.Term(), Drain: true, Rate: 100}
 	hear := func() (failover string) {
 		t.Helper()
-		if err := s.heed(t.Context(), store.Update[string, store.Directive]{Put: map[string]store.Directive{"ns/a": old}}); err != nil {
+		if err := s.heed(t.Context(), record.Update[string, record.Directive]{Put: map[string]record.Directive{"ns/a": old}}); err != nil {
 			t.Fatal(err)
 		}
 		if p := s.drain.Progress(); p != nil {
@@ -43,7 +44,7 @@ func TestWithdrawnDirectiveIsIgnored(t *testing.T) {
 	if got := hear(); got != "" {
 		t.Errorf("the server follows %s, want no directive", got)
 	}
-	for _, now := range []store.Directive{
+	for _, now := range []record.Directive{
 		{Failover: "im/new", Incarnation: "a.1", Term: leader.Term(), Count: 3, Rate: 1},
 		{Failover: "im/others", Incarnation: "a.2", Term: leader.Term(), Drain: true, Rate: 100},
 	} {

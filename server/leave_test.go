@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/client"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 )
 
@@ -46,7 +46,7 @@ func TestClientLeavingDuringMoveGoesOffline(t *testing.T) {
 			from, to = b, a
 		}
 		failover := fmt.Sprint("im/f", n)
-		direct(t, l, from, store.Directive{Failover: failover, Count: 10, Rate: 1000, Targets: []store.Target{{Server: to.name, Address: to.addr(), Weight: 1}}})
+		direct(t, l, from, record.Directive{Failover: failover, Count: 10, Rate: 1000, Targets: []record.Target{{Server: to.name, Address: to.addr(), Weight: 1}}})
 		eventually(t, "some clients have moved", func() bool {
 			d := entry(t, b.store, from.name).Drain
 			return d != nil && d.Failover == failover && d.Done
@@ -57,7 +57,7 @@ func TestClientLeavingDuringMoveGoesOffline(t *testing.T) {
 	for i := range people {
 		name := fmt.Sprint("c", i)
 		eventually(t, name+" is recorded offline", func() bool {
-			s, revision := record(t, a.store, "quick", name)
+			s, revision := readSession(t, a.store, "quick", name)
 			return revision == 0 || s.Offline
 		})
 	}

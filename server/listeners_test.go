@@ -148,7 +148,7 @@ var carried = []struct {
 		if got := r.rest(); !bytes.Equal(got, append(append([]byte{}, accepted3...), pingresp...)) {
 			t.Errorf("got % x, want CONNACK and PINGRESP", got)
 		}
-		if s, _ := record(t, a.store, "phone", "half"); s.Offline {
+		if s, _ := readSession(t, a.store, "phone", "half"); s.Offline {
 			t.Error("the session ended with its connection")
 		}
 	}},
@@ -159,7 +159,7 @@ var carried = []struct {
 		online(t, a.running, "phone", "bye")
 		r.send([]byte{0xe0, 0})
 		r.rest()
-		eventually(t, "the client is offline", func() bool { s, _ := record(t, a.store, "phone", "bye"); return s.Offline })
+		eventually(t, "the client is offline", func() bool { s, _ := readSession(t, a.store, "phone", "bye"); return s.Offline })
 	}},
 	{"a client that doesn't read is disconnected", func(t *testing.T, a *wired) {
 		r := a.dial(t, narrow)

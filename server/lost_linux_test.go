@@ -32,9 +32,9 @@ func TestLostClientWithoutKeepAliveGoesOffline(t *testing.T) {
 	}
 	begun := time.Now()
 	namespacetest.Lose(t, names["lost"])
-	eventually(t, "the lost client is offline", func() bool { s, _ := record(t, a.store, "phone", "lost"); return s.Offline })
+	eventually(t, "the lost client is offline", func() bool { s, _ := readSession(t, a.store, "phone", "lost"); return s.Offline })
 	t.Logf("after %v", time.Since(begun))
-	if s, _ := record(t, a.store, "phone", "here"); s.Offline {
+	if s, _ := readSession(t, a.store, "phone", "here"); s.Offline {
 		t.Error("the reachable client is offline too")
 	}
 }

@@ -8,15 +8,16 @@ import (
 	"testing"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
-	"github.com/rollcall-dev/rollcall/server/record"
+	"github.com/rollcall-dev/rollcall/server/recorder"
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 
 // obliging is a store that accepts all writes.
 type obliging struct {
-	record.Store // other methods aren't called
-	revision     int64
+	recorder.Store // other methods aren't called
+	revision       int64
 }
 
 func (*obliging) Rewinds() uint32              { return 0 }
@@ -55,7 +56,7 @@ func BenchmarkMemory(b *testing.B) {
 		}
 		sessions := live()
 		var err error
-		s.recorder, err = record.New(record.Config{
+		s.recorder, err = recorder.New(recorder.Config{
 			Server: "im/server-0", Incarnation: "server-0.1", Store: &obliging{}, Gaps: func() uint32 { return 0 },
 			Attend: s.attend, Lost: s.lost, Logger: slog.New(slog.DiscardHandler),
 		})
@@ -63,9 +64,9 @@ func BenchmarkMemory(b *testing.B) {
 			b.Fatal(err)
 		}
 		s.table.Each(func(v session.View[peer]) bool {
-			s.recorder.Online(record.Arrival{
+			s.recorder.Online(recorder.Arrival{
 				Key: keyOf(v.Class, v.Client), Number: v.Arrival, Proof: 1,
-				Session: store.Session{Principal: v.Principal, Since: v.Began, Interval: v.Interval.Milliseconds()},
+				Session: record.Session{Principal: v.Principal, Since: v.Began, Interval: v.Interval.Milliseconds()},
 			})
 			if s.recorder.Waiting() == store.MaxBatch {
 				err = s.recorder.Flush(b.Context())

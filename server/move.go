@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/mqtt"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/server/drain"
 	"github.com/rollcall-dev/rollcall/server/presences"
@@ -33,7 +33,7 @@ func (s *Server) watchDirectives(ctx context.Context) error {
 // heed follows the directive for this server. The watch may be behind, for example after a
 // network partition. So heed reads the directive again. Otherwise the server might send all
 // clients away because of a directive that was withdrawn long ago.
-func (s *Server) heed(ctx context.Context, u store.Update[string, store.Directive]) error {
+func (s *Server) heed(ctx context.Context, u record.Update[string, record.Directive]) error {
 	directive, ok := u.Put[s.name]
 	switch {
 	case ok && directive.Incarnation == s.cfg.Incarnation:

@@ -140,20 +140,20 @@ func TestClientIgnoringServerKeepAliveStaysOnline(t *testing.T) {
 	began := map[string]int64{}
 	for _, name := range names {
 		online(t, a, "phone", name)
-		s, _ := record(t, a.store, "phone", name)
+		s, _ := readSession(t, a.store, "phone", name)
 		began[name] = s.Since
 	}
 	lives := time.NewTimer(10 * time.Second) // three leases
 	defer lives.Stop()
 	<-lives.C
 	for _, name := range names {
-		if s, _ := record(t, a.store, "phone", name); s.Offline || s.Since != began[name] {
+		if s, _ := readSession(t, a.store, "phone", name); s.Offline || s.Since != began[name] {
 			t.Errorf("%s: %+v", name, s)
 		}
 	}
 	for name, r := range idle { // a client that has vanished is still found
 		r.conn.Close()
-		eventually(t, name+" is offline", func() bool { s, _ := record(t, a.store, "phone", name); return s.Offline })
+		eventually(t, name+" is offline", func() bool { s, _ := readSession(t, a.store, "phone", name); return s.Offline })
 	}
 }
 

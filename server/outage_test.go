@@ -61,11 +61,11 @@ func TestClientsStayOnlineDuringEtcdOutage(t *testing.T) {
 	eventually(t, "the client that moved is online at its new server", func() bool {
 		ping(t, moved.conn)
 		ping(t, stays.conn)
-		s, _ := record(t, b.store, "quick", "moves")
+		s, _ := readSession(t, b.store, "quick", "moves")
 		return s.Incarnation == b.config.Incarnation
 	})
 	eventually(t, "the client that left is offline", func() bool {
-		s, _ := record(t, b.store, "quick", "leaves")
+		s, _ := readSession(t, b.store, "quick", "leaves")
 		return s.Offline
 	})
 	c := etcd.Client()

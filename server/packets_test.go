@@ -242,7 +242,7 @@ func TestNumericAndBooleanAttributesBecomeText(t *testing.T) {
 		t.Fatal(err)
 	}
 	eventually(t, "the attributes are recorded as text", func() bool {
-		s, _ := record(t, a.store, "phone", "c")
+		s, _ := readSession(t, a.store, "phone", "c")
 		return len(s.Attributes) == 2 && s.Attributes["battery"] == "80" && s.Attributes["mains"] == "true"
 	})
 	answer, err := c.Publish(t.Context(), &paho.Publish{Topic: wire.TopicBeat, QoS: 1, Payload: []byte(`{"attributes":{"at":{"lat":1}}}`)})

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/mqtt"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/server/auth"
 	"github.com/rollcall-dev/rollcall/server/presences"
@@ -73,7 +73,7 @@ var outs = sync.Pool{New: func() any { b := make([]byte, 0, 512); return &b }}
 
 // entering has what the server knows about a client before it has a session.
 type entering struct {
-	key       store.SessionKey
+	key       record.SessionKey
 	principal auth.Principal
 	will      []byte // nil: none
 	// foreignWill: the will is for another topic than the client's own.
@@ -121,18 +121,18 @@ func (p *peer) forget() {
 }
 
 // key identifies the client. Parts that aren't known yet are empty.
-func (p *peer) key() store.SessionKey {
+func (p *peer) key() record.SessionKey {
 	switch {
 	case p.session != nil:
 		return keyOf(p.session.Key())
 	case p.more != nil:
 		return p.more.entering.key
 	}
-	return store.SessionKey{}
+	return record.SessionKey{}
 }
 
-func keyOf(c *session.Class, client string) store.SessionKey {
-	return store.SessionKey{Namespace: c.Namespace, Presence: c.Presence, Client: client}
+func keyOf(c *session.Class, client string) record.SessionKey {
+	return record.SessionKey{Namespace: c.Namespace, Presence: c.Presence, Client: client}
 }
 
 // Connected implements transport.Peer.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/eclipse/paho.golang/paho"
 
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 	"github.com/rollcall-dev/rollcall/server"
 	"github.com/rollcall-dev/rollcall/server/transport"
@@ -30,8 +30,8 @@ func TestWebSocketClientsMoveToWebSocketAddresses(t *testing.T) {
 	if got := c.hints(); !strings.Contains(got, "b.example.com:8084") || strings.Contains(got, "127.0.0.1") {
 		t.Errorf("the web page got the servers %s, want only b.example.com:8084", got)
 	}
-	direct(t, lead(t, b.store), a, store.Directive{
-		Failover: "im/f1", Drain: true, Targets: []store.Target{{Server: b.name, Address: b.addr(), Weight: 1}}, Rate: 100,
+	direct(t, lead(t, b.store), a, record.Directive{
+		Failover: "im/f1", Drain: true, Targets: []record.Target{{Server: b.name, Address: b.addr(), Weight: 1}}, Rate: 100,
 	})
 	if d := c.ends(t); d.ReasonCode != 0x9c || d.Properties.ServerReference != "b.example.com:8084" {
 		t.Errorf("got DISCONNECT %#x with server %q, want use another server, b.example.com:8084", d.ReasonCode, d.Properties.ServerReference)

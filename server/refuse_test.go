@@ -130,14 +130,14 @@ func TestHeartbeatAnswerContainsServerLoad(t *testing.T) {
 		t.Errorf("vitals: %+v", answer.Properties)
 	}
 	eventually(t, "the attributes are recorded", func() bool {
-		got, _ := record(t, a.store, "phone", "c")
+		got, _ := readSession(t, a.store, "phone", "c")
 		return got.Interval == 10000 && got.Attributes["mode"] == "background"
 	})
 	if _, err := c.Publish(ctx, &paho.Publish{Topic: "$SETOPTS/mqtt/keepalive", QoS: 1, Payload: []byte("45")}); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "the interval is recorded, and the attributes are kept", func() bool {
-		got, _ := record(t, a.store, "phone", "c")
+		got, _ := readSession(t, a.store, "phone", "c")
 		return got.Interval == 45000 && got.Attributes["mode"] == "background"
 	})
 	q := must(t, a.addr(), id("quiet"), func(c *paho.Connect) { c.Properties.RequestProblemInfo = false })

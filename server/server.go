@@ -33,11 +33,11 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/rollcall-dev/rollcall/internal/mqtt"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/server/auth"
 	"github.com/rollcall-dev/rollcall/server/drain"
 	"github.com/rollcall-dev/rollcall/server/presences"
-	"github.com/rollcall-dev/rollcall/server/record"
+	"github.com/rollcall-dev/rollcall/server/recorder"
 	"github.com/rollcall-dev/rollcall/server/refusals"
 	"github.com/rollcall-dev/rollcall/server/session"
 	"github.com/rollcall-dev/rollcall/server/transport"
@@ -60,7 +60,7 @@ type Server struct {
 	datagrams *datagrams // nil: ListenUDP isn't set
 	clock     *session.Clock
 	table     *session.Table[peer]
-	recorder  *record.Recorder
+	recorder  *recorder.Recorder
 	hub       *watch.Hub
 	drain     *drain.Drain
 
@@ -117,11 +117,11 @@ func New(cfg Config) (*Server, error) {
 	if s.origins, err = newOrigins(cfg.AllowedOrigins); err != nil {
 		return nil, err
 	}
-	s.recorder, err = record.New(record.Config{
+	s.recorder, err = recorder.New(recorder.Config{
 		Server: s.name, Incarnation: cfg.Incarnation, Store: cfg.Store,
 		Gaps:   func() uint32 { return s.clock.Stamp().Gaps }, // Stamp also notices a new gap
 		Attend: s.attend, Lost: s.lost, Limit: 2 * cfg.Capacity,
-		Retention: func(k store.SessionKey) time.Duration {
+		Retention: func(k record.SessionKey) time.Duration {
 			p, _ := cfg.Presences.Lookup(k.Namespace, k.Presence)
 			return p.Retention
 		},
@@ -339,16 +339,16 @@ func (s *Server) ctx() context.Context {
 
 // attend makes the server tell the recorder about a client's next packets. If on is false, it
 // ends that.
-func (s *Server) attend(key store.SessionKey, on bool) {
+func (s *Server) attend(key record.SessionKey, on bool) {
 	s.table.Attend(s.classOf(key), key.Client, on)
 }
 
-func (s *Server) classOf(key store.SessionKey) *session.Class {
+func (s *Server) classOf(key record.SessionKey) *session.Class {
 	return s.table.Class(key.Namespace, key.Presence, false)
 }
 
 // lost ends a session that the recorder couldn't keep.
-func (s *Server) lost(key store.SessionKey, arrival uint64, why record.Loss) {
+func (s *Server) lost(key record.SessionKey, arrival uint64, why recorder.Loss) {
 	v, ok := s.table.Drop(s.classOf(key), key.Client, arrival)
 	if !ok || v.Link == nil {
 		return
@@ -356,9 +356,9 @@ func (s *Server) lost(key store.SessionKey, arrival uint64, why record.Loss) {
 	v.Link.logAbout(v.Client, "Session was lost", "why", why.String())
 	s.takenElsewhere(key, v.Link, why)
 	switch why {
-	case record.Unproven:
+	case recorder.Unproven:
 		v.Link.bye(nil) // like a broken connection, so that the client reconnects at once
-	case record.Foreign:
+	case recorder.Foreign:
 		s.refusals.Count(refusals.Principal)
 		v.Link.goodbye(mqtt.Goodbye{Reason: mqtt.NotAuthorized, Text: otherPrincipal.detail})
 	default:

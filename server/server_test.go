@@ -8,7 +8,7 @@ import (
 	"github.com/eclipse/paho.golang/paho"
 	mqtt3 "github.com/eclipse/paho.mqtt.golang"
 
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/server"
@@ -24,7 +24,7 @@ func TestClientConnectsSendsHeartbeatAndLeaves(t *testing.T) {
 	if c.ack.SessionPresent || p.ServerKeepAlive != nil || p.User.Get(wire.PropServer) != a.name || p.User.Get(wire.PropIncarnation) != a.config.Incarnation {
 		t.Errorf("CONNACK: %v", c.ack)
 	}
-	got, _ := record(t, a.store, "phone", "c1")
+	got, _ := readSession(t, a.store, "phone", "c1")
 	if got.Server != a.name || got.Principal != "alice" || got.Interval != 20000 || got.Since == 0 {
 		t.Errorf("record: %+v", got)
 	}
@@ -35,14 +35,14 @@ func TestClientConnectsSendsHeartbeatAndLeaves(t *testing.T) {
 	beats := a.metric("rollcall_server_beats_total", "", "")
 	ping(t, c.conn)
 	eventually(t, "the heartbeat is counted", func() bool { return a.metric("rollcall_server_beats_total", "", "") == beats+1 })
-	if _, again := record(t, a.store, "phone", "c1"); again != first {
+	if _, again := readSession(t, a.store, "phone", "c1"); again != first {
 		t.Error("a heartbeat was written to the store")
 	}
 	if err := c.Disconnect(&paho.Disconnect{}); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "the client is recorded offline", func() bool {
-		got, _ := record(t, a.store, "phone", "c1")
+		got, _ := readSession(t, a.store, "phone", "c1")
 		return got.Offline && got.LastSeen > 0
 	})
 	eventually(t, "the server's record doesn't count the client", func() bool { return len(entry(t, a.store, a.name).Sessions) == 0 })
@@ -68,14 +68,14 @@ func TestMQTT311ClientWithoutKeepAliveGetsMaxInterval(t *testing.T) {
 		t.Fatalf("connect: %v", token.Error())
 	}
 	online(t, a, "phone", "old")
-	if got, _ := record(t, a.store, "phone", "old"); got.Interval != 60000 {
+	if got, _ := readSession(t, a.store, "phone", "old"); got.Interval != 60000 {
 		t.Errorf("interval %d ms, want the Presence's maximum", got.Interval)
 	}
 	if token := c.Publish(wire.TopicBeat, 1, false, `{"attributes":{"app":"chat"}}`); !token.WaitTimeout(patience) || token.Error() != nil {
 		t.Fatalf("beat: %v", token.Error())
 	}
 	eventually(t, "the attributes are recorded", func() bool {
-		got, _ := record(t, a.store, "phone", "old")
+		got, _ := readSession(t, a.store, "phone", "old")
 		return got.Attributes["app"] == "chat"
 	})
 	// Rollcall acknowledges a message for another broker, and the client stays connected.
@@ -133,7 +133,7 @@ func TestSilentClientGoesOfflineAfterLease(t *testing.T) {
 		t.Errorf("the session expired after only %v, want 1.5 × 1 s + 5 s", took)
 	}
 	eventually(t, "the client is recorded offline", func() bool {
-		s, _ := record(t, a.store, "late", "silent")
+		s, _ := readSession(t, a.store, "late", "silent")
 		return s.Offline && s.LastSeen <= to.UnixMilli()+200 && s.LastSeen >= from.UnixMilli()-200
 	})
 }
@@ -172,7 +172,7 @@ func TestSecondConnectionTakesOverSession(t *testing.T) {
 	if a.refused("principal") != 1 {
 		t.Error("the refusal was not counted")
 	}
-	if _, again := record(t, a.store, "phone", "c"); again != epoch {
+	if _, again := readSession(t, a.store, "phone", "c"); again != epoch {
 		t.Error("a takeover on the same server was written")
 	}
 	select {
@@ -219,12 +219,12 @@ func TestAgentsAreNotCountedAsClients(t *testing.T) {
 	etcd := storetest.Start(t)
 	a, b := start(t, etcd.Endpoints(), "a"), start(t, etcd.Endpoints(), "b")
 	knows(t, a, b)
-	agent := store.SessionKey{Namespace: "rollcall-system", Presence: "nodes", Client: "n1:0"}
+	agent := record.SessionKey{Namespace: "rollcall-system", Presence: "nodes", Client: "n1:0"}
 	for _, at := range []*running{a, b} {
 		c := must(t, at.addr(), id(agent.Client), user("rollcall-system/nodes"), password("agent"), every(1), says(wire.PropLeft, a.addr()+" "+wire.LeftBroken))
 		eventually(t, "the agent is recorded at "+at.name, func() bool {
 			ping(t, c.conn)
-			got, err := at.store.ReadSessions(t.Context(), []store.SessionKey{agent})
+			got, err := at.store.ReadSessions(t.Context(), []record.SessionKey{agent})
 			return err == nil && got[0].Current != nil && got[0].Current.Incarnation == at.config.Incarnation
 		})
 		c = must(t, at.addr(), id("c"), says(wire.PropLeft, a.addr()+" "+wire.LeftBroken))
@@ -281,7 +281,7 @@ func TestShutdownSendsClientsToOtherServers(t *testing.T) {
 	if e := entry(t, b.store, a.name); e.Address != "" {
 		t.Error("the stopped server's record still exists")
 	}
-	if got, _ := record(t, b.store, "phone", "c"); got.Offline {
+	if got, _ := readSession(t, b.store, "phone", "c"); got.Offline {
 		t.Error("the client was recorded offline")
 	}
 	if a.Ready() == nil {

@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -16,7 +16,7 @@ func TestSheddingRefusesOnlyNewClients(t *testing.T) {
 	a, b := start(t, etcd.Endpoints(), "a"), start(t, etcd.Endpoints(), "b")
 	stays, returns := must(t, a.addr(), id("stays")), must(t, a.addr(), id("returns"))
 	l := lead(t, b.store)
-	shed := store.Directive{Refuse: true, RetryAfter: 4000}
+	shed := record.Directive{Refuse: true, RetryAfter: 4000}
 	direct(t, l, a, shed)
 	var new *v5
 	came := 0 // a client that connected before the directive arrived isn't new
@@ -49,8 +49,8 @@ func TestSheddingRefusesOnlyNewClients(t *testing.T) {
 	// This doesn't replace the directive of a Failover.
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	targets := []store.Target{{Server: b.name, Address: b.addr(), Weight: 1}}
-	direct(t, l, a, store.Directive{Failover: "im/f1", Drain: true, Targets: targets, Rate: 100, FirstWave: 2})
+	targets := []record.Target{{Server: b.name, Address: b.addr(), Weight: 1}}
+	direct(t, l, a, record.Directive{Failover: "im/f1", Drain: true, Targets: targets, Rate: 100, FirstWave: 2})
 	direct(t, l, a, shed)
 	if got := (<-b.store.WatchDirectives(ctx)).Put[a.name]; got.Failover != "im/f1" || got.Refuse {
 		t.Errorf("the directive is %+v, want that of failover im/f1", got)

@@ -19,7 +19,7 @@ import (
 func recordedBy(t *testing.T, s *store.Store, incarnation, client string) {
 	t.Helper()
 	eventually(t, client+" is online at "+incarnation, func() bool {
-		got, _ := record(t, s, "quick", client)
+		got, _ := readSession(t, s, "quick", client)
 		return got.Incarnation == incarnation && !got.Offline
 	})
 }
@@ -122,7 +122,7 @@ func TestResumedServerDoesntOverwriteMovedSessions(t *testing.T) {
 	again.connack(0)
 	eventually(t, "the client that connected during the stop is recorded", func() bool {
 		again.send(pingreq) // on a busy machine, the server may have been suspended once more
-		got, _ := record(t, b.store, "phone", "waits-4")
+		got, _ := readSession(t, b.store, "phone", "waits-4")
 		return got.Incarnation == "child.1" && !got.Offline
 	})
 	eventually(t, "clients that gave up during the stop aren't counted", func() bool {

@@ -282,7 +282,7 @@ func TestSubscribersGetEachChangeOnceDuringMoves(t *testing.T) {
 	var last int64
 	for i := range n / 2 {
 		eventually(t, "it is offline", func() bool {
-			s, revision := record(t, a.store, "phone", fmt.Sprint("c", i))
+			s, revision := readSession(t, a.store, "phone", fmt.Sprint("c", i))
 			last = max(last, revision)
 			return s.Offline
 		})

@@ -140,7 +140,7 @@ func TestClientsConnectOverTLS(t *testing.T) {
 		t.Fatalf("with a certificate: %v", car.err)
 	}
 	online(t, a, "phone", "car-1")
-	if s, _ := record(t, a.store, "phone", "car-1"); s.Principal != "car-1" {
+	if s, _ := readSession(t, a.store, "phone", "car-1"); s.Principal != "car-1" {
 		t.Errorf("the principal is %q, want the certificate's name, car-1", s.Principal)
 	}
 	if nobody := dialTLS(t, addr, plain.Client(""), id("car-1")); nobody.err == nil {
@@ -194,7 +194,7 @@ func TestRevokedPermissionEndsSessions(t *testing.T) {
 			t.Errorf("got DISCONNECT %#x, want not authorized", got.ReasonCode)
 		}
 	}
-	eventually(t, "alice's client is offline", func() bool { s, _ := record(t, a.store, "phone", "a1"); return s.Offline })
+	eventually(t, "alice's client is offline", func() bool { s, _ := readSession(t, a.store, "phone", "a1"); return s.Offline })
 	if n := a.metric("rollcall_server_revoked_total", "", ""); n != 2 {
 		t.Errorf("%v sessions were ended, want 2", n)
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/eclipse/paho.golang/paho"
 
 	"github.com/rollcall-dev/rollcall/internal/datagram"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/server"
@@ -161,8 +161,8 @@ func TestDatagramHeartbeatsKeepClientOnline(t *testing.T) {
 	if m := p.ask(datagram.Leave); m.Kind != datagram.OK {
 		t.Errorf("a goodbye: got answer %+v, want OK", m)
 	}
-	eventually(t, "the client is offline", func() bool { s, _ := record(t, a.store, "late", "c"); return s.Offline })
-	if s, _ := record(t, a.store, "late", "c"); s.LastSeen != s.Since {
+	eventually(t, "the client is offline", func() bool { s, _ := readSession(t, a.store, "late", "c"); return s.Offline })
+	if s, _ := readSession(t, a.store, "late", "c"); s.LastSeen != s.Since {
 		t.Errorf("got record %+v, want that the client left on purpose", s)
 	}
 	if m := p.ask(datagram.Leave); m.Kind != datagram.Gone {
@@ -186,10 +186,10 @@ func TestDatagramAfterSessionEndIsAnsweredGone(t *testing.T) {
 		if silent == nil || silent.ask(datagram.Beat).Kind != datagram.OK {
 			silent = pocketed(t, files, a.AddrTLS().String(), id("silent"), user("im/quick"), every(1))
 		}
-		s, _ := record(t, a.store, "quick", "silent")
+		s, _ := readSession(t, a.store, "quick", "silent")
 		return s.Incarnation == a.config.Incarnation
 	})
-	eventually(t, "the client's lease has ended", func() bool { s, _ := record(t, a.store, "quick", "silent"); return s.Offline })
+	eventually(t, "the client's lease has ended", func() bool { s, _ := readSession(t, a.store, "quick", "silent"); return s.Offline })
 	if m := silent.ask(datagram.Beat); m.Kind != datagram.Gone || m.Time != 0 || m.Interval != 0 {
 		t.Errorf("after the lease ended: got %+v, want Gone", m)
 	}
@@ -207,11 +207,11 @@ func TestDatagramAfterSessionEndIsAnsweredGone(t *testing.T) {
 	online(t, a, "phone", "moves")
 	moved := pocketed(t, files, b.AddrTLS().String(), id("moves"))
 	eventually(t, "server b has taken over the client", func() bool {
-		s, _ := record(t, b.store, "phone", "moves")
+		s, _ := readSession(t, b.store, "phone", "moves")
 		return moved.ask(datagram.Beat).Kind == datagram.OK && s.Incarnation == b.config.Incarnation
 	})
 	moves.told(datagram.Gone)
-	if s, _ := record(t, b.store, "phone", "moves"); s.Incarnation != b.config.Incarnation || s.Offline {
+	if s, _ := readSession(t, b.store, "phone", "moves"); s.Incarnation != b.config.Incarnation || s.Offline {
 		t.Errorf("got record %+v, want it online at server b", s)
 	}
 
@@ -219,7 +219,7 @@ func TestDatagramAfterSessionEndIsAnsweredGone(t *testing.T) {
 	who := "alice"
 	d.refused.Store(&who)
 	second.told(datagram.Gone)
-	eventually(t, "a client that lost its right is offline", func() bool { s, _ := record(t, a.store, "phone", "twice"); return s.Offline })
+	eventually(t, "a client that lost its right is offline", func() bool { s, _ := readSession(t, a.store, "phone", "twice"); return s.Offline })
 }
 
 // lender gives clients the principal of a fleet, unless they have one of their own.
@@ -255,7 +255,7 @@ func TestRevokedImpersonationEndsDatagramSession(t *testing.T) {
 	online(t, a, "phone", "lent")
 	l.taken.Store(true)
 	lent.told(datagram.Gone)
-	eventually(t, "the client is offline", func() bool { s, _ := record(t, a.store, "phone", "lent"); return s.Offline })
+	eventually(t, "the client is offline", func() bool { s, _ := readSession(t, a.store, "phone", "lent"); return s.Offline })
 	if m := own.ask(datagram.Beat); m.Kind != datagram.OK {
 		t.Errorf("a client with its own right: got %+v, want OK", m)
 	}
@@ -280,7 +280,7 @@ func TestDatagramChangesInterval(t *testing.T) {
 		if m := p.ask(datagram.Beat, func(m *datagram.Message) { m.Interval = c.asked }); m.Kind != datagram.OK || m.Interval != c.want {
 			t.Errorf("%s: requested %d ms, got %+v", c.name, c.asked, m)
 		}
-		eventually(t, c.name+" is recorded", func() bool { s, _ := record(t, a.store, "phone", "c"); return s.Interval == int64(c.want) })
+		eventually(t, c.name+" is recorded", func() bool { s, _ := readSession(t, a.store, "phone", "c"); return s.Interval == int64(c.want) })
 	}
 }
 
@@ -307,7 +307,7 @@ func TestMQTTAndDatagramsShareInterval(t *testing.T) {
 		if m := p.ask(datagram.Beat); m.Interval != step.want {
 			t.Errorf("after %s over the connection: got %+v, want %d ms", step.name, m, step.want)
 		}
-		eventually(t, "the interval is recorded", func() bool { s, _ := record(t, a.store, "phone", "c"); return s.Interval == int64(step.want) })
+		eventually(t, "the interval is recorded", func() bool { s, _ := readSession(t, a.store, "phone", "c"); return s.Interval == int64(step.want) })
 	}
 }
 
@@ -350,8 +350,8 @@ func TestDrainMovesDatagramClients(t *testing.T) {
 		t.Fatalf("%d clients are sent away without a directive, want none", n)
 	}
 	l := lead(t, b.store)
-	targets := []store.Target{{Server: b.name, Address: b.addr(), Weight: 1}}
-	direct(t, l, a, store.Directive{Failover: "im/f1", Count: 3, Targets: targets, Rate: 100, FirstWave: 3})
+	targets := []record.Target{{Server: b.name, Address: b.addr(), Weight: 1}}
+	direct(t, l, a, record.Directive{Failover: "im/f1", Count: 3, Targets: targets, Rate: 100, FirstWave: 3})
 	eventually(t, "three clients have got the move request", func() bool { d := entry(t, b.store, a.name).Drain; return d != nil && d.Told == 3 && d.Done })
 	if n := draining(); n != 3 {
 		t.Errorf("%d clients are sent away, want 3", n)
@@ -361,14 +361,14 @@ func TestDrainMovesDatagramClients(t *testing.T) {
 
 	// A client may not have learned of one directive before it is withdrawn. The next directive
 	// must not send this client away as well.
-	direct(t, l, a, store.Directive{Failover: "im/f2", Count: 3, Targets: targets, Rate: 100, FirstWave: 3})
+	direct(t, l, a, record.Directive{Failover: "im/f2", Count: 3, Targets: targets, Rate: 100, FirstWave: 3})
 	eventually(t, "three clients have got the second move request", func() bool {
 		d := entry(t, b.store, a.name).Drain
 		return d != nil && d.Failover == "im/f2" && d.Told == 3
 	})
 	withdraw(t, l, a, "im/f2")
 	eventually(t, "the second drain has ended", func() bool { return entry(t, b.store, a.name).Drain == nil })
-	direct(t, l, a, store.Directive{Failover: "im/f3", Count: 1, Targets: targets, Rate: 100, FirstWave: 1})
+	direct(t, l, a, record.Directive{Failover: "im/f3", Count: 1, Targets: targets, Rate: 100, FirstWave: 1})
 	eventually(t, "one client has got the third move request", func() bool {
 		d := entry(t, b.store, a.name).Drain
 		return d != nil && d.Failover == "im/f3" && d.Told == 1
@@ -385,7 +385,7 @@ func TestDrainMovesDatagramClients(t *testing.T) {
 		p.told(datagram.Draining)
 		to := pocketed(t, files, b.AddrTLS().String(), id(fmt.Sprint("c", i)))
 		eventually(t, "server b has taken over the client", func() bool {
-			s, _ := record(t, b.store, "phone", fmt.Sprint("c", i))
+			s, _ := readSession(t, b.store, "phone", fmt.Sprint("c", i))
 			return to.ask(datagram.Beat).Kind == datagram.OK && s.Incarnation == b.config.Incarnation
 		})
 	}
@@ -427,7 +427,7 @@ func TestResumedServerDropsMovedDatagramClients(t *testing.T) {
 	unread()
 	moved := pocketed(t, files, b.AddrTLS().String(), id("moves"), user("im/quick"), every(10))
 	eventually(t, "server b has taken over the client", func() bool {
-		s, _ := record(t, b.store, "quick", "moves")
+		s, _ := readSession(t, b.store, "quick", "moves")
 		return moved.ask(datagram.Beat).Kind == datagram.OK && s.Incarnation == b.config.Incarnation
 	})
 	eventually(t, "the server is stopped for longer than a lease", func() bool {

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/mqtt"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/server/presences"
-	"github.com/rollcall-dev/rollcall/server/record"
+	"github.com/rollcall-dev/rollcall/server/recorder"
 	"github.com/rollcall-dev/rollcall/server/refusals"
 	"github.com/rollcall-dev/rollcall/server/session"
 	"github.com/rollcall-dev/rollcall/server/transport"
@@ -38,7 +38,7 @@ func (s *Server) visitor(r *http.Request) (*visitor, *refusal) {
 			{Name: wire.PropNetwork, Value: r.URL.Query().Get("network")}, {Name: wire.PropRegion, Value: r.URL.Query().Get("region")},
 		},
 	}}
-	v.extra().entering = entering{key: store.SessionKey{Client: v.connect.ClientID}}
+	v.extra().entering = entering{key: record.SessionKey{Client: v.connect.ClientID}}
 	if refused := v.exceeding(); refused != nil {
 		return v, refused
 	}
@@ -148,9 +148,9 @@ func (v *visitor) begin(class *session.Class, attributes map[string]string) *ref
 	if attached.Before != nil {
 		attached.Before.goodbye(mqtt.Goodbye{Reason: mqtt.SessionTakenOver})
 	}
-	s.recorder.Online(record.Arrival{
+	s.recorder.Online(recorder.Arrival{
 		Key: key, Number: attached.Arrival, Proof: m.Proof(), Gaps: m.Stamp.Gaps,
-		Session: store.Session{Principal: principal.Name, Since: attached.Began, Interval: v.interval.Milliseconds(), Attributes: attributes},
+		Session: record.Session{Principal: principal.Name, Since: attached.Began, Interval: v.interval.Milliseconds(), Attributes: attributes},
 	})
 	s.checkHeld(key, attached, now)
 	v.log("Client connected", "presence", class, "by", "HTTP", "resumed", !attached.New)

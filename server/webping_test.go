@@ -45,7 +45,7 @@ func TestWebSocketWithoutPongIsDisconnected(t *testing.T) {
 	}
 	eventually(t, "the client that answers is pinged again", func() bool { return pings.Load() >= 3 })
 	ping(t, alive.conn)
-	if s, _ := record(t, a.store, "phone", "deaf"); s.Offline {
+	if s, _ := readSession(t, a.store, "phone", "deaf"); s.Offline {
 		t.Error("the session ended with its connection")
 	}
 }
@@ -67,5 +67,5 @@ func TestWebSocketPongDoesntRenewLease(t *testing.T) {
 		}
 	}()
 	online(t, a, "quick", "hung")
-	eventually(t, "the client is offline", func() bool { s, _ := record(t, a.store, "quick", "hung"); return s.Offline })
+	eventually(t, "the client is offline", func() bool { s, _ := readSession(t, a.store, "quick", "hung"); return s.Offline })
 }

@@ -74,7 +74,7 @@ func TestClientsConnectOverWebSocket(t *testing.T) {
 			t.Errorf("%s: beat: %v", name, err)
 		}
 		eventually(t, "the attributes are recorded", func() bool {
-			s, _ := record(t, a.store, "phone", name)
+			s, _ := readSession(t, a.store, "phone", name)
 			return s.Attributes["over"] == "web"
 		})
 		must(t, a.addr(), id(name)) // on another connection, which takes over the session
@@ -90,7 +90,7 @@ func TestClientsConnectOverWebSocket(t *testing.T) {
 	}
 	online(t, a, "phone", "three")
 	three.Disconnect(1000) // with 0 it would close the connection before DISCONNECT is sent
-	eventually(t, "the client is recorded offline", func() bool { s, _ := record(t, a.store, "phone", "three"); return s.Offline })
+	eventually(t, "the client is recorded offline", func() bool { s, _ := readSession(t, a.store, "phone", "three"); return s.Offline })
 }
 
 func TestMQTTPacketsMaySpanWebSocketFrames(t *testing.T) {

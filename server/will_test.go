@@ -67,7 +67,7 @@ func TestWillIsPublishedOnlyWhenClientGoesOffline(t *testing.T) {
 			if got := published(c.name); !slices.Equal(got, c.want) {
 				t.Errorf("published %q, want %q", got, c.want)
 			}
-			if got, _ := record(t, a.store, "quick", c.name); !got.Offline || (string(got.Will) != "") != (c.want != nil) {
+			if got, _ := readSession(t, a.store, "quick", c.name); !got.Offline || (string(got.Will) != "") != (c.want != nil) {
 				t.Errorf("got record %+v, want it offline, with the will if one was published", got)
 			}
 		})

@@ -120,7 +120,7 @@ func TestMQTT311KeepAliveMayExceedMaxInterval(t *testing.T) {
 			r.send(connect)
 			hears(t, r.conn, accepted3, c.name)
 			online(t, a, "phone", c.name)
-			if s, _ := record(t, a.store, "phone", c.name); s.Interval != c.interval {
+			if s, _ := readSession(t, a.store, "phone", c.name); s.Interval != c.interval {
 				t.Errorf("the interval is %d ms, want %d", s.Interval, c.interval)
 			}
 			beat := "\x00" + string(rune(len(wire.TopicBeat))) + wire.TopicBeat + "\x00\x01" + `{"network":"cell"}`

@@ -18,7 +18,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/recording"
 	"github.com/rollcall-dev/rollcall/internal/control"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 // recorder returns the HTTP server of a controller that has decided once a minute in the last hour.
@@ -28,8 +28,8 @@ func recorder(id string, leading bool) *http.ServeMux {
 	core := control.New(control.Config{Installation: v1alpha1.Installation{Namespace: "system"}}, now)
 	r.Begin(now, core.Snapshot())
 	for range 60 {
-		in := control.Servers{Put: map[string]store.Server{
-			"im/server-0": {Incarnation: id, Duplicates: []store.Duplicate{{Presence: "im/apps", Client: "phone-4711"}}},
+		in := control.Servers{Put: map[string]record.Server{
+			"im/server-0": {Incarnation: id, Duplicates: []record.Duplicate{{Presence: "im/apps", Client: "phone-4711"}}},
 		}}
 		r.Input(now, in)
 		core.Take(now, in)

@@ -11,12 +11,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/rollcall-dev/rollcall/internal/plaintext"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
 // saved is one line of a backup. Exactly one field is set.
 type saved struct {
-	Pause  *store.Pause     `json:"pause,omitempty"`
+	Pause  *record.Pause    `json:"pause,omitempty"`
 	Client *store.Tombstone `json:"client,omitempty"`
 	// End is set in the last line, to the number of clients in the backup.
 	End *int `json:"end,omitempty"`
@@ -142,7 +143,7 @@ func (r *restorer) run(ctx context.Context) error {
 	}
 }
 
-func (r *restorer) pause(ctx context.Context, p store.Pause) (string, error) {
+func (r *restorer) pause(ctx context.Context, p record.Pause) (string, error) {
 	now, err := readPause(ctx, r.store)
 	if err != nil {
 		return "", err

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 )
@@ -29,8 +30,8 @@ func tell(ctx context.Context, in string, args ...string) (out, said string, err
 // offline is the tombstone of client i.
 func offline(i int) store.SessionWrite {
 	return store.SessionWrite{
-		Key:     store.SessionKey{Namespace: "im", Presence: "android", Client: fmt.Sprintf("phone-%d", i)},
-		Session: store.Session{Server: "rollcall/server-0", Incarnation: "1", Offline: true, Since: int64(1000 + i), LastSeen: int64(i)},
+		Key:     record.SessionKey{Namespace: "im", Presence: "android", Client: fmt.Sprintf("phone-%d", i)},
+		Session: record.Session{Server: "rollcall/server-0", Incarnation: "1", Offline: true, Since: int64(1000 + i), LastSeen: int64(i)},
 	}
 }
 
@@ -61,8 +62,8 @@ func TestRestoreRecoversOfflineClientsAndPause(t *testing.T) {
 			t.Fatal(err)
 		}
 		return store.SessionWrite{
-			Key:     store.SessionKey{Namespace: "im", Presence: "android", Client: name},
-			Session: store.Session{Server: "rollcall/server-0", Incarnation: "2"}, Bucket: bucket.ID,
+			Key:     record.SessionKey{Namespace: "im", Presence: "android", Client: name},
+			Session: record.Session{Server: "rollcall/server-0", Incarnation: "2"}, Bucket: bucket.ID,
 		}
 	}
 
@@ -72,7 +73,7 @@ func TestRestoreRecoversOfflineClientsAndPause(t *testing.T) {
 		all = append(all, offline(i))
 	}
 	write(s, append(all, online(s, "tablet"))...)
-	if err := s.SetPause(t.Context(), store.Pause{By: "ann", Why: "new switches", Since: time.Date(2026, 3, 1, 3, 12, 7, 0, time.UTC)}); err != nil {
+	if err := s.SetPause(t.Context(), record.Pause{By: "ann", Why: "new switches", Since: time.Date(2026, 3, 1, 3, 12, 7, 0, time.UTC)}); err != nil {
 		t.Fatal(err)
 	}
 	backup, said, err := tell(t.Context(), "", "backup", "--etcd", at)
@@ -97,7 +98,7 @@ func TestRestoreRecoversOfflineClientsAndPause(t *testing.T) {
 		}
 	}
 
-	found := map[string]store.Session{}
+	found := map[string]record.Session{}
 	if _, err := s.ListPresence(t.Context(), "im", "android", func(k store.KeyedSession) error {
 		found[k.Key.Client] = *k.Session
 		return nil

@@ -10,7 +10,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/controllers"
 	"github.com/rollcall-dev/rollcall/controllers/uninstall"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 // openWithin is how long a starting controller waits for etcd. After that, it makes new pods ready
@@ -67,7 +67,7 @@ func controllerCommand() *cobra.Command {
 					if err := o.claim(ctx, records); err != nil {
 						return err
 					}
-					observer, err := o.witness(records, store.ControllerObserver(o.id), o.namespace, log, metrics)
+					observer, err := o.witness(records, record.ControllerObserver(o.id), o.namespace, log, metrics)
 					if err != nil {
 						return err
 					}

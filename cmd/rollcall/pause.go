@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/spf13/cobra"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
@@ -35,13 +36,13 @@ The command writes to etcd, so it works while the Kubernetes API is down. To exe
 single server or Presence, use "kubectl presence pause".`,
 		Example: `  kubectl exec -n rollcall-system deploy/rollcall-controller -- /rollcall pause --why "network maintenance until 04:00"`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return o.withPause(cmd.Context(), func(ctx context.Context, s *store.Store, now *store.Pause) error {
+			return o.withPause(cmd.Context(), func(ctx context.Context, s *store.Store, now *record.Pause) error {
 				out := cmd.OutOrStdout()
 				if now != nil {
 					fmt.Fprintf(out, "Rollcall was already paused, %s. Nothing was changed.\n", pauseText(now))
 					return nil
 				}
-				p := store.Pause{By: by, Why: why, Since: time.Now().UTC().Truncate(time.Second)}
+				p := record.Pause{By: by, Why: why, Since: time.Now().UTC().Truncate(time.Second)}
 				if err := s.SetPause(ctx, p); err != nil {
 					return err
 				}
@@ -66,7 +67,7 @@ func resumeCommand() *cobra.Command {
 Servers and Presences with the annotation rollcall.dev/paused stay exempt. Remove that
 with "kubectl presence resume".`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return o.withPause(cmd.Context(), func(ctx context.Context, s *store.Store, was *store.Pause) error {
+			return o.withPause(cmd.Context(), func(ctx context.Context, s *store.Store, was *record.Pause) error {
 				// Do this even if was is nil, because there may be a record that can't be
 				// read.
 				if err := s.ClearPause(ctx); err != nil {
@@ -86,7 +87,7 @@ with "kubectl presence resume".`,
 }
 
 // withPause reads the present pause, and calls do with it.
-func (o *etcdOptions) withPause(ctx context.Context, do func(context.Context, *store.Store, *store.Pause) error) error {
+func (o *etcdOptions) withPause(ctx context.Context, do func(context.Context, *store.Store, *record.Pause) error) error {
 	return o.connect(ctx, func(ctx context.Context, s *store.Store, wait *etcdWait) error {
 		now, err := readPause(ctx, s)
 		if err != nil {
@@ -144,11 +145,11 @@ func (o *etcdOptions) connect(ctx context.Context, do func(context.Context, *sto
 }
 
 // readPause returns nil if Rollcall isn't paused.
-func readPause(ctx context.Context, s *store.Store) (*store.Pause, error) {
+func readPause(ctx context.Context, s *store.Store) (*record.Pause, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	for u := range s.WatchPause(ctx) {
-		if p, ok := u.Put[store.PauseKey]; ok {
+		if p, ok := u.Put[record.PauseKey]; ok {
 			return &p, nil
 		}
 		if u.Reset {
@@ -159,7 +160,7 @@ func readPause(ctx context.Context, s *store.Store) (*store.Pause, error) {
 }
 
 // pauseText returns for example "since 2026-03-01 03:12:07 UTC by ann: network maintenance".
-func pauseText(p *store.Pause) string {
+func pauseText(p *record.Pause) string {
 	s := "since " + p.Since.UTC().Format("2006-01-02 15:04:05 UTC")
 	if p.By != "" {
 		s += " by " + p.By

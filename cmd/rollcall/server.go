@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/rollcall-dev/rollcall/internal/heap"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/server"
 	"github.com/rollcall-dev/rollcall/server/access"
 	"github.com/rollcall-dev/rollcall/server/presences"
@@ -152,7 +152,7 @@ func (o *serverOptions) run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		observer, err := o.peers.witness(records, store.ServerObserver(o.namespace+"/"+o.name), o.namespace, log, metrics)
+		observer, err := o.peers.witness(records, record.ServerObserver(o.namespace+"/"+o.name), o.namespace, log, metrics)
 		if err != nil {
 			return err
 		}

@@ -133,7 +133,7 @@ func Of(x Explanation) Judgement {
 		Exempt: exempt(&e, v.State),
 		Evidence: Evidence{
 			Observers: make([]Observer, 0, len(e.Assigned)), Incarnation: e.Incarnation,
-			Record: record(e.Lease), Node: e.Node, NodeState: string(e.NodeState), Zone: e.Zone,
+			Record: describeLease(e.Lease), Node: e.Node, NodeState: string(e.NodeState), Zone: e.Zone,
 			QueueDelay: metav1.Duration{Duration: queueDelay(&e)},
 			LeftLate:   e.LeftLate, LeftLateLimit: leftLateLimit(&e), Sessions: e.Sessions,
 			AnswerTime: metav1.Duration{Duration: x.Policy.AnswerTime}, Recovery: metav1.Duration{Duration: x.Policy.Recovery},
@@ -222,7 +222,7 @@ func exempt(e *verdict.ServerEvidence, state verdict.State) string {
 	return ""
 }
 
-func record(l verdict.Lease) string {
+func describeLease(l verdict.Lease) string {
 	if l == verdict.LeaseUnknown {
 		return "unknown"
 	}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/control/judge"
 	"github.com/rollcall-dev/rollcall/internal/plan"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/verdict"
 )
 
@@ -132,7 +132,7 @@ func serverOf(presence string, s plan.Server, e verdict.ServerEvidence) Server {
 	}
 }
 
-func moveOf(d store.Directive) Move {
+func moveOf(d record.Directive) Move {
 	m := Move{Failover: d.Failover, Rate: d.Rate, Receivers: []Receiver{}}
 	for _, t := range d.Targets {
 		m.Receivers = append(m.Receivers, Receiver{t.Server, t.Weight})

@@ -22,6 +22,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/controllers/lead"
 	"github.com/rollcall-dev/rollcall/controllers/retry"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
@@ -47,7 +48,7 @@ type Note struct {
 	// Changed is when the annotation was written, in whole seconds like store.Pause.Since.
 	Changed time.Time `json:"changed"`
 	// Pause is nil if Rollcall isn't paused.
-	Pause *store.Pause `json:"pause,omitempty"`
+	Pause *record.Pause `json:"pause,omitempty"`
 }
 
 // Keeper copies the pause to Kubernetes, and restores it. Every exported field is required.
@@ -71,7 +72,7 @@ type Keeper struct {
 }
 
 // Switch returns the pause that this process currently applies, or nil.
-type Switch interface{ Paused() *store.Pause }
+type Switch interface{ Paused() *record.Pause }
 
 // state tells whether this leader has compared the pause in etcd with the annotation.
 type state int
@@ -128,7 +129,7 @@ func (k *Keeper) begin(ctx context.Context, l *store.Leadership) error {
 // restore corrects the pause in etcd after etcd's data was lost or replaced by a backup. It returns when
 // this process applies the right pause.
 func (k *Keeper) restore(ctx context.Context, l *store.Leadership, note Note) error {
-	var was *store.Pause
+	var was *record.Pause
 	found, err := l.ChangeSwitch(ctx, func(s store.Switch) store.Switch {
 		was = s.Pause
 		if wanted := right(was, note); !same(was, wanted) {
@@ -157,7 +158,7 @@ func unchanged(s store.Switch) store.Switch { return s }
 // right decides which pause applies after etcd's data was lost or replaced by a backup. A pause in
 // etcd applies only if it isn't older than the note. If both are from the same second, etcd's pause
 // applies, because moving no clients is the safe choice.
-func right(etcd *store.Pause, note Note) *store.Pause {
+func right(etcd *record.Pause, note Note) *record.Pause {
 	if etcd != nil && !etcd.Since.Before(note.Changed) {
 		return etcd
 	}
@@ -165,7 +166,7 @@ func right(etcd *store.Pause, note Note) *store.Pause {
 }
 
 // shown waits until this process applies the wanted pause.
-func (k *Keeper) shown(ctx context.Context, wanted *store.Pause) error {
+func (k *Keeper) shown(ctx context.Context, wanted *record.Pause) error {
 	every := time.NewTicker(showEvery)
 	defer every.Stop()
 	for !same(k.Switch.Paused(), wanted) {
@@ -180,7 +181,7 @@ func (k *Keeper) shown(ctx context.Context, wanted *store.Pause) error {
 
 // Keep copies the current pause to Kubernetes in the background if it has changed. Only the leader
 // may call it.
-func (k *Keeper) Keep(t *lead.Tenure, paused *store.Pause) {
+func (k *Keeper) Keep(t *lead.Tenure, paused *record.Pause) {
 	last, how := k.state()
 	if how == off || how == settled && same(paused, last.Pause) {
 		return
@@ -277,6 +278,6 @@ func (k *Keeper) know(n Note, how state) {
 	k.last, k.how = n, how
 }
 
-func same(a, b *store.Pause) bool {
+func same(a, b *record.Pause) bool {
 	return a == b || a != nil && b != nil && a.By == b.By && a.Why == b.Why && a.Since.Equal(b.Since) && a.Restored == b.Restored
 }

@@ -4,17 +4,17 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 func TestNewestPauseWinsAfterEtcdRestore(t *testing.T) {
 	changed := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
-	noted := &store.Pause{Why: "noted", Since: changed}
-	weeksAgo := &store.Pause{Why: "weeks ago", Since: changed.Add(-500 * time.Hour)}
-	since := &store.Pause{Why: "since", Since: changed.Add(time.Minute)}
+	noted := &record.Pause{Why: "noted", Since: changed}
+	weeksAgo := &record.Pause{Why: "weeks ago", Since: changed.Add(-500 * time.Hour)}
+	since := &record.Pause{Why: "since", Since: changed.Add(time.Minute)}
 	for _, c := range []struct {
 		name              string
-		etcd, noted, want *store.Pause
+		etcd, noted, want *record.Pause
 	}{
 		{"etcd is empty, and Rollcall was paused", nil, noted, noted},
 		{"etcd is empty, and Rollcall was not paused", nil, nil, nil},

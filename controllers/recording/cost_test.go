@@ -16,7 +16,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/control"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -64,12 +64,12 @@ func big(cfg Config) *loop {
 			},
 		}})
 	}
-	beats, observations := map[store.SessionKey]store.Session{}, map[store.ObservationKey]store.Observation{}
+	beats, observations := map[record.SessionKey]record.Session{}, map[record.ObservationKey]record.Observation{}
 	for n := range benchNodes {
 		take(kubelet(n, 1))
 		pod(installation, fmt.Sprintf("agent-%d", n), n, map[string]string{"app.kubernetes.io/name": "rollcall", "app.kubernetes.io/component": "agent"})
 		for session := range 2 {
-			beats[store.SessionKey{Namespace: installation, Presence: "nodes", Client: fmt.Sprintf("%s:%d", nodeName(n), session)}] = store.Session{Server: installation + "/server-0"}
+			beats[record.SessionKey{Namespace: installation, Presence: "nodes", Client: fmt.Sprintf("%s:%d", nodeName(n), session)}] = record.Session{Server: installation + "/server-0"}
 		}
 	}
 	for n := range benchPresences {
@@ -118,11 +118,11 @@ func big(cfg Config) *loop {
 }
 
 // reports returns the reports of a server's three observers.
-func reports(server int, band wire.Band) map[store.ObservationKey]store.Observation {
-	all := map[store.ObservationKey]store.Observation{}
+func reports(server int, band wire.Band) map[record.ObservationKey]record.Observation {
+	all := map[record.ObservationKey]record.Observation{}
 	for o := range 3 {
 		by := nodeName(server + 1 + o)
-		all[store.ObservationKey{Server: serverOf(server), Observer: by}] = store.Observation{
+		all[record.ObservationKey{Server: serverOf(server), Observer: by}] = record.Observation{
 			Observation: wire.Observation{Band: band, Answered: true, Answer: 900}, Node: by, Zone: zoneOf(server + 1 + o), Boot: 1, Seq: 1,
 		}
 	}
@@ -159,7 +159,7 @@ func (l *loop) written() {
 func (l *loop) zoneFails() {
 	const steps = 50
 	for step := range steps {
-		observations, suspicions := map[store.ObservationKey]store.Observation{}, map[store.SuspicionKey]store.Suspicion{}
+		observations, suspicions := map[record.ObservationKey]record.Observation{}, map[record.SuspicionKey]record.Suspicion{}
 		for n := step * 3; n < benchServers; n += steps * 3 {
 			for key, o := range reports(n, wire.BandHung) {
 				observations[key] = o
@@ -168,7 +168,7 @@ func (l *loop) zoneFails() {
 		for n := step * 3; n < benchNodes; n += steps * 3 {
 			for r := range 5 {
 				by := nodeName(n + 1 + r*3)
-				suspicions[store.SuspicionKey{Node: nodeName(n), Reporter: by}] = store.Suspicion{
+				suspicions[record.SuspicionKey{Node: nodeName(n), Reporter: by}] = record.Suspicion{
 					Suspicion: wire.Suspicion{Word: wire.NodeSilent, Detail: "no answer for 1.2s"}, Zone: zoneOf(n + 1), Boot: 1, Seq: int64(l.n),
 				}
 			}

@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/controllers/explain"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -23,7 +24,7 @@ type Known interface {
 	// Clients returns the Presences for clients, as "namespace/name". Find returns the sessions in the same order.
 	Clients() []string
 	// Duplicates returns the client IDs that several devices use at the same time.
-	Duplicates() []store.Duplicate
+	Duplicates() []record.Duplicate
 }
 
 // Find returns the sessions of one client. It reads through etcd's quorum, so they are current.
@@ -31,13 +32,13 @@ func (f Finder) Find(ctx context.Context, client string, presences []string) ([]
 	if len(presences) == 0 {
 		presences = f.Known.Clients()
 	}
-	keys := make([]store.SessionKey, 0, len(presences))
+	keys := make([]record.SessionKey, 0, len(presences))
 	for _, p := range presences {
 		namespace, name, err := wire.ParseUserName(p)
 		if err != nil {
 			return nil, err
 		}
-		keys = append(keys, store.SessionKey{Namespace: namespace, Presence: name, Client: client})
+		keys = append(keys, record.SessionKey{Namespace: namespace, Presence: name, Client: client})
 	}
 	results, err := f.Store.ReadSessions(ctx, keys)
 	if err != nil {

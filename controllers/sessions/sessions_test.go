@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/controllers/explain"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 )
@@ -28,12 +29,12 @@ func TestAClientIsFoundUnderEveryPresenceThatKnowsIt(t *testing.T) {
 		t.Fatal(err)
 	}
 	since := time.UnixMilli(1_700_000_000_000).UTC()
-	online := store.Session{Server: "im/server-1", Incarnation: "u.1", Principal: "secret", Since: since.UnixMilli(), Interval: 30_000}
-	left := store.Session{Server: "im/server-2", Incarnation: "u.2", Offline: true, Since: since.UnixMilli(), LastSeen: since.Add(-time.Minute).UnixMilli()}
+	online := record.Session{Server: "im/server-1", Incarnation: "u.1", Principal: "secret", Since: since.UnixMilli(), Interval: 30_000}
+	left := record.Session{Server: "im/server-2", Incarnation: "u.2", Offline: true, Since: since.UnixMilli(), LastSeen: since.Add(-time.Minute).UnixMilli()}
 	results, err := s.WriteSessions(ctx, []store.SessionWrite{
-		{Key: store.SessionKey{Namespace: "im", Presence: "android", Client: "c1"}, Session: online, Bucket: bucket.ID},
-		{Key: store.SessionKey{Namespace: "im", Presence: "ios", Client: "c1"}, Session: left},
-		{Key: store.SessionKey{Namespace: "im", Presence: "android", Client: "c2"}, Session: online, Bucket: bucket.ID},
+		{Key: record.SessionKey{Namespace: "im", Presence: "android", Client: "c1"}, Session: online, Bucket: bucket.ID},
+		{Key: record.SessionKey{Namespace: "im", Presence: "ios", Client: "c1"}, Session: left},
+		{Key: record.SessionKey{Namespace: "im", Presence: "android", Client: "c2"}, Session: online, Bucket: bucket.ID},
 	})
 	if err != nil || !results[0].Won || !results[1].Won {
 		t.Fatalf("%v, %v", results, err)
@@ -67,5 +68,5 @@ func TestAClientIsFoundUnderEveryPresenceThatKnowsIt(t *testing.T) {
 // known is a controller that has three Presences of clients.
 type known struct{}
 
-func (known) Clients() []string             { return []string{"im/android", "im/ios", "im/web"} }
-func (known) Duplicates() []store.Duplicate { return nil }
+func (known) Clients() []string              { return []string{"im/android", "im/ios", "im/web"} }
+func (known) Duplicates() []record.Duplicate { return nil }

@@ -17,7 +17,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/controllers/defaults"
 	"github.com/rollcall-dev/rollcall/internal/probe"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/suspicion"
 	"github.com/rollcall-dev/rollcall/internal/verdict"
 	"github.com/rollcall-dev/rollcall/internal/wire"
@@ -66,7 +66,7 @@ type agent struct {
 
 // held is a session of an agent.
 type held struct {
-	key     store.SessionKey
+	key     record.SessionKey
 	server  *host
 	arrival uint64
 }
@@ -110,7 +110,7 @@ func (f *fleet) settle() {
 		first := rand.IntN(len(f.servers))
 		for n, s := range []int{first, (first + 1 + rand.IntN(len(f.servers)-1)) % len(f.servers)} {
 			h := &a.sessions[n]
-			h.key = store.SessionKey{Namespace: rollcallNamespace, Presence: defaults.Nodes, Client: fmt.Sprintf("%s:%d", a.name, n)}
+			h.key = record.SessionKey{Namespace: rollcallNamespace, Presence: defaults.Nodes, Client: fmt.Sprintf("%s:%d", a.name, n)}
 			h.connect(f.servers[s])
 		}
 		a.relay = a.sessions[0].server

@@ -10,8 +10,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
-	"github.com/rollcall-dev/rollcall/server/record"
+	"github.com/rollcall-dev/rollcall/server/recorder"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 
@@ -22,26 +23,26 @@ const capacity = 10000
 type host struct {
 	target
 	store    *store.Store
-	recorder *record.Recorder
+	recorder *recorder.Recorder
 	end      context.CancelFunc
 	ended    chan error
 
 	mu       sync.Mutex
-	attended map[store.SessionKey]bool // clients that must send a packet before they are recorded
+	attended map[record.SessionKey]bool // clients that must send a packet before they are recorded
 }
 
 func newHost(ctx context.Context, etcd *controlplane.Etcd, t target) (*host, error) {
-	s := &host{target: t, ended: make(chan error, 1), attended: map[store.SessionKey]bool{}}
+	s := &host{target: t, ended: make(chan error, 1), attended: map[record.SessionKey]bool{}}
 	var err error
 	if s.store, err = store.Open(ctx, store.Config{Endpoints: []string{etcd.Endpoint()}}); err != nil {
 		return nil, err
 	}
-	s.recorder, err = record.New(record.Config{
+	s.recorder, err = recorder.New(recorder.Config{
 		Server: t.name, Incarnation: t.incarnation, Store: s.store, Gaps: func() uint32 { return 0 },
-		Attend: s.attend, Lost: func(store.SessionKey, uint64, record.Loss) {}, Logger: slog.New(slog.DiscardHandler),
+		Attend: s.attend, Lost: func(record.SessionKey, uint64, recorder.Loss) {}, Logger: slog.New(slog.DiscardHandler),
 	})
 	if err == nil {
-		_, err = s.store.Register(ctx, t.name, store.Server{
+		_, err = s.store.Register(ctx, t.name, record.Server{
 			Incarnation: t.incarnation, Address: t.address, Zone: zoneName(t.on), Node: nodeName(t.on), Capacity: capacity,
 		})
 	}
@@ -65,7 +66,7 @@ func (s *host) stop() error {
 	return s.store.Close()
 }
 
-func (s *host) attend(key store.SessionKey, on bool) {
+func (s *host) attend(key record.SessionKey, on bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if on {
@@ -79,7 +80,7 @@ func (s *host) attend(key store.SessionKey, on bool) {
 func (s *host) heartbeats(ctx context.Context) {
 	for rest(ctx, beatEvery) == nil {
 		s.mu.Lock()
-		keys := make([]store.SessionKey, 0, len(s.attended))
+		keys := make([]record.SessionKey, 0, len(s.attended))
 		for key := range s.attended {
 			keys = append(keys, key)
 		}
@@ -91,9 +92,9 @@ func (s *host) heartbeats(ctx context.Context) {
 }
 
 // online records that an agent has connected.
-func (s *host) online(key store.SessionKey, arrival uint64) {
-	s.recorder.Online(record.Arrival{
+func (s *host) online(key record.SessionKey, arrival uint64) {
+	s.recorder.Online(recorder.Arrival{
 		Key: key, Number: arrival, Proof: s.store.Revision(), Witness: true,
-		Session: store.Session{Principal: key.Client, Since: time.Now().UnixMilli(), Interval: beatEvery.Milliseconds()},
+		Session: record.Session{Principal: key.Client, Since: time.Now().UnixMilli(), Interval: beatEvery.Milliseconds()},
 	})
 }

@@ -32,7 +32,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/control/presence"
 	"github.com/rollcall-dev/rollcall/internal/control/serving"
 	"github.com/rollcall-dev/rollcall/internal/plan"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/verdict"
 )
@@ -62,7 +62,7 @@ type Config struct {
 	// EndpointSlice names.
 	DivertsInSlices bool `json:"DivertsInSlices,omitempty"`
 	// StandIn is this controller as an observer of servers. It is nil if it can't observe any.
-	StandIn *store.StandIn `json:"StandIn"`
+	StandIn *record.StandIn `json:"StandIn"`
 }
 
 // Core decides. It isn't safe for concurrent use.

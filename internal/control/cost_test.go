@@ -11,7 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/verdict"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -27,13 +27,13 @@ func manyServices(presences int) *Core {
 			c.Take(benchStart, in)
 		}
 	}
-	observations := map[store.ObservationKey]store.Observation{}
-	beats := map[store.SessionKey]store.Session{}
+	observations := map[record.ObservationKey]record.Observation{}
+	beats := map[record.SessionKey]record.Session{}
 	for n := range nodes {
 		node := fmt.Sprintf("node-%d", n)
 		take(Object{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node, Labels: map[string]string{corev1.LabelTopologyZone: node}}}})
 		for session := range 2 {
-			beats[store.SessionKey{Namespace: ours.Namespace, Presence: "nodes", Client: fmt.Sprintf("%s:%d", node, session)}] = store.Session{Server: "rollcall-system/server-0"}
+			beats[record.SessionKey{Namespace: ours.Namespace, Presence: "nodes", Client: fmt.Sprintf("%s:%d", node, session)}] = record.Session{Server: "rollcall-system/server-0"}
 		}
 	}
 	for i := range presences {
@@ -71,7 +71,7 @@ func manyServices(presences int) *Core {
 			take(Object{Pod: p})
 			for o := range nodes {
 				by := fmt.Sprintf("node-%d", o)
-				observations[store.ObservationKey{Server: "shops/" + p.Name, Observer: by}] = store.Observation{
+				observations[record.ObservationKey{Server: "shops/" + p.Name, Observer: by}] = record.Observation{
 					Observation: wire.Observation{Band: wire.BandOK, Answered: true, Answer: 900}, Node: by, Zone: by, Boot: 1, Seq: 1,
 				}
 			}

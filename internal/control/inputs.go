@@ -10,7 +10,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/control/effect"
 	"github.com/rollcall-dev/rollcall/internal/control/evidence"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
@@ -46,19 +46,19 @@ func (c *Core) Take(now time.Time, in Input) {
 }
 
 // StoreUpdate is a change of one kind of records in etcd.
-type StoreUpdate[K comparable, V any] store.Update[K, V]
+type StoreUpdate[K comparable, V any] record.Update[K, V]
 
 // The kinds of StoreUpdate that the core reads.
 type (
-	Servers      = StoreUpdate[string, store.Server]
-	Observations = StoreUpdate[store.ObservationKey, store.Observation]
-	Suspicions   = StoreUpdate[store.SuspicionKey, store.Suspicion]
-	Beats        = StoreUpdate[store.SessionKey, store.Session]
-	Directives   = StoreUpdate[string, store.Directive]
-	Pause        = StoreUpdate[string, store.Pause]
-	Assignments  = StoreUpdate[string, store.Assignment]
-	Due          = StoreUpdate[string, store.Due]
-	Penalties    = StoreUpdate[string, store.Penalty]
+	Servers      = StoreUpdate[string, record.Server]
+	Observations = StoreUpdate[record.ObservationKey, record.Observation]
+	Suspicions   = StoreUpdate[record.SuspicionKey, record.Suspicion]
+	Beats        = StoreUpdate[record.SessionKey, record.Session]
+	Directives   = StoreUpdate[string, record.Directive]
+	Pause        = StoreUpdate[string, record.Pause]
+	Assignments  = StoreUpdate[string, record.Assignment]
+	Due          = StoreUpdate[string, record.Due]
+	Penalties    = StoreUpdate[string, record.Penalty]
 )
 
 // Rewound says that etcd has lost data.
@@ -96,7 +96,7 @@ type Lead struct {
 type Done struct{ effect.Result }
 
 func (in StoreUpdate[K, V]) apply(c *Core, now time.Time) wake {
-	c.book.Apply(now, store.Update[K, V](in))
+	c.book.Apply(now, record.Update[K, V](in))
 	return soon
 }
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/control/effect"
 	"github.com/rollcall-dev/rollcall/internal/control/snapshot"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 // Version of the recording format. A recording begins with a line that names it, the Config, and what the Core
@@ -90,7 +90,7 @@ func (r *Recorder) Decision(now time.Time, storeAway time.Duration, d Decision) 
 	if r == nil {
 		return nil
 	}
-	return r.decision(now, record(storeAway, d))
+	return r.decision(now, decisionLine(storeAway, d))
 }
 
 func (r *Recorder) decision(now time.Time, d *decision) error {
@@ -101,7 +101,7 @@ func (r *Recorder) decision(now time.Time, d *decision) error {
 	return r.lines.Encode(line{At: now, Decision: value})
 }
 
-func record(storeAway time.Duration, d Decision) *decision {
+func decisionLine(storeAway time.Duration, d Decision) *decision {
 	r := &decision{StoreAway: storeAway, Stop: d.Stop}
 	for _, e := range d.Start {
 		r.Start = append(r.Start, effect.Named{Effect: e})
@@ -111,15 +111,15 @@ func record(storeAway time.Duration, d Decision) *decision {
 
 // sessions is the JSON form of Beats. A store.SessionKey can't be the key of a JSON object.
 type sessions struct {
-	Reset    bool               `json:"reset,omitempty"`
-	Revision int64              `json:"revision,omitempty"`
-	Put      []session          `json:"put,omitempty"`
-	Deleted  []store.SessionKey `json:"deleted,omitempty"`
+	Reset    bool                `json:"reset,omitempty"`
+	Revision int64               `json:"revision,omitempty"`
+	Put      []session           `json:"put,omitempty"`
+	Deleted  []record.SessionKey `json:"deleted,omitempty"`
 }
 
 type session struct {
-	Key     store.SessionKey `json:"key"`
-	Session store.Session    `json:"session"`
+	Key     record.SessionKey `json:"key"`
+	Session record.Session    `json:"session"`
 }
 
 // marshalInput encodes an input. It keeps only the fields of a session that the core reads, so the
@@ -131,7 +131,7 @@ func marshalInput(input Input) ([]byte, error) {
 	}
 	s := sessions{Reset: in.Reset, Revision: in.Revision, Deleted: in.Deleted}
 	for k, v := range in.Put {
-		s.Put = append(s.Put, session{k, store.Session{Server: v.Server, Incarnation: v.Incarnation, Offline: v.Offline, Since: v.Since, LastSeen: v.LastSeen}})
+		s.Put = append(s.Put, session{k, record.Session{Server: v.Server, Incarnation: v.Incarnation, Offline: v.Offline, Since: v.Since, LastSeen: v.LastSeen}})
 	}
 	return json.Marshal(s)
 }
@@ -147,7 +147,7 @@ func unmarshalInput(kind reflect.Type, text []byte) (Input, error) {
 	if err := json.Unmarshal(text, &s); err != nil {
 		return nil, err
 	}
-	in := Beats{Reset: s.Reset, Revision: s.Revision, Deleted: s.Deleted, Put: make(map[store.SessionKey]store.Session, len(s.Put))}
+	in := Beats{Reset: s.Reset, Revision: s.Revision, Deleted: s.Deleted, Put: make(map[record.SessionKey]record.Session, len(s.Put))}
 	for _, one := range s.Put {
 		in.Put[one.Key] = one.Session
 	}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/control/effect"
 	"github.com/rollcall-dev/rollcall/internal/control/snapshot"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 // RenameClients copies a recording and gives all clients other IDs. A replay then decides the same about the new IDs.
@@ -51,7 +51,7 @@ func (x *renamer) client(id string) string {
 	return now
 }
 
-func (x *renamer) duplicate(d store.Duplicate) store.Duplicate {
+func (x *renamer) duplicate(d record.Duplicate) record.Duplicate {
 	d.Client = x.client(d.Client)
 	return d
 }
@@ -60,7 +60,7 @@ func (x *renamer) duplicate(d store.Duplicate) store.Duplicate {
 func (x *renamer) codec() snapshot.Codec {
 	c := memory
 	c.Replace = map[reflect.Type]func(any) any{
-		reflect.TypeFor[store.Duplicate](): func(v any) any { return x.duplicate(v.(store.Duplicate)) },
+		reflect.TypeFor[record.Duplicate](): func(v any) any { return x.duplicate(v.(record.Duplicate)) },
 		reflect.TypeFor[duplicate](): func(v any) any {
 			d := v.(duplicate)
 			return duplicate{presence: d.presence, client: x.client(d.client)}

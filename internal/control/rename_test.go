@@ -11,7 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 func TestRecordingWithRenamedClientsReplaysTheSame(t *testing.T) {
@@ -32,14 +32,14 @@ func TestRecordingWithRenamedClientsReplaysTheSame(t *testing.T) {
 		}
 		now = now.Add(10 * time.Minute)
 	}
-	shared := func(clients ...string) (all []store.Duplicate) {
+	shared := func(clients ...string) (all []record.Duplicate) {
 		for i, id := range clients {
-			all = append(all, store.Duplicate{Presence: "im/apps", Client: id, Addresses: []string{"192.0.2.1:1", "192.0.2.2:2"}, Since: benchStart.Add(-time.Duration(i) * time.Second)})
+			all = append(all, record.Duplicate{Presence: "im/apps", Client: id, Addresses: []string{"192.0.2.1:1", "192.0.2.2:2"}, Since: benchStart.Add(-time.Duration(i) * time.Second)})
 		}
 		return all
 	}
 	server := func(clients ...string) Servers {
-		return Servers{Put: map[string]store.Server{"im/server-0": {Incarnation: "a", Duplicates: shared(clients...)}}}
+		return Servers{Put: map[string]record.Server{"im/server-0": {Incarnation: "a", Duplicates: shared(clients...)}}}
 	}
 	c.Take(now, Object{Presence: &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "apps"}, Spec: v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{}}}})
 	c.Take(now, Lead{Term: 1})

@@ -142,7 +142,7 @@ func Replay(from io.Reader, compare func(at time.Time, now, recorded []byte) err
 			r.Core.Take(e.At, e.Input)
 			continue
 		}
-		now, err := json.Marshal(record(e.StoreAway, r.Core.Decide(e.At, e.StoreAway)))
+		now, err := json.Marshal(decisionLine(e.StoreAway, r.Core.Decide(e.At, e.StoreAway)))
 		if err == nil {
 			err = compare(e.At, now, e.Decided)
 		}

@@ -16,7 +16,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/control/evidence"
 	"github.com/rollcall-dev/rollcall/internal/control/judge"
 	"github.com/rollcall-dev/rollcall/internal/control/snapshot"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/verdict"
 )
 
@@ -26,7 +26,7 @@ var memory = snapshot.Codec{
 	Shared: append(evidence.Shared(),
 		reflect.TypeFor[corev1.Node](), reflect.TypeFor[corev1.Pod](), reflect.TypeFor[corev1.Service](), reflect.TypeFor[discoveryv1.EndpointSlice](),
 		reflect.TypeFor[v1alpha1.Presence](), reflect.TypeFor[v1alpha1.Failover](),
-		reflect.TypeFor[store.Server](), reflect.TypeFor[store.Observation](), reflect.TypeFor[store.Suspicion](),
+		reflect.TypeFor[record.Server](), reflect.TypeFor[record.Observation](), reflect.TypeFor[record.Suspicion](),
 		reflect.TypeFor[cluster.Roster](), reflect.TypeFor[judge.Result](), reflect.TypeFor[verdict.Electorate](), reflect.TypeFor[verdict.Judgement](),
 		reflect.TypeFor[effect.Effect](), reflect.TypeFor[[]verdict.Observer](),
 	),

@@ -7,7 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 // The snapshot of an older version lacks the fields that were added later.
@@ -18,8 +18,8 @@ func TestCoreRestoresSnapshotOfOlderVersion(t *testing.T) {
 	}
 	now := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 	for _, in := range []Input{
-		Servers{Reset: true, Put: map[string]store.Server{"ns/a": {Incarnation: "1"}}},
-		Beats{Reset: true, Put: map[store.SessionKey]store.Session{{Client: "node-a:0"}: {}}},
+		Servers{Reset: true, Put: map[string]record.Server{"ns/a": {Incarnation: "1"}}},
+		Beats{Reset: true, Put: map[record.SessionKey]record.Session{{Client: "node-a:0"}: {}}},
 		Object{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "node-a"}}},
 		Lead{Term: 1},
 	} {

@@ -20,7 +20,7 @@ func TestReplayWithOtherAnswerTimeMatchesRealRun(t *testing.T) {
 	for name, fault := range map[string]string{"hung": "stop server-1 for=40s", "slow": "slow server-1 by=300ms for=40s"} {
 		recordings := map[time.Duration][]byte{}
 		for _, limit := range limits {
-			recordings[limit] = record(t, scenario(limit.String(), fault))
+			recordings[limit] = recordScenario(t, scenario(limit.String(), fault))
 		}
 		for _, was := range limits {
 			for _, now := range limits {
@@ -45,7 +45,7 @@ func scenario(answerTime, fault string) string {
 }
 
 func TestReplayNamesSettingsItCannotSimulate(t *testing.T) {
-	recording := record(t, hung)
+	recording := recordScenario(t, hung)
 	s := with(t, recording, func(s *v1alpha1.ServersSpec) { s.Port.IntVal, s.Overload.Observers = 99, 5 })
 	if len(s.Unsure) != 2 || !strings.Contains(s.Unsure[0], "servers.port of Presence ns/servers") {
 		t.Errorf("%q", s.Unsure)

@@ -7,7 +7,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/control"
 	"github.com/rollcall-dev/rollcall/internal/control/effect"
 	"github.com/rollcall-dev/rollcall/internal/control/judge"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 // moveEvery is how often clients move.
@@ -17,10 +17,10 @@ const moveEvery = 250 * time.Millisecond
 // moved at other times, and the recorded server records count them. So a client that moves in this run, and later
 // in the recording, must count only once.
 type clients struct {
-	records map[string]store.Server // from the recording, by server
+	records map[string]record.Server // from the recording, by server
 	// arrived counts the clients that receivers have taken over in this run, by receiver and by the
 	// incarnation that they came from. It has no incarnations from which this run moves no clients.
-	arrived map[string]map[string]store.Takeovers
+	arrived map[string]map[string]record.Takeovers
 	// early is how many clients of an incarnation have moved in this run, but not yet in the recording.
 	early map[string]int
 	// left is how many clients have left an incarnation since its own record was written.
@@ -31,7 +31,7 @@ type clients struct {
 
 // move is a directive that a server is carrying out.
 type move struct {
-	store.Directive
+	record.Directive
 	from, gone int // how many clients should move, and how many have
 	since      time.Time
 	allowed    float64 // how many may have moved at the time since
@@ -39,19 +39,19 @@ type move struct {
 
 func newClients() *clients {
 	return &clients{
-		records: map[string]store.Server{}, arrived: map[string]map[string]store.Takeovers{}, early: map[string]int{}, left: map[string]int{}, moves: map[string]*move{},
+		records: map[string]record.Server{}, arrived: map[string]map[string]record.Takeovers{}, early: map[string]int{}, left: map[string]int{}, moves: map[string]*move{},
 	}
 }
 
 // recorded adapts recorded changes to this run.
 func (c *clients) recorded(u control.Servers) control.Servers {
-	put := make(map[string]store.Server, len(u.Put))
+	put := make(map[string]record.Server, len(u.Put))
 	for name, now := range u.Put {
 		before := c.records[name]
 		c.records[name] = now
 		delete(c.left, now.Incarnation)
 		for from, taken := range now.Takeovers {
-			old := store.Takeovers{}
+			old := record.Takeovers{}
 			if before.Incarnation == now.Incarnation {
 				old = before.Takeovers[from]
 			}
@@ -71,18 +71,18 @@ func (c *clients) recorded(u control.Servers) control.Servers {
 
 // again records that n clients have moved in the recording. Some of them may have moved in this run before,
 // and these don't count again. old are the clients that moved earlier.
-func (c *clients) again(to, from string, old store.Takeovers, n int) {
+func (c *clients) again(to, from string, old record.Takeovers, n int) {
 	early, moved := c.early[from]
 	if !moved {
 		return
 	}
-	c.arrive(to, from, old, store.Takeovers{})
+	c.arrive(to, from, old, record.Takeovers{})
 	before := min(early, n)
 	c.early[from] -= before
 	if n -= before; n == 0 {
 		return
 	}
-	c.arrive(to, from, old, store.Takeovers{Severed: n})
+	c.arrive(to, from, old, record.Takeovers{Severed: n})
 	for _, m := range c.moves {
 		if m.Incarnation == from {
 			m.gone += n
@@ -91,13 +91,13 @@ func (c *clients) again(to, from string, old store.Takeovers, n int) {
 }
 
 // record returns the record of a server, adapted to this run.
-func (c *clients) record(name string) store.Server {
+func (c *clients) record(name string) record.Server {
 	r := c.records[name]
 	more := -c.early[r.Incarnation]
 	if arrived := c.arrived[name]; len(arrived) > 0 {
 		r.Takeovers = maps.Clone(r.Takeovers)
 		if r.Takeovers == nil {
-			r.Takeovers = map[string]store.Takeovers{}
+			r.Takeovers = map[string]record.Takeovers{}
 		}
 		for from, here := range arrived {
 			more += here.Total() - r.Takeovers[from].Total()
@@ -123,9 +123,9 @@ func (c *clients) record(name string) store.Server {
 
 // arrive adds clients that a server has taken over in this run. old are those that it had taken over before
 // this run moved any.
-func (c *clients) arrive(at, from string, old, more store.Takeovers) {
+func (c *clients) arrive(at, from string, old, more record.Takeovers) {
 	if c.arrived[at] == nil {
-		c.arrived[at] = map[string]store.Takeovers{}
+		c.arrived[at] = map[string]record.Takeovers{}
 	}
 	if here, known := c.arrived[at][from]; known {
 		old = here
@@ -173,7 +173,7 @@ func (c *clients) stop(server string) { delete(c.moves, server) }
 
 // move moves the next clients, and returns the records that change.
 func (c *clients) move(now time.Time, last *judge.Result) []control.Input {
-	put := map[string]store.Server{}
+	put := map[string]record.Server{}
 	c.next = time.Time{}
 	for server, m := range c.moves {
 		m.allowed += m.Rate * now.Sub(m.since).Seconds()
@@ -188,7 +188,7 @@ func (c *clients) move(now time.Time, last *judge.Result) []control.Input {
 		share(left, m.Targets, func(to string, some int) {
 			c.early[m.Incarnation] += some
 			m.gone += some
-			c.arrive(to, m.Incarnation, c.records[to].Takeovers[m.Incarnation], store.Takeovers{Directive: some})
+			c.arrive(to, m.Incarnation, c.records[to].Takeovers[m.Incarnation], record.Takeovers{Directive: some})
 			put[to] = c.record(to)
 		})
 		if last.Verdict(server).MayServe() { // otherwise it can't write its record
@@ -202,7 +202,7 @@ func (c *clients) move(now time.Time, last *judge.Result) []control.Input {
 }
 
 // share divides n clients among the targets of a directive, by weight.
-func share(n int, targets []store.Target, move func(to string, some int)) {
+func share(n int, targets []record.Target, move func(to string, some int)) {
 	weights := 0
 	for _, t := range targets {
 		weights += t.Weight

@@ -9,7 +9,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/control/effect"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 // subjectOf names the pod or the node of a Failover.
@@ -58,7 +58,7 @@ func deed(e effect.Effect) (Effect, bool) {
 	return Effect{}, false
 }
 
-func moves(d store.Directive) string {
+func moves(d record.Directive) string {
 	who := "its clients"
 	if !d.Drain {
 		who = fmt.Sprintf("%d clients", d.Count)

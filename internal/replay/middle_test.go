@@ -39,7 +39,7 @@ func rest(t *testing.T, recording []byte, after time.Duration) []byte {
 }
 
 func TestARecordingCanBeginAtAnyTime(t *testing.T) {
-	whole := record(t, "world servers=3 nodes=5 zones=3 clients=300\n20s stop server-1 for=30s\nend 100s\n")
+	whole := recordScenario(t, "world servers=3 nodes=5 zones=3 clients=300\n20s stop server-1 for=30s\nend 100s\n")
 	for _, after := range []time.Duration{10 * time.Second, 22 * time.Second, 40 * time.Second} {
 		t.Run(after.String(), func(t *testing.T) {
 			recording := rest(t, whole, after)

@@ -7,7 +7,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/control"
 	"github.com/rollcall-dev/rollcall/internal/control/failover"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -25,11 +25,11 @@ type pace struct {
 	decided time.Time // the last decision
 	active  time.Time // when something last happened
 	planned time.Time // when a state changes even if nothing happens. Zero: none does
-	against map[store.ObservationKey]bool
+	against map[record.ObservationKey]bool
 }
 
 func newPace(began time.Time) *pace {
-	return &pace{active: began, against: map[store.ObservationKey]bool{}}
+	return &pace{active: began, against: map[record.ObservationKey]bool{}}
 }
 
 // next returns when to make a decision that is due at the given time. While nothing happens, that is later.

@@ -13,13 +13,13 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/control"
 	"github.com/rollcall-dev/rollcall/internal/control/effect"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/sim"
-	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/verdict"
 )
 
-// record records a simulated cluster.
-func record(t testing.TB, scenario string) []byte {
+// recordScenario records a simulated cluster.
+func recordScenario(t testing.TB, scenario string) []byte {
 	t.Helper()
 	sc, err := sim.ParseScenario(strings.NewReader(scenario))
 	if err != nil {
@@ -48,7 +48,7 @@ func play(t testing.TB, recording []byte) *Story {
 }
 
 func TestStoryShowsHungServerAndItsFailover(t *testing.T) {
-	s := play(t, record(t, hung))
+	s := play(t, recordScenario(t, hung))
 	if len(s.Faults) != 1 || s.Missing != "" {
 		t.Fatalf("%d faults, missing: %q", len(s.Faults), s.Missing)
 	}
@@ -79,7 +79,7 @@ func TestStoryShowsHungServerAndItsFailover(t *testing.T) {
 }
 
 func TestCompressedAndTruncatedRecordingsArePlayed(t *testing.T) {
-	whole := record(t, hung)
+	whole := recordScenario(t, hung)
 	var zipped bytes.Buffer
 	z := gzip.NewWriter(&zipped)
 	if _, err := z.Write(whole); err != nil || z.Close() != nil {
@@ -129,7 +129,7 @@ func TestReadExplainsInvalidFiles(t *testing.T) {
 }
 
 func TestStoryShowsDeadNodes(t *testing.T) {
-	s := play(t, record(t, "world servers=3 nodes=6 zones=3 clients=60\n20s kill node-5 for=20s\nend 60s\n"))
+	s := play(t, recordScenario(t, "world servers=3 nodes=6 zones=3 clients=60\n20s kill node-5 for=20s\nend 60s\n"))
 	if len(s.Faults) != 1 || !s.Faults[0].Node || s.Faults[0].About != "node-5" || s.Faults[0].FoundAfter() > 5*time.Second || s.Faults[0].Ended.IsZero() {
 		t.Errorf("%+v", s.Faults)
 	}
@@ -138,7 +138,7 @@ func TestStoryShowsDeadNodes(t *testing.T) {
 func TestStoryShowsEachActionOncePerPod(t *testing.T) {
 	now := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 	core, told := control.New(control.Config{}, now), newTeller(now)
-	move := store.Directive{Failover: "shop/a", Drain: true, Rate: 10}
+	move := record.Directive{Failover: "shop/a", Drain: true, Rate: 10}
 	faster := move
 	faster.Rate = 20
 	for _, e := range []effect.Effect{

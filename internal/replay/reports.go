@@ -8,7 +8,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/control"
 	"github.com/rollcall-dev/rollcall/internal/probe"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -27,14 +27,14 @@ func limitsOf(o v1alpha1.OverloadSpec) probe.Limits {
 // report is an observation, and when the controller gets it.
 type report struct {
 	at  time.Time
-	key store.ObservationKey
-	store.Observation
+	key record.ObservationKey
+	record.Observation
 }
 
 // reports returns what observers would have reported about the servers with other limits, oldest first. unsure are
 // the servers whose answer times were recorded too roughly to decide.
 func (r *Recording) reports(of map[string]limits) (all []report, unsure map[string]bool) {
-	last := map[store.ObservationKey]int{} // the last report of each observer, in all
+	last := map[record.ObservationKey]int{} // the last report of each observer, in all
 	unsure = map[string]bool{}
 	for _, e := range r.entries {
 		in, ok := e.Input.(control.Observations)

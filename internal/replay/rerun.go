@@ -9,8 +9,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/control"
 	"github.com/rollcall-dev/rollcall/internal/control/effect"
 	"github.com/rollcall-dev/rollcall/internal/control/judge"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/standin"
-	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
@@ -158,7 +158,7 @@ func (x *rerun) until(end time.Time) {
 			r := x.reports[0]
 			x.reports = x.reports[1:]
 			in := control.Observations{
-				Put: x.severers.recorded(map[store.ObservationKey]store.Observation{r.key: r.Observation}),
+				Put: x.severers.recorded(map[record.ObservationKey]record.Observation{r.key: r.Observation}),
 			}
 			if x.pace.take(next, in) {
 				x.decide()
@@ -267,7 +267,7 @@ func (x *rerun) evidence(in control.Input) (control.Input, error) {
 	case control.Observations:
 		if len(x.limits) > 0 { // x.reports replaces the observations of these servers
 			is.Put = maps.Clone(is.Put)
-			maps.DeleteFunc(is.Put, func(key store.ObservationKey, _ store.Observation) bool {
+			maps.DeleteFunc(is.Put, func(key record.ObservationKey, _ record.Observation) bool {
 				_, other := x.limits[key.Server]
 				return other
 			})

@@ -12,8 +12,8 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/control"
 	"github.com/rollcall-dev/rollcall/internal/control/failover"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/standin"
-	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
@@ -29,8 +29,8 @@ type severers struct {
 
 // counted is a severer's report with the connections of a server.
 type counted struct {
-	by store.ObservationKey
-	store.Observation
+	by record.ObservationKey
+	record.Observation
 }
 
 // order is a SeverOrder that a severer is carrying out.
@@ -46,8 +46,8 @@ func newSeverers() *severers {
 }
 
 // recorded adapts recorded reports to this run.
-func (s *severers) recorded(put map[store.ObservationKey]store.Observation) map[store.ObservationKey]store.Observation {
-	changed := map[store.ObservationKey]store.Observation{}
+func (s *severers) recorded(put map[record.ObservationKey]record.Observation) map[record.ObservationKey]record.Observation {
+	changed := map[record.ObservationKey]record.Observation{}
 	for key, o := range put {
 		if o.Connections == nil {
 			continue
@@ -107,7 +107,7 @@ func (s *severers) follow(now time.Time, fo, before *v1alpha1.Failover) {
 }
 
 // close closes the next connections, and returns what the severers report.
-func (s *severers) close(now time.Time, api *standin.API, directives map[string]store.Directive) (reports []control.Input) {
+func (s *severers) close(now time.Time, api *standin.API, directives map[string]record.Directive) (reports []control.Input) {
 	s.next = time.Time{}
 	for uid, o := range s.orders {
 		fo := api.Failovers[uid]
@@ -132,7 +132,7 @@ func (s *severers) close(now time.Time, api *standin.API, directives map[string]
 			continue
 		}
 		o.closed += n
-		put := map[store.ObservationKey]store.Observation{}
+		put := map[record.ObservationKey]record.Observation{}
 		move := func(to string, some int) {
 			s.more[to] += some
 			if c := s.report(to); c.Connections != nil {

@@ -17,7 +17,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/control"
 	"github.com/rollcall-dev/rollcall/internal/control/evidence"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -63,12 +63,12 @@ func ofService(t *testing.T, hangs time.Duration) []byte {
 		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"},
 		Spec:       corev1.ServiceSpec{ClusterIP: "10.96.0.7", Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromInt32(8080)}}, Selector: labels},
 	}})
-	sessions := map[store.SessionKey]store.Session{}
+	sessions := map[record.SessionKey]record.Session{}
 	for n := range shops + 2 {
 		node, pod := fmt.Sprint("node-", n), fmt.Sprint("web-", n)
 		take(control.Object{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node, Labels: map[string]string{corev1.LabelTopologyZone: node}}}})
 		for _, client := range []string{node, wire.KernelObserver(node)} {
-			sessions[store.SessionKey{Namespace: installation.Namespace, Presence: evidence.NodesPresence, Client: client + ":0"}] = store.Session{Server: "rollcall-system/server-0", Incarnation: "1"}
+			sessions[record.SessionKey{Namespace: installation.Namespace, Presence: evidence.NodesPresence, Client: client + ":0"}] = record.Session{Server: "rollcall-system/server-0", Incarnation: "1"}
 		}
 		if n < shops {
 			take(control.Object{Pod: &corev1.Pod{
@@ -78,10 +78,10 @@ func ofService(t *testing.T, hangs time.Duration) []byte {
 		}
 	}
 	observe := func(first bool, second wire.Band) {
-		put := map[store.ObservationKey]store.Observation{}
+		put := map[record.ObservationKey]record.Observation{}
 		for n := range shops {
 			server, by := fmt.Sprint("shop/web-", n), wire.KernelObserver(fmt.Sprint("node-", n))
-			put[store.ObservationKey{Server: server, Observer: by}] = store.Observation{
+			put[record.ObservationKey{Server: server, Observer: by}] = record.Observation{
 				Observation: wire.Observation{Band: wire.BandOK, Incarnation: fmt.Sprint("web-", n), Connections: new(connections)}, Node: by, Boot: 1,
 			}
 			for o := range shops + 2 {
@@ -89,14 +89,14 @@ func ofService(t *testing.T, hangs time.Duration) []byte {
 				if n == 1 {
 					band = second
 				}
-				put[store.ObservationKey{Server: server, Observer: node}] = store.Observation{Observation: wire.Observation{Band: band, Answered: true}, Node: node, Zone: node, Boot: 1}
+				put[record.ObservationKey{Server: server, Observer: node}] = record.Observation{Observation: wire.Observation{Band: band, Answered: true}, Node: node, Zone: node, Boot: 1}
 			}
 		}
 		take(control.Observations{Reset: first, Put: put})
 	}
 	observe(true, wire.BandOK)
 	take(
-		control.Servers{Reset: true, Put: map[string]store.Server{"rollcall-system/server-0": {Incarnation: "1"}}},
+		control.Servers{Reset: true, Put: map[string]record.Server{"rollcall-system/server-0": {Incarnation: "1"}}},
 		control.Beats{Reset: true, Put: sessions},
 		control.Suspicions{Reset: true},
 		control.Directives{Reset: true},

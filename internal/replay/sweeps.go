@@ -6,16 +6,16 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/control"
 	"github.com/rollcall-dev/rollcall/internal/control/judge"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 // sweeps are the last recorded reports of each severer about each failed node. They name Failovers of the recorded
 // run, so the severers of this run repeat them for its own Failovers.
-type sweeps map[store.SuspicionKey]store.Suspicion
+type sweeps map[record.SuspicionKey]record.Suspicion
 
 // isSweep tells whether a report is about a sweep, and not about the severer's own node.
-func isSweep(_ store.SuspicionKey, s store.Suspicion) bool { return s.Sweep.Failover != "" }
+func isSweep(_ record.SuspicionKey, s record.Suspicion) bool { return s.Sweep.Failover != "" }
 
 func (r *Recording) sweeps() sweeps {
 	all := sweeps{}
@@ -42,9 +42,9 @@ func (s sweeps) follow(fo *v1alpha1.Failover, r *judge.Result) []control.Input {
 	if fo.Status.Node == nil || fo.Status.Node.Sweep == nil {
 		return nil
 	}
-	put := map[store.SuspicionKey]store.Suspicion{}
+	put := map[record.SuspicionKey]record.Suspicion{}
 	for node := range r.Roster.Nodes {
-		key := store.SuspicionKey{Node: fo.Spec.Server, Reporter: wire.KernelObserver(node)}
+		key := record.SuspicionKey{Node: fo.Spec.Server, Reporter: wire.KernelObserver(node)}
 		said := s[key]
 		said.Word, said.Sweep.Failover, said.Sweep.Round = wire.NodeSweep, string(fo.UID), fo.Status.Node.Sweep.Round
 		put[key] = said

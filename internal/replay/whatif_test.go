@@ -48,7 +48,7 @@ func failoversOf(s *Story, server string) (all []Failover) {
 
 func TestReplayMovesClientsOnlyInModeAutomatic(t *testing.T) {
 	for _, mode := range []string{"Advise", "Automatic"} {
-		recording := record(t, "world servers=3 nodes=5 zones=3 clients=300 mode="+mode+"\n20s stop server-1 for=30s\nend 100s\n")
+		recording := recordScenario(t, "world servers=3 nodes=5 zones=3 clients=300 mode="+mode+"\n20s stop server-1 for=30s\nend 100s\n")
 		for _, to := range []v1alpha1.FailoverMode{v1alpha1.ModeAdvise, v1alpha1.ModeAutomatic} {
 			t.Run(mode+" to "+string(to), func(t *testing.T) {
 				s := with(t, recording, func(spec *v1alpha1.ServersSpec) { spec.Failover.Mode = to })
@@ -72,7 +72,7 @@ func TestReplayMovesClientsOnlyInModeAutomatic(t *testing.T) {
 }
 
 func TestAShortPauseIsAFalseAlarm(t *testing.T) {
-	recording := record(t, "world servers=3 nodes=5 zones=3 clients=300 mode=Advise\n20s stop server-1 for=3s\nend 60s\n")
+	recording := recordScenario(t, "world servers=3 nodes=5 zones=3 clients=300 mode=Advise\n20s stop server-1 for=3s\nend 60s\n")
 	was := play(t, recording)
 	if len(was.Faults) != 1 || was.Faults[0].FalseAlarm == "" {
 		t.Fatalf("faults: %+v", was.Faults)
@@ -87,7 +87,7 @@ func TestAShortPauseIsAFalseAlarm(t *testing.T) {
 }
 
 func TestARecordingCanBePlayedSeveralTimesAtOnce(t *testing.T) {
-	r, err := Read(bytes.NewReader(rest(t, record(t, hung), 10*time.Second)))
+	r, err := Read(bytes.NewReader(rest(t, recordScenario(t, hung), 10*time.Second)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -109,7 +109,7 @@ func TestARecordingCanBePlayedSeveralTimesAtOnce(t *testing.T) {
 }
 
 func TestReplaySkipsTimeWhenClockIsSet(t *testing.T) {
-	b := bytes.NewBuffer(bytes.Clone(record(t, hung)))
+	b := bytes.NewBuffer(bytes.Clone(recordScenario(t, hung)))
 	later := time.Date(2200, 1, 1, 0, 0, 0, 0, time.UTC)
 	if err := control.NewRecorder(b).Input(later, control.Rewound{}); err != nil {
 		t.Fatal(err)
@@ -120,7 +120,7 @@ func TestReplaySkipsTimeWhenClockIsSet(t *testing.T) {
 }
 
 func TestReplaySkipsTimeWhenClockIsSetDuringFailover(t *testing.T) {
-	recording := record(t, "world servers=3 nodes=5 zones=3 clients=300\n20s stop server-1 for=30s\n22s jump controller-0 by=800000h\nend 60s\n")
+	recording := recordScenario(t, "world servers=3 nodes=5 zones=3 clients=300\n20s stop server-1 for=30s\n22s jump controller-0 by=800000h\nend 60s\n")
 	s := with(t, recording, answerTime(time.Second))
 	if len(s.Faults) == 0 || s.Ended.Sub(s.Began) < 800000*time.Hour {
 		t.Fatalf("%d faults until %v", len(s.Faults), s.Ended)
@@ -148,7 +148,7 @@ func TestCompareAnswersIfNewSettingsAreBetter(t *testing.T) {
 		{"no server could take its clients", "world servers=3 nodes=5 zones=3 clients=300 mode=Advise capacity=105\n20s stop server-1 for=30s\nend 80s\n", automatic, "No: "},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			recording := record(t, c.scenario)
+			recording := recordScenario(t, c.scenario)
 			if got := compare(play(t, recording), with(t, recording, c.change)).Answer; !strings.HasPrefix(got, c.want) {
 				t.Error(got)
 			} else {

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/control"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/report"
 	"github.com/rollcall-dev/rollcall/internal/stall"
-	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -50,8 +50,8 @@ type sealed struct {
 	stamp        stamp
 	at           time.Duration
 	about        map[string]bool // the servers whose observations have changed since the last report
-	observations map[store.ObservationKey]store.Observation
-	suspicions   map[store.SuspicionKey]store.Suspicion
+	observations map[record.ObservationKey]record.Observation
+	suspicions   map[record.SuspicionKey]record.Suspicion
 }
 
 // These are the events of an agent.
@@ -210,16 +210,16 @@ func (a *agent) seal() {
 	about, _ := a.board.Take(&all)
 	r := &sealed{
 		node: a.place, stamp: stamp{a.boot, a.seq}, at: a.w.now, about: about,
-		observations: map[store.ObservationKey]store.Observation{}, suspicions: map[store.SuspicionKey]store.Suspicion{},
+		observations: map[record.ObservationKey]record.Observation{}, suspicions: map[record.SuspicionKey]record.Suspicion{},
 	}
 	zone, boot, seq := zoneName(a.w.net.zone(a.place)), int64(a.boot), int64(a.seq)
 	for server, o := range all.Observations {
-		r.observations[store.ObservationKey{Server: server, Observer: a.name}] = store.Observation{
+		r.observations[record.ObservationKey{Server: server, Observer: a.name}] = record.Observation{
 			Observation: o, Node: a.name, Zone: zone, Boot: boot, Seq: seq, Health: all.Health,
 		}
 	}
 	for node, s := range all.Suspicions {
-		r.suspicions[store.SuspicionKey{Node: node, Reporter: a.name}] = store.Suspicion{
+		r.suspicions[record.SuspicionKey{Node: node, Reporter: a.name}] = record.Suspicion{
 			Suspicion: s, Zone: zone, Boot: boot, Seq: seq, Health: all.GossipHealth,
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"reflect"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 
@@ -41,8 +41,8 @@ func (s *server) announce() {
 	})
 }
 
-func (s *server) record() store.Server {
-	r := store.Server{
+func (s *server) record() record.Server {
+	r := record.Server{
 		Incarnation: s.w.incarnations[s.life], Address: s.name, Node: nodeName(s.place), Zone: zoneName(s.w.net.zone(s.place)),
 		Capacity: s.w.set.Capacity, Sessions: map[string]int{installation.Namespace + "/" + clientsName: max(0, s.count)},
 		QueueDelay: s.band.Of(s.queueDelay(), s.tick()), Ended: s.ended, Takeovers: maps.Clone(s.from), Drain: s.drain.Progress(),

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 // breakServers begins a fault in some servers, and ends it when the step is over. end isn't called for a
@@ -343,9 +343,9 @@ func (w *world) doHerd(s *Step, _ []int) {
 // doPause pauses failover, as `rollcall pause` does.
 func (w *world) doPause(s *Step, _ []int) {
 	w.paused = true
-	w.publish(put(store.PauseKey, store.Pause{By: "somebody"}))
+	w.publish(put(record.PauseKey, record.Pause{By: "somebody"}))
 	w.after(s.lasts(), func() {
 		w.paused = false
-		w.publish(deleted[store.Pause](store.PauseKey))
+		w.publish(deleted[record.Pause](record.PauseKey))
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/control/effect"
 	"github.com/rollcall-dev/rollcall/internal/control/judge"
 	"github.com/rollcall-dev/rollcall/internal/control/orphans"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
@@ -317,7 +318,7 @@ func (c *controller) sweep(e effect.Sweep) (next time.Time) {
 		if x.owner != life || x.offline {
 			continue
 		}
-		key := store.SessionKey{Namespace: installation.Namespace, Presence: clientsName}
+		key := record.SessionKey{Namespace: installation.Namespace, Presence: clientsName}
 		if x.agent {
 			key = agentKey(int(x.node), int(x.half))
 		}

@@ -4,7 +4,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/server/drain"
 	"github.com/rollcall-dev/rollcall/server/session"
 )
@@ -17,7 +17,7 @@ func (s *server) directed(life int) {
 	if s.life != life || !s.runs(call(func() { s.directed(life) }), 0, 0) {
 		return
 	}
-	var d *store.Directive
+	var d *record.Directive
 	if is, exists := s.w.etcd.Directives[s.name]; exists && is.Incarnation == s.w.incarnations[life] {
 		d = &is
 	}
@@ -70,15 +70,15 @@ type link struct {
 func (l link) Leaving() bool { return l.leaving || l.table != l.to || l.state != clientOnline }
 
 // key is the client's key in etcd.
-func (c *client) key() store.SessionKey {
-	return store.SessionKey{Namespace: members.Namespace, Presence: members.Presence, Client: strconv.Itoa(int(c.id))}
+func (c *client) key() record.SessionKey {
+	return record.SessionKey{Namespace: members.Namespace, Presence: members.Presence, Client: strconv.Itoa(int(c.id))}
 }
 
 // lease is how long the client may be silent.
 func (c *client) lease() session.Lease { return session.Lease{Offline: c.cfg.lease} }
 
 // target returns the number of a server, or -1 for an empty target.
-func (w *world) target(t store.Target) int {
+func (w *world) target(t record.Target) int {
 	if t.Server == "" {
 		return -1
 	}

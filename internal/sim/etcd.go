@@ -8,6 +8,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/control"
 	"github.com/rollcall-dev/rollcall/internal/control/effect"
 	"github.com/rollcall-dev/rollcall/internal/control/evidence"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/standin"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
@@ -28,7 +29,7 @@ type etcd struct {
 
 	// These have an element for each server.
 	leases  []lease
-	records []store.Server
+	records []record.Server
 
 	reported []stamp // the newest report of each agent
 
@@ -117,7 +118,7 @@ func (e *etcd) handle(_ int, server int64) {
 // expire removes a server's record.
 func (e *etcd) expire(server int) {
 	e.leases[server].live = false
-	e.w.publish(deleted[store.Server](serverName(server)))
+	e.w.publish(deleted[record.Server](serverName(server)))
 }
 
 // renew renews a server's lease. If there is none, it registers the server.
@@ -137,7 +138,7 @@ func (e *etcd) renew(s *server) {
 }
 
 // put writes a server's record.
-func (e *etcd) put(server int, r store.Server) {
+func (e *etcd) put(server int, r record.Server) {
 	e.records[server] = r
 	e.w.hints.stale = true
 	e.w.publish(put(serverName(server), r))
@@ -175,10 +176,10 @@ func (e *etcd) show(server int) {
 }
 
 // lives returns the server processes that have clients according to etcd.
-func (e *etcd) lives() (all []store.Life) {
+func (e *etcd) lives() (all []record.Life) {
 	for life, server := range e.w.lifeOf {
 		if life > 0 && e.w.owned[life] > 0 {
-			all = append(all, store.Life{Server: serverName(server), Incarnation: e.w.incarnations[life]})
+			all = append(all, record.Life{Server: serverName(server), Incarnation: e.w.incarnations[life]})
 		}
 	}
 	return all
@@ -186,14 +187,14 @@ func (e *etcd) lives() (all []store.Life) {
 
 // snapshot returns everything that a controller reads when it starts.
 func (e *etcd) snapshot() []control.Input {
-	servers := map[string]store.Server{}
+	servers := map[string]record.Server{}
 	for i, l := range e.leases {
 		if l.live {
 			servers[serverName(i)] = e.records[i]
 		}
 	}
-	observations, suspicions := map[store.ObservationKey]store.Observation{}, map[store.SuspicionKey]store.Suspicion{}
-	beats := map[store.SessionKey]store.Session{}
+	observations, suspicions := map[record.ObservationKey]record.Observation{}, map[record.SuspicionKey]record.Suspicion{}
+	beats := map[record.SessionKey]record.Session{}
 	for i, a := range e.w.agents {
 		if a.latest != nil && e.reported[i] != (stamp{}) {
 			maps.Copy(observations, a.latest.observations)
@@ -205,9 +206,9 @@ func (e *etcd) snapshot() []control.Input {
 			}
 		}
 	}
-	pause := map[string]store.Pause{}
+	pause := map[string]record.Pause{}
 	if e.w.paused {
-		pause[store.PauseKey] = store.Pause{By: "somebody"}
+		pause[record.PauseKey] = record.Pause{By: "somebody"}
 	}
 	return []control.Input{
 		everything(servers),
@@ -223,13 +224,13 @@ func (e *etcd) snapshot() []control.Input {
 }
 
 // agentKey is the key of one of the two sessions of an agent.
-func agentKey(node, half int) store.SessionKey {
-	return store.SessionKey{Namespace: installation.Namespace, Presence: evidence.NodesPresence, Client: nodeName(node) + ":" + strconv.Itoa(half)}
+func agentKey(node, half int) record.SessionKey {
+	return record.SessionKey{Namespace: installation.Namespace, Presence: evidence.NodesPresence, Client: nodeName(node) + ":" + strconv.Itoa(half)}
 }
 
 // session is the record of an agent's session with a server.
-func (w *world) session(life int, offline bool) store.Session {
-	return store.Session{Server: serverName(w.lifeOf[life]), Incarnation: w.incarnations[life], Offline: offline, Interval: 1000}
+func (w *world) session(life int, offline bool) record.Session {
+	return record.Session{Server: serverName(w.lifeOf[life]), Incarnation: w.incarnations[life], Offline: offline, Interval: 1000}
 }
 
 // beat writes the record of an agent's session.

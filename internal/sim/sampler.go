@@ -5,7 +5,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/cgroup"
 	"github.com/rollcall-dev/rollcall/internal/control/evidence"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -43,15 +43,15 @@ func (k *sampler) handle(int, int64) {
 // strained writes the severer's report about a server's cgroup.
 func (e *etcd) strained(s *server, is cgroup.Strain) {
 	by := wire.KernelObserver(nodeName(s.place))
-	o := store.Observation{Node: nodeName(s.place), Boot: 1, Observation: wire.Observation{
+	o := record.Observation{Node: nodeName(s.place), Boot: 1, Observation: wire.Observation{
 		Band: wire.BandOK, Incarnation: string(e.w.api.pods[s.id].UID), Strain: wire.Strain{Kind: string(is.Kind)},
 	}}
 	if is.Kind != "" {
 		o.Strain.Detail = is.String()
 	}
-	e.w.publish(put(store.ObservationKey{Server: s.name, Observer: by}, o))
+	e.w.publish(put(record.ObservationKey{Server: s.name, Observer: by}, o))
 	// The severer reports through another server.
 	through := e.w.servers[(s.id+1)%len(e.w.servers)].life
-	key := store.SessionKey{Namespace: installation.Namespace, Presence: evidence.NodesPresence, Client: by + ":0"}
+	key := record.SessionKey{Namespace: installation.Namespace, Presence: evidence.NodesPresence, Client: by + ":0"}
 	e.w.publish(put(key, e.w.session(through, false)))
 }

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/probe"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/server/drain"
 	"github.com/rollcall-dev/rollcall/server/vitals"
 )
@@ -29,13 +29,13 @@ type server struct {
 	count    int // number of sessions, as far as the server knows
 	ended    int // number of clients that it has declared offline
 	admitted bucket
-	from     map[string]store.Takeovers
+	from     map[string]record.Takeovers
 	woke     time.Duration // when it last resumed after a suspension. No session expires within a lease after that.
 
 	// The record in etcd.
 	answers   vitals.Answers
 	band      vitals.Band   // rounds the queue delay for the record
-	announced store.Server  // the record as last written
+	announced record.Server // the record as last written
 	wrote     time.Duration // when the record was last written
 	writes    int           // number of writes of the record
 	written   int           // number of the last write that has reached etcd
@@ -70,10 +70,10 @@ func (s *server) begin() {
 	s.hung, s.held, s.delay, s.busy, s.jobs, s.working = false, nil, 0, 0, nil, false
 	s.count, s.ended, s.sessions = 0, 0, nil
 	s.admitted = bucket{rate: connectRate, level: connectRate, burst: connectRate}
-	s.from = map[string]store.Takeovers{}
+	s.from = map[string]record.Takeovers{}
 	s.answers, s.band = vitals.Answers{}, vitals.Band{}
 	s.drain, s.telling = drain.New(), false
-	s.announced, s.touched, s.woke = store.Server{}, false, s.w.now
+	s.announced, s.touched, s.woke = record.Server{}, false, s.w.now
 	s.handle(serverKeepAlive, int64(s.life))
 }
 

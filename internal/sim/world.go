@@ -15,8 +15,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/control"
 	"github.com/rollcall-dev/rollcall/internal/control/orphans"
 	"github.com/rollcall-dev/rollcall/internal/probe"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/standin"
-	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/verdict"
 )
 
@@ -77,7 +77,7 @@ func newRecordedWorld(set Setting, seed uint64, rollcall bool, recording io.Writ
 		byName: map[string]int{}, lifeOf: []int{-1}, incarnations: []string{""}, owned: map[int]int{}, lifeBy: map[string]int{},
 	}
 	w.etcd = &etcd{
-		Etcd: standin.NewEtcd(), w: w, leader: -1, leases: make([]lease, set.Servers), records: make([]store.Server, set.Servers),
+		Etcd: standin.NewEtcd(), w: w, leader: -1, leases: make([]lease, set.Servers), records: make([]record.Server, set.Servers),
 		reported: make([]stamp, set.Nodes),
 	}
 	w.out = newOutcome(w)

@@ -9,22 +9,22 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/control"
 	"github.com/rollcall-dev/rollcall/internal/control/effect"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 // Etcd holds what controllers write to etcd, by server ("namespace/pod").
 type Etcd struct {
-	Directives  map[string]store.Directive
-	Due         map[string]store.Due
-	Penalties   map[string]store.Penalty
-	Assignments map[string]store.Assignment
+	Directives  map[string]record.Directive
+	Due         map[string]record.Due
+	Penalties   map[string]record.Penalty
+	Assignments map[string]record.Assignment
 }
 
 // NewEtcd returns an empty Etcd.
 func NewEtcd() *Etcd {
 	return &Etcd{
-		Directives: map[string]store.Directive{}, Due: map[string]store.Due{}, Penalties: map[string]store.Penalty{},
-		Assignments: map[string]store.Assignment{},
+		Directives: map[string]record.Directive{}, Due: map[string]record.Due{}, Penalties: map[string]record.Penalty{},
+		Assignments: map[string]record.Assignment{},
 	}
 }
 
@@ -78,7 +78,7 @@ func (e *Etcd) withdraw(now time.Time, of effect.Withdraw) []control.Input {
 	}
 	changes := []control.Input{remove(e.Directives, of.Server)}
 	if d.Drain {
-		changes = append(changes, put(e.Due, of.Server, store.Due{Failover: of.Failover, At: now}))
+		changes = append(changes, put(e.Due, of.Server, record.Due{Failover: of.Failover, At: now}))
 	}
 	return changes
 }

@@ -6,12 +6,14 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 // Tombstone is the record of an offline client.
 type Tombstone struct {
-	Key     SessionKey `json:"key"`
-	Session Session    `json:"session"`
+	Key     record.SessionKey `json:"key"`
+	Session record.Session    `json:"session"`
 	// Until is when the record expires.
 	Until time.Time `json:"until"`
 }

@@ -3,6 +3,7 @@ package store
 import (
 	"testing"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 )
 
@@ -13,7 +14,7 @@ func TestTombstonesReturnsOnlyOfflineClients(t *testing.T) {
 	gone.Offline = true
 	s.write(t, SessionWrite{Key: client("a"), Session: session(serverA), Bucket: bucket},
 		SessionWrite{Key: client("b"), Session: session(serverA), Bucket: bucket}, SessionWrite{Key: client("c"), Session: gone})
-	heard, offline := 0, []SessionKey{}
+	heard, offline := 0, []record.SessionKey{}
 	if err := s.Tombstones(s.ctx, func() { heard++ }, func(t Tombstone) error {
 		offline = append(offline, t.Key)
 		return nil

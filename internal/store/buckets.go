@@ -10,10 +10,10 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
@@ -21,11 +21,8 @@ const (
 	// BucketSize is how many sessions a bucket can hold. etcd removes all records of a lease in
 	// one step and handles no other request during it.
 	BucketSize = 4096
-	// BucketTTL is long, because a bucket is only there to remove the records of a server that
-	// never comes back.
-	BucketTTL = 24 * time.Hour
 	// renewBucketsEvery gives at least three attempts within the TTL.
-	renewBucketsEvery = BucketTTL / 4
+	renewBucketsEvery = record.BucketTTL / 4
 )
 
 // BucketID names a bucket. It is also the ID of its lease.
@@ -55,7 +52,7 @@ func (s *Store) NewBucket(ctx context.Context, server, incarnation string) (Buck
 	}
 	var lease clientv3.LeaseID
 	if err := s.retry(ctx, opLease, func(ctx context.Context) (err error) {
-		lease, _, err = s.grant(ctx, BucketTTL)
+		lease, _, err = s.grant(ctx, record.BucketTTL)
 		return err
 	}); err != nil {
 		return Bucket{}, err
@@ -132,12 +129,12 @@ func (s *Store) bucketsOf(ctx context.Context, server, incarnation string) ([]Bu
 }
 
 // keysOf lists the sessions in a bucket.
-func (s *Store) keysOf(ctx context.Context, id BucketID) ([]SessionKey, error) {
+func (s *Store) keysOf(ctx context.Context, id BucketID) ([]record.SessionKey, error) {
 	got, err := s.timeToLive(ctx, opList, clientv3.LeaseID(id), clientv3.WithAttachedKeys())
 	if err != nil {
 		return nil, err
 	}
-	var keys []SessionKey
+	var keys []record.SessionKey
 	for _, k := range got.Keys {
 		rest, ok := strings.CutPrefix(string(k), sessionsRoot)
 		if !ok {
@@ -150,19 +147,13 @@ func (s *Store) keysOf(ctx context.Context, id BucketID) ([]SessionKey, error) {
 	return keys, nil
 }
 
-// Life is one incarnation of a server.
-type Life struct {
-	Server      string `json:"Server"`
-	Incarnation string `json:"Incarnation"`
-}
-
 // Lives returns all incarnations that have buckets, and so may have sessions.
-func (s *Store) Lives(ctx context.Context) (map[Life]bool, error) {
+func (s *Store) Lives(ctx context.Context) (map[record.Life]bool, error) {
 	got, err := s.get(ctx, opList, bucketsRoot, clientv3.WithPrefix())
 	if err != nil {
 		return nil, err
 	}
-	lives := map[Life]bool{}
+	lives := map[record.Life]bool{}
 	for _, kv := range got.Kvs {
 		path := strings.TrimPrefix(string(kv.Key), bucketsRoot)
 		server, ok := parseServer(path[:max(0, strings.LastIndexByte(path, '/'))])
@@ -171,7 +162,7 @@ func (s *Store) Lives(ctx context.Context) (map[Life]bool, error) {
 			continue
 		}
 		if rec, ok := decode[bucketRecord](s, kindBucket, kv); ok {
-			lives[Life{server, rec.Incarnation}] = true
+			lives[record.Life{server, rec.Incarnation}] = true
 		}
 	}
 	return lives, nil

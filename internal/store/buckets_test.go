@@ -7,6 +7,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 )
 
@@ -49,12 +50,12 @@ func TestSessionsOfFindsClientsOfLostServer(t *testing.T) {
 	put("elsewhere", serverB, serverB+".1", elsewhere)
 	expectWins(t, other.write(t,
 		SessionWrite{Key: client("moved"), Session: session(serverB), Bucket: elsewhere, Revision: moved},
-		SessionWrite{Key: client("left"), Session: Session{Offline: true, Server: serverA, Incarnation: serverA + ".1"}, Revision: left},
+		SessionWrite{Key: client("left"), Session: record.Session{Offline: true, Server: serverA, Incarnation: serverA + ".1"}, Revision: left},
 	), true, true)
 	if err := lost.Close(); err != nil {
 		t.Fatal(err)
 	}
-	want := map[Life]bool{{serverA, serverA + ".1"}: true, {serverA, serverA + ".2"}: true, {serverB, serverB + ".1"}: true}
+	want := map[record.Life]bool{{serverA, serverA + ".1"}: true, {serverA, serverA + ".2"}: true, {serverB, serverB + ".1"}: true}
 	if got := must(reader.Lives(reader.ctx))(t); !maps.Equal(got, want) {
 		t.Errorf("got the incarnations %v, want %v", got, want)
 	}

@@ -3,6 +3,8 @@ package store
 import (
 	"bytes"
 	"strconv"
+
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 // readSession reads a record that appendSession has written. It returns false for a record that
@@ -10,13 +12,13 @@ import (
 // result is the same, in a fraction of the time. Each server reads the records of all servers.
 //
 // Texts that are equal to those in s aren't copied again.
-func readSession(b []byte, s *Session) bool {
+func readSession(b []byte, s *record.Session) bool {
 	f := fields{rest: b}
 	server := f.text(`{"server":"`, s.Server)
 	if len(f.rest) == len(b) {
 		return false
 	}
-	read := Session{
+	read := record.Session{
 		Server: server, Incarnation: f.text(`,"incarnation":"`, s.Incarnation), Principal: f.text(`,"principal":"`, s.Principal),
 		Offline: f.has(`,"offline":true`),
 		Since:   f.number(`,"since":`), LastSeen: f.number(`,"lastSeen":`), Interval: f.number(`,"interval":`),

@@ -9,11 +9,13 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 // PutDirective tells a server what to do. It doesn't write a directive that already exists. It
 // doesn't replace the directive of a Failover with a directive that belongs to no Failover.
-func (l *Leadership) PutDirective(ctx context.Context, server string, d Directive) error {
+func (l *Leadership) PutDirective(ctx context.Context, server string, d record.Directive) error {
 	if err := validServer(server); err != nil {
 		return fmt.Errorf("store: %w", err)
 	}
@@ -25,7 +27,7 @@ func (l *Leadership) PutDirective(ctx context.Context, server string, d Directiv
 	path := directivesRoot + server
 	return l.change(ctx, opDirect, []string{path}, func(found []*mvccpb.KeyValue) ([]clientv3.Op, error) {
 		if found[0] != nil {
-			now, ok := decode[Directive](l.s, kindDirective, found[0])
+			now, ok := decode[record.Directive](l.s, kindDirective, found[0])
 			if ok && (reflect.DeepEqual(now, d) || d.Failover == "" && now.Failover != "") {
 				return nil, nil
 			}
@@ -45,13 +47,13 @@ func (l *Leadership) DeleteDirective(ctx context.Context, server, failover strin
 		if found[0] == nil {
 			return nil, nil
 		}
-		now, _ := decode[Directive](l.s, kindDirective, found[0])
+		now, _ := decode[record.Directive](l.s, kindDirective, found[0])
 		if now.Failover != failover {
 			return nil, nil
 		}
 		ops := []clientv3.Op{clientv3.OpDelete(path)}
 		if now.Drain {
-			due, err := json.Marshal(Due{Failover: failover, At: l.s.clock()})
+			due, err := json.Marshal(record.Due{Failover: failover, At: l.s.clock()})
 			if err != nil {
 				return nil, fmt.Errorf("store: encode due: %w", err)
 			}
@@ -63,12 +65,12 @@ func (l *Leadership) DeleteDirective(ctx context.Context, server, failover strin
 
 // Directive returns the current directive of a server, confirmed by etcd's quorum, and whether
 // there is one. It tries until etcd answers or ctx ends.
-func (s *Store) Directive(ctx context.Context, server string) (Directive, bool, error) {
+func (s *Store) Directive(ctx context.Context, server string) (record.Directive, bool, error) {
 	got, err := s.get(ctx, opRead, directivesRoot+server)
 	if err != nil || len(got.Kvs) == 0 {
-		return Directive{}, false, err
+		return record.Directive{}, false, err
 	}
-	d, ok := decode[Directive](s, kindDirective, got.Kvs[0])
+	d, ok := decode[record.Directive](s, kindDirective, got.Kvs[0])
 	return d, ok, nil
 }
 

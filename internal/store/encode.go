@@ -3,11 +3,13 @@ package store
 import (
 	"encoding/json"
 	"strconv"
+
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 // appendSession appends what json.Marshal returns for a session. It takes a fraction of the time,
 // because it doesn't use reflection.
-func appendSession(b []byte, s *Session) []byte {
+func appendSession(b []byte, s *record.Session) []byte {
 	b = appendText(append(b, `{"server":`...), s.Server)
 	b = appendText(append(b, `,"incarnation":`...), s.Incarnation)
 	if s.Principal != "" {

@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"reflect"
 	"testing"
+
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 // FuzzAppendSession compares the records of sessions with those of encoding/json.
@@ -12,7 +14,7 @@ func FuzzAppendSession(f *testing.F) {
 	f.Add("", "", "", true, int64(-1), int64(5), int64(0), "zone", "<a> & \"b\" \\ \u2028 \x7f \x00 é \xff", "gone", true)
 	f.Add("a\nb", "\x1f", "~ ", true, int64(0), int64(-5), int64(-1), "", "x", "", true)
 	f.Fuzz(func(t *testing.T, server, incarnation, principal string, offline bool, since, lastSeen, interval int64, name, value, will string, hasWill bool) {
-		s := Session{
+		s := record.Session{
 			Server: server, Incarnation: incarnation, Principal: principal, Offline: offline, Since: since, LastSeen: lastSeen, Interval: interval,
 		}
 		if name != "" {
@@ -40,23 +42,23 @@ func FuzzReadSession(f *testing.F) {
 	} {
 		f.Add([]byte(record))
 	}
-	f.Fuzz(func(t *testing.T, record []byte) {
-		var got, want Session
-		if !readSession(record, &got) {
+	f.Fuzz(func(t *testing.T, encoded []byte) {
+		var got, want record.Session
+		if !readSession(encoded, &got) {
 			return
 		}
-		if err := json.Unmarshal(record, &want); err != nil || !reflect.DeepEqual(got, want) {
+		if err := json.Unmarshal(encoded, &want); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("got  %+v\nwant %+v, %v", got, want, err)
 		}
 	})
 }
 
 func TestUsualSessionIsReadWithoutReflection(t *testing.T) {
-	for _, want := range []Session{
+	for _, want := range []record.Session{
 		{Server: "im/server-0", Incarnation: "pid-1.2", Principal: "alice", Since: 1_700_000_000_000, Interval: 60_000},
 		{Server: "im/server-0", Incarnation: "pid-1.2", Offline: true, Since: 1_700_000_000_000, LastSeen: 1_699_999_999_000, Interval: 60_000},
 	} {
-		var got Session
+		var got record.Session
 		if !readSession(appendSession(nil, &want), &got) || !reflect.DeepEqual(got, want) {
 			t.Errorf("got %+v, want %+v", got, want)
 		}

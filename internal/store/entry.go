@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -54,8 +55,8 @@ func entriesOf(r wire.Report) (map[string]entry, error) {
 		if err := validServer(server); err != nil {
 			return nil, err
 		}
-		rec := Observation{Observation: o, Node: r.Node, Zone: r.Zone, Boot: r.Boot, Seq: r.Seq, Health: r.Health}
-		if err := add(observationPath(ObservationKey{Server: server, Observer: r.Node}), rec, rec.entry()); err != nil {
+		rec := record.Observation{Observation: o, Node: r.Node, Zone: r.Zone, Boot: r.Boot, Seq: r.Seq, Health: r.Health}
+		if err := add(observationPath(record.ObservationKey{Server: server, Observer: r.Node}), rec, observationEntry(rec)); err != nil {
 			return nil, err
 		}
 	}
@@ -63,15 +64,15 @@ func entriesOf(r wire.Report) (map[string]entry, error) {
 		if !segments(node) {
 			return nil, fmt.Errorf("node %q is empty or has a slash", node)
 		}
-		rec := Suspicion{Suspicion: u, Zone: r.Zone, Boot: r.Boot, Seq: r.Seq, Health: r.GossipHealth}
-		if err := add(suspicionPath(SuspicionKey{Node: node, Reporter: r.Node}), rec, rec.entry()); err != nil {
+		rec := record.Suspicion{Suspicion: u, Zone: r.Zone, Boot: r.Boot, Seq: r.Seq, Health: r.GossipHealth}
+		if err := add(suspicionPath(record.SuspicionKey{Node: node, Reporter: r.Node}), rec, suspicionEntry(rec)); err != nil {
 			return nil, err
 		}
 	}
 	return entries, nil
 }
 
-func (o Observation) entry() entry {
+func observationEntry(o record.Observation) entry {
 	connections := -1
 	if o.Connections != nil {
 		connections = *o.Connections
@@ -83,6 +84,6 @@ func (o Observation) entry() entry {
 	}
 }
 
-func (u Suspicion) entry() entry {
+func suspicionEntry(u record.Suspicion) entry {
 	return entry{boot: u.Boot, seq: u.Seq, state: string(u.Word), since: u.Since, zone: u.Zone, unwell: u.Health > 0, sweep: u.Sweep}
 }

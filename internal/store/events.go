@@ -7,13 +7,15 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 // KeyedSession is a session's record with its key.
 type KeyedSession struct {
-	Key      SessionKey
-	Session  *Session // nil: the record was deleted
-	Revision int64    // of the change
+	Key      record.SessionKey
+	Session  *record.Session // nil: the record was deleted
+	Revision int64           // of the change
 }
 
 // SessionEvents are changes of sessions, in their order.
@@ -61,7 +63,7 @@ func (s *Store) FollowPresence(ctx context.Context, namespace, presence string, 
 
 func (s *Store) sessionFollower(root string, send func(SessionEvents)) follower {
 	history := s.Rewinds()
-	var last Session
+	var last record.Session
 	return follower{
 		kind: kindSession,
 		root: root,
@@ -90,7 +92,7 @@ func (s *Store) sessionFollower(root string, send func(SessionEvents)) follower 
 
 // sessionChange returns the change that an event describes. last is the session of the previous event.
 // Most sessions have the same server and principal, so both sessions share these texts in memory.
-func (s *Store) sessionChange(e *clientv3.Event, last *Session) (KeyedSession, bool) {
+func (s *Store) sessionChange(e *clientv3.Event, last *record.Session) (KeyedSession, bool) {
 	key, ok := parseSession(strings.TrimPrefix(string(e.Kv.Key), sessionsRoot))
 	if !ok {
 		s.unreadable(kindSession, e.Kv, errors.New("not the key of a session"))
@@ -98,9 +100,9 @@ func (s *Store) sessionChange(e *clientv3.Event, last *Session) (KeyedSession, b
 	}
 	c := KeyedSession{Key: key, Revision: e.Kv.ModRevision}
 	if e.Type != mvccpb.Event_DELETE {
-		c.Session = &Session{Server: last.Server, Incarnation: last.Incarnation, Principal: last.Principal}
+		c.Session = &record.Session{Server: last.Server, Incarnation: last.Incarnation, Principal: last.Principal}
 		if !readSession(e.Kv.Value, c.Session) {
-			*c.Session, _ = decode[Session](s, kindSession, e.Kv) // empty if it can't be read, so no server holds it
+			*c.Session, _ = decode[record.Session](s, kindSession, e.Kv) // empty if it can't be read, so no server holds it
 		}
 		*last = *c.Session
 	}
@@ -121,7 +123,7 @@ func (s *Store) listSessions(ctx context.Context, root string, each func(KeyedSe
 		if !ok {
 			return nil
 		}
-		session, ok := decode[Session](s, kindSession, kv)
+		session, ok := decode[record.Session](s, kindSession, kv)
 		if !ok {
 			return nil
 		}
@@ -136,7 +138,7 @@ const maxWaiting = 1 << 17
 // sessionEvents merges events for a slow reader: it keeps the latest change of each client.
 type sessionEvents struct {
 	SessionEvents
-	latest map[SessionKey]int // the client's index in Changes; nil: nothing was merged yet
+	latest map[record.SessionKey]int // the client's index in Changes; nil: nothing was merged yet
 }
 
 func (g *sessionEvents) add(e SessionEvents) {
@@ -149,7 +151,7 @@ func (g *sessionEvents) add(e SessionEvents) {
 		return
 	}
 	if g.latest == nil {
-		g.latest = make(map[SessionKey]int, len(g.Changes)+len(e.Changes))
+		g.latest = make(map[record.SessionKey]int, len(g.Changes)+len(e.Changes))
 		for i, c := range g.Changes {
 			g.latest[c.Key] = i
 		}
@@ -160,7 +162,7 @@ func (g *sessionEvents) add(e SessionEvents) {
 			continue
 		}
 		if len(g.Changes) >= maxWaiting {
-			g.Gap, g.Changes, g.latest = true, nil, map[SessionKey]int{}
+			g.Gap, g.Changes, g.latest = true, nil, map[record.SessionKey]int{}
 		}
 		g.latest[c.Key] = len(g.Changes)
 		g.Changes = append(g.Changes, c)

@@ -4,13 +4,14 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 )
 
 // upTo reads events up to a revision, and returns the last change of each client.
-func upTo(t *testing.T, c <-chan SessionEvents, rev int64) (last map[SessionKey]KeyedSession, gap bool) {
+func upTo(t *testing.T, c <-chan SessionEvents, rev int64) (last map[record.SessionKey]KeyedSession, gap bool) {
 	t.Helper()
-	last = make(map[SessionKey]KeyedSession)
+	last = make(map[record.SessionKey]KeyedSession)
 	for {
 		e := next(t, c)
 		gap = gap || e.Gap
@@ -54,7 +55,7 @@ func TestWatchSessionsReportsChangesAndGaps(t *testing.T) {
 	}
 
 	// Other records raise etcd's revision too. Progress reports say that no session has changed.
-	if err := other.SetPause(s.ctx, Pause{By: "me"}); err != nil {
+	if err := other.SetPause(s.ctx, record.Pause{By: "me"}); err != nil {
 		t.Fatal(err)
 	}
 	now := must(s.Sync(s.ctx))(t)

@@ -10,6 +10,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
@@ -164,7 +165,7 @@ func (w *sweeper) tombstones(ctx context.Context, id clientv3.LeaseID) (left tim
 	if !ok {
 		return 0, true, nil
 	}
-	found, err := w.s.ReadSessions(ctx, []SessionKey{key})
+	found, err := w.s.ReadSessions(ctx, []record.SessionKey{key})
 	if err != nil || found[0].Current == nil || !found[0].Current.Offline {
 		return 0, false, err
 	}

@@ -6,6 +6,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 )
 
@@ -15,8 +16,8 @@ func TestOfflineRecordsExpireDespiteEtcdElections(t *testing.T) {
 	etcd := storetest.Start(t)
 	s := openStore(t, etcd.Endpoints())
 	bucket := s.bucket(t, serverA, "1")
-	gone := func(at time.Duration) Session {
-		return Session{Offline: true, Server: serverA, Since: at.Milliseconds()}
+	gone := func(at time.Duration) record.Session {
+		return record.Session{Offline: true, Server: serverA, Since: at.Milliseconds()}
 	}
 	s.write(t,
 		SessionWrite{Key: client("hour"), Session: gone(0), Retention: time.Hour},

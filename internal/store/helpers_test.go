@@ -16,6 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/goleak"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -135,20 +136,20 @@ func (o *opened) write(t testing.TB, writes ...SessionWrite) []SessionResult {
 	return must(results, err)(t)
 }
 
-func (o *opened) read(t testing.TB, k SessionKey) SessionResult {
+func (o *opened) read(t testing.TB, k record.SessionKey) SessionResult {
 	t.Helper()
-	return must(o.ReadSessions(o.ctx, []SessionKey{k}))(t)[0]
+	return must(o.ReadSessions(o.ctx, []record.SessionKey{k}))(t)[0]
 }
 
-func client(name string) SessionKey {
-	return SessionKey{Namespace: "im", Presence: "android", Client: name}
+func client(name string) record.SessionKey {
+	return record.SessionKey{Namespace: "im", Presence: "android", Client: name}
 }
 
-func numbered(i int) SessionKey { return client(fmt.Sprintf("client-%05d", i)) }
+func numbered(i int) record.SessionKey { return client(fmt.Sprintf("client-%05d", i)) }
 
 // session is an online session on a server.
-func session(server string) Session {
-	return Session{Server: server, Incarnation: server + ".1", Since: 1, Interval: 5000}
+func session(server string) record.Session {
+	return record.Session{Server: server, Incarnation: server + ".1", Since: 1, Interval: 5000}
 }
 
 func wins(results []SessionResult) []bool {

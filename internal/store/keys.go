@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -32,7 +33,7 @@ const (
 	missingKey = root + "nothing"
 )
 
-func sessionPath(k SessionKey) string {
+func sessionPath(k record.SessionKey) string {
 	return sessionsRoot + k.Namespace + "/" + k.Presence + "/" + wire.EscapeClientID(k.Client)
 }
 
@@ -40,7 +41,7 @@ func presenceRoot(namespace, presence string) string {
 	return sessionsRoot + namespace + "/" + presence + "/"
 }
 
-func (k SessionKey) validate() error {
+func validateSessionKey(k record.SessionKey) error {
 	if !segments(k.Namespace, k.Presence) {
 		return fmt.Errorf("session key %q has an empty part or a slash", k)
 	}
@@ -56,9 +57,11 @@ func bucketPath(server string, id BucketID) string {
 	return bucketsPath(server) + strconv.FormatInt(int64(id), 16)
 }
 
-func observationPath(k ObservationKey) string { return observationsRoot + k.Server + "/" + k.Observer }
+func observationPath(k record.ObservationKey) string {
+	return observationsRoot + k.Server + "/" + k.Observer
+}
 
-func suspicionPath(k SuspicionKey) string { return suspicionsRoot + k.Node + "/" + k.Reporter }
+func suspicionPath(k record.SuspicionKey) string { return suspicionsRoot + k.Node + "/" + k.Reporter }
 
 // segments reports whether each name can be one segment of a key.
 func segments(names ...string) bool {
@@ -81,30 +84,30 @@ func validServer(name string) error {
 
 func parseServer(rest string) (string, bool) { return rest, validServer(rest) == nil }
 
-func parseSession(rest string) (SessionKey, bool) {
+func parseSession(rest string) (record.SessionKey, bool) {
 	namespace, rest, _ := strings.Cut(rest, "/")
 	presence, client, _ := strings.Cut(rest, "/")
 	if !segments(namespace, presence, client) {
-		return SessionKey{}, false
+		return record.SessionKey{}, false
 	}
 	client, ok := wire.UnescapeClientID(client)
-	return SessionKey{Namespace: namespace, Presence: presence, Client: client}, ok
+	return record.SessionKey{Namespace: namespace, Presence: presence, Client: client}, ok
 }
 
-func parseObservation(rest string) (ObservationKey, bool) {
+func parseObservation(rest string) (record.ObservationKey, bool) {
 	p := strings.Split(rest, "/")
 	if len(p) != 3 || !segments(p...) {
-		return ObservationKey{}, false
+		return record.ObservationKey{}, false
 	}
-	return ObservationKey{Server: p[0] + "/" + p[1], Observer: p[2]}, true
+	return record.ObservationKey{Server: p[0] + "/" + p[1], Observer: p[2]}, true
 }
 
-func parseSuspicion(rest string) (SuspicionKey, bool) {
+func parseSuspicion(rest string) (record.SuspicionKey, bool) {
 	p := strings.Split(rest, "/")
 	if len(p) != 2 || !segments(p...) {
-		return SuspicionKey{}, false
+		return record.SuspicionKey{}, false
 	}
-	return SuspicionKey{Node: p[0], Reporter: p[1]}, true
+	return record.SuspicionKey{Node: p[0], Reporter: p[1]}, true
 }
 
 func parseBucket(rest string) (BucketID, bool) {

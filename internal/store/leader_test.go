@@ -8,6 +8,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 )
 
@@ -32,7 +33,7 @@ func TestFormerLeaderCannotWrite(t *testing.T) {
 	default:
 	}
 
-	if err := first.PutDirective(a.ctx, serverA, Directive{Failover: "ns/one", Incarnation: "1"}); err != nil {
+	if err := first.PutDirective(a.ctx, serverA, record.Directive{Failover: "ns/one", Incarnation: "1"}); err != nil {
 		t.Fatal(err)
 	}
 	watch := a.WatchDirectives(a.ctx)
@@ -44,9 +45,9 @@ func TestFormerLeaderCannotWrite(t *testing.T) {
 
 	// The leader's lease ends, and the leader hasn't noticed yet.
 	must(raw.Revoke(a.ctx, first.lease.id))(t)
-	offline := []SessionWrite{{Key: client("a"), Session: Session{Offline: true, Server: serverA}, Revision: rev}}
+	offline := []SessionWrite{{Key: client("a"), Session: record.Session{Offline: true, Server: serverA}, Revision: rev}}
 	for what, err := range map[string]error{
-		"a directive": first.PutDirective(a.ctx, serverA, Directive{Failover: "ns/two"}),
+		"a directive": first.PutDirective(a.ctx, serverA, record.Directive{Failover: "ns/two"}),
 		"a deletion":  first.DeleteDirective(a.ctx, serverA, "ns/one"),
 		"an offline": func() error {
 			_, err := first.MarkOffline(a.ctx, offline)
@@ -130,7 +131,7 @@ func TestLeaderCutOffFromEtcdIsReplaced(t *testing.T) {
 	t.Logf("another leader was elected after %v", time.Since(begun))
 	closes(t, "the first leadership is lost", first.Lost())
 	way.Mend()
-	if err := first.PutDirective(a.ctx, serverA, Directive{}); !errors.Is(err, ErrNotLeader) {
+	if err := first.PutDirective(a.ctx, serverA, record.Directive{}); !errors.Is(err, ErrNotLeader) {
 		t.Errorf("error %v, want %v", err, ErrNotLeader)
 	}
 	if second.Term() <= first.Term() {

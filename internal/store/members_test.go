@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 )
 
@@ -26,7 +27,7 @@ func TestLearnerEndpointIsNotUsed(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := openStore(t, endpoints)
 			bucket := s.bucket(t, serverA, "1")
-			lease := must(s.Register(s.ctx, serverA, Server{Incarnation: "1"}))(t)
+			lease := must(s.Register(s.ctx, serverA, record.Server{Incarnation: "1"}))(t)
 			follow := s.WatchServers(s.ctx)
 			for _, found := next(t, follow).Put[serverA]; !found; _, found = next(t, follow).Put[serverA] {
 			}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 )
 
@@ -25,23 +26,23 @@ func TestNextLeaderGetsAssignmentsAndPenalties(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	check(first.PutAssignment(a.ctx, serverA, Assignment{Address: "a:1", StandIns: []StandIn{{Name: ServerObserver("ns/b"), Boot: 7}}}))
+	check(first.PutAssignment(a.ctx, serverA, record.Assignment{Address: "a:1", StandIns: []record.StandIn{{Name: record.ServerObserver("ns/b"), Boot: 7}}}))
 	if got := next(t, assigned).Put[serverA]; got.Term != first.Term() || got.Address != "a:1" || got.StandIns[0].Name != "server:ns:b" {
 		t.Errorf("got assignment %+v, want address a:1 and stand-in server:ns:b in term %d", got, first.Term())
 	}
-	want := Penalty{Incarnation: "u.1", Sum: 3000, At: at, Suppressed: at.Add(time.Hour)}
+	want := record.Penalty{Incarnation: "u.1", Sum: 3000, At: at, Suppressed: at.Add(time.Hour)}
 	check(first.PutPenalty(a.ctx, serverA, want))
 	if got := next(t, failed).Put[serverA]; got != want {
 		t.Errorf("got penalty %+v, want %+v", got, want)
 	}
 
 	// After a server was drained, it gets clients back later. After a move of some clients, it doesn't.
-	check(first.PutDirective(a.ctx, serverA, Directive{Failover: "ns/some", Incarnation: "u.1", Count: 3}))
+	check(first.PutDirective(a.ctx, serverA, record.Directive{Failover: "ns/some", Incarnation: "u.1", Count: 3}))
 	check(first.DeleteDirective(a.ctx, serverA, "ns/some"))
 	if n := count(t, etcd.Client(), dueRoot); n != 0 {
 		t.Errorf("%d records of clients to return are left after only some clients moved, want none", n)
 	}
-	check(first.PutDirective(a.ctx, serverA, Directive{Failover: "ns/all", Incarnation: "u.1", Drain: true}))
+	check(first.PutDirective(a.ctx, serverA, record.Directive{Failover: "ns/all", Incarnation: "u.1", Drain: true}))
 	check(first.DeleteDirective(a.ctx, serverA, "ns/other"))
 	check(first.DeleteDirective(a.ctx, serverA, "ns/all"))
 	if got := next(t, owed).Put[serverA]; got.Failover != "ns/all" || got.At.IsZero() {
@@ -50,7 +51,7 @@ func TestNextLeaderGetsAssignmentsAndPenalties(t *testing.T) {
 
 	must(etcd.Client().Revoke(a.ctx, first.lease.id))(t)
 	for what, err := range map[string]error{
-		"an assignment":                 first.PutAssignment(a.ctx, serverA, Assignment{}),
+		"an assignment":                 first.PutAssignment(a.ctx, serverA, record.Assignment{}),
 		"a penalty":                     first.DeletePenalty(a.ctx, serverA),
 		"a record of clients to return": first.DeleteDue(a.ctx, serverA),
 	} {
@@ -72,11 +73,11 @@ func TestNextLeaderGetsAssignmentsAndPenalties(t *testing.T) {
 }
 
 func TestObservingServerReadsOnlyNamesOfServers(t *testing.T) {
-	if got, ok := ObservingServer(ServerObserver("ns/b-0")); !ok || got != "ns/b-0" {
+	if got, ok := record.ObservingServer(record.ServerObserver("ns/b-0")); !ok || got != "ns/b-0" {
 		t.Errorf("the observer name of server ns/b-0 gives %q, %v", got, ok)
 	}
-	for _, name := range []string{"node-1", ControllerObserver("c-1")} {
-		if got, ok := ObservingServer(name); ok {
+	for _, name := range []string{"node-1", record.ControllerObserver("c-1")} {
+		if got, ok := record.ObservingServer(name); ok {
 			t.Errorf("%q isn't a server, but gives %q", name, got)
 		}
 	}

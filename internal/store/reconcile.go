@@ -9,6 +9,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 // writeReports writes the entries of agents' reports until the store ends.
@@ -103,7 +105,7 @@ func (s *Store) reportLease() (BucketID, error) {
 	}
 	var lease clientv3.LeaseID
 	if err := s.attempt(s.ctx, opLease, func(ctx context.Context) (err error) {
-		lease, _, err = s.grant(ctx, BucketTTL)
+		lease, _, err = s.grant(ctx, record.BucketTTL)
 		return err
 	}); err != nil {
 		return 0, err
@@ -186,11 +188,11 @@ func (s *Store) noteEntry(kv *mvccpb.KeyValue) string {
 	}
 	var e entry
 	if kind == kindObservation {
-		rec, _ := decode[Observation](s, kind, kv)
-		e = rec.entry()
+		rec, _ := decode[record.Observation](s, kind, kv)
+		e = observationEntry(rec)
 	} else {
-		rec, _ := decode[Suspicion](s, kind, kv)
-		e = rec.entry()
+		rec, _ := decode[record.Suspicion](s, kind, kv)
+		e = suspicionEntry(rec)
 	}
 	s.reports.note(key, agent, kv.ModRevision, &e)
 	return agent

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 // ServerTTL is how long the record of a server stays after its last renewal.
@@ -21,7 +23,7 @@ type Registration struct {
 // Register writes the record of a server ("namespace/pod"), and replaces the record of an
 // earlier incarnation. It tries until it succeeds or ctx ends, even if etcd refuses: the server
 // must keep running, because it has clients.
-func (s *Store) Register(ctx context.Context, server string, rec Server) (*Registration, error) {
+func (s *Store) Register(ctx context.Context, server string, rec record.Server) (*Registration, error) {
 	if err := validServer(server); err != nil {
 		return nil, fmt.Errorf("store: %w", err)
 	}
@@ -51,7 +53,7 @@ func (s *Store) Register(ctx context.Context, server string, rec Server) (*Regis
 
 // Update replaces the record. It returns ErrLost if the lease has ended or another incarnation
 // has registered under the same name. Then Lost is closed too.
-func (r *Registration) Update(ctx context.Context, rec Server) error {
+func (r *Registration) Update(ctx context.Context, rec record.Server) error {
 	value, err := json.Marshal(rec)
 	if err != nil {
 		return fmt.Errorf("store: encode server: %w", err)

@@ -7,6 +7,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 )
 
@@ -14,7 +15,7 @@ func TestRegistrationLastsAsLongAsItsLease(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
 	raw := etcd.Client()
-	record := Server{Incarnation: "1", Address: "127.0.0.1:1883", Capacity: 10}
+	record := record.Server{Incarnation: "1", Address: "127.0.0.1:1883", Capacity: 10}
 	held := func(t *testing.T, s *opened, server string) int {
 		return len(must(raw.Get(s.ctx, serversRoot+server))(t).Kvs)
 	}
@@ -98,7 +99,7 @@ func TestALeaseIsLostWhenEtcdStopsAndNotBefore(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
 	s := openStore(t, etcd.Endpoints())
-	r := must(s.Register(s.ctx, serverA, Server{Incarnation: "1"}))(t)
+	r := must(s.Register(s.ctx, serverA, record.Server{Incarnation: "1"}))(t)
 	stopped := time.Now()
 	etcd.Stop()
 	until(t, "etcd is detected as away", func() bool { return s.Away(time.Now()) > 0 })
@@ -111,7 +112,7 @@ func TestALeaseIsLostWhenEtcdStopsAndNotBefore(t *testing.T) {
 	}
 	etcd.Restart()
 	until(t, "etcd answers", func() bool { return s.Away(time.Now()) == 0 })
-	must(s.Register(s.ctx, serverA, Server{Incarnation: "1"}))(t)
+	must(s.Register(s.ctx, serverA, record.Server{Incarnation: "1"}))(t)
 }
 
 func TestShortEtcdOutageKeepsLease(t *testing.T) {
@@ -119,7 +120,7 @@ func TestShortEtcdOutageKeepsLease(t *testing.T) {
 	etcd := storetest.Start(t)
 	way := etcd.Proxy()
 	s := openStore(t, way.Endpoints())
-	r := must(s.Register(s.ctx, serverA, Server{Incarnation: "1"}))(t)
+	r := must(s.Register(s.ctx, serverA, record.Server{Incarnation: "1"}))(t)
 	cut := time.Now()
 	way.Cut()
 	until(t, "a renewal fails", func() bool { return s.count(opRenew, outcomeUnsent)+s.count(opRenew, outcomeUnknown) > 0 })
@@ -140,7 +141,7 @@ func TestNothingIsWrittenToEtcdWithoutChanges(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
 	s := openStore(t, etcd.Endpoints())
-	must(s.Register(s.ctx, serverA, Server{Incarnation: "1"}))(t)
+	must(s.Register(s.ctx, serverA, record.Server{Incarnation: "1"}))(t)
 	bucket := s.bucket(t, serverA, "1")
 	s.write(t, SessionWrite{Key: client("a"), Session: session(serverA), Bucket: bucket})
 	l := must(s.Campaign(s.ctx, "me"))(t)
@@ -149,7 +150,7 @@ func TestNothingIsWrittenToEtcdWithoutChanges(t *testing.T) {
 		if err := s.PutReport(s.ctx, report); err != nil {
 			t.Fatal(err)
 		}
-		if err := l.PutDirective(s.ctx, serverA, Directive{Failover: "ns/f"}); err != nil {
+		if err := l.PutDirective(s.ctx, serverA, record.Directive{Failover: "ns/f"}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -165,7 +166,7 @@ func TestNothingIsWrittenToEtcdWithoutChanges(t *testing.T) {
 	if err := s.renewBuckets(s.ctx); err != nil {
 		t.Fatal(err)
 	}
-	if err := l.PutDirective(s.ctx, serverA, Directive{Failover: "ns/f"}); err != nil {
+	if err := l.PutDirective(s.ctx, serverA, record.Directive{Failover: "ns/f"}); err != nil {
 		t.Fatal(err)
 	}
 	if err := s.ClearPause(s.ctx); err != nil {

@@ -7,6 +7,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -23,14 +24,14 @@ func TestPutReportStoresNewestReport(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	path := func(server, node string) string { return observationPath(ObservationKey{server, node}) }
-	held := func(t *testing.T, key string) (Observation, int64) {
+	path := func(server, node string) string { return observationPath(record.ObservationKey{server, node}) }
+	held := func(t *testing.T, key string) (record.Observation, int64) {
 		t.Helper()
 		kvs := must(raw.Get(a.ctx, key))(t).Kvs
 		if len(kvs) == 0 {
-			return Observation{}, 0
+			return record.Observation{}, 0
 		}
-		o, _ := decode[Observation](a.Store, kindObservation, kvs[0])
+		o, _ := decode[record.Observation](a.Store, kindObservation, kvs[0])
 		return o, kvs[0].ModRevision
 	}
 	expect := func(t *testing.T, node string, band wire.Band, seq int64) {
@@ -96,7 +97,7 @@ func TestPutReportStoresNewestReport(t *testing.T) {
 			there := func(key string) bool { return len(must(raw.Get(a.ctx, key))(t).Kvs) > 0 }
 			// The other server sees them through its watch.
 			until(t, "the agent's missing observations are deleted", func() bool {
-				return !there(path(serverB, node)) && !there(suspicionPath(SuspicionKey{"n9", node}))
+				return !there(path(serverB, node)) && !there(suspicionPath(record.SuspicionKey{"n9", node}))
 			})
 			if !there(path(serverA, node)) || !there(path(serverA, node+"-other")) {
 				t.Error("other observations were deleted too")
@@ -169,10 +170,10 @@ func TestReportAboutNodeCountsAfterStall(t *testing.T) {
 		r.Observations = map[string]wire.Observation{serverA: {Band: wire.BandHung}}
 		r.Suspicions = map[string]wire.Suspicion{"m": {Word: wire.NodeDead}}
 		words := must(entriesOf(r))(t)
-		if !words[observationPath(ObservationKey{serverA, "n"})].unwell {
+		if !words[observationPath(record.ObservationKey{serverA, "n"})].unwell {
 			t.Errorf("%s: an observation of the agent counts, want it to be ignored", what)
 		}
-		if got, want := words[suspicionPath(SuspicionKey{"m", "n"})].unwell, r.GossipHealth > 0; got != want {
+		if got, want := words[suspicionPath(record.SuspicionKey{"m", "n"})].unwell, r.GossipHealth > 0; got != want {
 			t.Errorf("%s: the agent's report about a node is ignored: %v, want %v", what, got, want)
 		}
 	}
@@ -205,7 +206,7 @@ func TestOnlyRelevantChangesOfReportAreWritten(t *testing.T) {
 			changed, o := base, base.Observations[serverA]
 			c.change(&changed, &o)
 			changed.Observations = map[string]wire.Observation{serverA: o}
-			key := observationPath(ObservationKey{serverA, "n"})
+			key := observationPath(record.ObservationKey{serverA, "n"})
 			was, is := must(entriesOf(base))(t)[key], must(entriesOf(changed))(t)[key]
 			if got := is.differs(was); got != c.want {
 				t.Errorf("worth writing: %v, want %v", got, c.want)

@@ -3,6 +3,7 @@ package store
 import (
 	"testing"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 )
 
@@ -65,7 +66,7 @@ func TestWatchReportsGapBeforeRestoredData(t *testing.T) {
 				}
 			})
 			bucket = s.bucket(t, serverA, "1")
-			key := SessionKey{Namespace: "im", Presence: "android", Client: "new"}
+			key := record.SessionKey{Namespace: "im", Presence: "android", Client: "new"}
 			s.write(t, SessionWrite{Key: key, Session: session(serverA), Bucket: bucket})
 			until(t, "the watch shows what is written", func() bool {
 				for _, change := range next(t, events).Changes {

@@ -12,6 +12,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 // MaxBatch is how many sessions fit into one transaction. etcd allows 128 operations by default
@@ -29,8 +31,8 @@ const (
 // SessionWrite changes the record of one session. It applies only if the record still has
 // Revision.
 type SessionWrite struct {
-	Key     SessionKey
-	Session Session
+	Key     record.SessionKey
+	Session record.Session
 	// Revision at which the record was last changed. 0: there must be no record.
 	Revision int64
 	// Bucket is the lease of an online session. Leave it 0 for tombstones: the store gives them
@@ -43,7 +45,7 @@ type SessionWrite struct {
 }
 
 func (w *SessionWrite) validate() error {
-	if err := w.Key.validate(); err != nil {
+	if err := validateSessionKey(w.Key); err != nil {
 		return err
 	}
 	switch {
@@ -68,7 +70,7 @@ type SessionResult struct {
 	AsOf int64
 	// Current is the record if it wasn't written. nil: there is none. A record that can't be
 	// read gives an empty Session.
-	Current *Session
+	Current *record.Session
 }
 
 // Ours reports whether an earlier write of this incarnation was made, if its outcome was
@@ -235,19 +237,19 @@ func (s *Store) sessionFound(kvs []*mvccpb.KeyValue, asOf int64) SessionResult {
 	if len(kvs) == 0 {
 		return SessionResult{AsOf: asOf}
 	}
-	session, _ := decode[Session](s, kindSession, kvs[0])
+	session, _ := decode[record.Session](s, kindSession, kvs[0])
 	return SessionResult{Revision: kvs[0].ModRevision, AsOf: asOf, Current: &session}
 }
 
 // ReadSessions reads any number of records, confirmed by etcd's quorum. The results are in the
 // order of the keys.
-func (s *Store) ReadSessions(ctx context.Context, keys []SessionKey) ([]SessionResult, error) {
+func (s *Store) ReadSessions(ctx context.Context, keys []record.SessionKey) ([]SessionResult, error) {
 	results := make([]SessionResult, 0, len(keys))
 	for len(results) < len(keys) {
 		batch := keys[len(results):min(len(keys), len(results)+MaxBatch)]
 		ops := make([]clientv3.Op, len(batch))
 		for i, k := range batch {
-			if err := k.validate(); err != nil {
+			if err := validateSessionKey(k); err != nil {
 				return nil, fmt.Errorf("store: %w", err)
 			}
 			ops[i] = clientv3.OpGet(sessionPath(k))
@@ -270,7 +272,7 @@ func (s *Store) ReadSessions(ctx context.Context, keys []SessionKey) ([]SessionR
 // false.
 func decode[T any](s *Store, kind string, kv *mvccpb.KeyValue) (T, bool) {
 	var v T
-	if session, ok := any(&v).(*Session); ok && readSession(kv.Value, session) {
+	if session, ok := any(&v).(*record.Session); ok && readSession(kv.Value, session) {
 		return v, true
 	}
 	if err := json.Unmarshal(kv.Value, &v); err != nil {

@@ -9,6 +9,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 )
 
@@ -83,7 +84,7 @@ func TestWriteSessionsChecksRevisions(t *testing.T) {
 		{"a suspended server can't write a session that another server has taken over", func(t *testing.T) {
 			old := arrive(t, "sleeper")
 			taken := s.write(t, online("sleeper", serverB, inB, old))
-			tomb := SessionWrite{Key: client("sleeper"), Session: Session{Offline: true, Server: serverA}, Revision: old}
+			tomb := SessionWrite{Key: client("sleeper"), Session: record.Session{Offline: true, Server: serverA}, Revision: old}
 			remove := SessionWrite{Key: client("sleeper"), Revision: old, Delete: true}
 			for _, w := range []SessionWrite{online("sleeper", serverA, inA, old), tomb, remove} {
 				expectWins(t, s.write(t, w), false)
@@ -133,7 +134,7 @@ func TestWriteSessionsChecksRevisions(t *testing.T) {
 		{"a tombstone without a bucket is kept for its retention", func(t *testing.T) {
 			rev := arrive(t, "leaver")
 			expectWins(t, s.write(t, SessionWrite{
-				Key: client("leaver"), Session: Session{Offline: true, Server: serverA, LastSeen: 5}, Revision: rev,
+				Key: client("leaver"), Session: record.Session{Offline: true, Server: serverA, LastSeen: 5}, Revision: rev,
 				Retention: time.Hour,
 			}), true)
 			if got := s.read(t, client("leaver")); !got.Current.Offline || got.Current.LastSeen != 5 {
@@ -147,7 +148,7 @@ func TestWriteSessionsChecksRevisions(t *testing.T) {
 		}},
 		{"a tombstone's lease is replaced after it was revoked", func(t *testing.T) {
 			tomb := func(name string) SessionWrite {
-				return SessionWrite{Key: client(name), Session: Session{Offline: true, Server: serverA}}
+				return SessionWrite{Key: client(name), Session: record.Session{Offline: true, Server: serverA}}
 			}
 			expectWins(t, s.write(t, tomb("tomb-1")), true)
 			kv := must(raw.Get(s.ctx, sessionPath(client("tomb-1"))))(t).Kvs[0]
@@ -191,7 +192,7 @@ func TestWriteSessionsChecksRevisions(t *testing.T) {
 				"online without a bucket":     {online("z", serverA, 0, 0)},
 				"a delete without a revision": {{Key: client("z"), Delete: true}},
 				"the same client twice":       {twice, twice},
-				"a retention in the past":     {{Key: client("z"), Session: Session{Offline: true}, Retention: -1}},
+				"a retention in the past":     {{Key: client("z"), Session: record.Session{Offline: true}, Retention: -1}},
 			} {
 				before := s.count(opWrite, outcomeOK) + s.count(opWrite, outcomeRefused)
 				if _, err := s.WriteSessions(s.ctx, writes); err == nil {

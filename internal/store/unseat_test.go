@@ -6,6 +6,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 )
 
@@ -20,14 +21,14 @@ func TestUnseatRemovesOnlyLeaderThatIsGone(t *testing.T) {
 	if unseated, err := b.Unseat(t.Context(), func(id string) bool { return id != "a" }); unseated || err != nil {
 		t.Errorf("with a running leader: unseated %v, error %v; want false and no error", unseated, err)
 	}
-	if err := first.PutDirective(t.Context(), serverA, Directive{Failover: "ns/one"}); err != nil {
+	if err := first.PutDirective(t.Context(), serverA, record.Directive{Failover: "ns/one"}); err != nil {
 		t.Fatal(err)
 	}
 
 	if unseated, err := b.Unseat(t.Context(), func(id string) bool { return id == "a" }); !unseated || err != nil {
 		t.Fatalf("with a leader that is gone: unseated %v, error %v; want true and no error", unseated, err)
 	}
-	if err := first.PutDirective(t.Context(), serverA, Directive{Failover: "ns/two"}); !errors.Is(err, ErrNotLeader) {
+	if err := first.PutDirective(t.Context(), serverA, record.Directive{Failover: "ns/two"}); !errors.Is(err, ErrNotLeader) {
 		t.Errorf("a directive of the former leader: got error %v, want ErrNotLeader", err)
 	}
 	closes(t, "the former leader's leadership is lost", first.Lost())

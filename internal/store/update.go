@@ -3,17 +3,9 @@ package store
 import (
 	"maps"
 	"slices"
-)
 
-// Update is a set of changes. Reset is set in the first update of a watch, and in the first one
-// after the watch has missed changes. Put then has all records that exist.
-type Update[K comparable, V any] struct {
-	Reset bool `json:"Reset"`
-	// Revision up to which the watch has seen everything.
-	Revision int64   `json:"Revision"`
-	Put      map[K]V `json:"Put"`
-	Deleted  []K     `json:"Deleted"`
-}
+	"github.com/rollcall-dev/rollcall/internal/record"
+)
 
 // updates merges updates for a slow reader.
 type updates[K comparable, V any] struct {
@@ -23,7 +15,7 @@ type updates[K comparable, V any] struct {
 	deleted  map[K]struct{}
 }
 
-func (g *updates[K, V]) add(u Update[K, V]) {
+func (g *updates[K, V]) add(u record.Update[K, V]) {
 	if u.Reset {
 		*g = updates[K, V]{reset: true}
 	}
@@ -55,8 +47,8 @@ func (g *updates[K, V]) remove(k K) {
 	g.deleted[k] = struct{}{}
 }
 
-func (g *updates[K, V]) take() Update[K, V] {
-	u := Update[K, V]{Reset: g.reset, Revision: g.revision, Put: g.put, Deleted: slices.Collect(maps.Keys(g.deleted))}
+func (g *updates[K, V]) take() record.Update[K, V] {
+	u := record.Update[K, V]{Reset: g.reset, Revision: g.revision, Put: g.put, Deleted: slices.Collect(maps.Keys(g.deleted))}
 	*g = updates[K, V]{}
 	return u
 }

@@ -7,91 +7,58 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
-
-// ObservationKey names an observer and the server that it reports on.
-type ObservationKey struct {
-	Server   string `json:"Server"`
-	Observer string `json:"Observer"`
-}
-
-// MarshalText implements encoding.TextMarshaler, for JSON objects with such keys.
-func (k ObservationKey) MarshalText() ([]byte, error) {
-	return []byte(k.Server + " " + k.Observer), nil
-}
-
-// UnmarshalText implements encoding.TextUnmarshaler.
-func (k *ObservationKey) UnmarshalText(text []byte) error {
-	k.Server, k.Observer, _ = strings.Cut(string(text), " ")
-	return nil
-}
-
-// SuspicionKey names a node, and the node whose agent reports on it.
-type SuspicionKey struct {
-	Node     string `json:"Node"`
-	Reporter string `json:"Reporter"`
-}
-
-// MarshalText implements encoding.TextMarshaler, for JSON objects with such keys.
-func (k SuspicionKey) MarshalText() ([]byte, error) { return []byte(k.Node + " " + k.Reporter), nil }
-
-// UnmarshalText implements encoding.TextUnmarshaler.
-func (k *SuspicionKey) UnmarshalText(text []byte) error {
-	k.Node, k.Reporter, _ = strings.Cut(string(text), " ")
-	return nil
-}
-
-// PauseKey is the only key of WatchPause.
-const PauseKey = "pause"
 
 // The Watch methods first send all records (Reset), and then changes. A slow reader gets several
 // changes merged into one update. The channels are closed when ctx or the store ends.
 
 // WatchServers watches heartbeat servers by "namespace/pod".
-func (s *Store) WatchServers(ctx context.Context) <-chan Update[string, Server] {
-	return watch(ctx, s, view[string, Server]{kindServer, serversRoot, parseServer})
+func (s *Store) WatchServers(ctx context.Context) <-chan record.Update[string, record.Server] {
+	return watch(ctx, s, view[string, record.Server]{kindServer, serversRoot, parseServer})
 }
 
 // WatchObservations watches what observers report about servers.
-func (s *Store) WatchObservations(ctx context.Context) <-chan Update[ObservationKey, Observation] {
-	return watch(ctx, s, view[ObservationKey, Observation]{kindObservation, observationsRoot, parseObservation})
+func (s *Store) WatchObservations(ctx context.Context) <-chan record.Update[record.ObservationKey, record.Observation] {
+	return watch(ctx, s, view[record.ObservationKey, record.Observation]{kindObservation, observationsRoot, parseObservation})
 }
 
 // WatchSuspicions watches what agents report about other nodes.
-func (s *Store) WatchSuspicions(ctx context.Context) <-chan Update[SuspicionKey, Suspicion] {
-	return watch(ctx, s, view[SuspicionKey, Suspicion]{kindSuspicion, suspicionsRoot, parseSuspicion})
+func (s *Store) WatchSuspicions(ctx context.Context) <-chan record.Update[record.SuspicionKey, record.Suspicion] {
+	return watch(ctx, s, view[record.SuspicionKey, record.Suspicion]{kindSuspicion, suspicionsRoot, parseSuspicion})
 }
 
 // WatchDirectives watches directives by server.
-func (s *Store) WatchDirectives(ctx context.Context) <-chan Update[string, Directive] {
-	return watch(ctx, s, view[string, Directive]{kindDirective, directivesRoot, parseServer})
+func (s *Store) WatchDirectives(ctx context.Context) <-chan record.Update[string, record.Directive] {
+	return watch(ctx, s, view[string, record.Directive]{kindDirective, directivesRoot, parseServer})
 }
 
 // WatchAssignments watches assignments by the server that is observed.
-func (s *Store) WatchAssignments(ctx context.Context) <-chan Update[string, Assignment] {
-	return watch(ctx, s, view[string, Assignment]{kindAssignment, assignmentsRoot, parseServer})
+func (s *Store) WatchAssignments(ctx context.Context) <-chan record.Update[string, record.Assignment] {
+	return watch(ctx, s, view[string, record.Assignment]{kindAssignment, assignmentsRoot, parseServer})
 }
 
 // WatchDue watches which servers get clients back.
-func (s *Store) WatchDue(ctx context.Context) <-chan Update[string, Due] {
-	return watch(ctx, s, view[string, Due]{kindDue, dueRoot, parseServer})
+func (s *Store) WatchDue(ctx context.Context) <-chan record.Update[string, record.Due] {
+	return watch(ctx, s, view[string, record.Due]{kindDue, dueRoot, parseServer})
 }
 
 // WatchPenalties watches the penalties of servers.
-func (s *Store) WatchPenalties(ctx context.Context) <-chan Update[string, Penalty] {
-	return watch(ctx, s, view[string, Penalty]{kindPenalty, penaltiesRoot, parseServer})
+func (s *Store) WatchPenalties(ctx context.Context) <-chan record.Update[string, record.Penalty] {
+	return watch(ctx, s, view[string, record.Penalty]{kindPenalty, penaltiesRoot, parseServer})
 }
 
 // WatchPause watches whether Rollcall is paused. The only key is PauseKey.
-func (s *Store) WatchPause(ctx context.Context) <-chan Update[string, Pause] {
-	return watch(ctx, s, view[string, Pause]{kindPause, pauseKey, func(rest string) (string, bool) { return PauseKey, rest == "" }})
+func (s *Store) WatchPause(ctx context.Context) <-chan record.Update[string, record.Pause] {
+	return watch(ctx, s, view[string, record.Pause]{kindPause, pauseKey, func(rest string) (string, bool) { return record.PauseKey, rest == "" }})
 }
 
 // WatchPresence watches the sessions of one Presence, including tombstones.
-func (s *Store) WatchPresence(ctx context.Context, namespace, presence string) <-chan Update[SessionKey, Session] {
-	return watch(ctx, s, view[SessionKey, Session]{kindSession, presenceRoot(namespace, presence), func(client string) (SessionKey, bool) {
-		k := SessionKey{Namespace: namespace, Presence: presence, Client: client}
-		return k, k.validate() == nil
+func (s *Store) WatchPresence(ctx context.Context, namespace, presence string) <-chan record.Update[record.SessionKey, record.Session] {
+	return watch(ctx, s, view[record.SessionKey, record.Session]{kindSession, presenceRoot(namespace, presence), func(client string) (record.SessionKey, bool) {
+		k := record.SessionKey{Namespace: namespace, Presence: presence, Client: client}
+		return k, validateSessionKey(k) == nil
 	}})
 }
 
@@ -102,7 +69,7 @@ type view[K comparable, V any] struct {
 	parse func(string) (K, bool) // parses the rest of a key
 }
 
-func watch[K comparable, V any](ctx context.Context, s *Store, w view[K, V]) <-chan Update[K, V] {
+func watch[K comparable, V any](ctx context.Context, s *Store, w view[K, V]) <-chan record.Update[K, V] {
 	box := newMailbox(&updates[K, V]{})
 	return deliver(ctx, s, box, follower{
 		kind: w.kind,

@@ -10,19 +10,20 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"pgregory.net/rapid"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 )
 
 // watched applies updates like every reader of a watch.
 type watched struct {
 	resets int
-	held   map[string]Server
+	held   map[string]record.Server
 }
 
-func (w *watched) take(u Update[string, Server]) {
+func (w *watched) take(u record.Update[string, record.Server]) {
 	if u.Reset {
 		w.resets++
-		w.held = make(map[string]Server)
+		w.held = make(map[string]record.Server)
 	}
 	maps.Copy(w.held, u.Put)
 	for _, k := range u.Deleted {
@@ -31,7 +32,7 @@ func (w *watched) take(u Update[string, Server]) {
 }
 
 // sees reads updates until the watch has exactly these servers.
-func (w *watched) sees(t *testing.T, c <-chan Update[string, Server], want ...string) {
+func (w *watched) sees(t *testing.T, c <-chan record.Update[string, record.Server], want ...string) {
 	t.Helper()
 	for {
 		w.take(next(t, c))
@@ -147,7 +148,7 @@ func TestAWatchListsMoreThanOnePageAtOneRevision(t *testing.T) {
 	bucket := s.bucket(t, serverA, "1")
 	const n = pageSize + 3*MaxBatch
 	writeMany(t, s, bucket, n)
-	other := SessionKey{Namespace: "im", Presence: "android2", Client: "x"}
+	other := record.SessionKey{Namespace: "im", Presence: "android2", Client: "x"}
 	s.write(t, SessionWrite{Key: other, Session: session(serverA), Bucket: bucket})
 	got := next(t, s.WatchPresence(s.ctx, "im", "android"))
 	if !got.Reset || len(got.Put) != n {
@@ -165,16 +166,16 @@ func TestPauseIsSetSeenAndCleared(t *testing.T) {
 	if got := next(t, watch); !got.Reset || len(got.Put) > 0 {
 		t.Fatalf("the first update is %+v, want an empty reset", got)
 	}
-	if err := s.SetPause(s.ctx, Pause{By: "me", Why: "maintenance"}); err != nil {
+	if err := s.SetPause(s.ctx, record.Pause{By: "me", Why: "maintenance"}); err != nil {
 		t.Fatal(err)
 	}
-	if got := next(t, watch); got.Put[PauseKey].By != "me" {
+	if got := next(t, watch); got.Put[record.PauseKey].By != "me" {
 		t.Errorf("got the unexpected update %+v", got)
 	}
 	if err := s.ClearPause(s.ctx); err != nil {
 		t.Fatal(err)
 	}
-	if got := next(t, watch); !slices.Equal(got.Deleted, []string{PauseKey}) {
+	if got := next(t, watch); !slices.Equal(got.Deleted, []string{record.PauseKey}) {
 		t.Errorf("got the unexpected update %+v", got)
 	}
 }
@@ -211,7 +212,7 @@ func drain[T any](t *testing.T, c <-chan T) {
 func TestMergedUpdatesEqualSingleUpdates(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		type state = map[int]int
-		apply := func(s state, u Update[int, int]) state {
+		apply := func(s state, u record.Update[int, int]) state {
 			if u.Reset {
 				s = state{}
 			}
@@ -226,7 +227,7 @@ func TestMergedUpdatesEqualSingleUpdates(t *testing.T) {
 		var g updates[int, int]
 		key := rapid.IntRange(1, 5)
 		for i := range rapid.IntRange(1, 12).Draw(t, "updates") {
-			u := Update[int, int]{
+			u := record.Update[int, int]{
 				Reset:    rapid.IntRange(0, 5).Draw(t, "reset") == 0,
 				Revision: int64(i),
 				Put:      rapid.MapOf(key, rapid.Int()).Draw(t, "put"),

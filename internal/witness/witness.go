@@ -18,6 +18,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/probe"
 	"github.com/rollcall-dev/rollcall/internal/prober"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/report"
 	"github.com/rollcall-dev/rollcall/internal/stall"
 	"github.com/rollcall-dev/rollcall/internal/store"
@@ -101,8 +102,8 @@ func New(cfg Config) (*Witness, error) {
 }
 
 // StandIn returns how assignments refer to this process.
-func (w *Witness) StandIn() store.StandIn {
-	return store.StandIn{Name: w.cfg.Name, Node: w.cfg.Node, Zone: w.cfg.Zone, Boot: w.cfg.Boot}
+func (w *Witness) StandIn() record.StandIn {
+	return record.StandIn{Name: w.cfg.Name, Node: w.cfg.Node, Zone: w.cfg.Zone, Boot: w.cfg.Boot}
 }
 
 // Run probes the assigned servers until ctx ends. Then it withdraws its reports. It may be called
@@ -156,7 +157,7 @@ func (w *Witness) follow(ctx context.Context) error {
 	return nil
 }
 
-func (w *Witness) assigned(a store.Assignment) bool {
+func (w *Witness) assigned(a record.Assignment) bool {
 	for _, s := range a.StandIns {
 		if s.Name == w.cfg.Name {
 			return true

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/rollcall-dev/rollcall/internal/agenttest"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 	"github.com/rollcall-dev/rollcall/internal/wire"
@@ -29,7 +30,7 @@ func open(t *testing.T, endpoints []string) *store.Store {
 
 func config(s *store.Store) Config {
 	return Config{
-		Name: store.ServerObserver("im/b"), Node: "n1", Zone: "z1", Boot: 7, Presence: "im/nodes",
+		Name: record.ServerObserver("im/b"), Node: "n1", Zone: "z1", Boot: 7, Presence: "im/nodes",
 		Token: func(context.Context) (string, error) { return "", nil },
 		Store: s, Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
 	}
@@ -38,13 +39,13 @@ func config(s *store.Store) Config {
 // said follows what one observer reports in the store.
 type said struct {
 	t       *testing.T
-	updates <-chan store.Update[store.ObservationKey, store.Observation]
-	all     map[store.ObservationKey]store.Observation
+	updates <-chan record.Update[record.ObservationKey, record.Observation]
+	all     map[record.ObservationKey]record.Observation
 }
 
-func (s *said) until(what string, done func(o store.Observation, there bool) bool) {
+func (s *said) until(what string, done func(o record.Observation, there bool) bool) {
 	s.t.Helper()
-	key := store.ObservationKey{Server: "im/a", Observer: "server:im:b"}
+	key := record.ObservationKey{Server: "im/a", Observer: "server:im:b"}
 	deadline := time.After(patience)
 	for {
 		if o, there := s.all[key]; done(o, there) {
@@ -86,22 +87,22 @@ func TestStandInProbesOnlyAssignedServers(t *testing.T) {
 	}
 	assign := func(names ...string) {
 		t.Helper()
-		to := store.Assignment{Address: a.Address, AnswerTime: 500, Window: 1000}
+		to := record.Assignment{Address: a.Address, AnswerTime: 500, Window: 1000}
 		for _, n := range names {
-			to.StandIns = append(to.StandIns, store.StandIn{Name: n, Node: "n1", Boot: 7})
+			to.StandIns = append(to.StandIns, record.StandIn{Name: n, Node: "n1", Boot: 7})
 		}
 		if err := term.PutAssignment(t.Context(), "im/a", to); err != nil {
 			t.Fatal(err)
 		}
 	}
-	s := &said{t: t, updates: leader.WatchObservations(t.Context()), all: map[store.ObservationKey]store.Observation{}}
-	band := func(want wire.Band) func(store.Observation, bool) bool {
-		return func(o store.Observation, there bool) bool { return there && o.Band == want }
+	s := &said{t: t, updates: leader.WatchObservations(t.Context()), all: map[record.ObservationKey]record.Observation{}}
+	band := func(want wire.Band) func(record.Observation, bool) bool {
+		return func(o record.Observation, there bool) bool { return there && o.Band == want }
 	}
 
 	assign("server:im:somebody", "server:im:b")
 	s.until("the server is reported as OK", band(wire.BandOK))
-	if o := s.all[store.ObservationKey{Server: "im/a", Observer: "server:im:b"}]; o.Boot != 7 || o.Zone != "z1" {
+	if o := s.all[record.ObservationKey{Server: "im/a", Observer: "server:im:b"}]; o.Boot != 7 || o.Zone != "z1" {
 		t.Errorf("got observation %+v", o)
 	}
 	for _, c := range a.Connects() {
@@ -114,12 +115,12 @@ func TestStandInProbesOnlyAssignedServers(t *testing.T) {
 	a.Resume()
 	s.until("the server is reported as OK again", band(wire.BandOK))
 	assign("server:im:somebody")
-	s.until("the observation is deleted", func(_ store.Observation, there bool) bool { return !there })
+	s.until("the observation is deleted", func(_ record.Observation, there bool) bool { return !there })
 	assign("server:im:b")
 	s.until("the server is observed again", band(wire.BandOK))
 
 	stop()
-	s.until("the observation is deleted after the witness has stopped", func(_ store.Observation, there bool) bool { return !there })
+	s.until("the observation is deleted after the witness has stopped", func(_ record.Observation, there bool) bool { return !there })
 	if err := <-ended; err != nil {
 		t.Error(err)
 	}

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/server/session"
 )
@@ -41,16 +41,16 @@ type Connection interface {
 	Leaving() bool
 }
 
-func (c Client) key() store.SessionKey {
-	return store.SessionKey{Namespace: c.Class.Namespace, Presence: c.Class.Presence, Client: c.ID}
+func (c Client) key() record.SessionKey {
+	return record.SessionKey{Namespace: c.Class.Namespace, Presence: c.Class.Presence, Client: c.ID}
 }
 
 // Move is a Client that the server must now tell to use another server.
 type Move struct {
 	Client
 	// Target is the server to use. Targets are all servers that the directive allows.
-	Target  store.Target
-	Targets []store.Target
+	Target  record.Target
+	Targets []record.Target
 	// By is the number of the directive.
 	By uint16
 }
@@ -67,7 +67,7 @@ type Drain struct {
 	// term is the highest term of a leader that was seen. Directives of earlier leaders are
 	// ignored.
 	term    int64
-	current *store.Directive
+	current *record.Directive
 	number  uint16 // of the last directive
 	pace    pace
 	choice  choice
@@ -77,14 +77,14 @@ type Drain struct {
 	left     []Client
 	searched time.Time
 	// away has the clients that were told to go, if all clients must go.
-	away map[store.SessionKey]*sentAway
+	away map[record.SessionKey]*sentAway
 }
 
 // New returns a Drain without a directive.
 func New() *Drain { return &Drain{Wake: make(chan struct{}, 1)} }
 
 // Follow takes the current directive; nil: there is none.
-func (d *Drain) Follow(now time.Time, directive *store.Directive) {
+func (d *Drain) Follow(now time.Time, directive *record.Directive) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch {
@@ -130,11 +130,11 @@ func (d *Drain) Stands(by uint16) bool { return by != 0 && uint32(by) == d.stand
 
 // Refuge returns the server for a new client if all clients must go. Otherwise it returns false.
 // The Target may be empty.
-func (d *Drain) Refuge() (store.Target, bool) {
+func (d *Drain) Refuge() (record.Target, bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.current == nil || !d.current.Drain {
-		return store.Target{}, false
+		return record.Target{}, false
 	}
 	return d.choice.next(d.current.Targets), true
 }
@@ -153,7 +153,7 @@ func (d *Drain) RetryAfter(random float64) time.Duration {
 }
 
 // Heard notes that a client without a connection was told to go.
-func (d *Drain) Heard(now time.Time, key store.SessionKey) {
+func (d *Drain) Heard(now time.Time, key record.SessionKey) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.current != nil && d.current.Drain {
@@ -162,13 +162,13 @@ func (d *Drain) Heard(now time.Time, key store.SessionKey) {
 }
 
 // Progress returns the drain's progress for the server's record; nil: there is no drain.
-func (d *Drain) Progress() *store.DrainProgress {
+func (d *Drain) Progress() *record.DrainProgress {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.current == nil || d.current.Refuse {
 		return nil
 	}
-	return &store.DrainProgress{Failover: d.current.Failover, Told: d.told, Done: d.done}
+	return &record.DrainProgress{Failover: d.current.Failover, Told: d.told, Done: d.done}
 }
 
 // Next returns the clients that the server must now tell to go. It calls search to find

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 func TestDrainStartsWithFirstWaveThenKeepsRate(t *testing.T) {
@@ -32,7 +32,7 @@ func TestDrainStartsWithFirstWaveThenKeepsRate(t *testing.T) {
 }
 
 func TestDrainTargetsAreChosenByWeight(t *testing.T) {
-	targets := []store.Target{{Server: "a", Weight: 5}, {Server: "b", Weight: 1}, {Server: "c", Weight: 1}, {Server: "d"}}
+	targets := []record.Target{{Server: "a", Weight: 5}, {Server: "b", Weight: 1}, {Server: "c", Weight: 1}, {Server: "d"}}
 	var c choice
 	var order []string
 	for range 7 {
@@ -49,8 +49,8 @@ func TestDrainTargetsAreChosenByWeight(t *testing.T) {
 func TestDirectiveOfEarlierLeaderIsIgnored(t *testing.T) {
 	now := time.Unix(1000, 0)
 	d := New()
-	directive := func(failover string, term int64) *store.Directive {
-		return &store.Directive{Failover: failover, Drain: true, Term: term}
+	directive := func(failover string, term int64) *record.Directive {
+		return &record.Directive{Failover: failover, Drain: true, Term: term}
 	}
 	d.Follow(now, directive("f1", 5))
 	d.Follow(now, directive("f0", 4))
@@ -72,16 +72,16 @@ func TestEachDirectiveGetsNewNumber(t *testing.T) {
 	d.number = maxNumber - 1
 	for _, c := range []struct {
 		name string
-		next *store.Directive
+		next *record.Directive
 		want uint32
 	}{
-		{"the first directive", &store.Directive{Failover: "f", Term: 1, Count: 1}, maxNumber},
-		{"the same failover, for more clients", &store.Directive{Failover: "f", Term: 2, Count: 2}, maxNumber},
+		{"the first directive", &record.Directive{Failover: "f", Term: 1, Count: 1}, maxNumber},
+		{"the same failover, for more clients", &record.Directive{Failover: "f", Term: 2, Count: 2}, maxNumber},
 		{"none", nil, 0},
-		{"the first failover again", &store.Directive{Failover: "f", Term: 2, Count: 2}, 1},
-		{"another failover", &store.Directive{Failover: "g", Term: 2, Drain: true}, 2},
-		{"a directive that moves no clients", &store.Directive{Term: 2, Refuse: true}, 0},
-		{"a directive of an earlier leader", &store.Directive{Failover: "h", Term: 1}, 0},
+		{"the first failover again", &record.Directive{Failover: "f", Term: 2, Count: 2}, 1},
+		{"another failover", &record.Directive{Failover: "g", Term: 2, Drain: true}, 2},
+		{"a directive that moves no clients", &record.Directive{Term: 2, Refuse: true}, 0},
+		{"a directive of an earlier leader", &record.Directive{Failover: "h", Term: 1}, 0},
 	} {
 		if d.Follow(now, c.next); d.standing.Load() != c.want {
 			t.Errorf("%s: the current directive has the number %d, want %d", c.name, d.standing.Load(), c.want)

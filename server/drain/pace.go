@@ -3,7 +3,7 @@ package drain
 import (
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 // pace limits how many clients are told to go: a first wave, and then a number per second.
@@ -24,7 +24,7 @@ func (p *pace) due(now time.Time, rate float64) int {
 // of nginx.
 type choice struct{ current map[string]int }
 
-func (c *choice) next(targets []store.Target) store.Target {
+func (c *choice) next(targets []record.Target) record.Target {
 	if c.current == nil {
 		c.current = map[string]int{}
 	}
@@ -40,7 +40,7 @@ func (c *choice) next(targets []store.Target) store.Target {
 		}
 	}
 	if best < 0 {
-		return store.Target{}
+		return record.Target{}
 	}
 	c.current[targets[best].Server] -= total
 	return targets[best]

@@ -3,7 +3,7 @@ package drain
 import (
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 
@@ -29,7 +29,7 @@ type sentAway struct {
 // Stranded reports whether a client that returns must be let in although all clients must go:
 // the other servers don't accept it, or it can't reach them. A drain must not make clients
 // offline.
-func (d *Drain) Stranded(now time.Time, key store.SessionKey, l session.Lease) bool {
+func (d *Drain) Stranded(now time.Time, key record.SessionKey, l session.Lease) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	a := d.note(now, key)
@@ -48,7 +48,7 @@ func patience(l session.Lease) time.Duration {
 }
 
 // note notes that a client was told to go, or has returned. The caller holds mu.
-func (d *Drain) note(now time.Time, key store.SessionKey) *sentAway {
+func (d *Drain) note(now time.Time, key record.SessionKey) *sentAway {
 	if a := d.away[key]; a != nil {
 		if a.until.Before(now) && !a.until.IsZero() || now.Sub(a.last) > strandedFor {
 			*a = sentAway{first: now} // start again
@@ -57,7 +57,7 @@ func (d *Drain) note(now time.Time, key store.SessionKey) *sentAway {
 		return a
 	}
 	if d.away == nil {
-		d.away = map[store.SessionKey]*sentAway{}
+		d.away = map[record.SessionKey]*sentAway{}
 	}
 	for k := range d.away {
 		if len(d.away) < maxSentAway {

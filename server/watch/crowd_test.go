@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/server/watch"
 )
 
@@ -18,7 +18,7 @@ func TestSubscribersThatComeTogetherShareReads(t *testing.T) {
 		h := newHub(t, f)
 		sinks := make([]sink, 500)
 		for i := range sinks {
-			f.put(fmt.Sprint("c", i), store.Session{}, true)
+			f.put(fmt.Sprint("c", i), record.Session{}, true)
 			follow(t, h, fmt.Sprint("c", i), true, &sinks[i])
 			time.Sleep(2 * time.Millisecond)
 		}
@@ -48,15 +48,15 @@ func TestSubscriberSleepsThroughChangesOfOtherClients(t *testing.T) {
 		follow(t, newHub(t, f, func(c *watch.Config) { c.Log = 8 }), "a", false, s)
 		before := s.flushes
 		for range 100 { // more than the log keeps
-			f.put("b", store.Session{}, true)
+			f.put("b", record.Session{}, true)
 		}
 		s.expect(t)
 		if n := s.flushes - before; n > 0 {
 			t.Errorf("changes of another client woke the subscriber %d times, want never", n)
 		}
-		f.put("a", store.Session{}, true)
+		f.put("a", record.Session{}, true)
 		s.expect(t, "a online 101")
-		f.put("a", store.Session{Offline: true}, false)
+		f.put("a", record.Session{Offline: true}, false)
 		f.gap(0)
 		s.expect(t, "a offline 102 current")
 	})
@@ -77,7 +77,7 @@ func TestSubscriberGetsChangesAfterAnotherOneHasLeft(t *testing.T) {
 			t.Fatalf("the other subscription ended with %v, want its deadline", err)
 		}
 		other.Leave()
-		f.put("a", store.Session{}, true)
+		f.put("a", record.Session{}, true)
 		s.expect(t, "a online 1")
 	})
 }

@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
@@ -24,7 +25,7 @@ type reader struct {
 
 // question asks for one record. found and err are set before answered is closed.
 type question struct {
-	key      store.SessionKey
+	key      record.SessionKey
 	answered chan struct{}
 	found    store.SessionResult
 	err      error
@@ -34,7 +35,7 @@ func newReader(s Store) *reader { return &reader{store: s, asked: make(chan *que
 
 // read returns a record with all changes from before the call. The key must be valid, or the whole
 // request fails.
-func (r *reader) read(ctx context.Context, key store.SessionKey) (store.SessionResult, error) {
+func (r *reader) read(ctx context.Context, key record.SessionKey) (store.SessionResult, error) {
 	q := &question{key: key, answered: make(chan struct{})}
 	select {
 	case <-ctx.Done():
@@ -77,7 +78,7 @@ func (r *reader) waiting() (all []*question) {
 }
 
 func (r *reader) answer(ctx context.Context, questions []*question) {
-	keys := make([]store.SessionKey, len(questions))
+	keys := make([]record.SessionKey, len(questions))
 	for i, q := range questions {
 		keys[i] = q.key
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
@@ -164,7 +165,7 @@ func (p *Place) tellAll(ctx context.Context, sink Sink) (int64, error) {
 }
 
 func (p *Place) tellOne(ctx context.Context, sink Sink) (int64, error) {
-	key := store.SessionKey{Namespace: p.topic.Namespace, Presence: p.topic.Presence, Client: p.topic.Client}
+	key := record.SessionKey{Namespace: p.topic.Namespace, Presence: p.topic.Presence, Client: p.topic.Client}
 	r, err := p.feed.reader.read(ctx, key)
 	if err != nil {
 		return 0, fmt.Errorf("read: %w", err)
@@ -184,7 +185,7 @@ func send(ctx context.Context, sink Sink, client string, state wire.PresenceStat
 	return sink.Send(ctx, Message{Client: client, Payload: payload, Current: current})
 }
 
-func stateOf(s *store.Session, revision int64) wire.PresenceState {
+func stateOf(s *record.Session, revision int64) wire.PresenceState {
 	state := wire.PresenceState{
 		State: wire.StateOnline, Revision: revision, Server: s.Server, Since: s.Since,
 		Interval: s.Interval, Attributes: s.Attributes,

@@ -16,6 +16,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
@@ -23,7 +24,7 @@ import (
 type Store interface {
 	FollowPresence(ctx context.Context, namespace, presence string, f func(store.SessionEvents))
 	ListPresence(ctx context.Context, namespace, presence string, each func(store.KeyedSession) error) (int64, error)
-	ReadSessions(ctx context.Context, keys []store.SessionKey) ([]store.SessionResult, error)
+	ReadSessions(ctx context.Context, keys []record.SessionKey) ([]store.SessionResult, error)
 }
 
 // Config describes a Hub. Store and Logger are needed.

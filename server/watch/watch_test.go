@@ -14,6 +14,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/server/watch"
@@ -74,7 +75,7 @@ func (f *fake) ListPresence(_ context.Context, _, _ string, each func(store.Keye
 	return revision, nil
 }
 
-func (f *fake) ReadSessions(_ context.Context, keys []store.SessionKey) ([]store.SessionResult, error) {
+func (f *fake) ReadSessions(_ context.Context, keys []record.SessionKey) ([]store.SessionResult, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.away {
@@ -90,12 +91,12 @@ func (f *fake) ReadSessions(_ context.Context, keys []store.SessionKey) ([]store
 }
 
 // put writes a record. The watch reports it if told is true.
-func (f *fake) put(client string, s store.Session, told bool) int64 {
+func (f *fake) put(client string, s record.Session, told bool) int64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.revision++
 	s.Incarnation = "i"
-	k := store.KeyedSession{Key: store.SessionKey{Namespace: "im", Presence: "phone", Client: client}, Session: &s, Revision: f.revision}
+	k := store.KeyedSession{Key: record.SessionKey{Namespace: "im", Presence: "phone", Client: client}, Session: &s, Revision: f.revision}
 	f.records[client] = k
 	if told {
 		for _, tell := range f.followers {
@@ -211,20 +212,20 @@ func (s *sink) expect(t *testing.T, want ...string) {
 func TestSubscribersGetCurrentStateThenChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, s := newFake(), &sink{}
-		f.put("a", store.Session{}, true)
-		f.put("b", store.Session{Offline: true}, true)
+		f.put("a", record.Session{}, true)
+		f.put("b", record.Session{Offline: true}, true)
 		h := newHub(t, f)
 		follow(t, h, "", true, s)
 		s.expect(t, "a online 1 current", "$current current 2 current")
-		f.put("a", store.Session{Server: "elsewhere"}, true)
-		f.put("a", store.Session{Offline: true, Will: []byte("farewell")}, true)
-		f.put("b", store.Session{}, true)
+		f.put("a", record.Session{Server: "elsewhere"}, true)
+		f.put("a", record.Session{Offline: true, Will: []byte("farewell")}, true)
+		f.put("b", record.Session{}, true)
 		s.expect(t, "a online 3", "a offline 4", "a will farewell 4", "b online 5")
 		// A later subscriber gets the current state, and not earlier changes.
 		late := &sink{}
 		follow(t, h, "", true, late)
 		late.expect(t, "b online 5 current", "$current current 5 current")
-		f.put("b", store.Session{Offline: true}, true)
+		f.put("b", record.Session{Offline: true}, true)
 		late.expect(t, "b offline 6")
 		s.expect(t, "b offline 6")
 		if len(f.followers) != 1 {
@@ -236,14 +237,14 @@ func TestSubscribersGetCurrentStateThenChanges(t *testing.T) {
 func TestSubscriptionToOneClientListsNoOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake()
-		f.put("b", store.Session{Offline: true}, true)
+		f.put("b", record.Session{Offline: true}, true)
 		h := newHub(t, f)
 		a, b, only := &sink{}, &sink{}, &sink{}
 		follow(t, h, "a", true, a)
 		follow(t, h, "b", true, b)
 		follow(t, h, "a", false, only)
-		f.put("a", store.Session{}, true)
-		f.put("c", store.Session{}, true)
+		f.put("a", record.Session{}, true)
+		f.put("c", record.Session{}, true)
 		a.expect(t, "a offline 1 current", "a online 2")
 		b.expect(t, "b offline 1 current")
 		only.expect(t, "a online 2")
@@ -256,11 +257,11 @@ func TestSubscriptionToOneClientListsNoOthers(t *testing.T) {
 func TestChangesDuringInitialListAreSentOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, s := newFake(), &sink{blocked: make(chan struct{})}
-		f.put("a", store.Session{}, true)
+		f.put("a", record.Session{}, true)
 		h := newHub(t, f)
 		follow(t, h, "", true, s) // it sends the current state, and waits for the sink
-		f.put("a", store.Session{Offline: true}, true)
-		f.put("b", store.Session{}, true)
+		f.put("a", record.Session{Offline: true}, true)
+		f.put("b", record.Session{}, true)
 		close(s.blocked)
 		s.expect(t, "a online 1 current", "$current current 1 current", "a offline 2", "b online 3")
 	})
@@ -272,14 +273,14 @@ func TestStateIsSentAgainAfterWatchGap(t *testing.T) {
 		h := newHub(t, f)
 		follow(t, h, "", true, s)
 		s.expect(t, "$current current 0 current")
-		f.put("a", store.Session{}, false)
+		f.put("a", record.Session{}, false)
 		f.gap(0)
 		s.expect(t, "a online 1 current", "$current current 1 current")
 		// After a restore, the servers write their sessions again.
 		f.revision, f.records = 0, map[string]store.KeyedSession{}
 		f.gap(1)
 		s.expect(t)
-		f.put("a", store.Session{}, true)
+		f.put("a", record.Session{}, true)
 		time.Sleep(29 * time.Second)
 		s.expect(t)
 		time.Sleep(2 * time.Second)
@@ -309,7 +310,7 @@ func TestSlowSubscriberGetsErrBehind(t *testing.T) {
 		ended := follow(t, h, "", true, s)
 		s.blocked = make(chan struct{})
 		for range 64 {
-			f.put("a", store.Session{}, true)
+			f.put("a", record.Session{}, true)
 		}
 		close(s.blocked)
 		synctest.Wait()

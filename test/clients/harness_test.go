@@ -18,6 +18,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 	"github.com/rollcall-dev/rollcall/server"
@@ -122,14 +123,14 @@ func (j *journal) String() string {
 }
 
 // online returns a client's record, and whether the client is online.
-func (r *rollcall) online(t *testing.T, presence, client string) (store.Session, bool) {
+func (r *rollcall) online(t *testing.T, presence, client string) (record.Session, bool) {
 	t.Helper()
-	got, err := r.store.ReadSessions(t.Context(), []store.SessionKey{{Namespace: "im", Presence: presence, Client: client}})
+	got, err := r.store.ReadSessions(t.Context(), []record.SessionKey{{Namespace: "im", Presence: presence, Client: client}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if got[0].Current == nil {
-		return store.Session{}, false
+		return record.Session{}, false
 	}
 	return *got[0].Current, !got[0].Current.Offline
 }

@@ -15,6 +15,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
@@ -36,7 +37,7 @@ type witness struct {
 type declaration struct {
 	at     time.Time
 	client string
-	store.Session
+	record.Session
 }
 
 func (w *world) watchSessions(ctx context.Context) (*witness, error) {

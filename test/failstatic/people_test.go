@@ -12,6 +12,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/client"
 	"github.com/rollcall-dev/rollcall/internal/crowd"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/test/installation"
 )
@@ -44,7 +45,7 @@ type people struct {
 	moves []crowd.Line
 	// recorded is the latest record of each client in etcd. offline describes the records since
 	// the last check that mark a permanent client as offline.
-	recorded map[string]store.Session
+	recorded map[string]record.Session
 	offline  []string
 	passed   map[string]bool // passers that have connected at least once
 }
@@ -55,7 +56,7 @@ func newPeople(ctx context.Context, t testing.TB, w *installation.Installation, 
 		t.Fatal(err)
 	}
 	p := &people{
-		t: t, at: map[string]string{}, recorded: map[string]store.Session{}, passed: map[string]bool{},
+		t: t, at: map[string]string{}, recorded: map[string]record.Session{}, passed: map[string]bool{},
 		base: crowd.Config{
 			Servers: w.Addresses(), Presence: installation.AppNamespace + "/" + installation.AppPresence,
 			Password: strings.TrimSpace(string(token)), AckTimeout: answerWithin,

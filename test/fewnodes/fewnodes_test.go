@@ -10,7 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/test/harness"
 	"github.com/rollcall-dev/rollcall/test/installation"
@@ -50,7 +50,7 @@ func found(t *testing.T, binary string, machines int) {
 	}
 	view := watch(ctx, w.Store)
 	wait("other parts to observe the servers in place of agents", func() bool {
-		return view.observed(func(a store.Assignment, said map[string]store.Observation) bool {
+		return view.observed(func(a record.Assignment, said map[string]record.Observation) bool {
 			// Each server needs three observers. The agent on its own node doesn't count.
 			if len(a.StandIns) != min(3-(machines-1), servers) {
 				return false

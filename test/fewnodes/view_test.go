@@ -5,6 +5,7 @@ import (
 	"maps"
 	"sync"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
@@ -12,12 +13,12 @@ import (
 // observe.
 type view struct {
 	mu          sync.Mutex
-	assignments map[string]store.Assignment
-	said        map[string]map[string]store.Observation // by server and observer
+	assignments map[string]record.Assignment
+	said        map[string]map[string]record.Observation // by server and observer
 }
 
 func watch(ctx context.Context, s *store.Store) *view {
-	v := &view{assignments: map[string]store.Assignment{}, said: map[string]map[string]store.Observation{}}
+	v := &view{assignments: map[string]record.Assignment{}, said: map[string]map[string]record.Observation{}}
 	go func() {
 		for u := range s.WatchAssignments(ctx) {
 			v.mu.Lock()
@@ -39,7 +40,7 @@ func watch(ctx context.Context, s *store.Store) *view {
 			}
 			for k, o := range u.Put {
 				if v.said[k.Server] == nil {
-					v.said[k.Server] = map[string]store.Observation{}
+					v.said[k.Server] = map[string]record.Observation{}
 				}
 				v.said[k.Server][k.Observer] = o
 			}
@@ -53,7 +54,7 @@ func watch(ctx context.Context, s *store.Store) *view {
 }
 
 // observed reports whether so returns true for every server.
-func (v *view) observed(so func(store.Assignment, map[string]store.Observation) bool) bool {
+func (v *view) observed(so func(record.Assignment, map[string]record.Observation) bool) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for server, a := range v.assignments {

@@ -16,6 +16,7 @@ import (
 	"github.com/anishathalye/porcupine"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 	"github.com/rollcall-dev/rollcall/test/harness"
@@ -48,7 +49,7 @@ func govern(ctx context.Context, fields []string) error {
 		fmt.Println("elected", l.Term())
 		for n := 0; !errors.Is(err, store.ErrNotLeader); n++ {
 			<-tick.C
-			err = l.PutDirective(ctx, directedServer, store.Directive{Failover: fmt.Sprintf("f/%d-%d", l.Term(), n)})
+			err = l.PutDirective(ctx, directedServer, record.Directive{Failover: fmt.Sprintf("f/%d-%d", l.Term(), n)})
 		}
 		fmt.Println("refused", l.Term())
 		_ = l.Resign(ctx)
@@ -87,7 +88,7 @@ func (c *chronicle) note(t *testing.T, e *clientv3.Event) {
 			add(elected{first})
 		}
 	case strings.HasPrefix(key, directive) && e.Type == clientv3.EventTypePut:
-		var d store.Directive
+		var d record.Directive
 		if err := json.Unmarshal(e.Kv.Value, &d); err != nil {
 			t.Errorf("the directive %s: %v", e.Kv.Value, err)
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/anishathalye/porcupine"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 	"github.com/rollcall-dev/rollcall/test/harness"
@@ -87,7 +88,7 @@ func (p *parliament) rule(ctx context.Context, i int, s *store.Store) {
 			p.mu.Lock()
 			p.begun[failover] = p.now()
 			p.mu.Unlock()
-			err := l.PutDirective(ctx, directedServer, store.Directive{Failover: failover})
+			err := l.PutDirective(ctx, directedServer, record.Directive{Failover: failover})
 			if errors.Is(err, store.ErrNotLeader) {
 				p.mu.Lock()
 				p.refused++
@@ -103,7 +104,7 @@ func (p *parliament) rule(ctx context.Context, i int, s *store.Store) {
 func (p *parliament) watch(ctx context.Context, client *clientv3.Client) {
 	for response := range client.Watch(ctx, "/rollcall/v1/directives/"+directedServer, clientv3.WithRev(1)) {
 		for _, event := range response.Events {
-			var d store.Directive
+			var d record.Directive
 			if err := json.Unmarshal(event.Kv.Value, &d); err != nil {
 				p.t.Errorf("the directive %s: %v", event.Kv.Value, err)
 			}

@@ -14,7 +14,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 )
 
@@ -189,7 +189,7 @@ func (r *recorder) saw(event *clientv3.Event) {
 	client, revision := strings.TrimPrefix(string(event.Kv.Key), sessionsRoot), event.Kv.ModRevision
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	var session store.Session
+	var session record.Session
 	if event.Type == mvccpb.Event_DELETE {
 		r.t.Errorf("The record of %s was deleted", client)
 		return

@@ -15,7 +15,7 @@ import (
 	"github.com/anishathalye/porcupine"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 	"github.com/rollcall-dev/rollcall/test/harness"
 	"github.com/rollcall-dev/rollcall/test/process"
@@ -102,17 +102,17 @@ func (w *world) life(i int) *life {
 }
 
 // records returns the records in etcd and their revisions, by client.
-func (w *world) records(opts ...clientv3.OpOption) (map[string]store.Session, map[string]int64, error) {
+func (w *world) records(opts ...clientv3.OpOption) (map[string]record.Session, map[string]int64, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	got, err := w.client.Get(ctx, sessionsRoot, append(opts, clientv3.WithPrefix())...)
 	if err != nil {
 		return nil, nil, err
 	}
-	sessions, revisions := map[string]store.Session{}, map[string]int64{}
+	sessions, revisions := map[string]record.Session{}, map[string]int64{}
 	for _, kv := range got.Kvs {
 		client := strings.TrimPrefix(string(kv.Key), sessionsRoot)
-		var s store.Session
+		var s record.Session
 		if err := json.Unmarshal(kv.Value, &s); err != nil {
 			return nil, nil, err
 		}

@@ -19,6 +19,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 	"github.com/rollcall-dev/rollcall/test/harness"
@@ -172,7 +173,7 @@ func (s *Server) Delay(d time.Duration) {
 func (s *Site) Recorded(t testing.TB, member, server string) {
 	t.Helper()
 	harness.Eventually(t, member+" is recorded at "+server, func() bool {
-		got, err := s.Store.ReadSessions(t.Context(), []store.SessionKey{{Namespace: "im", Presence: "android", Client: member}})
+		got, err := s.Store.ReadSessions(t.Context(), []record.SessionKey{{Namespace: "im", Presence: "android", Client: member}})
 		return err == nil && got[0].Current != nil && !got[0].Current.Offline && got[0].Current.Server == server
 	})
 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/control/cluster"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/verdict"
 )
 
@@ -44,7 +44,7 @@ type Result struct {
 	// Count answers CountSessions.
 	Count int `json:"Count,omitempty"`
 	// Lives answers ReadLives.
-	Lives []store.Life `json:"Lives,omitempty"`
+	Lives []record.Life `json:"Lives,omitempty"`
 	// Next answers Sweep: when to sweep again. It is zero if no client is left.
 	Next time.Time `json:"Next,omitzero"`
 	// Yes answers AskPermission (allowed), ReadWorkload (the selector requires the label),
@@ -79,8 +79,8 @@ type DeleteFailover struct {
 
 // Direct writes the directive of a server into etcd. The server obeys it.
 type Direct struct {
-	Server    string          `json:"Server"`
-	Directive store.Directive `json:"Directive"`
+	Server    string           `json:"Server"`
+	Directive record.Directive `json:"Directive"`
 	// Detected is when the first evidence of the fault was seen. It is zero if the directive
 	// doesn't begin a Failover.
 	Detected time.Time `json:"Detected,omitzero"`
@@ -210,9 +210,9 @@ type WritePresence struct {
 
 // Keep writes into etcd what the next leader must know about a server. One field is set.
 type Keep struct {
-	Server     string            `json:"Server"`
-	Assignment *store.Assignment `json:"Assignment,omitempty"`
-	Penalty    *store.Penalty    `json:"Penalty,omitempty"`
+	Server     string             `json:"Server"`
+	Assignment *record.Assignment `json:"Assignment,omitempty"`
+	Penalty    *record.Penalty    `json:"Penalty,omitempty"`
 }
 
 // Forget deletes a record about a server from etcd.

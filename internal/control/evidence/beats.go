@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/verdict"
 )
@@ -20,7 +20,7 @@ const deserted = 2 * time.Second
 
 // ByAgent tells whether a session belongs to an agent of the installation in the given namespace. Agents
 // are not clients: they end with their node, and find another server by themselves.
-func ByAgent(namespace string, key store.SessionKey) bool {
+func ByAgent(namespace string, key record.SessionKey) bool {
 	return key.Namespace == namespace && key.Presence == NodesPresence
 }
 
@@ -53,7 +53,7 @@ func agentOf(client string) string {
 }
 
 // UpdateBeats applies changes of the agents' sessions.
-func (b *Book) UpdateBeats(now time.Time, u store.Update[store.SessionKey, store.Session]) {
+func (b *Book) UpdateBeats(now time.Time, u record.Update[record.SessionKey, record.Session]) {
 	if u.Reset {
 		here := make(map[string]bool, len(u.Put))
 		for k := range u.Put {

@@ -10,7 +10,7 @@ import (
 	"maps"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/verdict"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -38,20 +38,20 @@ type Book struct {
 	filled   source    `snapshot:"filled"`
 	filledAt time.Time `snapshot:"filledAt"` // when the last source delivered its first snapshot; zero: one hasn't yet
 
-	servers      map[string]*server                   `snapshot:"servers"` // by "namespace/pod"
-	origins      map[string]*origin                   `snapshot:"origins"` // by incarnation
-	observations map[store.ObservationKey]observation `snapshot:"observations"`
-	words        map[store.SuspicionKey]word          `snapshot:"words"`
-	beats        map[string]sessions                  `snapshot:"beats"`    // of agents, by node
-	crew         int                                  `snapshot:"crew"`     // changes whenever a node is added to beats or removed
-	authors      map[string]author                    `snapshot:"authors"`  // of observations and words, by observer
-	kubelets     map[string]kubelet                   `snapshot:"kubelets"` // by node
+	servers      map[string]*server                    `snapshot:"servers"` // by "namespace/pod"
+	origins      map[string]*origin                    `snapshot:"origins"` // by incarnation
+	observations map[record.ObservationKey]observation `snapshot:"observations"`
+	words        map[record.SuspicionKey]word          `snapshot:"words"`
+	beats        map[string]sessions                   `snapshot:"beats"`    // of agents, by node
+	crew         int                                   `snapshot:"crew"`     // changes whenever a node is added to beats or removed
+	authors      map[string]author                     `snapshot:"authors"`  // of observations and words, by observer
+	kubelets     map[string]kubelet                    `snapshot:"kubelets"` // by node
 
-	directives  map[string]store.Directive  `snapshot:"directives"` // this and the next three by server
-	assignments map[string]store.Assignment `snapshot:"assignments"`
-	due         map[string]store.Due        `snapshot:"due"`
-	penalties   map[string]store.Penalty    `snapshot:"penalties"`
-	pause       *store.Pause                `snapshot:"pause"`
+	directives  map[string]record.Directive  `snapshot:"directives"` // this and the next three by server
+	assignments map[string]record.Assignment `snapshot:"assignments"`
+	due         map[string]record.Due        `snapshot:"due"`
+	penalties   map[string]record.Penalty    `snapshot:"penalties"`
+	pause       *record.Pause                `snapshot:"pause"`
 }
 
 // New makes an empty Book.
@@ -59,15 +59,15 @@ func New() *Book {
 	return &Book{
 		servers:      map[string]*server{},
 		origins:      map[string]*origin{},
-		observations: map[store.ObservationKey]observation{},
-		words:        map[store.SuspicionKey]word{},
+		observations: map[record.ObservationKey]observation{},
+		words:        map[record.SuspicionKey]word{},
 		beats:        map[string]sessions{},
 		authors:      map[string]author{},
 		kubelets:     map[string]kubelet{},
-		directives:   map[string]store.Directive{},
-		assignments:  map[string]store.Assignment{},
-		due:          map[string]store.Due{},
-		penalties:    map[string]store.Penalty{},
+		directives:   map[string]record.Directive{},
+		assignments:  map[string]record.Assignment{},
+		due:          map[string]record.Due{},
+		penalties:    map[string]record.Penalty{},
 	}
 }
 
@@ -87,7 +87,7 @@ func (b *Book) arrived(now time.Time, s source, reset bool) {
 
 // merge applies an update to the map held. For each new record, keep returns the value to
 // store. It gets the record, and the old value if there is one.
-func merge[K comparable, V, H any](held map[K]H, u store.Update[K, V], keep func(key K, old H, known bool, v V) H) {
+func merge[K comparable, V, H any](held map[K]H, u record.Update[K, V], keep func(key K, old H, known bool, v V) H) {
 	if u.Reset {
 		maps.DeleteFunc(held, func(k K, _ H) bool { _, ok := u.Put[k]; return !ok })
 	}
@@ -124,38 +124,38 @@ func (b *Book) heard(who string, boot int64, now time.Time, first bool) {
 
 // observation is what one observer reports about one server.
 type observation struct {
-	store.Observation `snapshot:"Observation"`
-	seen              time.Time `snapshot:"seen"` // when the observer first reported this band for this incarnation
+	record.Observation `snapshot:"Observation"`
+	seen               time.Time `snapshot:"seen"` // when the observer first reported this band for this incarnation
 }
 
 // Apply applies a store.Update. It ignores kinds of records that the controller doesn't read.
 func (b *Book) Apply(now time.Time, update any) {
 	switch u := update.(type) {
-	case store.Update[string, store.Server]:
+	case record.Update[string, record.Server]:
 		b.UpdateServers(now, u)
-	case store.Update[store.ObservationKey, store.Observation]:
+	case record.Update[record.ObservationKey, record.Observation]:
 		b.UpdateObservations(now, u)
-	case store.Update[store.SuspicionKey, store.Suspicion]:
+	case record.Update[record.SuspicionKey, record.Suspicion]:
 		b.UpdateSuspicions(now, u)
-	case store.Update[store.SessionKey, store.Session]:
+	case record.Update[record.SessionKey, record.Session]:
 		b.UpdateBeats(now, u)
-	case store.Update[string, store.Directive]:
+	case record.Update[string, record.Directive]:
 		b.UpdateDirectives(now, u)
-	case store.Update[string, store.Pause]:
+	case record.Update[string, record.Pause]:
 		b.UpdatePause(now, u)
-	case store.Update[string, store.Assignment]:
+	case record.Update[string, record.Assignment]:
 		b.UpdateAssignments(now, u)
-	case store.Update[string, store.Due]:
+	case record.Update[string, record.Due]:
 		b.UpdateDue(now, u)
-	case store.Update[string, store.Penalty]:
+	case record.Update[string, record.Penalty]:
 		b.UpdatePenalties(now, u)
 	}
 }
 
 // UpdateObservations applies what observers report about servers.
-func (b *Book) UpdateObservations(now time.Time, u store.Update[store.ObservationKey, store.Observation]) {
+func (b *Book) UpdateObservations(now time.Time, u record.Update[record.ObservationKey, record.Observation]) {
 	first := u.Reset && b.filled&fromObservations == 0
-	merge(b.observations, u, func(k store.ObservationKey, old observation, known bool, o store.Observation) observation {
+	merge(b.observations, u, func(k record.ObservationKey, old observation, known bool, o record.Observation) observation {
 		b.heard(k.Observer, o.Boot, now, first)
 		if known && old.Band == o.Band && old.Incarnation == o.Incarnation {
 			return observation{o, old.seen}
@@ -166,8 +166,8 @@ func (b *Book) UpdateObservations(now time.Time, u store.Update[store.Observatio
 }
 
 // Reports are the newest reports about all servers, in a new map.
-func (b *Book) Reports() map[store.ObservationKey]store.Observation {
-	all := make(map[store.ObservationKey]store.Observation, len(b.observations))
+func (b *Book) Reports() map[record.ObservationKey]record.Observation {
+	all := make(map[record.ObservationKey]record.Observation, len(b.observations))
 	for k, o := range b.observations {
 		all[k] = o.Observation
 	}
@@ -178,7 +178,7 @@ func (b *Book) Reports() map[store.ObservationKey]store.Observation {
 func (b *Book) Observations(now time.Time, server string, assigned []verdict.Observer, fails Fails) []verdict.Observation {
 	all := make([]verdict.Observation, 0, len(assigned))
 	for _, o := range assigned {
-		said, ok := b.observations[store.ObservationKey{Server: server, Observer: o.Name}]
+		said, ok := b.observations[record.ObservationKey{Server: server, Observer: o.Name}]
 		if !ok {
 			continue
 		}
@@ -205,7 +205,7 @@ func (b *Book) Observations(now time.Time, server string, assigned []verdict.Obs
 // incarnation is the pod's UID.
 func (b *Book) Kernel(now time.Time, server, node, incarnation string) verdict.Kernel {
 	by := wire.KernelObserver(node)
-	said, ok := b.observations[store.ObservationKey{Server: server, Observer: by}]
+	said, ok := b.observations[record.ObservationKey{Server: server, Observer: by}]
 	if !ok || said.Incarnation != incarnation {
 		return verdict.Kernel{Connections: -1}
 	}
@@ -226,14 +226,14 @@ func never(string, string) bool { return false }
 
 // word is what one agent reports about another node.
 type word struct {
-	store.Suspicion `snapshot:"Suspicion"`
-	seen            time.Time `snapshot:"seen"`
+	record.Suspicion `snapshot:"Suspicion"`
+	seen             time.Time `snapshot:"seen"`
 }
 
 // UpdateSuspicions applies what agents report about other nodes.
-func (b *Book) UpdateSuspicions(now time.Time, u store.Update[store.SuspicionKey, store.Suspicion]) {
+func (b *Book) UpdateSuspicions(now time.Time, u record.Update[record.SuspicionKey, record.Suspicion]) {
 	first := u.Reset && b.filled&fromSuspicions == 0
-	merge(b.words, u, func(k store.SuspicionKey, old word, known bool, s store.Suspicion) word {
+	merge(b.words, u, func(k record.SuspicionKey, old word, known bool, s record.Suspicion) word {
 		b.heard(k.Reporter, s.Boot, now, first)
 		if known && old.Word == s.Word {
 			return word{s, old.seen}
@@ -248,7 +248,7 @@ func (b *Book) UpdateSuspicions(now time.Time, u store.Update[store.SuspicionKey
 func (b *Book) Words(now time.Time, node string, reporters []verdict.Observer, fails Fails) []verdict.Word {
 	all := make([]verdict.Word, 0, len(reporters))
 	for _, r := range reporters {
-		said, ok := b.words[store.SuspicionKey{Node: node, Reporter: r.Name}]
+		said, ok := b.words[record.SuspicionKey{Node: node, Reporter: r.Name}]
 		online := b.online(now, r.Name, fails)
 		switch {
 		case ok:
@@ -267,6 +267,6 @@ func (b *Book) Words(now time.Time, node string, reporters []verdict.Observer, f
 // returns false if the severer isn't online or has sent no such report.
 func (b *Book) Sweep(now time.Time, about, severerNode string) (wire.Sweep, bool) {
 	by := wire.KernelObserver(severerNode)
-	said, ok := b.words[store.SuspicionKey{Node: about, Reporter: by}]
+	said, ok := b.words[record.SuspicionKey{Node: about, Reporter: by}]
 	return said.Sweep, ok && b.online(now, by, never)
 }

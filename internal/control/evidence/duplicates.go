@@ -4,20 +4,20 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 // Duplicates are the client IDs that several devices use at the same time. If the devices are
 // on different servers, each server reports some of the addresses. Those of a Presence are in the order
 // in which they began.
-func (b *Book) Duplicates() []store.Duplicate {
-	var all []store.Duplicate
+func (b *Book) Duplicates() []record.Duplicate {
+	var all []record.Duplicate
 	for _, s := range b.servers {
 		if !s.live {
 			continue
 		}
 		for _, d := range s.record.Duplicates {
-			same := func(o store.Duplicate) bool { return o.Presence == d.Presence && o.Client == d.Client }
+			same := func(o record.Duplicate) bool { return o.Presence == d.Presence && o.Client == d.Client }
 			i := slices.IndexFunc(all, same)
 			if i < 0 {
 				d.Addresses = slices.Clone(d.Addresses)
@@ -34,7 +34,7 @@ func (b *Book) Duplicates() []store.Duplicate {
 		slices.Sort(all[i].Addresses)
 		all[i].Addresses = slices.Compact(all[i].Addresses)
 	}
-	slices.SortFunc(all, func(a, b store.Duplicate) int {
+	slices.SortFunc(all, func(a, b record.Duplicate) int {
 		return cmp.Or(cmp.Compare(a.Presence, b.Presence), a.Since.Compare(b.Since), cmp.Compare(a.Client, b.Client))
 	})
 	return all

@@ -4,7 +4,7 @@ import (
 	"maps"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/verdict"
 )
 
@@ -20,12 +20,12 @@ const (
 	forgetOrigin = time.Hour
 	// forgetServer is how long a lost server is remembered: as long as the store keeps the
 	// index of its sessions.
-	forgetServer = store.BucketTTL
+	forgetServer = record.BucketTTL
 )
 
 // server is the last known record of a server.
 type server struct {
-	record store.Server `snapshot:"record"`
+	record record.Server `snapshot:"record"`
 	// live tells whether etcd still has the record. It last changed at the time changed.
 	live    bool      `snapshot:"live"`
 	changed time.Time `snapshot:"changed"`
@@ -42,24 +42,24 @@ type server struct {
 type Baseline struct {
 	Clients int `snapshot:"Clients"`
 	// TakenOver counts the clients that other servers had taken over from it by then.
-	TakenOver store.Takeovers `snapshot:"TakenOver"`
+	TakenOver record.Takeovers `snapshot:"TakenOver"`
 }
 
 // origin counts the clients that other servers have taken over from one incarnation.
 type origin struct {
-	total  store.Takeovers `snapshot:"total"`
-	growth []growth        `snapshot:"growth"` // the totals after each recent change, oldest first
-	last   time.Time       `snapshot:"last"`
+	total  record.Takeovers `snapshot:"total"`
+	growth []growth         `snapshot:"growth"` // the totals after each recent change, oldest first
+	last   time.Time        `snapshot:"last"`
 }
 
 type growth struct {
-	at    time.Time       `snapshot:"at"`
-	total store.Takeovers `snapshot:"total"`
+	at    time.Time        `snapshot:"at"`
+	total record.Takeovers `snapshot:"total"`
 }
 
 // before is the total at an earlier time.
-func (o *origin) before(at time.Time) store.Takeovers {
-	total := store.Takeovers{}
+func (o *origin) before(at time.Time) record.Takeovers {
+	total := record.Takeovers{}
 	if o == nil {
 		return total
 	}
@@ -73,7 +73,7 @@ func (o *origin) before(at time.Time) store.Takeovers {
 }
 
 // add counts more clients. at is zero if it isn't known when they moved.
-func (o *origin) add(more store.Takeovers, at, now time.Time) {
+func (o *origin) add(more record.Takeovers, at, now time.Time) {
 	o.total = o.total.Plus(more)
 	o.growth = append(o.growth, growth{at: at, total: o.total})
 	keep := now.Add(-max(settle, LeftWindow) - time.Second)
@@ -83,7 +83,7 @@ func (o *origin) add(more store.Takeovers, at, now time.Time) {
 }
 
 // UpdateServers applies changes of the servers' records.
-func (b *Book) UpdateServers(now time.Time, u store.Update[string, store.Server]) {
+func (b *Book) UpdateServers(now time.Time, u record.Update[string, record.Server]) {
 	if u.Reset {
 		for name, s := range b.servers {
 			if _, ok := u.Put[name]; !ok {
@@ -92,11 +92,11 @@ func (b *Book) UpdateServers(now time.Time, u store.Update[string, store.Server]
 		}
 	}
 	first := b.filled&fromServers == 0
-	for name, record := range u.Put { // first, because write needs the counts from all records
-		b.count(name, record, now, first)
+	for name, latest := range u.Put { // first, because write needs the counts from all records
+		b.count(name, latest, now, first)
 	}
-	for name, record := range u.Put {
-		b.write(name, record, now, first)
+	for name, latest := range u.Put {
+		b.write(name, latest, now, first)
 	}
 	for _, name := range u.Deleted {
 		if s := b.servers[name]; s != nil {
@@ -115,16 +115,16 @@ func (s *server) gone(now time.Time) {
 
 // count adds the clients that a server has taken over from others since its last record. They
 // stay counted when the server restarts.
-func (b *Book) count(name string, record store.Server, now time.Time, first bool) {
-	var before map[string]store.Takeovers
-	if s := b.servers[name]; s != nil && s.record.Incarnation == record.Incarnation {
+func (b *Book) count(name string, latest record.Server, now time.Time, first bool) {
+	var before map[string]record.Takeovers
+	if s := b.servers[name]; s != nil && s.record.Incarnation == latest.Incarnation {
 		before = s.record.Takeovers
 	}
 	at := now
 	if first {
 		at = time.Time{}
 	}
-	for from, t := range record.Takeovers {
+	for from, t := range latest.Takeovers {
 		o := b.origins[from]
 		if o == nil {
 			o = &origin{}
@@ -138,7 +138,7 @@ func (b *Book) count(name string, record store.Server, now time.Time, first bool
 }
 
 // write replaces the record of a server.
-func (b *Book) write(name string, record store.Server, now time.Time, first bool) {
+func (b *Book) write(name string, latest record.Server, now time.Time, first bool) {
 	s := b.servers[name]
 	if s == nil {
 		s = &server{}
@@ -147,33 +147,33 @@ func (b *Book) write(name string, record store.Server, now time.Time, first bool
 	if !s.live {
 		s.live, s.changed = true, now
 	}
-	fresh := s.record.Incarnation != record.Incarnation
-	s.record, s.written = record, now
+	fresh := s.record.Incarnation != latest.Incarnation
+	s.record, s.written = latest, now
 	s.writes++
-	taken := b.Takeovers(record.Incarnation)
-	if fresh || !record.Behind { // a server that is behind still counts clients that left while it was stopped
+	taken := b.Takeovers(latest.Incarnation)
+	if fresh || !latest.Behind { // a server that is behind still counts clients that left while it was stopped
 		s.takenOver = taken.Total()
 	}
 	if !fresh {
 		return
 	}
-	s.well, s.wellFrom = Baseline{Clients: record.Total(), TakenOver: taken}, s.writes
+	s.well, s.wellFrom = Baseline{Clients: latest.Total(), TakenOver: taken}, s.writes
 	if s.registered = now; first {
 		s.registered = time.Time{}
 	}
 }
 
 // Takeovers counts the clients that other servers have taken over from an incarnation.
-func (b *Book) Takeovers(incarnation string) store.Takeovers {
+func (b *Book) Takeovers(incarnation string) record.Takeovers {
 	if o := b.origins[incarnation]; o != nil {
 		return o.total
 	}
-	return store.Takeovers{}
+	return record.Takeovers{}
 }
 
 // Server is what is known about one server.
 type Server struct {
-	Record store.Server `snapshot:"Record"`
+	Record record.Server `snapshot:"Record"`
 	// Known tells whether a record was ever seen, and Live whether etcd still has it.
 	Known bool `snapshot:"Known"`
 	Live  bool `snapshot:"Live"`
@@ -186,7 +186,7 @@ type Server struct {
 	// Well is what it held when it was last healthy.
 	Well Baseline `snapshot:"Well"`
 	// TakenOver counts the clients that other servers have taken over from its incarnation.
-	TakenOver store.Takeovers `snapshot:"TakenOver"`
+	TakenOver record.Takeovers `snapshot:"TakenOver"`
 	// Left is how many clients in the record other servers have taken over since the record was
 	// written.
 	Left int `snapshot:"Left"`
@@ -235,8 +235,8 @@ func (b *Book) Server(now time.Time, name string) Server {
 }
 
 // Records are the records in etcd, by server.
-func (b *Book) Records() map[string]store.Server {
-	all := make(map[string]store.Server, len(b.servers))
+func (b *Book) Records() map[string]record.Server {
+	all := make(map[string]record.Server, len(b.servers))
 	for name, s := range b.servers {
 		if s.live {
 			all[name] = s.record

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/verdict"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -19,18 +19,18 @@ func newBook() (*Book, *clock) {
 	return New(), c
 }
 
-func record(incarnation string, sessions int, takeovers map[string]store.Takeovers) store.Server {
-	return store.Server{Incarnation: incarnation, Sessions: map[string]int{"im/apps": sessions}, Takeovers: takeovers}
+func serverRecord(incarnation string, sessions int, takeovers map[string]record.Takeovers) record.Server {
+	return record.Server{Incarnation: incarnation, Sessions: map[string]int{"im/apps": sessions}, Takeovers: takeovers}
 }
 
-func put(b *Book, c *clock, servers map[string]store.Server, deleted ...string) {
-	b.UpdateServers(c.now, store.Update[string, store.Server]{Put: servers, Deleted: deleted})
+func put(b *Book, c *clock, servers map[string]record.Server, deleted ...string) {
+	b.UpdateServers(c.now, record.Update[string, record.Server]{Put: servers, Deleted: deleted})
 }
 
 func TestBaselineIsFromLastTimeServerWasHealthy(t *testing.T) {
 	b, c := newBook()
-	b.UpdateServers(c.now, store.Update[string, store.Server]{Reset: true, Put: map[string]store.Server{
-		"im/a": record("a1", 100, nil), "im/b": record("b1", 50, map[string]store.Takeovers{"a1": {Directive: 4}}),
+	b.UpdateServers(c.now, record.Update[string, record.Server]{Reset: true, Put: map[string]record.Server{
+		"im/a": serverRecord("a1", 100, nil), "im/b": serverRecord("b1", 50, map[string]record.Takeovers{"a1": {Directive: 4}}),
 	}})
 	check := func(what string, clients, taken, left int) {
 		t.Helper()
@@ -43,21 +43,21 @@ func TestBaselineIsFromLastTimeServerWasHealthy(t *testing.T) {
 	b.Settle(c.now, "im/a")
 	check("changes before the first snapshot don't count", 100, 4, 0)
 
-	put(b, c, map[string]store.Server{"im/b": record("b1", 53, map[string]store.Takeovers{"a1": {Directive: 4, Late: 3}})})
+	put(b, c, map[string]record.Server{"im/b": serverRecord("b1", 53, map[string]record.Takeovers{"a1": {Directive: 4, Late: 3}})})
 	b.Settle(c.now, "im/a")
 	check("a client that left counts until the server's record is written again", 100, 4, 3)
 	c.pass(settle)
 	b.Settle(c.now, "im/a")
 	check("a client that left no longer counts if no others follow", 100, 7, 3)
 
-	put(b, c, map[string]store.Server{"im/a": record("a1", 97, nil)})
+	put(b, c, map[string]record.Server{"im/a": serverRecord("a1", 97, nil)})
 	b.Settle(c.now, "im/a")
 	check("clients that left no longer count after the server has written its record", 97, 7, 0)
 
 	// From here on, the server isn't healthy, so the test doesn't call Settle.
-	put(b, c, map[string]store.Server{"im/b": record("b1", 60, map[string]store.Takeovers{"a1": {Directive: 4, Late: 10}})})
+	put(b, c, map[string]record.Server{"im/b": serverRecord("b1", 60, map[string]record.Takeovers{"a1": {Directive: 4, Late: 10}})})
 	c.pass(time.Minute)
-	put(b, c, map[string]store.Server{"im/b": record("b2", 1, map[string]store.Takeovers{"a1": {Late: 1}})}, "im/a")
+	put(b, c, map[string]record.Server{"im/b": serverRecord("b2", 1, map[string]record.Takeovers{"a1": {Late: 1}})}, "im/a")
 	check("clients that left still count after the server that took them over restarts", 97, 7, 8)
 	if s := b.Server(c.now, "im/a"); s.Lease() != verdict.LeaseGone || s.Record.Total() != 97 {
 		t.Errorf("a server without a record: got %+v, want its last record and LeaseGone", s)
@@ -66,8 +66,8 @@ func TestBaselineIsFromLastTimeServerWasHealthy(t *testing.T) {
 
 func TestLeftLateCountsOnlyRecentClients(t *testing.T) {
 	b, c := newBook()
-	b.UpdateServers(c.now, store.Update[string, store.Server]{Reset: true, Put: map[string]store.Server{
-		"im/a": record("a1", 100, nil), "im/b": record("b1", 0, map[string]store.Takeovers{"a1": {Late: 9}}),
+	b.UpdateServers(c.now, record.Update[string, record.Server]{Reset: true, Put: map[string]record.Server{
+		"im/a": serverRecord("a1", 100, nil), "im/b": serverRecord("b1", 0, map[string]record.Takeovers{"a1": {Late: 9}}),
 	}})
 	late := func(want int) {
 		t.Helper()
@@ -76,10 +76,10 @@ func TestLeftLateCountsOnlyRecentClients(t *testing.T) {
 		}
 	}
 	late(0)
-	put(b, c, map[string]store.Server{"im/b": record("b1", 2, map[string]store.Takeovers{"a1": {Late: 11, Directive: 5}})})
+	put(b, c, map[string]record.Server{"im/b": serverRecord("b1", 2, map[string]record.Takeovers{"a1": {Late: 11, Directive: 5}})})
 	late(2)
 	c.pass(LeftWindow / 2)
-	put(b, c, map[string]store.Server{"im/b": record("b1", 3, map[string]store.Takeovers{"a1": {Late: 12, Directive: 5}})})
+	put(b, c, map[string]record.Server{"im/b": serverRecord("b1", 3, map[string]record.Takeovers{"a1": {Late: 12, Directive: 5}})})
 	late(3)
 	c.pass(LeftWindow/2 + time.Millisecond)
 	late(1)
@@ -89,13 +89,13 @@ func TestLeftLateCountsOnlyRecentClients(t *testing.T) {
 
 func TestObserverIsOfflineIfAllItsServersAreLost(t *testing.T) {
 	b, c := newBook()
-	b.UpdateServers(c.now, store.Update[string, store.Server]{Reset: true, Put: map[string]store.Server{
-		"im/a": record("a1", 1, nil), "im/b": record("b1", 1, nil),
+	b.UpdateServers(c.now, record.Update[string, record.Server]{Reset: true, Put: map[string]record.Server{
+		"im/a": serverRecord("a1", 1, nil), "im/b": serverRecord("b1", 1, nil),
 	}})
-	b.UpdateBeats(c.now, store.Update[store.SessionKey, store.Session]{Reset: true, Put: map[store.SessionKey]store.Session{
+	b.UpdateBeats(c.now, record.Update[record.SessionKey, record.Session]{Reset: true, Put: map[record.SessionKey]record.Session{
 		{Client: "n1:0"}: {Server: "im/a", Incarnation: "a1"}, {Client: "n1:1"}: {Server: "im/b", Incarnation: "b1"},
 	}})
-	b.UpdateObservations(c.now, store.Update[store.ObservationKey, store.Observation]{Reset: true, Put: map[store.ObservationKey]store.Observation{
+	b.UpdateObservations(c.now, record.Update[record.ObservationKey, record.Observation]{Reset: true, Put: map[record.ObservationKey]record.Observation{
 		{Server: "im/c", Observer: "n1"}: {Observation: wire.Observation{Band: wire.BandOK}},
 	}})
 	online := func(what string, want bool) {
@@ -108,15 +108,15 @@ func TestObserverIsOfflineIfAllItsServersAreLost(t *testing.T) {
 	put(b, c, nil, "im/a")
 	c.pass(time.Minute)
 	online("one of the agent's servers is live", true)
-	put(b, c, map[string]store.Server{"im/b": record("b2", 0, nil)})
+	put(b, c, map[string]record.Server{"im/b": serverRecord("b2", 0, nil)})
 	online("the other server has just restarted", true)
 	c.pass(deserted)
 	online("the agent hasn't reconnected after that", false)
-	b.UpdateBeats(c.now, store.Update[store.SessionKey, store.Session]{Put: map[store.SessionKey]store.Session{
+	b.UpdateBeats(c.now, record.Update[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{
 		{Client: "n1:1"}: {Server: "im/b", Incarnation: "b2"},
 	}})
 	online("the agent has reconnected", true)
-	b.UpdateBeats(c.now, store.Update[store.SessionKey, store.Session]{Put: map[store.SessionKey]store.Session{
+	b.UpdateBeats(c.now, record.Update[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{
 		{Client: "n1:1"}: {Server: "im/d", Incarnation: "d1"},
 	}})
 	online("the agent is on a server whose record may arrive soon", true)
@@ -127,14 +127,14 @@ func TestObserverIsOfflineIfAllItsServersAreLost(t *testing.T) {
 // If a zone fails, agents there would otherwise seem to report until the records of its servers expire.
 func TestObserverIsOfflineIfOnlyFailingServersHaveItsSession(t *testing.T) {
 	b, c := newBook()
-	b.UpdateServers(c.now, store.Update[string, store.Server]{Reset: true, Put: map[string]store.Server{"im/a": record("1", 1, nil), "im/b": record("1", 1, nil)}})
-	online, left := store.Session{Server: "im/b", Incarnation: "1"}, store.Session{Server: "im/b", Incarnation: "1", Offline: true, Since: 9, LastSeen: 9}
+	b.UpdateServers(c.now, record.Update[string, record.Server]{Reset: true, Put: map[string]record.Server{"im/a": serverRecord("1", 1, nil), "im/b": serverRecord("1", 1, nil)}})
+	online, left := record.Session{Server: "im/b", Incarnation: "1"}, record.Session{Server: "im/b", Incarnation: "1", Offline: true, Since: 9, LastSeen: 9}
 	silent := left
 	silent.LastSeen = 7
 	for _, is := range []struct {
 		what  string
-		fails bool          // what Fails says about im/a
-		on    store.Session // the agent's session on im/b
+		fails bool           // what Fails says about im/a
+		on    record.Session // the agent's session on im/b
 		wants bool
 	}{
 		{"the other server has a session, too", true, online, true},
@@ -142,7 +142,7 @@ func TestObserverIsOfflineIfOnlyFailingServersHaveItsSession(t *testing.T) {
 		{"the other server says that the agent is silent", true, silent, false},
 		{"the same, but this server works, or only the agent says that it doesn't", false, silent, true},
 	} {
-		b.UpdateBeats(c.now, store.Update[store.SessionKey, store.Session]{Put: map[store.SessionKey]store.Session{
+		b.UpdateBeats(c.now, record.Update[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{
 			{Client: "n1:0"}: {Server: "im/a", Incarnation: "1"}, {Client: "n1:1"}: is.on,
 		}})
 		got := b.Words(c.now, "n2", []verdict.Observer{{Name: "n1"}}, func(server, agent string) bool {
@@ -156,9 +156,9 @@ func TestObserverIsOfflineIfOnlyFailingServersHaveItsSession(t *testing.T) {
 
 func TestSessionIsDesertedIfItsServerIsGone(t *testing.T) {
 	b, c := newBook()
-	on := func(node string) store.Server { r := record("1", 1, nil); r.Node = node; return r }
-	b.UpdateServers(c.now, store.Update[string, store.Server]{Reset: true, Put: map[string]store.Server{"im/a": on("n1"), "im/b": on("n2")}})
-	b.UpdateBeats(c.now, store.Update[store.SessionKey, store.Session]{Reset: true, Put: map[store.SessionKey]store.Session{
+	on := func(node string) record.Server { r := serverRecord("1", 1, nil); r.Node = node; return r }
+	b.UpdateServers(c.now, record.Update[string, record.Server]{Reset: true, Put: map[string]record.Server{"im/a": on("n1"), "im/b": on("n2")}})
+	b.UpdateBeats(c.now, record.Update[record.SessionKey, record.Session]{Reset: true, Put: map[record.SessionKey]record.Session{
 		{Client: "n1:0"}: {Server: "im/a", Incarnation: "1"}, {Client: "n3:0"}: {Server: "im/a", Incarnation: "1"},
 	}})
 	states := map[string]verdict.State{"im/a": verdict.Alive}
@@ -179,7 +179,7 @@ func TestSessionIsDesertedIfItsServerIsGone(t *testing.T) {
 	expect("the server's record has just expired", true, false)
 	c.pass(deserted)
 	expect("the agents had time to connect to another server", true, true)
-	b.UpdateBeats(c.now, store.Update[store.SessionKey, store.Session]{Put: map[store.SessionKey]store.Session{
+	b.UpdateBeats(c.now, record.Update[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{
 		{Client: "n1:0"}: {Server: "im/a", Incarnation: "1", Offline: true}, {Client: "n3:0"}: {Server: "im/b", Incarnation: "1"},
 	}})
 	states["im/b"] = verdict.Alive
@@ -188,10 +188,10 @@ func TestSessionIsDesertedIfItsServerIsGone(t *testing.T) {
 
 func TestKernelReportMustMatchNodeAndPod(t *testing.T) {
 	b, c := newBook()
-	b.UpdateServers(c.now, store.Update[string, store.Server]{Reset: true, Put: map[string]store.Server{"im/a": record("a1", 1, nil)}})
+	b.UpdateServers(c.now, record.Update[string, record.Server]{Reset: true, Put: map[string]record.Server{"im/a": serverRecord("a1", 1, nil)}})
 	three := 3
 	tell := func(node, pod string, band wire.Band, connections *int) {
-		b.UpdateObservations(c.now, store.Update[store.ObservationKey, store.Observation]{Put: map[store.ObservationKey]store.Observation{
+		b.UpdateObservations(c.now, record.Update[record.ObservationKey, record.Observation]{Put: map[record.ObservationKey]record.Observation{
 			{Server: "shop/web-0", Observer: wire.KernelObserver(node)}: {
 				Observation: wire.Observation{Band: band, Incarnation: pod, Connections: connections, Detail: "why"}, Boot: 1,
 			},
@@ -205,7 +205,7 @@ func TestKernelReportMustMatchNodeAndPod(t *testing.T) {
 	if k := b.Kernel(c.now, "shop/web-0", "n1", "u"); k.Band != string(wire.BandUnread) || k.Connections != 3 || k.Online || k.Detail != "why" || !k.Booted.Equal(seen) {
 		t.Errorf("from a severer without a session: got %+v, want the report, offline", k)
 	}
-	b.UpdateBeats(c.now, store.Update[store.SessionKey, store.Session]{Reset: true, Put: map[store.SessionKey]store.Session{
+	b.UpdateBeats(c.now, record.Update[record.SessionKey, record.Session]{Reset: true, Put: map[record.SessionKey]record.Session{
 		{Client: "kernel:n1:1"}: {Server: "im/a", Incarnation: "a1"},
 	}})
 	c.pass(time.Second)
@@ -225,7 +225,7 @@ func TestKernelReportMustMatchNodeAndPod(t *testing.T) {
 
 func TestLoadsOfObserverAndKernelAreEvidence(t *testing.T) {
 	b, c := newBook()
-	b.UpdateObservations(c.now, store.Update[store.ObservationKey, store.Observation]{Put: map[store.ObservationKey]store.Observation{
+	b.UpdateObservations(c.now, record.Update[record.ObservationKey, record.Observation]{Put: map[record.ObservationKey]record.Observation{
 		{Server: "shop/web-0", Observer: "n2"}:                      {Observation: wire.Observation{Band: wire.BandOK, Load: 60}},
 		{Server: "shop/web-0", Observer: wire.KernelObserver("n1")}: {Observation: wire.Observation{Band: wire.BandOK, Incarnation: "u", Load: 40}},
 	}})
@@ -237,10 +237,10 @@ func TestLoadsOfObserverAndKernelAreEvidence(t *testing.T) {
 
 func TestSeenIsTimeOfLastBandChange(t *testing.T) {
 	b, c := newBook()
-	key := store.ObservationKey{Server: "im/a", Observer: "n1"}
+	key := record.ObservationKey{Server: "im/a", Observer: "n1"}
 	boot := int64(1)
 	tell := func(band wire.Band, health int) {
-		b.UpdateObservations(c.now, store.Update[store.ObservationKey, store.Observation]{Put: map[store.ObservationKey]store.Observation{
+		b.UpdateObservations(c.now, record.Update[record.ObservationKey, record.Observation]{Put: map[record.ObservationKey]record.Observation{
 			key: {Observation: wire.Observation{Band: band, Incarnation: "a1", Since: c.now.Add(-time.Hour)}, Health: health, Boot: boot},
 		}})
 	}
@@ -260,7 +260,7 @@ func TestSeenIsTimeOfLastBandChange(t *testing.T) {
 		t.Errorf("the same band again: got %+v, want the first time", o)
 	}
 	tell(wire.BandHung, 2)
-	b.UpdateBeats(c.now, store.Update[store.SessionKey, store.Session]{Put: map[store.SessionKey]store.Session{{Client: "n1:1"}: {}}})
+	b.UpdateBeats(c.now, record.Update[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{{Client: "n1:1"}: {}}})
 	if o := said(); !o.Seen.Equal(c.now) || o.Healthy || !o.Online {
 		t.Errorf("another band from an unhealthy agent that is online: got %+v", o)
 	}
@@ -273,7 +273,7 @@ func TestSeenIsTimeOfLastBandChange(t *testing.T) {
 	if o := said(); !o.Booted.Equal(restarted) {
 		t.Errorf("an agent that was restarted at %v: got %+v", restarted, o)
 	}
-	b.UpdateObservations(c.now, store.Update[store.ObservationKey, store.Observation]{Reset: true})
+	b.UpdateObservations(c.now, record.Update[record.ObservationKey, record.Observation]{Reset: true})
 	if all := b.Observations(c.now, "im/a", []verdict.Observer{{Name: "n1"}}, never); len(all) != 0 {
 		t.Errorf("after an empty snapshot: got observations %v, want none", all)
 	}

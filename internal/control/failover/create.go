@@ -46,7 +46,7 @@ func (f *Failovers) Open(now time.Time, presence *v1alpha1.Presence, m plan.Move
 		return
 	}
 	f.creations[m.Server] = &creation{
-		object: record(now, presence, m, base),
+		object: failoverForMove(now, presence, m, base),
 		choice: Choice{Targets: m.Targets, Rate: m.Rate, FirstWave: m.FirstWave},
 		active: plan.Active{Server: m.Server, Reason: m.Reason, Started: now, Pending: m.Clients, Targets: m.Targets},
 		until:  now.Add(stale), advise: m.AdviseOnly,
@@ -91,8 +91,8 @@ func (f *Failovers) Created(now time.Time, r effect.Result, of effect.CreateFail
 	return nil
 }
 
-// record makes the object for a decision.
-func record(now time.Time, presence *v1alpha1.Presence, m plan.Move, base evidence.Baseline) *v1alpha1.Failover {
+// failoverForMove makes the object for a decision.
+func failoverForMove(now time.Time, presence *v1alpha1.Presence, m plan.Move, base evidence.Baseline) *v1alpha1.Failover {
 	_, pod, _ := strings.Cut(m.Server, "/")
 	fo := newFailover(now, presence, pod)
 	fo.Spec.Incarnation, fo.Spec.Reason, fo.Spec.Evidence = m.Incarnation, v1alpha1.FailoverReason(m.Reason), shorten(m.Evidence, maxEvidence)

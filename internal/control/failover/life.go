@@ -12,7 +12,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/control/cluster"
 	"github.com/rollcall-dev/rollcall/internal/control/effect"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 const (
@@ -123,8 +123,8 @@ func (f *Failovers) Directed(server, failover string, r effect.Result) {
 }
 
 // Draining are the servers that are about to get a directive to move all clients.
-func (f *Failovers) Draining() map[string]store.Directive {
-	all := map[string]store.Directive{}
+func (f *Failovers) Draining() map[string]record.Directive {
+	all := map[string]record.Directive{}
 	for _, e := range f.all {
 		if s := e.life.pending; s != nil && s.Put != nil && s.Put.Drain {
 			all[serverOf(e.object)] = *s.Put

@@ -2,7 +2,7 @@ package failover
 
 import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 // Recall makes the memory for a Failover that another leader, or a person, has begun. It uses
@@ -55,12 +55,12 @@ func (m *Memory) baseline(f Facts) {
 
 // scale splits n takeovers by their cause, in the same proportions as t. The object contains only
 // their sum.
-func scale(t store.Takeovers, n int) store.Takeovers {
+func scale(t record.Takeovers, n int) record.Takeovers {
 	total := t.Total()
 	if n >= total {
 		return t
 	}
-	b := store.Takeovers{Directive: t.Directive * n / total, Late: t.Late * n / total, Broken: t.Broken * n / total, Severed: t.Severed * n / total}
+	b := record.Takeovers{Directive: t.Directive * n / total, Late: t.Late * n / total, Broken: t.Broken * n / total, Severed: t.Severed * n / total}
 	// Add what rounding has left over.
 	for _, part := range []struct {
 		of *int

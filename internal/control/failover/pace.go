@@ -6,7 +6,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/plan"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 // pace adapts the rate and the receivers of a Failover in progress.
@@ -42,7 +42,7 @@ func (s Step) pace(fo *v1alpha1.Failover, f Facts) Step {
 	put := *f.Directive
 	put.Rate, put.Targets = now.Rate, nil
 	for _, t := range now.Targets {
-		put.Targets = append(put.Targets, store.Target{Server: t.Server, Address: t.Address, Weight: t.Weight})
+		put.Targets = append(put.Targets, record.Target{Server: t.Server, Address: t.Address, Weight: t.Weight})
 	}
 	s.Put, s.Paced = &put, true
 	s.Status.Receivers = int32(len(put.Targets))
@@ -50,7 +50,7 @@ func (s Step) pace(fo *v1alpha1.Failover, f Facts) Step {
 }
 
 // paceOf reads the rate and the receivers of a directive.
-func paceOf(d *store.Directive, at time.Time) plan.Pace {
+func paceOf(d *record.Directive, at time.Time) plan.Pace {
 	p := plan.Pace{Rate: d.Rate, Want: d.Rate, At: at}
 	if p.Rate == 0 {
 		p.Held = "the previous controller paused it"

@@ -10,7 +10,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/control/evidence"
 	"github.com/rollcall-dev/rollcall/internal/plan"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/verdict"
 )
 
@@ -25,10 +25,10 @@ func TestFailoverPaceFollowsStateOfReceivers(t *testing.T) {
 	fleet := []plan.Server{{Name: "im/a", Sessions: 1000, Out: true, Verdict: verdict.Verdict{State: verdict.Overloaded}}, receiver("im/b"), receiver("im/c")}
 	f := Facts{
 		Now: start, Mode: v1alpha1.ModeAutomatic, Rate: 400, State: verdict.Overloaded,
-		Server: evidence.Server{Known: true, Live: true, Record: store.Server{
-			Incarnation: "now", Sessions: map[string]int{"im/apps": 1000}, Drain: &store.DrainProgress{Failover: "im/fo"},
+		Server: evidence.Server{Known: true, Live: true, Record: record.Server{
+			Incarnation: "now", Sessions: map[string]int{"im/apps": 1000}, Drain: &record.DrainProgress{Failover: "im/fo"},
 		}},
-		TakenOver: func(string) store.Takeovers { return store.Takeovers{} },
+		TakenOver: func(string) record.Takeovers { return record.Takeovers{} },
 		Choice: Choice{Rate: 400, FirstWave: 50, Targets: []plan.Target{
 			{Server: "im/b", Address: "im/b:1", Weight: 500}, {Server: "im/c", Address: "im/c:1", Weight: 500},
 		}},

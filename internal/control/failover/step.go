@@ -11,7 +11,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/control/cluster"
 	"github.com/rollcall-dev/rollcall/internal/control/evidence"
 	"github.com/rollcall-dev/rollcall/internal/plan"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/verdict"
 )
@@ -48,9 +48,9 @@ type Facts struct {
 	Proven bool
 	Server evidence.Server
 	// TakenOver counts the clients that other servers have taken over from an incarnation.
-	TakenOver func(incarnation string) store.Takeovers
+	TakenOver func(incarnation string) record.Takeovers
 	// Directive is the server's directive in etcd, or nil.
-	Directive *store.Directive
+	Directive *record.Directive
 	// Plan is what the rate of a Failover in progress depends on.
 	Plan Plan
 	// Service counts connections. It is nil for heartbeat servers, which count their clients.
@@ -93,7 +93,7 @@ type Memory struct {
 	Incarnation string `snapshot:"Incarnation"`
 	Clients     int    `snapshot:"Clients"`
 	// Base is how many clients had left that incarnation before the Failover began.
-	Base store.Takeovers `snapshot:"Base"`
+	Base record.Takeovers `snapshot:"Base"`
 	// Grown is when a client last arrived elsewhere, and Put when the directive was last
 	// written. Began is when it was first written, or when this leader took over.
 	Grown time.Time `snapshot:"Grown"`
@@ -124,8 +124,8 @@ type Step struct {
 	Memory Memory                  `snapshot:"Memory"`
 	// Put is a directive to write, or nil. Paced tells that it only changes the rate or the
 	// receivers of one that exists.
-	Put   *store.Directive `snapshot:"Put"`
-	Paced bool             `snapshot:"Paced"`
+	Put   *record.Directive `snapshot:"Put"`
+	Paced bool              `snapshot:"Paced"`
 	// Withdraw deletes the directive. The server then accepts clients again.
 	Withdraw bool `snapshot:"Withdraw"`
 	// Stalled tells that no client has arrived for a while. The controller then counts the
@@ -217,7 +217,7 @@ func (s Step) begin(fo *v1alpha1.Failover, f Facts) Step {
 	case len(f.Choice.Targets) == 0:
 		return s.wait(fo, f, v1alpha1.ReasonNoHeadroom, f.Choice.Blocked)
 	}
-	s.Put = &store.Directive{
+	s.Put = &record.Directive{
 		Failover: fo.Namespace + "/" + fo.Name, Incarnation: s.Memory.Incarnation,
 		Drain: Drains(fo), Rate: f.Choice.Rate, FirstWave: f.Choice.FirstWave,
 	}
@@ -225,7 +225,7 @@ func (s Step) begin(fo *v1alpha1.Failover, f Facts) Step {
 		s.Put.Count = int(*fo.Spec.Count)
 	}
 	for _, t := range f.Choice.Targets {
-		s.Put.Targets = append(s.Put.Targets, store.Target{Server: t.Server, Address: t.Address, Weight: t.Weight})
+		s.Put.Targets = append(s.Put.Targets, record.Target{Server: t.Server, Address: t.Address, Weight: t.Weight})
 	}
 	s.Memory.Put, s.Memory.Pace = f.Now, paceOf(s.Put, f.Now)
 	s.Memory.slow(s.Put.Rate)
@@ -340,7 +340,7 @@ func (s Step) count(fo *v1alpha1.Failover, f Facts) Step {
 // movedBy tells why clients have moved. Those that don't use the SDK give no reason: either the severer closed
 // their connection, or they noticed the failure themselves. Clients arrive sooner than the severer's next report,
 // so the connections that it was about to close count, too.
-func movedBy(t store.Takeovers, by *v1alpha1.Severed) v1alpha1.MovedBy {
+func movedBy(t record.Takeovers, by *v1alpha1.Severed) v1alpha1.MovedBy {
 	severed := 0
 	if by != nil {
 		severed = min(t.Severed, int(by.Connections+by.Remaining))

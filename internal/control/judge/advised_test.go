@@ -6,12 +6,12 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/control/evidence"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 func TestShortestIntervalOfLiveServersIsAdvised(t *testing.T) {
 	says := func(live bool, presence string, networks map[string]int64) evidence.Server {
-		return evidence.Server{Live: live, Record: store.Server{Advised: map[string]map[string]int64{presence: networks}}}
+		return evidence.Server{Live: live, Record: record.Server{Advised: map[string]map[string]int64{presence: networks}}}
 	}
 	for _, c := range []struct {
 		name    string

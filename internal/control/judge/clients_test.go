@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/rollcall-dev/rollcall/internal/control/evidence"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/verdict"
 )
 
@@ -24,7 +24,7 @@ func TestAClientIsCountedOnceWhileItMoves(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			r := &Result{
-				Servers: map[string]evidence.Server{"im/a": {Known: true, Live: c.live, Left: 20, Record: store.Server{
+				Servers: map[string]evidence.Server{"im/a": {Known: true, Live: c.live, Left: 20, Record: record.Server{
 					Sessions: map[string]int{"im/phone": 40, "im/other": 40}, Late: map[string]int{"im/phone": 10},
 				}}},
 				verdicts: map[string]verdict.Verdict{"im/a": {State: c.state}},

@@ -7,13 +7,13 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/control/cluster"
 	"github.com/rollcall-dev/rollcall/internal/control/evidence"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/verdict"
 )
 
 func TestOnlyHealthyServersStandInAsObservers(t *testing.T) {
 	server := func(change func(*evidence.Server)) evidence.Server {
-		s := evidence.Server{Known: true, Live: true, Record: store.Server{Observes: 7}}
+		s := evidence.Server{Known: true, Live: true, Record: record.Server{Observes: 7}}
 		if change != nil {
 			change(&s)
 		}
@@ -33,7 +33,7 @@ func TestOnlyHealthyServersStandInAsObservers(t *testing.T) {
 	spec := &v1alpha1.ServersSpec{Overload: v1alpha1.OverloadSpec{Observers: 5}}
 	var got []string
 	for _, s := range j.standIns(r, cluster.Pod{Name: "im/subject"}, spec, nil).StandIns {
-		name, _ := store.ObservingServer(s.Name)
+		name, _ := record.ObservingServer(s.Name)
 		got = append(got, name)
 	}
 	slices.Sort(got)

@@ -7,7 +7,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/control/cluster"
 	"github.com/rollcall-dev/rollcall/internal/control/evidence"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/verdict"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -103,9 +103,9 @@ func (o *observers) remember(server, incarnation string, all []verdict.Observati
 // standIns chooses the observers that stand in for missing agents of a heartbeat server: other
 // heartbeat servers and this controller. They only speak MQTT, so they can't observe other
 // servers.
-func (j *Judge) standIns(r *Result, p cluster.Pod, spec *v1alpha1.ServersSpec, agents []verdict.Observer) store.Assignment {
+func (j *Judge) standIns(r *Result, p cluster.Pod, spec *v1alpha1.ServersSpec, agents []verdict.Observer) record.Assignment {
 	if !spec.Probe.Heartbeats() {
-		return store.Assignment{}
+		return record.Assignment{}
 	}
 	var candidates []verdict.Candidate
 	boots := map[string]int64{}
@@ -119,13 +119,13 @@ func (j *Judge) standIns(r *Result, p cluster.Pod, spec *v1alpha1.ServersSpec, a
 	for _, name := range slices.Sorted(maps.Keys(r.Servers)) {
 		s := r.Servers[name]
 		if s.Live && s.Record.Observes != 0 && name != p.Name && !s.Record.Leaving && !j.lastState(name).Bad() {
-			add(store.ServerObserver(name), s.Record.Node, s.Record.Zone, s.Record.Observes)
+			add(record.ServerObserver(name), s.Record.Node, s.Record.Zone, s.Record.Observes)
 		}
 	}
 	if self := j.cfg.StandIn; self != nil {
 		add(self.Name, self.Node, self.Zone, self.Boot)
 	}
-	a := store.Assignment{
+	a := record.Assignment{
 		Address:    p.Address,
 		AnswerTime: spec.Overload.AnswerTime.Milliseconds(), Window: spec.Overload.Window.Milliseconds(),
 	}
@@ -133,7 +133,7 @@ func (j *Judge) standIns(r *Result, p cluster.Pod, spec *v1alpha1.ServersSpec, a
 		a.Address = r.Servers[p.Name].Record.Address
 	}
 	for _, o := range verdict.StandIns(p.Name, agents, candidates, int(spec.Overload.Observers)) {
-		a.StandIns = append(a.StandIns, store.StandIn{Name: o.Name, Node: o.Node, Zone: o.Zone, Boot: boots[o.Name]})
+		a.StandIns = append(a.StandIns, record.StandIn{Name: o.Name, Node: o.Node, Zone: o.Zone, Boot: boots[o.Name]})
 	}
 	return a
 }
@@ -158,7 +158,7 @@ func (j *Judge) discount(all []verdict.Observation, leading bool) []verdict.Obse
 		if o.Observer.Agent() {
 			continue
 		}
-		if server, ok := store.ObservingServer(o.Observer.Name); ok {
+		if server, ok := record.ObservingServer(o.Observer.Name); ok {
 			o.Healthy = o.Healthy && !j.lastState(server).Bad()
 			continue
 		}

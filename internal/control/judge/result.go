@@ -12,7 +12,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/control/evidence"
 	"github.com/rollcall-dev/rollcall/internal/control/failover"
 	"github.com/rollcall-dev/rollcall/internal/plan"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/verdict"
 	"github.com/rollcall-dev/rollcall/internal/wire"
@@ -34,13 +34,13 @@ type Result struct {
 	Failovers     []*v1alpha1.Failover `snapshot:"Failovers"`
 	NodeFailovers []*v1alpha1.Failover `snapshot:"NodeFailovers"`
 	// Assignments are the observers that should stand in for missing agents, by server.
-	Assignments map[string]store.Assignment `snapshot:"Assignments"`
+	Assignments map[string]record.Assignment `snapshot:"Assignments"`
 	// Pause is set while a person has stopped all actions.
-	Pause *store.Pause `snapshot:"Pause"`
+	Pause *record.Pause `snapshot:"Pause"`
 	// Directives are the directives in etcd, by server.
-	Directives map[string]store.Directive `snapshot:"Directives"`
+	Directives map[string]record.Directive `snapshot:"Directives"`
 	// Duplicates are the client IDs that several devices use.
-	Duplicates []store.Duplicate `snapshot:"Duplicates"`
+	Duplicates []record.Duplicate `snapshot:"Duplicates"`
 
 	pods     map[string]cluster.Pod     `snapshot:"pods"` // the servers of all Presences that aren't refused
 	verdicts map[string]verdict.Verdict `snapshot:"verdicts"`

@@ -9,7 +9,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/control/cluster"
 	"github.com/rollcall-dev/rollcall/internal/control/evidence"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/verdict"
 )
@@ -104,7 +104,7 @@ func (j *Judge) past(server string) verdict.Past {
 func connections(presence string, p cluster.Pod, k verdict.Kernel) evidence.Server {
 	s := evidence.Server{
 		Service: true, Known: true, Live: true,
-		Record: store.Server{Incarnation: string(p.UID), Address: p.Address, Node: p.Node},
+		Record: record.Server{Incarnation: string(p.UID), Address: p.Address, Node: p.Node},
 	}
 	if s.Record.Address == "" {
 		s.Record.Address = p.Name // clients use the Service, but package plan needs an address of each receiver

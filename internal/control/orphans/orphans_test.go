@@ -11,7 +11,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/control/effect"
 	"github.com/rollcall-dev/rollcall/internal/control/evidence"
 	"github.com/rollcall-dev/rollcall/internal/control/judge"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/verdict"
 )
 
@@ -20,7 +20,7 @@ func TestServerIsLostIfItsProcessIsGone(t *testing.T) {
 	at := func(minute int) time.Time { return time.Date(2030, 1, 1, 12, minute, 0, 0, time.UTC) }
 	noticed, ended, registered, judged := at(1), at(2), at(3), at(4)
 	of := func(incarnation string, live bool) evidence.Server {
-		return evidence.Server{Known: true, Live: live, Changed: ended, Registered: registered, Record: store.Server{Incarnation: incarnation}}
+		return evidence.Server{Known: true, Live: live, Changed: ended, Registered: registered, Record: record.Server{Incarnation: incarnation}}
 	}
 	pod := func(uid types.UID, terminating bool) *cluster.Pod {
 		return &cluster.Pod{Name: "im/a", UID: uid, Terminating: terminating}
@@ -55,7 +55,7 @@ func TestServerIsLostIfItsProcessIsGone(t *testing.T) {
 		{"a server that no Presence selects isn't lost", of(process, false), pod("uid-1", false), is(verdict.Unknown, ""), time.Time{}, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			since, mute := lost(store.Life{Server: "im/a", Incarnation: process}, noticed, c.server, c.pod, c.v)
+			since, mute := lost(record.Life{Server: "im/a", Incarnation: process}, noticed, c.server, c.pod, c.v)
 			if !since.Equal(c.since) || mute != c.mute {
 				t.Errorf("got lost since %v, mute %v; want %v, %v", since, mute, c.since, c.mute)
 			}
@@ -78,7 +78,7 @@ func TestClientsAreNotDeclaredOfflineWhileNodesAreFrozen(t *testing.T) {
 func TestClientsOfALostServerAreReadSeldomWhileFailoverIsStopped(t *testing.T) {
 	const server, incarnation = "im/a", "uid-1.1"
 	start := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
-	r := &judge.Result{Servers: map[string]evidence.Server{server: {Known: true, Changed: start, Record: store.Server{Incarnation: incarnation}}}}
+	r := &judge.Result{Servers: map[string]evidence.Server{server: {Known: true, Changed: start, Record: record.Server{Incarnation: incarnation}}}}
 	r.Nodes.Brake.Frozen = true
 	s := State{Result: r, Term: 1, Pod: func(string) *cluster.Pod { return nil }}
 	var k Keeper
@@ -93,7 +93,7 @@ func TestClientsOfALostServerAreReadSeldomWhileFailoverIsStopped(t *testing.T) {
 					continue
 				}
 				n++
-				offline, _, next := Session(r.World.Now, of, "rollcall-system", store.SessionKey{Namespace: "im", Presence: "phones", Client: "1"}, time.Hour)
+				offline, _, next := Session(r.World.Now, of, "rollcall-system", record.SessionKey{Namespace: "im", Presence: "phones", Client: "1"}, time.Hour)
 				if offline {
 					t.Fatalf("the client is offline at %v", r.World.Now)
 				}

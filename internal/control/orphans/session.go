@@ -5,13 +5,13 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/control/effect"
 	"github.com/rollcall-dev/rollcall/internal/control/evidence"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/verdict"
 )
 
 // Session decides about one client of a lost server. If the client isn't offline yet, next is when
 // to look at it again. installation is the namespace of this installation.
-func Session(now time.Time, sweep effect.Sweep, installation string, key store.SessionKey, interval time.Duration) (offline bool, retention time.Duration, next time.Time) {
+func Session(now time.Time, sweep effect.Sweep, installation string, key record.SessionKey, interval time.Duration) (offline bool, retention time.Duration, next time.Time) {
 	policy, known := sweep.Policies[key.Namespace+"/"+key.Presence]
 	switch {
 	case evidence.ByAgent(installation, key):

@@ -24,8 +24,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/control/effect"
 	"github.com/rollcall-dev/rollcall/internal/control/evidence"
 	"github.com/rollcall-dev/rollcall/internal/pods"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/standin"
-	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -73,7 +73,7 @@ func newWorld(t *testing.T, mode v1alpha1.FailoverMode) *world {
 		severers: map[string]wire.Sweep{"node-0": {Connections: 7, Flows: 2}, "node-1": {Connections: 3}},
 	}
 	w.inputs = []control.Input{
-		control.Servers{Reset: true, Put: map[string]store.Server{heartbeats: {Incarnation: "1"}}},
+		control.Servers{Reset: true, Put: map[string]record.Server{heartbeats: {Incarnation: "1"}}},
 		control.Beats{Reset: true},
 		control.Observations{Reset: true},
 		control.Suspicions{Reset: true},
@@ -127,7 +127,7 @@ func (w *world) take(inputs ...control.Input) {
 
 func (w *world) report(about, by string, s wire.Suspicion) {
 	w.take(control.Suspicions{
-		Put: map[store.SuspicionKey]store.Suspicion{{Node: about, Reporter: by}: {Suspicion: s, Boot: 1}},
+		Put: map[record.SuspicionKey]record.Suspicion{{Node: about, Reporter: by}: {Suspicion: s, Boot: 1}},
 	})
 }
 
@@ -143,19 +143,19 @@ func (w *world) hear(node string, beats bool, word wire.NodeWord) {
 }
 
 func (w *world) session(client string, online bool) {
-	key := store.SessionKey{Namespace: system, Presence: evidence.NodesPresence, Client: client + ":0"}
+	key := record.SessionKey{Namespace: system, Presence: evidence.NodesPresence, Client: client + ":0"}
 	w.take(control.Beats{
-		Put: map[store.SessionKey]store.Session{key: {Server: heartbeats, Incarnation: "1", Offline: !online}},
+		Put: map[record.SessionKey]record.Session{key: {Server: heartbeats, Incarnation: "1", Offline: !online}},
 	})
 }
 
 // observe sets what all agents see of the pods on a node.
 func (w *world) observe(node string, band wire.Band) {
-	put := map[store.ObservationKey]store.Observation{}
+	put := map[record.ObservationKey]record.Observation{}
 	for _, p := range w.pods {
 		for _, by := range nodeNames {
 			if p.Spec.NodeName == node {
-				put[store.ObservationKey{Server: p.Namespace + "/" + p.Name, Observer: by}] = store.Observation{
+				put[record.ObservationKey{Server: p.Namespace + "/" + p.Name, Observer: by}] = record.Observation{
 					Observation: wire.Observation{Band: band, Answered: true, Answer: 900}, Node: by, Boot: 1,
 				}
 			}

@@ -15,7 +15,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/control/cluster"
 	"github.com/rollcall-dev/rollcall/internal/control/effect"
 	"github.com/rollcall-dev/rollcall/internal/control/judge"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 // slice returns an EndpointSlice of a Service. Each letter in pods is an endpoint, which is ready if it is
@@ -69,13 +69,13 @@ func TestAnnotationsNameThePodsThatAreOutOfService(t *testing.T) {
 			pop.Decision.Relief = c.relief
 			s := State{
 				Result:    &judge.Result{Populations: map[types.NamespacedName]*judge.Population{{}: pop}},
-				Endpoints: cluster.NewEndpoints(), Installation: "rc", Draining: map[string]store.Directive{},
+				Endpoints: cluster.NewEndpoints(), Installation: "rc", Draining: map[string]record.Directive{},
 			}
 			for _, name := range []string{"a", "b", "c"} {
 				pop.Pods = append(pop.Pods, cluster.Pod{Name: name, UID: types.UID(name)})
 			}
 			for pod, incarnation := range c.out {
-				s.Draining[pod] = store.Directive{Drain: true, Incarnation: incarnation}
+				s.Draining[pod] = record.Directive{Drain: true, Incarnation: incarnation}
 			}
 			for _, one := range c.slices {
 				s.Endpoints.Put(one)

@@ -17,7 +17,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/control/failover"
 	"github.com/rollcall-dev/rollcall/internal/control/judge"
 	"github.com/rollcall-dev/rollcall/internal/plan"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 // Workloads say whether a workload's selector requires the label AcceptingLabel. read is false
@@ -30,7 +30,7 @@ type Workloads interface {
 type State struct {
 	Result *judge.Result
 	// Directives are the directives in etcd. Draining are those that are being written there.
-	Directives, Draining map[string]store.Directive
+	Directives, Draining map[string]record.Directive
 	Creating             []plan.Active
 	Workloads            Workloads
 	Endpoints            *cluster.Endpoints
@@ -261,7 +261,7 @@ func (s State) shed() (effects []effect.Effect) {
 		for _, shed := range pop.Decision.Shed {
 			wanted[shed.Server] = true
 			d, exists := s.Directives[shed.Server]
-			want := store.Directive{Incarnation: shed.Incarnation, Refuse: true, RetryAfter: int(shed.RetryAfter.Milliseconds())}
+			want := record.Directive{Incarnation: shed.Incarnation, Refuse: true, RetryAfter: int(shed.RetryAfter.Milliseconds())}
 			if exists && (!d.Refuse || d.Incarnation == want.Incarnation && d.RetryAfter == want.RetryAfter) {
 				continue
 			}

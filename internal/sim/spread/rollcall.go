@@ -18,7 +18,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/control/effect"
 	"github.com/rollcall-dev/rollcall/internal/control/evidence"
 	"github.com/rollcall-dev/rollcall/internal/control/failover"
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -44,7 +44,7 @@ type rollcall struct {
 	pods       map[string]*corev1.Pod
 	presence   *v1alpha1.Presence
 	service    *corev1.Service
-	directives map[string]store.Directive
+	directives map[string]record.Directive
 	failovers  map[string]*v1alpha1.Failover
 	severers   map[string]*severer // by Failover
 }
@@ -66,7 +66,7 @@ func newRollcall(clientsPerSecond int32) func(*service) balancer {
 				Rebalance: &v1alpha1.RebalancePolicy{Mode: v1alpha1.ModeAutomatic, ClientsPerSecond: clientsPerSecond},
 			}},
 		}
-		r.directives = map[string]store.Directive{}
+		r.directives = map[string]record.Directive{}
 		r.service = &corev1.Service{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"},
 			Spec: corev1.ServiceSpec{
@@ -93,16 +93,16 @@ func (r *rollcall) take(inputs ...control.Input) {
 // server.
 func (r *rollcall) fill() {
 	const server = "rollcall-system/server-0"
-	sessions := map[store.SessionKey]store.Session{}
+	sessions := map[record.SessionKey]record.Session{}
 	for i := range nodes {
 		name := nodeName(i)
 		r.take(control.Object{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{corev1.LabelTopologyZone: name}}}})
 		for _, client := range []string{name, wire.KernelObserver(name)} {
-			sessions[store.SessionKey{Namespace: ours.Namespace, Presence: evidence.NodesPresence, Client: client + ":0"}] = store.Session{Server: server, Incarnation: "1"}
+			sessions[record.SessionKey{Namespace: ours.Namespace, Presence: evidence.NodesPresence, Client: client + ":0"}] = record.Session{Server: server, Incarnation: "1"}
 		}
 	}
 	r.take(
-		control.Servers{Reset: true, Put: map[string]store.Server{server: {Incarnation: "1"}}},
+		control.Servers{Reset: true, Put: map[string]record.Server{server: {Incarnation: "1"}}},
 		control.Beats{Reset: true, Put: sessions},
 		control.Observations{Reset: true},
 		control.Suspicions{Reset: true},
@@ -167,17 +167,17 @@ func (r *rollcall) watch() {
 
 // observe reports that each pod answers, and how many connections it has.
 func (r *rollcall) observe() {
-	put := map[store.ObservationKey]store.Observation{}
+	put := map[record.ObservationKey]record.Observation{}
 	for _, p := range r.s.pods {
 		server, connections := "shop/"+p.name, len(p.clients)
 		for i := range nodes {
 			name := nodeName(i)
-			put[store.ObservationKey{Server: server, Observer: name}] = store.Observation{
+			put[record.ObservationKey{Server: server, Observer: name}] = record.Observation{
 				Observation: wire.Observation{Band: wire.BandOK, Answered: true, Answer: 900}, Node: name, Zone: name, Boot: 1,
 			}
 		}
 		by := wire.KernelObserver(nodeName(p.node))
-		put[store.ObservationKey{Server: server, Observer: by}] = store.Observation{
+		put[record.ObservationKey{Server: server, Observer: by}] = record.Observation{
 			Observation: wire.Observation{Band: wire.BandOK, Incarnation: p.name, Connections: &connections}, Node: by, Boot: 1,
 		}
 	}
@@ -214,7 +214,7 @@ func (r *rollcall) carryOut(e effect.Effect) {
 		delete(r.failovers, e.Failover.Name)
 	case effect.Direct:
 		r.directives[e.Server] = e.Directive
-		r.take(control.Directives{Put: map[string]store.Directive{e.Server: e.Directive}})
+		r.take(control.Directives{Put: map[string]record.Directive{e.Server: e.Directive}})
 	case effect.Withdraw:
 		delete(r.directives, e.Server)
 		r.take(control.Directives{Deleted: []string{e.Server}})

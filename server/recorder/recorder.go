@@ -1,4 +1,4 @@
-// Package record writes what a heartbeat server knows of its sessions to etcd, in batches:
+// Package recorder writes what a heartbeat server knows of its sessions to etcd, in batches:
 // who is online here, and who has gone. While etcd is down, it keeps one change per client.
 // A pure state machine for each client decides what to write. The Recorder does the I/O.
 //
@@ -29,7 +29,7 @@
 //
 // A client whose connection breaks stays Online until its lease ends, because it may reach
 // another server. After a server was lost, its clients get one more interval for that.
-package record
+package recorder
 
 import (
 	"bytes"
@@ -46,6 +46,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/time/rate"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
@@ -59,7 +60,7 @@ type Store interface {
 	RequestProgress(ctx context.Context) error
 	NewBucket(ctx context.Context, server, incarnation string) (store.Bucket, error)
 	WriteSessions(ctx context.Context, writes []store.SessionWrite) ([]store.SessionResult, error)
-	ReadSessions(ctx context.Context, keys []store.SessionKey) ([]store.SessionResult, error)
+	ReadSessions(ctx context.Context, keys []record.SessionKey) ([]store.SessionResult, error)
 	WatchSessions(ctx context.Context, from int64) (<-chan store.SessionEvents, error)
 	SessionsOf(ctx context.Context, server, incarnation string) iter.Seq2[store.KeyedSession, error]
 }
@@ -74,13 +75,13 @@ type Config struct {
 	Gaps func() uint32
 	// Attend starts or stops calls of Packet for a client's next packets. It must not call the
 	// Recorder.
-	Attend func(key store.SessionKey, on bool)
+	Attend func(key record.SessionKey, on bool)
 	// Lost ends a session, unless the client has connected again since that arrival. It may
 	// call the Recorder.
-	Lost func(key store.SessionKey, arrival uint64, why Loss)
+	Lost func(key record.SessionKey, arrival uint64, why Loss)
 	// Retention returns how long the record of an offline client is kept. If it is nil or
 	// returns 0, that is store.DefaultRetention. It must not call the Recorder.
-	Retention func(key store.SessionKey) time.Duration
+	Retention func(key record.SessionKey) time.Duration
 	// Limit is how many clients may wait to be written before Full returns true; 0: 65536.
 	Limit      int
 	Logger     *slog.Logger
@@ -134,7 +135,7 @@ type Recorder struct {
 	history   uint32 // counts restores of the store; watched and all revisions in entries belong to it
 	started   chan struct{}
 	start     sync.Once
-	takeovers map[string]store.Takeovers
+	takeovers map[string]record.Takeovers
 	origins   []string // of takeovers, the oldest first
 }
 
@@ -147,7 +148,7 @@ func New(cfg Config) (*Recorder, error) {
 		cfg: cfg, metrics: newMetrics(cfg.Registerer), buckets: &buckets{cfg: &cfg},
 		entries: newEntries(), doubtful: map[*entry]time.Time{}, small: rate.NewLimiter(rate.Every(smallEvery), smallBurst),
 		wake: make(chan struct{}, 1), gathering: make(chan struct{}, 1), started: make(chan struct{}),
-		gaps: cfg.Gaps(), history: cfg.Store.Rewinds(), takeovers: map[string]store.Takeovers{},
+		gaps: cfg.Gaps(), history: cfg.Store.Rewinds(), takeovers: map[string]record.Takeovers{},
 	}
 	return r, nil
 }
@@ -168,11 +169,11 @@ func (r *Recorder) Started() <-chan struct{} { return r.started }
 
 // Arrival is a client that has connected, or reconnected.
 type Arrival struct {
-	Key store.SessionKey
+	Key record.SessionKey
 	// Number grows with every arrival of a client.
 	Number uint64
 	// Session is what to record. Server and Incarnation are filled in.
-	Session store.Session
+	Session record.Session
 	// Proof is the highest revision of the store that was known before the client's packet was
 	// read, and Gaps the number of gaps at that time. Proof is 0 if the packet proves nothing.
 	Proof int64
@@ -206,23 +207,23 @@ func (r *Recorder) Online(a Arrival) {
 }
 
 // Renew records a client's new interval.
-func (r *Recorder) Renew(key store.SessionKey, arrival uint64, interval time.Duration) {
-	r.update(key, func(e *entry, s *store.Session) bool {
+func (r *Recorder) Renew(key record.SessionKey, arrival uint64, interval time.Duration) {
+	r.update(key, func(e *entry, s *record.Session) bool {
 		s.Interval = interval.Milliseconds()
 		return e.arrival == arrival
 	})
 }
 
 // Describe records new attributes of a client.
-func (r *Recorder) Describe(key store.SessionKey, principal string, attributes map[string]string) {
-	r.update(key, func(e *entry, s *store.Session) bool {
+func (r *Recorder) Describe(key record.SessionKey, principal string, attributes map[string]string) {
+	r.update(key, func(e *entry, s *record.Session) bool {
 		s.Attributes = attributes
 		return e.principal == principal
 	})
 }
 
 // update changes the record of a client that is online. f returns false if it doesn't apply.
-func (r *Recorder) update(key store.SessionKey, f func(*entry, *store.Session) bool) {
+func (r *Recorder) update(key record.SessionKey, f func(*entry, *record.Session) bool) {
 	r.change(key, func() *entry {
 		e := r.entries.get(key)
 		if e == nil || !e.online {
@@ -238,7 +239,7 @@ func (r *Recorder) update(key store.SessionKey, f func(*entry, *store.Session) b
 
 // Packet takes a packet as proof that its client is online. proof is the highest revision that
 // was known before the packet was read, gaps the number of gaps at that time.
-func (r *Recorder) Packet(key store.SessionKey, proof int64, gaps uint32) {
+func (r *Recorder) Packet(key record.SessionKey, proof int64, gaps uint32) {
 	r.change(key, func() *entry {
 		e := r.entries.get(key)
 		if e != nil {
@@ -259,16 +260,16 @@ func (r *Recorder) still(proof int64, gaps uint32) int64 {
 
 // Offline records that the session of an arrival has ended. lastSeen is when the client sent
 // its last heartbeat.
-func (r *Recorder) Offline(key store.SessionKey, arrival uint64, now, lastSeen time.Time) {
+func (r *Recorder) Offline(key record.SessionKey, arrival uint64, now, lastSeen time.Time) {
 	r.offline(key, arrival, now, lastSeen, false)
 }
 
 // Left records that a client has left on purpose. Its will isn't published.
-func (r *Recorder) Left(key store.SessionKey, arrival uint64, now time.Time) {
+func (r *Recorder) Left(key record.SessionKey, arrival uint64, now time.Time) {
 	r.offline(key, arrival, now, now, true)
 }
 
-func (r *Recorder) offline(key store.SessionKey, arrival uint64, now, lastSeen time.Time, unwilling bool) {
+func (r *Recorder) offline(key record.SessionKey, arrival uint64, now, lastSeen time.Time, unwilling bool) {
 	r.change(key, func() *entry {
 		e := r.entries.get(key)
 		if e == nil || e.arrival > arrival {
@@ -284,7 +285,7 @@ func (r *Recorder) offline(key store.SessionKey, arrival uint64, now, lastSeen t
 }
 
 // change applies f to an entry, and does what follows from it.
-func (r *Recorder) change(key store.SessionKey, f func() *entry) {
+func (r *Recorder) change(key record.SessionKey, f func() *entry) {
 	r.mu.Lock()
 	r.noteGaps()
 	e := f()
@@ -380,7 +381,7 @@ func (r *Recorder) Full() bool {
 
 // Takeovers returns how many clients came from other server processes, for the newest 64 of
 // these.
-func (r *Recorder) Takeovers() map[string]store.Takeovers {
+func (r *Recorder) Takeovers() map[string]record.Takeovers {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return maps.Clone(r.takeovers)
@@ -392,7 +393,7 @@ func (l Loss) String() string {
 
 // same reports whether two records of one incarnation are equal. The start time doesn't count,
 // because a client that reconnects continues its session.
-func same(a, b store.Session) bool {
+func same(a, b record.Session) bool {
 	return a.Incarnation == b.Incarnation && a.Offline == b.Offline && a.Principal == b.Principal &&
 		a.Interval == b.Interval && maps.Equal(a.Attributes, b.Attributes) && bytes.Equal(a.Will, b.Will) && (a.Will == nil) == (b.Will == nil)
 }

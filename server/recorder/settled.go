@@ -1,8 +1,9 @@
-package record
+package recorder
 
 import (
 	"iter"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/server/index"
 )
@@ -48,7 +49,7 @@ func (s *shelf) put(c settled, hashOf func(client string) uint64) {
 }
 
 // find returns a client's position, or 0.
-func (s *shelf) find(key store.SessionKey, hash uint64) uint32 {
+func (s *shelf) find(key record.SessionKey, hash uint64) uint32 {
 	return s.index.Find(hash, func(p uint32) bool {
 		c := s.at(p)
 		return c.client == key.Client && c.owner.presence.is(key)

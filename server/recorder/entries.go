@@ -1,10 +1,11 @@
-package record
+package recorder
 
 import (
 	"hash/maphash"
 	"iter"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/server/index"
 )
@@ -52,7 +53,7 @@ type owner struct {
 	principal string
 }
 
-func (p *presence) is(key store.SessionKey) bool {
+func (p *presence) is(key record.SessionKey) bool {
 	return p.name == key.Presence && p.namespace == key.Namespace
 }
 
@@ -68,8 +69,8 @@ func (p *presence) ownedBy(principal string) *owner {
 // recorded at, left is why it left. Either may be empty.
 type transit struct{ origin, left string }
 
-func (e *entry) key() store.SessionKey {
-	return store.SessionKey{Namespace: e.presence.namespace, Presence: e.presence.name, Client: e.client}
+func (e *entry) key() record.SessionKey {
+	return record.SessionKey{Namespace: e.presence.namespace, Presence: e.presence.name, Client: e.client}
 }
 
 func (e *entry) from() transit {
@@ -92,8 +93,8 @@ func (e *entry) comes(t transit) {
 }
 
 // session returns an entry's record, as it is or should be.
-func (r *Recorder) session(e *entry) store.Session {
-	s := store.Session{
+func (r *Recorder) session(e *entry) record.Session {
+	s := record.Session{
 		Server: r.cfg.Server, Incarnation: r.cfg.Incarnation, Principal: e.principal,
 		Since: e.since, Interval: int64(e.interval),
 	}
@@ -104,7 +105,7 @@ func (r *Recorder) session(e *entry) store.Session {
 }
 
 // set sets what session returns.
-func (e *entry) set(s store.Session) {
+func (e *entry) set(s record.Session) {
 	e.principal, e.since, e.says = s.Principal, s.Since, nil
 	if len(s.Attributes) > 0 || s.Will != nil {
 		e.says = &says{s.Attributes, s.Will}
@@ -120,14 +121,14 @@ type entries struct {
 	all       []*entry // by position - 1; nil: vacant
 	vacant    []uint32 // positions without an entry
 	settled   shelf
-	presences map[store.SessionKey]*presence // the keys have no client
+	presences map[record.SessionKey]*presence // the keys have no client
 }
 
 // keepVacant is how many vacant positions are kept when there are no entries any more.
 const keepVacant = 1024
 
 func newEntries() *entries {
-	return &entries{seed: maphash.MakeSeed(), presences: map[store.SessionKey]*presence{}}
+	return &entries{seed: maphash.MakeSeed(), presences: map[record.SessionKey]*presence{}}
 }
 
 func (es *entries) hash(client string) uint64 { return maphash.String(es.seed, client) }
@@ -136,7 +137,7 @@ func (es *entries) hashAt(position uint32) uint64 { return es.hash(es.all[positi
 
 // get returns a client's entry, or nil. For a settled client it makes one, and the caller must
 // call Recorder.settle.
-func (es *entries) get(key store.SessionKey) *entry {
+func (es *entries) get(key record.SessionKey) *entry {
 	hash := es.hash(key.Client)
 	if p := es.index.Find(hash, func(p uint32) bool { return es.all[p-1].key() == key }); p != 0 {
 		return es.all[p-1]
@@ -148,14 +149,14 @@ func (es *entries) get(key store.SessionKey) *entry {
 }
 
 // knows reports whether a client is settled, and its record is from this revision or a later one.
-func (es *entries) knows(key store.SessionKey, revision int64) bool {
+func (es *entries) knows(key record.SessionKey, revision int64) bool {
 	p := es.settled.find(key, es.hash(key.Client))
 	return p != 0 && es.settled.at(p).revision >= revision
 }
 
 // add makes an entry for a client that has none.
-func (es *entries) add(key store.SessionKey) *entry {
-	of := store.SessionKey{Namespace: key.Namespace, Presence: key.Presence}
+func (es *entries) add(key record.SessionKey) *entry {
+	of := record.SessionKey{Namespace: key.Namespace, Presence: key.Presence}
 	if es.presences[of] == nil {
 		es.presences[of] = &presence{namespace: key.Namespace, name: key.Presence}
 	}

@@ -1,9 +1,9 @@
-package record
+package recorder
 
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -86,7 +86,7 @@ func (r *Recorder) tookOver(e *entry) {
 }
 
 // found compares a record, as it was at the revision asOf, with an entry.
-func (r *Recorder) found(e *entry, asOf, revision int64, current *store.Session) finding {
+func (r *Recorder) found(e *entry, asOf, revision int64, current *record.Session) finding {
 	if asOf > e.known && (current == nil || current.Offline) {
 		e.comes(transit{left: e.from().left})
 	}

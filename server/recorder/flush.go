@@ -1,4 +1,4 @@
-package record
+package recorder
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
@@ -147,8 +148,8 @@ func (b *batch) empty() {
 	b.writes, b.written, b.tickets, b.reads = b.writes[:0], b.written[:0], b.tickets[:0], b.reads[:0]
 }
 
-func (b *batch) keys() []store.SessionKey {
-	keys := make([]store.SessionKey, len(b.reads))
+func (b *batch) keys() []record.SessionKey {
+	keys := make([]record.SessionKey, len(b.reads))
 	for i, e := range b.reads {
 		keys[i] = e.key()
 	}
@@ -269,7 +270,7 @@ func (r *Recorder) learned(e *entry, got store.SessionResult) {
 // each calls f for every entry, and then does what follows from it.
 func (r *Recorder) each(entries []*entry, f func(int, *entry)) {
 	type loss struct {
-		key     store.SessionKey
+		key     record.SessionKey
 		arrival uint64
 		why     Loss
 	}

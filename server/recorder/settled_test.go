@@ -1,4 +1,4 @@
-package record
+package recorder
 
 import (
 	"fmt"
@@ -9,6 +9,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
@@ -27,11 +28,11 @@ func TestSettledClientUsesLittleMemory(t *testing.T) {
 func TestSettledClientsKeepTheirEntries(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		es := newEntries()
-		want := map[store.SessionKey]entry{}
-		key := func(i int) store.SessionKey {
-			return store.SessionKey{Namespace: "im", Presence: fmt.Sprint(i % 2), Client: fmt.Sprint(i / 2)}
+		want := map[record.SessionKey]entry{}
+		key := func(i int) record.SessionKey {
+			return record.SessionKey{Namespace: "im", Presence: fmt.Sprint(i % 2), Client: fmt.Sprint(i / 2)}
 		}
-		check := func(k store.SessionKey) {
+		check := func(k record.SessionKey) {
 			e := es.get(k)
 			w, there := want[k]
 			if (e != nil) != there {

@@ -1,4 +1,4 @@
-package record
+package recorder
 
 // machine decides what to write about one client. It does no I/O: the Recorder tells it what
 // has happened, asks what to do next, does it, and reports the result.

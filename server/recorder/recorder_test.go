@@ -1,4 +1,4 @@
-package record
+package recorder
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
@@ -30,7 +31,7 @@ type world struct {
 }
 
 type found struct {
-	store.Session
+	record.Session
 	rev int64
 }
 
@@ -73,8 +74,8 @@ type hosted struct {
 	attend  bool
 }
 
-func key(name string) store.SessionKey {
-	return store.SessionKey{Namespace: "im", Presence: "phone", Client: name}
+func key(name string) record.SessionKey {
+	return record.SessionKey{Namespace: "im", Presence: "phone", Client: name}
 }
 
 func newWorld(t *rapid.T) *world {
@@ -83,12 +84,12 @@ func newWorld(t *rapid.T) *world {
 		h := &host{w: w, name: fmt.Sprint("server-", i), known: w.rev, sessions: map[string]*hosted{}, proof: map[string]int64{}}
 		r, err := New(Config{
 			Server: "ns/" + h.name, Incarnation: h.name + ".1", Store: h, Gaps: func() uint32 { return h.gaps },
-			Attend: func(k store.SessionKey, on bool) {
+			Attend: func(k record.SessionKey, on bool) {
 				if s := h.sessions[k.Client]; s != nil {
 					s.attend = on
 				}
 			},
-			Lost: func(k store.SessionKey, arrival uint64, why Loss) {
+			Lost: func(k record.SessionKey, arrival uint64, why Loss) {
 				if s := h.sessions[k.Client]; s != nil && s.arrival == arrival {
 					if latest := w.records[k.Client].rev; why != Unproven && latest > 0 && s.proof >= latest {
 						t.Fatalf("%s gave up %s, whose proof is for revision %d, though the latest is %d", h.name, k.Client, s.proof, latest)
@@ -111,7 +112,7 @@ func newWorld(t *rapid.T) *world {
 }
 
 // change adds a write that etcd has accepted.
-func (w *world) change(name string, s *store.Session) {
+func (w *world) change(name string, s *record.Session) {
 	w.rev++
 	e := store.KeyedSession{Key: key(name), Revision: w.rev}
 	if s == nil {
@@ -184,7 +185,7 @@ func (h *host) WriteSessions(_ context.Context, writes []store.SessionWrite) ([]
 	return results, nil
 }
 
-func (h *host) ReadSessions(_ context.Context, keys []store.SessionKey) ([]store.SessionResult, error) {
+func (h *host) ReadSessions(_ context.Context, keys []record.SessionKey) ([]store.SessionResult, error) {
 	h.w.meanwhile()
 	results := make([]store.SessionResult, len(keys))
 	asOf := h.w.rev
@@ -338,7 +339,7 @@ func (h *host) packet(c *conn, what string) {
 		h.sessions[name] = &hosted{arrival: c.arrival, proof: proof, conn: c}
 		h.r.Online(Arrival{
 			Key: key(name), Number: c.arrival, Proof: proof, Gaps: h.gaps,
-			Session: store.Session{Principal: "p", Interval: int64(10_000 * (1 + c.arrival%2))},
+			Session: record.Session{Principal: "p", Interval: int64(10_000 * (1 + c.arrival%2))},
 		})
 	case s == nil || s.conn != c: // the session has ended, or has another connection
 	case what == "leave":
@@ -473,4 +474,4 @@ func TestRecordNamesCurrentServerOfClient(t *testing.T) {
 }
 
 // recorded returns what a Recorder would write about a client.
-func recorded(r *Recorder, name string) store.Session { return r.session(r.entries.get(key(name))) }
+func recorded(r *Recorder, name string) record.Session { return r.session(r.entries.get(key(name))) }

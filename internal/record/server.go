@@ -1,10 +1,6 @@
-package store
+package record
 
-import (
-	"time"
-
-	"github.com/rollcall-dev/rollcall/internal/wire"
-)
+import "time"
 
 // Server is the record of a heartbeat server. It ends with the server's lease, after ServerTTL.
 // Its key contains the server's "namespace/pod".
@@ -111,87 +107,8 @@ type DrainProgress struct {
 	Done bool `json:"done,omitempty"`
 }
 
-// SessionKey names one client of one Presence.
-type SessionKey struct {
-	Namespace string `json:"namespace"`
-	Presence  string `json:"presence"`
-	Client    string `json:"client"`
-}
-
-// Session is the record of a client. The server that holds the session knows the revision of
-// its last write. If another server has written since, the revision differs and etcd refuses
-// further writes of the first server.
-type Session struct {
-	Server      string `json:"server"` // "namespace/pod"
-	Incarnation string `json:"incarnation"`
-	Principal   string `json:"principal,omitempty"`
-	// Offline means that the client disconnected or was silent for too long. Such a record is
-	// called a tombstone.
-	Offline bool `json:"offline,omitempty"`
-	// Since is when the client connected to this server, or went offline (Unix milliseconds).
-	Since int64 `json:"since"`
-	// LastSeen is set on tombstones (Unix milliseconds).
-	LastSeen int64 `json:"lastSeen,omitempty"`
-	// Interval between the client's heartbeats, in milliseconds.
-	Interval   int64             `json:"interval"`
-	Attributes map[string]string `json:"attributes,omitempty"`
-	// Will is the message that servers publish on the client's presence topic when it goes
-	// offline. nil: there is none, or the client disconnected on purpose.
-	Will []byte `json:"will,omitzero"`
-}
-
-// Observation is the latest report of one observer about one server. Its key contains both.
-type Observation struct {
-	wire.Observation `snapshot:"Observation"`
-	Node             string `json:"node"`
-	Zone             string `json:"zone,omitempty"`
-	Boot             int64  `json:"boot"`
-	Seq              int64  `json:"seq"`
-	Health           int    `json:"health,omitempty"`
-}
-
-// Suspicion is the latest report of one agent about another node. Its key contains both.
-type Suspicion struct {
-	wire.Suspicion `snapshot:"Suspicion"`
-	Zone           string `json:"zone,omitempty"`
-	Boot           int64  `json:"boot"`
-	Seq            int64  `json:"seq"`
-	Health         int    `json:"health,omitempty"`
-}
-
-// Directive tells one incarnation of a server to move clients. It applies until it is deleted.
-type Directive struct {
-	Failover    string `json:"failover"` // "namespace/name"; empty if Refuse is set
-	Incarnation string `json:"incarnation"`
-	// Drain moves all clients, and the server accepts no new ones. Otherwise the server moves
-	// Count clients and still accepts new ones, unless Refuse is set.
-	Drain bool `json:"drain,omitempty"`
-	// Refuse makes the server reject new clients and keep the present ones. Rejected clients
-	// come back after RetryAfter to 2 × RetryAfter milliseconds.
-	Refuse     bool     `json:"refuse,omitempty"`
-	RetryAfter int      `json:"retryAfter,omitempty"`
-	Count      int      `json:"count,omitempty"`
-	Targets    []Target `json:"targets"`
-	// FirstWave is how many clients are moved at once. The others follow at Rate per second.
-	Rate      float64 `json:"rate"`
-	FirstWave int     `json:"firstWave,omitempty"`
-	// Term of the leader that wrote the directive. A later term wins.
-	Term int64 `json:"term"`
-}
-
-// Target is a server that receives moved clients, in proportion to its weight.
-type Target struct {
-	Server  string `json:"server"`
-	Address string `json:"address"`
-	Weight  int    `json:"weight"`
-}
-
-// Pause stops Rollcall from moving clients while it exists.
-type Pause struct {
-	By    string    `json:"by"`
-	Why   string    `json:"why,omitempty"`
-	Since time.Time `json:"since"`
-	// Restored is empty, unless etcd lost this pause and a leader wrote it again. Then it is a random name
-	// for that write.
-	Restored string `json:"restored,omitempty"`
+// Life is one incarnation of a server.
+type Life struct {
+	Server      string `json:"Server"`
+	Incarnation string `json:"Incarnation"`
 }

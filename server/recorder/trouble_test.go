@@ -1,4 +1,4 @@
-package record
+package recorder
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
@@ -56,7 +57,7 @@ func (s *hiccups) WriteSessions(_ context.Context, writes []store.SessionWrite) 
 
 func (s *hiccups) Sync(context.Context) (int64, error) { return 0, nil }
 
-func (s *hiccups) ReadSessions(_ context.Context, keys []store.SessionKey) ([]store.SessionResult, error) {
+func (s *hiccups) ReadSessions(_ context.Context, keys []record.SessionKey) ([]store.SessionResult, error) {
 	return make([]store.SessionResult, len(keys)), nil
 }
 
@@ -67,11 +68,11 @@ func (s *hiccups) stopped() uint32 {
 }
 
 // resting returns a Recorder that writes only when the test calls it.
-func resting(t *testing.T, s *hiccups, lost func(store.SessionKey, uint64, Loss)) *Recorder {
+func resting(t *testing.T, s *hiccups, lost func(record.SessionKey, uint64, Loss)) *Recorder {
 	t.Helper()
 	r, err := New(Config{
 		Server: "ns/server-0", Incarnation: "server-0.1", Store: s, Gaps: s.stopped,
-		Attend: func(store.SessionKey, bool) {}, Lost: lost, Logger: slog.New(slog.DiscardHandler),
+		Attend: func(record.SessionKey, bool) {}, Lost: lost, Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -80,7 +81,7 @@ func resting(t *testing.T, s *hiccups, lost func(store.SessionKey, uint64, Loss)
 }
 
 // writing returns a Recorder that writes until the test ends.
-func writing(t *testing.T, s *hiccups, lost func(store.SessionKey, uint64, Loss)) *Recorder {
+func writing(t *testing.T, s *hiccups, lost func(record.SessionKey, uint64, Loss)) *Recorder {
 	t.Helper()
 	r := resting(t, s, lost)
 	for range writers {
@@ -90,7 +91,7 @@ func writing(t *testing.T, s *hiccups, lost func(store.SessionKey, uint64, Loss)
 	return r
 }
 
-func nobody(store.SessionKey, uint64, Loss) {}
+func nobody(record.SessionKey, uint64, Loss) {}
 
 // If a server is suspended between a client's CONNECT and its record, it doesn't know any more
 // whether the client is there.
@@ -111,12 +112,12 @@ func TestUnprovenClientWithLongIntervalMustReconnect(t *testing.T) {
 				var began time.Time
 				var mu sync.Mutex
 				given := ""
-				r := writing(t, s, func(key store.SessionKey, arrival uint64, why Loss) {
+				r := writing(t, s, func(key record.SessionKey, arrival uint64, why Loss) {
 					mu.Lock()
 					defer mu.Unlock()
 					given += fmt.Sprintf("%s %s after %v", key.Client, why, time.Since(began).Round(time.Second))
 				})
-				r.Online(Arrival{Key: key("c"), Number: 1, Proof: 10, Session: store.Session{Interval: c.interval.Milliseconds()}})
+				r.Online(Arrival{Key: key("c"), Number: 1, Proof: 10, Session: record.Session{Interval: c.interval.Milliseconds()}})
 				began = time.Now()
 				if c.gap {
 					s.mu.Lock()
@@ -262,7 +263,7 @@ func TestFailedBatchDelaysOfflineRecords(t *testing.T) {
 				s := &hiccups{rev: 10}
 				r := writing(t, s, nobody)
 				comes := func(client string) {
-					r.Online(Arrival{Key: key(client), Number: 1, Proof: 10, Session: store.Session{Interval: interval.Milliseconds()}, Witness: c.agent})
+					r.Online(Arrival{Key: key(client), Number: 1, Proof: 10, Session: record.Session{Interval: interval.Milliseconds()}, Witness: c.agent})
 					time.Sleep(time.Second)
 				}
 				comes("goes")

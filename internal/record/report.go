@@ -1,0 +1,80 @@
+package record
+
+import (
+	"strings"
+
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// Observation is the latest report of one observer about one server. Its key contains both.
+type Observation struct {
+	wire.Observation `snapshot:"Observation"`
+	Node             string `json:"node"`
+	Zone             string `json:"zone,omitempty"`
+	Boot             int64  `json:"boot"`
+	Seq              int64  `json:"seq"`
+	Health           int    `json:"health,omitempty"`
+}
+
+// Suspicion is the latest report of one agent about another node. Its key contains both.
+type Suspicion struct {
+	wire.Suspicion `snapshot:"Suspicion"`
+	Zone           string `json:"zone,omitempty"`
+	Boot           int64  `json:"boot"`
+	Seq            int64  `json:"seq"`
+	Health         int    `json:"health,omitempty"`
+}
+
+// ObservationKey names an observer and the server that it reports on.
+type ObservationKey struct {
+	Server   string `json:"Server"`
+	Observer string `json:"Observer"`
+}
+
+// MarshalText implements encoding.TextMarshaler, for JSON objects with such keys.
+func (k ObservationKey) MarshalText() ([]byte, error) {
+	return []byte(k.Server + " " + k.Observer), nil
+}
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (k *ObservationKey) UnmarshalText(text []byte) error {
+	k.Server, k.Observer, _ = strings.Cut(string(text), " ")
+	return nil
+}
+
+// SuspicionKey names a node, and the node whose agent reports on it.
+type SuspicionKey struct {
+	Node     string `json:"Node"`
+	Reporter string `json:"Reporter"`
+}
+
+// MarshalText implements encoding.TextMarshaler, for JSON objects with such keys.
+func (k SuspicionKey) MarshalText() ([]byte, error) { return []byte(k.Node + " " + k.Reporter), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (k *SuspicionKey) UnmarshalText(text []byte) error {
+	k.Node, k.Reporter, _ = strings.Cut(string(text), " ")
+	return nil
+}
+
+// Prefixes for the names of observers that aren't agents. The name of a node has no colon.
+const (
+	serverObserver     = "server:"
+	controllerObserver = "controller:"
+)
+
+// ServerObserver returns the name under which a server ("namespace/pod") reports on others.
+func ServerObserver(server string) string {
+	return serverObserver + strings.ReplaceAll(server, "/", ":")
+}
+
+// ControllerObserver returns the name under which a controller reports. id is the controller's
+// ID in the leader election.
+func ControllerObserver(id string) string { return controllerObserver + id }
+
+// ObservingServer returns the server ("namespace/pod") that reports under a name, and false if
+// the observer isn't a server.
+func ObservingServer(observer string) (string, bool) {
+	server, ok := strings.CutPrefix(observer, serverObserver)
+	return strings.ReplaceAll(server, ":", "/"), ok
+}
