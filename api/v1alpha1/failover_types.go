@@ -62,11 +62,11 @@ const (
 	FailoverReturned FailoverReason = "Returned"
 	// FailoverRebalance: this server had more clients than others for some time.
 	FailoverRebalance FailoverReason = "Rebalance"
-	// FailoverDrain: somebody asked for it.
+	// FailoverDrain: a user asked for it.
 	FailoverDrain FailoverReason = "Drain"
 )
 
-// FailoverSpec says whose clients to move, and where to. It can't be changed.
+// FailoverSpec says which clients to move, and where to. It can't be changed.
 //
 // +kubebuilder:validation:XValidation:rule="!has(self.targets) || self.targets.all(t, t.server != self.server)",message="spec.targets must not contain spec.server, whose clients are moved away: remove it from the targets",fieldPath=".targets"
 // +kubebuilder:validation:XValidation:rule="!has(self.targets) || self.targets.size() == 0 || self.targets.exists(t, t.weight > 0)",message="spec.targets needs a server with a weight above 0: add one, or leave out spec.targets so that the controller chooses",fieldPath=".targets"
@@ -79,7 +79,7 @@ type FailoverSpec struct {
 	// +kubebuilder:validation:XValidation:rule="self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')",message="spec.presence must be the name of a servers Presence in this namespace"
 	// +required
 	Presence string `json:"presence"`
-	// The pod whose clients are moved, in the same namespace. With scope Node: the node.
+	// The pod to move clients from, in the same namespace. With scope Node: the node.
 	// +kubebuilder:validation:MaxLength=253
 	// +kubebuilder:validation:XValidation:rule="self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')",message="spec.server must be the name of a pod in this namespace, such as server-2"
 	// +required
@@ -87,13 +87,13 @@ type FailoverSpec struct {
 	// Node: the clients of all pods of a failed node are moved. Absent: Pod.
 	// +optional
 	Scope FailoverScope `json:"scope,omitempty"`
-	// The run of the server's process whose clients are moved. Absent: the one that runs when the
+	// The run of the server's process to move clients from. Absent: the one that runs when the
 	// controller first sees the Failover.
 	// +kubebuilder:validation:MaxLength=253
 	// +optional
 	Incarnation string `json:"incarnation,omitempty"`
 	// Why clients are moved: Overloaded, Dead, Returned (another server gets its share),
-	// Rebalance or Drain (somebody asked for it).
+	// Rebalance or Drain (a user asked for it).
 	// +kubebuilder:default=Drain
 	// +optional
 	Reason FailoverReason `json:"reason,omitempty"`
@@ -259,7 +259,7 @@ type Severed struct {
 	// The severer's node.
 	// +kubebuilder:validation:MaxLength=253
 	Node string `json:"node"`
-	// The port whose connections were closed.
+	// The port on which connections were closed.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	Port int32 `json:"port,omitempty"`

@@ -1,5 +1,5 @@
 // Package v1alpha1 is Rollcall's Kubernetes API. A Presence is a group of nodes, servers or clients
-// whose liveness Rollcall tracks. A Failover moves clients off one server.
+// that Rollcall watches. A Failover moves clients off one server.
 //
 // +kubebuilder:object:generate=true
 // +kubebuilder:ac:generate=true

@@ -17,7 +17,7 @@ type NodesSpec struct {
 	// +kubebuilder:default={}
 	// +optional
 	OnDead OnDeadPolicy `json:"onDead,omitempty,omitzero"`
-	// What to do for the clients of pods whose node is dead, frozen or cut off.
+	// What to do for the clients of pods on a dead, frozen or cut-off node.
 	// +optional
 	Failover NodeFailoverPolicy `json:"failover,omitempty,omitzero"`
 }

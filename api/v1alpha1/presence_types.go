@@ -5,7 +5,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
-// Presence is a group of nodes, servers or clients whose liveness Rollcall tracks. It sets how they
+// Presence is a group of nodes, servers or clients that Rollcall watches. It sets how they
 // are observed and what Rollcall does about failures.
 //
 // +kubebuilder:object:root=true

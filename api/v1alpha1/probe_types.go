@@ -104,7 +104,7 @@ type HTTPHeader struct {
 	// +kubebuilder:validation:MaxLength=256
 	// +kubebuilder:validation:XValidation:rule="self.matches('^[-A-Za-z0-9_]+$') && !(self.lowerAscii() in ['host', 'connection', 'content-length', 'transfer-encoding'])",message="probe.http.headers.name must be the name of a header, and none of Host (use probe.http.host), Connection, Content-Length and Transfer-Encoding"
 	Name string `json:"name"`
-	// The header's value. Everybody who can read the Presence can read it.
+	// The header's value. All readers of the Presence can see it.
 	// +kubebuilder:validation:Type=""
 	// +kubebuilder:validation:XIntOrString
 	// +kubebuilder:validation:MaxLength=4096
@@ -143,7 +143,7 @@ type GRPCProbe struct {
 	TLS *ProbeTLS `json:"tls,omitempty"`
 }
 
-// TCPPreset names a kind of server whose protocol Rollcall knows.
+// TCPPreset names a database protocol that Rollcall can probe.
 //
 // +kubebuilder:validation:Enum=postgresql;mysql;redis
 type TCPPreset string

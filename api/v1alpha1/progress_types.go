@@ -5,7 +5,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
-// ProgressPreset names a kind of server whose metrics Rollcall knows.
+// ProgressPreset names a kind of server with known metrics.
 //
 // +kubebuilder:validation:Enum=vllm;sglang;tgi;triton;nats;envoy;caddy;etcd;spring-boot;postgresql
 type ProgressPreset string

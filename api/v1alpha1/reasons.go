@@ -112,7 +112,7 @@ const (
 	// ReasonTooFewHealthy (Frozen=True): fewer servers are healthy than
 	// servers.failover.minHealthy. Look for overload, or for something that all servers need.
 	ReasonTooFewHealthy = "TooFewHealthy"
-	// ReasonPaused (Frozen=True): somebody ran rollcall pause, or the Presence has the
+	// ReasonPaused (Frozen=True): a user ran rollcall pause, or the Presence has the
 	// annotation rollcall.dev/paused. Run rollcall resume, or remove the annotation.
 	ReasonPaused = "Paused"
 	// ReasonNoHeadroom (Frozen=True on a Presence, Processing=True on a Failover): no server
@@ -185,7 +185,7 @@ const (
 	// Service selects the label, and its pods don't have it. Run kubectl presence adopt.
 	ReasonNoEndpoints = "NoEndpoints"
 	// ReasonLabelInSelector (Diverted=False): a workload selects its pods by the label, and
-	// would lose a pod whose label changes. Remove the label from its selector.
+	// would lose a pod if the label changes. Remove the label from its selector.
 	ReasonLabelInSelector = "LabelInSelector"
 	// ReasonHeadlessService (Diverted=True): clients are moved, but those of a headless
 	// Service reconnect to the failed pod first. Run kubectl presence adopt for it.
@@ -209,7 +209,7 @@ const (
 // Processing can also have the reason NoHeadroom.
 const (
 	// ReasonPending (Processing=True): nothing was done yet. While failover is stopped, it
-	// waits, unless somebody asked for it.
+	// waits, unless a user created it.
 	ReasonPending = "Pending"
 	// ReasonMoving (Processing=True): clients are being moved.
 	ReasonMoving = "Moving"
@@ -223,7 +223,7 @@ const (
 	// done.
 	ReasonAdvised = "Advised"
 	// ReasonCancelled (Processing=False, Succeeded=False): the Presence has changed, the
-	// server is gone, or somebody paused it.
+	// server is gone, or a user paused it.
 	ReasonCancelled = "Cancelled"
 	// ReasonTimedOut (Processing=False, Succeeded=False): clients were left at the deadline.
 	ReasonTimedOut = "TimedOut"
