@@ -11,14 +11,12 @@ import (
 )
 
 var (
-	// listed matches a subcommand in a help text, flagged a flag, and used the usage line.
-	listed  = regexp.MustCompile(`(?m)^  ([a-z-]+) +(\S.*)$`)
-	flagged = regexp.MustCompile(`(?m)^ +(?:-(\w), )?--([\w-]+)(?: (\S+))?   +(\S.*)$`)
-	used    = regexp.MustCompile(`(?m)^Usage:\n  (.*?)(?: \[flags\])?$`)
+	// listed matches a subcommand in a help text, and used the usage line.
+	listed = regexp.MustCompile(`(?m)^  ([a-z-]+) +(\S.*)$`)
+	used   = regexp.MustCompile(`(?m)^Usage:\n  (.*?)(?: \[flags\])?$`)
 )
 
-// commands lists the subcommands of a program in cmd/. The argument "flags" adds their flags, and "-NAME"
-// leaves out a subcommand.
+// commands lists the subcommands of a program in cmd/. "-NAME" leaves out a subcommand.
 func commands(root string, args []string) (string, error) {
 	if len(args) == 0 {
 		return "", fmt.Errorf("a program is needed")
@@ -62,16 +60,6 @@ func commands(root string, args []string) (string, error) {
 			return "", fmt.Errorf("the help of %s has no usage", m[1])
 		}
 		rows = append(rows, []string{"`" + use[1] + "`", m[2]})
-		if len(args) < 2 || args[1] != "flags" {
-			continue
-		}
-		_, own, _ := strings.Cut(text, "\nFlags:\n")
-		own, _, _ = strings.Cut(own, "\n\n")
-		for _, f := range flagged.FindAllStringSubmatch(own, -1) {
-			if f[2] != "help" && f[2] != "output" {
-				rows = append(rows, []string{"`" + strings.TrimSpace("--"+f[2]+" "+f[3]) + "`", f[4]})
-			}
-		}
 	}
 	return table([]string{"command", "what it does"}, rows), nil
 }
