@@ -23,6 +23,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/agent/gossip"
+	"github.com/rollcall-dev/rollcall/agent/internal/reporter"
 	"github.com/rollcall-dev/rollcall/agent/peers"
 	"github.com/rollcall-dev/rollcall/internal/probe"
 	"github.com/rollcall-dev/rollcall/internal/prober"
@@ -141,7 +142,7 @@ type Agent struct {
 	board     *report.Board
 	gossip    *gossip.Gossip
 	suspicion *peers.Reporter
-	reporter  *report.Reporter
+	reporter  *reporter.Reporter
 
 	// phase is the moment within each probe.Interval at which the agent probes servers and checks
 	// itself.
@@ -199,7 +200,7 @@ func New(cfg Config) (*Agent, error) {
 		Observe: a.board.Suspect, Forget: a.board.Absolve,
 		Stall: &a.stall, Logger: cfg.Logger,
 	})
-	a.reporter, err = report.New(report.Config{
+	a.reporter, err = reporter.New(reporter.Config{
 		Node: cfg.Node, Zone: a.zone, Boot: cfg.Boot,
 		Presence: cfg.Presence, Servers: cfg.Servers, Token: cfg.Token, TLS: cfg.TLS,
 		Board: a.board, Places: func() []report.Place { return *a.places.Load() },

@@ -25,6 +25,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/rollcall-dev/rollcall/agent/internal/reporter"
 	"github.com/rollcall-dev/rollcall/agent/sever"
 	"github.com/rollcall-dev/rollcall/internal/cgroup"
 	"github.com/rollcall-dev/rollcall/internal/report"
@@ -103,7 +104,7 @@ type Cluster interface {
 type Sampler struct {
 	cfg      Config
 	board    *report.Board
-	reporter *report.Reporter
+	reporter *reporter.Reporter
 	enter    func(ctx context.Context, addresses []netip.Addr) (namespace, error)
 	cgroups  fs.FS // nil if they can't be read
 	stall    stall.Watch
@@ -158,7 +159,7 @@ func New(cfg Config) (*Sampler, error) {
 		}
 	}
 	var err error
-	s.reporter, err = report.New(report.Config{
+	s.reporter, err = reporter.New(reporter.Config{
 		Node: wire.KernelObserver(cfg.Node), Zone: func() string { return cfg.Zone }, Boot: time.Now().UnixNano(),
 		Presence: cfg.Presence, Servers: cfg.Servers, Token: cfg.Token, TLS: cfg.TLS,
 		Board: s.board, Places: func() []report.Place { return nil },

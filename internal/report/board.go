@@ -1,6 +1,5 @@
-// Package report sends what an observer sees to the heartbeat servers. It sends a report when
-// something has changed, and nothing otherwise. A report contains everything that the observer
-// currently sees. It goes through two MQTT sessions with different servers.
+// Package report collects an observer's findings about servers and nodes, and decides which changes need
+// a new report. Each report contains all current findings. The package sends nothing.
 package report
 
 import (

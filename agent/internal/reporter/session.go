@@ -1,4 +1,4 @@
-package report
+package reporter
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/client"
 	"github.com/rollcall-dev/rollcall/internal/certificate"
+	"github.com/rollcall-dev/rollcall/internal/report"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
@@ -126,7 +127,7 @@ func (s *session) desperate(now time.Time) bool {
 
 // server returns the name of the session's server. While the session connects, this is the server
 // that it tries. The name is empty if it isn't known.
-func (s *session) server(places []Place) string {
+func (s *session) server(places []report.Place) string {
 	address, name := s.client.Server()
 	if name != "" {
 		return name

@@ -1,4 +1,6 @@
-package report
+// Package reporter sends the reports of an agent or a severer to the heartbeat servers. It keeps two MQTT
+// sessions with different servers, so that one hung server doesn't delay a report.
+package reporter
 
 import (
 	"context"
@@ -14,19 +16,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/rollcall-dev/rollcall/internal/report"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 const (
-	// Coalesce is how long a change waits, so that others can go into the same report.
-	Coalesce = 5 * time.Millisecond
-	// Yield is how long a report about a server isn't sent through that server. Usually the other
-	// session has sent it by then.
-	Yield = 300 * time.Millisecond
-	// Timeout limits one attempt to send. Retry is the longest wait before the next one.
-	Timeout = 2 * time.Second
-	Retry   = 200 * time.Millisecond
 	// placesEvery is the average time between checks whether a session should move.
 	placesEvery = 5 * time.Second
 )
@@ -45,9 +40,9 @@ type Config struct {
 	// TLS returns the settings for each connection. Nil means plain TCP.
 	TLS func() *tls.Config
 	// Board holds what to report.
-	Board *Board
+	Board *report.Board
 	// Places returns the heartbeat servers that are known now. It must not block.
-	Places func() []Place
+	Places func() []report.Place
 
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
@@ -176,14 +171,14 @@ func (r *Reporter) goodbye() {
 // seal encodes a report for each change.
 func (r *Reporter) seal(ctx context.Context) error {
 	for r.awaitChange(ctx) {
-		report := wire.Report{Node: r.cfg.Node, Zone: r.cfg.Zone(), Boot: r.cfg.Boot}
-		about, ok := r.cfg.Board.Take(&report)
+		next := wire.Report{Node: r.cfg.Node, Zone: r.cfg.Zone(), Boot: r.cfg.Boot}
+		about, ok := r.cfg.Board.Take(&next)
 		if !ok {
 			continue
 		}
 		r.mu.Lock()
-		report.Seq = r.latest.seq + 1
-		payload, err := json.Marshal(report)
+		next.Seq = r.latest.seq + 1
+		payload, err := json.Marshal(next)
 		if err != nil {
 			r.mu.Unlock()
 			return fmt.Errorf("encode report: %w", err)
@@ -193,7 +188,7 @@ func (r *Reporter) seal(ctx context.Context) error {
 				about[server] = true
 			}
 		}
-		r.latest = sealed{seq: report.Seq, at: time.Now(), payload: payload, about: about}
+		r.latest = sealed{seq: next.Seq, at: time.Now(), payload: payload, about: about}
 		r.tell()
 		r.mu.Unlock()
 	}
@@ -207,7 +202,7 @@ func (r *Reporter) awaitChange(ctx context.Context) bool {
 	case <-ctx.Done():
 		return false
 	case <-r.cfg.Board.Changed():
-		return timing.Sleep(ctx, Coalesce) == nil
+		return timing.Sleep(ctx, report.Coalesce) == nil
 	}
 }
 
@@ -251,26 +246,26 @@ func (r *Reporter) send(ctx context.Context, s *session) {
 			again = false
 			continue
 		}
-		if timing.Sleep(ctx, rand.N(Retry)) != nil {
+		if timing.Sleep(ctx, rand.N(report.Retry)) != nil {
 			return
 		}
 	}
 }
 
 // publish sends a report once. It returns whether the server has acknowledged it.
-func (r *Reporter) publish(ctx context.Context, s *session, report sealed) bool {
-	ctx, cancel := context.WithTimeout(ctx, Timeout)
+func (r *Reporter) publish(ctx context.Context, s *session, encoded sealed) bool {
+	ctx, cancel := context.WithTimeout(ctx, report.Timeout)
 	defer cancel()
-	if err := s.client.Report(ctx, report.payload); err != nil {
+	if err := s.client.Report(ctx, encoded.payload); err != nil {
 		r.reports.WithLabelValues("failed").Inc()
-		r.cfg.Logger.Debug("Report was not acknowledged", "seq", report.seq, "error", err)
+		r.cfg.Logger.Debug("Report was not acknowledged", "seq", encoded.seq, "error", err)
 		return false
 	}
 	r.reports.WithLabelValues("acknowledged").Inc()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.acked < report.seq {
-		r.acked = report.seq
+	if r.acked < encoded.seq {
+		r.acked = encoded.seq
 		r.tell()
 	}
 	return true
@@ -290,7 +285,7 @@ func (r *Reporter) yields(s *session, latest sealed) time.Duration {
 	if _, theirs := other.client.Server(); theirs == "" || theirs == mine {
 		return 0
 	}
-	return Yield - time.Since(latest.at)
+	return report.Yield - time.Since(latest.at)
 }
 
 func (r *Reporter) other(s *session) *session {

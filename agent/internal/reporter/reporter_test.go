@@ -1,4 +1,4 @@
-package report
+package reporter
 
 import (
 	"context"
@@ -15,6 +15,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/rollcall-dev/rollcall/internal/agenttest"
+	"github.com/rollcall-dev/rollcall/internal/report"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
@@ -32,20 +33,20 @@ const limit = 500 * time.Millisecond
 type fixture struct {
 	*Reporter
 	t      *testing.T
-	board  *Board
-	places atomic.Pointer[[]Place]
+	board  *report.Board
+	places atomic.Pointer[[]report.Place]
 	stop   func()
 }
 
-func startReporter(t *testing.T, places []Place, servers ...string) *fixture {
+func startReporter(t *testing.T, places []report.Place, servers ...string) *fixture {
 	t.Helper()
-	f := &fixture{t: t, board: NewBoard()}
+	f := &fixture{t: t, board: report.NewBoard()}
 	f.places.Store(&places)
 	var err error
 	f.Reporter, err = New(Config{
 		Node: "node-1", Zone: func() string { return "z1" }, Boot: 7,
 		Presence: "rollcall-system/nodes", Servers: servers,
-		Board: f.board, Places: func() []Place { return *f.places.Load() },
+		Board: f.board, Places: func() []report.Place { return *f.places.Load() },
 		Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
 	})
 	if err != nil {
@@ -83,7 +84,7 @@ func (f *fixture) apart(a, b *agenttest.Server) {
 	})
 }
 
-func place(s *agenttest.Server) Place { return Place{Server: s.Name, Address: s.Address} }
+func place(s *agenttest.Server) report.Place { return report.Place{Server: s.Name, Address: s.Address} }
 
 func receive(t *testing.T, s *agenttest.Server) (wire.Report, string) {
 	t.Helper()
@@ -131,7 +132,7 @@ func quiet(t *testing.T, servers ...*agenttest.Server) {
 func TestReporterSendsFullReportOnlyAfterChanges(t *testing.T) {
 	t.Parallel()
 	a, b := agenttest.NewServer(t, "ns/a"), agenttest.NewServer(t, "ns/b")
-	f := startReporter(t, []Place{place(a), place(b)}, a.Address, b.Address)
+	f := startReporter(t, []report.Place{place(a), place(b)}, a.Address, b.Address)
 	f.apart(a, b)
 	if ids := slices.Sorted(slices.Values(append(a.Clients(), b.Clients()...))); !slices.Equal(ids, []string{"node-1:0", "node-1:1"}) {
 		t.Errorf("clients %v", ids)
@@ -172,7 +173,7 @@ func (r *Reporter) acknowledged() int64 {
 func TestReportAboutServerGoesThroughAnotherServer(t *testing.T) {
 	t.Parallel()
 	a, b := agenttest.NewServer(t, "ns/a"), agenttest.NewServer(t, "ns/b")
-	f := startReporter(t, []Place{place(a), place(b)}, a.Address, b.Address)
+	f := startReporter(t, []report.Place{place(a), place(b)}, a.Address, b.Address)
 	f.apart(a, b)
 	begun := time.Now()
 	f.board.Observe("ns/a", limit, wire.Observation{Band: wire.BandSlow})
@@ -180,7 +181,7 @@ func TestReportAboutServerGoesThroughAnotherServer(t *testing.T) {
 		t.Errorf("report %+v", r)
 	}
 	harness.Eventually(t, "an acknowledgement", func() bool { return f.acknowledged() == 1 })
-	if time.Since(begun) < Yield { // after that, a report may go through its own server
+	if time.Since(begun) < report.Yield { // after that, a report may go through its own server
 		quiet(t, a)
 	}
 }
@@ -188,7 +189,7 @@ func TestReportAboutServerGoesThroughAnotherServer(t *testing.T) {
 func TestReportIsSentWhileOneServerHangs(t *testing.T) {
 	t.Parallel()
 	a, b := agenttest.NewServer(t, "ns/a"), agenttest.NewServer(t, "ns/b")
-	f := startReporter(t, []Place{place(a), place(b)}, a.Address, b.Address)
+	f := startReporter(t, []report.Place{place(a), place(b)}, a.Address, b.Address)
 	f.apart(a, b)
 	a.Hang()
 	at := time.Now()
@@ -205,7 +206,7 @@ func TestReportIsSentWhileOneServerHangs(t *testing.T) {
 func TestFullReportIsSentAgainAfterReconnect(t *testing.T) {
 	t.Parallel()
 	a := agenttest.NewServer(t, "ns/a")
-	f := startReporter(t, []Place{place(a)}, a.Address)
+	f := startReporter(t, []report.Place{place(a)}, a.Address)
 	f.board.Suspect("node-2", wire.Suspicion{Word: wire.NodeAlive})
 	receive(t, a) // the other session sends it too, unless the server has acknowledged it already
 	harness.Eventually(t, "both sessions are connected", func() bool { return len(a.Clients()) == 2 })
@@ -223,7 +224,7 @@ func TestSessionsAvoidServerOnSameNode(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			a, b, own := agenttest.NewServer(t, "ns/a"), agenttest.NewServer(t, "ns/b"), agenttest.NewServer(t, "ns/own")
-			places := []Place{place(a), place(b), {Server: own.Name, Address: own.Address, Own: true}}
+			places := []report.Place{place(a), place(b), {Server: own.Name, Address: own.Address, Own: true}}
 			var servers []string
 			for _, p := range places {
 				servers = append(servers, strings.Replace(p.Address, "127.0.0.1", host, 1))
@@ -241,10 +242,10 @@ func TestSessionsSpreadWhenSecondServerStarts(t *testing.T) {
 	t.Parallel()
 	a, b := agenttest.NewServer(t, "ns/a"), agenttest.NewServer(t, "ns/b")
 	b.Kill()
-	f := startReporter(t, []Place{place(a)}, a.Address, b.Address)
+	f := startReporter(t, []report.Place{place(a)}, a.Address, b.Address)
 	harness.Eventually(t, "both sessions on the only server", func() bool { return len(a.Clients()) == 2 })
 	b.Revive()
-	f.places.Store(&[]Place{place(a), place(b)})
+	f.places.Store(&[]report.Place{place(a), place(b)})
 	harness.Eventually(t, "a session on each server", func() bool { return len(a.Clients()) == 1 && len(b.Clients()) == 1 })
 }
 
@@ -252,7 +253,7 @@ func TestReporterFindsServersWithoutConfiguredAddress(t *testing.T) {
 	t.Parallel()
 	a := agenttest.NewServer(t, "ns/a")
 	f := startReporter(t, nil)
-	f.places.Store(&[]Place{place(a)})
+	f.places.Store(&[]report.Place{place(a)})
 	harness.Eventually(t, "both sessions on the server that is found", func() bool { return len(a.Clients()) == 2 })
 	f.stop()
 	harness.Eventually(t, "a goodbye", func() bool { return len(a.Clients()) == 0 })
