@@ -117,7 +117,7 @@ linters:
         pure:
           # They turn data into data: all of it can be replayed and explained.
           # Reading scenario files is for tests alone, which test/rules checks.
-          files: ["**/internal/verdict/**", "**/internal/plan/**", "**/internal/quarantine/**", "**/internal/kernel/**", "**/internal/probe/**", "**/internal/progress/**", "**/internal/suspicion/**", "**/internal/mqtt/**", "**/internal/datagram/**", "**/internal/proxyproto/**", "!$test", "!**/internal/verdict/scenario/**"]
+          files: ["**/internal/controller/verdict/**", "**/internal/controller/plan/**", "**/internal/record/**", "**/internal/severer/sockethealth/**", "**/internal/probe/*.go", "**/internal/probe/progress/**", "**/internal/agent/suspicion/**", "**/internal/mqtt/**", "**/internal/server/datagram/**", "**/internal/server/proxyproto/**", "!$test", "!**/internal/controller/verdict/scenario/**"]
           deny:
             - {pkg: os, desc: pure packages do no I/O}
             - {pkg: net$, desc: pure packages do no I/O}
@@ -133,7 +133,7 @@ linters:
             - {pkg: github.com/rollcall-dev/rollcall/internal/store, desc: pure packages do no I/O}
         decisions:
           # The simulator runs them, and a recording leads to the same decisions again.
-          files: ["**/internal/control/**", "**/internal/verdict/**", "**/internal/plan/**", "!$test", "!**/internal/verdict/scenario/**"]
+          files: ["**/internal/controller/core/**", "**/internal/controller/verdict/**", "**/internal/controller/plan/**", "!$test", "!**/internal/controller/verdict/scenario/**"]
           deny:
             - {pkg: context$, desc: decisions wait for nothing}
             - {pkg: sync, desc: decisions need no locks}
@@ -141,9 +141,9 @@ linters:
             - {pkg: net$, desc: decisions do no I/O}
             - {pkg: log, desc: decisions do not log}
         etcd:
-          files: ["!**/internal/store/**", "!**/internal/member/**", "!**/test/**", "!$test"]
+          files: ["!**/internal/store/**", "!**/test/**", "!$test"]
           deny:
-            - {pkg: go.etcd.io, desc: only internal/store and internal/member know etcd}
+            - {pkg: go.etcd.io, desc: only internal/store knows etcd}
         kubernetes:
           files: ["**/internal/**", "!$test"]
           deny:
@@ -156,7 +156,7 @@ linters:
       # Clocks and chance are forbidden in what decides. That no test sleeps is kept
       # by test/rules, which can tell a synctest bubble from the real world.
       - linters: [forbidigo]
-        path-except: internal/((verdict|plan|progress)/[^/]*|control/.*)\.go$
+        path-except: internal/((controller/verdict|controller/plan|probe/progress)/[^/]*|controller/core/.*)\.go$
       - linters: [forbidigo]
         path: _test\.go
       # A test says what it checks in its name and its messages.

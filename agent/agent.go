@@ -25,11 +25,11 @@ import (
 	"github.com/rollcall-dev/rollcall/agent/gossip"
 	"github.com/rollcall-dev/rollcall/agent/internal/reporter"
 	"github.com/rollcall-dev/rollcall/agent/peers"
+	"github.com/rollcall-dev/rollcall/internal/agent/report"
 	"github.com/rollcall-dev/rollcall/internal/probe"
-	"github.com/rollcall-dev/rollcall/internal/prober"
-	"github.com/rollcall-dev/rollcall/internal/progress"
-	"github.com/rollcall-dev/rollcall/internal/report"
-	"github.com/rollcall-dev/rollcall/internal/stall"
+	"github.com/rollcall-dev/rollcall/internal/probe/pausedetector"
+	"github.com/rollcall-dev/rollcall/internal/probe/prober"
+	"github.com/rollcall-dev/rollcall/internal/probe/progress"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -138,7 +138,7 @@ func (c *Config) validate() error {
 // Agent is the agent of one node.
 type Agent struct {
 	cfg       Config
-	stall     stall.Watch
+	stall     pausedetector.Watch
 	board     *report.Board
 	gossip    *gossip.Gossip
 	suspicion *peers.Reporter

@@ -18,9 +18,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/rollcall-dev/rollcall/agent/gossip"
-	"github.com/rollcall-dev/rollcall/internal/agenttest"
+	"github.com/rollcall-dev/rollcall/internal/agent/agenttest"
 	"github.com/rollcall-dev/rollcall/internal/probe"
-	"github.com/rollcall-dev/rollcall/internal/prober"
+	"github.com/rollcall-dev/rollcall/internal/probe/prober"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
@@ -343,7 +343,7 @@ func noneLeft(t *testing.T) {
 		var left []string
 		for g := range strings.SplitSeq(string(buf[:runtime.Stack(buf, true)]), "\n\n") {
 			calls := functions(g)
-			for _, of := range []string{"rollcall/agent/gossip", "rollcall/agent/peers", "rollcall/agent.(*Agent)", "rollcall/internal/prober", "rollcall/internal/report", "rollcall/client.", "hashicorp/memberlist"} {
+			for _, of := range []string{"rollcall/agent/gossip", "rollcall/agent/peers", "rollcall/agent.(*Agent)", "rollcall/internal/probe/prober", "rollcall/internal/agent/report", "rollcall/client.", "hashicorp/memberlist"} {
 				if strings.Contains(calls, of) && !strings.Contains(calls, "agenttest") {
 					left = append(left, g)
 					break

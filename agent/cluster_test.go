@@ -26,8 +26,8 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/pods"
 	"github.com/rollcall-dev/rollcall/internal/probe"
-	"github.com/rollcall-dev/rollcall/internal/prober"
-	"github.com/rollcall-dev/rollcall/internal/stall"
+	"github.com/rollcall-dev/rollcall/internal/probe/pausedetector"
+	"github.com/rollcall-dev/rollcall/internal/probe/prober"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
@@ -250,7 +250,7 @@ func TestHTTPProbeSendsTokenFromSecret(t *testing.T) {
 	}
 	said := make(chan wire.Observation, 100)
 	group := prober.NewGroup(prober.GroupConfig{
-		Prober:  prober.Config{Stall: &stall.Watch{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
+		Prober:  prober.Config{Stall: &pausedetector.Watch{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
 		Observe: func(_ prober.Target, o wire.Observation) { said <- o },
 		Forget:  func(string) {},
 		Way:     func(t prober.Target) prober.Way { return way(t, secrets) },

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/probe"
-	"github.com/rollcall-dev/rollcall/internal/stall"
+	"github.com/rollcall-dev/rollcall/internal/probe/pausedetector"
 )
 
 const (
@@ -59,7 +59,7 @@ func (i *illness) look(now time.Time, sign int) int {
 	switch {
 	case sign > 0:
 		i.last, i.worst = now, max(i.worst, sign)
-	case now.Sub(i.last) >= stall.Memory:
+	case now.Sub(i.last) >= pausedetector.Memory:
 		i.worst = 0
 	}
 	return i.worst

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/stall"
+	"github.com/rollcall-dev/rollcall/internal/probe/pausedetector"
 )
 
 // The reports of an agent don't count while it is ill, so it must not be ill for too
@@ -22,7 +22,7 @@ func TestAgentRecoversAfterPacketLossEnds(t *testing.T) {
 	for ill.look(now, 0) > 0 {
 		now = now.Add(healthEvery)
 	}
-	if took, want := now.Sub(began), signs+stall.Memory; took < want-healthEvery || took > want+healthEvery {
+	if took, want := now.Sub(began), signs+pausedetector.Memory; took < want-healthEvery || took > want+healthEvery {
 		t.Errorf("the agent was unhealthy for %v, want %v", took, want)
 	}
 }

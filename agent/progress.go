@@ -13,8 +13,8 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/pods"
-	"github.com/rollcall-dev/rollcall/internal/prober"
-	"github.com/rollcall-dev/rollcall/internal/progress"
+	"github.com/rollcall-dev/rollcall/internal/probe/prober"
+	"github.com/rollcall-dev/rollcall/internal/probe/progress"
 )
 
 // turn is the position of this agent among the observers of a server, from 0, and their number.

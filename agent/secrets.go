@@ -20,7 +20,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/plaintext"
 	"github.com/rollcall-dev/rollcall/internal/probe"
-	"github.com/rollcall-dev/rollcall/internal/prober"
+	"github.com/rollcall-dev/rollcall/internal/probe/prober"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 

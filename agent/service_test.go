@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/prober"
+	"github.com/rollcall-dev/rollcall/internal/probe/prober"
 )
 
 func ask(t *testing.T, spec v1alpha1.ProbeSpec) (prober.Way, error) {

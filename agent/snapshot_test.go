@@ -12,7 +12,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/pods"
 	"github.com/rollcall-dev/rollcall/internal/probe"
-	"github.com/rollcall-dev/rollcall/internal/prober"
+	"github.com/rollcall-dev/rollcall/internal/probe/prober"
 )
 
 func testNode(name, zone string, addresses ...corev1.NodeAddress) corev1.Node {

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/client"
-	"github.com/rollcall-dev/rollcall/internal/agenttest"
-	"github.com/rollcall-dev/rollcall/internal/certificate"
-	"github.com/rollcall-dev/rollcall/internal/certificate/certificatetest"
+	"github.com/rollcall-dev/rollcall/internal/agent/agenttest"
+	"github.com/rollcall-dev/rollcall/internal/tls/certificate"
+	"github.com/rollcall-dev/rollcall/internal/tls/certificate/certificatetest"
 )
 
 // issued returns a certificate, and the authority that has signed it.

@@ -1,4 +1,4 @@
-// Package controllers runs Rollcall's controller. Package control decides what to do. This package tells it
+// Package controllers runs Rollcall's controller. Package core decides what to do. This package tells it
 // what happens in etcd and in the Kubernetes API, and package execute carries its decisions out. To follow a
 // decision, begin with loop.run.
 //
@@ -42,10 +42,10 @@ import (
 	"github.com/rollcall-dev/rollcall/controllers/recording"
 	"github.com/rollcall-dev/rollcall/controllers/retry"
 	"github.com/rollcall-dev/rollcall/controllers/sessions"
-	"github.com/rollcall-dev/rollcall/internal/control"
-	"github.com/rollcall-dev/rollcall/internal/control/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/probe/fallbackprober"
 	"github.com/rollcall-dev/rollcall/internal/store"
-	"github.com/rollcall-dev/rollcall/internal/witness"
 )
 
 const (
@@ -83,7 +83,7 @@ type Config struct {
 	Logger *slog.Logger
 	// Witness observes servers while this replica leads and too few agents can observe them. Its name must be
 	// store.ControllerObserver of ID. It is nil if this replica observes no servers.
-	Witness *witness.Witness
+	Witness *fallbackprober.Witness
 	// Registerer registers the metrics. MetricsAddress serves those that are in the registry of
 	// controller-runtime (sigs.k8s.io/controller-runtime/pkg/metrics.Registry).
 	Registerer prometheus.Registerer
@@ -148,15 +148,15 @@ func (c *Controllers) assemble() (err error) {
 	if c.manager, err = newManager(cfg.RestConfig, cfg.Logger, cfg.MetricsAddress, cfg.HealthAddress); err != nil {
 		return err
 	}
-	core := control.Config{
+	coreConfig := core.Config{
 		Installation: v1alpha1.Installation{Namespace: cfg.Namespace, LabelledOnly: cfg.LabelledOnly},
 		Apart:        cfg.GossipOnNodes, GatesNewPods: cfg.GatesNewPods, DivertsInSlices: cfg.DivertsInSlices,
 	}
 	if cfg.Witness != nil {
 		self := cfg.Witness.StandIn()
-		core.StandIn = &self
+		coreConfig.StandIn = &self
 	}
-	c.loop = newLoop(core, recording.New(recording.Config{Time: cfg.RecordingTime, Memory: cfg.RecordingMemory, Logger: cfg.Logger}))
+	c.loop = newLoop(coreConfig, recording.New(recording.Config{Time: cfg.RecordingTime, Memory: cfg.RecordingMemory, Logger: cfg.Logger}))
 	c.loop.store, c.loop.logger = cfg.Store, cfg.Logger
 	if c.loop.metrics, err = newMetrics(cfg.Registerer); err != nil {
 		return err
@@ -174,7 +174,7 @@ func (c *Controllers) assemble() (err error) {
 		return err
 	}
 	c.loop.executor, err = execute.New(execute.Config{
-		API: api, Live: live, Store: cfg.Store, Installation: core.Installation, Workloads: workloads,
+		API: api, Live: live, Store: cfg.Store, Installation: coreConfig.Installation, Workloads: workloads,
 		Recorder: c.manager.GetEventRecorder("rollcall-controller"), Retry: c.retry, Logger: cfg.Logger, Registerer: cfg.Registerer, Results: c.loop,
 	})
 	if err != nil {
@@ -185,7 +185,7 @@ func (c *Controllers) assemble() (err error) {
 	if err != nil {
 		return err
 	}
-	cfg.Store.OnRewind(func() { c.loop.Take(control.Rewound{}) })
+	cfg.Store.OnRewind(func() { c.loop.Take(core.Rewound{}) })
 	starter := &readiness.Starter{Pods: readiness.Pods{API: api, Live: live}, Logger: cfg.Logger, Forgotten: c}
 	return errors.Join(
 		starter.Register(c.manager),
@@ -338,10 +338,10 @@ func (c *Controllers) Begin(ctx context.Context, l *store.Leadership) { c.pause.
 // Changed tells that a term has begun or ended: see lead.Office.
 func (c *Controllers) Changed(t *lead.Tenure) {
 	if t == nil {
-		c.loop.Take(control.Lead{})
+		c.loop.Take(core.Lead{})
 		return
 	}
-	c.loop.Take(control.Lead{Term: t.Term()})
+	c.loop.Take(core.Lead{Term: t.Term()})
 	for _, terms := range []chan *lead.Tenure{c.terms, c.observed} {
 		select {
 		case <-terms: // a term that has ended already

@@ -11,8 +11,8 @@ import (
 	"github.com/rollcall-dev/rollcall/controllers/lead"
 	"github.com/rollcall-dev/rollcall/controllers/pause"
 	"github.com/rollcall-dev/rollcall/controllers/recording"
-	"github.com/rollcall-dev/rollcall/internal/control"
-	"github.com/rollcall-dev/rollcall/internal/control/judge"
+	"github.com/rollcall-dev/rollcall/internal/controller/core"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
@@ -21,7 +21,7 @@ import (
 // core decides what to do, and the executor does it.
 type loop struct {
 	clock    clock
-	core     *control.Core
+	core     *core.Core
 	store    *store.Store
 	seat     *lead.Seat
 	pause    *pause.Keeper
@@ -41,19 +41,19 @@ type loop struct {
 // arrival is an input that the core hasn't taken yet.
 type arrival struct {
 	at time.Time
-	in control.Input
+	in core.Input
 }
 
-func newLoop(cfg control.Config, recorded *recording.Recording) *loop {
+func newLoop(cfg core.Config, recorded *recording.Recording) *loop {
 	l := &loop{wake: make(chan struct{}, 1), recorded: recorded}
 	now := l.clock.now()
-	l.core = control.New(cfg, now)
+	l.core = core.New(cfg, now)
 	l.recorded.Begin(now, l.core.Snapshot())
 	return l
 }
 
 // Take hands an input to the core. It doesn't wait.
-func (l *loop) Take(in control.Input) {
+func (l *loop) Take(in core.Input) {
 	l.mu.Lock()
 	l.inputs = append(l.inputs, arrival{l.clock.now(), in})
 	l.mu.Unlock()

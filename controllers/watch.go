@@ -17,8 +17,8 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/retry"
-	"github.com/rollcall-dev/rollcall/internal/control"
-	"github.com/rollcall-dev/rollcall/internal/control/evidence"
+	"github.com/rollcall-dev/rollcall/internal/controller/core"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
@@ -58,7 +58,7 @@ func follow[K comparable, V any](ctx context.Context, wg *sync.WaitGroup, l *loo
 				if !ok {
 					return
 				}
-				l.Take(control.StoreUpdate[K, V](u))
+				l.Take(core.StoreUpdate[K, V](u))
 			}
 		}
 	})
@@ -68,7 +68,7 @@ func follow[K comparable, V any](ctx context.Context, wg *sync.WaitGroup, l *loo
 // and is for measurements.
 func ReadStore(ctx context.Context, s *store.Store, namespace string) error {
 	ctx, cancel := context.WithCancel(ctx)
-	l := newLoop(control.Config{}, nil)
+	l := newLoop(core.Config{}, nil)
 	var watches sync.WaitGroup
 	watches.Go(func() { watchStore(ctx, s, namespace, l) })
 	for !l.core.Filled() && ctx.Err() == nil {
@@ -116,7 +116,7 @@ func (l *loop) take(o any, deleted bool) {
 	if gone, ok := o.(toolscache.DeletedFinalStateUnknown); ok {
 		o = gone.Obj
 	}
-	in := control.Object{Deleted: deleted}
+	in := core.Object{Deleted: deleted}
 	switch o := o.(type) {
 	case *v1alpha1.Presence:
 		in.Presence = o
@@ -131,7 +131,7 @@ func (l *loop) take(o any, deleted bool) {
 	case *corev1.Namespace:
 		in.Namespace = o
 	case *discoveryv1.EndpointSlice:
-		l.Take(control.Slice{Slice: o, Deleted: deleted})
+		l.Take(core.Slice{Slice: o, Deleted: deleted})
 		return
 	default:
 		return
@@ -149,7 +149,7 @@ type leaseReader interface {
 func watchLeases(ctx context.Context, leases leaseReader, l *loop, log *slog.Logger) error {
 	warned := false
 	for {
-		nodes, wait := l.last().Doubted(), control.LeasesEvery
+		nodes, wait := l.last().Doubted(), core.LeasesEvery
 		if len(nodes) > leasesSingly {
 			wait = leasesListed
 		}
@@ -207,5 +207,5 @@ func (l *loop) takeLease(of *coordinationv1.Lease, began time.Time) {
 	if s := of.Spec.LeaseDurationSeconds; s != nil {
 		lease.Duration = time.Duration(*s) * time.Second
 	}
-	l.Take(control.Lease{Lease: lease})
+	l.Take(core.Lease{Lease: lease})
 }

@@ -19,7 +19,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/control"
+	"github.com/rollcall-dev/rollcall/internal/controller/core"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
@@ -341,7 +341,7 @@ func (w *world) replay(c *Controllers, since time.Time) {
 		w.t.Error(err)
 	}
 	decisions := 0
-	err = control.Replay(&lines, func(at time.Time, now, recorded []byte) error {
+	err = core.Replay(&lines, func(at time.Time, now, recorded []byte) error {
 		decisions++
 		if !bytes.Equal(now, recorded) {
 			return fmt.Errorf("at %v, the decision is now\n%s\nbut was in the recording\n%s", at, now, recorded)

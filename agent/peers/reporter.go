@@ -1,5 +1,5 @@
 // Package peers observes the nodes that are assigned to this agent. It pings their agents, and
-// reports what internal/suspicion concludes.
+// reports what internal/agent/suspicion concludes.
 package peers
 
 import (
@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/agent/gossip"
-	"github.com/rollcall-dev/rollcall/internal/stall"
-	"github.com/rollcall-dev/rollcall/internal/suspicion"
+	"github.com/rollcall-dev/rollcall/internal/agent/suspicion"
+	"github.com/rollcall-dev/rollcall/internal/probe/pausedetector"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -69,7 +69,7 @@ type Config struct {
 	Forget  func(node string)
 
 	// Stall is shared by all loops of the process.
-	Stall  *stall.Watch
+	Stall  *pausedetector.Watch
 	Logger *slog.Logger
 }
 

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/agent/gossip"
-	"github.com/rollcall-dev/rollcall/internal/stall"
-	"github.com/rollcall-dev/rollcall/internal/suspicion"
+	"github.com/rollcall-dev/rollcall/internal/agent/suspicion"
+	"github.com/rollcall-dev/rollcall/internal/probe/pausedetector"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -90,7 +90,7 @@ func TestReporterReportsNodeAndAgentStates(t *testing.T) {
 			},
 			Observe: func(node string, s wire.Suspicion) { tell("%s %s", node, s.Word) },
 			Forget:  func(node string) { tell("%s forgotten", node) },
-			Stall:   &stall.Watch{}, Logger: slog.New(slog.DiscardHandler),
+			Stall:   &pausedetector.Watch{}, Logger: slog.New(slog.DiscardHandler),
 		})
 		ctx, stop := context.WithCancel(t.Context())
 		done := make(chan error)
@@ -150,7 +150,7 @@ func TestAgentsAnsweringGossipAreNotPinged(t *testing.T) {
 			},
 			Observe: func(_ string, s wire.Suspicion) { words <- s },
 			Forget:  func(string) {},
-			Stall:   &stall.Watch{}, Logger: slog.New(slog.DiscardHandler),
+			Stall:   &pausedetector.Watch{}, Logger: slog.New(slog.DiscardHandler),
 		})
 		ctx, stop := context.WithCancel(t.Context())
 		done := make(chan error)

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/agent/sever"
-	"github.com/rollcall-dev/rollcall/internal/sockets/namespacetest"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets/namespacetest"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/kernel"
-	"github.com/rollcall-dev/rollcall/internal/sockets"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockethealth"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
 // glance looks at the accept queue of a server and at a few connections. This is much cheaper than
@@ -74,7 +74,7 @@ func (g *glance) take(ctx context.Context, ns namespace, port uint16, at time.Ti
 	g.queued = waiting > 0
 	// A server with few connections may have only as many workers. The sampler must notice this
 	// before waiting observers report the server as hung.
-	if listeners == 0 || waiting > 0 && (queued || waiting > limit || len(g.chosen) <= kernel.FewWorkers) {
+	if listeners == 0 || waiting > 0 && (queued || waiting > limit || len(g.chosen) <= sockethealth.FewWorkers) {
 		return 0, nil
 	}
 	g.asked = g.asked[:0]

@@ -1,8 +1,8 @@
 // Package sampler reads what the kernel of this node knows about the servers on it, except
 // heartbeat servers. It counts their connections, and finds out whether the servers accept and read
-// them (internal/kernel). For that it enters the network namespaces of their pods. From the pods'
+// them (internal/severer/sockethealth). For that it enters the network namespaces of their pods. From the pods'
 // cgroups it learns what keeps them from running, such as a CPU limit, and how much of that limit
-// they use (internal/cgroup).
+// they use (internal/severer/cgroup).
 //
 // It reports changes to the heartbeat servers, as agents do, under the name that
 // wire.KernelObserver returns. It changes nothing in any pod. It runs in the process of the
@@ -27,9 +27,9 @@ import (
 
 	"github.com/rollcall-dev/rollcall/agent/internal/reporter"
 	"github.com/rollcall-dev/rollcall/agent/sever"
-	"github.com/rollcall-dev/rollcall/internal/cgroup"
-	"github.com/rollcall-dev/rollcall/internal/report"
-	"github.com/rollcall-dev/rollcall/internal/stall"
+	"github.com/rollcall-dev/rollcall/internal/agent/report"
+	"github.com/rollcall-dev/rollcall/internal/probe/pausedetector"
+	"github.com/rollcall-dev/rollcall/internal/severer/cgroup"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -107,7 +107,7 @@ type Sampler struct {
 	reporter *reporter.Reporter
 	enter    func(ctx context.Context, addresses []netip.Addr) (namespace, error)
 	cgroups  fs.FS // nil if they can't be read
-	stall    stall.Watch
+	stall    pausedetector.Watch
 	looks    prometheus.Counter
 	servers  *prometheus.GaugeVec
 	strained *prometheus.GaugeVec

@@ -19,10 +19,10 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/agent/sever"
-	"github.com/rollcall-dev/rollcall/internal/agenttest"
-	"github.com/rollcall-dev/rollcall/internal/kernel"
-	"github.com/rollcall-dev/rollcall/internal/sockets"
-	"github.com/rollcall-dev/rollcall/internal/sockets/namespacetest"
+	"github.com/rollcall-dev/rollcall/internal/agent/agenttest"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockethealth"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets/namespacetest"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -209,9 +209,9 @@ func TestKernelReportsUnreadConnectionClose(t *testing.T) {
 	}
 	defer ns.Close()
 	// SinceReceived and ID differ in each run.
-	until := func(what string, want kernel.Socket) {
+	until := func(what string, want sockethealth.Socket) {
 		t.Helper()
-		var all []kernel.Socket
+		var all []sockethealth.Socket
 		again := time.NewTicker(20 * time.Millisecond)
 		defer again.Stop()
 		for end := time.Now().Add(patience); time.Now().Before(end); <-again.C {
@@ -234,21 +234,21 @@ func TestKernelReportsUnreadConnectionClose(t *testing.T) {
 	if _, err := client.Write([]byte("abc")); err != nil {
 		t.Fatal(err)
 	}
-	until("the connection waits to be accepted", kernel.Socket{Received: 3, Unread: 3, Client: true})
+	until("the connection waits to be accepted", sockethealth.Socket{Received: 3, Unread: 3, Client: true})
 	if err := client.CloseWrite(); err != nil {
 		t.Fatal(err)
 	}
-	until("the client has closed its side", kernel.Socket{Received: 3, Unread: 3})
+	until("the client has closed its side", sockethealth.Socket{Received: 3, Unread: 3})
 	c, err := l.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	until("the connection is accepted", kernel.Socket{Received: 3, Unread: 3, Accepted: true})
+	until("the connection is accepted", sockethealth.Socket{Received: 3, Unread: 3, Accepted: true})
 	if _, err := io.ReadAll(c); err != nil {
 		t.Fatal(err)
 	}
-	until("everything was read, up to the end", kernel.Socket{Received: 4, Accepted: true})
+	until("everything was read, up to the end", sockethealth.Socket{Received: 4, Accepted: true})
 }
 
 // BenchmarkNode measures the CPU time for half a minute on a node with 100 healthy pods of 90

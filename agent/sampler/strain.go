@@ -3,7 +3,7 @@ package sampler
 import (
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/cgroup"
+	"github.com/rollcall-dev/rollcall/internal/severer/cgroup"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 

@@ -13,8 +13,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/kernel"
-	"github.com/rollcall-dev/rollcall/internal/sockets"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockethealth"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -90,7 +90,7 @@ type watch struct {
 	socketsAt time.Time // when to look at the sockets next
 	ns        namespace // nil if it isn't open
 	enteredAt time.Time
-	memory    *kernel.Server
+	memory    *sockethealth.Server
 	// worry is the number of full looks that must follow, because connections or data are waiting
 	// for the server. After a glance there are two, because the first also counts what the server
 	// read before it stopped. countAt is when the next full look follows in any case. countIn is
@@ -141,7 +141,7 @@ func (w *watch) run(ctx context.Context) {
 // meeting returns the last time up to t that is a multiple of together.
 func meeting(t time.Time) time.Time { return t.Add(-time.Duration(t.UnixNano() % int64(together))) }
 
-func (w *watch) begin() { w.memory = kernel.New(w.target.Window) }
+func (w *watch) begin() { w.memory = sockethealth.New(w.target.Window) }
 
 // look does what is due, reports changes, and returns when to look again.
 func (w *watch) look(ctx context.Context, now time.Time) time.Duration {
@@ -194,7 +194,7 @@ func (w *watch) sockets(ctx context.Context, now time.Time) time.Duration {
 	w.countIn = min(max(2*w.countIn, countFirst), countLate)
 	w.countAt = now.Add(w.countIn)
 	switch {
-	case f.Word == kernel.Closed && now.Sub(w.enteredAt) >= enterAgain:
+	case f.Word == sockethealth.Closed && now.Sub(w.enteredAt) >= enterAgain:
 		w.leave()
 	case w.worry > 0, awaited:
 		return uneasy
@@ -242,11 +242,11 @@ func (w *watch) leave() {
 }
 
 // find takes a full look.
-func (w *watch) find(ctx context.Context, now time.Time) (kernel.Finding, error) {
+func (w *watch) find(ctx context.Context, now time.Time) (sockethealth.Finding, error) {
 	if w.ns == nil {
 		ns, err := w.enter(ctx, w.target.Addresses)
 		if err != nil {
-			return kernel.Finding{}, err
+			return sockethealth.Finding{}, err
 		}
 		w.ns, w.enteredAt = ns, now
 	}
@@ -260,11 +260,11 @@ func (w *watch) find(ctx context.Context, now time.Time) (kernel.Finding, error)
 			families = append(families, s.Family())
 		}
 		q := s.Queue()
-		l.See(kernel.Socket{Listening: true, ID: s.Cookie, Local: s.Local, Waiting: q.Waiting, Limit: q.Limit})
+		l.See(sockethealth.Socket{Listening: true, ID: s.Cookie, Local: s.Local, Waiting: q.Waiting, Limit: q.Limit})
 		return nil
 	})
 	if err != nil {
-		return kernel.Finding{}, err
+		return sockethealth.Finding{}, err
 	}
 	w.glance = glance{families: families}
 	if len(families) == 0 {
@@ -285,14 +285,14 @@ func (w *watch) find(ctx context.Context, now time.Time) (kernel.Finding, error)
 		return nil
 	})
 	if err != nil {
-		return kernel.Finding{}, err
+		return sockethealth.Finding{}, err
 	}
 	return l.Done(), nil
 }
 
-// seen converts a connection for internal/kernel.
-func seen(s sockets.Socket, client bool) kernel.Socket {
-	o := kernel.Socket{ID: s.Cookie, Accepted: s.Inode != 0, Client: client && s.State == sockets.Established}
+// seen converts a connection for internal/severer/sockethealth.
+func seen(s sockets.Socket, client bool) sockethealth.Socket {
+	o := sockethealth.Socket{ID: s.Cookie, Accepted: s.Inode != 0, Client: client && s.State == sockets.Established}
 	if s.Info == nil { // it isn't known what the server has read
 		return o
 	}
@@ -312,14 +312,14 @@ func (w *watch) client(s sockets.Socket, spared map[netip.Addr]bool) bool {
 	return !remote.IsLoopback() && !spared[remote] && !slices.Contains(w.target.Addresses, remote)
 }
 
-// bands translates the words of internal/kernel. Idle and reading servers are both healthy, and
+// bands translates the words of internal/severer/sockethealth. Idle and reading servers are both healthy, and
 // change between the two all the time.
-var bands = map[kernel.Word]wire.Band{
-	kernel.Idle: wire.BandOK, kernel.Reading: wire.BandOK,
-	kernel.Busy: wire.BandBusy, kernel.QueueFull: wire.BandQueueFull, kernel.Unread: wire.BandUnread, kernel.Closed: wire.BandClosed,
+var bands = map[sockethealth.Word]wire.Band{
+	sockethealth.Idle: wire.BandOK, sockethealth.Reading: wire.BandOK,
+	sockethealth.Busy: wire.BandBusy, sockethealth.QueueFull: wire.BandQueueFull, sockethealth.Unread: wire.BandUnread, sockethealth.Closed: wire.BandClosed,
 }
 
-func (w *watch) found(f kernel.Finding, now time.Time) {
+func (w *watch) found(f sockethealth.Finding, now time.Time) {
 	o := w.observation(bands[f.Word], f.Detail)
 	if o.Band == wire.BandOK && w.unanswered >= w.target.Silence && w.awaited() {
 		o.Band = wire.BandUnanswered

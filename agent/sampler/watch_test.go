@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/kernel"
-	"github.com/rollcall-dev/rollcall/internal/sockets"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockethealth"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -72,18 +72,18 @@ func TestConnectionCloseIsNotCountedAsData(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		socket sockets.Socket
-		want   kernel.Socket
+		want   sockethealth.Socket
 	}{
 		{"an established connection with unread bytes", sockets.Socket{State: sockets.Established, Inode: 1, ReadQueue: 3, Info: &sockets.Info{Received: 5, SinceReceived: time.Second}},
-			kernel.Socket{Received: 5, Unread: 3, SinceReceived: time.Second, Accepted: true, Client: true}},
-		{"a connection that waits to be accepted", sockets.Socket{State: sockets.Established, Info: &sockets.Info{}}, kernel.Socket{Client: true}},
+			sockethealth.Socket{Received: 5, Unread: 3, SinceReceived: time.Second, Accepted: true, Client: true}},
+		{"a connection that waits to be accepted", sockets.Socket{State: sockets.Established, Info: &sockets.Info{}}, sockethealth.Socket{Client: true}},
 		{"closed by the client, and only the end is unread", sockets.Socket{State: sockets.CloseWait, Inode: 1, ReadQueue: 1, Info: &sockets.Info{Received: 6}},
-			kernel.Socket{Received: 5, Accepted: true}},
+			sockethealth.Socket{Received: 5, Accepted: true}},
 		{"closed by the client with unread bytes", sockets.Socket{State: sockets.CloseWait, Inode: 1, ReadQueue: 4, Info: &sockets.Info{Received: 6}},
-			kernel.Socket{Received: 5, Unread: 3, Accepted: true}},
+			sockethealth.Socket{Received: 5, Unread: 3, Accepted: true}},
 		{"closed by the client, and everything was read", sockets.Socket{State: sockets.CloseWait, Inode: 1, Info: &sockets.Info{Received: 6}},
-			kernel.Socket{Received: 6, Accepted: true}},
-		{"without details from the kernel", sockets.Socket{State: sockets.CloseWait, Inode: 1, ReadQueue: 4}, kernel.Socket{Accepted: true}},
+			sockethealth.Socket{Received: 6, Accepted: true}},
+		{"without details from the kernel", sockets.Socket{State: sockets.CloseWait, Inode: 1, ReadQueue: 4}, sockethealth.Socket{Accepted: true}},
 	} {
 		if got := seen(tt.socket, true); got != tt.want {
 			t.Errorf("%s: %+v, want %+v", tt.name, got, tt.want)
@@ -230,7 +230,7 @@ func TestAllConnectionsAreCheckedOnlyIfDataWaits(t *testing.T) {
 	for now.Sub(began) < 5*time.Second && (*told)[len(*told)-1].Band != wire.BandUnread {
 		play(1, func() { p.received++ })
 	}
-	if took := now.Sub(began); took > calm+doubt+w.target.Window+kernel.ReadWithin+2*uneasy {
+	if took := now.Sub(began); took > calm+doubt+w.target.Window+sockethealth.ReadWithin+2*uneasy {
 		t.Errorf("unread bytes weren't reported within %v, the last report is %+v", took, (*told)[len(*told)-1])
 	}
 	if wait := play(1, func() { p.received++ }); wait != uneasy {

@@ -3,7 +3,7 @@ package sever
 import (
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/sockets"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
 const (

@@ -20,8 +20,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/sockets"
-	"github.com/rollcall-dev/rollcall/internal/sockets/namespacetest"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets/namespacetest"
 )
 
 // serve is an environment variable that makes this test binary a server that never answers.

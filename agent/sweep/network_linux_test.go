@@ -16,8 +16,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/vishvananda/netlink"
 
-	"github.com/rollcall-dev/rollcall/internal/sockets"
-	"github.com/rollcall-dev/rollcall/internal/sockets/namespacetest"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets/namespacetest"
 )
 
 func TestMain(m *testing.M) { namespacetest.Main(m) }

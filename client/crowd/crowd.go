@@ -3,7 +3,7 @@
 // Deprecated: it is a test tool of Rollcall, and gets no new features. Use package client.
 package crowd
 
-import "github.com/rollcall-dev/rollcall/internal/crowd"
+import "github.com/rollcall-dev/rollcall/internal/client/crowd"
 
 // Defaults of Config.
 const (

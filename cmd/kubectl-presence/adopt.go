@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/adoption"
+	"github.com/rollcall-dev/rollcall/internal/plugin/adoption"
 )
 
 // adoptOptions are the flags of adopt.

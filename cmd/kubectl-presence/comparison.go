@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/replay"
+	"github.com/rollcall-dev/rollcall/internal/controller/replay"
 )
 
 // comparisonText returns what new settings would have changed: the answer first, then the figures, and last everything

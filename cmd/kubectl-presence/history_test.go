@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/rollcall-dev/rollcall/internal/replay"
+	"github.com/rollcall-dev/rollcall/internal/controller/replay"
 )
 
 func TestARecordingIsShownWithoutACluster(t *testing.T) {

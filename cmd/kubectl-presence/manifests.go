@@ -7,7 +7,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"github.com/rollcall-dev/rollcall/internal/adoption"
+	"github.com/rollcall-dev/rollcall/internal/plugin/adoption"
 )
 
 // manifests prints the patches for the user's manifests. It changes nothing.

@@ -26,7 +26,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/rollcall-dev/rollcall/controllers/recording"
-	"github.com/rollcall-dev/rollcall/internal/control"
+	"github.com/rollcall-dev/rollcall/internal/controller/core"
 )
 
 // longer is how much more another controller must have recorded before the output mentions it. Controllers drop less
@@ -79,12 +79,12 @@ Presences stay, and so do IP addresses.`,
 			}
 			defer lines.Close()
 			if hashed {
-				err = control.RenameClients(lines, p.raw, hasher())
+				err = core.RenameClients(lines, p.raw, hasher())
 			} else {
 				_, err = io.Copy(p.raw, lines)
 			}
 			switch {
-			case errors.Is(err, control.ErrVersion):
+			case errors.Is(err, core.ErrVersion):
 				return fail("client IDs can't be hashed: %w", err)
 			case err != nil:
 				return fail("the recording isn't complete. You can replay what is there, or download it again (%w)", bare(err))

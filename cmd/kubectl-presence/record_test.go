@@ -17,7 +17,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/recording"
-	"github.com/rollcall-dev/rollcall/internal/control"
+	"github.com/rollcall-dev/rollcall/internal/controller/core"
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
@@ -25,17 +25,17 @@ import (
 func recorder(id string, leading bool) *http.ServeMux {
 	now := time.Now().Add(-time.Hour)
 	r := recording.New(recording.Config{Time: time.Hour, Memory: 1 << 20, Logger: slog.New(slog.DiscardHandler)})
-	core := control.New(control.Config{Installation: v1alpha1.Installation{Namespace: "system"}}, now)
-	r.Begin(now, core.Snapshot())
+	decider := core.New(core.Config{Installation: v1alpha1.Installation{Namespace: "system"}}, now)
+	r.Begin(now, decider.Snapshot())
 	for range 60 {
-		in := control.Servers{Put: map[string]record.Server{
+		in := core.Servers{Put: map[string]record.Server{
 			"im/server-0": {Incarnation: id, Duplicates: []record.Duplicate{{Presence: "im/apps", Client: "phone-4711"}}},
 		}}
 		r.Input(now, in)
-		core.Take(now, in)
-		r.Decision(now, 0, core.Decide(now, 0))
+		decider.Take(now, in)
+		r.Decision(now, 0, decider.Decide(now, 0))
 		if r.Due(now) {
-			r.Begin(now, core.Snapshot())
+			r.Begin(now, decider.Snapshot())
 		}
 		now = now.Add(time.Minute)
 	}
@@ -108,7 +108,7 @@ func TestRecordSavesRecordingOfController(t *testing.T) {
 				return
 			}
 			decisions := 0
-			err := control.Replay(&stdout, func(time.Time, []byte, []byte) error { decisions++; return nil })
+			err := core.Replay(&stdout, func(time.Time, []byte, []byte) error { decisions++; return nil })
 			if err != nil || decisions < c.decisions || decisions > c.decisions+11 {
 				t.Errorf("%d decisions can be replayed, want about %d: %v", decisions, c.decisions, err)
 			}

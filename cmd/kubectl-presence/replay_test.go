@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/rollcall-dev/rollcall/controllers/recording"
-	"github.com/rollcall-dev/rollcall/internal/replay"
+	"github.com/rollcall-dev/rollcall/internal/controller/replay"
 	"github.com/rollcall-dev/rollcall/internal/sim"
 )
 

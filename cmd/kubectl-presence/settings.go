@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/replay"
-	"github.com/rollcall-dev/rollcall/internal/settings"
+	"github.com/rollcall-dev/rollcall/internal/controller/replay"
+	"github.com/rollcall-dev/rollcall/internal/plugin/settings"
 )
 
 // newSettings are the flags of a replay with other settings.

@@ -19,7 +19,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/rollcall-dev/rollcall/cmd/kubectl-presence/page"
-	"github.com/rollcall-dev/rollcall/internal/replay"
+	"github.com/rollcall-dev/rollcall/internal/controller/replay"
 )
 
 // uiOptions are the flags of ui.

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sync/errgroup"
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/rollcall-dev/rollcall/internal/certificate"
-	"github.com/rollcall-dev/rollcall/internal/member"
+	"github.com/rollcall-dev/rollcall/internal/store/etcdbootstrap"
+	"github.com/rollcall-dev/rollcall/internal/tls/certificate"
 )
 
 func etcdCommand() *cobra.Command {
@@ -39,7 +39,7 @@ their data. The command waits until one of these is possible.`,
 			if err := c.err(); err != nil {
 				return err
 			}
-			settings, err := member.ReadSettings(o.settings)
+			settings, err := etcdbootstrap.ReadSettings(o.settings)
 			if err != nil {
 				return fmt.Errorf("--settings: %w", err)
 			}
@@ -65,10 +65,10 @@ their data. The command waits until one of these is possible.`,
 				if err != nil {
 					return err
 				}
-				return member.Prepare(ctx, member.Config{
+				return etcdbootstrap.Prepare(ctx, etcdbootstrap.Config{
 					Settings: settings, Out: o.out, Logger: log,
 					Kubernetes: memberPods{client.CoreV1(), o.namespace},
-					Etcd:       member.Clients{URLs: o.clients, TLS: secure},
+					Etcd:       etcdbootstrap.Clients{URLs: o.clients, TLS: secure},
 				})
 			})
 		},
@@ -84,7 +84,7 @@ their data. The command waits until one of these is possible.`,
 }
 
 // etcdTLS returns the TLS settings for connections to the other members.
-func etcdTLS(s *member.Settings, log *slog.Logger) (*tls.Config, error) {
+func etcdTLS(s *etcdbootstrap.Settings, log *slog.Logger) (*tls.Config, error) {
 	if s.Cert == "" && s.CA == "" {
 		return nil, nil
 	}

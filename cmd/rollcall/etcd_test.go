@@ -25,8 +25,8 @@ import (
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 
 	"github.com/rollcall-dev/rollcall/controllers/pause"
-	"github.com/rollcall-dev/rollcall/internal/certificate/certificatetest"
-	"github.com/rollcall-dev/rollcall/internal/member"
+	"github.com/rollcall-dev/rollcall/internal/store/etcdbootstrap"
+	"github.com/rollcall-dev/rollcall/internal/tls/certificate/certificatetest"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 	"github.com/rollcall-dev/rollcall/test/controlplane/assets"
 	"github.com/rollcall-dev/rollcall/test/process"
@@ -76,10 +76,10 @@ func newFleet(t *testing.T) *fleet {
 	authority := certificatetest.New(t, "etcd")
 	authority.Issue("etcd", f.file("tls.crt"), f.file("tls.key"))
 	authority.Write(f.file("ca.crt"))
-	for i := range member.Maximum {
+	for i := range etcdbootstrap.Maximum {
 		f.ports[podName(i)] = [2]int{freePort(t), freePort(t)}
 	}
-	if f.tls, err = etcdTLS(&member.Settings{Cert: f.file("tls.crt"), Key: f.file("tls.key"), CA: f.file("ca.crt")}, slog.New(slog.DiscardHandler)); err != nil {
+	if f.tls, err = etcdTLS(&etcdbootstrap.Settings{Cert: f.file("tls.crt"), Key: f.file("tls.key"), CA: f.file("ca.crt")}, slog.New(slog.DiscardHandler)); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
@@ -120,7 +120,7 @@ func (f *fleet) scale(replicas int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.replicas = replicas
-	for i := range member.Maximum {
+	for i := range etcdbootstrap.Maximum {
 		name := podName(i)
 		switch l := f.lives[name]; {
 		case i < replicas && l == nil:
@@ -183,15 +183,15 @@ func (f *fleet) live(ctx context.Context, name string, lose <-chan struct{}) {
 // contain runs the pod's containers until the pod ends or loses its disk.
 func (f *fleet) contain(ctx context.Context, name, disk string, lose <-chan struct{}) {
 	settings, clients := f.settings(name, disk)
-	s, err := member.ReadSettings(settings)
+	s, err := etcdbootstrap.ReadSettings(settings)
 	if err != nil {
 		f.t.Error(err)
 		return
 	}
 	file := filepath.Join(disk, "etcd.yaml")
-	if err := member.Prepare(ctx, member.Config{
+	if err := etcdbootstrap.Prepare(ctx, etcdbootstrap.Config{
 		Settings: s, Out: file, Logger: slog.New(slog.NewTextHandler(f.t.Output(), nil)),
-		Kubernetes: memberPods{f.core, f.namespace}, Etcd: member.Clients{URLs: clients, TLS: f.tls},
+		Kubernetes: memberPods{f.core, f.namespace}, Etcd: etcdbootstrap.Clients{URLs: clients, TLS: f.tls},
 	}); err != nil {
 		return
 	}

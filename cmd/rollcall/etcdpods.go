@@ -11,7 +11,7 @@ import (
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 
 	"github.com/rollcall-dev/rollcall/controllers/pause"
-	"github.com/rollcall-dev/rollcall/internal/member"
+	"github.com/rollcall-dev/rollcall/internal/store/etcdbootstrap"
 )
 
 // membersAnnotation is on the installation's ConfigMap, and has the record of etcd's members.
@@ -24,7 +24,7 @@ type memberPods struct {
 }
 
 // Record implements [member.Kubernetes].
-func (m memberPods) Record(ctx context.Context) (r member.Record, version string, err error) {
+func (m memberPods) Record(ctx context.Context) (r etcdbootstrap.Record, version string, err error) {
 	held, err := m.api.ConfigMaps(m.namespace).Get(ctx, pause.ConfigMap, metav1.GetOptions{})
 	if err != nil {
 		return r, "", err
@@ -39,7 +39,7 @@ func (m memberPods) Record(ctx context.Context) (r member.Record, version string
 
 // SetRecord implements [member.Kubernetes]. The API server rejects the patch if the ConfigMap has
 // another resourceVersion.
-func (m memberPods) SetRecord(ctx context.Context, r member.Record, version string) error {
+func (m memberPods) SetRecord(ctx context.Context, r etcdbootstrap.Record, version string) error {
 	text, err := json.Marshal(r)
 	if err != nil {
 		return err
@@ -52,7 +52,7 @@ func (m memberPods) SetRecord(ctx context.Context, r member.Record, version stri
 	}
 	_, err = m.api.ConfigMaps(m.namespace).Patch(ctx, pause.ConfigMap, types.MergePatchType, patch, metav1.PatchOptions{})
 	if apierrors.IsConflict(err) {
-		return member.ErrChanged
+		return etcdbootstrap.ErrChanged
 	}
 	return err
 }

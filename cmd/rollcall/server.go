@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/rollcall-dev/rollcall/internal/heap"
 	"github.com/rollcall-dev/rollcall/internal/record"
+	"github.com/rollcall-dev/rollcall/internal/server/memtrim"
 	"github.com/rollcall-dev/rollcall/server"
 	"github.com/rollcall-dev/rollcall/server/access"
 	"github.com/rollcall-dev/rollcall/server/presences"
@@ -184,7 +184,7 @@ func (o *serverOptions) run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		group.Go(func() error { return heap.Keep(ctx, heap.Config{Percent: o.gcPercent, Limit: o.memoryLimit}) })
+		group.Go(func() error { return memtrim.Keep(ctx, memtrim.Config{Percent: o.gcPercent, Limit: o.memoryLimit}) })
 		group.Go(func() error { return presences.Run(ctx) })
 		ready := s.Ready
 		if rbac != nil {

@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/rollcall-dev/rollcall/client"
+	"github.com/rollcall-dev/rollcall/internal/probe/fallbackprober"
 	"github.com/rollcall-dev/rollcall/internal/store"
-	"github.com/rollcall-dev/rollcall/internal/witness"
 )
 
 // witnessOptions make a server or controller observe other servers if too few agents can.
@@ -38,7 +38,7 @@ func (o *witnessOptions) check(c *checks) {
 
 // witness returns a Witness, or nil without a credential. name identifies it in reports. namespace
 // is the namespace of the installation.
-func (o *witnessOptions) witness(s *store.Store, name, namespace string, log *slog.Logger, metrics prometheus.Registerer) (*witness.Witness, error) {
+func (o *witnessOptions) witness(s *store.Store, name, namespace string, log *slog.Logger, metrics prometheus.Registerer) (*fallbackprober.Witness, error) {
 	if o.tokenFile == "" {
 		log.Info("Not observing servers in place of missing agents, because no credential is set")
 		return nil, nil
@@ -47,7 +47,7 @@ func (o *witnessOptions) witness(s *store.Store, name, namespace string, log *sl
 	if err != nil {
 		return nil, fmt.Errorf("connecting to servers to observe them: %w", err)
 	}
-	return witness.New(witness.Config{
+	return fallbackprober.New(fallbackprober.Config{
 		Name: name, Node: o.node, Zone: o.zone, Boot: time.Now().UnixNano(), Presence: namespace + "/nodes",
 		Token: client.TokenFile(o.tokenFile), TLS: secure, Store: s, Logger: log, Registerer: metrics,
 	})

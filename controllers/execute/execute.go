@@ -1,4 +1,4 @@
-// Package execute carries out the effects that package control decides on. It calls the API server and
+// Package execute carries out the effects that package core decides on. It calls the API server and
 // etcd, and repeats calls that fail. It decides nothing.
 package execute
 
@@ -19,8 +19,8 @@ import (
 	"github.com/rollcall-dev/rollcall/controllers/readiness"
 	"github.com/rollcall-dev/rollcall/controllers/retry"
 	"github.com/rollcall-dev/rollcall/controllers/taint"
-	"github.com/rollcall-dev/rollcall/internal/control"
-	"github.com/rollcall-dev/rollcall/internal/control/effect"
+	"github.com/rollcall-dev/rollcall/internal/controller/core"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
@@ -41,7 +41,7 @@ type Config struct {
 }
 
 // Results takes inputs of the core. Take must not block.
-type Results interface{ Take(control.Input) }
+type Results interface{ Take(core.Input) }
 
 // Executor carries effects out in the background.
 type Executor struct {
@@ -115,7 +115,7 @@ func (x *Executor) carryOut(ctx context.Context, t *lead.Tenure, e effect.Effect
 	x.running[e.Key()]()
 	delete(x.running, e.Key())
 	x.mu.Unlock()
-	x.cfg.Results.Take(control.Done{Result: result})
+	x.cfg.Results.Take(core.Done{Result: result})
 }
 
 // try makes one attempt.

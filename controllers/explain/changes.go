@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/verdict"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -35,7 +35,7 @@ const (
 )
 
 // changes describes in sentences what would change the server's status. It changes the
-// evidence and lets internal/verdict decide again, so the sentences always match the rules.
+// evidence and lets internal/controller/verdict decide again, so the sentences always match the rules.
 func changes(x Explanation) []string {
 	var l []string
 	w := words{x}
@@ -70,7 +70,7 @@ func changes(x Explanation) []string {
 	return append(l, w.standing()...)
 }
 
-// judge returns what internal/verdict would decide about this server, for the given evidence,
+// judge returns what internal/controller/verdict would decide about this server, for the given evidence,
 // time and previous verdict.
 func (x Explanation) judge(e verdict.ServerEvidence, at time.Time, last verdict.Verdict) verdict.Verdict {
 	w := x.World

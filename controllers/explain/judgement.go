@@ -6,7 +6,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/rollcall-dev/rollcall/internal/verdict"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -178,7 +178,7 @@ func reportOf(name string, e *verdict.ServerEvidence) *verdict.Observation {
 	return nil
 }
 
-// ignored tells why internal/verdict ignores an observer's report. It returns "" for a report
+// ignored tells why internal/controller/verdict ignores an observer's report. It returns "" for a report
 // that counts.
 func ignored(o *verdict.Observation, e *verdict.ServerEvidence) string {
 	switch {

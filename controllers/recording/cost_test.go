@@ -15,7 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/control"
+	"github.com/rollcall-dev/rollcall/internal/controller/core"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -38,8 +38,8 @@ func serverOf(n int) string {
 
 // kubelet returns the input that the core gets when a kubelet updates its Node object. Each kubelet does so every five
 // minutes.
-func kubelet(n, version int) control.Input {
-	return control.Object{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{
+func kubelet(n, version int) core.Input {
+	return core.Object{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{
 		Name: nodeName(n), UID: types.UID(nodeName(n)), ResourceVersion: fmt.Sprint(version),
 		Labels: map[string]string{corev1.LabelTopologyZone: zoneOf(n), corev1.LabelHostname: nodeName(n), corev1.LabelOSStable: "linux", corev1.LabelInstanceTypeStable: "m7.large"},
 	}}}
@@ -48,12 +48,12 @@ func kubelet(n, version int) control.Input {
 // big drives the core of a leader in a large cluster. All servers answer three agents in time.
 func big(cfg Config) *loop {
 	l := newLoop(cfg, start)
-	take := func(in control.Input) {
+	take := func(in core.Input) {
 		l.Input(l.now, in)
 		l.core.Take(l.now, in)
 	}
 	pod := func(namespace, name string, node int, labels map[string]string) {
-		take(control.Object{Pod: &corev1.Pod{
+		take(core.Object{Pod: &corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, UID: uid(), Labels: labels, OwnerReferences: []metav1.OwnerReference{{
 				APIVersion: "apps/v1", Kind: "ReplicaSet", Name: name[:len(name)-2], UID: types.UID(namespace + name[:len(name)-2]), Controller: new(true),
 			}}},
@@ -74,7 +74,7 @@ func big(cfg Config) *loop {
 	}
 	for n := range benchPresences {
 		app := fmt.Sprintf("shop-%d", n)
-		take(control.Object{Presence: &v1alpha1.Presence{
+		take(core.Object{Presence: &v1alpha1.Presence{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "shops", Name: app, UID: types.UID(app)},
 			Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 				Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": app}},
@@ -82,7 +82,7 @@ func big(cfg Config) *loop {
 				Overload: v1alpha1.OverloadSpec{Observers: 3}, Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic},
 			}},
 		}})
-		take(control.Object{Service: &corev1.Service{
+		take(core.Object{Service: &corev1.Service{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "shops", Name: app},
 			Spec: corev1.ServiceSpec{
 				ClusterIP: "10.96.0.7", Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromString("web")}},
@@ -99,17 +99,17 @@ func big(cfg Config) *loop {
 	for n := range benchPods - benchNodes - benchServers {
 		pod(fmt.Sprintf("team-%d", n%100), fmt.Sprintf("worker-%d-%d", n/10, n%10), n, map[string]string{"app": "worker", "pod-template-hash": "6d4cf56db6"})
 	}
-	for _, in := range []control.Input{
-		control.Servers{Reset: true},
-		control.Observations{Reset: true, Put: observations},
-		control.Suspicions{Reset: true},
-		control.Beats{Reset: true, Put: beats},
-		control.Directives{Reset: true},
-		control.Pause{Reset: true},
-		control.Assignments{Reset: true},
-		control.Due{Reset: true},
-		control.Penalties{Reset: true},
-		control.Lead{Term: 1},
+	for _, in := range []core.Input{
+		core.Servers{Reset: true},
+		core.Observations{Reset: true, Put: observations},
+		core.Suspicions{Reset: true},
+		core.Beats{Reset: true, Put: beats},
+		core.Directives{Reset: true},
+		core.Pause{Reset: true},
+		core.Assignments{Reset: true},
+		core.Due{Reset: true},
+		core.Penalties{Reset: true},
+		core.Lead{Term: 1},
 	} {
 		take(in)
 	}
@@ -173,9 +173,9 @@ func (l *loop) zoneFails() {
 				}
 			}
 		}
-		for _, in := range []control.Input{
-			control.Observations{Put: observations},
-			control.Suspicions{Put: suspicions},
+		for _, in := range []core.Input{
+			core.Observations{Put: observations},
+			core.Suspicions{Put: suspicions},
 		} {
 			l.Input(l.now, in)
 			l.core.Take(l.now, in)
@@ -244,7 +244,7 @@ func BenchmarkSnapshot(b *testing.B) {
 	b.Run("write", func(b *testing.B) {
 		s, before := l.core.Snapshot(), processor(b)
 		for b.Loop() {
-			if err := control.NewRecorder(io.Discard).Begin(l.now, s); err != nil {
+			if err := core.NewRecorder(io.Discard).Begin(l.now, s); err != nil {
 				b.Fatal(err)
 			}
 		}

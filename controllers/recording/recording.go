@@ -2,7 +2,7 @@
 // recording is compressed, and only in memory.
 //
 // A recording consists of segments. Each begins with a snapshot of the core, so the others can still be replayed after
-// the oldest one is dropped. Package control describes the lines.
+// the oldest one is dropped. Package core describes the lines.
 package recording
 
 import (
@@ -14,7 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/control"
+	"github.com/rollcall-dev/rollcall/internal/controller/core"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
@@ -59,11 +59,11 @@ type Recording struct {
 // entry is a line to write. It refers to values that never change.
 type entry struct {
 	at       time.Time
-	snapshot *control.Snapshot // begins a segment
-	number   int64             // of that segment
-	anew     bool              // entries before that segment were dropped
-	input    control.Input
-	decision control.Decision
+	snapshot *core.Snapshot // begins a segment
+	number   int64          // of that segment
+	anew     bool           // entries before that segment were dropped
+	input    core.Input
+	decision core.Decision
 	away     time.Duration
 }
 
@@ -81,7 +81,7 @@ func (r *Recording) Due(now time.Time) bool {
 }
 
 // Begin begins a segment with a snapshot of the core.
-func (r *Recording) Begin(now time.Time, of control.Snapshot) {
+func (r *Recording) Begin(now time.Time, of core.Snapshot) {
 	if r == nil {
 		return
 	}
@@ -93,10 +93,10 @@ func (r *Recording) Begin(now time.Time, of control.Snapshot) {
 }
 
 // Input records an input that the core takes.
-func (r *Recording) Input(now time.Time, in control.Input) { r.add(entry{at: now, input: in}) }
+func (r *Recording) Input(now time.Time, in core.Input) { r.add(entry{at: now, input: in}) }
 
 // Decision records what the core has decided.
-func (r *Recording) Decision(now time.Time, storeAway time.Duration, d control.Decision) {
+func (r *Recording) Decision(now time.Time, storeAway time.Duration, d core.Decision) {
 	d.Result = nil // it follows from the inputs
 	r.add(entry{at: now, decision: d, away: storeAway})
 }

@@ -17,20 +17,20 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/control"
+	"github.com/rollcall-dev/rollcall/internal/controller/core"
 )
 
 // loop drives a core and a recording as the controller's loop does.
 type loop struct {
 	*Recording
-	core *control.Core
+	core *core.Core
 	now  time.Time
 	n    int
 }
 
 func newLoop(cfg Config, now time.Time) *loop {
 	cfg.Logger = slog.New(slog.DiscardHandler)
-	l := &loop{Recording: New(cfg), now: now, core: control.New(control.Config{Installation: v1alpha1.Installation{Namespace: "rollcall-system"}}, now)}
+	l := &loop{Recording: New(cfg), now: now, core: core.New(core.Config{Installation: v1alpha1.Installation{Namespace: "rollcall-system"}}, now)}
 	l.Begin(now, l.core.Snapshot())
 	return l
 }
@@ -39,7 +39,7 @@ func newLoop(cfg Config, now time.Time) *loop {
 func (l *loop) pass(d time.Duration) {
 	for end := l.now.Add(d); l.now.Before(end); l.now = l.now.Add(10 * time.Second) {
 		l.n++
-		in := control.Object{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{
+		in := core.Object{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{
 			Name: fmt.Sprintf("node-%d", l.n%20), Labels: map[string]string{"n": rand.Text()},
 		}}}
 		l.Input(l.now, in)
@@ -63,7 +63,7 @@ func replayed(t *testing.T, x Excerpt) (decisions int) {
 	if err := x.Write(&lines); err != nil {
 		t.Fatal(err)
 	}
-	err := control.Replay(&lines, func(_ time.Time, now, recorded []byte) error {
+	err := core.Replay(&lines, func(_ time.Time, now, recorded []byte) error {
 		decisions++
 		if !bytes.Equal(now, recorded) {
 			return fmt.Errorf("decided %s, and recorded was %s", now, recorded)
@@ -134,7 +134,7 @@ func TestRecordingRestartsWhenQueueIsFull(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 3 * maxWaiting {
-		l.Input(l.now, control.Rewound{}) // the core doesn't take these, so a replay with some of them would differ
+		l.Input(l.now, core.Rewound{}) // the core doesn't take these, so a replay with some of them would differ
 	}
 	if n := len(l.entries); n > maxWaiting {
 		t.Errorf("%d entries wait to be written, want at most maxWaiting", n)

@@ -6,7 +6,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
-	"github.com/rollcall-dev/rollcall/internal/control"
+	"github.com/rollcall-dev/rollcall/internal/controller/core"
 )
 
 // segment is a few minutes of a recording.
@@ -15,19 +15,19 @@ type segment struct {
 	// snapshot is the first line, and lines are the others. Both are compressed.
 	snapshot []byte
 	lines    bytes.Buffer
-	record   *control.Recorder // writes into lines
+	record   *core.Recorder // writes into lines
 	packer   *zstd.Encoder
 }
 
 // begin makes a segment that begins with a snapshot.
-func begin(at time.Time, of control.Snapshot) (*segment, error) {
+func begin(at time.Time, of core.Snapshot) (*segment, error) {
 	var snapshot bytes.Buffer
 	packer, err := zstd.NewWriter(&snapshot, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
 		zstd.WithWindowSize(window), zstd.WithLowerEncoderMem(true))
 	if err != nil {
 		return nil, err
 	}
-	s := &segment{began: at, last: at, packer: packer, record: control.NewRecorder(packer)}
+	s := &segment{began: at, last: at, packer: packer, record: core.NewRecorder(packer)}
 	if err := s.record.Begin(at, of); err != nil {
 		return nil, err
 	}

@@ -34,9 +34,9 @@ import (
 	"github.com/rollcall-dev/rollcall/controllers/execute"
 	"github.com/rollcall-dev/rollcall/controllers/readiness"
 	"github.com/rollcall-dev/rollcall/controllers/taint"
-	"github.com/rollcall-dev/rollcall/internal/control/cluster"
-	"github.com/rollcall-dev/rollcall/internal/control/effect"
-	"github.com/rollcall-dev/rollcall/internal/control/presence"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/presence"
 )
 
 // endWithin limits the wait for the controllers to stop. A controller on a failed node never

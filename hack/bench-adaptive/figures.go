@@ -4,7 +4,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/nat"
+	"github.com/rollcall-dev/rollcall/internal/client/nat"
 )
 
 // figures are the results of a strategy in a group.

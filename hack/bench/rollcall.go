@@ -12,9 +12,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/rollcall-dev/rollcall/internal/certificate"
-	"github.com/rollcall-dev/rollcall/internal/heap"
+	"github.com/rollcall-dev/rollcall/internal/server/memtrim"
 	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/tls/certificate"
 	"github.com/rollcall-dev/rollcall/server"
 	"github.com/rollcall-dev/rollcall/server/auth"
 	"github.com/rollcall-dev/rollcall/server/presences"
@@ -67,6 +67,6 @@ func serveRollcall(ctx context.Context, p plan, how, listen, etcd string) error 
 	if err != nil {
 		return err
 	}
-	go func() { _ = heap.Keep(ctx, heap.Config{Percent: p.percent}) }() // as `rollcall server` does
+	go func() { _ = memtrim.Keep(ctx, memtrim.Config{Percent: p.percent}) }() // as `rollcall server` does
 	return srv.Run(ctx)
 }

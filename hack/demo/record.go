@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/replay"
+	"github.com/rollcall-dev/rollcall/internal/controller/replay"
 )
 
 // answerTimes are the values of servers.overload.answerTime that the demo tries on its recording.

@@ -21,8 +21,8 @@ func TestSectionsAreGeneratedFromSource(t *testing.T) {
 		{"reasons amiss Frozen Ready -WarmingUp", "| `TooManyLost` | `Frozen=True` | ", "NotFrozen"},
 		{"reasons Processing", "| `Moved` | `Processing=False` | ", "NoHeadroom"},
 		{"metrics store_away_seconds", "| `rollcall_store_away_seconds` | How long", "revision"},
-		{"limits internal/verdict HungAfter", "| `HungAfter` | 1.4s | How long", "Flap"},
-		{"limits internal/plan RebalanceAfter MaxOver", "| `MaxOver` | 1.25 | ", "1m0s"},
+		{"limits internal/controller/verdict HungAfter", "| `HungAfter` | 1.4s | How long", "Flap"},
+		{"limits internal/controller/plan RebalanceAfter MaxOver", "| `MaxOver` | 1.25 | ", "1m0s"},
 		{"costs", "| the defaults | ", "%!"},
 	} {
 		page, err := renew(root, "<!-- begin "+c.section+" -->\n<!-- end -->\n")
@@ -42,7 +42,7 @@ func TestInvalidSectionErrorNamesSection(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{"fields presences spec.nobody", "conditions Nobody", "metrics nobody_total", "limits internal/plan Nobody", "commands"} {
+	for _, name := range []string{"fields presences spec.nobody", "conditions Nobody", "metrics nobody_total", "limits internal/controller/plan Nobody", "commands"} {
 		if _, err := renew(root, "<!-- begin "+name+" -->\n<!-- end -->\n"); err == nil || !strings.Contains(err.Error(), name) {
 			t.Errorf("%s: the error is %v", name, err)
 		}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/rollcall-dev/rollcall/internal/progress"
+	"github.com/rollcall-dev/rollcall/internal/probe/progress"
 )
 
 // presets lists the presets of the progress probe.

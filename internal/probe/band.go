@@ -74,7 +74,7 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 		return enter(wire.BandHung, "the oldest %s has been unanswered for %.2fs, although the kernel acknowledged it", s.what, s.hung.Seconds())
 	case e.turned >= turnedAway && !rough:
 		// The server's accept queue may be full, or a new firewall rule may block connections. The
-		// kernel of its node knows which (see internal/kernel).
+		// kernel of its node knows which (see internal/severer/sockethealth).
 		return enter(wire.BandUnreachable, "new connections get no answer, although an existing one still works")
 	case e.refused && len(e.links) == 0:
 		if e.broken >= 2 {

@@ -1,9 +1,9 @@
 // Package probe finds out from the answers to probes whether a server works. It does no I/O.
-// internal/prober sends the questions, and internal/sim simulates them.
+// internal/probe/prober sends the questions, and internal/sim simulates them.
 //
 // Each question gets two answers. The kernel of the server's machine acknowledges the packet, and
 // the server itself answers. Evidence records both. Judge turns them into a band, such as ok, slow
-// or hung. internal/verdict then decides from the bands of several observers.
+// or hung. internal/controller/verdict then decides from the bands of several observers.
 package probe
 
 import (

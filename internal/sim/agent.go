@@ -5,10 +5,10 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/control"
+	"github.com/rollcall-dev/rollcall/internal/agent/report"
+	"github.com/rollcall-dev/rollcall/internal/controller/core"
+	"github.com/rollcall-dev/rollcall/internal/probe/pausedetector"
 	"github.com/rollcall-dev/rollcall/internal/record"
-	"github.com/rollcall-dev/rollcall/internal/report"
-	"github.com/rollcall-dev/rollcall/internal/stall"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -26,7 +26,7 @@ const (
 type agent struct {
 	process
 	name     string
-	watch    *stall.Watch
+	watch    *pausedetector.Watch
 	board    *report.Board
 	probers  []*prober
 	subjects []*subject
@@ -73,7 +73,7 @@ func nodeName(i int) string { return "node-" + strconv.Itoa(i) }
 func (a *agent) begin() {
 	a.start()
 	a.boot++
-	a.watch = &stall.Watch{}
+	a.watch = &pausedetector.Watch{}
 	a.board = report.NewBoard()
 	a.score, a.heard, a.ill, a.looking = 0, a.w.now, -time.Hour, false
 	a.seq, a.sealing, a.latest, a.accepted = 0, false, nil, 0
@@ -181,7 +181,7 @@ func (a *agent) look() {
 		a.ill = w.now
 	}
 	deaf := 0
-	if w.now-a.ill < stall.Memory {
+	if w.now-a.ill < pausedetector.Memory {
 		deaf = 1
 	}
 	a.board.SetHealth(max(deaf, a.watch.Health(a.clock())))
@@ -281,8 +281,8 @@ func (s *server) report(r *sealed, c *client, gen uint32, acked func()) {
 		s.w.etcd.write(s.place, func() bool { return s.life == life }, func() {
 			if e := s.w.etcd; r.stamp.after(e.reported[r.node]) {
 				e.reported[r.node] = r.stamp
-				s.w.publish(control.Observations{Put: r.observations})
-				s.w.publish(control.Suspicions{Put: r.suspicions})
+				s.w.publish(core.Observations{Put: r.observations})
+				s.w.publish(core.Suspicions{Put: r.suspicions})
 			}
 			s.w.transfer(s.place, c.place, func() bool { return c.gen == gen }, acked)
 		})

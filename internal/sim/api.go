@@ -12,11 +12,11 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/control"
-	"github.com/rollcall-dev/rollcall/internal/control/evidence"
-	"github.com/rollcall-dev/rollcall/internal/control/failover"
+	"github.com/rollcall-dev/rollcall/internal/controller/core"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
+	"github.com/rollcall-dev/rollcall/internal/controller/fake"
 	"github.com/rollcall-dev/rollcall/internal/pods"
-	"github.com/rollcall-dev/rollcall/internal/standin"
 )
 
 // installation is the simulated installation of Rollcall.
@@ -27,7 +27,7 @@ const serversName, clientsName = "servers", "clients"
 
 // api is the Kubernetes API server, with the objects that controllers watch.
 type api struct {
-	*standin.API
+	*fake.API
 	w         *world
 	presences []*v1alpha1.Presence
 	nodes     []*corev1.Node
@@ -38,7 +38,7 @@ type api struct {
 }
 
 func newAPI(w *world) *api {
-	a := &api{API: standin.NewAPI(), w: w, made: make([]int, w.set.Servers), pods: make([]*corev1.Pod, w.set.Servers), renewed: map[string]time.Duration{}}
+	a := &api{API: fake.NewAPI(), w: w, made: make([]int, w.set.Servers), pods: make([]*corev1.Pod, w.set.Servers), renewed: map[string]time.Duration{}}
 	created := metav1.NewTime(epoch)
 	meta := func(name string) metav1.ObjectMeta {
 		return metav1.ObjectMeta{Namespace: installation.Namespace, Name: name, UID: types.UID(name), CreationTimestamp: created}
@@ -103,19 +103,19 @@ func (a *api) server(i int, ready bool) *corev1.Pod {
 }
 
 // snapshot returns all objects for a controller that starts.
-func (a *api) snapshot() (all []control.Input) {
+func (a *api) snapshot() (all []core.Input) {
 	for _, p := range a.presences {
-		all = append(all, control.Object{Presence: p})
+		all = append(all, core.Object{Presence: p})
 	}
 	for _, n := range a.nodes {
-		all = append(all, control.Object{Node: n})
+		all = append(all, core.Object{Node: n})
 	}
 	for _, p := range slices.Concat(a.others, a.pods) {
-		all = append(all, control.Object{Pod: p})
+		all = append(all, core.Object{Pod: p})
 	}
 	for _, f := range a.w.failovers {
 		if !f.deleted {
-			all = append(all, control.Object{Failover: f.object})
+			all = append(all, core.Object{Failover: f.object})
 		}
 	}
 	return all
@@ -125,7 +125,7 @@ func (a *api) change(i int, change func(*corev1.Pod)) {
 	p := a.pods[i].DeepCopy()
 	change(p)
 	a.pods[i] = p
-	a.w.publish(control.Object{Pod: p})
+	a.w.publish(core.Object{Pod: p})
 }
 
 func (a *api) label(i int, value string) {
@@ -138,9 +138,9 @@ func (a *api) terminate(i int) {
 
 // recreate replaces a server's pod by a new one, which isn't ready yet.
 func (a *api) recreate(i int) {
-	a.w.publish(control.Object{Pod: a.pods[i], Deleted: true})
+	a.w.publish(core.Object{Pod: a.pods[i], Deleted: true})
 	a.pods[i] = a.server(i, false)
-	a.w.publish(control.Object{Pod: a.pods[i]})
+	a.w.publish(core.Object{Pod: a.pods[i]})
 }
 
 func (a *api) ready(i int) {
@@ -162,7 +162,7 @@ func (a *api) create(fo *v1alpha1.Failover) *v1alpha1.Failover {
 	if !made.OfNode() {
 		a.w.failovers = append(a.w.failovers, &failoverObject{object: made, server: a.w.byName[made.Namespace+"/"+made.Spec.Server]})
 	}
-	a.w.publish(control.Object{Failover: made})
+	a.w.publish(core.Object{Failover: made})
 	return made
 }
 
@@ -181,7 +181,7 @@ func (a *api) update(fo *v1alpha1.Failover) *v1alpha1.Failover {
 			a.w.out.ended(f)
 		}
 	}
-	a.w.publish(control.Object{Failover: made})
+	a.w.publish(core.Object{Failover: made})
 	return made
 }
 
@@ -193,15 +193,15 @@ func (a *api) delete(uid types.UID) {
 	for _, f := range a.w.failovers {
 		f.deleted = f.deleted || f.object.UID == uid
 	}
-	a.w.publish(control.Object{Failover: fo, Deleted: true})
+	a.w.publish(core.Object{Failover: fo, Deleted: true})
 }
 
 // lease reads the Lease of a node's kubelet. began is when the controller started to read.
-func (a *api) lease(node string, began time.Time) control.Input {
+func (a *api) lease(node string, began time.Time) core.Input {
 	var n int
 	_, _ = fmt.Sscanf(node, "node-%d", &n)
 	if w := a.w; !w.net.dead[n] && !w.cut(n, w.net.store()) {
 		a.renewed[node] = w.now.Truncate(leaseRenew)
 	}
-	return control.Lease{Lease: evidence.Lease{Node: node, Renewed: epoch.Add(a.renewed[node]), Began: began}}
+	return core.Lease{Lease: evidence.Lease{Node: node, Renewed: epoch.Add(a.renewed[node]), Began: began}}
 }

@@ -5,10 +5,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/control"
-	"github.com/rollcall-dev/rollcall/internal/control/effect"
-	"github.com/rollcall-dev/rollcall/internal/control/judge"
-	"github.com/rollcall-dev/rollcall/internal/control/orphans"
+	"github.com/rollcall-dev/rollcall/internal/controller/core"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/orphans"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
@@ -20,14 +20,14 @@ const writeAPI = 10 * time.Millisecond
 type controller struct {
 	process
 	id   int
-	core *control.Core
+	core *core.Core
 	// recorder is nil, except for the first controller of a run that is recorded.
-	recorder *control.Recorder
+	recorder *core.Recorder
 
-	inbox   []control.Input // changes that the watches have yet to show
-	reading bool            // an event to show them is queued
-	due     time.Duration   // when the next decision is
-	plans   int64           // how often due has changed, so that events for earlier plans can be ignored
+	inbox   []core.Input  // changes that the watches have yet to show
+	reading bool          // an event to show them is queued
+	due     time.Duration // when the next decision is
+	plans   int64         // how often due has changed, so that events for earlier plans can be ignored
 	result  *judge.Result
 	running map[string]*work // effects in progress, by key
 
@@ -62,7 +62,7 @@ func (c *controller) begin() {
 	if c.core != nil {
 		c.recorder = nil // a recording ends with its process
 	}
-	c.core = control.New(control.Config{Installation: installation}, c.clock())
+	c.core = core.New(core.Config{Installation: installation}, c.clock())
 	c.w.record(c.recorder.Begin(c.clock(), c.core.Snapshot()))
 	c.inbox, c.reading, c.result, c.running = nil, false, nil, map[string]*work{}
 	c.away, c.term, c.leases, c.due = -1, 0, 0, 0
@@ -90,7 +90,7 @@ func (c *controller) handle(kind int, arg int64) {
 }
 
 // watch receives a change in etcd or in the Kubernetes API.
-func (c *controller) watch(in control.Input) {
+func (c *controller) watch(in core.Input) {
 	if c.dead {
 		return
 	}
@@ -115,7 +115,7 @@ func (c *controller) read() {
 }
 
 // take gives the core an input, and decides as soon as the core wants to.
-func (c *controller) take(in control.Input) {
+func (c *controller) take(in core.Input) {
 	c.w.record(c.recorder.Input(c.clock(), in))
 	c.core.Take(c.clock(), in)
 	c.plan()
@@ -159,7 +159,7 @@ func (c *controller) decide() {
 // readLeases reads the Leases of the kubelets on nodes that may be dead.
 func (c *controller) readLeases() {
 	doubted := c.result.Doubted()
-	if len(doubted) == 0 || c.w.now-c.leases < control.LeasesEvery {
+	if len(doubted) == 0 || c.w.now-c.leases < core.LeasesEvery {
 		return
 	}
 	c.leases = c.w.now
@@ -218,7 +218,7 @@ func (c *controller) seat() {
 	for _, key := range slices.Sorted(maps.Keys(c.running)) {
 		c.done(c.running[key], effect.Result{Error: "the term has ended"})
 	}
-	c.take(control.Lead{Term: int64(term)})
+	c.take(core.Lead{Term: int64(term)})
 }
 
 // done tells the core how an effect ended. Only the first call for an effect counts.
@@ -229,7 +229,7 @@ func (c *controller) done(x *work, r effect.Result) {
 	x.over = true
 	delete(c.running, x.of.Key())
 	r.Of = effect.Named{Effect: x.of}
-	c.take(control.Done{Result: r})
+	c.take(core.Done{Result: r})
 }
 
 // carryOut begins an effect.

@@ -5,11 +5,11 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/control"
-	"github.com/rollcall-dev/rollcall/internal/control/effect"
-	"github.com/rollcall-dev/rollcall/internal/control/evidence"
+	"github.com/rollcall-dev/rollcall/internal/controller/core"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
+	"github.com/rollcall-dev/rollcall/internal/controller/fake"
 	"github.com/rollcall-dev/rollcall/internal/record"
-	"github.com/rollcall-dev/rollcall/internal/standin"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
@@ -22,7 +22,7 @@ const (
 
 // etcd applies writes in the order of their arrival, and shows every change to all controllers.
 type etcd struct {
-	*standin.Etcd
+	*fake.Etcd
 	w       *world
 	away    bool     // etcd is unavailable
 	waiting []func() // writes that wait until etcd is available again
@@ -51,16 +51,16 @@ func (s stamp) after(o stamp) bool { return s.boot > o.boot || s.boot == o.boot 
 
 // put returns the update that a watch shows for a new value. The function deleted returns the one for a
 // deleted key, and everything returns the one for the start of the watch.
-func put[K comparable, V any](key K, value V) control.StoreUpdate[K, V] {
-	return control.StoreUpdate[K, V]{Put: map[K]V{key: value}}
+func put[K comparable, V any](key K, value V) core.StoreUpdate[K, V] {
+	return core.StoreUpdate[K, V]{Put: map[K]V{key: value}}
 }
 
-func deleted[V any, K comparable](key K) control.StoreUpdate[K, V] {
-	return control.StoreUpdate[K, V]{Deleted: []K{key}}
+func deleted[V any, K comparable](key K) core.StoreUpdate[K, V] {
+	return core.StoreUpdate[K, V]{Deleted: []K{key}}
 }
 
-func everything[K comparable, V any](values map[K]V) control.StoreUpdate[K, V] {
-	return control.StoreUpdate[K, V]{Reset: true, Put: values}
+func everything[K comparable, V any](values map[K]V) core.StoreUpdate[K, V] {
+	return core.StoreUpdate[K, V]{Reset: true, Put: values}
 }
 
 // write sends a write from a place to etcd, which calls f to apply it. If a packet is lost, the writer tries
@@ -149,7 +149,7 @@ func (e *etcd) do(of effect.Effect) {
 	for _, change := range e.Do(epoch.Add(e.w.now), of) {
 		e.w.publish(change)
 		switch change := change.(type) {
-		case control.Directives:
+		case core.Directives:
 			for name, d := range change.Put {
 				if d.Drain {
 					e.w.out.drained(e.w.byName[name])
@@ -159,7 +159,7 @@ func (e *etcd) do(of effect.Effect) {
 			for _, name := range change.Deleted {
 				e.show(e.w.byName[name])
 			}
-		case control.Due:
+		case core.Due:
 			for name := range change.Put {
 				e.w.out.admitted(e.w.byName[name])
 			}
@@ -186,7 +186,7 @@ func (e *etcd) lives() (all []record.Life) {
 }
 
 // snapshot returns everything that a controller reads when it starts.
-func (e *etcd) snapshot() []control.Input {
+func (e *etcd) snapshot() []core.Input {
 	servers := map[string]record.Server{}
 	for i, l := range e.leases {
 		if l.live {
@@ -210,7 +210,7 @@ func (e *etcd) snapshot() []control.Input {
 	if e.w.paused {
 		pause[record.PauseKey] = record.Pause{By: "somebody"}
 	}
-	return []control.Input{
+	return []core.Input{
 		everything(servers),
 		everything(observations),
 		everything(suspicions),

@@ -8,7 +8,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/rollcall-dev/rollcall/internal/control"
+	"github.com/rollcall-dev/rollcall/internal/controller/core"
 )
 
 // TestARestoredCoreDecidesLikeTheOriginal takes a snapshot of each controller at a random moment of random scenarios. The
@@ -23,14 +23,14 @@ func TestARestoredCoreDecidesLikeTheOriginal(t *testing.T) {
 		w.run(time.Duration(rapid.IntRange(1, 45000).Draw(t, "moment")) * time.Millisecond)
 		recordings := make([]bytes.Buffer, len(w.controllers))
 		for i, c := range w.controllers {
-			c.recorder = control.NewRecorder(&recordings[i])
+			c.recorder = core.NewRecorder(&recordings[i])
 			if err := c.recorder.Begin(c.clock(), c.core.Snapshot()); err != nil {
 				t.Fatal(err)
 			}
 		}
 		w.run(w.now + 20*time.Second)
 		for i := range recordings {
-			err := control.Replay(&recordings[i], func(at time.Time, now, recorded []byte) error {
+			err := core.Replay(&recordings[i], func(at time.Time, now, recorded []byte) error {
 				effects += bytes.Count(recorded, []byte(`"kind"`))
 				if !bytes.Equal(now, recorded) {
 					return fmt.Errorf("after %v, the restored core decides\n%s\nand the original\n%s", at.Sub(epoch), now, recorded)

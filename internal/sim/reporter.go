@@ -3,7 +3,7 @@ package sim
 import (
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/suspicion"
+	"github.com/rollcall-dev/rollcall/internal/agent/suspicion"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 

@@ -3,9 +3,9 @@ package sim
 import (
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/cgroup"
-	"github.com/rollcall-dev/rollcall/internal/control/evidence"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
 	"github.com/rollcall-dev/rollcall/internal/record"
+	"github.com/rollcall-dev/rollcall/internal/severer/cgroup"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/verdict"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
 // strainedWorld runs a scenario with cgroups. Ten times per second, it calls the function each with what

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/plan"
+	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 )
 
 // Scenario describes a cluster, the faults in it, and the expected results. ParseScenario reads it from

@@ -183,7 +183,7 @@ func TestTheQueueKeepsTheOrderOfEvents(t *testing.T) {
 	}
 }
 
-// BenchmarkDecision measures one decision of package control about 1,000 servers and 5,000 nodes.
+// BenchmarkDecision measures one decision of package core about 1,000 servers and 5,000 nodes.
 func BenchmarkDecision(b *testing.B) {
 	set := DefaultSetting()
 	set.Servers, set.Nodes, set.Clients = 1000, 5000, 0

@@ -1,7 +1,7 @@
 // Package sim simulates a cluster: heartbeat servers, clients, agents, controllers, the network, etcd and the
 // Kubernetes API. The same seed always gives the same run.
 //
-// All decisions are made by the real code: the controllers run package control, and the agents run packages
+// All decisions are made by the real code: the controllers run package core, and the agents run packages
 // probe, suspicion and stall. Sockets, MQTT, etcd and Kubernetes are models. So the simulator finds wrong
 // decisions, but no faults in I/O or concurrent code.
 package sim
@@ -12,12 +12,12 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/control"
-	"github.com/rollcall-dev/rollcall/internal/control/orphans"
+	"github.com/rollcall-dev/rollcall/internal/controller/core"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/orphans"
+	"github.com/rollcall-dev/rollcall/internal/controller/fake"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/probe"
 	"github.com/rollcall-dev/rollcall/internal/record"
-	"github.com/rollcall-dev/rollcall/internal/standin"
-	"github.com/rollcall-dev/rollcall/internal/verdict"
 )
 
 // epoch is the time on all clocks when a run begins.
@@ -77,7 +77,7 @@ func newRecordedWorld(set Setting, seed uint64, rollcall bool, recording io.Writ
 		byName: map[string]int{}, lifeOf: []int{-1}, incarnations: []string{""}, owned: map[int]int{}, lifeBy: map[string]int{},
 	}
 	w.etcd = &etcd{
-		Etcd: standin.NewEtcd(), w: w, leader: -1, leases: make([]lease, set.Servers), records: make([]record.Server, set.Servers),
+		Etcd: fake.NewEtcd(), w: w, leader: -1, leases: make([]lease, set.Servers), records: make([]record.Server, set.Servers),
 		reported: make([]stamp, set.Nodes),
 	}
 	w.out = newOutcome(w)
@@ -158,7 +158,7 @@ func (w *world) install() {
 		w.controllers = append(w.controllers, w.newController(i))
 	}
 	if w.recording != nil {
-		w.controllers[0].recorder = control.NewRecorder(w.recording)
+		w.controllers[0].recorder = core.NewRecorder(w.recording)
 	}
 	for _, c := range w.controllers {
 		c.begin()
@@ -212,7 +212,7 @@ func (w *world) ofLife(life int) *server {
 }
 
 // publish shows a change in etcd or in the Kubernetes API to all controllers.
-func (w *world) publish(in control.Input) {
+func (w *world) publish(in core.Input) {
 	for _, c := range w.controllers {
 		c.watch(in)
 	}

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/turns"
+	"github.com/rollcall-dev/rollcall/internal/tls/handshakelimit"
 )
 
 // turnWithin is how long a connection waits for its turn in all. A client that waits longer
@@ -17,12 +17,14 @@ const turnWithin = 15 * time.Second
 // newHandshakes limits the TLS handshakes that use the processors at the same time, so that many new
 // clients don't delay the answers to others. It leaves one processor for everything else if there are
 // several. hack/bench/change.go measures how long the answers take.
-func newHandshakes() *turns.Turns { return turns.New(max(1, runtime.GOMAXPROCS(0)-1)) }
+func newHandshakes() *handshakelimit.Turns {
+	return handshakelimit.New(max(1, runtime.GOMAXPROCS(0)-1))
+}
 
 // handshake is one connection's TLS handshake. It needs a turn from reading the client's
 // first message until the answer is written: that is when the keys are made.
 type handshake struct {
-	all *turns.Turns
+	all *handshakelimit.Turns
 	// due is when the client must have connected. Waiting for a turn postpones it, because
 	// that isn't the client's fault. giveUp is when the connection stops waiting.
 	due, giveUp time.Time
@@ -30,7 +32,7 @@ type handshake struct {
 	done        bool        // it needs none any more
 }
 
-func newHandshake(all *turns.Turns) handshake {
+func newHandshake(all *handshakelimit.Turns) handshake {
 	now := time.Now()
 	return handshake{all: all, due: now.Add(ConnectWithin), giveUp: now.Add(turnWithin)}
 }

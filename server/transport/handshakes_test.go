@@ -7,13 +7,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/turns"
+	"github.com/rollcall-dev/rollcall/internal/tls/handshakelimit"
 )
 
 // The client isn't late if it was the server that made it wait.
 func TestHandshakeWaitExtendsConnectTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		all := turns.New(0)
+		all := handshakelimit.New(0)
 		h := newHandshake(all)
 		due := h.due
 		time.AfterFunc(2*ConnectWithin, all.Pass)

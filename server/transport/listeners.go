@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/rollcall-dev/rollcall/internal/turns"
+	"github.com/rollcall-dev/rollcall/internal/tls/handshakelimit"
 	"github.com/rollcall-dev/rollcall/server/refusals"
 	"github.com/rollcall-dev/rollcall/server/session"
 )
@@ -117,7 +117,7 @@ type Config struct {
 type Listeners struct {
 	cfg        Config
 	limits     limits
-	handshakes *turns.Turns
+	handshakes *handshakelimit.Turns
 	carriers   map[Listener]carrier
 	order      []carrier
 	// busy return how long an event loop has been busy with what it read last.

@@ -13,9 +13,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/rollcall-dev/rollcall/internal/certificate/certificatetest"
 	"github.com/rollcall-dev/rollcall/internal/mqtt"
-	"github.com/rollcall-dev/rollcall/internal/turns"
+	"github.com/rollcall-dev/rollcall/internal/tls/certificate/certificatetest"
+	"github.com/rollcall-dev/rollcall/internal/tls/handshakelimit"
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 
@@ -246,7 +246,7 @@ func TestConcurrentTLSHandshakesAreLimited(t *testing.T) {
 func waitsForItsTurn(t *testing.T, waits bool) {
 	s, client := accepted(t, New(config(session.NewClock(nil))))
 	c := newNetConn(s, true, waits)
-	all := turns.New(0) // another connection has the only turn
+	all := handshakelimit.New(0) // another connection has the only turn
 	c.handshake.all = all
 	if _, err := client.Write([]byte("hello")); err != nil {
 		t.Fatal(err)

@@ -10,7 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
-	"github.com/rollcall-dev/rollcall/internal/member"
+	"github.com/rollcall-dev/rollcall/internal/store/etcdbootstrap"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 
@@ -191,7 +191,7 @@ func TestEtcdMemberSettingsAreReadable(t *testing.T) {
 			t.Fatalf("%s: no init container prepares etcd", set)
 		}
 		args := spec.InitContainers[i].Args
-		settings, err := member.ReadSettings(strings.ReplaceAll(flag(t, args, "settings"), "$(POD_NAME)", "rollcall-server-0"))
+		settings, err := etcdbootstrap.ReadSettings(strings.ReplaceAll(flag(t, args, "settings"), "$(POD_NAME)", "rollcall-server-0"))
 		if err != nil {
 			t.Fatalf("%s: %v", set, err)
 		}

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/sockets"
-	"github.com/rollcall-dev/rollcall/internal/sockets/namespacetest"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets/namespacetest"
 )
 
 const (

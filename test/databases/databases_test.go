@@ -15,10 +15,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/rollcall-dev/rollcall/internal/pki"
 	"github.com/rollcall-dev/rollcall/internal/probe"
-	"github.com/rollcall-dev/rollcall/internal/prober"
-	"github.com/rollcall-dev/rollcall/internal/stall"
+	"github.com/rollcall-dev/rollcall/internal/probe/pausedetector"
+	"github.com/rollcall-dev/rollcall/internal/probe/prober"
+	"github.com/rollcall-dev/rollcall/internal/tls/pki"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
@@ -169,7 +169,7 @@ func (d *database) hangs(t *testing.T, way prober.Way) {
 	p, err := prober.New(prober.Config{
 		Server: "shop/db-0", Address: d.address, Limits: probe.Limits{AnswerTime: 500 * time.Millisecond, Window: time.Second},
 		Way: way, Every: prober.ServiceEvery(3),
-		Observe: func(o wire.Observation) { band.Store(o.Band) }, Stall: &stall.Watch{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
+		Observe: func(o wire.Observation) { band.Store(o.Band) }, Stall: &pausedetector.Watch{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
 	})
 	if err != nil {
 		t.Fatal(err)

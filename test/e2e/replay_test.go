@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/control"
+	"github.com/rollcall-dev/rollcall/internal/controller/core"
 )
 
 // replays downloads the leading controller's recording of the fault, and replays it on this machine. The
@@ -45,7 +45,7 @@ func (s *scene) replay(name string) (decisions int, err error) {
 	if _, err := file.Seek(0, 0); err != nil {
 		return 0, err
 	}
-	err = control.Replay(bufio.NewReader(file), func(at time.Time, now, recorded []byte) error {
+	err = core.Replay(bufio.NewReader(file), func(at time.Time, now, recorded []byte) error {
 		if !bytes.Equal(now, recorded) {
 			return fmt.Errorf("at %v, the decision is now\n%s\nbut was in the recording\n%s", at, now, recorded)
 		}

@@ -129,7 +129,7 @@ type layer struct {
 var inputOutput = []string{"os", "net", "syscall", "log", "k8s.io", "sigs.k8s.io", "go.etcd.io", "golang.org/x/sys", "golang.org/x/net", "github.com/hashicorp", "github.com/prometheus"}
 
 // scenarios is the package that reads scenario files for tests.
-const scenarios = module + "/internal/verdict/scenario"
+const scenarios = module + "/internal/controller/verdict/scenario"
 
 var layers = []layer{
 	{
@@ -137,10 +137,19 @@ var layers = []layer{
 		forbidden: []string{module}, allowed: []string{module + "/api"},
 	},
 	{
-		name:      "verdict, plan and mqtt do no I/O",
-		of:        []string{module + "/internal/verdict", module + "/internal/plan", module + "/internal/quarantine", module + "/internal/kernel", module + "/internal/mqtt"},
+		name:      "pure packages do no I/O",
+		of:        []string{module + "/internal/controller/verdict", module + "/internal/controller/plan", module + "/internal/record", module + "/internal/severer/sockethealth", module + "/internal/mqtt"},
 		but:       []string{scenarios},
 		forbidden: inputOutput, allowed: []string{"net/netip", "net/url"},
+	},
+	{
+		name: "the core and replays need neither etcd nor the plugin", of: []string{module + "/internal/controller"},
+		forbidden: []string{"go.etcd.io", module + "/internal/store", module + "/internal/plugin"},
+	},
+	{
+		name: "internal packages import neither the SDK nor the server", of: []string{module + "/internal"},
+		but:       []string{module + "/internal/client", module + "/internal/sim"}, // these run the real ones, for tests
+		forbidden: []string{module + "/client", module + "/server"},
 	},
 	{
 		name: "nothing under internal knows the Kubernetes client", of: []string{module + "/internal"},
@@ -213,8 +222,8 @@ func TestOnlyTestsImportScenarios(t *testing.T) {
 	}
 }
 
-func TestOnlyStoreAndMemberImportEtcd(t *testing.T) {
-	may := []string{module + "/internal/store", module + "/internal/member", module + "/test"}
+func TestOnlyStoreImportsEtcd(t *testing.T) {
+	may := []string{module + "/internal/store", module + "/test"}
 	for _, p := range packages(t) {
 		if within(p.ImportPath, may) {
 			continue

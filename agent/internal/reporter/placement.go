@@ -1,6 +1,6 @@
 package reporter
 
-import "github.com/rollcall-dev/rollcall/internal/report"
+import "github.com/rollcall-dev/rollcall/internal/agent/report"
 
 // excluded reports whether a session should avoid an address, because there is a better place.
 // Unknown addresses are never excluded.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/rollcall-dev/rollcall/internal/report"
+	"github.com/rollcall-dev/rollcall/internal/agent/report"
 )
 
 func TestSessionsPreferServersOnOtherNodes(t *testing.T) {

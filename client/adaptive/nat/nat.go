@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/client/adaptive"
-	"github.com/rollcall-dev/rollcall/internal/nat"
+	"github.com/rollcall-dev/rollcall/internal/client/nat"
 )
 
 // Times in the simulation.

@@ -14,10 +14,10 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/control"
-	"github.com/rollcall-dev/rollcall/internal/control/effect"
-	"github.com/rollcall-dev/rollcall/internal/control/evidence"
-	"github.com/rollcall-dev/rollcall/internal/control/failover"
+	"github.com/rollcall-dev/rollcall/internal/controller/core"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -39,7 +39,7 @@ var ours = v1alpha1.Installation{Namespace: "rollcall-system"}
 // rollcall is a controller, its severers, and the objects that they exchange.
 type rollcall struct {
 	s          *service
-	core       *control.Core
+	core       *core.Core
 	version    int
 	pods       map[string]*corev1.Pod
 	presence   *v1alpha1.Presence
@@ -53,7 +53,7 @@ type rollcall struct {
 func newRollcall(clientsPerSecond int32) func(*service) balancer {
 	return func(s *service) balancer {
 		r := &rollcall{
-			s: s, core: control.New(control.Config{Installation: ours}, epoch),
+			s: s, core: core.New(core.Config{Installation: ours}, epoch),
 			pods: map[string]*corev1.Pod{}, failovers: map[string]*v1alpha1.Failover{}, severers: map[string]*severer{},
 		}
 		r.presence = &v1alpha1.Presence{
@@ -73,17 +73,17 @@ func newRollcall(clientsPerSecond int32) func(*service) balancer {
 				ClusterIP: "10.96.0.7", Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromInt32(8080)}}, Selector: map[string]string{"app": "web"},
 			},
 		}
-		r.take(control.Object{Presence: r.presence}, control.Object{Service: r.service})
+		r.take(core.Object{Presence: r.presence}, core.Object{Service: r.service})
 		r.fill()
 		r.observe()
-		r.take(control.Lead{Term: 1})
+		r.take(core.Lead{Term: 1})
 		return r
 	}
 }
 
 func (r *rollcall) clock() time.Time { return epoch.Add(r.s.now) }
 
-func (r *rollcall) take(inputs ...control.Input) {
+func (r *rollcall) take(inputs ...core.Input) {
 	for _, in := range inputs {
 		r.core.Take(r.clock(), in)
 	}
@@ -96,21 +96,21 @@ func (r *rollcall) fill() {
 	sessions := map[record.SessionKey]record.Session{}
 	for i := range nodes {
 		name := nodeName(i)
-		r.take(control.Object{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{corev1.LabelTopologyZone: name}}}})
+		r.take(core.Object{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{corev1.LabelTopologyZone: name}}}})
 		for _, client := range []string{name, wire.KernelObserver(name)} {
 			sessions[record.SessionKey{Namespace: ours.Namespace, Presence: evidence.NodesPresence, Client: client + ":0"}] = record.Session{Server: server, Incarnation: "1"}
 		}
 	}
 	r.take(
-		control.Servers{Reset: true, Put: map[string]record.Server{server: {Incarnation: "1"}}},
-		control.Beats{Reset: true, Put: sessions},
-		control.Observations{Reset: true},
-		control.Suspicions{Reset: true},
-		control.Directives{Reset: true},
-		control.Pause{Reset: true},
-		control.Assignments{Reset: true},
-		control.Due{Reset: true},
-		control.Penalties{Reset: true},
+		core.Servers{Reset: true, Put: map[string]record.Server{server: {Incarnation: "1"}}},
+		core.Beats{Reset: true, Put: sessions},
+		core.Observations{Reset: true},
+		core.Suspicions{Reset: true},
+		core.Directives{Reset: true},
+		core.Pause{Reset: true},
+		core.Assignments{Reset: true},
+		core.Due{Reset: true},
+		core.Penalties{Reset: true},
 	)
 }
 
@@ -155,12 +155,12 @@ func (r *rollcall) watch() {
 			Spec:   corev1.PodSpec{NodeName: nodeName(p.node), Containers: []corev1.Container{{Ports: []corev1.ContainerPort{{ContainerPort: 8080}}}}},
 			Status: corev1.PodStatus{Phase: corev1.PodRunning, PodIP: "10.0.0.1", Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: status}}},
 		}
-		r.take(control.Object{Pod: r.pods[p.name]})
+		r.take(core.Object{Pod: r.pods[p.name]})
 	}
 	for name, p := range r.pods {
 		if !here[name] {
 			delete(r.pods, name)
-			r.take(control.Object{Pod: p, Deleted: true})
+			r.take(core.Object{Pod: p, Deleted: true})
 		}
 	}
 }
@@ -181,7 +181,7 @@ func (r *rollcall) observe() {
 			Observation: wire.Observation{Band: wire.BandOK, Incarnation: p.name, Connections: &connections}, Node: by, Boot: 1,
 		}
 	}
-	r.take(control.Observations{Put: put})
+	r.take(core.Observations{Put: put})
 }
 
 // carryOut carries out an effect at once.
@@ -205,26 +205,26 @@ func (r *rollcall) carryOut(e effect.Effect) {
 				meta.SetStatusCondition(&fo.Status.Conditions, *c)
 			}
 		}
-		r.take(control.Done{Result: result})
+		r.take(core.Done{Result: result})
 		r.decide()
 		r.stored(fo)
 		return
 	case effect.DeleteFailover:
-		r.take(control.Object{Failover: r.failovers[e.Failover.Name], Deleted: true})
+		r.take(core.Object{Failover: r.failovers[e.Failover.Name], Deleted: true})
 		delete(r.failovers, e.Failover.Name)
 	case effect.Direct:
 		r.directives[e.Server] = e.Directive
-		r.take(control.Directives{Put: map[string]record.Directive{e.Server: e.Directive}})
+		r.take(core.Directives{Put: map[string]record.Directive{e.Server: e.Directive}})
 	case effect.Withdraw:
 		delete(r.directives, e.Server)
-		r.take(control.Directives{Deleted: []string{e.Server}})
+		r.take(core.Directives{Deleted: []string{e.Server}})
 	case effect.WritePresence:
 		r.presence = r.presence.DeepCopy()
 		r.presence.Status = e.Status
 	case effect.ReadWorkload:
 		result.Yes, result.Fixed = false, true
 	}
-	r.take(control.Done{Result: result})
+	r.take(core.Done{Result: result})
 }
 
 // stored saves a Failover, and shows it to the controller.
@@ -232,7 +232,7 @@ func (r *rollcall) stored(fo *v1alpha1.Failover) *v1alpha1.Failover {
 	r.version++
 	fo.ResourceVersion = strconv.Itoa(r.version)
 	r.failovers[fo.Name] = fo
-	r.take(control.Object{Failover: fo})
+	r.take(core.Object{Failover: fo})
 	return fo
 }
 

@@ -3,7 +3,7 @@
 // servers, and doing nothing.
 //
 // In all runs, there are the same clients and the same Service, which sends each new connection to a random
-// pod. Rollcall's decisions are made by the real code, package control. The severers and the Kubernetes API
+// pod. Rollcall's decisions are made by the real code, package core. The severers and the Kubernetes API
 // are models.
 package spread
 

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/control"
-	"github.com/rollcall-dev/rollcall/internal/control/failover"
+	"github.com/rollcall-dev/rollcall/internal/controller/core"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
 )
 
 func TestRollcallEvensConnectionsAndMovesNoClientTwice(t *testing.T) {
@@ -34,16 +34,16 @@ func TestNextLeaderContinuesRebalancing(t *testing.T) {
 	if s.out.Closed == 0 || s.out.Even >= 0 {
 		t.Fatalf("it should be in the middle: %+v", s.out)
 	}
-	r.core = control.New(control.Config{Installation: ours}, r.clock())
-	r.take(control.Object{Presence: r.presence}, control.Object{Service: r.service})
+	r.core = core.New(core.Config{Installation: ours}, r.clock())
+	r.take(core.Object{Presence: r.presence}, core.Object{Service: r.service})
 	for _, p := range r.pods {
-		r.take(control.Object{Pod: p})
+		r.take(core.Object{Pod: p})
 	}
 	for _, fo := range r.failovers {
-		r.take(control.Object{Failover: fo})
+		r.take(core.Object{Failover: fo})
 	}
 	r.fill()
-	r.take(control.Directives{Reset: true, Put: r.directives}, control.Lead{Term: 2})
+	r.take(core.Directives{Reset: true, Put: r.directives}, core.Lead{Term: 2})
 	r.observe()
 	s.run(s.now + 15*time.Minute)
 	if s.out.Even < 0 || s.out.Most != 1 || len(r.failovers) != 3 {

@@ -1,0 +1,57 @@
+package core
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
+	"github.com/rollcall-dev/rollcall/internal/record"
+)
+
+var servers = types.NamespacedName{Namespace: "rollcall-system", Name: "servers"}
+
+func dead(n int32) effect.Effect {
+	return effect.WritePresence{Presence: servers, Status: v1alpha1.PresenceStatus{Counts: v1alpha1.PresenceCounts{Dead: n}}}
+}
+
+func TestStatusOfPresenceWaitsOnlyForFailovers(t *testing.T) {
+	start, _, _ := agenda{}.plan(benchStart, []effect.Effect{
+		effect.Keep{Server: "im/a", Penalty: &record.Penalty{}}, effect.MarkNode{Node: "node-1"}, dead(1),
+		effect.StateChanged{Server: "im/a"}, effect.SetLabel{Server: "im/a"}, effect.Direct{Server: "im/a"},
+	})
+	var got []string
+	for _, e := range start {
+		got = append(got, e.Key())
+	}
+	want := []string{"directive im/a", "label im/a", dead(1).Key()}
+	if len(got) != 6 || !slices.Equal(got[:3], want) {
+		t.Errorf("got %q, want %q first", got, want)
+	}
+}
+
+func TestStatusIsWrittenWhileItGoesOnChanging(t *testing.T) {
+	a, now := agenda{}, benchStart
+	var writing effect.Effect
+	written := 0
+	for i := range 100 { // each write takes as long as ten changes
+		start, stop, _ := a.plan(now, []effect.Effect{dead(int32(i))})
+		if len(stop) > 0 {
+			t.Fatalf("change %d stops the write before it", i)
+		}
+		if len(start) > 0 {
+			writing = start[0]
+		}
+		if i%10 == 9 {
+			a.ended(now, effect.Result{Of: effect.Named{Effect: writing}})
+			written++
+		}
+		now = now.Add(20 * time.Millisecond)
+	}
+	if start, _, _ := a.plan(now, []effect.Effect{dead(99)}); written != 10 || len(start) != 1 {
+		t.Errorf("after %d writes, the last change begins %d more, want 10 and 1", written, len(start))
+	}
+}

@@ -1,0 +1,132 @@
+package core
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/record"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// manyServices returns the Core of a leader with the given number of Presences in one namespace.
+// Each Presence has its own Service and three pods. All pods answer three agents in time.
+func manyServices(presences int) *Core {
+	const pods, nodes = 3, 3
+	ours := v1alpha1.Installation{Namespace: "rollcall-system"}
+	c := New(Config{Installation: ours}, benchStart)
+	take := func(inputs ...Input) {
+		for _, in := range inputs {
+			c.Take(benchStart, in)
+		}
+	}
+	observations := map[record.ObservationKey]record.Observation{}
+	beats := map[record.SessionKey]record.Session{}
+	for n := range nodes {
+		node := fmt.Sprintf("node-%d", n)
+		take(Object{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node, Labels: map[string]string{corev1.LabelTopologyZone: node}}}})
+		for session := range 2 {
+			beats[record.SessionKey{Namespace: ours.Namespace, Presence: "nodes", Client: fmt.Sprintf("%s:%d", node, session)}] = record.Session{Server: "rollcall-system/server-0"}
+		}
+	}
+	for i := range presences {
+		app := fmt.Sprintf("shop-%d", i)
+		take(Object{Presence: &v1alpha1.Presence{
+			ObjectMeta: metav1.ObjectMeta{Namespace: "shops", Name: app, UID: types.UID(app)},
+			Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
+				Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app.kubernetes.io/name": app, "app.kubernetes.io/part-of": "shop"}},
+				Port:     intstr.FromString("web"), Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}},
+				Overload: v1alpha1.OverloadSpec{Observers: 3},
+				Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic},
+			}},
+		}}, Object{Service: &corev1.Service{
+			ObjectMeta: metav1.ObjectMeta{Namespace: "shops", Name: app},
+			Spec: corev1.ServiceSpec{
+				ClusterIP: "10.96.0.7", Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromString("web")}},
+				Selector: map[string]string{"app.kubernetes.io/name": app, "app.kubernetes.io/part-of": "shop", v1alpha1.AcceptingLabel: "true"},
+			},
+		}})
+		for n := range pods {
+			p := &corev1.Pod{
+				ObjectMeta: metav1.ObjectMeta{Namespace: "shops", Name: fmt.Sprintf("%s-%d", app, n), UID: types.UID(fmt.Sprintf("%s-%d", app, n)), Labels: map[string]string{
+					"app.kubernetes.io/name": app, "app.kubernetes.io/part-of": "shop", "app.kubernetes.io/instance": app,
+					"pod-template-hash": "6d4cf56db6", v1alpha1.AcceptingLabel: "true",
+				}},
+				Spec: corev1.PodSpec{
+					NodeName:   fmt.Sprintf("node-%d", n%nodes),
+					Containers: []corev1.Container{{Ports: []corev1.ContainerPort{{Name: "web", ContainerPort: 8080}}}},
+				},
+				Status: corev1.PodStatus{
+					Phase: corev1.PodRunning, PodIP: "10.0.0.1",
+					Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}},
+				},
+			}
+			take(Object{Pod: p})
+			for o := range nodes {
+				by := fmt.Sprintf("node-%d", o)
+				observations[record.ObservationKey{Server: "shops/" + p.Name, Observer: by}] = record.Observation{
+					Observation: wire.Observation{Band: wire.BandOK, Answered: true, Answer: 900}, Node: by, Zone: by, Boot: 1, Seq: 1,
+				}
+			}
+		}
+	}
+	take(
+		Servers{Reset: true},
+		Observations{Reset: true, Put: observations},
+		Suspicions{Reset: true},
+		Beats{Reset: true, Put: beats},
+		Directives{Reset: true},
+		Pause{Reset: true},
+		Assignments{Reset: true},
+		Due{Reset: true},
+		Penalties{Reset: true},
+	)
+	return c
+}
+
+// benchStart is when the benchmarks begin.
+var benchStart = time.Unix(1_800_000_000, 0)
+
+// decide makes one decision, in which all servers are healthy.
+func decide(b *testing.B, c *Core, presences int) {
+	r := c.Decide(benchStart, 0).Result
+	if len(r.Populations) != presences {
+		b.Fatalf("got %d Presences, want all", len(r.Populations))
+	}
+	last := r.Of("shops", fmt.Sprintf("shop-%d", presences-1))
+	if state := r.State("shops/shop-0-2"); state != verdict.Alive || len(last.Pods) != 3 || len(last.Diversion.Following) != 1 {
+		b.Fatalf("got a server that is %v, and a last Presence with %d pods and the Services %v; want Alive, 3 and 1", state, len(last.Pods), last.Diversion.Following)
+	}
+}
+
+// BenchmarkRoster measures a decision after a change of a pod, a Service or a Presence.
+func BenchmarkRoster(b *testing.B) {
+	decisions(b, func(c *Core) { c.roster = nil })
+}
+
+// BenchmarkJudgement measures a decision after any other change, such as a report of an observer.
+func BenchmarkJudgement(b *testing.B) {
+	decisions(b, func(*Core) {})
+}
+
+// decisions measures decisions with different numbers of Presences. It makes a change before each
+// decision.
+func decisions(b *testing.B, change func(*Core)) {
+	for _, presences := range []int{1, 10, 100, 1000} {
+		b.Run(fmt.Sprintf("presences=%d", presences), func(b *testing.B) {
+			c := manyServices(presences)
+			decide(b, c, presences)
+			for b.Loop() {
+				change(c)
+				decide(b, c, presences)
+			}
+		})
+	}
+}

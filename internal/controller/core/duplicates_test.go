@@ -1,0 +1,54 @@
+package core
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/record"
+)
+
+func TestEventsAboutSharedClientIDsAreRateLimited(t *testing.T) {
+	d := duplicates{}
+	result := &judge.Result{Populations: map[types.NamespacedName]*judge.Population{
+		{Namespace: "im", Name: "phone"}: {Selection: cluster.Selection{Presence: &v1alpha1.Presence{}}},
+	}}
+	one := record.Duplicate{Presence: "im/phone", Client: "phone\n1", Addresses: []string{"10.0.0.1:1", "10.0.0.2:2"}}
+	now := time.Unix(1000, 0)
+	said := func(all ...record.Duplicate) []string {
+		result.World.Now, result.Duplicates = now, all
+		var said []string
+		for _, e := range d.due(result) {
+			said = append(said, e.(effect.Event).Note)
+		}
+		return said
+	}
+	if got := said(one); len(got) != 1 || !strings.Contains(got[0], `Several devices use the client ID "phone\n1"`) || !strings.Contains(got[0], "10.0.0.1:1 and 10.0.0.2:2") {
+		t.Errorf("the first time: got Events %q, want one with the client ID and both addresses", got)
+	}
+	now = now.Add(duplicateEvery - time.Second)
+	if got := said(one); len(got) != 0 {
+		t.Errorf("before duplicateEvery has passed: got Events %q, want none", got)
+	}
+	now = now.Add(time.Second)
+	if got := said(one); len(got) != 1 {
+		t.Errorf("after duplicateEvery: got Events %q, want one", got)
+	}
+	many := []record.Duplicate{{Presence: "im/unknown", Client: "c"}}
+	for i := range 50 {
+		many = append(many, record.Duplicate{Presence: "im/phone", Client: fmt.Sprint(i)})
+	}
+	if got := said(many...); len(got) != duplicatesAtOnce-1 {
+		t.Errorf("many duplicates: got %d Events, want %d", len(got), duplicatesAtOnce-1)
+	}
+	if long := clientIDShared(effect.Ref{}, record.Duplicate{Client: strings.Repeat("ö", 512)}).Note; len(long) > 900 {
+		t.Errorf("an Event with a long client ID has %d bytes", len(long))
+	}
+}

@@ -1,0 +1,280 @@
+package evidence
+
+import (
+	"testing"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/record"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// clock is a time that the test moves.
+type clock struct{ now time.Time }
+
+func (c *clock) pass(d time.Duration) { c.now = c.now.Add(d) }
+
+func newBook() (*Book, *clock) {
+	c := &clock{now: time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)}
+	return New(), c
+}
+
+func serverRecord(incarnation string, sessions int, takeovers map[string]record.Takeovers) record.Server {
+	return record.Server{Incarnation: incarnation, Sessions: map[string]int{"im/apps": sessions}, Takeovers: takeovers}
+}
+
+func put(b *Book, c *clock, servers map[string]record.Server, deleted ...string) {
+	b.UpdateServers(c.now, record.Update[string, record.Server]{Put: servers, Deleted: deleted})
+}
+
+func TestBaselineIsFromLastTimeServerWasHealthy(t *testing.T) {
+	b, c := newBook()
+	b.UpdateServers(c.now, record.Update[string, record.Server]{Reset: true, Put: map[string]record.Server{
+		"im/a": serverRecord("a1", 100, nil), "im/b": serverRecord("b1", 50, map[string]record.Takeovers{"a1": {Directive: 4}}),
+	}})
+	check := func(what string, clients, taken, left int) {
+		t.Helper()
+		s := b.Server(c.now, "im/a")
+		if s.Well.Clients != clients || s.Well.TakenOver.Total() != taken || s.Left != left {
+			t.Errorf("%s: got %d clients, %d taken over and %d left, want %d, %d and %d", what,
+				s.Well.Clients, s.Well.TakenOver.Total(), s.Left, clients, taken, left)
+		}
+	}
+	b.Settle(c.now, "im/a")
+	check("changes before the first snapshot don't count", 100, 4, 0)
+
+	put(b, c, map[string]record.Server{"im/b": serverRecord("b1", 53, map[string]record.Takeovers{"a1": {Directive: 4, Late: 3}})})
+	b.Settle(c.now, "im/a")
+	check("a client that left counts until the server's record is written again", 100, 4, 3)
+	c.pass(settle)
+	b.Settle(c.now, "im/a")
+	check("a client that left no longer counts if no others follow", 100, 7, 3)
+
+	put(b, c, map[string]record.Server{"im/a": serverRecord("a1", 97, nil)})
+	b.Settle(c.now, "im/a")
+	check("clients that left no longer count after the server has written its record", 97, 7, 0)
+
+	// From here on, the server isn't healthy, so the test doesn't call Settle.
+	put(b, c, map[string]record.Server{"im/b": serverRecord("b1", 60, map[string]record.Takeovers{"a1": {Directive: 4, Late: 10}})})
+	c.pass(time.Minute)
+	put(b, c, map[string]record.Server{"im/b": serverRecord("b2", 1, map[string]record.Takeovers{"a1": {Late: 1}})}, "im/a")
+	check("clients that left still count after the server that took them over restarts", 97, 7, 8)
+	if s := b.Server(c.now, "im/a"); s.Lease() != verdict.LeaseGone || s.Record.Total() != 97 {
+		t.Errorf("a server without a record: got %+v, want its last record and LeaseGone", s)
+	}
+}
+
+func TestLeftLateCountsOnlyRecentClients(t *testing.T) {
+	b, c := newBook()
+	b.UpdateServers(c.now, record.Update[string, record.Server]{Reset: true, Put: map[string]record.Server{
+		"im/a": serverRecord("a1", 100, nil), "im/b": serverRecord("b1", 0, map[string]record.Takeovers{"a1": {Late: 9}}),
+	}})
+	late := func(want int) {
+		t.Helper()
+		if got := b.Server(c.now, "im/a").LeftLate; got != want {
+			t.Errorf("%d clients left because of late answers, want %d", got, want)
+		}
+	}
+	late(0)
+	put(b, c, map[string]record.Server{"im/b": serverRecord("b1", 2, map[string]record.Takeovers{"a1": {Late: 11, Directive: 5}})})
+	late(2)
+	c.pass(LeftWindow / 2)
+	put(b, c, map[string]record.Server{"im/b": serverRecord("b1", 3, map[string]record.Takeovers{"a1": {Late: 12, Directive: 5}})})
+	late(3)
+	c.pass(LeftWindow/2 + time.Millisecond)
+	late(1)
+	c.pass(LeftWindow)
+	late(0)
+}
+
+func TestObserverIsOfflineIfAllItsServersAreLost(t *testing.T) {
+	b, c := newBook()
+	b.UpdateServers(c.now, record.Update[string, record.Server]{Reset: true, Put: map[string]record.Server{
+		"im/a": serverRecord("a1", 1, nil), "im/b": serverRecord("b1", 1, nil),
+	}})
+	b.UpdateBeats(c.now, record.Update[record.SessionKey, record.Session]{Reset: true, Put: map[record.SessionKey]record.Session{
+		{Client: "n1:0"}: {Server: "im/a", Incarnation: "a1"}, {Client: "n1:1"}: {Server: "im/b", Incarnation: "b1"},
+	}})
+	b.UpdateObservations(c.now, record.Update[record.ObservationKey, record.Observation]{Reset: true, Put: map[record.ObservationKey]record.Observation{
+		{Server: "im/c", Observer: "n1"}: {Observation: wire.Observation{Band: wire.BandOK}},
+	}})
+	online := func(what string, want bool) {
+		t.Helper()
+		if o := b.Observations(c.now, "im/c", []verdict.Observer{{Name: "n1"}}, never); o[0].Online != want {
+			t.Errorf("%s: got online %v", what, o[0].Online)
+		}
+	}
+	online("both of the agent's servers are live", true)
+	put(b, c, nil, "im/a")
+	c.pass(time.Minute)
+	online("one of the agent's servers is live", true)
+	put(b, c, map[string]record.Server{"im/b": serverRecord("b2", 0, nil)})
+	online("the other server has just restarted", true)
+	c.pass(deserted)
+	online("the agent hasn't reconnected after that", false)
+	b.UpdateBeats(c.now, record.Update[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{
+		{Client: "n1:1"}: {Server: "im/b", Incarnation: "b2"},
+	}})
+	online("the agent has reconnected", true)
+	b.UpdateBeats(c.now, record.Update[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{
+		{Client: "n1:1"}: {Server: "im/d", Incarnation: "d1"},
+	}})
+	online("the agent is on a server whose record may arrive soon", true)
+	c.pass(deserted)
+	online("the record of this server never arrived", false)
+}
+
+// If a zone fails, agents there would otherwise seem to report until the records of its servers expire.
+func TestObserverIsOfflineIfOnlyFailingServersHaveItsSession(t *testing.T) {
+	b, c := newBook()
+	b.UpdateServers(c.now, record.Update[string, record.Server]{Reset: true, Put: map[string]record.Server{"im/a": serverRecord("1", 1, nil), "im/b": serverRecord("1", 1, nil)}})
+	online, left := record.Session{Server: "im/b", Incarnation: "1"}, record.Session{Server: "im/b", Incarnation: "1", Offline: true, Since: 9, LastSeen: 9}
+	silent := left
+	silent.LastSeen = 7
+	for _, is := range []struct {
+		what  string
+		fails bool           // what Fails says about im/a
+		on    record.Session // the agent's session on im/b
+		wants bool
+	}{
+		{"the other server has a session, too", true, online, true},
+		{"the other server says that the agent left", true, left, true},
+		{"the other server says that the agent is silent", true, silent, false},
+		{"the same, but this server works, or only the agent says that it doesn't", false, silent, true},
+	} {
+		b.UpdateBeats(c.now, record.Update[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{
+			{Client: "n1:0"}: {Server: "im/a", Incarnation: "1"}, {Client: "n1:1"}: is.on,
+		}})
+		got := b.Words(c.now, "n2", []verdict.Observer{{Name: "n1"}}, func(server, agent string) bool {
+			return server == "im/a" && agent == "n1" && is.fails
+		})
+		if online := len(got) == 0; online != is.wants { // an observer that is offline has an empty word
+			t.Errorf("%s: got online %v", is.what, online)
+		}
+	}
+}
+
+func TestSessionIsDesertedIfItsServerIsGone(t *testing.T) {
+	b, c := newBook()
+	on := func(node string) record.Server { r := serverRecord("1", 1, nil); r.Node = node; return r }
+	b.UpdateServers(c.now, record.Update[string, record.Server]{Reset: true, Put: map[string]record.Server{"im/a": on("n1"), "im/b": on("n2")}})
+	b.UpdateBeats(c.now, record.Update[record.SessionKey, record.Session]{Reset: true, Put: map[record.SessionKey]record.Session{
+		{Client: "n1:0"}: {Server: "im/a", Incarnation: "1"}, {Client: "n3:0"}: {Server: "im/a", Incarnation: "1"},
+	}})
+	states := map[string]verdict.State{"im/a": verdict.Alive}
+	expect := func(what string, beside, elsewhere bool) {
+		t.Helper()
+		for node, want := range map[string]bool{"n1": beside, "n3": elsewhere} {
+			got := b.Beats(c.now, node, func(server string) verdict.State { return states[server] })
+			if len(got) != 1 || got[0].Deserted != want {
+				t.Errorf("%s: the session of %s is %+v, want deserted: %v", what, node, got, want)
+			}
+		}
+	}
+	expect("the server answers", false, false)
+	states["im/a"] = verdict.Suspect
+	expect("the server doesn't answer, and one agent runs on the same node", true, false)
+	states["im/a"] = verdict.Dead
+	put(b, c, nil, "im/a")
+	expect("the server's record has just expired", true, false)
+	c.pass(deserted)
+	expect("the agents had time to connect to another server", true, true)
+	b.UpdateBeats(c.now, record.Update[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{
+		{Client: "n1:0"}: {Server: "im/a", Incarnation: "1", Offline: true}, {Client: "n3:0"}: {Server: "im/b", Incarnation: "1"},
+	}})
+	states["im/b"] = verdict.Alive
+	expect("one agent has connected to another server", true, false)
+}
+
+func TestKernelReportMustMatchNodeAndPod(t *testing.T) {
+	b, c := newBook()
+	b.UpdateServers(c.now, record.Update[string, record.Server]{Reset: true, Put: map[string]record.Server{"im/a": serverRecord("a1", 1, nil)}})
+	three := 3
+	tell := func(node, pod string, band wire.Band, connections *int) {
+		b.UpdateObservations(c.now, record.Update[record.ObservationKey, record.Observation]{Put: map[record.ObservationKey]record.Observation{
+			{Server: "shop/web-0", Observer: wire.KernelObserver(node)}: {
+				Observation: wire.Observation{Band: band, Incarnation: pod, Connections: connections, Detail: "why"}, Boot: 1,
+			},
+		}})
+	}
+	if k := b.Kernel(c.now, "shop/web-0", "n1", "u"); k.Band != "" || k.Connections >= 0 {
+		t.Errorf("without a report: got %+v, want no band", k)
+	}
+	tell("n1", "u", wire.BandUnread, &three)
+	seen := c.now
+	if k := b.Kernel(c.now, "shop/web-0", "n1", "u"); k.Band != string(wire.BandUnread) || k.Connections != 3 || k.Online || k.Detail != "why" || !k.Booted.Equal(seen) {
+		t.Errorf("from a severer without a session: got %+v, want the report, offline", k)
+	}
+	b.UpdateBeats(c.now, record.Update[record.SessionKey, record.Session]{Reset: true, Put: map[record.SessionKey]record.Session{
+		{Client: "kernel:n1:1"}: {Server: "im/a", Incarnation: "a1"},
+	}})
+	c.pass(time.Second)
+	tell("n1", "u", wire.BandUnread, nil)
+	if k := b.Kernel(c.now, "shop/web-0", "n1", "u"); !k.Online || !k.Seen.Equal(seen) || k.Connections >= 0 {
+		t.Errorf("from a severer with a session, without a number of connections: got %+v, want it online", k)
+	}
+	for _, other := range [][3]string{{"shop/web-1", "n1", "u"}, {"shop/web-0", "n2", "u"}, {"shop/web-0", "n1", "v"}} {
+		if k := b.Kernel(c.now, other[0], other[1], other[2]); k.Band != "" {
+			t.Errorf("another server, node or pod, %v: got %+v, want no report", other, k)
+		}
+	}
+	if all := b.Observations(c.now, "shop/web-0", []verdict.Observer{{Name: "n1"}}, never); len(all) != 0 {
+		t.Errorf("a severer's report counts as an observation: %+v", all)
+	}
+}
+
+func TestLoadsOfObserverAndKernelAreEvidence(t *testing.T) {
+	b, c := newBook()
+	b.UpdateObservations(c.now, record.Update[record.ObservationKey, record.Observation]{Put: map[record.ObservationKey]record.Observation{
+		{Server: "shop/web-0", Observer: "n2"}:                      {Observation: wire.Observation{Band: wire.BandOK, Load: 60}},
+		{Server: "shop/web-0", Observer: wire.KernelObserver("n1")}: {Observation: wire.Observation{Band: wire.BandOK, Incarnation: "u", Load: 40}},
+	}})
+	all, k := b.Observations(c.now, "shop/web-0", []verdict.Observer{{Name: "n2"}}, never), b.Kernel(c.now, "shop/web-0", "n1", "u")
+	if len(all) != 1 || all[0].Load != 60 || k.Load != 40 {
+		t.Errorf("got %+v and %+v, want loads of 60 and 40", all, k)
+	}
+}
+
+func TestSeenIsTimeOfLastBandChange(t *testing.T) {
+	b, c := newBook()
+	key := record.ObservationKey{Server: "im/a", Observer: "n1"}
+	boot := int64(1)
+	tell := func(band wire.Band, health int) {
+		b.UpdateObservations(c.now, record.Update[record.ObservationKey, record.Observation]{Put: map[record.ObservationKey]record.Observation{
+			key: {Observation: wire.Observation{Band: band, Incarnation: "a1", Since: c.now.Add(-time.Hour)}, Health: health, Boot: boot},
+		}})
+	}
+	said := func() verdict.Observation {
+		t.Helper()
+		all := b.Observations(c.now, "im/a", []verdict.Observer{{Name: "n1"}, {Name: "n2"}}, never)
+		if len(all) != 1 {
+			t.Fatalf("got %d observations, want only that of the agent that has reported", len(all))
+		}
+		return all[0]
+	}
+	tell(wire.BandOK, 0)
+	first := c.now
+	c.pass(time.Second)
+	tell(wire.BandOK, 0)
+	if o := said(); !o.Seen.Equal(first) || !o.Healthy || o.Online {
+		t.Errorf("the same band again: got %+v, want the first time", o)
+	}
+	tell(wire.BandHung, 2)
+	b.UpdateBeats(c.now, record.Update[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{{Client: "n1:1"}: {}}})
+	if o := said(); !o.Seen.Equal(c.now) || o.Healthy || !o.Online {
+		t.Errorf("another band from an unhealthy agent that is online: got %+v", o)
+	}
+	boot = 2
+	c.pass(time.Second)
+	tell(wire.BandHung, 0)
+	restarted := c.now
+	c.pass(time.Second)
+	tell(wire.BandSlow, 0)
+	if o := said(); !o.Booted.Equal(restarted) {
+		t.Errorf("an agent that was restarted at %v: got %+v", restarted, o)
+	}
+	b.UpdateObservations(c.now, record.Update[record.ObservationKey, record.Observation]{Reset: true})
+	if all := b.Observations(c.now, "im/a", []verdict.Observer{{Name: "n1"}}, never); len(all) != 0 {
+		t.Errorf("after an empty snapshot: got observations %v, want none", all)
+	}
+}

@@ -1,0 +1,31 @@
+package failover
+
+import (
+	"testing"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
+	"github.com/rollcall-dev/rollcall/internal/controller/plan"
+)
+
+// In a replay, the result of an effect is read from a file. So its Failover isn't the same pointer
+// as in the decision.
+func TestReplayDelaysRetryOfFailedFailoverCreation(t *testing.T) {
+	now := time.Unix(1_800_000_000, 0)
+	f := New(v1alpha1.Installation{Namespace: "rollcall-system"}, cluster.NewObjects())
+	f.Open(now, &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "servers"}}, plan.Move{Server: "im/server-0"}, evidence.Baseline{})
+	started := f.Create(now)
+	if len(started) != 1 {
+		t.Fatalf("got %d effects, want 1", len(started))
+	}
+	read := effect.CreateFailover{Failover: started[0].(effect.CreateFailover).Failover.DeepCopy()}
+	f.Created(now, effect.Result{Of: effect.Named{Effect: read}, Error: "no"}, read)
+	if again := f.Create(now.Add(time.Second)); len(again) != 0 {
+		t.Errorf("a failed creation is repeated within a second: %v", again)
+	}
+}

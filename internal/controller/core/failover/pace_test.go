@@ -1,0 +1,89 @@
+package failover
+
+import (
+	"testing"
+	"time"
+
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
+	"github.com/rollcall-dev/rollcall/internal/controller/plan"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/record"
+)
+
+func TestFailoverPaceFollowsStateOfReceivers(t *testing.T) {
+	fo := &v1alpha1.Failover{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "fo"},
+		Spec:       v1alpha1.FailoverSpec{Presence: "servers", Server: "a", Incarnation: "now", Clients: 1000, Reason: v1alpha1.FailoverOverloaded},
+	}
+	receiver := func(name string) plan.Server {
+		return plan.Server{Name: name, Address: name + ":1", Sessions: 100, Answer: time.Millisecond, Verdict: verdict.Verdict{State: verdict.Alive}}
+	}
+	fleet := []plan.Server{{Name: "im/a", Sessions: 1000, Out: true, Verdict: verdict.Verdict{State: verdict.Overloaded}}, receiver("im/b"), receiver("im/c")}
+	f := Facts{
+		Now: start, Mode: v1alpha1.ModeAutomatic, Rate: 400, State: verdict.Overloaded,
+		Server: evidence.Server{Known: true, Live: true, Record: record.Server{
+			Incarnation: "now", Sessions: map[string]int{"im/apps": 1000}, Drain: &record.DrainProgress{Failover: "im/fo"},
+		}},
+		TakenOver: func(string) record.Takeovers { return record.Takeovers{} },
+		Choice: Choice{Rate: 400, FirstWave: 50, Targets: []plan.Target{
+			{Server: "im/b", Address: "im/b:1", Weight: 500}, {Server: "im/c", Address: "im/c:1", Weight: 500},
+		}},
+		Plan: Plan{Policy: plan.Policy{Rate: 400}, Fleet: fleet, Active: []plan.Active{{Server: "im/a", Reason: plan.Overloaded}}},
+	}
+	memory := Memory{Incarnation: "now", Clients: 1000, Remaining: -1}
+	step := func(after time.Duration) Step {
+		t.Helper()
+		f.Now = f.Now.Add(after)
+		s := Advance(fo, memory, f)
+		fo.Status, memory = s.Status, s.Memory
+		if s.Put != nil {
+			f.Directive = s.Put
+		}
+		if Finished(fo) {
+			t.Fatalf("the failover has ended: %s", Outcome(fo))
+		}
+		return s
+	}
+	message := func() string {
+		return meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing).Message
+	}
+
+	if s := step(0); s.Put == nil || s.Paced || s.Put.Rate != 400 {
+		t.Fatalf("the first directive is %+v, want 400 clients a second", s.Put)
+	}
+	if s := step(900 * time.Millisecond); s.Put != nil || s.After > 100*time.Millisecond {
+		t.Errorf("within the first second: got directive %+v and the next step after %v, want none and the rest of the second", s.Put, s.After)
+	}
+	step(100 * time.Millisecond)
+	if s := step(time.Second); s.Put == nil || !s.Paced || s.Put.Rate != 480 || s.Put.Failover != "im/fo" || !s.Put.Drain || s.Put.FirstWave != 50 {
+		t.Errorf("fast receivers: got directive %+v, want 480 clients a second", s.Put)
+	}
+	fleet[1].QueueDelay = 512 * time.Millisecond
+	if s := step(time.Second); s.Put == nil || s.Put.Rate != 0 || len(s.Put.Targets) != 2 {
+		t.Errorf("a slow receiver: got directive %+v, want a rate of 0", s.Put)
+	}
+	if got := message(); got != "Paused: another server answers later than 250ms." {
+		t.Errorf("got message %q", got)
+	}
+	for range 2 * MinDeadline / time.Second {
+		step(time.Second) // a Failover doesn't end during a pause
+	}
+	fleet[1].QueueDelay = 0
+
+	// Another leader goes on from what the directive says.
+	memory = Recall(fo, f)
+	if s := step(time.Second); s.Put != nil {
+		t.Errorf("a new leader's first directive is %+v, want none", s.Put)
+	}
+	if s := step(time.Second); s.Put == nil || s.Put.Rate != 200 || message() != "Clients are being moved." {
+		t.Errorf("got directive %+v with message %q, want 200 clients a second", s.Put, message())
+	}
+	fleet[1].Verdict.State = verdict.Dead
+	if s := step(time.Second); s.Put == nil || len(s.Put.Targets) != 1 || s.Put.Targets[0].Address != "im/c:1" || s.Status.Receivers != 1 {
+		t.Errorf("after a receiver failed: got directive %+v, want only the other one as the target", s.Put)
+	}
+}

@@ -1,0 +1,236 @@
+package failover
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"k8s.io/apimachinery/pkg/api/meta"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+)
+
+// Each case is a Failover of a server with 100 connections. A look contains what the kernels and
+// the severer count at that time, and the expected status.
+func TestFailoverStatusFollowsConnectionCounts(t *testing.T) {
+	type look struct {
+		after            time.Duration
+		left, elsewhere  int // as the kernels report; left below 0: not known
+		ended, remaining int // as the severer reports; remaining below 0: it has reported nothing
+		change           func(*Facts)
+		held             bool
+
+		outcome             string
+		moved, pending      int32
+		severed, ownTimeout int32
+		message             string
+	}
+	quietly := func(l look) look { l.remaining = -1; return l }
+	recovered := func(f *Facts) { f.State, f.Proven = verdict.Alive, false }
+	for _, c := range []struct {
+		name  string
+		looks []look
+	}{
+		{"all connections are closed, and all clients reconnect to other servers", []look{
+			quietly(look{left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			{after: time.Second, left: 100, elsewhere: 205, ended: 20, remaining: 80, outcome: v1alpha1.ReasonMoving, moved: 5, pending: 80, severed: 5},
+			{after: time.Second, left: 100, elsewhere: 290, ended: 100, remaining: 0, outcome: v1alpha1.ReasonMoving, moved: 90, severed: 90},
+			{after: time.Second, left: 0, elsewhere: 300, ended: 100, remaining: 0, outcome: v1alpha1.ReasonMoving, moved: 100, severed: 100},
+			{after: arriveWithin, left: 0, elsewhere: 300, ended: 100, remaining: 0, outcome: v1alpha1.ReasonMoved, moved: 100, severed: 100,
+				message: "The server has no connections left. It had 100: the severer closed 100, and the other servers gained 100."},
+		}},
+		{"some clients don't reconnect", []look{
+			quietly(look{left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			{after: time.Second, elsewhere: 230, ended: 100, outcome: v1alpha1.ReasonMoving, moved: 30, severed: 30},
+			{after: arriveWithin - 1, elsewhere: 230, ended: 100, outcome: v1alpha1.ReasonMoving, moved: 30, severed: 30},
+			{after: 1, elsewhere: 230, ended: 100, outcome: v1alpha1.ReasonMoved, moved: 30, severed: 30},
+		}},
+		{"some clients reconnect to the same server before its Services have changed", []look{
+			quietly(look{left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			{after: time.Second, elsewhere: 290, ended: 100, outcome: v1alpha1.ReasonMoving, moved: 90, severed: 90},
+			{after: arriveWithin - 1, elsewhere: 290, ended: 100, remaining: 3, outcome: v1alpha1.ReasonMoving, moved: 90, pending: 3, severed: 90},
+			{after: 1, elsewhere: 293, ended: 103, outcome: v1alpha1.ReasonMoving, moved: 93, severed: 93},
+		}},
+		{"many clients connected after the last count", []look{
+			quietly(look{left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			{after: time.Second, left: 100, elsewhere: 200, ended: 20, remaining: 280, outcome: v1alpha1.ReasonMoving, pending: 280},
+			{after: 2 * time.Second, elsewhere: 500, ended: 300, outcome: v1alpha1.ReasonMoving, moved: 300, severed: 300},
+		}},
+		{"clients leave on their own", []look{
+			quietly(look{left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			{after: time.Second, left: 60, elsewhere: 240, ended: 10, remaining: 60, outcome: v1alpha1.ReasonMoving, moved: 40, pending: 60, severed: 10, ownTimeout: 30},
+		}},
+		{"late counts of other servers don't count as moved clients", []look{
+			quietly(look{left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			quietly(look{after: time.Second, left: 90, elsewhere: 250, outcome: v1alpha1.ReasonMoving, pending: 90}),
+			{after: time.Second, left: 80, elsewhere: 255, ended: 10, remaining: 80, outcome: v1alpha1.ReasonMoving, moved: 5, pending: 80, severed: 5},
+		}},
+		{"new clients of other servers don't count as moved", []look{
+			quietly(look{left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			quietly(look{after: settleWithin, left: 97, elsewhere: 290, outcome: v1alpha1.ReasonMoving, moved: 3, pending: 97, ownTimeout: 3}),
+		}},
+		{"the number of moved clients never decreases", []look{
+			quietly(look{left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			quietly(look{after: settleWithin, left: 50, elsewhere: 250, outcome: v1alpha1.ReasonMoving, moved: 50, pending: 50, ownTimeout: 50}),
+			quietly(look{after: time.Second, left: 50, elsewhere: 210, outcome: v1alpha1.ReasonMoving, moved: 50, pending: 50, ownTimeout: 50}),
+		}},
+		{"a server that answers again keeps its other clients", []look{
+			quietly(look{left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			{after: time.Second, left: 100, elsewhere: 230, ended: 30, remaining: 70, change: recovered, outcome: v1alpha1.ReasonRecovered, moved: 30, pending: 70, severed: 30,
+				message: "The server answers again and keeps its clients. Connections left: 70."},
+		}},
+		{"the pod is deleted", []look{
+			quietly(look{left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			quietly(look{after: settleWithin, left: -1, elsewhere: 300, change: func(f *Facts) { f.Server.Known = false }, outcome: v1alpha1.ReasonMoving, moved: 100, ownTimeout: 100}),
+			quietly(look{after: arriveWithin, left: -1, elsewhere: 300, outcome: v1alpha1.ReasonMoved, moved: 100, ownTimeout: 100}),
+		}},
+		{"another pod with the same name doesn't answer yet", []look{
+			quietly(look{left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			quietly(look{after: settleWithin, left: 7, elsewhere: 300, change: func(f *Facts) { f.Server.Record.Incarnation = "later" }, outcome: v1alpha1.ReasonMoving, moved: 100, ownTimeout: 100}),
+		}},
+		{"the node fails, and with it the severer", []look{
+			quietly(look{left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			{after: time.Second, left: 100, elsewhere: 210, ended: 10, remaining: 90, outcome: v1alpha1.ReasonMoving, moved: 10, pending: 90, severed: 10},
+			{after: time.Second, left: -1, elsewhere: 280, ended: 10, remaining: 90, change: func(f *Facts) { f.State = verdict.Dead }, outcome: v1alpha1.ReasonMoving, moved: 80, pending: 20, severed: 10, ownTimeout: 70},
+			{after: time.Second, left: -1, elsewhere: 310, ended: 10, remaining: 90, outcome: v1alpha1.ReasonMoving, moved: 100, severed: 10, ownTimeout: 90},
+			{after: arriveWithin, left: -1, elsewhere: 310, ended: 10, remaining: 90, outcome: v1alpha1.ReasonMoved, moved: 100, severed: 10, ownTimeout: 90},
+		}},
+		{"the estimates for a dead server differ", []look{
+			quietly(look{left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			quietly(look{after: settleWithin, left: -1, elsewhere: 280, change: func(f *Facts) { f.State, f.Sever.NodeFailed = verdict.Dead, true },
+				outcome: v1alpha1.ReasonMoving, moved: 80, pending: 20, ownTimeout: 80}),
+			quietly(look{after: MinDeadline, left: -1, elsewhere: 280, outcome: v1alpha1.ReasonNotCounted, moved: 80, pending: 20, ownTimeout: 80}),
+		}},
+		{"the severer of a hung server stops reporting for a while", []look{
+			quietly(look{left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			quietly(look{after: settleWithin, left: -1, elsewhere: 900, outcome: v1alpha1.ReasonMoving, pending: 100}),
+		}},
+		{"severing is off, and the connections stay", []look{
+			quietly(look{left: 100, elsewhere: 200, change: func(f *Facts) { f.Sever.Policy.Mode = v1alpha1.SeverOff }, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			quietly(look{after: MinDeadline - 1, left: 99, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 99}),
+			quietly(look{after: MinDeadline - 1, left: 99, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 99}),
+			quietly(look{after: 1, left: 99, elsewhere: 200, outcome: v1alpha1.ReasonTimedOut, pending: 99,
+				message: "Connections left: 99. None closed in the last 1m0s. To have them closed, set servers.failover.sever.mode to Paced"}),
+		}},
+		{"connections that come and go don't extend the deadline", []look{
+			quietly(look{left: 100, elsewhere: 200, change: func(f *Facts) { f.Sever.Policy.Mode = v1alpha1.SeverOff }, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			quietly(look{after: time.Second, left: 101, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 101}),
+			quietly(look{after: MinDeadline / 2, left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			quietly(look{after: MinDeadline / 2, left: 101, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 101}),
+			quietly(look{after: MinDeadline / 2, left: 100, elsewhere: 200, outcome: v1alpha1.ReasonTimedOut, pending: 100}),
+		}},
+		{"the controller couldn't run for a while", []look{
+			quietly(look{left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			quietly(look{after: 2 * time.Second, left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			quietly(look{after: 2 * MinDeadline, left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			quietly(look{after: v1alpha1.SeverOrderGood, left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
+		}},
+		{"Services still route to the server", []look{
+			quietly(look{left: 100, elsewhere: 200, change: func(f *Facts) { f.Sever.Out = false }, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			quietly(look{after: MinDeadline, left: 100, elsewhere: 200, outcome: v1alpha1.ReasonTimedOut, pending: 100,
+				message: "Connections left: 100. None closed in the last 1m0s: Services still route new connections to the server"}),
+		}},
+		{"a move that is held because of slow receivers doesn't time out", []look{
+			quietly(look{left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			quietly(look{after: 2 * MinDeadline, left: 100, elsewhere: 200, held: true, outcome: v1alpha1.ReasonMoving, pending: 100}),
+		}},
+		{"Rollcall is paused", []look{
+			quietly(look{left: 100, elsewhere: 200, change: func(f *Facts) { f.Forbidden = "Paused." }, outcome: v1alpha1.ReasonCancelled}),
+		}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			fo, memory, facts := stuck()
+			memory.Began = facts.Now
+			for i, l := range c.looks {
+				facts.Now = facts.Now.Add(l.after)
+				facts.Service = &Service{Left: l.left, Elsewhere: l.elsewhere}
+				if l.remaining >= 0 {
+					facts.Severed = &v1alpha1.Severed{Port: 8080, Connections: int32(l.ended), Remaining: int32(l.remaining)}
+				}
+				if l.change != nil {
+					l.change(&facts)
+				}
+				if l.held {
+					memory.Pace.Held = "a receiver is slow"
+				}
+				step := Advance(fo, memory, facts)
+				memory, fo.Status = step.Memory, step.Status
+				if Outcome(fo) != l.outcome || fo.Status.Moved != l.moved || fo.Status.Pending != l.pending || step.Stalled ||
+					fo.Status.MovedBy != (v1alpha1.MovedBy{Severed: l.severed, OwnTimeout: l.ownTimeout}) {
+					t.Fatalf("step %d: got %s, moved %d, pending %d, moved by %+v; want %s, %d, %d", i, Outcome(fo), fo.Status.Moved, fo.Status.Pending, fo.Status.MovedBy, l.outcome, l.moved, l.pending)
+				}
+				if said := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing).Message; !strings.Contains(said, l.message) {
+					t.Errorf("step %d: got message %q, want %q", i, said, l.message)
+				}
+			}
+		})
+	}
+}
+
+// Without a severer, nothing counts the connections. A drain then ends soon, and its message says
+// what is known.
+func TestUncountedConnectionsAreReportedAsUnknown(t *testing.T) {
+	for _, c := range []struct {
+		name    string
+		reason  v1alpha1.FailoverReason
+		state   verdict.State
+		after   time.Duration
+		outcome string
+		says    []string
+	}{
+		{"a drain waits for a severer", v1alpha1.FailoverDrain, verdict.Alive, countWithin - 1, v1alpha1.ReasonMoving, nil},
+		{"a drain ends, and its message says how to put the server back in service", v1alpha1.FailoverDrain, verdict.Alive, countWithin, v1alpha1.ReasonNotCounted,
+			[]string{"gets no new connections", "is unknown", "agent.sever.enabled", "stays out of service", "kubectl delete failover drain-1 -n im"}},
+		{"a failover waits for a hung server to recover", v1alpha1.FailoverOverloaded, verdict.Overloaded, MinDeadline - 1, v1alpha1.ReasonMoving, nil},
+		{"the hung server has recovered", v1alpha1.FailoverOverloaded, verdict.Alive, countWithin, v1alpha1.ReasonRecovered, nil},
+		{"the hung server hasn't recovered", v1alpha1.FailoverOverloaded, verdict.Overloaded, MinDeadline, v1alpha1.ReasonNotCounted, []string{"is unknown"}},
+		{"the machine is off", v1alpha1.FailoverDead, verdict.Dead, MinDeadline, v1alpha1.ReasonNotCounted, []string{"their own timeout"}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			fo, memory, facts := stuck()
+			fo.Name, fo.Namespace, fo.Spec.Reason = "drain-1", "im", c.reason
+			facts.Directive.Failover = "im/drain-1"
+			memory.Clients, memory.Began = 0, facts.Now
+			facts.Now, facts.State = facts.Now.Add(c.after), c.state
+			facts.Service = &Service{Left: -1}
+			step := Advance(fo, memory, facts)
+			fo.Status = step.Status
+			said := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing).Message
+			if Outcome(fo) != c.outcome || step.Withdraw {
+				t.Errorf("got %s, withdrawn %t: %s", Outcome(fo), step.Withdraw, said)
+			}
+			for _, s := range c.says {
+				if !strings.Contains(said, s) {
+					t.Errorf("%q lacks %q", said, s)
+				}
+			}
+		})
+	}
+}
+
+func TestNewPodWithSameNameIsNotSevered(t *testing.T) {
+	for incarnation, want := range map[string]bool{"now": true, "later": false} {
+		fo, memory, facts := stuck()
+		facts.Service = &Service{Left: 100, Elsewhere: 200}
+		facts.Server.Record.Incarnation = incarnation
+		if step := Advance(fo, memory, facts); (step.Status.Sever != nil) != want {
+			t.Errorf("incarnation %s: got the order %+v for the severer", incarnation, step.Status.Sever)
+		}
+	}
+}
+
+func TestNewLeaderContinuesConnectionCount(t *testing.T) {
+	fo, _, facts := stuck()
+	fo.Spec.Incarnation, fo.Spec.Clients, fo.Status.Moved = "now", 100, 30
+	facts.Directive.Incarnation = "now"
+	facts.Service = &Service{Left: 70, Elsewhere: 230}
+	memory := Recall(fo, facts)
+	for _, elsewhere := range []int{230, 240} {
+		facts.Service.Elsewhere, facts.Service.Left = elsewhere, 300-elsewhere
+		step := Advance(fo, memory, facts)
+		if memory, fo.Status = step.Memory, step.Status; int(step.Status.Moved) != elsewhere-200 {
+			t.Errorf("with %d connections to other servers, %d clients are moved, want the growth since 200", elsewhere, step.Status.Moved)
+		}
+	}
+}

@@ -1,0 +1,131 @@
+package failover
+
+import (
+	"testing"
+	"time"
+
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
+	"github.com/rollcall-dev/rollcall/internal/controller/plan"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/record"
+)
+
+// stuck returns a Failover whose directive was written ten seconds ago. The server has ignored it.
+func stuck() (*v1alpha1.Failover, Memory, Facts) {
+	fo := &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "fo", Generation: 1}}
+	fo.Spec = v1alpha1.FailoverSpec{Presence: "servers", Server: "server-2", Reason: v1alpha1.FailoverOverloaded}
+	fo.Status.DecidedAt = new(cluster.MicroTime(start))
+	meta.SetStatusCondition(&fo.Status.Conditions, metav1.Condition{
+		Type: v1alpha1.ConditionProcessing, Status: metav1.ConditionTrue, Reason: v1alpha1.ReasonMoving,
+	})
+	m := Memory{Incarnation: "now", Clients: 100, Remaining: -1, Put: start, Began: start}
+	f := Facts{
+		Now: start.Add(10 * time.Second), Mode: v1alpha1.ModeAutomatic, Rate: 500, State: verdict.Overloaded, Proven: true,
+		Server:    evidence.Server{Known: true, Record: record.Server{Incarnation: "now", Sessions: map[string]int{"im/apps": 100}}},
+		TakenOver: func(string) record.Takeovers { return record.Takeovers{} },
+		Directive: &record.Directive{Failover: "im/fo", Drain: true, Rate: 400, FirstWave: 20},
+		Sever: Severing{
+			Policy: v1alpha1.SeverPolicy{Mode: v1alpha1.SeverPaced}, Installation: "rollcall",
+			Port: intstr.FromString("mqtt"), Node: "node-1", PodUID: "pod-1", Out: true,
+		},
+	}
+	return fo, m, f
+}
+
+func TestSeverOrderNeedsAllConditions(t *testing.T) {
+	slower := int32(50)
+	count := int32(3)
+	for _, c := range []struct {
+		name   string
+		change func(*v1alpha1.Failover, *Memory, *Facts)
+		rate   int32 // of the order to the severer; 0: there is no order
+	}{
+		{"a hung server", func(*v1alpha1.Failover, *Memory, *Facts) {}, 400},
+		{"a dead server", func(_ *v1alpha1.Failover, _ *Memory, f *Facts) { f.State = verdict.Dead }, 400},
+		{"at the rate set for severing", func(_ *v1alpha1.Failover, _ *Memory, f *Facts) { f.Sever.Policy.ClientsPerSecond = &slower }, 50},
+		{"at the last adjusted rate", func(_ *v1alpha1.Failover, m *Memory, _ *Facts) { m.Pace = plan.Pace{Rate: 123.4, At: start} }, 123},
+		{"not while receivers are slow", func(_ *v1alpha1.Failover, m *Memory, _ *Facts) {
+			m.Pace = plan.Pace{Held: "a receiver is slow", At: start}
+		}, 0},
+		{"not with mode Off", func(_ *v1alpha1.Failover, _ *Memory, f *Facts) { f.Sever.Policy.Mode = v1alpha1.SeverOff }, 0},
+		{"not without a severing policy", func(_ *v1alpha1.Failover, _ *Memory, f *Facts) { f.Sever = Severing{} }, 0},
+		{"not while Services route to the server", func(_ *v1alpha1.Failover, _ *Memory, f *Facts) { f.Sever.Out = false }, 0},
+		{"not after the server answers again", func(_ *v1alpha1.Failover, _ *Memory, f *Facts) { f.Proven = false }, 0},
+		{"not if the server is only Suspect", func(_ *v1alpha1.Failover, _ *Memory, f *Facts) { f.State, f.Proven = verdict.Suspect, false }, 0},
+		{"not during a user's drain of a healthy server", func(fo *v1alpha1.Failover, _ *Memory, f *Facts) {
+			fo.Spec.Reason, f.State, f.Proven = v1alpha1.FailoverDrain, verdict.Alive, false
+		}, 0},
+		{"during a user's drain of a hung server", func(fo *v1alpha1.Failover, _ *Memory, _ *Facts) { fo.Spec.Reason = v1alpha1.FailoverDrain }, 400},
+		{"not if only some clients are moved", func(fo *v1alpha1.Failover, _ *Memory, f *Facts) {
+			fo.Spec.Count, fo.Spec.Reason, f.State = &count, v1alpha1.FailoverReturned, verdict.Alive
+		}, 0},
+		{"not before the directive is written", func(_ *v1alpha1.Failover, m *Memory, f *Facts) { f.Directive, m.Put = nil, f.Now }, 0},
+		{"not within half a second of the directive", func(_ *v1alpha1.Failover, m *Memory, f *Facts) { m.Put = f.Now.Add(-400 * time.Millisecond) }, 0},
+		{"not while the server itself moves its clients", func(_ *v1alpha1.Failover, _ *Memory, f *Facts) {
+			f.Server.Record.Drain = &record.DrainProgress{Failover: "im/fo", Told: 5}
+		}, 0},
+		{"after the server has stopped moving its clients", func(_ *v1alpha1.Failover, m *Memory, f *Facts) {
+			f.Server.Record.Drain = &record.DrainProgress{Failover: "im/fo", Told: 5}
+			m.Told, m.Acted = 5, f.Now.Add(-unmoved)
+		}, 400},
+		{"not yet at a rate of less than one client a second", func(_ *v1alpha1.Failover, _ *Memory, f *Facts) { f.Directive.Rate = 0.25 }, 0},
+		{"later, at one client a second at least", func(_ *v1alpha1.Failover, m *Memory, f *Facts) {
+			f.Directive.Rate, m.Put = 0.5, f.Now.Add(-6*time.Second)
+		}, 1},
+		{"not while Rollcall is paused", func(_ *v1alpha1.Failover, _ *Memory, f *Facts) { f.Forbidden = "Paused." }, 0},
+		{"not if all clients have moved", func(_ *v1alpha1.Failover, _ *Memory, f *Facts) {
+			f.TakenOver = func(string) record.Takeovers { return record.Takeovers{Severed: 100} }
+		}, 0},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			fo, m, f := stuck()
+			fo.Status.Sever = &v1alpha1.SeverOrder{Node: "node-0"} // the previous order
+			c.change(fo, &m, &f)
+			got := Advance(fo, m, f).Status.Sever
+			if (got != nil) != (c.rate > 0) {
+				t.Fatalf("got order %+v, want the rate %d", got, c.rate)
+			}
+			if got != nil && (got.ClientsPerSecond != c.rate || got.FirstWave != 20 || got.Node != "node-1" || got.PodUID != "pod-1" ||
+				got.Port != intstr.FromString("mqtt") || got.Installation != "rollcall") {
+				t.Errorf("got order %+v, want the rate %d, for pod-1 on node-1", got, c.rate)
+			}
+		})
+	}
+}
+
+func TestSeverOrderIsRenewedInTime(t *testing.T) {
+	fo, m, f := stuck()
+	for range 50 {
+		s := Advance(fo, m, f)
+		order := s.Status.Sever
+		if order == nil {
+			t.Fatal("got no order for the severer")
+		}
+		if age := f.Now.Sub(order.RenewedAt.Time); age >= renewSever {
+			t.Fatalf("the order is %v old, want it renewed", age)
+		}
+		if next := f.Now.Add(s.After).Sub(order.RenewedAt.Time); next > renewSever || s.After <= 0 {
+			t.Fatalf("the next step is when the order is %v old, want at most renewSever", next)
+		}
+		fo.Status, m = s.Status, s.Memory
+		f.Now = f.Now.Add(min(s.After, 300*time.Millisecond))
+		if f.Now.Sub(start) > MinDeadline-2*time.Second {
+			return
+		}
+	}
+}
+
+// When the server has ignored its directive for long enough, the leader must act at once.
+func TestNextCheckIsWhenDirectiveTimesOut(t *testing.T) {
+	fo, m, f := stuck()
+	m.Put = f.Now.Add(300*time.Millisecond - unmoved)
+	if s := Advance(fo, m, f); s.Status.Sever != nil || s.After != 300*time.Millisecond {
+		t.Errorf("got order %+v and the next step after %v, want none and 300ms", s.Status.Sever, s.After)
+	}
+}

@@ -1,0 +1,97 @@
+package core
+
+import (
+	"bytes"
+	"compress/gzip"
+	"fmt"
+	"os"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/snapshot"
+)
+
+// visitStructs calls visit with each struct type of an internal package that a value of type t can refer to.
+func visitStructs(t reflect.Type, seen map[reflect.Type]bool, visit func(reflect.Type)) {
+	if seen[t] {
+		return
+	}
+	seen[t] = true
+	switch t.Kind() {
+	case reflect.Map:
+		visitStructs(t.Key(), seen, visit)
+		visitStructs(t.Elem(), seen, visit)
+	case reflect.Pointer, reflect.Slice, reflect.Array:
+		visitStructs(t.Elem(), seen, visit)
+	case reflect.Struct:
+		if t.PkgPath() != "" && !strings.Contains(t.PkgPath(), "/rollcall/internal/") {
+			return
+		}
+		visit(t)
+		for f := range t.Fields() {
+			visitStructs(f.Type, seen, visit)
+		}
+	}
+}
+
+func TestEveryFieldOfSnapshotsHasUniqueFixedName(t *testing.T) {
+	seen := map[reflect.Type]bool{}
+	check := func(owner reflect.Type) {
+		names := map[string]bool{}
+		for f := range owner.Fields() {
+			name := strings.ToLower(snapshot.FieldName(owner, f))
+			if f.Type.Kind() != reflect.Func && (name == "" || names[name]) {
+				t.Errorf("%s.%s needs a tag `snapshot` or `json` with a name of its own", owner, f.Name)
+			}
+			names[name] = true
+		}
+	}
+	visitStructs(reflect.TypeFor[Core](), seen, check)
+	for _, kind := range effect.Kinds {
+		visitStructs(kind, seen, check)
+	}
+}
+
+func TestEveryFieldOfInputsAndEffectsHasFixedName(t *testing.T) {
+	seen := map[reflect.Type]bool{}
+	check := func(owner reflect.Type) {
+		for f := range owner.Fields() {
+			if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); name == "" && f.IsExported() && !f.Anonymous {
+				t.Errorf("%s.%s needs a tag `json` with a name", owner, f.Name)
+			}
+		}
+	}
+	visitStructs(reflect.TypeFor[Config](), seen, check)
+	for _, kinds := range []snapshot.Kinds{inputKinds, effect.Kinds} {
+		for _, kind := range kinds {
+			visitStructs(kind, seen, check)
+		}
+	}
+}
+
+// The simulator of commit a91074b0, which defines version 1 of the format, wrote this recording. Never replace it.
+func TestRecordingOfVersion1ReplaysWithSameEffects(t *testing.T) {
+	file, err := os.Open("testdata/version1.jsonl.gz")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close()
+	recording, err := gzip.NewReader(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	effects := 0
+	err = Replay(recording, func(_ time.Time, replayed, recorded []byte) error {
+		effects += bytes.Count(recorded, []byte(`"kind"`))
+		if !bytes.Equal(replayed, recorded) {
+			return fmt.Errorf("the core decides\n%s\nand the recording has\n%s", replayed, recorded)
+		}
+		return nil
+	})
+	if err != nil || effects == 0 {
+		t.Errorf("compared %d effects, error: %v", effects, err)
+	}
+}

@@ -1,0 +1,61 @@
+package judge
+
+import (
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/plan"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+func TestConditionsThatBlockRebalancing(t *testing.T) {
+	for _, c := range []struct {
+		name         string
+		change       func(*Population)
+		barred, busy string
+		off          bool
+	}{
+		{name: "all pods are ready", change: func(*Population) {}},
+		{name: "rebalancing isn't set", change: func(p *Population) { p.Presence.Spec.Servers.Rebalance = nil }, off: true},
+		{name: "rebalancing is off", change: func(p *Population) { p.Presence.Spec.Servers.Rebalance.Mode = v1alpha1.ModeOff }, off: true},
+		{name: "the Service has affinity", change: func(p *Population) { p.Diversion.Affine = []string{"web"} }, barred: v1alpha1.ReasonSessionAffinity},
+		{name: "no severer reports", change: func(p *Population) { delete(p.Evidence, "shop/web-1") }, barred: v1alpha1.ReasonConnectionsUnknown},
+		{name: "a kernel can't close connections", change: func(p *Population) {
+			p.Evidence["shop/web-1"] = verdict.ServerEvidence{Kernel: verdict.Kernel{Online: true, Band: string(wire.BandOK), CannotClose: true}}
+		}, barred: v1alpha1.ReasonConnectionsUnknown},
+		{name: "a pod isn't ready, and not counted yet", change: func(p *Population) {
+			p.Pods[1].Ready = false
+			delete(p.Evidence, "shop/web-1")
+		}, busy: v1alpha1.ReasonRolloutInProgress},
+		{name: "a pod is out of service", change: func(p *Population) { p.Pods[1].Ready, p.Pods[1].Gate = false, corev1.ConditionFalse }},
+		{name: "a pod has another revision", change: func(p *Population) {
+			p.Pods[1].Revision, p.Pods[1].Owner.Name = "b", "web-b"
+		}, busy: v1alpha1.ReasonRolloutInProgress},
+		{name: "the old pod is being deleted", change: func(p *Population) {
+			p.Pods[1].Revision, p.Pods[1].Owner.Name, p.Pods[1].Terminating = "b", "web-b", true
+		}},
+		{name: "a pod is of another Deployment", change: func(p *Population) {
+			p.Pods[1].Revision, p.Pods[1].Owner.Name = "b", "green-b"
+		}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			p := &Population{Evidence: map[string]verdict.ServerEvidence{}}
+			p.Presence = &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
+				Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}, Rebalance: &v1alpha1.RebalancePolicy{Mode: v1alpha1.ModeAutomatic, ClientsPerSecond: 50},
+			}}}
+			for _, name := range []string{"shop/web-0", "shop/web-1"} {
+				p.Pods = append(p.Pods, cluster.Pod{Name: name, Ready: true, Revision: "a", Owner: cluster.Owner{Kind: "ReplicaSet", Name: "web-a", UID: "1"}})
+				p.Evidence[name] = verdict.ServerEvidence{Kernel: verdict.Kernel{Online: true, Band: string(wire.BandOK)}}
+			}
+			c.change(p)
+			got := p.spread()
+			if (got == plan.Spread{}) != c.off || got.Barred.Reason != c.barred || got.Busy.Reason != c.busy {
+				t.Errorf("got %+v, want off %v, barred %q, busy %q", got, c.off, c.barred, c.busy)
+			}
+		})
+	}
+}

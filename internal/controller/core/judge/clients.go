@@ -1,0 +1,53 @@
+package judge
+
+import (
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+)
+
+// advised are the shortest intervals that any server recommends to the clients of a Presence, by
+// kind of network. An interval that is too long loses connections.
+func advised(r *Result, presence string) map[string]time.Duration {
+	var all map[string]time.Duration
+	for _, s := range r.Servers {
+		if !s.Live {
+			continue
+		}
+		for network, ms := range s.Record.Advised[presence] {
+			d := time.Duration(ms) * time.Millisecond
+			if all == nil {
+				all = map[string]time.Duration{}
+			}
+			if least, ok := all[network]; !ok || d < least {
+				all[network] = d
+			}
+		}
+	}
+	return all
+}
+
+// countClients adds up the clients of a Presence. Clients of a failed server are Orphaned until
+// another server takes them over. The failed server can't remove them from its record. The other
+// servers' records don't say to which Presence such a client belongs. So all Presences of the
+// failed server shrink in proportion.
+func countClients(r *Result, presence string) ClientCounts {
+	var c ClientCounts
+	for name, s := range r.Servers {
+		c.Moved += s.Moved
+		n, state := s.Record.Sessions[presence], r.State(name)
+		lost := !s.Live || state.Bad()
+		if n > 0 && (lost || state == verdict.Suspect) {
+			total := s.Record.Total()
+			n = n * max(0, total-s.Left) / total
+		}
+		if lost {
+			c.Orphaned += n
+			continue
+		}
+		late := min(s.Record.Late[presence], n)
+		c.Online += n - late
+		c.Late += late
+	}
+	return c
+}

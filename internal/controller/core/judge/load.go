@@ -1,0 +1,40 @@
+package judge
+
+import (
+	"slices"
+
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// load returns how busy a server is, in percent. Zero means that its load is low, or not known. It is
+// the higher of two estimates, because each misses some servers: the kernel those without a CPU limit,
+// and the observers those with many workers.
+func load(e *verdict.ServerEvidence) int {
+	percent := observedLoad(e.Observations)
+	if k := &e.Kernel; k.Online && k.Healthy {
+		percent = max(percent, k.Load)
+	}
+	return percent
+}
+
+// observedLoad is the median of the loads that healthy observers report. It is zero unless most of them
+// report one, because the network of a single observer can delay its probes.
+func observedLoad(all []verdict.Observation) int {
+	var buffer [8]int
+	loads := buffer[:0]
+	for i := range all {
+		if o := &all[i]; o.Online && o.Healthy && o.Band == string(wire.BandOK) {
+			loads = append(loads, o.Load)
+		}
+	}
+	if len(loads) == 0 {
+		return 0
+	}
+	slices.Sort(loads)
+	low, high := loads[(len(loads)-1)/2], loads[len(loads)/2]
+	if low == 0 {
+		return 0
+	}
+	return (low + high) / 2
+}

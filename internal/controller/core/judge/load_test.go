@@ -1,0 +1,44 @@
+package judge
+
+import (
+	"testing"
+
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+func TestLoadIsTheHigherOfKernelAndObservers(t *testing.T) {
+	observers := func(loads ...int) (all []verdict.Observation) {
+		for _, l := range loads {
+			all = append(all, verdict.Observation{Band: string(wire.BandOK), Online: true, Healthy: true, Load: l})
+		}
+		return all
+	}
+	kernel := func(load int) verdict.Kernel { return verdict.Kernel{Online: true, Healthy: true, Load: load} }
+	for _, tt := range []struct {
+		name      string
+		observers []verdict.Observation
+		kernel    verdict.Kernel
+		want      int
+	}{
+		{name: "nothing is known"},
+		{name: "the median of three observers counts", observers: observers(90, 50, 60), want: 60},
+		{name: "the mean of two observers counts", observers: observers(50, 70), want: 60},
+		{name: "the only observer counts", observers: observers(60), want: 60},
+		{name: "one of three observers isn't enough", observers: observers(0, 90, 0)},
+		{name: "one of two observers isn't enough", observers: observers(0, 90)},
+		{name: "the kernel reports more", observers: observers(40), kernel: kernel(70), want: 70},
+		{name: "the observers report more", observers: observers(70), kernel: kernel(40), want: 70},
+		{name: "the severer is offline", kernel: verdict.Kernel{Healthy: true, Load: 70}},
+		{name: "the severer was held up", kernel: verdict.Kernel{Online: true, Load: 70}},
+		{name: "observers that are offline, held up or lose packets don't count", observers: []verdict.Observation{
+			{Band: string(wire.BandOK), Healthy: true, Load: 70},
+			{Band: string(wire.BandOK), Online: true, Load: 70},
+			{Band: string(wire.BandLossy), Online: true, Healthy: true, Load: 70},
+		}},
+	} {
+		if got := load(&verdict.ServerEvidence{Observations: tt.observers, Kernel: tt.kernel}); got != tt.want {
+			t.Errorf("%s: got %d %%, want %d %%", tt.name, got, tt.want)
+		}
+	}
+}

@@ -1,0 +1,45 @@
+package judge
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+)
+
+func TestMessageTellsWhenDeadNodeWillBeTainted(t *testing.T) {
+	now := time.Unix(10_000, 0)
+	for _, c := range []struct {
+		name           string
+		dead, storeFor time.Duration // how long the node has been Dead, and how long etcd has answered again; 0: etcd wasn't down
+		mode           v1alpha1.OnDeadMode
+		want           string
+	}{
+		{name: "the time is in whole minutes", dead: 30 * time.Second, want: "in 5m unless"},
+		{name: "the time is more exact near the end", dead: 4*time.Minute + 35*time.Second, want: "in 30s unless"},
+		{name: "the taint is due", dead: 5 * time.Minute, want: "as soon as"},
+		{name: "the time of an outage of etcd doesn't count", dead: time.Hour, storeFor: time.Minute, want: "in 4m unless"},
+		{name: "no taint is announced in mode Advise", dead: time.Minute, mode: v1alpha1.OnDeadAdvise},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			if c.mode == "" {
+				c.mode = v1alpha1.OnDeadTaint
+			}
+			v := map[string]verdict.Verdict{"n1": {State: verdict.Dead, Since: now.Add(-c.dead)}}
+			r := &Result{World: verdict.World{Now: now}, Nodes: verdict.Judgement{Verdicts: v}, Roster: &cluster.Roster{Nodes: map[string]cluster.Node{"n1": {}}}}
+			if c.storeFor > 0 {
+				r.World.StoreBack = now.Add(-c.storeFor)
+			}
+			p := &Population{Members: []string{"n1"}, Judgement: only(r.Nodes, []string{"n1"}), Selection: cluster.Selection{Presence: &v1alpha1.Presence{
+				Spec: v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{OnDead: v1alpha1.OnDeadPolicy{Mode: c.mode}}},
+			}}}
+			r.announceTaints(p)
+			if got := p.Judgement.Verdicts["n1"].Message; !strings.Contains(got, c.want) || (c.want == "") != (got == "") {
+				t.Errorf("got message %q, want %q", got, c.want)
+			}
+		})
+	}
+}

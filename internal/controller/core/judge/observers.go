@@ -1,0 +1,169 @@
+package judge
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/record"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// observers assigns agents to servers and nodes. It remembers the assignments, because one takes
+// 40 µs in a large cluster, and each judgement needs one for every server and node.
+type observers struct {
+	voters *verdict.Electorate `snapshot:"voters"`
+	// from and crew are what voters was made from.
+	from     *cluster.Roster                `snapshot:"from"`
+	crew     int                            `snapshot:"crew"`
+	assigned map[subject][]verdict.Observer `snapshot:"assigned"`
+	// answered contains the observers that each server of a Service has answered. round counts
+	// how often voters was made. An entry that hasn't been used for more than two rounds is
+	// removed.
+	answered map[string]*answered `snapshot:"answered"`
+	round    int                  `snapshot:"round"`
+}
+
+type subject struct {
+	name      string `snapshot:"name"`
+	node      string `snapshot:"node"`
+	observers int    `snapshot:"observers"`
+	service   bool   `snapshot:"service"`
+}
+
+// answered are the observers that one process has answered.
+type answered struct {
+	incarnation string          `snapshot:"incarnation"`
+	by          map[string]bool `snapshot:"by"`
+	round       int             `snapshot:"round"`
+}
+
+// renew starts again if nodes or agents have come or gone.
+func (o *observers) renew(roster *cluster.Roster, book *evidence.Book) {
+	if o.voters != nil && o.from == roster && o.crew == book.Crew() {
+		return
+	}
+	var all []verdict.Candidate
+	for _, c := range roster.Candidates {
+		if book.HasAgent(c.Name) {
+			all = append(all, c)
+		}
+	}
+	o.voters, o.from, o.crew, o.assigned = verdict.NewElectorate(all), roster, book.Crew(), map[subject][]verdict.Observer{}
+	o.round++
+	maps.DeleteFunc(o.answered, func(_ string, a *answered) bool { return a.round < o.round-2 })
+}
+
+// ofNode are the agents that report on a node.
+func (o *observers) ofNode(name string) []verdict.Observer {
+	return o.ofServer(name, name, reporters, false)
+}
+
+// ofServer are the agents that observe a server. Callers must not change the result.
+func (o *observers) ofServer(name, node string, count int, service bool) []verdict.Observer {
+	s := subject{name, node, count, service}
+	by, known := o.assigned[s]
+	if !known {
+		assign := o.voters.Assign
+		if service {
+			assign = o.voters.AssignService
+		}
+		by = assign(name, node, count)
+		o.assigned[s] = by
+	}
+	return by
+}
+
+// remember marks the reports of observers that the server has answered at least once. An agent
+// forgets this when it restarts. Without the mark, its report that the server doesn't answer
+// wouldn't count.
+func (o *observers) remember(server, incarnation string, all []verdict.Observation) []verdict.Observation {
+	a := o.answered[server]
+	if a == nil || a.incarnation != incarnation {
+		if o.answered == nil {
+			o.answered = map[string]*answered{}
+		}
+		a = &answered{incarnation: incarnation, by: map[string]bool{}}
+		o.answered[server] = a
+	}
+	a.round = o.round
+	for i := range all {
+		said := &all[i]
+		if said.Answered || said.Band == string(wire.BandOK) && said.Progress.Says != wire.ProgressBusy {
+			a.by[said.Observer.Name] = true
+		}
+		said.Answered = a.by[said.Observer.Name]
+	}
+	return all
+}
+
+// standIns chooses the observers that stand in for missing agents of a heartbeat server: other
+// heartbeat servers and this controller. They only speak MQTT, so they can't observe other
+// servers.
+func (j *Judge) standIns(r *Result, p cluster.Pod, spec *v1alpha1.ServersSpec, agents []verdict.Observer) record.Assignment {
+	if !spec.Probe.Heartbeats() {
+		return record.Assignment{}
+	}
+	var candidates []verdict.Candidate
+	boots := map[string]int64{}
+	add := func(name, node, zone string, boot int64) {
+		if known := j.roster.Nodes[node].Zone; known != "" {
+			zone = known
+		}
+		boots[name] = boot
+		candidates = append(candidates, verdict.Candidate{Observer: verdict.Observer{Name: name, Zone: zone, Node: node}})
+	}
+	for _, name := range slices.Sorted(maps.Keys(r.Servers)) {
+		s := r.Servers[name]
+		if s.Live && s.Record.Observes != 0 && name != p.Name && !s.Record.Leaving && !j.lastState(name).Bad() {
+			add(record.ServerObserver(name), s.Record.Node, s.Record.Zone, s.Record.Observes)
+		}
+	}
+	if self := j.cfg.StandIn; self != nil {
+		add(self.Name, self.Node, self.Zone, self.Boot)
+	}
+	a := record.Assignment{
+		Address:    p.Address,
+		AnswerTime: spec.Overload.AnswerTime.Milliseconds(), Window: spec.Overload.Window.Milliseconds(),
+	}
+	if a.Address == "" {
+		a.Address = r.Servers[p.Name].Record.Address
+	}
+	for _, o := range verdict.StandIns(p.Name, agents, candidates, int(spec.Overload.Observers)) {
+		a.StandIns = append(a.StandIns, record.StandIn{Name: o.Name, Node: o.Node, Zone: o.Zone, Boot: boots[o.Name]})
+	}
+	return a
+}
+
+// standing returns the agents that observe a server. If there are fewer than count, it adds
+// stand-ins from etcd. All controllers read the same list.
+func (j *Judge) standing(server string, agents []verdict.Observer, count int) []verdict.Observer {
+	all := slices.Clone(agents)
+	for _, s := range j.cfg.Evidence.Assignments()[server].StandIns {
+		if len(all) < count {
+			all = append(all, verdict.Observer{Name: s.Name, Zone: s.Zone, Node: s.Node})
+		}
+	}
+	return all
+}
+
+// discount ignores stand-ins that can't observe well: controllers that don't lead, and servers
+// that have failed themselves.
+func (j *Judge) discount(all []verdict.Observation, leading bool) []verdict.Observation {
+	for i := range all {
+		o := &all[i]
+		if o.Observer.Agent() {
+			continue
+		}
+		if server, ok := record.ObservingServer(o.Observer.Name); ok {
+			o.Healthy = o.Healthy && !j.lastState(server).Bad()
+			continue
+		}
+		own := j.cfg.StandIn != nil && j.cfg.StandIn.Name == o.Observer.Name
+		o.Online = o.Online && own == leading
+	}
+	return all
+}

@@ -1,0 +1,125 @@
+package judge
+
+import (
+	"slices"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// severerStartsWithin is how much later than its agent the severer of a node may begin to report.
+const severerStartsWithin = 10 * time.Second
+
+// judgeOutages finds the nodes whose pods don't serve their clients. It needs the verdicts on nodes and servers.
+func (j *Judge) judgeOutages(r *Result) {
+	now, before := r.World.Now, j.outagesBefore(r)
+	r.Outages = map[string]verdict.Outage{}
+	var servers map[string][]verdict.Verdict // by node; most judgements don't need it
+	for name, v := range r.Nodes.Verdicts {
+		last, known := before[name]
+		if _, exists := r.Roster.Nodes[name]; !exists || v.State == verdict.Alive && !known {
+			continue
+		}
+		if servers == nil {
+			servers = r.serversByNode()
+		}
+		e := verdict.OutageEvidence{Node: v, Servers: servers[name], AgentAils: r.Roster.Ailing[name] != ""}
+		online, ended := j.severerSession(now, name)
+		e.SevererSilent, e.SevererEnded = !online && j.cfg.Evidence.HasAgent(wire.KernelObserver(name)), ended
+		e.KubeletRenewed, e.KubeletSilent = j.cfg.Evidence.KubeletRenewal(now, name)
+		if o, failed := verdict.JudgeOutage(now, e, last); failed {
+			r.Outages[name] = o
+		}
+	}
+	r.OutageBrake = verdict.OutageBrake(now, r.Nodes.Brake, r.Outages, len(r.Roster.Nodes))
+	// Clouds soon delete the Node of a dead machine. Its clients still wait. Kubernetes itself drops the endpoints
+	// of pods without a Node, so the outage can end with the Failover.
+	for _, fo := range r.NodeFailovers {
+		o, known := before[fo.Spec.Server]
+		if _, exists := r.Roster.Nodes[fo.Spec.Server]; known && !exists && !failover.Finished(fo) {
+			o.Cause, o.Proven = verdict.OutageDead, true
+			r.Outages[fo.Spec.Server] = o
+		}
+	}
+}
+
+// outagesBefore returns the outages of the last judgement. A controller that has just started takes them from the
+// Failovers, so that pods stay out of service until it sees their node work.
+func (j *Judge) outagesBefore(r *Result) map[string]verdict.Outage {
+	if r.World.Warm && j.last != nil {
+		return j.last.Outages
+	}
+	known := map[string]verdict.Outage{}
+	for _, fo := range r.NodeFailovers {
+		if at := fo.Spec.DetectedAt; at != nil && !failover.Returned(fo) && at.After(known[fo.Spec.Server].Since) {
+			known[fo.Spec.Server] = verdict.Outage{Cause: verdict.OutageDead, Since: at.Time, ProvenAt: r.World.Now}
+		}
+	}
+	return known
+}
+
+func (r *Result) serversByNode() map[string][]verdict.Verdict {
+	on := map[string][]verdict.Verdict{}
+	for name, pod := range r.pods {
+		on[pod.Node] = append(on[pod.Node], r.verdicts[name])
+	}
+	return on
+}
+
+// hasFailed tells whether a node is dead, cut off or frozen. Only the last judgement knows frozen nodes.
+func (j *Judge) hasFailed(r *Result, node string) bool {
+	return r.Nodes.Verdicts[node].Reach() == verdict.Dead || j.last != nil && j.last.Outages[node].Cause != ""
+}
+
+// Severers returns what the severers on all nodes without an outage report about a node, in the order of their
+// names. If about is empty, each reports about its own node.
+func (j *Judge) Severers(r *Result, about string) []failover.SevererReport {
+	all := make([]failover.SevererReport, 0, len(r.Roster.Candidates))
+	for _, c := range r.Roster.Candidates {
+		if _, failed := r.Outages[c.Name]; failed {
+			continue
+		}
+		s, node := failover.SevererReport{Node: c.Name}, about
+		if about == "" {
+			node = c.Name
+		}
+		s.Sweep, s.Reports = j.cfg.Evidence.Sweep(r.World.Now, node, c.Name)
+		all = append(all, s)
+	}
+	return all
+}
+
+// HasSeverers tells whether any severer reports.
+func (j *Judge) HasSeverers(r *Result) bool {
+	return slices.ContainsFunc(r.Roster.Candidates, func(c verdict.Candidate) bool {
+		_, reports := j.cfg.Evidence.Sweep(r.World.Now, c.Name, c.Name)
+		return reports
+	})
+}
+
+// unableSeverers returns the severers that couldn't close all connections to a dead node. A node that isn't Alive
+// has a greater problem, and isn't listed. Nor is one that has just returned.
+func (j *Judge) unableSeverers(r *Result) []failover.SevererReport {
+	return slices.DeleteFunc(j.Severers(r, ""), func(s failover.SevererReport) bool {
+		node := r.Nodes.Verdicts[s.Node]
+		starting := !s.Reports && r.World.Now.Sub(node.Since) < severerStartsWithin
+		return s.Reports && s.Problem == "" || node.State != verdict.Alive || starting
+	})
+}
+
+// severerSession tells whether a node's severer is connected to a healthy server. If it isn't, ended is when its
+// last session ended, and zero if no server can tell.
+func (j *Judge) severerSession(now time.Time, node string) (online bool, ended time.Time) {
+	for _, b := range j.cfg.Evidence.Beats(now, wire.KernelObserver(node), j.lastState) {
+		switch {
+		case b.Deserted || b.ServerState != verdict.Alive: // the server can't tell
+		case b.Online:
+			online = true
+		case b.Seen.After(ended):
+			ended = b.Seen
+		}
+	}
+	return online, ended
+}

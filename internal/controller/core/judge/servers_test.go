@@ -1,0 +1,52 @@
+package judge
+
+import (
+	"testing"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/record"
+)
+
+func TestServerBehindEtcdGetsNoClients(t *testing.T) {
+	j := New(Config{Evidence: evidence.New()}, time.Now())
+	for _, tt := range []struct {
+		name string
+		s    evidence.Server
+		want string
+	}{
+		{"a live server", evidence.Server{Live: true, Record: record.Server{Address: "a:8883"}}, "a:8883"},
+		{"a server that is behind", evidence.Server{Live: true, Record: record.Server{Address: "a:8883", Behind: true}}, ""},
+		{"a server that is gone", evidence.Server{Record: record.Server{Address: "a:8883"}}, ""},
+	} {
+		r := &Result{Servers: map[string]evidence.Server{"im/a": tt.s}}
+		if got := j.planned(r, &Population{}, cluster.Pod{Name: "im/a"}, verdict.ServerEvidence{}, nil).Address; got != tt.want {
+			t.Errorf("%s: got address %q for clients, want %q", tt.name, got, tt.want)
+		}
+	}
+}
+
+// If an agent's own complaint made its session doubtful, the complaint wouldn't count, and the server would
+// be Alive. Then the complaint would count again.
+func TestServerFailsAccordingToOthersThanTheAgent(t *testing.T) {
+	for _, c := range []struct {
+		what  string
+		v     verdict.Verdict
+		fails bool
+	}{
+		{"only the agent says so", verdict.Verdict{State: verdict.Suspect, Witnesses: []string{"n1"}}, false},
+		{"another agent says so", verdict.Verdict{State: verdict.Suspect, Witnesses: []string{"n2"}}, true},
+		{"both say so, so the agent works", verdict.Verdict{State: verdict.Dead, Witnesses: []string{"n1", "n2"}}, false},
+		{"the server answers", verdict.Verdict{State: verdict.Alive}, false},
+	} {
+		j := &Judge{last: &Result{verdicts: map[string]verdict.Verdict{"im/a": c.v}}}
+		if got := j.fails("im/a", "n1"); got != c.fails {
+			t.Errorf("%s: got %v, want %v", c.what, got, c.fails)
+		}
+	}
+	if new(Judge).fails("im/a", "n1") {
+		t.Error("a server counts as failing before the first judgement")
+	}
+}

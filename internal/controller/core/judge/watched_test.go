@@ -1,0 +1,102 @@
+package judge
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+)
+
+// One server runs on each node.
+func TestWatchedListsServersWithTooFewObservers(t *testing.T) {
+	for _, c := range []struct {
+		name                  string
+		nodes, agents, wanted int
+		small                 bool
+		short                 []string
+	}{
+		{"two nodes", 2, 2, 3, true, nil},
+		{"three nodes are enough", 3, 3, 3, true, nil},
+		{"three nodes, one of them without an agent", 3, 2, 3, true, []string{"im/server-0", "im/server-1"}},
+		{"four nodes", 4, 4, 3, false, nil},
+		{"four nodes, one of them without an agent", 4, 3, 3, false, []string{"im/server-0", "im/server-1", "im/server-2"}},
+		{"four nodes, and four observers per server set", 4, 4, 4, true, nil},
+		{"four nodes, and nine observers per server set", 4, 4, 9, false, []string{"im/server-0", "im/server-1", "im/server-2", "im/server-3"}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			r := &Result{Roster: &cluster.Roster{Nodes: map[string]cluster.Node{}}}
+			var candidates []verdict.Candidate
+			for i := range c.nodes {
+				node := fmt.Sprintf("node-%d", i)
+				r.Roster.Nodes[node] = cluster.Node{}
+				if i < c.agents {
+					candidates = append(candidates, verdict.Candidate{Observer: verdict.Observer{Name: node}})
+				}
+			}
+			p := &Population{
+				Selection: cluster.Selection{
+					Presence: &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Overload: v1alpha1.OverloadSpec{Observers: int32(c.wanted)}}}},
+					Subject:  v1alpha1.SubjectServers,
+				},
+				Evidence: map[string]verdict.ServerEvidence{},
+			}
+			for i := range c.nodes {
+				name, node := fmt.Sprintf("im/server-%d", i), fmt.Sprintf("node-%d", i)
+				assigned := verdict.Assign(name, node, candidates, c.wanted)
+				p.Evidence[name] = verdict.ServerEvidence{Name: name, Assigned: assigned}
+				if len(assigned) < c.wanted {
+					p.Judgement.FewObservers = append(p.Judgement.FewObservers, name)
+				}
+			}
+			if w := p.Watched(r); w.Small != c.small || !slices.Equal(w.Short, c.short) {
+				t.Errorf("got %+v, want small %t and short %v", w, c.small, c.short)
+			}
+		})
+	}
+}
+
+// In a small cluster, few agents can observe a pod. The pod of this test runs on node-0.
+func TestFailoverOfServiceNeedsTwoSources(t *testing.T) {
+	const server = "shop/web-0"
+	severer := verdict.Kernel{Online: true, Band: "ok", Connections: 3}
+	for _, c := range []struct {
+		name    string
+		nodes   int
+		agents  []string
+		kernel  verdict.Kernel
+		small   bool
+		blocked bool
+	}{
+		{"one node", 1, []string{"node-0"}, verdict.Kernel{}, false, true},
+		{"one node, with the severer", 1, []string{"node-0"}, severer, true, false},
+		{"one node, whose severer can't see the pod", 1, []string{"node-0"}, verdict.Kernel{Online: true, Band: "blind"}, false, true},
+		{"two nodes", 2, []string{"node-0", "node-1"}, verdict.Kernel{}, true, false},
+		{"two nodes, the other without an agent", 2, []string{"node-0"}, verdict.Kernel{}, false, true},
+		{"two nodes, the server's own without an agent", 2, []string{"node-1"}, verdict.Kernel{}, false, true},
+		{"two nodes, the other without an agent, with the severer", 2, []string{"node-0"}, severer, false, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			r := &Result{Roster: &cluster.Roster{Nodes: map[string]cluster.Node{}}}
+			for i := range c.nodes {
+				r.Roster.Nodes[fmt.Sprintf("node-%d", i)] = cluster.Node{}
+			}
+			e := verdict.ServerEvidence{Name: server, Kernel: c.kernel, Service: true}
+			for _, a := range c.agents {
+				e.Assigned = append(e.Assigned, verdict.Observer{Name: a})
+			}
+			p := &Population{
+				Selection: cluster.Selection{Subject: v1alpha1.SubjectServers, Presence: &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
+					Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}, Overload: v1alpha1.OverloadSpec{Observers: 3},
+				}}}},
+				Evidence: map[string]verdict.ServerEvidence{server: e},
+			}
+			p.Judgement.FewObservers = []string{server}
+			if w := p.Watched(r); w.Small != c.small || len(w.Blocked) == 1 != c.blocked || len(w.Short) == 1 == (c.small || c.blocked) {
+				t.Errorf("got %+v, want small %t and blocked %t", w, c.small, c.blocked)
+			}
+		})
+	}
+}

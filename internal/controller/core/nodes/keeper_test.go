@@ -1,0 +1,138 @@
+package nodes
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+)
+
+const installation = "rollcall"
+
+var start = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
+
+// judged returns a judgement in which all nodes have the same state. It has a Presence for each
+// mode, with the mode as its name.
+func judged(now time.Time, state verdict.State, nodes map[string]cluster.Node, modes ...v1alpha1.OnDeadMode) *judge.Result {
+	r := &judge.Result{
+		World: verdict.World{Now: now, Warm: true}, Nodes: verdict.Judgement{Verdicts: map[string]verdict.Verdict{}},
+		Roster: &cluster.Roster{Nodes: nodes}, Populations: map[types.NamespacedName]*judge.Population{},
+	}
+	pop := judge.Population{Selection: cluster.Selection{Subject: v1alpha1.SubjectNodes}}
+	for name := range nodes {
+		pop.Members = append(pop.Members, name)
+		r.Nodes.Verdicts[name] = verdict.Verdict{State: state, Proven: true}
+	}
+	for _, mode := range modes {
+		of := pop
+		of.Presence = &v1alpha1.Presence{
+			ObjectMeta: metav1.ObjectMeta{Namespace: installation, Name: string(mode)},
+			Spec:       v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{OnDead: v1alpha1.OnDeadPolicy{Mode: mode, After: &metav1.Duration{}}}},
+		}
+		r.Populations[of.Key()] = &of
+	}
+	return r
+}
+
+func taintsOf(effects []effect.Effect) (all []effect.Deed) {
+	for _, e := range effects {
+		if t, ok := e.(effect.Taint); ok {
+			all = append(all, t.Deed)
+		}
+	}
+	return all
+}
+
+func TestBlockedTaintIsReportedOnlyInTaintMode(t *testing.T) {
+	const taint, advise = v1alpha1.OnDeadTaint, v1alpha1.OnDeadAdvise
+	k := Keeper{Installation: installation}
+	two := map[string]cluster.Node{"a": {}, "b": {}}
+	for _, c := range []struct {
+		what    string
+		refused bool
+		state   verdict.State
+		modes   []v1alpha1.OnDeadMode
+		deeds   []effect.Deed
+		blocked bool
+	}{
+		{"all nodes are alive", false, verdict.Alive, []v1alpha1.OnDeadMode{taint, advise}, nil, false},
+		{"two nodes are dead, and one may be tainted", false, verdict.Dead, []v1alpha1.OnDeadMode{taint, advise}, []effect.Deed{effect.Put}, true},
+		{"the nodes are alive again", false, verdict.Alive, []v1alpha1.OnDeadMode{taint, advise}, nil, false},
+		{"the controller has no permission", true, verdict.Dead, []v1alpha1.OnDeadMode{taint, advise}, nil, true},
+		{"no Presence has the mode Taint any more", true, verdict.Dead, []v1alpha1.OnDeadMode{advise}, nil, false},
+	} {
+		r := judged(start, c.state, two, c.modes...)
+		effects, _ := k.Decide(State{Result: r, Term: 1, Pods: func(func(*corev1.Pod) bool) {}, MayTaint: !c.refused, Refused: c.refused})
+		if got := taintsOf(effects); !slices.Equal(got, c.deeds) {
+			t.Errorf("%s: got taint changes %v, want %v", c.what, got, c.deeds)
+		}
+		for mode, want := range map[v1alpha1.OnDeadMode]bool{taint: c.blocked, advise: false} {
+			if _, _, blocked := k.Report(start, types.NamespacedName{Namespace: installation, Name: string(mode)}); (blocked != "") != want {
+				t.Errorf("%s: the Presence with mode %s got the message %q", c.what, mode, blocked)
+			}
+		}
+	}
+}
+
+// Pods of a tainted node are counted often while some don't run elsewhere.
+func TestPodsOfATaintedNodeAreCounted(t *testing.T) {
+	k := Keeper{Installation: installation}
+	a := map[string]cluster.Node{"a": {Marks: cluster.Marks{HasTaint: true, Tainted: start, TaintedBy: installation}}}
+	pod := func(name, node string, ready, terminating bool) *corev1.Pod {
+		p := &corev1.Pod{
+			ObjectMeta: metav1.ObjectMeta{
+				Namespace: strings.Repeat("n", 63), Name: name, UID: types.UID(name), CreationTimestamp: metav1.NewTime(start),
+				OwnerReferences: []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: "StatefulSet", Name: "db", UID: "db", Controller: new(true)}},
+			},
+			Spec: corev1.PodSpec{NodeName: node},
+		}
+		if terminating {
+			p.DeletionTimestamp = new(metav1.NewTime(start))
+		}
+		if ready {
+			p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
+		}
+		return p
+	}
+	counted := 0
+	pods := []*corev1.Pod{pod(strings.Repeat("b", 253), "a", false, true)}
+	decide := func(after time.Duration) (events []effect.Effect, next time.Duration) {
+		effects, at := k.Decide(State{Result: judged(start.Add(after), verdict.Dead, a, v1alpha1.OnDeadTaint), Term: 1, MayTaint: true, Pods: func(yield func(*corev1.Pod) bool) {
+			counted++
+			for _, p := range pods {
+				if !yield(p) {
+					return
+				}
+			}
+		}})
+		return effects, at.Sub(start)
+	}
+	if _, next := decide(time.Second); next != time.Second+countEvery || counted != 1 {
+		t.Errorf("the first time: pods were counted %d times, next after %v", counted, next)
+	}
+	if _, next := decide(time.Second + countEvery/2); next != time.Second+countEvery || counted != 1 {
+		t.Errorf("between two counts: pods were counted %d times, next after %v", counted, next)
+	}
+	all, _, _ := k.Report(start, types.NamespacedName{Namespace: installation, Name: string(v1alpha1.OnDeadTaint)})
+	if len(all) != 1 || all[0].Pods != 1 || all[0].Message == "" || len(all[0].Message) > 1024 { // the API's limit
+		t.Errorf("got evacuations %+v, want one of 1 pod, with a message of at most 1024 bytes", all)
+	}
+	pods = append(pods, pod("db-0", "b", true, false))
+	events, next := decide(5 * time.Second)
+	if len(events) != 1 || events[0].(effect.Event).Reason != "PodsElsewhere" {
+		t.Errorf("all pods run elsewhere: got %v, want the Event PodsElsewhere", events)
+	}
+	if _, next = decide(next); next < countSeldom {
+		t.Errorf("after all pods run elsewhere, they are counted again after %v, want at least countSeldom", next)
+	}
+}

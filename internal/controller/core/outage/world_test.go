@@ -1,0 +1,396 @@
+package outage_test
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/controllers/webhook"
+	"github.com/rollcall-dev/rollcall/internal/controller/core"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
+	"github.com/rollcall-dev/rollcall/internal/controller/fake"
+	"github.com/rollcall-dev/rollcall/internal/pods"
+	"github.com/rollcall-dev/rollcall/internal/record"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+const (
+	system     = "rollcall-system"
+	heartbeats = system + "/server-0"
+	// victim is the node that fails. The others are node-0 and node-1.
+	victim = "node-2"
+	tick   = 50 * time.Millisecond
+)
+
+var nodeNames = []string{"node-0", "node-1", victim}
+
+// world is a controller's core with three nodes. It carries out effects at once, and stands in for agents, severers,
+// admission and Kubernetes' EndpointSlice controller. The lab tests the real ones.
+type world struct {
+	t    *testing.T
+	now  time.Time
+	core *core.Core
+	term int64
+	api  *fake.API
+	etcd *fake.Etcd
+	// inputs are all inputs that a new controller needs, except Failovers.
+	inputs []core.Input
+
+	nodes     *v1alpha1.Presence
+	pods      map[string]*corev1.Pod
+	services  map[string]*corev1.Service
+	annotated map[string][]types.UID // by Service
+	slices    map[string]*discoveryv1.EndpointSlice
+	statuses  map[string]v1alpha1.PresenceStatus
+	// severers says what each severer reports after a sweep. orders are those that the controller has given.
+	severers map[string]wire.Sweep
+	orders   []v1alpha1.SweepOrder
+	// renewing tells whether the victim's kubelet renews its Lease.
+	renewing bool
+	renewed  time.Time
+}
+
+func newWorld(t *testing.T, mode v1alpha1.FailoverMode) *world {
+	w := &world{
+		t: t, now: time.Unix(1_700_000_000, 0), api: fake.NewAPI(), etcd: fake.NewEtcd(), renewing: true,
+		pods: map[string]*corev1.Pod{}, services: map[string]*corev1.Service{}, annotated: map[string][]types.UID{},
+		slices: map[string]*discoveryv1.EndpointSlice{}, statuses: map[string]v1alpha1.PresenceStatus{},
+		severers: map[string]wire.Sweep{"node-0": {Connections: 7, Flows: 2}, "node-1": {Connections: 3}},
+	}
+	w.inputs = []core.Input{
+		core.Servers{Reset: true, Put: map[string]record.Server{heartbeats: {Incarnation: "1"}}},
+		core.Beats{Reset: true},
+		core.Observations{Reset: true},
+		core.Suspicions{Reset: true},
+		core.Directives{Reset: true},
+		core.Pause{Reset: true},
+		core.Assignments{Reset: true},
+		core.Due{Reset: true},
+		core.Penalties{Reset: true},
+	}
+	w.restart()
+	w.nodes = &v1alpha1.Presence{ObjectMeta: object(system, "nodes"), Spec: v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{
+		OnDead: v1alpha1.OnDeadPolicy{Mode: v1alpha1.OnDeadAdvise}, Failover: v1alpha1.NodeFailoverPolicy{Mode: mode},
+	}}}
+	w.take(core.Object{Presence: w.nodes})
+	for _, name := range nodeNames {
+		w.take(core.Object{Node: &corev1.Node{ObjectMeta: object("", name)}})
+		agent := &corev1.Pod{ObjectMeta: object(system, "agent-"+name), Spec: corev1.PodSpec{NodeName: name}}
+		agent.Labels = map[string]string{pods.ComponentLabel: pods.AgentComponent}
+		w.take(core.Object{Pod: agent})
+		w.hear(name, true, wire.NodeAlive)
+		w.report(name, wire.KernelObserver(name), wire.Suspicion{Word: wire.NodeSweep})
+	}
+	w.presence(system, "server", v1alpha1.ProbeSpec{MQTT: &v1alpha1.MQTTProbe{}}, v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAdvise})
+	w.pod(system, "server", 0, "node-0")
+	w.observe("node-0", wire.BandOK)
+	return w
+}
+
+func object(namespace, name string) metav1.ObjectMeta {
+	return metav1.ObjectMeta{Namespace: namespace, Name: name, UID: types.UID(name)}
+}
+
+// restart replaces the controller by a new one, which leads.
+func (w *world) restart() {
+	w.core = core.New(core.Config{Installation: v1alpha1.Installation{Namespace: system}, DivertsInSlices: true}, w.now)
+	w.term++
+	for _, in := range append(slices.Clone(w.inputs), core.Lead{Term: w.term}) {
+		w.core.Take(w.now, in)
+	}
+	for _, fo := range w.api.Failovers {
+		w.core.Take(w.now, core.Object{Failover: fo})
+	}
+}
+
+func (w *world) take(inputs ...core.Input) {
+	for _, in := range inputs {
+		w.inputs = append(w.inputs, in)
+		w.core.Take(w.now, in)
+	}
+}
+
+func (w *world) report(about, by string, s wire.Suspicion) {
+	w.take(core.Suspicions{
+		Put: map[record.SuspicionKey]record.Suspicion{{Node: about, Reporter: by}: {Suspicion: s, Boot: 1}},
+	})
+}
+
+// hear sets whether the agent and the severer of a node send heartbeats, and what the other agents say about it.
+func (w *world) hear(node string, beats bool, word wire.NodeWord) {
+	w.session(node, beats)
+	w.session(wire.KernelObserver(node), beats)
+	for _, other := range nodeNames {
+		if other != node {
+			w.report(node, other, wire.Suspicion{Word: word})
+		}
+	}
+}
+
+func (w *world) session(client string, online bool) {
+	key := record.SessionKey{Namespace: system, Presence: evidence.NodesPresence, Client: client + ":0"}
+	w.take(core.Beats{
+		Put: map[record.SessionKey]record.Session{key: {Server: heartbeats, Incarnation: "1", Offline: !online}},
+	})
+}
+
+// observe sets what all agents see of the pods on a node.
+func (w *world) observe(node string, band wire.Band) {
+	put := map[record.ObservationKey]record.Observation{}
+	for _, p := range w.pods {
+		for _, by := range nodeNames {
+			if p.Spec.NodeName == node {
+				put[record.ObservationKey{Server: p.Namespace + "/" + p.Name, Observer: by}] = record.Observation{
+					Observation: wire.Observation{Band: band, Answered: true, Answer: 900}, Node: by, Boot: 1,
+				}
+			}
+		}
+	}
+	w.take(core.Observations{Put: put})
+}
+
+func (w *world) fail(word wire.NodeWord, band wire.Band) {
+	w.renewing = false
+	w.hear(victim, false, word)
+	w.observe(victim, band)
+}
+
+func (w *world) powerOff() { w.fail(wire.NodeDead, wire.BandUnreachable) }
+
+func (w *world) powerOn() {
+	w.renewing = true
+	w.hear(victim, true, wire.NodeAlive)
+	w.observe(victim, wire.BandOK)
+}
+
+func (w *world) presence(namespace, app string, probe v1alpha1.ProbeSpec, policy v1alpha1.FailoverPolicy) {
+	policy.ClientsPerSecond, policy.MinHealthy, policy.MaxServers = 500, intstr.FromString("50%"), intstr.FromString("10%")
+	w.take(core.Object{Presence: &v1alpha1.Presence{ObjectMeta: object(namespace, app), Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
+		Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": app}}, Port: intstr.FromInt32(8080), Probe: probe,
+		Overload: v1alpha1.OverloadSpec{Observers: 2}, Failover: policy,
+	}}}})
+}
+
+// watch creates a Presence for an app in namespace shop.
+func (w *world) watch(app string, policy v1alpha1.FailoverPolicy) {
+	w.presence("shop", app, v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}, policy)
+}
+
+// pod creates the pod APP-N. Its address is 10.0.NODE.COUNT.
+func (w *world) pod(namespace, app string, n int, node string, changes ...func(*corev1.Pod)) {
+	ip := fmt.Sprintf("10.0.%s.%d", node[len(node)-1:], len(w.pods))
+	p := &corev1.Pod{
+		ObjectMeta: object(namespace, fmt.Sprintf("%s-%d", app, n)),
+		Spec:       corev1.PodSpec{NodeName: node, Containers: []corev1.Container{{Ports: []corev1.ContainerPort{{ContainerPort: 8080}}}}},
+		Status: corev1.PodStatus{
+			Phase: corev1.PodRunning, PodIP: ip, PodIPs: []corev1.PodIP{{IP: ip}},
+			Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}},
+		},
+	}
+	p.Labels = map[string]string{"app": app, "pod": p.Name}
+	for _, change := range changes {
+		change(p)
+	}
+	w.pods[p.Name] = p
+	w.take(core.Object{Pod: slim(p)})
+	w.syncSlices()
+}
+
+func slim[T any](o *T) *T {
+	less, _ := cluster.Slim(o)
+	return less.(*T)
+}
+
+func (w *world) deletePod(name string) {
+	w.take(core.Object{Pod: w.pods[name], Deleted: true})
+	delete(w.pods, name)
+	w.syncSlices()
+}
+
+// deploy creates an app in namespace shop, with a pod on each of the nodes and a Service.
+func (w *world) deploy(app string, nodes ...string) {
+	for i, node := range nodes {
+		w.pod("shop", app, i, node)
+		w.observe(node, wire.BandOK)
+	}
+	w.service(app, map[string]string{"app": app})
+}
+
+func (w *world) service(name string, selector map[string]string, changes ...func(*corev1.Service)) {
+	ip := fmt.Sprint("10.96.0.", len(w.services)+1)
+	s := &corev1.Service{
+		ObjectMeta: object("shop", name),
+		Spec:       corev1.ServiceSpec{ClusterIP: ip, ClusterIPs: []string{ip}, Selector: selector, Ports: []corev1.ServicePort{{Port: 8080}}},
+	}
+	for _, change := range changes {
+		change(s)
+	}
+	w.services[name] = s
+	w.take(core.Object{Service: slim(s)})
+	w.syncSlices()
+}
+
+func (w *world) syncSlices() {
+	for name, s := range w.services {
+		slice := &discoveryv1.EndpointSlice{ObjectMeta: object("shop", name)}
+		slice.Labels = map[string]string{discoveryv1.LabelServiceName: name, discoveryv1.LabelManagedBy: "endpointslice-controller.k8s.io"}
+		var uids []string
+		for _, uid := range w.annotated[name] {
+			uids = append(uids, string(uid))
+		}
+		if len(uids) > 0 {
+			slice.Annotations = map[string]string{v1alpha1.OutOfServiceAnnotation(system): strings.Join(uids, ",")}
+		}
+		for _, p := range w.pods {
+			if s.Spec.Selector["app"] == p.Labels["app"] || s.Spec.Selector["pod"] == p.Name {
+				slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{TargetRef: &corev1.ObjectReference{UID: p.UID}})
+			}
+		}
+		w.slices[name] = webhook.MarkOutOfService(slice, system)
+		w.take(core.Slice{Slice: w.slices[name]})
+	}
+}
+
+// pass lets time pass. The core is then replaced by a copy, as a recording would restore it.
+func (w *world) pass(d time.Duration) {
+	for end := w.now.Add(d); w.now.Before(end); w.now = w.now.Add(tick) {
+		if w.now.UnixNano()%int64(core.LeasesEvery) == 0 {
+			if w.renewing {
+				w.renewed = w.now.Truncate(10 * time.Second)
+			}
+			w.core.Take(w.now, core.Lease{Lease: evidence.Lease{Node: victim, Renewed: w.renewed, Began: w.now}})
+		}
+		if !w.core.Due().After(w.now) {
+			for _, e := range w.core.Decide(w.now, 0).Start {
+				w.carryOut(e)
+			}
+		}
+	}
+	var recording bytes.Buffer
+	var first struct{ Snapshot json.RawMessage }
+	err := errors.Join(core.NewRecorder(&recording).Begin(w.now, w.core.Snapshot()), json.Unmarshal(recording.Bytes(), &first))
+	if err == nil {
+		w.core, err = core.Restore(first.Snapshot)
+	}
+	if err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+func (w *world) carryOut(e effect.Effect) {
+	result := effect.Result{Of: effect.Named{Effect: e}, Yes: true}
+	w.take(w.etcd.Do(w.now, e)...)
+	switch e := e.(type) {
+	case effect.Event, effect.StateChanged:
+		return
+	case effect.SetGate, effect.SetLabel, effect.Evict:
+		w.t.Errorf("The controller changes a pod: %+v", e)
+	case effect.CreateFailover:
+		result.Failover = w.api.Create(w.now, e.Failover)
+	case effect.WriteFailover:
+		result.Failover = w.api.Update(e.Failover)
+		w.sweep(e.Failover)
+	case effect.SetOutOfService:
+		w.annotated[e.Slice.Name] = e.Pods
+		w.syncSlices()
+	case effect.WritePresence:
+		w.statuses[e.Presence.Name] = e.Status
+	}
+	w.core.Take(w.now, core.Done{Result: result})
+	if result.Failover != nil {
+		w.core.Take(w.now, core.Object{Failover: result.Failover})
+	}
+}
+
+func (w *world) sweep(fo *v1alpha1.Failover) {
+	if fo.Status.Sever != nil {
+		w.t.Errorf("Failover %s has an order for the severer of the failed node", fo.Name)
+	}
+	if fo.Status.Node == nil || fo.Status.Node.Sweep == nil {
+		return
+	}
+	order := *fo.Status.Node.Sweep
+	w.orders = append(w.orders, order)
+	for node, done := range w.severers {
+		done.Failover, done.Round = string(fo.UID), order.Round
+		w.report(fo.Spec.Server, wire.KernelObserver(node), wire.Suspicion{Word: wire.NodeSweep, Sweep: done})
+	}
+}
+
+// failovers returns the Failovers of nodes or of pods, the oldest first.
+func (w *world) failovers(ofNodes bool) (all []*v1alpha1.Failover) {
+	for _, fo := range w.api.Failovers {
+		if fo.OfNode() == ofNodes {
+			all = append(all, fo)
+		}
+	}
+	slices.SortFunc(all, func(a, b *v1alpha1.Failover) int { return a.CreationTimestamp.Compare(b.CreationTimestamp.Time) })
+	return all
+}
+
+// wantStates checks the Failovers of nodes, and returns the last one. says are parts of its message.
+func (w *world) wantStates(states string, says ...string) *v1alpha1.Failover {
+	w.t.Helper()
+	var got []string
+	var last *v1alpha1.Failover
+	message := ""
+	for _, last = range w.failovers(true) {
+		c := meta.FindStatusCondition(last.Status.Conditions, v1alpha1.ConditionProcessing)
+		got, message = append(got, c.Reason), c.Message
+	}
+	if strings.Join(got, " ") != states || slices.ContainsFunc(says, func(s string) bool { return !strings.Contains(message, s) }) {
+		w.t.Fatalf("The Failovers of nodes are %q: %s\nwant %q with %q", got, message, states, says)
+	}
+	return last
+}
+
+// wantOut checks which endpoints are out of service, as "SERVICE/POD".
+func (w *world) wantOut(want ...string) {
+	w.t.Helper()
+	var got []string
+	for name, slice := range w.slices {
+		for i := range slice.Endpoints {
+			if e := &slice.Endpoints[i]; !cluster.IsReady(e) {
+				got = append(got, name+"/"+string(e.TargetRef.UID))
+			}
+		}
+	}
+	if slices.Sort(got); !slices.Equal(got, want) {
+		w.t.Fatalf("Out of service: %q, want %q", got, want)
+	}
+}
+
+// wantSwept checks the pods of all orders since the last call.
+func (w *world) wantSwept(want ...string) {
+	w.t.Helper()
+	var got []string
+	for _, order := range w.orders {
+		for _, address := range order.Addresses {
+			for name, p := range w.pods {
+				if p.Status.PodIP == address {
+					address = name
+				}
+			}
+			got = append(got, address)
+		}
+	}
+	w.orders = nil
+	if slices.Sort(got); !slices.Equal(slices.Compact(got), want) {
+		w.t.Fatalf("The severers were asked to close the connections to %q, want %q", slices.Compact(got), want)
+	}
+}

@@ -1,0 +1,50 @@
+package presence
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+)
+
+func TestStatusSortsAdvisedIntervalsByNetwork(t *testing.T) {
+	p := &judge.Population{Selection: cluster.Selection{Presence: &v1alpha1.Presence{}, Subject: v1alpha1.SubjectClients}, Advised: map[string]time.Duration{
+		"wifi": 10 * time.Minute, "cell": 270 * time.Second,
+	}}
+	s := Status(v1alpha1.PresenceStatus{}, judged(world()), p)
+	if fmt.Sprint(s.AdvisedIntervals) != "[{cell {4m30s}} {wifi {10m0s}}]" {
+		t.Errorf("got advised intervals %v", s.AdvisedIntervals)
+	}
+	if again := Status(s, judged(world()), p); fmt.Sprint(again.AdvisedIntervals) != fmt.Sprint(s.AdvisedIntervals) {
+		t.Errorf("the second time: got advised intervals %v, want the same", again.AdvisedIntervals)
+	}
+	away := world()
+	away.StoreAway = verdict.StoreAwayLimit
+	p.Advised = nil
+	if blind := Status(s, judged(away), p); len(blind.AdvisedIntervals) != 2 {
+		t.Errorf("while etcd is away: got advised intervals %v, want the last ones", blind.AdvisedIntervals)
+	}
+	p.Advised = map[string]time.Duration{}
+	for i := range 2 * v1alpha1.MaxAdvised {
+		p.Advised[fmt.Sprintf("n%03d", i)] = time.Minute
+	}
+	if s := Status(s, judged(world()), p); len(s.AdvisedIntervals) != v1alpha1.MaxAdvised {
+		t.Errorf("got %d advised intervals, want MaxAdvised", len(s.AdvisedIntervals))
+	}
+}
+
+func TestChangedAdviceIsWrittenWithDelay(t *testing.T) {
+	old := v1alpha1.PresenceStatus{Subject: v1alpha1.SubjectClients}
+	now := old
+	now.AdvisedIntervals = advisedIntervals(map[string]time.Duration{"cell": time.Minute})
+	if after, never := due(old, now); never || after != lazily {
+		t.Errorf("got due after %v, never %v; want lazily", after, never)
+	}
+	if _, never := due(now, now); !never {
+		t.Error("an unchanged status is written")
+	}
+}

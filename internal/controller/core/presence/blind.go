@@ -1,0 +1,53 @@
+package presence
+
+import (
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+)
+
+// blind lets the last leader write that no state is known, because etcd is down and no controller
+// can lead. If only this controller can't reach etcd, another one leads by now, and corrects the
+// status.
+func (g *page) blind(key types.NamespacedName, object *v1alpha1.Presence, w verdict.World, p *judge.Population) []effect.Effect {
+	if w.StoreAway < verdict.StoreAwayLimit {
+		return nil
+	}
+	if g.writing == nil || g.writing.Reason != v1alpha1.ReasonStoreAway {
+		status, say := blind(object.Status, w, p)
+		if !say {
+			g.term = 0
+			return nil
+		}
+		g.writing = &status
+	}
+	return []effect.Effect{effect.WritePresence{Presence: key, UID: object.UID, Status: *g.writing}}
+}
+
+// blind returns a status that says that etcd is down. Everything else in it is the last known. say
+// is false if the status says so already, or if Rollcall doesn't apply the Presence.
+func blind(last v1alpha1.PresenceStatus, w verdict.World, p *judge.Population) (s v1alpha1.PresenceStatus, say bool) {
+	ready := meta.FindStatusCondition(last.Conditions, v1alpha1.ConditionReady)
+	if w.StoreAway < verdict.StoreAwayLimit || p.Refused != "" || ready == nil || ready.Reason == v1alpha1.ReasonStoreAway {
+		return v1alpha1.PresenceStatus{}, false
+	}
+	s = *last.DeepCopy()
+	s.Reason = v1alpha1.ReasonStoreAway
+	set := func(kind string, status metav1.ConditionStatus) {
+		meta.SetStatusCondition(&s.Conditions, metav1.Condition{
+			Type: kind, Status: status, Reason: v1alpha1.ReasonStoreAway, Message: "Rollcall's etcd doesn't answer, so Rollcall moves no clients. The rest of this status is the last known.",
+			ObservedGeneration: p.Presence.Generation, LastTransitionTime: cluster.Time(w.Now),
+		})
+	}
+	set(v1alpha1.ConditionReady, metav1.ConditionFalse)
+	if p.Subject != v1alpha1.SubjectClients { // Rollcall never acts on clients
+		set(v1alpha1.ConditionFrozen, metav1.ConditionTrue)
+	}
+	return s, true
+}

@@ -1,0 +1,47 @@
+package presence
+
+import (
+	"reflect"
+	"testing"
+
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+)
+
+func TestStatusReportsEtcdOutageOnce(t *testing.T) {
+	p := servers(verdict.Alive, verdict.Dead)
+	known := Status(v1alpha1.PresenceStatus{}, judged(world()), p)
+	w := world()
+	if _, say := blind(known, w, p); say {
+		t.Error("the status is written while etcd answers")
+	}
+	w.StoreAway = verdict.StoreAwayLimit
+	s, say := blind(known, w, p)
+	if !say || s.Reason != v1alpha1.ReasonStoreAway || !reflect.DeepEqual(s.Counts, known.Counts) || !reflect.DeepEqual(s.NotAlive, known.NotAlive) {
+		t.Errorf("etcd is away: got write %v with status %+v, want StoreAway and the last counts", say, s)
+	}
+	for kind, want := range map[string]metav1.ConditionStatus{
+		v1alpha1.ConditionReady: metav1.ConditionFalse, v1alpha1.ConditionFrozen: metav1.ConditionTrue, v1alpha1.ConditionHealthy: metav1.ConditionFalse,
+	} {
+		if c := meta.FindStatusCondition(s.Conditions, kind); c == nil || c.Status != want {
+			t.Errorf("got condition %s %+v, want %s", kind, c, want)
+		}
+	}
+	if _, say := blind(s, w, p); say {
+		t.Error("an unchanged status is written again")
+	}
+	for name, spoil := range map[string]func(*judge.Population, *v1alpha1.PresenceStatus){
+		"a refused Presence":          func(p *judge.Population, _ *v1alpha1.PresenceStatus) { p.Refused = v1alpha1.ReasonForeign },
+		"a Presence without a status": func(_ *judge.Population, s *v1alpha1.PresenceStatus) { s.Conditions = nil },
+	} {
+		p, last := servers(verdict.Alive), *known.DeepCopy()
+		spoil(p, &last)
+		if _, say := blind(last, w, p); say {
+			t.Error("the status is written for " + name)
+		}
+	}
+}

@@ -1,0 +1,142 @@
+package presence
+
+import (
+	"fmt"
+
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+)
+
+// Reason is the column REASON of kubectl get presence: the first problem that a person should solve,
+// or else why Rollcall wouldn't act. Other columns count the failed members. So a problem that keeps
+// Rollcall from moving their clients comes before their state.
+func Reason(p *v1alpha1.Presence, conditions []metav1.Condition) string {
+	find := func(kind string) *metav1.Condition { return meta.FindStatusCondition(conditions, kind) }
+	for _, kind := range []string{v1alpha1.ConditionAccepted, v1alpha1.ConditionReady} {
+		if c := find(kind); c != nil && c.Status != metav1.ConditionTrue {
+			return c.Reason
+		}
+	}
+	diverted := find(v1alpha1.ConditionDiverted)
+	stuck := diverted != nil && diverted.Status != metav1.ConditionTrue
+	if stuck && automatic(p) && !partial(diverted.Reason) {
+		return diverted.Reason
+	}
+	if c := find(v1alpha1.ConditionFewObservers); c != nil && c.Reason == v1alpha1.ReasonOneSource && acts(p) {
+		return c.Reason
+	}
+	healthy, probe := find(v1alpha1.ConditionHealthy), find(v1alpha1.ConditionProbeAccepted)
+	if healthy != nil && healthy.Status == metav1.ConditionFalse {
+		return healthy.Reason
+	}
+	if probe != nil && probe.Status != metav1.ConditionTrue && acts(p) {
+		return probe.Reason // it may be why the servers' state isn't known
+	}
+	if healthy != nil && healthy.Status != metav1.ConditionTrue {
+		return healthy.Reason
+	}
+	if c := find(v1alpha1.ConditionFrozen); c != nil && c.Status == metav1.ConditionTrue && acts(p) {
+		return c.Reason
+	}
+	// In mode Advise, say what would go wrong in mode Automatic.
+	if stuck && acts(p) && diverted.Reason != v1alpha1.ReasonNotAsked {
+		return diverted.Reason
+	}
+	if c := find(v1alpha1.ConditionKernelAsked); c != nil && c.Status != metav1.ConditionTrue && acts(p) &&
+		(movesClients(p) || p.Spec.Servers != nil && p.Spec.Servers.Failover.Sever.Severs()) {
+		return c.Reason // the severer should close connections, and can't
+	}
+	if c := find(v1alpha1.ConditionBalanced); c != nil && hopeless(c.Reason) {
+		return c.Reason
+	}
+	return idle(p)
+}
+
+// idle returns the reason if the mode forbids all actions, and otherwise "".
+func idle(p *v1alpha1.Presence) string {
+	switch {
+	case p.Spec.Clients != nil:
+		return ""
+	case !acts(p):
+		return v1alpha1.ReasonModeOff
+	case automatic(p), p.Spec.Nodes != nil && p.Spec.Nodes.OnDead.Mode == v1alpha1.OnDeadTaint:
+		return ""
+	}
+	return v1alpha1.ReasonModeAdvise
+}
+
+// partial tells whether a reason of Diverted concerns only some of the servers.
+func partial(reason string) bool {
+	switch reason {
+	case v1alpha1.ReasonNotLabelled, v1alpha1.ReasonNotGated, v1alpha1.ReasonLabelInSelector:
+		return true
+	}
+	return false
+}
+
+// acts tells whether the mode isn't Off.
+func acts(p *v1alpha1.Presence) bool {
+	return p.Spec.Servers != nil && p.Spec.Servers.Failover.Mode != v1alpha1.ModeOff ||
+		p.Spec.Nodes != nil && p.Spec.Nodes.OnDead.Mode != v1alpha1.OnDeadOff || movesClients(p)
+}
+
+// automatic tells whether Rollcall moves clients.
+func automatic(p *v1alpha1.Presence) bool {
+	return p.Spec.Servers != nil && p.Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic || movesClients(p)
+}
+
+// agentsRun is what to check where agents are missing.
+const agentsRun = "Check that an agent runs on every node: kubectl get pods -A -o wide -l app.kubernetes.io/name=rollcall,app.kubernetes.io/component=agent"
+
+// observers sets the condition FewObservers.
+func observers(p *judge.Population, w judge.Watched, set setter) {
+	if p.Subject != v1alpha1.SubjectServers {
+		return
+	}
+	switch {
+	case len(w.Blocked) > 0 && w.Has == 0:
+		set(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonOneSource, fmt.Sprintf(
+			"No agent observes %d of %d servers, for example %s, so Rollcall can't tell whether they hang. %s", len(w.Blocked), len(p.Members), w.Blocked[0], agentsRun))
+	case len(w.Blocked) > 0:
+		set(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonOneSource, fmt.Sprintf(
+			"Only one agent observes %d of %d servers, for example %s. Rollcall needs a second source of evidence before it moves clients. Run the severer (Helm value agent.sever.enabled=true), or agents on more nodes.",
+			len(w.Blocked), len(p.Members), w.Blocked[0]))
+	case len(w.Short) > 0 && w.Wanted > w.Nodes && w.Has >= w.Nodes-1:
+		set(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonFewNodes, fmt.Sprintf(
+			"%d of %d wanted agents can observe %s: the cluster has %d nodes. That is enough for failover. Set servers.overload.observers to %d, or add nodes.",
+			w.Has, w.Wanted, w.Short[0], w.Nodes, w.Nodes))
+	case len(w.Short) > 0:
+		set(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonFewNodes, fmt.Sprintf(
+			"%d of %d wanted agents can observe %s, though the cluster has %d nodes. This affects %d of %d servers. %s",
+			w.Has, w.Wanted, w.Short[0], w.Nodes, len(w.Short), len(p.Members), agentsRun))
+	case w.Small && w.Nodes == 1 && p.Presence.Spec.Servers.Probe.Heartbeats():
+		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough,
+			"The cluster has one node, so the heartbeat servers and the controller observe each server. With its record in etcd, that is enough for failover.")
+	case w.Small && w.Nodes == 1:
+		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough,
+			"The cluster has one node, so its agent and its severer observe each server. That is enough for failover.")
+	case w.Small && w.Nodes == 2 && !p.Presence.Spec.Servers.Probe.Heartbeats():
+		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough,
+			"The agents on both nodes observe each server. That is enough for failover.")
+	case w.Small && w.StoodIn:
+		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough, fmt.Sprintf(
+			"Agents on all other nodes observe each server, and heartbeat servers or the controller fill the places up to %d. With more than %d nodes, agents could fill them all.", w.Wanted, w.Wanted))
+	case w.Small:
+		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough, fmt.Sprintf(
+			"Agents on all other nodes observe each server. That is enough for failover. With more than %d nodes, each server would have %d observers, and failover would also work while an agent is down.", w.Wanted, w.Wanted))
+	default:
+		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough, fmt.Sprintf("%d agents observe each server.", w.Wanted))
+	}
+}
+
+// nothing says why a Presence has no members.
+func nothing(p *judge.Population) string {
+	if p.Subject == v1alpha1.SubjectNodes {
+		return "No node has the labels of nodes.selector, so Rollcall watches none. List the labels: kubectl get nodes --show-labels"
+	}
+	return fmt.Sprintf("No pod in namespace %s has the labels of servers.selector, so Rollcall watches none. List the labels: kubectl get pods -n %s --show-labels",
+		p.Presence.Namespace, p.Presence.Namespace)
+}

@@ -1,0 +1,88 @@
+package presence
+
+import (
+	"testing"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+)
+
+func TestReasonShowsWhyClientsWillNotBeMoved(t *testing.T) {
+	is := func(kind string, status metav1.ConditionStatus, reason string) metav1.Condition {
+		return metav1.Condition{Type: kind, Status: status, Reason: reason}
+	}
+	var (
+		ready      = is(v1alpha1.ConditionReady, metav1.ConditionTrue, v1alpha1.ReasonJudging)
+		alive      = is(v1alpha1.ConditionHealthy, metav1.ConditionTrue, v1alpha1.ReasonAllAlive)
+		overloaded = is(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonOverloaded)
+		straying   = is(v1alpha1.ConditionDiverted, metav1.ConditionFalse, v1alpha1.ReasonNotFollowing)
+		unlabelled = is(v1alpha1.ConditionDiverted, metav1.ConditionFalse, v1alpha1.ReasonNotLabelled)
+		notAsked   = is(v1alpha1.ConditionDiverted, metav1.ConditionFalse, v1alpha1.ReasonNotAsked)
+		paused     = is(v1alpha1.ConditionFrozen, metav1.ConditionTrue, v1alpha1.ReasonPaused)
+		oneSource  = is(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonOneSource)
+		unknown    = is(v1alpha1.ConditionHealthy, metav1.ConditionUnknown, "Unknown")
+		refused    = is(v1alpha1.ConditionProbeAccepted, metav1.ConditionFalse, v1alpha1.ReasonProbeRefused)
+		noSeverer  = is(v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, v1alpha1.ReasonNoSeverer)
+	)
+	for _, c := range []struct {
+		name       string
+		mode       v1alpha1.FailoverMode
+		sever      v1alpha1.SeverMode
+		conditions []metav1.Condition
+		want       string
+	}{
+		{"nothing is wrong", v1alpha1.ModeAutomatic, "", []metav1.Condition{ready, alive}, ""},
+		{"a Service would send clients back", v1alpha1.ModeAutomatic, "", []metav1.Condition{ready, alive, straying}, v1alpha1.ReasonNotFollowing},
+		{"a Service would send clients back, and a server hangs", v1alpha1.ModeAutomatic, "", []metav1.Condition{ready, overloaded, straying}, v1alpha1.ReasonNotFollowing},
+		{"some servers lack the label, and another hangs", v1alpha1.ModeAutomatic, "", []metav1.Condition{ready, overloaded, unlabelled}, v1alpha1.ReasonOverloaded},
+		{"some servers lack the label", v1alpha1.ModeAutomatic, "", []metav1.Condition{ready, alive, unlabelled}, v1alpha1.ReasonNotLabelled},
+		{"the controller can't tell", v1alpha1.ModeAutomatic, "", []metav1.Condition{is(v1alpha1.ConditionReady, metav1.ConditionFalse, v1alpha1.ReasonStoreAway), overloaded, straying}, v1alpha1.ReasonStoreAway},
+		{"Rollcall is paused", v1alpha1.ModeAutomatic, "", []metav1.Condition{ready, alive, paused}, v1alpha1.ReasonPaused},
+		{"mode Advise, and automatic failover wouldn't work", v1alpha1.ModeAdvise, "", []metav1.Condition{ready, alive, straying}, v1alpha1.ReasonNotFollowing},
+		{"mode Advise, and a server hangs", v1alpha1.ModeAdvise, "", []metav1.Condition{ready, overloaded, straying}, v1alpha1.ReasonOverloaded},
+		{"mode Advise, and pods aren't taken out of service", v1alpha1.ModeAdvise, "", []metav1.Condition{ready, alive, notAsked}, v1alpha1.ReasonModeAdvise},
+		{"mode Automatic, and pods aren't taken out of service", v1alpha1.ModeAutomatic, "", []metav1.Condition{ready, alive, notAsked}, v1alpha1.ReasonNotAsked},
+		{"mode Off wants no failover", v1alpha1.ModeOff, "", []metav1.Condition{ready, alive, straying, paused}, v1alpha1.ReasonModeOff},
+		{"only one source reports on a server", v1alpha1.ModeAutomatic, "", []metav1.Condition{ready, overloaded, oneSource}, v1alpha1.ReasonOneSource},
+		{"the servers refuse the probe", v1alpha1.ModeAutomatic, "", []metav1.Condition{ready, unknown, refused}, v1alpha1.ReasonProbeRefused},
+		{"one server refuses the probe, and another hangs", v1alpha1.ModeAutomatic, "", []metav1.Condition{ready, overloaded, refused}, v1alpha1.ReasonOverloaded},
+		{"connections are to be closed, and no severer runs", v1alpha1.ModeAutomatic, v1alpha1.SeverPaced, []metav1.Condition{ready, alive, noSeverer}, v1alpha1.ReasonNoSeverer},
+		{"no severer runs, and severing is off", v1alpha1.ModeAutomatic, v1alpha1.SeverOff, []metav1.Condition{ready, alive, noSeverer}, ""},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			p := &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
+				Failover: v1alpha1.FailoverPolicy{Mode: c.mode, Sever: v1alpha1.SeverPolicy{Mode: c.sever}},
+			}}}
+			if got := Reason(p, c.conditions); got != c.want {
+				t.Errorf("got reason %q, want %q", got, c.want)
+			}
+		})
+	}
+}
+
+func TestFewObserversConditionAllowsSmallClusters(t *testing.T) {
+	for _, c := range []struct {
+		name    string
+		watched judge.Watched
+		few     metav1.ConditionStatus
+	}{
+		{"every server has all observers", judge.Watched{Wanted: 3, Nodes: 9}, metav1.ConditionFalse},
+		{"three nodes, with two observers per server", judge.Watched{Wanted: 3, Nodes: 3, Small: true}, metav1.ConditionFalse},
+		{"an agent is missing", judge.Watched{Wanted: 3, Nodes: 5, Short: []string{"im/server-1"}, Has: 2}, metav1.ConditionTrue},
+		{"more observers are set than there are nodes", judge.Watched{Wanted: 9, Nodes: 4, Short: []string{"im/server-1"}, Has: 3}, metav1.ConditionTrue},
+		{"two nodes, with a stand-in", judge.Watched{Wanted: 3, Nodes: 2, Small: true, StoodIn: true}, metav1.ConditionFalse},
+		{"one node, with a second source", judge.Watched{Wanted: 3, Nodes: 1, Small: true}, metav1.ConditionFalse},
+		{"one node, with one source", judge.Watched{Wanted: 3, Nodes: 1, Blocked: []string{"im/server-1"}, Has: 1}, metav1.ConditionTrue},
+		{"one node without an agent", judge.Watched{Wanted: 3, Nodes: 1, Blocked: []string{"im/server-1"}}, metav1.ConditionTrue},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			observers(servers(), c.watched, func(kind string, status metav1.ConditionStatus, _, message string) {
+				if kind != v1alpha1.ConditionFewObservers || status != c.few || message == "" {
+					t.Errorf("got condition %s %s: %q, want %s", kind, status, message, c.few)
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,34 @@
+package presence
+
+import (
+	"testing"
+
+	"k8s.io/apimachinery/pkg/api/meta"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+)
+
+func TestNewInstallationReplacesStatusOfOldOne(t *testing.T) {
+	p := servers(verdict.Alive, verdict.Alive)
+	p.Presence.Status = Status(v1alpha1.PresenceStatus{}, judged(world()), p)
+	left := Retired(p.Presence, now)
+	if left.Reason != v1alpha1.ReasonNotRunning || left.Counts.Members != 2 || meta.IsStatusConditionTrue(left.Conditions, v1alpha1.ConditionHealthy) {
+		t.Errorf("after the uninstallation: got status %+v, want NotRunning and the last counts", left)
+	}
+	warming := world()
+	warming.Warm = false
+	first := Status(left, judged(warming), p)
+	if first.Reason != v1alpha1.ReasonWarmingUp {
+		t.Errorf("a new controller starts with the reason %s, want WarmingUp", first.Reason)
+	}
+	then := Status(first, judged(world()), p)
+	for _, c := range then.Conditions {
+		if c.Reason == v1alpha1.ReasonNotRunning {
+			t.Errorf("the condition %s still has the reason NotRunning", c.Type)
+		}
+	}
+	if then.Reason != v1alpha1.ReasonModeAdvise || !meta.IsStatusConditionTrue(then.Conditions, v1alpha1.ConditionHealthy) {
+		t.Errorf("after the start: got status %+v, want it healthy in mode Advise", then)
+	}
+}

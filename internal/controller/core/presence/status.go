@@ -1,0 +1,259 @@
+package presence
+
+import (
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+)
+
+// maxMessage is the API's bound on a member's message, in characters.
+const maxMessage = 1024
+
+// Status returns the current status of a Presence. last is the previous one.
+func Status(last v1alpha1.PresenceStatus, r *judge.Result, p *judge.Population) v1alpha1.PresenceStatus {
+	w := r.World
+	s := v1alpha1.PresenceStatus{
+		ObservedGeneration: p.Presence.Generation,
+		Subject:            p.Subject,
+		Conditions:         slices.Clone(last.Conditions),
+	}
+	set := func(kind string, status metav1.ConditionStatus, reason, message string) {
+		meta.SetStatusCondition(&s.Conditions, metav1.Condition{
+			Type: kind, Status: status, Reason: reason, Message: message,
+			ObservedGeneration: p.Presence.Generation, LastTransitionTime: cluster.Time(w.Now),
+		})
+	}
+	switch p.Subject {
+	case v1alpha1.SubjectServers:
+		s.Mode = string(p.Presence.Spec.Servers.Failover.Mode)
+	case v1alpha1.SubjectNodes:
+		s.Mode = nodesMode(p.Presence)
+	}
+	if p.Refused != "" {
+		set(v1alpha1.ConditionAccepted, metav1.ConditionFalse, p.Refused, p.Why)
+		set(v1alpha1.ConditionReady, metav1.ConditionFalse, p.Refused, p.Why)
+		s.Conditions = slices.DeleteFunc(s.Conditions, func(c metav1.Condition) bool {
+			return c.Type != v1alpha1.ConditionAccepted && c.Type != v1alpha1.ConditionReady // the others aren't known
+		})
+		s.Reason = p.Refused
+		return s
+	}
+	set(v1alpha1.ConditionAccepted, metav1.ConditionTrue, v1alpha1.ReasonHonoured, "Rollcall applies the spec.")
+	ready := true
+	switch {
+	case w.StoreAway >= verdict.StoreAwayLimit:
+		ready = false
+		set(v1alpha1.ConditionReady, metav1.ConditionFalse, v1alpha1.ReasonStoreAway, "Rollcall's etcd doesn't answer, so Rollcall moves no clients. The counts and the condition Healthy are the last known.")
+	case !w.Warm:
+		ready = false
+		set(v1alpha1.ConditionReady, metav1.ConditionFalse, v1alpha1.ReasonWarmingUp, "The controller has just started. It detects failures and moves clients in a few seconds.")
+	default:
+		set(v1alpha1.ConditionReady, metav1.ConditionTrue, v1alpha1.ReasonJudging, "The controller receives reports and detects failures.")
+	}
+	frozen(p, p.Brake(r), set)
+	observers(p, p.Watched(r), set)
+	calibration(&s, p, set)
+	if p.Subject != v1alpha1.SubjectNodes {
+		diverted(&s, p, set)
+	}
+	s.Sever = severStatus(p)
+	if !ready && meta.FindStatusCondition(last.Conditions, v1alpha1.ConditionHealthy) != nil {
+		// Keep the last known state.
+		s.Counts, s.NotAlive, s.AdvisedIntervals = last.Counts, last.NotAlive, last.AdvisedIntervals
+	} else {
+		healthy(&s, p, set)
+		if p.Subject == v1alpha1.SubjectNodes {
+			nodeFailover(&s, r, p, set)
+		} else {
+			kernels(&s, p.Kernels(), set)
+		}
+		balanced(&s, p, set)
+	}
+	if why, message := p.Diversion.Outage(); why != "" { // the servers may be alive, but no client reaches them
+		set(v1alpha1.ConditionHealthy, metav1.ConditionFalse, why, shorten(message))
+	}
+	s.Reason = Reason(p.Presence, s.Conditions)
+	return s
+}
+
+// severStatus shows how long servers may pause. It is nil if Rollcall doesn't wait for them.
+func severStatus(p *judge.Population) *v1alpha1.SeverStatus {
+	if spec := p.Presence.Spec.Servers; spec == nil || spec.Probe.Heartbeats() || !spec.Failover.Sever.Severs() {
+		return nil
+	}
+	s := &v1alpha1.SeverStatus{After: metav1.Duration{Duration: p.SeverAfter(verdict.Verdict{})}}
+	if at := p.ExpectedPause.LearnedAt; !at.IsZero() {
+		s.LearnedAt = new(cluster.Time(at))
+	}
+	return s
+}
+
+// setter sets a condition.
+type setter = func(kind string, status metav1.ConditionStatus, reason, message string)
+
+// allowed is the message of Frozen while failover isn't stopped. The mode may still forbid it.
+func allowed(p *judge.Population) string {
+	switch {
+	case !acts(p.Presence):
+		return "Failover isn't stopped, but the mode is Off: Rollcall takes no action."
+	case p.Subject == v1alpha1.SubjectNodes && p.Presence.Spec.Nodes.OnDead.Mode == v1alpha1.OnDeadTaint:
+		return "Nothing stops Rollcall from tainting a dead node."
+	case movesClients(p.Presence):
+		return "Nothing stops Rollcall from moving the clients of a failed node."
+	case p.Subject == v1alpha1.SubjectServers && p.Presence.Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic:
+		if !p.Presence.Spec.Servers.Probe.Heartbeats() && !p.Diversion.Holds() {
+			return "Failover isn't stopped, but the condition Diverted says why clients can't be moved."
+		}
+		return "Nothing stops a failover."
+	}
+	return "Failover isn't stopped, but the mode is Advise: Rollcall only says what it would do."
+}
+
+// frozen sets the condition Frozen.
+func frozen(p *judge.Population, brake verdict.Brake, set setter) {
+	switch {
+	case p.Subject == v1alpha1.SubjectClients:
+		set(v1alpha1.ConditionFrozen, metav1.ConditionFalse, v1alpha1.ReasonNotFrozen, "Rollcall takes no action on a Presence of clients. The Presence of their servers says whether clients are moved.")
+	case brake.Frozen:
+		set(v1alpha1.ConditionFrozen, metav1.ConditionTrue, brake.Reason, "Failover is stopped. "+brake.Message)
+	case p.Decision.NoHeadroom:
+		set(v1alpha1.ConditionFrozen, metav1.ConditionTrue, v1alpha1.ReasonNoHeadroom, p.Decision.Blocked)
+	default:
+		message := allowed(p)
+		if p.Decision.Blocked != "" {
+			message += " Not now: " + p.Decision.Blocked
+		}
+		set(v1alpha1.ConditionFrozen, metav1.ConditionFalse, v1alpha1.ReasonNotFrozen, message)
+	}
+}
+
+// calibration sets the condition Calibrating. Servers without a health check don't have it.
+func calibration(s *v1alpha1.PresenceStatus, p *judge.Population, set setter) {
+	if p.Subject != v1alpha1.SubjectServers || p.Presence.Spec.Servers.Probe.OnlyProgress() {
+		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionCalibrating)
+		return
+	}
+	c, limit := p.Calibration, p.Presence.Spec.Servers.Overload.AnswerTime.Duration
+	usual := c.Usual.Round(100 * time.Microsecond)
+	switch {
+	case c.Usual == 0:
+		set(v1alpha1.ConditionCalibrating, metav1.ConditionTrue, v1alpha1.ReasonMeasuring,
+			fmt.Sprintf("Measuring how long healthy servers take to answer. This needs %v of steady answers. Failover works meanwhile.", verdict.CalibrateFor))
+	case !c.Fits(limit):
+		set(v1alpha1.ConditionCalibrating, metav1.ConditionTrue, v1alpha1.ReasonAnswerTimeTooShort,
+			fmt.Sprintf("Healthy servers take up to %v to answer. That is close to the limit of %v, so a busy server may count as overloaded. Set servers.overload.answerTime to %v.", usual, limit, c.Suggest()))
+	default:
+		set(v1alpha1.ConditionCalibrating, metav1.ConditionFalse, v1alpha1.ReasonCalibrated,
+			fmt.Sprintf("Healthy servers take up to %v to answer. The limit servers.overload.answerTime is %v.", usual, limit))
+	}
+}
+
+// order sorts NotAlive, the worst state first. The first of these states that a member has is the
+// reason of the condition Healthy.
+var order = []verdict.State{
+	verdict.Dead, verdict.Overloaded, verdict.Orphaned, verdict.Suspect,
+	verdict.AgentDown, verdict.Isolated, verdict.Silent, verdict.Unknown,
+}
+
+// healthy sets the counts, the list NotAlive and the condition Healthy.
+func healthy(s *v1alpha1.PresenceStatus, p *judge.Population, set setter) {
+	if p.Subject == v1alpha1.SubjectClients {
+		c := p.Counts
+		s.AdvisedIntervals = advisedIntervals(p.Advised)
+		s.Counts = v1alpha1.PresenceCounts{
+			Members: clamp(c.Online + c.Late + c.Orphaned), Alive: clamp(c.Online), Suspect: clamp(c.Late + c.Orphaned),
+		}
+		if c.Orphaned > 0 {
+			set(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonOrphaned,
+				fmt.Sprintf("%d clients were connected to a server that has failed, and haven't reached another server yet.", c.Orphaned))
+			return
+		}
+		set(v1alpha1.ConditionHealthy, metav1.ConditionTrue, v1alpha1.ReasonAllAlive, "Every client is connected to a server that answers.")
+		return
+	}
+	in := map[verdict.State]int{}
+	for _, name := range p.Members {
+		v := p.Judgement.Verdicts[name]
+		if v.State == "" {
+			v.State = verdict.Unknown
+		}
+		if v.State == verdict.Left {
+			continue // not a member any more
+		}
+		in[v.State]++
+		s.Counts.Members++
+		switch v.State {
+		case verdict.Alive:
+			s.Counts.Alive++
+			continue
+		case verdict.Overloaded:
+		case verdict.Dead:
+			s.Counts.Dead++
+		default:
+			s.Counts.Suspect++
+		}
+		if i := strings.IndexByte(name, '/'); i >= 0 {
+			name = name[i+1:]
+		}
+		s.NotAlive = append(s.NotAlive, v1alpha1.MemberStatus{
+			Name: name, State: string(v.State), Since: cluster.MicroTime(v.Since), Message: shorten(v.Message),
+		})
+	}
+	if p.Subject == v1alpha1.SubjectServers {
+		overloaded := int32(in[verdict.Overloaded])
+		s.Counts.Overloaded = &overloaded
+	}
+	// The worst come first, because the list may be too long.
+	slices.SortStableFunc(s.NotAlive, func(a, b v1alpha1.MemberStatus) int {
+		return slices.Index(order, verdict.State(a.State)) - slices.Index(order, verdict.State(b.State))
+	})
+	s.NotAlive = s.NotAlive[:min(len(s.NotAlive), v1alpha1.MaxNotAlive)]
+	if s.Counts.Members == 0 {
+		set(v1alpha1.ConditionHealthy, metav1.ConditionUnknown, v1alpha1.ReasonNoMembers, nothing(p))
+		return
+	}
+	for _, state := range order {
+		if in[state] == 0 {
+			continue
+		}
+		status := metav1.ConditionFalse
+		if state == verdict.Unknown {
+			status = metav1.ConditionUnknown
+		}
+		set(v1alpha1.ConditionHealthy, status, string(state),
+			fmt.Sprintf("%d of %d %s are %s, for example %s. status.notAlive says why.", in[state], s.Counts.Members, strings.ToLower(p.Subject), state, s.NotAlive[0].Name))
+		return
+	}
+	set(v1alpha1.ConditionHealthy, metav1.ConditionTrue, v1alpha1.ReasonAllAlive, "All "+strings.ToLower(p.Subject)+" are alive.")
+}
+
+// advisedIntervals are sorted by network.
+func advisedIntervals(advised map[string]time.Duration) []v1alpha1.AdvisedInterval {
+	var all []v1alpha1.AdvisedInterval
+	for _, network := range slices.Sorted(maps.Keys(advised)) {
+		if len(all) < v1alpha1.MaxAdvised {
+			all = append(all, v1alpha1.AdvisedInterval{Network: network, Max: metav1.Duration{Duration: advised[network]}})
+		}
+	}
+	return all
+}
+
+func clamp(n int) int32 { return int32(min(max(n, 0), math.MaxInt32)) }
+
+func shorten(s string) string {
+	if r := []rune(s); len(r) > maxMessage {
+		return string(r[:maxMessage-1]) + "…"
+	}
+	return s
+}

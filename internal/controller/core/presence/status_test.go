@@ -1,0 +1,189 @@
+package presence
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/controller/plan"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+)
+
+var now = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
+
+func world() verdict.World { return verdict.World{Now: now, Warm: true} }
+
+func judged(w verdict.World) *judge.Result { return &judge.Result{World: w, Roster: &cluster.Roster{}} }
+
+// servers is a population of servers in some states.
+func servers(states ...verdict.State) *judge.Population {
+	p := &judge.Population{
+		Selection: cluster.Selection{Subject: v1alpha1.SubjectServers, Presence: &v1alpha1.Presence{
+			ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "servers", Generation: 3},
+			Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAdvise}}},
+		}},
+		Judgement: verdict.Judgement{Verdicts: map[string]verdict.Verdict{}},
+	}
+	for i, s := range states {
+		name := fmt.Sprintf("im/server-%02d", i)
+		p.Members = append(p.Members, name)
+		p.Judgement.Verdicts[name] = verdict.Verdict{State: s, Since: now, Message: "because"}
+	}
+	return p
+}
+
+func TestStatusHasConditionsAndCountsOfAllStates(t *testing.T) {
+	for _, c := range []struct {
+		name                string
+		population          *judge.Population
+		change              func(*judge.Population, *verdict.World)
+		healthy, reason     string
+		ready, frozen, word string // reasons of Ready and Frozen; status.reason
+		dead, overloaded    int32
+		suspect             int32
+	}{
+		{name: "all servers are alive", population: servers(verdict.Alive, verdict.Alive),
+			healthy: "True", reason: v1alpha1.ReasonAllAlive, ready: v1alpha1.ReasonJudging, frozen: v1alpha1.ReasonNotFrozen,
+			word: v1alpha1.ReasonModeAdvise},
+		{name: "the worst state gives the reason",
+			population: servers(verdict.Suspect, verdict.Overloaded, verdict.Dead, verdict.Unknown),
+			healthy:    "False", reason: v1alpha1.ReasonDead, ready: v1alpha1.ReasonJudging, frozen: v1alpha1.ReasonNotFrozen,
+			word: v1alpha1.ReasonDead, dead: 1, overloaded: 1, suspect: 2},
+		{name: "Unknown is not a fault", population: servers(verdict.Alive, verdict.Unknown),
+			healthy: "Unknown", reason: v1alpha1.ReasonUnknown, ready: v1alpha1.ReasonJudging, frozen: v1alpha1.ReasonNotFrozen,
+			word: v1alpha1.ReasonUnknown, suspect: 1},
+		{name: "no server is selected", population: servers(),
+			healthy: "Unknown", reason: v1alpha1.ReasonNoMembers, ready: v1alpha1.ReasonJudging, frozen: v1alpha1.ReasonNotFrozen,
+			word: v1alpha1.ReasonNoMembers},
+		{name: "failover is stopped without free capacity", population: servers(verdict.Overloaded),
+			change: func(p *judge.Population, _ *verdict.World) {
+				p.Decision = plan.Decision{NoHeadroom: true, Blocked: "full"}
+			},
+			healthy: "False", reason: v1alpha1.ReasonOverloaded, ready: v1alpha1.ReasonJudging, frozen: v1alpha1.ReasonNoHeadroom,
+			word: v1alpha1.ReasonOverloaded, overloaded: 1},
+		{name: "etcd is away", population: servers(verdict.Alive),
+			change: func(p *judge.Population, w *verdict.World) {
+				w.StoreAway = verdict.StoreAwayLimit
+				p.Judgement.Brake = verdict.Brake{Frozen: true, Reason: v1alpha1.ReasonStoreAway}
+			},
+			healthy: "True", reason: v1alpha1.ReasonAllAlive, ready: v1alpha1.ReasonStoreAway, frozen: v1alpha1.ReasonStoreAway,
+			word: v1alpha1.ReasonStoreAway},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			w := world()
+			if c.change != nil {
+				c.change(c.population, &w)
+			}
+			s := Status(v1alpha1.PresenceStatus{}, judged(w), c.population)
+			for kind, want := range map[string]string{
+				v1alpha1.ConditionHealthy: c.reason, v1alpha1.ConditionReady: c.ready, v1alpha1.ConditionFrozen: c.frozen,
+			} {
+				if got := meta.FindStatusCondition(s.Conditions, kind); got == nil || got.Reason != want || got.ObservedGeneration != 3 {
+					t.Errorf("got condition %s %+v, want the reason %s", kind, got, want)
+				}
+			}
+			if got := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionHealthy); string(got.Status) != c.healthy {
+				t.Errorf("got condition Healthy %s, want %s", got.Status, c.healthy)
+			}
+			n := s.Counts
+			if s.Reason != c.word || n.Dead != c.dead || *n.Overloaded != c.overloaded || n.Suspect != c.suspect ||
+				n.Members != n.Alive+n.Suspect+n.Dead+*n.Overloaded {
+				t.Errorf("got reason %q and counts %+v", s.Reason, n)
+			}
+			if len(s.NotAlive) != int(n.Members-n.Alive) {
+				t.Errorf("%d members are listed as not alive, want as many as counted", len(s.NotAlive))
+			}
+		})
+	}
+}
+
+func TestServersAreFrozenIfNodesAreFrozen(t *testing.T) {
+	r := judged(world())
+	r.Nodes.Brake = verdict.Brake{Frozen: true, Reason: v1alpha1.ReasonTooManyLost}
+	s := Status(v1alpha1.PresenceStatus{}, r, servers(verdict.Alive, verdict.Dead))
+	if c := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionFrozen); c.Reason != v1alpha1.ReasonTooManyLost {
+		t.Errorf("got condition Frozen %+v, want the reason TooManyLost", c)
+	}
+}
+
+func TestStatusKeepsLastStatesDuringWarmUp(t *testing.T) {
+	known := Status(v1alpha1.PresenceStatus{}, judged(world()), servers(verdict.Alive, verdict.Dead))
+	w := world()
+	w.Warm = false
+	s := Status(known, judged(w), servers(verdict.Unknown, verdict.Unknown))
+	if s.Counts.Dead != 1 || s.NotAlive[0].State != string(verdict.Dead) || s.Reason != v1alpha1.ReasonWarmingUp {
+		t.Errorf("after the start: got %+v, want the last counts", s)
+	}
+}
+
+func TestNotAliveListIsLimitedAndStartsWithWorst(t *testing.T) {
+	states := make([]verdict.State, 50)
+	for i := range states {
+		states[i] = verdict.Suspect
+	}
+	states[49] = verdict.Dead
+	s := Status(v1alpha1.PresenceStatus{}, judged(world()), servers(states...))
+	if len(s.NotAlive) != v1alpha1.MaxNotAlive || s.NotAlive[0].Name != "server-49" || s.Counts.Suspect != 49 {
+		t.Errorf("%d members are listed, the first is %s; want MaxNotAlive, and the dead one first", len(s.NotAlive), s.NotAlive[0].Name)
+	}
+}
+
+func TestStatusWriteDelayDependsOnChange(t *testing.T) {
+	base := func() v1alpha1.PresenceStatus {
+		return v1alpha1.PresenceStatus{
+			Subject: v1alpha1.SubjectClients, Counts: v1alpha1.PresenceCounts{Members: 1000, Alive: 1000},
+			Conditions: []metav1.Condition{{Type: v1alpha1.ConditionHealthy, Status: metav1.ConditionTrue, Reason: v1alpha1.ReasonAllAlive}},
+		}
+	}
+	for _, c := range []struct {
+		name   string
+		change func(*v1alpha1.PresenceStatus)
+		after  time.Duration
+		never  bool
+	}{
+		{"never, if nothing differs", func(*v1alpha1.PresenceStatus) {}, 0, true},
+		{"at once, if a condition differs", func(s *v1alpha1.PresenceStatus) { s.Conditions[0].Status = metav1.ConditionFalse }, 0, false},
+		{"at once, if a member's state differs",
+			func(s *v1alpha1.PresenceStatus) { s.NotAlive = []v1alpha1.MemberStatus{{Name: "a"}} }, 0, false},
+		{"promptly, if a count differs by 1 % or more", func(s *v1alpha1.PresenceStatus) { s.Counts.Alive = 990 }, promptly, false},
+		{"lazily, if a count differs by less than 1 %", func(s *v1alpha1.PresenceStatus) { s.Counts.Alive = 991 }, lazily, false},
+		{"lazily, if only a message differs", func(s *v1alpha1.PresenceStatus) { s.Conditions[0].Message = "other" }, lazily, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			s := base()
+			c.change(&s)
+			if after, never := due(base(), s); after != c.after || never != c.never {
+				t.Errorf("got due after %v, never %v", after, never)
+			}
+		})
+	}
+}
+
+func TestCalibratingConditionComparesAnswerTime(t *testing.T) {
+	for _, c := range []struct {
+		usual          time.Duration
+		status, reason string
+	}{
+		{0, "True", v1alpha1.ReasonMeasuring},
+		{3 * time.Millisecond, "False", v1alpha1.ReasonCalibrated},
+		{400 * time.Millisecond, "True", v1alpha1.ReasonAnswerTimeTooShort},
+	} {
+		p := servers(verdict.Alive)
+		p.Presence.Spec.Servers.Overload.AnswerTime.Duration = 500 * time.Millisecond
+		p.Calibration.Usual = c.usual
+		s := Status(v1alpha1.PresenceStatus{}, judged(world()), p)
+		got := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionCalibrating)
+		if got == nil || string(got.Status) != c.status || got.Reason != c.reason {
+			t.Errorf("usual answer time %v: got condition %+v", c.usual, got)
+		}
+		if s.Reason != v1alpha1.ReasonModeAdvise {
+			t.Errorf("usual answer time %v: got reason %s, want ModeAdvise", c.usual, s.Reason)
+		}
+	}
+}

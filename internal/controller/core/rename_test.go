@@ -1,0 +1,88 @@
+package core
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/record"
+)
+
+func TestRecordingWithRenamedClientsReplaysTheSame(t *testing.T) {
+	secrets := []string{"alice", "bob\n\"x\"", strings.Repeat("long", 200), "a and disconnect", "7", "<é>", "zoe"}
+	c := manyServices(1)
+	now := benchStart
+	var recording bytes.Buffer
+	recorder := NewRecorder(&recording)
+	take := func(in Input) {
+		if err := recorder.Input(now, in); err != nil {
+			t.Fatal(err)
+		}
+		c.Take(now, in)
+	}
+	decide := func() {
+		if err := recorder.Decision(now, 0, c.Decide(now, 0)); err != nil {
+			t.Fatal(err)
+		}
+		now = now.Add(10 * time.Minute)
+	}
+	shared := func(clients ...string) (all []record.Duplicate) {
+		for i, id := range clients {
+			all = append(all, record.Duplicate{Presence: "im/apps", Client: id, Addresses: []string{"192.0.2.1:1", "192.0.2.2:2"}, Since: benchStart.Add(-time.Duration(i) * time.Second)})
+		}
+		return all
+	}
+	server := func(clients ...string) Servers {
+		return Servers{Put: map[string]record.Server{"im/server-0": {Incarnation: "a", Duplicates: shared(clients...)}}}
+	}
+	c.Take(now, Object{Presence: &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "apps"}, Spec: v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{}}}})
+	c.Take(now, Lead{Term: 1})
+	c.Take(now, server(secrets[:2]...))
+	c.Decide(now, 0)
+	if err := recorder.Begin(now, c.Snapshot()); err != nil {
+		t.Fatal(err)
+	}
+	decide()
+	take(server(secrets...))
+	for range 5 {
+		decide()
+	}
+
+	var renamed bytes.Buffer
+	hash := func(id string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte("key"+id)))[:16] }
+	if err := RenameClients(bytes.NewReader(recording.Bytes()), &renamed, hash); err != nil {
+		t.Fatal(err)
+	}
+	for _, id := range secrets {
+		if id == "7" {
+			id = `"client":"7"`
+		}
+		if short := strings.Trim(quote(id), `"…`); strings.Contains(renamed.String(), short[:min(len(short), 100)]) {
+			t.Errorf("the recording still has %q", short)
+		}
+	}
+	named := map[string]bool{}
+	err := Replay(bytes.NewReader(renamed.Bytes()), func(at time.Time, now, recorded []byte) error {
+		for _, id := range secrets {
+			if bytes.Contains(recorded, []byte(`client ID \"`+hash(id)+`\"`)) {
+				named[id] = true
+			}
+		}
+		if !bytes.Equal(now, recorded) {
+			return fmt.Errorf("at %v, the decision is\n%s\nand in the recording\n%s", at, now, recorded)
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(named) != duplicatesAtOnce {
+		t.Errorf("Events name %d clients, want %d", len(named), duplicatesAtOnce)
+	}
+}

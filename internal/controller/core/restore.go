@@ -1,0 +1,59 @@
+package core
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/snapshot"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/record"
+)
+
+// memory describes what a Core remembers. The values of these types are replaced and never changed,
+// so a snapshot can share them with the Core.
+var memory = snapshot.Codec{
+	Shared: append(evidence.Shared(),
+		reflect.TypeFor[corev1.Node](), reflect.TypeFor[corev1.Pod](), reflect.TypeFor[corev1.Service](), reflect.TypeFor[discoveryv1.EndpointSlice](),
+		reflect.TypeFor[v1alpha1.Presence](), reflect.TypeFor[v1alpha1.Failover](),
+		reflect.TypeFor[record.Server](), reflect.TypeFor[record.Observation](), reflect.TypeFor[record.Suspicion](),
+		reflect.TypeFor[cluster.Roster](), reflect.TypeFor[judge.Result](), reflect.TypeFor[verdict.Electorate](), reflect.TypeFor[verdict.Judgement](),
+		reflect.TypeFor[effect.Effect](), reflect.TypeFor[[]verdict.Observer](),
+	),
+	Clone: map[reflect.Type]func(any) any{
+		reflect.TypeFor[map[string]*corev1.Pod]():  func(all any) any { return maps.Clone(all.(map[string]*corev1.Pod)) },
+		reflect.TypeFor[map[string]*corev1.Node](): func(all any) any { return maps.Clone(all.(map[string]*corev1.Node)) },
+	},
+	Kinds: effect.Kinds,
+}
+
+// Snapshot is a Core at one moment. It doesn't change, so another goroutine may write it.
+type Snapshot struct{ core *Core }
+
+// Snapshot returns everything that the Core remembers.
+func (c *Core) Snapshot() Snapshot { return Snapshot{snapshot.Copy(memory, c)} }
+
+// Copy returns another Core that remembers the same.
+func (c *Core) Copy() *Core { return c.Snapshot().core }
+
+// ErrVersion is the error for a snapshot that doesn't fit this version of the Core.
+var ErrVersion = errors.New("the snapshot is from another version of Rollcall")
+
+// Restore makes a Core from a snapshot. It decides exactly as the original would have.
+func Restore(from []byte) (*Core, error) {
+	c := New(Config{}, time.Time{}) // creates the maps that a snapshot of an older version may lack
+	if err := snapshot.Read(memory, from, c); err != nil {
+		return nil, fmt.Errorf("%w (%w). Use the kubectl-presence of the version that recorded it", ErrVersion, err)
+	}
+	return c, nil
+}

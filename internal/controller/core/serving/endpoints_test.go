@@ -1,0 +1,97 @@
+package serving
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/record"
+)
+
+// slice returns an EndpointSlice of a Service. Each letter in pods is an endpoint, which is ready if it is
+// a capital. named is the annotation of the installation "rc".
+func slice(service, name, pods, named string) *discoveryv1.EndpointSlice {
+	s := &discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, Labels: map[string]string{
+		discoveryv1.LabelServiceName: service, discoveryv1.LabelManagedBy: "endpointslice-controller.k8s.io",
+	}}}
+	if named != "" {
+		s.Annotations = map[string]string{v1alpha1.OutOfServiceAnnotation("rc"): named}
+	}
+	for pod := range strings.SplitSeq(pods, "") {
+		s.Endpoints = append(s.Endpoints, discoveryv1.Endpoint{
+			TargetRef: &corev1.ObjectReference{UID: types.UID(strings.ToLower(pod))}, Conditions: discoveryv1.EndpointConditions{Ready: new(pod != strings.ToLower(pod))},
+		})
+	}
+	return s
+}
+
+func TestAnnotationsNameThePodsThatAreOutOfService(t *testing.T) {
+	foreign := slice("web", "web-1", "aBC", "")
+	foreign.Annotations = map[string]string{v1alpha1.OutOfServiceAnnotation("other"): "a"}
+	custom := slice("web", "web-1", "ABC", "")
+	custom.Labels[discoveryv1.LabelManagedBy] = "example.com"
+	type some = []*discoveryv1.EndpointSlice
+	for _, c := range []struct {
+		name        string
+		slices      some
+		out         map[string]string // the incarnation in the directive, by pod
+		relief      []string
+		want, stays []string
+	}{
+		{name: "all pods are in service", slices: some{slice("web", "web-1", "ABC", "")}},
+		{name: "a pod leaves each slice that lists it", out: map[string]string{"a": "a"},
+			slices: some{slice("web", "web-1", "AB", ""), slice("web", "web-2", "C", ""), slice("metrics", "metrics-1", "ABC", "")},
+			want:   []string{"metrics-1 [a]", "web-1 [a]"}},
+		{name: "it is out", out: map[string]string{"a": "a"}, slices: some{slice("web", "web-1", "aBC", "a")}},
+		{name: "the webhook has missed a write", out: map[string]string{"a": "a"}, slices: some{slice("web", "web-1", "ABC", "a")}, want: []string{"web-1 [a]"}},
+		{name: "the last ready endpoint stays", out: map[string]string{"a": "a"}, slices: some{slice("web", "web-1", "Abc", "a")}, stays: []string{"ServerStays"}},
+		{name: "one of two pods returns", out: map[string]string{"b": "b"}, slices: some{slice("web", "web-1", "abC", "a,b")}, want: []string{"web-1 [b] resync"}},
+		{name: "the other pods need its help", out: map[string]string{"a": "a"}, relief: []string{"a"}, slices: some{slice("web", "web-1", "aBC", "a")}, want: []string{"web-1 [] resync"}},
+		{name: "no Presence selects the pods any more", slices: some{slice("old", "old-1", "xY", "x")}, want: []string{"old-1 [] resync"}},
+		{name: "a new pod has the name of the failed one", out: map[string]string{"a": "z"}, slices: some{slice("web", "web-1", "ABC", "")}},
+		{name: "another installation has taken a pod out", slices: some{foreign}},
+		{name: "another controller manages the slice", out: map[string]string{"a": "a"}, slices: some{custom}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			pop := &judge.Population{Selection: cluster.Selection{Presence: &v1alpha1.Presence{}, Diversion: cluster.Diversion{
+				Namespace: "shop", Mode: v1alpha1.DivertEndpointSlice, Following: []string{"web"}, Ready: map[string][]string{"web": nil, "metrics": nil},
+			}}}
+			pop.Decision.Relief = c.relief
+			s := State{
+				Result:    &judge.Result{Populations: map[types.NamespacedName]*judge.Population{{}: pop}},
+				Endpoints: cluster.NewEndpoints(), Installation: "rc", Draining: map[string]record.Directive{},
+			}
+			for _, name := range []string{"a", "b", "c"} {
+				pop.Pods = append(pop.Pods, cluster.Pod{Name: name, UID: types.UID(name)})
+			}
+			for pod, incarnation := range c.out {
+				s.Draining[pod] = record.Directive{Drain: true, Incarnation: incarnation}
+			}
+			for _, one := range c.slices {
+				s.Endpoints.Put(one)
+			}
+			var got, events []string
+			for _, e := range new(Keeper).Decide(s) {
+				switch e := e.(type) {
+				case effect.SetOutOfService:
+					got = append(got, fmt.Sprint(e.Slice.Name, " ", e.Pods)+map[bool]string{true: " resync"}[e.Resync])
+				case effect.Event:
+					events = append(events, e.Reason)
+				}
+			}
+			if slices.Sort(got); !slices.Equal(got, c.want) || !slices.Equal(events, c.stays) {
+				t.Errorf("got %q and the Events %q, want %q and %q", got, events, c.want, c.stays)
+			}
+		})
+	}
+}

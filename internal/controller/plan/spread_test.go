@@ -1,0 +1,68 @@
+package plan_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/controller/plan"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+)
+
+// A Service sends each client that reconnects to a random server. No client is moved twice, and yet the
+// connections must be even afterwards.
+func TestRebalancingEvensOutConnections(t *testing.T) {
+	for name, loads := range map[string][]int{
+		"a fourth server":                       {667, 667, 666, 0},
+		"twice as many servers":                 {800, 800, 800, 800, 0, 0, 0, 0},
+		"after a rolling restart":               {720, 596, 439, 245},
+		"one server has nearly all connections": {1900, 50, 50},
+		"one of many servers is new":            {1000, 1000, 1000, 1000, 1000, 1000, 1000, 1000, 0},
+		"few clients":                           {40, 0, 0, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for seed := range uint64(50) {
+				servers := connected(loads)
+				p := plan.Policy{Stay: true, Spread: plan.Spread{Mode: plan.Automatic, Rate: 50}}
+				p.Memory = plan.Failovers(epoch, p, verdict.Brake{}, servers, nil).Memory
+				d := plan.Failovers(epoch.Add(time.Minute), p, verdict.Brake{}, servers, nil)
+				if len(d.Moves) == 0 {
+					t.Fatalf("nothing is closed: %+v", d.Balance)
+				}
+				closeSurplus(servers, d.Moves, rand.New(rand.NewPCG(seed, 0)))
+				again := plan.Failovers(epoch.Add(time.Hour), plan.Policy{Stay: true, Spread: p.Spread}, verdict.Brake{}, servers, nil)
+				if again.Balance.Reason != plan.Balanced {
+					t.Errorf("seed %d: %+v", seed, again.Balance)
+				}
+			}
+		})
+	}
+}
+
+// connected returns healthy servers with these numbers of connections.
+func connected(loads []int) (servers []plan.Server) {
+	for i, n := range loads {
+		name := fmt.Sprint("s", i)
+		servers = append(servers, plan.Server{Name: name, Address: name, Sessions: n, Verdict: verdict.Verdict{State: verdict.Alive}})
+	}
+	return servers
+}
+
+// closeSurplus closes connections as the severers do, until no server has a surplus.
+func closeSurplus(servers []plan.Server, moves []plan.Move, random *rand.Rand) {
+	for closed := true; closed; {
+		closed = false
+		for i := range moves {
+			m := &moves[i]
+			from := slices.IndexFunc(servers, func(s plan.Server) bool { return s.Name == m.Server })
+			if m.Count > 0 && servers[from].Sessions > m.Keep {
+				m.Count--
+				servers[from].Sessions--
+				servers[random.IntN(len(servers))].Sessions++
+				closed = true
+			}
+		}
+	}
+}

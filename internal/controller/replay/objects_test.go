@@ -1,0 +1,27 @@
+package replay
+
+import (
+	"testing"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
+)
+
+func TestStatusWriteDoesNotRestoreDeletedPresence(t *testing.T) {
+	o := newObjects()
+	is := core.Object{Presence: &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"}}}
+	o.recorded(is)
+	is.Deleted = true
+	o.recorded(is)
+	_, done := o.do(time.Time{}, effect.WritePresence{Presence: types.NamespacedName{Namespace: "shop", Name: "web"}}, func(all []core.Input) {
+		t.Errorf("the core gets %+v", all)
+	})
+	if done {
+		t.Error("the status was written")
+	}
+}

@@ -1,0 +1,194 @@
+package replay
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
+	"github.com/rollcall-dev/rollcall/internal/record"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+const (
+	shops       = 3   // pods of the Service shop/web
+	connections = 100 // connections of each pod
+)
+
+// ofService records a Service in the mode Advise. The second of its pods hangs for a while.
+func ofService(t *testing.T, hangs time.Duration) []byte {
+	t.Helper()
+	installation := v1alpha1.Installation{Namespace: "rollcall-system"}
+	now := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
+	var b bytes.Buffer
+	to := core.NewRecorder(&b)
+	if err := to.Begin(now, core.New(core.Config{Installation: installation, DivertsInSlices: true}, now).Snapshot()); err != nil {
+		t.Fatal(err)
+	}
+	take := func(all ...core.Input) {
+		for _, in := range all {
+			if err := to.Input(now, in); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	labels := map[string]string{"app": "web"}
+	slice := &discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web-abc", Labels: map[string]string{
+		discoveryv1.LabelServiceName: "web", discoveryv1.LabelManagedBy: "endpointslice-controller.k8s.io",
+	}}}
+	for n := range shops {
+		slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{TargetRef: &corev1.ObjectReference{UID: types.UID(fmt.Sprint("web-", n))}})
+	}
+	take(core.Slice{Slice: slice})
+	take(core.Object{Presence: &v1alpha1.Presence{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web", UID: "web"},
+		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
+			Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}},
+			Port:     intstr.FromInt32(8080), Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}},
+			Overload: v1alpha1.OverloadSpec{Observers: 3, Recovery: metav1.Duration{Duration: 5 * time.Second}},
+			Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAdvise, ClientsPerSecond: 500},
+		}},
+	}}, core.Object{Service: &corev1.Service{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"},
+		Spec:       corev1.ServiceSpec{ClusterIP: "10.96.0.7", Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromInt32(8080)}}, Selector: labels},
+	}})
+	sessions := map[record.SessionKey]record.Session{}
+	for n := range shops + 2 {
+		node, pod := fmt.Sprint("node-", n), fmt.Sprint("web-", n)
+		take(core.Object{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node, Labels: map[string]string{corev1.LabelTopologyZone: node}}}})
+		for _, client := range []string{node, wire.KernelObserver(node)} {
+			sessions[record.SessionKey{Namespace: installation.Namespace, Presence: evidence.NodesPresence, Client: client + ":0"}] = record.Session{Server: "rollcall-system/server-0", Incarnation: "1"}
+		}
+		if n < shops {
+			take(core.Object{Pod: &corev1.Pod{
+				ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: pod, UID: types.UID(pod), Labels: labels}, Spec: corev1.PodSpec{NodeName: node},
+				Status: corev1.PodStatus{Phase: corev1.PodRunning, PodIP: "10.0.0.1", Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}},
+			}})
+		}
+	}
+	observe := func(first bool, second wire.Band) {
+		put := map[record.ObservationKey]record.Observation{}
+		for n := range shops {
+			server, by := fmt.Sprint("shop/web-", n), wire.KernelObserver(fmt.Sprint("node-", n))
+			put[record.ObservationKey{Server: server, Observer: by}] = record.Observation{
+				Observation: wire.Observation{Band: wire.BandOK, Incarnation: fmt.Sprint("web-", n), Connections: new(connections)}, Node: by, Boot: 1,
+			}
+			for o := range shops + 2 {
+				node, band := fmt.Sprint("node-", o), wire.BandOK
+				if n == 1 {
+					band = second
+				}
+				put[record.ObservationKey{Server: server, Observer: node}] = record.Observation{Observation: wire.Observation{Band: band, Answered: true}, Node: node, Zone: node, Boot: 1}
+			}
+		}
+		take(core.Observations{Reset: first, Put: put})
+	}
+	observe(true, wire.BandOK)
+	take(
+		core.Servers{Reset: true, Put: map[string]record.Server{"rollcall-system/server-0": {Incarnation: "1"}}},
+		core.Beats{Reset: true, Put: sessions},
+		core.Suspicions{Reset: true},
+		core.Directives{Reset: true},
+		core.Pause{Reset: true},
+		core.Assignments{Reset: true},
+		core.Due{Reset: true},
+		core.Penalties{Reset: true},
+		core.Lead{Term: 1},
+	)
+	now = now.Add(20 * time.Second)
+	observe(false, wire.BandHung)
+	now = now.Add(hangs)
+	observe(false, wire.BandOK)
+	now = now.Add(time.Minute)
+	observe(false, wire.BandOK)
+	return b.Bytes()
+}
+
+func TestSeverersMoveTheClientsOfAService(t *testing.T) {
+	for _, c := range []struct {
+		hangs time.Duration
+		want  string
+	}{
+		{time.Minute, "Yes: the new settings would have moved 100 clients off failed servers"},
+		{3 * time.Second, "No: the new settings would have moved 100 clients because of false alarms"},
+	} {
+		t.Run(c.hangs.String(), func(t *testing.T) {
+			recording := ofService(t, c.hangs)
+			would := with(t, recording, func(s *v1alpha1.ServersSpec) {
+				s.Failover.Mode, s.Failover.Sever.After = v1alpha1.ModeAutomatic, &metav1.Duration{}
+			})
+			if got := compare(with(t, recording, func(*v1alpha1.ServersSpec) {}), would).Answer; !strings.HasPrefix(got, c.want) {
+				t.Error(got)
+			}
+			if all := failoversOf(would, "shop/web-1"); len(all) != 1 || all[0].State != v1alpha1.ReasonMoved || all[0].Arrived != connections {
+				t.Errorf("%+v", all)
+			}
+			last := map[string]int{}
+			for _, m := range would.Moments {
+				for _, s := range m.Servers {
+					last[s.Name] = s.Clients
+				}
+			}
+			if last["shop/web-1"] != 0 || last["shop/web-0"]+last["shop/web-2"] != shops*connections {
+				t.Errorf("at the end, the servers have %v", last)
+			}
+		})
+	}
+}
+
+func TestAPauseTakesAPodOutOfServiceAndClosesNothing(t *testing.T) {
+	would := with(t, ofService(t, 2*time.Second), func(s *v1alpha1.ServersSpec) { s.Failover.Mode = v1alpha1.ModeAutomatic })
+	if all := failoversOf(would, "shop/web-1"); len(all) != 1 || all[0].State != v1alpha1.ReasonRecovered || all[0].Left != 0 {
+		t.Errorf("%+v", all)
+	}
+	var did []string
+	for _, m := range would.Moments {
+		for _, e := range m.Effects {
+			if e.About == "shop/web-1" && strings.HasSuffix(e.Does, "its Services") {
+				did = append(did, e.Does)
+			}
+		}
+	}
+	if !slices.Equal(did, []string{"takes the pod out of its Services", "puts the pod back into its Services"}) {
+		t.Errorf("the controller %q", did)
+	}
+}
+
+func TestReplayWithOtherSettingsIsAlwaysLeader(t *testing.T) {
+	var lost bytes.Buffer
+	if err := core.NewRecorder(&lost).Input(time.Date(2030, 1, 1, 12, 0, 10, 0, time.UTC), core.Lead{}); err != nil {
+		t.Fatal(err)
+	}
+	before, hangs, found := bytes.Cut(ofService(t, time.Minute), []byte(`{"at":"2030-01-01T12:00:20Z"`))
+	if !found {
+		t.Fatal("the recording has no line for the time at which the server hangs")
+	}
+	recording := slices.Concat(before, lost.Bytes(), []byte(`{"at":"2030-01-01T12:00:20Z"`), hangs)
+	would := with(t, recording, func(s *v1alpha1.ServersSpec) { s.Failover.Mode = v1alpha1.ModeAutomatic })
+	if all := failoversOf(would, "shop/web-1"); len(all) != 1 || all[0].Arrived != connections {
+		t.Errorf("after another controller leads: %+v", all)
+	}
+}
+
+func TestReplayIsUnsureIfConnectionsWereClosed(t *testing.T) {
+	b := bytes.NewBuffer(ofService(t, time.Minute))
+	fo := &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web-1-x"}, Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-1"}}
+	fo.Status.Severed = &v1alpha1.Severed{Connections: 7}
+	if err := core.NewRecorder(b).Input(time.Date(2030, 1, 1, 13, 0, 0, 0, time.UTC), core.Object{Failover: fo}); err != nil {
+		t.Fatal(err)
+	}
+	if s := with(t, b.Bytes(), func(*v1alpha1.ServersSpec) {}); len(s.Unsure) != 1 || !strings.Contains(s.Unsure[0], "shop/web") {
+		t.Errorf("the replay is unsure about %q", s.Unsure)
+	}
+}

@@ -1,0 +1,144 @@
+package verdict_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// watchedService is a service with three observers, judged again and again.
+type watchedService struct {
+	now      time.Time
+	evidence verdict.ServerEvidence
+	verdict.Verdict
+}
+
+func newWatchedService() *watchedService {
+	s := &watchedService{now: epoch, evidence: verdict.ServerEvidence{Name: "shop/web-0", Incarnation: "uid", Node: "node-0", Service: true}}
+	for _, zone := range []string{"a", "b", "c"} {
+		o := verdict.Observer{Name: "node-" + zone, Zone: zone}
+		s.evidence.Assigned = append(s.evidence.Assigned, o)
+		s.evidence.Observations = append(s.evidence.Observations, verdict.Observation{Observer: o, Healthy: true, Online: true, Answered: true})
+	}
+	s.reports(wire.BandOK, wire.BandOK, wire.BandOK)
+	return s
+}
+
+// reports sets what each observer reports now.
+func (s *watchedService) reports(bands ...wire.Band) {
+	for i, band := range bands {
+		if o := &s.evidence.Observations[i]; o.Band != string(band) {
+			o.Band, o.Seen = string(band), s.now
+		}
+	}
+	s.after(0)
+}
+
+func (s *watchedService) after(d time.Duration) {
+	s.now = s.now.Add(d)
+	last := map[string]verdict.Verdict{s.evidence.Name: s.Verdict}
+	s.Verdict = verdict.Servers(verdict.World{Now: s.now, Warm: true}, verdict.ServerPolicy{}, []verdict.ServerEvidence{s.evidence}, last, verdict.Brake{}).Verdicts[s.evidence.Name]
+}
+
+// stalls lets the service stand still. Observers notice it after HungAfter.
+func (s *watchedService) stalls(d time.Duration) {
+	s.after(verdict.HungAfter)
+	s.reports(wire.BandHung, wire.BandHung, wire.BandHung)
+	s.after(d - verdict.HungAfter)
+	s.reports(wire.BandOK, wire.BandOK, wire.BandOK)
+}
+
+func TestAServerIsStalledWhileMostObserversGetNoAnswer(t *testing.T) {
+	const hung, slow, ok = wire.BandHung, wire.BandSlow, wire.BandOK
+	s := newWatchedService()
+	for i, step := range []struct {
+		bands   []wire.Band
+		stalled time.Duration // since the epoch; 0: not stalled
+	}{
+		{[]wire.Band{slow, slow, slow}, 0},
+		{[]wire.Band{hung, slow, slow}, 0},
+		{[]wire.Band{hung, hung, slow}, 30*time.Second - verdict.HungAfter},
+		{[]wire.Band{hung, wire.BandUnreachable, hung}, 30*time.Second - verdict.HungAfter},
+		{[]wire.Band{slow, hung, hung}, 50 * time.Second}, // one observer has got an answer
+		{[]wire.Band{ok, ok, hung}, 0},
+	} {
+		s.after(10 * time.Second)
+		s.reports(step.bands...)
+		want := time.Time{}
+		if step.stalled > 0 {
+			want = epoch.Add(step.stalled)
+		}
+		if s.State != verdict.Overloaded || !s.Stalled.Equal(want) {
+			t.Errorf("step %d: %s, stalled since %v; want Overloaded, since %v", i, s.State, s.Stalled, want)
+		}
+	}
+}
+
+func TestTheLengthOfAPauseIsMeasured(t *testing.T) {
+	s := newWatchedService()
+	if s.stalls(8 * time.Second); s.LongestPause != 8*time.Second {
+		t.Errorf("got %v, want 8s", s.LongestPause)
+	}
+	s.reports(wire.BandRefused, wire.BandRefused, wire.BandRefused)
+	if s.LongestPause != 0 {
+		t.Errorf("the process has ended, and the pause is still %v", s.LongestPause)
+	}
+}
+
+func TestOnlyLongFailuresOfAServiceKeepItOutOfService(t *testing.T) {
+	for _, c := range []struct {
+		name       string
+		stall      time.Duration
+		withNode   bool
+		suppressed bool
+	}{
+		{"pauses of 2 s", 2 * time.Second, false, false},
+		{"pauses of 14 s", 14 * time.Second, false, false},
+		{"hangs of 30 s", 30 * time.Second, false, true},
+		{"hangs of 30 s together with other pods on the node", 30 * time.Second, true, false},
+	} {
+		s := newWatchedService()
+		for range 20 {
+			if s.after(time.Minute - c.stall); c.withNode {
+				s.evidence.NodeStalls = []time.Time{s.now}
+			}
+			s.stalls(c.stall)
+			if s.after(time.Second); strings.Contains(s.Message, "the cause is probably the node") != c.withNode {
+				t.Fatalf("%s: the message is %q", c.name, s.Message)
+			}
+		}
+		if suppressed := !s.Suppressed.IsZero(); suppressed != c.suppressed {
+			t.Errorf("%s, once a minute: suppressed is %t, with the penalty %.0f", c.name, suppressed, s.Penalty)
+		}
+	}
+}
+
+func TestTheExpectedPauseIsLearnedWithinABound(t *testing.T) {
+	const second, day = time.Second, 24 * time.Hour
+	now, expected := epoch, verdict.ExpectedPause{}
+	for _, step := range []struct {
+		name               string
+		later, pause, want time.Duration
+	}{
+		{"a pause that the default covers", 0, 4 * second, 4 * second},
+		{"a longer pause", 0, 8 * second, 10 * second},
+		{"a shorter one changes nothing", day, 6 * second, 10 * second},
+		{"a hang teaches nothing", day, time.Minute, 10 * second},
+		{"the same pause renews the time", 4 * day, 8 * second, 10 * second},
+		{"it is remembered for a week", 6 * day, 0, 10 * second},
+		{"then it is forgotten", day, 0, 4 * second},
+		{"the bound", 0, 14 * second, 15 * second},
+	} {
+		now = now.Add(step.later)
+		expected = expected.Merge(now, verdict.ExpectedPause{}).Learn(now, step.pause)
+		if got := expected.For(verdict.Verdict{}); got != step.want {
+			t.Errorf("%s: got %v, want %v", step.name, got, step.want)
+		}
+	}
+	if got := (verdict.ExpectedPause{}).For(verdict.Verdict{StalledWithNode: true}); got != 8*second {
+		t.Errorf("together with its node: got %v, want 8s", got)
+	}
+}

@@ -1,0 +1,142 @@
+package verdict_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// The probe of a service can be wrong, so that the service never answers it. So a new leader detects the
+// service as Overloaded or Dead only if it has answered an observer before.
+func TestServiceThatNeverAnsweredIsOnlySuspect(t *testing.T) {
+	now := time.Now()
+	judge := func(service, answered bool, band wire.Band) verdict.Verdict {
+		e := verdict.ServerEvidence{Name: "im/web-0", Incarnation: "uid", Node: "node-0", Service: service}
+		for _, zone := range []string{"a", "b", "c"} {
+			o := verdict.Observer{Name: "node-" + zone, Zone: zone}
+			e.Assigned = append(e.Assigned, o)
+			e.Observations = append(e.Observations, verdict.Observation{
+				Observer: o, Band: string(band), Seen: now, Healthy: true, Online: true, Answered: answered,
+			})
+		}
+		cold := verdict.World{Now: now, Started: now}
+		return verdict.Servers(cold, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, nil, verdict.Brake{}).Verdicts[e.Name]
+	}
+	for _, tt := range []struct {
+		name              string
+		service, answered bool
+		band              wire.Band
+		want              verdict.State
+		reason            string
+	}{
+		{"a slow heartbeat server", false, false, wire.BandSlow, verdict.Overloaded, verdict.ReasonAnswersLate},
+		{"a slow service that never gave the expected answer", true, false, wire.BandSlow, verdict.Suspect, verdict.ReasonNeverAnswered},
+		{"a slow service that gave the expected answer before", true, true, wire.BandSlow, verdict.Overloaded, verdict.ReasonAnswersLate},
+		{"a heartbeat server that refuses connections", false, false, wire.BandRefused, verdict.Dead, verdict.ReasonRefused},
+		{"a service that refuses connections and never answered", true, false, wire.BandRefused, verdict.Suspect, verdict.ReasonNeverAnswered},
+		{"a service that refuses connections and answered before", true, true, wire.BandRefused, verdict.Dead, verdict.ReasonRefused},
+	} {
+		if v := judge(tt.service, tt.answered, tt.band); v.State != tt.want || v.Reason != tt.reason {
+			t.Errorf("%s: got %s with the reason %s, want %s with %s", tt.name, v.State, v.Reason, tt.want, tt.reason)
+		}
+	}
+}
+
+// Observers can't judge a service if the Secret for its probe is missing. The message names the Secret.
+func TestServiceThatCannotBeProbedIsUnknown(t *testing.T) {
+	now := time.Now()
+	judge := func(bands ...wire.Band) verdict.Verdict {
+		e := verdict.ServerEvidence{Name: "im/web-0", Incarnation: "uid", Node: "node-0", Service: true}
+		for i, zone := range []string{"a", "b", "c"} {
+			o := verdict.Observer{Name: "node-" + zone, Zone: zone}
+			e.Assigned = append(e.Assigned, o)
+			e.Observations = append(e.Observations, verdict.Observation{
+				Observer: o, Band: string(bands[i]), Seen: now, Healthy: true, Online: true, Answered: true,
+				Detail: "Secret im/web-probe does not exist",
+			})
+		}
+		warm := verdict.World{Now: now, Started: now.Add(-time.Hour), Warm: true}
+		return verdict.Servers(warm, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, nil, verdict.Brake{}).Verdicts[e.Name]
+	}
+	for _, tt := range []struct {
+		name    string
+		bands   []wire.Band
+		want    verdict.State
+		message string
+	}{
+		{"no observer can judge it", []wire.Band{wire.BandUnasked, wire.BandUnasked, wire.BandUnasked}, verdict.Unknown, "3 of 3 observers can't judge it: Secret im/web-probe does not exist"},
+		{"one observer gets answers", []wire.Band{wire.BandUnasked, wire.BandOK, wire.BandUnasked}, verdict.Alive, "1 of 3 observers get answers in time"},
+		{"one observer gets no answer", []wire.Band{wire.BandUnasked, wire.BandHung, wire.BandUnasked}, verdict.Suspect, "that is not enough to act"},
+	} {
+		if v := judge(tt.bands...); v.State != tt.want || !strings.Contains(v.Message, tt.message) {
+			t.Errorf("%s: %s, %q; want %s, %q", tt.name, v.State, v.Message, tt.want, tt.message)
+		}
+	}
+}
+
+// judgeService judges a service by the reports of three observers and its kernel.
+func judgeService(kernel verdict.Kernel, said ...verdict.Observation) verdict.Verdict {
+	now := time.Now()
+	e := verdict.ServerEvidence{Name: "im/web-0", Incarnation: "uid", Node: "node-0", Service: true, Kernel: kernel}
+	for i, zone := range []string{"a", "b", "c"} {
+		o := said[i]
+		o.Observer, o.Seen, o.Healthy, o.Online = verdict.Observer{Name: "node-" + zone, Zone: zone}, now, true, true
+		e.Assigned, e.Observations = append(e.Assigned, o.Observer), append(e.Observations, o)
+	}
+	warm := verdict.World{Now: now, Started: now.Add(-time.Hour), Warm: true}
+	return verdict.Servers(warm, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, nil, verdict.Brake{}).Verdicts[e.Name]
+}
+
+func TestServiceStateFollowsItsAnswers(t *testing.T) {
+	said := func(band wire.Band, detail string) verdict.Observation {
+		return verdict.Observation{Band: string(band), Detail: detail, Answered: true}
+	}
+	ok, hung, refuses := said(wire.BandOK, ""), said(wire.BandHung, "no answer"), said(wire.BandUnasked, "it answers 401")
+	fails, late := said(wire.BandSlow, wire.AnswersError+"503"), said(wire.BandSlow, "every answer took longer than 500ms")
+	stranger, broken := hung, fails
+	stranger.Answered, broken.Answered = false, false
+	busy := verdict.Kernel{Band: string(wire.BandBusy), Online: true, Healthy: true, Detail: "it answers the 1 connection"}
+	for _, tt := range []struct {
+		name    string
+		kernel  verdict.Kernel
+		said    []verdict.Observation
+		want    verdict.State
+		reason  string
+		message string
+	}{
+		{"errors are quoted", verdict.Kernel{}, []verdict.Observation{fails, fails, ok}, verdict.Overloaded, verdict.ReasonAnswersErrors, "it answers 503 to 2 of 3 observers"},
+		{"late answers are called late", verdict.Kernel{}, []verdict.Observation{late, late, ok}, verdict.Overloaded, verdict.ReasonAnswersLate, "later than 500ms"},
+		{"missing answers count if the other observers can't judge", verdict.Kernel{}, []verdict.Observation{hung, hung, refuses}, verdict.Overloaded, verdict.ReasonNotAnswering, "wait 1.4s"},
+		{"observers that never got an answer don't count", verdict.Kernel{}, []verdict.Observation{stranger, stranger, ok}, verdict.Alive, verdict.ReasonAnswering, ""},
+		{"two observers that never got an answer don't support a third", verdict.Kernel{}, []verdict.Observation{stranger, stranger, hung}, verdict.Suspect, verdict.ReasonFewWitnesses, ""},
+		{"no observer ever got an answer", verdict.Kernel{}, []verdict.Observation{stranger, stranger, stranger}, verdict.Suspect, verdict.ReasonNeverAnswered, "check servers.port and servers.probe"},
+		{"errors from the first moment on are quoted", verdict.Kernel{}, []verdict.Observation{broken, broken, broken}, verdict.Suspect, verdict.ReasonNeverAnswered, "it answers 503 to 3 of 3 observers"},
+		{"a single worker that is busy with a client", busy, []verdict.Observation{hung, hung, hung}, verdict.Alive, verdict.ReasonAnswering, "wait until a worker is free"},
+		{"a single busy worker with a full queue", busy, []verdict.Observation{hung, said(wire.BandUnreachable, ""), hung}, verdict.Alive, verdict.ReasonAnswering, ""},
+		{"errors count even if the single worker is busy", busy, []verdict.Observation{fails, fails, fails}, verdict.Overloaded, verdict.ReasonAnswersErrors, "it answers 503"},
+	} {
+		if v := judgeService(tt.kernel, tt.said...); v.State != tt.want || v.Reason != tt.reason || !strings.Contains(v.Message, tt.message) {
+			t.Errorf("%s: got %s with the reason %s, %q; want %s with %s, %q", tt.name, v.State, v.Reason, v.Message, tt.want, tt.reason, tt.message)
+		}
+	}
+}
+
+// A service that was hung and then answers 401 doesn't stay Overloaded forever.
+func TestAServiceThatRefusesTheProbeRecovers(t *testing.T) {
+	now := time.Now()
+	who := verdict.Observer{Name: "node-a", Zone: "a"}
+	e := verdict.ServerEvidence{Name: "im/web-0", Service: true, Assigned: []verdict.Observer{who}, Observations: []verdict.Observation{{
+		Observer: who, Band: string(wire.BandUnasked), Detail: "it answers 401", Seen: now, Healthy: true, Online: true, Answered: true,
+	}}}
+	prev := map[string]verdict.Verdict{e.Name: {State: verdict.Overloaded, Answered: true, Since: now.Add(-time.Minute), Detected: now.Add(-time.Minute)}}
+	for _, after := range []time.Duration{0, verdict.DefaultRecovery} {
+		w := verdict.World{Now: now.Add(after), Warm: true}
+		prev = verdict.Servers(w, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, prev, verdict.Brake{}).Verdicts
+	}
+	if v := prev[e.Name]; v.State != verdict.Unknown || v.Reason != verdict.ReasonUnasked {
+		t.Errorf("got %s with the reason %s: %s", v.State, v.Reason, v.Message)
+	}
+}

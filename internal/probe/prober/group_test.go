@@ -1,0 +1,51 @@
+package prober
+
+import (
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/rollcall-dev/rollcall/internal/probe/pausedetector"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+func TestResultIsKeptWhenProbeSettingsChange(t *testing.T) {
+	t.Parallel()
+	metrics, err := NewMetrics(prometheus.NewRegistry())
+	if err != nil {
+		t.Fatal(err)
+	}
+	forgotten := 0
+	g := NewGroup(GroupConfig{
+		Prober:  Config{Stall: &pausedetector.Watch{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
+		Observe: func(Target, wire.Observation) {},
+		Forget:  func(string) { forgotten++ },
+		Way:     func(Target) Way { return Never{Why: "this test asks nothing"} },
+		Phase:   func(string, time.Duration) time.Duration { return 0 },
+	})
+	defer g.Close()
+	target := Target{Server: "ns/web-0", Address: "127.0.0.1:1", Limits: limits, Question: "{}", Observers: 3}
+	other := target
+	other.Question = `{"http":{}}`
+	moved := other
+	moved.Address = "127.0.0.2:1"
+	invalid := moved
+	invalid.Limits.Window = 0
+	for _, step := range []struct {
+		what    string
+		targets []Target
+		want    int
+	}{
+		{"a new server", []Target{target}, 0},
+		{"another question", []Target{other}, 0},
+		{"another address", []Target{moved}, 1},
+		{"settings that can't be used", []Target{invalid}, 2},
+		{"no server", nil, 2},
+	} {
+		if g.Probe(t.Context(), step.targets); forgotten != step.want {
+			t.Errorf("%s: %d servers forgotten so far, want %d", step.what, forgotten, step.want)
+		}
+	}
+}
