@@ -66,7 +66,7 @@ command prints the patches for your manifests, and changes nothing.`,
 	f := cmd.Flags()
 	f.BoolVar(&o.Undo, "undo", false, "Remove the label from the Service, then from the pod templates, then from the pods. Restore a replaced liveness probe")
 	f.BoolVar(&o.ReplaceLivenessProbe, "replace-liveness-probe", false, "Let Rollcall restart pods that hang, and remove their liveness probe. This restarts all pods once")
-	f.BoolVar(&o.Restart, "restart", false, "Allow changes that make Kubernetes restart the pods")
+	f.BoolVar(&o.AllowRestart, "restart", false, "Allow changes that make Kubernetes restart the pods")
 	f.BoolVar(&o.DropPodNames, "drop-pod-names", false, "Allow a headless Service whose pods have DNS names: the name of a pod doesn't resolve while the pod is out of service")
 	f.BoolVarP(&o.yes, "yes", "y", false, "Don't ask")
 	f.StringVarP(&o.format, "output", "o", "", "Print the patches for your manifests, and change nothing: yaml, or kustomize for a kustomization.yaml")
@@ -118,7 +118,7 @@ func (p *plugin) adopt(ctx context.Context, arg string, o adoptOptions) error {
 	if o.ReplaceLivenessProbe && !o.Undo {
 		fmt.Fprintf(p.out, "Rollcall now restarts the pods of service/%s that hang. Your next deployment reverses this if your manifests still have the liveness probe. To print the patches for them, add -o yaml (or -o kustomize)\n", name)
 	}
-	if !plan.Labels() {
+	if !plan.ChangesLabel() {
 		return nil
 	}
 	if o.Undo {
@@ -136,7 +136,7 @@ func (c *adopter) adoption(ctx context.Context, name string, o adoption.Options)
 	if err != nil {
 		return adoption.Plan{}, err
 	}
-	plan, err := adoption.New(state, o)
+	plan, err := adoption.NewPlan(state, o)
 	if err != nil {
 		return adoption.Plan{}, fail("%w", err)
 	}
@@ -167,7 +167,7 @@ func (p *plugin) confirm(ctx context.Context) error {
 // remains says what is left behind when a step fails.
 func remains(plan adoption.Plan, failed int, undo bool) string {
 	stays := "Earlier changes stay"
-	if held := plan.Held(failed); held != "" {
+	if held := plan.PausedDeployment(failed); held != "" {
 		stays += ", and " + held + " may be paused"
 	}
 	stays += ". Run the same command again to continue"

@@ -148,7 +148,7 @@ func (w *shop) follows() (service, deployment, sets, pods bool, generations int6
 	if err := w.api.Get(w.t.Context(), client.ObjectKey{Namespace: w.namespace, Name: "web-1"}, &rs); err != nil {
 		w.t.Fatal(err)
 	}
-	if _, held := d.Labels[adoption.HeldLabel]; held || d.Spec.Paused {
+	if _, held := d.Labels[adoption.PausedLabel]; held || d.Spec.Paused {
 		w.t.Errorf("the Deployment is still paused: %v, labels %v", d.Spec.Paused, d.Labels)
 	}
 	pods = true
@@ -259,14 +259,14 @@ func TestAdoptSkipsRecreatedPods(t *testing.T) {
 	}
 	path := []string{"metadata", "labels", v1alpha1.AcceptingLabel}
 	for _, name := range []string{"web-1-a", "web-1-gone"} {
-		was := adoption.Object{Kind: corev1.SchemeGroupVersion.WithKind("Pod"), Name: name, UID: "of the one before"}
-		if _, err := p.change(t.Context(), c, adoption.Change{Object: was, Edits: []adoption.Edit{{Path: path, To: "true"}}}); err != nil {
+		was := adoption.ObjectRef{Kind: corev1.SchemeGroupVersion.WithKind("Pod"), Name: name, UID: "of the one before"}
+		if _, err := p.change(t.Context(), c, adoption.ObjectChange{Object: was, Edits: []adoption.FieldEdit{{Path: path, To: "true"}}}); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 	w.want(false)
-	of := adoption.Object{Kind: corev1.SchemeGroupVersion.WithKind("Service"), Name: "web", UID: "of the one before"}
-	if _, err := p.change(t.Context(), c, adoption.Change{Object: of}); err == nil || !strings.Contains(err.Error(), "recreated in the meantime") {
+	of := adoption.ObjectRef{Kind: corev1.SchemeGroupVersion.WithKind("Service"), Name: "web", UID: "of the one before"}
+	if _, err := p.change(t.Context(), c, adoption.ObjectChange{Object: of}); err == nil || !strings.Contains(err.Error(), "recreated in the meantime") {
 		t.Errorf("another Service with the same name: got error %v", err)
 	}
 }

@@ -50,7 +50,7 @@ func (a *adopter) adoptable(ctx context.Context, name string) (adoption.State, e
 		return s, err
 	}
 	s.Services = services.Items
-	selector := adoption.Selector(&s.Service)
+	selector := adoption.BaseSelector(&s.Service)
 	if len(selector) == 0 {
 		return s, nil
 	}
@@ -125,21 +125,21 @@ func ofRollout(rs appsv1.ReplicaSet) bool {
 // surroundings reads other objects that can select the label: workloads of other kinds, and
 // policies. Users who may not read these can still adopt a Service.
 func (a *adopter) surroundings(ctx context.Context, s *adoption.State) error {
-	s.Bindings = map[types.UID]adoption.Binding{}
+	s.OtherWorkloads = map[types.UID]adoption.WorkloadSelector{}
 	for i := range s.Pods {
 		of := metav1.GetControllerOf(&s.Pods[i])
 		if of == nil || of.APIVersion == appsv1.SchemeGroupVersion.String() {
 			continue // workloads has listed it
 		}
-		if _, done := s.Bindings[of.UID]; done {
+		if _, done := s.OtherWorkloads[of.UID]; done {
 			continue
 		}
 		selector, _, err := a.selectors.Selector(ctx, a.namespace, *of)
-		b := adoption.Binding{Selector: selector}
+		b := adoption.WorkloadSelector{Selector: selector}
 		if err != nil {
-			b.Unread = owners.Why(*of, err)
+			b.ReadError = owners.Why(*of, err)
 		}
-		s.Bindings[of.UID] = b
+		s.OtherWorkloads[of.UID] = b
 	}
 	var budgets policyv1.PodDisruptionBudgetList
 	var policies networkingv1.NetworkPolicyList
@@ -148,6 +148,6 @@ func (a *adopter) surroundings(ctx context.Context, s *adoption.State) error {
 			return a.problem("listing the "+what+" in namespace "+a.namespace, err)
 		}
 	}
-	s.Budgets, s.Policies = budgets.Items, policies.Items
+	s.DisruptionBudgets, s.NetworkPolicies = budgets.Items, policies.Items
 	return nil
 }

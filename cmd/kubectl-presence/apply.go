@@ -17,7 +17,7 @@ import (
 
 // carryOut makes the changes of a step, and waits as the step demands.
 func (p *plugin) carryOut(ctx context.Context, c *adopter, name string, s adoption.Step, o adoptOptions) error {
-	if s.Last {
+	if s.NeedsRecheck {
 		if err := p.settled(ctx); err != nil {
 			return err
 		}
@@ -25,7 +25,7 @@ func (p *plugin) carryOut(ctx context.Context, c *adopter, name string, s adopti
 		if err != nil {
 			return err
 		}
-		if err := left.Remaining(); err != nil {
+		if err := left.CheckPrerequisites(); err != nil {
 			return fail("service/%s was not changed, because it would lose pods: %w", name, err)
 		}
 	}
@@ -36,11 +36,11 @@ func (p *plugin) carryOut(ctx context.Context, c *adopter, name string, s adopti
 			return err
 		}
 	}
-	if s.Await == adoption.Spread {
+	if s.WaitFor == adoption.WaitFixedDelay {
 		return p.settled(ctx)
 	}
 	for i, change := range s.Changes {
-		if err := p.await(ctx, c.cluster, change.Object, s.Await, generations[i], o.timeout); err != nil {
+		if err := p.await(ctx, c.cluster, change.Object, s.WaitFor, generations[i], o.timeout); err != nil {
 			return err
 		}
 	}
@@ -49,7 +49,7 @@ func (p *plugin) carryOut(ctx context.Context, c *adopter, name string, s adopti
 
 // change makes one change, unless it is made already. If a pod is gone, there is nothing to change,
 // even if another pod has its name now. It returns the generation of the object.
-func (p *plugin) change(ctx context.Context, c *cluster, change adoption.Change) (generation int64, err error) {
+func (p *plugin) change(ctx context.Context, c *cluster, change adoption.ObjectChange) (generation int64, err error) {
 	made := false
 	err = retry.RetryOnConflict(retry.DefaultRetry, func() error {
 		now := &unstructured.Unstructured{}
@@ -60,7 +60,7 @@ func (p *plugin) change(ctx context.Context, c *cluster, change adoption.Change)
 		if change.Object.Kind.Kind == "Pod" && now.GetUID() != change.Object.UID {
 			return nil
 		}
-		patch, err := change.Patch(now)
+		patch, err := change.MergePatch(now)
 		if err != nil {
 			return fail("%w", err)
 		}
@@ -102,22 +102,22 @@ func (p *plugin) settled(ctx context.Context) error {
 }
 
 // await waits until an object shows that Kubernetes has seen its change.
-func (p *plugin) await(ctx context.Context, c *cluster, of adoption.Object, a adoption.Await, generation int64, timeout time.Duration) error {
-	if a == adoption.Nothing {
+func (p *plugin) await(ctx context.Context, c *cluster, of adoption.ObjectRef, a adoption.WaitCondition, generation int64, timeout time.Duration) error {
+	if a == adoption.NoWait {
 		return nil
 	}
 	limit, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	tick := time.NewTicker(p.look)
 	defer tick.Stop()
-	if a == adoption.RolledOut {
+	if a == adoption.WaitRolledOut {
 		fmt.Fprintf(p.err, "note: waiting until %s has restarted its pods\n", of)
 	}
 	for {
 		now := &unstructured.Unstructured{}
 		now.SetGroupVersionKind(of.Kind)
 		err := c.Get(limit, client.ObjectKey{Namespace: c.namespace, Name: of.Name}, now)
-		if err == nil && a.Met(now, generation) {
+		if err == nil && a.IsMet(now, generation) {
 			return nil
 		}
 		if err = c.problem("reading "+of.String(), err); err != nil && limit.Err() == nil && !errors.As(err, new(away)) {
@@ -127,7 +127,7 @@ func (p *plugin) await(ctx context.Context, c *cluster, of adoption.Object, a ad
 		case <-ctx.Done():
 			return fail("interrupted")
 		case <-limit.Done():
-			if a == adoption.RolledOut {
+			if a == adoption.WaitRolledOut {
 				return fail("%s has not restarted its pods within %s. Look at kubectl get pods -n %s, or set a longer --timeout", of, timeout, c.namespace)
 			}
 			return fail("Kubernetes has not seen the change of %s within %s. Check that kube-controller-manager runs", of, timeout)

@@ -16,7 +16,7 @@ func (p *plugin) manifests(ctx context.Context, c *adopter, name, format string,
 	if err != nil {
 		return err
 	}
-	all, notes, err := adoption.Manifests(state, o)
+	all, notes, err := adoption.ManifestPatches(state, o)
 	if err != nil {
 		return fail("%w", err)
 	}
@@ -40,7 +40,7 @@ func (p *plugin) manifests(ctx context.Context, c *adopter, name, format string,
 }
 
 // document returns a patch as a YAML document. The namespace can be empty.
-func document(m adoption.Manifest, namespace string) (string, error) {
+func document(m adoption.ManifestPatch, namespace string) (string, error) {
 	metadata, _ := m.Patch["metadata"].(map[string]any) // set only for a pod
 	if metadata == nil {
 		metadata = map[string]any{}
@@ -62,7 +62,7 @@ func document(m adoption.Manifest, namespace string) (string, error) {
 
 // kustomization prints the patches for a kustomization.yaml. The targets have no namespace, because
 // kustomize may set it later.
-func kustomization(w io.Writer, all []adoption.Manifest) error {
+func kustomization(w io.Writer, all []adoption.ManifestPatch) error {
 	type patch struct {
 		Patch  string            `json:"patch"`
 		Target map[string]string `json:"target"`

@@ -74,17 +74,17 @@ func (n *newSettings) change(r *replay.Recording) (func(*v1alpha1.Presence) erro
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", n.file, err)
 		}
-		return settings.Whole(presences, by)
+		return settings.ReplaceSpec(presences, by)
 	}
-	var all []settings.Set
+	var all []settings.Assignment
 	for _, s := range n.sets {
-		one, err := settings.ParseSet(s)
+		one, err := settings.ParseAssignment(s)
 		if err != nil {
 			return nil, fmt.Errorf("--set: %w", err)
 		}
 		all = append(all, one)
 	}
-	return settings.Fields(presences, all, n.presence)
+	return settings.SetFields(presences, all, n.presence)
 }
 
 // canSwitch reports whether any servers have a failover mode other than Automatic.

@@ -41,7 +41,7 @@ func (x *Executor) readWorkload(ctx context.Context, e effect.ReadWorkload) (r e
 	selector, fixed, err := x.cfg.Workloads.Selector(ctx, e.Namespace, of)
 	switch {
 	case err == nil:
-		return effect.Result{Yes: selector != nil && adoption.Binds(selector), Fixed: fixed}, nil
+		return effect.Result{Yes: selector != nil && adoption.DependsOnLabel(selector), Fixed: fixed}, nil
 	case owners.Passing(err):
 		return r, err
 	}

@@ -74,10 +74,10 @@ func TestSelectorsOfAllWorkloadKindsAreRead(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			of := owner(t, api, namespace, c.resource, c.manifest)
 			s, _, err := admin.Selector(t.Context(), namespace, of)
-			if err != nil || (s != nil && adoption.Binds(s)) != c.binds {
+			if err != nil || (s != nil && adoption.DependsOnLabel(s)) != c.binds {
 				t.Errorf("the selector is %v (error %v), want the label rollcall.dev/accepting in it: %t", s, err, c.binds)
 			}
-			if s, _, err := least.Selector(t.Context(), namespace, of); apierrors.IsForbidden(err) != c.refused || !c.refused && (s != nil && adoption.Binds(s)) != c.binds {
+			if s, _, err := least.Selector(t.Context(), namespace, of); apierrors.IsForbidden(err) != c.refused || !c.refused && (s != nil && adoption.DependsOnLabel(s)) != c.binds {
 				t.Errorf("with the controller's permissions, the selector is %v (error %v)", s, err)
 			}
 			of.UID = "another"

@@ -26,9 +26,9 @@ import (
 )
 
 const (
-	key = v1alpha1.AcceptingLabel
-	on  = "true"
-	off = "false"
+	labelKey   = v1alpha1.AcceptingLabel
+	labelTrue  = "true"
+	labelFalse = "false"
 )
 
 // State contains the objects that a plan depends on. All are in one namespace.
@@ -36,7 +36,7 @@ type State struct {
 	Service corev1.Service
 	// Services are all Services of the namespace.
 	Services []corev1.Service
-	// Pods must include all pods that Selector selects.
+	// Pods must include all pods that BaseSelector selects.
 	Pods []corev1.Pod
 	// The workloads must include those of the Pods, all ReplicaSets of their Deployments and
 	// Rollouts, and the Deployments that Rollouts refer to.
@@ -46,13 +46,13 @@ type State struct {
 	DaemonSets   []appsv1.DaemonSet
 	// Rollouts are Argo Rollouts (RolloutKind).
 	Rollouts []unstructured.Unstructured
-	// Bindings are the other workloads of the Pods, by UID.
-	Bindings map[types.UID]Binding
-	// Budgets and Policies are all PodDisruptionBudgets and NetworkPolicies of the namespace. They can
+	// OtherWorkloads are the selectors of the Pods' workloads of any other kind, by UID.
+	OtherWorkloads map[types.UID]WorkloadSelector
+	// DisruptionBudgets and NetworkPolicies are all PodDisruptionBudgets and NetworkPolicies of the namespace. They can
 	// select the label, too.
-	Budgets  []policyv1.PodDisruptionBudget
-	Policies []networkingv1.NetworkPolicy
-	// Presences are all Presences of the namespace, the oldest first. They say how Rollcall takes pods
+	DisruptionBudgets []policyv1.PodDisruptionBudget
+	NetworkPolicies   []networkingv1.NetworkPolicy
+	// Presences are all Presences of the namespace, the oldest first. They determine how Rollcall takes pods
 	// out of service.
 	Presences []v1alpha1.Presence
 }
@@ -61,8 +61,8 @@ type State struct {
 type Options struct {
 	// Undo removes the label.
 	Undo bool
-	// Restart allows changes that make Kubernetes restart the pods.
-	Restart bool
+	// AllowRestart allows changes that make Kubernetes restart the pods.
+	AllowRestart bool
 	// DropPodNames allows a headless Service to select the label although it gives its pods DNS
 	// names. The name of a pod doesn't resolve while the pod is out of service.
 	DropPodNames bool
@@ -83,251 +83,251 @@ type Plan struct {
 type Step struct {
 	// Title describes the step to the user.
 	Title   string
-	Changes []Change
-	// Await is what the caller must wait for before the next step.
-	Await Await
-	// Last marks a change that does harm if the steps before had no effect. For example, the Service
-	// would lose the endpoints that lack the label. Make a new plan before this step, and check it with
-	// Remaining.
-	Last bool
+	Changes []ObjectChange
+	// WaitFor is the condition that the caller must wait for before the next step.
+	WaitFor WaitCondition
+	// NeedsRecheck marks a step that does harm if the steps before it had no effect. For example, the Service
+	// would lose the endpoints that lack the label. Make a new plan before this step, and call
+	// CheckPrerequisites on it.
+	NeedsRecheck bool
 }
 
-// New returns a plan. The error explains why there is none, and what the user can do.
-func New(s State, o Options) (Plan, error) {
-	p := planner{State: s, Options: o, want: on}
+// NewPlan returns the plan for a Service. The error explains why there is none, and what the user can do.
+func NewPlan(s State, o Options) (Plan, error) {
+	p := planner{State: s, Options: o, wantValue: labelTrue}
 	if o.Undo {
-		p.want = ""
+		p.wantValue = ""
 	}
-	if err := p.plan(); err != nil {
+	if err := p.buildPlan(); err != nil {
 		return Plan{}, err
 	}
-	return p.out, nil
+	return p.result, nil
 }
 
-// Selector returns the selector of a Service without the label.
-func Selector(s *corev1.Service) map[string]string {
-	rest := maps.Clone(s.Spec.Selector)
-	delete(rest, key)
-	return rest
+// BaseSelector returns the selector of a Service without the label.
+func BaseSelector(s *corev1.Service) map[string]string {
+	selector := maps.Clone(s.Spec.Selector)
+	delete(selector, labelKey)
+	return selector
 }
 
 type planner struct {
 	State
 	Options
-	// want is the value that the label must get. Empty: the label must be removed.
-	want string
-	// live are the running pods that the Service selects, with or without the label.
-	live []*corev1.Pod
-	// listed are the workloads in the State, by UID.
-	listed map[types.UID]workload
-	out    Plan
+	// wantValue is the value that the label must get. Empty: the label must be removed.
+	wantValue string
+	// livePods are the running pods that the Service selects, with or without the label.
+	livePods       []*corev1.Pod
+	workloadsByUID map[types.UID]workload
+	result         Plan
 }
 
-func (p *planner) plan() error {
-	if err := p.selectable(); err != nil {
+func (p *planner) buildPlan() error {
+	if err := p.validateService(); err != nil {
 		return err
 	}
-	p.choose()
+	p.collectObjects()
 	if p.Undo && !p.ReplaceLivenessProbe {
-		if err := p.undo(); err != nil {
+		if err := p.planUndo(); err != nil {
 			return err
 		}
 	}
 	if p.Undo {
-		return p.restoreProbes()
+		return p.planProbeRestore()
 	}
-	if err := p.adopt(); err != nil || !p.ReplaceLivenessProbe {
+	if err := p.planAdoption(); err != nil || !p.ReplaceLivenessProbe {
 		return err
 	}
-	return p.replaceProbes()
+	return p.planProbeReplacement()
 }
 
-// choose finds the workloads and the running pods.
-func (p *planner) choose() {
-	p.listed = p.byUID()
-	s := labels.SelectorFromSet(Selector(&p.Service))
+// collectObjects fills workloadsByUID and livePods.
+func (p *planner) collectObjects() {
+	p.workloadsByUID = p.indexWorkloads()
+	s := labels.SelectorFromSet(BaseSelector(&p.Service))
 	for i := range p.Pods {
 		pod := &p.Pods[i]
 		ended := pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
 		if s.Matches(labels.Set(pod.Labels)) && pod.DeletionTimestamp == nil && !ended {
-			p.live = append(p.live, pod)
+			p.livePods = append(p.livePods, pod)
 		}
 	}
 }
 
-// selectable returns an error if the Service can't select the label.
-func (p *planner) selectable() error {
+// validateService returns an error if the Service can't select the label.
+func (p *planner) validateService() error {
 	s := &p.Service
-	value, has := s.Spec.Selector[key]
+	value, has := s.Spec.Selector[labelKey]
 	switch {
 	case s.Spec.Type == corev1.ServiceTypeExternalName:
 		return fmt.Errorf("service/%s is an alias for %s and selects no pods: adopt the Service that selects the pods", s.Name, s.Spec.ExternalName)
 	case len(s.Spec.Selector) == 0:
 		return fmt.Errorf("service/%s has no spec.selector, so something else manages its endpoints: add a selector, or adopt another Service", s.Name)
-	case len(Selector(s)) == 0:
-		return fmt.Errorf("service/%s selects only the label %s: add another label of its pods to spec.selector", s.Name, key)
-	case has && value != on:
-		return fmt.Errorf("service/%s selects %s: %q, but the value must be %q: kubectl edit service %s -n %s", s.Name, key, value, on, s.Name, s.Namespace)
+	case len(BaseSelector(s)) == 0:
+		return fmt.Errorf("service/%s selects only the label %s: add another label of its pods to spec.selector", s.Name, labelKey)
+	case has && value != labelTrue:
+		return fmt.Errorf("service/%s selects %s: %q, but the value must be %q: kubectl edit service %s -n %s", s.Name, labelKey, value, labelTrue, s.Name, s.Namespace)
 	}
 	return nil
 }
 
-func (p *planner) following() bool { return p.Service.Spec.Selector[key] == on }
+func (p *planner) serviceSelectsLabel() bool { return p.Service.Spec.Selector[labelKey] == labelTrue }
 
-func (p *planner) adopt() error {
-	if len(p.live) == 0 {
+func (p *planner) planAdoption() error {
+	if len(p.livePods) == 0 {
 		return fmt.Errorf("service/%s selects no running pod: start its pods, and run this command again", p.Service.Name)
 	}
-	if gated, err := p.gated(); gated || err != nil {
+	if diverts, err := p.divertsWithoutLabel(); diverts || err != nil {
 		return err
 	}
-	if err := p.attached(); err != nil {
+	if err := p.checkOwnerSelectors(); err != nil {
 		return err
 	}
-	if err := p.named(); err != nil {
+	if err := p.checkPodDNSNames(); err != nil {
 		return err
 	}
-	if err := p.reachable(); err != nil {
+	if err := p.checkEndpointsRemain(); err != nil {
 		return err
 	}
-	var pods []Change
-	for _, pod := range p.live {
-		switch value, has := pod.Labels[key]; {
+	var podChanges []ObjectChange
+	for _, pod := range p.livePods {
+		switch value, has := pod.Labels[labelKey]; {
 		case !has:
-			pods = append(pods, labelled(pod, p.want))
-		case value == off:
-			p.note("Pod %s is out of service (%s: %q). It keeps this value, and the Service won't route to it until the value changes.", pod.Name, key, off)
-		case value != on:
+			podChanges = append(podChanges, podLabelChange(pod, p.wantValue))
+		case value == labelFalse:
+			p.addNote("Pod %s is out of service (%s: %q). It keeps this value, and the Service won't route to it until the value changes.", pod.Name, labelKey, labelFalse)
+		case value != labelTrue:
 			return fmt.Errorf("pod/%s has the label %s: %q, and service/%s wouldn't route to it. Remove the label, and run this command again: kubectl label pod %s -n %s %s-",
-				pod.Name, key, value, p.Service.Name, pod.Name, pod.Namespace, key)
+				pod.Name, labelKey, value, p.Service.Name, pod.Name, pod.Namespace, labelKey)
 		}
 	}
 	title := "Label the pods. The Service still routes to all of them."
-	if p.following() {
+	if p.serviceSelectsLabel() {
 		title = "Label the pods. The Service doesn't route to them without the label."
 	}
-	p.step(title, Nothing, pods)
-	if err := p.workloads(); err != nil {
-		if !p.following() || len(pods) == 0 {
+	p.addStep(title, NoWait, podChanges)
+	if err := p.planWorkloads(); err != nil {
+		if !p.serviceSelectsLabel() || len(podChanges) == 0 {
 			return err
 		}
-		// Some pods get no clients now, so label them before their template is changed.
-		p.note("Only the running pods are changed. Pods created later lack the label, and the Service won't route to them: %s", err)
+		// Pods without the label get no clients now, so label them even though their template can't be
+		// changed.
+		p.addNote("Only the running pods are changed. Pods created later lack the label, and the Service won't route to them: %s", err)
 	}
-	if !p.following() {
-		p.step("Change the Service. All of its pods have the label by now.", Nothing, []Change{p.selecting(on)})
-		p.out.Steps[len(p.out.Steps)-1].Last = true
+	if !p.serviceSelectsLabel() {
+		p.addStep("Change the Service. All of its pods have the label by now.", NoWait, []ObjectChange{p.selectorChange(labelTrue)})
+		p.result.Steps[len(p.result.Steps)-1].NeedsRecheck = true
 	}
-	p.beside()
-	p.dependents()
+	p.noteOtherServices()
+	p.noteDependents()
 	return nil
 }
 
-// reachable returns an error if the Service would lose all endpoints.
-func (p *planner) reachable() error {
-	if p.following() {
+// checkEndpointsRemain returns an error if the Service would lose all endpoints.
+func (p *planner) checkEndpointsRemain() error {
+	if p.serviceSelectsLabel() {
 		return nil
 	}
-	before, after, in := 0, 0, 0
-	for _, pod := range p.live {
-		out := pod.Labels[key] == off
-		if !out {
-			in++
+	readyBefore, readyAfter, inService := 0, 0, 0
+	for _, pod := range p.livePods {
+		outOfService := pod.Labels[labelKey] == labelFalse
+		if !outOfService {
+			inService++
 		}
-		if ready(pod) {
-			before++
-			if !out {
-				after++
+		if isPodReady(pod) {
+			readyBefore++
+			if !outOfService {
+				readyAfter++
 			}
 		}
 	}
-	if in == 0 || before > 0 && after == 0 {
+	if inService == 0 || readyBefore > 0 && readyAfter == 0 {
 		return fmt.Errorf("service/%s would have no endpoints, because all its ready pods are out of service (%s: %q). Wait until their Failovers have ended (kubectl get failovers -n %s), and run this command again",
-			p.Service.Name, key, off, p.Service.Namespace)
+			p.Service.Name, labelKey, labelFalse, p.Service.Namespace)
 	}
 	return nil
 }
 
-func (p *planner) undo() error {
-	if len(p.live) == 0 {
-		p.note("Service %s selects no running pod, so its workload isn't known. Run this command again when it has pods.", p.Service.Name)
+func (p *planner) planUndo() error {
+	if len(p.livePods) == 0 {
+		p.addNote("Service %s selects no running pod, so its workload isn't known. Run this command again when it has pods.", p.Service.Name)
 	}
-	if p.following() {
-		for _, pod := range p.live {
-			if pod.Labels[key] == off {
+	if p.serviceSelectsLabel() {
+		for _, pod := range p.livePods {
+			if pod.Labels[labelKey] == labelFalse {
 				return fmt.Errorf("pod/%s is out of service (%s: %q), and service/%s would route clients to it again. Wait until its Failover has ended, or delete the Failover or the pod: kubectl get failovers -n %s",
-					pod.Name, key, off, p.Service.Name, pod.Namespace)
+					pod.Name, labelKey, labelFalse, p.Service.Name, pod.Namespace)
 			}
 		}
-		p.step("Change the Service. It routes to the same pods as before.", Spread, []Change{p.selecting("")})
+		p.addStep("Change the Service. It routes to the same pods as before.", WaitFixedDelay, []ObjectChange{p.selectorChange("")})
 	}
-	for _, s := range p.others() {
-		if s.Spec.Selector[key] == on {
-			p.note("Service %s selects the label on these pods, so pods and templates keep it.", s.Name)
+	for _, s := range p.otherServices() {
+		if s.Spec.Selector[labelKey] == labelTrue {
+			p.addNote("Service %s selects the label on these pods, so pods and templates keep it.", s.Name)
 			return nil
 		}
 	}
-	for _, pod := range p.live {
-		if o := p.bound(pod); o != nil {
-			p.note("%s selects its pods by the label %s, so pods and templates keep it.", o.object, key)
+	for _, pod := range p.livePods {
+		if o := p.ownerSelectingLabel(pod); o != nil {
+			p.addNote("%s selects its pods by the label %s, so pods and templates keep it.", o.name, labelKey)
 			return nil
 		}
 		if r := p.rolloutOf(pod); r != nil {
-			p.note("Pods and pod templates of Rollout %s keep the label, because removing it would restart the pods. Remove it with your next deployment.", r.GetName())
+			p.addNote("Pods and pod templates of Rollout %s keep the label, because removing it would restart the pods. Remove it with your next deployment.", r.GetName())
 			return nil
 		}
 	}
-	if err := p.workloads(); err != nil {
+	if err := p.planWorkloads(); err != nil {
 		return err
 	}
-	var pods []Change
-	for _, pod := range p.live {
-		switch value, has := pod.Labels[key]; {
-		case value == on:
-			pods = append(pods, labelled(pod, ""))
+	var podChanges []ObjectChange
+	for _, pod := range p.livePods {
+		switch value, has := pod.Labels[labelKey]; {
+		case value == labelTrue:
+			podChanges = append(podChanges, podLabelChange(pod, ""))
 		case has:
-			p.note("Pod %s has the label %s: %q and keeps it.", pod.Name, key, value)
+			p.addNote("Pod %s has the label %s: %q and keeps it.", pod.Name, labelKey, value)
 		}
 	}
-	p.step("Remove the label from the pods. No Service selects it any more.", Nothing, pods)
+	p.addStep("Remove the label from the pods. No Service selects it any more.", NoWait, podChanges)
 	return nil
 }
 
-// step adds a step if there are changes.
-func (p *planner) step(title string, await Await, changes []Change) {
+// addStep adds a step if there are changes.
+func (p *planner) addStep(title string, waitFor WaitCondition, changes []ObjectChange) {
 	if len(changes) > 0 {
-		p.out.Steps = append(p.out.Steps, Step{Title: title, Changes: changes, Await: await})
+		p.result.Steps = append(p.result.Steps, Step{Title: title, Changes: changes, WaitFor: waitFor})
 	}
 }
 
-func (p *planner) note(format string, args ...any) {
-	p.out.Notes = append(p.out.Notes, fmt.Sprintf(format, args...))
+func (p *planner) addNote(format string, args ...any) {
+	p.result.Notes = append(p.result.Notes, fmt.Sprintf(format, args...))
 }
 
-func (p *planner) selecting(value string) Change {
+func (p *planner) selectorChange(value string) ObjectChange {
 	s := &p.Service
-	return Change{
-		Object: Object{Kind: corev1.SchemeGroupVersion.WithKind("Service"), Name: s.Name, UID: s.UID},
-		Edits:  []Edit{{Path: []string{"spec", "selector", key}, From: some(s.Spec.Selector[key]), To: some(value)}},
+	return ObjectChange{
+		Object: ObjectRef{Kind: corev1.SchemeGroupVersion.WithKind("Service"), Name: s.Name, UID: s.UID},
+		Edits:  []FieldEdit{{Path: []string{"spec", "selector", labelKey}, From: nilIfEmpty(s.Spec.Selector[labelKey]), To: nilIfEmpty(value)}},
 	}
 }
 
-func labelled(pod *corev1.Pod, value string) Change {
-	return Change{
-		Object: Object{Kind: corev1.SchemeGroupVersion.WithKind("Pod"), Name: pod.Name, UID: pod.UID},
-		Edits:  []Edit{{Path: []string{"metadata", "labels", key}, From: some(pod.Labels[key]), To: some(value)}},
+func podLabelChange(pod *corev1.Pod, value string) ObjectChange {
+	return ObjectChange{
+		Object: ObjectRef{Kind: corev1.SchemeGroupVersion.WithKind("Pod"), Name: pod.Name, UID: pod.UID},
+		Edits:  []FieldEdit{{Path: []string{"metadata", "labels", labelKey}, From: nilIfEmpty(pod.Labels[labelKey]), To: nilIfEmpty(value)}},
 	}
 }
 
-// some returns the value of a field in an Edit: nil if the field is empty.
-func some(value string) any {
+// nilIfEmpty converts a string to the value of a FieldEdit, where nil means that the field doesn't exist.
+func nilIfEmpty(value string) any {
 	if value == "" {
 		return nil
 	}
 	return value
 }
 
-func ready(pod *corev1.Pod) bool {
+func isPodReady(pod *corev1.Pod) bool {
 	for _, c := range pod.Status.Conditions {
 		if c.Type == corev1.PodReady {
 			return c.Status == corev1.ConditionTrue
@@ -336,16 +336,15 @@ func ready(pod *corev1.Pod) bool {
 	return false
 }
 
-// owned reports whether the controller of an object has that UID.
-func owned(o metav1.Object, by types.UID) bool {
+func isControlledBy(o metav1.Object, ownerUID types.UID) bool {
 	c := metav1.GetControllerOf(o)
-	return c != nil && c.UID == by
+	return c != nil && c.UID == ownerUID
 }
 
-// Remaining returns nil if only the last step is left. Otherwise the error says what has changed
-// since the plan was made.
-func (p Plan) Remaining() error {
-	if len(p.Steps) == 0 || p.Steps[0].Last {
+// CheckPrerequisites returns nil if the plan is empty or begins with the step that has NeedsRecheck.
+// Otherwise the error names the objects that have changed since the earlier plan was made.
+func (p Plan) CheckPrerequisites() error {
+	if len(p.Steps) == 0 || p.Steps[0].NeedsRecheck {
 		return nil
 	}
 	names := make([]string, 0, len(p.Steps[0].Changes))
@@ -355,12 +354,12 @@ func (p Plan) Remaining() error {
 	return errors.New(strings.Join(names, ", ") + " started or changed in the meantime, and lacks the label")
 }
 
-// Labels reports whether a plan adds or removes the label.
-func (p Plan) Labels() bool {
+// ChangesLabel reports whether a plan adds or removes the label.
+func (p Plan) ChangesLabel() bool {
 	for _, s := range p.Steps {
 		for _, c := range s.Changes {
 			for _, e := range c.Edits {
-				if last := e.Path[len(e.Path)-1]; last == key || last == HeldLabel {
+				if last := e.Path[len(e.Path)-1]; last == labelKey || last == PausedLabel {
 					return true
 				}
 			}
@@ -369,16 +368,17 @@ func (p Plan) Labels() bool {
 	return false
 }
 
-// Held returns the Deployment that may still be paused after a step has failed, or "".
-func (p Plan) Held(failed int) string {
+// PausedDeployment returns the Deployment that may still be paused if the step with index failedStep has
+// failed, or "".
+func (p Plan) PausedDeployment(failedStep int) string {
 	for i, s := range p.Steps {
 		for _, c := range s.Changes {
 			for _, e := range c.Edits {
 				switch {
-				case e.Path[len(e.Path)-1] != HeldLabel:
-				case e.To == on && i > failed:
+				case e.Path[len(e.Path)-1] != PausedLabel:
+				case e.To == labelTrue && i > failedStep:
 					return ""
-				case e.To == nil && i >= failed:
+				case e.To == nil && i >= failedStep:
 					return c.Object.String()
 				}
 			}

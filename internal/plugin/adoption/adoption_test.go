@@ -18,10 +18,10 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write the plans into testdata")
+var rewriteGolden = flag.Bool("rewrite", false, "write the plans into testdata")
 
-// words returns everything that the user reads about a plan.
-func words(p Plan, err error) string {
+// formatPlan returns everything that the user reads about a plan.
+func formatPlan(p Plan, err error) string {
 	if err != nil {
 		return "refused: " + err.Error() + "\n"
 	}
@@ -37,8 +37,8 @@ func words(p Plan, err error) string {
 }
 
 func TestPlansMatchGoldenFiles(t *testing.T) {
-	probing := func(s State, change ...func(*v1alpha1.Presence)) State {
-		s = diverting(s, v1alpha1.DivertReadinessGate, len(s.Pods))
+	withLivenessProbe := func(s State, change ...func(*v1alpha1.Presence)) State {
+		s = withPresence(s, v1alpha1.DivertReadinessGate, len(s.Pods))
 		s.Presences[0].Spec.Servers.Failover.Mode = v1alpha1.ModeAutomatic
 		for _, f := range change {
 			f(&s.Presences[0])
@@ -54,100 +54,100 @@ func TestPlansMatchGoldenFiles(t *testing.T) {
 		}
 		return s
 	}
-	replacing := Options{ReplaceLivenessProbe: true}
-	restarting := func(p *v1alpha1.Presence) {
+	replaceProbe := Options{ReplaceLivenessProbe: true}
+	withRestart := func(p *v1alpha1.Presence) {
 		p.Spec.Servers.Failover.Restart = &v1alpha1.RestartPolicy{After: metav1.Duration{Duration: 30 * time.Second}}
 	}
-	another := func(s *State) {
-		s.Pods = append(s.Pods, pod("gw-y", map[string]string{"app": "gw"}, by("DaemonSet", "gw")))
+	addGatewayPod := func(s *State) {
+		s.Pods = append(s.Pods, newPod("gw-y", map[string]string{"app": "gw"}, controllerRefs("DaemonSet", "gw")))
 	}
-	labelledOff := func(s *State) { s.Pods[0].Labels[key] = off }
+	labelledOff := func(s *State) { s.Pods[0].Labels[labelKey] = labelFalse }
 	for _, tt := range []struct {
 		name   string
 		o      Options
 		state  State
 		change func(*State)
 	}{
-		{"a-liveness-probe", replacing, probing(shop()), nil},
-		{"a-liveness-probe-with-restart-set", replacing, probing(shop(), restarting), nil},
-		{"a-liveness-probe-and-no-permission", replacing, probing(shop(), restarting, func(p *v1alpha1.Presence) { p.Status.Reason = v1alpha1.ReasonMayNotEvict }), nil},
-		{"a-liveness-probe-and-another-problem", replacing, probing(shop(), restarting, func(p *v1alpha1.Presence) { p.Status.Reason = "NotGated" }), nil},
-		{"a-liveness-probe-and-no-controller", replacing, probing(shop(), restarting, func(p *v1alpha1.Presence) { p.Generation = 2 }), nil},
-		{"a-liveness-probe-in-mode-advise", replacing, probing(shop(), func(p *v1alpha1.Presence) { p.Spec.Servers.Failover.Mode = v1alpha1.ModeAdvise }), nil},
-		{"a-liveness-probe-without-a-presence", replacing, shop(), nil},
-		{"a-liveness-probe-of-one-pod", replacing, probing(shop()), func(s *State) { s.Pods = s.Pods[:1] }},
-		{"a-liveness-probe-of-a-rollout", replacing, probing(canary(t, false)), nil},
-		{"a-liveness-probe-of-a-rollout-restored", Options{ReplaceLivenessProbe: true, Undo: true}, probing(canary(t, false), restarting), func(s *State) {
+		{"a-liveness-probe", replaceProbe, withLivenessProbe(deploymentState()), nil},
+		{"a-liveness-probe-with-restart-set", replaceProbe, withLivenessProbe(deploymentState(), withRestart), nil},
+		{"a-liveness-probe-and-no-permission", replaceProbe, withLivenessProbe(deploymentState(), withRestart, func(p *v1alpha1.Presence) { p.Status.Reason = v1alpha1.ReasonMayNotEvict }), nil},
+		{"a-liveness-probe-and-another-problem", replaceProbe, withLivenessProbe(deploymentState(), withRestart, func(p *v1alpha1.Presence) { p.Status.Reason = "NotGated" }), nil},
+		{"a-liveness-probe-and-no-controller", replaceProbe, withLivenessProbe(deploymentState(), withRestart, func(p *v1alpha1.Presence) { p.Generation = 2 }), nil},
+		{"a-liveness-probe-in-mode-advise", replaceProbe, withLivenessProbe(deploymentState(), func(p *v1alpha1.Presence) { p.Spec.Servers.Failover.Mode = v1alpha1.ModeAdvise }), nil},
+		{"a-liveness-probe-without-a-presence", replaceProbe, deploymentState(), nil},
+		{"a-liveness-probe-of-one-pod", replaceProbe, withLivenessProbe(deploymentState()), func(s *State) { s.Pods = s.Pods[:1] }},
+		{"a-liveness-probe-of-a-rollout", replaceProbe, withLivenessProbe(rolloutState(t, false)), nil},
+		{"a-liveness-probe-of-a-rollout-restored", Options{ReplaceLivenessProbe: true, Undo: true}, withLivenessProbe(rolloutState(t, false), withRestart), func(s *State) {
 			template := s.Rollouts[0].Object["spec"].(map[string]any)["template"].(map[string]any)
 			delete(template["spec"].(map[string]any)["containers"].([]any)[0].(map[string]any), "livenessProbe")
 			_ = unstructured.SetNestedField(template, `{"container":"main","probe":{"httpGet":{"path":"/live","port":"web"}}}`, "metadata", "annotations", ProbeAnnotation)
 			s.Presences[0].Annotations = map[string]string{RestartAnnotation: "30s"}
 		}},
-		{"a-liveness-probe-of-an-unknown-container", replacing, probing(shop()), func(s *State) {
+		{"a-liveness-probe-of-an-unknown-container", replaceProbe, withLivenessProbe(deploymentState()), func(s *State) {
 			spec := &s.Deployments[0].Spec.Template.Spec
 			spec.Containers = append(spec.Containers, corev1.Container{Name: "proxy"})
 			s.Presences[0].Spec.Servers.Port = intstr.FromString("web")
 		}},
-		{"no-liveness-probe", replacing, probing(database("OnDelete")), nil},
-		{"a-deployment", Options{}, shop(), nil},
-		{"a-deployment-undone", Options{Undo: true}, adopted(shop()), nil},
-		{"a-deployment-done-already", Options{}, adopted(shop()), nil},
-		{"a-deployment-never-adopted-undone", Options{Undo: true}, shop(), nil},
-		{"a-deployment-left-in-the-middle", Options{}, shop(), func(s *State) {
-			s.Deployments[0].Spec.Paused, s.Deployments[0].Labels = true, map[string]string{HeldLabel: on}
-			s.ReplicaSets[1].Spec.Template.Labels[key] = on
+		{"no-liveness-probe", replaceProbe, withLivenessProbe(statefulSetState("OnDelete")), nil},
+		{"a-deployment", Options{}, deploymentState(), nil},
+		{"a-deployment-undone", Options{Undo: true}, afterAdoption(deploymentState()), nil},
+		{"a-deployment-done-already", Options{}, afterAdoption(deploymentState()), nil},
+		{"a-deployment-never-adopted-undone", Options{Undo: true}, deploymentState(), nil},
+		{"a-deployment-left-in-the-middle", Options{}, deploymentState(), func(s *State) {
+			s.Deployments[0].Spec.Paused, s.Deployments[0].Labels = true, map[string]string{PausedLabel: labelTrue}
+			s.ReplicaSets[1].Spec.Template.Labels[labelKey] = labelTrue
 		}},
-		{"a-deployment-left-in-the-middle-undone", Options{Undo: true}, shop(), func(s *State) {
-			s.Deployments[0].Spec.Paused, s.Deployments[0].Labels = true, map[string]string{HeldLabel: on}
-			s.ReplicaSets[1].Spec.Template.Labels[key] = on
+		{"a-deployment-left-in-the-middle-undone", Options{Undo: true}, deploymentState(), func(s *State) {
+			s.Deployments[0].Spec.Paused, s.Deployments[0].Labels = true, map[string]string{PausedLabel: labelTrue}
+			s.ReplicaSets[1].Spec.Template.Labels[labelKey] = labelTrue
 		}},
-		{"a-deployment-that-a-person-paused", Options{}, shop(), func(s *State) { s.Deployments[0].Spec.Paused = true }},
-		{"a-deployment-that-another-makes", Options{}, shop(), func(s *State) {
-			s.Deployments[0].OwnerReferences = by("Shop", "shop")
+		{"a-deployment-that-a-person-paused", Options{}, deploymentState(), func(s *State) { s.Deployments[0].Spec.Paused = true }},
+		{"a-deployment-that-another-makes", Options{}, deploymentState(), func(s *State) {
+			s.Deployments[0].OwnerReferences = controllerRefs("Shop", "shop")
 		}},
-		{"a-rollout", Options{}, canary(t, false), nil},
-		{"a-rollout-undone", Options{Undo: true}, canary(t, false), func(s *State) {
-			*s = adopted(*s)
-			_ = unstructured.SetNestedField(s.Rollouts[0].Object, on, "spec", "template", "metadata", "labels", key)
+		{"a-rollout", Options{}, rolloutState(t, false), nil},
+		{"a-rollout-undone", Options{Undo: true}, rolloutState(t, false), func(s *State) {
+			*s = afterAdoption(*s)
+			_ = unstructured.SetNestedField(s.Rollouts[0].Object, labelTrue, "spec", "template", "metadata", "labels", labelKey)
 		}},
-		{"a-rollout-of-a-deployment", Options{}, canary(t, true), nil},
-		{"a-statefulset-ondelete", Options{}, database("OnDelete"), nil},
-		{"a-statefulset-restarted", Options{Restart: true}, database("RollingUpdate"), nil},
-		{"a-statefulset-undone", Options{Restart: true, Undo: true}, adopted(database("RollingUpdate")), nil},
-		{"a-daemonset-ondelete", Options{}, gateway("OnDelete"), nil},
-		{"a-daemonset-restarted", Options{Restart: true}, gateway("RollingUpdate"), another},
-		{"a-replicaset-alone", Options{}, shop(), func(s *State) {
+		{"a-rollout-of-a-deployment", Options{}, rolloutState(t, true), nil},
+		{"a-statefulset-ondelete", Options{}, statefulSetState("OnDelete"), nil},
+		{"a-statefulset-restarted", Options{AllowRestart: true}, statefulSetState("RollingUpdate"), nil},
+		{"a-statefulset-undone", Options{AllowRestart: true, Undo: true}, afterAdoption(statefulSetState("RollingUpdate")), nil},
+		{"a-daemonset-ondelete", Options{}, daemonSetState("OnDelete"), nil},
+		{"a-daemonset-restarted", Options{AllowRestart: true}, daemonSetState("RollingUpdate"), addGatewayPod},
+		{"a-replicaset-alone", Options{}, deploymentState(), func(s *State) {
 			s.Deployments, s.ReplicaSets[1].OwnerReferences = nil, nil
 		}},
-		{"a-pod-alone", Options{}, shop(), func(s *State) { s.Pods, s.Pods[0].OwnerReferences = s.Pods[:1], nil }},
-		{"a-pod-out-of-service", Options{}, shop(), labelledOff},
-		{"a-pod-out-of-service-undone", Options{Undo: true}, adopted(shop()), labelledOff},
-		{"a-pod-of-another-kind-with-the-label", Options{}, shop(), func(s *State) {
-			s.Pods, s.Pods[0].OwnerReferences = s.Pods[:1], by("Job", "batch")
-			s.Pods[0].Labels[key] = on
+		{"a-pod-alone", Options{}, deploymentState(), func(s *State) { s.Pods, s.Pods[0].OwnerReferences = s.Pods[:1], nil }},
+		{"a-pod-out-of-service", Options{}, deploymentState(), labelledOff},
+		{"a-pod-out-of-service-undone", Options{Undo: true}, afterAdoption(deploymentState()), labelledOff},
+		{"a-pod-of-another-kind-with-the-label", Options{}, deploymentState(), func(s *State) {
+			s.Pods, s.Pods[0].OwnerReferences = s.Pods[:1], controllerRefs("Job", "batch")
+			s.Pods[0].Labels[labelKey] = labelTrue
 		}},
-		{"another-service-leads-there", Options{}, shop(), func(s *State) {
-			headless := service("web-headless", map[string]string{"app": "web"})
+		{"another-service-leads-there", Options{}, deploymentState(), func(s *State) {
+			headless := newService("web-headless", map[string]string{"app": "web"})
 			headless.Spec.ClusterIP = corev1.ClusterIPNone
-			s.Services = append(s.Services, service("web-internal", map[string]string{"app": "web"}), headless)
+			s.Services = append(s.Services, newService("web-internal", map[string]string{"app": "web"}), headless)
 		}},
-		{"another-service-follows-undone", Options{Undo: true}, adopted(shop()), func(s *State) {
-			s.Services = append(s.Services, service("web-internal", map[string]string{"app": "web", key: on}))
+		{"another-service-follows-undone", Options{Undo: true}, afterAdoption(deploymentState()), func(s *State) {
+			s.Services = append(s.Services, newService("web-internal", map[string]string{"app": "web", labelKey: labelTrue}))
 		}},
-		{"no-pods-undone", Options{Undo: true}, adopted(shop()), func(s *State) { s.Pods = nil }},
-		{"a-presence-that-leads-nobody-past", Options{}, diverting(gateway("OnDelete"), v1alpha1.DivertNone, 0), nil},
-		{"a-presence-that-uses-endpointslices", Options{}, diverting(shop(), v1alpha1.DivertEndpointSlice, 0), nil},
-		{"a-presence-that-goes-by-labels", Options{}, diverting(gateway("OnDelete"), v1alpha1.DivertLabel, 0), nil},
-		{"pods-with-the-readiness-gate", Options{}, diverting(shop(), v1alpha1.DivertReadinessGate, 2), nil},
-		{"pods-that-got-the-readiness-gate", Options{}, diverting(shop(), "", 2), nil},
-		{"pods-that-get-the-readiness-gate", Options{}, diverting(gateway("OnDelete"), "", 0), nil},
-		{"pods-with-the-readiness-gate-undone", Options{Undo: true}, diverting(adopted(gateway("OnDelete")), v1alpha1.DivertReadinessGate, 1), nil},
-		{"a-presence-that-is-not-honoured", Options{}, diverting(gateway("OnDelete"), v1alpha1.DivertReadinessGate, 0), func(s *State) {
+		{"no-pods-undone", Options{Undo: true}, afterAdoption(deploymentState()), func(s *State) { s.Pods = nil }},
+		{"a-presence-that-leads-nobody-past", Options{}, withPresence(daemonSetState("OnDelete"), v1alpha1.DivertNone, 0), nil},
+		{"a-presence-that-uses-endpointslices", Options{}, withPresence(deploymentState(), v1alpha1.DivertEndpointSlice, 0), nil},
+		{"a-presence-that-goes-by-labels", Options{}, withPresence(daemonSetState("OnDelete"), v1alpha1.DivertLabel, 0), nil},
+		{"pods-with-the-readiness-gate", Options{}, withPresence(deploymentState(), v1alpha1.DivertReadinessGate, 2), nil},
+		{"pods-that-got-the-readiness-gate", Options{}, withPresence(deploymentState(), "", 2), nil},
+		{"pods-that-get-the-readiness-gate", Options{}, withPresence(daemonSetState("OnDelete"), "", 0), nil},
+		{"pods-with-the-readiness-gate-undone", Options{Undo: true}, withPresence(afterAdoption(daemonSetState("OnDelete")), v1alpha1.DivertReadinessGate, 1), nil},
+		{"a-presence-that-is-not-honoured", Options{}, withPresence(daemonSetState("OnDelete"), v1alpha1.DivertReadinessGate, 0), func(s *State) {
 			s.Presences[0].Status.Conditions = []metav1.Condition{{Type: v1alpha1.ConditionAccepted, Status: metav1.ConditionFalse}}
 		}},
-		{"a-straggler", Options{}, adopted(shop()), func(s *State) { delete(s.Pods[1].Labels, key) }},
-		{"pods-that-have-ended-are-none", Options{}, adopted(shop()), func(s *State) {
-			delete(s.Pods[1].Labels, key)
+		{"a-straggler", Options{}, afterAdoption(deploymentState()), func(s *State) { delete(s.Pods[1].Labels, labelKey) }},
+		{"pods-that-have-ended-are-none", Options{}, afterAdoption(deploymentState()), func(s *State) {
+			delete(s.Pods[1].Labels, labelKey)
 			s.Pods[1].Status.Phase = corev1.PodFailed
 		}},
 	} {
@@ -155,9 +155,9 @@ func TestPlansMatchGoldenFiles(t *testing.T) {
 			if tt.change != nil {
 				tt.change(&tt.state)
 			}
-			got := words(New(tt.state, tt.o))
+			got := formatPlan(NewPlan(tt.state, tt.o))
 			path := filepath.Join("testdata", tt.name+".txt")
-			if *rewrite {
+			if *rewriteGolden {
 				if err := os.WriteFile(path, []byte(got), 0o644); err != nil {
 					t.Fatal(err)
 				}
@@ -174,158 +174,158 @@ func TestPlansMatchGoldenFiles(t *testing.T) {
 }
 
 func TestImpossiblePlanReturnsOneLineError(t *testing.T) {
-	another := func(s *State) {
-		s.Pods = append(s.Pods, pod("gw-y", map[string]string{"app": "gw"}, by("DaemonSet", "gw")))
+	addGatewayPod := func(s *State) {
+		s.Pods = append(s.Pods, newPod("gw-y", map[string]string{"app": "gw"}, controllerRefs("DaemonSet", "gw")))
 	}
 	for _, tt := range []struct {
-		name   string
-		o      Options
-		state  State
-		change func(*State)
-		says   string
+		name    string
+		o       Options
+		state   State
+		change  func(*State)
+		wantErr string
 	}{
-		{"a Service without pods of its own", Options{}, shop(), func(s *State) { s.Service.Spec.Selector = nil }, "has no spec.selector"},
-		{"a Service of type ExternalName", Options{}, shop(), func(s *State) {
+		{"a Service without pods of its own", Options{}, deploymentState(), func(s *State) { s.Service.Spec.Selector = nil }, "has no spec.selector"},
+		{"a Service of type ExternalName", Options{}, deploymentState(), func(s *State) {
 			s.Service.Spec.Type, s.Service.Spec.ExternalName = corev1.ServiceTypeExternalName, "web.example"
 		}, "adopt the Service that selects the pods"},
-		{"a Service that selects the label alone", Options{Undo: true}, shop(), func(s *State) {
-			s.Service.Spec.Selector = map[string]string{key: on}
+		{"a Service that selects the label alone", Options{Undo: true}, deploymentState(), func(s *State) {
+			s.Service.Spec.Selector = map[string]string{labelKey: labelTrue}
 		}, "add another label of its pods"},
-		{"a Service that selects pods out of service", Options{}, shop(), func(s *State) { s.Service.Spec.Selector[key] = off }, "kubectl edit service web -n shop"},
-		{"no pods", Options{}, shop(), func(s *State) { s.Pods = nil }, "start its pods"},
-		{"all pods out of service", Options{}, shop(), func(s *State) {
+		{"a Service that selects pods out of service", Options{}, deploymentState(), func(s *State) { s.Service.Spec.Selector[labelKey] = labelFalse }, "kubectl edit service web -n shop"},
+		{"no pods", Options{}, deploymentState(), func(s *State) { s.Pods = nil }, "start its pods"},
+		{"all pods out of service", Options{}, deploymentState(), func(s *State) {
 			for i := range s.Pods {
-				s.Pods[i].Labels[key] = off
+				s.Pods[i].Labels[labelKey] = labelFalse
 			}
 		}, "would have no endpoints"},
-		{"all that are ready out of service", Options{}, shop(), func(s *State) {
-			s.Pods[0].Labels[key] = off
+		{"all that are ready out of service", Options{}, deploymentState(), func(s *State) {
+			s.Pods[0].Labels[labelKey] = labelFalse
 			s.Pods[1].Status.Conditions = nil
 		}, "would have no endpoints"},
-		{"a value that means nothing", Options{}, shop(), func(s *State) { s.Pods[1].Labels[key] = "yes" }, "kubectl label pod web-1-b -n shop rollcall.dev/accepting-"},
-		{"undone while a pod is out of service", Options{Undo: true}, adopted(shop()), func(s *State) { s.Pods[1].Labels[key] = off }, "delete the Failover or the pod"},
-		{"a template that makes pods out of service", Options{}, shop(), func(s *State) {
-			s.Deployments[0].Spec.Template.Labels[key] = off
+		{"a value that means nothing", Options{}, deploymentState(), func(s *State) { s.Pods[1].Labels[labelKey] = "yes" }, "kubectl label pod web-1-b -n shop rollcall.dev/accepting-"},
+		{"undone while a pod is out of service", Options{Undo: true}, afterAdoption(deploymentState()), func(s *State) { s.Pods[1].Labels[labelKey] = labelFalse }, "delete the Failover or the pod"},
+		{"a template that makes pods out of service", Options{}, deploymentState(), func(s *State) {
+			s.Deployments[0].Spec.Template.Labels[labelKey] = labelFalse
 		}, `Set it to "true", or remove it`},
-		{"a Deployment in the middle of a rollout", Options{}, shop(), func(s *State) { s.ReplicaSets[0].Spec.Replicas = new(int32(1)) }, "kubectl rollout status deployment/web -n shop"},
-		{"a Deployment whose rollout has not begun", Options{}, shop(), func(s *State) {
+		{"a Deployment in the middle of a rollout", Options{}, deploymentState(), func(s *State) { s.ReplicaSets[0].Spec.Replicas = new(int32(1)) }, "kubectl rollout status deployment/web -n shop"},
+		{"a Deployment whose rollout has not begun", Options{}, deploymentState(), func(s *State) {
 			s.Deployments[0].Spec.Template.Spec.Containers[0].Image = "web:3"
 		}, "is being rolled out"},
-		{"a template with the label, and not all pods are of it", Options{}, shop(), func(s *State) {
-			s.Deployments[0].Spec.Template.Labels[key] = on
+		{"a template with the label, and not all pods are of it", Options{}, deploymentState(), func(s *State) {
+			s.Deployments[0].Spec.Template.Labels[labelKey] = labelTrue
 		}, "is being rolled out"},
-		{"a Deployment that a user paused with changes", Options{}, shop(), func(s *State) {
+		{"a Deployment that a user paused with changes", Options{}, deploymentState(), func(s *State) {
 			s.Deployments[0].Spec.Paused = true
 			s.Deployments[0].Spec.Template.Spec.Containers[0].Image = "web:3"
 		}, "Resume it"},
-		{"an older revision that Kubernetes would go back to", Options{}, shop(), func(s *State) {
+		{"an older revision that Kubernetes would go back to", Options{}, deploymentState(), func(s *State) {
 			s.ReplicaSets[0].Spec.Template.Spec.Containers[0].Image = "web:2"
-			s.ReplicaSets[0].Spec.Template.Labels[key] = on
+			s.ReplicaSets[0].Spec.Template.Labels[labelKey] = labelTrue
 		}, "kubectl delete replicaset web-0 -n shop"},
-		{"a Rollout that is being rolled out", Options{}, canary(t, false), func(s *State) {
+		{"a Rollout that is being rolled out", Options{}, rolloutState(t, false), func(s *State) {
 			_ = unstructured.SetNestedField(s.Rollouts[0].Object, "later", "status", "currentPodHash")
 		}, "kubectl argo rollouts status web -n shop"},
-		{"a Rollout whose pods restart", Options{}, canary(t, false), func(s *State) {
+		{"a Rollout whose pods restart", Options{}, rolloutState(t, false), func(s *State) {
 			_ = unstructured.SetNestedMap(s.Rollouts[0].Object, map[string]any{}, "spec", "strategy", "canary", "antiAffinity")
 		}, "has spec.strategy.canary.antiAffinity"},
-		{"a Rollout beside the Deployment that it refers to", Options{}, canary(t, true), func(s *State) {
-			beside := s.ReplicaSets[1]
-			beside.UID, beside.OwnerReferences = "uid of web-beside", by("Deployment", "web")
-			s.ReplicaSets = append(s.ReplicaSets, beside)
+		{"a Rollout beside the Deployment that it refers to", Options{}, rolloutState(t, true), func(s *State) {
+			extra := s.ReplicaSets[1]
+			extra.UID, extra.OwnerReferences = "uid of web-beside", controllerRefs("Deployment", "web")
+			s.ReplicaSets = append(s.ReplicaSets, extra)
 		}, "kubectl scale deployment.apps/web -n shop --replicas=0"},
-		{"a StatefulSet that would be restarted", Options{}, database("RollingUpdate"), nil, "Add --restart"},
-		{"a StatefulSet with a partition", Options{Restart: true}, database("RollingUpdate"), func(s *State) {
-			s.StatefulSets[0].Spec.UpdateStrategy.RollingUpdate = partition(1)
+		{"a StatefulSet that would be restarted", Options{}, statefulSetState("RollingUpdate"), nil, "Add --restart"},
+		{"a StatefulSet with a partition", Options{AllowRestart: true}, statefulSetState("RollingUpdate"), func(s *State) {
+			s.StatefulSets[0].Spec.UpdateStrategy.RollingUpdate = partitionedUpdate(1)
 		}, "partition 1"},
-		{"a StatefulSet in the middle of a rollout", Options{}, database("RollingUpdate"), func(s *State) {
-			s.StatefulSets[0].Spec.Template.Labels[key] = on
+		{"a StatefulSet in the middle of a rollout", Options{}, statefulSetState("RollingUpdate"), func(s *State) {
+			s.StatefulSets[0].Spec.Template.Labels[labelKey] = labelTrue
 			s.StatefulSets[0].Status.UpdateRevision = "db-2"
 		}, "kubectl rollout status statefulset/db -n shop"},
-		{"a DaemonSet that would be restarted", Options{}, gateway("RollingUpdate"), another, "Add --restart"},
-		{"a DaemonSet whose only pod would be restarted", Options{Restart: true}, gateway("RollingUpdate"), nil, "service/gw would have no endpoints meanwhile"},
-		{"a DaemonSet whose pods would all be restarted at once", Options{Restart: true}, gateway("RollingUpdate"), func(s *State) {
-			another(s)
+		{"a DaemonSet that would be restarted", Options{}, daemonSetState("RollingUpdate"), addGatewayPod, "Add --restart"},
+		{"a DaemonSet whose only pod would be restarted", Options{AllowRestart: true}, daemonSetState("RollingUpdate"), nil, "service/gw would have no endpoints meanwhile"},
+		{"a DaemonSet whose pods would all be restarted at once", Options{AllowRestart: true}, daemonSetState("RollingUpdate"), func(s *State) {
+			addGatewayPod(s)
 			s.DaemonSets[0].Spec.UpdateStrategy.RollingUpdate = &appsv1.RollingUpdateDaemonSet{MaxUnavailable: new(intstr.FromString("100%"))}
 		}, "service/gw would have no endpoints meanwhile"},
-		{"a StatefulSet whose only ready pod would be restarted", Options{Restart: true}, database("RollingUpdate"), func(s *State) { s.Pods[0].Status.Conditions = nil }, "service/db would have no endpoints meanwhile"},
-		{"pods that lack the readiness gate", Options{Restart: true}, diverting(shop(), v1alpha1.DivertReadinessGate, 1), nil,
+		{"a StatefulSet whose only ready pod would be restarted", Options{AllowRestart: true}, statefulSetState("RollingUpdate"), func(s *State) { s.Pods[0].Status.Conditions = nil }, "service/db would have no endpoints meanwhile"},
+		{"pods that lack the readiness gate", Options{AllowRestart: true}, withPresence(deploymentState(), v1alpha1.DivertReadinessGate, 1), nil,
 			"pod/web-1-b has no readiness gate. Add conditionType: rollcall.dev/accepting to spec.readinessGates in the pod template of Deployment web"},
-		{"a Service that routes to pods that aren't Ready", Options{}, diverting(shop(), v1alpha1.DivertReadinessGate, 2), func(s *State) {
+		{"a Service that routes to pods that aren't Ready", Options{}, withPresence(deploymentState(), v1alpha1.DivertReadinessGate, 2), func(s *State) {
 			s.Service.Spec.PublishNotReadyAddresses = true
 		}, "Remove publishNotReadyAddresses from the Service"},
-		{"a pod alone that lacks the readiness gate", Options{}, diverting(shop(), v1alpha1.DivertReadinessGate, 0), func(s *State) { s.Pods[0].OwnerReferences = nil }, "of the manifest that creates it"},
-		{"pods of a StatefulSet that lack the readiness gate", Options{}, diverting(database("OnDelete"), v1alpha1.DivertReadinessGate, 0), nil, "of StatefulSet db"},
-		{"a pod that something else makes", Options{}, shop(), func(s *State) { s.Pods[0].OwnerReferences = by("Job", "batch") }, "Job batch creates pod/web-1-a"},
-		{"a ReplicaSet that something else makes", Options{}, shop(), func(s *State) {
-			s.ReplicaSets[1].OwnerReferences = by("Rollout", "web-rollout")
+		{"a pod alone that lacks the readiness gate", Options{}, withPresence(deploymentState(), v1alpha1.DivertReadinessGate, 0), func(s *State) { s.Pods[0].OwnerReferences = nil }, "of the manifest that creates it"},
+		{"pods of a StatefulSet that lack the readiness gate", Options{}, withPresence(statefulSetState("OnDelete"), v1alpha1.DivertReadinessGate, 0), nil, "of StatefulSet db"},
+		{"a pod that something else makes", Options{}, deploymentState(), func(s *State) { s.Pods[0].OwnerReferences = controllerRefs("Job", "batch") }, "Job batch creates pod/web-1-a"},
+		{"a ReplicaSet that something else makes", Options{}, deploymentState(), func(s *State) {
+			s.ReplicaSets[1].OwnerReferences = controllerRefs("Rollout", "web-rollout")
 		}, "Rollout web-rollout creates pod/web-1-a"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			if tt.change != nil {
 				tt.change(&tt.state)
 			}
-			p, err := New(tt.state, tt.o)
+			p, err := NewPlan(tt.state, tt.o)
 			if err == nil {
-				t.Fatalf("planned:\n%s", words(p, nil))
+				t.Fatalf("planned:\n%s", formatPlan(p, nil))
 			}
-			if said := err.Error(); !strings.Contains(said, tt.says) || strings.Contains(said, "\n") {
-				t.Errorf("%q lacks %q", said, tt.says)
+			if got := err.Error(); !strings.Contains(got, tt.wantErr) || strings.Contains(got, "\n") {
+				t.Errorf("%q lacks %q", got, tt.wantErr)
 			}
 		})
 	}
 }
 
 func TestNewUnlabelledPodBlocksLastStep(t *testing.T) {
-	s := shop()
-	plan, err := New(s, Options{})
+	s := deploymentState()
+	plan, err := NewPlan(s, Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for i := range plan.Steps[:len(plan.Steps)-1] {
-		apply(t, &s, plan.Steps[i])
+		applyStep(t, &s, plan.Steps[i])
 	}
-	left, err := New(s, Options{})
+	left, err := NewPlan(s, Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := left.Remaining(); err != nil || len(left.Steps) != 1 || !left.Steps[0].Last {
+	if err := left.CheckPrerequisites(); err != nil || len(left.Steps) != 1 || !left.Steps[0].NeedsRecheck {
 		t.Fatalf("after all steps but the last, got error %v and the remaining steps:\n%s", err, left.Diff())
 	}
-	s.Pods = append(s.Pods, pod("web-1-c", map[string]string{"app": "web"}, s.Pods[0].OwnerReferences))
-	left, err = New(s, Options{})
+	s.Pods = append(s.Pods, newPod("web-1-c", map[string]string{"app": "web"}, s.Pods[0].OwnerReferences))
+	left, err = NewPlan(s, Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := left.Remaining(); err == nil || !strings.Contains(err.Error(), "pod/web-1-c") {
+	if err := left.CheckPrerequisites(); err == nil || !strings.Contains(err.Error(), "pod/web-1-c") {
 		t.Errorf("a new pod has no label, but the last step isn't refused: got error %v", err)
 	}
 }
 
 func TestHeldNamesDeploymentThatFailureLeavesPaused(t *testing.T) {
-	plan, err := New(shop(), Options{})
+	plan, err := NewPlan(deploymentState(), Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	// The steps change the pods, pause the Deployment, change the ReplicaSets, resume the
 	// Deployment, and change the Service.
 	for failed, want := range []string{"", "deployment.apps/web", "deployment.apps/web", "deployment.apps/web", ""} {
-		if got := plan.Held(failed); got != want {
+		if got := plan.PausedDeployment(failed); got != want {
 			t.Errorf("after a failure in step %d: %q, want %q", failed+1, got, want)
 		}
 	}
 }
 
 func TestManifestOfRolloutKeepsItsContainers(t *testing.T) {
-	s := diverting(canary(t, false), v1alpha1.DivertReadinessGate, 2)
+	s := withPresence(rolloutState(t, false), v1alpha1.DivertReadinessGate, 2)
 	containers := []any{map[string]any{"name": "main", "image": "web:2", "livenessProbe": map[string]any{"tcpSocket": map[string]any{"port": int64(80)}}}}
 	if err := unstructured.SetNestedSlice(s.Rollouts[0].Object, containers, "spec", "template", "spec", "containers"); err != nil {
 		t.Fatal(err)
 	}
-	all, notes, err := Manifests(s, Options{ReplaceLivenessProbe: true})
+	all, notes, err := ManifestPatches(s, Options{ReplaceLivenessProbe: true})
 	if err != nil || len(all) != 2 || len(notes) != 1 || !strings.Contains(notes[0], "container main in the manifest of rollout.argoproj.io/web") {
 		t.Fatalf("got %v and the notes %q, error %v; want patches for the Rollout and the Presence, and a note about the probe", all, notes, err)
 	}
-	if list := field(all[0].Patch, "spec", "template", "spec", "containers"); list != nil {
+	if list := nestedField(all[0].Patch, "spec", "template", "spec", "containers"); list != nil {
 		t.Errorf("kustomize would replace all containers of the Rollout by %v", list)
 	}
 }
@@ -336,15 +336,15 @@ func TestManifestsReturnsObjectsToChange(t *testing.T) {
 		o    Options
 		want string
 	}{
-		"a Deployment":                    {shop(), Options{}, "deployment.apps/web service/web"},
-		"an adopted Service":              {adopted(shop()), Options{}, "deployment.apps/web service/web"},
-		"an undone adoption":              {adopted(shop()), Options{Undo: true}, "service/web deployment.apps/web"},
-		"a StatefulSet":                   {database("RollingUpdate"), Options{}, "statefulset.apps/db service/db"},
-		"a Rollout":                       {canary(t, false), Options{}, "rollout.argoproj.io/web service/web"},
-		"a Rollout of a Deployment":       {canary(t, true), Options{}, "deployment.apps/web service/web"},
-		"a Presence with readiness gates": {diverting(shop(), v1alpha1.DivertReadinessGate, 0), Options{}, "deployment.apps/web"},
+		"a Deployment":                    {deploymentState(), Options{}, "deployment.apps/web service/web"},
+		"an adopted Service":              {afterAdoption(deploymentState()), Options{}, "deployment.apps/web service/web"},
+		"an undone adoption":              {afterAdoption(deploymentState()), Options{Undo: true}, "service/web deployment.apps/web"},
+		"a StatefulSet":                   {statefulSetState("RollingUpdate"), Options{}, "statefulset.apps/db service/db"},
+		"a Rollout":                       {rolloutState(t, false), Options{}, "rollout.argoproj.io/web service/web"},
+		"a Rollout of a Deployment":       {rolloutState(t, true), Options{}, "deployment.apps/web service/web"},
+		"a Presence with readiness gates": {withPresence(deploymentState(), v1alpha1.DivertReadinessGate, 0), Options{}, "deployment.apps/web"},
 	} {
-		all, _, err := Manifests(tt.s, tt.o)
+		all, _, err := ManifestPatches(tt.s, tt.o)
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 		}

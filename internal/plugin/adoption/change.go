@@ -13,8 +13,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// Object identifies an object in the namespace of the Service.
-type Object struct {
+// ObjectRef identifies an object in the namespace of the Service.
+type ObjectRef struct {
 	Kind schema.GroupVersionKind
 	Name string
 	// UID distinguishes it from a later object with the same name.
@@ -22,7 +22,7 @@ type Object struct {
 }
 
 // String returns the object as kubectl writes it.
-func (o Object) String() string {
+func (o ObjectRef) String() string {
 	kind := strings.ToLower(o.Kind.Kind)
 	if o.Kind.Group != "" {
 		kind += "." + o.Kind.Group
@@ -30,101 +30,101 @@ func (o Object) String() string {
 	return kind + "/" + o.Name
 }
 
-// Change contains the changes of one object. They are made in one request.
-type Change struct {
-	Object Object
-	Edits  []Edit
+// ObjectChange contains the changes of one object. They are made in one request.
+type ObjectChange struct {
+	Object ObjectRef
+	Edits  []FieldEdit
 }
 
-// Edit changes one field. From and To are its values as in JSON, or nil if the field doesn't exist. In a list,
+// FieldEdit changes one field. From and To are its values as in JSON, or nil if the field doesn't exist. In a list,
 // such as the containers of a pod, Path has the name of the element.
-type Edit struct {
+type FieldEdit struct {
 	Path     []string
 	From, To any
 }
 
-// Patch returns a JSON merge patch for the object in its current version. It returns nil if the
-// change is made already, and an error if a field has another value than expected.
-func (c Change) Patch(now *unstructured.Unstructured) ([]byte, error) {
-	if now.GetUID() != c.Object.UID {
+// MergePatch returns a JSON merge patch for the current version of the object. It returns nil if the change
+// is already applied, and an error if a field has an unexpected value.
+func (c ObjectChange) MergePatch(current *unstructured.Unstructured) ([]byte, error) {
+	if current.GetUID() != c.Object.UID {
 		return nil, fmt.Errorf("%s was recreated in the meantime", c.Object)
 	}
 	patch := map[string]any{}
 	for _, e := range c.Edits {
-		switch is := field(now.Object, e.Path...); {
-		case reflect.DeepEqual(is, e.To):
+		switch value := nestedField(current.Object, e.Path...); {
+		case reflect.DeepEqual(value, e.To):
 			continue
-		case !reflect.DeepEqual(is, e.From):
-			return nil, fmt.Errorf("%s of %s has changed to %v in the meantime", e.name(), c.Object, is)
+		case !reflect.DeepEqual(value, e.From):
+			return nil, fmt.Errorf("%s of %s has changed to %v in the meantime", e.fieldPath(), c.Object, value)
 		}
-		if err := merge(patch, now.Object, e.To, e.Path...); err != nil {
+		if err := setInMergePatch(patch, current.Object, e.To, e.Path...); err != nil {
 			return nil, err
 		}
 	}
 	if len(patch) == 0 {
 		return nil, nil
 	}
-	if err := set(patch, now.GetResourceVersion(), "metadata", "resourceVersion"); err != nil {
+	if err := setNestedField(patch, current.GetResourceVersion(), "metadata", "resourceVersion"); err != nil {
 		return nil, err
 	}
 	return json.Marshal(patch)
 }
 
-// field returns the value at a path, or nil.
-func field(of any, path ...string) any {
+// nestedField returns the value at a path, or nil.
+func nestedField(value any, path ...string) any {
 	for _, name := range path {
-		switch in := of.(type) {
+		switch container := value.(type) {
 		case map[string]any:
-			of = in[name]
+			value = container[name]
 		case []any:
-			of = element(in, name)
+			value = elementByName(container, name)
 		default:
 			return nil
 		}
 	}
-	return of
+	return value
 }
 
-// element returns the element of a list with a name, or nil.
-func element(of []any, name string) any {
-	for _, e := range of {
-		if in, ok := e.(map[string]any); ok && in["name"] == name {
-			return in
+// elementByName returns the list element whose "name" field is name, or nil.
+func elementByName(list []any, name string) any {
+	for _, e := range list {
+		if fields, ok := e.(map[string]any); ok && fields["name"] == name {
+			return fields
 		}
 	}
 	return nil
 }
 
-// merge sets the value at a path of a merge patch. Such a patch can only replace a list as a whole, so it gets
-// a copy of the list as it is now.
-func merge(patch, now map[string]any, value any, path ...string) error {
+// setInMergePatch sets the value at a path of a merge patch. A merge patch can only replace a list as a
+// whole, so a path through a list copies the current list into the patch.
+func setInMergePatch(patch, current map[string]any, value any, path ...string) error {
 	for i, name := range path[:len(path)-1] {
-		list, ok := field(now, path[:i+1]...).([]any)
+		list, ok := nestedField(current, path[:i+1]...).([]any)
 		if !ok {
 			continue
 		}
-		copied, ok := field(patch, path[:i+1]...).([]any)
+		copied, ok := nestedField(patch, path[:i+1]...).([]any)
 		if !ok {
 			copied = runtime.DeepCopyJSONValue(list).([]any)
-			if err := set(patch, copied, path[:i+1]...); err != nil {
+			if err := setNestedField(patch, copied, path[:i+1]...); err != nil {
 				return err
 			}
 		}
-		in, ok := element(copied, path[i+1]).(map[string]any)
+		item, ok := elementByName(copied, path[i+1]).(map[string]any)
 		if !ok {
 			return fmt.Errorf("%s has no element %s", name, path[i+1])
 		}
 		if value == nil {
-			delete(in, path[i+2])
+			delete(item, path[i+2])
 			return nil
 		}
-		return set(in, value, path[i+2:]...)
+		return setNestedField(item, value, path[i+2:]...)
 	}
-	return set(patch, value, path...)
+	return setNestedField(patch, value, path...)
 }
 
-// set sets the value at a path.
-func set(into map[string]any, value any, path ...string) error {
+// setNestedField sets the value at a path, and creates missing parent objects.
+func setNestedField(into map[string]any, value any, path ...string) error {
 	for _, name := range path[:len(path)-1] {
 		next, ok := into[name].(map[string]any)
 		if !ok {
@@ -140,8 +140,8 @@ func set(into map[string]any, value any, path ...string) error {
 	return nil
 }
 
-// name returns the path of the field as a user would write it.
-func (e Edit) name() string {
+// fieldPath returns the path of the field as a user would write it.
+func (e FieldEdit) fieldPath() string {
 	var b strings.Builder
 	for i, s := range e.Path {
 		switch {
@@ -165,10 +165,10 @@ func (p Plan) Diff() string {
 			fmt.Fprintf(&b, "   %s\n", c.Object)
 			for _, e := range c.Edits {
 				if e.From != nil {
-					fmt.Fprintf(&b, "     - %s: %s\n", e.name(), quoted(e.From))
+					fmt.Fprintf(&b, "     - %s: %s\n", e.fieldPath(), formatValue(e.From))
 				}
 				if e.To != nil {
-					fmt.Fprintf(&b, "     + %s: %s\n", e.name(), quoted(e.To))
+					fmt.Fprintf(&b, "     + %s: %s\n", e.fieldPath(), formatValue(e.To))
 				}
 			}
 		}
@@ -176,7 +176,7 @@ func (p Plan) Diff() string {
 	return b.String()
 }
 
-func quoted(v any) string {
+func formatValue(v any) string {
 	switch v := v.(type) {
 	case string:
 		return strconv.Quote(v)
@@ -187,52 +187,52 @@ func quoted(v any) string {
 	return fmt.Sprint(v)
 }
 
-// Await says what to wait for after a step.
-type Await int
+// WaitCondition is the condition to wait for after a step.
+type WaitCondition int
 
-// Nothing: don't wait. Observed: wait until the workload's controller has seen the change.
-// RolledOut: wait until all pods have the new template and are ready. Spread: wait a few seconds,
-// because no status shows whether Kubernetes has seen the change.
+// WaitObserved waits until the workload's controller has seen the change. WaitRolledOut waits until all pods
+// have the new template and are ready. WaitFixedDelay waits a few seconds, for changes where no status shows
+// whether Kubernetes has seen them.
 const (
-	Nothing Await = iota
-	Observed
-	RolledOut
-	Spread
+	NoWait WaitCondition = iota
+	WaitObserved
+	WaitRolledOut
+	WaitFixedDelay
 )
 
-// Met reports whether an object shows what Await waits for. generation is its generation after the
-// change.
-func (a Await) Met(now *unstructured.Unstructured, generation int64) bool {
-	if a == Nothing || a == Spread {
+// IsMet reports whether the current object fulfils the condition. generation is the object's generation after
+// the change.
+func (a WaitCondition) IsMet(current *unstructured.Unstructured, generation int64) bool {
+	if a == NoWait || a == WaitFixedDelay {
 		return true
 	}
-	number := func(path ...string) int64 {
-		v, _, _ := unstructured.NestedFieldNoCopy(now.Object, path...)
+	intField := func(path ...string) int64 {
+		v, _, _ := unstructured.NestedFieldNoCopy(current.Object, path...)
 		n, _ := strconv.ParseInt(fmt.Sprint(v), 10, 64) // the generation of a Rollout is a string
 		return n
 	}
-	word := func(path ...string) string {
-		s, _, _ := unstructured.NestedString(now.Object, path...)
+	stringField := func(path ...string) string {
+		s, _, _ := unstructured.NestedString(current.Object, path...)
 		return s
 	}
 	switch {
-	case number("status", "observedGeneration") < generation:
+	case intField("status", "observedGeneration") < generation:
 		return false
-	case a == Observed:
+	case a == WaitObserved:
 		return true
-	case now.GetKind() == "Deployment":
-		want := number("spec", "replicas")
-		return number("status", "updatedReplicas") == want && number("status", "availableReplicas") == want && number("status", "replicas") == want
-	case now.GetKind() == RolloutKind.Kind:
+	case current.GetKind() == "Deployment":
+		want := intField("spec", "replicas")
+		return intField("status", "updatedReplicas") == want && intField("status", "availableReplicas") == want && intField("status", "replicas") == want
+	case current.GetKind() == RolloutKind.Kind:
 		want := int64(1) // Argo's default
-		if _, set, _ := unstructured.NestedFieldNoCopy(now.Object, "spec", "replicas"); set {
-			want = number("spec", "replicas")
+		if _, found, _ := unstructured.NestedFieldNoCopy(current.Object, "spec", "replicas"); found {
+			want = intField("spec", "replicas")
 		}
-		return word("status", "stableRS") == word("status", "currentPodHash") && number("status", "updatedReplicas") == want && number("status", "availableReplicas") == want
-	case now.GetKind() == "StatefulSet":
-		return word("status", "currentRevision") == word("status", "updateRevision") && number("status", "readyReplicas") == number("spec", "replicas")
+		return stringField("status", "stableRS") == stringField("status", "currentPodHash") && intField("status", "updatedReplicas") == want && intField("status", "availableReplicas") == want
+	case current.GetKind() == "StatefulSet":
+		return stringField("status", "currentRevision") == stringField("status", "updateRevision") && intField("status", "readyReplicas") == intField("spec", "replicas")
 	default:
-		want := number("status", "desiredNumberScheduled")
-		return number("status", "updatedNumberScheduled") == want && number("status", "numberAvailable") == want
+		want := intField("status", "desiredNumberScheduled")
+		return intField("status", "updatedNumberScheduled") == want && intField("status", "numberAvailable") == want
 	}
 }

@@ -11,11 +11,11 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// HeldLabel marks a Deployment that an adoption has paused and must resume. It isn't an annotation,
+// PausedLabel marks a Deployment that an adoption has paused and must resume. It isn't an annotation,
 // because Kubernetes copies those to ReplicaSets, and back after a rollback.
-const HeldLabel = "rollcall.dev/adopting"
+const PausedLabel = "rollcall.dev/adopting"
 
-// deployment changes the pod template of a Deployment without a rollout.
+// planDeployment changes the pod template of a Deployment without a rollout.
 //
 // Kubernetes starts a rollout if no ReplicaSet has the same pod template as the Deployment
 // (FindNewReplicaSet in pkg/controller/deployment/util; the label pod-template-hash doesn't count).
@@ -29,44 +29,44 @@ const HeldLabel = "rollcall.dev/adopting"
 //
 // Older ReplicaSets get the label too. Otherwise the Service wouldn't route to the pods after a
 // rollback.
-func (p *planner) deployment(pod *corev1.Pod, of *appsv1.ReplicaSet, d *appsv1.Deployment) error {
-	object := objectOf("Deployment", d)
-	change, needed, err := p.template(object, &d.Spec.Template)
+func (p *planner) planDeployment(pod *corev1.Pod, podOwner *appsv1.ReplicaSet, d *appsv1.Deployment) error {
+	object := workloadRef("Deployment", d)
+	change, needed, err := p.templateChange(object, &d.Spec.Template)
 	if err != nil {
 		return err
 	}
-	held := d.Spec.Paused && d.Labels[HeldLabel] == on
-	if !needed && !held && (p.Undo || p.following()) {
+	pausedByUs := d.Spec.Paused && d.Labels[PausedLabel] == labelTrue
+	if !needed && !pausedByUs && (p.Undo || p.serviceSelectsLabel()) {
 		return nil
 	}
-	all := p.revisions(d)
-	current := newest(d, all)
+	replicaSets := p.replicaSetsOf(d)
+	current := currentReplicaSet(d, replicaSets)
 	switch {
 	case current == nil && d.Spec.Paused:
-		return fmt.Errorf("%s is paused, and has changes that aren't rolled out. Resume it, wait for %s, and run this command again", object, p.rollout(object))
-	case current == nil || current.UID != of.UID || slices.ContainsFunc(all, func(rs *appsv1.ReplicaSet) bool { return rs != current && populated(rs) }):
-		return fmt.Errorf("%s is being rolled out (pod %s belongs to ReplicaSet %s). Wait for %s, and run this command again", object, pod.Name, of.Name, p.rollout(object))
-	case !needed && !held:
+		return fmt.Errorf("%s is paused, and has changes that aren't rolled out. Resume it, wait for %s, and run this command again", object, p.rolloutStatusCommand(object))
+	case current == nil || current.UID != podOwner.UID || slices.ContainsFunc(replicaSets, func(rs *appsv1.ReplicaSet) bool { return rs != current && hasReplicas(rs) }):
+		return fmt.Errorf("%s is being rolled out (pod %s belongs to ReplicaSet %s). Wait for %s, and run this command again", object, pod.Name, podOwner.Name, p.rolloutStatusCommand(object))
+	case !needed && !pausedByUs:
 		return nil
 	}
-	for _, rs := range all {
+	for _, rs := range replicaSets {
 		if rs == current {
 			break
 		}
-		if alike(&rs.Spec.Template, &current.Spec.Template, key) {
+		if templatesEqual(&rs.Spec.Template, &current.Spec.Template, labelKey) {
 			return fmt.Errorf("%s has an older ReplicaSet %s that differs from the current one only in the label, and Kubernetes would switch back to it. Delete it (it has no pods), and run this command again: kubectl delete replicaset %s -n %s",
 				object, rs.Name, rs.Name, rs.Namespace)
 		}
 	}
-	sets, err := p.templates(all)
+	replicaSetChanges, err := p.replicaSetChanges(replicaSets)
 	if err != nil {
 		return err
 	}
-	p.managed(d, object.String())
+	p.noteIfManaged(d, object.String())
 	if !d.Spec.Paused {
-		held = true
-		p.step("Pause the Deployment for a moment, so that Kubernetes doesn't restart its pods while the templates differ.", Observed, []Change{{Object: object, Edits: []Edit{
-			{Path: []string{"metadata", "labels", HeldLabel}, From: some(d.Labels[HeldLabel]), To: on},
+		pausedByUs = true
+		p.addStep("Pause the Deployment for a moment, so that Kubernetes doesn't restart its pods while the templates differ.", WaitObserved, []ObjectChange{{Object: object, Edits: []FieldEdit{
+			{Path: []string{"metadata", "labels", PausedLabel}, From: nilIfEmpty(d.Labels[PausedLabel]), To: labelTrue},
 			{Path: []string{"spec", "paused"}, To: true},
 		}}})
 	}
@@ -74,69 +74,69 @@ func (p *planner) deployment(pod *corev1.Pod, of *appsv1.ReplicaSet, d *appsv1.D
 	if p.Undo {
 		title = "Remove the label from the pod templates of its ReplicaSets."
 	}
-	p.step(title, Observed, sets)
-	title = p.templated("Deployment") + " No pod restarts, because a ReplicaSet has the same template."
+	p.addStep(title, WaitObserved, replicaSetChanges)
+	title = p.templateStepTitle("Deployment") + " No pod restarts, because a ReplicaSet has the same template."
 	if !needed {
 		change.Edits = nil
 		title = "The pod template of the Deployment is correct."
 	}
-	if held {
+	if pausedByUs {
 		title += " Resume the Deployment."
 		change.Edits = append(change.Edits,
-			Edit{Path: []string{"spec", "paused"}, From: true},
-			Edit{Path: []string{"metadata", "labels", HeldLabel}, From: on})
+			FieldEdit{Path: []string{"spec", "paused"}, From: true},
+			FieldEdit{Path: []string{"metadata", "labels", PausedLabel}, From: labelTrue})
 	}
 	if len(change.Edits) > 0 {
-		p.step(title, Observed, []Change{change})
+		p.addStep(title, WaitObserved, []ObjectChange{change})
 	}
 	return nil
 }
 
-// revisions returns the ReplicaSets of a workload, the oldest first. Kubernetes uses the same
+// replicaSetsOf returns the ReplicaSets of a workload, the oldest first. Kubernetes uses the same
 // order.
-func (p *planner) revisions(of metav1.Object) []*appsv1.ReplicaSet {
-	var all []*appsv1.ReplicaSet
+func (p *planner) replicaSetsOf(owner metav1.Object) []*appsv1.ReplicaSet {
+	var replicaSets []*appsv1.ReplicaSet
 	for i := range p.ReplicaSets {
-		if rs := &p.ReplicaSets[i]; owned(rs, of.GetUID()) {
-			all = append(all, rs)
+		if rs := &p.ReplicaSets[i]; isControlledBy(rs, owner.GetUID()) {
+			replicaSets = append(replicaSets, rs)
 		}
 	}
-	slices.SortFunc(all, func(a, b *appsv1.ReplicaSet) int {
+	slices.SortFunc(replicaSets, func(a, b *appsv1.ReplicaSet) int {
 		if d := a.CreationTimestamp.Compare(b.CreationTimestamp.Time); d != 0 {
 			return d
 		}
 		return strings.Compare(a.Name, b.Name)
 	})
-	return all
+	return replicaSets
 }
 
-// newest returns the current ReplicaSet of a Deployment. If an interrupted adoption has left the
-// Deployment paused, it returns the one that will be current.
-func newest(d *appsv1.Deployment, all []*appsv1.ReplicaSet) *appsv1.ReplicaSet {
-	for _, rs := range all {
-		if alike(&rs.Spec.Template, &d.Spec.Template) {
+// currentReplicaSet returns the ReplicaSet with the pod template of a Deployment. If an interrupted adoption
+// has left the Deployment paused, it returns the ReplicaSet that will be current.
+func currentReplicaSet(d *appsv1.Deployment, replicaSets []*appsv1.ReplicaSet) *appsv1.ReplicaSet {
+	for _, rs := range replicaSets {
+		if templatesEqual(&rs.Spec.Template, &d.Spec.Template) {
 			return rs
 		}
 	}
-	for _, rs := range all {
-		if d.Spec.Paused && populated(rs) && alike(&rs.Spec.Template, &d.Spec.Template, key) {
+	for _, rs := range replicaSets {
+		if d.Spec.Paused && hasReplicas(rs) && templatesEqual(&rs.Spec.Template, &d.Spec.Template, labelKey) {
 			return rs
 		}
 	}
 	return nil
 }
 
-// alike reports whether two pod templates are equal, except for their hashes and the given labels.
-func alike(a, b *corev1.PodTemplateSpec, but ...string) bool {
+// templatesEqual reports whether two pod templates are equal, except for their hashes and the given labels.
+func templatesEqual(a, b *corev1.PodTemplateSpec, ignoredLabels ...string) bool {
 	a, b = a.DeepCopy(), b.DeepCopy()
-	for _, l := range append(but, appsv1.DefaultDeploymentUniqueLabelKey, rolloutHash) {
+	for _, l := range append(ignoredLabels, appsv1.DefaultDeploymentUniqueLabelKey, rolloutHashLabel) {
 		delete(a.Labels, l)
 		delete(b.Labels, l)
 	}
 	return equality.Semantic.DeepEqual(a, b)
 }
 
-// populated reports whether a ReplicaSet has pods, or should have some.
-func populated(rs *appsv1.ReplicaSet) bool {
+// hasReplicas reports whether a ReplicaSet has pods, or should have some.
+func hasReplicas(rs *appsv1.ReplicaSet) bool {
 	return rs.Status.Replicas > 0 || rs.Spec.Replicas == nil || *rs.Spec.Replicas > 0
 }

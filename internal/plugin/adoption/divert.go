@@ -12,74 +12,74 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// gated reports whether Rollcall takes the pods out of service by their readiness or in their
+// divertsWithoutLabel reports whether Rollcall takes the pods out of service by their readiness or in their
 // EndpointSlices, so that the Service doesn't need the label. It returns an error if pods lack the readiness gate. The plan
 // doesn't add the gate, because that would restart all pods.
-func (p *planner) gated() (bool, error) {
-	of := p.presence()
-	if of == nil || p.following() && slices.ContainsFunc(p.live, func(pod *corev1.Pod) bool { return pod.Labels[key] == "" }) {
+func (p *planner) divertsWithoutLabel() (bool, error) {
+	presence := p.findPresence()
+	if presence == nil || p.serviceSelectsLabel() && slices.ContainsFunc(p.livePods, func(pod *corev1.Pod) bool { return pod.Labels[labelKey] == "" }) {
 		return false, nil // the Service selects the label, so the pods need it in any case
 	}
-	lacks := func(pod *corev1.Pod) bool { return !v1alpha1.Gated(pod) }
-	switch of.Spec.Servers.Failover.Divert {
+	lacksGate := func(pod *corev1.Pod) bool { return !v1alpha1.Gated(pod) }
+	switch presence.Spec.Servers.Failover.Divert {
 	case v1alpha1.DivertReadinessGate:
 	case v1alpha1.DivertEndpointSlice:
-		p.note("Presence %s has failover.divert: %s. The Service doesn't need the label.", of.Name, v1alpha1.DivertEndpointSlice)
+		p.addNote("Presence %s has failover.divert: %s. The Service doesn't need the label.", presence.Name, v1alpha1.DivertEndpointSlice)
 		return true, nil
 	case "":
-		if p.ReplaceLivenessProbe && !p.following() && apimeta.IsStatusConditionTrue(of.Status.Conditions, v1alpha1.ConditionDiverted) {
+		if p.ReplaceLivenessProbe && !p.serviceSelectsLabel() && apimeta.IsStatusConditionTrue(presence.Status.Conditions, v1alpha1.ConditionDiverted) {
 			return true, nil // the command is only about the probe
 		}
-		if p.following() || p.Service.Spec.PublishNotReadyAddresses || slices.ContainsFunc(p.live, lacks) {
+		if p.serviceSelectsLabel() || p.Service.Spec.PublishNotReadyAddresses || slices.ContainsFunc(p.livePods, lacksGate) {
 			return false, nil
 		}
-		p.note("Every pod has the readiness gate %s, so Rollcall can take it out of service. The Service doesn't need the label.", v1alpha1.AcceptingGate)
+		p.addNote("Every pod has the readiness gate %s, so Rollcall can take it out of service. The Service doesn't need the label.", v1alpha1.AcceptingGate)
 		return true, nil
 	case v1alpha1.DivertNone:
-		p.note("Presence %s has failover.divert: %s, so Rollcall moves no clients. Set it to %s.", of.Name, v1alpha1.DivertNone, v1alpha1.DivertLabel)
+		p.addNote("Presence %s has failover.divert: %s, so Rollcall moves no clients. Set it to %s.", presence.Name, v1alpha1.DivertNone, v1alpha1.DivertLabel)
 		return false, nil
 	default:
 		return false, nil
 	}
 	if p.Service.Spec.PublishNotReadyAddresses {
 		return true, fmt.Errorf("presence/%s has failover.divert: %s, but service/%s also routes to pods that aren't ready. Remove publishNotReadyAddresses from the Service, or set failover.divert to %s and run this command again",
-			of.Name, v1alpha1.DivertReadinessGate, p.Service.Name, v1alpha1.DivertLabel)
+			presence.Name, v1alpha1.DivertReadinessGate, p.Service.Name, v1alpha1.DivertLabel)
 	}
-	for _, pod := range p.live {
-		if lacks(pod) {
+	for _, pod := range p.livePods {
+		if lacksGate(pod) {
 			return true, fmt.Errorf("presence/%s has failover.divert: %s, but pod/%s has no readiness gate. Add conditionType: %s to spec.readinessGates in the pod template of %s, which restarts its pods, or set failover.divert to %s and run this command again",
-				of.Name, v1alpha1.DivertReadinessGate, pod.Name, v1alpha1.AcceptingGate, p.maker(pod), v1alpha1.DivertLabel)
+				presence.Name, v1alpha1.DivertReadinessGate, pod.Name, v1alpha1.AcceptingGate, p.describeTopOwner(pod), v1alpha1.DivertLabel)
 		}
 	}
-	p.note("Presence %s has failover.divert: %s, and every pod has the readiness gate %s. The Service doesn't need the label.", of.Name, v1alpha1.DivertReadinessGate, v1alpha1.AcceptingGate)
+	p.addNote("Presence %s has failover.divert: %s, and every pod has the readiness gate %s. The Service doesn't need the label.", presence.Name, v1alpha1.DivertReadinessGate, v1alpha1.AcceptingGate)
 	return true, nil
 }
 
-// presence returns the oldest Presence that selects one of the pods, or nil.
-func (p *planner) presence() *v1alpha1.Presence {
+// findPresence returns the oldest Presence that selects one of the pods, or nil.
+func (p *planner) findPresence() *v1alpha1.Presence {
 	for i := range p.Presences {
-		of := &p.Presences[i]
-		if of.Spec.Servers == nil || apimeta.IsStatusConditionFalse(of.Status.Conditions, v1alpha1.ConditionAccepted) {
+		presence := &p.Presences[i]
+		if presence.Spec.Servers == nil || apimeta.IsStatusConditionFalse(presence.Status.Conditions, v1alpha1.ConditionAccepted) {
 			continue
 		}
-		selector, err := metav1.LabelSelectorAsSelector(&of.Spec.Servers.Selector)
+		selector, err := metav1.LabelSelectorAsSelector(&presence.Spec.Servers.Selector)
 		if err != nil {
 			continue // an invalid selector selects nothing
 		}
-		for _, pod := range p.live {
+		for _, pod := range p.livePods {
 			if selector.Matches(labels.Set(pod.Labels)) {
-				return of
+				return presence
 			}
 		}
 	}
 	return nil
 }
 
-// maker names the workload that creates a pod.
-func (p *planner) maker(pod *corev1.Pod) string {
-	of := p.creator(pod)
-	if of == nil {
+// describeTopOwner returns the kind and name of the workload that creates a pod, for messages.
+func (p *planner) describeTopOwner(pod *corev1.Pod) string {
+	ref := p.topOwner(pod)
+	if ref == nil {
 		return "the manifest that creates it"
 	}
-	return of.Kind + " " + of.Name
+	return ref.Kind + " " + ref.Name
 }

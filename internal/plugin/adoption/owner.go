@@ -17,16 +17,16 @@ import (
 
 // workload is a workload in a State.
 type workload struct {
-	Object
-	is       metav1.Object
+	ObjectRef
+	resource metav1.Object
 	selector *metav1.LabelSelector // nil for a Rollout
 }
 
-// byUID returns the workloads in a State by UID.
-func (s *State) byUID() map[types.UID]workload {
+// indexWorkloads returns the workloads in a State by UID.
+func (s *State) indexWorkloads() map[types.UID]workload {
 	all := map[types.UID]workload{}
 	add := func(kind string, o metav1.Object, selector *metav1.LabelSelector) {
-		all[o.GetUID()] = workload{objectOf(kind, o), o, selector}
+		all[o.GetUID()] = workload{workloadRef(kind, o), o, selector}
 	}
 	for i := range s.Deployments {
 		add("Deployment", &s.Deployments[i], s.Deployments[i].Spec.Selector)
@@ -46,132 +46,132 @@ func (s *State) byUID() map[types.UID]workload {
 	return all
 }
 
-func objectOf(kind string, o metav1.Object) Object {
-	of := appsv1.SchemeGroupVersion.WithKind(kind)
+func workloadRef(kind string, o metav1.Object) ObjectRef {
+	gvk := appsv1.SchemeGroupVersion.WithKind(kind)
 	if kind == RolloutKind.Kind {
-		of = RolloutKind
+		gvk = RolloutKind
 	}
-	return Object{Kind: of, Name: o.GetName(), UID: o.GetUID()}
+	return ObjectRef{Kind: gvk, Name: o.GetName(), UID: o.GetUID()}
 }
 
-// creator returns the workload that creates a pod: the Deployment, for example, and not its
+// topOwner returns the workload that creates a pod: the Deployment, for example, and not its
 // ReplicaSet. It returns nil if the pod belongs to no workload.
-func (p *planner) creator(pod *corev1.Pod) *metav1.OwnerReference {
-	of := metav1.GetControllerOf(pod)
-	if of == nil {
+func (p *planner) topOwner(pod *corev1.Pod) *metav1.OwnerReference {
+	ref := metav1.GetControllerOf(pod)
+	if ref == nil {
 		return nil
 	}
-	if rs, ok := p.listed[of.UID].is.(*appsv1.ReplicaSet); ok {
-		if above := metav1.GetControllerOf(rs); above != nil {
-			return above
+	if rs, ok := p.workloadsByUID[ref.UID].resource.(*appsv1.ReplicaSet); ok {
+		if parent := metav1.GetControllerOf(rs); parent != nil {
+			return parent
 		}
 	}
-	return of
+	return ref
 }
 
 // rolloutOf returns the Rollout that a pod belongs to, or nil.
 func (p *planner) rolloutOf(pod *corev1.Pod) *unstructured.Unstructured {
-	of := p.creator(pod)
-	if of == nil {
+	ref := p.topOwner(pod)
+	if ref == nil {
 		return nil
 	}
-	r, _ := p.listed[of.UID].is.(*unstructured.Unstructured)
+	r, _ := p.workloadsByUID[ref.UID].resource.(*unstructured.Unstructured)
 	return r
 }
 
-// written returns the object whose manifest contains the pod template of a pod. It returns false if
+// templateSource returns the object whose manifest contains the pod template of a pod. It returns false if
 // the State doesn't have that object.
-func (p *planner) written(pod *corev1.Pod) (Object, bool) {
-	of := p.creator(pod)
-	if of == nil {
-		return labelled(pod, "").Object, true
+func (p *planner) templateSource(pod *corev1.Pod) (ObjectRef, bool) {
+	ref := p.topOwner(pod)
+	if ref == nil {
+		return podLabelChange(pod, "").Object, true
 	}
-	w, known := p.listed[of.UID]
+	w, known := p.workloadsByUID[ref.UID]
 	if !known {
-		return Object{Kind: schema.GroupVersionKind{Kind: of.Kind}, Name: of.Name, UID: of.UID}, false
+		return ObjectRef{Kind: schema.GroupVersionKind{Kind: ref.Kind}, Name: ref.Name, UID: ref.UID}, false
 	}
-	if r, ok := w.is.(*unstructured.Unstructured); ok {
-		object, _, err := p.templateOf(r, w.Object)
+	if r, ok := w.resource.(*unstructured.Unstructured); ok {
+		object, _, err := p.rolloutTemplate(r, w.ObjectRef)
 		return object, err == nil
 	}
-	return w.Object, true
+	return w.ObjectRef, true
 }
 
-// owner is a workload that finds its pods with a selector.
-type owner struct {
-	object   string // as kubectl writes it
+// podOwner is a workload that finds its pods with a selector.
+type podOwner struct {
+	name     string // in the form kind/name
 	kind     string
 	selector labels.Selector
-	// above is the Deployment of a ReplicaSet, as kubectl writes it.
-	above string
+	// deployment is the Deployment that owns a ReplicaSet, in the form kind/name.
+	deployment string
 }
 
-// owners returns the workloads that a pod belongs to. The nearest one comes first.
-func (p *planner) owners(pod *corev1.Pod) []owner {
-	of, above := metav1.GetControllerOf(pod), p.creator(pod)
-	if of == nil {
+// ownerChain returns the workloads that a pod belongs to, the direct owner first.
+func (p *planner) ownerChain(pod *corev1.Pod) []podOwner {
+	ref, top := metav1.GetControllerOf(pod), p.topOwner(pod)
+	if ref == nil {
 		return nil
 	}
-	w, known := p.listed[of.UID]
+	w, known := p.workloadsByUID[ref.UID]
 	if !known {
-		return []owner{{object: strings.ToLower(of.Kind) + "/" + of.Name, kind: of.Kind, selector: p.Bindings[of.UID].Selector}}
+		return []podOwner{{name: strings.ToLower(ref.Kind) + "/" + ref.Name, kind: ref.Kind, selector: p.OtherWorkloads[ref.UID].Selector}}
 	}
-	near := owner{object: w.String(), kind: of.Kind, selector: selectorOf(w.selector)}
-	d, deployed := p.listed[above.UID]
+	direct := podOwner{name: w.String(), kind: ref.Kind, selector: parseSelector(w.selector)}
+	d, topKnown := p.workloadsByUID[top.UID]
 	switch {
-	case above.UID == of.UID:
-		return []owner{near}
-	case deployed && above.Kind == "Deployment":
-		near.above = d.String()
-		return []owner{near, {object: near.above, kind: above.Kind, selector: selectorOf(d.selector)}}
+	case top.UID == ref.UID:
+		return []podOwner{direct}
+	case topKnown && top.Kind == "Deployment":
+		direct.deployment = d.String()
+		return []podOwner{direct, {name: direct.deployment, kind: top.Kind, selector: parseSelector(d.selector)}}
 	default: // such as a Rollout, which uses its own selector for its ReplicaSets
-		return []owner{{object: strings.ToLower(above.Kind) + "/" + above.Name, kind: above.Kind, selector: near.selector}}
+		return []podOwner{{name: strings.ToLower(top.Kind) + "/" + top.Name, kind: top.Kind, selector: direct.selector}}
 	}
 }
 
-// bound returns the workload of a pod that would lose the pod if the label changed, or nil.
-func (p *planner) bound(pod *corev1.Pod) *owner {
-	var found *owner
-	for _, o := range p.owners(pod) {
-		if o.selector != nil && (Binds(o.selector) || forbids(o.selector)) {
-			found = &o // the last one is the one in the user's manifest
+// ownerSelectingLabel returns the workload of a pod that would lose the pod if the label changed, or nil.
+func (p *planner) ownerSelectingLabel(pod *corev1.Pod) *podOwner {
+	var found *podOwner
+	for _, o := range p.ownerChain(pod) {
+		if o.selector != nil && (DependsOnLabel(o.selector) || excludesLabel(o.selector)) {
+			found = &o // the topmost owner is the one in the user's manifest
 		}
 	}
 	return found
 }
 
-// attached returns an error if a workload would lose its pod when Rollcall takes the pod out of
+// checkOwnerSelectors returns an error if a workload would lose its pod when Rollcall takes the pod out of
 // service. The pod would keep running beside the one that replaces it.
-func (p *planner) attached() error {
+func (p *planner) checkOwnerSelectors() error {
 	noted := map[types.UID]bool{}
-	for _, pod := range p.live {
-		if o := p.bound(pod); o != nil {
+	for _, pod := range p.livePods {
+		if o := p.ownerSelectingLabel(pod); o != nil {
 			return fmt.Errorf("%s selects its pods by the label %s: if Rollcall changed the label of a pod, %s would lose the pod and start another. %s. Or set failover.divert to %s in the Presence",
-				o.object, key, o.object, o.remedy(pod.Namespace), v1alpha1.DivertReadinessGate)
+				o.name, labelKey, o.name, o.fixHint(pod.Namespace), v1alpha1.DivertReadinessGate)
 		}
-		of := metav1.GetControllerOf(pod)
-		if of == nil || noted[of.UID] || p.Bindings[of.UID].Unread == "" {
+		ref := metav1.GetControllerOf(pod)
+		if ref == nil || noted[ref.UID] || p.OtherWorkloads[ref.UID].ReadError == "" {
 			continue
 		}
-		noted[of.UID] = true
-		p.note("The selector of %s %s can't be read: %s. Make sure that it doesn't contain the label %s. Otherwise %s loses a pod when Rollcall takes it out of service.",
-			of.Kind, of.Name, p.Bindings[of.UID].Unread, key, of.Name)
+		noted[ref.UID] = true
+		p.addNote("The selector of %s %s can't be read: %s. Make sure that it doesn't contain the label %s. Otherwise %s loses a pod when Rollcall takes it out of service.",
+			ref.Kind, ref.Name, p.OtherWorkloads[ref.UID].ReadError, labelKey, ref.Name)
 	}
 	return nil
 }
 
-// remedy says how to remove the label from the selector. Kubernetes doesn't allow that change for
-// most workloads.
-func (o *owner) remedy(namespace string) string {
+// fixHint returns instructions for removing the label from the selector. Most workloads have an immutable
+// selector.
+func (o *podOwner) fixHint(namespace string) string {
 	const recreate = "Remove the label from spec.selector in the manifest, run kubectl delete %s -n %s --cascade=orphan, which keeps the pods, and apply the manifest"
 	switch {
 	case o.kind == "ReplicationController":
-		return fmt.Sprintf("Remove the label from spec.selector: kubectl edit %s -n %s", o.object, namespace)
+		return fmt.Sprintf("Remove the label from spec.selector: kubectl edit %s -n %s", o.name, namespace)
 	case o.kind == "Deployment":
-		return fmt.Sprintf(recreate+". Then run kubectl rollout restart %s -n %s", o.object, namespace, o.object, namespace)
-	case o.above != "": // the Deployment has another selector by now
-		return fmt.Sprintf("Replace the ReplicaSet: kubectl rollout restart %s -n %s", o.above, namespace)
+		return fmt.Sprintf(recreate+". Then run kubectl rollout restart %s -n %s", o.name, namespace, o.name, namespace)
+	case o.deployment != "": // the Deployment has another selector by now
+		return fmt.Sprintf("Replace the ReplicaSet: kubectl rollout restart %s -n %s", o.deployment, namespace)
 	default:
-		return fmt.Sprintf(recreate, o.object, namespace)
+		return fmt.Sprintf(recreate, o.name, namespace)
 	}
 }

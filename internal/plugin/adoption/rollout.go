@@ -14,10 +14,10 @@ import (
 // RolloutKind is the kind of Argo Rollouts.
 var RolloutKind = schema.GroupVersionKind{Group: "argoproj.io", Version: "v1alpha1", Kind: "Rollout"}
 
-// rolloutHash is the label with which Argo tells the ReplicaSets of a Rollout apart.
-const rolloutHash = "rollouts-pod-template-hash"
+// rolloutHashLabel is the label that Argo uses to distinguish the ReplicaSets of a Rollout.
+const rolloutHashLabel = "rollouts-pod-template-hash"
 
-// argo changes the pod template of a Rollout without restarting its pods.
+// planArgoRollout changes the pod template of a Rollout without restarting its pods.
 //
 // Argo looks for a ReplicaSet with the hash of the pod template, and then for one with an equal
 // template (FindNewReplicaSet in utils/replicaset). The plan changes the ReplicaSets first, which
@@ -26,26 +26,26 @@ const rolloutHash = "rollouts-pod-template-hash"
 //
 // There is no way back without a restart, because afterwards only the templates match, and not the
 // hashes.
-func (p *planner) argo(pod *corev1.Pod, of *appsv1.ReplicaSet, r *unstructured.Unstructured) error {
-	rollout := objectOf(RolloutKind.Kind, r)
-	object, template, err := p.templateOf(r, rollout)
+func (p *planner) planArgoRollout(pod *corev1.Pod, current *appsv1.ReplicaSet, r *unstructured.Unstructured) error {
+	rollout := workloadRef(RolloutKind.Kind, r)
+	object, template, err := p.rolloutTemplate(r, rollout)
 	if err != nil {
 		return err
 	}
-	change, needed, err := p.template(object, template)
-	if err != nil || !needed && p.following() {
+	change, needed, err := p.templateChange(object, template)
+	if err != nil || !needed && p.serviceSelectsLabel() {
 		return err
 	}
 	status := func(field string) string {
 		s, _, _ := unstructured.NestedString(r.Object, "status", field)
 		return s
 	}
-	all := p.revisions(r)
+	replicaSets := p.replicaSetsOf(r)
 	stable := status("stableRS")
-	if stable == "" || stable != status("currentPodHash") || of.Labels[rolloutHash] != stable ||
-		slices.ContainsFunc(all, func(rs *appsv1.ReplicaSet) bool { return rs.UID != of.UID && populated(rs) }) {
+	if stable == "" || stable != status("currentPodHash") || current.Labels[rolloutHashLabel] != stable ||
+		slices.ContainsFunc(replicaSets, func(rs *appsv1.ReplicaSet) bool { return rs.UID != current.UID && hasReplicas(rs) }) {
 		return fmt.Errorf("%s is being rolled out (pod %s belongs to ReplicaSet %s). Wait until it is healthy, and run this command again: kubectl argo rollouts status %s -n %s",
-			rollout, pod.Name, of.Name, r.GetName(), r.GetNamespace())
+			rollout, pod.Name, current.Name, r.GetName(), r.GetNamespace())
 	}
 	if !needed {
 		return nil
@@ -53,32 +53,32 @@ func (p *planner) argo(pod *corev1.Pod, of *appsv1.ReplicaSet, r *unstructured.U
 	for _, strategy := range []string{"canary", "blueGreen"} {
 		if _, has, _ := unstructured.NestedFieldNoCopy(r.Object, "spec", "strategy", strategy, "antiAffinity"); has {
 			return fmt.Errorf("%s has spec.strategy.%s.antiAffinity, so its pods restart when the pod template changes. Add the label %s: %q to the pod template of %s yourself, and run this command again when it is rolled out",
-				rollout, strategy, key, on, object)
+				rollout, strategy, labelKey, labelTrue, object)
 		}
 	}
-	for _, rs := range all {
-		if rs.UID != of.UID && alike(&rs.Spec.Template, &of.Spec.Template, key) {
+	for _, rs := range replicaSets {
+		if rs.UID != current.UID && templatesEqual(&rs.Spec.Template, &current.Spec.Template, labelKey) {
 			return fmt.Errorf("%s has another ReplicaSet %s that differs from the current one only in the label, and Argo would switch to it. Delete it (it has no pods), and run this command again: kubectl delete replicaset %s -n %s",
 				rollout, rs.Name, rs.Name, rs.Namespace)
 		}
 	}
-	sets, err := p.templates(all)
+	replicaSetChanges, err := p.replicaSetChanges(replicaSets)
 	if err != nil {
 		return err
 	}
-	p.managed(r, rollout.String())
-	p.step("Add the label to the pod templates of its ReplicaSets. Old revisions get it too, so that a rollback keeps it.", Spread, sets)
-	await := Observed
+	p.noteIfManaged(r, rollout.String())
+	p.addStep("Add the label to the pod templates of its ReplicaSets. Old revisions get it too, so that a rollback keeps it.", WaitFixedDelay, replicaSetChanges)
+	waitFor := WaitObserved
 	if object != rollout {
-		await = Spread
+		waitFor = WaitFixedDelay
 	}
-	p.step(p.templated(object.Kind.Kind)+" No pod restarts, because a ReplicaSet has the same template.", await, []Change{change})
+	p.addStep(p.templateStepTitle(object.Kind.Kind)+" No pod restarts, because a ReplicaSet has the same template.", waitFor, []ObjectChange{change})
 	return nil
 }
 
-// templateOf returns the pod template of a Rollout, and the object that contains it: the Rollout,
+// rolloutTemplate returns the pod template of a Rollout, and the object that contains it: the Rollout,
 // or the Deployment in its spec.workloadRef.
-func (p *planner) templateOf(r *unstructured.Unstructured, rollout Object) (Object, *corev1.PodTemplateSpec, error) {
+func (p *planner) rolloutTemplate(r *unstructured.Unstructured, rollout ObjectRef) (ObjectRef, *corev1.PodTemplateSpec, error) {
 	ref, _, _ := unstructured.NestedStringMap(r.Object, "spec", "workloadRef")
 	if len(ref) == 0 {
 		fields, _, err := unstructured.NestedMap(r.Object, "spec", "template")
@@ -96,13 +96,13 @@ func (p *planner) templateOf(r *unstructured.Unstructured, rollout Object) (Obje
 		if ref["kind"] != "Deployment" || d.Name != ref["name"] {
 			continue
 		}
-		object := objectOf("Deployment", d)
-		if slices.ContainsFunc(p.revisions(d), populated) {
+		object := workloadRef("Deployment", d)
+		if slices.ContainsFunc(p.replicaSetsOf(d), hasReplicas) {
 			return object, nil, fmt.Errorf("%s still runs pods, beside those of %s. Scale it down, and run this command again: kubectl scale %s -n %s --replicas=0",
 				object, rollout, object, d.Namespace)
 		}
 		return object, &d.Spec.Template, nil
 	}
 	return rollout, nil, fmt.Errorf("%s takes its pod template from %s %s, which this command can't change. Add the label %s: %q there, and run this command again when the pods have it",
-		rollout, ref["kind"], ref["name"], key, on)
+		rollout, ref["kind"], ref["name"], labelKey, labelTrue)
 }

@@ -5,43 +5,43 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// Binds reports whether a selector depends on the value of the label. A workload with such a
+// DependsOnLabel reports whether a selector depends on the value of the label. A workload with such a
 // selector loses a pod when the label changes, and creates another one. When the label changes
 // back, it deletes one.
-func Binds(s labels.Selector) bool {
+func DependsOnLabel(s labels.Selector) bool {
 	requirements, selectable := s.Requirements()
 	if !selectable {
 		return false
 	}
-	in, out := labels.Set{key: on}, labels.Set{key: off}
+	inService, outOfService := labels.Set{labelKey: labelTrue}, labels.Set{labelKey: labelFalse}
 	for i := range requirements {
-		if r := &requirements[i]; r.Key() == key && r.Matches(in) != r.Matches(out) {
+		if r := &requirements[i]; r.Key() == labelKey && r.Matches(inService) != r.Matches(outOfService) {
 			return true
 		}
 	}
 	return false
 }
 
-// forbids reports whether a selector doesn't match pods that have the label, whatever its value.
-func forbids(s labels.Selector) bool {
+// excludesLabel reports whether a selector doesn't match pods that have the label, whatever its value.
+func excludesLabel(s labels.Selector) bool {
 	requirements, _ := s.Requirements()
 	for i := range requirements {
-		if r := &requirements[i]; r.Key() == key && r.Matches(labels.Set{}) && !r.Matches(labels.Set{key: on}) {
+		if r := &requirements[i]; r.Key() == labelKey && r.Matches(labels.Set{}) && !r.Matches(labels.Set{labelKey: labelTrue}) {
 			return true
 		}
 	}
 	return false
 }
 
-// Binding describes a workload of a kind that a State has no list for.
-type Binding struct {
-	// Selector is the selector of the workload. Nil: it has none.
+// WorkloadSelector is the selector of a workload whose kind has no list in State.
+type WorkloadSelector struct {
+	// Selector is nil if the workload has no selector.
 	Selector labels.Selector
-	// Unread says why the selector can't be read. Empty: it was read.
-	Unread string
+	// ReadError is the reason why the selector can't be read. It is empty on success.
+	ReadError string
 }
 
-func selectorOf(s *metav1.LabelSelector) labels.Selector {
+func parseSelector(s *metav1.LabelSelector) labels.Selector {
 	if s == nil {
 		return nil
 	}

@@ -22,14 +22,14 @@ import (
 	"github.com/rollcall-dev/rollcall/config/crd"
 )
 
-// rules are what the API server knows about the spec of a Presence.
-type rules struct {
-	structure *schema.Structural
-	types     validation.SchemaValidator
-	cel       *cel.Validator
+// specValidator holds the schema and the CEL rules of a Presence's spec, as the CRD defines them.
+type specValidator struct {
+	structural *schema.Structural
+	openAPI    validation.SchemaValidator
+	cel        *cel.Validator
 }
 
-var load = sync.OnceValues(func() (*rules, error) {
+var loadValidator = sync.OnceValues(func() (*specValidator, error) {
 	var definition apiextensionsv1.CustomResourceDefinition
 	if err := yaml.Unmarshal(crd.Presences, &definition); err != nil {
 		return nil, err
@@ -47,36 +47,38 @@ var load = sync.OnceValues(func() (*rules, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &rules{structure, types, cel.NewValidator(structure, false, celconfig.PerCallLimit)}, nil
+	return &specValidator{structure, types, cel.NewValidator(structure, false, celconfig.PerCallLimit)}, nil
 })
 
-// check returns a spec with its defaults, or the first reason for which the API server would refuse it.
-func check(spec map[string]any) (*v1alpha1.PresenceSpec, error) {
-	r, err := load()
+// defaultAndValidate returns a spec with its defaults, or the first reason for which the API server would
+// reject it.
+func defaultAndValidate(spec map[string]any) (*v1alpha1.PresenceSpec, error) {
+	validator, err := loadValidator()
 	if err != nil {
 		return nil, fmt.Errorf("the definition of Presences can't be read: %w", err)
 	}
-	if unknown := pruning.PruneWithOptions(spec, r.structure, false, schema.UnknownFieldPathOptions{TrackUnknownFieldPaths: true}); len(unknown) > 0 {
+	if unknown := pruning.PruneWithOptions(spec, validator.structural, false, schema.UnknownFieldPathOptions{TrackUnknownFieldPaths: true}); len(unknown) > 0 {
 		return nil, fmt.Errorf("unknown field %s: see docs/reference/presence.md", strings.TrimPrefix(unknown[0], "."))
 	}
-	defaulting.Default(spec, r.structure)
-	faults := validation.ValidateCustomResource(nil, spec, r.types)
-	if len(faults) == 0 {
-		faults, _ = r.cel.Validate(context.Background(), field.NewPath("spec"), r.structure, spec, nil, celconfig.RuntimeCELCostBudget)
+	defaulting.Default(spec, validator.structural)
+	errs := validation.ValidateCustomResource(nil, spec, validator.openAPI)
+	if len(errs) == 0 {
+		errs, _ = validator.cel.Validate(context.Background(), field.NewPath("spec"), validator.structural, spec, nil, celconfig.RuntimeCELCostBudget)
 	}
-	if len(faults) > 0 {
-		return nil, fmt.Errorf("%s", message(faults[0]))
+	if len(errs) > 0 {
+		return nil, fmt.Errorf("%s", userMessage(errs[0]))
 	}
 	raw, err := json.Marshal(spec)
 	if err != nil {
 		return nil, err
 	}
-	made := &v1alpha1.PresenceSpec{}
-	return made, json.Unmarshal(raw, made)
+	result := &v1alpha1.PresenceSpec{}
+	return result, json.Unmarshal(raw, result)
 }
 
-// message is the part of an error that people need. The rules in the definition name their field themselves.
-func message(e *field.Error) string {
+// userMessage returns the part of a validation error that the user needs. The messages of the CRD's CEL rules
+// already name their field.
+func userMessage(e *field.Error) string {
 	if e.Type == field.ErrorTypeInvalid && strings.Contains(e.Detail, " must ") && !strings.Contains(e.Detail, "in body") {
 		return e.Detail
 	}

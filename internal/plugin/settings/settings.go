@@ -1,4 +1,5 @@
-// Package settings changes the spec of a Presence as people write it, and checks the result as the API server would.
+// Package settings applies a user's changes to the spec of a Presence, and validates the result as the API
+// server would.
 package settings
 
 import (
@@ -12,28 +13,28 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// Set is a new value for one field of a spec.
-type Set struct {
+// Assignment is a new value for one field of a spec.
+type Assignment struct {
 	path  []string
 	value any
 }
 
-// ParseSet reads "servers.overload.answerTime=300ms".
-func ParseSet(s string) (Set, error) {
+// ParseAssignment parses FIELD=VALUE, such as "servers.overload.answerTime=300ms".
+func ParseAssignment(s string) (Assignment, error) {
 	path, text, ok := strings.Cut(s, "=")
 	path = strings.TrimPrefix(strings.TrimSpace(path), "spec.")
 	if !ok || path == "" {
-		return Set{}, fmt.Errorf("%q isn't FIELD=VALUE, such as servers.overload.answerTime=300ms", s)
+		return Assignment{}, fmt.Errorf("%q isn't FIELD=VALUE, such as servers.overload.answerTime=300ms", s)
 	}
-	set := Set{path: strings.Split(path, ".")}
-	if err := read([]byte(text), &set.value); err != nil {
-		return Set{}, fmt.Errorf("the value of %s isn't valid: %w", path, err)
+	assignment := Assignment{path: strings.Split(path, ".")}
+	if err := unmarshalYAML([]byte(text), &assignment.value); err != nil {
+		return Assignment{}, fmt.Errorf("the value of %s isn't valid: %w", path, err)
 	}
-	return set, nil
+	return assignment, nil
 }
 
-// read reads YAML or JSON. Whole numbers stay whole, as the API server needs them.
-func read(text []byte, into any) error {
+// unmarshalYAML decodes YAML or JSON. Integers stay integers, as the API server's validation requires.
+func unmarshalYAML(text []byte, into any) error {
 	raw, err := yaml.YAMLToJSON(text)
 	if err != nil {
 		return err
@@ -41,12 +42,12 @@ func read(text []byte, into any) error {
 	return json.Unmarshal(raw, into)
 }
 
-// Subject is the kind of Presence that has the field: servers, nodes or clients.
-func (s Set) Subject() string { return s.path[0] }
+// MemberKind returns the kind of Presence that has the field: servers, nodes or clients.
+func (s Assignment) MemberKind() string { return s.path[0] }
 
-// Apply returns a spec with new values.
-func Apply(to v1alpha1.PresenceSpec, all []Set) (*v1alpha1.PresenceSpec, error) {
-	raw, err := json.Marshal(to)
+// ApplyAssignments returns a copy of base with the assignments applied, defaulted and validated.
+func ApplyAssignments(base v1alpha1.PresenceSpec, assignments []Assignment) (*v1alpha1.PresenceSpec, error) {
+	raw, err := json.Marshal(base)
 	if err != nil {
 		return nil, err
 	}
@@ -54,43 +55,43 @@ func Apply(to v1alpha1.PresenceSpec, all []Set) (*v1alpha1.PresenceSpec, error) 
 	if err := json.Unmarshal(raw, &spec); err != nil {
 		return nil, err
 	}
-	for _, s := range all {
-		into := spec
+	for _, s := range assignments {
+		parent := spec
 		for i, part := range s.path[:len(s.path)-1] {
-			next, ok := into[part].(map[string]any)
-			if _, exists := into[part]; exists && !ok {
+			next, ok := parent[part].(map[string]any)
+			if _, exists := parent[part]; exists && !ok {
 				return nil, fmt.Errorf("%s has no fields, so %s can't be set", strings.Join(s.path[:i+1], "."), strings.Join(s.path, "."))
 			}
 			if !ok {
 				next = map[string]any{}
-				into[part] = next
+				parent[part] = next
 			}
-			into = next
+			parent = next
 		}
 		if last := s.path[len(s.path)-1]; s.value == nil {
-			delete(into, last) // back to the default
+			delete(parent, last) // an empty value restores the default
 		} else {
-			into[last] = s.value
+			parent[last] = s.value
 		}
 	}
-	return check(spec)
+	return defaultAndValidate(spec)
 }
 
 // ParsePresence reads a Presence from YAML or JSON.
 func ParsePresence(text []byte) (*v1alpha1.Presence, error) {
 	object := map[string]any{}
-	if err := read(text, &object); err != nil || object["kind"] != "Presence" {
+	if err := unmarshalYAML(text, &object); err != nil || object["kind"] != "Presence" {
 		return nil, errors.New("this isn't a Presence, as kubectl get presence NAME -o yaml prints it")
 	}
 	fields, _ := object["spec"].(map[string]any)
-	spec, err := check(fields)
+	spec, err := defaultAndValidate(fields)
 	if err != nil {
 		return nil, err
 	}
-	made := &v1alpha1.Presence{Spec: *spec}
-	if of, ok := object["metadata"].(map[string]any); ok {
-		made.Namespace, _ = of["namespace"].(string)
-		made.Name, _ = of["name"].(string)
+	presence := &v1alpha1.Presence{Spec: *spec}
+	if metadata, ok := object["metadata"].(map[string]any); ok {
+		presence.Namespace, _ = metadata["namespace"].(string)
+		presence.Name, _ = metadata["name"].(string)
 	}
-	return made, nil
+	return presence, nil
 }

@@ -10,28 +10,28 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-func servers() v1alpha1.PresenceSpec {
+func serversSpec() v1alpha1.PresenceSpec {
 	return v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 		Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": "broker"}}, Port: intstr.FromInt32(1883),
 		Overload: v1alpha1.OverloadSpec{AnswerTime: metav1.Duration{Duration: time.Second}},
 	}}
 }
 
-func set(t *testing.T, all ...string) (*v1alpha1.PresenceSpec, error) {
+func parseAndApply(t *testing.T, args ...string) (*v1alpha1.PresenceSpec, error) {
 	t.Helper()
-	var sets []Set
-	for _, s := range all {
-		one, err := ParseSet(s)
+	var assignments []Assignment
+	for _, s := range args {
+		assignment, err := ParseAssignment(s)
 		if err != nil {
 			return nil, err
 		}
-		sets = append(sets, one)
+		assignments = append(assignments, assignment)
 	}
-	return Apply(servers(), sets)
+	return ApplyAssignments(serversSpec(), assignments)
 }
 
 func TestSettingsHaveFieldsAndDefaultsOfAPI(t *testing.T) {
-	spec, err := set(t, "servers.overload.answerTime=300ms", "spec.servers.failover.mode=Off", "servers.failover.maxFailed=20%", "servers.failover.restart.after=1m")
+	spec, err := parseAndApply(t, "servers.overload.answerTime=300ms", "spec.servers.failover.mode=Off", "servers.failover.maxFailed=20%", "servers.failover.restart.after=1m")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,7 +40,7 @@ func TestSettingsHaveFieldsAndDefaultsOfAPI(t *testing.T) {
 		s.Failover.Restart.After.Duration != time.Minute || s.Overload.Window.Duration != time.Second {
 		t.Errorf("%+v", s)
 	}
-	if spec, err := set(t, "servers.overload.answerTime="); err != nil || spec.Servers.Overload.AnswerTime.Duration != 500*time.Millisecond {
+	if spec, err := parseAndApply(t, "servers.overload.answerTime="); err != nil || spec.Servers.Overload.AnswerTime.Duration != 500*time.Millisecond {
 		t.Errorf("without a value, it isn't the default: %+v, %v", spec, err)
 	}
 }
@@ -54,7 +54,7 @@ func TestErrorNamesInvalidSetting(t *testing.T) {
 		"servers.failover.mode=Maybe":        `servers.failover.mode: Unsupported value: "Maybe": supported values: "Automatic", "Advise", "Off", "false"`,
 		"servers.overload.answerTime.unit=s": "servers.overload.answerTime has no fields, so servers.overload.answerTime.unit can't be set",
 	} {
-		if _, err := set(t, text); err == nil || err.Error() != want {
+		if _, err := parseAndApply(t, text); err == nil || err.Error() != want {
 			t.Errorf("%s: %v", text, err)
 		}
 	}
