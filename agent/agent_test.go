@@ -97,7 +97,7 @@ type storeView struct {
 	writes       int
 }
 
-func follow[K comparable, V any](r *storeView, updates <-chan record.Update[K, V], all map[K]V) {
+func follow[K comparable, V any](r *storeView, updates <-chan record.WatchUpdate[K, V], all map[K]V) {
 	for u := range updates {
 		r.mu.Lock()
 		if u.Reset {
@@ -150,9 +150,9 @@ func (r *storeView) until(what string, ok func() bool) time.Duration {
 }
 
 // says counts the observers that report a band for a server.
-func (r *storeView) says(server string, b wire.Band) (n int) {
+func (r *storeView) says(server string, b wire.ProbeResult) (n int) {
 	for k, o := range r.observations {
-		if k.Server == server && o.Band == b {
+		if k.Server == server && o.Result == b {
 			n++
 		}
 	}
@@ -160,9 +160,9 @@ func (r *storeView) says(server string, b wire.Band) (n int) {
 }
 
 // tells counts the agents that report a state for a node.
-func (r *storeView) tells(node string, w wire.NodeWord) (n int) {
+func (r *storeView) tells(node string, w wire.NodeState) (n int) {
 	for k, s := range r.suspicions {
-		if k.Node == node && s.Word == w {
+		if k.Node == node && s.State == w {
 			n++
 		}
 	}
@@ -278,7 +278,7 @@ func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 	took := rec.until("all reports are recorded", func() bool {
 		ok := rec.tells("n5", wire.NodeSilent) == watchers["n5"] && rec.tells("n6", wire.NodeSilent) == watchers["n6"]
 		for _, s := range c.servers {
-			ok = ok && rec.says(s.Server, wire.BandOK) == watchers[s.Server]
+			ok = ok && rec.says(s.Server, wire.ProbeOK) == watchers[s.Server]
 		}
 		for _, n := range c.nodes[:5] {
 			ok = ok && rec.tells(n.Name, wire.NodeAlive) == watchers[n.Name]
@@ -287,7 +287,7 @@ func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 	})
 	t.Logf("all reports are recorded after %v", took)
 	for k, o := range rec.observations {
-		if o.Zone != c.nodes[k.Observer[1]-'0'].Zone || o.Boot == 0 || o.Incarnation == "" && !strings.HasPrefix(k.Server, "im/") {
+		if o.Zone != c.nodes[k.Observer[1]-'0'].Zone || o.BootTime == 0 || o.Incarnation == "" && !strings.HasPrefix(k.Server, "im/") {
 			t.Errorf("%v: %+v", k, o)
 		}
 	}
@@ -316,10 +316,10 @@ func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 
 	t.Log("chat-0 hangs")
 	chat.Hang()
-	took = rec.until("all observers of chat-0 report it as hung", func() bool { return rec.says("im/chat-0", wire.BandHung) == watchers["im/chat-0"] })
+	took = rec.until("all observers of chat-0 report it as hung", func() bool { return rec.says("im/chat-0", wire.ProbeHung) == watchers["im/chat-0"] })
 	t.Logf("this took %v", took)
 	chat.Resume()
-	rec.until("all observers of chat-0 report it as OK", func() bool { return rec.says("im/chat-0", wire.BandOK) == watchers["im/chat-0"] })
+	rec.until("all observers of chat-0 report it as OK", func() bool { return rec.says("im/chat-0", wire.ProbeOK) == watchers["im/chat-0"] })
 
 	t.Log("the agent of n4 stops in order")
 	end[4]()

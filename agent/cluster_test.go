@@ -268,29 +268,29 @@ func TestHTTPProbeSendsTokenFromSecret(t *testing.T) {
 			},
 		}}),
 	}})
-	until := func(band wire.Band, detail string) {
+	until := func(band wire.ProbeResult, detail string) {
 		t.Helper()
 		timeout := time.After(patience)
 		var last wire.Observation
-		for last.Band != band || !strings.Contains(last.Detail, detail) {
+		for last.Result != band || !strings.Contains(last.Detail, detail) {
 			select {
 			case last = <-said:
 			case <-timeout:
-				t.Fatalf("got band %q with %q, want %q with %q", last.Band, last.Detail, band, detail)
+				t.Fatalf("got band %q with %q, want %q with %q", last.Result, last.Detail, band, detail)
 			}
-			if last.Band != wire.BandOK && last.Band != wire.BandUnasked {
+			if last.Result != wire.ProbeOK && last.Result != wire.ProbeNotSent {
 				t.Fatalf("the server was reported as failed: %+v", last)
 			}
 		}
 	}
-	until(wire.BandUnasked, "no permission to read")
+	until(wire.ProbeNotSent, "no permission to read")
 	g.allow(t, g.secret.Name)
-	until(wire.BandOK, "")
+	until(wire.ProbeOK, "")
 	token.Store(new("Bearer two"))
-	until(wire.BandUnasked, "it answers 401 to the headers of Secret "+g.secret.Namespace+"/web-probe")
+	until(wire.ProbeNotSent, "it answers 401 to the headers of Secret "+g.secret.Namespace+"/web-probe")
 	g.secret.Data["Authorization"] = []byte("Bearer two\n")
 	if err := g.api.Update(t.Context(), g.secret); err != nil {
 		t.Fatal(err)
 	}
-	until(wire.BandOK, "")
+	until(wire.ProbeOK, "")
 }

@@ -140,7 +140,7 @@ func (c *Client) connectPacket(password string, d dial) *paho.Connect {
 		p.Properties.User.Add(wire.PropUDP, "1")
 	}
 	if d.left != "" {
-		p.Properties.User.Add(wire.PropLeft, d.left)
+		p.Properties.User.Add(wire.PropLeftServer, d.left)
 	}
 	for _, where := range c.where().properties() {
 		p.Properties.User.Add(where.Name, where.Value)
@@ -159,7 +159,7 @@ func (s *session) welcome(p *paho.ConnackProperties) (err error) {
 	if p.MaximumPacketSize != nil {
 		s.largest = int(*p.MaximumPacketSize)
 	}
-	if key, ok := property(p.User, wire.PropBeatKey); ok {
+	if key, ok := property(p.User, wire.PropHeartbeatKey); ok {
 		s.signer, err = newSigner(key)
 	}
 	return err

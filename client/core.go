@@ -134,13 +134,13 @@ func (c *core) present(now time.Time, event any) []any {
 		return c.redeclare(now)
 	case broke:
 		c.beats.broke(now, false)
-		return c.leave(now, wire.LeftBroken, e.err)
+		return c.leave(now, wire.LeaveReasonBroken, e.err)
 	case dismissed:
 		c.beats.broke(now, true)
 		return c.dismiss(now, e)
 	case moveRequested:
 		c.beats.broke(now, true)
-		return c.leave(now, wire.LeftBroken, ErrMoved)
+		return c.leave(now, wire.LeaveReasonBroken, ErrMoved)
 	case forgotten:
 		c.beats.broke(now, true)
 		return c.forgotten(now)
@@ -210,18 +210,18 @@ func (c *core) tick(now time.Time, p path) []any {
 			}
 			return out
 		case late:
-			return []any{c.event(now, Late, wire.LeftLate, ErrLate), ping{}}
+			return []any{c.event(now, Late, wire.LeaveReasonLate, ErrLate), ping{}}
 		case leave:
-			told := c.event(now, Late, wire.LeftLate, ErrLate)
+			told := c.event(now, Late, wire.LeaveReasonLate, ErrLate)
 			if now.Sub(c.since) < c.cfg.AvoidFor {
 				c.unlucky = min(c.unlucky+1, maxUnlucky)
 			}
 			if p == unacknowledged {
 				// The network or the client may be at fault. The next server must not report
 				// that this one was late.
-				return append([]any{told}, c.leave(now, wire.LeftBroken, fmt.Errorf("%w, and its kernel hasn't acknowledged the heartbeats", ErrLate))...)
+				return append([]any{told}, c.leave(now, wire.LeaveReasonBroken, fmt.Errorf("%w, and its kernel hasn't acknowledged the heartbeats", ErrLate))...)
 			}
-			return append([]any{told}, c.leave(now, wire.LeftLate, ErrLate)...)
+			return append([]any{told}, c.leave(now, wire.LeaveReasonLate, ErrLate)...)
 		}
 		return nil
 	}

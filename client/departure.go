@@ -13,7 +13,7 @@ import (
 
 func (c *core) dismiss(now time.Time, e dismissed) []any {
 	if e.refusal.Code == packets.DisconnectSessionTakenOver && now.Before(c.rivalFor) {
-		return c.comeBack(now, wire.LeftBroken, e.refusal) // a late attempt of this client took over the session
+		return c.comeBack(now, wire.LeaveReasonBroken, e.refusal) // a late attempt of this client took over the session
 	}
 	c.routes.refs = nil
 	slot := time.Duration(0)
@@ -26,15 +26,15 @@ func (c *core) dismiss(now time.Time, e dismissed) []any {
 	case e.refusal.personal():
 		return c.leave(now, ReasonRefused, e.refusal)
 	case !e.refusal.directed():
-		return c.leave(now, wire.LeftBroken, e.refusal)
+		return c.leave(now, wire.LeaveReasonBroken, e.refusal)
 	}
 	c.routes.vouched(e.guidance.references)
 	if slot > 0 {
-		c.depart(now, wire.LeftDirected, e.refusal)
+		c.depart(now, wire.LeaveReasonDirected, e.refusal)
 		c.phase, c.retryAt = waiting, now.Add(slot)
 		return []any{hangUp{}}
 	}
-	return c.leave(now, wire.LeftDirected, e.refusal)
+	return c.leave(now, wire.LeaveReasonDirected, e.refusal)
 }
 
 // contestedRounds is how many failed rounds the client assumes after another client took over its
@@ -88,10 +88,10 @@ func (c *core) comeBack(now time.Time, reason string, err error) []any {
 // Otherwise two clients may share an ID, so it waits.
 func (c *core) forgotten(now time.Time) []any {
 	if now.Sub(c.since) >= c.cfg.MaxBackoff {
-		return c.comeBack(now, wire.LeftBroken, ErrForgotten)
+		return c.comeBack(now, wire.LeaveReasonBroken, ErrForgotten)
 	}
 	c.rounds = max(c.rounds, contestedRounds)
-	return c.leave(now, wire.LeftBroken, ErrForgotten)
+	return c.leave(now, wire.LeaveReasonBroken, ErrForgotten)
 }
 
 // change handles a new network. The connection is lost, and servers that failed may work now.

@@ -40,7 +40,7 @@ func TestClientLeavesServerThatIsAlwaysLate(t *testing.T) {
 		first := s.expect(Connected, a)
 		s.expect(Late, a)
 		s.expect(Late, a)
-		if e := s.expect(Moved, b); e.At.Sub(first.At) != 2*time.Second || e.Reason != wire.LeftLate {
+		if e := s.expect(Moved, b); e.At.Sub(first.At) != 2*time.Second || e.Reason != wire.LeaveReasonLate {
 			t.Errorf("moved after %v (%s), want 2s (late)", e.At.Sub(first.At), e.Reason)
 		}
 		s.close()
@@ -103,7 +103,7 @@ func TestClientMovesAfterFirstWriteError(t *testing.T) {
 		if late := e.At.Sub(first.At) - 5*time.Second; late < 0 || late > lastWords {
 			t.Errorf("moved %v after the failed write, want between 0 and %v", late, lastWords)
 		}
-		if e.Reason != wire.LeftBroken || !errors.Is(e.Err, syscall.EPIPE) || two.left() != a+" broken" {
+		if e.Reason != wire.LeaveReasonBroken || !errors.Is(e.Err, syscall.EPIPE) || two.left() != a+" broken" {
 			t.Errorf("got event %+v, and the next server got the report %q; want broken in both", e, two.left())
 		}
 		s.close()
@@ -118,7 +118,7 @@ func TestClientMovesAtOnceWhenConnectionCloses(t *testing.T) {
 		s.quiet(7 * time.Second)
 		begun := time.Now()
 		one.hangUp()
-		if e := s.expect(Moved, b); e.At != begun || e.Reason != wire.LeftBroken || !errors.Is(e.Err, io.EOF) {
+		if e := s.expect(Moved, b); e.At != begun || e.Reason != wire.LeaveReasonBroken || !errors.Is(e.Err, io.EOF) {
 			t.Errorf("after %v: %+v", e.At.Sub(begun), e)
 		}
 		s.close()
@@ -139,7 +139,7 @@ func TestClientFollowsServerReferenceInDISCONNECT(t *testing.T) {
 		})
 		e := s.expect(Moved, c)
 		var refusal *Refusal
-		if e.At != begun || e.Reason != wire.LeftDirected || !errors.As(e.Err, &refusal) || refusal.Code != 0x9C {
+		if e.At != begun || e.Reason != wire.LeaveReasonDirected || !errors.As(e.Err, &refusal) || refusal.Code != 0x9C {
 			t.Errorf("after %v: %+v", e.At.Sub(begun), e)
 		}
 		if three.left() != a+" directed" {
@@ -185,7 +185,7 @@ func TestClientTriesBootstrapServersLast(t *testing.T) {
 		s.expect(Connected, a)
 		s.quiet(time.Minute)
 		w.remove(one)
-		if e := s.expect(Moved, c); e.Reason != wire.LeftBroken {
+		if e := s.expect(Moved, c); e.Reason != wire.LeaveReasonBroken {
 			t.Errorf("%+v", e)
 		}
 		s.close()
@@ -234,7 +234,7 @@ func TestServerReferenceOverridesAvoidFor(t *testing.T) {
 		s.quiet(10 * time.Second) // less than AvoidFor
 		one.set(func() { one.hints = []wire.ServerHint{hint(b, 0), hint(c, 0)} })
 		two.tell(packets.DisconnectUseAnotherServer, &packets.Properties{ServerReference: a})
-		if e := s.expect(Moved, a); e.Reason != wire.LeftDirected {
+		if e := s.expect(Moved, a); e.Reason != wire.LeaveReasonDirected {
 			t.Errorf("%+v", e)
 		}
 		// A server that refuses the client doesn't recommend others.
@@ -288,7 +288,7 @@ func TestClientReconnectsToOnlyReachableServer(t *testing.T) {
 		s.quiet(10 * time.Second)
 		begun := time.Now()
 		one.hangUp()
-		if e := s.expect(Connected, a); e.At.Sub(begun) > time.Second || e.Previous != "test/a" || e.Reason != wire.LeftBroken {
+		if e := s.expect(Connected, a); e.At.Sub(begun) > time.Second || e.Previous != "test/a" || e.Reason != wire.LeaveReasonBroken {
 			t.Errorf("after %v: %+v", e.At.Sub(begun), e)
 		}
 		s.close()
@@ -307,7 +307,7 @@ func TestOfflineEventIsSentOnceAfterLeaseExpires(t *testing.T) {
 		if after := e.At.Sub(first.At); after != 7500*time.Millisecond {
 			t.Errorf("offline %v after the last beat, want 1.5 × 5 s", after)
 		}
-		if e.Previous != "test/a" || e.Reason != wire.LeftBroken || !errors.Is(e.Err, syscall.ECONNREFUSED) {
+		if e.Previous != "test/a" || e.Reason != wire.LeaveReasonBroken || !errors.Is(e.Err, syscall.ECONNREFUSED) {
 			t.Errorf("%+v", e)
 		}
 		if address, name := s.Server(); address != "" || name != "" {
@@ -360,7 +360,7 @@ func TestPublishCompletesAfterMove(t *testing.T) {
 		two.set(func() { two.mute = true })
 		ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 		defer cancel()
-		if err := s.Beat(ctx, nil); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), wire.TopicBeat) {
+		if err := s.Beat(ctx, nil); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), wire.TopicHeartbeat) {
 			t.Errorf("error %v", err)
 		}
 		s.close()

@@ -64,9 +64,9 @@ func BenchmarkLeaving(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
-			d := record.Directive{Failover: "test/drain", Incarnation: servers.Incarnation("server-0"), Drain: true, Rate: leavingRate, FirstWave: 1}
+			d := record.Directive{Failover: "test/drain", Incarnation: servers.Incarnation("server-0"), Drain: true, Rate: leavingRate, FirstWaveSize: 1}
 			for _, to := range s.Servers[1:] {
-				d.Targets = append(d.Targets, record.Target{Server: to.Name, Address: to.Address, Weight: 1})
+				d.Targets = append(d.Targets, record.MoveTarget{Server: to.Name, Address: to.Address, Weight: 1})
 			}
 			if err := leader.PutDirective(ctx, s.Servers[0].Name, d); err != nil {
 				b.Fatal(err)

@@ -28,7 +28,7 @@ type Place struct {
 
 func (p Place) check() error {
 	for _, word := range []string{p.Network, p.Region} {
-		if !wire.ValidPlace(word) {
+		if !wire.ValidLocation(word) {
 			return fmt.Errorf("%q must have at most 32 characters of A-Z a-z 0-9 . _ -", word)
 		}
 	}
@@ -73,7 +73,7 @@ const (
 // uses them to suggest an interval for each kind of network.
 type tally struct {
 	on     bool
-	counts []wire.Outcomes // one per step
+	counts []wire.IdleOutcomes // one per step
 	sum    int
 	lost   bool
 	told   time.Time // when the last report was sent
@@ -81,17 +81,17 @@ type tally struct {
 
 func (t *tally) add(silence time.Duration, answered bool) {
 	step := advice.Step(silence).Milliseconds()
-	if t == nil || !t.on || step == 0 || t.sum >= wire.MaxReported {
+	if t == nil || !t.on || step == 0 || t.sum >= wire.MaxReportedIdlePeriods {
 		return
 	}
-	i := slices.IndexFunc(t.counts, func(o wire.Outcomes) bool { return o.Interval == step })
+	i := slices.IndexFunc(t.counts, func(o wire.IdleOutcomes) bool { return o.Interval == step })
 	if i < 0 {
 		i = len(t.counts)
-		t.counts = append(t.counts, wire.Outcomes{Interval: step})
+		t.counts = append(t.counts, wire.IdleOutcomes{Interval: step})
 	}
 	t.sum++
 	if answered {
-		t.counts[i].Answered++
+		t.counts[i].Survived++
 	} else {
 		t.counts[i].Lost++
 		t.lost = true
@@ -103,7 +103,7 @@ func (t *tally) due(now time.Time) bool {
 }
 
 // take returns the counts to report, and starts again from zero.
-func (t *tally) take(now time.Time) []wire.Outcomes {
+func (t *tally) take(now time.Time) []wire.IdleOutcomes {
 	all := t.counts
 	t.counts, t.sum, t.lost, t.told = nil, 0, false, now
 	return all
@@ -112,9 +112,9 @@ func (t *tally) take(now time.Time) []wire.Outcomes {
 // report sends the counts to the server. A lost report isn't repeated.
 func (l *loop) report(s *session, r report) {
 	payload, _ := json.Marshal(struct { // this always has a JSON form
-		Outcomes []wire.Outcomes `json:"outcomes"`
+		Outcomes []wire.IdleOutcomes `json:"outcomes"`
 	}{r.outcomes})
-	if err := s.publish(s.life, wire.TopicBeat, payload); err != nil {
+	if err := s.publish(s.life, wire.TopicHeartbeat, payload); err != nil {
 		l.cfg.Logger.Debug("Could not report how long connections were silent", "error", err)
 	}
 }

@@ -28,14 +28,14 @@ func (s *scripted) reported() (all map[int64][2]int, reports int) {
 	defer s.mu.Unlock()
 	all = map[int64][2]int{}
 	for _, p := range s.taken {
-		var b struct{ Outcomes []wire.Outcomes }
-		if p.topic != wire.TopicBeat || json.Unmarshal(p.payload, &b) != nil || b.Outcomes == nil {
+		var b struct{ Outcomes []wire.IdleOutcomes }
+		if p.topic != wire.TopicHeartbeat || json.Unmarshal(p.payload, &b) != nil || b.Outcomes == nil {
 			continue
 		}
 		reports++
 		for _, o := range b.Outcomes {
 			n := all[o.Interval]
-			all[o.Interval] = [2]int{n[0] + o.Answered, n[1] + o.Lost}
+			all[o.Interval] = [2]int{n[0] + o.Survived, n[1] + o.Lost}
 		}
 	}
 	return all, reports
@@ -121,7 +121,7 @@ func TestIntervalThatLostConnectionIsReported(t *testing.T) {
 	if !lost.due(epoch) {
 		t.Fatal("no report is due after a lost connection")
 	}
-	if got := lost.take(epoch); len(got) != 1 || got[0] != (wire.Outcomes{Interval: 270_000, Answered: 1, Lost: 1}) {
+	if got := lost.take(epoch); len(got) != 1 || got[0] != (wire.IdleOutcomes{Interval: 270_000, Survived: 1, Lost: 1}) {
 		t.Errorf("reported %+v", got)
 	}
 	lost.add(time.Minute, false)
@@ -131,7 +131,7 @@ func TestIntervalThatLostConnectionIsReported(t *testing.T) {
 	for range 10_000 {
 		lost.add(time.Minute, true)
 	}
-	if err := wire.CheckOutcomes(lost.take(epoch)); err != nil {
+	if err := wire.CheckIdleOutcomes(lost.take(epoch)); err != nil {
 		t.Error(err)
 	}
 }

@@ -74,7 +74,7 @@ func (c *Client) SetAttributes(ctx context.Context, attributes map[string]string
 	c.version++
 	c.mu.Unlock()
 	// Config.Resend must not repeat attributes: newer ones may have been set since.
-	return c.publish(ctx, wire.TopicBeat, description(attributes))
+	return c.publish(ctx, wire.TopicHeartbeat, description(attributes))
 }
 
 // maxDescription is the maximum size of the attributes as JSON, in bytes. A server accepts 4 KiB
@@ -132,7 +132,7 @@ func (c *Client) describe(s *session) {
 		if attributes == nil || version == told {
 			return
 		}
-		if err := s.publish(s.life, wire.TopicBeat, description(attributes)); err != nil {
+		if err := s.publish(s.life, wire.TopicHeartbeat, description(attributes)); err != nil {
 			c.cfg.Logger.Debug("Could not send attributes", "error", err)
 			return
 		}

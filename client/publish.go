@@ -23,7 +23,7 @@ func (c *Client) Beat(ctx context.Context, data []byte) error {
 	if err := checkData(data); err != nil {
 		return fmt.Errorf("heartbeat: %w", err)
 	}
-	return c.publishAndKeep(ctx, wire.TopicBeat, data)
+	return c.publishAndKeep(ctx, wire.TopicHeartbeat, data)
 }
 
 // Report sends observations. Only Rollcall's own agents use it, and they need the permission to
@@ -68,7 +68,7 @@ func (c *Client) publish(ctx context.Context, topic string, payload []byte) erro
 		s, changed, _ := c.state()
 		if s != nil && !s.closedOnPurpose.Load() {
 			err := s.publishing(ctx, topic, payload, func() {
-				if topic == wire.TopicBeat {
+				if topic == wire.TopicHeartbeat {
 					c.hear(s, spoke{})
 				}
 			})

@@ -10,7 +10,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-func state(s wire.State, revision int64) wire.PresenceState {
+func state(s wire.ClientState, revision int64) wire.PresenceState {
 	return wire.PresenceState{State: s, Revision: revision}
 }
 
@@ -19,12 +19,12 @@ func TestMissingClientsGoOfflineWhenListIsComplete(t *testing.T) {
 	r.begin()
 	r.take("ann", state(wire.StateOnline, 5), true)
 	r.take("bob", state(wire.StateOnline, 6), true)
-	r.take(wire.EveryClient, state(wire.StateCurrent, 6), true)
+	r.take(wire.EndOfClientList, state(wire.StateCurrent, 6), true)
 	r.begin() // the client has moved to another server
 	if c := r.take("bob", state(wire.StateOnline, 6), true); len(c) != 0 {
 		t.Errorf("bob's unchanged state was reported twice: %+v", c)
 	}
-	c := r.take(wire.EveryClient, state(wire.StateCurrent, 9), true)
+	c := r.take(wire.EndOfClientList, state(wire.StateCurrent, 9), true)
 	if len(c) != 2 || c[0].Client != "ann" || c[0].Online || c[0].Revision != 9 || c[1].Client != "" || c[1].Revision != 9 {
 		t.Errorf("got %+v, want ann offline, then the end of the list", c)
 	}
@@ -61,7 +61,7 @@ func TestRollMatchesStoreWithoutDuplicateChanges(t *testing.T) {
 		change := func() {
 			revision++
 			name := rapid.SampledFrom(names).Draw(t, "who")
-			s := state(rapid.SampledFrom([]wire.State{wire.StateOnline, wire.StateOffline}).Draw(t, "what"), revision)
+			s := state(rapid.SampledFrom([]wire.ClientState{wire.StateOnline, wire.StateOffline}).Draw(t, "what"), revision)
 			store[name] = s
 			log, states = append(log, name), append(states, s)
 		}
@@ -77,7 +77,7 @@ func TestRollMatchesStoreWithoutDuplicateChanges(t *testing.T) {
 				}
 				now = max(now, s.Revision)
 			}
-			follow(r.take(wire.EveryClient, state(wire.StateCurrent, now), true))
+			follow(r.take(wire.EndOfClientList, state(wire.StateCurrent, now), true))
 			want := map[string]bool{}
 			for name, s := range store {
 				if s.State == wire.StateOnline {

@@ -133,7 +133,7 @@ func (s *scripted) serve(c net.Conn) {
 		ack.Properties.User = append(ack.Properties.User, packets.User{Key: wire.PropServers, Value: wire.FormatServers(s.hints)})
 	}
 	if s.key != "" {
-		ack.Properties.User = append(ack.Properties.User, packets.User{Key: wire.PropBeatKey, Value: s.key})
+		ack.Properties.User = append(ack.Properties.User, packets.User{Key: wire.PropHeartbeatKey, Value: s.key})
 	}
 	if s.largest != 0 {
 		ack.Properties.MaximumPacketSize = &s.largest
@@ -192,7 +192,7 @@ func (s *scripted) serve(c net.Conn) {
 			if s.key != "" {
 				value := ""
 				for _, u := range in.Properties.User {
-					if u.Key == wire.PropSigned {
+					if u.Key == wire.PropSignature {
 						value = u.Value
 					}
 				}
@@ -271,12 +271,12 @@ func (s *scripted) hangUp() {
 	}
 }
 
-// left returns the value of wire.PropLeft in the last CONNECT.
+// left returns the value of wire.PropLeftServer in the last CONNECT.
 func (s *scripted) left() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, u := range s.connects[len(s.connects)-1].Properties.User {
-		if u.Key == wire.PropLeft {
+		if u.Key == wire.PropLeftServer {
 			return u.Value
 		}
 	}

@@ -33,21 +33,21 @@ type signer struct {
 // newSigner returns a signer with the key from a CONNACK.
 func newSigner(key string) (*signer, error) {
 	secret, err := base64.RawURLEncoding.DecodeString(key)
-	if err != nil || len(secret) != wire.BeatKeySize {
-		return nil, fmt.Errorf("%w: %s is not %d bytes in base64url", ErrProtocol, wire.PropBeatKey, wire.BeatKeySize)
+	if err != nil || len(secret) != wire.HeartbeatKeySize {
+		return nil, fmt.Errorf("%w: %s is not %d bytes in base64url", ErrProtocol, wire.PropHeartbeatKey, wire.HeartbeatKeySize)
 	}
 	return &signer{turn: make(chan struct{}, 1), mac: hmac.New(sha256.New, secret)}, nil
 }
 
 // signs reports whether messages on a topic are heartbeats, which need a signature.
-func signs(topic string) bool { return topic == wire.TopicBeat || topic == wire.TopicKeepAlive }
+func signs(topic string) bool { return topic == wire.TopicHeartbeat || topic == wire.TopicKeepAlive }
 
-// sign returns the value of wire.PropSigned. Its time is always later than in the last signature,
+// sign returns the value of wire.PropSignature. Its time is always later than in the last signature,
 // even if the clock was set back.
 func (s *signer) sign(now time.Time, topic string, payload []byte) string {
 	s.last = max(now.UnixMilli(), s.last+1)
 	stamp := strconv.FormatInt(s.last, 10)
-	s.text = wire.AppendSigned(s.text[:0], topic, stamp)
+	s.text = wire.AppendSignedHeader(s.text[:0], topic, stamp)
 	s.mac.Reset()
 	s.mac.Write(s.text)
 	s.mac.Write(payload)
@@ -65,8 +65,8 @@ func (s *session) beat(now time.Time) {
 	select {
 	case s.signer.turn <- struct{}{}:
 		defer func() { <-s.signer.turn }()
-		signed := []packets.User{{Key: wire.PropSigned, Value: s.signer.sign(now, wire.TopicBeat, nil)}}
-		_, _ = (&packets.Publish{Topic: wire.TopicBeat, Properties: &packets.Properties{User: signed}}).WriteTo(&b) // writes to memory, which can't fail
+		signed := []packets.User{{Key: wire.PropSignature, Value: s.signer.sign(now, wire.TopicHeartbeat, nil)}}
+		_, _ = (&packets.Publish{Topic: wire.TopicHeartbeat, Properties: &packets.Properties{User: signed}}).WriteTo(&b) // writes to memory, which can't fail
 	default:
 	}
 	b.Write(pingreq)
@@ -87,6 +87,6 @@ func (s *session) signed(ctx context.Context, p *paho.Publish) (done func(), err
 		return nil, ctx.Err()
 	}
 	p.Properties = &paho.PublishProperties{}
-	p.Properties.User.Add(wire.PropSigned, s.signer.sign(s.now(), p.Topic, p.Payload))
+	p.Properties.User.Add(wire.PropSignature, s.signer.sign(s.now(), p.Topic, p.Payload))
 	return func() { <-s.signer.turn }, nil
 }

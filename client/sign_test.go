@@ -47,7 +47,7 @@ func TestSignatureTimestampsAlwaysIncrease(t *testing.T) {
 	}
 	now, last := time.UnixMilli(1_750_000_000_000), int64(0)
 	for _, d := range []time.Duration{0, 0, -time.Second, time.Minute, time.Minute} {
-		stamp, _, _ := strings.Cut(s.sign(now.Add(d), wire.TopicBeat, nil), " ")
+		stamp, _, _ := strings.Cut(s.sign(now.Add(d), wire.TopicHeartbeat, nil), " ")
 		at, err := strconv.ParseInt(stamp, 10, 64)
 		if err != nil || at <= last {
 			t.Errorf("clock moved by %v: got time stamp %s, want more than the last one, %d", d, stamp, last)

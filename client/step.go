@@ -69,7 +69,7 @@ type (
 		id        int
 		address   string
 		timeout   time.Duration // for the whole attempt, until CONNACK
-		left      string        // the value of wire.PropLeft, or empty
+		left      string        // the value of wire.PropLeftServer, or empty
 		keepAlive uint16        // the interval to ask for, in seconds
 	}
 	// adopt: keep the connection that was accepted last. discard: close it without a DISCONNECT.
@@ -80,7 +80,7 @@ type (
 	// ping: send a PINGREQ.
 	ping struct{}
 	// report: tell the server which silences the connection survived.
-	report struct{ outcomes []wire.Outcomes }
+	report struct{ outcomes []wire.IdleOutcomes }
 	// declare: tell the server a new interval. The result can be declined.
 	declare struct{ seconds, held uint16 }
 	// fit: set the TCP keepalive for a connection that can be silent for interval.

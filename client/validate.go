@@ -73,7 +73,7 @@ func (c Config) validate() error {
 	}
 	_, _, err := wire.ParseUserName(c.Presence)
 	require("Presence", err == nil, "%q must be namespace/name", c.Presence)
-	require("ClientID", wire.ValidClientID(c.ClientID), "%q must have 1 to %d bytes of UTF-8, and no U+0000", c.ClientID, wire.MaxClientID)
+	require("ClientID", wire.ValidClientID(c.ClientID), "%q must have 1 to %d bytes of UTF-8, and no U+0000", c.ClientID, wire.MaxClientIDBytes)
 	require("Token", c.Token == nil || c.Password == "", "is set together with Password: set only one of them")
 	const longest = math.MaxUint16 * time.Second
 	require("Interval", c.Interval > 0 && c.Interval <= longest, "%v is not between 0 and %v", c.Interval, longest)
@@ -90,7 +90,7 @@ func (c Config) validate() error {
 	require("MaxBackoff", c.MaxBackoff >= c.MinBackoff, "%v is less than MinBackoff, %v", c.MaxBackoff, c.MinBackoff)
 	require("UDP", !c.UDP || c.TLS != nil, "needs TLS, because the server sends the key for datagrams over TLS")
 	check("Attributes", checkAttributes(c.Attributes))
-	require("Will", len(c.Will) <= wire.MaxWill, "longer than %d bytes", wire.MaxWill)
+	require("Will", len(c.Will) <= wire.MaxWillBytes, "longer than %d bytes", wire.MaxWillBytes)
 	require("Resend", c.Resend >= 0 && c.Resend <= MaxResend, "%v is not between 0 and %v", c.Resend, MaxResend)
 	return errors.Join(faults...)
 }

@@ -49,7 +49,7 @@ func TestWatchContinuesAfterMove(t *testing.T) {
 		}
 		one.publish("ann", wire.PresenceState{State: wire.StateOnline, Revision: 5, Interval: 5000, Server: "test/a"}, true)
 		one.publish("bob", wire.PresenceState{State: wire.StateOnline, Revision: 6}, true)
-		one.publish(wire.EveryClient, wire.PresenceState{State: wire.StateCurrent, Revision: 7}, true)
+		one.publish(wire.EndOfClientList, wire.PresenceState{State: wire.StateCurrent, Revision: 7}, true)
 		one.publish("cid", wire.PresenceState{State: wire.StateOnline, Revision: 8}, false)
 		one.publish("cid", wire.PresenceState{State: wire.StateOnline, Revision: 8}, false)
 		if c := <-told; c.Client != "ann" || c.Interval != 5*time.Second || c.Server != "test/a" {
@@ -63,7 +63,7 @@ func TestWatchContinuesAfterMove(t *testing.T) {
 		s.quiet(time.Second)
 		two.publish("bob", wire.PresenceState{State: wire.StateOnline, Revision: 6}, true)
 		two.publish("cid", wire.PresenceState{State: wire.StateOnline, Revision: 12}, true)
-		two.publish(wire.EveryClient, wire.PresenceState{State: wire.StateCurrent, Revision: 13}, true)
+		two.publish(wire.EndOfClientList, wire.PresenceState{State: wire.StateCurrent, Revision: 13}, true)
 		next("cid", true, 12)
 		next("ann", false, 13)
 		next("", false, 13)
@@ -128,7 +128,7 @@ func TestSecondWatchGetsClientsAlreadyKnown(t *testing.T) {
 		second := s.watching(ctx, "im/android", "") // while the first one gets the list
 		next(second, "ann", true, 5)
 		one.publish("bob", wire.PresenceState{State: wire.StateOnline, Revision: 6}, true)
-		one.publish(wire.EveryClient, wire.PresenceState{State: wire.StateCurrent, Revision: 7}, true)
+		one.publish(wire.EndOfClientList, wire.PresenceState{State: wire.StateCurrent, Revision: 7}, true)
 		for _, told := range []<-chan Change{first, second} {
 			next(told, "bob", true, 6)
 			next(told, "", false, 7)
@@ -247,7 +247,7 @@ func TestRefusedWatchReturnsError(t *testing.T) {
 				t.Errorf("error %v", err)
 			}
 		}
-		for _, bad := range [][2]string{{"android", ""}, {"im/android", "a\x00b"}, {"im/android", strings.Repeat("a", wire.MaxClientID+1)}} {
+		for _, bad := range [][2]string{{"android", ""}, {"im/android", "a\x00b"}, {"im/android", strings.Repeat("a", wire.MaxClientIDBytes+1)}} {
 			n := 0
 			for _, err := range s.Watch(t.Context(), bad[0], bad[1]) {
 				if n++; err == nil {

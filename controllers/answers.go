@@ -51,7 +51,7 @@ func (c *Controllers) Clients() []string {
 }
 
 // Duplicates returns the client IDs that several devices use at the same time.
-func (c *Controllers) Duplicates() []record.Duplicate {
+func (c *Controllers) Duplicates() []record.DuplicateClientID {
 	if r := c.loop.last(); r != nil {
 		return r.Duplicates
 	}
@@ -59,7 +59,7 @@ func (c *Controllers) Duplicates() []record.Duplicate {
 }
 
 // Paused returns the pause that this replica obeys. It returns nil if Rollcall isn't paused.
-func (c *Controllers) Paused() *record.Pause {
+func (c *Controllers) Paused() *record.FailoverPause {
 	if r := c.loop.last(); r != nil {
 		return r.Pause
 	}

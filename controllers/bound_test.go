@@ -31,8 +31,8 @@ func TestPodKeepsLabelThatItsWorkloadSelects(t *testing.T) {
 		if err := w.api.Update(t.Context(), s.pod); err != nil {
 			t.Fatal(err)
 		}
-		w.hear(s, wire.BandOK, zones...)
-		w.severer(fmt.Sprintf("far-%d", i), 1, s, wire.BandOK, 100)
+		w.hear(s, wire.ProbeOK, zones...)
+		w.severer(fmt.Sprintf("far-%d", i), 1, s, wire.ProbeOK, 100)
 		pods = append(pods, s)
 	}
 	w.following()
@@ -42,8 +42,8 @@ func TestPodKeepsLabelThatItsWorkloadSelects(t *testing.T) {
 	w.eventually("the condition Diverted says that a workload selects the label", func() bool {
 		return says(w.presence("web"), v1alpha1.ConditionDiverted, "False", v1alpha1.ReasonLabelInSelector)
 	})
-	w.hear(pods[1], wire.BandHung, "a", "b")
-	w.severer("far-1", 2, pods[1], wire.BandUnread, 100)
+	w.hear(pods[1], wire.ProbeHung, "a", "b")
+	w.severer("far-1", 2, pods[1], wire.ProbeInputUnread, 100)
 	w.eventually("the pod is Overloaded", func() bool {
 		n := w.presence("web").Status.Counts.Overloaded
 		return n != nil && *n == 1

@@ -31,10 +31,10 @@ func TestHungServerLosesClientsAndGetsThemBack(t *testing.T) {
 
 	// Five clients leave on their own, before a second observer reports the problem.
 	left.takes(hung, 5, 0)
-	w.hear(hung, wire.BandHung, "a")
+	w.hear(hung, wire.ProbeHung, "a")
 	w.always("the report of one observer moves no clients", 300*time.Millisecond, func() bool { return w.directive("server-2") == nil })
 	second := time.Now()
-	w.hear(hung, wire.BandHung, "b")
+	w.hear(hung, wire.ProbeHung, "b")
 	directive, seen := w.directed("server-2")
 	t.Logf("from the second hung observation to the directive: %v", seen.Sub(second))
 	if !directive.Drain || directive.Incarnation != hung.record.Incarnation || len(directive.Targets) != 2 || directive.Rate <= 0 {
@@ -88,11 +88,11 @@ func TestHungServerLosesClientsAndGetsThemBack(t *testing.T) {
 	// The server resumes without its sessions, and answers again.
 	hung.record.Sessions = nil
 	hung.register()
-	w.hear(hung, wire.BandOK, "a", "b", "c")
+	w.hear(hung, wire.ProbeOK, "a", "b", "c")
 	w.eventually("the server is back in service", func() bool { return w.directive("server-2") == nil && w.accepting("server-2") == "true" })
 	w.eventually("other servers get a directive to give clients back", func() bool {
 		a, b := w.directive("server-0"), w.directive("server-1")
-		return a != nil && !a.Drain && a.Count > 0 || b != nil && !b.Drain && b.Count > 0
+		return a != nil && !a.Drain && a.MoveCount > 0 || b != nil && !b.Drain && b.MoveCount > 0
 	})
 	giver := left
 	if w.directive("server-0") == nil {
@@ -100,7 +100,7 @@ func TestHungServerLosesClientsAndGetsThemBack(t *testing.T) {
 	}
 	back := w.outcome(giver.pod.Name, v1alpha1.FailoverReturned, v1alpha1.ReasonMoving)
 	hung.takes(giver, int(*back.Spec.Count), 0)
-	giver.holds(giver.record.Total() - int(*back.Spec.Count))
+	giver.holds(giver.record.TotalSessions() - int(*back.Spec.Count))
 	w.outcome(giver.pod.Name, v1alpha1.FailoverReturned, v1alpha1.ReasonMoved)
 	w.eventually("that directive is withdrawn", func() bool { return w.directive(giver.pod.Name) == nil })
 	if w.accepting(giver.pod.Name) != "true" {
@@ -113,7 +113,7 @@ func TestAdviseModeRecordsFailoverWithoutMovingClients(t *testing.T) {
 	w.watchServers(v1alpha1.ModeAdvise)
 	c, _ := w.controller("one")
 	w.ready(c)
-	w.hear(w.servers["server-1"], wire.BandHung, "a", "b", "c")
+	w.hear(w.servers["server-1"], wire.ProbeHung, "a", "b", "c")
 	fo := w.outcome("server-1", v1alpha1.FailoverOverloaded, v1alpha1.ReasonAdvised)
 	if !failover.Finished(fo) {
 		t.Error("a Failover that only advises is not finished at once")
@@ -128,10 +128,10 @@ func TestFailoverStopsWhenTwoOfThreeServersFail(t *testing.T) {
 	w.watchServers(v1alpha1.ModeAutomatic)
 	c, _ := w.controller("one")
 	w.ready(c)
-	w.hear(w.servers["server-0"], wire.BandHung, "a")
-	w.hear(w.servers["server-1"], wire.BandHung, "a")
+	w.hear(w.servers["server-0"], wire.ProbeHung, "a")
+	w.hear(w.servers["server-1"], wire.ProbeHung, "a")
 	// The second observer reports both servers together, so both become Overloaded at the same time.
-	w.both("b", wire.BandHung, w.servers["server-0"], w.servers["server-1"])
+	w.both("b", wire.ProbeHung, w.servers["server-0"], w.servers["server-1"])
 	w.eventually("failover is stopped", func() bool {
 		p := w.presence("servers")
 		return says(p, v1alpha1.ConditionFrozen, "True", v1alpha1.ReasonTooManyLost) && *p.Status.Counts.Overloaded == 2
@@ -150,7 +150,7 @@ func TestANewLeaderContinuesAFailover(t *testing.T) {
 	second, _ := w.controller("two")
 	w.ready(second)
 	hung := w.servers["server-2"]
-	w.hear(hung, wire.BandHung, "a", "b")
+	w.hear(hung, wire.ProbeHung, "a", "b")
 	w.servers["server-0"].takes(hung, 10, 0)
 	w.eventually("ten clients have moved", func() bool {
 		fo := w.failover("server-2", v1alpha1.FailoverOverloaded)
@@ -174,7 +174,7 @@ func TestAReplicaThatDoesNotLeadWritesNothing(t *testing.T) {
 	p := w.watchServers(v1alpha1.ModeAutomatic)
 	c, _ := w.controller("standby")
 	w.ready(c)
-	w.hear(w.servers["server-2"], wire.BandHung, "a", "b", "c")
+	w.hear(w.servers["server-2"], wire.ProbeHung, "a", "b", "c")
 	w.eventually("the standby detects the failed server", func() bool {
 		return c.loop.last().State(w.servers["server-2"].name()).Bad()
 	})
@@ -205,7 +205,7 @@ func TestAPersonDrainsAServer(t *testing.T) {
 	drained := w.servers["server-1"]
 	w.servers["server-0"].takes(drained, 50, 0)
 	w.servers["server-2"].takes(drained, 49, 0)
-	drained.record.Ended = 1 // One client has disconnected.
+	drained.record.EndedSessions = 1 // One client has disconnected.
 	drained.holds(0)
 	fo := w.outcome("server-1", v1alpha1.FailoverDrain, v1alpha1.ReasonMoved)
 	if fo.Status.Moved != 99 || fo.Status.Lost != 1 || fo.Status.Pending != 0 {
@@ -227,7 +227,7 @@ func TestAFailoverThatIsDeletedIsCancelled(t *testing.T) {
 	p := w.watchServers(v1alpha1.ModeAutomatic)
 	c, _ := w.controller("one")
 	w.ready(c)
-	w.hear(w.servers["server-2"], wire.BandHung, "a", "b", "c")
+	w.hear(w.servers["server-2"], wire.ProbeHung, "a", "b", "c")
 	w.directed("server-2")
 	w.eventually("the pod is out of service", func() bool { return w.accepting("server-2") == "false" })
 	// With the mode Off, the controller doesn't create the same Failover again.

@@ -27,8 +27,8 @@ func (w *world) plainService() (pods []*server, read func() *discoveryv1.Endpoin
 	for i := range 3 {
 		node := fmt.Sprintf("far-%d", i)
 		pods = append(pods, w.service(fmt.Sprintf("web-%d", i), node))
-		w.hear(pods[i], wire.BandOK, zones...)
-		w.severer(node, 1, pods[i], wire.BandOK, 100)
+		w.hear(pods[i], wire.ProbeOK, zones...)
+		w.severer(node, 1, pods[i], wire.ProbeOK, 100)
 		slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{
 			Addresses: []string{fmt.Sprintf("10.1.0.%d", i+1)}, TargetRef: &corev1.ObjectReference{UID: pods[i].pod.UID},
 		})
@@ -61,7 +61,7 @@ func TestConnectionsAreClosedOnlyAfterTheEndpointIsOut(t *testing.T) {
 		all := w.failovers()
 		return len(all) == 1 && all[0].Status.Sever != nil && all[0].Status.Sever.Divert == v1alpha1.DivertEndpointSlice
 	}
-	w.hear(pods[1], wire.BandHung, zones...)
+	w.hear(pods[1], wire.ProbeHung, zones...)
 	w.eventually("the slice names the pod", func() bool { return slice().Annotations[annotation] == string(pods[1].pod.UID) })
 	w.always("the severer gets no order while the endpoint is ready", time.Second, func() bool { return !ordered() })
 	w.eventually("admission marks the endpoint", func() bool {
@@ -71,7 +71,7 @@ func TestConnectionsAreClosedOnlyAfterTheEndpointIsOut(t *testing.T) {
 	if w.accepting("web-1") != "true" {
 		t.Error("the pod's label has changed, too")
 	}
-	w.hear(pods[1], wire.BandOK, zones...)
+	w.hear(pods[1], wire.ProbeOK, zones...)
 	w.eventually("Kubernetes is asked to restore the endpoint", func() bool {
 		s := slice()
 		return len(s.Annotations) == 0 && s.Labels[v1alpha1.ResyncLabel] != ""
@@ -91,17 +91,17 @@ func TestALearnedPauseSurvivesARestart(t *testing.T) {
 		return -1
 	}
 	w.eventually("the status shows the default", func() bool { return after() == 4*time.Second })
-	w.hear(pods[1], wire.BandHung, zones...)
+	w.hear(pods[1], wire.ProbeHung, zones...)
 	w.eventually("the pod is Overloaded", func() bool { return len(w.failovers()) == 1 })
 	w.always("nothing is learned before the pause ends", 4*time.Second, func() bool { return after() == 4*time.Second })
-	w.hear(pods[1], wire.BandOK, zones...)
+	w.hear(pods[1], wire.ProbeOK, zones...)
 	w.eventually("the status shows a longer time", func() bool { return after() >= 7*time.Second })
 	learned := after()
 
 	stop()
 	c, _ = w.controller("two")
 	w.ready(c)
-	w.hear(pods[2], wire.BandHung, "a")
+	w.hear(pods[2], wire.ProbeHung, "a")
 	w.eventually("the next controller has written the status", func() bool { return w.presence("web").Status.Counts.Suspect == 1 })
 	if after() != learned {
 		t.Errorf("the next controller waits for %v, want %v", after(), learned)

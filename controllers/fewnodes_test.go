@@ -17,7 +17,7 @@ func (w *world) web(node, zone string) []*server {
 	for i := range 3 {
 		pods = append(pods, w.service(fmt.Sprintf("web-%d", i), node))
 	}
-	w.both(zone, wire.BandOK, pods...)
+	w.both(zone, wire.ProbeOK, pods...)
 	w.following()
 	w.watchWeb()
 	return pods
@@ -34,7 +34,7 @@ func TestSingleNodeFailoverNeedsSevererReport(t *testing.T) {
 		return says(p, v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive) &&
 			says(p, v1alpha1.ConditionFewObservers, "True", v1alpha1.ReasonOneSource)
 	})
-	w.both("a", wire.BandHung, pods[1])
+	w.both("a", wire.ProbeHung, pods[1])
 	w.eventually("a single report makes the pod Suspect, and the message says what to enable", func() bool {
 		p := w.presence("web")
 		return len(p.Status.NotAlive) == 1 && p.Status.NotAlive[0].State == "Suspect" &&
@@ -44,14 +44,14 @@ func TestSingleNodeFailoverNeedsSevererReport(t *testing.T) {
 
 	severer := wire.KernelObserver(node)
 	w.sessions(w.namespace+"/elsewhere", "elsewhere.1", "nodes", severer+":0", severer+":1")
-	report := func(seq int64, second wire.Band) {
+	report := func(seq int64, second wire.ProbeResult) {
 		t.Helper()
-		r := wire.Report{Node: severer, Boot: w.boot, Seq: seq, Observations: map[string]wire.Observation{}}
+		r := wire.AgentReport{Node: severer, BootTime: w.boot, Seq: seq, Observations: map[string]wire.Observation{}}
 		for i, s := range pods {
 			held := 10
-			o := wire.Observation{Band: wire.BandOK, Incarnation: string(s.pod.UID), Connections: &held}
+			o := wire.Observation{Result: wire.ProbeOK, Incarnation: string(s.pod.UID), Connections: &held}
 			if i == 1 {
-				o.Band, o.Detail = second, "the server has sent nothing since a probe arrived 1.5s ago"
+				o.Result, o.Detail = second, "the server has sent nothing since a probe arrived 1.5s ago"
 			}
 			r.Observations[s.name()] = o
 		}
@@ -59,13 +59,13 @@ func TestSingleNodeFailoverNeedsSevererReport(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	report(1, wire.BandOK)
+	report(1, wire.ProbeOK)
 	w.eventually("the severer is the second source", func() bool {
 		p := w.presence("web")
 		return says(p, v1alpha1.ConditionFewObservers, "False", v1alpha1.ReasonEnough) &&
 			says(p, v1alpha1.ConditionKernelAsked, "True", v1alpha1.ReasonKernelAsked)
 	})
-	report(2, wire.BandUnanswered)
+	report(2, wire.ProbeUnanswered)
 	w.eventually("the clients of the pod are moved", func() bool {
 		all := w.failovers()
 		return len(all) == 1 && all[0].Spec.Server == "web-1" && all[0].Status.Sever != nil
@@ -75,7 +75,7 @@ func TestSingleNodeFailoverNeedsSevererReport(t *testing.T) {
 func TestTwoNodesHaveEnoughObservers(t *testing.T) {
 	w := newWorldOf(t, 0, "a", "b")
 	pods := w.web(w.namespace+"-a", "a")
-	w.both("b", wire.BandOK, pods...)
+	w.both("b", wire.ProbeOK, pods...)
 	c, _ := w.controller("one")
 	w.ready(c)
 	w.eventually("two agents are enough observers", func() bool {
@@ -83,6 +83,6 @@ func TestTwoNodesHaveEnoughObservers(t *testing.T) {
 		return says(p, v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive) &&
 			says(p, v1alpha1.ConditionFewObservers, "False", v1alpha1.ReasonEnough)
 	})
-	w.hear(pods[1], wire.BandHung, "a", "b")
+	w.hear(pods[1], wire.ProbeHung, "a", "b")
 	w.eventually("the pod is Overloaded without a severer", func() bool { return *w.presence("web").Status.Counts.Overloaded == 1 })
 }

@@ -165,8 +165,8 @@ func TestAReadinessGateTakesAHungPodOutOfService(t *testing.T) {
 	var pods []*server
 	for i := range 3 {
 		pods = append(pods, w.gated(fmt.Sprintf("web-%d", i), fmt.Sprintf("far-%d", i), app))
-		w.hear(pods[i], wire.BandOK, zones...)
-		w.severer(fmt.Sprintf("far-%d", i), 1, pods[i], wire.BandOK, 100)
+		w.hear(pods[i], wire.ProbeOK, zones...)
+		w.severer(fmt.Sprintf("far-%d", i), 1, pods[i], wire.ProbeOK, 100)
 	}
 	w.leading("web", app)
 	w.watchWeb(byGates)
@@ -179,8 +179,8 @@ func TestAReadinessGateTakesAHungPodOutOfService(t *testing.T) {
 	})
 	k.watch("web-0", "web-1", "web-2")
 
-	w.severer("far-1", 2, pods[1], wire.BandUnread, 100)
-	w.hear(pods[1], wire.BandHung, "a", "b")
+	w.severer("far-1", 2, pods[1], wire.ProbeInputUnread, 100)
+	w.hear(pods[1], wire.ProbeHung, "a", "b")
 	w.eventually("the hung pod isn't Ready any more", func() bool { return w.gate("web-1") == corev1.ConditionFalse && !k.all("web-1") })
 	w.eventually("the severer is asked to close its connections", func() bool {
 		all := w.failovers()
@@ -189,17 +189,17 @@ func TestAReadinessGateTakesAHungPodOutOfService(t *testing.T) {
 	if label := w.accepting("web-1"); label != "" {
 		t.Errorf("the pod has the label %q, want none", label)
 	}
-	w.severer("far-1", 3, pods[1], wire.BandOK, 0)
-	w.hear(pods[1], wire.BandOK, "a", "b")
+	w.severer("far-1", 3, pods[1], wire.ProbeOK, 0)
+	w.hear(pods[1], wire.ProbeOK, "a", "b")
 	w.eventually("the pod is back in service", func() bool { return w.gate("web-1") == corev1.ConditionTrue && k.all("web-1") })
 
-	w.hear(w.gated("web-3", "far-0", app), wire.BandOK, zones...)
+	w.hear(w.gated("web-3", "far-0", app), wire.ProbeOK, zones...)
 	w.eventually("a new pod becomes Ready", func() bool { return k.all("web-3") })
 	ungated := w.service("web-4", "far-0")
 	w.eventually("the Presence says that a pod has no readiness gate", func() bool {
 		return says(w.presence("web"), v1alpha1.ConditionDiverted, "False", v1alpha1.ReasonNotGated)
 	})
-	w.hear(ungated, wire.BandHung, zones...)
+	w.hear(ungated, wire.ProbeHung, zones...)
 	w.eventually("the pod without a gate is watched, too", func() bool {
 		return slices.ContainsFunc(w.presence("web").Status.NotAlive, func(m v1alpha1.MemberStatus) bool { return m.Name == "web-4" })
 	})
@@ -219,8 +219,8 @@ func TestNoServiceIsLeftWithoutAPodThatIsReady(t *testing.T) {
 			kind = "first"
 		}
 		s := w.gated(fmt.Sprintf("web-%d", i), fmt.Sprintf("far-%d", i), map[string]string{"app": "web", "kind": kind})
-		w.hear(s, wire.BandOK, zones...)
-		w.severer(fmt.Sprintf("far-%d", i), 1, s, wire.BandOK, 10)
+		w.hear(s, wire.ProbeOK, zones...)
+		w.severer(fmt.Sprintf("far-%d", i), 1, s, wire.ProbeOK, 10)
 	}
 	w.leading("web", map[string]string{"app": "web"})
 	first := w.leading("first", map[string]string{"kind": "first"})
@@ -274,7 +274,7 @@ func TestNewPodsBecomeReadyWithoutALeader(t *testing.T) {
 // of the pod's Presence are, and even if no Presence selects the pod.
 func TestEveryNewPodWithTheGateBecomesReady(t *testing.T) {
 	w := newWorld(t, 0)
-	if err := w.store.SetPause(t.Context(), record.Pause{By: "ada", Why: "a test", Since: time.Now()}); err != nil {
+	if err := w.store.SetPause(t.Context(), record.FailoverPause{PausedBy: "ada", Reason: "a test", Since: time.Now()}); err != nil {
 		t.Fatal(err)
 	}
 	watched := func(name string, change func(*v1alpha1.Presence)) {
@@ -380,8 +380,8 @@ func TestNoClientsAreMovedWithDivertNone(t *testing.T) {
 	var pods []*server
 	for i := range 3 {
 		pods = append(pods, w.service(fmt.Sprintf("web-%d", i), fmt.Sprintf("far-%d", i)))
-		w.hear(pods[i], wire.BandOK, zones...)
-		w.severer(fmt.Sprintf("far-%d", i), 1, pods[i], wire.BandOK, 100)
+		w.hear(pods[i], wire.ProbeOK, zones...)
+		w.severer(fmt.Sprintf("far-%d", i), 1, pods[i], wire.ProbeOK, 100)
 	}
 	w.following()
 	w.watchWeb(func(p *v1alpha1.FailoverPolicy) { p.Divert = v1alpha1.DivertNone })
@@ -391,7 +391,7 @@ func TestNoClientsAreMovedWithDivertNone(t *testing.T) {
 		p := w.presence("web")
 		return says(p, v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive) && says(p, v1alpha1.ConditionDiverted, "False", v1alpha1.ReasonNotAsked)
 	})
-	w.hear(pods[1], wire.BandHung, "a", "b")
+	w.hear(pods[1], wire.ProbeHung, "a", "b")
 	w.eventually("the hung pod is Overloaded", func() bool { return *w.presence("web").Status.Counts.Overloaded == 1 })
 	w.always("no clients are moved", time.Second, func() bool { return len(w.failovers()) == 0 && w.accepting("web-1") == "true" })
 	w.create(&v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: "by-hand"}, Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-1"}})

@@ -99,7 +99,7 @@ func TestTwoInstallationsDoNotDisturbEachOther(t *testing.T) {
 	})
 
 	// The installations ignore each other's Failovers.
-	w.hear(w.servers["server-2"], wire.BandHung, "a", "b", "c")
+	w.hear(w.servers["server-2"], wire.ProbeHung, "a", "b", "c")
 	fo := w.outcome("server-2", v1alpha1.FailoverOverloaded, v1alpha1.ReasonMoving)
 	drain := &v1alpha1.Failover{
 		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: "theirs-1"},

@@ -33,8 +33,8 @@ func TestNewControllerRestoresPenaltiesAndReturningClients(t *testing.T) {
 		"the directive": term.PutDirective(t.Context(), back.name(), record.Directive{
 			Failover: w.namespace + "/earlier", Incarnation: back.record.Incarnation, Drain: true, Rate: 10,
 		}),
-		"the penalty": term.PutPenalty(t.Context(), back.name(), record.Penalty{
-			Incarnation: back.record.Incarnation, Sum: 5500, At: failed,
+		"the penalty": term.PutPenalty(t.Context(), back.name(), record.FlapPenalty{
+			Incarnation: back.record.Incarnation, Value: 5500, FailedAt: failed,
 		}),
 	} {
 		if err != nil {
@@ -69,15 +69,15 @@ func TestNewControllerRestoresPenaltiesAndReturningClients(t *testing.T) {
 	w.eventually("no clients are due any more", func() bool { return len(snapshot(t, w.store.WatchDue)) == 0 })
 
 	// The next failure adds to the old penalty. The new penalty is stored in etcd, too.
-	w.hear(back, wire.BandHung, "a", "b", "c")
+	w.hear(back, wire.ProbeHung, "a", "b", "c")
 	w.eventually("the server is kept out of service because of its penalty", func() bool {
 		p := snapshot(t, w.store.WatchPenalties)[back.name()]
-		return p.Sum > 6000 && p.Sum < 6500 && p.Suppressed.After(p.At) && !judged().Suppressed.IsZero()
+		return p.Value > 6000 && p.Value < 6500 && p.SuppressedUntil.After(p.FailedAt) && !judged().Suppressed.IsZero()
 	})
 }
 
 // snapshot returns the current content of a watch.
-func snapshot[V any](t *testing.T, watch func(context.Context) <-chan record.Update[string, V]) map[string]V {
+func snapshot[V any](t *testing.T, watch func(context.Context) <-chan record.WatchUpdate[string, V]) map[string]V {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

@@ -46,7 +46,7 @@ func TestPauseSurvivesEtcdDataLoss(t *testing.T) {
 	}
 	unpaused := w.etcd.Save()
 
-	p := record.Pause{By: "ann", Why: "network maintenance", Since: time.Now().UTC().Truncate(time.Second)}
+	p := record.FailoverPause{PausedBy: "ann", Reason: "network maintenance", Since: time.Now().UTC().Truncate(time.Second)}
 	if err := w.store.SetPause(t.Context(), p); err != nil {
 		t.Fatal(err)
 	}
@@ -67,7 +67,7 @@ func TestPauseSurvivesEtcdDataLoss(t *testing.T) {
 			t.Fatalf("the controller isn't paused after etcd %s", loss.name)
 		}
 		got := *now
-		if got.Restored = ""; got != p {
+		if got.RestoreID = ""; got != p {
 			t.Errorf("the pause is %+v after etcd %s, want %+v", got, loss.name, p)
 		}
 	}

@@ -78,9 +78,9 @@ func TestPauseStopsNewAndRunningFailovers(t *testing.T) {
 	w.watchServers(v1alpha1.ModeAutomatic)
 	c, _ := w.controller("one")
 	w.ready(c)
-	w.hear(w.servers["server-2"], wire.BandHung, "a", "b", "c")
+	w.hear(w.servers["server-2"], wire.ProbeHung, "a", "b", "c")
 	w.directed("server-2")
-	if err := w.store.SetPause(t.Context(), record.Pause{By: "ada", Why: "a test", Since: time.Now()}); err != nil {
+	if err := w.store.SetPause(t.Context(), record.FailoverPause{PausedBy: "ada", Reason: "a test", Since: time.Now()}); err != nil {
 		t.Fatal(err)
 	}
 	w.outcome("server-2", v1alpha1.FailoverOverloaded, v1alpha1.ReasonCancelled)
@@ -106,7 +106,7 @@ func TestClientsThatFindNoNewServerGoOffline(t *testing.T) {
 	w.sessions(dead.name(), dead.record.Incarnation, "apps", "phone-1", "phone-2")
 	w.eventually("the clients are counted", func() bool { return w.presence("apps").Status.Counts.Members == 202 })
 	dead.gone()
-	w.hear(dead, wire.BandRefused, "a", "b", "c")
+	w.hear(dead, wire.ProbeRefused, "a", "b", "c")
 	w.outcome("server-2", v1alpha1.FailoverDead, v1alpha1.ReasonMoving)
 	offline := func() int {
 		n := 0
@@ -157,7 +157,7 @@ func TestRecreatedPodIsNotMistakenForOldServer(t *testing.T) {
 		Spec:       old.pod.Spec,
 	})
 	w.eventually("the new pod is counted", func() bool { return w.presence("servers").Status.Counts.Members == 3 })
-	w.hear(old, wire.BandRefused, "a", "b", "c")
+	w.hear(old, wire.ProbeRefused, "a", "b", "c")
 	w.always("there is no Failover for a pod that is starting", 500*time.Millisecond, func() bool { return len(w.failovers()) == 0 })
 }
 
@@ -188,7 +188,7 @@ func TestAServerIsBackInServiceWhenItsPresenceIsDeleted(t *testing.T) {
 	p := w.watchServers(v1alpha1.ModeAutomatic)
 	c, _ := w.controller("one")
 	w.ready(c)
-	w.hear(w.servers["server-2"], wire.BandHung, "a", "b", "c")
+	w.hear(w.servers["server-2"], wire.ProbeHung, "a", "b", "c")
 	w.directed("server-2")
 	w.eventually("the pod is out of service", func() bool { return w.accepting("server-2") == "false" })
 	if err := w.api.Delete(t.Context(), p); err != nil {
@@ -214,7 +214,7 @@ func TestTheControllerExplainsServersAndFindsClients(t *testing.T) {
 		return answer.Code, answer.Body.String()
 	}
 	server := w.servers["server-1"]
-	w.hear(server, wire.BandHung, "a")
+	w.hear(server, wire.ProbeHung, "a")
 	w.eventually("the response explains why the server is Suspect", func() bool {
 		code, body := ask(explain.JudgementPath + "?server=" + server.name())
 		return code == http.StatusOK && strings.Contains(body, `"state":"Suspect"`) && strings.Contains(body, `"controller":"one"`)

@@ -19,7 +19,7 @@ func (w *world) abstains(s *server, why string, from ...string) {
 		node := w.namespace + "-" + zone
 		r := w.said[node]
 		r.Observations = maps.Clone(r.Observations)
-		r.Observations[s.name()] = wire.Observation{Band: wire.BandUnasked, Address: s.record.Address, Answered: true, Detail: why}
+		r.Observations[s.name()] = wire.Observation{Result: wire.ProbeNotSent, Address: s.record.Address, HasAnswered: true, Detail: why}
 		w.seq++
 		r.Seq = w.seq
 		w.said[node] = r
@@ -34,7 +34,7 @@ func TestServerRefusingProbeIsReportedButNotFailed(t *testing.T) {
 	var pods []*server
 	for i := range 3 {
 		pods = append(pods, w.service(fmt.Sprintf("web-%d", i), "far"))
-		w.hear(pods[i], wire.BandOK, zones...)
+		w.hear(pods[i], wire.ProbeOK, zones...)
 	}
 	w.watchWeb()
 	c, _ := w.controller("one")
@@ -54,6 +54,6 @@ func TestServerRefusingProbeIsReportedButNotFailed(t *testing.T) {
 		t.Errorf("the server counts as failed: %+v", counts)
 	}
 
-	w.hear(pods[1], wire.BandHung, "a", "b")
+	w.hear(pods[1], wire.ProbeHung, "a", "b")
 	w.eventually("the server is Overloaded when it stops answering", func() bool { return *w.presence("web").Status.Counts.Overloaded == 1 })
 }

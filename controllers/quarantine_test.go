@@ -66,12 +66,12 @@ func (m *mortal) beats(online bool) {
 }
 
 // reporters makes the agents of the three zones report the state of this node.
-func (m *mortal) reporters(word wire.NodeWord) {
+func (m *mortal) reporters(word wire.NodeState) {
 	m.w.t.Helper()
 	for _, zone := range zones {
 		r := m.w.said[m.w.namespace+"-"+zone]
 		m.w.seq++
-		r.Seq, r.Suspicions = m.w.seq, map[string]wire.Suspicion{m.name: {Word: word, Since: time.Now()}}
+		r.Seq, r.Suspicions = m.w.seq, map[string]wire.Suspicion{m.name: {State: word, Since: time.Now()}}
 		m.w.said[r.Node] = r
 		if err := m.w.store.PutReport(m.w.t.Context(), r); err != nil {
 			m.w.t.Fatal(err)

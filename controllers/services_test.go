@@ -20,14 +20,14 @@ import (
 )
 
 // severer makes the severer of a node report what the kernel knows about a server's connections.
-func (w *world) severer(node string, seq int64, s *server, band wire.Band, connections int) {
+func (w *world) severer(node string, seq int64, s *server, band wire.ProbeResult, connections int) {
 	w.t.Helper()
 	name := wire.KernelObserver(node)
 	if seq == 1 {
 		w.sessions(w.namespace+"/elsewhere", "elsewhere.1", "nodes", name+":0", name+":1")
 	}
-	err := w.store.PutReport(w.t.Context(), wire.Report{Node: name, Boot: w.boot, Seq: seq, Observations: map[string]wire.Observation{
-		w.namespace + "/" + s.pod.Name: {Band: band, Incarnation: string(s.pod.UID), Connections: &connections, Detail: "9 bytes are unread"},
+	err := w.store.PutReport(w.t.Context(), wire.AgentReport{Node: name, BootTime: w.boot, Seq: seq, Observations: map[string]wire.Observation{
+		w.namespace + "/" + s.pod.Name: {Result: band, Incarnation: string(s.pod.UID), Connections: &connections, Detail: "9 bytes are unread"},
 	}})
 	if err != nil {
 		w.t.Fatal(err)
@@ -91,8 +91,8 @@ func TestTheClientsOfADeletedPodAreMovedIfItHangs(t *testing.T) {
 	for i := range 4 {
 		node := fmt.Sprintf("far-%d", i)
 		pods = append(pods, w.service(fmt.Sprintf("web-%d", i), node))
-		w.hear(pods[i], wire.BandOK, zones...)
-		w.severer(node, 1, pods[i], wire.BandOK, 100)
+		w.hear(pods[i], wire.ProbeOK, zones...)
+		w.severer(node, 1, pods[i], wire.ProbeOK, 100)
 	}
 	w.following()
 	w.watchWeb()
@@ -104,7 +104,7 @@ func TestTheClientsOfADeletedPodAreMovedIfItHangs(t *testing.T) {
 	if err := w.api.Delete(t.Context(), pods[1].pod, client.GracePeriodSeconds(3600)); err != nil {
 		t.Fatal(err)
 	}
-	w.hear(pods[1], wire.BandHung, "a", "b")
+	w.hear(pods[1], wire.ProbeHung, "a", "b")
 	w.eventually("a Failover asks the severer to close its connections", func() bool {
 		all := w.failovers()
 		return len(all) == 1 && all[0].Spec.Server == "web-1" && all[0].Status.Sever != nil && w.accepting("web-1") == "false"
@@ -116,15 +116,15 @@ func TestTheClientsOfAServiceAreMoved(t *testing.T) {
 	var pods []*server
 	for i := range 3 {
 		pods = append(pods, w.service(fmt.Sprintf("web-%d", i), fmt.Sprintf("far-%d", i)))
-		w.hear(pods[i], wire.BandOK, zones...)
+		w.hear(pods[i], wire.ProbeOK, zones...)
 	}
 	seq := make([]int64, len(pods))
-	holds := func(i int, band wire.Band, connections int) {
+	holds := func(i int, band wire.ProbeResult, connections int) {
 		seq[i]++
 		w.severer(fmt.Sprintf("far-%d", i), seq[i], pods[i], band, connections)
 	}
 	for i := range pods {
-		holds(i, wire.BandOK, 100)
+		holds(i, wire.ProbeOK, 100)
 	}
 	service := w.following()
 	w.watchWeb()
@@ -136,8 +136,8 @@ func TestTheClientsOfAServiceAreMoved(t *testing.T) {
 			says(p, v1alpha1.ConditionDiverted, "True", v1alpha1.ReasonDiverted)
 	})
 
-	holds(1, wire.BandUnread, 100)
-	w.hear(pods[1], wire.BandHung, "a", "b")
+	holds(1, wire.ProbeInputUnread, 100)
+	w.hear(pods[1], wire.ProbeHung, "a", "b")
 	only := func() *v1alpha1.Failover {
 		if all := w.failovers(); len(all) == 1 {
 			return &all[0]
@@ -166,24 +166,24 @@ func TestTheClientsOfAServiceAreMoved(t *testing.T) {
 	severed(60, 40)
 	// Only connections that appear elsewhere after this report count as moved.
 	w.eventually("40 clients are left", func() bool { return only().Status.Pending == 40 })
-	holds(0, wire.BandOK, 135)
-	holds(2, wire.BandOK, 125)
+	holds(0, wire.ProbeOK, 135)
+	holds(2, wire.ProbeOK, 125)
 	w.eventually("clients that connected to other pods count as moved", func() bool {
 		s := only().Status
 		return s.Moved == 60 && s.Pending == 40 && s.MovedBy.Severed == 60
 	})
 	severed(100, 0)
-	holds(0, wire.BandOK, 150)
-	holds(2, wire.BandOK, 150)
-	holds(1, wire.BandUnread, 0)
+	holds(0, wire.ProbeOK, 150)
+	holds(2, wire.ProbeOK, 150)
+	holds(1, wire.ProbeInputUnread, 0)
 	w.eventually("all clients are moved", func() bool {
 		fo := only()
 		c := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing)
 		return c.Reason == v1alpha1.ReasonMoved && fo.Status.Moved == 100 && fo.Status.Sever == nil
 	})
 
-	holds(1, wire.BandOK, 0)
-	w.hear(pods[1], wire.BandOK, "a", "b")
+	holds(1, wire.ProbeOK, 0)
+	w.hear(pods[1], wire.ProbeOK, "a", "b")
 	w.eventually("the pod is back in service", func() bool { return w.accepting("web-1") == "true" && w.directive("web-1") == nil })
 	w.always("no clients are moved back, because the other pods are healthy", 4*time.Second, func() bool { return len(w.failovers()) == 1 })
 	drain := &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: "by-hand"}, Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-0"}}
@@ -203,7 +203,7 @@ func TestTheClientsOfAServiceAreMoved(t *testing.T) {
 		c := meta.FindStatusCondition(drain.Status.Conditions, v1alpha1.ConditionProcessing)
 		return c != nil && c.Reason == v1alpha1.ReasonCancelled && strings.Contains(c.Message, "doesn't select rollcall.dev/accepting")
 	})
-	w.hear(pods[0], wire.BandHung, "a", "b")
+	w.hear(pods[0], wire.ProbeHung, "a", "b")
 	w.eventually("the pod is Overloaded", func() bool { return *w.presence("web").Status.Counts.Overloaded == 1 })
 	w.always("there is no new Failover, because the clients would reconnect to the same pod", time.Second, func() bool { return len(w.failovers()) == 2 })
 }
@@ -215,8 +215,8 @@ func TestNoClientsAreMovedWhileAllPodsHang(t *testing.T) {
 	for i := range 6 {
 		node := fmt.Sprintf("far-%d", i)
 		pods = append(pods, w.service(fmt.Sprintf("web-%d", i), node))
-		w.hear(pods[i], wire.BandOK, zones...)
-		w.severer(node, 1, pods[i], wire.BandOK, 100)
+		w.hear(pods[i], wire.ProbeOK, zones...)
+		w.severer(node, 1, pods[i], wire.ProbeOK, 100)
 	}
 	w.following()
 	w.watchWeb(func(p *v1alpha1.FailoverPolicy) {
@@ -229,7 +229,7 @@ func TestNoClientsAreMovedWhileAllPodsHang(t *testing.T) {
 	})
 	for _, observer := range []string{"a", "b"} {
 		for _, pod := range pods {
-			w.hear(pod, wire.BandHung, observer)
+			w.hear(pod, wire.ProbeHung, observer)
 		}
 	}
 	w.eventually("failover is stopped", func() bool {
@@ -246,8 +246,8 @@ func TestAServerThatStaysOverloadedIsEvicted(t *testing.T) {
 	var pods []*server
 	for i := range 3 {
 		pods = append(pods, w.service(fmt.Sprintf("web-%d", i), fmt.Sprintf("far-%d", i)))
-		w.hear(pods[i], wire.BandOK, zones...)
-		w.severer(fmt.Sprintf("far-%d", i), 1, pods[i], wire.BandOK, 0)
+		w.hear(pods[i], wire.ProbeOK, zones...)
+		w.severer(fmt.Sprintf("far-%d", i), 1, pods[i], wire.ProbeOK, 0)
 	}
 	w.following()
 	w.watchWeb(func(p *v1alpha1.FailoverPolicy) {
@@ -260,7 +260,7 @@ func TestAServerThatStaysOverloadedIsEvicted(t *testing.T) {
 	w.create(budget) // Without a controller for budgets, it allows no eviction.
 	c, _ := w.controller("one")
 	w.ready(c)
-	w.hear(pods[1], wire.BandHung, "a", "b")
+	w.hear(pods[1], wire.ProbeHung, "a", "b")
 	w.eventually("the pod is out of service and has no connections", func() bool {
 		all := w.failovers()
 		return len(all) == 1 && failover.Outcome(&all[0]) == v1alpha1.ReasonMoved
@@ -293,7 +293,7 @@ func TestNoClientsAreMovedWithoutAServiceThatSelectsTheLabel(t *testing.T) {
 		pods = append(pods, w.service(fmt.Sprintf("web-%d", i), "far"))
 	}
 	for _, s := range pods {
-		w.hear(s, wire.BandOK, zones...)
+		w.hear(s, wire.ProbeOK, zones...)
 	}
 	w.watchWeb()
 	c, _ := w.controller("one")
@@ -302,14 +302,14 @@ func TestNoClientsAreMovedWithoutAServiceThatSelectsTheLabel(t *testing.T) {
 		p := w.presence("web")
 		return says(p, v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive) && p.Status.Counts.Alive == 3
 	})
-	w.hear(pods[1], wire.BandHung, "a", "b")
+	w.hear(pods[1], wire.ProbeHung, "a", "b")
 	w.eventually("the hung pod is Overloaded", func() bool {
 		p := w.presence("web")
 		return says(p, v1alpha1.ConditionHealthy, "False", v1alpha1.ReasonOverloaded) && *p.Status.Counts.Overloaded == 1 &&
 			len(p.Status.NotAlive) == 1 && p.Status.NotAlive[0].Name == "web-1"
 	})
 	w.always("no clients are moved, because they would reconnect to the same pod", time.Second, func() bool { return len(w.failovers()) == 0 })
-	w.hear(pods[1], wire.BandOK, "a", "b")
+	w.hear(pods[1], wire.ProbeOK, "a", "b")
 	w.eventually("all pods are Alive again", func() bool {
 		return says(w.presence("web"), v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive)
 	})
@@ -318,18 +318,18 @@ func TestNoClientsAreMovedWithoutAServiceThatSelectsTheLabel(t *testing.T) {
 	if p := w.presence("web"); !says(p, v1alpha1.ConditionKernelAsked, "False", v1alpha1.ReasonNoSeverer) || p.Status.Counts.Connections != nil {
 		t.Errorf("without a severer, the status is %+v", p.Status)
 	}
-	w.severer("far", 1, pods[2], wire.BandOK, 7)
+	w.severer("far", 1, pods[2], wire.ProbeOK, 7)
 	w.eventually("the connections of the third pod are counted", func() bool {
 		n := w.presence("web").Status.Counts.Connections
 		return n != nil && *n == 7
 	})
-	w.hear(pods[2], wire.BandHung, "a")
-	w.hear(pods[2], wire.BandLossy, "b") // If most observers got answers, the severer's report would not count.
+	w.hear(pods[2], wire.ProbeHung, "a")
+	w.hear(pods[2], wire.ProbeLossy, "b") // If most observers got answers, the severer's report would not count.
 	w.eventually("the report of one observer makes the pod only Suspect", func() bool {
 		p := w.presence("web")
 		return p.Status.Counts.Suspect == 1 && len(p.Status.NotAlive) == 1 && p.Status.NotAlive[0].State == "Suspect"
 	})
-	w.severer("far", 2, pods[2], wire.BandUnread, 7)
+	w.severer("far", 2, pods[2], wire.ProbeInputUnread, 7)
 	w.eventually("together with the severer's report, the pod is Overloaded", func() bool {
 		p := w.presence("web")
 		return *p.Status.Counts.Overloaded == 1 && strings.Contains(p.Status.NotAlive[0].Message, "its kernel says that 9 bytes are unread")

@@ -48,7 +48,7 @@ func watchStore(ctx context.Context, s *store.Store, namespace string, l *loop) 
 	wg.Wait()
 }
 
-func follow[K comparable, V any](ctx context.Context, wg *sync.WaitGroup, l *loop, updates <-chan record.Update[K, V]) {
+func follow[K comparable, V any](ctx context.Context, wg *sync.WaitGroup, l *loop, updates <-chan record.WatchUpdate[K, V]) {
 	wg.Go(func() {
 		for {
 			select {

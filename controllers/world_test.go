@@ -40,8 +40,8 @@ type world struct {
 	nodes     []string
 	boot      int64
 	seq       int64
-	said      map[string]wire.Report // by node
-	servers   map[string]*server     // by pod
+	said      map[string]wire.AgentReport // by node
+	servers   map[string]*server          // by pod
 	// divertsInSlices is Config.DivertsInSlices of the controllers.
 	divertsInSlices bool
 
@@ -74,7 +74,7 @@ func newWorldOf(t *testing.T, servers int, zones ...string) *world {
 	cp := controlplane.ForTest(t)
 	w := &world{
 		t: t, cp: cp, namespace: cp.Namespace(t, "rollcall"), etcd: storetest.Start(t),
-		boot: time.Now().UnixNano(), said: map[string]wire.Report{}, servers: map[string]*server{},
+		boot: time.Now().UnixNano(), said: map[string]wire.AgentReport{}, servers: map[string]*server{},
 		directives: map[string]record.Directive{}, noted: make(chan struct{}),
 	}
 	scheme := runtime.NewScheme()
@@ -102,7 +102,7 @@ func newWorldOf(t *testing.T, servers int, zones ...string) *world {
 		w.serve(fmt.Sprintf("server-%d", i), 100)
 	}
 	for _, s := range w.servers {
-		w.hear(s, wire.BandOK, zones...)
+		w.hear(s, wire.ProbeOK, zones...)
 	}
 	return w
 }
@@ -135,7 +135,7 @@ func (w *world) open() *store.Store {
 	return s
 }
 
-func (w *world) follow(updates <-chan record.Update[string, record.Directive]) {
+func (w *world) follow(updates <-chan record.WatchUpdate[string, record.Directive]) {
 	for u := range updates {
 		w.mu.Lock()
 		if u.Reset {
@@ -192,7 +192,7 @@ func (w *world) agent(name, zone string) {
 	w.create(node)
 	w.t.Cleanup(func() { _ = w.api.Delete(context.Background(), node) })
 	w.nodes = append(w.nodes, name)
-	w.said[name] = wire.Report{Node: name, Zone: zone, Boot: w.boot, Observations: map[string]wire.Observation{}}
+	w.said[name] = wire.AgentReport{Node: name, Zone: zone, BootTime: w.boot, Observations: map[string]wire.Observation{}}
 	w.sessions(w.namespace+"/elsewhere", "elsewhere.1", "nodes", name+":0", name+":1")
 }
 
@@ -228,7 +228,7 @@ func (w *world) serve(name string, clients int) *server {
 	w.create(pod)
 	s := &server{w: w, pod: pod, record: record.Server{
 		Incarnation: string(pod.UID) + ".1", Address: name + ".example:1883", Capacity: 1000,
-		Sessions: map[string]int{w.namespace + "/apps": clients}, Takeovers: map[string]record.Takeovers{},
+		Sessions: map[string]int{w.namespace + "/apps": clients}, Takeovers: map[string]record.TakeoverCounts{},
 	}}
 	w.servers[name] = s
 	s.register()
@@ -268,13 +268,13 @@ func (s *server) takes(from *server, directive, ownTimeout int) {
 	s.w.t.Helper()
 	was := s.record.Takeovers[from.record.Incarnation]
 	more := directive + ownTimeout - was.Total()
-	takeovers := map[string]record.Takeovers{}
+	takeovers := map[string]record.TakeoverCounts{}
 	for origin, t := range s.record.Takeovers {
 		takeovers[origin] = t
 	}
-	takeovers[from.record.Incarnation] = record.Takeovers{Directive: directive, Late: ownTimeout}
+	takeovers[from.record.Incarnation] = record.TakeoverCounts{Directed: directive, Late: ownTimeout}
 	s.record.Takeovers = takeovers
-	s.holds(s.record.Total() + more)
+	s.holds(s.record.TotalSessions() + more)
 }
 
 func (s *server) update() {
@@ -284,8 +284,8 @@ func (s *server) update() {
 	}
 }
 
-// hear makes the agents of some zones report a result for a server, such as wire.BandHung.
-func (w *world) hear(s *server, band wire.Band, from ...string) {
+// hear makes the agents of some zones report a result for a server, such as wire.ProbeHung.
+func (w *world) hear(s *server, band wire.ProbeResult, from ...string) {
 	w.t.Helper()
 	for _, zone := range from {
 		w.both(zone, band, s)
@@ -394,7 +394,7 @@ func (w *world) create(o client.Object) {
 }
 
 // both makes the agent of a zone report the same result for several servers, in a single report.
-func (w *world) both(zone string, band wire.Band, servers ...*server) {
+func (w *world) both(zone string, band wire.ProbeResult, servers ...*server) {
 	w.t.Helper()
 	node := w.namespace + "-" + zone
 	r := w.said[node]
@@ -404,7 +404,7 @@ func (w *world) both(zone string, band wire.Band, servers ...*server) {
 	}
 	for _, s := range servers {
 		observations[s.name()] = wire.Observation{
-			Band: band, Since: time.Now(), Address: s.record.Address, Incarnation: s.record.Incarnation, Answer: 1000,
+			Result: band, Since: time.Now(), Address: s.record.Address, Incarnation: s.record.Incarnation, AnswerMicros: 1000,
 		}
 	}
 	w.seq++

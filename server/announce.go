@@ -89,19 +89,19 @@ func (s *Server) record() record.Server {
 	r := record.Server{
 		Incarnation: s.cfg.Incarnation, Address: s.cfg.Advertise, Zone: s.cfg.Zone, Node: s.cfg.Node, Capacity: s.cfg.Capacity,
 		QueueDelay: s.queueBand.Of(s.queueDelay(), tick),
-		Takeovers:  s.recorder.Takeovers(), Drain: s.drain.Progress(), Leaving: s.leaving.Load(), Behind: s.recorder.Behind(),
-		Ended: int(s.left.Load()), Observes: s.cfg.Observes, Advised: s.outcomes.says(), Duplicates: s.duplicates.says(time.Now()),
+		Takeovers:  s.recorder.Takeovers(), Drain: s.drain.Progress(), ShuttingDown: s.leaving.Load(), CatchingUp: s.recorder.Behind(),
+		EndedSessions: int(s.left.Load()), ObserverBootTime: s.cfg.Observes, AdvisedIntervals: s.outcomes.says(), Duplicates: s.duplicates.says(time.Now()),
 	}
 	if r.Address == "" {
 		r.Address = s.AddrTLS().String()
 	}
-	r.Beats, r.WebSocket = s.beatsAddress(r.Address), s.cfg.AdvertiseWebSocket
+	r.HTTPAddress, r.WebSocketAddress = s.beatsAddress(r.Address), s.cfg.AdvertiseWebSocket
 	for _, c := range s.table.Classes() {
 		if of, _ := s.cfg.Presences.Lookup(c.Namespace, c.Presence); c.Probe || of.Kind == presences.Nodes {
 			continue // these aren't clients
 		}
 		r.Sessions = with(r.Sessions, c.Name(), c.Live())
-		r.Late = with(r.Late, c.Name(), c.Late())
+		r.LateSessions = with(r.LateSessions, c.Name(), c.Late())
 	}
 	return r
 }

@@ -49,14 +49,14 @@ func (c *v5) publish(t *testing.T, topic, payload string, users ...paho.UserProp
 // sign signs a heartbeat as a client in any language would.
 func (c *v5) sign(t *testing.T, at time.Time, topic, payload string) paho.UserProperty {
 	t.Helper()
-	key, err := base64.RawURLEncoding.DecodeString(c.ack.Properties.User.Get(wire.PropBeatKey))
+	key, err := base64.RawURLEncoding.DecodeString(c.ack.Properties.User.Get(wire.PropHeartbeatKey))
 	if err != nil || len(key) != 32 {
 		t.Fatalf("the key in CONNACK: %d bytes, %v", len(key), err)
 	}
 	stamp := strconv.FormatInt(at.UnixMilli(), 10)
 	mac := hmac.New(sha256.New, key)
 	fmt.Fprintf(mac, "%s\n%s\n%s", topic, stamp, payload)
-	return paho.UserProperty{Key: wire.PropSigned, Value: stamp + " " + base64.RawURLEncoding.EncodeToString(mac.Sum(nil))}
+	return paho.UserProperty{Key: wire.PropSignature, Value: stamp + " " + base64.RawURLEncoding.EncodeToString(mac.Sum(nil))}
 }
 
 func TestUnsignedHeartbeatsAreRefusedIfRequired(t *testing.T) {
@@ -64,19 +64,19 @@ func TestUnsignedHeartbeatsAreRefusedIfRequired(t *testing.T) {
 	a := start(t, storetest.Etcd(t), "a")
 	c := must(t, a.addr(), id("c"), user("im/signed"), every(10))
 	now := time.Now()
-	signed := c.sign(t, now, wire.TopicBeat, `{"attributes":{"a":"b"}}`)
+	signed := c.sign(t, now, wire.TopicHeartbeat, `{"attributes":{"a":"b"}}`)
 	for _, x := range []struct {
 		name, topic, payload string
 		by                   []paho.UserProperty
 		code                 byte
 		counted              string
 	}{
-		{"a signed heartbeat", wire.TopicBeat, `{"attributes":{"a":"b"}}`, []paho.UserProperty{signed}, 0, ""},
-		{"the same heartbeat again", wire.TopicBeat, `{"attributes":{"a":"b"}}`, []paho.UserProperty{signed}, 0x87, "replay"},
-		{"an unsigned heartbeat", wire.TopicBeat, `{}`, nil, 0x87, "signature"},
+		{"a signed heartbeat", wire.TopicHeartbeat, `{"attributes":{"a":"b"}}`, []paho.UserProperty{signed}, 0, ""},
+		{"the same heartbeat again", wire.TopicHeartbeat, `{"attributes":{"a":"b"}}`, []paho.UserProperty{signed}, 0x87, "replay"},
+		{"an unsigned heartbeat", wire.TopicHeartbeat, `{}`, nil, 0x87, "signature"},
 		{"an unsigned change of the interval", wire.TopicKeepAlive, "9", nil, 0x87, "signature"},
-		{"a heartbeat that was signed 2 minutes ago", wire.TopicBeat, "", []paho.UserProperty{c.sign(t, now.Add(-2*time.Minute), wire.TopicBeat, "")}, 0x83, "skew"},
-		{"a heartbeat that is signed for 2 minutes from now", wire.TopicBeat, "", []paho.UserProperty{c.sign(t, now.Add(2*time.Minute), wire.TopicBeat, "")}, 0x83, "skew"},
+		{"a heartbeat that was signed 2 minutes ago", wire.TopicHeartbeat, "", []paho.UserProperty{c.sign(t, now.Add(-2*time.Minute), wire.TopicHeartbeat, "")}, 0x83, "skew"},
+		{"a heartbeat that is signed for 2 minutes from now", wire.TopicHeartbeat, "", []paho.UserProperty{c.sign(t, now.Add(2*time.Minute), wire.TopicHeartbeat, "")}, 0x83, "skew"},
 		{"a signed change of the interval", wire.TopicKeepAlive, "9", []paho.UserProperty{c.sign(t, now.Add(time.Millisecond), wire.TopicKeepAlive, "9")}, 0, ""},
 	} {
 		before := 0.0
@@ -91,7 +91,7 @@ func TestUnsignedHeartbeatsAreRefusedIfRequired(t *testing.T) {
 		}
 	}
 	other := must(t, a.addr(), id("other"), user("im/signed"))
-	if code := other.publish(t, wire.TopicBeat, "", c.sign(t, now.Add(time.Second), wire.TopicBeat, "")); code != 0x87 {
+	if code := other.publish(t, wire.TopicHeartbeat, "", c.sign(t, now.Add(time.Second), wire.TopicHeartbeat, "")); code != 0x87 {
 		t.Errorf("a signature of another connection: got code %#x, want not authorized", code)
 	}
 	eventually(t, "the signed heartbeat is recorded", func() bool {
@@ -104,7 +104,7 @@ func TestUnsignedHeartbeatsAreRefusedIfRequired(t *testing.T) {
 // paho has written the last piece, which is empty.
 func (c *v5) unanswered(t *testing.T, signed paho.UserProperty) {
 	t.Helper()
-	if _, err := c.Publish(t.Context(), &paho.Publish{Topic: wire.TopicBeat, Properties: &paho.PublishProperties{User: []paho.UserProperty{signed}}}); err != nil && !errors.Is(err, net.ErrClosed) {
+	if _, err := c.Publish(t.Context(), &paho.Publish{Topic: wire.TopicHeartbeat, Properties: &paho.PublishProperties{User: []paho.UserProperty{signed}}}); err != nil && !errors.Is(err, net.ErrClosed) {
 		t.Fatal(err)
 	}
 }
@@ -114,14 +114,14 @@ func TestLateSignedHeartbeatKeepsConnection(t *testing.T) {
 	a := start(t, storetest.Etcd(t), "a")
 	c := must(t, a.addr(), id("c"), user("im/signed"), every(10))
 	now := time.Now()
-	c.unanswered(t, c.sign(t, now.Add(-2*time.Minute), wire.TopicBeat, ""))
-	if code := c.publish(t, wire.TopicBeat, "", c.sign(t, now, wire.TopicBeat, "")); code != 0 {
+	c.unanswered(t, c.sign(t, now.Add(-2*time.Minute), wire.TopicHeartbeat, ""))
+	if code := c.publish(t, wire.TopicHeartbeat, "", c.sign(t, now, wire.TopicHeartbeat, "")); code != 0 {
 		t.Errorf("a punctual heartbeat after a late one: got code %#x, want success", code)
 	}
 	if n := a.refused("skew"); n != 1 {
 		t.Errorf("%v late heartbeats were counted, want 1", n)
 	}
-	c.unanswered(t, c.sign(t, now.Add(2*time.Minute), wire.TopicBeat, ""))
+	c.unanswered(t, c.sign(t, now.Add(2*time.Minute), wire.TopicHeartbeat, ""))
 	if d := c.ends(t); d.ReasonCode != 0x83 || !strings.Contains(d.Properties.ReasonString, "ahead") {
 		t.Errorf("a heartbeat with a time in the future: got code %#x and reason %q, want 0x83 and a reason with \"ahead\"", d.ReasonCode, d.Properties.ReasonString)
 	}
@@ -134,7 +134,7 @@ func TestResumedServerKeepsClientsWithSignedHeartbeats(t *testing.T) {
 	a := startChild(t, storetest.Start(t).Endpoints()[0])
 	c := must(t, a.addr, id("c"), user("im/punctual"), every(60))
 	counts := func() bool { // a heartbeat that was delayed doesn't count
-		code := c.publish(t, wire.TopicBeat, "", c.sign(t, time.Now(), wire.TopicBeat, ""))
+		code := c.publish(t, wire.TopicHeartbeat, "", c.sign(t, time.Now(), wire.TopicHeartbeat, ""))
 		if code != 0 && code != 0x83 {
 			t.Fatalf("a heartbeat with the current time: got code %#x", code)
 		}
@@ -143,7 +143,7 @@ func TestResumedServerKeepsClientsWithSignedHeartbeats(t *testing.T) {
 	eventually(t, "a heartbeat counts", counts)
 	a.signal(syscall.SIGSTOP)
 	sent := time.Now()
-	c.unanswered(t, c.sign(t, sent, wire.TopicBeat, ""))
+	c.unanswered(t, c.sign(t, sent, wire.TopicHeartbeat, ""))
 	eventually(t, "the heartbeat is too old", func() bool { return time.Since(sent) > 3*time.Second })
 	a.signal(syscall.SIGCONT)
 	eventually(t, "a heartbeat counts over the same connection", counts)
@@ -205,19 +205,19 @@ func TestIntervalBoundsDependOnNetworkAndRegion(t *testing.T) {
 	if code := away.publish(t, wire.TopicKeepAlive, "21"); code != 0x99 {
 		t.Errorf("an interval above the network's limit: got code %#x, want it refused", code)
 	}
-	if code := home.publish(t, wire.TopicBeat, `{"network":"cell","region":"cn"}`); code != 0x99 {
+	if code := home.publish(t, wire.TopicHeartbeat, `{"network":"cell","region":"cn"}`); code != 0x99 {
 		t.Errorf("changing to a network with a lower limit: got code %#x, want it refused", code)
 	}
-	if code := home.publish(t, wire.TopicBeat, `{"network":"cell","region":"cn","interval":15000}`); code != 0 {
+	if code := home.publish(t, wire.TopicHeartbeat, `{"network":"cell","region":"cn","interval":15000}`); code != 0 {
 		t.Errorf("changing to this network with a shorter interval: got code %#x, want success", code)
 	}
 	if code := home.publish(t, wire.TopicKeepAlive, "30"); code != 0x99 {
 		t.Errorf("a longer interval after the change: got code %#x, want it refused", code)
 	}
-	if code := home.publish(t, wire.TopicBeat, `{"network":"","interval":60000}`); code != 0 {
+	if code := home.publish(t, wire.TopicHeartbeat, `{"network":"","interval":60000}`); code != 0 {
 		t.Errorf("changing back to the first network: got code %#x, want success", code)
 	}
-	if code := home.publish(t, wire.TopicBeat, `{"network":"no spaces"}`); code != 0x99 {
+	if code := home.publish(t, wire.TopicHeartbeat, `{"network":"no spaces"}`); code != 0x99 {
 		t.Errorf("an invalid network: got code %#x, want it refused", code)
 	}
 	if c := connect5(t, a.addr(), id("odd"), user("im/roaming"), says(wire.PropRegion, "a/b")); c.err == nil || c.ack.ReasonCode != 0x99 {
@@ -230,18 +230,18 @@ func TestClientOutcomesSetAdvisedInterval(t *testing.T) {
 	a := start(t, storetest.Etcd(t), "a")
 	for i := range 24 { // outcomes may count different clients as one
 		c := must(t, a.addr(), id(fmt.Sprintf("c%d", i)), user("im/roaming"), says(wire.PropNetwork, "cell"))
-		if code := c.publish(t, wire.TopicBeat, `{"outcomes":[{"interval":60000,"answered":120},{"interval":300000,"answered":110,"lost":10}]}`); code != 0 {
+		if code := c.publish(t, wire.TopicHeartbeat, `{"outcomes":[{"interval":60000,"answered":120},{"interval":300000,"answered":110,"lost":10}]}`); code != 0 {
 			t.Errorf("the first report: got code %#x, want success", code)
 		}
-		if code := c.publish(t, wire.TopicBeat, `{"outcomes":[{"interval":60000,"answered":1}]}`); code != 0x97 {
+		if code := c.publish(t, wire.TopicHeartbeat, `{"outcomes":[{"interval":60000,"answered":1}]}`); code != 0x97 {
 			t.Errorf("a second report at once: got code %#x, want quota exceeded", code)
 		}
-		if code := c.publish(t, wire.TopicBeat, `{"outcomes":[{"interval":60000,"answered":1000}]}`); code != 0x97 {
+		if code := c.publish(t, wire.TopicHeartbeat, `{"outcomes":[{"interval":60000,"answered":1000}]}`); code != 0x97 {
 			t.Errorf("more heartbeats than a client can send: got code %#x, want quota exceeded", code)
 		}
 	}
 	eventually(t, "its record has the advice", func() bool {
-		return entry(t, a.store, a.name).Advised["im/roaming"]["cell"] == 60_000
+		return entry(t, a.store, a.name).AdvisedIntervals["im/roaming"]["cell"] == 60_000
 	})
 }
 
@@ -251,7 +251,7 @@ func TestLastAttributesAreRecorded(t *testing.T) {
 	c := must(t, a.addr(), id("c"), every(60))
 	onlineBeating(t, a, "phone", "c", c.conn)
 	for i := range 5 {
-		if code := c.publish(t, wire.TopicBeat, fmt.Sprintf(`{"attributes":{"says":"%d"}}`, i)); code != 0 {
+		if code := c.publish(t, wire.TopicHeartbeat, fmt.Sprintf(`{"attributes":{"says":"%d"}}`, i)); code != 0 {
 			t.Fatalf("%d: %#x", i, code)
 		}
 	}
@@ -268,7 +268,7 @@ func TestLastAttributesAreRecordedOnDisconnect(t *testing.T) {
 	c := must(t, a.addr(), id("c"), every(60))
 	online(t, a, "phone", "c") // otherwise there is nothing to revoke
 	for _, says := range []string{"one", "two"} {
-		c.publish(t, wire.TopicBeat, `{"attributes":{"says":"`+says+`"}}`)
+		c.publish(t, wire.TopicHeartbeat, `{"attributes":{"says":"`+says+`"}}`)
 	}
 	if err := c.Disconnect(&paho.Disconnect{}); err != nil {
 		t.Fatal(err)

@@ -269,7 +269,7 @@ func TestDrainingServerRedirectsHTTPHeartbeats(t *testing.T) {
 		return len(got.Servers) == 1 && got.Servers[0].Address == want
 	})
 	direct(t, lead(t, b.store), a, record.Directive{
-		Failover: "im/f1", Drain: true, Targets: []record.Target{{Server: b.name, Address: b.addr(), Weight: 1}}, Rate: 100,
+		Failover: "im/f1", Drain: true, Targets: []record.MoveTarget{{Server: b.name, Address: b.addr(), Weight: 1}}, Rate: 100,
 	})
 	var got beaten
 	eventually(t, "heartbeats are refused", func() bool {

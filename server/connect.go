@@ -144,7 +144,7 @@ func (p *peer) acceptable(c mqtt.Connect) *refusal {
 			"Presence %s/%s belongs to %s: connect to its servers", namespace, presence, installation(found))}
 	}
 	network, region := property(c.User, wire.PropNetwork), property(c.User, wire.PropRegion)
-	if !wire.ValidPlace(network) || !wire.ValidPlace(region) {
+	if !wire.ValidLocation(network) || !wire.ValidLocation(region) {
 		return badPlace
 	}
 	p.presence = p.s.shared.Of(found.At(network, region))
@@ -164,8 +164,8 @@ func (p *peer) willing(c mqtt.Connect) *refusal {
 	case c.Will.Topic != topic && c.Will.Topic != plain:
 		e.foreignWill = true
 		return nil
-	case len(c.Will.Payload) > wire.MaxWill:
-		return &refusal{why: refusals.Will, reason: mqtt.ImplementationSpecific, detail: fmt.Sprintf("the will has %d bytes, and %d are allowed: shorten it", len(c.Will.Payload), wire.MaxWill)}
+	case len(c.Will.Payload) > wire.MaxWillBytes:
+		return &refusal{why: refusals.Will, reason: mqtt.ImplementationSpecific, detail: fmt.Sprintf("the will has %d bytes, and %d are allowed: shorten it", len(c.Will.Payload), wire.MaxWillBytes)}
 	case c.Will.Described:
 		return &refusal{why: refusals.Will, reason: mqtt.ImplementationSpecific, detail: "the will has properties that the server can't publish: leave out all but the delay"}
 	}
@@ -378,7 +378,7 @@ func (p *peer) begin(c mqtt.Connect, m transport.Moment) *refusal {
 	if p.presence.MaxSkew > 0 && p.presence.Kind == presences.Clients && !p.probe {
 		var secret string
 		p.extra().signature, secret = newSignature()
-		answer.User = append(answer.User, mqtt.User{Name: wire.PropBeatKey, Value: secret})
+		answer.User = append(answer.User, mqtt.User{Name: wire.PropHeartbeatKey, Value: secret})
 	}
 	if byDatagram {
 		answer.User = append(answer.User, s.datagrams.grant(attached.Place, attached.Arrival, tick))
@@ -410,7 +410,7 @@ func property(users []mqtt.User, name string) string {
 
 // reasonLeft returns why a client left its last server, if it says so.
 func reasonLeft(users []mqtt.User) string {
-	_, reason, _ := strings.Cut(property(users, wire.PropLeft), " ")
+	_, reason, _ := strings.Cut(property(users, wire.PropLeftServer), " ")
 	return reason
 }
 

@@ -27,7 +27,7 @@ type directory struct {
 }
 
 // update takes changes of the servers' records.
-func (d *directory) update(u record.Update[string, record.Server]) {
+func (d *directory) update(u record.WatchUpdate[string, record.Server]) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	apply(&d.servers, u, func(s record.Server) record.Server { return s })
@@ -35,11 +35,11 @@ func (d *directory) update(u record.Update[string, record.Server]) {
 }
 
 // direct takes changes of the directives.
-func (d *directory) direct(u record.Update[string, record.Directive]) {
+func (d *directory) direct(u record.WatchUpdate[string, record.Directive]) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	apply(&d.draining, u, func(x record.Directive) string {
-		if !x.Drain && !x.Refuse {
+		if !x.Drain && !x.RefuseNewClients {
 			return ""
 		}
 		return x.Incarnation
@@ -47,7 +47,7 @@ func (d *directory) direct(u record.Update[string, record.Directive]) {
 	d.mqtt, d.http = nil, nil
 }
 
-func apply[V, W any](m *map[string]W, u record.Update[string, V], f func(V) W) {
+func apply[V, W any](m *map[string]W, u record.WatchUpdate[string, V], f func(V) W) {
 	if u.Reset || *m == nil {
 		*m = map[string]W{}
 	}
@@ -67,7 +67,7 @@ func (d *directory) hints() []wire.ServerHint {
 
 // hintsByHTTP is hints for clients without MQTT.
 func (d *directory) hintsByHTTP() []wire.ServerHint {
-	return d.cached(&d.http, func(s record.Server) string { return s.Beats })
+	return d.cached(&d.http, func(s record.Server) string { return s.HTTPAddress })
 }
 
 func (d *directory) cached(l *[]wire.ServerHint, address func(record.Server) string) []wire.ServerHint {
@@ -86,7 +86,7 @@ func (d *directory) byWebSocket(servers []wire.ServerHint) []wire.ServerHint {
 	if d.webSocket == nil {
 		d.webSocket = map[string]string{}
 		for _, s := range d.servers {
-			d.webSocket[s.Address] = s.WebSocket
+			d.webSocket[s.Address] = s.WebSocketAddress
 		}
 	}
 	var l []wire.ServerHint
@@ -101,10 +101,10 @@ func (d *directory) byWebSocket(servers []wire.ServerHint) []wire.ServerHint {
 func (d *directory) list(address func(record.Server) string) []wire.ServerHint {
 	l := []wire.ServerHint{}
 	for name, s := range d.servers {
-		if name == d.self || d.draining[name] == s.Incarnation || s.Leaving || s.Behind || address(s) == "" {
+		if name == d.self || d.draining[name] == s.Incarnation || s.ShuttingDown || s.CatchingUp || address(s) == "" {
 			continue
 		}
-		load := 100 * s.Total() / max(s.Capacity, 1)
+		load := 100 * s.TotalSessions() / max(s.Capacity, 1)
 		l = append(l, wire.ServerHint{Address: address(s), Load: min(load, 100)})
 	}
 	slices.SortFunc(l, func(a, b wire.ServerHint) int {

@@ -89,9 +89,9 @@ func TestDrainedServerRefusesNewClients(t *testing.T) {
 	eventually(t, "all sessions are counted", func() bool { return entry(t, a.store, a.name).Sessions["im/phone"] == 9 })
 
 	l := lead(t, b.store)
-	targets := []record.Target{{Server: b.name, Address: b.addr(), Weight: 3}, {Server: "rollcall-system/c", Address: "192.0.2.1:1883", Weight: 1}}
-	direct(t, l, a, record.Directive{Failover: "im/f0", Incarnation: "another.1", Drain: true, Targets: targets, Rate: 100, FirstWave: 8})
-	direct(t, l, a, record.Directive{Failover: "im/f1", Drain: true, Targets: targets, Rate: 100, FirstWave: 2})
+	targets := []record.MoveTarget{{Server: b.name, Address: b.addr(), Weight: 3}, {Server: "rollcall-system/c", Address: "192.0.2.1:1883", Weight: 1}}
+	direct(t, l, a, record.Directive{Failover: "im/f0", Incarnation: "another.1", Drain: true, Targets: targets, Rate: 100, FirstWaveSize: 8})
+	direct(t, l, a, record.Directive{Failover: "im/f1", Drain: true, Targets: targets, Rate: 100, FirstWaveSize: 2})
 	sent := map[string]int{}
 	for _, c := range clients {
 		d := c.ends(t)
@@ -109,7 +109,7 @@ func TestDrainedServerRefusesNewClients(t *testing.T) {
 	}
 	eventually(t, "the server's record shows that the drain is done", func() bool {
 		d := entry(t, b.store, a.name).Drain
-		return d != nil && *d == record.DrainProgress{Failover: "im/f1", Told: 8, Done: true}
+		return d != nil && *d == record.DrainProgress{Failover: "im/f1", Redirected: 8, Done: true}
 	})
 
 	c := connect5(t, a.addr(), id("new"))
@@ -161,12 +161,12 @@ func TestPartialDrainMovesOnlyRequestedCount(t *testing.T) {
 	}
 	l := lead(t, b.store)
 	direct(t, l, a, record.Directive{
-		Failover: "im/back", Count: 4, Rate: 1000,
-		Targets: []record.Target{{Server: b.name, Address: b.addr(), Weight: 1}},
+		Failover: "im/back", MoveCount: 4, Rate: 1000,
+		Targets: []record.MoveTarget{{Server: b.name, Address: b.addr(), Weight: 1}},
 	})
 	eventually(t, "the move is done", func() bool {
 		d := entry(t, b.store, a.name).Drain
-		return d != nil && d.Done && d.Told == 4
+		return d != nil && d.Done && d.Redirected == 4
 	})
 	for range 4 {
 		if d := <-told; d.ReasonCode != 0x9c || d.Properties.ServerReference != b.addr() {
@@ -194,8 +194,8 @@ func TestDrainWithUnreachableTargetKeepsClientsOnline(t *testing.T) {
 	online(t, a, "quick", "c")
 	l := lead(t, a.store)
 	direct(t, l, a, record.Directive{
-		Failover: "im/f", Drain: true, Rate: 100, FirstWave: 10,
-		Targets: []record.Target{{Server: "rollcall-system/b", Address: "127.0.0.1:1", Weight: 1}},
+		Failover: "im/f", Drain: true, Rate: 100, FirstWaveSize: 10,
+		Targets: []record.MoveTarget{{Server: "rollcall-system/b", Address: "127.0.0.1:1", Weight: 1}},
 	})
 	if d := c.ends(t); d.ReasonCode != 0x9c {
 		t.Fatalf("got DISCONNECT %#x, want use another server", d.ReasonCode)

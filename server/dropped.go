@@ -93,8 +93,8 @@ func (p *peer) pass(b []byte, m transport.Moment) (used int, ok bool) {
 
 // ours reports whether Rollcall uses a topic.
 func ours(topic string) bool {
-	return topic == wire.TopicBeat || topic == wire.TopicKeepAlive || topic == wire.TopicReport
+	return topic == wire.TopicHeartbeat || topic == wire.TopicKeepAlive || topic == wire.TopicReport
 }
 
 // foreign refuses a PUBLISH to another topic.
-var foreign = &refusal{why: refusals.Topic, reason: mqtt.TopicNameInvalid, detail: "Rollcall takes heartbeats on " + wire.TopicBeat + ", and passes no messages on"}
+var foreign = &refusal{why: refusals.Topic, reason: mqtt.TopicNameInvalid, detail: "Rollcall takes heartbeats on " + wire.TopicHeartbeat + ", and passes no messages on"}

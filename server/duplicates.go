@@ -40,7 +40,7 @@ type contest struct {
 	times       int
 	began, last time.Time
 	addresses   []string // of both connections when the session was last taken
-	told        record.Duplicate
+	told        record.DuplicateClientID
 	toldAt      time.Time // zero: the ID doesn't count as shared
 }
 
@@ -84,7 +84,7 @@ func (d *duplicates) taken(key record.SessionKey, from, by string, now time.Time
 		return false
 	}
 	first := c.toldAt.IsZero()
-	c.told = record.Duplicate{Presence: key.Namespace + "/" + key.Presence, Client: key.Client, Addresses: c.addresses, Since: c.began.UTC().Truncate(time.Second)}
+	c.told = record.DuplicateClientID{Presence: key.Namespace + "/" + key.Presence, Client: key.Client, Addresses: c.addresses, Since: c.began.UTC().Truncate(time.Second)}
 	c.toldAt = now
 	return first
 }
@@ -99,17 +99,17 @@ func (d *duplicates) sweep(now time.Time) {
 }
 
 // says returns the shared client IDs for the server's record, the oldest first.
-func (d *duplicates) says(now time.Time) []record.Duplicate {
+func (d *duplicates) says(now time.Time) []record.DuplicateClientID {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.sweep(now)
-	var all []record.Duplicate
+	var all []record.DuplicateClientID
 	for _, c := range d.contests {
 		if !c.toldAt.IsZero() && now.Sub(c.last) <= duplicateGap {
 			all = append(all, c.told)
 		}
 	}
-	slices.SortFunc(all, func(a, b record.Duplicate) int {
+	slices.SortFunc(all, func(a, b record.DuplicateClientID) int {
 		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Presence, b.Presence), cmp.Compare(a.Client, b.Client))
 	})
 	return all[:min(len(all), maxDuplicates)]

@@ -44,7 +44,7 @@ func TestDuplicateClientIDIsReported(t *testing.T) {
 				devices = append(devices, d)
 			}
 			told := func(at *running) bool {
-				return slices.ContainsFunc(entry(t, at.store, at.name).Duplicates, func(d record.Duplicate) bool {
+				return slices.ContainsFunc(entry(t, at.store, at.name).Duplicates, func(d record.DuplicateClientID) bool {
 					return d.Presence == "im/phone" && d.Client == c.client && len(d.Addresses) > 0
 				})
 			}

@@ -49,9 +49,9 @@ func (s *Server) sendAway(ctx context.Context) {
 		case <-tick.C:
 		}
 		now := time.Now()
-		var targets []record.Target
+		var targets []record.MoveTarget
 		for _, h := range s.directory.hints() {
-			targets = append(targets, record.Target{Server: h.Address, Address: h.Address, Weight: 101 - h.Load})
+			targets = append(targets, record.MoveTarget{Server: h.Address, Address: h.Address, Weight: 101 - h.Load})
 		}
 		if len(targets) == 0 || now.Sub(begun) > drain.SearchEvery && s.untold() == 0 {
 			return

@@ -33,7 +33,7 @@ func TestWithdrawnDirectiveIsIgnored(t *testing.T) {
 	old := record.Directive{Failover: "im/old", Incarnation: "a.1", Term: leader.Term(), Drain: true, Rate: 100}
 	hear := func() (failover string) {
 		t.Helper()
-		if err := s.heed(t.Context(), record.Update[string, record.Directive]{Put: map[string]record.Directive{"ns/a": old}}); err != nil {
+		if err := s.heed(t.Context(), record.WatchUpdate[string, record.Directive]{Put: map[string]record.Directive{"ns/a": old}}); err != nil {
 			t.Fatal(err)
 		}
 		if p := s.drain.Progress(); p != nil {
@@ -45,7 +45,7 @@ func TestWithdrawnDirectiveIsIgnored(t *testing.T) {
 		t.Errorf("the server follows %s, want no directive", got)
 	}
 	for _, now := range []record.Directive{
-		{Failover: "im/new", Incarnation: "a.1", Term: leader.Term(), Count: 3, Rate: 1},
+		{Failover: "im/new", Incarnation: "a.1", Term: leader.Term(), MoveCount: 3, Rate: 1},
 		{Failover: "im/others", Incarnation: "a.2", Term: leader.Term(), Drain: true, Rate: 100},
 	} {
 		if err := leader.PutDirective(t.Context(), "ns/a", now); err != nil {

@@ -46,7 +46,7 @@ func TestClientLeavingDuringMoveGoesOffline(t *testing.T) {
 			from, to = b, a
 		}
 		failover := fmt.Sprint("im/f", n)
-		direct(t, l, from, record.Directive{Failover: failover, Count: 10, Rate: 1000, Targets: []record.Target{{Server: to.name, Address: to.addr(), Weight: 1}}})
+		direct(t, l, from, record.Directive{Failover: failover, MoveCount: 10, Rate: 1000, Targets: []record.MoveTarget{{Server: to.name, Address: to.addr(), Weight: 1}}})
 		eventually(t, "some clients have moved", func() bool {
 			d := entry(t, b.store, from.name).Drain
 			return d != nil && d.Failover == failover && d.Done

@@ -67,7 +67,7 @@ func TestMosquittoSubGetsPresenceChanges(t *testing.T) {
 					t.Fatalf("mosquitto_sub didn't get %s, but %q", what, all)
 				}
 				heard("the end of the list", func(retained, client string, _ wire.PresenceState) bool {
-					return retained == "1" && client == wire.EveryClient
+					return retained == "1" && client == wire.EndOfClientList
 				})
 				name := "c" + version + qos
 				c := must(t, a.addr(), id(name))

@@ -33,7 +33,7 @@ func (s *Server) watchDirectives(ctx context.Context) error {
 // heed follows the directive for this server. The watch may be behind, for example after a
 // network partition. So heed reads the directive again. Otherwise the server might send all
 // clients away because of a directive that was withdrawn long ago.
-func (s *Server) heed(ctx context.Context, u record.Update[string, record.Directive]) error {
+func (s *Server) heed(ctx context.Context, u record.WatchUpdate[string, record.Directive]) error {
 	directive, ok := u.Put[s.name]
 	switch {
 	case ok && directive.Incarnation == s.cfg.Incarnation:
@@ -50,7 +50,7 @@ func (s *Server) heed(ctx context.Context, u record.Update[string, record.Direct
 		s.drain.Follow(time.Now(), nil)
 		return nil
 	}
-	s.log.Info("The controller tells this server to move clients", "failover", directive.Failover, "drain", directive.Drain, "refuse", directive.Refuse, "count", directive.Count, "rate", directive.Rate)
+	s.log.Info("The controller tells this server to move clients", "failover", directive.Failover, "drain", directive.Drain, "refuse", directive.RefuseNewClients, "count", directive.MoveCount, "rate", directive.Rate)
 	s.drain.Follow(time.Now(), &directive)
 	return nil
 }

@@ -24,7 +24,7 @@ func TestAnyMQTTClientIDIsAccepted(t *testing.T) {
 	l := subscribe(t, must(t, a.addr(), id("w"), password("eve")), everyone(1))
 	for _, name := range []string{
 		"mosqsub|1234-host", "device/17", "sensor 7", "werkstatt-ö", "{uuid}", "auth0|5f7c8ec7", "+", "#", "$current", "\x1b[2J", "100%",
-		strings.Repeat("a", wire.MaxClientID),
+		strings.Repeat("a", wire.MaxClientIDBytes),
 	} {
 		c := must(t, a.addr(), id(name))
 		online(t, a, "phone", name)
@@ -67,7 +67,7 @@ func TestHeartbeatWithoutClientIDIsRefused(t *testing.T) {
 	t.Parallel()
 	a := start(t, storetest.Etcd(t), "a")
 	c := must(t, a.addr(), id(""))
-	_, err := c.Publish(t.Context(), &paho.Publish{Topic: wire.TopicBeat, QoS: 1, Payload: []byte("{}")})
+	_, err := c.Publish(t.Context(), &paho.Publish{Topic: wire.TopicHeartbeat, QoS: 1, Payload: []byte("{}")})
 	if err == nil || a.refused("client-id") != 1 {
 		t.Errorf("a heartbeat without a client ID: got error %v and %v counted refusals, want an error and 1", err, a.refused("client-id"))
 	}
@@ -95,7 +95,7 @@ func TestPahoReportsWrongPassword(t *testing.T) {
 	t.Parallel()
 	a := start(t, storetest.Etcd(t), "a")
 	var said []string
-	for line := range spawn(t, a.addr(), "paho_cs_pub", "-t", wire.TopicBeat, "-m", "{}", "-i", "w", "-u", "im/phone", "-P", "wrong") {
+	for line := range spawn(t, a.addr(), "paho_cs_pub", "-t", wire.TopicHeartbeat, "-m", "{}", "-i", "w", "-u", "im/phone", "-P", "wrong") {
 		said = append(said, line)
 	}
 	if all := strings.Join(said, "\n"); !strings.Contains(all, "code 4") { // 1 means: unacceptable protocol version
@@ -108,7 +108,7 @@ func TestLongTokenIsAcceptedInMQTT311AndMQTT5(t *testing.T) {
 	long := strings.Repeat("t", 8<<10)
 	a := start(t, storetest.Etcd(t), "a", func(c *server.Config) { c.Authenticator = only(long) })
 	for _, version := range []string{"311", "5"} {
-		for range spawn(t, a.addr(), "mosquitto_pub", "-V", version, "-i", "v"+version, "-q", "1", "-u", "im/phone", "-P", long, "-t", wire.TopicBeat, "-m", "{}") {
+		for range spawn(t, a.addr(), "mosquitto_pub", "-V", version, "-i", "v"+version, "-q", "1", "-u", "im/phone", "-P", long, "-t", wire.TopicHeartbeat, "-m", "{}") {
 			t.Error("mosquitto_pub printed an error")
 		}
 	}

@@ -53,7 +53,7 @@ func newOutcomes(reg prometheus.Registerer) *outcomes {
 }
 
 // add takes a client's report.
-func (o *outcomes) add(at network, client string, reported []wire.Outcomes) {
+func (o *outcomes) add(at network, client string, reported []wire.IdleOutcomes) {
 	who := maphash.String(o.seed, client)
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -68,10 +68,10 @@ func (o *outcomes) add(at network, client string, reported []wire.Outcomes) {
 	}
 	answered, lost := o.counter.WithLabelValues(at.presence, at.kind, "answered"), o.counter.WithLabelValues(at.presence, at.kind, "lost")
 	for _, r := range reported {
-		answered.Add(float64(r.Answered))
+		answered.Add(float64(r.Survived))
 		lost.Add(float64(r.Lost))
 		if t != nil {
-			t.Add(who, time.Duration(r.Interval)*time.Millisecond, r.Answered, r.Lost)
+			t.Add(who, time.Duration(r.Interval)*time.Millisecond, r.Survived, r.Lost)
 		}
 	}
 	if t == nil {

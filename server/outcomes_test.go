@@ -13,24 +13,24 @@ func TestAdvisedIntervalNeedsSeveralClients(t *testing.T) {
 		t.Error("got advice without a report")
 	}
 	for range 10 { // one client alone isn't enough, however often it reports
-		o.add(network{"im/phone", "cell"}, "c", []wire.Outcomes{{Interval: 60_000, Answered: 156, Lost: 100}})
+		o.add(network{"im/phone", "cell"}, "c", []wire.IdleOutcomes{{Interval: 60_000, Survived: 156, Lost: 100}})
 	}
 	if said := o.says(); said != nil {
 		t.Errorf("got advice %v from the reports of one client, want none", said)
 	}
 	for i := range 40 { // outcomes may count different clients as one
-		o.add(network{"im/phone", "cell"}, fmt.Sprint("c", i), []wire.Outcomes{{Interval: 300_000, Answered: 30}, {Interval: 600_000, Answered: 20, Lost: 5}})
+		o.add(network{"im/phone", "cell"}, fmt.Sprint("c", i), []wire.IdleOutcomes{{Interval: 300_000, Survived: 30}, {Interval: 600_000, Survived: 20, Lost: 5}})
 	}
 	said := o.says()
 	if len(said) != 1 || said["im/phone"]["cell"] != 300_000 {
 		t.Errorf("got advice %v, want 300000 ms for cell", said)
 	}
-	o.add(network{"im/phone", "cell"}, "c", []wire.Outcomes{{Interval: 300_000, Answered: 1}})
+	o.add(network{"im/phone", "cell"}, "c", []wire.IdleOutcomes{{Interval: 300_000, Survived: 1}})
 	if now := o.says(); len(now) != 1 || &now == &said || now["im/phone"]["cell"] != 300_000 {
 		t.Errorf("after another report: got advice %v, want 300000 ms for cell", now)
 	}
 	for i := range 2 * maxNetworks {
-		o.add(network{"im/p" + string(rune('a'+i%26)) + string(rune('a'+i/26)), "wifi"}, "c", []wire.Outcomes{{Interval: 60_000, Answered: 256}})
+		o.add(network{"im/p" + string(rune('a'+i%26)) + string(rune('a'+i/26)), "wifi"}, "c", []wire.IdleOutcomes{{Interval: 60_000, Survived: 256}})
 	}
 	if len(o.all) != maxNetworks {
 		t.Errorf("%d networks are kept, want %d", len(o.all), maxNetworks)

@@ -14,7 +14,7 @@ import (
 	"github.com/rollcall-dev/rollcall/server/transport"
 )
 
-// beat is the payload of wire.TopicBeat: a JSON object, or nothing. Unknown names are ignored.
+// beat is the payload of wire.TopicHeartbeat: a JSON object, or nothing. Unknown names are ignored.
 type beat struct {
 	// Interval until the client's next heartbeats; 0: as before.
 	Interval wire.Milliseconds `json:"interval"`
@@ -25,7 +25,7 @@ type beat struct {
 	Network *string `json:"network"`
 	Region  *string `json:"region"`
 	// Outcomes of silences since the last report.
-	Outcomes []wire.Outcomes `json:"outcomes"`
+	Outcomes []wire.IdleOutcomes `json:"outcomes"`
 }
 
 // packet handles a packet from a client with a session.
@@ -98,7 +98,7 @@ func (p *peer) published(frame []byte, m transport.Moment) error {
 	switch {
 	case p.viewer && ours(pub.Topic):
 		p.acknowledge(pub, notMember)
-	case pub.Topic == wire.TopicBeat:
+	case pub.Topic == wire.TopicHeartbeat:
 		r := p.signed(&pub, m)
 		if r == nil {
 			r = p.told(pub.Payload, m)
@@ -154,7 +154,7 @@ func (p *peer) puback(pub mqtt.Publish, reason mqtt.Reason, text string) {
 	a := mqtt.Puback{PacketID: pub.PacketID, Reason: reason}
 	if !p.quiet {
 		a.Text = text
-		if pub.Topic == wire.TopicBeat {
+		if pub.Topic == wire.TopicHeartbeat {
 			a.User = []mqtt.User{
 				{Name: wire.PropQueueDelay, Value: strconv.FormatInt(p.s.queueDelay().Microseconds(), 10)},
 				{Name: wire.PropSessions, Value: strconv.Itoa(p.s.table.Live())},
@@ -202,7 +202,7 @@ func (p *peer) told(payload []byte, m transport.Moment) *refusal {
 		if b.Region != nil {
 			region = *b.Region
 		}
-		if !wire.ValidPlace(network) || !wire.ValidPlace(region) {
+		if !wire.ValidLocation(network) || !wire.ValidLocation(region) {
 			return badPlace
 		}
 		rules = p.s.shared.Of(p.presence.At(network, region))
@@ -239,8 +239,8 @@ func (p *peer) rules() *presences.Presence {
 }
 
 // reportOutcomes takes what a client reports about its silences.
-func (p *peer) reportOutcomes(rules *presences.Presence, all []wire.Outcomes, now session.Tick) *refusal {
-	if err := wire.CheckOutcomes(all); err != nil {
+func (p *peer) reportOutcomes(rules *presences.Presence, all []wire.IdleOutcomes, now session.Tick) *refusal {
+	if err := wire.CheckIdleOutcomes(all); err != nil {
 		return &refusal{why: refusals.Payload, reason: mqtt.QuotaExceeded, detail: err.Error()}
 	}
 	x := p.extra()

@@ -29,7 +29,7 @@ func TestInvalidPacketsInSessionAreRefused(t *testing.T) {
 	}{
 		{name: "an unknown topic", send: publish(2, "elsewhere", "\x00\x01\x00x"), reason: "topic", ack: 0x90},
 		{name: "a report without the right", send: publish(2, wire.TopicReport, "\x00\x01\x00{}"), reason: "unauthorized", ack: 0x87},
-		{name: "a heartbeat that isn't JSON", send: publish(2, wire.TopicBeat, "\x00\x01\x00{"), reason: "payload", ack: 0x99},
+		{name: "a heartbeat that isn't JSON", send: publish(2, wire.TopicHeartbeat, "\x00\x01\x00{"), reason: "payload", ack: 0x99},
 		{name: "a keep-alive that isn't a number", send: publish(2, "$SETOPTS/mqtt/keepalive", "\x00\x01\x00soon"), reason: "payload", ack: 0x99},
 		{name: "a keep-alive that is too long", send: publish(2, "$SETOPTS/mqtt/keepalive", "\x00\x01\x00600"), reason: "payload", ack: 0x99},
 		{name: "a subscription", send: []byte("\x82\x07\x00\x01\x00\x00\x01t\x01"), reason: "filter", ack: 0x8f},
@@ -104,7 +104,7 @@ func publication(version byte, flags byte, topic, properties string, payload int
 func TestUnsupportedMessagesKeepConnection(t *testing.T) {
 	t.Parallel()
 	a := start(t, storetest.Etcd(t), "a", watched)
-	const plug, beat = "home/plug-1/status", wire.TopicBeat
+	const plug, beat = "home/plug-1/status", wire.TopicHeartbeat
 	mine := wire.PresenceTopic("im", "phone", "c")
 	subscribe := func(version byte, filter, properties string, options byte) []byte {
 		body := []byte{0, 1}
@@ -238,14 +238,14 @@ func TestNumericAndBooleanAttributesBecomeText(t *testing.T) {
 	t.Parallel()
 	a := start(t, storetest.Etcd(t), "a")
 	c := must(t, a.addr(), id("c"))
-	if _, err := c.Publish(t.Context(), &paho.Publish{Topic: wire.TopicBeat, QoS: 1, Payload: []byte("\ufeff" + `{"attributes":{"battery":80,"mains":true,"room":null}}`)}); err != nil {
+	if _, err := c.Publish(t.Context(), &paho.Publish{Topic: wire.TopicHeartbeat, QoS: 1, Payload: []byte("\ufeff" + `{"attributes":{"battery":80,"mains":true,"room":null}}`)}); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "the attributes are recorded as text", func() bool {
 		s, _ := readSession(t, a.store, "phone", "c")
 		return len(s.Attributes) == 2 && s.Attributes["battery"] == "80" && s.Attributes["mains"] == "true"
 	})
-	answer, err := c.Publish(t.Context(), &paho.Publish{Topic: wire.TopicBeat, QoS: 1, Payload: []byte(`{"attributes":{"at":{"lat":1}}}`)})
+	answer, err := c.Publish(t.Context(), &paho.Publish{Topic: wire.TopicHeartbeat, QoS: 1, Payload: []byte(`{"attributes":{"at":{"lat":1}}}`)})
 	if err == nil || !strings.Contains(answer.Properties.ReasonString, `attribute "at"`) {
 		t.Errorf("answer %+v, %v", answer, err)
 	}

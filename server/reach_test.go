@@ -31,7 +31,7 @@ func TestWebSocketClientsMoveToWebSocketAddresses(t *testing.T) {
 		t.Errorf("the web page got the servers %s, want only b.example.com:8084", got)
 	}
 	direct(t, lead(t, b.store), a, record.Directive{
-		Failover: "im/f1", Drain: true, Targets: []record.Target{{Server: b.name, Address: b.addr(), Weight: 1}}, Rate: 100,
+		Failover: "im/f1", Drain: true, Targets: []record.MoveTarget{{Server: b.name, Address: b.addr(), Weight: 1}}, Rate: 100,
 	})
 	if d := c.ends(t); d.ReasonCode != 0x9c || d.Properties.ServerReference != "b.example.com:8084" {
 		t.Errorf("got DISCONNECT %#x with server %q, want use another server, b.example.com:8084", d.ReasonCode, d.Properties.ServerReference)
@@ -50,8 +50,8 @@ func TestServerWorksWithIPv6Only(t *testing.T) {
 		c.Listen, c.ListenBeats, c.ListenWebSocket, c.ListenTLS, c.ListenUDP = "[::1]:0", "[::1]:0", "[::1]:0", "[::1]:0", "[::1]:0"
 		c.TLS, c.ConnectionsPerAddress = p.server.Server(false), 1
 	})
-	if got := entry(t, a.store, a.name); !strings.HasPrefix(got.Address, "[::1]:") || !strings.HasPrefix(got.Beats, "[::1]:") {
-		t.Errorf("the server's record has the addresses %q and %q, want [::1]", got.Address, got.Beats)
+	if got := entry(t, a.store, a.name); !strings.HasPrefix(got.Address, "[::1]:") || !strings.HasPrefix(got.HTTPAddress, "[::1]:") {
+		t.Errorf("the server's record has the addresses %q and %q, want [::1]", got.Address, got.HTTPAddress)
 	}
 	first := must(t, a.addr(), id("tcp"))
 	if second := connect5(t, a.addr(), id("second")); second.err == nil || second.ack.ReasonCode != 0x97 {

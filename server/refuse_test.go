@@ -119,7 +119,7 @@ func TestHeartbeatAnswerContainsServerLoad(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	c := must(t, a.addr(), id("c"))
-	answer, err := c.Publish(ctx, &paho.Publish{Topic: wire.TopicBeat, QoS: 1, Payload: []byte(`{"interval":10000,"attributes":{"mode":"background"},"later":1}`)})
+	answer, err := c.Publish(ctx, &paho.Publish{Topic: wire.TopicHeartbeat, QoS: 1, Payload: []byte(`{"interval":10000,"attributes":{"mode":"background"},"later":1}`)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -141,7 +141,7 @@ func TestHeartbeatAnswerContainsServerLoad(t *testing.T) {
 		return got.Interval == 45000 && got.Attributes["mode"] == "background"
 	})
 	q := must(t, a.addr(), id("quiet"), func(c *paho.Connect) { c.Properties.RequestProblemInfo = false })
-	answer, err = q.Publish(ctx, &paho.Publish{Topic: wire.TopicBeat, QoS: 1})
+	answer, err = q.Publish(ctx, &paho.Publish{Topic: wire.TopicHeartbeat, QoS: 1})
 	if err != nil || len(answer.Properties.User) > 0 {
 		t.Errorf("a client without problem information got %+v, error %v", answer, err)
 	}

@@ -29,7 +29,7 @@ type reports struct {
 
 type reported struct {
 	publish mqtt.Publish
-	report  wire.Report
+	report  wire.AgentReport
 }
 
 // report handles an agent's report. It is acknowledged once it is in the store.
@@ -38,7 +38,7 @@ func (p *peer) report(pub mqtt.Publish) {
 		p.acknowledge(pub, &refusal{why: refusals.Unauthorized, reason: mqtt.NotAuthorized, detail: "no right to report"})
 		return
 	}
-	var r wire.Report
+	var r wire.AgentReport
 	if err := json.Unmarshal(pub.Payload, &r); err != nil || r.Node == "" {
 		p.acknowledge(pub, &refusal{why: refusals.Payload, reason: mqtt.PayloadFormatInvalid, detail: "not a report"})
 		return

@@ -19,10 +19,10 @@ func TestAgentReportIsStoredBeforeAcknowledgement(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	agent := must(t, a.addr(), id("n1:0"), user("rollcall-system/nodes"), password("agent"), every(1))
-	report := func(node string, seq int64, band wire.Band) (byte, error) {
-		payload, err := json.Marshal(wire.Report{
-			Node: node, Zone: "z1", Boot: 1, Seq: seq,
-			Observations: map[string]wire.Observation{a.name: {Band: band, Since: time.Unix(1, 0)}},
+	report := func(node string, seq int64, band wire.ProbeResult) (byte, error) {
+		payload, err := json.Marshal(wire.AgentReport{
+			Node: node, Zone: "z1", BootTime: 1, Seq: seq,
+			Observations: map[string]wire.Observation{a.name: {Result: band, Since: time.Unix(1, 0)}},
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -33,16 +33,16 @@ func TestAgentReportIsStoredBeforeAcknowledgement(t *testing.T) {
 		}
 		return ack.ReasonCode, err
 	}
-	for seq, band := range []wire.Band{wire.BandOK, wire.BandSlow, wire.BandHung} {
+	for seq, band := range []wire.ProbeResult{wire.ProbeOK, wire.ProbeSlow, wire.ProbeHung} {
 		if code, err := report("n1", int64(seq+1), band); err != nil || code != 0 {
 			t.Fatalf("report %d: %#x, %v", seq, code, err)
 		}
 		got := (<-a.store.WatchObservations(ctx)).Put[record.ObservationKey{Server: a.name, Observer: "n1"}]
-		if got.Band != band || got.Seq != int64(seq+1) {
+		if got.Result != band || got.Seq != int64(seq+1) {
 			t.Errorf("the store has %+v after report %d was acknowledged", got, seq+1)
 		}
 	}
-	if code, err := report("n2", 1, wire.BandOK); err == nil || code != 0x87 {
+	if code, err := report("n2", 1, wire.ProbeOK); err == nil || code != 0x87 {
 		t.Errorf("a report for another node: got code %#x and error %v, want not authorized", code, err)
 	}
 	if code, _ := agent.Publish(ctx, &paho.Publish{Topic: wire.TopicReport, QoS: 1, Payload: []byte("{")}); code.ReasonCode != 0x99 {

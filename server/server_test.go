@@ -71,7 +71,7 @@ func TestMQTT311ClientWithoutKeepAliveGetsMaxInterval(t *testing.T) {
 	if got, _ := readSession(t, a.store, "phone", "old"); got.Interval != 60000 {
 		t.Errorf("interval %d ms, want the Presence's maximum", got.Interval)
 	}
-	if token := c.Publish(wire.TopicBeat, 1, false, `{"attributes":{"app":"chat"}}`); !token.WaitTimeout(patience) || token.Error() != nil {
+	if token := c.Publish(wire.TopicHeartbeat, 1, false, `{"attributes":{"app":"chat"}}`); !token.WaitTimeout(patience) || token.Error() != nil {
 		t.Fatalf("beat: %v", token.Error())
 	}
 	eventually(t, "the attributes are recorded", func() bool {
@@ -122,7 +122,7 @@ func TestSilentClientGoesOfflineAfterLease(t *testing.T) {
 	to := time.Now()
 	online(t, a, "late", "silent")
 	eventually(t, "the server's record says that it is late", func() bool {
-		return entry(t, a.store, a.name).Late["im/late"] == 1
+		return entry(t, a.store, a.name).LateSessions["im/late"] == 1
 	})
 	if got := c.disconnect(); got.ReasonCode != 0x8d {
 		t.Errorf("reason %#x, want keep alive timeout", got.ReasonCode)
@@ -149,7 +149,7 @@ func TestAnyPacketRenewsLease(t *testing.T) {
 		case d := <-c.gone:
 			t.Fatalf("the client was disconnected: %+v", d)
 		case <-beat.C:
-			if _, err := c.Publish(t.Context(), &paho.Publish{Topic: wire.TopicBeat, QoS: 0}); err != nil {
+			if _, err := c.Publish(t.Context(), &paho.Publish{Topic: wire.TopicHeartbeat, QoS: 0}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -189,7 +189,7 @@ func TestSessionMovesToAnotherServer(t *testing.T) {
 	first := must(t, a.addr(), id("c"))
 	epoch := online(t, a, "phone", "c")
 	knows(t, a, b)
-	second := must(t, b.addr(), id("c"), says(wire.PropLeft, a.addr()+" "+wire.LeftLate))
+	second := must(t, b.addr(), id("c"), says(wire.PropLeftServer, a.addr()+" "+wire.LeaveReasonLate))
 	if later := onlineBeating(t, b, "phone", "c", second.conn); later <= epoch {
 		t.Errorf("got epoch %d, want more than %d", later, epoch)
 	}
@@ -198,9 +198,9 @@ func TestSessionMovesToAnotherServer(t *testing.T) {
 	}
 	eventually(t, "the takeover is counted for the first server", func() bool {
 		got := entry(t, b.store, b.name).Takeovers[a.config.Incarnation]
-		return got.OwnTimeout() == 1 && got.Total() == 1
+		return got.ClientInitiated() == 1 && got.Total() == 1
 	})
-	eventually(t, "the first server has no session left", func() bool { return entry(t, a.store, a.name).Total() == 0 })
+	eventually(t, "the first server has no session left", func() bool { return entry(t, a.store, a.name).TotalSessions() == 0 })
 	for _, s := range history(t, etcd.Client(), "phone", "c") {
 		if s.Offline {
 			t.Error("the client was recorded offline while it moved")
@@ -221,20 +221,20 @@ func TestAgentsAreNotCountedAsClients(t *testing.T) {
 	knows(t, a, b)
 	agent := record.SessionKey{Namespace: "rollcall-system", Presence: "nodes", Client: "n1:0"}
 	for _, at := range []*running{a, b} {
-		c := must(t, at.addr(), id(agent.Client), user("rollcall-system/nodes"), password("agent"), every(1), says(wire.PropLeft, a.addr()+" "+wire.LeftBroken))
+		c := must(t, at.addr(), id(agent.Client), user("rollcall-system/nodes"), password("agent"), every(1), says(wire.PropLeftServer, a.addr()+" "+wire.LeaveReasonBroken))
 		eventually(t, "the agent is recorded at "+at.name, func() bool {
 			ping(t, c.conn)
 			got, err := at.store.ReadSessions(t.Context(), []record.SessionKey{agent})
 			return err == nil && got[0].Current != nil && got[0].Current.Incarnation == at.config.Incarnation
 		})
-		c = must(t, at.addr(), id("c"), says(wire.PropLeft, a.addr()+" "+wire.LeftBroken))
+		c = must(t, at.addr(), id("c"), says(wire.PropLeftServer, a.addr()+" "+wire.LeaveReasonBroken))
 		onlineBeating(t, at, "phone", "c", c.conn)
 	}
 	eventually(t, "the client is counted", func() bool {
 		e := entry(t, b.store, b.name)
 		return e.Sessions["im/phone"] == 1 && e.Takeovers[a.config.Incarnation].Total() > 0
 	})
-	if e := entry(t, b.store, b.name); e.Total() != 1 || e.Takeovers[a.config.Incarnation].Total() != 1 {
+	if e := entry(t, b.store, b.name); e.TotalSessions() != 1 || e.Takeovers[a.config.Incarnation].Total() != 1 {
 		t.Errorf("after a client and an agent came from the other server: got record %+v, want only the client counted", e)
 	}
 }
@@ -257,9 +257,9 @@ func TestReconnectToAnotherServerIsNeverOffline(t *testing.T) {
 	c := must(t, a.addr(), id("c"), user("im/quick"), every(5))
 	online(t, a, "quick", "c")
 	c.conn.Close()
-	again := must(t, b.addr(), id("c"), user("im/quick"), every(5), says(wire.PropLeft, a.addr()+" "+wire.LeftBroken))
+	again := must(t, b.addr(), id("c"), user("im/quick"), every(5), says(wire.PropLeftServer, a.addr()+" "+wire.LeaveReasonBroken))
 	onlineBeating(t, b, "quick", "c", again.conn)
-	eventually(t, "the first server has no session left", func() bool { return entry(t, a.store, a.name).Total() == 0 })
+	eventually(t, "the first server has no session left", func() bool { return entry(t, a.store, a.name).TotalSessions() == 0 })
 	got := history(t, etcd.Client(), "quick", "c")
 	if len(got) != 2 || got[0].Offline || got[1].Offline {
 		t.Errorf("written: %+v, want online at a, then online at b", got)

@@ -16,7 +16,7 @@ func TestSheddingRefusesOnlyNewClients(t *testing.T) {
 	a, b := start(t, etcd.Endpoints(), "a"), start(t, etcd.Endpoints(), "b")
 	stays, returns := must(t, a.addr(), id("stays")), must(t, a.addr(), id("returns"))
 	l := lead(t, b.store)
-	shed := record.Directive{Refuse: true, RetryAfter: 4000}
+	shed := record.Directive{RefuseNewClients: true, RetryAfter: 4000}
 	direct(t, l, a, shed)
 	var new *v5
 	came := 0 // a client that connected before the directive arrived isn't new
@@ -49,10 +49,10 @@ func TestSheddingRefusesOnlyNewClients(t *testing.T) {
 	// This doesn't replace the directive of a Failover.
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	targets := []record.Target{{Server: b.name, Address: b.addr(), Weight: 1}}
-	direct(t, l, a, record.Directive{Failover: "im/f1", Drain: true, Targets: targets, Rate: 100, FirstWave: 2})
+	targets := []record.MoveTarget{{Server: b.name, Address: b.addr(), Weight: 1}}
+	direct(t, l, a, record.Directive{Failover: "im/f1", Drain: true, Targets: targets, Rate: 100, FirstWaveSize: 2})
 	direct(t, l, a, shed)
-	if got := (<-b.store.WatchDirectives(ctx)).Put[a.name]; got.Failover != "im/f1" || got.Refuse {
+	if got := (<-b.store.WatchDirectives(ctx)).Put[a.name]; got.Failover != "im/f1" || got.RefuseNewClients {
 		t.Errorf("the directive is %+v, want that of failover im/f1", got)
 	}
 	if d := stays.ends(t); d.ReasonCode != 0x9c {

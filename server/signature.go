@@ -30,16 +30,16 @@ type signature struct {
 
 // newSignature also returns the key, as the client gets it.
 func newSignature() (s *signature, key string) {
-	var secret [wire.BeatKeySize]byte
+	var secret [wire.HeartbeatKeySize]byte
 	_, _ = rand.Read(secret[:]) // never fails
 	return &signature{mac: hmac.New(sha256.New, secret[:])}, base64.RawURLEncoding.EncodeToString(secret[:])
 }
 
 // check refuses a PUBLISH whose signature is wrong, was used before, or has a wrong time.
 func (s *signature) check(pub *mqtt.Publish, now time.Time, maxSkew time.Duration) *refusal {
-	signed := property(pub.User, wire.PropSigned)
+	signed := property(pub.User, wire.PropSignature)
 	if signed == "" {
-		return &refusal{why: refusals.Signature, reason: mqtt.NotAuthorized, detail: "only signed heartbeats count here: sign with the key from CONNACK (" + wire.PropBeatKey + ")"}
+		return &refusal{why: refusals.Signature, reason: mqtt.NotAuthorized, detail: "only signed heartbeats count here: sign with the key from CONNACK (" + wire.PropHeartbeatKey + ")"}
 	}
 	stamp, mac, _ := strings.Cut(signed, " ")
 	at, err := strconv.ParseInt(stamp, 10, 64)
@@ -84,7 +84,7 @@ func (s *signature) matches(pub *mqtt.Publish, stamp, mac string) bool {
 		return false
 	}
 	s.mac.Reset()
-	s.mac.Write(wire.AppendSigned(s.text[:0], pub.Topic, stamp))
+	s.mac.Write(wire.AppendSignedHeader(s.text[:0], pub.Topic, stamp))
 	s.mac.Write(pub.Payload)
 	return hmac.Equal(s.mac.Sum(s.want[:0]), s.got[:])
 }

@@ -22,7 +22,7 @@ func by(key []byte, at time.Time, topic, payload string) *mqtt.Publish {
 	mac := hmac.New(sha256.New, key)
 	mac.Write([]byte(topic + "\n" + stamp + "\n" + payload))
 	return &mqtt.Publish{Topic: topic, Payload: []byte(payload), User: []mqtt.User{
-		{Name: wire.PropSigned, Value: stamp + " " + base64.RawURLEncoding.EncodeToString(mac.Sum(nil))},
+		{Name: wire.PropSignature, Value: stamp + " " + base64.RawURLEncoding.EncodeToString(mac.Sum(nil))},
 	}}
 }
 
@@ -36,40 +36,40 @@ func TestInvalidSignaturesAreRefused(t *testing.T) {
 		pub  func(key []byte) *mqtt.Publish
 		want refusals.Reason // empty: the signature is valid
 	}{
-		{"with the current time", func(k []byte) *mqtt.Publish { return by(k, now, wire.TopicBeat, `{"interval":10000}`) }, ""},
-		{"without a payload", func(k []byte) *mqtt.Publish { return by(k, now, wire.TopicBeat, "") }, ""},
+		{"with the current time", func(k []byte) *mqtt.Publish { return by(k, now, wire.TopicHeartbeat, `{"interval":10000}`) }, ""},
+		{"without a payload", func(k []byte) *mqtt.Publish { return by(k, now, wire.TopicHeartbeat, "") }, ""},
 		{"of a change of the interval", func(k []byte) *mqtt.Publish { return by(k, now, wire.TopicKeepAlive, "30") }, ""},
-		{"as late as allowed", func(k []byte) *mqtt.Publish { return by(k, now.Add(-skew), wire.TopicBeat, "") }, ""},
-		{"as early as allowed", func(k []byte) *mqtt.Publish { return by(k, now.Add(skew), wire.TopicBeat, "") }, ""},
-		{"too late", func(k []byte) *mqtt.Publish { return by(k, now.Add(-skew-time.Millisecond), wire.TopicBeat, "") }, refusals.Skew},
-		{"too early", func(k []byte) *mqtt.Publish { return by(k, now.Add(skew+time.Millisecond), wire.TopicBeat, "") }, refusals.Skew},
-		{"with the highest time", func(k []byte) *mqtt.Publish { return by(k, time.UnixMilli(1<<63-1), wire.TopicBeat, "") }, refusals.Skew},
-		{"with the lowest time", func(k []byte) *mqtt.Publish { return by(k, time.UnixMilli(-1<<63), wire.TopicBeat, "") }, refusals.Skew},
-		{"none", func([]byte) *mqtt.Publish { return &mqtt.Publish{Topic: wire.TopicBeat} }, refusals.Signature},
-		{"with another key", func([]byte) *mqtt.Publish { return by(make([]byte, 32), now, wire.TopicBeat, "") }, refusals.Signature},
+		{"as late as allowed", func(k []byte) *mqtt.Publish { return by(k, now.Add(-skew), wire.TopicHeartbeat, "") }, ""},
+		{"as early as allowed", func(k []byte) *mqtt.Publish { return by(k, now.Add(skew), wire.TopicHeartbeat, "") }, ""},
+		{"too late", func(k []byte) *mqtt.Publish { return by(k, now.Add(-skew-time.Millisecond), wire.TopicHeartbeat, "") }, refusals.Skew},
+		{"too early", func(k []byte) *mqtt.Publish { return by(k, now.Add(skew+time.Millisecond), wire.TopicHeartbeat, "") }, refusals.Skew},
+		{"with the highest time", func(k []byte) *mqtt.Publish { return by(k, time.UnixMilli(1<<63-1), wire.TopicHeartbeat, "") }, refusals.Skew},
+		{"with the lowest time", func(k []byte) *mqtt.Publish { return by(k, time.UnixMilli(-1<<63), wire.TopicHeartbeat, "") }, refusals.Skew},
+		{"none", func([]byte) *mqtt.Publish { return &mqtt.Publish{Topic: wire.TopicHeartbeat} }, refusals.Signature},
+		{"with another key", func([]byte) *mqtt.Publish { return by(make([]byte, 32), now, wire.TopicHeartbeat, "") }, refusals.Signature},
 		{"for another topic", func(k []byte) *mqtt.Publish {
-			return change(by(k, now, wire.TopicBeat, "30"), func(p *mqtt.Publish) { p.Topic = wire.TopicKeepAlive })
+			return change(by(k, now, wire.TopicHeartbeat, "30"), func(p *mqtt.Publish) { p.Topic = wire.TopicKeepAlive })
 		}, refusals.Signature},
 		{"for another payload", func(k []byte) *mqtt.Publish {
 			return change(by(k, now, wire.TopicKeepAlive, "30"), func(p *mqtt.Publish) { p.Payload = []byte("3000") })
 		}, refusals.Signature},
 		{"for another time", func(k []byte) *mqtt.Publish {
-			return change(by(k, now, wire.TopicBeat, ""), func(p *mqtt.Publish) {
+			return change(by(k, now, wire.TopicHeartbeat, ""), func(p *mqtt.Publish) {
 				p.User[0].Value = strings.Replace(p.User[0].Value, "1750000000000 ", "1750000000001 ", 1)
 			})
 		}, refusals.Signature},
-		{"without a time", func(k []byte) *mqtt.Publish { return change(by(k, now, wire.TopicBeat, ""), value("now AAAA")) }, refusals.Signature},
+		{"without a time", func(k []byte) *mqtt.Publish { return change(by(k, now, wire.TopicHeartbeat, ""), value("now AAAA")) }, refusals.Signature},
 		{"without a MAC", func(k []byte) *mqtt.Publish {
-			return change(by(k, now, wire.TopicBeat, ""), value(strconv.FormatInt(now.UnixMilli(), 10)))
+			return change(by(k, now, wire.TopicHeartbeat, ""), value(strconv.FormatInt(now.UnixMilli(), 10)))
 		}, refusals.Signature},
 		{"too long", func(k []byte) *mqtt.Publish {
-			return change(by(k, now, wire.TopicBeat, ""), value("0000000000000000000000000001 "+strings.Repeat("A", 43)))
+			return change(by(k, now, wire.TopicHeartbeat, ""), value("0000000000000000000000000001 "+strings.Repeat("A", 43)))
 		}, refusals.Signature},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s, text := newSignature()
 			key, err := base64.RawURLEncoding.DecodeString(text)
-			if err != nil || len(key) != wire.BeatKeySize {
+			if err != nil || len(key) != wire.HeartbeatKeySize {
 				t.Fatalf("key %q: %v", text, err)
 			}
 			pub := c.pub(key)
@@ -98,7 +98,7 @@ func TestSignatureTimesMustIncrease(t *testing.T) {
 		offset time.Duration
 		taken  bool
 	}{{0, true}, {time.Millisecond, true}, {time.Millisecond, false}, {-time.Second, false}, {2 * time.Millisecond, true}} {
-		if r := s.check(by(key, now.Add(c.offset), wire.TopicBeat, ""), now, time.Minute); (r == nil) != c.taken {
+		if r := s.check(by(key, now.Add(c.offset), wire.TopicHeartbeat, ""), now, time.Minute); (r == nil) != c.taken {
 			t.Errorf("signed at %v: got %+v, want accepted %v", c.offset, r, c.taken)
 		}
 	}
@@ -124,7 +124,7 @@ func TestPublishedSignatureExamplesAreValid(t *testing.T) {
 			t.Fatal(err)
 		}
 		s := &signature{mac: hmac.New(sha256.New, key)}
-		pub := &mqtt.Publish{Topic: v.Topic, Payload: []byte(v.Payload), User: []mqtt.User{{Name: wire.PropSigned, Value: v.Signed}}}
+		pub := &mqtt.Publish{Topic: v.Topic, Payload: []byte(v.Payload), User: []mqtt.User{{Name: wire.PropSignature, Value: v.Signed}}}
 		if r := s.check(pub, time.UnixMilli(ms), time.Second); r != nil {
 			t.Errorf("%+v: %+v", v, *r)
 		}
@@ -135,7 +135,7 @@ func TestSignatureCheckNeedsNoAllocation(t *testing.T) {
 	s, text := newSignature()
 	key, _ := base64.RawURLEncoding.DecodeString(text)
 	now := time.UnixMilli(1_750_000_000_000)
-	pub := by(key, now, wire.TopicBeat, `{"interval":10000}`)
+	pub := by(key, now, wire.TopicHeartbeat, `{"interval":10000}`)
 	if n := testing.AllocsPerRun(100, func() {
 		s.last = 0
 		if s.check(pub, now, time.Second) != nil {
@@ -152,7 +152,7 @@ func FuzzSignature(f *testing.F) {
 	f.Add("-9223372036854775808 "+strings.Repeat("A", 43), []byte("x"))
 	f.Fuzz(func(t *testing.T, signed string, payload []byte) {
 		s, _ := newSignature()
-		pub := &mqtt.Publish{Topic: wire.TopicBeat, Payload: payload, User: []mqtt.User{{Name: wire.PropSigned, Value: signed}}}
+		pub := &mqtt.Publish{Topic: wire.TopicHeartbeat, Payload: payload, User: []mqtt.User{{Name: wire.PropSignature, Value: signed}}}
 		if s.check(pub, time.UnixMilli(1_750_000_000_000), time.Minute) == nil {
 			t.Error("a random signature was accepted")
 		}
@@ -163,7 +163,7 @@ func BenchmarkSignature(b *testing.B) {
 	s, text := newSignature()
 	key, _ := base64.RawURLEncoding.DecodeString(text)
 	now := time.UnixMilli(1_750_000_000_000)
-	pub := by(key, now, wire.TopicBeat, "")
+	pub := by(key, now, wire.TopicHeartbeat, "")
 	b.ReportAllocs()
 	for b.Loop() {
 		s.last = 0

@@ -78,7 +78,7 @@ func TestResumedServerDoesntOverwriteMovedSessions(t *testing.T) {
 	}
 	last := waits(4)
 	for i := range moved {
-		ping(t, must(t, b.addr(), id(fmt.Sprint("moved-", i)), user("im/quick"), every(5), says(wire.PropLeft, a.addr+" "+wire.LeftLate)).conn)
+		ping(t, must(t, b.addr(), id(fmt.Sprint("moved-", i)), user("im/quick"), every(5), says(wire.PropLeftServer, a.addr+" "+wire.LeaveReasonLate)).conn)
 	}
 	must(t, b.addr(), id("ghost"), user("im/quick"), every(5))
 	for i := range moved {
@@ -86,7 +86,7 @@ func TestResumedServerDoesntOverwriteMovedSessions(t *testing.T) {
 	}
 	online(t, b, "quick", "ghost")
 	eventually(t, "all moved clients are counted as takeovers", func() bool {
-		return entry(t, b.store, b.name).Takeovers["child.1"].OwnTimeout() == moved
+		return entry(t, b.store, b.name).Takeovers["child.1"].ClientInitiated() == moved
 	})
 	eventually(t, "the stopped server's lease has ended", func() bool { return entry(t, b.store, "rollcall-system/child").Address == "" })
 	eventually(t, "the server is stopped for longer than the leases of its clients", func() bool { return time.Since(stopped) > 6*time.Second })

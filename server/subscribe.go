@@ -86,7 +86,7 @@ func (p *peer) subscribe(f mqtt.Filter, identifier int) (reason mqtt.Reason, why
 		topic = above + "/+" // there are no levels below a client
 	}
 	namespace, presence, client, ok := wire.ParsePresenceTopic(topic)
-	if !ok || client == wire.EveryClient {
+	if !ok || client == wire.EndOfClientList {
 		return mqtt.TopicFilterInvalid, refusals.Filter, nil
 	}
 	if !p.mayWatch(namespace, presence) {

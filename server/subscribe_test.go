@@ -87,7 +87,7 @@ func (l *listener) of(client string) []told {
 }
 
 // becomes waits until the last message about a client has this state.
-func (l *listener) becomes(client string, state wire.State, server string) {
+func (l *listener) becomes(client string, state wire.ClientState, server string) {
 	l.t.Helper()
 	eventually(l.t, fmt.Sprintf("%s is published as %s at %q", client, state, server), func() bool {
 		got := l.of(client)
@@ -133,12 +133,12 @@ func TestSubscriberGetsCurrentStateThenChanges(t *testing.T) {
 	w = must(t, b.addr(), id("w"), password("eve"))
 	online(t, b, "phone", "w")
 	l := subscribe(t, w, everyone(2))
-	l.becomes(wire.EveryClient, wire.StateCurrent, "")
-	first, current := l.of("c1"), l.of(wire.EveryClient)
+	l.becomes(wire.EndOfClientList, wire.StateCurrent, "")
+	first, current := l.of("c1"), l.of(wire.EndOfClientList)
 	if len(first) != 1 || !first[0].retained || first[0].State != wire.StateOnline || first[0].Server != a.name || first[0].Interval != 5000 || first[0].Since == 0 {
 		t.Errorf("got messages %+v about c1, want one, retained and online", first)
 	}
-	if len(current) != 1 || !current[0].retained || current[0].Online != 2 || current[0].Revision < first[0].Revision {
+	if len(current) != 1 || !current[0].retained || current[0].OnlineClients != 2 || current[0].Revision < first[0].Revision {
 		t.Errorf("got messages %+v for the end of the list, want one, retained, with 2 online clients", current)
 	}
 	must(t, a.addr(), id("c2"))
@@ -255,7 +255,7 @@ func TestSubscribersGetEachChangeOnceDuringMoves(t *testing.T) {
 	for i, at := range []*running{a, b} { // only the second one acknowledges messages
 		w := must(t, at.addr(), id(fmt.Sprint("w", i)), password("eve"), user("im/phone"))
 		ones[i] = subscribe(t, w, everyone(byte(i)))
-		ones[i].becomes(wire.EveryClient, wire.StateCurrent, "")
+		ones[i].becomes(wire.EndOfClientList, wire.StateCurrent, "")
 	}
 	const n = 20
 	addresses := []string{a.addr(), b.addr(), child.addr}
@@ -289,7 +289,7 @@ func TestSubscribersGetEachChangeOnceDuringMoves(t *testing.T) {
 	}
 	truth := revisions(t, etcd.Client(), 0, last)
 	for i, l := range ones {
-		from := l.of(wire.EveryClient)[0].Revision
+		from := l.of(wire.EndOfClientList)[0].Revision
 		for c := range n {
 			name := fmt.Sprint("c", c)
 			want := slices.DeleteFunc(slices.Clone(truth[name]), func(r int64) bool { return r <= from })

@@ -301,7 +301,7 @@ func TestMQTTAndDatagramsShareInterval(t *testing.T) {
 		{"another place", `{"network":"wifi"}`, 20_000},
 		{"the interval of CONNECT", `{"interval":10000}`, 10_000},
 	} {
-		if _, err := c.Publish(t.Context(), &paho.Publish{Topic: wire.TopicBeat, QoS: 1, Payload: []byte(step.payload)}); err != nil {
+		if _, err := c.Publish(t.Context(), &paho.Publish{Topic: wire.TopicHeartbeat, QoS: 1, Payload: []byte(step.payload)}); err != nil {
 			t.Fatal(err)
 		}
 		if m := p.ask(datagram.Beat); m.Interval != step.want {
@@ -350,9 +350,9 @@ func TestDrainMovesDatagramClients(t *testing.T) {
 		t.Fatalf("%d clients are sent away without a directive, want none", n)
 	}
 	l := lead(t, b.store)
-	targets := []record.Target{{Server: b.name, Address: b.addr(), Weight: 1}}
-	direct(t, l, a, record.Directive{Failover: "im/f1", Count: 3, Targets: targets, Rate: 100, FirstWave: 3})
-	eventually(t, "three clients have got the move request", func() bool { d := entry(t, b.store, a.name).Drain; return d != nil && d.Told == 3 && d.Done })
+	targets := []record.MoveTarget{{Server: b.name, Address: b.addr(), Weight: 1}}
+	direct(t, l, a, record.Directive{Failover: "im/f1", MoveCount: 3, Targets: targets, Rate: 100, FirstWaveSize: 3})
+	eventually(t, "three clients have got the move request", func() bool { d := entry(t, b.store, a.name).Drain; return d != nil && d.Redirected == 3 && d.Done })
 	if n := draining(); n != 3 {
 		t.Errorf("%d clients are sent away, want 3", n)
 	}
@@ -361,17 +361,17 @@ func TestDrainMovesDatagramClients(t *testing.T) {
 
 	// A client may not have learned of one directive before it is withdrawn. The next directive
 	// must not send this client away as well.
-	direct(t, l, a, record.Directive{Failover: "im/f2", Count: 3, Targets: targets, Rate: 100, FirstWave: 3})
+	direct(t, l, a, record.Directive{Failover: "im/f2", MoveCount: 3, Targets: targets, Rate: 100, FirstWaveSize: 3})
 	eventually(t, "three clients have got the second move request", func() bool {
 		d := entry(t, b.store, a.name).Drain
-		return d != nil && d.Failover == "im/f2" && d.Told == 3
+		return d != nil && d.Failover == "im/f2" && d.Redirected == 3
 	})
 	withdraw(t, l, a, "im/f2")
 	eventually(t, "the second drain has ended", func() bool { return entry(t, b.store, a.name).Drain == nil })
-	direct(t, l, a, record.Directive{Failover: "im/f3", Count: 1, Targets: targets, Rate: 100, FirstWave: 1})
+	direct(t, l, a, record.Directive{Failover: "im/f3", MoveCount: 1, Targets: targets, Rate: 100, FirstWaveSize: 1})
 	eventually(t, "one client has got the third move request", func() bool {
 		d := entry(t, b.store, a.name).Drain
-		return d != nil && d.Failover == "im/f3" && d.Told == 1
+		return d != nil && d.Failover == "im/f3" && d.Redirected == 1
 	})
 	if n := draining(); n != 1 {
 		t.Errorf("%d clients are sent away, want 1", n)

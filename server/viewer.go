@@ -31,8 +31,8 @@ func (p *peer) named(c mqtt.Connect) *refusal {
 		return &refusal{why: refusals.ClientID, reason: mqtt.InvalidClientID, detail: detail}
 	}
 	switch n := len(c.ClientID); {
-	case n > wire.MaxClientID:
-		return bad(fmt.Sprintf("the client ID has %d bytes, and %d are allowed: choose a shorter one", n, wire.MaxClientID))
+	case n > wire.MaxClientIDBytes:
+		return bad(fmt.Sprintf("the client ID has %d bytes, and %d are allowed: choose a shorter one", n, wire.MaxClientIDBytes))
 	case wire.ValidClientID(c.ClientID):
 		return nil
 	case n > 0: // only by HTTP: the MQTT parser refuses such an ID

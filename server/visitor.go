@@ -60,7 +60,7 @@ func heartbeatOf(r *http.Request) (heartbeat, time.Duration, *refusal) {
 		return h, 0, bad("the body could not be read: it has at most 4 KiB")
 	}
 	err = wire.DecodeHeartbeat(body, &h)
-	if wrong, ok := errors.AsType[*wire.HeartbeatError](err); ok && wrong.Attributes {
+	if wrong, ok := errors.AsType[*wire.HeartbeatError](err); ok && wrong.OnlyAttributes {
 		h = heartbeat{warning: wrong.Error()}
 		err = wire.DecodeHeartbeat(body, &struct { // the interval may come after the attributes
 			Interval *wire.Milliseconds `json:"interval"`

@@ -70,7 +70,7 @@ func TestClientsConnectOverWebSocket(t *testing.T) {
 	} {
 		c := overWeb(t, dial(), name)
 		online(t, a, "phone", name)
-		if _, err := c.Publish(t.Context(), &paho.Publish{Topic: wire.TopicBeat, QoS: 1, Payload: []byte(`{"attributes":{"over":"web"}}`)}); err != nil {
+		if _, err := c.Publish(t.Context(), &paho.Publish{Topic: wire.TopicHeartbeat, QoS: 1, Payload: []byte(`{"attributes":{"over":"web"}}`)}); err != nil {
 			t.Errorf("%s: beat: %v", name, err)
 		}
 		eventually(t, "the attributes are recorded", func() bool {

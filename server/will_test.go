@@ -25,7 +25,7 @@ func TestWillIsPublishedOnlyWhenClientGoesOffline(t *testing.T) {
 	a, b := start(t, etcd.Endpoints(), "a", watched), start(t, etcd.Endpoints(), "b", watched)
 	l := subscribe(t, must(t, b.addr(), id("w"), password("eve")),
 		paho.SubscribeOptions{Topic: wire.PresenceTopic("im", "quick", wire.AllClients), QoS: 1})
-	l.becomes(wire.EveryClient, wire.StateCurrent, "")
+	l.becomes(wire.EndOfClientList, wire.StateCurrent, "")
 	published := func(client string) []string {
 		var got []string
 		for _, m := range l.of(client) {

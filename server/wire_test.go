@@ -123,7 +123,7 @@ func TestMQTT311KeepAliveMayExceedMaxInterval(t *testing.T) {
 			if s, _ := readSession(t, a.store, "phone", c.name); s.Interval != c.interval {
 				t.Errorf("the interval is %d ms, want %d", s.Interval, c.interval)
 			}
-			beat := "\x00" + string(rune(len(wire.TopicBeat))) + wire.TopicBeat + "\x00\x01" + `{"network":"cell"}`
+			beat := "\x00" + string(rune(len(wire.TopicHeartbeat))) + wire.TopicHeartbeat + "\x00\x01" + `{"network":"cell"}`
 			r.send(append([]byte{0x32, byte(len(beat))}, beat...))
 			hears(t, r.conn, []byte{0x40, 2, 0, 1}, "the answer to a heartbeat with a network")
 		})

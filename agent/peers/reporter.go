@@ -90,7 +90,7 @@ type Reporter struct {
 type subject struct {
 	*suspicion.Subject
 	target Target
-	told   wire.NodeWord
+	told   wire.NodeState
 }
 
 // event is the end of a ping, or of an attempt to connect.
@@ -237,12 +237,12 @@ func (r *Reporter) step(ctx context.Context, s *subject, now time.Time) {
 		s.Dialing(now)
 		r.dial(ctx, s, now)
 	}
-	if w, ok := s.Word(); ok && w.Word != s.told {
-		if s.told != "" || w.Word != wire.NodeAlive {
-			r.cfg.Logger.Info("State of a node changed", "node", s.target.Node, "from", s.told, "to", w.Word, "detail", w.Detail)
+	if w, ok := s.Word(); ok && w.State != s.told {
+		if s.told != "" || w.State != wire.NodeAlive {
+			r.cfg.Logger.Info("State of a node changed", "node", s.target.Node, "from", s.told, "to", w.State, "detail", w.Detail)
 		}
-		s.told = w.Word
-		if _, port, err := net.SplitHostPort(s.target.Agent); w.Word == wire.NodeNoUDP && err == nil {
+		s.told = w.State
+		if _, port, err := net.SplitHostPort(s.target.Agent); w.State == wire.NodeNoUDP && err == nil {
 			w.Detail = "UDP port " + port
 		}
 		r.cfg.Observe(s.target.Node, w)

@@ -88,7 +88,7 @@ func TestReporterReportsNodeAndAgentStates(t *testing.T) {
 				<-ctx.Done()
 				return ctx.Err()
 			},
-			Observe: func(node string, s wire.Suspicion) { tell("%s %s", node, s.Word) },
+			Observe: func(node string, s wire.Suspicion) { tell("%s %s", node, s.State) },
 			Forget:  func(node string) { tell("%s forgotten", node) },
 			Stall:   &pausedetector.Watch{}, Logger: slog.New(slog.DiscardHandler),
 		})
@@ -169,9 +169,9 @@ func TestAgentsAnsweringGossipAreNotPinged(t *testing.T) {
 		if pings != 1 { // from before memberlist's first probe
 			t.Errorf("the node was pinged %d times in 40 s, want once", pings)
 		}
-		for _, want := range []wire.NodeWord{wire.NodeAlive, wire.NodeSuspect, wire.NodeDead} {
-			if s := <-words; s.Word != want {
-				t.Fatalf("got the report %s, want %s", s.Word, want)
+		for _, want := range []wire.NodeState{wire.NodeAlive, wire.NodeSuspect, wire.NodeDead} {
+			if s := <-words; s.State != want {
+				t.Fatalf("got the report %s, want %s", s.State, want)
 			}
 		}
 		if took := time.Since(last); took > 2400*time.Millisecond {

@@ -50,7 +50,7 @@ func TestBusyServerWithOneWorkerIsReportedAsWorking(t *testing.T) {
 	}()
 	asks := time.NewTicker(100 * time.Millisecond)
 	defer asks.Stop()
-	until := func(band wire.Band) {
+	until := func(band wire.ProbeResult) {
 		t.Helper()
 		for deadline := time.After(patience); ; {
 			select {
@@ -59,7 +59,7 @@ func TestBusyServerWithOneWorkerIsReportedAsWorking(t *testing.T) {
 					t.Fatal(err)
 				}
 			case o := <-said:
-				if o.Band == band {
+				if o.Result == band {
 					return
 				}
 			case <-deadline:
@@ -67,13 +67,13 @@ func TestBusyServerWithOneWorkerIsReportedAsWorking(t *testing.T) {
 			}
 		}
 	}
-	until(wire.BandOK)
+	until(wire.ProbeOK)
 	observer := namespacetest.Dial(t, pod, "10.9.0.99", "10.9.0.1:8080")
 	if _, err := observer.Write([]byte("?")); err != nil {
 		t.Fatal(err)
 	}
 	began := time.Now()
-	until(wire.BandBusy)
+	until(wire.ProbeWorkersBusy)
 	t.Logf("reported after %v", time.Since(began))
 	next, err := l.Accept()
 	if err != nil {
@@ -81,5 +81,5 @@ func TestBusyServerWithOneWorkerIsReportedAsWorking(t *testing.T) {
 	}
 	defer next.Close()
 	go func() { _, _ = io.Copy(io.Discard, next) }()
-	until(wire.BandOK)
+	until(wire.ProbeOK)
 }

@@ -117,7 +117,7 @@ type Sampler struct {
 }
 
 // words are the values of the label word in the metrics.
-var words = []wire.Band{wire.BandOK, wire.BandBusy, wire.BandQueueFull, wire.BandUnread, wire.BandUnanswered, wire.BandClosed, wire.BandBlind}
+var words = []wire.ProbeResult{wire.ProbeOK, wire.ProbeWorkersBusy, wire.ProbeAcceptQueueFull, wire.ProbeInputUnread, wire.ProbeUnanswered, wire.ProbePortClosed, wire.ProbeSocketsUnreadable}
 
 // New checks cfg. It does nothing else before Run.
 func New(cfg Config) (*Sampler, error) {
@@ -173,8 +173,8 @@ func New(cfg Config) (*Sampler, error) {
 
 // ReportSweep reports what this node's severer has done about another node. About this node, it reports
 // whether the severer could do that.
-func (s *Sampler) ReportSweep(node string, sweep wire.Sweep) {
-	s.board.Suspect(node, wire.Suspicion{Word: wire.NodeSweep, Sweep: sweep})
+func (s *Sampler) ReportSweep(node string, sweep wire.SweepReport) {
+	s.board.Suspect(node, wire.Suspicion{State: wire.NodeSweep, Sweep: sweep})
 }
 
 // ForgetSweep takes the report about a node back.
@@ -310,8 +310,8 @@ func (s *Sampler) forget(server string) {
 
 // count adds by to the metrics for an observation.
 func (s *Sampler) count(o wire.Observation, by float64) {
-	s.servers.WithLabelValues(string(o.Band)).Add(by)
-	if o.Strain.Kind != "" {
-		s.strained.WithLabelValues(o.Strain.Kind).Add(by)
+	s.servers.WithLabelValues(string(o.Result)).Add(by)
+	if o.Pressure.Kind != "" {
+		s.strained.WithLabelValues(o.Pressure.Kind).Add(by)
 	}
 }

@@ -152,7 +152,7 @@ func TestServerThatStopsReadingIsReported(t *testing.T) {
 			}
 		}
 	}
-	var last wire.Report
+	var last wire.AgentReport
 	until := func(what string, ok func(o wire.Observation, known bool) bool) {
 		t.Helper()
 		for deadline := time.After(patience); ; {
@@ -160,7 +160,7 @@ func TestServerThatStopsReadingIsReported(t *testing.T) {
 			case <-asks.C:
 				ask()
 			case got := <-server.Reports():
-				last = wire.Report{}
+				last = wire.AgentReport{}
 				if err := json.Unmarshal(got.Payload, &last); err != nil {
 					t.Fatal(err)
 				}
@@ -176,7 +176,7 @@ func TestServerThatStopsReadingIsReported(t *testing.T) {
 		}
 	}
 	until("the server is OK with three clients", func(o wire.Observation, _ bool) bool {
-		return o.Band == wire.BandOK && o.Connections != nil && *o.Connections == 3 && o.Incarnation == "u"
+		return o.Result == wire.ProbeOK && o.Connections != nil && *o.Connections == 3 && o.Incarnation == "u"
 	})
 	// The sampler must have seen the server read before it can notice that the server stops.
 	for seen := testutil.ToFloat64(s.looks) + 3; testutil.ToFloat64(s.looks) < seen; {
@@ -184,13 +184,15 @@ func TestServerThatStopsReadingIsReported(t *testing.T) {
 		ask()
 	}
 	r.hold(true)
-	until("bytes are unread", func(o wire.Observation, _ bool) bool { return o.Band == wire.BandUnread && o.Detail != "" })
+	until("bytes are unread", func(o wire.Observation, _ bool) bool { return o.Result == wire.ProbeInputUnread && o.Detail != "" })
 	r.hold(false)
-	until("the server reads again", func(o wire.Observation, _ bool) bool { return o.Band == wire.BandOK })
+	until("the server reads again", func(o wire.Observation, _ bool) bool { return o.Result == wire.ProbeOK })
 	elsewhere := target
 	elsewhere.Addresses = []netip.Addr{netip.MustParseAddr("10.9.0.77")}
 	cluster.set(elsewhere)
-	until("the pod's network namespace isn't found", func(o wire.Observation, _ bool) bool { return o.Band == wire.BandBlind && o.Connections == nil })
+	until("the pod's network namespace isn't found", func(o wire.Observation, _ bool) bool {
+		return o.Result == wire.ProbeSocketsUnreadable && o.Connections == nil
+	})
 	cluster.set()
 	until("the removed target isn't reported", func(_ wire.Observation, known bool) bool { return !known })
 }

@@ -22,7 +22,7 @@ func TestDelayedSamplerReportsItselfUnhealthy(t *testing.T) {
 		t.Fatal(err)
 	}
 	now := time.Unix(1, 0)
-	var said wire.Report
+	var said wire.AgentReport
 	for _, wakes := range []struct {
 		what  string
 		after time.Duration // since the last one
@@ -37,8 +37,8 @@ func TestDelayedSamplerReportsItselfUnhealthy(t *testing.T) {
 		now = now.Add(wakes.after)
 		s.woke(now.Add(-wakes.late), now)
 		s.board.Take(&said)
-		if said.Health != wakes.want {
-			t.Errorf("woken %s: got health %d, want %d", wakes.what, said.Health, wakes.want)
+		if said.HealthPenalty != wakes.want {
+			t.Errorf("woken %s: got health %d, want %d", wakes.what, said.HealthPenalty, wakes.want)
 		}
 	}
 }

@@ -52,7 +52,7 @@ func (w *watch) strain(now time.Time) time.Duration {
 		s.leave()
 		return never
 	}
-	s.load = wire.SteadyLoad(s.load, s.pod.Load())
+	s.load = wire.LoadToReport(s.load, s.pod.Load())
 	if s.now.Rising {
 		return uneasy
 	}

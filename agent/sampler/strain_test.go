@@ -67,11 +67,11 @@ func TestCPUThrottlingIsReported(t *testing.T) {
 		if wait != tt.wait {
 			t.Errorf("at %v: the next check is in %v, want %v", now, wait, tt.wait)
 		}
-		if o := last(); o.Strain.Kind != tt.kind || o.Band != wire.BandOK || o.Connections == nil || *o.Connections != 1 || o.Incarnation != "u" || !o.Since.Equal(time.Unix(1, 0)) {
+		if o := last(); o.Pressure.Kind != tt.kind || o.Result != wire.ProbeOK || o.Connections == nil || *o.Connections != 1 || o.Incarnation != "u" || !o.Since.Equal(time.Unix(1, 0)) {
 			t.Errorf("at %v: got report %+v", now, o)
 		}
-		if o := last(); tt.kind != "" && o.Strain.Detail != "throttled 93 % of the last 2s, by its CPU limit" {
-			t.Errorf("got the detail %q, want that the pod was throttled 93 %% of the last 2s by its CPU limit", o.Strain.Detail)
+		if o := last(); tt.kind != "" && o.Pressure.Detail != "throttled 93 % of the last 2s, by its CPU limit" {
+			t.Errorf("got the detail %q, want that the pod was throttled 93 %% of the last 2s by its CPU limit", o.Pressure.Detail)
 		}
 		now = now.Add(wait)
 	}
@@ -81,7 +81,7 @@ func TestCPUThrottlingIsReported(t *testing.T) {
 	c.fails = errors.New("no such device")
 	c.says = throttled
 	w.look(t.Context(), now)
-	if o := last(); o.Strain != (wire.Strain{}) || c.closed != 1 {
+	if o := last(); o.Pressure != (wire.ResourcePressure{}) || c.closed != 1 {
 		t.Errorf("after the cgroup disappeared: got report %+v and %d closes, want no strain and 1", o, c.closed)
 	}
 	c.fails = nil
@@ -90,7 +90,7 @@ func TestCPUThrottlingIsReported(t *testing.T) {
 		t.Error("the cgroup is opened again at once, want a pause")
 	}
 	w.look(t.Context(), now.Add(enterAgain))
-	if o := last(); *opened != 2 || o.Strain.Kind != "throttled" {
+	if o := last(); *opened != 2 || o.Pressure.Kind != "throttled" {
 		t.Errorf("the cgroup was opened %d times, and the report is %+v; want twice, and throttled", *opened, o)
 	}
 }
@@ -202,7 +202,7 @@ func TestThrottlingIsReportedWithoutSocketAccess(t *testing.T) {
 		now = now.Add(wait)
 	}
 	o := (*told)[len(*told)-1]
-	if len(*told) != 1 || o.Band != wire.BandBlind || o.Strain.Kind != "throttled" || !strings.Contains(o.Detail, "hostNetwork") {
+	if len(*told) != 1 || o.Result != wire.ProbeSocketsUnreadable || o.Pressure.Kind != "throttled" || !strings.Contains(o.Detail, "hostNetwork") {
 		t.Errorf("got reports %+v, want one, blind, with the strain and the reason", *told)
 	}
 }
@@ -217,7 +217,7 @@ func TestMissingCgroupsAreLoggedOnce(t *testing.T) {
 	for range 25 {
 		now = now.Add(w.look(t.Context(), now))
 	}
-	if o := (*told)[0]; o.Band != wire.BandOK || o.Strain != (wire.Strain{}) {
+	if o := (*told)[0]; o.Result != wire.ProbeOK || o.Pressure != (wire.ResourcePressure{}) {
 		t.Errorf("got report %+v, want OK without strain", o)
 	}
 	if said := strings.Count(log.String(), cgroup.ErrNone.Error()); said != 1 || tries != 3 {

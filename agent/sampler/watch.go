@@ -152,7 +152,7 @@ func (w *watch) look(ctx context.Context, now time.Time) time.Duration {
 	if wait := w.socketsAt.Sub(now); soon == never || wait < calm/4 {
 		w.socketsAt = now.Add(w.sockets(ctx, now))
 	}
-	if w.said.Band != "" && (w.said.Strain.Kind != string(w.strained.now.Kind) || w.said.Load != w.strained.load) {
+	if w.said.Result != "" && (w.said.Pressure.Kind != string(w.strained.now.Kind) || w.said.Load != w.strained.load) {
 		w.say(w.said, now)
 	}
 	return min(soon, w.socketsAt.Sub(now))
@@ -314,15 +314,15 @@ func (w *watch) client(s sockets.Socket, spared map[netip.Addr]bool) bool {
 
 // bands translates the words of internal/severer/sockethealth. Idle and reading servers are both healthy, and
 // change between the two all the time.
-var bands = map[sockethealth.Word]wire.Band{
-	sockethealth.Idle: wire.BandOK, sockethealth.Reading: wire.BandOK,
-	sockethealth.Busy: wire.BandBusy, sockethealth.QueueFull: wire.BandQueueFull, sockethealth.Unread: wire.BandUnread, sockethealth.Closed: wire.BandClosed,
+var bands = map[sockethealth.Word]wire.ProbeResult{
+	sockethealth.Idle: wire.ProbeOK, sockethealth.Reading: wire.ProbeOK,
+	sockethealth.Busy: wire.ProbeWorkersBusy, sockethealth.QueueFull: wire.ProbeAcceptQueueFull, sockethealth.Unread: wire.ProbeInputUnread, sockethealth.Closed: wire.ProbePortClosed,
 }
 
 func (w *watch) found(f sockethealth.Finding, now time.Time) {
 	o := w.observation(bands[f.Word], f.Detail)
-	if o.Band == wire.BandOK && w.unanswered >= w.target.Silence && w.awaited() {
-		o.Band = wire.BandUnanswered
+	if o.Result == wire.ProbeOK && w.unanswered >= w.target.Silence && w.awaited() {
+		o.Result = wire.ProbeUnanswered
 		o.Detail = fmt.Sprintf("the server has sent nothing since a probe arrived %v ago", w.unanswered.Round(100*time.Millisecond))
 	}
 	count := f.Connections
@@ -359,10 +359,12 @@ func (w *watch) hurried(now time.Time) bool {
 	return w.moving() || !w.alarmedAt.IsZero() && now.Sub(w.alarmedAt) < countSoon
 }
 
-func (w *watch) blind(why string, now time.Time) { w.say(w.observation(wire.BandBlind, why), now) }
+func (w *watch) blind(why string, now time.Time) {
+	w.say(w.observation(wire.ProbeSocketsUnreadable, why), now)
+}
 
-func (w *watch) observation(band wire.Band, detail string) wire.Observation {
-	o := wire.Observation{Band: band, Detail: detail, Incarnation: string(w.target.UID)}
+func (w *watch) observation(band wire.ProbeResult, detail string) wire.Observation {
+	o := wire.Observation{Result: band, Detail: detail, Incarnation: string(w.target.UID)}
 	if len(w.target.Addresses) > 0 {
 		o.Address = net.JoinHostPort(w.target.Addresses[0].String(), strconv.Itoa(int(w.target.Port)))
 	}
@@ -371,20 +373,20 @@ func (w *watch) observation(band wire.Band, detail string) wire.Observation {
 
 // say reports an observation, and logs changes.
 func (w *watch) say(o wire.Observation, now time.Time) {
-	o.Strain, o.Load = wire.Strain{}, w.strained.load
+	o.Pressure, o.Load = wire.ResourcePressure{}, w.strained.load
 	if s := w.strained.now; s.Kind != "" {
-		o.Strain = wire.Strain{Kind: string(s.Kind), Detail: s.String()}
+		o.Pressure = wire.ResourcePressure{Kind: string(s.Kind), Detail: s.String()}
 	}
-	if o.Strain.Kind != w.said.Strain.Kind {
-		w.log.Info("What keeps a server from running changed", "server", w.target.Server, "kind", o.Strain.Kind, "detail", o.Strain.Detail)
+	if o.Pressure.Kind != w.said.Pressure.Kind {
+		w.log.Info("What keeps a server from running changed", "server", w.target.Server, "kind", o.Pressure.Kind, "detail", o.Pressure.Detail)
 	}
-	changed := o.Band != w.said.Band
+	changed := o.Result != w.said.Result
 	o.Since = w.said.Since
-	if changed || o.Band == wire.BandBlind && o.Detail != w.said.Detail {
+	if changed || o.Result == wire.ProbeSocketsUnreadable && o.Detail != w.said.Detail {
 		o.Since = now
 	}
-	if changed && (o.Band != wire.BandOK || w.said.Band != "") {
-		w.log.Info("What the kernel reports on a server changed", "server", w.target.Server, "word", o.Band, "detail", o.Detail)
+	if changed && (o.Result != wire.ProbeOK || w.said.Result != "") {
+		w.log.Info("What the kernel reports on a server changed", "server", w.target.Server, "word", o.Result, "detail", o.Detail)
 	}
 	w.said = o
 	w.tell(o)

@@ -24,7 +24,7 @@ func TestOnlyClientsAreCounted(t *testing.T) {
 		t.Errorf("the next check is in %v", wait)
 	}
 	o := (*told)[0]
-	if o.Band != wire.BandOK || o.Connections == nil || *o.Connections != 3 || o.Incarnation != "u" || o.Address != "10.0.0.1:8080" || !o.Since.Equal(time.Unix(1, 0)) {
+	if o.Result != wire.ProbeOK || o.Connections == nil || *o.Connections != 3 || o.Incarnation != "u" || o.Address != "10.0.0.1:8080" || !o.Since.Equal(time.Unix(1, 0)) {
 		t.Errorf("got report %+v", o)
 	}
 	// Listening sockets are listed for both IP versions, and connections only for the version on
@@ -61,7 +61,7 @@ func TestFullQueueIsCheckedSooner(t *testing.T) {
 		now = now.Add(uneasy)
 	}
 	last := (*told)[len(*told)-1]
-	if (*told)[0].Band != wire.BandOK || last.Band != wire.BandQueueFull || !last.Since.Equal(time.Unix(2, 0)) || last.Detail == "" {
+	if (*told)[0].Result != wire.ProbeOK || last.Result != wire.ProbeAcceptQueueFull || !last.Since.Equal(time.Unix(2, 0)) || last.Detail == "" {
 		t.Errorf("got reports %+v", *told)
 	}
 }
@@ -111,7 +111,7 @@ func TestFailedSocketReadIsReportedWithReason(t *testing.T) {
 			if wait := w.look(t.Context(), time.Unix(1, 0)); wait != tt.again {
 				t.Errorf("the next check is in %v, want %v", wait, tt.again)
 			}
-			if o := (*told)[0]; len(*told) != 1 || o.Band != wire.BandBlind || o.Detail != tt.want || o.Connections != nil {
+			if o := (*told)[0]; len(*told) != 1 || o.Result != wire.ProbeSocketsUnreadable || o.Detail != tt.want || o.Connections != nil {
 				t.Errorf("got reports %+v", *told)
 			}
 			if tt.fails == nil {
@@ -119,7 +119,7 @@ func TestFailedSocketReadIsReportedWithReason(t *testing.T) {
 			}
 			p.fails = nil
 			w.look(t.Context(), time.Unix(20, 0))
-			if o := (*told)[1]; o.Band != wire.BandOK || !o.Since.Equal(time.Unix(20, 0)) {
+			if o := (*told)[1]; o.Result != wire.ProbeOK || !o.Since.Equal(time.Unix(20, 0)) {
 				t.Errorf("after the error ended: got report %+v, want OK", o)
 			}
 		})
@@ -163,7 +163,7 @@ func TestSocketHistoryIsDroppedWithNetworkNamespace(t *testing.T) {
 	for range 20 {
 		now = now.Add(uneasy)
 		w.look(t.Context(), now)
-		if o := (*told)[len(*told)-1]; o.Band != wire.BandOK {
+		if o := (*told)[len(*told)-1]; o.Result != wire.ProbeOK {
 			t.Fatalf("got report %+v", o)
 		}
 	}
@@ -221,13 +221,13 @@ func TestAllConnectionsAreCheckedOnlyIfDataWaits(t *testing.T) {
 	if n := p.walks() - before; n > 4 {
 		t.Errorf("because of bytes that were unread for a moment, all connections were listed %d times, want at most 4", n)
 	}
-	if o := (*told)[len(*told)-1]; o.Band != wire.BandOK {
+	if o := (*told)[len(*told)-1]; o.Result != wire.ProbeOK {
 		t.Errorf("got report %+v, want OK", o)
 	}
 	// The server stops reading.
 	play(5, well)
 	began := now
-	for now.Sub(began) < 5*time.Second && (*told)[len(*told)-1].Band != wire.BandUnread {
+	for now.Sub(began) < 5*time.Second && (*told)[len(*told)-1].Result != wire.ProbeInputUnread {
 		play(1, func() { p.received++ })
 	}
 	if took := now.Sub(began); took > calm+doubt+w.target.Window+sockethealth.ReadWithin+2*uneasy {
@@ -237,7 +237,7 @@ func TestAllConnectionsAreCheckedOnlyIfDataWaits(t *testing.T) {
 		t.Errorf("the next check is in %v", wait)
 	}
 	play(3, well)
-	if o, wait := (*told)[len(*told)-1], play(1, well); o.Band != wire.BandOK || wait != calm {
+	if o, wait := (*told)[len(*told)-1], play(1, well); o.Result != wire.ProbeOK || wait != calm {
 		t.Errorf("after the server reads again: got report %+v and the next check in %v, want OK and calm", o, wait)
 	}
 }
@@ -389,14 +389,14 @@ func TestUnansweredAgentProbeIsReported(t *testing.T) {
 		sent    time.Duration // how long ago; negative means never
 		waited  time.Duration
 		awaited bool
-		want    wire.Band
+		want    wire.ProbeResult
 	}{
-		{"the agent's request is unanswered for too long", observer, -1, 1500 * time.Millisecond, true, wire.BandUnanswered},
-		{"the agent's request is unanswered, on a connection with earlier answers", observer, 3 * time.Second, 1500 * time.Millisecond, true, wire.BandUnanswered},
-		{"the agent's request is unanswered for a short time", observer, -1, 900 * time.Millisecond, true, wire.BandOK},
-		{"the server has answered the agent's request", observer, time.Second, 1500 * time.Millisecond, true, wire.BandOK},
-		{"a client's request doesn't count", client, -1, 1500 * time.Millisecond, true, wire.BandOK},
-		{"agents on other nodes observe the server too", observer, -1, 1500 * time.Millisecond, false, wire.BandOK},
+		{"the agent's request is unanswered for too long", observer, -1, 1500 * time.Millisecond, true, wire.ProbeUnanswered},
+		{"the agent's request is unanswered, on a connection with earlier answers", observer, 3 * time.Second, 1500 * time.Millisecond, true, wire.ProbeUnanswered},
+		{"the agent's request is unanswered for a short time", observer, -1, 900 * time.Millisecond, true, wire.ProbeOK},
+		{"the server has answered the agent's request", observer, time.Second, 1500 * time.Millisecond, true, wire.ProbeOK},
+		{"a client's request doesn't count", client, -1, 1500 * time.Millisecond, true, wire.ProbeOK},
+		{"agents on other nodes observe the server too", observer, -1, 1500 * time.Millisecond, false, wire.ProbeOK},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			p := &played{queue: sockets.Queue{Limit: 8}, clients: []string{tt.from}, received: 10, read: 10}
@@ -408,7 +408,7 @@ func TestUnansweredAgentProbeIsReported(t *testing.T) {
 			w.target.Silence = 1400 * time.Millisecond
 			w.awaited = func() bool { return tt.awaited }
 			wait := w.look(t.Context(), time.Unix(1, 0))
-			if o := (*told)[0]; o.Band != tt.want {
+			if o := (*told)[0]; o.Result != tt.want {
 				t.Errorf("got report %+v", o)
 			}
 			if tt.awaited && wait != uneasy {

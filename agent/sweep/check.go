@@ -60,7 +60,7 @@ func (s *Sweeper) check(ctx context.Context) error {
 }
 
 // withProblem adds an error to a report.
-func withProblem(s wire.Sweep, err error) wire.Sweep {
+func withProblem(s wire.SweepReport, err error) wire.SweepReport {
 	switch {
 	case err == nil:
 		return s

@@ -52,7 +52,7 @@ type findings struct {
 
 // sweep closes all connections to the targets that give no sign of life. After an error it does as much as it
 // can, and returns the first error.
-func (s *Sweeper) sweep(ctx context.Context, t targets) (wire.Sweep, error) {
+func (s *Sweeper) sweep(ctx context.Context, t targets) (wire.SweepReport, error) {
 	f := &findings{
 		targets: t, backends: map[connection]netip.AddrPort{}, undecided: map[connection]bool{},
 		ports: map[netip.Addr]netip.AddrPort{}, alive: map[netip.Addr]bool{},
@@ -66,7 +66,7 @@ func (s *Sweeper) sweep(ctx context.Context, t targets) (wire.Sweep, error) {
 	observers := s.cfg.Observers()
 	podsErr := sockets.EachNamespace(ctx, s.cfg.Namespaces, func(ns *os.File) error { return f.addSockets(ctx, ns, observers) })
 	if err := f.probe(node); err != nil {
-		return wire.Sweep{}, err
+		return wire.SweepReport{}, err
 	}
 	done, closeErr := f.close(ctx, table)
 	return done, cmp.Or(closeErr, podsErr, nodeErr)
@@ -152,7 +152,7 @@ func (f *findings) probe(node *os.File) error {
 }
 
 // close closes the sockets first, so that their resets still find their way. If table is nil, there are no flows.
-func (f *findings) close(ctx context.Context, table *sockets.Conntrack) (done wire.Sweep, first error) {
+func (f *findings) close(ctx context.Context, table *sockets.Conntrack) (done wire.SweepReport, first error) {
 	succeeded := func(err error) bool {
 		if !errors.Is(err, sockets.ErrGone) {
 			first = cmp.Or(first, err)
@@ -161,7 +161,7 @@ func (f *findings) close(ctx context.Context, table *sockets.Conntrack) (done wi
 	}
 	for _, s := range f.stuck {
 		if !f.alive[s.pod] && succeeded(s.namespace.Destroy(ctx, s.Socket)) {
-			done.Connections++
+			done.ClosedConnections++
 			delete(f.backends, connection{s.Local, s.Remote})
 		}
 	}
@@ -171,10 +171,10 @@ func (f *findings) close(ctx context.Context, table *sockets.Conntrack) (done wi
 			continue
 		}
 		if _, uncounted := f.backends[c]; succeeded(table.Delete(flow)) && (uncounted || !flow.TCP()) {
-			done.Flows++
+			done.DeletedFlows++
 		}
 	}
-	done.Answering = int32(len(f.alive))
+	done.AnsweringAddresses = int32(len(f.alive))
 	return done, first
 }
 

@@ -27,7 +27,7 @@ func failingPod() *v1alpha1.SweepOrder {
 	return &v1alpha1.SweepOrder{Round: 1, Addresses: []string{"10.0.2.2", "fd00:2::2"}, Except: []string{"10.96.0.9"}}
 }
 
-func (n *network) wantSweep(order *v1alpha1.SweepOrder, want wire.Sweep) {
+func (n *network) wantSweep(order *v1alpha1.SweepOrder, want wire.SweepReport) {
 	n.t.Helper()
 	if got, err := n.sweeper.sweep(n.t.Context(), newTargets(order)); err != nil || got != want {
 		n.t.Fatalf("The sweep has done %+v (%v), want %+v", got, err, want)
@@ -82,7 +82,7 @@ func TestEveryKindOfClientOfADeadPodIsFreedAndNoOther(t *testing.T) {
 		return slices.ContainsFunc(n.sockets(sockets.SynSent), func(s sockets.Socket) bool { return s.Timeouts > 0 })
 	})
 	n.routeTo(hostLiving)
-	n.wantSweep(failingPod(), wire.Sweep{Connections: int32(len(idle)) + 1, Flows: 2})
+	n.wantSweep(failingPod(), wire.SweepReport{ClosedConnections: int32(len(idle)) + 1, DeletedFlows: 2})
 
 	for what, c := range idle {
 		_, err := c.Read(make([]byte, 1))
@@ -103,35 +103,35 @@ func TestEveryKindOfClientOfADeadPodIsFreedAndNoOther(t *testing.T) {
 	if !n.established(spared) || !n.established(accepted) {
 		t.Errorf("Still open: through the excepted Service %t, from the dead pod %t; want both", n.established(spared), n.established(accepted))
 	}
-	n.wantSweep(failingPod(), wire.Sweep{})
+	n.wantSweep(failingPod(), wire.SweepReport{})
 }
 
 func TestWhichConnectionsStayOpen(t *testing.T) {
 	aMinute := metav1.Duration{Duration: time.Minute}
 	for name, c := range map[string]struct {
 		prepare func(*network, *v1alpha1.SweepOrder, net.Conn)
-		want    wire.Sweep
+		want    wire.SweepReport
 	}{
 		"a pod answers, because its node is back or another pod has its address": {
-			func(*network, *v1alpha1.SweepOrder, net.Conn) {}, wire.Sweep{Answering: 1},
+			func(*network, *v1alpha1.SweepOrder, net.Conn) {}, wire.SweepReport{AnsweringAddresses: 1},
 		},
 		"a pod has acknowledged something, though a firewall stops the severer": {
-			func(n *network, o *v1alpha1.SweepOrder, _ net.Conn) { n.powerOff(); o.SilentFor = aMinute }, wire.Sweep{Answering: 1},
+			func(n *network, o *v1alpha1.SweepOrder, _ net.Conn) { n.powerOff(); o.SilentFor = aMinute }, wire.SweepReport{AnsweringAddresses: 1},
 		},
 		"a pod of a frozen node has sent data": {
-			func(n *network, o *v1alpha1.SweepOrder, c net.Conn) { ask(c); o.Frozen, o.SilentFor = true, aMinute }, wire.Sweep{Answering: 1},
+			func(n *network, o *v1alpha1.SweepOrder, c net.Conn) { ask(c); o.Frozen, o.SilentFor = true, aMinute }, wire.SweepReport{AnsweringAddresses: 1},
 		},
 		"a pod with hostNetwork has another port": {
 			func(n *network, o *v1alpha1.SweepOrder, _ net.Conn) {
 				n.powerOff()
 				o.Addresses = []string{"10.0.2.2:9090"}
-			}, wire.Sweep{},
+			}, wire.SweepReport{},
 		},
 		"the client is an observer": {
 			func(n *network, _ *v1alpha1.SweepOrder, _ net.Conn) {
 				n.powerOff()
 				n.sweeper.cfg.Observers = func() map[netip.Addr]bool { return map[netip.Addr]bool{netip.MustParseAddr("10.0.1.2"): true} }
-			}, wire.Sweep{},
+			}, wire.SweepReport{},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -153,7 +153,7 @@ func TestAcknowledgementsOfAFrozenNodeAreNoSignOfLife(t *testing.T) {
 	order.Frozen, order.SilentFor, order.Addresses = true, metav1.Duration{Duration: time.Minute}, []string{"10.0.2.2:8080"}
 	harness.Eventually(t, "the connection is old enough to be closed", func() bool {
 		done, err := n.sweeper.sweep(t.Context(), newTargets(order))
-		return err == nil && done.Connections == 1
+		return err == nil && done.ClosedConnections == 1
 	})
 	_, err := ask(client)
 	wantAborted(t, "of the frozen node", err)
@@ -165,7 +165,7 @@ func TestWithoutTheNodesNamespaceOnlyDirectConnectionsAreClosed(t *testing.T) {
 		t.Fatalf("With all privileges, the check says: %v", err)
 	}
 	n.sweeper.cfg.NodeNamespace = ""
-	if got := withProblem(wire.Sweep{}, n.sweeper.check(t.Context())); got.Problem != v1alpha1.ReasonNoConntrack || !strings.Contains(got.Detail, "agent.sever.nodeNamespaces") {
+	if got := withProblem(wire.SweepReport{}, n.sweeper.check(t.Context())); got.Problem != v1alpha1.ReasonNoConntrack || !strings.Contains(got.Detail, "agent.sever.nodeNamespaces") {
 		t.Errorf("The check says %+v, want NoConntrack and the Helm value", got)
 	}
 	n.serve(hostFailing)
@@ -173,7 +173,7 @@ func TestWithoutTheNodesNamespaceOnlyDirectConnectionsAreClosed(t *testing.T) {
 	n.powerOff()
 	n.in(n.node, func() error { // the probe must not leave the test's network
 		done, err := n.sweeper.sweep(t.Context(), newTargets(failingPod()))
-		if got := withProblem(done, err); got.Connections != 1 || got.Problem != v1alpha1.ReasonNoConntrack {
+		if got := withProblem(done, err); got.ClosedConnections != 1 || got.Problem != v1alpha1.ReasonNoConntrack {
 			t.Errorf("The sweep reports %+v, want 1 connection and NoConntrack", got)
 		}
 		return nil
@@ -186,7 +186,7 @@ func TestWithoutTheNodesNamespaceOnlyDirectConnectionsAreClosed(t *testing.T) {
 func TestCheckNamesAWrongDirectory(t *testing.T) {
 	n := newNetwork(t)
 	n.sweeper.cfg.Namespaces = t.TempDir()
-	if got := withProblem(wire.Sweep{}, n.sweeper.check(t.Context())); got.Problem != v1alpha1.ReasonKernelBlind || !strings.Contains(got.Detail, "agent.sever.networkNamespaces") {
+	if got := withProblem(wire.SweepReport{}, n.sweeper.check(t.Context())); got.Problem != v1alpha1.ReasonKernelBlind || !strings.Contains(got.Detail, "agent.sever.networkNamespaces") {
 		t.Errorf("The check says %+v, want KernelBlind and the Helm value", got)
 	}
 }
@@ -194,8 +194,8 @@ func TestCheckNamesAWrongDirectory(t *testing.T) {
 // reports is a Reporter that keeps the last report about each node.
 type reports struct{ sync.Map }
 
-func (r *reports) ReportSweep(node string, s wire.Sweep) { r.Store(node, s) }
-func (r *reports) ForgetSweep(node string)               { r.Delete(node) }
+func (r *reports) ReportSweep(node string, s wire.SweepReport) { r.Store(node, s) }
+func (r *reports) ForgetSweep(node string)                     { r.Delete(node) }
 
 func TestOnlyRenewedOrdersOfTheInstallationAreFollowed(t *testing.T) {
 	n, said := newNetwork(t), &reports{}
@@ -227,7 +227,7 @@ func TestOnlyRenewedOrdersOfTheInstallationAreFollowed(t *testing.T) {
 	harness.Eventually(t, "the sweeper reports the sweep, and that it has no problem", func() bool {
 		other, _ := said.Load("node-2")
 		own, _ := said.Load("node-1")
-		return other == wire.Sweep{Failover: "uid", Round: 1, Connections: 1} && own == wire.Sweep{}
+		return other == wire.SweepReport{FailoverUID: "uid", Round: 1, ClosedConnections: 1} && own == wire.SweepReport{}
 	})
 	_, err := ask(client)
 	wantAborted(t, "of the Service", err)
@@ -257,7 +257,7 @@ func BenchmarkSweep(b *testing.B) {
 				n.powerOff()
 				runtime.GC()
 				b.StartTimer()
-				n.wantSweep(failingPod(), wire.Sweep{Connections: int32(connections)})
+				n.wantSweep(failingPod(), wire.SweepReport{ClosedConnections: int32(connections)})
 				b.StopTimer()
 				for _, c := range clients {
 					c.Close()

@@ -48,15 +48,15 @@ type Config struct {
 
 // Reporter tells the controller about sweeps. Its methods must not block.
 type Reporter interface {
-	ReportSweep(node string, s wire.Sweep)
+	ReportSweep(node string, s wire.SweepReport)
 	ForgetSweep(node string)
 }
 
 // noReporter is the Reporter of a severer that doesn't connect to heartbeat servers.
 type noReporter struct{}
 
-func (noReporter) ReportSweep(string, wire.Sweep) {}
-func (noReporter) ForgetSweep(string)             {}
+func (noReporter) ReportSweep(string, wire.SweepReport) {}
+func (noReporter) ForgetSweep(string)                   {}
 
 func (c *Config) validate() error {
 	if c.Node == "" || c.Namespace == "" || c.Namespaces == "" || c.Logger == nil || c.Registerer == nil {
@@ -87,7 +87,7 @@ type job struct {
 	// order is the latest one. due tells that no sweep has begun since it arrived.
 	order *v1alpha1.SweepOrder
 	due   bool
-	total wire.Sweep
+	total wire.SweepReport
 }
 
 // New checks cfg. It does nothing else before Run.
@@ -129,7 +129,7 @@ func (s *Sweeper) Follow(fo *v1alpha1.Failover) {
 	defer s.mu.Unlock()
 	switch j := s.jobs[fo.UID]; {
 	case j == nil:
-		s.jobs[fo.UID] = &job{node: fo.Spec.Server, order: order, total: wire.Sweep{Failover: string(fo.UID)}}
+		s.jobs[fo.UID] = &job{node: fo.Spec.Server, order: order, total: wire.SweepReport{FailoverUID: string(fo.UID)}}
 	case order == nil:
 		j.order, j.due = nil, false
 	case j.order == nil || !order.RenewedAt.Equal(&j.order.RenewedAt):
@@ -152,13 +152,13 @@ func (s *Sweeper) Forget(fo *v1alpha1.Failover) {
 func (s *Sweeper) Run(ctx context.Context) error {
 	check := time.NewTimer(0)
 	defer check.Stop()
-	var last wire.Sweep
+	var last wire.SweepReport
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-check.C:
-			now := withProblem(wire.Sweep{}, s.check(ctx))
+			now := withProblem(wire.SweepReport{}, s.check(ctx))
 			if now != last && now.Problem != "" {
 				s.cfg.Logger.Warn("If another node dies, the severer can't close all connections to its pods", "error", now.Detail)
 			}
@@ -190,13 +190,13 @@ func (s *Sweeper) takeDue() map[types.UID]job {
 func (s *Sweeper) run(ctx context.Context, uid types.UID, j job) {
 	began := time.Now()
 	done, err := s.sweep(ctx, newTargets(j.order))
-	s.connections.Add(float64(done.Connections))
-	s.flows.Add(float64(done.Flows))
-	total := withProblem(wire.Sweep{
-		Failover: j.total.Failover, Round: j.order.Round, Answering: done.Answering,
-		Connections: j.total.Connections + done.Connections, Flows: j.total.Flows + done.Flows,
+	s.connections.Add(float64(done.ClosedConnections))
+	s.flows.Add(float64(done.DeletedFlows))
+	total := withProblem(wire.SweepReport{
+		FailoverUID: j.total.FailoverUID, Round: j.order.Round, AnsweringAddresses: done.AnsweringAddresses,
+		ClosedConnections: j.total.ClosedConnections + done.ClosedConnections, DeletedFlows: j.total.DeletedFlows + done.DeletedFlows,
 	}, err)
-	log := s.cfg.Logger.With("node", j.node, "connections", done.Connections, "flows", done.Flows, "answering", done.Answering, "took", time.Since(began))
+	log := s.cfg.Logger.With("node", j.node, "connections", done.ClosedConnections, "flows", done.DeletedFlows, "answering", done.AnsweringAddresses, "took", time.Since(began))
 	switch {
 	case total == j.total:
 	case err != nil:

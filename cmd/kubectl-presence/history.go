@@ -52,8 +52,8 @@ func answersOf(s *replay.Story, server string) answerTimes {
 		m := &s.Moments[i]
 		for _, r := range m.Reports {
 			took := r.AnswerMillis
-			switch wire.Band(r.Says) {
-			case wire.BandHung, wire.BandRefused, wire.BandUnreachable:
+			switch wire.ProbeResult(r.Says) {
+			case wire.ProbeHung, wire.ProbeRefused, wire.ProbeUnreachable:
 				took = 0
 			default:
 				if took == 0 { // unknown

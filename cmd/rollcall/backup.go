@@ -17,8 +17,8 @@ import (
 
 // saved is one line of a backup. Exactly one field is set.
 type saved struct {
-	Pause  *record.Pause    `json:"pause,omitempty"`
-	Client *store.Tombstone `json:"client,omitempty"`
+	Pause  *record.FailoverPause `json:"pause,omitempty"`
+	Client *store.Tombstone      `json:"client,omitempty"`
 	// End is set in the last line, to the number of clients in the backup.
 	End *int `json:"end,omitempty"`
 }
@@ -143,7 +143,7 @@ func (r *restorer) run(ctx context.Context) error {
 	}
 }
 
-func (r *restorer) pause(ctx context.Context, p record.Pause) (string, error) {
+func (r *restorer) pause(ctx context.Context, p record.FailoverPause) (string, error) {
 	now, err := readPause(ctx, r.store)
 	if err != nil {
 		return "", err

@@ -73,7 +73,7 @@ func TestRestoreRecoversOfflineClientsAndPause(t *testing.T) {
 		all = append(all, offline(i))
 	}
 	write(s, append(all, online(s, "tablet"))...)
-	if err := s.SetPause(t.Context(), record.Pause{By: "ann", Why: "new switches", Since: time.Date(2026, 3, 1, 3, 12, 7, 0, time.UTC)}); err != nil {
+	if err := s.SetPause(t.Context(), record.FailoverPause{PausedBy: "ann", Reason: "new switches", Since: time.Date(2026, 3, 1, 3, 12, 7, 0, time.UTC)}); err != nil {
 		t.Fatal(err)
 	}
 	backup, said, err := tell(t.Context(), "", "backup", "--etcd", at)

@@ -36,13 +36,13 @@ The command writes to etcd, so it works while the Kubernetes API is down. To exe
 single server or Presence, use "kubectl presence pause".`,
 		Example: `  kubectl exec -n rollcall-system deploy/rollcall-controller -- /rollcall pause --why "network maintenance until 04:00"`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return o.withPause(cmd.Context(), func(ctx context.Context, s *store.Store, now *record.Pause) error {
+			return o.withPause(cmd.Context(), func(ctx context.Context, s *store.Store, now *record.FailoverPause) error {
 				out := cmd.OutOrStdout()
 				if now != nil {
 					fmt.Fprintf(out, "Rollcall was already paused, %s. Nothing was changed.\n", pauseText(now))
 					return nil
 				}
-				p := record.Pause{By: by, Why: why, Since: time.Now().UTC().Truncate(time.Second)}
+				p := record.FailoverPause{PausedBy: by, Reason: why, Since: time.Now().UTC().Truncate(time.Second)}
 				if err := s.SetPause(ctx, p); err != nil {
 					return err
 				}
@@ -67,7 +67,7 @@ func resumeCommand() *cobra.Command {
 Servers and Presences with the annotation rollcall.dev/paused stay exempt. Remove that
 with "kubectl presence resume".`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return o.withPause(cmd.Context(), func(ctx context.Context, s *store.Store, was *record.Pause) error {
+			return o.withPause(cmd.Context(), func(ctx context.Context, s *store.Store, was *record.FailoverPause) error {
 				// Do this even if was is nil, because there may be a record that can't be
 				// read.
 				if err := s.ClearPause(ctx); err != nil {
@@ -87,7 +87,7 @@ with "kubectl presence resume".`,
 }
 
 // withPause reads the present pause, and calls do with it.
-func (o *etcdOptions) withPause(ctx context.Context, do func(context.Context, *store.Store, *record.Pause) error) error {
+func (o *etcdOptions) withPause(ctx context.Context, do func(context.Context, *store.Store, *record.FailoverPause) error) error {
 	return o.connect(ctx, func(ctx context.Context, s *store.Store, wait *etcdWait) error {
 		now, err := readPause(ctx, s)
 		if err != nil {
@@ -145,7 +145,7 @@ func (o *etcdOptions) connect(ctx context.Context, do func(context.Context, *sto
 }
 
 // readPause returns nil if Rollcall isn't paused.
-func readPause(ctx context.Context, s *store.Store) (*record.Pause, error) {
+func readPause(ctx context.Context, s *store.Store) (*record.FailoverPause, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	for u := range s.WatchPause(ctx) {
@@ -160,13 +160,13 @@ func readPause(ctx context.Context, s *store.Store) (*record.Pause, error) {
 }
 
 // pauseText returns for example "since 2026-03-01 03:12:07 UTC by ann: network maintenance".
-func pauseText(p *record.Pause) string {
+func pauseText(p *record.FailoverPause) string {
 	s := "since " + p.Since.UTC().Format("2006-01-02 15:04:05 UTC")
-	if p.By != "" {
-		s += " by " + p.By
+	if p.PausedBy != "" {
+		s += " by " + p.PausedBy
 	}
-	if p.Why != "" {
-		s += ": " + p.Why
+	if p.Reason != "" {
+		s += ": " + p.Reason
 	}
 	return s
 }

@@ -26,8 +26,8 @@ func (x *Executor) tryStore(ctx context.Context, t *lead.Tenure, e effect.Effect
 		if err = t.PutDirective(ctx, e.Server, e.Directive); err == nil {
 			x.metrics.wrote(e.Detected)
 			d := e.Directive
-			log.Info("Directive written", "server", e.Server, "failover", d.Failover, "drain", d.Drain, "count", d.Count,
-				"rate", d.Rate, "firstWave", d.FirstWave, "targets", len(d.Targets), "refuse", d.Refuse)
+			log.Info("Directive written", "server", e.Server, "failover", d.Failover, "drain", d.Drain, "count", d.MoveCount,
+				"rate", d.Rate, "firstWave", d.FirstWaveSize, "targets", len(d.Targets), "refuse", d.RefuseNewClients)
 		}
 	case effect.Withdraw:
 		return r, x.withdraw(ctx, t, e)

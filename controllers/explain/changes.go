@@ -92,9 +92,9 @@ func (x Explanation) with(all []change) verdict.ServerEvidence {
 // worse returns the changes that can lead to target, which is Overloaded or Dead.
 func (x Explanation) worse(target verdict.State) []change {
 	var l []change
-	kind, band := saysHung, wire.BandHung
+	kind, band := saysHung, wire.ProbeHung
 	if target == verdict.Dead {
-		kind, band = saysRefused, wire.BandRefused
+		kind, band = saysRefused, wire.ProbeRefused
 	}
 	for _, o := range x.Evidence.Assigned {
 		l = append(l, x.says(o, kind, band))
@@ -123,17 +123,17 @@ func (x Explanation) better() []change {
 		{kind: podResumed, apply: func(e *verdict.ServerEvidence) { e.Paused = false }},
 	}
 	for _, o := range x.Evidence.Assigned {
-		l = append(l, x.says(o, saysOK, wire.BandOK))
+		l = append(l, x.says(o, saysOK, wire.ProbeOK))
 	}
 	return l
 }
 
-// says returns the change that a healthy observer reports another result, such as wire.BandHung.
-func (x Explanation) says(who verdict.Observer, kind kind, band wire.Band) change {
+// says returns the change that a healthy observer reports another result, such as wire.ProbeHung.
+func (x Explanation) says(who verdict.Observer, kind kind, band wire.ProbeResult) change {
 	return change{kind: kind, observer: who.Name, apply: func(e *verdict.ServerEvidence) {
 		said := verdict.Observation{
 			Observer: who, Band: string(band), Seen: x.World.Now, Incarnation: e.Incarnation, Healthy: true, Online: true,
-			Answered: band == wire.BandOK,
+			Answered: band == wire.ProbeOK,
 		}
 		for i := range e.Observations {
 			if e.Observations[i].Observer.Name != who.Name {

@@ -131,7 +131,7 @@ func (h *Handler) sessions(w http.ResponseWriter, r *http.Request) {
 	query := r.URL.Query()
 	client := query.Get("client")
 	if !wire.ValidClientID(client) {
-		Refuse(w, http.StatusBadRequest, fmt.Sprintf("the parameter client must be a client ID: 1 to %d bytes of UTF-8 without U+0000", wire.MaxClientID))
+		Refuse(w, http.StatusBadRequest, fmt.Sprintf("the parameter client must be a client ID: 1 to %d bytes of UTF-8 without U+0000", wire.MaxClientIDBytes))
 		return
 	}
 	for _, p := range query["presence"] {

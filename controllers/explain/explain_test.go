@@ -181,7 +181,7 @@ func TestIgnoredReportsSayWhy(t *testing.T) {
 
 func TestReportsExplainUnknownProgress(t *testing.T) {
 	x := fleet(func(e *verdict.ServerEvidence) {
-		e.Observations[0].Progress = wire.Progress{Says: wire.ProgressUnknown, Detail: "its metrics have no queue"}
+		e.Observations[0].Progress = wire.WorkProgress{State: wire.ProgressUnknown, Detail: "its metrics have no queue"}
 		e.Observations[1].Progress, e.Observations[1].Detail = e.Observations[0].Progress, "every answer took longer than 500ms"
 	}, "ok", "slow", "ok")
 	o := Of(x).Evidence.Observers

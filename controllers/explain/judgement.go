@@ -191,20 +191,20 @@ func ignored(o *verdict.Observation, e *verdict.ServerEvidence) string {
 	case o.Incarnation != "" && e.Incarnation != "" && o.Incarnation != e.Incarnation:
 		return "it observed another process of this server"
 	}
-	band := wire.Band(o.Band)
-	waits := (band == wire.BandHung || band == wire.BandSlow) && wire.ErrorOf(band, o.Detail) == ""
+	band := wire.ProbeResult(o.Band)
+	waits := (band == wire.ProbeHung || band == wire.ProbeSlow) && wire.AnsweredError(band, o.Detail) == ""
 	switch {
-	case (waits && o.Progress.Says != wire.ProgressStalled || band == wire.BandUnreachable) && e.Kernel.Online && e.Kernel.Healthy && e.Kernel.Band == string(wire.BandBusy):
+	case (waits && o.Progress.State != wire.ProgressStalled || band == wire.ProbeUnreachable) && e.Kernel.Online && e.Kernel.Healthy && e.Kernel.Band == string(wire.ProbeWorkersBusy):
 		return "the server's workers are all busy, so it has to wait"
 	case waits && e.Service && !o.Answered:
 		return "the server has never answered this observer in time"
 	}
 	switch band {
-	case wire.BandOK, wire.BandSlow, wire.BandHung, wire.BandRefused, wire.BandUnreachable:
+	case wire.ProbeOK, wire.ProbeSlow, wire.ProbeHung, wire.ProbeRefused, wire.ProbeUnreachable:
 		return ""
-	case wire.BandLossy:
+	case wire.ProbeLossy:
 		return "the network between them loses packets"
-	case wire.BandUnasked:
+	case wire.ProbeNotSent:
 		return "it can't probe the server: " + o.Detail
 	}
 	return "this controller doesn't know the result " + o.Band

@@ -48,7 +48,7 @@ type Note struct {
 	// Changed is when the annotation was written, in whole seconds like store.Pause.Since.
 	Changed time.Time `json:"changed"`
 	// Pause is nil if Rollcall isn't paused.
-	Pause *record.Pause `json:"pause,omitempty"`
+	Pause *record.FailoverPause `json:"pause,omitempty"`
 }
 
 // Keeper copies the pause to Kubernetes, and restores it. Every exported field is required.
@@ -72,7 +72,7 @@ type Keeper struct {
 }
 
 // Switch returns the pause that this process currently applies, or nil.
-type Switch interface{ Paused() *record.Pause }
+type Switch interface{ Paused() *record.FailoverPause }
 
 // state tells whether this leader has compared the pause in etcd with the annotation.
 type state int
@@ -129,7 +129,7 @@ func (k *Keeper) begin(ctx context.Context, l *store.Leadership) error {
 // restore corrects the pause in etcd after etcd's data was lost or replaced by a backup. It returns when
 // this process applies the right pause.
 func (k *Keeper) restore(ctx context.Context, l *store.Leadership, note Note) error {
-	var was *record.Pause
+	var was *record.FailoverPause
 	found, err := l.ChangeSwitch(ctx, func(s store.Switch) store.Switch {
 		was = s.Pause
 		if wanted := right(was, note); !same(was, wanted) {
@@ -138,7 +138,7 @@ func (k *Keeper) restore(ctx context.Context, l *store.Leadership, note Note) er
 				// This process may still know the same pause from before the loss. A new name tells
 				// them apart.
 				again := *wanted
-				again.Restored = rand.Text()
+				again.RestoreID = rand.Text()
 				s.Pause = &again
 			}
 		}
@@ -158,7 +158,7 @@ func unchanged(s store.Switch) store.Switch { return s }
 // right decides which pause applies after etcd's data was lost or replaced by a backup. A pause in
 // etcd applies only if it isn't older than the note. If both are from the same second, etcd's pause
 // applies, because moving no clients is the safe choice.
-func right(etcd *record.Pause, note Note) *record.Pause {
+func right(etcd *record.FailoverPause, note Note) *record.FailoverPause {
 	if etcd != nil && !etcd.Since.Before(note.Changed) {
 		return etcd
 	}
@@ -166,7 +166,7 @@ func right(etcd *record.Pause, note Note) *record.Pause {
 }
 
 // shown waits until this process applies the wanted pause.
-func (k *Keeper) shown(ctx context.Context, wanted *record.Pause) error {
+func (k *Keeper) shown(ctx context.Context, wanted *record.FailoverPause) error {
 	every := time.NewTicker(showEvery)
 	defer every.Stop()
 	for !same(k.Switch.Paused(), wanted) {
@@ -181,7 +181,7 @@ func (k *Keeper) shown(ctx context.Context, wanted *record.Pause) error {
 
 // Keep copies the current pause to Kubernetes in the background if it has changed. Only the leader
 // may call it.
-func (k *Keeper) Keep(t *lead.Tenure, paused *record.Pause) {
+func (k *Keeper) Keep(t *lead.Tenure, paused *record.FailoverPause) {
 	last, how := k.state()
 	if how == off || how == settled && same(paused, last.Pause) {
 		return
@@ -278,6 +278,6 @@ func (k *Keeper) know(n Note, how state) {
 	k.last, k.how = n, how
 }
 
-func same(a, b *record.Pause) bool {
-	return a == b || a != nil && b != nil && a.By == b.By && a.Why == b.Why && a.Since.Equal(b.Since) && a.Restored == b.Restored
+func same(a, b *record.FailoverPause) bool {
+	return a == b || a != nil && b != nil && a.PausedBy == b.PausedBy && a.Reason == b.Reason && a.Since.Equal(b.Since) && a.RestoreID == b.RestoreID
 }

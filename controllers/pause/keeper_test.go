@@ -9,12 +9,12 @@ import (
 
 func TestNewestPauseWinsAfterEtcdRestore(t *testing.T) {
 	changed := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
-	noted := &record.Pause{Why: "noted", Since: changed}
-	weeksAgo := &record.Pause{Why: "weeks ago", Since: changed.Add(-500 * time.Hour)}
-	since := &record.Pause{Why: "since", Since: changed.Add(time.Minute)}
+	noted := &record.FailoverPause{Reason: "noted", Since: changed}
+	weeksAgo := &record.FailoverPause{Reason: "weeks ago", Since: changed.Add(-500 * time.Hour)}
+	since := &record.FailoverPause{Reason: "since", Since: changed.Add(time.Minute)}
 	for _, c := range []struct {
 		name              string
-		etcd, noted, want *record.Pause
+		etcd, noted, want *record.FailoverPause
 	}{
 		{"etcd is empty, and Rollcall was paused", nil, noted, noted},
 		{"etcd is empty, and Rollcall was not paused", nil, nil, nil},

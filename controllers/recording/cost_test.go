@@ -92,7 +92,7 @@ func big(cfg Config) *loop {
 	}
 	for n := range benchServers {
 		pod("shops", serverOf(n)[len("shops/"):], n, map[string]string{"app": fmt.Sprintf("shop-%d", n%benchPresences), v1alpha1.AcceptingLabel: "true"})
-		for key, o := range reports(n, wire.BandOK) {
+		for key, o := range reports(n, wire.ProbeOK) {
 			observations[key] = o
 		}
 	}
@@ -118,12 +118,12 @@ func big(cfg Config) *loop {
 }
 
 // reports returns the reports of a server's three observers.
-func reports(server int, band wire.Band) map[record.ObservationKey]record.Observation {
+func reports(server int, band wire.ProbeResult) map[record.ObservationKey]record.Observation {
 	all := map[record.ObservationKey]record.Observation{}
 	for o := range 3 {
 		by := nodeName(server + 1 + o)
 		all[record.ObservationKey{Server: serverOf(server), Observer: by}] = record.Observation{
-			Observation: wire.Observation{Band: band, Answered: true, Answer: 900}, Node: by, Zone: zoneOf(server + 1 + o), Boot: 1, Seq: 1,
+			Observation: wire.Observation{Result: band, HasAnswered: true, AnswerMicros: 900}, Node: by, Zone: zoneOf(server + 1 + o), BootTime: 1, Seq: 1,
 		}
 	}
 	return all
@@ -161,7 +161,7 @@ func (l *loop) zoneFails() {
 	for step := range steps {
 		observations, suspicions := map[record.ObservationKey]record.Observation{}, map[record.SuspicionKey]record.Suspicion{}
 		for n := step * 3; n < benchServers; n += steps * 3 {
-			for key, o := range reports(n, wire.BandHung) {
+			for key, o := range reports(n, wire.ProbeHung) {
 				observations[key] = o
 			}
 		}
@@ -169,7 +169,7 @@ func (l *loop) zoneFails() {
 			for r := range 5 {
 				by := nodeName(n + 1 + r*3)
 				suspicions[record.SuspicionKey{Node: nodeName(n), Reporter: by}] = record.Suspicion{
-					Suspicion: wire.Suspicion{Word: wire.NodeSilent, Detail: "no answer for 1.2s"}, Zone: zoneOf(n + 1), Boot: 1, Seq: int64(l.n),
+					Suspicion: wire.Suspicion{State: wire.NodeSilent, Detail: "no answer for 1.2s"}, Zone: zoneOf(n + 1), BootTime: 1, Seq: int64(l.n),
 				}
 			}
 		}

@@ -24,7 +24,7 @@ type Known interface {
 	// Clients returns the Presences for clients, as "namespace/name". Find returns the sessions in the same order.
 	Clients() []string
 	// Duplicates returns the client IDs that several devices use at the same time.
-	Duplicates() []record.Duplicate
+	Duplicates() []record.DuplicateClientID
 }
 
 // Find returns the sessions of one client. It reads through etcd's quorum, so they are current.

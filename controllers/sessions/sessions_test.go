@@ -68,5 +68,5 @@ func TestAClientIsFoundUnderEveryPresenceThatKnowsIt(t *testing.T) {
 // known is a controller that has three Presences of clients.
 type known struct{}
 
-func (known) Clients() []string              { return []string{"im/android", "im/ios", "im/web"} }
-func (known) Duplicates() []record.Duplicate { return nil }
+func (known) Clients() []string                      { return []string{"im/android", "im/ios", "im/web"} }
+func (known) Duplicates() []record.DuplicateClientID { return nil }

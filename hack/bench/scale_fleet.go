@@ -61,7 +61,7 @@ type agent struct {
 
 	mu     sync.Mutex
 	relay  *host // passes on its reports
-	report wire.Report
+	report wire.AgentReport
 }
 
 // held is a session of an agent.
@@ -127,26 +127,26 @@ func (h *held) connect(to *host) {
 func (f *fleet) observe(ctx context.Context) error {
 	now := time.Now()
 	for _, a := range f.agents {
-		a.report = wire.Report{
-			Node: a.name, Zone: zoneName(a.on), Boot: now.UnixNano(),
+		a.report = wire.AgentReport{
+			Node: a.name, Zone: zoneName(a.on), BootTime: now.UnixNano(),
 			Observations: map[string]wire.Observation{}, Suspicions: map[string]wire.Suspicion{},
 		}
 	}
 	f.assigned(func(a *agent, node int) {
-		a.report.Suspicions[nodeName(node)] = wire.Suspicion{Word: wire.NodeAlive, Since: now}
+		a.report.Suspicions[nodeName(node)] = wire.Suspicion{State: wire.NodeAlive, Since: now}
 	}, func(a *agent, t target) {
-		a.report.Observations[t.name] = wire.Observation{Band: wire.BandOK, Since: now, Address: t.address, Incarnation: t.incarnation, Answer: 900, Answered: t.pod}
+		a.report.Observations[t.name] = wire.Observation{Result: wire.ProbeOK, Since: now, Address: t.address, Incarnation: t.incarnation, AnswerMicros: 900, HasAnswered: t.pod}
 	})
 	for _, t := range f.targets {
 		if t.pod {
 			f.agents[f.nodes+t.on].report.Observations[t.name] = wire.Observation{
-				Band: wire.BandOK, Since: now, Address: t.address, Incarnation: t.incarnation, Connections: new(connections),
+				Result: wire.ProbeOK, Since: now, Address: t.address, Incarnation: t.incarnation, Connections: new(connections),
 			}
 		}
 	}
 	group, ctx := errgroup.WithContext(ctx)
 	for _, a := range f.agents {
-		group.Go(func() error { return a.tell(ctx, func(*wire.Report) {}) })
+		group.Go(func() error { return a.tell(ctx, func(*wire.AgentReport) {}) })
 	}
 	return group.Wait()
 }
@@ -172,7 +172,7 @@ func (f *fleet) assigned(ofNode func(a *agent, node int), ofServer func(*agent, 
 }
 
 // tell changes what the agent sees, and reports it. It returns once etcd has the report.
-func (a *agent) tell(ctx context.Context, change func(*wire.Report)) error {
+func (a *agent) tell(ctx context.Context, change func(*wire.AgentReport)) error {
 	a.mu.Lock()
 	change(&a.report)
 	a.report.Seq++
@@ -242,10 +242,10 @@ func (f *fleet) events() (all []event) {
 		if inFailedZone(a.on) || !inFailedZone(node) {
 			return
 		}
-		word := func(after time.Duration, w wire.NodeWord, detail string) {
+		word := func(after time.Duration, w wire.NodeState, detail string) {
 			all = append(all, event{after, func(ctx context.Context) error {
-				return a.tell(ctx, func(r *wire.Report) {
-					r.Suspicions[nodeName(node)] = wire.Suspicion{Word: w, Since: time.Now(), Detail: detail}
+				return a.tell(ctx, func(r *wire.AgentReport) {
+					r.Suspicions[nodeName(node)] = wire.Suspicion{State: w, Since: time.Now(), Detail: detail}
 				})
 			}})
 		}
@@ -257,9 +257,9 @@ func (f *fleet) events() (all []event) {
 			return
 		}
 		all = append(all, event{probe.HungAfter + rand.N(probe.Interval), func(ctx context.Context) error {
-			return a.tell(ctx, func(r *wire.Report) {
+			return a.tell(ctx, func(r *wire.AgentReport) {
 				o := r.Observations[t.name]
-				o.Band, o.Since, o.Answer, o.Detail = wire.BandUnreachable, time.Now(), 0, "nothing has come from it for 1.40s"
+				o.Result, o.Since, o.AnswerMicros, o.Detail = wire.ProbeUnreachable, time.Now(), 0, "nothing has come from it for 1.40s"
 				r.Observations[t.name] = o
 			})
 		}})

@@ -79,16 +79,16 @@ func (e *eyes) staleWrites(clients *clientsView) int {
 
 // observations prints what the agents report about the victim.
 func (e *eyes) observations(ctx context.Context) {
-	said := map[string]wire.Band{}
+	said := map[string]wire.ProbeResult{}
 	for update := range e.w.Store.WatchObservations(ctx) {
 		for key, o := range update.Put {
-			if key.Server != namespace+"/"+serverName(victim) || said[key.Observer] == o.Band {
+			if key.Server != namespace+"/"+serverName(victim) || said[key.Observer] == o.Result {
 				continue
 			}
 			first := said[key.Observer] == ""
-			said[key.Observer] = o.Band
-			if !update.Reset && (!first || o.Band != wire.BandOK) {
-				e.w.line.say(time.Now(), "observed", "%s (%s): %s; %s", key.Observer, o.Zone, o.Band, o.Detail)
+			said[key.Observer] = o.Result
+			if !update.Reset && (!first || o.Result != wire.ProbeOK) {
+				e.w.line.say(time.Now(), "observed", "%s (%s): %s; %s", key.Observer, o.Zone, o.Result, o.Detail)
 			}
 		}
 	}

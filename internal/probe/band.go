@@ -23,7 +23,7 @@ func (l Limits) HungAfter() time.Duration { return max(HungAfter, l.AnswerTime) 
 
 // Judgement is the state of the server, as the probe sees it.
 type Judgement struct {
-	Band wire.Band // empty before anything is known
+	Band wire.ProbeResult // empty before anything is known
 	// Since is when the band last changed.
 	Since time.Time
 	// Detail explains the band. The text is from when the band last changed.
@@ -40,7 +40,7 @@ type Judgement struct {
 // because they can look like a slow server.
 func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 	j := Judgement{}
-	enter := func(b wire.Band, format string, a ...any) Judgement {
+	enter := func(b wire.ProbeResult, format string, a ...any) Judgement {
 		j.Band = b
 		if b == prev.Band {
 			j.Since, j.Detail = prev.Since, prev.Detail
@@ -71,68 +71,68 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 
 	switch {
 	case s.hung > 0:
-		return enter(wire.BandHung, "the oldest %s has been unanswered for %.2fs, although the kernel acknowledged it", s.what, s.hung.Seconds())
+		return enter(wire.ProbeHung, "the oldest %s has been unanswered for %.2fs, although the kernel acknowledged it", s.what, s.hung.Seconds())
 	case e.turned >= turnedAway && !rough:
 		// The server's accept queue may be full, or a new firewall rule may block connections. The
 		// kernel of its node knows which (see internal/severer/sockethealth).
-		return enter(wire.BandUnreachable, "new connections get no answer, although an existing one still works")
+		return enter(wire.ProbeUnreachable, "new connections get no answer, although an existing one still works")
 	case e.refused && len(e.links) == 0:
 		if e.broken >= 2 {
-			return enter(wire.BandRefused, "it closes connections before it answers")
+			return enter(wire.ProbeRefused, "it closes connections before it answers")
 		}
-		return enter(wire.BandRefused, "connection refused")
+		return enter(wire.ProbeRefused, "connection refused")
 	case lost:
-		return enter(wire.BandUnreachable, "nothing has come from it for %.2fs", now.Sub(timing.Latest(trouble, e.reached)).Seconds())
+		return enter(wire.ProbeUnreachable, "nothing has come from it for %.2fs", now.Sub(timing.Latest(trouble, e.reached)).Seconds())
 	case s.lossy > 0:
-		return enter(wire.BandLossy, "unanswered for %.2fs, but the network loses packets", s.lossy.Seconds())
+		return enter(wire.ProbeLossy, "unanswered for %.2fs, but the network loses packets", s.lossy.Seconds())
 	case e.local:
-		return enter(wire.BandLossy, "this node can't open connections")
+		return enter(wire.ProbeLossy, "this node can't open connections")
 	}
 
 	lateFor := now.Sub(timing.Latest(e.inTime, e.began, e.stall))
 	lately := !e.late.IsZero() && now.Sub(e.late) < l.Window
 	if e.lates >= slowAnswers && lately && lateFor >= l.Window {
 		if rough {
-			return enter(wire.BandLossy, "answers have been late for %.2fs, but the network loses packets", lateFor.Seconds())
+			return enter(wire.ProbeLossy, "answers have been late for %.2fs, but the network loses packets", lateFor.Seconds())
 		}
 		if e.wrong != "" {
-			if wire.ErrorOf(prev.Band, prev.Detail) == "" {
+			if wire.AnsweredError(prev.Band, prev.Detail) == "" {
 				prev.Band = "" // report the errors, although the band stays the same
 			}
-			return enter(wire.BandSlow, "%s%s", wire.AnswersError, e.wrong)
+			return enter(wire.ProbeSlow, "%s%s", wire.ErrorAnswerPrefix, e.wrong)
 		}
-		return enter(wire.BandSlow, "every answer for %.2fs took longer than %v", lateFor.Seconds(), l.AnswerTime)
+		return enter(wire.ProbeSlow, "every answer for %.2fs took longer than %v", lateFor.Seconds(), l.AnswerTime)
 	}
 	if e.why != "" {
 		if prev.Detail != e.why {
 			prev.Band = "" // report the new reason, although the band stays the same
 		}
-		return enter(wire.BandUnasked, "%s", e.why)
+		return enter(wire.ProbeNotSent, "%s", e.why)
 	}
 
 	answered := timing.Latest(e.inTime, e.late)
-	if prev.Band != "" && prev.Band != wire.BandOK && !answered.After(prev.Since) {
+	if prev.Band != "" && prev.Band != wire.ProbeOK && !answered.After(prev.Since) {
 		return keep()
 	}
 	switch prev.Band {
-	case wire.BandHung, wire.BandSlow:
+	case wire.ProbeHung, wire.ProbeSlow:
 		if (lately || e.lates > 0) && e.wrong != "" {
-			return enter(wire.BandSlow, "%s%s", wire.AnswersError, e.wrong)
+			return enter(wire.ProbeSlow, "%s%s", wire.ErrorAnswerPrefix, e.wrong)
 		}
 		if lately || e.lates > 0 {
-			return enter(wire.BandSlow, "answers come again, but take longer than %v", l.AnswerTime)
+			return enter(wire.ProbeSlow, "answers come again, but take longer than %v", l.AnswerTime)
 		}
-	case wire.BandLossy:
+	case wire.ProbeLossy:
 		if rough {
 			return keep()
 		}
-	case wire.BandOK:
+	case wire.ProbeOK:
 		return keep()
 	}
 	if e.inTime.IsZero() || e.lates > 0 {
 		return keep()
 	}
-	return enter(wire.BandOK, "")
+	return enter(wire.ProbeOK, "")
 }
 
 // slowAnswers is how many late answers in a row make a server slow. Fewer could come from a short

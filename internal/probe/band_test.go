@@ -215,8 +215,8 @@ func TestServerIsHungOnlyAfterItsAnswerTime(t *testing.T) {
 	if limit := asked.Add(patient.AnswerTime); j.Band != "" || !j.Next.Equal(limit) {
 		t.Fatalf("after %v: %+v, want nothing said before %v", HungAfter, j, limit)
 	}
-	if j = e.Judge(patient, j, asked.Add(patient.AnswerTime)); j.Band != wire.BandHung {
-		t.Fatalf("after %v: %+v, want %s", patient.AnswerTime, j, wire.BandHung)
+	if j = e.Judge(patient, j, asked.Add(patient.AnswerTime)); j.Band != wire.ProbeHung {
+		t.Fatalf("after %v: %+v, want %s", patient.AnswerTime, j, wire.ProbeHung)
 	}
 }
 
@@ -231,7 +231,7 @@ func TestTwoClosedConnectionsWithoutAnswerMeanRefused(t *testing.T) {
 		e.Asked(i, Connect, 0, now)
 		e.Closed(i, true, now)
 	}
-	if got := e.Judge(limits, Judgement{}, now).Band; got != wire.BandRefused {
+	if got := e.Judge(limits, Judgement{}, now).Band; got != wire.ProbeRefused {
 		t.Errorf("got %q, want refused", got)
 	}
 }
@@ -240,7 +240,7 @@ func TestLocalDialErrorDoesNotBlameServer(t *testing.T) {
 	now := time.Unix(1000, 0)
 	e := NewEvidence(now)
 	e.Dialed(0, now, now, DialLocal, Kernel{})
-	if got := e.Judge(limits, Judgement{}, now).Band; got != wire.BandLossy {
+	if got := e.Judge(limits, Judgement{}, now).Band; got != wire.ProbeLossy {
 		t.Errorf("got %q, want lossy", got)
 	}
 }
@@ -312,10 +312,10 @@ func TestBandProperties(t *testing.T) {
 		s := newSim()
 		s.check = func(s *sim, p phase) {
 			j := s.j
-			if j.Band == wire.BandHung != (obviouslyHung(s) || j.Band == wire.BandHung && !obviouslyAnswered(s, j.Since)) {
+			if j.Band == wire.ProbeHung != (obviouslyHung(s) || j.Band == wire.ProbeHung && !obviouslyAnswered(s, j.Since)) {
 				t.Fatalf("%v: band %q, want hung: %v", s.now.Sub(s.start), j.Band, obviouslyHung(s))
 			}
-			if j.Band == wire.BandRefused && len(s.links) > 0 && obviouslyAnswered(s, j.Since) && s.e.lates == 0 {
+			if j.Band == wire.ProbeRefused && len(s.links) > 0 && obviouslyAnswered(s, j.Since) && s.e.lates == 0 {
 				t.Fatalf("%v: refused, although it answers", s.now.Sub(s.start))
 			}
 			if !j.Next.IsZero() && !j.Next.After(s.now) {
@@ -366,7 +366,7 @@ func TestNewReasonForSkippedProbeIsReported(t *testing.T) {
 	}{{"no Secret", 0}, {"no Secret", 0}, {"no right", 2}, {"no right", 2}} {
 		e.Unasked(&Unaskable{Why: c.why}, begun.Add(time.Duration(i)*time.Second))
 		j = e.Judge(limits, j, begun.Add(time.Duration(i)*time.Second))
-		if want := begun.Add(time.Duration(c.since) * time.Second); j.Band != wire.BandUnasked || j.Detail != c.why || !j.Since.Equal(want) {
+		if want := begun.Add(time.Duration(c.since) * time.Second); j.Band != wire.ProbeNotSent || j.Detail != c.why || !j.Since.Equal(want) {
 			t.Errorf("after %d s: %+v, want %q since %v", i, j, c.why, want)
 		}
 	}

@@ -45,7 +45,7 @@ type loadSample struct {
 	handshake, took time.Duration
 }
 
-// Load returns the estimate in percent, as wire.SteadyLoad reports it.
+// Load returns the estimate in percent, as wire.LoadToReport reports it.
 func (m *LoadMeter) Load() int { return m.load }
 
 // Add records a good answer on a new connection. handshake is how long it took to connect, and took
@@ -66,7 +66,7 @@ func (m *LoadMeter) Add(now time.Time, handshake, took time.Duration) {
 		m.drop(n)
 		fast, margin = m.baseline()
 	}
-	m.load = wire.SteadyLoad(m.load, m.estimate(fast, margin))
+	m.load = wire.LoadToReport(m.load, m.estimate(fast, margin))
 }
 
 func (m *LoadMeter) drop(n int) { m.samples = slices.Delete(m.samples, 0, n) }

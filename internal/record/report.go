@@ -11,18 +11,18 @@ type Observation struct {
 	wire.Observation `snapshot:"Observation"`
 	Node             string `json:"node"`
 	Zone             string `json:"zone,omitempty"`
-	Boot             int64  `json:"boot"`
+	BootTime         int64  `json:"boot"`
 	Seq              int64  `json:"seq"`
-	Health           int    `json:"health,omitempty"`
+	HealthPenalty    int    `json:"health,omitempty"`
 }
 
 // Suspicion is the latest report of one agent about another node. Its key contains both.
 type Suspicion struct {
 	wire.Suspicion `snapshot:"Suspicion"`
 	Zone           string `json:"zone,omitempty"`
-	Boot           int64  `json:"boot"`
+	BootTime       int64  `json:"boot"`
 	Seq            int64  `json:"seq"`
-	Health         int    `json:"health,omitempty"`
+	HealthPenalty  int    `json:"health,omitempty"`
 }
 
 // ObservationKey names an observer and the server that it reports on.
@@ -59,22 +59,21 @@ func (k *SuspicionKey) UnmarshalText(text []byte) error {
 
 // Prefixes for the names of observers that aren't agents. The name of a node has no colon.
 const (
-	serverObserver     = "server:"
-	controllerObserver = "controller:"
+	serverObserverPrefix     = "server:"
+	controllerObserverPrefix = "controller:"
 )
 
 // ServerObserver returns the name under which a server ("namespace/pod") reports on others.
 func ServerObserver(server string) string {
-	return serverObserver + strings.ReplaceAll(server, "/", ":")
+	return serverObserverPrefix + strings.ReplaceAll(server, "/", ":")
 }
 
 // ControllerObserver returns the name under which a controller reports. id is the controller's
 // ID in the leader election.
-func ControllerObserver(id string) string { return controllerObserver + id }
+func ControllerObserver(id string) string { return controllerObserverPrefix + id }
 
-// ObservingServer returns the server ("namespace/pod") that reports under a name, and false if
-// the observer isn't a server.
-func ObservingServer(observer string) (string, bool) {
-	server, ok := strings.CutPrefix(observer, serverObserver)
+// ParseServerObserver is the inverse of ServerObserver. It returns false if the observer isn't a server.
+func ParseServerObserver(observer string) (string, bool) {
+	server, ok := strings.CutPrefix(observer, serverObserverPrefix)
 	return strings.ReplaceAll(server, ":", "/"), ok
 }

@@ -9,45 +9,45 @@ type Server struct {
 	Incarnation string `json:"incarnation"`
 	// Address (host:port) leads clients to exactly this server.
 	Address string `json:"address"`
-	// Beats is its address for heartbeats by HTTP. Empty: it doesn't accept them.
-	Beats string `json:"beats,omitempty"`
-	// WebSocket is its address for MQTT over WebSocket. Empty: unknown.
-	WebSocket string `json:"webSocket,omitempty"`
-	Zone      string `json:"zone,omitempty"`
-	Node      string `json:"node,omitempty"`
+	// HTTPAddress is the server's address for heartbeats by HTTP. Empty: the server doesn't accept them.
+	HTTPAddress string `json:"beats,omitempty"`
+	// WebSocketAddress is the server's address for MQTT over WebSocketAddress. Empty: unknown.
+	WebSocketAddress string `json:"webSocket,omitempty"`
+	Zone             string `json:"zone,omitempty"`
+	Node             string `json:"node,omitempty"`
 	// Capacity is the number of sessions for which the server is sized.
 	Capacity int `json:"capacity"`
 	// Sessions counts live sessions by Presence ("namespace/name"). Probes and agents don't count.
 	Sessions map[string]int `json:"sessions,omitempty"`
-	// Late counts the sessions that have missed a heartbeat, by Presence.
-	Late map[string]int `json:"late,omitempty"`
+	// LateSessions counts the sessions that have missed a heartbeat, by Presence.
+	LateSessions map[string]int `json:"late,omitempty"`
 	// QueueDelay is the longest time that work waited in the server's queues during the last
 	// second. It is in milliseconds and rounded down to a power of two.
 	QueueDelay int `json:"queueDelay,omitempty"`
 	// Takeovers counts the sessions that came from another server or an earlier run of this one,
 	// by the incarnation that they came from. It covers the 64 most recent origins since the start.
-	Takeovers map[string]Takeovers `json:"takeovers,omitempty"`
+	Takeovers map[string]TakeoverCounts `json:"takeovers,omitempty"`
 	// Drain is the progress of the current directive. nil: there is none.
 	Drain *DrainProgress `json:"drain,omitempty"`
-	// Leaving means that the server is shutting down and accepts no new clients.
-	Leaving bool `json:"leaving,omitempty"`
-	// Behind means that the server was suspended or cut off, and is still reading what changed
+	// ShuttingDown means that the server is shutting down and accepts no new clients.
+	ShuttingDown bool `json:"leaving,omitempty"`
+	// CatchingUp means that the server was suspended or cut off, and is still reading what changed
 	// in etcd since then. It can't record new clients yet, so none are sent there.
-	Behind bool `json:"behind,omitempty"`
-	// Ended counts the clients that went offline on this server since it started, whether they
+	CatchingUp bool `json:"behind,omitempty"`
+	// EndedSessions counts the clients that went offline on this server since it started, whether they
 	// disconnected or fell silent. Agents don't count.
-	Ended int `json:"ended,omitempty"`
-	// Advised is the longest heartbeat interval that connections survive, in milliseconds, by
+	EndedSessions int `json:"ended,omitempty"`
+	// AdvisedIntervals is the longest heartbeat interval that connections survive, in milliseconds, by
 	// Presence and kind of network. Clients report it.
-	Advised map[string]map[string]int64 `json:"advised,omitempty"`
-	// Observes is the server's Boot in its reports about other servers. 0: it can't observe.
-	Observes int64 `json:"observes,omitempty"`
+	AdvisedIntervals map[string]map[string]int64 `json:"advised,omitempty"`
+	// ObserverBootTime is the BootTime in the server's reports about other servers. 0: it can't observe.
+	ObserverBootTime int64 `json:"observes,omitempty"`
 	// Duplicates lists at most 16 client IDs that several devices use at the same time.
-	Duplicates []Duplicate `json:"duplicates,omitempty"`
+	Duplicates []DuplicateClientID `json:"duplicates,omitempty"`
 }
 
-// Total returns the number of live sessions of all Presences.
-func (s Server) Total() int {
+// TotalSessions returns the number of live sessions of all Presences.
+func (s Server) TotalSessions() int {
 	n := 0
 	for _, c := range s.Sessions {
 		n += c
@@ -55,46 +55,46 @@ func (s Server) Total() int {
 	return n
 }
 
-// Duplicate is a client ID that several devices use at the same time. They keep taking the
+// DuplicateClientID is a client ID that several devices use at the same time. They keep taking the
 // session from each other.
-type Duplicate struct {
+type DuplicateClientID struct {
 	Presence string `json:"presence"` // "namespace/name"
 	Client   string `json:"client"`
 	// Addresses (host:port) from which the devices connected to this server most recently.
 	Addresses []string `json:"addresses"`
-	// Since is when it started, by the server's clock.
+	// Since is when the conflict started, by the server's clock.
 	Since time.Time `json:"since"`
 }
 
-// Takeovers counts the sessions that came from one incarnation, by the reason why the clients
+// TakeoverCounts counts the sessions that came from one incarnation, by the reason why the clients
 // left it.
-type Takeovers struct {
-	Directive int `json:"directive,omitempty"` // the server told them to
-	Late      int `json:"late,omitempty"`      // the server answered late
-	Broken    int `json:"broken,omitempty"`    // the connection broke, perhaps in the client's own network
-	Severed   int `json:"severed,omitempty"`   // the kernel closed the connection, or the client gave no reason
+type TakeoverCounts struct {
+	Directed int `json:"directive,omitempty"` // the server redirected them
+	Late     int `json:"late,omitempty"`      // the server answered late
+	Broken   int `json:"broken,omitempty"`    // the connection broke, perhaps in the client's own network
+	Severed  int `json:"severed,omitempty"`   // the kernel closed the connection, or the client gave no reason
 }
 
-// OwnTimeout counts the clients that left on their own.
-func (t Takeovers) OwnTimeout() int { return t.Late + t.Broken }
+// ClientInitiated counts the clients that left on their own.
+func (t TakeoverCounts) ClientInitiated() int { return t.Late + t.Broken }
 
-// Total counts all of them.
-func (t Takeovers) Total() int { return t.Directive + t.Late + t.Broken + t.Severed }
+// Total returns the sum of all counts.
+func (t TakeoverCounts) Total() int { return t.Directed + t.Late + t.Broken + t.Severed }
 
-// Plus adds the counts.
-func (t Takeovers) Plus(o Takeovers) Takeovers {
-	return t.each(o, func(a, b int) int { return a + b })
+// Plus returns the sum of t and o, count by count.
+func (t TakeoverCounts) Plus(o TakeoverCounts) TakeoverCounts {
+	return t.combine(o, func(a, b int) int { return a + b })
 }
 
 // Since returns by how much each count has grown since an earlier value. A count that shrank
 // gives 0.
-func (t Takeovers) Since(earlier Takeovers) Takeovers {
-	return t.each(earlier, func(a, b int) int { return max(0, a-b) })
+func (t TakeoverCounts) Since(earlier TakeoverCounts) TakeoverCounts {
+	return t.combine(earlier, func(a, b int) int { return max(0, a-b) })
 }
 
-func (t Takeovers) each(o Takeovers, f func(a, b int) int) Takeovers {
-	return Takeovers{
-		Directive: f(t.Directive, o.Directive), Late: f(t.Late, o.Late),
+func (t TakeoverCounts) combine(o TakeoverCounts, f func(a, b int) int) TakeoverCounts {
+	return TakeoverCounts{
+		Directed: f(t.Directed, o.Directed), Late: f(t.Late, o.Late),
 		Broken: f(t.Broken, o.Broken), Severed: f(t.Severed, o.Severed),
 	}
 }
@@ -102,13 +102,13 @@ func (t Takeovers) each(o Takeovers, f func(a, b int) int) Takeovers {
 // DrainProgress is how far a server has carried out its directive.
 type DrainProgress struct {
 	Failover string `json:"failover"`
-	// Told counts the clients that the server told to leave.
-	Told int  `json:"told"`
-	Done bool `json:"done,omitempty"`
+	// Redirected counts the clients that the server has asked to leave.
+	Redirected int  `json:"told"`
+	Done       bool `json:"done,omitempty"`
 }
 
-// Life is one incarnation of a server.
-type Life struct {
+// ServerInstance is one incarnation of a server.
+type ServerInstance struct {
 	Server      string `json:"Server"`
 	Incarnation string `json:"Incarnation"`
 }

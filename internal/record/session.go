@@ -31,6 +31,6 @@ type Session struct {
 	Will []byte `json:"will,omitzero"`
 }
 
-// BucketTTL is how long etcd keeps the sessions of a server that stops renewing their lease. It is long,
+// SessionLeaseTTL is how long etcd keeps the sessions of a server that stops renewing their lease. It is long,
 // because it only removes the records of servers that never come back.
-const BucketTTL = 24 * time.Hour
+const SessionLeaseTTL = 24 * time.Hour

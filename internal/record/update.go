@@ -1,8 +1,8 @@
 package record
 
-// Update is a set of changes. Reset is set in the first update of a watch, and in the first one
+// WatchUpdate is a set of changes. Reset is set in the first update of a watch, and in the first one
 // after the watch has missed changes. Put then has all records that exist.
-type Update[K comparable, V any] struct {
+type WatchUpdate[K comparable, V any] struct {
 	Reset bool `json:"Reset"`
 	// Revision up to which the watch has seen everything.
 	Revision int64   `json:"Revision"`

@@ -206,7 +206,7 @@ func (a *agent) tell() {
 func (a *agent) seal() {
 	a.sealing = false
 	a.seq++
-	var all wire.Report
+	var all wire.AgentReport
 	about, _ := a.board.Take(&all)
 	r := &sealed{
 		node: a.place, stamp: stamp{a.boot, a.seq}, at: a.w.now, about: about,
@@ -215,12 +215,12 @@ func (a *agent) seal() {
 	zone, boot, seq := zoneName(a.w.net.zone(a.place)), int64(a.boot), int64(a.seq)
 	for server, o := range all.Observations {
 		r.observations[record.ObservationKey{Server: server, Observer: a.name}] = record.Observation{
-			Observation: o, Node: a.name, Zone: zone, Boot: boot, Seq: seq, Health: all.Health,
+			Observation: o, Node: a.name, Zone: zone, BootTime: boot, Seq: seq, HealthPenalty: all.HealthPenalty,
 		}
 	}
 	for node, s := range all.Suspicions {
 		r.suspicions[record.SuspicionKey{Node: node, Reporter: a.name}] = record.Suspicion{
-			Suspicion: s, Zone: zone, Boot: boot, Seq: seq, Health: all.GossipHealth,
+			Suspicion: s, Zone: zone, BootTime: boot, Seq: seq, HealthPenalty: all.GossipHealthPenalty,
 		}
 	}
 	if a.latest != nil && a.accepted < a.latest.stamp.seq {

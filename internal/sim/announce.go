@@ -45,7 +45,7 @@ func (s *server) record() record.Server {
 	r := record.Server{
 		Incarnation: s.w.incarnations[s.life], Address: s.name, Node: nodeName(s.place), Zone: zoneName(s.w.net.zone(s.place)),
 		Capacity: s.w.set.Capacity, Sessions: map[string]int{installation.Namespace + "/" + clientsName: max(0, s.count)},
-		QueueDelay: s.band.Of(s.queueDelay(), s.tick()), Ended: s.ended, Takeovers: maps.Clone(s.from), Drain: s.drain.Progress(),
+		QueueDelay: s.band.Of(s.queueDelay(), s.tick()), EndedSessions: s.ended, Takeovers: maps.Clone(s.from), Drain: s.drain.Progress(),
 	}
 	return r
 }

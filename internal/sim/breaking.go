@@ -343,9 +343,9 @@ func (w *world) doHerd(s *Step, _ []int) {
 // doPause pauses failover, as `rollcall pause` does.
 func (w *world) doPause(s *Step, _ []int) {
 	w.paused = true
-	w.publish(put(record.PauseKey, record.Pause{By: "somebody"}))
+	w.publish(put(record.PauseKey, record.FailoverPause{PausedBy: "somebody"}))
 	w.after(s.lasts(), func() {
 		w.paused = false
-		w.publish(deleted[record.Pause](record.PauseKey))
+		w.publish(deleted[record.FailoverPause](record.PauseKey))
 	})
 }

@@ -78,7 +78,7 @@ func (c *client) key() record.SessionKey {
 func (c *client) lease() session.Lease { return session.Lease{Offline: c.cfg.lease} }
 
 // target returns the number of a server, or -1 for an empty target.
-func (w *world) target(t record.Target) int {
+func (w *world) target(t record.MoveTarget) int {
 	if t.Server == "" {
 		return -1
 	}

@@ -176,10 +176,10 @@ func (e *etcd) show(server int) {
 }
 
 // lives returns the server processes that have clients according to etcd.
-func (e *etcd) lives() (all []record.Life) {
+func (e *etcd) lives() (all []record.ServerInstance) {
 	for life, server := range e.w.lifeOf {
 		if life > 0 && e.w.owned[life] > 0 {
-			all = append(all, record.Life{Server: serverName(server), Incarnation: e.w.incarnations[life]})
+			all = append(all, record.ServerInstance{Server: serverName(server), Incarnation: e.w.incarnations[life]})
 		}
 	}
 	return all
@@ -206,9 +206,9 @@ func (e *etcd) snapshot() []core.Input {
 			}
 		}
 	}
-	pause := map[string]record.Pause{}
+	pause := map[string]record.FailoverPause{}
 	if e.w.paused {
-		pause[record.PauseKey] = record.Pause{By: "somebody"}
+		pause[record.PauseKey] = record.FailoverPause{PausedBy: "somebody"}
 	}
 	return []core.Input{
 		everything(servers),

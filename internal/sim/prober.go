@@ -210,8 +210,8 @@ func (p *prober) judge(now time.Time) {
 		return
 	}
 	p.a.board.Observe(p.server.name, p.limits.AnswerTime, wire.Observation{
-		Band: j.Band, Detail: j.Detail, Incarnation: p.a.w.incarnations[p.life], QueueDelay: p.delay.Microseconds(),
-		Answer: p.evidence.Median(max(p.limits.Window, time.Second), now).Microseconds(),
+		Result: j.Band, Detail: j.Detail, Incarnation: p.a.w.incarnations[p.life], QueueDelay: p.delay.Microseconds(),
+		AnswerMicros: p.evidence.Median(max(p.limits.Window, time.Second), now).Microseconds(),
 	})
 	p.a.tell()
 }

@@ -32,7 +32,7 @@ func (d *directory) list(w *world) []hint {
 		if !w.etcd.leases[i].live || x.Drain && x.Incarnation == r.Incarnation {
 			continue
 		}
-		all = append(all, hint{int32(i), min(100, 100*r.Total()/w.set.Capacity)})
+		all = append(all, hint{int32(i), min(100, 100*r.TotalSessions()/w.set.Capacity)})
 	}
 	slices.SortStableFunc(all, func(a, b hint) int { return a.load - b.load })
 	// The list has one more server, because it may contain the client's own.

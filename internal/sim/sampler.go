@@ -43,11 +43,11 @@ func (k *sampler) handle(int, int64) {
 // strained writes the severer's report about a server's cgroup.
 func (e *etcd) strained(s *server, is cgroup.Strain) {
 	by := wire.KernelObserver(nodeName(s.place))
-	o := record.Observation{Node: nodeName(s.place), Boot: 1, Observation: wire.Observation{
-		Band: wire.BandOK, Incarnation: string(e.w.api.pods[s.id].UID), Strain: wire.Strain{Kind: string(is.Kind)},
+	o := record.Observation{Node: nodeName(s.place), BootTime: 1, Observation: wire.Observation{
+		Result: wire.ProbeOK, Incarnation: string(e.w.api.pods[s.id].UID), Pressure: wire.ResourcePressure{Kind: string(is.Kind)},
 	}}
 	if is.Kind != "" {
-		o.Strain.Detail = is.String()
+		o.Pressure.Detail = is.String()
 	}
 	e.w.publish(put(record.ObservationKey{Server: s.name, Observer: by}, o))
 	// The severer reports through another server.

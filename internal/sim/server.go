@@ -29,7 +29,7 @@ type server struct {
 	count    int // number of sessions, as far as the server knows
 	ended    int // number of clients that it has declared offline
 	admitted bucket
-	from     map[string]record.Takeovers
+	from     map[string]record.TakeoverCounts
 	woke     time.Duration // when it last resumed after a suspension. No session expires within a lease after that.
 
 	// The record in etcd.
@@ -70,7 +70,7 @@ func (s *server) begin() {
 	s.hung, s.held, s.delay, s.busy, s.jobs, s.working = false, nil, 0, 0, nil, false
 	s.count, s.ended, s.sessions = 0, 0, nil
 	s.admitted = bucket{rate: connectRate, level: connectRate, burst: connectRate}
-	s.from = map[string]record.Takeovers{}
+	s.from = map[string]record.TakeoverCounts{}
 	s.answers, s.band = vitals.Answers{}, vitals.Band{}
 	s.drain, s.telling = drain.New(), false
 	s.announced, s.touched, s.woke = record.Server{}, false, s.w.now

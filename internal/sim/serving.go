@@ -111,7 +111,7 @@ func (s *server) recorded(c *client, arrival int32, life int, why reason) {
 		}
 		switch why {
 		case leftDirected:
-			t.Directive++
+			t.Directed++
 		case leftLate:
 			t.Late++
 		case leftBroken:

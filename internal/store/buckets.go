@@ -22,7 +22,7 @@ const (
 	// one step and handles no other request during it.
 	BucketSize = 4096
 	// renewBucketsEvery gives at least three attempts within the TTL.
-	renewBucketsEvery = record.BucketTTL / 4
+	renewBucketsEvery = record.SessionLeaseTTL / 4
 )
 
 // BucketID names a bucket. It is also the ID of its lease.
@@ -52,7 +52,7 @@ func (s *Store) NewBucket(ctx context.Context, server, incarnation string) (Buck
 	}
 	var lease clientv3.LeaseID
 	if err := s.retry(ctx, opLease, func(ctx context.Context) (err error) {
-		lease, _, err = s.grant(ctx, record.BucketTTL)
+		lease, _, err = s.grant(ctx, record.SessionLeaseTTL)
 		return err
 	}); err != nil {
 		return Bucket{}, err
@@ -148,12 +148,12 @@ func (s *Store) keysOf(ctx context.Context, id BucketID) ([]record.SessionKey, e
 }
 
 // Lives returns all incarnations that have buckets, and so may have sessions.
-func (s *Store) Lives(ctx context.Context) (map[record.Life]bool, error) {
+func (s *Store) Lives(ctx context.Context) (map[record.ServerInstance]bool, error) {
 	got, err := s.get(ctx, opList, bucketsRoot, clientv3.WithPrefix())
 	if err != nil {
 		return nil, err
 	}
-	lives := map[record.Life]bool{}
+	lives := map[record.ServerInstance]bool{}
 	for _, kv := range got.Kvs {
 		path := strings.TrimPrefix(string(kv.Key), bucketsRoot)
 		server, ok := parseServer(path[:max(0, strings.LastIndexByte(path, '/'))])
@@ -162,7 +162,7 @@ func (s *Store) Lives(ctx context.Context) (map[record.Life]bool, error) {
 			continue
 		}
 		if rec, ok := decode[bucketRecord](s, kindBucket, kv); ok {
-			lives[record.Life{server, rec.Incarnation}] = true
+			lives[record.ServerInstance{server, rec.Incarnation}] = true
 		}
 	}
 	return lives, nil

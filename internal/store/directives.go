@@ -53,7 +53,7 @@ func (l *Leadership) DeleteDirective(ctx context.Context, server, failover strin
 		}
 		ops := []clientv3.Op{clientv3.OpDelete(path)}
 		if now.Drain {
-			due, err := json.Marshal(record.Due{Failover: failover, At: l.s.clock()})
+			due, err := json.Marshal(record.PendingFailback{Failover: failover, RecoveredAt: l.s.clock()})
 			if err != nil {
 				return nil, fmt.Errorf("store: encode due: %w", err)
 			}

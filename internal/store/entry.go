@@ -15,7 +15,7 @@ type entry struct {
 	boot, seq int64  // order the reports of an agent, and don't cause a write
 	value     string // the full record as JSON; a change only here isn't written
 
-	state                string // the wire.Band of a server, or the wire.NodeWord of a node
+	state                string // the wire.ProbeResult of a server, or the wire.NodeState of a node
 	since                time.Time
 	node, zone           string
 	address, incarnation string
@@ -24,8 +24,8 @@ type entry struct {
 	connections          int // -1: unknown
 	load                 int
 	strain               string
-	progress             wire.Progress
-	sweep                wire.Sweep
+	progress             wire.WorkProgress
+	sweep                wire.SweepReport
 }
 
 // differs reports whether e must replace old in etcd. Small changes of times and counts never
@@ -37,7 +37,7 @@ func (e entry) differs(old entry) bool {
 }
 
 // entriesOf returns the entries of a report by their keys in etcd.
-func entriesOf(r wire.Report) (map[string]entry, error) {
+func entriesOf(r wire.AgentReport) (map[string]entry, error) {
 	if !segments(r.Node) {
 		return nil, fmt.Errorf("node %q is empty or has a slash", r.Node)
 	}
@@ -55,7 +55,7 @@ func entriesOf(r wire.Report) (map[string]entry, error) {
 		if err := validServer(server); err != nil {
 			return nil, err
 		}
-		rec := record.Observation{Observation: o, Node: r.Node, Zone: r.Zone, Boot: r.Boot, Seq: r.Seq, Health: r.Health}
+		rec := record.Observation{Observation: o, Node: r.Node, Zone: r.Zone, BootTime: r.BootTime, Seq: r.Seq, HealthPenalty: r.HealthPenalty}
 		if err := add(observationPath(record.ObservationKey{Server: server, Observer: r.Node}), rec, observationEntry(rec)); err != nil {
 			return nil, err
 		}
@@ -64,7 +64,7 @@ func entriesOf(r wire.Report) (map[string]entry, error) {
 		if !segments(node) {
 			return nil, fmt.Errorf("node %q is empty or has a slash", node)
 		}
-		rec := record.Suspicion{Suspicion: u, Zone: r.Zone, Boot: r.Boot, Seq: r.Seq, Health: r.GossipHealth}
+		rec := record.Suspicion{Suspicion: u, Zone: r.Zone, BootTime: r.BootTime, Seq: r.Seq, HealthPenalty: r.GossipHealthPenalty}
 		if err := add(suspicionPath(record.SuspicionKey{Node: node, Reporter: r.Node}), rec, suspicionEntry(rec)); err != nil {
 			return nil, err
 		}
@@ -78,12 +78,12 @@ func observationEntry(o record.Observation) entry {
 		connections = *o.Connections
 	}
 	return entry{
-		boot: o.Boot, seq: o.Seq, state: string(o.Band), since: o.Since, node: o.Node, zone: o.Zone,
-		address: o.Address, incarnation: o.Incarnation, unwell: o.Health > 0,
-		answer: o.Answer, queueDelay: o.QueueDelay, connections: connections, load: o.Load, strain: o.Strain.Kind, progress: o.Progress,
+		boot: o.BootTime, seq: o.Seq, state: string(o.Result), since: o.Since, node: o.Node, zone: o.Zone,
+		address: o.Address, incarnation: o.Incarnation, unwell: o.HealthPenalty > 0,
+		answer: o.AnswerMicros, queueDelay: o.QueueDelay, connections: connections, load: o.Load, strain: o.Pressure.Kind, progress: o.Progress,
 	}
 }
 
 func suspicionEntry(u record.Suspicion) entry {
-	return entry{boot: u.Boot, seq: u.Seq, state: string(u.Word), since: u.Since, zone: u.Zone, unwell: u.Health > 0, sweep: u.Sweep}
+	return entry{boot: u.BootTime, seq: u.Seq, state: string(u.State), since: u.Since, zone: u.Zone, unwell: u.HealthPenalty > 0, sweep: u.Sweep}
 }

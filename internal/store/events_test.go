@@ -55,7 +55,7 @@ func TestWatchSessionsReportsChangesAndGaps(t *testing.T) {
 	}
 
 	// Other records raise etcd's revision too. Progress reports say that no session has changed.
-	if err := other.SetPause(s.ctx, record.Pause{By: "me"}); err != nil {
+	if err := other.SetPause(s.ctx, record.FailoverPause{PausedBy: "me"}); err != nil {
 		t.Fatal(err)
 	}
 	now := must(s.Sync(s.ctx))(t)

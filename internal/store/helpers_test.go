@@ -173,9 +173,9 @@ func count(t testing.TB, raw *clientv3.Client, root string) int64 {
 }
 
 // reported is a report with one observation, of server A.
-func reported(node string, seq int64, band wire.Band) wire.Report {
-	return wire.Report{
-		Node: node, Zone: "z1", Boot: 1, Seq: seq,
-		Observations: map[string]wire.Observation{serverA: {Band: band, Address: "127.0.0.1:1", Answer: 800}},
+func reported(node string, seq int64, band wire.ProbeResult) wire.AgentReport {
+	return wire.AgentReport{
+		Node: node, Zone: "z1", BootTime: 1, Seq: seq,
+		Observations: map[string]wire.Observation{serverA: {Result: band, Address: "127.0.0.1:1", AnswerMicros: 800}},
 	}
 }

@@ -46,7 +46,7 @@ func validateSessionKey(k record.SessionKey) error {
 		return fmt.Errorf("session key %q has an empty part or a slash", k)
 	}
 	if !wire.ValidClientID(k.Client) {
-		return fmt.Errorf("session key %q has a client ID that is not 1 to %d bytes of UTF-8 without U+0000", k, wire.MaxClientID)
+		return fmt.Errorf("session key %q has a client ID that is not 1 to %d bytes of UTF-8 without U+0000", k, wire.MaxClientIDBytes)
 	}
 	return nil
 }

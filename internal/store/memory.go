@@ -12,7 +12,7 @@ import (
 
 // PutAssignment sets which servers and controllers observe a server ("namespace/pod") in addition
 // to the agents.
-func (l *Leadership) PutAssignment(ctx context.Context, server string, a record.Assignment) error {
+func (l *Leadership) PutAssignment(ctx context.Context, server string, a record.FallbackAssignment) error {
 	a.Term = l.term
 	return l.put(ctx, assignmentsRoot, server, a)
 }
@@ -23,7 +23,7 @@ func (l *Leadership) DeleteAssignment(ctx context.Context, server string) error 
 }
 
 // PutPenalty stores the penalty of a server.
-func (l *Leadership) PutPenalty(ctx context.Context, server string, p record.Penalty) error {
+func (l *Leadership) PutPenalty(ctx context.Context, server string, p record.FlapPenalty) error {
 	return l.put(ctx, penaltiesRoot, server, p)
 }
 

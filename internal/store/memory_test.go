@@ -26,18 +26,18 @@ func TestNextLeaderGetsAssignmentsAndPenalties(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	check(first.PutAssignment(a.ctx, serverA, record.Assignment{Address: "a:1", StandIns: []record.StandIn{{Name: record.ServerObserver("ns/b"), Boot: 7}}}))
-	if got := next(t, assigned).Put[serverA]; got.Term != first.Term() || got.Address != "a:1" || got.StandIns[0].Name != "server:ns:b" {
+	check(first.PutAssignment(a.ctx, serverA, record.FallbackAssignment{Address: "a:1", Observers: []record.FallbackObserver{{Name: record.ServerObserver("ns/b"), BootTime: 7}}}))
+	if got := next(t, assigned).Put[serverA]; got.Term != first.Term() || got.Address != "a:1" || got.Observers[0].Name != "server:ns:b" {
 		t.Errorf("got assignment %+v, want address a:1 and stand-in server:ns:b in term %d", got, first.Term())
 	}
-	want := record.Penalty{Incarnation: "u.1", Sum: 3000, At: at, Suppressed: at.Add(time.Hour)}
+	want := record.FlapPenalty{Incarnation: "u.1", Value: 3000, FailedAt: at, SuppressedUntil: at.Add(time.Hour)}
 	check(first.PutPenalty(a.ctx, serverA, want))
 	if got := next(t, failed).Put[serverA]; got != want {
 		t.Errorf("got penalty %+v, want %+v", got, want)
 	}
 
 	// After a server was drained, it gets clients back later. After a move of some clients, it doesn't.
-	check(first.PutDirective(a.ctx, serverA, record.Directive{Failover: "ns/some", Incarnation: "u.1", Count: 3}))
+	check(first.PutDirective(a.ctx, serverA, record.Directive{Failover: "ns/some", Incarnation: "u.1", MoveCount: 3}))
 	check(first.DeleteDirective(a.ctx, serverA, "ns/some"))
 	if n := count(t, etcd.Client(), dueRoot); n != 0 {
 		t.Errorf("%d records of clients to return are left after only some clients moved, want none", n)
@@ -45,13 +45,13 @@ func TestNextLeaderGetsAssignmentsAndPenalties(t *testing.T) {
 	check(first.PutDirective(a.ctx, serverA, record.Directive{Failover: "ns/all", Incarnation: "u.1", Drain: true}))
 	check(first.DeleteDirective(a.ctx, serverA, "ns/other"))
 	check(first.DeleteDirective(a.ctx, serverA, "ns/all"))
-	if got := next(t, owed).Put[serverA]; got.Failover != "ns/all" || got.At.IsZero() {
+	if got := next(t, owed).Put[serverA]; got.Failover != "ns/all" || got.RecoveredAt.IsZero() {
 		t.Errorf("got %+v, want a record that clients return after failover ns/all", got)
 	}
 
 	must(etcd.Client().Revoke(a.ctx, first.lease.id))(t)
 	for what, err := range map[string]error{
-		"an assignment":                 first.PutAssignment(a.ctx, serverA, record.Assignment{}),
+		"an assignment":                 first.PutAssignment(a.ctx, serverA, record.FallbackAssignment{}),
 		"a penalty":                     first.DeletePenalty(a.ctx, serverA),
 		"a record of clients to return": first.DeleteDue(a.ctx, serverA),
 	} {
@@ -73,11 +73,11 @@ func TestNextLeaderGetsAssignmentsAndPenalties(t *testing.T) {
 }
 
 func TestObservingServerReadsOnlyNamesOfServers(t *testing.T) {
-	if got, ok := record.ObservingServer(record.ServerObserver("ns/b-0")); !ok || got != "ns/b-0" {
+	if got, ok := record.ParseServerObserver(record.ServerObserver("ns/b-0")); !ok || got != "ns/b-0" {
 		t.Errorf("the observer name of server ns/b-0 gives %q, %v", got, ok)
 	}
 	for _, name := range []string{"node-1", record.ControllerObserver("c-1")} {
-		if got, ok := record.ObservingServer(name); ok {
+		if got, ok := record.ParseServerObserver(name); ok {
 			t.Errorf("%q isn't a server, but gives %q", name, got)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 // SetPause stops Rollcall from moving clients until ClearPause is called.
-func (s *Store) SetPause(ctx context.Context, p record.Pause) error {
+func (s *Store) SetPause(ctx context.Context, p record.FailoverPause) error {
 	value, err := json.Marshal(p)
 	if err != nil {
 		return fmt.Errorf("store: encode pause: %w", err)
@@ -40,7 +40,7 @@ type Switch struct {
 	// in Kubernetes. If the two differ, etcd was wiped or restored from a backup.
 	Data string
 	// Pause is nil if Rollcall isn't paused.
-	Pause *record.Pause
+	Pause *record.FailoverPause
 }
 
 // ChangeSwitch reads the switch and passes it to change. It writes and returns the switch that
@@ -51,7 +51,7 @@ func (l *Leadership) ChangeSwitch(ctx context.Context, change func(Switch) Switc
 	err := l.change(ctx, opPause, []string{pauseKey, dataKey}, func(kvs []*mvccpb.KeyValue) ([]clientv3.Op, error) {
 		var found Switch
 		if kvs[0] != nil {
-			if p, ok := decode[record.Pause](l.s, kindPause, kvs[0]); ok {
+			if p, ok := decode[record.FailoverPause](l.s, kindPause, kvs[0]); ok {
 				found.Pause = &p
 			}
 		}

@@ -105,7 +105,7 @@ func (s *Store) reportLease() (BucketID, error) {
 	}
 	var lease clientv3.LeaseID
 	if err := s.attempt(s.ctx, opLease, func(ctx context.Context) (err error) {
-		lease, _, err = s.grant(ctx, record.BucketTTL)
+		lease, _, err = s.grant(ctx, record.SessionLeaseTTL)
 		return err
 	}); err != nil {
 		return 0, err

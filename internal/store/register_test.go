@@ -70,7 +70,7 @@ func TestRegistrationLastsAsLongAsItsLease(t *testing.T) {
 				t.Fatal(err)
 			}
 			got := next(t, watch)
-			if up := got.Put["ns/updated"]; got.Reset || up.Total() != 3 {
+			if up := got.Put["ns/updated"]; got.Reset || up.TotalSessions() != 3 {
 				t.Errorf("the second update is %+v, want 3 sessions without a reset", got)
 			}
 		}},

@@ -29,7 +29,7 @@ const (
 // Boot and Seq order the reports of an agent, so an older one never replaces a newer one, even if
 // they come through different servers. A Boot in the future is from before the node's clock was
 // set back, and counts as older than any other.
-func (s *Store) PutReport(ctx context.Context, report wire.Report) error {
+func (s *Store) PutReport(ctx context.Context, report wire.AgentReport) error {
 	entries, err := entriesOf(report)
 	if err != nil {
 		return fmt.Errorf("store: report: %w", err)
@@ -101,7 +101,7 @@ func (r *reports) start(s *Store) {
 
 // take keeps a report as the agent's last one, and returns a channel that is closed when etcd has
 // it. It returns nil if there was a newer report.
-func (r *reports) take(report wire.Report, entries map[string]entry, now time.Time) <-chan struct{} {
+func (r *reports) take(report wire.AgentReport, entries map[string]entry, now time.Time) <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	last := r.last[report.Node]
@@ -112,10 +112,10 @@ func (r *reports) take(report wire.Report, entries map[string]entry, now time.Ti
 		}
 		last = &lastReport{}
 		r.last[report.Node] = last
-	case r.older(report.Boot, report.Seq, last.boot, last.seq):
+	case r.older(report.BootTime, report.Seq, last.boot, last.seq):
 		return nil
 	}
-	last.boot, last.seq, last.at, last.entries = report.Boot, report.Seq, now, entries
+	last.boot, last.seq, last.at, last.entries = report.BootTime, report.Seq, now, entries
 	done := make(chan struct{})
 	last.waiting = append(last.waiting, done)
 	r.markDirty(report.Node)

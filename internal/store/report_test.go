@@ -18,7 +18,7 @@ func TestPutReportStoresNewestReport(t *testing.T) {
 	raw := etcd.Client()
 	// Two servers, through which the same agent reports.
 	a, b := openStore(t, etcd.Endpoints()), openStore(t, etcd.Endpoints())
-	put := func(t *testing.T, s *opened, r wire.Report) {
+	put := func(t *testing.T, s *opened, r wire.AgentReport) {
 		t.Helper()
 		if err := s.PutReport(s.ctx, r); err != nil {
 			t.Fatal(err)
@@ -34,10 +34,10 @@ func TestPutReportStoresNewestReport(t *testing.T) {
 		o, _ := decode[record.Observation](a.Store, kindObservation, kvs[0])
 		return o, kvs[0].ModRevision
 	}
-	expect := func(t *testing.T, node string, band wire.Band, seq int64) {
+	expect := func(t *testing.T, node string, band wire.ProbeResult, seq int64) {
 		t.Helper()
-		if o, _ := held(t, path(serverA, node)); o.Band != band || o.Seq != seq {
-			t.Errorf("etcd holds %q from report %d, want %q from report %d", o.Band, o.Seq, band, seq)
+		if o, _ := held(t, path(serverA, node)); o.Result != band || o.Seq != seq {
+			t.Errorf("etcd holds %q from report %d, want %q from report %d", o.Result, o.Seq, band, seq)
 		}
 	}
 
@@ -46,41 +46,41 @@ func TestPutReportStoresNewestReport(t *testing.T) {
 		run  func(t *testing.T, node string)
 	}{
 		{"only changes are written", func(t *testing.T, node string) {
-			put(t, a, reported(node, 1, wire.BandOK))
+			put(t, a, reported(node, 1, wire.ProbeOK))
 			_, before := held(t, path(serverA, node))
-			put(t, a, reported(node, 2, wire.BandOK))
+			put(t, a, reported(node, 2, wire.ProbeOK))
 			if _, after := held(t, path(serverA, node)); after != before {
 				t.Error("an unchanged observation was written again")
 			}
-			put(t, a, reported(node, 3, wire.BandHung))
-			expect(t, node, wire.BandHung, 3)
+			put(t, a, reported(node, 3, wire.ProbeHung))
+			expect(t, node, wire.ProbeHung, 3)
 		}},
 		{"an older report does not overwrite a newer one that came through another server", func(t *testing.T, node string) {
-			put(t, a, reported(node, 6, wire.BandOK))
-			put(t, b, reported(node, 5, wire.BandHung))
-			expect(t, node, wire.BandOK, 6)
+			put(t, a, reported(node, 6, wire.ProbeOK))
+			put(t, b, reported(node, 5, wire.ProbeHung))
+			expect(t, node, wire.ProbeOK, 6)
 		}},
 		{"an older report through the same server is dropped", func(t *testing.T, node string) {
-			put(t, a, reported(node, 6, wire.BandOK))
-			put(t, a, reported(node, 5, wire.BandHung))
-			expect(t, node, wire.BandOK, 6)
+			put(t, a, reported(node, 6, wire.ProbeOK))
+			put(t, a, reported(node, 5, wire.ProbeHung))
+			expect(t, node, wire.ProbeOK, 6)
 		}},
 		{"a report after an agent's restart is newer, whatever its sequence number", func(t *testing.T, node string) {
-			put(t, a, reported(node, 9, wire.BandHung))
-			anew := reported(node, 1, wire.BandOK)
-			anew.Boot = 2
+			put(t, a, reported(node, 9, wire.ProbeHung))
+			anew := reported(node, 1, wire.ProbeOK)
+			anew.BootTime = 2
 			put(t, b, anew)
-			expect(t, node, wire.BandOK, 1)
-			put(t, a, reported(node, 10, wire.BandHung)) // from before the restart
-			expect(t, node, wire.BandOK, 1)
+			expect(t, node, wire.ProbeOK, 1)
+			put(t, a, reported(node, 10, wire.ProbeHung)) // from before the restart
+			expect(t, node, wire.ProbeOK, 1)
 		}},
 		{"a report after an agent's restart is newer, even if the node's clock was set back", func(t *testing.T, node string) {
-			ahead, anew := reported(node, 9, wire.BandHung), reported(node, 1, wire.BandOK)
-			ahead.Boot, anew.Boot = time.Now().Add(2*time.Hour).UnixNano(), time.Now().UnixNano()
+			ahead, anew := reported(node, 9, wire.ProbeHung), reported(node, 1, wire.ProbeOK)
+			ahead.BootTime, anew.BootTime = time.Now().Add(2*time.Hour).UnixNano(), time.Now().UnixNano()
 			put(t, a, ahead)
 			put(t, b, ahead)
 			put(t, b, anew)
-			expect(t, node, wire.BandOK, 1)
+			expect(t, node, wire.ProbeOK, 1)
 			until(t, "the other server has forgotten the agent's earlier start time, which is in the future", func() bool {
 				a.reports.mu.Lock()
 				defer a.reports.mu.Unlock()
@@ -88,12 +88,12 @@ func TestPutReportStoresNewestReport(t *testing.T) {
 			})
 		}},
 		{"observations missing from the next report are deleted, those of other agents aren't", func(t *testing.T, node string) {
-			r := reported(node, 1, wire.BandOK)
-			r.Observations[serverB] = wire.Observation{Band: wire.BandSlow}
-			r.Suspicions = map[string]wire.Suspicion{"n9": {Word: wire.NodeDead}}
+			r := reported(node, 1, wire.ProbeOK)
+			r.Observations[serverB] = wire.Observation{Result: wire.ProbeSlow}
+			r.Suspicions = map[string]wire.Suspicion{"n9": {State: wire.NodeDead}}
 			put(t, a, r)
-			put(t, b, reported(node+"-other", 1, wire.BandOK))
-			put(t, b, reported(node, 2, wire.BandOK))
+			put(t, b, reported(node+"-other", 1, wire.ProbeOK))
+			put(t, b, reported(node, 2, wire.ProbeOK))
 			there := func(key string) bool { return len(must(raw.Get(a.ctx, key))(t).Kvs) > 0 }
 			// The other server sees them through its watch.
 			until(t, "the agent's missing observations are deleted", func() bool {
@@ -104,27 +104,27 @@ func TestPutReportStoresNewestReport(t *testing.T) {
 			}
 		}},
 		{"an older report that was written after a deletion is deleted", func(t *testing.T, node string) {
-			put(t, a, reported(node, 1, wire.BandOK))
-			empty := reported(node, 3, wire.BandOK)
+			put(t, a, reported(node, 1, wire.ProbeOK))
+			empty := reported(node, 3, wire.ProbeOK)
 			empty.Observations = nil
 			put(t, a, empty)
-			put(t, b, reported(node, 2, wire.BandHung))
+			put(t, b, reported(node, 2, wire.ProbeHung))
 			until(t, "the older observation is deleted", func() bool {
 				_, rev := held(t, path(serverA, node))
 				return rev == 0
 			})
 		}},
 		{"an older report is corrected, even if the newer one wasn't written for lack of changes", func(t *testing.T, node string) {
-			put(t, a, reported(node, 1, wire.BandOK))
-			put(t, a, reported(node, 7, wire.BandOK)) // changes nothing, so it isn't written
-			put(t, b, reported(node, 5, wire.BandHung))
+			put(t, a, reported(node, 1, wire.ProbeOK))
+			put(t, a, reported(node, 7, wire.ProbeOK)) // changes nothing, so it isn't written
+			put(t, b, reported(node, 5, wire.ProbeHung))
 			until(t, "the newer observation is written", func() bool {
 				o, _ := held(t, path(serverA, node))
-				return o.Band == wire.BandOK && o.Seq == 7
+				return o.Result == wire.ProbeOK && o.Seq == 7
 			})
 		}},
 		{"an observation that another program deletes is written again", func(t *testing.T, node string) {
-			put(t, a, reported(node, 1, wire.BandOK))
+			put(t, a, reported(node, 1, wire.ProbeOK))
 			must(raw.Delete(a.ctx, path(serverA, node)))(t)
 			until(t, "the observation is written again", func() bool {
 				_, rev := held(t, path(serverA, node))
@@ -133,11 +133,11 @@ func TestPutReportStoresNewestReport(t *testing.T) {
 		}},
 		{"an observation that can't be read is replaced", func(t *testing.T, node string) {
 			must(raw.Put(a.ctx, path(serverA, node), "not ours"))(t)
-			put(t, a, reported(node, 1, wire.BandOK))
-			expect(t, node, wire.BandOK, 1)
+			put(t, a, reported(node, 1, wire.ProbeOK))
+			expect(t, node, wire.ProbeOK, 1)
 		}},
 		{"observations are written again after their lease is revoked", func(t *testing.T, node string) {
-			put(t, a, reported(node, 1, wire.BandOK))
+			put(t, a, reported(node, 1, wire.ProbeOK))
 			kv := must(raw.Get(a.ctx, path(serverA, node)))(t).Kvs[0]
 			must(raw.Revoke(a.ctx, clientv3.LeaseID(kv.Lease)))(t)
 			until(t, "the observation is written again", func() bool {
@@ -146,9 +146,9 @@ func TestPutReportStoresNewestReport(t *testing.T) {
 			})
 		}},
 		{"names that can't be part of a key are refused", func(t *testing.T, node string) {
-			bad := reported(node, 1, wire.BandOK)
+			bad := reported(node, 1, wire.ProbeOK)
 			bad.Observations["no-namespace"] = wire.Observation{}
-			for _, r := range []wire.Report{bad, reported("", 1, wire.BandOK), reported("a/b", 1, wire.BandOK)} {
+			for _, r := range []wire.AgentReport{bad, reported("", 1, wire.ProbeOK), reported("a/b", 1, wire.ProbeOK)} {
 				if err := a.PutReport(a.ctx, r); err == nil {
 					t.Errorf("accepted %+v", r)
 				}
@@ -162,45 +162,45 @@ func TestPutReportStoresNewestReport(t *testing.T) {
 // An agent that was stalled probes a node again before it reports the node. So its reports about nodes still
 // count. Otherwise Rollcall would detect a dead machine seconds later, just when all machines are busy.
 func TestReportAboutNodeCountsAfterStall(t *testing.T) {
-	for what, r := range map[string]wire.Report{
-		"after a stall":                 {Health: 1},
-		"with gossip that arrives late": {Health: 1, GossipHealth: 1},
+	for what, r := range map[string]wire.AgentReport{
+		"after a stall":                 {HealthPenalty: 1},
+		"with gossip that arrives late": {HealthPenalty: 1, GossipHealthPenalty: 1},
 	} {
 		r.Node = "n"
-		r.Observations = map[string]wire.Observation{serverA: {Band: wire.BandHung}}
-		r.Suspicions = map[string]wire.Suspicion{"m": {Word: wire.NodeDead}}
+		r.Observations = map[string]wire.Observation{serverA: {Result: wire.ProbeHung}}
+		r.Suspicions = map[string]wire.Suspicion{"m": {State: wire.NodeDead}}
 		words := must(entriesOf(r))(t)
 		if !words[observationPath(record.ObservationKey{serverA, "n"})].unwell {
 			t.Errorf("%s: an observation of the agent counts, want it to be ignored", what)
 		}
-		if got, want := words[suspicionPath(record.SuspicionKey{"m", "n"})].unwell, r.GossipHealth > 0; got != want {
+		if got, want := words[suspicionPath(record.SuspicionKey{"m", "n"})].unwell, r.GossipHealthPenalty > 0; got != want {
 			t.Errorf("%s: the agent's report about a node is ignored: %v, want %v", what, got, want)
 		}
 	}
 }
 
 func TestOnlyRelevantChangesOfReportAreWritten(t *testing.T) {
-	base := wire.Report{Node: "n", Boot: 1, Seq: 1, Observations: map[string]wire.Observation{
-		serverA: {Band: wire.BandOK, Address: "a:1", Incarnation: "1", Answer: 900, QueueDelay: 20, Detail: "fine"},
+	base := wire.AgentReport{Node: "n", BootTime: 1, Seq: 1, Observations: map[string]wire.Observation{
+		serverA: {Result: wire.ProbeOK, Address: "a:1", Incarnation: "1", AnswerMicros: 900, QueueDelay: 20, Detail: "fine"},
 	}}
 	for _, c := range []struct {
 		name   string
-		change func(r *wire.Report, o *wire.Observation)
+		change func(r *wire.AgentReport, o *wire.Observation)
 		want   bool
 	}{
-		{"only the sequence number", func(r *wire.Report, _ *wire.Observation) { r.Seq++ }, false},
-		{"the details of the observation", func(_ *wire.Report, o *wire.Observation) { o.Detail = "still fine" }, false},
-		{"the answer time", func(_ *wire.Report, o *wire.Observation) { o.Answer = 400_000 }, true},
-		{"the queue delay", func(_ *wire.Report, o *wire.Observation) { o.QueueDelay = 19 }, true},
-		{"the band", func(_ *wire.Report, o *wire.Observation) { o.Band = wire.BandSlow }, true},
-		{"the start of the band", func(_ *wire.Report, o *wire.Observation) { o.Since = time.Unix(5, 0) }, true},
-		{"the number of connections", func(_ *wire.Report, o *wire.Observation) { o.Connections = new(int) }, true},
-		{"the load", func(_ *wire.Report, o *wire.Observation) { o.Load = 60 }, true},
-		{"the kind of strain", func(_ *wire.Report, o *wire.Observation) { o.Strain.Kind = "throttled" }, true},
-		{"the details of the strain", func(_ *wire.Report, o *wire.Observation) { o.Strain.Detail = "throttled 90 %" }, false},
-		{"the incarnation", func(_ *wire.Report, o *wire.Observation) { o.Incarnation = "2" }, true},
-		{"the observer's own health", func(r *wire.Report, _ *wire.Observation) { r.Health = 1 }, true},
-		{"the observer's zone", func(r *wire.Report, _ *wire.Observation) { r.Zone = "z2" }, true},
+		{"only the sequence number", func(r *wire.AgentReport, _ *wire.Observation) { r.Seq++ }, false},
+		{"the details of the observation", func(_ *wire.AgentReport, o *wire.Observation) { o.Detail = "still fine" }, false},
+		{"the answer time", func(_ *wire.AgentReport, o *wire.Observation) { o.AnswerMicros = 400_000 }, true},
+		{"the queue delay", func(_ *wire.AgentReport, o *wire.Observation) { o.QueueDelay = 19 }, true},
+		{"the band", func(_ *wire.AgentReport, o *wire.Observation) { o.Result = wire.ProbeSlow }, true},
+		{"the start of the band", func(_ *wire.AgentReport, o *wire.Observation) { o.Since = time.Unix(5, 0) }, true},
+		{"the number of connections", func(_ *wire.AgentReport, o *wire.Observation) { o.Connections = new(int) }, true},
+		{"the load", func(_ *wire.AgentReport, o *wire.Observation) { o.Load = 60 }, true},
+		{"the kind of strain", func(_ *wire.AgentReport, o *wire.Observation) { o.Pressure.Kind = "throttled" }, true},
+		{"the details of the strain", func(_ *wire.AgentReport, o *wire.Observation) { o.Pressure.Detail = "throttled 90 %" }, false},
+		{"the incarnation", func(_ *wire.AgentReport, o *wire.Observation) { o.Incarnation = "2" }, true},
+		{"the observer's own health", func(r *wire.AgentReport, _ *wire.Observation) { r.HealthPenalty = 1 }, true},
+		{"the observer's zone", func(r *wire.AgentReport, _ *wire.Observation) { r.Zone = "z2" }, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			changed, o := base, base.Observations[serverA]

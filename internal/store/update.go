@@ -15,7 +15,7 @@ type updates[K comparable, V any] struct {
 	deleted  map[K]struct{}
 }
 
-func (g *updates[K, V]) add(u record.Update[K, V]) {
+func (g *updates[K, V]) add(u record.WatchUpdate[K, V]) {
 	if u.Reset {
 		*g = updates[K, V]{reset: true}
 	}
@@ -47,8 +47,8 @@ func (g *updates[K, V]) remove(k K) {
 	g.deleted[k] = struct{}{}
 }
 
-func (g *updates[K, V]) take() record.Update[K, V] {
-	u := record.Update[K, V]{Reset: g.reset, Revision: g.revision, Put: g.put, Deleted: slices.Collect(maps.Keys(g.deleted))}
+func (g *updates[K, V]) take() record.WatchUpdate[K, V] {
+	u := record.WatchUpdate[K, V]{Reset: g.reset, Revision: g.revision, Put: g.put, Deleted: slices.Collect(maps.Keys(g.deleted))}
 	*g = updates[K, V]{}
 	return u
 }

@@ -15,47 +15,47 @@ import (
 // changes merged into one update. The channels are closed when ctx or the store ends.
 
 // WatchServers watches heartbeat servers by "namespace/pod".
-func (s *Store) WatchServers(ctx context.Context) <-chan record.Update[string, record.Server] {
+func (s *Store) WatchServers(ctx context.Context) <-chan record.WatchUpdate[string, record.Server] {
 	return watch(ctx, s, view[string, record.Server]{kindServer, serversRoot, parseServer})
 }
 
 // WatchObservations watches what observers report about servers.
-func (s *Store) WatchObservations(ctx context.Context) <-chan record.Update[record.ObservationKey, record.Observation] {
+func (s *Store) WatchObservations(ctx context.Context) <-chan record.WatchUpdate[record.ObservationKey, record.Observation] {
 	return watch(ctx, s, view[record.ObservationKey, record.Observation]{kindObservation, observationsRoot, parseObservation})
 }
 
 // WatchSuspicions watches what agents report about other nodes.
-func (s *Store) WatchSuspicions(ctx context.Context) <-chan record.Update[record.SuspicionKey, record.Suspicion] {
+func (s *Store) WatchSuspicions(ctx context.Context) <-chan record.WatchUpdate[record.SuspicionKey, record.Suspicion] {
 	return watch(ctx, s, view[record.SuspicionKey, record.Suspicion]{kindSuspicion, suspicionsRoot, parseSuspicion})
 }
 
 // WatchDirectives watches directives by server.
-func (s *Store) WatchDirectives(ctx context.Context) <-chan record.Update[string, record.Directive] {
+func (s *Store) WatchDirectives(ctx context.Context) <-chan record.WatchUpdate[string, record.Directive] {
 	return watch(ctx, s, view[string, record.Directive]{kindDirective, directivesRoot, parseServer})
 }
 
 // WatchAssignments watches assignments by the server that is observed.
-func (s *Store) WatchAssignments(ctx context.Context) <-chan record.Update[string, record.Assignment] {
-	return watch(ctx, s, view[string, record.Assignment]{kindAssignment, assignmentsRoot, parseServer})
+func (s *Store) WatchAssignments(ctx context.Context) <-chan record.WatchUpdate[string, record.FallbackAssignment] {
+	return watch(ctx, s, view[string, record.FallbackAssignment]{kindAssignment, assignmentsRoot, parseServer})
 }
 
 // WatchDue watches which servers get clients back.
-func (s *Store) WatchDue(ctx context.Context) <-chan record.Update[string, record.Due] {
-	return watch(ctx, s, view[string, record.Due]{kindDue, dueRoot, parseServer})
+func (s *Store) WatchDue(ctx context.Context) <-chan record.WatchUpdate[string, record.PendingFailback] {
+	return watch(ctx, s, view[string, record.PendingFailback]{kindDue, dueRoot, parseServer})
 }
 
 // WatchPenalties watches the penalties of servers.
-func (s *Store) WatchPenalties(ctx context.Context) <-chan record.Update[string, record.Penalty] {
-	return watch(ctx, s, view[string, record.Penalty]{kindPenalty, penaltiesRoot, parseServer})
+func (s *Store) WatchPenalties(ctx context.Context) <-chan record.WatchUpdate[string, record.FlapPenalty] {
+	return watch(ctx, s, view[string, record.FlapPenalty]{kindPenalty, penaltiesRoot, parseServer})
 }
 
 // WatchPause watches whether Rollcall is paused. The only key is PauseKey.
-func (s *Store) WatchPause(ctx context.Context) <-chan record.Update[string, record.Pause] {
-	return watch(ctx, s, view[string, record.Pause]{kindPause, pauseKey, func(rest string) (string, bool) { return record.PauseKey, rest == "" }})
+func (s *Store) WatchPause(ctx context.Context) <-chan record.WatchUpdate[string, record.FailoverPause] {
+	return watch(ctx, s, view[string, record.FailoverPause]{kindPause, pauseKey, func(rest string) (string, bool) { return record.PauseKey, rest == "" }})
 }
 
 // WatchPresence watches the sessions of one Presence, including tombstones.
-func (s *Store) WatchPresence(ctx context.Context, namespace, presence string) <-chan record.Update[record.SessionKey, record.Session] {
+func (s *Store) WatchPresence(ctx context.Context, namespace, presence string) <-chan record.WatchUpdate[record.SessionKey, record.Session] {
 	return watch(ctx, s, view[record.SessionKey, record.Session]{kindSession, presenceRoot(namespace, presence), func(client string) (record.SessionKey, bool) {
 		k := record.SessionKey{Namespace: namespace, Presence: presence, Client: client}
 		return k, validateSessionKey(k) == nil
@@ -69,7 +69,7 @@ type view[K comparable, V any] struct {
 	parse func(string) (K, bool) // parses the rest of a key
 }
 
-func watch[K comparable, V any](ctx context.Context, s *Store, w view[K, V]) <-chan record.Update[K, V] {
+func watch[K comparable, V any](ctx context.Context, s *Store, w view[K, V]) <-chan record.WatchUpdate[K, V] {
 	box := newMailbox(&updates[K, V]{})
 	return deliver(ctx, s, box, follower{
 		kind: w.kind,

@@ -20,7 +20,7 @@ type watched struct {
 	held   map[string]record.Server
 }
 
-func (w *watched) take(u record.Update[string, record.Server]) {
+func (w *watched) take(u record.WatchUpdate[string, record.Server]) {
 	if u.Reset {
 		w.resets++
 		w.held = make(map[string]record.Server)
@@ -32,7 +32,7 @@ func (w *watched) take(u record.Update[string, record.Server]) {
 }
 
 // sees reads updates until the watch has exactly these servers.
-func (w *watched) sees(t *testing.T, c <-chan record.Update[string, record.Server], want ...string) {
+func (w *watched) sees(t *testing.T, c <-chan record.WatchUpdate[string, record.Server], want ...string) {
 	t.Helper()
 	for {
 		w.take(next(t, c))
@@ -166,10 +166,10 @@ func TestPauseIsSetSeenAndCleared(t *testing.T) {
 	if got := next(t, watch); !got.Reset || len(got.Put) > 0 {
 		t.Fatalf("the first update is %+v, want an empty reset", got)
 	}
-	if err := s.SetPause(s.ctx, record.Pause{By: "me", Why: "maintenance"}); err != nil {
+	if err := s.SetPause(s.ctx, record.FailoverPause{PausedBy: "me", Reason: "maintenance"}); err != nil {
 		t.Fatal(err)
 	}
-	if got := next(t, watch); got.Put[record.PauseKey].By != "me" {
+	if got := next(t, watch); got.Put[record.PauseKey].PausedBy != "me" {
 		t.Errorf("got the unexpected update %+v", got)
 	}
 	if err := s.ClearPause(s.ctx); err != nil {
@@ -212,7 +212,7 @@ func drain[T any](t *testing.T, c <-chan T) {
 func TestMergedUpdatesEqualSingleUpdates(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		type state = map[int]int
-		apply := func(s state, u record.Update[int, int]) state {
+		apply := func(s state, u record.WatchUpdate[int, int]) state {
 			if u.Reset {
 				s = state{}
 			}
@@ -227,7 +227,7 @@ func TestMergedUpdatesEqualSingleUpdates(t *testing.T) {
 		var g updates[int, int]
 		key := rapid.IntRange(1, 5)
 		for i := range rapid.IntRange(1, 12).Draw(t, "updates") {
-			u := record.Update[int, int]{
+			u := record.WatchUpdate[int, int]{
 				Reset:    rapid.IntRange(0, 5).Draw(t, "reset") == 0,
 				Revision: int64(i),
 				Put:      rapid.MapOf(key, rapid.Int()).Draw(t, "put"),

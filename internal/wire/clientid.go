@@ -5,13 +5,13 @@ import (
 	"unicode/utf8"
 )
 
-// MaxClientID is the maximum length of a client ID, in bytes.
-const MaxClientID = 512
+// MaxClientIDBytes is the maximum length of a client ID, in bytes.
+const MaxClientIDBytes = 512
 
-// ValidClientID reports whether a client ID is 1 to MaxClientID bytes of UTF-8 without U+0000.
+// ValidClientID reports whether a client ID is 1 to MaxClientIDBytes bytes of UTF-8 without U+0000.
 // MQTT requires the latter two [MQTT-1.5.4-1] [MQTT-1.5.4-2].
 func ValidClientID(id string) bool {
-	return id != "" && len(id) <= MaxClientID && utf8.ValidString(id) && strings.IndexByte(id, 0) < 0
+	return id != "" && len(id) <= MaxClientIDBytes && utf8.ValidString(id) && strings.IndexByte(id, 0) < 0
 }
 
 // EscapeClientID makes a client ID usable as one segment of a topic, a key in etcd or the path
@@ -19,7 +19,7 @@ func ValidClientID(id string) bool {
 func EscapeClientID(id string) string {
 	n := 0
 	for i := range len(id) {
-		if !plainInClientID(id[i]) {
+		if !isUnreserved(id[i]) {
 			n++
 		}
 	}
@@ -30,7 +30,7 @@ func EscapeClientID(id string) string {
 	var b strings.Builder
 	b.Grow(len(id) + 2*n)
 	for i := range len(id) {
-		if c := id[i]; plainInClientID(c) {
+		if c := id[i]; isUnreserved(c) {
 			b.WriteByte(c)
 		} else {
 			b.Write([]byte{'%', digits[c>>4], digits[c&15]})
@@ -51,7 +51,7 @@ func UnescapeClientID(segment string) (id string, ok bool) {
 				if i+2 >= len(segment) {
 					return "", false
 				}
-				c = hexDigit(segment[i+1])<<4 | hexDigit(segment[i+2])
+				c = hexValue(segment[i+1])<<4 | hexValue(segment[i+2])
 				i += 2
 			}
 			b = append(b, c)
@@ -65,9 +65,9 @@ func UnescapeClientID(segment string) (id string, ok bool) {
 	return id, true
 }
 
-// plainInClientID reports whether a byte isn't escaped. The set must not change, because records
-// in etcd and in backups depend on it.
-func plainInClientID(c byte) bool {
+// isUnreserved reports whether a byte of a client ID needs no escaping. The set must not change, because
+// records in etcd and in backups depend on it.
+func isUnreserved(c byte) bool {
 	switch {
 	case 'a' <= c && c <= 'z', 'A' <= c && c <= 'Z', '0' <= c && c <= '9':
 		return true
@@ -75,9 +75,9 @@ func plainInClientID(c byte) bool {
 	return c == '.' || c == '_' || c == ':' || c == '-'
 }
 
-// hexDigit returns the value of an upper-case hexadecimal digit. For other bytes the result is
+// hexValue returns the value of an upper-case hexadecimal digit. For other bytes the result is
 // meaningless, and the caller's final comparison fails.
-func hexDigit(c byte) byte {
+func hexValue(c byte) byte {
 	if c >= 'A' {
 		return c - 'A' + 10
 	}

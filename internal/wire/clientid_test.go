@@ -15,8 +15,8 @@ func TestClientIDsAreThoseThatMQTTAllows(t *testing.T) {
 	for id, valid := range map[string]bool{
 		"phone-4711": true, "mosqsub|1234-host": true, "device/17": true, "sensor 7": true, "werkstatt-ö": true,
 		"{uuid}": true, "auth0|5f7c8ec7": true, "+": true, "#": true, "$current": true, "\x1b[31m": true, "%2F": true,
-		strings.Repeat("a", wire.MaxClientID): true, strings.Repeat("ö", wire.MaxClientID/2): true,
-		"": false, "a\x00b": false, "\xff": false, "\xed\xa0\x80": false, strings.Repeat("a", wire.MaxClientID+1): false,
+		strings.Repeat("a", wire.MaxClientIDBytes): true, strings.Repeat("ö", wire.MaxClientIDBytes/2): true,
+		"": false, "a\x00b": false, "\xff": false, "\xed\xa0\x80": false, strings.Repeat("a", wire.MaxClientIDBytes+1): false,
 	} {
 		if wire.ValidClientID(id) != valid {
 			t.Errorf("%q: got valid %v", id, !valid)
@@ -44,16 +44,16 @@ func TestEscapeClientIDEncodesSpecialCharacters(t *testing.T) {
 	}
 }
 
-var harmless = regexp.MustCompile(`^[A-Za-z0-9._:%-]+$`)
+var safeSegmentPattern = regexp.MustCompile(`^[A-Za-z0-9._:%-]+$`)
 
-// roundTrip checks what is true for every client ID.
-func roundTrip(t *testing.T, id string) {
+// checkRoundTrip checks that a client ID survives escaping in a key, in a URL and in a topic.
+func checkRoundTrip(t *testing.T, id string) {
 	t.Helper()
 	escaped := wire.EscapeClientID(id)
 	if back, ok := wire.UnescapeClientID(escaped); !ok || back != id {
 		t.Fatalf("%q becomes %q and then %q, %v", id, escaped, back, ok)
 	}
-	if !harmless.MatchString(escaped) {
+	if !safeSegmentPattern.MatchString(escaped) {
 		t.Fatalf("%q is escaped as %q", id, escaped)
 	}
 	if back, err := url.PathUnescape(escaped); err != nil || back != id {
@@ -77,7 +77,7 @@ func TestEveryClientIDSurvivesEscaping(t *testing.T) {
 			}
 			b.WriteRune(r) // writes surrogates as U+FFFD
 		}
-		roundTrip(t, b.String())
+		checkRoundTrip(t, b.String())
 	}
 }
 
@@ -87,7 +87,7 @@ func FuzzClientID(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, s string) {
 		if wire.ValidClientID(s) {
-			roundTrip(t, s)
+			checkRoundTrip(t, s)
 		}
 		if id, ok := wire.UnescapeClientID(s); ok && (!wire.ValidClientID(id) || wire.EscapeClientID(id) != s) {
 			t.Fatalf("%q is read as %q, which is escaped as %q", s, id, wire.EscapeClientID(id))

@@ -27,7 +27,7 @@ func (a *Attributes) UnmarshalJSON(raw []byte) error {
 	if values == nil {
 		return nil
 	}
-	read := make(Attributes, len(values))
+	parsed := make(Attributes, len(values))
 	var nested []string
 	for name, value := range values {
 		switch value[0] {
@@ -39,16 +39,16 @@ func (a *Attributes) UnmarshalJSON(raw []byte) error {
 			if err := json.Unmarshal(value, &text); err != nil {
 				return err
 			}
-			read[name] = text
+			parsed[name] = text
 		default:
-			read[name] = string(value)
+			parsed[name] = string(value)
 		}
 	}
 	if len(nested) > 0 {
 		slices.Sort(nested)
-		return &HeartbeatError{fmt.Sprintf("attribute %s is an object or a list: send text, a number or a boolean", quoted(nested[0])), true}
+		return &HeartbeatError{fmt.Sprintf("attribute %s is an object or a list: send text, a number or a boolean", quoteTruncated(nested[0])), true}
 	}
-	*a = read
+	*a = parsed
 	return nil
 }
 
@@ -75,12 +75,12 @@ func (m *Milliseconds) UnmarshalJSON(raw []byte) error {
 
 // HeartbeatError explains in one sentence what is wrong with the data of a heartbeat.
 type HeartbeatError struct {
-	text string
-	// Attributes means that only the attributes are wrong, as far as is known.
-	Attributes bool
+	message string
+	// OnlyAttributes means that the rest of the heartbeat is valid, as far as is known.
+	OnlyAttributes bool
 }
 
-func (e *HeartbeatError) Error() string { return e.text }
+func (e *HeartbeatError) Error() string { return e.message }
 
 // DecodeHeartbeat reads the data of a heartbeat, a JSON object, into a struct. Empty data changes
 // nothing. It ignores a byte-order mark, and everything after the object, because some C programs
@@ -99,24 +99,24 @@ func DecodeHeartbeat(data []byte, into any) error {
 	if _, ok := errors.AsType[*json.SyntaxError](err); ok {
 		err = json.NewDecoder(bytes.NewReader(data)).Decode(into) // stops at the end of the object
 	}
-	var known *HeartbeatError
-	var kind *json.UnmarshalTypeError
+	var heartbeatErr *HeartbeatError
+	var typeErr *json.UnmarshalTypeError
 	switch {
 	case err == nil:
 		return nil
-	case errors.As(err, &known):
-		return known
-	case errors.As(err, &kind) && kind.Field != "":
-		return &HeartbeatError{fmt.Sprintf("%s can't be a JSON %s", quoted(kind.Field), kind.Value), false}
+	case errors.As(err, &heartbeatErr):
+		return heartbeatErr
+	case errors.As(err, &typeErr) && typeErr.Field != "":
+		return &HeartbeatError{fmt.Sprintf("%s can't be a JSON %s", quoteTruncated(typeErr.Field), typeErr.Value), false}
 	}
 	return &HeartbeatError{`the data of a heartbeat must be a JSON object, such as {"attributes":{"battery":80}}`, false}
 }
 
-// quoted returns a client's text for use in an error. It shortens long ones.
-func quoted(name string) string {
-	const most = 64
-	if len(name) > most {
-		name = strings.ToValidUTF8(name[:most], "") + "…"
+// quoteTruncated quotes a client's text for use in an error, and truncates long text.
+func quoteTruncated(name string) string {
+	const maxBytes = 64
+	if len(name) > maxBytes {
+		name = strings.ToValidUTF8(name[:maxBytes], "") + "…"
 	}
 	return strconv.Quote(name)
 }

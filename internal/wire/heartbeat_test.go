@@ -24,7 +24,7 @@ func TestDecodeHeartbeatReadsIntervalAndAttributes(t *testing.T) {
 		name, data string
 		interval   wire.Milliseconds
 		attributes wire.Attributes
-		says       string // the error
+		wantErr    string
 	}{
 		{name: "nothing"},
 		{name: "white space", data: " \r\n"},
@@ -35,27 +35,27 @@ func TestDecodeHeartbeatReadsIntervalAndAttributes(t *testing.T) {
 		{name: "null leaves a name out", data: `{"attributes":{"a":null,"b":1}}`, attributes: wire.Attributes{"b": "1"}},
 		{name: "no attributes any more", data: `{"attributes":{}}`, attributes: wire.Attributes{}},
 		{name: "attributes as before", data: `{"attributes":null}`},
-		{name: "an object in an attribute", data: `{"attributes":{"z":[],"at":{"lat":1}}}`, says: `attribute "at" is an object or a list: send text, a number or a boolean`},
-		{name: "a list of attributes", data: `{"attributes":["a"]}`, says: `"attributes" must be a JSON object`},
+		{name: "an object in an attribute", data: `{"attributes":{"z":[],"at":{"lat":1}}}`, wantErr: `attribute "at" is an object or a list: send text, a number or a boolean`},
+		{name: "a list of attributes", data: `{"attributes":["a"]}`, wantErr: `"attributes" must be a JSON object`},
 		{name: "an interval with a fraction", data: `{"interval":30000.0}`, interval: 30000},
 		{name: "an interval in quotes", data: `{"interval":"30000"}`, interval: 30000},
-		{name: "an interval in words", data: `{"interval":"30s"}`, says: `"interval" must be a number of milliseconds`},
-		{name: "an endless interval", data: `{"interval":1e300}`, says: `"interval" must be a number of milliseconds`},
-		{name: "no network", data: `{"network":5}`, says: `"network" can't be a JSON number`},
+		{name: "an interval in words", data: `{"interval":"30s"}`, wantErr: `"interval" must be a number of milliseconds`},
+		{name: "an endless interval", data: `{"interval":1e300}`, wantErr: `"interval" must be a number of milliseconds`},
+		{name: "no network", data: `{"network":5}`, wantErr: `"network" can't be a JSON number`},
 		{name: "a byte-order mark", data: "\ufeff" + `{"interval":5}`, interval: 5},
 		{name: "UTF-16", data: utf16, interval: 5},
 		{name: "a zero byte at the end", data: "{\"interval\":5}\x00", interval: 5},
 		{name: "the rest of a buffer", data: "{\"interval\":5}\x00\x7f{", interval: 5},
-		{name: "a list", data: `[1]`, says: "must be a JSON object"},
-		{name: "a form", data: `battery=80`, says: "must be a JSON object"},
-		{name: "half an object", data: `{"attributes":`, says: "must be a JSON object"},
+		{name: "a list", data: `[1]`, wantErr: "must be a JSON object"},
+		{name: "a form", data: `battery=80`, wantErr: "must be a JSON object"},
+		{name: "half an object", data: `{"attributes":`, wantErr: "must be a JSON object"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var got heartbeat
 			err := wire.DecodeHeartbeat([]byte(c.data), &got)
-			if c.says != "" {
-				if err == nil || !strings.Contains(err.Error(), c.says) {
-					t.Errorf("%v, want %q", err, c.says)
+			if c.wantErr != "" {
+				if err == nil || !strings.Contains(err.Error(), c.wantErr) {
+					t.Errorf("%v, want %q", err, c.wantErr)
 				}
 				return
 			}

@@ -1,20 +1,20 @@
 package wire
 
 const (
-	// LoadFloor is the lowest load that observers begin to report, in percent.
-	LoadFloor = 30
-	// loadStep is how many points a load must move before observers report it again.
-	loadStep = 10
+	// MinReportedLoad is the lowest load that observers begin to report, in percent.
+	MinReportedLoad = 30
+	// minLoadChange is how many percentage points a load must change before observers report it again.
+	minLoadChange = 10
 )
 
-// SteadyLoad returns the value for Observation.Load, from the last one and the present estimate. It
-// ignores low loads and small changes, because each change is written to etcd.
-func SteadyLoad(reported, now int) int {
+// LoadToReport returns the value for Observation.Load, from the last reported value and the current estimate.
+// It ignores low loads and small changes, because each change is written to etcd.
+func LoadToReport(reported, current int) int {
 	switch {
-	case now < LoadFloor-loadStep, reported == 0 && now < LoadFloor:
+	case current < MinReportedLoad-minLoadChange, reported == 0 && current < MinReportedLoad:
 		return 0
-	case max(now-reported, reported-now) < loadStep:
+	case max(current-reported, reported-current) < minLoadChange:
 		return reported
 	}
-	return now
+	return current
 }

@@ -7,41 +7,41 @@ import "strings"
 // the client goes offline.
 //
 // A subscriber first gets a message for each online client, with RETAIN set. If it subscribed to
-// all clients ("+"), a message for EveryClient ends this list. Then it gets each change with its
+// all clients ("+"), a message for EndOfClientList ends this list. Then it gets each change with its
 // revision. It must accept messages with RETAIN as they are, and ignore a change whose revision
 // isn't higher than the one that it knows for the client.
 const TopicPresence = "$rollcall/presence/"
 
-// Two names that stand for several clients. They contain U+0000, which MQTT doesn't allow in a
+// Reserved names that take the place of a client ID. They contain U+0000, which MQTT doesn't allow in a
 // client ID. A client can therefore be called "+" or "$current".
 const (
-	// EveryClient is the subject of the message that ends the list of online clients. All clients
+	// EndOfClientList is the subject of the message that ends the list of online clients. All clients
 	// that weren't in the list are offline. Its topic ends in "$current".
-	EveryClient = "\x00current"
+	EndOfClientList = "\x00current"
 	// AllClients stands for all clients of a Presence in a subscription. Its topic ends in "+".
 	AllClients = "\x00all"
 )
 
-const segmentEvery, segmentAll = "$current", "+"
+const segmentEndOfList, segmentAllClients = "$current", "+"
 
-// MaxWill is the maximum length of a will's payload, in bytes.
-const MaxWill = 256
+// MaxWillBytes is the maximum length of a will's payload, in bytes.
+const MaxWillBytes = 256
 
-// State of a client on a presence topic.
-type State string
+// ClientState is the state of a client on a presence topic.
+type ClientState string
 
-// The states.
+// The values of ClientState.
 const (
-	StateOnline  State = "online"
-	StateOffline State = "offline"
-	// StateCurrent is only used for EveryClient.
-	StateCurrent State = "current"
+	StateOnline  ClientState = "online"
+	StateOffline ClientState = "offline"
+	// StateCurrent is only used for EndOfClientList.
+	StateCurrent ClientState = "current"
 )
 
 // PresenceState is the payload on a presence topic, as JSON.
 type PresenceState struct {
-	State State `json:"state"`
-	// Revision of the client's record. For EveryClient, it is the revision of the whole list. Later
+	State ClientState `json:"state"`
+	// Revision of the client's record. For EndOfClientList, it is the revision of the whole list. Later
 	// changes have higher ones, unless etcd was restored from a backup: then servers send the list
 	// again.
 	Revision int64 `json:"revision"`
@@ -58,21 +58,21 @@ type PresenceState struct {
 	Attributes map[string]string `json:"attributes,omitempty"`
 	// Will of an offline client that had one.
 	Will []byte `json:"will,omitzero"`
-	// Online is the number of online clients. Only set for EveryClient.
-	Online int `json:"online,omitempty"`
+	// OnlineClients is only set for EndOfClientList.
+	OnlineClients int `json:"online,omitempty"`
 }
 
 // MaxSubscriptions is the maximum number of subscriptions of one connection.
 const MaxSubscriptions = 16
 
-// PresenceTopic returns the topic of a client ID, of EveryClient or of AllClients.
+// PresenceTopic returns the topic of a client ID, of EndOfClientList or of AllClients.
 func PresenceTopic(namespace, presence, client string) string {
 	var segment string
 	switch client {
-	case EveryClient:
-		segment = segmentEvery
+	case EndOfClientList:
+		segment = segmentEndOfList
 	case AllClients:
-		segment = segmentAll
+		segment = segmentAllClients
 	default:
 		segment = EscapeClientID(client)
 	}
@@ -92,9 +92,9 @@ func ParsePresenceTopic(topic string) (namespace, presence, client string, ok bo
 		}
 	}
 	switch parts[2] {
-	case segmentEvery:
-		client = EveryClient
-	case segmentAll:
+	case segmentEndOfList:
+		client = EndOfClientList
+	case segmentAllClients:
 		client = AllClients
 	default:
 		if client, ok = UnescapeClientID(parts[2]); !ok {

@@ -11,7 +11,7 @@ func TestParsePresenceTopicRefusesInvalidTopics(t *testing.T) {
 	for _, c := range []struct{ topic, namespace, presence, client string }{
 		{"$rollcall/presence/im/phone/alice", "im", "phone", "alice"},
 		{"$rollcall/presence/im/phone/+", "im", "phone", wire.AllClients},
-		{"$rollcall/presence/im/phone/$current", "im", "phone", wire.EveryClient},
+		{"$rollcall/presence/im/phone/$current", "im", "phone", wire.EndOfClientList},
 		{"$rollcall/presence/im/phone/%2B", "im", "phone", "+"},
 		{"$rollcall/presence/im/phone/%24current", "im", "phone", "$current"},
 		{"$rollcall/presence/im/phone/device%2F17", "im", "phone", "device/17"},
@@ -26,7 +26,7 @@ func TestParsePresenceTopicRefusesInvalidTopics(t *testing.T) {
 		{topic: "$rollcall/presence/im/+/alice"},
 		{topic: "$rollcall/presence/#"},
 		{topic: "$rollcall/presence//phone/alice"},
-		{topic: "$rollcall/presence/im/phone/" + strings.Repeat("a", wire.MaxClientID+1)},
+		{topic: "$rollcall/presence/im/phone/" + strings.Repeat("a", wire.MaxClientIDBytes+1)},
 		{topic: "im/phone/alice"},
 		{topic: ""},
 	} {

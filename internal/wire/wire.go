@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	// TopicBeat receives heartbeats that carry data, from any client.
-	TopicBeat = "$rollcall/beat"
-	// TopicReport receives the Reports of agents. It requires the right to report.
+	// TopicHeartbeat receives heartbeats that carry data, from any client.
+	TopicHeartbeat = "$rollcall/beat"
+	// TopicReport receives AgentReports. It requires the permission to report.
 	TopicReport = "$rollcall/report"
 	// TopicKeepAlive changes the heartbeat interval during a session, as with the MQTT broker
 	// EMQX. The payload is a decimal number of seconds.
@@ -26,9 +26,9 @@ const (
 	// PropRetryAfter (CONNACK, DISCONNECT) is how long the client must wait before it connects
 	// again, in milliseconds.
 	PropRetryAfter = "rollcall-retry-after"
-	// PropLeft (CONNECT) is the address of the server that the client has just left, a space, and
-	// the reason: LeftLate, LeftBroken or LeftDirected.
-	PropLeft = "rollcall-left"
+	// PropLeftServer (CONNECT) is the address of the server that the client has just left, a space, and
+	// the reason: LeaveReasonLate, LeaveReasonBroken or LeaveReasonDirected.
+	PropLeftServer = "rollcall-left"
 	// PropProbe (CONNECT) makes the session a probe if it is "1". The server doesn't count, record,
 	// move or refuse probes. It requires the right to report.
 	PropProbe = "rollcall-probe"
@@ -44,15 +44,15 @@ const (
 	// PropUDP (CONNECT) asks for heartbeats by UDP if it is "1". In the CONNACK it has the address
 	// and the key for them, as datagram.ParseGrant reads it. The server sends it only over TLS.
 	PropUDP = "rollcall-udp"
-	// PropBeatKey (CONNACK) is a key of BeatKeySize bytes (base64url, unpadded) for this connection.
+	// PropHeartbeatKey (CONNACK) is a key of HeartbeatKeySize bytes (base64url, unpadded) for this connection.
 	// The server ignores heartbeats that aren't signed with it.
-	PropBeatKey = "rollcall-beat-key"
-	// PropSigned (PUBLISH on TopicBeat or TopicKeepAlive) is the client's time in Unix milliseconds,
+	PropHeartbeatKey = "rollcall-beat-key"
+	// PropSignature (PUBLISH on TopicHeartbeat or TopicKeepAlive) is the client's time in Unix milliseconds,
 	// a space, and the signature. The signature is the HMAC-SHA256 (base64url, unpadded) of the text
-	// from AppendSigned and the payload.
-	PropSigned = "rollcall-signed"
-	// PropNetwork and PropRegion (CONNECT) say where the client is, like the fields "network" and
-	// "region" of a heartbeat.
+	// from AppendSignedHeader and the payload.
+	PropSignature = "rollcall-signed"
+	// PropNetwork and PropRegion (CONNECT) give the client's location, like the fields "network" and "region"
+	// of a heartbeat.
 	PropNetwork = "rollcall-network"
 	PropRegion  = "rollcall-region"
 	// PropWill (PUBLISH on a presence topic) marks the will of a client. Its value is the revision
@@ -60,11 +60,11 @@ const (
 	PropWill = "rollcall-will"
 )
 
-// Why a client left its last server (PropLeft).
+// Why a client left its last server (PropLeftServer).
 const (
-	LeftLate     = "late"     // the server answered later than the client's timeout
-	LeftBroken   = "broken"   // the connection broke or was reset
-	LeftDirected = "directed" // the server told it to (reason code 0x9C)
+	LeaveReasonLate     = "late"     // the server answered later than the client's timeout
+	LeaveReasonBroken   = "broken"   // the connection broke or was reset
+	LeaveReasonDirected = "directed" // the server redirected the client (reason code 0x9C)
 )
 
 // ParseUserName splits an MQTT user name, "namespace/presence".
@@ -84,9 +84,9 @@ type ServerHint struct {
 }
 
 // FormatServers writes a list of servers, such as "10.0.0.1:1883=42,10.0.0.2:1883=57".
-func FormatServers(l []ServerHint) string {
+func FormatServers(servers []ServerHint) string {
 	var b strings.Builder
-	for i, s := range l {
+	for i, s := range servers {
 		if i > 0 {
 			b.WriteByte(',')
 		}
@@ -98,14 +98,14 @@ func FormatServers(l []ServerHint) string {
 // ParseServers reads a list of servers. It skips entries that it can't read, so that an older
 // client can use the list of a newer server.
 func ParseServers(s string) []ServerHint {
-	var l []ServerHint
+	var servers []ServerHint
 	for e := range strings.SplitSeq(s, ",") {
 		address, load, ok := strings.Cut(e, "=")
 		n, err := strconv.Atoi(load)
 		if !ok || err != nil || address == "" {
 			continue
 		}
-		l = append(l, ServerHint{Address: address, Load: min(max(n, 0), 100)})
+		servers = append(servers, ServerHint{Address: address, Load: min(max(n, 0), 100)})
 	}
-	return l
+	return servers
 }

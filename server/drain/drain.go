@@ -49,8 +49,8 @@ func (c Client) key() record.SessionKey {
 type Move struct {
 	Client
 	// Target is the server to use. Targets are all servers that the directive allows.
-	Target  record.Target
-	Targets []record.Target
+	Target  record.MoveTarget
+	Targets []record.MoveTarget
 	// By is the number of the directive.
 	By uint16
 }
@@ -97,15 +97,15 @@ func (d *Drain) Follow(now time.Time, directive *record.Directive) {
 	}
 	d.term = directive.Term
 	if d.current == nil || d.current.Failover != directive.Failover {
-		d.pace = pace{credit: float64(directive.FirstWave), at: now}
+		d.pace = pace{credit: float64(directive.FirstWaveSize), at: now}
 		d.told, d.done, d.left, d.searched = 0, false, nil, time.Time{}
 		d.choice = choice{}
 		d.number = d.number%maxNumber + 1
-	} else if directive.Drain != d.current.Drain || directive.Count > d.current.Count {
+	} else if directive.Drain != d.current.Drain || directive.MoveCount > d.current.MoveCount {
 		d.done = false
 	}
 	d.current = directive
-	if directive.Refuse {
+	if directive.RefuseNewClients {
 		d.standing.Store(0)
 	} else {
 		d.standing.Store(uint32(d.number))
@@ -130,11 +130,11 @@ func (d *Drain) Stands(by uint16) bool { return by != 0 && uint32(by) == d.stand
 
 // Refuge returns the server for a new client if all clients must go. Otherwise it returns false.
 // The Target may be empty.
-func (d *Drain) Refuge() (record.Target, bool) {
+func (d *Drain) Refuge() (record.MoveTarget, bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.current == nil || !d.current.Drain {
-		return record.Target{}, false
+		return record.MoveTarget{}, false
 	}
 	return d.choice.next(d.current.Targets), true
 }
@@ -145,7 +145,7 @@ func (d *Drain) Refuge() (record.Target, bool) {
 func (d *Drain) RetryAfter(random float64) time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.current == nil || !d.current.Refuse {
+	if d.current == nil || !d.current.RefuseNewClients {
 		return 0
 	}
 	after := time.Duration(max(d.current.RetryAfter, 1)) * time.Millisecond
@@ -165,10 +165,10 @@ func (d *Drain) Heard(now time.Time, key record.SessionKey) {
 func (d *Drain) Progress() *record.DrainProgress {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.current == nil || d.current.Refuse {
+	if d.current == nil || d.current.RefuseNewClients {
 		return nil
 	}
-	return &record.DrainProgress{Failover: d.current.Failover, Told: d.told, Done: d.done}
+	return &record.DrainProgress{Failover: d.current.Failover, Redirected: d.told, Done: d.done}
 }
 
 // Next returns the clients that the server must now tell to go. It calls search to find
@@ -182,7 +182,7 @@ func (d *Drain) Next(now time.Time, search func(everyone bool) []Client) []Move 
 	}
 	due := d.pace.due(now, d.current.Rate)
 	if !d.current.Drain {
-		due = min(due, d.current.Count-d.told)
+		due = min(due, d.current.MoveCount-d.told)
 	}
 	var moves []Move
 	for len(moves) < due && len(d.left) > 0 {
@@ -198,7 +198,7 @@ func (d *Drain) Next(now time.Time, search func(everyone bool) []Client) []Move 
 	}
 	d.told += len(moves)
 	d.pace.credit -= float64(len(moves))
-	if !d.current.Drain && d.told >= d.current.Count {
+	if !d.current.Drain && d.told >= d.current.MoveCount {
 		d.done = true
 	}
 	return moves
@@ -206,7 +206,7 @@ func (d *Drain) Next(now time.Time, search func(everyone bool) []Client) []Move 
 
 // moves reports whether the server must tell clients to go. The caller holds mu.
 func (d *Drain) moves() bool {
-	return d.current != nil && !d.current.Refuse && (!d.done || d.current.Drain)
+	return d.current != nil && !d.current.RefuseNewClients && (!d.done || d.current.Drain)
 }
 
 // look searches for clients if none are left. The caller holds mu, which look releases during

@@ -32,7 +32,7 @@ func TestDrainStartsWithFirstWaveThenKeepsRate(t *testing.T) {
 }
 
 func TestDrainTargetsAreChosenByWeight(t *testing.T) {
-	targets := []record.Target{{Server: "a", Weight: 5}, {Server: "b", Weight: 1}, {Server: "c", Weight: 1}, {Server: "d"}}
+	targets := []record.MoveTarget{{Server: "a", Weight: 5}, {Server: "b", Weight: 1}, {Server: "c", Weight: 1}, {Server: "d"}}
 	var c choice
 	var order []string
 	for range 7 {
@@ -75,12 +75,12 @@ func TestEachDirectiveGetsNewNumber(t *testing.T) {
 		next *record.Directive
 		want uint32
 	}{
-		{"the first directive", &record.Directive{Failover: "f", Term: 1, Count: 1}, maxNumber},
-		{"the same failover, for more clients", &record.Directive{Failover: "f", Term: 2, Count: 2}, maxNumber},
+		{"the first directive", &record.Directive{Failover: "f", Term: 1, MoveCount: 1}, maxNumber},
+		{"the same failover, for more clients", &record.Directive{Failover: "f", Term: 2, MoveCount: 2}, maxNumber},
 		{"none", nil, 0},
-		{"the first failover again", &record.Directive{Failover: "f", Term: 2, Count: 2}, 1},
+		{"the first failover again", &record.Directive{Failover: "f", Term: 2, MoveCount: 2}, 1},
 		{"another failover", &record.Directive{Failover: "g", Term: 2, Drain: true}, 2},
-		{"a directive that moves no clients", &record.Directive{Term: 2, Refuse: true}, 0},
+		{"a directive that moves no clients", &record.Directive{Term: 2, RefuseNewClients: true}, 0},
 		{"a directive of an earlier leader", &record.Directive{Failover: "h", Term: 1}, 0},
 	} {
 		if d.Follow(now, c.next); d.standing.Load() != c.want {

@@ -24,7 +24,7 @@ func (p *pace) due(now time.Time, rate float64) int {
 // of nginx.
 type choice struct{ current map[string]int }
 
-func (c *choice) next(targets []record.Target) record.Target {
+func (c *choice) next(targets []record.MoveTarget) record.MoveTarget {
 	if c.current == nil {
 		c.current = map[string]int{}
 	}
@@ -40,7 +40,7 @@ func (c *choice) next(targets []record.Target) record.Target {
 		}
 	}
 	if best < 0 {
-		return record.Target{}
+		return record.MoveTarget{}
 	}
 	c.current[targets[best].Server] -= total
 	return targets[best]

@@ -62,13 +62,13 @@ func (r *Recorder) tookOver(e *entry) {
 	t, known := r.takeovers[from.origin]
 	cause := "severed"
 	switch from.left {
-	case wire.LeftDirected:
-		t.Directive++
+	case wire.LeaveReasonDirected:
+		t.Directed++
 		cause = "directive"
-	case wire.LeftLate:
+	case wire.LeaveReasonLate:
 		t.Late++
 		cause = "late"
-	case wire.LeftBroken:
+	case wire.LeaveReasonBroken:
 		t.Broken++
 		cause = "broken"
 	default:

@@ -135,7 +135,7 @@ type Recorder struct {
 	history   uint32 // counts restores of the store; watched and all revisions in entries belong to it
 	started   chan struct{}
 	start     sync.Once
-	takeovers map[string]record.Takeovers
+	takeovers map[string]record.TakeoverCounts
 	origins   []string // of takeovers, the oldest first
 }
 
@@ -148,7 +148,7 @@ func New(cfg Config) (*Recorder, error) {
 		cfg: cfg, metrics: newMetrics(cfg.Registerer), buckets: &buckets{cfg: &cfg},
 		entries: newEntries(), doubtful: map[*entry]time.Time{}, small: rate.NewLimiter(rate.Every(smallEvery), smallBurst),
 		wake: make(chan struct{}, 1), gathering: make(chan struct{}, 1), started: make(chan struct{}),
-		gaps: cfg.Gaps(), history: cfg.Store.Rewinds(), takeovers: map[string]record.Takeovers{},
+		gaps: cfg.Gaps(), history: cfg.Store.Rewinds(), takeovers: map[string]record.TakeoverCounts{},
 	}
 	return r, nil
 }
@@ -381,7 +381,7 @@ func (r *Recorder) Full() bool {
 
 // Takeovers returns how many clients came from other server processes, for the newest 64 of
 // these.
-func (r *Recorder) Takeovers() map[string]record.Takeovers {
+func (r *Recorder) Takeovers() map[string]record.TakeoverCounts {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return maps.Clone(r.takeovers)

@@ -15,7 +15,7 @@ import (
 
 // Message is one message to a subscriber.
 type Message struct {
-	// Client is the client that it is about, or wire.EveryClient.
+	// Client is the client that it is about, or wire.EndOfClientList.
 	Client string
 	// Payload is a wire.PresenceState, or the client's will.
 	Payload []byte
@@ -157,8 +157,8 @@ func (p *Place) tellAll(ctx context.Context, sink Sink) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	all := wire.PresenceState{State: wire.StateCurrent, Revision: revision, Online: online}
-	if err := send(ctx, sink, wire.EveryClient, all, true); err != nil {
+	all := wire.PresenceState{State: wire.StateCurrent, Revision: revision, OnlineClients: online}
+	if err := send(ctx, sink, wire.EndOfClientList, all, true); err != nil {
 		return 0, &sinkError{err}
 	}
 	return revision, nil

@@ -142,7 +142,7 @@ func (s *sink) Send(ctx context.Context, m watch.Message) error {
 		return err
 	}
 	client := m.Client
-	if client == wire.EveryClient {
+	if client == wire.EndOfClientList {
 		client = "$current"
 	}
 	word := fmt.Sprintf("%s %s %d", client, p.State, p.Revision)

@@ -169,23 +169,23 @@ func (d *database) hangs(t *testing.T, way prober.Way) {
 	p, err := prober.New(prober.Config{
 		Server: "shop/db-0", Address: d.address, Limits: probe.Limits{AnswerTime: 500 * time.Millisecond, Window: time.Second},
 		Way: way, Every: prober.ServiceEvery(3),
-		Observe: func(o wire.Observation) { band.Store(o.Band) }, Stall: &pausedetector.Watch{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
+		Observe: func(o wire.Observation) { band.Store(o.Result) }, Stall: &pausedetector.Watch{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	harness.Start(t, p)
-	is := func(want wire.Band) {
+	is := func(want wire.ProbeResult) {
 		t.Helper()
 		harness.Eventually(t, "the database is "+string(want), func() bool { return band.Load() == want })
 	}
-	is(wire.BandOK)
+	is(wire.ProbeOK)
 	if err := d.Pause(); err != nil {
 		t.Fatal(err)
 	}
-	is(wire.BandHung)
+	is(wire.ProbeHung)
 	if err := d.Resume(); err != nil {
 		t.Fatal(err)
 	}
-	is(wire.BandOK)
+	is(wire.ProbeOK)
 }

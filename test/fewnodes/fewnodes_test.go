@@ -50,13 +50,13 @@ func found(t *testing.T, binary string, machines int) {
 	}
 	view := watch(ctx, w.Store)
 	wait("other parts to observe the servers in place of agents", func() bool {
-		return view.observed(func(a record.Assignment, said map[string]record.Observation) bool {
+		return view.observed(func(a record.FallbackAssignment, said map[string]record.Observation) bool {
 			// Each server needs three observers. The agent on its own node doesn't count.
-			if len(a.StandIns) != min(3-(machines-1), servers) {
+			if len(a.Observers) != min(3-(machines-1), servers) {
 				return false
 			}
-			for _, s := range a.StandIns {
-				if o := said[s.Name]; o.Boot != s.Boot || o.Band != wire.BandOK {
+			for _, s := range a.Observers {
+				if o := said[s.Name]; o.BootTime != s.BootTime || o.Result != wire.ProbeOK {
 					return false
 				}
 			}

@@ -13,12 +13,12 @@ import (
 // observe.
 type view struct {
 	mu          sync.Mutex
-	assignments map[string]record.Assignment
+	assignments map[string]record.FallbackAssignment
 	said        map[string]map[string]record.Observation // by server and observer
 }
 
 func watch(ctx context.Context, s *store.Store) *view {
-	v := &view{assignments: map[string]record.Assignment{}, said: map[string]map[string]record.Observation{}}
+	v := &view{assignments: map[string]record.FallbackAssignment{}, said: map[string]map[string]record.Observation{}}
 	go func() {
 		for u := range s.WatchAssignments(ctx) {
 			v.mu.Lock()
@@ -54,7 +54,7 @@ func watch(ctx context.Context, s *store.Store) *view {
 }
 
 // observed reports whether so returns true for every server.
-func (v *view) observed(so func(record.Assignment, map[string]record.Observation) bool) bool {
+func (v *view) observed(so func(record.FallbackAssignment, map[string]record.Observation) bool) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for server, a := range v.assignments {

@@ -72,7 +72,7 @@ type sealed struct {
 // New checks cfg. It connects to nothing before Run.
 func New(cfg Config) (*Reporter, error) {
 	if id := cfg.Node + ":0"; !wire.ValidClientID(id) {
-		return nil, fmt.Errorf("node name %q is invalid for the client ID %q, which must be at most %d bytes of UTF-8", cfg.Node, id, wire.MaxClientID)
+		return nil, fmt.Errorf("node name %q is invalid for the client ID %q, which must be at most %d bytes of UTF-8", cfg.Node, id, wire.MaxClientIDBytes)
 	}
 	r := &Reporter{cfg: cfg, changed: make(chan struct{}), reports: prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "rollcall_agent_reports_total",
@@ -171,7 +171,7 @@ func (r *Reporter) goodbye() {
 // seal encodes a report for each change.
 func (r *Reporter) seal(ctx context.Context) error {
 	for r.awaitChange(ctx) {
-		next := wire.Report{Node: r.cfg.Node, Zone: r.cfg.Zone(), Boot: r.cfg.Boot}
+		next := wire.AgentReport{Node: r.cfg.Node, Zone: r.cfg.Zone(), BootTime: r.cfg.Boot}
 		about, ok := r.cfg.Board.Take(&next)
 		if !ok {
 			continue

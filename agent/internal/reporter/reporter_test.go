@@ -86,23 +86,23 @@ func (f *fixture) apart(a, b *agenttest.Server) {
 
 func place(s *agenttest.Server) report.Place { return report.Place{Server: s.Name, Address: s.Address} }
 
-func receive(t *testing.T, s *agenttest.Server) (wire.Report, string) {
+func receive(t *testing.T, s *agenttest.Server) (wire.AgentReport, string) {
 	t.Helper()
 	select {
 	case got := <-s.Reports():
-		var r wire.Report
+		var r wire.AgentReport
 		if err := json.Unmarshal(got.Payload, &r); err != nil {
 			t.Fatal(err)
 		}
 		return r, got.Client
 	case <-time.After(patience):
 		t.Fatalf("%s got no report", s.Name)
-		return wire.Report{}, ""
+		return wire.AgentReport{}, ""
 	}
 }
 
 // either returns the next report from one of two servers.
-func either(t *testing.T, a, b *agenttest.Server) wire.Report {
+func either(t *testing.T, a, b *agenttest.Server) wire.AgentReport {
 	t.Helper()
 	var got agenttest.Report
 	select {
@@ -111,7 +111,7 @@ func either(t *testing.T, a, b *agenttest.Server) wire.Report {
 	case <-time.After(patience):
 		t.Fatal("there was no report")
 	}
-	var r wire.Report
+	var r wire.AgentReport
 	if err := json.Unmarshal(got.Payload, &r); err != nil {
 		t.Fatal(err)
 	}
@@ -139,18 +139,18 @@ func TestReporterSendsFullReportOnlyAfterChanges(t *testing.T) {
 	}
 	quiet(t, a, b)
 
-	f.board.Observe("ns/c", limit, wire.Observation{Band: wire.BandHung, Answer: 5})
-	f.board.Suspect("node-2", wire.Suspicion{Word: wire.NodeDead})
+	f.board.Observe("ns/c", limit, wire.Observation{Result: wire.ProbeHung, AnswerMicros: 5})
+	f.board.Suspect("node-2", wire.Suspicion{State: wire.NodeDead})
 	first := either(t, a, b)
 	for len(first.Suspicions) == 0 { // on a busy machine, the two changes may be reported separately
 		first = either(t, a, b)
 	}
-	if first.Node != "node-1" || first.Zone != "z1" || first.Boot != 7 ||
-		first.Observations["ns/c"].Band != wire.BandHung || first.Suspicions["node-2"].Word != wire.NodeDead {
+	if first.Node != "node-1" || first.Zone != "z1" || first.BootTime != 7 ||
+		first.Observations["ns/c"].Result != wire.ProbeHung || first.Suspicions["node-2"].State != wire.NodeDead {
 		t.Errorf("report %+v", first)
 	}
 	harness.Eventually(t, "an acknowledgement", func() bool { return f.acknowledged() == first.Seq })
-	f.board.Observe("ns/c", limit, wire.Observation{Band: wire.BandHung, Answer: 6})
+	f.board.Observe("ns/c", limit, wire.Observation{Result: wire.ProbeHung, AnswerMicros: 6})
 	f.board.Forget("ns/c")
 	for {
 		r := either(t, a, b)
@@ -176,8 +176,8 @@ func TestReportAboutServerGoesThroughAnotherServer(t *testing.T) {
 	f := startReporter(t, []report.Place{place(a), place(b)}, a.Address, b.Address)
 	f.apart(a, b)
 	begun := time.Now()
-	f.board.Observe("ns/a", limit, wire.Observation{Band: wire.BandSlow})
-	if r, _ := receive(t, b); r.Observations["ns/a"].Band != wire.BandSlow {
+	f.board.Observe("ns/a", limit, wire.Observation{Result: wire.ProbeSlow})
+	if r, _ := receive(t, b); r.Observations["ns/a"].Result != wire.ProbeSlow {
 		t.Errorf("report %+v", r)
 	}
 	harness.Eventually(t, "an acknowledgement", func() bool { return f.acknowledged() == 1 })
@@ -193,7 +193,7 @@ func TestReportIsSentWhileOneServerHangs(t *testing.T) {
 	f.apart(a, b)
 	a.Hang()
 	at := time.Now()
-	f.board.Observe("ns/a", limit, wire.Observation{Band: wire.BandHung})
+	f.board.Observe("ns/a", limit, wire.Observation{Result: wire.ProbeHung})
 	receive(t, b)
 	t.Logf("reported after %v", time.Since(at))
 	// The session moves to the only other server, and sends its report there again.
@@ -207,7 +207,7 @@ func TestFullReportIsSentAgainAfterReconnect(t *testing.T) {
 	t.Parallel()
 	a := agenttest.NewServer(t, "ns/a")
 	f := startReporter(t, []report.Place{place(a)}, a.Address)
-	f.board.Suspect("node-2", wire.Suspicion{Word: wire.NodeAlive})
+	f.board.Suspect("node-2", wire.Suspicion{State: wire.NodeAlive})
 	receive(t, a) // the other session sends it too, unless the server has acknowledged it already
 	harness.Eventually(t, "both sessions are connected", func() bool { return len(a.Clients()) == 2 })
 	a.Reset()

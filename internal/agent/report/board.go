@@ -67,7 +67,7 @@ func (b *Board) Suspect(node string, s wire.Suspicion) {
 	defer b.mu.Unlock()
 	old := b.suspicions[node]
 	b.suspicions[node] = s
-	if old.Word != s.Word || old.Sweep != s.Sweep {
+	if old.State != s.State || old.Sweep != s.Sweep {
 		b.tell()
 	}
 }
@@ -103,8 +103,8 @@ func (b *Board) setHealth(of *int, n int) {
 func (b *Board) Ill(server string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	switch b.observations[server].Band {
-	case wire.BandSlow, wire.BandHung, wire.BandRefused, wire.BandUnreachable:
+	switch b.observations[server].Result {
+	case wire.ProbeSlow, wire.ProbeHung, wire.ProbeRefused, wire.ProbeUnreachable:
 		return true
 	}
 	return false
@@ -120,13 +120,13 @@ func (b *Board) tell() {
 
 // Take copies everything into r. It returns the servers whose observations have changed since the
 // last call. ok is false if nothing has changed at all.
-func (b *Board) Take(r *wire.Report) (about map[string]bool, ok bool) {
+func (b *Board) Take(r *wire.AgentReport) (about map[string]bool, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if !b.news {
 		return nil, false
 	}
-	r.Health, r.GossipHealth = b.health, b.gossipHealth
+	r.HealthPenalty, r.GossipHealthPenalty = b.health, b.gossipHealth
 	r.Observations = maps.Clone(b.observations)
 	r.Suspicions = maps.Clone(b.suspicions)
 	about, b.about, b.news = b.about, map[string]bool{}, false
@@ -139,11 +139,11 @@ func (b *Board) Take(r *wire.Report) (about map[string]bool, ok bool) {
 // can tell what other limits would have done. A new reason matters where people read it.
 func differ(a, b wire.Observation, limit time.Duration) bool {
 	l := limit.Microseconds()
-	return a.Band != b.Band || a.Address != b.Address || a.Incarnation != b.Incarnation || a.Strain.Kind != b.Strain.Kind || a.Progress != b.Progress || a.Load != b.Load ||
-		(b.Band == wire.BandBlind || b.Band == wire.BandUnasked) && a.Detail != b.Detail ||
-		(wire.ErrorOf(a.Band, a.Detail) == "") != (wire.ErrorOf(b.Band, b.Detail) == "") ||
+	return a.Result != b.Result || a.Address != b.Address || a.Incarnation != b.Incarnation || a.Pressure.Kind != b.Pressure.Kind || a.Progress != b.Progress || a.Load != b.Load ||
+		(b.Result == wire.ProbeSocketsUnreadable || b.Result == wire.ProbeNotSent) && a.Detail != b.Detail ||
+		(wire.AnsweredError(a.Result, a.Detail) == "") != (wire.AnsweredError(b.Result, b.Detail) == "") ||
 		(a.Connections == nil) != (b.Connections == nil) || a.Connections != nil && *a.Connections != *b.Connections ||
-		wire.Crosses(a.Answer, b.Answer, l/2) || wire.Doubled(micros(a.Answer), micros(b.Answer)) || wire.Crosses(a.QueueDelay, b.QueueDelay, l)
+		wire.CrossedLimit(a.AnswerMicros, b.AnswerMicros, l/2) || wire.AnswerTimeChanged(micros(a.AnswerMicros), micros(b.AnswerMicros)) || wire.CrossedLimit(a.QueueDelay, b.QueueDelay, l)
 }
 
 func micros(n int64) time.Duration { return time.Duration(n) * time.Microsecond }

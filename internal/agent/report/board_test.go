@@ -10,7 +10,7 @@ import (
 
 func TestBoardReportsOnlyRelevantChanges(t *testing.T) {
 	const limit = 500 * time.Millisecond
-	base := wire.Observation{Band: wire.BandOK, Address: "10.0.0.1:1883", Incarnation: "a.1", Answer: 900, QueueDelay: 100}
+	base := wire.Observation{Result: wire.ProbeOK, Address: "10.0.0.1:1883", Incarnation: "a.1", AnswerMicros: 900, QueueDelay: 100}
 	with := func(change func(*wire.Observation)) wire.Observation {
 		o := base
 		change(&o)
@@ -21,24 +21,24 @@ func TestBoardReportsOnlyRelevantChanges(t *testing.T) {
 		want   bool
 	}{
 		"the same again":                  {func(b *Board) { b.Observe("s", limit, base) }, false},
-		"another answer time":             {func(b *Board) { b.Observe("s", limit, with(func(o *wire.Observation) { o.Answer = 49_999 })) }, false},
-		"an answer time that has doubled": {func(b *Board) { b.Observe("s", limit, with(func(o *wire.Observation) { o.Answer = 50_000 })) }, true},
-		"an answer in half the limit":     {func(b *Board) { b.Observe("s", limit, with(func(o *wire.Observation) { o.Answer = 250_000 })) }, true},
+		"another answer time":             {func(b *Board) { b.Observe("s", limit, with(func(o *wire.Observation) { o.AnswerMicros = 49_999 })) }, false},
+		"an answer time that has doubled": {func(b *Board) { b.Observe("s", limit, with(func(o *wire.Observation) { o.AnswerMicros = 50_000 })) }, true},
+		"an answer in half the limit":     {func(b *Board) { b.Observe("s", limit, with(func(o *wire.Observation) { o.AnswerMicros = 250_000 })) }, true},
 		"another queue delay":             {func(b *Board) { b.Observe("s", limit, with(func(o *wire.Observation) { o.QueueDelay = 499_999 })) }, false},
 		"a queue delay over the limit":    {func(b *Board) { b.Observe("s", limit, with(func(o *wire.Observation) { o.QueueDelay = 500_000 })) }, true},
-		"another band":                    {func(b *Board) { b.Observe("s", limit, with(func(o *wire.Observation) { o.Band = wire.BandHung })) }, true},
+		"another band":                    {func(b *Board) { b.Observe("s", limit, with(func(o *wire.Observation) { o.Result = wire.ProbeHung })) }, true},
 		"errors instead of late answers": {func(b *Board) {
-			b.Observe("s", limit, with(func(o *wire.Observation) { o.Band, o.Detail = wire.BandSlow, "late" }))
-			b.Take(&wire.Report{})
+			b.Observe("s", limit, with(func(o *wire.Observation) { o.Result, o.Detail = wire.ProbeSlow, "late" }))
+			b.Take(&wire.AgentReport{})
 			<-b.changed
-			b.Observe("s", limit, with(func(o *wire.Observation) { o.Band, o.Detail = wire.BandSlow, wire.AnswersError+"503" }))
+			b.Observe("s", limit, with(func(o *wire.Observation) { o.Result, o.Detail = wire.ProbeSlow, wire.ErrorAnswerPrefix+"503" }))
 		}, true},
 		"another incarnation":          {func(b *Board) { b.Observe("s", limit, with(func(o *wire.Observation) { o.Incarnation = "b.2" })) }, true},
 		"another server":               {func(b *Board) { b.Observe("t", limit, base) }, true},
 		"a server forgotten":           {func(b *Board) { b.Forget("s") }, true},
 		"an unknown server forgotten":  {func(b *Board) { b.Forget("t") }, false},
-		"the same report about a node": {func(b *Board) { b.Suspect("n", wire.Suspicion{Word: wire.NodeAlive, Detail: "still"}) }, false},
-		"another report about a node":  {func(b *Board) { b.Suspect("n", wire.Suspicion{Word: wire.NodeDead}) }, true},
+		"the same report about a node": {func(b *Board) { b.Suspect("n", wire.Suspicion{State: wire.NodeAlive, Detail: "still"}) }, false},
+		"another report about a node":  {func(b *Board) { b.Suspect("n", wire.Suspicion{State: wire.NodeDead}) }, true},
 		"a node forgotten":             {func(b *Board) { b.Absolve("n") }, true},
 		"an unknown node forgotten":    {func(b *Board) { b.Absolve("m") }, false},
 		"health as it was":             {func(b *Board) { b.SetHealth(0) }, false},
@@ -48,8 +48,8 @@ func TestBoardReportsOnlyRelevantChanges(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			b := NewBoard()
 			b.Observe("s", limit, base)
-			b.Suspect("n", wire.Suspicion{Word: wire.NodeAlive})
-			var r wire.Report
+			b.Suspect("n", wire.Suspicion{State: wire.NodeAlive})
+			var r wire.AgentReport
 			if _, ok := b.Take(&r); !ok {
 				t.Fatal("the first observations are no news")
 			}
@@ -72,14 +72,14 @@ func TestBoardReportsServerThatAnswersInTimeAgain(t *testing.T) {
 	b := NewBoard()
 	var told []int64
 	for _, answer := range []int64{900, 600_000, 260_000, 130_000, 120_000, 900, 240_000} {
-		band := wire.BandOK
+		band := wire.ProbeOK
 		if answer > 500_000 {
-			band = wire.BandSlow
+			band = wire.ProbeSlow
 		}
-		b.Observe("s", 500*time.Millisecond, wire.Observation{Band: band, Answer: answer})
-		var r wire.Report
+		b.Observe("s", 500*time.Millisecond, wire.Observation{Result: band, AnswerMicros: answer})
+		var r wire.AgentReport
 		if _, ok := b.Take(&r); ok {
-			told = append(told, r.Observations["s"].Answer)
+			told = append(told, r.Observations["s"].AnswerMicros)
 		}
 	}
 	if want := []int64{900, 600_000, 260_000, 120_000, 900, 240_000}; !slices.Equal(told, want) {
@@ -93,9 +93,9 @@ func TestBoardReportsQueueDelayThatIsShortAgain(t *testing.T) {
 	b := NewBoard()
 	var told []int64
 	for _, delay := range []int64{900, 745_000, 400_000, 300_000, 510_000, 249_000, 100, 499_000, 500_000} {
-		b.Observe("s", 500*time.Millisecond, wire.Observation{Band: wire.BandOK, QueueDelay: delay})
+		b.Observe("s", 500*time.Millisecond, wire.Observation{Result: wire.ProbeOK, QueueDelay: delay})
 		b.SetHealth(int(delay % 2)) // causes other reports in between
-		var r wire.Report
+		var r wire.AgentReport
 		if _, ok := b.Take(&r); ok {
 			told = append(told, r.Observations["s"].QueueDelay)
 		}
@@ -110,12 +110,12 @@ func TestBoardReportsConnectionsOrWhyTheyAreUnknown(t *testing.T) {
 	count := func(n int) *int { return &n }
 	told := 0
 	for _, o := range []wire.Observation{
-		{Band: wire.BandOK}, {Band: wire.BandOK, Connections: count(0)}, {Band: wire.BandOK, Connections: count(0), Detail: "idle"},
-		{Band: wire.BandOK, Connections: count(7)}, {Band: wire.BandBlind, Detail: "why"}, {Band: wire.BandBlind, Detail: "why"}, {Band: wire.BandBlind, Detail: "another"},
-		{Band: wire.BandUnasked, Detail: "why"}, {Band: wire.BandUnasked, Detail: "why"}, {Band: wire.BandUnasked, Detail: "another"},
+		{Result: wire.ProbeOK}, {Result: wire.ProbeOK, Connections: count(0)}, {Result: wire.ProbeOK, Connections: count(0), Detail: "idle"},
+		{Result: wire.ProbeOK, Connections: count(7)}, {Result: wire.ProbeSocketsUnreadable, Detail: "why"}, {Result: wire.ProbeSocketsUnreadable, Detail: "why"}, {Result: wire.ProbeSocketsUnreadable, Detail: "another"},
+		{Result: wire.ProbeNotSent, Detail: "why"}, {Result: wire.ProbeNotSent, Detail: "why"}, {Result: wire.ProbeNotSent, Detail: "another"},
 	} {
 		b.Observe("s", time.Second, o)
-		if _, ok := b.Take(&wire.Report{}); ok {
+		if _, ok := b.Take(&wire.AgentReport{}); ok {
 			told++
 		}
 	}
@@ -128,8 +128,8 @@ func TestBoardReportsChangesOfLoad(t *testing.T) {
 	b := NewBoard()
 	var told []int
 	for _, load := range []int{0, 0, 60, 60, 0} {
-		b.Observe("s", time.Second, wire.Observation{Band: wire.BandOK, Load: load})
-		var r wire.Report
+		b.Observe("s", time.Second, wire.Observation{Result: wire.ProbeOK, Load: load})
+		var r wire.AgentReport
 		if _, ok := b.Take(&r); ok {
 			told = append(told, r.Observations["s"].Load)
 		}
@@ -142,11 +142,11 @@ func TestBoardReportsChangesOfLoad(t *testing.T) {
 func TestBoardReportsStartAndEndOfStrain(t *testing.T) {
 	b := NewBoard()
 	var told []string
-	for _, s := range []wire.Strain{{}, {Kind: "throttled", Detail: "throttled 80 %"}, {Kind: "throttled", Detail: "throttled 90 %"}, {Kind: "memory"}, {}, {}} {
-		b.Observe("s", time.Second, wire.Observation{Band: wire.BandOK, Strain: s})
-		var r wire.Report
+	for _, s := range []wire.ResourcePressure{{}, {Kind: "throttled", Detail: "throttled 80 %"}, {Kind: "throttled", Detail: "throttled 90 %"}, {Kind: "memory"}, {}, {}} {
+		b.Observe("s", time.Second, wire.Observation{Result: wire.ProbeOK, Pressure: s})
+		var r wire.AgentReport
 		if _, ok := b.Take(&r); ok {
-			told = append(told, r.Observations["s"].Strain.Kind+r.Observations["s"].Strain.Detail)
+			told = append(told, r.Observations["s"].Pressure.Kind+r.Observations["s"].Pressure.Detail)
 		}
 	}
 	if want := []string{"", "throttledthrottled 80 %", "memory", ""}; !slices.Equal(told, want) {
@@ -159,12 +159,12 @@ func TestBoardReportsStartAndEndOfBadHealth(t *testing.T) {
 	var got []int
 	for _, h := range []int{1, 2, 3, 0, 0, 1} {
 		b.SetHealth(h)
-		var r wire.Report
+		var r wire.AgentReport
 		if _, ok := b.Take(&r); ok {
-			if r.GossipHealth != 0 {
+			if r.GossipHealthPenalty != 0 {
 				t.Error("an unhealthy agent counts as one with late gossip")
 			}
-			got = append(got, r.Health)
+			got = append(got, r.HealthPenalty)
 		}
 	}
 	if want := []int{1, 0, 1}; !slices.Equal(got, want) {

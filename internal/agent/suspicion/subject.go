@@ -47,7 +47,7 @@ const (
 // Subject is what one agent knows about one node. Methods record what happened. Word returns the
 // conclusion, and Next what to do next.
 type Subject struct {
-	word   wire.NodeWord
+	word   wire.NodeState
 	since  time.Time
 	detail string
 
@@ -81,7 +81,7 @@ func NewSubject(now time.Time, jitter time.Duration) *Subject {
 
 // Word returns the conclusion. ok is false while there is none.
 func (s *Subject) Word() (w wire.Suspicion, ok bool) {
-	return wire.Suspicion{Word: s.word, Since: s.since, Detail: s.detail}, s.word != ""
+	return wire.Suspicion{State: s.word, Since: s.since, Detail: s.detail}, s.word != ""
 }
 
 // Next returns when to ping, and when to try to connect. If dial is zero, no connection is due.
@@ -279,7 +279,7 @@ func (s *Subject) agentDown(silent string, now time.Time) {
 	}
 }
 
-func (s *Subject) say(w wire.NodeWord, detail string, now time.Time) {
+func (s *Subject) say(w wire.NodeState, detail string, now time.Time) {
 	if s.word == w {
 		return
 	}

@@ -27,7 +27,7 @@ func play(s *Subject, start, from time.Time, lasts time.Duration, answers bool, 
 	now := from
 	said := func() {
 		w, ok := s.Word()
-		if line := fmt.Sprintf("%s@%d", w.Word, now.Sub(start).Milliseconds()); ok && w.Since.Equal(now) {
+		if line := fmt.Sprintf("%s@%d", w.State, now.Sub(start).Milliseconds()); ok && w.Since.Equal(now) {
 			if n := len(*log); n == 0 || (*log)[n-1] != line {
 				*log = append(*log, line)
 			}
@@ -212,8 +212,8 @@ func TestPingsFromBeforeStallDoNotCount(t *testing.T) {
 	for range DialsUntilDead {
 		s.Contacted(Kubelet, ContactNone, start, now)
 	}
-	if w, _ := s.Word(); w.Word != wire.NodeSuspect {
-		t.Errorf("got %s because of attempts from before the stall", w.Word)
+	if w, _ := s.Word(); w.State != wire.NodeSuspect {
+		t.Errorf("got %s because of attempts from before the stall", w.State)
 	}
 }
 

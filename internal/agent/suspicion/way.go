@@ -114,7 +114,7 @@ func (w *way) trust() { w.silent, w.tried, w.shown, w.hangs = 0, 0, ContactNone,
 
 // machine combines all ways for an agent that doesn't answer. It returns an empty word if they
 // don't allow a conclusion yet.
-func machine(ways *[Ways]way) wire.NodeWord {
+func machine(ways *[Ways]way) wire.NodeState {
 	count, dead, tried := 0, 0, false
 	for i := range ways {
 		w := &ways[i]

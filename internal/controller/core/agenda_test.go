@@ -20,7 +20,7 @@ func dead(n int32) effect.Effect {
 
 func TestStatusOfPresenceWaitsOnlyForFailovers(t *testing.T) {
 	start, _, _ := agenda{}.plan(benchStart, []effect.Effect{
-		effect.Keep{Server: "im/a", Penalty: &record.Penalty{}}, effect.MarkNode{Node: "node-1"}, dead(1),
+		effect.Keep{Server: "im/a", Penalty: &record.FlapPenalty{}}, effect.MarkNode{Node: "node-1"}, dead(1),
 		effect.StateChanged{Server: "im/a"}, effect.SetLabel{Server: "im/a"}, effect.Direct{Server: "im/a"},
 	})
 	var got []string

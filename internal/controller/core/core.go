@@ -62,7 +62,7 @@ type Config struct {
 	// EndpointSlice names.
 	DivertsInSlices bool `json:"DivertsInSlices,omitempty"`
 	// StandIn is this controller as an observer of servers. It is nil if it can't observe any.
-	StandIn *record.StandIn `json:"StandIn"`
+	StandIn *record.FallbackObserver `json:"StandIn"`
 }
 
 // Core decides. It isn't safe for concurrent use.
@@ -257,7 +257,7 @@ func baseline(r *judge.Result, m plan.Move) evidence.Baseline {
 	if m.Count == 0 {
 		return s.Well
 	}
-	return evidence.Baseline{Clients: s.Record.Total(), TakenOver: s.TakenOver}
+	return evidence.Baseline{Clients: s.Record.TotalSessions(), TakenOver: s.TakenOver}
 }
 
 // pod finds the pod of a server, whether or not a Presence selects it. It is nil if the pod is gone.

@@ -72,7 +72,7 @@ func manyServices(presences int) *Core {
 			for o := range nodes {
 				by := fmt.Sprintf("node-%d", o)
 				observations[record.ObservationKey{Server: "shops/" + p.Name, Observer: by}] = record.Observation{
-					Observation: wire.Observation{Band: wire.BandOK, Answered: true, Answer: 900}, Node: by, Zone: by, Boot: 1, Seq: 1,
+					Observation: wire.Observation{Result: wire.ProbeOK, HasAnswered: true, AnswerMicros: 900}, Node: by, Zone: by, BootTime: 1, Seq: 1,
 				}
 			}
 		}

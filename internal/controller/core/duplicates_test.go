@@ -20,9 +20,9 @@ func TestEventsAboutSharedClientIDsAreRateLimited(t *testing.T) {
 	result := &judge.Result{Populations: map[types.NamespacedName]*judge.Population{
 		{Namespace: "im", Name: "phone"}: {Selection: cluster.Selection{Presence: &v1alpha1.Presence{}}},
 	}}
-	one := record.Duplicate{Presence: "im/phone", Client: "phone\n1", Addresses: []string{"10.0.0.1:1", "10.0.0.2:2"}}
+	one := record.DuplicateClientID{Presence: "im/phone", Client: "phone\n1", Addresses: []string{"10.0.0.1:1", "10.0.0.2:2"}}
 	now := time.Unix(1000, 0)
-	said := func(all ...record.Duplicate) []string {
+	said := func(all ...record.DuplicateClientID) []string {
 		result.World.Now, result.Duplicates = now, all
 		var said []string
 		for _, e := range d.due(result) {
@@ -41,14 +41,14 @@ func TestEventsAboutSharedClientIDsAreRateLimited(t *testing.T) {
 	if got := said(one); len(got) != 1 {
 		t.Errorf("after duplicateEvery: got Events %q, want one", got)
 	}
-	many := []record.Duplicate{{Presence: "im/unknown", Client: "c"}}
+	many := []record.DuplicateClientID{{Presence: "im/unknown", Client: "c"}}
 	for i := range 50 {
-		many = append(many, record.Duplicate{Presence: "im/phone", Client: fmt.Sprint(i)})
+		many = append(many, record.DuplicateClientID{Presence: "im/phone", Client: fmt.Sprint(i)})
 	}
 	if got := said(many...); len(got) != duplicatesAtOnce-1 {
 		t.Errorf("many duplicates: got %d Events, want %d", len(got), duplicatesAtOnce-1)
 	}
-	if long := clientIDShared(effect.Ref{}, record.Duplicate{Client: strings.Repeat("ö", 512)}).Note; len(long) > 900 {
+	if long := clientIDShared(effect.Ref{}, record.DuplicateClientID{Client: strings.Repeat("ö", 512)}).Note; len(long) > 900 {
 		t.Errorf("an Event with a long client ID has %d bytes", len(long))
 	}
 }

@@ -46,7 +46,7 @@ func (c *Core) Take(now time.Time, in Input) {
 }
 
 // StoreUpdate is a change of one kind of records in etcd.
-type StoreUpdate[K comparable, V any] record.Update[K, V]
+type StoreUpdate[K comparable, V any] record.WatchUpdate[K, V]
 
 // The kinds of StoreUpdate that the core reads.
 type (
@@ -55,10 +55,10 @@ type (
 	Suspicions   = StoreUpdate[record.SuspicionKey, record.Suspicion]
 	Beats        = StoreUpdate[record.SessionKey, record.Session]
 	Directives   = StoreUpdate[string, record.Directive]
-	Pause        = StoreUpdate[string, record.Pause]
-	Assignments  = StoreUpdate[string, record.Assignment]
-	Due          = StoreUpdate[string, record.Due]
-	Penalties    = StoreUpdate[string, record.Penalty]
+	Pause        = StoreUpdate[string, record.FailoverPause]
+	Assignments  = StoreUpdate[string, record.FallbackAssignment]
+	Due          = StoreUpdate[string, record.PendingFailback]
+	Penalties    = StoreUpdate[string, record.FlapPenalty]
 )
 
 // Rewound says that etcd has lost data.
@@ -96,7 +96,7 @@ type Lead struct {
 type Done struct{ effect.Result }
 
 func (in StoreUpdate[K, V]) apply(c *Core, now time.Time) wake {
-	c.book.Apply(now, record.Update[K, V](in))
+	c.book.Apply(now, record.WatchUpdate[K, V](in))
 	return soon
 }
 

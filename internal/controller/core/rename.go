@@ -51,7 +51,7 @@ func (x *renamer) client(id string) string {
 	return now
 }
 
-func (x *renamer) duplicate(d record.Duplicate) record.Duplicate {
+func (x *renamer) duplicate(d record.DuplicateClientID) record.DuplicateClientID {
 	d.Client = x.client(d.Client)
 	return d
 }
@@ -60,7 +60,7 @@ func (x *renamer) duplicate(d record.Duplicate) record.Duplicate {
 func (x *renamer) codec() snapshot.Codec {
 	c := memory
 	c.Replace = map[reflect.Type]func(any) any{
-		reflect.TypeFor[record.Duplicate](): func(v any) any { return x.duplicate(v.(record.Duplicate)) },
+		reflect.TypeFor[record.DuplicateClientID](): func(v any) any { return x.duplicate(v.(record.DuplicateClientID)) },
 		reflect.TypeFor[duplicate](): func(v any) any {
 			d := v.(duplicate)
 			return duplicate{presence: d.presence, client: x.client(d.client)}

@@ -32,9 +32,9 @@ func TestRecordingWithRenamedClientsReplaysTheSame(t *testing.T) {
 		}
 		now = now.Add(10 * time.Minute)
 	}
-	shared := func(clients ...string) (all []record.Duplicate) {
+	shared := func(clients ...string) (all []record.DuplicateClientID) {
 		for i, id := range clients {
-			all = append(all, record.Duplicate{Presence: "im/apps", Client: id, Addresses: []string{"192.0.2.1:1", "192.0.2.2:2"}, Since: benchStart.Add(-time.Duration(i) * time.Second)})
+			all = append(all, record.DuplicateClientID{Presence: "im/apps", Client: id, Addresses: []string{"192.0.2.1:1", "192.0.2.2:2"}, Since: benchStart.Add(-time.Duration(i) * time.Second)})
 		}
 		return all
 	}

@@ -15,16 +15,16 @@ import (
 // Etcd holds what controllers write to etcd, by server ("namespace/pod").
 type Etcd struct {
 	Directives  map[string]record.Directive
-	Due         map[string]record.Due
-	Penalties   map[string]record.Penalty
-	Assignments map[string]record.Assignment
+	Due         map[string]record.PendingFailback
+	Penalties   map[string]record.FlapPenalty
+	Assignments map[string]record.FallbackAssignment
 }
 
 // NewEtcd returns an empty Etcd.
 func NewEtcd() *Etcd {
 	return &Etcd{
-		Directives: map[string]record.Directive{}, Due: map[string]record.Due{}, Penalties: map[string]record.Penalty{},
-		Assignments: map[string]record.Assignment{},
+		Directives: map[string]record.Directive{}, Due: map[string]record.PendingFailback{}, Penalties: map[string]record.FlapPenalty{},
+		Assignments: map[string]record.FallbackAssignment{},
 	}
 }
 
@@ -78,7 +78,7 @@ func (e *Etcd) withdraw(now time.Time, of effect.Withdraw) []core.Input {
 	}
 	changes := []core.Input{remove(e.Directives, of.Server)}
 	if d.Drain {
-		changes = append(changes, put(e.Due, of.Server, record.Due{Failover: of.Failover, At: now}))
+		changes = append(changes, put(e.Due, of.Server, record.PendingFailback{Failover: of.Failover, RecoveredAt: now}))
 	}
 	return changes
 }

@@ -20,7 +20,7 @@ type clients struct {
 	records map[string]record.Server // from the recording, by server
 	// arrived counts the clients that receivers have taken over in this run, by receiver and by the
 	// incarnation that they came from. It has no incarnations from which this run moves no clients.
-	arrived map[string]map[string]record.Takeovers
+	arrived map[string]map[string]record.TakeoverCounts
 	// early is how many clients of an incarnation have moved in this run, but not yet in the recording.
 	early map[string]int
 	// left is how many clients have left an incarnation since its own record was written.
@@ -39,7 +39,7 @@ type move struct {
 
 func newClients() *clients {
 	return &clients{
-		records: map[string]record.Server{}, arrived: map[string]map[string]record.Takeovers{}, early: map[string]int{}, left: map[string]int{}, moves: map[string]*move{},
+		records: map[string]record.Server{}, arrived: map[string]map[string]record.TakeoverCounts{}, early: map[string]int{}, left: map[string]int{}, moves: map[string]*move{},
 	}
 }
 
@@ -51,7 +51,7 @@ func (c *clients) recorded(u core.Servers) core.Servers {
 		c.records[name] = now
 		delete(c.left, now.Incarnation)
 		for from, taken := range now.Takeovers {
-			old := record.Takeovers{}
+			old := record.TakeoverCounts{}
 			if before.Incarnation == now.Incarnation {
 				old = before.Takeovers[from]
 			}
@@ -71,18 +71,18 @@ func (c *clients) recorded(u core.Servers) core.Servers {
 
 // again records that n clients have moved in the recording. Some of them may have moved in this run before,
 // and these don't count again. old are the clients that moved earlier.
-func (c *clients) again(to, from string, old record.Takeovers, n int) {
+func (c *clients) again(to, from string, old record.TakeoverCounts, n int) {
 	early, moved := c.early[from]
 	if !moved {
 		return
 	}
-	c.arrive(to, from, old, record.Takeovers{})
+	c.arrive(to, from, old, record.TakeoverCounts{})
 	before := min(early, n)
 	c.early[from] -= before
 	if n -= before; n == 0 {
 		return
 	}
-	c.arrive(to, from, old, record.Takeovers{Severed: n})
+	c.arrive(to, from, old, record.TakeoverCounts{Severed: n})
 	for _, m := range c.moves {
 		if m.Incarnation == from {
 			m.gone += n
@@ -97,7 +97,7 @@ func (c *clients) record(name string) record.Server {
 	if arrived := c.arrived[name]; len(arrived) > 0 {
 		r.Takeovers = maps.Clone(r.Takeovers)
 		if r.Takeovers == nil {
-			r.Takeovers = map[string]record.Takeovers{}
+			r.Takeovers = map[string]record.TakeoverCounts{}
 		}
 		for from, here := range arrived {
 			more += here.Total() - r.Takeovers[from].Total()
@@ -123,9 +123,9 @@ func (c *clients) record(name string) record.Server {
 
 // arrive adds clients that a server has taken over in this run. old are those that it had taken over before
 // this run moved any.
-func (c *clients) arrive(at, from string, old, more record.Takeovers) {
+func (c *clients) arrive(at, from string, old, more record.TakeoverCounts) {
 	if c.arrived[at] == nil {
-		c.arrived[at] = map[string]record.Takeovers{}
+		c.arrived[at] = map[string]record.TakeoverCounts{}
 	}
 	if here, known := c.arrived[at][from]; known {
 		old = here
@@ -136,7 +136,7 @@ func (c *clients) arrive(at, from string, old, more record.Takeovers) {
 // on returns how many clients a server has.
 func (c *clients) on(server, incarnation string) int {
 	if r := c.records[server]; r.Incarnation == incarnation {
-		n := c.record(server).Total()
+		n := c.record(server).TotalSessions()
 		if m := c.moves[server]; m != nil {
 			return min(n, m.from-m.gone)
 		}
@@ -148,14 +148,14 @@ func (c *clients) on(server, incarnation string) int {
 // direct starts to carry out a directive, or changes the pace.
 func (c *clients) direct(now time.Time, e effect.Direct, last *judge.Result) {
 	d := e.Directive
-	if d.Refuse || len(d.Targets) == 0 {
+	if d.RefuseNewClients || len(d.Targets) == 0 {
 		return
 	}
 	if m := c.moves[e.Server]; m != nil && m.Failover == d.Failover {
 		m.Directive = d
 		return
 	}
-	m := &move{Directive: d, from: d.Count, since: now, allowed: float64(d.FirstWave)}
+	m := &move{Directive: d, from: d.MoveCount, since: now, allowed: float64(d.FirstWaveSize)}
 	if d.Drain {
 		m.from = c.on(e.Server, d.Incarnation)
 		if !last.Verdict(e.Server).MayServe() { // its record still counts clients that have left
@@ -188,7 +188,7 @@ func (c *clients) move(now time.Time, last *judge.Result) []core.Input {
 		share(left, m.Targets, func(to string, some int) {
 			c.early[m.Incarnation] += some
 			m.gone += some
-			c.arrive(to, m.Incarnation, c.records[to].Takeovers[m.Incarnation], record.Takeovers{Directive: some})
+			c.arrive(to, m.Incarnation, c.records[to].Takeovers[m.Incarnation], record.TakeoverCounts{Directed: some})
 			put[to] = c.record(to)
 		})
 		if last.Verdict(server).MayServe() { // otherwise it can't write its record
@@ -202,7 +202,7 @@ func (c *clients) move(now time.Time, last *judge.Result) []core.Input {
 }
 
 // share divides n clients among the targets of a directive, by weight.
-func share(n int, targets []record.Target, move func(to string, some int)) {
+func share(n int, targets []record.MoveTarget, move func(to string, some int)) {
 	weights := 0
 	for _, t := range targets {
 		weights += t.Weight

@@ -28,7 +28,7 @@ func deed(e effect.Effect) (Effect, bool) {
 		fo := e.Failover
 		return Effect{About: subjectOf(fo), Does: "creates Failover " + fo.Name, Why: fo.Spec.Evidence}, true
 	case effect.Direct:
-		if e.Directive.Refuse {
+		if e.Directive.RefuseNewClients {
 			return Effect{About: e.Server, Does: "has it refuse new clients"}, true
 		}
 		return Effect{About: e.Server, Does: moves(e.Directive), Why: fmt.Sprintf("%.0f per second at first", e.Directive.Rate)}, true
@@ -61,7 +61,7 @@ func deed(e effect.Effect) (Effect, bool) {
 func moves(d record.Directive) string {
 	who := "its clients"
 	if !d.Drain {
-		who = fmt.Sprintf("%d clients", d.Count)
+		who = fmt.Sprintf("%d clients", d.MoveCount)
 	}
 	to := make([]string, len(d.Targets))
 	for i, t := range d.Targets {

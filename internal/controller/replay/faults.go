@@ -94,14 +94,14 @@ func began(e *verdict.ServerEvidence, limits v1alpha1.OverloadSpec) (first time.
 	for i := range e.Observations {
 		o := &e.Observations[i]
 		at := o.Seen
-		switch wire.Band(o.Band) {
-		case wire.BandHung:
+		switch wire.ProbeResult(o.Band) {
+		case wire.ProbeHung:
 			at = at.Add(-probe.Limits{AnswerTime: limits.AnswerTime.Duration}.HungAfter())
-		case wire.BandUnreachable:
+		case wire.ProbeUnreachable:
 			at = at.Add(-probe.HungAfter)
-		case wire.BandSlow:
+		case wire.ProbeSlow:
 			at = at.Add(-limits.Window.Duration)
-		case wire.BandRefused:
+		case wire.ProbeRefused:
 		default:
 			continue
 		}

@@ -61,7 +61,7 @@ func (p *pace) matters(in core.Input) bool {
 	case core.Observations:
 		news := in.Reset
 		for key, o := range in.Put {
-			bad := o.Band != wire.BandOK || o.Progress.Says != "" || o.Strain.Kind != "" || o.Health > 0
+			bad := o.Result != wire.ProbeOK || o.Progress.State != "" || o.Pressure.Kind != "" || o.HealthPenalty > 0
 			news = news || bad || p.against[key]
 			if bad {
 				p.against[key] = true

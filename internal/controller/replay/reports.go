@@ -65,25 +65,25 @@ func (r *Recording) reports(of map[string]limits) (all []report, unsure map[stri
 // judge changes a report to what the observer would have said with other limits. It returns true if the recording
 // doesn't say exactly enough how long answers took.
 func (r *report) judge(l limits) (unsure bool) {
-	took, late := time.Duration(r.Answer)*time.Microsecond, l.now.AnswerTime
+	took, late := time.Duration(r.AnswerMicros)*time.Microsecond, l.now.AnswerTime
 	switch {
-	case r.Progress.Says != "" || wire.ErrorOf(r.Band, r.Detail) != "":
-	case r.Band == wire.BandHung:
+	case r.Progress.State != "" || wire.AnsweredError(r.Result, r.Detail) != "":
+	case r.Result == wire.ProbeHung:
 		if more := l.now.HungAfter() - l.was.HungAfter(); more != 0 {
 			r.at = r.at.Add(more)
 			r.Detail = fmt.Sprintf("the oldest question has been unanswered for %.2fs, although the kernel acknowledged it", l.now.HungAfter().Seconds())
 		}
-	case r.Band == wire.BandSlow && (took == 0 || took > late):
+	case r.Result == wire.ProbeSlow && (took == 0 || took > late):
 		r.at = r.at.Add(l.now.Window - l.was.Window)
-	case r.Band == wire.BandSlow:
-		r.Band, r.Detail = wire.BandOK, ""
-	case r.Band == wire.BandOK && took > late:
+	case r.Result == wire.ProbeSlow:
+		r.Result, r.Detail = wire.ProbeOK, ""
+	case r.Result == wire.ProbeOK && took > late:
 		// This median rose after half of the recorded window. With other limits, observers report the server
 		// after the whole new window.
 		r.at = r.at.Add(l.now.Window - l.was.Window/2)
-		r.Band, r.Detail = wire.BandSlow, fmt.Sprintf("answers took %v, which is longer than %v", took.Round(time.Millisecond), late)
-	case r.Band == wire.BandOK:
-		return late < l.was.AnswerTime && late < max(2*took, wire.AnswerFloor)
+		r.Result, r.Detail = wire.ProbeSlow, fmt.Sprintf("answers took %v, which is longer than %v", took.Round(time.Millisecond), late)
+	case r.Result == wire.ProbeOK:
+		return late < l.was.AnswerTime && late < max(2*took, wire.MinReportedAnswerTime)
 	}
 	return false
 }

@@ -95,6 +95,6 @@ func (s *settings) severed(fo *v1alpha1.Failover, services map[string]bool) {
 func (s *settings) measured(servers map[string]bool) {
 	if len(servers) > 0 {
 		s.say(fmt.Sprintf("The recording can't tell whether answers of %d servers were late, because observers report only whether an answer time from %v on has doubled. They count as in time.",
-			len(servers), wire.AnswerFloor))
+			len(servers), wire.MinReportedAnswerTime))
 	}
 }

@@ -77,24 +77,24 @@ func ofService(t *testing.T, hangs time.Duration) []byte {
 			}})
 		}
 	}
-	observe := func(first bool, second wire.Band) {
+	observe := func(first bool, second wire.ProbeResult) {
 		put := map[record.ObservationKey]record.Observation{}
 		for n := range shops {
 			server, by := fmt.Sprint("shop/web-", n), wire.KernelObserver(fmt.Sprint("node-", n))
 			put[record.ObservationKey{Server: server, Observer: by}] = record.Observation{
-				Observation: wire.Observation{Band: wire.BandOK, Incarnation: fmt.Sprint("web-", n), Connections: new(connections)}, Node: by, Boot: 1,
+				Observation: wire.Observation{Result: wire.ProbeOK, Incarnation: fmt.Sprint("web-", n), Connections: new(connections)}, Node: by, BootTime: 1,
 			}
 			for o := range shops + 2 {
-				node, band := fmt.Sprint("node-", o), wire.BandOK
+				node, band := fmt.Sprint("node-", o), wire.ProbeOK
 				if n == 1 {
 					band = second
 				}
-				put[record.ObservationKey{Server: server, Observer: node}] = record.Observation{Observation: wire.Observation{Band: band, Answered: true}, Node: node, Zone: node, Boot: 1}
+				put[record.ObservationKey{Server: server, Observer: node}] = record.Observation{Observation: wire.Observation{Result: band, HasAnswered: true}, Node: node, Zone: node, BootTime: 1}
 			}
 		}
 		take(core.Observations{Reset: first, Put: put})
 	}
-	observe(true, wire.BandOK)
+	observe(true, wire.ProbeOK)
 	take(
 		core.Servers{Reset: true, Put: map[string]record.Server{"rollcall-system/server-0": {Incarnation: "1"}}},
 		core.Beats{Reset: true, Put: sessions},
@@ -107,11 +107,11 @@ func ofService(t *testing.T, hangs time.Duration) []byte {
 		core.Lead{Term: 1},
 	)
 	now = now.Add(20 * time.Second)
-	observe(false, wire.BandHung)
+	observe(false, wire.ProbeHung)
 	now = now.Add(hangs)
-	observe(false, wire.BandOK)
+	observe(false, wire.ProbeOK)
 	now = now.Add(time.Minute)
-	observe(false, wire.BandOK)
+	observe(false, wire.ProbeOK)
 	return b.Bytes()
 }
 

@@ -15,7 +15,7 @@ import (
 type sweeps map[record.SuspicionKey]record.Suspicion
 
 // isSweep tells whether a report is about a sweep, and not about the severer's own node.
-func isSweep(_ record.SuspicionKey, s record.Suspicion) bool { return s.Sweep.Failover != "" }
+func isSweep(_ record.SuspicionKey, s record.Suspicion) bool { return s.Sweep.FailoverUID != "" }
 
 func (r *Recording) sweeps() sweeps {
 	all := sweeps{}
@@ -46,7 +46,7 @@ func (s sweeps) follow(fo *v1alpha1.Failover, r *judge.Result) []core.Input {
 	for node := range r.Roster.Nodes {
 		key := record.SuspicionKey{Node: fo.Spec.Server, Reporter: wire.KernelObserver(node)}
 		said := s[key]
-		said.Word, said.Sweep.Failover, said.Sweep.Round = wire.NodeSweep, string(fo.UID), fo.Status.Node.Sweep.Round
+		said.State, said.Sweep.FailoverUID, said.Sweep.Round = wire.NodeSweep, string(fo.UID), fo.Status.Node.Sweep.Round
 		put[key] = said
 	}
 	return []core.Input{core.Suspicions{Put: put}}

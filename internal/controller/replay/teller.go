@@ -155,7 +155,7 @@ func (t *teller) tellServers(r *judge.Result, key types.NamespacedName, pop *jud
 		old := t.servers[name]
 		s := Server{
 			Name: name, Presence: presence, Node: e.Node, Zone: e.Zone,
-			State: string(v.State), Reason: v.Reason, Message: v.Message, Clients: r.Servers[name].Record.Total(),
+			State: string(v.State), Reason: v.Reason, Message: v.Message, Clients: r.Servers[name].Record.TotalSessions(),
 		}
 		if alike(s.Clients, old.Clients) {
 			s.Clients = old.Clients
@@ -222,7 +222,7 @@ func (t *teller) tellFailovers(r *judge.Result) {
 		}
 		f.Left = f.Arrived + f.Lost
 		if d := r.Servers[f.Server].Record.Drain; d != nil && d.Failover == f.Name {
-			f.Left = max(f.Left, d.Told)
+			f.Left = max(f.Left, d.Redirected)
 		}
 		if s := fo.Status.Severed; s != nil {
 			f.Left = max(f.Left, int(s.Connections))

@@ -10,7 +10,7 @@ import (
 
 func TestMessageNamesFailedPodOrNodeNetwork(t *testing.T) {
 	now := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
-	node := func(online bool, says wire.NodeWord) NodeEvidence {
+	node := func(online bool, says wire.NodeState) NodeEvidence {
 		e := NodeEvidence{Name: "n1", Beats: []Beats{{Online: online, Seen: now, ServerState: Alive}}}
 		for i, r := range []string{"n2", "n3"} {
 			o := Observer{Name: r, Zone: string(rune('a' + i))}

@@ -44,7 +44,7 @@ func Nodes(w World, ev []NodeEvidence, prev map[string]Verdict, prevBrake Brake)
 type nodeJudge struct {
 	w     World
 	beats beats
-	// Reports that count, grouped by the wire.NodeWord that they contain.
+	// Reports that count, grouped by the wire.NodeState that they contain.
 	alive, suspect, dead, down, left, silent, noUDP []vote
 	signs                                           signs
 	udp                                             string // the port that is blocked, according to noUDP
@@ -165,7 +165,7 @@ func (j *nodeJudge) count(e *NodeEvidence) {
 			continue
 		}
 		said := vote{Observer: *r, seen: word.Seen}
-		switch wire.NodeWord(word.Says) {
+		switch wire.NodeState(word.Says) {
 		case wire.NodeAlive:
 			j.alive = append(j.alive, said)
 		case wire.NodeSuspect:

@@ -23,12 +23,12 @@ func newWatchedService() *watchedService {
 		s.evidence.Assigned = append(s.evidence.Assigned, o)
 		s.evidence.Observations = append(s.evidence.Observations, verdict.Observation{Observer: o, Healthy: true, Online: true, Answered: true})
 	}
-	s.reports(wire.BandOK, wire.BandOK, wire.BandOK)
+	s.reports(wire.ProbeOK, wire.ProbeOK, wire.ProbeOK)
 	return s
 }
 
 // reports sets what each observer reports now.
-func (s *watchedService) reports(bands ...wire.Band) {
+func (s *watchedService) reports(bands ...wire.ProbeResult) {
 	for i, band := range bands {
 		if o := &s.evidence.Observations[i]; o.Band != string(band) {
 			o.Band, o.Seen = string(band), s.now
@@ -46,24 +46,24 @@ func (s *watchedService) after(d time.Duration) {
 // stalls lets the service stand still. Observers notice it after HungAfter.
 func (s *watchedService) stalls(d time.Duration) {
 	s.after(verdict.HungAfter)
-	s.reports(wire.BandHung, wire.BandHung, wire.BandHung)
+	s.reports(wire.ProbeHung, wire.ProbeHung, wire.ProbeHung)
 	s.after(d - verdict.HungAfter)
-	s.reports(wire.BandOK, wire.BandOK, wire.BandOK)
+	s.reports(wire.ProbeOK, wire.ProbeOK, wire.ProbeOK)
 }
 
 func TestAServerIsStalledWhileMostObserversGetNoAnswer(t *testing.T) {
-	const hung, slow, ok = wire.BandHung, wire.BandSlow, wire.BandOK
+	const hung, slow, ok = wire.ProbeHung, wire.ProbeSlow, wire.ProbeOK
 	s := newWatchedService()
 	for i, step := range []struct {
-		bands   []wire.Band
+		bands   []wire.ProbeResult
 		stalled time.Duration // since the epoch; 0: not stalled
 	}{
-		{[]wire.Band{slow, slow, slow}, 0},
-		{[]wire.Band{hung, slow, slow}, 0},
-		{[]wire.Band{hung, hung, slow}, 30*time.Second - verdict.HungAfter},
-		{[]wire.Band{hung, wire.BandUnreachable, hung}, 30*time.Second - verdict.HungAfter},
-		{[]wire.Band{slow, hung, hung}, 50 * time.Second}, // one observer has got an answer
-		{[]wire.Band{ok, ok, hung}, 0},
+		{[]wire.ProbeResult{slow, slow, slow}, 0},
+		{[]wire.ProbeResult{hung, slow, slow}, 0},
+		{[]wire.ProbeResult{hung, hung, slow}, 30*time.Second - verdict.HungAfter},
+		{[]wire.ProbeResult{hung, wire.ProbeUnreachable, hung}, 30*time.Second - verdict.HungAfter},
+		{[]wire.ProbeResult{slow, hung, hung}, 50 * time.Second}, // one observer has got an answer
+		{[]wire.ProbeResult{ok, ok, hung}, 0},
 	} {
 		s.after(10 * time.Second)
 		s.reports(step.bands...)
@@ -82,7 +82,7 @@ func TestTheLengthOfAPauseIsMeasured(t *testing.T) {
 	if s.stalls(8 * time.Second); s.LongestPause != 8*time.Second {
 		t.Errorf("got %v, want 8s", s.LongestPause)
 	}
-	s.reports(wire.BandRefused, wire.BandRefused, wire.BandRefused)
+	s.reports(wire.ProbeRefused, wire.ProbeRefused, wire.ProbeRefused)
 	if s.LongestPause != 0 {
 		t.Errorf("the process has ended, and the pause is still %v", s.LongestPause)
 	}

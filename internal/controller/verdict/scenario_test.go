@@ -207,12 +207,12 @@ func (b *bench) Apply(l scenario.Line) error {
 				}
 			}
 			e.Observations = slices.DeleteFunc(e.Observations, func(o verdict.Observation) bool { return o.Observer.Name == a.Key })
-			var progress wire.Progress
+			var progress wire.WorkProgress
 			if band == string(wire.ProgressStalled) {
-				band, progress.Says = string(wire.BandHung), wire.ProgressStalled
+				band, progress.State = string(wire.ProbeHung), wire.ProgressStalled
 			}
 			if band == "working" {
-				band, progress.Says = string(wire.BandOK), wire.ProgressBusy
+				band, progress.State = string(wire.ProbeOK), wire.ProgressBusy
 			}
 			if band != "nothing" {
 				e.Observations = append(e.Observations, verdict.Observation{

@@ -201,7 +201,7 @@ func (j *serverJudge) proven(v *Verdict, e *ServerEvidence) bool {
 		if enough(e.LeftBroken, e) {
 			return say(Dead, ReasonRefused, witnessBroken, j.refused)
 		}
-		if j.alone && e.Kernel.confirms(j.w.Now, wire.BandClosed) {
+		if j.alone && e.Kernel.confirms(j.w.Now, wire.ProbePortClosed) {
 			return say(Dead, ReasonRefused, witnessKernel, j.refused)
 		}
 	}
@@ -209,7 +209,7 @@ func (j *serverJudge) proven(v *Verdict, e *ServerEvidence) bool {
 	// The kernel's report confirms observers, unless most of them get answers. If the server's queue
 	// of new connections is full, observers that can't connect are evidence of overload, too.
 	kernel := e.Kernel.hung(j.w.Now) && len(j.ok) < j.quorum()
-	if kernel && e.Kernel.Band == string(wire.BandQueueFull) && len(j.unreachable) > 0 && v.Answered {
+	if kernel && e.Kernel.Band == string(wire.ProbeAcceptQueueFull) && len(j.unreachable) > 0 && v.Answered {
 		return say(Overloaded, ReasonNotAnswering, witnessKernel, j.hung, j.slow, j.unreachable)
 	}
 
@@ -227,7 +227,7 @@ func (j *serverJudge) proven(v *Verdict, e *ServerEvidence) bool {
 			return say(Overloaded, reason, "", j.hung, j.slow)
 		}
 		switch {
-		case kernel, j.alone && e.Kernel.confirms(j.w.Now, wire.BandUnanswered):
+		case kernel, j.alone && e.Kernel.confirms(j.w.Now, wire.ProbeUnanswered):
 			return say(Overloaded, reason, witnessKernel, j.hung, j.slow)
 		case j.alone && j.stalled() && e.Kernel.counts(j.w.Now):
 			return say(Overloaded, reason, witnessMetrics, j.hung, j.slow)
@@ -346,7 +346,7 @@ func (j *serverJudge) unproven(v *Verdict, e *ServerEvidence) {
 	}
 	// If most observers get answers, the server reads new connections, and only old ones have unread
 	// input. That isn't evidence of a failure.
-	if read := len(j.ok) >= j.quorum() && j.against() == 0 && e.Kernel.Band == string(wire.BandUnread); e.Kernel.hung(j.w.Now) && !read {
+	if read := len(j.ok) >= j.quorum() && j.against() == 0 && e.Kernel.Band == string(wire.ProbeInputUnread); e.Kernel.hung(j.w.Now) && !read {
 		signs = append(signs, witnessKernel)
 	}
 	if j.against() > 0 && e.Kernel.strained(j.w.Now) {

@@ -13,7 +13,7 @@ import (
 // service as Overloaded or Dead only if it has answered an observer before.
 func TestServiceThatNeverAnsweredIsOnlySuspect(t *testing.T) {
 	now := time.Now()
-	judge := func(service, answered bool, band wire.Band) verdict.Verdict {
+	judge := func(service, answered bool, band wire.ProbeResult) verdict.Verdict {
 		e := verdict.ServerEvidence{Name: "im/web-0", Incarnation: "uid", Node: "node-0", Service: service}
 		for _, zone := range []string{"a", "b", "c"} {
 			o := verdict.Observer{Name: "node-" + zone, Zone: zone}
@@ -28,16 +28,16 @@ func TestServiceThatNeverAnsweredIsOnlySuspect(t *testing.T) {
 	for _, tt := range []struct {
 		name              string
 		service, answered bool
-		band              wire.Band
+		band              wire.ProbeResult
 		want              verdict.State
 		reason            string
 	}{
-		{"a slow heartbeat server", false, false, wire.BandSlow, verdict.Overloaded, verdict.ReasonAnswersLate},
-		{"a slow service that never gave the expected answer", true, false, wire.BandSlow, verdict.Suspect, verdict.ReasonNeverAnswered},
-		{"a slow service that gave the expected answer before", true, true, wire.BandSlow, verdict.Overloaded, verdict.ReasonAnswersLate},
-		{"a heartbeat server that refuses connections", false, false, wire.BandRefused, verdict.Dead, verdict.ReasonRefused},
-		{"a service that refuses connections and never answered", true, false, wire.BandRefused, verdict.Suspect, verdict.ReasonNeverAnswered},
-		{"a service that refuses connections and answered before", true, true, wire.BandRefused, verdict.Dead, verdict.ReasonRefused},
+		{"a slow heartbeat server", false, false, wire.ProbeSlow, verdict.Overloaded, verdict.ReasonAnswersLate},
+		{"a slow service that never gave the expected answer", true, false, wire.ProbeSlow, verdict.Suspect, verdict.ReasonNeverAnswered},
+		{"a slow service that gave the expected answer before", true, true, wire.ProbeSlow, verdict.Overloaded, verdict.ReasonAnswersLate},
+		{"a heartbeat server that refuses connections", false, false, wire.ProbeRefused, verdict.Dead, verdict.ReasonRefused},
+		{"a service that refuses connections and never answered", true, false, wire.ProbeRefused, verdict.Suspect, verdict.ReasonNeverAnswered},
+		{"a service that refuses connections and answered before", true, true, wire.ProbeRefused, verdict.Dead, verdict.ReasonRefused},
 	} {
 		if v := judge(tt.service, tt.answered, tt.band); v.State != tt.want || v.Reason != tt.reason {
 			t.Errorf("%s: got %s with the reason %s, want %s with %s", tt.name, v.State, v.Reason, tt.want, tt.reason)
@@ -48,7 +48,7 @@ func TestServiceThatNeverAnsweredIsOnlySuspect(t *testing.T) {
 // Observers can't judge a service if the Secret for its probe is missing. The message names the Secret.
 func TestServiceThatCannotBeProbedIsUnknown(t *testing.T) {
 	now := time.Now()
-	judge := func(bands ...wire.Band) verdict.Verdict {
+	judge := func(bands ...wire.ProbeResult) verdict.Verdict {
 		e := verdict.ServerEvidence{Name: "im/web-0", Incarnation: "uid", Node: "node-0", Service: true}
 		for i, zone := range []string{"a", "b", "c"} {
 			o := verdict.Observer{Name: "node-" + zone, Zone: zone}
@@ -63,13 +63,13 @@ func TestServiceThatCannotBeProbedIsUnknown(t *testing.T) {
 	}
 	for _, tt := range []struct {
 		name    string
-		bands   []wire.Band
+		bands   []wire.ProbeResult
 		want    verdict.State
 		message string
 	}{
-		{"no observer can judge it", []wire.Band{wire.BandUnasked, wire.BandUnasked, wire.BandUnasked}, verdict.Unknown, "3 of 3 observers can't judge it: Secret im/web-probe does not exist"},
-		{"one observer gets answers", []wire.Band{wire.BandUnasked, wire.BandOK, wire.BandUnasked}, verdict.Alive, "1 of 3 observers get answers in time"},
-		{"one observer gets no answer", []wire.Band{wire.BandUnasked, wire.BandHung, wire.BandUnasked}, verdict.Suspect, "that is not enough to act"},
+		{"no observer can judge it", []wire.ProbeResult{wire.ProbeNotSent, wire.ProbeNotSent, wire.ProbeNotSent}, verdict.Unknown, "3 of 3 observers can't judge it: Secret im/web-probe does not exist"},
+		{"one observer gets answers", []wire.ProbeResult{wire.ProbeNotSent, wire.ProbeOK, wire.ProbeNotSent}, verdict.Alive, "1 of 3 observers get answers in time"},
+		{"one observer gets no answer", []wire.ProbeResult{wire.ProbeNotSent, wire.ProbeHung, wire.ProbeNotSent}, verdict.Suspect, "that is not enough to act"},
 	} {
 		if v := judge(tt.bands...); v.State != tt.want || !strings.Contains(v.Message, tt.message) {
 			t.Errorf("%s: %s, %q; want %s, %q", tt.name, v.State, v.Message, tt.want, tt.message)
@@ -91,14 +91,14 @@ func judgeService(kernel verdict.Kernel, said ...verdict.Observation) verdict.Ve
 }
 
 func TestServiceStateFollowsItsAnswers(t *testing.T) {
-	said := func(band wire.Band, detail string) verdict.Observation {
+	said := func(band wire.ProbeResult, detail string) verdict.Observation {
 		return verdict.Observation{Band: string(band), Detail: detail, Answered: true}
 	}
-	ok, hung, refuses := said(wire.BandOK, ""), said(wire.BandHung, "no answer"), said(wire.BandUnasked, "it answers 401")
-	fails, late := said(wire.BandSlow, wire.AnswersError+"503"), said(wire.BandSlow, "every answer took longer than 500ms")
+	ok, hung, refuses := said(wire.ProbeOK, ""), said(wire.ProbeHung, "no answer"), said(wire.ProbeNotSent, "it answers 401")
+	fails, late := said(wire.ProbeSlow, wire.ErrorAnswerPrefix+"503"), said(wire.ProbeSlow, "every answer took longer than 500ms")
 	stranger, broken := hung, fails
 	stranger.Answered, broken.Answered = false, false
-	busy := verdict.Kernel{Band: string(wire.BandBusy), Online: true, Healthy: true, Detail: "it answers the 1 connection"}
+	busy := verdict.Kernel{Band: string(wire.ProbeWorkersBusy), Online: true, Healthy: true, Detail: "it answers the 1 connection"}
 	for _, tt := range []struct {
 		name    string
 		kernel  verdict.Kernel
@@ -115,7 +115,7 @@ func TestServiceStateFollowsItsAnswers(t *testing.T) {
 		{"no observer ever got an answer", verdict.Kernel{}, []verdict.Observation{stranger, stranger, stranger}, verdict.Suspect, verdict.ReasonNeverAnswered, "check servers.port and servers.probe"},
 		{"errors from the first moment on are quoted", verdict.Kernel{}, []verdict.Observation{broken, broken, broken}, verdict.Suspect, verdict.ReasonNeverAnswered, "it answers 503 to 3 of 3 observers"},
 		{"a single worker that is busy with a client", busy, []verdict.Observation{hung, hung, hung}, verdict.Alive, verdict.ReasonAnswering, "wait until a worker is free"},
-		{"a single busy worker with a full queue", busy, []verdict.Observation{hung, said(wire.BandUnreachable, ""), hung}, verdict.Alive, verdict.ReasonAnswering, ""},
+		{"a single busy worker with a full queue", busy, []verdict.Observation{hung, said(wire.ProbeUnreachable, ""), hung}, verdict.Alive, verdict.ReasonAnswering, ""},
 		{"errors count even if the single worker is busy", busy, []verdict.Observation{fails, fails, fails}, verdict.Overloaded, verdict.ReasonAnswersErrors, "it answers 503"},
 	} {
 		if v := judgeService(tt.kernel, tt.said...); v.State != tt.want || v.Reason != tt.reason || !strings.Contains(v.Message, tt.message) {
@@ -129,7 +129,7 @@ func TestAServiceThatRefusesTheProbeRecovers(t *testing.T) {
 	now := time.Now()
 	who := verdict.Observer{Name: "node-a", Zone: "a"}
 	e := verdict.ServerEvidence{Name: "im/web-0", Service: true, Assigned: []verdict.Observer{who}, Observations: []verdict.Observation{{
-		Observer: who, Band: string(wire.BandUnasked), Detail: "it answers 401", Seen: now, Healthy: true, Online: true, Answered: true,
+		Observer: who, Band: string(wire.ProbeNotSent), Detail: "it answers 401", Seen: now, Healthy: true, Online: true, Answered: true,
 	}}}
 	prev := map[string]verdict.Verdict{e.Name: {State: verdict.Overloaded, Answered: true, Since: now.Add(-time.Minute), Detected: now.Add(-time.Minute)}}
 	for _, after := range []time.Duration{0, verdict.DefaultRecovery} {

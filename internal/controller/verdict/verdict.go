@@ -188,7 +188,7 @@ type Candidate struct {
 // Observation is the latest report of one observer on one server.
 type Observation struct {
 	Observer Observer `snapshot:"Observer"`
-	// Band is what the observer sees: a wire.Band, such as "ok" or "hung".
+	// Band is what the observer sees: a wire.ProbeResult, such as "ok" or "hung".
 	Band string `snapshot:"Band"`
 	// Seen is when the controller first saw this band.
 	Seen time.Time `snapshot:"Seen"`
@@ -210,7 +210,7 @@ type Observation struct {
 	QueueDelay time.Duration `snapshot:"QueueDelay"`
 	Detail     string        `snapshot:"Detail"`
 	// Progress is what the server's metrics say about its work. Band takes it into account.
-	Progress wire.Progress `snapshot:"Progress"`
+	Progress wire.WorkProgress `snapshot:"Progress"`
 	// Load is how busy the server is, in percent, judged by the probes that had to wait. Zero: the load
 	// is low, or not known.
 	Load int `snapshot:"Load"`
@@ -219,7 +219,7 @@ type Observation struct {
 // Kernel is what the severer on a server's node reads from the kernel about this server. The zero
 // value means that no severer reports.
 type Kernel struct {
-	// Band is one of the values of wire.Band for kernels.
+	// Band is one of the values of wire.ProbeResult for kernels.
 	Band string `snapshot:"Band"`
 	// These fields are about the severer. See Observation.
 	Seen    time.Time `snapshot:"Seen"`
@@ -229,7 +229,7 @@ type Kernel struct {
 	// Connections is the number of client connections. Negative: not counted.
 	Connections int    `snapshot:"Connections"`
 	Detail      string `snapshot:"Detail"`
-	// Strain is what keeps the pod from running: a wire.Strain. Empty: nothing, or not known.
+	// Strain is what keeps the pod from running: a wire.ResourcePressure. Empty: nothing, or not known.
 	// StrainDetail describes it and continues the words "its pod was".
 	Strain       string `snapshot:"Strain"`
 	StrainDetail string `snapshot:"StrainDetail"`
@@ -244,15 +244,17 @@ func (k Kernel) counts(now time.Time) bool { return k.Online && k.Healthy && !yo
 
 // hung returns true if the kernel shows that the process doesn't accept connections or read data.
 func (k Kernel) hung(now time.Time) bool {
-	return k.counts(now) && (k.Band == string(wire.BandQueueFull) || k.Band == string(wire.BandUnread))
+	return k.counts(now) && (k.Band == string(wire.ProbeAcceptQueueFull) || k.Band == string(wire.ProbeInputUnread))
 }
 
 // busy returns true if the kernel shows that the server has few workers, and that all of them are
 // busy with clients.
-func (k Kernel) busy(now time.Time) bool { return k.counts(now) && k.Band == string(wire.BandBusy) }
+func (k Kernel) busy(now time.Time) bool {
+	return k.counts(now) && k.Band == string(wire.ProbeWorkersBusy)
+}
 
 // confirms returns true if the kernel shows the given band. It confirms the agent on the same node.
-func (k Kernel) confirms(now time.Time, band wire.Band) bool {
+func (k Kernel) confirms(now time.Time, band wire.ProbeResult) bool {
 	return k.counts(now) && k.Band == string(band)
 }
 
@@ -369,7 +371,7 @@ type Beats struct {
 // Word is one report on a node.
 type Word struct {
 	Reporter Observer
-	// Says is a wire.NodeWord, or SaysLives or SaysGone.
+	// Says is a wire.NodeState, or SaysLives or SaysGone.
 	Says string
 	// The other fields are like those of an Observation.
 	Seen, Booted    time.Time

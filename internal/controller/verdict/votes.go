@@ -81,11 +81,11 @@ func (v *votes) count(now time.Time, e *ServerEvidence) {
 			continue
 		}
 		v.queueDelay = max(v.queueDelay, o.QueueDelay)
-		band := wire.Band(o.Band)
-		said := vote{who, o.Seen, o.Answer, wire.ErrorOf(band, o.Detail), band == wire.BandHung && o.Progress.Says == wire.ProgressStalled}
+		band := wire.ProbeResult(o.Band)
+		said := vote{who, o.Seen, o.Answer, wire.AnsweredError(band, o.Detail), band == wire.ProbeHung && o.Progress.State == wire.ProgressStalled}
 		// An error that comes in time is an answer, so this observer doesn't wait for one.
-		waits := said.fails == "" && (band == wire.BandSlow || band == wire.BandHung)
-		if busy && !said.stalls && (waits || band == wire.BandUnreachable) {
+		waits := said.fails == "" && (band == wire.ProbeSlow || band == wire.ProbeHung)
+		if busy && !said.stalls && (waits || band == wire.ProbeUnreachable) {
 			v.queued++
 			continue
 		}
@@ -94,22 +94,22 @@ func (v *votes) count(now time.Time, e *ServerEvidence) {
 			continue
 		}
 		switch band {
-		case wire.BandOK:
+		case wire.ProbeOK:
 			v.ok = append(v.ok, said)
-			if o.Progress.Says == wire.ProgressBusy {
+			if o.Progress.State == wire.ProgressBusy {
 				v.working++
 			}
-		case wire.BandSlow:
+		case wire.ProbeSlow:
 			v.slow = append(v.slow, said)
-		case wire.BandHung:
+		case wire.ProbeHung:
 			v.hung = append(v.hung, said)
-		case wire.BandRefused:
+		case wire.ProbeRefused:
 			v.refused = append(v.refused, said)
-		case wire.BandUnreachable:
+		case wire.ProbeUnreachable:
 			v.unreachable = append(v.unreachable, said)
-		case wire.BandLossy:
+		case wire.ProbeLossy:
 			v.lossy++
-		case wire.BandUnasked:
+		case wire.ProbeNotSent:
 			if v.unasked = append(v.unasked, said); len(v.unasked) == 1 {
 				v.want = o.Detail
 			}
@@ -298,7 +298,7 @@ func (v *votes) complaint(limit time.Duration) string {
 	add(slow[""], "gets its answers later than "+limit.String(), "get their answers later than "+limit.String())
 	delete(slow, "")
 	for _, what := range slices.Sorted(maps.Keys(slow)) {
-		l = append(l, wire.AnswersError+what+" to "+strings.TrimSpace(share(slow[what], v.assigned, "observers", "", "")))
+		l = append(l, wire.ErrorAnswerPrefix+what+" to "+strings.TrimSpace(share(slow[what], v.assigned, "observers", "", "")))
 	}
 	add(v.refused, "is refused a connection", "are refused a connection")
 	add(v.unreachable, "gets nothing back, not even from the kernel", "get nothing back, not even from the kernel")

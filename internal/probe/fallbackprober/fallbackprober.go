@@ -102,8 +102,8 @@ func New(cfg Config) (*Witness, error) {
 }
 
 // StandIn returns how assignments refer to this process.
-func (w *Witness) StandIn() record.StandIn {
-	return record.StandIn{Name: w.cfg.Name, Node: w.cfg.Node, Zone: w.cfg.Zone, Boot: w.cfg.Boot}
+func (w *Witness) StandIn() record.FallbackObserver {
+	return record.FallbackObserver{Name: w.cfg.Name, Node: w.cfg.Node, Zone: w.cfg.Zone, BootTime: w.cfg.Boot}
 }
 
 // Run probes the assigned servers until ctx ends. Then it withdraws its reports. It may be called
@@ -157,8 +157,8 @@ func (w *Witness) follow(ctx context.Context) error {
 	return nil
 }
 
-func (w *Witness) assigned(a record.Assignment) bool {
-	for _, s := range a.StandIns {
+func (w *Witness) assigned(a record.FallbackAssignment) bool {
+	for _, s := range a.Observers {
 		if s.Name == w.cfg.Name {
 			return true
 		}
@@ -199,7 +199,7 @@ func (w *Witness) write(ctx context.Context) error {
 
 // report writes what has changed on the board.
 func (w *Witness) report(ctx context.Context) {
-	r := wire.Report{Node: w.cfg.Name, Zone: w.cfg.Zone, Boot: w.cfg.Boot}
+	r := wire.AgentReport{Node: w.cfg.Name, Zone: w.cfg.Zone, BootTime: w.cfg.Boot}
 	if _, ok := w.board.Take(&r); !ok || len(r.Observations) == 0 && w.seq == 0 {
 		return
 	}
@@ -210,7 +210,7 @@ func (w *Witness) report(ctx context.Context) {
 
 // put writes one report. If this takes too long, the store keeps trying until a newer report
 // replaces it.
-func (w *Witness) put(ctx context.Context, r wire.Report) {
+func (w *Witness) put(ctx context.Context, r wire.AgentReport) {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 	if err := w.cfg.Store.PutReport(ctx, r); err != nil {

@@ -39,7 +39,7 @@ func config(s *store.Store) Config {
 // said follows what one observer reports in the store.
 type said struct {
 	t       *testing.T
-	updates <-chan record.Update[record.ObservationKey, record.Observation]
+	updates <-chan record.WatchUpdate[record.ObservationKey, record.Observation]
 	all     map[record.ObservationKey]record.Observation
 }
 
@@ -87,22 +87,22 @@ func TestStandInProbesOnlyAssignedServers(t *testing.T) {
 	}
 	assign := func(names ...string) {
 		t.Helper()
-		to := record.Assignment{Address: a.Address, AnswerTime: 500, Window: 1000}
+		to := record.FallbackAssignment{Address: a.Address, AnswerTime: 500, Window: 1000}
 		for _, n := range names {
-			to.StandIns = append(to.StandIns, record.StandIn{Name: n, Node: "n1", Boot: 7})
+			to.Observers = append(to.Observers, record.FallbackObserver{Name: n, Node: "n1", BootTime: 7})
 		}
 		if err := term.PutAssignment(t.Context(), "im/a", to); err != nil {
 			t.Fatal(err)
 		}
 	}
 	s := &said{t: t, updates: leader.WatchObservations(t.Context()), all: map[record.ObservationKey]record.Observation{}}
-	band := func(want wire.Band) func(record.Observation, bool) bool {
-		return func(o record.Observation, there bool) bool { return there && o.Band == want }
+	band := func(want wire.ProbeResult) func(record.Observation, bool) bool {
+		return func(o record.Observation, there bool) bool { return there && o.Result == want }
 	}
 
 	assign("server:im:somebody", "server:im:b")
-	s.until("the server is reported as OK", band(wire.BandOK))
-	if o := s.all[record.ObservationKey{Server: "im/a", Observer: "server:im:b"}]; o.Boot != 7 || o.Zone != "z1" {
+	s.until("the server is reported as OK", band(wire.ProbeOK))
+	if o := s.all[record.ObservationKey{Server: "im/a", Observer: "server:im:b"}]; o.BootTime != 7 || o.Zone != "z1" {
 		t.Errorf("got observation %+v", o)
 	}
 	for _, c := range a.Connects() {
@@ -111,13 +111,13 @@ func TestStandInProbesOnlyAssignedServers(t *testing.T) {
 		}
 	}
 	a.Hang()
-	s.until("it waits for answers", band(wire.BandHung))
+	s.until("it waits for answers", band(wire.ProbeHung))
 	a.Resume()
-	s.until("the server is reported as OK again", band(wire.BandOK))
+	s.until("the server is reported as OK again", band(wire.ProbeOK))
 	assign("server:im:somebody")
 	s.until("the observation is deleted", func(_ record.Observation, there bool) bool { return !there })
 	assign("server:im:b")
-	s.until("the server is observed again", band(wire.BandOK))
+	s.until("the server is observed again", band(wire.ProbeOK))
 
 	stop()
 	s.until("the observation is deleted after the witness has stopped", func(_ record.Observation, there bool) bool { return !there })

@@ -47,21 +47,21 @@ func (m *merged) workSays(w progress.Work) {
 
 // tell reports the present state. The caller holds m.mu.
 func (m *merged) tell() {
-	if m.health.Band == "" {
+	if m.health.Result == "" {
 		return // the first answer is still on its way
 	}
 	now := time.Now()
 	o := progress.Merge(m.health, m.metrics, m.work, now)
-	if o.Band == "" {
+	if o.Result == "" {
 		return
 	}
-	if o.Band != m.health.Band {
-		if o.Since = now; o.Band == m.said.Band && o.Progress.Says == m.said.Progress.Says {
+	if o.Result != m.health.Result {
+		if o.Since = now; o.Result == m.said.Result && o.Progress.State == m.said.Progress.State {
 			o.Since = m.said.Since
 		}
 	}
 	if o.Progress != m.said.Progress {
-		m.log.Info("Progress of a server changed", "server", m.server, "from", m.said.Progress.Says, "to", o.Progress.Says, "detail", o.Progress.Detail)
+		m.log.Info("Progress of a server changed", "server", m.server, "from", m.said.Progress.State, "to", o.Progress.State, "detail", o.Progress.Detail)
 	}
 	m.said = o
 	m.observe(o)

@@ -40,7 +40,7 @@ func NewMetrics(r prometheus.Registerer) (*Metrics, error) {
 		m.sessions.WithLabelValues(outcome(r))
 	}
 	m.sessions.WithLabelValues("notAdmitted")
-	for _, b := range []wire.Band{wire.BandOK, wire.BandSlow, wire.BandHung, wire.BandLossy, wire.BandRefused, wire.BandUnreachable, wire.BandUnasked} {
+	for _, b := range []wire.ProbeResult{wire.ProbeOK, wire.ProbeSlow, wire.ProbeHung, wire.ProbeLossy, wire.ProbeRefused, wire.ProbeUnreachable, wire.ProbeNotSent} {
 		m.bands.WithLabelValues(string(b))
 	}
 	for _, c := range []prometheus.Collector{m.asked, m.answers, m.sessions, m.bands} {

@@ -189,8 +189,8 @@ func (p *Prober) judge(now time.Time, asked bool) {
 		return
 	}
 	p.news = false
-	p.seen.Band, p.seen.Since, p.seen.Detail, p.seen.Address = j.Band, j.Since, j.Detail, p.cfg.Address
-	p.seen.Answered = p.cfg.Way != nil && p.evidence.AnsweredInTime()
-	p.seen.Answer = p.evidence.Median(max(p.cfg.Limits.Window, 2*p.cfg.Every, time.Second), now).Microseconds()
+	p.seen.Result, p.seen.Since, p.seen.Detail, p.seen.Address = j.Band, j.Since, j.Detail, p.cfg.Address
+	p.seen.HasAnswered = p.cfg.Way != nil && p.evidence.AnsweredInTime()
+	p.seen.AnswerMicros = p.evidence.Median(max(p.cfg.Limits.Window, 2*p.cfg.Every, time.Second), now).Microseconds()
 	p.cfg.Observe(p.seen)
 }

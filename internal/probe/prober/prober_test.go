@@ -85,8 +85,8 @@ func start(t *testing.T, address string, change func(*Config)) *watch {
 
 func (w *watch) observe(o wire.Observation) {
 	w.mu.Lock()
-	if n := len(w.all); n == 0 || w.all[n-1] != string(o.Band) {
-		w.all = append(w.all, string(o.Band))
+	if n := len(w.all); n == 0 || w.all[n-1] != string(o.Result) {
+		w.all = append(w.all, string(o.Result))
 	}
 	w.last = o
 	w.mu.Unlock()
@@ -101,7 +101,7 @@ func (w *watch) until(what string, want func(wire.Observation) bool) wire.Observ
 		w.mu.Lock()
 		last, all := w.last, w.all
 		w.mu.Unlock()
-		if last.Band != "" && want(last) {
+		if last.Result != "" && want(last) {
 			return last
 		}
 		select {
@@ -112,9 +112,9 @@ func (w *watch) until(what string, want func(wire.Observation) bool) wire.Observ
 	}
 }
 
-func (w *watch) band(b wire.Band) wire.Observation {
+func (w *watch) band(b wire.ProbeResult) wire.Observation {
 	w.t.Helper()
-	return w.until(string(b), func(o wire.Observation) bool { return o.Band == b })
+	return w.until(string(b), func(o wire.Observation) bool { return o.Result == b })
 }
 
 // notBefore checks that a band wasn't reported too early. The unanswered question may be from
@@ -123,9 +123,9 @@ func (w *watch) band(b wire.Band) wire.Observation {
 func notBefore(t *testing.T, o wire.Observation, fault time.Time, least time.Duration) {
 	t.Helper()
 	took := o.Since.Sub(fault)
-	t.Logf("%s after %.2fs: %s", o.Band, took.Seconds(), o.Detail)
+	t.Logf("%s after %.2fs: %s", o.Result, took.Seconds(), o.Detail)
 	if took < least/2 {
-		t.Errorf("got %s after only %v, want about %v", o.Band, took, least)
+		t.Errorf("got %s after only %v, want about %v", o.Result, took, least)
 	}
 }
 
@@ -137,7 +137,7 @@ func (w *watch) went(want string) {
 	defer w.mu.Unlock()
 	w.t.Logf("the bands were %s", strings.Join(w.all, " "))
 	got := slices.DeleteFunc(slices.Clone(w.all), func(b string) bool {
-		return b == string(wire.BandSlow) || b == string(wire.BandLossy)
+		return b == string(wire.ProbeSlow) || b == string(wire.ProbeLossy)
 	})
 	if got := strings.Join(slices.Compact(got), " "); got != want {
 		w.t.Errorf("without slow and lossy the bands were %s, want %s", got, want)
@@ -149,7 +149,7 @@ func TestProbeOfAServerThatAnswers(t *testing.T) {
 	s := agenttest.NewServer(t, "ns/server-0")
 	s.Queue(3 * ms)
 	w := start(t, s.Address, nil)
-	o := w.until("vitals", func(o wire.Observation) bool { return o.Band == wire.BandOK && o.QueueDelay > 0 })
+	o := w.until("vitals", func(o wire.Observation) bool { return o.Result == wire.ProbeOK && o.QueueDelay > 0 })
 	if o.QueueDelay != 3000 || o.Incarnation != "ns/server-0.1" || o.Address != s.Address {
 		t.Errorf("got observation %+v", o)
 	}
@@ -169,12 +169,12 @@ func TestProbeOfAServerThatHangs(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := agenttest.NewServer(t, "ns/server-0")
 			w := start(t, s.Address, func(c *Config) { c.Rotation = rotation })
-			w.band(wire.BandOK)
+			w.band(wire.ProbeOK)
 			fault := time.Now()
 			s.Hang()
-			notBefore(t, w.band(wire.BandHung), fault, probe.HungAfter)
+			notBefore(t, w.band(wire.ProbeHung), fault, probe.HungAfter)
 			s.Resume()
-			w.band(wire.BandOK)
+			w.band(wire.ProbeOK)
 			w.went("ok hung ok")
 		})
 	}
@@ -186,21 +186,21 @@ func TestProbeDetectsServerThatHangsFromStart(t *testing.T) {
 	s.Hang()
 	fault := time.Now()
 	w := start(t, s.Address, nil)
-	notBefore(t, w.band(wire.BandHung), fault, probe.HungAfter)
+	notBefore(t, w.band(wire.ProbeHung), fault, probe.HungAfter)
 }
 
 func TestProbeOfAServerThatIsSlow(t *testing.T) {
 	t.Parallel()
 	s := agenttest.NewServer(t, "ns/server-0")
 	w := start(t, s.Address, nil)
-	w.band(wire.BandOK)
+	w.band(wire.ProbeOK)
 	fault := time.Now()
 	s.Slow(800 * ms)
-	o := w.band(wire.BandSlow)
+	o := w.band(wire.ProbeSlow)
 	notBefore(t, o, fault, limits.Window)
-	w.until("its answer time", func(o wire.Observation) bool { return o.Answer >= 800_000 && o.Answer < 8_000_000 })
+	w.until("its answer time", func(o wire.Observation) bool { return o.AnswerMicros >= 800_000 && o.AnswerMicros < 8_000_000 })
 	s.Slow(0)
-	w.band(wire.BandOK)
+	w.band(wire.ProbeOK)
 	w.went("ok")
 }
 
@@ -208,11 +208,11 @@ func TestProbeOfAServerThatDies(t *testing.T) {
 	t.Parallel()
 	s := agenttest.NewServer(t, "ns/server-0")
 	w := start(t, s.Address, nil)
-	w.band(wire.BandOK)
+	w.band(wire.ProbeOK)
 	s.Kill()
-	w.band(wire.BandRefused)
+	w.band(wire.ProbeRefused)
 	s.Revive()
-	w.band(wire.BandOK)
+	w.band(wire.ProbeOK)
 	w.went("ok refused ok")
 }
 
@@ -220,7 +220,7 @@ func TestProbeReconnectsAfterReset(t *testing.T) {
 	t.Parallel()
 	s := agenttest.NewServer(t, "ns/server-0")
 	w := start(t, s.Address, nil)
-	w.band(wire.BandOK)
+	w.band(wire.ProbeOK)
 	s.Reset()
 	w.until("another session", func(wire.Observation) bool { return len(s.Connects()) > 1 && len(s.Clients()) == 1 })
 	w.went("ok")
@@ -231,11 +231,11 @@ func TestRefusedLoginCountsAsAnswer(t *testing.T) {
 	s := agenttest.NewServer(t, "ns/server-0")
 	s.Refuse(mqtt.NotAuthorized)
 	w := start(t, s.Address, nil)
-	w.band(wire.BandOK)
+	w.band(wire.ProbeOK)
 	w.until("another attempt", func(wire.Observation) bool { return len(s.Connects()) > 1 })
 	fault := time.Now()
 	s.Hang()
-	notBefore(t, w.band(wire.BandHung), fault, probe.HungAfter)
+	notBefore(t, w.band(wire.ProbeHung), fault, probe.HungAfter)
 }
 
 func TestProbeSessionsAreReplacedRegularly(t *testing.T) {
@@ -284,7 +284,7 @@ func TestProbeOfAMachineThatIsSilent(t *testing.T) {
 	}
 	begun := time.Now()
 	w := start(t, address, nil)
-	notBefore(t, w.band(wire.BandUnreachable), begun, probe.HungAfter)
+	notBefore(t, w.band(wire.ProbeUnreachable), begun, probe.HungAfter)
 }
 
 // TestServe is the server for TestProbeOfAProcessThatIsStopped.
@@ -327,21 +327,21 @@ func TestProbeOfAProcessThatIsStopped(t *testing.T) {
 		t.Fatal(err)
 	}
 	w := start(t, address, nil)
-	w.band(wire.BandOK)
+	w.band(wire.ProbeOK)
 	fault := time.Now()
 	if err := cmd.Process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	notBefore(t, w.band(wire.BandHung), fault, probe.HungAfter)
+	notBefore(t, w.band(wire.ProbeHung), fault, probe.HungAfter)
 	late := start(t, address, nil) // a prober that starts after the fault
-	late.band(wire.BandHung)
+	late.band(wire.ProbeHung)
 	if err := cmd.Process.Signal(syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}
-	w.band(wire.BandOK)
-	late.band(wire.BandOK)
+	w.band(wire.ProbeOK)
+	late.band(wire.ProbeOK)
 	if err := cmd.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	w.band(wire.BandRefused)
+	w.band(wire.ProbeRefused)
 }

@@ -116,12 +116,12 @@ func TestHTTPServiceThatHangs(t *testing.T) {
 	t.Parallel()
 	s := newWeb(t, (*httptest.Server).Start)
 	w := startService(t, s.address(), s.way(t), 3)
-	w.band(wire.BandOK)
+	w.band(wire.ProbeOK)
 	fault := time.Now()
 	s.hang()
-	notBefore(t, w.band(wire.BandHung), fault, probe.HungAfter)
+	notBefore(t, w.band(wire.ProbeHung), fault, probe.HungAfter)
 	s.resume()
-	w.band(wire.BandOK)
+	w.band(wire.ProbeOK)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.lastHost != "web.example" || s.lastUse != "probe" {
@@ -136,12 +136,12 @@ func TestHTTPSServiceThatHangs(t *testing.T) {
 	way.TLS = s.Client().Transport.(*http.Transport).TLSClientConfig.Clone()
 	way.TLS.ServerName = "example.com" // a name in the certificate of httptest
 	w := startService(t, s.address(), way, 3)
-	w.band(wire.BandOK)
+	w.band(wire.ProbeOK)
 	fault := time.Now()
 	s.hang()
-	notBefore(t, w.band(wire.BandHung), fault, probe.HungAfter)
+	notBefore(t, w.band(wire.ProbeHung), fault, probe.HungAfter)
 	s.resume()
-	w.band(wire.BandOK)
+	w.band(wire.ProbeOK)
 }
 
 // The certificate may be from a new authority that the clients know, but the Presence doesn't.
@@ -152,7 +152,7 @@ func TestUntrustedCertificateDoesNotCountAsFailure(t *testing.T) {
 	trusting := s.Client().Transport.(*http.Transport).TLSClientConfig.Clone()
 	trusting.RootCAs, trusting.ServerName = nil, "web.example"
 	way.TLS = trusting
-	o := startService(t, s.address(), way, 3).band(wire.BandUnasked)
+	o := startService(t, s.address(), way, 3).band(wire.ProbeNotSent)
 	if !strings.Contains(o.Detail, "certificate is not trusted") || !strings.Contains(o.Detail, "caBundle") {
 		t.Errorf("got detail %q, want it to say what to do about the certificate", o.Detail)
 	}
@@ -162,14 +162,14 @@ func TestAServiceThatAnswersWithAnotherCodeIsSlow(t *testing.T) {
 	t.Parallel()
 	s := newWeb(t, (*httptest.Server).Start)
 	w := startService(t, s.address(), s.way(t), 3)
-	w.band(wire.BandOK)
+	w.band(wire.ProbeOK)
 	s.code.Store(http.StatusServiceUnavailable)
-	o := w.band(wire.BandSlow)
+	o := w.band(wire.ProbeSlow)
 	if want := "it answers 503"; !strings.Contains(o.Detail, want) {
 		t.Errorf("detail %q, want %q in it", o.Detail, want)
 	}
 	s.code.Store(http.StatusNoContent)
-	w.band(wire.BandOK)
+	w.band(wire.ProbeOK)
 }
 
 // drawer implements Credentials. The zero value means that the headers are still being read.
@@ -198,7 +198,7 @@ func TestMissingCredentialsDoNotCountAsFailure(t *testing.T) {
 	way.Credentials = d
 	d.none.Store(&probe.Unaskable{Why: "there is none"})
 	w := startService(t, s.address(), way, 3)
-	if o := w.band(wire.BandUnasked); o.Detail != "there is none" || o.Answered {
+	if o := w.band(wire.ProbeNotSent); o.Detail != "there is none" || o.HasAnswered {
 		t.Errorf("without them: %+v", o)
 	}
 	if n := s.requests.Load(); n != 0 {
@@ -206,7 +206,7 @@ func TestMissingCredentialsDoNotCountAsFailure(t *testing.T) {
 	}
 
 	d.headers.Store(&http.Header{"X-Use": {"secret"}})
-	w.band(wire.BandOK)
+	w.band(wire.ProbeOK)
 	s.mu.Lock()
 	if s.lastUse != "secret" {
 		t.Errorf("X-Use is %q, want that of the credentials", s.lastUse)
@@ -214,14 +214,14 @@ func TestMissingCredentialsDoNotCountAsFailure(t *testing.T) {
 	s.mu.Unlock()
 
 	s.code.Store(http.StatusForbidden)
-	if o := w.band(wire.BandUnasked); o.Detail != "it answers 403 to that" || !o.Answered || d.refused.Load() == 0 {
+	if o := w.band(wire.ProbeNotSent); o.Detail != "it answers 403 to that" || !o.HasAnswered || d.refused.Load() == 0 {
 		t.Errorf("where they are refused: %+v", o)
 	}
 	s.code.Store(http.StatusOK)
-	w.band(wire.BandOK)
+	w.band(wire.ProbeOK)
 	fault := time.Now()
 	s.hang()
-	notBefore(t, w.band(wire.BandHung), fault, probe.HungAfter)
+	notBefore(t, w.band(wire.ProbeHung), fault, probe.HungAfter)
 }
 
 // Even if a server can't be judged, the probe must notice that it is gone.
@@ -232,19 +232,19 @@ func TestClosedPortIsDetectedWithoutCredentials(t *testing.T) {
 	way.Credentials = d
 	d.none.Store(&probe.Unaskable{Why: "there is none"})
 	w := startService(t, s.address(), way, 3)
-	w.band(wire.BandUnasked)
+	w.band(wire.ProbeNotSent)
 	s.Listener.Close()
-	w.band(wire.BandRefused)
+	w.band(wire.ProbeRefused)
 }
 
 func TestClosedPortIsReportedAsRefused(t *testing.T) {
 	t.Parallel()
 	s := newWeb(t, (*httptest.Server).Start)
 	w := startService(t, s.address(), s.way(t), 3)
-	w.band(wire.BandOK)
+	w.band(wire.ProbeOK)
 	s.Listener.Close()
 	s.CloseClientConnections()
-	w.band(wire.BandRefused)
+	w.band(wire.ProbeRefused)
 }
 
 // The kernel accepts connections until the queue is full. After that it doesn't answer, and neither
@@ -255,11 +255,11 @@ func TestServiceThatStopsAcceptingConnections(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		backlog int
-		want    wire.Band
+		want    wire.ProbeResult
 		detail  string
 	}{
-		{"with room in its queue", 128, wire.BandHung, "the kernel acknowledged it"},
-		{"with a queue that is full", 0, wire.BandUnreachable, "nothing has come from it"},
+		{"with room in its queue", 128, wire.ProbeHung, "the kernel acknowledged it"},
+		{"with a queue that is full", 0, wire.ProbeUnreachable, "nothing has come from it"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -280,8 +280,8 @@ func TestServiceThatStopsAcceptingConnections(t *testing.T) {
 				<-t.Context().Done()
 			}()
 			w := startService(t, l.Addr().String(), &TCP{Send: []byte("PING\n"), Expect: []byte("+PONG\n")}, 1)
-			if o := w.until("it is noticed", func(o wire.Observation) bool { return o.Band != wire.BandOK }); o.Band != c.want || !strings.Contains(o.Detail, c.detail) {
-				t.Errorf("%s: %q, want %s: %q", o.Band, o.Detail, c.want, c.detail)
+			if o := w.until("it is noticed", func(o wire.Observation) bool { return o.Result != wire.ProbeOK }); o.Result != c.want || !strings.Contains(o.Detail, c.detail) {
+				t.Errorf("%s: %q, want %s: %q", o.Result, o.Detail, c.want, c.detail)
 			}
 		})
 	}
@@ -309,11 +309,11 @@ func TestTCPServiceThatClosesAfterEachAnswer(t *testing.T) {
 	}()
 	w := startService(t, l.Addr().String(), &TCP{Send: []byte("are you there?\n"), Expect: []byte("yes")}, 3)
 	t.Cleanup(func() { l.Close() })
-	w.band(wire.BandOK)
+	w.band(wire.ProbeOK)
 	hanging.Store(true)
-	w.band(wire.BandHung)
+	w.band(wire.ProbeHung)
 	hanging.Store(false)
-	w.band(wire.BandOK)
+	w.band(wire.ProbeOK)
 }
 
 func TestGRPCServiceReportsHealthStatus(t *testing.T) {
@@ -325,16 +325,16 @@ func TestGRPCServiceReportsHealthStatus(t *testing.T) {
 	go func() { _ = s.Serve(l) }()
 	t.Cleanup(s.Stop)
 	w := startService(t, l.Addr().String(), &GRPC{Address: l.Addr().String(), Service: "chat"}, 3)
-	w.band(wire.BandOK)
+	w.band(wire.ProbeOK)
 	h.SetServingStatus("chat", healthpb.HealthCheckResponse_NOT_SERVING)
-	if o := w.band(wire.BandSlow); !strings.Contains(o.Detail, "NOT_SERVING") {
+	if o := w.band(wire.ProbeSlow); !strings.Contains(o.Detail, "NOT_SERVING") {
 		t.Errorf("detail %q", o.Detail)
 	}
 	h.SetServingStatus("chat", healthpb.HealthCheckResponse_SERVING)
-	w.band(wire.BandOK)
+	w.band(wire.ProbeOK)
 
 	other := startService(t, l.Addr().String(), &GRPC{Address: l.Addr().String(), Service: "voice"}, 3)
-	if o := other.band(wire.BandUnasked); !strings.Contains(o.Detail, `doesn't know service "voice"`) {
+	if o := other.band(wire.ProbeNotSent); !strings.Contains(o.Detail, `doesn't know service "voice"`) {
 		t.Errorf("detail %q", o.Detail)
 	}
 }
@@ -403,7 +403,7 @@ func TestLostRequestIsDroppedAfterLaterAnswers(t *testing.T) {
 			if (p.kept == nil) != c.forgone {
 				t.Fatalf("forgone: %v, want %v", p.kept == nil, c.forgone)
 			}
-			if j := p.evidence.Judge(limits, probe.Judgement{}, now); (j.Band == wire.BandHung) == c.forgone {
+			if j := p.evidence.Judge(limits, probe.Judgement{}, now); (j.Band == wire.ProbeHung) == c.forgone {
 				t.Errorf("then the server is %q", j.Band)
 			}
 		})

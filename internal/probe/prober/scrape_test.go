@@ -123,16 +123,16 @@ func TestStalledServerIsHungDespiteHealthCheck(t *testing.T) {
 			e.working.Store(true)
 			e.waiting.Store(3)
 			w := e.observe(t, health)
-			w.band(wire.BandOK)
+			w.band(wire.ProbeOK)
 			fault := time.Now()
 			e.working.Store(false)
-			o := w.band(wire.BandHung)
+			o := w.band(wire.ProbeHung)
 			notBefore(t, o, fault, stalledAfter)
-			if o.Progress.Says != wire.ProgressStalled || !o.Answered || !strings.Contains(o.Detail, "no work done for 3s") {
+			if o.Progress.State != wire.ProgressStalled || !o.HasAnswered || !strings.Contains(o.Detail, "no work done for 3s") {
 				t.Errorf("got %+v", o)
 			}
 			e.working.Store(true)
-			w.band(wire.BandOK)
+			w.band(wire.ProbeOK)
 		})
 	}
 }
@@ -143,15 +143,17 @@ func TestLateAnswersOfWorkingServerAreIgnored(t *testing.T) {
 	e.working.Store(true)
 	e.waiting.Store(3)
 	w := e.observe(t, true)
-	w.band(wire.BandOK)
+	w.band(wire.ProbeOK)
 	e.late.Store(int64(4 * limits.AnswerTime))
-	o := w.until("its progress", func(o wire.Observation) bool { return o.Progress.Says == wire.ProgressBusy || o.Band != wire.BandOK })
-	if o.Band != wire.BandOK || o.Answer != 0 {
+	o := w.until("its progress", func(o wire.Observation) bool {
+		return o.Progress.State == wire.ProgressBusy || o.Result != wire.ProbeOK
+	})
+	if o.Result != wire.ProbeOK || o.AnswerMicros != 0 {
 		t.Errorf("got %+v", o)
 	}
 	// No request waits any more, so only the health check tells whether the server works.
 	e.waiting.Store(0)
-	w.band(wire.BandSlow)
+	w.band(wire.ProbeSlow)
 }
 
 func TestUnusableMetricsDoNotCountAsFailure(t *testing.T) {
@@ -171,14 +173,14 @@ func TestUnusableMetricsDoNotCountAsFailure(t *testing.T) {
 			t.Parallel()
 			e := newEngine(t, c.start)
 			c.change(e)
-			if o := e.observe(t, false).band(wire.BandUnasked); !strings.Contains(o.Detail, c.want) {
+			if o := e.observe(t, false).band(wire.ProbeNotSent); !strings.Contains(o.Detail, c.want) {
 				t.Errorf("alone: %q, want %q in it", o.Detail, c.want)
 			}
 			if c.want[0] == 'b' {
 				return // the health check doesn't speak TLS either
 			}
-			o := e.observe(t, true).until("its progress", func(o wire.Observation) bool { return o.Progress.Says != "" })
-			if o.Band != wire.BandOK || o.Progress.Says != wire.ProgressUnknown || !strings.Contains(o.Progress.Detail, c.want) {
+			o := e.observe(t, true).until("its progress", func(o wire.Observation) bool { return o.Progress.State != "" })
+			if o.Result != wire.ProbeOK || o.Progress.State != wire.ProgressUnknown || !strings.Contains(o.Progress.Detail, c.want) {
 				t.Errorf("next to a health check: %+v, want %q in it", o, c.want)
 			}
 		})
@@ -190,7 +192,7 @@ func TestAPodWithoutAPortForMetricsIsStillProbed(t *testing.T) {
 	e := newEngine(t, (*httptest.Server).Start)
 	e.noPort = true
 	o := e.observe(t, true).until("the reason", func(o wire.Observation) bool { return o.Progress.Detail != "" })
-	if o.Band != wire.BandOK || o.Progress.Detail != "there is no such port" {
+	if o.Result != wire.ProbeOK || o.Progress.Detail != "there is no such port" {
 		t.Errorf("got %+v", o)
 	}
 }

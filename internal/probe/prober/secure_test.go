@@ -40,12 +40,12 @@ func TestProbeOverTLSOfAServerThatHangs(t *testing.T) {
 			s := agenttest.NewServer(t, "ns/server-0")
 			speak := secured(t, s)
 			w := start(t, s.Address, func(c *Config) { c.Rotation, c.TLS = rotation, speak })
-			w.band(wire.BandOK)
+			w.band(wire.ProbeOK)
 			fault := time.Now()
 			s.Hang()
-			notBefore(t, w.band(wire.BandHung), fault, probe.HungAfter)
+			notBefore(t, w.band(wire.ProbeHung), fault, probe.HungAfter)
 			s.Resume()
-			w.band(wire.BandOK)
+			w.band(wire.ProbeOK)
 			w.went("ok hung ok")
 		})
 	}
@@ -58,9 +58,9 @@ func TestProbeOverTLSDetectsServerThatHangsFromStart(t *testing.T) {
 	s.Hang()
 	fault := time.Now()
 	w := start(t, s.Address, func(c *Config) { c.TLS = speak })
-	notBefore(t, w.band(wire.BandHung), fault, probe.HungAfter)
+	notBefore(t, w.band(wire.ProbeHung), fault, probe.HungAfter)
 	s.Resume()
-	w.band(wire.BandOK)
+	w.band(wire.ProbeOK)
 }
 
 func TestProbeOverTLSOfAServerThatDies(t *testing.T) {
@@ -68,9 +68,9 @@ func TestProbeOverTLSOfAServerThatDies(t *testing.T) {
 	s := agenttest.NewServer(t, "ns/server-0")
 	speak := secured(t, s)
 	w := start(t, s.Address, func(c *Config) { c.TLS = speak })
-	w.band(wire.BandOK)
+	w.band(wire.ProbeOK)
 	s.Kill()
-	w.band(wire.BandRefused)
+	w.band(wire.ProbeRefused)
 	s.Revive()
-	w.band(wire.BandOK)
+	w.band(wire.ProbeOK)
 }

@@ -182,7 +182,7 @@ func beatPacket(id uint16) ([]byte, error) {
 	pk := packets.Packet{
 		FixedHeader:     packets.FixedHeader{Type: packets.Publish, Qos: 1},
 		ProtocolVersion: 5,
-		TopicName:       wire.TopicBeat,
+		TopicName:       wire.TopicHeartbeat,
 		PacketID:        id,
 	}
 	var b bytes.Buffer

@@ -224,9 +224,9 @@ func TestATCPServerThatHangsAfterItsGreetingIsHung(t *testing.T) {
 		<-t.Context().Done()
 	})
 	w := startService(t, address, &TCP{Send: []byte("NOOP\r\n"), Expect: []byte("250")}, 3)
-	w.band(wire.BandOK)
+	w.band(wire.ProbeOK)
 	hangs.Store(true)
-	w.band(wire.BandHung)
+	w.band(wire.ProbeHung)
 }
 
 func TestRateLimitedProbeDoesNotMeanOverload(t *testing.T) {
@@ -240,14 +240,14 @@ func TestRateLimitedProbeDoesNotMeanOverload(t *testing.T) {
 		says("HTTP/1.1 429 Too Many Requests\r\nContent-Length: 0\r\n\r\n")(conn)
 	})
 	w := startService(t, address, &HTTP{Address: "web", Path: "/", Codes: Codes{{200, 399}}}, 1)
-	w.until("the login is refused", func(o wire.Observation) bool { return o.Band == wire.BandUnasked && o.Answered })
-	began, changes, last := time.Now(), 0, wire.BandUnasked
+	w.until("the login is refused", func(o wire.Observation) bool { return o.Result == wire.ProbeNotSent && o.HasAnswered })
+	began, changes, last := time.Now(), 0, wire.ProbeNotSent
 	w.until("some more questions", func(o wire.Observation) bool {
-		if o.Band != last {
-			changes, last = changes+1, o.Band
+		if o.Result != last {
+			changes, last = changes+1, o.Result
 		}
-		if o.Band != wire.BandOK && o.Band != wire.BandUnasked {
-			t.Errorf("%s: %s", o.Band, o.Detail)
+		if o.Result != wire.ProbeOK && o.Result != wire.ProbeNotSent {
+			t.Errorf("%s: %s", o.Result, o.Detail)
 		}
 		return time.Since(began) > 3*time.Second
 	})
@@ -273,13 +273,13 @@ func TestAServiceThatResetsConnectionsIsNotGone(t *testing.T) {
 		}
 	})
 	w := startService(t, address, &HTTP{Address: "web", Path: "/", Codes: Codes{{200, 399}}}, 3)
-	w.band(wire.BandOK)
+	w.band(wire.ProbeOK)
 	mode.Store(1)
-	if o := w.until("it is noticed", func(o wire.Observation) bool { return o.Band != wire.BandOK }); o.Band != wire.BandUnasked || !strings.Contains(o.Detail, "mutual TLS") {
-		t.Errorf("%s: %s", o.Band, o.Detail)
+	if o := w.until("it is noticed", func(o wire.Observation) bool { return o.Result != wire.ProbeOK }); o.Result != wire.ProbeNotSent || !strings.Contains(o.Detail, "mutual TLS") {
+		t.Errorf("%s: %s", o.Result, o.Detail)
 	}
 	mode.Store(2)
-	w.band(wire.BandHung)
+	w.band(wire.ProbeHung)
 }
 
 // oneWorker runs a web server such as Python's http.server: it serves one connection at a time,
@@ -328,7 +328,7 @@ func TestProbesDoNotBlockServerWithOneWorker(t *testing.T) {
 		resp.Body.Close()
 	}
 	for _, w := range all {
-		w.band(wire.BandOK)
+		w.band(wire.ProbeOK)
 	}
 }
 
@@ -373,11 +373,11 @@ func TestGRPCServerMayCloseOldConnections(t *testing.T) {
 	go func() { _ = s.Serve(l) }()
 	t.Cleanup(s.Stop)
 	w := startService(t, l.Addr().String(), &GRPC{Address: l.Addr().String()}, 1)
-	w.band(wire.BandOK)
+	w.band(wire.ProbeOK)
 	began := time.Now()
 	w.until("some connections have ended", func(o wire.Observation) bool {
-		if o.Band == wire.BandUnasked || o.Band == wire.BandRefused { // the server may be slow on a busy machine
-			t.Errorf("%s: %s", o.Band, o.Detail)
+		if o.Result == wire.ProbeNotSent || o.Result == wire.ProbeRefused { // the server may be slow on a busy machine
+			t.Errorf("%s: %s", o.Result, o.Detail)
 		}
 		return time.Since(began) > 4*time.Second
 	})

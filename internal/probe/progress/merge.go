@@ -10,9 +10,9 @@ import (
 // the requests for its metrics. If the server has never sent any, the settings are probably wrong.
 func Alone(metrics wire.Observation) wire.Observation {
 	o := metrics
-	o.Answer = 0 // answers to clients may take a different time
-	if gone(o.Band) && !o.Answered {
-		o.Band, o.Detail = wire.BandUnasked, unread(metrics)
+	o.AnswerMicros = 0 // answers to clients may take a different time
+	if gone(o.Result) && !o.HasAnswered {
+		o.Result, o.Detail = wire.ProbeNotSent, unread(metrics)
 	}
 	return o
 }
@@ -28,37 +28,37 @@ func Alone(metrics wire.Observation) wire.Observation {
 // that has stalled from a busy one, and must not say that a failed server has recovered.
 func Merge(health, metrics wire.Observation, work Work, now time.Time) wire.Observation {
 	o := health
-	late := o.Band == wire.BandHung || o.Band == wire.BandSlow && wire.ErrorOf(o.Band, o.Detail) == ""
+	late := o.Result == wire.ProbeHung || o.Result == wire.ProbeSlow && wire.AnsweredError(o.Result, o.Detail) == ""
 	switch {
-	case gone(o.Band):
+	case gone(o.Result):
 		// The process has ended, or the machine is away. Its last metrics say nothing any more.
-	case work.State == Stalled && !gone(metrics.Band) && metrics.Band != wire.BandUnasked:
-		o.Band, o.Detail, o.Answered = wire.BandHung, work.Detail, true
-		o.Progress.Says = wire.ProgressStalled
-	case (late || o.Band == wire.BandOK) && (metrics.Band == "" || metrics.Band == wire.BandOK && work.State == Unread):
+	case work.State == Stalled && !gone(metrics.Result) && metrics.Result != wire.ProbeNotSent:
+		o.Result, o.Detail, o.HasAnswered = wire.ProbeHung, work.Detail, true
+		o.Progress.State = wire.ProgressStalled
+	case (late || o.Result == wire.ProbeOK) && (metrics.Result == "" || metrics.Result == wire.ProbeOK && work.State == Unread):
 		return wire.Observation{}
 	case late && work.State == Busy && now.Before(work.Until):
-		o.Band, o.Answer = wire.BandOK, 0
+		o.Result, o.AnswerMicros = wire.ProbeOK, 0
 		o.Detail = "it answers late, but gets work done"
-		o.Progress.Says = wire.ProgressBusy
-	case metrics.Band != "" && metrics.Band != wire.BandOK && metrics.Band != wire.BandLossy && health.Band != metrics.Band:
-		o.Progress = wire.Progress{Says: wire.ProgressUnknown, Detail: unread(metrics)}
+		o.Progress.State = wire.ProgressBusy
+	case metrics.Result != "" && metrics.Result != wire.ProbeOK && metrics.Result != wire.ProbeLossy && health.Result != metrics.Result:
+		o.Progress = wire.WorkProgress{State: wire.ProgressUnknown, Detail: unread(metrics)}
 	}
 	return o
 }
 
 // gone reports whether a server accepts no connections.
-func gone(b wire.Band) bool { return b == wire.BandRefused || b == wire.BandUnreachable }
+func gone(b wire.ProbeResult) bool { return b == wire.ProbeRefused || b == wire.ProbeUnreachable }
 
 // unread says why there are no metrics.
 func unread(metrics wire.Observation) string {
 	const port = "set servers.probe.progress.port to the port of its metrics"
-	switch metrics.Band {
-	case wire.BandUnasked:
+	switch metrics.Result {
+	case wire.ProbeNotSent:
 		return metrics.Detail
-	case wire.BandRefused:
+	case wire.ProbeRefused:
 		return "nothing listens on " + metrics.Address + " for metrics: " + port
-	case wire.BandUnreachable:
+	case wire.ProbeUnreachable:
 		return "agents can't reach " + metrics.Address + " for metrics: allow it in your network policies, or " + port
 	}
 	return "it doesn't send its metrics within servers.probe.progress.stalledAfter: set servers.probe.progress.path to a shorter page"

@@ -173,12 +173,12 @@ func (r *rollcall) observe() {
 		for i := range nodes {
 			name := nodeName(i)
 			put[record.ObservationKey{Server: server, Observer: name}] = record.Observation{
-				Observation: wire.Observation{Band: wire.BandOK, Answered: true, Answer: 900}, Node: name, Zone: name, Boot: 1,
+				Observation: wire.Observation{Result: wire.ProbeOK, HasAnswered: true, AnswerMicros: 900}, Node: name, Zone: name, BootTime: 1,
 			}
 		}
 		by := wire.KernelObserver(nodeName(p.node))
 		put[record.ObservationKey{Server: server, Observer: by}] = record.Observation{
-			Observation: wire.Observation{Band: wire.BandOK, Incarnation: p.name, Connections: &connections}, Node: by, Boot: 1,
+			Observation: wire.Observation{Result: wire.ProbeOK, Incarnation: p.name, Connections: &connections}, Node: by, BootTime: 1,
 		}
 	}
 	r.take(core.Observations{Put: put})

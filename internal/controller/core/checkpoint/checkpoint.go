@@ -33,7 +33,7 @@ func (k *Keeper) Decide(r *judge.Result, term int64, book *evidence.Book) []effe
 }
 
 // assignments assigns stand-ins to the servers that too few agents can observe.
-func (k *Keeper) assignments(r *judge.Result, now map[string]record.Assignment) (effects []effect.Effect) {
+func (k *Keeper) assignments(r *judge.Result, now map[string]record.FallbackAssignment) (effects []effect.Effect) {
 	maps.DeleteFunc(k.few, func(server string, _ time.Time) bool { _, few := r.Assignments[server]; return !few })
 	for server, wanted := range r.Assignments {
 		if _, waits := k.few[server]; !waits {
@@ -42,7 +42,7 @@ func (k *Keeper) assignments(r *judge.Result, now map[string]record.Assignment) 
 		is, exists := now[server]
 		switch {
 		case exists && is.Term == k.term && same(is, wanted):
-		case !exists && (len(wanted.StandIns) == 0 || r.World.Now.Sub(k.few[server]) < patience):
+		case !exists && (len(wanted.Observers) == 0 || r.World.Now.Sub(k.few[server]) < patience):
 		default:
 			effects = append(effects, effect.Keep{Server: server, Assignment: &wanted})
 		}
@@ -55,12 +55,12 @@ func (k *Keeper) assignments(r *judge.Result, now map[string]record.Assignment) 
 	return effects
 }
 
-func same(a, b record.Assignment) bool {
-	return a.Address == b.Address && a.AnswerTime == b.AnswerTime && a.Window == b.Window && slices.Equal(a.StandIns, b.StandIns)
+func same(a, b record.FallbackAssignment) bool {
+	return a.Address == b.Address && a.AnswerTime == b.AnswerTime && a.Window == b.Window && slices.Equal(a.Observers, b.Observers)
 }
 
 // due deletes the records of servers that have got their clients back, or won't get any.
-func due(r *judge.Result, now map[string]record.Due) (effects []effect.Effect) {
+func due(r *judge.Result, now map[string]record.PendingFailback) (effects []effect.Effect) {
 	paid := map[string]bool{}
 	for _, p := range r.Populations {
 		for _, server := range p.Paid {
@@ -77,7 +77,7 @@ func due(r *judge.Result, now map[string]record.Due) (effects []effect.Effect) {
 
 // penalties stores how often servers have failed. It deletes a penalty when it has expired, or
 // when no Presence selects the server.
-func penalties(r *judge.Result, now map[string]record.Penalty) (effects []effect.Effect) {
+func penalties(r *judge.Result, now map[string]record.FlapPenalty) (effects []effect.Effect) {
 	spent := maps.Clone(now)
 	for _, p := range r.Populations {
 		if p.Subject != v1alpha1.SubjectServers {
@@ -88,11 +88,11 @@ func penalties(r *judge.Result, now map[string]record.Penalty) (effects []effect
 				continue
 			}
 			delete(spent, server)
-			if is, exists := now[server]; exists && is.Sum == v.Penalty && is.At.Equal(v.PenaltyAt) && is.Suppressed.Equal(v.Suppressed) {
+			if is, exists := now[server]; exists && is.Value == v.Penalty && is.FailedAt.Equal(v.PenaltyAt) && is.SuppressedUntil.Equal(v.Suppressed) {
 				continue
 			}
-			effects = append(effects, effect.Keep{Server: server, Penalty: &record.Penalty{
-				Incarnation: v.Incarnation, Sum: v.Penalty, At: v.PenaltyAt, Suppressed: v.Suppressed,
+			effects = append(effects, effect.Keep{Server: server, Penalty: &record.FlapPenalty{
+				Incarnation: v.Incarnation, Value: v.Penalty, FailedAt: v.PenaltyAt, SuppressedUntil: v.Suppressed,
 			}})
 		}
 	}

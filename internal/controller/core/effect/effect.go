@@ -44,7 +44,7 @@ type Result struct {
 	// Count answers CountSessions.
 	Count int `json:"Count,omitempty"`
 	// Lives answers ReadLives.
-	Lives []record.Life `json:"Lives,omitempty"`
+	Lives []record.ServerInstance `json:"Lives,omitempty"`
 	// Next answers Sweep: when to sweep again. It is zero if no client is left.
 	Next time.Time `json:"Next,omitzero"`
 	// Yes answers AskPermission (allowed), ReadWorkload (the selector requires the label),
@@ -210,9 +210,9 @@ type WritePresence struct {
 
 // Keep writes into etcd what the next leader must know about a server. One field is set.
 type Keep struct {
-	Server     string             `json:"Server"`
-	Assignment *record.Assignment `json:"Assignment,omitempty"`
-	Penalty    *record.Penalty    `json:"Penalty,omitempty"`
+	Server     string                     `json:"Server"`
+	Assignment *record.FallbackAssignment `json:"Assignment,omitempty"`
+	Penalty    *record.FlapPenalty        `json:"Penalty,omitempty"`
 }
 
 // Forget deletes a record about a server from etcd.

@@ -53,7 +53,7 @@ func agentOf(client string) string {
 }
 
 // UpdateBeats applies changes of the agents' sessions.
-func (b *Book) UpdateBeats(now time.Time, u record.Update[record.SessionKey, record.Session]) {
+func (b *Book) UpdateBeats(now time.Time, u record.WatchUpdate[record.SessionKey, record.Session]) {
 	if u.Reset {
 		here := make(map[string]bool, len(u.Put))
 		for k := range u.Put {

@@ -47,11 +47,11 @@ type Book struct {
 	authors      map[string]author                     `snapshot:"authors"`  // of observations and words, by observer
 	kubelets     map[string]kubelet                    `snapshot:"kubelets"` // by node
 
-	directives  map[string]record.Directive  `snapshot:"directives"` // this and the next three by server
-	assignments map[string]record.Assignment `snapshot:"assignments"`
-	due         map[string]record.Due        `snapshot:"due"`
-	penalties   map[string]record.Penalty    `snapshot:"penalties"`
-	pause       *record.Pause                `snapshot:"pause"`
+	directives  map[string]record.Directive          `snapshot:"directives"` // this and the next three by server
+	assignments map[string]record.FallbackAssignment `snapshot:"assignments"`
+	due         map[string]record.PendingFailback    `snapshot:"due"`
+	penalties   map[string]record.FlapPenalty        `snapshot:"penalties"`
+	pause       *record.FailoverPause                `snapshot:"pause"`
 }
 
 // New makes an empty Book.
@@ -65,9 +65,9 @@ func New() *Book {
 		authors:      map[string]author{},
 		kubelets:     map[string]kubelet{},
 		directives:   map[string]record.Directive{},
-		assignments:  map[string]record.Assignment{},
-		due:          map[string]record.Due{},
-		penalties:    map[string]record.Penalty{},
+		assignments:  map[string]record.FallbackAssignment{},
+		due:          map[string]record.PendingFailback{},
+		penalties:    map[string]record.FlapPenalty{},
 	}
 }
 
@@ -87,7 +87,7 @@ func (b *Book) arrived(now time.Time, s source, reset bool) {
 
 // merge applies an update to the map held. For each new record, keep returns the value to
 // store. It gets the record, and the old value if there is one.
-func merge[K comparable, V, H any](held map[K]H, u record.Update[K, V], keep func(key K, old H, known bool, v V) H) {
+func merge[K comparable, V, H any](held map[K]H, u record.WatchUpdate[K, V], keep func(key K, old H, known bool, v V) H) {
 	if u.Reset {
 		maps.DeleteFunc(held, func(k K, _ H) bool { _, ok := u.Put[k]; return !ok })
 	}
@@ -131,33 +131,33 @@ type observation struct {
 // Apply applies a store.Update. It ignores kinds of records that the controller doesn't read.
 func (b *Book) Apply(now time.Time, update any) {
 	switch u := update.(type) {
-	case record.Update[string, record.Server]:
+	case record.WatchUpdate[string, record.Server]:
 		b.UpdateServers(now, u)
-	case record.Update[record.ObservationKey, record.Observation]:
+	case record.WatchUpdate[record.ObservationKey, record.Observation]:
 		b.UpdateObservations(now, u)
-	case record.Update[record.SuspicionKey, record.Suspicion]:
+	case record.WatchUpdate[record.SuspicionKey, record.Suspicion]:
 		b.UpdateSuspicions(now, u)
-	case record.Update[record.SessionKey, record.Session]:
+	case record.WatchUpdate[record.SessionKey, record.Session]:
 		b.UpdateBeats(now, u)
-	case record.Update[string, record.Directive]:
+	case record.WatchUpdate[string, record.Directive]:
 		b.UpdateDirectives(now, u)
-	case record.Update[string, record.Pause]:
+	case record.WatchUpdate[string, record.FailoverPause]:
 		b.UpdatePause(now, u)
-	case record.Update[string, record.Assignment]:
+	case record.WatchUpdate[string, record.FallbackAssignment]:
 		b.UpdateAssignments(now, u)
-	case record.Update[string, record.Due]:
+	case record.WatchUpdate[string, record.PendingFailback]:
 		b.UpdateDue(now, u)
-	case record.Update[string, record.Penalty]:
+	case record.WatchUpdate[string, record.FlapPenalty]:
 		b.UpdatePenalties(now, u)
 	}
 }
 
 // UpdateObservations applies what observers report about servers.
-func (b *Book) UpdateObservations(now time.Time, u record.Update[record.ObservationKey, record.Observation]) {
+func (b *Book) UpdateObservations(now time.Time, u record.WatchUpdate[record.ObservationKey, record.Observation]) {
 	first := u.Reset && b.filled&fromObservations == 0
 	merge(b.observations, u, func(k record.ObservationKey, old observation, known bool, o record.Observation) observation {
-		b.heard(k.Observer, o.Boot, now, first)
-		if known && old.Band == o.Band && old.Incarnation == o.Incarnation {
+		b.heard(k.Observer, o.BootTime, now, first)
+		if known && old.Result == o.Result && old.Incarnation == o.Incarnation {
 			return observation{o, old.seen}
 		}
 		return observation{o, now}
@@ -184,14 +184,14 @@ func (b *Book) Observations(now time.Time, server string, assigned []verdict.Obs
 		}
 		all = append(all, verdict.Observation{
 			Observer:    o,
-			Band:        string(said.Band),
+			Band:        string(said.Result),
 			Seen:        said.seen,
 			Booted:      b.authors[o.Name].since,
 			Incarnation: said.Incarnation,
-			Answered:    said.Answered,
-			Healthy:     said.Health == 0,
-			Online:      b.speaks(now, o, server, said.Boot, fails),
-			Answer:      time.Duration(said.Answer) * time.Microsecond,
+			Answered:    said.HasAnswered,
+			Healthy:     said.HealthPenalty == 0,
+			Online:      b.speaks(now, o, server, said.BootTime, fails),
+			Answer:      time.Duration(said.AnswerMicros) * time.Microsecond,
 			QueueDelay:  time.Duration(said.QueueDelay) * time.Microsecond,
 			Detail:      said.Detail,
 			Progress:    said.Progress,
@@ -210,8 +210,8 @@ func (b *Book) Kernel(now time.Time, server, node, incarnation string) verdict.K
 		return verdict.Kernel{Connections: -1}
 	}
 	k := verdict.Kernel{
-		Band: string(said.Band), Seen: said.seen, Booted: b.authors[by].since, Healthy: said.Health == 0, Online: b.online(now, by, never),
-		Connections: -1, Detail: said.Detail, Strain: said.Strain.Kind, StrainDetail: said.Strain.Detail,
+		Band: string(said.Result), Seen: said.seen, Booted: b.authors[by].since, Healthy: said.HealthPenalty == 0, Online: b.online(now, by, never),
+		Connections: -1, Detail: said.Detail, Strain: said.Pressure.Kind, StrainDetail: said.Pressure.Detail,
 		CannotClose: said.CannotClose, Load: said.Load,
 	}
 	if said.Connections != nil {
@@ -231,11 +231,11 @@ type word struct {
 }
 
 // UpdateSuspicions applies what agents report about other nodes.
-func (b *Book) UpdateSuspicions(now time.Time, u record.Update[record.SuspicionKey, record.Suspicion]) {
+func (b *Book) UpdateSuspicions(now time.Time, u record.WatchUpdate[record.SuspicionKey, record.Suspicion]) {
 	first := u.Reset && b.filled&fromSuspicions == 0
 	merge(b.words, u, func(k record.SuspicionKey, old word, known bool, s record.Suspicion) word {
-		b.heard(k.Reporter, s.Boot, now, first)
-		if known && old.Word == s.Word {
+		b.heard(k.Reporter, s.BootTime, now, first)
+		if known && old.State == s.State {
 			return word{s, old.seen}
 		}
 		return word{s, now}
@@ -253,8 +253,8 @@ func (b *Book) Words(now time.Time, node string, reporters []verdict.Observer, f
 		switch {
 		case ok:
 			all = append(all, verdict.Word{
-				Reporter: r, Says: string(said.Word), Seen: said.seen, Booted: b.authors[r.Name].since,
-				Healthy: said.Health == 0, Online: online, Detail: said.Detail,
+				Reporter: r, Says: string(said.State), Seen: said.seen, Booted: b.authors[r.Name].since,
+				Healthy: said.HealthPenalty == 0, Online: online, Detail: said.Detail,
 			})
 		case !online:
 			all = append(all, verdict.Word{Reporter: r})
@@ -265,7 +265,7 @@ func (b *Book) Words(now time.Time, node string, reporters []verdict.Observer, f
 
 // Sweep returns what the severer on one node reports about the connections to another, or about itself. It
 // returns false if the severer isn't online or has sent no such report.
-func (b *Book) Sweep(now time.Time, about, severerNode string) (wire.Sweep, bool) {
+func (b *Book) Sweep(now time.Time, about, severerNode string) (wire.SweepReport, bool) {
 	by := wire.KernelObserver(severerNode)
 	said, ok := b.words[record.SuspicionKey{Node: about, Reporter: by}]
 	return said.Sweep, ok && b.online(now, by, never)

@@ -10,14 +10,14 @@ import (
 // Duplicates are the client IDs that several devices use at the same time. If the devices are
 // on different servers, each server reports some of the addresses. Those of a Presence are in the order
 // in which they began.
-func (b *Book) Duplicates() []record.Duplicate {
-	var all []record.Duplicate
+func (b *Book) Duplicates() []record.DuplicateClientID {
+	var all []record.DuplicateClientID
 	for _, s := range b.servers {
 		if !s.live {
 			continue
 		}
 		for _, d := range s.record.Duplicates {
-			same := func(o record.Duplicate) bool { return o.Presence == d.Presence && o.Client == d.Client }
+			same := func(o record.DuplicateClientID) bool { return o.Presence == d.Presence && o.Client == d.Client }
 			i := slices.IndexFunc(all, same)
 			if i < 0 {
 				d.Addresses = slices.Clone(d.Addresses)
@@ -34,7 +34,7 @@ func (b *Book) Duplicates() []record.Duplicate {
 		slices.Sort(all[i].Addresses)
 		all[i].Addresses = slices.Compact(all[i].Addresses)
 	}
-	slices.SortFunc(all, func(a, b record.Duplicate) int {
+	slices.SortFunc(all, func(a, b record.DuplicateClientID) int {
 		return cmp.Or(cmp.Compare(a.Presence, b.Presence), a.Since.Compare(b.Since), cmp.Compare(a.Client, b.Client))
 	})
 	return all

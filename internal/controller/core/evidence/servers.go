@@ -20,7 +20,7 @@ const (
 	forgetOrigin = time.Hour
 	// forgetServer is how long a lost server is remembered: as long as the store keeps the
 	// index of its sessions.
-	forgetServer = record.BucketTTL
+	forgetServer = record.SessionLeaseTTL
 )
 
 // server is the last known record of a server.
@@ -42,24 +42,24 @@ type server struct {
 type Baseline struct {
 	Clients int `snapshot:"Clients"`
 	// TakenOver counts the clients that other servers had taken over from it by then.
-	TakenOver record.Takeovers `snapshot:"TakenOver"`
+	TakenOver record.TakeoverCounts `snapshot:"TakenOver"`
 }
 
 // origin counts the clients that other servers have taken over from one incarnation.
 type origin struct {
-	total  record.Takeovers `snapshot:"total"`
-	growth []growth         `snapshot:"growth"` // the totals after each recent change, oldest first
-	last   time.Time        `snapshot:"last"`
+	total  record.TakeoverCounts `snapshot:"total"`
+	growth []growth              `snapshot:"growth"` // the totals after each recent change, oldest first
+	last   time.Time             `snapshot:"last"`
 }
 
 type growth struct {
-	at    time.Time        `snapshot:"at"`
-	total record.Takeovers `snapshot:"total"`
+	at    time.Time             `snapshot:"at"`
+	total record.TakeoverCounts `snapshot:"total"`
 }
 
 // before is the total at an earlier time.
-func (o *origin) before(at time.Time) record.Takeovers {
-	total := record.Takeovers{}
+func (o *origin) before(at time.Time) record.TakeoverCounts {
+	total := record.TakeoverCounts{}
 	if o == nil {
 		return total
 	}
@@ -73,7 +73,7 @@ func (o *origin) before(at time.Time) record.Takeovers {
 }
 
 // add counts more clients. at is zero if it isn't known when they moved.
-func (o *origin) add(more record.Takeovers, at, now time.Time) {
+func (o *origin) add(more record.TakeoverCounts, at, now time.Time) {
 	o.total = o.total.Plus(more)
 	o.growth = append(o.growth, growth{at: at, total: o.total})
 	keep := now.Add(-max(settle, LeftWindow) - time.Second)
@@ -83,7 +83,7 @@ func (o *origin) add(more record.Takeovers, at, now time.Time) {
 }
 
 // UpdateServers applies changes of the servers' records.
-func (b *Book) UpdateServers(now time.Time, u record.Update[string, record.Server]) {
+func (b *Book) UpdateServers(now time.Time, u record.WatchUpdate[string, record.Server]) {
 	if u.Reset {
 		for name, s := range b.servers {
 			if _, ok := u.Put[name]; !ok {
@@ -116,7 +116,7 @@ func (s *server) gone(now time.Time) {
 // count adds the clients that a server has taken over from others since its last record. They
 // stay counted when the server restarts.
 func (b *Book) count(name string, latest record.Server, now time.Time, first bool) {
-	var before map[string]record.Takeovers
+	var before map[string]record.TakeoverCounts
 	if s := b.servers[name]; s != nil && s.record.Incarnation == latest.Incarnation {
 		before = s.record.Takeovers
 	}
@@ -151,24 +151,24 @@ func (b *Book) write(name string, latest record.Server, now time.Time, first boo
 	s.record, s.written = latest, now
 	s.writes++
 	taken := b.Takeovers(latest.Incarnation)
-	if fresh || !latest.Behind { // a server that is behind still counts clients that left while it was stopped
+	if fresh || !latest.CatchingUp { // a server that is behind still counts clients that left while it was stopped
 		s.takenOver = taken.Total()
 	}
 	if !fresh {
 		return
 	}
-	s.well, s.wellFrom = Baseline{Clients: latest.Total(), TakenOver: taken}, s.writes
+	s.well, s.wellFrom = Baseline{Clients: latest.TotalSessions(), TakenOver: taken}, s.writes
 	if s.registered = now; first {
 		s.registered = time.Time{}
 	}
 }
 
 // Takeovers counts the clients that other servers have taken over from an incarnation.
-func (b *Book) Takeovers(incarnation string) record.Takeovers {
+func (b *Book) Takeovers(incarnation string) record.TakeoverCounts {
 	if o := b.origins[incarnation]; o != nil {
 		return o.total
 	}
-	return record.Takeovers{}
+	return record.TakeoverCounts{}
 }
 
 // Server is what is known about one server.
@@ -186,7 +186,7 @@ type Server struct {
 	// Well is what it held when it was last healthy.
 	Well Baseline `snapshot:"Well"`
 	// TakenOver counts the clients that other servers have taken over from its incarnation.
-	TakenOver record.Takeovers `snapshot:"TakenOver"`
+	TakenOver record.TakeoverCounts `snapshot:"TakenOver"`
 	// Left is how many clients in the record other servers have taken over since the record was
 	// written.
 	Left int `snapshot:"Left"`
@@ -213,7 +213,7 @@ func (s Server) Lease() verdict.Lease {
 }
 
 // Receives tells whether the server itself is ready for more clients.
-func (s Server) Receives() bool { return s.Live && !s.Record.Behind }
+func (s Server) Receives() bool { return s.Live && !s.Record.CatchingUp }
 
 // Server is what is known about a server now.
 func (b *Book) Server(now time.Time, name string) Server {
@@ -264,7 +264,7 @@ func (b *Book) Settle(now time.Time, name string) {
 	}
 	inc := s.record.Incarnation
 	if s.wellFrom != s.writes {
-		s.well, s.wellFrom = Baseline{Clients: s.record.Total(), TakenOver: b.Takeovers(inc)}, s.writes
+		s.well, s.wellFrom = Baseline{Clients: s.record.TotalSessions(), TakenOver: b.Takeovers(inc)}, s.writes
 		return
 	}
 	if old := b.origins[inc].before(now.Add(-settle)); old.Total() > s.well.TakenOver.Total() {
@@ -275,7 +275,7 @@ func (b *Book) Settle(now time.Time, name string) {
 // Empty notes that a lost incarnation has no sessions left.
 func (b *Book) Empty(name, incarnation string) {
 	if s := b.servers[name]; s != nil && !s.live && s.record.Incarnation == incarnation {
-		s.record.Sessions, s.record.Late = nil, nil
+		s.record.Sessions, s.record.LateSessions = nil, nil
 	}
 }
 
@@ -286,7 +286,7 @@ func (b *Book) Forget(now time.Time, exists func(server string) bool) {
 	})
 	standIns := map[string]bool{}
 	for _, a := range b.assignments {
-		for _, s := range a.StandIns {
+		for _, s := range a.Observers {
 			standIns[s.Name] = true
 		}
 	}

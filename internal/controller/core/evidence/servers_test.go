@@ -19,18 +19,18 @@ func newBook() (*Book, *clock) {
 	return New(), c
 }
 
-func serverRecord(incarnation string, sessions int, takeovers map[string]record.Takeovers) record.Server {
+func serverRecord(incarnation string, sessions int, takeovers map[string]record.TakeoverCounts) record.Server {
 	return record.Server{Incarnation: incarnation, Sessions: map[string]int{"im/apps": sessions}, Takeovers: takeovers}
 }
 
 func put(b *Book, c *clock, servers map[string]record.Server, deleted ...string) {
-	b.UpdateServers(c.now, record.Update[string, record.Server]{Put: servers, Deleted: deleted})
+	b.UpdateServers(c.now, record.WatchUpdate[string, record.Server]{Put: servers, Deleted: deleted})
 }
 
 func TestBaselineIsFromLastTimeServerWasHealthy(t *testing.T) {
 	b, c := newBook()
-	b.UpdateServers(c.now, record.Update[string, record.Server]{Reset: true, Put: map[string]record.Server{
-		"im/a": serverRecord("a1", 100, nil), "im/b": serverRecord("b1", 50, map[string]record.Takeovers{"a1": {Directive: 4}}),
+	b.UpdateServers(c.now, record.WatchUpdate[string, record.Server]{Reset: true, Put: map[string]record.Server{
+		"im/a": serverRecord("a1", 100, nil), "im/b": serverRecord("b1", 50, map[string]record.TakeoverCounts{"a1": {Directed: 4}}),
 	}})
 	check := func(what string, clients, taken, left int) {
 		t.Helper()
@@ -43,7 +43,7 @@ func TestBaselineIsFromLastTimeServerWasHealthy(t *testing.T) {
 	b.Settle(c.now, "im/a")
 	check("changes before the first snapshot don't count", 100, 4, 0)
 
-	put(b, c, map[string]record.Server{"im/b": serverRecord("b1", 53, map[string]record.Takeovers{"a1": {Directive: 4, Late: 3}})})
+	put(b, c, map[string]record.Server{"im/b": serverRecord("b1", 53, map[string]record.TakeoverCounts{"a1": {Directed: 4, Late: 3}})})
 	b.Settle(c.now, "im/a")
 	check("a client that left counts until the server's record is written again", 100, 4, 3)
 	c.pass(settle)
@@ -55,19 +55,19 @@ func TestBaselineIsFromLastTimeServerWasHealthy(t *testing.T) {
 	check("clients that left no longer count after the server has written its record", 97, 7, 0)
 
 	// From here on, the server isn't healthy, so the test doesn't call Settle.
-	put(b, c, map[string]record.Server{"im/b": serverRecord("b1", 60, map[string]record.Takeovers{"a1": {Directive: 4, Late: 10}})})
+	put(b, c, map[string]record.Server{"im/b": serverRecord("b1", 60, map[string]record.TakeoverCounts{"a1": {Directed: 4, Late: 10}})})
 	c.pass(time.Minute)
-	put(b, c, map[string]record.Server{"im/b": serverRecord("b2", 1, map[string]record.Takeovers{"a1": {Late: 1}})}, "im/a")
+	put(b, c, map[string]record.Server{"im/b": serverRecord("b2", 1, map[string]record.TakeoverCounts{"a1": {Late: 1}})}, "im/a")
 	check("clients that left still count after the server that took them over restarts", 97, 7, 8)
-	if s := b.Server(c.now, "im/a"); s.Lease() != verdict.LeaseGone || s.Record.Total() != 97 {
+	if s := b.Server(c.now, "im/a"); s.Lease() != verdict.LeaseGone || s.Record.TotalSessions() != 97 {
 		t.Errorf("a server without a record: got %+v, want its last record and LeaseGone", s)
 	}
 }
 
 func TestLeftLateCountsOnlyRecentClients(t *testing.T) {
 	b, c := newBook()
-	b.UpdateServers(c.now, record.Update[string, record.Server]{Reset: true, Put: map[string]record.Server{
-		"im/a": serverRecord("a1", 100, nil), "im/b": serverRecord("b1", 0, map[string]record.Takeovers{"a1": {Late: 9}}),
+	b.UpdateServers(c.now, record.WatchUpdate[string, record.Server]{Reset: true, Put: map[string]record.Server{
+		"im/a": serverRecord("a1", 100, nil), "im/b": serverRecord("b1", 0, map[string]record.TakeoverCounts{"a1": {Late: 9}}),
 	}})
 	late := func(want int) {
 		t.Helper()
@@ -76,10 +76,10 @@ func TestLeftLateCountsOnlyRecentClients(t *testing.T) {
 		}
 	}
 	late(0)
-	put(b, c, map[string]record.Server{"im/b": serverRecord("b1", 2, map[string]record.Takeovers{"a1": {Late: 11, Directive: 5}})})
+	put(b, c, map[string]record.Server{"im/b": serverRecord("b1", 2, map[string]record.TakeoverCounts{"a1": {Late: 11, Directed: 5}})})
 	late(2)
 	c.pass(LeftWindow / 2)
-	put(b, c, map[string]record.Server{"im/b": serverRecord("b1", 3, map[string]record.Takeovers{"a1": {Late: 12, Directive: 5}})})
+	put(b, c, map[string]record.Server{"im/b": serverRecord("b1", 3, map[string]record.TakeoverCounts{"a1": {Late: 12, Directed: 5}})})
 	late(3)
 	c.pass(LeftWindow/2 + time.Millisecond)
 	late(1)
@@ -89,14 +89,14 @@ func TestLeftLateCountsOnlyRecentClients(t *testing.T) {
 
 func TestObserverIsOfflineIfAllItsServersAreLost(t *testing.T) {
 	b, c := newBook()
-	b.UpdateServers(c.now, record.Update[string, record.Server]{Reset: true, Put: map[string]record.Server{
+	b.UpdateServers(c.now, record.WatchUpdate[string, record.Server]{Reset: true, Put: map[string]record.Server{
 		"im/a": serverRecord("a1", 1, nil), "im/b": serverRecord("b1", 1, nil),
 	}})
-	b.UpdateBeats(c.now, record.Update[record.SessionKey, record.Session]{Reset: true, Put: map[record.SessionKey]record.Session{
+	b.UpdateBeats(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Reset: true, Put: map[record.SessionKey]record.Session{
 		{Client: "n1:0"}: {Server: "im/a", Incarnation: "a1"}, {Client: "n1:1"}: {Server: "im/b", Incarnation: "b1"},
 	}})
-	b.UpdateObservations(c.now, record.Update[record.ObservationKey, record.Observation]{Reset: true, Put: map[record.ObservationKey]record.Observation{
-		{Server: "im/c", Observer: "n1"}: {Observation: wire.Observation{Band: wire.BandOK}},
+	b.UpdateObservations(c.now, record.WatchUpdate[record.ObservationKey, record.Observation]{Reset: true, Put: map[record.ObservationKey]record.Observation{
+		{Server: "im/c", Observer: "n1"}: {Observation: wire.Observation{Result: wire.ProbeOK}},
 	}})
 	online := func(what string, want bool) {
 		t.Helper()
@@ -112,11 +112,11 @@ func TestObserverIsOfflineIfAllItsServersAreLost(t *testing.T) {
 	online("the other server has just restarted", true)
 	c.pass(deserted)
 	online("the agent hasn't reconnected after that", false)
-	b.UpdateBeats(c.now, record.Update[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{
+	b.UpdateBeats(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{
 		{Client: "n1:1"}: {Server: "im/b", Incarnation: "b2"},
 	}})
 	online("the agent has reconnected", true)
-	b.UpdateBeats(c.now, record.Update[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{
+	b.UpdateBeats(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{
 		{Client: "n1:1"}: {Server: "im/d", Incarnation: "d1"},
 	}})
 	online("the agent is on a server whose record may arrive soon", true)
@@ -127,7 +127,7 @@ func TestObserverIsOfflineIfAllItsServersAreLost(t *testing.T) {
 // If a zone fails, agents there would otherwise seem to report until the records of its servers expire.
 func TestObserverIsOfflineIfOnlyFailingServersHaveItsSession(t *testing.T) {
 	b, c := newBook()
-	b.UpdateServers(c.now, record.Update[string, record.Server]{Reset: true, Put: map[string]record.Server{"im/a": serverRecord("1", 1, nil), "im/b": serverRecord("1", 1, nil)}})
+	b.UpdateServers(c.now, record.WatchUpdate[string, record.Server]{Reset: true, Put: map[string]record.Server{"im/a": serverRecord("1", 1, nil), "im/b": serverRecord("1", 1, nil)}})
 	online, left := record.Session{Server: "im/b", Incarnation: "1"}, record.Session{Server: "im/b", Incarnation: "1", Offline: true, Since: 9, LastSeen: 9}
 	silent := left
 	silent.LastSeen = 7
@@ -142,7 +142,7 @@ func TestObserverIsOfflineIfOnlyFailingServersHaveItsSession(t *testing.T) {
 		{"the other server says that the agent is silent", true, silent, false},
 		{"the same, but this server works, or only the agent says that it doesn't", false, silent, true},
 	} {
-		b.UpdateBeats(c.now, record.Update[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{
+		b.UpdateBeats(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{
 			{Client: "n1:0"}: {Server: "im/a", Incarnation: "1"}, {Client: "n1:1"}: is.on,
 		}})
 		got := b.Words(c.now, "n2", []verdict.Observer{{Name: "n1"}}, func(server, agent string) bool {
@@ -157,8 +157,8 @@ func TestObserverIsOfflineIfOnlyFailingServersHaveItsSession(t *testing.T) {
 func TestSessionIsDesertedIfItsServerIsGone(t *testing.T) {
 	b, c := newBook()
 	on := func(node string) record.Server { r := serverRecord("1", 1, nil); r.Node = node; return r }
-	b.UpdateServers(c.now, record.Update[string, record.Server]{Reset: true, Put: map[string]record.Server{"im/a": on("n1"), "im/b": on("n2")}})
-	b.UpdateBeats(c.now, record.Update[record.SessionKey, record.Session]{Reset: true, Put: map[record.SessionKey]record.Session{
+	b.UpdateServers(c.now, record.WatchUpdate[string, record.Server]{Reset: true, Put: map[string]record.Server{"im/a": on("n1"), "im/b": on("n2")}})
+	b.UpdateBeats(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Reset: true, Put: map[record.SessionKey]record.Session{
 		{Client: "n1:0"}: {Server: "im/a", Incarnation: "1"}, {Client: "n3:0"}: {Server: "im/a", Incarnation: "1"},
 	}})
 	states := map[string]verdict.State{"im/a": verdict.Alive}
@@ -179,7 +179,7 @@ func TestSessionIsDesertedIfItsServerIsGone(t *testing.T) {
 	expect("the server's record has just expired", true, false)
 	c.pass(deserted)
 	expect("the agents had time to connect to another server", true, true)
-	b.UpdateBeats(c.now, record.Update[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{
+	b.UpdateBeats(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{
 		{Client: "n1:0"}: {Server: "im/a", Incarnation: "1", Offline: true}, {Client: "n3:0"}: {Server: "im/b", Incarnation: "1"},
 	}})
 	states["im/b"] = verdict.Alive
@@ -188,28 +188,28 @@ func TestSessionIsDesertedIfItsServerIsGone(t *testing.T) {
 
 func TestKernelReportMustMatchNodeAndPod(t *testing.T) {
 	b, c := newBook()
-	b.UpdateServers(c.now, record.Update[string, record.Server]{Reset: true, Put: map[string]record.Server{"im/a": serverRecord("a1", 1, nil)}})
+	b.UpdateServers(c.now, record.WatchUpdate[string, record.Server]{Reset: true, Put: map[string]record.Server{"im/a": serverRecord("a1", 1, nil)}})
 	three := 3
-	tell := func(node, pod string, band wire.Band, connections *int) {
-		b.UpdateObservations(c.now, record.Update[record.ObservationKey, record.Observation]{Put: map[record.ObservationKey]record.Observation{
+	tell := func(node, pod string, band wire.ProbeResult, connections *int) {
+		b.UpdateObservations(c.now, record.WatchUpdate[record.ObservationKey, record.Observation]{Put: map[record.ObservationKey]record.Observation{
 			{Server: "shop/web-0", Observer: wire.KernelObserver(node)}: {
-				Observation: wire.Observation{Band: band, Incarnation: pod, Connections: connections, Detail: "why"}, Boot: 1,
+				Observation: wire.Observation{Result: band, Incarnation: pod, Connections: connections, Detail: "why"}, BootTime: 1,
 			},
 		}})
 	}
 	if k := b.Kernel(c.now, "shop/web-0", "n1", "u"); k.Band != "" || k.Connections >= 0 {
 		t.Errorf("without a report: got %+v, want no band", k)
 	}
-	tell("n1", "u", wire.BandUnread, &three)
+	tell("n1", "u", wire.ProbeInputUnread, &three)
 	seen := c.now
-	if k := b.Kernel(c.now, "shop/web-0", "n1", "u"); k.Band != string(wire.BandUnread) || k.Connections != 3 || k.Online || k.Detail != "why" || !k.Booted.Equal(seen) {
+	if k := b.Kernel(c.now, "shop/web-0", "n1", "u"); k.Band != string(wire.ProbeInputUnread) || k.Connections != 3 || k.Online || k.Detail != "why" || !k.Booted.Equal(seen) {
 		t.Errorf("from a severer without a session: got %+v, want the report, offline", k)
 	}
-	b.UpdateBeats(c.now, record.Update[record.SessionKey, record.Session]{Reset: true, Put: map[record.SessionKey]record.Session{
+	b.UpdateBeats(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Reset: true, Put: map[record.SessionKey]record.Session{
 		{Client: "kernel:n1:1"}: {Server: "im/a", Incarnation: "a1"},
 	}})
 	c.pass(time.Second)
-	tell("n1", "u", wire.BandUnread, nil)
+	tell("n1", "u", wire.ProbeInputUnread, nil)
 	if k := b.Kernel(c.now, "shop/web-0", "n1", "u"); !k.Online || !k.Seen.Equal(seen) || k.Connections >= 0 {
 		t.Errorf("from a severer with a session, without a number of connections: got %+v, want it online", k)
 	}
@@ -225,9 +225,9 @@ func TestKernelReportMustMatchNodeAndPod(t *testing.T) {
 
 func TestLoadsOfObserverAndKernelAreEvidence(t *testing.T) {
 	b, c := newBook()
-	b.UpdateObservations(c.now, record.Update[record.ObservationKey, record.Observation]{Put: map[record.ObservationKey]record.Observation{
-		{Server: "shop/web-0", Observer: "n2"}:                      {Observation: wire.Observation{Band: wire.BandOK, Load: 60}},
-		{Server: "shop/web-0", Observer: wire.KernelObserver("n1")}: {Observation: wire.Observation{Band: wire.BandOK, Incarnation: "u", Load: 40}},
+	b.UpdateObservations(c.now, record.WatchUpdate[record.ObservationKey, record.Observation]{Put: map[record.ObservationKey]record.Observation{
+		{Server: "shop/web-0", Observer: "n2"}:                      {Observation: wire.Observation{Result: wire.ProbeOK, Load: 60}},
+		{Server: "shop/web-0", Observer: wire.KernelObserver("n1")}: {Observation: wire.Observation{Result: wire.ProbeOK, Incarnation: "u", Load: 40}},
 	}})
 	all, k := b.Observations(c.now, "shop/web-0", []verdict.Observer{{Name: "n2"}}, never), b.Kernel(c.now, "shop/web-0", "n1", "u")
 	if len(all) != 1 || all[0].Load != 60 || k.Load != 40 {
@@ -239,9 +239,9 @@ func TestSeenIsTimeOfLastBandChange(t *testing.T) {
 	b, c := newBook()
 	key := record.ObservationKey{Server: "im/a", Observer: "n1"}
 	boot := int64(1)
-	tell := func(band wire.Band, health int) {
-		b.UpdateObservations(c.now, record.Update[record.ObservationKey, record.Observation]{Put: map[record.ObservationKey]record.Observation{
-			key: {Observation: wire.Observation{Band: band, Incarnation: "a1", Since: c.now.Add(-time.Hour)}, Health: health, Boot: boot},
+	tell := func(band wire.ProbeResult, health int) {
+		b.UpdateObservations(c.now, record.WatchUpdate[record.ObservationKey, record.Observation]{Put: map[record.ObservationKey]record.Observation{
+			key: {Observation: wire.Observation{Result: band, Incarnation: "a1", Since: c.now.Add(-time.Hour)}, HealthPenalty: health, BootTime: boot},
 		}})
 	}
 	said := func() verdict.Observation {
@@ -252,28 +252,28 @@ func TestSeenIsTimeOfLastBandChange(t *testing.T) {
 		}
 		return all[0]
 	}
-	tell(wire.BandOK, 0)
+	tell(wire.ProbeOK, 0)
 	first := c.now
 	c.pass(time.Second)
-	tell(wire.BandOK, 0)
+	tell(wire.ProbeOK, 0)
 	if o := said(); !o.Seen.Equal(first) || !o.Healthy || o.Online {
 		t.Errorf("the same band again: got %+v, want the first time", o)
 	}
-	tell(wire.BandHung, 2)
-	b.UpdateBeats(c.now, record.Update[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{{Client: "n1:1"}: {}}})
+	tell(wire.ProbeHung, 2)
+	b.UpdateBeats(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{{Client: "n1:1"}: {}}})
 	if o := said(); !o.Seen.Equal(c.now) || o.Healthy || !o.Online {
 		t.Errorf("another band from an unhealthy agent that is online: got %+v", o)
 	}
 	boot = 2
 	c.pass(time.Second)
-	tell(wire.BandHung, 0)
+	tell(wire.ProbeHung, 0)
 	restarted := c.now
 	c.pass(time.Second)
-	tell(wire.BandSlow, 0)
+	tell(wire.ProbeSlow, 0)
 	if o := said(); !o.Booted.Equal(restarted) {
 		t.Errorf("an agent that was restarted at %v: got %+v", restarted, o)
 	}
-	b.UpdateObservations(c.now, record.Update[record.ObservationKey, record.Observation]{Reset: true})
+	b.UpdateObservations(c.now, record.WatchUpdate[record.ObservationKey, record.Observation]{Reset: true})
 	if all := b.Observations(c.now, "im/a", []verdict.Observer{{Name: "n1"}}, never); len(all) != 0 {
 		t.Errorf("after an empty snapshot: got observations %v, want none", all)
 	}

@@ -27,7 +27,7 @@ func Recall(fo *v1alpha1.Failover, f Facts) Memory {
 		m.Clients = int(status.Moved + status.Pending + status.Lost)
 		m.Base = scale(taken, max(0, taken.Total()-int(status.Moved)))
 	default:
-		m.Clients = f.Server.Record.Total()
+		m.Clients = f.Server.Record.TotalSessions()
 		m.Base = taken
 	}
 	if fo.Spec.Count != nil && (m.Clients == 0 || int(*fo.Spec.Count) < m.Clients) {
@@ -49,23 +49,23 @@ func Recall(fo *v1alpha1.Failover, f Facts) Memory {
 // is known.
 func (m *Memory) baseline(f Facts) {
 	if m.Ended < 0 && f.Server.Known && f.Server.Record.Incarnation == m.Incarnation {
-		m.Ended = f.Server.Record.Ended
+		m.Ended = f.Server.Record.EndedSessions
 	}
 }
 
 // scale splits n takeovers by their cause, in the same proportions as t. The object contains only
 // their sum.
-func scale(t record.Takeovers, n int) record.Takeovers {
+func scale(t record.TakeoverCounts, n int) record.TakeoverCounts {
 	total := t.Total()
 	if n >= total {
 		return t
 	}
-	b := record.Takeovers{Directive: t.Directive * n / total, Late: t.Late * n / total, Broken: t.Broken * n / total, Severed: t.Severed * n / total}
+	b := record.TakeoverCounts{Directed: t.Directed * n / total, Late: t.Late * n / total, Broken: t.Broken * n / total, Severed: t.Severed * n / total}
 	// Add what rounding has left over.
 	for _, part := range []struct {
 		of *int
 		up int
-	}{{&b.Severed, t.Severed}, {&b.Directive, t.Directive}, {&b.Late, t.Late}, {&b.Broken, t.Broken}} {
+	}{{&b.Severed, t.Severed}, {&b.Directed, t.Directed}, {&b.Late, t.Late}, {&b.Broken, t.Broken}} {
 		*part.of += min(n-b.Total(), part.up-*part.of)
 	}
 	return b

@@ -42,7 +42,7 @@ func (s Step) pace(fo *v1alpha1.Failover, f Facts) Step {
 	put := *f.Directive
 	put.Rate, put.Targets = now.Rate, nil
 	for _, t := range now.Targets {
-		put.Targets = append(put.Targets, record.Target{Server: t.Server, Address: t.Address, Weight: t.Weight})
+		put.Targets = append(put.Targets, record.MoveTarget{Server: t.Server, Address: t.Address, Weight: t.Weight})
 	}
 	s.Put, s.Paced = &put, true
 	s.Status.Receivers = int32(len(put.Targets))

@@ -28,7 +28,7 @@ func TestFailoverPaceFollowsStateOfReceivers(t *testing.T) {
 		Server: evidence.Server{Known: true, Live: true, Record: record.Server{
 			Incarnation: "now", Sessions: map[string]int{"im/apps": 1000}, Drain: &record.DrainProgress{Failover: "im/fo"},
 		}},
-		TakenOver: func(string) record.Takeovers { return record.Takeovers{} },
+		TakenOver: func(string) record.TakeoverCounts { return record.TakeoverCounts{} },
 		Choice: Choice{Rate: 400, FirstWave: 50, Targets: []plan.Target{
 			{Server: "im/b", Address: "im/b:1", Weight: 500}, {Server: "im/c", Address: "im/c:1", Weight: 500},
 		}},
@@ -59,7 +59,7 @@ func TestFailoverPaceFollowsStateOfReceivers(t *testing.T) {
 		t.Errorf("within the first second: got directive %+v and the next step after %v, want none and the rest of the second", s.Put, s.After)
 	}
 	step(100 * time.Millisecond)
-	if s := step(time.Second); s.Put == nil || !s.Paced || s.Put.Rate != 480 || s.Put.Failover != "im/fo" || !s.Put.Drain || s.Put.FirstWave != 50 {
+	if s := step(time.Second); s.Put == nil || !s.Paced || s.Put.Rate != 480 || s.Put.Failover != "im/fo" || !s.Put.Drain || s.Put.FirstWaveSize != 50 {
 		t.Errorf("fast receivers: got directive %+v, want 480 clients a second", s.Put)
 	}
 	fleet[1].QueueDelay = 512 * time.Millisecond

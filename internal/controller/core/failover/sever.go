@@ -94,8 +94,8 @@ func (s Step) spares(f Facts) bool {
 //
 // For a service, the order may only be to watch: see withPatience.
 func (s Step) sever(fo *v1alpha1.Failover, f Facts) Step {
-	if d := f.Server.Record.Drain; d != nil && d.Failover == fo.Namespace+"/"+fo.Name && d.Told > s.Memory.Told {
-		s.Memory.Told, s.Memory.Acted = d.Told, f.Now
+	if d := f.Server.Record.Drain; d != nil && d.Failover == fo.Namespace+"/"+fo.Name && d.Redirected > s.Memory.Told {
+		s.Memory.Told, s.Memory.Acted = d.Redirected, f.Now
 	}
 	own := f.directs(fo)
 	rate := s.Memory.Pace.Rate
@@ -122,7 +122,7 @@ func (s Step) sever(fo *v1alpha1.Failover, f Facts) Step {
 	if p := f.Sever.Policy.ClientsPerSecond; p != nil {
 		rate = min(rate, float64(*p))
 	}
-	order := v1alpha1.SeverOrder{ClientsPerSecond: int32(max(1, math.Round(rate))), FirstWave: int32(f.Directive.FirstWave)}
+	order := v1alpha1.SeverOrder{ClientsPerSecond: int32(max(1, math.Round(rate))), FirstWave: int32(f.Directive.FirstWaveSize)}
 	if f.Service != nil {
 		return s.withPatience(fo, f, order)
 	}

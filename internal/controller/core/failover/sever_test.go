@@ -28,8 +28,8 @@ func stuck() (*v1alpha1.Failover, Memory, Facts) {
 	f := Facts{
 		Now: start.Add(10 * time.Second), Mode: v1alpha1.ModeAutomatic, Rate: 500, State: verdict.Overloaded, Proven: true,
 		Server:    evidence.Server{Known: true, Record: record.Server{Incarnation: "now", Sessions: map[string]int{"im/apps": 100}}},
-		TakenOver: func(string) record.Takeovers { return record.Takeovers{} },
-		Directive: &record.Directive{Failover: "im/fo", Drain: true, Rate: 400, FirstWave: 20},
+		TakenOver: func(string) record.TakeoverCounts { return record.TakeoverCounts{} },
+		Directive: &record.Directive{Failover: "im/fo", Drain: true, Rate: 400, FirstWaveSize: 20},
 		Sever: Severing{
 			Policy: v1alpha1.SeverPolicy{Mode: v1alpha1.SeverPaced}, Installation: "rollcall",
 			Port: intstr.FromString("mqtt"), Node: "node-1", PodUID: "pod-1", Out: true,
@@ -68,10 +68,10 @@ func TestSeverOrderNeedsAllConditions(t *testing.T) {
 		{"not before the directive is written", func(_ *v1alpha1.Failover, m *Memory, f *Facts) { f.Directive, m.Put = nil, f.Now }, 0},
 		{"not within half a second of the directive", func(_ *v1alpha1.Failover, m *Memory, f *Facts) { m.Put = f.Now.Add(-400 * time.Millisecond) }, 0},
 		{"not while the server itself moves its clients", func(_ *v1alpha1.Failover, _ *Memory, f *Facts) {
-			f.Server.Record.Drain = &record.DrainProgress{Failover: "im/fo", Told: 5}
+			f.Server.Record.Drain = &record.DrainProgress{Failover: "im/fo", Redirected: 5}
 		}, 0},
 		{"after the server has stopped moving its clients", func(_ *v1alpha1.Failover, m *Memory, f *Facts) {
-			f.Server.Record.Drain = &record.DrainProgress{Failover: "im/fo", Told: 5}
+			f.Server.Record.Drain = &record.DrainProgress{Failover: "im/fo", Redirected: 5}
 			m.Told, m.Acted = 5, f.Now.Add(-unmoved)
 		}, 400},
 		{"not yet at a rate of less than one client a second", func(_ *v1alpha1.Failover, _ *Memory, f *Facts) { f.Directive.Rate = 0.25 }, 0},
@@ -80,7 +80,7 @@ func TestSeverOrderNeedsAllConditions(t *testing.T) {
 		}, 1},
 		{"not while Rollcall is paused", func(_ *v1alpha1.Failover, _ *Memory, f *Facts) { f.Forbidden = "Paused." }, 0},
 		{"not if all clients have moved", func(_ *v1alpha1.Failover, _ *Memory, f *Facts) {
-			f.TakenOver = func(string) record.Takeovers { return record.Takeovers{Severed: 100} }
+			f.TakenOver = func(string) record.TakeoverCounts { return record.TakeoverCounts{Severed: 100} }
 		}, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {

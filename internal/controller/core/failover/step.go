@@ -48,7 +48,7 @@ type Facts struct {
 	Proven bool
 	Server evidence.Server
 	// TakenOver counts the clients that other servers have taken over from an incarnation.
-	TakenOver func(incarnation string) record.Takeovers
+	TakenOver func(incarnation string) record.TakeoverCounts
 	// Directive is the server's directive in etcd, or nil.
 	Directive *record.Directive
 	// Plan is what the rate of a Failover in progress depends on.
@@ -93,7 +93,7 @@ type Memory struct {
 	Incarnation string `snapshot:"Incarnation"`
 	Clients     int    `snapshot:"Clients"`
 	// Base is how many clients had left that incarnation before the Failover began.
-	Base record.Takeovers `snapshot:"Base"`
+	Base record.TakeoverCounts `snapshot:"Base"`
 	// Grown is when a client last arrived elsewhere, and Put when the directive was last
 	// written. Began is when it was first written, or when this leader took over.
 	Grown time.Time `snapshot:"Grown"`
@@ -219,13 +219,13 @@ func (s Step) begin(fo *v1alpha1.Failover, f Facts) Step {
 	}
 	s.Put = &record.Directive{
 		Failover: fo.Namespace + "/" + fo.Name, Incarnation: s.Memory.Incarnation,
-		Drain: Drains(fo), Rate: f.Choice.Rate, FirstWave: f.Choice.FirstWave,
+		Drain: Drains(fo), Rate: f.Choice.Rate, FirstWaveSize: f.Choice.FirstWave,
 	}
 	if fo.Spec.Count != nil {
-		s.Put.Count = int(*fo.Spec.Count)
+		s.Put.MoveCount = int(*fo.Spec.Count)
 	}
 	for _, t := range f.Choice.Targets {
-		s.Put.Targets = append(s.Put.Targets, record.Target{Server: t.Server, Address: t.Address, Weight: t.Weight})
+		s.Put.Targets = append(s.Put.Targets, record.MoveTarget{Server: t.Server, Address: t.Address, Weight: t.Weight})
 	}
 	s.Memory.Put, s.Memory.Pace = f.Now, paceOf(s.Put, f.Now)
 	s.Memory.slow(s.Put.Rate)
@@ -312,7 +312,7 @@ func (s Step) count(fo *v1alpha1.Failover, f Facts) Step {
 	switch {
 	case pending == 0:
 		return s.end(fo, f, v1alpha1.ReasonMoved, fmt.Sprintf("The server has no clients left. Moved: %d. Offline: %d.", moved, s.Status.Lost))
-	case Drains(fo) && own && f.Server.Record.Total() == 0 && idle >= quiet:
+	case Drains(fo) && own && f.Server.Record.TotalSessions() == 0 && idle >= quiet:
 		s.Status.Pending = 0
 		return s.end(fo, f, v1alpha1.ReasonMoved, "The server has no clients left.")
 	case !Drains(fo) && told && idle >= quiet:
@@ -340,12 +340,12 @@ func (s Step) count(fo *v1alpha1.Failover, f Facts) Step {
 // movedBy tells why clients have moved. Those that don't use the SDK give no reason: either the severer closed
 // their connection, or they noticed the failure themselves. Clients arrive sooner than the severer's next report,
 // so the connections that it was about to close count, too.
-func movedBy(t record.Takeovers, by *v1alpha1.Severed) v1alpha1.MovedBy {
+func movedBy(t record.TakeoverCounts, by *v1alpha1.Severed) v1alpha1.MovedBy {
 	severed := 0
 	if by != nil {
 		severed = min(t.Severed, int(by.Connections+by.Remaining))
 	}
-	return v1alpha1.MovedBy{Directive: int32(t.Directive), OwnTimeout: int32(t.OwnTimeout() + t.Severed - severed), Severed: int32(severed)}
+	return v1alpha1.MovedBy{Directive: int32(t.Directed), OwnTimeout: int32(t.ClientInitiated() + t.Severed - severed), Severed: int32(severed)}
 }
 
 // lost is how many clients the server has declared offline since the Failover began. If the
@@ -354,7 +354,7 @@ func (s Step) lost(fo *v1alpha1.Failover, f Facts) int {
 	if !Drains(fo) || f.Server.Record.Incarnation != s.Memory.Incarnation {
 		return int(s.Status.Lost)
 	}
-	return s.Memory.Lost + max(0, f.Server.Record.Ended-s.Memory.Ended)
+	return s.Memory.Lost + max(0, f.Server.Record.EndedSessions-s.Memory.Ended)
 }
 
 // slow remembers the lowest rate.

@@ -42,13 +42,13 @@ func TestAdvanceSetsFailoverOutcome(t *testing.T) {
 		f.Server.Live = true
 		f.Server.Record.Sessions = map[string]int{"im/apps": sessions}
 	}
-	taken := func(f *Facts, t record.Takeovers) {
-		f.TakenOver = func(string) record.Takeovers { return t }
+	taken := func(f *Facts, t record.TakeoverCounts) {
+		f.TakenOver = func(string) record.TakeoverCounts { return t }
 	}
 	for _, s := range []scene{
 		{name: "a new failover writes a directive", fresh: true, outcome: v1alpha1.ReasonMoving, put: true, pending: 100},
 		{name: "clients that left before the failover count as moved", fresh: true,
-			change:  func(f *Facts, _ *Memory) { taken(f, record.Takeovers{Late: 7}) },
+			change:  func(f *Facts, _ *Memory) { taken(f, record.TakeoverCounts{Late: 7}) },
 			outcome: v1alpha1.ReasonMoving, put: true, moved: 7, pending: 93, firsts: true},
 		{name: "mode Advise moves no clients", fresh: true, change: func(f *Facts, _ *Memory) { f.Mode = v1alpha1.ModeAdvise },
 			outcome: v1alpha1.ReasonAdvised},
@@ -69,7 +69,7 @@ func TestAdvanceSetsFailoverOutcome(t *testing.T) {
 		{name: "a new leader continues a directive that isn't in the status yet", fresh: true,
 			change: func(f *Facts, _ *Memory) {
 				f.Directive, f.Choice = &record.Directive{Failover: "im/fo", Incarnation: "now", Rate: 400}, Choice{}
-				taken(f, record.Takeovers{Late: 20})
+				taken(f, record.TakeoverCounts{Late: 20})
 			},
 			outcome: v1alpha1.ReasonMoving, moved: 20, pending: 80, firsts: true},
 		{name: "a directive to an earlier process of the server is replaced", fresh: true,
@@ -88,28 +88,28 @@ func TestAdvanceSetsFailoverOutcome(t *testing.T) {
 
 		{name: "only clients that moved after the start count",
 			change: func(f *Facts, m *Memory) {
-				m.Base = record.Takeovers{Directive: 10}
-				taken(f, record.Takeovers{Directive: 30, Late: 5})
+				m.Base = record.TakeoverCounts{Directed: 10}
+				taken(f, record.TakeoverCounts{Directed: 30, Late: 5})
 			},
 			outcome: v1alpha1.ReasonMoving, moved: 25, pending: 75, firsts: true},
 		{name: "the number of moved clients never decreases", was: v1alpha1.FailoverStatus{Moved: 40, FirstMovedAt: new(cluster.MicroTime(start))},
 			outcome: v1alpha1.ReasonMoving, moved: 40, pending: 60, stalled: true},
 		{name: "no clients are pending if more have moved than expected",
-			change:  func(f *Facts, _ *Memory) { taken(f, record.Takeovers{Directive: 120}) },
+			change:  func(f *Facts, _ *Memory) { taken(f, record.TakeoverCounts{Directed: 120}) },
 			outcome: v1alpha1.ReasonMoved, moved: 120, firsts: true},
 		{name: "the failover ends when the server reports no clients",
-			change: func(f *Facts, _ *Memory) { live(f, 0); taken(f, record.Takeovers{Directive: 90}) },
+			change: func(f *Facts, _ *Memory) { live(f, 0); taken(f, record.TakeoverCounts{Directed: 90}) },
 			was:    v1alpha1.FailoverStatus{Moved: 90, FirstMovedAt: new(cluster.MicroTime(start))}, outcome: v1alpha1.ReasonMoved, moved: 90},
 		{name: "clients that went offline on the server count as lost", change: func(f *Facts, m *Memory) {
 			live(f, 0)
-			taken(f, record.Takeovers{Directive: 90})
-			f.Server.Record.Ended, m.Ended = 47, 40
+			taken(f, record.TakeoverCounts{Directed: 90})
+			f.Server.Record.EndedSessions, m.Ended = 47, 40
 		}, was: v1alpha1.FailoverStatus{Moved: 90, FirstMovedAt: new(cluster.MicroTime(start))}, outcome: v1alpha1.ReasonMoved, moved: 90, lost: 7},
 		{name: "no client counts as both lost and moved", change: func(f *Facts, _ *Memory) {
-			taken(f, record.Takeovers{Directive: 98})
-			f.Server.Record.Ended = 5
+			taken(f, record.TakeoverCounts{Directed: 98})
+			f.Server.Record.EndedSessions = 5
 		}, outcome: v1alpha1.ReasonMoved, moved: 98, lost: 2, firsts: true},
-		{name: "clients that went offline on another process don't count as lost", change: func(f *Facts, _ *Memory) { f.Server.Record.Incarnation, f.Server.Record.Ended = "later", 5 },
+		{name: "clients that went offline on another process don't count as lost", change: func(f *Facts, _ *Memory) { f.Server.Record.Incarnation, f.Server.Record.EndedSessions = "later", 5 },
 			outcome: v1alpha1.ReasonMoving, pending: 100, stalled: true},
 		{name: "the failover doesn't end while the server's empty record is new", change: func(f *Facts, _ *Memory) { live(f, 0); f.Server.Written = f.Now },
 			outcome: v1alpha1.ReasonMoving, pending: 100, stalled: true},
@@ -170,13 +170,13 @@ func TestAdvanceSetsFailoverOutcome(t *testing.T) {
 			outcome: v1alpha1.ReasonMoving, pending: 100},
 
 		{name: "a move of some clients ends when they have moved", reason: v1alpha1.FailoverReturned, count: 20,
-			change:  func(f *Facts, _ *Memory) { taken(f, record.Takeovers{Directive: 20}); f.State = verdict.Alive },
+			change:  func(f *Facts, _ *Memory) { taken(f, record.TakeoverCounts{Directed: 20}); f.State = verdict.Alive },
 			outcome: v1alpha1.ReasonMoved, moved: 20, withdrawn: true, firsts: true},
 		{name: "a move of some clients doesn't count others that go offline as lost", reason: v1alpha1.FailoverReturned, count: 10,
 			change: func(f *Facts, _ *Memory) {
 				live(f, 80)
-				taken(f, record.Takeovers{Directive: 4})
-				f.State, f.Server.Record.Ended = verdict.Alive, 50
+				taken(f, record.TakeoverCounts{Directed: 4})
+				f.State, f.Server.Record.EndedSessions = verdict.Alive, 50
 			},
 			outcome: v1alpha1.ReasonMoving, moved: 4, pending: 6, firsts: true},
 		{name: "a move of some clients ends when the server has asked all it can", reason: v1alpha1.FailoverReturned, count: 20,
@@ -184,7 +184,7 @@ func TestAdvanceSetsFailoverOutcome(t *testing.T) {
 			change: func(f *Facts, _ *Memory) {
 				live(f, 80)
 				f.State = verdict.Alive
-				f.Server.Record.Drain = &record.DrainProgress{Failover: "im/fo", Told: 15, Done: true}
+				f.Server.Record.Drain = &record.DrainProgress{Failover: "im/fo", Redirected: 15, Done: true}
 			},
 			outcome: v1alpha1.ReasonMoved, moved: 15, withdrawn: true},
 		{name: "a move of some clients is cancelled when the server fails", reason: v1alpha1.FailoverReturned, count: 20,
@@ -208,7 +208,7 @@ func (s scene) play(t *testing.T) {
 	f := Facts{
 		Now: start.Add(10 * time.Second), Mode: v1alpha1.ModeAutomatic, Rate: 500, State: verdict.Overloaded,
 		Server:    evidence.Server{Known: true, Record: record.Server{Incarnation: "now", Sessions: map[string]int{"im/apps": 100}}},
-		TakenOver: func(string) record.Takeovers { return record.Takeovers{} },
+		TakenOver: func(string) record.TakeoverCounts { return record.TakeoverCounts{} },
 		Choice:    Choice{Targets: []plan.Target{{Server: "im/server-0", Address: "a:1", Weight: 1}}, Rate: 400},
 	}
 	if !s.fresh {
@@ -257,7 +257,7 @@ func TestRecoveredMessageSaysIfServerRestarted(t *testing.T) {
 		got := Advance(fo, Memory{Incarnation: "now", Clients: 100, Remaining: -1}, Facts{
 			Now: start, Mode: v1alpha1.ModeAutomatic, State: verdict.Alive,
 			Server:    evidence.Server{Known: true, Live: true, Record: record.Server{Incarnation: process, Sessions: map[string]int{"im/apps": 100}}},
-			TakenOver: func(string) record.Takeovers { return record.Takeovers{} },
+			TakenOver: func(string) record.TakeoverCounts { return record.TakeoverCounts{} },
 		})
 		if c := meta.FindStatusCondition(got.Status.Conditions, v1alpha1.ConditionSucceeded); c.Reason != v1alpha1.ReasonRecovered || c.Message != want {
 			t.Errorf("got %s: %q, want Recovered: %q", c.Reason, c.Message, want)
@@ -269,7 +269,7 @@ func TestNewLeaderRestoresProgressOfFailover(t *testing.T) {
 	facts := Facts{
 		Now:       start,
 		Server:    evidence.Server{Known: true, Record: record.Server{Incarnation: "later", Sessions: map[string]int{"im/apps": 3}}},
-		TakenOver: func(string) record.Takeovers { return record.Takeovers{Directive: 60, Late: 30, Severed: 10} },
+		TakenOver: func(string) record.TakeoverCounts { return record.TakeoverCounts{Directed: 60, Late: 30, Severed: 10} },
 		Directive: &record.Directive{Failover: "im/fo", Incarnation: "now"},
 	}
 	begun := metav1.Condition{Type: v1alpha1.ConditionProcessing, Status: metav1.ConditionTrue, Reason: v1alpha1.ReasonMoving}
@@ -280,16 +280,16 @@ func TestNewLeaderRestoresProgressOfFailover(t *testing.T) {
 	}{
 		{"a failover of the controller, from its spec",
 			v1alpha1.Failover{Spec: v1alpha1.FailoverSpec{Reason: v1alpha1.FailoverDead, Incarnation: "now", Clients: 200, TakenOver: 50}},
-			Memory{Incarnation: "now", Clients: 200, Base: record.Takeovers{Directive: 30, Late: 15, Severed: 5}, Remaining: -1, Ended: -1}},
+			Memory{Incarnation: "now", Clients: 200, Base: record.TakeoverCounts{Directed: 30, Late: 15, Severed: 5}, Remaining: -1, Ended: -1}},
 		{"a user's failover, from its status and its directive",
 			v1alpha1.Failover{
 				Spec:   v1alpha1.FailoverSpec{Reason: v1alpha1.FailoverDrain},
 				Status: v1alpha1.FailoverStatus{Moved: 90, Pending: 8, Lost: 2, Conditions: []metav1.Condition{begun}},
 			},
-			Memory{Incarnation: "now", Clients: 100, Base: record.Takeovers{Directive: 6, Late: 3, Severed: 1}, Remaining: -1, Put: start, Began: start, Lost: 2, Ended: -1}},
+			Memory{Incarnation: "now", Clients: 100, Base: record.TakeoverCounts{Directed: 6, Late: 3, Severed: 1}, Remaining: -1, Put: start, Began: start, Lost: 2, Ended: -1}},
 		{"a user's failover that hasn't begun, with an old directive of the same name",
 			v1alpha1.Failover{Spec: v1alpha1.FailoverSpec{Reason: v1alpha1.FailoverDrain}},
-			Memory{Incarnation: "later", Clients: 3, Base: record.Takeovers{Directive: 60, Late: 30, Severed: 10}, Remaining: -1}},
+			Memory{Incarnation: "later", Clients: 3, Base: record.TakeoverCounts{Directed: 60, Late: 30, Severed: 10}, Remaining: -1}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			c.fo.Namespace, c.fo.Name = "im", "fo"
@@ -310,7 +310,7 @@ func TestNewLeaderCountsLostClientsOnceRecordIsBack(t *testing.T) {
 	}
 	facts := Facts{
 		Now: start, Mode: v1alpha1.ModeAutomatic, Rate: 500, State: verdict.Dead,
-		TakenOver: func(string) record.Takeovers { return record.Takeovers{} },
+		TakenOver: func(string) record.TakeoverCounts { return record.TakeoverCounts{} },
 		Directive: &record.Directive{Failover: "im/fo", Incarnation: "now"},
 	}
 	step := Step{Status: fo.Status, Memory: Recall(fo, facts)}
@@ -325,7 +325,7 @@ func TestNewLeaderCountsLostClientsOnceRecordIsBack(t *testing.T) {
 		{what: "the process counts two more offline clients", process: "now", ended: 5002, lost: 5},
 	} {
 		facts.Server = evidence.Server{Known: c.process != "", Record: record.Server{
-			Incarnation: c.process, Ended: c.ended, Sessions: map[string]int{"im/apps": 90},
+			Incarnation: c.process, EndedSessions: c.ended, Sessions: map[string]int{"im/apps": 90},
 		}}
 		fo.Status = step.Status
 		step = Advance(fo, step.Memory, facts)
@@ -346,7 +346,9 @@ func TestMovedClientsCountAsSeveredOnlyIfSevererClosedThem(t *testing.T) {
 		if closed > 0 {
 			f.Severed = &v1alpha1.Severed{Connections: closed - 5, Remaining: 5} // its last report hasn't come yet
 		}
-		f.TakenOver = func(string) record.Takeovers { return record.Takeovers{Directive: 30, Late: 8, Broken: 2, Severed: 20} }
+		f.TakenOver = func(string) record.TakeoverCounts {
+			return record.TakeoverCounts{Directed: 30, Late: 8, Broken: 2, Severed: 20}
+		}
 		if got := Advance(fo, m, f).Status; got.Moved != 60 || got.MovedBy != want {
 			t.Errorf("if the severer closed %d connections, %d clients moved, by %+v; want 60, by %+v", closed, got.Moved, got.MovedBy, want)
 		}

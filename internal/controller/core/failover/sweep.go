@@ -31,8 +31,8 @@ const (
 type SevererReport struct {
 	Node string `snapshot:"Node"`
 	// Reports is false if the severer isn't connected, or has sent no such report.
-	Reports    bool `snapshot:"Reports"`
-	wire.Sweep `snapshot:"Sweep"`
+	Reports          bool `snapshot:"Reports"`
+	wire.SweepReport `snapshot:"Sweep"`
 }
 
 // sweepMemory is what a leader remembers of the sweeps of a node's Failover. The next leader begins another round.
@@ -103,7 +103,7 @@ func (s *nodeStep) runSweep(pods []NodePod) bool {
 func (s *nodeStep) lastRound() int32 {
 	round := s.sweep.Round
 	for _, r := range s.Severers {
-		if r.Failover == string(s.fo.UID) {
+		if r.FailoverUID == string(s.fo.UID) {
 			round = max(round, r.Round)
 		}
 	}
@@ -136,11 +136,11 @@ func (s *nodeStep) gaps() (text string, final bool) {
 	var detail string
 	for _, r := range s.Severers {
 		switch {
-		case !r.Reports || r.Failover != string(s.fo.UID) || r.Round != s.sweep.Round:
+		case !r.Reports || r.FailoverUID != string(s.fo.UID) || r.Round != s.sweep.Round:
 			silent = append(silent, r.Node)
 		case r.Problem != "":
 			unable, detail = append(unable, r.Node), cmp.Or(detail, r.Detail)
-		case r.Answering > 0:
+		case r.AnsweringAddresses > 0:
 			answered = append(answered, r.Node)
 		}
 	}
@@ -168,13 +168,13 @@ func (s *nodeStep) countSevered() {
 	}
 	for _, r := range s.Severers {
 		was := m.Severed[r.Node]
-		if r.Failover != string(s.fo.UID) || r.Connections <= was.Connections && r.Flows <= was.Flows {
+		if r.FailoverUID != string(s.fo.UID) || r.ClosedConnections <= was.Connections && r.DeletedFlows <= was.Flows {
 			continue
 		}
-		if r.Flows > was.Flows {
+		if r.DeletedFlows > was.Flows {
 			m.Found = s.Now
 		}
-		m.Severed[r.Node] = v1alpha1.NodeSevered{Node: r.Node, Connections: max(was.Connections, r.Connections), Flows: max(was.Flows, r.Flows)}
+		m.Severed[r.Node] = v1alpha1.NodeSevered{Node: r.Node, Connections: max(was.Connections, r.ClosedConnections), Flows: max(was.Flows, r.DeletedFlows)}
 	}
 	var all []v1alpha1.NodeSevered
 	var connections int32

@@ -11,7 +11,7 @@ import (
 
 func TestShortestIntervalOfLiveServersIsAdvised(t *testing.T) {
 	says := func(live bool, presence string, networks map[string]int64) evidence.Server {
-		return evidence.Server{Live: live, Record: record.Server{Advised: map[string]map[string]int64{presence: networks}}}
+		return evidence.Server{Live: live, Record: record.Server{AdvisedIntervals: map[string]map[string]int64{presence: networks}}}
 	}
 	for _, c := range []struct {
 		name    string

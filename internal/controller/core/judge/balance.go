@@ -63,7 +63,7 @@ func (p *Population) uncounted() plan.Balance {
 		case pod.Terminating:
 		case !k.Online || k.Band == "":
 			why = "No severer reports the connections of %s, so Rollcall can't rebalance them. Run the severer on its node (Helm value agent.sever.enabled=true)."
-		case k.Band == string(wire.BandBlind):
+		case k.Band == string(wire.ProbeSocketsUnreadable):
 			why = "The severer can't read the connections of %s, so Rollcall can't rebalance them. The condition KernelAsked says why."
 		case k.CannotClose:
 			why = "The kernel of the node of %s can't close connections, so Rollcall can't rebalance them."

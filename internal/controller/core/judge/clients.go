@@ -14,7 +14,7 @@ func advised(r *Result, presence string) map[string]time.Duration {
 		if !s.Live {
 			continue
 		}
-		for network, ms := range s.Record.Advised[presence] {
+		for network, ms := range s.Record.AdvisedIntervals[presence] {
 			d := time.Duration(ms) * time.Millisecond
 			if all == nil {
 				all = map[string]time.Duration{}
@@ -38,14 +38,14 @@ func countClients(r *Result, presence string) ClientCounts {
 		n, state := s.Record.Sessions[presence], r.State(name)
 		lost := !s.Live || state.Bad()
 		if n > 0 && (lost || state == verdict.Suspect) {
-			total := s.Record.Total()
+			total := s.Record.TotalSessions()
 			n = n * max(0, total-s.Left) / total
 		}
 		if lost {
 			c.Orphaned += n
 			continue
 		}
-		late := min(s.Record.Late[presence], n)
+		late := min(s.Record.LateSessions[presence], n)
 		c.Online += n - late
 		c.Late += late
 	}

@@ -25,7 +25,7 @@ func TestAClientIsCountedOnceWhileItMoves(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			r := &Result{
 				Servers: map[string]evidence.Server{"im/a": {Known: true, Live: c.live, Left: 20, Record: record.Server{
-					Sessions: map[string]int{"im/phone": 40, "im/other": 40}, Late: map[string]int{"im/phone": 10},
+					Sessions: map[string]int{"im/phone": 40, "im/other": 40}, LateSessions: map[string]int{"im/phone": 10},
 				}}},
 				verdicts: map[string]verdict.Verdict{"im/a": {State: c.state}},
 			}

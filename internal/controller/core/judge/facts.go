@@ -23,7 +23,7 @@ func (j *Judge) Facts(r *Result, fo *v1alpha1.Failover) (f failover.Facts, known
 	f = failover.Facts{
 		Now: r.World.Now, Server: r.Servers[server], TakenOver: j.cfg.Evidence.Takeovers, State: verdict.Unknown, Severed: fo.Status.Severed,
 	}
-	if d, ok := j.cfg.Evidence.Directives()[server]; ok && !d.Refuse {
+	if d, ok := j.cfg.Evidence.Directives()[server]; ok && !d.RefuseNewClients {
 		f.Directive = &d
 	}
 	pop := r.Of(fo.Namespace, fo.Spec.Presence)
@@ -61,7 +61,7 @@ func (j *Judge) Facts(r *Result, fo *v1alpha1.Failover) (f failover.Facts, known
 	begun := failover.Begun(fo)
 	switch {
 	case r.Pause != nil:
-		f.Forbidden = strings.TrimSuffix(fmt.Sprintf("Rollcall is paused by %s: %s", r.Pause.By, r.Pause.Why), ": ") + "."
+		f.Forbidden = strings.TrimSuffix(fmt.Sprintf("Rollcall is paused by %s: %s", r.Pause.PausedBy, r.Pause.Reason), ": ") + "."
 	case paused:
 		f.Forbidden = "The Presence is paused. To end this, run: kubectl presence resume " + pop.Presence.Name + " -n " + pop.Presence.Namespace
 	case exists && pod.Paused:
@@ -108,7 +108,7 @@ func choose(r *Result, pop *Population, fo *v1alpha1.Failover) failover.Choice {
 	server := fo.Namespace + "/" + fo.Spec.Server
 	clients := int(fo.Spec.Clients)
 	if clients == 0 {
-		clients = r.Servers[server].Record.Total()
+		clients = r.Servers[server].Record.TotalSessions()
 	}
 	if fo.Spec.Count != nil {
 		clients = int(*fo.Spec.Count)

@@ -35,7 +35,7 @@ type Config struct {
 	// network.
 	Apart bool `snapshot:"Apart"`
 	// StandIn is this controller as an observer of servers. It is nil if it can't observe any.
-	StandIn *record.StandIn `snapshot:"StandIn"`
+	StandIn *record.FallbackObserver `snapshot:"StandIn"`
 }
 
 // Judge remembers the last judgement.
@@ -101,7 +101,7 @@ func (j *Judge) Judge(s Situation) *Result {
 		Roster:      s.Roster,
 		Populations: make(map[types.NamespacedName]*Population, len(s.Roster.Presences)),
 		Servers:     j.cfg.Evidence.Servers(s.Now),
-		Assignments: map[string]record.Assignment{},
+		Assignments: map[string]record.FallbackAssignment{},
 		Pause:       j.cfg.Evidence.Paused(),
 		Duplicates:  j.cfg.Evidence.Duplicates(),
 		Directives:  maps.Clone(j.cfg.Evidence.Directives()),

@@ -13,7 +13,7 @@ import (
 
 func TestOnlyHealthyServersStandInAsObservers(t *testing.T) {
 	server := func(change func(*evidence.Server)) evidence.Server {
-		s := evidence.Server{Known: true, Live: true, Record: record.Server{Observes: 7}}
+		s := evidence.Server{Known: true, Live: true, Record: record.Server{ObserverBootTime: 7}}
 		if change != nil {
 			change(&s)
 		}
@@ -24,16 +24,16 @@ func TestOnlyHealthyServersStandInAsObservers(t *testing.T) {
 		"im/well":    server(nil),
 		"im/unknown": server(nil),
 		"im/gone":    server(func(s *evidence.Server) { s.Live = false }),
-		"im/cannot":  server(func(s *evidence.Server) { s.Record.Observes = 0 }),
-		"im/leaving": server(func(s *evidence.Server) { s.Record.Leaving = true }),
+		"im/cannot":  server(func(s *evidence.Server) { s.Record.ObserverBootTime = 0 }),
+		"im/leaving": server(func(s *evidence.Server) { s.Record.ShuttingDown = true }),
 		"im/hung":    server(nil),
 	}}
 	j := &Judge{roster: &cluster.Roster{}}
 	j.last = &Result{verdicts: map[string]verdict.Verdict{"im/well": {State: verdict.Alive}, "im/hung": {State: verdict.Overloaded}}}
 	spec := &v1alpha1.ServersSpec{Overload: v1alpha1.OverloadSpec{Observers: 5}}
 	var got []string
-	for _, s := range j.standIns(r, cluster.Pod{Name: "im/subject"}, spec, nil).StandIns {
-		name, _ := record.ObservingServer(s.Name)
+	for _, s := range j.standIns(r, cluster.Pod{Name: "im/subject"}, spec, nil).Observers {
+		name, _ := record.ParseServerObserver(s.Name)
 		got = append(got, name)
 	}
 	slices.Sort(got)
@@ -42,7 +42,7 @@ func TestOnlyHealthyServersStandInAsObservers(t *testing.T) {
 	}
 
 	spec.Probe.HTTP = &v1alpha1.HTTPProbe{}
-	if got := j.standIns(r, cluster.Pod{Name: "im/subject"}, spec, nil).StandIns; len(got) > 0 {
+	if got := j.standIns(r, cluster.Pod{Name: "im/subject"}, spec, nil).Observers; len(got) > 0 {
 		t.Errorf("got stand-ins %v for a service with an HTTP probe, want none", got)
 	}
 }

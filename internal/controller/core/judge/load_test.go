@@ -10,7 +10,7 @@ import (
 func TestLoadIsTheHigherOfKernelAndObservers(t *testing.T) {
 	observers := func(loads ...int) (all []verdict.Observation) {
 		for _, l := range loads {
-			all = append(all, verdict.Observation{Band: string(wire.BandOK), Online: true, Healthy: true, Load: l})
+			all = append(all, verdict.Observation{Band: string(wire.ProbeOK), Online: true, Healthy: true, Load: l})
 		}
 		return all
 	}
@@ -32,9 +32,9 @@ func TestLoadIsTheHigherOfKernelAndObservers(t *testing.T) {
 		{name: "the severer is offline", kernel: verdict.Kernel{Healthy: true, Load: 70}},
 		{name: "the severer was held up", kernel: verdict.Kernel{Online: true, Load: 70}},
 		{name: "observers that are offline, held up or lose packets don't count", observers: []verdict.Observation{
-			{Band: string(wire.BandOK), Healthy: true, Load: 70},
-			{Band: string(wire.BandOK), Online: true, Load: 70},
-			{Band: string(wire.BandLossy), Online: true, Healthy: true, Load: 70},
+			{Band: string(wire.ProbeOK), Healthy: true, Load: 70},
+			{Band: string(wire.ProbeOK), Online: true, Load: 70},
+			{Band: string(wire.ProbeLossy), Online: true, Healthy: true, Load: 70},
 		}},
 	} {
 		if got := load(&verdict.ServerEvidence{Observations: tt.observers, Kernel: tt.kernel}); got != tt.want {

@@ -59,10 +59,10 @@ func (j *Judge) witnesses(now time.Time, node string, servers []verdict.Observat
 	// a server on it answers, and none that one is unreachable.
 	answered, unreachable := 0, time.Time{}
 	for _, o := range servers {
-		switch wire.Band(o.Band) {
-		case wire.BandOK, wire.BandSlow:
+		switch wire.ProbeResult(o.Band) {
+		case wire.ProbeOK, wire.ProbeSlow:
 			answered++
-		case wire.BandUnreachable:
+		case wire.ProbeUnreachable:
 			unreachable = timing.Latest(unreachable, o.Seen)
 		}
 	}

@@ -92,7 +92,7 @@ func (o *observers) remember(server, incarnation string, all []verdict.Observati
 	a.round = o.round
 	for i := range all {
 		said := &all[i]
-		if said.Answered || said.Band == string(wire.BandOK) && said.Progress.Says != wire.ProgressBusy {
+		if said.Answered || said.Band == string(wire.ProbeOK) && said.Progress.State != wire.ProgressBusy {
 			a.by[said.Observer.Name] = true
 		}
 		said.Answered = a.by[said.Observer.Name]
@@ -103,9 +103,9 @@ func (o *observers) remember(server, incarnation string, all []verdict.Observati
 // standIns chooses the observers that stand in for missing agents of a heartbeat server: other
 // heartbeat servers and this controller. They only speak MQTT, so they can't observe other
 // servers.
-func (j *Judge) standIns(r *Result, p cluster.Pod, spec *v1alpha1.ServersSpec, agents []verdict.Observer) record.Assignment {
+func (j *Judge) standIns(r *Result, p cluster.Pod, spec *v1alpha1.ServersSpec, agents []verdict.Observer) record.FallbackAssignment {
 	if !spec.Probe.Heartbeats() {
-		return record.Assignment{}
+		return record.FallbackAssignment{}
 	}
 	var candidates []verdict.Candidate
 	boots := map[string]int64{}
@@ -118,14 +118,14 @@ func (j *Judge) standIns(r *Result, p cluster.Pod, spec *v1alpha1.ServersSpec, a
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.Servers)) {
 		s := r.Servers[name]
-		if s.Live && s.Record.Observes != 0 && name != p.Name && !s.Record.Leaving && !j.lastState(name).Bad() {
-			add(record.ServerObserver(name), s.Record.Node, s.Record.Zone, s.Record.Observes)
+		if s.Live && s.Record.ObserverBootTime != 0 && name != p.Name && !s.Record.ShuttingDown && !j.lastState(name).Bad() {
+			add(record.ServerObserver(name), s.Record.Node, s.Record.Zone, s.Record.ObserverBootTime)
 		}
 	}
 	if self := j.cfg.StandIn; self != nil {
-		add(self.Name, self.Node, self.Zone, self.Boot)
+		add(self.Name, self.Node, self.Zone, self.BootTime)
 	}
-	a := record.Assignment{
+	a := record.FallbackAssignment{
 		Address:    p.Address,
 		AnswerTime: spec.Overload.AnswerTime.Milliseconds(), Window: spec.Overload.Window.Milliseconds(),
 	}
@@ -133,7 +133,7 @@ func (j *Judge) standIns(r *Result, p cluster.Pod, spec *v1alpha1.ServersSpec, a
 		a.Address = r.Servers[p.Name].Record.Address
 	}
 	for _, o := range verdict.StandIns(p.Name, agents, candidates, int(spec.Overload.Observers)) {
-		a.StandIns = append(a.StandIns, record.StandIn{Name: o.Name, Node: o.Node, Zone: o.Zone, Boot: boots[o.Name]})
+		a.Observers = append(a.Observers, record.FallbackObserver{Name: o.Name, Node: o.Node, Zone: o.Zone, BootTime: boots[o.Name]})
 	}
 	return a
 }
@@ -142,7 +142,7 @@ func (j *Judge) standIns(r *Result, p cluster.Pod, spec *v1alpha1.ServersSpec, a
 // stand-ins from etcd. All controllers read the same list.
 func (j *Judge) standing(server string, agents []verdict.Observer, count int) []verdict.Observer {
 	all := slices.Clone(agents)
-	for _, s := range j.cfg.Evidence.Assignments()[server].StandIns {
+	for _, s := range j.cfg.Evidence.Assignments()[server].Observers {
 		if len(all) < count {
 			all = append(all, verdict.Observer{Name: s.Name, Zone: s.Zone, Node: s.Node})
 		}
@@ -158,7 +158,7 @@ func (j *Judge) discount(all []verdict.Observation, leading bool) []verdict.Obse
 		if o.Observer.Agent() {
 			continue
 		}
-		if server, ok := record.ObservingServer(o.Observer.Name); ok {
+		if server, ok := record.ParseServerObserver(o.Observer.Name); ok {
 			o.Healthy = o.Healthy && !j.lastState(server).Bad()
 			continue
 		}

@@ -9,19 +9,19 @@ import (
 
 func TestRestartedObserverKeepsAnsweredState(t *testing.T) {
 	var e observers
-	says := func(incarnation string, band wire.Band) bool {
+	says := func(incarnation string, band wire.ProbeResult) bool {
 		o := verdict.Observation{Observer: verdict.Observer{Name: "node-1"}, Band: string(band)}
 		return e.remember("shop/web-0", incarnation, []verdict.Observation{o})[0].Answered
 	}
 	for _, c := range []struct {
 		name, incarnation string
-		band              wire.Band
+		band              wire.ProbeResult
 		want              bool
 	}{
-		{"the observer never got an answer", "a", wire.BandHung, false},
-		{"the observer gets answers", "a", wire.BandOK, true},
-		{"the observer got an answer before it restarted", "a", wire.BandHung, true},
-		{"another pod has the name", "b", wire.BandHung, false},
+		{"the observer never got an answer", "a", wire.ProbeHung, false},
+		{"the observer gets answers", "a", wire.ProbeOK, true},
+		{"the observer got an answer before it restarted", "a", wire.ProbeHung, true},
+		{"another pod has the name", "b", wire.ProbeHung, false},
 	} {
 		if got := says(c.incarnation, c.band); got != c.want {
 			t.Errorf("%s: got answered %v", c.name, got)

@@ -85,7 +85,7 @@ func (j *Judge) Severers(r *Result, about string) []failover.SevererReport {
 		if about == "" {
 			node = c.Name
 		}
-		s.Sweep, s.Reports = j.cfg.Evidence.Sweep(r.World.Now, node, c.Name)
+		s.SweepReport, s.Reports = j.cfg.Evidence.Sweep(r.World.Now, node, c.Name)
 		all = append(all, s)
 	}
 	return all

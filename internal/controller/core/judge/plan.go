@@ -80,7 +80,7 @@ func (j *Judge) planned(r *Result, pop *Population, p cluster.Pod, e verdict.Ser
 	s, v := r.Servers[p.Name], pop.Judgement.Verdicts[p.Name]
 	one := plan.Server{
 		Name: p.Name, Incarnation: s.Record.Incarnation,
-		Sessions: s.Record.Total(), Capacity: s.Record.Capacity,
+		Sessions: s.Record.TotalSessions(), Capacity: s.Record.Capacity,
 		Verdict: v, Exempt: e.Starting || e.Terminating && !v.State.Bad() || e.Paused, Replacing: e.Starting || e.Terminating && !e.Lingers,
 		Astray:     e.Service && !pop.Diversion.From(p),
 		QueueDelay: queueDelay(s), Answer: answer(e.Observations), Load: load(&e),
@@ -95,7 +95,7 @@ func (j *Judge) planned(r *Result, pop *Population, p cluster.Pod, e verdict.Ser
 		one.Sessions = max(0, one.Sessions-s.Left)
 	}
 	d := j.cfg.Evidence.Directives()[p.Name]
-	one.Shedding = d.Refuse
+	one.Shedding = d.RefuseNewClients
 	before, known := j.runs[p.Name]
 	one.Runs = p.Running && known && p.Restarts == before
 	if d.Drain {
@@ -103,7 +103,7 @@ func (j *Judge) planned(r *Result, pop *Population, p cluster.Pod, e verdict.Ser
 		one.Drained = d.Incarnation == s.Record.Incarnation && drained(mine, d.Failover)
 	}
 	if due, ok := j.cfg.Evidence.Due()[p.Name]; ok {
-		if one.Returned = !e.Service && j.returned(mine, p.Name, due.At, r.World.Now); !one.Returned {
+		if one.Returned = !e.Service && j.returned(mine, p.Name, due.RecoveredAt, r.World.Now); !one.Returned {
 			pop.Paid = append(pop.Paid, p.Name)
 		}
 	}

@@ -34,13 +34,13 @@ type Result struct {
 	Failovers     []*v1alpha1.Failover `snapshot:"Failovers"`
 	NodeFailovers []*v1alpha1.Failover `snapshot:"NodeFailovers"`
 	// Assignments are the observers that should stand in for missing agents, by server.
-	Assignments map[string]record.Assignment `snapshot:"Assignments"`
+	Assignments map[string]record.FallbackAssignment `snapshot:"Assignments"`
 	// Pause is set while a person has stopped all actions.
-	Pause *record.Pause `snapshot:"Pause"`
+	Pause *record.FailoverPause `snapshot:"Pause"`
 	// Directives are the directives in etcd, by server.
 	Directives map[string]record.Directive `snapshot:"Directives"`
 	// Duplicates are the client IDs that several devices use.
-	Duplicates []record.Duplicate `snapshot:"Duplicates"`
+	Duplicates []record.DuplicateClientID `snapshot:"Duplicates"`
 
 	pods     map[string]cluster.Pod     `snapshot:"pods"` // the servers of all Presences that aren't refused
 	verdicts map[string]verdict.Verdict `snapshot:"verdicts"`
@@ -168,7 +168,7 @@ func (p *Population) Kernels() map[string]verdict.Kernel {
 // each server it is the reason of the first observer.
 func (p *Population) Abstentions() map[string]string {
 	return p.reasons(func(o *verdict.Observation) string {
-		if o.Band != string(wire.BandUnasked) {
+		if o.Band != string(wire.ProbeNotSent) {
 			return ""
 		}
 		return o.Detail

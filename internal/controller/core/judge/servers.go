@@ -96,7 +96,7 @@ func (j *Judge) gather(r *Result, s Situation, spec *v1alpha1.ServersSpec, p clu
 // past is what etcd says about earlier failures of a server.
 func (j *Judge) past(server string) verdict.Past {
 	p := j.cfg.Evidence.Penalties()[server]
-	return verdict.Past{Incarnation: p.Incarnation, Penalty: p.Sum, At: p.At, Suppressed: p.Suppressed}
+	return verdict.Past{Incarnation: p.Incarnation, Penalty: p.Value, At: p.FailedAt, Suppressed: p.SuppressedUntil}
 }
 
 // connections makes a record for a server that has none. Its pod is the incarnation, and its

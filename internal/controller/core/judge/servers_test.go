@@ -18,7 +18,7 @@ func TestServerBehindEtcdGetsNoClients(t *testing.T) {
 		want string
 	}{
 		{"a live server", evidence.Server{Live: true, Record: record.Server{Address: "a:8883"}}, "a:8883"},
-		{"a server that is behind", evidence.Server{Live: true, Record: record.Server{Address: "a:8883", Behind: true}}, ""},
+		{"a server that is behind", evidence.Server{Live: true, Record: record.Server{Address: "a:8883", CatchingUp: true}}, ""},
 		{"a server that is gone", evidence.Server{Record: record.Server{Address: "a:8883"}}, ""},
 	} {
 		r := &Result{Servers: map[string]evidence.Server{"im/a": tt.s}}

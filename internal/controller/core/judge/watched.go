@@ -71,5 +71,5 @@ func (p *Population) Watched(r *Result) Watched {
 
 // reported tells whether the severer reports on a server.
 func reported(k verdict.Kernel) bool {
-	return k.Online && k.Band != "" && k.Band != string(wire.BandBlind)
+	return k.Online && k.Band != "" && k.Band != string(wire.ProbeSocketsUnreadable)
 }

@@ -44,8 +44,8 @@ type State struct {
 
 // Keeper remembers the server processes that may still have clients on record in etcd.
 type Keeper struct {
-	lives  map[record.Life]*finding `snapshot:"lives"`
-	looked time.Time                `snapshot:"looked"` // when Decide last looked for lost servers
+	lives  map[record.ServerInstance]*finding `snapshot:"lives"`
+	looked time.Time                          `snapshot:"looked"` // when Decide last looked for lost servers
 	// read is when lives was last read from etcd. In a new term, and after etcd has lost data,
 	// the Keeper starts again.
 	read    time.Time `snapshot:"read"`
@@ -69,7 +69,7 @@ type finding struct {
 func (k *Keeper) Decide(s State) ([]effect.Effect, time.Time) {
 	now := s.Result.World.Now
 	if k.lives == nil || k.term != s.Term || !k.rewound.Equal(s.Rewound) {
-		*k = Keeper{lives: map[record.Life]*finding{}, term: s.Term, rewound: s.Rewound}
+		*k = Keeper{lives: map[record.ServerInstance]*finding{}, term: s.Term, rewound: s.Rewound}
 	}
 	if now.Sub(k.looked) < Every {
 		return k.effects, k.looked.Add(Every)
@@ -80,7 +80,7 @@ func (k *Keeper) Decide(s State) ([]effect.Effect, time.Time) {
 	}
 	for name, server := range s.Result.Servers {
 		if server.Known && !server.Service {
-			k.notice(record.Life{Server: name, Incarnation: server.Record.Incarnation}, now)
+			k.notice(record.ServerInstance{Server: name, Incarnation: server.Record.Incarnation}, now)
 		}
 	}
 	for l, f := range k.lives {
@@ -116,7 +116,7 @@ func (k *Keeper) Decide(s State) ([]effect.Effect, time.Time) {
 	return k.effects, now.Add(Every)
 }
 
-func (k *Keeper) notice(l record.Life, now time.Time) {
+func (k *Keeper) notice(l record.ServerInstance, now time.Time) {
 	if k.lives[l] == nil {
 		k.lives[l] = &finding{noticed: now}
 	}
@@ -128,12 +128,12 @@ func (k *Keeper) Read(now time.Time, r effect.Result, servers func(name string) 
 		return
 	}
 	k.read, k.looked = now, time.Time{}
-	found := map[record.Life]bool{}
+	found := map[record.ServerInstance]bool{}
 	for _, l := range r.Lives {
 		found[l] = true
 		k.notice(l, now)
 	}
-	maps.DeleteFunc(k.lives, func(l record.Life, _ *finding) bool {
+	maps.DeleteFunc(k.lives, func(l record.ServerInstance, _ *finding) bool {
 		return !found[l] && servers(l.Server).Record.Incarnation != l.Incarnation
 	})
 }
@@ -143,7 +143,7 @@ func (k *Keeper) Swept(now time.Time, of effect.Sweep, r effect.Result) (empty b
 	// Otherwise the next decision would repeat it at once. Decide has returned the old slice, so that must stay
 	// as it is.
 	k.effects = slices.DeleteFunc(slices.Clone(k.effects), func(e effect.Effect) bool { return e.Key() == of.Key() })
-	f := k.lives[record.Life{Server: of.Server, Incarnation: of.Incarnation}]
+	f := k.lives[record.ServerInstance{Server: of.Server, Incarnation: of.Incarnation}]
 	if f == nil {
 		return false
 	}
@@ -156,7 +156,7 @@ func (k *Keeper) Swept(now time.Time, of effect.Sweep, r effect.Result) (empty b
 // lost returns when a server process was lost. It returns zero if the process may still serve
 // clients. An expired record doesn't prove the loss, because the server may still answer. mute
 // tells that this seems to be so.
-func lost(l record.Life, noticed time.Time, s evidence.Server, pod *cluster.Pod, v verdict.Verdict) (since time.Time, mute bool) {
+func lost(l record.ServerInstance, noticed time.Time, s evidence.Server, pod *cluster.Pod, v verdict.Verdict) (since time.Time, mute bool) {
 	latest := s.Record.Incarnation == l.Incarnation
 	if since = s.Changed; !latest {
 		since = timing.Latest(noticed, s.Registered)

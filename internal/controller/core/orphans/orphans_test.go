@@ -55,7 +55,7 @@ func TestServerIsLostIfItsProcessIsGone(t *testing.T) {
 		{"a server that no Presence selects isn't lost", of(process, false), pod("uid-1", false), is(verdict.Unknown, ""), time.Time{}, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			since, mute := lost(record.Life{Server: "im/a", Incarnation: process}, noticed, c.server, c.pod, c.v)
+			since, mute := lost(record.ServerInstance{Server: "im/a", Incarnation: process}, noticed, c.server, c.pod, c.v)
 			if !since.Equal(c.since) || mute != c.mute {
 				t.Errorf("got lost since %v, mute %v; want %v, %v", since, mute, c.since, c.mute)
 			}

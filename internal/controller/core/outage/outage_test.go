@@ -294,9 +294,9 @@ func TestFailoverSaysWhichConnectionsItMayHaveMissed(t *testing.T) {
 	for says, prepare := range map[string]func(*world){
 		"No severer has reported from node-1": func(w *world) { delete(w.severers, "node-1") },
 		"problem on node-1: no table": func(w *world) {
-			w.severers["node-1"] = wire.Sweep{Problem: v1alpha1.ReasonNoConntrack, Detail: "no table"}
+			w.severers["node-1"] = wire.SweepReport{Problem: v1alpha1.ReasonNoConntrack, Detail: "no table"}
 		},
-		"Some of the pods answer node-1": func(w *world) { w.severers["node-1"] = wire.Sweep{Answering: 1} },
+		"Some of the pods answer node-1": func(w *world) { w.severers["node-1"] = wire.SweepReport{AnsweringAddresses: 1} },
 	} {
 		t.Run(says, func(t *testing.T) {
 			w := shop(t, v1alpha1.ModeAutomatic)
@@ -310,7 +310,7 @@ func TestFailoverSaysWhichConnectionsItMayHaveMissed(t *testing.T) {
 }
 
 func TestNodesThatStillAnswerSomething(t *testing.T) {
-	freeze := func(w *world) { w.fail(wire.NodeAgentDown, wire.BandHung) }
+	freeze := func(w *world) { w.fail(wire.NodeAgentDown, wire.ProbeHung) }
 	for name, c := range map[string]struct {
 		watched bool
 		fail    func(*world)
@@ -328,7 +328,7 @@ func TestNodesThatStillAnswerSomething(t *testing.T) {
 			w.pass(time.Minute)
 			freeze(w)
 		}},
-		"a watched pod still answers": {watched: true, fail: func(w *world) { w.fail(wire.NodeAgentDown, wire.BandOK) }},
+		"a watched pod still answers": {watched: true, fail: func(w *world) { w.fail(wire.NodeAgentDown, wire.ProbeOK) }},
 		"its kubelet stops long after its agent": {fail: func(w *world) {
 			freeze(w)
 			w.renewing = true
@@ -373,7 +373,7 @@ func TestTooManyFailedNodesStopIt(t *testing.T) {
 	w.pass(settle)
 	w.session("node-3", false)
 	for _, by := range nodeNames[:2] {
-		w.report("node-3", by, wire.Suspicion{Word: wire.NodeDead})
+		w.report("node-3", by, wire.Suspicion{State: wire.NodeDead})
 	}
 	w.powerOff()
 	w.pass(time.Minute)
@@ -438,7 +438,7 @@ func TestStatusSaysBeforehandWhatWouldNotWork(t *testing.T) {
 	w.session(wire.KernelObserver("node-1"), false)
 	want("Automatic", v1alpha1.ReasonNoSeverer, "1 of 3 nodes, for example node-1")
 	w.session(wire.KernelObserver("node-1"), true)
-	w.report("node-1", wire.KernelObserver("node-1"), wire.Suspicion{Word: wire.NodeSweep, Sweep: wire.Sweep{Problem: v1alpha1.ReasonNoConntrack, Detail: "load the module"}})
+	w.report("node-1", wire.KernelObserver("node-1"), wire.Suspicion{State: wire.NodeSweep, Sweep: wire.SweepReport{Problem: v1alpha1.ReasonNoConntrack, Detail: "load the module"}})
 	want("Automatic", v1alpha1.ReasonNoConntrack, "node-1: load the module")
 	w.changeNodes(func(p *v1alpha1.Presence) { p.Spec.Nodes.Failover.Mode = "" })
 	want("Advise", v1alpha1.ReasonModeAdvise, "node-1: load the module")

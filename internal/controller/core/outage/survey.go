@@ -44,7 +44,7 @@ func (k *Reconciler) survey(s State, node string) survey {
 	found.presence, found.endpoints = all.presence, map[*discoveryv1.EndpointSlice][]types.UID{}
 	switch {
 	case r.Pause != nil:
-		found.Forbidden = "Rollcall is paused by " + r.Pause.By + "."
+		found.Forbidden = "Rollcall is paused by " + r.Pause.PausedBy + "."
 	case paused(all.presence):
 		found.Forbidden = "The Presence is paused. To end this, run: kubectl presence resume " + all.presence.Name + " -n " + all.presence.Namespace
 	case r.Roster.Nodes[node].Paused:

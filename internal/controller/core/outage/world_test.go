@@ -58,7 +58,7 @@ type world struct {
 	slices    map[string]*discoveryv1.EndpointSlice
 	statuses  map[string]v1alpha1.PresenceStatus
 	// severers says what each severer reports after a sweep. orders are those that the controller has given.
-	severers map[string]wire.Sweep
+	severers map[string]wire.SweepReport
 	orders   []v1alpha1.SweepOrder
 	// renewing tells whether the victim's kubelet renews its Lease.
 	renewing bool
@@ -70,7 +70,7 @@ func newWorld(t *testing.T, mode v1alpha1.FailoverMode) *world {
 		t: t, now: time.Unix(1_700_000_000, 0), api: fake.NewAPI(), etcd: fake.NewEtcd(), renewing: true,
 		pods: map[string]*corev1.Pod{}, services: map[string]*corev1.Service{}, annotated: map[string][]types.UID{},
 		slices: map[string]*discoveryv1.EndpointSlice{}, statuses: map[string]v1alpha1.PresenceStatus{},
-		severers: map[string]wire.Sweep{"node-0": {Connections: 7, Flows: 2}, "node-1": {Connections: 3}},
+		severers: map[string]wire.SweepReport{"node-0": {ClosedConnections: 7, DeletedFlows: 2}, "node-1": {ClosedConnections: 3}},
 	}
 	w.inputs = []core.Input{
 		core.Servers{Reset: true, Put: map[string]record.Server{heartbeats: {Incarnation: "1"}}},
@@ -94,11 +94,11 @@ func newWorld(t *testing.T, mode v1alpha1.FailoverMode) *world {
 		agent.Labels = map[string]string{pods.ComponentLabel: pods.AgentComponent}
 		w.take(core.Object{Pod: agent})
 		w.hear(name, true, wire.NodeAlive)
-		w.report(name, wire.KernelObserver(name), wire.Suspicion{Word: wire.NodeSweep})
+		w.report(name, wire.KernelObserver(name), wire.Suspicion{State: wire.NodeSweep})
 	}
 	w.presence(system, "server", v1alpha1.ProbeSpec{MQTT: &v1alpha1.MQTTProbe{}}, v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAdvise})
 	w.pod(system, "server", 0, "node-0")
-	w.observe("node-0", wire.BandOK)
+	w.observe("node-0", wire.ProbeOK)
 	return w
 }
 
@@ -127,17 +127,17 @@ func (w *world) take(inputs ...core.Input) {
 
 func (w *world) report(about, by string, s wire.Suspicion) {
 	w.take(core.Suspicions{
-		Put: map[record.SuspicionKey]record.Suspicion{{Node: about, Reporter: by}: {Suspicion: s, Boot: 1}},
+		Put: map[record.SuspicionKey]record.Suspicion{{Node: about, Reporter: by}: {Suspicion: s, BootTime: 1}},
 	})
 }
 
 // hear sets whether the agent and the severer of a node send heartbeats, and what the other agents say about it.
-func (w *world) hear(node string, beats bool, word wire.NodeWord) {
+func (w *world) hear(node string, beats bool, word wire.NodeState) {
 	w.session(node, beats)
 	w.session(wire.KernelObserver(node), beats)
 	for _, other := range nodeNames {
 		if other != node {
-			w.report(node, other, wire.Suspicion{Word: word})
+			w.report(node, other, wire.Suspicion{State: word})
 		}
 	}
 }
@@ -150,13 +150,13 @@ func (w *world) session(client string, online bool) {
 }
 
 // observe sets what all agents see of the pods on a node.
-func (w *world) observe(node string, band wire.Band) {
+func (w *world) observe(node string, band wire.ProbeResult) {
 	put := map[record.ObservationKey]record.Observation{}
 	for _, p := range w.pods {
 		for _, by := range nodeNames {
 			if p.Spec.NodeName == node {
 				put[record.ObservationKey{Server: p.Namespace + "/" + p.Name, Observer: by}] = record.Observation{
-					Observation: wire.Observation{Band: band, Answered: true, Answer: 900}, Node: by, Boot: 1,
+					Observation: wire.Observation{Result: band, HasAnswered: true, AnswerMicros: 900}, Node: by, BootTime: 1,
 				}
 			}
 		}
@@ -164,18 +164,18 @@ func (w *world) observe(node string, band wire.Band) {
 	w.take(core.Observations{Put: put})
 }
 
-func (w *world) fail(word wire.NodeWord, band wire.Band) {
+func (w *world) fail(word wire.NodeState, band wire.ProbeResult) {
 	w.renewing = false
 	w.hear(victim, false, word)
 	w.observe(victim, band)
 }
 
-func (w *world) powerOff() { w.fail(wire.NodeDead, wire.BandUnreachable) }
+func (w *world) powerOff() { w.fail(wire.NodeDead, wire.ProbeUnreachable) }
 
 func (w *world) powerOn() {
 	w.renewing = true
 	w.hear(victim, true, wire.NodeAlive)
-	w.observe(victim, wire.BandOK)
+	w.observe(victim, wire.ProbeOK)
 }
 
 func (w *world) presence(namespace, app string, probe v1alpha1.ProbeSpec, policy v1alpha1.FailoverPolicy) {
@@ -226,7 +226,7 @@ func (w *world) deletePod(name string) {
 func (w *world) deploy(app string, nodes ...string) {
 	for i, node := range nodes {
 		w.pod("shop", app, i, node)
-		w.observe(node, wire.BandOK)
+		w.observe(node, wire.ProbeOK)
 	}
 	w.service(app, map[string]string{"app": app})
 }
@@ -327,8 +327,8 @@ func (w *world) sweep(fo *v1alpha1.Failover) {
 	order := *fo.Status.Node.Sweep
 	w.orders = append(w.orders, order)
 	for node, done := range w.severers {
-		done.Failover, done.Round = string(fo.UID), order.Round
-		w.report(fo.Spec.Server, wire.KernelObserver(node), wire.Suspicion{Word: wire.NodeSweep, Sweep: done})
+		done.FailoverUID, done.Round = string(fo.UID), order.Round
+		w.report(fo.Spec.Server, wire.KernelObserver(node), wire.Suspicion{State: wire.NodeSweep, Sweep: done})
 	}
 }
 

@@ -29,9 +29,9 @@ func kernels(s *v1alpha1.PresenceStatus, all map[string]verdict.Kernel, set sett
 		case !k.Online || k.Band == "":
 			away = append(away, name)
 			continue
-		case k.Band == string(wire.BandBlind):
+		case k.Band == string(wire.ProbeSocketsUnreadable):
 			blind = append(blind, name)
-		case k.Band == string(wire.BandClosed):
+		case k.Band == string(wire.ProbePortClosed):
 			closed = append(closed, name)
 		}
 		if k.CannotClose {

@@ -225,7 +225,7 @@ func (s State) ended() (effects []effect.Effect) {
 		ours[fo.Namespace+"/"+fo.Name] = fo
 	}
 	for server, d := range s.Directives {
-		if d.Refuse {
+		if d.RefuseNewClients {
 			continue // no Failover belongs to it
 		}
 		fo := ours[d.Failover]
@@ -261,15 +261,15 @@ func (s State) shed() (effects []effect.Effect) {
 		for _, shed := range pop.Decision.Shed {
 			wanted[shed.Server] = true
 			d, exists := s.Directives[shed.Server]
-			want := record.Directive{Incarnation: shed.Incarnation, Refuse: true, RetryAfter: int(shed.RetryAfter.Milliseconds())}
-			if exists && (!d.Refuse || d.Incarnation == want.Incarnation && d.RetryAfter == want.RetryAfter) {
+			want := record.Directive{Incarnation: shed.Incarnation, RefuseNewClients: true, RetryAfter: int(shed.RetryAfter.Milliseconds())}
+			if exists && (!d.RefuseNewClients || d.Incarnation == want.Incarnation && d.RetryAfter == want.RetryAfter) {
 				continue
 			}
 			effects = append(effects, effect.Direct{Server: shed.Server, Directive: want})
 		}
 	}
 	for server, d := range s.Directives {
-		if d.Refuse && !wanted[server] {
+		if d.RefuseNewClients && !wanted[server] {
 			effects = append(effects, effect.Withdraw{Server: server, Because: "the server accepts new clients again"})
 		}
 	}
