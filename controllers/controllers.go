@@ -123,12 +123,12 @@ type Controllers struct {
 	cfg       Config
 	manager   manager.Manager
 	loop      *loop
-	seat      *lead.Seat
+	seat      *lead.Elector
 	pause     *pause.Keeper
 	retry     *retry.Retrier
 	questions *explain.Handler
-	terms     chan *lead.Tenure // each term of this replica, as it begins
-	observed  chan *lead.Tenure // the same terms, for observe
+	terms     chan *lead.Term // each term of this replica, as it begins
+	observed  chan *lead.Term // the same terms, for observe
 }
 
 // New makes the controllers. It sends no requests.
@@ -136,7 +136,7 @@ func New(cfg Config) (*Controllers, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	c := &Controllers{cfg: cfg, terms: make(chan *lead.Tenure, 1), observed: make(chan *lead.Tenure, 1)}
+	c := &Controllers{cfg: cfg, terms: make(chan *lead.Term, 1), observed: make(chan *lead.Term, 1)}
 	if err := c.assemble(); err != nil {
 		return nil, fmt.Errorf("controllers: %w", err)
 	}
@@ -166,7 +166,7 @@ func (c *Controllers) assemble() (err error) {
 	}
 	api, live := c.manager.GetClient(), c.manager.GetAPIReader()
 	c.pause = &pause.Keeper{API: api, Live: live, Namespace: cfg.Namespace, Switch: c, Retry: c.retry, Logger: cfg.Logger}
-	if c.seat, err = lead.New(lead.Config{Store: cfg.Store, ID: cfg.ID, Logger: cfg.Logger, Registerer: cfg.Registerer, Office: c}); err != nil {
+	if c.seat, err = lead.New(lead.Config{Store: cfg.Store, ID: cfg.ID, Logger: cfg.Logger, Registerer: cfg.Registerer, Callbacks: c}); err != nil {
 		return err
 	}
 	workloads, err := owners.NewReader(c.manager.GetConfig())
@@ -332,17 +332,17 @@ func (c *Controllers) observe(ctx context.Context) error {
 	}
 }
 
-// Begin prepares a term of this replica: see lead.Office.
+// Begin prepares a term of this replica: see lead.LeaderCallbacks.
 func (c *Controllers) Begin(ctx context.Context, l *store.Leadership) { c.pause.Begin(ctx, l) }
 
-// Changed tells that a term has begun or ended: see lead.Office.
-func (c *Controllers) Changed(t *lead.Tenure) {
+// Changed tells that a term has begun or ended: see lead.LeaderCallbacks.
+func (c *Controllers) Changed(t *lead.Term) {
 	if t == nil {
 		c.loop.Take(core.Lead{})
 		return
 	}
 	c.loop.Take(core.Lead{Term: t.Term()})
-	for _, terms := range []chan *lead.Tenure{c.terms, c.observed} {
+	for _, terms := range []chan *lead.Term{c.terms, c.observed} {
 		select {
 		case <-terms: // a term that has ended already
 		default:
@@ -352,7 +352,7 @@ func (c *Controllers) Changed(t *lead.Tenure) {
 }
 
 // Leading tells whether this replica leads.
-func (c *Controllers) Leading() bool { return c.seat.Current() != nil }
+func (c *Controllers) Leading() bool { return c.seat.CurrentTerm() != nil }
 
 // Ready returns why this replica can't judge yet, and nil if it can.
 func (c *Controllers) Ready() error {

@@ -23,7 +23,7 @@ type loop struct {
 	clock    clock
 	core     *core.Core
 	store    *store.Store
-	seat     *lead.Seat
+	seat     *lead.Elector
 	pause    *pause.Keeper
 	executor *execute.Executor
 	metrics  *metrics
@@ -104,7 +104,7 @@ func (l *loop) decide(ctx context.Context, now time.Time) {
 	}
 	l.metrics.judged(d.Result, time.Since(now))
 	l.result.Store(d.Result)
-	t := l.seat.Current()
+	t := l.seat.CurrentTerm()
 	l.executor.Do(ctx, t, d.Start, d.Stop)
 	if t != nil {
 		l.pause.Keep(t, d.Result.Pause)

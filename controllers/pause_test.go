@@ -37,10 +37,10 @@ func TestPauseSurvivesEtcdDataLoss(t *testing.T) {
 	// after changes etcd's data, and waits until the controller leads again.
 	after := func(change func()) {
 		t.Helper()
-		term := c.seat.Current()
+		term := c.seat.CurrentTerm()
 		change()
 		w.eventually("the controller leads after etcd's data has changed", func() bool {
-			now := c.seat.Current()
+			now := c.seat.CurrentTerm()
 			return now != nil && now != term
 		})
 	}

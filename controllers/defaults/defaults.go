@@ -30,17 +30,17 @@ const (
 // Ensure creates the default Presences that don't exist yet. If the API server doesn't answer, it
 // tries again until the context ends.
 func Ensure(ctx context.Context, c client.Client, r *retry.Retrier, logger *slog.Logger, namespace string) error {
-	return create(ctx, c, r, logger, servers(namespace), nodes(namespace))
+	return createIfMissing(ctx, c, r, logger, newServersPresence(namespace), newNodesPresence(namespace))
 }
 
 // EnsureWithNodeFailover is like Ensure, but a new Presence of nodes has the failover mode Automatic.
 func EnsureWithNodeFailover(ctx context.Context, c client.Client, r *retry.Retrier, logger *slog.Logger, namespace string) error {
-	automatic := nodes(namespace)
+	automatic := newNodesPresence(namespace)
 	automatic.Spec.Nodes.Failover.Mode = v1alpha1.ModeAutomatic
-	return create(ctx, c, r, logger, servers(namespace), automatic)
+	return createIfMissing(ctx, c, r, logger, newServersPresence(namespace), automatic)
 }
 
-func create(ctx context.Context, c client.Client, r *retry.Retrier, logger *slog.Logger, presences ...*v1alpha1.Presence) error {
+func createIfMissing(ctx context.Context, c client.Client, r *retry.Retrier, logger *slog.Logger, presences ...*v1alpha1.Presence) error {
 	for _, p := range presences {
 		err := r.Do(ctx, "defaultPresence", func(ctx context.Context) error { return c.Create(ctx, p.DeepCopy()) })
 		switch {
@@ -54,28 +54,29 @@ func create(ctx context.Context, c client.Client, r *retry.Retrier, logger *slog
 	return nil
 }
 
-// ours returns the label that assigns a Presence to this installation.
-func ours(namespace string) map[string]string {
+// installationLabels returns the label that assigns a Presence to this installation.
+func installationLabels(namespace string) map[string]string {
 	return map[string]string{v1alpha1.InstallationLabel: namespace}
 }
 
-func servers(namespace string) *v1alpha1.Presence {
+func newServersPresence(namespace string) *v1alpha1.Presence {
 	return &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: Servers, Labels: ours(namespace)},
+		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: Servers, Labels: installationLabels(namespace)},
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 			Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app.kubernetes.io/name": "rollcall", "app.kubernetes.io/component": "server"}},
 			Port:     intstr.FromString("mqtt"),
 			Probe:    v1alpha1.ProbeSpec{MQTT: &v1alpha1.MQTTProbe{}},
 			Overload: v1alpha1.OverloadSpec{Observers: 3},
-			// Automatic is safe here, because it only affects clients of Rollcall's own servers.
+			// Mode Automatic is safe here, because this Presence only affects clients of Rollcall's own
+			// servers.
 			Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic},
 		}},
 	}
 }
 
-func nodes(namespace string) *v1alpha1.Presence {
+func newNodesPresence(namespace string) *v1alpha1.Presence {
 	return &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: Nodes, Labels: ours(namespace)},
+		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: Nodes, Labels: installationLabels(namespace)},
 		Spec: v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{
 			OnDead: v1alpha1.OnDeadPolicy{Mode: v1alpha1.OnDeadAdvise},
 		}},

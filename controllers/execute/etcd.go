@@ -19,7 +19,7 @@ import (
 
 // tryStore makes one attempt at a change in etcd. Etcd refuses it if this controller doesn't lead any
 // more.
-func (x *Executor) tryStore(ctx context.Context, t *lead.Tenure, e effect.Effect) (r effect.Result, err error) {
+func (x *Executor) tryStore(ctx context.Context, t *lead.Term, e effect.Effect) (r effect.Result, err error) {
 	log := x.cfg.Logger
 	switch e := e.(type) {
 	case effect.Direct:
@@ -63,7 +63,7 @@ func (x *Executor) tryStore(ctx context.Context, t *lead.Tenure, e effect.Effect
 
 // withdraw deletes a directive. If the pod must go back in service, withdraw does that first: once the
 // directive is deleted, no controller knows that the pod is out of service.
-func (x *Executor) withdraw(ctx context.Context, t *lead.Tenure, e effect.Withdraw) error {
+func (x *Executor) withdraw(ctx context.Context, t *lead.Term, e effect.Withdraw) error {
 	if e.Confirm {
 		if exists, err := x.exists(ctx, e.Failover); err != nil || exists {
 			return err
@@ -106,7 +106,7 @@ func (x *Executor) count(ctx context.Context, e effect.CountSessions) (n int, er
 }
 
 // sweep marks clients of a lost server offline. It returns when to look at the others again.
-func (x *Executor) sweep(ctx context.Context, t *lead.Tenure, e effect.Sweep) (next time.Time, err error) {
+func (x *Executor) sweep(ctx context.Context, t *lead.Term, e effect.Sweep) (next time.Time, err error) {
 	now := time.Now()
 	var batch []store.SessionWrite
 	for s, err := range x.cfg.Store.SessionsOf(ctx, e.Server, e.Incarnation) {
@@ -138,7 +138,7 @@ func (x *Executor) sweep(ctx context.Context, t *lead.Tenure, e effect.Sweep) (n
 
 // declare marks clients as offline in etcd. Etcd refuses this for a client whose record has changed,
 // because that client has reconnected.
-func (x *Executor) declare(ctx context.Context, t *lead.Tenure, server string, batch []store.SessionWrite) error {
+func (x *Executor) declare(ctx context.Context, t *lead.Term, server string, batch []store.SessionWrite) error {
 	results, err := t.MarkOffline(ctx, batch)
 	if err != nil {
 		return err

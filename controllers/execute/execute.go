@@ -73,7 +73,7 @@ func New(cfg Config) (*Executor, error) {
 
 // Do begins some effects, and stops others by their keys. It doesn't wait for either. t is nil while
 // this controller doesn't lead.
-func (x *Executor) Do(ctx context.Context, t *lead.Tenure, start []effect.Effect, stop []string) {
+func (x *Executor) Do(ctx context.Context, t *lead.Term, start []effect.Effect, stop []string) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	for _, key := range stop {
@@ -98,7 +98,7 @@ func (x *Executor) Do(ctx context.Context, t *lead.Tenure, start []effect.Effect
 func (x *Executor) Wait() { x.wait.Wait() }
 
 // carryOut tries an effect until it succeeds, until another attempt can't help, or until ctx ends.
-func (x *Executor) carryOut(ctx context.Context, t *lead.Tenure, e effect.Effect) {
+func (x *Executor) carryOut(ctx context.Context, t *lead.Term, e effect.Effect) {
 	result := effect.Result{}
 	err := x.cfg.Retry.Do(ctx, operation(e), func(ctx context.Context) (err error) {
 		result, err = x.try(ctx, t, e)
@@ -119,7 +119,7 @@ func (x *Executor) carryOut(ctx context.Context, t *lead.Tenure, e effect.Effect
 }
 
 // try makes one attempt.
-func (x *Executor) try(ctx context.Context, t *lead.Tenure, e effect.Effect) (r effect.Result, err error) {
+func (x *Executor) try(ctx context.Context, t *lead.Term, e effect.Effect) (r effect.Result, err error) {
 	log := x.cfg.Logger
 	switch e := e.(type) {
 	case effect.Unseat:

@@ -21,66 +21,67 @@ const (
 	// error, from minBackoff to maxBackoff.
 	minBackoff = 100 * time.Millisecond
 	maxBackoff = 2 * time.Second
-	// resignWithin limits how long a controller that shuts down tries to end its term in etcd.
-	resignWithin = time.Second
-	// freeWithin limits the same for a controller that lost the leadership. After this time, the term has expired anyway.
-	freeWithin = 4 * store.LeaderTTL
+	// shutdownResignTimeout limits how long a controller that shuts down tries to end its term in etcd.
+	shutdownResignTimeout = time.Second
+	// lostTermResignTimeout limits how long a controller that lost the leadership tries to end its term in
+	// etcd. After this time, the term has expired anyway.
+	lostTermResignTimeout = 4 * store.LeaderTTL
 )
 
-// Tenure is one term: the time from when this process becomes the leader until it stops being the leader.
-type Tenure struct {
+// Term is the time from when this process becomes the leader until it stops being the leader.
+type Term struct {
 	*store.Leadership
 	// Context ends with the term. After that, this process must not write anything.
 	Context context.Context
-	// Since is when the term began, by the clock of this process.
-	Since time.Time
+	// StartedAt is when the term began, by the clock of this process.
+	StartedAt time.Time
 }
 
-// Config configures a Seat. Every field is required.
+// Config configures an Elector. Every field is required.
 type Config struct {
 	Store *store.Store
 	// ID is the name of this controller in the election.
 	ID         string
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
-	Office     Office
+	Callbacks  LeaderCallbacks
 }
 
-// Office receives calls when a term of this process begins and ends.
-type Office interface {
+// LeaderCallbacks are called when a term of this process begins and ends.
+type LeaderCallbacks interface {
 	// Begin prepares a term. It may block, for example to read from etcd.
 	Begin(ctx context.Context, l *store.Leadership)
 	// Changed receives the new term, or nil when the term has ended. It must not block.
-	Changed(t *Tenure)
+	Changed(t *Term)
 }
 
-// Seat takes part in elections, and knows whether this process is the leader.
-type Seat struct {
-	cfg     Config
-	leading prometheus.Gauge
-	terms   prometheus.Counter
+// Elector takes part in elections, and knows whether this process is the leader.
+type Elector struct {
+	cfg         Config
+	leaderGauge prometheus.Gauge
+	termsTotal  prometheus.Counter
 
-	freeing sync.WaitGroup // goroutines that end lost terms in etcd
+	resignWG sync.WaitGroup // goroutines that end lost terms in etcd
 
-	mu      sync.RWMutex
-	current *Tenure
+	mu          sync.RWMutex
+	currentTerm *Term
 }
 
-// New returns a Seat.
-func New(cfg Config) (*Seat, error) {
-	if cfg.Store == nil || cfg.ID == "" || cfg.Logger == nil || cfg.Registerer == nil || cfg.Office == nil {
+// New returns an Elector.
+func New(cfg Config) (*Elector, error) {
+	if cfg.Store == nil || cfg.ID == "" || cfg.Logger == nil || cfg.Registerer == nil || cfg.Callbacks == nil {
 		return nil, errors.New("lead: every field of Config is required")
 	}
-	s := &Seat{
+	s := &Elector{
 		cfg: cfg,
-		leading: prometheus.NewGauge(prometheus.GaugeOpts{
+		leaderGauge: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "rollcall_controller_leading", Help: "1 if this controller is the leader.",
 		}),
-		terms: prometheus.NewCounter(prometheus.CounterOpts{
+		termsTotal: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "rollcall_controller_terms_total", Help: "How often this process has become the leader.",
 		}),
 	}
-	for _, c := range []prometheus.Collector{s.leading, s.terms} {
+	for _, c := range []prometheus.Collector{s.leaderGauge, s.termsTotal} {
 		if err := cfg.Registerer.Register(c); err != nil {
 			return nil, err
 		}
@@ -88,22 +89,22 @@ func New(cfg Config) (*Seat, error) {
 	return s, nil
 }
 
-// Current returns the current term, or nil while this process isn't the leader.
-func (s *Seat) Current() *Tenure {
+// CurrentTerm returns the current term, or nil while this process isn't the leader.
+func (s *Elector) CurrentTerm() *Term {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.current
+	return s.currentTerm
 }
 
 // Run takes part in elections until the context ends.
-func (s *Seat) Run(ctx context.Context) error {
-	defer s.freeing.Wait()
+func (s *Elector) Run(ctx context.Context) error {
+	defer s.resignWG.Wait()
 	backoff := minBackoff
 	for ctx.Err() == nil {
 		leadership, err := s.cfg.Store.Campaign(ctx, s.cfg.ID)
 		if err == nil {
 			backoff = minBackoff
-			s.hold(ctx, leadership)
+			s.runTerm(ctx, leadership)
 			continue
 		}
 		if ctx.Err() == nil {
@@ -117,14 +118,14 @@ func (s *Seat) Run(ctx context.Context) error {
 	return nil
 }
 
-// hold runs one term. It returns when the leadership is lost or ctx ends.
-func (s *Seat) hold(ctx context.Context, leadership *store.Leadership) {
-	within, cancel := context.WithCancel(ctx)
+// runTerm runs one term. It returns when the leadership is lost or ctx ends.
+func (s *Elector) runTerm(ctx context.Context, leadership *store.Leadership) {
+	termCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	s.cfg.Office.Begin(within, leadership)
-	s.set(&Tenure{Leadership: leadership, Context: within, Since: time.Now()})
-	s.leading.Set(1)
-	s.terms.Inc()
+	s.cfg.Callbacks.Begin(termCtx, leadership)
+	s.setCurrentTerm(&Term{Leadership: leadership, Context: termCtx, StartedAt: time.Now()})
+	s.leaderGauge.Set(1)
+	s.termsTotal.Inc()
 	s.cfg.Logger.Info("This controller is now the leader", "id", s.cfg.ID, "term", leadership.Term())
 	select {
 	case <-ctx.Done():
@@ -132,28 +133,28 @@ func (s *Seat) hold(ctx context.Context, leadership *store.Leadership) {
 		s.cfg.Logger.Warn("This controller is no longer the leader", "id", s.cfg.ID, "term", leadership.Term())
 	}
 	cancel()
-	s.leading.Set(0)
-	s.set(nil)
+	s.leaderGauge.Set(0)
+	s.setCurrentTerm(nil)
 	if ctx.Err() != nil {
-		s.resign(context.WithoutCancel(ctx), leadership, resignWithin)
+		s.resignTerm(context.WithoutCancel(ctx), leadership, shutdownResignTimeout)
 		return
 	}
 	// No other controller can lead until this term has ended in etcd. After a change of etcd's own leader, the term could
 	// take three more seconds to expire. So this controller ends it.
-	s.freeing.Go(func() { s.resign(ctx, leadership, freeWithin) })
+	s.resignWG.Go(func() { s.resignTerm(ctx, leadership, lostTermResignTimeout) })
 }
 
-func (s *Seat) resign(ctx context.Context, leadership *store.Leadership, within time.Duration) {
-	ctx, cancel := context.WithTimeout(ctx, within)
+func (s *Elector) resignTerm(ctx context.Context, leadership *store.Leadership, timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if err := leadership.Resign(ctx); err != nil {
 		s.cfg.Logger.Warn("The controller could not end its term in etcd. The term expires in a few seconds", "error", err)
 	}
 }
 
-func (s *Seat) set(t *Tenure) {
+func (s *Elector) setCurrentTerm(t *Term) {
 	s.mu.Lock()
-	s.current = t
+	s.currentTerm = t
 	s.mu.Unlock()
-	s.cfg.Office.Changed(t)
+	s.cfg.Callbacks.Changed(t)
 }

@@ -10,7 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// Passing tells whether an error is temporary, because the API server is down or busy.
+// Passing reports whether an error is transient, because the API server is down or busy.
 func Passing(err error) bool {
 	var transport *url.Error
 	return errors.As(err, &transport) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) ||
@@ -18,10 +18,10 @@ func Passing(err error) bool {
 		apierrors.IsInternalError(err) || apierrors.IsServiceUnavailable(err)
 }
 
-// Why describes for users why the selector of an owner can't be read.
-func Why(of metav1.OwnerReference, err error) string {
+// Why returns a message for users that explains why the selector of an owner can't be read.
+func Why(owner metav1.OwnerReference, err error) string {
 	if apierrors.IsForbidden(err) {
-		return fmt.Sprintf(`the permission "get" for the resource of %s (%s) is missing`, of.Kind, of.APIVersion)
+		return fmt.Sprintf(`the permission "get" for the resource of %s (%s) is missing`, owner.Kind, owner.APIVersion)
 	}
 	return err.Error()
 }

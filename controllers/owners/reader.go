@@ -29,8 +29,8 @@ import (
 
 // Reader reads selectors from the API server.
 type Reader struct {
-	objects   dynamic.Interface
-	discovery discovery.DiscoveryInterface
+	dynamicClient dynamic.Interface
+	discovery     discovery.DiscoveryInterface
 }
 
 // NewReader returns a Reader. It sends no request yet.
@@ -43,84 +43,84 @@ func NewReader(config *rest.Config) (*Reader, error) {
 	if err != nil {
 		return nil, fmt.Errorf("owners: %w", err)
 	}
-	return &Reader{objects: objects, discovery: d}, nil
+	return &Reader{dynamicClient: objects, discovery: d}, nil
 }
 
-// resource describes the API resource of a workload kind.
-type resource struct {
-	name     string // for example "deployments"; empty for kinds without a selector
-	scalable bool   // it has the subresource "scale"
-	cluster  bool   // it is cluster-scoped
-	fixed    bool   // its selector can't be changed
+// workloadResource describes the API resource of a workload kind.
+type workloadResource struct {
+	name                 string // for example "deployments"; empty for kinds without a selector
+	hasScale             bool   // the resource has the subresource "scale"
+	isClusterScoped      bool
+	hasImmutableSelector bool
 }
 
-// builtin lists the built-in kinds that own pods. A Node owns its static pods.
-var builtin = map[schema.GroupKind]resource{
-	{Group: "apps", Kind: "ReplicaSet"}:        {name: "replicasets", scalable: true, fixed: true},
-	{Group: "apps", Kind: "StatefulSet"}:       {name: "statefulsets", scalable: true, fixed: true},
-	{Group: "apps", Kind: "Deployment"}:        {name: "deployments", scalable: true, fixed: true},
-	{Group: "apps", Kind: "DaemonSet"}:         {name: "daemonsets", fixed: true},
-	{Group: "batch", Kind: "Job"}:              {name: "jobs", fixed: true},
-	{Group: "", Kind: "ReplicationController"}: {name: "replicationcontrollers", scalable: true},
-	{Group: "", Kind: "Node"}:                  {fixed: true},
+// builtinWorkloads lists the built-in kinds that own pods. A Node owns its static pods.
+var builtinWorkloads = map[schema.GroupKind]workloadResource{
+	{Group: "apps", Kind: "ReplicaSet"}:        {name: "replicasets", hasScale: true, hasImmutableSelector: true},
+	{Group: "apps", Kind: "StatefulSet"}:       {name: "statefulsets", hasScale: true, hasImmutableSelector: true},
+	{Group: "apps", Kind: "Deployment"}:        {name: "deployments", hasScale: true, hasImmutableSelector: true},
+	{Group: "apps", Kind: "DaemonSet"}:         {name: "daemonsets", hasImmutableSelector: true},
+	{Group: "batch", Kind: "Job"}:              {name: "jobs", hasImmutableSelector: true},
+	{Group: "", Kind: "ReplicationController"}: {name: "replicationcontrollers", hasScale: true},
+	{Group: "", Kind: "Node"}:                  {hasImmutableSelector: true},
 }
 
-// Selector returns the label selector of a workload that owns pods in the namespace. It returns
-// nil if the workload has none. If fixed is true, the selector can never change.
-func (r *Reader) Selector(ctx context.Context, namespace string, of metav1.OwnerReference) (s labels.Selector, fixed bool, err error) {
-	gv, err := schema.ParseGroupVersion(of.APIVersion)
+// Selector returns the label selector of a workload that owns pods in the namespace. It returns nil if the
+// workload has none. If immutable is true, the selector can never change.
+func (r *Reader) Selector(ctx context.Context, namespace string, owner metav1.OwnerReference) (s labels.Selector, immutable bool, err error) {
+	gv, err := schema.ParseGroupVersion(owner.APIVersion)
 	if err != nil {
-		return nil, false, fmt.Errorf("the API version %q of %s %s can't be read: %w", of.APIVersion, of.Kind, of.Name, err)
+		return nil, false, fmt.Errorf("the API version %q of %s %s can't be read: %w", owner.APIVersion, owner.Kind, owner.Name, err)
 	}
-	where, known := builtin[gv.WithKind(of.Kind).GroupKind()]
+	resource, known := builtinWorkloads[gv.WithKind(owner.Kind).GroupKind()]
 	if !known {
-		if where, err = r.find(gv, of.Kind); err != nil {
+		if resource, err = r.discoverResource(gv, owner.Kind); err != nil {
 			return nil, false, err
 		}
 	}
-	if where.name == "" {
-		return nil, where.fixed, nil
+	if resource.name == "" {
+		return nil, resource.hasImmutableSelector, nil
 	}
-	objects := r.objects.Resource(gv.WithResource(where.name)).Namespace(namespace)
-	if where.cluster {
-		objects = r.objects.Resource(gv.WithResource(where.name))
+	objects := r.dynamicClient.Resource(gv.WithResource(resource.name)).Namespace(namespace)
+	if resource.isClusterScoped {
+		objects = r.dynamicClient.Resource(gv.WithResource(resource.name))
 	}
-	if where.scalable {
-		scale, err := objects.Get(ctx, of.Name, metav1.GetOptions{}, "scale")
-		if err == nil && scale.GetUID() != "" && scale.GetUID() != of.UID {
-			return nil, false, gone(of)
+	if resource.hasScale {
+		scale, err := objects.Get(ctx, owner.Name, metav1.GetOptions{}, "scale")
+		if err == nil && scale.GetUID() != "" && scale.GetUID() != owner.UID {
+			return nil, false, newRecreatedError(owner)
 		}
 		if err == nil {
 			if text, _, _ := unstructured.NestedString(scale.Object, "status", "selector"); text != "" {
 				s, err := labels.Parse(text)
-				return s, where.fixed, err
+				return s, resource.hasImmutableSelector, err
 			}
 		} else if !apierrors.IsForbidden(err) && !apierrors.IsNotFound(err) {
 			return nil, false, err
 		}
 	}
-	o, err := objects.Get(ctx, of.Name, metav1.GetOptions{})
+	o, err := objects.Get(ctx, owner.Name, metav1.GetOptions{})
 	if err != nil {
 		return nil, false, err
 	}
-	if o.GetUID() != of.UID {
-		return nil, false, gone(of)
+	if o.GetUID() != owner.UID {
+		return nil, false, newRecreatedError(owner)
 	}
-	s, err = selectorOf(o)
-	return s, where.fixed, err
+	s, err = parseSpecSelector(o)
+	return s, resource.hasImmutableSelector, err
 }
 
-func gone(of metav1.OwnerReference) error {
-	return fmt.Errorf("%s %s was deleted and recreated", of.Kind, of.Name)
+func newRecreatedError(owner metav1.OwnerReference) error {
+	return fmt.Errorf("%s %s was deleted and recreated", owner.Kind, owner.Name)
 }
 
-// find asks the API server for the resource of a kind that isn't built in.
-func (r *Reader) find(gv schema.GroupVersion, kind string) (resource, error) {
+// discoverResource asks the API server for the resource of a kind that isn't built in.
+func (r *Reader) discoverResource(gv schema.GroupVersion, kind string) (workloadResource, error) {
 	list, err := r.discovery.ServerResourcesForGroupVersion(gv.String())
 	if err != nil {
-		return resource{}, fmt.Errorf("looking for the resource of %s in %s: %w", kind, gv, err)
+		return workloadResource{}, fmt.Errorf("looking for the resource of %s in %s: %w", kind, gv, err)
 	}
-	var found resource
+	var found workloadResource
 	scalable := map[string]bool{}
 	for _, a := range list.APIResources {
 		name, sub, _ := strings.Cut(a.Name, "/")
@@ -128,29 +128,29 @@ func (r *Reader) find(gv schema.GroupVersion, kind string) (resource, error) {
 		case sub == "scale":
 			scalable[name] = true
 		case sub == "" && a.Kind == kind:
-			found.name, found.cluster = name, !a.Namespaced
+			found.name, found.isClusterScoped = name, !a.Namespaced
 		}
 	}
 	if found.name == "" {
-		return resource{}, fmt.Errorf("%s has no resource of kind %s", gv, kind)
+		return workloadResource{}, fmt.Errorf("%s has no resource of kind %s", gv, kind)
 	}
-	found.scalable = scalable[found.name]
+	found.hasScale = scalable[found.name]
 	return found, nil
 }
 
-// selectorOf reads spec.selector. Most kinds have a LabelSelector there, and some plain labels.
-func selectorOf(o *unstructured.Unstructured) (labels.Selector, error) {
-	value, has, err := unstructured.NestedFieldNoCopy(o.Object, "spec", "selector")
-	if err != nil || !has || value == nil {
+// parseSpecSelector reads spec.selector. Most kinds have a LabelSelector there, and some plain labels.
+func parseSpecSelector(o *unstructured.Unstructured) (labels.Selector, error) {
+	value, found, err := unstructured.NestedFieldNoCopy(o.Object, "spec", "selector")
+	if err != nil || !found || value == nil {
 		return nil, err
 	}
 	fields, ok := value.(map[string]any)
 	if !ok {
 		return nil, errors.New("spec.selector is not a label selector")
 	}
-	_, matches := fields["matchLabels"].(map[string]any)
-	_, expressions := fields["matchExpressions"].([]any)
-	if !matches && !expressions {
+	_, hasMatchLabels := fields["matchLabels"].(map[string]any)
+	_, hasMatchExpressions := fields["matchExpressions"].([]any)
+	if !hasMatchLabels && !hasMatchExpressions {
 		set := labels.Set{}
 		for key, v := range fields {
 			text, ok := v.(string)

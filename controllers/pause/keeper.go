@@ -181,7 +181,7 @@ func (k *Keeper) shown(ctx context.Context, wanted *record.FailoverPause) error 
 
 // Keep copies the current pause to Kubernetes in the background if it has changed. Only the leader
 // may call it.
-func (k *Keeper) Keep(t *lead.Tenure, paused *record.FailoverPause) {
+func (k *Keeper) Keep(t *lead.Term, paused *record.FailoverPause) {
 	last, how := k.state()
 	if how == off || how == settled && same(paused, last.Pause) {
 		return

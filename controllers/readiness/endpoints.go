@@ -22,27 +22,28 @@ import (
 // +kubebuilder:rbac:groups=discovery.k8s.io,resources=endpointslices,verbs=get;list;watch;patch
 
 // Slices takes pods out of service in EndpointSlices. It changes only their metadata: admission marks the
-// endpoints, and Kubernetes' EndpointSlice controller restores them. Both fields are needed.
+// endpoints, and Kubernetes' EndpointSlice controller restores them. Both fields are required.
 type Slices struct {
 	API client.Client
 	// Installation is the namespace of this installation.
 	Installation string
 }
 
-// SetOutOfService names pods in the annotation of a slice. Without pods, it removes the annotation. Set
-// resync if a pod returns to service.
+// SetOutOfService lists pods in the out-of-service annotation of an EndpointSlice. Without pods, it removes
+// the annotation. Set resync if a pod returns to service.
 func (s Slices) SetOutOfService(ctx context.Context, slice types.NamespacedName, pods []types.UID, resync bool) error {
-	_, err := s.patch(ctx, slice, pods, resync)
+	_, err := s.patchAnnotation(ctx, slice, pods, resync)
 	return client.IgnoreNotFound(err)
 }
 
-// TestAdmission tells whether the annotation would take a pod out of service. It changes nothing.
+// TestAdmission reports whether the annotation would take a pod out of service. It sends a dry run, and
+// changes nothing.
 func (s Slices) TestAdmission(ctx context.Context, slice types.NamespacedName, pod types.UID) (works bool, err error) {
-	admitted, err := s.patch(ctx, slice, []types.UID{pod}, false, client.DryRunAll)
+	admitted, err := s.patchAnnotation(ctx, slice, []types.UID{pod}, false, client.DryRunAll)
 	return err == nil && !slices.Contains(cluster.ReadyPods(admitted), pod), err
 }
 
-func (s Slices) patch(ctx context.Context, key types.NamespacedName, pods []types.UID, resync bool, options ...client.PatchOption) (*discoveryv1.EndpointSlice, error) {
+func (s Slices) patchAnnotation(ctx context.Context, key types.NamespacedName, pods []types.UID, resync bool, options ...client.PatchOption) (*discoveryv1.EndpointSlice, error) {
 	var value *string // null removes the annotation
 	if len(pods) > 0 {
 		uids := make([]string, len(pods))
@@ -71,7 +72,7 @@ func (s Slices) Annotated(ctx context.Context) (found []types.NamespacedName, er
 		return nil, fmt.Errorf("listing EndpointSlices: %w", err)
 	}
 	for i := range all.Items {
-		if _, named := all.Items[i].Annotations[v1alpha1.OutOfServiceAnnotation(s.Installation)]; named {
+		if _, annotated := all.Items[i].Annotations[v1alpha1.OutOfServiceAnnotation(s.Installation)]; annotated {
 			found = append(found, client.ObjectKeyFromObject(&all.Items[i]))
 		}
 	}

@@ -29,19 +29,19 @@ const (
 	reasonTakenOut  = "TakenOut"
 )
 
-// Pods changes pods. Both fields are needed.
+// Pods takes pods out of service, puts them back, and evicts them. Both fields are required.
 type Pods struct {
 	API client.Client
 	// Live reads from the API server, and not from a cache.
 	Live client.Reader
 }
 
-func named(server string) types.NamespacedName {
+func parsePodKey(server string) types.NamespacedName {
 	namespace, name, _ := strings.Cut(server, "/")
 	return types.NamespacedName{Namespace: namespace, Name: name}
 }
 
-// SetLabel sets the label of a pod. The UID makes sure that it isn't another pod with the same name.
+// SetLabel sets the label AcceptingLabel of a pod. The UID protects a newer pod with the same name.
 func (p Pods) SetLabel(ctx context.Context, server string, uid types.UID, value string) error {
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
 		"uid": uid, "labels": map[string]string{v1alpha1.AcceptingLabel: value},
@@ -49,30 +49,30 @@ func (p Pods) SetLabel(ctx context.Context, server string, uid types.UID, value 
 	if err != nil {
 		return err
 	}
-	key := named(server)
+	key := parsePodKey(server)
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name}}
 	return client.IgnoreNotFound(p.API.Patch(ctx, pod, client.RawPatch(types.MergePatchType, patch), client.FieldOwner(effect.FieldManager)))
 }
 
-// SetGate sets the condition of a pod.
-func (p Pods) SetGate(ctx context.Context, server string, uid types.UID, to corev1.ConditionStatus) error {
-	_, err := p.setGate(ctx, named(server), uid, to, func(corev1.ConditionStatus) bool { return true })
+// SetGate sets the condition AcceptingGate of a pod.
+func (p Pods) SetGate(ctx context.Context, server string, uid types.UID, status corev1.ConditionStatus) error {
+	_, err := p.setGateIf(ctx, parsePodKey(server), uid, status, func(corev1.ConditionStatus) bool { return true })
 	return client.IgnoreNotFound(err)
 }
 
-// setGate sets the condition if the function wanted returns true for its current status. The resource version
-// makes sure that no other program changes the pod at the same time.
-func (p Pods) setGate(ctx context.Context, key types.NamespacedName, uid types.UID, to corev1.ConditionStatus, wanted func(is corev1.ConditionStatus) bool) (changed bool, err error) {
+// setGateIf sets the condition AcceptingGate if shouldSet returns true for its current status. The resource
+// version guards against concurrent changes of the pod.
+func (p Pods) setGateIf(ctx context.Context, key types.NamespacedName, uid types.UID, status corev1.ConditionStatus, shouldSet func(current corev1.ConditionStatus) bool) (changed bool, err error) {
 	err = clientretry.RetryOnConflict(clientretry.DefaultBackoff, func() error {
 		var pod corev1.Pod
 		if err := p.Live.Get(ctx, key, &pod); err != nil {
 			return err
 		}
-		if is := v1alpha1.GateOf(&pod); pod.UID != uid || is == to || !wanted(is) {
+		if current := v1alpha1.GateOf(&pod); pod.UID != uid || current == status || !shouldSet(current) {
 			return nil
 		}
 		before := pod.DeepCopy()
-		setCondition(&pod, to, metav1.NewTime(time.Now()))
+		setGateCondition(&pod, status, metav1.NewTime(time.Now()))
 		err := p.API.Status().Patch(ctx, &pod, client.StrategicMergeFrom(before, client.MergeFromWithOptimisticLock{}), client.FieldOwner(effect.FieldManager))
 		changed = err == nil
 		return err
@@ -80,9 +80,9 @@ func (p Pods) setGate(ctx context.Context, key types.NamespacedName, uid types.U
 	return changed, err
 }
 
-func setCondition(pod *corev1.Pod, to corev1.ConditionStatus, now metav1.Time) {
-	c := corev1.PodCondition{Type: v1alpha1.AcceptingGate, Status: to, LastTransitionTime: now, Reason: reasonAccepting}
-	if to != corev1.ConditionTrue {
+func setGateCondition(pod *corev1.Pod, status corev1.ConditionStatus, now metav1.Time) {
+	c := corev1.PodCondition{Type: v1alpha1.AcceptingGate, Status: status, LastTransitionTime: now, Reason: reasonAccepting}
+	if status != corev1.ConditionTrue {
 		c.Reason, c.Message = reasonTakenOut, "Rollcall has taken this pod out of service. Run: kubectl get failovers -n "+pod.Namespace
 	}
 	for i := range pod.Status.Conditions {
@@ -97,7 +97,7 @@ func setCondition(pod *corev1.Pod, to corev1.ConditionStatus, now metav1.Time) {
 // Restore puts a pod back in service when Rollcall stops managing it.
 func (p Pods) Restore(ctx context.Context, server string) error {
 	var pod corev1.Pod
-	if err := p.Live.Get(ctx, named(server), &pod); err != nil {
+	if err := p.Live.Get(ctx, parsePodKey(server), &pod); err != nil {
 		return client.IgnoreNotFound(err)
 	}
 	if v1alpha1.Gated(&pod) && v1alpha1.GateOf(&pod) == corev1.ConditionFalse {
@@ -111,25 +111,25 @@ func (p Pods) Restore(ctx context.Context, server string) error {
 	return nil
 }
 
-// hungGrace is the longest grace period of an evicted pod, in seconds. It is the default of Kubernetes. Some pods
-// have a grace period of hours, so that their clients can leave. A process that hangs doesn't use this time.
-const hungGrace = 30
+// maxEvictionGraceSeconds limits the grace period of an evicted pod to the default of Kubernetes. Some pods
+// have a grace period of hours, so that their clients can leave. A hung process doesn't use this time.
+const maxEvictionGraceSeconds = 30
 
 // Evict evicts a pod that hangs. A PodDisruptionBudget may refuse that.
 func (p Pods) Evict(ctx context.Context, server string, uid types.UID) (evicted bool, err error) {
-	key := named(server)
+	key := parsePodKey(server)
 	pod := &corev1.Pod{}
 	if err := p.Live.Get(ctx, key, pod); err != nil || pod.UID != uid {
 		return false, client.IgnoreNotFound(err)
 	}
 	options := &metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(uid))}
-	if grace := pod.Spec.TerminationGracePeriodSeconds; grace != nil && *grace > hungGrace {
-		options.GracePeriodSeconds = new(int64(hungGrace))
+	if grace := pod.Spec.TerminationGracePeriodSeconds; grace != nil && *grace > maxEvictionGraceSeconds {
+		options.GracePeriodSeconds = new(int64(maxEvictionGraceSeconds))
 	}
 	err = p.API.SubResource("eviction").Create(ctx, pod, &policyv1.Eviction{
 		ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name}, DeleteOptions: options,
 	})
-	if apierrors.IsConflict(err) || apierrors.IsNotFound(err) { // it is another pod by now, or gone
+	if apierrors.IsConflict(err) || apierrors.IsNotFound(err) { // the pod was replaced or deleted
 		return false, nil
 	}
 	return err == nil, err

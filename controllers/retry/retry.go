@@ -1,5 +1,5 @@
-// Package retry repeats failed calls to the API server and to etcd, with random waits in between, and counts
-// them.
+// Package retry repeats failed calls to the API server and to etcd, with random backoff, and counts the
+// retries.
 package retry
 
 import (
@@ -17,49 +17,50 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
-// Each wait is a random time up to a bound. The bound doubles from First to Last.
+// First and Last are the initial and the maximum backoff. Each wait is a random time up to the current
+// backoff, which doubles after each failed attempt.
 const (
 	First = 50 * time.Millisecond
 	Last  = 5 * time.Second
 )
 
-// Operations are the values of the label "operation" of the metric.
+// Operations are the values of the label "operation" of the metric rollcall_controller_retries_total.
 var Operations = []string{
 	"createFailover", "failoverStatus", "pruneFailovers", "putDirective", "deleteDirective", "countSessions", "label", "gate", "mayGate",
 	"evict", "mayEvict", "presenceStatus", "presenceRepair", "taint", "mayTaint", "markNode", "mayMarkNodes", "defaultPresence", "watch", "keep", "keepPause",
 	"unseat", "readWorkload", "endpointSlice",
 }
 
-// Retrier repeats calls.
+// Retrier retries failed calls with exponential backoff and jitter.
 type Retrier struct {
-	logger  *slog.Logger
-	retries *prometheus.CounterVec
+	logger       *slog.Logger
+	retriesTotal *prometheus.CounterVec
 }
 
-// New makes a Retrier for some operations.
-func New(logger *slog.Logger, registerer prometheus.Registerer, what ...string) (*Retrier, error) {
-	r := &Retrier{logger: logger, retries: prometheus.NewCounterVec(prometheus.CounterOpts{
+// New returns a Retrier. It initializes the retry counter of each given operation to zero.
+func New(logger *slog.Logger, registerer prometheus.Registerer, operations ...string) (*Retrier, error) {
+	r := &Retrier{logger: logger, retriesTotal: prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "rollcall_controller_retries_total",
 		Help: "Failed calls to the API server or etcd that were repeated, by operation.",
 	}, []string{"operation"})}
-	for _, w := range what {
-		r.retries.WithLabelValues(w)
+	for _, operation := range operations {
+		r.retriesTotal.WithLabelValues(operation)
 	}
-	return r, registerer.Register(r.retries)
+	return r, registerer.Register(r.retriesTotal)
 }
 
 // Do calls f until it succeeds, until the context ends, or until another attempt can't help. It returns the last
 // error.
 func (r *Retrier) Do(ctx context.Context, operation string, f func(context.Context) error) error {
-	for bound := First; ; bound = min(2*bound, Last) {
+	for maxWait := First; ; maxWait = min(2*maxWait, Last) {
 		err := f(ctx)
 		if err == nil || ctx.Err() != nil || Final(err) {
 			return err
 		}
-		r.retries.WithLabelValues(operation).Inc()
-		wait := rand.N(bound)
-		if asked, ok := apierrors.SuggestsClientDelay(err); ok {
-			wait += time.Duration(asked) * time.Second
+		r.retriesTotal.WithLabelValues(operation).Inc()
+		wait := rand.N(maxWait)
+		if retryAfterSeconds, ok := apierrors.SuggestsClientDelay(err); ok {
+			wait += time.Duration(retryAfterSeconds) * time.Second
 		}
 		r.logger.Warn("Call failed. The controller repeats it", "operation", operation, "after", wait, "error", err)
 		t := time.NewTimer(wait)
@@ -73,10 +74,10 @@ func (r *Retrier) Do(ctx context.Context, operation string, f func(context.Conte
 }
 
 // Count counts a retry that the caller makes without Do.
-func (r *Retrier) Count(operation string) { r.retries.WithLabelValues(operation).Inc() }
+func (r *Retrier) Count(operation string) { r.retriesTotal.WithLabelValues(operation).Inc() }
 
-// Final tells whether another attempt can't help: the object is gone, the API server refuses the change, or this
-// replica doesn't lead any more.
+// Final reports whether a retry can't help: the object is gone, the API server refuses the change, or this
+// replica is no longer the leader.
 func Final(err error) bool {
 	return apierrors.IsNotFound(err) || apierrors.IsInvalid(err) || apierrors.IsBadRequest(err) ||
 		apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err) ||
@@ -84,15 +85,15 @@ func Final(err error) bool {
 		errors.Is(err, store.ErrNotLeader) || errors.Is(err, store.ErrLost)
 }
 
-// Limiter returns a rate limiter that makes a reconciler wait in the same way.
+// Limiter returns a rate limiter for a reconciler's work queue, with the same backoff as Retrier.Do.
 func Limiter() workqueue.TypedRateLimiter[reconcile.Request] {
-	return jittered{workqueue.NewTypedItemExponentialFailureRateLimiter[reconcile.Request](First, Last)}
+	return jitteredRateLimiter{workqueue.NewTypedItemExponentialFailureRateLimiter[reconcile.Request](First, Last)}
 }
 
-type jittered struct {
+type jitteredRateLimiter struct {
 	workqueue.TypedRateLimiter[reconcile.Request]
 }
 
-func (j jittered) When(r reconcile.Request) time.Duration {
+func (j jitteredRateLimiter) When(r reconcile.Request) time.Duration {
 	return rand.N(j.TypedRateLimiter.When(r) + 1)
 }

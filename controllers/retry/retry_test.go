@@ -35,7 +35,7 @@ func TestCallsAreRetriedUntilTheySucceed(t *testing.T) {
 			}
 			return nil
 		})
-		if err != nil || calls != 4 || testutil.ToFloat64(r.retries.WithLabelValues("test")) != 3 {
+		if err != nil || calls != 4 || testutil.ToFloat64(r.retriesTotal.WithLabelValues("test")) != 3 {
 			t.Errorf("got %d calls and error %v, want 4 calls, and 3 retries counted", calls, err)
 		}
 	})

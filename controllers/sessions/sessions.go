@@ -1,4 +1,5 @@
-// Package sessions finds out to which server a client is connected. It needs the full client ID, and lists no clients.
+// Package sessions looks up the server to which a client is connected. A lookup needs the full client ID: the
+// package can't list clients.
 package sessions
 
 import (
@@ -13,7 +14,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// Finder is an explain.Finder. Both fields are needed.
+// Finder implements explain.Finder. Both fields are required.
 type Finder struct {
 	Store *store.Store
 	Known Known
@@ -59,14 +60,14 @@ func (f Finder) Find(ctx context.Context, client string, presences []string) ([]
 		if r.Current.LastSeen > 0 {
 			s.LastSeen = time.UnixMilli(r.Current.LastSeen).UTC()
 		}
-		s.SharedBy = f.sharedBy(s.Presence, client)
+		s.SharedBy = f.duplicateAddresses(s.Presence, client)
 		found = append(found, s)
 	}
 	return found, nil
 }
 
-// sharedBy returns the addresses of the devices that use a client ID at the same time.
-func (f Finder) sharedBy(presence, client string) []string {
+// duplicateAddresses returns the addresses of the devices that use a client ID at the same time.
+func (f Finder) duplicateAddresses(presence, client string) []string {
 	for _, d := range f.Known.Duplicates() {
 		if d.Presence == presence && d.Client == client {
 			return d.Addresses

@@ -20,7 +20,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 )
 
-// Nodes changes nodes. Every field is needed.
+// Nodes changes the taint and the condition of dead nodes. Every field is required.
 type Nodes struct {
 	API client.Client
 	// Live reads from the API server, and not from a cache.
@@ -32,41 +32,41 @@ type Nodes struct {
 
 // Do changes the taint of a node, or the annotation that belongs to it. changed is false if there was
 // nothing to do.
-func (n Nodes) Do(ctx context.Context, deed effect.Deed, name string) (changed bool, err error) {
+func (n Nodes) Do(ctx context.Context, op effect.Deed, name string) (changed bool, err error) {
 	err = clientretry.RetryOnConflict(clientretry.DefaultBackoff, func() error {
-		changed, err = n.do(ctx, deed, name)
+		changed, err = n.tryPatchTaint(ctx, op, name)
 		return err
 	})
 	return changed, client.IgnoreNotFound(err)
 }
 
-func (n Nodes) do(ctx context.Context, deed effect.Deed, name string) (changed bool, err error) {
+func (n Nodes) tryPatchTaint(ctx context.Context, op effect.Deed, name string) (changed bool, err error) {
 	var node corev1.Node
 	if err := n.Live.Get(ctx, types.NamespacedName{Name: name}, &node); err != nil {
 		return false, err
 	}
 	marks := cluster.MarksOf(&node)
-	ours := marks.Ours(n.Installation)
+	isOwnTaint := marks.Ours(n.Installation)
 	taints := slices.Clone(node.Spec.Taints)
-	var by any // null removes the annotation
+	var taintedBy any // null removes the annotation
 	switch {
-	case deed == effect.Put && !marks.HasTaint:
-		by = n.Installation
+	case op == effect.Put && !marks.HasTaint:
+		taintedBy = n.Installation
 		taints = append(taints, corev1.Taint{
 			Key: v1alpha1.UnreachableTaint, Effect: corev1.TaintEffectNoExecute, TimeAdded: new(metav1.NewTime(time.Now())),
 		})
-	case deed == effect.Take && ours:
+	case op == effect.Take && isOwnTaint:
 		taints = slices.DeleteFunc(taints, func(t corev1.Taint) bool {
 			return t.Key == v1alpha1.UnreachableTaint && t.Effect == corev1.TaintEffectNoExecute
 		})
-	case deed == effect.Disown && !ours && marks.TaintedBy == n.Installation:
+	case op == effect.Disown && !isOwnTaint && marks.TaintedBy == n.Installation:
 	default:
 		return false, nil
 	}
 	patch, err := json.Marshal(map[string]any{
 		"metadata": map[string]any{
 			"uid": node.UID, "resourceVersion": node.ResourceVersion,
-			"annotations": map[string]any{v1alpha1.TaintedByAnnotation: by},
+			"annotations": map[string]any{v1alpha1.TaintedByAnnotation: taintedBy},
 		},
 		"spec": map[string]any{"taints": taints},
 	})
@@ -79,12 +79,12 @@ func (n Nodes) do(ctx context.Context, deed effect.Deed, name string) (changed b
 // Release removes the taint of this installation from a node, even if the node is dead. It is for
 // uninstalling Rollcall.
 func (n Nodes) Release(ctx context.Context, name string) (changed bool, err error) {
-	for _, deed := range []effect.Deed{effect.Take, effect.Disown} {
-		did, err := n.Do(ctx, deed, name)
+	for _, op := range []effect.Deed{effect.Take, effect.Disown} {
+		opChanged, err := n.Do(ctx, op, name)
 		if err != nil {
 			return changed, err
 		}
-		changed = changed || did
+		changed = changed || opChanged
 	}
 	return changed, nil
 }
@@ -99,11 +99,12 @@ func (n Nodes) Mark(ctx context.Context, e effect.MarkNode) error {
 	if e.Dead {
 		c.Status = corev1.ConditionTrue
 	}
-	return client.IgnoreNotFound(n.patch(ctx, e.Node, c))
+	return client.IgnoreNotFound(n.patchCondition(ctx, e.Node, c))
 }
 
-// patch changes one condition. A strategic merge leaves the others as they are.
-func (n Nodes) patch(ctx context.Context, node string, condition any) error {
+// patchCondition changes one condition of a node. The strategic merge patch leaves other conditions
+// unchanged.
+func (n Nodes) patchCondition(ctx context.Context, node string, condition any) error {
 	body, err := json.Marshal(map[string]any{"status": map[string]any{"conditions": []any{condition}}})
 	if err != nil {
 		return err
@@ -124,7 +125,7 @@ func (n Nodes) Unmark(ctx context.Context) error {
 			if c.Type != v1alpha1.NodeDead || !strings.HasPrefix(c.Message, cluster.SaidBy(n.Installation)) {
 				continue
 			}
-			err := n.patch(ctx, nodes.Items[i].Name, map[string]any{"$patch": "delete", "type": c.Type})
+			err := n.patchCondition(ctx, nodes.Items[i].Name, map[string]any{"$patch": "delete", "type": c.Type})
 			if client.IgnoreNotFound(err) != nil {
 				return err
 			}

@@ -30,7 +30,7 @@ func Handler(installation string) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("POST "+Path, &admission.Webhook{
 		Handler: admission.HandlerFunc(func(_ context.Context, request admission.Request) admission.Response {
-			return review(request, installation)
+			return reviewEndpointSlice(request, installation)
 		}),
 		// Recovering would deny the request. A broken connection counts as a failed call, which the
 		// API server ignores.
@@ -39,32 +39,32 @@ func Handler(installation string) http.Handler {
 	return mux
 }
 
-func review(request admission.Request, installation string) admission.Response {
+func reviewEndpointSlice(request admission.Request, installation string) admission.Response {
 	if request.Operation != admissionv1.Update {
 		return admission.Allowed("")
 	}
 	var slice discoveryv1.EndpointSlice
 	if err := json.Unmarshal(request.Object.Raw, &slice); err != nil {
-		return unchanged(err)
+		return allowWithWarning(err)
 	}
-	// The patch is the difference between two encodings of ours. Against the request, it would also
-	// remove the fields that a newer Kubernetes has added.
+	// The patch is the difference between two encodings made here. A patch against the request's own JSON
+	// would also remove the fields that a newer Kubernetes has added.
 	before, err := json.Marshal(&slice)
 	if err != nil {
-		return unchanged(err)
+		return allowWithWarning(err)
 	}
 	after, err := json.Marshal(MarkOutOfService(&slice, installation))
 	if err != nil {
-		return unchanged(err)
+		return allowWithWarning(err)
 	}
 	response := admission.PatchResponseFromRaw(before, after)
 	if !response.Allowed {
-		return unchanged(response.Result.Message)
+		return allowWithWarning(response.Result.Message)
 	}
 	return response
 }
 
-func unchanged(cause any) admission.Response {
+func allowWithWarning(cause any) admission.Response {
 	return admission.Allowed("").WithWarnings(fmt.Sprint("Rollcall can't keep pods out of service in this EndpointSlice: ", cause))
 }
 

@@ -23,13 +23,13 @@ import (
 )
 
 const (
-	// startersAtOnce is how many pods are changed in parallel, because a rollout may create many.
-	startersAtOnce = 16
-	// startAgain is how long to wait before another look at a pod that can't become ready yet.
-	startAgain = 30 * time.Second
-	// releasePage is how many pods Release reads in one request. It begins to change them before it
-	// reads the next ones, because it may soon lose the permission to change pods.
-	releasePage = 500
+	// maxConcurrentGateUpdates is how many pods are changed in parallel, because a rollout may create many.
+	maxConcurrentGateUpdates = 16
+	// gateRequeueDelay is how long to wait before a pod that can't become ready yet is reconciled again.
+	gateRequeueDelay = 30 * time.Second
+	// podListPageSize is how many pods Release lists in one request. Release starts to change each page
+	// before it lists the next, because it may soon lose the permission to change pods.
+	podListPageSize = 500
 )
 
 // Starter sets the condition AcceptingGate of every new pod with the readiness gate. No such pod is
@@ -42,47 +42,48 @@ type Starter struct {
 	// because etcd is down.
 	Forgotten Forgotten
 
-	forbidden atomic.Bool
+	hasLoggedForbidden atomic.Bool
 }
 
-// Forgotten tells whether a pod ("namespace/pod") is out of service and no directive says why. This
+// Forgotten reports whether a pod ("namespace/pod") is out of service although it has no directive. This
 // happens, for example, if etcd has lost its data.
 type Forgotten interface{ Forgotten(server string) bool }
 
 // Register adds the Starter to a manager, which runs it.
 func (s *Starter) Register(m manager.Manager) error {
-	waits := predicate.NewPredicateFuncs(func(o client.Object) bool {
+	waitsForGate := predicate.NewPredicateFuncs(func(o client.Object) bool {
 		pod, ok := o.(*corev1.Pod)
 		return ok && v1alpha1.Gated(pod) && v1alpha1.GateOf(pod) != corev1.ConditionTrue
 	})
-	return builder.ControllerManagedBy(m).Named("readinessgate").For(&corev1.Pod{}, builder.WithPredicates(waits)).
-		WithOptions(controller.Options{MaxConcurrentReconciles: startersAtOnce, RateLimiter: retry.Limiter()}).
+	return builder.ControllerManagedBy(m).Named("readinessgate").For(&corev1.Pod{}, builder.WithPredicates(waitsForGate)).
+		WithOptions(controller.Options{MaxConcurrentReconciles: maxConcurrentGateUpdates, RateLimiter: retry.Limiter()}).
 		Complete(s)
 }
 
-// Reconcile sets the condition of one pod.
+// Reconcile sets the condition AcceptingGate of one pod to True, unless a failover keeps the pod out of
+// service.
 func (s *Starter) Reconcile(ctx context.Context, req reconcile.Request) (reconcile.Result, error) {
 	var pod corev1.Pod
 	if err := s.Pods.API.Get(ctx, req.NamespacedName, &pod); err != nil {
 		return reconcile.Result{}, client.IgnoreNotFound(err)
 	}
-	was := v1alpha1.GateOf(&pod)
+	cachedStatus := v1alpha1.GateOf(&pod)
 	switch {
-	case !v1alpha1.Gated(&pod) || was == corev1.ConditionTrue || pod.DeletionTimestamp != nil:
+	case !v1alpha1.Gated(&pod) || cachedStatus == corev1.ConditionTrue || pod.DeletionTimestamp != nil:
 		return reconcile.Result{}, nil
-	case was == corev1.ConditionFalse && (s.Forgotten == nil || !s.Forgotten.Forgotten(req.String())):
-		return reconcile.Result{RequeueAfter: startAgain}, nil
+	case cachedStatus == corev1.ConditionFalse && (s.Forgotten == nil || !s.Forgotten.Forgotten(req.String())):
+		return reconcile.Result{RequeueAfter: gateRequeueDelay}, nil
 	}
-	changed, err := s.Pods.setGate(ctx, req.NamespacedName, pod.UID, corev1.ConditionTrue, func(is corev1.ConditionStatus) bool { return is == was })
+	changed, err := s.Pods.setGateIf(ctx, req.NamespacedName, pod.UID, corev1.ConditionTrue, func(current corev1.ConditionStatus) bool { return current == cachedStatus })
 	if apierrors.IsForbidden(err) {
-		if !s.forbidden.Swap(true) {
+		if !s.hasLoggedForbidden.Swap(true) {
 			s.Logger.Error("New pods with Rollcall's readiness gate don't become ready: the controller isn't allowed to write the status of pods. Set the Helm value controller.readinessGates=true",
 				"server", req.String(), "error", err)
 		}
-		return reconcile.Result{RequeueAfter: startAgain}, nil
+		return reconcile.Result{RequeueAfter: gateRequeueDelay}, nil
 	}
 	if err == nil && changed {
-		s.forbidden.Store(false)
+		s.hasLoggedForbidden.Store(false)
 		s.Logger.Info("New pod accepts clients", "server", req.String())
 	}
 	return reconcile.Result{}, client.IgnoreNotFound(err)
@@ -92,23 +93,23 @@ func (s *Starter) Reconcile(ctx context.Context, req reconcile.Request) (reconci
 // uninstalling Rollcall, because then no controller is left to set the condition.
 func Release(ctx context.Context, api client.Client, log *slog.Logger) error {
 	s := Starter{Pods: Pods{API: api, Live: api}, Logger: log}
-	var all errgroup.Group // if one pod fails, the others still become ready
-	all.SetLimit(startersAtOnce)
-	for next := ""; ; {
+	var group errgroup.Group // if one pod fails, the others still become ready
+	group.SetLimit(maxConcurrentGateUpdates)
+	for continueToken := ""; ; {
 		var pods corev1.PodList
-		if err := api.List(ctx, &pods, client.Limit(releasePage), client.Continue(next)); err != nil {
-			return errors.Join(fmt.Errorf("listing pods: %w", err), all.Wait())
+		if err := api.List(ctx, &pods, client.Limit(podListPageSize), client.Continue(continueToken)); err != nil {
+			return errors.Join(fmt.Errorf("listing pods: %w", err), group.Wait())
 		}
 		for i := range pods.Items {
 			if pod := &pods.Items[i]; v1alpha1.Gated(pod) && v1alpha1.GateOf(pod) == "" {
-				all.Go(func() error {
+				group.Go(func() error {
 					_, err := s.Reconcile(ctx, reconcile.Request{NamespacedName: client.ObjectKeyFromObject(pod)})
 					return err
 				})
 			}
 		}
-		if next = pods.Continue; next == "" {
-			return all.Wait()
+		if continueToken = pods.Continue; continueToken == "" {
+			return group.Wait()
 		}
 	}
 }
