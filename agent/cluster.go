@@ -211,7 +211,7 @@ func (k *KubeCluster) watchPods(ctx context.Context, s selection, selector label
 	c, err := k.api.Cache(map[client.Object]cache.ByObject{&corev1.Pod{}: {
 		Namespaces: map[string]cache.Config{s.namespace: {}},
 		Label:      selector,
-		Transform:  pods.Strip,
+		Transform:  pods.StripUnusedFields,
 	}})
 	if err != nil {
 		return nil, err

@@ -49,12 +49,12 @@ func compose(nodes []corev1.Node, agents []corev1.Pod, populations []population)
 	}
 	taken := map[string]bool{}
 	for _, pop := range populations {
-		here := slices.DeleteFunc(slices.Clone(pop.pods), func(p corev1.Pod) bool { return pods.Finished(&p) })
-		if slices.ContainsFunc(here, func(p corev1.Pod) bool { return taken[pods.Name(&p)] }) {
+		here := slices.DeleteFunc(slices.Clone(pop.pods), func(p corev1.Pod) bool { return pods.IsFinished(&p) })
+		if slices.ContainsFunc(here, func(p corev1.Pod) bool { return taken[pods.NamespacedName(&p)] }) {
 			continue
 		}
 		for i := range here {
-			taken[pods.Name(&here[i])] = true
+			taken[pods.NamespacedName(&here[i])] = true
 			if t, ok := target(pop.presence, &here[i]); ok {
 				s.servers = append(s.servers, t)
 			}
@@ -77,7 +77,7 @@ func target(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 	o := p.Spec.Servers.Overload
 	return Target{
 		Target: prober.Target{
-			Server: pods.Name(pod), Address: address, Question: question(p.Spec.Servers.Probe),
+			Server: pods.NamespacedName(pod), Address: address, Question: question(p.Spec.Servers.Probe),
 			Metrics: metricsOf(p.Spec.Servers, pod),
 			Limits: probe.Limits{
 				AnswerTime: cmp.Or(o.AnswerTime.Duration, verdict.DefaultAnswerTime),
@@ -101,9 +101,9 @@ func addressOf(n *corev1.Node) string {
 	return ""
 }
 
-// stripAgent is pods.Strip for the pods of agents. It also keeps whether the pod is being deleted.
+// stripAgent is pods.StripUnusedFields for the pods of agents. It also keeps whether the pod is being deleted.
 func stripAgent(o any) (any, error) {
-	kept, err := pods.Strip(o)
+	kept, err := pods.StripUnusedFields(o)
 	was, ok := o.(*corev1.Pod)
 	if pod, stripped := kept.(*corev1.Pod); ok && stripped {
 		pod.DeletionTimestamp = was.DeletionTimestamp

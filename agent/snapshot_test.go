@@ -98,7 +98,7 @@ func TestSnapshotIsSameForStrippedObjects(t *testing.T) {
 		t.Fatalf("servers %v", want.servers)
 	}
 	strip := func(p *corev1.Pod) corev1.Pod {
-		o, err := pods.Strip(p)
+		o, err := pods.StripUnusedFields(p)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -177,7 +177,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-g.fresh:
-		case <-time.After(timing.Around(wait, 0.5)):
+		case <-time.After(timing.Jitter(wait, 0.5)):
 		}
 	}
 }

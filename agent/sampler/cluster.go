@@ -67,13 +67,13 @@ func NewCluster(config *rest.Config, ours v1alpha1.Installation, node string) (*
 	k.here, err = api.Cache(map[client.Object]cache.ByObject{
 		&v1alpha1.Presence{}: {},
 		&v1alpha1.Failover{}: {Transform: stripFailover},
-		&corev1.Pod{}:        {Field: fields.OneTermEqualSelector("spec.nodeName", node), Transform: pods.Strip},
+		&corev1.Pod{}:        {Field: fields.OneTermEqualSelector("spec.nodeName", node), Transform: pods.StripUnusedFields},
 	})
 	if err != nil {
 		return nil, err
 	}
 	k.observers, err = api.Cache(map[client.Object]cache.ByObject{
-		&corev1.Pod{}: {Namespaces: map[string]cache.Config{ours.Namespace: {}}, Label: observers, Transform: pods.Strip},
+		&corev1.Pod{}: {Namespaces: map[string]cache.Config{ours.Namespace: {}}, Label: observers, Transform: pods.StripUnusedFields},
 	})
 	return k, err
 }
@@ -143,7 +143,7 @@ func (k *KubeCluster) look(ctx context.Context) error {
 	addresses, alone := map[netip.Addr]bool{}, true
 	for i := range observers.Items {
 		o := &observers.Items[i]
-		alone = alone && (!pods.IsAgent(o) || o.Spec.NodeName == k.node || pods.Finished(o))
+		alone = alone && (!pods.IsAgent(o) || o.Spec.NodeName == k.node || pods.IsFinished(o))
 		for _, a := range pods.AddressesOf(&observers.Items[i]) {
 			addresses[a] = true
 		}

@@ -85,7 +85,7 @@ func compose(presences []v1alpha1.Presence, here []corev1.Pod, ours v1alpha1.Ins
 // targetOf returns the Target for a pod, or false if the pod can't be reached now.
 func targetOf(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 	t := Target{
-		Server: pods.Name(pod), Presence: client.ObjectKeyFromObject(p), UID: pod.UID, Addresses: pods.AddressesOf(pod),
+		Server: pods.NamespacedName(pod), Presence: client.ObjectKeyFromObject(p), UID: pod.UID, Addresses: pods.AddressesOf(pod),
 		Window: cmp.Or(p.Spec.Servers.Overload.Window.Duration, kube.DefaultWindow),
 		// This is at least as long as an observer waits for an answer. It is also longer than the
 		// time between two questions on a connection that stays open.
@@ -95,7 +95,7 @@ func targetOf(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 		return t, false
 	}
 	port, known := pods.PortOf(pod, p.Spec.Servers.Port)
-	t.Port, t.Containers = port, pods.Serving(pod, port)
+	t.Port, t.Containers = port, pods.ContainerIDsForPort(pod, port)
 	switch {
 	case pod.Spec.HostNetwork:
 		t.Refused = "the pod uses its node's network, so its connections can't be told from others: remove hostNetwork from the pod"

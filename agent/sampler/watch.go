@@ -133,7 +133,7 @@ func (w *watch) run(ctx context.Context) {
 			<-ctx.Done()
 			return
 		}
-		due = meeting(time.Now().Add(timing.Around(wait, 0.1)))
+		due = meeting(time.Now().Add(timing.Jitter(wait, 0.1)))
 		timer.Reset(time.Until(due))
 	}
 }

@@ -172,7 +172,7 @@ func (k *kubeCluster) diverted(ctx context.Context, pod *corev1.Pod, order *v1al
 	}
 	if mode == v1alpha1.DivertEndpointSlice { // Services for other ports may keep the pod as their last endpoint
 		services.Items = slices.DeleteFunc(services.Items, func(s corev1.Service) bool {
-			return !pods.RoutesTo(&s, pod, order.Port) || pods.GivesName(&s, pod)
+			return !pods.ServiceRoutesTo(&s, pod, order.Port) || pods.ServiceGivesDNSName(&s, pod)
 		})
 	}
 	following := followers(pod, services.Items, mode)

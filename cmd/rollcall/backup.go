@@ -79,7 +79,7 @@ pause, Rollcall is paused again. You can restore while Rollcall is running, and 
 the command.`,
 		Example: `  kubectl exec -i -n rollcall-system deploy/rollcall-controller -- /rollcall restore < rollcall.jsonl`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			r := restorer{lines: json.NewDecoder(plaintext.Reader(cmd.InOrStdin())), progress: newProgress(cmd.ErrOrStderr())}
+			r := restorer{lines: json.NewDecoder(plaintext.NewReader(cmd.InOrStdin())), progress: newProgress(cmd.ErrOrStderr())}
 			return o.connect(cmd.Context(), func(ctx context.Context, s *store.Store, wait *etcdWait) error {
 				r.store, r.wait = s, wait
 				return r.run(ctx)

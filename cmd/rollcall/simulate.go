@@ -78,7 +78,7 @@ func readScenario(name string) (*sim.Scenario, error) {
 		return nil, err
 	}
 	defer f.Close()
-	sc, err := sim.ParseScenario(plaintext.Reader(f))
+	sc, err := sim.ParseScenario(plaintext.NewReader(f))
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}

@@ -13,11 +13,10 @@ import (
 	"golang.org/x/text/transform"
 )
 
-// ErrEncoding is part of every error about text that can't be decoded.
+// ErrEncoding is wrapped by every error about text that can't be decoded.
 var ErrEncoding = errors.New("save the file as UTF-8")
 
-// mark is a byte-order mark in UTF-8.
-const mark = "\ufeff"
+const utf8BOM = "\ufeff"
 
 // ReadFile reads a text file and decodes it.
 func ReadFile(path string) ([]byte, error) {
@@ -34,26 +33,26 @@ func ReadFile(path string) ([]byte, error) {
 
 // Decode returns the text as UTF-8 without byte-order marks.
 func Decode(raw []byte) ([]byte, error) {
-	text, _, err := transform.Bytes(decoder(), raw)
+	text, _, err := transform.Bytes(newBOMDecoder(), raw)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", err, ErrEncoding)
 	}
 	if at := bytes.IndexByte(text, 0); at >= 0 {
-		return nil, fmt.Errorf("line %d contains a zero byte, as in UTF-16 without a byte-order mark: %w", lineOf(text, at), ErrEncoding)
+		return nil, fmt.Errorf("line %d contains a zero byte, as in UTF-16 without a byte-order mark: %w", lineNumberAt(text, at), ErrEncoding)
 	}
-	if wide := len(raw) > 1 && (raw[0] == 0xff || raw[0] == 0xfe); wide {
+	if isUTF16 := len(raw) > 1 && (raw[0] == 0xff || raw[0] == 0xfe); isUTF16 {
 		if at := bytes.Index(text, []byte("\ufffd")); at >= 0 {
-			return nil, fmt.Errorf("line %d is not valid UTF-16: %w", lineOf(text, at), ErrEncoding)
+			return nil, fmt.Errorf("line %d is not valid UTF-16: %w", lineNumberAt(text, at), ErrEncoding)
 		}
 	}
-	// Files that were concatenated have marks in the middle.
-	text = bytes.ReplaceAll(text, []byte("\n"+mark), []byte("\n"))
-	return bytes.TrimPrefix(text, []byte(mark)), nil
+	// Concatenated files have byte-order marks in the middle.
+	text = bytes.ReplaceAll(text, []byte("\n"+utf8BOM), []byte("\n"))
+	return bytes.TrimPrefix(text, []byte(utf8BOM)), nil
 }
 
-// Reader is Decode for a stream, without the checks for zero bytes and invalid UTF-16.
-func Reader(r io.Reader) io.Reader { return transform.NewReader(r, decoder()) }
+// NewReader is Decode for a stream, without the checks for zero bytes and invalid UTF-16.
+func NewReader(r io.Reader) io.Reader { return transform.NewReader(r, newBOMDecoder()) }
 
-func decoder() transform.Transformer { return unicode.BOMOverride(transform.Nop) }
+func newBOMDecoder() transform.Transformer { return unicode.BOMOverride(transform.Nop) }
 
-func lineOf(text []byte, at int) int { return 1 + bytes.Count(text[:at], []byte("\n")) }
+func lineNumberAt(text []byte, offset int) int { return 1 + bytes.Count(text[:offset], []byte("\n")) }

@@ -13,9 +13,9 @@ import (
 	"golang.org/x/text/encoding/unicode"
 )
 
-func encode(t *testing.T, order unicode.Endianness, mark unicode.BOMPolicy, text string) string {
+func encodeUTF16(t *testing.T, order unicode.Endianness, bom unicode.BOMPolicy, text string) string {
 	t.Helper()
-	s, err := unicode.UTF16(order, mark).NewEncoder().String(text)
+	s, err := unicode.UTF16(order, bom).NewEncoder().String(text)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,14 +27,14 @@ func TestByteOrderMarkSelectsEncoding(t *testing.T) {
 	for name, raw := range map[string]string{
 		"UTF-8 without a mark": text,
 		"UTF-8 with a mark":    "\ufeff" + text,
-		"UTF-16LE":             encode(t, unicode.LittleEndian, unicode.UseBOM, text),
-		"UTF-16BE":             encode(t, unicode.BigEndian, unicode.UseBOM, text),
+		"UTF-16LE":             encodeUTF16(t, unicode.LittleEndian, unicode.UseBOM, text),
+		"UTF-16BE":             encodeUTF16(t, unicode.BigEndian, unicode.UseBOM, text),
 	} {
 		t.Run(name, func(t *testing.T) {
 			if got, err := Decode([]byte(raw)); err != nil || string(got) != text {
 				t.Errorf("Decode: %q, %v", got, err)
 			}
-			if got, err := io.ReadAll(Reader(iotest.OneByteReader(strings.NewReader(raw)))); err != nil || string(got) != text {
+			if got, err := io.ReadAll(NewReader(iotest.OneByteReader(strings.NewReader(raw)))); err != nil || string(got) != text {
 				t.Errorf("Reader: %q, %v", got, err)
 			}
 		})
@@ -45,9 +45,9 @@ func TestByteOrderMarkSelectsEncoding(t *testing.T) {
 }
 
 func TestDecodingErrorNamesFileAndLine(t *testing.T) {
-	utf16 := encode(t, unicode.LittleEndian, unicode.UseBOM, "a\nb\nc")
+	utf16 := encodeUTF16(t, unicode.LittleEndian, unicode.UseBOM, "a\nb\nc")
 	for name, c := range map[string]struct{ raw, want string }{
-		"UTF-16 without a mark": {encode(t, unicode.LittleEndian, unicode.IgnoreBOM, "a: 1\n"), "line 1 contains a zero byte"},
+		"UTF-16 without a mark": {encodeUTF16(t, unicode.LittleEndian, unicode.IgnoreBOM, "a: 1\n"), "line 1 contains a zero byte"},
 		"half a character":      {utf16[:len(utf16)-1], "line 3 is not valid UTF-16"},
 	} {
 		path := filepath.Join(t.TempDir(), "settings")

@@ -14,11 +14,11 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
-// Name returns "namespace/name".
-func Name(p *corev1.Pod) string { return p.Namespace + "/" + p.Name }
+// NamespacedName returns "namespace/name".
+func NamespacedName(p *corev1.Pod) string { return p.Namespace + "/" + p.Name }
 
-// Finished reports whether all containers have ended and won't be restarted.
-func Finished(p *corev1.Pod) bool {
+// IsFinished reports whether all containers have ended and won't be restarted.
+func IsFinished(p *corev1.Pod) bool {
 	return p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed
 }
 
@@ -62,35 +62,36 @@ func PortOf(p *corev1.Pod, port intstr.IntOrString) (uint16, bool) {
 	return 0, false
 }
 
-// Serving returns the IDs of the running containers that declare a port. Containers don't have to
-// declare ports. If none declares this one, Serving returns all containers except init containers.
-func Serving(p *corev1.Pod, port uint16) []string {
-	named := map[string]bool{}
+// ContainerIDsForPort returns the IDs of the running containers that declare a port. Containers don't have to
+// declare ports. If none declares this one, ContainerIDsForPort returns all containers except init containers.
+func ContainerIDsForPort(p *corev1.Pod, port uint16) []string {
+	declaresPort := map[string]bool{}
 	for _, containers := range [][]corev1.Container{p.Spec.Containers, p.Spec.InitContainers} {
 		for _, c := range containers {
 			for _, cp := range c.Ports {
 				if cp.ContainerPort == int32(port) {
-					named[c.Name] = true
+					declaresPort[c.Name] = true
 				}
 			}
 		}
 	}
 	statuses := p.Status.ContainerStatuses
-	if len(named) > 0 {
+	if len(declaresPort) > 0 {
 		statuses = slices.Concat(statuses, p.Status.InitContainerStatuses)
 	}
 	var ids []string
 	for _, s := range statuses {
-		if _, id, ok := strings.Cut(s.ContainerID, "://"); ok && id != "" && (len(named) == 0 || named[s.Name]) {
+		if _, id, ok := strings.Cut(s.ContainerID, "://"); ok && id != "" && (len(declaresPort) == 0 || declaresPort[s.Name]) {
 			ids = append(ids, id)
 		}
 	}
 	return ids
 }
 
-// Strip is a transform for caches. It keeps only what this package reads, because agents on
-// thousands of nodes may each hold all pods of a service. It doesn't change other objects.
-func Strip(o any) (any, error) {
+// StripUnusedFields is a transform for informer caches. It keeps only the pod fields that this package reads,
+// because agents on thousands of nodes may each cache all pods of a service. It doesn't change other kinds of
+// objects.
+func StripUnusedFields(o any) (any, error) {
 	p, ok := o.(*corev1.Pod)
 	if !ok {
 		return o, nil
@@ -100,31 +101,31 @@ func Strip(o any) (any, error) {
 		ObjectMeta: metav1.ObjectMeta{Namespace: p.Namespace, Name: p.Name, UID: p.UID, ResourceVersion: p.ResourceVersion, Labels: p.Labels},
 		Spec: corev1.PodSpec{
 			NodeName: p.Spec.NodeName, HostNetwork: p.Spec.HostNetwork,
-			Containers: ports(p.Spec.Containers), InitContainers: ports(p.Spec.InitContainers),
+			Containers: stripContainers(p.Spec.Containers), InitContainers: stripContainers(p.Spec.InitContainers),
 		},
 		Status: corev1.PodStatus{
 			Phase: p.Status.Phase, PodIP: p.Status.PodIP, PodIPs: p.Status.PodIPs,
-			ContainerStatuses: ids(p.Status.ContainerStatuses), InitContainerStatuses: ids(p.Status.InitContainerStatuses),
+			ContainerStatuses: stripContainerStatuses(p.Status.ContainerStatuses), InitContainerStatuses: stripContainerStatuses(p.Status.InitContainerStatuses),
 		},
 	}, nil
 }
 
-// ids keeps only the names and IDs of containers.
-func ids(statuses []corev1.ContainerStatus) []corev1.ContainerStatus {
-	var kept []corev1.ContainerStatus
+// stripContainerStatuses keeps only the names and IDs of containers.
+func stripContainerStatuses(statuses []corev1.ContainerStatus) []corev1.ContainerStatus {
+	var stripped []corev1.ContainerStatus
 	for _, s := range statuses {
-		kept = append(kept, corev1.ContainerStatus{Name: s.Name, ContainerID: s.ContainerID})
+		stripped = append(stripped, corev1.ContainerStatus{Name: s.Name, ContainerID: s.ContainerID})
 	}
-	return kept
+	return stripped
 }
 
-// ports keeps only the names and ports of the containers that declare any.
-func ports(containers []corev1.Container) []corev1.Container {
-	var kept []corev1.Container
+// stripContainers keeps only the names and ports of the containers that declare any.
+func stripContainers(containers []corev1.Container) []corev1.Container {
+	var stripped []corev1.Container
 	for _, c := range containers {
 		if len(c.Ports) > 0 {
-			kept = append(kept, corev1.Container{Name: c.Name, Ports: c.Ports})
+			stripped = append(stripped, corev1.Container{Name: c.Name, Ports: c.Ports})
 		}
 	}
-	return kept
+	return stripped
 }

@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
-func aPod() *corev1.Pod {
+func newTestPod() *corev1.Pod {
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
 			Namespace: "shop", Name: "web-0", UID: "uid", ResourceVersion: "7", Labels: map[string]string{"app": "web"},
@@ -50,7 +50,7 @@ func TestAddressOfReturnsPortOfRunningPod(t *testing.T) {
 		{"a failed pod", intstr.FromString("http"), func(p *corev1.Pod) { p.Status.Phase = corev1.PodFailed }, ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			p := aPod()
+			p := newTestPod()
 			tt.change(p)
 			got, ok := AddressOf(p, tt.port)
 			if got != tt.want || ok != (tt.want != "") {
@@ -61,7 +61,7 @@ func TestAddressOfReturnsPortOfRunningPod(t *testing.T) {
 }
 
 func TestAddressesOfReturnsAllPodIPs(t *testing.T) {
-	p := aPod()
+	p := newTestPod()
 	p.Status.PodIPs = append(p.Status.PodIPs, corev1.PodIP{IP: "::ffff:10.0.0.2"})
 	if got := fmt.Sprint(AddressesOf(p)); got != "[10.0.0.1 fd00::1 10.0.0.2]" {
 		t.Errorf("got %s", got)
@@ -78,34 +78,34 @@ func TestServingReturnsContainersWithPort(t *testing.T) {
 		{"a sidecar that has it", 15001, "[cc]"},
 		{"a port that no container declares, which counts for all but init containers", 9000, "[aa bb]"},
 	} {
-		p := aPod()
-		o, err := Strip(p)
+		p := newTestPod()
+		o, err := StripUnusedFields(p)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, p := range []*corev1.Pod{p, o.(*corev1.Pod)} {
-			if got := fmt.Sprint(Serving(p, tt.port)); got != tt.want {
+			if got := fmt.Sprint(ContainerIDsForPort(p, tt.port)); got != tt.want {
 				t.Errorf("%s: %s, want %s", tt.name, got, tt.want)
 			}
 		}
 	}
-	if got := Serving(&corev1.Pod{}, 80); got != nil {
+	if got := ContainerIDsForPort(&corev1.Pod{}, 80); got != nil {
 		t.Errorf("of a pod that has just begun they are %q", got)
 	}
 }
 
 // All functions must return the same for a stripped pod.
 func TestStrippedPodKeepsNeededFields(t *testing.T) {
-	p := aPod()
-	o, err := Strip(p)
+	p := newTestPod()
+	o, err := StripUnusedFields(p)
 	if err != nil {
 		t.Fatal(err)
 	}
 	s := o.(*corev1.Pod)
-	if Name(s) != "shop/web-0" || s.UID != p.UID || s.ResourceVersion != "7" || s.Labels["app"] != "web" || s.Spec.NodeName != "n1" || !s.Spec.HostNetwork {
+	if NamespacedName(s) != "shop/web-0" || s.UID != p.UID || s.ResourceVersion != "7" || s.Labels["app"] != "web" || s.Spec.NodeName != "n1" || !s.Spec.HostNetwork {
 		t.Errorf("got %+v", s)
 	}
-	if fmt.Sprint(AddressesOf(s)) != fmt.Sprint(AddressesOf(p)) || Finished(s) != Finished(p) {
+	if fmt.Sprint(AddressesOf(s)) != fmt.Sprint(AddressesOf(p)) || IsFinished(s) != IsFinished(p) {
 		t.Errorf("got addresses %v", AddressesOf(s))
 	}
 	for _, port := range []string{"http", "proxy", "none"} {
@@ -118,7 +118,7 @@ func TestStrippedPodKeepsNeededFields(t *testing.T) {
 		t.Errorf("the trimmed pod still has %+v", s)
 	}
 	node := &corev1.Node{}
-	if o, err := Strip(node); o != any(node) || err != nil {
+	if o, err := StripUnusedFields(node); o != any(node) || err != nil {
 		t.Errorf("a node becomes %v, %v", o, err)
 	}
 }

@@ -199,7 +199,7 @@ func (b *buckets) ids() []BucketID {
 }
 
 func (s *Store) renewBucketsForever() {
-	for timing.Sleep(s.ctx, timing.Around(renewBucketsEvery, 0.1)) == nil {
+	for timing.Sleep(s.ctx, timing.Jitter(renewBucketsEvery, 0.1)) == nil {
 		if err := s.renewBuckets(s.ctx); err != nil && s.ctx.Err() == nil {
 			s.log.Warn("Could not renew buckets of sessions", "error", err)
 		}

@@ -1,4 +1,4 @@
-// Package timing holds small functions for times and pauses that many loops need.
+// Package timing has helpers for sleeping, adding jitter, comparing times and waking loops.
 package timing
 
 import (
@@ -19,13 +19,13 @@ func Sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// Around returns a random duration that differs from d by at most the given share of d.
-// Parts that do something regularly use it to avoid doing it at the same moment.
-func Around(d time.Duration, share float64) time.Duration {
-	return time.Duration(float64(d) * (1 + share*(2*rand.Float64()-1)))
+// Jitter returns a random duration that differs from d by at most the given fraction of d. It keeps periodic
+// tasks from running at the same moment.
+func Jitter(d time.Duration, fraction float64) time.Duration {
+	return time.Duration(float64(d) * (1 + fraction*(2*rand.Float64()-1)))
 }
 
-// Latest returns the last of some times, or zero if there are none.
+// Latest returns the latest of the times, or zero if there are none.
 func Latest(times ...time.Time) time.Time {
 	var last time.Time
 	for _, t := range times {
@@ -36,7 +36,7 @@ func Latest(times ...time.Time) time.Time {
 	return last
 }
 
-// Earliest returns the first of some times. It ignores zero times, which mean "never".
+// Earliest returns the earliest of the times. It ignores zero times, which mean "never".
 func Earliest(times ...time.Time) time.Time {
 	var first time.Time
 	for _, t := range times {
@@ -47,8 +47,8 @@ func Earliest(times ...time.Time) time.Time {
 	return first
 }
 
-// Wake lets a loop that waits for c run once more. c has room for one element, so any number
-// of calls before the loop runs count as one.
+// Wake signals a loop that waits on c, without blocking. c must have a buffer of one, so that several calls
+// before the loop runs count as one.
 func Wake(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:

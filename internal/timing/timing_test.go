@@ -25,7 +25,7 @@ func TestSleepEndsWithItsContext(t *testing.T) {
 func TestAroundStaysWithinItsShare(t *testing.T) {
 	low, high := time.Hour, time.Duration(0)
 	for range 1000 {
-		d := Around(10*time.Second, 0.2)
+		d := Jitter(10*time.Second, 0.2)
 		low, high = min(low, d), max(high, d)
 	}
 	if low < 8*time.Second || low > 9*time.Second || high > 12*time.Second || high < 11*time.Second {

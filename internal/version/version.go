@@ -1,4 +1,4 @@
-// Package version tells from which release of Rollcall a program was built.
+// Package version reports from which release of Rollcall a program was built.
 package version
 
 import (
@@ -9,7 +9,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// number is set by the linker in release builds. In other builds, Go knows the version.
+// number is the version number, which the linker sets in release builds. Other builds use the version from
+// Go's build information.
 var number string
 
 // Build describes how a program was built.
@@ -17,8 +18,8 @@ type Build struct {
 	// Version is a release such as v0.2.0, Go's version of a commit, or "dev" if neither is known.
 	Version string
 	// Commit is empty if Go built the program from a module instead of a Git checkout.
-	Commit string
-	Go     string
+	Commit    string
+	GoVersion string
 }
 
 // Current describes the running program.
@@ -27,11 +28,11 @@ func Current() Build {
 	if !ok {
 		info = &debug.BuildInfo{}
 	}
-	return of(number, info)
+	return buildFromInfo(number, info)
 }
 
-func of(number string, info *debug.BuildInfo) Build {
-	b := Build{Version: number, Go: info.GoVersion}
+func buildFromInfo(number string, info *debug.BuildInfo) Build {
+	b := Build{Version: number, GoVersion: info.GoVersion}
 	if module := info.Main.Version; module != "(devel)" {
 		b.Version = cmp.Or(b.Version, module)
 	}
@@ -46,9 +47,9 @@ func of(number string, info *debug.BuildInfo) Build {
 
 func (b Build) String() string {
 	if b.Commit == "" {
-		return fmt.Sprintf("%s (%s)", b.Version, b.Go)
+		return fmt.Sprintf("%s (%s)", b.Version, b.GoVersion)
 	}
-	return fmt.Sprintf("%s (commit %s, %s)", b.Version, b.Commit, b.Go)
+	return fmt.Sprintf("%s (commit %s, %s)", b.Version, b.Commit, b.GoVersion)
 }
 
 // Command returns the subcommand "version", which prints the same as the flag --version.

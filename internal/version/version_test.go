@@ -20,7 +20,7 @@ func TestVersionShowsReleaseCommitAndGo(t *testing.T) {
 		"a test, which has no main package": {want: "dev (go1.26.8)"},
 	} {
 		info := &debug.BuildInfo{GoVersion: "go1.26.8", Main: debug.Module{Version: test.module}, Settings: test.settings}
-		if got := of(test.number, info).String(); got != test.want {
+		if got := buildFromInfo(test.number, info).String(); got != test.want {
 			t.Errorf("%s: got %q, want %q", name, got, test.want)
 		}
 	}

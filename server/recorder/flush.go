@@ -41,7 +41,7 @@ func (r *Recorder) write(ctx context.Context) error {
 			if err != nil {
 				r.troubled(time.Now())
 				r.cfg.Logger.Warn("Can't write sessions, trying again", "error", err, "waiting", r.Waiting())
-				_ = timing.Sleep(ctx, timing.Around(backoff, 0.5))
+				_ = timing.Sleep(ctx, timing.Jitter(backoff, 0.5))
 				backoff = min(backoff*2, time.Second)
 				r.rouse()
 				break

@@ -319,7 +319,7 @@ func (r *Reporter) excluded(n int, address string) bool {
 // better place. It moves one at a time, and only while both are connected.
 func (r *Reporter) settle(ctx context.Context) {
 	wrong := 0 // number of checks in a row with this result
-	for timing.Sleep(ctx, timing.Around(placesEvery, 0.5)) == nil {
+	for timing.Sleep(ctx, timing.Jitter(placesEvery, 0.5)) == nil {
 		s := r.misplaced()
 		if s == nil {
 			wrong = 0

@@ -15,7 +15,7 @@ import (
 // checkPodDNSNames returns an error if pods would lose their DNS names while they are out of service. The
 // members of a database use these names to find each other, even then.
 func (p *planner) checkPodDNSNames() error {
-	i := slices.IndexFunc(p.livePods, func(pod *corev1.Pod) bool { return pods.GivesName(&p.Service, pod) })
+	i := slices.IndexFunc(p.livePods, func(pod *corev1.Pod) bool { return pods.ServiceGivesDNSName(&p.Service, pod) })
 	if i < 0 || p.serviceSelectsLabel() {
 		return nil
 	}
@@ -52,7 +52,7 @@ func (p *planner) noteOtherServices() {
 		if s.Spec.Selector[labelKey] == labelTrue {
 			continue
 		}
-		if slices.ContainsFunc(p.livePods, func(pod *corev1.Pod) bool { return pods.GivesName(s, pod) }) {
+		if slices.ContainsFunc(p.livePods, func(pod *corev1.Pod) bool { return pods.ServiceGivesDNSName(s, pod) }) {
 			p.addNote("Headless Service %s gives these pods their DNS names, and is best left as it is. Clients that use it to find all pods reconnect to a failed pod: give them another headless Service, and adopt that one.", s.Name)
 			continue
 		}

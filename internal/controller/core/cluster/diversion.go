@@ -179,7 +179,7 @@ func diversion(mode v1alpha1.DivertMode, servers []*corev1.Pod, services []*core
 	routed, lacking := map[string]bool{}, map[string]bool{}
 	ported := 0
 	for _, pod := range servers {
-		if pods.Finished(pod) || pod.DeletionTimestamp != nil {
+		if pods.IsFinished(pod) || pod.DeletionTimestamp != nil {
 			continue
 		}
 		d.Pods++
@@ -202,7 +202,7 @@ func diversion(mode v1alpha1.DivertMode, servers []*corev1.Pod, services []*core
 				}
 			}
 			if s.Spec.SessionAffinity == corev1.ServiceAffinityClientIP && !slices.Contains(d.Affine, s.Name) &&
-				matches(s.Spec.Selector, pod.Labels, true) && pods.RoutesTo(s, pod, port) {
+				matches(s.Spec.Selector, pod.Labels, true) && pods.ServiceRoutesTo(s, pod, port) {
 				d.Affine = append(d.Affine, s.Name)
 			}
 			if mode == v1alpha1.DivertNone || !matches(s.Spec.Selector, pod.Labels, d.ByLabel()) {
@@ -212,7 +212,7 @@ func diversion(mode v1alpha1.DivertMode, servers []*corev1.Pod, services []*core
 			if follows && !d.ByLabel() {
 				d.Ready[s.Name] = append(d.Ready[s.Name], pod.Namespace+"/"+pod.Name)
 			}
-			if !pods.RoutesTo(s, pod, port) {
+			if !pods.ServiceRoutesTo(s, pod, port) {
 				continue
 			}
 			d.noteProxies(s, pod)
@@ -221,7 +221,7 @@ func diversion(mode v1alpha1.DivertMode, servers []*corev1.Pod, services []*core
 				following[s.Name] = true
 			case s.Spec.ClusterIP != corev1.ClusterIPNone:
 				straying[s.Name] = true
-			case !pods.GivesName(s, pod): // otherwise peers need its DNS names, also of a failed pod
+			case !pods.ServiceGivesDNSName(s, pod): // otherwise peers need its DNS names, also of a failed pod
 				headless[s.Name] = true
 			}
 		}
@@ -283,7 +283,7 @@ func (d Diversion) carries(pod *corev1.Pod) bool {
 func (d Diversion) follows(s *corev1.Service, pod *corev1.Pod) bool {
 	switch d.Mode {
 	case v1alpha1.DivertEndpointSlice:
-		return !s.Spec.PublishNotReadyAddresses && !pods.GivesName(s, pod) && !isNodeLocal(s)
+		return !s.Spec.PublishNotReadyAddresses && !pods.ServiceGivesDNSName(s, pod) && !isNodeLocal(s)
 	case v1alpha1.DivertReadinessGate:
 		return !s.Spec.PublishNotReadyAddresses
 	}

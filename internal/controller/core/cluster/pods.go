@@ -113,7 +113,7 @@ func (p Pod) Workload() string {
 }
 
 // Finished tells whether all containers of a pod have ended for good.
-func Finished(p *corev1.Pod) bool { return pods.Finished(p) }
+func Finished(p *corev1.Pod) bool { return pods.IsFinished(p) }
 
 // Other tells whether an incarnation belongs to another pod with the same name. A heartbeat
 // server's incarnation begins with the UID of its pod.

@@ -127,7 +127,7 @@ func (r *Roster) selected(dir *directory, p *v1alpha1.Presence, ours v1alpha1.In
 	case v1alpha1.SubjectServers:
 		found := dir.pods(p.Namespace, s.selector(&p.Spec.Servers.Selector))
 		slices.SortFunc(found, func(a, b *corev1.Pod) int { return strings.Compare(a.Name, b.Name) })
-		found = slices.DeleteFunc(found, pods.Finished)
+		found = slices.DeleteFunc(found, pods.IsFinished)
 		for _, pod := range found {
 			server := PodOf(pod)
 			server.Address, _ = pods.AddressOf(pod, p.Spec.Servers.Port)

@@ -3,14 +3,13 @@ package pods
 import corev1 "k8s.io/api/core/v1"
 
 const (
-	// ComponentLabel names the part of Rollcall that a pod runs. AgentComponent is its value
-	// on the pods of agents.
+	// ComponentLabel names the Rollcall component that a pod runs. AgentComponent is its value on agent pods.
 	ComponentLabel = "app.kubernetes.io/component"
 	AgentComponent = "agent"
 	// AgentSelector selects the agents' pods.
 	AgentSelector = ComponentLabel + "=" + AgentComponent
-	// ObserverSelector selects the pods of one installation that connect to servers to probe
-	// them: agents, and the parts that probe when there are too few agents.
+	// ObserverSelector selects the pods of one installation that probe servers: the agents, and the
+	// controllers and heartbeat servers, which probe when there are too few agents.
 	ObserverSelector = "app.kubernetes.io/name=rollcall," + ComponentLabel + " in (agent,controller,server)"
 )
 
