@@ -139,7 +139,7 @@ func (c *Config) validate() error {
 type Agent struct {
 	cfg       Config
 	stall     pausedetector.Watch
-	board     *report.Board
+	board     *report.Collector
 	gossip    *gossip.Gossip
 	suspicion *peers.Reporter
 	reporter  *reporter.Reporter
@@ -147,7 +147,7 @@ type Agent struct {
 	// phase is the moment within each probe.Interval at which the agent probes servers and checks
 	// itself.
 	phase   time.Duration
-	places  atomic.Pointer[[]report.Place]
+	places  atomic.Pointer[[]report.ServerEndpoint]
 	turns   atomic.Pointer[map[string]turn] // by server
 	probers *prober.Group                   // only follow uses it
 	secrets *secrets
@@ -158,8 +158,8 @@ func New(cfg Config) (*Agent, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	a := &Agent{cfg: cfg, board: report.NewBoard(), phase: rand.N(probe.Interval)}
-	a.places.Store(&[]report.Place{})
+	a := &Agent{cfg: cfg, board: report.NewCollector(), phase: rand.N(probe.Interval)}
+	a.places.Store(&[]report.ServerEndpoint{})
 	a.turns.Store(&map[string]turn{})
 	metrics, err := prober.NewMetrics(cfg.Registerer)
 	if err != nil {
@@ -174,8 +174,8 @@ func New(cfg Config) (*Agent, error) {
 			User:     cfg.Presence, Token: cfg.Token, TLS: cfg.TLS,
 			Phase: a.phase, Stall: &a.stall, Logger: cfg.Logger, Metrics: metrics,
 		},
-		Observe: func(t prober.Target, o wire.Observation) { a.board.Observe(t.Server, t.Limits.AnswerTime, o) },
-		Forget:  a.board.Forget,
+		Observe: func(t prober.Target, o wire.Observation) { a.board.SetObservation(t.Server, t.Limits.AnswerTime, o) },
+		Forget:  a.board.RemoveServer,
 		Way:     func(t prober.Target) prober.Way { return way(t, a.secrets) },
 		Phase:   func(server string, every time.Duration) time.Duration { return phaseOf(cfg.Node, server, every) },
 		Metrics: func(t prober.Target, tell func(progress.Work)) (prober.Way, time.Duration) {
@@ -197,13 +197,13 @@ func New(cfg Config) (*Agent, error) {
 	}
 	a.suspicion = peers.New(peers.Config{
 		Gossip: a.gossip, Port: cfg.KubeletPort,
-		Observe: a.board.Suspect, Forget: a.board.Absolve,
+		Observe: a.board.SetSuspicion, Forget: a.board.RemoveNode,
 		Stall: &a.stall, Logger: cfg.Logger,
 	})
 	a.reporter, err = reporter.New(reporter.Config{
 		Node: cfg.Node, Zone: a.zone, Boot: cfg.Boot,
 		Presence: cfg.Presence, Servers: cfg.Servers, Token: cfg.Token, TLS: cfg.TLS,
-		Board: a.board, Places: func() []report.Place { return *a.places.Load() },
+		Board: a.board, Places: func() []report.ServerEndpoint { return *a.places.Load() },
 		Logger: cfg.Logger, Registerer: cfg.Registerer,
 	})
 	if err != nil {

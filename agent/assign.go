@@ -20,7 +20,7 @@ const reporters = 3
 type assignment struct {
 	servers []Target
 	nodes   []peers.Target
-	places  []report.Place
+	places  []report.ServerEndpoint
 	peers   []gossip.Peer
 	turns   map[string]turn // when this agent reads the metrics of a server
 }
@@ -60,7 +60,7 @@ func assign(me, namespace string, c Cluster, known func(node string) bool) assig
 	for _, s := range c.Servers() {
 		ours := strings.HasPrefix(s.Presence, namespace+"/")
 		if ours && s.Question == "" {
-			a.places = append(a.places, report.Place{Server: s.Server, Address: s.Address, Own: s.Node == me})
+			a.places = append(a.places, report.ServerEndpoint{Server: s.Server, Address: s.Address, IsOnLocalNode: s.Node == me})
 		}
 		assign := electorate.Assign
 		if s.Question != "" {

@@ -71,7 +71,7 @@ func TestAssign(t *testing.T) {
 			t.Errorf("%s can report to %d servers, want the installation's 4", n.Name, len(a.places))
 		}
 		for _, p := range a.places {
-			if p.Own != (p.Server == fmt.Sprintf("rc/s-%d", i)) {
+			if p.IsOnLocalNode != (p.Server == fmt.Sprintf("rc/s-%d", i)) {
 				t.Errorf("%s: got %+v, want Own only for the server on this node", n.Name, p)
 			}
 		}

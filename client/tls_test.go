@@ -34,7 +34,7 @@ func TestTLSSessionResumesOnAnotherServer(t *testing.T) {
 	files := issued(t)
 	servers := []*agenttest.Server{agenttest.NewServer(t, "ns/server-0"), agenttest.NewServer(t, "ns/server-1")}
 	for _, s := range servers {
-		s.Secure(files.Server(false))
+		s.EnableTLS(files.Server(false))
 	}
 	resumed := make(chan bool, 10)
 	settings := files.Client("")
@@ -66,7 +66,7 @@ func TestTLSSessionResumesOnAnotherServer(t *testing.T) {
 func TestClientConnectsOverTLS(t *testing.T) {
 	s := agenttest.NewServer(t, "ns/server-0")
 	files := issued(t)
-	s.Secure(files.Server(false))
+	s.EnableTLS(files.Server(false))
 	config := client.Config{
 		Servers: []string{s.Address}, Presence: "im/android", ClientID: "c", Interval: time.Second, AckTimeout: faultAckTimeout,
 		TLS: files.Client(""),

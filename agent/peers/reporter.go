@@ -45,11 +45,11 @@ type Target struct {
 }
 
 // at returns the address to connect to. It is empty if this way can't be used.
-func (t *Target) at(w suspicion.Way, kubelet int) string {
+func (t *Target) at(w suspicion.DialPort, kubelet int) string {
 	switch {
-	case w == suspicion.Agent && !t.Ending:
+	case w == suspicion.GossipPort && !t.Ending:
 		return t.Agent
-	case w == suspicion.Kubelet && t.Address != "":
+	case w == suspicion.KubeletPort && t.Address != "":
 		return net.JoinHostPort(t.Address, strconv.Itoa(kubelet))
 	}
 	return ""
@@ -58,7 +58,7 @@ func (t *Target) at(w suspicion.Way, kubelet int) string {
 // Config configures a Reporter.
 type Config struct {
 	Gossip Gossip
-	// Port is the port of the kubelet: see suspicion.Way.
+	// Port is the port of the kubelet: see suspicion.DialPort.
 	Port int
 	// Dial connects to an address. Its default uses TCP.
 	Dial func(ctx context.Context, address string) error
@@ -88,7 +88,7 @@ type Reporter struct {
 }
 
 type subject struct {
-	*suspicion.Subject
+	*suspicion.NodeTracker
 	target Target
 	told   wire.NodeState
 }
@@ -98,8 +98,8 @@ type event struct {
 	subject  *subject
 	ping     bool
 	answered bool
-	way      suspicion.Way
-	contact  suspicion.Contact
+	way      suspicion.DialPort
+	contact  suspicion.DialResult
 	sent     time.Time
 }
 
@@ -161,7 +161,7 @@ func (r *Reporter) Run(ctx context.Context) error {
 		if r.cfg.Stall.Check(due, now) {
 			r.cfg.Logger.Debug("Reporter loop was stalled", "late", now.Sub(due))
 			for _, s := range r.subjects {
-				s.Stalled(now)
+				s.RecordPause(now)
 			}
 		}
 		if ev != nil {
@@ -177,7 +177,7 @@ func (r *Reporter) Run(ctx context.Context) error {
 func (r *Reporter) due() time.Time {
 	var due time.Time
 	for _, s := range r.subjects {
-		ping, dial := s.Next()
+		ping, dial := s.NextPingAndDial()
 		due = timing.Earliest(due, ping, dial)
 	}
 	return due
@@ -200,14 +200,14 @@ func (r *Reporter) adopt(now time.Time) {
 		if s, ok := r.subjects[node]; ok {
 			was := s.target
 			s.target = targets[node]
-			for w := range suspicion.Ways {
+			for w := range suspicion.NumPorts {
 				if was.at(w, r.cfg.Port) != s.target.at(w, r.cfg.Port) {
-					s.Forget(w)
+					s.ResetPort(w)
 				}
 			}
 			continue
 		}
-		r.subjects[node] = &subject{Subject: suspicion.NewSubject(now, rand.N(suspicion.CheckEvery/4)), target: targets[node]}
+		r.subjects[node] = &subject{NodeTracker: suspicion.NewNodeTracker(now, rand.N(suspicion.PortCheckInterval/4)), target: targets[node]}
 	}
 }
 
@@ -216,28 +216,28 @@ func (r *Reporter) take(e event, now time.Time) {
 		return // it is no longer a target
 	}
 	if e.ping {
-		e.subject.Ponged(e.answered, e.sent, now)
+		e.subject.RecordPingResult(e.answered, e.sent, now)
 	} else {
-		e.subject.Contacted(e.way, e.contact, e.sent, now)
+		e.subject.RecordDialResult(e.way, e.contact, e.sent, now)
 	}
 }
 
 // step does what is due for one node, and reports changes.
 func (r *Reporter) step(ctx context.Context, s *subject, now time.Time) {
 	if m, ok := r.cfg.Gossip.Member(s.target.Node); ok {
-		s.Answered(m.Answered, now) // must come first: the agent may have said goodbye after this answer
-		s.Gossiped(m.State == gossip.Lost, m.State == gossip.Left, now)
+		s.RecordGossipAck(m.Answered, now) // must come first: the agent may have said goodbye after this answer
+		s.RecordGossipState(m.State == gossip.Lost, m.State == gossip.Left, now)
 	}
-	ping, dial := s.Next()
+	ping, dial := s.NextPingAndDial()
 	if !ping.After(now) {
-		s.Pinging(now)
+		s.RecordPingSent(now)
 		r.ping(s, now)
 	}
 	if !dial.IsZero() && !dial.After(now) {
-		s.Dialing(now)
+		s.RecordDialStarted(now)
 		r.dial(ctx, s, now)
 	}
-	if w, ok := s.Word(); ok && w.State != s.told {
+	if w, ok := s.Suspicion(); ok && w.State != s.told {
 		if s.told != "" || w.State != wire.NodeAlive {
 			r.cfg.Logger.Info("State of a node changed", "node", s.target.Node, "from", s.told, "to", w.State, "detail", w.Detail)
 		}
@@ -262,7 +262,7 @@ func (r *Reporter) ping(s *subject, now time.Time) {
 
 // dial tries to connect to the node in every way at once.
 func (r *Reporter) dial(ctx context.Context, s *subject, now time.Time) {
-	for w := range suspicion.Ways {
+	for w := range suspicion.NumPorts {
 		address := s.target.at(w, r.cfg.Port)
 		if address == "" {
 			continue
@@ -296,16 +296,16 @@ func dial(ctx context.Context, address string) error {
 }
 
 // contact turns the result of an attempt to connect into a sign of life, or the lack of one.
-func contact(err error) suspicion.Contact {
+func contact(err error) suspicion.DialResult {
 	var ne net.Error
 	switch {
 	case err == nil:
-		return suspicion.ContactMade
+		return suspicion.DialAccepted
 	case errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, syscall.ECONNRESET):
-		return suspicion.ContactRefused
+		return suspicion.DialRefused
 	case errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.EHOSTDOWN),
 		errors.As(err, &ne) && ne.Timeout():
-		return suspicion.ContactNone
+		return suspicion.DialNoAnswer
 	}
-	return suspicion.ContactUnknown
+	return suspicion.DialUnknown
 }

@@ -189,18 +189,18 @@ func TestDialErrorsShowNodeContact(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := contact(dial(t.Context(), l.Addr().String())); got != suspicion.ContactMade {
+	if got := contact(dial(t.Context(), l.Addr().String())); got != suspicion.DialAccepted {
 		t.Errorf("a port that accepts: got %v", got)
 	}
 	l.Close()
-	if got := contact(dial(t.Context(), l.Addr().String())); got != suspicion.ContactRefused {
+	if got := contact(dial(t.Context(), l.Addr().String())); got != suspicion.DialRefused {
 		t.Errorf("a port that resets: got %v", got)
 	}
-	for err, want := range map[error]suspicion.Contact{
-		syscall.EHOSTUNREACH:     suspicion.ContactNone,
-		context.DeadlineExceeded: suspicion.ContactNone,
-		syscall.ENETUNREACH:      suspicion.ContactUnknown,
-		syscall.EMFILE:           suspicion.ContactUnknown,
+	for err, want := range map[error]suspicion.DialResult{
+		syscall.EHOSTUNREACH:     suspicion.DialNoAnswer,
+		context.DeadlineExceeded: suspicion.DialNoAnswer,
+		syscall.ENETUNREACH:      suspicion.DialUnknown,
+		syscall.EMFILE:           suspicion.DialUnknown,
 	} {
 		if got := contact(fmt.Errorf("connect: %w", err)); got != want {
 			t.Errorf("%v: got %v, want %v", err, got, want)

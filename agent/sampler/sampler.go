@@ -103,7 +103,7 @@ type Cluster interface {
 // Sampler observes the servers on one node.
 type Sampler struct {
 	cfg      Config
-	board    *report.Board
+	board    *report.Collector
 	reporter *reporter.Reporter
 	enter    func(ctx context.Context, addresses []netip.Addr) (namespace, error)
 	cgroups  fs.FS // nil if they can't be read
@@ -125,7 +125,7 @@ func New(cfg Config) (*Sampler, error) {
 		return nil, err
 	}
 	s := &Sampler{
-		cfg: cfg, board: report.NewBoard(), said: map[string]wire.Observation{},
+		cfg: cfg, board: report.NewCollector(), said: map[string]wire.Observation{},
 		enter: func(ctx context.Context, addresses []netip.Addr) (namespace, error) {
 			conn, err := sever.Enter(ctx, cfg.Namespaces, addresses)
 			if err != nil {
@@ -162,7 +162,7 @@ func New(cfg Config) (*Sampler, error) {
 	s.reporter, err = reporter.New(reporter.Config{
 		Node: wire.KernelObserver(cfg.Node), Zone: func() string { return cfg.Zone }, Boot: time.Now().UnixNano(),
 		Presence: cfg.Presence, Servers: cfg.Servers, Token: cfg.Token, TLS: cfg.TLS,
-		Board: s.board, Places: func() []report.Place { return nil },
+		Board: s.board, Places: func() []report.ServerEndpoint { return nil },
 		Logger: cfg.Logger, Registerer: cfg.Registerer,
 	})
 	if err != nil {
@@ -174,11 +174,11 @@ func New(cfg Config) (*Sampler, error) {
 // ReportSweep reports what this node's severer has done about another node. About this node, it reports
 // whether the severer could do that.
 func (s *Sampler) ReportSweep(node string, sweep wire.SweepReport) {
-	s.board.Suspect(node, wire.Suspicion{State: wire.NodeSweep, Sweep: sweep})
+	s.board.SetSuspicion(node, wire.Suspicion{State: wire.NodeSweep, Sweep: sweep})
 }
 
 // ForgetSweep takes the report about a node back.
-func (s *Sampler) ForgetSweep(node string) { s.board.Absolve(node) }
+func (s *Sampler) ForgetSweep(node string) { s.board.RemoveNode(node) }
 
 // Run observes and reports until ctx ends.
 func (s *Sampler) Run(ctx context.Context) error {
@@ -288,7 +288,7 @@ func (s *Sampler) woke(due, now time.Time) {
 
 func (s *Sampler) tell(server string, o wire.Observation) {
 	o.CannotClose = s.cfg.CannotClose
-	s.board.Observe(server, 0, o)
+	s.board.SetObservation(server, 0, o)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if was, known := s.said[server]; known {
@@ -299,7 +299,7 @@ func (s *Sampler) tell(server string, o wire.Observation) {
 }
 
 func (s *Sampler) forget(server string) {
-	s.board.Forget(server)
+	s.board.RemoveServer(server)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if was, known := s.said[server]; known {

@@ -164,8 +164,8 @@ func TestServerThatStopsReadingIsReported(t *testing.T) {
 				if err := json.Unmarshal(got.Payload, &last); err != nil {
 					t.Fatal(err)
 				}
-				if last.Node != "kernel:n1" || got.Client != "kernel:n1:0" && got.Client != "kernel:n1:1" {
-					t.Fatalf("client %s reports as %s, want kernel:n1", got.Client, last.Node)
+				if last.Node != "kernel:n1" || got.ClientID != "kernel:n1:0" && got.ClientID != "kernel:n1:1" {
+					t.Fatalf("client %s reports as %s, want kernel:n1", got.ClientID, last.Node)
 				}
 				if o, known := last.Observations["shop/web-0"]; ok(o, known) {
 					return

@@ -36,7 +36,7 @@ func TestDelayedSamplerReportsItselfUnhealthy(t *testing.T) {
 	} {
 		now = now.Add(wakes.after)
 		s.woke(now.Add(-wakes.late), now)
-		s.board.Take(&said)
+		s.board.TakeReport(&said)
 		if said.HealthPenalty != wakes.want {
 			t.Errorf("woken %s: got health %d, want %d", wakes.what, said.HealthPenalty, wakes.want)
 		}

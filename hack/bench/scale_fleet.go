@@ -187,7 +187,7 @@ const (
 	beatEvery, agentSilent = 500 * time.Millisecond, 2 * time.Second
 	// agentLeaves is when an agent leaves a silent server: after two heartbeats without an answer.
 	agentLeaves = 2 * beatEvery
-	// nodeDead is when an agent reports a silent node as dead, at the earliest. See suspicion.PingEvery.
+	// nodeDead is when an agent reports a silent node as dead, at the earliest. See suspicion.PingInterval.
 	nodeDead = 1600 * time.Millisecond
 )
 
@@ -249,8 +249,8 @@ func (f *fleet) events() (all []event) {
 				})
 			}})
 		}
-		dead := nodeDead + rand.N(suspicion.PingEvery)
-		word(dead-(suspicion.PingsUntilDecided-suspicion.PingsUntilSuspect)*suspicion.DoubtEvery, wire.NodeSuspect, "8 pings unanswered in 0.87s")
+		dead := nodeDead + rand.N(suspicion.PingInterval)
+		word(dead-(suspicion.PingsUntilDecided-suspicion.PingsUntilSuspect)*suspicion.FastPingInterval, wire.NodeSuspect, "8 pings unanswered in 0.87s")
 		word(dead, wire.NodeDead, "15 pings unanswered in 1.42s, and ports that were open don't answer")
 	}, func(a *agent, t target) {
 		if inFailedZone(a.on) || !inFailedZone(t.on) {

@@ -27,7 +27,7 @@ type agent struct {
 	process
 	name     string
 	watch    *pausedetector.Watch
-	board    *report.Board
+	board    *report.Collector
 	probers  []*prober
 	subjects []*subject
 	sessions [2]*client
@@ -74,7 +74,7 @@ func (a *agent) begin() {
 	a.start()
 	a.boot++
 	a.watch = &pausedetector.Watch{}
-	a.board = report.NewBoard()
+	a.board = report.NewCollector()
 	a.score, a.heard, a.ill, a.looking = 0, a.w.now, -time.Hour, false
 	a.seq, a.sealing, a.latest, a.accepted = 0, false, nil, 0
 	for _, p := range a.probers {
@@ -198,7 +198,7 @@ func (a *agent) tell() {
 	}
 	if !a.sealing {
 		a.sealing = true
-		a.w.at(a.w.now+report.Coalesce, a, agentSeal, int64(a.life))
+		a.w.at(a.w.now+report.CoalesceDelay, a, agentSeal, int64(a.life))
 	}
 }
 
@@ -207,7 +207,7 @@ func (a *agent) seal() {
 	a.sealing = false
 	a.seq++
 	var all wire.AgentReport
-	about, _ := a.board.Take(&all)
+	about, _ := a.board.TakeReport(&all)
 	r := &sealed{
 		node: a.place, stamp: stamp{a.boot, a.seq}, at: a.w.now, about: about,
 		observations: map[record.ObservationKey]record.Observation{}, suspicions: map[record.SuspicionKey]record.Suspicion{},
@@ -250,7 +250,7 @@ func (a *agent) publish(half int, r *sealed, again bool) {
 	if c.state != clientOnline || stale() {
 		return // the method connected sends the report later
 	}
-	if wait := report.Yield - (a.w.now - r.at); wait > 0 && !again && r.about[serverName(int(c.server))] && other.state == clientOnline && other.server != c.server {
+	if wait := report.SameServerDelay - (a.w.now - r.at); wait > 0 && !again && r.about[serverName(int(c.server))] && other.state == clientOnline && other.server != c.server {
 		a.w.after(wait, func() { a.publish(half, r, false) })
 		return
 	}
@@ -259,7 +259,7 @@ func (a *agent) publish(half int, r *sealed, again bool) {
 	a.w.transfer(a.place, s.place, func() bool { return c.gen == gen }, func() {
 		s.report(r, c, gen, func() { acked, a.accepted = true, max(a.accepted, r.stamp.seq) })
 	})
-	a.w.after(report.Timeout+time.Duration(a.w.rnd.Int64N(int64(report.Retry))), func() {
+	a.w.after(report.SendTimeout+time.Duration(a.w.rnd.Int64N(int64(report.MaxRetryBackoff))), func() {
 		if !acked && c.gen == gen && !stale() {
 			a.publish(half, r, again)
 		}
@@ -297,5 +297,5 @@ func (a *agent) rank(server, half int) int {
 	} else if o.state == clientDialling && len(o.tried) > 0 {
 		other = serverName(int(o.dialled()))
 	}
-	return report.Rank(report.Place{Server: s.name, Own: s.place == a.place}, other, a.board.Ill)
+	return report.RankEndpoint(report.ServerEndpoint{Server: s.name, IsOnLocalNode: s.place == a.place}, other, a.board.IsUnhealthy)
 }

@@ -209,7 +209,7 @@ func (p *prober) judge(now time.Time) {
 	if j.Band == "" {
 		return
 	}
-	p.a.board.Observe(p.server.name, p.limits.AnswerTime, wire.Observation{
+	p.a.board.SetObservation(p.server.name, p.limits.AnswerTime, wire.Observation{
 		Result: j.Band, Detail: j.Detail, Incarnation: p.a.w.incarnations[p.life], QueueDelay: p.delay.Microseconds(),
 		AnswerMicros: p.evidence.Median(max(p.limits.Window, time.Second), now).Microseconds(),
 	})

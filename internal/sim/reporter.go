@@ -15,7 +15,7 @@ const pingTimeout = gossipEvery * 3 / 8
 type subject struct {
 	a    *agent
 	node int
-	*suspicion.Subject
+	*suspicion.NodeTracker
 
 	due    time.Time // when the agent should wake up for this node
 	posted time.Time // time of the event in the queue. Zero: there is none
@@ -24,8 +24,8 @@ type subject struct {
 
 func (s *subject) begin() {
 	rnd := s.a.w.rnd
-	first, jitter := time.Duration(rnd.Int64N(int64(suspicion.PingEvery))), time.Duration(rnd.Int64N(int64(suspicion.CheckEvery/4)))
-	s.Subject, s.posted = suspicion.NewSubject(s.a.clock().Add(first), jitter), time.Time{}
+	first, jitter := time.Duration(rnd.Int64N(int64(suspicion.PingInterval))), time.Duration(rnd.Int64N(int64(suspicion.PortCheckInterval/4)))
+	s.NodeTracker, s.posted = suspicion.NewNodeTracker(s.a.clock().Add(first), jitter), time.Time{}
 	s.post()
 }
 
@@ -34,7 +34,7 @@ const (
 	subjectWake = iota
 	subjectPonged
 	subjectSilent
-	subjectContact // the suspicion.Contact is added to this kind
+	subjectContact // the suspicion.DialResult is added to this kind
 )
 
 // handle follows the loop of package peers. arg is when a ping or connection began.
@@ -45,7 +45,7 @@ func (s *subject) handle(kind int, arg int64) {
 	now := s.a.clock()
 	if s.a.watch.Check(s.due, now) {
 		for _, o := range s.a.subjects {
-			o.Stalled(now)
+			o.RecordPause(now)
 		}
 		s.a.stalledAt()
 	}
@@ -54,23 +54,23 @@ func (s *subject) handle(kind int, arg int64) {
 	case subjectWake:
 		s.posted = time.Time{}
 	case subjectPonged, subjectSilent:
-		s.Ponged(kind == subjectPonged, sent, now)
+		s.RecordPingResult(kind == subjectPonged, sent, now)
 	default:
-		for w := range suspicion.Ways { // the network loses packets to all ports, or to none
-			s.Contacted(w, suspicion.Contact(kind-subjectContact), sent, now)
+		for w := range suspicion.NumPorts { // the network loses packets to all ports, or to none
+			s.RecordDialResult(w, suspicion.DialResult(kind-subjectContact), sent, now)
 		}
 	}
-	ping, dial := s.Next()
+	ping, dial := s.NextPingAndDial()
 	if !ping.After(now) {
-		s.Pinging(now)
+		s.RecordPingSent(now)
 		s.ping(now)
 	}
 	if !dial.IsZero() && !dial.After(now) {
-		s.Dialing(now)
+		s.RecordDialStarted(now)
 		s.dial(now)
 	}
-	if w, ok := s.Word(); ok {
-		s.a.board.Suspect(nodeName(s.node), w)
+	if w, ok := s.Suspicion(); ok {
+		s.a.board.SetSuspicion(nodeName(s.node), w)
 		s.a.tell()
 	}
 	s.post()
@@ -78,7 +78,7 @@ func (s *subject) handle(kind int, arg int64) {
 
 // post adds an event for the next ping or connection.
 func (s *subject) post() {
-	s.due = timing.Earliest(s.Next())
+	s.due = timing.Earliest(s.NextPingAndDial())
 	if s.due.Equal(s.posted) {
 		return
 	}
@@ -100,8 +100,8 @@ func (s *subject) ping(now time.Time) {
 func (s *subject) dial(now time.Time) {
 	w, sent := s.a.w, int64(now.Sub(epoch))
 	if w.passes(s.a.place, s.node) && w.passes(s.node, s.a.place) {
-		w.at(w.now+2*w.delay(s.a.place, s.node), s, subjectContact+int(suspicion.ContactMade), sent)
+		w.at(w.now+2*w.delay(s.a.place, s.node), s, subjectContact+int(suspicion.DialAccepted), sent)
 		return
 	}
-	w.at(w.now+suspicion.DialTimeout, s, subjectContact+int(suspicion.ContactNone), sent)
+	w.at(w.now+suspicion.DialTimeout, s, subjectContact+int(suspicion.DialNoAnswer), sent)
 }

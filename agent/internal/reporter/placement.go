@@ -4,10 +4,10 @@ import "github.com/rollcall-dev/rollcall/internal/agent/report"
 
 // excluded reports whether a session should avoid an address, because there is a better place.
 // Unknown addresses are never excluded.
-func excluded(address string, places []report.Place, other string, ill func(string) bool) bool {
+func excluded(address string, places []report.ServerEndpoint, other string, ill func(string) bool) bool {
 	best, mine, known := 4, 0, false
 	for _, p := range places {
-		r := report.Rank(p, other, ill)
+		r := report.RankEndpoint(p, other, ill)
 		best = min(best, r)
 		if p.Address == address {
 			mine, known = r, true
@@ -18,14 +18,14 @@ func excluded(address string, places []report.Place, other string, ill func(stri
 
 // misplaced reports whether a session should leave its server for a better place. It ignores
 // whether the current server is ill: the session notices that itself.
-func misplaced(server string, places []report.Place, other string, ill func(string) bool) bool {
+func misplaced(server string, places []report.ServerEndpoint, other string, ill func(string) bool) bool {
 	best, mine, known := 4, 0, false
 	for _, p := range places {
 		if p.Server == server {
-			mine, known = report.Rank(p, other, func(string) bool { return false }), true
+			mine, known = report.RankEndpoint(p, other, func(string) bool { return false }), true
 			continue
 		}
-		best = min(best, report.Rank(p, other, ill))
+		best = min(best, report.RankEndpoint(p, other, ill))
 	}
 	return known && best < mine
 }

@@ -8,24 +8,24 @@ import (
 )
 
 func TestSessionsPreferServersOnOtherNodes(t *testing.T) {
-	a, b := report.Place{Server: "a", Address: "1:1"}, report.Place{Server: "b", Address: "2:2"}
-	own := report.Place{Server: "own", Address: "3:3", Own: true}
+	a, b := report.ServerEndpoint{Server: "a", Address: "1:1"}, report.ServerEndpoint{Server: "b", Address: "2:2"}
+	own := report.ServerEndpoint{Server: "own", Address: "3:3", IsOnLocalNode: true}
 	ill := func(servers ...string) func(string) bool {
 		return func(s string) bool { return slices.Contains(servers, s) }
 	}
 	for name, c := range map[string]struct {
-		places []report.Place
+		places []report.ServerEndpoint
 		other  string
 		ill    func(string) bool
 		want   []string // addresses that may be used
 	}{
 		"nothing is known":                                           {nil, "", ill(), nil},
-		"one server is the only choice":                              {[]report.Place{own}, "own", ill("own"), []string{"3:3"}},
-		"not this node's own":                                        {[]report.Place{a, b, own}, "", ill(), []string{"1:1", "2:2"}},
-		"not the server of the other session":                        {[]report.Place{a, b, own}, "a", ill(), []string{"2:2"}},
-		"both sessions on one server rather than on this node's own": {[]report.Place{a, own}, "a", ill(), []string{"1:1"}},
-		"rather on this node's own than on an ill":                   {[]report.Place{a, own}, "", ill("a"), []string{"3:3"}},
-		"unhealthy servers if all are":                               {[]report.Place{a, b}, "", ill("a", "b"), []string{"1:1", "2:2"}},
+		"one server is the only choice":                              {[]report.ServerEndpoint{own}, "own", ill("own"), []string{"3:3"}},
+		"not this node's own":                                        {[]report.ServerEndpoint{a, b, own}, "", ill(), []string{"1:1", "2:2"}},
+		"not the server of the other session":                        {[]report.ServerEndpoint{a, b, own}, "a", ill(), []string{"2:2"}},
+		"both sessions on one server rather than on this node's own": {[]report.ServerEndpoint{a, own}, "a", ill(), []string{"1:1"}},
+		"rather on this node's own than on an ill":                   {[]report.ServerEndpoint{a, own}, "", ill("a"), []string{"3:3"}},
+		"unhealthy servers if all are":                               {[]report.ServerEndpoint{a, b}, "", ill("a", "b"), []string{"1:1", "2:2"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var got []string
@@ -45,25 +45,25 @@ func TestSessionsPreferServersOnOtherNodes(t *testing.T) {
 }
 
 func TestMisplacedFindsSessionsThatShouldMove(t *testing.T) {
-	a, b := report.Place{Server: "a"}, report.Place{Server: "b"}
-	own := report.Place{Server: "own", Own: true}
+	a, b := report.ServerEndpoint{Server: "a"}, report.ServerEndpoint{Server: "b"}
+	own := report.ServerEndpoint{Server: "own", IsOnLocalNode: true}
 	ill := func(servers ...string) func(string) bool {
 		return func(s string) bool { return slices.Contains(servers, s) }
 	}
 	for name, c := range map[string]struct {
 		server, other string
-		places        []report.Place
+		places        []report.ServerEndpoint
 		ill           func(string) bool
 		want          bool
 	}{
-		"two sessions on two servers stay":                      {"a", "b", []report.Place{a, b, own}, ill(), false},
-		"two sessions on one server separate":                   {"a", "a", []report.Place{a, b}, ill(), true},
-		"two on the only server stay":                           {"a", "a", []report.Place{a}, ill(), false},
-		"a session on this node's own server moves":             {"own", "b", []report.Place{a, b, own}, ill(), true},
-		"a session doesn't move to the server of the other one": {"own", "b", []report.Place{b, own}, ill(), true},
-		"a session doesn't move to an unhealthy server":         {"own", "", []report.Place{a, own}, ill("a"), false},
-		"illness is not for us to find out":                     {"a", "b", []report.Place{a, b, {Server: "c"}}, ill("a"), false},
-		"a session on an unknown server stays":                  {"x", "b", []report.Place{a, b}, ill(), false},
+		"two sessions on two servers stay":                      {"a", "b", []report.ServerEndpoint{a, b, own}, ill(), false},
+		"two sessions on one server separate":                   {"a", "a", []report.ServerEndpoint{a, b}, ill(), true},
+		"two on the only server stay":                           {"a", "a", []report.ServerEndpoint{a}, ill(), false},
+		"a session on this node's own server moves":             {"own", "b", []report.ServerEndpoint{a, b, own}, ill(), true},
+		"a session doesn't move to the server of the other one": {"own", "b", []report.ServerEndpoint{b, own}, ill(), true},
+		"a session doesn't move to an unhealthy server":         {"own", "", []report.ServerEndpoint{a, own}, ill("a"), false},
+		"illness is not for us to find out":                     {"a", "b", []report.ServerEndpoint{a, b, {Server: "c"}}, ill("a"), false},
+		"a session on an unknown server stays":                  {"x", "b", []report.ServerEndpoint{a, b}, ill(), false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if got := misplaced(c.server, c.places, c.other, c.ill); got != c.want {

@@ -40,9 +40,9 @@ type Config struct {
 	// TLS returns the settings for each connection. Nil means plain TCP.
 	TLS func() *tls.Config
 	// Board holds what to report.
-	Board *report.Board
+	Board *report.Collector
 	// Places returns the heartbeat servers that are known now. It must not block.
-	Places func() []report.Place
+	Places func() []report.ServerEndpoint
 
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
@@ -172,7 +172,7 @@ func (r *Reporter) goodbye() {
 func (r *Reporter) seal(ctx context.Context) error {
 	for r.awaitChange(ctx) {
 		next := wire.AgentReport{Node: r.cfg.Node, Zone: r.cfg.Zone(), BootTime: r.cfg.Boot}
-		about, ok := r.cfg.Board.Take(&next)
+		about, ok := r.cfg.Board.TakeReport(&next)
 		if !ok {
 			continue
 		}
@@ -202,7 +202,7 @@ func (r *Reporter) awaitChange(ctx context.Context) bool {
 	case <-ctx.Done():
 		return false
 	case <-r.cfg.Board.Changed():
-		return timing.Sleep(ctx, report.Coalesce) == nil
+		return timing.Sleep(ctx, report.CoalesceDelay) == nil
 	}
 }
 
@@ -246,7 +246,7 @@ func (r *Reporter) send(ctx context.Context, s *session) {
 			again = false
 			continue
 		}
-		if timing.Sleep(ctx, rand.N(report.Retry)) != nil {
+		if timing.Sleep(ctx, rand.N(report.MaxRetryBackoff)) != nil {
 			return
 		}
 	}
@@ -254,7 +254,7 @@ func (r *Reporter) send(ctx context.Context, s *session) {
 
 // publish sends a report once. It returns whether the server has acknowledged it.
 func (r *Reporter) publish(ctx context.Context, s *session, encoded sealed) bool {
-	ctx, cancel := context.WithTimeout(ctx, report.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, report.SendTimeout)
 	defer cancel()
 	if err := s.client.Report(ctx, encoded.payload); err != nil {
 		r.reports.WithLabelValues("failed").Inc()
@@ -285,7 +285,7 @@ func (r *Reporter) yields(s *session, latest sealed) time.Duration {
 	if _, theirs := other.client.Server(); theirs == "" || theirs == mine {
 		return 0
 	}
-	return report.Yield - time.Since(latest.at)
+	return report.SameServerDelay - time.Since(latest.at)
 }
 
 func (r *Reporter) other(s *session) *session {
@@ -312,7 +312,7 @@ func (r *Reporter) excluded(n int, address string) bool {
 	if other != nil {
 		name = other.server(places)
 	}
-	return excluded(address, places, name, r.cfg.Board.Ill)
+	return excluded(address, places, name, r.cfg.Board.IsUnhealthy)
 }
 
 // settle moves a session if both are on the same server, or if one is on this node, and there is a
@@ -344,7 +344,7 @@ func (r *Reporter) misplaced() *session {
 	for n, s := range sessions {
 		_, mine := s.client.Server()
 		_, other := sessions[1-n].client.Server()
-		if misplaced(mine, places, other, r.cfg.Board.Ill) {
+		if misplaced(mine, places, other, r.cfg.Board.IsUnhealthy) {
 			return s
 		}
 	}

@@ -33,20 +33,20 @@ const limit = 500 * time.Millisecond
 type fixture struct {
 	*Reporter
 	t      *testing.T
-	board  *report.Board
-	places atomic.Pointer[[]report.Place]
+	board  *report.Collector
+	places atomic.Pointer[[]report.ServerEndpoint]
 	stop   func()
 }
 
-func startReporter(t *testing.T, places []report.Place, servers ...string) *fixture {
+func startReporter(t *testing.T, places []report.ServerEndpoint, servers ...string) *fixture {
 	t.Helper()
-	f := &fixture{t: t, board: report.NewBoard()}
+	f := &fixture{t: t, board: report.NewCollector()}
 	f.places.Store(&places)
 	var err error
 	f.Reporter, err = New(Config{
 		Node: "node-1", Zone: func() string { return "z1" }, Boot: 7,
 		Presence: "rollcall-system/nodes", Servers: servers,
-		Board: f.board, Places: func() []report.Place { return *f.places.Load() },
+		Board: f.board, Places: func() []report.ServerEndpoint { return *f.places.Load() },
 		Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
 	})
 	if err != nil {
@@ -80,11 +80,13 @@ func (f *fixture) apart(a, b *agenttest.Server) {
 				return false
 			}
 		}
-		return len(a.Clients()) == 1 && len(b.Clients()) == 1
+		return len(a.ClientIDs()) == 1 && len(b.ClientIDs()) == 1
 	})
 }
 
-func place(s *agenttest.Server) report.Place { return report.Place{Server: s.Name, Address: s.Address} }
+func place(s *agenttest.Server) report.ServerEndpoint {
+	return report.ServerEndpoint{Server: s.Name, Address: s.Address}
+}
 
 func receive(t *testing.T, s *agenttest.Server) (wire.AgentReport, string) {
 	t.Helper()
@@ -94,7 +96,7 @@ func receive(t *testing.T, s *agenttest.Server) (wire.AgentReport, string) {
 		if err := json.Unmarshal(got.Payload, &r); err != nil {
 			t.Fatal(err)
 		}
-		return r, got.Client
+		return r, got.ClientID
 	case <-time.After(patience):
 		t.Fatalf("%s got no report", s.Name)
 		return wire.AgentReport{}, ""
@@ -132,15 +134,15 @@ func quiet(t *testing.T, servers ...*agenttest.Server) {
 func TestReporterSendsFullReportOnlyAfterChanges(t *testing.T) {
 	t.Parallel()
 	a, b := agenttest.NewServer(t, "ns/a"), agenttest.NewServer(t, "ns/b")
-	f := startReporter(t, []report.Place{place(a), place(b)}, a.Address, b.Address)
+	f := startReporter(t, []report.ServerEndpoint{place(a), place(b)}, a.Address, b.Address)
 	f.apart(a, b)
-	if ids := slices.Sorted(slices.Values(append(a.Clients(), b.Clients()...))); !slices.Equal(ids, []string{"node-1:0", "node-1:1"}) {
+	if ids := slices.Sorted(slices.Values(append(a.ClientIDs(), b.ClientIDs()...))); !slices.Equal(ids, []string{"node-1:0", "node-1:1"}) {
 		t.Errorf("clients %v", ids)
 	}
 	quiet(t, a, b)
 
-	f.board.Observe("ns/c", limit, wire.Observation{Result: wire.ProbeHung, AnswerMicros: 5})
-	f.board.Suspect("node-2", wire.Suspicion{State: wire.NodeDead})
+	f.board.SetObservation("ns/c", limit, wire.Observation{Result: wire.ProbeHung, AnswerMicros: 5})
+	f.board.SetSuspicion("node-2", wire.Suspicion{State: wire.NodeDead})
 	first := either(t, a, b)
 	for len(first.Suspicions) == 0 { // on a busy machine, the two changes may be reported separately
 		first = either(t, a, b)
@@ -150,8 +152,8 @@ func TestReporterSendsFullReportOnlyAfterChanges(t *testing.T) {
 		t.Errorf("report %+v", first)
 	}
 	harness.Eventually(t, "an acknowledgement", func() bool { return f.acknowledged() == first.Seq })
-	f.board.Observe("ns/c", limit, wire.Observation{Result: wire.ProbeHung, AnswerMicros: 6})
-	f.board.Forget("ns/c")
+	f.board.SetObservation("ns/c", limit, wire.Observation{Result: wire.ProbeHung, AnswerMicros: 6})
+	f.board.RemoveServer("ns/c")
 	for {
 		r := either(t, a, b)
 		if r.Seq <= first.Seq {
@@ -173,15 +175,15 @@ func (r *Reporter) acknowledged() int64 {
 func TestReportAboutServerGoesThroughAnotherServer(t *testing.T) {
 	t.Parallel()
 	a, b := agenttest.NewServer(t, "ns/a"), agenttest.NewServer(t, "ns/b")
-	f := startReporter(t, []report.Place{place(a), place(b)}, a.Address, b.Address)
+	f := startReporter(t, []report.ServerEndpoint{place(a), place(b)}, a.Address, b.Address)
 	f.apart(a, b)
 	begun := time.Now()
-	f.board.Observe("ns/a", limit, wire.Observation{Result: wire.ProbeSlow})
+	f.board.SetObservation("ns/a", limit, wire.Observation{Result: wire.ProbeSlow})
 	if r, _ := receive(t, b); r.Observations["ns/a"].Result != wire.ProbeSlow {
 		t.Errorf("report %+v", r)
 	}
 	harness.Eventually(t, "an acknowledgement", func() bool { return f.acknowledged() == 1 })
-	if time.Since(begun) < report.Yield { // after that, a report may go through its own server
+	if time.Since(begun) < report.SameServerDelay { // after that, a report may go through its own server
 		quiet(t, a)
 	}
 }
@@ -189,15 +191,15 @@ func TestReportAboutServerGoesThroughAnotherServer(t *testing.T) {
 func TestReportIsSentWhileOneServerHangs(t *testing.T) {
 	t.Parallel()
 	a, b := agenttest.NewServer(t, "ns/a"), agenttest.NewServer(t, "ns/b")
-	f := startReporter(t, []report.Place{place(a), place(b)}, a.Address, b.Address)
+	f := startReporter(t, []report.ServerEndpoint{place(a), place(b)}, a.Address, b.Address)
 	f.apart(a, b)
 	a.Hang()
 	at := time.Now()
-	f.board.Observe("ns/a", limit, wire.Observation{Result: wire.ProbeHung})
+	f.board.SetObservation("ns/a", limit, wire.Observation{Result: wire.ProbeHung})
 	receive(t, b)
 	t.Logf("reported after %v", time.Since(at))
 	// The session moves to the only other server, and sends its report there again.
-	harness.Eventually(t, "both sessions on the server that answers", func() bool { return len(b.Clients()) == 2 })
+	harness.Eventually(t, "both sessions on the server that answers", func() bool { return len(b.ClientIDs()) == 2 })
 	if _, client := receive(t, b); client == "" {
 		t.Error("no client")
 	}
@@ -206,11 +208,11 @@ func TestReportIsSentWhileOneServerHangs(t *testing.T) {
 func TestFullReportIsSentAgainAfterReconnect(t *testing.T) {
 	t.Parallel()
 	a := agenttest.NewServer(t, "ns/a")
-	f := startReporter(t, []report.Place{place(a)}, a.Address)
-	f.board.Suspect("node-2", wire.Suspicion{State: wire.NodeAlive})
+	f := startReporter(t, []report.ServerEndpoint{place(a)}, a.Address)
+	f.board.SetSuspicion("node-2", wire.Suspicion{State: wire.NodeAlive})
 	receive(t, a) // the other session sends it too, unless the server has acknowledged it already
-	harness.Eventually(t, "both sessions are connected", func() bool { return len(a.Clients()) == 2 })
-	a.Reset()
+	harness.Eventually(t, "both sessions are connected", func() bool { return len(a.ClientIDs()) == 2 })
+	a.ResetConnections()
 	for range 2 {
 		if r, _ := receive(t, a); r.Seq != 1 || len(r.Suspicions) != 1 {
 			t.Errorf("report %+v", r)
@@ -224,14 +226,14 @@ func TestSessionsAvoidServerOnSameNode(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			a, b, own := agenttest.NewServer(t, "ns/a"), agenttest.NewServer(t, "ns/b"), agenttest.NewServer(t, "ns/own")
-			places := []report.Place{place(a), place(b), {Server: own.Name, Address: own.Address, Own: true}}
+			places := []report.ServerEndpoint{place(a), place(b), {Server: own.Name, Address: own.Address, IsOnLocalNode: true}}
 			var servers []string
 			for _, p := range places {
 				servers = append(servers, strings.Replace(p.Address, "127.0.0.1", host, 1))
 			}
 			startReporter(t, places, servers...)
-			harness.Eventually(t, "a session on each of the others", func() bool { return len(a.Clients()) == 1 && len(b.Clients()) == 1 })
-			if len(own.Connects()) > 0 {
+			harness.Eventually(t, "a session on each of the others", func() bool { return len(a.ClientIDs()) == 1 && len(b.ClientIDs()) == 1 })
+			if len(own.ConnectPackets()) > 0 {
 				t.Error("there was a session on this node's own server")
 			}
 		})
@@ -242,21 +244,21 @@ func TestSessionsSpreadWhenSecondServerStarts(t *testing.T) {
 	t.Parallel()
 	a, b := agenttest.NewServer(t, "ns/a"), agenttest.NewServer(t, "ns/b")
 	b.Kill()
-	f := startReporter(t, []report.Place{place(a)}, a.Address, b.Address)
-	harness.Eventually(t, "both sessions on the only server", func() bool { return len(a.Clients()) == 2 })
-	b.Revive()
-	f.places.Store(&[]report.Place{place(a), place(b)})
-	harness.Eventually(t, "a session on each server", func() bool { return len(a.Clients()) == 1 && len(b.Clients()) == 1 })
+	f := startReporter(t, []report.ServerEndpoint{place(a)}, a.Address, b.Address)
+	harness.Eventually(t, "both sessions on the only server", func() bool { return len(a.ClientIDs()) == 2 })
+	b.Restart()
+	f.places.Store(&[]report.ServerEndpoint{place(a), place(b)})
+	harness.Eventually(t, "a session on each server", func() bool { return len(a.ClientIDs()) == 1 && len(b.ClientIDs()) == 1 })
 }
 
 func TestReporterFindsServersWithoutConfiguredAddress(t *testing.T) {
 	t.Parallel()
 	a := agenttest.NewServer(t, "ns/a")
 	f := startReporter(t, nil)
-	f.places.Store(&[]report.Place{place(a)})
-	harness.Eventually(t, "both sessions on the server that is found", func() bool { return len(a.Clients()) == 2 })
+	f.places.Store(&[]report.ServerEndpoint{place(a)})
+	harness.Eventually(t, "both sessions on the server that is found", func() bool { return len(a.ClientIDs()) == 2 })
 	f.stop()
-	harness.Eventually(t, "a goodbye", func() bool { return len(a.Clients()) == 0 })
+	harness.Eventually(t, "a goodbye", func() bool { return len(a.ClientIDs()) == 0 })
 }
 
 func TestNewRefusesInvalidNodeName(t *testing.T) {

@@ -127,7 +127,7 @@ func (s *session) desperate(now time.Time) bool {
 
 // server returns the name of the session's server. While the session connects, this is the server
 // that it tries. The name is empty if it isn't known.
-func (s *session) server(places []report.Place) string {
+func (s *session) server(places []report.ServerEndpoint) string {
 	address, name := s.client.Server()
 	if name != "" {
 		return name

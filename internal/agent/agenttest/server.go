@@ -20,40 +20,40 @@ import (
 type Server struct {
 	// Name is the name that the server reports, "namespace/pod".
 	Name string
-	// Address is where it listens. It stays the same after Kill and Revive.
+	// Address is where it listens. It stays the same after Kill and Restart.
 	Address string
 
 	t  testing.TB
 	wg sync.WaitGroup
 
-	mu       sync.Mutex
-	changed  *sync.Cond
-	listener net.Listener // nil after Kill
-	conns    map[net.Conn]string
-	hung     bool
-	closed   bool
-	secure   *tls.Config // nil means plain TCP
-	delay    time.Duration
-	queue    time.Duration
-	refusal  mqtt.Reason
-	connects []mqtt.Connect
-	reports  chan Report
+	mu             sync.Mutex
+	stateChanged   *sync.Cond
+	listener       net.Listener // nil after Kill
+	clientIDByConn map[net.Conn]string
+	isHung         bool
+	isClosed       bool
+	tlsConfig      *tls.Config // nil means plain TCP
+	responseDelay  time.Duration
+	queueDelay     time.Duration
+	connackReason  mqtt.Reason
+	connectPackets []mqtt.Connect
+	reports        chan Report
 }
 
 // Report is a report that a client sent.
 type Report struct {
-	Client  string
-	Payload []byte
+	ClientID string
+	Payload  []byte
 }
 
 // NewServer starts a server that answers at once.
 func NewServer(t testing.TB, name string) *Server {
 	t.Helper()
-	s := &Server{Name: name, t: t, conns: map[net.Conn]string{}, reports: make(chan Report, 1024)}
-	s.changed = sync.NewCond(&s.mu)
+	s := &Server{Name: name, t: t, clientIDByConn: map[net.Conn]string{}, reports: make(chan Report, 1024)}
+	s.stateChanged = sync.NewCond(&s.mu)
 	s.listen("127.0.0.1:0")
 	t.Cleanup(func() {
-		s.set(func() { s.hung, s.closed = false, true })
+		s.updateState(func() { s.isHung, s.isClosed = false, true })
 		s.Kill()
 		s.wg.Wait()
 	})
@@ -66,40 +66,40 @@ func (s *Server) listen(address string) {
 		s.t.Fatal(err)
 	}
 	s.Address = l.Addr().String()
-	s.set(func() { s.listener = l })
-	s.wg.Go(func() { s.accept(l) })
+	s.updateState(func() { s.listener = l })
+	s.wg.Go(func() { s.acceptLoop(l) })
 }
 
-func (s *Server) set(change func()) {
+func (s *Server) updateState(change func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	change()
-	s.changed.Broadcast()
+	s.stateChanged.Broadcast()
 }
 
 // Hang stops the server until Resume. Its kernel still accepts connections and acknowledges bytes.
-func (s *Server) Hang() { s.set(func() { s.hung = true }) }
+func (s *Server) Hang() { s.updateState(func() { s.isHung = true }) }
 
 // Resume ends Hang. The server then answers what has arrived in the meantime.
-func (s *Server) Resume() { s.set(func() { s.hung = false }) }
+func (s *Server) Resume() { s.updateState(func() { s.isHung = false }) }
 
-// Secure makes the server use TLS for new connections.
-func (s *Server) Secure(config *tls.Config) { s.set(func() { s.secure = config }) }
+// EnableTLS makes the server use TLS for new connections.
+func (s *Server) EnableTLS(config *tls.Config) { s.updateState(func() { s.tlsConfig = config }) }
 
-// Slow delays every answer by d.
-func (s *Server) Slow(d time.Duration) { s.set(func() { s.delay = d }) }
+// SetResponseDelay delays every answer by d.
+func (s *Server) SetResponseDelay(d time.Duration) { s.updateState(func() { s.responseDelay = d }) }
 
-// Queue sets the queue delay that the server reports.
-func (s *Server) Queue(d time.Duration) { s.set(func() { s.queue = d }) }
+// SetQueueDelay sets the queue delay that the server reports.
+func (s *Server) SetQueueDelay(d time.Duration) { s.updateState(func() { s.queueDelay = d }) }
 
-// Refuse makes the server refuse new clients with a reason. mqtt.Success accepts them again.
-func (s *Server) Refuse(r mqtt.Reason) { s.set(func() { s.refusal = r }) }
+// RefuseClients makes the server refuse new clients with a reason. mqtt.Success accepts them again.
+func (s *Server) RefuseClients(r mqtt.Reason) { s.updateState(func() { s.connackReason = r }) }
 
-// Reset resets all connections. The server accepts new ones.
-func (s *Server) Reset() {
+// ResetConnections resets all connections. The server accepts new ones.
+func (s *Server) ResetConnections() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for c := range s.conns {
+	for c := range s.clientIDByConn {
 		if tcp, ok := c.(*net.TCPConn); ok {
 			_ = tcp.SetLinger(0) // fails only if the connection is already closed
 		}
@@ -107,7 +107,7 @@ func (s *Server) Reset() {
 	}
 }
 
-// Kill resets all connections. The server refuses new ones until Revive.
+// Kill resets all connections. The server refuses new ones until Restart.
 func (s *Server) Kill() {
 	s.mu.Lock()
 	l := s.listener
@@ -116,18 +116,18 @@ func (s *Server) Kill() {
 	if l != nil {
 		l.Close()
 	}
-	s.Reset()
+	s.ResetConnections()
 }
 
-// Revive starts the server again, at the same address.
-func (s *Server) Revive() { s.listen(s.Address) }
+// Restart starts the server again, at the same address.
+func (s *Server) Restart() { s.listen(s.Address) }
 
-// Clients returns the IDs of the connected clients.
-func (s *Server) Clients() []string {
+// ClientIDs returns the IDs of the connected clients.
+func (s *Server) ClientIDs() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var ids []string
-	for _, id := range s.conns {
+	for _, id := range s.clientIDByConn {
 		if id != "" {
 			ids = append(ids, id)
 		}
@@ -135,60 +135,60 @@ func (s *Server) Clients() []string {
 	return ids
 }
 
-// Connects returns all CONNECT packets that have arrived.
-func (s *Server) Connects() []mqtt.Connect {
+// ConnectPackets returns all CONNECT packets that have arrived.
+func (s *Server) ConnectPackets() []mqtt.Connect {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return append([]mqtt.Connect(nil), s.connects...)
+	return append([]mqtt.Connect(nil), s.connectPackets...)
 }
 
-// Reports receives each report after it was acknowledged.
+// Reports returns a channel with the reports that clients have sent.
 func (s *Server) Reports() <-chan Report { return s.reports }
 
-// pass waits until the server doesn't hang. It returns how to answer.
-func (s *Server) pass() (delay, queue time.Duration, refusal mqtt.Reason) {
+// waitWhileHung blocks until the server doesn't hang. It returns the settings for the next response.
+func (s *Server) waitWhileHung() (delay, queue time.Duration, refusal mqtt.Reason) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for s.hung {
-		s.changed.Wait()
+	for s.isHung {
+		s.stateChanged.Wait()
 	}
-	return s.delay, s.queue, s.refusal
+	return s.responseDelay, s.queueDelay, s.connackReason
 }
 
-func (s *Server) accept(l net.Listener) {
+func (s *Server) acceptLoop(l net.Listener) {
 	for {
-		s.pass()
+		s.waitWhileHung()
 		c, err := l.Accept()
 		if err != nil {
 			return
 		}
 		s.mu.Lock()
-		if s.closed || s.listener != l {
+		if s.isClosed || s.listener != l {
 			c.Close()
 		} else {
-			if s.secure != nil {
-				c = tls.Server(c, s.secure)
+			if s.tlsConfig != nil {
+				c = tls.Server(c, s.tlsConfig)
 			}
-			s.conns[c] = ""
-			s.wg.Go(func() { s.serve(c) })
+			s.clientIDByConn[c] = ""
+			s.wg.Go(func() { s.serveConn(c) })
 		}
 		s.mu.Unlock()
 	}
 }
 
-type late struct {
-	due time.Time
-	b   []byte
+type delayedResponse struct {
+	sendAt time.Time
+	packet []byte
 }
 
-// serve answers the packets of one connection in their order.
-func (s *Server) serve(c net.Conn) {
-	answers := make(chan late, 4096)
+// serveConn answers the packets of one connection in their order.
+func (s *Server) serveConn(c net.Conn) {
+	answers := make(chan delayedResponse, 4096)
 	s.wg.Go(func() {
 		for a := range answers {
-			<-time.After(time.Until(a.due))
-			if _, err := c.Write(a.b); err != nil {
-				c.Close() // this ends the reader
+			<-time.After(time.Until(a.sendAt))
+			if _, err := c.Write(a.packet); err != nil {
+				c.Close() // closing the connection ends the read loop
 			}
 		}
 	})
@@ -196,33 +196,33 @@ func (s *Server) serve(c net.Conn) {
 		close(answers)
 		c.Close()
 		s.mu.Lock()
-		delete(s.conns, c)
+		delete(s.clientIDByConn, c)
 		s.mu.Unlock()
 	}()
 	r := bufio.NewReader(c)
 	var client string
 	for {
-		frame, err := read(r)
+		frame, err := readPacket(r)
 		if err != nil {
 			return
 		}
-		delay, queue, refusal := s.pass()
-		b, goodbye := s.answer(frame, &client, queue, refusal)
-		s.set(func() {
-			if _, ok := s.conns[c]; ok {
-				s.conns[c] = client
+		delay, queue, refusal := s.waitWhileHung()
+		b, shouldClose := s.handlePacket(frame, &client, queue, refusal)
+		s.updateState(func() {
+			if _, ok := s.clientIDByConn[c]; ok {
+				s.clientIDByConn[c] = client
 			}
 		})
 		if b != nil {
-			answers <- late{time.Now().Add(delay), b}
+			answers <- delayedResponse{time.Now().Add(delay), b}
 		}
-		if goodbye {
+		if shouldClose {
 			return
 		}
 	}
 }
 
-func (s *Server) answer(frame []byte, client *string, queue time.Duration, refusal mqtt.Reason) (b []byte, goodbye bool) {
+func (s *Server) handlePacket(frame []byte, client *string, queue time.Duration, refusal mqtt.Reason) (b []byte, shouldClose bool) {
 	switch mqtt.TypeOf(frame[0]) {
 	case mqtt.CONNECT:
 		c, err := mqtt.ParseConnect(frame)
@@ -231,7 +231,7 @@ func (s *Server) answer(frame []byte, client *string, queue time.Duration, refus
 			return nil, true
 		}
 		c.Password = append([]byte(nil), c.Password...)
-		s.set(func() { s.connects = append(s.connects, c) })
+		s.updateState(func() { s.connectPackets = append(s.connectPackets, c) })
 		if refusal == mqtt.Success {
 			*client = c.ClientID
 		}
@@ -257,7 +257,7 @@ func (s *Server) answer(frame []byte, client *string, queue time.Duration, refus
 	return nil, true
 }
 
-func read(r *bufio.Reader) ([]byte, error) {
+func readPacket(r *bufio.Reader) ([]byte, error) {
 	for n := 2; ; n++ {
 		head, err := r.Peek(n)
 		if err != nil {

@@ -2,14 +2,15 @@ package report
 
 import "time"
 
-// The agent and the simulator send reports with these times.
+// The agent and the simulator both use these delays and timeouts to send reports.
 const (
-	// Coalesce is how long a change waits, so that others can go into the same report.
-	Coalesce = 5 * time.Millisecond
-	// Yield is how long a report about a server isn't sent through that server. Usually the other
-	// session has sent it by then.
-	Yield = 300 * time.Millisecond
-	// Timeout limits one attempt to send. Retry is the longest wait before the next one.
-	Timeout = 2 * time.Second
-	Retry   = 200 * time.Millisecond
+	// CoalesceDelay is how long a change waits, so that other changes can go into the same report.
+	CoalesceDelay = 5 * time.Millisecond
+	// SameServerDelay is how long a report about a server is held back from the session on that server.
+	// Usually the other session has sent the report by then.
+	SameServerDelay = 300 * time.Millisecond
+	// SendTimeout limits one attempt to send a report. MaxRetryBackoff is the longest wait before the next
+	// attempt.
+	SendTimeout     = 2 * time.Second
+	MaxRetryBackoff = 200 * time.Millisecond
 )

@@ -83,7 +83,7 @@ func (c *Config) probeID(n int) string {
 type Witness struct {
 	cfg     Config
 	stall   pausedetector.Watch
-	board   *report.Board
+	board   *report.Collector
 	metrics *prober.Metrics
 	phase   time.Duration
 	seq     int64 // number of the last report
@@ -98,7 +98,7 @@ func New(cfg Config) (*Witness, error) {
 	if err != nil {
 		return nil, fmt.Errorf("witness: %w", err)
 	}
-	return &Witness{cfg: cfg, board: report.NewBoard(), metrics: metrics, phase: rand.N(probe.Interval)}, nil
+	return &Witness{cfg: cfg, board: report.NewCollector(), metrics: metrics, phase: rand.N(probe.Interval)}, nil
 }
 
 // StandIn returns how assignments refer to this process.
@@ -125,8 +125,8 @@ func (w *Witness) follow(ctx context.Context) error {
 			ClientID: w.cfg.probeID, User: w.cfg.Presence, Token: w.cfg.Token, TLS: w.cfg.TLS,
 			Phase: w.phase, Stall: &w.stall, Logger: w.cfg.Logger, Metrics: w.metrics,
 		},
-		Observe: func(t prober.Target, o wire.Observation) { w.board.Observe(t.Server, t.Limits.AnswerTime, o) },
-		Forget:  w.board.Forget,
+		Observe: func(t prober.Target, o wire.Observation) { w.board.SetObservation(t.Server, t.Limits.AnswerTime, o) },
+		Forget:  w.board.RemoveServer,
 	})
 	defer func() {
 		probers.Probe(ctx, nil) // withdraws what was reported about them
@@ -200,7 +200,7 @@ func (w *Witness) write(ctx context.Context) error {
 // report writes what has changed on the board.
 func (w *Witness) report(ctx context.Context) {
 	r := wire.AgentReport{Node: w.cfg.Name, Zone: w.cfg.Zone, BootTime: w.cfg.Boot}
-	if _, ok := w.board.Take(&r); !ok || len(r.Observations) == 0 && w.seq == 0 {
+	if _, ok := w.board.TakeReport(&r); !ok || len(r.Observations) == 0 && w.seq == 0 {
 		return
 	}
 	w.seq++

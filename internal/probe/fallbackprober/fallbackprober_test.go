@@ -105,7 +105,7 @@ func TestStandInProbesOnlyAssignedServers(t *testing.T) {
 	if o := s.all[record.ObservationKey{Server: "im/a", Observer: "server:im:b"}]; o.BootTime != 7 || o.Zone != "z1" {
 		t.Errorf("got observation %+v", o)
 	}
-	for _, c := range a.Connects() {
+	for _, c := range a.ConnectPackets() {
 		if !strings.HasPrefix(c.ClientID, "probe:n1:") || c.UserName != "im/nodes" {
 			t.Errorf("the witness connects as %q with the user name %q", c.ClientID, c.UserName)
 		}

@@ -147,13 +147,13 @@ func (w *watch) went(want string) {
 func TestProbeOfAServerThatAnswers(t *testing.T) {
 	t.Parallel()
 	s := agenttest.NewServer(t, "ns/server-0")
-	s.Queue(3 * ms)
+	s.SetQueueDelay(3 * ms)
 	w := start(t, s.Address, nil)
 	o := w.until("vitals", func(o wire.Observation) bool { return o.Result == wire.ProbeOK && o.QueueDelay > 0 })
 	if o.QueueDelay != 3000 || o.Incarnation != "ns/server-0.1" || o.Address != s.Address {
 		t.Errorf("got observation %+v", o)
 	}
-	c := s.Connects()[0]
+	c := s.ConnectPackets()[0]
 	if c.ClientID != "probe:node-1:1" || c.UserName != "rollcall-system/nodes" || string(c.Password) != "secret" ||
 		len(c.User) != 1 || c.User[0] != (mqtt.User{Name: wire.PropProbe, Value: "1"}) {
 		t.Errorf("CONNECT %+v", c)
@@ -195,11 +195,11 @@ func TestProbeOfAServerThatIsSlow(t *testing.T) {
 	w := start(t, s.Address, nil)
 	w.band(wire.ProbeOK)
 	fault := time.Now()
-	s.Slow(800 * ms)
+	s.SetResponseDelay(800 * ms)
 	o := w.band(wire.ProbeSlow)
 	notBefore(t, o, fault, limits.Window)
 	w.until("its answer time", func(o wire.Observation) bool { return o.AnswerMicros >= 800_000 && o.AnswerMicros < 8_000_000 })
-	s.Slow(0)
+	s.SetResponseDelay(0)
 	w.band(wire.ProbeOK)
 	w.went("ok")
 }
@@ -211,7 +211,7 @@ func TestProbeOfAServerThatDies(t *testing.T) {
 	w.band(wire.ProbeOK)
 	s.Kill()
 	w.band(wire.ProbeRefused)
-	s.Revive()
+	s.Restart()
 	w.band(wire.ProbeOK)
 	w.went("ok refused ok")
 }
@@ -221,18 +221,18 @@ func TestProbeReconnectsAfterReset(t *testing.T) {
 	s := agenttest.NewServer(t, "ns/server-0")
 	w := start(t, s.Address, nil)
 	w.band(wire.ProbeOK)
-	s.Reset()
-	w.until("another session", func(wire.Observation) bool { return len(s.Connects()) > 1 && len(s.Clients()) == 1 })
+	s.ResetConnections()
+	w.until("another session", func(wire.Observation) bool { return len(s.ConnectPackets()) > 1 && len(s.ClientIDs()) == 1 })
 	w.went("ok")
 }
 
 func TestRefusedLoginCountsAsAnswer(t *testing.T) {
 	t.Parallel()
 	s := agenttest.NewServer(t, "ns/server-0")
-	s.Refuse(mqtt.NotAuthorized)
+	s.RefuseClients(mqtt.NotAuthorized)
 	w := start(t, s.Address, nil)
 	w.band(wire.ProbeOK)
-	w.until("another attempt", func(wire.Observation) bool { return len(s.Connects()) > 1 })
+	w.until("another attempt", func(wire.Observation) bool { return len(s.ConnectPackets()) > 1 })
 	fault := time.Now()
 	s.Hang()
 	notBefore(t, w.band(wire.ProbeHung), fault, probe.HungAfter)
@@ -242,15 +242,15 @@ func TestProbeSessionsAreReplacedRegularly(t *testing.T) {
 	t.Parallel()
 	s := agenttest.NewServer(t, "ns/server-0")
 	w := start(t, s.Address, func(c *Config) { c.Rotation = probe.Interval })
-	w.until("five sessions", func(wire.Observation) bool { return len(s.Connects()) >= 5 })
+	w.until("five sessions", func(wire.Observation) bool { return len(s.ConnectPackets()) >= 5 })
 	last := ""
-	for i, c := range s.Connects() {
+	for i, c := range s.ConnectPackets() {
 		if c.ClientID == last || !strings.HasPrefix(c.ClientID, "probe:node-1:") {
 			t.Errorf("session %d has the id %s, and the one before %s", i, c.ClientID, last)
 		}
 		last = c.ClientID
 	}
-	w.until("at most two sessions at once", func(wire.Observation) bool { return len(s.Clients()) <= 2 })
+	w.until("at most two sessions at once", func(wire.Observation) bool { return len(s.ClientIDs()) <= 2 })
 	w.went("ok")
 }
 

@@ -26,7 +26,7 @@ func secured(t *testing.T, s *agenttest.Server) func() *tls.Config {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.Secure(files.Server(false))
+	s.EnableTLS(files.Server(false))
 	return func() *tls.Config { return files.Client("rollcall") }
 }
 
@@ -71,6 +71,6 @@ func TestProbeOverTLSOfAServerThatDies(t *testing.T) {
 	w.band(wire.ProbeOK)
 	s.Kill()
 	w.band(wire.ProbeRefused)
-	s.Revive()
+	s.Restart()
 	w.band(wire.ProbeOK)
 }

@@ -1,0 +1,149 @@
+// Package report collects an observer's findings about servers and nodes, and decides which changes need
+// a new report. Each report contains all current findings. The package sends nothing.
+package report
+
+import (
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/timing"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// Collector holds an observer's current observations of servers and suspicions about nodes. Its methods don't
+// block and may be called concurrently.
+type Collector struct {
+	changed chan struct{} // buffered, with capacity 1
+
+	mu                             sync.Mutex
+	healthScore, gossipHealthScore int
+	// observations holds each server's observation as of its last significant change. Reports contain these
+	// values, so that small changes don't cause writes to etcd.
+	observations map[string]wire.Observation
+	suspicions   map[string]wire.Suspicion
+	// changedServers are the servers whose observations have changed since the last TakeReport.
+	changedServers map[string]bool
+	// hasChanges is true if anything has changed since the last TakeReport.
+	hasChanges bool
+}
+
+// NewCollector returns an empty Collector.
+func NewCollector() *Collector {
+	return &Collector{
+		changed:        make(chan struct{}, 1),
+		observations:   map[string]wire.Observation{},
+		suspicions:     map[string]wire.Suspicion{},
+		changedServers: map[string]bool{},
+	}
+}
+
+// SetObservation records the observation of a server. latencyLimit is the response time that the server's
+// Presence allows.
+func (b *Collector) SetObservation(server string, latencyLimit time.Duration, o wire.Observation) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if old, known := b.observations[server]; known && !hasSignificantChange(old, o, latencyLimit) {
+		return
+	}
+	b.observations[server] = o
+	b.changedServers[server] = true
+	b.markChanged()
+}
+
+// RemoveServer removes a server that is no longer observed.
+func (b *Collector) RemoveServer(server string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if _, known := b.observations[server]; known {
+		delete(b.observations, server)
+		b.markChanged()
+	}
+}
+
+// SetSuspicion records the state of a node.
+func (b *Collector) SetSuspicion(node string, s wire.Suspicion) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	old := b.suspicions[node]
+	b.suspicions[node] = s
+	if old.State != s.State || old.Sweep != s.Sweep {
+		b.markChanged()
+	}
+}
+
+// RemoveNode removes a node that is no longer observed.
+func (b *Collector) RemoveNode(node string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if _, known := b.suspicions[node]; known {
+		delete(b.suspicions, node)
+		b.markChanged()
+	}
+}
+
+// SetHealth sets the health score of the observer. 0 is healthy. Only a change between healthy and unhealthy
+// causes a report.
+func (b *Collector) SetHealth(n int) { b.setHealth(&b.healthScore, n) }
+
+// SetGossipHealth sets the health score for observations of nodes.
+func (b *Collector) SetGossipHealth(n int) { b.setHealth(&b.gossipHealthScore, n) }
+
+func (b *Collector) setHealth(score *int, n int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	previous := *score
+	*score = n
+	if (previous > 0) != (n > 0) {
+		b.markChanged()
+	}
+}
+
+// IsUnhealthy reports whether a server fails its probes, so that the agent's sessions should avoid it.
+func (b *Collector) IsUnhealthy(server string) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	switch b.observations[server].Result {
+	case wire.ProbeSlow, wire.ProbeHung, wire.ProbeRefused, wire.ProbeUnreachable:
+		return true
+	}
+	return false
+}
+
+// Changed returns a channel that signals when TakeReport may have changes to return.
+func (b *Collector) Changed() <-chan struct{} { return b.changed }
+
+func (b *Collector) markChanged() {
+	b.hasChanges = true
+	timing.Wake(b.changed)
+}
+
+// TakeReport copies the whole state into r. It returns the servers whose observations have changed since the
+// last call. ok is false if nothing has changed at all.
+func (b *Collector) TakeReport(r *wire.AgentReport) (changedServers map[string]bool, ok bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !b.hasChanges {
+		return nil, false
+	}
+	r.HealthPenalty, r.GossipHealthPenalty = b.healthScore, b.gossipHealthScore
+	r.Observations = maps.Clone(b.observations)
+	r.Suspicions = maps.Clone(b.suspicions)
+	changedServers, b.changedServers, b.hasChanges = b.changedServers, map[string]bool{}, false
+	return changedServers, true
+}
+
+// hasSignificantChange reports whether the change from a to b needs a new report. Response times and queue
+// delays count when they cross a limit: above half of latencyLimit, a server gets no new clients. Long
+// response times also count when they double, so that a replay can show what other limits would have done. A
+// new reason counts only if it is shown to users.
+func hasSignificantChange(a, b wire.Observation, latencyLimit time.Duration) bool {
+	limitMicros := latencyLimit.Microseconds()
+	return a.Result != b.Result || a.Address != b.Address || a.Incarnation != b.Incarnation || a.Pressure.Kind != b.Pressure.Kind || a.Progress != b.Progress || a.Load != b.Load ||
+		(b.Result == wire.ProbeSocketsUnreadable || b.Result == wire.ProbeNotSent) && a.Detail != b.Detail ||
+		(wire.AnsweredError(a.Result, a.Detail) == "") != (wire.AnsweredError(b.Result, b.Detail) == "") ||
+		(a.Connections == nil) != (b.Connections == nil) || a.Connections != nil && *a.Connections != *b.Connections ||
+		wire.CrossedLimit(a.AnswerMicros, b.AnswerMicros, limitMicros/2) || wire.AnswerTimeChanged(durationFromMicros(a.AnswerMicros), durationFromMicros(b.AnswerMicros)) || wire.CrossedLimit(a.QueueDelay, b.QueueDelay, limitMicros)
+}
+
+func durationFromMicros(n int64) time.Duration { return time.Duration(n) * time.Microsecond }
