@@ -16,7 +16,7 @@ import (
 // adoptOptions are the flags of adopt.
 type adoptOptions struct {
 	adoption.Options
-	yes, dryRun bool
+	skipConfirm, dryRun bool
 	// format is yaml or kustomize: print patches for the user's manifests, and change nothing.
 	// Empty: change the objects.
 	format string
@@ -52,7 +52,7 @@ command prints the patches for your manifests, and changes nothing.`,
   kubectl presence adopt web -n shop -o kustomize
   kubectl presence adopt web -n shop --replace-liveness-probe
   kubectl presence adopt web -n shop --undo`,
-		Args: one("Service"),
+		Args: exactlyOneArg("Service"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if o.timeout <= 0 {
 				return fmt.Errorf("--timeout %s must be positive, for example 5m", o.timeout)
@@ -60,7 +60,7 @@ command prints the patches for your manifests, and changes nothing.`,
 			if o.format != "" && o.format != "yaml" && o.format != "kustomize" {
 				return fmt.Errorf("--output %q is not supported: use yaml or kustomize", o.format)
 			}
-			return p.adopt(cmd.Context(), args[0], o)
+			return p.runAdopt(cmd.Context(), args[0], o)
 		},
 	}
 	f := cmd.Flags()
@@ -68,14 +68,14 @@ command prints the patches for your manifests, and changes nothing.`,
 	f.BoolVar(&o.ReplaceLivenessProbe, "replace-liveness-probe", false, "Let Rollcall restart pods that hang, and remove their liveness probe. This restarts all pods once")
 	f.BoolVar(&o.AllowRestart, "restart", false, "Allow changes that make Kubernetes restart the pods")
 	f.BoolVar(&o.DropPodNames, "drop-pod-names", false, "Allow a headless Service whose pods have DNS names: the name of a pod doesn't resolve while the pod is out of service")
-	f.BoolVarP(&o.yes, "yes", "y", false, "Don't ask")
+	f.BoolVarP(&o.skipConfirm, "yes", "y", false, "Don't ask")
 	f.StringVarP(&o.format, "output", "o", "", "Print the patches for your manifests, and change nothing: yaml, or kustomize for a kustomization.yaml")
 	f.BoolVar(&o.dryRun, "dry-run", false, "Print the changes, and make none")
 	f.DurationVar(&o.timeout, "timeout", 5*time.Minute, "How long to wait until Kubernetes has seen the change of one workload, or has restarted its pods")
 	return cmd
 }
 
-func (p *plugin) adopt(ctx context.Context, arg string, o adoptOptions) error {
+func (p *plugin) runAdopt(ctx context.Context, arg string, o adoptOptions) error {
 	kind, name, ok := strings.Cut(arg, "/")
 	if !ok {
 		kind, name = "service", arg
@@ -83,96 +83,97 @@ func (p *plugin) adopt(ctx context.Context, arg string, o adoptOptions) error {
 	if kind != "service" && kind != "services" && kind != "svc" || name == "" || strings.Contains(name, "/") {
 		return fmt.Errorf("%q isn't the name of a Service: run kubectl presence adopt SERVICE -n NAMESPACE", arg)
 	}
-	c, err := p.adopter()
+	c, err := p.newAdoptionReader()
 	if err != nil {
 		return err
 	}
 	if o.format != "" {
-		return p.manifests(ctx, c, name, o.format, o.Options)
+		return p.printManifestPatches(ctx, c, name, o.format, o.Options)
 	}
-	plan, err := c.adoption(ctx, name, o.Options)
+	plan, err := c.planAdoption(ctx, name, o.Options)
 	if err != nil {
 		return err
 	}
 	for _, n := range plan.Notes {
-		fmt.Fprintln(p.err, "note: "+n)
+		fmt.Fprintln(p.stderr, "note: "+n)
 	}
 	if len(plan.Steps) == 0 {
-		fmt.Fprintf(p.out, "service/%s: nothing to change\n", name)
+		fmt.Fprintf(p.stdout, "service/%s: nothing to change\n", name)
 		return nil
 	}
-	fmt.Fprint(p.out, plan.Diff())
+	fmt.Fprint(p.stdout, plan.Diff())
 	if o.dryRun {
 		return nil
 	}
-	if !o.yes {
-		if err := p.confirm(ctx); err != nil {
+	if !o.skipConfirm {
+		if err := p.confirmChanges(ctx); err != nil {
 			return err
 		}
 	}
 	for i, s := range plan.Steps {
-		if err := p.carryOut(ctx, c, name, s, o); err != nil {
-			return fail("%w. %s", err, remains(plan, i, o.Undo))
+		if err := p.applyStep(ctx, c, name, s, o); err != nil {
+			return commandErrorf("%w. %s", err, recoveryHint(plan, i, o.Undo))
 		}
 	}
 	if o.ReplaceLivenessProbe && !o.Undo {
-		fmt.Fprintf(p.out, "Rollcall now restarts the pods of service/%s that hang. Your next deployment reverses this if your manifests still have the liveness probe. To print the patches for them, add -o yaml (or -o kustomize)\n", name)
+		fmt.Fprintf(p.stdout, "Rollcall now restarts the pods of service/%s that hang. Your next deployment reverses this if your manifests still have the liveness probe. To print the patches for them, add -o yaml (or -o kustomize)\n", name)
 	}
 	if !plan.ChangesLabel() {
 		return nil
 	}
 	if o.Undo {
-		fmt.Fprintf(p.out, "service/%s no longer selects %s. If your manifests have the label, remove it from the Service first, and then from the pod template.\n", name, v1alpha1.AcceptingLabel)
+		fmt.Fprintf(p.stdout, "service/%s no longer selects %s. If your manifests have the label, remove it from the Service first, and then from the pod template.\n", name, v1alpha1.AcceptingLabel)
 		return nil
 	}
-	fmt.Fprintf(p.out, "service/%s now selects %s. Your next deployment reverses this if your manifests don't have it. To print the patches for them: kubectl presence adopt %s -n %s -o yaml (or -o kustomize)\n",
+	fmt.Fprintf(p.stdout, "service/%s now selects %s. Your next deployment reverses this if your manifests don't have it. To print the patches for them: kubectl presence adopt %s -n %s -o yaml (or -o kustomize)\n",
 		name, v1alpha1.AcceptingLabel, name, c.namespace)
 	return nil
 }
 
-// adoption returns the plan for a Service.
-func (c *adopter) adoption(ctx context.Context, name string, o adoption.Options) (adoption.Plan, error) {
-	state, err := c.adoptable(ctx, name)
+// planAdoption reads the objects of a Service, and returns the plan for it.
+func (c *adoptionReader) planAdoption(ctx context.Context, name string, o adoption.Options) (adoption.Plan, error) {
+	state, err := c.readState(ctx, name)
 	if err != nil {
 		return adoption.Plan{}, err
 	}
 	plan, err := adoption.NewPlan(state, o)
 	if err != nil {
-		return adoption.Plan{}, fail("%w", err)
+		return adoption.Plan{}, commandErrorf("%w", err)
 	}
 	return plan, nil
 }
 
-// confirm asks the user.
-func (p *plugin) confirm(ctx context.Context) error {
-	fmt.Fprint(p.err, "Make these changes? [y/N] ")
-	// Reading can't be interrupted. If the user interrupts, the process ends.
+// confirmChanges prompts the user, and returns an error unless the answer is yes.
+func (p *plugin) confirmChanges(ctx context.Context) error {
+	fmt.Fprint(p.stderr, "Make these changes? [y/N] ")
+	// A read of stdin can't be cancelled. After an interrupt the process exits, so the goroutine doesn't
+	// leak.
 	answered := make(chan string, 1)
 	go func() {
-		line, _ := bufio.NewReader(p.in).ReadString('\n')
+		line, _ := bufio.NewReader(p.stdin).ReadString('\n')
 		answered <- line
 	}()
 	select {
 	case <-ctx.Done():
-		return fail("interrupted, nothing was changed")
+		return commandErrorf("interrupted, nothing was changed")
 	case line := <-answered:
 		switch strings.ToLower(strings.TrimSpace(line)) {
 		case "y", "yes":
 			return nil
 		}
-		return fail("nothing was changed. Answer y, or add --yes")
+		return commandErrorf("nothing was changed. Answer y, or add --yes")
 	}
 }
 
-// remains says what is left behind when a step fails.
-func remains(plan adoption.Plan, failed int, undo bool) string {
-	stays := "Earlier changes stay"
-	if held := plan.PausedDeployment(failed); held != "" {
-		stays += ", and " + held + " may be paused"
+// recoveryHint describes the state that a failed step leaves behind, and how to continue or undo.
+func recoveryHint(plan adoption.Plan, failedStep int, undo bool) string {
+	hint := "Earlier changes stay"
+	if deployment := plan.PausedDeployment(failedStep); deployment != "" {
+		hint += ", and " + deployment + " may be paused"
 	}
-	stays += ". Run the same command again to continue"
+	hint += ". Run the same command again to continue"
 	if !undo {
-		stays += ", or add --undo to reverse them"
+		hint += ", or add --undo to reverse them"
 	}
-	return stays
+	return hint
 }

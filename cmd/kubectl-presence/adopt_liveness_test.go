@@ -15,15 +15,15 @@ import (
 )
 
 func TestALivenessProbeIsReplacedAndRestoredExactly(t *testing.T) {
-	w := newShop(t)
-	defer w.observe(func(o client.Object) {
+	w := newAdoptEnv(t)
+	defer w.startFakeControllers(func(o client.Object) {
 		if d, ok := o.(*appsv1.Deployment); ok {
 			d.Status.Replicas, d.Status.UpdatedReplicas, d.Status.ReadyReplicas, d.Status.AvailableReplicas = 2, 2, 2, 2
 		}
 	})()
 	read := func(name string, o client.Object) {
 		t.Helper()
-		if err := w.api.Get(t.Context(), client.ObjectKey{Namespace: w.namespace, Name: name}, o); err != nil {
+		if err := w.kubeClient.Get(t.Context(), client.ObjectKey{Namespace: w.namespace, Name: name}, o); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -37,8 +37,8 @@ func TestALivenessProbeIsReplacedAndRestoredExactly(t *testing.T) {
 		hash := rs.Spec.Template.Labels[appsv1.DefaultDeploymentUniqueLabelKey]
 		rs.Spec.Template = d.Spec.Template
 		rs.Spec.Template.Labels[appsv1.DefaultDeploymentUniqueLabelKey] = hash
-		rs.ResourceVersion = "" // observe writes its status at the same time
-		if err := w.api.Update(t.Context(), &rs); err != nil {
+		rs.ResourceVersion = "" // the fake controllers write its status concurrently
+		if err := w.kubeClient.Update(t.Context(), &rs); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -53,7 +53,7 @@ func TestALivenessProbeIsReplacedAndRestoredExactly(t *testing.T) {
 		InitialDelaySeconds: 7, PeriodSeconds: 5, TerminationGracePeriodSeconds: new(int64(3)),
 	}
 	d.ResourceVersion = ""
-	if err := w.api.Update(t.Context(), &d); err != nil {
+	if err := w.kubeClient.Update(t.Context(), &d); err != nil {
 		t.Fatal(err)
 	}
 	rollOut()
@@ -65,19 +65,19 @@ func TestALivenessProbeIsReplacedAndRestoredExactly(t *testing.T) {
 		}},
 	}
 	w.create(p)
-	tell := func(want string, args ...string) {
+	runAdopt := func(want string, args ...string) {
 		t.Helper()
-		if _, said := w.adopt("", append(args, "--yes")...); !strings.Contains(said, want) {
-			t.Fatalf("%v doesn't say %q:\n%s", args, want, said)
+		if _, output := w.runAdopt("", append(args, "--yes")...); !strings.Contains(output, want) {
+			t.Fatalf("%v doesn't say %q:\n%s", args, want, output)
 		}
 	}
-	tell("service/web now selects")
+	runAdopt("service/web now selects")
 	var before appsv1.Deployment
 	get(&before)
 	get(p)
 	spec := p.Spec
 
-	tell("Rollcall hasn't seen the last change of presence/web", "--replace-liveness-probe")
+	runAdopt("Rollcall hasn't seen the last change of presence/web", "--replace-liveness-probe")
 	get(&d)
 	if diff := cmp.Diff(before.Spec, d.Spec); diff != "" {
 		t.Fatalf("the Deployment has changed before Rollcall can restart its pods:\n%s", diff)
@@ -87,20 +87,20 @@ func TestALivenessProbeIsReplacedAndRestoredExactly(t *testing.T) {
 		t.Fatalf("failover.restart is %+v, want 15s, as the probe needs", r)
 	}
 	p.Status.ObservedGeneration = p.Generation
-	if err := w.api.Status().Update(t.Context(), p); err != nil {
+	if err := w.kubeClient.Status().Update(t.Context(), p); err != nil {
 		t.Fatal(err)
 	}
-	tell("Rollcall now restarts the pods of service/web that hang", "--replace-liveness-probe")
+	runAdopt("Rollcall now restarts the pods of service/web that hang", "--replace-liveness-probe")
 	rollOut()
 	get(&d)
 	if c := d.Spec.Template.Spec.Containers; len(c) != 2 || c[0].LivenessProbe != nil || len(c[0].Ports) != 1 {
 		t.Fatalf("the containers are %+v", c)
 	}
-	tell("nothing to change", "--replace-liveness-probe")
-	tell("livenessProbe: null", "--replace-liveness-probe", "-o", "yaml")
-	tell("kind: Presence", "--replace-liveness-probe", "-o", "kustomize")
+	runAdopt("nothing to change", "--replace-liveness-probe")
+	runAdopt("livenessProbe: null", "--replace-liveness-probe", "-o", "yaml")
+	runAdopt("kind: Presence", "--replace-liveness-probe", "-o", "kustomize")
 
-	tell("deployment.apps/web changed", "--undo", "--replace-liveness-probe")
+	runAdopt("deployment.apps/web changed", "--undo", "--replace-liveness-probe")
 	get(&d)
 	if diff := cmp.Diff(before.Spec, d.Spec); diff != "" {
 		t.Errorf("the Deployment isn't restored:\n%s", diff)

@@ -16,14 +16,14 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/plugin/adoption"
 )
 
-// shop creates a namespace with the Service web, and with the Deployment web and its two pods.
-type shop struct {
-	*world
+// adoptEnv is a testEnv with the Service web, the Deployment web and its two pods.
+type adoptEnv struct {
+	*testEnv
 	pods []*corev1.Pod
 }
 
-func newShop(t *testing.T) *shop {
-	w := &shop{world: newWorld(t)}
+func newAdoptEnv(t *testing.T) *adoptEnv {
+	w := &adoptEnv{testEnv: newTestEnv(t)}
 	app := map[string]string{"app": "web"}
 	template := corev1.PodTemplateSpec{
 		ObjectMeta: metav1.ObjectMeta{Labels: app},
@@ -49,13 +49,13 @@ func newShop(t *testing.T) *shop {
 	}
 	w.create(rs)
 	for _, name := range []string{"web-1-a", "web-1-b"} {
-		w.pods = append(w.pods, w.born(name, hashed, metav1.NewControllerRef(rs, appsv1.SchemeGroupVersion.WithKind("ReplicaSet"))))
+		w.pods = append(w.pods, w.createOwnedPod(name, hashed, metav1.NewControllerRef(rs, appsv1.SchemeGroupVersion.WithKind("ReplicaSet"))))
 	}
 	return w
 }
 
-// born creates a pod as the controller of its workload would.
-func (w *shop) born(name string, labels map[string]string, owner *metav1.OwnerReference) *corev1.Pod {
+// createOwnedPod creates a pod as the controller of its workload would.
+func (w *adoptEnv) createOwnedPod(name string, labels map[string]string, owner *metav1.OwnerReference) *corev1.Pod {
 	w.t.Helper()
 	p := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: name, Labels: labels, OwnerReferences: []metav1.OwnerReference{*owner}},
@@ -65,19 +65,19 @@ func (w *shop) born(name string, labels map[string]string, owner *metav1.OwnerRe
 	return p
 }
 
-// observe replaces the controllers of Deployments and ReplicaSets. It reports in their status that
-// they have seen each change. Before that it calls seen, unless that is nil.
-func (w *shop) observe(seen func(client.Object)) (stop func()) {
+// startFakeControllers stands in for the Deployment and ReplicaSet controllers: it sets
+// status.observedGeneration after each change. Before that it calls onChange, if not nil.
+func (w *adoptEnv) startFakeControllers(onChange func(client.Object)) (stop func()) {
 	w.t.Helper()
 	var watches []watch.Interface
 	done := make(chan error, 2)
 	for _, list := range []client.ObjectList{&appsv1.DeploymentList{}, &appsv1.ReplicaSetList{}} {
-		events, err := w.api.Watch(w.t.Context(), list, client.InNamespace(w.namespace))
+		events, err := w.kubeClient.Watch(w.t.Context(), list, client.InNamespace(w.namespace))
 		if err != nil {
 			w.t.Fatal(err)
 		}
 		watches = append(watches, events)
-		go func() { done <- w.follow(events, seen) }()
+		go func() { done <- w.ackGenerations(events, onChange) }()
 	}
 	return func() {
 		w.t.Helper()
@@ -90,7 +90,7 @@ func (w *shop) observe(seen func(client.Object)) (stop func()) {
 	}
 }
 
-func (w *shop) follow(events watch.Interface, seen func(client.Object)) error {
+func (w *adoptEnv) ackGenerations(events watch.Interface, onChange func(client.Object)) error {
 	ctx := context.WithoutCancel(w.t.Context())
 	for e := range events.ResultChan() {
 		o, ok := e.Object.(client.Object)
@@ -108,44 +108,44 @@ func (w *shop) follow(events watch.Interface, seen func(client.Object)) error {
 			o.Status.ObservedGeneration = o.Generation
 			o.Status.Replicas = *o.Spec.Replicas
 		}
-		if seen != nil {
-			seen(o)
+		if onChange != nil {
+			onChange(o)
 		}
-		if err := w.api.Status().Patch(ctx, o, client.MergeFrom(before)); err != nil {
+		if err := w.kubeClient.Status().Patch(ctx, o, client.MergeFrom(before)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// adopt runs the command for the Service web. answer is what the user types.
-func (w *shop) adopt(answer string, args ...string) (status int, said string) {
+// runAdopt runs the command for the Service web. answer is what the user types.
+func (w *adoptEnv) runAdopt(answer string, args ...string) (status int, output string) {
 	w.t.Helper()
-	return w.adoptAs(w.cp.AdminKubeconfig(), answer, args...)
+	return w.runAdoptAs(w.controlPlane.AdminKubeconfig(), answer, args...)
 }
 
-func (w *shop) adoptAs(kubeconfig, answer string, args ...string) (status int, said string) {
+func (w *adoptEnv) runAdoptAs(kubeconfig, answer string, args ...string) (status int, output string) {
 	w.t.Helper()
 	var out bytes.Buffer
 	p := newPlugin(&out, &out)
-	p.in, p.look, p.settle = strings.NewReader(answer), p.look/20, 0
+	p.stdin, p.pollInterval, p.settleDelay = strings.NewReader(answer), p.pollInterval/20, 0
 	status = run(w.t.Context(), append([]string{"adopt", "web", "--kubeconfig", kubeconfig, "-n", w.namespace}, args...), p)
-	return status, w.stable(out.String())
+	return status, w.normalizeOutput(out.String())
 }
 
-// follows reports whether the Service, the pods and the templates have the label, and the
+// labelState reports whether the Service, the pods and the templates have the label, and the
 // generation of the Deployment.
-func (w *shop) follows() (service, deployment, sets, pods bool, generations int64) {
+func (w *adoptEnv) labelState() (service, deployment, sets, pods bool, generations int64) {
 	w.t.Helper()
 	var s corev1.Service
 	var d appsv1.Deployment
 	var rs appsv1.ReplicaSet
 	for name, o := range map[string]client.Object{"Service": &s, "Deployment": &d} {
-		if err := w.api.Get(w.t.Context(), client.ObjectKey{Namespace: w.namespace, Name: "web"}, o); err != nil {
+		if err := w.kubeClient.Get(w.t.Context(), client.ObjectKey{Namespace: w.namespace, Name: "web"}, o); err != nil {
 			w.t.Fatalf("%s: %v", name, err)
 		}
 	}
-	if err := w.api.Get(w.t.Context(), client.ObjectKey{Namespace: w.namespace, Name: "web-1"}, &rs); err != nil {
+	if err := w.kubeClient.Get(w.t.Context(), client.ObjectKey{Namespace: w.namespace, Name: "web-1"}, &rs); err != nil {
 		w.t.Fatal(err)
 	}
 	if _, held := d.Labels[adoption.PausedLabel]; held || d.Spec.Paused {
@@ -153,7 +153,7 @@ func (w *shop) follows() (service, deployment, sets, pods bool, generations int6
 	}
 	pods = true
 	for _, p := range w.pods {
-		if err := w.api.Get(w.t.Context(), client.ObjectKeyFromObject(p), p); err != nil {
+		if err := w.kubeClient.Get(w.t.Context(), client.ObjectKeyFromObject(p), p); err != nil {
 			w.t.Fatal(err)
 		}
 		pods = pods && p.Labels[v1alpha1.AcceptingLabel] == "true"
@@ -162,130 +162,130 @@ func (w *shop) follows() (service, deployment, sets, pods bool, generations int6
 		rs.Spec.Template.Labels[v1alpha1.AcceptingLabel] == "true", pods, d.Generation + rs.Generation
 }
 
-func (w *shop) want(all bool) (generations int64) {
+func (w *adoptEnv) checkAdopted(want bool) (generations int64) {
 	w.t.Helper()
-	service, deployment, sets, pods, generations := w.follows()
-	if service != all || deployment != all || sets != all || pods != all {
-		w.t.Errorf("got adopted: Service %v, Deployment %v, ReplicaSet %v, pods %v, want %v", service, deployment, sets, pods, all)
+	service, deployment, sets, pods, generations := w.labelState()
+	if service != want || deployment != want || sets != want || pods != want {
+		w.t.Errorf("got adopted: Service %v, Deployment %v, ReplicaSet %v, pods %v, want %v", service, deployment, sets, pods, want)
 	}
 	return generations
 }
 
 func TestAdoptCanBeUndone(t *testing.T) {
-	w := newShop(t)
-	defer w.observe(nil)()
+	w := newAdoptEnv(t)
+	defer w.startFakeControllers(nil)()
 	var b strings.Builder
-	tell := func(answer string, args ...string) {
-		status, said := w.adopt(answer, args...)
-		b.WriteString("$ kubectl presence " + strings.Join(append([]string{"adopt", "web"}, args...), " ") + "\n" + said)
-		if want := map[bool]int{true: 0, false: exitFailed}[!strings.Contains(said, "error: ")]; status != want {
+	runAdopt := func(answer string, args ...string) {
+		status, output := w.runAdopt(answer, args...)
+		b.WriteString("$ kubectl presence " + strings.Join(append([]string{"adopt", "web"}, args...), " ") + "\n" + output)
+		if want := map[bool]int{true: 0, false: exitFailed}[!strings.Contains(output, "error: ")]; status != want {
 			t.Errorf("status %d, want %d", status, want)
 		}
 	}
-	before := w.want(false)
-	tell("", "--dry-run")
-	tell("n\n")
-	tell("")
-	if now := w.want(false); now != before {
+	before := w.checkAdopted(false)
+	runAdopt("", "--dry-run")
+	runAdopt("n\n")
+	runAdopt("")
+	if now := w.checkAdopted(false); now != before {
 		t.Error("something was changed without --yes")
 	}
-	tell("y\n")
-	after := w.want(true)
-	tell("", "--yes")
-	tell("", "-o", "yaml")
-	tell("", "-o", "kustomize")
-	if now := w.want(true); now != after {
+	runAdopt("y\n")
+	after := w.checkAdopted(true)
+	runAdopt("", "--yes")
+	runAdopt("", "-o", "yaml")
+	runAdopt("", "-o", "kustomize")
+	if now := w.checkAdopted(true); now != after {
 		t.Error("the second adoption changed something")
 	}
-	tell("", "--undo", "--yes")
-	before = w.want(false)
-	tell("", "--undo", "--yes")
-	if now := w.want(false); now != before {
+	runAdopt("", "--undo", "--yes")
+	before = w.checkAdopted(false)
+	runAdopt("", "--undo", "--yes")
+	if now := w.checkAdopted(false); now != before {
 		t.Error("the second --undo changed something")
 	}
-	golden(t, "adopt", b.String())
+	checkGolden(t, "adopt", b.String())
 }
 
 func TestAdoptKeepsServiceIfNewPodLacksLabel(t *testing.T) {
-	w := newShop(t)
+	w := newAdoptEnv(t)
 	hashed := map[string]string{"app": "web", appsv1.DefaultDeploymentUniqueLabelKey: "1"}
 	late := false
-	stop := w.observe(func(o client.Object) {
+	stop := w.startFakeControllers(func(o client.Object) {
 		if rs, ok := o.(*appsv1.ReplicaSet); ok && rs.Spec.Template.Labels[v1alpha1.AcceptingLabel] == "true" && !late {
 			late = true // created from the old template
-			w.pods = append(w.pods, w.born("web-1-c", hashed, metav1.NewControllerRef(rs, appsv1.SchemeGroupVersion.WithKind("ReplicaSet"))))
+			w.pods = append(w.pods, w.createOwnedPod("web-1-c", hashed, metav1.NewControllerRef(rs, appsv1.SchemeGroupVersion.WithKind("ReplicaSet"))))
 		}
 	})
-	status, said := w.adopt("", "--yes")
-	if status != exitFailed || !strings.Contains(said, "error: service/web was not changed") || !strings.Contains(said, "pod/web-1-c") {
-		t.Errorf("status %d: %s", status, said)
+	status, output := w.runAdopt("", "--yes")
+	if status != exitFailed || !strings.Contains(output, "error: service/web was not changed") || !strings.Contains(output, "pod/web-1-c") {
+		t.Errorf("status %d: %s", status, output)
 	}
-	if service, deployment, _, _, _ := w.follows(); service || !deployment {
+	if service, deployment, _, _, _ := w.labelState(); service || !deployment {
 		t.Errorf("Service %v, Deployment %v", service, deployment)
 	}
-	if status, said := w.adopt("", "--yes"); status != 0 {
-		t.Errorf("the repeated command ended with status %d: %s", status, said)
+	if status, output := w.runAdopt("", "--yes"); status != 0 {
+		t.Errorf("the repeated command ended with status %d: %s", status, output)
 	}
 	stop()
-	w.want(true)
+	w.checkAdopted(true)
 }
 
 func TestAdoptContinuesAfterInterruption(t *testing.T) {
 	for name, args := range map[string][]string{"to the end": nil, "back": {"--undo"}} {
 		t.Run(name, func(t *testing.T) {
-			w := newShop(t)
+			w := newAdoptEnv(t)
 			// No controller reports that it has seen the pause.
-			status, said := w.adopt("", "--yes", "--timeout", "100ms")
-			if status != exitFailed || !strings.Contains(said, "Check that kube-controller-manager runs. Earlier changes stay, and deployment.apps/web may be paused") {
-				t.Errorf("status %d: %s", status, said)
+			status, output := w.runAdopt("", "--yes", "--timeout", "100ms")
+			if status != exitFailed || !strings.Contains(output, "Check that kube-controller-manager runs. Earlier changes stay, and deployment.apps/web may be paused") {
+				t.Errorf("status %d: %s", status, output)
 			}
-			defer w.observe(nil)()
-			if status, said := w.adopt("", append([]string{"--yes"}, args...)...); status != 0 {
-				t.Errorf("status %d: %s", status, said)
+			defer w.startFakeControllers(nil)()
+			if status, output := w.runAdopt("", append([]string{"--yes"}, args...)...); status != 0 {
+				t.Errorf("status %d: %s", status, output)
 			}
-			w.want(args == nil)
+			w.checkAdopted(args == nil)
 		})
 	}
 }
 
 func TestAdoptSkipsRecreatedPods(t *testing.T) {
-	w := newShop(t)
+	w := newAdoptEnv(t)
 	p := newPlugin(&bytes.Buffer{}, &bytes.Buffer{})
-	kubeconfig := w.cp.AdminKubeconfig()
-	p.flags.KubeConfig, p.flags.Namespace = &kubeconfig, &w.namespace
-	c, err := p.connect()
+	kubeconfig := w.controlPlane.AdminKubeconfig()
+	p.kubeFlags.KubeConfig, p.kubeFlags.Namespace = &kubeconfig, &w.namespace
+	c, err := p.newClusterClient()
 	if err != nil {
 		t.Fatal(err)
 	}
 	path := []string{"metadata", "labels", v1alpha1.AcceptingLabel}
 	for _, name := range []string{"web-1-a", "web-1-gone"} {
-		was := adoption.ObjectRef{Kind: corev1.SchemeGroupVersion.WithKind("Pod"), Name: name, UID: "of the one before"}
-		if _, err := p.change(t.Context(), c, adoption.ObjectChange{Object: was, Edits: []adoption.FieldEdit{{Path: path, To: "true"}}}); err != nil {
+		podRef := adoption.ObjectRef{Kind: corev1.SchemeGroupVersion.WithKind("Pod"), Name: name, UID: "of the one before"}
+		if _, err := p.applyChange(t.Context(), c, adoption.ObjectChange{Object: podRef, Edits: []adoption.FieldEdit{{Path: path, To: "true"}}}); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	w.want(false)
-	of := adoption.ObjectRef{Kind: corev1.SchemeGroupVersion.WithKind("Service"), Name: "web", UID: "of the one before"}
-	if _, err := p.change(t.Context(), c, adoption.ObjectChange{Object: of}); err == nil || !strings.Contains(err.Error(), "recreated in the meantime") {
+	w.checkAdopted(false)
+	serviceRef := adoption.ObjectRef{Kind: corev1.SchemeGroupVersion.WithKind("Service"), Name: "web", UID: "of the one before"}
+	if _, err := p.applyChange(t.Context(), c, adoption.ObjectChange{Object: serviceRef}); err == nil || !strings.Contains(err.Error(), "recreated in the meantime") {
 		t.Errorf("another Service with the same name: got error %v", err)
 	}
 }
 
 func TestAdoptNamesMissingPermissions(t *testing.T) {
-	w := newShop(t)
-	bob, err := w.cp.Kubeconfig("bob")
+	w := newAdoptEnv(t)
+	bob, err := w.controlPlane.Kubeconfig("bob")
 	if err != nil {
 		t.Fatal(err)
 	}
-	status, said := w.adoptAs(bob, "", "--yes")
-	if status != exitFailed || strings.Count(said, "\n") != 1 || !strings.Contains(said, "reading service/web is not allowed: ask an administrator") {
-		t.Errorf("%d, %q", status, said)
+	status, output := w.runAdoptAs(bob, "", "--yes")
+	if status != exitFailed || strings.Count(output, "\n") != 1 || !strings.Contains(output, "reading service/web is not allowed: ask an administrator") {
+		t.Errorf("%d, %q", status, output)
 	}
 }
 
 func TestAdoptReportsMissingService(t *testing.T) {
-	w := newWorld(t)
-	status, _, stderr := w.run(w.cp.AdminKubeconfig(), "adopt", "svc/web")
+	w := newTestEnv(t)
+	status, _, stderr := w.runCommand(w.controlPlane.AdminKubeconfig(), "adopt", "svc/web")
 	if status != exitFailed || !strings.Contains(stderr, "there is no Service web in namespace im. Choose the namespace with -n") {
 		t.Errorf("%d, %q", status, stderr)
 	}

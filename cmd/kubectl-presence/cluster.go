@@ -25,22 +25,22 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/plugin/adoption"
 )
 
-// requestTimeout is the time limit of a request without --request-timeout.
-const requestTimeout = 10 * time.Second
+// defaultRequestTimeout applies if --request-timeout isn't set.
+const defaultRequestTimeout = 10 * time.Second
 
-// cluster is the Kubernetes API of the kubeconfig.
-type cluster struct {
+// clusterClient is a client for the Kubernetes API that the kubeconfig selects.
+type clusterClient struct {
 	client.Client
-	pods      typedcorev1.PodsGetter
-	config    *rest.Config
-	host      string
-	name      string // the context of the kubeconfig, or else host
-	namespace string
+	podsGetter  typedcorev1.PodsGetter
+	restConfig  *rest.Config
+	host        string
+	displayName string // the context of the kubeconfig, or else host
+	namespace   string
 }
 
-// connect returns the cluster of the kubeconfig. It sends no requests yet.
-func (p *plugin) connect() (*cluster, error) {
-	c, err := p.configured()
+// newClusterClient returns a client for the cluster of the kubeconfig. It sends no requests yet.
+func (p *plugin) newClusterClient() (*clusterClient, error) {
+	c, err := p.clientFromKubeconfig()
 	switch {
 	case clientcmd.IsEmptyConfig(err):
 		return nil, errors.New("no cluster is configured: set --kubeconfig or the environment variable KUBECONFIG")
@@ -50,23 +50,23 @@ func (p *plugin) connect() (*cluster, error) {
 	return c, nil
 }
 
-func (p *plugin) configured() (*cluster, error) {
-	config, err := p.flags.ToRESTConfig()
+func (p *plugin) clientFromKubeconfig() (*clusterClient, error) {
+	config, err := p.kubeFlags.ToRESTConfig()
 	if err != nil {
 		return nil, err
 	}
 	// A credential plugin may ask the user to log in, which is part of the first request and can
 	// take minutes. kubectl has no time limit either.
 	if config.Timeout == 0 && config.ExecProvider == nil {
-		config.Timeout = requestTimeout
+		config.Timeout = defaultRequestTimeout
 	}
 	config.QPS = -1
-	config.WarningHandler = rest.NewWarningWriter(p.err, rest.WarningWriterOptions{Deduplicate: true})
-	c := &cluster{config: config, host: config.Host}
-	if raw, err := p.flags.ToRawKubeConfigLoader().RawConfig(); err == nil {
-		c.name = cmp.Or(*p.flags.Context, raw.CurrentContext, c.host)
+	config.WarningHandler = rest.NewWarningWriter(p.stderr, rest.WarningWriterOptions{Deduplicate: true})
+	c := &clusterClient{restConfig: config, host: config.Host}
+	if raw, err := p.kubeFlags.ToRawKubeConfigLoader().RawConfig(); err == nil {
+		c.displayName = cmp.Or(*p.kubeFlags.Context, raw.CurrentContext, c.host)
 	}
-	if c.namespace, _, err = p.flags.ToRawKubeConfigLoader().Namespace(); err != nil {
+	if c.namespace, _, err = p.kubeFlags.ToRawKubeConfigLoader().Namespace(); err != nil {
 		return nil, err
 	}
 	scheme := runtime.NewScheme()
@@ -74,15 +74,16 @@ func (p *plugin) configured() (*cluster, error) {
 		discoveryv1.AddToScheme(scheme), v1alpha1.AddToScheme(scheme)); err != nil {
 		return nil, err
 	}
-	if c.Client, err = client.New(config, client.Options{Scheme: scheme, Mapper: mapper()}); err != nil {
+	if c.Client, err = client.New(config, client.Options{Scheme: scheme, Mapper: staticRESTMapper()}); err != nil {
 		return nil, err
 	}
-	c.pods, err = typedcorev1.NewForConfig(config)
+	c.podsGetter, err = typedcorev1.NewForConfig(config)
 	return c, err
 }
 
-// mapper knows the kinds that the plugin uses, so that it needn't ask the API server for them.
-func mapper() meta.RESTMapper {
+// staticRESTMapper returns a RESTMapper for the kinds that the plugin uses, which saves the discovery
+// requests.
+func staticRESTMapper() meta.RESTMapper {
 	m := meta.NewDefaultRESTMapper(nil)
 	for version, kinds := range map[schema.GroupVersion][]string{
 		v1alpha1.GroupVersion:               {"Presence", "Failover"},
@@ -100,28 +101,29 @@ func mapper() meta.RESTMapper {
 	return m
 }
 
-// list lists the objects of a kind in a namespace.
-func (c *cluster) list(ctx context.Context, what, namespace string, into client.ObjectList, o ...client.ListOption) error {
-	return c.problem("listing the "+what+" in namespace "+namespace, c.List(ctx, into, append(o, client.InNamespace(namespace))...))
+// listInNamespace lists objects in a namespace. kindName names their kind in error messages.
+func (c *clusterClient) listInNamespace(ctx context.Context, kindName, namespace string, into client.ObjectList, o ...client.ListOption) error {
+	return c.wrapAPIError("listing the "+kindName+" in namespace "+namespace, c.List(ctx, into, append(o, client.InNamespace(namespace))...))
 }
 
-// server returns the pod in an argument: NAME, pod/NAME, or NAMESPACE/NAME as in Rollcall's logs.
-func (c *cluster) server(p *plugin, arg string) (client.ObjectKey, error) {
-	before, name, ok := strings.Cut(arg, "/")
+// parseServerArg returns the pod that an argument names: NAME, pod/NAME, or NAMESPACE/NAME as in Rollcall's
+// logs.
+func (c *clusterClient) parseServerArg(p *plugin, arg string) (client.ObjectKey, error) {
+	prefix, name, ok := strings.Cut(arg, "/")
 	switch {
 	case !ok:
-		before, name = "pod", arg
-	case before == "pods" || before == "po":
-		before = "pod"
+		prefix, name = "pod", arg
+	case prefix == "pods" || prefix == "po":
+		prefix = "pod"
 	}
-	if name == "" || before == "" || strings.Contains(name, "/") {
+	if name == "" || prefix == "" || strings.Contains(name, "/") {
 		return client.ObjectKey{}, fmt.Errorf("%q is not a server: write the name of its pod, or NAMESPACE/NAME", arg)
 	}
-	if before == "pod" {
+	if prefix == "pod" {
 		return client.ObjectKey{Namespace: c.namespace, Name: name}, nil
 	}
-	if given := *p.flags.Namespace; given != "" && given != before {
-		return client.ObjectKey{}, fmt.Errorf("%q and --namespace %s name different namespaces: leave one out", arg, given)
+	if flagNamespace := *p.kubeFlags.Namespace; flagNamespace != "" && flagNamespace != prefix {
+		return client.ObjectKey{}, fmt.Errorf("%q and --namespace %s name different namespaces: leave one out", arg, flagNamespace)
 	}
-	return client.ObjectKey{Namespace: before, Name: name}, nil
+	return client.ObjectKey{Namespace: prefix, Name: name}, nil
 }

@@ -25,21 +25,21 @@ import (
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 
-// world is a namespace of a real API server.
-type world struct {
-	t  *testing.T
-	cp *controlplane.ControlPlane
-	// namespace is the namespace of the servers. system is the namespace of the controllers.
-	namespace, system string
-	api               client.WithWatch
-	// clock stands still, so that the output doesn't depend on the speed of the machine.
-	clock time.Time
+// testEnv is a pair of namespaces in a real API server.
+type testEnv struct {
+	t            *testing.T
+	controlPlane *controlplane.ControlPlane
+	// namespace contains the servers, and systemNamespace the controllers.
+	namespace, systemNamespace string
+	kubeClient                 client.WithWatch
+	// fixedNow is the plugin's current time, so that the output doesn't depend on the speed of the machine.
+	fixedNow time.Time
 }
 
-func newWorld(t *testing.T) *world {
+func newTestEnv(t *testing.T) *testEnv {
 	t.Helper()
 	cp := controlplane.ForTest(t)
-	w := &world{t: t, cp: cp, namespace: cp.Namespace(t, "im"), system: cp.Namespace(t, "system"), clock: time.Now()}
+	w := &testEnv{t: t, controlPlane: cp, namespace: cp.Namespace(t, "im"), systemNamespace: cp.Namespace(t, "system"), fixedNow: time.Now()}
 	scheme := runtime.NewScheme()
 	for _, add := range []func(*runtime.Scheme) error{corev1.AddToScheme, appsv1.AddToScheme, v1alpha1.AddToScheme} {
 		if err := add(scheme); err != nil {
@@ -47,58 +47,58 @@ func newWorld(t *testing.T) *world {
 		}
 	}
 	var err error
-	if w.api, err = client.NewWithWatch(cp.AdminConfig(), client.Options{Scheme: scheme}); err != nil {
+	if w.kubeClient, err = client.NewWithWatch(cp.AdminConfig(), client.Options{Scheme: scheme}); err != nil {
 		t.Fatal(err)
 	}
 	return w
 }
 
-// run runs a command as a user. It returns the output without parts that change with each run.
-func (w *world) run(kubeconfig string, args ...string) (status int, stdout, stderr string) {
+// runCommand runs a command as a user. It returns the output without parts that change with each run.
+func (w *testEnv) runCommand(kubeconfig string, args ...string) (status int, stdout, stderr string) {
 	w.t.Helper()
 	var out, err bytes.Buffer
 	p := newPlugin(&out, &err)
-	p.look, p.now = 20*time.Millisecond, func() time.Time { return w.clock }
-	status = run(w.t.Context(), append(args, "--kubeconfig", kubeconfig, "-n", w.namespace, "--system-namespace", w.system), p)
-	return status, w.stable(out.String()), w.stable(err.String())
+	p.pollInterval, p.now = 20*time.Millisecond, func() time.Time { return w.fixedNow }
+	status = run(w.t.Context(), append(args, "--kubeconfig", kubeconfig, "-n", w.namespace, "--system-namespace", w.systemNamespace), p)
+	return status, w.normalizeOutput(out.String()), w.normalizeOutput(err.String())
 }
 
 var (
-	suffixes = regexp.MustCompile(`(server-\d)-[a-z0-9]{5}\b`)
-	ages     = regexp.MustCompile(`\b\d+(\.\d+)?m?s$`)
+	generatedNamePattern = regexp.MustCompile(`(server-\d)-[a-z0-9]{5}\b`)
+	agePattern           = regexp.MustCompile(`\b\d+(\.\d+)?m?s$`)
 )
 
-func (w *world) stable(s string) string {
-	s = strings.NewReplacer(w.namespace, "im", w.system, "system", w.cp.URL(), "https://api").Replace(s)
-	lines := strings.Split(suffixes.ReplaceAllString(s, "$1-xxxxx"), "\n")
+func (w *testEnv) normalizeOutput(s string) string {
+	s = strings.NewReplacer(w.namespace, "im", w.systemNamespace, "system", w.controlPlane.URL(), "https://api").Replace(s)
+	lines := strings.Split(generatedNamePattern.ReplaceAllString(s, "$1-xxxxx"), "\n")
 	for i := range lines {
-		lines[i] = ages.ReplaceAllString(lines[i], "AGE")
+		lines[i] = agePattern.ReplaceAllString(lines[i], "AGE")
 	}
 	return strings.Join(lines, "\n")
 }
 
-// admin runs a command as an administrator. It returns the whole output.
-func (w *world) admin(args ...string) string {
+// runAsAdmin runs a command as an administrator. It returns the whole output.
+func (w *testEnv) runAsAdmin(args ...string) string {
 	w.t.Helper()
-	status, stdout, stderr := w.run(w.cp.AdminKubeconfig(), args...)
+	status, stdout, stderr := w.runCommand(w.controlPlane.AdminKubeconfig(), args...)
 	return "$ kubectl presence " + strings.Join(args, " ") + "\n" + stdout + stderr + "status " + strconv.Itoa(status) + "\n"
 }
 
-func (w *world) create(o client.Object) {
+func (w *testEnv) create(o client.Object) {
 	w.t.Helper()
-	if err := w.api.Create(w.t.Context(), o); err != nil {
+	if err := w.kubeClient.Create(w.t.Context(), o); err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-func (w *world) status(o client.Object) {
+func (w *testEnv) updateStatus(o client.Object) {
 	w.t.Helper()
-	if err := w.api.Status().Update(w.t.Context(), o); err != nil {
+	if err := w.kubeClient.Status().Update(w.t.Context(), o); err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-func (w *world) pod(namespace, name string, labels map[string]string, ports ...corev1.ContainerPort) *corev1.Pod {
+func (w *testEnv) createPod(namespace, name string, labels map[string]string, ports ...corev1.ContainerPort) *corev1.Pod {
 	w.t.Helper()
 	p := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, Labels: labels},
@@ -108,7 +108,7 @@ func (w *world) pod(namespace, name string, labels map[string]string, ports ...c
 	return p
 }
 
-func (w *world) presence(name string, labels map[string]string) *v1alpha1.Presence {
+func (w *testEnv) createPresence(name string, labels map[string]string) *v1alpha1.Presence {
 	w.t.Helper()
 	p := &v1alpha1.Presence{
 		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: name},
@@ -121,24 +121,24 @@ func (w *world) presence(name string, labels map[string]string) *v1alpha1.Presen
 	return p
 }
 
-// oracle returns the answers of a controller.
-type oracle struct{ w *world }
+// fakeController returns canned responses for the controller's HTTP API.
+type fakeController struct{ env *testEnv }
 
-func (o oracle) Explain(server string) (explain.Explanation, bool) {
-	if server != o.w.namespace+"/server-2" {
+func (o fakeController) Explain(server string) (explain.Explanation, bool) {
+	if server != o.env.namespace+"/server-2" {
 		return explain.Explanation{}, false
 	}
 	a, b := verdict.Observer{Name: "node-4", Zone: "a"}, verdict.Observer{Name: "node-5", Zone: "b"}
-	now := o.w.clock
-	said := func(by verdict.Observer) verdict.Observation {
+	now := o.env.fixedNow
+	hungObservation := func(by verdict.Observer) verdict.Observation {
 		return verdict.Observation{Observer: by, Band: "hung", Seen: now.Add(-3 * time.Second), Healthy: true, Online: true}
 	}
 	return explain.Explanation{
-		Presence: o.w.namespace + "/servers", Mode: "Automatic",
+		Presence: o.env.namespace + "/servers", Mode: "Automatic",
 		World: verdict.World{Now: now, Started: now.Add(-time.Hour), Warm: true},
 		Evidence: verdict.ServerEvidence{
 			Name: server, Incarnation: "u.1", Node: "node-2", NodeState: verdict.Alive, Lease: verdict.LeaseLive, Sessions: 100,
-			Assigned: []verdict.Observer{a, b}, Observations: []verdict.Observation{said(a), said(b)},
+			Assigned: []verdict.Observer{a, b}, Observations: []verdict.Observation{hungObservation(a), hungObservation(b)},
 		},
 		Verdict: verdict.Verdict{
 			State: verdict.Overloaded, Since: now.Add(-2 * time.Second), Reason: verdict.ReasonNotAnswering, Proven: true,
@@ -147,27 +147,27 @@ func (o oracle) Explain(server string) (explain.Explanation, bool) {
 	}, true
 }
 
-func (o oracle) Overview() (explain.Overview, bool) {
-	return explain.Overview{At: o.w.clock, Servers: []explain.Server{{Member: explain.Member{Name: o.w.namespace + "/server-2"}, Clients: 100}}}, true
+func (o fakeController) Overview() (explain.Overview, bool) {
+	return explain.Overview{At: o.env.fixedNow, Servers: []explain.Server{{Member: explain.Member{Name: o.env.namespace + "/server-2"}, Clients: 100}}}, true
 }
 
-func (o oracle) Leading() bool { return true }
+func (o fakeController) Leading() bool { return true }
 
-func (o oracle) Find(_ context.Context, id string, _ []string) ([]explain.Session, error) {
+func (o fakeController) Find(_ context.Context, id string, _ []string) ([]explain.Session, error) {
 	if id != "phone-1" {
 		return []explain.Session{}, nil
 	}
 	return []explain.Session{{
-		Presence: o.w.namespace + "/android", Server: o.w.namespace + "/server-2", Online: true, Since: o.w.clock.Add(-time.Hour),
+		Presence: o.env.namespace + "/android", Server: o.env.namespace + "/server-2", Online: true, Since: o.env.fixedNow.Add(-time.Hour),
 		Interval: metav1.Duration{Duration: 30 * time.Second},
 	}}, nil
 }
 
-// controller runs a controller's HTTP server. It listens on all addresses, because the API server
+// startFakeController runs a controller's HTTP server. It listens on all addresses, because the API server
 // doesn't connect to the loopback address.
-func (w *world) controller() (port int) {
+func (w *testEnv) startFakeController() (port int) {
 	w.t.Helper()
-	h, err := explain.New(explain.Config{Judge: oracle{w}, Sessions: oracle{w}, ID: "controller-0"})
+	h, err := explain.New(explain.Config{Judge: fakeController{w}, Sessions: fakeController{w}, ID: "controller-0"})
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -185,8 +185,8 @@ func (w *world) controller() (port int) {
 	return l.Addr().(*net.TCPAddr).Port
 }
 
-// proxiable returns an address of this machine that the API server connects to.
-func proxiable(t *testing.T) string {
+// nonLoopbackIP returns an address of this machine that the API server is willing to proxy to.
+func nonLoopbackIP(t *testing.T) string {
 	t.Helper()
 	all, err := net.InterfaceAddrs()
 	if err != nil {
@@ -202,18 +202,18 @@ func proxiable(t *testing.T) string {
 }
 
 func TestCommandsWithRealAPIServer(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	broker := map[string]string{"app": "broker", v1alpha1.AcceptingLabel: "true"}
 	for _, name := range []string{"server-1", "server-2", "server-3"} {
-		w.pod(w.namespace, name, broker)
+		w.createPod(w.namespace, name, broker)
 	}
-	w.pod(w.namespace, "web-1", map[string]string{"app": "web"})
-	servers := w.presence("servers", map[string]string{"app": "broker"})
+	w.createPod(w.namespace, "web-1", map[string]string{"app": "web"})
+	servers := w.createPresence("servers", map[string]string{"app": "broker"})
 
 	var b strings.Builder
-	b.WriteString(w.admin("why", "server-9"))
-	b.WriteString(w.admin("why", "web-1"))
-	b.WriteString(w.admin("why", "server-2"))
+	b.WriteString(w.runAsAdmin("why", "server-9"))
+	b.WriteString(w.runAsAdmin("why", "web-1"))
+	b.WriteString(w.runAsAdmin("why", "server-2"))
 	now := metav1.Now()
 	servers.Status = v1alpha1.PresenceStatus{
 		Subject: v1alpha1.SubjectServers, Mode: "Automatic", Reason: v1alpha1.ReasonOverloaded,
@@ -225,25 +225,25 @@ func TestCommandsWithRealAPIServer(t *testing.T) {
 			{Type: v1alpha1.ConditionFrozen, Status: metav1.ConditionFalse, Reason: v1alpha1.ReasonNotFrozen, LastTransitionTime: now},
 		},
 	}
-	w.status(servers)
-	b.WriteString(w.admin("why", "server-2"))
-	b.WriteString(w.admin("why", "pod/server-1"))
-	b.WriteString(w.admin("who", "phone-1"))
+	w.updateStatus(servers)
+	b.WriteString(w.runAsAdmin("why", "server-2"))
+	b.WriteString(w.runAsAdmin("why", "pod/server-1"))
+	b.WriteString(w.runAsAdmin("who", "phone-1"))
 
-	b.WriteString(w.admin("drain", "server-9"))
-	b.WriteString(w.admin("drain", "web-1"))
-	b.WriteString(w.admin("drain", "server-1", "--presence", "web"))
-	b.WriteString(w.admin("pause", "pod/server-1", "--why", "load test"))
-	b.WriteString(w.admin("pause", "pod/server-1"))
-	b.WriteString(w.admin("drain", "server-1"))
-	b.WriteString(w.admin("resume", "pod/server-1"))
-	b.WriteString(w.admin("resume", "pod/server-1"))
-	b.WriteString(w.admin("drain", "server-1"))
-	b.WriteString(w.admin("drain", "server-1"))
-	b.WriteString(w.admin("pause", "servers"))
-	b.WriteString(w.admin("pause", "brokers"))
-	b.WriteString(w.admin("resume", "servers"))
-	golden(t, "apiserver", b.String())
+	b.WriteString(w.runAsAdmin("drain", "server-9"))
+	b.WriteString(w.runAsAdmin("drain", "web-1"))
+	b.WriteString(w.runAsAdmin("drain", "server-1", "--presence", "web"))
+	b.WriteString(w.runAsAdmin("pause", "pod/server-1", "--why", "load test"))
+	b.WriteString(w.runAsAdmin("pause", "pod/server-1"))
+	b.WriteString(w.runAsAdmin("drain", "server-1"))
+	b.WriteString(w.runAsAdmin("resume", "pod/server-1"))
+	b.WriteString(w.runAsAdmin("resume", "pod/server-1"))
+	b.WriteString(w.runAsAdmin("drain", "server-1"))
+	b.WriteString(w.runAsAdmin("drain", "server-1"))
+	b.WriteString(w.runAsAdmin("pause", "servers"))
+	b.WriteString(w.runAsAdmin("pause", "brokers"))
+	b.WriteString(w.runAsAdmin("resume", "servers"))
+	checkGolden(t, "apiserver", b.String())
 }
 
 func TestControllerIsQueriedThroughAPIServer(t *testing.T) {
@@ -252,26 +252,26 @@ func TestControllerIsQueriedThroughAPIServer(t *testing.T) {
 		{"controllers in the pods of heartbeat servers", "server", "controller-http"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			w := newWorld(t)
-			address, port := proxiable(t), w.controller()
-			w.pod(w.namespace, "server-2", map[string]string{"app": "broker"})
-			w.presence("servers", map[string]string{"app": "broker"})
+			w := newTestEnv(t)
+			address, port := nonLoopbackIP(t), w.startFakeController()
+			w.createPod(w.namespace, "server-2", map[string]string{"app": "broker"})
+			w.createPresence("servers", map[string]string{"app": "broker"})
 			labels := map[string]string{"app.kubernetes.io/name": "rollcall", "app.kubernetes.io/component": tt.component}
-			c := w.pod(w.system, "controller-0", labels, corev1.ContainerPort{Name: tt.port, ContainerPort: int32(port)})
+			c := w.createPod(w.systemNamespace, "controller-0", labels, corev1.ContainerPort{Name: tt.port, ContainerPort: int32(port)})
 			c.Status = corev1.PodStatus{Phase: corev1.PodRunning, PodIP: address, PodIPs: []corev1.PodIP{{IP: address}}}
-			w.status(c)
+			w.updateStatus(c)
 			// Another controller doesn't answer. This must not matter.
-			away := w.pod(w.system, "controller-1", labels, corev1.ContainerPort{Name: tt.port, ContainerPort: 1})
-			away.Status = c.Status
-			w.status(away)
+			unreachable := w.createPod(w.systemNamespace, "controller-1", labels, corev1.ContainerPort{Name: tt.port, ContainerPort: 1})
+			unreachable.Status = c.Status
+			w.updateStatus(unreachable)
 
 			var b strings.Builder
-			b.WriteString(w.admin("why", "server-2"))
-			b.WriteString(w.admin("who", "phone-1"))
-			b.WriteString(w.admin("who", "phone-1", "-o", "json"))
-			b.WriteString(w.admin("who", "phone-2", "--presence", "android"))
-			golden(t, "proxied", regexp.MustCompile(`"since": ".*"`).ReplaceAllString(b.String(), `"since": "TIME"`))
-			if yaml := w.admin("why", "server-2", "-o", "yaml"); !strings.Contains(yaml, "state: Overloaded") || !strings.Contains(yaml, "failovers: []") {
+			b.WriteString(w.runAsAdmin("why", "server-2"))
+			b.WriteString(w.runAsAdmin("who", "phone-1"))
+			b.WriteString(w.runAsAdmin("who", "phone-1", "-o", "json"))
+			b.WriteString(w.runAsAdmin("who", "phone-2", "--presence", "android"))
+			checkGolden(t, "proxied", regexp.MustCompile(`"since": ".*"`).ReplaceAllString(b.String(), `"since": "TIME"`))
+			if yaml := w.runAsAdmin("why", "server-2", "-o", "yaml"); !strings.Contains(yaml, "state: Overloaded") || !strings.Contains(yaml, "failovers: []") {
 				t.Error(yaml)
 			}
 		})
@@ -279,50 +279,50 @@ func TestControllerIsQueriedThroughAPIServer(t *testing.T) {
 }
 
 func TestControllerIsQueriedWithoutAPIServer(t *testing.T) {
-	w := newWorld(t)
-	direct := "http://127.0.0.1:" + strconv.Itoa(w.controller())
-	gone := w.admin("why", "server-2", "--server", "https://127.0.0.1:1", "--controller", direct)
+	w := newTestEnv(t)
+	direct := "http://127.0.0.1:" + strconv.Itoa(w.startFakeController())
+	gone := w.runAsAdmin("why", "server-2", "--server", "https://127.0.0.1:1", "--controller", direct)
 	if !strings.Contains(gone, "is Overloaded") || !strings.Contains(gone, "The Failovers and the pod are unknown") || !strings.HasSuffix(gone, "status 0\n") {
 		t.Error(gone)
 	}
-	who := w.admin("who", "phone-1", "--server", "https://127.0.0.1:1", "--controller", direct)
+	who := w.runAsAdmin("who", "phone-1", "--server", "https://127.0.0.1:1", "--controller", direct)
 	if !strings.Contains(who, "im/server-2") || !strings.HasSuffix(who, "status 0\n") {
 		t.Error(who)
 	}
-	unknown := w.admin("why", "server-7", "--server", "https://127.0.0.1:1", "--controller", direct)
+	unknown := w.runAsAdmin("why", "server-7", "--server", "https://127.0.0.1:1", "--controller", direct)
 	if !strings.Contains(unknown, "doesn't watch a server im/server-7") || !strings.HasSuffix(unknown, "status 1\n") {
 		t.Error(unknown)
 	}
 }
 
 func TestDrainWaitsUntilFailoverEnds(t *testing.T) {
-	w := newWorld(t)
-	w.pod(w.namespace, "server-2", map[string]string{"app": "broker"})
-	w.presence("servers", map[string]string{"app": "broker"})
-	// This replaces a controller. It ends every Failover in two steps.
-	watch, err := w.api.Watch(t.Context(), &v1alpha1.FailoverList{}, client.InNamespace(w.namespace))
+	w := newTestEnv(t)
+	w.createPod(w.namespace, "server-2", map[string]string{"app": "broker"})
+	w.createPresence("servers", map[string]string{"app": "broker"})
+	// A fake controller finishes every Failover in two status updates.
+	watch, err := w.kubeClient.Watch(t.Context(), &v1alpha1.FailoverList{}, client.InNamespace(w.namespace))
 	if err != nil {
 		t.Fatal(err)
 	}
-	ends := []string{v1alpha1.ReasonMoved, v1alpha1.ReasonTimedOut}
-	played := make(chan error, 1)
+	endReasons := []string{v1alpha1.ReasonMoved, v1alpha1.ReasonTimedOut}
+	controllerDone := make(chan error, 1)
 	go func() {
-		played <- func() error {
+		controllerDone <- func() error {
 			for e := range watch.ResultChan() {
 				fo, ok := e.Object.(*v1alpha1.Failover)
 				switch {
-				case !ok || !open(fo):
+				case !ok || !isInProgress(fo):
 					continue
-				case state(fo) == "":
-					fo.Status = v1alpha1.FailoverStatus{Receivers: 1, Pending: 7, Conditions: progress(metav1.ConditionTrue, v1alpha1.ReasonMoving, "")}
+				case failoverState(fo) == "":
+					fo.Status = v1alpha1.FailoverStatus{Receivers: 1, Pending: 7, Conditions: failoverConditions(metav1.ConditionTrue, v1alpha1.ReasonMoving, "")}
 				default:
-					fo.Status = v1alpha1.FailoverStatus{Receivers: 1, Moved: 7, Conditions: progress(metav1.ConditionFalse, ends[0], "That was all.")}
-					ends = ends[1:]
+					fo.Status = v1alpha1.FailoverStatus{Receivers: 1, Moved: 7, Conditions: failoverConditions(metav1.ConditionFalse, endReasons[0], "That was all.")}
+					endReasons = endReasons[1:]
 				}
-				if err := w.api.Status().Update(context.WithoutCancel(t.Context()), fo); err != nil {
+				if err := w.kubeClient.Status().Update(context.WithoutCancel(t.Context()), fo); err != nil {
 					return err
 				}
-				if len(ends) == 0 {
+				if len(endReasons) == 0 {
 					return nil
 				}
 			}
@@ -330,36 +330,36 @@ func TestDrainWaitsUntilFailoverEnds(t *testing.T) {
 		}()
 	}()
 	for _, want := range []struct {
-		status int
-		says   []string
+		status  int
+		outputs []string
 	}{
 		{0, []string{"failover.rollcall.dev/server-2-xxxxx created", "Moved", "That was all.", "kubectl delete failover server-2-xxxxx -n im"}},
 		{exitFailed, []string{"error: the drain ended before all clients had moved (TimedOut): That was all.", "kubectl delete failover server-2-xxxxx -n im"}},
 	} {
-		status, stdout, stderr := w.run(w.cp.AdminKubeconfig(), "drain", "server-2", "--wait")
+		status, stdout, stderr := w.runCommand(w.controlPlane.AdminKubeconfig(), "drain", "server-2", "--wait")
 		if status != want.status {
 			t.Errorf("status %d, want %d: %s%s", status, want.status, stdout, stderr)
 		}
-		for _, s := range want.says {
+		for _, s := range want.outputs {
 			if !strings.Contains(stdout+stderr, s) {
 				t.Errorf("%s%s lacks %q", stdout, stderr, s)
 			}
 		}
 	}
 	watch.Stop()
-	if err := <-played; err != nil {
+	if err := <-controllerDone; err != nil {
 		t.Error(err)
 	}
 }
 
 func TestCommandsNameMissingPermissions(t *testing.T) {
-	w := newWorld(t)
-	bob, err := w.cp.Kubeconfig("bob")
+	w := newTestEnv(t)
+	bob, err := w.controlPlane.Kubeconfig("bob")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, args := range [][]string{{"why", "server-2"}, {"drain", "server-2"}, {"pause", "servers"}, {"who", "phone-1"}} {
-		status, stdout, stderr := w.run(bob, args...)
+		status, stdout, stderr := w.runCommand(bob, args...)
 		if status != exitFailed || stdout != "" || strings.Count(stderr, "\n") != 1 || !strings.Contains(stderr, "is not allowed: ask an administrator") {
 			t.Errorf("%v: %d, %q, %q", args, status, stdout, stderr)
 		}
@@ -367,14 +367,14 @@ func TestCommandsNameMissingPermissions(t *testing.T) {
 }
 
 func TestErrorsAreOneLineWithFix(t *testing.T) {
-	none := httptest.NewServer(http.NotFoundHandler())
-	defer none.Close()
-	there := []string{"--kubeconfig", "/dev/null", "-n", "im", "--server"}
+	emptyServer := httptest.NewServer(http.NotFoundHandler())
+	defer emptyServer.Close()
+	serverFlags := []string{"--kubeconfig", "/dev/null", "-n", "im", "--server"}
 	for _, tt := range []struct {
-		name   string
-		args   []string
-		status int
-		says   string
+		name    string
+		args    []string
+		status  int
+		wantErr string
 	}{
 		{"no subcommand", []string{}, exitUsage, "no subcommand given"},
 		{"an unknown subcommand", []string{"when"}, exitUsage, `unknown command "when"`},
@@ -383,25 +383,25 @@ func TestErrorsAreOneLineWithFix(t *testing.T) {
 		{"two servers", []string{"drain", "a", "b"}, exitUsage, "expected one server"},
 		{"an unknown format", []string{"why", "a", "-o", "wide"}, exitUsage, "use json or yaml"},
 		{"a table in JSON", []string{"drain", "a", "-o", "json", "--wait"}, exitUsage, "leave out --output"},
-		{"two namespaces", append([]string{"why", "x/server-2"}, append(there, none.URL)...), exitUsage, "name different namespaces"},
+		{"two namespaces", append([]string{"why", "x/server-2"}, append(serverFlags, emptyServer.URL)...), exitUsage, "name different namespaces"},
 		{"an invalid address of a controller", []string{"why", "a", "--controller", "10.0.0.1:8080"}, exitUsage, "write http://host:port"},
 		{"an invalid client ID", []string{"who", strings.Repeat("a", 2000)}, exitUsage, "can't be a client ID"},
-		{"an unknown kind", append([]string{"pause", "node/a"}, append(there, none.URL)...), exitUsage, "neither a Presence nor a pod"},
-		{"a kind that can't be adopted", append([]string{"adopt", "deployment/web"}, append(there, none.URL)...), exitUsage, "isn't the name of a Service"},
+		{"an unknown kind", append([]string{"pause", "node/a"}, append(serverFlags, emptyServer.URL)...), exitUsage, "neither a Presence nor a pod"},
+		{"a kind that can't be adopted", append([]string{"adopt", "deployment/web"}, append(serverFlags, emptyServer.URL)...), exitUsage, "isn't the name of a Service"},
 		{"a timeout of 0s", []string{"adopt", "web", "--timeout", "0s"}, exitUsage, "must be positive"},
 		{"a missing kubeconfig", []string{"why", "a", "--kubeconfig", "/dev/null/none"}, exitUsage, "kubeconfig can't be used"},
-		{"a cluster without Rollcall", append([]string{"why", "a"}, append(there, none.URL)...), exitFailed, "has no such resource. Choose the cluster with --context, or install Rollcall's CRDs"},
-		{"a pause in a cluster without Rollcall", append([]string{"pause", "a"}, append(there, none.URL)...), exitFailed, "install Rollcall's CRDs"},
-		{"an adoption without an API server", append([]string{"adopt", "a"}, append(there, "http://127.0.0.1:1")...), exitFailed, "can't reach the Kubernetes API"},
-		{"an API server that is down", append([]string{"why", "a"}, append(there, "http://127.0.0.1:1")...), exitFailed, "can't reach the Kubernetes API"},
-		{"a pause without an API server", append([]string{"pause", "a"}, append(there, "http://127.0.0.1:1")...), exitFailed, "rollcall pause"},
+		{"a cluster without Rollcall", append([]string{"why", "a"}, append(serverFlags, emptyServer.URL)...), exitFailed, "has no such resource. Choose the cluster with --context, or install Rollcall's CRDs"},
+		{"a pause in a cluster without Rollcall", append([]string{"pause", "a"}, append(serverFlags, emptyServer.URL)...), exitFailed, "install Rollcall's CRDs"},
+		{"an adoption without an API server", append([]string{"adopt", "a"}, append(serverFlags, "http://127.0.0.1:1")...), exitFailed, "can't reach the Kubernetes API"},
+		{"an API server that is down", append([]string{"why", "a"}, append(serverFlags, "http://127.0.0.1:1")...), exitFailed, "can't reach the Kubernetes API"},
+		{"a pause without an API server", append([]string{"pause", "a"}, append(serverFlags, "http://127.0.0.1:1")...), exitFailed, "rollcall pause"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var out, err bytes.Buffer
 			status := run(t.Context(), tt.args, newPlugin(&out, &err))
-			said := err.String()
-			if status != tt.status || out.Len() > 0 || strings.Count(said, "\n") != 1 || !strings.HasPrefix(said, "error: ") || !strings.Contains(said, tt.says) {
-				t.Errorf("status %d, %q%q, want %d and %q", status, out.String(), said, tt.status, tt.says)
+			output := err.String()
+			if status != tt.status || out.Len() > 0 || strings.Count(output, "\n") != 1 || !strings.HasPrefix(output, "error: ") || !strings.Contains(output, tt.wantErr) {
+				t.Errorf("status %d, %q%q, want %d and %q", status, out.String(), output, tt.status, tt.wantErr)
 			}
 		})
 	}

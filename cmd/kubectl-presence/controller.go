@@ -22,56 +22,53 @@ import (
 )
 
 const (
-	// askWithin is the time limit for an answer.
-	askWithin = 5 * time.Second
-	// maxAnswer is the maximum size of an answer, in bytes.
-	maxAnswer = 4 << 20
-	// httpPortName is the name of the port of a controller's HTTP server. httpPort is its default
-	// number.
-	httpPortName, httpPort = "http", 8080
-	// sharedPortName is the name of that port if the controller runs in the pod of a heartbeat
-	// server.
-	sharedPortName = "controller-http"
+	controllerQueryTimeout = 5 * time.Second
+	// maxResponseBytes limits the size of a controller's response.
+	maxResponseBytes = 4 << 20
+	// httpPortName is the name of the container port of a controller's HTTP server.
+	httpPortName, defaultHTTPPort = "http", 8080
+	// sharedPodPortName replaces httpPortName if the controller runs in the pod of a heartbeat server.
+	sharedPodPortName = "controller-http"
 
-	rollcallLabel  = "app.kubernetes.io/name=rollcall"
-	componentLabel = "app.kubernetes.io/component"
-	// controllerPods selects the pods that can run a controller. In the chart's small profile,
+	rollcallSelector = "app.kubernetes.io/name=rollcall"
+	componentLabel   = "app.kubernetes.io/component"
+	// controllerPodSelector selects the pods that can run a controller. In the chart's small profile,
 	// these are the heartbeat servers.
-	controllerPods = rollcallLabel + "," + componentLabel + " in (controller,server)"
+	controllerPodSelector = rollcallSelector + "," + componentLabel + " in (controller,server)"
 )
 
-// errNoController means that there is no controller pod.
-type errNoController struct{ error }
+// noControllerError means that there is no controller pod.
+type noControllerError struct{ error }
 
-// ask sends a query to the controller in --controller, or else to all controllers. It returns all
-// answers, and an error if there is none.
-func (p *plugin) ask(ctx context.Context, c *cluster, path string, query url.Values) ([]json.RawMessage, error) {
-	ctx, cancel := context.WithTimeout(ctx, askWithin)
+// queryControllers sends a query to the controller in --controller, or else to all controllers. It returns
+// all responses, and an error only if no controller responds.
+func (p *plugin) queryControllers(ctx context.Context, c *clusterClient, path string, query url.Values) ([]json.RawMessage, error) {
+	ctx, cancel := context.WithTimeout(ctx, controllerQueryTimeout)
 	defer cancel()
-	if p.controller != "" {
-		raw, err := direct(ctx, p.controller, path, query)
+	if p.controllerURL != "" {
+		raw, err := queryDirectly(ctx, p.controllerURL, path, query)
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w", p.controller, err)
+			return nil, fmt.Errorf("%s: %w", p.controllerURL, err)
 		}
 		return []json.RawMessage{raw}, nil
 	}
-	pods, err := c.controllers(ctx, p.system)
+	pods, err := c.listControllerPods(ctx, p.systemNamespace)
 	if err != nil {
 		return nil, err
 	}
 	var (
 		mu      sync.Mutex
 		answers []json.RawMessage
-		faults  []string
+		errs    []string
 		wg      sync.WaitGroup
 	)
 	for _, pod := range pods {
 		wg.Go(func() {
-			raw, err := c.proxied(ctx, pod, path, query)
+			raw, err := c.queryViaProxy(ctx, pod, path, query)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
-				faults = append(faults, "controller pod "+pod.name+": "+err.Error())
+				errs = append(errs, "controller pod "+pod.name+": "+err.Error())
 				return
 			}
 			answers = append(answers, raw)
@@ -81,11 +78,11 @@ func (p *plugin) ask(ctx context.Context, c *cluster, path string, query url.Val
 	switch {
 	case len(answers) > 0:
 		return answers, nil
-	case len(faults) > 0:
-		return nil, errors.New(strings.Join(faults, "; "))
+	case len(errs) > 0:
+		return nil, errors.New(strings.Join(errs, "; "))
 	}
-	return nil, errNoController{fmt.Errorf("there is no controller pod in namespace %s. Check: kubectl get pods -n %s -l %s. If Rollcall is installed in another namespace, set --system-namespace",
-		p.system, p.system, rollcallLabel)}
+	return nil, noControllerError{fmt.Errorf("there is no controller pod in namespace %s. Check: kubectl get pods -n %s -l %s. If Rollcall is installed in another namespace, set --system-namespace",
+		p.systemNamespace, p.systemNamespace, rollcallSelector)}
 }
 
 // controllerPod is a pod that runs a controller.
@@ -94,28 +91,27 @@ type controllerPod struct {
 	port            int // of the controller's HTTP server
 }
 
-// controllers lists the controllers in a namespace.
-func (c *cluster) controllers(ctx context.Context, namespace string) (all []controllerPod, err error) {
+func (c *clusterClient) listControllerPods(ctx context.Context, namespace string) (all []controllerPod, err error) {
 	var pods corev1.PodList
-	if err := c.list(ctx, "controllers", namespace, &pods, &client.ListOptions{Raw: &metav1.ListOptions{LabelSelector: controllerPods}}); err != nil {
+	if err := c.listInNamespace(ctx, "controllers", namespace, &pods, &client.ListOptions{Raw: &metav1.ListOptions{LabelSelector: controllerPodSelector}}); err != nil {
 		return nil, err
 	}
 	for _, pod := range pods.Items {
-		if port, ok := portOf(&pod); ok && pod.Status.Phase != corev1.PodSucceeded && pod.Status.Phase != corev1.PodFailed {
+		if port, ok := controllerPort(&pod); ok && pod.Status.Phase != corev1.PodSucceeded && pod.Status.Phase != corev1.PodFailed {
 			all = append(all, controllerPod{pod.Namespace, pod.Name, port})
 		}
 	}
 	return all, nil
 }
 
-// proxied queries one pod through the API server.
-func (c *cluster) proxied(ctx context.Context, pod controllerPod, path string, query url.Values) (json.RawMessage, error) {
+// queryViaProxy queries one controller pod through the API server's pod proxy.
+func (c *clusterClient) queryViaProxy(ctx context.Context, pod controllerPod, path string, query url.Values) (json.RawMessage, error) {
 	params := map[string]string{}
 	for k := range query {
 		params[k] = query.Get(k)
 	}
-	raw, err := c.pods.Pods(pod.namespace).ProxyGet("", pod.name, strconv.Itoa(pod.port), path, params).DoRaw(ctx)
-	switch refusal := refusedBy(raw); {
+	raw, err := c.podsGetter.Pods(pod.namespace).ProxyGet("", pod.name, strconv.Itoa(pod.port), path, params).DoRaw(ctx)
+	switch refusal := refusalReason(raw); {
 	case err == nil && json.Valid(raw):
 		return raw, nil
 	case err == nil:
@@ -127,16 +123,16 @@ func (c *cluster) proxied(ctx context.Context, pod controllerPod, path string, q
 	case apierrors.IsNotFound(err):
 		return nil, errors.New("it doesn't know the question. Use the plugin of the same version as Rollcall")
 	default:
-		return nil, fmt.Errorf("the Kubernetes API can't reach it (%w)", bare(err))
+		return nil, fmt.Errorf("the Kubernetes API can't reach it (%w)", unwrapURLError(err))
 	}
 }
 
-// portOf returns the port of the controller in a pod. It returns false if the pod runs no
+// controllerPort returns the port of the controller in a pod. It returns false if the pod runs no
 // controller.
-func portOf(pod *corev1.Pod) (port int, ok bool) {
-	own := pod.Labels[componentLabel] == "controller"
-	name := sharedPortName
-	if own {
+func controllerPort(pod *corev1.Pod) (port int, ok bool) {
+	isDedicated := pod.Labels[componentLabel] == "controller"
+	name := sharedPodPortName
+	if isDedicated {
 		name = httpPortName
 	}
 	for _, container := range pod.Spec.Containers {
@@ -146,22 +142,22 @@ func portOf(pod *corev1.Pod) (port int, ok bool) {
 			}
 		}
 	}
-	return httpPort, own
+	return defaultHTTPPort, isDedicated
 }
 
-// direct queries a controller at its own URL.
-func direct(ctx context.Context, base, path string, query url.Values) (json.RawMessage, error) {
+// queryDirectly queries a controller at its own URL.
+func queryDirectly(ctx context.Context, base, path string, query url.Values) (json.RawMessage, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimSuffix(base, "/")+path+"?"+query.Encode(), nil)
 	if err != nil {
 		return nil, err
 	}
 	response, err := http.DefaultClient.Do(request)
 	if err != nil {
-		return nil, fmt.Errorf("no answer (%w)", bare(err))
+		return nil, fmt.Errorf("no answer (%w)", unwrapURLError(err))
 	}
 	defer response.Body.Close()
-	raw, err := io.ReadAll(io.LimitReader(response.Body, maxAnswer))
-	switch refusal := refusedBy(raw); {
+	raw, err := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes))
+	switch refusal := refusalReason(raw); {
 	case err != nil:
 		return nil, fmt.Errorf("the answer broke off (%w)", err)
 	case refusal != "":
@@ -172,8 +168,8 @@ func direct(ctx context.Context, base, path string, query url.Values) (json.RawM
 	return raw, nil
 }
 
-// refusedBy returns why a controller refuses to answer, or "" if it doesn't refuse.
-func refusedBy(raw []byte) string {
+// refusalReason returns the reason if a controller's response is a refusal, and otherwise "".
+func refusalReason(raw []byte) string {
 	var r explain.Refusal
 	if json.Unmarshal(raw, &r) != nil {
 		return ""
@@ -181,19 +177,19 @@ func refusedBy(raw []byte) string {
 	return r.Refused
 }
 
-// judgement returns what the leading controller knows about a server. If the leader doesn't answer,
-// it uses another controller.
-func (p *plugin) judgement(ctx context.Context, c *cluster, server client.ObjectKey) (*explain.Judgement, error) {
-	answers, err := p.ask(ctx, c, explain.JudgementPath, url.Values{"server": {server.String()}})
+// fetchJudgement returns the leading controller's verdict and evidence for a server. If the leader doesn't
+// answer, it uses another controller.
+func (p *plugin) fetchJudgement(ctx context.Context, c *clusterClient, server client.ObjectKey) (*explain.Judgement, error) {
+	answers, err := p.queryControllers(ctx, c, explain.JudgementPath, url.Values{"server": {server.String()}})
 	if err != nil {
 		return nil, err
 	}
-	return leading(answers, func(j *explain.Judgement) (bool, time.Time) { return j.Leading, j.At })
+	return pickLeaderResponse(answers, func(j *explain.Judgement) (bool, time.Time) { return j.Leading, j.At })
 }
 
-// leading returns the answer of the leader, or else the newest one. of returns whether an answer is the
-// leader's, and its time.
-func leading[T any](answers []json.RawMessage, of func(*T) (bool, time.Time)) (*T, error) {
+// pickLeaderResponse decodes the responses and returns the leader's, or else the newest. describe returns
+// whether a response comes from the leader, and its time.
+func pickLeaderResponse[T any](answers []json.RawMessage, describe func(*T) (bool, time.Time)) (*T, error) {
 	var best *T
 	for _, raw := range answers {
 		var a T
@@ -201,9 +197,9 @@ func leading[T any](answers []json.RawMessage, of func(*T) (bool, time.Time)) (*
 			continue
 		}
 		if best != nil {
-			leads, at := of(&a)
-			led, was := of(best)
-			if led && !leads || led == leads && !at.After(was) {
+			isLeader, at := describe(&a)
+			bestIsLeader, bestAt := describe(best)
+			if bestIsLeader && !isLeader || bestIsLeader == isLeader && !at.After(bestAt) {
 				continue
 			}
 		}

@@ -15,7 +15,7 @@ import (
 )
 
 func (p *plugin) drainCommand() *cobra.Command {
-	var o output
+	var o outputOptions
 	var presence string
 	var wait bool
 	cmd := &cobra.Command{
@@ -28,122 +28,122 @@ those can handle. Connections of other servers stay open until the clients close
 The server stays out of service until its pod is replaced (a heartbeat server: until
 its process restarts) or you delete the Failover. Deleting it earlier cancels the drain.`,
 		Example: `  kubectl presence drain server-2 -n im --wait`,
-		Args:    one("server"),
+		Args:    exactlyOneArg("server"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if o.format != "" && wait {
 				return fmt.Errorf("--wait and --output %s exclude each other: leave out --output", o.format)
 			}
-			return p.drain(cmd.Context(), args[0], presence, wait, o)
+			return p.runDrain(cmd.Context(), args[0], presence, wait, o)
 		},
 	}
-	o.flag(cmd)
+	o.addFlag(cmd)
 	cmd.Flags().StringVar(&presence, "presence", "", "The `name` of the server's Presence. Default: the one that selects the server")
 	cmd.Flags().BoolVar(&wait, "wait", false, "Print the progress until the end. The exit status is 0 if no client is left on the server")
 	return cmd
 }
 
-func (p *plugin) drain(ctx context.Context, arg, presence string, wait bool, o output) error {
-	c, err := p.connect()
+func (p *plugin) runDrain(ctx context.Context, arg, presenceName string, wait bool, o outputOptions) error {
+	c, err := p.newClusterClient()
 	if err != nil {
 		return err
 	}
-	key, err := c.server(p, arg)
+	key, err := c.parseServerArg(p, arg)
 	if err != nil {
 		return err
 	}
-	of, err := c.drainable(ctx, key, presence)
+	owner, err := c.checkDrainable(ctx, key, presenceName)
 	if err != nil {
 		return err
 	}
-	p.turnTo(of)
+	p.useInstallationOf(owner)
 	fo := &v1alpha1.Failover{
 		ObjectMeta: metav1.ObjectMeta{GenerateName: key.Name + "-", Namespace: key.Namespace},
-		Spec:       v1alpha1.FailoverSpec{Presence: of.Name, Server: key.Name, Reason: v1alpha1.FailoverDrain},
+		Spec:       v1alpha1.FailoverSpec{Presence: owner.Name, Server: key.Name, Reason: v1alpha1.FailoverDrain},
 	}
-	if name := v1alpha1.InstallationOf(of); name != "" {
-		fo.Labels = map[string]string{v1alpha1.InstallationLabel: name} // still correct after the Presence is deleted
+	if name := v1alpha1.InstallationOf(owner); name != "" {
+		fo.Labels = map[string]string{v1alpha1.InstallationLabel: name} // the label still names the installation after the Presence is deleted
 	}
 	if err := c.Create(ctx, fo); err != nil {
-		return c.problem("creating a Failover in namespace "+key.Namespace, err)
+		return c.wrapAPIError("creating a Failover in namespace "+key.Namespace, err)
 	}
 	if o.format != "" {
 		fo.SetGroupVersionKind(v1alpha1.GroupVersion.WithKind("Failover"))
-		return o.print(p.out, fo)
+		return o.print(p.stdout, fo)
 	}
-	fmt.Fprintf(p.out, "failover.rollcall.dev/%s created\n", fo.Name)
+	fmt.Fprintf(p.stdout, "failover.rollcall.dev/%s created\n", fo.Name)
 	if !wait {
 		return nil
 	}
-	return p.follow(ctx, c, fo)
+	return p.followFailover(ctx, c, fo)
 }
 
-// drainable returns the Presence of a server. It returns an error if the server can't be drained.
-func (c *cluster) drainable(ctx context.Context, key client.ObjectKey, presence string) (*v1alpha1.Presence, error) {
-	s, err := c.subject(ctx, key)
+// checkDrainable returns the Presence of a server. It returns an error if the server can't be drained.
+func (c *clusterClient) checkDrainable(ctx context.Context, key client.ObjectKey, presenceName string) (*v1alpha1.Presence, error) {
+	s, err := c.readServerObjects(ctx, key)
 	if err != nil {
 		return nil, err
 	}
 	if s.pod == nil {
-		return nil, c.unknown(ctx, s)
+		return nil, c.unknownServerError(ctx, s)
 	}
-	of, why := chosen(s.presences, s.pod, presence)
-	if why == "" {
-		why = obstacle(of, s)
+	owner, reason := choosePresence(s.presences, s.pod, presenceName)
+	if reason == "" {
+		reason = drainBlockedReason(owner, s)
 	}
-	if why != "" {
-		return nil, fail("can't drain pod %s: %s", key.Name, why)
+	if reason != "" {
+		return nil, commandErrorf("can't drain pod %s: %s", key.Name, reason)
 	}
-	return of, nil
+	return owner, nil
 }
 
-// chosen returns the Presence of a pod, or why it has none. If name isn't empty, it must be the
-// name of that Presence.
-func chosen(all []v1alpha1.Presence, pod *corev1.Pod, name string) (of *v1alpha1.Presence, why string) {
-	of = responsible(all, pod)
-	if name != "" && (of == nil || of.Name != name) {
-		i := slices.IndexFunc(all, func(p v1alpha1.Presence) bool { return p.Name == name })
+// choosePresence returns the Presence that applies to a pod, or the reason why there is none. If name isn't
+// empty, it must be the name of that Presence.
+func choosePresence(presences []v1alpha1.Presence, pod *corev1.Pod, name string) (presence *v1alpha1.Presence, reason string) {
+	presence = presenceForPod(presences, pod)
+	if name != "" && (presence == nil || presence.Name != name) {
+		i := slices.IndexFunc(presences, func(p v1alpha1.Presence) bool { return p.Name == name })
 		switch {
 		case i < 0:
 			return nil, fmt.Sprintf("namespace %s has no Presence %s of servers. Leave out --presence, or list them: kubectl get presences -n %s", pod.Namespace, name, pod.Namespace)
-		case !selects(&all[i], pod):
+		case !selectsPod(&presences[i], pod):
 			return nil, fmt.Sprintf("Presence %s doesn't select it. Leave out --presence, or change spec.servers.selector", name)
 		}
-		return nil, fmt.Sprintf("the older Presence %s selects it too, and only that one applies. Leave out --presence", of.Name)
+		return nil, fmt.Sprintf("the older Presence %s selects it too, and only that one applies. Leave out --presence", presence.Name)
 	}
-	if of == nil {
+	if presence == nil {
 		return nil, fmt.Sprintf("no Presence in namespace %s selects it. Create one, or give the pod the labels of spec.servers.selector", pod.Namespace)
 	}
-	return of, ""
+	return presence, ""
 }
 
-// obstacle returns why a drain would have no effect, and how to solve that. It returns "" if it
+// drainBlockedReason returns why a drain would have no effect, and how to solve that. It returns "" if it
 // finds no reason.
-func obstacle(of *v1alpha1.Presence, s *subject) string {
-	pod, about := s.pod, s.failovers
-	if c := meta.FindStatusCondition(of.Status.Conditions, v1alpha1.ConditionAccepted); c != nil && c.Status == metav1.ConditionFalse {
-		return fmt.Sprintf("Rollcall doesn't apply its Presence %s (%s): %s", of.Name, c.Reason, c.Message)
+func drainBlockedReason(presence *v1alpha1.Presence, s *serverObjects) string {
+	pod, failovers := s.pod, s.failovers
+	if c := meta.FindStatusCondition(presence.Status.Conditions, v1alpha1.ConditionAccepted); c != nil && c.Status == metav1.ConditionFalse {
+		return fmt.Sprintf("Rollcall doesn't apply its Presence %s (%s): %s", presence.Name, c.Reason, c.Message)
 	}
 	if pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed {
 		return "it has ended and has no clients"
 	}
-	for i := range about {
-		if fo := &about[i]; fo.Spec.Count == nil && open(fo) {
+	for i := range failovers {
+		if fo := &failovers[i]; fo.Spec.Count == nil && isInProgress(fo) {
 			return fmt.Sprintf("Failover %s is already moving its clients. To follow it: kubectl get failover %s -n %s -w", fo.Name, fo.Name, fo.Namespace)
 		}
 	}
-	if fo := drainOf(s); fo != nil {
-		return fmt.Sprintf("Failover %s has drained it already. To put the server back in service: %s", fo.Name, backInService(fo))
+	if fo := activeDrain(s); fo != nil {
+		return fmt.Sprintf("Failover %s has drained it already. To put the server back in service: %s", fo.Name, undrainCommand(fo))
 	}
-	if c := stuck(of, pod); c != nil {
-		return fmt.Sprintf("Services would keep sending clients to it (%s): %s", c.Reason, because(c.Message))
+	if c := blockingDivertCondition(presence, pod); c != nil {
+		return fmt.Sprintf("Services would keep sending clients to it (%s): %s", c.Reason, trimDivertPrefix(c.Message))
 	}
-	if _, ok := of.Annotations[v1alpha1.PausedAnnotation]; ok {
-		return fmt.Sprintf("its Presence is paused. To resume: kubectl presence resume %s -n %s", of.Name, of.Namespace)
+	if _, ok := presence.Annotations[v1alpha1.PausedAnnotation]; ok {
+		return fmt.Sprintf("its Presence is paused. To resume: kubectl presence resume %s -n %s", presence.Name, presence.Namespace)
 	}
 	if _, ok := pod.Annotations[v1alpha1.PausedAnnotation]; ok {
 		return fmt.Sprintf("it is paused. To resume: kubectl presence resume pod/%s -n %s", pod.Name, pod.Namespace)
 	}
-	if c := meta.FindStatusCondition(of.Status.Conditions, v1alpha1.ConditionFrozen); c != nil && c.Status == metav1.ConditionTrue && c.Reason == v1alpha1.ReasonPaused {
+	if c := meta.FindStatusCondition(presence.Status.Conditions, v1alpha1.ConditionFrozen); c != nil && c.Status == metav1.ConditionTrue && c.Reason == v1alpha1.ReasonPaused {
 		return `Rollcall is paused. To resume, run "rollcall resume" in a controller pod`
 	}
 	return ""

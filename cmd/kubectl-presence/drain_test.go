@@ -11,23 +11,23 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-func presenceOf(name string, labels map[string]string) v1alpha1.Presence {
+func newPresence(name string, labels map[string]string) v1alpha1.Presence {
 	return v1alpha1.Presence{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "im"},
 		Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Selector: metav1.LabelSelector{MatchLabels: labels}}},
 	}
 }
 
-func podOf(labels map[string]string) *corev1.Pod {
-	return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "server-2", Namespace: "im", Labels: labels, CreationTimestamp: metav1.NewTime(ago(time.Hour))}}
+func newPod(labels map[string]string) *corev1.Pod {
+	return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "server-2", Namespace: "im", Labels: labels, CreationTimestamp: metav1.NewTime(timeAgo(time.Hour))}}
 }
 
 func TestDrainChoosesPresenceThatSelectsServer(t *testing.T) {
 	broker := map[string]string{"app": "broker"}
-	refused := presenceOf("newer", broker)
+	refused := newPresence("newer", broker)
 	refused.Status.Conditions = []metav1.Condition{{Type: v1alpha1.ConditionAccepted, Status: metav1.ConditionFalse, Reason: v1alpha1.ReasonConflict}}
-	all := []v1alpha1.Presence{presenceOf("web", map[string]string{"app": "web"}), refused, presenceOf("brokers", broker)}
-	for _, tt := range []struct{ name, wish, of, why string }{
+	all := []v1alpha1.Presence{newPresence("web", map[string]string{"app": "web"}), refused, newPresence("brokers", broker)}
+	for _, tt := range []struct{ name, requested, of, why string }{
 		{"the accepted Presence", "", "brokers", ""},
 		{"the Presence in the command", "brokers", "brokers", ""},
 		{"an unknown Presence", "b", "", "namespace im has no Presence b of servers"},
@@ -35,7 +35,7 @@ func TestDrainChoosesPresenceThatSelectsServer(t *testing.T) {
 		{"a Presence that isn't accepted", "newer", "", "the older Presence brokers selects it too"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			of, why := chosen(all, podOf(broker), tt.wish)
+			of, why := choosePresence(all, newPod(broker), tt.requested)
 			name := ""
 			if of != nil {
 				name = of.Name
@@ -45,32 +45,32 @@ func TestDrainChoosesPresenceThatSelectsServer(t *testing.T) {
 			}
 		})
 	}
-	if of, why := chosen(all, podOf(nil), ""); of != nil || !strings.Contains(why, "no Presence in namespace im selects it") {
+	if of, why := choosePresence(all, newPod(nil), ""); of != nil || !strings.Contains(why, "no Presence in namespace im selects it") {
 		t.Errorf("a pod that no Presence selects: got %v, %q", of, why)
 	}
 }
 
-func undiverted(reason string) []metav1.Condition {
+func notDivertedConditions(reason string) []metav1.Condition {
 	return []metav1.Condition{{Type: v1alpha1.ConditionDiverted, Status: metav1.ConditionFalse, Reason: reason, Message: "Run kubectl presence adopt."}}
 }
 
 func TestDrainIsRefusedWithReason(t *testing.T) {
 	paused := map[string]string{v1alpha1.PausedAnnotation: "true"}
-	moving := failoverOf("f-1", v1alpha1.FailoverOverloaded, ago(time.Minute), v1alpha1.FailoverStatus{Conditions: progress(metav1.ConditionTrue, v1alpha1.ReasonMoving, "")})
-	drained := failoverOf("f-2", v1alpha1.FailoverDrain, ago(time.Minute), v1alpha1.FailoverStatus{Conditions: progress(metav1.ConditionFalse, v1alpha1.ReasonMoved, "")})
-	uncounted := failoverOf("f-3", v1alpha1.FailoverDrain, ago(time.Minute), v1alpha1.FailoverStatus{Conditions: progress(metav1.ConditionFalse, v1alpha1.ReasonNotCounted, "")})
-	cancelled := failoverOf("f-4", v1alpha1.FailoverDrain, ago(time.Minute), v1alpha1.FailoverStatus{Conditions: progress(metav1.ConditionFalse, v1alpha1.ReasonCancelled, "")})
-	some := moving
-	some.Spec.Count = new(int32(5))
+	moving := newFailover("f-1", v1alpha1.FailoverOverloaded, timeAgo(time.Minute), v1alpha1.FailoverStatus{Conditions: failoverConditions(metav1.ConditionTrue, v1alpha1.ReasonMoving, "")})
+	drained := newFailover("f-2", v1alpha1.FailoverDrain, timeAgo(time.Minute), v1alpha1.FailoverStatus{Conditions: failoverConditions(metav1.ConditionFalse, v1alpha1.ReasonMoved, "")})
+	uncounted := newFailover("f-3", v1alpha1.FailoverDrain, timeAgo(time.Minute), v1alpha1.FailoverStatus{Conditions: failoverConditions(metav1.ConditionFalse, v1alpha1.ReasonNotCounted, "")})
+	cancelled := newFailover("f-4", v1alpha1.FailoverDrain, timeAgo(time.Minute), v1alpha1.FailoverStatus{Conditions: failoverConditions(metav1.ConditionFalse, v1alpha1.ReasonCancelled, "")})
+	partial := moving
+	partial.Spec.Count = new(int32(5))
 	for _, tt := range []struct {
-		name    string
-		change  func(of *v1alpha1.Presence, pod *corev1.Pod)
-		about   []v1alpha1.Failover
-		because string
+		name       string
+		change     func(presence *v1alpha1.Presence, pod *corev1.Pod)
+		failovers  []v1alpha1.Failover
+		wantReason string
 	}{
 		{"nothing prevents a drain", func(*v1alpha1.Presence, *corev1.Pod) {}, nil, ""},
 		{"its clients are being moved", func(*v1alpha1.Presence, *corev1.Pod) {}, []v1alpha1.Failover{moving}, "Failover f-1 is already moving its clients"},
-		{"only some of its clients are being moved", func(*v1alpha1.Presence, *corev1.Pod) {}, []v1alpha1.Failover{some}, ""},
+		{"only some of its clients are being moved", func(*v1alpha1.Presence, *corev1.Pod) {}, []v1alpha1.Failover{partial}, ""},
 		{"the pod was drained and is out of service by its label", func(_ *v1alpha1.Presence, pod *corev1.Pod) {
 			pod.Labels = map[string]string{v1alpha1.AcceptingLabel: "false"}
 		}, []v1alpha1.Failover{drained}, "To put the server back in service: kubectl delete failover f-2 -n im"},
@@ -88,36 +88,36 @@ func TestDrainIsRefusedWithReason(t *testing.T) {
 		}, []v1alpha1.Failover{drained}, ""},
 		{"the pod has ended", func(_ *v1alpha1.Presence, pod *corev1.Pod) { pod.Status.Phase = corev1.PodFailed }, nil, "it has ended"},
 		{"the pod is paused", func(_ *v1alpha1.Presence, pod *corev1.Pod) { pod.Annotations = paused }, nil, "kubectl presence resume pod/server-2 -n im"},
-		{"the Presence is paused", func(of *v1alpha1.Presence, _ *corev1.Pod) { of.Annotations = paused }, nil, "kubectl presence resume brokers -n im"},
-		{"Rollcall is paused", func(of *v1alpha1.Presence, _ *corev1.Pod) {
-			of.Status.Conditions = []metav1.Condition{{Type: v1alpha1.ConditionFrozen, Status: metav1.ConditionTrue, Reason: v1alpha1.ReasonPaused}}
+		{"the Presence is paused", func(presence *v1alpha1.Presence, _ *corev1.Pod) { presence.Annotations = paused }, nil, "kubectl presence resume brokers -n im"},
+		{"Rollcall is paused", func(presence *v1alpha1.Presence, _ *corev1.Pod) {
+			presence.Status.Conditions = []metav1.Condition{{Type: v1alpha1.ConditionFrozen, Status: metav1.ConditionTrue, Reason: v1alpha1.ReasonPaused}}
 		}, nil, "rollcall resume"},
-		{"failover is stopped, which doesn't prevent a drain", func(of *v1alpha1.Presence, _ *corev1.Pod) {
-			of.Status.Conditions = []metav1.Condition{{Type: v1alpha1.ConditionFrozen, Status: metav1.ConditionTrue, Reason: v1alpha1.ReasonTooManyLost}}
+		{"failover is stopped, which doesn't prevent a drain", func(presence *v1alpha1.Presence, _ *corev1.Pod) {
+			presence.Status.Conditions = []metav1.Condition{{Type: v1alpha1.ConditionFrozen, Status: metav1.ConditionTrue, Reason: v1alpha1.ReasonTooManyLost}}
 		}, nil, ""},
-		{"its Service would route clients back to it", func(of *v1alpha1.Presence, _ *corev1.Pod) {
-			of.Status.Conditions = undiverted(v1alpha1.ReasonNotFollowing)
+		{"its Service would route clients back to it", func(presence *v1alpha1.Presence, _ *corev1.Pod) {
+			presence.Status.Conditions = notDivertedConditions(v1alpha1.ReasonNotFollowing)
 		}, nil, "Services would keep sending clients to it (NotFollowing): Run kubectl presence adopt"},
-		{"the pod lacks the label", func(of *v1alpha1.Presence, _ *corev1.Pod) {
-			of.Status.Conditions = undiverted(v1alpha1.ReasonNotLabelled)
+		{"the pod lacks the label", func(presence *v1alpha1.Presence, _ *corev1.Pod) {
+			presence.Status.Conditions = notDivertedConditions(v1alpha1.ReasonNotLabelled)
 		}, nil, "Services would keep sending clients to it"},
-		{"another pod lacks the label", func(of *v1alpha1.Presence, pod *corev1.Pod) {
-			of.Status.Conditions = undiverted(v1alpha1.ReasonNotLabelled)
+		{"another pod lacks the label", func(presence *v1alpha1.Presence, pod *corev1.Pod) {
+			presence.Status.Conditions = notDivertedConditions(v1alpha1.ReasonNotLabelled)
 			pod.Labels = map[string]string{v1alpha1.AcceptingLabel: "true"}
 		}, nil, ""},
-		{"another pod lacks the readiness gate", func(of *v1alpha1.Presence, pod *corev1.Pod) {
-			of.Status.Conditions = undiverted(v1alpha1.ReasonNotGated)
+		{"another pod lacks the readiness gate", func(presence *v1alpha1.Presence, pod *corev1.Pod) {
+			presence.Status.Conditions = notDivertedConditions(v1alpha1.ReasonNotGated)
 			pod.Spec.ReadinessGates = []corev1.PodReadinessGate{{ConditionType: v1alpha1.AcceptingGate}}
 		}, nil, ""},
-		{"the Presence isn't accepted", func(of *v1alpha1.Presence, _ *corev1.Pod) {
-			of.Status.Conditions = []metav1.Condition{{Type: v1alpha1.ConditionAccepted, Status: metav1.ConditionFalse, Reason: v1alpha1.ReasonConflict}}
+		{"the Presence isn't accepted", func(presence *v1alpha1.Presence, _ *corev1.Pod) {
+			presence.Status.Conditions = []metav1.Condition{{Type: v1alpha1.ConditionAccepted, Status: metav1.ConditionFalse, Reason: v1alpha1.ReasonConflict}}
 		}, nil, "Rollcall doesn't apply its Presence brokers (SelectedByAnother)"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			of, pod := presenceOf("brokers", nil), podOf(nil)
-			tt.change(&of, pod)
-			if why := obstacle(&of, &subject{pod: pod, failovers: tt.about}); !strings.Contains(why, tt.because) || (why == "") != (tt.because == "") {
-				t.Errorf("%q, want %q", why, tt.because)
+			presence, pod := newPresence("brokers", nil), newPod(nil)
+			tt.change(&presence, pod)
+			if why := drainBlockedReason(&presence, &serverObjects{pod: pod, failovers: tt.failovers}); !strings.Contains(why, tt.wantReason) || (why == "") != (tt.wantReason == "") {
+				t.Errorf("%q, want %q", why, tt.wantReason)
 			}
 		})
 	}
@@ -127,11 +127,11 @@ func TestServerStateComesFromPresenceStatus(t *testing.T) {
 	judging := metav1.Condition{Type: v1alpha1.ConditionReady, Status: metav1.ConditionTrue, Reason: v1alpha1.ReasonJudging}
 	full := make([]v1alpha1.MemberStatus, v1alpha1.MaxNotAlive)
 	for _, tt := range []struct {
-		name   string
-		status v1alpha1.PresenceStatus
-		state  string
-		says   string
-		stale  bool
+		name        string
+		status      v1alpha1.PresenceStatus
+		state       string
+		wantMessage string
+		stale       bool
 	}{
 		{"no status yet", v1alpha1.PresenceStatus{}, "Unknown", "has no status yet", false},
 		{"not listed", v1alpha1.PresenceStatus{Conditions: []metav1.Condition{judging}}, "Alive", "doesn't list it", false},
@@ -148,10 +148,10 @@ func TestServerStateComesFromPresenceStatus(t *testing.T) {
 		}, "Unknown", "SelectedByAnother", false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			of := presenceOf("brokers", nil)
-			of.Status = tt.status
-			s := statusOf(&of, "server-2")
-			if s.State != tt.state || !strings.Contains(s.Message, tt.says) || (s.Stale != "") != tt.stale {
+			presence := newPresence("brokers", nil)
+			presence.Status = tt.status
+			s := verdictFromStatus(&presence, "server-2")
+			if s.State != tt.state || !strings.Contains(s.Message, tt.wantMessage) || (s.StaleReason != "") != tt.stale {
 				t.Errorf("%+v", s)
 			}
 		})

@@ -10,29 +10,28 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// open reports whether a Failover is still in progress.
-func open(fo *v1alpha1.Failover) bool {
+func isInProgress(fo *v1alpha1.Failover) bool {
 	return !meta.IsStatusConditionFalse(fo.Status.Conditions, v1alpha1.ConditionProcessing)
 }
 
-// state returns what kubectl get failovers prints in the column STATE.
-func state(fo *v1alpha1.Failover) string {
+// failoverState returns what kubectl get failovers prints in the column STATE.
+func failoverState(fo *v1alpha1.Failover) string {
 	if c := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing); c != nil {
 		return c.Reason
 	}
 	return ""
 }
 
-// drainOf returns the Failover that has drained a server, if it still keeps the server out of
+// activeDrain returns the Failover that has drained a server, if it still keeps the server out of
 // service. Otherwise it returns nil. The server's pod must exist.
-func drainOf(s *subject) *v1alpha1.Failover {
-	pod, about := s.pod, s.failovers
-	if pod.Labels[v1alpha1.AcceptingLabel] != "false" && v1alpha1.GateOf(pod) != corev1.ConditionFalse && len(s.outOf) == 0 {
+func activeDrain(s *serverObjects) *v1alpha1.Failover {
+	pod, failovers := s.pod, s.failovers
+	if pod.Labels[v1alpha1.AcceptingLabel] != "false" && v1alpha1.GateOf(pod) != corev1.ConditionFalse && len(s.removedFromServices) == 0 {
 		return nil
 	}
-	for i := range about {
-		fo := &about[i]
-		if fo.Spec.Reason == v1alpha1.FailoverDrain && fo.Spec.Count == nil && !open(fo) && state(fo) != v1alpha1.ReasonCancelled &&
+	for i := range failovers {
+		fo := &failovers[i]
+		if fo.Spec.Reason == v1alpha1.FailoverDrain && fo.Spec.Count == nil && !isInProgress(fo) && failoverState(fo) != v1alpha1.ReasonCancelled &&
 			fo.CreationTimestamp.After(pod.CreationTimestamp.Time) {
 			return fo
 		}
@@ -40,8 +39,8 @@ func drainOf(s *subject) *v1alpha1.Failover {
 	return nil
 }
 
-// backInService returns the command that puts a drained server back in service.
-func backInService(fo *v1alpha1.Failover) string {
+// undrainCommand returns the command that puts a drained server back in service.
+func undrainCommand(fo *v1alpha1.Failover) string {
 	return "kubectl delete failover " + fo.Name + " -n " + fo.Namespace
 }
 
@@ -51,22 +50,23 @@ var failoverHeader = []string{"NAME", "REASON", "TO", "MOVED", "PENDING", "LOST"
 // seen the Failover, and "?" if the clients weren't counted.
 func failoverRow(fo *v1alpha1.Failover, now time.Time) []string {
 	s := fo.Status
-	row := []string{fo.Name, string(fo.Spec.Reason), "", "", "", "", state(fo), age(fo.CreationTimestamp.Time, now)}
+	row := []string{fo.Name, string(fo.Spec.Reason), "", "", "", "", failoverState(fo), formatAge(fo.CreationTimestamp.Time, now)}
 	if row[6] == "" {
 		return row
 	}
 	row[2] = strconv.Itoa(int(s.Receivers))
 	for i, n := range []int32{s.Moved, s.Pending, s.Lost} {
-		if row[3+i] = strconv.Itoa(int(n)); uncounted(fo) {
+		if row[3+i] = strconv.Itoa(int(n)); areClientsUncounted(fo) {
 			row[3+i] = "?"
 		}
 	}
 	return row
 }
 
-// uncounted reports whether the zeros of a Failover can mean that its clients weren't counted.
-func uncounted(fo *v1alpha1.Failover) bool {
+// areClientsUncounted reports whether the zero counts in a Failover's status may mean "not counted" instead
+// of "none".
+func areClientsUncounted(fo *v1alpha1.Failover) bool {
 	s := fo.Status
-	return state(fo) == v1alpha1.ReasonNotCounted ||
-		state(fo) == v1alpha1.ReasonMoving && fo.Spec.Clients == 0 && s.Moved == 0 && s.Pending == 0 && s.Lost == 0
+	return failoverState(fo) == v1alpha1.ReasonNotCounted ||
+		failoverState(fo) == v1alpha1.ReasonMoving && fo.Spec.Clients == 0 && s.Moved == 0 && s.Pending == 0 && s.Lost == 0
 }

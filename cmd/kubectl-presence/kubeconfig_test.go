@@ -16,9 +16,9 @@ import (
 	"time"
 )
 
-// asked starts an API server without objects. It also returns the first request that the server
+// newEmptyAPIServer starts an API server without objects. It also returns the first request that the server
 // gets.
-func asked(t *testing.T) (s *httptest.Server, first func() *http.Request) {
+func newEmptyAPIServer(t *testing.T) (s *httptest.Server, firstRequest func() *http.Request) {
 	t.Helper()
 	var mu sync.Mutex
 	var got *http.Request
@@ -39,15 +39,15 @@ func asked(t *testing.T) (s *httptest.Server, first func() *http.Request) {
 	}
 }
 
-// trusting returns the entry for a server's certificate in a kubeconfig.
-func trusting(s *httptest.Server) string {
+// caDataEntry returns the entry for a server's certificate in a kubeconfig.
+func caDataEntry(s *httptest.Server) string {
 	authority := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw})
 	return ", certificate-authority-data: " + base64.StdEncoding.EncodeToString(authority)
 }
 
-// kubeconfig writes a kubeconfig with one cluster and two contexts. The first context is the
+// writeKubeconfig writes a kubeconfig with one cluster and two contexts. The first context is the
 // current one.
-func kubeconfig(t *testing.T, server, cluster, user string) string {
+func writeKubeconfig(t *testing.T, server, cluster, user string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "config")
 	text := fmt.Sprintf(`apiVersion: v1
@@ -65,8 +65,8 @@ users: [{name: me, user: {%s}}]
 	return path
 }
 
-// why runs the command why, and returns its output.
-func why(t *testing.T, args ...string) string {
+// runWhy runs the command why, and returns its output.
+func runWhy(t *testing.T, args ...string) string {
 	t.Helper()
 	var b bytes.Buffer
 	run(t.Context(), append([]string{"why", "server-1"}, args...), newPlugin(&b, &b))
@@ -98,12 +98,12 @@ echo '{"apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential"
 		{"another user", `token: secret`, []string{"--as", "ann"}, "Impersonate-User", "ann", "im"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s, first := asked(t)
+			s, first := newEmptyAPIServer(t)
 			s.StartTLS() // without TLS, no credentials are sent
-			said := why(t, append(c.args, "--kubeconfig", kubeconfig(t, s.URL, trusting(s), c.user))...)
+			output := runWhy(t, append(c.args, "--kubeconfig", writeKubeconfig(t, s.URL, caDataEntry(s), c.user))...)
 			r := first()
 			if r == nil {
-				t.Fatalf("the API server was not asked: %s", said)
+				t.Fatalf("the API server was not asked: %s", output)
 			}
 			if got := r.Header.Get(c.header); got != c.want {
 				t.Errorf("%s is %q, want %q", c.header, got, c.want)
@@ -116,41 +116,41 @@ echo '{"apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential"
 }
 
 func TestKubeconfigsAreMerged(t *testing.T) {
-	s, first := asked(t)
+	s, first := newEmptyAPIServer(t)
 	s.Start()
 	context := filepath.Join(t.TempDir(), "context")
 	text := "apiVersion: v1\nkind: Config\ncurrent-context: mine\ncontexts: [{name: mine, context: {cluster: there, user: me, namespace: both}}]\n"
 	if err := os.WriteFile(context, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	t.Setenv("KUBECONFIG", context+string(filepath.ListSeparator)+kubeconfig(t, s.URL, "", "token: secret"))
-	said := why(t)
+	t.Setenv("KUBECONFIG", context+string(filepath.ListSeparator)+writeKubeconfig(t, s.URL, "", "token: secret"))
+	output := runWhy(t)
 	if r := first(); r == nil || !strings.Contains(r.URL.Path, "/namespaces/both/") {
-		t.Errorf("asked for %v: %s", r, said)
+		t.Errorf("asked for %v: %s", r, output)
 	}
 }
 
 func TestAProxyOfTheKubeconfigIsUsed(t *testing.T) {
-	proxy, first := asked(t) // it answers requests for all hosts
+	proxy, first := newEmptyAPIServer(t) // it answers requests for all hosts
 	proxy.Start()
-	said := why(t, "--kubeconfig", kubeconfig(t, "http://api.test", `, proxy-url: "`+proxy.URL+`"`, "token: secret"))
+	output := runWhy(t, "--kubeconfig", writeKubeconfig(t, "http://api.test", `, proxy-url: "`+proxy.URL+`"`, "token: secret"))
 	if r := first(); r == nil || r.Host != "api.test" {
-		t.Errorf("the proxy was asked for %v: %s", r, said)
+		t.Errorf("the proxy was asked for %v: %s", r, output)
 	}
 }
 
 func TestConnectionErrorGivesReason(t *testing.T) {
 	secure := httptest.NewTLSServer(http.NotFoundHandler())
 	defer secure.Close()
-	for _, c := range []struct{ name, server, user, says string }{
+	for _, c := range []struct{ name, server, user, wantErr string }{
 		{"a certificate that isn't trusted", secure.URL, "token: secret", "certificate of the Kubernetes API at " + secure.URL + " isn't trusted. Check certificate-authority"},
 		{"a credential plugin that isn't installed", secure.URL, "exec: {apiVersion: client.authentication.k8s.io/v1, interactiveMode: Never, command: /dev/null/login}", "credential plugin failed"},
 		{"an auth-provider that Kubernetes has removed", secure.URL, "auth-provider: {name: gcp}", "The gcp auth plugin has been removed. Please use"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			said := why(t, "--kubeconfig", kubeconfig(t, c.server, "", c.user))
-			if !strings.Contains(said, c.says) || strings.Count(said, "\n") != 1 {
-				t.Errorf("%q lacks %q", said, c.says)
+			output := runWhy(t, "--kubeconfig", writeKubeconfig(t, c.server, "", c.user))
+			if !strings.Contains(output, c.wantErr) || strings.Count(output, "\n") != 1 {
+				t.Errorf("%q lacks %q", output, c.wantErr)
 			}
 		})
 	}

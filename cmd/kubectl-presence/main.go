@@ -30,8 +30,8 @@ const (
 	exitUsage  = 2
 )
 
-// defaultSystem is the namespace that Rollcall is usually installed in.
-const defaultSystem = "rollcall-system"
+// defaultSystemNamespace is the namespace that Rollcall is usually installed in.
+const defaultSystemNamespace = "rollcall-system"
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -43,14 +43,14 @@ func main() {
 func run(ctx context.Context, args []string, p *plugin) int {
 	root := p.rootCommand()
 	root.SetArgs(args)
-	root.SetOut(p.out)
-	root.SetErr(p.err)
+	root.SetOut(p.stdout)
+	root.SetErr(p.stderr)
 	err := root.ExecuteContext(ctx)
 	if err == nil {
 		return 0
 	}
-	fmt.Fprintln(p.err, "error: "+plain(strings.Join(strings.Fields(err.Error()), " ")))
-	if errors.As(err, new(failure)) {
+	fmt.Fprintln(p.stderr, "error: "+escapeLine(strings.Join(strings.Fields(err.Error()), " ")))
+	if errors.As(err, new(commandError)) {
 		return exitFailed
 	}
 	return exitUsage
@@ -58,29 +58,29 @@ func run(ctx context.Context, args []string, p *plugin) int {
 
 // plugin contains the settings of all commands.
 type plugin struct {
-	out, err io.Writer
-	// raw is out without escaping, for data that isn't text for a terminal.
-	raw io.Writer
-	// in is where the user answers.
-	in    io.Reader
-	flags *genericclioptions.ConfigFlags
-	// system is the namespace of Rollcall. controller is the URL of a controller. If it is empty,
-	// the plugin finds the controllers in system, and asks them through the API server.
-	system, controller string
-	// systemGiven is true if the user has set the flag --system-namespace.
-	systemGiven bool
-	now         func() time.Time
-	// look is the time between two checks of a drain. hint is how long the plugin waits for
-	// progress before it tells the user what may be wrong.
-	look, hint time.Duration
-	// settle is how long Kubernetes may take to see a change if no status shows that.
-	settle time.Duration
+	stdout, stderr io.Writer
+	// rawStdout is stdout without escaping, for data that isn't text for a terminal.
+	rawStdout io.Writer
+	// stdin provides the user's confirmations, and recordings named "-".
+	stdin     io.Reader
+	kubeFlags *genericclioptions.ConfigFlags
+	// systemNamespace is the namespace of Rollcall. If controllerURL is empty, the plugin finds the
+	// controllers in that namespace, and queries them through the API server.
+	systemNamespace, controllerURL string
+	// systemNamespaceSet is true if the user has set the flag --system-namespace.
+	systemNamespaceSet bool
+	now                func() time.Time
+	// pollInterval is the time between two checks of a drain or a workload. hintDelay is how long the plugin
+	// waits for progress before it prints what may be wrong.
+	pollInterval, hintDelay time.Duration
+	// settleDelay is how long to wait for Kubernetes to see a change that no status confirms.
+	settleDelay time.Duration
 }
 
 func newPlugin(out, err io.Writer) *plugin {
 	return &plugin{
-		out: terminal{out}, err: terminal{err}, raw: out, flags: genericclioptions.NewConfigFlags(true), system: defaultSystem,
-		in: os.Stdin, now: time.Now, look: 500 * time.Millisecond, hint: 10 * time.Second, settle: 5 * time.Second,
+		stdout: escapingWriter{out}, stderr: escapingWriter{err}, rawStdout: out, kubeFlags: genericclioptions.NewConfigFlags(true), systemNamespace: defaultSystemNamespace,
+		stdin: os.Stdin, now: time.Now, pollInterval: 500 * time.Millisecond, hintDelay: 10 * time.Second, settleDelay: 5 * time.Second,
 	}
 }
 
@@ -102,13 +102,13 @@ single servers. The command ui shows all of this on a web page.`,
 	}
 	root.CompletionOptions.DisableDefaultCmd = true
 	f := root.PersistentFlags()
-	p.flags.AddFlags(f)
-	f.StringVar(&p.system, "system-namespace", p.system, "The `namespace` that Rollcall is installed in. Unless set, a Presence that names its installation takes precedence")
-	f.StringVar(&p.controller, "controller", "", "`URL` of a controller's --http address. The plugin then asks this controller directly and not through the API server")
+	p.kubeFlags.AddFlags(f)
+	f.StringVar(&p.systemNamespace, "system-namespace", p.systemNamespace, "The `namespace` that Rollcall is installed in. Unless set, a Presence that names its installation takes precedence")
+	f.StringVar(&p.controllerURL, "controller", "", "`URL` of a controller's --http address. The plugin then asks this controller directly and not through the API server")
 	root.PersistentPreRunE = func(*cobra.Command, []string) error {
-		p.systemGiven = f.Changed("system-namespace")
-		if u, err := url.Parse(p.controller); p.controller != "" && (err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "") {
-			return fmt.Errorf("--controller %q is not a URL: write http://host:port", p.controller)
+		p.systemNamespaceSet = f.Changed("system-namespace")
+		if u, err := url.Parse(p.controllerURL); p.controllerURL != "" && (err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "") {
+			return fmt.Errorf("--controller %q is not a URL: write http://host:port", p.controllerURL)
 		}
 		return nil
 	}
@@ -116,15 +116,15 @@ single servers. The command ui shows all of this on a web page.`,
 	return root
 }
 
-// turnTo selects the installation that a Presence belongs to.
-func (p *plugin) turnTo(of *v1alpha1.Presence) {
-	if name := v1alpha1.InstallationOf(of); name != "" && !p.systemGiven {
-		p.system = name
+// useInstallationOf selects the installation that a Presence belongs to.
+func (p *plugin) useInstallationOf(presence *v1alpha1.Presence) {
+	if name := v1alpha1.InstallationOf(presence); name != "" && !p.systemNamespaceSet {
+		p.systemNamespace = name
 	}
 }
 
-// one requires exactly one argument. name describes it in the error message.
-func one(name string) cobra.PositionalArgs {
+// exactlyOneArg requires exactly one argument. name describes it in the error message.
+func exactlyOneArg(name string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) != 1 {
 			return fmt.Errorf("expected one %s, got %d arguments: %s (see --help)", name, len(args), cmd.UseLine())

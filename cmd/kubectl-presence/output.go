@@ -16,10 +16,10 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// output is the value of the flag -o.
-type output struct{ format string }
+// outputOptions holds the value of the flag -o.
+type outputOptions struct{ format string }
 
-func (o *output) flag(cmd *cobra.Command) {
+func (o *outputOptions) addFlag(cmd *cobra.Command) {
 	cmd.Flags().StringVarP(&o.format, "output", "o", "", "json or yaml; empty: a text for people")
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		if o.format != "" && o.format != "json" && o.format != "yaml" {
@@ -29,7 +29,7 @@ func (o *output) flag(cmd *cobra.Command) {
 	}
 }
 
-func (o *output) print(w io.Writer, v any) error {
+func (o *outputOptions) print(w io.Writer, v any) error {
 	raw, err := yaml.Marshal(v)
 	if o.format == "json" {
 		var b bytes.Buffer
@@ -43,19 +43,19 @@ func (o *output) print(w io.Writer, v any) error {
 		_, err = w.Write(raw)
 	}
 	if err != nil {
-		return failure{err}
+		return commandError{err}
 	}
 	return nil
 }
 
-// table returns rows in aligned columns, as kubectl prints them. Each line starts with indent.
-func table(indent string, rows ...[]string) string {
+// formatTable returns rows in aligned columns, as kubectl prints them. Each line starts with indent.
+func formatTable(indent string, rows ...[]string) string {
 	var text, out strings.Builder
 	t := printers.GetNewTabWriter(&text)
 	for _, r := range rows {
 		cells := make([]string, len(r))
 		for i, cell := range r {
-			cells[i] = plain(cell)
+			cells[i] = escapeLine(cell)
 		}
 		fmt.Fprintln(t, strings.Join(cells, "\t"))
 	}
@@ -66,18 +66,18 @@ func table(indent string, rows ...[]string) string {
 	return out.String()
 }
 
-// age returns how long ago something was, in the format of kubectl.
-func age(at, now time.Time) string {
+// formatAge returns how long ago something was, in the format of kubectl.
+func formatAge(at, now time.Time) string {
 	if at.IsZero() {
 		return ""
 	}
 	return duration.HumanDuration(max(0, now.Sub(at)))
 }
 
-// sentence escapes a text and adds a full stop, unless the text ends in a command, which the user
+// asSentence escapes a text and adds a full stop, unless the text ends in a command, which the user
 // may copy.
-func sentence(s string) string {
-	s = plain(s)
+func asSentence(s string) string {
+	s = escapeLine(s)
 	if s == "" || strings.ContainsAny(s[len(s)-1:], ".!?…") || endsInCommand(s) {
 		return s
 	}
@@ -89,32 +89,32 @@ func endsInCommand(s string) bool {
 	return i >= 0 && !strings.Contains(s[i:], ". ")
 }
 
-// capital makes the first letter upper case.
-func capital(s string) string {
+func capitalize(s string) string {
 	if s != "" && s[0] >= 'a' && s[0] <= 'z' {
 		return string(s[0]-'a'+'A') + s[1:]
 	}
 	return s
 }
 
-// Names, messages and client IDs come from other people. Printed unchanged, they could contain
-// control characters that change the terminal.
+// Names, messages and client IDs are untrusted input. Printed unchanged, their control characters could
+// manipulate the terminal.
 
-// plain escapes a text so that it stays on one line and can't control the terminal.
-func plain(s string) string { return escape(s, "") }
+// escapeLine escapes a text so that it stays on one line and can't control the terminal.
+func escapeLine(s string) string { return escapeInvisible(s, "") }
 
-// terminal escapes everything that is written to it.
-type terminal struct{ io.Writer }
+// escapingWriter escapes control characters other than newline and tab, so that output can't manipulate the
+// terminal.
+type escapingWriter struct{ io.Writer }
 
-func (t terminal) Write(b []byte) (int, error) {
-	if _, err := io.WriteString(t.Writer, escape(string(b), "\n\t")); err != nil {
+func (t escapingWriter) Write(b []byte) (int, error) {
+	if _, err := io.WriteString(t.Writer, escapeInvisible(string(b), "\n\t")); err != nil {
 		return 0, err
 	}
 	return len(b), nil
 }
 
-// escape replaces all invisible characters, except those in allowed, with escape sequences of JSON.
-func escape(s, allowed string) string {
+// escapeInvisible replaces all invisible characters, except those in allowed, with escape sequences of JSON.
+func escapeInvisible(s, allowed string) string {
 	visible := func(r rune) bool { return unicode.IsGraphic(r) || strings.ContainsRune(allowed, r) }
 	if utf8.ValidString(s) && strings.IndexFunc(s, func(r rune) bool { return !visible(r) }) < 0 {
 		return s

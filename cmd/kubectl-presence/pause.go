@@ -17,28 +17,28 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-const withoutAPI = `
+const pauseWithoutAPIHelp = `
 This sets an annotation through the Kubernetes API, for one Presence or one pod. To
 stop everything at once, or while the Kubernetes API is down, run "rollcall pause" in a
 controller pod. It writes to etcd directly.`
 
 func (p *plugin) pauseCommand() *cobra.Command {
-	var why string
+	var reason string
 	cmd := &cobra.Command{
 		Use:   "pause PRESENCE | pause pod/NAME",
 		Short: "Stop Rollcall from acting on a Presence or on one server",
 		Long: `Set the annotation rollcall.dev/paused on a Presence or on one server's pod. Rollcall
 still reports its state, and takes no action on it. This cancels Failovers in progress.
-` + withoutAPI,
+` + pauseWithoutAPIHelp,
 		Example: `  kubectl presence pause servers -n im --why "load test until 04:00"
   kubectl presence pause pod/server-2 -n im`,
-		Args: one("Presence or pod"),
+		Args: exactlyOneArg("Presence or pod"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			value := cmp.Or(why, "true")
-			return p.annotate(cmd.Context(), args[0], &value)
+			value := cmp.Or(reason, "true")
+			return p.setPausedAnnotation(cmd.Context(), args[0], &value)
 		},
 	}
-	cmd.Flags().StringVar(&why, "why", "", "The reason, which the annotation keeps")
+	cmd.Flags().StringVar(&reason, "why", "", "The reason, which the annotation keeps")
 	return cmd
 }
 
@@ -47,21 +47,24 @@ func (p *plugin) resumeCommand() *cobra.Command {
 		Use:   "resume PRESENCE | resume pod/NAME",
 		Short: "Undo pause",
 		Long: `Remove the annotation rollcall.dev/paused from a Presence or from one server's pod.
-` + withoutAPI + `
+` + pauseWithoutAPIHelp + `
 "rollcall resume" undoes that.`,
 		Example: `  kubectl presence resume servers -n im`,
-		Args:    one("Presence or pod"),
-		RunE:    func(cmd *cobra.Command, args []string) error { return p.annotate(cmd.Context(), args[0], nil) },
+		Args:    exactlyOneArg("Presence or pod"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return p.setPausedAnnotation(cmd.Context(), args[0], nil)
+		},
 	}
 }
 
-// annotate sets the annotation to value. It removes the annotation if value is nil.
-func (p *plugin) annotate(ctx context.Context, arg string, value *string) error {
+// setPausedAnnotation sets rollcall.dev/paused on the object that arg names. It removes the annotation if
+// value is nil.
+func (p *plugin) setPausedAnnotation(ctx context.Context, arg string, value *string) error {
 	kind, name, ok := strings.Cut(arg, "/")
 	if !ok {
 		kind, name = "presence", arg
 	}
-	c, err := p.connect()
+	c, err := p.newClusterClient()
 	if err != nil {
 		return err
 	}
@@ -76,69 +79,69 @@ func (p *plugin) annotate(ctx context.Context, arg string, value *string) error 
 		return fmt.Errorf("%q is neither a Presence nor a pod: write PRESENCE or pod/NAME, and set the namespace with -n", arg)
 	}
 	key := client.ObjectKey{Namespace: c.namespace, Name: name}
-	called := kind + "/" + name
-	if err := c.Get(ctx, key, object); apierrors.IsNotFound(err) && named(err) {
-		return fail("there is no %s %s in namespace %s. Choose the namespace with -n, or list what is there: kubectl get presences,pods -n %s", kind, name, c.namespace, c.namespace)
+	kindAndName := kind + "/" + name
+	if err := c.Get(ctx, key, object); apierrors.IsNotFound(err) && isAboutObject(err) {
+		return commandErrorf("there is no %s %s in namespace %s. Choose the namespace with -n, or list what is there: kubectl get presences,pods -n %s", kind, name, c.namespace, c.namespace)
 	} else if err != nil {
-		return p.stoppable(c, "reading "+called, err)
+		return p.wrapPauseError(c, "reading "+kindAndName, err)
 	}
-	was, paused := object.GetAnnotations()[v1alpha1.PausedAnnotation]
-	because := ""
-	if was != "" && was != "true" {
-		because = " (" + plain(was) + ")"
+	oldValue, paused := object.GetAnnotations()[v1alpha1.PausedAnnotation]
+	reason := ""
+	if oldValue != "" && oldValue != "true" {
+		reason = " (" + escapeLine(oldValue) + ")"
 	}
 	switch {
 	case paused && value != nil:
-		fmt.Fprintf(p.out, "%s is already paused%s\n", called, because)
+		fmt.Fprintf(p.stdout, "%s is already paused%s\n", kindAndName, reason)
 		return nil
 	case !paused && value == nil:
-		fmt.Fprintf(p.out, "%s isn't paused\n", called)
+		fmt.Fprintf(p.stdout, "%s isn't paused\n", kindAndName)
 		return nil
 	}
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
 		"annotations": map[string]any{v1alpha1.PausedAnnotation: value},
 	}})
 	if err != nil {
-		return failure{err}
+		return commandError{err}
 	}
 	if err := c.Patch(ctx, object, client.RawPatch(types.MergePatchType, patch)); err != nil {
-		return p.stoppable(c, "annotating "+called, err)
+		return p.wrapPauseError(c, "annotating "+kindAndName, err)
 	}
 	if value == nil {
-		fmt.Fprintf(p.out, "%s resumed%s\n", called, because)
+		fmt.Fprintf(p.stdout, "%s resumed%s\n", kindAndName, reason)
 		return nil
 	}
-	fmt.Fprintf(p.out, "%s paused: Rollcall takes no action on it. To resume: kubectl presence resume %s -n %s\n", called, strings.TrimPrefix(called, "presence/"), c.namespace)
-	p.consequences(ctx, c, object)
+	fmt.Fprintf(p.stdout, "%s paused: Rollcall takes no action on it. To resume: kubectl presence resume %s -n %s\n", kindAndName, strings.TrimPrefix(kindAndName, "presence/"), c.namespace)
+	p.printCancelledFailovers(ctx, c, object)
 	return nil
 }
 
-// stoppable explains an error. If the Kubernetes API can't be reached, it says how to stop
-// everything without it.
-func (p *plugin) stoppable(c *cluster, doing string, err error) error {
-	err = c.problem(doing, err)
-	if errors.As(err, new(away)) {
-		return fail(`%w. To stop everything without the Kubernetes API, run "rollcall pause" in a controller pod`, err)
+// wrapPauseError is wrapAPIError for pause and resume. If the Kubernetes API is unreachable, it adds how to
+// pause Rollcall without the API.
+func (p *plugin) wrapPauseError(c *clusterClient, operation string, err error) error {
+	err = c.wrapAPIError(operation, err)
+	if errors.As(err, new(apiUnreachableError)) {
+		return commandErrorf(`%w. To stop everything without the Kubernetes API, run "rollcall pause" in a controller pod`, err)
 	}
 	return err
 }
 
-// consequences prints which Failovers the pause cancels.
-func (p *plugin) consequences(ctx context.Context, c *cluster, object client.Object) {
+// printCancelledFailovers prints which Failovers the pause cancels.
+func (p *plugin) printCancelledFailovers(ctx context.Context, c *clusterClient, object client.Object) {
 	presence, ok := object.(*v1alpha1.Presence)
 	if ok && presence.Spec.Servers == nil {
-		fmt.Fprintf(p.err, "note: Presence %s doesn't watch servers, so Rollcall moves no clients because of it anyway\n", presence.Name)
+		fmt.Fprintf(p.stderr, "note: Presence %s doesn't watch servers, so Rollcall moves no clients because of it anyway\n", presence.Name)
 		return
 	}
 	var all v1alpha1.FailoverList
 	if err := c.List(ctx, &all, client.InNamespace(object.GetNamespace())); err != nil {
-		fmt.Fprintf(p.err, "note: this cancels Failovers in progress. They can't be listed: %v\n", c.problem("listing", err))
+		fmt.Fprintf(p.stderr, "note: this cancels Failovers in progress. They can't be listed: %v\n", c.wrapAPIError("listing", err))
 		return
 	}
 	for i := range all.Items {
 		fo := &all.Items[i]
-		if mine := ok && fo.Spec.Presence == object.GetName() || !ok && fo.Spec.Server == object.GetName(); mine && open(fo) {
-			fmt.Fprintf(p.err, "note: this cancels Failover %s, which is in progress\n", fo.Name)
+		if affected := ok && fo.Spec.Presence == object.GetName() || !ok && fo.Spec.Server == object.GetName(); affected && isInProgress(fo) {
+			fmt.Fprintf(p.stderr, "note: this cancels Failover %s, which is in progress\n", fo.Name)
 		}
 	}
 }

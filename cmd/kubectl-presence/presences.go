@@ -13,8 +13,8 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// ofServers returns the Presences of servers, the oldest first.
-func ofServers(all *v1alpha1.PresenceList) []v1alpha1.Presence {
+// serverPresences returns the Presences of servers, the oldest first.
+func serverPresences(all *v1alpha1.PresenceList) []v1alpha1.Presence {
 	servers := slices.DeleteFunc(all.Items, func(p v1alpha1.Presence) bool { return p.Spec.Servers == nil })
 	slices.SortFunc(servers, func(a, b v1alpha1.Presence) int {
 		return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), strings.Compare(a.Name, b.Name))
@@ -22,38 +22,37 @@ func ofServers(all *v1alpha1.PresenceList) []v1alpha1.Presence {
 	return servers
 }
 
-// selects reports whether a Presence selects a pod.
-func selects(p *v1alpha1.Presence, pod *corev1.Pod) bool {
+func selectsPod(p *v1alpha1.Presence, pod *corev1.Pod) bool {
 	s, err := metav1.LabelSelectorAsSelector(&p.Spec.Servers.Selector)
 	return err == nil && s.Matches(labels.Set(pod.Labels))
 }
 
-// accepted reports whether Rollcall applies a Presence. This is true until its status says
-// otherwise.
-func accepted(p *v1alpha1.Presence) bool {
+// isAccepted reports whether Rollcall applies a Presence. A Presence without the condition Accepted counts as
+// accepted.
+func isAccepted(p *v1alpha1.Presence) bool {
 	return !meta.IsStatusConditionFalse(p.Status.Conditions, v1alpha1.ConditionAccepted)
 }
 
-// responsible returns the Presence that Rollcall applies to a pod: the oldest one that selects it.
-// It returns nil if there is none.
-func responsible(all []v1alpha1.Presence, pod *corev1.Pod) *v1alpha1.Presence {
+// presenceForPod returns the oldest accepted Presence that selects a pod, or else the oldest rejected one, or
+// nil.
+func presenceForPod(presences []v1alpha1.Presence, pod *corev1.Pod) *v1alpha1.Presence {
 	var refused *v1alpha1.Presence
-	for i := range all {
+	for i := range presences {
 		switch {
-		case !selects(&all[i], pod):
-		case accepted(&all[i]):
-			return &all[i]
+		case !selectsPod(&presences[i], pod):
+		case isAccepted(&presences[i]):
+			return &presences[i]
 		case refused == nil:
-			refused = &all[i]
+			refused = &presences[i]
 		}
 	}
 	return refused
 }
 
-// stuck returns the condition Diverted of a Presence if it stops Rollcall from moving clients off a
+// blockingDivertCondition returns the condition Diverted of a Presence if it stops Rollcall from moving clients off a
 // pod. Otherwise it returns nil.
-func stuck(of *v1alpha1.Presence, pod *corev1.Pod) *metav1.Condition {
-	c := meta.FindStatusCondition(of.Status.Conditions, v1alpha1.ConditionDiverted)
+func blockingDivertCondition(presence *v1alpha1.Presence, pod *corev1.Pod) *metav1.Condition {
+	c := meta.FindStatusCondition(presence.Status.Conditions, v1alpha1.ConditionDiverted)
 	if c == nil || c.Status != metav1.ConditionFalse {
 		return nil
 	}
@@ -65,5 +64,7 @@ func stuck(of *v1alpha1.Presence, pod *corev1.Pod) *metav1.Condition {
 	return c
 }
 
-// because turns the message of the condition Diverted into a reason.
-func because(message string) string { return strings.TrimPrefix(message, "Not moving clients: ") }
+// trimDivertPrefix returns only the reason from a message of the condition Diverted.
+func trimDivertPrefix(message string) string {
+	return strings.TrimPrefix(message, "Not moving clients: ")
+}

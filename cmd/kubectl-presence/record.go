@@ -29,19 +29,19 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core"
 )
 
-// longer is how much more another controller must have recorded before the output mentions it. Controllers drop less
-// than that at once.
-const longer = 15 * time.Minute
+// replicaHintThreshold is how much longer another controller's recording must be before the output suggests
+// it. Controllers discard old data in smaller steps than this.
+const replicaHintThreshold = 15 * time.Minute
 
-// source is the recording that a command downloads.
-type source struct {
-	// since is how much to download. 0: everything.
+// downloadOptions select the recording to download.
+type downloadOptions struct {
+	// since is how far back the download reaches. 0: the whole recording.
 	since time.Duration
 	// replica is the pod of the controller. Empty: the leader.
 	replica string
 }
 
-func (o *source) check() error {
+func (o *downloadOptions) validate() error {
 	if o.since < 0 {
 		return fmt.Errorf("--since %v is negative: write a duration like 30m", o.since)
 	}
@@ -49,8 +49,8 @@ func (o *source) check() error {
 }
 
 func (p *plugin) recordCommand() *cobra.Command {
-	var o source
-	var hashed bool
+	var o downloadOptions
+	var hashClients bool
 	cmd := &cobra.Command{
 		Use:   "record",
 		Short: "Download what a controller has seen and decided in the last hour",
@@ -67,42 +67,42 @@ Presences stay, and so do IP addresses.`,
   kubectl presence record --since 30m --hash-clients > incident.jsonl`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := o.check(); err != nil {
+			if err := o.validate(); err != nil {
 				return err
 			}
-			if f, ok := p.raw.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
+			if f, ok := p.rawStdout.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
 				return errors.New("a recording is too long for a terminal. Write it to a file: kubectl presence record > incident.jsonl")
 			}
-			lines, of, err := p.download(cmd.Context(), o)
+			lines, origin, err := p.downloadRecording(cmd.Context(), o)
 			if err != nil {
 				return err
 			}
 			defer lines.Close()
-			if hashed {
-				err = core.RenameClients(lines, p.raw, hasher())
+			if hashClients {
+				err = core.RenameClients(lines, p.rawStdout, newClientIDHasher())
 			} else {
-				_, err = io.Copy(p.raw, lines)
+				_, err = io.Copy(p.rawStdout, lines)
 			}
 			switch {
 			case errors.Is(err, core.ErrVersion):
-				return fail("client IDs can't be hashed: %w", err)
+				return commandErrorf("client IDs can't be hashed: %w", err)
 			case err != nil:
-				return fail("the recording isn't complete. You can replay what is there, or download it again (%w)", bare(err))
+				return commandErrorf("the recording isn't complete. You can replay what is there, or download it again (%w)", unwrapURLError(err))
 			}
-			fmt.Fprint(p.err, of.text(o))
+			fmt.Fprint(p.stderr, origin.downloadSummary(o))
 			return nil
 		},
 	}
 	f := cmd.Flags()
 	f.DurationVar(&o.since, "since", 0, "Only the last `time`, such as 30m, and up to 10 minutes more. Default: everything")
-	f.BoolVar(&hashed, "hash-clients", false, "Replace client IDs by hashes with a random key, which isn't stored. A client has the same hash in the whole recording")
+	f.BoolVar(&hashClients, "hash-clients", false, "Replace client IDs by hashes with a random key, which isn't stored. A client has the same hash in the whole recording")
 	f.StringVar(&o.replica, "replica", "", "The `pod` of another controller. Default: the leader")
 	return cmd
 }
 
-// hasher returns a function that replaces client IDs with hashes. It uses a random key and forgets it, so trying all
-// IDs doesn't show which ID has a hash.
-func hasher() func(client string) string {
+// newClientIDHasher returns a function that replaces client IDs with hashes. The key is random and isn't
+// stored, so hashing all possible IDs doesn't reveal the originals.
+func newClientIDHasher() func(client string) string {
 	key := make([]byte, sha256.Size)
 	_, _ = rand.Read(key) // it never fails
 	return func(client string) string {
@@ -112,16 +112,16 @@ func hasher() func(client string) string {
 	}
 }
 
-// download returns the lines of a recording as they arrive, and the controller that recorded them.
-func (p *plugin) download(ctx context.Context, o source) (io.ReadCloser, *replica, error) {
-	var c *cluster
-	if p.controller == "" {
+// downloadRecording returns the lines of a recording as they arrive, and the controller that recorded them.
+func (p *plugin) downloadRecording(ctx context.Context, o downloadOptions) (io.ReadCloser, *recordingOrigin, error) {
+	var c *clusterClient
+	if p.controllerURL == "" {
 		var err error
-		if c, err = p.connect(); err != nil {
+		if c, err = p.newClusterClient(); err != nil {
 			return nil, nil, err
 		}
 	}
-	of, err := p.findReplica(ctx, c, o.replica)
+	origin, err := p.findReplica(ctx, c, o.replica)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -131,43 +131,43 @@ func (p *plugin) download(ctx context.Context, o source) (io.ReadCloser, *replic
 	}
 	var body io.ReadCloser
 	if c == nil {
-		body, err = p.stream(ctx, query)
+		body, err = p.streamDirectly(ctx, query)
 	} else {
-		body, err = c.stream(ctx, p.system, of.Controller, query)
+		body, err = c.streamViaProxy(ctx, p.systemNamespace, origin.Controller, query)
 	}
 	if err != nil {
-		return nil, nil, fail("controller %s doesn't send its recording: %w", of.Controller, bare(err))
+		return nil, nil, commandErrorf("controller %s doesn't send its recording: %w", origin.Controller, unwrapURLError(err))
 	}
-	lines, err := unpack(body)
+	lines, err := decompress(body)
 	if err != nil {
 		body.Close()
-		return nil, nil, fail("controller %s doesn't send its recording: %w", of.Controller, err)
+		return nil, nil, commandErrorf("controller %s doesn't send its recording: %w", origin.Controller, err)
 	}
-	return lines, of, nil
+	return lines, origin, nil
 }
 
-// stream requests the recording of the controller in --controller.
-func (p *plugin) stream(ctx context.Context, query url.Values) (io.ReadCloser, error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimSuffix(p.controller, "/")+recording.Path+"?"+query.Encode(), nil)
+// streamDirectly requests the recording of the controller in --controller.
+func (p *plugin) streamDirectly(ctx context.Context, query url.Values) (io.ReadCloser, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimSuffix(p.controllerURL, "/")+recording.Path+"?"+query.Encode(), nil)
 	if err != nil {
 		return nil, err
 	}
-	request.Header.Set("Accept-Encoding", compressed)
+	request.Header.Set("Accept-Encoding", recordingEncoding)
 	response, err := http.DefaultClient.Do(request)
 	if err != nil {
 		return nil, err
 	}
 	if response.StatusCode != http.StatusOK {
 		defer response.Body.Close()
-		raw, _ := io.ReadAll(io.LimitReader(response.Body, maxAnswer))
-		return nil, errors.New(cmp.Or(refusedBy(raw), response.Status))
+		raw, _ := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes))
+		return nil, errors.New(cmp.Or(refusalReason(raw), response.Status))
 	}
 	return response.Body, nil
 }
 
-// stream requests the recording of a controller through the API server.
-func (c *cluster) stream(ctx context.Context, namespace, name string, query url.Values) (io.ReadCloser, error) {
-	pods, err := c.controllers(ctx, namespace)
+// streamViaProxy requests the recording of a controller through the API server.
+func (c *clusterClient) streamViaProxy(ctx context.Context, namespace, name string, query url.Values) (io.ReadCloser, error) {
+	pods, err := c.listControllerPods(ctx, namespace)
 	if err != nil {
 		return nil, err
 	}
@@ -175,70 +175,70 @@ func (c *cluster) stream(ctx context.Context, namespace, name string, query url.
 	if i < 0 {
 		return nil, errors.New("its pod is gone")
 	}
-	config := rest.CopyConfig(c.config)
+	config := rest.CopyConfig(c.restConfig)
 	config.Timeout = 0 // a recording can take longer than other answers
 	api, err := typedcorev1.NewForConfig(config)
 	if err != nil {
 		return nil, err
 	}
 	get := api.RESTClient().Get().Namespace(namespace).Resource("pods").Name(fmt.Sprintf("%s:%d", name, pods[i].port)).
-		SubResource("proxy").Suffix(recording.Path).SetHeader("Accept-Encoding", compressed)
+		SubResource("proxy").Suffix(recording.Path).SetHeader("Accept-Encoding", recordingEncoding)
 	for k := range query {
 		get.Param(k, query.Get(k))
 	}
 	return get.Stream(ctx)
 }
 
-// compressed is the encoding in which controllers keep their recordings.
-const compressed = "zstd"
+// recordingEncoding is the encoding in which controllers keep their recordings.
+const recordingEncoding = "zstd"
 
-// unpack decompresses a recording, unless a proxy has done that already. Closing the result closes the body.
-func unpack(body io.ReadCloser) (io.ReadCloser, error) {
+// decompress decompresses a recording, unless a proxy has done that already. Closing the result closes the body.
+func decompress(body io.ReadCloser) (io.ReadCloser, error) {
 	buffered := bufio.NewReader(body)
 	if start, _ := buffered.Peek(1); string(start) == "{" {
-		return reader{buffered, body.Close}, nil
+		return readCloser{buffered, body.Close}, nil
 	}
 	lines, err := zstd.NewReader(buffered)
 	if err != nil {
 		return nil, err
 	}
-	return reader{lines, func() error { lines.Close(); return body.Close() }}, nil
+	return readCloser{lines, func() error { lines.Close(); return body.Close() }}, nil
 }
 
-type reader struct {
+type readCloser struct {
 	io.Reader
-	close func() error
+	closeFunc func() error
 }
 
-func (r reader) Close() error { return r.close() }
+func (r readCloser) Close() error { return r.closeFunc() }
 
-// replica is the controller that a recording comes from.
-type replica struct {
+// recordingOrigin is the controller that a recording comes from.
+type recordingOrigin struct {
 	recording.State
-	// longest is the controller that began to record first.
-	longest recording.State
+	// longestRecording is the state of the controller whose recording begins earliest.
+	longestRecording recording.State
 }
 
-// text says what was downloaded, and whether another controller has more.
-func (r *replica) text(o source) string {
+// downloadSummary describes what was downloaded, and names another controller if its recording is longer.
+func (r *recordingOrigin) downloadSummary(o downloadOptions) string {
 	utc := func(at time.Time) string { return at.UTC().Format(time.DateTime) }
 	began := r.From
-	if asked := r.Until.Add(-o.since); o.since > 0 && asked.After(began) {
-		began = asked
+	if requested := r.Until.Add(-o.since); o.since > 0 && requested.After(began) {
+		began = requested
 	}
 	text := fmt.Sprintf("Controller %s recorded this from %s to %s UTC.\n", r.Controller, utc(began), utc(r.Until))
-	if o.replica == "" && began.Equal(r.From) && r.From.Sub(r.longest.From) > longer {
-		text += fmt.Sprintf("Controller %s has recorded since %s UTC. To download that: kubectl presence record --replica %s\n", r.longest.Controller, utc(r.longest.From), r.longest.Controller)
+	if o.replica == "" && began.Equal(r.From) && r.From.Sub(r.longestRecording.From) > replicaHintThreshold {
+		text += fmt.Sprintf("Controller %s has recorded since %s UTC. To download that: kubectl presence record --replica %s\n", r.longestRecording.Controller, utc(r.longestRecording.From), r.longestRecording.Controller)
 	}
 	return text
 }
 
-// findReplica finds the controller with a name, or else the leader. If there is no leader, it is the
-// controller that has recorded most.
-func (p *plugin) findReplica(ctx context.Context, c *cluster, name string) (*replica, error) {
-	answers, err := p.ask(ctx, c, recording.StatePath, nil)
+// findReplica returns the controller with the given name, or else the leader. Without a leader, it returns
+// the controller with the longest recording.
+func (p *plugin) findReplica(ctx context.Context, c *clusterClient, name string) (*recordingOrigin, error) {
+	answers, err := p.queryControllers(ctx, c, recording.StatePath, nil)
 	if err != nil {
-		return nil, fail("no controller has a recording for you: %w", err)
+		return nil, commandErrorf("no controller has a recording for you: %w", err)
 	}
 	var best *recording.State
 	var longest recording.State
@@ -260,10 +260,10 @@ func (p *plugin) findReplica(ctx context.Context, c *cluster, name string) (*rep
 	}
 	switch {
 	case len(names) == 0:
-		return nil, fail("the controller's answer is unreadable. Use the plugin of the same version as Rollcall")
+		return nil, commandErrorf("the controller's answer is unreadable. Use the plugin of the same version as Rollcall")
 	case best == nil:
 		slices.Sort(names)
-		return nil, fail("no controller %s has answered. Set --replica to one of: %s", plain(name), strings.Join(names, ", "))
+		return nil, commandErrorf("no controller %s has answered. Set --replica to one of: %s", escapeLine(name), strings.Join(names, ", "))
 	}
-	return &replica{*best, longest}, nil
+	return &recordingOrigin{*best, longest}, nil
 }

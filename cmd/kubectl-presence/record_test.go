@@ -21,8 +21,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// recorder returns the HTTP server of a controller that has decided once a minute in the last hour.
-func recorder(id string, leading bool) *http.ServeMux {
+// newRecordingController returns the HTTP server of a controller that has decided once a minute in the last hour.
+func newRecordingController(id string, leading bool) *http.ServeMux {
 	now := time.Now().Add(-time.Hour)
 	r := recording.New(recording.Config{Time: time.Hour, Memory: 1 << 20, Logger: slog.New(slog.DiscardHandler)})
 	decider := core.New(core.Config{Installation: v1alpha1.Installation{Namespace: "system"}}, now)
@@ -44,8 +44,9 @@ func recorder(id string, leading bool) *http.ServeMux {
 	return mux
 }
 
-// proxyOf returns the kubeconfig for a stand-in of the API server. It lists the controllers, and forwards requests to them.
-func proxyOf(t *testing.T, controllers map[string]http.Handler) (kubeconfig string) {
+// startFakeAPIProxy starts a fake API server that lists the controllers and proxies requests to them. It
+// returns a kubeconfig for that server.
+func startFakeAPIProxy(t *testing.T, controllers map[string]http.Handler) (kubeconfig string) {
 	t.Helper()
 	api := http.NewServeMux()
 	api.HandleFunc("GET /api/v1/namespaces/system/pods", func(w http.ResponseWriter, _ *http.Request) {
@@ -78,13 +79,13 @@ func TestRecordSavesRecordingOfController(t *testing.T) {
 	})
 	off := http.NewServeMux()
 	(&recording.Handler{ID: "off", Leading: func() bool { return true }}).Register(off)
-	two := map[string]http.Handler{"one": recorder("one", false), "two": recorder("two", true)}
+	two := map[string]http.Handler{"one": newRecordingController("one", false), "two": newRecordingController("two", true)}
 	for name, c := range map[string]struct {
 		controllers map[string]http.Handler
 		args        string
 		status      int
 		stdout      string // a part of the output
-		not         string // must not be in the output
+		notInStdout string // must not be in the output
 		stderr      string
 		decisions   int // at least, and at most 10 more
 	}{
@@ -99,9 +100,9 @@ func TestRecordSavesRecordingOfController(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var stdout, stderr bytes.Buffer
-			args := append([]string{"record", "--system-namespace", "system", "--kubeconfig", proxyOf(t, c.controllers)}, strings.Fields(c.args)...)
+			args := append([]string{"record", "--system-namespace", "system", "--kubeconfig", startFakeAPIProxy(t, c.controllers)}, strings.Fields(c.args)...)
 			status := run(t.Context(), args, newPlugin(&stdout, &stderr))
-			if status != c.status || !strings.Contains(stdout.String(), c.stdout) || strings.Contains(stdout.String(), c.not) || !strings.Contains(stderr.String(), c.stderr) {
+			if status != c.status || !strings.Contains(stdout.String(), c.stdout) || strings.Contains(stdout.String(), c.notInStdout) || !strings.Contains(stderr.String(), c.stderr) {
 				t.Errorf("status %d with %d bytes, and:\n%s", status, stdout.Len(), stderr.String())
 			}
 			if c.status != 0 {
@@ -118,29 +119,29 @@ func TestRecordSavesRecordingOfController(t *testing.T) {
 
 func TestRecordSuggestsReplicaWithLongerRecording(t *testing.T) {
 	noon := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
-	restarted := replica{
+	restarted := recordingOrigin{
 		recording.State{Controller: "one", Leading: true, From: noon.Add(-10 * time.Minute), Until: noon}, recording.State{Controller: "two", From: noon.Add(-time.Hour)},
 	}
 	const hint = "--replica two\n"
 	for _, c := range []struct {
-		source
+		downloadOptions
 		from  string
 		hints bool
 	}{
-		{source{}, "11:50:00", true},
-		{source{since: 30 * time.Minute}, "11:50:00", true},
-		{source{since: 5 * time.Minute}, "11:55:00", false},
-		{source{replica: "one"}, "11:50:00", false},
+		{downloadOptions{}, "11:50:00", true},
+		{downloadOptions{since: 30 * time.Minute}, "11:50:00", true},
+		{downloadOptions{since: 5 * time.Minute}, "11:55:00", false},
+		{downloadOptions{replica: "one"}, "11:50:00", false},
 	} {
-		text := restarted.text(c.source)
+		text := restarted.downloadSummary(c.downloadOptions)
 		if !strings.Contains(text, "one recorded this from 2030-01-01 "+c.from+" to 2030-01-01 12:00:00 UTC.\n") || strings.HasSuffix(text, hint) != c.hints {
-			t.Errorf("%+v: %s", c.source, text)
+			t.Errorf("%+v: %s", c.downloadOptions, text)
 		}
 	}
 }
 
 func TestRecordAsksTheGivenController(t *testing.T) {
-	s := httptest.NewServer(recorder("local", false))
+	s := httptest.NewServer(newRecordingController("local", false))
 	defer s.Close()
 	var stdout, stderr bytes.Buffer
 	if status := run(t.Context(), []string{"record", "--controller", s.URL, "--kubeconfig", "missing"}, newPlugin(&stdout, &stderr)); status != 0 || stdout.Len() == 0 {

@@ -13,8 +13,8 @@ import (
 )
 
 func (p *plugin) replayCommand() *cobra.Command {
-	var o output
-	var n newSettings
+	var o outputOptions
+	var n settingsOverrides
 	now := false
 	cmd := &cobra.Command{
 		Use:   "replay FILE | replay --now",
@@ -39,7 +39,7 @@ If all servers have the mode Automatic already, it prints what happened.`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			switch {
 			case !now:
-				return one("recording")(cmd, args)
+				return exactlyOneArg("recording")(cmd, args)
 			case len(args) > 0:
 				return errors.New("use either a file or --now")
 			}
@@ -47,76 +47,76 @@ If all servers have the mode Automatic already, it prints what happened.`,
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !now {
-				r, err := p.recording(args[0])
+				r, err := p.readRecording(args[0])
 				if err != nil {
 					return err
 				}
-				return p.replay(r, &n, &o)
+				return p.printReplay(r, &n, &o)
 			}
-			r, err := p.lastHour(cmd.Context())
+			r, err := p.downloadLastHour(cmd.Context())
 			if err != nil {
 				return err
 			}
-			n.automatic = n.none() && canSwitch(r.Presences())
-			return p.replay(r, &n, &o)
+			n.forceAutomatic = n.isEmpty() && hasNonAutomaticMode(r.Presences())
+			return p.printReplay(r, &n, &o)
 		},
 	}
 	cmd.Flags().BoolVar(&now, "now", false, "Replay the last hour of the cluster")
-	o.flag(cmd)
-	n.flags(cmd)
+	o.addFlag(cmd)
+	n.addFlags(cmd)
 	return cmd
 }
 
-// replay prints what happened, or what new settings would have changed.
-func (p *plugin) replay(r *replay.Recording, n *newSettings, o *output) error {
+// printReplay prints what happened, or what new settings would have changed.
+func (p *plugin) printReplay(r *replay.Recording, n *settingsOverrides, o *outputOptions) error {
 	c, err := n.compare(r)
 	switch {
 	case err != nil:
 		return err
 	case c != nil && o.format != "":
-		return o.print(p.out, c)
+		return o.print(p.stdout, c)
 	case c != nil:
-		fmt.Fprint(p.out, comparisonText(c, n.String()))
+		fmt.Fprint(p.stdout, formatComparison(c, n.String()))
 	case o.format != "":
-		return o.print(p.out, r.Story())
+		return o.print(p.stdout, r.Story())
 	default:
-		fmt.Fprint(p.out, storyText(r.Story()))
+		fmt.Fprint(p.stdout, formatStory(r.Story()))
 	}
 	return nil
 }
 
-// lastHour downloads what the leading controller has recorded.
-func (p *plugin) lastHour(ctx context.Context) (*replay.Recording, error) {
-	lines, of, err := p.download(ctx, source{since: time.Hour})
+// downloadLastHour downloads what the leading controller has recorded.
+func (p *plugin) downloadLastHour(ctx context.Context) (*replay.Recording, error) {
+	lines, origin, err := p.downloadRecording(ctx, downloadOptions{since: time.Hour})
 	if err != nil {
 		return nil, err
 	}
 	defer lines.Close()
 	r, err := replay.Read(lines)
 	if err != nil {
-		return nil, fail("the recording of controller %s can't be replayed: %w", of.Controller, err)
+		return nil, commandErrorf("the recording of controller %s can't be replayed: %w", origin.Controller, err)
 	}
 	return r, nil
 }
 
-// recording reads a file, or the standard input if its name is "-".
-func (p *plugin) recording(name string) (*replay.Recording, error) {
-	from := p.in
+// readRecording reads a file, or the standard input if its name is "-".
+func (p *plugin) readRecording(name string) (*replay.Recording, error) {
+	input := p.stdin
 	if name != "-" {
 		file, err := os.Open(name)
 		if err != nil {
-			return nil, fail("the recording can't be opened: %w", err)
+			return nil, commandErrorf("the recording can't be opened: %w", err)
 		}
 		defer file.Close()
-		from = file
+		input = file
 	} else {
 		name = "the standard input"
 	}
-	r, err := replay.Read(from)
-	if unread := (*os.PathError)(nil); errors.As(err, &unread) { // the error already names the file
-		return nil, fail("the recording can't be read: %w", unread)
+	r, err := replay.Read(input)
+	if pathErr := (*os.PathError)(nil); errors.As(err, &pathErr) { // the error already names the file
+		return nil, commandErrorf("the recording can't be read: %w", pathErr)
 	} else if err != nil {
-		return nil, fail("%s: %w", name, err)
+		return nil, commandErrorf("%s: %w", name, err)
 	}
 	return r, nil
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/sim"
 )
 
-// recorded is a file with a recording of a simulated cluster.
-func recorded(t *testing.T, scenario string) string {
+// recordScenario simulates a scenario, and returns the name of a file with its recording.
+func recordScenario(t *testing.T, scenario string) string {
 	t.Helper()
 	sc, err := sim.ParseScenario(strings.NewReader(scenario))
 	if err != nil {
@@ -34,27 +34,26 @@ func recorded(t *testing.T, scenario string) string {
 	return name
 }
 
-const hungServer = `
+const hungServerScenario = `
 world servers=3 nodes=5 zones=3 clients=300
 20s stop server-1 for=30s
 end 60s
 `
 
-// alone runs a command without a cluster.
-func alone(t *testing.T, in string, args ...string) (status int, stdout, stderr string) {
+func runWithoutCluster(t *testing.T, stdin string, args ...string) (status int, stdout, stderr string) {
 	t.Helper()
 	t.Setenv("KUBECONFIG", filepath.Join(t.TempDir(), "none"))
 	var out, err bytes.Buffer
 	p := newPlugin(&out, &err)
-	p.in = strings.NewReader(in)
+	p.stdin = strings.NewReader(stdin)
 	return run(t.Context(), args, p), out.String(), err.String()
 }
 
 func TestReplayNeedsNoCluster(t *testing.T) {
-	name := recorded(t, hungServer)
-	status, text, problem := alone(t, "", "replay", name)
-	if status != 0 || problem != "" {
-		t.Fatalf("exit %d: %s", status, problem)
+	name := recordScenario(t, hungServerScenario)
+	status, text, stderr := runWithoutCluster(t, "", "replay", name)
+	if status != 0 || stderr != "" {
+		t.Fatalf("exit %d: %s", status, stderr)
 	}
 	rest := text
 	for _, want := range []string{
@@ -72,10 +71,10 @@ func TestReplayNeedsNoCluster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, piped, _ := alone(t, string(recording), "replay", "-"); piped != text {
+	if _, piped, _ := runWithoutCluster(t, string(recording), "replay", "-"); piped != text {
 		t.Errorf("the standard input leads to\n%s", piped)
 	}
-	_, text, _ = alone(t, "", "replay", name, "-o", "json")
+	_, text, _ = runWithoutCluster(t, "", "replay", name, "-o", "json")
 	var s replay.Story
 	if err := json.Unmarshal([]byte(text), &s); err != nil || len(s.Faults) != 1 {
 		t.Errorf("as JSON, it has %d faults: %v", len(s.Faults), err)
@@ -97,27 +96,27 @@ func TestReplayErrorNamesUnreadableFile(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		status, out, problem := alone(t, "", "replay", name)
-		if status != exitFailed || out != "" || strings.Count(problem, "\n") != 1 || !strings.Contains(problem, c.want) || !strings.Contains(problem, name) {
-			t.Errorf("%q: exit %d, %q, %q", c.name, status, out, problem)
+		status, out, stderr := runWithoutCluster(t, "", "replay", name)
+		if status != exitFailed || out != "" || strings.Count(stderr, "\n") != 1 || !strings.Contains(stderr, c.want) || !strings.Contains(stderr, name) {
+			t.Errorf("%q: exit %d, %q, %q", c.name, status, out, stderr)
 		}
 	}
 }
 
 func TestReplayComparesOtherSettings(t *testing.T) {
-	name := recorded(t, strings.Replace(hungServer, "clients=300", "clients=300 mode=Advise", 1))
+	name := recordScenario(t, strings.Replace(hungServerScenario, "clients=300", "clients=300 mode=Advise", 1))
 	presence := filepath.Join(t.TempDir(), "presence.yaml")
 	spec := "{apiVersion: rollcall.dev/v1alpha1, kind: Presence, metadata: {name: servers}, spec: {servers: {selector: {matchLabels: {app.kubernetes.io/component: server}}, port: 1883, failover: {mode: Automatic}}}}"
 	if err := os.WriteFile(presence, []byte(spec), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for _, settings := range [][]string{{"--set", "servers.failover.mode=Automatic"}, {"-f", presence}} {
-		status, text, problem := alone(t, "", append([]string{"replay", name}, settings...)...)
+		status, text, stderr := runWithoutCluster(t, "", append([]string{"replay", name}, settings...)...)
 		if status != 0 || !strings.HasPrefix(text, "Yes: the new settings would have moved 100 clients off failed servers in 59 seconds instead of 0, and none needlessly.\n") {
-			t.Errorf("%s: exit %d, %s%s", settings, status, problem, text)
+			t.Errorf("%s: exit %d, %s%s", settings, status, stderr, text)
 		}
 	}
-	_, text, _ := alone(t, "", "replay", name, "-o", "json", "--set", "servers.overload.answerTime=2s")
+	_, text, _ := runWithoutCluster(t, "", "replay", name, "-o", "json", "--set", "servers.overload.answerTime=2s")
 	var c replay.Comparison
 	if err := json.Unmarshal([]byte(text), &c); err != nil || len(c.Faults) != 1 || c.Faults[0].Changed.FoundAfter() <= c.Faults[0].Recorded.FoundAfter() {
 		t.Errorf("as JSON: %+v, %v", c.Faults, err)
@@ -126,15 +125,15 @@ func TestReplayComparesOtherSettings(t *testing.T) {
 		"servers.overload.answertime=1s": "unknown field servers.overload.answertime", "servers.overload.answerTime=1": "answerTime", "servers": "FIELD=VALUE",
 		"nodes.onDead.mode=Off": "there is no Presence of nodes",
 	} {
-		if status, out, problem := alone(t, "", "replay", name, "--set", settings); status != exitUsage || out != "" || !strings.Contains(problem, want) {
-			t.Errorf("%s: exit %d, %s%s", settings, status, out, problem)
+		if status, out, stderr := runWithoutCluster(t, "", "replay", name, "--set", settings); status != exitUsage || out != "" || !strings.Contains(stderr, want) {
+			t.Errorf("%s: exit %d, %s%s", settings, status, out, stderr)
 		}
 	}
 }
 
 func TestReplayNowSaysWhetherToSwitchToAutomatic(t *testing.T) {
-	name := recorded(t, strings.Replace(hungServer, "clients=300", "clients=300 mode=Advise", 1))
-	automatic := recorded(t, hungServer)
+	name := recordScenario(t, strings.Replace(hungServerScenario, "clients=300", "clients=300 mode=Advise", 1))
+	automatic := recordScenario(t, hungServerScenario)
 	mux := http.NewServeMux()
 	mux.HandleFunc(recording.StatePath, func(w http.ResponseWriter, _ *http.Request) {
 		_ = json.NewEncoder(w).Encode(recording.State{Controller: "controller-0", Leading: true})
@@ -142,15 +141,15 @@ func TestReplayNowSaysWhetherToSwitchToAutomatic(t *testing.T) {
 	mux.HandleFunc(recording.Path, func(w http.ResponseWriter, r *http.Request) { http.ServeFile(w, r, name) })
 	controller := httptest.NewServer(mux)
 	defer controller.Close()
-	status, text, problem := alone(t, "", "replay", "--now", "--controller", controller.URL)
+	status, text, stderr := runWithoutCluster(t, "", "replay", "--now", "--controller", controller.URL)
 	if status != 0 || !strings.HasPrefix(text, "Yes: ") || !strings.Contains(text, "servers.failover.mode=Automatic") {
-		t.Errorf("exit %d, %s%s", status, problem, text)
+		t.Errorf("exit %d, %s%s", status, stderr, text)
 	}
 	name = automatic
-	if status, text, problem := alone(t, "", "replay", "--now", "--controller", controller.URL); status != 0 || !strings.HasPrefix(text, "Recorded from ") {
-		t.Errorf("exit %d, %s%s", status, problem, text)
+	if status, text, stderr := runWithoutCluster(t, "", "replay", "--now", "--controller", controller.URL); status != 0 || !strings.HasPrefix(text, "Recorded from ") {
+		t.Errorf("exit %d, %s%s", status, stderr, text)
 	}
-	if status, _, problem := alone(t, "", "replay", "--now", name); status != exitUsage || !strings.Contains(problem, "either a file or --now") {
-		t.Errorf("exit %d, %s", status, problem)
+	if status, _, stderr := runWithoutCluster(t, "", "replay", "--now", name); status != exitUsage || !strings.Contains(stderr, "either a file or --now") {
+		t.Errorf("exit %d, %s", status, stderr)
 	}
 }

@@ -14,87 +14,90 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/plugin/settings"
 )
 
-// newSettings are the flags of a replay with other settings.
-type newSettings struct {
-	sets           []string
-	file, presence string
-	// automatic sets the failover mode of all servers to Automatic.
-	automatic bool
+// settingsOverrides are the flags that change the recorded Presences for a replay.
+type settingsOverrides struct {
+	assignments                []string
+	presenceFile, presenceName string
+	// forceAutomatic sets the failover mode of all servers to Automatic.
+	forceAutomatic bool
 }
 
-func (n *newSettings) none() bool { return n.file == "" && len(n.sets) == 0 && n.presence == "" }
+func (n *settingsOverrides) isEmpty() bool {
+	return n.presenceFile == "" && len(n.assignments) == 0 && n.presenceName == ""
+}
 
-func (n *newSettings) flags(cmd *cobra.Command) {
+func (n *settingsOverrides) addFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringArrayVar(&n.sets, "set", nil, "A `FIELD=VALUE` of the Presence's spec, such as servers.overload.answerTime=300ms. Repeat it for more fields")
-	f.StringVarP(&n.file, "filename", "f", "", "A `file` with the Presence to try, as YAML or JSON")
-	f.StringVar(&n.presence, "presence", "", "`NAMESPACE/NAME` of the Presence that --set changes. Default: the only one that has the field")
+	f.StringArrayVar(&n.assignments, "set", nil, "A `FIELD=VALUE` of the Presence's spec, such as servers.overload.answerTime=300ms. Repeat it for more fields")
+	f.StringVarP(&n.presenceFile, "filename", "f", "", "A `file` with the Presence to try, as YAML or JSON")
+	f.StringVar(&n.presenceName, "presence", "", "`NAMESPACE/NAME` of the Presence that --set changes. Default: the only one that has the field")
 }
 
 // String names the settings in the output.
-func (n *newSettings) String() string {
+func (n *settingsOverrides) String() string {
 	switch {
-	case n.automatic:
+	case n.forceAutomatic:
 		return "servers.failover.mode=Automatic for all servers"
-	case n.file != "":
-		return n.file
+	case n.presenceFile != "":
+		return n.presenceFile
 	}
-	return strings.Join(n.sets, ", ")
+	return strings.Join(n.assignments, ", ")
 }
 
-// compare shows what the settings would have changed. It returns nil if the user asks for none.
-func (n *newSettings) compare(r *replay.Recording) (*replay.Comparison, error) {
-	change, err := n.change(r)
-	if err != nil || change == nil {
+// compare replays a recording with the overrides, and returns the differences. It returns nil if there are no
+// overrides.
+func (n *settingsOverrides) compare(r *replay.Recording) (*replay.Comparison, error) {
+	mutate, err := n.mutation(r)
+	if err != nil || mutate == nil {
 		return nil, err
 	}
-	return r.Compare(change)
+	return r.Compare(mutate)
 }
 
-// change returns a function that changes the recorded Presences, or nil if the user asks for no
-// change.
-func (n *newSettings) change(r *replay.Recording) (func(*v1alpha1.Presence) error, error) {
+// mutation returns a function that applies the overrides to a recorded Presence, or nil if there are no
+// overrides.
+func (n *settingsOverrides) mutation(r *replay.Recording) (func(*v1alpha1.Presence) error, error) {
 	switch {
-	case n.file != "" && len(n.sets) > 0:
+	case n.presenceFile != "" && len(n.assignments) > 0:
 		return nil, errors.New("use either --set or --filename")
-	case len(n.sets) == 0 && n.presence != "":
+	case len(n.assignments) == 0 && n.presenceName != "":
 		return nil, errors.New("--presence needs --set: it says which Presence to change")
-	case n.automatic:
-		return automatic, nil
-	case n.none():
+	case n.forceAutomatic:
+		return setAutomaticMode, nil
+	case n.isEmpty():
 		return nil, nil
 	}
 	presences := r.Presences()
-	if n.file != "" {
-		text, err := os.ReadFile(n.file)
+	if n.presenceFile != "" {
+		text, err := os.ReadFile(n.presenceFile)
 		if err != nil {
-			return nil, fail("the Presence can't be read: %w", err)
+			return nil, commandErrorf("the Presence can't be read: %w", err)
 		}
-		by, err := settings.ParsePresence(text)
+		replacement, err := settings.ParsePresence(text)
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w", n.file, err)
+			return nil, fmt.Errorf("%s: %w", n.presenceFile, err)
 		}
-		return settings.ReplaceSpec(presences, by)
+		return settings.ReplaceSpec(presences, replacement)
 	}
 	var all []settings.Assignment
-	for _, s := range n.sets {
-		one, err := settings.ParseAssignment(s)
+	for _, s := range n.assignments {
+		assignment, err := settings.ParseAssignment(s)
 		if err != nil {
 			return nil, fmt.Errorf("--set: %w", err)
 		}
-		all = append(all, one)
+		all = append(all, assignment)
 	}
-	return settings.SetFields(presences, all, n.presence)
+	return settings.SetFields(presences, all, n.presenceName)
 }
 
-// canSwitch reports whether any servers have a failover mode other than Automatic.
-func canSwitch(presences []*v1alpha1.Presence) bool {
+// hasNonAutomaticMode reports whether any servers have a failover mode other than Automatic.
+func hasNonAutomaticMode(presences []*v1alpha1.Presence) bool {
 	return slices.ContainsFunc(presences, func(p *v1alpha1.Presence) bool {
 		return p.Spec.Servers != nil && p.Spec.Servers.Failover.Mode != v1alpha1.ModeAutomatic
 	})
 }
 
-func automatic(p *v1alpha1.Presence) error {
+func setAutomaticMode(p *v1alpha1.Presence) error {
 	if p.Spec.Servers != nil {
 		p.Spec.Servers.Failover.Mode = v1alpha1.ModeAutomatic
 	}

@@ -8,15 +8,15 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/replay"
 )
 
-// clock is the format of times in a recording's output.
-const clock = "15:04:05.000"
+// timeOfDayLayout is the format of times in a recording's output.
+const timeOfDayLayout = "15:04:05.000"
 
-// storyText returns a story as text: the faults first, and then everything in the order in which it happened.
-func storyText(s *replay.Story) string {
+// formatStory formats a replayed recording: the faults first, then all events in chronological order.
+func formatStory(s *replay.Story) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "Recorded from %s to %s UTC.\n", s.Began.UTC().Format(time.DateTime), s.Ended.UTC().Format(time.DateTime))
 	if s.Missing != "" {
-		fmt.Fprintln(&b, sentence(s.Missing))
+		fmt.Fprintln(&b, asSentence(s.Missing))
 	}
 	writeFaults(&b, s)
 	writeTimeline(&b, "What happened", s)
@@ -24,9 +24,9 @@ func storyText(s *replay.Story) string {
 }
 
 func writeTimeline(b *strings.Builder, title string, s *replay.Story) {
-	if lines := timeline(s); len(lines) > 0 {
-		heading(b, title)
-		b.WriteString(table(indent, lines...))
+	if lines := timelineRows(s); len(lines) > 0 {
+		writeHeading(b, title)
+		b.WriteString(formatTable(sectionIndent, lines...))
 	}
 }
 
@@ -35,82 +35,83 @@ func writeFaults(b *strings.Builder, s *replay.Story) {
 		fmt.Fprintln(b, "No server and no node failed.")
 		return
 	}
-	heading(b, "Failures")
+	writeHeading(b, "Failures")
 	rows := [][]string{{"NAME", "BEGAN", "FOUND AFTER", "STATE", "CLIENTS", "ENDED", "FALSE ALARM"}}
 	for _, f := range s.Faults {
-		ended, wrong := "-", "no"
+		ended, falseAlarm := "-", "no"
 		if !f.Ended.IsZero() {
-			ended = f.Ended.UTC().Format(clock)
+			ended = f.Ended.UTC().Format(timeOfDayLayout)
 		}
 		if f.FalseAlarm != "" {
-			wrong = "yes: " + f.FalseAlarm
+			falseAlarm = "yes: " + f.FalseAlarm
 		}
-		rows = append(rows, []string{f.About, f.Began.UTC().Format(clock), seconds(f.FoundAfter()), f.State, fmt.Sprint(f.Clients), ended, wrong})
+		rows = append(rows, []string{f.About, f.Began.UTC().Format(timeOfDayLayout), formatSeconds(f.FoundAfter()), f.State, fmt.Sprint(f.Clients), ended, falseAlarm})
 	}
-	b.WriteString(table(indent, rows...))
+	b.WriteString(formatTable(sectionIndent, rows...))
 }
 
-func seconds(d time.Duration) string { return fmt.Sprintf("%.1fs", d.Seconds()) }
+func formatSeconds(d time.Duration) string { return fmt.Sprintf("%.1fs", d.Seconds()) }
 
-// timeline returns a row for each event that matters to the reader. It leaves out small changes, such as that
-// one more observer gets answers.
-func timeline(s *replay.Story) [][]string {
+// timelineRows returns a row for each significant event. It leaves out minor changes, such as an observer's
+// first healthy report.
+func timelineRows(s *replay.Story) [][]string {
 	var rows [][]string
-	was := map[string]string{} // the state of everything, by name
+	lastState := map[string]string{} // by name of server, node, observer or Failover
 	at := ""
-	say := func(about, what, why string) {
+	addRow := func(about, what, why string) {
 		rows = append(rows, []string{at, about, strings.TrimSuffix(what+": "+why, ": ")})
 	}
 	changed := func(name, state string) (from string, ok bool) {
-		from = was[name]
-		was[name] = state
+		from = lastState[name]
+		lastState[name] = state
 		return from, from != state
 	}
 	for _, m := range s.Moments {
-		at = m.At.UTC().Format(clock)
+		at = m.At.UTC().Format(timeOfDayLayout)
 		for _, r := range m.Reports {
 			if from, ok := changed(r.Server+" "+r.Observer, r.Says); ok && (from != "" || r.Says != "ok") {
-				say(r.Server, r.Observer+" reports "+r.Says, r.Detail)
+				addRow(r.Server, r.Observer+" reports "+r.Says, r.Detail)
 			}
 		}
 		for _, n := range m.Nodes {
-			if from, ok := changed(n.Name, n.State); ok && !quiet(from, n.State) && !n.Gone {
-				say(n.Name, "is "+n.State, n.Message)
+			if from, ok := changed(n.Name, n.State); ok && !isInitialTransition(from, n.State) && !n.Gone {
+				addRow(n.Name, "is "+n.State, n.Message)
 			}
 		}
 		for _, v := range m.Servers {
-			if from, ok := changed(v.Name, v.State); ok && !quiet(from, v.State) && !v.Gone {
-				say(v.Name, "is "+v.State, v.Message)
+			if from, ok := changed(v.Name, v.State); ok && !isInitialTransition(from, v.State) && !v.Gone {
+				addRow(v.Name, "is "+v.State, v.Message)
 			}
 		}
 		for _, p := range m.Presences {
 			if _, ok := changed("stopped "+p.Name, p.Stopped); ok && p.Stopped != "" {
-				say(p.Name, "failover is stopped", p.Stopped)
+				addRow(p.Name, "failover is stopped", p.Stopped)
 			} else if ok {
-				say(p.Name, "failover isn't stopped any more", "")
+				addRow(p.Name, "failover isn't stopped any more", "")
 			}
 			if _, ok := changed("blocked "+p.Name, p.Blocked); ok && p.Blocked != "" {
-				say(p.Name, "not done", p.Blocked)
+				addRow(p.Name, "not done", p.Blocked)
 			}
 		}
 		for _, e := range m.Effects {
 			if e.Error != "" {
-				say(e.About, "Rollcall "+e.Does+", which failed", e.Error)
+				addRow(e.About, "Rollcall "+e.Does+", which failed", e.Error)
 				continue
 			}
-			say(e.About, "Rollcall "+e.Does, e.Why)
+			addRow(e.About, "Rollcall "+e.Does, e.Why)
 		}
 		for _, f := range m.Failovers {
 			if _, ok := changed("failover "+f.Name, f.State); ok && f.Finished {
 				_, name, _ := strings.Cut(f.Name, "/")
-				say(f.Server, fmt.Sprintf("Failover %s has ended (%s), %d of %d clients moved", name, f.State, f.Arrived, f.Clients), f.Message)
+				addRow(f.Server, fmt.Sprintf("Failover %s has ended (%s), %d of %d clients moved", name, f.State, f.Arrived, f.Clients), f.Message)
 			}
 		}
 	}
 	return rows
 }
 
-// quiet reports whether a state has only changed because the controller didn't know enough before.
-func quiet(from, to string) bool {
+// isInitialTransition reports whether a state change only reflects the controller's first evidence about a
+// member.
+func isInitialTransition(from, to string) bool {
 	return to == "Unknown" && from == "" || to == "Alive" && (from == "" || from == "Unknown")
 }

@@ -56,20 +56,20 @@ Over SSH, the command prints how to reach the page from your computer.`,
 			if o.port < 0 || o.port > 65535 {
 				return fmt.Errorf("--port %d is not a port: use 1 to 65535, or 0 for a free one", o.port)
 			}
-			d := &desk{plugin: p, flags: inherited(cmd)}
+			d := &uiHandler{plugin: p, clusterFlags: inheritedFlags(cmd)}
 			var err error
 			if len(args) == 1 {
 				var r *replay.Recording
-				r, err = p.recording(args[0])
-				d.file, d.history = filepath.Base(args[0]), &history{load: func(context.Context) (*replay.Recording, error) { return r, nil }}
+				r, err = p.readRecording(args[0])
+				d.recordingFile, d.recordings = filepath.Base(args[0]), &recordingCache{load: func(context.Context) (*replay.Recording, error) { return r, nil }}
 			} else {
-				d.cluster, err = p.connect()
-				d.history = &history{load: p.lastHour, good: historyGood}
+				d.cluster, err = p.newClusterClient()
+				d.recordings = &recordingCache{load: p.downloadLastHour, ttl: recordingCacheTTL}
 			}
 			if err != nil {
 				return err
 			}
-			return p.serve(cmd.Context(), o, d.handler())
+			return p.serveUI(cmd.Context(), o, d.newMux())
 		},
 	}
 	cmd.Flags().IntVar(&o.port, "port", 0, "The port on this machine. 0: a free one")
@@ -77,8 +77,8 @@ Over SSH, the command prints how to reach the page from your computer.`,
 	return cmd
 }
 
-// inherited returns the flags that select the cluster. The commands that the page runs need them too.
-func inherited(cmd *cobra.Command) []string {
+// inheritedFlags returns the flags that select the cluster. The commands that the page runs need them too.
+func inheritedFlags(cmd *cobra.Command) []string {
 	var flags []string
 	cmd.InheritedFlags().VisitAll(func(f *pflag.Flag) {
 		if !f.Changed || f.Name == "namespace" { // each command has its own namespace
@@ -95,11 +95,11 @@ func inherited(cmd *cobra.Command) []string {
 	return flags
 }
 
-// serve serves the page until the user ends the command.
-func (p *plugin) serve(ctx context.Context, o uiOptions, api http.Handler) error {
+// serveUI serves the page until the user ends the command.
+func (p *plugin) serveUI(ctx context.Context, o uiOptions, api http.Handler) error {
 	l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(o.port)))
 	if err != nil {
-		return fail("can't serve the page: %w. Choose another --port, or leave it out", err)
+		return commandErrorf("can't serve the page: %w. Choose another --port, or leave it out", err)
 	}
 	web := page.New(api)
 	server := &http.Server{Handler: web, ReadHeaderTimeout: 10 * time.Second, BaseContext: func(net.Listener) context.Context { return ctx }}
@@ -107,43 +107,42 @@ func (p *plugin) serve(ctx context.Context, o uiOptions, api http.Handler) error
 	go func() { stopped <- server.Serve(l) }()
 
 	host := l.Addr().String()
-	fmt.Fprintf(p.out, "The page is at %s\n", web.URL(host))
-	switch at := os.Getenv("SSH_CONNECTION"); {
-	case at != "":
-		fmt.Fprintf(p.out, "You are logged in over SSH. Run this on your own computer, and open the address there:\n  %s\n", tunnel(at, host))
+	fmt.Fprintf(p.stdout, "The page is at %s\n", web.URL(host))
+	switch sshConnection := os.Getenv("SSH_CONNECTION"); {
+	case sshConnection != "":
+		fmt.Fprintf(p.stdout, "You are logged in over SSH. Run this on your own computer, and open the address there:\n  %s\n", sshTunnelCommand(sshConnection, host))
 	case !o.noBrowser:
-		if err := browse(ctx, web.OnceURL(host)); err != nil {
-			fmt.Fprintf(p.err, "note: no browser was opened (%v). Open the address yourself\n", err)
+		if err := openBrowser(ctx, web.OneTimeURL(host)); err != nil {
+			fmt.Fprintf(p.stderr, "note: no browser was opened (%v). Open the address yourself\n", err)
 		}
 	}
-	fmt.Fprintln(p.out, "Press Ctrl-C to end.")
+	fmt.Fprintln(p.stdout, "Press Ctrl-C to end.")
 	select {
 	case <-ctx.Done():
 		return server.Close()
 	case err := <-stopped:
-		return fail("the page has ended: %w", err)
+		return commandErrorf("the page has ended: %w", err)
 	}
 }
 
-// tunnel returns the command that forwards the page's port to the computer at the other end of an SSH
+// sshTunnelCommand returns the command that forwards the page's port to the computer at the other end of an SSH
 // connection. SSH_CONNECTION has the addresses and ports of both ends.
-func tunnel(connection, host string) string {
+func sshTunnelCommand(connection, host string) string {
 	_, port, _ := net.SplitHostPort(host)
-	words, at, flags := strings.Fields(connection), "HOST", ""
-	if len(words) == 4 {
-		at = words[2]
-		if words[3] != "22" {
-			flags = " -p " + words[3]
+	fields, destination, flags := strings.Fields(connection), "HOST", ""
+	if len(fields) == 4 {
+		destination = fields[2]
+		if fields[3] != "22" {
+			flags = " -p " + fields[3]
 		}
 	}
 	if u, err := user.Current(); err == nil {
-		at = u.Username + "@" + at
+		destination = u.Username + "@" + destination
 	}
-	return fmt.Sprintf("ssh -N -L %s:127.0.0.1:%s%s %s", port, port, flags, at)
+	return fmt.Sprintf("ssh -N -L %s:127.0.0.1:%s%s %s", port, port, flags, destination)
 }
 
-// browse opens an address in the user's browser.
-func browse(ctx context.Context, address string) error {
+func openBrowser(ctx context.Context, address string) error {
 	program := []string{"xdg-open"}
 	switch runtime.GOOS {
 	case "darwin":

@@ -18,7 +18,7 @@ import (
 )
 
 func (p *plugin) whoCommand() *cobra.Command {
-	var o output
+	var o outputOptions
 	var presence string
 	cmd := &cobra.Command{
 		Use:   "who CLIENT",
@@ -34,29 +34,29 @@ through the API server (you need the permission "get pods/proxy" in Rollcall's
 namespace) or at --controller. Only the client's server knows whether a heartbeat is late.`,
 		Example: `  kubectl presence who phone-4711
   kubectl presence who phone-4711 --presence im/android`,
-		Args: one("client"),
+		Args: exactlyOneArg("client"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			s, err := p.who(cmd.Context(), args[0], presence)
+			s, err := p.findSessions(cmd.Context(), args[0], presence)
 			if err != nil {
 				return err
 			}
 			if o.format != "" {
-				return o.print(p.out, s)
+				return o.print(p.stdout, s)
 			}
-			fmt.Fprint(p.out, sessions(s, p.now()))
+			fmt.Fprint(p.stdout, formatSessions(s, p.now()))
 			return nil
 		},
 	}
-	o.flag(cmd)
+	o.addFlag(cmd)
 	cmd.Flags().StringVar(&presence, "presence", "", "`NAMESPACE/NAME` of the client's Presence. Default: all Presences")
 	return cmd
 }
 
-func (p *plugin) who(ctx context.Context, id, presence string) (*explain.Sessions, error) {
+func (p *plugin) findSessions(ctx context.Context, id, presence string) (*explain.Sessions, error) {
 	if !wire.ValidClientID(id) {
-		return nil, fmt.Errorf("%q can't be a client ID: it is empty, too long, or has characters that client IDs can't have", cut(id))
+		return nil, fmt.Errorf("%q can't be a client ID: it is empty, too long, or has characters that client IDs can't have", truncate(id))
 	}
-	c, err := p.connect()
+	c, err := p.newClusterClient()
 	if err != nil {
 		return nil, err
 	}
@@ -69,46 +69,46 @@ func (p *plugin) who(ctx context.Context, id, presence string) (*explain.Session
 			return nil, fmt.Errorf("--presence %q is not NAMESPACE/NAME", presence)
 		}
 		query.Set("presence", presence)
-		var of v1alpha1.Presence
+		var object v1alpha1.Presence
 		namespace, name, _ := strings.Cut(presence, "/")
-		if p.controller == "" && c.Get(ctx, client.ObjectKey{Namespace: namespace, Name: name}, &of) == nil { // if this fails, the controllers of the default installation give a better error
-			p.turnTo(&of)
+		if p.controllerURL == "" && c.Get(ctx, client.ObjectKey{Namespace: namespace, Name: name}, &object) == nil { // if this fails, the controllers of the default installation give a better error
+			p.useInstallationOf(&object)
 		}
 	}
-	answers, err := p.ask(ctx, c, explain.SessionsPath, query)
+	answers, err := p.queryControllers(ctx, c, explain.SessionsPath, query)
 	if err != nil {
-		return nil, fail("only a controller can find clients, and none has answered: %w", err)
+		return nil, commandErrorf("only a controller can find clients, and none has answered: %w", err)
 	}
 	var s explain.Sessions
 	if err := json.Unmarshal(answers[0], &s); err != nil {
-		return nil, fail("the controller's answer is unreadable. Use the plugin of the same version as Rollcall (%w)", err)
+		return nil, commandErrorf("the controller's answer is unreadable. Use the plugin of the same version as Rollcall (%w)", err)
 	}
 	if len(s.Sessions) == 0 {
-		under := "the cluster"
+		scope := "the cluster"
 		if presence != "" {
-			under = "Presence " + presence
+			scope = "Presence " + presence
 		}
-		return nil, fail("%s has no client %s. Check the ID. Clients that have been offline for longer than clients.retention are forgotten", under, plain(id))
+		return nil, commandErrorf("%s has no client %s. Check the ID. Clients that have been offline for longer than clients.retention are forgotten", scope, escapeLine(id))
 	}
 	return &s, nil
 }
 
-// sessions returns the sessions of a client as text. If several devices use its ID and disconnect each
+// formatSessions returns the sessions of a client as text. If several devices use its ID and disconnect each
 // other, it also names their addresses.
-func sessions(all *explain.Sessions, now time.Time) string {
+func formatSessions(all *explain.Sessions, now time.Time) string {
 	rows := [][]string{{"PRESENCE", "STATE", "SERVER", "SERVER IS", "FOR", "LAST SEEN", "BEATS EVERY"}}
 	for _, s := range all.Sessions {
 		seen := "-"
 		if !s.LastSeen.IsZero() {
-			seen = age(s.LastSeen, now) + " ago"
+			seen = formatAge(s.LastSeen, now) + " ago"
 		}
-		every := "-"
+		interval := "-"
 		if s.Interval.Duration > 0 {
-			every = s.Interval.Duration.String()
+			interval = s.Interval.Duration.String()
 		}
-		rows = append(rows, []string{s.Presence, clientState(s), s.Server, dash(s.ServerState), dash(age(s.Since, now)), seen, every})
+		rows = append(rows, []string{s.Presence, clientState(s), s.Server, dashIfEmpty(s.ServerState), dashIfEmpty(formatAge(s.Since, now)), seen, interval})
 	}
-	text := table("", rows...)
+	text := formatTable("", rows...)
 	for _, s := range all.Sessions {
 		if len(s.SharedBy) > 0 {
 			text += fmt.Sprintf("\nSeveral devices use the client ID %q in %s and disconnect each other. They connect from %s. Give each device an ID of its own.\n",
@@ -118,8 +118,8 @@ func sessions(all *explain.Sessions, now time.Time) string {
 	return text
 }
 
-// cut shortens a text for an error message.
-func cut(s string) string {
+// truncate shortens a text to 64 characters for an error message.
+func truncate(s string) string {
 	if r := []rune(s); len(r) > 64 {
 		return string(r[:64]) + "…"
 	}

@@ -7,16 +7,16 @@ import (
 	"testing"
 )
 
-const host = "127.0.0.1:4711"
+const testHost = "127.0.0.1:4711"
 
-// browser sends requests to a page, as a browser does.
-type browser struct {
+// fakeBrowser sends requests to a page, as a browser does.
+type fakeBrowser struct {
 	t       *testing.T
-	page    *Page
+	page    *Handler
 	cookies []*http.Cookie
 }
 
-func (b *browser) send(method, address string, change func(*http.Request)) *httptest.ResponseRecorder {
+func (b *fakeBrowser) send(method, address string, change func(*http.Request)) *httptest.ResponseRecorder {
 	b.t.Helper()
 	r := httptest.NewRequest(method, address, nil)
 	for _, c := range b.cookies {
@@ -32,11 +32,11 @@ func (b *browser) send(method, address string, change func(*http.Request)) *http
 	return w
 }
 
-// open opens a page by its first address.
-func open(t *testing.T) (b *browser, root string) {
+// openPage opens a page by its first address.
+func openPage(t *testing.T) (b *fakeBrowser, root string) {
 	t.Helper()
-	b = &browser{t: t, page: New(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = w.Write([]byte(r.URL.Path)) }))}
-	first := b.page.URL(host)
+	b = &fakeBrowser{t: t, page: New(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = w.Write([]byte(r.URL.Path)) }))}
+	first := b.page.URL(testHost)
 	answer := b.send(http.MethodGet, first, nil)
 	c, err := http.ParseSetCookie(answer.Header().Get("Set-Cookie"))
 	if err != nil || answer.Code != http.StatusOK {
@@ -48,7 +48,7 @@ func open(t *testing.T) (b *browser, root string) {
 }
 
 func TestPageNeedsTokenAndSameOrigin(t *testing.T) {
-	b, root := open(t)
+	b, root := openPage(t)
 	if c := b.cookies[0]; !c.HttpOnly || c.SameSite != http.SameSiteStrictMode || c.Path == "/" {
 		t.Errorf("the cookie is %v", c)
 	}
@@ -63,7 +63,7 @@ func TestPageNeedsTokenAndSameOrigin(t *testing.T) {
 		{"the page", http.MethodGet, root, nil, 200},
 		{"its script", http.MethodGet, root + "page.js", nil, 200},
 		{"its data", http.MethodGet, root + "api/now", nil, 200},
-		{"a change by the page", http.MethodPost, root + "api/act", from("http://" + host), 200},
+		{"a change by the page", http.MethodPost, root + "api/act", from("http://" + testHost), 200},
 		{"through a tunnel from another port", http.MethodPost, root + "api/act", func(r *http.Request) {
 			r.Host = "localhost:9000"
 			r.Header.Set("Origin", "http://localhost:9000")
@@ -75,7 +75,7 @@ func TestPageNeedsTokenAndSameOrigin(t *testing.T) {
 		{"no cookie", http.MethodGet, root + "api/now", func(r *http.Request) { r.Header.Del("Cookie") }, 403},
 		{"another cookie", http.MethodGet, root + "api/now", func(r *http.Request) { r.Header.Set("Cookie", "rollcall=x") }, 403},
 		{"an incorrect token", http.MethodGet, root + "?token=x", func(r *http.Request) { r.Header.Del("Cookie") }, 403},
-		{"another path", http.MethodGet, "http://" + host + "/", nil, 403},
+		{"another path", http.MethodGet, "http://" + testHost + "/", nil, 403},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			answer := b.send(tt.method, tt.address, tt.change)
@@ -90,8 +90,8 @@ func TestPageNeedsTokenAndSameOrigin(t *testing.T) {
 }
 
 func TestOneTimeAddressWorksOnlyOnce(t *testing.T) {
-	b, _ := open(t)
-	once := b.page.OnceURL(host)
+	b, _ := openPage(t)
+	once := b.page.OneTimeURL(testHost)
 	b.cookies = nil
 	for _, want := range []int{200, 403} {
 		if answer := b.send(http.MethodGet, once, nil); answer.Code != want {
@@ -100,23 +100,23 @@ func TestOneTimeAddressWorksOnlyOnce(t *testing.T) {
 	}
 }
 
-// maxSize is the limit for all files together, in bytes.
-const maxSize = 300_000
+// maxPageBytes is the limit for all files together, in bytes.
+const maxPageBytes = 300_000
 
 func TestPageSizeIsWithinLimit(t *testing.T) {
 	size := 0
-	entries, err := built.ReadDir("built")
+	entries, err := builtFiles.ReadDir("built")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, e := range entries {
-		raw, err := built.ReadFile("built/" + e.Name())
+		raw, err := builtFiles.ReadFile("built/" + e.Name())
 		if err != nil {
 			t.Fatal(err)
 		}
 		size += len(raw)
 	}
-	if size > maxSize {
-		t.Errorf("the page has %d bytes, and at most %d are allowed", size, maxSize)
+	if size > maxPageBytes {
+		t.Errorf("the page has %d bytes, and at most %d are allowed", size, maxPageBytes)
 	}
 }

@@ -14,22 +14,22 @@ import (
 
 func TestARecordingIsShownWithoutACluster(t *testing.T) {
 	p := newPlugin(&strings.Builder{}, &strings.Builder{})
-	r, err := p.recording(recorded(t, hungServer))
+	r, err := p.readRecording(recordScenario(t, hungServerScenario))
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := &desk{plugin: p, file: "incident.jsonl", history: &history{load: func(context.Context) (*replay.Recording, error) { return r, nil }}}
+	d := &uiHandler{plugin: p, recordingFile: "incident.jsonl", recordings: &recordingCache{load: func(context.Context) (*replay.Recording, error) { return r, nil }}}
 	ask := func(path string, into any) (status int) {
 		t.Helper()
 		w := httptest.NewRecorder()
-		d.handler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
+		d.newMux().ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
 		if err := json.Unmarshal(w.Body.Bytes(), into); err != nil {
 			t.Fatalf("%s: %v", path, err)
 		}
 		return w.Code
 	}
-	var s situation
-	if ask("/now", &s); s.Recording != "incident.jsonl" {
+	var s clusterSnapshot
+	if ask("/now", &s); s.RecordingFile != "incident.jsonl" {
 		t.Errorf("%+v", s)
 	}
 	var story replay.Story

@@ -16,30 +16,29 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// subject is a server, as the Kubernetes API knows it.
-type subject struct {
+// serverObjects are the Kubernetes objects that concern one server.
+type serverObjects struct {
 	client.ObjectKey
-	pod       *corev1.Pod         // nil: it doesn't exist
+	pod       *corev1.Pod         // nil if the pod doesn't exist
 	presences []v1alpha1.Presence // all Presences of servers in the namespace, the oldest first
-	failovers []v1alpha1.Failover // those of the server, the newest first
-	// outOf are the Services that Rollcall has taken the pod out of.
-	outOf []string
+	failovers []v1alpha1.Failover // the server's Failovers, the newest first
+	// removedFromServices are the Services that Rollcall has taken the pod out of.
+	removedFromServices []string
 }
 
-// subject reads a server.
-func (c *cluster) subject(ctx context.Context, key client.ObjectKey) (*subject, error) {
+func (c *clusterClient) readServerObjects(ctx context.Context, key client.ObjectKey) (*serverObjects, error) {
 	var presences v1alpha1.PresenceList
-	if err := c.list(ctx, "Presences", key.Namespace, &presences); err != nil {
+	if err := c.listInNamespace(ctx, "Presences", key.Namespace, &presences); err != nil {
 		return nil, err
 	}
-	s := &subject{ObjectKey: key, pod: &corev1.Pod{}, presences: ofServers(&presences)}
+	s := &serverObjects{ObjectKey: key, pod: &corev1.Pod{}, presences: serverPresences(&presences)}
 	if err := c.Get(ctx, key, s.pod); apierrors.IsNotFound(err) {
 		s.pod = nil
 	} else if err != nil {
-		return nil, c.problem("reading pod "+key.Name, err)
+		return nil, c.wrapAPIError("reading pod "+key.Name, err)
 	}
 	var failovers v1alpha1.FailoverList
-	if err := c.list(ctx, "Failovers", key.Namespace, &failovers); err != nil {
+	if err := c.listInNamespace(ctx, "Failovers", key.Namespace, &failovers); err != nil {
 		return nil, err
 	}
 	s.failovers = slices.DeleteFunc(failovers.Items, func(fo v1alpha1.Failover) bool { return fo.Spec.Server != key.Name })
@@ -47,14 +46,14 @@ func (c *cluster) subject(ctx context.Context, key client.ObjectKey) (*subject, 
 		return cmp.Or(b.CreationTimestamp.Compare(a.CreationTimestamp.Time), strings.Compare(a.Name, b.Name))
 	})
 	if s.pod != nil && len(s.failovers) > 0 { // only a Failover takes a pod out of service
-		s.outOf = c.servicesWithout(ctx, s.pod)
+		s.removedFromServices = c.servicesExcludingPod(ctx, s.pod)
 	}
 	return s, nil
 }
 
-// servicesWithout returns the Services that Rollcall has taken a pod out of. It reads their EndpointSlices, and
-// returns none if the user may not list them: the rest of an answer is still useful.
-func (c *cluster) servicesWithout(ctx context.Context, pod *corev1.Pod) (names []string) {
+// servicesExcludingPod returns the Services that Rollcall has taken a pod out of, according to their
+// EndpointSlices. It ignores a failure to list them, because the rest of the output is still useful.
+func (c *clusterClient) servicesExcludingPod(ctx context.Context, pod *corev1.Pod) (names []string) {
 	var all discoveryv1.EndpointSliceList
 	if c.List(ctx, &all, client.InNamespace(pod.Namespace)) != nil {
 		return nil
@@ -76,24 +75,25 @@ func (c *cluster) servicesWithout(ctx context.Context, pod *corev1.Pod) (names [
 	return slices.Compact(names)
 }
 
-// unknown returns the error for a server that doesn't exist, or that no Presence selects.
-func (c *cluster) unknown(ctx context.Context, s *subject) error {
+// unknownServerError returns the error for a server that doesn't exist, or that no Presence selects.
+func (c *clusterClient) unknownServerError(ctx context.Context, s *serverObjects) error {
 	if s.pod != nil {
-		return fail("no Presence in namespace %s selects pod %s, so Rollcall doesn't watch it. %s", s.Namespace, s.Name, c.candidates(ctx, s))
+		return commandErrorf("no Presence in namespace %s selects pod %s, so Rollcall doesn't watch it. %s", s.Namespace, s.Name, c.suggestServers(ctx, s))
 	}
-	return fail("there is no pod %s in namespace %s. %s", s.Name, s.Namespace, c.candidates(ctx, s))
+	return commandErrorf("there is no pod %s in namespace %s. %s", s.Name, s.Namespace, c.suggestServers(ctx, s))
 }
 
-// candidates names the servers in a namespace, for a message about a server that doesn't exist.
-func (c *cluster) candidates(ctx context.Context, of *subject) string {
+// suggestServers returns a sentence that lists the servers in the namespace, for the error about an unknown
+// server.
+func (c *clusterClient) suggestServers(ctx context.Context, server *serverObjects) string {
 	var names []string
-	for i := range of.presences {
-		s, err := metav1.LabelSelectorAsSelector(&of.presences[i].Spec.Servers.Selector)
+	for i := range server.presences {
+		s, err := metav1.LabelSelectorAsSelector(&server.presences[i].Spec.Servers.Selector)
 		if err != nil {
 			continue
 		}
 		var pods corev1.PodList
-		if c.List(ctx, &pods, client.InNamespace(of.Namespace), client.MatchingLabelsSelector{Selector: s}) != nil {
+		if c.List(ctx, &pods, client.InNamespace(server.Namespace), client.MatchingLabelsSelector{Selector: s}) != nil {
 			continue
 		}
 		for _, p := range pods.Items {

@@ -18,20 +18,20 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-func condition(kind string, status metav1.ConditionStatus, reason, message string) metav1.Condition {
+func newCondition(kind string, status metav1.ConditionStatus, reason, message string) metav1.Condition {
 	return metav1.Condition{Type: kind, Status: status, Reason: reason, Message: message}
 }
 
 func TestConcernsIncludeNextStep(t *testing.T) {
 	const adopt = "Run: kubectl presence adopt web -n shop"
-	well := []metav1.Condition{
-		condition(v1alpha1.ConditionAccepted, metav1.ConditionTrue, v1alpha1.ReasonHonoured, ""),
-		condition(v1alpha1.ConditionReady, metav1.ConditionTrue, v1alpha1.ReasonJudging, ""),
-		condition(v1alpha1.ConditionHealthy, metav1.ConditionTrue, v1alpha1.ReasonAllAlive, ""),
+	healthy := []metav1.Condition{
+		newCondition(v1alpha1.ConditionAccepted, metav1.ConditionTrue, v1alpha1.ReasonHonoured, ""),
+		newCondition(v1alpha1.ConditionReady, metav1.ConditionTrue, v1alpha1.ReasonJudging, ""),
+		newCondition(v1alpha1.ConditionHealthy, metav1.ConditionTrue, v1alpha1.ReasonAllAlive, ""),
 	}
-	with := func(c metav1.Condition) []metav1.Condition { return append(well[:2:2], c) }
-	overloaded := condition(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonOverloaded, "web-1 doesn't answer")
-	stuck := condition(v1alpha1.ConditionDiverted, metav1.ConditionFalse, v1alpha1.ReasonNotFollowing, "Not moving clients: Service shop/web doesn't select the label. "+adopt)
+	withHealth := func(c metav1.Condition) []metav1.Condition { return append(healthy[:2:2], c) }
+	overloaded := newCondition(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonOverloaded, "web-1 doesn't answer")
+	stuck := newCondition(v1alpha1.ConditionDiverted, metav1.ConditionFalse, v1alpha1.ReasonNotFollowing, "Not moving clients: Service shop/web doesn't select the label. "+adopt)
 	failedAt := time.Date(2026, 3, 1, 12, 0, 0, 5e8, time.UTC)
 	failover := func(conditions []metav1.Condition, moved, pending int32) []v1alpha1.Failover {
 		return []v1alpha1.Failover{{
@@ -41,26 +41,26 @@ func TestConcernsIncludeNextStep(t *testing.T) {
 		}}
 	}
 	for _, tt := range []struct {
-		name             string
-		mode             v1alpha1.FailoverMode
-		conditions       []metav1.Condition
-		failovers        []v1alpha1.Failover
-		unled            bool
-		level            string
-		what, does, todo string // parts of the texts
+		name                                  string
+		mode                                  v1alpha1.FailoverMode
+		conditions                            []metav1.Condition
+		failovers                             []v1alpha1.Failover
+		noController                          bool
+		wantSeverity                          string
+		wantProblem, wantAction, wantNextStep string // substrings of the issue's texts
 	}{
-		{"everything is healthy", v1alpha1.ModeAutomatic, well, nil, false, "", "", "", ""},
-		{"the mode is Advise", v1alpha1.ModeAdvise, well, nil, false, levelIdle, "Advise", "would only say", "kubectl edit presence web -n shop"},
-		{"a Service doesn't select the label", v1alpha1.ModeAutomatic, append(well[:3:3], stuck), nil, false, levelIdle, "doesn't select the label.", "wouldn't act", adopt},
-		{"connections can't be rebalanced", v1alpha1.ModeAutomatic, append(well[:3:3], condition(v1alpha1.ConditionBalanced, metav1.ConditionFalse, v1alpha1.ReasonSessionAffinity, "Service shop/web sends clients back. To have connections rebalanced, remove its sessionAffinity.")), nil, false,
-			levelIdle, "sends clients back.", "", "To have connections rebalanced"},
-		{"no controller has seen it", v1alpha1.ModeAutomatic, nil, nil, false, levelIdle, "doesn't watch", "", "kubectl get pods"},
-		{"clients move", v1alpha1.ModeAutomatic, with(overloaded), failover(progress(metav1.ConditionTrue, v1alpha1.ReasonMoving, ""), 3, 4), false, levelFailed,
+		{"everything is healthy", v1alpha1.ModeAutomatic, healthy, nil, false, "", "", "", ""},
+		{"the mode is Advise", v1alpha1.ModeAdvise, healthy, nil, false, severityInactive, "Advise", "would only say", "kubectl edit presence web -n shop"},
+		{"a Service doesn't select the label", v1alpha1.ModeAutomatic, append(healthy[:3:3], stuck), nil, false, severityInactive, "doesn't select the label.", "wouldn't act", adopt},
+		{"connections can't be rebalanced", v1alpha1.ModeAutomatic, append(healthy[:3:3], newCondition(v1alpha1.ConditionBalanced, metav1.ConditionFalse, v1alpha1.ReasonSessionAffinity, "Service shop/web sends clients back. To have connections rebalanced, remove its sessionAffinity.")), nil, false,
+			severityInactive, "sends clients back.", "", "To have connections rebalanced"},
+		{"no controller has seen it", v1alpha1.ModeAutomatic, nil, nil, false, severityInactive, "doesn't watch", "", "kubectl get pods"},
+		{"clients move", v1alpha1.ModeAutomatic, withHealth(overloaded), failover(failoverConditions(metav1.ConditionTrue, v1alpha1.ReasonMoving, ""), 3, 4), false, severityFailed,
 			"Server web-1 doesn't answer in time", "is moving its clients", ""},
-		{"clients have moved", v1alpha1.ModeAutomatic, with(overloaded), failover(progress(metav1.ConditionFalse, v1alpha1.ReasonMoved, ""), 7, 0), false, levelFailed,
+		{"clients have moved", v1alpha1.ModeAutomatic, withHealth(overloaded), failover(failoverConditions(metav1.ConditionFalse, v1alpha1.ReasonMoved, ""), 7, 0), false, severityFailed,
 			"Server web-1 doesn't answer in time", "Its clients have moved", "Find out why"},
-		{"clients can't move", v1alpha1.ModeAutomatic, append(with(overloaded), stuck), nil, false, levelFailed, "Server web-1 doesn't answer in time", "Nothing. Not moving clients", adopt},
-		{"clients can't move without a controller", v1alpha1.ModeAutomatic, with(overloaded), nil, true, levelFailed, "Server web-1 doesn't answer in time", "Nothing. There is no controller.", "kubectl get pods"},
+		{"clients can't move", v1alpha1.ModeAutomatic, append(withHealth(overloaded), stuck), nil, false, severityFailed, "Server web-1 doesn't answer in time", "Nothing. Not moving clients", adopt},
+		{"clients can't move without a controller", v1alpha1.ModeAutomatic, withHealth(overloaded), nil, true, severityFailed, "Server web-1 doesn't answer in time", "Nothing. There is no controller.", "kubectl get pods"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			one := int32(1)
@@ -69,12 +69,12 @@ func TestConcernsIncludeNextStep(t *testing.T) {
 				Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Failover: v1alpha1.FailoverPolicy{Mode: tt.mode}, Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}}},
 				Status:     v1alpha1.PresenceStatus{Subject: v1alpha1.SubjectServers, Conditions: tt.conditions},
 			}
-			if tt.level == levelFailed {
+			if tt.wantSeverity == severityFailed {
 				p.Status.Counts = v1alpha1.PresenceCounts{Members: 3, Alive: 2, Overloaded: &one}
 				p.Status.NotAlive = []v1alpha1.MemberStatus{{Name: "web-1", State: "Overloaded", Since: metav1.NewMicroTime(failedAt)}}
 			}
-			all := concerns([]v1alpha1.Presence{p}, tt.failovers, func(*v1alpha1.Presence) bool { return tt.unled })
-			if tt.level == "" {
+			all := findIssues([]v1alpha1.Presence{p}, tt.failovers, func(*v1alpha1.Presence) bool { return tt.noController })
+			if tt.wantSeverity == "" {
 				if len(all) > 0 {
 					t.Errorf("%+v", all)
 				}
@@ -83,7 +83,7 @@ func TestConcernsIncludeNextStep(t *testing.T) {
 			if len(all) != 1 {
 				t.Fatalf("%d concerns, want 1", len(all))
 			}
-			if c := all[0]; c.Level != tt.level || !strings.Contains(c.What, tt.what) || !strings.Contains(c.Does, tt.does) || !strings.Contains(c.Todo, tt.todo) {
+			if c := all[0]; c.Severity != tt.wantSeverity || !strings.Contains(c.Problem, tt.wantProblem) || !strings.Contains(c.RollcallAction, tt.wantAction) || !strings.Contains(c.NextStep, tt.wantNextStep) {
 				t.Errorf("%+v", c)
 			}
 		})
@@ -97,8 +97,8 @@ func TestConcernsTellWhatTheFailoverOfANodeDoes(t *testing.T) {
 		Status: v1alpha1.PresenceStatus{
 			Subject: v1alpha1.SubjectNodes, NotAlive: []v1alpha1.MemberStatus{{Name: "node-2", State: "AgentDown"}},
 			Conditions: []metav1.Condition{
-				condition(v1alpha1.ConditionAccepted, metav1.ConditionTrue, v1alpha1.ReasonHonoured, ""),
-				condition(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonAgentDown, ""),
+				newCondition(v1alpha1.ConditionAccepted, metav1.ConditionTrue, v1alpha1.ReasonHonoured, ""),
+				newCondition(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonAgentDown, ""),
 			},
 		},
 	}
@@ -106,16 +106,16 @@ func TestConcernsTellWhatTheFailoverOfANodeDoes(t *testing.T) {
 	frozen := v1alpha1.Failover{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "rollcall-system", Name: "node-2-x"},
 		Spec:       v1alpha1.FailoverSpec{Presence: "nodes", Server: "node-2", Scope: v1alpha1.ScopeNode, Evidence: "The node is frozen: Its heartbeats stopped"},
-		Status:     v1alpha1.FailoverStatus{Node: &v1alpha1.NodeFailoverStatus{Pods: 5}, Conditions: progress(metav1.ConditionFalse, v1alpha1.ReasonMoved, summary)},
+		Status:     v1alpha1.FailoverStatus{Node: &v1alpha1.NodeFailoverStatus{Pods: 5}, Conditions: failoverConditions(metav1.ConditionFalse, v1alpha1.ReasonMoved, summary)},
 	}
-	concern := func() concern {
-		return concerns([]v1alpha1.Presence{nodes}, []v1alpha1.Failover{frozen}, func(*v1alpha1.Presence) bool { return false })[0]
+	firstIssue := func() presenceIssue {
+		return findIssues([]v1alpha1.Presence{nodes}, []v1alpha1.Failover{frozen}, func(*v1alpha1.Presence) bool { return false })[0]
 	}
-	if c := concern(); c.Level != levelFailed || c.What != "Node node-2 is frozen" || c.Does != summary || !strings.Contains(c.Todo, "replace node node-2") {
+	if c := firstIssue(); c.Severity != severityFailed || c.Problem != "Node node-2 is frozen" || c.RollcallAction != summary || !strings.Contains(c.NextStep, "replace node node-2") {
 		t.Errorf("while its pods are out of service: %+v", c)
 	}
 	frozen.Status.Node.ReturnedAt = &metav1.MicroTime{}
-	if c := concern(); c.Level != levelSuspect || !strings.HasPrefix(c.Does, "Nothing.") {
+	if c := firstIssue(); c.Severity != severitySuspect || !strings.HasPrefix(c.RollcallAction, "Nothing.") {
 		t.Errorf("after its pods have returned: %+v", c)
 	}
 }
@@ -174,30 +174,30 @@ func TestConcernsBlameAgentIfNodeRuns(t *testing.T) {
 		Status: v1alpha1.PresenceStatus{
 			Subject: v1alpha1.SubjectNodes, Counts: v1alpha1.PresenceCounts{Members: 3, Alive: 2, Suspect: 1},
 			NotAlive:   []v1alpha1.MemberStatus{{Name: "node-1", State: v1alpha1.ReasonAgentDown}},
-			Conditions: []metav1.Condition{condition(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonAgentDown, "")},
+			Conditions: []metav1.Condition{newCondition(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonAgentDown, "")},
 		},
 	}
-	c := concerns([]v1alpha1.Presence{p}, nil, func(*v1alpha1.Presence) bool { return false })[0]
-	if c.Level != levelSuspect || c.What != "Node node-1 runs, but its agent doesn't work" || !strings.Contains(c.Todo, "component=agent") {
+	c := findIssues([]v1alpha1.Presence{p}, nil, func(*v1alpha1.Presence) bool { return false })[0]
+	if c.Severity != severitySuspect || c.Problem != "Node node-1 runs, but its agent doesn't work" || !strings.Contains(c.NextStep, "component=agent") {
 		t.Errorf("%+v", c)
 	}
 }
 
 func TestPageActionsRejectInvalidArguments(t *testing.T) {
 	for _, tt := range []struct {
-		a    action
+		a    uiAction
 		want string
 	}{
-		{action{"drain", "pod", "im", "server-2"}, "drain server-2 -n im"},
-		{action{"pause", "pod", "im", "server-2"}, "pause pod/server-2 -n im"},
-		{action{"resume", "presence", "im", "servers"}, "resume servers -n im"},
-		{action{"drain", "presence", "im", "servers"}, ""},
-		{action{"why", "pod", "im", "server-2"}, ""},
-		{action{"drain", "pod", "im", "--presence=x"}, ""},
-		{action{"drain", "pod", "--all", "server-2"}, ""},
-		{action{"drain", "pod", "im", "other/server-2"}, ""},
+		{uiAction{"drain", "pod", "im", "server-2"}, "drain server-2 -n im"},
+		{uiAction{"pause", "pod", "im", "server-2"}, "pause pod/server-2 -n im"},
+		{uiAction{"resume", "presence", "im", "servers"}, "resume servers -n im"},
+		{uiAction{"drain", "presence", "im", "servers"}, ""},
+		{uiAction{"why", "pod", "im", "server-2"}, ""},
+		{uiAction{"drain", "pod", "im", "--presence=x"}, ""},
+		{uiAction{"drain", "pod", "--all", "server-2"}, ""},
+		{uiAction{"drain", "pod", "im", "other/server-2"}, ""},
 	} {
-		args, err := tt.a.args()
+		args, err := tt.a.commandArgs()
 		if got := strings.Join(args, " "); got != tt.want || (err == nil) != (tt.want != "") {
 			t.Errorf("%+v: %q, %v, want %q", tt.a, got, err, tt.want)
 		}
@@ -205,8 +205,8 @@ func TestPageActionsRejectInvalidArguments(t *testing.T) {
 }
 
 func TestShownCommandIsQuotedAndHidesToken(t *testing.T) {
-	d := desk{flags: []string{"--context=my cluster", "--token=abc", "--kubeconfig=/tmp/it's"}}
-	if got, want := d.line([]string{"drain", "server-2"}), `kubectl presence drain server-2 '--context=my cluster' '--kubeconfig=/tmp/it'\''s'`; got != want {
+	d := uiHandler{clusterFlags: []string{"--context=my cluster", "--token=abc", "--kubeconfig=/tmp/it's"}}
+	if got, want := d.shellCommand([]string{"drain", "server-2"}), `kubectl presence drain server-2 '--context=my cluster' '--kubeconfig=/tmp/it'\''s'`; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
 }
@@ -221,13 +221,13 @@ func TestPageKeepsUserAndContextFlags(t *testing.T) {
 	if err := cmd.ParseFlags([]string{"--context", "prod", "-n", "im", "--as", "ann", "--as-group", "a", "--as-group", "b", "--port", "80"}); err != nil {
 		t.Fatal(err)
 	}
-	if got := strings.Join(inherited(cmd), " "); got != "--as=ann --as-group=a --as-group=b --context=prod" {
+	if got := strings.Join(inheritedFlags(cmd), " "); got != "--as=ann --as-group=a --as-group=b --context=prod" {
 		t.Error(got)
 	}
 }
 
 func TestSSHTunnelCommandUsesServerAddress(t *testing.T) {
-	got := tunnel("192.0.2.7 51234 192.0.2.1 2222", "127.0.0.1:4711")
+	got := sshTunnelCommand("192.0.2.7 51234 192.0.2.1 2222", "127.0.0.1:4711")
 	if !strings.HasPrefix(got, "ssh -N -L 4711:127.0.0.1:4711 -p 2222 ") || !strings.HasSuffix(got, "@192.0.2.1") {
 		t.Error(got)
 	}

@@ -11,15 +11,15 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// step is the status of a Failover at a certain time after the start.
-type step struct {
-	at     time.Duration
-	status v1alpha1.FailoverStatus
+// timedStatus is the status of a Failover at a certain time after the start.
+type timedStatus struct {
+	elapsed time.Duration
+	status  v1alpha1.FailoverStatus
 }
 
 func TestDrainProgressPrintsOneLinePerChange(t *testing.T) {
 	status := func(moved, pending int32, processing metav1.ConditionStatus, reason, message string) v1alpha1.FailoverStatus {
-		s := v1alpha1.FailoverStatus{Moved: moved, Pending: pending, Conditions: progress(processing, reason, message)}
+		s := v1alpha1.FailoverStatus{Moved: moved, Pending: pending, Conditions: failoverConditions(processing, reason, message)}
 		if reason != v1alpha1.ReasonNoHeadroom {
 			s.Receivers = 2
 		}
@@ -31,50 +31,50 @@ func TestDrainProgressPrintsOneLinePerChange(t *testing.T) {
 	more := status(9120, 6901, metav1.ConditionTrue, v1alpha1.ReasonMoving, "The directive is written.")
 	for _, tt := range []struct {
 		name  string
-		steps []step
+		steps []timedStatus
 		fails bool
 	}{
-		{"moved", []step{
+		{"moved", []timedStatus{
 			{0, waiting},
 			{500 * time.Millisecond, first},
 			{time.Second, first},
 			{1500 * time.Millisecond, more},
 			{33 * time.Second, status(16021, 0, metav1.ConditionFalse, v1alpha1.ReasonMoved, "All 16021 clients are elsewhere, or gone.")},
 		}, false},
-		{"no-room-then-cancelled", []step{
+		{"no-room-then-cancelled", []timedStatus{
 			{0, room},
 			{time.Second, room},
 			{9 * time.Second, status(0, 16021, metav1.ConditionFalse, v1alpha1.ReasonCancelled, "Rollcall is paused by ann: new switches.")},
 		}, true},
-		{"not-counted", []step{
+		{"not-counted", []timedStatus{
 			{0, status(0, 0, metav1.ConditionTrue, v1alpha1.ReasonMoving, "Clients are being moved.")},
 			{10 * time.Second, status(0, 0, metav1.ConditionFalse, v1alpha1.ReasonNotCounted, "The server gets no new connections. How many it still has is unknown.")},
 		}, true},
-		{"nobody-takes-it-up", []step{{0, waiting}, {9 * time.Second, waiting}, {11 * time.Second, waiting}, {20 * time.Second, waiting}}, false},
+		{"nobody-takes-it-up", []timedStatus{{0, waiting}, {9 * time.Second, waiting}, {11 * time.Second, waiting}, {20 * time.Second, waiting}}, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var b bytes.Buffer
 			p := newPlugin(&b, &b)
-			now := night
+			now := testNow
 			p.now = func() time.Time { return now }
-			v := view{p: p, began: now, heard: now}
+			v := progressPrinter{plugin: p, startedAt: now, lastChangeAt: now}
 			var failed error
 			for _, s := range tt.steps {
-				now = night.Add(s.at)
-				fo := failoverOf("server-2-x7k4q", v1alpha1.FailoverDrain, night, s.status)
-				done, err := v.show(&fo)
-				if last := !open(&fo); done != last {
-					t.Errorf("done %v after %v", done, s.at)
+				now = testNow.Add(s.elapsed)
+				fo := newFailover("server-2-x7k4q", v1alpha1.FailoverDrain, testNow, s.status)
+				done, err := v.printProgress(&fo)
+				if last := !isInProgress(&fo); done != last {
+					t.Errorf("done %v after %v", done, s.elapsed)
 				}
 				failed = err
 			}
-			if tt.fails != errors.As(failed, new(failure)) {
+			if tt.fails != errors.As(failed, new(commandError)) {
 				t.Errorf("ended with %v", failed)
 			}
 			if failed != nil {
 				b.WriteString("error: " + failed.Error() + "\n")
 			}
-			golden(t, "drain-"+tt.name, b.String())
+			checkGolden(t, "drain-"+tt.name, b.String())
 		})
 	}
 }

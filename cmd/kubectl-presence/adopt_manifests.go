@@ -1,0 +1,81 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"sigs.k8s.io/yaml"
+
+	"github.com/rollcall-dev/rollcall/internal/plugin/adoption"
+)
+
+// printManifestPatches prints the patches for the user's manifests. It changes nothing.
+func (p *plugin) printManifestPatches(ctx context.Context, c *adoptionReader, name, format string, o adoption.Options) error {
+	state, err := c.readState(ctx, name)
+	if err != nil {
+		return err
+	}
+	patches, notes, err := adoption.ManifestPatches(state, o)
+	if err != nil {
+		return commandErrorf("%w", err)
+	}
+	for _, n := range notes {
+		fmt.Fprintln(p.stderr, "note: "+n)
+	}
+	if format == "kustomize" {
+		return printKustomization(p.stdout, patches)
+	}
+	for i, m := range patches {
+		if i > 0 {
+			fmt.Fprintln(p.stdout, "---")
+		}
+		text, err := patchToYAML(m, c.namespace)
+		if err != nil {
+			return err
+		}
+		fmt.Fprint(p.stdout, text)
+	}
+	return nil
+}
+
+// patchToYAML returns a patch as a YAML document. The namespace can be empty.
+func patchToYAML(m adoption.ManifestPatch, namespace string) (string, error) {
+	metadata, _ := m.Patch["metadata"].(map[string]any) // set only for a pod
+	if metadata == nil {
+		metadata = map[string]any{}
+	}
+	metadata["name"] = m.Object.Name
+	if namespace != "" {
+		metadata["namespace"] = namespace
+	}
+	object := map[string]any{"apiVersion": m.Object.Kind.GroupVersion().String(), "kind": m.Object.Kind.Kind, "metadata": metadata}
+	if spec, ok := m.Patch["spec"]; ok {
+		object["spec"] = spec
+	}
+	raw, err := yaml.Marshal(object)
+	if err != nil {
+		return "", commandError{err}
+	}
+	return string(raw), nil
+}
+
+// printKustomization prints the patches for a kustomization.yaml. The targets have no namespace, because
+// kustomize may set it later.
+func printKustomization(w io.Writer, patches []adoption.ManifestPatch) error {
+	type patch struct {
+		Patch  string            `json:"patch"`
+		Target map[string]string `json:"target"`
+	}
+	var file struct {
+		Patches []patch `json:"patches"`
+	}
+	for _, m := range patches {
+		text, err := patchToYAML(m, "")
+		if err != nil {
+			return err
+		}
+		file.Patches = append(file.Patches, patch{text, map[string]string{"kind": m.Object.Kind.Kind, "name": m.Object.Name}})
+	}
+	return (&outputOptions{format: "yaml"}).print(w, file)
+}

@@ -1,0 +1,126 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/meta"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+)
+
+// followFailover prints a line whenever a Failover has changed, until it ends. It polls instead of
+// watching, because the drain also continues while the API server is down.
+func (p *plugin) followFailover(ctx context.Context, c *clusterClient, fo *v1alpha1.Failover) error {
+	tick := time.NewTicker(p.pollInterval)
+	defer tick.Stop()
+	v := progressPrinter{plugin: p, startedAt: p.now(), lastChangeAt: p.now()}
+	key := client.ObjectKeyFromObject(fo)
+	for {
+		done, err := v.printProgress(fo)
+		if done {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return commandErrorf("interrupted. The drain continues. To cancel it: %s", undrainCommand(fo))
+		case <-tick.C:
+		}
+		var current v1alpha1.Failover
+		err = c.Get(ctx, key, &current)
+		switch {
+		case err == nil && current.UID == fo.UID:
+			fo = &current
+			v.noteAPIRecovered()
+		case err == nil || apierrors.IsNotFound(err):
+			return commandErrorf("Failover %s was deleted. This cancels the drain and puts the server back in service", key.Name)
+		case ctx.Err() == nil:
+			v.noteAPIUnavailable(c.wrapAPIError("reading Failover "+key.Name, err))
+		}
+	}
+}
+
+// progressPrinter prints the progress of a Failover, and skips repeated lines.
+type progressPrinter struct {
+	plugin    *plugin
+	startedAt time.Time
+	// lastChangeAt is when the printed row last changed.
+	lastChangeAt time.Time
+	lastRow      []string
+	// lastNote is the last message printed to stderr.
+	lastNote string
+}
+
+// printProgress prints a line if the Failover has changed. It returns true when the Failover has ended.
+func (v *progressPrinter) printProgress(fo *v1alpha1.Failover) (done bool, err error) {
+	row := failoverRow(fo, v.plugin.now())[2:7]
+	if row[4] == "" {
+		row[4] = "Waiting"
+	}
+	processing := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing)
+	if !slices.Equal(row, v.lastRow) {
+		v.printRow(row)
+		v.lastRow, v.lastChangeAt = row, v.plugin.now()
+		if processing != nil && processing.Reason == v1alpha1.ReasonNoHeadroom {
+			v.printNote(asSentence("the other servers have no capacity left, so the clients stay connected to this one: " + processing.Message))
+		}
+	}
+	switch {
+	case !isInProgress(fo) && meta.IsStatusConditionTrue(fo.Status.Conditions, v1alpha1.ConditionSucceeded):
+		fmt.Fprintln(v.plugin.stdout, asSentence(processing.Message+undrainHint(fo, processing.Message)))
+		return true, nil
+	case failoverState(fo) == v1alpha1.ReasonNotCounted:
+		return true, commandErrorf("whether clients are left on %s is unknown: %s", fo.Spec.Server, processing.Message+undrainHint(fo, processing.Message))
+	case !isInProgress(fo) && processing.Reason == v1alpha1.ReasonCancelled:
+		return true, commandErrorf("the drain was cancelled: %s", processing.Message)
+	case !isInProgress(fo):
+		return true, commandErrorf("the drain ended before all clients had moved (%s): %s", processing.Reason, processing.Message+undrainHint(fo, processing.Message))
+	case processing == nil && v.plugin.now().Sub(v.lastChangeAt) >= v.plugin.hintDelay:
+		v.printNote(fmt.Sprintf("no controller has started the drain yet. Check that one runs: kubectl get pods -n %s", v.plugin.systemNamespace))
+	}
+	return false, nil
+}
+
+// undrainHint returns instructions for putting the server back in service, or "" if message already has them.
+func undrainHint(fo *v1alpha1.Failover, message string) string {
+	if strings.Contains(message, "kubectl delete failover") {
+		return ""
+	}
+	return " The server stays out of service. To put it back: " + undrainCommand(fo)
+}
+
+// printRow prints a row of the table, and the header before the first row.
+func (v *progressPrinter) printRow(row []string) {
+	const columns = "%-6s%-8s%-10s%-7s%-13s%s\n"
+	if v.lastRow == nil {
+		fmt.Fprintf(v.plugin.stdout, columns, "TO", "MOVED", "PENDING", "LOST", "STATE", "AFTER")
+	}
+	after := v.plugin.now().Sub(v.startedAt).Round(100 * time.Millisecond)
+	fmt.Fprintf(v.plugin.stdout, columns, dashIfEmpty(row[0]), dashIfEmpty(row[1]), dashIfEmpty(row[2]), dashIfEmpty(row[3]), row[4], after)
+}
+
+// printNote prints a message for the user, but not twice in a row.
+func (v *progressPrinter) printNote(note string) {
+	if note != v.lastNote {
+		fmt.Fprintln(v.plugin.stderr, "note: "+note)
+		v.lastNote = note
+	}
+}
+
+const apiUnavailablePrefix = "the drain continues, and this command retries: "
+
+func (v *progressPrinter) noteAPIUnavailable(err error) {
+	v.printNote(apiUnavailablePrefix + err.Error())
+}
+
+func (v *progressPrinter) noteAPIRecovered() {
+	if strings.HasPrefix(v.lastNote, apiUnavailablePrefix) {
+		v.lastNote = ""
+		fmt.Fprintln(v.plugin.stderr, "note: the Kubernetes API answers again")
+	}
+}

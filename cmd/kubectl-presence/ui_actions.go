@@ -1,0 +1,196 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/validation"
+	"k8s.io/cli-runtime/pkg/genericclioptions"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+)
+
+// uiAction is a command that the web page runs.
+type uiAction struct {
+	// Verb is drain, pause, resume or adopt. Kind is pod, presence or service.
+	Verb      string `json:"verb"`
+	Kind      string `json:"kind"`
+	Namespace string `json:"namespace"`
+	Name      string `json:"name"`
+}
+
+// commandArgs returns the command line for the action. It rejects names that could be read as flags.
+func (a uiAction) commandArgs() ([]string, error) {
+	if len(validation.ValidateNamespaceName(a.Namespace, false)) > 0 || len(validation.NameIsDNSSubdomain(a.Name, false)) > 0 {
+		return nil, fmt.Errorf("%q in namespace %q can't be the name of an object", a.Name, a.Namespace)
+	}
+	target := a.Name
+	switch a.Verb + " " + a.Kind {
+	case "drain pod", "pause presence", "resume presence", "adopt service":
+	case "pause pod", "resume pod":
+		target = "pod/" + a.Name
+	default:
+		return nil, fmt.Errorf("the page can't %s a %s", a.Verb, a.Kind)
+	}
+	return []string{a.Verb, target, "-n", a.Namespace}, nil
+}
+
+// actionPreview describes what an action will do, so that the user can confirm it.
+type actionPreview struct {
+	// Command is the equivalent command for a terminal.
+	Command      string   `json:"command"`
+	Consequences []string `json:"happens"`
+	// Changes are the changes of adopt, as a diff.
+	Changes string `json:"changes,omitempty"`
+}
+
+func (d *uiHandler) previewAction(ctx context.Context, a uiAction) (*actionPreview, error) {
+	args, err := a.commandArgs()
+	if err != nil {
+		return nil, err
+	}
+	preview := &actionPreview{Command: d.shellCommand(args)}
+	key := client.ObjectKey{Namespace: a.Namespace, Name: a.Name}
+	switch a.Verb {
+	case "drain":
+		preview.Consequences, err = d.describeDrain(ctx, key)
+	case "pause":
+		preview.Consequences, err = d.describePause(ctx, a.Kind, key)
+	case "resume":
+		preview.Consequences = []string{"Rollcall acts on failures of " + a.Name + " again, unless the mode of its Presence or another pause forbids it."}
+	case "adopt":
+		var notes bytes.Buffer
+		var changes bytes.Buffer
+		err = d.runCommand(ctx, append(args, "--dry-run"), &changes, &notes)
+		preview.Changes = changes.String()
+		preview.Consequences = append([]string{"Rollcall can take the pods of this Service out of service. These are the changes:"}, notesToSentences(notes.String())...)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return preview, nil
+}
+
+// describeDrain returns the consequences of draining a server, as sentences.
+func (d *uiHandler) describeDrain(ctx context.Context, key client.ObjectKey) ([]string, error) {
+	presence, err := d.cluster.checkDrainable(ctx, key, "")
+	if err != nil {
+		return nil, err
+	}
+	q, clients := d.clonePlugin(), "Its clients"
+	q.useInstallationOf(presence)
+	if o, err := q.fetchOverview(ctx, d.cluster); err == nil { // if the controller doesn't answer, the number of clients is left out
+		for _, s := range o.Servers {
+			if s.Name == key.String() && s.Clients > 1 {
+				clients = fmt.Sprintf("Its %d clients", s.Clients)
+			}
+		}
+	}
+	happens := []string{"Services send no new clients to " + key.Name + "."}
+	if presence.Spec.Servers.Probe.Heartbeats() {
+		return append(happens, clients+" move to other servers, at a rate that those can handle.",
+			"It stays out of service until its process restarts, or until you delete the Failover."), nil
+	}
+	return append(happens, clients+" stay connected until they close their connections.",
+		"It stays out of service until its pod is replaced, or until you delete the Failover."), nil
+}
+
+// describePause returns the consequences of pausing a Presence or a pod, as sentences.
+func (d *uiHandler) describePause(ctx context.Context, kind string, key client.ObjectKey) ([]string, error) {
+	var object client.Object = &v1alpha1.Presence{}
+	if kind == "pod" {
+		object = &corev1.Pod{}
+	}
+	if err := d.cluster.Get(ctx, key, object); err != nil {
+		return nil, d.cluster.wrapAPIError("reading "+kind+" "+key.Name, err)
+	}
+	var notes bytes.Buffer
+	q := d.clonePlugin()
+	q.stderr = &notes
+	q.printCancelledFailovers(ctx, d.cluster, object)
+	return append([]string{
+		fmt.Sprintf("Rollcall still reports the state of %s, and takes no action on it.", key.Name),
+		"This lasts until somebody resumes it.",
+	}, notesToSentences(notes.String())...), nil
+}
+
+// notesToSentences converts the "note:" lines that a command has printed to sentences.
+func notesToSentences(printed string) []string {
+	var sentences []string
+	for line := range strings.Lines(printed) {
+		sentences = append(sentences, asSentence(capitalize(strings.TrimPrefix(strings.TrimSpace(line), "note: "))))
+	}
+	return sentences
+}
+
+// secretFlagPattern matches flags whose values the page must not show.
+var secretFlagPattern = regexp.MustCompile(`^--(token|password|username|controller)=`)
+
+// shellCommand returns a command line that the user can paste into a shell. It leaves out secret flags.
+func (d *uiHandler) shellCommand(args []string) string {
+	shown := slices.DeleteFunc(slices.Clone(d.clusterFlags), secretFlagPattern.MatchString)
+	words := append([]string{"kubectl", "presence"}, append(slices.Clone(args), shown...)...)
+	for i, w := range words {
+		if regexp.MustCompile(`[^\w@%+=:,./-]`).MatchString(w) {
+			words[i] = "'" + strings.ReplaceAll(w, "'", `'\''`) + "'"
+		}
+	}
+	return strings.Join(words, " ")
+}
+
+// runCommand runs a command as if the user had typed it.
+func (d *uiHandler) runCommand(ctx context.Context, args []string, out, err io.Writer) error {
+	q := d.clonePlugin()
+	q.kubeFlags, q.stdout, q.stderr, q.stdin = genericclioptions.NewConfigFlags(true), out, err, strings.NewReader("")
+	root := q.rootCommand()
+	root.SetArgs(append(slices.Clone(args), d.clusterFlags...))
+	root.SetOut(out)
+	root.SetErr(err)
+	return root.ExecuteContext(ctx)
+}
+
+// handleAction runs an action. Each line of the response is a JSON object: {"text": OUTPUT}, or {"error":
+// SENTENCE} at the end. The action continues if the browser disconnects.
+func (d *uiHandler) handleAction(w http.ResponseWriter, r *http.Request) {
+	var a uiAction
+	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 1<<16)).Decode(&a)
+	if err != nil {
+		writeJSONResponse(w, nil, fmt.Errorf("the request is unreadable: %w", err))
+		return
+	}
+	args, err := a.commandArgs()
+	if err != nil {
+		writeJSONResponse(w, nil, err)
+		return
+	}
+	if a.Verb == "adopt" {
+		args = append(args, "--yes")
+	}
+	w.Header().Set("Content-Type", "application/x-ndjson")
+	out := jsonLinesWriter{w}
+	if err := d.runCommand(context.WithoutCancel(r.Context()), args, out, out); err != nil {
+		out.writeLine("error", errorSentence(err))
+	}
+}
+
+// jsonLinesWriter sends each write to the browser as one line of JSON, and flushes it.
+type jsonLinesWriter struct{ w http.ResponseWriter }
+
+func (l jsonLinesWriter) Write(b []byte) (int, error) {
+	l.writeLine("text", escapeInvisible(string(b), "\n\t"))
+	return len(b), nil
+}
+
+func (l jsonLinesWriter) writeLine(key, text string) {
+	_ = json.NewEncoder(l.w).Encode(map[string]string{key: text}) // fails only if the browser has disconnected
+	_ = http.NewResponseController(l.w).Flush()
+}

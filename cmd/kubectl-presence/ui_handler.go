@@ -1,0 +1,227 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/meta"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/controllers/explain"
+	"github.com/rollcall-dev/rollcall/internal/controller/replay"
+)
+
+// uiHandler serves the JSON API of the web page.
+type uiHandler struct {
+	*plugin
+	// cluster is nil if the page shows a recording from a file.
+	cluster       *clusterClient
+	recordingFile string
+	// clusterFlags are the flags of the command line that select the cluster.
+	clusterFlags []string
+	recordings   *recordingCache
+}
+
+func (d *uiHandler) newMux() http.Handler {
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /now", func(w http.ResponseWriter, r *http.Request) {
+		s, err := d.readSnapshot(r.Context())
+		writeJSONResponse(w, s, err)
+	})
+	mux.HandleFunc("GET /story", d.recordingHandler(func(r *replay.Recording, _ url.Values) (any, error) { return r.Story(), nil }))
+	mux.HandleFunc("GET /comparison", d.recordingHandler(func(r *replay.Recording, q url.Values) (any, error) {
+		return (&settingsOverrides{assignments: q["set"], presenceName: q.Get("presence")}).compare(r)
+	}))
+	mux.HandleFunc("GET /answers", d.recordingHandler(func(r *replay.Recording, q url.Values) (any, error) {
+		return serverLatencies(r.Story(), q.Get("server")), nil
+	}))
+	if d.cluster == nil {
+		return mux
+	}
+	mux.HandleFunc("GET /server", func(w http.ResponseWriter, r *http.Request) {
+		namespace, name, _ := strings.Cut(r.URL.Query().Get("name"), "/")
+		found, err := d.clonePlugin().buildServerReport(r.Context(), d.cluster, client.ObjectKey{Namespace: namespace, Name: name})
+		if err != nil {
+			writeJSONResponse(w, nil, err)
+			return
+		}
+		writeJSONResponse(w, struct {
+			*serverReport
+			Doing []string `json:"doing"`
+			// Outdated is the reason why the state may not be current.
+			Outdated string `json:"outdated,omitempty"`
+		}{found, found.describeActions(d.now()), found.stalenessWarning(d.now())}, nil)
+	})
+	mux.HandleFunc("GET /preview", func(w http.ResponseWriter, r *http.Request) {
+		q := r.URL.Query()
+		v, err := d.previewAction(r.Context(), uiAction{q.Get("verb"), q.Get("kind"), q.Get("namespace"), q.Get("name")})
+		writeJSONResponse(w, v, err)
+	})
+	mux.HandleFunc("POST /act", d.handleAction)
+	return mux
+}
+
+// recordingHandler returns a handler whose response respond computes from the recording.
+func (d *uiHandler) recordingHandler(respond func(*replay.Recording, url.Values) (any, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		var v any
+		recording, err := d.recordings.get(r.Context(), d.now())
+		if err == nil {
+			v, err = respond(recording, r.URL.Query())
+		}
+		writeJSONResponse(w, v, err)
+	}
+}
+
+// clonePlugin returns a copy of the plugin, so that one request can select another installation without
+// affecting other requests.
+func (d *uiHandler) clonePlugin() *plugin {
+	q := *d.plugin
+	return &q
+}
+
+// writeJSONResponse writes v as a JSON object. If err isn't nil, it writes {"error": SENTENCE} instead.
+func writeJSONResponse(w http.ResponseWriter, v any, err error) {
+	w.Header().Set("Content-Type", "application/json")
+	if err != nil {
+		w.WriteHeader(http.StatusBadGateway)
+		v = map[string]string{"error": errorSentence(err)}
+	}
+	_ = json.NewEncoder(w).Encode(v) // fails only if the browser has disconnected
+}
+
+// errorSentence formats an error as a sentence. A leading field name such as servers.port isn't capitalized.
+func errorSentence(err error) string {
+	text := err.Error()
+	if first, _, _ := strings.Cut(text, " "); !strings.Contains(first, ".") {
+		text = capitalize(text)
+	}
+	return asSentence(text)
+}
+
+// clusterSnapshot is the current state of the cluster, as the page shows it.
+type clusterSnapshot struct {
+	// ReadAt is when the state was read. Cluster is the context of the kubeconfig.
+	ReadAt  time.Time `json:"at"`
+	Cluster string    `json:"cluster"`
+	// RecordingFile is the name of the file that the page shows instead of a cluster.
+	RecordingFile string              `json:"recording,omitempty"`
+	Presences     []v1alpha1.Presence `json:"presences"`
+	Failovers     []v1alpha1.Failover `json:"failovers"`
+	// Issues are the problems that the page shows first.
+	Issues []presenceIssue `json:"concerns"`
+	// Overviews are the answers of the controllers, one for each installation.
+	Overviews []explain.Overview `json:"overviews"`
+	// Warnings name the data that couldn't be read or may be out of date, for example because of a missing
+	// permission.
+	Warnings []string `json:"missing"`
+	// AllAlive is true if all members are known to be alive now.
+	AllAlive bool `json:"alive"`
+}
+
+func (d *uiHandler) readSnapshot(ctx context.Context) (*clusterSnapshot, error) {
+	s := &clusterSnapshot{ReadAt: d.now(), RecordingFile: d.recordingFile, Issues: []presenceIssue{}, Overviews: []explain.Overview{}, Warnings: []string{}}
+	if d.cluster == nil {
+		return s, nil
+	}
+	s.Cluster = d.cluster.displayName
+	var presences v1alpha1.PresenceList
+	var failovers v1alpha1.FailoverList
+	var wg sync.WaitGroup
+	var errs [2]error
+	wg.Go(func() { errs[0] = d.cluster.listAllNamespaces(ctx, "Presences", &presences) })
+	wg.Go(func() { errs[1] = d.cluster.listAllNamespaces(ctx, "Failovers", &failovers) })
+	wg.Wait()
+	for _, err := range errs {
+		if errors.As(err, new(apiUnreachableError)) && d.controllerURL == "" {
+			return nil, err
+		}
+		if err != nil {
+			s.Warnings = append(s.Warnings, errorSentence(err))
+		}
+	}
+	s.Presences, s.Failovers = presences.Items, failovers.Items
+	slices.SortFunc(s.Failovers, func(a, b v1alpha1.Failover) int { return b.CreationTimestamp.Compare(a.CreationTimestamp.Time) })
+	var withoutController []string
+	for _, system := range d.systemNamespaces(s.Presences) {
+		q := d.clonePlugin()
+		q.systemNamespace = system
+		o, err := q.fetchOverview(ctx, d.cluster)
+		if err != nil {
+			s.Warnings = append(s.Warnings, asSentence("Only part of the state is known: "+err.Error()))
+			if errors.As(err, new(noControllerError)) {
+				withoutController = append(withoutController, system)
+			}
+			continue
+		}
+		s.Overviews = append(s.Overviews, *o)
+		if warning := controllerStalenessWarning(o.Controller, o.Leading || d.controllerURL != "", o.At, s.ReadAt); warning != "" {
+			s.Warnings = append(s.Warnings, warning)
+		}
+	}
+	s.Issues = findIssues(s.Presences, s.Failovers, func(p *v1alpha1.Presence) bool { return slices.Contains(withoutController, d.systemNamespaceOf(p)) })
+	s.AllAlive = s.isAllAlive()
+	return s, nil
+}
+
+// isAllAlive reports whether all members are known to be alive now. It requires Ready as well as Healthy,
+// because the conditions of a Presence that isn't Ready can be stale.
+func (s *clusterSnapshot) isAllAlive() bool {
+	return len(s.Warnings) == 0 && !slices.ContainsFunc(s.Presences, func(p v1alpha1.Presence) bool {
+		return !meta.IsStatusConditionTrue(p.Status.Conditions, v1alpha1.ConditionReady) || !meta.IsStatusConditionTrue(p.Status.Conditions, v1alpha1.ConditionHealthy)
+	})
+}
+
+// listAllNamespaces lists objects in all namespaces. If that is forbidden, it lists those in the user's
+// namespace, and still returns an error that explains the gap.
+func (c *clusterClient) listAllNamespaces(ctx context.Context, kindName string, into client.ObjectList) error {
+	err := c.List(ctx, into)
+	if !apierrors.IsForbidden(err) {
+		return c.wrapAPIError("listing the "+kindName+" of all namespaces", err)
+	}
+	if c.listInNamespace(ctx, kindName, c.namespace, into) == nil {
+		return commandErrorf("you see only the %s of namespace %s. You need the permission to list them in all namespaces (%w)", kindName, c.namespace, err)
+	}
+	return c.wrapAPIError("listing the "+kindName, err)
+}
+
+// systemNamespaces returns the namespaces of the installations that watch these Presences.
+func (d *uiHandler) systemNamespaces(presences []v1alpha1.Presence) []string {
+	if len(presences) == 0 {
+		return []string{d.systemNamespace}
+	}
+	var all []string
+	for i := range presences {
+		all = append(all, d.systemNamespaceOf(&presences[i]))
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// systemNamespaceOf returns the namespace of the installation that watches a Presence.
+func (d *uiHandler) systemNamespaceOf(p *v1alpha1.Presence) string {
+	if d.systemNamespaceSet || d.controllerURL != "" {
+		return d.systemNamespace
+	}
+	return cmp.Or(v1alpha1.InstallationOf(p), d.systemNamespace)
+}
+
+// fetchOverview returns the members that the leading controller watches. If the leader doesn't answer, it
+// uses another controller.
+func (p *plugin) fetchOverview(ctx context.Context, c *clusterClient) (*explain.Overview, error) {
+	answers, err := p.queryControllers(ctx, c, explain.OverviewPath, url.Values{})
+	if err != nil {
+		return nil, err
+	}
+	return pickLeaderResponse(answers, func(o *explain.Overview) (bool, time.Time) { return o.Leading, o.At })
+}

@@ -1,0 +1,186 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	rbacv1 "k8s.io/api/rbac/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+)
+
+// newUIHandler returns a uiHandler for the user of a kubeconfig. If server isn't empty, it replaces the
+// address of the API server.
+func (w *testEnv) newUIHandler(kubeconfig, server string) *uiHandler {
+	w.t.Helper()
+	p := newPlugin(&bytes.Buffer{}, &bytes.Buffer{})
+	p.kubeFlags.KubeConfig, p.kubeFlags.Namespace, p.kubeFlags.APIServer, p.systemNamespace, p.systemNamespaceSet = &kubeconfig, &w.namespace, &server, w.systemNamespace, true
+	c, err := p.newClusterClient()
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return &uiHandler{plugin: p, cluster: c, clusterFlags: []string{"--kubeconfig=" + kubeconfig}}
+}
+
+func TestThePageNamesMissingPermissionsAndShowsTheRest(t *testing.T) {
+	w := newTestEnv(t)
+	w.createPresence("servers", map[string]string{"app": "broker"})
+	bob, err := w.controlPlane.Kubeconfig("bob-of-" + w.namespace)
+	if err != nil {
+		t.Fatal(err)
+	}
+	api, err := kubernetes.NewForConfig(w.controlPlane.AdminConfig())
+	if err != nil {
+		t.Fatal(err)
+	}
+	meta := metav1.ObjectMeta{Name: "reader"}
+	role := &rbacv1.Role{ObjectMeta: meta, Rules: []rbacv1.PolicyRule{{APIGroups: []string{"rollcall.dev"}, Resources: []string{"presences"}, Verbs: []string{"list"}}}}
+	if _, err := api.RbacV1().Roles(w.namespace).Create(t.Context(), role, metav1.CreateOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	binding := &rbacv1.RoleBinding{
+		ObjectMeta: meta, RoleRef: rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: "reader"},
+		Subjects: []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.UserKind, Name: "bob-of-" + w.namespace}},
+	}
+	if _, err := api.RbacV1().RoleBindings(w.namespace).Create(t.Context(), binding, metav1.CreateOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	s, err := w.newUIHandler(bob, "").readSnapshot(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(s.Presences) != 1 || s.Presences[0].Name != "servers" {
+		t.Errorf("bob sees the Presences %v", s.Presences)
+	}
+	for i, want := range []string{"You see only the Presences of namespace " + w.namespace, "Listing the Failovers is not allowed", "listing the controllers in namespace " + w.systemNamespace + " is not allowed"} {
+		if i >= len(s.Warnings) || !strings.Contains(s.Warnings[i], want) {
+			t.Errorf("%q is missing in %q", want, s.Warnings)
+		}
+	}
+}
+
+// postAction sends an action to the page's API, and returns the output.
+func (d *uiHandler) postAction(t *testing.T, a uiAction) string {
+	t.Helper()
+	body, err := json.Marshal(a)
+	if err != nil {
+		t.Fatal(err)
+	}
+	answer := httptest.NewRecorder()
+	d.newMux().ServeHTTP(answer, httptest.NewRequest(http.MethodPost, "/act", bytes.NewReader(body)))
+	return answer.Body.String()
+}
+
+func TestThePageAdoptsAService(t *testing.T) {
+	w := newAdoptEnv(t)
+	defer w.startFakeControllers(nil)()
+	d, a := w.newUIHandler(w.controlPlane.AdminKubeconfig(), ""), uiAction{"adopt", "service", w.namespace, "web"}
+	d.settleDelay = 0
+	v, err := d.previewAction(t.Context(), a)
+	if err != nil || !strings.Contains(v.Changes, v1alpha1.AcceptingLabel) {
+		t.Fatalf("%+v, %v", v, err)
+	}
+	w.checkAdopted(false)
+	if output := d.postAction(t, a); !strings.Contains(output, "service/web now selects") || strings.Contains(output, `"error"`) {
+		t.Error(output)
+	}
+	w.checkAdopted(true)
+}
+
+func TestThePageRunsTheCommandThatItShows(t *testing.T) {
+	w := newTestEnv(t)
+	presence := w.createPresence("servers", map[string]string{"app": "broker"})
+	d := w.newUIHandler(w.controlPlane.AdminKubeconfig(), "")
+	for _, verb := range []string{"pause", "resume"} {
+		a := uiAction{verb, "presence", w.namespace, "servers"}
+		v, err := d.previewAction(t.Context(), a)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if want := "kubectl presence " + verb + " servers -n " + w.namespace; !strings.HasPrefix(v.Command, want) || len(v.Consequences) == 0 {
+			t.Errorf("%+v, want %s", v, want)
+		}
+		if output := d.postAction(t, a); !strings.Contains(output, `presence/servers `+verb+`d`) || strings.Contains(output, `"error"`) {
+			t.Error(output)
+		}
+		var current v1alpha1.Presence
+		if err := w.kubeClient.Get(t.Context(), client.ObjectKeyFromObject(presence), &current); err != nil {
+			t.Fatal(err)
+		}
+		if _, paused := current.Annotations[v1alpha1.PausedAnnotation]; paused != (verb == "pause") {
+			t.Errorf("after %s, the annotations are %v", verb, current.Annotations)
+		}
+	}
+	if _, err := d.previewAction(t.Context(), uiAction{"drain", "pod", w.namespace, "server-9"}); err == nil || !strings.Contains(err.Error(), "there is no pod server-9") {
+		t.Errorf("draining a pod that doesn't exist: %v", err)
+	}
+}
+
+func TestPageReportsHealthOnlyWithRunningController(t *testing.T) {
+	w := newTestEnv(t)
+	p := w.createPresence("servers", map[string]string{"app": "broker"})
+	d, controllerURL := w.newUIHandler(w.controlPlane.AdminKubeconfig(), ""), "http://127.0.0.1:"+strconv.Itoa(w.startFakeController())
+	for _, tt := range []struct {
+		name           string
+		healthy, ready metav1.ConditionStatus
+		controller     string
+		responseAge    time.Duration
+		alive          bool
+	}{
+		{"a controller answers", metav1.ConditionTrue, metav1.ConditionTrue, controllerURL, 0, true},
+		{"no controller answers", metav1.ConditionTrue, metav1.ConditionTrue, "", 0, false},
+		{"the controller hangs", metav1.ConditionTrue, metav1.ConditionTrue, controllerURL, time.Minute, false},
+		{"the state is the last known", metav1.ConditionTrue, metav1.ConditionFalse, controllerURL, 0, false},
+		{"there is no evidence", metav1.ConditionUnknown, metav1.ConditionTrue, controllerURL, 0, false},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			p.Status.Conditions = []metav1.Condition{newCondition(v1alpha1.ConditionHealthy, tt.healthy, "Some", ""), newCondition(v1alpha1.ConditionReady, tt.ready, "Some", "")}
+			for i := range p.Status.Conditions {
+				p.Status.Conditions[i].LastTransitionTime = metav1.Now()
+			}
+			w.updateStatus(p)
+			d.controllerURL, d.now = tt.controller, func() time.Time { return w.fixedNow.Add(tt.responseAge) }
+			s, err := d.readSnapshot(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			// The Presences of other tests are in the same cluster.
+			s.Presences = slices.DeleteFunc(s.Presences, func(p v1alpha1.Presence) bool { return p.Namespace != w.namespace })
+			if s.isAllAlive() != tt.alive {
+				t.Errorf("%t, want %t: %+v", !tt.alive, tt.alive, s)
+			}
+		})
+	}
+}
+
+func TestThePageExplainsServersOfAllNamespaces(t *testing.T) {
+	w := newTestEnv(t)
+	w.createPod(w.namespace, "server-1", map[string]string{"app": "broker"})
+	w.createPresence("servers", map[string]string{"app": "broker"})
+	d := w.newUIHandler(w.controlPlane.AdminKubeconfig(), "")
+	d.plugin.kubeFlags.Namespace = new("default") // as with -n
+	answer := httptest.NewRecorder()
+	d.newMux().ServeHTTP(answer, httptest.NewRequest(http.MethodGet, "/server?name="+w.namespace+"/server-1", nil))
+	if answer.Code != http.StatusOK || !strings.Contains(answer.Body.String(), "has the mode Automatic") {
+		t.Error(answer.Body)
+	}
+}
+
+func TestPageReportsUnreachableAPIServer(t *testing.T) {
+	w := newTestEnv(t)
+	const nowhere = "https://127.0.0.1:1"
+	_, err := w.newUIHandler(w.controlPlane.AdminKubeconfig(), nowhere).readSnapshot(t.Context())
+	if err == nil || !strings.Contains(err.Error(), "can't reach the Kubernetes API at "+nowhere) {
+		t.Errorf("%v", err)
+	}
+}

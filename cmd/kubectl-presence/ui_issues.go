@@ -1,0 +1,270 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/presence"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+)
+
+// Severities of a presenceIssue, the most urgent first.
+const (
+	severityFailed   = "failed"  // clients can't use a server, or a node is dead
+	severitySuspect  = "suspect" // a member isn't alive, but hasn't failed
+	severityInactive = "idle"    // all members are alive, but Rollcall wouldn't act on a failure
+)
+
+// presenceIssue is a problem with a Presence, which the web page shows at the top.
+type presenceIssue struct {
+	Severity string `json:"level"`
+	Presence string `json:"presence"` // "namespace/name"
+	// Problem is what is wrong, RollcallAction is what Rollcall does about it, and NextStep is what the user
+	// should do. NextStep can end in a command.
+	Problem        string `json:"what"`
+	RollcallAction string `json:"does"`
+	NextStep       string `json:"todo"`
+	// Members are the members that aren't alive.
+	Members         []v1alpha1.MemberStatus `json:"members,omitempty"`
+	MembersAreNodes bool                    `json:"nodes,omitempty"`
+}
+
+// findIssues returns at most one issue for each Presence, the most urgent first.
+func findIssues(presences []v1alpha1.Presence, failovers []v1alpha1.Failover, lacksController func(*v1alpha1.Presence) bool) []presenceIssue {
+	issues := []presenceIssue{}
+	for i := range presences {
+		p := &presences[i]
+		healthy := meta.FindStatusCondition(p.Status.Conditions, v1alpha1.ConditionHealthy)
+		inactive := inactiveIssue(p)
+		switch {
+		case healthy != nil && healthy.Status == metav1.ConditionFalse && isAccepted(p):
+			if lacksController(p) {
+				inactive = &presenceIssue{Problem: "There is no controller.", NextStep: checkControllerHint}
+			}
+			issues = append(issues, unhealthyIssue(p, healthy, inactive, failovers))
+		case inactive != nil:
+			issues = append(issues, *inactive)
+		}
+	}
+	slices.SortStableFunc(issues, func(a, b presenceIssue) int { return cmp.Compare(severityRank(a), severityRank(b)) })
+	return issues
+}
+
+func severityRank(c presenceIssue) int {
+	return slices.Index([]string{severityFailed, severitySuspect, severityInactive}, c.Severity)
+}
+
+// inactiveIssue returns an issue that explains why Rollcall wouldn't act on a failure, or nil if Rollcall
+// would act.
+func inactiveIssue(p *v1alpha1.Presence) *presenceIssue {
+	c := &presenceIssue{Severity: severityInactive, Presence: p.Namespace + "/" + p.Name, RollcallAction: "Rollcall wouldn't act on a failure."}
+	others := slices.DeleteFunc(slices.Clone(p.Status.Conditions), func(c metav1.Condition) bool {
+		return c.Type == v1alpha1.ConditionHealthy && c.Status == metav1.ConditionFalse
+	})
+	reason := presence.Reason(p, others)
+	if len(others) == 0 {
+		c.Problem, c.NextStep = "Rollcall doesn't watch it yet.", checkControllerHint
+		return c
+	}
+	setting := "servers.failover.mode"
+	if p.Spec.Nodes != nil {
+		setting = "nodes.failover.mode"
+	}
+	enableHint := fmt.Sprintf("To have it act, set %s to Automatic: kubectl edit presence %s -n %s", setting, p.Name, p.Namespace)
+	switch r := cmp.Or(reason, missingPermissionReason(p.Status.Reason)); r {
+	case "":
+		return nil
+	case v1alpha1.ReasonModeAdvise:
+		c.Problem, c.RollcallAction, c.NextStep = "The mode is Advise.", "Rollcall would only say what it would do about a failure.", enableHint
+	case v1alpha1.ReasonModeOff:
+		c.Problem, c.RollcallAction, c.NextStep = "The mode is Off.", "Rollcall only reports states.", enableHint
+	case v1alpha1.ReasonMayNotTaint:
+		c.Problem, c.NextStep = "The controller isn't allowed to patch nodes, so it can't taint dead ones.", "Set the Helm value controller.taintNodes=true."
+	case v1alpha1.ReasonMayNotEvict:
+		c.Problem, c.NextStep = "The controller isn't allowed to evict pods, so it can't restart hung ones.", "Set the Helm value controller.evictServers=true."
+	case v1alpha1.ReasonPaused:
+		c.Problem, c.NextStep = "All of Rollcall is paused.", `To resume, run "rollcall resume" in a controller pod.`
+		if _, ok := p.Annotations[v1alpha1.PausedAnnotation]; ok {
+			c.Problem, c.NextStep = "Rollcall is paused for this Presence.", fmt.Sprintf("To resume: kubectl presence resume %s -n %s", p.Name, p.Namespace)
+		}
+	default:
+		i := slices.IndexFunc(others, func(c metav1.Condition) bool { return c.Reason == r })
+		c.Problem, c.NextStep = splitMessage(others[i].Message)
+		c.NextStep = cmp.Or(c.NextStep, nextStepByReason[r])
+		switch others[i].Type {
+		case v1alpha1.ConditionHealthy, v1alpha1.ConditionKernelAsked, v1alpha1.ConditionBalanced, v1alpha1.ConditionProbeAccepted:
+			c.RollcallAction = "" // only one feature is affected, and the condition's message names it
+		}
+	}
+	return c
+}
+
+// missingPermissionReason returns the reason if it is about a missing permission of the controller, and otherwise "".
+func missingPermissionReason(reason string) string {
+	if reason == v1alpha1.ReasonMayNotTaint || reason == v1alpha1.ReasonMayNotEvict {
+		return reason
+	}
+	return ""
+}
+
+const checkControllerHint = "Check that a controller runs: kubectl get pods -A -l " + rollcallSelector
+
+// nextStepByReason has the next step for conditions whose message contains no instruction.
+var nextStepByReason = map[string]string{
+	v1alpha1.ReasonTooManyLost:   "Look for a common cause, such as a zone, a switch or a rollout.",
+	v1alpha1.ReasonTooFewHealthy: "Look for overload, or for something that all servers need.",
+	v1alpha1.ReasonNoHeadroom:    "Add servers.",
+	v1alpha1.ReasonStoreAway:     "Look at Rollcall's etcd: kubectl get pods -A -l " + rollcallSelector,
+	v1alpha1.ReasonWarmingUp:     "Wait a few seconds.",
+}
+
+// runningNodeNextSteps has the next step for nodes that run, although Rollcall doesn't count them as alive.
+// The keys are reasons of the condition Healthy.
+var runningNodeNextSteps = map[string]string{
+	v1alpha1.ReasonAgentDown: "Look at the agent's pod: kubectl get pods -A -o wide -l " + rollcallSelector + "," + componentLabel + "=agent",
+	v1alpha1.ReasonIsolated:  "Open port 7946 between the nodes, for UDP and TCP.",
+	v1alpha1.ReasonSilent:    "Check the pod network on the node.",
+}
+
+// instruction matches the part of a condition's message that tells the user what to do. A condition has only
+// one text, so an instruction is recognized by its first word. TestInstructionsInMessagesAreRecognized finds
+// first words that are missing here.
+var instruction = regexp.MustCompile(`(?:^|\. )((?:Add|Change|Check|Create|List|Recreate|Remove|Run|Set|To)\b.*)$`)
+
+// splitMessage splits a condition's message into the problem and the instruction for the user.
+func splitMessage(message string) (problem, nextStep string) {
+	m := instruction.FindStringSubmatchIndex(message)
+	if m == nil {
+		return message, ""
+	}
+	return strings.TrimSpace(message[:m[2]]), message[m[2]:]
+}
+
+// unhealthyIssue returns the issue for a Presence that has members that aren't alive.
+func unhealthyIssue(p *v1alpha1.Presence, healthy *metav1.Condition, inactive *presenceIssue, failovers []v1alpha1.Failover) presenceIssue {
+	c := presenceIssue{Severity: severitySuspect, Presence: p.Namespace + "/" + p.Name, Members: p.Status.NotAlive, MembersAreNodes: p.Spec.Nodes != nil}
+	n := int(p.Status.Counts.Dead)
+	if o := p.Status.Counts.Overloaded; o != nil {
+		n += int(*o)
+	}
+	kind := strings.ToLower(strings.TrimSuffix(cmp.Or(p.Status.Subject, "Members"), "s"))
+	failedMembers := slices.DeleteFunc(slices.Clone(p.Status.NotAlive), func(m v1alpha1.MemberStatus) bool { return !verdict.State(m.State).Bad() })
+	switch {
+	case n > 0:
+		c.Severity = severityFailed
+		c.Problem = fmt.Sprintf("%d of %d %ss have failed", n, p.Status.Counts.Members, kind)
+		if n == 1 && len(failedMembers) == 1 {
+			c.Problem = describeMember(kind, failedMembers[0])
+		}
+	case healthy.Reason == v1alpha1.ReasonNoEndpoints, healthy.Reason == v1alpha1.ReasonOrphaned:
+		c.Severity = severityFailed
+		c.Problem, c.NextStep = splitMessage(healthy.Message)
+	case len(c.Members) == 1:
+		c.Problem = describeMember(kind, c.Members[0])
+	default:
+		c.Problem = fmt.Sprintf("%d of %d %ss aren't alive", p.Status.Counts.Members-p.Status.Counts.Alive, p.Status.Counts.Members, kind)
+	}
+	if fo := activeNodeFailover(p, failovers); fo != nil {
+		c.describeNodeFailover(p, fo)
+	} else if nextStep, ok := runningNodeNextSteps[healthy.Reason]; ok {
+		c.RollcallAction, c.NextStep = "Nothing. Rollcall acts only on nodes that are dead, frozen or cut off.", nextStep
+	} else {
+		c.describeResponse(p, failedMembers, inactive, failovers)
+	}
+	return c
+}
+
+// activeNodeFailover returns the first Failover of a Presence that keeps the pods of a node out of service, or nil.
+func activeNodeFailover(p *v1alpha1.Presence, failovers []v1alpha1.Failover) *v1alpha1.Failover {
+	for i := range failovers {
+		fo := &failovers[i]
+		if node := fo.Status.Node; fo.Namespace == p.Namespace && fo.Spec.Presence == p.Name && node != nil && node.Pods > 0 && node.ReturnedAt == nil {
+			return fo
+		}
+	}
+	return nil
+}
+
+// describeNodeFailover fills in the issue from the Failover of a node.
+func (c *presenceIssue) describeNodeFailover(p *v1alpha1.Presence, fo *v1alpha1.Failover) {
+	c.Severity = severityFailed
+	if len(c.Members) == 1 {
+		cause, _, _ := strings.Cut(fo.Spec.Evidence, ":")
+		c.Problem = strings.Replace(cause, "The node", "Node "+fo.Spec.Server, 1)
+	}
+	if processing := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing); processing != nil {
+		c.RollcallAction, c.NextStep = splitMessage(processing.Message)
+	}
+	if p.Spec.Nodes != nil && p.Spec.Nodes.OnDead.Mode == v1alpha1.OnDeadTaint {
+		c.RollcallAction += " " + describeTaintPolicy(p)
+	}
+	c.NextStep = cmp.Or(c.NextStep, "Repair or replace node "+fo.Spec.Server+". Its pods return to their Services when it works again.")
+}
+
+func describeTaintPolicy(p *v1alpha1.Presence) string {
+	return fmt.Sprintf("Rollcall taints a node that stays dead for %v. Kubernetes then replaces its pods.", p.Spec.Nodes.OnDead.TaintAfter())
+}
+
+// describeMember returns the state of one member as a sentence, such as "Server web-1 may have failed".
+func describeMember(kind string, m v1alpha1.MemberStatus) string {
+	predicate := "is " + strings.ToLower(m.State)
+	switch verdict.State(m.State) {
+	case verdict.Overloaded:
+		predicate = "doesn't answer in time"
+	case verdict.Suspect:
+		predicate = "may have failed"
+	case verdict.AgentDown:
+		predicate = "runs, but its agent doesn't work"
+	}
+	return fmt.Sprintf("%s %s %s", capitalize(kind), m.Name, predicate)
+}
+
+// describeResponse sets RollcallAction and NextStep for the members that have failed.
+func (c *presenceIssue) describeResponse(p *v1alpha1.Presence, failedMembers []v1alpha1.MemberStatus, inactive *presenceIssue, failovers []v1alpha1.Failover) {
+	moving, moved := 0, 0
+	for i := range failovers {
+		fo := &failovers[i]
+		failed := slices.IndexFunc(failedMembers, func(m v1alpha1.MemberStatus) bool { return m.Name == fo.Spec.Server })
+		switch {
+		case fo.Namespace != p.Namespace || fo.Spec.Presence != p.Name || failed < 0:
+		case isInProgress(fo):
+			moving++
+		case meta.IsStatusConditionTrue(fo.Status.Conditions, v1alpha1.ConditionSucceeded) && !fo.CreationTimestamp.Time.Before(failedMembers[failed].Since.Truncate(time.Second)):
+			moved++
+		}
+	}
+	possessive, noun := "its", "the server"
+	if len(failedMembers) > 1 {
+		possessive, noun = "their", "the servers"
+	}
+	nextStep := ""
+	switch {
+	case p.Spec.Clients != nil:
+		c.RollcallAction = "The Presence of their servers says whether Rollcall moves them."
+	case moving > 0:
+		c.RollcallAction = fmt.Sprintf("Rollcall is moving %s clients to other servers.", possessive)
+	case moved > 0 && moved >= len(failedMembers):
+		c.RollcallAction = fmt.Sprintf("%s clients have moved to other servers. Clients come back once %s can serve them again.", capitalize(possessive), noun)
+		nextStep = fmt.Sprintf("Find out why %s failed. If this lasts, restart the pod.", noun)
+	case inactive != nil:
+		c.RollcallAction, nextStep = "Nothing.", inactive.NextStep
+		if inactive.Problem != c.Problem {
+			c.RollcallAction += " " + inactive.Problem
+		}
+	case c.Severity == severitySuspect:
+		c.RollcallAction = "Nothing yet, because the evidence isn't enough to act."
+	case p.Spec.Nodes != nil && p.Spec.Nodes.OnDead.Mode == v1alpha1.OnDeadTaint:
+		c.RollcallAction = describeTaintPolicy(p)
+	default:
+		c.RollcallAction = fmt.Sprintf("Rollcall is about to move %s clients.", possessive)
+	}
+	c.NextStep = cmp.Or(c.NextStep, nextStep)
+}

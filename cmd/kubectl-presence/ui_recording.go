@@ -1,0 +1,69 @@
+package main
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/controller/replay"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// recordingCacheTTL is how long the page shows a downloaded recording before it downloads another one.
+const recordingCacheTTL = time.Minute
+
+// recordingCache holds the recording that the page shows.
+type recordingCache struct {
+	// load reads or downloads the recording.
+	load func(context.Context) (*replay.Recording, error)
+	// ttl is how long a loaded recording is reused. 0: forever.
+	ttl time.Duration
+
+	mu        sync.Mutex
+	recording *replay.Recording
+	loadedAt  time.Time
+}
+
+func (h *recordingCache) get(ctx context.Context, now time.Time) (*replay.Recording, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.recording == nil || h.ttl > 0 && now.Sub(h.loadedAt) >= h.ttl {
+		r, err := h.load(ctx)
+		if err != nil {
+			return nil, err
+		}
+		h.recording, h.loadedAt = r, now
+	}
+	return h.recording, nil
+}
+
+// latencySeries are the latencies of one server over time, as each observer measured them.
+type latencySeries struct {
+	Began time.Time `json:"began"`
+	Ended time.Time `json:"ended"`
+	// SamplesByObserver has pairs of Unix time and latency, both in milliseconds. The latency is 0 while the
+	// server doesn't answer.
+	SamplesByObserver map[string][][2]float64 `json:"observers"`
+}
+
+func serverLatencies(s *replay.Story, server string) latencySeries {
+	a := latencySeries{Began: s.Began, Ended: s.Ended, SamplesByObserver: map[string][][2]float64{}}
+	for i := range s.Moments {
+		m := &s.Moments[i]
+		for _, r := range m.Reports {
+			latencyMillis := r.AnswerMillis
+			switch wire.ProbeResult(r.Says) {
+			case wire.ProbeHung, wire.ProbeRefused, wire.ProbeUnreachable:
+				latencyMillis = 0
+			default:
+				if latencyMillis == 0 { // the report has no latency
+					continue
+				}
+			}
+			if r.Server == server {
+				a.SamplesByObserver[r.Observer] = append(a.SamplesByObserver[r.Observer], [2]float64{float64(m.At.UnixMilli()), latencyMillis})
+			}
+		}
+	}
+	return a
+}
