@@ -174,8 +174,8 @@ func (c *Controllers) assemble() (err error) {
 		return err
 	}
 	c.loop.executor, err = execute.New(execute.Config{
-		API: api, Live: live, Store: cfg.Store, Installation: coreConfig.Installation, Workloads: workloads,
-		Recorder: c.manager.GetEventRecorder("rollcall-controller"), Retry: c.retry, Logger: cfg.Logger, Registerer: cfg.Registerer, Results: c.loop,
+		Client: api, APIReader: live, Store: cfg.Store, Installation: coreConfig.Installation, Workloads: workloads,
+		Recorder: c.manager.GetEventRecorder("rollcall-controller"), Retrier: c.retry, Logger: cfg.Logger, Registerer: cfg.Registerer, Results: c.loop,
 	})
 	if err != nil {
 		return err

@@ -105,7 +105,7 @@ func (l *loop) decide(ctx context.Context, now time.Time) {
 	l.metrics.judged(d.Result, time.Since(now))
 	l.result.Store(d.Result)
 	t := l.seat.CurrentTerm()
-	l.executor.Do(ctx, t, d.Start, d.Stop)
+	l.executor.Dispatch(ctx, t, d.Start, d.Stop)
 	if t != nil {
 		l.pause.Keep(t, d.Result.Pause)
 	}

@@ -17,20 +17,20 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
-// tryStore makes one attempt at a change in etcd. Etcd refuses it if this controller doesn't lead any
-// more.
-func (x *Executor) tryStore(ctx context.Context, t *lead.Term, e effect.Effect) (r effect.Result, err error) {
+// tryEtcdEffect makes one attempt at an effect that changes or reads etcd. Etcd refuses a change if this
+// controller is no longer the leader.
+func (x *Executor) tryEtcdEffect(ctx context.Context, t *lead.Term, e effect.Effect) (r effect.Result, err error) {
 	log := x.cfg.Logger
 	switch e := e.(type) {
 	case effect.Direct:
 		if err = t.PutDirective(ctx, e.Server, e.Directive); err == nil {
-			x.metrics.wrote(e.Detected)
+			x.metrics.observeDirectiveLatency(e.Detected)
 			d := e.Directive
 			log.Info("Directive written", "server", e.Server, "failover", d.Failover, "drain", d.Drain, "count", d.MoveCount,
 				"rate", d.Rate, "firstWave", d.FirstWaveSize, "targets", len(d.Targets), "refuse", d.RefuseNewClients)
 		}
 	case effect.Withdraw:
-		return r, x.withdraw(ctx, t, e)
+		return r, x.withdrawDirective(ctx, t, e)
 	case effect.Keep:
 		if e.Assignment != nil {
 			return r, t.PutAssignment(ctx, e.Server, *e.Assignment)
@@ -46,26 +46,26 @@ func (x *Executor) tryStore(ctx context.Context, t *lead.Term, e effect.Effect) 
 			err = t.DeleteDue(ctx, e.Server)
 		}
 	case effect.CountSessions:
-		r.Count, err = x.count(ctx, e)
+		r.Count, err = x.countSessions(ctx, e)
 	case effect.ReadLives:
-		lives, err := x.cfg.Store.Lives(ctx)
-		for l := range lives {
+		instances, err := x.cfg.Store.Lives(ctx)
+		for l := range instances {
 			r.Lives = append(r.Lives, l)
 		}
 		return r, err
 	case effect.Sweep:
-		r.Next, err = x.sweep(ctx, t, e)
+		r.Next, err = x.expireOrphans(ctx, t, e)
 	default:
 		return r, fmt.Errorf("%T can't be carried out", e)
 	}
 	return r, err
 }
 
-// withdraw deletes a directive. If the pod must go back in service, withdraw does that first: once the
-// directive is deleted, no controller knows that the pod is out of service.
-func (x *Executor) withdraw(ctx context.Context, t *lead.Term, e effect.Withdraw) error {
+// withdrawDirective deletes a directive. If the pod must go back in service, it restores the pod first: once
+// the directive is deleted, no controller knows that the pod is out of service.
+func (x *Executor) withdrawDirective(ctx context.Context, t *lead.Term, e effect.Withdraw) error {
 	if e.Confirm {
-		if exists, err := x.exists(ctx, e.Failover); err != nil || exists {
+		if exists, err := x.failoverExists(ctx, e.Failover); err != nil || exists {
 			return err
 		}
 	}
@@ -84,16 +84,16 @@ func (x *Executor) withdraw(ctx context.Context, t *lead.Term, e effect.Withdraw
 	return nil
 }
 
-// exists tells whether the API server has a Failover.
-func (x *Executor) exists(ctx context.Context, failover string) (bool, error) {
+// failoverExists reports whether the Client server has a Failover.
+func (x *Executor) failoverExists(ctx context.Context, failover string) (bool, error) {
 	var fo v1alpha1.Failover
-	err := x.cfg.Live.Get(ctx, key(failover), &fo)
+	err := x.cfg.APIReader.Get(ctx, parseObjectKey(failover), &fo)
 	return err == nil, client.IgnoreNotFound(err)
 }
 
-// count returns how many clients have a session on a server, according to etcd. It ignores agents,
+// countSessions returns how many clients have a session on a server, according to etcd. It ignores agents,
 // because an agent may have ended together with the server.
-func (x *Executor) count(ctx context.Context, e effect.CountSessions) (n int, err error) {
+func (x *Executor) countSessions(ctx context.Context, e effect.CountSessions) (n int, err error) {
 	for s, err := range x.cfg.Store.SessionsOf(ctx, e.Server, e.Incarnation) {
 		if err != nil {
 			return 0, err
@@ -105,40 +105,40 @@ func (x *Executor) count(ctx context.Context, e effect.CountSessions) (n int, er
 	return n, nil
 }
 
-// sweep marks clients of a lost server offline. It returns when to look at the others again.
-func (x *Executor) sweep(ctx context.Context, t *lead.Term, e effect.Sweep) (next time.Time, err error) {
+// expireOrphans marks clients of a lost server offline. It returns when to check the remaining clients again.
+func (x *Executor) expireOrphans(ctx context.Context, t *lead.Term, e effect.Sweep) (nextCheckAt time.Time, err error) {
 	now := time.Now()
 	var batch []store.SessionWrite
 	for s, err := range x.cfg.Store.SessionsOf(ctx, e.Server, e.Incarnation) {
 		if err != nil {
-			return next, err
+			return nextCheckAt, err
 		}
-		offline, retention, again := orphans.Session(now, e, x.cfg.Installation.Namespace, s.Key, time.Duration(s.Session.Interval)*time.Millisecond)
+		offline, retention, recheckAt := orphans.Session(now, e, x.cfg.Installation.Namespace, s.Key, time.Duration(s.Session.Interval)*time.Millisecond)
 		if !offline {
-			if next.IsZero() || again.Before(next) {
-				next = again
+			if nextCheckAt.IsZero() || recheckAt.Before(nextCheckAt) {
+				nextCheckAt = recheckAt
 			}
 			continue
 		}
-		gone := *s.Session
-		gone.Offline, gone.Since, gone.LastSeen = true, now.UnixMilli(), e.Lost.UnixMilli()
-		batch = append(batch, store.SessionWrite{Key: s.Key, Session: gone, Revision: s.Revision, Retention: retention})
+		offlineSession := *s.Session
+		offlineSession.Offline, offlineSession.Since, offlineSession.LastSeen = true, now.UnixMilli(), e.Lost.UnixMilli()
+		batch = append(batch, store.SessionWrite{Key: s.Key, Session: offlineSession, Revision: s.Revision, Retention: retention})
 		if len(batch) == store.MaxBatch {
-			if err := x.declare(ctx, t, e.Server, batch); err != nil {
-				return next, err
+			if err := x.markClientsOffline(ctx, t, e.Server, batch); err != nil {
+				return nextCheckAt, err
 			}
 			batch = nil
 		}
 	}
 	if len(batch) > 0 {
-		err = x.declare(ctx, t, e.Server, batch)
+		err = x.markClientsOffline(ctx, t, e.Server, batch)
 	}
-	return next, err
+	return nextCheckAt, err
 }
 
-// declare marks clients as offline in etcd. Etcd refuses this for a client whose record has changed,
+// markClientsOffline marks clients as offline in etcd. Etcd refuses this for a client whose record has changed,
 // because that client has reconnected.
-func (x *Executor) declare(ctx context.Context, t *lead.Term, server string, batch []store.SessionWrite) error {
+func (x *Executor) markClientsOffline(ctx context.Context, t *lead.Term, server string, batch []store.SessionWrite) error {
 	results, err := t.MarkOffline(ctx, batch)
 	if err != nil {
 		return err
@@ -153,15 +153,15 @@ func (x *Executor) declare(ctx context.Context, t *lead.Term, server string, bat
 			clients++
 		}
 	}
-	x.metrics.declared.Add(float64(clients))
+	x.metrics.orphansExpired.Add(float64(clients))
 	x.cfg.Logger.Info("Clients of a lost server marked offline", "server", server, "clients", clients, "agents", agents)
 	return nil
 }
 
-// unseat removes the controllers on a dead node from the election.
-func (x *Executor) unseat(ctx context.Context, e effect.Unseat) error {
-	unseated, err := x.cfg.Store.Unseat(ctx, func(id string) bool { return slices.Contains(e.Pods, id) })
-	if unseated {
+// revokeLeadership removes the controllers on a dead node from the election.
+func (x *Executor) revokeLeadership(ctx context.Context, e effect.Unseat) error {
+	revoked, err := x.cfg.Store.Unseat(ctx, func(id string) bool { return slices.Contains(e.Pods, id) })
+	if revoked {
 		x.cfg.Logger.Info("Controllers on a dead node were removed from the election", "node", e.Node)
 	}
 	return err

@@ -1,4 +1,4 @@
-// Package execute carries out the effects that package core decides on. It calls the API server and
+// Package execute carries out the effects that package core decides on. It calls the Client server and
 // etcd, and repeats calls that fail. It decides nothing.
 package execute
 
@@ -24,60 +24,60 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
-// Config of an Executor. Every field is needed.
+// Config configures an Executor. Every field is required.
 type Config struct {
-	API client.Client
-	// Live reads from the API server, and not from a cache.
-	Live         client.Reader
+	Client client.Client
+	// APIReader reads from the Client server, and not from a cache.
+	APIReader    client.Reader
 	Store        *store.Store
 	Installation v1alpha1.Installation
 	Workloads    *owners.Reader
 	Recorder     events.EventRecorder
-	Retry        *retry.Retrier
+	Retrier      *retry.Retrier
 	Logger       *slog.Logger
 	Registerer   prometheus.Registerer
 	// Results receives the result of each effect.
-	Results Results
+	Results ResultSink
 }
 
-// Results takes inputs of the core. Take must not block.
-type Results interface{ Take(core.Input) }
+// ResultSink passes the results of effects to the core as inputs. Its method must not block.
+type ResultSink interface{ Take(core.Input) }
 
 // Executor carries effects out in the background.
 type Executor struct {
-	cfg     Config
-	pods    readiness.Pods
-	slices  readiness.Slices
-	nodes   taint.Nodes
-	metrics *metrics
-	said    sync.Map // warnings that are logged once
+	cfg            Config
+	pods           readiness.Pods
+	endpointSlices readiness.Slices
+	nodes          taint.Nodes
+	metrics        *metrics
+	loggedWarnings sync.Map // keys of the warnings that are logged only once
 
-	wait    sync.WaitGroup
-	mu      sync.Mutex
-	running map[string]context.CancelFunc // by key
+	wg          sync.WaitGroup
+	mu          sync.Mutex
+	cancelByKey map[string]context.CancelFunc // effects in progress
 }
 
-// New makes an Executor.
+// New returns an Executor.
 func New(cfg Config) (*Executor, error) {
 	m, err := newMetrics(cfg.Registerer)
 	if err != nil {
 		return nil, err
 	}
 	return &Executor{
-		cfg: cfg, pods: readiness.Pods{API: cfg.API, Live: cfg.Live},
-		slices:  readiness.Slices{API: cfg.API, Installation: cfg.Installation.Namespace},
-		nodes:   taint.Nodes{API: cfg.API, Live: cfg.Live, Installation: cfg.Installation.Namespace},
-		metrics: m, running: map[string]context.CancelFunc{},
+		cfg: cfg, pods: readiness.Pods{API: cfg.Client, Live: cfg.APIReader},
+		endpointSlices: readiness.Slices{API: cfg.Client, Installation: cfg.Installation.Namespace},
+		nodes:          taint.Nodes{API: cfg.Client, Live: cfg.APIReader, Installation: cfg.Installation.Namespace},
+		metrics:        m, cancelByKey: map[string]context.CancelFunc{},
 	}, nil
 }
 
-// Do begins some effects, and stops others by their keys. It doesn't wait for either. t is nil while
-// this controller doesn't lead.
-func (x *Executor) Do(ctx context.Context, t *lead.Term, start []effect.Effect, stop []string) {
+// Dispatch starts some effects, and cancels others by their keys. It doesn't wait for either. t is nil while
+// this controller isn't the leader.
+func (x *Executor) Dispatch(ctx context.Context, t *lead.Term, start []effect.Effect, stop []string) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	for _, key := range stop {
-		if cancel := x.running[key]; cancel != nil {
+		if cancel := x.cancelByKey[key]; cancel != nil {
 			cancel()
 		}
 	}
@@ -85,23 +85,23 @@ func (x *Executor) Do(ctx context.Context, t *lead.Term, start []effect.Effect, 
 		ctx = t.Context
 	}
 	for _, e := range start {
-		if x.announce(e) {
+		if x.tryEmitNotification(e) {
 			continue
 		}
-		attempt, cancel := context.WithTimeout(ctx, effect.Timeout)
-		x.running[e.Key()] = cancel
-		x.wait.Go(func() { x.carryOut(attempt, t, e) })
+		effectCtx, cancel := context.WithTimeout(ctx, effect.Timeout)
+		x.cancelByKey[e.Key()] = cancel
+		x.wg.Go(func() { x.runWithRetries(effectCtx, t, e) })
 	}
 }
 
-// Wait returns when nothing is in progress any more.
-func (x *Executor) Wait() { x.wait.Wait() }
+// Wait returns when all started effects have finished.
+func (x *Executor) Wait() { x.wg.Wait() }
 
-// carryOut tries an effect until it succeeds, until another attempt can't help, or until ctx ends.
-func (x *Executor) carryOut(ctx context.Context, t *lead.Term, e effect.Effect) {
+// runWithRetries tries an effect until it succeeds, until another attempt can't help, or until ctx ends.
+func (x *Executor) runWithRetries(ctx context.Context, t *lead.Term, e effect.Effect) {
 	result := effect.Result{}
-	err := x.cfg.Retry.Do(ctx, operation(e), func(ctx context.Context) (err error) {
-		result, err = x.try(ctx, t, e)
+	err := x.cfg.Retrier.Do(ctx, operationLabel(e), func(ctx context.Context) (err error) {
+		result, err = x.tryEffect(ctx, t, e)
 		return err
 	})
 	result.Of = effect.Named{Effect: e}
@@ -112,22 +112,22 @@ func (x *Executor) carryOut(ctx context.Context, t *lead.Term, e effect.Effect) 
 		}
 	}
 	x.mu.Lock()
-	x.running[e.Key()]()
-	delete(x.running, e.Key())
+	x.cancelByKey[e.Key()]()
+	delete(x.cancelByKey, e.Key())
 	x.mu.Unlock()
 	x.cfg.Results.Take(core.Done{Result: result})
 }
 
-// try makes one attempt.
-func (x *Executor) try(ctx context.Context, t *lead.Term, e effect.Effect) (r effect.Result, err error) {
+// tryEffect makes one attempt at an effect.
+func (x *Executor) tryEffect(ctx context.Context, t *lead.Term, e effect.Effect) (r effect.Result, err error) {
 	log := x.cfg.Logger
 	switch e := e.(type) {
 	case effect.Unseat:
-		return r, x.unseat(ctx, e)
+		return r, x.revokeLeadership(ctx, e)
 	case effect.WritePresence:
-		return x.writePresence(ctx, e)
+		return x.applyPresenceStatus(ctx, e)
 	case effect.AskPermission:
-		r.Yes, err = x.ask(ctx, e)
+		r.Yes, err = x.checkPermission(ctx, e)
 	case effect.ReadWorkload:
 		return x.readWorkload(ctx, e)
 	case effect.SetLabel:
@@ -139,11 +139,11 @@ func (x *Executor) try(ctx context.Context, t *lead.Term, e effect.Effect) (r ef
 			log.Info("Readiness gate changed", "server", e.Server, "accepting", string(e.Status))
 		}
 	case effect.SetOutOfService:
-		if err = x.slices.SetOutOfService(ctx, e.Slice, e.Pods, e.Resync); err == nil {
+		if err = x.endpointSlices.SetOutOfService(ctx, e.Slice, e.Pods, e.Resync); err == nil {
 			log.Info("EndpointSlice changed", "endpointSlice", e.Slice.String(), "outOfService", e.Pods)
 		}
 	case effect.TestAdmission:
-		r.Yes, err = x.slices.TestAdmission(ctx, e.Slice, e.Pod)
+		r.Yes, err = x.endpointSlices.TestAdmission(ctx, e.Slice, e.Pod)
 	case effect.Evict:
 		if r.Yes, err = x.pods.Evict(ctx, e.Server, e.UID); r.Yes {
 			log.Warn("Server evicted, because it hangs", "server", e.Server)
@@ -159,20 +159,20 @@ func (x *Executor) try(ctx context.Context, t *lead.Term, e effect.Effect) (r ef
 	case effect.CreateFailover:
 		return x.createFailover(ctx, e)
 	case effect.WriteFailover:
-		return x.writeFailover(ctx, e)
+		return x.applyFailoverStatus(ctx, e)
 	case effect.DeleteFailover:
 		return r, x.deleteFailover(ctx, e)
 	default:
 		if t == nil {
 			return r, store.ErrNotLeader
 		}
-		return x.tryStore(ctx, t, e)
+		return x.tryEtcdEffect(ctx, t, e)
 	}
 	return r, err
 }
 
-// operation is the label of an effect in the metric rollcall_controller_retries_total.
-func operation(e effect.Effect) string {
+// operationLabel is the label of an effect in the metric rollcall_controller_retries_total.
+func operationLabel(e effect.Effect) string {
 	switch e := e.(type) {
 	case effect.CreateFailover:
 		return "createFailover"

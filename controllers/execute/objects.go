@@ -21,8 +21,8 @@ import (
 
 const fieldOwner = client.FieldOwner(effect.FieldManager)
 
-// key splits "namespace/name".
-func key(s string) types.NamespacedName {
+// parseObjectKey splits "namespace/name".
+func parseObjectKey(s string) types.NamespacedName {
 	namespace, name, _ := strings.Cut(s, "/")
 	return types.NamespacedName{Namespace: namespace, Name: name}
 }
@@ -30,40 +30,40 @@ func key(s string) types.NamespacedName {
 // createFailover creates a Failover. If it exists already, an earlier attempt has created it, but its
 // response was lost.
 func (x *Executor) createFailover(ctx context.Context, e effect.CreateFailover) (r effect.Result, err error) {
-	made := e.Failover.DeepCopy()
-	err = x.cfg.API.Create(ctx, made)
+	created := e.Failover.DeepCopy()
+	err = x.cfg.Client.Create(ctx, created)
 	if apierrors.IsAlreadyExists(err) {
-		if get := x.cfg.Live.Get(ctx, client.ObjectKeyFromObject(made), made); get != nil {
-			return r, get
+		if getErr := x.cfg.APIReader.Get(ctx, client.ObjectKeyFromObject(created), created); getErr != nil {
+			return r, getErr
 		}
-		if !equality.Semantic.DeepEqual(made.Spec, e.Failover.Spec) {
+		if !equality.Semantic.DeepEqual(created.Spec, e.Failover.Spec) {
 			return r, err
 		}
 	} else if err != nil {
 		return r, err
 	}
-	x.metrics.decided.WithLabelValues(string(made.Spec.Reason)).Inc()
-	x.cfg.Logger.Info("Failover created", "failover", made.Namespace+"/"+made.Name, "presence", made.Spec.Presence, "server", made.Spec.Server,
-		"reason", string(made.Spec.Reason), "evidence", made.Spec.Evidence, "clients", made.Spec.Clients, "targets", len(made.Spec.Targets))
-	return effect.Result{Failover: made}, nil
+	x.metrics.failoversCreated.WithLabelValues(string(created.Spec.Reason)).Inc()
+	x.cfg.Logger.Info("Failover created", "failover", created.Namespace+"/"+created.Name, "presence", created.Spec.Presence, "server", created.Spec.Server,
+		"reason", string(created.Spec.Reason), "evidence", created.Spec.Evidence, "clients", created.Spec.Clients, "targets", len(created.Spec.Targets))
+	return effect.Result{Failover: created}, nil
 }
 
-// deleteFailover deletes a Failover. The UID makes sure that it isn't a newer one with the same name.
+// deleteFailover deletes a Failover. The UID precondition protects a newer Failover with the same name.
 func (x *Executor) deleteFailover(ctx context.Context, e effect.DeleteFailover) error {
 	fo := &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: e.Failover.Namespace, Name: e.Failover.Name}}
-	return client.IgnoreNotFound(x.cfg.API.Delete(ctx, fo, client.Preconditions{UID: &e.UID}))
+	return client.IgnoreNotFound(x.cfg.Client.Delete(ctx, fo, client.Preconditions{UID: &e.UID}))
 }
 
-// writeFailover writes a status by server-side apply.
-func (x *Executor) writeFailover(ctx context.Context, e effect.WriteFailover) (r effect.Result, err error) {
+// applyFailoverStatus writes a status by server-side apply.
+func (x *Executor) applyFailoverStatus(ctx context.Context, e effect.WriteFailover) (r effect.Result, err error) {
 	fo, s := e.Failover, e.Failover.Status.DeepCopy() // Apply writes into what its argument points to
 	status := ac.FailoverStatus().
 		WithObservedGeneration(s.ObservedGeneration).
 		WithReceivers(s.Receivers).WithMoved(s.Moved).WithPending(s.Pending).WithLost(s.Lost).
 		WithMovedBy(ac.MovedBy().
 			WithDirective(s.MovedBy.Directive).WithOwnTimeout(s.MovedBy.OwnTimeout).WithSevered(s.MovedBy.Severed)).
-		WithConditions(conditions(slices.DeleteFunc(slices.Clone(s.Conditions), func(c metav1.Condition) bool {
-			return c.Type == v1alpha1.ConditionSevering // the severer sets it
+		WithConditions(conditionApplyConfigs(slices.DeleteFunc(slices.Clone(s.Conditions), func(c metav1.Condition) bool {
+			return c.Type == v1alpha1.ConditionSevering // the severer owns this condition
 		}))...)
 	if o := s.Sever; o != nil {
 		order := ac.SeverOrder().
@@ -79,30 +79,31 @@ func (x *Executor) writeFailover(ctx context.Context, e effect.WriteFailover) (r
 		status.WithSever(order)
 	}
 	if s.Node != nil {
-		status.WithNode(nodeStatus(s.Node))
+		status.WithNode(nodeStatusApplyConfig(s.Node))
 	}
 	status.DetectedAt, status.DecidedAt = s.DetectedAt, s.DecidedAt
 	status.FirstMovedAt, status.CompletedAt = s.FirstMovedAt, s.CompletedAt
 	config := ac.Failover(fo.Name, fo.Namespace).WithUID(fo.UID).WithStatus(status)
-	if err := x.cfg.API.Status().Apply(ctx, config, fieldOwner, client.ForceOwnership); err != nil {
+	if err := x.cfg.Client.Status().Apply(ctx, config, fieldOwner, client.ForceOwnership); err != nil {
 		return r, err
 	}
-	made := fo.DeepCopy()
+	updated := fo.DeepCopy()
 	if config.ResourceVersion != nil {
-		made.ResourceVersion = *config.ResourceVersion
+		updated.ResourceVersion = *config.ResourceVersion
 	}
-	// Advice raises a critical alert. Nodes get advice by default, and their failures are routine.
-	if outcome := failover.Outcome(made); failover.Finished(made) && !e.Ended && (!made.OfNode() || outcome != v1alpha1.ReasonAdvised) {
-		x.metrics.finished.WithLabelValues(outcome).Inc()
+	// The outcome Advised raises a critical alert. It isn't counted for nodes, because they get only advice
+	// by default, and their failures are routine.
+	if outcome := failover.Outcome(updated); failover.Finished(updated) && !e.Ended && (!updated.OfNode() || outcome != v1alpha1.ReasonAdvised) {
+		x.metrics.failoversFinished.WithLabelValues(outcome).Inc()
 	}
 	if e.News {
-		x.cfg.Logger.Info("Failover changed", "failover", fo.Namespace+"/"+fo.Name, "state", failover.Outcome(made),
+		x.cfg.Logger.Info("Failover changed", "failover", fo.Namespace+"/"+fo.Name, "state", failover.Outcome(updated),
 			"moved", s.Moved, "pending", s.Pending, "lost", s.Lost)
 	}
-	return effect.Result{Failover: made}, nil
+	return effect.Result{Failover: updated}, nil
 }
 
-func nodeStatus(s *v1alpha1.NodeFailoverStatus) *ac.NodeFailoverStatusApplyConfiguration {
+func nodeStatusApplyConfig(s *v1alpha1.NodeFailoverStatus) *ac.NodeFailoverStatusApplyConfiguration {
 	node := ac.NodeFailoverStatus().WithPods(s.Pods).WithEndpointsRemoved(s.EndpointsRemoved)
 	node.ReturnedAt = s.ReturnedAt
 	for _, n := range s.Severed {
@@ -115,12 +116,12 @@ func nodeStatus(s *v1alpha1.NodeFailoverStatus) *ac.NodeFailoverStatusApplyConfi
 	return node
 }
 
-func (x *Executor) writePresence(ctx context.Context, e effect.WritePresence) (r effect.Result, err error) {
+func (x *Executor) applyPresenceStatus(ctx context.Context, e effect.WritePresence) (r effect.Result, err error) {
 	if e.Overwritten != "" {
-		x.cfg.Retry.Count("presenceRepair")
+		x.cfg.Retrier.Count("presenceRepair")
 		x.cfg.Logger.Warn("Another program has overwritten the status of a Presence. The controller writes it again", "presence", e.Presence.String(), "program", e.Overwritten)
 	}
-	r.Version, err = WritePresence(ctx, x.cfg.API, e)
+	r.Version, err = WritePresence(ctx, x.cfg.Client, e)
 	return r, err
 }
 
@@ -132,7 +133,7 @@ func WritePresence(ctx context.Context, api client.Client, e effect.WritePresenc
 	counts.Overloaded, counts.Connections = s.Counts.Overloaded, s.Counts.Connections
 	status := ac.PresenceStatus().
 		WithObservedGeneration(s.ObservedGeneration).WithSubject(s.Subject).WithCounts(counts).
-		WithConditions(conditions(s.Conditions)...)
+		WithConditions(conditionApplyConfigs(s.Conditions)...)
 	if s.Mode != "" {
 		status.WithMode(s.Mode)
 	}
@@ -158,7 +159,7 @@ func WritePresence(ctx context.Context, api client.Client, e effect.WritePresenc
 		}
 		status.WithEvacuations(a)
 	}
-	// The UID makes sure that it isn't another Presence with the same name.
+	// The UID protects a newer Presence with the same name.
 	config := ac.Presence(e.Presence.Name, e.Presence.Namespace).WithUID(e.UID).WithStatus(status)
 	if err := api.Status().Apply(ctx, config, fieldOwner, client.ForceOwnership); err != nil {
 		return "", err
@@ -169,7 +170,7 @@ func WritePresence(ctx context.Context, api client.Client, e effect.WritePresenc
 	return version, nil
 }
 
-func conditions(list []metav1.Condition) []*acmeta.ConditionApplyConfiguration {
+func conditionApplyConfigs(list []metav1.Condition) []*acmeta.ConditionApplyConfiguration {
 	all := make([]*acmeta.ConditionApplyConfiguration, 0, len(list))
 	for _, c := range list {
 		all = append(all, acmeta.Condition().
@@ -179,33 +180,34 @@ func conditions(list []metav1.Condition) []*acmeta.ConditionApplyConfiguration {
 	return all
 }
 
-// announce handles effects that only write to the log or send an Event. It returns false for all others.
-func (x *Executor) announce(e effect.Effect) bool {
+// tryEmitNotification carries out an effect that only writes to the log or records an Event. It returns false
+// for all other effects.
+func (x *Executor) tryEmitNotification(e effect.Effect) bool {
 	switch e := e.(type) {
 	case effect.StateChanged:
 		x.cfg.Logger.Info("State changed", "presence", e.Presence, "server", e.Server, "from", e.From, "to", e.To, "reason", e.Reason, "evidence", e.Evidence)
 		if e.Event != nil {
-			x.event(*e.Event)
+			x.recordEvent(*e.Event)
 		}
 	case effect.Event:
-		x.event(e)
+		x.recordEvent(e)
 	default:
 		return false
 	}
 	return true
 }
 
-func (x *Executor) event(e effect.Event) {
-	regarding := object(e.Regarding)
+func (x *Executor) recordEvent(e effect.Event) {
+	regarding := eventObject(e.Regarding)
 	if e.Related.Name == "" { // an interface with a nil pointer in it isn't nil
 		x.cfg.Recorder.Eventf(regarding, nil, e.Type, e.Reason, e.Action, "%s", e.Note)
 		return
 	}
-	x.cfg.Recorder.Eventf(regarding, object(e.Related), e.Type, e.Reason, e.Action, "%s", e.Note)
+	x.cfg.Recorder.Eventf(regarding, eventObject(e.Related), e.Type, e.Reason, e.Action, "%s", e.Note)
 }
 
-// object returns the fields of an object that an Event needs.
-func object(r effect.Ref) *metav1.PartialObjectMetadata {
+// eventObject returns the fields of an object that an Event needs.
+func eventObject(r effect.Ref) *metav1.PartialObjectMetadata {
 	o := &metav1.PartialObjectMetadata{ObjectMeta: metav1.ObjectMeta{Namespace: r.Namespace, Name: r.Name, UID: r.UID}}
 	kind := schema.GroupVersionKind{Version: "v1", Kind: r.Kind}
 	if r.Kind == "Presence" || r.Kind == "Failover" {

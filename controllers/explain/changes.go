@@ -8,172 +8,174 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// change is one possible change of the evidence, for example that an observer gets answers again.
-type change struct {
-	kind kind
+// evidenceChange is one possible change of the evidence, for example that an observer gets answers again.
+type evidenceChange struct {
+	kind changeKind
 	// observer is the name of the observer whose report changes. It is empty for other evidence.
 	observer string
-	// apply makes the change.
+	// apply modifies the evidence in place.
 	apply func(*verdict.ServerEvidence)
 }
 
-// kind is the kind of a change. words.phrase describes each kind.
-type kind int
+// changeKind classifies an evidenceChange. changeFormatter.formatChange has a phrase for each kind.
+type changeKind int
 
 const (
-	saysHung kind = iota
-	saysRefused
-	saysOK
-	queueLate
-	clientsLeave
-	recordExpires
-	recordRenewed
-	queueInTime
-	clientsStay
-	podReady
-	podResumed
+	observerReportsHung changeKind = iota
+	observerReportsRefused
+	observerReportsOK
+	queueDelayTooLong
+	clientsLeaveServer
+	serverRecordExpires
+	serverRecordRenewed
+	queueDelayOK
+	clientsStopLeaving
+	podBecomesReady
+	podExemptionRemoved
 )
 
-// changes describes in sentences what would change the server's status. It changes the
+// describeStateChanges describes in sentences what would change the server's status. It changes the
 // evidence and lets internal/controller/verdict decide again, so the sentences always match the rules.
-func changes(x Explanation) []string {
-	var l []string
-	w := words{x}
+func describeStateChanges(x Explanation) []string {
+	var sentences []string
+	f := changeFormatter{x}
 	if !x.Verdict.Recovering.IsZero() {
 		at := x.Verdict.Recovering.Add(x.Policy.Recovery)
-		l = append(l, w.trusted(at, x.judge(x.Evidence, at, x.Verdict).State))
+		sentences = append(sentences, f.describeStateAfterRecovery(at, x.verdictFor(x.Evidence, at, x.Verdict).State))
 	}
 	for _, target := range []verdict.State{verdict.Overloaded, verdict.Dead} {
 		if target == x.Verdict.State || x.Verdict.State == verdict.Dead {
 			continue
 		}
-		reached := func(all []change) bool { return x.judge(x.with(all), x.World.Now, x.Verdict).State == target }
-		if ways := singles(x.worse(target), reached); len(ways) > 0 {
-			l = append(l, w.any(target, ways))
-		} else if set := smallest(x.worse(target), reached); len(set) > 0 {
-			l = append(l, w.all(target, set))
+		reachesGoal := func(all []evidenceChange) bool {
+			return x.verdictFor(x.evidenceWith(all), x.World.Now, x.Verdict).State == target
+		}
+		if alternatives := sufficientChanges(x.worseningChanges(target), reachesGoal); len(alternatives) > 0 {
+			sentences = append(sentences, f.describeAnyOf(target, alternatives))
+		} else if set := minimalChangeSet(x.worseningChanges(target), reachesGoal); len(set) > 0 {
+			sentences = append(sentences, f.describeAllOf(target, set))
 		}
 	}
 	if x.Verdict.State != verdict.Alive && x.Verdict.Recovering.IsZero() {
 		at := x.World.Now.Add(x.Policy.Recovery)
-		last := func(all []change) (now, later verdict.State) {
-			e := x.with(all)
-			first := x.judge(e, x.World.Now, x.Verdict)
-			return first.State, x.judge(e, at, first).State
+		statesAfter := func(all []evidenceChange) (now, later verdict.State) {
+			e := x.evidenceWith(all)
+			first := x.verdictFor(e, x.World.Now, x.Verdict)
+			return first.State, x.verdictFor(e, at, first).State
 		}
-		set := smallest(x.better(), func(all []change) bool { _, s := last(all); return s == verdict.Alive })
+		set := minimalChangeSet(x.improvingChanges(), func(all []evidenceChange) bool { _, s := statesAfter(all); return s == verdict.Alive })
 		if len(set) > 0 {
-			now, _ := last(set)
-			l = append(l, w.alive(set, now != verdict.Alive))
+			now, _ := statesAfter(set)
+			sentences = append(sentences, f.describeRecovery(set, now != verdict.Alive))
 		}
 	}
-	return append(l, w.standing()...)
+	return append(sentences, f.describeFixedLimits()...)
 }
 
-// judge returns what internal/controller/verdict would decide about this server, for the given evidence,
+// verdictFor returns what internal/controller/verdict would decide about this server, for the given evidence,
 // time and previous verdict.
-func (x Explanation) judge(e verdict.ServerEvidence, at time.Time, last verdict.Verdict) verdict.Verdict {
+func (x Explanation) verdictFor(e verdict.ServerEvidence, at time.Time, previous verdict.Verdict) verdict.Verdict {
 	w := x.World
 	w.Now = at
-	j := verdict.Servers(w, x.Policy, []verdict.ServerEvidence{e}, map[string]verdict.Verdict{e.Name: last}, x.Brake)
+	j := verdict.Servers(w, x.Policy, []verdict.ServerEvidence{e}, map[string]verdict.Verdict{e.Name: previous}, x.Brake)
 	return j.Verdicts[e.Name]
 }
 
-// with returns a copy of the evidence with the changes applied.
-func (x Explanation) with(all []change) verdict.ServerEvidence {
+// evidenceWith returns a copy of the evidence with the changes applied.
+func (x Explanation) evidenceWith(changes []evidenceChange) verdict.ServerEvidence {
 	e := x.Evidence
 	e.Observations = slices.Clone(e.Observations)
-	for _, c := range all {
+	for _, c := range changes {
 		c.apply(&e)
 	}
 	return e
 }
 
-// worse returns the changes that can lead to target, which is Overloaded or Dead.
-func (x Explanation) worse(target verdict.State) []change {
-	var l []change
-	kind, band := saysHung, wire.ProbeHung
+// worseningChanges returns the changes that can lead to target, which is Overloaded or Dead.
+func (x Explanation) worseningChanges(target verdict.State) []evidenceChange {
+	var changes []evidenceChange
+	kind, result := observerReportsHung, wire.ProbeHung
 	if target == verdict.Dead {
-		kind, band = saysRefused, wire.ProbeRefused
+		kind, result = observerReportsRefused, wire.ProbeRefused
 	}
 	for _, o := range x.Evidence.Assigned {
-		l = append(l, x.says(o, kind, band))
+		changes = append(changes, x.observerReportChange(o, kind, result))
 	}
 	if target == verdict.Overloaded {
-		l = append(l,
-			change{kind: queueLate, apply: func(e *verdict.ServerEvidence) { e.QueueDelay = x.Policy.AnswerTime + time.Millisecond }},
-			change{kind: clientsLeave, apply: func(e *verdict.ServerEvidence) { e.LeftLate = leftLateLimit(e) }},
+		changes = append(changes,
+			evidenceChange{kind: queueDelayTooLong, apply: func(e *verdict.ServerEvidence) { e.QueueDelay = x.Policy.AnswerTime + time.Millisecond }},
+			evidenceChange{kind: clientsLeaveServer, apply: func(e *verdict.ServerEvidence) { e.LeftLate = leftLateThreshold(e) }},
 		)
 	}
-	return append(l, change{kind: recordExpires, apply: func(e *verdict.ServerEvidence) { e.Lease = verdict.LeaseGone }})
+	return append(changes, evidenceChange{kind: serverRecordExpires, apply: func(e *verdict.ServerEvidence) { e.Lease = verdict.LeaseGone }})
 }
 
-// better returns all changes that can lead to Alive.
-func (x Explanation) better() []change {
-	l := []change{
-		{kind: recordRenewed, apply: func(e *verdict.ServerEvidence) { e.Lease = verdict.LeaseLive }},
-		{kind: queueInTime, apply: func(e *verdict.ServerEvidence) {
+// improvingChanges returns all changes that can lead to Alive.
+func (x Explanation) improvingChanges() []evidenceChange {
+	changes := []evidenceChange{
+		{kind: serverRecordRenewed, apply: func(e *verdict.ServerEvidence) { e.Lease = verdict.LeaseLive }},
+		{kind: queueDelayOK, apply: func(e *verdict.ServerEvidence) {
 			e.QueueDelay = 0
 			for i := range e.Observations {
 				e.Observations[i].QueueDelay = 0
 			}
 		}},
-		{kind: clientsStay, apply: func(e *verdict.ServerEvidence) { e.LeftLate = 0 }},
-		{kind: podReady, apply: func(e *verdict.ServerEvidence) { e.Starting = false }},
-		{kind: podResumed, apply: func(e *verdict.ServerEvidence) { e.Paused = false }},
+		{kind: clientsStopLeaving, apply: func(e *verdict.ServerEvidence) { e.LeftLate = 0 }},
+		{kind: podBecomesReady, apply: func(e *verdict.ServerEvidence) { e.Starting = false }},
+		{kind: podExemptionRemoved, apply: func(e *verdict.ServerEvidence) { e.Paused = false }},
 	}
 	for _, o := range x.Evidence.Assigned {
-		l = append(l, x.says(o, saysOK, wire.ProbeOK))
+		changes = append(changes, x.observerReportChange(o, observerReportsOK, wire.ProbeOK))
 	}
-	return l
+	return changes
 }
 
-// says returns the change that a healthy observer reports another result, such as wire.ProbeHung.
-func (x Explanation) says(who verdict.Observer, kind kind, band wire.ProbeResult) change {
-	return change{kind: kind, observer: who.Name, apply: func(e *verdict.ServerEvidence) {
-		said := verdict.Observation{
-			Observer: who, Band: string(band), Seen: x.World.Now, Incarnation: e.Incarnation, Healthy: true, Online: true,
-			Answered: band == wire.ProbeOK,
+// observerReportChange returns a change in which a healthy observer reports the given probe result.
+func (x Explanation) observerReportChange(observer verdict.Observer, kind changeKind, result wire.ProbeResult) evidenceChange {
+	return evidenceChange{kind: kind, observer: observer.Name, apply: func(e *verdict.ServerEvidence) {
+		observation := verdict.Observation{
+			Observer: observer, Band: string(result), Seen: x.World.Now, Incarnation: e.Incarnation, Healthy: true, Online: true,
+			Answered: result == wire.ProbeOK,
 		}
 		for i := range e.Observations {
-			if e.Observations[i].Observer.Name != who.Name {
+			if e.Observations[i].Observer.Name != observer.Name {
 				continue
 			}
-			if o := &e.Observations[i]; ignored(o, e) == "" && o.Band == string(band) {
-				return // It already reports this. Keep the old report, because its time counts.
+			if o := &e.Observations[i]; ignoreReason(o, e) == "" && o.Band == string(result) {
+				return // The observer already reports this result. Keep the old report, because its time counts.
 			}
-			said.Answered = said.Answered || e.Observations[i].Answered
-			e.Observations[i] = said
+			observation.Answered = observation.Answered || e.Observations[i].Answered
+			e.Observations[i] = observation
 			return
 		}
-		e.Observations = append(e.Observations, said)
+		e.Observations = append(e.Observations, observation)
 	}}
 }
 
-// singles returns the changes that are each enough to reach the goal.
-func singles(all []change, reached func([]change) bool) []change {
-	if reached(nil) {
+// sufficientChanges returns the changes that are each enough to reach the goal.
+func sufficientChanges(all []evidenceChange, reachesGoal func([]evidenceChange) bool) []evidenceChange {
+	if reachesGoal(nil) {
 		return nil
 	}
-	var ways []change
+	var sufficient []evidenceChange
 	for _, c := range all {
-		if reached([]change{c}) {
-			ways = append(ways, c)
+		if reachesGoal([]evidenceChange{c}) {
+			sufficient = append(sufficient, c)
 		}
 	}
-	return ways
+	return sufficient
 }
 
-// smallest returns a set of changes that together reach the goal and are all necessary. Other
+// minimalChangeSet returns a set of changes that together reach the goal and are all necessary. Other
 // such sets may exist. It returns nothing if the goal can't be reached, or needs no change.
-func smallest(all []change, reached func([]change) bool) []change {
-	if !reached(all) {
+func minimalChangeSet(all []evidenceChange, reachesGoal func([]evidenceChange) bool) []evidenceChange {
+	if !reachesGoal(all) {
 		return nil
 	}
 	set := slices.Clone(all)
 	for i := len(set) - 1; i >= 0; i-- {
-		if less := slices.Delete(slices.Clone(set), i, i+1); reached(less) {
-			set = less
+		if reduced := slices.Delete(slices.Clone(set), i, i+1); reachesGoal(reduced) {
+			set = reduced
 		}
 	}
 	return set

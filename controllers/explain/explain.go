@@ -29,8 +29,8 @@ const (
 	OverviewPath = "/overview"
 )
 
-// readWithin is the timeout for reading sessions from etcd.
-const readWithin = 5 * time.Second
+// sessionReadTimeout is the timeout for reading sessions from etcd.
+const sessionReadTimeout = 5 * time.Second
 
 // Explanation is the controller's latest decision about one server, with everything that it
 // was based on.
@@ -42,7 +42,7 @@ type Explanation struct {
 	Policy   verdict.ServerPolicy
 	Evidence verdict.ServerEvidence
 	Verdict  verdict.Verdict
-	// Brake tells whether failover is stopped for this Presence.
+	// Brake reports whether failover is stopped for this Presence.
 	Brake verdict.Brake
 }
 
@@ -52,7 +52,7 @@ type Explainer interface {
 	Explain(server string) (Explanation, bool)
 	// Overview returns false if this controller hasn't decided anything yet.
 	Overview() (Overview, bool)
-	// Leading tells whether this controller is the leader.
+	// Leading reports whether this controller is the leader.
 	Leading() bool
 }
 
@@ -90,9 +90,9 @@ func New(cfg Config) (*Handler, error) {
 
 // Register adds all paths to mux.
 func (h *Handler) Register(mux *http.ServeMux) {
-	mux.HandleFunc("GET "+JudgementPath, h.judgement)
-	mux.HandleFunc("GET "+SessionsPath, h.sessions)
-	mux.HandleFunc("GET "+OverviewPath, h.overview)
+	mux.HandleFunc("GET "+JudgementPath, h.serveJudgement)
+	mux.HandleFunc("GET "+SessionsPath, h.serveSessions)
+	mux.HandleFunc("GET "+OverviewPath, h.serveOverview)
 }
 
 // Refusal is the body of every response with an error status.
@@ -101,7 +101,7 @@ type Refusal struct {
 	Refused string `json:"refused"`
 }
 
-func (h *Handler) judgement(w http.ResponseWriter, r *http.Request) {
+func (h *Handler) serveJudgement(w http.ResponseWriter, r *http.Request) {
 	server := r.URL.Query().Get("server")
 	if namespace, pod, ok := strings.Cut(server, "/"); !ok || namespace == "" || pod == "" || strings.Contains(pod, "/") {
 		Refuse(w, http.StatusBadRequest, "the parameter server must be NAMESPACE/POD")
@@ -117,7 +117,7 @@ func (h *Handler) judgement(w http.ResponseWriter, r *http.Request) {
 	Answer(w, http.StatusOK, j)
 }
 
-func (h *Handler) overview(w http.ResponseWriter, _ *http.Request) {
+func (h *Handler) serveOverview(w http.ResponseWriter, _ *http.Request) {
 	o, ok := h.cfg.Judge.Overview()
 	if !ok {
 		Refuse(w, http.StatusServiceUnavailable, fmt.Sprintf("controller %s has just started", h.cfg.ID))
@@ -127,7 +127,7 @@ func (h *Handler) overview(w http.ResponseWriter, _ *http.Request) {
 	Answer(w, http.StatusOK, o)
 }
 
-func (h *Handler) sessions(w http.ResponseWriter, r *http.Request) {
+func (h *Handler) serveSessions(w http.ResponseWriter, r *http.Request) {
 	query := r.URL.Query()
 	client := query.Get("client")
 	if !wire.ValidClientID(client) {
@@ -140,7 +140,7 @@ func (h *Handler) sessions(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), readWithin)
+	ctx, cancel := context.WithTimeout(r.Context(), sessionReadTimeout)
 	defer cancel()
 	found, err := h.cfg.Sessions.Find(ctx, client, query["presence"])
 	if err != nil {
@@ -156,15 +156,15 @@ func (h *Handler) sessions(w http.ResponseWriter, r *http.Request) {
 	Answer(w, http.StatusOK, s)
 }
 
-// Refuse answers with an error message.
-func Refuse(w http.ResponseWriter, status int, why string) { Answer(w, status, Refusal{why}) }
+// Refuse writes an HTTP error response with a message.
+func Refuse(w http.ResponseWriter, status int, message string) { Answer(w, status, Refusal{message}) }
 
-// Answer answers with a value as JSON.
+// Answer writes an HTTP response with the body encoded as JSON.
 func Answer(w http.ResponseWriter, status int, body any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(status)
 	e := json.NewEncoder(w)
 	e.SetEscapeHTML(false)
-	_ = e.Encode(body) // It fails only if the client has disconnected.
+	_ = e.Encode(body) // Encode fails only if the client has disconnected.
 }

@@ -17,8 +17,8 @@ type Judgement struct {
 	Server   string `json:"server"`
 	Presence string `json:"presence"`
 	Mode     string `json:"mode"`
-	// At is the time of the decision, and Controller the controller that made it. Leading tells
-	// whether this is the leader. Only the leader's decisions have an effect.
+	// At is the time of the decision, and Controller the controller that made it. Leading reports whether
+	// that controller is the leader. Only the leader's decisions have an effect.
 	At         time.Time `json:"at"`
 	Controller string    `json:"controller"`
 	Leading    bool      `json:"leading"`
@@ -46,7 +46,7 @@ type Judgement struct {
 	Changes []string `json:"changes,omitempty"`
 }
 
-// Frozen tells why and since when failover is stopped.
+// Frozen describes why and since when failover is stopped.
 type Frozen struct {
 	Reason  string    `json:"reason"`
 	Message string    `json:"message"`
@@ -59,7 +59,7 @@ type Evidence struct {
 	Observers []Observer `json:"observers"`
 	// Incarnation identifies the server's process. It changes when the process restarts.
 	Incarnation string `json:"incarnation,omitempty"`
-	// Record tells whether the server renews its record in etcd: live, gone or unknown.
+	// Record is the state of the server's record in etcd: live (the server renews it), gone or unknown.
 	Record string `json:"record"`
 	// Node is the name of the server's node, and NodeState the state that Rollcall gives it.
 	Node      string `json:"node,omitempty"`
@@ -83,11 +83,11 @@ type Evidence struct {
 type Observer struct {
 	Name string `json:"name"`
 	Zone string `json:"zone,omitempty"`
-	// Says is its result: ok, slow, hung, lossy, refused, unreachable or unasked. It is empty
-	// if the observer hasn't reported anything.
+	// Says is the observer's probe result: ok, slow, hung, lossy, refused, unreachable or unasked. It is
+	// empty if the observer hasn't reported anything.
 	Says  string    `json:"says,omitempty"`
 	Since time.Time `json:"since,omitzero"`
-	// Ignored tells why the report doesn't count. It is empty if the report counts.
+	// Ignored is the reason why the report doesn't count. It is empty if the report counts.
 	Ignored string `json:"ignored,omitempty"`
 	// Answer is the median time in which the server answers this observer, or zero if unknown.
 	Answer metav1.Duration `json:"answer"`
@@ -130,30 +130,30 @@ func Of(x Explanation) Judgement {
 		Server: e.Name, Presence: x.Presence, Mode: x.Mode, At: x.World.Now,
 		State: string(v.State), Since: v.Since, Reason: v.Reason, Message: v.Message,
 		Detected: v.Detected, Recovering: v.Recovering, Proven: v.Proven, Witnesses: v.Witnesses,
-		Exempt: exempt(&e, v.State),
+		Exempt: exemptionReason(&e, v.State),
 		Evidence: Evidence{
 			Observers: make([]Observer, 0, len(e.Assigned)), Incarnation: e.Incarnation,
 			Record: describeLease(e.Lease), Node: e.Node, NodeState: string(e.NodeState), Zone: e.Zone,
-			QueueDelay: metav1.Duration{Duration: queueDelay(&e)},
-			LeftLate:   e.LeftLate, LeftLateLimit: leftLateLimit(&e), Sessions: e.Sessions,
+			QueueDelay: metav1.Duration{Duration: maxQueueDelay(&e)},
+			LeftLate:   e.LeftLate, LeftLateLimit: leftLateThreshold(&e), Sessions: e.Sessions,
 			AnswerTime: metav1.Duration{Duration: x.Policy.AnswerTime}, Recovery: metav1.Duration{Duration: x.Policy.Recovery},
 		},
-		Changes: changes(x),
+		Changes: describeStateChanges(x),
 	}
 	if x.Brake.Frozen {
 		j.Frozen = &Frozen{Reason: x.Brake.Reason, Message: x.Brake.Message, Since: x.Brake.Since}
 	}
 	for _, a := range e.Assigned {
-		o := reportOf(a.Name, &e)
-		said := Observer{Name: a.Name, Zone: a.Zone, Ignored: ignored(o, &e)}
+		o := findObservation(a.Name, &e)
+		observer := Observer{Name: a.Name, Zone: a.Zone, Ignored: ignoreReason(o, &e)}
 		if o != nil {
-			said.Says, said.Since, said.Detail = o.Band, o.Seen, o.Detail
-			said.Answer.Duration = o.Answer
-			if why := o.Progress.Detail; why != "" && why != o.Detail {
-				said.Detail = strings.TrimPrefix(o.Detail+"; ", "; ") + "progress is unknown: " + why
+			observer.Says, observer.Since, observer.Detail = o.Band, o.Seen, o.Detail
+			observer.Answer.Duration = o.Answer
+			if progressDetail := o.Progress.Detail; progressDetail != "" && progressDetail != o.Detail {
+				observer.Detail = strings.TrimPrefix(o.Detail+"; ", "; ") + "progress is unknown: " + progressDetail
 			}
 		}
-		j.Evidence.Observers = append(j.Evidence.Observers, said)
+		j.Evidence.Observers = append(j.Evidence.Observers, observer)
 	}
 	return j
 }
@@ -168,8 +168,8 @@ func withDefaults(x Explanation) Explanation {
 	return x
 }
 
-// reportOf returns the latest report of an observer, or nil.
-func reportOf(name string, e *verdict.ServerEvidence) *verdict.Observation {
+// findObservation returns the latest report of an observer, or nil.
+func findObservation(name string, e *verdict.ServerEvidence) *verdict.Observation {
 	for i := range e.Observations {
 		if e.Observations[i].Observer.Name == name {
 			return &e.Observations[i]
@@ -178,9 +178,9 @@ func reportOf(name string, e *verdict.ServerEvidence) *verdict.Observation {
 	return nil
 }
 
-// ignored tells why internal/controller/verdict ignores an observer's report. It returns "" for a report
-// that counts.
-func ignored(o *verdict.Observation, e *verdict.ServerEvidence) string {
+// ignoreReason returns why internal/controller/verdict ignores an observer's report, or "" for a report that
+// counts.
+func ignoreReason(o *verdict.Observation, e *verdict.ServerEvidence) string {
 	switch {
 	case o == nil:
 		return "it hasn't reported anything"
@@ -191,15 +191,15 @@ func ignored(o *verdict.Observation, e *verdict.ServerEvidence) string {
 	case o.Incarnation != "" && e.Incarnation != "" && o.Incarnation != e.Incarnation:
 		return "it observed another process of this server"
 	}
-	band := wire.ProbeResult(o.Band)
-	waits := (band == wire.ProbeHung || band == wire.ProbeSlow) && wire.AnsweredError(band, o.Detail) == ""
+	result := wire.ProbeResult(o.Band)
+	isWaiting := (result == wire.ProbeHung || result == wire.ProbeSlow) && wire.AnsweredError(result, o.Detail) == ""
 	switch {
-	case (waits && o.Progress.State != wire.ProgressStalled || band == wire.ProbeUnreachable) && e.Kernel.Online && e.Kernel.Healthy && e.Kernel.Band == string(wire.ProbeWorkersBusy):
+	case (isWaiting && o.Progress.State != wire.ProgressStalled || result == wire.ProbeUnreachable) && e.Kernel.Online && e.Kernel.Healthy && e.Kernel.Band == string(wire.ProbeWorkersBusy):
 		return "the server's workers are all busy, so it has to wait"
-	case waits && e.Service && !o.Answered:
+	case isWaiting && e.Service && !o.Answered:
 		return "the server has never answered this observer in time"
 	}
-	switch band {
+	switch result {
 	case wire.ProbeOK, wire.ProbeSlow, wire.ProbeHung, wire.ProbeRefused, wire.ProbeUnreachable:
 		return ""
 	case wire.ProbeLossy:
@@ -210,7 +210,7 @@ func ignored(o *verdict.Observation, e *verdict.ServerEvidence) string {
 	return "this controller doesn't know the result " + o.Band
 }
 
-func exempt(e *verdict.ServerEvidence, state verdict.State) string {
+func exemptionReason(e *verdict.ServerEvidence, state verdict.State) string {
 	switch {
 	case e.Starting:
 		return verdict.ReasonStarting
@@ -229,19 +229,19 @@ func describeLease(l verdict.Lease) string {
 	return string(l)
 }
 
-// queueDelay returns the longest delay that the server reported, in etcd or to an observer.
-func queueDelay(e *verdict.ServerEvidence) time.Duration {
+// maxQueueDelay returns the longest delay that the server reported, in etcd or to an observer.
+func maxQueueDelay(e *verdict.ServerEvidence) time.Duration {
 	d := e.QueueDelay
 	for i := range e.Observations {
-		if o := &e.Observations[i]; ignored(o, e) == "" {
+		if o := &e.Observations[i]; ignoreReason(o, e) == "" {
 			d = max(d, o.QueueDelay)
 		}
 	}
 	return d
 }
 
-// leftLateLimit returns how many clients must leave because of late answers before this counts as
+// leftLateThreshold returns how many clients must leave because of late answers before this counts as
 // evidence.
-func leftLateLimit(e *verdict.ServerEvidence) int {
+func leftLateThreshold(e *verdict.ServerEvidence) int {
 	return max(verdict.LeftLateMin, (e.Sessions*verdict.LeftLateShare+99)/100)
 }

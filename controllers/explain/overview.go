@@ -14,14 +14,14 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// Overview is what a controller watches, in short. It names no clients.
+// Overview summarizes the nodes, servers and failovers that a controller watches. It names no clients.
 type Overview struct {
-	// At is the time of the decision, and Controller the controller that made it. Leading tells
-	// whether this is the leader.
+	// At is the time of the decision, and Controller the controller that made it. Leading reports whether
+	// that controller is the leader.
 	At         time.Time `json:"at"`
 	Controller string    `json:"controller"`
 	Leading    bool      `json:"leading"`
-	// Zones are all zones with their nodes, by name.
+	// Zones are all zones with their nodes, sorted by name.
 	Zones   []Zone   `json:"zones"`
 	Servers []Server `json:"servers"`
 	Moves   []Move   `json:"moves"`
@@ -51,17 +51,17 @@ type Server struct {
 	Presence string `json:"presence"`
 	Node     string `json:"node,omitempty"`
 	Zone     string `json:"zone,omitempty"`
-	// Clients is how many clients it has, and Capacity how many it can have, or 0 if unknown.
+	// Clients is the server's number of clients. Capacity is its maximum, or 0 if unknown.
 	Clients  int `json:"clients"`
 	Capacity int `json:"capacity,omitempty"`
-	// Answer is the median time in which it answers its observers, or 0 if unknown.
+	// Answer is the median time in which the server answers its observers, or 0 if unknown.
 	Answer metav1.Duration `json:"answer"`
-	// Out tells that Rollcall has taken it out of service. Exempt is as in Judgement.
+	// Out reports whether Rollcall has taken the server out of service. Exempt is as in Judgement.
 	Out    bool   `json:"out,omitempty"`
 	Exempt string `json:"exempt,omitempty"`
 }
 
-// Move is what a Failover tells its server to do now.
+// Move is the current directive of a Failover: where its server's clients go, and how fast.
 type Move struct {
 	// Failover is "namespace/name".
 	Failover string `json:"failover"`
@@ -78,15 +78,15 @@ type Receiver struct {
 
 // OverviewOf summarizes a judgement.
 func OverviewOf(r *judge.Result) Overview {
-	o := Overview{At: r.World.Now, Zones: zones(r), Servers: []Server{}, Moves: []Move{}}
-	for key, pop := range r.Populations {
-		for _, s := range pop.Fleet {
-			o.Servers = append(o.Servers, serverOf(key.String(), s, pop.Evidence[s.Name]))
+	o := Overview{At: r.World.Now, Zones: summarizeZones(r), Servers: []Server{}, Moves: []Move{}}
+	for key, group := range r.Populations {
+		for _, s := range group.Fleet {
+			o.Servers = append(o.Servers, summarizeServer(key.String(), s, group.Evidence[s.Name]))
 		}
 	}
 	for _, d := range r.Directives {
 		if d.Failover != "" {
-			o.Moves = append(o.Moves, moveOf(d))
+			o.Moves = append(o.Moves, summarizeMove(d))
 		}
 	}
 	slices.SortFunc(o.Servers, func(a, b Server) int { return strings.Compare(a.Name, b.Name) })
@@ -94,7 +94,7 @@ func OverviewOf(r *judge.Result) Overview {
 	return o
 }
 
-func zones(r *judge.Result) []Zone {
+func summarizeZones(r *judge.Result) []Zone {
 	all := map[string]*Zone{}
 	for name, n := range r.Roster.Nodes {
 		z := all[n.Zone]
@@ -104,7 +104,7 @@ func zones(r *judge.Result) []Zone {
 		}
 		z.Nodes++
 		if v := r.Nodes.Verdicts[name]; v.State != verdict.Alive {
-			z.NotAlive = append(z.NotAlive, memberOf(name, v))
+			z.NotAlive = append(z.NotAlive, summarizeMember(name, v))
 		}
 	}
 	sorted := make([]Zone, 0, len(all))
@@ -116,7 +116,7 @@ func zones(r *judge.Result) []Zone {
 	return sorted
 }
 
-func memberOf(name string, v verdict.Verdict) Member {
+func summarizeMember(name string, v verdict.Verdict) Member {
 	m := Member{Name: name, State: string(cmp.Or(v.State, verdict.Unknown)), Since: v.Since}
 	if v.State != verdict.Alive {
 		m.Message = v.Message
@@ -124,15 +124,15 @@ func memberOf(name string, v verdict.Verdict) Member {
 	return m
 }
 
-func serverOf(presence string, s plan.Server, e verdict.ServerEvidence) Server {
+func summarizeServer(presence string, s plan.Server, e verdict.ServerEvidence) Server {
 	return Server{
-		Member: memberOf(s.Name, s.Verdict), Presence: presence, Node: e.Node, Zone: e.Zone,
+		Member: summarizeMember(s.Name, s.Verdict), Presence: presence, Node: e.Node, Zone: e.Zone,
 		Clients: s.Sessions, Capacity: s.Capacity, Answer: metav1.Duration{Duration: s.Answer},
-		Out: s.Out, Exempt: exempt(&e, s.Verdict.State),
+		Out: s.Out, Exempt: exemptionReason(&e, s.Verdict.State),
 	}
 }
 
-func moveOf(d record.Directive) Move {
+func summarizeMove(d record.Directive) Move {
 	m := Move{Failover: d.Failover, Rate: d.Rate, Receivers: []Receiver{}}
 	for _, t := range d.Targets {
 		m.Receivers = append(m.Receivers, Receiver{t.Server, t.Weight})

@@ -1,0 +1,120 @@
+package explain
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+)
+
+// changeFormatter describes changes in sentences.
+type changeFormatter struct{ explanation Explanation }
+
+// describeAnyOf describes changes that are each enough to reach the state.
+func (w changeFormatter) describeAnyOf(state verdict.State, alternatives []evidenceChange) string {
+	return fmt.Sprintf("It would be %s if %s.", state, joinPhrases(w.formatChanges(alternatives, " or "), ", if ", ", or if "))
+}
+
+// describeAllOf describes changes that reach the state only together.
+func (w changeFormatter) describeAllOf(state verdict.State, set []evidenceChange) string {
+	return fmt.Sprintf("It would be %s if, for instance, %s.", state, joinPhrases(w.formatChanges(set, " and "), ", ", ", and "))
+}
+
+// describeRecovery describes changes that together lead to Alive. If mustLast is true, they must last for the
+// recovery time.
+func (w changeFormatter) describeRecovery(set []evidenceChange, mustLast bool) string {
+	s := fmt.Sprintf("It will be Alive once %s", joinPhrases(w.formatChanges(set, " and "), ", ", ", and "))
+	if mustLast {
+		s += fmt.Sprintf(", for %v without a break", w.explanation.Policy.Recovery)
+	}
+	return s + "."
+}
+
+// describeStateAfterRecovery describes the state of a recovering server after the recovery time.
+func (w changeFormatter) describeStateAfterRecovery(at time.Time, state verdict.State) string {
+	return fmt.Sprintf("It will be %s in %v if the reports of its observers stay the same.", state, at.Sub(w.explanation.World.Now).Round(100*time.Millisecond))
+}
+
+// describeFixedLimits describes limits that no new report can change.
+func (w changeFormatter) describeFixedLimits() []string {
+	var sentences []string
+	v, e := w.explanation.Verdict, w.explanation.Evidence
+	if len(e.Assigned) == 0 {
+		sentences = append(sentences, "No agent can observe it. Run an agent on at least one other node.")
+	}
+	if v.Reason == verdict.ReasonNeverAnswered {
+		sentences = append(sentences, "It can't be Overloaded until this process has answered at least one observer.")
+	}
+	switch {
+	case e.Terminating && e.Lingers:
+		sentences = append(sentences, "Its pod is being deleted, so Rollcall takes action only if it hangs.")
+	case e.Terminating:
+		sentences = append(sentences, "Rollcall takes no action for it, because its pod is being deleted.")
+	}
+	return sentences
+}
+
+// formatChanges returns one phrase for each kind of change. It names all observers of that kind.
+func (w changeFormatter) formatChanges(changes []evidenceChange, separator string) []string {
+	var phrases []string
+	for _, k := range []changeKind{observerReportsHung, observerReportsRefused, observerReportsOK, queueDelayTooLong, clientsLeaveServer, serverRecordExpires, serverRecordRenewed, queueDelayOK, clientsStopLeaving, podBecomesReady, podExemptionRemoved} {
+		var observers []string
+		found := false
+		for _, c := range changes {
+			if c.kind == k {
+				found = true
+				observers = append(observers, c.observer)
+			}
+		}
+		if found {
+			phrases = append(phrases, w.formatChange(k, observers, separator))
+		}
+	}
+	return phrases
+}
+
+func (w changeFormatter) formatChange(k changeKind, observers []string, separator string) string {
+	singular := len(observers) == 1 || separator == " or "
+	names := strings.Join(observers, separator)
+	if n := len(observers); n > 2 {
+		names = strings.Join(observers[:n-1], ", ") + separator + observers[n-1]
+	}
+	switch k {
+	case observerReportsHung:
+		return fmt.Sprintf("%s got no answer for %v", names, verdict.HungAfter)
+	case observerReportsRefused:
+		if singular {
+			return names + " was refused a connection"
+		}
+		return names + " were refused a connection"
+	case observerReportsOK:
+		if singular {
+			return names + " gets answers in time"
+		}
+		return names + " get answers in time"
+	case queueDelayTooLong:
+		return fmt.Sprintf("requests waited longer than %v in its queue", w.explanation.Policy.AnswerTime)
+	case clientsLeaveServer:
+		return fmt.Sprintf("%d clients left it within seconds because of late answers", leftLateThreshold(&w.explanation.Evidence))
+	case serverRecordExpires:
+		return "its record in etcd expired"
+	case serverRecordRenewed:
+		return "its record in etcd is renewed"
+	case queueDelayOK:
+		return fmt.Sprintf("requests wait at most %v in its queue", w.explanation.Policy.AnswerTime)
+	case clientsStopLeaving:
+		return "clients no longer leave it because of late answers"
+	case podBecomesReady:
+		return "its pod is ready"
+	default:
+		return "the annotation that exempts it is removed"
+	}
+}
+
+func joinPhrases(phrases []string, separator, lastSeparator string) string {
+	if len(phrases) < 2 {
+		return strings.Join(phrases, "")
+	}
+	return strings.Join(phrases[:len(phrases)-1], separator) + lastSeparator + phrases[len(phrases)-1]
+}

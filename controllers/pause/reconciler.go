@@ -1,0 +1,285 @@
+// Package pause keeps a copy of the pause in Kubernetes. `rollcall pause` stops all failovers. It
+// stores the pause only in etcd, so it works while the Kubernetes API is down. The leading
+// controller copies the pause into the annotation of a ConfigMap. If etcd's data is lost or
+// replaced by a backup, the leader restores the pause from there.
+package pause
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/types"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/rollcall-dev/rollcall/controllers/lead"
+	"github.com/rollcall-dev/rollcall/controllers/retry"
+	"github.com/rollcall-dev/rollcall/internal/record"
+	"github.com/rollcall-dev/rollcall/internal/store"
+)
+
+const (
+	// ConfigMap is the name of the ConfigMap. The chart creates it in Rollcall's namespace.
+	ConfigMap = "rollcall-installation"
+	// Annotation is the annotation that holds the pause.
+	Annotation = "rollcall.dev/pause"
+
+	// retryOperation is the label of these calls in the metric of retries.
+	retryOperation = "keepPause"
+	// apiTimeout limits how long a new leader waits for the Kubernetes API. Even while the API is down, the
+	// leader can move heartbeat clients, so it must not wait for long.
+	apiTimeout = 10 * time.Second
+	// restorePollInterval is how often to check whether this process has received a restored pause.
+	restorePollInterval = 10 * time.Millisecond
+)
+
+// Checkpoint is the copy of the pause in the annotation.
+type Note struct {
+	// Data identifies the etcd data that the pause was copied from. Etcd stores the same ID next to the
+	// pause.
+	Data string `json:"data"`
+	// Changed is when the annotation was written, in whole seconds like store.Pause.Since.
+	Changed time.Time `json:"changed"`
+	// Pause is nil if Rollcall isn't paused.
+	Pause *record.FailoverPause `json:"pause,omitempty"`
+}
+
+// Keeper copies the pause to Kubernetes, and restores it. Every exported field is required.
+type Keeper struct {
+	// API writes the ConfigMap. Live reads it from the API server, without a cache.
+	API  client.Client
+	Live client.Reader
+	// Namespace is the namespace of Rollcall.
+	Namespace string
+	Switch    Switch
+	Retry     *retry.Retrier
+	Logger    *slog.Logger
+
+	isCopying atomic.Bool // true while a goroutine copies the pause
+	wg        sync.WaitGroup
+
+	mu sync.Mutex
+	// lastCheckpoint is the annotation as this process last read or wrote it.
+	lastCheckpoint Note
+	state          syncState
+}
+
+// Switch returns the pause that this process currently applies, or nil.
+type Switch interface{ Paused() *record.FailoverPause }
+
+// syncState records whether this leader has compared the pause in etcd with the annotation.
+type syncState int
+
+const (
+	syncPending  syncState = iota // not compared yet
+	syncDone                      // compared; from now on, changes in etcd are copied to the annotation
+	syncDisabled                  // the ConfigMap is missing or not accessible, so etcd has the only copy
+)
+
+// Begin compares the pause in etcd with the annotation, and corrects etcd if its data was lost. A
+// new leader calls it before it moves any clients.
+func (r *Keeper) Begin(ctx context.Context, l *store.Leadership) {
+	last, _ := r.syncStatus()
+	r.setSyncStatus(last, syncPending)
+	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
+	defer cancel()
+	err := r.compareAndRestore(ctx, l)
+	switch {
+	case err == nil, errors.Is(err, store.ErrNotLeader):
+	case apierrors.IsNotFound(err), apierrors.IsForbidden(err):
+		r.setSyncStatus(last, syncDisabled)
+		r.Logger.Info("A pause is stored in etcd only, because the controller can't use the ConfigMap", "configMap", ConfigMap, "error", err)
+	default:
+		r.Logger.Warn("The pause in etcd applies. The controller could not compare it with its copy in Kubernetes", "error", err)
+	}
+}
+
+func (r *Keeper) compareAndRestore(ctx context.Context, l *store.Leadership) error {
+	found, err := l.ChangeSwitch(ctx, leaveUnchanged)
+	if err != nil {
+		return err
+	}
+	if last, _ := r.syncStatus(); found.Data != "" && found.Data == last.Data {
+		r.setSyncStatus(last, syncDone)
+		return nil // etcd has the same data as before. The API server isn't needed, and may be down.
+	}
+	checkpoint, err := r.readCheckpoint(ctx)
+	if err != nil {
+		return err
+	}
+	if checkpoint.Data == found.Data && checkpoint.Data != "" {
+		r.setSyncStatus(checkpoint, syncDone)
+		return nil
+	}
+	if checkpoint.Data != "" {
+		if err := r.restorePause(ctx, l, checkpoint); err != nil {
+			return err
+		}
+	}
+	return r.copyToConfigMap(ctx, l)
+}
+
+// restorePause corrects the pause in etcd after etcd's data was lost or replaced by a backup. It returns when
+// this process applies the right pause.
+func (r *Keeper) restorePause(ctx context.Context, l *store.Leadership, checkpoint Note) error {
+	var previous *record.FailoverPause
+	found, err := l.ChangeSwitch(ctx, func(s store.Switch) store.Switch {
+		previous = s.Pause
+		if wanted := choosePause(previous, checkpoint); !equalPauses(previous, wanted) {
+			s.Pause = wanted
+			if wanted != nil {
+				// This process may still have the same pause from before the loss. A new random ID
+				// distinguishes the two.
+				restored := *wanted
+				restored.RestoreID = rand.Text()
+				s.Pause = &restored
+			}
+		}
+		return s
+	})
+	if err != nil {
+		return err
+	}
+	if !equalPauses(previous, found.Pause) {
+		r.Logger.Warn("Etcd was wiped or restored from a backup. The controller set the pause as it was before", "paused", found.Pause != nil)
+	}
+	return r.waitUntilApplied(ctx, found.Pause)
+}
+
+func leaveUnchanged(s store.Switch) store.Switch { return s }
+
+// choosePause decides which pause applies after etcd's data was lost or replaced by a backup. A pause in etcd
+// applies only if it isn't older than the checkpoint. If both are from the same second, etcd's pause applies,
+// because moving no clients is the safe choice.
+func choosePause(inEtcd *record.FailoverPause, checkpoint Note) *record.FailoverPause {
+	if inEtcd != nil && !inEtcd.Since.Before(checkpoint.Changed) {
+		return inEtcd
+	}
+	return checkpoint.Pause
+}
+
+// waitUntilApplied waits until this process applies the wanted pause.
+func (r *Keeper) waitUntilApplied(ctx context.Context, wanted *record.FailoverPause) error {
+	ticker := time.NewTicker(restorePollInterval)
+	defer ticker.Stop()
+	for !equalPauses(r.Switch.Paused(), wanted) {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-ticker.C:
+		}
+	}
+	return nil
+}
+
+// Keep copies the current pause to Kubernetes in the background if it has changed. Only the leader
+// may call it.
+func (r *Keeper) Keep(t *lead.Term, paused *record.FailoverPause) {
+	last, state := r.syncStatus()
+	if state == syncDisabled || state == syncDone && equalPauses(paused, last.Pause) {
+		return
+	}
+	syncPause := r.copyToConfigMap
+	if state == syncPending {
+		syncPause = r.compareAndRestore
+	}
+	if !r.isCopying.CompareAndSwap(false, true) {
+		return
+	}
+	r.wg.Go(func() {
+		defer r.isCopying.Store(false)
+		err := r.Retry.Do(t.Context, retryOperation, func(ctx context.Context) error {
+			ctx, cancel := context.WithTimeout(ctx, apiTimeout)
+			defer cancel()
+			return syncPause(ctx, t.Leadership)
+		})
+		if err != nil && t.Context.Err() == nil {
+			r.Logger.Warn("The controller could not copy the pause to Kubernetes. It tries again", "error", err)
+		}
+	})
+}
+
+// Wait waits for a running copy to finish.
+func (r *Keeper) Wait() { r.wg.Wait() }
+
+// copyToConfigMap writes the pause from etcd into the annotation. It reads etcd again, because the pause that
+// this process has may be from before etcd's data was lost. Then it stores the annotation's new random ID in
+// etcd, too. A backup from before this change has another ID.
+func (r *Keeper) copyToConfigMap(ctx context.Context, l *store.Leadership) error {
+	found, err := l.ChangeSwitch(ctx, leaveUnchanged)
+	if err != nil {
+		return err
+	}
+	checkpoint := Note{Data: rand.Text(), Changed: time.Now().UTC().Truncate(time.Second), Pause: found.Pause}
+	text, err := json.Marshal(checkpoint)
+	if err != nil {
+		return err
+	}
+	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"annotations": map[string]string{Annotation: string(text)}}})
+	if err != nil {
+		return err
+	}
+	configMap := &corev1.ConfigMap{}
+	configMap.Namespace, configMap.Name = r.Namespace, ConfigMap
+	if err := r.API.Patch(ctx, configMap, client.RawPatch(types.MergePatchType, patch)); err != nil {
+		return err
+	}
+	_, err = l.ChangeSwitch(ctx, func(s store.Switch) store.Switch {
+		s.Data = checkpoint.Data
+		return s
+	})
+	if err != nil {
+		return err
+	}
+	r.setSyncStatus(checkpoint, syncDone)
+	return nil
+}
+
+// LoadCheckpoint reads the annotation before this process takes part in the election. Then the process
+// usually doesn't need the API server when it becomes the leader. Errors are ignored, because SyncOnElection
+// reads again.
+func (r *Keeper) Read(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
+	defer cancel()
+	if checkpoint, err := r.readCheckpoint(ctx); err == nil {
+		r.setSyncStatus(checkpoint, syncPending)
+	}
+}
+
+func (r *Keeper) readCheckpoint(ctx context.Context) (Note, error) {
+	var configMap corev1.ConfigMap
+	if err := r.Live.Get(ctx, types.NamespacedName{Namespace: r.Namespace, Name: ConfigMap}, &configMap); err != nil {
+		return Note{}, err
+	}
+	var checkpoint Note
+	if text := configMap.Annotations[Annotation]; text != "" {
+		if err := json.Unmarshal([]byte(text), &checkpoint); err != nil {
+			return Note{}, fmt.Errorf("the annotation %s of ConfigMap %s/%s is invalid. Remove it: %w", Annotation, r.Namespace, ConfigMap, err)
+		}
+	}
+	return checkpoint, nil
+}
+
+func (r *Keeper) syncStatus() (Note, syncState) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.lastCheckpoint, r.state
+}
+
+func (r *Keeper) setSyncStatus(n Note, state syncState) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.lastCheckpoint, r.state = n, state
+}
+
+func equalPauses(a, b *record.FailoverPause) bool {
+	return a == b || a != nil && b != nil && a.PausedBy == b.PausedBy && a.Reason == b.Reason && a.Since.Equal(b.Since) && a.RestoreID == b.RestoreID
+}
