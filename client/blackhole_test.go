@@ -15,12 +15,12 @@ func TestClientLeavesServerWhenPacketsAreDropped(t *testing.T) {
 		t.Skip("runs an etcd")
 	}
 	t.Parallel()
-	if !namespacetest.Alone(t) {
+	if !namespacetest.RerunInIsolatedNetwork(t) {
 		return
 	}
 	s := servers.Start(t, servers.Config{Servers: 3, Hosts: []string{"127.0.1.1", "127.0.1.2", "127.0.1.3"}})
 	p := gather(t, s)
 	begun := time.Now()
-	namespacetest.Lose(t, "127.0.1.1")
+	namespacetest.DropPacketsTo(t, "127.0.1.1")
 	p.left(begun, "broken") // the reason isn't "late", because the server isn't at fault
 }

@@ -13,7 +13,7 @@ import (
 // nothing closes the connection. The client must go offline all the same.
 func TestLostClientWithoutKeepAliveGoesOffline(t *testing.T) {
 	t.Parallel()
-	if !namespacetest.Alone(t) {
+	if !namespacetest.RerunInIsolatedNetwork(t) {
 		return
 	}
 	a := start(t, storetest.Start(t).Endpoints(), "a", short)
@@ -31,7 +31,7 @@ func TestLostClientWithoutKeepAliveGoesOffline(t *testing.T) {
 		online(t, a, "phone", name)
 	}
 	begun := time.Now()
-	namespacetest.Lose(t, names["lost"])
+	namespacetest.DropPacketsTo(t, names["lost"])
 	eventually(t, "the lost client is offline", func() bool { s, _ := readSession(t, a.store, "phone", "lost"); return s.Offline })
 	t.Logf("after %v", time.Since(begun))
 	if s, _ := readSession(t, a.store, "phone", "here"); s.Offline {

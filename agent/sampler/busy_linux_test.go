@@ -19,7 +19,7 @@ func TestBusyServerWithOneWorkerIsReportedAsWorking(t *testing.T) {
 	t.Parallel()
 	pod := namespacetest.New(t, "10.9.0.1/32", "10.9.0.2/32", "10.9.0.99/32")
 	dir := t.TempDir()
-	namespacetest.Bind(t, pod, dir, "cni-pod")
+	namespacetest.BindMount(t, pod, dir, "cni-pod")
 	l := namespacetest.Listen(t, pod, "tcp", "[::]:8080")
 	client := namespacetest.Dial(t, pod, "10.9.0.2", "10.9.0.1:8080")
 	worker, err := l.Accept()

@@ -35,7 +35,7 @@ func (g *glance) consider(s sockets.Socket, observer bool) {
 	if s.ReadQueue > 0 || s.Inode == 0 || s.State != sockets.Established {
 		return
 	}
-	one := glimpse{socket: s, observer: observer, read: s.Info.Received}
+	one := glimpse{socket: s, observer: observer, read: s.Info.BytesReceived}
 	better := func(than glimpse) bool {
 		if one.observer != than.observer {
 			return one.observer
@@ -61,10 +61,10 @@ func (g *glance) consider(s sockets.Socket, observer bool) {
 func (g *glance) take(ctx context.Context, ns namespace, port uint16, at time.Time) (time.Duration, error) {
 	var waiting, limit uint64
 	listeners := 0
-	q := sockets.Query{Port: port, Families: g.families, States: []sockets.State{sockets.Listen}}
+	q := sockets.Query{LocalPort: port, Families: g.families, States: []sockets.State{sockets.Listen}}
 	err := ns.List(ctx, q, func(s sockets.Socket) error {
 		listeners++
-		waiting, limit = waiting+uint64(s.Queue().Waiting), max(limit, uint64(s.Queue().Limit))
+		waiting, limit = waiting+uint64(s.AcceptQueue().Length), max(limit, uint64(s.AcceptQueue().Limit))
 		return nil
 	})
 	if err != nil {
@@ -74,7 +74,7 @@ func (g *glance) take(ctx context.Context, ns namespace, port uint16, at time.Ti
 	g.queued = waiting > 0
 	// A server with few connections may have only as many workers. The sampler must notice this
 	// before waiting observers report the server as hung.
-	if listeners == 0 || waiting > 0 && (queued || waiting > limit || len(g.chosen) <= sockethealth.FewWorkers) {
+	if listeners == 0 || waiting > 0 && (queued || waiting > limit || len(g.chosen) <= sockethealth.MaxBusyWorkers) {
 		return 0, nil
 	}
 	g.asked = g.asked[:0]
@@ -84,7 +84,7 @@ func (g *glance) take(ctx context.Context, ns namespace, port uint16, at time.Ti
 	// The answers come in the order of the questions. Connections without an answer have ended.
 	var unread, stuck, read bool
 	there, kept := g.chosen, g.chosen[:0]
-	err = ns.Look(ctx, g.asked, func(s sockets.Socket) {
+	err = ns.Refresh(ctx, g.asked, func(s sockets.Socket) {
 		for len(there) > 0 && there[0].socket.Cookie != s.Cookie {
 			there = there[1:]
 		}
@@ -92,7 +92,7 @@ func (g *glance) take(ctx context.Context, ns namespace, port uint16, at time.Ti
 			return
 		}
 		c := there[0]
-		now := s.Info.Received - min(s.Info.Received, uint64(s.ReadQueue))
+		now := s.Info.BytesReceived - min(s.Info.BytesReceived, uint64(s.ReadQueue))
 		read = read || now > c.read
 		unread = unread || s.ReadQueue > 0
 		stuck = stuck || s.ReadQueue > 0 && c.unread && now <= c.read

@@ -15,7 +15,7 @@ import (
 
 // played is the network namespace of a pod, with sockets that the test sets.
 type played struct {
-	queue   sockets.Queue
+	queue   sockets.AcceptQueue
 	clients []string // their addresses
 	fails   error
 	closed  int
@@ -23,8 +23,8 @@ type played struct {
 	// received and read apply to each client. got counts the connections that were looked at.
 	received, read uint64
 	got            int
-	uncounted      bool // InUse returns an error
-	info           sockets.Info
+	uncounted      bool // CountInUse returns an error
+	info           sockets.TCPInfo
 }
 
 func (p *played) List(_ context.Context, q sockets.Query, each func(sockets.Socket) error) error {
@@ -34,7 +34,7 @@ func (p *played) List(_ context.Context, q sockets.Query, each func(sockets.Sock
 	}
 	local := netip.MustParseAddrPort("10.0.0.1:8080")
 	if slices.Contains(q.States, sockets.Listen) {
-		return each(sockets.Socket{State: sockets.Listen, Local: local, ReadQueue: p.queue.Waiting, WriteQueue: p.queue.Limit})
+		return each(sockets.Socket{State: sockets.Listen, Local: local, ReadQueue: p.queue.Length, WriteQueue: p.queue.Limit})
 	}
 	for _, c := range p.clients {
 		if err := each(p.socket(c)); err != nil {
@@ -44,7 +44,7 @@ func (p *played) List(_ context.Context, q sockets.Query, each func(sockets.Sock
 	return nil
 }
 
-func (p *played) Look(_ context.Context, connections []sockets.Socket, each func(sockets.Socket)) error {
+func (p *played) Refresh(_ context.Context, connections []sockets.Socket, each func(sockets.Socket)) error {
 	for _, s := range connections {
 		p.got++
 		if slices.Contains(p.clients, s.Remote.String()) {
@@ -54,7 +54,7 @@ func (p *played) Look(_ context.Context, connections []sockets.Socket, each func
 	return nil
 }
 
-func (p *played) InUse() (int, error) {
+func (p *played) CountInUse() (int, error) {
 	if p.uncounted {
 		return 0, sockets.ErrUnsupported
 	}
@@ -68,7 +68,7 @@ func (p *played) socket(remote string) sockets.Socket {
 		State: sockets.Established, Local: netip.MustParseAddrPort("10.0.0.1:8080"), Remote: from,
 		Inode: 1, Cookie: uint64(binary.BigEndian.Uint32(address[12:]))<<16 | uint64(from.Port()), Info: new(p.info),
 	}
-	s.Info.Received = p.received
+	s.Info.BytesReceived = p.received
 	s.ReadQueue = uint32(p.received - p.read)
 	return s
 }

@@ -146,7 +146,7 @@ func New(cfg Config) (*Sampler, error) {
 	for _, word := range words {
 		s.servers.WithLabelValues(string(word))
 	}
-	for _, kind := range cgroup.Kinds {
+	for _, kind := range cgroup.PressureKinds {
 		s.strained.WithLabelValues(string(kind))
 	}
 	stalls := prometheus.NewCounterFunc(prometheus.CounterOpts{
@@ -188,7 +188,7 @@ func (s *Sampler) Run(ctx context.Context) error {
 	}
 	if s.cfg.Cgroups != "" {
 		s.cgroups = os.DirFS(s.cfg.Cgroups)
-		if err := cgroup.Mounted(s.cgroups); err != nil {
+		if err := cgroup.CheckMounted(s.cgroups); err != nil {
 			s.cgroups = nil
 			s.cfg.Logger.Warn("Can't read the cgroups of pods, so Rollcall doesn't notice what keeps servers on this node from running",
 				"directory", s.cfg.Cgroups, "error", err)

@@ -111,7 +111,7 @@ func TestServerThatStopsReadingIsReported(t *testing.T) {
 	t.Parallel()
 	pod := namespacetest.New(t, "10.9.0.1/32", "10.9.0.2/32", "10.9.0.99/32")
 	dir := t.TempDir()
-	namespacetest.Bind(t, pod, dir, "cni-pod")
+	namespacetest.BindMount(t, pod, dir, "cni-pod")
 	r := &reader{}
 	r.changed = sync.NewCond(&r.mu)
 	go r.serve(namespacetest.Listen(t, pod, "tcp", "[::]:8080"))
@@ -202,7 +202,7 @@ func TestKernelReportsUnreadConnectionClose(t *testing.T) {
 	t.Parallel()
 	pod := namespacetest.New(t, "10.9.0.1/32", "10.9.0.2/32")
 	dir := t.TempDir()
-	namespacetest.Bind(t, pod, dir, "cni-pod")
+	namespacetest.BindMount(t, pod, dir, "cni-pod")
 	l := namespacetest.Listen(t, pod, "tcp", "[::]:8080")
 	client := namespacetest.Dial(t, pod, "10.9.0.2", "10.9.0.1:8080")
 	ns, err := sever.Enter(t.Context(), dir, []netip.Addr{netip.MustParseAddr("10.9.0.1")})
@@ -218,7 +218,7 @@ func TestKernelReportsUnreadConnectionClose(t *testing.T) {
 		defer again.Stop()
 		for end := time.Now().Add(patience); time.Now().Before(end); <-again.C {
 			all = nil
-			q := sockets.Query{Port: 8080, States: []sockets.State{sockets.Established, sockets.CloseWait}, Info: true}
+			q := sockets.Query{LocalPort: 8080, States: []sockets.State{sockets.Established, sockets.CloseWait}, WithTCPInfo: true}
 			if err := ns.List(t.Context(), q, func(s sockets.Socket) error {
 				o := seen(s, true)
 				o.ID, o.SinceReceived = 0, 0
@@ -236,21 +236,21 @@ func TestKernelReportsUnreadConnectionClose(t *testing.T) {
 	if _, err := client.Write([]byte("abc")); err != nil {
 		t.Fatal(err)
 	}
-	until("the connection waits to be accepted", sockethealth.Socket{Received: 3, Unread: 3, Client: true})
+	until("the connection waits to be accepted", sockethealth.Socket{BytesReceived: 3, BytesUnread: 3, IsFromClient: true})
 	if err := client.CloseWrite(); err != nil {
 		t.Fatal(err)
 	}
-	until("the client has closed its side", sockethealth.Socket{Received: 3, Unread: 3})
+	until("the client has closed its side", sockethealth.Socket{BytesReceived: 3, BytesUnread: 3})
 	c, err := l.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	until("the connection is accepted", sockethealth.Socket{Received: 3, Unread: 3, Accepted: true})
+	until("the connection is accepted", sockethealth.Socket{BytesReceived: 3, BytesUnread: 3, IsAccepted: true})
 	if _, err := io.ReadAll(c); err != nil {
 		t.Fatal(err)
 	}
-	until("everything was read, up to the end", sockethealth.Socket{Received: 4, Accepted: true})
+	until("everything was read, up to the end", sockethealth.Socket{BytesReceived: 4, IsAccepted: true})
 }
 
 // BenchmarkNode measures the CPU time for half a minute on a node with 100 healthy pods of 90
@@ -274,7 +274,7 @@ func BenchmarkNode(b *testing.B) {
 		if err := os.Mkdir(sub, 0o700); err != nil {
 			b.Fatal(err)
 		}
-		namespacetest.Bind(b, pod, sub, "cni")
+		namespacetest.BindMount(b, pod, sub, "cni")
 		w := &watch{
 			target: Target{Server: "shop/web", Port: 8080, Window: time.Second, Addresses: []netip.Addr{netip.MustParseAddr("10.9.0.1")}},
 			enter:  func(ctx context.Context, a []netip.Addr) (namespace, error) { return sever.Enter(ctx, sub, a) },

@@ -13,8 +13,8 @@ const leastWindow = time.Second
 
 // cgroups reads the cgroups of one pod.
 type cgroups interface {
-	Look(now time.Time, over time.Duration) (cgroup.Strain, error)
-	Load() int
+	ReadPressure(now time.Time, over time.Duration) (cgroup.Pressure, error)
+	CPULoadPercent() int
 	Close()
 }
 
@@ -23,7 +23,7 @@ type strained struct {
 	pod    cgroups   // nil if they aren't open
 	openAt time.Time // when to try to open them again
 	failed bool      // the last attempt failed, and this was logged
-	now    cgroup.Strain
+	now    cgroup.Pressure
 	load   int // for wire.Observation.Load
 }
 
@@ -47,13 +47,13 @@ func (w *watch) strain(now time.Time) time.Duration {
 		return never
 	}
 	var err error
-	if s.now, err = s.pod.Look(now, max(w.target.Window, leastWindow)+leastWindow); err != nil {
+	if s.now, err = s.pod.ReadPressure(now, max(w.target.Window, leastWindow)+leastWindow); err != nil {
 		w.log.Debug("The cgroups of a server are gone", "server", w.target.Server, "error", err)
 		s.leave()
 		return never
 	}
-	s.load = wire.LoadToReport(s.load, s.pod.Load())
-	if s.now.Rising {
+	s.load = wire.LoadToReport(s.load, s.pod.CPULoadPercent())
+	if s.now.NeedsRecheck {
 		return uneasy
 	}
 	return calm
@@ -64,5 +64,5 @@ func (s *strained) leave() {
 	if s.pod != nil {
 		s.pod.Close()
 	}
-	s.pod, s.now, s.load = nil, cgroup.Strain{}, 0
+	s.pod, s.now, s.load = nil, cgroup.Pressure{}, 0
 }

@@ -15,7 +15,7 @@ import (
 
 // playedCgroups return what the test sets.
 type playedCgroups struct {
-	says   cgroup.Strain
+	says   cgroup.Pressure
 	load   int
 	fails  error
 	over   time.Duration // of the last call
@@ -23,19 +23,19 @@ type playedCgroups struct {
 	closed int
 }
 
-func (p *playedCgroups) Look(_ time.Time, over time.Duration) (cgroup.Strain, error) {
+func (p *playedCgroups) ReadPressure(_ time.Time, over time.Duration) (cgroup.Pressure, error) {
 	p.over = over
 	p.looks++
 	return p.says, p.fails
 }
 
-func (p *playedCgroups) Load() int { return p.load }
+func (p *playedCgroups) CPULoadPercent() int { return p.load }
 
 func (p *playedCgroups) Close() { p.closed++ }
 
 var (
-	rising    = cgroup.Strain{Rising: true}
-	throttled = cgroup.Strain{Kind: cgroup.Throttled, Share: 0.93, Over: 2 * time.Second, Rising: true}
+	rising    = cgroup.Pressure{NeedsRecheck: true}
+	throttled = cgroup.Pressure{Kind: cgroup.CPUThrottled, StalledShare: 0.93, Window: 2 * time.Second, NeedsRecheck: true}
 )
 
 // newStrainedWatch returns a watch whose cgroups and sockets can be read, and what it reports.
@@ -47,20 +47,20 @@ func newStrainedWatch(p *played, c *playedCgroups) (w *watch, told *[]wire.Obser
 }
 
 func TestCPUThrottlingIsReported(t *testing.T) {
-	p, c := &played{queue: sockets.Queue{Limit: 8}, clients: []string{"10.0.0.7:1"}}, &playedCgroups{}
+	p, c := &played{queue: sockets.AcceptQueue{Limit: 8}, clients: []string{"10.0.0.7:1"}}, &playedCgroups{}
 	w, told, opened := newStrainedWatch(p, c)
 	now := time.Unix(1, 0)
 	last := func() wire.Observation { return (*told)[len(*told)-1] }
 	for _, tt := range []struct {
-		says cgroup.Strain
+		says cgroup.Pressure
 		wait time.Duration
 		kind string
 	}{
-		{cgroup.Strain{}, calm, ""},
+		{cgroup.Pressure{}, calm, ""},
 		{rising, uneasy, ""},
 		{throttled, uneasy, "throttled"},
 		{throttled, uneasy, "throttled"},
-		{cgroup.Strain{}, calm - uneasy, ""}, // when the sockets are due
+		{cgroup.Pressure{}, calm - uneasy, ""}, // when the sockets are due
 	} {
 		c.says = tt.says
 		wait := w.look(t.Context(), now)
@@ -97,7 +97,7 @@ func TestCPUThrottlingIsReported(t *testing.T) {
 
 func TestOnlyClearChangesOfCPULoadAreReported(t *testing.T) {
 	c := &playedCgroups{}
-	w, told, _ := newStrainedWatch(&played{queue: sockets.Queue{Limit: 8}}, c)
+	w, told, _ := newStrainedWatch(&played{queue: sockets.AcceptQueue{Limit: 8}}, c)
 	now := time.Unix(1, 0)
 	look := func() int {
 		now = now.Add(w.look(t.Context(), now))
@@ -119,7 +119,7 @@ func TestOnlyClearChangesOfCPULoadAreReported(t *testing.T) {
 func TestThrottlingIsMeasuredOverPresenceWindow(t *testing.T) {
 	for window, want := range map[time.Duration]time.Duration{500 * time.Millisecond: 2 * time.Second, 3 * time.Second: 4 * time.Second} {
 		c := &playedCgroups{}
-		w, _, _ := newStrainedWatch(&played{queue: sockets.Queue{Limit: 8}}, c)
+		w, _, _ := newStrainedWatch(&played{queue: sockets.AcceptQueue{Limit: 8}}, c)
 		w.target.Window = window
 		w.look(t.Context(), time.Unix(1, 0))
 		if c.over != want {
@@ -131,7 +131,7 @@ func TestThrottlingIsMeasuredOverPresenceWindow(t *testing.T) {
 // Looking at sockets is more expensive than reading cgroups. So the sampler must not look at
 // sockets more often because it reads cgroups in between.
 func TestReadingCgroupsDoesNotAddSocketReads(t *testing.T) {
-	p, c := &played{queue: sockets.Queue{Limit: 8}, clients: []string{"10.0.0.7:1"}}, &playedCgroups{says: throttled}
+	p, c := &played{queue: sockets.AcceptQueue{Limit: 8}, clients: []string{"10.0.0.7:1"}}, &playedCgroups{says: throttled}
 	w, _, _ := newStrainedWatch(p, c)
 	now := time.Unix(1, 0)
 	for end := now.Add(time.Minute); now.Before(end); {
@@ -148,7 +148,7 @@ func TestReadingCgroupsDoesNotAddSocketReads(t *testing.T) {
 }
 
 func TestConnectionsOfSuspectServerAreCountedAtOnce(t *testing.T) {
-	p, c := &played{queue: sockets.Queue{Limit: 8}, clients: []string{"10.0.0.7:1"}}, &playedCgroups{}
+	p, c := &played{queue: sockets.AcceptQueue{Limit: 8}, clients: []string{"10.0.0.7:1"}}, &playedCgroups{}
 	w, told, _ := newStrainedWatch(p, c)
 	now := time.Unix(1, 0)
 	play := func(d time.Duration) {
@@ -174,7 +174,7 @@ func TestConnectionsOfSuspectServerAreCountedAtOnce(t *testing.T) {
 		t.Errorf("%v after the strain began, %d connections are reported, want 31", calm+countFirst, n)
 	}
 	// The same happens half a minute later, when the controller begins to doubt the server.
-	c.says = cgroup.Strain{}
+	c.says = cgroup.Pressure{}
 	play(countLate + countSoon)
 	for w.countAt.Sub(now) < countLate-5*time.Second {
 		play(calm)
@@ -208,11 +208,11 @@ func TestThrottlingIsReportedWithoutSocketAccess(t *testing.T) {
 }
 
 func TestMissingCgroupsAreLoggedOnce(t *testing.T) {
-	w, told := newWatch(&played{queue: sockets.Queue{Limit: 8}})
+	w, told := newWatch(&played{queue: sockets.AcceptQueue{Limit: 8}})
 	var log bytes.Buffer
 	w.log = slog.New(slog.NewTextHandler(&log, nil))
 	tries := 0
-	w.open = func(Target) (cgroups, error) { tries++; return nil, cgroup.ErrNone }
+	w.open = func(Target) (cgroups, error) { tries++; return nil, cgroup.ErrNotFound }
 	now := time.Unix(1, 0)
 	for range 25 {
 		now = now.Add(w.look(t.Context(), now))
@@ -220,7 +220,7 @@ func TestMissingCgroupsAreLoggedOnce(t *testing.T) {
 	if o := (*told)[0]; o.Result != wire.ProbeOK || o.Pressure != (wire.ResourcePressure{}) {
 		t.Errorf("got report %+v, want OK without strain", o)
 	}
-	if said := strings.Count(log.String(), cgroup.ErrNone.Error()); said != 1 || tries != 3 {
+	if said := strings.Count(log.String(), cgroup.ErrNotFound.Error()); said != 1 || tries != 3 {
 		t.Errorf("in 25 s, the cgroup was looked up %d times and logged %d times, want 3 and 1:\n%s", tries, said, log.String())
 	}
 }

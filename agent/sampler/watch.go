@@ -58,8 +58,8 @@ const (
 // namespace is the network namespace of a pod.
 type namespace interface {
 	List(ctx context.Context, q sockets.Query, each func(sockets.Socket) error) error
-	Look(ctx context.Context, connections []sockets.Socket, each func(sockets.Socket)) error
-	InUse() (int, error)
+	Refresh(ctx context.Context, connections []sockets.Socket, each func(sockets.Socket)) error
+	CountInUse() (int, error)
 	Close() error
 }
 
@@ -90,7 +90,7 @@ type watch struct {
 	socketsAt time.Time // when to look at the sockets next
 	ns        namespace // nil if it isn't open
 	enteredAt time.Time
-	memory    *sockethealth.Server
+	memory    *sockethealth.Tracker
 	// worry is the number of full looks that must follow, because connections or data are waiting
 	// for the server. After a glance there are two, because the first also counts what the server
 	// read before it stopped. countAt is when the next full look follows in any case. countIn is
@@ -141,12 +141,12 @@ func (w *watch) run(ctx context.Context) {
 // meeting returns the last time up to t that is a multiple of together.
 func meeting(t time.Time) time.Time { return t.Add(-time.Duration(t.UnixNano() % int64(together))) }
 
-func (w *watch) begin() { w.memory = sockethealth.New(w.target.Window) }
+func (w *watch) begin() { w.memory = sockethealth.NewTracker(w.target.Window) }
 
 // look does what is due, reports changes, and returns when to look again.
 func (w *watch) look(ctx context.Context, now time.Time) time.Duration {
 	soon := w.strain(now)
-	w.alarm(now, w.strained.now.Rising || w.doubted())
+	w.alarm(now, w.strained.now.NeedsRecheck || w.doubted())
 	// The cgroups may need more looks than the sockets. In that case, skip the sockets until they
 	// are nearly due.
 	if wait := w.socketsAt.Sub(now); soon == never || wait < calm/4 {
@@ -187,14 +187,14 @@ func (w *watch) sockets(ctx context.Context, now time.Time) time.Duration {
 		return w.failed(ctx, err, now)
 	}
 	w.found(f, now)
-	if w.worry = max(w.worry-1, 0); f.Uneasy {
+	if w.worry = max(w.worry-1, 0); f.NeedsRecheck {
 		w.worry = max(w.worry, 1)
 	}
 	w.lookedAt, w.inUse = now, w.used()
 	w.countIn = min(max(2*w.countIn, countFirst), countLate)
 	w.countAt = now.Add(w.countIn)
 	switch {
-	case f.Word == sockethealth.Closed && now.Sub(w.enteredAt) >= enterAgain:
+	case f.State == sockethealth.Closed && now.Sub(w.enteredAt) >= enterAgain:
 		w.leave()
 	case w.worry > 0, awaited:
 		return uneasy
@@ -213,7 +213,7 @@ func (w *watch) unchanged(now time.Time) bool {
 
 // used returns the number of sockets in the namespace, or -1 if it isn't known.
 func (w *watch) used() int {
-	n, err := w.ns.InUse()
+	n, err := w.ns.CountInUse()
 	if err != nil {
 		return -1 // counts are then never put off
 	}
@@ -242,65 +242,65 @@ func (w *watch) leave() {
 }
 
 // find takes a full look.
-func (w *watch) find(ctx context.Context, now time.Time) (sockethealth.Finding, error) {
+func (w *watch) find(ctx context.Context, now time.Time) (sockethealth.ScanResult, error) {
 	if w.ns == nil {
 		ns, err := w.enter(ctx, w.target.Addresses)
 		if err != nil {
-			return sockethealth.Finding{}, err
+			return sockethealth.ScanResult{}, err
 		}
 		w.ns, w.enteredAt = ns, now
 	}
 	w.looks()
-	l := w.memory.Look(now)
+	l := w.memory.StartScan(now)
 	// The listening sockets are found quickly. Connections need one search per IP version, and most
 	// servers use only one.
 	var families []sockets.Family
-	err := w.ns.List(ctx, sockets.Query{Port: w.target.Port, States: []sockets.State{sockets.Listen}}, func(s sockets.Socket) error {
+	err := w.ns.List(ctx, sockets.Query{LocalPort: w.target.Port, States: []sockets.State{sockets.Listen}}, func(s sockets.Socket) error {
 		if !slices.Contains(families, s.Family()) {
 			families = append(families, s.Family())
 		}
-		q := s.Queue()
-		l.See(sockethealth.Socket{Listening: true, ID: s.Cookie, Local: s.Local, Waiting: q.Waiting, Limit: q.Limit})
+		q := s.AcceptQueue()
+		l.AddSocket(sockethealth.Socket{IsListening: true, ID: s.Cookie, Local: s.Local, AcceptQueueLength: q.Length, AcceptQueueLimit: q.Limit})
 		return nil
 	})
 	if err != nil {
-		return sockethealth.Finding{}, err
+		return sockethealth.ScanResult{}, err
 	}
 	w.glance = glance{families: families}
 	if len(families) == 0 {
-		return l.Done(), nil
+		return l.Finish(), nil
 	}
 	spared := w.spared()
 	w.unanswered = 0
-	q := sockets.Query{Port: w.target.Port, Families: families, States: []sockets.State{sockets.Established, sockets.CloseWait}, Info: true}
+	q := sockets.Query{LocalPort: w.target.Port, Families: families, States: []sockets.State{sockets.Established, sockets.CloseWait}, WithTCPInfo: true}
 	err = w.ns.List(ctx, q, func(s sockets.Socket) error {
 		if s.Info != nil {
 			observer := spared[s.Remote.Addr().WithZone("")]
 			w.glance.consider(s, observer)
-			if observer && (s.Info.Acknowledged == 0 || s.Info.SinceSent >= s.Info.SinceReceived) {
+			if observer && (s.Info.BytesAcked == 0 || s.Info.SinceSent >= s.Info.SinceReceived) {
 				w.unanswered = max(w.unanswered, s.Info.SinceReceived)
 			}
 		}
-		l.See(seen(s, w.client(s, spared)))
+		l.AddSocket(seen(s, w.client(s, spared)))
 		return nil
 	})
 	if err != nil {
-		return sockethealth.Finding{}, err
+		return sockethealth.ScanResult{}, err
 	}
-	return l.Done(), nil
+	return l.Finish(), nil
 }
 
 // seen converts a connection for internal/severer/sockethealth.
 func seen(s sockets.Socket, client bool) sockethealth.Socket {
-	o := sockethealth.Socket{ID: s.Cookie, Accepted: s.Inode != 0, Client: client && s.State == sockets.Established}
+	o := sockethealth.Socket{ID: s.Cookie, IsAccepted: s.Inode != 0, IsFromClient: client && s.State == sockets.Established}
 	if s.Info == nil { // it isn't known what the server has read
 		return o
 	}
-	o.Received, o.Unread, o.SinceReceived = s.Info.Received, s.ReadQueue, s.Info.SinceReceived
-	if s.State == sockets.CloseWait && o.Unread > 0 {
+	o.BytesReceived, o.BytesUnread, o.SinceReceived = s.Info.BytesReceived, s.ReadQueue, s.Info.SinceReceived
+	if s.State == sockets.CloseWait && o.BytesUnread > 0 {
 		// The kernel counts the end of a connection as a byte. A server may leave it unread: some
 		// keep connections that they no longer need.
-		o.Received, o.Unread = o.Received-min(o.Received, 1), o.Unread-1
+		o.BytesReceived, o.BytesUnread = o.BytesReceived-min(o.BytesReceived, 1), o.BytesUnread-1
 	}
 	return o
 }
@@ -314,18 +314,18 @@ func (w *watch) client(s sockets.Socket, spared map[netip.Addr]bool) bool {
 
 // bands translates the words of internal/severer/sockethealth. Idle and reading servers are both healthy, and
 // change between the two all the time.
-var bands = map[sockethealth.Word]wire.ProbeResult{
+var bands = map[sockethealth.State]wire.ProbeResult{
 	sockethealth.Idle: wire.ProbeOK, sockethealth.Reading: wire.ProbeOK,
 	sockethealth.Busy: wire.ProbeWorkersBusy, sockethealth.QueueFull: wire.ProbeAcceptQueueFull, sockethealth.Unread: wire.ProbeInputUnread, sockethealth.Closed: wire.ProbePortClosed,
 }
 
-func (w *watch) found(f sockethealth.Finding, now time.Time) {
-	o := w.observation(bands[f.Word], f.Detail)
+func (w *watch) found(f sockethealth.ScanResult, now time.Time) {
+	o := w.observation(bands[f.State], f.Detail)
 	if o.Result == wire.ProbeOK && w.unanswered >= w.target.Silence && w.awaited() {
 		o.Result = wire.ProbeUnanswered
 		o.Detail = fmt.Sprintf("the server has sent nothing since a probe arrived %v ago", w.unanswered.Round(100*time.Millisecond))
 	}
-	count := f.Connections
+	count := f.ClientConnections
 	if was := w.said.Connections; was != nil && !w.moving() && !worthTelling(*was, count, now.Sub(w.countedAt)) {
 		count = *was
 	}

@@ -15,7 +15,7 @@ import (
 )
 
 func TestOnlyClientsAreCounted(t *testing.T) {
-	p := &played{queue: sockets.Queue{Limit: 8}, clients: []string{
+	p := &played{queue: sockets.AcceptQueue{Limit: 8}, clients: []string{
 		"10.0.0.7:1", "10.0.0.8:1", "[fd00::7]:1", // clients
 		"10.0.9.9:1", "127.0.0.1:1", "[::1]:1", "10.0.0.1:1", // an observer, the loopback interface, the pod itself
 	}}
@@ -29,13 +29,13 @@ func TestOnlyClientsAreCounted(t *testing.T) {
 	}
 	// Listening sockets are listed for both IP versions, and connections only for the version on
 	// which the server listens.
-	if len(p.asked) != 2 || p.asked[0].Families != nil || len(p.asked[1].Families) != 1 || !p.asked[1].Info || p.asked[1].Port != 8080 {
+	if len(p.asked) != 2 || p.asked[0].Families != nil || len(p.asked[1].Families) != 1 || !p.asked[1].WithTCPInfo || p.asked[1].LocalPort != 8080 {
 		t.Errorf("got queries %+v, want one for listening sockets and one for connections to port 8080", p.asked)
 	}
 }
 
 func TestEveryConnectionCountIsReportedDuringFailover(t *testing.T) {
-	p := &played{queue: sockets.Queue{Limit: 8}, clients: []string{"10.0.0.7:1"}}
+	p := &played{queue: sockets.AcceptQueue{Limit: 8}, clients: []string{"10.0.0.7:1"}}
 	w, told := newWatch(p)
 	w.moving = func() bool { return true }
 	for n := range 3 {
@@ -50,7 +50,7 @@ func TestEveryConnectionCountIsReportedDuringFailover(t *testing.T) {
 }
 
 func TestFullQueueIsCheckedSooner(t *testing.T) {
-	p := &played{queue: sockets.Queue{Waiting: 9, Limit: 8}, clients: []string{"10.0.0.7:1"}}
+	p := &played{queue: sockets.AcceptQueue{Length: 9, Limit: 8}, clients: []string{"10.0.0.7:1"}}
 	w, told := newWatch(p)
 	now := time.Unix(1, 0)
 	for range 4 {
@@ -74,16 +74,16 @@ func TestConnectionCloseIsNotCountedAsData(t *testing.T) {
 		socket sockets.Socket
 		want   sockethealth.Socket
 	}{
-		{"an established connection with unread bytes", sockets.Socket{State: sockets.Established, Inode: 1, ReadQueue: 3, Info: &sockets.Info{Received: 5, SinceReceived: time.Second}},
-			sockethealth.Socket{Received: 5, Unread: 3, SinceReceived: time.Second, Accepted: true, Client: true}},
-		{"a connection that waits to be accepted", sockets.Socket{State: sockets.Established, Info: &sockets.Info{}}, sockethealth.Socket{Client: true}},
-		{"closed by the client, and only the end is unread", sockets.Socket{State: sockets.CloseWait, Inode: 1, ReadQueue: 1, Info: &sockets.Info{Received: 6}},
-			sockethealth.Socket{Received: 5, Accepted: true}},
-		{"closed by the client with unread bytes", sockets.Socket{State: sockets.CloseWait, Inode: 1, ReadQueue: 4, Info: &sockets.Info{Received: 6}},
-			sockethealth.Socket{Received: 5, Unread: 3, Accepted: true}},
-		{"closed by the client, and everything was read", sockets.Socket{State: sockets.CloseWait, Inode: 1, Info: &sockets.Info{Received: 6}},
-			sockethealth.Socket{Received: 6, Accepted: true}},
-		{"without details from the kernel", sockets.Socket{State: sockets.CloseWait, Inode: 1, ReadQueue: 4}, sockethealth.Socket{Accepted: true}},
+		{"an established connection with unread bytes", sockets.Socket{State: sockets.Established, Inode: 1, ReadQueue: 3, Info: &sockets.TCPInfo{BytesReceived: 5, SinceReceived: time.Second}},
+			sockethealth.Socket{BytesReceived: 5, BytesUnread: 3, SinceReceived: time.Second, IsAccepted: true, IsFromClient: true}},
+		{"a connection that waits to be accepted", sockets.Socket{State: sockets.Established, Info: &sockets.TCPInfo{}}, sockethealth.Socket{IsFromClient: true}},
+		{"closed by the client, and only the end is unread", sockets.Socket{State: sockets.CloseWait, Inode: 1, ReadQueue: 1, Info: &sockets.TCPInfo{BytesReceived: 6}},
+			sockethealth.Socket{BytesReceived: 5, IsAccepted: true}},
+		{"closed by the client with unread bytes", sockets.Socket{State: sockets.CloseWait, Inode: 1, ReadQueue: 4, Info: &sockets.TCPInfo{BytesReceived: 6}},
+			sockethealth.Socket{BytesReceived: 5, BytesUnread: 3, IsAccepted: true}},
+		{"closed by the client, and everything was read", sockets.Socket{State: sockets.CloseWait, Inode: 1, Info: &sockets.TCPInfo{BytesReceived: 6}},
+			sockethealth.Socket{BytesReceived: 6, IsAccepted: true}},
+		{"without details from the kernel", sockets.Socket{State: sockets.CloseWait, Inode: 1, ReadQueue: 4}, sockethealth.Socket{IsAccepted: true}},
 	} {
 		if got := seen(tt.socket, true); got != tt.want {
 			t.Errorf("%s: %+v, want %+v", tt.name, got, tt.want)
@@ -105,7 +105,7 @@ func TestFailedSocketReadIsReportedWithReason(t *testing.T) {
 		{"a pod that is refused", nil, "take hostNetwork off it", never, "take hostNetwork off it"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			p := &played{queue: sockets.Queue{Limit: 8}, fails: tt.fails}
+			p := &played{queue: sockets.AcceptQueue{Limit: 8}, fails: tt.fails}
 			w, told := newWatch(p)
 			w.target.Refused = tt.refused
 			if wait := w.look(t.Context(), time.Unix(1, 0)); wait != tt.again {
@@ -128,7 +128,7 @@ func TestFailedSocketReadIsReportedWithReason(t *testing.T) {
 
 // The namespace may be from an earlier sandbox of the pod.
 func TestNetworkNamespaceWithoutListenerIsReopened(t *testing.T) {
-	p := &played{queue: sockets.Queue{Limit: 8}}
+	p := &played{queue: sockets.AcceptQueue{Limit: 8}}
 	w, _ := newWatch(p)
 	deaf := namespaceFunc(func(q sockets.Query) error { return nil })
 	entered := 0
@@ -146,7 +146,7 @@ func TestNetworkNamespaceWithoutListenerIsReopened(t *testing.T) {
 // If the network namespace of a pod changes, another process may run in it. The same is true if the
 // watch hasn't looked at the namespace for some time.
 func TestSocketHistoryIsDroppedWithNetworkNamespace(t *testing.T) {
-	p := &played{queue: sockets.Queue{Limit: 8}, clients: []string{"10.0.0.7:1", "10.0.0.8:1"}}
+	p := &played{queue: sockets.AcceptQueue{Limit: 8}, clients: []string{"10.0.0.7:1", "10.0.0.8:1"}}
 	w, told := newWatch(p)
 	now := time.Unix(1, 0)
 	for range 5 {
@@ -177,9 +177,11 @@ type namespaceFunc func(sockets.Query) error
 func (f namespaceFunc) List(_ context.Context, q sockets.Query, _ func(sockets.Socket) error) error {
 	return f(q)
 }
-func (namespaceFunc) Look(context.Context, []sockets.Socket, func(sockets.Socket)) error { return nil }
-func (namespaceFunc) InUse() (int, error)                                                { return 0, sockets.ErrUnsupported }
-func (namespaceFunc) Close() error                                                       { return nil }
+func (namespaceFunc) Refresh(context.Context, []sockets.Socket, func(sockets.Socket)) error {
+	return nil
+}
+func (namespaceFunc) CountInUse() (int, error) { return 0, sockets.ErrUnsupported }
+func (namespaceFunc) Close() error             { return nil }
 
 // walks counts the full looks.
 func (p *played) walks() int {
@@ -193,7 +195,7 @@ func (p *played) walks() int {
 }
 
 func TestAllConnectionsAreCheckedOnlyIfDataWaits(t *testing.T) {
-	p := &played{queue: sockets.Queue{Limit: 8}, clients: []string{"10.0.0.7:1", "10.0.0.8:1", "10.0.9.9:1"}}
+	p := &played{queue: sockets.AcceptQueue{Limit: 8}, clients: []string{"10.0.0.7:1", "10.0.0.8:1", "10.0.9.9:1"}}
 	w, told := newWatch(p)
 	now := time.Unix(1, 0)
 	play := func(looks int, each func()) (wait time.Duration) {
@@ -230,7 +232,7 @@ func TestAllConnectionsAreCheckedOnlyIfDataWaits(t *testing.T) {
 	for now.Sub(began) < 5*time.Second && (*told)[len(*told)-1].Result != wire.ProbeInputUnread {
 		play(1, func() { p.received++ })
 	}
-	if took := now.Sub(began); took > calm+doubt+w.target.Window+sockethealth.ReadWithin+2*uneasy {
+	if took := now.Sub(began); took > calm+doubt+w.target.Window+sockethealth.ReadGracePeriod+2*uneasy {
 		t.Errorf("unread bytes weren't reported within %v, the last report is %+v", took, (*told)[len(*told)-1])
 	}
 	if wait := play(1, func() { p.received++ }); wait != uneasy {
@@ -245,10 +247,10 @@ func TestAllConnectionsAreCheckedOnlyIfDataWaits(t *testing.T) {
 func TestGlancePrefersObserversAndRecentData(t *testing.T) {
 	var g glance
 	for n := range 20 {
-		g.consider(sockets.Socket{State: sockets.Established, Inode: 1, ReadQueue: uint32(n % 2), Info: &sockets.Info{SinceReceived: time.Duration(20-n) * time.Second}}, n == 4 || n == 5)
+		g.consider(sockets.Socket{State: sockets.Established, Inode: 1, ReadQueue: uint32(n % 2), Info: &sockets.TCPInfo{SinceReceived: time.Duration(20-n) * time.Second}}, n == 4 || n == 5)
 	}
-	g.consider(sockets.Socket{State: sockets.Established, Info: &sockets.Info{}}, true)         // still in the accept queue
-	g.consider(sockets.Socket{State: sockets.CloseWait, Inode: 1, Info: &sockets.Info{}}, true) // the client has closed its side
+	g.consider(sockets.Socket{State: sockets.Established, Info: &sockets.TCPInfo{}}, true)         // still in the accept queue
+	g.consider(sockets.Socket{State: sockets.CloseWait, Inode: 1, Info: &sockets.TCPInfo{}}, true) // the client has closed its side
 	var got []int
 	for _, c := range g.chosen {
 		got = append(got, 20-int(c.socket.Info.SinceReceived/time.Second))
@@ -281,7 +283,7 @@ func TestConnectionsAreRecountedAfterChangeOrSilence(t *testing.T) {
 		{"no new data", come(0), true, 1, 10},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p := &played{queue: sockets.Queue{Limit: 8}}
+			p := &played{queue: sockets.AcceptQueue{Limit: 8}}
 			for n := range 20 {
 				p.clients = append(p.clients, fmt.Sprintf("10.0.0.%d:1", n+10))
 			}
@@ -315,7 +317,7 @@ func TestConnectionsAreRecountedAfterChangeOrSilence(t *testing.T) {
 
 // If all connections of the glances have ended, the next full look must not wait for long.
 func TestEndedSampleConnectionsAreReplacedSoon(t *testing.T) {
-	p := &played{queue: sockets.Queue{Limit: 8}, clients: []string{"10.0.0.7:1", "10.0.0.8:1"}}
+	p := &played{queue: sockets.AcceptQueue{Limit: 8}, clients: []string{"10.0.0.7:1", "10.0.0.8:1"}}
 	w, _ := newWatch(p)
 	now := time.Unix(1, 0)
 	play := func(d time.Duration) {
@@ -363,7 +365,7 @@ func TestConnectionCountIsReportedAfterLargeChange(t *testing.T) {
 		}
 	}
 	// The reported number stays the same all the time, so nothing is written to etcd.
-	p := &played{queue: sockets.Queue{Limit: 8}, clients: []string{"10.0.0.7:1"}}
+	p := &played{queue: sockets.AcceptQueue{Limit: 8}, clients: []string{"10.0.0.7:1"}}
 	w, told := newWatch(p)
 	w.look(t.Context(), time.Unix(1, 0))
 	p.clients = append(p.clients, "10.0.0.8:1")
@@ -399,10 +401,10 @@ func TestUnansweredAgentProbeIsReported(t *testing.T) {
 		{"agents on other nodes observe the server too", observer, -1, 1500 * time.Millisecond, false, wire.ProbeOK},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			p := &played{queue: sockets.Queue{Limit: 8}, clients: []string{tt.from}, received: 10, read: 10}
-			p.info = sockets.Info{SinceReceived: tt.waited, SinceSent: tt.waited}
+			p := &played{queue: sockets.AcceptQueue{Limit: 8}, clients: []string{tt.from}, received: 10, read: 10}
+			p.info = sockets.TCPInfo{SinceReceived: tt.waited, SinceSent: tt.waited}
 			if tt.sent >= 0 {
-				p.info.Acknowledged, p.info.SinceSent = 100, tt.sent
+				p.info.BytesAcked, p.info.SinceSent = 100, tt.sent
 			}
 			w, told := newWatch(p)
 			w.target.Silence = 1400 * time.Millisecond

@@ -258,7 +258,7 @@ func (j *job) list(ctx context.Context, order *v1alpha1.SeverOrder, now time.Tim
 	j.progress.beginScan(now)
 	j.gentle.beginScan(order, now)
 	spared := 0
-	err := j.ns.List(ctx, sockets.Query{Port: j.target.port, Info: checks}, func(s sockets.Socket) error {
+	err := j.ns.List(ctx, sockets.Query{LocalPort: j.target.port, WithTCPInfo: checks}, func(s sockets.Socket) error {
 		if !j.target.client(s) {
 			return nil
 		}
@@ -398,7 +398,7 @@ func (j *job) refused(ctx context.Context, err error, now time.Time) time.Durati
 		if r.reason == v1alpha1.ReasonNotDiverted {
 			wait = waitAgain
 		}
-	case errors.Is(err, sockets.ErrNoNamespace), errors.Is(err, sockets.ErrAmbiguous):
+	case errors.Is(err, sockets.ErrNoNamespace), errors.Is(err, sockets.ErrAmbiguousNamespace):
 		r = refusal{v1alpha1.ReasonNoNamespace, err.Error()}
 	case errors.Is(err, sockets.ErrNotPermitted):
 		r, wait = refusal{v1alpha1.ReasonNotPermitted, err.Error()}, refusedAgain

@@ -74,8 +74,8 @@ func (p *progressTracker) observe(s sockets.Socket, client bool, now time.Time) 
 		return false
 	}
 	is := connectionState{
-		unread: s.ReadQueue, queued: s.Inode == 0, received: s.Info.Received,
-		written: s.Info.Acknowledged + uint64(s.WriteQueue), segments: s.Info.DataSegmentsSent, questions: s.Info.DataSegmentsReceived,
+		unread: s.ReadQueue, queued: s.Inode == 0, received: s.Info.BytesReceived,
+		written: s.Info.BytesAcked + uint64(s.WriteQueue), segments: s.Info.DataSegmentsSent, questions: s.Info.DataSegmentsReceived,
 	}
 	// The kernel doesn't read its counters at one moment. So only a shorter queue proves a read.
 	taken := known && (is.unread < was.unread || was.queued && !is.queued)
@@ -118,6 +118,6 @@ func (p *progressTracker) within(period time.Duration, now time.Time) bool {
 // idle tells whether a connection is between two requests: the server has sent last, and nothing has
 // happened since. If both sides sent within the same tick of the kernel's clock, the order is unknown.
 func idle(s sockets.Socket) bool {
-	return s.Info != nil && s.ReadQueue == 0 && s.WriteQueue == 0 && s.Info.Acknowledged > 0 &&
+	return s.Info != nil && s.ReadQueue == 0 && s.WriteQueue == 0 && s.Info.BytesAcked > 0 &&
 		s.Info.SinceSent >= settled && s.Info.SinceSent < s.Info.SinceReceived
 }

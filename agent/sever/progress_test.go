@@ -13,14 +13,14 @@ import (
 
 func TestProgressIsWorkThatGetsDone(t *testing.T) {
 	connection := func(unread uint32, age time.Duration, change func(*sockets.Socket)) sockets.Socket {
-		s := sockets.Socket{Cookie: 1, Inode: 7, ReadQueue: unread, Info: &sockets.Info{Received: 500, Acknowledged: 900, DataSegmentsSent: 9, SinceReceived: age}}
+		s := sockets.Socket{Cookie: 1, Inode: 7, ReadQueue: unread, Info: &sockets.TCPInfo{BytesReceived: 500, BytesAcked: 900, DataSegmentsSent: 9, SinceReceived: age}}
 		if change != nil {
 			change(&s)
 		}
 		return s
 	}
 	wrote := func(bytes uint64, segments uint32) func(*sockets.Socket) {
-		return func(s *sockets.Socket) { s.Info.Acknowledged += bytes; s.Info.DataSegmentsSent += segments }
+		return func(s *sockets.Socket) { s.Info.BytesAcked += bytes; s.Info.DataSegmentsSent += segments }
 	}
 	quiet, waiting := connection(0, time.Second, nil), connection(80, time.Second, nil)
 	for _, c := range []struct {
@@ -29,8 +29,8 @@ func TestProgressIsWorkThatGetsDone(t *testing.T) {
 		probe, want   bool
 	}{
 		{name: "nothing happens", before: waiting, after: waiting},
-		{name: "more requests arrive", before: waiting, after: connection(160, 0, func(s *sockets.Socket) { s.Info.Received += 80 })},
-		{name: "a request arrives while the kernel reads its counters", before: waiting, after: connection(80, 0, func(s *sockets.Socket) { s.Info.Received += 80 })},
+		{name: "more requests arrive", before: waiting, after: connection(160, 0, func(s *sockets.Socket) { s.Info.BytesReceived += 80 })},
+		{name: "a request arrives while the kernel reads its counters", before: waiting, after: connection(80, 0, func(s *sockets.Socket) { s.Info.BytesReceived += 80 })},
 		{name: "a request that had to wait is read", before: waiting, after: quiet, want: true},
 		{name: "a probe that had to wait is read", before: waiting, after: quiet, probe: true, want: true},
 		{name: "a runtime reads a request at once", before: connection(80, time.Millisecond, nil), after: quiet},
@@ -71,10 +71,10 @@ func TestShortAnswersAreProgressAndControlFramesAreNot(t *testing.T) {
 		{"a runtime pings by itself", time.Second, []exchange{{0, 1}, {0, 1}, {0, 1}}, false},
 	} {
 		var p progressTracker
-		now, info := time.Now(), sockets.Info{}
+		now, info := time.Now(), sockets.TCPInfo{}
 		for _, e := range append([]exchange{{}}, c.exchanges...) {
-			info.DataSegmentsReceived, info.Received = info.DataSegmentsReceived+e.in, info.Received+20*uint64(e.in)
-			info.DataSegmentsSent, info.Acknowledged = info.DataSegmentsSent+e.out, info.Acknowledged+30*uint64(e.out)
+			info.DataSegmentsReceived, info.BytesReceived = info.DataSegmentsReceived+e.in, info.BytesReceived+20*uint64(e.in)
+			info.DataSegmentsSent, info.BytesAcked = info.DataSegmentsSent+e.out, info.BytesAcked+30*uint64(e.out)
 			now = now.Add(c.apart)
 			p.beginScan(now)
 			p.observe(sockets.Socket{Cookie: 1, Inode: 7, Info: &info}, true, now)
@@ -91,7 +91,7 @@ func patientScene(t *testing.T, clients int) *scene {
 	s := newScene(t, clients)
 	s.change(func(i int, c *sockets.Socket) {
 		c.Cookie, c.Inode = uint64(i+1), 1
-		c.Info = &sockets.Info{Received: 100, Acknowledged: 100, SinceSent: 2 * time.Second, SinceReceived: time.Second}
+		c.Info = &sockets.TCPInfo{BytesReceived: 100, BytesAcked: 100, SinceSent: 2 * time.Second, SinceReceived: time.Second}
 	})
 	s.shows()
 	return s
@@ -124,7 +124,7 @@ func (s *scene) orders(rate, gentle int32, seconds int, each func(i int, c *sock
 	synctest.Wait()
 }
 
-func answers(_ int, c *sockets.Socket) { c.Info.Acknowledged += 300 }
+func answers(_ int, c *sockets.Socket) { c.Info.BytesAcked += 300 }
 
 func TestWavesStopAsSoonAsTheServerWorksAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -165,11 +165,11 @@ func TestASlowServerLosesOnlyLongLivedConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const each = 10
 		s := patientScene(t, 4*each)
-		kinds := []func(*sockets.Info){
-			func(i *sockets.Info) { i.SinceSent, i.SinceReceived = time.Second, 2*time.Second }, // idle
-			func(i *sockets.Info) { i.Received += 100; i.Acknowledged += 300 },                  // one request after the other
-			func(*sockets.Info) {}, // one long request
-			func(i *sockets.Info) { i.Acknowledged, i.SinceSent = i.Acknowledged+5000, 0 }, // a download
+		kinds := []func(*sockets.TCPInfo){
+			func(i *sockets.TCPInfo) { i.SinceSent, i.SinceReceived = time.Second, 2*time.Second }, // idle
+			func(i *sockets.TCPInfo) { i.BytesReceived += 100; i.BytesAcked += 300 },               // one request after the other
+			func(*sockets.TCPInfo) {}, // one long request
+			func(i *sockets.TCPInfo) { i.BytesAcked, i.SinceSent = i.BytesAcked+5000, 0 }, // a download
 		}
 		use := func(_ int, c *sockets.Socket) { kinds[(c.Cookie-1)/each](c.Info) }
 		left := func() (n [4]int) {

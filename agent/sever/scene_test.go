@@ -80,8 +80,8 @@ func (p playedNamespace) List(_ context.Context, q sockets.Query, each func(sock
 	p.mu.Lock()
 	all := append([]sockets.Socket(nil), p.clients...)
 	p.mu.Unlock()
-	if q.Port != 1883 {
-		p.t.Errorf("listed connections to port %d, want 1883", q.Port)
+	if q.LocalPort != 1883 {
+		p.t.Errorf("listed connections to port %d, want 1883", q.LocalPort)
 	}
 	for _, s := range all {
 		if err := each(s); err != nil {

@@ -142,7 +142,7 @@ func newSeverer(cfg Config, c cluster, enter func(context.Context, []netip.Addr)
 }
 
 // Enter opens the network namespace on this node that has all addresses of a pod.
-func Enter(ctx context.Context, dir string, addresses []netip.Addr) (*sockets.Conn, error) {
+func Enter(ctx context.Context, dir string, addresses []netip.Addr) (*sockets.DiagConn, error) {
 	ns, err := sockets.FindNamespace(ctx, dir, addresses)
 	if err != nil {
 		return nil, err

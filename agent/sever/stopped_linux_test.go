@@ -69,7 +69,7 @@ func server(t *testing.T, ns *os.File) *os.Process {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := sockets.Do(ns, cmd.Start); err != nil { // a new process runs in the namespace of the thread that starts it
+	if err := sockets.RunInNamespace(ns, cmd.Start); err != nil { // a new process runs in the namespace of the thread that starts it
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
@@ -118,8 +118,8 @@ func TestClientsOfStoppedServerReconnectElsewhere(t *testing.T) {
 	stopped := namespacetest.New(t, "10.9.0.1/32", "10.9.0.2/32", "10.9.0.99/32", "fd00::1/128", "fd00::2/128")
 	other := namespacetest.New(t, "10.9.0.1/32", "10.9.0.2/32")
 	dir := t.TempDir()
-	namespacetest.Bind(t, stopped, dir, "cni-stopped")
-	namespacetest.Bind(t, other, dir, "cni-other-network")
+	namespacetest.BindMount(t, stopped, dir, "cni-stopped")
+	namespacetest.BindMount(t, other, dir, "cni-other-network")
 	process := server(t, stopped)
 	server(t, other)
 	addresses := []netip.Addr{netip.MustParseAddr("10.9.0.1"), netip.MustParseAddr("fd00::1")}

@@ -61,7 +61,7 @@ func (j *job) recount(ctx context.Context, most int) error {
 	if s.fixed {
 		found.size = 0
 	}
-	err := j.ns.List(ctx, sockets.Query{Port: j.target.port}, func(c sockets.Socket) error {
+	err := j.ns.List(ctx, sockets.Query{LocalPort: j.target.port}, func(c sockets.Socket) error {
 		if j.target.client(c) && !j.target.spared[c.Remote.Addr().WithZone("")] {
 			found.show(c)
 		}

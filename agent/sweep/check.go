@@ -42,7 +42,7 @@ func (s *Sweeper) check(ctx context.Context) error {
 		nodeErr = errors.Join(node.Close(), table.Close())
 	}
 	entered := false
-	err := sockets.EachNamespace(ctx, s.cfg.Namespaces, func(ns *os.File) error {
+	err := sockets.ForEachNamespace(ctx, s.cfg.Namespaces, func(ns *os.File) error {
 		if entered {
 			return nil
 		}
@@ -51,7 +51,7 @@ func (s *Sweeper) check(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		return cmp.Or(conn.CanDestroy(), conn.Close())
+		return cmp.Or(conn.CheckDestroySupport(), conn.Close())
 	})
 	if err == nil && !entered { // the severer's own pod has a namespace
 		err = fmt.Errorf("%s has no network namespaces: set the Helm value agent.sever.networkNamespaces to where the container runtime keeps them", s.cfg.Namespaces)
@@ -66,7 +66,7 @@ func withProblem(s wire.SweepReport, err error) wire.SweepReport {
 		return s
 	case errors.Is(err, errNodeNetwork):
 		s.Problem = v1alpha1.ReasonNoConntrack
-	case errors.Is(err, sockets.ErrCannotEnd):
+	case errors.Is(err, sockets.ErrDestroyUnsupported):
 		s.Problem = v1alpha1.ReasonCannotClose
 	default:
 		s.Problem = v1alpha1.ReasonKernelBlind

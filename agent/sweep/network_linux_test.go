@@ -71,10 +71,10 @@ func newNetwork(t testing.TB) *network {
 	n.in(n.node, func() error { return addRoutes(hostLiving, 2) }) // for clients on the node itself
 	n.routeTo(hostFailing)
 	pods := t.TempDir()
-	namespacetest.Bind(t, n.hosts[hostClient], pods, "client")
+	namespacetest.BindMount(t, n.hosts[hostClient], pods, "client")
 	var err error
 	n.sweeper, err = New(Config{
-		Node: "node-1", Namespace: "rollcall-system", Namespaces: pods, NodeNamespace: namespacetest.Bind(t, n.node, t.TempDir(), "net"),
+		Node: "node-1", Namespace: "rollcall-system", Namespaces: pods, NodeNamespace: namespacetest.BindMount(t, n.node, t.TempDir(), "net"),
 		Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
 	})
 	if err != nil {
@@ -85,7 +85,7 @@ func newNetwork(t testing.TB) *network {
 
 func (n *network) in(ns *os.File, f func() error) {
 	n.t.Helper()
-	if err := sockets.Do(ns, f); err != nil {
+	if err := sockets.RunInNamespace(ns, f); err != nil {
 		n.t.Fatal(err)
 	}
 }

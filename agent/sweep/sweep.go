@@ -21,7 +21,7 @@ const answerWithin = 100 * time.Millisecond
 // waiting lists the states in which a client can wait for a pod. It also lists listening sockets, because
 // their ports tell accepted connections from those of clients.
 var waiting = sockets.Query{
-	States: []sockets.State{sockets.Listen, sockets.SynSent, sockets.Established, sockets.FinWait1, sockets.FinWait2}, Info: true,
+	States: []sockets.State{sockets.Listen, sockets.SynSent, sockets.Established, sockets.FinWait1, sockets.FinWait2}, WithTCPInfo: true,
 }
 
 // connection identifies a TCP connection by the addresses that its client uses.
@@ -31,13 +31,13 @@ type connection struct{ client, server netip.AddrPort }
 type stuckSocket struct {
 	sockets.Socket
 	pod       netip.Addr
-	namespace *sockets.Conn
+	namespace *sockets.DiagConn
 }
 
 // findings are the flows and sockets that lead to the targets. Nothing else is kept in memory.
 type findings struct {
 	targets
-	flows []sockets.Flow
+	flows []sockets.ConntrackEntry
 	// backends are the pods to which Services have sent TCP connections.
 	backends map[connection]netip.AddrPort
 	stuck    []stuckSocket
@@ -47,7 +47,7 @@ type findings struct {
 	ports map[netip.Addr]netip.AddrPort
 	alive map[netip.Addr]bool
 	// opened are the namespaces with stuck sockets.
-	opened []*sockets.Conn
+	opened []*sockets.DiagConn
 }
 
 // sweep closes all connections to the targets that give no sign of life. After an error it does as much as it
@@ -64,7 +64,7 @@ func (s *Sweeper) sweep(ctx context.Context, t targets) (wire.SweepReport, error
 		nodeErr = cmp.Or(table.List(f.addFlow), f.addSockets(ctx, node, nil))
 	}
 	observers := s.cfg.Observers()
-	podsErr := sockets.EachNamespace(ctx, s.cfg.Namespaces, func(ns *os.File) error { return f.addSockets(ctx, ns, observers) })
+	podsErr := sockets.ForEachNamespace(ctx, s.cfg.Namespaces, func(ns *os.File) error { return f.addSockets(ctx, ns, observers) })
 	if err := f.probe(node); err != nil {
 		return wire.SweepReport{}, err
 	}
@@ -72,13 +72,13 @@ func (s *Sweeper) sweep(ctx context.Context, t targets) (wire.SweepReport, error
 	return done, cmp.Or(closeErr, podsErr, nodeErr)
 }
 
-func (f *findings) addFlow(flow sockets.Flow) {
+func (f *findings) addFlow(flow sockets.ConntrackEntry) {
 	if !f.routes(flow) {
 		return
 	}
 	f.flows = append(f.flows, flow)
 	f.ports[flow.Backend.Addr()] = flow.Backend
-	if flow.TCP() {
+	if flow.IsTCP() {
 		f.backends[connection{flow.Source, flow.Destination}] = flow.Backend
 	}
 }
@@ -119,7 +119,7 @@ func (f *findings) addSockets(ctx context.Context, ns *os.File, observers map[ne
 	return nil
 }
 
-func (f *findings) addSocket(namespace *sockets.Conn, s sockets.Socket) {
+func (f *findings) addSocket(namespace *sockets.DiagConn, s sockets.Socket) {
 	pod, routed := f.backends[connection{s.Local, s.Remote}]
 	if !routed {
 		if pod = s.Remote; !f.contains(pod) {
@@ -144,7 +144,7 @@ func (f *findings) probe(node *os.File) error {
 	if f.frozen {
 		return nil
 	}
-	answering, err := sockets.Answering(node, slices.Collect(maps.Values(f.ports)), answerWithin)
+	answering, err := sockets.ReachableAddresses(node, slices.Collect(maps.Values(f.ports)), answerWithin)
 	for _, a := range answering {
 		f.alive[a.Addr()] = true
 	}
@@ -170,7 +170,7 @@ func (f *findings) close(ctx context.Context, table *sockets.Conntrack) (done wi
 		if f.alive[flow.Backend.Addr()] || f.undecided[c] {
 			continue
 		}
-		if _, uncounted := f.backends[c]; succeeded(table.Delete(flow)) && (uncounted || !flow.TCP()) {
+		if _, uncounted := f.backends[c]; succeeded(table.Delete(flow)) && (uncounted || !flow.IsTCP()) {
 			done.DeletedFlows++
 		}
 	}

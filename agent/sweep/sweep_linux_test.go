@@ -79,7 +79,7 @@ func TestEveryKindOfClientOfADeadPodIsFreedAndNoOther(t *testing.T) {
 		connecting <- err
 	}()
 	harness.Eventually(t, "the client has sent its SYN again", func() bool {
-		return slices.ContainsFunc(n.sockets(sockets.SynSent), func(s sockets.Socket) bool { return s.Timeouts > 0 })
+		return slices.ContainsFunc(n.sockets(sockets.SynSent), func(s sockets.Socket) bool { return s.RetransmitTimeouts > 0 })
 	})
 	n.routeTo(hostLiving)
 	n.wantSweep(failingPod(), wire.SweepReport{ClosedConnections: int32(len(idle)) + 1, DeletedFlows: 2})
@@ -246,7 +246,7 @@ func BenchmarkSweep(b *testing.B) {
 			for i := range 99 {
 				pod := namespacetest.New(b)
 				namespacetest.Listen(b, pod, "tcp4", ":80")
-				namespacetest.Bind(b, pod, n.sweeper.cfg.Namespaces, fmt.Sprint(i))
+				namespacetest.BindMount(b, pod, n.sweeper.cfg.Namespaces, fmt.Sprint(i))
 			}
 			listener := namespacetest.Listen(b, n.hosts[hostFailing], "tcp", ":8080")
 			b.ReportAllocs()

@@ -49,8 +49,8 @@ func (t targets) contains(a netip.AddrPort) bool {
 
 // routes tells whether a Service sends a flow to one of the pods. Deleting other flows wouldn't change where
 // their packets go.
-func (t targets) routes(f sockets.Flow) bool {
-	return !f.Ended && f.Backend != f.Destination && f.Backend.Port() != 0 && t.contains(f.Backend) && !t.except[f.Destination.Addr()]
+func (t targets) routes(f sockets.ConntrackEntry) bool {
+	return !f.IsClosed && f.Backend != f.Destination && f.Backend.Port() != 0 && t.contains(f.Backend) && !t.except[f.Destination.Addr()]
 }
 
 // peerState is what a client's socket shows about the pod at its other end.
@@ -70,13 +70,13 @@ func (t targets) peerOf(s sockets.Socket) peerState {
 	switch {
 	case s.Inode == 0 || s.Info == nil:
 		return peerUnknown
-	case s.State == sockets.SynSent && s.Timeouts == 0:
+	case s.State == sockets.SynSent && s.RetransmitTimeouts == 0:
 		return peerUnknown
 	case s.State == sockets.SynSent:
 		return peerSilent
-	case !t.frozen && s.Info.SinceAcknowledged < t.silence:
+	case !t.frozen && s.Info.SinceLastAck < t.silence:
 		return peerAlive
-	case s.Info.Received > 0 && s.Info.SinceReceived < t.silence:
+	case s.Info.BytesReceived > 0 && s.Info.SinceReceived < t.silence:
 		return peerAlive
 	case t.frozen && s.Info.SinceReceived < firstAnswer: // without data, this is the connection's age
 		return peerUndecided

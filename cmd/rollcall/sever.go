@@ -80,7 +80,7 @@ func severCommand() *cobra.Command {
 						return err
 					}
 					kernel, err := sampler.New(sampler.Config{
-						CannotClose: errors.Is(unable, sockets.ErrCannotEnd),
+						CannotClose: errors.Is(unable, sockets.ErrDestroyUnsupported),
 						Node:        o.node, Zone: o.zone, Cluster: cluster, Namespaces: o.netns, Cgroups: o.cgroups, Presence: o.presence, Servers: o.servers,
 						Token: client.TokenFile(o.tokenFile), TLS: secure, Logger: log, Registerer: metrics,
 					})
@@ -133,5 +133,5 @@ func kernelSevers() error {
 		return err
 	}
 	defer func() { _ = kernel.Close() }() // nothing was written
-	return kernel.CanDestroy()
+	return kernel.CheckDestroySupport()
 }

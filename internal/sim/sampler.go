@@ -21,27 +21,27 @@ const (
 // its CPU limit.
 type sampler struct {
 	s     *server
-	meter cgroup.Meter
-	last  cgroup.Strain
+	meter cgroup.PressureMeter
+	last  cgroup.Pressure
 }
 
 func (k *sampler) handle(int, int64) {
 	w := k.s.w
 	kept := k.s.kept - max(k.s.stalled-w.now, 0)
-	strain := k.meter.See(epoch.Add(w.now), cgroup.Counters{Used: w.now - kept, Throttled: kept}, samplerWindow, k.last.Kind)
+	strain := k.meter.Observe(epoch.Add(w.now), cgroup.Counters{CPUUsed: w.now - kept, CPUThrottled: kept}, samplerWindow, k.last.Kind)
 	if strain.Kind != k.last.Kind {
 		w.after(samplerDelay, func() { w.etcd.strained(k.s, strain) })
 	}
 	k.last = strain
 	wait := samplerEvery
-	if strain.Rising {
+	if strain.NeedsRecheck {
 		wait = samplerSoon
 	}
 	w.at(w.now+wait, k, 0, 0)
 }
 
 // strained writes the severer's report about a server's cgroup.
-func (e *etcd) strained(s *server, is cgroup.Strain) {
+func (e *etcd) strained(s *server, is cgroup.Pressure) {
 	by := wire.KernelObserver(nodeName(s.place))
 	o := record.Observation{Node: nodeName(s.place), BootTime: 1, Observation: wire.Observation{
 		Result: wire.ProbeOK, Incarnation: string(e.w.api.pods[s.id].UID), Pressure: wire.ResourcePressure{Kind: string(is.Kind)},

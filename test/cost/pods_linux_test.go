@@ -54,7 +54,7 @@ func serve(dir string) error {
 			return err
 		}
 		var l net.Listener
-		err = sockets.Do(ns, func() (err error) {
+		err = sockets.RunInNamespace(ns, func() (err error) {
 			l, err = net.Listen("tcp", fmt.Sprintf("[::]:%d", port))
 			return err
 		})
@@ -98,7 +98,7 @@ func populate(ctx context.Context, b *testing.B) string {
 	for pod := range pods {
 		server, clients := addressOf(pod)
 		ns := namespacetest.New(b, server.String()+"/32", clients.String()+"/32")
-		namespacetest.Bind(b, ns, dir, fmt.Sprintf("cni-%03d", pod))
+		namespacetest.BindMount(b, ns, dir, fmt.Sprintf("cni-%03d", pod))
 		namespaces = append(namespaces, ns)
 	}
 	cmd := exec.Command(os.Args[0])

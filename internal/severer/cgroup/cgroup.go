@@ -2,7 +2,7 @@
 // limit, a lack of processors, or a lack of memory. It reads cgroups of version 1 and 2. It doesn't
 // judge whether this is a problem: a batch job may be throttled all the time.
 //
-// A Strain is how long the pod was kept from running, and not how busy it is:
+// A Pressure is how long the pod was kept from running, and not how busy it is:
 //
 //   - CPU limit (cpu.stat): the throttled time, as a share of the time that has passed, or of the
 //     time that the pod wanted to run. The smaller share counts, because the kernel adds up the
@@ -15,7 +15,7 @@
 // The number of times that the pod hit its memory limit isn't used. It also grows for pods that
 // just read many files.
 //
-// Pod.Load tells how busy the pod is, if it has a CPU limit.
+// Pod.CPULoadPercent tells how busy the pod is, if it has a CPU limit.
 package cgroup
 
 import (
@@ -27,49 +27,49 @@ import (
 	"time"
 )
 
-// ErrNone means that there is no cgroup for the pod.
-var ErrNone = errors.New("the pod has no cgroup")
+// ErrNotFound means that there is no cgroup for the pod.
+var ErrNotFound = errors.New("the pod has no cgroup")
 
-// fileSize limits how many bytes of a file are read. Real files are much shorter.
-const fileSize = 4096
+// maxFileSize limits how many bytes of a file are read. Real files are much shorter.
+const maxFileSize = 4096
 
-// Pod reads the cgroups of one pod. Only one goroutine may use it.
-type Pod struct {
-	groups []*group
-	said   Kind
-	// Each reading uses these fields again, to avoid allocations.
-	buffer   [fileSize]byte
+// PodReader reads the cgroups of one pod. Only one goroutine may use it.
+type PodReader struct {
+	groups           []*cgroupReader
+	lastPressureKind PressureKind
+	// Each reading reuses these fields, to avoid allocations.
+	buffer   [maxFileSize]byte
 	counters Counters
 }
 
-type group struct {
-	dir   string
-	files []file
-	meter Meter
-	usage usageMeter
+type cgroupReader struct {
+	dir           string
+	files         []counterFile
+	pressureMeter PressureMeter
+	usage         usageMeter
 }
 
-// file is an open file and the function that reads its content.
-type file struct {
+// counterFile is an open cgroup file and the parser for its content.
+type counterFile struct {
 	fs.File
-	at   io.ReaderAt // the same as File
-	read func(*Counters, []byte)
+	readerAt io.ReaderAt // the same as File
+	parse    func(*Counters, []byte)
 }
 
 // Open finds the cgroup of a pod by its UID, and the cgroups of its containers by their IDs. Without
 // container IDs, it uses only the cgroup of the pod. fsys is the directory where the cgroups are
 // mounted, usually /sys/fs/cgroup.
-func Open(fsys fs.FS, uid string, containers []string) (*Pod, error) {
-	where, err := find(fsys, uid, containers)
+func Open(fsys fs.FS, uid string, containers []string) (*PodReader, error) {
+	paths, err := findPodPaths(fsys, uid, containers)
 	if err != nil {
 		return nil, err
 	}
-	p := &Pod{}
-	for _, dir := range where.dirs {
-		g := &group{dir: dir}
-		for _, f := range where.files {
+	p := &PodReader{}
+	for _, dir := range paths.dirs {
+		g := &cgroupReader{dir: dir}
+		for _, f := range paths.files {
 			name := path.Join(f.root, dir, f.name)
-			if opened, err := open(fsys, name, f.read); err == nil {
+			if opened, err := openCounterFile(fsys, name, f.parse); err == nil {
 				g.files = append(g.files, opened)
 			}
 		}
@@ -78,82 +78,82 @@ func Open(fsys fs.FS, uid string, containers []string) (*Pod, error) {
 		}
 	}
 	if len(p.groups) == 0 {
-		return nil, fmt.Errorf("%w: nothing can be read in %s", ErrNone, where.dirs[0])
+		return nil, fmt.Errorf("%w: nothing can be read in %s", ErrNotFound, paths.dirs[0])
 	}
 	return p, nil
 }
 
-// open opens a file that can be read many times. Some files exist but can't be read: the
-// pressure files, if the kernel has pressure turned off.
-func open(fsys fs.FS, name string, read func(*Counters, []byte)) (file, error) {
+// openCounterFile opens a file for repeated reads, and checks that it is readable. The pressure files exist
+// but can't be read if the kernel has pressure stall information turned off.
+func openCounterFile(fsys fs.FS, name string, parse func(*Counters, []byte)) (counterFile, error) {
 	f, err := fsys.Open(name)
 	if err != nil {
-		return file{}, err
+		return counterFile{}, err
 	}
 	at, ok := f.(io.ReaderAt)
 	if !ok {
-		_ = f.Close() // it was only read
-		return file{}, fmt.Errorf("%s can't be read again", name)
+		_ = f.Close() // the file was only read
+		return counterFile{}, fmt.Errorf("%s can't be read again", name)
 	}
-	var some [1]byte
-	if _, err := at.ReadAt(some[:], 0); err != nil {
-		_ = f.Close() // it was only read
-		return file{}, fmt.Errorf("read %s: %w", name, err)
+	var firstByte [1]byte
+	if _, err := at.ReadAt(firstByte[:], 0); err != nil {
+		_ = f.Close() // the file was only read
+		return counterFile{}, fmt.Errorf("read %s: %w", name, err)
 	}
-	return file{File: f, at: at, read: read}, nil
+	return counterFile{File: f, readerAt: at, parse: parse}, nil
 }
 
-// Look returns what has kept the pod from running during the period over, which ends now. If it
-// returns an error, the cgroups are gone, and a new Pod is needed.
-func (p *Pod) Look(now time.Time, over time.Duration) (Strain, error) {
-	var worst Strain
-	rising := false
+// ReadPressure returns what has kept the pod from running during the window that ends now. An error means
+// that the cgroups are gone, and the caller needs a new PodReader.
+func (p *PodReader) ReadPressure(now time.Time, window time.Duration) (Pressure, error) {
+	var worst Pressure
+	needsRecheck := false
 	for _, g := range p.groups {
-		c, err := p.read(g)
+		c, err := p.readCounters(g)
 		if err != nil {
-			return Strain{}, err
+			return Pressure{}, err
 		}
-		g.usage.add(now, c)
-		s := g.meter.See(now, c, over, p.said)
-		rising = rising || s.Rising
-		if s.Kind != "" && (worst.Kind == "" || s.Share > worst.Share) {
+		g.usage.addReading(now, c)
+		s := g.pressureMeter.Observe(now, c, window, p.lastPressureKind)
+		needsRecheck = needsRecheck || s.NeedsRecheck
+		if s.Kind != "" && (worst.Kind == "" || s.StalledShare > worst.StalledShare) {
 			worst = s
 		}
 	}
-	worst.Rising = rising
-	p.said = worst.Kind
+	worst.NeedsRecheck = needsRecheck
+	p.lastPressureKind = worst.Kind
 	return worst, nil
 }
 
-// Load returns how much of its CPU limit the pod or one of its containers used in the 30 s before the
-// last Look, in percent. The highest value counts. It is zero without a limit, and for the first 10 s.
-func (p *Pod) Load() int {
+// CPULoadPercent returns how much of its CPU limit the pod or one of its containers used in the 30 s before the
+// last ReadPressure, in percent. The highest value counts. It is zero without a limit, and for the first 10 s.
+func (p *PodReader) CPULoadPercent() int {
 	load := 0
 	for _, g := range p.groups {
-		load = max(load, g.usage.percent)
+		load = max(load, g.usage.percentOfLimit)
 	}
 	return load
 }
 
-func (p *Pod) read(g *group) (Counters, error) {
+func (p *PodReader) readCounters(g *cgroupReader) (Counters, error) {
 	p.counters = Counters{}
 	for i := range g.files {
 		f := &g.files[i]
 		// Reading from the start returns the current content as a whole.
-		n, err := f.at.ReadAt(p.buffer[:], 0)
+		n, err := f.readerAt.ReadAt(p.buffer[:], 0)
 		if err != nil && !errors.Is(err, io.EOF) {
 			return Counters{}, fmt.Errorf("read the cgroup %s: %w", g.dir, err)
 		}
-		f.read(&p.counters, p.buffer[:n])
+		f.parse(&p.counters, p.buffer[:n])
 	}
 	return p.counters, nil
 }
 
 // Close closes the files of the cgroups.
-func (p *Pod) Close() {
+func (p *PodReader) Close() {
 	for _, g := range p.groups {
 		for _, f := range g.files {
-			_ = f.Close() // it was only read
+			_ = f.Close() // the file was only read
 		}
 	}
 	p.groups = nil

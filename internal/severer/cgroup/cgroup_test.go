@@ -11,25 +11,25 @@ import (
 )
 
 func TestCgroupsOfPodsAreFound(t *testing.T) {
-	for _, l := range layouts {
+	for _, l := range cgroupLayouts {
 		t.Run(l.name, func(t *testing.T) {
-			n := newNode(l.v1, l.pod, l.container)
-			mine := fmt.Sprintf(l.container, web)
+			n := newFakeCgroupFS(l.v1, l.pod, l.container)
+			mine := fmt.Sprintf(l.container, webContainerID)
 			for _, tt := range []struct {
 				what       string
 				containers []string
 				want       []string
 			}{
-				{"with a container", []string{web}, []string{l.pod, l.pod + "/" + mine}},
-				{"with a container that is gone", []string{web, "gone"}, []string{l.pod, l.pod + "/" + mine}},
+				{"with a container", []string{webContainerID}, []string{l.pod, l.pod + "/" + mine}},
+				{"with a container that is gone", []string{webContainerID, "gone"}, []string{l.pod, l.pod + "/" + mine}},
 				{"alone", nil, []string{l.pod}},
 			} {
-				got, err := find(n, uid, tt.containers)
+				got, err := findPodPaths(n, podUID, tt.containers)
 				if err != nil || strings.Join(got.dirs, " ") != strings.Join(tt.want, " ") {
 					t.Errorf("%s: found in %q with error %v, want %q", tt.what, got.dirs, err, tt.want)
 				}
 			}
-			p, err := Open(n, uid, []string{web})
+			p, err := Open(n, podUID, []string{webContainerID})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -46,7 +46,7 @@ func TestCgroupsOfPodsAreFound(t *testing.T) {
 }
 
 func TestErrorExplainsMissingCgroup(t *testing.T) {
-	n := newNode(false, layouts[0].pod, layouts[0].container)
+	n := newFakeCgroupFS(false, cgroupLayouts[0].pod, cgroupLayouts[0].container)
 	for _, tt := range []struct {
 		name       string
 		in         fstest.MapFS
@@ -54,65 +54,65 @@ func TestErrorExplainsMissingCgroup(t *testing.T) {
 		containers []string
 		want       string
 	}{
-		{"nothing is mounted", fstest.MapFS{}, uid, nil, "no cgroups are mounted"},
+		{"nothing is mounted", fstest.MapFS{}, podUID, nil, "no cgroups are mounted"},
 		{"another pod", n.MapFS, "11111111-7a3c-4b58-9d3e-6a5f1f6d2b11", nil, "none of pod 11111111-"},
 		{"no pod", n.MapFS, "", nil, "no UID"},
-		{"an unknown container", n.MapFS, uid, []string{"gone"}, "none of its containers has one in " + layouts[0].pod},
-		{"a container without an id", n.MapFS, uid, []string{""}, "none of its containers"},
+		{"an unknown container", n.MapFS, podUID, []string{"gone"}, "none of its containers has one in " + cgroupLayouts[0].pod},
+		{"a container without an id", n.MapFS, podUID, []string{""}, "none of its containers"},
 	} {
 		_, err := Open(tt.in, tt.uid, tt.containers)
-		if !errors.Is(err, ErrNone) || !strings.Contains(err.Error(), tt.want) {
+		if !errors.Is(err, ErrNotFound) || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: got error %v", tt.name, err)
 		}
 	}
-	if _, err := Open(away{n, ".pressure"}, uid, []string{web}); err != nil {
+	if _, err := Open(hidingFS{n, ".pressure"}, podUID, []string{webContainerID}); err != nil {
 		t.Errorf("where pressure is switched off: %v", err)
 	}
-	if _, err := Open(away{away{away{n, ".pressure"}, ".stat"}, ".max"}, uid, nil); !errors.Is(err, ErrNone) {
+	if _, err := Open(hidingFS{hidingFS{hidingFS{n, ".pressure"}, ".stat"}, ".max"}, podUID, nil); !errors.Is(err, ErrNotFound) {
 		t.Errorf("where nothing is there: %v", err)
 	}
-	if err := Mounted(fstest.MapFS{}); !errors.Is(err, ErrNone) {
+	if err := CheckMounted(fstest.MapFS{}); !errors.Is(err, ErrNotFound) {
 		t.Errorf("reading the mounted cgroups: %v", err)
 	}
-	if err := Mounted(n); err != nil {
+	if err := CheckMounted(n); err != nil {
 		t.Error(err)
 	}
 }
 
 // This test uses a real file system, because the files are read many times.
 func TestPodThrottledByCPULimitIsReported(t *testing.T) {
-	for _, l := range layouts {
+	for _, l := range cgroupLayouts {
 		t.Run(l.name, func(t *testing.T) {
-			n, dir := newNode(l.v1, l.pod, l.container), t.TempDir()
-			n.onDisk(t, dir)
-			p, err := Open(os.DirFS(dir), uid, []string{web})
+			n, dir := newFakeCgroupFS(l.v1, l.pod, l.container), t.TempDir()
+			n.writeToDisk(t, dir)
+			p, err := Open(os.DirFS(dir), podUID, []string{webContainerID})
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer p.Close()
 			now, c := time.Unix(1, 0), Counters{}
-			var s Strain
-			for look := range 5 {
-				if s, err = p.Look(now, 2*time.Second); err != nil {
+			var s Pressure
+			for i := range 5 {
+				if s, err = p.ReadPressure(now, 2*time.Second); err != nil {
 					t.Fatal(err)
 				}
 				now = now.Add(time.Second)
-				c.Used, c.Throttled = c.Used+20*time.Millisecond, c.Throttled+980*time.Millisecond
-				n.set(l.pod+"/"+fmt.Sprintf(l.container, web), c)
-				n.set(l.pod+"/"+fmt.Sprintf(l.container, side), Counters{Throttled: time.Duration(look) * time.Hour}) // a sidecar without the server's port
-				n.onDisk(t, dir)
+				c.CPUUsed, c.CPUThrottled = c.CPUUsed+20*time.Millisecond, c.CPUThrottled+980*time.Millisecond
+				n.setCounters(l.pod+"/"+fmt.Sprintf(l.container, webContainerID), c)
+				n.setCounters(l.pod+"/"+fmt.Sprintf(l.container, sidecarContainerID), Counters{CPUThrottled: time.Duration(i) * time.Hour}) // a sidecar without the server's port
+				n.writeToDisk(t, dir)
 			}
-			if got := s.String(); got != "throttled 98 % of the last 2s, by its CPU limit" || s.Kind != Throttled {
+			if got := s.String(); got != "throttled 98 % of the last 2s, by its CPU limit" || s.Kind != CPUThrottled {
 				t.Errorf("got strain %q (%+v)", got, s)
 			}
 		})
 	}
 }
 
-func TestLookDoesNotAllocate(t *testing.T) {
+func TestReadPressureDoesNotAllocate(t *testing.T) {
 	dir := t.TempDir()
-	newNode(false, "kubepods/pod"+uid, "%s").onDisk(t, dir)
-	p, err := Open(os.DirFS(dir), uid, []string{web})
+	newFakeCgroupFS(false, "kubepods/pod"+podUID, "%s").writeToDisk(t, dir)
+	p, err := Open(os.DirFS(dir), podUID, []string{webContainerID})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -120,7 +120,7 @@ func TestLookDoesNotAllocate(t *testing.T) {
 	now := time.Unix(1, 0)
 	if n := testing.AllocsPerRun(100, func() {
 		now = now.Add(time.Second)
-		if _, err := p.Look(now, 2*time.Second); err != nil {
+		if _, err := p.ReadPressure(now, 2*time.Second); err != nil {
 			t.Fatal(err)
 		}
 	}); n != 0 {
@@ -132,7 +132,7 @@ func TestLookDoesNotAllocate(t *testing.T) {
 func TestRealCgroupFilesAreParsed(t *testing.T) {
 	read := 0
 	for name, into := range map[string]func(*Counters, []byte){
-		"/sys/fs/cgroup/cpu.stat": readStat, "/sys/fs/cgroup/cpuacct/cpuacct.usage": readUsage, "/sys/fs/cgroup/unified/cpu.stat": readStat,
+		"/sys/fs/cgroup/cpu.stat": parseCPUStat, "/sys/fs/cgroup/cpuacct/cpuacct.usage": parseCPUAcctUsage, "/sys/fs/cgroup/unified/cpu.stat": parseCPUStat,
 	} {
 		b, err := os.ReadFile(name)
 		if err != nil {
@@ -141,7 +141,7 @@ func TestRealCgroupFilesAreParsed(t *testing.T) {
 		var c Counters
 		into(&c, b)
 		read++
-		if c.Used <= 0 {
+		if c.CPUUsed <= 0 {
 			t.Errorf("%s says that nothing was Used:\n%s", name, b)
 		}
 	}
@@ -150,44 +150,44 @@ func TestRealCgroupFilesAreParsed(t *testing.T) {
 	}
 }
 
-func TestLookFailsIfCgroupFilesAreGone(t *testing.T) {
+func TestReadPressureFailsIfCgroupFilesAreGone(t *testing.T) {
 	dir := t.TempDir()
-	newNode(true, "kubepods/pod"+uid, "%s").onDisk(t, dir)
-	p, err := Open(os.DirFS(dir), uid, nil)
+	newFakeCgroupFS(true, "kubepods/pod"+podUID, "%s").writeToDisk(t, dir)
+	p, err := Open(os.DirFS(dir), podUID, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	p.Close()
-	if s, err := p.Look(time.Unix(1, 0), time.Second); err != nil || s != (Strain{}) {
+	if s, err := p.ReadPressure(time.Unix(1, 0), time.Second); err != nil || s != (Pressure{}) {
 		t.Errorf("a closed cgroup: got %+v, error %v", s, err)
 	}
-	p, err = Open(os.DirFS(dir), uid, nil)
+	p, err = Open(os.DirFS(dir), podUID, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, f := range p.groups[0].files {
 		_ = f.Close()
 	}
-	if _, err := p.Look(time.Unix(1, 0), time.Second); err == nil {
+	if _, err := p.ReadPressure(time.Unix(1, 0), time.Second); err == nil {
 		t.Error("reading deleted files succeeded")
 	}
 }
 
-func BenchmarkLook(b *testing.B) {
-	p := &Pod{}
+func BenchmarkReadPressure(b *testing.B) {
+	p := &PodReader{}
 	for _, f := range []struct {
 		name string
 		read func(*Counters, []byte)
-	}{{"cpu/cpu.stat", readStat}, {"cpuacct/cpuacct.usage", readUsage}, {"unified/cpu.stat", readStat}, {"unified/cpu.pressure", readProcessors}, {"unified/memory.pressure", readMemory}} {
-		if opened, err := open(os.DirFS("/sys/fs/cgroup"), f.name, f.read); err == nil {
-			p.groups = append(p.groups, &group{dir: f.name, files: []file{opened}})
+	}{{"cpu/cpu.stat", parseCPUStat}, {"cpuacct/cpuacct.usage", parseCPUAcctUsage}, {"unified/cpu.stat", parseCPUStat}, {"unified/cpu.pressure", parseCPUPressure}, {"unified/memory.pressure", parseMemoryPressure}} {
+		if opened, err := openCounterFile(os.DirFS("/sys/fs/cgroup"), f.name, f.read); err == nil {
+			p.groups = append(p.groups, &cgroupReader{dir: f.name, files: []counterFile{opened}})
 		}
 	}
 	defer p.Close()
 	now := time.Unix(1, 0)
 	for b.Loop() {
 		now = now.Add(time.Second)
-		if _, err := p.Look(now, 2*time.Second); err != nil {
+		if _, err := p.ReadPressure(now, 2*time.Second); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -5,53 +5,53 @@ import (
 	"time"
 )
 
-// Kind is what keeps a pod from running.
-type Kind string
+// PressureKind is what keeps a pod from running.
+type PressureKind string
 
-// The kinds. If several apply, the first one is reported.
+// The kinds of pressure. If several apply, the first one is reported.
 const (
-	// Throttled means that the pod has reached its CPU limit.
-	Throttled Kind = "throttled"
-	// Processors means that other pods use the processors.
-	Processors Kind = "processors"
-	// Memory means that the pod waits for memory.
-	Memory Kind = "memory"
+	// CPUThrottled means that the pod has reached its CPU limit.
+	CPUThrottled PressureKind = "throttled"
+	// CPUContention means that other pods use the processors.
+	CPUContention PressureKind = "processors"
+	// MemoryPressure means that the pod waits for memory.
+	MemoryPressure PressureKind = "memory"
 )
 
-// Kinds are all kinds, in their order.
-var Kinds = []Kind{Throttled, Processors, Memory}
+// PressureKinds lists all kinds of pressure, by priority.
+var PressureKinds = []PressureKind{CPUThrottled, CPUContention, MemoryPressure}
 
 const (
-	// A pod becomes strained if it was kept from running for a share of at least strainedFrom of
-	// the time. It stays strained until the share is below strainedTo. Over two seconds, a pause
-	// of one second isn't enough to become strained.
-	strainedFrom, strainedTo = 0.75, 0.5
-	// kept is the number of earlier readings that a Meter keeps. They are at least an eighth of the
-	// judged time apart, so they cover more than twice that time.
-	kept = 20
+	// A pod comes under pressure when it is kept from running for at least pressureStartShare of the time.
+	// The pressure ends when the share falls below pressureEndShare. In a window of two seconds, a pause of
+	// one second isn't enough.
+	pressureStartShare, pressureEndShare = 0.75, 0.5
+	// maxReadings is the number of earlier readings that a PressureMeter keeps. They are at least an eighth
+	// of the window apart, so they cover more than twice the window.
+	maxReadings = 20
 )
 
-// Strain is the reason why a pod couldn't run. The zero value means that the pod could run, or
+// Pressure is the reason why a pod couldn't run. The zero value means that the pod could run, or
 // couldn't for a short time only.
-type Strain struct {
-	Kind Kind
-	// Share is the part of the time Over, from 0 to 1.
-	Share float64
-	Over  time.Duration
-	// Rising means that the next look should follow soon: the pod is strained, or was kept from
-	// running for half of the time since the last look.
-	Rising bool
+type Pressure struct {
+	Kind PressureKind
+	// StalledShare is the part of Window in which the pod couldn't run, from 0 to 1.
+	StalledShare float64
+	Window       time.Duration
+	// NeedsRecheck is true if the next reading should follow soon: the pod is under pressure, or was kept
+	// from running for half of the time since the last reading.
+	NeedsRecheck bool
 }
 
-// String continues the words "the pod was".
-func (s Strain) String() string {
-	share := fmt.Sprintf("%d %% of the last %v", int(100*s.Share+0.5), s.Over.Round(100*time.Millisecond))
+// String describes the pressure as a phrase that completes "the pod was ...".
+func (s Pressure) String() string {
+	share := fmt.Sprintf("%d %% of the last %v", int(100*s.StalledShare+0.5), s.Window.Round(100*time.Millisecond))
 	switch s.Kind {
-	case Throttled:
+	case CPUThrottled:
 		return "throttled " + share + ", by its CPU limit"
-	case Processors:
+	case CPUContention:
 		return "waiting for processors that other pods used for " + share
-	case Memory:
+	case MemoryPressure:
 		return "waiting for memory for " + share
 	}
 	return "not kept from running"
@@ -59,112 +59,110 @@ func (s Strain) String() string {
 
 // Counters are the values of one cgroup. Except for the limit, they only grow. Unknown values are zero.
 type Counters struct {
-	// Used and Throttled are summed over all processors.
-	Used, Throttled time.Duration
-	// Processors and Memory are the time in which no process ran because of a lack of either.
-	Processors, Memory time.Duration
-	// Quota is the CPU limit: how much processor time the cgroup may use in each Period.
-	Quota, Period time.Duration
+	// CPUUsed and CPUThrottled are summed over all processors.
+	CPUUsed, CPUThrottled time.Duration
+	// CPUStalled and MemoryStalled are the time in which no process ran for lack of CPU or of memory.
+	CPUStalled, MemoryStalled time.Duration
+	// CPUQuota is the CPU limit: how much processor time the cgroup may use in each CPUPeriod.
+	CPUQuota, CPUPeriod time.Duration
 }
 
-type shares [3]float64 // of the time, in the order of Kinds
+type stalledShares [3]float64 // shares of the elapsed time, in the order of PressureKinds
 
-// since returns the shares of the time passed in which the cgroup was kept from running, one for
-// each Kind. It returns false if the counters have started again at zero.
-func (c Counters) since(before Counters, passed time.Duration) (shares, bool) {
-	used, throttled := c.Used-before.Used, c.Throttled-before.Throttled
-	processors, memory := c.Processors-before.Processors, c.Memory-before.Memory
-	if passed <= 0 || used < 0 || throttled < 0 || processors < 0 || memory < 0 {
-		return shares{}, false
+// stalledSharesSince returns the share of the elapsed time in which the cgroup was kept from running, for
+// each PressureKind. It returns false if the counters were reset.
+func (c Counters) stalledSharesSince(before Counters, elapsed time.Duration) (stalledShares, bool) {
+	used, throttled := c.CPUUsed-before.CPUUsed, c.CPUThrottled-before.CPUThrottled
+	processors, memory := c.CPUStalled-before.CPUStalled, c.MemoryStalled-before.MemoryStalled
+	if elapsed <= 0 || used < 0 || throttled < 0 || processors < 0 || memory < 0 {
+		return stalledShares{}, false
 	}
-	of := func(part, whole time.Duration) float64 {
+	ratio := func(part, whole time.Duration) float64 {
 		if part <= 0 {
 			return 0
 		}
 		return min(1, float64(part)/float64(whole))
 	}
-	return shares{min(of(throttled, passed), of(throttled, throttled+used)), of(processors, passed), of(memory, passed)}, true
+	return stalledShares{min(ratio(throttled, elapsed), ratio(throttled, throttled+used)), ratio(processors, elapsed), ratio(memory, elapsed)}, true
 }
 
-// look is one reading.
-type look struct {
+type counterReading struct {
 	at time.Time
 	Counters
 }
 
-// Meter judges the readings of one cgroup. The zero value is ready to use. Only one goroutine may
-// use it.
-type Meter struct {
-	looks [kept]look // oldest first
-	n     int
-	last  look // not in looks if it is too close to the one before
+// PressureMeter detects resource pressure from the readings of one cgroup. The zero value is ready to use.
+// Only one goroutine may use it.
+type PressureMeter struct {
+	readings    [maxReadings]counterReading // oldest first
+	numReadings int
+	lastReading counterReading // not in readings if it is too close to the previous reading
 }
 
-// See takes a reading. It returns what kept the cgroup from running during the period over. said is
-// the previous result for the pod. See needs it because a strain ends at a lower share than it
-// starts.
-func (m *Meter) See(now time.Time, c Counters, over time.Duration, said Kind) Strain {
-	var s Strain
-	step, ok := c.since(m.last.Counters, now.Sub(m.last.at))
-	if m.last.at.IsZero() || !ok || now.Sub(m.last.at) > over {
+// Observe adds a reading, and returns what kept the cgroup from running during the window. previousKind is
+// the previous result for the pod. Observe needs it because pressure ends at a lower share than it starts.
+func (m *PressureMeter) Observe(now time.Time, c Counters, window time.Duration, previousKind PressureKind) Pressure {
+	var s Pressure
+	step, ok := c.stalledSharesSince(m.lastReading.Counters, now.Sub(m.lastReading.at))
+	if m.lastReading.at.IsZero() || !ok || now.Sub(m.lastReading.at) > window {
 		// The last reading is too old, or from another cgroup.
-		m.n = 0
+		m.numReadings = 0
 	} else {
 		for _, share := range step {
-			s.Rising = s.Rising || share >= strainedTo
+			s.NeedsRecheck = s.NeedsRecheck || share >= pressureEndShare
 		}
-		s.judge(m, now, c, over, said)
+		s.computeFrom(m, now, c, window, previousKind)
 	}
-	m.last = look{now, c}
-	m.keep(over)
+	m.lastReading = counterReading{now, c}
+	m.storeLastReading(window)
 	return s
 }
 
-func (s *Strain) judge(m *Meter, now time.Time, c Counters, over time.Duration, said Kind) {
-	base, ok := m.back(now, over)
+func (s *Pressure) computeFrom(m *PressureMeter, now time.Time, c Counters, window time.Duration, previousKind PressureKind) {
+	base, ok := m.windowStartReading(now, window)
 	if !ok {
 		return
 	}
-	all, ok := c.since(base.Counters, now.Sub(base.at))
+	all, ok := c.stalledSharesSince(base.Counters, now.Sub(base.at))
 	if !ok {
 		return
 	}
-	for i, kind := range Kinds {
-		limit := strainedFrom
-		if said == kind {
-			limit = strainedTo
+	for i, kind := range PressureKinds {
+		limit := pressureStartShare
+		if previousKind == kind {
+			limit = pressureEndShare
 		}
 		if all[i] >= limit {
-			s.Kind, s.Share, s.Over, s.Rising = kind, all[i], now.Sub(base.at), true
+			s.Kind, s.StalledShare, s.Window, s.NeedsRecheck = kind, all[i], now.Sub(base.at), true
 			return
 		}
 	}
 }
 
-// back returns the reading whose age is closest to over. It returns false if all readings are much
-// younger or older.
-func (m *Meter) back(now time.Time, over time.Duration) (look, bool) {
-	var best look
-	far := over + 1
-	for _, l := range m.looks[:m.n] {
+// windowStartReading returns the reading whose age is closest to window. It returns false if all readings are
+// much younger or older.
+func (m *PressureMeter) windowStartReading(now time.Time, window time.Duration) (counterReading, bool) {
+	var best counterReading
+	bestDistance := window + 1
+	for _, l := range m.readings[:m.numReadings] {
 		ago := now.Sub(l.at)
-		apart := max(ago-over, over-ago)
-		if ago >= over*3/4 && apart < far {
-			best, far = l, apart
+		distance := max(ago-window, window-ago)
+		if ago >= window*3/4 && distance < bestDistance {
+			best, bestDistance = l, distance
 		}
 	}
 	return best, !best.at.IsZero()
 }
 
-// keep stores the last reading, unless it is too close to the one before.
-func (m *Meter) keep(over time.Duration) {
-	if m.n > 0 && m.last.at.Sub(m.looks[m.n-1].at) < over/8 {
+// storeLastReading stores the last reading, unless it is too close to the one before.
+func (m *PressureMeter) storeLastReading(window time.Duration) {
+	if m.numReadings > 0 && m.lastReading.at.Sub(m.readings[m.numReadings-1].at) < window/8 {
 		return
 	}
-	if m.n == kept {
-		copy(m.looks[:], m.looks[1:])
-		m.n--
+	if m.numReadings == maxReadings {
+		copy(m.readings[:], m.readings[1:])
+		m.numReadings--
 	}
-	m.looks[m.n] = m.last
-	m.n++
+	m.readings[m.numReadings] = m.lastReading
+	m.numReadings++
 }

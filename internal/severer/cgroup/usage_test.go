@@ -10,10 +10,10 @@ import (
 func TestLoadIsTheUsedShareOfTheCPULimit(t *testing.T) {
 	const ms = time.Millisecond
 	for _, v1 := range []bool{false, true} {
-		pod := "kubepods/pod" + uid
-		n, dir := newNode(v1, pod, "%s"), t.TempDir()
-		n.onDisk(t, dir)
-		p, err := Open(os.DirFS(dir), uid, []string{web})
+		pod := "kubepods/pod" + podUID
+		n, dir := newFakeCgroupFS(v1, pod, "%s"), t.TempDir()
+		n.writeToDisk(t, dir)
+		p, err := Open(os.DirFS(dir), podUID, []string{webContainerID})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -21,7 +21,7 @@ func TestLoadIsTheUsedShareOfTheCPULimit(t *testing.T) {
 		now, used := time.Unix(1, 0), time.Duration(0)
 		for _, tt := range []struct {
 			name               string
-			lasts              time.Duration
+			duration           time.Duration
 			perSecond          time.Duration
 			podQuota, ownQuota time.Duration // per 100 ms
 			want               int
@@ -35,16 +35,16 @@ func TestLoadIsTheUsedShareOfTheCPULimit(t *testing.T) {
 			{"the container was idle for half of the time", 15 * time.Second, 0, 0, 50 * ms, 30},
 			{"the container was idle all the time", 15 * time.Second, 0, 0, 50 * ms, 0},
 		} {
-			for range tt.lasts / usageStep {
+			for range tt.duration / usageStep {
 				now, used = now.Add(usageStep), used+tt.perSecond*(usageStep/time.Second)
-				n.set(pod, Counters{Used: used, Quota: tt.podQuota})
-				n.set(fmt.Sprint(pod, "/", web), Counters{Used: used, Quota: tt.ownQuota})
-				n.onDisk(t, dir)
-				if _, err := p.Look(now, 2*time.Second); err != nil {
+				n.setCounters(pod, Counters{CPUUsed: used, CPUQuota: tt.podQuota})
+				n.setCounters(fmt.Sprint(pod, "/", webContainerID), Counters{CPUUsed: used, CPUQuota: tt.ownQuota})
+				n.writeToDisk(t, dir)
+				if _, err := p.ReadPressure(now, 2*time.Second); err != nil {
 					t.Fatal(err)
 				}
 			}
-			if got := p.Load(); got != tt.want {
+			if got := p.CPULoadPercent(); got != tt.want {
 				t.Errorf("version 1 is %v, %s: got %d %%, want %d %%", v1, tt.name, got, tt.want)
 			}
 		}
@@ -59,14 +59,14 @@ func TestUsageStartsAgainAfterResetOrGap(t *testing.T) {
 		var u usageMeter
 		start := time.Unix(1, 0)
 		add := func(after, used time.Duration) {
-			u.add(start.Add(after), Counters{Used: used, Quota: time.Second, Period: time.Second})
+			u.addReading(start.Add(after), Counters{CPUUsed: used, CPUQuota: time.Second, CPUPeriod: time.Second})
 		}
 		add(0, 0)
 		add(usageMinWindow, usageMinWindow/2)
-		before := u.percent
+		before := u.percentOfLimit
 		add(usageMinWindow+next.after, next.used)
-		if before != 50 || u.percent != 0 {
-			t.Errorf("%s: got %d %% and then %d %%, want 50 %% and none", name, before, u.percent)
+		if before != 50 || u.percentOfLimit != 0 {
+			t.Errorf("%s: got %d %% and then %d %%, want 50 %% and none", name, before, u.percentOfLimit)
 		}
 	}
 }

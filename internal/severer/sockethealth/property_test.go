@@ -14,9 +14,9 @@ import (
 func TestHungDetectionWithRandomUnreadData(t *testing.T) {
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 1))
-		w := newWorld(1 + r.IntN(40))
+		w := newFakeServer(1 + r.IntN(40))
 		next := uint64(1000)
-		s, now := New(window), time.Unix(1, 0)
+		s, now := NewTracker(window), time.Unix(1, 0)
 		var readAt time.Time // when the server last read
 		read := false
 		dead := false // the server has stopped reading
@@ -32,10 +32,10 @@ func TestHungDetectionWithRandomUnreadData(t *testing.T) {
 			for _, id := range slices.Sorted(maps.Keys(w.conns)) { // in a fixed order, so that a seed always gives the same run
 				c := w.conns[id]
 				if r.IntN(3) == 0 {
-					c.arrive(uint64(r.IntN(50)))
+					c.receiveBytes(uint64(r.IntN(50)))
 				}
 				if !dead && r.IntN(4) > 0 && c.read < c.received {
-					c.take(1 + uint64(r.IntN(100)))
+					c.readBytes(1 + uint64(r.IntN(100)))
 					readAt, read = now, true
 				}
 				if r.IntN(50) == 0 {
@@ -44,23 +44,23 @@ func TestHungDetectionWithRandomUnreadData(t *testing.T) {
 			}
 			for r.IntN(3) == 0 {
 				next++
-				w.conns[next] = &conn{}
+				w.conns[next] = &fakeConn{}
 			}
-			l := s.Look(now)
-			w.sockets(l.See)
-			f := l.Done()
-			// Reads from connections that have ended since the last look can't be seen, so only the
-			// others count.
-			if f.Word == Unread && (!read || !dead && now.Sub(readAt) < window) {
+			scan := s.StartScan(now)
+			w.listSockets(scan.AddSocket)
+			f := scan.Finish()
+			// Reads from connections that have ended since the last scan can't be seen, so only the others
+			// count.
+			if f.State == Unread && (!read || !dead && now.Sub(readAt) < window) {
 				t.Fatalf("seed %d: got %+v, though the server read data %v ago", seed, f, now.Sub(readAt))
 			}
-			if f.Word == Unread && dead && now.Sub(since) < ReadWithin {
+			if f.State == Unread && dead && now.Sub(since) < ReadGracePeriod {
 				t.Fatalf("seed %d: got %+v %v after the server stopped", seed, f, now.Sub(since))
 			}
-			if f.Word == QueueFull || f.Word == Closed {
+			if f.State == QueueFull || f.State == Closed {
 				t.Fatalf("seed %d: got %+v for an empty queue", seed, f)
 			}
-			if len(s.connections) > tracked || f.Connections != len(w.conns) {
+			if len(s.connections) > maxTrackedConns || f.ClientConnections != len(w.conns) {
 				t.Fatalf("seed %d: %d connections are remembered, got %+v, with %d connections", seed, len(s.connections), f, len(w.conns))
 			}
 		}
@@ -68,30 +68,30 @@ func TestHungDetectionWithRandomUnreadData(t *testing.T) {
 }
 
 func TestHungServerIsFoundWithAnyNumberOfConnections(t *testing.T) {
-	for _, connections := range []int{2, 100, tracked, 10 * tracked} {
-		s, now, w := New(window), time.Unix(1, 0), newWorld(connections)
+	for _, connections := range []int{2, 100, maxTrackedConns, 10 * maxTrackedConns} {
+		s, now, w := NewTracker(window), time.Unix(1, 0), newFakeServer(connections)
 		found := time.Duration(0)
 		for n := 0; n < 30 && found == 0; n++ {
 			for _, c := range w.conns {
-				c.arrive(10)
+				c.receiveBytes(10)
 				if n < 10 {
-					c.take(10)
+					c.readBytes(10)
 				}
 			}
-			l := s.Look(now)
-			w.sockets(l.See)
-			if f := l.Done(); f.Word == Unread {
-				found = now.Sub(time.Unix(1, 0).Add(9 * step)) // since the last read
-			} else if f.Word.Hung() || f.Connections != connections {
+			scan := s.StartScan(now)
+			w.listSockets(scan.AddSocket)
+			if f := scan.Finish(); f.State == Unread {
+				found = now.Sub(time.Unix(1, 0).Add(9 * scanInterval)) // since the last read
+			} else if f.State.IsHung() || f.ClientConnections != connections {
 				t.Fatalf("%d connections: %+v", connections, f)
 			}
-			if len(s.connections) > tracked {
+			if len(s.connections) > maxTrackedConns {
 				t.Fatalf("%d connections: %d of them are remembered", connections, len(s.connections))
 			}
-			now = now.Add(step)
+			now = now.Add(scanInterval)
 		}
-		if limit := window + ReadWithin + 2*step; found < window+ReadWithin || found > limit {
-			t.Errorf("%d connections: found %v after the last read, want from %v to %v", connections, found, window+ReadWithin, limit)
+		if limit := window + ReadGracePeriod + 2*scanInterval; found < window+ReadGracePeriod || found > limit {
+			t.Errorf("%d connections: found %v after the last read, want from %v to %v", connections, found, window+ReadGracePeriod, limit)
 		}
 		// After most connections have ended, all others must be remembered again.
 		for id := range w.conns {
@@ -100,10 +100,10 @@ func TestHungServerIsFoundWithAnyNumberOfConnections(t *testing.T) {
 			}
 		}
 		for range 12 {
-			l := s.Look(now)
-			w.sockets(l.See)
-			l.Done()
-			now = now.Add(step)
+			scan := s.StartScan(now)
+			w.listSockets(scan.AddSocket)
+			scan.Finish()
+			now = now.Add(scanInterval)
 		}
 		if len(s.connections) != len(w.conns) {
 			t.Errorf("%d connections: %d are left, and %d are remembered", connections, len(w.conns), len(s.connections))
@@ -111,12 +111,12 @@ func TestHungServerIsFoundWithAnyNumberOfConnections(t *testing.T) {
 	}
 }
 
-func BenchmarkLook(b *testing.B) {
-	s, now, w := New(window), time.Unix(1, 0), newWorld(100)
+func BenchmarkScan(b *testing.B) {
+	s, now, w := NewTracker(window), time.Unix(1, 0), newFakeServer(100)
 	for b.Loop() {
-		l := s.Look(now)
-		w.sockets(l.See)
-		l.Done()
-		now = now.Add(step)
+		scan := s.StartScan(now)
+		w.listSockets(scan.AddSocket)
+		scan.Finish()
+		now = now.Add(scanInterval)
 	}
 }

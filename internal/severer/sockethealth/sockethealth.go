@@ -23,392 +23,385 @@ import (
 	"time"
 )
 
-// Word is the state of a server.
-type Word string
+// State is the health of a server, as its sockets show it.
+type State string
 
 // The states of a server.
 const (
 	// Idle means that there is no unread data, and the server has read nothing recently.
-	Idle Word = "idle"
+	Idle State = "idle"
 	// Reading means that the server has read something recently, or has just received something.
-	Reading Word = "reading"
+	Reading State = "reading"
 	// Busy means that the server reads from the few connections that it handles at a time, while
 	// others wait.
-	Busy Word = "busy"
+	Busy State = "busy"
 	// QueueFull means that the accept queue was full during the window, and the server accepted no
 	// connection from it.
-	QueueFull Word = "queueFull"
+	QueueFull State = "queueFull"
 	// Unread means that data has been waiting on at least two connections, while the server read
 	// nothing from any connection.
-	Unread Word = "unread"
+	Unread State = "unread"
 	// Closed means that no socket listens on the port.
-	Closed Word = "closed"
+	Closed State = "closed"
 )
 
 const (
-	// ReadWithin is how much longer than the window a server may take to read. Pauses of more than
+	// ReadGracePeriod is how much longer than the window a server may take to read. Pauses of more than
 	// a second are normal if processors are scarce.
-	ReadWithin = time.Second
-	// longestStep is the longest time between two looks. After a longer gap, all waiting times
-	// start again at zero: the server may have worked in between, or this process may have been
-	// stalled.
-	longestStep = 2 * time.Second
-	// tracked is the number of connections to remember. If there are more, a sample is remembered.
-	// The same number applies to connections in the accept queue.
-	tracked = 2048
-	// listeners limits the addresses whose accept queues are added up.
-	listeners = 64
-	// leastStuck is how many connections must wait before a server counts as hung.
-	leastStuck = 2
-	// FewWorkers is the highest number of connections at a time for a Busy server. If a server with
+	ReadGracePeriod = time.Second
+	// maxScanGap is the longest usable time between two scans. After a longer gap, all waiting times restart
+	// at zero: the server may have worked in between, or this process may have been paused.
+	maxScanGap = 2 * time.Second
+	// maxTrackedConns limits the connections whose state is kept. If there are more, a sample is kept. The
+	// same limit applies to connections in the accept queue.
+	maxTrackedConns = 2048
+	// maxListeners limits the addresses whose accept queues are added up.
+	maxListeners = 64
+	// minStuckConns is how many connections must wait before a server counts as hung.
+	minStuckConns = 2
+	// MaxBusyWorkers is the highest number of connections at a time for a Busy server. If a server with
 	// more connections accepts no others, it probably hangs.
-	FewWorkers = 4
-	// kept is how long a connection must have waited in the accept queue before the server can be
-	// Busy. meanwhile is the least time between the start of that wait and a later read from
-	// another connection.
-	kept, meanwhile = 200 * time.Millisecond, 50 * time.Millisecond
+	MaxBusyWorkers = 4
+	// minBusyQueueWait is how long a connection must have waited in the accept queue before the server can be
+	// Busy. minBusyReadDelay is the least time between the start of that wait and a later read from another
+	// connection.
+	minBusyQueueWait, minBusyReadDelay = 200 * time.Millisecond, 50 * time.Millisecond
 )
 
 // Socket is a TCP socket of the server's port.
 type Socket struct {
-	// Listening sockets have ID, Local, Waiting and Limit. Others have ID and the fields below
-	// these.
-	Listening bool
-	// ID is unique.
+	// A listening socket has the fields ID, Local, AcceptQueueLength and AcceptQueueLimit. A connection has
+	// ID and the remaining fields.
+	IsListening bool
+	// ID identifies the socket across scans.
 	ID uint64
 	// Local is the local address. If several sockets listen on one address, their queues are added
 	// up.
-	Local          netip.AddrPort
-	Waiting, Limit uint32
+	Local                               netip.AddrPort
+	AcceptQueueLength, AcceptQueueLimit uint32
 
-	// Received is the number of bytes that have arrived on the connection. The server hasn't read
-	// the last Unread of them.
-	Received uint64
-	Unread   uint32
-	// SinceReceived is the time since data last arrived. It has no meaning if Received is 0.
+	// BytesReceived have arrived on the connection. The server hasn't read the last BytesUnread of them.
+	BytesReceived uint64
+	BytesUnread   uint32
+	// SinceReceived is the time since data last arrived. It has no meaning if BytesReceived is 0.
 	SinceReceived time.Duration
-	// Accepted means that the server has accepted the connection.
-	Accepted bool
-	// Client means that the connection is from a client.
-	Client bool
+	// IsAccepted is false while the connection waits in the accept queue.
+	IsAccepted bool
+	// IsFromClient is true if the connection counts as a client of the server.
+	IsFromClient bool
 }
 
-// Finding is the result of a look.
-type Finding struct {
-	Word Word
-	// Detail explains the word.
-	Detail string
-	// Connections is the number of connections from clients.
-	Connections int
-	// Uneasy means that the next look should follow soon: something waits, and the server has read
-	// nothing since the last look.
-	Uneasy bool
+// ScanResult is the health of a server after one scan of its sockets.
+type ScanResult struct {
+	State State
+	// Detail explains State to users.
+	Detail            string
+	ClientConnections int
+	// NeedsRecheck is true if the next scan should follow soon: data or connections wait, and the server has
+	// read nothing since the last scan.
+	NeedsRecheck bool
 }
 
-// Server remembers what earlier looks at a server have shown. Only one goroutine may use it.
-type Server struct {
+// Tracker keeps the state of one server's sockets between scans. Only one goroutine may use it.
+type Tracker struct {
 	window      time.Duration
-	connections map[uint64]connection
-	// level sets the size of the sample: one of 2^level connections is remembered.
-	level uint
-	looks uint64
-	at    time.Time // end of the last look
-	// wasFull means that the queue was full at the last look. full is how long the queue has been
-	// full while the server accepted no connection from it. queued are the connections in the
-	// queue, up to tracked.
-	wasFull bool
-	full    time.Duration
-	queued  map[uint64]bool
-	// listening are the listening sockets at the last look, up to listeners.
-	listening map[uint64]bool
-	// busyAt is when the server was last busy.
-	busyAt time.Time
-	// most is the highest number of accepted connections at a time.
-	most int
-	// reads means that the server has been seen to read. quiet is the time since it last read.
-	reads bool
-	quiet time.Duration
+	connections map[uint64]connState
+	// sampleShift sets the size of the sample: one of 2^sampleShift connections is tracked.
+	sampleShift uint
+	scanCount   uint64
+	lastScanAt  time.Time
+	// wasQueueFull is true if the accept queue was full at the last scan. queueFullFor is how long the queue
+	// has been full while the server accepted no connection from it. queuedConnIDs are the connections in the
+	// queue, up to maxTrackedConns.
+	wasQueueFull  bool
+	queueFullFor  time.Duration
+	queuedConnIDs map[uint64]bool
+	// listenerIDs are the listening sockets at the last scan, up to maxListeners.
+	listenerIDs map[uint64]bool
+	lastBusyAt  time.Time
+	// peakAcceptedConns is the highest number of accepted connections at a time.
+	peakAcceptedConns int
+	// hasEverRead is true once a scan has seen the server read data.
+	hasEverRead   bool
+	sinceLastRead time.Duration
 }
 
-// connection is the state of a connection at the last look.
-type connection struct {
-	read uint64 // bytes that the server has read
-	// waiting means that there is unread data. stuck is how long the connection has had unread
-	// data while the server read none of it.
-	waiting bool
-	stuck   time.Duration
-	// old means that the data was already unread at the first look. Its age is unknown, so it
-	// doesn't count until the server has read from the connection.
-	old  bool
-	look uint64 // number of the last look that found it
+// connState is the state of a connection at the last scan.
+type connState struct {
+	bytesRead uint64 // by the server
+	// stuckFor is how long the connection has had unread data while the server read none of it.
+	hasUnreadData bool
+	stuckFor      time.Duration
+	// isAgeUnknown is true if the data was already unread at the first scan. Such data doesn't count until
+	// the server has read from the connection.
+	isAgeUnknown bool
+	lastSeenScan uint64 // number of the last scan that found the connection
 }
 
-// New returns a Server without history. window comes from the Presence.
-func New(window time.Duration) *Server {
-	return &Server{window: window, connections: map[uint64]connection{}}
+// NewTracker returns a Tracker without history. window comes from the Presence.
+func NewTracker(window time.Duration) *Tracker {
+	return &Tracker{window: window, connections: map[uint64]connState{}}
 }
 
-// Look collects the sockets of one look. If Done isn't called, the look has no effect on later
+// Scan collects one listing of a server's sockets. If Finish isn't called, the scan has no effect on later
 // ones.
-type Look struct {
-	s     *Server
-	now   time.Time
-	step  time.Duration
-	first bool
-	fresh bool // the last look is too long ago, so waiting times start again
+type Scan struct {
+	tracker       *Tracker
+	now           time.Time
+	sinceLastScan time.Duration
+	isFirst       bool
+	isAfterGap    bool // the last scan is too long ago, so waiting times restart
 
-	queues    map[netip.AddrPort]queue
-	listening map[uint64]bool
-	// same means that a socket that listened at the last look still listens.
-	same    bool
-	clients int
-	all     int
-	unread  uint64 // in bytes
-	waiting int    // connections with unread data
-	read    bool
-	// accepted is the number of accepted connections. lastRead is the age of the newest data that
-	// the server has read on one of them. waited is the age of the oldest unread data on connections
-	// that aren't accepted.
-	accepted         int
-	lastRead, waited time.Duration
-	// queued are the connections in the accept queue.
-	queued map[uint64]bool
+	acceptQueues map[netip.AddrPort]acceptQueue
+	listenerIDs  map[uint64]bool
+	// hasSameListener is true if a socket that listened at the last scan still listens.
+	hasSameListener bool
+	clientConns     int
+	totalConns      int
+	unreadBytes     uint64
+	unreadConns     int // connections with unread data
+	hasRead         bool
+	// newestReadAge is the age of the newest data that the server has read on an accepted connection.
+	// longestQueueWait is the age of the oldest unread data on connections in the accept queue.
+	acceptedConns                   int
+	newestReadAge, longestQueueWait time.Duration
+	// queuedConnIDs are the connections in the accept queue.
+	queuedConnIDs map[uint64]bool
 }
 
-type queue struct{ waiting, limit uint64 }
+type acceptQueue struct{ length, limit uint64 }
 
-// full reports whether the queue takes no more connections. Linux accepts one more than the limit
+// isFull reports whether the queue takes no more connections. Linux accepts one more than the limit
 // (sk_acceptq_is_full).
-func (q queue) full() bool { return q.waiting > q.limit }
+func (q acceptQueue) isFull() bool { return q.length > q.limit }
 
-// Look starts a look. Call See for each socket and then Done.
-func (s *Server) Look(now time.Time) *Look {
-	s.looks++
-	l := &Look{s: s, now: now, first: s.at.IsZero(), step: now.Sub(s.at), queues: map[netip.AddrPort]queue{}, listening: map[uint64]bool{}, lastRead: -1}
-	if l.first || l.step > longestStep || l.step < 0 {
-		l.fresh, l.step = true, 0
+// StartScan starts a scan. Call AddSocket for each socket, and then Finish.
+func (s *Tracker) StartScan(now time.Time) *Scan {
+	s.scanCount++
+	scan := &Scan{tracker: s, now: now, isFirst: s.lastScanAt.IsZero(), sinceLastScan: now.Sub(s.lastScanAt), acceptQueues: map[netip.AddrPort]acceptQueue{}, listenerIDs: map[uint64]bool{}, newestReadAge: -1}
+	if scan.isFirst || scan.sinceLastScan > maxScanGap || scan.sinceLastScan < 0 {
+		scan.isAfterGap, scan.sinceLastScan = true, 0
 	}
-	return l
+	return scan
 }
 
-// See takes one socket.
-func (l *Look) See(o Socket) {
-	if o.Listening {
-		l.same = l.same || l.s.listening[o.ID]
-		if len(l.listening) < listeners {
-			l.listening[o.ID] = true
+// AddSocket adds one socket to the scan.
+func (scan *Scan) AddSocket(sock Socket) {
+	if sock.IsListening {
+		scan.hasSameListener = scan.hasSameListener || scan.tracker.listenerIDs[sock.ID]
+		if len(scan.listenerIDs) < maxListeners {
+			scan.listenerIDs[sock.ID] = true
 		}
-		q, known := l.queues[o.Local]
-		if !known && len(l.queues) >= listeners {
+		q, known := scan.acceptQueues[sock.Local]
+		if !known && len(scan.acceptQueues) >= maxListeners {
 			return
 		}
-		l.queues[o.Local] = queue{q.waiting + uint64(o.Waiting), q.limit + uint64(o.Limit)}
+		scan.acceptQueues[sock.Local] = acceptQueue{q.length + uint64(sock.AcceptQueueLength), q.limit + uint64(sock.AcceptQueueLimit)}
 		return
 	}
-	l.all++
-	if o.Client {
-		l.clients++
+	scan.totalConns++
+	if sock.IsFromClient {
+		scan.clientConns++
 	}
-	if o.Unread > 0 {
-		l.waiting++
-		l.unread += uint64(o.Unread)
+	if sock.BytesUnread > 0 {
+		scan.unreadConns++
+		scan.unreadBytes += uint64(sock.BytesUnread)
 	}
-	if o.Accepted {
-		if o.Unread == 0 && o.Received > 0 && (l.lastRead < 0 || o.SinceReceived < l.lastRead) {
-			l.lastRead = o.SinceReceived
+	if sock.IsAccepted {
+		if sock.BytesUnread == 0 && sock.BytesReceived > 0 && (scan.newestReadAge < 0 || sock.SinceReceived < scan.newestReadAge) {
+			scan.newestReadAge = sock.SinceReceived
 		}
-		l.accepted++
+		scan.acceptedConns++
 	} else {
-		if o.Unread > 0 {
-			l.waited = max(l.waited, o.SinceReceived)
+		if sock.BytesUnread > 0 {
+			scan.longestQueueWait = max(scan.longestQueueWait, sock.SinceReceived)
 		}
-		l.queue(o.ID)
+		scan.trackQueuedConn(sock.ID)
 	}
-	// This data has arrived since the last look, and the server has already read it. This also
-	// shows reads on connections that earlier looks haven't seen.
-	l.read = l.read || o.Unread == 0 && o.Received > 0 && o.SinceReceived < l.step
-	if l.s.tracks(o.ID) {
-		l.track(o)
+	// Data that has arrived since the last scan and is no longer unread proves a read. This also covers
+	// connections that earlier scans haven't seen.
+	scan.hasRead = scan.hasRead || sock.BytesUnread == 0 && sock.BytesReceived > 0 && sock.SinceReceived < scan.sinceLastScan
+	if scan.tracker.isSampled(sock.ID) {
+		scan.updateConnState(sock)
 	}
 }
 
-// queue remembers a connection in the accept queue. Those from the last look have priority.
-func (l *Look) queue(id uint64) {
-	if !l.s.queued[id] && len(l.queued)+len(l.s.queued) >= tracked {
+// trackQueuedConn records a connection in the accept queue. Connections from the last scan have priority.
+func (scan *Scan) trackQueuedConn(id uint64) {
+	if !scan.tracker.queuedConnIDs[id] && len(scan.queuedConnIDs)+len(scan.tracker.queuedConnIDs) >= maxTrackedConns {
 		return
 	}
-	if l.queued == nil {
-		l.queued = map[uint64]bool{}
+	if scan.queuedConnIDs == nil {
+		scan.queuedConnIDs = map[uint64]bool{}
 	}
-	l.queued[id] = true
+	scan.queuedConnIDs[id] = true
 }
 
-// accepts reports whether a connection has left the accept queue since the last look. Usually the
-// server has accepted it. A client that gives up leaves the queue too, but that doesn't happen at
-// every look.
-func (l *Look) accepts() bool {
-	for id := range l.s.queued {
-		if !l.queued[id] {
+// hasAccepted reports whether a connection has left the accept queue since the last scan. Usually the server
+// has accepted it. A client that gives up leaves the queue too, but that doesn't happen at every scan.
+func (scan *Scan) hasAccepted() bool {
+	for id := range scan.tracker.queuedConnIDs {
+		if !scan.queuedConnIDs[id] {
 			return true
 		}
 	}
 	return false
 }
 
-// track compares a connection with its state at the last look.
-func (l *Look) track(o Socket) {
-	s := l.s
-	read := o.Received - min(o.Received, uint64(o.Unread))
-	c, known := s.connections[o.ID]
+// updateConnState compares a connection with its state at the last scan, and stores the new state.
+func (scan *Scan) updateConnState(sock Socket) {
+	s := scan.tracker
+	read := sock.BytesReceived - min(sock.BytesReceived, uint64(sock.BytesUnread))
+	c, known := s.connections[sock.ID]
 	switch {
 	case !known:
 		// This connection is new, and the server has already read from it.
-		l.read = l.read || !l.first && read > 0
-		c = connection{waiting: o.Unread > 0, old: l.first && o.Unread > 0}
-	case read > c.read:
-		l.read = true
-		c = connection{waiting: o.Unread > 0}
-	case o.Unread == 0:
-		c = connection{}
-	case l.fresh:
-		c = connection{waiting: true, old: c.waiting}
-	case c.waiting:
-		c.stuck += l.step
+		scan.hasRead = scan.hasRead || !scan.isFirst && read > 0
+		c = connState{hasUnreadData: sock.BytesUnread > 0, isAgeUnknown: scan.isFirst && sock.BytesUnread > 0}
+	case read > c.bytesRead:
+		scan.hasRead = true
+		c = connState{hasUnreadData: sock.BytesUnread > 0}
+	case sock.BytesUnread == 0:
+		c = connState{}
+	case scan.isAfterGap:
+		c = connState{hasUnreadData: true, isAgeUnknown: c.hasUnreadData}
+	case c.hasUnreadData:
+		c.stuckFor += scan.sinceLastScan
 	default:
-		c.waiting = true
+		c.hasUnreadData = true
 	}
-	// The kernel doesn't read both numbers at the same moment, so read may be lower than before.
-	c.read, c.look = read, s.looks
-	s.connections[o.ID] = c
-	if len(s.connections) > 2*tracked {
-		s.thin()
+	// The kernel doesn't sample both byte counts at the same moment, so read may be lower than before.
+	c.bytesRead, c.lastSeenScan = read, s.scanCount
+	s.connections[sock.ID] = c
+	if len(s.connections) > 2*maxTrackedConns {
+		s.halveSample()
 	}
 }
 
-// Done ends the look and returns the result.
-func (l *Look) Done() Finding {
-	s := l.s
-	s.at = l.now
-	s.quiet += l.step
-	s.reads = s.reads || l.read
-	if l.read || l.fresh {
-		s.quiet = 0
+// Finish ends the scan and returns the result.
+func (scan *Scan) Finish() ScanResult {
+	s := scan.tracker
+	s.lastScanAt = scan.now
+	s.sinceLastRead += scan.sinceLastScan
+	s.hasEverRead = s.hasEverRead || scan.hasRead
+	if scan.hasRead || scan.isAfterGap {
+		s.sinceLastRead = 0
 	}
 	for id, c := range s.connections {
-		if c.look != s.looks {
+		if c.lastSeenScan != s.scanCount {
 			delete(s.connections, id)
 		}
 	}
-	for len(s.connections) > tracked {
-		s.thin()
+	for len(s.connections) > maxTrackedConns {
+		s.halveSample()
 	}
-	for s.level > 0 && l.all>>(s.level-1) <= tracked/2 {
-		s.level--
+	for s.sampleShift > 0 && scan.totalConns>>(s.sampleShift-1) <= maxTrackedConns/2 {
+		s.sampleShift--
 	}
 
-	most := l.fullest()
-	isFull := most.full()
-	if isFull && s.wasFull && !l.fresh && !l.accepts() {
-		s.full += l.step
+	fullest := scan.fullestQueue()
+	isFull := fullest.isFull()
+	if isFull && s.wasQueueFull && !scan.isAfterGap && !scan.hasAccepted() {
+		s.queueFullFor += scan.sinceLastScan
 	} else {
-		s.full = 0
+		s.queueFullFor = 0
 	}
-	s.wasFull, s.queued, s.listening = isFull, l.queued, l.listening
-	if !l.same {
-		// No socket listens, or another process does.
-		s.reads, s.full, s.most, s.busyAt = false, 0, 0, time.Time{}
+	s.wasQueueFull, s.queuedConnIDs, s.listenerIDs = isFull, scan.queuedConnIDs, scan.listenerIDs
+	if !scan.hasSameListener {
+		// The listening socket is gone or belongs to a new process, so the history no longer applies.
+		s.hasEverRead, s.queueFullFor, s.peakAcceptedConns, s.lastBusyAt = false, 0, 0, time.Time{}
 	}
-	s.most = max(s.most, l.accepted)
-	return l.finding(most, isFull)
+	s.peakAcceptedConns = max(s.peakAcceptedConns, scan.acceptedConns)
+	return scan.result(fullest, isFull)
 }
 
-func (l *Look) finding(most queue, isFull bool) Finding {
-	s := l.s
-	waiting, stuck, longest := s.stuck()
-	f := Finding{Connections: l.clients, Uneasy: isFull || (l.fresh || !l.read) && (waiting > 0 || most.waiting > 0)}
+func (scan *Scan) result(fullest acceptQueue, isFull bool) ScanResult {
+	s := scan.tracker
+	waiting, stuck, longest := s.countStuckConns()
+	f := ScanResult{ClientConnections: scan.clientConns, NeedsRecheck: isFull || (scan.isAfterGap || !scan.hasRead) && (waiting > 0 || fullest.length > 0)}
 	switch {
-	case len(l.queues) == 0:
-		f.Word, f.Detail = Closed, "nothing listens on the port"
-	case l.busy(), s.wasBusy(l.now):
-		f.Word, f.Uneasy = Busy, true
-		f.Detail = fmt.Sprintf("it only handles %d connections at a time, and new ones wait. Give the server more workers, or a shorter keep-alive time", s.most)
-	case s.reads && isFull && s.full >= s.window:
-		f.Word = QueueFull
-		f.Detail = fmt.Sprintf("%d connections are in the accept queue (limit %d), and the server has accepted none for %v", most.waiting, most.limit, rounded(s.full))
-	case s.reads && stuck >= leastStuck:
-		f.Word = Unread
+	case len(scan.acceptQueues) == 0:
+		f.State, f.Detail = Closed, "nothing listens on the port"
+	case scan.detectBusy(), s.wasRecentlyBusy(scan.now):
+		f.State, f.NeedsRecheck = Busy, true
+		f.Detail = fmt.Sprintf("it only handles %d connections at a time, and new ones wait. Give the server more workers, or a shorter keep-alive time", s.peakAcceptedConns)
+	case s.hasEverRead && isFull && s.queueFullFor >= s.window:
+		f.State = QueueFull
+		f.Detail = fmt.Sprintf("%d connections are in the accept queue (limit %d), and the server has accepted none for %v", fullest.length, fullest.limit, roundTo100ms(s.queueFullFor))
+	case s.hasEverRead && stuck >= minStuckConns:
+		f.State = Unread
 		f.Detail = fmt.Sprintf("%d bytes on %d of %d connections are unread, and the server has read nothing for %v",
-			l.unread, l.waiting, l.all, rounded(longest))
-	case s.reads && s.quiet < s.patience() || l.waiting > 0:
-		f.Word, f.Detail = Reading, "it reads what arrives"
+			scan.unreadBytes, scan.unreadConns, scan.totalConns, roundTo100ms(longest))
+	case s.hasEverRead && s.sinceLastRead < s.readTimeout() || scan.unreadConns > 0:
+		f.State, f.Detail = Reading, "it reads what arrives"
 	default:
-		f.Word, f.Detail = Idle, "there is no unread data"
+		f.State, f.Detail = Idle, "there is no unread data"
 	}
 	return f
 }
 
-// busy reports whether the server handles few connections at a time, and works on them. It works
-// if it has read from one of them since another connection started to wait in the queue.
-func (l *Look) busy() bool {
-	busy := l.accepted > 0 && l.accepted <= FewWorkers && l.accepted >= l.s.most &&
-		l.waited >= kept && l.lastRead >= 0 && l.lastRead < min(l.waited-meanwhile, l.s.patience())
+// detectBusy reports whether the server handles few connections at a time and works on them, and if so
+// records the time. The server works if it has read from one of them since another connection started to wait
+// in the queue.
+func (scan *Scan) detectBusy() bool {
+	busy := scan.acceptedConns > 0 && scan.acceptedConns <= MaxBusyWorkers && scan.acceptedConns >= scan.tracker.peakAcceptedConns &&
+		scan.longestQueueWait >= minBusyQueueWait && scan.newestReadAge >= 0 && scan.newestReadAge < min(scan.longestQueueWait-minBusyReadDelay, scan.tracker.readTimeout())
 	if busy {
-		l.s.busyAt = l.now
+		scan.tracker.lastBusyAt = scan.now
 	}
 	return busy
 }
 
-// wasBusy reports whether the server was busy a moment ago and has read since. It now answers the
-// requests that had to wait. These late answers don't mean that it hangs either.
-func (s *Server) wasBusy(now time.Time) bool {
-	return !s.busyAt.IsZero() && now.Sub(s.busyAt) < s.patience() && s.quiet < s.patience()/2
+// wasRecentlyBusy reports whether the server was busy a moment ago and has read since. Such a server now
+// answers the requests that had to wait, and these late answers don't mean that it hangs.
+func (s *Tracker) wasRecentlyBusy(now time.Time) bool {
+	return !s.lastBusyAt.IsZero() && now.Sub(s.lastBusyAt) < s.readTimeout() && s.sinceLastRead < s.readTimeout()/2
 }
 
-// stuck returns how many connections have waited since the server last read anything, and how many
+// countStuckConns returns how many connections have waited since the server last read anything, and how many
 // of these for too long. longest is the longest wait.
-func (s *Server) stuck() (waiting, stuck int, longest time.Duration) {
+func (s *Tracker) countStuckConns() (waiting, stuck int, longest time.Duration) {
 	for _, c := range s.connections {
-		if !c.waiting || c.old || c.stuck > s.quiet {
+		if !c.hasUnreadData || c.isAgeUnknown || c.stuckFor > s.sinceLastRead {
 			continue
 		}
 		waiting++
-		if c.stuck >= s.patience() {
-			stuck, longest = stuck+1, max(longest, c.stuck)
+		if c.stuckFor >= s.readTimeout() {
+			stuck, longest = stuck+1, max(longest, c.stuckFor)
 		}
 	}
 	return waiting, stuck, longest
 }
 
-func (s *Server) patience() time.Duration { return s.window + ReadWithin }
+func (s *Tracker) readTimeout() time.Duration { return s.window + ReadGracePeriod }
 
-// fullest returns the queue that is closest to its limit.
-func (l *Look) fullest() queue {
-	var most queue
-	for _, q := range l.queues {
-		if q.waiting*max(most.limit, 1) >= most.waiting*max(q.limit, 1) {
-			most = q
+// fullestQueue returns the queue that is closest to its limit.
+func (scan *Scan) fullestQueue() acceptQueue {
+	var fullest acceptQueue
+	for _, q := range scan.acceptQueues {
+		if q.length*max(fullest.limit, 1) >= fullest.length*max(q.limit, 1) {
+			fullest = q
 		}
 	}
-	return most
+	return fullest
 }
 
-// tracks reports whether a connection belongs to the sample. As long as level doesn't change, the
-// answer stays the same.
-func (s *Server) tracks(id uint64) bool {
+// isSampled reports whether a connection belongs to the sample. The result is stable as long as sampleShift
+// doesn't change.
+func (s *Tracker) isSampled(id uint64) bool {
 	// IDs count up, so they are mixed with the finaliser of MurmurHash3.
 	id = (id ^ id>>33) * 0xff51afd7ed558ccd
 	id = (id ^ id>>33) * 0xc4ceb9fe1a85ec53
-	return (id^id>>33)&(1<<s.level-1) == 0
+	return (id^id>>33)&(1<<s.sampleShift-1) == 0
 }
 
-// thin halves the sample.
-func (s *Server) thin() {
-	s.level++
+func (s *Tracker) halveSample() {
+	s.sampleShift++
 	for id := range s.connections {
-		if !s.tracks(id) {
+		if !s.isSampled(id) {
 			delete(s.connections, id)
 		}
 	}
 }
 
-func rounded(d time.Duration) time.Duration { return d.Round(100 * time.Millisecond) }
+func roundTo100ms(d time.Duration) time.Duration { return d.Round(100 * time.Millisecond) }

@@ -11,56 +11,56 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// askedAtOnce is the number of connections to ask about before the answers are read. Until then, the
-// answers stay in the socket's buffer of 208 KiB. Each takes about 2 KiB.
-const askedAtOnce = 32
+// lookupBatchSize is how many sock_diag requests are sent before their responses are read. Until then, the
+// responses stay in the socket's buffer of 208 KiB. Each takes about 2 KiB.
+const lookupBatchSize = 32
 
-// Conn asks the kernel about one network namespace. Its methods work on every thread, and may be
-// called concurrently.
-type Conn struct {
+// DiagConn is a sock_diag netlink connection for one network namespace. Its methods work on every thread, and
+// may be called concurrently.
+type DiagConn struct {
 	netlinkSocket
-	// stats are the files that count IPv4 and IPv6 sockets. They show the namespace in which they
-	// were opened. Without IPv6, there is only one.
-	stats []*os.File
+	// sockstatFiles count the IPv4 and IPv6 sockets of the namespace in which the files were opened. Without
+	// IPv6, there is only one file.
+	sockstatFiles []*os.File
 }
 
-// Open connects to the kernel for a network namespace. Nil means the namespace of the caller. ns
-// may be closed afterwards.
-func Open(ns *os.File) (*Conn, error) {
-	c := &Conn{netlinkSocket: netlinkSocket{fd: -1}}
+// Open opens a sock_diag connection in the network namespace ns. A nil ns means the namespace of the caller.
+// ns may be closed afterwards.
+func Open(ns *os.File) (*DiagConn, error) {
+	c := &DiagConn{netlinkSocket: netlinkSocket{fd: -1}}
 	open := func() error {
 		if err := c.open(unix.NETLINK_SOCK_DIAG); err != nil {
-			return fmt.Errorf("open a sock_diag socket: %w", meaning(err))
+			return fmt.Errorf("open a sock_diag socket: %w", translateError(err))
 		}
 		for _, name := range []string{"sockstat", "sockstat6"} {
-			if f, err := os.Open("/proc/thread-self/net/" + name); err == nil { // otherwise InUse returns an error, or counts only the other IP version
-				c.stats = append(c.stats, f)
+			if f, err := os.Open("/proc/thread-self/net/" + name); err == nil { // otherwise CountInUse returns an error, or counts only the other IP version
+				c.sockstatFiles = append(c.sockstatFiles, f)
 			}
 		}
 		return nil
 	}
-	return c, Do(ns, open)
+	return c, RunInNamespace(ns, open)
 }
 
 // Close closes the connection to the kernel.
-func (c *Conn) Close() error {
-	for _, f := range c.stats {
-		_ = f.Close() // it was only read
+func (c *DiagConn) Close() error {
+	for _, f := range c.sockstatFiles {
+		_ = f.Close() // the file was only read
 	}
 	return c.close()
 }
 
-// InUse returns the number of TCP sockets in the namespace, except those in the state TIME_WAIT.
+// CountInUse returns the number of IsTCP sockets in the namespace, except those in the state TIME_WAIT.
 // This is cheap, because the kernel keeps this number.
-func (c *Conn) InUse() (int, error) {
+func (c *DiagConn) CountInUse() (int, error) {
 	c.lock()
 	defer c.unlock()
-	if len(c.stats) == 0 {
+	if len(c.sockstatFiles) == 0 {
 		return 0, fmt.Errorf("read how many sockets there are: %w", os.ErrNotExist)
 	}
 	sum := 0
-	for _, f := range c.stats {
-		n, err := c.inUse(f)
+	for _, f := range c.sockstatFiles {
+		n, err := c.readSockstat(f)
 		if err != nil {
 			return 0, err
 		}
@@ -69,25 +69,25 @@ func (c *Conn) InUse() (int, error) {
 	return sum, nil
 }
 
-// FamiliesInUse returns the IP versions that may have TCP sockets in the namespace. To list the sockets of one
-// version, the kernel goes through those of the whole machine, so it pays to leave out the others.
-func (c *Conn) FamiliesInUse() (used []Family) {
+// FamiliesInUse returns the IP versions that may have IsTCP sockets in the namespace. To list the sockets of
+// one version, the kernel scans those of the whole machine, so skipping an unused version saves time.
+func (c *DiagConn) FamiliesInUse() (used []Family) {
 	c.lock()
 	defer c.unlock()
 	all := []Family{FamilyIPv4, FamilyIPv6}
-	if len(c.stats) != len(all) {
+	if len(c.sockstatFiles) != len(all) {
 		return all
 	}
-	for i, f := range c.stats {
-		if n, err := c.inUse(f); n > 0 || err != nil {
+	for i, f := range c.sockstatFiles {
+		if n, err := c.readSockstat(f); n > 0 || err != nil {
 			used = append(used, all[i])
 		}
 	}
 	return used
 }
 
-// inUse reads one of the files stats. The caller holds the lock.
-func (c *Conn) inUse(f *os.File) (int, error) {
+// readSockstat returns the number of IsTCP sockets from one of sockstatFiles. The caller holds the lock.
+func (c *DiagConn) readSockstat(f *os.File) (int, error) {
 	n, err := f.ReadAt(c.buf[:], 0)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return 0, fmt.Errorf("read how many sockets there are: %w", err)
@@ -95,9 +95,9 @@ func (c *Conn) inUse(f *os.File) (int, error) {
 	return parseInUse(c.buf[:n])
 }
 
-// List calls each for every socket that matches the query, in no particular order. If each returns
-// an error, List returns it. each must not use the Conn.
-func (c *Conn) List(ctx context.Context, q Query, each func(Socket) error) error {
+// List calls visit for every socket that matches the query, in no particular order. If visit returns an
+// error, List returns it. visit must not use the DiagConn.
+func (c *DiagConn) List(ctx context.Context, q Query, visit func(Socket) error) error {
 	c.lock()
 	defer c.unlock()
 	states, extensions := uint32(0), uint8(0)
@@ -107,48 +107,48 @@ func (c *Conn) List(ctx context.Context, q Query, each func(Socket) error) error
 	if states == 0 {
 		states = 1 << Established
 	}
-	if q.Info {
-		extensions = 1 << (attributeInfo - 1)
+	if q.WithTCPInfo {
+		extensions = 1 << (attrInetDiagInfo - 1)
 	}
 	families := q.Families
 	if len(families) == 0 {
 		families = []Family{FamilyIPv4, FamilyIPv6}
 	}
 	for _, family := range families {
-		err := c.ask(request{
-			kind: unix.SOCK_DIAG_BY_FAMILY, flags: unix.NLM_F_REQUEST | unix.NLM_F_DUMP,
-			id: anyOf(uint8(family), q.Port), states: states, extensions: extensions,
+		err := c.sendRequest(diagRequest{
+			messageType: unix.SOCK_DIAG_BY_FAMILY, flags: unix.NLM_F_REQUEST | unix.NLM_F_DUMP,
+			id: wildcardID(uint8(family), q.LocalPort), stateMask: states, extensionMask: extensions,
 		})
 		if err != nil {
-			return fmt.Errorf("ask for sockets: %w", meaning(err))
+			return fmt.Errorf("ask for sockets: %w", translateError(err))
 		}
-		err = c.listed(ctx, q, each)
+		err = c.readListResponse(ctx, q, visit)
 		if errors.Is(err, unix.ENOENT) { // the kernel lacks the module for this kind of socket
 			err = ErrUnsupported
 		}
 		if err != nil {
-			return fmt.Errorf("list sockets: %w", meaning(err))
+			return fmt.Errorf("list sockets: %w", translateError(err))
 		}
 	}
 	return nil
 }
 
-// listed reads the answer to a query. It always reads to the end. Otherwise the rest would look
-// like the answer to the next query.
-func (c *Conn) listed(ctx context.Context, q Query, each func(Socket) error) error {
-	var stop error
+// readListResponse reads the response to a query. It always reads to the end, because the rest would
+// otherwise look like the response to the next query.
+func (c *DiagConn) readListResponse(ctx context.Context, q Query, visit func(Socket) error) error {
+	var stopErr error
 	for {
-		if stop == nil {
-			stop = ctx.Err()
+		if stopErr == nil {
+			stopErr = ctx.Err()
 		}
-		done, err := c.receive(func(m message) error {
+		done, err := c.receive(func(m netlinkMessage) error {
 			s, err := parseSocket(m.body)
 			if err != nil {
 				return err
 			}
 			// Old kernels don't filter by port.
-			if stop == nil && (q.Port == 0 || s.Local.Port() == q.Port) {
-				stop = each(s)
+			if stopErr == nil && (q.LocalPort == 0 || s.Local.Port() == q.LocalPort) {
+				stopErr = visit(s)
 			}
 			return nil
 		})
@@ -156,54 +156,54 @@ func (c *Conn) listed(ctx context.Context, q Query, each func(Socket) error) err
 			return err
 		}
 		if done {
-			return stop
+			return stopErr
 		}
 	}
 }
 
-// Look calls each for every one of the connections that is still established, in the same order and
-// with the current state. It is much cheaper than List. each must not use the Conn.
-func (c *Conn) Look(ctx context.Context, connections []Socket, each func(Socket)) error {
+// Refresh calls visit with the current state of each given connection that is still established, in the given
+// order. It is much cheaper than List. visit must not use the DiagConn.
+func (c *DiagConn) Refresh(ctx context.Context, connections []Socket, visit func(Socket)) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 	c.lock()
 	defer c.unlock()
-	for some := range slices.Chunk(connections, askedAtOnce) {
-		if err := c.look(some, each); err != nil {
+	for batch := range slices.Chunk(connections, lookupBatchSize) {
+		if err := c.refreshBatch(batch, visit); err != nil {
 			return fmt.Errorf("look at connections: %w", err)
 		}
 	}
 	return nil
 }
 
-func (c *Conn) look(connections []Socket, each func(Socket)) error {
-	questions := c.buf[:0]
+func (c *DiagConn) refreshBatch(connections []Socket, visit func(Socket)) error {
+	requests := c.buf[:0]
 	last := c.seq
 	for _, s := range connections {
-		if s.id.valid() {
+		if s.id.isValid() {
 			c.seq++
-			r := request{kind: unix.SOCK_DIAG_BY_FAMILY, flags: unix.NLM_F_REQUEST, id: s.id, states: 1 << Established, extensions: 1 << (attributeInfo - 1)}
-			questions = r.append(questions, c.seq)
+			r := diagRequest{messageType: unix.SOCK_DIAG_BY_FAMILY, flags: unix.NLM_F_REQUEST, id: s.id, stateMask: 1 << Established, extensionMask: 1 << (attrInetDiagInfo - 1)}
+			requests = r.appendTo(requests, c.seq)
 		}
 	}
-	if len(questions) == 0 {
+	if len(requests) == 0 {
 		return nil
 	}
-	if err := c.send(questions); err != nil {
+	if err := c.send(requests); err != nil {
 		return err
 	}
 	// The kernel answers each request with the socket or with an error, in the order of the
 	// requests.
 	for last != c.seq {
-		err := c.read(func(m message) error {
+		err := c.readDatagram(func(m netlinkMessage) error {
 			if m.seq-last-1 >= c.seq-last {
 				return nil // a late answer to an earlier request
 			}
 			last = m.seq
-			switch m.kind {
-			case typeError:
-				number, err := m.failure()
+			switch m.messageType {
+			case messageTypeError:
+				number, err := m.errno()
 				if err == nil && number != 0 && unix.Errno(number) != unix.ENOENT {
 					err = unix.Errno(number)
 				}
@@ -211,7 +211,7 @@ func (c *Conn) look(connections []Socket, each func(Socket)) error {
 			case unix.SOCK_DIAG_BY_FAMILY:
 				s, err := parseSocket(m.body)
 				if err == nil && s.State == Established {
-					each(s)
+					visit(s)
 				}
 				return err
 			}
@@ -226,7 +226,7 @@ func (c *Conn) look(connections []Socket, each func(Socket)) error {
 
 // Destroy closes a connection. The other side gets a reset, and the socket's own process the error
 // ECONNABORTED. Destroy returns ErrGone if the connection has already ended.
-func (c *Conn) Destroy(ctx context.Context, s Socket) error {
+func (c *DiagConn) Destroy(ctx context.Context, s Socket) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -234,7 +234,7 @@ func (c *Conn) Destroy(ctx context.Context, s Socket) error {
 		return fmt.Errorf("destroy the socket %v: %w", s.Local, ErrNotConnected)
 	}
 	// Without a cookie, the kernel could close the listening socket instead.
-	if !s.id.valid() {
+	if !s.id.isValid() {
 		return fmt.Errorf("destroy the connection of %v: %w", s.Remote, ErrGone)
 	}
 	c.lock()
@@ -246,35 +246,35 @@ func (c *Conn) Destroy(ctx context.Context, s Socket) error {
 }
 
 // destroy closes a socket. The caller holds the lock.
-func (c *Conn) destroy(id identity) error {
-	err := c.ask(request{kind: unix.SOCK_DESTROY, flags: unix.NLM_F_REQUEST | unix.NLM_F_ACK, id: id, states: 1 << Established})
+func (c *DiagConn) destroy(id socketID) error {
+	err := c.sendRequest(diagRequest{messageType: unix.SOCK_DESTROY, flags: unix.NLM_F_REQUEST | unix.NLM_F_ACK, id: id, stateMask: 1 << Established})
 	if err == nil {
-		err = c.receiveAll(discard)
+		err = c.receiveAll(discardMessage)
 	}
 	switch {
 	case errors.Is(err, unix.ENOENT):
 		return ErrGone
 	case errors.Is(err, unix.EOPNOTSUPP):
-		return ErrCannotEnd
+		return ErrDestroyUnsupported
 	}
-	return meaning(err)
+	return translateError(err)
 }
 
-// CanDestroy returns ErrCannotEnd if this kernel can't close connections. To find out, it tries to
-// close a socket that doesn't exist. This needs no privileges.
-func (c *Conn) CanDestroy() error {
+// CheckDestroySupport returns ErrDestroyUnsupported if this kernel can't close connections. To find out, it
+// tries to close a socket that doesn't exist, which needs no privileges.
+func (c *DiagConn) CheckDestroySupport() error {
 	c.lock()
 	defer c.unlock()
-	nobody := anyOf(familyIPv4, 1)
-	nobody.id[idSize-1] = 1 // no socket has this cookie
-	if err := c.destroy(nobody); !errors.Is(err, ErrGone) {
+	nonexistent := wildcardID(familyIPv4, 1)
+	nonexistent.raw[socketIDSize-1] = 1 // no socket has this cookie
+	if err := c.destroy(nonexistent); !errors.Is(err, ErrGone) {
 		return err
 	}
 	return nil
 }
 
-// meaning translates errors of the kernel into the errors of this package.
-func meaning(err error) error {
+// translateError translates errors of the kernel into the errors of this package.
+func translateError(err error) error {
 	switch {
 	case errors.Is(err, unix.EPERM), errors.Is(err, unix.EACCES):
 		return fmt.Errorf("%w (%w)", ErrNotPermitted, err)
@@ -284,8 +284,7 @@ func meaning(err error) error {
 	return err
 }
 
-// ask sends a request.
-func (c *Conn) ask(r request) error {
+func (c *DiagConn) sendRequest(r diagRequest) error {
 	c.seq++
-	return c.send(r.append(c.buf[:0], c.seq))
+	return c.send(r.appendTo(c.buf[:0], c.seq))
 }

@@ -20,13 +20,13 @@ func TestKernelErrorsAreClassified(t *testing.T) {
 		{"the kernel is built without it", unix.EOPNOTSUPP, ErrUnsupported},
 		{"anything else", unix.EIO, unix.EIO},
 	} {
-		if got := meaning(fmt.Errorf("doing it: %w", c.err)); !errors.Is(got, c.want) {
+		if got := translateError(fmt.Errorf("doing it: %w", c.err)); !errors.Is(got, c.want) {
 			t.Errorf("%s: %v, want %v", c.name, got, c.want)
 		}
 	}
 }
 
-// The kernel gives the same answer for TCP sockets if the module tcp_diag can't be loaded.
+// The kernel gives the same answer for IsTCP sockets if the module tcp_diag can't be loaded.
 func TestListReturnsErrUnsupportedWithoutKernelModule(t *testing.T) {
 	c, err := Open(nil)
 	if err != nil {
@@ -39,18 +39,18 @@ func TestListReturnsErrUnsupportedWithoutKernelModule(t *testing.T) {
 	}
 }
 
-func TestCanDestroyReportsMissingKernelSupport(t *testing.T) {
+func TestCheckDestroySupportReportsMissingKernelSupport(t *testing.T) {
 	c, err := Open(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	// Kernels differ, so the result only has to be one of these. The tests of Destroy check that it
-	// is true.
-	if err := c.CanDestroy(); err != nil && !errors.Is(err, ErrUnsupported) {
+	// Kernels differ, so the result may be nil or ErrUnsupported. The tests of Destroy check that the result
+	// is correct.
+	if err := c.CheckDestroySupport(); err != nil && !errors.Is(err, ErrUnsupported) {
 		t.Error(err)
 	}
-	if errors.Is(ErrUnsupported, ErrCannotEnd) || !errors.Is(ErrCannotEnd, ErrUnsupported) {
+	if errors.Is(ErrUnsupported, ErrDestroyUnsupported) || !errors.Is(ErrDestroyUnsupported, ErrUnsupported) {
 		t.Error("a kernel that can't close connections isn't distinguished from one that can't list them")
 	}
 }

@@ -12,16 +12,16 @@ import (
 // Conntrack is the conntrack table of one network namespace. It needs CAP_NET_ADMIN.
 //
 // The Go libraries for conntrack read a whole table into memory. A busy node has hundreds of thousands of
-// entries, which don't fit into the severer's limit.
+// entries, which exceed the severer's memory limit.
 type Conntrack struct{ netlinkSocket }
 
-// OpenConntrack connects to the table of a network namespace, and checks that it can be read. Nil means the
-// namespace of the caller. ns may be closed afterwards.
+// OpenConntrack connects to the conntrack table of the network namespace ns, and checks that the table can be
+// read. A nil ns means the namespace of the caller. ns may be closed afterwards.
 func OpenConntrack(ns *os.File) (*Conntrack, error) {
 	c := &Conntrack{netlinkSocket{fd: -1}}
-	err := Do(ns, func() error { return c.open(unix.NETLINK_NETFILTER) })
+	err := RunInNamespace(ns, func() error { return c.open(unix.NETLINK_NETFILTER) })
 	if err == nil {
-		if err = c.exchange(conntrackGetStats, unix.NLM_F_ACK, nil, discard); err != nil {
+		if err = c.roundTrip(conntrackGetStats, unix.NLM_F_ACK, nil, discardMessage); err != nil {
 			_ = c.close() // nothing was changed
 		}
 	}
@@ -31,7 +31,7 @@ func OpenConntrack(ns *os.File) (*Conntrack, error) {
 	case errors.Is(err, ErrNotPermitted):
 		return nil, err
 	case err != nil:
-		return nil, fmt.Errorf("open the conntrack table: %w", meaning(err))
+		return nil, fmt.Errorf("open the conntrack table: %w", translateError(err))
 	}
 	return c, nil
 }
@@ -39,47 +39,47 @@ func OpenConntrack(ns *os.File) (*Conntrack, error) {
 // Close closes the connection to the kernel.
 func (c *Conntrack) Close() error { return c.close() }
 
-// List calls each for every flow, of both IP versions. each must not use the Conntrack.
-func (c *Conntrack) List(each func(Flow)) error {
-	err := c.exchange(conntrackGet, unix.NLM_F_DUMP, nil, func(m message) error {
-		f, err := parseFlow(m.body)
+// List calls visit for every entry, of both IP versions. visit must not use the Conntrack.
+func (c *Conntrack) List(visit func(ConntrackEntry)) error {
+	err := c.roundTrip(conntrackGet, unix.NLM_F_DUMP, nil, func(m netlinkMessage) error {
+		f, err := parseConntrackEntry(m.body)
 		if err == nil {
-			each(f)
+			visit(f)
 		}
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("list the conntrack table: %w", meaning(err))
+		return fmt.Errorf("list the conntrack table: %w", translateError(err))
 	}
 	return nil
 }
 
-// Delete removes a flow that List has returned. Its next packet is routed like the first one of a new flow.
-// Delete returns ErrGone if the flow has ended, also if a new flow has its addresses.
-func (c *Conntrack) Delete(f Flow) error {
-	err := c.exchange(conntrackDelete, unix.NLM_F_ACK, &f, discard)
+// Delete removes an entry that List has returned. The flow's next packet is routed like the first packet of a
+// new flow. Delete returns ErrGone if the flow has ended, even if a new flow has the same addresses.
+func (c *Conntrack) Delete(f ConntrackEntry) error {
+	err := c.roundTrip(conntrackDelete, unix.NLM_F_ACK, &f, discardMessage)
 	switch {
 	case errors.Is(err, unix.ENOENT):
 		return ErrGone
 	case err != nil:
-		return fmt.Errorf("delete the conntrack entry of %v: %w", f.Source, meaning(err))
+		return fmt.Errorf("delete the conntrack entry of %v: %w", f.Source, translateError(err))
 	}
 	return nil
 }
 
-// exchange sends a request about one flow, or about all if about is nil. It reads the whole answer.
-func (c *Conntrack) exchange(kind, flags uint16, about *Flow, each func(message) error) error {
+// roundTrip sends a request about one flow, or about all flows if flow is nil, and reads the whole response.
+func (c *Conntrack) roundTrip(kind, flags uint16, flow *ConntrackEntry, visit func(netlinkMessage) error) error {
 	c.lock()
 	defer c.unlock()
 	c.seq++
 	b := append(appendHeader(c.buf[:0], 0, kind, unix.NLM_F_REQUEST|flags, c.seq), unix.AF_UNSPEC, unix.NFNETLINK_V0, 0, 0)
-	if about != nil {
-		b[headerSize] = about.family()
-		b = about.appendKey(b)
+	if flow != nil {
+		b[netlinkHeaderSize] = flow.family()
+		b = flow.appendKey(b)
 	}
 	binary.NativeEndian.PutUint32(b, uint32(len(b)))
 	if err := c.send(b); err != nil {
 		return err
 	}
-	return c.receiveAll(each)
+	return c.receiveAll(visit)
 }

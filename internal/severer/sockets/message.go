@@ -19,54 +19,55 @@ const (
 
 	protocolTCP = 6
 
-	headerSize = 16
-	idSize     = 48
-	// family, protocol, extensions, padding, states, id
-	requestSize = 8 + idSize
-	// family, state, timer, retransmissions, id, expires, queues, uid, inode
-	socketSize = 4 + idSize + 20
+	netlinkHeaderSize = 16
+	socketIDSize      = 48
+	// A request has the fields family, protocol, extensions, padding, states and ID.
+	diagRequestSize = 8 + socketIDSize
+	// An inet_diag_msg has the fields family, state, timer, retransmissions, ID, expires, queues, UID and
+	// inode.
+	diagMessageSize = 4 + socketIDSize + 20
 
-	typeError = 2
-	typeDone  = 3
+	messageTypeError = 2
+	messageTypeDone  = 3
 
-	// attributeInfo is the type INET_DIAG_INFO, whose value is a struct tcp_info.
-	attributeInfo = 2
-	// infoSize is how many bytes of tcp_info are needed, up to bytes_received. Linux sends them
+	// attrInetDiagInfo is the type INET_DIAG_INFO, whose value is a struct tcp_info.
+	attrInetDiagInfo = 2
+	// minTCPInfoSize is how many bytes of tcp_info are needed, up to bytes_received. Linux sends them
 	// since version 4.1.
-	infoSize = 136
+	minTCPInfoSize = 136
 )
 
 var errMalformed = errors.New("malformed message of the kernel")
 
-// identity identifies a socket in the kernel: its family, and a struct inet_diag_sockid with ports,
+// socketID identifies a socket in the kernel: its family, and a struct inet_diag_sockid with ports,
 // addresses, interface and cookie.
-type identity struct {
+type socketID struct {
 	family uint8
-	id     [idSize]byte
+	raw    [socketIDSize]byte
 }
 
 // cookie returns the unique number of the socket. 0 and all ones mean that there is none.
-func (i identity) cookie() uint64 { return binary.NativeEndian.Uint64(i.id[idSize-8:]) }
+func (i socketID) cookie() uint64 { return binary.NativeEndian.Uint64(i.raw[socketIDSize-8:]) }
 
-func (i identity) valid() bool {
+func (i socketID) isValid() bool {
 	c := i.cookie()
 	return (i.family == familyIPv4 || i.family == familyIPv6) && c != 0 && c != ^uint64(0)
 }
 
-// request asks the kernel for sockets, or to destroy one.
-type request struct {
-	kind, flags uint16
-	id          identity
-	states      uint32 // one bit per State
-	extensions  uint8  // one bit per attribute; bit 0 is for type 1
+// diagRequest asks the kernel for sockets, or to destroy one.
+type diagRequest struct {
+	messageType, flags uint16
+	id                 socketID
+	stateMask          uint32 // one bit per State
+	extensionMask      uint8  // one bit per attribute; bit 0 is for type 1
 }
 
-// append appends the request as a netlink message.
-func (r request) append(b []byte, seq uint32) []byte {
-	b = appendHeader(b, headerSize+requestSize, r.kind, r.flags, seq)
-	b = append(b, r.id.family, protocolTCP, r.extensions, 0)
-	b = binary.NativeEndian.AppendUint32(b, r.states)
-	return append(b, r.id.id[:]...)
+// appendTo appends the request as a netlink message.
+func (r diagRequest) appendTo(b []byte, seq uint32) []byte {
+	b = appendHeader(b, netlinkHeaderSize+diagRequestSize, r.messageType, r.flags, seq)
+	b = append(b, r.id.family, protocolTCP, r.extensionMask, 0)
+	b = binary.NativeEndian.AppendUint32(b, r.stateMask)
+	return append(b, r.id.raw[:]...)
 }
 
 // appendHeader appends the header of a netlink message. size includes the header.
@@ -78,37 +79,37 @@ func appendHeader(b []byte, size uint32, kind, flags uint16, seq uint32) []byte 
 	return binary.NativeEndian.AppendUint32(b, 0) // sender; the kernel knows it
 }
 
-// anyOf returns the identity for a list of all sockets with a local port.
-func anyOf(family uint8, port uint16) identity {
-	i := identity{family: family}
-	binary.BigEndian.PutUint16(i.id[:], port)
+// wildcardID returns the socketID that selects all sockets with a local port in a list request.
+func wildcardID(family uint8, port uint16) socketID {
+	i := socketID{family: family}
+	binary.BigEndian.PutUint16(i.raw[:], port)
 	return i
 }
 
-// message is a netlink message.
-type message struct {
-	kind uint16
-	seq  uint32
-	body []byte
+// netlinkMessage is a netlink message.
+type netlinkMessage struct {
+	messageType uint16
+	seq         uint32
+	body        []byte
 }
 
-// next splits off the first message. The results share the memory of b.
-func next(b []byte) (m message, rest []byte, err error) {
-	if len(b) < headerSize {
+// nextMessage splits off the first message. The results share the memory of b.
+func nextMessage(b []byte) (m netlinkMessage, rest []byte, err error) {
+	if len(b) < netlinkHeaderSize {
 		return m, nil, fmt.Errorf("%w: %d bytes are no header", errMalformed, len(b))
 	}
 	size := binary.NativeEndian.Uint32(b)
-	if size < headerSize || uint64(size) > uint64(len(b)) {
+	if size < netlinkHeaderSize || uint64(size) > uint64(len(b)) {
 		return m, nil, fmt.Errorf("%w: it has %d bytes and says %d", errMalformed, len(b), size)
 	}
-	m = message{kind: binary.NativeEndian.Uint16(b[4:]), seq: binary.NativeEndian.Uint32(b[8:]), body: b[headerSize:size]}
-	return m, b[min(align(int(size)), len(b)):], nil
+	m = netlinkMessage{messageType: binary.NativeEndian.Uint16(b[4:]), seq: binary.NativeEndian.Uint32(b[8:]), body: b[netlinkHeaderSize:size]}
+	return m, b[min(alignTo4(int(size)), len(b)):], nil
 }
 
-// failure returns the error number in a message of type typeError or typeDone. 0 means no error.
-func (m message) failure() (int32, error) {
+// errno returns the error number in a message of type messageTypeError or messageTypeDone. 0 means no error.
+func (m netlinkMessage) errno() (int32, error) {
 	if len(m.body) < 4 {
-		if m.kind == typeDone {
+		if m.messageType == messageTypeDone {
 			return 0, nil // older kernels send no number
 		}
 		return 0, fmt.Errorf("%w: an error without a number", errMalformed)
@@ -122,49 +123,49 @@ func (m message) failure() (int32, error) {
 
 // parseSocket reads an inet_diag_msg with its attributes.
 func parseSocket(b []byte) (Socket, error) {
-	if len(b) < socketSize {
+	if len(b) < diagMessageSize {
 		return Socket{}, fmt.Errorf("%w: %d bytes are no socket", errMalformed, len(b))
 	}
-	s := Socket{State: State(b[1]), Timeouts: b[3], id: identity{family: b[0]}}
-	copy(s.id.id[:], b[4:])
+	s := Socket{State: State(b[1]), RetransmitTimeouts: b[3], id: socketID{family: b[0]}}
+	copy(s.id.raw[:], b[4:])
 	var err error
-	if s.Local, s.Remote, err = s.id.ends(); err != nil {
+	if s.Local, s.Remote, err = s.id.addresses(); err != nil {
 		return Socket{}, err
 	}
 	s.Cookie = s.id.cookie()
-	counts := b[4+idSize:]
+	counts := b[4+socketIDSize:]
 	s.ReadQueue, s.WriteQueue = binary.NativeEndian.Uint32(counts[4:]), binary.NativeEndian.Uint32(counts[8:])
 	s.Inode = binary.NativeEndian.Uint32(counts[16:])
-	for rest := b[socketSize:]; len(rest) > 0; {
+	for rest := b[diagMessageSize:]; len(rest) > 0; {
 		var kind uint16
 		var value []byte
-		if kind, value, rest, err = attribute(rest); err != nil {
+		if kind, value, rest, err = nextAttribute(rest); err != nil {
 			return Socket{}, err
 		}
-		if kind == attributeInfo && len(value) >= infoSize {
-			s.Info = parseInfo(value)
+		if kind == attrInetDiagInfo && len(value) >= minTCPInfoSize {
+			s.Info = parseTCPInfo(value)
 		}
 	}
 	return s, nil
 }
 
-// ends returns the two addresses of a socket.
-func (i identity) ends() (local, remote netip.AddrPort, err error) {
+// addresses returns the two addresses of a socket.
+func (i socketID) addresses() (local, remote netip.AddrPort, err error) {
 	var l, r netip.Addr
 	switch i.family {
 	case familyIPv4:
-		l, r = netip.AddrFrom4([4]byte(i.id[4:])), netip.AddrFrom4([4]byte(i.id[20:]))
+		l, r = netip.AddrFrom4([4]byte(i.raw[4:])), netip.AddrFrom4([4]byte(i.raw[20:]))
 	case familyIPv6:
-		l, r = netip.AddrFrom16([16]byte(i.id[4:])).Unmap(), netip.AddrFrom16([16]byte(i.id[20:])).Unmap()
+		l, r = netip.AddrFrom16([16]byte(i.raw[4:])).Unmap(), netip.AddrFrom16([16]byte(i.raw[20:])).Unmap()
 	default:
 		return local, remote, fmt.Errorf("%w: family %d is not of the internet", errMalformed, i.family)
 	}
-	return netip.AddrPortFrom(l, binary.BigEndian.Uint16(i.id[:])), netip.AddrPortFrom(r, binary.BigEndian.Uint16(i.id[2:])), nil
+	return netip.AddrPortFrom(l, binary.BigEndian.Uint16(i.raw[:])), netip.AddrPortFrom(r, binary.BigEndian.Uint16(i.raw[2:])), nil
 }
 
-// attribute splits off the first attribute: its length (which includes the header of four bytes),
+// nextAttribute splits off the first attribute: its length (which includes the header of four bytes),
 // its type and its value.
-func attribute(b []byte) (kind uint16, value, rest []byte, err error) {
+func nextAttribute(b []byte) (kind uint16, value, rest []byte, err error) {
 	if len(b) < 4 {
 		return 0, nil, nil, fmt.Errorf("%w: %d bytes are no attribute", errMalformed, len(b))
 	}
@@ -172,21 +173,21 @@ func attribute(b []byte) (kind uint16, value, rest []byte, err error) {
 	if size < 4 || size > len(b) {
 		return 0, nil, nil, fmt.Errorf("%w: an attribute has %d bytes and says %d", errMalformed, len(b), size)
 	}
-	return binary.NativeEndian.Uint16(b[2:]), b[4:size], b[min(align(size), len(b)):], nil
+	return binary.NativeEndian.Uint16(b[2:]), b[4:size], b[min(alignTo4(size), len(b)):], nil
 }
 
-// parseInfo reads a struct tcp_info of at least infoSize bytes.
-func parseInfo(b []byte) *Info {
+// parseTCPInfo reads a struct tcp_info of at least minTCPInfoSize bytes.
+func parseTCPInfo(b []byte) *TCPInfo {
 	u32 := func(at int) uint32 { return binary.NativeEndian.Uint32(b[at:]) }
-	info := &Info{
-		Unacknowledged:    u32(24),
-		SinceSent:         time.Duration(u32(44)) * time.Millisecond,
-		SinceReceived:     time.Duration(u32(52)) * time.Millisecond,
-		SinceAcknowledged: time.Duration(u32(56)) * time.Millisecond,
-		RoundTrip:         time.Duration(u32(68)) * time.Microsecond,
-		Retransmitted:     u32(100),
-		Acknowledged:      binary.NativeEndian.Uint64(b[120:]),
-		Received:          binary.NativeEndian.Uint64(b[128:]),
+	info := &TCPInfo{
+		UnackedSegments:       u32(24),
+		SinceSent:             time.Duration(u32(44)) * time.Millisecond,
+		SinceReceived:         time.Duration(u32(52)) * time.Millisecond,
+		SinceLastAck:          time.Duration(u32(56)) * time.Millisecond,
+		RTT:                   time.Duration(u32(68)) * time.Microsecond,
+		RetransmittedSegments: u32(100),
+		BytesAcked:            binary.NativeEndian.Uint64(b[120:]),
+		BytesReceived:         binary.NativeEndian.Uint64(b[128:]),
 	}
 	if len(b) >= 160 {
 		info.DataSegmentsReceived, info.DataSegmentsSent = u32(152), u32(156)
@@ -194,7 +195,7 @@ func parseInfo(b []byte) *Info {
 	return info
 }
 
-// parseInUse reads the number of TCP sockets from /proc/net/sockstat ("TCP: inuse 21 orphan 0 …")
+// parseInUse reads the number of IsTCP sockets from /proc/net/sockstat ("IsTCP: inuse 21 orphan 0 …")
 // or sockstat6 ("TCP6: inuse 3").
 func parseInUse(b []byte) (int, error) {
 	for line := range bytes.Lines(b) {
@@ -212,5 +213,5 @@ func parseInUse(b []byte) (int, error) {
 	return 0, fmt.Errorf("%w: it does not say how many TCP sockets are in use", errMalformed)
 }
 
-// align rounds up to a multiple of four. Messages and attributes start at such positions.
-func align(n int) int { return (n + 3) &^ 3 }
+// alignTo4 rounds up to a multiple of four. Messages and attributes start at such positions.
+func alignTo4(n int) int { return (n + 3) &^ 3 }

@@ -10,9 +10,9 @@ import (
 	"time"
 )
 
-// example returns a socket in the kernel's format.
-func example(family uint8, local, remote netip.AddrPort, cookie uint64, attributes ...byte) []byte {
-	b := make([]byte, socketSize)
+// encodeSocket returns a socket in the kernel's format.
+func encodeSocket(family uint8, local, remote netip.AddrPort, cookie uint64, attributes ...byte) []byte {
+	b := make([]byte, diagMessageSize)
 	b[0], b[1] = family, byte(Established)
 	id := b[4:]
 	binary.BigEndian.PutUint16(id, local.Port())
@@ -20,25 +20,25 @@ func example(family uint8, local, remote netip.AddrPort, cookie uint64, attribut
 	copy(id[4:20], local.Addr().AsSlice())
 	copy(id[20:36], remote.Addr().AsSlice())
 	binary.NativeEndian.PutUint64(id[40:], cookie)
-	binary.NativeEndian.PutUint32(b[4+idSize+4:], 18)
-	binary.NativeEndian.PutUint32(b[4+idSize+8:], 3)
-	binary.NativeEndian.PutUint32(b[4+idSize+16:], 4711)
+	binary.NativeEndian.PutUint32(b[4+socketIDSize+4:], 18)
+	binary.NativeEndian.PutUint32(b[4+socketIDSize+8:], 3)
+	binary.NativeEndian.PutUint32(b[4+socketIDSize+16:], 4711)
 	return append(b, attributes...)
 }
 
-func framed(kind uint16, seq uint32, body []byte) []byte {
-	b := make([]byte, headerSize, headerSize+len(body)+3)
-	binary.NativeEndian.PutUint32(b, uint32(headerSize+len(body)))
+func encodeMessage(kind uint16, seq uint32, body []byte) []byte {
+	b := make([]byte, netlinkHeaderSize, netlinkHeaderSize+len(body)+3)
+	binary.NativeEndian.PutUint32(b, uint32(netlinkHeaderSize+len(body)))
 	binary.NativeEndian.PutUint16(b[4:], kind)
 	binary.NativeEndian.PutUint32(b[8:], seq)
 	b = append(b, body...)
-	return append(b, make([]byte, align(len(b))-len(b))...)
+	return append(b, make([]byte, alignTo4(len(b))-len(b))...)
 }
 
 func TestParseSocketReadsAddressesAndCounters(t *testing.T) {
-	info := make([]byte, 4+infoSize+8)
+	info := make([]byte, 4+minTCPInfoSize+8)
 	binary.NativeEndian.PutUint16(info, uint16(len(info)))
-	binary.NativeEndian.PutUint16(info[2:], attributeInfo)
+	binary.NativeEndian.PutUint16(info[2:], attrInetDiagInfo)
 	binary.NativeEndian.PutUint32(info[4+52:], 1500)
 	binary.NativeEndian.PutUint64(info[4+128:], 1<<40)
 	other := []byte{5, 0, 8, 0, 1, 0, 0, 0} // another attribute of five bytes, with padding
@@ -53,7 +53,7 @@ func TestParseSocketReadsAddressesAndCounters(t *testing.T) {
 		{"an IPv4 client of a socket for both", familyIPv6, "[::ffff:10.0.0.1]:1883", "[::ffff:10.0.0.2]:40000", "10.0.0.2:40000"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			raw := example(c.family, netip.MustParseAddrPort(c.local), netip.MustParseAddrPort(c.remote), 99, append(other, info...)...)
+			raw := encodeSocket(c.family, netip.MustParseAddrPort(c.local), netip.MustParseAddrPort(c.remote), 99, append(other, info...)...)
 			s, err := parseSocket(raw)
 			if err != nil {
 				t.Fatal(err)
@@ -61,13 +61,13 @@ func TestParseSocketReadsAddressesAndCounters(t *testing.T) {
 			if s.Remote.String() != c.want || s.Local.Port() != 1883 || s.State != Established {
 				t.Errorf("got socket %+v", s)
 			}
-			if s.ReadQueue != 18 || s.WriteQueue != 3 || s.Inode != 4711 || s.id.cookie() != 99 || !s.id.valid() {
+			if s.ReadQueue != 18 || s.WriteQueue != 3 || s.Inode != 4711 || s.id.cookie() != 99 || !s.id.isValid() {
 				t.Errorf("got socket %+v", s)
 			}
-			if s.Info == nil || s.Info.SinceReceived != 1500*time.Millisecond || s.Info.Received != 1<<40 {
+			if s.Info == nil || s.Info.SinceReceived != 1500*time.Millisecond || s.Info.BytesReceived != 1<<40 {
 				t.Errorf("got counters %+v", s.Info)
 			}
-			if again := (request{kind: 1, flags: 2, id: s.id, states: 4, extensions: 5}).append(nil, 3); !bytes.Equal(again[headerSize+8:], raw[4:4+idSize]) {
+			if again := (diagRequest{messageType: 1, flags: 2, id: s.id, stateMask: 4, extensionMask: 5}).appendTo(nil, 3); !bytes.Equal(again[netlinkHeaderSize+8:], raw[4:4+socketIDSize]) {
 				t.Error("the request to destroy a socket doesn't name the listed one")
 			}
 		})
@@ -75,7 +75,7 @@ func TestParseSocketReadsAddressesAndCounters(t *testing.T) {
 }
 
 func TestMalformedKernelMessagesAreRefused(t *testing.T) {
-	good := example(familyIPv4, netip.MustParseAddrPort("10.0.0.1:1"), netip.MustParseAddrPort("10.0.0.2:2"), 1)
+	good := encodeSocket(familyIPv4, netip.MustParseAddrPort("10.0.0.1:1"), netip.MustParseAddrPort("10.0.0.2:2"), 1)
 	unix := bytes.Clone(good)
 	unix[0] = 1
 	for name, b := range map[string][]byte{
@@ -91,10 +91,10 @@ func TestMalformedKernelMessagesAreRefused(t *testing.T) {
 	}
 	for name, b := range map[string][]byte{
 		"half a header":            {16, 0, 0, 0},
-		"a message beyond the end": framed(1, 1, nil)[:headerSize-1],
-		"a message without itself": make([]byte, headerSize),
+		"a message beyond the end": encodeMessage(1, 1, nil)[:netlinkHeaderSize-1],
+		"a message without itself": make([]byte, netlinkHeaderSize),
 	} {
-		if _, _, err := next(b); !errors.Is(err, errMalformed) {
+		if _, _, err := nextMessage(b); !errors.Is(err, errMalformed) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -102,27 +102,27 @@ func TestMalformedKernelMessagesAreRefused(t *testing.T) {
 		"an error without a number": nil,
 		"a number that is no error": {1, 0, 0, 0},
 	} {
-		if _, err := (message{kind: typeError, body: body}).failure(); !errors.Is(err, errMalformed) {
+		if _, err := (netlinkMessage{messageType: messageTypeError, body: body}).errno(); !errors.Is(err, errMalformed) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 }
 
 func TestIncompleteSocketIdentityIsInvalid(t *testing.T) {
-	for name, i := range map[string]identity{
-		"no cookie": anyOf(familyIPv4, 1883),
-		"any cookie": func() identity {
-			i := anyOf(familyIPv6, 1883)
-			binary.NativeEndian.PutUint64(i.id[idSize-8:], ^uint64(0))
+	for name, i := range map[string]socketID{
+		"no cookie": wildcardID(familyIPv4, 1883),
+		"any cookie": func() socketID {
+			i := wildcardID(familyIPv6, 1883)
+			binary.NativeEndian.PutUint64(i.raw[socketIDSize-8:], ^uint64(0))
 			return i
 		}(),
-		"no family": func() identity {
-			i := anyOf(0, 1883)
-			binary.NativeEndian.PutUint64(i.id[idSize-8:], 1)
+		"no family": func() socketID {
+			i := wildcardID(0, 1883)
+			binary.NativeEndian.PutUint64(i.raw[socketIDSize-8:], 1)
 			return i
 		}(),
 	} {
-		if i.valid() {
+		if i.isValid() {
 			t.Errorf("%s: this counts as a socket", name)
 		}
 	}
@@ -149,30 +149,30 @@ func TestParseInUseReadsNumberOfSockets(t *testing.T) {
 	}
 }
 
-// Whatever the kernel sends, the functions must not read too far, and must end.
+// Whatever the kernel sends, the parsers must stay within the buffer and terminate.
 func FuzzMessages(f *testing.F) {
-	socket := example(familyIPv6, netip.MustParseAddrPort("[fd00::1]:1883"), netip.MustParseAddrPort("[fd00::2]:2"), 7, 4, 0, 1, 0)
-	f.Add(append(framed(20, 1, socket), framed(typeDone, 1, make([]byte, 4))...))
-	f.Add(framed(typeError, 1, []byte{254, 255, 255, 255}))
-	f.Add(framed(20, 1, socket[:50]))
-	original := Flow{Source: netip.MustParseAddrPort("10.0.0.1:2"), Destination: netip.MustParseAddrPort("10.0.0.2:80"), protocol: protocolTCP}.appendKey(nil)
+	socket := encodeSocket(familyIPv6, netip.MustParseAddrPort("[fd00::1]:1883"), netip.MustParseAddrPort("[fd00::2]:2"), 7, 4, 0, 1, 0)
+	f.Add(append(encodeMessage(20, 1, socket), encodeMessage(messageTypeDone, 1, make([]byte, 4))...))
+	f.Add(encodeMessage(messageTypeError, 1, []byte{254, 255, 255, 255}))
+	f.Add(encodeMessage(20, 1, socket[:50]))
+	original := ConntrackEntry{Source: netip.MustParseAddrPort("10.0.0.1:2"), Destination: netip.MustParseAddrPort("10.0.0.2:80"), protocol: protocolTCP}.appendKey(nil)
 	reply := bytes.Clone(original)
-	binary.NativeEndian.PutUint16(reply[2:], flowReply)
-	f.Add(framed(conntrackGet, 1, slices.Concat(make([]byte, netfilterHeaderSize), original, reply)))
+	binary.NativeEndian.PutUint16(reply[2:], attrReplyTuple)
+	f.Add(encodeMessage(conntrackGet, 1, slices.Concat(make([]byte, netfilterHeaderSize), original, reply)))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		for rest := b; len(rest) > 0; {
-			m, after, err := next(rest)
+			m, after, err := nextMessage(rest)
 			if err != nil {
 				return
 			}
-			if len(after) >= len(rest) || len(m.body) > len(rest)-headerSize {
+			if len(after) >= len(rest) || len(m.body) > len(rest)-netlinkHeaderSize {
 				t.Fatalf("%d of %d bytes are left", len(after), len(rest))
 			}
 			rest = after
-			if n, err := m.failure(); err == nil && (n < 0 || n > 4095) {
+			if n, err := m.errno(); err == nil && (n < 0 || n > 4095) {
 				t.Fatalf("error number %d", n)
 			}
-			if flow, err := parseFlow(m.body); err == nil && (!flow.Source.IsValid() || !flow.Destination.IsValid() || !flow.Backend.IsValid()) {
+			if flow, err := parseConntrackEntry(m.body); err == nil && (!flow.Source.IsValid() || !flow.Destination.IsValid() || !flow.Backend.IsValid()) {
 				t.Fatalf("got flow %+v", flow)
 			}
 			s, err := parseSocket(m.body)
@@ -182,7 +182,7 @@ func FuzzMessages(f *testing.F) {
 			if !s.Local.Addr().IsValid() || s.Local.Addr().Is4In6() || s.Remote.Addr().Is4In6() {
 				t.Fatalf("got socket %+v", s)
 			}
-			if !bytes.Equal(s.id.id[:], m.body[4:4+idSize]) {
+			if !bytes.Equal(s.id.raw[:], m.body[4:4+socketIDSize]) {
 				t.Fatal("the socket's identity isn't that of the message")
 			}
 		}

@@ -19,7 +19,7 @@ import (
 func OpenNamespace(path string) (*os.File, error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return nil, fmt.Errorf("open the network namespace: %w", meaning(err))
+		return nil, fmt.Errorf("open the network namespace: %w", translateError(err))
 	}
 	var fs unix.Statfs_t
 	err = unix.Fstatfs(int(f.Fd()), &fs)
@@ -31,16 +31,16 @@ func OpenNamespace(path string) (*os.File, error) {
 	default:
 		return f, nil
 	}
-	_ = f.Close() // it was only read
+	_ = f.Close() // the file was only read
 	return nil, err
 }
 
-// EachNamespace calls each for every network namespace in dir, and closes the namespace afterwards. After an
-// error it goes on with the others, and returns the first error.
-func EachNamespace(ctx context.Context, dir string, each func(ns *os.File) error) error {
-	entries, first := os.ReadDir(dir)
-	if first != nil {
-		return fmt.Errorf("look for network namespaces: %w", meaning(first))
+// ForEachNamespace calls visit for every network namespace in dir, and closes the namespace afterwards. After
+// an error it continues with the other namespaces, and returns the first error.
+func ForEachNamespace(ctx context.Context, dir string, visit func(ns *os.File) error) error {
+	entries, firstErr := os.ReadDir(dir)
+	if firstErr != nil {
+		return fmt.Errorf("look for network namespaces: %w", translateError(firstErr))
 	}
 	for _, entry := range entries {
 		if err := ctx.Err(); err != nil {
@@ -51,12 +51,12 @@ func EachNamespace(ctx context.Context, dir string, each func(ns *os.File) error
 		case errors.Is(err, os.ErrNotExist), errors.Is(err, ErrNoNamespace):
 			continue // the namespace is being created or removed
 		case err == nil:
-			err = each(ns)
+			err = visit(ns)
 			closeAll(ns)
 		}
-		first = cmp.Or(first, err)
+		firstErr = cmp.Or(firstErr, err)
 	}
-	return first
+	return firstErr
 }
 
 // FindNamespace opens the network namespace in dir that has all of the addresses. dir is usually
@@ -68,25 +68,25 @@ func FindNamespace(ctx context.Context, dir string, addresses []netip.Addr) (ns 
 	}
 	// One thread checks all namespaces. There may be a hundred, and a severer that starts does this
 	// for each of its pods.
-	err = apart(func() (err error) {
-		ns, err = find(ctx, dir, addresses)
+	err = runOnDisposableThread(func() (err error) {
+		ns, err = findNamespaceOnThread(ctx, dir, addresses)
 		return err
 	})
 	return ns, err
 }
 
-// find does the work of FindNamespace. Call it only in a function that you pass to apart.
-func find(ctx context.Context, dir string, addresses []netip.Addr) (*os.File, error) {
+// findNamespaceOnThread implements FindNamespace. Call it only within runOnDisposableThread.
+func findNamespaceOnThread(ctx context.Context, dir string, addresses []netip.Addr) (*os.File, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
-		return nil, fmt.Errorf("look for network namespaces: %w", meaning(err))
+		return nil, fmt.Errorf("look for network namespaces: %w", translateError(err))
 	}
-	own, err := os.Stat("/proc/thread-self/ns/net") // the namespace of the process may differ: see apart
+	own, err := os.Stat("/proc/thread-self/ns/net") // the namespace of the process may differ: see runOnDisposableThread
 	if err != nil {
 		return nil, fmt.Errorf("look for network namespaces: %w", err)
 	}
 	var found *os.File
-	var unknown error // why a namespace couldn't be checked
+	var checkErr error // why a namespace couldn't be checked
 	for _, entry := range entries {
 		if err := ctx.Err(); err != nil {
 			closeAll(found)
@@ -97,59 +97,59 @@ func find(ctx context.Context, dir string, addresses []netip.Addr) (*os.File, er
 		case errors.Is(err, os.ErrNotExist), errors.Is(err, ErrNoNamespace):
 			continue // the namespace is being created or removed
 		case err != nil:
-			unknown = err
+			checkErr = err
 			continue
 		}
-		has, err := holds(ns, own, addresses)
+		has, err := namespaceHasAddresses(ns, own, addresses)
 		if err != nil {
-			unknown = fmt.Errorf("look into the network namespace %s: %w", ns.Name(), err)
+			checkErr = fmt.Errorf("look into the network namespace %s: %w", ns.Name(), err)
 		}
 		switch {
 		case !has:
 			closeAll(ns)
 		case found == nil:
 			found = ns
-		case same(found, ns):
+		case isSameFile(found, ns):
 			closeAll(ns) // the same namespace, mounted twice
 		default:
-			err := fmt.Errorf("%w, %v: %s and %s", ErrAmbiguous, addresses, found.Name(), ns.Name())
+			err := fmt.Errorf("%w, %v: %s and %s", ErrAmbiguousNamespace, addresses, found.Name(), ns.Name())
 			closeAll(found, ns)
 			return nil, err
 		}
 	}
 	switch {
-	case unknown != nil:
+	case checkErr != nil:
 		closeAll(found)
-		return nil, unknown
+		return nil, checkErr
 	case found != nil:
 		return found, nil
 	}
 	return nil, fmt.Errorf("%w %v among the %d of %s", ErrNoNamespace, addresses, len(entries), dir)
 }
 
-// holds reports whether a namespace has all of the addresses and isn't own. It leaves the current
-// thread in that namespace.
-func holds(ns *os.File, own os.FileInfo, addresses []netip.Addr) (bool, error) {
+// namespaceHasAddresses reports whether ns has all of the addresses and differs from the namespace own. It
+// leaves the current thread in ns.
+func namespaceHasAddresses(ns *os.File, own os.FileInfo, addresses []netip.Addr) (bool, error) {
 	if info, err := ns.Stat(); err != nil || os.SameFile(info, own) {
 		return false, err
 	}
-	if err := enter(ns); err != nil {
+	if err := enterNamespace(ns); err != nil {
 		return false, err
 	}
 	all, err := net.InterfaceAddrs()
 	if err != nil {
 		return false, err
 	}
-	var there []netip.Addr
+	var assigned []netip.Addr
 	for _, a := range all {
 		if prefix, err := netip.ParsePrefix(a.String()); err == nil {
-			there = append(there, prefix.Addr().Unmap().WithZone(""))
+			assigned = append(assigned, prefix.Addr().Unmap().WithZone(""))
 		}
 	}
-	return !slices.ContainsFunc(addresses, func(a netip.Addr) bool { return !slices.Contains(there, a.Unmap()) }), nil
+	return !slices.ContainsFunc(addresses, func(a netip.Addr) bool { return !slices.Contains(assigned, a.Unmap()) }), nil
 }
 
-func same(a, b *os.File) bool {
+func isSameFile(a, b *os.File) bool {
 	x, err := a.Stat()
 	y, err2 := b.Stat()
 	return err == nil && err2 == nil && os.SameFile(x, y)
@@ -158,7 +158,7 @@ func same(a, b *os.File) bool {
 func closeAll(files ...*os.File) {
 	for _, f := range files {
 		if f != nil {
-			_ = f.Close() // it was only read
+			_ = f.Close() // the file was only read
 		}
 	}
 }

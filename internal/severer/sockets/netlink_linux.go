@@ -9,15 +9,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// receiveTimeout limits how long to wait for an answer of the kernel. It answers at once unless it
-// has a fault.
+// receiveTimeout limits the wait for a netlink response. A working kernel responds at once.
 var receiveTimeout = unix.Timeval{Sec: 5}
 
-// receiveSize is the size of the buffer for an answer. The kernel sends at most 32 KiB at a time.
-const receiveSize = 64 << 10
+// receiveBufferSize is the size of the buffer for an answer. The kernel sends at most 32 KiB at a time.
+const receiveBufferSize = 64 << 10
 
-// buffers are shared, because there may be hundreds of sockets, and few are in use at a time.
-var buffers = sync.Pool{New: func() any { return new([receiveSize]byte) }}
+// receiveBufferPool shares buffers, because there may be hundreds of netlink sockets, and few are in use at a
+// time.
+var receiveBufferPool = sync.Pool{New: func() any { return new([receiveBufferSize]byte) }}
 
 // netlinkSocket sends requests to the kernel, and reads the answers one datagram at a time. So a list of
 // any length needs no more memory than that.
@@ -25,7 +25,7 @@ type netlinkSocket struct {
 	mu  sync.Mutex
 	fd  int // -1 before open and after close
 	seq uint32
-	buf *[receiveSize]byte // only while locked
+	buf *[receiveBufferSize]byte // only while locked
 }
 
 // open creates the socket in the network namespace of the current thread.
@@ -58,11 +58,11 @@ func (c *netlinkSocket) close() error {
 
 func (c *netlinkSocket) lock() {
 	c.mu.Lock()
-	c.buf = buffers.Get().(*[receiveSize]byte)
+	c.buf = receiveBufferPool.Get().(*[receiveBufferSize]byte)
 }
 
 func (c *netlinkSocket) unlock() {
-	buffers.Put(c.buf)
+	receiveBufferPool.Put(c.buf)
 	c.buf = nil
 	c.mu.Unlock()
 }
@@ -71,7 +71,7 @@ func (c *netlinkSocket) send(b []byte) error {
 	if c.fd < 0 {
 		return os.ErrClosed
 	}
-	return ignoringInterrupts(func() error {
+	return retryOnEINTR(func() error {
 		_, err := unix.Write(c.fd, b)
 		return err
 	})
@@ -79,20 +79,20 @@ func (c *netlinkSocket) send(b []byte) error {
 
 // receive reads one datagram of the answer to the last request. done means that the answer is
 // complete.
-func (c *netlinkSocket) receive(each func(message) error) (done bool, err error) {
-	err = c.read(func(m message) error {
+func (c *netlinkSocket) receive(visit func(netlinkMessage) error) (done bool, err error) {
+	err = c.readDatagram(func(m netlinkMessage) error {
 		switch {
 		case done || m.seq != c.seq:
 			// This is a late answer to an earlier request.
-		case m.kind == typeError || m.kind == typeDone:
+		case m.messageType == messageTypeError || m.messageType == messageTypeDone:
 			done = true
-			number, err := m.failure()
+			number, err := m.errno()
 			if err == nil && number != 0 {
 				err = unix.Errno(number)
 			}
 			return err
-		case m.kind >= unix.NLMSG_MIN_TYPE:
-			return each(m)
+		case m.messageType >= unix.NLMSG_MIN_TYPE:
+			return visit(m)
 		}
 		return nil
 	})
@@ -100,21 +100,21 @@ func (c *netlinkSocket) receive(each func(message) error) (done bool, err error)
 }
 
 // receiveAll reads the whole answer to the last request.
-func (c *netlinkSocket) receiveAll(each func(message) error) error {
+func (c *netlinkSocket) receiveAll(visit func(netlinkMessage) error) error {
 	for {
-		if done, err := c.receive(each); done || err != nil {
+		if done, err := c.receive(visit); done || err != nil {
 			return err
 		}
 	}
 }
 
-// discard is for requests whose answer only says whether they succeeded.
-func discard(message) error { return nil }
+// discardMessage ignores a message. It serves requests whose response is only success or failure.
+func discardMessage(netlinkMessage) error { return nil }
 
-// read reads one datagram.
-func (c *netlinkSocket) read(each func(message) error) error {
+// readDatagram reads one datagram.
+func (c *netlinkSocket) readDatagram(visit func(netlinkMessage) error) error {
 	var n int
-	err := ignoringInterrupts(func() (err error) {
+	err := retryOnEINTR(func() (err error) {
 		n, err = unix.Read(c.fd, c.buf[:])
 		return err
 	})
@@ -125,18 +125,18 @@ func (c *netlinkSocket) read(each func(message) error) error {
 		return fmt.Errorf("%w: it has %d bytes, or more", errMalformed, n)
 	}
 	for rest := c.buf[:n]; len(rest) > 0; {
-		var m message
-		if m, rest, err = next(rest); err != nil {
+		var m netlinkMessage
+		if m, rest, err = nextMessage(rest); err != nil {
 			return err
 		}
-		if err := each(m); err != nil {
+		if err := visit(m); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func ignoringInterrupts(do func() error) error {
+func retryOnEINTR(do func() error) error {
 	for {
 		if err := do(); !errors.Is(err, unix.EINTR) {
 			return err

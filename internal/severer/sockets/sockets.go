@@ -1,9 +1,9 @@
-// Package sockets lists the TCP sockets in a network namespace, and closes connections. It asks the
-// kernel (sock_diag), so it also works if the process with the sockets is stopped: the kernel itself
-// sends the reset (SOCK_DESTROY). The conntrack table tells to which pod a Service has sent a connection.
+// Package sockets lists the IsTCP sockets in a network namespace, and closes connections. It uses the kernel's
+// sock_diag interface, so it also works if the process with the sockets is stopped: the kernel itself sends
+// the reset (SOCK_DESTROY). The conntrack table shows to which pod a Service has sent a connection.
 //
-// Closing connections needs CAP_NET_ADMIN, and entering the namespace of another pod needs
-// CAP_SYS_ADMIN. The callers decide which connections to close.
+// Closing connections needs CAP_NET_ADMIN, and entering the namespace of another pod needs CAP_SYS_ADMIN. The
+// callers decide which connections to close.
 //
 // The package needs Linux. On other systems, all functions return ErrUnsupported.
 package sockets
@@ -18,9 +18,9 @@ import (
 var (
 	// ErrUnsupported means that the kernel lacks a feature.
 	ErrUnsupported = errors.New("this node's kernel can't list TCP sockets, so connections can't be counted or closed: load the kernel module tcp_diag")
-	// ErrCannotEnd means that the kernel can list connections but not close them. It is also an
+	// ErrDestroyUnsupported means that the kernel can list connections but not close them. It is also an
 	// ErrUnsupported.
-	ErrCannotEnd error = cannotEnd{}
+	ErrDestroyUnsupported error = destroyUnsupportedError{}
 	// ErrNotPermitted means that this process lacks a capability.
 	ErrNotPermitted = errors.New("not permitted: CAP_NET_ADMIN and CAP_SYS_ADMIN are needed, and SELinux or AppArmor must allow it")
 	// ErrGone means that the socket no longer exists.
@@ -31,19 +31,19 @@ var (
 	ErrNoConntrack = errors.New("this node's kernel doesn't offer its conntrack table: load the kernel module nf_conntrack_netlink")
 	// ErrNoNamespace means that no network namespace has the addresses.
 	ErrNoNamespace = errors.New("no network namespace has the addresses")
-	// ErrAmbiguous means that several network namespaces have the addresses.
-	ErrAmbiguous = errors.New("several network namespaces have the same addresses")
+	// ErrAmbiguousNamespace means that several network namespaces have the addresses.
+	ErrAmbiguousNamespace = errors.New("several network namespaces have the same addresses")
 )
 
-type cannotEnd struct{}
+type destroyUnsupportedError struct{}
 
-func (cannotEnd) Error() string {
+func (destroyUnsupportedError) Error() string {
 	return "this node's kernel can't close connections (CONFIG_INET_DIAG_DESTROY is off, as in Docker Desktop), so clients of a hung server reconnect only after their own timeout"
 }
 
-func (cannotEnd) Is(target error) bool { return target == ErrUnsupported }
+func (destroyUnsupportedError) Is(target error) bool { return target == ErrUnsupported }
 
-// State is the state of a TCP socket. The numbers are those of the kernel
+// State is the state of a IsTCP socket. The numbers are those of the kernel
 // (include/net/tcp_states.h).
 type State uint8
 
@@ -78,26 +78,26 @@ func (s State) String() string {
 // Family is the IP version of a socket. The numbers are those of the kernel.
 type Family uint8
 
-// The families.
+// The IP versions.
 const (
 	FamilyIPv4 Family = familyIPv4
 	FamilyIPv6 Family = familyIPv6
 )
 
-// Query says which sockets to list.
+// Query selects the sockets to list.
 type Query struct {
-	// Port is the local port. 0 means all.
-	Port uint16
+	// LocalPort selects the sockets of one local port. 0 means all ports.
+	LocalPort uint16
 	// States are the states to list. The default is Established.
 	States []State
 	// Families are the IP versions to list. The default is both. If a socket listens for both, it
 	// and its connections count as IPv6.
 	Families []Family
-	// Info asks for the counters of each connection.
-	Info bool
+	// WithTCPInfo requests the counters of each connection.
+	WithTCPInfo bool
 }
 
-// Socket is a TCP socket at the time of the list.
+// Socket is a snapshot of a IsTCP socket.
 type Socket struct {
 	State State
 	// Local and Remote are the addresses of the two ends. IPv4 clients always have an IPv4 address
@@ -113,29 +113,29 @@ type Socket struct {
 	Cookie uint64
 	// Inode is 0 while the connection waits in the accept queue, and after its process has closed it.
 	Inode uint32
-	// Timeouts is how often in a row the retransmission timer has expired.
-	Timeouts uint8
-	// Info is nil if the query didn't ask for it, or the kernel doesn't have it.
-	Info *Info
+	// RetransmitTimeouts is how often in a row the retransmission timer has expired.
+	RetransmitTimeouts uint8
+	// Info is nil if the query didn't request it, or the kernel doesn't provide it.
+	Info *TCPInfo
 
-	id identity
+	id socketID
 }
 
-// Info has the counters of a connection.
-type Info struct {
+// TCPInfo has the counters of a connection.
+type TCPInfo struct {
 	// SinceReceived and SinceSent are the times since data last arrived and was last sent, in whole
 	// milliseconds.
 	SinceReceived, SinceSent time.Duration
-	// SinceAcknowledged is the time since any segment with an acknowledgement last arrived.
-	SinceAcknowledged time.Duration
-	// RoundTrip is the kernel's estimate of the round-trip time.
-	RoundTrip time.Duration
-	// Acknowledged is the number of sent bytes that the other side has acknowledged. Received is
+	// SinceLastAck is the time since any segment with an acknowledgement last arrived.
+	SinceLastAck time.Duration
+	// RTT is the kernel's estimate of the round-trip time.
+	RTT time.Duration
+	// BytesAcked is the number of sent bytes that the other side has acknowledged. BytesReceived is
 	// the number of bytes that have arrived.
-	Acknowledged, Received uint64
-	// Retransmitted is the number of segments that were sent again. Unacknowledged is the number of
-	// segments on their way.
-	Retransmitted, Unacknowledged uint32
+	BytesAcked, BytesReceived uint64
+	// RetransmittedSegments counts the segments that were sent again. UnackedSegments counts the segments in
+	// flight.
+	RetransmittedSegments, UnackedSegments uint32
 	// DataSegmentsReceived and DataSegmentsSent count the segments with data. They are 0 before Linux 4.6.
 	DataSegmentsReceived, DataSegmentsSent uint32
 }
@@ -143,8 +143,10 @@ type Info struct {
 // Family returns the IP version of the socket.
 func (s Socket) Family() Family { return Family(s.id.family) }
 
-// Queue is the accept queue of a listening socket.
-type Queue struct{ Waiting, Limit uint32 }
+// AcceptQueue is the accept queue of a listening socket.
+type AcceptQueue struct{ Length, Limit uint32 }
 
-// Queue returns the accept queue of a listening socket.
-func (s Socket) Queue() Queue { return Queue{Waiting: s.ReadQueue, Limit: s.WriteQueue} }
+// AcceptQueue returns the accept queue of a listening socket.
+func (s Socket) AcceptQueue() AcceptQueue {
+	return AcceptQueue{Length: s.ReadQueue, Limit: s.WriteQueue}
+}

@@ -22,24 +22,24 @@ import (
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
 
-// errFirstThread is the result of doFromFirstThread.
+// errFirstThread is the result of runFromFirstThread.
 var errFirstThread error
 
 func TestMain(m *testing.M) {
-	errFirstThread = doFromFirstThread()
+	errFirstThread = runFromFirstThread()
 	namespacetest.Main(m)
 }
 
-// doFromFirstThread calls Do while main still runs on the first thread of the process. With one
-// processor, Do would otherwise continue there.
-func doFromFirstThread() error {
+// runFromFirstThread calls RunInNamespace while main still runs on the first thread of the process. With one
+// processor, RunInNamespace would otherwise continue there.
+func runFromFirstThread() error {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	ns, err := sockets.OpenNamespace("/proc/thread-self/ns/net")
 	if err != nil {
 		return err
 	}
 	defer ns.Close()
-	return sockets.Do(ns, func() error {
+	return sockets.RunInNamespace(ns, func() error {
 		if unix.Gettid() == unix.Getpid() {
 			return errors.New("it is taken to another namespace")
 		}
@@ -47,10 +47,10 @@ func doFromFirstThread() error {
 	})
 }
 
-// patience limits each wait.
-const patience = 30 * time.Second
+// waitTimeout limits each wait.
+const waitTimeout = 30 * time.Second
 
-func open(t *testing.T, ns *os.File) *sockets.Conn {
+func mustOpen(t *testing.T, ns *os.File) *sockets.DiagConn {
 	t.Helper()
 	c, err := sockets.Open(ns)
 	if err != nil {
@@ -60,7 +60,7 @@ func open(t *testing.T, ns *os.File) *sockets.Conn {
 	return c
 }
 
-func list(t *testing.T, c *sockets.Conn, q sockets.Query) []sockets.Socket {
+func mustList(t *testing.T, c *sockets.DiagConn, q sockets.Query) []sockets.Socket {
 	t.Helper()
 	var all []sockets.Socket
 	err := c.List(t.Context(), q, func(s sockets.Socket) error {
@@ -73,20 +73,20 @@ func list(t *testing.T, c *sockets.Conn, q sockets.Query) []sockets.Socket {
 	return all
 }
 
-// look returns those connections that still exist.
-func look(t *testing.T, c *sockets.Conn, connections ...sockets.Socket) []sockets.Socket {
+// mustRefresh returns the connections that still exist.
+func mustRefresh(t *testing.T, c *sockets.DiagConn, connections ...sockets.Socket) []sockets.Socket {
 	t.Helper()
 	var all []sockets.Socket
-	if err := c.Look(t.Context(), connections, func(s sockets.Socket) { all = append(all, s) }); err != nil {
+	if err := c.Refresh(t.Context(), connections, func(s sockets.Socket) { all = append(all, s) }); err != nil {
 		t.Fatal(err)
 	}
 	return all
 }
 
-// reset waits until a connection is reset.
-func reset(t *testing.T, c net.Conn) {
+// expectReset waits until a connection is reset.
+func expectReset(t *testing.T, c net.Conn) {
 	t.Helper()
-	if err := c.SetReadDeadline(time.Now().Add(patience)); err != nil {
+	if err := c.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := c.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
@@ -94,10 +94,10 @@ func reset(t *testing.T, c net.Conn) {
 	}
 }
 
-// whole checks that data still arrives at the other end.
-func whole(t *testing.T, a, b net.Conn) {
+// expectConnected checks that data still arrives at the other end.
+func expectConnected(t *testing.T, a, b net.Conn) {
 	t.Helper()
-	if err := a.SetReadDeadline(time.Now().Add(patience)); err != nil {
+	if err := a.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := b.Write([]byte{1}); err != nil {
@@ -135,45 +135,45 @@ func TestConnectionsOfAllKindsAreListedAndEnded(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			conn := open(t, ns)
+			conn := mustOpen(t, ns)
 			var found []sockets.Socket
 			harness.Eventually(t, "six bytes to be unread", func() bool {
-				found = list(t, conn, sockets.Query{Port: 1883, Info: true})
+				found = mustList(t, conn, sockets.Query{LocalPort: 1883, WithTCPInfo: true})
 				return len(found) == 1 && found[0].ReadQueue == 6
 			})
 			s := found[0]
 			if s.Remote.String() != client.LocalAddr().String() || s.Local.String() != c.to || s.State != sockets.Established || s.Inode == 0 {
 				t.Errorf("got %+v, want the connection of %v", s, client.LocalAddr())
 			}
-			if s.Info == nil || s.Info.Received != 6 {
+			if s.Info == nil || s.Info.BytesReceived != 6 {
 				t.Errorf("got counters %+v", s.Info)
 			}
-			if got := look(t, conn, s); len(got) != 1 || got[0].Remote != s.Remote || got[0].Local != s.Local || got[0].ReadQueue != 6 || got[0].Info == nil || got[0].Info.Received != 6 {
+			if got := mustRefresh(t, conn, s); len(got) != 1 || got[0].Remote != s.Remote || got[0].Local != s.Local || got[0].ReadQueue != 6 || got[0].Info == nil || got[0].Info.BytesReceived != 6 {
 				t.Errorf("looked up alone: got %+v", got)
 			}
 			if err := conn.Destroy(t.Context(), s); err != nil {
 				t.Fatal(err)
 			}
-			reset(t, client)
-			if got := look(t, conn, s); len(got) > 0 {
+			expectReset(t, client)
+			if got := mustRefresh(t, conn, s); len(got) > 0 {
 				t.Errorf("after it was closed: got %+v", got)
 			}
 			if err := conn.Destroy(t.Context(), s); !errors.Is(err, sockets.ErrGone) {
 				t.Errorf("ending it again: %v", err)
 			}
-			if left := list(t, conn, sockets.Query{Port: 1883}); len(left) > 0 {
+			if left := mustList(t, conn, sockets.Query{LocalPort: 1883}); len(left) > 0 {
 				t.Errorf("got remaining connections %+v", left)
 			}
-			whole(t, bystander, served)
+			expectConnected(t, bystander, served)
 			// The listening socket must still work.
-			whole(t, namespacetest.Dial(t, ns, c.from, c.to), accept(t, l))
+			expectConnected(t, namespacetest.Dial(t, ns, c.from, c.to), mustAccept(t, l))
 		})
 	}
 }
 
-func accept(t *testing.T, l *net.TCPListener) net.Conn {
+func mustAccept(t *testing.T, l *net.TCPListener) net.Conn {
 	t.Helper()
-	if err := l.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := l.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
 		t.Fatal(err)
 	}
 	c, err := l.Accept()
@@ -187,30 +187,30 @@ func accept(t *testing.T, l *net.TCPListener) net.Conn {
 func TestConnectionsInAcceptQueueCanBeClosed(t *testing.T) {
 	ns := namespacetest.New(t, "10.9.0.1/32", "10.9.0.2/32")
 	namespacetest.Listen(t, ns, "tcp4", "10.9.0.1:1883")
-	conn := open(t, ns)
-	listening := func() sockets.Queue {
-		all := list(t, conn, sockets.Query{Port: 1883, States: []sockets.State{sockets.Listen}})
+	conn := mustOpen(t, ns)
+	listening := func() sockets.AcceptQueue {
+		all := mustList(t, conn, sockets.Query{LocalPort: 1883, States: []sockets.State{sockets.Listen}})
 		if len(all) != 1 || all[0].State != sockets.Listen {
 			t.Fatalf("listening are %+v", all)
 		}
 		if err := conn.Destroy(t.Context(), all[0]); !errors.Is(err, sockets.ErrNotConnected) {
 			t.Fatalf("ending a listening socket: %v", err)
 		}
-		return all[0].Queue()
+		return all[0].AcceptQueue()
 	}
-	if q := listening(); q.Waiting != 0 || q.Limit == 0 {
+	if q := listening(); q.Length != 0 || q.Limit == 0 {
 		t.Errorf("without waiting clients: got queue %+v, want 0 waiting and a limit", q)
 	}
 	client := namespacetest.Dial(t, ns, "10.9.0.2", "10.9.0.1:1883")
-	harness.Eventually(t, "one connection waits", func() bool { return listening().Waiting == 1 })
-	waiting := list(t, conn, sockets.Query{Port: 1883})
+	harness.Eventually(t, "one connection waits", func() bool { return listening().Length == 1 })
+	waiting := mustList(t, conn, sockets.Query{LocalPort: 1883})
 	if len(waiting) != 1 || waiting[0].Inode != 0 {
 		t.Fatalf("got waiting connections %+v", waiting)
 	}
 	if err := conn.Destroy(t.Context(), waiting[0]); err != nil {
 		t.Fatal(err)
 	}
-	reset(t, client)
+	expectReset(t, client)
 }
 
 func TestListStopsOnErrorOrCancel(t *testing.T) {
@@ -219,11 +219,11 @@ func TestListStopsOnErrorOrCancel(t *testing.T) {
 	for range 20 {
 		namespacetest.Dial(t, ns, "10.9.0.2", l.Addr().String())
 	}
-	conn := open(t, ns)
-	harness.Eventually(t, "all to be connected", func() bool { return len(list(t, conn, sockets.Query{Port: 1883})) == 20 })
+	conn := mustOpen(t, ns)
+	harness.Eventually(t, "all to be connected", func() bool { return len(mustList(t, conn, sockets.Query{LocalPort: 1883})) == 20 })
 	enough := errors.New("enough")
 	seen := 0
-	err := conn.List(t.Context(), sockets.Query{Port: 1883}, func(sockets.Socket) error {
+	err := conn.List(t.Context(), sockets.Query{LocalPort: 1883}, func(sockets.Socket) error {
 		if seen++; seen == 3 {
 			return enough
 		}
@@ -237,7 +237,7 @@ func TestListStopsOnErrorOrCancel(t *testing.T) {
 	if err := conn.List(ctx, sockets.Query{}, func(sockets.Socket) error { return nil }); !errors.Is(err, context.Canceled) {
 		t.Errorf("listing with a canceled context: got error %v", err)
 	}
-	if n := len(list(t, conn, sockets.Query{Port: 1883})); n != 20 {
+	if n := len(mustList(t, conn, sockets.Query{LocalPort: 1883})); n != 20 {
 		t.Errorf("afterwards there are %d", n)
 	}
 	if err := conn.Close(); err != nil {
@@ -252,8 +252,8 @@ func TestANamespaceIsFoundByItsAddresses(t *testing.T) {
 	dir := t.TempDir()
 	one := namespacetest.New(t, "10.9.0.1/32", "fd00::1/128")
 	two := namespacetest.New(t, "10.9.0.2/32")
-	namespacetest.Bind(t, one, dir, "cni-one")
-	path := namespacetest.Bind(t, two, dir, "cni-two")
+	namespacetest.BindMount(t, one, dir, "cni-one")
+	path := namespacetest.BindMount(t, two, dir, "cni-two")
 	if err := os.WriteFile(filepath.Join(dir, "stale"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -279,12 +279,12 @@ func TestANamespaceIsFoundByItsAddresses(t *testing.T) {
 			t.Errorf("%v: %v", addresses, err)
 		}
 	}
-	namespacetest.Bind(t, two, dir, "cni-two-again")
+	namespacetest.BindMount(t, two, dir, "cni-two-again")
 	if _, err := find("10.9.0.2"); err != nil {
 		t.Errorf("a namespace that is bound twice: %v", err)
 	}
-	namespacetest.Bind(t, namespacetest.New(t, "10.9.0.2/32"), dir, "cni-three")
-	if _, err := find("10.9.0.2"); !errors.Is(err, sockets.ErrAmbiguous) {
+	namespacetest.BindMount(t, namespacetest.New(t, "10.9.0.2/32"), dir, "cni-three")
+	if _, err := find("10.9.0.2"); !errors.Is(err, sockets.ErrAmbiguousNamespace) {
 		t.Errorf("two namespaces with the same address: got error %v", err)
 	}
 	if _, err := sockets.OpenNamespace(filepath.Join(dir, "stale")); !errors.Is(err, sockets.ErrNoNamespace) {
@@ -292,11 +292,11 @@ func TestANamespaceIsFoundByItsAddresses(t *testing.T) {
 	}
 }
 
-// A severer does this for each pod of its node when it starts.
+// A starting severer calls FindNamespace for each pod of its node.
 func BenchmarkFindNamespace(b *testing.B) {
 	dir := b.TempDir()
 	for i := range 100 {
-		namespacetest.Bind(b, namespacetest.New(b, fmt.Sprintf("10.9.1.%d/32", i)), dir, fmt.Sprintf("cni-%d", i))
+		namespacetest.BindMount(b, namespacetest.New(b, fmt.Sprintf("10.9.1.%d/32", i)), dir, fmt.Sprintf("cni-%d", i))
 	}
 	for b.Loop() {
 		ns, err := sockets.FindNamespace(b.Context(), dir, []netip.Addr{netip.MustParseAddr("10.9.1.50")})
@@ -319,7 +319,7 @@ func TestFirstThreadKeepsItsNetworkNamespace(t *testing.T) {
 
 func TestFindNamespaceFailsIfAnyIsUnreadable(t *testing.T) {
 	dir := t.TempDir()
-	namespacetest.Bind(t, namespacetest.New(t, "10.9.0.1/32"), dir, "cni-one")
+	namespacetest.BindMount(t, namespacetest.New(t, "10.9.0.1/32"), dir, "cni-one")
 	if err := os.Symlink("cni-loop", filepath.Join(dir, "cni-loop")); err != nil { // a link to itself, which even root can't open
 		t.Fatal(err)
 	}
@@ -339,7 +339,7 @@ func TestFindNamespaceNeverReturnsOwnNamespace(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer own.Close()
-	namespacetest.Bind(t, own, dir, "own")
+	namespacetest.BindMount(t, own, dir, "own")
 	all, err := net.InterfaceAddrs()
 	if err != nil || len(all) == 0 {
 		t.Skipf("this machine has no address to be found by: %v", err)
@@ -350,8 +350,8 @@ func TestFindNamespaceNeverReturnsOwnNamespace(t *testing.T) {
 	}
 }
 
-// connected opens n connections to one port.
-func connected(tb testing.TB, ns *os.File, n int) {
+// openConnections opens n connections to one port.
+func openConnections(tb testing.TB, ns *os.File, n int) {
 	tb.Helper()
 	l := namespacetest.Listen(tb, ns, "tcp4", "10.9.0.1:1883")
 	for range n {
@@ -364,16 +364,16 @@ func connected(tb testing.TB, ns *os.File, n int) {
 	}
 }
 
-func TestLookKeepsOrderAndOmitsClosedConnections(t *testing.T) {
+func TestRefreshKeepsOrderAndOmitsClosedConnections(t *testing.T) {
 	ns := namespacetest.New(t, "10.9.0.1/32", "10.9.0.2/32")
-	const n = 100 // more than the connections that Look asks about at a time
-	connected(t, ns, n)
-	conn := open(t, ns)
-	all := list(t, conn, sockets.Query{Port: 1883})
+	const n = 100 // more than lookupBatchSize
+	openConnections(t, ns, n)
+	conn := mustOpen(t, ns)
+	all := mustList(t, conn, sockets.Query{LocalPort: 1883})
 	if len(all) != n {
 		t.Fatalf("listed %d sockets, want %d", len(all), n)
 	}
-	if n, err := conn.InUse(); err != nil || n != 2*len(all)+1 { // both ends of each connection, and the listening socket
+	if n, err := conn.CountInUse(); err != nil || n != 2*len(all)+1 { // both ends of each connection, and the listening socket
 		t.Errorf("%d sockets are in use: %v", n, err)
 	}
 	remotes := func(some []sockets.Socket) (all []string) {
@@ -382,7 +382,7 @@ func TestLookKeepsOrderAndOmitsClosedConnections(t *testing.T) {
 		}
 		return all
 	}
-	if got := look(t, conn, all...); !slices.Equal(remotes(got), remotes(all)) {
+	if got := mustRefresh(t, conn, all...); !slices.Equal(remotes(got), remotes(all)) {
 		t.Errorf("listed %v, want %v", remotes(got), remotes(all))
 	}
 	var left []sockets.Socket
@@ -393,30 +393,30 @@ func TestLookKeepsOrderAndOmitsClosedConnections(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if got := look(t, conn, all...); !slices.Equal(remotes(got), remotes(left)) {
+	if got := mustRefresh(t, conn, all...); !slices.Equal(remotes(got), remotes(left)) {
 		t.Errorf("listed %v, want the open connections, %v", remotes(got), remotes(left))
 	}
-	if got := look(t, conn, sockets.Socket{}); len(got) > 0 {
+	if got := mustRefresh(t, conn, sockets.Socket{}); len(got) > 0 {
 		t.Errorf("a socket that names none is %v", got)
 	}
 }
 
-func BenchmarkLook(b *testing.B) {
+func BenchmarkRefresh(b *testing.B) {
 	ns := namespacetest.New(b, "10.9.0.1/32", "10.9.0.2/32")
-	connected(b, ns, 8)
+	openConnections(b, ns, 8)
 	conn, err := sockets.Open(ns)
 	if err != nil {
 		b.Fatal(err)
 	}
 	defer conn.Close()
 	var all []sockets.Socket
-	if err := conn.List(b.Context(), sockets.Query{Port: 1883}, func(s sockets.Socket) error { all = append(all, s); return nil }); err != nil {
+	if err := conn.List(b.Context(), sockets.Query{LocalPort: 1883}, func(s sockets.Socket) error { all = append(all, s); return nil }); err != nil {
 		b.Fatal(err)
 	}
 	b.ReportAllocs()
 	for b.Loop() {
 		n := 0
-		if err := conn.Look(b.Context(), all, func(sockets.Socket) { n++ }); err != nil || n != len(all) {
+		if err := conn.Refresh(b.Context(), all, func(sockets.Socket) { n++ }); err != nil || n != len(all) {
 			b.Fatalf("%d of %d: %v", n, len(all), err)
 		}
 	}
@@ -425,7 +425,7 @@ func BenchmarkLook(b *testing.B) {
 func BenchmarkList(b *testing.B) {
 	ns := namespacetest.New(b, "10.9.0.1/32", "10.9.0.2/32")
 	const clients = 1000
-	connected(b, ns, clients)
+	openConnections(b, ns, clients)
 	conn, err := sockets.Open(ns)
 	if err != nil {
 		b.Fatal(err)
@@ -433,9 +433,9 @@ func BenchmarkList(b *testing.B) {
 	defer conn.Close()
 	b.ReportAllocs()
 	for _, listening := range []bool{false, true} {
-		q, want := sockets.Query{Port: 1883}, clients
+		q, want := sockets.Query{LocalPort: 1883}, clients
 		if listening {
-			q, want = sockets.Query{Port: 1883, States: []sockets.State{sockets.Listen}, Families: []sockets.Family{sockets.FamilyIPv4}}, 1
+			q, want = sockets.Query{LocalPort: 1883, States: []sockets.State{sockets.Listen}, Families: []sockets.Family{sockets.FamilyIPv4}}, 1
 		}
 		b.Run(fmt.Sprintf("listening=%v", listening), func(b *testing.B) {
 			for b.Loop() {

@@ -9,35 +9,35 @@ import (
 	"time"
 )
 
-// Conn only works on Linux.
-type Conn struct{}
+// DiagConn only works on Linux.
+type DiagConn struct{}
 
 // Open returns ErrUnsupported.
-func Open(*os.File) (*Conn, error) { return nil, ErrUnsupported }
+func Open(*os.File) (*DiagConn, error) { return nil, ErrUnsupported }
 
 // Close returns ErrUnsupported.
-func (*Conn) Close() error { return ErrUnsupported }
+func (*DiagConn) Close() error { return ErrUnsupported }
 
-// InUse returns ErrUnsupported.
-func (*Conn) InUse() (int, error) { return 0, ErrUnsupported }
+// CountInUse returns ErrUnsupported.
+func (*DiagConn) CountInUse() (int, error) { return 0, ErrUnsupported }
 
 // FamiliesInUse returns nil.
-func (*Conn) FamiliesInUse() []Family { return nil }
+func (*DiagConn) FamiliesInUse() []Family { return nil }
 
 // List returns ErrUnsupported.
-func (*Conn) List(context.Context, Query, func(Socket) error) error { return ErrUnsupported }
+func (*DiagConn) List(context.Context, Query, func(Socket) error) error { return ErrUnsupported }
 
-// Look returns ErrUnsupported.
-func (*Conn) Look(context.Context, []Socket, func(Socket)) error { return ErrUnsupported }
+// Refresh returns ErrUnsupported.
+func (*DiagConn) Refresh(context.Context, []Socket, func(Socket)) error { return ErrUnsupported }
 
 // Destroy returns ErrUnsupported.
-func (*Conn) Destroy(context.Context, Socket) error { return ErrUnsupported }
+func (*DiagConn) Destroy(context.Context, Socket) error { return ErrUnsupported }
 
-// CanDestroy returns ErrUnsupported.
-func (*Conn) CanDestroy() error { return ErrUnsupported }
+// CheckDestroySupport returns ErrUnsupported.
+func (*DiagConn) CheckDestroySupport() error { return ErrUnsupported }
 
-// Do returns ErrUnsupported.
-func Do(*os.File, func() error) error { return ErrUnsupported }
+// RunInNamespace returns ErrUnsupported.
+func RunInNamespace(*os.File, func() error) error { return ErrUnsupported }
 
 // OpenNamespace returns ErrUnsupported.
 func OpenNamespace(string) (*os.File, error) { return nil, ErrUnsupported }
@@ -47,11 +47,11 @@ func FindNamespace(context.Context, string, []netip.Addr) (*os.File, error) {
 	return nil, ErrUnsupported
 }
 
-// EachNamespace returns ErrUnsupported.
-func EachNamespace(context.Context, string, func(*os.File) error) error { return ErrUnsupported }
+// ForEachNamespace returns ErrUnsupported.
+func ForEachNamespace(context.Context, string, func(*os.File) error) error { return ErrUnsupported }
 
-// Answering returns ErrUnsupported.
-func Answering(*os.File, []netip.AddrPort, time.Duration) ([]netip.AddrPort, error) {
+// ReachableAddresses returns ErrUnsupported.
+func ReachableAddresses(*os.File, []netip.AddrPort, time.Duration) ([]netip.AddrPort, error) {
 	return nil, ErrUnsupported
 }
 
@@ -65,7 +65,7 @@ func OpenConntrack(*os.File) (*Conntrack, error) { return nil, ErrUnsupported }
 func (*Conntrack) Close() error { return ErrUnsupported }
 
 // List returns ErrUnsupported.
-func (*Conntrack) List(func(Flow)) error { return ErrUnsupported }
+func (*Conntrack) List(func(ConntrackEntry)) error { return ErrUnsupported }
 
 // Delete returns ErrUnsupported.
-func (*Conntrack) Delete(Flow) error { return ErrUnsupported }
+func (*Conntrack) Delete(ConntrackEntry) error { return ErrUnsupported }

@@ -8,30 +8,30 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Do calls f in a network namespace, on a thread of its own. Sockets that f opens stay in the
-// namespace. Goroutines that f starts don't run there. Nil means the namespace of the caller.
-func Do(ns *os.File, f func() error) error {
+// RunInNamespace calls f in the network namespace ns, on a dedicated thread. Sockets that f opens stay in the
+// namespace. Goroutines that f starts don't run there. A nil ns means the namespace of the caller.
+func RunInNamespace(ns *os.File, f func() error) error {
 	if ns == nil {
 		return f()
 	}
-	return apart(func() error {
-		if err := enter(ns); err != nil {
+	return runOnDisposableThread(func() error {
+		if err := enterNamespace(ns); err != nil {
 			return err
 		}
 		return f()
 	})
 }
 
-// enter moves the current thread into a namespace. Call it only in a function that you pass to apart.
-func enter(ns *os.File) error {
+// enterNamespace moves the current thread into a namespace. Call it only within runOnDisposableThread.
+func enterNamespace(ns *os.File) error {
 	if err := unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); err != nil {
-		return fmt.Errorf("enter the network namespace %s: %w", ns.Name(), meaning(err))
+		return fmt.Errorf("enter the network namespace %s: %w", ns.Name(), translateError(err))
 	}
 	return nil
 }
 
-// apart runs f on a thread that ends afterwards.
-func apart(f func() error) error {
+// runOnDisposableThread runs f on a thread that ends afterwards.
+func runOnDisposableThread(f func() error) error {
 	done := make(chan error, 1)
 	go func() {
 		// The thread stays locked, so it ends with this goroutine. No other goroutine ever runs in
@@ -40,7 +40,7 @@ func apart(f func() error) error {
 		if unix.Gettid() == unix.Getpid() {
 			// The first thread of a process never ends. It would stay in the namespace, and
 			// /proc/self would show that. So hold this thread while another one runs f.
-			done <- apart(f)
+			done <- runOnDisposableThread(f)
 			runtime.UnlockOSThread()
 			return
 		}

@@ -20,17 +20,17 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
-// inside is an environment variable of the process that Main has started in a user namespace.
-const inside = "ROLLCALL_TEST_USER_NAMESPACE"
+// userNamespaceEnv is set in the environment of the process that Main starts in a user namespace.
+const userNamespaceEnv = "ROLLCALL_TEST_USER_NAMESPACE"
 
-// Main runs the tests of a package. Without root privileges, it runs them in a user namespace,
-// where they have some. If the system doesn't allow that, New skips the tests.
+// Main runs the tests of a package. Without root privileges, it runs them in a user namespace, where they can
+// create network namespaces. If the system doesn't allow that, New skips the tests.
 func Main(m *testing.M) {
-	if os.Geteuid() == 0 || os.Getenv(inside) != "" {
+	if os.Geteuid() == 0 || os.Getenv(userNamespaceEnv) != "" {
 		os.Exit(m.Run())
 	}
 	cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
-	cmd.Env = append(os.Environ(), inside+"=1")
+	cmd.Env = append(os.Environ(), userNamespaceEnv+"=1")
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags:  syscall.CLONE_NEWUSER | syscall.CLONE_NEWNET | syscall.CLONE_NEWNS,
@@ -58,7 +58,7 @@ func Main(m *testing.M) {
 func New(t testing.TB, addresses ...string) *os.File {
 	t.Helper()
 	var ns *os.File
-	err := onThread(func() error {
+	err := runOnDisposableThread(func() error {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			return err
 		}
@@ -83,7 +83,7 @@ func New(t testing.TB, addresses ...string) *os.File {
 				return fmt.Errorf("add %s: %w", a, err)
 			}
 		}
-		return routed(addresses)
+		return waitUntilReachable(addresses)
 	})
 	if errors.Is(err, unix.EPERM) {
 		t.Skipf("this process may not make a network namespace: %v", err)
@@ -95,8 +95,8 @@ func New(t testing.TB, addresses ...string) *os.File {
 	return ns
 }
 
-// routed waits until all addresses can reach each other. For IPv6 this takes a moment.
-func routed(addresses []string) error {
+// waitUntilReachable waits until all addresses can reach each other. For IPv6 this takes a moment.
+func waitUntilReachable(addresses []string) error {
 	deadline := time.Now().Add(30 * time.Second)
 	for _, a := range addresses {
 		for _, b := range addresses {
@@ -125,8 +125,8 @@ func routed(addresses []string) error {
 	return nil
 }
 
-// onThread runs f on a thread that ends afterwards.
-func onThread(f func() error) error {
+// runOnDisposableThread runs f on a thread that ends afterwards.
+func runOnDisposableThread(f func() error) error {
 	done := make(chan error, 1)
 	go func() {
 		runtime.LockOSThread()
@@ -134,15 +134,15 @@ func onThread(f func() error) error {
 			done <- f()
 			return
 		}
-		done <- onThread(f) // the first thread of a process never ends
+		done <- runOnDisposableThread(f) // the first thread of a process never ends
 		runtime.UnlockOSThread()
 	}()
 	return <-done
 }
 
-// Bind mounts a namespace in a directory, as container runtimes do, for the length of the test. If
+// BindMount mounts a namespace in a directory, as container runtimes do, for the length of the test. If
 // the system doesn't allow it, the test is skipped.
-func Bind(t testing.TB, ns *os.File, dir, name string) string {
+func BindMount(t testing.TB, ns *os.File, dir, name string) string {
 	t.Helper()
 	path := filepath.Join(dir, name)
 	if err := os.WriteFile(path, nil, 0o600); err != nil {
@@ -167,7 +167,7 @@ func Bind(t testing.TB, ns *os.File, dir, name string) string {
 func Listen(t testing.TB, ns *os.File, network, address string) *net.TCPListener {
 	t.Helper()
 	var l net.Listener
-	err := sockets.Do(ns, func() (err error) {
+	err := sockets.RunInNamespace(ns, func() (err error) {
 		l, err = net.Listen(network, address)
 		return err
 	})
@@ -192,7 +192,7 @@ func Dial(t testing.TB, ns *os.File, from, to string) *net.TCPConn {
 func TryDial(t testing.TB, ns *os.File, from, to string) (*net.TCPConn, error) {
 	t.Helper()
 	var c net.Conn
-	err := sockets.Do(ns, func() (err error) {
+	err := sockets.RunInNamespace(ns, func() (err error) {
 		d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(from)}}
 		c, err = d.Dial("tcp", to)
 		return err

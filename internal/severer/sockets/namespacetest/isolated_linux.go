@@ -13,15 +13,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// alone is an environment variable of processes that Alone has started.
-const alone = "ROLLCALL_TEST_NETWORK"
+// isolatedNetworkEnv is set in the environment of processes that RerunInIsolatedNetwork starts.
+const isolatedNetworkEnv = "ROLLCALL_TEST_NETWORK"
 
-// Alone runs the current test again, in a new process with a network of its own. It returns true in
+// RerunInIsolatedNetwork runs the current test again, in a new process with a network of its own. It returns true in
 // that process, and false in the first one, where the test must then return. If the system doesn't
 // allow this, the test is skipped.
-func Alone(t *testing.T) bool {
+func RerunInIsolatedNetwork(t *testing.T) bool {
 	t.Helper()
-	if os.Getenv(alone) != "" {
+	if os.Getenv(isolatedNetworkEnv) != "" {
 		lo, err := netlink.LinkByName("lo")
 		if err == nil {
 			err = netlink.LinkSetUp(lo)
@@ -32,7 +32,7 @@ func Alone(t *testing.T) bool {
 		return true
 	}
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$", "-test.v")
-	cmd.Env = append(os.Environ(), alone+"=1")
+	cmd.Env = append(os.Environ(), isolatedNetworkEnv+"=1")
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags:  syscall.CLONE_NEWUSER | syscall.CLONE_NEWNET,
 		UidMappings: []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getuid(), Size: 1}},
@@ -49,17 +49,17 @@ func Alone(t *testing.T) bool {
 	return false
 }
 
-// Lose drops every packet to an IPv4 loopback address, as if its machine were gone. Call it only if
-// Alone has returned true.
-func Lose(t *testing.T, address string) {
+// DropPacketsTo drops every packet to an IPv4 loopback address, as if its machine were gone. Call it only if
+// RerunInIsolatedNetwork has returned true.
+func DropPacketsTo(t *testing.T, address string) {
 	t.Helper()
 	// The rule for local addresses always comes first. Move it behind the one that drops packets.
-	local, first, hole := netlink.NewRule(), netlink.NewRule(), netlink.NewRule()
+	local, first, blackhole := netlink.NewRule(), netlink.NewRule(), netlink.NewRule()
 	local.Priority, local.Table, local.Family = 100, unix.RT_TABLE_LOCAL, unix.AF_INET
 	first.Priority, first.Table, first.Family = 0, unix.RT_TABLE_LOCAL, unix.AF_INET
-	hole.Priority, hole.Family, hole.Type = 10, unix.AF_INET, unix.FR_ACT_BLACKHOLE
-	hole.Dst = &net.IPNet{IP: net.ParseIP(address).To4(), Mask: net.CIDRMask(32, 32)}
-	if err := errors.Join(netlink.RuleAdd(local), netlink.RuleDel(first), netlink.RuleAdd(hole)); err != nil {
+	blackhole.Priority, blackhole.Family, blackhole.Type = 10, unix.AF_INET, unix.FR_ACT_BLACKHOLE
+	blackhole.Dst = &net.IPNet{IP: net.ParseIP(address).To4(), Mask: net.CIDRMask(32, 32)}
+	if err := errors.Join(netlink.RuleAdd(local), netlink.RuleDel(first), netlink.RuleAdd(blackhole)); err != nil {
 		t.Fatal(err)
 	}
 }

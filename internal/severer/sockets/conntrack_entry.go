@@ -1,0 +1,184 @@
+package sockets
+
+import (
+	"encoding/binary"
+	"fmt"
+	"net/netip"
+)
+
+// Messages about the conntrack table, as in include/uapi/linux/netfilter/nfnetlink_conntrack.h. All values
+// have network byte order.
+const (
+	conntrackGet      = 1<<8 | 1
+	conntrackDelete   = 1<<8 | 2
+	conntrackGetStats = 1<<8 | 5
+	// A netfilter header has the fields family, version and resource ID.
+	netfilterHeaderSize = 4
+	// attrNestedFlag is a flag in the type of an attribute. attrTypeMask removes the flags from the type.
+	attrNestedFlag, attrTypeMask = 1 << 15, 1<<14 - 1
+
+	// Attributes of a flow.
+	attrOriginalTuple, attrReplyTuple, attrProtocolInfo, attrFlowID, attrFlowZone = 1, 2, 4, 12, 18
+	// Attributes of a tuple.
+	attrTupleAddresses, attrTupleProtocol, attrTupleZone = 1, 2, 3
+	// Attributes in attrTupleAddresses.
+	attrSourceIPv4, attrDestinationIPv4, attrSourceIPv6, attrDestinationIPv6 = 1, 2, 3, 4
+	// Attributes in attrTupleProtocol.
+	attrProtocolNumber, attrSourcePort, attrDestinationPort = 1, 2, 3
+	// attrTCPInfo is nested in attrProtocolInfo, and attrTCPState in attrTCPInfo.
+	attrTCPInfo, attrTCPState = 1, 1
+	// The values of attrTCPState for a connection that has ended.
+	conntrackStateTimeWait, conntrackStateClose = 7, 8
+)
+
+// ConntrackEntry is one flow in a conntrack table.
+type ConntrackEntry struct {
+	// Source and Destination are the addresses that the client uses. Backend is where the kernel sends
+	// the packets. It differs from Destination for a Service.
+	Source, Destination, Backend netip.AddrPort
+	// IsClosed is true for a IsTCP connection that was closed or reset. A new connection may replace the entry
+	// at any time.
+	IsClosed bool
+
+	protocol uint8
+	id       [4]byte
+	// zone applies to both directions, and originalZone only to the client's. At most one is set.
+	zone, originalZone [2]byte
+}
+
+// IsTCP reports whether the flow is a IsTCP connection.
+func (f ConntrackEntry) IsTCP() bool { return f.protocol == protocolTCP }
+
+// netlinkAttributes are the values of the attributes in one message or nested attribute, by type.
+type netlinkAttributes [attrFlowZone + 1][]byte
+
+// parse replaces the values with those in b. It ignores attribute types beyond the array.
+func (a *netlinkAttributes) parse(b []byte) error {
+	*a = netlinkAttributes{}
+	for len(b) > 0 {
+		kind, value, rest, err := nextAttribute(b)
+		if err != nil {
+			return err
+		}
+		if kind &= attrTypeMask; int(kind) < len(a) {
+			a[kind] = value
+		}
+		b = rest
+	}
+	return nil
+}
+
+// conntrackTuple is one direction of a flow. Protocols without ports have port 0.
+type conntrackTuple struct {
+	source, destination netip.AddrPort
+	protocol            uint8
+	zone                [2]byte
+}
+
+func parseTuple(b []byte) (t conntrackTuple, err error) {
+	var all, addresses, protocol netlinkAttributes
+	if err := all.parse(b); err != nil {
+		return t, err
+	}
+	if err := addresses.parse(all[attrTupleAddresses]); err != nil {
+		return t, err
+	}
+	if err := protocol.parse(all[attrTupleProtocol]); err != nil {
+		return t, err
+	}
+	t.source = parseAddrPort(addresses[attrSourceIPv4], addresses[attrSourceIPv6], protocol[attrSourcePort])
+	t.destination = parseAddrPort(addresses[attrDestinationIPv4], addresses[attrDestinationIPv6], protocol[attrDestinationPort])
+	if !t.source.IsValid() || !t.destination.IsValid() || len(protocol[attrProtocolNumber]) != 1 {
+		return t, fmt.Errorf("%w: a flow lacks an address or its protocol", errMalformed)
+	}
+	t.protocol = protocol[attrProtocolNumber][0]
+	copy(t.zone[:], all[attrTupleZone])
+	return t, nil
+}
+
+func parseAddrPort(ipv4, ipv6, port []byte) netip.AddrPort {
+	address, ok := netip.AddrFromSlice(ipv4)
+	if !ok {
+		address, _ = netip.AddrFromSlice(ipv6)
+	}
+	if len(port) != 2 {
+		return netip.AddrPortFrom(address, 0)
+	}
+	return netip.AddrPortFrom(address, binary.BigEndian.Uint16(port))
+}
+
+// parseConntrackEntry reads one entry of the table.
+func parseConntrackEntry(b []byte) (ConntrackEntry, error) {
+	if len(b) < netfilterHeaderSize {
+		return ConntrackEntry{}, fmt.Errorf("%w: %d bytes are no flow", errMalformed, len(b))
+	}
+	var all, info netlinkAttributes
+	if err := all.parse(b[netfilterHeaderSize:]); err != nil {
+		return ConntrackEntry{}, err
+	}
+	original, err := parseTuple(all[attrOriginalTuple])
+	if err != nil {
+		return ConntrackEntry{}, err
+	}
+	reply, err := parseTuple(all[attrReplyTuple])
+	if err != nil {
+		return ConntrackEntry{}, err
+	}
+	f := ConntrackEntry{Source: original.source, Destination: original.destination, Backend: reply.source, protocol: original.protocol, originalZone: original.zone}
+	copy(f.id[:], all[attrFlowID])
+	copy(f.zone[:], all[attrFlowZone])
+	if info.parse(all[attrProtocolInfo]) == nil && info.parse(info[attrTCPInfo]) == nil && len(info[attrTCPState]) == 1 {
+		f.IsClosed = info[attrTCPState][0] == conntrackStateTimeWait || info[attrTCPState][0] == conntrackStateClose
+	}
+	return f, nil
+}
+
+// appendKey appends the attributes that identify exactly this flow.
+func (f ConntrackEntry) appendKey(b []byte) []byte {
+	source, destination := uint16(attrSourceIPv6), uint16(attrDestinationIPv6)
+	if f.family() == familyIPv4 {
+		source, destination = attrSourceIPv4, attrDestinationIPv4
+	}
+	original := len(b)
+	b = beginAttribute(b, attrOriginalTuple|attrNestedFlag)
+	inner := len(b)
+	b = beginAttribute(b, attrTupleAddresses|attrNestedFlag)
+	b = appendAttribute(b, source, f.Source.Addr().AsSlice()...)
+	b = appendAttribute(b, destination, f.Destination.Addr().AsSlice()...)
+	b = endAttribute(b, inner)
+	inner = len(b)
+	b = beginAttribute(b, attrTupleProtocol|attrNestedFlag)
+	b = appendAttribute(b, attrProtocolNumber, f.protocol)
+	b = appendAttribute(b, attrSourcePort, byte(f.Source.Port()>>8), byte(f.Source.Port()))
+	b = appendAttribute(b, attrDestinationPort, byte(f.Destination.Port()>>8), byte(f.Destination.Port()))
+	b = endAttribute(b, inner)
+	if f.originalZone != [2]byte{} {
+		b = appendAttribute(b, attrTupleZone, f.originalZone[:]...)
+	}
+	b = endAttribute(b, original)
+	if f.zone != [2]byte{} { // a kernel without zones refuses the attribute
+		b = appendAttribute(b, attrFlowZone, f.zone[:]...)
+	}
+	return appendAttribute(b, attrFlowID, f.id[:]...)
+}
+
+func (f ConntrackEntry) family() uint8 {
+	if f.Source.Addr().Is4() {
+		return familyIPv4
+	}
+	return familyIPv6
+}
+
+func beginAttribute(b []byte, kind uint16) []byte {
+	return binary.NativeEndian.AppendUint16(append(b, 0, 0), kind)
+}
+
+// endAttribute writes the length of the attribute that begins at start, and pads it.
+func endAttribute(b []byte, start int) []byte {
+	binary.NativeEndian.PutUint16(b[start:], uint16(len(b)-start))
+	return append(b, make([]byte, alignTo4(len(b))-len(b))...)
+}
+
+func appendAttribute(b []byte, kind uint16, value ...byte) []byte {
+	return endAttribute(append(beginAttribute(b, kind), value...), len(b))
+}
