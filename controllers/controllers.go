@@ -1,9 +1,9 @@
-// Package controllers runs Rollcall's controller. Package core decides what to do. This package tells it
-// what happens in etcd and in the Kubernetes API, and package execute carries its decisions out. To follow a
-// decision, begin with loop.run.
+// Package controllers runs Rollcall's controller. Package core decides what to do. This package passes the
+// changes in etcd and in the Kubernetes API to the core, and package execute carries its decisions out. To
+// follow a decision, begin with controlLoop.run.
 //
 // All replicas watch and judge, so that each can take over at once. Only the leader acts. It is elected in
-// etcd, which refuses what a former leader writes.
+// etcd, which refuses the writes of a former leader.
 package controllers
 
 import (
@@ -49,13 +49,13 @@ import (
 )
 
 const (
-	// cacheSync is how long the caches may take to fill. The controller waits for an API server that is down.
-	cacheSync = 365 * 24 * time.Hour
-	// shutdown limits how long the controllers may take to stop.
-	shutdown = 10 * time.Second
+	// cacheSyncTimeout is practically unlimited, so that the controller waits for an API server that is down.
+	cacheSyncTimeout = 365 * 24 * time.Hour
+	// shutdownTimeout limits how long the controllers may take to stop.
+	shutdownTimeout = 10 * time.Second
 )
 
-// Config of the controllers.
+// Config configures one replica of the controller.
 type Config struct {
 	// Store is an open connection to etcd. The caller closes it after Run has returned.
 	Store *store.Store
@@ -64,16 +64,16 @@ type Config struct {
 	RestConfig *rest.Config
 	// Namespace is the namespace of this installation.
 	Namespace string
-	// LabelledOnly tells that this installation uses only Presences whose label names it. See
-	// v1alpha1.Installation.
+	// LabelledOnly restricts this installation to Presences whose label names it. See v1alpha1.Installation.
 	LabelledOnly bool
-	// GossipOnNodes tells that agents gossip over the nodes' network and send heartbeats over the pod network.
+	// GossipOnNodes is true if agents gossip over the nodes' network and send heartbeats over the pod
+	// network.
 	GossipOnNodes bool
-	// GatesNewPods tells that an admission policy adds the readiness gate AcceptingGate to new pods of Presences
-	// that use it.
+	// GatesNewPods is true if an admission policy adds the readiness gate AcceptingGate to new pods of
+	// Presences that use the gate.
 	GatesNewPods bool
-	// DivertsInSlices tells that admission keeps the pods out of service that an annotation of their
-	// EndpointSlices names: see v1alpha1.OutOfServiceAnnotation.
+	// DivertsInSlices is true if admission keeps pods out of service while an annotation of their
+	// EndpointSlices lists them: see v1alpha1.OutOfServiceAnnotation.
 	DivertsInSlices bool
 	// NodeFailover makes the default Presence of nodes move the clients of failed nodes. It doesn't change a
 	// Presence that exists.
@@ -120,30 +120,30 @@ func (c *Config) validate() error {
 
 // Controllers is one replica of the controller.
 type Controllers struct {
-	cfg       Config
-	manager   manager.Manager
-	loop      *loop
-	seat      *lead.Elector
-	pause     *pause.Keeper
-	retry     *retry.Retrier
-	questions *explain.Handler
-	terms     chan *lead.Term // each term of this replica, as it begins
-	observed  chan *lead.Term // the same terms, for observe
+	cfg              Config
+	manager          manager.Manager
+	loop             *controlLoop
+	elector          *lead.Elector
+	pauseReconciler  *pause.Keeper
+	retrier          *retry.Retrier
+	explainHandler   *explain.Handler
+	termsForDefaults chan *lead.Term // receives each term of this replica as it begins, for ensureDefaultPresences
+	termsForObserver chan *lead.Term // receives the same terms, for runFallbackObserver
 }
 
-// New makes the controllers. It sends no requests.
+// New returns a replica of the controller. It sends no requests.
 func New(cfg Config) (*Controllers, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	c := &Controllers{cfg: cfg, terms: make(chan *lead.Term, 1), observed: make(chan *lead.Term, 1)}
-	if err := c.assemble(); err != nil {
+	c := &Controllers{cfg: cfg, termsForDefaults: make(chan *lead.Term, 1), termsForObserver: make(chan *lead.Term, 1)}
+	if err := c.initComponents(); err != nil {
 		return nil, fmt.Errorf("controllers: %w", err)
 	}
 	return c, nil
 }
 
-func (c *Controllers) assemble() (err error) {
+func (c *Controllers) initComponents() (err error) {
 	cfg := c.cfg
 	if c.manager, err = newManager(cfg.RestConfig, cfg.Logger, cfg.MetricsAddress, cfg.HealthAddress); err != nil {
 		return err
@@ -156,17 +156,17 @@ func (c *Controllers) assemble() (err error) {
 		self := cfg.Witness.StandIn()
 		coreConfig.StandIn = &self
 	}
-	c.loop = newLoop(coreConfig, recording.New(recording.Config{Time: cfg.RecordingTime, Memory: cfg.RecordingMemory, Logger: cfg.Logger}))
+	c.loop = newControlLoop(coreConfig, recording.New(recording.Config{Time: cfg.RecordingTime, Memory: cfg.RecordingMemory, Logger: cfg.Logger}))
 	c.loop.store, c.loop.logger = cfg.Store, cfg.Logger
 	if c.loop.metrics, err = newMetrics(cfg.Registerer); err != nil {
 		return err
 	}
-	if c.retry, err = retry.New(cfg.Logger, cfg.Registerer, retry.Operations...); err != nil {
+	if c.retrier, err = retry.New(cfg.Logger, cfg.Registerer, retry.Operations...); err != nil {
 		return err
 	}
-	api, live := c.manager.GetClient(), c.manager.GetAPIReader()
-	c.pause = &pause.Keeper{API: api, Live: live, Namespace: cfg.Namespace, Switch: c, Retry: c.retry, Logger: cfg.Logger}
-	if c.seat, err = lead.New(lead.Config{Store: cfg.Store, ID: cfg.ID, Logger: cfg.Logger, Registerer: cfg.Registerer, Callbacks: c}); err != nil {
+	api, apiReader := c.manager.GetClient(), c.manager.GetAPIReader()
+	c.pauseReconciler = &pause.Keeper{API: api, Live: apiReader, Namespace: cfg.Namespace, Switch: c, Retry: c.retrier, Logger: cfg.Logger}
+	if c.elector, err = lead.New(lead.Config{Store: cfg.Store, ID: cfg.ID, Logger: cfg.Logger, Registerer: cfg.Registerer, Callbacks: c}); err != nil {
 		return err
 	}
 	workloads, err := owners.NewReader(c.manager.GetConfig())
@@ -174,49 +174,49 @@ func (c *Controllers) assemble() (err error) {
 		return err
 	}
 	c.loop.executor, err = execute.New(execute.Config{
-		Client: api, APIReader: live, Store: cfg.Store, Installation: coreConfig.Installation, Workloads: workloads,
-		Recorder: c.manager.GetEventRecorder("rollcall-controller"), Retrier: c.retry, Logger: cfg.Logger, Registerer: cfg.Registerer, Results: c.loop,
+		Client: api, APIReader: apiReader, Store: cfg.Store, Installation: coreConfig.Installation, Workloads: workloads,
+		Recorder: c.manager.GetEventRecorder("rollcall-controller"), Retrier: c.retrier, Logger: cfg.Logger, Registerer: cfg.Registerer, Results: c.loop,
 	})
 	if err != nil {
 		return err
 	}
-	c.loop.seat, c.loop.pause = c.seat, c.pause
-	c.questions, err = explain.New(explain.Config{Judge: c, Sessions: sessions.Finder{Store: cfg.Store, Known: c}, ID: cfg.ID})
+	c.loop.elector, c.loop.pauseReconciler = c.elector, c.pauseReconciler
+	c.explainHandler, err = explain.New(explain.Config{Judge: c, Sessions: sessions.Finder{Store: cfg.Store, Known: c}, ID: cfg.ID})
 	if err != nil {
 		return err
 	}
 	cfg.Store.OnRewind(func() { c.loop.Take(core.Rewound{}) })
-	starter := &readiness.Starter{Pods: readiness.Pods{API: api, Live: live}, Logger: cfg.Logger, Forgotten: c}
+	starter := &readiness.Starter{Pods: readiness.Pods{API: api, Live: apiReader}, Logger: cfg.Logger, Forgotten: c}
 	return errors.Join(
 		starter.Register(c.manager),
 		c.manager.AddHealthzCheck("alive", func(*http.Request) error { return nil }),
 		c.manager.AddReadyzCheck("judging", func(*http.Request) error { return c.Ready() }),
-		c.manager.Add(manager.RunnableFunc(c.run)),
+		c.manager.Add(manager.RunnableFunc(c.runComponents)),
 	)
 }
 
-// newManager makes a manager whose cache keeps only what the controllers read.
-func newManager(to *rest.Config, log *slog.Logger, metrics, health string) (manager.Manager, error) {
+// newManager returns a manager whose cache keeps only the fields that the controller reads.
+func newManager(restConfig *rest.Config, log *slog.Logger, metricsAddress, healthAddress string) (manager.Manager, error) {
 	scheme := runtime.NewScheme()
 	if err := errors.Join(clientgoscheme.AddToScheme(scheme), v1alpha1.AddToScheme(scheme)); err != nil {
 		return nil, err
 	}
-	rc := rest.CopyConfig(to)
+	rc := rest.CopyConfig(restConfig)
 	if rc.QPS == 0 {
 		rc.QPS = -1
 	}
-	within := shutdown
+	timeout := shutdownTimeout
 	return manager.New(rc, manager.Options{
 		Scheme:                  scheme,
-		MapperProvider:          kinds,
+		MapperProvider:          newStaticRESTMapper,
 		Logger:                  logr.FromSlogHandler(log.Handler()),
 		LeaderElection:          false, // the leader is elected in etcd: see package lead
-		Metrics:                 metricsserver.Options{BindAddress: metrics},
-		HealthProbeBindAddress:  health,
-		GracefulShutdownTimeout: &within,
+		Metrics:                 metricsserver.Options{BindAddress: metricsAddress},
+		HealthProbeBindAddress:  healthAddress,
+		GracefulShutdownTimeout: &timeout,
 		Controller: config.Controller{
 			SkipNameValidation: new(true), // several replicas may run in one process, in tests
-			CacheSyncTimeout:   cacheSync,
+			CacheSyncTimeout:   cacheSyncTimeout,
 		},
 		Cache: cache.Options{ByObject: map[client.Object]cache.ByObject{
 			&corev1.Pod{}: {Transform: cluster.Slim}, &corev1.Node{}: {Transform: cluster.Slim}, &corev1.Service{}: {Transform: cluster.Slim},
@@ -226,9 +226,9 @@ func newManager(to *rest.Config, log *slog.Logger, metrics, health string) (mana
 	})
 }
 
-// kinds maps the kinds that the controllers use to their resources. With a fixed list, the clients don't have to
+// newStaticRESTMapper maps the kinds that the controllers use to their resources. With a fixed list, the clients don't have to
 // ask the API server, which can fail while an aggregated API service is down.
-func kinds(*rest.Config, *http.Client) (meta.RESTMapper, error) {
+func newStaticRESTMapper(*rest.Config, *http.Client) (meta.RESTMapper, error) {
 	m := meta.NewDefaultRESTMapper(nil)
 	m.Add(corev1.SchemeGroupVersion.WithKind("Pod"), meta.RESTScopeNamespace)
 	m.Add(corev1.SchemeGroupVersion.WithKind("Node"), meta.RESTScopeRoot)
@@ -247,38 +247,38 @@ func kinds(*rest.Config, *http.Client) (meta.RESTMapper, error) {
 func (c *Controllers) Run(ctx context.Context) error {
 	err := c.manager.Start(ctx)
 	c.loop.executor.Wait()
-	c.pause.Wait()
+	c.pauseReconciler.Wait()
 	if err != nil {
 		return fmt.Errorf("controllers: %w", err)
 	}
 	return nil
 }
 
-// run runs everything that needs the manager's caches. The manager calls it after it has started them.
-func (c *Controllers) run(ctx context.Context) error {
+// runComponents runs everything that needs the manager's caches. The manager calls it after it has started them.
+func (c *Controllers) runComponents(ctx context.Context) error {
 	leases, err := coordinationv1client.NewForConfig(c.manager.GetConfig())
 	if err != nil {
 		return err
 	}
-	g, parts := errgroup.WithContext(ctx)
-	g.Go(func() error { return c.loop.recorded.Run(parts) })
+	g, groupCtx := errgroup.WithContext(ctx)
+	g.Go(func() error { return c.loop.recording.Run(groupCtx) })
 	g.Go(func() error {
-		watchStore(parts, c.cfg.Store, c.cfg.Namespace, c.loop)
+		watchStore(groupCtx, c.cfg.Store, c.cfg.Namespace, c.loop)
 		return nil
 	})
 	g.Go(func() error {
 		// Without all objects, the controller must neither judge nor lead.
-		if err := watchKubernetes(parts, c.manager.GetCache(), c.kindsToWatch(), c.retry, c.loop); err != nil {
+		if err := watchKubernetes(groupCtx, c.manager.GetCache(), c.kindsToWatch(), c.retrier, c.loop); err != nil {
 			return err
 		}
-		c.pause.Read(parts)
-		g.Go(func() error { return c.seat.Run(parts) })
-		g.Go(func() error { return c.makeDefaults(parts) })
-		g.Go(func() error { return c.observe(parts) })
+		c.pauseReconciler.Read(groupCtx)
+		g.Go(func() error { return c.elector.Run(groupCtx) })
+		g.Go(func() error { return c.ensureDefaultPresences(groupCtx) })
+		g.Go(func() error { return c.runFallbackObserver(groupCtx) })
 		g.Go(func() error {
-			return watchLeases(parts, leases.Leases(corev1.NamespaceNodeLease), c.loop, c.cfg.Logger)
+			return watchLeases(groupCtx, leases.Leases(corev1.NamespaceNodeLease), c.loop, c.cfg.Logger)
 		})
-		return c.loop.run(parts)
+		return c.loop.run(groupCtx)
 	})
 	if err := g.Wait(); ctx.Err() == nil {
 		return err
@@ -296,8 +296,8 @@ func (c *Controllers) kindsToWatch() []client.Object {
 	return all
 }
 
-// makeDefaults creates the default Presences each time this replica becomes the leader.
-func (c *Controllers) makeDefaults(ctx context.Context) error {
+// ensureDefaultPresences creates the default Presences each time this replica becomes the leader.
+func (c *Controllers) ensureDefaultPresences(ctx context.Context) error {
 	ensure := defaults.Ensure
 	if c.cfg.NodeFailover {
 		ensure = defaults.EnsureWithNodeFailover
@@ -306,8 +306,8 @@ func (c *Controllers) makeDefaults(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case t := <-c.terms:
-			err := ensure(t.Context, c.manager.GetClient(), c.retry, c.cfg.Logger, c.cfg.Namespace)
+		case t := <-c.termsForDefaults:
+			err := ensure(t.Context, c.manager.GetClient(), c.retrier, c.cfg.Logger, c.cfg.Namespace)
 			if err != nil && t.Context.Err() == nil {
 				c.cfg.Logger.Error("The default Presences could not be created", "error", err)
 			}
@@ -315,13 +315,13 @@ func (c *Controllers) makeDefaults(ctx context.Context) error {
 	}
 }
 
-// observe lets this replica observe servers while it leads and too few agents can observe them.
-func (c *Controllers) observe(ctx context.Context) error {
+// runFallbackObserver lets this replica observe servers while it leads and too few agents can observe them.
+func (c *Controllers) runFallbackObserver(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case t := <-c.observed:
+		case t := <-c.termsForObserver:
 			if c.cfg.Witness == nil {
 				continue
 			}
@@ -333,30 +333,32 @@ func (c *Controllers) observe(ctx context.Context) error {
 }
 
 // Begin prepares a term of this replica: see lead.LeaderCallbacks.
-func (c *Controllers) Begin(ctx context.Context, l *store.Leadership) { c.pause.Begin(ctx, l) }
+func (c *Controllers) Begin(ctx context.Context, l *store.Leadership) {
+	c.pauseReconciler.Begin(ctx, l)
+}
 
-// Changed tells that a term has begun or ended: see lead.LeaderCallbacks.
+// Changed is called when a term has begun or ended: see lead.LeaderCallbacks.
 func (c *Controllers) Changed(t *lead.Term) {
 	if t == nil {
 		c.loop.Take(core.Lead{})
 		return
 	}
 	c.loop.Take(core.Lead{Term: t.Term()})
-	for _, terms := range []chan *lead.Term{c.terms, c.observed} {
+	for _, terms := range []chan *lead.Term{c.termsForDefaults, c.termsForObserver} {
 		select {
-		case <-terms: // a term that has ended already
+		case <-terms: // discard a term that has already ended
 		default:
 		}
 		terms <- t
 	}
 }
 
-// Leading tells whether this replica leads.
-func (c *Controllers) Leading() bool { return c.seat.CurrentTerm() != nil }
+// Leading reports whether this replica is the leader.
+func (c *Controllers) Leading() bool { return c.elector.CurrentTerm() != nil }
 
 // Ready returns why this replica can't judge yet, and nil if it can.
 func (c *Controllers) Ready() error {
-	r := c.loop.last()
+	r := c.loop.lastResult()
 	switch {
 	case r == nil:
 		return errors.New("the API server or etcd hasn't sent everything that is needed yet")

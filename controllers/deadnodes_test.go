@@ -33,7 +33,7 @@ func TestADeadNodeHasAConditionForFencing(t *testing.T) {
 	}
 	c, _ := w.controller("one")
 	w.ready(c)
-	w.eventually("the node is Alive", func() bool { return c.loop.last().Nodes.Verdicts[m.name].State == "Alive" })
+	w.eventually("the node is Alive", func() bool { return c.loop.lastResult().Nodes.Verdicts[m.name].State == "Alive" })
 	w.always("an Alive node has no condition of Rollcall", 300*time.Millisecond, func() bool { return m.says(v1alpha1.NodeDead) == nil })
 
 	is := func(status corev1.ConditionStatus) func() bool {

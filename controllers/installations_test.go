@@ -80,10 +80,10 @@ func TestTwoInstallationsDoNotDisturbEachOther(t *testing.T) {
 	w.eventually("the newer of two Presences for the same servers is refused", func() bool {
 		return says(w.presence("theirs"), v1alpha1.ConditionAccepted, "False", v1alpha1.ReasonConflict)
 	})
-	if r := c.loop.last(); r.Of(tenant, "apps") != nil || r.Of(w.namespace, "theirs") != nil || r.Of(other, "nodes") != nil {
+	if r := c.loop.lastResult(); r.Of(tenant, "apps") != nil || r.Of(w.namespace, "theirs") != nil || r.Of(other, "nodes") != nil {
 		t.Error("the first installation uses a Presence of the second")
 	}
-	if r := b.loop.last(); r.Of(w.namespace, "servers") != nil || r.Of(w.namespace, "nodes") != nil || len(r.Populations) != 4 {
+	if r := b.loop.lastResult(); r.Of(w.namespace, "servers") != nil || r.Of(w.namespace, "nodes") != nil || len(r.Populations) != 4 {
 		t.Errorf("the second installation uses %d Presences, want only its own four", len(r.Populations))
 	}
 	versions := func() (all []string) {
@@ -127,5 +127,5 @@ func TestTwoInstallationsDoNotDisturbEachOther(t *testing.T) {
 	w.eventually("the server is back in service", func() bool {
 		return w.directive("server-2") == nil && w.accepting("server-2") == "true"
 	})
-	w.eventually("the second installation uses the Presence", func() bool { return b.loop.last().Of(w.namespace, "servers") != nil })
+	w.eventually("the second installation uses the Presence", func() bool { return b.loop.lastResult().Of(w.namespace, "servers") != nil })
 }

@@ -51,7 +51,7 @@ func TestNewControllerRestoresPenaltiesAndReturningClients(t *testing.T) {
 	c, _ := w.controller("later")
 	w.ready(c)
 	judged := func() verdict.Verdict {
-		p := c.loop.last().Populations[types.NamespacedName{Namespace: w.namespace, Name: "servers"}]
+		p := c.loop.lastResult().Populations[types.NamespacedName{Namespace: w.namespace, Name: "servers"}]
 		if p == nil {
 			return verdict.Verdict{}
 		}

@@ -17,54 +17,55 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// loop connects the core with etcd and the Kubernetes API. Each change there becomes an input of the core. The
+// controlLoop connects the core with etcd and the Kubernetes API. Each change there becomes an input of the core. The
 // core decides what to do, and the executor does it.
-type loop struct {
-	clock    clock
-	core     *core.Core
-	store    *store.Store
-	seat     *lead.Elector
-	pause    *pause.Keeper
-	executor *execute.Executor
-	metrics  *metrics
-	logger   *slog.Logger
-	recorded *recording.Recording // nil: nothing is recorded
+type controlLoop struct {
+	clock           monotonicClock
+	core            *core.Core
+	store           *store.Store
+	elector         *lead.Elector
+	pauseReconciler *pause.Keeper
+	executor        *execute.Executor
+	metrics         *metrics
+	logger          *slog.Logger
+	recording       *recording.Recording // nil: nothing is recorded
 
-	result atomic.Pointer[judge.Result]
-	// wake has an element if there are inputs.
+	latestResult atomic.Pointer[judge.Result]
+	// wake signals that inputs are pending.
 	wake chan struct{}
 
-	mu     sync.Mutex
-	inputs []arrival
+	mu            sync.Mutex
+	pendingInputs []pendingInput
 }
 
-// arrival is an input that the core hasn't taken yet.
-type arrival struct {
-	at time.Time
-	in core.Input
+// pendingInput is an input that the core hasn't processed yet.
+type pendingInput struct {
+	receivedAt time.Time
+	input      core.Input
 }
 
-func newLoop(cfg core.Config, recorded *recording.Recording) *loop {
-	l := &loop{wake: make(chan struct{}, 1), recorded: recorded}
+func newControlLoop(cfg core.Config, rec *recording.Recording) *controlLoop {
+	l := &controlLoop{wake: make(chan struct{}, 1), recording: rec}
 	now := l.clock.now()
 	l.core = core.New(cfg, now)
-	l.recorded.Begin(now, l.core.Snapshot())
+	l.recording.Begin(now, l.core.Snapshot())
 	return l
 }
 
 // Take hands an input to the core. It doesn't wait.
-func (l *loop) Take(in core.Input) {
+func (l *controlLoop) Take(in core.Input) {
 	l.mu.Lock()
-	l.inputs = append(l.inputs, arrival{l.clock.now(), in})
+	l.pendingInputs = append(l.pendingInputs, pendingInput{l.clock.now(), in})
 	l.mu.Unlock()
 	timing.Wake(l.wake)
 }
 
-// last is the newest judgement. It is nil before the first.
-func (l *loop) last() *judge.Result { return l.result.Load() }
+// lastResult returns the newest judgement, or nil before the first.
+func (l *controlLoop) lastResult() *judge.Result { return l.latestResult.Load() }
 
-// run lets the core decide when it is due: soon after an input, or when time alone may change a decision.
-func (l *loop) run(ctx context.Context) error {
+// run asks the core for a decision whenever one is due: soon after an input, or when time alone may change a
+// decision.
+func (l *controlLoop) run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -74,39 +75,39 @@ func (l *loop) run(ctx context.Context) error {
 		case <-l.wake:
 		case <-timer.C:
 		}
-		l.feed()
+		l.flushInputs()
 		if now := l.clock.now(); !now.Before(l.core.Due()) {
-			l.decide(ctx, now)
+			l.decideAndExecute(ctx, now)
 		}
 		timer.Reset(time.Until(l.core.Due()))
 	}
 }
 
-// feed hands all inputs to the core.
-func (l *loop) feed() {
+// flushInputs records all pending inputs and passes them to the core.
+func (l *controlLoop) flushInputs() {
 	l.mu.Lock()
-	inputs := l.inputs
-	l.inputs = nil
+	inputs := l.pendingInputs
+	l.pendingInputs = nil
 	l.mu.Unlock()
 	for _, a := range inputs {
-		l.recorded.Input(a.at, a.in)
-		l.core.Take(a.at, a.in)
+		l.recording.Input(a.receivedAt, a.input)
+		l.core.Take(a.receivedAt, a.input)
 	}
 }
 
-// decide lets the core make a decision, and begins to carry it out.
-func (l *loop) decide(ctx context.Context, now time.Time) {
-	away := l.store.Away(now)
-	d := l.core.Decide(now, away)
-	l.recorded.Decision(now, away, d)
-	if l.recorded.Due(now) {
-		l.recorded.Begin(now, l.core.Snapshot())
+// decideAndExecute asks the core for a decision, and starts its effects.
+func (l *controlLoop) decideAndExecute(ctx context.Context, now time.Time) {
+	storeUnavailableFor := l.store.Away(now)
+	d := l.core.Decide(now, storeUnavailableFor)
+	l.recording.Decision(now, storeUnavailableFor, d)
+	if l.recording.Due(now) {
+		l.recording.Begin(now, l.core.Snapshot())
 	}
-	l.metrics.judged(d.Result, time.Since(now))
-	l.result.Store(d.Result)
-	t := l.seat.CurrentTerm()
+	l.metrics.observeJudgement(d.Result, time.Since(now))
+	l.latestResult.Store(d.Result)
+	t := l.elector.CurrentTerm()
 	l.executor.Dispatch(ctx, t, d.Start, d.Stop)
 	if t != nil {
-		l.pause.Keep(t, d.Result.Pause)
+		l.pauseReconciler.Keep(t, d.Result.Pause)
 	}
 }

@@ -10,39 +10,39 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// brakes are the reasons why failover can be stopped.
-var brakes = []string{verdict.BrakePaused, verdict.BrakeStoreAway, verdict.BrakeWarmingUp, verdict.BrakeTooManyLost, verdict.BrakeTooFewHealthy}
+// brakeReasons are the reasons why failover can be stopped.
+var brakeReasons = []string{verdict.BrakePaused, verdict.BrakeStoreAway, verdict.BrakeWarmingUp, verdict.BrakeTooManyLost, verdict.BrakeTooFewHealthy}
 
-// imbalances are the reasons why connections can be uneven.
-var imbalances = []string{
+// imbalanceReasons are the reasons why connections can be uneven.
+var imbalanceReasons = []string{
 	v1alpha1.ReasonUneven, v1alpha1.ReasonRebalancing, v1alpha1.ReasonRebalanceAdvised, v1alpha1.ReasonMovedRecently,
 	v1alpha1.ReasonRolloutInProgress, v1alpha1.ReasonServerNotAlive, v1alpha1.ReasonFailoverInProgress, v1alpha1.ReasonFailoverStopped,
 	v1alpha1.ReasonClientsReturn, v1alpha1.ReasonSessionAffinity, v1alpha1.ReasonConnectionsUnknown,
 }
 
 type metrics struct {
-	duration   prometheus.Histogram
-	frozen     *prometheus.GaugeVec
-	unbalanced *prometheus.GaugeVec
+	judgementDuration   prometheus.Histogram
+	frozenPresences     *prometheus.GaugeVec
+	unbalancedPresences *prometheus.GaugeVec
 }
 
 func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
 	m := &metrics{
-		duration: prometheus.NewHistogram(prometheus.HistogramOpts{
+		judgementDuration: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name:    "rollcall_judgement_seconds",
 			Help:    "How long it takes to evaluate all states once.",
 			Buckets: prometheus.ExponentialBuckets(0.0001, 4, 8),
 		}),
-		frozen: prometheus.NewGaugeVec(prometheus.GaugeOpts{
+		frozenPresences: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "rollcall_frozen_presences",
 			Help: "Presences for which failover is stopped, by reason.",
 		}, []string{"reason"}),
-		unbalanced: prometheus.NewGaugeVec(prometheus.GaugeOpts{
+		unbalancedPresences: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "rollcall_unbalanced_presences",
 			Help: "Presences with servers.rebalance whose connections are uneven, by reason.",
 		}, []string{"reason"}),
 	}
-	for _, c := range []prometheus.Collector{m.duration, m.frozen, m.unbalanced} {
+	for _, c := range []prometheus.Collector{m.judgementDuration, m.frozenPresences, m.unbalancedPresences} {
 		if err := registerer.Register(c); err != nil {
 			return nil, err
 		}
@@ -50,8 +50,8 @@ func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
 	return m, nil
 }
 
-func (m *metrics) judged(r *judge.Result, took time.Duration) {
-	m.duration.Observe(took.Seconds())
+func (m *metrics) observeJudgement(r *judge.Result, took time.Duration) {
+	m.judgementDuration.Observe(took.Seconds())
 	frozen, unbalanced := map[string]int{}, map[string]int{}
 	for _, p := range r.Populations {
 		unbalanced[p.Decision.Balance.Reason]++
@@ -59,10 +59,10 @@ func (m *metrics) judged(r *judge.Result, took time.Duration) {
 			frozen[b.Reason]++
 		}
 	}
-	for _, reason := range brakes {
-		m.frozen.WithLabelValues(reason).Set(float64(frozen[reason]))
+	for _, reason := range brakeReasons {
+		m.frozenPresences.WithLabelValues(reason).Set(float64(frozen[reason]))
 	}
-	for _, reason := range imbalances {
-		m.unbalanced.WithLabelValues(reason).Set(float64(unbalanced[reason]))
+	for _, reason := range imbalanceReasons {
+		m.unbalancedPresences.WithLabelValues(reason).Set(float64(unbalanced[reason]))
 	}
 }

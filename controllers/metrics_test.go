@@ -24,8 +24,8 @@ func TestTheMetricSaysWhyFailoverIsStopped(t *testing.T) {
 	}
 	told := func(want map[string]float64) {
 		t.Helper()
-		for _, reason := range brakes {
-			if got := testutil.ToFloat64(m.frozen.WithLabelValues(reason)); got != want[reason] {
+		for _, reason := range brakeReasons {
+			if got := testutil.ToFloat64(m.frozenPresences.WithLabelValues(reason)); got != want[reason] {
 				t.Errorf("%s: %v Presences, want %v", reason, got, want[reason])
 			}
 		}
@@ -35,9 +35,9 @@ func TestTheMetricSaysWhyFailoverIsStopped(t *testing.T) {
 		{Name: "b"}: of(v1alpha1.SubjectServers, ""),
 		{Name: "c"}: of(v1alpha1.SubjectClients, verdict.BrakeTooFewHealthy),
 	}}
-	m.judged(r, time.Millisecond)
+	m.observeJudgement(r, time.Millisecond)
 	told(map[string]float64{verdict.BrakeTooFewHealthy: 1})
 	r.Populations[types.NamespacedName{Name: "a"}] = of(v1alpha1.SubjectServers, "")
-	m.judged(r, time.Millisecond)
+	m.observeJudgement(r, time.Millisecond)
 	told(nil)
 }

@@ -37,10 +37,10 @@ func TestPauseSurvivesEtcdDataLoss(t *testing.T) {
 	// after changes etcd's data, and waits until the controller leads again.
 	after := func(change func()) {
 		t.Helper()
-		term := c.seat.CurrentTerm()
+		term := c.elector.CurrentTerm()
 		change()
 		w.eventually("the controller leads after etcd's data has changed", func() bool {
-			now := c.seat.CurrentTerm()
+			now := c.elector.CurrentTerm()
 			return now != nil && now != term
 		})
 	}

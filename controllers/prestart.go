@@ -13,8 +13,8 @@ import (
 // StartPods makes new pods with the readiness gate ready while etcd is down. Without etcd, New can't
 // be called, so no other code does this. StartPods begins after the given time and ends with the
 // context.
-func StartPods(ctx context.Context, after time.Duration, config *rest.Config, log *slog.Logger) error {
-	t := time.NewTimer(after)
+func StartPods(ctx context.Context, delay time.Duration, config *rest.Config, log *slog.Logger) error {
+	t := time.NewTimer(delay)
 	defer t.Stop()
 	select {
 	case <-ctx.Done():

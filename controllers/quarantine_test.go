@@ -139,7 +139,7 @@ func TestADeadNodeIsTaintedUntilItIsBack(t *testing.T) {
 	old := w.kept("web-1", m.name, true)
 	one, stop := w.controller("one")
 	w.ready(one)
-	w.eventually("the node is Alive", func() bool { return one.loop.last().Nodes.Verdicts[m.name].State == "Alive" })
+	w.eventually("the node is Alive", func() bool { return one.loop.lastResult().Nodes.Verdicts[m.name].State == "Alive" })
 
 	m.dies()
 	w.eventually("the node is tainted", m.tainted)
@@ -207,7 +207,7 @@ func TestATaintThatAUserSetStays(t *testing.T) {
 	}
 	c, _ := w.controller("one")
 	w.ready(c)
-	w.eventually("the node is Alive", func() bool { return c.loop.last().Nodes.Verdicts[m.name].State == "Alive" })
+	w.eventually("the node is Alive", func() bool { return c.loop.lastResult().Nodes.Verdicts[m.name].State == "Alive" })
 	w.eventually("the annotation is removed", func() bool { return m.node().Annotations[v1alpha1.TaintedByAnnotation] == "" })
 	w.always("the taint stays", time.Second, m.tainted)
 	// Replace the user's taint by one of Rollcall. It is removed when the mode changes to Advise.

@@ -40,7 +40,7 @@ func TestOverwrittenPresenceStatusIsRepaired(t *testing.T) {
 		}
 		return true
 	}
-	began := time.Now()
+	readStartedAt := time.Now()
 	const rounds = 3 // The other program overwrites every repair.
 	repairs := func() float64 { return count(t, c, "rollcall_controller_retries_total", "presenceRepair") }
 	for repairs() < rounds { // An ordinary write of the controller can also correct the status.
@@ -49,7 +49,7 @@ func TestOverwrittenPresenceStatusIsRepaired(t *testing.T) {
 	}
 	// The repairs come at once, after one second, and after two more. So the two programs can't keep
 	// each other busy.
-	if took := time.Since(began); took < 2500*time.Millisecond {
+	if took := time.Since(readStartedAt); took < 2500*time.Millisecond {
 		t.Errorf("the controller made %d repairs in %v, want at least 2.5s", rounds, took)
 	}
 }

@@ -18,7 +18,7 @@ func TestStandbyLeadsAfterLeaderNodeDies(t *testing.T) {
 	}
 	standby, _ := w.controller("standby")
 	w.ready(standby)
-	w.eventually("the node is alive", func() bool { return standby.loop.last().Nodes.Verdicts[m.name].State == "Alive" })
+	w.eventually("the node is alive", func() bool { return standby.loop.lastResult().Nodes.Verdicts[m.name].State == "Alive" })
 	if standby.Leading() {
 		t.Fatal("the standby leads beside the leader")
 	}

@@ -24,31 +24,31 @@ import (
 )
 
 const (
-	// If more than leasesSingly nodes aren't Alive, the controller lists the Leases of all nodes at
-	// once, every leasesListed. Otherwise it reads each Lease separately.
-	leasesSingly = 20
-	leasesListed = 10 * time.Second
-	// leasesForbidden is how long to wait before another attempt if the controller isn't allowed to read
+	// If more than maxSingleLeaseReads nodes aren't Alive, the controller lists the Leases of all nodes at
+	// once, every leaseListInterval. Otherwise it reads each Lease separately.
+	maxSingleLeaseReads = 20
+	leaseListInterval   = 10 * time.Second
+	// leaseForbiddenBackoff is how long to wait before another attempt if the controller isn't allowed to read
 	// Leases.
-	leasesForbidden = time.Minute
+	leaseForbiddenBackoff = time.Minute
 )
 
 // watchStore hands every change in etcd to the core, until the context ends.
-func watchStore(ctx context.Context, s *store.Store, namespace string, l *loop) {
+func watchStore(ctx context.Context, s *store.Store, namespace string, l *controlLoop) {
 	var wg sync.WaitGroup
-	follow(ctx, &wg, l, s.WatchServers(ctx))
-	follow(ctx, &wg, l, s.WatchObservations(ctx))
-	follow(ctx, &wg, l, s.WatchSuspicions(ctx))
-	follow(ctx, &wg, l, s.WatchPresence(ctx, namespace, evidence.NodesPresence))
-	follow(ctx, &wg, l, s.WatchDirectives(ctx))
-	follow(ctx, &wg, l, s.WatchPause(ctx))
-	follow(ctx, &wg, l, s.WatchAssignments(ctx))
-	follow(ctx, &wg, l, s.WatchDue(ctx))
-	follow(ctx, &wg, l, s.WatchPenalties(ctx))
+	forwardUpdates(ctx, &wg, l, s.WatchServers(ctx))
+	forwardUpdates(ctx, &wg, l, s.WatchObservations(ctx))
+	forwardUpdates(ctx, &wg, l, s.WatchSuspicions(ctx))
+	forwardUpdates(ctx, &wg, l, s.WatchPresence(ctx, namespace, evidence.NodesPresence))
+	forwardUpdates(ctx, &wg, l, s.WatchDirectives(ctx))
+	forwardUpdates(ctx, &wg, l, s.WatchPause(ctx))
+	forwardUpdates(ctx, &wg, l, s.WatchAssignments(ctx))
+	forwardUpdates(ctx, &wg, l, s.WatchDue(ctx))
+	forwardUpdates(ctx, &wg, l, s.WatchPenalties(ctx))
 	wg.Wait()
 }
 
-func follow[K comparable, V any](ctx context.Context, wg *sync.WaitGroup, l *loop, updates <-chan record.WatchUpdate[K, V]) {
+func forwardUpdates[K comparable, V any](ctx context.Context, wg *sync.WaitGroup, l *controlLoop, updates <-chan record.WatchUpdate[K, V]) {
 	wg.Go(func() {
 		for {
 			select {
@@ -68,14 +68,14 @@ func follow[K comparable, V any](ctx context.Context, wg *sync.WaitGroup, l *loo
 // and is for measurements.
 func ReadStore(ctx context.Context, s *store.Store, namespace string) error {
 	ctx, cancel := context.WithCancel(ctx)
-	l := newLoop(core.Config{}, nil)
+	l := newControlLoop(core.Config{}, nil)
 	var watches sync.WaitGroup
 	watches.Go(func() { watchStore(ctx, s, namespace, l) })
 	for !l.core.Filled() && ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
 		case <-l.wake:
-			l.feed()
+			l.flushInputs()
 		}
 	}
 	err := ctx.Err()
@@ -85,7 +85,7 @@ func ReadStore(ctx context.Context, s *store.Store, namespace string) error {
 }
 
 // watchKubernetes hands every change of an object to the core. It returns when the core has all objects.
-func watchKubernetes(ctx context.Context, objects cache.Cache, kinds []client.Object, r *retry.Retrier, l *loop) error {
+func watchKubernetes(ctx context.Context, objects cache.Cache, kinds []client.Object, r *retry.Retrier, l *controlLoop) error {
 	var synced []toolscache.InformerSynced
 	for _, kind := range kinds {
 		var informer cache.Informer
@@ -98,9 +98,9 @@ func watchKubernetes(ctx context.Context, objects cache.Cache, kinds []client.Ob
 			return err
 		}
 		handler, err := informer.AddEventHandler(toolscache.ResourceEventHandlerFuncs{
-			AddFunc:    func(o any) { l.take(o, false) },
-			UpdateFunc: func(_, o any) { l.take(o, false) },
-			DeleteFunc: func(o any) { l.take(o, true) },
+			AddFunc:    func(o any) { l.enqueueObject(o, false) },
+			UpdateFunc: func(_, o any) { l.enqueueObject(o, false) },
+			DeleteFunc: func(o any) { l.enqueueObject(o, true) },
 		})
 		if err != nil {
 			return err
@@ -111,10 +111,10 @@ func watchKubernetes(ctx context.Context, objects cache.Cache, kinds []client.Ob
 	return ctx.Err()
 }
 
-// take hands one object to the core.
-func (l *loop) take(o any, deleted bool) {
-	if gone, ok := o.(toolscache.DeletedFinalStateUnknown); ok {
-		o = gone.Obj
+// enqueueObject queues a changed or deleted Kubernetes object as an input of the core.
+func (l *controlLoop) enqueueObject(o any, deleted bool) {
+	if tombstone, ok := o.(toolscache.DeletedFinalStateUnknown); ok {
+		o = tombstone.Obj
 	}
 	in := core.Object{Deleted: deleted}
 	switch o := o.(type) {
@@ -146,16 +146,16 @@ type leaseReader interface {
 }
 
 // watchLeases reads the Leases of the kubelets of all nodes that aren't Alive, until the context ends.
-func watchLeases(ctx context.Context, leases leaseReader, l *loop, log *slog.Logger) error {
+func watchLeases(ctx context.Context, leases leaseReader, l *controlLoop, log *slog.Logger) error {
 	warned := false
 	for {
-		nodes, wait := l.last().Doubted(), core.LeasesEvery
-		if len(nodes) > leasesSingly {
-			wait = leasesListed
+		nodes, wait := l.lastResult().Doubted(), core.LeasesEvery
+		if len(nodes) > maxSingleLeaseReads {
+			wait = leaseListInterval
 		}
 		err := readLeases(ctx, leases, nodes, l)
 		if apierrors.IsForbidden(err) {
-			wait = leasesForbidden
+			wait = leaseForbiddenBackoff
 			if !warned {
 				log.Warn("The controller isn't allowed to read the Leases of kubelets, so it may take a node for dead when only the node's agent has failed. Give it the permission to get and list leases in namespace kube-node-lease", "error", err)
 			}
@@ -171,22 +171,22 @@ func watchLeases(ctx context.Context, leases leaseReader, l *loop, log *slog.Log
 	}
 }
 
-func readLeases(ctx context.Context, leases leaseReader, nodes []string, l *loop) error {
-	ctx, cancel := context.WithTimeout(ctx, leasesListed)
+func readLeases(ctx context.Context, leases leaseReader, nodes []string, l *controlLoop) error {
+	ctx, cancel := context.WithTimeout(ctx, leaseListInterval)
 	defer cancel()
-	began := l.clock.now()
-	if len(nodes) > leasesSingly {
+	readStartedAt := l.clock.now()
+	if len(nodes) > maxSingleLeaseReads {
 		all, err := leases.List(ctx, metav1.ListOptions{})
 		if err != nil {
 			return err
 		}
 		for i := range all.Items {
-			l.takeLease(&all.Items[i], began)
+			l.enqueueLease(&all.Items[i], readStartedAt)
 		}
 		return nil
 	}
 	for _, n := range nodes {
-		began = l.clock.now()
+		readStartedAt = l.clock.now()
 		lease, err := leases.Get(ctx, n, metav1.GetOptions{})
 		if apierrors.IsNotFound(err) {
 			continue
@@ -194,17 +194,17 @@ func readLeases(ctx context.Context, leases leaseReader, nodes []string, l *loop
 		if err != nil {
 			return err
 		}
-		l.takeLease(lease, began)
+		l.enqueueLease(lease, readStartedAt)
 	}
 	return nil
 }
 
-func (l *loop) takeLease(of *coordinationv1.Lease, began time.Time) {
-	if of.Spec.RenewTime == nil {
+func (l *controlLoop) enqueueLease(nodeLease *coordinationv1.Lease, readStartedAt time.Time) {
+	if nodeLease.Spec.RenewTime == nil {
 		return
 	}
-	lease := evidence.Lease{Node: of.Name, Renewed: of.Spec.RenewTime.Time, Began: began}
-	if s := of.Spec.LeaseDurationSeconds; s != nil {
+	lease := evidence.Lease{Node: nodeLease.Name, Renewed: nodeLease.Spec.RenewTime.Time, Began: readStartedAt}
+	if s := nodeLease.Spec.LeaseDurationSeconds; s != nil {
 		lease.Duration = time.Duration(*s) * time.Second
 	}
 	l.Take(core.Lease{Lease: lease})

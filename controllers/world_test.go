@@ -331,7 +331,7 @@ func (w *world) controllerAs(id string, config *rest.Config) (c *Controllers, st
 
 // replay repeats what a controller has recorded since a time. The decisions must be the same.
 func (w *world) replay(c *Controllers, since time.Time) {
-	recorded, err := c.loop.recorded.Since(since)
+	recorded, err := c.loop.recording.Since(since)
 	if err != nil {
 		w.t.Error(err)
 		return
@@ -348,7 +348,7 @@ func (w *world) replay(c *Controllers, since time.Time) {
 		}
 		return nil
 	})
-	if err != nil || decisions == 0 && c.loop.last() != nil { // a controller may stop before its first decision
+	if err != nil || decisions == 0 && c.loop.lastResult() != nil { // a controller may stop before its first decision
 		w.t.Errorf("replay of %s from %v on after %d decisions: %v", c.cfg.ID, recorded.From, decisions, err)
 	}
 }

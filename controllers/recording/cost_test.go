@@ -149,9 +149,9 @@ func (l *loop) updates() {
 // written writes the waiting entries into segments, as Run does.
 func (l *loop) written() {
 	if l.Recording != nil {
-		l.writing.Lock()
-		defer l.writing.Unlock()
-		l.write()
+		l.segmentsMu.Lock()
+		defer l.segmentsMu.Unlock()
+		l.writePendingEntries()
 	}
 }
 
@@ -254,7 +254,7 @@ func BenchmarkSnapshot(b *testing.B) {
 		var s *segment
 		for b.Loop() {
 			var err error
-			if s, err = begin(l.now, l.core.Snapshot()); err != nil {
+			if s, err = newSegment(l.now, l.core.Snapshot()); err != nil {
 				b.Fatal(err)
 			}
 		}

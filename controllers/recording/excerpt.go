@@ -13,7 +13,7 @@ import (
 type Excerpt struct {
 	// From and Until are the times of its first and of its last line.
 	From, Until time.Time
-	frames      [][]byte // compressed with Zstandard
+	zstdFrames  [][]byte // compressed with Zstandard
 }
 
 // Since returns what was recorded since the given time. It returns whole segments, so the excerpt
@@ -22,11 +22,11 @@ func (r *Recording) Since(at time.Time) (x Excerpt, err error) {
 	if r == nil {
 		return x, errors.New("this controller records nothing, because --recording-time or --recording-memory is 0 (Helm values controller.recording.time and controller.recording.memory)")
 	}
-	r.writing.Lock()
-	defer r.writing.Unlock()
-	r.write()
-	if r.fault != nil {
-		return x, r.fault
+	r.segmentsMu.Lock()
+	defer r.segmentsMu.Unlock()
+	r.writePendingEntries()
+	if r.fatalErr != nil {
+		return x, r.fatalErr
 	}
 	if len(r.segments) == 0 {
 		return x, errors.New("this controller has recorded nothing yet")
@@ -35,32 +35,32 @@ func (r *Recording) Since(at time.Time) (x Excerpt, err error) {
 	if err := newest.flush(); err != nil {
 		return x, err
 	}
-	r.drop() // because flushing takes memory
+	r.dropOldSegments() // because flushing takes memory
 	first := 0
 	for i, s := range r.segments {
-		if !s.began.After(at) {
+		if !s.startedAt.After(at) {
 			first = i
 		}
 	}
-	x = Excerpt{From: r.segments[first].began, Until: newest.last, frames: [][]byte{r.segments[first].snapshot}}
+	x = Excerpt{From: r.segments[first].startedAt, Until: newest.lastEntryAt, zstdFrames: [][]byte{r.segments[first].snapshot}}
 	for _, s := range r.segments[first:] {
-		x.frames = append(x.frames, s.lines.Bytes()) // a segment only grows, which doesn't change these bytes
+		x.zstdFrames = append(x.zstdFrames, s.lines.Bytes()) // a segment only grows, which doesn't change these bytes
 	}
 	return x, nil
 }
 
-// Size is how many bytes the excerpt has, compressed.
+// Size returns the compressed size of the excerpt in bytes.
 func (x Excerpt) Size() (n int64) {
-	for _, f := range x.frames {
+	for _, f := range x.zstdFrames {
 		n += int64(len(f))
 	}
 	return n
 }
 
 // WriteCompressed writes the excerpt in the format Zstandard.
-func (x Excerpt) WriteCompressed(to io.Writer) error {
-	for _, f := range x.frames {
-		if _, err := to.Write(f); err != nil {
+func (x Excerpt) WriteCompressed(w io.Writer) error {
+	for _, f := range x.zstdFrames {
+		if _, err := w.Write(f); err != nil {
 			return err
 		}
 	}
@@ -68,9 +68,9 @@ func (x Excerpt) WriteCompressed(to io.Writer) error {
 }
 
 // Write writes the excerpt as JSON lines.
-func (x Excerpt) Write(to io.Writer) error {
-	all := make([]io.Reader, 0, len(x.frames))
-	for _, f := range x.frames {
+func (x Excerpt) Write(w io.Writer) error {
+	all := make([]io.Reader, 0, len(x.zstdFrames))
+	for _, f := range x.zstdFrames {
 		all = append(all, bytes.NewReader(f))
 	}
 	lines, err := zstd.NewReader(io.MultiReader(all...), zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true))
@@ -78,6 +78,6 @@ func (x Excerpt) Write(to io.Writer) error {
 		return err
 	}
 	defer lines.Close()
-	_, err = lines.WriteTo(to)
+	_, err = lines.WriteTo(w)
 	return err
 }

@@ -19,7 +19,7 @@ const (
 
 // State describes the recording of one controller.
 type State struct {
-	// Controller is its name, and Leading tells whether it is the leader.
+	// Controller is the controller's name, and Leading reports whether it is the leader.
 	Controller string `json:"controller"`
 	Leading    bool   `json:"leading"`
 	// From and Until are the times of the first and of the last line.
@@ -30,7 +30,7 @@ type State struct {
 }
 
 // Handler answers requests for the recording of this controller. It has no authentication, like the other
-// routes of this server. NetworkPolicies restrict who can ask.
+// routes of this server. NetworkPolicies restrict access.
 type Handler struct {
 	Recording *Recording
 	ID        string // name of this controller
@@ -39,11 +39,11 @@ type Handler struct {
 
 // Register adds the routes to mux.
 func (h *Handler) Register(mux *http.ServeMux) {
-	mux.HandleFunc("GET "+Path, h.recording)
-	mux.HandleFunc("GET "+StatePath, h.state)
+	mux.HandleFunc("GET "+Path, h.serveRecording)
+	mux.HandleFunc("GET "+StatePath, h.serveState)
 }
 
-func (h *Handler) state(w http.ResponseWriter, _ *http.Request) {
+func (h *Handler) serveState(w http.ResponseWriter, _ *http.Request) {
 	x, err := h.Recording.Since(time.Time{})
 	if err != nil {
 		explain.Refuse(w, http.StatusNotFound, err.Error())
@@ -52,7 +52,7 @@ func (h *Handler) state(w http.ResponseWriter, _ *http.Request) {
 	explain.Answer(w, http.StatusOK, State{Controller: h.ID, Leading: h.Leading(), From: x.From, Until: x.Until, Bytes: x.Size()})
 }
 
-func (h *Handler) recording(w http.ResponseWriter, r *http.Request) {
+func (h *Handler) serveRecording(w http.ResponseWriter, r *http.Request) {
 	from := time.Time{}
 	if since := r.URL.Query().Get("since"); since != "" {
 		d, err := time.ParseDuration(since)
@@ -75,5 +75,5 @@ func (h *Handler) recording(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Encoding", "zstd")
 		write = x.WriteCompressed
 	}
-	_ = write(w) // It fails only if the client has disconnected.
+	_ = write(w) // Writing fails only if the client has disconnected.
 }

@@ -18,56 +18,56 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// parts is about how many segments a recording has. With more segments, snapshots take a larger share of the memory.
+// targetSegmentCount is about how many segments a recording has. With more segments, snapshots take a larger share of the memory.
 // With fewer, a larger part of the recording is lost when one is dropped.
-const parts = 6
+const targetSegmentCount = 6
 
-// maxWaiting is how many entries may wait until they are written. It is enough for all objects of a cluster with 5,000
+// maxPendingEntries is how many entries may wait until they are written. It is enough for all objects of a cluster with 5,000
 // nodes and 30,000 pods, which arrive at once when a controller starts.
-const maxWaiting = 1 << 16
+const maxPendingEntries = 1 << 16
 
-// Config of a Recording.
+// Config configures a Recording.
 type Config struct {
-	// Time is how far back the recording goes, and Memory is the limit for its size in bytes. If one of them is 0,
+	// Retention is how far back the recording goes, and MaxBytes limits its size. If one of them is 0,
 	// nothing is recorded.
 	Time   time.Duration
 	Memory int64
 	Logger *slog.Logger
 }
 
-// Recording is what one controller has recorded. The controller's loop calls Begin, Input and Decision,
-// which don't wait. If too many entries wait to be written, the recording starts anew with the next snapshot. A nil
-// Recording records nothing.
+// Recording is what one controller has recorded. The controller's loop calls StartSegment, RecordInput and
+// RecordDecision, which don't block. If too many entries wait to be written, the recording restarts with the
+// next snapshot. A nil Recording records nothing.
 type Recording struct {
-	cfg   Config
-	next  time.Time     // when the loop should begin another segment
-	begun int64         // how many segments the loop has begun
-	gap   bool          // entries were dropped, and the loop hasn't begun another segment since
-	full  atomic.Int64  // the number of the last segment that has become too large, so that the loop should begin another
-	over  atomic.Bool   // recording has stopped after an error
-	wake  chan struct{} // has an element if there are entries
+	cfg               Config
+	nextSegmentAt     time.Time
+	segmentsStarted   int64
+	hasDroppedEntries bool          // entries were dropped, and the loop hasn't begun another segment since
+	lastFullSegment   atomic.Int64  // the number of the last segment that has become too large, so that the loop should begin another
+	hasFailed         atomic.Bool   // recording has stopped after an error
+	wake              chan struct{} // signals that entries are pending
 
-	mu      sync.Mutex
-	entries []entry // not written into a segment yet
+	mu             sync.Mutex
+	pendingEntries []pendingEntry // not written into a segment yet
 
-	writing  sync.Mutex // held while segments change
-	segments []*segment // the oldest first
-	written  int64      // the number of the newest one
-	fault    error      // the error that stopped the recording
+	segmentsMu          sync.Mutex // held while segments change
+	segments            []*segment // the oldest first
+	newestSegmentNumber int64
+	fatalErr            error // the error that stopped the recording
 }
 
-// entry is a line to write. It refers to values that never change.
-type entry struct {
-	at       time.Time
-	snapshot *core.Snapshot // begins a segment
-	number   int64          // of that segment
-	anew     bool           // entries before that segment were dropped
-	input    core.Input
-	decision core.Decision
-	away     time.Duration
+// pendingEntry is a line to write. It refers only to values that never change.
+type pendingEntry struct {
+	at                    time.Time
+	snapshot              *core.Snapshot // if set, the entry starts a segment
+	segmentNumber         int64          // set with snapshot
+	followsDroppedEntries bool           // set with snapshot
+	input                 core.Input
+	decision              core.Decision
+	storeUnavailableFor   time.Duration
 }
 
-// New makes a Recording. It is nil if nothing should be recorded.
+// New returns a Recording, or nil if nothing should be recorded.
 func New(cfg Config) *Recording {
 	if cfg.Time <= 0 || cfg.Memory <= 0 {
 		return nil
@@ -75,41 +75,43 @@ func New(cfg Config) *Recording {
 	return &Recording{cfg: cfg, wake: make(chan struct{}, 1)}
 }
 
-// Due tells whether to call Begin now. Only the loop may ask.
+// NeedsNewSegment reports whether StartSegment should be called now. Only the controller's loop may call it.
 func (r *Recording) Due(now time.Time) bool {
-	return r != nil && !r.over.Load() && (r.gap || !now.Before(r.next) || r.full.Load() == r.begun)
+	return r != nil && !r.hasFailed.Load() && (r.hasDroppedEntries || !now.Before(r.nextSegmentAt) || r.lastFullSegment.Load() == r.segmentsStarted)
 }
 
-// Begin begins a segment with a snapshot of the core.
-func (r *Recording) Begin(now time.Time, of core.Snapshot) {
+// StartSegment starts a segment with a snapshot of the core.
+func (r *Recording) Begin(now time.Time, snapshot core.Snapshot) {
 	if r == nil {
 		return
 	}
-	r.next = now.Add(r.cfg.Time / parts)
-	r.begun++
-	e := entry{at: now, snapshot: &of, number: r.begun, anew: r.gap}
-	r.gap = false
-	r.add(e)
+	r.nextSegmentAt = now.Add(r.cfg.Time / targetSegmentCount)
+	r.segmentsStarted++
+	e := pendingEntry{at: now, snapshot: &snapshot, segmentNumber: r.segmentsStarted, followsDroppedEntries: r.hasDroppedEntries}
+	r.hasDroppedEntries = false
+	r.enqueueEntry(e)
 }
 
 // Input records an input that the core takes.
-func (r *Recording) Input(now time.Time, in core.Input) { r.add(entry{at: now, input: in}) }
-
-// Decision records what the core has decided.
-func (r *Recording) Decision(now time.Time, storeAway time.Duration, d core.Decision) {
-	d.Result = nil // it follows from the inputs
-	r.add(entry{at: now, decision: d, away: storeAway})
+func (r *Recording) Input(now time.Time, in core.Input) {
+	r.enqueueEntry(pendingEntry{at: now, input: in})
 }
 
-func (r *Recording) add(e entry) {
-	if r == nil || r.gap || r.over.Load() {
+// Decision records what the core has decided.
+func (r *Recording) Decision(now time.Time, storeUnavailableFor time.Duration, d core.Decision) {
+	d.Result = nil // a replay recomputes the result from the inputs
+	r.enqueueEntry(pendingEntry{at: now, decision: d, storeUnavailableFor: storeUnavailableFor})
+}
+
+func (r *Recording) enqueueEntry(e pendingEntry) {
+	if r == nil || r.hasDroppedEntries || r.hasFailed.Load() {
 		return
 	}
 	r.mu.Lock()
-	if r.gap = len(r.entries) == maxWaiting; r.gap {
-		r.entries = nil
+	if r.hasDroppedEntries = len(r.pendingEntries) == maxPendingEntries; r.hasDroppedEntries {
+		r.pendingEntries = nil
 	} else {
-		r.entries = append(r.entries, e)
+		r.pendingEntries = append(r.pendingEntries, e)
 	}
 	r.mu.Unlock()
 	timing.Wake(r.wake)
@@ -125,72 +127,72 @@ func (r *Recording) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-r.wake:
-			r.writing.Lock()
-			r.write()
-			r.writing.Unlock()
+			r.segmentsMu.Lock()
+			r.writePendingEntries()
+			r.segmentsMu.Unlock()
 		}
 	}
 }
 
-// write writes all entries. The caller holds r.writing.
-func (r *Recording) write() {
+// writePendingEntries moves all pending entries into segments. The caller holds r.segmentsMu.
+func (r *Recording) writePendingEntries() {
 	r.mu.Lock()
-	entries := r.entries
-	r.entries = nil
+	entries := r.pendingEntries
+	r.pendingEntries = nil
 	r.mu.Unlock()
 	for _, e := range entries {
-		if r.over.Load() {
+		if r.hasFailed.Load() {
 			return
 		}
-		if err := r.put(e); err != nil {
-			r.fault, r.segments = err, nil
-			r.over.Store(true)
+		if err := r.writeEntry(e); err != nil {
+			r.fatalErr, r.segments = err, nil
+			r.hasFailed.Store(true)
 			r.cfg.Logger.Error("The recording for kubectl presence record has ended", "error", err)
 		}
 	}
-	r.drop()
+	r.dropOldSegments()
 }
 
-func (r *Recording) put(e entry) error {
+func (r *Recording) writeEntry(e pendingEntry) error {
 	if e.snapshot != nil {
-		s, err := begin(e.at, *e.snapshot)
+		s, err := newSegment(e.at, *e.snapshot)
 		if err != nil {
 			return err
 		}
 		if n := int64(len(s.snapshot)); n > r.cfg.Memory/4 { // otherwise only the newest segment might fit, which may be empty
 			return fmt.Errorf("a snapshot of this cluster takes %d MiB: raise --recording-memory (Helm value controller.recording.memory) to at least ten times as much", n>>20+1)
 		}
-		if e.anew { // without the dropped entries, a replay of the earlier segments can't lead to this one
+		if e.followsDroppedEntries { // without the dropped entries, a replay of the earlier segments can't lead to this one
 			r.cfg.Logger.Warn("The recording for kubectl presence record starts again without its earlier part, because the controller was too busy")
 			r.segments = nil
 		}
 		if n := len(r.segments); n > 0 {
-			if err := r.segments[n-1].end(); err != nil {
+			if err := r.segments[n-1].seal(); err != nil {
 				return err
 			}
 		}
-		r.segments, r.written = append(r.segments, s), e.number
+		r.segments, r.newestSegmentNumber = append(r.segments, s), e.segmentNumber
 		return nil
 	}
 	current := r.segments[len(r.segments)-1]
-	current.last = e.at
-	if int64(current.lines.Len()) > r.cfg.Memory/parts {
-		r.full.Store(r.written)
+	current.lastEntryAt = e.at
+	if int64(current.lines.Len()) > r.cfg.Memory/targetSegmentCount {
+		r.lastFullSegment.Store(r.newestSegmentNumber)
 	}
 	if e.input != nil {
-		return current.record.Input(e.at, e.input)
+		return current.recorder.Input(e.at, e.input)
 	}
-	return current.record.Decision(e.at, e.away, e.decision)
+	return current.recorder.Decision(e.at, e.storeUnavailableFor, e.decision)
 }
 
-// drop removes the oldest segments while the recording is longer or larger than it should be.
-func (r *Recording) drop() {
+// dropOldSegments removes the oldest segments while the recording is longer or larger than it should be.
+func (r *Recording) dropOldSegments() {
 	size := int64(0)
 	for _, s := range r.segments {
-		size += s.size()
+		size += s.memoryBytes()
 	}
-	for len(r.segments) > 1 && (size > r.cfg.Memory || r.segments[len(r.segments)-1].last.Sub(r.segments[1].began) >= r.cfg.Time) {
-		size -= r.segments[0].size()
+	for len(r.segments) > 1 && (size > r.cfg.Memory || r.segments[len(r.segments)-1].lastEntryAt.Sub(r.segments[1].startedAt) >= r.cfg.Time) {
+		size -= r.segments[0].memoryBytes()
 		r.segments = slices.Delete(r.segments, 0, 1)
 	}
 }

@@ -111,7 +111,7 @@ func TestRecordingStaysWithinMemoryLimit(t *testing.T) {
 		}
 		size := int64(0)
 		for _, s := range l.segments {
-			size += s.size()
+			size += s.memoryBytes()
 		}
 		if size > limit || l.now.Sub(start) > 5*time.Hour && size < limit/2 {
 			t.Fatalf("after %v, the recording takes %d bytes, want at most the limit, and later at least half of it", l.now.Sub(start), size)
@@ -133,10 +133,10 @@ func TestRecordingRestartsWhenQueueIsFull(t *testing.T) {
 	if _, err := l.Since(time.Time{}); err != nil { // Since writes the entries that wait
 		t.Fatal(err)
 	}
-	for range 3 * maxWaiting {
+	for range 3 * maxPendingEntries {
 		l.Input(l.now, core.Rewound{}) // the core doesn't take these, so a replay with some of them would differ
 	}
-	if n := len(l.entries); n > maxWaiting {
+	if n := len(l.pendingEntries); n > maxPendingEntries {
 		t.Errorf("%d entries wait to be written, want at most maxWaiting", n)
 	}
 	if x, err := l.Since(time.Time{}); err != nil || replayed(t, x) != 6 {

@@ -17,19 +17,19 @@ const (
 	// Request is the name of a ConfigMap in the installation's namespace. `helm uninstall`
 	// creates it before it deletes anything. Then the controllers stop and clean up.
 	Request = "rollcall-uninstall"
-	// installation is the name of a ConfigMap that the chart always creates.
-	installation = "rollcall-installation"
+	// installationConfigMap is the name of a ConfigMap that the chart always creates.
+	installationConfigMap = "rollcall-installation"
 
-	// patience limits how long the start is delayed if the API server doesn't respond.
-	patience = 2 * time.Second
-	// within limits how long the cleanup may take.
-	within = 20 * time.Second
-	// idle is how long a controller waits to be deleted after the cleanup.
-	idle = 2 * time.Minute
+	// startupCheckTimeout limits how long the start is delayed if the API server doesn't respond.
+	startupCheckTimeout = 2 * time.Second
+	// cleanupTimeout limits how long the cleanup may take.
+	cleanupTimeout = 20 * time.Second
+	// podDeletionTimeout is how long a controller waits to be deleted after the cleanup.
+	podDeletionTimeout = 2 * time.Minute
 )
 
-// errKept is returned if nothing deletes this pod after the cleanup.
-var errKept = errors.New("the ConfigMap " + Request + " was created, but Rollcall was not uninstalled: starting again")
+// errNotUninstalled is returned if nothing deletes this pod after the cleanup.
+var errNotUninstalled = errors.New("the ConfigMap " + Request + " was created, but Rollcall was not uninstalled: starting again")
 
 // Around calls run, which runs the controllers until the context ends. If Rollcall is being
 // uninstalled, Around also undoes the changes that the controllers made in the cluster.
@@ -46,57 +46,57 @@ func Around(ctx context.Context, cfg Config, run func(context.Context) error) er
 	if err != nil {
 		return err
 	}
-	core, err := kubernetes.NewForConfig(cfg.RestConfig)
+	clientset, err := kubernetes.NewForConfig(cfg.RestConfig)
 	if err != nil {
 		return err
 	}
-	running, stop := context.WithCancel(ctx)
+	runCtx, stop := context.WithCancel(ctx)
 	defer stop()
-	requested, watching, unwatched := watch(running, core, cfg)
-	first, cancel := context.WithTimeout(ctx, patience)
-	existed, _ := exists(first, core, cfg)
-	cache.WaitForCacheSync(first.Done(), watching)
+	requested, hasSynced, watchDone := watchUninstallRequest(runCtx, clientset, cfg)
+	startupCtx, cancel := context.WithTimeout(ctx, startupCheckTimeout)
+	existed, _ := installationExists(startupCtx, clientset, cfg)
+	cache.WaitForCacheSync(startupCtx.Done(), hasSynced)
 	cancel()
-	ended := make(chan error, 1)
-	go func() { ended <- run(running) }()
-	asked := false
+	runDone := make(chan error, 1)
+	go func() { runDone <- run(runCtx) }()
+	isRequested := false
 	select {
-	case err = <-ended:
+	case err = <-runDone:
 	case <-requested:
-		asked = true
+		isRequested = true
 	}
 	stop()
-	defer func() { <-unwatched }()
+	defer func() { <-watchDone }()
 
 	// ctx ends when this pod is deleted. The cleanup must still finish.
-	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), within)
+	cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
-	if !asked {
+	if !isRequested {
 		if existed && ctx.Err() != nil {
-			if still, known := exists(last, core, cfg); known && !still {
-				report(cfg, putBack(last, api, cfg))
+			if stillExists, known := installationExists(cleanupCtx, clientset, cfg); known && !stillExists {
+				logCleanupResult(cfg, undoClusterChanges(cleanupCtx, api, cfg))
 			}
 		}
 		return err
 	}
 	cfg.Logger.Info("Rollcall is being uninstalled. Undoing its changes in the cluster")
-	failure := putBack(last, api, cfg)
-	err = <-ended
+	cleanupErr := undoClusterChanges(cleanupCtx, api, cfg)
+	err = <-runDone
 	// The controllers may have changed something until they stopped, so clean up again. If this
 	// fails, the permissions are probably gone, and the result of the first cleanup counts.
-	if again := putBack(last, api, cfg); again == nil || failure != nil {
-		failure = again
+	if secondErr := undoClusterChanges(cleanupCtx, api, cfg); secondErr == nil || cleanupErr != nil {
+		cleanupErr = secondErr
 	}
-	report(cfg, failure)
+	logCleanupResult(cfg, cleanupErr)
 	select {
 	case <-ctx.Done():
 		return err
-	case <-time.After(idle):
-		return errKept
+	case <-time.After(podDeletionTimeout):
+		return errNotUninstalled
 	}
 }
 
-func report(cfg Config, err error) {
+func logCleanupResult(cfg Config, err error) {
 	if err != nil {
 		cfg.Logger.Error("Rollcall could not undo all its changes. Remove the taint rollcall.dev/unreachable from nodes, "+
 			"set the label rollcall.dev/accepting of pods to \"true\", and restore EndpointSlices as docs/operations.md says", "error", err)
@@ -105,20 +105,20 @@ func report(cfg Config, err error) {
 	cfg.Logger.Info("Rollcall has undone its changes in the cluster")
 }
 
-// exists tells whether the installation exists and isn't being deleted. If the API server doesn't
-// answer, known is false.
-func exists(ctx context.Context, core kubernetes.Interface, cfg Config) (exists, known bool) {
-	c, err := core.CoreV1().ConfigMaps(cfg.Installation.Namespace).Get(ctx, installation, metav1.GetOptions{})
+// installationExists reports whether the installation exists and isn't being deleted. If the API server
+// doesn't answer, known is false.
+func installationExists(ctx context.Context, clientset kubernetes.Interface, cfg Config) (exists, known bool) {
+	c, err := clientset.CoreV1().ConfigMaps(cfg.Installation.Namespace).Get(ctx, installationConfigMap, metav1.GetOptions{})
 	return err == nil && c.DeletionTimestamp == nil, err == nil || apierrors.IsNotFound(err)
 }
 
-// watch sends to requested when Request is created. It ignores a Request that existed before,
-// because `helm template | kubectl apply` creates it together with everything else. The function
-// watching returns true once the watch is running. After ctx ends, watch closes ended.
-func watch(ctx context.Context, core kubernetes.Interface, cfg Config) (requested chan struct{}, watching cache.InformerSynced, ended chan struct{}) {
-	requested, ended = make(chan struct{}, 1), make(chan struct{})
+// watchUninstallRequest sends to requested when the ConfigMap Request is created. It ignores a Request that
+// existed before, because `helm template | kubectl apply` creates it together with everything else. hasSynced
+// returns true once the watch is running. done is closed after ctx ends.
+func watchUninstallRequest(ctx context.Context, clientset kubernetes.Interface, cfg Config) (requested chan struct{}, hasSynced cache.InformerSynced, done chan struct{}) {
+	requested, done = make(chan struct{}, 1), make(chan struct{})
 	informer := cache.NewSharedIndexInformer(cache.NewFilteredListWatchFromClient(
-		core.CoreV1().RESTClient(), "configmaps", cfg.Installation.Namespace,
+		clientset.CoreV1().RESTClient(), "configmaps", cfg.Installation.Namespace,
 		func(o *metav1.ListOptions) {
 			o.FieldSelector = fields.OneTermEqualSelector(metav1.ObjectNameField, Request).String()
 		},
@@ -131,8 +131,8 @@ func watch(ctx context.Context, core kubernetes.Interface, cfg Config) (requeste
 		}
 		warned = true
 	})
-	_, _ = informer.AddEventHandler(cache.ResourceEventHandlerDetailedFuncs{AddFunc: func(_ any, initially bool) {
-		if initially {
+	_, _ = informer.AddEventHandler(cache.ResourceEventHandlerDetailedFuncs{AddFunc: func(_ any, isInInitialList bool) {
+		if isInInitialList {
 			return
 		}
 		select {
@@ -141,8 +141,8 @@ func watch(ctx context.Context, core kubernetes.Interface, cfg Config) (requeste
 		}
 	}})
 	go func() {
-		defer close(ended)
+		defer close(done)
 		informer.RunWithContext(ctx)
 	}()
-	return requested, informer.HasSynced, ended
+	return requested, informer.HasSynced, done
 }

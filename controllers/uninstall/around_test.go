@@ -85,7 +85,7 @@ func TestUninstallPutsPodsBackInService(t *testing.T) {
 
 // `helm template | kubectl apply` creates the Request together with everything else.
 func TestOldUninstallRequestIsIgnored(t *testing.T) {
-	c := start(t, "applied", Request, installation)
+	c := start(t, "applied", Request, installationConfigMap)
 	c.terminated()
 	if err := <-c.result; err != nil {
 		t.Error(err)
@@ -97,8 +97,8 @@ func TestOldUninstallRequestIsIgnored(t *testing.T) {
 
 // Argo CD creates no Request, but it deletes the controllers before their permissions.
 func TestDeletedInstallationPutsPodsBackInService(t *testing.T) {
-	c := start(t, "deleted", installation)
-	if err := c.Delete(t.Context(), configMap(c.home, installation)); err != nil {
+	c := start(t, "deleted", installationConfigMap)
+	if err := c.Delete(t.Context(), configMap(c.home, installationConfigMap)); err != nil {
 		t.Fatal(err)
 	}
 	c.terminated()

@@ -39,12 +39,12 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/presence"
 )
 
-// endWithin limits the wait for the controllers to stop. A controller on a failed node never
+// controllerStopTimeout limits the wait for the controllers to stop. A controller on a failed node never
 // reports that it has stopped.
-const endWithin = 45 * time.Second
+const controllerStopTimeout = 45 * time.Second
 
-// gates is the name of a RoleBinding. Only while it exists, new pods get Rollcall's readiness gate.
-const gates = "rollcall-gates"
+// gatesRoleBinding is the name of a RoleBinding. Only while it exists, new pods get Rollcall's readiness gate.
+const gatesRoleBinding = "rollcall-gates"
 
 // Config describes the installation to clean up after.
 type Config struct {
@@ -58,14 +58,14 @@ type Config struct {
 // Run stops the controllers and then undoes their changes. In the other order, the controllers
 // could make the changes again. Run can safely be repeated.
 func Run(ctx context.Context, cfg Config) error {
-	if err := endControllers(ctx, cfg); err != nil {
+	if err := stopControllers(ctx, cfg); err != nil {
 		return fmt.Errorf("stopping the controllers: %w", err)
 	}
 	api, err := newClient(cfg)
 	if err != nil {
 		return err
 	}
-	return putBack(ctx, api, cfg)
+	return undoClusterChanges(ctx, api, cfg)
 }
 
 func newClient(cfg Config) (client.Client, error) {
@@ -76,31 +76,32 @@ func newClient(cfg Config) (client.Client, error) {
 	rc := rest.CopyConfig(cfg.RestConfig)
 	rc.QPS = -1 // no limit in the client, because the time for the cleanup is short
 	// A fixed list avoids discovery requests, which would take longer than the cleanup itself.
-	kinds := meta.NewDefaultRESTMapper(nil)
-	kinds.Add(corev1.SchemeGroupVersion.WithKind("Pod"), meta.RESTScopeNamespace)
-	kinds.Add(corev1.SchemeGroupVersion.WithKind("Node"), meta.RESTScopeRoot)
-	kinds.Add(v1alpha1.GroupVersion.WithKind("Presence"), meta.RESTScopeNamespace)
-	kinds.Add(discoveryv1.SchemeGroupVersion.WithKind("EndpointSlice"), meta.RESTScopeNamespace)
-	kinds.Add(rbacv1.SchemeGroupVersion.WithKind("RoleBinding"), meta.RESTScopeNamespace)
-	return client.New(rc, client.Options{Scheme: scheme, Mapper: kinds})
+	mapper := meta.NewDefaultRESTMapper(nil)
+	mapper.Add(corev1.SchemeGroupVersion.WithKind("Pod"), meta.RESTScopeNamespace)
+	mapper.Add(corev1.SchemeGroupVersion.WithKind("Node"), meta.RESTScopeRoot)
+	mapper.Add(v1alpha1.GroupVersion.WithKind("Presence"), meta.RESTScopeNamespace)
+	mapper.Add(discoveryv1.SchemeGroupVersion.WithKind("EndpointSlice"), meta.RESTScopeNamespace)
+	mapper.Add(rbacv1.SchemeGroupVersion.WithKind("RoleBinding"), meta.RESTScopeNamespace)
+	return client.New(rc, client.Options{Scheme: scheme, Mapper: mapper})
 }
 
-// putBack undoes all changes. It works in parallel, because Helm can delete the controllers'
+// undoClusterChanges undoes all changes. It works in parallel, because Helm can delete the controllers'
 // permissions at any time.
-func putBack(ctx context.Context, api client.Client, cfg Config) error {
-	presences, err := owned(ctx, api, cfg)
+func undoClusterChanges(ctx context.Context, api client.Client, cfg Config) error {
+	presences, err := listOwnedPresences(ctx, api, cfg)
 	steps := []func() error{
 		func() error { return restoreEndpoints(ctx, api, cfg) },
-		func() error { return ungate(ctx, api, cfg) },
-		func() error { return letIn(ctx, api, cfg, presences) },
-		func() error { return untaint(ctx, api, cfg) },
-		func() error { return nodesOf(api, cfg).Unmark(ctx) },
-		func() error { return retire(ctx, api, presences) },
+		func() error { return releaseReadinessGates(ctx, api, cfg) },
+		func() error { return restorePods(ctx, api, cfg, presences) },
+		func() error { return removeNodeTaints(ctx, api, cfg) },
+		func() error { return newNodeTainter(api, cfg).Unmark(ctx) },
+		func() error { return markPresencesNotRunning(ctx, api, presences) },
 	}
-	return errors.Join(err, each(steps, func(step *func() error) error { return (*step)() }))
+	return errors.Join(err, forEachParallel(steps, func(step *func() error) error { return (*step)() }))
 }
 
-// restoreEndpoints puts all pods back in service that this installation has named in EndpointSlices.
+// restoreEndpoints puts all pods back in service that this installation has listed in annotations of
+// EndpointSlices.
 func restoreEndpoints(ctx context.Context, api client.Client, cfg Config) error {
 	all := readiness.Slices{API: api, Installation: cfg.Installation.Namespace}
 	annotated, err := all.Annotated(ctx)
@@ -108,7 +109,7 @@ func restoreEndpoints(ctx context.Context, api client.Client, cfg Config) error 
 		cfg.Logger.Warn("Endpoints may stay out of service until their Service changes, because the controller isn't allowed to list EndpointSlices", "error", err)
 		return nil
 	}
-	return errors.Join(err, each(annotated, func(slice *types.NamespacedName) error {
+	return errors.Join(err, forEachParallel(annotated, func(slice *types.NamespacedName) error {
 		if err := all.SetOutOfService(ctx, *slice, nil, true); err != nil {
 			return fmt.Errorf("restoring the endpoints of EndpointSlice %s: %w", slice, err)
 		}
@@ -116,18 +117,18 @@ func restoreEndpoints(ctx context.Context, api client.Client, cfg Config) error 
 	}))
 }
 
-// ungate makes sure that no pod waits forever for a controller to set its readiness gate. New pods
+// releaseReadinessGates makes sure that no pod waits forever for a controller to set its readiness gate. New pods
 // get no gate any more, and the gates of existing pods are set to true.
-func ungate(ctx context.Context, api client.Client, cfg Config) error {
-	binding := &rbacv1.RoleBinding{ObjectMeta: metav1.ObjectMeta{Namespace: cfg.Installation.Namespace, Name: gates}}
+func releaseReadinessGates(ctx context.Context, api client.Client, cfg Config) error {
+	binding := &rbacv1.RoleBinding{ObjectMeta: metav1.ObjectMeta{Namespace: cfg.Installation.Namespace, Name: gatesRoleBinding}}
 	if err := api.Delete(ctx, binding); client.IgnoreNotFound(err) != nil && !apierrors.IsForbidden(err) { // Helm may have deleted this permission already
-		return fmt.Errorf("deleting RoleBinding %s: %w", gates, err)
+		return fmt.Errorf("deleting RoleBinding %s: %w", gatesRoleBinding, err)
 	}
 	return readiness.Release(ctx, api, cfg.Logger)
 }
 
-// each calls do for all items in parallel, and returns all errors.
-func each[T any](items []T, do func(*T) error) error {
+// forEachParallel calls do for all items in parallel, and returns all errors.
+func forEachParallel[T any](items []T, do func(*T) error) error {
 	failures := make([]error, len(items))
 	var group errgroup.Group
 	group.SetLimit(32)
@@ -141,13 +142,13 @@ func each[T any](items []T, do func(*T) error) error {
 	return errors.Join(failures...)
 }
 
-// endControllers scales the Deployment to 0 and waits until its pods are gone.
-func endControllers(ctx context.Context, cfg Config) error {
-	core, err := kubernetes.NewForConfig(cfg.RestConfig)
+// stopControllers scales the Deployment to 0 and waits until its pods are gone.
+func stopControllers(ctx context.Context, cfg Config) error {
+	clientset, err := kubernetes.NewForConfig(cfg.RestConfig)
 	if err != nil {
 		return err
 	}
-	deployments := core.AppsV1().Deployments(cfg.Installation.Namespace)
+	deployments := clientset.AppsV1().Deployments(cfg.Installation.Namespace)
 	var selector string
 	err = retry.RetryOnConflict(retry.DefaultBackoff, func() error {
 		scale, err := deployments.GetScale(ctx, cfg.Deployment, metav1.GetOptions{})
@@ -164,25 +165,25 @@ func endControllers(ctx context.Context, cfg Config) error {
 	if err != nil {
 		return err
 	}
-	err = wait.PollUntilContextTimeout(ctx, 500*time.Millisecond, endWithin, true, func(ctx context.Context) (bool, error) {
-		pods, err := core.CoreV1().Pods(cfg.Installation.Namespace).List(ctx, metav1.ListOptions{LabelSelector: selector})
+	err = wait.PollUntilContextTimeout(ctx, 500*time.Millisecond, controllerStopTimeout, true, func(ctx context.Context) (bool, error) {
+		pods, err := clientset.CoreV1().Pods(cfg.Installation.Namespace).List(ctx, metav1.ListOptions{LabelSelector: selector})
 		return err == nil && len(pods.Items) == 0, err
 	})
 	if wait.Interrupted(err) && ctx.Err() == nil {
-		cfg.Logger.Warn("A controller is still running. It may repeat changes that are undone now", "waited", endWithin)
+		cfg.Logger.Warn("A controller is still running. It may repeat changes that are undone now", "waited", controllerStopTimeout)
 		return nil
 	}
 	return err
 }
 
-// untaint removes the taint of this installation from every node.
-func untaint(ctx context.Context, api client.Client, cfg Config) error {
+// removeNodeTaints removes the taint of this installation from every node.
+func removeNodeTaints(ctx context.Context, api client.Client, cfg Config) error {
 	var all corev1.NodeList
 	if err := api.List(ctx, &all); err != nil {
 		return fmt.Errorf("listing nodes: %w", err)
 	}
-	nodes := nodesOf(api, cfg)
-	return each(all.Items, func(n *corev1.Node) error {
+	nodes := newNodeTainter(api, cfg)
+	return forEachParallel(all.Items, func(n *corev1.Node) error {
 		if cluster.MarksOf(n).TaintedBy != cfg.Installation.Namespace {
 			return nil
 		}
@@ -201,12 +202,12 @@ func untaint(ctx context.Context, api client.Client, cfg Config) error {
 	})
 }
 
-func nodesOf(api client.Client, cfg Config) taint.Nodes {
+func newNodeTainter(api client.Client, cfg Config) taint.Nodes {
 	return taint.Nodes{API: api, Live: api, Installation: cfg.Installation.Namespace}
 }
 
-// owned returns the Presences of this installation. It returns none if the CRD is deleted.
-func owned(ctx context.Context, api client.Client, cfg Config) ([]v1alpha1.Presence, error) {
+// listOwnedPresences returns the Presences of this installation. It returns none if the CRD is deleted.
+func listOwnedPresences(ctx context.Context, api client.Client, cfg Config) ([]v1alpha1.Presence, error) {
 	var all v1alpha1.PresenceList
 	if err := api.List(ctx, &all); apierrors.IsNotFound(err) {
 		return nil, nil
@@ -216,9 +217,9 @@ func owned(ctx context.Context, api client.Client, cfg Config) ([]v1alpha1.Prese
 	return slices.DeleteFunc(all.Items, func(p v1alpha1.Presence) bool { return !cfg.Installation.Owns(&p) }), nil
 }
 
-// retire writes into the status of the Presences that Rollcall is no longer running.
-func retire(ctx context.Context, api client.Client, presences []v1alpha1.Presence) error {
-	return each(presences, func(p *v1alpha1.Presence) error {
+// markPresencesNotRunning writes into the status of the Presences that Rollcall is no longer running.
+func markPresencesNotRunning(ctx context.Context, api client.Client, presences []v1alpha1.Presence) error {
+	return forEachParallel(presences, func(p *v1alpha1.Presence) error {
 		_, err := execute.WritePresence(ctx, api, effect.WritePresence{Presence: client.ObjectKeyFromObject(p), UID: p.UID, Status: presence.Retired(p, time.Now())})
 		if client.IgnoreNotFound(err) != nil {
 			return fmt.Errorf("writing the status of Presence %s/%s: %w", p.Namespace, p.Name, err)
@@ -227,10 +228,10 @@ func retire(ctx context.Context, api client.Client, presences []v1alpha1.Presenc
 	})
 }
 
-// letIn puts pods back in service. It handles all pods that the Presences select.
-func letIn(ctx context.Context, api client.Client, cfg Config, presences []v1alpha1.Presence) error {
+// restorePods puts pods back in service. It handles all pods that the Presences select.
+func restorePods(ctx context.Context, api client.Client, cfg Config, presences []v1alpha1.Presence) error {
 	readiness := readiness.Pods{API: api, Live: api}
-	return each(presences, func(p *v1alpha1.Presence) error {
+	return forEachParallel(presences, func(p *v1alpha1.Presence) error {
 		if p.Spec.Servers == nil {
 			return nil
 		}
@@ -242,7 +243,7 @@ func letIn(ctx context.Context, api client.Client, cfg Config, presences []v1alp
 		if err := api.List(ctx, &pods, client.InNamespace(p.Namespace), client.MatchingLabelsSelector{Selector: selector}); err != nil {
 			return fmt.Errorf("listing the pods that Presence %s/%s selects: %w", p.Namespace, p.Name, err)
 		}
-		return each(pods.Items, func(pod *corev1.Pod) error {
+		return forEachParallel(pods.Items, func(pod *corev1.Pod) error {
 			if pod.Labels[v1alpha1.AcceptingLabel] != "false" && v1alpha1.GateOf(pod) != corev1.ConditionFalse {
 				return nil
 			}

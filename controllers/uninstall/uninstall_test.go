@@ -127,7 +127,7 @@ func TestUninstallRevertsOnlyOwnChanges(t *testing.T) {
 	out, unselected, theirs := c.pod(tenant, "chat-0", "chat"), c.pod(tenant, "web-0", "web"), c.pod(foreign, "chat-0", "chat")
 	ours, notOurs := c.node(home+"-1", home), c.node(home+"-2", others)
 
-	gating := &rbacv1.RoleBinding{ObjectMeta: metav1.ObjectMeta{Namespace: home, Name: gates}, RoleRef: rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: gates}}
+	gating := &rbacv1.RoleBinding{ObjectMeta: metav1.ObjectMeta{Namespace: home, Name: gatesRoleBinding}, RoleRef: rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: gatesRoleBinding}}
 	c.make(gating)
 	waiting := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: foreign, Name: "new"}, Spec: *out.Spec.DeepCopy()}
 	c.make(waiting)

@@ -10,19 +10,19 @@ import (
 
 // Handle adds the HTTP routes of packages explain and recording.
 func (c *Controllers) Handle(mux *http.ServeMux) {
-	c.questions.Register(mux)
-	(&recording.Handler{Recording: c.loop.recorded, ID: c.cfg.ID, Leading: c.Leading}).Register(mux)
+	c.explainHandler.Register(mux)
+	(&recording.Handler{Recording: c.loop.recording, ID: c.cfg.ID, Leading: c.Leading}).Register(mux)
 }
 
 // Explain returns the state of a server and what it is based on. It returns false if no Presence selects the
 // server.
 func (c *Controllers) Explain(server string) (explain.Explanation, bool) {
-	r := c.loop.last()
+	r := c.loop.lastResult()
 	if r == nil {
 		return explain.Explanation{}, false
 	}
 	for key, p := range r.Populations {
-		if e, judged := p.Evidence[server]; judged {
+		if e, ok := p.Evidence[server]; ok {
 			return explain.Explanation{
 				Presence: key.String(), Mode: string(p.Presence.Spec.Servers.Failover.Mode),
 				World: p.World, Policy: p.Policy, Evidence: e, Verdict: p.Judgement.Verdicts[server],
@@ -35,7 +35,7 @@ func (c *Controllers) Explain(server string) (explain.Explanation, bool) {
 
 // Overview returns what this controller watches. It returns false before the first judgement.
 func (c *Controllers) Overview() (explain.Overview, bool) {
-	r := c.loop.last()
+	r := c.loop.lastResult()
 	if r == nil {
 		return explain.Overview{}, false
 	}
@@ -44,7 +44,7 @@ func (c *Controllers) Overview() (explain.Overview, bool) {
 
 // Clients returns the names of all Presences for clients, as "namespace/name".
 func (c *Controllers) Clients() []string {
-	if r := c.loop.last(); r != nil {
+	if r := c.loop.lastResult(); r != nil {
 		return r.Clients()
 	}
 	return nil
@@ -52,26 +52,26 @@ func (c *Controllers) Clients() []string {
 
 // Duplicates returns the client IDs that several devices use at the same time.
 func (c *Controllers) Duplicates() []record.DuplicateClientID {
-	if r := c.loop.last(); r != nil {
+	if r := c.loop.lastResult(); r != nil {
 		return r.Duplicates
 	}
 	return nil
 }
 
-// Paused returns the pause that this replica obeys. It returns nil if Rollcall isn't paused.
+// Paused returns the pause that this replica applies, or nil if Rollcall isn't paused.
 func (c *Controllers) Paused() *record.FailoverPause {
-	if r := c.loop.last(); r != nil {
+	if r := c.loop.lastResult(); r != nil {
 		return r.Pause
 	}
 	return nil
 }
 
-// Forgotten tells whether a pod is out of service and nothing will put it back: see readiness.Forgotten.
+// Forgotten reports whether a pod is out of service and nothing will put it back: see readiness.Forgotten.
 func (c *Controllers) Forgotten(server string) bool {
-	r := c.loop.last()
+	r := c.loop.lastResult()
 	if r == nil {
 		return false
 	}
-	_, directed := r.Directives[server]
-	return r.World.Warm && r.World.StoreAway == 0 && r.Roster.Taken[server] == "" && !directed
+	_, hasDirective := r.Directives[server]
+	return r.World.Warm && r.World.StoreAway == 0 && r.Roster.Taken[server] == "" && !hasDirective
 }
