@@ -169,19 +169,19 @@ func New(cfg Config) (*Agent, error) {
 		return nil, fmt.Errorf("agent: %w", err)
 	}
 	a.probers = prober.NewGroup(prober.GroupConfig{
-		Prober: prober.Config{
+		BaseConfig: prober.Config{
 			ClientID: func(n int) string { return probeID(cfg.Node, n) },
 			User:     cfg.Presence, Token: cfg.Token, TLS: cfg.TLS,
-			Phase: a.phase, Stall: &a.stall, Logger: cfg.Logger, Metrics: metrics,
+			Phase: a.phase, PauseDetector: &a.stall, Logger: cfg.Logger, Metrics: metrics,
 		},
-		Observe: func(t prober.Target, o wire.Observation) { a.board.SetObservation(t.Server, t.Limits.AnswerTime, o) },
-		Forget:  a.board.RemoveServer,
-		Way:     func(t prober.Target) prober.Way { return way(t, a.secrets) },
-		Phase:   func(server string, every time.Duration) time.Duration { return phaseOf(cfg.Node, server, every) },
-		Metrics: func(t prober.Target, tell func(progress.Work)) (prober.Way, time.Duration) {
+		Observe:     func(t prober.Target, o wire.Observation) { a.board.SetObservation(t.Server, t.Limits.AnswerTime, o) },
+		Forget:      a.board.RemoveServer,
+		ProtocolFor: func(t prober.Target) prober.Protocol { return way(t, a.secrets) },
+		PhaseFor:    func(server string, every time.Duration) time.Duration { return phaseOf(cfg.Node, server, every) },
+		ScraperFor: func(t prober.Target, tell func(progress.Work)) (prober.Protocol, time.Duration) {
 			return scrape(t, a.secrets, tell)
 		},
-		Turn: func(server string) (n, of int) { t := (*a.turns.Load())[server]; return t.n, t.of },
+		ObserverIndex: func(server string) (n, of int) { t := (*a.turns.Load())[server]; return t.n, t.of },
 	})
 	err = cfg.Registerer.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "rollcall_agent_stalls_total",

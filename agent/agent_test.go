@@ -220,13 +220,13 @@ func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 		}
 		begin(t, name, s.Run)
 		c.servers = append(c.servers, Target{
-			Target: prober.Target{Server: "rc/" + name, Address: s.Addr().String(), Limits: limits, Observers: 3},
+			Target: prober.Target{Server: "rc/" + name, Address: s.Addr().String(), Limits: limits, ObserverCount: 3},
 			Node:   fmt.Sprintf("n%d", i), Presence: "rc/servers",
 		})
 	}
 	chat := agenttest.NewServer(t, "im/chat-0")
 	c.servers = append(c.servers, Target{
-		Target: prober.Target{Server: "im/chat-0", Address: chat.Address, Limits: limits, Observers: 3},
+		Target: prober.Target{Server: "im/chat-0", Address: chat.Address, Limits: limits, ObserverCount: 3},
 		Node:   "n2", Presence: "im/chat",
 	})
 	// n5 and n6 never answer, so the agents can't know whether they are dead.
@@ -236,7 +236,7 @@ func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 		c.nodes = append(c.nodes, Node{Name: n, Zone: fmt.Sprintf("z%d", i%3), Address: fmt.Sprintf("127.0.0.%d", i+1)})
 		c.agents = append(c.agents, Peer{Node: n, GossipAddress: fmt.Sprintf("127.0.0.%d:%d", i+1, gossipPort(t, fmt.Sprintf("127.0.0.%d", i+1)))})
 	}
-	c.servers[0].Observers = 6 // all agents but the one on its node; those of n5 and n6 don't run
+	c.servers[0].ObserverCount = 6 // all agents but the one on its node; those of n5 and n6 don't run
 	var end []func()
 	for i := range 5 {
 		host, port, err := net.SplitHostPort(c.agents[i].GossipAddress)

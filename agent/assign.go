@@ -59,21 +59,21 @@ func assign(me, namespace string, c Cluster, known func(node string) bool) assig
 	}
 	for _, s := range c.Servers() {
 		ours := strings.HasPrefix(s.Presence, namespace+"/")
-		if ours && s.Question == "" {
+		if ours && s.ProbeSpec == "" {
 			a.places = append(a.places, report.ServerEndpoint{Server: s.Server, Address: s.Address, IsOnLocalNode: s.Node == me})
 		}
 		assign := electorate.Assign
-		if s.Question != "" {
+		if s.ProbeSpec != "" {
 			assign = electorate.AssignService
 		}
-		observers := assign(s.Server, s.Node, s.Observers)
+		observers := assign(s.Server, s.Node, s.ObserverCount)
 		n := place(observers)
 		if n < 0 {
 			continue
 		}
-		s.Foreign = !ours
+		s.InForeignNamespace = !ours
 		a.servers = append(a.servers, s)
-		if s.Metrics != "" {
+		if s.MetricsAddress != "" {
 			a.turns[s.Server] = turn{n, len(observers)}
 		}
 	}
@@ -100,7 +100,7 @@ func (a *Agent) follow(ctx context.Context) error {
 		for i, s := range now.servers {
 			targets[i] = s.Target
 		}
-		a.probers.Probe(ctx, targets)
+		a.probers.SetTargets(ctx, targets)
 		select {
 		case <-ctx.Done():
 			return nil

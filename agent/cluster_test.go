@@ -124,7 +124,7 @@ func TestClusterFollowsNodesPodsAndPresences(t *testing.T) {
 	until("a server", func() bool { return len(k.Servers()) == 1 })
 	want := Target{
 		Target: prober.Target{
-			Server: namespace + "/s-0", Address: "10.2.0.0:1883", Observers: 3,
+			Server: namespace + "/s-0", Address: "10.2.0.0:1883", ObserverCount: 3,
 			Limits: probe.Limits{AnswerTime: 500 * time.Millisecond, Window: time.Second},
 		},
 		Node: node.Name, Presence: namespace + "/servers",
@@ -250,17 +250,17 @@ func TestHTTPProbeSendsTokenFromSecret(t *testing.T) {
 	}
 	said := make(chan wire.Observation, 100)
 	group := prober.NewGroup(prober.GroupConfig{
-		Prober:  prober.Config{Stall: &pausedetector.Watch{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
-		Observe: func(_ prober.Target, o wire.Observation) { said <- o },
-		Forget:  func(string) {},
-		Way:     func(t prober.Target) prober.Way { return way(t, secrets) },
-		Phase:   func(string, time.Duration) time.Duration { return 0 },
+		BaseConfig:  prober.Config{PauseDetector: &pausedetector.Watch{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
+		Observe:     func(_ prober.Target, o wire.Observation) { said <- o },
+		Forget:      func(string) {},
+		ProtocolFor: func(t prober.Target) prober.Protocol { return way(t, secrets) },
+		PhaseFor:    func(string, time.Duration) time.Duration { return 0 },
 	})
 	t.Cleanup(group.Close)
-	group.Probe(t.Context(), []prober.Target{{
-		Server: g.secret.Namespace + "/web-0", Address: web.Listener.Addr().String(), Observers: 1,
+	group.SetTargets(t.Context(), []prober.Target{{
+		Server: g.secret.Namespace + "/web-0", Address: web.Listener.Addr().String(), ObserverCount: 1,
 		Limits: probe.Limits{AnswerTime: patience, Window: time.Second},
-		Question: question(v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{
+		ProbeSpec: question(v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{
 			HeadersFrom: &v1alpha1.HTTPHeadersFrom{SecretRef: v1alpha1.HTTPSecretRef{Name: g.secret.Name}},
 			TLS: &v1alpha1.ProbeTLS{
 				ServerName: "example.com", // a name in the certificate of httptest

@@ -39,25 +39,25 @@ func metricsOf(spec *v1alpha1.ServersSpec, pod *corev1.Pod) string {
 
 // scrape returns how to read a server's metrics, and how long it may make no progress. The Way is
 // nil without a progress probe. If the Presence has invalid settings, it reports why.
-func scrape(t prober.Target, secrets *secrets, tell func(progress.Work)) (prober.Way, time.Duration) {
+func scrape(t prober.Target, secrets *secrets, tell func(progress.Work)) (prober.Protocol, time.Duration) {
 	var spec v1alpha1.ProbeSpec
-	if err := json.Unmarshal([]byte(t.Question), &spec); err != nil || spec.Progress == nil {
+	if err := json.Unmarshal([]byte(t.ProbeSpec), &spec); err != nil || spec.Progress == nil {
 		return nil, 0 // way reports the error
 	}
 	stalledAfter := cmp.Or(spec.Progress.StalledAfter.Duration, progress.Presets[string(spec.Progress.Preset)].StalledAfter, progress.DefaultStalledAfter)
 	// With many observers, each reads the metrics so seldom that it needs more time to see progress.
-	stalledAfter = max(stalledAfter, 2*time.Second*time.Duration(t.Observers)/prober.ScrapeRate)
+	stalledAfter = max(stalledAfter, 2*time.Second*time.Duration(t.ObserverCount)/prober.ScrapesPerSecond)
 	s, err := scrapeOf(spec.Progress, t, secrets)
 	if err != nil {
-		return prober.Never{Why: err.Error()}, stalledAfter
+		return prober.InvalidProbe{Reason: err.Error()}, stalledAfter
 	}
-	s.Tell, s.Rule.StalledAfter = tell, stalledAfter
+	s.OnWorkStatus, s.StallDetector.StalledAfter = tell, stalledAfter
 	return s, stalledAfter
 }
 
-func scrapeOf(spec *v1alpha1.ProgressProbe, t prober.Target, secrets *secrets) (*prober.Scrape, error) {
+func scrapeOf(spec *v1alpha1.ProgressProbe, t prober.Target, secrets *secrets) (*prober.MetricsScraper, error) {
 	const field = "servers.probe.progress"
-	if t.Metrics == "" {
+	if t.MetricsAddress == "" {
 		return nil, fmt.Errorf("no container of the pod has a port called %s: correct %s.port", spec.Port, field)
 	}
 	preset, known := progress.Presets[string(spec.Preset)]
@@ -70,7 +70,7 @@ func scrapeOf(spec *v1alpha1.ProgressProbe, t prober.Target, secrets *secrets) (
 	if len(spec.Done) > 0 {
 		preset.Done = spec.Done
 	}
-	s := &prober.Scrape{Address: t.Metrics, Path: cmp.Or(spec.Path, preset.Path, "/metrics")}
+	s := &prober.MetricsScraper{Address: t.MetricsAddress, Path: cmp.Or(spec.Path, preset.Path, "/metrics")}
 	for _, l := range []struct {
 		name      string
 		selectors []string

@@ -45,25 +45,25 @@ func TestProgressProbeUsesPresetAndOverrides(t *testing.T) {
 			v1alpha1.ProgressProbe{Preset: "vllm", TLS: &v1alpha1.ProbeTLS{}, HeadersFrom: &v1alpha1.HTTPHeadersFrom{}}, "", time.Minute, "needs tls.serverName"},
 	} {
 		servers := &v1alpha1.ServersSpec{Port: intstr.FromString("http"), Probe: v1alpha1.ProbeSpec{Progress: &c.spec}}
-		target := prober.Target{Server: "ns/a", Question: question(servers.Probe), Metrics: metricsOf(servers, pod), Observers: 3}
+		target := prober.Target{Server: "ns/a", ProbeSpec: question(servers.Probe), MetricsAddress: metricsOf(servers, pod), ObserverCount: 3}
 		way, after := scrape(target, secrets, func(progress.Work) {})
 		if after != c.after {
 			t.Errorf("%s: stalled after %v, want %v", name, after, c.after)
 		}
 		switch w := way.(type) {
-		case *prober.Scrape:
+		case *prober.MetricsScraper:
 			if w.Address+w.Path != c.at {
 				t.Errorf("%s: read at %s%s, want %s", name, w.Address, w.Path, c.at)
 			}
-		case prober.Never:
-			if c.wrong == "" || !strings.Contains(w.Why, c.wrong) {
-				t.Errorf("%s: got %q, want %q", name, w.Why, c.wrong)
+		case prober.InvalidProbe:
+			if c.wrong == "" || !strings.Contains(w.Reason, c.wrong) {
+				t.Errorf("%s: got %q, want %q", name, w.Reason, c.wrong)
 			}
 		default:
 			t.Errorf("%s: %T", name, way)
 		}
 	}
-	if way, _ := scrape(prober.Target{Question: question(v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}})}, secrets, nil); way != nil {
+	if way, _ := scrape(prober.Target{ProbeSpec: question(v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}})}, secrets, nil); way != nil {
 		t.Errorf("without a progress probe: got %T", way)
 	}
 }

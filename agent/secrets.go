@@ -104,8 +104,8 @@ func (c *credentials) Headers() (http.Header, *probe.Unaskable) {
 	return held.headers, held.none
 }
 
-// Refused makes the agent read the Secret again soon, because a server refused its headers.
-func (c *credentials) Refused(code int) *probe.Unaskable {
+// RecordRejection makes the agent read the Secret again soon, because a server refused its headers.
+func (c *credentials) RecordRejection(code int) *probe.Unaskable {
 	s := c.from
 	s.mu.Lock()
 	defer s.mu.Unlock()

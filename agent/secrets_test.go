@@ -151,7 +151,7 @@ func TestSecretIsReadAgainAfterServerRefusesIt(t *testing.T) {
 		synctest.Wait()
 		v.set(map[string][]byte{"Authorization": []byte("Bearer two")}, nil)
 		for range 100 {
-			if why := c.Refused(http.StatusForbidden).Why; why != "it answers 403 to the headers of Secret im/web-probe: put a valid credential there" {
+			if why := c.RecordRejection(http.StatusForbidden).Why; why != "it answers 403 to the headers of Secret im/web-probe: put a valid credential there" {
 				t.Fatalf("got the reason %q", why)
 			}
 		}
@@ -199,7 +199,7 @@ func TestSecretHeadersNeedTLSServerName(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if c := w.(*prober.HTTP).Credentials.(*credentials); c.name != webProbe {
+	if c := w.(*prober.HTTPProbe).Credentials.(*credentials); c.name != webProbe {
 		t.Errorf("the probe uses the headers of Secret %s", c.name)
 	}
 }

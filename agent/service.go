@@ -32,17 +32,17 @@ func question(spec v1alpha1.ProbeSpec) string {
 
 // way returns how to probe a server. If its Presence has invalid settings, the probe reports why,
 // and the server's status shows this. It returns nil if the server has no health check.
-func way(t prober.Target, secrets *secrets) prober.Way {
+func way(t prober.Target, secrets *secrets) prober.Protocol {
 	w, err := wayOf(t, secrets)
 	if err != nil {
-		return prober.Never{Why: err.Error()}
+		return prober.InvalidProbe{Reason: err.Error()}
 	}
 	return w // nil, or one of the types below
 }
 
-func wayOf(t prober.Target, secrets *secrets) (prober.Way, error) {
+func wayOf(t prober.Target, secrets *secrets) (prober.Protocol, error) {
 	var spec v1alpha1.ProbeSpec
-	if err := json.Unmarshal([]byte(t.Question), &spec); err != nil {
+	if err := json.Unmarshal([]byte(t.ProbeSpec), &spec); err != nil {
 		return nil, fmt.Errorf("servers.probe: %w", err)
 	}
 	switch {
@@ -50,7 +50,7 @@ func wayOf(t prober.Target, secrets *secrets) (prober.Way, error) {
 		return httpWay(spec.HTTP, t, secrets)
 	case spec.GRPC != nil:
 		config, err := tlsOf(spec.GRPC.TLS)
-		return &prober.GRPC{Address: t.Address, Service: spec.GRPC.Service, TLS: config}, err
+		return &prober.GRPCProbe{Address: t.Address, Service: spec.GRPC.Service, TLS: config}, err
 	case spec.TCP != nil:
 		return tcpWay(spec.TCP)
 	case spec.Progress != nil:
@@ -59,7 +59,7 @@ func wayOf(t prober.Target, secrets *secrets) (prober.Way, error) {
 	return nil, errors.New("servers.probe: this agent doesn't support this kind of probe")
 }
 
-func httpWay(spec *v1alpha1.HTTPProbe, t prober.Target, secrets *secrets) (prober.Way, error) {
+func httpWay(spec *v1alpha1.HTTPProbe, t prober.Target, secrets *secrets) (prober.Protocol, error) {
 	config, err := tlsOf(spec.TLS)
 	if err != nil {
 		return nil, err
@@ -68,11 +68,11 @@ func httpWay(spec *v1alpha1.HTTPProbe, t prober.Target, secrets *secrets) (probe
 	if len(expected) == 0 {
 		expected = []string{"200-399"}
 	}
-	codes, err := prober.ParseCodes(expected)
+	codes, err := prober.ParseStatusCodes(expected)
 	if err != nil {
 		return nil, fmt.Errorf("servers.probe.http.codes: %w", err)
 	}
-	w := &prober.HTTP{Address: t.Address, Host: spec.Host, Path: spec.Path, Headers: http.Header{}, Codes: codes, TLS: config}
+	w := &prober.HTTPProbe{Address: t.Address, Host: spec.Host, Path: spec.Path, Headers: http.Header{}, SuccessCodes: codes, TLS: config}
 	if w.Path == "" {
 		w.Path = "/"
 	}
@@ -89,7 +89,7 @@ func httpWay(spec *v1alpha1.HTTPProbe, t prober.Target, secrets *secrets) (probe
 	return w, nil
 }
 
-func tcpWay(spec *v1alpha1.TCPProbe) (prober.Way, error) {
+func tcpWay(spec *v1alpha1.TCPProbe) (prober.Protocol, error) {
 	config, err := tlsOf(spec.TLS)
 	if err != nil {
 		return nil, err
@@ -97,11 +97,11 @@ func tcpWay(spec *v1alpha1.TCPProbe) (prober.Way, error) {
 	switch spec.Preset {
 	case "":
 	case v1alpha1.TCPPostgreSQL:
-		return prober.PostgreSQL(config), nil
+		return prober.NewPostgreSQLProbe(config), nil
 	case v1alpha1.TCPMySQL:
-		return &prober.MySQL{TLS: config}, nil
+		return &prober.MySQLProbe{TLS: config}, nil
 	case v1alpha1.TCPRedis:
-		return prober.Redis(config), nil
+		return prober.NewRedisProbe(config), nil
 	default:
 		return nil, fmt.Errorf("this agent is older than the preset %q: update it, or set send and expect in servers.probe.tcp", spec.Preset)
 	}
@@ -113,7 +113,7 @@ func tcpWay(spec *v1alpha1.TCPProbe) (prober.Way, error) {
 	if err != nil {
 		return nil, fmt.Errorf("servers.probe.tcp.expect: %w", err)
 	}
-	return &prober.TCP{Send: send, Expect: expect, TLS: config}, nil
+	return &prober.TCPProbe{Send: send, Expect: expect, TLS: config}, nil
 }
 
 // tlsOf returns the TLS settings of a probe, or nil for plain TCP. Sessions are resumed, so that

@@ -8,13 +8,13 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/probe/prober"
 )
 
-func ask(t *testing.T, spec v1alpha1.ProbeSpec) (prober.Way, error) {
+func ask(t *testing.T, spec v1alpha1.ProbeSpec) (prober.Protocol, error) {
 	t.Helper()
 	q := question(spec)
 	if q == "" {
 		t.Fatalf("%+v uses heartbeats, want a probe of a service", spec)
 	}
-	return wayOf(prober.Target{Server: "im/web-0", Address: "10.0.0.1:8080", Question: q}, &secrets{})
+	return wayOf(prober.Target{Server: "im/web-0", Address: "10.0.0.1:8080", ProbeSpec: q}, &secrets{})
 }
 
 func TestDefaultAndMQTTProbesUseHeartbeats(t *testing.T) {
@@ -32,8 +32,8 @@ func TestHTTPProbeSettings(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := w.(*prober.HTTP)
-	if h.Address != "10.0.0.1:8080" || h.Host != "web.example" || h.Path != "/" || h.Headers.Get("X-Use") != "probe" || h.Codes.String() != "200 to 399" {
+	h := w.(*prober.HTTPProbe)
+	if h.Address != "10.0.0.1:8080" || h.Host != "web.example" || h.Path != "/" || h.Headers.Get("X-Use") != "probe" || h.SuccessCodes.String() != "200 to 399" {
 		t.Errorf("%+v", h)
 	}
 	if h.TLS == nil || h.TLS.InsecureSkipVerify || h.TLS.ServerName != "web.example" {
@@ -46,7 +46,7 @@ func TestGRPCProbeSettings(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if g := w.(*prober.GRPC); g.Service != "chat" || g.Address != "10.0.0.1:8080" || g.TLS == nil || !g.TLS.InsecureSkipVerify {
+	if g := w.(*prober.GRPCProbe); g.Service != "chat" || g.Address != "10.0.0.1:8080" || g.TLS == nil || !g.TLS.InsecureSkipVerify {
 		t.Errorf("%+v", g)
 	}
 }
@@ -56,17 +56,17 @@ func TestTCPProbeSettings(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if c := w.(*prober.TCP); string(c.Send) != "PING\r\n" || string(c.Expect) != "+PONG" || c.Multiplexes() || c.TLS != nil {
+	if c := w.(*prober.TCPProbe); string(c.Send) != "PING\r\n" || string(c.Expect) != "+PONG" || c.Multiplexes() || c.TLS != nil {
 		t.Errorf("%+v", c)
 	}
 }
 
 func TestPresetsOfTCPProbe(t *testing.T) {
 	secure := &v1alpha1.ProbeTLS{ServerName: "db.shop"}
-	for preset, serverName := range map[v1alpha1.TCPPreset]func(prober.Way) string{
-		v1alpha1.TCPPostgreSQL: func(w prober.Way) string { return w.(*prober.TCP).TLS.ServerName },
-		v1alpha1.TCPMySQL:      func(w prober.Way) string { return w.(*prober.MySQL).TLS.ServerName },
-		v1alpha1.TCPRedis:      func(w prober.Way) string { return w.(*prober.TCP).TLS.ServerName },
+	for preset, serverName := range map[v1alpha1.TCPPreset]func(prober.Protocol) string{
+		v1alpha1.TCPPostgreSQL: func(w prober.Protocol) string { return w.(*prober.TCPProbe).TLS.ServerName },
+		v1alpha1.TCPMySQL:      func(w prober.Protocol) string { return w.(*prober.MySQLProbe).TLS.ServerName },
+		v1alpha1.TCPRedis:      func(w prober.Protocol) string { return w.(*prober.TCPProbe).TLS.ServerName },
 	} {
 		w, err := ask(t, v1alpha1.ProbeSpec{TCP: &v1alpha1.TCPProbe{Preset: preset, TLS: secure}})
 		if err != nil {
@@ -94,17 +94,17 @@ func TestInvalidProbeErrorNamesField(t *testing.T) {
 			t.Errorf("%+v: %v, want an error that names %s", spec, err, want)
 			continue
 		}
-		if said := way(prober.Target{Question: question(spec)}, &secrets{}); said != (prober.Never{Why: err.Error()}) {
+		if said := way(prober.Target{ProbeSpec: question(spec)}, &secrets{}); said != (prober.InvalidProbe{Reason: err.Error()}) {
 			t.Errorf("%+v: got %+v, want the reason %v", spec, said, err)
 		}
 	}
-	if _, err := wayOf(prober.Target{Question: `{"smtp":{}}`}, &secrets{}); err == nil || !strings.Contains(err.Error(), "doesn't support this kind of probe") {
+	if _, err := wayOf(prober.Target{ProbeSpec: `{"smtp":{}}`}, &secrets{}); err == nil || !strings.Contains(err.Error(), "doesn't support this kind of probe") {
 		t.Errorf("an unknown kind of probe: got error %v", err)
 	}
 }
 
 func TestObserversProbeServerAtDifferentTimes(t *testing.T) {
-	every := prober.ServiceEvery(3)
+	every := prober.ServiceInterval(3)
 	seen := map[int64]bool{}
 	for _, node := range []string{"a", "b", "c"} {
 		phase := phaseOf(node, "im/web-0", every)

@@ -77,13 +77,13 @@ func target(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 	o := p.Spec.Servers.Overload
 	return Target{
 		Target: prober.Target{
-			Server: pods.NamespacedName(pod), Address: address, Question: question(p.Spec.Servers.Probe),
-			Metrics: metricsOf(p.Spec.Servers, pod),
+			Server: pods.NamespacedName(pod), Address: address, ProbeSpec: question(p.Spec.Servers.Probe),
+			MetricsAddress: metricsOf(p.Spec.Servers, pod),
 			Limits: probe.Limits{
 				AnswerTime: cmp.Or(o.AnswerTime.Duration, verdict.DefaultAnswerTime),
 				Window:     cmp.Or(o.Window.Duration, kube.DefaultWindow),
 			},
-			Observers: cmp.Or(int(o.Observers), verdict.DefaultObservers),
+			ObserverCount: cmp.Or(int(o.Observers), verdict.DefaultObservers),
 		},
 		Node: pod.Spec.NodeName, Presence: p.Namespace + "/" + p.Name,
 	}, true

@@ -83,7 +83,7 @@ type Config struct {
 	Logger *slog.Logger
 	// Witness observes servers while this replica leads and too few agents can observe them. Its name must be
 	// store.ControllerObserver of ID. It is nil if this replica observes no servers.
-	Witness *fallbackprober.Witness
+	Witness *fallbackprober.Observer
 	// Registerer registers the metrics. MetricsAddress serves those that are in the registry of
 	// controller-runtime (sigs.k8s.io/controller-runtime/pkg/metrics.Registry).
 	Registerer prometheus.Registerer
@@ -153,7 +153,7 @@ func (c *Controllers) initComponents() (err error) {
 		Apart:        cfg.GossipOnNodes, GatesNewPods: cfg.GatesNewPods, DivertsInSlices: cfg.DivertsInSlices,
 	}
 	if cfg.Witness != nil {
-		self := cfg.Witness.StandIn()
+		self := cfg.Witness.Identity()
 		coreConfig.StandIn = &self
 	}
 	c.loop = newControlLoop(coreConfig, recording.New(recording.Config{Time: cfg.RecordingTime, Memory: cfg.RecordingMemory, Logger: cfg.Logger}))

@@ -173,7 +173,7 @@ func (o *serverOptions) run(ctx context.Context) error {
 			Store: records, Presences: presences, Authenticator: authenticator, Logger: log, Registerer: metrics,
 		}
 		if observer != nil {
-			c.Observes = observer.StandIn().BootTime
+			c.Observes = observer.Identity().BootTime
 			group.Go(func() error { return observer.Run(ctx) })
 		}
 		if o.faults {

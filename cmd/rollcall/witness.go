@@ -38,7 +38,7 @@ func (o *witnessOptions) check(c *checks) {
 
 // witness returns a Witness, or nil without a credential. name identifies it in reports. namespace
 // is the namespace of the installation.
-func (o *witnessOptions) witness(s *store.Store, name, namespace string, log *slog.Logger, metrics prometheus.Registerer) (*fallbackprober.Witness, error) {
+func (o *witnessOptions) witness(s *store.Store, name, namespace string, log *slog.Logger, metrics prometheus.Registerer) (*fallbackprober.Observer, error) {
 	if o.tokenFile == "" {
 		log.Info("Not observing servers in place of missing agents, because no credential is set")
 		return nil, nil

@@ -31,16 +31,16 @@ var encrypted = &tls.Config{InsecureSkipVerify: true} //nolint:gosec // the data
 func TestPostgreSQL(t *testing.T) {
 	t.Parallel()
 	d := postgreSQL(t, "host all all 127.0.0.1/32 scram-sha-256")
-	d.answers(t, prober.PostgreSQL(nil))
-	d.refuses(t, prober.PostgreSQL(encrypted), "remove tls")
-	d.hangs(t, prober.PostgreSQL(nil))
+	d.answers(t, prober.NewPostgreSQLProbe(nil))
+	d.refuses(t, prober.NewPostgreSQLProbe(encrypted), "remove tls")
+	d.hangs(t, prober.NewPostgreSQLProbe(nil))
 }
 
 func TestPostgreSQLThatRequiresTLS(t *testing.T) {
 	t.Parallel()
 	d := postgreSQL(t, "hostssl all all 127.0.0.1/32 scram-sha-256", "-c", "ssl=on")
-	d.answers(t, prober.PostgreSQL(encrypted))
-	d.refuses(t, prober.PostgreSQL(nil), "set servers.probe.tcp.tls")
+	d.answers(t, prober.NewPostgreSQLProbe(encrypted))
+	d.refuses(t, prober.NewPostgreSQLProbe(nil), "set servers.probe.tcp.tls")
 }
 
 // postgreSQL starts a server with a rule for clients. It refuses to run as root.
@@ -79,9 +79,9 @@ func TestMySQL(t *testing.T) {
 	mysqld, data := program(t, "mysqld"), filepath.Join(dir, "data")
 	prepare(t, mysqld, "--no-defaults", "--initialize-insecure", "--user=root", "--datadir="+data)
 	d := mySQL(t, dir, mysqld, "--mysqlx=OFF", "--log-error-verbosity=3")
-	d.answers(t, &prober.MySQL{})
-	d.answers(t, &prober.MySQL{TLS: encrypted})
-	d.hangs(t, &prober.MySQL{})
+	d.answers(t, &prober.MySQLProbe{})
+	d.answers(t, &prober.MySQLProbe{TLS: encrypted})
+	d.hangs(t, &prober.MySQLProbe{})
 }
 
 func TestMariaDB(t *testing.T) {
@@ -90,12 +90,12 @@ func TestMariaDB(t *testing.T) {
 	mariadbd := program(t, "mariadbd")
 	prepare(t, program(t, "mariadb-install-db"), "--no-defaults", "--user=root", "--datadir="+filepath.Join(dir, "data"))
 	d := mySQL(t, dir, mariadbd, "--log-warnings=9")
-	d.answers(t, &prober.MySQL{})
-	d.refuses(t, &prober.MySQL{TLS: encrypted}, "remove tls")
+	d.answers(t, &prober.MySQLProbe{})
+	d.refuses(t, &prober.MySQLProbe{TLS: encrypted}, "remove tls")
 	stranger := *d
 	stranger.from = net.IPv4(127, 0, 0, 2)
-	stranger.refuses(t, &prober.MySQL{}, "create the user")
-	d.hangs(t, &prober.MySQL{})
+	stranger.refuses(t, &prober.MySQLProbe{}, "create the user")
+	d.hangs(t, &prober.MySQLProbe{})
 }
 
 // mySQL starts a server that has a user for the probe.
@@ -116,11 +116,11 @@ func TestRedisWithPassword(t *testing.T) {
 	t.Parallel()
 	port := freePort(t)
 	d := run(t, port, program(t, "redis-server"), "--bind", "127.0.0.1", "--port", port, "--save", "", "--requirepass", "secret")
-	d.answers(t, prober.Redis(nil))
-	d.hangs(t, prober.Redis(nil))
+	d.answers(t, prober.NewRedisProbe(nil))
+	d.hangs(t, prober.NewRedisProbe(nil))
 }
 
-func (d *database) ask(t *testing.T, way prober.Way) error {
+func (d *database) ask(t *testing.T, way prober.Protocol) error {
 	t.Helper()
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: d.from}}
 	conn, err := dialer.DialContext(t.Context(), "tcp", d.address)
@@ -136,7 +136,7 @@ func (d *database) ask(t *testing.T, way prober.Way) error {
 }
 
 // answers checks that the database accepts the probe again and again, and doesn't log each question.
-func (d *database) answers(t *testing.T, way prober.Way) {
+func (d *database) answers(t *testing.T, way prober.Protocol) {
 	t.Helper()
 	before := d.logged(t)
 	for i := range often {
@@ -150,7 +150,7 @@ func (d *database) answers(t *testing.T, way prober.Way) {
 }
 
 // refuses checks that the database refuses the probe, and that the reason says what to do.
-func (d *database) refuses(t *testing.T, way prober.Way, advice string) {
+func (d *database) refuses(t *testing.T, way prober.Protocol, advice string) {
 	t.Helper()
 	err := d.ask(t, way)
 	if refusal, ok := errors.AsType[*probe.Unaskable](err); !ok || !refusal.Answered || !strings.Contains(refusal.Why, advice) {
@@ -159,7 +159,7 @@ func (d *database) refuses(t *testing.T, way prober.Way, advice string) {
 }
 
 // hangs stops the database, and checks that Rollcall notices, also when it goes on.
-func (d *database) hangs(t *testing.T, way prober.Way) {
+func (d *database) hangs(t *testing.T, way prober.Protocol) {
 	t.Helper()
 	metrics, err := prober.NewMetrics(prometheus.NewRegistry())
 	if err != nil {
@@ -168,8 +168,8 @@ func (d *database) hangs(t *testing.T, way prober.Way) {
 	var band atomic.Value
 	p, err := prober.New(prober.Config{
 		Server: "shop/db-0", Address: d.address, Limits: probe.Limits{AnswerTime: 500 * time.Millisecond, Window: time.Second},
-		Way: way, Every: prober.ServiceEvery(3),
-		Observe: func(o wire.Observation) { band.Store(o.Result) }, Stall: &pausedetector.Watch{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
+		Protocol: way, Interval: prober.ServiceInterval(3),
+		Observe: func(o wire.Observation) { band.Store(o.Result) }, PauseDetector: &pausedetector.Watch{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -1,6 +1,6 @@
-// Package fallbackprober lets heartbeat servers and the leading controller probe servers when there are
-// too few agents. The leader assigns the servers (store.Assignment). A Witness writes what it sees
-// into the store.
+// Package fallbackprober lets heartbeat servers and the leading controller probe servers when there are too
+// few agents. The leader assigns the servers (record.Assignment). An Observer writes its observations to the
+// store.
 package fallbackprober
 
 import (
@@ -26,19 +26,18 @@ import (
 )
 
 const (
-	// healthEvery is how often a Witness checks whether its process was stalled.
-	healthEvery = 500 * time.Millisecond
-	// writeTimeout limits how long a Witness waits for a report to be written.
+	pauseCheckInterval = 500 * time.Millisecond
+	// writeTimeout limits how long an Observer waits for a report to be written.
 	writeTimeout = 2 * time.Second
 )
 
-// Config configures a Witness. All fields are needed except TLS and Zone.
+// Config configures an Observer. All fields are required except TLS and Zone.
 type Config struct {
-	// Name is the observer's name in reports: store.ServerObserver or store.ControllerObserver.
+	// Name is the observer's name in reports: record.ServerObserver or record.ControllerObserver.
 	Name string
 	// Node is the node on which the process runs, and Zone its failure domain.
 	Node, Zone string
-	// Boot is when the process started, in Unix nanoseconds. It tells reports after a restart from
+	// Boot is when the process started, in Unix nanoseconds. It distinguishes reports after a restart from
 	// older ones.
 	Boot int64
 	// Presence is the Presence of nodes, "namespace/name". Probes log in with it.
@@ -62,8 +61,8 @@ func (c *Config) validate() error {
 		return errors.New("witness: Boot is needed")
 	case c.Token == nil, c.Store == nil, c.Logger == nil, c.Registerer == nil:
 		return errors.New("witness: Token, Store, Logger and Registerer are needed")
-	case !wire.ValidClientID(c.probeID(0)):
-		return fmt.Errorf("witness: node name %q is too long or invalid for the client ID %q", c.Node, c.probeID(0))
+	case !wire.ValidClientID(c.probeClientID(0)):
+		return fmt.Errorf("witness: node name %q is too long or invalid for the client ID %q", c.Node, c.probeClientID(0))
 	}
 	if _, _, err := wire.ParseUserName(c.Presence); err != nil {
 		return fmt.Errorf("witness: Presence: %w", err)
@@ -71,26 +70,26 @@ func (c *Config) validate() error {
 	return nil
 }
 
-// probeID returns the client ID of probe session n. It begins like those of the node's agent,
-// because the credential only allows such IDs. The hash of the name keeps the two apart.
-func (c *Config) probeID(n int) string {
+// probeClientID returns the client ID of probe session n. It has the same prefix as the IDs of the node's
+// agent, because the credential only allows that prefix. The hash of the name keeps the IDs distinct.
+func (c *Config) probeClientID(n int) string {
 	name := fnv.New32a()
 	_, _ = name.Write([]byte(c.Name)) // Write of a hash never fails
 	return fmt.Sprintf("probe:%s:%08x:%d", c.Node, name.Sum32(), n%10)
 }
 
-// Witness probes servers for one process.
-type Witness struct {
-	cfg     Config
-	stall   pausedetector.Watch
-	board   *report.Collector
-	metrics *prober.Metrics
-	phase   time.Duration
-	seq     int64 // number of the last report
+// Observer is the fallback observer of one process.
+type Observer struct {
+	cfg           Config
+	pauseDetector pausedetector.Watch
+	board         *report.Collector
+	metrics       *prober.Metrics
+	phase         time.Duration
+	lastReportSeq int64
 }
 
 // New checks cfg. It connects to nothing before Run.
-func New(cfg Config) (*Witness, error) {
+func New(cfg Config) (*Observer, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
@@ -98,66 +97,66 @@ func New(cfg Config) (*Witness, error) {
 	if err != nil {
 		return nil, fmt.Errorf("witness: %w", err)
 	}
-	return &Witness{cfg: cfg, board: report.NewCollector(), metrics: metrics, phase: rand.N(probe.Interval)}, nil
+	return &Observer{cfg: cfg, board: report.NewCollector(), metrics: metrics, phase: rand.N(probe.Interval)}, nil
 }
 
-// StandIn returns how assignments refer to this process.
-func (w *Witness) StandIn() record.FallbackObserver {
+// Identity returns how assignments refer to this process.
+func (w *Observer) Identity() record.FallbackObserver {
 	return record.FallbackObserver{Name: w.cfg.Name, Node: w.cfg.Node, Zone: w.cfg.Zone, BootTime: w.cfg.Boot}
 }
 
 // Run probes the assigned servers until ctx ends. Then it withdraws its reports. It may be called
 // again after that.
-func (w *Witness) Run(ctx context.Context) error {
-	group, running := errgroup.WithContext(ctx)
-	group.Go(func() error { return w.follow(running) })
-	group.Go(func() error { return w.watchHealth(running) })
-	group.Go(func() error { return w.write(running) })
+func (w *Observer) Run(ctx context.Context) error {
+	group, groupCtx := errgroup.WithContext(ctx)
+	group.Go(func() error { return w.probeAssignedServers(groupCtx) })
+	group.Go(func() error { return w.watchForPauses(groupCtx) })
+	group.Go(func() error { return w.writeReportsOnChange(groupCtx) })
 	err := group.Wait()
-	w.report(context.WithoutCancel(ctx))
+	w.reportChanges(context.WithoutCancel(ctx))
 	return err
 }
 
-// follow probes the servers of the current assignments.
-func (w *Witness) follow(ctx context.Context) error {
+// probeAssignedServers probes the servers of the current assignments.
+func (w *Observer) probeAssignedServers(ctx context.Context) error {
 	probers := prober.NewGroup(prober.GroupConfig{
-		Prober: prober.Config{
-			ClientID: w.cfg.probeID, User: w.cfg.Presence, Token: w.cfg.Token, TLS: w.cfg.TLS,
-			Phase: w.phase, Stall: &w.stall, Logger: w.cfg.Logger, Metrics: w.metrics,
+		BaseConfig: prober.Config{
+			ClientID: w.cfg.probeClientID, User: w.cfg.Presence, Token: w.cfg.Token, TLS: w.cfg.TLS,
+			Phase: w.phase, PauseDetector: &w.pauseDetector, Logger: w.cfg.Logger, Metrics: w.metrics,
 		},
 		Observe: func(t prober.Target, o wire.Observation) { w.board.SetObservation(t.Server, t.Limits.AnswerTime, o) },
 		Forget:  w.board.RemoveServer,
 	})
 	defer func() {
-		probers.Probe(ctx, nil) // withdraws what was reported about them
+		probers.SetTargets(ctx, nil) // withdraws what was reported about them
 		probers.Close()
 	}()
-	mine := map[string]prober.Target{}
+	targetsByServer := map[string]prober.Target{}
 	for u := range w.cfg.Store.WatchAssignments(ctx) {
 		if u.Reset {
-			clear(mine)
+			clear(targetsByServer)
 		}
 		for server, a := range u.Put {
-			delete(mine, server)
-			if w.assigned(a) {
-				mine[server] = prober.Target{Server: server, Address: a.Address, Limits: probe.Limits{
+			delete(targetsByServer, server)
+			if w.isAssigned(a) {
+				targetsByServer[server] = prober.Target{Server: server, Address: a.Address, Limits: probe.Limits{
 					AnswerTime: time.Duration(a.AnswerTime) * time.Millisecond, Window: time.Duration(a.Window) * time.Millisecond,
 				}}
 			}
 		}
 		for _, server := range u.Deleted {
-			delete(mine, server)
+			delete(targetsByServer, server)
 		}
-		targets := make([]prober.Target, 0, len(mine))
-		for _, t := range mine {
+		targets := make([]prober.Target, 0, len(targetsByServer))
+		for _, t := range targetsByServer {
 			targets = append(targets, t)
 		}
-		probers.Probe(ctx, targets)
+		probers.SetTargets(ctx, targets)
 	}
 	return nil
 }
 
-func (w *Witness) assigned(a record.FallbackAssignment) bool {
+func (w *Observer) isAssigned(a record.FallbackAssignment) bool {
 	for _, s := range a.Observers {
 		if s.Name == w.cfg.Name {
 			return true
@@ -166,11 +165,11 @@ func (w *Witness) assigned(a record.FallbackAssignment) bool {
 	return false
 }
 
-// watchHealth notes on the board whether a recent stall makes the observations unreliable.
-func (w *Witness) watchHealth(ctx context.Context) error {
-	tick := time.NewTimer(healthEvery)
+// watchForPauses records whether a recent pause of this process makes the observations unreliable.
+func (w *Observer) watchForPauses(ctx context.Context) error {
+	tick := time.NewTimer(pauseCheckInterval)
 	defer tick.Stop()
-	due := time.Now().Add(healthEvery)
+	scheduledAt := time.Now().Add(pauseCheckInterval)
 	for {
 		select {
 		case <-ctx.Done():
@@ -178,39 +177,39 @@ func (w *Witness) watchHealth(ctx context.Context) error {
 		case <-tick.C:
 		}
 		now := time.Now()
-		w.stall.Check(due, now)
-		w.board.SetHealth(w.stall.Health(now))
-		due = now.Add(healthEvery)
-		tick.Reset(healthEvery)
+		w.pauseDetector.Check(scheduledAt, now)
+		w.board.SetHealth(w.pauseDetector.Health(now))
+		scheduledAt = now.Add(pauseCheckInterval)
+		tick.Reset(pauseCheckInterval)
 	}
 }
 
-// write brings the store into line with the board whenever that changes.
-func (w *Witness) write(ctx context.Context) error {
+// writeReportsOnChange writes a report to the store whenever the observations change.
+func (w *Observer) writeReportsOnChange(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-w.board.Changed():
 		}
-		w.report(ctx)
+		w.reportChanges(ctx)
 	}
 }
 
-// report writes what has changed on the board.
-func (w *Witness) report(ctx context.Context) {
+// reportChanges writes the observations that have changed since the last report.
+func (w *Observer) reportChanges(ctx context.Context) {
 	r := wire.AgentReport{Node: w.cfg.Name, Zone: w.cfg.Zone, BootTime: w.cfg.Boot}
-	if _, ok := w.board.TakeReport(&r); !ok || len(r.Observations) == 0 && w.seq == 0 {
+	if _, ok := w.board.TakeReport(&r); !ok || len(r.Observations) == 0 && w.lastReportSeq == 0 {
 		return
 	}
-	w.seq++
-	r.Seq = w.seq
-	w.put(ctx, r)
+	w.lastReportSeq++
+	r.Seq = w.lastReportSeq
+	w.putReport(ctx, r)
 }
 
-// put writes one report. If this takes too long, the store keeps trying until a newer report
+// putReport writes one report. If this takes too long, the store keeps trying until a newer report
 // replaces it.
-func (w *Witness) put(ctx context.Context, r wire.AgentReport) {
+func (w *Observer) putReport(ctx context.Context, r wire.AgentReport) {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 	if err := w.cfg.Store.PutReport(ctx, r); err != nil {

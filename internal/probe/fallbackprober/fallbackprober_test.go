@@ -16,9 +16,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-const patience = 30 * time.Second
+const waitTimeout = 30 * time.Second
 
-func open(t *testing.T, endpoints []string) *store.Store {
+func openStore(t *testing.T, endpoints []string) *store.Store {
 	t.Helper()
 	s, err := store.Open(t.Context(), store.Config{Endpoints: endpoints, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
@@ -28,7 +28,7 @@ func open(t *testing.T, endpoints []string) *store.Store {
 	return s
 }
 
-func config(s *store.Store) Config {
+func newTestConfig(s *store.Store) Config {
 	return Config{
 		Name: record.ServerObserver("im/b"), Node: "n1", Zone: "z1", Boot: 7, Presence: "im/nodes",
 		Token: func(context.Context) (string, error) { return "", nil },
@@ -36,44 +36,44 @@ func config(s *store.Store) Config {
 	}
 }
 
-// said follows what one observer reports in the store.
-type said struct {
-	t       *testing.T
-	updates <-chan record.WatchUpdate[record.ObservationKey, record.Observation]
-	all     map[record.ObservationKey]record.Observation
+// observationWatcher follows what one observer reports in the store.
+type observationWatcher struct {
+	t            *testing.T
+	updates      <-chan record.WatchUpdate[record.ObservationKey, record.Observation]
+	observations map[record.ObservationKey]record.Observation
 }
 
-func (s *said) until(what string, done func(o record.Observation, there bool) bool) {
+func (s *observationWatcher) waitFor(what string, done func(o record.Observation, exists bool) bool) {
 	s.t.Helper()
 	key := record.ObservationKey{Server: "im/a", Observer: "server:im:b"}
-	deadline := time.After(patience)
+	deadline := time.After(waitTimeout)
 	for {
-		if o, there := s.all[key]; done(o, there) {
+		if o, exists := s.observations[key]; done(o, exists) {
 			return
 		}
 		select {
 		case u := <-s.updates:
 			if u.Reset {
-				clear(s.all)
+				clear(s.observations)
 			}
 			for k, o := range u.Put {
-				s.all[k] = o
+				s.observations[k] = o
 			}
 			for _, k := range u.Deleted {
-				delete(s.all, k)
+				delete(s.observations, k)
 			}
 		case <-deadline:
-			s.t.Fatalf("timed out waiting until %s (%v); etcd holds %+v", what, patience, s.all)
+			s.t.Fatalf("timed out waiting until %s (%v); etcd holds %+v", what, waitTimeout, s.observations)
 		}
 	}
 }
 
-func TestStandInProbesOnlyAssignedServers(t *testing.T) {
+func TestObserverProbesOnlyAssignedServers(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
-	own, leader := open(t, etcd.Endpoints()), open(t, etcd.Endpoints())
+	own, leader := openStore(t, etcd.Endpoints()), openStore(t, etcd.Endpoints())
 	a := agenttest.NewServer(t, "im/a")
-	w, err := New(config(own))
+	w, err := New(newTestConfig(own))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,14 +95,14 @@ func TestStandInProbesOnlyAssignedServers(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	s := &said{t: t, updates: leader.WatchObservations(t.Context()), all: map[record.ObservationKey]record.Observation{}}
-	band := func(want wire.ProbeResult) func(record.Observation, bool) bool {
-		return func(o record.Observation, there bool) bool { return there && o.Result == want }
+	s := &observationWatcher{t: t, updates: leader.WatchObservations(t.Context()), observations: map[record.ObservationKey]record.Observation{}}
+	hasResult := func(want wire.ProbeResult) func(record.Observation, bool) bool {
+		return func(o record.Observation, exists bool) bool { return exists && o.Result == want }
 	}
 
 	assign("server:im:somebody", "server:im:b")
-	s.until("the server is reported as OK", band(wire.ProbeOK))
-	if o := s.all[record.ObservationKey{Server: "im/a", Observer: "server:im:b"}]; o.BootTime != 7 || o.Zone != "z1" {
+	s.waitFor("the server is reported as OK", hasResult(wire.ProbeOK))
+	if o := s.observations[record.ObservationKey{Server: "im/a", Observer: "server:im:b"}]; o.BootTime != 7 || o.Zone != "z1" {
 		t.Errorf("got observation %+v", o)
 	}
 	for _, c := range a.ConnectPackets() {
@@ -111,16 +111,16 @@ func TestStandInProbesOnlyAssignedServers(t *testing.T) {
 		}
 	}
 	a.Hang()
-	s.until("it waits for answers", band(wire.ProbeHung))
+	s.waitFor("it waits for answers", hasResult(wire.ProbeHung))
 	a.Resume()
-	s.until("the server is reported as OK again", band(wire.ProbeOK))
+	s.waitFor("the server is reported as OK again", hasResult(wire.ProbeOK))
 	assign("server:im:somebody")
-	s.until("the observation is deleted", func(_ record.Observation, there bool) bool { return !there })
+	s.waitFor("the observation is deleted", func(_ record.Observation, exists bool) bool { return !exists })
 	assign("server:im:b")
-	s.until("the server is observed again", band(wire.ProbeOK))
+	s.waitFor("the server is observed again", hasResult(wire.ProbeOK))
 
 	stop()
-	s.until("the observation is deleted after the witness has stopped", func(_ record.Observation, there bool) bool { return !there })
+	s.waitFor("the observation is deleted after the witness has stopped", func(_ record.Observation, exists bool) bool { return !exists })
 	if err := <-ended; err != nil {
 		t.Error(err)
 	}
@@ -129,7 +129,7 @@ func TestStandInProbesOnlyAssignedServers(t *testing.T) {
 func TestConfigIsChecked(t *testing.T) {
 	t.Parallel()
 	s := new(store.Store)
-	for what, spoil := range map[string]func(*Config){
+	for what, invalidate := range map[string]func(*Config){
 		"without a name":     func(c *Config) { c.Name = "" },
 		"without a machine":  func(c *Config) { c.Node = "" },
 		"without a life":     func(c *Config) { c.Boot = 0 },
@@ -137,8 +137,8 @@ func TestConfigIsChecked(t *testing.T) {
 		"of no Presence":     func(c *Config) { c.Presence = "nodes" },
 		"a machine too long": func(c *Config) { c.Node = strings.Repeat("n", 512) },
 	} {
-		c := config(s)
-		spoil(&c)
+		c := newTestConfig(s)
+		invalidate(&c)
 		if _, err := New(c); err == nil {
 			t.Errorf("a witness %s is created", what)
 		}

@@ -12,136 +12,135 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/probe"
 )
 
-// user is the name that probes of databases log in with.
-const user = "rollcall"
+// databaseUser is the name that probes of databases log in with.
+const databaseUser = "rollcall"
 
-// PostgreSQL begins a login. The server then starts a backend, which reads pg_hba.conf and the
-// catalogue, and asks for a password. The user doesn't have to exist. PostgreSQL logs nothing if a
-// client leaves at this point.
-func PostgreSQL(secure *tls.Config) *TCP {
-	return &TCP{
-		Send:   []byte("\x00\x00\x00\x17\x00\x03\x00\x00user\x00" + user + "\x00\x00"),
-		Expect: []byte("R\x00\x00\x00"),                                       // AuthenticationRequest
-		TLS:    secure, AskForTLS: []byte("\x00\x00\x00\x08\x04\xd2\x16\x2f"), // SSLRequest
-		Refused: refusedByPostgreSQL,
+// NewPostgreSQLProbe returns a probe that begins a login. The server then starts a backend, which reads
+// pg_hba.conf and the catalogue, and asks for a password. The user doesn't have to exist. NewPostgreSQLProbe logs
+// nothing if a client disconnects at this point.
+func NewPostgreSQLProbe(tlsConfig *tls.Config) *TCPProbe {
+	return &TCPProbe{
+		Send:   []byte("\x00\x00\x00\x17\x00\x03\x00\x00user\x00" + databaseUser + "\x00\x00"),
+		Expect: []byte("R\x00\x00\x00"),                                                // AuthenticationRequest
+		TLS:    tlsConfig, StartTLSRequest: []byte("\x00\x00\x00\x08\x04\xd2\x16\x2f"), // SSLRequest
+		ExplainRejection: postgreSQLRejection,
 	}
 }
 
-// refusedByPostgreSQL quotes the message in an ErrorResponse. Its fields begin with a letter for their
-// type, and end with a zero.
-func refusedByPostgreSQL(answer []byte) error {
+// postgreSQLRejection returns an error that quotes the message in an ErrorResponse. Each field of the
+// response begins with a letter for its type, and ends with a zero byte.
+func postgreSQLRejection(answer []byte) error {
 	for field := range bytes.SplitSeq(answer, []byte{0}) {
 		message, ok := bytes.CutPrefix(field, []byte("M"))
 		switch {
 		case !ok:
 		case bytes.Contains(message, []byte("pg_hba.conf")):
-			return unexpected(message, ": allow this login in pg_hba.conf, or set servers.probe.tcp.tls if the server requires TLS")
+			return unexpectedAnswerError(message, ": allow this login in pg_hba.conf, or set servers.probe.tcp.tls if the server requires TLS")
 		default:
-			return unexpected(message, "")
+			return unexpectedAnswerError(message, "")
 		}
 	}
-	return unexpected(answer, ": check servers.port and servers.probe.tcp.preset")
+	return unexpectedAnswerError(answer, ": check servers.port and servers.probe.tcp.preset")
 }
 
-// Redis says goodbye, which clients may do without a password. Valkey has the same protocol.
-func Redis(secure *tls.Config) *TCP {
-	return &TCP{
-		Send: []byte("QUIT\r\n"), Expect: []byte("+OK"), TLS: secure,
-		Refused: func(answer []byte) error { return unexpected(answer, "") },
+// NewRedisProbe returns a probe that sends QUIT, which needs no password. Valkey has the same protocol.
+func NewRedisProbe(tlsConfig *tls.Config) *TCPProbe {
+	return &TCPProbe{
+		Send: []byte("QUIT\r\n"), Expect: []byte("+OK"), TLS: tlsConfig,
+		ExplainRejection: func(answer []byte) error { return unexpectedAnswerError(answer, "") },
 	}
 }
 
-// MySQL logs in to MySQL or MariaDB as a user without a password, and says goodbye. These servers count
-// connections that end before a login, and block the client's address after 100 of them
-// (max_connect_errors).
-type MySQL struct{ TLS *tls.Config }
+// MySQLProbe logs in to MySQLProbe or MariaDB as a user without a password, and then quits. It completes the login
+// because these servers block a client's address after 100 connections that end earlier (max_connect_errors).
+type MySQLProbe struct{ TLS *tls.Config }
 
 // Multiplexes returns false: an open connection occupies a thread of the server.
-func (m *MySQL) Multiplexes() bool { return false }
+func (m *MySQLProbe) Multiplexes() bool { return false }
 
 // Open sends nothing, because the server speaks first.
-func (m *MySQL) Open(_ context.Context, conn net.Conn) (Asker, error) {
+func (m *MySQLProbe) Open(_ context.Context, conn net.Conn) (ProbeFunc, error) {
 	return func(ctx context.Context) error {
 		s := mysqlSession{conn: conn}
 		err := s.login(ctx, m.TLS)
-		return unanswered(s.conn, err)
+		return classifyConnError(s.conn, err)
 	}, nil
 }
 
-// mysqlSession reads and writes packets of MySQL's protocol. Each has its length and a number, which
-// both sides count up during a login.
+// mysqlSession reads and writes packets of MySQLProbe's protocol. Each packet has a length and a sequence ID,
+// which both sides increment during a login.
 type mysqlSession struct {
-	conn net.Conn
-	next byte // number of the next packet
+	conn       net.Conn
+	sequenceID byte // of the next packet
 }
 
 const (
-	// longestPacket is more than a server sends during a login.
-	longestPacket = 4096
+	// mysqlMaxPacketBytes is more than a server sends during a login.
+	mysqlMaxPacketBytes = 4096
 
 	// The first byte of a packet from the server.
-	mysqlOK     = 0x00
-	mysqlMore   = 0x01 // AuthMoreData: the result follows
-	mysqlSwitch = 0xfe // AuthSwitchRequest: the user has another kind of password
-	mysqlError  = 0xff
+	mysqlOK           = 0x00
+	mysqlAuthMoreData = 0x01 // the result follows
+	mysqlAuthSwitch   = 0xfe // the user has another authentication plugin
+	mysqlError        = 0xff
 
 	// Capabilities of clients and servers.
-	mysqlTLS          = 1 << 11
-	mysqlCapabilities = 1<<0 | 1<<9 | 1<<15 | 1<<19 // long passwords, protocol 4.1, secure authentication, plugins
+	mysqlCapabilityTLS = 1 << 11
+	mysqlCapabilities  = 1<<0 | 1<<9 | 1<<15 | 1<<19 // long passwords, protocol 4.1, secure authentication, plugins
 
-	utf8mb4 = 45
+	mysqlCharsetUTF8MB4 = 45
 )
 
-func (s *mysqlSession) login(ctx context.Context, secure *tls.Config) error {
-	greeting, err := s.read()
+func (s *mysqlSession) login(ctx context.Context, tlsConfig *tls.Config) error {
+	greeting, err := s.readPacket()
 	if err != nil {
 		return err
 	}
-	capabilities, plugin, err := parseGreeting(greeting)
+	capabilities, plugin, err := parseMySQLGreeting(greeting)
 	if err != nil {
 		return err
 	}
 	response := binary.LittleEndian.AppendUint32(nil, mysqlCapabilities)
 	response = binary.LittleEndian.AppendUint32(response, 1<<24) // the longest packet that the client accepts
-	response = append(response, utf8mb4)
+	response = append(response, mysqlCharsetUTF8MB4)
 	response = append(response, make([]byte, 23)...) // reserved
-	if secure != nil {
-		if capabilities&mysqlTLS == 0 {
+	if tlsConfig != nil {
+		if capabilities&mysqlCapabilityTLS == 0 {
 			return errNoTLS
 		}
-		binary.LittleEndian.PutUint32(response, mysqlCapabilities|mysqlTLS)
-		if err := s.write(response); err != nil {
+		binary.LittleEndian.PutUint32(response, mysqlCapabilities|mysqlCapabilityTLS)
+		if err := s.writePacket(response); err != nil {
 			return err
 		}
-		conn, err := overTLS(ctx, s.conn, secure)
+		conn, err := startTLS(ctx, s.conn, tlsConfig)
 		if err != nil {
 			return err
 		}
 		s.conn = conn
 	}
-	response = append(response, user+"\x00\x00"...) // with an empty password
+	response = append(response, databaseUser+"\x00\x00"...) // with an empty password
 	response = append(append(response, plugin...), 0)
-	if err := s.write(response); err != nil {
+	if err := s.writePacket(response); err != nil {
 		return err
 	}
 	for {
-		answer, err := s.read()
+		answer, err := s.readPacket()
 		if err != nil {
 			return err
 		}
 		switch answer[0] {
 		case mysqlOK:
-			s.next = 0
-			_ = s.write([]byte{1}) // COM_QUIT. The server has answered, so an error no longer matters
-			hangUp(s.conn)
+			s.sequenceID = 0
+			_ = s.writePacket([]byte{1}) // COM_QUIT. The server has answered, so an error no longer matters
+			sendTLSCloseNotify(s.conn)
 			return nil
-		case mysqlMore:
-		case mysqlSwitch:
-			if err := s.write(nil); err != nil { // an empty password again
+		case mysqlAuthMoreData:
+		case mysqlAuthSwitch:
+			if err := s.writePacket(nil); err != nil { // an empty password again
 				return err
 			}
 		case mysqlError:
-			return refusedByMySQL(answer)
+			return mysqlRejection(answer)
 		default:
 			return errNotMySQL
 		}
@@ -153,13 +152,13 @@ var (
 	errNoTLS    = &probe.Unaskable{Answered: true, Why: "it doesn't support TLS: remove tls from servers.probe.tcp"}
 )
 
-// parseGreeting returns the capabilities of a server, and the plugin that checks passwords by default.
-func parseGreeting(greeting []byte) (capabilities uint16, plugin []byte, err error) {
+// parseMySQLGreeting returns the capabilities of a server, and the plugin that checks passwords by default.
+func parseMySQLGreeting(greeting []byte) (capabilities uint16, plugin []byte, err error) {
 	if greeting[0] == mysqlError {
-		return 0, nil, refusedByMySQL(greeting)
+		return 0, nil, mysqlRejection(greeting)
 	}
-	// The version is text. A thread's number, 8 random bytes and a zero come between it and the
-	// capabilities.
+	// The version is a zero-terminated string. The thread ID, 8 random bytes and a zero lie between it and
+	// the capabilities.
 	_, rest, ok := bytes.Cut(greeting, []byte{0})
 	if greeting[0] != 10 || !ok || len(rest) < 15 {
 		return 0, nil, errNotMySQL
@@ -168,15 +167,15 @@ func parseGreeting(greeting []byte) (capabilities uint16, plugin []byte, err err
 	return binary.LittleEndian.Uint16(rest[13:]), plugin[bytes.LastIndexByte(plugin, 0)+1:], nil
 }
 
-// refusedByMySQL quotes an error of the server, and says what to do about it.
-func refusedByMySQL(packet []byte) error {
+// mysqlRejection returns an error that quotes the server's error packet, with advice on how to fix it.
+func mysqlRejection(packet []byte) error {
 	if len(packet) < 3 {
 		return errNotMySQL
 	}
 	var advice string
 	switch binary.LittleEndian.Uint16(packet[1:]) {
 	case 1045, 1130, 1698: // access denied
-		advice = ": create the user " + user + " without a password and without rights"
+		advice = ": create the user " + databaseUser + " without a password and without rights"
 	case 1129: // blocked after too many failed logins
 		advice = ": unblock the address with FLUSH HOSTS"
 	case 3159: // require_secure_transport
@@ -184,20 +183,20 @@ func refusedByMySQL(packet []byte) error {
 	}
 	message := packet[3:]
 	if len(message) > 6 && message[0] == '#' {
-		message = message[6:] // a code for programs
+		message = message[6:] // skip the SQLSTATE
 	}
-	return unexpected(message, advice)
+	return unexpectedAnswerError(message, advice)
 }
 
-// read returns the next packet. It isn't empty.
-func (s *mysqlSession) read() ([]byte, error) {
+// readPacket returns the next packet, which is never empty.
+func (s *mysqlSession) readPacket() ([]byte, error) {
 	var header [4]byte
 	if _, err := io.ReadFull(s.conn, header[:]); err != nil {
 		return nil, err
 	}
-	s.next = header[3] + 1
+	s.sequenceID = header[3] + 1
 	length := binary.LittleEndian.Uint32(header[:]) & (1<<24 - 1)
-	if length == 0 || length > longestPacket {
+	if length == 0 || length > mysqlMaxPacketBytes {
 		return nil, errNotMySQL
 	}
 	packet := make([]byte, length)
@@ -205,9 +204,9 @@ func (s *mysqlSession) read() ([]byte, error) {
 	return packet, err
 }
 
-func (s *mysqlSession) write(packet []byte) error {
-	header := binary.LittleEndian.AppendUint32(nil, uint32(len(packet))|uint32(s.next)<<24)
-	s.next++
+func (s *mysqlSession) writePacket(packet []byte) error {
+	header := binary.LittleEndian.AppendUint32(nil, uint32(len(packet))|uint32(s.sequenceID)<<24)
+	s.sequenceID++
 	_, err := s.conn.Write(append(header, packet...))
 	return err
 }

@@ -7,25 +7,25 @@ import (
 	"testing"
 )
 
-// scripted is a connection to a server that always sends the same.
-type scripted struct {
+// replayConn is a connection that returns fixed bytes and discards writes.
+type replayConn struct {
 	net.Conn
 	io.Reader
 }
 
-func (s scripted) Read(b []byte) (int, error) { return s.Reader.Read(b) }
+func (s replayConn) Read(b []byte) (int, error) { return s.Reader.Read(b) }
 
-func (scripted) Write(b []byte) (int, error) { return len(b), nil }
+func (replayConn) Write(b []byte) (int, error) { return len(b), nil }
 
 // test/databases probes real servers.
 func FuzzMySQL(f *testing.F) {
 	greeting := "\x0a9.6.0\x00\x01\x00\x00\x00saltsalt\x00\xff\xff\xff\x02\x00\xff\xdf\x15" + "\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00moresaltsalt\x00caching_sha2_password\x00"
-	greeted := string([]byte{byte(len(greeting)), 0, 0, 0}) + greeting
-	f.Add([]byte(greeted + "\x07\x00\x00\x02\x00\x00\x00\x02\x00\x00\x00"))
-	f.Add([]byte(greeted + "\x01\x00\x00\x02\xfe\x07\x00\x00\x04\x00\x00\x00\x02\x00\x00\x00"))
+	greetingPacket := string([]byte{byte(len(greeting)), 0, 0, 0}) + greeting
+	f.Add([]byte(greetingPacket + "\x07\x00\x00\x02\x00\x00\x00\x02\x00\x00\x00"))
+	f.Add([]byte(greetingPacket + "\x01\x00\x00\x02\xfe\x07\x00\x00\x04\x00\x00\x00\x02\x00\x00\x00"))
 	f.Add([]byte("\x05\x00\x00\x00\xffj\x04No"))
 	f.Fuzz(func(t *testing.T, sent []byte) {
-		ask, err := (&MySQL{}).Open(t.Context(), scripted{Reader: bytes.NewReader(sent)})
+		ask, err := (&MySQLProbe{}).Open(t.Context(), replayConn{Reader: bytes.NewReader(sent)})
 		if err != nil {
 			t.Fatal(err)
 		}

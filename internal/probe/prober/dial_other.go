@@ -4,4 +4,4 @@ package prober
 
 import "syscall"
 
-func withQuestion(string, string, syscall.RawConn) error { return nil }
+func delayHandshakeAck(string, string, syscall.RawConn) error { return nil }

@@ -19,16 +19,16 @@ func TestResultIsKeptWhenProbeSettingsChange(t *testing.T) {
 	}
 	forgotten := 0
 	g := NewGroup(GroupConfig{
-		Prober:  Config{Stall: &pausedetector.Watch{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
-		Observe: func(Target, wire.Observation) {},
-		Forget:  func(string) { forgotten++ },
-		Way:     func(Target) Way { return Never{Why: "this test asks nothing"} },
-		Phase:   func(string, time.Duration) time.Duration { return 0 },
+		BaseConfig:  Config{PauseDetector: &pausedetector.Watch{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
+		Observe:     func(Target, wire.Observation) {},
+		Forget:      func(string) { forgotten++ },
+		ProtocolFor: func(Target) Protocol { return InvalidProbe{Reason: "this test asks nothing"} },
+		PhaseFor:    func(string, time.Duration) time.Duration { return 0 },
 	})
 	defer g.Close()
-	target := Target{Server: "ns/web-0", Address: "127.0.0.1:1", Limits: limits, Question: "{}", Observers: 3}
+	target := Target{Server: "ns/web-0", Address: "127.0.0.1:1", Limits: testLimits, ProbeSpec: "{}", ObserverCount: 3}
 	other := target
-	other.Question = `{"http":{}}`
+	other.ProbeSpec = `{"http":{}}`
 	moved := other
 	moved.Address = "127.0.0.2:1"
 	invalid := moved
@@ -44,7 +44,7 @@ func TestResultIsKeptWhenProbeSettingsChange(t *testing.T) {
 		{"settings that can't be used", []Target{invalid}, 2},
 		{"no server", nil, 2},
 	} {
-		if g.Probe(t.Context(), step.targets); forgotten != step.want {
+		if g.SetTargets(t.Context(), step.targets); forgotten != step.want {
 			t.Errorf("%s: %d servers forgotten so far, want %d", step.what, forgotten, step.want)
 		}
 	}

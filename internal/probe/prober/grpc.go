@@ -19,38 +19,38 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/probe"
 )
 
-// GRPC calls the method grpc.health.v1.Health/Check.
-type GRPC struct {
+// GRPCProbe calls the method grpc.health.v1.Health/Check.
+type GRPCProbe struct {
 	Address, Service string
 	TLS              *tls.Config
 }
 
-// Multiplexes returns true, because HTTP/2 carries many requests on one connection.
-func (g *GRPC) Multiplexes() bool { return true }
+// Multiplexes returns true, because HTTPProbe/2 carries many requests on one connection.
+func (g *GRPCProbe) Multiplexes() bool { return true }
 
-// Open starts HTTP/2 on a connection.
-func (g *GRPC) Open(ctx context.Context, conn net.Conn) (Asker, error) {
-	conn, err := overTLS(ctx, conn, g.TLS, "h2")
+// Open starts HTTPProbe/2 on a connection.
+func (g *GRPCProbe) Open(ctx context.Context, conn net.Conn) (ProbeFunc, error) {
+	conn, err := startTLS(ctx, conn, g.TLS, "h2")
 	if err != nil {
 		return nil, err
 	}
 	//nolint:staticcheck // the replacement in net/http opens connections itself, but the probe must use conn
 	transport := &http2.Transport{AllowHTTP: true, DisableCompression: true, MaxHeaderListSize: 16 << 10}
-	cc, err := transport.NewClientConn(&whole{Conn: conn}) //nolint:staticcheck // for the same reason
+	cc, err := transport.NewClientConn(&coalescingConn{Conn: conn}) //nolint:staticcheck // for the same reason
 	if err != nil {
-		return nil, unanswered(conn, fmt.Errorf("HTTP/2: %w", err))
+		return nil, classifyConnError(conn, fmt.Errorf("HTTP/2: %w", err))
 	}
-	question, err := proto.Marshal(&healthpb.HealthCheckRequest{Service: g.Service})
+	request, err := proto.Marshal(&healthpb.HealthCheckRequest{Service: g.Service})
 	if err != nil {
 		return nil, err
 	}
-	framed := binary.BigEndian.AppendUint32([]byte{0}, uint32(len(question)))
-	framed = append(framed, question...)
+	framed := binary.BigEndian.AppendUint32([]byte{0}, uint32(len(request)))
+	framed = append(framed, request...)
 	scheme := "http"
 	if g.TLS != nil {
 		scheme = "https"
 	}
-	answered := false
+	hasAnswered := false
 	return func(ctx context.Context) error {
 		req, err := http.NewRequestWithContext(ctx, http.MethodPost, scheme+"://"+g.Address+healthpb.Health_Check_FullMethodName, bytes.NewReader(framed))
 		if err != nil {
@@ -59,55 +59,55 @@ func (g *GRPC) Open(ctx context.Context, conn net.Conn) (Asker, error) {
 		req.Header = http.Header{"Content-Type": {"application/grpc"}, "Te": {"trailers"}, "User-Agent": {userAgent}}
 		resp, err := cc.RoundTrip(req)
 		if err != nil {
-			if s := cc.State(); answered && (s.Closing || s.Closed) {
+			if s := cc.State(); hasAnswered && (s.Closing || s.Closed) {
 				err = io.EOF // many servers close connections of a certain age
 			}
-			return unanswered(conn, err)
+			return classifyConnError(conn, err)
 		}
-		answered = true
+		hasAnswered = true
 		defer resp.Body.Close()
-		body, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
+		body, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswerBytes))
 		if err != nil {
-			return unanswered(conn, err)
+			return classifyConnError(conn, err)
 		}
-		return g.understand(resp, body)
+		return g.classifyResponse(resp, body)
 	}, nil
 }
 
-// whole sends the HEADERS and the DATA of a request in one packet. The HTTP/2 transport writes them
-// separately. If the server then hangs, two small packets in flight look like lost packets, which
-// would excuse it (see apart in package probe). The transport makes one write at a time.
-type whole struct {
+// coalescingConn sends the HEADERS and the DATA frame of a request in one packet. The HTTPProbe/2 transport writes
+// them separately. If the server then hangs, two small packets in flight look like packet loss, which would
+// hide the hang (see minRequestSpacing in package probe). The transport makes one write at a time.
+type coalescingConn struct {
 	net.Conn
-	headers []byte // HEADERS that wait for the next write
+	pendingHeaders []byte // sent with the next write
 }
 
-func (w *whole) Write(b []byte) (int, error) {
-	const kind, flags = 3, 4 // positions in an HTTP/2 frame
-	alone := len(b) > flags && http2.FrameType(b[kind]) == http2.FrameHeaders && !http2.Flags(b[flags]).Has(http2.FlagHeadersEndStream)
-	w.headers = append(w.headers, b...)
-	if alone {
+func (c *coalescingConn) Write(b []byte) (int, error) {
+	const typeOffset, flagsOffset = 3, 4 // positions in an HTTPProbe/2 frame
+	awaitsData := len(b) > flagsOffset && http2.FrameType(b[typeOffset]) == http2.FrameHeaders && !http2.Flags(b[flagsOffset]).Has(http2.FlagHeadersEndStream)
+	c.pendingHeaders = append(c.pendingHeaders, b...)
+	if awaitsData {
 		return len(b), nil
 	}
-	_, err := w.Conn.Write(w.headers)
-	w.headers = w.headers[:0]
+	_, err := c.Conn.Write(c.pendingHeaders)
+	c.pendingHeaders = c.pendingHeaders[:0]
 	if err != nil {
 		return 0, err
 	}
 	return len(b), nil
 }
 
-// understand reads an answer: a status and one message. Without a message, the status is in the
-// header, otherwise in the trailer.
-func (g *GRPC) understand(resp *http.Response, body []byte) error {
-	refused := func(format string, a ...any) error {
+// classifyResponse interprets the gRPC status and the one message of a response. Without a message, the
+// status is in the header, otherwise in the trailer.
+func (g *GRPCProbe) classifyResponse(resp *http.Response, body []byte) error {
+	rejected := func(format string, a ...any) error {
 		return &probe.Unaskable{Answered: true, Why: fmt.Sprintf(format, a...)}
 	}
 	switch code := resp.StatusCode; {
 	case code >= 500:
-		return &WrongAnswer{"HTTP " + strconv.Itoa(code)}
+		return &ServerError{"HTTP " + strconv.Itoa(code)}
 	case code != http.StatusOK:
-		return refused("it answers HTTP %s, not gRPC: check servers.port, and what stands between the agents and the server", named(code))
+		return rejected("it answers HTTP %s, not gRPC: check servers.port, and what stands between the agents and the server", statusLine(code))
 	}
 	status := resp.Trailer.Get("Grpc-Status")
 	if status == "" {
@@ -115,30 +115,30 @@ func (g *GRPC) understand(resp *http.Response, body []byte) error {
 	}
 	n, err := strconv.ParseUint(status, 10, 32)
 	if err != nil {
-		return refused("it answers without a gRPC status: check servers.port")
+		return rejected("it answers without a gRPC status: check servers.port")
 	}
 	switch code := codes.Code(n); code {
 	case codes.OK:
 	case codes.Unknown, codes.DeadlineExceeded, codes.Internal, codes.Unavailable, codes.DataLoss:
-		return &WrongAnswer{"status " + code.String()}
+		return &ServerError{"status " + code.String()}
 	case codes.Unimplemented:
-		return refused("it has no health service: register grpc.health.v1.Health in the server, or use another kind of servers.probe")
+		return rejected("it has no health service: register grpc.health.v1.Health in the server, or use another kind of servers.probe")
 	case codes.NotFound:
-		return refused("its health service doesn't know service %q: set servers.probe.grpc.service to one that it reports", g.Service)
+		return rejected("its health service doesn't know service %q: set servers.probe.grpc.service to one that it reports", g.Service)
 	case codes.ResourceExhausted:
-		return refused("it limits the rate of requests (status %v): exempt grpc.health.v1.Health from the limit", code)
+		return rejected("it limits the rate of requests (status %v): exempt grpc.health.v1.Health from the limit", code)
 	default:
-		return refused("it refuses the health check (status %v): allow grpc.health.v1.Health/Check without a credential", code)
+		return rejected("it refuses the health check (status %v): allow grpc.health.v1.Health/Check without a credential", code)
 	}
 	var answer healthpb.HealthCheckResponse
 	if len(body) < 5 || body[0] != 0 || proto.Unmarshal(body[5:], &answer) != nil {
-		return refused("its answer is no health message: check what the server registers as grpc.health.v1.Health")
+		return rejected("its answer is no health message: check what the server registers as grpc.health.v1.Health")
 	}
 	switch answer.Status {
 	case healthpb.HealthCheckResponse_SERVING:
 		return nil
 	case healthpb.HealthCheckResponse_NOT_SERVING:
-		return &WrongAnswer{answer.Status.String()}
+		return &ServerError{answer.Status.String()}
 	}
-	return refused("its health service reports %v for service %q: set servers.probe.grpc.service to one that it reports", answer.Status, g.Service)
+	return rejected("its health service reports %v for service %q: set servers.probe.grpc.service to one that it reports", answer.Status, g.Service)
 }

@@ -21,63 +21,63 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/probe"
 )
 
-// HTTP sends a GET request with HTTP/1.1 on a new connection. It switches to HEAD if the server
+// HTTPProbe sends a GET request with HTTPProbe/1.1 on a new connection. It switches to HEAD if the server
 // only accepts that, or if its answers are long.
-type HTTP struct {
+type HTTPProbe struct {
 	// Address is where to connect to. Host is the Host header, and Address its default.
 	Address, Host, Path string
 	Headers             http.Header
 	// Credentials are additional headers. They replace Headers of the same name. Credentials may be
 	// nil.
-	Credentials Credentials
-	Codes       Codes
-	TLS         *tls.Config
+	Credentials  Credentials
+	SuccessCodes StatusCodes
+	TLS          *tls.Config
 
-	method atomic.Int32
+	methodChoice atomic.Int32
 }
 
-// The request methods to use.
+// Values of HTTPProbe.methodChoice.
 const (
-	useGet  int32 = iota // until HEAD seems better
-	useHead              // until the server refuses HEAD
-	onlyGet
+	tryGET  int32 = iota // until HEAD seems better
+	tryHEAD              // until the server refuses HEAD
+	alwaysGET
 )
 
 // Multiplexes returns false: many servers use one thread per connection.
-func (h *HTTP) Multiplexes() bool { return false }
+func (h *HTTPProbe) Multiplexes() bool { return false }
 
 // Open sends nothing, except for a TLS handshake.
-func (h *HTTP) Open(ctx context.Context, conn net.Conn) (Asker, error) {
-	conn, err := overTLS(ctx, conn, h.TLS, "http/1.1")
+func (h *HTTPProbe) Open(ctx context.Context, conn net.Conn) (ProbeFunc, error) {
+	conn, err := startTLS(ctx, conn, h.TLS, "http/1.1")
 	if err != nil {
 		return nil, err
 	}
 	return func(ctx context.Context) error {
-		req, err := h.request(ctx)
+		req, err := h.newRequest(ctx)
 		if err != nil {
 			return err
 		}
-		var question bytes.Buffer // one write sends the question in one packet
-		if err := req.Write(&question); err != nil {
+		var request bytes.Buffer // one write sends the question in one packet
+		if err := req.Write(&request); err != nil {
 			return err
 		}
 		// If the write fails, the server may still have sent an answer before it closed the
 		// connection.
-		_, writing := conn.Write(question.Bytes())
-		err = h.answer(conn, req)
-		if err != nil && writing != nil && ended(err) {
-			err = writing
+		_, writeErr := conn.Write(request.Bytes())
+		err = h.readResponse(conn, req)
+		if err != nil && writeErr != nil && isConnClosed(err) {
+			err = writeErr
 		}
-		if _, wrong := errors.AsType[*WrongAnswer](err); wrong {
+		if _, isServerErr := errors.AsType[*ServerError](err); isServerErr {
 			return err
 		}
-		return unanswered(conn, err)
+		return classifyConnError(conn, err)
 	}, nil
 }
 
-func (h *HTTP) request(ctx context.Context) (*http.Request, error) {
+func (h *HTTPProbe) newRequest(ctx context.Context) (*http.Request, error) {
 	method := http.MethodGet
-	if h.method.Load() == useHead {
+	if h.methodChoice.Load() == tryHEAD {
 		method = http.MethodHead
 	}
 	req, err := http.NewRequestWithContext(ctx, method, "http://"+h.Address+h.Path, nil)
@@ -87,30 +87,30 @@ func (h *HTTP) request(ctx context.Context) (*http.Request, error) {
 	req.Host, req.Close = h.Host, true
 	req.Header.Set("User-Agent", userAgent)
 	maps.Copy(req.Header, h.Headers)
-	return req, authorize(req, h.Credentials)
+	return req, addCredentials(req, h.Credentials)
 }
 
-// authorize adds the credentials to a request. They may be nil.
-func authorize(req *http.Request, c Credentials) error {
+// addCredentials adds the credentials to a request. They may be nil.
+func addCredentials(req *http.Request, c Credentials) error {
 	if c == nil {
 		return nil
 	}
-	secret, none := c.Headers()
+	secret, unavailable := c.Headers()
 	switch {
-	case none != nil:
-		return none
+	case unavailable != nil:
+		return unavailable
 	case secret == nil:
-		return errNotYet
+		return errRetryLater
 	}
 	maps.Copy(req.Header, secret)
 	return nil
 }
 
-// answer reads an answer, up to a limit.
-func (h *HTTP) answer(conn net.Conn, req *http.Request) error {
-	limited := &io.LimitedReader{R: conn, N: 2 * maxAnswer} // for the header and the body
+// readResponse reads a response up to a size limit, and classifies it.
+func (h *HTTPProbe) readResponse(conn net.Conn, req *http.Request) error {
+	limited := &io.LimitedReader{R: conn, N: 2 * maxAnswerBytes} // for the header and the body
 	r := bufio.NewReaderSize(limited, 1<<10)
-	if first, err := r.Peek(1); err == nil && first[0] == tlsAlert && h.TLS == nil {
+	if first, err := r.Peek(1); err == nil && first[0] == tlsAlertRecordType && h.TLS == nil {
 		return &probe.Unaskable{Answered: true, Why: "it speaks TLS: set servers.probe.http.tls"}
 	}
 	var resp *http.Response
@@ -128,60 +128,60 @@ func (h *HTTP) answer(conn net.Conn, req *http.Request) error {
 			break
 		}
 	}
-	var began bytes.Buffer // the start of the body
-	if !endless(resp) {
-		_, err := io.CopyN(&began, resp.Body, maxAnswer)
+	var bodyPrefix bytes.Buffer
+	if !isStreamingResponse(resp) {
+		_, err := io.CopyN(&bodyPrefix, resp.Body, maxAnswerBytes)
 		if err == nil || limited.N <= 0 {
-			h.method.CompareAndSwap(useGet, useHead) // long answers cost the server too much
-		} else if !errors.Is(err, io.EOF) && h.Codes.hold(resp.StatusCode) {
+			h.methodChoice.CompareAndSwap(tryGET, tryHEAD) // long answers cost the server too much
+		} else if !errors.Is(err, io.EOF) && h.SuccessCodes.contains(resp.StatusCode) {
 			return err
 		}
 	}
-	return h.understand(resp, began.Bytes())
+	return h.classifyResponse(resp, bodyPrefix.Bytes())
 }
 
-// tlsAlert is the first byte of the answer of a TLS server to plain text.
-const tlsAlert = 0x15
+// tlsAlertRecordType is the first byte of the answer of a TLS server to plain text.
+const tlsAlertRecordType = 0x15
 
-// endless reports whether the server keeps sending for as long as the connection is open.
-func endless(resp *http.Response) bool {
+// isStreamingResponse reports whether the server keeps sending for as long as the connection is open.
+func isStreamingResponse(resp *http.Response) bool {
 	kind, _, err := mime.ParseMediaType(resp.Header.Get("Content-Type"))
 	return err == nil && (kind == "text/event-stream" || kind == "multipart/x-mixed-replace")
 }
 
-// understand returns nil for a good answer. It returns a WrongAnswer if the server reports a fault
-// of its own, and an Unaskable if the server refuses the request. It returns errNotYet if the next
-// question should use another method.
-func (h *HTTP) understand(resp *http.Response, body []byte) error {
+// classifyResponse returns nil for a good response. It returns a ServerError if the server reports a fault of
+// its own, and an InconclusiveError if the server rejects the request. It returns errRetryLater if the next
+// request should use another method.
+func (h *HTTPProbe) classifyResponse(resp *http.Response, body []byte) error {
 	code := resp.StatusCode
-	if h.Codes.hold(code) {
+	if h.SuccessCodes.contains(code) {
 		return nil
 	}
 	if resp.Request.Method == http.MethodHead {
-		h.method.Store(onlyGet)
-		return errNotYet
+		h.methodChoice.Store(alwaysGET)
+		return errRetryLater
 	}
-	if allowed := resp.Header.Get("Allow"); code == http.StatusMethodNotAllowed && strings.Contains(allowed, http.MethodHead) && h.method.CompareAndSwap(useGet, useHead) {
-		return errNotYet
+	if allowed := resp.Header.Get("Allow"); code == http.StatusMethodNotAllowed && strings.Contains(allowed, http.MethodHead) && h.methodChoice.CompareAndSwap(tryGET, tryHEAD) {
+		return errRetryLater
 	}
 	if code >= 500 {
-		return &WrongAnswer{strconv.Itoa(code)}
+		return &ServerError{strconv.Itoa(code)}
 	}
 	if (code == http.StatusUnauthorized || code == http.StatusForbidden) && h.Credentials != nil {
-		refused := *h.Credentials.Refused(code)
+		refused := *h.Credentials.RecordRejection(code)
 		refused.Answered = true
 		return &refused
 	}
-	return &probe.Unaskable{Answered: true, Why: fmt.Sprintf("it answers %s: %s", named(code), h.advice(resp, body))}
+	return &probe.Unaskable{Answered: true, Why: fmt.Sprintf("it answers %s: %s", statusLine(code), h.rejectionAdvice(resp, body))}
 }
 
-// named returns a status code with its name.
-func named(code int) string {
+// statusLine returns a status code with its text, such as "404 Not Found".
+func statusLine(code int) string {
 	return strings.TrimSpace(strconv.Itoa(code) + " " + http.StatusText(code))
 }
 
-// advice says which setting of the probe to change when the server refuses it.
-func (h *HTTP) advice(resp *http.Response, body []byte) string {
+// rejectionAdvice returns which setting of the probe to change when the server rejects the request.
+func (h *HTTPProbe) rejectionAdvice(resp *http.Response, body []byte) string {
 	const field = "servers.probe.http."
 	switch code := resp.StatusCode; {
 	case code == http.StatusTooManyRequests:
@@ -195,28 +195,29 @@ func (h *HTTP) advice(resp *http.Response, body []byte) string {
 	case code == http.StatusBadRequest, code == http.StatusMisdirectedRequest:
 		return "set " + field + "host to a host name that the server accepts"
 	case code >= 300 && code < 400:
-		return "it redirects" + target(resp) + ". Set " + field + "path to a path that answers itself, or add the code to " + field + "codes"
+		return "it redirects" + describeRedirect(resp) + ". Set " + field + "path to a path that answers itself, or add the code to " + field + "codes"
 	}
 	return "set " + field + "path to a path for health checks, or add the code to " + field + "codes"
 }
 
-// target returns where a redirect leads. It leaves out the query, which may differ each time.
-func target(resp *http.Response) string {
-	to, err := url.Parse(resp.Header.Get("Location"))
-	if err != nil || to.String() == "" {
+// describeRedirect returns " to " and the location of a redirect, for a message. It leaves out the query,
+// which may differ each time.
+func describeRedirect(resp *http.Response) string {
+	location, err := url.Parse(resp.Header.Get("Location"))
+	if err != nil || location.String() == "" {
 		return ""
 	}
-	to.RawQuery, to.Fragment, to.User = "", "", nil
-	return " to " + readable([]byte(to.String()))
+	location.RawQuery, location.Fragment, location.User = "", "", nil
+	return " to " + quotePrintable([]byte(location.String()))
 }
 
-// Codes are ranges of status codes. Both ends are included.
-type Codes [][2]int
+// StatusCodes are ranges of status codes. Both ends are included.
+type StatusCodes [][2]int
 
-// ParseCodes reads codes such as "200" and ranges such as "200-399".
-func ParseCodes(all []string) (Codes, error) {
-	var c Codes
-	for _, s := range all {
+// ParseStatusCodes reads codes such as "200" and ranges such as "200-399".
+func ParseStatusCodes(specs []string) (StatusCodes, error) {
+	var c StatusCodes
+	for _, s := range specs {
 		first, last, isRange := strings.Cut(s, "-")
 		if !isRange {
 			last = first
@@ -231,11 +232,11 @@ func ParseCodes(all []string) (Codes, error) {
 	return c, nil
 }
 
-func (c Codes) hold(code int) bool {
+func (c StatusCodes) contains(code int) bool {
 	return slices.ContainsFunc(c, func(r [2]int) bool { return r[0] <= code && code <= r[1] })
 }
 
-func (c Codes) String() string {
+func (c StatusCodes) String() string {
 	var l []string
 	for _, r := range c {
 		if r[0] == r[1] {

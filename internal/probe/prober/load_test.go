@@ -11,33 +11,35 @@ func TestOnlyComparableAnswersCountForTheLoad(t *testing.T) {
 	start := time.Unix(1000, 0)
 	for _, tt := range []struct {
 		name   string
-		change func(*requests, *line)
+		change func(*serviceDriver, *serviceConn)
 		want   int
 	}{
-		{"answers on new connections", func(*requests, *line) {}, 50},
-		{"answers on the connection that stays open", func(r *requests, l *line) { r.kept = l }, 0},
-		{"pages of metrics", func(r *requests, _ *line) { r.cfg.Turn = func(now time.Time) time.Time { return now } }, 0},
-		{"answers during a stall of the agent", func(r *requests, _ *line) { r.cfg.Stall.Check(start, start.Add(time.Second)) }, 0},
+		{"answers on new connections", func(*serviceDriver, *serviceConn) {}, 50},
+		{"answers on the connection that stays open", func(r *serviceDriver, l *serviceConn) { r.persistentConn = l }, 0},
+		{"pages of metrics", func(r *serviceDriver, _ *serviceConn) {
+			r.cfg.NextRequestAt = func(now time.Time) time.Time { return now }
+		}, 0},
+		{"answers during a stall of the agent", func(r *serviceDriver, _ *serviceConn) { r.cfg.PauseDetector.Check(start, start.Add(time.Second)) }, 0},
 	} {
-		r := &requests{Prober: &Prober{cfg: Config{Stall: &pausedetector.Watch{}}}}
-		l := &line{began: start, asked: start}
+		r := &serviceDriver{Prober: &Prober{cfg: Config{PauseDetector: &pausedetector.Watch{}}}}
+		l := &serviceConn{dialedAt: start, lastRequestAt: start}
 		tt.change(r, l)
 		for n := range 20 {
-			r.measure(l, time.Duration(1+n%2*50)*time.Millisecond, start)
+			r.updateLoad(l, time.Duration(1+n%2*50)*time.Millisecond, start)
 		}
-		if r.seen.Load != tt.want {
-			t.Errorf("%s: got a load of %d %%, want %d %%", tt.name, r.seen.Load, tt.want)
+		if r.observation.Load != tt.want {
+			t.Errorf("%s: got a load of %d %%, want %d %%", tt.name, r.observation.Load, tt.want)
 		}
 	}
 }
 
 func TestJitterOfQuestionsDoesNotAddUp(t *testing.T) {
 	start := time.Unix(1000, 0)
-	r := &requests{Prober: &Prober{cfg: Config{Way: &HTTP{}, Every: ServiceEvery(3)}}, freshAt: start}
+	r := &serviceDriver{Prober: &Prober{cfg: Config{Protocol: &HTTPProbe{}, Interval: ServiceInterval(3)}}, nextOneShotAt: start}
 	delays := map[time.Duration]bool{}
 	for n := 1; n <= 100; n++ {
-		r.schedule(r.freshAt)
-		delay := r.freshAt.Sub(start) - time.Duration(n)*r.interval()
+		r.scheduleOneShot(r.nextOneShotAt)
+		delay := r.nextOneShotAt.Sub(start) - time.Duration(n)*r.dialInterval()
 		if delay < 0 || delay >= maxJitter {
 			t.Fatalf("question %d is delayed by %v, want less than %v", n, delay, maxJitter)
 		}

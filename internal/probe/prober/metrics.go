@@ -9,41 +9,41 @@ import (
 
 // Metrics are shared by all probers of a process.
 type Metrics struct {
-	asked    prometheus.Counter
-	answers  prometheus.Histogram
-	sessions *prometheus.CounterVec
-	bands    *prometheus.CounterVec
+	requestsSent    prometheus.Counter
+	answerSeconds   prometheus.Histogram
+	sessionAttempts *prometheus.CounterVec
+	resultChanges   *prometheus.CounterVec
 }
 
 // NewMetrics registers the metrics.
 func NewMetrics(r prometheus.Registerer) (*Metrics, error) {
 	m := &Metrics{
-		asked: prometheus.NewCounter(prometheus.CounterOpts{
+		requestsSent: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "rollcall_probe_questions_total",
 			Help: "Questions that probes have asked servers.",
 		}),
-		answers: prometheus.NewHistogram(prometheus.HistogramOpts{
+		answerSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name:    "rollcall_probe_answer_seconds",
 			Help:    "How long servers took to answer probes.",
 			Buckets: []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10},
 		}),
-		sessions: prometheus.NewCounterVec(prometheus.CounterOpts{
+		sessionAttempts: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "rollcall_probe_sessions_total",
 			Help: "Attempts to start a probe's session, by outcome.",
 		}, []string{"outcome"}),
-		bands: prometheus.NewCounterVec(prometheus.CounterOpts{
+		resultChanges: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "rollcall_probe_bands_total",
 			Help: "Changes of what a probe reports of a server, by report.",
 		}, []string{"band"}),
 	}
 	for _, r := range []probe.DialResult{probe.DialConnected, probe.DialRefused, probe.DialFailed, probe.DialLocal} {
-		m.sessions.WithLabelValues(outcome(r))
+		m.sessionAttempts.WithLabelValues(dialOutcomeLabel(r))
 	}
-	m.sessions.WithLabelValues("notAdmitted")
+	m.sessionAttempts.WithLabelValues("notAdmitted")
 	for _, b := range []wire.ProbeResult{wire.ProbeOK, wire.ProbeSlow, wire.ProbeHung, wire.ProbeLossy, wire.ProbeRefused, wire.ProbeUnreachable, wire.ProbeNotSent} {
-		m.bands.WithLabelValues(string(b))
+		m.resultChanges.WithLabelValues(string(b))
 	}
-	for _, c := range []prometheus.Collector{m.asked, m.answers, m.sessions, m.bands} {
+	for _, c := range []prometheus.Collector{m.requestsSent, m.answerSeconds, m.sessionAttempts, m.resultChanges} {
 		if err := r.Register(c); err != nil {
 			return nil, err
 		}
@@ -51,7 +51,7 @@ func NewMetrics(r prometheus.Registerer) (*Metrics, error) {
 	return m, nil
 }
 
-func outcome(r probe.DialResult) string {
+func dialOutcomeLabel(r probe.DialResult) string {
 	switch r {
 	case probe.DialConnected:
 		return "connected"

@@ -17,10 +17,10 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// keepAlive makes TCP check idle connections. A probe stops asking when too many questions are
-// unanswered. If the server's machine is then reset, it doesn't know the connection any more.
-// Without the check, the server would seem to hang forever.
-var keepAlive = net.KeepAliveConfig{Enable: true, Idle: probe.KeepAliveAfter, Interval: probe.KeepAliveAfter, Count: 3}
+// tcpKeepAlive makes TCPProbe check idle connections. A probe stops sending when too many requests are unanswered.
+// If the server's machine then reboots, it forgets the connection. Without the check, the server would seem
+// to hang forever.
+var tcpKeepAlive = net.KeepAliveConfig{Enable: true, Idle: probe.KeepAliveAfter, Interval: probe.KeepAliveAfter, Count: 3}
 
 // Config says which server to probe, and how. A server is a heartbeat server unless Way is set.
 type Config struct {
@@ -29,10 +29,10 @@ type Config struct {
 	// Limits come from the server's Presence.
 	Limits probe.Limits
 
-	// Way asks a server of another kind. Every is the time in which it asks two questions:
-	// see ServiceEvery.
-	Way   Way
-	Every time.Duration
+	// Protocol probes a server that isn't a heartbeat server. Interval is the time in which it sends two
+	// requests: see ServiceInterval.
+	Protocol Protocol
+	Interval time.Duration
 
 	// ClientID returns the client ID of session n with a heartbeat server. Sessions that exist
 	// at the same time need different IDs.
@@ -41,45 +41,45 @@ type Config struct {
 	// isn't sent.
 	User  string
 	Token func(context.Context) (string, error)
-	// TLS returns the settings for each connection to a heartbeat server. Nil means plain TCP.
+	// TLS returns the settings for each connection to a heartbeat server. Nil means plain TCPProbe.
 	TLS func() *tls.Config
-	// Rotation is how long a session lasts. Tests set it; the default is probe.Rotation.
-	Rotation time.Duration
+	// SessionLifetime defaults to probe.SessionLifetime. Only tests set it.
+	SessionLifetime time.Duration
 
-	// Phase is the moment within each interval at which to ask. All probers of heartbeat servers
-	// in a process share one, so that the process wakes up once for all of them. Observers of
-	// one server should use different ones.
+	// Phase is the offset within each interval at which to send. All probers of heartbeat servers in a
+	// process share one, so that the process wakes up once for all of them. Observers of one server should
+	// use different phases.
 	Phase time.Duration
-	// Turn returns when to ask next, if it must not be at the same time as other observers. It
-	// replaces Every and Phase. Nil: Every and Phase decide.
-	Turn func(now time.Time) time.Time
+	// NextRequestAt returns when to send the next request, for observers that must take turns. If it is set,
+	// it overrides Interval and Phase.
+	NextRequestAt func(now time.Time) time.Time
 
-	// Observe receives what the probe sees: at each question, and at once when something
-	// changes. All calls come from one goroutine. It must not block.
+	// Observe receives the current observation at each request, and at once when something changes. All calls
+	// come from one goroutine. It must not block.
 	Observe func(wire.Observation)
-	// Stall is shared by all loops of the process.
-	Stall   *pausedetector.Watch
-	Logger  *slog.Logger
-	Metrics *Metrics
+	// PauseDetector is shared by all loops of the process.
+	PauseDetector *pausedetector.Watch
+	Logger        *slog.Logger
+	Metrics       *Metrics
 }
 
 func (c *Config) validate() error {
 	if _, _, err := net.SplitHostPort(c.Address); err != nil {
 		return fmt.Errorf("address of %s: %w", c.Server, err)
 	}
-	if c.Rotation == 0 {
-		c.Rotation = probe.Rotation
+	if c.SessionLifetime == 0 {
+		c.SessionLifetime = probe.Rotation
 	}
-	if c.Way == nil {
-		c.Every = probe.Interval
-	} else if c.Every < ServiceEvery(1) {
-		return fmt.Errorf("%s: one question every %v is more than %d per second", c.Server, c.Every, ServiceRate)
+	if c.Protocol == nil {
+		c.Interval = probe.Interval
+	} else if c.Interval < ServiceInterval(1) {
+		return fmt.Errorf("%s: one question every %v is more than %d per second", c.Server, c.Interval, MaxRequestsPerSecond)
 	}
 	switch {
 	case c.Limits.AnswerTime <= 0 || c.Limits.Window <= 0:
 		return fmt.Errorf("limits of %s: answer time %v and window %v must be positive", c.Server, c.Limits.AnswerTime, c.Limits.Window)
-	case c.Phase < 0 || c.Phase >= c.Every:
-		return fmt.Errorf("phase %v is not within %v", c.Phase, c.Every)
+	case c.Phase < 0 || c.Phase >= c.Interval:
+		return fmt.Errorf("phase %v is not within %v", c.Phase, c.Interval)
 	}
 	return nil
 }
@@ -87,30 +87,29 @@ func (c *Config) validate() error {
 // Prober probes one server.
 type Prober struct {
 	cfg    Config
-	events chan func(now time.Time) // what connections tell the loop, to run there
+	events chan func(now time.Time) // callbacks that connections queue for the loop
 	done   chan struct{}            // closed when the loop ends
 	wg     sync.WaitGroup
 
 	// The loop owns everything below.
 
-	questions questions
-	evidence  *probe.Evidence
-	judgement probe.Judgement
-	seen      wire.Observation
-	news      bool // seen has changed since Observe was last called
+	driver             requestDriver
+	evidence           *probe.Evidence
+	judgement          probe.Judgement
+	observation        wire.Observation
+	observationChanged bool // since Observe was last called
 }
 
-// questions decides when to connect and to ask. There is one implementation for heartbeat
-// servers and one for all others. The loop calls its methods.
-type questions interface {
-	// begin plans the first question.
-	begin(ctx context.Context, now time.Time)
-	// due returns when ask must be called next.
-	due() time.Time
-	// ask does what is due. It reports whether it was time for a question.
-	ask(ctx context.Context, now time.Time) bool
-	// end closes all connections.
-	end()
+// requestDriver decides when to connect and to send requests. There is one implementation for heartbeat
+// servers and one for all others. The prober's loop calls its methods.
+type requestDriver interface {
+	// start schedules the first request.
+	start(ctx context.Context, now time.Time)
+	// nextWakeup returns when tick must be called next.
+	nextWakeup() time.Time
+	// tick starts the dials and requests that are due. It reports whether a request was due.
+	tick(ctx context.Context, now time.Time) bool
+	closeAll()
 }
 
 // New checks cfg. It connects to nothing before Run.
@@ -119,10 +118,10 @@ func New(cfg Config) (*Prober, error) {
 		return nil, err
 	}
 	p := &Prober{cfg: cfg, events: make(chan func(time.Time), 16), done: make(chan struct{})}
-	if cfg.Way == nil {
-		p.questions = &heartbeats{Prober: p, open: map[int]*session{}}
+	if cfg.Protocol == nil {
+		p.driver = &heartbeatDriver{Prober: p, connsByID: map[int]*mqttConn{}}
 	} else {
-		p.questions = &requests{Prober: p}
+		p.driver = &serviceDriver{Prober: p}
 	}
 	return p, nil
 }
@@ -132,21 +131,21 @@ func (p *Prober) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	now := time.Now()
 	p.evidence = probe.NewEvidence(now)
-	p.questions.begin(ctx, now)
+	p.driver.start(ctx, now)
 	defer func() {
 		cancel()
-		p.questions.end()
+		p.driver.closeAll()
 		close(p.done)
 		p.wg.Wait()
-		for len(p.events) > 0 { // a new connection that nobody took is closed
+		for len(p.events) > 0 { // closes connections whose dial ended after the loop
 			(<-p.events)(time.Now())
 		}
 	}()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
-		due := timing.Earliest(p.questions.due(), p.judgement.Next)
-		timer.Reset(time.Until(due))
+		wakeAt := timing.Earliest(p.driver.nextWakeup(), p.judgement.Next)
+		timer.Reset(time.Until(wakeAt))
 		var event func(time.Time)
 		select {
 		case <-ctx.Done():
@@ -155,19 +154,19 @@ func (p *Prober) Run(ctx context.Context) error {
 		case <-timer.C:
 		}
 		now := time.Now()
-		if p.cfg.Stall.Check(due, now) {
-			p.cfg.Logger.Debug("Probe loop was stalled", "server", p.cfg.Server, "late", now.Sub(due))
+		if p.cfg.PauseDetector.Check(wakeAt, now) {
+			p.cfg.Logger.Debug("Probe loop was stalled", "server", p.cfg.Server, "late", now.Sub(wakeAt))
 		}
-		p.evidence.Stalled(p.cfg.Stall.Last())
+		p.evidence.Stalled(p.cfg.PauseDetector.Last())
 		if event != nil {
 			event(now)
 		}
-		p.judge(now, p.questions.ask(ctx, now))
+		p.judgeAndReport(now, p.driver.tick(ctx, now))
 	}
 }
 
-// tell runs event in the loop. It returns false if the loop has ended.
-func (p *Prober) tell(event func(now time.Time)) bool {
+// runInLoop runs event in the loop. It returns false if the loop has ended.
+func (p *Prober) runInLoop(event func(now time.Time)) bool {
 	select {
 	case p.events <- event:
 		return true
@@ -176,21 +175,21 @@ func (p *Prober) tell(event func(now time.Time)) bool {
 	}
 }
 
-// judge reports the state of the server, if it was time to ask or something has changed.
-func (p *Prober) judge(now time.Time, asked bool) {
+// judgeAndReport judges the server, and reports the result if a request was due or something has changed.
+func (p *Prober) judgeAndReport(now time.Time, wasRequestDue bool) {
 	before := p.judgement
 	p.judgement = p.evidence.Judge(p.cfg.Limits, p.judgement, now)
 	j := p.judgement
 	if j.Band != before.Band {
-		p.cfg.Metrics.bands.WithLabelValues(string(j.Band)).Inc()
+		p.cfg.Metrics.resultChanges.WithLabelValues(string(j.Band)).Inc()
 		p.cfg.Logger.Info("Probe band changed", "server", p.cfg.Server, "from", before.Band, "to", j.Band, "detail", j.Detail)
 	}
-	if j.Band == "" || !asked && !p.news && j.Band == before.Band && j.Detail == before.Detail {
+	if j.Band == "" || !wasRequestDue && !p.observationChanged && j.Band == before.Band && j.Detail == before.Detail {
 		return
 	}
-	p.news = false
-	p.seen.Result, p.seen.Since, p.seen.Detail, p.seen.Address = j.Band, j.Since, j.Detail, p.cfg.Address
-	p.seen.HasAnswered = p.cfg.Way != nil && p.evidence.AnsweredInTime()
-	p.seen.AnswerMicros = p.evidence.Median(max(p.cfg.Limits.Window, 2*p.cfg.Every, time.Second), now).Microseconds()
-	p.cfg.Observe(p.seen)
+	p.observationChanged = false
+	p.observation.Result, p.observation.Since, p.observation.Detail, p.observation.Address = j.Band, j.Since, j.Detail, p.cfg.Address
+	p.observation.HasAnswered = p.cfg.Protocol != nil && p.evidence.AnsweredInTime()
+	p.observation.AnswerMicros = p.evidence.Median(max(p.cfg.Limits.Window, 2*p.cfg.Interval, time.Second), now).Microseconds()
+	p.cfg.Observe(p.observation)
 }

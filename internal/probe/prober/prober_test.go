@@ -30,7 +30,7 @@ import (
 
 const ms = time.Millisecond
 
-var limits = probe.Limits{AnswerTime: 500 * ms, Window: time.Second}
+var testLimits = probe.Limits{AnswerTime: 500 * ms, Window: time.Second}
 
 // serveEnv makes this test binary a server that prints its address. A test stops it with a signal.
 const serveEnv = "ROLLCALL_TEST_SERVE"
@@ -44,33 +44,32 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// patience limits each wait.
-const patience = harness.Patience
+const waitTimeout = harness.Patience
 
-// watch is a prober with all that it has reported.
-type watch struct {
-	t    *testing.T
-	news chan struct{}
+// observationRecorder collects what a prober reports.
+type observationRecorder struct {
+	t       *testing.T
+	changed chan struct{}
 
-	mu   sync.Mutex
-	last wire.Observation
-	all  []string
+	mu            sync.Mutex
+	latest        wire.Observation
+	resultHistory []string
 }
 
-func start(t *testing.T, address string, change func(*Config)) *watch {
+func startHeartbeatProber(t *testing.T, address string, change func(*Config)) *observationRecorder {
 	t.Helper()
-	w := &watch{t: t, news: make(chan struct{}, 1)}
+	w := &observationRecorder{t: t, changed: make(chan struct{}, 1)}
 	metrics, err := NewMetrics(prometheus.NewRegistry())
 	if err != nil {
 		t.Fatal(err)
 	}
 	cfg := Config{
-		Server: "ns/server-0", Address: address, Limits: limits,
-		ClientID: func(n int) string { return fmt.Sprintf("probe:node-1:%d", n%10) },
-		User:     "rollcall-system/nodes",
-		Token:    func(context.Context) (string, error) { return "secret", nil },
-		Observe:  w.observe,
-		Stall:    &pausedetector.Watch{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
+		Server: "ns/server-0", Address: address, Limits: testLimits,
+		ClientID:      func(n int) string { return fmt.Sprintf("probe:node-1:%d", n%10) },
+		User:          "rollcall-system/nodes",
+		Token:         func(context.Context) (string, error) { return "secret", nil },
+		Observe:       w.observe,
+		PauseDetector: &pausedetector.Watch{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
 	}
 	if change != nil {
 		change(&cfg)
@@ -83,60 +82,59 @@ func start(t *testing.T, address string, change func(*Config)) *watch {
 	return w
 }
 
-func (w *watch) observe(o wire.Observation) {
+func (w *observationRecorder) observe(o wire.Observation) {
 	w.mu.Lock()
-	if n := len(w.all); n == 0 || w.all[n-1] != string(o.Result) {
-		w.all = append(w.all, string(o.Result))
+	if n := len(w.resultHistory); n == 0 || w.resultHistory[n-1] != string(o.Result) {
+		w.resultHistory = append(w.resultHistory, string(o.Result))
 	}
-	w.last = o
+	w.latest = o
 	w.mu.Unlock()
-	timing.Wake(w.news)
+	timing.Wake(w.changed)
 }
 
-// until waits for an observation.
-func (w *watch) until(what string, want func(wire.Observation) bool) wire.Observation {
+func (w *observationRecorder) waitFor(what string, want func(wire.Observation) bool) wire.Observation {
 	w.t.Helper()
-	timeout := time.After(patience)
+	timeout := time.After(waitTimeout)
 	for {
 		w.mu.Lock()
-		last, all := w.last, w.all
+		last, all := w.latest, w.resultHistory
 		w.mu.Unlock()
 		if last.Result != "" && want(last) {
 			return last
 		}
 		select {
-		case <-w.news:
+		case <-w.changed:
 		case <-timeout:
 			w.t.Fatalf("waiting for %s: the last observation is %+v, the bands were %v", what, last, all)
 		}
 	}
 }
 
-func (w *watch) band(b wire.ProbeResult) wire.Observation {
+func (w *observationRecorder) waitForResult(result wire.ProbeResult) wire.Observation {
 	w.t.Helper()
-	return w.until(string(b), func(o wire.Observation) bool { return o.Result == b })
+	return w.waitFor(string(result), func(o wire.Observation) bool { return o.Result == result })
 }
 
-// notBefore checks that a band wasn't reported too early. The unanswered question may be from
-// before the fault, so half of the time is enough. TestBandForEachKindOfFailure checks the exact
-// times.
-func notBefore(t *testing.T, o wire.Observation, fault time.Time, least time.Duration) {
+// assertNotTooEarly checks that a result wasn't reported too soon after the fault. The unanswered request may
+// be from before the fault, so half of the expected time is enough. TestResultForEachKindOfFailure in package
+// probe checks the exact times.
+func assertNotTooEarly(t *testing.T, o wire.Observation, faultAt time.Time, expected time.Duration) {
 	t.Helper()
-	took := o.Since.Sub(fault)
+	took := o.Since.Sub(faultAt)
 	t.Logf("%s after %.2fs: %s", o.Result, took.Seconds(), o.Detail)
-	if took < least/2 {
-		t.Errorf("got %s after only %v, want about %v", o.Result, took, least)
+	if took < expected/2 {
+		t.Errorf("got %s after only %v, want about %v", o.Result, took, expected)
 	}
 }
 
-// went checks the bands in their order. It ignores slow and lossy, because a busy machine may cause
+// assertResultSequence checks the bands in their order. It ignores slow and lossy, because a busy machine may cause
 // both.
-func (w *watch) went(want string) {
+func (w *observationRecorder) assertResultSequence(want string) {
 	w.t.Helper()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.t.Logf("the bands were %s", strings.Join(w.all, " "))
-	got := slices.DeleteFunc(slices.Clone(w.all), func(b string) bool {
+	w.t.Logf("the bands were %s", strings.Join(w.resultHistory, " "))
+	got := slices.DeleteFunc(slices.Clone(w.resultHistory), func(b string) bool {
 		return b == string(wire.ProbeSlow) || b == string(wire.ProbeLossy)
 	})
 	if got := strings.Join(slices.Compact(got), " "); got != want {
@@ -148,8 +146,8 @@ func TestProbeOfAServerThatAnswers(t *testing.T) {
 	t.Parallel()
 	s := agenttest.NewServer(t, "ns/server-0")
 	s.SetQueueDelay(3 * ms)
-	w := start(t, s.Address, nil)
-	o := w.until("vitals", func(o wire.Observation) bool { return o.Result == wire.ProbeOK && o.QueueDelay > 0 })
+	w := startHeartbeatProber(t, s.Address, nil)
+	o := w.waitFor("vitals", func(o wire.Observation) bool { return o.Result == wire.ProbeOK && o.QueueDelay > 0 })
 	if o.QueueDelay != 3000 || o.Incarnation != "ns/server-0.1" || o.Address != s.Address {
 		t.Errorf("got observation %+v", o)
 	}
@@ -168,14 +166,14 @@ func TestProbeOfAServerThatHangs(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := agenttest.NewServer(t, "ns/server-0")
-			w := start(t, s.Address, func(c *Config) { c.Rotation = rotation })
-			w.band(wire.ProbeOK)
+			w := startHeartbeatProber(t, s.Address, func(c *Config) { c.SessionLifetime = rotation })
+			w.waitForResult(wire.ProbeOK)
 			fault := time.Now()
 			s.Hang()
-			notBefore(t, w.band(wire.ProbeHung), fault, probe.HungAfter)
+			assertNotTooEarly(t, w.waitForResult(wire.ProbeHung), fault, probe.HungAfter)
 			s.Resume()
-			w.band(wire.ProbeOK)
-			w.went("ok hung ok")
+			w.waitForResult(wire.ProbeOK)
+			w.assertResultSequence("ok hung ok")
 		})
 	}
 }
@@ -185,64 +183,64 @@ func TestProbeDetectsServerThatHangsFromStart(t *testing.T) {
 	s := agenttest.NewServer(t, "ns/server-0")
 	s.Hang()
 	fault := time.Now()
-	w := start(t, s.Address, nil)
-	notBefore(t, w.band(wire.ProbeHung), fault, probe.HungAfter)
+	w := startHeartbeatProber(t, s.Address, nil)
+	assertNotTooEarly(t, w.waitForResult(wire.ProbeHung), fault, probe.HungAfter)
 }
 
 func TestProbeOfAServerThatIsSlow(t *testing.T) {
 	t.Parallel()
 	s := agenttest.NewServer(t, "ns/server-0")
-	w := start(t, s.Address, nil)
-	w.band(wire.ProbeOK)
+	w := startHeartbeatProber(t, s.Address, nil)
+	w.waitForResult(wire.ProbeOK)
 	fault := time.Now()
 	s.SetResponseDelay(800 * ms)
-	o := w.band(wire.ProbeSlow)
-	notBefore(t, o, fault, limits.Window)
-	w.until("its answer time", func(o wire.Observation) bool { return o.AnswerMicros >= 800_000 && o.AnswerMicros < 8_000_000 })
+	o := w.waitForResult(wire.ProbeSlow)
+	assertNotTooEarly(t, o, fault, testLimits.Window)
+	w.waitFor("its answer time", func(o wire.Observation) bool { return o.AnswerMicros >= 800_000 && o.AnswerMicros < 8_000_000 })
 	s.SetResponseDelay(0)
-	w.band(wire.ProbeOK)
-	w.went("ok")
+	w.waitForResult(wire.ProbeOK)
+	w.assertResultSequence("ok")
 }
 
 func TestProbeOfAServerThatDies(t *testing.T) {
 	t.Parallel()
 	s := agenttest.NewServer(t, "ns/server-0")
-	w := start(t, s.Address, nil)
-	w.band(wire.ProbeOK)
+	w := startHeartbeatProber(t, s.Address, nil)
+	w.waitForResult(wire.ProbeOK)
 	s.Kill()
-	w.band(wire.ProbeRefused)
+	w.waitForResult(wire.ProbeRefused)
 	s.Restart()
-	w.band(wire.ProbeOK)
-	w.went("ok refused ok")
+	w.waitForResult(wire.ProbeOK)
+	w.assertResultSequence("ok refused ok")
 }
 
 func TestProbeReconnectsAfterReset(t *testing.T) {
 	t.Parallel()
 	s := agenttest.NewServer(t, "ns/server-0")
-	w := start(t, s.Address, nil)
-	w.band(wire.ProbeOK)
+	w := startHeartbeatProber(t, s.Address, nil)
+	w.waitForResult(wire.ProbeOK)
 	s.ResetConnections()
-	w.until("another session", func(wire.Observation) bool { return len(s.ConnectPackets()) > 1 && len(s.ClientIDs()) == 1 })
-	w.went("ok")
+	w.waitFor("another session", func(wire.Observation) bool { return len(s.ConnectPackets()) > 1 && len(s.ClientIDs()) == 1 })
+	w.assertResultSequence("ok")
 }
 
 func TestRefusedLoginCountsAsAnswer(t *testing.T) {
 	t.Parallel()
 	s := agenttest.NewServer(t, "ns/server-0")
 	s.RefuseClients(mqtt.NotAuthorized)
-	w := start(t, s.Address, nil)
-	w.band(wire.ProbeOK)
-	w.until("another attempt", func(wire.Observation) bool { return len(s.ConnectPackets()) > 1 })
+	w := startHeartbeatProber(t, s.Address, nil)
+	w.waitForResult(wire.ProbeOK)
+	w.waitFor("another attempt", func(wire.Observation) bool { return len(s.ConnectPackets()) > 1 })
 	fault := time.Now()
 	s.Hang()
-	notBefore(t, w.band(wire.ProbeHung), fault, probe.HungAfter)
+	assertNotTooEarly(t, w.waitForResult(wire.ProbeHung), fault, probe.HungAfter)
 }
 
 func TestProbeSessionsAreReplacedRegularly(t *testing.T) {
 	t.Parallel()
 	s := agenttest.NewServer(t, "ns/server-0")
-	w := start(t, s.Address, func(c *Config) { c.Rotation = probe.Interval })
-	w.until("five sessions", func(wire.Observation) bool { return len(s.ConnectPackets()) >= 5 })
+	w := startHeartbeatProber(t, s.Address, func(c *Config) { c.SessionLifetime = probe.Interval })
+	w.waitFor("five sessions", func(wire.Observation) bool { return len(s.ConnectPackets()) >= 5 })
 	last := ""
 	for i, c := range s.ConnectPackets() {
 		if c.ClientID == last || !strings.HasPrefix(c.ClientID, "probe:node-1:") {
@@ -250,8 +248,8 @@ func TestProbeSessionsAreReplacedRegularly(t *testing.T) {
 		}
 		last = c.ClientID
 	}
-	w.until("at most two sessions at once", func(wire.Observation) bool { return len(s.ClientIDs()) <= 2 })
-	w.went("ok")
+	w.waitFor("at most two sessions at once", func(wire.Observation) bool { return len(s.ClientIDs()) <= 2 })
+	w.assertResultSequence("ok")
 }
 
 // A listener with a full queue drops packets, as if its machine were gone.
@@ -283,8 +281,8 @@ func TestProbeOfAMachineThatIsSilent(t *testing.T) {
 		defer c.Close()
 	}
 	begun := time.Now()
-	w := start(t, address, nil)
-	notBefore(t, w.band(wire.ProbeUnreachable), begun, probe.HungAfter)
+	w := startHeartbeatProber(t, address, nil)
+	assertNotTooEarly(t, w.waitForResult(wire.ProbeUnreachable), begun, probe.HungAfter)
 }
 
 // TestServe is the server for TestProbeOfAProcessThatIsStopped.
@@ -326,22 +324,22 @@ func TestProbeOfAProcessThatIsStopped(t *testing.T) {
 	if _, err := fmt.Fscan(stdout, &address); err != nil {
 		t.Fatal(err)
 	}
-	w := start(t, address, nil)
-	w.band(wire.ProbeOK)
+	w := startHeartbeatProber(t, address, nil)
+	w.waitForResult(wire.ProbeOK)
 	fault := time.Now()
 	if err := cmd.Process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	notBefore(t, w.band(wire.ProbeHung), fault, probe.HungAfter)
-	late := start(t, address, nil) // a prober that starts after the fault
-	late.band(wire.ProbeHung)
+	assertNotTooEarly(t, w.waitForResult(wire.ProbeHung), fault, probe.HungAfter)
+	late := startHeartbeatProber(t, address, nil) // a prober that starts after the fault
+	late.waitForResult(wire.ProbeHung)
 	if err := cmd.Process.Signal(syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}
-	w.band(wire.ProbeOK)
-	late.band(wire.ProbeOK)
+	w.waitForResult(wire.ProbeOK)
+	late.waitForResult(wire.ProbeOK)
 	if err := cmd.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	w.band(wire.ProbeRefused)
+	w.waitForResult(wire.ProbeRefused)
 }

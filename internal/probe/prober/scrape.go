@@ -19,32 +19,32 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/probe/progress"
 )
 
-// Scrape reads a server's metrics, as Prometheus does. It never returns a WrongAnswer: if there are
-// no usable metrics, that says nothing about the server.
-type Scrape struct {
+// MetricsScraper reads a server's metrics, as Prometheus does. It never returns a ServerError, because
+// unusable metrics are no evidence against the server.
+type MetricsScraper struct {
 	Address, Path string
 	// Credentials and TLS may be nil.
 	Credentials Credentials
 	TLS         *tls.Config
 	Query       progress.Query
-	// Tell receives what each page of metrics says. It must not block.
-	Tell func(progress.Work)
+	// OnWorkStatus receives the result of each scrape. It must not block.
+	OnWorkStatus func(progress.Work)
 
-	mu   sync.Mutex // a second request may begin while the first is unanswered
-	Rule progress.Rule
+	mu            sync.Mutex // a second request may begin while the first is unanswered
+	StallDetector progress.Rule
 }
 
-// accepted are the formats that package progress reads.
-const accepted = "text/plain;version=0.0.4,application/openmetrics-text;version=1.0.0;q=0.5,*/*;q=0.1"
+// scrapeAcceptHeader lists the formats that package progress reads.
+const scrapeAcceptHeader = "text/plain;version=0.0.4,application/openmetrics-text;version=1.0.0;q=0.5,*/*;q=0.1"
 
 // Multiplexes returns false: metrics are read too seldom to keep a connection.
-func (s *Scrape) Multiplexes() bool { return false }
+func (s *MetricsScraper) Multiplexes() bool { return false }
 
 // Open sends nothing, except for a TLS handshake.
-func (s *Scrape) Open(ctx context.Context, conn net.Conn) (Asker, error) {
-	conn, err := overTLS(ctx, conn, s.TLS, "http/1.1")
+func (s *MetricsScraper) Open(ctx context.Context, conn net.Conn) (ProbeFunc, error) {
+	conn, err := startTLS(ctx, conn, s.TLS, "http/1.1")
 	if err != nil {
-		return nil, ofMetrics(err)
+		return nil, withScrapeSettingNames(err)
 	}
 	return func(ctx context.Context) error {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+s.Address+s.Path, http.NoBody)
@@ -52,45 +52,45 @@ func (s *Scrape) Open(ctx context.Context, conn net.Conn) (Asker, error) {
 			return &probe.Unaskable{Why: fmt.Sprintf("servers.probe.progress.path is invalid: %v", err)}
 		}
 		req.Close = true
-		req.Header = http.Header{"User-Agent": {userAgent}, "Accept": {accepted}, "Accept-Encoding": {"gzip"}}
-		if err := authorize(req, s.Credentials); err != nil {
+		req.Header = http.Header{"User-Agent": {userAgent}, "Accept": {scrapeAcceptHeader}, "Accept-Encoding": {"gzip"}}
+		if err := addCredentials(req, s.Credentials); err != nil {
 			return err
 		}
-		var question bytes.Buffer // one write sends the question in one packet
-		if err := req.Write(&question); err != nil {
+		var request bytes.Buffer // one write sends the question in one packet
+		if err := req.Write(&request); err != nil {
 			return err
 		}
-		began := time.Now()
-		_, writing := conn.Write(question.Bytes())
-		page, err := s.page(conn, req)
+		startedAt := time.Now()
+		_, writeErr := conn.Write(request.Bytes())
+		page, err := s.readPage(conn, req)
 		if err == nil {
 			var work progress.Work
-			if work, err = s.judge(page, began); err == nil {
-				s.Tell(work)
+			if work, err = s.judgePage(page, startedAt); err == nil {
+				s.OnWorkStatus(work)
 				return nil
 			}
 		}
 		if p, ok := errors.AsType[progress.Problem](err); ok {
 			return &probe.Unaskable{Answered: true, Why: string(p)}
 		}
-		return ofMetrics(unanswered(conn, errors.Join(err, writing)))
+		return withScrapeSettingNames(classifyConnError(conn, errors.Join(err, writeErr)))
 	}, nil
 }
 
-func (s *Scrape) judge(page io.Reader, began time.Time) (progress.Work, error) {
+func (s *MetricsScraper) judgePage(page io.Reader, startedAt time.Time) (progress.Work, error) {
 	reading, err := s.Query.Read(page)
 	if err != nil {
 		return progress.Work{}, err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.Rule.Judge(reading, began, time.Now())
+	return s.StallDetector.Judge(reading, startedAt, time.Now())
 }
 
-// page returns the metrics without their compression.
-func (s *Scrape) page(conn net.Conn, req *http.Request) (io.Reader, error) {
+// readPage returns the decompressed body of the response.
+func (s *MetricsScraper) readPage(conn net.Conn, req *http.Request) (io.Reader, error) {
 	r := bufio.NewReader(conn)
-	if first, err := r.Peek(1); err == nil && first[0] == tlsAlert && s.TLS == nil {
+	if first, err := r.Peek(1); err == nil && first[0] == tlsAlertRecordType && s.TLS == nil {
 		return nil, progress.Problem("its metrics are behind TLS: set servers.probe.progress.tls")
 	}
 	resp, err := http.ReadResponse(r, req) //nolint:bodyclose // the caller closes the connection
@@ -98,7 +98,7 @@ func (s *Scrape) page(conn net.Conn, req *http.Request) (io.Reader, error) {
 		return nil, err
 	}
 	if resp.StatusCode != http.StatusOK {
-		return nil, s.refused(resp)
+		return nil, s.rejectionError(resp)
 	}
 	if resp.Header.Get("Content-Encoding") != "gzip" {
 		return resp.Body, nil
@@ -106,34 +106,35 @@ func (s *Scrape) page(conn net.Conn, req *http.Request) (io.Reader, error) {
 	return gzip.NewReader(resp.Body)
 }
 
-// refused says which setting to change if the server sends no metrics.
-func (s *Scrape) refused(resp *http.Response) error {
+// rejectionError returns an error that names the setting to change if the server sends no metrics.
+func (s *MetricsScraper) rejectionError(resp *http.Response) error {
 	const field = "servers.probe.progress."
 	code := resp.StatusCode
-	start, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // only for the advice
+	bodyPrefix, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // only for the advice
 	advice := "set " + field + "path to the path of its metrics"
 	switch {
 	case code == http.StatusUnauthorized, code == http.StatusForbidden:
 		if s.Credentials != nil {
-			refused := *s.Credentials.Refused(code)
+			refused := *s.Credentials.RecordRejection(code)
 			refused.Answered = true
 			return &refused
 		}
 		advice = "give a credential in " + field + "headersFrom"
 	case code == http.StatusNotFound:
 		advice += ", or turn them on in the server"
-	case code == http.StatusBadRequest && s.TLS == nil && bytes.Contains(start, []byte("HTTPS")):
+	case code == http.StatusBadRequest && s.TLS == nil && bytes.Contains(bodyPrefix, []byte("HTTPS")):
 		advice = "they are behind TLS. Set " + field + "tls"
 	case code >= 300 && code < 400:
-		advice = "it redirects" + target(resp) + ". S" + advice[1:]
+		advice = "it redirects" + describeRedirect(resp) + ". S" + advice[1:]
 	case code >= 500:
 		advice = "look at the server's log"
 	}
-	return progress.Problem(fmt.Sprintf("it answers %s to the request for its metrics: %s", named(code), advice))
+	return progress.Problem(fmt.Sprintf("it answers %s to the request for its metrics: %s", statusLine(code), advice))
 }
 
-// ofMetrics lets a message name the settings for metrics instead of those for the health check.
-func ofMetrics(err error) error {
+// withScrapeSettingNames rewrites an error to name the settings under servers.probe.progress instead of those
+// of the health check.
+func withScrapeSettingNames(err error) error {
 	u, ok := errors.AsType[*probe.Unaskable](err)
 	if !ok {
 		return err
@@ -143,24 +144,24 @@ func ofMetrics(err error) error {
 	return &renamed
 }
 
-// ScrapeRate is how many times a second all observers together read a server's metrics.
-const ScrapeRate = 1
+// ScrapesPerSecond is how many times a second all observers together read a server's metrics.
+const ScrapesPerSecond = 1
 
-// ScrapeTurn returns when the nth of several observers reads the metrics next. The observers take
-// turns by their clocks. A whole number of rounds is as long as stalledAfter, so each observer reads
-// the metrics just when the server has been without progress for that time.
-func ScrapeTurn(now time.Time, n, of int, stalledAfter time.Duration) time.Time {
-	round := scrapeRound(of, stalledAfter)
-	into := time.Duration(now.UnixNano() % int64(round))
-	at := now.Add(round*time.Duration(n)/time.Duration(max(1, of)) - into) // Truncate would lose the monotonic clock
+// NextScrapeAt returns when observer number index of total next reads the metrics. The observers take turns
+// by their clocks. stalledAfter is a multiple of the scrape interval, so each observer reads the metrics just
+// when the server has been without progress for that time.
+func NextScrapeAt(now time.Time, index, total int, stalledAfter time.Duration) time.Time {
+	round := scrapeInterval(total, stalledAfter)
+	offset := time.Duration(now.UnixNano() % int64(round))
+	at := now.Add(round*time.Duration(index)/time.Duration(max(1, total)) - offset) // Truncate would lose the monotonic clock
 	if !at.After(now) {
 		at = at.Add(round)
 	}
 	return at
 }
 
-// scrapeRound is the time in which each observer reads the metrics once.
-func scrapeRound(observers int, stalledAfter time.Duration) time.Duration {
-	shortest := time.Duration(max(1, observers)) * time.Second / ScrapeRate
+// scrapeInterval is the time in which each observer reads the metrics once.
+func scrapeInterval(observers int, stalledAfter time.Duration) time.Duration {
+	shortest := time.Duration(max(1, observers)) * time.Second / ScrapesPerSecond
 	return max(shortest, stalledAfter/max(1, stalledAfter/shortest))
 }

@@ -9,28 +9,27 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/probe"
 )
 
-// socket reads what the kernel knows about a TCP connection.
-type socket struct {
+// tcpStatsReader reads the kernel's counters for a TCPProbe connection.
+type tcpStatsReader struct {
 	raw syscall.RawConn
-	// base is what the kernel counted as acknowledged before the first payload byte. It counts the
-	// SYN too.
-	base uint64
+	// initialBytesAcked is the kernel's count before the first payload byte. It includes the SYN.
+	initialBytesAcked uint64
 }
 
-func newSocket(c net.Conn) (socket, probe.Kernel) {
-	s := socket{}
+func newTCPStatsReader(c net.Conn) (tcpStatsReader, probe.Kernel) {
+	s := tcpStatsReader{}
 	if sc, ok := c.(syscall.Conn); ok {
 		s.raw, _ = sc.SyscallConn()
 	}
-	k, _ := s.sample()
-	s.base, k.Acked = k.Acked, 0
+	k, _ := s.readStats()
+	s.initialBytesAcked, k.Acked = k.Acked, 0
 	return s, k
 }
 
-// sample reads tcp_info, which exists since Linux 4.2. Duplicates are counted since 4.18, and
+// readStats reads tcp_info, which exists since Linux 4.2. Duplicates are counted since 4.18, and
 // packets in the wrong order since 5.4. It returns false if the connection is closed, or isn't a
-// TCP connection of this kernel.
-func (s socket) sample() (probe.Kernel, bool) {
+// TCPProbe connection of this kernel.
+func (s tcpStatsReader) readStats() (probe.Kernel, bool) {
 	if s.raw == nil {
 		return probe.Kernel{}, false
 	}
@@ -42,7 +41,7 @@ func (s socket) sample() (probe.Kernel, bool) {
 		return probe.Kernel{}, false
 	}
 	return probe.Kernel{
-		Acked:       info.Bytes_acked - s.base,
+		Acked:       info.Bytes_acked - s.initialBytesAcked,
 		Disturbance: uint64(info.Total_retrans) + uint64(info.Rcv_ooopack) + uint64(info.Dsack_dups),
 	}, true
 }

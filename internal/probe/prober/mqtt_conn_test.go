@@ -19,30 +19,30 @@ func TestParseReadsAnswersOfServer(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		frame []byte
-		want  packet
+		want  answerPacket
 	}{
 		"CONNACK": {
 			mqtt.Connack{Version: mqtt.V5, User: []mqtt.User{{Name: wire.PropIncarnation, Value: "uid.1"}}}.Append(nil, 0),
-			packet{kind: probe.Connect, incarnation: "uid.1", queueDelay: -1},
+			answerPacket{kind: probe.Connect, incarnation: "uid.1", queueDelay: -1},
 		},
 		"CONNACK that refuses": {
 			mqtt.Connack{Version: mqtt.V5, Reason: mqtt.ServerBusy, User: []mqtt.User{{Name: wire.PropRetryAfter, Value: "1500"}}}.Append(nil, 0),
-			packet{kind: probe.Connect, reason: byte(mqtt.ServerBusy), retryAfter: 1500 * time.Millisecond, queueDelay: -1},
+			answerPacket{kind: probe.Connect, reasonCode: byte(mqtt.ServerBusy), retryAfter: 1500 * time.Millisecond, queueDelay: -1},
 		},
-		"PINGRESP": {mqtt.Pong, packet{kind: probe.Ping, queueDelay: -1}},
-		"PUBACK":   {mqtt.Puback{PacketID: 7}.Append(nil, mqtt.V5, 0), packet{kind: probe.Beat, id: 7, queueDelay: -1}},
+		"PINGRESP": {mqtt.Pong, answerPacket{kind: probe.Ping, queueDelay: -1}},
+		"PUBACK":   {mqtt.Puback{PacketID: 7}.Append(nil, mqtt.V5, 0), answerPacket{kind: probe.Beat, packetID: 7, queueDelay: -1}},
 		"PUBACK with vitals": {
 			mqtt.Puback{PacketID: 8, User: []mqtt.User{{Name: wire.PropQueueDelay, Value: "2500"}}}.Append(nil, mqtt.V5, 0),
-			packet{kind: probe.Beat, id: 8, queueDelay: 2500 * time.Microsecond},
+			answerPacket{kind: probe.Beat, packetID: 8, queueDelay: 2500 * time.Microsecond},
 		},
 		"PUBACK with invalid vitals": {
 			mqtt.Puback{PacketID: 9, User: []mqtt.User{{Name: wire.PropQueueDelay, Value: "-1"}}}.Append(nil, mqtt.V5, 0),
-			packet{kind: probe.Beat, id: 9, queueDelay: -1},
+			answerPacket{kind: probe.Beat, packetID: 9, queueDelay: -1},
 		},
-		"DISCONNECT": {mqtt.Goodbye{Reason: mqtt.ServerShuttingDown}.Append(nil, 0), packet{goodbye: true, reason: byte(mqtt.ServerShuttingDown), queueDelay: -1}},
+		"DISCONNECT": {mqtt.Goodbye{Reason: mqtt.ServerShuttingDown}.Append(nil, 0), answerPacket{isDisconnect: true, reasonCode: byte(mqtt.ServerShuttingDown), queueDelay: -1}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got, err := parse(c.frame)
+			got, err := parseAnswerPacket(c.frame)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -65,11 +65,11 @@ func FuzzParse(f *testing.F) {
 		f.Add(b)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		n, err := mqtt.Frame(b, maxPacket)
+		n, err := mqtt.Frame(b, maxMQTTPacketBytes)
 		if err != nil || n == 0 {
 			return
 		}
-		if p, err := parse(b[:n]); err == nil && p != nil && p.retryAfter < 0 {
+		if p, err := parseAnswerPacket(b[:n]); err == nil && p != nil && p.retryAfter < 0 {
 			t.Errorf("%x: got a wait of %v", b, p.retryAfter)
 		}
 	})
@@ -92,12 +92,12 @@ func TestConnectionErrorsAreClassified(t *testing.T) {
 		if err != nil {
 			wrapped = fmt.Errorf("dial: %w", os.NewSyscallError("connect", err))
 		}
-		if got := dialResult(wrapped); got != want {
+		if got := classifyDialError(wrapped); got != want {
 			t.Errorf("%v: %v, want %v", err, got, want)
 		}
 	}
 	for err, want := range map[error]bool{io.EOF: true, syscall.ECONNRESET: true, errors.New("malformed"): false, os.ErrClosed: false} {
-		if got := endedByPeer(err); got != want {
+		if got := isClosedByPeer(err); got != want {
 			t.Errorf("%v: caused by the peer: got %v, want %v", err, got, want)
 		}
 	}

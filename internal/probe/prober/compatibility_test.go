@@ -23,8 +23,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// talker runs a server that calls serve for each connection.
-func talker(t *testing.T, serve func(net.Conn)) string {
+// startTCPServer runs a server that calls serve for each connection.
+func startTCPServer(t *testing.T, serve func(net.Conn)) string {
 	t.Helper()
 	l := listen(t, 128)
 	t.Cleanup(func() { l.Close() })
@@ -43,8 +43,8 @@ func talker(t *testing.T, serve func(net.Conn)) string {
 	return l.Addr().String()
 }
 
-// says answers each request with a text, and closes the connection.
-func says(text string) func(net.Conn) {
+// respondWith returns a handler that answers one HTTPProbe request with text.
+func respondWith(text string) func(net.Conn) {
 	return func(conn net.Conn) {
 		if _, err := http.ReadRequest(bufio.NewReader(conn)); err == nil {
 			_, _ = io.WriteString(conn, text)
@@ -52,15 +52,15 @@ func says(text string) func(net.Conn) {
 	}
 }
 
-// one asks a server one question.
-func one(t *testing.T, way Way, address string) error {
+// probeOnce sends one probe request on a new connection.
+func probeOnce(t *testing.T, protocol Protocol, address string) error {
 	t.Helper()
 	conn, err := net.Dial("tcp", address)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	ask, err := way.Open(t.Context(), conn)
+	ask, err := protocol.Open(t.Context(), conn)
 	if err != nil {
 		return err
 	}
@@ -95,9 +95,9 @@ func TestHTTPAnswersAreClassified(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			err := one(t, &HTTP{Address: "web", Path: "/", Codes: Codes{{200, 399}}}, talker(t, says(c.answer)))
-			abstains, _ := errors.AsType[*probe.Unaskable](err)
-			if (abstains != nil) != (c.refusal != good) || isWrong(err) != (c.failure != good) || !strings.Contains(fmt.Sprint(err), c.refusal+c.failure) {
+			err := probeOnce(t, &HTTPProbe{Address: "web", Path: "/", SuccessCodes: StatusCodes{{200, 399}}}, startTCPServer(t, respondWith(c.answer)))
+			inconclusive, _ := errors.AsType[*probe.Unaskable](err)
+			if (inconclusive != nil) != (c.refusal != good) || isServerError(err) != (c.failure != good) || !strings.Contains(fmt.Sprint(err), c.refusal+c.failure) {
 				t.Errorf("%v; want %q", err, c.refusal+c.failure)
 			}
 		})
@@ -106,8 +106,8 @@ func TestHTTPAnswersAreClassified(t *testing.T) {
 
 func TestErrorNamesTargetOfRedirect(t *testing.T) {
 	t.Parallel()
-	address := talker(t, says("HTTP/1.1 302 Found\r\nLocation: https://login.example/in?state=4711\r\n\r\n"))
-	err := one(t, &HTTP{Address: "web", Path: "/", Codes: Codes{{200, 200}}}, address)
+	address := startTCPServer(t, respondWith("HTTP/1.1 302 Found\r\nLocation: https://login.example/in?state=4711\r\n\r\n"))
+	err := probeOnce(t, &HTTPProbe{Address: "web", Path: "/", SuccessCodes: StatusCodes{{200, 200}}}, address)
 	if want := `it redirects to "https://login.example/in". Set servers.probe.http.path`; !strings.Contains(fmt.Sprint(err), want) {
 		t.Errorf("%v; want %q", err, want)
 	}
@@ -137,18 +137,18 @@ func TestHTTPProbeChoosesGETOrHEAD(t *testing.T) {
 				}
 				w.WriteHeader(c.get)
 				if c.large {
-					_, _ = io.WriteString(w, strings.Repeat("a", 2*maxAnswer))
+					_, _ = io.WriteString(w, strings.Repeat("a", 2*maxAnswerBytes))
 				}
 			}))
 			defer s.Close()
-			way := &HTTP{Address: "web", Path: "/", Codes: Codes{{200, 200}}}
+			protocol := &HTTPProbe{Address: "web", Path: "/", SuccessCodes: StatusCodes{{200, 200}}}
 			for i, method := range []string{c.first, c.second} {
-				err := one(t, way, s.Listener.Addr().String())
-				if method == "" && !errors.Is(err, errNotYet) || method != "" && (err != nil || last.Load() != method) {
+				err := probeOnce(t, protocol, s.Listener.Addr().String())
+				if method == "" && !errors.Is(err, errRetryLater) || method != "" && (err != nil || last.Load() != method) {
 					t.Errorf("request %d by %v: got error %v, want an answer to %q", i, last.Load(), err, method)
 				}
 			}
-			if err := one(t, way, s.Listener.Addr().String()); err != nil {
+			if err := probeOnce(t, protocol, s.Listener.Addr().String()); err != nil {
 				t.Errorf("the next request: %v", err)
 			}
 		})
@@ -175,8 +175,8 @@ func TestErrorExplainsFailedTLSHandshake(t *testing.T) {
 		{"no TLS at all", plain.Listener.Addr().String(), "it doesn't speak TLS on servers.port"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			err := one(t, &HTTP{Address: "web", Path: "/", Codes: Codes{{404, 404}}, TLS: &tls.Config{InsecureSkipVerify: true}}, c.address)
-			if abstains, ok := errors.AsType[*probe.Unaskable](err); !ok || !strings.Contains(abstains.Why, c.want) {
+			err := probeOnce(t, &HTTPProbe{Address: "web", Path: "/", SuccessCodes: StatusCodes{{404, 404}}, TLS: &tls.Config{InsecureSkipVerify: true}}, c.address)
+			if inconclusive, ok := errors.AsType[*probe.Unaskable](err); !ok || !strings.Contains(inconclusive.Why, c.want) {
 				t.Errorf("%v; want %q", err, c.want)
 			}
 		})
@@ -195,15 +195,15 @@ func TestErrorQuotesUnexpectedTCPAnswer(t *testing.T) {
 		{"and waits", "-NOAUTH Authentication required.\r\n", false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			address := talker(t, func(conn net.Conn) {
+			address := startTCPServer(t, func(conn net.Conn) {
 				_, _ = io.WriteString(conn, c.answer)
 				if !c.ends {
 					_, _ = io.Copy(io.Discard, conn)
 				}
 			})
-			err := one(t, &TCP{Send: []byte("PING\r\n"), Expect: []byte("+PONG")}, address)
+			err := probeOnce(t, &TCPProbe{Send: []byte("PING\r\n"), Expect: []byte("+PONG")}, address)
 			text := strings.TrimSpace(c.answer[strings.IndexAny(c.answer, "H-"):])
-			if abstains, ok := errors.AsType[*probe.Unaskable](err); !ok || !abstains.Answered || !strings.Contains(abstains.Why, text) {
+			if inconclusive, ok := errors.AsType[*probe.Unaskable](err); !ok || !inconclusive.Answered || !strings.Contains(inconclusive.Why, text) {
 				t.Errorf("%v; want a quotation of %q", err, text)
 			}
 		})
@@ -213,7 +213,7 @@ func TestErrorQuotesUnexpectedTCPAnswer(t *testing.T) {
 func TestATCPServerThatHangsAfterItsGreetingIsHung(t *testing.T) {
 	t.Parallel()
 	var hangs atomic.Bool
-	address := talker(t, func(conn net.Conn) {
+	address := startTCPServer(t, func(conn net.Conn) {
 		_, _ = io.WriteString(conn, "220 ready\r\n")
 		lines := bufio.NewScanner(conn)
 		if lines.Scan() && !hangs.Load() {
@@ -223,26 +223,26 @@ func TestATCPServerThatHangsAfterItsGreetingIsHung(t *testing.T) {
 		_, _ = io.Copy(io.Discard, conn)
 		<-t.Context().Done()
 	})
-	w := startService(t, address, &TCP{Send: []byte("NOOP\r\n"), Expect: []byte("250")}, 3)
-	w.band(wire.ProbeOK)
+	w := startServiceProber(t, address, &TCPProbe{Send: []byte("NOOP\r\n"), Expect: []byte("250")}, 3)
+	w.waitForResult(wire.ProbeOK)
 	hangs.Store(true)
-	w.band(wire.ProbeHung)
+	w.waitForResult(wire.ProbeHung)
 }
 
 func TestRateLimitedProbeDoesNotMeanOverload(t *testing.T) {
 	t.Parallel()
 	var n atomic.Int32
-	address := talker(t, func(conn net.Conn) {
+	address := startTCPServer(t, func(conn net.Conn) {
 		if n.Add(1)%3 == 1 {
-			says("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")(conn)
+			respondWith("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")(conn)
 			return
 		}
-		says("HTTP/1.1 429 Too Many Requests\r\nContent-Length: 0\r\n\r\n")(conn)
+		respondWith("HTTP/1.1 429 Too Many Requests\r\nContent-Length: 0\r\n\r\n")(conn)
 	})
-	w := startService(t, address, &HTTP{Address: "web", Path: "/", Codes: Codes{{200, 399}}}, 1)
-	w.until("the login is refused", func(o wire.Observation) bool { return o.Result == wire.ProbeNotSent && o.HasAnswered })
+	w := startServiceProber(t, address, &HTTPProbe{Address: "web", Path: "/", SuccessCodes: StatusCodes{{200, 399}}}, 1)
+	w.waitFor("the login is refused", func(o wire.Observation) bool { return o.Result == wire.ProbeNotSent && o.HasAnswered })
 	began, changes, last := time.Now(), 0, wire.ProbeNotSent
-	w.until("some more questions", func(o wire.Observation) bool {
+	w.waitFor("some more questions", func(o wire.Observation) bool {
 		if o.Result != last {
 			changes, last = changes+1, o.Result
 		}
@@ -261,10 +261,10 @@ func TestRateLimitedProbeDoesNotMeanOverload(t *testing.T) {
 func TestAServiceThatResetsConnectionsIsNotGone(t *testing.T) {
 	t.Parallel()
 	var mode atomic.Int32 // 0: answers, 1: resets, 2: is silent
-	address := talker(t, func(conn net.Conn) {
+	address := startTCPServer(t, func(conn net.Conn) {
 		switch mode.Load() {
 		case 0:
-			says("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")(conn)
+			respondWith("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")(conn)
 		case 1:
 			_ = conn.(*net.TCPConn).SetLinger(0)
 		default:
@@ -272,19 +272,19 @@ func TestAServiceThatResetsConnectionsIsNotGone(t *testing.T) {
 			<-t.Context().Done()
 		}
 	})
-	w := startService(t, address, &HTTP{Address: "web", Path: "/", Codes: Codes{{200, 399}}}, 3)
-	w.band(wire.ProbeOK)
+	w := startServiceProber(t, address, &HTTPProbe{Address: "web", Path: "/", SuccessCodes: StatusCodes{{200, 399}}}, 3)
+	w.waitForResult(wire.ProbeOK)
 	mode.Store(1)
-	if o := w.until("it is noticed", func(o wire.Observation) bool { return o.Result != wire.ProbeOK }); o.Result != wire.ProbeNotSent || !strings.Contains(o.Detail, "mutual TLS") {
+	if o := w.waitFor("it is noticed", func(o wire.Observation) bool { return o.Result != wire.ProbeOK }); o.Result != wire.ProbeNotSent || !strings.Contains(o.Detail, "mutual TLS") {
 		t.Errorf("%s: %s", o.Result, o.Detail)
 	}
 	mode.Store(2)
-	w.band(wire.ProbeHung)
+	w.waitForResult(wire.ProbeHung)
 }
 
-// oneWorker runs a web server such as Python's http.server: it serves one connection at a time,
+// startSingleWorkerServer runs a web server such as Python's http.server: it serves one connection at a time,
 // until the client closes it.
-func oneWorker(t *testing.T) string {
+func startSingleWorkerServer(t *testing.T) string {
 	t.Helper()
 	l := listen(t, 5)
 	t.Cleanup(func() { l.Close() })
@@ -312,12 +312,12 @@ func oneWorker(t *testing.T) string {
 
 func TestProbesDoNotBlockServerWithOneWorker(t *testing.T) {
 	t.Parallel()
-	address := oneWorker(t)
-	var all []*watch
+	address := startSingleWorkerServer(t)
+	var all []*observationRecorder
 	for range 3 {
-		all = append(all, startService(t, address, &HTTP{Address: "web", Path: "/", Codes: Codes{{200, 399}}}, 3))
+		all = append(all, startServiceProber(t, address, &HTTPProbe{Address: "web", Path: "/", SuccessCodes: StatusCodes{{200, 399}}}, 3))
 	}
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: patience}
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: waitTimeout}
 	asks := time.NewTicker(10 * time.Millisecond)
 	defer asks.Stop()
 	for began := time.Now(); time.Since(began) < 3*time.Second; <-asks.C {
@@ -328,23 +328,23 @@ func TestProbesDoNotBlockServerWithOneWorker(t *testing.T) {
 		resp.Body.Close()
 	}
 	for _, w := range all {
-		w.band(wire.ProbeOK)
+		w.waitForResult(wire.ProbeOK)
 	}
 }
 
-// If a probe gives up a connection, that still takes the place of a client in the accept queue.
+// A connection that a probe abandons still takes the place of a client in the accept queue.
 func TestObserverKeepsOneConnectionToSilentServer(t *testing.T) {
 	t.Parallel()
 	l := listen(t, 128).(*net.TCPListener)
 	defer l.Close()
 	const observers = 3
 	began := time.Now()
-	var all []*watch
+	var all []*observationRecorder
 	for range observers {
-		all = append(all, startService(t, l.Addr().String(), &HTTP{Address: "web", Path: "/", Codes: Codes{{200, 399}}}, observers))
+		all = append(all, startServiceProber(t, l.Addr().String(), &HTTPProbe{Address: "web", Path: "/", SuccessCodes: StatusCodes{{200, 399}}}, observers))
 	}
 	for _, w := range all {
-		w.until("it has been silent for long", func(wire.Observation) bool { return time.Since(began) > leaveAfter+2*time.Second })
+		w.waitFor("it has been silent for long", func(wire.Observation) bool { return time.Since(began) > halfCloseAfter+2*time.Second })
 	}
 	if err := l.SetDeadline(time.Now().Add(100 * time.Millisecond)); err != nil {
 		t.Fatal(err)
@@ -372,10 +372,10 @@ func TestGRPCServerMayCloseOldConnections(t *testing.T) {
 	healthpb.RegisterHealthServer(s, h)
 	go func() { _ = s.Serve(l) }()
 	t.Cleanup(s.Stop)
-	w := startService(t, l.Addr().String(), &GRPC{Address: l.Addr().String()}, 1)
-	w.band(wire.ProbeOK)
+	w := startServiceProber(t, l.Addr().String(), &GRPCProbe{Address: l.Addr().String()}, 1)
+	w.waitForResult(wire.ProbeOK)
 	began := time.Now()
-	w.until("some connections have ended", func(o wire.Observation) bool {
+	w.waitFor("some connections have ended", func(o wire.Observation) bool {
 		if o.Result == wire.ProbeNotSent || o.Result == wire.ProbeRefused { // the server may be slow on a busy machine
 			t.Errorf("%s: %s", o.Result, o.Detail)
 		}
@@ -383,7 +383,7 @@ func TestGRPCServerMayCloseOldConnections(t *testing.T) {
 	})
 }
 
-func isWrong(err error) bool {
-	_, wrong := errors.AsType[*WrongAnswer](err)
+func isServerError(err error) bool {
+	_, wrong := errors.AsType[*ServerError](err)
 	return wrong
 }

@@ -43,14 +43,14 @@ func FuzzUnescape(f *testing.F) {
 	})
 }
 
-func TestParseCodes(t *testing.T) {
+func TestParseStatusCodes(t *testing.T) {
 	t.Parallel()
-	codes, err := ParseCodes([]string{"200-399", "418"})
+	codes, err := ParseStatusCodes([]string{"200-399", "418"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for code, want := range map[int]bool{199: false, 200: true, 399: true, 400: false, 418: true} {
-		if codes.hold(code) != want {
+		if codes.contains(code) != want {
 			t.Errorf("code %d is in %v: got %v", code, codes, !want)
 		}
 	}
@@ -58,14 +58,14 @@ func TestParseCodes(t *testing.T) {
 		t.Errorf("the codes are printed as %q", got)
 	}
 	for _, bad := range []string{"", "abc", "300-200"} {
-		if _, err := ParseCodes([]string{bad}); err == nil {
+		if _, err := ParseStatusCodes([]string{bad}); err == nil {
 			t.Errorf("%q is accepted", bad)
 		}
 	}
 }
 
-// asker returns the Asker for a connection whose other end is served by serve.
-func asker(t *testing.T, way Way, serve func(net.Conn)) Asker {
+// openOverPipe returns the ProbeFunc for a connection whose other end is served by serve.
+func openOverPipe(t *testing.T, protocol Protocol, serve func(net.Conn)) ProbeFunc {
 	t.Helper()
 	ours, theirs := net.Pipe()
 	done := make(chan struct{})
@@ -78,21 +78,21 @@ func asker(t *testing.T, way Way, serve func(net.Conn)) Asker {
 		ours.Close()
 		<-done
 	})
-	ask, err := way.Open(t.Context(), ours)
+	ask, err := protocol.Open(t.Context(), ours)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return ask
 }
 
-// writes counts the writes on a connection.
-type writes struct {
+// writeCountingConn counts the writes on a connection.
+type writeCountingConn struct {
 	net.Conn
-	n atomic.Int32
+	writeCount atomic.Int32
 }
 
-func (w *writes) Write(b []byte) (int, error) {
-	w.n.Add(1)
+func (w *writeCountingConn) Write(b []byte) (int, error) {
+	w.writeCount.Add(1)
 	return w.Conn.Write(b)
 }
 
@@ -118,13 +118,13 @@ func TestProbeRequestIsSentInOneWrite(t *testing.T) {
 	long := http.Header{"Authorization": {strings.Repeat("a", 5000)}}
 	for _, c := range []struct {
 		name string
-		way  Way
+		way  Protocol
 		to   *httptest.Server
 	}{
-		{"HTTP with a long header", &HTTP{Address: "web", Path: "/", Headers: long, Codes: Codes{{200, 200}}}, plain},
-		{"HTTPS with a long header", &HTTP{Address: "web", Path: "/", Headers: long, Codes: Codes{{200, 200}}, TLS: trusting}, secure},
-		{"gRPC", &GRPC{Address: "web", Service: "chat"}, plain},
-		{"gRPC over TLS", &GRPC{Address: "web", Service: "chat", TLS: trusting}, secure},
+		{"HTTP with a long header", &HTTPProbe{Address: "web", Path: "/", Headers: long, SuccessCodes: StatusCodes{{200, 200}}}, plain},
+		{"HTTPS with a long header", &HTTPProbe{Address: "web", Path: "/", Headers: long, SuccessCodes: StatusCodes{{200, 200}}, TLS: trusting}, secure},
+		{"gRPC", &GRPCProbe{Address: "web", Service: "chat"}, plain},
+		{"gRPC over TLS", &GRPCProbe{Address: "web", Service: "chat", TLS: trusting}, secure},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			conn, err := net.Dial("tcp", c.to.Listener.Addr().String())
@@ -132,7 +132,7 @@ func TestProbeRequestIsSentInOneWrite(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer conn.Close()
-			counted := &writes{Conn: conn}
+			counted := &writeCountingConn{Conn: conn}
 			ask, err := c.way.Open(t.Context(), counted)
 			if err != nil {
 				t.Fatal(err)
@@ -142,11 +142,11 @@ func TestProbeRequestIsSentInOneWrite(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			before := counted.n.Load()
+			before := counted.writeCount.Load()
 			if err := ask(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			if n := counted.n.Load() - before; n != 1 {
+			if n := counted.writeCount.Load() - before; n != 1 {
 				t.Errorf("it leaves in %d writes", n)
 			}
 		})
@@ -156,21 +156,21 @@ func TestProbeRequestIsSentInOneWrite(t *testing.T) {
 // Servers must not be able to fill the memory of the agent.
 func TestHTTPAnswerSizeIsLimited(t *testing.T) {
 	t.Parallel()
-	const much = 8 << 20 // many times the limit
-	for _, c := range []struct{ name, begins, goesOn, want string }{
+	const totalBytes = 8 << 20 // many times the limit
+	for _, c := range []struct{ name, prefix, repeated, want string }{
 		{"lines of a header without end", "HTTP/1.1 200 OK\r\n", "X: 0123456789\r\n", "the header is too long"},
 		{"a line without end", "HTTP/1.1 200 OK\r\nX: ", "0123456789", "the header is too long"},
 		{"a body without end", "HTTP/1.1 200 OK\r\n\r\n", "0123456789", ""},
 		{"a body without end, in small chunks", "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n", "1\r\na\r\n", ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			ask := asker(t, &HTTP{Address: "web", Path: "/", Codes: Codes{{200, 200}}}, func(conn net.Conn) {
+			ask := openOverPipe(t, &HTTPProbe{Address: "web", Path: "/", SuccessCodes: StatusCodes{{200, 200}}}, func(conn net.Conn) {
 				go func() { _, _ = io.Copy(io.Discard, conn) }() // until the connection ends
-				if _, err := io.WriteString(conn, c.begins); err != nil {
+				if _, err := io.WriteString(conn, c.prefix); err != nil {
 					return
 				}
-				block := []byte(strings.Repeat(c.goesOn, 1000))
-				for sent := 0; sent < much; {
+				block := []byte(strings.Repeat(c.repeated, 1000))
+				for sent := 0; sent < totalBytes; {
 					n, err := conn.Write(block)
 					if sent += n; err != nil {
 						return

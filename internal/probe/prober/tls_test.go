@@ -14,8 +14,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// secured makes a server use TLS, and returns the settings for its clients.
-func secured(t *testing.T, s *agenttest.Server) func() *tls.Config {
+// enableServerTLS makes a server use TLS, and returns the settings for its clients.
+func enableServerTLS(t *testing.T, s *agenttest.Server) func() *tls.Config {
 	t.Helper()
 	dir := t.TempDir()
 	cert, key, ca := filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.key"), filepath.Join(dir, "ca.crt")
@@ -38,15 +38,15 @@ func TestProbeOverTLSOfAServerThatHangs(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := agenttest.NewServer(t, "ns/server-0")
-			speak := secured(t, s)
-			w := start(t, s.Address, func(c *Config) { c.Rotation, c.TLS = rotation, speak })
-			w.band(wire.ProbeOK)
+			clientTLS := enableServerTLS(t, s)
+			w := startHeartbeatProber(t, s.Address, func(c *Config) { c.SessionLifetime, c.TLS = rotation, clientTLS })
+			w.waitForResult(wire.ProbeOK)
 			fault := time.Now()
 			s.Hang()
-			notBefore(t, w.band(wire.ProbeHung), fault, probe.HungAfter)
+			assertNotTooEarly(t, w.waitForResult(wire.ProbeHung), fault, probe.HungAfter)
 			s.Resume()
-			w.band(wire.ProbeOK)
-			w.went("ok hung ok")
+			w.waitForResult(wire.ProbeOK)
+			w.assertResultSequence("ok hung ok")
 		})
 	}
 }
@@ -54,23 +54,23 @@ func TestProbeOverTLSOfAServerThatHangs(t *testing.T) {
 func TestProbeOverTLSDetectsServerThatHangsFromStart(t *testing.T) {
 	t.Parallel()
 	s := agenttest.NewServer(t, "ns/server-0")
-	speak := secured(t, s)
+	clientTLS := enableServerTLS(t, s)
 	s.Hang()
 	fault := time.Now()
-	w := start(t, s.Address, func(c *Config) { c.TLS = speak })
-	notBefore(t, w.band(wire.ProbeHung), fault, probe.HungAfter)
+	w := startHeartbeatProber(t, s.Address, func(c *Config) { c.TLS = clientTLS })
+	assertNotTooEarly(t, w.waitForResult(wire.ProbeHung), fault, probe.HungAfter)
 	s.Resume()
-	w.band(wire.ProbeOK)
+	w.waitForResult(wire.ProbeOK)
 }
 
 func TestProbeOverTLSOfAServerThatDies(t *testing.T) {
 	t.Parallel()
 	s := agenttest.NewServer(t, "ns/server-0")
-	speak := secured(t, s)
-	w := start(t, s.Address, func(c *Config) { c.TLS = speak })
-	w.band(wire.ProbeOK)
+	clientTLS := enableServerTLS(t, s)
+	w := startHeartbeatProber(t, s.Address, func(c *Config) { c.TLS = clientTLS })
+	w.waitForResult(wire.ProbeOK)
 	s.Kill()
-	w.band(wire.ProbeRefused)
+	w.waitForResult(wire.ProbeRefused)
 	s.Restart()
-	w.band(wire.ProbeOK)
+	w.waitForResult(wire.ProbeOK)
 }

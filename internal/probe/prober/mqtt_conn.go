@@ -21,56 +21,55 @@ import (
 )
 
 const (
-	// keepalive is the MQTT keepalive in seconds. It is how long a server keeps the session after
-	// the probe's node has died. The probe itself sends far more often.
-	keepalive = 5
-	// maxPacket is the longest packet that a probe reads. The longest that servers send is a
+	// mqttKeepaliveSeconds is how long a server keeps the session after the probe's node has died. The probe
+	// itself sends far more often.
+	mqttKeepaliveSeconds = 5
+	// maxMQTTPacketBytes is the longest packet that a probe reads. The longest that servers send is a
 	// CONNACK with a list of servers.
-	maxPacket = 16 << 10
+	maxMQTTPacketBytes = 16 << 10
 )
 
-// packet holds the parts of a received packet that matter to a probe.
-type packet struct {
-	kind   probe.Kind
-	id     uint16
-	reason byte
-	// goodbye means that it is a DISCONNECT.
-	goodbye     bool
-	incarnation string        // in a CONNACK; may be empty
-	retryAfter  time.Duration // in a CONNACK that refuses the session
-	queueDelay  time.Duration // in a PUBACK; negative if there is none
+// answerPacket holds the parts of a received packet that matter to a probe.
+type answerPacket struct {
+	kind         probe.Kind
+	packetID     uint16
+	reasonCode   byte
+	isDisconnect bool
+	incarnation  string        // in a CONNACK; may be empty
+	retryAfter   time.Duration // in a CONNACK that refuses the session
+	queueDelay   time.Duration // in a PUBACK; negative if there is none
 }
 
-// session is one MQTT connection. The prober's loop owns its fields.
-type session struct {
-	id    int
-	conn  net.Conn // carries MQTT: raw, or TLS over it
-	raw   *counted
-	hello []byte // the CONNECT to send first
+// mqttConn is one MQTT connection. The prober's loop owns its fields.
+type mqttConn struct {
+	id            int
+	conn          net.Conn // carries MQTT: raw, or TLS over it
+	raw           *countingConn
+	connectPacket []byte // sent first
 }
 
-// secure puts TLS between MQTT and the connection.
-func (s *session) secure(address string, config *tls.Config) error {
+// enableTLS wraps the connection in a TLS client. The handshake happens later.
+func (c *mqttConn) enableTLS(address string, config *tls.Config) error {
 	config, err := certificate.ForAddress(config, address)
 	if err != nil {
 		return err
 	}
-	s.conn = tls.Client(s.raw, config)
+	c.conn = tls.Client(c.raw, config)
 	return nil
 }
 
-// read sends the CONNECT, after a TLS handshake if there is one. Then it calls each for every
-// packet, until that returns false or the connection ends.
+// connectAndRead sends the CONNECT, after a TLS handshake if there is one. Then it calls handle for every
+// packet, until handle returns false or the connection ends.
 //
-// The handshake is part of the first question: a server that hangs doesn't complete it, although
-// its kernel acknowledges the packets.
-func (s *session) read(each func(*packet) bool) error {
-	if secure, ok := s.conn.(*tls.Conn); ok {
+// The handshake is part of the first request: a hung server doesn't complete it, although its kernel
+// acknowledges the packets.
+func (c *mqttConn) connectAndRead(handle func(*answerPacket) bool) error {
+	if secure, ok := c.conn.(*tls.Conn); ok {
 		if err := secure.Handshake(); err != nil {
 			return fmt.Errorf("TLS: %w", err)
 		}
 	}
-	if _, err := s.conn.Write(s.hello); err != nil {
+	if _, err := c.conn.Write(c.connectPacket); err != nil {
 		return err
 	}
 	buf := make([]byte, 0, 1024)
@@ -78,24 +77,24 @@ func (s *session) read(each func(*packet) bool) error {
 		if len(buf) == cap(buf) {
 			buf = append(buf, 0)[:len(buf)]
 		}
-		n, err := s.conn.Read(buf[len(buf):cap(buf)])
+		n, err := c.conn.Read(buf[len(buf):cap(buf)])
 		buf = buf[:len(buf)+n]
 		if err != nil {
 			return err
 		}
 		for {
-			size, err := mqtt.Frame(buf, maxPacket)
+			size, err := mqtt.Frame(buf, maxMQTTPacketBytes)
 			if err != nil {
 				return fmt.Errorf("malformed answer: %w", err)
 			}
 			if size == 0 {
 				break
 			}
-			p, err := parse(buf[:size])
+			p, err := parseAnswerPacket(buf[:size])
 			if err != nil {
 				return err
 			}
-			if p != nil && !each(p) {
+			if p != nil && !handle(p) {
 				return nil
 			}
 			buf = buf[:copy(buf, buf[size:])]
@@ -103,9 +102,9 @@ func (s *session) read(each func(*packet) bool) error {
 	}
 }
 
-// parse reads a whole packet. It returns nil if the packet doesn't matter to a probe. The result
+// parseAnswerPacket reads a whole packet. It returns nil if the packet doesn't matter to a probe. The result
 // shares no memory with b.
-func parse(b []byte) (*packet, error) {
+func parseAnswerPacket(b []byte) (*answerPacket, error) {
 	body := 1
 	for b[body]&0x80 != 0 {
 		body++
@@ -115,7 +114,7 @@ func parse(b []byte) (*packet, error) {
 		FixedHeader:     packets.FixedHeader{Type: b[0] >> 4, Remaining: len(b) - body},
 		ProtocolVersion: 5,
 	}
-	p := &packet{queueDelay: -1}
+	p := &answerPacket{queueDelay: -1}
 	var err error
 	switch pk.FixedHeader.Type {
 	case packets.Connack:
@@ -125,17 +124,17 @@ func parse(b []byte) (*packet, error) {
 		p.kind = probe.Ping
 	case packets.Puback:
 		err = pk.PubackDecode(b[body:])
-		p.kind, p.id = probe.Beat, pk.PacketID
+		p.kind, p.packetID = probe.Beat, pk.PacketID
 	case packets.Disconnect:
 		err = pk.DisconnectDecode(b[body:])
-		p.goodbye = true
+		p.isDisconnect = true
 	default:
 		return nil, nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("malformed answer of type %d: %w", pk.FixedHeader.Type, err)
 	}
-	p.reason = pk.ReasonCode
+	p.reasonCode = pk.ReasonCode
 	for _, u := range pk.Properties.User {
 		switch u.Key {
 		case wire.PropIncarnation:
@@ -153,15 +152,15 @@ func parse(b []byte) (*packet, error) {
 	return p, nil
 }
 
-// connectPacket returns the CONNECT of a probe.
-func connectPacket(clientID, user, token string) ([]byte, error) {
+// encodeConnect returns the CONNECT of a probe.
+func encodeConnect(clientID, user, token string) ([]byte, error) {
 	pk := packets.Packet{
 		FixedHeader:     packets.FixedHeader{Type: packets.Connect},
 		ProtocolVersion: 5,
 		Connect: packets.ConnectParams{
 			ProtocolName:     []byte("MQTT"),
 			Clean:            true,
-			Keepalive:        keepalive,
+			Keepalive:        mqttKeepaliveSeconds,
 			ClientIdentifier: clientID,
 			UsernameFlag:     true,
 			Username:         []byte(user),
@@ -177,8 +176,8 @@ func connectPacket(clientID, user, token string) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// beatPacket returns a heartbeat without data. The answer contains the server's queue delay.
-func beatPacket(id uint16) ([]byte, error) {
+// encodeHeartbeat returns a heartbeat without data. The answer contains the server's queue delay.
+func encodeHeartbeat(id uint16) ([]byte, error) {
 	pk := packets.Packet{
 		FixedHeader:     packets.FixedHeader{Type: packets.Publish, Qos: 1},
 		ProtocolVersion: 5,
@@ -192,11 +191,10 @@ func beatPacket(id uint16) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// disconnect is a DISCONNECT packet. It tells the server that the probe leaves on purpose.
-var disconnect = []byte{packets.Disconnect << 4, 0}
+// disconnectPacket signals to the server that the probe closes the connection on purpose.
+var disconnectPacket = []byte{packets.Disconnect << 4, 0}
 
-// dialResult says what the error of an attempt to connect means.
-func dialResult(err error) probe.DialResult {
+func classifyDialError(err error) probe.DialResult {
 	var ne net.Error
 	switch {
 	case err == nil:
@@ -211,7 +209,7 @@ func dialResult(err error) probe.DialResult {
 	return probe.DialLocal
 }
 
-// endedByPeer reports whether the server closed the connection.
-func endedByPeer(err error) bool {
+// isClosedByPeer reports whether the server closed the connection.
+func isClosedByPeer(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }

@@ -1,0 +1,208 @@
+package prober
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"os"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/mqtt"
+	"github.com/rollcall-dev/rollcall/internal/probe"
+)
+
+// writeTimeout closes a connection whose send buffer stays full.
+const writeTimeout = 100 * time.Millisecond
+
+var heartbeatDialer = net.Dialer{Timeout: probe.DialTimeout, KeepAliveConfig: tcpKeepAlive}
+
+// heartbeatDriver probes a heartbeat server over MQTT sessions, as its clients use them. It does the I/O, and
+// probe.SessionManager decides when to connect and to send.
+type heartbeatDriver struct {
+	*Prober
+	sessions  probe.Sessions
+	connsByID map[int]*mqttConn
+}
+
+func (h *heartbeatDriver) start(ctx context.Context, now time.Time) {
+	h.sessions = probe.Sessions{
+		Evidence: h.evidence, Limits: h.cfg.Limits, Connections: mqttTransport{ctx, h}, Rotation: h.cfg.SessionLifetime, Random: rand.Float64,
+	}
+	h.sessions.Begin(now, probe.NextTick(now, h.cfg.Phase))
+}
+
+func (h *heartbeatDriver) nextWakeup() time.Time { return h.sessions.Due() }
+
+func (h *heartbeatDriver) tick(_ context.Context, now time.Time) bool {
+	return h.sessions.Tick(now, h.judgement.Next)
+}
+
+func (h *heartbeatDriver) closeAll() { h.sessions.End() }
+
+// mqttTransport implements probe.Connections. ctx is the context of Run.
+type mqttTransport struct {
+	ctx context.Context
+	*heartbeatDriver
+}
+
+// Dial implements probe.Connections.
+func (c mqttTransport) Dial(id int, now time.Time) {
+	c.wg.Go(func() {
+		a := dialAttempt{id: id, startedAt: now}
+		a.conn, a.result, a.err = c.connect(c.ctx, id)
+		a.endedAt = time.Now()
+		if !c.runInLoop(func(now time.Time) { c.handleDial(a, now) }) && a.conn != nil {
+			a.conn.raw.Close()
+		}
+	})
+}
+
+// Ask implements probe.Connections.
+func (c mqttTransport) Ask(id int, kind probe.Kind, packetID uint16, now time.Time) {
+	s, b := c.connsByID[id], mqtt.Ping
+	switch kind {
+	case probe.Connect:
+		c.wg.Go(func() { c.readAnswers(s) })
+		return
+	case probe.Beat:
+		var err error
+		if b, err = encodeHeartbeat(packetID); err != nil {
+			c.cfg.Logger.Error("Can't encode a probe's heartbeat", "error", err)
+			return
+		}
+	}
+	s.raw.SetWriteDeadline(now.Add(writeTimeout))
+	_, err := s.conn.Write(b)
+	c.evidence.Written(id, s.raw.bytesWritten.Load())
+	switch {
+	case err == nil:
+		c.cfg.Metrics.requestsSent.Inc()
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		s.raw.Close() // the send buffer is full. After other errors, the reader ends and reports it.
+	}
+}
+
+// Sample implements probe.Connections.
+func (c mqttTransport) Sample(id int, now time.Time) {
+	c.connsByID[id].raw.recordStats(c.evidence, id, now)
+}
+
+// Close implements probe.Connections.
+func (c mqttTransport) Close(id int, sendDisconnect bool) {
+	s := c.connsByID[id]
+	delete(c.connsByID, id)
+	if sendDisconnect {
+		s.raw.SetWriteDeadline(time.Now().Add(writeTimeout))
+		_, _ = s.conn.Write(disconnectPacket) // if it fails, the server still sees the connection end
+	}
+	s.raw.Close()
+}
+
+// connect opens a connection with the current credentials.
+func (h *heartbeatDriver) connect(ctx context.Context, id int) (*mqttConn, probe.DialResult, error) {
+	ctx, cancel := context.WithTimeout(ctx, probe.DialTimeout)
+	defer cancel()
+	token, err := h.cfg.Token(ctx)
+	if err != nil {
+		return nil, probe.DialLocal, fmt.Errorf("get a token: %w", err)
+	}
+	connect, err := encodeConnect(h.cfg.ClientID(id), h.cfg.User, token)
+	if err != nil {
+		return nil, probe.DialLocal, err
+	}
+	conn, err := heartbeatDialer.DialContext(ctx, "tcp", h.cfg.Address)
+	if err != nil {
+		return nil, classifyDialError(err), err
+	}
+	s := &mqttConn{id: id, raw: newCountingConn(conn), connectPacket: connect}
+	s.conn = s.raw
+	if h.cfg.TLS != nil {
+		if err := s.enableTLS(h.cfg.Address, h.cfg.TLS()); err != nil {
+			conn.Close()
+			return nil, probe.DialLocal, err
+		}
+	}
+	return s, probe.DialConnected, nil
+}
+
+type dialAttempt struct {
+	id                 int
+	startedAt, endedAt time.Time
+	conn               *mqttConn // nil if the attempt failed
+	result             probe.DialResult
+	err                error
+}
+
+func (c mqttTransport) handleDial(a dialAttempt, now time.Time) {
+	if c.ctx.Err() != nil {
+		if a.conn != nil {
+			a.conn.raw.Close()
+		}
+		return
+	}
+	c.cfg.Metrics.sessionAttempts.WithLabelValues(dialOutcomeLabel(a.result)).Inc()
+	if a.result == probe.DialLocal {
+		c.cfg.Logger.Warn("Can't probe from this node", "server", c.cfg.Server, "error", a.err)
+	}
+	var initialStats probe.Kernel
+	if a.conn != nil {
+		c.connsByID[a.id], initialStats = a.conn, a.conn.raw.initialStats
+	}
+	c.sessions.Dialed(a.id, a.startedAt, a.endedAt, now, a.result, initialStats)
+}
+
+// readAnswers passes the packets of a connection to the prober's loop, until the connection ends.
+func (h *heartbeatDriver) readAnswers(s *mqttConn) {
+	err := s.connectAndRead(func(pkt *answerPacket) bool {
+		at := time.Now()
+		return h.runInLoop(func(now time.Time) {
+			if h.connsByID[s.id] != nil {
+				h.handlePacket(s.id, pkt, at, now)
+			}
+		})
+	})
+	if err != nil {
+		h.runInLoop(func(now time.Time) {
+			if h.connsByID[s.id] != nil {
+				h.handleConnLost(s.id, err, now)
+			}
+		})
+	}
+}
+
+func (h *heartbeatDriver) handlePacket(id int, pkt *answerPacket, receivedAt, now time.Time) {
+	switch {
+	case pkt.isDisconnect:
+		h.cfg.Logger.Info("Server ended a probe", "server", h.cfg.Server, "reason", pkt.reasonCode)
+		return // the end of the connection follows
+	case pkt.kind == probe.Connect && pkt.reasonCode != 0:
+		h.cfg.Metrics.sessionAttempts.WithLabelValues("notAdmitted").Inc()
+		h.cfg.Logger.Warn("Server refuses probes", "server", h.cfg.Server, "reason", pkt.reasonCode)
+		h.sessions.Refused(id, pkt.retryAfter, receivedAt, now)
+		return
+	}
+	took, ok := h.sessions.Answered(id, pkt.kind, pkt.packetID, receivedAt, now)
+	if !ok {
+		h.cfg.Logger.Warn("Server sent an answer without a question", "server", h.cfg.Server, "kind", pkt.kind)
+		return
+	}
+	h.cfg.Metrics.answerSeconds.Observe(took.Seconds())
+	if pkt.queueDelay >= 0 {
+		h.observation.QueueDelay, h.observationChanged = pkt.queueDelay.Microseconds(), true
+	}
+	if pkt.incarnation != "" {
+		h.observation.Incarnation, h.observationChanged = pkt.incarnation, true
+	}
+}
+
+// handleConnLost handles the end of a connection that the prober didn't close.
+func (h *heartbeatDriver) handleConnLost(id int, err error, now time.Time) {
+	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+		h.cfg.Logger.Warn("Server has an invalid certificate", "server", h.cfg.Server, "error", err)
+	}
+	h.cfg.Logger.Debug("Probe session ended", "server", h.cfg.Server, "error", err)
+	h.sessions.Lost(id, isClosedByPeer(err), now)
+}

@@ -1,0 +1,69 @@
+package prober
+
+import (
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/probe/progress"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// observationMerger combines the observations of a server's two Probers: the health check and the metrics
+// scrape.
+type observationMerger struct {
+	observe       func(wire.Observation)
+	log           *slog.Logger
+	server        string
+	isMetricsOnly bool // there is no health check
+
+	mu                                   sync.Mutex
+	healthObservation, scrapeObservation wire.Observation
+	work                                 progress.Work
+	lastReported                         wire.Observation
+}
+
+func (m *observationMerger) onHealthObservation(o wire.Observation) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.healthObservation = o
+	m.reportLocked()
+}
+
+func (m *observationMerger) onScrapeObservation(o wire.Observation) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.scrapeObservation = o; m.isMetricsOnly {
+		m.healthObservation = progress.Alone(o)
+	}
+	m.reportLocked()
+}
+
+func (m *observationMerger) onWorkStatus(w progress.Work) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.work = w
+	m.reportLocked()
+}
+
+// reportLocked reports the merged observation. The caller holds m.mu.
+func (m *observationMerger) reportLocked() {
+	if m.healthObservation.Result == "" {
+		return // no answer has arrived yet
+	}
+	now := time.Now()
+	o := progress.Merge(m.healthObservation, m.scrapeObservation, m.work, now)
+	if o.Result == "" {
+		return
+	}
+	if o.Result != m.healthObservation.Result {
+		if o.Since = now; o.Result == m.lastReported.Result && o.Progress.State == m.lastReported.Progress.State {
+			o.Since = m.lastReported.Since
+		}
+	}
+	if o.Progress != m.lastReported.Progress {
+		m.log.Info("Progress of a server changed", "server", m.server, "from", m.lastReported.Progress.State, "to", o.Progress.State, "detail", o.Progress.Detail)
+	}
+	m.lastReported = o
+	m.observe(o)
+}

@@ -1,0 +1,184 @@
+package prober
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"unicode"
+
+	"github.com/rollcall-dev/rollcall/internal/probe"
+)
+
+const (
+	// maxAnswerBytes limits how much of an answer is read.
+	maxAnswerBytes = 64 << 10
+	userAgent      = "rollcall-probe"
+)
+
+// Protocol probes servers of one kind, such as HTTPProbe or gRPC.
+type Protocol interface {
+	// Open prepares a new connection for requests. A TLS handshake, and anything else that Open sends, counts
+	// as part of the first request.
+	Open(ctx context.Context, conn net.Conn) (ProbeFunc, error)
+	// Multiplexes reports whether one connection can carry many questions at a time. An open
+	// connection then occupies no worker of the server, and the probe keeps one. Otherwise each
+	// question gets a new connection.
+	Multiplexes() bool
+}
+
+// ProbeFunc sends one request and waits for the whole answer. It returns a ServerError if the server reports
+// an error of its own, and an InconclusiveError if the outcome doesn't show whether the server works. Any
+// other error means that there was no answer. It returns when ctx or the connection ends.
+type ProbeFunc func(ctx context.Context) error
+
+// ServerError is an answer that reports an error of the server, such as "503".
+type ServerError struct{ Status string }
+
+func (e *ServerError) Error() string { return "it answers " + e.Status }
+
+// InvalidProbe is a Protocol that sends nothing. It reports why the settings of the probe don't work.
+type InvalidProbe struct{ Reason string }
+
+// Multiplexes returns false.
+func (n InvalidProbe) Multiplexes() bool { return false }
+
+// Open returns the reason as an Unaskable.
+func (n InvalidProbe) Open(context.Context, net.Conn) (ProbeFunc, error) {
+	return nil, &probe.Unaskable{Why: n.Reason}
+}
+
+// Credentials are headers from a source that may change or be missing. The methods don't block and
+// may be called concurrently.
+type Credentials interface {
+	// Headers returns the headers to send, which callers must not change, or why there are none.
+	// Both are nil while the headers are being read.
+	Headers() (http.Header, *probe.Unaskable)
+	// RecordRejection records that a server rejected the headers, which may be out of date. It returns the
+	// error to report.
+	RecordRejection(code int) *probe.Unaskable
+}
+
+// errRetryLater means that this attempt doesn't count, and a usable request follows soon.
+var errRetryLater = errors.New("the credentials for the question are being read")
+
+type tlsConn struct {
+	*tls.Conn
+	clientCertRequested atomic.Bool
+}
+
+// startTLS starts TLS on a connection. Without a config, it returns the connection unchanged.
+func startTLS(ctx context.Context, conn net.Conn, config *tls.Config, protocols ...string) (net.Conn, error) {
+	if config == nil {
+		return conn, nil
+	}
+	s := &tlsConn{}
+	config = config.Clone()
+	config.NextProtos = protocols
+	config.DynamicRecordSizingDisabled = true // keeps a long question in one packet
+	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		s.clientCertRequested.Store(true)
+		return &tls.Certificate{}, nil
+	}
+	s.Conn = tls.Client(conn, config)
+	if err := s.HandshakeContext(ctx); err != nil {
+		return nil, classifyConnError(s, err)
+	}
+	return s, nil
+}
+
+// classifyConnError turns the error of a connection into an InconclusiveError with advice. It returns nil,
+// errRetryLater and an InconclusiveError unchanged.
+func classifyConnError(conn net.Conn, err error) error {
+	if _, known := errors.AsType[*probe.Unaskable](err); known || err == nil || errors.Is(err, errRetryLater) {
+		return err
+	}
+	s, isTLS := conn.(*tlsConn)
+	certErr, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
+	opErr, alert := errors.AsType[*net.OpError](err)
+	alert = alert && opErr.Op == "remote error"
+	_, isPlaintext := errors.AsType[tls.RecordHeaderError](err)
+	switch {
+	case untrusted:
+		// The server's clients may trust another authority, so the server may be fine. The current
+		// time is removed, or the message would change with each question.
+		reason, _, _ := strings.Cut(certErr.Err.Error(), ": current time")
+		return &probe.Unaskable{Answered: true, Why: "its certificate is not trusted (" + reason + "): change caBundle or serverName in tls of servers.probe"}
+	case isTLS && s.clientCertRequested.Load() && (alert || isConnClosed(err)):
+		return &probe.Unaskable{Answered: alert, Ended: !alert, Why: "it requires a client certificate, which observers don't have: " +
+			"let servers.probe ask a port or path that needs none, or make the certificate optional"}
+	case alert:
+		return &probe.Unaskable{Answered: true, Why: fmt.Sprintf("it refuses the TLS connection (%v): check tls.serverName of servers.probe", opErr.Err)}
+	case isPlaintext:
+		return &probe.Unaskable{Answered: true, Why: "it doesn't speak TLS on servers.port: remove tls from servers.probe"}
+	case !isConnClosed(err):
+		return &probe.Unaskable{Answered: true, Topic: "nonsense", Why: "its answer can't be understood (" + quotePrintable([]byte(err.Error())) + "): check servers.port and the kind of servers.probe"}
+	case isTLS:
+		return &probe.Unaskable{Ended: true, Why: "it closes TLS connections without an answer: check tls of servers.probe, and whether a firewall or a service mesh lets the agents in"}
+	}
+	return &probe.Unaskable{Ended: true, Why: "it closes connections without an answer. If a service mesh requires mutual TLS, allow plain connections to servers.port " +
+		"(in Istio, a PeerAuthentication with mode PERMISSIVE for the port). If the server speaks TLS, set tls in servers.probe"}
+}
+
+// isConnClosed reports whether err means that the connection ended. Other errors mean that the server sent
+// something that can't be parsed.
+func isConnClosed(err error) bool {
+	var ne net.Error
+	return isClosedByPeer(err) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed) ||
+		errors.Is(err, context.Canceled) || errors.As(err, &ne) && ne.Timeout()
+}
+
+// quotePrintable quotes the printable text in what a server sent.
+func quotePrintable(b []byte) string {
+	const maxRunes = 160
+	text := strings.Join(strings.FieldsFunc(string(b), func(r rune) bool {
+		return r == unicode.ReplacementChar || !unicode.IsPrint(r)
+	}), " ")
+	if r := []rune(text); len(r) > maxRunes {
+		text = string(r[:maxRunes]) + "…"
+	}
+	return strconv.Quote(text)
+}
+
+// Unescape reads the escapes in a probe's send and expect: \r, \n, \t, \\ and \xNN.
+func Unescape(s string) ([]byte, error) {
+	out := make([]byte, 0, len(s))
+	for i := 0; i < len(s); i++ {
+		if s[i] != '\\' {
+			out = append(out, s[i])
+			continue
+		}
+		if i++; i == len(s) {
+			return nil, fmt.Errorf("%q ends with a backslash: write \\\\ for one", s)
+		}
+		switch s[i] {
+		case 'r':
+			out = append(out, '\r')
+		case 'n':
+			out = append(out, '\n')
+		case 't':
+			out = append(out, '\t')
+		case '\\':
+			out = append(out, '\\')
+		case 'x':
+			if i+2 >= len(s) {
+				return nil, fmt.Errorf("%q: after \\x come two hexadecimal digits", s)
+			}
+			b, err := strconv.ParseUint(s[i+1:i+3], 16, 8)
+			if err != nil {
+				return nil, fmt.Errorf("%q: after \\x come two hexadecimal digits", s)
+			}
+			out = append(out, byte(b))
+			i += 2
+		default:
+			return nil, fmt.Errorf("%q: \\%c is not known: after a backslash comes one of r, n, t, \\ and xNN", s, s[i])
+		}
+	}
+	return out, nil
+}
