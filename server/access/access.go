@@ -30,26 +30,25 @@ import (
 // DefaultAudience is the audience of ServiceAccount tokens.
 const DefaultAudience = "rollcall"
 
-// Config describes an Access. Kubernetes, Namespace, Logger and Registerer are needed.
+// Config configures an Access. Kubernetes, Namespace, Logger and Registerer are required.
 type Config struct {
-	// Kubernetes is the API server of the cluster.
+	// Kubernetes is the configuration for requests to the cluster's API server.
 	Kubernetes *rest.Config
-	// Namespace is the namespace of the installation. It has the Presence whose members are the
-	// nodes.
+	// Namespace is the namespace of the installation, which contains the Presence of the nodes.
 	Namespace string
 	// ServiceAccounts accepts ServiceAccount tokens for Audience; empty: DefaultAudience.
 	ServiceAccounts bool
 	Audience        string
-	// Outside is an issuer of tokens outside the cluster; nil: there is none.
+	// Outside is an external issuer of tokens; nil: there is none.
 	Outside *Issuer
-	// Suffixes lets clients with a certificate or a token from outside the cluster use any
-	// client ID that continues their name after '-', '.' or ':' with A-Z a-z 0-9 . _ : -. That
-	// is safe only if no name continues another one.
+	// Suffixes lets a client with a certificate or an external token use its name plus a suffix as its client
+	// ID. A suffix begins with '-', '.' or ':' and consists of A-Z a-z 0-9 . _ : -. That is safe only if no
+	// user's name is another user's name plus such a suffix.
 	Suffixes bool
-	// Others verifies credentials that are neither a token of an issuer nor a certificate; nil:
-	// they are refused.
+	// Others is the fallback authenticator for credentials that are neither a token of a known issuer nor a
+	// certificate; nil: such credentials are refused.
 	Others auth.Authenticator
-	// Now is for tests; nil: time.Now.
+	// Now returns the current time. Tests replace it; nil: time.Now.
 	Now func() time.Time
 
 	Logger     *slog.Logger
@@ -73,15 +72,16 @@ func (c *Config) validate() error {
 	return nil
 }
 
-// Access is an auth.Authenticator, an auth.Revalidator and an auth.Watchers.
+// Access authenticates clients and authorizes them with the cluster's RBAC rules. It implements
+// auth.Authenticator, auth.Revalidator and auth.Watchers.
 type Access struct {
-	cfg     Config
-	metrics *metrics
-	issuers []*issuer
-	policy  *policy
-	watch   *watch
-	reviews *reviews
-	known   known
+	cfg         Config
+	metrics     *metrics
+	issuers     []*tokenIssuer
+	policy      *rbacPolicy
+	rbacWatcher *rbacWatcher
+	reviewer    *accessReviewer
+	principals  principalCache
 }
 
 var (
@@ -95,26 +95,26 @@ func New(cfg Config) (*Access, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	a := &Access{cfg: cfg, metrics: newMetrics(cfg.Registerer), policy: newPolicy()}
+	a := &Access{cfg: cfg, metrics: newMetrics(cfg.Registerer), policy: newRBACPolicy()}
 	if cfg.ServiceAccounts {
-		i, err := a.cluster()
+		i, err := a.newClusterIssuer()
 		if err != nil {
 			return nil, fmt.Errorf("access: %w", err)
 		}
 		a.issuers = append(a.issuers, i)
 	}
 	if cfg.Outside != nil {
-		a.issuers = append(a.issuers, a.outside(*cfg.Outside))
+		a.issuers = append(a.issuers, a.newExternalIssuer(*cfg.Outside))
 	}
 	var err error
-	if a.watch, err = newWatch(cfg.Kubernetes, a.policy, cfg.Logger); err != nil {
+	if a.rbacWatcher, err = newRBACWatcher(cfg.Kubernetes, a.policy, cfg.Logger); err != nil {
 		return nil, fmt.Errorf("access: %w", err)
 	}
-	ask, err := askAPI(cfg.Kubernetes)
+	checkAccess, err := newSubjectAccessReviewFunc(cfg.Kubernetes)
 	if err != nil {
 		return nil, fmt.Errorf("access: %w", err)
 	}
-	a.reviews = newReviews(ask, a.policy.rights, a)
+	a.reviewer = newAccessReviewer(checkAccess, a.policy.rights, a)
 	return a, nil
 }
 
@@ -124,24 +124,24 @@ func (a *Access) Run(ctx context.Context) error {
 	for _, i := range a.issuers {
 		group.Go(func() error { return i.keys.run(ctx) })
 	}
-	group.Go(func() error { return a.watch.run(ctx) })
-	group.Go(func() error { return a.reviews.run(ctx) })
-	group.Go(func() error { return a.known.run(ctx, a.cfg.Now) })
+	group.Go(func() error { return a.rbacWatcher.run(ctx) })
+	group.Go(func() error { return a.reviewer.run(ctx) })
+	group.Go(func() error { return a.principals.run(ctx, a.cfg.Now) })
 	return group.Wait()
 }
 
-// errRoles means that RBAC isn't known yet.
-var errRoles = errors.New("roles and their bindings are not known yet: check the connection to the Kubernetes API")
+// errRBACNotSynced means that the informers haven't listed the roles and bindings yet.
+var errRBACNotSynced = errors.New("roles and their bindings are not known yet: check the connection to the Kubernetes API")
 
 // Ready returns nil once clients can be authenticated, and otherwise the reason why not. It stays
 // nil if the Kubernetes API fails later.
 func (a *Access) Ready() error {
-	if !a.watch.synced() {
-		return errRoles
+	if !a.rbacWatcher.hasSynced() {
+		return errRBACNotSynced
 	}
 	for _, i := range a.issuers {
-		if !i.keys.loaded() {
-			return fmt.Errorf("the keys of %s are not known yet", i.name)
+		if !i.keys.hasKeys() {
+			return fmt.Errorf("the keys of %s are not known yet", i.displayName)
 		}
 	}
 	return nil
@@ -149,84 +149,84 @@ func (a *Access) Ready() error {
 
 // Authenticate implements auth.Authenticator.
 func (a *Access) Authenticate(ctx context.Context, c auth.Credentials) (auth.Principal, error) {
-	who, err := a.identify(ctx, c)
+	id, err := a.identify(ctx, c)
 	switch {
-	case errors.Is(err, errNobodys) && a.cfg.Others != nil:
-		return a.others(ctx, c)
+	case errors.Is(err, errUnknownIssuer) && a.cfg.Others != nil:
+		return a.authenticateWithFallback(ctx, c)
 	case err != nil:
-		return auth.Principal{}, a.refused(c, err)
-	case !a.watch.synced():
-		return auth.Principal{}, errRoles
+		return auth.Principal{}, a.refuseCredential(c, err)
+	case !a.rbacWatcher.hasSynced():
+		return auth.Principal{}, errRBACNotSynced
 	}
-	has := a.rights(question{who.subject, c.Namespace, c.Presence})
-	who.exact = who.exact && (!a.cfg.Suffixes || wire.EscapeClientID(c.ClientID) != c.ClientID)
-	rights := who.narrow(c, has, a.cfg.Namespace)
+	granted := a.effectiveRights(rightsQuery{id.subject, c.Namespace, c.Presence})
+	id.requiresExactID = id.requiresExactID && (!a.cfg.Suffixes || wire.EscapeClientID(c.ClientID) != c.ClientID)
+	rights := id.rightsForClientID(c, granted, a.cfg.Namespace)
 	if !rights.Has(auth.Connect) {
-		a.cfg.Logger.Debug("Client has no right to connect with this ID", "user", who.subject.Value().user,
-			"presence", c.Namespace+"/"+c.Presence, "client", c.ClientID, "connect", has.Has(auth.Connect), "report", has.Has(auth.Report))
+		a.cfg.Logger.Debug("Client has no right to connect with this ID", "user", id.subject.Value().user,
+			"presence", c.Namespace+"/"+c.Presence, "client", c.ClientID, "connect", granted.Has(auth.Connect), "report", granted.Has(auth.Report))
 	}
 	if rights != 0 {
-		a.known.note(who.subject, a.cfg.Now())
+		a.principals.add(id.subject, a.cfg.Now())
 	}
-	return auth.Principal{Name: who.subject.Value().user, Rights: rights}, nil
+	return auth.Principal{Name: id.subject.Value().user, Rights: rights}, nil
 }
 
-// others verifies a credential with Config.Others. It refuses a principal whose name belongs to
-// the users that this package authenticates.
-func (a *Access) others(ctx context.Context, c auth.Credentials) (auth.Principal, error) {
+// authenticateWithFallback verifies a credential with Config.Others. It refuses a principal whose name has
+// one of the prefixes that this package reserves for its own users.
+func (a *Access) authenticateWithFallback(ctx context.Context, c auth.Credentials) (auth.Principal, error) {
 	p, err := a.cfg.Others.Authenticate(ctx, c)
-	if err == nil && reserved(p.Name) {
+	if err == nil && hasReservedPrefix(p.Name) {
 		a.cfg.Logger.Warn("A principal of the tokens file has a reserved name and is refused. Choose another name", "principal", p.Name)
 		return auth.Principal{}, auth.ErrCredentials
 	}
 	return p, err
 }
 
-// refused counts and logs why a credential is refused. The client doesn't learn the reason, and
-// the log doesn't contain the credential.
-func (a *Access) refused(c auth.Credentials, err error) error {
-	var r *refusal
+// refuseCredential counts and logs why a credential is refused, and returns the error for the client. The
+// client doesn't learn the reason, and the log doesn't contain the credential.
+func (a *Access) refuseCredential(c auth.Credentials, err error) error {
+	var r *credentialError
 	if !errors.As(err, &r) {
-		return err // the client may try again
+		return err // a temporary error, so the client may try again
 	}
-	a.metrics.refusals.WithLabelValues(string(r.why)).Inc()
+	a.metrics.refusals.WithLabelValues(string(r.reason)).Inc()
 	if a.cfg.Logger.Enabled(context.Background(), slog.LevelDebug) && c.Remote != nil {
-		a.cfg.Logger.Debug("Credential was refused", "reason", r.why, "remote", c.Remote(), "client", c.ClientID)
+		a.cfg.Logger.Debug("Credential was refused", "reason", r.reason, "remote", c.Remote(), "client", c.ClientID)
 	}
 	return auth.ErrCredentials
 }
 
 // Revalidate implements auth.Revalidator.
 func (a *Access) Revalidate(namespace, presence, principal string) auth.Rights {
-	subject, ok := a.known.find(principal, a.cfg.Now())
+	subject, ok := a.principals.lookUp(principal, a.cfg.Now())
 	switch {
 	case ok:
-		return a.rights(question{subject, namespace, presence})
-	case reserved(principal):
-		return 0 // this process was suspended and has forgotten it; the client must authenticate again
+		return a.effectiveRights(rightsQuery{subject, namespace, presence})
+	case hasReservedPrefix(principal):
+		return 0 // the cache entry expired while this process was paused, so the client must authenticate again
 	}
 	return auth.AllRights // the principal is from Config.Others
 }
 
 // MayWatch implements auth.Watchers.
 func (a *Access) MayWatch(namespace, presence, principal string) bool {
-	subject, ok := a.known.find(principal, a.cfg.Now())
+	subject, ok := a.principals.lookUp(principal, a.cfg.Now())
 	switch {
 	case ok:
-		return a.rights(question{subject, namespace, presence}).Has(auth.Watch)
-	case reserved(principal):
+		return a.effectiveRights(rightsQuery{subject, namespace, presence}).Has(auth.Watch)
+	case hasReservedPrefix(principal):
 		return false
 	}
-	others, ok := a.cfg.Others.(auth.Watchers)
-	return ok && others.MayWatch(namespace, presence, principal)
+	fallback, ok := a.cfg.Others.(auth.Watchers)
+	return ok && fallback.MayWatch(namespace, presence, principal)
 }
 
-// question asks for the rights of a subject on a Presence.
-type question struct {
+// rightsQuery identifies a subject and the Presence on which its rights are looked up.
+type rightsQuery struct {
 	subject             subjectHandle
 	namespace, presence string
 }
 
-func (a *Access) rights(q question) auth.Rights {
-	return a.reviews.correct(q, a.policy.rights(q))
+func (a *Access) effectiveRights(q rightsQuery) auth.Rights {
+	return a.reviewer.effectiveRights(q, a.policy.rights(q))
 }

@@ -24,17 +24,17 @@ import (
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
 
-// installation is an Access with its own API server.
-type installation struct {
+// testCluster is an Access with its own API server.
+type testCluster struct {
 	*Access
-	t      *testing.T
-	cp     *controlplane.ControlPlane
-	client kubernetes.Interface
+	t            *testing.T
+	controlPlane *controlplane.ControlPlane
+	client       kubernetes.Interface
 }
 
-// install starts an API server with these flags, and an Access with the permissions from
+// startCluster starts an API server with these flags, and an Access with the permissions from
 // config/rbac.
-func install(t *testing.T, flags ...string) *installation {
+func startCluster(t *testing.T, flags ...string) *testCluster {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("needs a kube-apiserver, and -short asks for none")
@@ -52,151 +52,151 @@ func install(t *testing.T, flags ...string) *installation {
 	if err != nil {
 		t.Fatal(err)
 	}
-	in := &installation{t: t, cp: cp, client: client}
+	cluster := &testCluster{t: t, controlPlane: cp, client: client}
 	for _, ns := range []string{"im", "rollcall-system"} {
 		_, err := client.CoreV1().Namespaces().Create(t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: ns}}, metav1.CreateOptions{})
-		in.must(err)
+		cluster.mustSucceed(err)
 	}
-	in.apply("../../config/rbac/roles.yaml")
-	in.bind("", "rollcall-server", rbacv1.Subject{Kind: rbacv1.UserKind, APIGroup: rbacv1.GroupName, Name: "rollcall-server"})
+	cluster.applyClusterRoles("../../config/rbac/roles.yaml")
+	cluster.bindRole("", "rollcall-server", rbacv1.Subject{Kind: rbacv1.UserKind, APIGroup: rbacv1.GroupName, Name: "rollcall-server"})
 	config, err := cp.RESTConfig("rollcall-server")
-	in.must(err)
-	in.Access, err = New(Config{
+	cluster.mustSucceed(err)
+	cluster.Access, err = New(Config{
 		Kubernetes: config, Namespace: "rollcall-system", ServiceAccounts: true,
 		Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
 	})
-	in.must(err)
-	harness.Start(t, in)
-	in.eventually("access is ready", func() bool { return in.Ready() == nil })
-	return in
+	cluster.mustSucceed(err)
+	harness.Start(t, cluster)
+	cluster.eventually("access is ready", func() bool { return cluster.Ready() == nil })
+	return cluster
 }
 
-func (in *installation) must(err error) {
-	in.t.Helper()
+func (cluster *testCluster) mustSucceed(err error) {
+	cluster.t.Helper()
 	if err != nil {
-		in.t.Fatal(err)
+		cluster.t.Fatal(err)
 	}
 }
 
-func (in *installation) eventually(what string, f func() bool) {
-	in.t.Helper()
-	harness.Eventually(in.t, what, f)
+func (cluster *testCluster) eventually(what string, f func() bool) {
+	cluster.t.Helper()
+	harness.Eventually(cluster.t, what, f)
 }
 
-// apply creates the ClusterRoles in a file.
-func (in *installation) apply(path string) {
-	in.t.Helper()
+// applyClusterRoles creates the ClusterRoles in a file.
+func (cluster *testCluster) applyClusterRoles(path string) {
+	cluster.t.Helper()
 	raw, err := os.ReadFile(path)
-	in.must(err)
+	cluster.mustSucceed(err)
 	for _, document := range strings.Split(string(raw), "\n---\n") {
 		var role rbacv1.ClusterRole
-		in.must(yaml.UnmarshalStrict([]byte(document), &role))
-		_, err := in.client.RbacV1().ClusterRoles().Create(in.t.Context(), &role, metav1.CreateOptions{})
-		in.must(err)
+		cluster.mustSucceed(yaml.UnmarshalStrict([]byte(document), &role))
+		_, err := cluster.client.RbacV1().ClusterRoles().Create(cluster.t.Context(), &role, metav1.CreateOptions{})
+		cluster.mustSucceed(err)
 	}
 }
 
-// bind binds a ClusterRole in a namespace. An empty namespace stands for the whole cluster.
-func (in *installation) bind(namespace, role string, to rbacv1.Subject) {
-	in.t.Helper()
-	ctx, rbac := in.t.Context(), in.client.RbacV1()
+// bindRole binds a ClusterRole in a namespace. An empty namespace stands for the whole cluster.
+func (cluster *testCluster) bindRole(namespace, role string, to rbacv1.Subject) {
+	cluster.t.Helper()
+	ctx, rbac := cluster.t.Context(), cluster.client.RbacV1()
 	ref := rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: role}
-	about := metav1.ObjectMeta{Name: role}
+	objectMeta := metav1.ObjectMeta{Name: role}
 	var err error
 	if namespace == "" {
-		_, err = rbac.ClusterRoleBindings().Create(ctx, &rbacv1.ClusterRoleBinding{ObjectMeta: about, RoleRef: ref, Subjects: []rbacv1.Subject{to}}, metav1.CreateOptions{})
+		_, err = rbac.ClusterRoleBindings().Create(ctx, &rbacv1.ClusterRoleBinding{ObjectMeta: objectMeta, RoleRef: ref, Subjects: []rbacv1.Subject{to}}, metav1.CreateOptions{})
 	} else {
-		_, err = rbac.RoleBindings(namespace).Create(ctx, &rbacv1.RoleBinding{ObjectMeta: about, RoleRef: ref, Subjects: []rbacv1.Subject{to}}, metav1.CreateOptions{})
+		_, err = rbac.RoleBindings(namespace).Create(ctx, &rbacv1.RoleBinding{ObjectMeta: objectMeta, RoleRef: ref, Subjects: []rbacv1.Subject{to}}, metav1.CreateOptions{})
 	}
-	in.must(err)
+	cluster.mustSucceed(err)
 }
 
-// token returns the token of a pod on a node.
-func (in *installation) token(namespace, account, pod, node, audience string) string {
-	in.t.Helper()
-	ctx, core := in.t.Context(), in.client.CoreV1()
-	// They may exist already.
+// podToken returns the token of a pod on a node.
+func (cluster *testCluster) podToken(namespace, account, pod, node, audience string) string {
+	cluster.t.Helper()
+	ctx, core := cluster.t.Context(), cluster.client.CoreV1()
+	// Ignore the errors, because the ServiceAccount and the Node may exist already.
 	_, _ = core.ServiceAccounts(namespace).Create(ctx, &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: account}}, metav1.CreateOptions{})
 	_, _ = core.Nodes().Create(ctx, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node}}, metav1.CreateOptions{})
-	made, err := core.Pods(namespace).Create(ctx, &corev1.Pod{
+	createdPod, err := core.Pods(namespace).Create(ctx, &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: pod},
 		Spec: corev1.PodSpec{
 			NodeName: node, ServiceAccountName: account, Containers: []corev1.Container{{Name: "c", Image: "i"}},
 			Tolerations: []corev1.Toleration{{Operator: corev1.TolerationOpExists}},
 		},
 	}, metav1.CreateOptions{})
-	in.must(err)
-	answer, err := core.ServiceAccounts(namespace).CreateToken(ctx, account, &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{
+	cluster.mustSucceed(err)
+	response, err := core.ServiceAccounts(namespace).CreateToken(ctx, account, &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{
 		Audiences:      []string{audience},
-		BoundObjectRef: &authenticationv1.BoundObjectReference{Kind: "Pod", APIVersion: "v1", Name: pod, UID: made.UID},
+		BoundObjectRef: &authenticationv1.BoundObjectReference{Kind: "Pod", APIVersion: "v1", Name: pod, UID: createdPod.UID},
 	}}, metav1.CreateOptions{})
-	in.must(err)
-	return answer.Status.Token
+	cluster.mustSucceed(err)
+	return response.Status.Token
 }
 
-func (in *installation) enter(client, token string) (auth.Principal, error) {
-	ctx, cancel := context.WithTimeout(in.t.Context(), time.Minute)
+func (cluster *testCluster) authenticate(client, token string) (auth.Principal, error) {
+	ctx, cancel := context.WithTimeout(cluster.t.Context(), time.Minute)
 	defer cancel()
-	return in.Authenticate(ctx, auth.Credentials{
+	return cluster.Authenticate(ctx, auth.Credentials{
 		Namespace: "im", Presence: "android", Kind: presences.Clients, ClientID: client, Password: []byte(token),
 	})
 }
 
 func TestServiceAccountAccessFollowsRBAC(t *testing.T) {
 	t.Parallel()
-	in := install(t)
-	app := in.token("im", "app", "app-7d4f-x2x", "n1", "rollcall")
-	other := in.token("im", "other", "other-1", "n1", "rollcall")
-	elsewhere := in.token("im", "app", "app-7d4f-y3y", "n1", "vault")
-	agent := in.token("rollcall-system", "rollcall-agent", "rollcall-agent-1", "n1", "rollcall")
+	cluster := startCluster(t)
+	app := cluster.podToken("im", "app", "app-7d4f-x2x", "n1", "rollcall")
+	other := cluster.podToken("im", "other", "other-1", "n1", "rollcall")
+	elsewhere := cluster.podToken("im", "app", "app-7d4f-y3y", "n1", "vault")
+	agent := cluster.podToken("rollcall-system", "rollcall-agent", "rollcall-agent-1", "n1", "rollcall")
 	account := func(namespace, name string) rbacv1.Subject {
 		return rbacv1.Subject{Kind: rbacv1.ServiceAccountKind, Namespace: namespace, Name: name}
 	}
-	in.bind("im", "rollcall-client", account("im", "app"))
-	in.bind("rollcall-system", "rollcall-reporter", account("rollcall-system", "rollcall-agent"))
+	cluster.bindRole("im", "rollcall-client", account("im", "app"))
+	cluster.bindRole("rollcall-system", "rollcall-reporter", account("rollcall-system", "rollcall-agent"))
 	may := func(client, token string) bool {
-		p, err := in.enter(client, token)
+		p, err := cluster.authenticate(client, token)
 		return err == nil && p.Rights.Has(auth.Connect)
 	}
-	in.eventually("the grant is known", func() bool { return may("app-1", app) })
+	cluster.eventually("the grant is known", func() bool { return may("app-1", app) })
 
 	if may("other", other) {
 		t.Error("a ServiceAccount without a grant may connect")
 	}
-	if _, err := in.enter("app-1", elsewhere); !errors.Is(err, auth.ErrCredentials) {
+	if _, err := cluster.authenticate("app-1", elsewhere); !errors.Is(err, auth.ErrCredentials) {
 		t.Errorf("a token for another audience: got error %v, want ErrCredentials", err)
 	}
 	node := func(client, token string) auth.Rights {
-		p, err := in.Authenticate(t.Context(), auth.Credentials{
+		p, err := cluster.Authenticate(t.Context(), auth.Credentials{
 			Namespace: "rollcall-system", Presence: "nodes", Kind: presences.Nodes, ClientID: client, Password: []byte(token),
 		})
-		in.must(err)
+		cluster.mustSucceed(err)
 		return p.Rights
 	}
-	in.eventually("the agent's grant is known", func() bool { return node("n1:0", agent).Has(auth.Report) })
+	cluster.eventually("the agent's grant is known", func() bool { return node("n1:0", agent).Has(auth.Report) })
 	if got := node("n2:0", agent); got != 0 {
-		t.Errorf("with another node's client ID, an agent has the rights %q, want none", describe(got))
+		t.Errorf("with another node's client ID, an agent has the rights %q, want none", formatRights(got))
 	}
 
-	in.eventually("the API server has confirmed the rights", func() bool {
-		return testutil.ToFloat64(in.metrics.reviews.WithLabelValues(reviewSame)) >= 3
+	cluster.eventually("the API server has confirmed the rights", func() bool {
+		return testutil.ToFloat64(cluster.metrics.accessReviews.WithLabelValues(reviewSame)) >= 3
 	})
-	if n := testutil.ToFloat64(in.metrics.reviews.WithLabelValues(reviewDifferent)); n != 0 {
+	if n := testutil.ToFloat64(cluster.metrics.accessReviews.WithLabelValues(reviewDifferent)); n != 0 {
 		t.Errorf("the API server disagrees about %v rights, want none", n)
 	}
 
-	in.cp.APIServer.Kill()
-	p, err := in.enter("app-2", app)
+	cluster.controlPlane.APIServer.Kill()
+	p, err := cluster.authenticate("app-2", app)
 	if err != nil || !p.Rights.Has(auth.Connect) {
 		t.Errorf("while the API server is down: got rights %v and error %v, want connect", p.Rights, err)
 	}
-	if got := in.Revalidate("im", "android", p.Name); !got.Has(auth.Connect) {
+	if got := cluster.Revalidate("im", "android", p.Name); !got.Has(auth.Connect) {
 		t.Error("a connected client loses a right while the API server is down")
 	}
-	in.must(in.cp.APIServer.Restart(t.Context()))
+	cluster.mustSucceed(cluster.controlPlane.APIServer.Restart(t.Context()))
 
-	in.must(in.client.RbacV1().RoleBindings("im").Delete(t.Context(), "rollcall-client", metav1.DeleteOptions{}))
-	in.eventually("the right is lost", func() bool { return !in.Revalidate("im", "android", p.Name).Has(auth.Connect) })
+	cluster.mustSucceed(cluster.client.RbacV1().RoleBindings("im").Delete(t.Context(), "rollcall-client", metav1.DeleteOptions{}))
+	cluster.eventually("the right is lost", func() bool { return !cluster.Revalidate("im", "android", p.Name).Has(auth.Connect) })
 	if may("app-1", app) {
 		t.Error("a client may connect after its RoleBinding was deleted")
 	}

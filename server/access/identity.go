@@ -17,25 +17,26 @@ const (
 	certificatePrefix    = "certificate:"
 	tokenPrefix          = "jwt:"
 	serviceAccountPrefix = "system:serviceaccount:"
-	// All clients with a certificate are in the first group. All clients with a token from outside
-	// the cluster are in the second.
+	// All clients with a certificate are in certificateGroup. All clients with an external token are in
+	// tokenGroup.
 	certificateGroup = "rollcall:certificates"
 	tokenGroup       = "rollcall:jwts"
 )
 
-// reserved reports whether a name begins with one of these prefixes.
-func reserved(name string) bool {
+// hasReservedPrefix reports whether a user name begins with the prefix for certificates, external tokens or
+// ServiceAccounts.
+func hasReservedPrefix(name string) bool {
 	return strings.HasPrefix(name, certificatePrefix) || strings.HasPrefix(name, tokenPrefix) || strings.HasPrefix(name, serviceAccountPrefix)
 }
 
 // subject is a user with its groups, for RBAC.
 type subject struct {
 	user string
-	// groups are the names, each followed by a newline, so that subjects can be compared.
+	// groups has the sorted group names, each followed by a newline. A string keeps the struct comparable.
 	groups string
 }
 
-// subjectHandle is equal for equal subjects, which share their memory.
+// subjectHandle is an interned subject: equal subjects have equal handles and share their memory.
 type subjectHandle = unique.Handle[subject]
 
 func newSubject(user string, groups []string) subjectHandle {
@@ -53,85 +54,84 @@ func (s subject) groupList() []string {
 	return strings.Split(strings.TrimSuffix(s.groups, "\n"), "\n")
 }
 
-// identity is what a credential proves.
+// identity is the result of verifying a credential.
 type identity struct {
 	subject subjectHandle
-	// names are the client IDs that it proves.
-	names []string
-	// exact means that the credential proves only these names. It doesn't prove a longer ID that
-	// begins with one of them. Outside the cluster, one user's name may begin with another's:
-	// "alice.smith" isn't "alice".
-	exact bool
-	// node is where the pod runs; empty: unknown.
-	node string
+	// clientIDs are the client IDs that the credential allows.
+	clientIDs []string
+	// requiresExactID reports whether the client ID must equal one of clientIDs, without a suffix. Outside
+	// the cluster, one user's name may begin with another's: "alice.smith" isn't "alice".
+	requiresExactID bool
+	// nodeName is the node of the token's pod; empty: unknown.
+	nodeName string
 }
 
-func serviceAccount(namespace, name, pod, node string) identity {
+func serviceAccountIdentity(namespace, name, pod, node string) identity {
 	i := identity{
 		subject: newSubject(serviceAccountPrefix+namespace+":"+name,
 			[]string{"system:serviceaccounts", "system:serviceaccounts:" + namespace, "system:authenticated"}),
-		names: []string{name}, node: node,
+		clientIDs: []string{name}, nodeName: node,
 	}
 	if pod != "" {
-		i.names = append(i.names, pod)
+		i.clientIDs = append(i.clientIDs, pod)
 	}
 	return i
 }
 
-// certificate returns what a client certificate proves. TLS has verified it.
-func certificate(c *x509.Certificate) (identity, error) {
+// certificateIdentity returns the identity in a client certificate that TLS has already verified.
+func certificateIdentity(c *x509.Certificate) (identity, error) {
 	name := c.Subject.CommonName
 	if name == "" {
-		return identity{}, &refusal{whyName}
+		return identity{}, &credentialError{reasonInvalidName}
 	}
 	groups := []string{certificateGroup}
 	for _, o := range c.Subject.Organization {
 		groups = append(groups, certificatePrefix+o)
 	}
-	return identity{subject: newSubject(certificatePrefix+name, groups), names: []string{name}, exact: true}, nil
+	return identity{subject: newSubject(certificatePrefix+name, groups), clientIDs: []string{name}, requiresExactID: true}, nil
 }
 
-// proves reports whether the credential proves a client ID. The ID must be one of the names.
-// Unless exact is set, the ID may also continue a name after '-', '.' or ':'.
-func (i identity) proves(client string) bool {
-	return slices.ContainsFunc(i.names, func(name string) bool {
-		return name != "" && (client == name || !i.exact && continues(client, name))
+// provesClientID reports whether the credential allows a client ID. The ID must be one of clientIDs. Unless
+// requiresExactID is set, it may also have a suffix that begins with '-', '.' or ':'.
+func (i identity) provesClientID(client string) bool {
+	return slices.ContainsFunc(i.clientIDs, func(name string) bool {
+		return name != "" && (client == name || !i.requiresExactID && isNameWithSuffix(client, name))
 	})
 }
 
-// continues reports whether a client ID continues a name.
-func continues(client, name string) bool {
+// isNameWithSuffix reports whether a client ID is name plus a suffix that begins with '-', '.' or ':'.
+func isNameWithSuffix(client, name string) bool {
 	rest, ok := strings.CutPrefix(client, name)
 	return ok && rest != "" && strings.IndexByte("-.:", rest[0]) >= 0
 }
 
-// agent reports whether a client ID is that of the agent or the severer on this node.
-func (i identity) agent(client string) bool {
-	if i.node == "" {
+// isOwnNodeAgent reports whether a client ID belongs to the agent or the severer on the identity's node.
+func (i identity) isOwnNodeAgent(client string) bool {
+	if i.nodeName == "" {
 		return false
 	}
-	kernel := wire.KernelObserver(i.node)
-	return client == i.node+":0" || client == i.node+":1" || strings.HasPrefix(client, "probe:"+i.node+":") ||
-		client == kernel+":0" || client == kernel+":1"
+	severerID := wire.KernelObserver(i.nodeName)
+	return client == i.nodeName+":0" || client == i.nodeName+":1" || strings.HasPrefix(client, "probe:"+i.nodeName+":") ||
+		client == severerID+":0" || client == severerID+":1"
 }
 
-// narrow returns the rights that count for one client ID. Only agents may report, and only
-// about their own node, even if they may impersonate clients.
-func (i identity) narrow(c auth.Credentials, has auth.Rights, installation string) auth.Rights {
+// rightsForClientID reduces the rights that RBAC has granted to those that apply to one client ID. Only
+// agents may report, and only about their own node, even if they may impersonate clients.
+func (i identity) rightsForClientID(c auth.Credentials, granted auth.Rights, installNamespace string) auth.Rights {
 	if c.Kind == presences.Nodes {
 		const needed = auth.Connect | auth.Report
-		if c.Namespace == installation && i.agent(c.ClientID) && has.Has(needed) {
+		if c.Namespace == installNamespace && i.isOwnNodeAgent(c.ClientID) && granted.Has(needed) {
 			return needed
 		}
 		return 0
 	}
-	left := has &^ (auth.Report | auth.Impersonate)
+	rights := granted &^ (auth.Report | auth.Impersonate)
 	switch {
-	case i.proves(c.ClientID):
-	case has.Has(auth.Impersonate):
-		left |= auth.Impersonate // the session needs it
+	case i.provesClientID(c.ClientID):
+	case granted.Has(auth.Impersonate):
+		rights |= auth.Impersonate // the session depends on this right
 	default:
-		left &^= auth.Connect
+		rights &^= auth.Connect
 	}
-	return left
+	return rights
 }

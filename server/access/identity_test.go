@@ -16,9 +16,9 @@ func TestCredentialLimitsClientIDs(t *testing.T) {
 		report      = auth.Report
 		impersonate = auth.Impersonate
 	)
-	app := serviceAccount("im", "app", "web-7d4f-x2x", "n1")
-	agent := serviceAccount("rollcall-system", "rollcall-agent", "rollcall-agent-8xk", "n1")
-	unbound := serviceAccount("rollcall-system", "rollcall-agent", "", "")
+	app := serviceAccountIdentity("im", "app", "web-7d4f-x2x", "n1")
+	agent := serviceAccountIdentity("rollcall-system", "rollcall-agent", "rollcall-agent-8xk", "n1")
+	unbound := serviceAccountIdentity("rollcall-system", "rollcall-agent", "", "")
 	members := auth.Credentials{Namespace: "im", Presence: "android", Kind: presences.Clients}
 	nodes := auth.Credentials{Namespace: "rollcall-system", Presence: "nodes", Kind: presences.Nodes}
 	foreign := auth.Credentials{Namespace: "im", Presence: "nodes", Kind: presences.Nodes}
@@ -63,21 +63,21 @@ func TestCredentialLimitsClientIDs(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			c := tt.where
 			c.ClientID = tt.client
-			if got := tt.who.narrow(c, tt.has, "rollcall-system"); got != tt.want {
-				t.Errorf("got rights %q, want %q", describe(got), describe(tt.want))
+			if got := tt.who.rightsForClientID(c, tt.has, "rollcall-system"); got != tt.want {
+				t.Errorf("got rights %q, want %q", formatRights(got), formatRights(tt.want))
 			}
 		})
 	}
 }
 
 func TestCertificateGetsNoClusterIdentity(t *testing.T) {
-	who, err := certificate(&x509.Certificate{Subject: pkix.Name{
+	id, err := certificateIdentity(&x509.Certificate{Subject: pkix.Name{
 		CommonName: "system:serviceaccount:im:app", Organization: []string{"system:masters", "two words", "a\nsystem:masters"},
 	}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := who.subject.Value()
+	s := id.subject.Value()
 	if s.user != "certificate:system:serviceaccount:im:app" {
 		t.Errorf("user %q", s.user)
 	}
@@ -85,7 +85,7 @@ func TestCertificateGetsNoClusterIdentity(t *testing.T) {
 	if got := s.groupList(); len(got) != 3 || got[0] != want[0] || got[1] != want[1] || got[2] != want[2] {
 		t.Errorf("groups %q, want %q", got, want)
 	}
-	if _, err := certificate(&x509.Certificate{}); err == nil {
+	if _, err := certificateIdentity(&x509.Certificate{}); err == nil {
 		t.Error("a certificate without a name is accepted")
 	}
 }

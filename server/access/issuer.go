@@ -18,92 +18,91 @@ import (
 
 // +kubebuilder:rbac:urls=/.well-known/openid-configuration;/openid/v1/jwks,verbs=get
 
-// maxKeys limits the size of a JWKS, in bytes.
-const maxKeys = 1 << 20
+const maxJWKSBytes = 1 << 20
 
-// cluster returns the issuer of ServiceAccount tokens. Its keys come from the API server.
-func (a *Access) cluster() (*issuer, error) {
+// newClusterIssuer returns the issuer of ServiceAccount tokens. Its keys come from the API server.
+func (a *Access) newClusterIssuer() (*tokenIssuer, error) {
 	config := rest.CopyConfig(a.cfg.Kubernetes)
 	config.NegotiatedSerializer = scheme.Codecs.WithoutConversion()
 	client, err := rest.UnversionedRESTClientFor(config)
 	if err != nil {
 		return nil, err
 	}
-	fetch := func(ctx context.Context) (published, error) {
+	fetch := func(ctx context.Context) (issuerKeySet, error) {
 		raw, err := client.Get().AbsPath("/.well-known/openid-configuration").Do(ctx).Raw()
 		if err != nil {
-			return published{}, fmt.Errorf("the cluster's issuer: %w", err)
+			return issuerKeySet{}, fmt.Errorf("the cluster's issuer: %w", err)
 		}
-		var of struct {
+		var discovery struct {
 			Issuer string `json:"issuer"`
 		}
-		if err := json.Unmarshal(raw, &of); err != nil || of.Issuer == "" {
-			return published{}, errors.New("the cluster doesn't publish the issuer of its tokens")
+		if err := json.Unmarshal(raw, &discovery); err != nil || discovery.Issuer == "" {
+			return issuerKeySet{}, errors.New("the cluster doesn't publish the issuer of its tokens")
 		}
 		if raw, err = client.Get().AbsPath("/openid/v1/jwks").Do(ctx).Raw(); err != nil {
-			return published{}, fmt.Errorf("the cluster's keys: %w", err)
+			return issuerKeySet{}, fmt.Errorf("the cluster's keys: %w", err)
 		}
 		keys, err := parseKeys(raw)
-		return published{of.Issuer, keys}, err
+		return issuerKeySet{discovery.Issuer, keys}, err
 	}
-	review, err := reviewTokens(a.cfg.Kubernetes, a.cfg.Audience)
+	review, err := newTokenReviewFunc(a.cfg.Kubernetes, a.cfg.Audience)
 	if err != nil {
 		return nil, err
 	}
-	return &issuer{
-		name: "the cluster", keys: a.keysOf("cluster", fetch), audience: a.cfg.Audience, identify: bound,
-		further: newFurther(review, a.cfg.Now, a.cfg.Logger),
+	return &tokenIssuer{
+		displayName: "the cluster", keys: a.newIssuerKeyCache("cluster", fetch), audience: a.cfg.Audience, identify: identifyServiceAccount,
+		additionalIssuers: newAdditionalIssuers(review, a.cfg.Now, a.cfg.Logger),
 	}, nil
 }
 
-func (a *Access) keysOf(label string, fetch func(context.Context) (published, error)) *keys {
-	count := func(err error) {
+func (a *Access) newIssuerKeyCache(label string, fetch func(context.Context) (issuerKeySet, error)) *keyCache {
+	countFetch := func(err error) {
 		outcome := "fetched"
 		if err != nil {
 			outcome = "failed"
 		}
-		a.metrics.fetches.WithLabelValues(label, outcome).Inc()
+		a.metrics.keyFetches.WithLabelValues(label, outcome).Inc()
 	}
 	for _, outcome := range []string{"fetched", "failed"} {
-		a.metrics.fetches.WithLabelValues(label, outcome)
+		a.metrics.keyFetches.WithLabelValues(label, outcome)
 	}
-	return newKeys(fetch, a.cfg.Now, a.cfg.Logger.With("issuer", label), count)
+	return newKeyCache(fetch, a.cfg.Now, a.cfg.Logger.With("issuer", label), countFetch)
 }
 
-// bound returns what a ServiceAccount token proves, including the pod and the node that it is
-// bound to.
-func bound(p payload) (identity, error) {
-	of := func(path ...string) string {
-		at := p.all["kubernetes.io"]
+// identifyServiceAccount returns the identity in a ServiceAccount token, including the pod and the node that
+// the token is bound to.
+func identifyServiceAccount(p verifiedClaims) (identity, error) {
+	claimAt := func(path ...string) string {
+		value := p.raw["kubernetes.io"]
 		for _, name := range path {
-			object, _ := at.(map[string]any)
-			at = object[name]
+			object, _ := value.(map[string]any)
+			value = object[name]
 		}
-		s, _ := at.(string)
+		s, _ := value.(string)
 		return s
 	}
-	namespace, name := of("namespace"), of("serviceaccount", "name")
+	namespace, name := claimAt("namespace"), claimAt("serviceaccount", "name")
 	if namespace == "" || name == "" || p.Subject != "system:serviceaccount:"+namespace+":"+name {
-		return identity{}, &refusal{whyName}
+		return identity{}, &credentialError{reasonInvalidName}
 	}
-	return serviceAccount(namespace, name, of("pod", "name"), of("node", "name")), nil
+	return serviceAccountIdentity(namespace, name, claimAt("pod", "name"), claimAt("node", "name")), nil
 }
 
-// Issuer makes tokens (JWT) for clients outside the cluster. For RBAC their user is "jwt:NAME",
-// and their group "rollcall:jwts".
+// Issuer configures an external issuer of tokens (JWT), for clients outside the cluster. For RBAC, the user
+// of such a client is "jwt:NAME", and its group is "rollcall:jwts".
 type Issuer struct {
 	// Name is the issuer (iss) and Audience the audience (aud) of its tokens. A slash at the
 	// end of Name doesn't matter.
 	Name, Audience string
-	// Also are other names of the same issuer. Their tokens are signed with the same keys.
+	// Also lists aliases of Name. Tokens that name an alias as their issuer are signed with the same keys.
 	Also []string
-	// Keys is where its keys are, as JWKS or PEM: a file, or an https URL. If it is empty, the
-	// discovery document of Name says where, and Name must be an https URL.
+	// Keys is the file or https URL of the issuer's public keys, as JWKS or PEM. If Keys is empty, the URL
+	// comes from the issuer's discovery document, and Name must be an https URL.
 	Keys string
-	// Claim contains the client's name; empty: sub. Groups is the claim with its groups, which
-	// are "jwt:GROUP" for RBAC; empty: none. A dot separates the names of nested objects.
+	// Claim is the claim that contains the client's name; empty: sub. Groups is the claim that contains its
+	// groups, which are "jwt:GROUP" for RBAC; empty: none. A dot separates the names of nested objects.
 	Claim, Groups string
-	// HTTP is for tests; nil: a new client.
+	// HTTP is the client that fetches the keys. Tests replace it; nil: a new client.
 	HTTP *http.Client
 }
 
@@ -121,28 +120,28 @@ func (i *Issuer) validate() error {
 	return nil
 }
 
-func (a *Access) outside(of Issuer) *issuer {
-	fetch := func(ctx context.Context) (published, error) {
-		raw, err := of.read(ctx)
+func (a *Access) newExternalIssuer(config Issuer) *tokenIssuer {
+	fetch := func(ctx context.Context) (issuerKeySet, error) {
+		raw, err := config.readKeys(ctx)
 		if err != nil {
-			return published{}, err
+			return issuerKeySet{}, err
 		}
 		keys, err := parseKeys(raw)
 		if err != nil {
-			return published{}, fmt.Errorf("%s: %w", cmp.Or(of.Keys, of.Name), err)
+			return issuerKeySet{}, fmt.Errorf("%s: %w", cmp.Or(config.Keys, config.Name), err)
 		}
-		return published{of.Name, keys}, nil
+		return issuerKeySet{config.Name, keys}, nil
 	}
-	return &issuer{
-		name: of.Name, also: of.Also, keys: a.keysOf("outside", fetch), audience: of.Audience, identify: of.identify,
+	return &tokenIssuer{
+		displayName: config.Name, aliases: config.Also, keys: a.newIssuerKeyCache("outside", fetch), audience: config.Audience, identify: config.identify,
 	}
 }
 
-func (i *Issuer) read(ctx context.Context) ([]byte, error) {
+func (i *Issuer) readKeys(ctx context.Context) ([]byte, error) {
 	if i.Keys != "" && !strings.HasPrefix(i.Keys, "https://") {
 		return os.ReadFile(i.Keys)
 	}
-	raw, err := i.get(ctx, cmp.Or(i.Keys, strings.TrimSuffix(i.Name, "/")+"/.well-known/openid-configuration"))
+	raw, err := i.httpGet(ctx, cmp.Or(i.Keys, strings.TrimSuffix(i.Name, "/")+"/.well-known/openid-configuration"))
 	if err != nil {
 		return nil, err
 	}
@@ -154,45 +153,45 @@ func (i *Issuer) read(ctx context.Context) ([]byte, error) {
 	if discovery.Keys == "" {
 		return raw, nil
 	}
-	if named := (&issuer{also: i.Also}); !named.called(discovery.Issuer, i.Name) {
+	if aliases := (&tokenIssuer{aliases: i.Also}); !aliases.matchesName(discovery.Issuer, i.Name) {
 		return nil, fmt.Errorf("the discovery document is that of issuer %q, not of %q: correct --jwt-issuer", discovery.Issuer, i.Name)
 	}
 	if !strings.HasPrefix(discovery.Keys, "https://") {
 		return nil, fmt.Errorf("the discovery document names keys at %q, which must be an https URL, otherwise anybody could send other keys", discovery.Keys)
 	}
-	return i.get(ctx, discovery.Keys)
+	return i.httpGet(ctx, discovery.Keys)
 }
 
-func (i *Issuer) get(ctx context.Context, from string) ([]byte, error) {
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, from, http.NoBody)
+func (i *Issuer) httpGet(ctx context.Context, address string) ([]byte, error) {
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, address, http.NoBody)
 	if err != nil {
 		return nil, err
 	}
-	answer, err := i.HTTP.Do(r)
+	response, err := i.HTTP.Do(r)
 	if err != nil {
 		return nil, err
 	}
-	defer answer.Body.Close()
-	if answer.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s answers %s", from, answer.Status)
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("%s answers %s", address, response.Status)
 	}
-	raw, err := io.ReadAll(io.LimitReader(answer.Body, maxKeys+1))
-	if err == nil && len(raw) > maxKeys {
-		err = fmt.Errorf("the JWKS is longer than %d bytes", maxKeys)
+	raw, err := io.ReadAll(io.LimitReader(response.Body, maxJWKSBytes+1))
+	if err == nil && len(raw) > maxJWKSBytes {
+		err = fmt.Errorf("the JWKS is longer than %d bytes", maxJWKSBytes)
 	}
 	return raw, err
 }
 
-func (i *Issuer) identify(p payload) (identity, error) {
-	name, _ := lookUp(p.all, i.Claim).(string)
+func (i *Issuer) identify(p verifiedClaims) (identity, error) {
+	name, _ := lookUpClaim(p.raw, i.Claim).(string)
 	if name == "" {
-		return identity{}, &refusal{whyName}
+		return identity{}, &credentialError{reasonInvalidName}
 	}
 	groups := []string{tokenGroup}
 	if i.Groups != "" {
-		claim := lookUp(p.all, i.Groups)
+		claim := lookUpClaim(p.raw, i.Groups)
 		listed, _ := claim.([]any)
-		if one, ok := claim.(string); ok { // some issuers write a single group like this
+		if one, ok := claim.(string); ok { // some issuers write a single group as a string, not as a list
 			listed = []any{one}
 		}
 		for _, g := range listed {
@@ -201,11 +200,12 @@ func (i *Issuer) identify(p payload) (identity, error) {
 			}
 		}
 	}
-	return identity{subject: newSubject(tokenPrefix+name, groups), names: []string{name}, exact: true}, nil
+	return identity{subject: newSubject(tokenPrefix+name, groups), clientIDs: []string{name}, requiresExactID: true}, nil
 }
 
-// lookUp finds a claim by its name, or else by a path of names.
-func lookUp(claims map[string]any, path string) any {
+// lookUpClaim returns the claim with exactly this name, or else treats the name as a dot-separated path into
+// nested claims.
+func lookUpClaim(claims map[string]any, path string) any {
 	if v, ok := claims[path]; ok {
 		return v
 	}
@@ -214,5 +214,5 @@ func lookUp(claims map[string]any, path string) any {
 		return nil
 	}
 	object, _ := claims[first].(map[string]any)
-	return lookUp(object, rest)
+	return lookUpClaim(object, rest)
 }

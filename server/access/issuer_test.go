@@ -17,8 +17,8 @@ import (
 	"github.com/rollcall-dev/rollcall/server/auth"
 )
 
-// keysAs returns public keys in several formats that people use.
-func keysAs(t *testing.T, public ...jose.JSONWebKey) map[string][]byte {
+// encodeKeys returns public keys in several formats that people use.
+func encodeKeys(t *testing.T, public ...jose.JSONWebKey) map[string][]byte {
 	t.Helper()
 	set, err := json.Marshal(jose.JSONWebKeySet{Keys: public})
 	if err != nil {
@@ -48,25 +48,25 @@ func keysAs(t *testing.T, public ...jose.JSONWebKey) map[string][]byte {
 
 func TestIssuerKeysAreReadInCommonFormats(t *testing.T) {
 	old, s := newSigner(t, "old"), newSigner(t, "new")
-	nameless := s.public()
+	nameless := s.publicKey()
 	nameless.KeyID = ""
-	for _, public := range [][]jose.JSONWebKey{{old.public(), s.public()}, {old.public(), nameless}} {
-		for name, text := range keysAs(t, public...) {
+	for _, public := range [][]jose.JSONWebKey{{old.publicKey(), s.publicKey()}, {old.publicKey(), nameless}} {
+		for name, text := range encodeKeys(t, public...) {
 			t.Run(name, func(t *testing.T) {
 				file := filepath.Join(t.TempDir(), "keys")
 				if err := os.WriteFile(file, text, 0o600); err != nil {
 					t.Fatal(err)
 				}
-				a := verifier(func() time.Time { return time.Unix(noon, 0) })
+				a := newOfflineAccess(func() time.Time { return time.Unix(testUnixTime, 0) })
 				config := Issuer{Name: "https://login.example.org/", Audience: "fleet", Keys: file}
 				if err := config.validate(); err != nil {
 					t.Fatal(err)
 				}
-				a.issuers = []*issuer{a.outside(config)}
+				a.issuers = []*tokenIssuer{a.newExternalIssuer(config)}
 				if err := a.issuers[0].keys.refresh(t.Context()); err != nil {
 					t.Fatal(err)
 				}
-				token := s.sign(t, claims{"iss": "https://login.example.org/", "aud": []string{"fleet", "other"}, "exp": noon + 60, "sub": "car-1"})
+				token := s.sign(t, claims{"iss": "https://login.example.org/", "aud": []string{"fleet", "other"}, "exp": testUnixTime + 60, "sub": "car-1"})
 				if _, err := a.identify(t.Context(), auth.Credentials{Password: []byte(token)}); err != nil {
 					t.Error(err)
 				}
@@ -86,7 +86,7 @@ func TestIssuerAliasesAreAccepted(t *testing.T) {
 		case "/tenant/.well-known/openid-configuration": // it publishes its name with a slash at the end
 			_ = json.NewEncoder(w).Encode(map[string]string{"issuer": site.URL + "/tenant/", "jwks_uri": site.URL + "/keys"})
 		case "/keys":
-			_ = json.NewEncoder(w).Encode(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{s.public()}})
+			_ = json.NewEncoder(w).Encode(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{s.publicKey()}})
 		default:
 			http.NotFound(w, r)
 		}
@@ -106,7 +106,7 @@ func TestIssuerAliasesAreAccepted(t *testing.T) {
 		{issuer: name, iss: name + "/other"},
 		{issuer: name, iss: ""},
 	} {
-		a := verifier(func() time.Time { return time.Unix(noon, 0) })
+		a := newOfflineAccess(func() time.Time { return time.Unix(testUnixTime, 0) })
 		config := Issuer{Name: c.issuer, Audience: "fleet", Keys: c.keys, HTTP: site.Client(), Groups: "groups"}
 		if c.also != "" {
 			config.Also = []string{c.also}
@@ -114,22 +114,22 @@ func TestIssuerAliasesAreAccepted(t *testing.T) {
 		if err := config.validate(); err != nil {
 			t.Fatal(err)
 		}
-		a.issuers = []*issuer{a.outside(config)}
+		a.issuers = []*tokenIssuer{a.newExternalIssuer(config)}
 		if err := a.issuers[0].keys.refresh(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		token := s.sign(t, claims{"iss": c.iss, "aud": "fleet", "exp": noon + 60, "sub": "car-1", "groups": "cars"})
-		who, err := a.identify(t.Context(), auth.Credentials{Password: []byte(token)})
+		token := s.sign(t, claims{"iss": c.iss, "aud": "fleet", "exp": testUnixTime + 60, "sub": "car-1", "groups": "cars"})
+		id, err := a.identify(t.Context(), auth.Credentials{Password: []byte(token)})
 		if (err == nil) != c.want {
 			t.Errorf("issuer %q, iss %q: %v, want %v", c.issuer, c.iss, err, c.want)
 		}
-		if err == nil && who.subject.Value().groupList()[0] != "jwt:cars" {
-			t.Errorf("a groups claim with a single string: got groups %q, want jwt:cars first", who.subject.Value().groupList())
+		if err == nil && id.subject.Value().groupList()[0] != "jwt:cars" {
+			t.Errorf("a groups claim with a single string: got groups %q, want jwt:cars first", id.subject.Value().groupList())
 		}
 	}
 
 	wrong := Issuer{Name: "https://another.example.org", Audience: "fleet", Keys: name + "/.well-known/openid-configuration", HTTP: site.Client()}
-	if _, err := wrong.read(t.Context()); err == nil {
+	if _, err := wrong.readKeys(t.Context()); err == nil {
 		t.Error("the discovery document of another issuer is accepted")
 	}
 }

@@ -21,140 +21,141 @@ import (
 )
 
 const (
-	// refreshEvery is how often keys are fetched. A revoked key is accepted for at most that
+	// keyRefreshInterval is how often keys are fetched. A revoked key is accepted for at most that
 	// long.
-	refreshEvery = 10 * time.Minute
-	// refreshAtMost is the shortest time between two fetches for unknown keys. Any client can
+	keyRefreshInterval = 10 * time.Minute
+	// minKeyRefreshInterval is the shortest time between two fetches for unknown keys. Any client can
 	// name an unknown key in a token, and must not cause a fetch each time.
-	refreshAtMost = 10 * time.Second
-	// After a failed fetch the next one comes after a random time between minRetry and
-	// maxRetry.
-	minRetry, maxRetry = time.Second, time.Minute
-	// fetchWithin limits the time for a fetch.
-	fetchWithin = 10 * time.Second
-	// maxWaiting limits the clients that wait for a fetch, so that they don't use up all
-	// workers that check credentials. Others are told to try again.
-	maxWaiting = 32
+	minKeyRefreshInterval = 10 * time.Second
+	// After a failed fetch, the next fetch comes after a random time between minFetchBackoff and
+	// maxFetchBackoff.
+	minFetchBackoff, maxFetchBackoff = time.Second, time.Minute
+	keyFetchTimeout                  = 10 * time.Second
+	// maxFetchWaiters limits how many clients wait for a fetch, so that they don't use up all workers that
+	// check credentials. Further clients get a temporary error and try again.
+	maxFetchWaiters = 32
 )
 
-// published has the name and the keys that an issuer publishes.
-type published struct {
+// issuerKeySet has the name and the keys that an issuer publishes.
+type issuerKeySet struct {
 	issuer string
 	keys   []jose.JSONWebKey
 }
 
-// keys holds the keys of one issuer. While the issuer can't be reached, the last known keys count.
-type keys struct {
-	fetch   func(context.Context) (published, error)
-	now     func() time.Time
-	log     *slog.Logger
-	fetched func(err error) // for counting
+// keyCache holds the public keys of one issuer. While the issuer is unreachable, the last fetched keys stay
+// valid.
+type keyCache struct {
+	fetch      func(context.Context) (issuerKeySet, error)
+	now        func() time.Time
+	log        *slog.Logger
+	countFetch func(err error) // updates the metric
 
-	asked chan struct{} // holds a value if a token has named an unknown key
+	refreshRequested chan struct{} // holds a value if a token has named an unknown key
 
-	mu        sync.Mutex
-	known     *published    // nil: they were never fetched
-	attempted time.Time     // when the last fetch ended
-	failed    bool          // the last fetch has failed
-	next      chan struct{} // closed and replaced when a fetch ends
-	waiting   int           // how many clients wait for next
+	mu              sync.Mutex
+	keySet          *issuerKeySet // nil until the first successful fetch
+	lastFetchAt     time.Time     // when the last fetch ended
+	lastFetchFailed bool
+	fetchDone       chan struct{} // closed and replaced when a fetch ends
+	fetchWaiters    int           // how many clients wait for fetchDone
 }
 
-func newKeys(fetch func(context.Context) (published, error), now func() time.Time, log *slog.Logger, fetched func(error)) *keys {
-	return &keys{fetch: fetch, now: now, log: log, fetched: fetched, asked: make(chan struct{}, 1), next: make(chan struct{})}
+func newKeyCache(fetch func(context.Context) (issuerKeySet, error), now func() time.Time, log *slog.Logger, countFetch func(error)) *keyCache {
+	return &keyCache{fetch: fetch, now: now, log: log, countFetch: countFetch, refreshRequested: make(chan struct{}, 1), fetchDone: make(chan struct{})}
 }
 
 // run fetches keys until the context ends.
-func (k *keys) run(ctx context.Context) error {
+func (k *keyCache) run(ctx context.Context) error {
 	for failures := 0; ctx.Err() == nil; {
-		wait := refreshEvery
+		wait := keyRefreshInterval
 		if err := k.refresh(ctx); err != nil && ctx.Err() == nil {
 			k.log.Warn("Can't fetch the keys of a token issuer, using the last known ones", "error", err)
-			wait = rand.N(min(minRetry<<min(failures, 10), maxRetry)) + minRetry/2
+			wait = rand.N(min(minFetchBackoff<<min(failures, 10), maxFetchBackoff)) + minFetchBackoff/2
 			failures++
 		} else {
 			failures = 0
 		}
-		again := time.NewTimer(wait)
+		timer := time.NewTimer(wait)
 		select {
 		case <-ctx.Done():
-		case <-again.C:
-		case <-k.asked:
+		case <-timer.C:
+		case <-k.refreshRequested:
 		}
-		again.Stop()
+		timer.Stop()
 	}
 	return nil
 }
 
-func (k *keys) refresh(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, fetchWithin)
+func (k *keyCache) refresh(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, keyFetchTimeout)
 	defer cancel()
 	p, err := k.fetch(ctx)
-	k.fetched(err)
+	k.countFetch(err)
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.attempted, k.failed = k.now(), err != nil
+	k.lastFetchAt, k.lastFetchFailed = k.now(), err != nil
 	if err == nil {
-		k.known = &p
+		k.keySet = &p
 	}
 	select {
-	case <-k.asked: // this fetch answers it
+	case <-k.refreshRequested: // this fetch satisfies the pending request
 	default:
 	}
-	close(k.next)
-	k.next = make(chan struct{})
+	close(k.fetchDone)
+	k.fetchDone = make(chan struct{})
 	return err
 }
 
-func (k *keys) loaded() bool {
+func (k *keyCache) hasKeys() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.known != nil
+	return k.keySet != nil
 }
 
-// errKeys means that this package can't find out now whether a key belongs to the issuer.
-var errKeys = errors.New("the issuer's keys cannot be fetched now")
+// errKeysUnavailable is a temporary error: the package can't check at the moment whether a key belongs to the
+// issuer.
+var errKeysUnavailable = errors.New("the issuer's keys cannot be fetched now")
 
-// issuer returns the name that the issuer publishes.
-func (k *keys) issuer(ctx context.Context) (string, error) {
-	if _, err := k.find(ctx, func(published) bool { return true }); err != nil {
+// issuerName returns the name that the issuer publishes.
+func (k *keyCache) issuerName(ctx context.Context) (string, error) {
+	if _, err := k.findOrAwaitFetch(ctx, func(issuerKeySet) bool { return true }); err != nil {
 		return "", err
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.known.issuer, nil
+	return k.keySet.issuer, nil
 }
 
-// byID returns the keys that may have signed a token with this key ID, or all keys if the ID
+// keysByID returns the keys that may have signed a token with this key ID, or all keys if the ID
 // is empty. If it finds none, it waits for another fetch.
-func (k *keys) byID(ctx context.Context, id string) ([]jose.JSONWebKey, error) {
+func (k *keyCache) keysByID(ctx context.Context, id string) ([]jose.JSONWebKey, error) {
 	var found []jose.JSONWebKey
-	_, err := k.find(ctx, func(p published) bool {
-		found = p.byID(id)
+	_, err := k.findOrAwaitFetch(ctx, func(p issuerKeySet) bool {
+		found = p.keysByID(id)
 		return len(found) > 0
 	})
 	if len(found) == 0 && err == nil {
-		found = k.current(id)
+		found = k.cachedKeysByID(id)
 	}
 	return found, err
 }
 
-// current does the same without another fetch. If no key has the ID, it returns the keys without
-// an ID.
-func (k *keys) current(id string) []jose.JSONWebKey {
+// cachedKeysByID is like keysByID, but never waits for a fetch. If no key has the ID, it returns the keys
+// without an ID.
+func (k *keyCache) cachedKeysByID(id string) []jose.JSONWebKey {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.known == nil {
+	if k.keySet == nil {
 		return nil
 	}
-	if found := k.known.byID(id); len(found) > 0 {
+	if found := k.keySet.keysByID(id); len(found) > 0 {
 		return found
 	}
-	return slices.DeleteFunc(slices.Clone(k.known.keys), func(key jose.JSONWebKey) bool { return key.KeyID != "" })
+	return slices.DeleteFunc(slices.Clone(k.keySet.keys), func(key jose.JSONWebKey) bool { return key.KeyID != "" })
 }
 
-// byID returns the keys with an ID, or all keys if the ID is empty.
-func (p published) byID(id string) []jose.JSONWebKey {
+// keysByID returns the keys with an ID, or all keys if the ID is empty.
+func (p issuerKeySet) keysByID(id string) []jose.JSONWebKey {
 	var found []jose.JSONWebKey
 	for _, key := range p.keys {
 		if id == "" || key.KeyID == id {
@@ -164,40 +165,40 @@ func (p published) byID(id string) []jose.JSONWebKey {
 	return found
 }
 
-// find reports whether has returns true for what the issuer has published. If it returns false,
-// and another fetch may help, find waits for that fetch.
-func (k *keys) find(ctx context.Context, has func(published) bool) (bool, error) {
-	for fresh := false; ; fresh = true {
+// findOrAwaitFetch reports whether match returns true for the issuer's key set. If match returns false and
+// another fetch may help, findOrAwaitFetch waits for that fetch and calls match again.
+func (k *keyCache) findOrAwaitFetch(ctx context.Context, match func(issuerKeySet) bool) (bool, error) {
+	for hasWaited := false; ; hasWaited = true {
 		k.mu.Lock()
-		ok := k.known != nil && has(*k.known)
-		settled := fresh || !k.attempted.IsZero() && k.now().Sub(k.attempted) < refreshAtMost
-		failed, next := k.failed || k.known == nil, k.next
-		crowded := k.waiting >= maxWaiting
-		if !ok && !settled && !crowded {
-			k.waiting++
-			timing.Wake(k.asked)
+		ok := k.keySet != nil && match(*k.keySet)
+		fetchedRecently := hasWaited || !k.lastFetchAt.IsZero() && k.now().Sub(k.lastFetchAt) < minKeyRefreshInterval
+		failed, fetchDone := k.lastFetchFailed || k.keySet == nil, k.fetchDone
+		tooManyWaiters := k.fetchWaiters >= maxFetchWaiters
+		if !ok && !fetchedRecently && !tooManyWaiters {
+			k.fetchWaiters++
+			timing.Wake(k.refreshRequested)
 		}
 		k.mu.Unlock()
 		switch {
 		case ok:
 			return true, nil
-		case settled && !failed:
+		case fetchedRecently && !failed:
 			return false, nil
-		case settled, crowded, !k.wait(ctx, next):
-			return false, errKeys
+		case fetchedRecently, tooManyWaiters, !k.awaitFetch(ctx, fetchDone):
+			return false, errKeysUnavailable
 		}
 	}
 }
 
-// wait waits for the end of a fetch. It returns false if the context ends first.
-func (k *keys) wait(ctx context.Context, next <-chan struct{}) bool {
+// awaitFetch waits for the end of a fetch. It returns false if the context ends first.
+func (k *keyCache) awaitFetch(ctx context.Context, fetchDone <-chan struct{}) bool {
 	defer func() {
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		k.waiting--
+		k.fetchWaiters--
 	}()
 	select {
-	case <-next:
+	case <-fetchDone:
 		return true
 	case <-ctx.Done():
 		return false
@@ -226,9 +227,9 @@ func parseKeys(raw []byte) ([]jose.JSONWebKey, error) {
 		set.Keys = append(set.Keys, raw)
 	}
 	var usable []jose.JSONWebKey
-	for _, one := range set.Keys {
+	for _, rawKey := range set.Keys {
 		var key jose.JSONWebKey
-		if key.UnmarshalJSON(one) == nil && key.Valid() && key.IsPublic() && key.Use != "enc" {
+		if key.UnmarshalJSON(rawKey) == nil && key.Valid() && key.IsPublic() && key.Use != "enc" {
 			usable = append(usable, key)
 		}
 	}

@@ -15,56 +15,56 @@ import (
 	"github.com/rollcall-dev/rollcall/server/auth"
 )
 
-// publisher is an issuer that changes its keys and may be down.
-type publisher struct {
-	mu      sync.Mutex
-	keys    []jose.JSONWebKey
-	away    bool
-	fetches int
+// fakeKeyEndpoint serves the keys of an issuer. Tests can rotate the keys and take the endpoint down.
+type fakeKeyEndpoint struct {
+	mu         sync.Mutex
+	keys       []jose.JSONWebKey
+	isDown     bool
+	fetchCount int
 }
 
-func (p *publisher) fetch(context.Context) (published, error) {
+func (p *fakeKeyEndpoint) fetch(context.Context) (issuerKeySet, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.fetches++
-	if p.away {
-		return published{}, errors.New("away")
+	p.fetchCount++
+	if p.isDown {
+		return issuerKeySet{}, errors.New("away")
 	}
-	return published{testIssuer, p.keys}, nil
+	return issuerKeySet{testIssuer, p.keys}, nil
 }
 
-func (p *publisher) set(away bool, keys ...jose.JSONWebKey) {
+func (p *fakeKeyEndpoint) set(isDown bool, keys ...jose.JSONWebKey) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.away, p.keys = away, keys
+	p.isDown, p.keys = isDown, keys
 }
 
-func (p *publisher) asked() int {
+func (p *fakeKeyEndpoint) fetches() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.fetches
+	return p.fetchCount
 }
 
 func TestRotatedIssuerKeysAreFetched(t *testing.T) {
 	first, second, third := newSigner(t, "k1"), newSigner(t, "k2"), newSigner(t, "k3")
 	synctest.Test(t, func(t *testing.T) {
-		p := &publisher{keys: []jose.JSONWebKey{first.public()}}
-		k := newKeys(p.fetch, time.Now, slog.New(slog.DiscardHandler), func(error) {})
-		a := verifier(time.Now, &issuer{name: "test", keys: k, audience: "rollcall", identify: bound})
+		p := &fakeKeyEndpoint{keys: []jose.JSONWebKey{first.publicKey()}}
+		k := newKeyCache(p.fetch, time.Now, slog.New(slog.DiscardHandler), func(error) {})
+		a := newOfflineAccess(time.Now, &tokenIssuer{displayName: "test", keys: k, audience: "rollcall", identify: identifyServiceAccount})
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
 		go func() { ended <- k.run(ctx) }()
-		try := func(s *signer) error {
+		try := func(s *tokenSigner) error {
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 			defer cancel()
 			now := time.Now().Unix()
-			token := s.sign(t, usual(claims{"exp": now + 3600, "nbf": now, "iat": now}))
+			token := s.sign(t, podClaims(claims{"exp": now + 3600, "nbf": now, "iat": now}))
 			_, err := a.identify(ctx, auth.Credentials{Password: []byte(token)})
 			return err
 		}
 		check := func(what string, err error, want error) {
 			t.Helper()
-			if r := (*refusal)(nil); errors.As(err, &r) {
+			if r := (*credentialError)(nil); errors.As(err, &r) {
 				err = errRefused
 			}
 			if !errors.Is(err, want) {
@@ -74,25 +74,25 @@ func TestRotatedIssuerKeysAreFetched(t *testing.T) {
 
 		check("the first key", try(first), nil)
 		check("an unknown key, right after a fetch", try(third), errRefused)
-		if n := p.asked(); n != 1 {
+		if n := p.fetches(); n != 1 {
 			t.Errorf("fetched the keys %d times, want once", n)
 		}
-		time.Sleep(refreshAtMost)
-		p.set(false, first.public(), second.public())
+		time.Sleep(minKeyRefreshInterval)
+		p.set(false, first.publicKey(), second.publicKey())
 		check("a new key", try(second), nil)
 		for range 100 {
 			check("an unknown key", try(third), errRefused)
 		}
-		if n := p.asked(); n != 2 {
+		if n := p.fetches(); n != 2 {
 			t.Errorf("fetched the keys %d times after many unknown ones, want twice", n)
 		}
 
 		p.set(true)
-		time.Sleep(refreshEvery + refreshAtMost)
+		time.Sleep(keyRefreshInterval + minKeyRefreshInterval)
 		check("a known key while the issuer is away", try(first), nil)
-		check("an unknown key while the issuer is away", try(third), errKeys)
-		p.set(false, second.public())
-		time.Sleep(2 * maxRetry)
+		check("an unknown key while the issuer is away", try(third), errKeysUnavailable)
+		p.set(false, second.publicKey())
+		time.Sleep(2 * maxFetchBackoff)
 		check("a key that the issuer has removed", try(first), errRefused)
 		check("a key that the issuer has kept", try(second), nil)
 		cancel()
@@ -111,45 +111,45 @@ func TestHungIssuerDelaysFewLogins(t *testing.T) {
 	known, stranger := newSigner(t, "k1"), newSigner(t, "k2")
 	synctest.Test(t, func(t *testing.T) {
 		var hangs atomic.Bool
-		k := newKeys(func(ctx context.Context) (published, error) {
+		k := newKeyCache(func(ctx context.Context) (issuerKeySet, error) {
 			if hangs.Load() {
 				<-ctx.Done()
-				return published{}, ctx.Err()
+				return issuerKeySet{}, ctx.Err()
 			}
-			return published{testIssuer, []jose.JSONWebKey{known.public()}}, nil
+			return issuerKeySet{testIssuer, []jose.JSONWebKey{known.publicKey()}}, nil
 		}, time.Now, slog.New(slog.DiscardHandler), func(error) {})
-		a := verifier(time.Now, &issuer{name: "test", keys: k, audience: "rollcall", identify: bound})
+		a := newOfflineAccess(time.Now, &tokenIssuer{displayName: "test", keys: k, audience: "rollcall", identify: identifyServiceAccount})
 		go func() { _ = k.run(t.Context()) }()
-		time.Sleep(refreshAtMost)
+		time.Sleep(minKeyRefreshInterval)
 		hangs.Store(true)
 		now := time.Now().Unix()
-		show := func(s *signer) error {
+		show := func(s *tokenSigner) error {
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 			defer cancel()
-			_, err := a.identify(ctx, auth.Credentials{Password: []byte(s.sign(t, usual(claims{"exp": now + 3600, "nbf": now, "iat": now})))})
+			_, err := a.identify(ctx, auth.Credentials{Password: []byte(s.sign(t, podClaims(claims{"exp": now + 3600, "nbf": now, "iat": now})))})
 			return err
 		}
 		var waiting atomic.Int64
-		for range 4 * maxWaiting {
+		for range 4 * maxFetchWaiters {
 			waiting.Add(1)
 			go func() {
 				defer waiting.Add(-1)
-				if err := show(stranger); !errors.Is(err, errKeys) {
-					t.Errorf("an unknown key: got error %v, want %v", err, errKeys)
+				if err := show(stranger); !errors.Is(err, errKeysUnavailable) {
+					t.Errorf("an unknown key: got error %v, want %v", err, errKeysUnavailable)
 				}
 			}()
 		}
 		synctest.Wait()
-		if n := waiting.Load(); n != maxWaiting {
-			t.Errorf("%d clients wait for new keys, want %d", n, maxWaiting)
+		if n := waiting.Load(); n != maxFetchWaiters {
+			t.Errorf("%d clients wait for new keys, want %d", n, maxFetchWaiters)
 		}
 		if err := show(known); err != nil {
 			t.Errorf("a known key: %v", err)
 		}
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if k.waiting != 0 {
-			t.Errorf("%d clients are counted as waiting, want none", k.waiting)
+		if k.fetchWaiters != 0 {
+			t.Errorf("%d clients are counted as waiting, want none", k.fetchWaiters)
 		}
 	})
 }
@@ -157,15 +157,15 @@ func TestHungIssuerDelaysFewLogins(t *testing.T) {
 func TestUnreachableIssuerIsTemporaryError(t *testing.T) {
 	s := newSigner(t, "k1")
 	synctest.Test(t, func(t *testing.T) {
-		p := &publisher{away: true}
-		k := newKeys(p.fetch, time.Now, slog.New(slog.DiscardHandler), func(error) {})
-		a := verifier(time.Now, &issuer{name: "test", keys: k, audience: "rollcall", identify: bound})
+		p := &fakeKeyEndpoint{isDown: true}
+		k := newKeyCache(p.fetch, time.Now, slog.New(slog.DiscardHandler), func(error) {})
+		a := newOfflineAccess(time.Now, &tokenIssuer{displayName: "test", keys: k, audience: "rollcall", identify: identifyServiceAccount})
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go func() { _ = k.run(ctx) }()
-		_, err := a.identify(t.Context(), auth.Credentials{Password: []byte(s.sign(t, usual(nil)))})
-		if !errors.Is(err, errKeys) {
-			t.Errorf("got error %v, want %v", err, errKeys)
+		_, err := a.identify(t.Context(), auth.Credentials{Password: []byte(s.sign(t, podClaims(nil)))})
+		if !errors.Is(err, errKeysUnavailable) {
+			t.Errorf("got error %v, want %v", err, errKeysUnavailable)
 		}
 	})
 }

@@ -2,28 +2,28 @@ package access
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// why is the reason for refusing a credential. It is a label of a metric.
-type why string
+// refusalReason is the reason for refusing a credential. It is a label of a metric.
+type refusalReason string
 
 const (
-	whyNobodys   why = "nobodys"
-	whyMalformed why = "malformed"
-	whySignature why = "signature"
-	whyAudience  why = "audience"
-	whyExpired   why = "expired"
-	whyNotYet    why = "not-yet"
-	whyName      why = "name"
+	reasonUnknownIssuer refusalReason = "nobodys"
+	reasonMalformed     refusalReason = "malformed"
+	reasonBadSignature  refusalReason = "signature"
+	reasonWrongAudience refusalReason = "audience"
+	reasonExpired       refusalReason = "expired"
+	reasonNotYetValid   refusalReason = "not-yet"
+	reasonInvalidName   refusalReason = "name"
 )
 
-// refusal is the error for a credential that will never be accepted.
-type refusal struct{ why why }
+// credentialError is the permanent error for a credential that will never be accepted.
+type credentialError struct{ reason refusalReason }
 
-func (r *refusal) Error() string { return "refused: " + string(r.why) }
+func (r *credentialError) Error() string { return "refused: " + string(r.reason) }
 
 type metrics struct {
-	refusals *prometheus.CounterVec
-	reviews  *prometheus.CounterVec
-	fetches  *prometheus.CounterVec
+	refusals      *prometheus.CounterVec
+	accessReviews *prometheus.CounterVec
+	keyFetches    *prometheus.CounterVec
 }
 
 func newMetrics(reg prometheus.Registerer) *metrics {
@@ -31,20 +31,20 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		refusals: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "rollcall_access_refusals_total", Help: "Refused credentials, by reason.",
 		}, []string{"reason"}),
-		reviews: prometheus.NewCounterVec(prometheus.CounterOpts{
+		accessReviews: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "rollcall_access_reviews_total",
 			Help: "Permissions compared with the API server, by outcome. If they are different, the API server's answer counts.",
 		}, []string{"outcome"}),
-		fetches: prometheus.NewCounterVec(prometheus.CounterOpts{
+		keyFetches: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "rollcall_access_key_fetches_total", Help: "Downloads of issuers' public keys, by issuer and outcome.",
 		}, []string{"issuer", "outcome"}),
 	}
-	for _, w := range []why{whyNobodys, whyMalformed, whySignature, whyAudience, whyExpired, whyNotYet, whyName} {
+	for _, w := range []refusalReason{reasonUnknownIssuer, reasonMalformed, reasonBadSignature, reasonWrongAudience, reasonExpired, reasonNotYetValid, reasonInvalidName} {
 		m.refusals.WithLabelValues(string(w))
 	}
 	for _, o := range []string{reviewSame, reviewDifferent, reviewFailed} {
-		m.reviews.WithLabelValues(o)
+		m.accessReviews.WithLabelValues(o)
 	}
-	reg.MustRegister(m.refusals, m.reviews, m.fetches)
+	reg.MustRegister(m.refusals, m.accessReviews, m.keyFetches)
 	return m
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/rollcall-dev/rollcall/server/presences"
 )
 
-// subjects are like those of common identity providers: up to 255 ASCII characters.
-var subjects = []string{
+// realisticSubjects resemble the sub claims of common identity providers: up to 255 ASCII characters.
+var realisticSubjects = []string{
 	"auth0|5f7c8ec7", "google-oauth2|10769150350006150715113082367", "alice@example.com", "https://id.example.com/users/7?a=b#c",
 	"0f3c1b9e-7e5d-4a53-9d41-0d1f6a4b7c20", "Alice Smith", " ", "repo:example/app:ref:refs/heads/main", "spiffe://example.com/ns/im/sa/app",
 	"a/b", "+", "#", "%2F", `a\b"c`, "system:serviceaccount:im:app", strings.Repeat("s", 255),
@@ -20,48 +20,48 @@ var subjects = []string{
 
 func TestTokenAllowsItsSubjectAsClientID(t *testing.T) {
 	s := newSigner(t, "k1")
-	a := verifier(func() time.Time { return time.Unix(noon, 0) })
+	a := newOfflineAccess(func() time.Time { return time.Unix(testUnixTime, 0) })
 	config := Issuer{Name: "https://login.example.org", Audience: "fleet", Keys: "keys"}
 	if err := config.validate(); err != nil {
 		t.Fatal(err)
 	}
-	outside := a.outside(config)
-	outside.keys = always(t, config.Name, s.public())
-	a.issuers = []*issuer{outside}
-	for _, sub := range subjects {
-		token := s.sign(t, claims{"iss": config.Name, "aud": "fleet", "exp": noon + 60, "sub": sub})
-		who, err := a.identify(t.Context(), auth.Credentials{Password: []byte(token)})
+	outside := a.newExternalIssuer(config)
+	outside.keys = staticKeyCache(t, config.Name, s.publicKey())
+	a.issuers = []*tokenIssuer{outside}
+	for _, sub := range realisticSubjects {
+		token := s.sign(t, claims{"iss": config.Name, "aud": "fleet", "exp": testUnixTime + 60, "sub": sub})
+		id, err := a.identify(t.Context(), auth.Credentials{Password: []byte(token)})
 		if err != nil {
 			t.Errorf("%q: %v", sub, err)
 			continue
 		}
 		c := auth.Credentials{Namespace: "im", Presence: "phone", Kind: presences.Clients, ClientID: sub}
-		if got := who.narrow(c, auth.Connect, "rollcall-system"); got != auth.Connect || who.subject.Value().user != "jwt:"+sub {
-			t.Errorf("sub %q has the rights %q as %q, want connect with the prefix jwt:", sub, describe(got), who.subject.Value().user)
+		if got := id.rightsForClientID(c, auth.Connect, "rollcall-system"); got != auth.Connect || id.subject.Value().user != "jwt:"+sub {
+			t.Errorf("sub %q has the rights %q as %q, want connect with the prefix jwt:", sub, formatRights(got), id.subject.Value().user)
 		}
 	}
 }
 
 func TestExternalCredentialAllowsOnlyItsOwnClientID(t *testing.T) {
-	token, err := (&Issuer{Claim: "sub"}).identify(payload{all: map[string]any{"sub": "alice"}})
+	token, err := (&Issuer{Claim: "sub"}).identify(verifiedClaims{raw: map[string]any{"sub": "alice"}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	shown, err := certificate(&x509.Certificate{Subject: pkix.Name{CommonName: "alice"}})
+	shown, err := certificateIdentity(&x509.Certificate{Subject: pkix.Name{CommonName: "alice"}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	for kind, who := range map[string]identity{"token": token, "certificate": shown} {
-		if !who.proves("alice") {
+	for kind, id := range map[string]identity{"token": token, "certificate": shown} {
+		if !id.provesClientID("alice") {
 			t.Errorf("a %s doesn't prove its own name", kind)
 		}
 		for _, other := range []string{"alice.smith", "alice-1", "alice:phone", "Alice", "alice ", ""} {
-			if who.proves(other) {
+			if id.provesClientID(other) {
 				t.Errorf("the %s of alice proves the client ID %q", kind, other)
 			}
 		}
-		who.exact = false // as with --id-suffixes
-		if !who.proves("alice:phone") || who.proves("alicesmith") {
+		id.requiresExactID = false // as with --id-suffixes
+		if !id.provesClientID("alice:phone") || id.provesClientID("alicesmith") {
 			t.Errorf("with --id-suffixes, a %s must prove alice:phone, and not alicesmith", kind)
 		}
 	}

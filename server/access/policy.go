@@ -12,83 +12,83 @@ import (
 
 // The API group and the resource of Rollcall's permissions.
 const (
-	group       = "rollcall.dev"
-	resource    = "presences"
-	subresource = "clients"
+	apiGroup        = "rollcall.dev"
+	rbacResource    = "presences"
+	rbacSubresource = "clients"
 )
 
-// verbs are the names of the rights in RBAC.
-var verbs = []struct {
+// rbacVerbs maps each RBAC verb to the right that it grants.
+var rbacVerbs = []struct {
 	name  string
 	right auth.Rights
 }{
 	{"connect", auth.Connect}, {"watch", auth.Watch}, {"report", auth.Report}, {"impersonate", auth.Impersonate},
 }
 
-// maxAnswers limits how many answers a policy remembers.
-const maxAnswers = 1 << 16
+// maxCachedRights limits the entries in rbacPolicy.rightsCache.
+const maxCachedRights = 1 << 16
 
-// policy is the part of a cluster's RBAC rules that is about presences/clients. It answers like
-// kube-apiserver, which a property test checks. It is safe for concurrent use.
-type policy struct {
+// rbacPolicy holds the cluster's RBAC rules for presences/clients. It evaluates them like kube-apiserver,
+// which a property test checks. It is safe for concurrent use.
+type rbacPolicy struct {
 	mu    sync.RWMutex
-	roles map[roleKey][]rule
-	// bindings by namespace and name. Those of the whole cluster have the namespace "".
-	bindings map[string]map[string]binding
-	// answers since the last change.
-	answers map[question]auth.Rights
+	roles map[roleKey][]policyRule
+	// bindings is indexed by namespace and then by name. ClusterRoleBindings have the namespace "".
+	bindings map[string]map[string]roleBinding
+	// rightsCache holds evaluated queries. Every change of a role or binding clears it.
+	rightsCache map[rightsQuery]auth.Rights
 }
 
 // roleKey identifies a Role, or a ClusterRole if the namespace is empty.
 type roleKey struct{ namespace, name string }
 
-type rule struct {
-	rights auth.Rights
-	names  []string // of Presences; empty: all
+type policyRule struct {
+	rights        auth.Rights
+	presenceNames []string // empty: all Presences
 }
 
-type binding struct {
+type roleBinding struct {
 	role     roleKey
 	subjects []rbacv1.Subject
 }
 
-func newPolicy() *policy {
-	return &policy{roles: map[roleKey][]rule{}, bindings: map[string]map[string]binding{}, answers: map[question]auth.Rights{}}
+func newRBACPolicy() *rbacPolicy {
+	return &rbacPolicy{roles: map[roleKey][]policyRule{}, bindings: map[string]map[string]roleBinding{}, rightsCache: map[rightsQuery]auth.Rights{}}
 }
 
-// put takes a new or changed role or binding.
-func (p *policy) put(object any) {
+// putObject adds or updates a role or a binding.
+func (p *rbacPolicy) putObject(object any) {
 	switch o := object.(type) {
 	case *rbacv1.Role:
 		p.putRole(roleKey{o.Namespace, o.Name}, o.Rules)
 	case *rbacv1.ClusterRole:
 		p.putRole(roleKey{"", o.Name}, o.Rules)
 	case *rbacv1.RoleBinding:
-		p.bind(o.Namespace, o.Name, o.RoleRef, o.Subjects)
+		p.putBinding(o.Namespace, o.Name, o.RoleRef, o.Subjects)
 	case *rbacv1.ClusterRoleBinding:
-		p.bind("", o.Name, o.RoleRef, o.Subjects)
+		p.putBinding("", o.Name, o.RoleRef, o.Subjects)
 	}
 }
 
-// remove takes a deleted role or binding.
-func (p *policy) remove(object any) {
+// removeObject removes a deleted role or binding.
+func (p *rbacPolicy) removeObject(object any) {
 	switch o := object.(type) {
 	case *rbacv1.Role:
 		p.putRole(roleKey{o.Namespace, o.Name}, nil)
 	case *rbacv1.ClusterRole:
 		p.putRole(roleKey{"", o.Name}, nil)
 	case *rbacv1.RoleBinding:
-		p.unbind(o.Namespace, o.Name)
+		p.removeBinding(o.Namespace, o.Name)
 	case *rbacv1.ClusterRoleBinding:
-		p.unbind("", o.Name)
+		p.removeBinding("", o.Name)
 	}
 }
 
-func (p *policy) putRole(key roleKey, rules []rbacv1.PolicyRule) {
-	var relevant []rule
+func (p *rbacPolicy) putRole(key roleKey, rules []rbacv1.PolicyRule) {
+	var relevant []policyRule
 	for i := range rules {
-		if rights := rightsOf(&rules[i]); rights != 0 {
-			relevant = append(relevant, rule{rights, slices.Clone(rules[i].ResourceNames)})
+		if rights := rightsOfRule(&rules[i]); rights != 0 {
+			relevant = append(relevant, policyRule{rights, slices.Clone(rules[i].ResourceNames)})
 		}
 	}
 	p.mu.Lock()
@@ -101,10 +101,10 @@ func (p *policy) putRole(key roleKey, rules []rbacv1.PolicyRule) {
 	} else {
 		p.roles[key] = relevant
 	}
-	clear(p.answers)
+	clear(p.rightsCache)
 }
 
-func (p *policy) bind(namespace, name string, ref rbacv1.RoleRef, subjects []rbacv1.Subject) {
+func (p *rbacPolicy) putBinding(namespace, name string, ref rbacv1.RoleRef, subjects []rbacv1.Subject) {
 	var role roleKey
 	switch {
 	case ref.Kind == "ClusterRole":
@@ -112,29 +112,29 @@ func (p *policy) bind(namespace, name string, ref rbacv1.RoleRef, subjects []rba
 	case ref.Kind == "Role" && namespace != "":
 		role = roleKey{namespace, ref.Name}
 	default:
-		p.unbind(namespace, name)
+		p.removeBinding(namespace, name)
 		return
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.bindings[namespace] == nil {
-		p.bindings[namespace] = map[string]binding{}
+		p.bindings[namespace] = map[string]roleBinding{}
 	}
-	p.bindings[namespace][name] = binding{role, slices.Clone(subjects)}
-	clear(p.answers)
+	p.bindings[namespace][name] = roleBinding{role, slices.Clone(subjects)}
+	clear(p.rightsCache)
 }
 
-func (p *policy) unbind(namespace, name string) {
+func (p *rbacPolicy) removeBinding(namespace, name string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.bindings[namespace], name)
-	clear(p.answers)
+	clear(p.rightsCache)
 }
 
-// rights answers a question.
-func (p *policy) rights(q question) auth.Rights {
+// rights returns the rights that the RBAC rules grant for a query, and caches the result.
+func (p *rbacPolicy) rights(q rightsQuery) auth.Rights {
 	p.mu.RLock()
-	r, ok := p.answers[q]
+	r, ok := p.rightsCache[q]
 	p.mu.RUnlock()
 	if ok {
 		return r
@@ -142,24 +142,24 @@ func (p *policy) rights(q question) auth.Rights {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	r = p.evaluate(q)
-	if len(p.answers) >= maxAnswers {
-		clear(p.answers)
+	if len(p.rightsCache) >= maxCachedRights {
+		clear(p.rightsCache)
 	}
-	p.answers[q] = r
+	p.rightsCache[q] = r
 	return r
 }
 
-func (p *policy) evaluate(q question) auth.Rights {
+func (p *rbacPolicy) evaluate(q rightsQuery) auth.Rights {
 	user, groups := q.subject.Value().user, q.subject.Value().groupList()
 	var rights auth.Rights
 	for _, namespace := range []string{"", q.namespace} {
 		for _, b := range p.bindings[namespace] {
 			rules := p.roles[b.role]
-			if len(rules) == 0 || !slices.ContainsFunc(b.subjects, func(s rbacv1.Subject) bool { return applies(s, namespace, user, groups) }) {
+			if len(rules) == 0 || !slices.ContainsFunc(b.subjects, func(s rbacv1.Subject) bool { return subjectMatches(s, namespace, user, groups) }) {
 				continue
 			}
 			for _, r := range rules {
-				if len(r.names) == 0 || slices.Contains(r.names, q.presence) {
+				if len(r.presenceNames) == 0 || slices.Contains(r.presenceNames, q.presence) {
 					rights |= r.rights
 				}
 			}
@@ -168,9 +168,9 @@ func (p *policy) evaluate(q question) auth.Rights {
 	return rights
 }
 
-// applies reports whether a subject of a binding includes a user. namespace is that of the
+// subjectMatches reports whether a subject of a binding includes a user. namespace is that of the
 // binding.
-func applies(s rbacv1.Subject, namespace, user string, groups []string) bool {
+func subjectMatches(s rbacv1.Subject, namespace, user string, groups []string) bool {
 	switch s.Kind {
 	case rbacv1.UserKind:
 		return s.Name == user
@@ -185,27 +185,27 @@ func applies(s rbacv1.Subject, namespace, user string, groups []string) bool {
 	return false
 }
 
-// rightsOf returns the rights on presences/clients that a rule grants.
-func rightsOf(r *rbacv1.PolicyRule) auth.Rights {
-	one := func(all []string, names ...string) bool {
+// rightsOfRule returns the rights on presences/clients that a rule grants.
+func rightsOfRule(r *rbacv1.PolicyRule) auth.Rights {
+	containsAny := func(all []string, names ...string) bool {
 		return slices.ContainsFunc(all, func(s string) bool { return slices.Contains(names, s) })
 	}
-	if !one(r.APIGroups, rbacv1.APIGroupAll, group) ||
-		!one(r.Resources, rbacv1.ResourceAll, resource+"/"+subresource, "*/"+subresource) {
+	if !containsAny(r.APIGroups, rbacv1.APIGroupAll, apiGroup) ||
+		!containsAny(r.Resources, rbacv1.ResourceAll, rbacResource+"/"+rbacSubresource, "*/"+rbacSubresource) {
 		return 0
 	}
 	var rights auth.Rights
-	for _, v := range verbs {
-		if one(r.Verbs, rbacv1.VerbAll, v.name) {
+	for _, v := range rbacVerbs {
+		if containsAny(r.Verbs, rbacv1.VerbAll, v.name) {
 			rights |= v.right
 		}
 	}
 	return rights
 }
 
-func describe(r auth.Rights) string {
+func formatRights(r auth.Rights) string {
 	var names []string
-	for _, v := range verbs {
+	for _, v := range rbacVerbs {
 		if r.Has(v.right) {
 			names = append(names, v.name)
 		}

@@ -16,12 +16,12 @@ import (
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 
-func pick[T any](r *rand.Rand, all ...T) T { return all[r.IntN(len(all))] }
+func pickOne[T any](r *rand.Rand, all ...T) T { return all[r.IntN(len(all))] }
 
-func some[T any](r *rand.Rand, most int, all ...T) []T {
-	l := make([]T, r.IntN(most)+1)
+func pickSome[T any](r *rand.Rand, maxCount int, all ...T) []T {
+	l := make([]T, r.IntN(maxCount)+1)
 	for i := range l {
-		l[i] = pick(r, all...)
+		l[i] = pickOne(r, all...)
 	}
 	return l
 }
@@ -30,12 +30,12 @@ func randomRules(r *rand.Rand) []rbacv1.PolicyRule {
 	rules := make([]rbacv1.PolicyRule, r.IntN(3))
 	for i := range rules {
 		rules[i] = rbacv1.PolicyRule{
-			APIGroups: some(r, 2, "rollcall.dev", "*", "", "apps", "rollcall.dev"),
-			Resources: some(r, 2, "presences/clients", "presences", "*/clients", "*", "presences/*", "presences/status", "*/status", "presences/clients"),
-			Verbs:     some(r, 3, "connect", "watch", "report", "impersonate", "*", "get"),
+			APIGroups: pickSome(r, 2, "rollcall.dev", "*", "", "apps", "rollcall.dev"),
+			Resources: pickSome(r, 2, "presences/clients", "presences", "*/clients", "*", "presences/*", "presences/status", "*/status", "presences/clients"),
+			Verbs:     pickSome(r, 3, "connect", "watch", "report", "impersonate", "*", "get"),
 		}
 		if r.IntN(2) == 0 {
-			rules[i].ResourceNames = some(r, 2, "android", "ios", "*", "")
+			rules[i].ResourceNames = pickSome(r, 2, "android", "ios", "*", "")
 		}
 	}
 	return rules
@@ -44,73 +44,73 @@ func randomRules(r *rand.Rand) []rbacv1.PolicyRule {
 func randomSubjects(r *rand.Rand, namespaces []string) []rbacv1.Subject {
 	l := make([]rbacv1.Subject, r.IntN(3))
 	for i := range l {
-		switch pick(r, rbacv1.UserKind, rbacv1.GroupKind, rbacv1.ServiceAccountKind) {
+		switch pickOne(r, rbacv1.UserKind, rbacv1.GroupKind, rbacv1.ServiceAccountKind) {
 		case rbacv1.UserKind:
 			l[i] = rbacv1.Subject{Kind: rbacv1.UserKind, APIGroup: rbacv1.GroupName,
-				Name: pick(r, "certificate:car-1", "system:serviceaccount:"+pick(r, namespaces...)+":app", "app")}
+				Name: pickOne(r, "certificate:car-1", "system:serviceaccount:"+pickOne(r, namespaces...)+":app", "app")}
 		case rbacv1.GroupKind:
 			l[i] = rbacv1.Subject{Kind: rbacv1.GroupKind, APIGroup: rbacv1.GroupName,
-				Name: pick(r, "system:serviceaccounts", "system:serviceaccounts:"+pick(r, namespaces...), certificateGroup, "system:authenticated")}
+				Name: pickOne(r, "system:serviceaccounts", "system:serviceaccounts:"+pickOne(r, namespaces...), certificateGroup, "system:authenticated")}
 		default:
-			l[i] = rbacv1.Subject{Kind: rbacv1.ServiceAccountKind, Name: pick(r, "app", "other"), Namespace: pick(r, namespaces...)}
+			l[i] = rbacv1.Subject{Kind: rbacv1.ServiceAccountKind, Name: pickOne(r, "app", "other"), Namespace: pickOne(r, namespaces...)}
 		}
 	}
 	return l
 }
 
-// made has the objects that a test has created in the API server.
-type made struct {
-	t      *testing.T
-	client *rbacclient.RbacV1Client
-	policy *policy
-	names  int
+// rbacFixture creates roles and bindings both in the API server and in a local rbacPolicy.
+type rbacFixture struct {
+	t           *testing.T
+	client      *rbacclient.RbacV1Client
+	policy      *rbacPolicy
+	nameCounter int
 }
 
-func (m *made) meta(namespace string) metav1.ObjectMeta {
-	m.names++
-	return metav1.ObjectMeta{Namespace: namespace, Name: fmt.Sprintf("access-%d", m.names)}
+func (m *rbacFixture) nextObjectMeta(namespace string) metav1.ObjectMeta {
+	m.nameCounter++
+	return metav1.ObjectMeta{Namespace: namespace, Name: fmt.Sprintf("access-%d", m.nameCounter)}
 }
 
-func (m *made) must(o any, err error) {
+func (m *rbacFixture) mustPut(o any, err error) {
 	m.t.Helper()
 	if err != nil {
 		m.t.Fatal(err)
 	}
-	m.policy.put(o)
+	m.policy.putObject(o)
 }
 
-func (m *made) role(namespace string, rules []rbacv1.PolicyRule) rbacv1.RoleRef {
+func (m *rbacFixture) createRole(namespace string, rules []rbacv1.PolicyRule) rbacv1.RoleRef {
 	if namespace == "" {
-		o, err := m.client.ClusterRoles().Create(m.t.Context(), &rbacv1.ClusterRole{ObjectMeta: m.meta(""), Rules: rules}, metav1.CreateOptions{})
-		m.must(o, err)
+		o, err := m.client.ClusterRoles().Create(m.t.Context(), &rbacv1.ClusterRole{ObjectMeta: m.nextObjectMeta(""), Rules: rules}, metav1.CreateOptions{})
+		m.mustPut(o, err)
 		return rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: o.Name}
 	}
-	o, err := m.client.Roles(namespace).Create(m.t.Context(), &rbacv1.Role{ObjectMeta: m.meta(namespace), Rules: rules}, metav1.CreateOptions{})
-	m.must(o, err)
+	o, err := m.client.Roles(namespace).Create(m.t.Context(), &rbacv1.Role{ObjectMeta: m.nextObjectMeta(namespace), Rules: rules}, metav1.CreateOptions{})
+	m.mustPut(o, err)
 	return rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: o.Name}
 }
 
-func (m *made) bind(namespace string, to rbacv1.RoleRef, subjects []rbacv1.Subject) {
+func (m *rbacFixture) createBinding(namespace string, to rbacv1.RoleRef, subjects []rbacv1.Subject) {
 	if namespace == "" {
-		o, err := m.client.ClusterRoleBindings().Create(m.t.Context(), &rbacv1.ClusterRoleBinding{ObjectMeta: m.meta(""), RoleRef: to, Subjects: subjects}, metav1.CreateOptions{})
-		m.must(o, err)
+		o, err := m.client.ClusterRoleBindings().Create(m.t.Context(), &rbacv1.ClusterRoleBinding{ObjectMeta: m.nextObjectMeta(""), RoleRef: to, Subjects: subjects}, metav1.CreateOptions{})
+		m.mustPut(o, err)
 		return
 	}
-	o, err := m.client.RoleBindings(namespace).Create(m.t.Context(), &rbacv1.RoleBinding{ObjectMeta: m.meta(namespace), RoleRef: to, Subjects: subjects}, metav1.CreateOptions{})
-	m.must(o, err)
+	o, err := m.client.RoleBindings(namespace).Create(m.t.Context(), &rbacv1.RoleBinding{ObjectMeta: m.nextObjectMeta(namespace), RoleRef: to, Subjects: subjects}, metav1.CreateOptions{})
+	m.mustPut(o, err)
 }
 
-// settled waits until the API server's authorizer has seen all changes. It watches the four
-// kinds of objects separately.
-func (m *made) settled(ask ask, namespace string) {
+// awaitAuthorizerSync waits until the API server's authorizer has seen all changes. The authorizer watches
+// the four kinds of RBAC objects separately.
+func (m *rbacFixture) awaitAuthorizerSync(checkAccess checkAccessFunc, namespace string) {
 	m.t.Helper()
-	all := []rbacv1.PolicyRule{{APIGroups: []string{group}, Resources: []string{resource + "/" + subresource}, Verbs: []string{"connect"}}}
+	all := []rbacv1.PolicyRule{{APIGroups: []string{apiGroup}, Resources: []string{rbacResource + "/" + rbacSubresource}, Verbs: []string{"connect"}}}
 	for _, ns := range []string{"", namespace} {
-		who := fmt.Sprintf("marker-%s-%d", ns, m.names)
-		m.bind(ns, m.role(ns, all), []rbacv1.Subject{{Kind: rbacv1.UserKind, APIGroup: rbacv1.GroupName, Name: who}})
-		q := question{newSubject(who, nil), namespace, "android"}
+		user := fmt.Sprintf("marker-%s-%d", ns, m.nameCounter)
+		m.createBinding(ns, m.createRole(ns, all), []rbacv1.Subject{{Kind: rbacv1.UserKind, APIGroup: rbacv1.GroupName, Name: user}})
+		q := rightsQuery{newSubject(user, nil), namespace, "android"}
 		err := wait.PollUntilContextTimeout(m.t.Context(), 10*time.Millisecond, 30*time.Second, true, func(ctx context.Context) (bool, error) {
-			return ask(ctx, q, "connect")
+			return checkAccess(ctx, q, "connect")
 		})
 		if err != nil {
 			m.t.Fatalf("the API server does not take up the roles: %v", err)
@@ -124,7 +124,7 @@ func TestPolicyMatchesAPIServer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ask, err := askAPI(cp.AdminConfig())
+	ask, err := newSubjectAccessReviewFunc(cp.AdminConfig())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -132,29 +132,29 @@ func TestPolicyMatchesAPIServer(t *testing.T) {
 	t.Logf("seed %d", seed)
 	r := rand.New(rand.NewPCG(seed, 0))
 	namespaces := []string{cp.Namespace(t, "access"), cp.Namespace(t, "access")}
-	m := &made{t: t, client: client, policy: newPolicy()}
+	m := &rbacFixture{t: t, client: client, policy: newRBACPolicy()}
 	for range 40 {
-		namespace := pick(r, "", namespaces[0], namespaces[1])
-		ref := m.role(pick(r, "", namespace), randomRules(r))
+		namespace := pickOne(r, "", namespaces[0], namespaces[1])
+		ref := m.createRole(pickOne(r, "", namespace), randomRules(r))
 		if r.IntN(10) == 0 {
 			ref.Name = "not-there"
 		}
-		m.bind(namespace, ref, randomSubjects(r, namespaces))
+		m.createBinding(namespace, ref, randomSubjects(r, namespaces))
 	}
-	m.settled(ask, namespaces[0])
-	m.settled(ask, namespaces[1])
+	m.awaitAuthorizerSync(ask, namespaces[0])
+	m.awaitAuthorizerSync(ask, namespaces[1])
 
 	asked, allowed := 0, 0
 	for _, namespace := range append(namespaces, "elsewhere") {
 		for _, presence := range []string{"android", "ios", "web"} {
 			for _, s := range []subjectHandle{
-				serviceAccount(namespaces[0], "app", "", "").subject, serviceAccount(namespaces[1], "app", "", "").subject,
-				serviceAccount(namespaces[1], "other", "", "").subject, newSubject("certificate:car-1", []string{certificateGroup}),
+				serviceAccountIdentity(namespaces[0], "app", "", "").subject, serviceAccountIdentity(namespaces[1], "app", "", "").subject,
+				serviceAccountIdentity(namespaces[1], "other", "", "").subject, newSubject("certificate:car-1", []string{certificateGroup}),
 				newSubject("app", nil),
 			} {
-				q := question{s, namespace, presence}
+				q := rightsQuery{s, namespace, presence}
 				has := m.policy.rights(q)
-				for _, v := range verbs {
+				for _, v := range rbacVerbs {
 					want, err := ask(t.Context(), q, v.name)
 					if err != nil {
 						t.Fatal(err)
@@ -177,44 +177,44 @@ func TestPolicyMatchesAPIServer(t *testing.T) {
 
 func TestPolicyFollowsRBACChanges(t *testing.T) {
 	role := &rbacv1.ClusterRole{ObjectMeta: metav1.ObjectMeta{Name: "client"}, Rules: []rbacv1.PolicyRule{
-		{APIGroups: []string{group}, Resources: []string{"presences/clients"}, Verbs: []string{"connect"}, ResourceNames: []string{"android"}},
+		{APIGroups: []string{apiGroup}, Resources: []string{"presences/clients"}, Verbs: []string{"connect"}, ResourceNames: []string{"android"}},
 	}}
 	binding := &rbacv1.RoleBinding{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "app"}, RoleRef: rbacv1.RoleRef{Kind: "ClusterRole", Name: "client"},
 		Subjects: []rbacv1.Subject{{Kind: rbacv1.ServiceAccountKind, Name: "app"}},
 	}
-	p := newPolicy()
-	q := question{serviceAccount("im", "app", "", "").subject, "im", "android"}
+	p := newRBACPolicy()
+	q := rightsQuery{serviceAccountIdentity("im", "app", "", "").subject, "im", "android"}
 	check := func(when string, want auth.Rights) {
 		t.Helper()
 		if got := p.rights(q); got != want {
-			t.Errorf("%s: %q, want %q", when, describe(got), describe(want))
+			t.Errorf("%s: %q, want %q", when, formatRights(got), formatRights(want))
 		}
 	}
 	check("without a role", 0)
-	p.put(binding)
+	p.putObject(binding)
 	check("with a binding to a missing role", 0)
-	p.put(role)
+	p.putObject(role)
 	check("with a role and a binding", auth.Connect)
 	more := role.DeepCopy()
 	more.Rules[0].Verbs = append(more.Rules[0].Verbs, "watch")
-	p.put(more)
+	p.putObject(more)
 	check("after the role got another verb", auth.Connect|auth.Watch)
-	other := question{q.subject, "im", "ios"}
+	other := rightsQuery{q.subject, "im", "ios"}
 	if got := p.rights(other); got != 0 {
-		t.Errorf("on another Presence: got rights %q, want none", describe(got))
+		t.Errorf("on another Presence: got rights %q, want none", formatRights(got))
 	}
-	p.remove(binding)
+	p.removeObject(binding)
 	check("without the binding", 0)
 }
 
 func BenchmarkPolicyRights(b *testing.B) {
-	p := newPolicy()
-	p.putRole(roleKey{"", "client"}, []rbacv1.PolicyRule{{APIGroups: []string{group}, Resources: []string{"presences/clients"}, Verbs: []string{"connect"}}})
+	p := newRBACPolicy()
+	p.putRole(roleKey{"", "client"}, []rbacv1.PolicyRule{{APIGroups: []string{apiGroup}, Resources: []string{"presences/clients"}, Verbs: []string{"connect"}}})
 	for i := range 1000 {
-		p.bind("im", fmt.Sprint("b", i), rbacv1.RoleRef{Kind: "ClusterRole", Name: "client"}, []rbacv1.Subject{{Kind: rbacv1.ServiceAccountKind, Name: fmt.Sprint("app", i)}})
+		p.putBinding("im", fmt.Sprint("b", i), rbacv1.RoleRef{Kind: "ClusterRole", Name: "client"}, []rbacv1.Subject{{Kind: rbacv1.ServiceAccountKind, Name: fmt.Sprint("app", i)}})
 	}
-	q := question{serviceAccount("im", "app1", "", "").subject, "im", "android"}
+	q := rightsQuery{serviceAccountIdentity("im", "app1", "", "").subject, "im", "android"}
 	b.ReportAllocs()
 	for b.Loop() {
 		p.rights(q)

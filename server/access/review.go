@@ -19,171 +19,168 @@ import (
 // +kubebuilder:rbac:groups=authorization.k8s.io,resources=subjectaccessreviews,verbs=create
 
 const (
-	// reviewEvery is the time between two questions to the API server. Each question needs one
-	// request per right.
-	reviewEvery = 200 * time.Millisecond
-	// reviewAgain is how long an answer counts.
-	reviewAgain = 10 * time.Minute
-	// reviewSettles is how long answers may differ only because one side doesn't know the last
-	// change yet.
-	reviewSettles = 2 * time.Second
-	// maxReviews limits how many answers are remembered. For further questions, only the
-	// rights that were read from RBAC count.
-	maxReviews = 1 << 14
+	// reviewInterval is the time between two reviews. Each review sends one SubjectAccessReview for each
+	// right.
+	reviewInterval = 200 * time.Millisecond
+	// reviewTTL is how long the result of a review is used before the review is repeated.
+	reviewTTL = 10 * time.Minute
+	// reviewRecheckDelay is how long to wait before repeating a review whose result differs from the local
+	// rights. For a short time, the two may differ only because one side hasn't seen the last RBAC change.
+	reviewRecheckDelay = 2 * time.Second
+	// maxCachedReviews limits the cached review results. Further queries use only the locally evaluated RBAC
+	// rules.
+	maxCachedReviews = 1 << 14
 )
 
-// Outcomes of a review, for a label.
+// The values of the label "outcome" in the metric of reviews.
 const (
 	reviewSame      = "same"
 	reviewDifferent = "different"
 	reviewFailed    = "failed"
 )
 
-// ask asks the API server whether a subject has a right.
-type ask func(ctx context.Context, q question, verb string) (bool, error)
+// checkAccessFunc asks the API server whether a subject has a right.
+type checkAccessFunc func(ctx context.Context, q rightsQuery, verb string) (bool, error)
 
-// reviews asks the API server in the background for the same rights that were read from RBAC.
-// Its answer may differ, because it may have other authorizers than RBAC, or because of a bug
-// here.
-type reviews struct {
-	ask     ask
-	local   func(question) auth.Rights
-	now     func() time.Time
-	log     *slog.Logger
-	metrics *metrics
-	queue   workqueue.TypedRateLimitingInterface[question]
+// accessReviewer compares the locally evaluated rights with the API server's answer, in the background. The
+// two may differ because the API server has other authorizers than RBAC, or because of a bug in this package.
+type accessReviewer struct {
+	checkAccess checkAccessFunc
+	localRights func(rightsQuery) auth.Rights
+	now         func() time.Time
+	log         *slog.Logger
+	metrics     *metrics
+	queue       workqueue.TypedRateLimitingInterface[rightsQuery]
 
-	mu    sync.Mutex
-	known map[question]*review
+	mu      sync.Mutex
+	results map[rightsQuery]*reviewResult
 }
 
-type review struct {
-	// remote has the rights that the API server has answered. local has the rights that were
-	// read from RBAC at that time. at is that time; zero: there is no answer yet.
-	local, remote auth.Rights
-	at            time.Time
-	// doubted: local and remote have differed, so the question is asked again.
-	doubted bool
-	used    time.Time
-	queued  bool
+type reviewResult struct {
+	// apiRights is the API server's answer, and localRights is the result of the local RBAC evaluation at the
+	// same time. reviewedAt is that time; zero: there is no answer yet.
+	localRights, apiRights auth.Rights
+	reviewedAt             time.Time
+	// needsRecheck reports whether the two sides have differed once, so that the review is repeated.
+	needsRecheck bool
+	lastUsedAt   time.Time
+	isQueued     bool
 }
 
-func newReviews(ask ask, local func(question) auth.Rights, a *Access) *reviews {
-	return &reviews{
-		ask: ask, local: local, now: a.cfg.Now, log: a.cfg.Logger, metrics: a.metrics,
-		queue: workqueue.NewTypedRateLimitingQueue(workqueue.NewTypedItemExponentialFailureRateLimiter[question](time.Second, time.Minute)),
-		known: map[question]*review{},
+func newAccessReviewer(checkAccess checkAccessFunc, local func(rightsQuery) auth.Rights, a *Access) *accessReviewer {
+	return &accessReviewer{
+		checkAccess: checkAccess, localRights: local, now: a.cfg.Now, log: a.cfg.Logger, metrics: a.metrics,
+		queue:   workqueue.NewTypedRateLimitingQueue(workqueue.NewTypedItemExponentialFailureRateLimiter[rightsQuery](time.Second, time.Minute)),
+		results: map[rightsQuery]*reviewResult{},
 	}
 }
 
-// correct returns the API server's answer, if there is one and the RBAC rules haven't changed
-// since. Otherwise it returns local, the rights that were read from RBAC. It doesn't wait for the
-// API server.
-func (r *reviews) correct(q question, local auth.Rights) auth.Rights {
+// effectiveRights returns the API server's answer, if there is one and the RBAC rules haven't changed since.
+// Otherwise it returns local, the locally evaluated rights. It doesn't wait for the API server.
+func (r *accessReviewer) effectiveRights(q rightsQuery, local auth.Rights) auth.Rights {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := r.now()
-	v := r.known[q]
+	v := r.results[q]
 	if v == nil {
-		if len(r.known) >= maxReviews && !r.prune(now) {
+		if len(r.results) >= maxCachedReviews && !r.prune(now) {
 			return local
 		}
-		v = &review{}
-		r.known[q] = v
+		v = &reviewResult{}
+		r.results[q] = v
 	}
-	v.used = now
-	if v.at.IsZero() || v.local != local || now.Sub(v.at) >= reviewAgain {
-		if !v.queued {
-			v.queued = true
+	v.lastUsedAt = now
+	if v.reviewedAt.IsZero() || v.localRights != local || now.Sub(v.reviewedAt) >= reviewTTL {
+		if !v.isQueued {
+			v.isQueued = true
 			r.queue.Add(q)
 		}
 	}
-	if v.at.IsZero() || v.local != local {
+	if v.reviewedAt.IsZero() || v.localRights != local {
 		return local
 	}
-	return v.remote
+	return v.apiRights
 }
 
-// prune forgets answers that weren't used for reviewAgain. It reports whether there is room for
-// another one.
-func (r *reviews) prune(now time.Time) bool {
-	for q, v := range r.known {
-		if !v.queued && now.Sub(v.used) >= reviewAgain {
-			delete(r.known, q)
+// prune removes results that weren't used for reviewTTL. It reports whether there is room for another result.
+func (r *accessReviewer) prune(now time.Time) bool {
+	for q, v := range r.results {
+		if !v.isQueued && now.Sub(v.lastUsedAt) >= reviewTTL {
+			delete(r.results, q)
 		}
 	}
-	return len(r.known) < maxReviews
+	return len(r.results) < maxCachedReviews
 }
 
-// run asks the API server until the context ends.
-func (r *reviews) run(ctx context.Context) error {
+// run works through the queue of reviews until the context ends.
+func (r *accessReviewer) run(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, r.queue.ShutDown)
 	defer stop()
-	pace := time.NewTicker(reviewEvery)
-	defer pace.Stop()
+	ticker := time.NewTicker(reviewInterval)
+	defer ticker.Stop()
 	for {
-		q, end := r.queue.Get()
-		if end {
+		q, shutdown := r.queue.Get()
+		if shutdown {
 			return nil
 		}
 		select {
 		case <-ctx.Done():
-		case <-pace.C:
-			r.next(ctx, q)
+		case <-ticker.C:
+			r.review(ctx, q)
 		}
 		r.queue.Done(q)
 	}
 }
 
-func (r *reviews) next(ctx context.Context, q question) {
-	local := r.local(q)
-	remote, err := r.fetch(ctx, q)
+func (r *accessReviewer) review(ctx context.Context, q rightsQuery) {
+	local := r.localRights(q)
+	remote, err := r.fetchRights(ctx, q)
 	if err != nil {
 		if ctx.Err() == nil {
-			r.metrics.reviews.WithLabelValues(reviewFailed).Inc()
+			r.metrics.accessReviews.WithLabelValues(reviewFailed).Inc()
 			r.log.Debug("Can't ask the Kubernetes API for rights, trying again", "user", q.subject.Value().user, "error", err)
 			r.queue.AddRateLimited(q)
 		}
 		return
 	}
 	r.queue.Forget(q)
-	if !r.settle(q, local, remote) {
-		r.queue.AddAfter(q, reviewSettles)
+	if !r.recordResult(q, local, remote) {
+		r.queue.AddAfter(q, reviewRecheckDelay)
 	}
 }
 
-// settle takes an answer. It returns false if the question must be asked again: the answers
-// differ for the first time, or the RBAC rules have changed.
-func (r *reviews) settle(q question, local, remote auth.Rights) bool {
-	after := r.local(q)
+// recordResult stores the API server's answer. It returns false if the review must be repeated: the two sides
+// differ for the first time, or the RBAC rules have changed meanwhile.
+func (r *accessReviewer) recordResult(q rightsQuery, local, remote auth.Rights) bool {
+	localNow := r.localRights(q)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	v := r.known[q]
+	v := r.results[q]
 	if v == nil {
 		return true
 	}
-	standing := !v.at.IsZero() && v.local == local && v.remote == remote
-	if after != local || local != remote && !v.doubted && !standing {
-		v.doubted = true
+	isUnchanged := !v.reviewedAt.IsZero() && v.localRights == local && v.apiRights == remote
+	if localNow != local || local != remote && !v.needsRecheck && !isUnchanged {
+		v.needsRecheck = true
 		return false
 	}
 	if local != remote {
-		r.metrics.reviews.WithLabelValues(reviewDifferent).Inc()
-		if !standing {
+		r.metrics.accessReviews.WithLabelValues(reviewDifferent).Inc()
+		if !isUnchanged {
 			r.log.Warn("The Kubernetes API grants other rights than the RBAC rules say. Its answer counts",
-				"user", q.subject.Value().user, "presence", q.namespace+"/"+q.presence, "here", describe(local), "there", describe(remote))
+				"user", q.subject.Value().user, "presence", q.namespace+"/"+q.presence, "here", formatRights(local), "there", formatRights(remote))
 		}
 	} else {
-		r.metrics.reviews.WithLabelValues(reviewSame).Inc()
+		r.metrics.accessReviews.WithLabelValues(reviewSame).Inc()
 	}
-	v.local, v.remote, v.at, v.doubted, v.queued = local, remote, r.now(), false, false
+	v.localRights, v.apiRights, v.reviewedAt, v.needsRecheck, v.isQueued = local, remote, r.now(), false, false
 	return true
 }
 
-func (r *reviews) fetch(ctx context.Context, q question) (auth.Rights, error) {
+func (r *accessReviewer) fetchRights(ctx context.Context, q rightsQuery) (auth.Rights, error) {
 	var rights auth.Rights
-	for _, v := range verbs {
-		allowed, err := r.ask(ctx, q, v.name)
+	for _, v := range rbacVerbs {
+		allowed, err := r.checkAccess(ctx, q, v.name)
 		if err != nil {
 			return 0, err
 		}
@@ -194,34 +191,34 @@ func (r *reviews) fetch(ctx context.Context, q question) (auth.Rights, error) {
 	return rights, nil
 }
 
-// reviewWithin limits the time for a request.
-const reviewWithin = 5 * time.Second
+// reviewTimeout limits one TokenReview or SubjectAccessReview request.
+const reviewTimeout = 5 * time.Second
 
-// askAPI returns an ask that uses SubjectAccessReview.
-func askAPI(config *rest.Config) (ask, error) {
+// newSubjectAccessReviewFunc returns a checkAccessFunc that sends a SubjectAccessReview.
+func newSubjectAccessReviewFunc(config *rest.Config) (checkAccessFunc, error) {
 	client, err := authorizationclient.NewForConfig(config)
 	if err != nil {
 		return nil, err
 	}
-	return func(ctx context.Context, q question, verb string) (bool, error) {
-		ctx, cancel := context.WithTimeout(ctx, reviewWithin)
+	return func(ctx context.Context, q rightsQuery, verb string) (bool, error) {
+		ctx, cancel := context.WithTimeout(ctx, reviewTimeout)
 		defer cancel()
 		s := q.subject.Value()
-		answer, err := client.SubjectAccessReviews().Create(ctx, &authorizationv1.SubjectAccessReview{
+		response, err := client.SubjectAccessReviews().Create(ctx, &authorizationv1.SubjectAccessReview{
 			Spec: authorizationv1.SubjectAccessReviewSpec{
 				User: s.user, Groups: s.groupList(),
 				ResourceAttributes: &authorizationv1.ResourceAttributes{
-					Namespace: q.namespace, Verb: verb, Group: group, Version: "v1alpha1",
-					Resource: resource, Subresource: subresource, Name: q.presence,
+					Namespace: q.namespace, Verb: verb, Group: apiGroup, Version: "v1alpha1",
+					Resource: rbacResource, Subresource: rbacSubresource, Name: q.presence,
 				},
 			},
 		}, metav1.CreateOptions{})
 		if err != nil {
 			return false, err
 		}
-		if !answer.Status.Allowed && answer.Status.EvaluationError != "" {
-			return false, errors.New(answer.Status.EvaluationError)
+		if !response.Status.Allowed && response.Status.EvaluationError != "" {
+			return false, errors.New(response.Status.EvaluationError)
 		}
-		return answer.Status.Allowed, nil
+		return response.Status.Allowed, nil
 	}, nil
 }

@@ -19,39 +19,39 @@ import (
 	"github.com/rollcall-dev/rollcall/server/presences"
 )
 
-// android is the only Presence.
-type android struct{}
+// androidPresence implements server.Presences with the single Presence im/android.
+type androidPresence struct{}
 
-func (android) Lookup(namespace, name string) (presences.Presence, bool) {
+func (androidPresence) Lookup(namespace, name string) (presences.Presence, bool) {
 	return presences.Presence{Kind: presences.Clients, MinInterval: time.Second, MaxInterval: time.Minute, Grace: time.Second},
 		namespace == "im" && name == "android"
 }
 
 func TestDeletedRoleBindingEndsPodSession(t *testing.T) {
 	t.Parallel()
-	in := install(t)
+	cluster := startCluster(t)
 	etcd := storetest.Start(t)
 	st, err := store.Open(t.Context(), store.Config{Endpoints: etcd.Endpoints(), Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry()})
-	in.must(err)
+	cluster.mustSucceed(err)
 	defer st.Close()
 	s, err := server.New(server.Config{
 		Name: "a", Namespace: "rollcall-system", Incarnation: "a.1", Listen: "127.0.0.1:0", Capacity: 10,
-		Store: st, Presences: android{}, Authenticator: in.Access, RevalidateEvery: 50 * time.Millisecond,
+		Store: st, Presences: androidPresence{}, Authenticator: cluster.Access, RevalidateEvery: 50 * time.Millisecond,
 		Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
 	})
-	in.must(err)
+	cluster.mustSucceed(err)
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() { ended <- s.Run(ctx) }()
-	defer func() { cancel(); in.must(<-ended) }()
-	in.eventually("the server is ready", func() bool { return s.Ready() == nil })
+	defer func() { cancel(); cluster.mustSucceed(<-ended) }()
+	cluster.eventually("the server is ready", func() bool { return s.Ready() == nil })
 
-	token := in.token("im", "app", "app-7d4f-x2x", "n1", "rollcall")
-	in.bind("im", "rollcall-client", rbacv1.Subject{Kind: rbacv1.ServiceAccountKind, Name: "app", Namespace: "im"})
+	token := cluster.podToken("im", "app", "app-7d4f-x2x", "n1", "rollcall")
+	cluster.bindRole("im", "rollcall-client", rbacv1.Subject{Kind: rbacv1.ServiceAccountKind, Name: "app", Namespace: "im"})
 	gone := make(chan byte, 1)
 	connect := func(id string) (byte, error) {
 		conn, err := net.Dial("tcp", s.Addr().String())
-		in.must(err)
+		cluster.mustSucceed(err)
 		t.Cleanup(func() { conn.Close() })
 		c := paho.NewClient(paho.ClientConfig{
 			Conn:               packets.NewThreadSafeConn(conn),
@@ -65,12 +65,12 @@ func TestDeletedRoleBindingEndsPodSession(t *testing.T) {
 		}
 		return ack.ReasonCode, err
 	}
-	in.eventually("the pod may connect", func() bool { _, err := connect("app-7d4f-x2x"); return err == nil })
+	cluster.eventually("the pod may connect", func() bool { _, err := connect("app-7d4f-x2x"); return err == nil })
 	if code, err := connect("another"); err == nil || code != packets.ConnackNotAuthorized {
 		t.Errorf("with another client ID: got code %#x and error %v, want not authorized", code, err)
 	}
 
-	in.must(in.client.RbacV1().RoleBindings("im").Delete(t.Context(), "rollcall-client", metav1.DeleteOptions{}))
+	cluster.mustSucceed(cluster.client.RbacV1().RoleBindings("im").Delete(t.Context(), "rollcall-client", metav1.DeleteOptions{}))
 	select {
 	case code := <-gone:
 		if code != packets.DisconnectNotAuthorized {

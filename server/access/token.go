@@ -13,118 +13,117 @@ import (
 	"github.com/rollcall-dev/rollcall/server/auth"
 )
 
-// leeway is how much clocks may differ.
-const leeway = 30 * time.Second
+// clockSkewLeeway is how much the clocks of an issuer and this server may differ.
+const clockSkewLeeway = 30 * time.Second
 
-// algorithms has the signature algorithms that tokens may use. None of them uses a shared
+// allowedAlgorithms has the signature algorithms that tokens may use. None of them uses a shared
 // secret.
-var algorithms = []jose.SignatureAlgorithm{
+var allowedAlgorithms = []jose.SignatureAlgorithm{
 	jose.RS256, jose.RS384, jose.RS512, jose.PS256, jose.PS384, jose.PS512,
 	jose.ES256, jose.ES384, jose.ES512, jose.EdDSA,
 }
 
-// issuer makes tokens.
-type issuer struct {
-	name     string // for messages
-	keys     *keys
-	audience string
-	// identify returns what a verified token proves.
-	identify func(payload) (identity, error)
-	// also are other names (iss) of the same issuer.
-	also []string
-	// further are other issuers of the cluster; nil: this issuer isn't the cluster.
-	further *further
+// tokenIssuer verifies the tokens of one issuer.
+type tokenIssuer struct {
+	displayName string // for error messages
+	keys        *keyCache
+	audience    string
+	// identify returns the identity in the claims of a verified token.
+	identify func(verifiedClaims) (identity, error)
+	// aliases are other names (iss) of the same issuer.
+	aliases []string
+	// additionalIssuers is set only for the cluster's own issuer.
+	additionalIssuers *additionalIssuers
 }
 
-// called reports whether iss, the issuer in a token, is this issuer. name is the name that the
-// issuer publishes. Some identity providers write a slash at the end in only one of these
-// places.
-func (i *issuer) called(iss, name string) bool {
+// matchesName reports whether iss, the issuer claim of a token, names this issuer. name is the name that the
+// issuer publishes. Some identity providers write a slash at the end in only one of these places.
+func (i *tokenIssuer) matchesName(iss, name string) bool {
 	same := func(name string) bool { return strings.TrimSuffix(name, "/") == strings.TrimSuffix(iss, "/") }
-	return iss != "" && (same(name) || slices.ContainsFunc(i.also, same))
+	return iss != "" && (same(name) || slices.ContainsFunc(i.aliases, same))
 }
 
-// payload is a verified token: the registered claims, and all claims.
-type payload struct {
+// verifiedClaims holds the registered claims of a verified token, and all its claims as a map.
+type verifiedClaims struct {
 	jwt.Claims
-	all map[string]any
+	raw map[string]any
 }
 
-// errNobodys means that none of the issuers here can have issued the credential.
-var errNobodys = &refusal{whyNobodys}
+// errUnknownIssuer means that none of the configured issuers can have issued the credential.
+var errUnknownIssuer = &credentialError{reasonUnknownIssuer}
 
-// identify returns what a client's credential proves. If it has both a password and a
-// certificate, the password counts, because the certificate may only be needed to connect.
+// identify verifies a client's credential and returns its identity. If the client has both a password and a
+// certificate, the password is used, because the certificate may only be needed for TLS.
 func (a *Access) identify(ctx context.Context, c auth.Credentials) (identity, error) {
 	if len(c.Password) == 0 {
 		if c.Certificate == nil {
-			return identity{}, errNobodys
+			return identity{}, errUnknownIssuer
 		}
-		return certificate(c.Certificate)
+		return certificateIdentity(c.Certificate)
 	}
 	if strings.Count(string(c.Password), ".") != 2 {
-		return identity{}, errNobodys
+		return identity{}, errUnknownIssuer
 	}
-	token, err := jwt.ParseSigned(string(c.Password), algorithms)
+	token, err := jwt.ParseSigned(string(c.Password), allowedAlgorithms)
 	if err != nil || len(token.Headers) != 1 {
-		return identity{}, errNobodys
+		return identity{}, errUnknownIssuer
 	}
 	var claimed jwt.Claims
 	if err := token.UnsafeClaimsWithoutVerification(&claimed); err != nil {
-		return identity{}, &refusal{whyMalformed}
+		return identity{}, &credentialError{reasonMalformed}
 	}
-	var unknown error
+	var keysErr error
 	for _, i := range a.issuers {
-		name, err := i.keys.issuer(ctx)
+		name, err := i.keys.issuerName(ctx)
 		if err != nil {
-			unknown = err
+			keysErr = err
 			continue
 		}
-		if i.called(claimed.Issuer, name) {
-			return i.verify(ctx, token, claimed.Issuer, a.cfg.Now())
+		if i.matchesName(claimed.Issuer, name) {
+			return i.verifyToken(ctx, token, claimed.Issuer, a.cfg.Now())
 		}
 	}
-	if unknown != nil {
-		return identity{}, unknown
+	if keysErr != nil {
+		return identity{}, keysErr
 	}
-	return a.identifyFurther(ctx, token, string(c.Password), claimed.Issuer)
+	return a.identifyByAdditionalIssuer(ctx, token, string(c.Password), claimed.Issuer)
 }
 
-// verify verifies a token that names this issuer.
-func (i *issuer) verify(ctx context.Context, token *jwt.JSONWebToken, name string, now time.Time) (identity, error) {
-	candidates, err := i.keys.byID(ctx, token.Headers[0].KeyID)
+// verifyToken verifies a token that names this issuer, and fetches the keys again if necessary.
+func (i *tokenIssuer) verifyToken(ctx context.Context, token *jwt.JSONWebToken, name string, now time.Time) (identity, error) {
+	candidates, err := i.keys.keysByID(ctx, token.Headers[0].KeyID)
 	if err != nil {
 		return identity{}, err
 	}
-	return i.read(token, candidates, name, now)
+	return i.verifyWithKeys(token, candidates, name, now)
 }
 
-// read returns what a token proves if one of the keys verifies it.
-func (i *issuer) read(token *jwt.JSONWebToken, candidates []jose.JSONWebKey, name string, now time.Time) (identity, error) {
+// verifyWithKeys returns the identity in a token if one of the candidate keys verifies its signature.
+func (i *tokenIssuer) verifyWithKeys(token *jwt.JSONWebToken, candidates []jose.JSONWebKey, name string, now time.Time) (identity, error) {
 	for _, key := range candidates {
-		var p payload
-		if token.Claims(key.Key, &p.Claims, &p.all) != nil {
+		var p verifiedClaims
+		if token.Claims(key.Key, &p.Claims, &p.raw) != nil {
 			continue
 		}
-		if err := i.check(p.Claims, name, now); err != nil {
+		if err := i.validateClaims(p.Claims, name, now); err != nil {
 			return identity{}, err
 		}
 		return i.identify(p)
 	}
-	return identity{}, &refusal{whySignature}
+	return identity{}, &credentialError{reasonBadSignature}
 }
 
-func (i *issuer) check(c jwt.Claims, name string, now time.Time) error {
-	err := c.ValidateWithLeeway(jwt.Expected{Issuer: name, AnyAudience: jwt.Audience{i.audience}, Time: now}, leeway)
+func (i *tokenIssuer) validateClaims(c jwt.Claims, name string, now time.Time) error {
+	err := c.ValidateWithLeeway(jwt.Expected{Issuer: name, AnyAudience: jwt.Audience{i.audience}, Time: now}, clockSkewLeeway)
 	switch {
 	case errors.Is(err, jwt.ErrInvalidAudience):
-		return &refusal{whyAudience}
+		return &credentialError{reasonWrongAudience}
 	case errors.Is(err, jwt.ErrExpired), err == nil && c.Expiry == nil: // a token must expire
-		return &refusal{whyExpired}
+		return &credentialError{reasonExpired}
 	case errors.Is(err, jwt.ErrNotValidYet), errors.Is(err, jwt.ErrIssuedInTheFuture):
-		return &refusal{whyNotYet}
+		return &credentialError{reasonNotYetValid}
 	case err != nil:
-		return &refusal{whyMalformed}
+		return &credentialError{reasonMalformed}
 	}
 	return nil
 }

@@ -23,47 +23,47 @@ import (
 
 const (
 	testIssuer = "https://kubernetes.default.svc.cluster.local"
-	// noon is the time in these tests.
-	noon = 1_800_000_000
+	// testUnixTime is the current time in these tests, in seconds.
+	testUnixTime = 1_800_000_000
 )
 
-// signer makes tokens with one key.
-type signer struct {
-	id      string
-	private *ecdsa.PrivateKey
+// tokenSigner makes tokens with one key.
+type tokenSigner struct {
+	keyID      string
+	privateKey *ecdsa.PrivateKey
 }
 
-func newSigner(t testing.TB, id string) *signer {
+func newSigner(t testing.TB, id string) *tokenSigner {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &signer{id, key}
+	return &tokenSigner{id, key}
 }
 
-func (s *signer) public() jose.JSONWebKey {
-	return jose.JSONWebKey{Key: s.private.Public(), KeyID: s.id, Algorithm: "ES256", Use: "sig"}
+func (s *tokenSigner) publicKey() jose.JSONWebKey {
+	return jose.JSONWebKey{Key: s.privateKey.Public(), KeyID: s.keyID, Algorithm: "ES256", Use: "sig"}
 }
 
 type claims = map[string]any
 
-func (s *signer) sign(t testing.TB, c claims) string {
+func (s *tokenSigner) sign(t testing.TB, c claims) string {
 	t.Helper()
-	return signed(t, jose.SigningKey{Algorithm: jose.ES256, Key: jose.JSONWebKey{Key: s.private, KeyID: s.id}}, c)
+	return signToken(t, jose.SigningKey{Algorithm: jose.ES256, Key: jose.JSONWebKey{Key: s.privateKey, KeyID: s.keyID}}, c)
 }
 
-func signed(t testing.TB, key jose.SigningKey, c claims) string {
+func signToken(t testing.TB, key jose.SigningKey, c claims) string {
 	t.Helper()
 	payload, err := json.Marshal(c)
 	if err != nil {
 		t.Fatal(err)
 	}
-	made, err := jose.NewSigner(key, nil)
+	joseSigner, err := jose.NewSigner(key, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	object, err := made.Sign(payload)
+	object, err := joseSigner.Sign(payload)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -74,11 +74,11 @@ func signed(t testing.TB, key jose.SigningKey, c claims) string {
 	return compact
 }
 
-// usual returns the claims of a pod's token, with changes.
-func usual(changes claims) claims {
+// podClaims returns the claims of a pod's token, with changes.
+func podClaims(changes claims) claims {
 	c := claims{
 		"iss": testIssuer, "aud": []string{"rollcall"}, "sub": "system:serviceaccount:im:app",
-		"exp": noon + 3600, "nbf": noon, "iat": noon,
+		"exp": testUnixTime + 3600, "nbf": testUnixTime, "iat": testUnixTime,
 		"kubernetes.io": claims{
 			"namespace": "im", "serviceaccount": claims{"name": "app", "uid": "u"},
 			"pod": claims{"name": "app-7d4f-x2x", "uid": "p"}, "node": claims{"name": "n1", "uid": "n"},
@@ -94,18 +94,18 @@ func usual(changes claims) claims {
 	return c
 }
 
-// verifier returns an Access with these issuers, and without an API server.
-func verifier(now func() time.Time, issuers ...*issuer) *Access {
+// newOfflineAccess returns an Access with these issuers, and without an API server.
+func newOfflineAccess(now func() time.Time, issuers ...*tokenIssuer) *Access {
 	return &Access{
 		cfg:     Config{Now: now, Logger: slog.New(slog.DiscardHandler)},
 		metrics: newMetrics(prometheus.NewRegistry()), issuers: issuers,
 	}
 }
 
-// always returns keys that never change.
-func always(t *testing.T, name string, public ...jose.JSONWebKey) *keys {
+// staticKeyCache returns keys that never change.
+func staticKeyCache(t *testing.T, name string, public ...jose.JSONWebKey) *keyCache {
 	t.Helper()
-	k := newKeys(func(context.Context) (published, error) { return published{name, public}, nil },
+	k := newKeyCache(func(context.Context) (issuerKeySet, error) { return issuerKeySet{name, public}, nil },
 		time.Now, slog.New(slog.DiscardHandler), func(error) {})
 	if err := k.refresh(t.Context()); err != nil {
 		t.Fatal(err)
@@ -115,13 +115,13 @@ func always(t *testing.T, name string, public ...jose.JSONWebKey) *keys {
 
 func TestTokensAreVerified(t *testing.T) {
 	s, stranger := newSigner(t, "k1"), newSigner(t, "k1")
-	der, err := json.Marshal(s.public().Key)
+	der, err := json.Marshal(s.publicKey().Key)
 	if err != nil {
 		t.Fatal(err)
 	}
-	good := s.sign(t, usual(nil))
+	good := s.sign(t, podClaims(nil))
 	parts := strings.Split(good, ".")
-	forged, err := json.Marshal(usual(claims{"sub": "system:serviceaccount:im:admin"}))
+	forged, err := json.Marshal(podClaims(claims{"sub": "system:serviceaccount:im:admin"}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -136,41 +136,41 @@ func TestTokensAreVerified(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
 		token string
-		want  why // empty: the token is accepted
+		want  refusalReason // empty: the token is accepted
 	}{
 		{"a valid token", good, ""},
-		{"expired within the tolerance", s.sign(t, usual(claims{"exp": noon - 29})), ""},
-		{"expired", s.sign(t, usual(claims{"exp": noon - 31})), whyExpired},
-		{"without an expiry", s.sign(t, usual(claims{"exp": nil})), whyExpired},
-		{"not valid yet, within the tolerance", s.sign(t, usual(claims{"nbf": noon + 29})), ""},
-		{"not valid yet", s.sign(t, usual(claims{"nbf": noon + 31})), whyNotYet},
-		{"issued in the future", s.sign(t, usual(claims{"iat": noon + 31})), whyNotYet},
-		{"for another audience", s.sign(t, usual(claims{"aud": []string{"https://kubernetes.default.svc"}})), whyAudience},
-		{"for several audiences", s.sign(t, usual(claims{"aud": []string{"vault", "rollcall"}})), ""},
-		{"without an audience", s.sign(t, usual(claims{"aud": nil})), whyAudience},
-		{"of another issuer", s.sign(t, usual(claims{"iss": "https://example.org"})), whyNobodys},
-		{"without an issuer", s.sign(t, usual(claims{"iss": nil})), whyNobodys},
-		{"signed with another key of the same ID", stranger.sign(t, usual(nil)), whySignature},
-		{"signed with an unknown key ID", (&signer{"k2", s.private}).sign(t, usual(nil)), whySignature},
-		{"changed claims", parts[0] + "." + base64.RawURLEncoding.EncodeToString(forged) + "." + parts[2], whySignature},
-		{"a changed signature", string(flipped), whySignature},
-		{"no signature", none, whyNobodys},
-		{"signed with HS256 and the public key as the secret", signed(t, jose.SigningKey{Algorithm: jose.HS256, Key: jose.JSONWebKey{Key: der, KeyID: "k1"}}, usual(nil)), whyNobodys},
-		{"a subject that isn't the ServiceAccount", s.sign(t, usual(claims{"sub": "system:serviceaccount:im:admin"})), whyName},
-		{"without the claims of a ServiceAccount", s.sign(t, usual(claims{"kubernetes.io": nil})), whyName},
-		{"ServiceAccount claims of a wrong type", s.sign(t, usual(claims{"kubernetes.io": "im"})), whyName},
-		{"a payload that isn't an object", signed(t, jose.SigningKey{Algorithm: jose.ES256, Key: jose.JSONWebKey{Key: s.private, KeyID: "k1"}}, nil), whyNobodys},
-		{"three empty parts", "..", whyNobodys},
-		{"a password", "hunter2", whyNobodys},
-		{"an empty password", "", whyNobodys},
+		{"expired within the tolerance", s.sign(t, podClaims(claims{"exp": testUnixTime - 29})), ""},
+		{"expired", s.sign(t, podClaims(claims{"exp": testUnixTime - 31})), reasonExpired},
+		{"without an expiry", s.sign(t, podClaims(claims{"exp": nil})), reasonExpired},
+		{"not valid yet, within the tolerance", s.sign(t, podClaims(claims{"nbf": testUnixTime + 29})), ""},
+		{"not valid yet", s.sign(t, podClaims(claims{"nbf": testUnixTime + 31})), reasonNotYetValid},
+		{"issued in the future", s.sign(t, podClaims(claims{"iat": testUnixTime + 31})), reasonNotYetValid},
+		{"for another audience", s.sign(t, podClaims(claims{"aud": []string{"https://kubernetes.default.svc"}})), reasonWrongAudience},
+		{"for several audiences", s.sign(t, podClaims(claims{"aud": []string{"vault", "rollcall"}})), ""},
+		{"without an audience", s.sign(t, podClaims(claims{"aud": nil})), reasonWrongAudience},
+		{"of another issuer", s.sign(t, podClaims(claims{"iss": "https://example.org"})), reasonUnknownIssuer},
+		{"without an issuer", s.sign(t, podClaims(claims{"iss": nil})), reasonUnknownIssuer},
+		{"signed with another key of the same ID", stranger.sign(t, podClaims(nil)), reasonBadSignature},
+		{"signed with an unknown key ID", (&tokenSigner{"k2", s.privateKey}).sign(t, podClaims(nil)), reasonBadSignature},
+		{"changed claims", parts[0] + "." + base64.RawURLEncoding.EncodeToString(forged) + "." + parts[2], reasonBadSignature},
+		{"a changed signature", string(flipped), reasonBadSignature},
+		{"no signature", none, reasonUnknownIssuer},
+		{"signed with HS256 and the public key as the secret", signToken(t, jose.SigningKey{Algorithm: jose.HS256, Key: jose.JSONWebKey{Key: der, KeyID: "k1"}}, podClaims(nil)), reasonUnknownIssuer},
+		{"a subject that isn't the ServiceAccount", s.sign(t, podClaims(claims{"sub": "system:serviceaccount:im:admin"})), reasonInvalidName},
+		{"without the claims of a ServiceAccount", s.sign(t, podClaims(claims{"kubernetes.io": nil})), reasonInvalidName},
+		{"ServiceAccount claims of a wrong type", s.sign(t, podClaims(claims{"kubernetes.io": "im"})), reasonInvalidName},
+		{"a payload that isn't an object", signToken(t, jose.SigningKey{Algorithm: jose.ES256, Key: jose.JSONWebKey{Key: s.privateKey, KeyID: "k1"}}, nil), reasonUnknownIssuer},
+		{"three empty parts", "..", reasonUnknownIssuer},
+		{"a password", "hunter2", reasonUnknownIssuer},
+		{"an empty password", "", reasonUnknownIssuer},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			a := verifier(func() time.Time { return time.Unix(noon, 0) },
-				&issuer{name: "test", keys: always(t, testIssuer, s.public()), audience: "rollcall", identify: bound})
-			who, err := a.identify(t.Context(), auth.Credentials{Password: []byte(tt.token)})
+			a := newOfflineAccess(func() time.Time { return time.Unix(testUnixTime, 0) },
+				&tokenIssuer{displayName: "test", keys: staticKeyCache(t, testIssuer, s.publicKey()), audience: "rollcall", identify: identifyServiceAccount})
+			id, err := a.identify(t.Context(), auth.Credentials{Password: []byte(tt.token)})
 			if tt.want != "" {
-				var r *refusal
-				if !errors.As(err, &r) || r.why != tt.want {
+				var r *credentialError
+				if !errors.As(err, &r) || r.reason != tt.want {
 					t.Fatalf("got error %v, want %q", err, tt.want)
 				}
 				return
@@ -178,8 +178,8 @@ func TestTokensAreVerified(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if who.subject.Value().user != "system:serviceaccount:im:app" || who.node != "n1" || !who.proves("app-7d4f-x2x") {
-				t.Errorf("got identity %+v, want ServiceAccount im/app in pod app-7d4f-x2x on node n1", who)
+			if id.subject.Value().user != "system:serviceaccount:im:app" || id.nodeName != "n1" || !id.provesClientID("app-7d4f-x2x") {
+				t.Errorf("got identity %+v, want ServiceAccount im/app in pod app-7d4f-x2x on node n1", id)
 			}
 		})
 	}
@@ -190,7 +190,7 @@ func TestExternalIssuerSetsPrincipalAndGroups(t *testing.T) {
 	mixed := struct {
 		Keys []any `json:"keys"`
 	}{[]any{
-		map[string]string{"kty": "new", "kid": "from tomorrow"}, s.public(),
+		map[string]string{"kty": "new", "kid": "from tomorrow"}, s.publicKey(),
 		map[string]string{"kty": "oct", "kid": "secret", "k": "c2VjcmV0"},
 	}}
 	site := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -201,23 +201,23 @@ func TestExternalIssuerSetsPrincipalAndGroups(t *testing.T) {
 	if err := config.validate(); err != nil {
 		t.Fatal(err)
 	}
-	a := verifier(func() time.Time { return time.Unix(noon, 0) })
-	a.issuers = []*issuer{a.outside(config)}
+	a := newOfflineAccess(func() time.Time { return time.Unix(testUnixTime, 0) })
+	a.issuers = []*tokenIssuer{a.newExternalIssuer(config)}
 	if err := a.issuers[0].keys.refresh(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	who, err := a.identify(t.Context(), auth.Credentials{Password: []byte(s.sign(t, claims{
-		"iss": "https://login.example.org", "aud": "fleet", "exp": noon + 60,
+	id, err := a.identify(t.Context(), auth.Credentials{Password: []byte(s.sign(t, claims{
+		"iss": "https://login.example.org", "aud": "fleet", "exp": testUnixTime + 60,
 		"device": claims{"id": "car-1"}, "roles": []any{"cars", 7},
 	}))})
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := who.subject.Value()
-	if got.user != "jwt:car-1" || strings.Join(got.groupList(), " ") != "jwt:cars rollcall:jwts" || !who.proves("car-1") {
+	got := id.subject.Value()
+	if got.user != "jwt:car-1" || strings.Join(got.groupList(), " ") != "jwt:cars rollcall:jwts" || !id.provesClientID("car-1") {
 		t.Errorf("got identity %+v, want jwt:car-1 in groups jwt:cars and rollcall:jwts", got)
 	}
-	nameless := s.sign(t, claims{"iss": "https://login.example.org", "aud": "fleet", "exp": noon + 60, "sub": "car-1"})
+	nameless := s.sign(t, claims{"iss": "https://login.example.org", "aud": "fleet", "exp": testUnixTime + 60, "sub": "car-1"})
 	if _, err := a.identify(t.Context(), auth.Credentials{Password: []byte(nameless)}); err == nil {
 		t.Error("a token without the claim for the name is accepted")
 	}
@@ -225,16 +225,16 @@ func TestExternalIssuerSetsPrincipalAndGroups(t *testing.T) {
 
 func BenchmarkTokenVerification(b *testing.B) {
 	s := newSigner(b, "k1")
-	a := verifier(func() time.Time { return time.Unix(noon, 0) })
-	k := newKeys(func(context.Context) (published, error) {
-		return published{testIssuer, []jose.JSONWebKey{s.public()}}, nil
+	a := newOfflineAccess(func() time.Time { return time.Unix(testUnixTime, 0) })
+	k := newKeyCache(func(context.Context) (issuerKeySet, error) {
+		return issuerKeySet{testIssuer, []jose.JSONWebKey{s.publicKey()}}, nil
 	},
 		time.Now, slog.New(slog.DiscardHandler), func(error) {})
 	if err := k.refresh(b.Context()); err != nil {
 		b.Fatal(err)
 	}
-	a.issuers = []*issuer{{name: "test", keys: k, audience: "rollcall", identify: bound}}
-	c := auth.Credentials{Password: []byte(s.sign(b, usual(nil)))}
+	a.issuers = []*tokenIssuer{{displayName: "test", keys: k, audience: "rollcall", identify: identifyServiceAccount}}
+	c := auth.Credentials{Password: []byte(s.sign(b, podClaims(nil)))}
 	b.ReportAllocs()
 	for b.Loop() {
 		if _, err := a.identify(b.Context(), c); err != nil {
@@ -251,7 +251,7 @@ func TestInsecureIssuerKeysAreRefused(t *testing.T) {
 		}
 	}
 	s := newSigner(t, "k")
-	raw, err := json.Marshal(map[string]any{"keys": []any{jose.JSONWebKey{Key: s.private, KeyID: "k"}}})
+	raw, err := json.Marshal(map[string]any{"keys": []any{jose.JSONWebKey{Key: s.privateKey, KeyID: "k"}}})
 	if err != nil {
 		t.Fatal(err)
 	}

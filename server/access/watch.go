@@ -17,18 +17,19 @@ import (
 
 // +kubebuilder:rbac:groups=rbac.authorization.k8s.io,resources=roles;rolebindings;clusterroles;clusterrolebindings,verbs=list;watch
 
-// watch keeps a policy up to date. While the API server is down, the policy stays as it is.
-type watch struct {
-	informers []cache.SharedInformer
-	handled   []cache.ResourceEventHandlerRegistration
+// rbacWatcher keeps an rbacPolicy up to date with informers. While the API server is down, the policy keeps
+// its last state.
+type rbacWatcher struct {
+	informers     []cache.SharedInformer
+	registrations []cache.ResourceEventHandlerRegistration
 }
 
-func newWatch(config *rest.Config, p *policy, log *slog.Logger) (*watch, error) {
+func newRBACWatcher(config *rest.Config, p *rbacPolicy, log *slog.Logger) (*rbacWatcher, error) {
 	client, err := rbacclient.NewForConfig(config)
 	if err != nil {
 		return nil, err
 	}
-	w := &watch{}
+	w := &rbacWatcher{}
 	for _, kind := range []struct {
 		resource string
 		object   runtime.Object
@@ -38,7 +39,7 @@ func newWatch(config *rest.Config, p *policy, log *slog.Logger) (*watch, error) 
 	} {
 		source := cache.NewListWatchFromClient(client.RESTClient(), kind.resource, "", fields.Everything())
 		i := cache.NewSharedInformer(source, kind.object, 0)
-		if err := i.SetTransform(lighten); err != nil {
+		if err := i.SetTransform(stripMetadata); err != nil {
 			return nil, err
 		}
 		err := i.SetWatchErrorHandlerWithContext(func(_ context.Context, _ *cache.Reflector, err error) {
@@ -47,26 +48,26 @@ func newWatch(config *rest.Config, p *policy, log *slog.Logger) (*watch, error) 
 		if err != nil {
 			return nil, err
 		}
-		handled, err := i.AddEventHandler(cache.ResourceEventHandlerFuncs{
-			AddFunc:    p.put,
-			UpdateFunc: func(_, o any) { p.put(o) },
+		registration, err := i.AddEventHandler(cache.ResourceEventHandlerFuncs{
+			AddFunc:    p.putObject,
+			UpdateFunc: func(_, o any) { p.putObject(o) },
 			DeleteFunc: func(o any) {
 				if last, ok := o.(cache.DeletedFinalStateUnknown); ok {
 					o = last.Obj
 				}
-				p.remove(o)
+				p.removeObject(o)
 			},
 		})
 		if err != nil {
 			return nil, err
 		}
-		w.informers, w.handled = append(w.informers, i), append(w.handled, handled)
+		w.informers, w.registrations = append(w.informers, i), append(w.registrations, registration)
 	}
 	return w, nil
 }
 
-// lighten removes what isn't needed from an object, to save memory.
-func lighten(o any) (any, error) {
+// stripMetadata removes the managed fields and annotations from an object, to save memory.
+func stripMetadata(o any) (any, error) {
 	m, err := meta.Accessor(o)
 	if err != nil {
 		return nil, fmt.Errorf("a role without metadata: %w", err)
@@ -76,7 +77,7 @@ func lighten(o any) (any, error) {
 	return o, nil
 }
 
-func (w *watch) run(ctx context.Context) error {
+func (w *rbacWatcher) run(ctx context.Context) error {
 	var running sync.WaitGroup
 	for _, i := range w.informers {
 		running.Go(func() { i.RunWithContext(ctx) })
@@ -85,9 +86,9 @@ func (w *watch) run(ctx context.Context) error {
 	return nil
 }
 
-// synced reports whether all rules are known.
-func (w *watch) synced() bool {
-	for _, h := range w.handled {
+// hasSynced reports whether the policy has received the initial list of all roles and bindings.
+func (w *rbacWatcher) hasSynced() bool {
+	for _, h := range w.registrations {
 		if !h.HasSynced() {
 			return false
 		}

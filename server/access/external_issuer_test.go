@@ -25,39 +25,39 @@ import (
 // with a byte-order mark, as Notepad writes it.
 func TestClientIDMustMatchExternalToken(t *testing.T) {
 	t.Parallel()
-	in := install(t)
+	cluster := startCluster(t)
 	s := newSigner(t, "1")
-	set, err := json.Marshal(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{newSigner(t, "0").public(), s.public()}})
-	in.must(err)
+	set, err := json.Marshal(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{newSigner(t, "0").publicKey(), s.publicKey()}})
+	cluster.mustSucceed(err)
 	file := filepath.Join(t.TempDir(), "jwks.json")
-	in.must(os.WriteFile(file, append([]byte("\ufeff"), set...), 0o600))
-	config, err := in.cp.RESTConfig("rollcall-server")
-	in.must(err)
+	cluster.mustSucceed(os.WriteFile(file, append([]byte("\ufeff"), set...), 0o600))
+	config, err := cluster.controlPlane.RESTConfig("rollcall-server")
+	cluster.mustSucceed(err)
 	outside, err := New(Config{
 		Kubernetes: config, Namespace: "rollcall-system", Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
 		Outside: &Issuer{Name: "https://idp.test", Audience: "rollcall", Keys: file},
 	})
-	in.must(err)
-	in.bind("im", "rollcall-client", rbacv1.Subject{Kind: rbacv1.GroupKind, APIGroup: rbacv1.GroupName, Name: tokenGroup})
+	cluster.mustSucceed(err)
+	cluster.bindRole("im", "rollcall-client", rbacv1.Subject{Kind: rbacv1.GroupKind, APIGroup: rbacv1.GroupName, Name: tokenGroup})
 
 	st, err := store.Open(t.Context(), store.Config{Endpoints: storetest.Etcd(t), Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry()})
-	in.must(err)
+	cluster.mustSucceed(err)
 	defer st.Close()
 	at, err := server.New(server.Config{
 		Name: "a", Namespace: "rollcall-system", Incarnation: "a.1", Listen: "127.0.0.1:0", Capacity: 100,
-		Store: st, Presences: android{}, Authenticator: outside, Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
+		Store: st, Presences: androidPresence{}, Authenticator: outside, Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
 	})
-	in.must(err)
+	cluster.mustSucceed(err)
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 2)
 	go func() { ended <- outside.Run(ctx) }()
 	go func() { ended <- at.Run(ctx) }()
-	defer func() { cancel(); in.must(<-ended); in.must(<-ended) }()
-	in.eventually("the server is ready", func() bool { return at.Ready() == nil && outside.Ready() == nil })
+	defer func() { cancel(); cluster.mustSucceed(<-ended); cluster.mustSucceed(<-ended) }()
+	cluster.eventually("the server is ready", func() bool { return at.Ready() == nil && outside.Ready() == nil })
 
 	connect := func(id, sub string) error {
 		conn, err := net.Dial("tcp", at.Addr().String())
-		in.must(err)
+		cluster.mustSucceed(err)
 		defer conn.Close()
 		now := time.Now().Unix()
 		token := s.sign(t, claims{"iss": "https://idp.test/", "aud": "rollcall", "sub": sub, "iat": now, "exp": now + 3600})
@@ -66,8 +66,8 @@ func TestClientIDMustMatchExternalToken(t *testing.T) {
 		})
 		return err
 	}
-	in.eventually("the grant is known", func() bool { return connect("alice", "alice") == nil })
-	for _, sub := range subjects {
+	cluster.eventually("the grant is known", func() bool { return connect("alice", "alice") == nil })
+	for _, sub := range realisticSubjects {
 		if err := connect(sub, sub); err != nil {
 			t.Errorf("%q: %v", sub, err)
 		}

@@ -18,15 +18,15 @@ import (
 	"github.com/rollcall-dev/rollcall/server/auth"
 )
 
-// resigned returns a token as the API server would have made it when its issuer had another
-// name.
-func (in *installation) resigned(token, issuer string) string {
-	in.t.Helper()
+// resignToken signs a token again with another issuer name, as the API server would have before its issuer
+// was renamed.
+func (cluster *testCluster) resignToken(token, issuer string) string {
+	cluster.t.Helper()
 	parts := strings.Split(token, ".")
 	decode := func(part string, into any) {
 		raw, err := base64.RawURLEncoding.DecodeString(part)
-		in.must(err)
-		in.must(json.Unmarshal(raw, into))
+		cluster.mustSucceed(err)
+		cluster.mustSucceed(json.Unmarshal(raw, into))
 	}
 	var header struct {
 		KeyID string `json:"kid"`
@@ -35,12 +35,12 @@ func (in *installation) resigned(token, issuer string) string {
 	decode(parts[0], &header)
 	decode(parts[1], &c)
 	c["iss"] = issuer
-	raw, err := os.ReadFile(filepath.Join(in.cp.Dir(), "pki", "serviceaccount.key"))
-	in.must(err)
+	raw, err := os.ReadFile(filepath.Join(cluster.controlPlane.Dir(), "pki", "serviceaccount.key"))
+	cluster.mustSucceed(err)
 	block, _ := pem.Decode(raw)
 	private, err := parseECKey(block.Bytes)
-	in.must(err)
-	return signed(in.t, jose.SigningKey{Algorithm: jose.ES256, Key: jose.JSONWebKey{Key: private, KeyID: header.KeyID}}, c)
+	cluster.mustSucceed(err)
+	return signToken(cluster.t, jose.SigningKey{Algorithm: jose.ES256, Key: jose.JSONWebKey{Key: private, KeyID: header.KeyID}}, c)
 }
 
 func parseECKey(der []byte) (*ecdsa.PrivateKey, error) {
@@ -62,23 +62,23 @@ func parseECKey(der []byte) (*ecdsa.PrivateKey, error) {
 // but publishes only the new name.
 func TestTokensOfFormerClusterIssuerAreAccepted(t *testing.T) {
 	const former, never = "https://former.example.org", "https://never.example.org"
-	in := install(t, "--service-account-issuer="+former)
-	in.bind("im", "rollcall-client", rbacv1.Subject{Kind: rbacv1.ServiceAccountKind, Namespace: "im", Name: "app"})
-	token := in.token("im", "app", "app-1", "n1", "rollcall")
+	cluster := startCluster(t, "--service-account-issuer="+former)
+	cluster.bindRole("im", "rollcall-client", rbacv1.Subject{Kind: rbacv1.ServiceAccountKind, Namespace: "im", Name: "app"})
+	token := cluster.podToken("im", "app", "app-1", "n1", "rollcall")
 
-	in.eventually("a token of the former issuer is accepted", func() bool {
-		p, err := in.enter("app-1", in.resigned(token, former))
+	cluster.eventually("a token of the former issuer is accepted", func() bool {
+		p, err := cluster.authenticate("app-1", cluster.resignToken(token, former))
 		return err == nil && p.Rights.Has(auth.Connect)
 	})
-	in.eventually("a token of an issuer that the cluster doesn't accept is refused", func() bool {
-		_, err := in.enter("app-1", in.resigned(token, never))
+	cluster.eventually("a token of an issuer that the cluster doesn't accept is refused", func() bool {
+		_, err := cluster.authenticate("app-1", cluster.resignToken(token, never))
 		if err == nil {
 			t.Fatal("a token of an unknown issuer is accepted")
 		}
 		return errors.Is(err, auth.ErrCredentials)
 	})
-	in.cp.APIServer.Kill()
-	if _, err := in.enter("app-1", in.resigned(token, former)); err != nil {
+	cluster.controlPlane.APIServer.Kill()
+	if _, err := cluster.authenticate("app-1", cluster.resignToken(token, former)); err != nil {
 		t.Errorf("a token of the former issuer is refused while the API server is down: %v", err)
 	}
 }
