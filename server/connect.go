@@ -268,7 +268,7 @@ func (s *Server) closing(p *peer, asked time.Duration) *refusal {
 	if r := s.refuseNew(); r != nil {
 		return r
 	}
-	t, ok := s.drain.Refuge()
+	t, ok := s.drain.RedirectTarget()
 	if !ok {
 		return nil
 	}

@@ -159,7 +159,7 @@ func (d *datagrams) beat(q datagram.Message, m transport.Moment) (answer datagra
 	if s.mustGo(h.Told) {
 		answer = datagram.Draining
 		if s.table.HasHeard(place, q.Session.Arrival) {
-			s.drain.Heard(time.Now(), keyOf(h.Class, h.Client))
+			s.drain.MarkRedirected(time.Now(), keyOf(h.Class, h.Client))
 		}
 	} else if h.Told != 0 { // the directive was withdrawn
 		s.table.Tell(h.Class, h.Client, q.Session.Arrival, 0)

@@ -20,7 +20,7 @@ func (s *Server) watchDirectives(ctx context.Context) error {
 	for u := range s.cfg.Store.WatchDirectives(ctx) {
 		if now := s.cfg.Store.Rewinds(); u.Reset && now != history {
 			history = now
-			s.drain.Rewound()
+			s.drain.ResetTerm()
 		}
 		s.directory.direct(u)
 		if err := s.heed(ctx, u); err != nil {
@@ -136,7 +136,7 @@ func (s *Server) canBeTold(v session.View[peer]) bool {
 // mustGo reports whether the directive with this number still applies, so that a client that
 // it has told to go must go.
 func (s *Server) mustGo(by uint16) bool {
-	return by == drain.ServerEnds && s.leaving.Load() || s.drain.Stands(by)
+	return by == drain.ServerEnds && s.leaving.Load() || s.drain.IsDirectiveActive(by)
 }
 
 // Leaving implements drain.Connection.

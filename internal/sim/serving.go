@@ -50,7 +50,7 @@ func (s *server) admit(c *client, gen uint32) {
 		return
 	}
 	var a connack
-	if to, all := s.drain.Refuge(); all && !s.drain.Stranded(s.w.time(), c.key(), c.lease()) {
+	if to, all := s.drain.RedirectTarget(); all && !s.drain.Stranded(s.w.time(), c.key(), c.lease()) {
 		a = connack{refused: true, reference: s.w.target(to)}
 	} else if wait := s.drain.RetryAfter(s.w.rnd.Float64()); wait > 0 {
 		a = connack{refused: true, wait: wait}

@@ -11,35 +11,36 @@ import (
 	"github.com/rollcall-dev/rollcall/server/presences"
 )
 
-// Credentials are what a client shows when it connects.
+// Credentials are what a client presents when it connects.
 type Credentials struct {
 	Namespace, Presence, ClientID string
 	// Kind is the kind of the Presence.
 	Kind     presences.Kind
 	Password []byte
-	// Remote returns the client's address, for logs. It takes a system call. nil: it isn't known.
+	// Remote returns the client's address, for logs. It costs a system call. Remote is nil if the address is
+	// unknown.
 	Remote func() string
-	// Certificate is the client's verified certificate; nil: it has none that is trusted.
+	// Certificate is the client's verified certificate; nil: the client has no trusted certificate.
 	Certificate *x509.Certificate
 }
 
-// Rights are what a principal may do.
+// Rights is a bit set of the actions that a principal may take.
 type Rights uint8
 
 // The rights of a principal.
 const (
-	// Connect allows to have a session.
+	// Connect allows a client to have a session.
 	Connect Rights = 1 << iota
-	// Report allows to send observations and to probe servers. Agents have it.
+	// Report allows a client to send observations and to probe servers. Agents have this right.
 	Report
-	// Watch allows to subscribe to the presence of clients.
+	// Watch allows a client to subscribe to the online state of other clients.
 	Watch
 	// Impersonate allows client IDs that the credential doesn't prove. An Authenticator
 	// returns it only if the session needs it.
 	Impersonate
 )
 
-// AllRights are all rights.
+// AllRights is the union of all rights.
 const AllRights = Connect | Report | Watch | Impersonate
 
 // Has reports whether r contains all of these rights.
@@ -60,19 +61,19 @@ type Authenticator interface {
 	Authenticate(ctx context.Context, c Credentials) (Principal, error)
 }
 
-// Instant is an Authenticator that may never block. If Instant returns true, Authenticate takes a
-// few microseconds at most, and the server calls it while other clients wait.
+// Instant is an optional interface of an Authenticator that doesn't block. If the method Instant returns
+// true, Authenticate takes a few microseconds at most, and the server calls it directly on its event loop.
 type Instant interface {
 	Instant() bool
 }
 
-// Watchers is an Authenticator that lets clients watch other Presences than their own. Its
-// method must not block.
+// Watchers is an optional interface of an Authenticator that lets clients watch other Presences than their
+// own. MayWatch must not block.
 type Watchers interface {
 	MayWatch(namespace, presence, principal string) bool
 }
 
-// Revalidator is an Authenticator whose principals may lose rights.
+// Revalidator is an optional interface of an Authenticator whose principals can lose rights.
 type Revalidator interface {
 	// Revalidate returns the present rights of a principal. If a session has more rights than
 	// these, the server ends it. Revalidate must not block.

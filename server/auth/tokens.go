@@ -15,9 +15,9 @@ import (
 
 // Tokens is an Authenticator that knows static tokens from a file.
 type Tokens struct {
-	// known are hashes, which take the same time to compare for every token.
-	known     []staticToken
-	anonymous bool // clients without a password may connect
+	// tokens holds hashes, so that every comparison takes the same time.
+	tokens         []staticToken
+	allowAnonymous bool // clients without a password may connect
 }
 
 type staticToken struct {
@@ -25,7 +25,7 @@ type staticToken struct {
 	principal Principal
 }
 
-var anonymous = Principal{Name: "anonymous", Rights: Connect}
+var anonymousPrincipal = Principal{Name: "anonymous", Rights: Connect}
 
 // ReadTokens reads a file of tokens, as ParseTokens describes it. Without a file,
 // allowAnonymous lets clients connect with any password.
@@ -34,7 +34,7 @@ func ReadTokens(file string, allowAnonymous bool) (*Tokens, error) {
 		if !allowAnonymous {
 			return nil, errors.New("nobody can connect: set a tokens file, or allow anonymous clients")
 		}
-		return &Tokens{anonymous: true}, nil
+		return &Tokens{allowAnonymous: true}, nil
 	}
 	text, err := plaintext.ReadFile(file)
 	if err != nil {
@@ -51,8 +51,8 @@ func ReadTokens(file string, allowAnonymous bool) (*Tokens, error) {
 // Warnings name lines that are valid, but probably not what their author meant. Neither they
 // nor errors contain a token.
 func ParseTokens(name string, text []byte, allowAnonymous bool) (t *Tokens, warnings []string, err error) {
-	t = &Tokens{anonymous: allowAnonymous}
-	lines := map[[sha256.Size]byte]int{}
+	t = &Tokens{allowAnonymous: allowAnonymous}
+	lineByHash := map[[sha256.Size]byte]int{}
 	n := 0
 	for line := range bytes.Lines(text) {
 		n++
@@ -69,16 +69,16 @@ func ParseTokens(name string, text []byte, allowAnonymous bool) (t *Tokens, warn
 			return nil, nil, fmt.Errorf("%s:%d: %w", name, n, err)
 		}
 		hash := sha256.Sum256([]byte(fields[0]))
-		if before := lines[hash]; before > 0 {
-			warnings = append(warnings, fmt.Sprintf("%s:%d: line %d has the same token, and is ignored: remove one of them", name, n, before))
+		if earlierLine := lineByHash[hash]; earlierLine > 0 {
+			warnings = append(warnings, fmt.Sprintf("%s:%d: line %d has the same token, and is ignored: remove one of them", name, n, earlierLine))
 		}
-		lines[hash] = n
-		if odd := oddity(fields[0]); odd != "" {
-			warnings = append(warnings, fmt.Sprintf("%s:%d: the token %s: remove that unless clients send it too", name, n, odd))
+		lineByHash[hash] = n
+		if problem := describeStrayCharacters(fields[0]); problem != "" {
+			warnings = append(warnings, fmt.Sprintf("%s:%d: the token %s: remove that unless clients send it too", name, n, problem))
 		}
-		t.known = append(t.known, staticToken{hash, Principal{Name: fields[1], Rights: rights}})
+		t.tokens = append(t.tokens, staticToken{hash, Principal{Name: fields[1], Rights: rights}})
 	}
-	if len(t.known) == 0 {
+	if len(t.tokens) == 0 {
 		return nil, nil, fmt.Errorf("%s: no tokens", name)
 	}
 	return t, warnings, nil
@@ -101,8 +101,9 @@ func parseRights(text string) (Rights, error) {
 	return r, nil
 }
 
-// oddity describes what an editor or a shell has probably added to a token, if anything.
-func oddity(token string) string {
+// describeStrayCharacters describes characters that an editor or a shell has probably added to a token. It
+// returns an empty string if there are none.
+func describeStrayCharacters(token string) string {
 	for _, r := range token {
 		if r > unicode.MaxASCII || !unicode.IsPrint(r) {
 			return fmt.Sprintf("contains the character %U", r)
@@ -118,30 +119,30 @@ func oddity(token string) string {
 func (t *Tokens) Authenticate(_ context.Context, c Credentials) (Principal, error) {
 	hash := sha256.Sum256(c.Password)
 	found := -1
-	for i := range t.known { // always compare all, so that the time taken tells nothing
-		if subtle.ConstantTimeCompare(hash[:], t.known[i].hash[:]) == 1 {
+	for i := range t.tokens { // compare all tokens, to prevent timing attacks
+		if subtle.ConstantTimeCompare(hash[:], t.tokens[i].hash[:]) == 1 {
 			found = i
 		}
 	}
 	switch {
 	case found >= 0:
-		return t.known[found].principal, nil
-	case t.anonymous && (len(c.Password) == 0 || len(t.known) == 0):
-		return anonymous, nil
+		return t.tokens[found].principal, nil
+	case t.allowAnonymous && (len(c.Password) == 0 || len(t.tokens) == 0):
+		return anonymousPrincipal, nil
 	}
 	return Principal{}, ErrCredentials
 }
 
-// fewTokens is how many tokens can be compared in about a microsecond.
-const fewTokens = 64
+// maxInstantTokens is how many tokens Authenticate can compare in about a microsecond.
+const maxInstantTokens = 64
 
 // Instant implements the interface Instant.
-func (t *Tokens) Instant() bool { return len(t.known) <= fewTokens }
+func (t *Tokens) Instant() bool { return len(t.tokens) <= maxInstantTokens }
 
 // MayWatch implements Watchers. Tokens with the right to watch apply to all Presences.
 func (t *Tokens) MayWatch(_, _, principal string) bool {
-	for i := range t.known {
-		if p := t.known[i].principal; p.Name == principal && p.Rights.Has(Watch) {
+	for i := range t.tokens {
+		if p := t.tokens[i].principal; p.Name == principal && p.Rights.Has(Watch) {
 			return true
 		}
 	}

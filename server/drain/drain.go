@@ -1,6 +1,6 @@
-// Package drain decides which clients a server sends to other servers, and when. It follows
-// the controller's directives, which say how many clients must go, and at which rate. Package
-// server tells the clients.
+// Package drain decides which clients a server redirects to other servers, and when. It follows the
+// controller's directives, which set the number of clients to move and the rate. Package server sends the
+// redirects.
 package drain
 
 import (
@@ -15,20 +15,20 @@ import (
 )
 
 const (
-	// MoveEvery is the time between two groups of clients that are told to use other servers.
+	// MoveEvery is the time between two batches of redirects.
 	MoveEvery = 50 * time.Millisecond
 	// SearchEvery is how often a drain looks for clients that it has missed.
 	SearchEvery = time.Second
-	// Every directive has a number from 1 to maxNumber. ServerEnds is the number for a server
-	// that shuts down.
-	maxNumber  = 1<<16 - 2
-	ServerEnds = maxNumber + 1
+	// Every directive gets a number from 1 to maxDirectiveNumber. ServerEnds is the number that marks the
+	// redirects of a server that shuts down.
+	maxDirectiveNumber = 1<<16 - 2
+	ServerEnds         = maxDirectiveNumber + 1
 )
 
-// Client is a client that may be told to use another server.
+// Client is a client that can be redirected to another server.
 type Client struct {
-	// Connection is nil if the client has none. The server then tells the client when it sends a
-	// datagram.
+	// Connection is nil if the client has no connection. The server then redirects the client in the answer
+	// to its next datagram.
 	Connection Connection
 	Class      *session.Class
 	ID         string
@@ -45,13 +45,13 @@ func (c Client) key() record.SessionKey {
 	return record.SessionKey{Namespace: c.Class.Namespace, Presence: c.Class.Presence, Client: c.ID}
 }
 
-// Move is a Client that the server must now tell to use another server.
+// Move is a Client that the server must now redirect to another server.
 type Move struct {
 	Client
 	// Target is the server to use. Targets are all servers that the directive allows.
 	Target  record.MoveTarget
 	Targets []record.MoveTarget
-	// By is the number of the directive.
+	// By is the number of the directive that causes the move.
 	By uint16
 }
 
@@ -59,105 +59,105 @@ type Move struct {
 type Drain struct {
 	// Wake receives a value when there is a new directive.
 	Wake chan struct{}
-	// standing is the number of the current directive if it moves clients; 0: none. It changes
-	// while mu is held.
-	standing atomic.Uint32
+	// activeNumber is the number of the current directive if that directive moves clients; 0: none. Writers
+	// hold mu.
+	activeNumber atomic.Uint32
 
 	mu sync.Mutex // guards what follows
-	// term is the highest term of a leader that was seen. Directives of earlier leaders are
-	// ignored.
-	term    int64
-	current *record.Directive
-	number  uint16 // of the last directive
-	pace    pace
-	choice  choice
-	told    int
-	done    bool
-	// left has the clients of the last search that weren't told yet.
-	left     []Client
-	searched time.Time
-	// away has the clients that were told to go, if all clients must go.
-	away map[record.SessionKey]*sentAway
+	// highestTerm is the highest leader term seen so far. Directives of earlier leaders are ignored.
+	highestTerm  int64
+	directive    *record.Directive
+	lastNumber   uint16 // the number of the last directive
+	pacer        movePacer
+	targetPicker weightedRoundRobin
+	movedClients int
+	isDone       bool
+	// pendingClients are the clients from the last search that weren't redirected yet.
+	pendingClients []Client
+	lastSearchAt   time.Time
+	// redirected tracks the clients that were redirected. It is used only during a full drain.
+	redirected map[record.SessionKey]*redirectedClient
 }
 
 // New returns a Drain without a directive.
 func New() *Drain { return &Drain{Wake: make(chan struct{}, 1)} }
 
-// Follow takes the current directive; nil: there is none.
+// Follow sets the current directive; nil: there is none.
 func (d *Drain) Follow(now time.Time, directive *record.Directive) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch {
 	case directive == nil:
-		d.current, d.left, d.away = nil, nil, nil
-		d.standing.Store(0)
+		d.directive, d.pendingClients, d.redirected = nil, nil, nil
+		d.activeNumber.Store(0)
 		return
-	case directive.Term < d.term:
+	case directive.Term < d.highestTerm:
 		return
 	}
-	d.term = directive.Term
-	if d.current == nil || d.current.Failover != directive.Failover {
-		d.pace = pace{credit: float64(directive.FirstWaveSize), at: now}
-		d.told, d.done, d.left, d.searched = 0, false, nil, time.Time{}
-		d.choice = choice{}
-		d.number = d.number%maxNumber + 1
-	} else if directive.Drain != d.current.Drain || directive.MoveCount > d.current.MoveCount {
-		d.done = false
+	d.highestTerm = directive.Term
+	if d.directive == nil || d.directive.Failover != directive.Failover {
+		d.pacer = movePacer{credit: float64(directive.FirstWaveSize), updatedAt: now}
+		d.movedClients, d.isDone, d.pendingClients, d.lastSearchAt = 0, false, nil, time.Time{}
+		d.targetPicker = weightedRoundRobin{}
+		d.lastNumber = d.lastNumber%maxDirectiveNumber + 1
+	} else if directive.Drain != d.directive.Drain || directive.MoveCount > d.directive.MoveCount {
+		d.isDone = false
 	}
-	d.current = directive
+	d.directive = directive
 	if directive.RefuseNewClients {
-		d.standing.Store(0)
+		d.activeNumber.Store(0)
 	} else {
-		d.standing.Store(uint32(d.number))
+		d.activeNumber.Store(uint32(d.lastNumber))
 	}
 	if !directive.Drain {
-		d.away = nil
+		d.redirected = nil
 	}
 	timing.Wake(d.Wake)
 }
 
-// Rewound is called after the store was restored from a backup. Terms are revisions of the
-// store, so those seen before are meaningless now.
-func (d *Drain) Rewound() {
+// ResetTerm forgets the highest leader term. Call it after the store was restored from a backup: terms are
+// revisions of the store, so earlier terms are meaningless then.
+func (d *Drain) ResetTerm() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.term = 0
+	d.highestTerm = 0
 }
 
-// Stands reports whether the directive with this number still applies. If it doesn't, the clients
-// that it has told to go may stay.
-func (d *Drain) Stands(by uint16) bool { return by != 0 && uint32(by) == d.standing.Load() }
+// IsDirectiveActive reports whether the directive with this number still applies. If it doesn't, the clients
+// that it has redirected may stay.
+func (d *Drain) IsDirectiveActive(number uint16) bool {
+	return number != 0 && uint32(number) == d.activeNumber.Load()
+}
 
-// Refuge returns the server for a new client if all clients must go. Otherwise it returns false.
-// The Target may be empty.
-func (d *Drain) Refuge() (record.MoveTarget, bool) {
+// RedirectTarget returns the server to which a new client is redirected during a full drain. Without a full
+// drain, it returns false. The Target may be empty.
+func (d *Drain) RedirectTarget() (record.MoveTarget, bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.current == nil || !d.current.Drain {
+	if d.directive == nil || !d.directive.Drain {
 		return record.MoveTarget{}, false
 	}
-	return d.choice.next(d.current.Targets), true
+	return d.targetPicker.next(d.directive.Targets), true
 }
 
-// RetryAfter returns when a new client may try again if new clients are refused, and 0 if they
-// aren't. random is from 0 to 1, and differs from client to client, so that they don't all return
-// at once.
+// RetryAfter returns how long a new client must wait if the directive refuses new clients, and otherwise 0.
+// random is a jitter from 0 to 1 that differs for each client, so that clients don't all return at once.
 func (d *Drain) RetryAfter(random float64) time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.current == nil || !d.current.RefuseNewClients {
+	if d.directive == nil || !d.directive.RefuseNewClients {
 		return 0
 	}
-	after := time.Duration(max(d.current.RetryAfter, 1)) * time.Millisecond
+	after := time.Duration(max(d.directive.RetryAfter, 1)) * time.Millisecond
 	return after + time.Duration(random*float64(after))
 }
 
-// Heard notes that a client without a connection was told to go.
-func (d *Drain) Heard(now time.Time, key record.SessionKey) {
+// MarkRedirected records that a client without a connection has received its redirect.
+func (d *Drain) MarkRedirected(now time.Time, key record.SessionKey) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.current != nil && d.current.Drain {
-		d.note(now, key)
+	if d.directive != nil && d.directive.Drain {
+		d.trackRedirect(now, key)
 	}
 }
 
@@ -165,65 +165,65 @@ func (d *Drain) Heard(now time.Time, key record.SessionKey) {
 func (d *Drain) Progress() *record.DrainProgress {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.current == nil || d.current.RefuseNewClients {
+	if d.directive == nil || d.directive.RefuseNewClients {
 		return nil
 	}
-	return &record.DrainProgress{Failover: d.current.Failover, Redirected: d.told, Done: d.done}
+	return &record.DrainProgress{Failover: d.directive.Failover, Redirected: d.movedClients, Done: d.isDone}
 }
 
-// Next returns the clients that the server must now tell to go. It calls search to find
-// clients: all of them if everyone is true, otherwise those that a failover may move.
-func (d *Drain) Next(now time.Time, search func(everyone bool) []Client) []Move {
+// Next returns the clients that the server must redirect now. It calls search to find clients: all clients if
+// includeAll is true, and otherwise only those that a failover may move.
+func (d *Drain) Next(now time.Time, search func(includeAll bool) []Client) []Move {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.look(now, search)
-	if !d.moves() {
+	d.refillPendingClients(now, search)
+	if !d.shouldMoveClients() {
 		return nil
 	}
-	due := d.pace.due(now, d.current.Rate)
-	if !d.current.Drain {
-		due = min(due, d.current.MoveCount-d.told)
+	allowed := d.pacer.allowedMoves(now, d.directive.Rate)
+	if !d.directive.Drain {
+		allowed = min(allowed, d.directive.MoveCount-d.movedClients)
 	}
 	var moves []Move
-	for len(moves) < due && len(d.left) > 0 {
-		c := d.left[0]
-		d.left = d.left[1:]
-		if c.Connection != nil && c.Connection.Leaving() || d.leftAlone(now, c) {
+	for len(moves) < allowed && len(d.pendingClients) > 0 {
+		c := d.pendingClients[0]
+		d.pendingClients = d.pendingClients[1:]
+		if c.Connection != nil && c.Connection.Leaving() || d.isStranded(now, c) {
 			continue
 		}
-		if d.current.Drain && c.Connection != nil { // Heard notes clients without a connection
-			d.note(now, c.key())
+		if d.directive.Drain && c.Connection != nil { // MarkRedirected tracks clients without a connection
+			d.trackRedirect(now, c.key())
 		}
-		moves = append(moves, Move{c, d.choice.next(d.current.Targets), d.current.Targets, d.number})
+		moves = append(moves, Move{c, d.targetPicker.next(d.directive.Targets), d.directive.Targets, d.lastNumber})
 	}
-	d.told += len(moves)
-	d.pace.credit -= float64(len(moves))
-	if !d.current.Drain && d.told >= d.current.MoveCount {
-		d.done = true
+	d.movedClients += len(moves)
+	d.pacer.credit -= float64(len(moves))
+	if !d.directive.Drain && d.movedClients >= d.directive.MoveCount {
+		d.isDone = true
 	}
 	return moves
 }
 
-// moves reports whether the server must tell clients to go. The caller holds mu.
-func (d *Drain) moves() bool {
-	return d.current != nil && !d.current.RefuseNewClients && (!d.done || d.current.Drain)
+// shouldMoveClients reports whether the directive still requires redirects. The caller holds mu.
+func (d *Drain) shouldMoveClients() bool {
+	return d.directive != nil && !d.directive.RefuseNewClients && (!d.isDone || d.directive.Drain)
 }
 
-// look searches for clients if none are left. The caller holds mu, which look releases during
-// the search, because event loops call Refuge and must not wait.
-func (d *Drain) look(now time.Time, search func(everyone bool) []Client) {
-	if !d.moves() || len(d.left) > 0 || !d.searched.IsZero() && now.Sub(d.searched) < SearchEvery {
+// refillPendingClients searches for clients if none are pending. The caller holds mu. The method releases mu
+// during the search, because event loops call RedirectTarget and must not wait.
+func (d *Drain) refillPendingClients(now time.Time, search func(includeAll bool) []Client) {
+	if !d.shouldMoveClients() || len(d.pendingClients) > 0 || !d.lastSearchAt.IsZero() && now.Sub(d.lastSearchAt) < SearchEvery {
 		return
 	}
-	number, everyone := d.number, d.current.Drain
+	number, includeAll := d.lastNumber, d.directive.Drain
 	d.mu.Unlock()
-	found := search(everyone)
+	found := search(includeAll)
 	d.mu.Lock()
-	if d.current == nil || d.number != number {
+	if d.directive == nil || d.lastNumber != number {
 		return // the directive has changed
 	}
-	d.left, d.searched = slices.DeleteFunc(found, func(c Client) bool { return d.leftAlone(now, c) }), now
-	if len(d.left) == 0 {
-		d.done = true // if all clients must go, clients that connect later are still told to go
+	d.pendingClients, d.lastSearchAt = slices.DeleteFunc(found, func(c Client) bool { return d.isStranded(now, c) }), now
+	if len(d.pendingClients) == 0 {
+		d.isDone = true // a full drain still redirects clients that connect later
 	}
 }

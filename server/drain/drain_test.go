@@ -10,30 +10,30 @@ import (
 
 func TestDrainStartsWithFirstWaveThenKeepsRate(t *testing.T) {
 	now := time.Unix(1000, 0)
-	p := pace{credit: 25, at: now}
+	p := movePacer{credit: 25, updatedAt: now}
 	take := func(n int) { p.credit -= float64(n) }
-	if got := p.due(now, 500); got != 25 {
+	if got := p.allowedMoves(now, 500); got != 25 {
 		t.Fatalf("the first wave has %d clients, want 25", got)
 	}
 	take(25)
 	total := 0
 	for range 20 {
 		now = now.Add(50 * time.Millisecond)
-		n := p.due(now, 500)
+		n := p.allowedMoves(now, 500)
 		take(n)
 		total += n
 	}
 	if total != 500 {
 		t.Errorf("%d clients were due in a second, want 500", total)
 	}
-	if got := p.due(now.Add(time.Minute), 500); got > 500 {
+	if got := p.allowedMoves(now.Add(time.Minute), 500); got > 500 {
 		t.Errorf("%d clients are due after a minute's stop, want at most 500", got)
 	}
 }
 
 func TestDrainTargetsAreChosenByWeight(t *testing.T) {
 	targets := []record.MoveTarget{{Server: "a", Weight: 5}, {Server: "b", Weight: 1}, {Server: "c", Weight: 1}, {Server: "d"}}
-	var c choice
+	var c weightedRoundRobin
 	var order []string
 	for range 7 {
 		order = append(order, c.next(targets).Server)
@@ -64,27 +64,27 @@ func TestDirectiveOfEarlierLeaderIsIgnored(t *testing.T) {
 	}
 }
 
-// Every directive has its own number. So a new directive doesn't send away a client just
-// because an old one has told it to go.
+// Every directive has its own number. So a new directive doesn't redirect a client just because an old
+// directive has done so.
 func TestEachDirectiveGetsNewNumber(t *testing.T) {
 	d := New()
 	now := time.Unix(1000, 0)
-	d.number = maxNumber - 1
+	d.lastNumber = maxDirectiveNumber - 1
 	for _, c := range []struct {
 		name string
 		next *record.Directive
 		want uint32
 	}{
-		{"the first directive", &record.Directive{Failover: "f", Term: 1, MoveCount: 1}, maxNumber},
-		{"the same failover, for more clients", &record.Directive{Failover: "f", Term: 2, MoveCount: 2}, maxNumber},
+		{"the first directive", &record.Directive{Failover: "f", Term: 1, MoveCount: 1}, maxDirectiveNumber},
+		{"the same failover, for more clients", &record.Directive{Failover: "f", Term: 2, MoveCount: 2}, maxDirectiveNumber},
 		{"none", nil, 0},
 		{"the first failover again", &record.Directive{Failover: "f", Term: 2, MoveCount: 2}, 1},
 		{"another failover", &record.Directive{Failover: "g", Term: 2, Drain: true}, 2},
 		{"a directive that moves no clients", &record.Directive{Term: 2, RefuseNewClients: true}, 0},
 		{"a directive of an earlier leader", &record.Directive{Failover: "h", Term: 1}, 0},
 	} {
-		if d.Follow(now, c.next); d.standing.Load() != c.want {
-			t.Errorf("%s: the current directive has the number %d, want %d", c.name, d.standing.Load(), c.want)
+		if d.Follow(now, c.next); d.activeNumber.Load() != c.want {
+			t.Errorf("%s: the current directive has the number %d, want %d", c.name, d.activeNumber.Load(), c.want)
 		}
 	}
 }

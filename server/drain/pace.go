@@ -6,27 +6,27 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// pace limits how many clients are told to go: a first wave, and then a number per second.
-// Unused credit lasts for a second.
-type pace struct {
-	credit float64
-	at     time.Time
+// movePacer limits the rate of redirects: a first wave, and then a number per second. Unused credit lasts for
+// a second.
+type movePacer struct {
+	credit    float64
+	updatedAt time.Time
 }
 
-func (p *pace) due(now time.Time, rate float64) int {
-	passed := min(max(now.Sub(p.at).Seconds(), 0), 1)
-	p.at = now
-	p.credit = max(p.credit, min(p.credit+passed*rate, max(rate, 1)))
+func (p *movePacer) allowedMoves(now time.Time, rate float64) int {
+	elapsedSeconds := min(max(now.Sub(p.updatedAt).Seconds(), 0), 1)
+	p.updatedAt = now
+	p.credit = max(p.credit, min(p.credit+elapsedSeconds*rate, max(rate, 1)))
 	return int(p.credit)
 }
 
-// choice chooses targets in proportion to their weights, by the smooth weighted round robin
-// of nginx.
-type choice struct{ current map[string]int }
+// weightedRoundRobin chooses targets in proportion to their weights, with the smooth weighted round robin of
+// nginx.
+type weightedRoundRobin struct{ currentWeights map[string]int }
 
-func (c *choice) next(targets []record.MoveTarget) record.MoveTarget {
-	if c.current == nil {
-		c.current = map[string]int{}
+func (c *weightedRoundRobin) next(targets []record.MoveTarget) record.MoveTarget {
+	if c.currentWeights == nil {
+		c.currentWeights = map[string]int{}
 	}
 	total, best := 0, -1
 	for i, t := range targets {
@@ -34,14 +34,14 @@ func (c *choice) next(targets []record.MoveTarget) record.MoveTarget {
 			continue
 		}
 		total += t.Weight
-		c.current[t.Server] += t.Weight
-		if best < 0 || c.current[t.Server] > c.current[targets[best].Server] {
+		c.currentWeights[t.Server] += t.Weight
+		if best < 0 || c.currentWeights[t.Server] > c.currentWeights[targets[best].Server] {
 			best = i
 		}
 	}
 	if best < 0 {
 		return record.MoveTarget{}
 	}
-	c.current[targets[best].Server] -= total
+	c.currentWeights[targets[best].Server] -= total
 	return targets[best]
 }

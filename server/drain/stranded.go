@@ -8,73 +8,71 @@ import (
 )
 
 const (
-	// maxSentAway limits how many clients a Drain remembers. Forgotten ones are treated like
-	// new ones.
-	maxSentAway = 1 << 16
-	// strandedFor is how long a stranded client may stay before it is told again to go.
-	strandedFor = time.Minute
-	// A client is sent to other servers for a quarter of its lease, within these limits. After
-	// that, it may stay here. So it has time to try other servers and to return before it
-	// counts as offline.
-	minPatience, maxPatience = 500 * time.Millisecond, 5 * time.Second
+	// maxRedirectedClients limits how many redirected clients a Drain tracks. An evicted client is treated
+	// like a new client.
+	maxRedirectedClients = 1 << 16
+	// strandedStayDuration is how long a stranded client may stay before it is redirected again.
+	strandedStayDuration = time.Minute
+	// A returning client is redirected for a quarter of its lease, within these limits, and is admitted again
+	// after that. So the client has time to try other servers and to return before it counts as offline.
+	minReadmissionDelay, maxReadmissionDelay = 500 * time.Millisecond, 5 * time.Second
 )
 
-// sentAway is a client that was told to go.
-type sentAway struct {
-	first time.Time // when it was told first
-	last  time.Time // when it was told or returned last
-	until time.Time // the client is stranded, and may stay until then
+// redirectedClient is the state of a client that was redirected to other servers.
+type redirectedClient struct {
+	firstRedirectedAt time.Time
+	lastSeenAt        time.Time // when the client was last redirected, or last returned
+	mayStayUntil      time.Time // set once the client counts as stranded
 }
 
-// Stranded reports whether a client that returns must be let in although all clients must go:
-// the other servers don't accept it, or it can't reach them. A drain must not make clients
-// offline.
+// Stranded reports whether a returning client must be admitted in spite of a full drain, because the other
+// servers refuse it or are unreachable. A drain must not make clients offline.
 func (d *Drain) Stranded(now time.Time, key record.SessionKey, l session.Lease) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	a := d.note(now, key)
-	if now.Before(a.until) {
+	a := d.trackRedirect(now, key)
+	if now.Before(a.mayStayUntil) {
 		return true
 	}
-	if now.Sub(a.first) < patience(l) {
+	if now.Sub(a.firstRedirectedAt) < readmissionDelay(l) {
 		return false
 	}
-	a.until = now.Add(strandedFor)
+	a.mayStayUntil = now.Add(strandedStayDuration)
 	return true
 }
 
-func patience(l session.Lease) time.Duration {
-	return min(max(l.Offline/4, minPatience), maxPatience)
+func readmissionDelay(l session.Lease) time.Duration {
+	return min(max(l.Offline/4, minReadmissionDelay), maxReadmissionDelay)
 }
 
-// note notes that a client was told to go, or has returned. The caller holds mu.
-func (d *Drain) note(now time.Time, key record.SessionKey) *sentAway {
-	if a := d.away[key]; a != nil {
-		if a.until.Before(now) && !a.until.IsZero() || now.Sub(a.last) > strandedFor {
-			*a = sentAway{first: now} // start again
+// trackRedirect records that a client was redirected, or has returned. The caller holds mu.
+func (d *Drain) trackRedirect(now time.Time, key record.SessionKey) *redirectedClient {
+	if a := d.redirected[key]; a != nil {
+		if a.mayStayUntil.Before(now) && !a.mayStayUntil.IsZero() || now.Sub(a.lastSeenAt) > strandedStayDuration {
+			*a = redirectedClient{firstRedirectedAt: now} // start again
 		}
-		a.last = now
+		a.lastSeenAt = now
 		return a
 	}
-	if d.away == nil {
-		d.away = map[record.SessionKey]*sentAway{}
+	if d.redirected == nil {
+		d.redirected = map[record.SessionKey]*redirectedClient{}
 	}
-	for k := range d.away {
-		if len(d.away) < maxSentAway {
+	for k := range d.redirected {
+		if len(d.redirected) < maxRedirectedClients {
 			break
 		}
-		delete(d.away, k)
+		delete(d.redirected, k)
 	}
-	a := &sentAway{first: now, last: now}
-	d.away[key] = a
+	a := &redirectedClient{firstRedirectedAt: now, lastSeenAt: now}
+	d.redirected[key] = a
 	return a
 }
 
-// leftAlone reports whether a client is stranded here. The caller holds mu.
-func (d *Drain) leftAlone(now time.Time, c Client) bool {
-	if len(d.away) == 0 {
+// isStranded reports whether a client may stay because no other server has accepted it. The caller holds mu.
+func (d *Drain) isStranded(now time.Time, c Client) bool {
+	if len(d.redirected) == 0 {
 		return false
 	}
-	a := d.away[c.key()]
-	return a != nil && now.Before(a.until)
+	a := d.redirected[c.key()]
+	return a != nil && now.Before(a.mayStayUntil)
 }

@@ -9,16 +9,16 @@ import (
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 
-// staying is a connection that isn't being closed.
-type staying struct{}
+// openConnection is a Connection that isn't being closed.
+type openConnection struct{}
 
-func (staying) Leaving() bool { return false }
+func (openConnection) Leaving() bool { return false }
 
 func TestReadmissionDelayDependsOnLease(t *testing.T) {
 	for offline, want := range map[time.Duration]time.Duration{
 		time.Second: 500 * time.Millisecond, 8 * time.Second: 2 * time.Second, time.Hour: 5 * time.Second,
 	} {
-		if got := patience(session.Lease{Offline: offline}); got != want {
+		if got := readmissionDelay(session.Lease{Offline: offline}); got != want {
 			t.Errorf("a lease of %v: got a wait of %v, want %v", offline, got, want)
 		}
 	}
@@ -27,7 +27,7 @@ func TestReadmissionDelayDependsOnLease(t *testing.T) {
 func TestStrandedClientIsReadmitted(t *testing.T) {
 	table := session.NewTable[struct{}]()
 	class := table.Class("im", "phone", false)
-	c := Client{Connection: staying{}, Class: class, ID: "c"}
+	c := Client{Connection: openConnection{}, Class: class, ID: "c"}
 	d := New()
 	now := time.Unix(1000, 0)
 	d.Follow(now, &record.Directive{Failover: "im/f", Drain: true, Rate: 100, FirstWaveSize: 10, Targets: []record.MoveTarget{{Server: "b", Weight: 1}}})
@@ -51,7 +51,7 @@ func TestStrandedClientIsReadmitted(t *testing.T) {
 	if n := len(d.Next(now.Add(30*time.Second), search)); n != 0 || !d.Progress().Done {
 		t.Errorf("%d clients were sent away again, drain done %v; want none, and the drain done", n, d.Progress().Done)
 	}
-	later := now.Add(2100*time.Millisecond + strandedFor + time.Second)
+	later := now.Add(2100*time.Millisecond + strandedStayDuration + time.Second)
 	if n := len(d.Next(later, search)); n != 1 {
 		t.Errorf("%d clients were sent away again after the pause, want 1", n)
 	}
@@ -65,23 +65,23 @@ func TestStrandedClientIsReadmitted(t *testing.T) {
 	if d.Stranded(later.Add(time.Hour), c.key(), wait) {
 		t.Error("an hour later, the client was admitted at its first attempt")
 	}
-	// What was known about clients ends with the directive.
+	// The end of the directive clears the redirected clients.
 	d.Follow(later, nil)
-	if len(d.away) != 0 {
-		t.Errorf("%d clients are remembered after the drain, want none", len(d.away))
+	if len(d.redirected) != 0 {
+		t.Errorf("%d clients are remembered after the drain, want none", len(d.redirected))
 	}
 }
 
 func TestReadmissionDelayStartsWhenClientIsNotified(t *testing.T) {
-	c := Client{Class: session.NewTable[struct{}]().Class("im", "phone", false), ID: "c"} // it has no connection, and sends datagrams
+	c := Client{Class: session.NewTable[struct{}]().Class("im", "phone", false), ID: "c"} // a client without a connection, which sends datagrams
 	d := New()
 	now := time.Unix(1000, 0)
 	d.Follow(now, &record.Directive{Failover: "im/f", Drain: true, Rate: 100, FirstWaveSize: 10, Targets: []record.MoveTarget{{Server: "b", Weight: 1}}})
 	if n := len(d.Next(now, func(bool) []Client { return []Client{c} })); n != 1 {
 		t.Fatalf("%d clients are to be sent away, want 1", n)
 	}
-	now = now.Add(30 * time.Second) // when it sends its next heartbeat
-	d.Heard(now, c.key())
+	now = now.Add(30 * time.Second) // the time of the client's next heartbeat
+	d.MarkRedirected(now, c.key())
 	for _, step := range []struct {
 		after time.Duration
 		in    bool
@@ -91,19 +91,19 @@ func TestReadmissionDelayStartsWhenClientIsNotified(t *testing.T) {
 		}
 	}
 	d.Follow(now, &record.Directive{Failover: "im/g", MoveCount: 1})
-	if d.Heard(now, c.key()); len(d.away) != 0 {
+	if d.MarkRedirected(now, c.key()); len(d.redirected) != 0 {
 		t.Error("a client is remembered, though the server isn't drained")
 	}
 }
 
-// Event loops call Refuge for every CONNECT. They must not wait while a million sessions are
+// Event loops call RedirectTarget for every CONNECT. They must not wait while a million sessions are
 // searched.
 func TestClientSearchDoesntBlockNewConnections(t *testing.T) {
 	d := New()
 	now := time.Unix(1000, 0)
 	directive := &record.Directive{Failover: "im/f", Drain: true, Rate: 100, FirstWaveSize: 10, Targets: []record.MoveTarget{{Server: "b", Weight: 1}}}
 	d.Follow(now, directive)
-	c := Client{Connection: staying{}, Class: session.NewTable[struct{}]().Class("im", "phone", false), ID: "c"}
+	c := Client{Connection: openConnection{}, Class: session.NewTable[struct{}]().Class("im", "phone", false), ID: "c"}
 	moves := d.Next(now, func(bool) []Client {
 		if !d.mu.TryLock() {
 			t.Error("a connecting client would have to wait for the lock")
@@ -131,10 +131,10 @@ func TestClientSearchDoesntBlockNewConnections(t *testing.T) {
 func TestStrandedClientsUseBoundedMemory(t *testing.T) {
 	d := New()
 	now := time.Unix(1000, 0)
-	for i := range maxSentAway + 100 {
+	for i := range maxRedirectedClients + 100 {
 		d.Stranded(now, record.SessionKey{Client: fmt.Sprint(i)}, session.Lease{})
 	}
-	if len(d.away) > maxSentAway {
-		t.Errorf("%d clients are remembered, want at most %d", len(d.away), maxSentAway)
+	if len(d.redirected) > maxRedirectedClients {
+		t.Errorf("%d clients are remembered, want at most %d", len(d.redirected), maxRedirectedClients)
 	}
 }

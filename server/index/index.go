@@ -6,22 +6,21 @@ package index
 // Index is a hash table of positions with linear probing. Positions are greater than 0. The
 // zero value is empty. It isn't safe for concurrent use.
 type Index struct {
-	slots []uint32 // 0: empty; the length is a power of two
-	n     int
+	slots []uint32 // 0 marks an empty slot; the length is a power of two
+	count int
 }
 
 // Len returns the number of positions.
-func (x *Index) Len() int { return x.n }
+func (x *Index) Len() int { return x.count }
 
-// Find returns the position that has this hash and for which the function is returns true; 0:
-// there is none.
-func (x *Index) Find(hash uint64, is func(position uint32) bool) uint32 {
-	if x.n == 0 {
+// Find returns the position that has this hash and for which match returns true, or 0 if there is none.
+func (x *Index) Find(hash uint64, match func(position uint32) bool) uint32 {
+	if x.count == 0 {
 		return 0
 	}
-	for i := x.slot(hash); ; i = x.after(i) {
+	for i := x.homeSlot(hash); ; i = x.nextSlot(i) {
 		p := x.slots[i]
-		if p == 0 || is(p) {
+		if p == 0 || match(p) {
 			return p
 		}
 	}
@@ -29,35 +28,35 @@ func (x *Index) Find(hash uint64, is func(position uint32) bool) uint32 {
 
 // Put adds a new position. hashOf returns the hash of a position that was added before.
 func (x *Index) Put(position uint32, hash uint64, hashOf func(position uint32) uint64) {
-	if 3*(x.n+1) > 2*len(x.slots) {
+	if 3*(x.count+1) > 2*len(x.slots) {
 		old := x.slots
 		x.slots = make([]uint32, max(2*len(old), 8))
 		for _, p := range old {
 			if p != 0 {
-				x.put(p, hashOf(p))
+				x.insert(p, hashOf(p))
 			}
 		}
 	}
-	x.put(position, hash)
-	x.n++
+	x.insert(position, hash)
+	x.count++
 }
 
 // Remove removes a position, if it is there.
 func (x *Index) Remove(position uint32, hash uint64, hashOf func(position uint32) uint64) {
-	if x.n == 0 {
+	if x.count == 0 {
 		return
 	}
-	i := x.slot(hash)
+	i := x.homeSlot(hash)
 	for x.slots[i] != position {
 		if x.slots[i] == 0 {
 			return
 		}
-		i = x.after(i)
+		i = x.nextSlot(i)
 	}
-	x.n--
+	x.count--
 	// Close the gap, because Find stops at an empty slot.
-	for j := x.after(i); x.slots[j] != 0; j = x.after(j) {
-		home := x.slot(hashOf(x.slots[j]))
+	for j := x.nextSlot(i); x.slots[j] != 0; j = x.nextSlot(j) {
+		home := x.homeSlot(hashOf(x.slots[j]))
 		if mask := uint64(len(x.slots) - 1); (j-home)&mask >= (j-i)&mask {
 			x.slots[i] = x.slots[j]
 			i = j
@@ -68,23 +67,23 @@ func (x *Index) Remove(position uint32, hash uint64, hashOf func(position uint32
 
 // Move moves a record to another position. The Index must contain its old position, from.
 func (x *Index) Move(from, to uint32, hash uint64) {
-	i := x.slot(hash)
+	i := x.homeSlot(hash)
 	for x.slots[i] != from {
-		i = x.after(i)
+		i = x.nextSlot(i)
 	}
 	x.slots[i] = to
 }
 
-func (x *Index) put(position uint32, hash uint64) {
-	i := x.slot(hash)
+func (x *Index) insert(position uint32, hash uint64) {
+	i := x.homeSlot(hash)
 	for x.slots[i] != 0 {
-		i = x.after(i)
+		i = x.nextSlot(i)
 	}
 	x.slots[i] = position
 }
 
-// slot returns the first slot to try. It doesn't use the lowest bits, which may have selected a
-// shard.
-func (x *Index) slot(hash uint64) uint64 { return hash >> 16 & uint64(len(x.slots)-1) }
+// homeSlot returns the first slot to probe for a hash. It ignores the lowest bits, which the caller may have
+// used to select a shard.
+func (x *Index) homeSlot(hash uint64) uint64 { return hash >> 16 & uint64(len(x.slots)-1) }
 
-func (x *Index) after(i uint64) uint64 { return (i + 1) & uint64(len(x.slots)-1) }
+func (x *Index) nextSlot(i uint64) uint64 { return (i + 1) & uint64(len(x.slots)-1) }

@@ -6,18 +6,18 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Many entries have the same hash.
+// The test gives many entries the same hash, to cause collisions.
 func TestIndexMatchesMap(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var x Index
-		hashes := map[uint32]uint64{} // of the positions in the index
+		hashes := map[uint32]uint64{} // by position, for all positions in the index
 		hashOf := func(p uint32) uint64 { return hashes[p] }
 		for range rapid.IntRange(0, 300).Draw(t, "steps") {
 			p := rapid.Uint32Range(1, 60).Draw(t, "position")
 			hash := uint64(p%uint32(rapid.IntRange(1, 40).Draw(t, "hashes"))) << 16
-			known, there := hashes[p]
+			known, exists := hashes[p]
 			switch {
-			case !there:
+			case !exists:
 				hashes[p] = hash
 				x.Put(p, hash, hashOf)
 			case rapid.Bool().Draw(t, "remove"):
@@ -32,10 +32,10 @@ func TestIndexMatchesMap(t *testing.T) {
 				t.Fatalf("Len is %d, want %d", x.Len(), len(hashes))
 			}
 			for p := range uint32(61) {
-				hash, there := hashes[p]
+				hash, exists := hashes[p]
 				got := x.Find(hash, func(q uint32) bool { return q == p })
-				if (got == p) != (there && p != 0) && p != 0 {
-					t.Fatalf("Find(%d) is %d, there: %v", p, got, there)
+				if (got == p) != (exists && p != 0) && p != 0 {
+					t.Fatalf("Find(%d) is %d, there: %v", p, got, exists)
 				}
 			}
 		}

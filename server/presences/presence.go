@@ -8,7 +8,7 @@ import (
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 
-// Kind says whether the members of a Presence are nodes, servers or clients.
+// Kind is the type of a Presence's members: nodes, servers or clients.
 type Kind string
 
 // The kinds of Presences.
@@ -18,8 +18,8 @@ const (
 	Clients Kind = "Clients"
 )
 
-// Agents' probes choose their interval themselves, within these bounds.
-const minProbe, maxProbe = time.Second, time.Minute
+// An agent's probe chooses its own interval within these bounds.
+const minProbeInterval, maxProbeInterval = time.Second, time.Minute
 
 // Presence is what a heartbeat server needs to know of a Presence object. Equal values mean
 // equal rules.
@@ -27,14 +27,14 @@ type Presence struct {
 	Kind Kind
 	// MinInterval and MaxInterval limit the time between two heartbeats.
 	MinInterval, MaxInterval time.Duration
-	// Overrides are other limits for some networks and regions; nil: there are none. It must
-	// be the same pointer as long as the overrides don't change.
+	// Overrides are other limits for some networks and regions; nil: there are none. The pointer must stay
+	// the same as long as the overrides don't change, because Presence values are compared with ==.
 	Overrides *Overrides
 	// Network is the network that At was called with. It is NetworkUnknown if that was empty, and
 	// NetworkOther if Rollcall doesn't know that network.
 	Network string
-	// MaxSkew is how wrong a client's clock may be if clients must sign their heartbeats; 0:
-	// they need not.
+	// MaxSkew is the largest allowed error of a client's clock in signed heartbeats; 0: heartbeats needn't be
+	// signed.
 	MaxSkew time.Duration
 	// Grace is added to every lease.
 	Grace time.Duration
@@ -43,22 +43,23 @@ type Presence struct {
 	// MissesUntilLate is how many heartbeats may be missing before a client counts as late.
 	// MissesUntilOffline is how many times 1.5 intervals may pass before it is offline; 0: 1.
 	MissesUntilLate, MissesUntilOffline int
-	// Foreign: another installation serves this Presence, in the namespace Installation. If
-	// that is empty, it is the cluster's default installation.
+	// Foreign reports whether another installation serves this Presence. Installation is the namespace of
+	// that installation; empty: the cluster's default installation.
 	Foreign      bool
 	Installation string
 }
 
-// Interval returns the interval that applies if a client asks for one; 0 asks for the longest.
-func (p Presence) Interval(asked time.Duration, probe bool) time.Duration {
+// Interval limits a client's requested interval to the allowed bounds. A request of 0 gets the longest
+// interval.
+func (p Presence) Interval(requested time.Duration, isProbe bool) time.Duration {
 	lowest, highest := p.MinInterval, p.MaxInterval
-	if probe {
-		lowest, highest = minProbe, maxProbe
+	if isProbe {
+		lowest, highest = minProbeInterval, maxProbeInterval
 	}
-	if asked == 0 {
+	if requested == 0 {
 		return highest
 	}
-	return min(max(asked, lowest), highest)
+	return min(max(requested, lowest), highest)
 }
 
 // Lease returns how long a client may be silent. A heartbeat is missing when it is a quarter

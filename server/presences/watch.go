@@ -20,30 +20,30 @@ import (
 
 const (
 	// Agents send two heartbeats a second. Their lease is 1.5 × 1 s + 0.5 s.
-	nodesInterval = time.Second
-	nodesGrace    = 500 * time.Millisecond
-	// The defaults of the API, for objects in which they aren't filled in.
-	defaultMin   = time.Second
-	defaultMax   = 10 * time.Minute
-	defaultGrace = 5 * time.Second
-	defaultSkew  = 30 * time.Second
+	agentInterval = time.Second
+	agentGrace    = 500 * time.Millisecond
+	// The defaults of the API, for objects in which these fields are unset.
+	defaultMinInterval = time.Second
+	defaultMaxInterval = 10 * time.Minute
+	defaultGrace       = 5 * time.Second
+	defaultMaxSkew     = 30 * time.Second
 )
 
-// Watched knows the Presence objects of a cluster, from a watch. While the Kubernetes API is
-// down, it knows their last state.
+// Watched caches the Presence objects of a cluster with an informer. While the Kubernetes API is down, it
+// serves their last state.
 type Watched struct {
-	ours     v1alpha1.Installation
-	informer cache.SharedInformer
-	handled  cache.ResourceEventHandlerRegistration
-	log      *slog.Logger
+	installation v1alpha1.Installation
+	informer     cache.SharedInformer
+	registration cache.ResourceEventHandlerRegistration
+	log          *slog.Logger
 
-	mu    sync.RWMutex
-	known map[string]Presence // by "namespace/name"
+	mu        sync.RWMutex
+	presences map[string]Presence // by "namespace/name"
 }
 
-// NewWatched prepares a watch of all Presences, which Run starts. Those that belong to
-// another installation than ours are marked as Foreign.
-func NewWatched(config *rest.Config, ours v1alpha1.Installation, log *slog.Logger) (*Watched, error) {
+// NewWatched prepares a watch of all Presences, which Run starts. Presences that belong to another
+// installation are marked as Foreign.
+func NewWatched(config *rest.Config, installation v1alpha1.Installation, log *slog.Logger) (*Watched, error) {
 	scheme := runtime.NewScheme()
 	if err := v1alpha1.AddToScheme(scheme); err != nil {
 		return nil, fmt.Errorf("presences: %w", err)
@@ -57,13 +57,13 @@ func NewWatched(config *rest.Config, ours v1alpha1.Installation, log *slog.Logge
 		return nil, fmt.Errorf("presences: %w", err)
 	}
 	source := cache.NewListWatchFromClient(client, "presences", "", fields.Everything())
-	w := &Watched{ours: ours, informer: cache.NewSharedInformer(source, &v1alpha1.Presence{}, 0), log: log, known: map[string]Presence{}}
+	w := &Watched{installation: installation, informer: cache.NewSharedInformer(source, &v1alpha1.Presence{}, 0), log: log, presences: map[string]Presence{}}
 	if err := w.informer.SetWatchErrorHandlerWithContext(func(_ context.Context, _ *cache.Reflector, err error) {
 		log.Warn("Can't watch Presences, trying again", "error", err)
 	}); err != nil {
 		return nil, fmt.Errorf("presences: %w", err)
 	}
-	w.handled, err = w.informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
+	w.registration, err = w.informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
 		AddFunc:    func(o any) { w.put(o) },
 		UpdateFunc: func(_, o any) { w.put(o) },
 		DeleteFunc: w.remove,
@@ -80,14 +80,14 @@ func (w *Watched) Run(ctx context.Context) error {
 	return nil
 }
 
-// Synced reports whether all Presences are known.
-func (w *Watched) Synced() bool { return w.handled.HasSynced() }
+// Synced reports whether the initial list of Presences has been processed.
+func (w *Watched) Synced() bool { return w.registration.HasSynced() }
 
 // Lookup finds a Presence.
 func (w *Watched) Lookup(namespace, name string) (Presence, bool) {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
-	p, ok := w.known[namespace+"/"+name]
+	p, ok := w.presences[namespace+"/"+name]
 	return p, ok
 }
 
@@ -98,15 +98,15 @@ func (w *Watched) put(o any) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if known := presenceOf(p.Spec); known.Kind != "" { // otherwise a newer version of the API has a kind that this server doesn't know
-		if !w.ours.Owns(p) {
-			known.Foreign = true
-			known.Installation = v1alpha1.InstallationOf(p)
+	if rules := presenceFromSpec(p.Spec); rules.Kind != "" { // otherwise a newer version of the API has a kind that this server doesn't know
+		if !w.installation.Owns(p) {
+			rules.Foreign = true
+			rules.Installation = v1alpha1.InstallationOf(p)
 		}
-		if before := w.known[p.Namespace+"/"+p.Name]; reflect.DeepEqual(before.Overrides, known.Overrides) {
-			known.Overrides = before.Overrides // the same pointer, as Presence demands
+		if previous := w.presences[p.Namespace+"/"+p.Name]; reflect.DeepEqual(previous.Overrides, rules.Overrides) {
+			rules.Overrides = previous.Overrides // keep the pointer, so that equal rules compare equal
 		}
-		w.known[p.Namespace+"/"+p.Name] = known
+		w.presences[p.Namespace+"/"+p.Name] = rules
 	}
 }
 
@@ -117,24 +117,24 @@ func (w *Watched) remove(o any) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	delete(w.known, key)
+	delete(w.presences, key)
 }
 
-// presenceOf returns what a server needs to know of a spec.
-func presenceOf(spec v1alpha1.PresenceSpec) Presence {
+// presenceFromSpec converts a spec to the rules that a heartbeat server needs.
+func presenceFromSpec(spec v1alpha1.PresenceSpec) Presence {
 	switch {
 	case spec.Nodes != nil:
 		return Presence{
-			Kind: Nodes, MinInterval: nodesInterval, MaxInterval: nodesInterval, Grace: nodesGrace,
+			Kind: Nodes, MinInterval: agentInterval, MaxInterval: agentInterval, Grace: agentGrace,
 			MissesUntilLate: 1, MissesUntilOffline: 1,
 		}
 	case spec.Servers != nil:
-		return Presence{Kind: Servers, MinInterval: defaultMin, MaxInterval: defaultMax, Grace: defaultGrace}
+		return Presence{Kind: Servers, MinInterval: defaultMinInterval, MaxInterval: defaultMaxInterval, Grace: defaultGrace}
 	case spec.Clients != nil:
 		c := spec.Clients
 		p := Presence{
 			Kind:        Clients,
-			MinInterval: cmp.Or(c.Interval.Min.Duration, defaultMin), MaxInterval: cmp.Or(c.Interval.Max.Duration, defaultMax),
+			MinInterval: cmp.Or(c.Interval.Min.Duration, defaultMinInterval), MaxInterval: cmp.Or(c.Interval.Max.Duration, defaultMaxInterval),
 			Grace: defaultGrace, MissesUntilLate: int(c.MissesUntilLate), MissesUntilOffline: int(c.MissesUntilOffline),
 			Retention: c.Retention.Duration,
 		}
@@ -145,7 +145,7 @@ func presenceOf(spec v1alpha1.PresenceSpec) Presence {
 			}
 		}
 		if c.SignedBeats != nil {
-			p.MaxSkew = cmp.Or(c.SignedBeats.MaxSkew.Duration, defaultSkew)
+			p.MaxSkew = cmp.Or(c.SignedBeats.MaxSkew.Duration, defaultMaxSkew)
 		}
 		if c.Grace != nil {
 			p.Grace = c.Grace.Duration

@@ -1,7 +1,7 @@
 package refusals
 
-// Reason says why a client, a connection or a message was refused. It is a label of
-// rollcall_server_refusals_total and part of the answers over HTTP.
+// Reason is why a client, a connection or a message was refused. It is a label of
+// rollcall_server_refusals_total, and part of HTTP responses.
 type Reason string
 
 // The reasons to close a connection.
@@ -22,16 +22,16 @@ const (
 
 // The reasons to refuse a client.
 const (
-	Absent       Reason = "absent" // it wants to leave, but has no session
+	Absent       Reason = "absent" // the client wants to leave, but has no session
 	Busy         Reason = "busy"
 	ClientID     Reason = "client-id"
-	Connected    Reason = "connected" // it wants to leave by HTTP, but is connected by MQTT
+	Connected    Reason = "connected" // the client wants to leave by HTTP, but is connected by MQTT
 	Credentials  Reason = "credentials"
 	Draining     Reason = "draining"
 	Full         Reason = "full"
 	Presence     Reason = "presence"
 	PresenceFull Reason = "presence-full"
-	Principal    Reason = "principal" // its client ID has a session of another credential
+	Principal    Reason = "principal" // the client ID has a session of another credential
 	Shedding     Reason = "shedding"  // all servers are overloaded
 	Starting     Reason = "starting"
 	Unauthorized Reason = "unauthorized"
@@ -59,17 +59,17 @@ const (
 	Will          Reason = "will"
 )
 
-// The reasons to refuse a datagram. Only one with DatagramSkew is answered.
+// The reasons to refuse a datagram. The server answers only in the case of DatagramSkew.
 const (
-	Datagram         Reason = "datagram"          // malformed
-	DatagramFlood    Reason = "datagram-flood"    // too many forged ones came from its address
+	Datagram         Reason = "datagram"          // the datagram is malformed
+	DatagramFlood    Reason = "datagram-flood"    // too many forged datagrams came from the same address
 	DatagramForged   Reason = "datagram-forged"   // sealed with a key that this process didn't issue
-	DatagramReplayed Reason = "datagram-replayed" // its counter was used before
-	DatagramSkew     Reason = "datagram-skew"     // its time is wrong
+	DatagramReplayed Reason = "datagram-replayed" // the datagram's counter was used before
+	DatagramSkew     Reason = "datagram-skew"     // the datagram's time is too far from the server's
 )
 
-// all are the reasons whose counters exist from the start.
-var all = []Reason{
+// allReasons are the reasons whose counters exist from the start.
+var allReasons = []Reason{
 	Address, Connections, Listener, NotConnect, Origin, Pong, Proxy, Strangers, Subprotocol, Timeout, TLS, Untrusted,
 	Absent, Busy, ClientID, Connected, Credentials, Draining, Full, Presence, PresenceFull, Principal, Shedding, Starting, Unauthorized, UserName, Version,
 	Alias, Filter, Malformed, Payload, Protocol, QoS, Replay, Retain, Signature, Skew, Slow, Store, Subscriptions, TooLarge, Topic, Will,

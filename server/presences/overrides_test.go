@@ -12,7 +12,7 @@ import (
 
 func TestFirstMatchingOverrideSetsIntervalBounds(t *testing.T) {
 	duration := func(d time.Duration) metav1.Duration { return metav1.Duration{Duration: d} }
-	p := presenceOf(v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{Interval: v1alpha1.IntervalBounds{
+	p := presenceFromSpec(v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{Interval: v1alpha1.IntervalBounds{
 		Min: duration(30 * time.Second), Max: duration(10 * time.Minute),
 		Overrides: []v1alpha1.IntervalOverride{
 			{Network: "cell", Region: "cn", Max: duration(270 * time.Second)},
@@ -72,7 +72,7 @@ func TestPresenceSetsIntervalAndLease(t *testing.T) {
 		},
 		MissesUntilLate: 2, MissesUntilOffline: 3,
 	}}
-	p := presenceOf(spec)
+	p := presenceFromSpec(spec)
 	if p.Kind != Clients || p.Grace != 5*time.Second {
 		t.Fatalf("%+v", p)
 	}
@@ -88,11 +88,11 @@ func TestPresenceSetsIntervalAndLease(t *testing.T) {
 	}); got != want {
 		t.Errorf("lease %+v, want %+v", got, want)
 	}
-	nodes := presenceOf(v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{}})
+	nodes := presenceFromSpec(v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{}})
 	if got := nodes.Lease(nodes.Interval(0, false)); nodes.Kind != Nodes || got.Offline != 2*time.Second {
 		t.Errorf("a node's lease is %+v, want 2 s", got)
 	}
-	if none := presenceOf(v1alpha1.PresenceSpec{}); none.Kind != "" {
+	if none := presenceFromSpec(v1alpha1.PresenceSpec{}); none.Kind != "" {
 		t.Errorf("an empty spec: got %+v, want no kind", none)
 	}
 }

@@ -7,29 +7,30 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// Overrides are limits of the interval that depend on where clients say they are.
+// Overrides are bounds of the heartbeat interval that depend on the network and region that a client reports.
 type Overrides struct {
-	// Min and Max apply to clients for which no Override fits.
+	// Min and Max apply to clients that match no Override.
 	Min, Max time.Duration
-	// All are the overrides. The first that fits counts.
+	// All lists the overrides. The first match applies.
 	All []Override
 }
 
 // Override limits the interval in one network, in one region, or in both together.
 type Override struct {
-	Network, Region string        // empty: any
-	Min, Max        time.Duration // 0: as without the Override
+	Network, Region string        // empty matches any
+	Min, Max        time.Duration // 0: use Min or Max of Overrides
 }
 
-// Networks that clients don't name themselves.
+// The network names that the server assigns itself.
 const (
-	NetworkUnknown = "unknown" // of clients that name no network
-	NetworkOther   = "other"   // of clients that name a network that Rollcall doesn't know
+	NetworkUnknown = "unknown" // for clients that report no network
+	NetworkOther   = "other"   // for clients that report a network that Rollcall doesn't know
 )
 
-// At returns the rules for a client in a network and a region. Empty texts are unknown.
+// At returns the rules for a client in a network and a region. An empty string means that the network or
+// region is unknown.
 func (p Presence) At(network, region string) Presence {
-	p.Network = p.known(network)
+	p.Network = p.networkLabel(network)
 	o := p.Overrides
 	if o == nil {
 		return p
@@ -50,8 +51,8 @@ func (p Presence) At(network, region string) Presence {
 	return p
 }
 
-// known limits the networks that metrics and advice tell apart.
-func (p Presence) known(network string) string {
+// networkLabel maps a reported network to a bounded set of names, for metrics and advised intervals.
+func (p Presence) networkLabel(network string) string {
 	switch network {
 	case "":
 		return NetworkUnknown
