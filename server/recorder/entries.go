@@ -10,218 +10,221 @@ import (
 	"github.com/rollcall-dev/rollcall/server/index"
 )
 
-// entry is a client about which something is to be written, or that waits for something. Most
-// clients have none, because they are settled.
-type entry struct {
-	machine
-	presence *presence
-	client   string
-	arrival  uint64
+// clientEntry is the full state of a client whose record must be written or read, or that waits for a packet.
+// Most clients are in sync with the store, and have only a compactEntry.
+type clientEntry struct {
+	stateMachine
+	presence      *presenceRef
+	client        string
+	arrivalNumber uint64
 
-	// The client's record, as it is or should be:
+	// The fields below are the desired content of the client's record.
 
-	principal string
-	since     int64
-	says      *says  // nil: nothing
-	interval  uint32 // in milliseconds
+	principal      string
+	sinceMillis    int64
+	extras         *recordExtras // nil: no attributes and no will
+	intervalMillis uint32
 
-	position uint32 // in entries.all, plus 1; 0: it isn't there any more
-	lastSeen int64
-	bucket   store.BucketID
-	transit  *transit // nil: the client didn't come from another server
-	silent   bool     // the session has ended because the client was silent
-	witness  bool     // the client is an agent
-	queued   bool
+	position       uint32 // index in entryTable.byPosition plus 1; 0: the entry was removed
+	lastSeenMillis int64
+	bucket         store.BucketID
+	takeover       *takeoverInfo // nil: the client didn't come from another server
+	hasExpired     bool          // the session has ended because the client was silent
+	isAgent        bool
+	isQueued       bool
 }
 
-// says is what few clients need in their record.
-type says struct {
+// recordExtras holds the parts of a record that few clients have.
+type recordExtras struct {
 	attributes map[string]string
 	will       []byte
 }
 
-// presence is shared by the clients of a Presence.
-type presence struct {
+// presenceRef names a Presence. All clients of the Presence share one presenceRef.
+type presenceRef struct {
 	namespace, name string
-	owner           *owner // the last one that was needed
+	lastOwner       *sessionOwner // caches the last result of ownerFor
 }
 
-// owner is shared by the clients of a Presence that have the same principal. If principals
-// alternate, there may be several for one principal.
-type owner struct {
-	presence  *presence
+// sessionOwner is shared by the clients of a Presence that have the same principal. If principals alternate,
+// one principal may have several sessionOwners.
+type sessionOwner struct {
+	presence  *presenceRef
 	principal string
 }
 
-func (p *presence) is(key record.SessionKey) bool {
+func (p *presenceRef) matches(key record.SessionKey) bool {
 	return p.name == key.Presence && p.namespace == key.Namespace
 }
 
-// ownedBy returns the owner with a principal.
-func (p *presence) ownedBy(principal string) *owner {
-	if p.owner == nil || p.owner.principal != principal {
-		p.owner = &owner{p, principal}
+// ownerFor returns a sessionOwner for a principal. It reuses the last sessionOwner if the principal is the
+// same.
+func (p *presenceRef) ownerFor(principal string) *sessionOwner {
+	if p.lastOwner == nil || p.lastOwner.principal != principal {
+		p.lastOwner = &sessionOwner{p, principal}
 	}
-	return p.owner
+	return p.lastOwner
 }
 
-// transit describes how a client came from another server: origin is the process that it was
-// recorded at, left is why it left. Either may be empty.
-type transit struct{ origin, left string }
+// takeoverInfo describes a client that came from another server: the server process that its record named,
+// and the client's reason for leaving. Either field may be empty.
+type takeoverInfo struct{ fromIncarnation, leaveReason string }
 
-func (e *entry) key() record.SessionKey {
+func (e *clientEntry) key() record.SessionKey {
 	return record.SessionKey{Namespace: e.presence.namespace, Presence: e.presence.name, Client: e.client}
 }
 
-func (e *entry) from() transit {
-	if e.transit == nil {
-		return transit{}
+func (e *clientEntry) takeoverOrZero() takeoverInfo {
+	if e.takeover == nil {
+		return takeoverInfo{}
 	}
-	return *e.transit
+	return *e.takeover
 }
 
-// comes notes how the client came.
-func (e *entry) comes(t transit) {
+func (e *clientEntry) setTakeover(t takeoverInfo) {
 	switch {
-	case t == transit{}:
-		e.transit = nil
-	case e.transit == nil:
-		e.transit = &t
+	case t == takeoverInfo{}:
+		e.takeover = nil
+	case e.takeover == nil:
+		e.takeover = &t
 	default:
-		*e.transit = t
+		*e.takeover = t
 	}
 }
 
-// session returns an entry's record, as it is or should be.
-func (r *Recorder) session(e *entry) record.Session {
+// desiredRecord returns the record that the store should have for an entry.
+func (r *Recorder) desiredRecord(e *clientEntry) record.Session {
 	s := record.Session{
 		Server: r.cfg.Server, Incarnation: r.cfg.Incarnation, Principal: e.principal,
-		Since: e.since, Interval: int64(e.interval),
+		Since: e.sinceMillis, Interval: int64(e.intervalMillis),
 	}
-	if e.says != nil {
-		s.Attributes, s.Will = e.says.attributes, e.says.will
+	if e.extras != nil {
+		s.Attributes, s.Will = e.extras.attributes, e.extras.will
 	}
 	return s
 }
 
-// set sets what session returns.
-func (e *entry) set(s record.Session) {
-	e.principal, e.since, e.says = s.Principal, s.Since, nil
+// setRecord copies the content of a record into the entry. It is the reverse of desiredRecord.
+func (e *clientEntry) setRecord(s record.Session) {
+	e.principal, e.sinceMillis, e.extras = s.Principal, s.Since, nil
 	if len(s.Attributes) > 0 || s.Will != nil {
-		e.says = &says{s.Attributes, s.Will}
+		e.extras = &recordExtras{s.Attributes, s.Will}
 	}
-	e.interval = uint32(max(0, min(s.Interval, int64(30*24*time.Hour/time.Millisecond))))
+	e.intervalMillis = uint32(max(0, min(s.Interval, int64(30*24*time.Hour/time.Millisecond))))
 }
 
-// entries are all clients by their key: those with an entry, and the settled ones. They are
-// guarded by Recorder.mu.
-type entries struct {
-	seed      maphash.Seed
-	index     index.Index
-	all       []*entry // by position - 1; nil: vacant
-	vacant    []uint32 // positions without an entry
-	settled   shelf
-	presences map[record.SessionKey]*presence // the keys have no client
+// entryTable finds all clients by their key, whether they have a clientEntry or a compactEntry. Recorder.mu
+// guards it.
+type entryTable struct {
+	seed          maphash.Seed
+	index         index.Index
+	byPosition    []*clientEntry // the index is the position minus 1; nil: the position is free
+	freePositions []uint32
+	compacted     compactTable
+	presences     map[record.SessionKey]*presenceRef // the field Client of the keys is empty
 }
 
-// keepVacant is how many vacant positions are kept when there are no entries any more.
-const keepVacant = 1024
+// maxIdleFreePositions is the most free positions that the table keeps when it has no clientEntry.
+const maxIdleFreePositions = 1024
 
-func newEntries() *entries {
-	return &entries{seed: maphash.MakeSeed(), presences: map[record.SessionKey]*presence{}}
+func newEntryTable() *entryTable {
+	return &entryTable{seed: maphash.MakeSeed(), presences: map[record.SessionKey]*presenceRef{}}
 }
 
-func (es *entries) hash(client string) uint64 { return maphash.String(es.seed, client) }
+func (es *entryTable) hash(client string) uint64 { return maphash.String(es.seed, client) }
 
-func (es *entries) hashAt(position uint32) uint64 { return es.hash(es.all[position-1].client) }
+func (es *entryTable) hashAt(position uint32) uint64 {
+	return es.hash(es.byPosition[position-1].client)
+}
 
-// get returns a client's entry, or nil. For a settled client it makes one, and the caller must
-// call Recorder.settle.
-func (es *entries) get(key record.SessionKey) *entry {
+// get returns a client's entry, or nil. It expands a compactEntry, so the caller must call
+// Recorder.reconcileEntry afterwards.
+func (es *entryTable) get(key record.SessionKey) *clientEntry {
 	hash := es.hash(key.Client)
-	if p := es.index.Find(hash, func(p uint32) bool { return es.all[p-1].key() == key }); p != 0 {
-		return es.all[p-1]
+	if p := es.index.Find(hash, func(p uint32) bool { return es.byPosition[p-1].key() == key }); p != 0 {
+		return es.byPosition[p-1]
 	}
-	if p := es.settled.find(key, hash); p != 0 {
-		return es.unsettle(es.settled.take(p, es.hash))
+	if p := es.compacted.find(key, hash); p != 0 {
+		return es.expand(es.compacted.removeAt(p, es.hash))
 	}
 	return nil
 }
 
-// knows reports whether a client is settled, and its record is from this revision or a later one.
-func (es *entries) knows(key record.SessionKey, revision int64) bool {
-	p := es.settled.find(key, es.hash(key.Client))
-	return p != 0 && es.settled.at(p).revision >= revision
+// isCompactAtRevision reports whether a client has a compactEntry whose record is from this revision or a
+// later one.
+func (es *entryTable) isCompactAtRevision(key record.SessionKey, revision int64) bool {
+	p := es.compacted.find(key, es.hash(key.Client))
+	return p != 0 && es.compacted.at(p).recordRevision >= revision
 }
 
 // add makes an entry for a client that has none.
-func (es *entries) add(key record.SessionKey) *entry {
-	of := record.SessionKey{Namespace: key.Namespace, Presence: key.Presence}
-	if es.presences[of] == nil {
-		es.presences[of] = &presence{namespace: key.Namespace, name: key.Presence}
+func (es *entryTable) add(key record.SessionKey) *clientEntry {
+	presenceKey := record.SessionKey{Namespace: key.Namespace, Presence: key.Presence}
+	if es.presences[presenceKey] == nil {
+		es.presences[presenceKey] = &presenceRef{namespace: key.Namespace, name: key.Presence}
 	}
-	return es.put(&entry{presence: es.presences[of], client: key.Client})
+	return es.put(&clientEntry{presence: es.presences[presenceKey], client: key.Client})
 }
 
-func (es *entries) put(e *entry) *entry {
-	if n := len(es.vacant); n > 0 {
-		e.position = es.vacant[n-1]
-		es.vacant = es.vacant[:n-1]
-		es.all[e.position-1] = e
+func (es *entryTable) put(e *clientEntry) *clientEntry {
+	if n := len(es.freePositions); n > 0 {
+		e.position = es.freePositions[n-1]
+		es.freePositions = es.freePositions[:n-1]
+		es.byPosition[e.position-1] = e
 	} else {
-		es.all = append(es.all, e)
-		e.position = uint32(len(es.all))
+		es.byPosition = append(es.byPosition, e)
+		e.position = uint32(len(es.byPosition))
 	}
 	es.index.Put(e.position, es.hash(e.client), es.hashAt)
 	return e
 }
 
-// has reports whether an entry is still in use.
-func (es *entries) has(e *entry) bool { return e.position != 0 }
+// contains reports whether an entry is still in the table.
+func (es *entryTable) contains(e *clientEntry) bool { return e.position != 0 }
 
-func (es *entries) remove(e *entry) {
-	if !es.has(e) {
+func (es *entryTable) remove(e *clientEntry) {
+	if !es.contains(e) {
 		return
 	}
 	es.index.Remove(e.position, es.hash(e.client), es.hashAt)
-	es.all[e.position-1] = nil
-	es.vacant = append(es.vacant, e.position)
+	es.byPosition[e.position-1] = nil
+	es.freePositions = append(es.freePositions, e.position)
 	e.position = 0
-	if es.index.Len() == 0 && len(es.all) > keepVacant { // after a rush
-		es.index, es.all, es.vacant = index.Index{}, nil, nil
+	if es.index.Len() == 0 && len(es.byPosition) > maxIdleFreePositions { // free the memory after a burst of clients
+		es.index, es.byPosition, es.freePositions = index.Index{}, nil, nil
 	}
 }
 
-// settle removes the entry of an online client whose record says what it should, and keeps what
-// get needs to make it again. Why the client left its last server is forgotten, because it was
-// counted. Few clients say something, and these keep their entries.
-func (es *entries) settle(e *entry) {
-	if e.says != nil {
+// compact replaces the entry of an online client whose record is in sync by a compactEntry. It drops the
+// client's reason for leaving its last server, which has been counted. The few clients with attributes or a
+// will keep their full entries.
+func (es *entryTable) compact(e *clientEntry) {
+	if e.extras != nil {
 		return
 	}
 	es.remove(e)
-	es.settled.put(settled{
-		client: e.client, owner: e.presence.ownedBy(e.principal), arrival: e.arrival, since: e.since,
-		revision: e.base, proof: e.proof, bucket: e.bucket, interval: e.interval, fresh: e.fresh, witness: e.witness,
+	es.compacted.put(compactEntry{
+		client: e.client, owner: e.presence.ownerFor(e.principal), arrivalNumber: e.arrivalNumber, sinceMillis: e.sinceMillis,
+		recordRevision: e.baseRevision, provenRevision: e.provenRevision, bucket: e.bucket, intervalMillis: e.intervalMillis, hasNewConnection: e.hasNewConnection, isAgent: e.isAgent,
 	}, es.hash)
 }
 
-// unsettle makes the entry that a client had before settle. What isn't set is the same for all
-// settled clients.
-func (es *entries) unsettle(c settled) *entry {
-	return es.put(&entry{
-		machine:  machine{known: c.revision, base: c.revision, proof: c.proof, online: true, own: true, settled: true, fresh: c.fresh},
-		presence: c.owner.presence, client: c.client, principal: c.owner.principal, arrival: c.arrival, since: c.since,
-		bucket: c.bucket, interval: c.interval, witness: c.witness,
+// expand restores the entry that a client had before compact. The fields that a compactEntry lacks have the
+// same values for all compacted clients.
+func (es *entryTable) expand(c compactEntry) *clientEntry {
+	return es.put(&clientEntry{
+		stateMachine: stateMachine{knownRevision: c.recordRevision, baseRevision: c.recordRevision, provenRevision: c.provenRevision, isOnline: true, ownsRecord: true, isSynced: true, hasNewConnection: c.hasNewConnection},
+		presence:     c.owner.presence, client: c.client, principal: c.owner.principal, arrivalNumber: c.arrivalNumber, sinceMillis: c.sinceMillis,
+		bucket: c.bucket, intervalMillis: c.intervalMillis, isAgent: c.isAgent,
 	})
 }
 
-func (es *entries) len() int { return es.index.Len() + int(es.settled.n) }
+func (es *entryTable) len() int { return es.index.Len() + int(es.compacted.count) }
 
-// each returns all entries. They may be removed during the iteration.
-func (es *entries) each() iter.Seq[*entry] {
-	return func(yield func(*entry) bool) {
-		for _, e := range es.all {
+// all iterates over the full entries. The caller may remove entries during the iteration.
+func (es *entryTable) all() iter.Seq[*clientEntry] {
+	return func(yield func(*clientEntry) bool) {
+		for _, e := range es.byPosition {
 			if e != nil && !yield(e) {
 				return
 			}
@@ -229,10 +232,10 @@ func (es *entries) each() iter.Seq[*entry] {
 	}
 }
 
-// unsettleAll makes entries for all settled clients.
-func (es *entries) unsettleAll() {
-	for c := range es.settled.each() {
-		es.unsettle(*c)
+// expandAll turns every compactEntry into a clientEntry.
+func (es *entryTable) expandAll() {
+	for c := range es.compacted.all() {
+		es.expand(*c)
 	}
-	es.settled = shelf{}
+	es.compacted = compactTable{}
 }

@@ -13,233 +13,234 @@ import (
 )
 
 const (
-	// writers is how many batches may be in flight.
-	writers = 2
-	// answerWithin limits the time for a batch. It is short, so that a process that was
-	// suspended doesn't send an old batch when it resumes.
-	answerWithin = 3 * time.Second
-	// linger is how long the first entry of a batch waits for others. On common disks etcd
+	// writerCount is the number of writer goroutines, and so of batches in flight.
+	writerCount = 2
+	// storeTimeout limits the time for a batch. It is short, so that a paused process doesn't send an old
+	// batch when it resumes.
+	storeTimeout = 3 * time.Second
+	// batchLinger is how long the first entry of a batch waits for others. On common disks etcd
 	// takes 1 to 10 ms to commit a batch of any size, so few large batches cost less than many
 	// small ones.
-	linger = 20 * time.Millisecond
-	// If clients keep coming, as in a failover, only the first smallBurst batches go that soon. Then
-	// one batch goes in smallEvery, unless it is urgent.
-	smallBurst = 5
-	smallEvery = 100 * time.Millisecond
+	batchLinger = 20 * time.Millisecond
+	// If clients keep coming, as in a failover, only the first smallBatchBurst batches are sent after
+	// batchLinger. Later batches are sent once per smallBatchInterval, unless they are urgent.
+	smallBatchBurst    = 5
+	smallBatchInterval = 100 * time.Millisecond
 )
 
-// write sends batches until the context ends.
-func (r *Recorder) write(ctx context.Context) error {
-	var b batch
+// runWriter sends batches until the context ends.
+func (r *Recorder) runWriter(ctx context.Context) error {
+	var b storeBatch
 	backoff := 100 * time.Millisecond
 	for {
-		if err := r.gather(ctx); err != nil {
+		if err := r.awaitBatch(ctx); err != nil {
 			return err
 		}
-		for more := true; more && ctx.Err() == nil; {
-			sent, err := r.flush(ctx, &b)
+		for hasFullBatch := true; hasFullBatch && ctx.Err() == nil; {
+			sent, err := r.flushBatch(ctx, &b)
 			if err != nil {
-				r.troubled(time.Now())
+				r.noteBatchFailure(time.Now())
 				r.cfg.Logger.Warn("Can't write sessions, trying again", "error", err, "waiting", r.Waiting())
 				_ = timing.Sleep(ctx, timing.Jitter(backoff, 0.5))
 				backoff = min(backoff*2, time.Second)
-				r.rouse()
+				r.wakeWriterIfQueued()
 				break
 			}
 			backoff = 100 * time.Millisecond
 			full := sent >= store.MaxBatch
-			if more = full && r.Waiting() >= store.MaxBatch; full && !more {
-				r.rouse() // the rest waits for others again
+			if hasFullBatch = full && r.Waiting() >= store.MaxBatch; full && !hasFullBatch {
+				r.wakeWriterIfQueued() // the remaining entries wait for the next batch to fill
 			}
 		}
 	}
 }
 
-// gather waits for an entry, and then for others to join its batch. One writer gathers at a time, so
-// the entries that follow wake no goroutine.
-func (r *Recorder) gather(ctx context.Context) error {
-	r.gathering <- struct{}{}
-	defer func() { <-r.gathering }()
+// awaitBatch waits for an entry, and then for more entries to join its batch. Only one writer waits at a
+// time, so the later entries wake no goroutine.
+func (r *Recorder) awaitBatch(ctx context.Context) error {
+	r.batchTurn <- struct{}{}
+	defer func() { <-r.batchTurn }()
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-r.wake:
+	case <-r.wakeWriter:
 	}
-	err := timing.Sleep(ctx, linger)
-	for err == nil && !r.urgent() && !r.small.Allow() {
-		err = timing.Sleep(ctx, linger)
+	err := timing.Sleep(ctx, batchLinger)
+	for err == nil && !r.hasUrgentBatch() && !r.smallBatchLimiter.Allow() {
+		err = timing.Sleep(ctx, batchLinger)
 	}
 	select {
-	case <-r.wake: // this writer takes those entries, too
+	case <-r.wakeWriter: // this batch includes the entries that came meanwhile
 	default:
 	}
 	return err
 }
 
-// urgent reports whether the next batch is full, or says that an agent is offline.
-func (r *Recorder) urgent() bool {
+// hasUrgentBatch reports whether the next batch is full, or contains an agent that went offline.
+func (r *Recorder) hasUrgentBatch() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.waiting >= store.MaxBatch || len(r.first) > 0
+	return r.queuedCount >= store.MaxBatch || len(r.priorityQueue) > 0
 }
 
 // Waiting returns how many clients wait to be written.
 func (r *Recorder) Waiting() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.waiting
+	return r.queuedCount
 }
 
-// Flush writes everything that can be written at once, for a server that ends.
+// Flush writes all changes that can be written now. A server calls it when it shuts down.
 func (r *Recorder) Flush(ctx context.Context) error {
-	var b batch
+	var b storeBatch
 	for {
-		if sent, err := r.flush(ctx, &b); err != nil || sent == 0 {
+		if sent, err := r.flushBatch(ctx, &b); err != nil || sent == 0 {
 			return err
 		}
 	}
 }
 
-// flush writes one batch and reads another one, and returns how many entries these had. It reuses
-// the memory of b.
-func (r *Recorder) flush(ctx context.Context, b *batch) (int, error) {
+// flushBatch sends one batch of writes and reads, and returns the number of entries in it. It reuses the
+// memory of b.
+func (r *Recorder) flushBatch(ctx context.Context, b *storeBatch) (int, error) {
 	if r.Waiting() == 0 {
 		return 0, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
-	if err := r.buckets.prepare(ctx); err != nil {
+	if err := r.buckets.ensureCapacity(ctx); err != nil {
 		return 0, err
 	}
-	r.take(b, time.Now())
+	r.fillBatch(b, time.Now())
 	if len(b.writes) > 0 {
 		results, err := r.cfg.Store.WriteSessions(ctx, b.writes)
-		r.wrote(b, results, err)
+		r.handleWriteResults(b, results, err)
 		if err != nil {
-			r.unread(b)
+			r.requeueReads(b)
 			return 0, err
 		}
 	}
-	if len(b.reads) > 0 {
-		results, err := r.cfg.Store.ReadSessions(ctx, b.keys())
-		r.read(b, results, err)
+	if len(b.readEntries) > 0 {
+		results, err := r.cfg.Store.ReadSessions(ctx, b.readKeys())
+		r.handleReadResults(b, results, err)
 		if err != nil {
 			return 0, err
 		}
 	}
-	return len(b.writes) + len(b.reads), nil
+	return len(b.writes) + len(b.readEntries), nil
 }
 
-// batch is what is written and read at once. written[i] and tickets[i] belong to writes[i]. If
-// history has changed when the answer comes, the answer is meaningless.
-type batch struct {
-	history uint32
-	writes  []store.SessionWrite
-	written []*entry
-	tickets []ticket
-	reads   []*entry
+// storeBatch holds the writes and reads that are sent together. writeEntries[i] and snapshots[i] belong to
+// writes[i]. If the store is restored before the response comes, restoreCount differs from the Recorder's,
+// and the response is ignored.
+type storeBatch struct {
+	restoreCount uint32
+	writes       []store.SessionWrite
+	writeEntries []*clientEntry
+	snapshots    []writeSnapshot
+	readEntries  []*clientEntry
 }
 
-// empty empties a batch, and keeps its memory.
-func (b *batch) empty() {
+// reset empties the batch and keeps its memory.
+func (b *storeBatch) reset() {
 	clear(b.writes)
-	clear(b.written)
-	clear(b.reads)
-	b.writes, b.written, b.tickets, b.reads = b.writes[:0], b.written[:0], b.tickets[:0], b.reads[:0]
+	clear(b.writeEntries)
+	clear(b.readEntries)
+	b.writes, b.writeEntries, b.snapshots, b.readEntries = b.writes[:0], b.writeEntries[:0], b.snapshots[:0], b.readEntries[:0]
 }
 
-func (b *batch) keys() []record.SessionKey {
-	keys := make([]record.SessionKey, len(b.reads))
-	for i, e := range b.reads {
+func (b *storeBatch) readKeys() []record.SessionKey {
+	keys := make([]record.SessionKey, len(b.readEntries))
+	for i, e := range b.readEntries {
 		keys[i] = e.key()
 	}
 	return keys
 }
 
-// take takes a batch from the queue. It takes nothing after a gap until the watch has caught
+// fillBatch moves entries from the queues into b. After a gap, it leaves b empty until the watch has caught
 // up.
-func (r *Recorder) take(b *batch, now time.Time) {
+func (r *Recorder) fillBatch(b *storeBatch, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	b.empty()
-	b.history = r.history
-	r.noteAway(now)
-	r.noteGaps()
-	if r.held {
+	b.reset()
+	b.restoreCount = r.restoreCount
+	r.updateStoreAvailability(now)
+	r.handleGaps()
+	if r.writesPaused {
 		return
 	}
-	var later []*entry
+	var postponed []*clientEntry
 	defer func() {
-		for _, e := range later {
-			r.push(e)
+		for _, e := range postponed {
+			r.pushEntry(e)
 		}
 	}()
-	for len(b.writes) < store.MaxBatch && len(b.reads) < store.MaxBatch {
-		e := r.pop()
+	for len(b.writes) < store.MaxBatch && len(b.readEntries) < store.MaxBatch {
+		e := r.popEntry()
 		if e == nil {
 			break
 		}
-		a := e.next()
-		if a == write && !e.online && r.tooSoon(e, now) {
-			later = append(later, e)
+		a := e.nextAction()
+		if a == actionWrite && !e.isOnline && r.mustDelayOffline(e, now) {
+			postponed = append(postponed, e)
 			continue
 		}
-		e.queued = false
-		r.count(-1)
+		e.isQueued = false
+		r.addQueuedCount(-1)
 		switch a {
-		case write:
-			w, ok := r.compose(e)
+		case actionWrite:
+			w, ok := r.buildWrite(e)
 			if !ok {
-				r.enqueue(e) // another batch has taken the last room in the buckets
+				r.enqueue(e) // another batch has taken the last free slot in the buckets
 				return
 			}
-			b.writes, b.written, b.tickets = append(b.writes, w), append(b.written, e), append(b.tickets, e.begin())
-		case read:
-			e.begin()
-			b.reads = append(b.reads, e)
-		default: // there is nothing to do any more, or a packet must come first
+			b.writes, b.writeEntries, b.snapshots = append(b.writes, w), append(b.writeEntries, e), append(b.snapshots, e.beginRequest())
+		case actionRead:
+			e.beginRequest()
+			b.readEntries = append(b.readEntries, e)
+		default: // the entry is in sync by now, or waits for a packet
 		}
 	}
 }
 
-func (r *Recorder) compose(e *entry) (store.SessionWrite, bool) {
-	w := store.SessionWrite{Key: e.key(), Session: r.session(e), Revision: e.base}
-	if !e.online {
-		w.Session.Offline, w.Session.LastSeen = true, e.lastSeen
+func (r *Recorder) buildWrite(e *clientEntry) (store.SessionWrite, bool) {
+	w := store.SessionWrite{Key: e.key(), Session: r.desiredRecord(e), Revision: e.baseRevision}
+	if !e.isOnline {
+		w.Session.Offline, w.Session.LastSeen = true, e.lastSeenMillis
 		if r.cfg.Retention != nil {
 			w.Retention = r.cfg.Retention(w.Key)
 		}
 		return w, true // the record of an offline client has a lease of its own
 	}
 	if e.bucket == 0 {
-		e.bucket = r.buckets.join()
+		e.bucket = r.buckets.acquireSlot()
 	}
 	w.Bucket = e.bucket
 	return w, e.bucket != 0
 }
 
-// wrote handles the results of a batch of writes.
-func (r *Recorder) wrote(b *batch, results []store.SessionResult, err error) {
+// handleWriteResults handles the results of a batch of writes.
+func (r *Recorder) handleWriteResults(b *storeBatch, results []store.SessionResult, err error) {
 	var gone *store.BucketGoneError
 	errors.As(err, &gone)
-	r.each(b.written, func(i int, e *entry) {
+	r.updateEntries(b.writeEntries, func(i int, e *clientEntry) {
 		switch {
-		case b.history != r.history: // the store was restored from a backup since
-			e.failed()
+		case b.restoreCount != r.restoreCount: // the store was restored from a backup since
+			e.onRequestFailed()
 		case gone != nil:
 			if slices.Contains(gone.Buckets, e.bucket) {
 				e.bucket = 0
 			}
-			e.failed()
+			e.onRequestFailed()
 		case err != nil:
 			r.metrics.writes.WithLabelValues("failed").Inc()
-			e.failed()
+			e.onRequestFailed()
 		case results[i].Won:
 			r.metrics.writes.WithLabelValues("won").Inc()
-			e.won(b.tickets[i], results[i].Revision)
+			e.onWriteSucceeded(b.snapshots[i], results[i].Revision)
 		default:
 			r.metrics.writes.WithLabelValues("refused").Inc()
-			r.learned(e, results[i])
+			r.applyStoredRecord(e, results[i])
 		}
 	})
 	if gone != nil {
@@ -247,39 +248,39 @@ func (r *Recorder) wrote(b *batch, results []store.SessionResult, err error) {
 	}
 }
 
-func (r *Recorder) read(b *batch, results []store.SessionResult, err error) {
-	r.each(b.reads, func(i int, e *entry) {
-		if err != nil || b.history != r.history {
-			e.failed()
+func (r *Recorder) handleReadResults(b *storeBatch, results []store.SessionResult, err error) {
+	r.updateEntries(b.readEntries, func(i int, e *clientEntry) {
+		if err != nil || b.restoreCount != r.restoreCount {
+			e.onRequestFailed()
 			return
 		}
-		r.learned(e, results[i])
+		r.applyStoredRecord(e, results[i])
 	})
 }
 
-// unread puts entries back that were to be read after the writes, if these have failed.
-func (r *Recorder) unread(b *batch) {
-	r.each(b.reads, func(_ int, e *entry) { e.failed() })
+// requeueReads queues the reads of a batch again, after its writes have failed.
+func (r *Recorder) requeueReads(b *storeBatch) {
+	r.updateEntries(b.readEntries, func(_ int, e *clientEntry) { e.onRequestFailed() })
 }
 
-// learned handles what a read or a failed compare has shown.
-func (r *Recorder) learned(e *entry, got store.SessionResult) {
-	e.machine.found(r.found(e, got.AsOf, got.Revision, got.Current))
+// applyStoredRecord updates an entry with the record that a read or a failed compare has returned.
+func (r *Recorder) applyStoredRecord(e *clientEntry, got store.SessionResult) {
+	e.stateMachine.onRecordRead(r.observeRecord(e, got.AsOf, got.Revision, got.Current))
 }
 
-// each calls f for every entry, and then does what follows from it.
-func (r *Recorder) each(entries []*entry, f func(int, *entry)) {
-	type loss struct {
+// updateEntries calls f for every entry and reconciles it. Then it reports the lost sessions to Config.Lost.
+func (r *Recorder) updateEntries(entries []*clientEntry, f func(int, *clientEntry)) {
+	type lostSession struct {
 		key     record.SessionKey
 		arrival uint64
 		why     Loss
 	}
-	var lost []loss
+	var lost []lostSession
 	r.mu.Lock()
 	for i, e := range entries {
 		f(i, e)
-		if why := r.settle(e); why != Kept {
-			lost = append(lost, loss{e.key(), e.arrival, why})
+		if why := r.reconcileEntry(e); why != Kept {
+			lost = append(lost, lostSession{e.key(), e.arrivalNumber, why})
 		}
 	}
 	r.mu.Unlock()
@@ -288,87 +289,87 @@ func (r *Recorder) each(entries []*entry, f func(int, *entry)) {
 	}
 }
 
-// forgetBuckets handles the end of leases. The records in these buckets are deleted, or will
-// be.
+// forgetBuckets handles buckets whose leases have expired. etcd has deleted the records in them, or soon
+// will.
 func (r *Recorder) forgetBuckets(gone []store.BucketID) {
 	r.buckets.forget(gone)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for c := range r.entries.settled.each() {
+	for c := range r.entries.compacted.all() {
 		if slices.Contains(gone, c.bucket) {
 			c.bucket = 0
 		}
 	}
-	for e := range r.entries.each() {
+	for e := range r.entries.all() {
 		if slices.Contains(gone, e.bucket) {
 			e.bucket = 0
 		}
 	}
 }
 
-// buckets are the leases of this server's records. Many records share one.
-type buckets struct {
-	cfg     *Config
-	making  sync.Mutex // held while a lease is made
-	mu      sync.Mutex
-	members map[store.BucketID]int
+// bucketPool assigns this server's records to buckets. A bucket is an etcd lease that many records share.
+type bucketPool struct {
+	cfg          *Config
+	createMu     sync.Mutex // held while a lease is created
+	mu           sync.Mutex
+	recordCounts map[store.BucketID]int
 }
 
-// prepare makes sure that there is room for all batches in flight.
-func (b *buckets) prepare(ctx context.Context) error {
-	b.making.Lock()
-	defer b.making.Unlock()
-	if b.room() >= writers*store.MaxBatch {
+// ensureCapacity creates a bucket unless the existing buckets have room for all batches in flight.
+func (b *bucketPool) ensureCapacity(ctx context.Context) error {
+	b.createMu.Lock()
+	defer b.createMu.Unlock()
+	if b.freeSlots() >= writerCount*store.MaxBatch {
 		return nil
 	}
-	made, err := b.cfg.Store.NewBucket(ctx, b.cfg.Server, b.cfg.Incarnation)
+	created, err := b.cfg.Store.NewBucket(ctx, b.cfg.Server, b.cfg.Incarnation)
 	if err != nil {
 		return err
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.members == nil {
-		b.members = map[store.BucketID]int{}
+	if b.recordCounts == nil {
+		b.recordCounts = map[store.BucketID]int{}
 	}
-	b.members[made.ID] = 0
+	b.recordCounts[created.ID] = 0
 	return nil
 }
 
-func (b *buckets) room() int {
+func (b *bucketPool) freeSlots() int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	n := 0
-	for _, members := range b.members {
+	for _, members := range b.recordCounts {
 		n += store.BucketSize - members
 	}
 	return n
 }
 
-// join returns a bucket with room, or 0.
-func (b *buckets) join() store.BucketID {
+// acquireSlot reserves a slot in a bucket and returns the bucket, or 0 if all buckets are full.
+func (b *bucketPool) acquireSlot() store.BucketID {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for id, members := range b.members {
+	for id, members := range b.recordCounts {
 		if members < store.BucketSize {
-			b.members[id]++
+			b.recordCounts[id]++
 			return id
 		}
 	}
 	return 0
 }
 
-func (b *buckets) leave(id store.BucketID) {
+func (b *bucketPool) releaseSlot(id store.BucketID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.members[id] > 0 {
-		b.members[id]--
+	if b.recordCounts[id] > 0 {
+		b.recordCounts[id]--
 	}
 }
 
-func (b *buckets) forget(gone []store.BucketID) {
+func (b *bucketPool) forget(gone []store.BucketID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, id := range gone {
-		delete(b.members, id)
+		delete(b.recordCounts, id)
 	}
 }

@@ -8,22 +8,22 @@ import (
 )
 
 type metrics struct {
-	waiting   prometheus.Gauge
-	writes    *prometheus.CounterVec // by outcome
-	lost      *prometheus.CounterVec // by why
-	takeovers *prometheus.CounterVec // by why the client left
-	gaps      prometheus.Counter
+	queuedClients prometheus.Gauge
+	writes        *prometheus.CounterVec // by outcome
+	lostSessions  *prometheus.CounterVec // by Loss
+	takeovers     *prometheus.CounterVec // by the client's reason for leaving its last server
+	gaps          prometheus.Counter
 }
 
 func newMetrics(reg prometheus.Registerer) *metrics {
 	m := &metrics{
-		waiting: prometheus.NewGauge(prometheus.GaugeOpts{
+		queuedClients: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "rollcall_recorder_waiting", Help: "Clients with changes that wait to be written to etcd.",
 		}),
 		writes: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "rollcall_recorder_writes_total", Help: "Writes of session records, by outcome: won, refused (somebody else had changed the record), failed (no answer).",
 		}, []string{"outcome"}),
-		lost: prometheus.NewCounterVec(prometheus.CounterOpts{
+		lostSessions: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "rollcall_recorder_lost_total", Help: "Sessions that this server gave up: taken by another server, foreign (another user's), or unproven (the client must reconnect).",
 		}, []string{"why"}),
 		takeovers: prometheus.NewCounterVec(prometheus.CounterOpts{
@@ -37,31 +37,31 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		m.writes.WithLabelValues(o)
 	}
 	for _, l := range []Loss{Taken, Foreign, Unproven} {
-		m.lost.WithLabelValues(l.String())
+		m.lostSessions.WithLabelValues(l.String())
 	}
 	for _, c := range []string{"directive", "late", "broken", "severed"} {
 		m.takeovers.WithLabelValues(c)
 	}
 	if reg != nil {
-		reg.MustRegister(m.waiting, m.writes, m.lost, m.takeovers, m.gaps)
+		reg.MustRegister(m.queuedClients, m.writes, m.lostSessions, m.takeovers, m.gaps)
 	}
 	return m
 }
 
-// maxOrigins limits the processes in the result of Takeovers.
-const maxOrigins = 64
+// maxTakeoverOrigins limits the server processes in the result of Takeovers.
+const maxTakeoverOrigins = 64
 
-// tookOver counts a client that was taken over from another server. Agents don't count, because
-// nobody waits for them to be moved. The caller holds r.mu.
-func (r *Recorder) tookOver(e *entry) {
-	from := e.from()
-	e.comes(transit{left: from.left})
-	if e.witness {
+// countTakeover counts a client that was taken over from another server. Agents don't count, because no
+// failover waits for them to move. The caller holds r.mu.
+func (r *Recorder) countTakeover(e *clientEntry) {
+	from := e.takeoverOrZero()
+	e.setTakeover(takeoverInfo{leaveReason: from.leaveReason})
+	if e.isAgent {
 		return
 	}
-	t, known := r.takeovers[from.origin]
+	t, known := r.takeovers[from.fromIncarnation]
 	cause := "severed"
-	switch from.left {
+	switch from.leaveReason {
 	case wire.LeaveReasonDirected:
 		t.Directed++
 		cause = "directive"
@@ -75,32 +75,33 @@ func (r *Recorder) tookOver(e *entry) {
 		t.Severed++
 	}
 	if !known {
-		r.origins = append(r.origins, from.origin)
-		if len(r.origins) > maxOrigins {
-			delete(r.takeovers, r.origins[0])
-			r.origins = r.origins[1:]
+		r.takeoverOrigins = append(r.takeoverOrigins, from.fromIncarnation)
+		if len(r.takeoverOrigins) > maxTakeoverOrigins {
+			delete(r.takeovers, r.takeoverOrigins[0])
+			r.takeoverOrigins = r.takeoverOrigins[1:]
 		}
 	}
-	r.takeovers[from.origin] = t
+	r.takeovers[from.fromIncarnation] = t
 	r.metrics.takeovers.WithLabelValues(cause).Inc()
 }
 
-// found compares a record, as it was at the revision asOf, with an entry.
-func (r *Recorder) found(e *entry, asOf, revision int64, current *record.Session) finding {
-	if asOf > e.known && (current == nil || current.Offline) {
-		e.comes(transit{left: e.from().left})
+// observeRecord compares the stored record, as of the revision asOfRevision, with an entry. It also notes in the
+// entry which server process the client came from.
+func (r *Recorder) observeRecord(e *clientEntry, asOf, revision int64, current *record.Session) observedRecord {
+	if asOf > e.knownRevision && (current == nil || current.Offline) {
+		e.setTakeover(takeoverInfo{leaveReason: e.takeoverOrZero().leaveReason})
 	}
 	if current == nil {
-		return finding{asOf: asOf, absent: true}
+		return observedRecord{asOfRevision: asOf, isAbsent: true}
 	}
-	f := finding{
-		revision: revision, asOf: asOf, ours: current.Incarnation == r.cfg.Incarnation, offline: current.Offline,
-		same: same(*current, r.session(e)),
+	f := observedRecord{
+		modRevision: revision, asOfRevision: asOf, isOurs: current.Incarnation == r.cfg.Incarnation, isOffline: current.Offline,
+		matchesDesired: recordsEqual(*current, r.desiredRecord(e)),
 	}
-	other := !f.ours && !f.offline
-	f.foreign = other && current.Principal != e.principal
-	if other && asOf > e.known {
-		e.comes(transit{current.Incarnation, e.from().left})
+	isOnlineElsewhere := !f.isOurs && !f.isOffline
+	f.hasOtherPrincipal = isOnlineElsewhere && current.Principal != e.principal
+	if isOnlineElsewhere && asOf > e.knownRevision {
+		e.setTakeover(takeoverInfo{current.Incarnation, e.takeoverOrZero().leaveReason})
 	}
 	return f
 }

@@ -1,24 +1,23 @@
-// Package recorder writes what a heartbeat server knows of its sessions to etcd, in batches:
-// who is online here, and who has gone. While etcd is down, it keeps one change per client.
-// A pure state machine for each client decides what to write. The Recorder does the I/O.
+// Package recorder writes the state of a heartbeat server's sessions to etcd, in batches: which clients are
+// online here, and which went offline. While etcd is down, it keeps one change per client. A pure state
+// machine for each client decides what to write. The Recorder does the I/O.
 //
-// # Who owns a session
+// # Ownership of a session
 //
-// etcd has one record for each session. A server may overwrite another server's record
-// only if the client is really connected to it now. So every write compares the record's
-// revision, and needs proof: a packet that the client sent after the record was written.
-// Reading the record for each packet would be slow, so revisions are compared instead:
-// when a server reads a packet, it stamps it with the highest etcd revision that it has
-// seen. The packet proves ownership over every record whose revision isn't higher.
+// etcd has one record for each session. A server may overwrite another server's record only if the client is
+// really connected to it now. So every write compares the record's revision, and needs proof: a packet that
+// the client sent after the record was written. Reading the record for each packet would be slow, so
+// revisions are compared instead: when a server reads a packet, it stamps it with the highest etcd revision
+// that it has seen. The packet proves ownership over every record whose revision isn't higher.
 //
-// Every answer of etcd raises that revision, at least every 1.7 s. So CONNECT alone takes
-// over a record that is a few seconds old. A newer one needs one more packet, and this is why
-// the SDK pings right after CONNACK.
+// Every response of etcd raises that revision, at least every 1.7 s. So CONNECT alone takes over a record
+// that is a few seconds old. A newer record needs one more packet, which is why the SDK pings right after
+// CONNACK.
 //
-// # After a suspension
+// # After a gap
 //
-// A process that was suspended for more than 1 s, or that lost its lease, may read packets
-// that arrived long ago. Then:
+// A gap is a pause of this process of more than 1 s, or the loss of its lease. After a gap, the process may
+// read packets that arrived long ago. Then:
 //
 //   - A packet proves nothing until everything that had arrived on its connection was read.
 //   - Nothing is written until the watch has caught up with a read made after the gap.
@@ -27,8 +26,8 @@
 //   - Clients that came before the gap, aren't recorded yet and rarely send heartbeats must
 //     reconnect, which proves that they are there.
 //
-// A client whose connection breaks stays Online until its lease ends, because it may reach
-// another server. After a server was lost, its clients get one more interval for that.
+// A client whose connection breaks stays Online until its lease ends, because it may reach another server.
+// After a server was lost, its clients get one more interval for that.
 package recorder
 
 import (
@@ -51,7 +50,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// Store is what the Recorder needs of store.Store.
+// Store is the subset of store.Store that the Recorder uses.
 type Store interface {
 	Revision() int64
 	Rewinds() uint32
@@ -65,20 +64,20 @@ type Store interface {
 	SessionsOf(ctx context.Context, server, incarnation string) iter.Seq2[store.KeyedSession, error]
 }
 
-// Config is what a Recorder needs. Retention, Limit and Registerer are optional.
+// Config configures a Recorder. Retention, Limit and Registerer are optional.
 type Config struct {
 	// Server is "namespace/name". Incarnation identifies this process.
 	Server, Incarnation string
 	Store               Store
-	// Gaps counts the moments after which nothing is proven any more: this process was
-	// suspended, it lost its lease, or the store was restored from a backup.
+	// Gaps returns the number of gaps so far. A gap invalidates the proof of all earlier packets: this
+	// process was paused, it lost its lease, or the store was restored from a backup.
 	Gaps func() uint32
-	// Attend starts or stops calls of Packet for a client's next packets. It must not call the
+	// Attend asks the server to start or stop calling Packet for a client's packets. It must not call the
 	// Recorder.
 	Attend func(key record.SessionKey, on bool)
 	// Lost ends a session, unless the client has connected again since that arrival. It may
 	// call the Recorder.
-	Lost func(key record.SessionKey, arrival uint64, why Loss)
+	Lost func(key record.SessionKey, arrival uint64, reason Loss)
 	// Retention returns how long the record of an offline client is kept. If it is nil or
 	// returns 0, that is store.DefaultRetention. It must not call the Recorder.
 	Retention func(key record.SessionKey) time.Duration
@@ -104,39 +103,39 @@ func (c *Config) validate() error {
 // Recorder writes sessions to the store. Its methods are safe for concurrent use and don't wait
 // for the store. Only Run and Flush do.
 type Recorder struct {
-	cfg     Config
-	metrics *metrics
-	buckets *buckets
-	small   *rate.Limiter // for batches that aren't urgent
+	cfg               Config
+	metrics           *metrics
+	buckets           *bucketPool
+	smallBatchLimiter *rate.Limiter // for batches that aren't urgent
 
 	mu      sync.Mutex
-	entries *entries
-	// queue contains entries that may have something to write. Agents that went offline are in
-	// first, and are written before the others: the controller needs these records to find out
-	// that a node has failed.
-	first, queue []*entry
+	entries *entryTable
+	// queue contains the entries that may need a write or a read. Agents that went offline are in
+	// priorityQueue, and are written first: the controller needs their records to detect that a node has
+	// failed.
+	priorityQueue, queue []*clientEntry
 
-	waiting int // entries in first and queue
-	wake    chan struct{}
-	// doubtful are clients that must send a packet before they can be recorded, and since when.
-	doubtful map[*entry]time.Time
-	// gathering holds a value while a writer waits for a batch to fill.
-	gathering chan struct{}
-	// gaps is the number of gaps that was handled. held: the watch hasn't caught up since the
-	// last one, and nothing is written until it has.
-	gaps uint32
-	held bool
-	// away: the store doesn't answer. back is when it last answered again, failed when it last
-	// refused a batch.
-	away      bool
-	back      time.Time
-	failed    time.Time
-	watched   int64  // the revision that the watch has reached
-	history   uint32 // counts restores of the store; watched and all revisions in entries belong to it
-	started   chan struct{}
-	start     sync.Once
-	takeovers map[string]record.TakeoverCounts
-	origins   []string // of takeovers, the oldest first
+	queuedCount int // entries in priorityQueue and queue
+	wakeWriter  chan struct{}
+	// unprovenSince has the clients that must send a packet before they can be recorded, with the time since
+	// which they have waited.
+	unprovenSince map[*clientEntry]time.Time
+	// batchTurn is a semaphore that a writer holds while it waits for a batch to fill.
+	batchTurn chan struct{}
+	// handledGaps is the last value of Config.Gaps that was handled. writesPaused is true from a gap until
+	// the watch has caught up.
+	handledGaps  uint32
+	writesPaused bool
+	// isStoreUnavailable is true while the store doesn't respond.
+	isStoreUnavailable bool
+	storeRecoveredAt   time.Time
+	lastBatchFailedAt  time.Time
+	watchRevision      int64  // the revision that the watch has reached
+	restoreCount       uint32 // restores of the store; watchRevision and the entries' revisions are valid only for this count
+	watchStarted       chan struct{}
+	watchStartOnce     sync.Once
+	takeovers          map[string]record.TakeoverCounts
+	takeoverOrigins    []string // the keys of takeovers, the oldest first
 }
 
 // New makes a Recorder. Run starts it.
@@ -145,93 +144,93 @@ func New(cfg Config) (*Recorder, error) {
 		return nil, err
 	}
 	r := &Recorder{
-		cfg: cfg, metrics: newMetrics(cfg.Registerer), buckets: &buckets{cfg: &cfg},
-		entries: newEntries(), doubtful: map[*entry]time.Time{}, small: rate.NewLimiter(rate.Every(smallEvery), smallBurst),
-		wake: make(chan struct{}, 1), gathering: make(chan struct{}, 1), started: make(chan struct{}),
-		gaps: cfg.Gaps(), history: cfg.Store.Rewinds(), takeovers: map[string]record.TakeoverCounts{},
+		cfg: cfg, metrics: newMetrics(cfg.Registerer), buckets: &bucketPool{cfg: &cfg},
+		entries: newEntryTable(), unprovenSince: map[*clientEntry]time.Time{}, smallBatchLimiter: rate.NewLimiter(rate.Every(smallBatchInterval), smallBatchBurst),
+		wakeWriter: make(chan struct{}, 1), batchTurn: make(chan struct{}, 1), watchStarted: make(chan struct{}),
+		handledGaps: cfg.Gaps(), restoreCount: cfg.Store.Rewinds(), takeovers: map[string]record.TakeoverCounts{},
 	}
 	return r, nil
 }
 
-// Run writes until the context ends. Flush writes what is left then.
+// Run writes sessions until the context ends. Call Flush afterwards to write the remaining changes.
 func (r *Recorder) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
-	group.Go(func() error { return r.watch(ctx) })
-	group.Go(func() error { return r.observe(ctx) })
-	for range writers {
-		group.Go(func() error { return r.write(ctx) })
+	group.Go(func() error { return r.watchSessions(ctx) })
+	group.Go(func() error { return r.runMonitor(ctx) })
+	for range writerCount {
+		group.Go(func() error { return r.runWriter(ctx) })
 	}
 	return group.Wait()
 }
 
 // Started is closed when the watch has begun. Clients must not connect before that.
-func (r *Recorder) Started() <-chan struct{} { return r.started }
+func (r *Recorder) Started() <-chan struct{} { return r.watchStarted }
 
 // Arrival is a client that has connected, or reconnected.
 type Arrival struct {
 	Key record.SessionKey
 	// Number grows with every arrival of a client.
 	Number uint64
-	// Session is what to record. Server and Incarnation are filled in.
+	// Session is the record to write. The Recorder fills in Server and Incarnation.
 	Session record.Session
 	// Proof is the highest revision of the store that was known before the client's packet was
 	// read, and Gaps the number of gaps at that time. Proof is 0 if the packet proves nothing.
 	Proof int64
 	Gaps  uint32
-	// Left is why the client left its last server, if it says so (wire.Left…).
+	// Left is the client's reason for leaving its last server (a wire.Left… constant), if it has sent one.
 	Left string
-	// Witness: the client is an agent. Its silence alone never makes it offline for the
-	// controller.
+	// Witness reports whether the client is an agent. The controller never treats an agent as offline only
+	// because it is silent.
 	Witness bool
 }
 
 // Online records that a client has connected.
 func (r *Recorder) Online(a Arrival) {
 	a.Session.Server, a.Session.Incarnation, a.Session.Offline = r.cfg.Server, r.cfg.Incarnation, false
-	r.change(a.Key, func() *entry {
+	r.updateEntry(a.Key, func() *clientEntry {
 		e := r.entries.get(a.Key)
 		if e == nil {
 			e = r.entries.add(a.Key)
-		} else if e.arrival > a.Number {
+		} else if e.arrivalNumber > a.Number {
 			return e
 		}
 		if len(a.Session.Attributes) == 0 {
-			a.Session.Attributes = r.session(e).Attributes // they are kept until the session ends
+			a.Session.Attributes = r.desiredRecord(e).Attributes // attributes are kept until the session ends
 		}
-		e.connect(r.still(a.Proof, a.Gaps), !same(r.session(e), a.Session))
-		e.arrival, e.witness = a.Number, a.Witness
-		e.set(a.Session)
-		e.comes(transit{e.from().origin, a.Left})
+		e.onConnect(r.validProof(a.Proof, a.Gaps), !recordsEqual(r.desiredRecord(e), a.Session))
+		e.arrivalNumber, e.isAgent = a.Number, a.Witness
+		e.setRecord(a.Session)
+		e.setTakeover(takeoverInfo{e.takeoverOrZero().fromIncarnation, a.Left})
 		return e
 	})
 }
 
 // Renew records a client's new interval.
 func (r *Recorder) Renew(key record.SessionKey, arrival uint64, interval time.Duration) {
-	r.update(key, func(e *entry, s *record.Session) bool {
+	r.updateOnlineRecord(key, func(e *clientEntry, s *record.Session) bool {
 		s.Interval = interval.Milliseconds()
-		return e.arrival == arrival
+		return e.arrivalNumber == arrival
 	})
 }
 
 // Describe records new attributes of a client.
 func (r *Recorder) Describe(key record.SessionKey, principal string, attributes map[string]string) {
-	r.update(key, func(e *entry, s *record.Session) bool {
+	r.updateOnlineRecord(key, func(e *clientEntry, s *record.Session) bool {
 		s.Attributes = attributes
 		return e.principal == principal
 	})
 }
 
-// update changes the record of a client that is online. f returns false if it doesn't apply.
-func (r *Recorder) update(key record.SessionKey, f func(*entry, *record.Session) bool) {
-	r.change(key, func() *entry {
+// updateOnlineRecord changes the desired record of an online client. f returns false to discard its change.
+func (r *Recorder) updateOnlineRecord(key record.SessionKey, f func(*clientEntry, *record.Session) bool) {
+	r.updateEntry(key, func() *clientEntry {
 		e := r.entries.get(key)
-		if e == nil || !e.online {
+		if e == nil || !e.isOnline {
 			return nil
 		}
-		if s := r.session(e); f(e, &s) && !same(s, r.session(e)) {
-			e.set(s)
-			e.machine.change()
+		if s := r.desiredRecord(e); f(e, &s) && !recordsEqual(s, r.desiredRecord(e)) {
+			e.setRecord(s)
+			e.stateMachine.markChanged()
 		}
 		return e
 	})
@@ -240,147 +239,146 @@ func (r *Recorder) update(key record.SessionKey, f func(*entry, *record.Session)
 // Packet takes a packet as proof that its client is online. proof is the highest revision that
 // was known before the packet was read, gaps the number of gaps at that time.
 func (r *Recorder) Packet(key record.SessionKey, proof int64, gaps uint32) {
-	r.change(key, func() *entry {
+	r.updateEntry(key, func() *clientEntry {
 		e := r.entries.get(key)
 		if e != nil {
-			e.packet(r.still(proof, gaps))
+			e.onPacket(r.validProof(proof, gaps))
 		}
 		return e
 	})
 }
 
-// still returns what a packet proves now. It proves nothing if there was a gap since it was
-// read. The caller holds r.mu.
-func (r *Recorder) still(proof int64, gaps uint32) int64 {
-	if gaps != r.gaps {
+// validProof returns proof, or 0 if there was a gap since the packet was read. The caller holds r.mu.
+func (r *Recorder) validProof(proof int64, gaps uint32) int64 {
+	if gaps != r.handledGaps {
 		return 0
 	}
 	return proof
 }
 
-// Offline records that the session of an arrival has ended. lastSeen is when the client sent
+// Offline records that the session of an arrival has ended. lastSeenMillis is when the client sent
 // its last heartbeat.
 func (r *Recorder) Offline(key record.SessionKey, arrival uint64, now, lastSeen time.Time) {
-	r.offline(key, arrival, now, lastSeen, false)
+	r.markOffline(key, arrival, now, lastSeen, false)
 }
 
 // Left records that a client has left on purpose. Its will isn't published.
 func (r *Recorder) Left(key record.SessionKey, arrival uint64, now time.Time) {
-	r.offline(key, arrival, now, now, true)
+	r.markOffline(key, arrival, now, now, true)
 }
 
-func (r *Recorder) offline(key record.SessionKey, arrival uint64, now, lastSeen time.Time, unwilling bool) {
-	r.change(key, func() *entry {
+func (r *Recorder) markOffline(key record.SessionKey, arrival uint64, now, lastSeen time.Time, discardWill bool) {
+	r.updateEntry(key, func() *clientEntry {
 		e := r.entries.get(key)
-		if e == nil || e.arrival > arrival {
+		if e == nil || e.arrivalNumber > arrival {
 			return e
 		}
-		e.leave()
-		e.since, e.lastSeen, e.silent = now.UnixMilli(), lastSeen.UnixMilli(), lastSeen.Before(now)
-		if unwilling && e.says != nil {
-			e.says = &says{attributes: e.says.attributes}
+		e.onSessionEnd()
+		e.sinceMillis, e.lastSeenMillis, e.hasExpired = now.UnixMilli(), lastSeen.UnixMilli(), lastSeen.Before(now)
+		if discardWill && e.extras != nil {
+			e.extras = &recordExtras{attributes: e.extras.attributes}
 		}
 		return e
 	})
 }
 
-// change applies f to an entry, and does what follows from it.
-func (r *Recorder) change(key record.SessionKey, f func() *entry) {
+// updateEntry calls f with r.mu held, and reconciles the entry that f returns. If the session is lost, it
+// calls Config.Lost.
+func (r *Recorder) updateEntry(key record.SessionKey, f func() *clientEntry) {
 	r.mu.Lock()
-	r.noteGaps()
+	r.handleGaps()
 	e := f()
-	var why Loss
+	var reason Loss
 	var arrival uint64
 	if e != nil {
-		why, arrival = r.settle(e), e.arrival
+		reason, arrival = r.reconcileEntry(e), e.arrivalNumber
 	}
 	r.mu.Unlock()
-	if why != Kept {
-		r.cfg.Lost(key, arrival, why)
+	if reason != Kept {
+		r.cfg.Lost(key, arrival, reason)
 	}
 }
 
-// settle does what an entry's machine wants next. If it returns another value than Kept, the
-// caller must call Config.Lost after it has released r.mu. The caller holds r.mu.
-func (r *Recorder) settle(e *entry) Loss {
-	if !r.entries.has(e) {
-		return Kept // it was removed while r.mu wasn't held
+// reconcileEntry carries out the next action of an entry's state machine. If it returns another value than
+// Kept, the caller must call Config.Lost after it has released r.mu. The caller holds r.mu.
+func (r *Recorder) reconcileEntry(e *clientEntry) Loss {
+	if !r.entries.contains(e) {
+		return Kept // the entry was removed while r.mu wasn't held
 	}
-	if e.own && e.from().origin != "" {
-		r.tookOver(e)
+	if e.ownsRecord && e.takeoverOrZero().fromIncarnation != "" {
+		r.countTakeover(e)
 	}
-	if !e.machine.doubtful() {
-		delete(r.doubtful, e)
-	} else if r.doubtful[e].IsZero() {
-		r.doubtful[e] = time.Now()
+	if !e.stateMachine.isUnproven() {
+		delete(r.unprovenSince, e)
+	} else if r.unprovenSince[e].IsZero() {
+		r.unprovenSince[e] = time.Now()
 	}
-	switch a := e.next(); a {
-	case idle:
+	switch a := e.nextAction(); a {
+	case actionNone:
 		if !e.inFlight {
 			r.cfg.Attend(e.key(), false)
-			r.entries.settle(e)
+			r.entries.compact(e)
 		}
-	case wait:
+	case actionAwaitPacket:
 		r.cfg.Attend(e.key(), true)
-	case write, read:
-		if e.online {
+	case actionWrite, actionRead:
+		if e.isOnline {
 			r.cfg.Attend(e.key(), true)
 		}
 		r.enqueue(e)
-	case give, forget:
+	case actionDropSession, actionForget:
 		r.entries.remove(e)
-		r.buckets.leave(e.bucket)
-		if a == give {
-			r.metrics.lost.WithLabelValues(e.lost.String()).Inc()
-			return e.lost
+		r.buckets.releaseSlot(e.bucket)
+		if a == actionDropSession {
+			r.metrics.lostSessions.WithLabelValues(e.lossReason.String()).Inc()
+			return e.lossReason
 		}
 	}
 	return Kept
 }
 
-func (r *Recorder) enqueue(e *entry) {
-	if e.queued {
+func (r *Recorder) enqueue(e *clientEntry) {
+	if e.isQueued {
 		return
 	}
-	e.queued = true
-	r.push(e)
-	r.count(1)
-	timing.Wake(r.wake)
+	e.isQueued = true
+	r.pushEntry(e)
+	r.addQueuedCount(1)
+	timing.Wake(r.wakeWriter)
 }
 
-func (r *Recorder) push(e *entry) {
-	if e.witness && !e.online {
-		r.first = append(r.first, e)
+func (r *Recorder) pushEntry(e *clientEntry) {
+	if e.isAgent && !e.isOnline {
+		r.priorityQueue = append(r.priorityQueue, e)
 	} else {
 		r.queue = append(r.queue, e)
 	}
 }
 
-// pop removes the next entry, or returns nil.
-func (r *Recorder) pop() (e *entry) {
+// popEntry removes and returns the next queued entry, or nil if both queues are empty.
+func (r *Recorder) popEntry() (e *clientEntry) {
 	switch {
-	case len(r.first) > 0:
-		e, r.first[0], r.first = r.first[0], nil, r.first[1:]
+	case len(r.priorityQueue) > 0:
+		e, r.priorityQueue[0], r.priorityQueue = r.priorityQueue[0], nil, r.priorityQueue[1:]
 	case len(r.queue) > 0:
 		e, r.queue[0], r.queue = r.queue[0], nil, r.queue[1:]
 	}
 	return e
 }
 
-func (r *Recorder) count(d int) {
-	r.waiting += d
-	r.metrics.waiting.Set(float64(r.waiting))
+func (r *Recorder) addQueuedCount(delta int) {
+	r.queuedCount += delta
+	r.metrics.queuedClients.Set(float64(r.queuedCount))
 }
 
 // Full reports whether more clients than Config.Limit wait to be written.
 func (r *Recorder) Full() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.waiting > r.cfg.Limit
+	return r.queuedCount > r.cfg.Limit
 }
 
-// Takeovers returns how many clients came from other server processes, for the newest 64 of
-// these.
+// Takeovers returns how many clients came from each other server process, for the newest 64 processes.
 func (r *Recorder) Takeovers() map[string]record.TakeoverCounts {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -391,9 +389,9 @@ func (l Loss) String() string {
 	return [...]string{"kept", "taken", "foreign", "unproven"}[l]
 }
 
-// same reports whether two records of one incarnation are equal. The start time doesn't count,
+// recordsEqual reports whether two records of one incarnation are equal. The start time doesn't count,
 // because a client that reconnects continues its session.
-func same(a, b record.Session) bool {
+func recordsEqual(a, b record.Session) bool {
 	return a.Incarnation == b.Incarnation && a.Offline == b.Offline && a.Principal == b.Principal &&
 		a.Interval == b.Interval && maps.Equal(a.Attributes, b.Attributes) && bytes.Equal(a.Will, b.Will) && (a.Will == nil) == (b.Will == nil)
 }

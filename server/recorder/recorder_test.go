@@ -15,83 +15,82 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
-// world simulates etcd, some servers and some clients. Answers, watches, packets and whole
-// processes may be delayed for any time.
-type world struct {
+// simulation models etcd, some servers and some clients. Responses, watches, packets and whole processes may
+// be delayed for any time.
+type simulation struct {
 	*rapid.T
-	rev     int64
-	records map[string]found
-	events  []store.KeyedSession
-	authors map[int64]string // server processes by the revision that they wrote
-	hosts   []*host
-	clients []*client
-	unsent  []func() // writes without an answer, which may still be applied
-	depth   int      // of calls of meanwhile
-	calm    bool     // nothing fails any more
+	rev                   int64
+	records               map[string]storedRecord
+	events                []store.KeyedSession
+	incarnationByRevision map[int64]string // the server process that wrote each revision
+	servers               []*simServer
+	clients               []*simClient
+	delayedWrites         []func() // writes without an answer, which may still be applied
+	interleaveDepth       int      // nested calls of interleaveEvents
+	faultsDisabled        bool
 }
 
-type found struct {
+type storedRecord struct {
 	record.Session
 	rev int64
 }
 
-// client is connected to one server at a time, as far as it knows.
-type client struct {
+// simClient is a client. From its own point of view, it is connected to one server at a time.
+type simClient struct {
 	name string
-	conn *conn
+	conn *simConn
 }
 
-// conn is a connection. queue has what was sent and not read yet.
-type conn struct {
-	client  *client
-	host    *host
-	queue   []string
-	emptied uint32 // the host's gaps when everything was read, plus 1
-	arrival uint64 // of its session; 0: it has none
+// simConn is a connection from a simClient to a simServer.
+type simConn struct {
+	client        *simClient
+	server        *simServer
+	unreadPackets []string
+	drainedAtGap  uint32 // the server's gap count when it last read all packets, plus 1
+	arrival       uint64 // the arrival number of the session; 0: the connection has no session
 }
 
-// host is a server: its Recorder and a simple table of sessions.
-type host struct {
-	w        *world
-	name     string
-	r        *Recorder
-	known    int64
-	told     int // how many events its watch has delivered
-	gaps     uint32
-	stopped  bool
-	conns    []*conn
-	sessions map[string]*hosted
-	arrivals uint64
-	// proof is the highest revision that was known at a trusted packet since the last gap, by
-	// client.
-	proof map[string]int64
+// simServer is a Recorder with a simple table of sessions. It also implements the Recorder's Store.
+type simServer struct {
+	sim             *simulation
+	name            string
+	recorder        *Recorder
+	knownRevision   int64
+	deliveredEvents int
+	gaps            uint32
+	isPaused        bool
+	conns           []*simConn
+	sessions        map[string]*simSession
+	arrivalCount    uint64
+	// proofByClient is the highest revision that was known at a trusted packet since the last gap.
+	proofByClient map[string]int64
 }
 
-type hosted struct {
-	arrival uint64
-	proof   int64 // when CONNECT was read
-	conn    *conn
-	attend  bool
+type simSession struct {
+	arrival         uint64
+	proof           int64 // the known revision when CONNECT was read
+	conn            *simConn
+	forwardsPackets bool
 }
 
-func key(name string) record.SessionKey {
+func sessionKey(name string) record.SessionKey {
 	return record.SessionKey{Namespace: "im", Presence: "phone", Client: name}
 }
 
-func newWorld(t *rapid.T) *world {
-	w := &world{T: t, rev: 10, records: map[string]found{}, authors: map[int64]string{}}
+func newSimulation(t *rapid.T) *simulation {
+	w := &simulation{T: t, rev: 10, records: map[string]storedRecord{}, incarnationByRevision: map[int64]string{}}
 	for i := range rapid.IntRange(2, 3).Draw(t, "hosts") {
-		h := &host{w: w, name: fmt.Sprint("server-", i), known: w.rev, sessions: map[string]*hosted{}, proof: map[string]int64{}}
+		h := &simServer{sim: w, name: fmt.Sprint("server-", i), knownRevision: w.rev, sessions: map[string]*simSession{}, proofByClient: map[string]int64{}}
 		r, err := New(Config{
 			Server: "ns/" + h.name, Incarnation: h.name + ".1", Store: h, Gaps: func() uint32 { return h.gaps },
 			Attend: func(k record.SessionKey, on bool) {
 				if s := h.sessions[k.Client]; s != nil {
-					s.attend = on
+					s.forwardsPackets = on
 				}
 			},
-			Lost: func(k record.SessionKey, arrival uint64, why Loss) {
+			Lost: func(k record.SessionKey, arrival uint64, reason Loss) {
 				if s := h.sessions[k.Client]; s != nil && s.arrival == arrival {
-					if latest := w.records[k.Client].rev; why != Unproven && latest > 0 && s.proof >= latest {
+					if latest := w.records[k.Client].rev; reason != Unproven && latest > 0 && s.proof >= latest {
 						t.Fatalf("%s gave up %s, whose proof is for revision %d, though the latest is %d", h.name, k.Client, s.proof, latest)
 					}
 					delete(h.sessions, k.Client)
@@ -102,68 +101,68 @@ func newWorld(t *rapid.T) *world {
 		if err != nil {
 			t.Fatal(err)
 		}
-		h.r = r
-		w.hosts = append(w.hosts, h)
+		h.recorder = r
+		w.servers = append(w.servers, h)
 	}
 	for i := range rapid.IntRange(1, 2).Draw(t, "clients") {
-		w.clients = append(w.clients, &client{name: fmt.Sprint("c", i)})
+		w.clients = append(w.clients, &simClient{name: fmt.Sprint("c", i)})
 	}
 	return w
 }
 
-// change adds a write that etcd has accepted.
-func (w *world) change(name string, s *record.Session) {
+// commitWrite stores a write that etcd has accepted, and adds its watch event.
+func (w *simulation) commitWrite(name string, s *record.Session) {
 	w.rev++
-	e := store.KeyedSession{Key: key(name), Revision: w.rev}
+	e := store.KeyedSession{Key: sessionKey(name), Revision: w.rev}
 	if s == nil {
 		delete(w.records, name)
 	} else {
 		c := *s
-		w.authors[w.rev] = c.Incarnation
-		w.records[name] = found{c, w.rev}
+		w.incarnationByRevision[w.rev] = c.Incarnation
+		w.records[name] = storedRecord{c, w.rev}
 		e.Session = &c
 	}
 	w.events = append(w.events, e)
 }
 
-// apply writes a session like etcd, and checks that the write is allowed.
-func (h *host) apply(sw store.SessionWrite) store.SessionResult {
-	w, name := h.w, sw.Key.Client
-	now, there := w.records[name]
+// applyWrite writes a session like etcd, and checks that the write is allowed.
+func (h *simServer) applyWrite(sw store.SessionWrite) store.SessionResult {
+	w, name := h.sim, sw.Key.Client
+	now, exists := w.records[name]
 	if now.rev != sw.Revision {
-		if !there {
+		if !exists {
 			return store.SessionResult{AsOf: w.rev}
 		}
 		c := now.Session
 		return store.SessionResult{Revision: now.rev, AsOf: w.rev, Current: &c}
 	}
-	if sw.Session.Offline && (!there || now.Incarnation != h.r.cfg.Incarnation || now.Offline) {
+	if sw.Session.Offline && (!exists || now.Incarnation != h.recorder.cfg.Incarnation || now.Offline) {
 		w.Fatalf("%s wrote %s offline over the record of another server, %+v", h.name, name, now)
 	}
-	w.change(name, &sw.Session)
+	w.commitWrite(name, &sw.Session)
 	return store.SessionResult{Won: true, Revision: w.rev, AsOf: w.rev}
 }
 
-func (h *host) WriteSessions(_ context.Context, writes []store.SessionWrite) ([]store.SessionResult, error) {
-	w := h.w
+func (h *simServer) WriteSessions(_ context.Context, writes []store.SessionWrite) ([]store.SessionResult, error) {
+	w := h.sim
 	for _, sw := range writes {
-		own := w.authors[sw.Revision] == h.r.cfg.Incarnation
-		if need := max(1, sw.Revision); !sw.Session.Offline && h.proof[sw.Key.Client] < need && !own {
-			w.Fatalf("%s writes %s online over revision %d, with a proof for %d only", h.name, sw.Key.Client, sw.Revision, h.proof[sw.Key.Client])
+		own := w.incarnationByRevision[sw.Revision] == h.recorder.cfg.Incarnation
+		if need := max(1, sw.Revision); !sw.Session.Offline && h.proofByClient[sw.Key.Client] < need && !own {
+			w.Fatalf("%s writes %s online over revision %d, with a proof for %d only", h.name, sw.Key.Client, sw.Revision, h.proofByClient[sw.Key.Client])
 		}
-		if !sw.Session.Offline && h.proof[sw.Key.Client] == 0 {
+		if !sw.Session.Offline && h.proofByClient[sw.Key.Client] == 0 {
 			w.Fatalf("%s writes %s online without a packet since the server was suspended", h.name, sw.Key.Client)
 		}
 	}
-	w.meanwhile()
+	w.interleaveEvents()
 	outcome := "answered"
-	if !w.calm {
+	if !w.faultsDisabled {
 		outcome = rapid.SampledFrom([]string{"answered", "answered", "answered", "refused", "lost", "lost before", "late"}).Draw(w.T, "outcome")
 	}
 	var results []store.SessionResult
 	apply := func() {
 		for _, sw := range writes {
-			results = append(results, h.apply(sw))
+			results = append(results, h.applyWrite(sw))
 		}
 	}
 	switch outcome {
@@ -173,74 +172,76 @@ func (h *host) WriteSessions(_ context.Context, writes []store.SessionWrite) ([]
 		apply()
 		return nil, store.ErrUnknownOutcome
 	case "late":
-		w.unsent = append(w.unsent, apply)
+		w.delayedWrites = append(w.delayedWrites, apply)
 		return nil, store.ErrUnknownOutcome
 	case "lost before":
 		return nil, store.ErrUnknownOutcome
 	}
 	apply()
 	answered := w.rev
-	w.meanwhile()
-	h.known = max(h.known, answered)
+	w.interleaveEvents()
+	h.knownRevision = max(h.knownRevision, answered)
 	return results, nil
 }
 
-func (h *host) ReadSessions(_ context.Context, keys []record.SessionKey) ([]store.SessionResult, error) {
-	h.w.meanwhile()
+func (h *simServer) ReadSessions(_ context.Context, keys []record.SessionKey) ([]store.SessionResult, error) {
+	h.sim.interleaveEvents()
 	results := make([]store.SessionResult, len(keys))
-	asOf := h.w.rev
+	asOf := h.sim.rev
 	for i, k := range keys {
 		results[i] = store.SessionResult{AsOf: asOf}
-		if r, ok := h.w.records[k.Client]; ok {
+		if r, ok := h.sim.records[k.Client]; ok {
 			c := r.Session
 			results[i].Revision, results[i].Current = r.rev, &c
 		}
 	}
-	h.w.meanwhile()
-	h.known = max(h.known, asOf)
+	h.sim.interleaveEvents()
+	h.knownRevision = max(h.knownRevision, asOf)
 	return results, nil
 }
 
-func (h *host) Revision() int64                       { return h.known }
-func (h *host) Rewinds() uint32                       { return 0 }
-func (h *host) Sync(context.Context) (int64, error)   { return h.w.rev, nil }
-func (h *host) Away(time.Time) time.Duration          { return 0 }
-func (h *host) RequestProgress(context.Context) error { return nil }
-func (h *host) NewBucket(context.Context, string, string) (store.Bucket, error) {
+func (h *simServer) Revision() int64                       { return h.knownRevision }
+func (h *simServer) Rewinds() uint32                       { return 0 }
+func (h *simServer) Sync(context.Context) (int64, error)   { return h.sim.rev, nil }
+func (h *simServer) Away(time.Time) time.Duration          { return 0 }
+func (h *simServer) RequestProgress(context.Context) error { return nil }
+func (h *simServer) NewBucket(context.Context, string, string) (store.Bucket, error) {
 	return store.Bucket{ID: 1}, nil
 }
-func (h *host) SessionsOf(_ context.Context, _, incarnation string) iter.Seq2[store.KeyedSession, error] {
+func (h *simServer) SessionsOf(_ context.Context, _, incarnation string) iter.Seq2[store.KeyedSession, error] {
 	return func(yield func(store.KeyedSession, error) bool) {
-		for _, c := range h.w.clients {
-			r, ok := h.w.records[c.name]
-			if ok && !r.Offline && r.Incarnation == incarnation && !yield(store.KeyedSession{Key: key(c.name), Session: &r.Session, Revision: r.rev}, nil) {
+		for _, c := range h.sim.clients {
+			r, ok := h.sim.records[c.name]
+			if ok && !r.Offline && r.Incarnation == incarnation && !yield(store.KeyedSession{Key: sessionKey(c.name), Session: &r.Session, Revision: r.rev}, nil) {
 				return
 			}
 		}
 	}
 }
-func (h *host) WatchSessions(context.Context, int64) (<-chan store.SessionEvents, error) {
+func (h *simServer) WatchSessions(context.Context, int64) (<-chan store.SessionEvents, error) {
 	return nil, errors.New("the world tells the watch itself")
 }
 
-// meanwhile lets other things happen while a host waits for an answer.
-func (w *world) meanwhile() {
-	if w.calm || w.depth > 1 {
+// interleaveEvents runs random events while a server waits for a response.
+func (w *simulation) interleaveEvents() {
+	if w.faultsDisabled || w.interleaveDepth > 1 {
 		return
 	}
-	w.depth++
-	defer func() { w.depth-- }()
+	w.interleaveDepth++
+	defer func() { w.interleaveDepth-- }()
 	for range rapid.IntRange(0, 2).Draw(w.T, "meanwhile") {
-		w.happen(rapid.SampledFrom(happenings).Draw(w.T, "what"))
+		w.runEvent(rapid.SampledFrom(eventKinds).Draw(w.T, "what"))
 	}
 }
 
-var happenings = []string{"connect", "connect", "ping", "ping", "leave", "read", "read", "read", "learn", "watch", "watch", "expire", "stop", "wake", "wake", "late", "doubt", "vanish", "dismiss", "work", "work"}
+var eventKinds = []string{"connect", "connect", "ping", "ping", "leave", "read", "read", "read", "learn", "watch", "watch", "expire", "stop", "wake", "wake", "late", "doubt", "vanish", "dismiss", "work", "work"}
 
-func (w *world) host() *host { return w.hosts[rapid.IntRange(0, len(w.hosts)-1).Draw(w.T, "host")] }
+func (w *simulation) randomServer() *simServer {
+	return w.servers[rapid.IntRange(0, len(w.servers)-1).Draw(w.T, "host")]
+}
 
-func (w *world) happen(what string) {
-	h := w.host()
+func (w *simulation) runEvent(what string) {
+	h := w.randomServer()
 	c := w.clients[rapid.IntRange(0, len(w.clients)-1).Draw(w.T, "client")]
 	switch what {
 	case "connect":
@@ -251,66 +252,66 @@ func (w *world) happen(what string) {
 		c.send("leave")
 		c.conn = nil
 	case "read":
-		h.read()
+		h.readPackets()
 	case "learn":
-		if !h.stopped {
-			h.known = rapid.Int64Range(h.known, w.rev).Draw(w.T, "known")
+		if !h.isPaused {
+			h.knownRevision = rapid.Int64Range(h.knownRevision, w.rev).Draw(w.T, "known")
 		}
 	case "watch":
-		h.watch(rapid.IntRange(1, 5).Draw(w.T, "events"))
+		h.deliverEvents(rapid.IntRange(1, 5).Draw(w.T, "events"))
 	case "expire":
-		h.expire()
+		h.expireSessions()
 	case "stop":
-		h.stopped = true
+		h.isPaused = true
 	case "wake":
-		h.wake()
+		h.resume()
 	case "late":
-		if len(w.unsent) > 0 {
-			w.unsent[0]()
-			w.unsent = w.unsent[1:]
+		if len(w.delayedWrites) > 0 {
+			w.delayedWrites[0]()
+			w.delayedWrites = w.delayedWrites[1:]
 		}
 	case "doubt": // the watch may have missed changes
-		if !h.stopped {
-			h.told, h.known = len(w.events), w.rev
-			h.r.verify(w.Context(), 0)
+		if !h.isPaused {
+			h.deliveredEvents, h.knownRevision = len(w.events), w.rev
+			h.recorder.resync(w.Context(), 0)
 		}
 	case "work":
-		h.work()
+		h.runRecorder()
 	case "dismiss":
-		if !h.stopped {
-			h.r.dismiss(time.Now().Add(proveWithin))
+		if !h.isPaused {
+			h.recorder.dropUnprovenSessions(time.Now().Add(proofTimeout))
 		}
 	case "vanish": // the lease of a bucket has ended
 		if _, ok := w.records[c.name]; ok {
-			w.change(c.name, nil)
+			w.commitWrite(c.name, nil)
 		}
 	}
 }
 
-func (c *client) connect(h *host) {
-	c.conn = &conn{client: c, host: h, queue: []string{"connect"}}
+func (c *simClient) connect(h *simServer) {
+	c.conn = &simConn{client: c, server: h, unreadPackets: []string{"connect"}}
 	if h.gaps == 0 {
-		c.conn.emptied = 1
+		c.conn.drainedAtGap = 1
 	}
 	h.conns = append(h.conns, c.conn)
 }
 
-func (c *client) send(what string) {
+func (c *simClient) send(what string) {
 	if c.conn != nil {
-		c.conn.queue = append(c.conn.queue, what)
+		c.conn.unreadPackets = append(c.conn.unreadPackets, what)
 	}
 }
 
-// read reads everything that has arrived on the host's connections.
-func (h *host) read() {
-	if h.stopped {
+// readPackets reads everything that has arrived on the server's connections.
+func (h *simServer) readPackets() {
+	if h.isPaused {
 		return
 	}
 	for _, c := range h.conns {
-		for _, what := range c.queue {
-			h.packet(c, what)
+		for _, what := range c.unreadPackets {
+			h.handlePacket(c, what)
 		}
-		c.queue, c.emptied = nil, h.gaps+1
+		c.unreadPackets, c.drainedAtGap = nil, h.gaps+1
 	}
 	// The end of a connection is noticed after everything was read.
 	open := h.conns[:0]
@@ -324,101 +325,101 @@ func (h *host) read() {
 	h.conns = open
 }
 
-func (h *host) packet(c *conn, what string) {
+func (h *simServer) handlePacket(c *simConn, what string) {
 	name := c.client.name
 	proof := int64(0)
-	if c.emptied == h.gaps+1 {
-		proof = h.known
-		h.proof[name] = max(h.proof[name], proof)
+	if c.drainedAtGap == h.gaps+1 {
+		proof = h.knownRevision
+		h.proofByClient[name] = max(h.proofByClient[name], proof)
 	}
 	s := h.sessions[name]
 	switch {
 	case what == "connect":
-		h.arrivals++
-		c.arrival = h.arrivals
-		h.sessions[name] = &hosted{arrival: c.arrival, proof: proof, conn: c}
-		h.r.Online(Arrival{
-			Key: key(name), Number: c.arrival, Proof: proof, Gaps: h.gaps,
+		h.arrivalCount++
+		c.arrival = h.arrivalCount
+		h.sessions[name] = &simSession{arrival: c.arrival, proof: proof, conn: c}
+		h.recorder.Online(Arrival{
+			Key: sessionKey(name), Number: c.arrival, Proof: proof, Gaps: h.gaps,
 			Session: record.Session{Principal: "p", Interval: int64(10_000 * (1 + c.arrival%2))},
 		})
 	case s == nil || s.conn != c: // the session has ended, or has another connection
 	case what == "leave":
 		delete(h.sessions, name)
-		h.r.Offline(key(name), s.arrival, time.Now(), time.Now())
-	case s.attend:
-		h.r.Packet(key(name), proof, h.gaps)
+		h.recorder.Offline(sessionKey(name), s.arrival, time.Now(), time.Now())
+	case s.forwardsPackets:
+		h.recorder.Packet(sessionKey(name), proof, h.gaps)
 	}
 }
 
-// expire ends sessions whose client is connected elsewhere.
-func (h *host) expire() {
-	if h.stopped {
+// expireSessions ends sessions whose client is connected elsewhere.
+func (h *simServer) expireSessions() {
+	if h.isPaused {
 		return
 	}
-	for _, c := range h.w.clients {
+	for _, c := range h.sim.clients {
 		if s := h.sessions[c.name]; s != nil && (s.conn == nil || s.conn != c.conn) {
 			delete(h.sessions, c.name)
-			h.r.Offline(key(c.name), s.arrival, time.Now(), time.Now())
+			h.recorder.Offline(sessionKey(c.name), s.arrival, time.Now(), time.Now())
 		}
 	}
 }
 
-func (h *host) watch(n int) {
-	if h.stopped {
+func (h *simServer) deliverEvents(n int) {
+	if h.isPaused {
 		return
 	}
-	for ; n > 0 && h.told < len(h.w.events); n-- {
-		e := h.w.events[h.told]
-		h.told++
-		h.known = max(h.known, e.Revision)
-		h.r.changed(e)
+	for ; n > 0 && h.deliveredEvents < len(h.sim.events); n-- {
+		e := h.sim.events[h.deliveredEvents]
+		h.deliveredEvents++
+		h.knownRevision = max(h.knownRevision, e.Revision)
+		h.recorder.handleRecordChange(e)
 	}
 }
 
-func (h *host) wake() {
-	if h.stopped {
-		h.stopped = false
+func (h *simServer) resume() {
+	if h.isPaused {
+		h.isPaused = false
 		h.gaps++
-		h.proof = map[string]int64{}
+		h.proofByClient = map[string]int64{}
 	}
 }
 
-// work does what the host's goroutines would do.
-func (h *host) work() {
-	if h.stopped {
+// runRecorder does one round of the work of the Recorder's goroutines.
+func (h *simServer) runRecorder() {
+	if h.isPaused {
 		return
 	}
-	h.r.mu.Lock()
-	h.r.noteGaps()
-	gaps, held := h.r.gaps, h.r.held
-	h.r.mu.Unlock()
-	if held && h.told == len(h.w.events) {
-		h.r.release(gaps)
+	h.recorder.mu.Lock()
+	h.recorder.handleGaps()
+	gaps, held := h.recorder.handledGaps, h.recorder.writesPaused
+	h.recorder.mu.Unlock()
+	if held && h.deliveredEvents == len(h.sim.events) {
+		h.recorder.resumeWrites(gaps)
 	}
-	_, _ = h.r.flush(context.Background(), &batch{})
+	_, _ = h.recorder.flushBatch(context.Background(), &storeBatch{})
 }
 
-// settle waits until nothing changes any more, and checks the records in etcd.
-func (w *world) settle() {
-	w.calm = true
+// convergeAndCheck runs the simulation without faults until nothing changes, and checks the records in etcd.
+func (w *simulation) convergeAndCheck() {
+	w.faultsDisabled = true
 	for _, c := range w.clients {
 		if c.conn == nil && rapid.Bool().Draw(w.T, "comes back") {
-			c.connect(w.host())
+			c.connect(w.randomServer())
 		}
 	}
 	for range 12 {
-		for _, late := range w.unsent {
+		for _, late := range w.delayedWrites {
 			late()
 		}
-		w.unsent = nil
-		for _, h := range w.hosts {
-			h.wake()
-			h.read()
-			h.expire()
-			h.watch(len(w.events))
-			h.work()
+		w.delayedWrites = nil
+		for _, h := range w.servers {
+			h.resume()
+			h.readPackets()
+			h.expireSessions()
+			h.deliverEvents(len(w.events))
+			h.runRecorder()
 			for _, c := range w.clients {
-				if c.conn != nil && c.conn.host == h && c.conn.arrival != 0 {
+				if c.conn != nil && c.conn.server == h && c.conn.arrival != 0 {
 					if s := h.sessions[c.name]; s == nil || s.conn != c.conn {
 						c.connect(h) // the connection was closed, so the client reconnects
 					}
@@ -428,29 +429,29 @@ func (w *world) settle() {
 		}
 	}
 	for _, c := range w.clients {
-		r, there := w.records[c.name]
-		here := there && !r.Offline
+		r, exists := w.records[c.name]
+		here := exists && !r.Offline
 		switch {
 		case c.conn == nil && here:
 			w.Fatalf("%s has left, but is recorded as %+v", c.name, r)
-		case c.conn != nil && (!here || r.Incarnation != c.conn.host.r.cfg.Incarnation):
-			w.Fatalf("%s is connected to %s, but recorded as %+v", c.name, c.conn.host.name, r)
-		case here && !same(r.Session, recorded(c.conn.host.r, c.name)):
+		case c.conn != nil && (!here || r.Incarnation != c.conn.server.recorder.cfg.Incarnation):
+			w.Fatalf("%s is connected to %s, but recorded as %+v", c.name, c.conn.server.name, r)
+		case here && !recordsEqual(r.Session, desiredRecordOf(c.conn.server.recorder, c.name)):
 			w.Fatalf("%s is recorded as %+v, which isn't its last state", c.name, r)
 		}
-		for _, h := range w.hosts {
-			at := c.conn != nil && c.conn.host == h
-			if e := h.r.entries.get(key(c.name)); (e != nil) != at || e != nil && e.next() != idle {
+		for _, h := range w.servers {
+			at := c.conn != nil && c.conn.server == h
+			if e := h.recorder.entries.get(sessionKey(c.name)); (e != nil) != at || e != nil && e.nextAction() != actionNone {
 				w.Fatalf("%s holds the entry %+v of %s, which is connected there: %v", h.name, e, c.name, at)
 			}
-			if s := h.sessions[c.name]; s != nil && s.attend {
+			if s := h.sessions[c.name]; s != nil && s.forwardsPackets {
 				w.Fatalf("%s still waits for a heartbeat of %s", h.name, c.name)
 			}
 		}
 	}
 	rev := w.rev
-	for _, h := range w.hosts {
-		h.work()
+	for _, h := range w.servers {
+		h.runRecorder()
 	}
 	if w.rev != rev {
 		w.Fatalf("the store was written to, though nothing has changed")
@@ -459,19 +460,21 @@ func (w *world) settle() {
 
 func TestRecordNamesCurrentServerOfClient(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		for range 20 { // bugs may need many events at the same time, and one world is quick
-			w := newWorld(t)
+		for range 20 { // a bug may need a rare order of events, and one simulation is quick
+			w := newSimulation(t)
 			for range rapid.IntRange(1, 60).Draw(t, "steps") {
 				if rapid.IntRange(0, 2).Draw(t, "work") == 0 {
-					w.host().work()
+					w.randomServer().runRecorder()
 				} else {
-					w.happen(rapid.SampledFrom(happenings).Draw(t, "what"))
+					w.runEvent(rapid.SampledFrom(eventKinds).Draw(t, "what"))
 				}
 			}
-			w.settle()
+			w.convergeAndCheck()
 		}
 	})
 }
 
-// recorded returns what a Recorder would write about a client.
-func recorded(r *Recorder, name string) record.Session { return r.session(r.entries.get(key(name))) }
+// desiredRecordOf returns what a Recorder would write about a client.
+func desiredRecordOf(r *Recorder, name string) record.Session {
+	return r.desiredRecord(r.entries.get(sessionKey(name)))
+}

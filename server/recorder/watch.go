@@ -9,32 +9,31 @@ import (
 )
 
 const (
-	// lookEvery is the time between two looks for gaps and failures of the store.
-	lookEvery = 100 * time.Millisecond
-	// awayAfter is how long the store may be silent before it counts as down.
-	awayAfter = 5 * time.Second
-	// goneAfter is how long offline clients aren't recorded after the store is back. Other
-	// servers write within a second which clients they have.
-	goneAfter = 3 * time.Second
-	// beatSlack is added to 1.5 intervals for a client's next heartbeat.
-	beatSlack = 5 * time.Second
-	// proveWithin is how long a doubtful client has for a packet. A client with a longer
-	// interval must reconnect. Otherwise its record would name its last server for a minute or
-	// two.
-	proveWithin = 5 * time.Second
-	// dismissed limits how many clients must reconnect every lookEvery, because that takes more
-	// CPU time than a heartbeat.
-	dismissed = 20
+	// monitorInterval is the time between two checks for gaps and for failures of the store.
+	monitorInterval = 100 * time.Millisecond
+	// storeUnavailableAfter is how long the store may fail to respond before it counts as unavailable.
+	storeUnavailableAfter = 5 * time.Second
+	// offlineDelayAfterOutage is how long no client is recorded as offline after the store has recovered. The
+	// other servers need up to a second to write which clients they have.
+	offlineDelayAfterOutage = 3 * time.Second
+	// heartbeatSlack is added to 1.5 intervals when the Recorder waits for a client's next heartbeat.
+	heartbeatSlack = 5 * time.Second
+	// proofTimeout is how long an unproven client has to send a packet. A client with a longer interval must
+	// reconnect. Otherwise its record would name its last server for a minute or two.
+	proofTimeout = 5 * time.Second
+	// maxReconnectsPerTick limits how many clients are forced to reconnect in each monitorInterval, because a
+	// reconnect takes more CPU time than a heartbeat.
+	maxReconnectsPerTick = 20
 )
 
-// watch follows the records of all sessions until the context ends. If another process records
+// watchSessions follows the records of all sessions until the context ends. If another process records
 // a client that is connected here, this server loses the session.
-func (r *Recorder) watch(ctx context.Context) error {
+func (r *Recorder) watchSessions(ctx context.Context) error {
 	var from int64
 	for ctx.Err() == nil {
 		var err error
 		var events <-chan store.SessionEvents
-		if from == 0 { // the watch must not miss what happens from here on
+		if from == 0 { // start at the current revision, so that the watch misses no later change
 			var now int64
 			if now, err = r.cfg.Store.Sync(ctx); err == nil {
 				from = now + 1
@@ -48,16 +47,16 @@ func (r *Recorder) watch(ctx context.Context) error {
 			_ = timing.Sleep(ctx, time.Second)
 			continue
 		}
-		r.start.Do(func() { close(r.started) })
+		r.watchStartOnce.Do(func() { close(r.watchStarted) })
 		for e := range events {
 			if e.Gap {
-				r.verify(ctx, e.History)
+				r.resync(ctx, e.History)
 			}
 			for _, c := range e.Changes {
-				r.changed(c)
+				r.handleRecordChange(c)
 			}
 			r.mu.Lock()
-			r.watched, r.history = e.Revision, e.History
+			r.watchRevision, r.restoreCount = e.Revision, e.History
 			r.mu.Unlock()
 			from = e.Revision + 1
 		}
@@ -65,52 +64,51 @@ func (r *Recorder) watch(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// changed handles a change of one record.
-func (r *Recorder) changed(c store.KeyedSession) {
-	r.change(c.Key, func() *entry {
-		if r.entries.knows(c.Key, c.Revision) {
-			return nil // this server has written it
+func (r *Recorder) handleRecordChange(c store.KeyedSession) {
+	r.updateEntry(c.Key, func() *clientEntry {
+		if r.entries.isCompactAtRevision(c.Key, c.Revision) {
+			return nil // the event is this server's own write
 		}
 		e := r.entries.get(c.Key)
 		if e == nil {
 			if c.Session == nil || c.Session.Offline || c.Session.Incarnation != r.cfg.Incarnation {
 				return nil
 			}
-			// The record says that a client is online here, but it isn't. Either a write
-			// without an answer has succeeded after all, or etcd was restored from a backup,
-			// and the client may be elsewhere.
+			// The record shows the client as online here, but it has no session. Either a write without a
+			// response has succeeded after all, or etcd was restored from a backup, and the client may be
+			// elsewhere.
 			e = r.entries.add(c.Key)
-			e.set(*c.Session)
-			e.lastSeen, e.silent = c.Session.Since, true
+			e.setRecord(*c.Session)
+			e.lastSeenMillis, e.hasExpired = c.Session.Since, true
 		}
-		e.seen(r.found(e, c.Revision, c.Revision, c.Session))
+		e.onWatchEvent(r.observeRecord(e, c.Revision, c.Revision, c.Session))
 		return e
 	})
 }
 
-// verify makes up for changes that the watch may have missed. It reads the records of all
-// clients that are connected here, and those that say so. If history has changed, everything
-// that was known before is meaningless.
-func (r *Recorder) verify(ctx context.Context, history uint32) {
+// resync recovers from changes that the watch may have missed. It reads the records of all clients that are
+// connected here, and all records that name this process. If restoreCount has changed, it discards all known
+// revisions.
+func (r *Recorder) resync(ctx context.Context, restoreCount uint32) {
 	r.mu.Lock()
-	rewound := history != r.history
-	r.history, r.watched = history, 0
-	if rewound {
-		r.back = time.Now() // other servers haven't written everything yet
+	dataLost := restoreCount != r.restoreCount
+	r.restoreCount, r.watchRevision = restoreCount, 0
+	if dataLost {
+		r.storeRecoveredAt = time.Now() // other servers haven't written everything yet
 	}
 	r.cfg.Logger.Info("The watch may have missed changes, reading all sessions of this server again",
-		"sessions", r.entries.len(), "historyLost", rewound)
-	r.entries.unsettleAll()
-	for e := range r.entries.each() {
-		if rewound {
-			e.rewind()
+		"sessions", r.entries.len(), "historyLost", dataLost)
+	r.entries.expandAll()
+	for e := range r.entries.all() {
+		if dataLost {
+			e.onStoreRestored()
 		}
-		e.suspect()
-		r.settle(e)
+		e.requireRead()
+		r.reconcileEntry(e)
 	}
 	r.mu.Unlock()
 	for ctx.Err() == nil {
-		err := r.claimed(ctx)
+		err := r.relistOwnRecords(ctx)
 		if err == nil {
 			return
 		}
@@ -119,20 +117,21 @@ func (r *Recorder) verify(ctx context.Context, history uint32) {
 	}
 }
 
-// claimed looks at all records that say that a client is online here.
-func (r *Recorder) claimed(ctx context.Context) error {
+// relistOwnRecords lists the records that show a client as online at this process, and handles each like a
+// watch event.
+func (r *Recorder) relistOwnRecords(ctx context.Context) error {
 	for c, err := range r.cfg.Store.SessionsOf(ctx, r.cfg.Server, r.cfg.Incarnation) {
 		if err != nil {
 			return err
 		}
-		r.changed(c)
+		r.handleRecordChange(c)
 	}
 	return nil
 }
 
-// observe looks for gaps and failures of the store until the context ends.
-func (r *Recorder) observe(ctx context.Context) error {
-	tick := time.NewTicker(lookEvery)
+// runMonitor checks for gaps and for failures of the store until the context ends.
+func (r *Recorder) runMonitor(ctx context.Context) error {
+	tick := time.NewTicker(monitorInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -141,115 +140,116 @@ func (r *Recorder) observe(ctx context.Context) error {
 		case <-tick.C:
 		}
 		r.mu.Lock()
-		r.noteAway(time.Now())
-		r.noteGaps()
-		held, gaps := r.held, r.gaps
+		r.updateStoreAvailability(time.Now())
+		r.handleGaps()
+		paused, gaps := r.writesPaused, r.handledGaps
 		r.mu.Unlock()
-		if held && r.caughtUp(ctx) {
-			r.release(gaps)
+		if paused && r.awaitWatchCatchUp(ctx) {
+			r.resumeWrites(gaps)
 		}
-		r.rouse()
-		r.dismiss(time.Now())
+		r.wakeWriterIfQueued()
+		r.dropUnprovenSessions(time.Now())
 	}
 }
 
-// dismiss has clients reconnect that were doubtful for too long.
-func (r *Recorder) dismiss(now time.Time) {
-	var given []*entry
+// dropUnprovenSessions forces clients to reconnect if they have been unproven for longer than proofTimeout.
+func (r *Recorder) dropUnprovenSessions(now time.Time) {
+	var timedOut []*clientEntry
 	r.mu.Lock()
-	for e, since := range r.doubtful {
-		if len(given) == dismissed || r.held || r.away { // a client that reconnected now would be doubtful again
+	for e, since := range r.unprovenSince {
+		if len(timedOut) == maxReconnectsPerTick || r.writesPaused || r.isStoreUnavailable { // a client that reconnected now would be unproven again
 			break
 		}
-		if now.Sub(since) >= proveWithin && time.Duration(e.interval)*time.Millisecond > proveWithin {
-			given = append(given, e)
+		if now.Sub(since) >= proofTimeout && time.Duration(e.intervalMillis)*time.Millisecond > proofTimeout {
+			timedOut = append(timedOut, e)
 		}
 	}
 	r.mu.Unlock()
-	r.each(given, func(_ int, e *entry) {
-		if e.machine.doubtful() {
-			e.lost = Unproven
+	r.updateEntries(timedOut, func(_ int, e *clientEntry) {
+		if e.stateMachine.isUnproven() {
+			e.lossReason = Unproven
 		}
 	})
 }
 
-// noteAway notes whether the store is down. The caller holds r.mu.
-func (r *Recorder) noteAway(now time.Time) {
+// updateStoreAvailability updates isStoreUnavailable, and logs when it changes. The caller holds r.mu.
+func (r *Recorder) updateStoreAvailability(now time.Time) {
 	switch silent := r.cfg.Store.Away(now); {
-	case silent > awayAfter && !r.away:
-		r.away = true
+	case silent > storeUnavailableAfter && !r.isStoreUnavailable:
+		r.isStoreUnavailable = true
 		r.cfg.Logger.Warn("Rollcall's etcd doesn't answer. Clients stay connected, and their changes are written when it is back")
-	case silent == 0 && r.away:
-		r.away, r.back = false, now
-		r.cfg.Logger.Info("Rollcall's etcd is back", "waiting", r.waiting)
+	case silent == 0 && r.isStoreUnavailable:
+		r.isStoreUnavailable, r.storeRecoveredAt = false, now
+		r.cfg.Logger.Info("Rollcall's etcd is back", "waiting", r.queuedCount)
 	}
 }
 
-// troubled notes that a batch has failed. Then other servers may be unable to write as well,
+// noteBatchFailure notes that a batch has failed. Then other servers may be unable to write as well,
 // even if the store answers other requests.
-func (r *Recorder) troubled(now time.Time) {
+func (r *Recorder) noteBatchFailure(now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.failed = now
+	r.lastBatchFailedAt = now
 }
 
-// tooSoon reports whether an offline client must not be recorded yet. While the store is down,
-// a client may have moved to another server. It must have time to send a heartbeat there, and
-// that server to write it. Only a silent agent is recorded in spite of a failed batch: its node
-// may have failed together with a member of etcd, and the controller must find out.
-func (r *Recorder) tooSoon(e *entry, now time.Time) bool {
-	since := r.back
-	if r.failed.After(since) && (!e.witness || !e.silent) {
-		since = r.failed
+// mustDelayOffline reports whether an offline client must not be recorded yet. While the store is down, a
+// client may have moved to another server. The client needs time to send a heartbeat there, and that server
+// needs time to write it. Only a silent agent is recorded in spite of a failed batch: its node may have
+// failed together with a member of etcd, and the controller must find out.
+func (r *Recorder) mustDelayOffline(e *clientEntry, now time.Time) bool {
+	since := r.storeRecoveredAt
+	if r.lastBatchFailedAt.After(since) && (!e.isAgent || !e.hasExpired) {
+		since = r.lastBatchFailedAt
 	}
-	if r.away || since.IsZero() {
-		return r.away
+	if r.isStoreUnavailable || since.IsZero() {
+		return r.isStoreUnavailable
 	}
-	wait := goneAfter
-	if e.silent {
-		wait += time.Duration(e.interval)*time.Millisecond*3/2 + beatSlack
+	wait := offlineDelayAfterOutage
+	if e.hasExpired {
+		wait += time.Duration(e.intervalMillis)*time.Millisecond*3/2 + heartbeatSlack
 	}
 	return now.Before(since.Add(wait))
 }
 
-// noteGaps handles new gaps: entries that aren't written yet need a new packet. The caller
-// holds r.mu.
-func (r *Recorder) noteGaps() {
+// handleGaps pauses writes if there was a new gap. Entries that aren't written yet then need a new packet.
+// The caller holds r.mu.
+func (r *Recorder) handleGaps() {
 	gaps := r.cfg.Gaps()
-	if gaps == r.gaps {
+	if gaps == r.handledGaps {
 		return
 	}
-	r.gaps, r.held = gaps, true
+	r.handledGaps, r.writesPaused = gaps, true
 	r.metrics.gaps.Inc()
 	r.cfg.Logger.Warn("This process was suspended, or cut off from etcd. It writes nothing until it has read what changed there")
-	for c := range r.entries.settled.each() {
-		c.proof = 0
+	for c := range r.entries.compacted.all() {
+		c.provenRevision = 0
 	}
-	for e := range r.entries.each() {
-		e.gap()
-		r.settle(e)
+	for e := range r.entries.all() {
+		e.onGap()
+		r.reconcileEntry(e)
 	}
 }
 
-// Behind reports whether nothing is written because of a gap.
+// Behind reports whether writes are paused because the watch hasn't caught up since the last gap.
 func (r *Recorder) Behind() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.held || r.gaps != r.cfg.Gaps()
+	return r.writesPaused || r.handledGaps != r.cfg.Gaps()
 }
 
-// caughtUp reports whether the watch has reached the present state of the store.
-func (r *Recorder) caughtUp(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+// awaitWatchCatchUp waits until the watch has reached the store's current revision. It returns false after an
+// error or a timeout.
+func (r *Recorder) awaitWatchCatchUp(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
-	history := r.cfg.Store.Rewinds()
+	restoreCount := r.cfg.Store.Rewinds()
 	target, err := r.cfg.Store.Sync(ctx)
-	if err != nil || r.cfg.Store.Rewinds() != history {
+	if err != nil || r.cfg.Store.Rewinds() != restoreCount {
 		return false
 	}
 	for ctx.Err() == nil {
 		r.mu.Lock()
-		reached := r.history == history && r.watched >= target
+		reached := r.restoreCount == restoreCount && r.watchRevision >= target
 		r.mu.Unlock()
 		if reached {
 			return true
@@ -262,22 +262,21 @@ func (r *Recorder) caughtUp(ctx context.Context) bool {
 	return false
 }
 
-// release allows writes again, unless there was another gap.
-func (r *Recorder) release(gaps uint32) {
+// resumeWrites allows writes again, unless there was another gap.
+func (r *Recorder) resumeWrites(gaps uint32) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.noteGaps()
-	if r.gaps == gaps {
-		r.held = false
-		r.cfg.Logger.Info("The watch has caught up, writing changes again", "waiting", r.waiting)
+	r.handleGaps()
+	if r.handledGaps == gaps {
+		r.writesPaused = false
+		r.cfg.Logger.Info("The watch has caught up, writing changes again", "waiting", r.queuedCount)
 	}
 }
 
-// rouse wakes a writer.
-func (r *Recorder) rouse() {
+func (r *Recorder) wakeWriterIfQueued() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.waiting > 0 && !r.held {
-		timing.Wake(r.wake)
+	if r.queuedCount > 0 && !r.writesPaused {
+		timing.Wake(r.wakeWriter)
 	}
 }

@@ -1,0 +1,298 @@
+package recorder
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/record"
+	"github.com/rollcall-dev/rollcall/internal/store"
+)
+
+// flakyStore is a store that responds at once, but can fail batches of writes.
+type flakyStore struct {
+	Store // other methods aren't called
+
+	mu                 sync.Mutex
+	gaps               uint32 // the result of Config.Gaps
+	failsWrites        bool
+	lastFailedAt       time.Time
+	rev                int64
+	batchCount         int
+	lastOnlineWriteAt  time.Time
+	lastOfflineWriteAt time.Time
+}
+
+func (s *flakyStore) Rewinds() uint32              { return 0 }
+func (s *flakyStore) Away(time.Time) time.Duration { return 0 }
+func (s *flakyStore) NewBucket(context.Context, string, string) (store.Bucket, error) {
+	return store.Bucket{ID: 1}, nil
+}
+
+func (s *flakyStore) WriteSessions(_ context.Context, writes []store.SessionWrite) ([]store.SessionResult, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.failsWrites {
+		s.lastFailedAt = time.Now()
+		return nil, errors.New("the outcome is unknown")
+	}
+	s.batchCount++
+	results := make([]store.SessionResult, len(writes))
+	for i, w := range writes {
+		s.rev++
+		results[i] = store.SessionResult{Won: true, Revision: s.rev, AsOf: s.rev}
+		if w.Session.Offline {
+			s.lastOfflineWriteAt = time.Now()
+		} else {
+			s.lastOnlineWriteAt = time.Now()
+		}
+	}
+	return results, nil
+}
+
+func (s *flakyStore) Sync(context.Context) (int64, error) { return 0, nil }
+
+func (s *flakyStore) ReadSessions(_ context.Context, keys []record.SessionKey) ([]store.SessionResult, error) {
+	return make([]store.SessionResult, len(keys)), nil
+}
+
+func (s *flakyStore) gapCount() uint32 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.gaps
+}
+
+// newIdleRecorder returns a Recorder that writes only when the test calls it.
+func newIdleRecorder(t *testing.T, s *flakyStore, lost func(record.SessionKey, uint64, Loss)) *Recorder {
+	t.Helper()
+	r, err := New(Config{
+		Server: "ns/server-0", Incarnation: "server-0.1", Store: s, Gaps: s.gapCount,
+		Attend: func(record.SessionKey, bool) {}, Lost: lost, Logger: slog.New(slog.DiscardHandler),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+// startRecorder returns a Recorder that writes until the test ends.
+func startRecorder(t *testing.T, s *flakyStore, lost func(record.SessionKey, uint64, Loss)) *Recorder {
+	t.Helper()
+	r := newIdleRecorder(t, s, lost)
+	for range writerCount {
+		go func() { _ = r.runWriter(t.Context()) }()
+	}
+	go func() { _ = r.runMonitor(t.Context()) }()
+	return r
+}
+
+func ignoreLoss(record.SessionKey, uint64, Loss) {}
+
+// If a server is paused between a client's CONNECT and the write of its record, the server no longer knows
+// whether the client is connected.
+func TestUnprovenClientWithLongIntervalMustReconnect(t *testing.T) {
+	for _, c := range []struct {
+		name     string
+		interval time.Duration
+		gap      bool
+		want     string
+	}{
+		{"nothing happened", time.Minute, false, ""},
+		{"the next heartbeat is due soon", proofTimeout, true, ""},
+		{"the next heartbeat is due in a minute", time.Minute, true, "c unproven after 5s"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := &flakyStore{rev: 10}
+				var began time.Time
+				var mu sync.Mutex
+				given := ""
+				r := startRecorder(t, s, func(key record.SessionKey, arrival uint64, reason Loss) {
+					mu.Lock()
+					defer mu.Unlock()
+					given += fmt.Sprintf("%s %s after %v", key.Client, reason, time.Since(began).Round(time.Second))
+				})
+				r.Online(Arrival{Key: sessionKey("c"), Number: 1, Proof: 10, Session: record.Session{Interval: c.interval.Milliseconds()}})
+				began = time.Now()
+				if c.gap {
+					s.mu.Lock()
+					s.gaps++
+					s.mu.Unlock()
+				}
+				time.Sleep(time.Minute)
+				synctest.Wait()
+				mu.Lock()
+				defer mu.Unlock()
+				if given != c.want {
+					t.Errorf("sessions given up: %q, want %q", given, c.want)
+				}
+				if written := !s.lastOnlineWriteAt.IsZero(); written == c.gap {
+					t.Errorf("written: %v", written)
+				}
+			})
+		})
+	}
+}
+
+func TestResumedServerIsBehindUntilNextWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &flakyStore{rev: 10}
+		r := startRecorder(t, s, ignoreLoss)
+		if r.Behind() {
+			t.Error("the recorder is behind at the start")
+		}
+		s.mu.Lock()
+		s.gaps++
+		s.mu.Unlock()
+		if !r.Behind() {
+			t.Error("the recorder isn't behind after a gap in the watch")
+		}
+		r.Online(Arrival{Key: sessionKey("c"), Number: 1, Proof: 10, Gaps: 1})
+		time.Sleep(time.Second)
+		synctest.Wait()
+		if r.Behind() || s.lastOnlineWriteAt.IsZero() {
+			t.Errorf("a second later: behind %v, client written %v; want false and true", r.Behind(), !s.lastOnlineWriteAt.IsZero())
+		}
+	})
+}
+
+func TestBurstOfNewClientsIsWrittenInBatches(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &flakyStore{rev: 10}
+		r := startRecorder(t, s, ignoreLoss)
+		connect := func(client string) {
+			r.Online(Arrival{Key: sessionKey(client), Number: 1, Proof: 10})
+		}
+		const clients = 500
+		for i := range clients {
+			connect(fmt.Sprint("c", i))
+			time.Sleep(4 * time.Millisecond)
+		}
+		time.Sleep(time.Second)
+		synctest.Wait()
+		if s.batchCount > clients/15 || s.rev != 10+clients {
+			t.Errorf("%d clients were written in %d batches, want %d in at most %d", s.rev-10, s.batchCount, clients, clients/15)
+		}
+		alone := time.Now()
+		connect("alone")
+		time.Sleep(time.Second)
+		synctest.Wait()
+		if took := s.lastOnlineWriteAt.Sub(alone); took < 0 || took > 25*time.Millisecond {
+			t.Errorf("a single client was written after %v, want within 25 ms", took)
+		}
+	})
+}
+
+func TestUrgentBatchesDoNotWaitForThePace(t *testing.T) {
+	for name, happen := range map[string]func(*Recorder){
+		"an agent is offline": func(r *Recorder) { r.Offline(sessionKey("agent"), 1, time.Now(), time.Now().Add(-time.Second)) },
+		"the batch is full": func(r *Recorder) {
+			for i := range store.MaxBatch - 1 {
+				r.Online(Arrival{Key: sessionKey(fmt.Sprint("c", i)), Number: 1, Proof: 10})
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := startRecorder(t, &flakyStore{rev: 10}, ignoreLoss)
+				waitingSoon := func() int {
+					time.Sleep(batchLinger)
+					synctest.Wait()
+					return r.Waiting()
+				}
+				r.Online(Arrival{Key: sessionKey("agent"), Number: 1, Proof: 10, Witness: true})
+				for i := 0; waitingSoon() == 0; i++ {
+					if i > 2*smallBatchBurst {
+						t.Fatal("small batches never wait")
+					}
+					r.Online(Arrival{Key: sessionKey(fmt.Sprint("early", i)), Number: 1, Proof: 10})
+				}
+				happen(r)
+				if n := waitingSoon(); n != 0 {
+					t.Errorf("%d clients still wait after %v, want none", n, batchLinger)
+				}
+			})
+		})
+	}
+}
+
+// When a node fails, its agent goes offline at the moment when all its clients reconnect
+// elsewhere.
+func TestOfflineAgentIsWrittenBeforeNewClients(t *testing.T) {
+	r := newIdleRecorder(t, &flakyStore{rev: 10}, ignoreLoss)
+	now := time.Now()
+	r.Online(Arrival{Key: sessionKey("agent"), Number: 1, Proof: 10, Witness: true})
+	if err := r.Flush(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	for i := range 2 * store.MaxBatch {
+		r.Online(Arrival{Key: sessionKey(fmt.Sprint("c", i)), Number: uint64(i + 2), Proof: 100})
+	}
+	r.Offline(sessionKey("agent"), 1, now, now.Add(-time.Second))
+	var b storeBatch
+	if r.fillBatch(&b, now); len(b.writes) != store.MaxBatch || b.writes[0].Key != sessionKey("agent") || !b.writes[0].Session.Offline {
+		t.Errorf("the first batch has %d writes and starts with %+v, want a full batch with the offline agent first", len(b.writes), b.writes[0])
+	}
+}
+
+// While batches fail, the server that a client has moved to can't record it either.
+func TestFailedBatchDelaysOfflineRecords(t *testing.T) {
+	const interval = 2 * time.Second
+	// After a failed batch, a writer tries again within 1.5 s. The monitor wakes it every monitorInterval.
+	const longestPause = 1500*time.Millisecond + 2*monitorInterval
+	for _, c := range []struct {
+		name   string
+		failed bool
+		silent bool // the client was silent for its whole lease; otherwise it has left
+		agent  bool
+		wait   time.Duration
+	}{
+		{"no batch has failed", false, true, false, 0},
+		{"a batch has failed, and the client was silent", true, true, false, offlineDelayAfterOutage + interval*3/2 + heartbeatSlack},
+		{"a batch has failed, and the client has left", true, false, false, offlineDelayAfterOutage},
+		{"a batch has failed, and an agent was silent", true, true, true, 0},
+		{"a batch has failed, and an agent has left", true, false, true, offlineDelayAfterOutage},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := &flakyStore{rev: 10}
+				r := startRecorder(t, s, ignoreLoss)
+				connect := func(client string) {
+					r.Online(Arrival{Key: sessionKey(client), Number: 1, Proof: 10, Session: record.Session{Interval: interval.Milliseconds()}, Witness: c.agent})
+					time.Sleep(time.Second)
+				}
+				connect("goes")
+				s.mu.Lock()
+				s.failsWrites = c.failed
+				s.mu.Unlock()
+				connect("another")
+				s.mu.Lock()
+				s.failsWrites = false
+				s.mu.Unlock()
+				now, seen := time.Now(), time.Now()
+				if c.silent {
+					seen = seen.Add(-5 * time.Second)
+				}
+				r.Offline(sessionKey("goes"), 1, now, seen)
+				time.Sleep(time.Minute)
+				s.mu.Lock()
+				defer s.mu.Unlock()
+				if s.lastOfflineWriteAt.IsZero() || c.failed == s.lastFailedAt.IsZero() {
+					t.Fatalf("the client is offline since %v, and a batch failed at %v, which isn't what this case needs", s.lastOfflineWriteAt, s.lastFailedAt)
+				}
+				since := now
+				if c.failed {
+					since = s.lastFailedAt
+				}
+				if took := s.lastOfflineWriteAt.Sub(since); took < c.wait || took > c.wait+longestPause {
+					t.Errorf("the client is written offline after %v, want %v", took, c.wait)
+				}
+			})
+		})
+	}
+}
