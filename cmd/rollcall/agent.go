@@ -16,7 +16,7 @@ import (
 
 func agentCommand() *cobra.Command {
 	var o struct {
-		common
+		commonOptions
 		kubeOptions
 		tlsClientOptions
 		installationOptions
@@ -31,59 +31,59 @@ func agentCommand() *cobra.Command {
 		Use:   "agent",
 		Short: "Run a node's agent, which probes servers on other nodes",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var c checks
-			o.common.check(&c)
-			o.tlsClientOptions.check(&c)
-			c.needed("node", o.node)
-			o.installationOptions.check(&c)
-			c.needed("token-file", o.tokenFile)
-			c.addresses("servers", o.servers)
-			c.address("gossip-bind", o.gossipBind, false)
+			var c flagValidator
+			o.commonOptions.validate(&c)
+			o.tlsClientOptions.validate(&c)
+			c.require("node", o.node)
+			o.installationOptions.validate(&c)
+			c.require("token-file", o.tokenFile)
+			c.validateAddresses("servers", o.servers)
+			c.validateAddress("gossip-bind", o.gossipBind, false)
 			if o.gossipAdvertise != "" {
-				c.address("gossip-advertise", o.gossipAdvertise, false)
+				c.validateAddress("gossip-advertise", o.gossipAdvertise, false)
 			} else if strings.HasPrefix(o.gossipBind, "[::]:") {
-				c.fail("gossip-advertise", "is needed with --gossip-bind [::]. Set it to the IPv6 address at which other agents reach this one")
+				c.addErrorf("gossip-advertise", "is needed with --gossip-bind [::]. Set it to the IPv6 address at which other agents reach this one")
 			}
 			if o.kubeletPort < 1 || o.kubeletPort > 65535 {
-				c.fail("kubelet-port", "%d is not from 1 to 65535", o.kubeletPort)
+				c.addErrorf("kubelet-port", "%d is not from 1 to 65535", o.kubeletPort)
 			}
 			if err := c.err(); err != nil {
 				return err
 			}
-			gossip := gossip.Config{}
-			gossip.BindAddr, gossip.BindPort = splitAddress(o.gossipBind)
+			gossipConfig := gossip.Config{}
+			gossipConfig.BindAddr, gossipConfig.BindPort = splitHostPort(o.gossipBind)
 			if o.gossipAdvertise != "" {
-				gossip.AdvertiseAddr, gossip.AdvertisePort = splitAddress(o.gossipAdvertise)
+				gossipConfig.AdvertiseAddr, gossipConfig.AdvertisePort = splitHostPort(o.gossipAdvertise)
 			}
 			keys, err := readGossipKeys(o.gossipKeyFile)
 			if err != nil {
 				return err
 			}
 			if len(keys) > 0 {
-				gossip.Key, gossip.OlderKeys = keys[0], keys[1:]
+				gossipConfig.Key, gossipConfig.OlderKeys = keys[0], keys[1:]
 			}
 			if o.presence == "" {
 				o.presence = o.namespace + "/nodes"
 			}
-			config, err := o.rest()
+			config, err := o.restConfig()
 			if err != nil {
 				return err
 			}
-			log, metrics := o.logger(), registry()
-			secure, err := o.tlsClientOptions.config(log)
+			log, metrics := o.newLogger(), newMetricsRegistry()
+			tlsConfig, err := o.tlsClientOptions.clientTLSConfig(log)
 			if err != nil {
 				return err
 			}
-			oneProcessor()
-			return runPart(cmd.Context(), func(ctx context.Context, group *errgroup.Group) error {
-				web := o.serveHTTP(ctx, group, metrics)
+			limitToOneProcessor()
+			return runComponent(cmd.Context(), func(ctx context.Context, group *errgroup.Group) error {
+				httpServer := o.startStatusServer(ctx, group, metrics)
 				cluster, err := agent.NewCluster(config, o.installation(), log)
 				if err != nil {
 					return err
 				}
 				a, err := agent.New(agent.Config{
 					Node: o.node, Zone: o.zone, Cluster: cluster, Servers: o.servers, Presence: o.presence,
-					Token: client.TokenFile(o.tokenFile), TLS: secure, Gossip: gossip, KubeletPort: o.kubeletPort, Secret: cluster.Secret,
+					Token: client.TokenFile(o.tokenFile), TLS: tlsConfig, Gossip: gossipConfig, KubeletPort: o.kubeletPort, Secret: cluster.Secret,
 					Logger: log, Registerer: metrics,
 				})
 				if err != nil {
@@ -93,20 +93,22 @@ func agentCommand() *cobra.Command {
 				group.Go(func() error { return a.Run(ctx) })
 				group.Go(func() error { return releasePages(ctx, log) })
 				if o.gossipKeyFile != "" {
-					group.Go(func() error { return followGossipKeys(ctx, o.gossipKeyFile, gossipKeysEvery, a.SetGossipKeys, log) })
+					group.Go(func() error {
+						return watchGossipKeys(ctx, o.gossipKeyFile, gossipKeysReloadInterval, a.SetGossipKeys, log)
+					})
 				}
-				web.readyWhen(a.Ready)
+				httpServer.setReadyCheck(a.Ready)
 				return nil
 			})
 		},
 	}
 	f := cmd.Flags()
-	o.common.flags(f)
-	o.kubeOptions.flags(f)
-	o.tlsClientOptions.flags(f)
+	o.commonOptions.addFlags(f)
+	o.kubeOptions.addFlags(f)
+	o.tlsClientOptions.addFlags(f)
 	f.StringVar(&o.node, "node", "", "name of this `node`")
 	f.StringVar(&o.zone, "zone", "", "value of this node's label topology.kubernetes.io/zone")
-	o.installationOptions.flags(f)
+	o.installationOptions.addFlags(f)
 	f.StringVar(&o.presence, "presence", "", "Presence of nodes, namespace/name; empty: nodes in --namespace")
 	f.StringSliceVar(&o.servers, "servers", nil, "`addresses` of heartbeat servers to connect to first, host:port, comma separated")
 	f.StringVar(&o.tokenFile, "token-file", "", "`file` with this agent's credential. It is read again for each connection")
@@ -117,8 +119,8 @@ func agentCommand() *cobra.Command {
 	return cmd
 }
 
-// splitAddress splits an address that was checked before.
-func splitAddress(address string) (host string, port int) {
+// splitHostPort splits an address that has already been validated.
+func splitHostPort(address string) (host string, port int) {
 	host, text, _ := net.SplitHostPort(address)
 	port, _ = strconv.Atoi(text)
 	return host, port

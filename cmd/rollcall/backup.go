@@ -15,12 +15,12 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
-// saved is one line of a backup. Exactly one field is set.
-type saved struct {
+// backupLine is one line of a backup. Exactly one field is set.
+type backupLine struct {
 	Pause  *record.FailoverPause `json:"pause,omitempty"`
 	Client *store.Tombstone      `json:"client,omitempty"`
-	// End is set in the last line, to the number of clients in the backup.
-	End *int `json:"end,omitempty"`
+	// TotalClients is set only in the last line, and so marks the backup as complete.
+	TotalClients *int `json:"end,omitempty"`
 }
 
 func backupCommand() *cobra.Command {
@@ -35,8 +35,8 @@ Only etcd has these records. Running servers, agents and controllers write all
 others again after etcd has lost its data. Restore the backup with "rollcall restore".`,
 		Example: `  kubectl exec -n rollcall-system deploy/rollcall-controller -- /rollcall backup > rollcall.jsonl`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			p := newProgress(cmd.ErrOrStderr())
-			return o.connect(cmd.Context(), func(ctx context.Context, s *store.Store, wait *etcdWait) error {
+			p := newProgressPrinter(cmd.ErrOrStderr())
+			return o.withStore(cmd.Context(), func(ctx context.Context, s *store.Store, watchdog *etcdWatchdog) error {
 				out := json.NewEncoder(cmd.OutOrStdout())
 				pause, err := readPause(ctx, s)
 				if err != nil {
@@ -44,26 +44,26 @@ others again after etcd has lost its data. Restore the backup with "rollcall res
 				}
 				paused := "Rollcall isn't paused."
 				if pause != nil {
-					paused = "Rollcall is paused, " + pauseText(pause) + "."
-					if err := out.Encode(saved{Pause: pause}); err != nil {
+					paused = "Rollcall is paused, " + formatPause(pause) + "."
+					if err := out.Encode(backupLine{Pause: pause}); err != nil {
 						return err
 					}
 				}
 				clients := 0
-				read := func() { wait.answered("The backup is incomplete.") }
-				if err := s.Tombstones(ctx, read, func(t store.Tombstone) error {
+				onRead := func() { watchdog.reset("The backup is incomplete.") }
+				if err := s.Tombstones(ctx, onRead, func(t store.Tombstone) error {
 					clients++
-					p.update("Saved %d clients", clients)
-					return out.Encode(saved{Client: &t})
+					p.printThrottled("Saved %d clients", clients)
+					return out.Encode(backupLine{Client: &t})
 				}); err != nil {
 					return err
 				}
-				p.print("Saved %d offline clients. %s", clients, paused)
-				return out.Encode(saved{End: &clients})
+				p.printf("Saved %d offline clients. %s", clients, paused)
+				return out.Encode(backupLine{TotalClients: &clients})
 			})
 		},
 	}
-	o.flags(cmd.Flags())
+	o.addFlags(cmd.Flags())
 	return cmd
 }
 
@@ -79,63 +79,63 @@ pause, Rollcall is paused again. You can restore while Rollcall is running, and 
 the command.`,
 		Example: `  kubectl exec -i -n rollcall-system deploy/rollcall-controller -- /rollcall restore < rollcall.jsonl`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			r := restorer{lines: json.NewDecoder(plaintext.NewReader(cmd.InOrStdin())), progress: newProgress(cmd.ErrOrStderr())}
-			return o.connect(cmd.Context(), func(ctx context.Context, s *store.Store, wait *etcdWait) error {
-				r.store, r.wait = s, wait
+			r := backupRestorer{decoder: json.NewDecoder(plaintext.NewReader(cmd.InOrStdin())), progress: newProgressPrinter(cmd.ErrOrStderr())}
+			return o.withStore(cmd.Context(), func(ctx context.Context, s *store.Store, watchdog *etcdWatchdog) error {
+				r.store, r.watchdog = s, watchdog
 				return r.run(ctx)
 			})
 		},
 	}
-	o.flags(cmd.Flags())
+	o.addFlags(cmd.Flags())
 	return cmd
 }
 
-// restorer reads a backup and writes it to etcd in batches.
-type restorer struct {
-	lines         *json.Decoder
-	store         *store.Store
-	wait          *etcdWait
-	progress      *progress
-	batch         []store.Tombstone
-	read, written int
+// backupRestorer reads a backup and writes it to etcd in batches.
+type backupRestorer struct {
+	decoder                     *json.Decoder
+	store                       *store.Store
+	watchdog                    *etcdWatchdog
+	progress                    *progressPrinter
+	batch                       []store.Tombstone
+	clientsRead, clientsWritten int
 }
 
-func (r *restorer) run(ctx context.Context) error {
+func (r *backupRestorer) run(ctx context.Context) error {
 	paused := "The backup has no pause."
 	for n := 1; ; n++ {
-		var line saved
-		r.wait.stop() // reading the input may take any time
-		err := r.lines.Decode(&line)
-		done := r.read - len(r.batch)
-		r.wait.answered(fmt.Sprintf("Processed %d clients. Run the command again to restore the others.", done))
+		var line backupLine
+		r.watchdog.stop() // reading the input may take any time
+		err := r.decoder.Decode(&line)
+		done := r.clientsRead - len(r.batch)
+		r.watchdog.reset(fmt.Sprintf("Processed %d clients. Run the command again to restore the others.", done))
 		switch {
 		case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
-			if err := r.flush(ctx); err != nil {
+			if err := r.flushBatch(ctx); err != nil {
 				return err
 			}
-			return fmt.Errorf("the backup is incomplete: its last lines are missing. Restored %d of its %d clients", r.written, r.read)
+			return fmt.Errorf("the backup is incomplete: its last lines are missing. Restored %d of its %d clients", r.clientsWritten, r.clientsRead)
 		case err != nil:
 			return fmt.Errorf("line %d is not from a backup (%w). Processed the %d clients before it", n, err, done)
 		case line.Pause != nil:
-			if paused, err = r.pause(ctx, *line.Pause); err != nil {
+			if paused, err = r.restorePause(ctx, *line.Pause); err != nil {
 				return err
 			}
 		case line.Client != nil:
-			r.batch, r.read = append(r.batch, *line.Client), r.read+1
+			r.batch, r.clientsRead = append(r.batch, *line.Client), r.clientsRead+1
 			if len(r.batch) == store.MaxBatch {
-				if err := r.flush(ctx); err != nil {
+				if err := r.flushBatch(ctx); err != nil {
 					return err
 				}
 			}
-		case line.End != nil:
-			if err := r.flush(ctx); err != nil {
+		case line.TotalClients != nil:
+			if err := r.flushBatch(ctx); err != nil {
 				return err
 			}
 			others := ""
-			if r.written < r.read {
+			if r.clientsWritten < r.clientsRead {
 				others = " The others have newer records, or have expired."
 			}
-			r.progress.print("Restored %d of %d clients.%s %s", r.written, r.read, others, paused)
+			r.progress.printf("Restored %d of %d clients.%s %s", r.clientsWritten, r.clientsRead, others, paused)
 			return nil
 		default:
 			return fmt.Errorf("line %d is from a newer version of rollcall: restore the backup with the version that made it", n)
@@ -143,41 +143,43 @@ func (r *restorer) run(ctx context.Context) error {
 	}
 }
 
-func (r *restorer) pause(ctx context.Context, p record.FailoverPause) (string, error) {
-	now, err := readPause(ctx, r.store)
+func (r *backupRestorer) restorePause(ctx context.Context, p record.FailoverPause) (string, error) {
+	current, err := readPause(ctx, r.store)
 	if err != nil {
 		return "", err
 	}
-	if now != nil {
-		return "Rollcall was already paused, " + pauseText(now) + ".", nil
+	if current != nil {
+		return "Rollcall was already paused, " + formatPause(current) + ".", nil
 	}
-	return "Rollcall is paused again, " + pauseText(&p) + `. To end the pause, run "rollcall resume".`, r.store.SetPause(ctx, p)
+	return "Rollcall is paused again, " + formatPause(&p) + `. To end the pause, run "rollcall resume".`, r.store.SetPause(ctx, p)
 }
 
-func (r *restorer) flush(ctx context.Context) error {
+func (r *backupRestorer) flushBatch(ctx context.Context) error {
 	written, err := r.store.Bury(ctx, r.batch)
 	if err != nil {
 		return err
 	}
-	r.written += written
+	r.clientsWritten += written
 	r.batch = r.batch[:0]
-	r.progress.update("Processed %d clients", r.read)
+	r.progress.printThrottled("Processed %d clients", r.clientsRead)
 	return nil
 }
 
-// progress prints how far a long command is, at most every two seconds.
-type progress struct {
-	to   io.Writer
-	last time.Time
+// progressPrinter prints the progress of a long command. printThrottled prints at most every two seconds.
+type progressPrinter struct {
+	out           io.Writer
+	lastPrintedAt time.Time
 }
 
-func newProgress(to io.Writer) *progress { return &progress{to, time.Now()} }
+func newProgressPrinter(out io.Writer) *progressPrinter { return &progressPrinter{out, time.Now()} }
 
-func (p *progress) print(format string, args ...any) { fmt.Fprintf(p.to, format+"\n", args...) }
+func (p *progressPrinter) printf(format string, args ...any) {
+	fmt.Fprintf(p.out, format+"\n", args...)
+}
 
-func (p *progress) update(format string, args ...any) {
-	if now := time.Now(); now.Sub(p.last) >= 2*time.Second {
-		p.last = now
-		p.print(format+" …", args...)
+func (p *progressPrinter) printThrottled(format string, args ...any) {
+	if now := time.Now(); now.Sub(p.lastPrintedAt) >= 2*time.Second {
+		p.lastPrintedAt = now
+		p.printf(format+" …", args...)
 	}
 }

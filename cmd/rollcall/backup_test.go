@@ -15,20 +15,20 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 )
 
-// tell runs a command with an input, and returns its stdout and stderr.
-func tell(ctx context.Context, in string, args ...string) (out, said string, err error) {
+// runWithStdin runs a command with an input, and returns its stdout and stderr.
+func runWithStdin(ctx context.Context, stdin string, args ...string) (out, output string, err error) {
 	var stdout, stderr bytes.Buffer
 	root := rootCommand(nil)
 	root.SetArgs(args)
-	root.SetIn(strings.NewReader(in))
+	root.SetIn(strings.NewReader(stdin))
 	root.SetOut(&stdout)
 	root.SetErr(&stderr)
 	err = root.ExecuteContext(ctx)
 	return stdout.String(), stderr.String(), err
 }
 
-// offline is the tombstone of client i.
-func offline(i int) store.SessionWrite {
+// offlineSession returns the record of offline client number i.
+func offlineSession(i int) store.SessionWrite {
 	return store.SessionWrite{
 		Key:     record.SessionKey{Namespace: "im", Presence: "android", Client: fmt.Sprintf("phone-%d", i)},
 		Session: record.Session{Server: "rollcall/server-0", Incarnation: "1", Offline: true, Since: int64(1000 + i), LastSeen: int64(i)},
@@ -37,7 +37,7 @@ func offline(i int) store.SessionWrite {
 
 func TestRestoreRecoversOfflineClientsAndPause(t *testing.T) {
 	etcd := storetest.Start(t)
-	at := "http://" + etcd.Endpoints()[0]
+	etcdURL := "http://" + etcd.Endpoints()[0]
 	open := func() *store.Store {
 		s, err := store.Open(t.Context(), store.Config{Endpoints: etcd.Endpoints()})
 		if err != nil {
@@ -70,31 +70,31 @@ func TestRestoreRecoversOfflineClientsAndPause(t *testing.T) {
 	s := open()
 	var all []store.SessionWrite
 	for i := range 300 {
-		all = append(all, offline(i))
+		all = append(all, offlineSession(i))
 	}
 	write(s, append(all, online(s, "tablet"))...)
 	if err := s.SetPause(t.Context(), record.FailoverPause{PausedBy: "ann", Reason: "new switches", Since: time.Date(2026, 3, 1, 3, 12, 7, 0, time.UTC)}); err != nil {
 		t.Fatal(err)
 	}
-	backup, said, err := tell(t.Context(), "", "backup", "--etcd", at)
-	if want := "Saved 300 offline clients. Rollcall is paused, since 2026-03-01 03:12:07 UTC by ann: new switches.\n"; err != nil || said != want {
-		t.Fatalf("backup: %q, %v; want %q", said, err, want)
+	backup, output, err := runWithStdin(t.Context(), "", "backup", "--etcd", etcdURL)
+	if want := "Saved 300 offline clients. Rollcall is paused, since 2026-03-01 03:12:07 UTC by ann: new switches.\n"; err != nil || output != want {
+		t.Fatalf("backup: %q, %v; want %q", output, err, want)
 	}
 
 	etcd.Wipe()
 	s = open()
-	write(s, online(s, "phone-7")) // has come back since the backup
+	write(s, online(s, "phone-7")) // this client has reconnected since the backup
 
 	half := backup[:len(backup)/2]
-	if _, _, err := tell(t.Context(), half, "restore", "--etcd", at); !errors.As(err, new(failure)) || !strings.Contains(err.Error(), "the backup is incomplete") {
+	if _, _, err := runWithStdin(t.Context(), half, "restore", "--etcd", etcdURL); !errors.As(err, new(commandError)) || !strings.Contains(err.Error(), "the backup is incomplete") {
 		t.Errorf("half of the backup: got error %v", err)
 	}
-	for _, step := range []struct{ name, says string }{
+	for _, step := range []struct{ name, wantPattern string }{
 		{"the complete backup", `Restored \d+ of 300 clients\. The others .* Rollcall was already paused, since 2026-03-01 03:12:07 UTC by ann: new switches\.\n`},
 		{"the same backup again", `Restored 0 of 300 clients\. .*\n`},
 	} {
-		if _, said, err := tell(t.Context(), backup, "restore", "--etcd", at); err != nil || !regexp.MustCompile("^"+step.says+"$").MatchString(said) {
-			t.Errorf("%s: %q, %v; want %s", step.name, said, err, step.says)
+		if _, output, err := runWithStdin(t.Context(), backup, "restore", "--etcd", etcdURL); err != nil || !regexp.MustCompile("^"+step.wantPattern+"$").MatchString(output) {
+			t.Errorf("%s: %q, %v; want %s", step.name, output, err, step.wantPattern)
 		}
 	}
 
@@ -123,15 +123,15 @@ func TestRestoreRecoversOfflineClientsAndPause(t *testing.T) {
 }
 
 func TestRestoreRefusesInvalidBackup(t *testing.T) {
-	at := "http://" + strings.Join(storetest.Etcd(t), ",http://")
-	for _, tt := range []struct{ name, in, says string }{
+	etcdURL := "http://" + strings.Join(storetest.Etcd(t), ",http://")
+	for _, tt := range []struct{ name, in, wantErr string }{
 		{"an empty backup", "", "the backup is incomplete"},
 		{"a snapshot of etcd", "\x00\x01\x02", "line 1 is not from a backup"},
 		{"a line of a later version", `{"quota": 3}`, "restore the backup with the version that made it"},
 		{"a client that is online", `{"client": {"key": {"namespace": "im", "presence": "android", "client": "a"}, "session": {}}} {"end": 1}`, "only offline clients can be restored"},
 	} {
-		if _, _, err := tell(t.Context(), tt.in, "restore", "--etcd", at); !errors.As(err, new(failure)) || !strings.Contains(err.Error(), tt.says) {
-			t.Errorf("%s: %v; want %q", tt.name, err, tt.says)
+		if _, _, err := runWithStdin(t.Context(), tt.in, "restore", "--etcd", etcdURL); !errors.As(err, new(commandError)) || !strings.Contains(err.Error(), tt.wantErr) {
+			t.Errorf("%s: %v; want %q", tt.name, err, tt.wantErr)
 		}
 	}
 }

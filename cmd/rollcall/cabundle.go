@@ -14,19 +14,19 @@ import (
 	typedadmissionv1 "k8s.io/client-go/kubernetes/typed/admissionregistration/v1"
 )
 
-// configurationWithin is how long the webhook's configuration may be missing. Helm creates it after
-// the Job.
-const configurationWithin = 2 * time.Minute
+// webhookConfigTimeout is how long to wait for the MutatingWebhookConfiguration to exist. Helm creates it
+// after the Job.
+const webhookConfigTimeout = 2 * time.Minute
 
 // writeCABundle makes the API server trust the webhook's certificate: it writes the authority into
 // all webhooks of the named configuration.
-func (m *mint) writeCABundle(ctx context.Context, api typedadmissionv1.MutatingWebhookConfigurationInterface, name string) error {
-	secret, err := m.api.Get(ctx, m.prefix+secretWebhook, metav1.GetOptions{})
+func (m *secretIssuer) writeCABundle(ctx context.Context, api typedadmissionv1.MutatingWebhookConfigurationInterface, name string) error {
+	secret, err := m.secrets.Get(ctx, m.namePrefix+webhookSecretSuffix, metav1.GetOptions{})
 	if err != nil {
 		return fmt.Errorf("reading the webhook's authority: %w", err)
 	}
 	authority := secret.Data["ca.crt"]
-	err = wait.PollUntilContextTimeout(ctx, time.Second, configurationWithin, true, func(ctx context.Context) (bool, error) {
+	err = wait.PollUntilContextTimeout(ctx, time.Second, webhookConfigTimeout, true, func(ctx context.Context) (bool, error) {
 		configuration, err := api.Get(ctx, name, metav1.GetOptions{})
 		if apierrors.IsNotFound(err) {
 			return false, nil

@@ -22,109 +22,109 @@ import (
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 
-// newMint returns a mint for a new namespace of a real API server.
-func newMint(t *testing.T, prefix string) *mint {
+// newTestIssuer returns a mint for a new namespace of a real API server.
+func newTestIssuer(t *testing.T, prefix string) *secretIssuer {
 	t.Helper()
 	cp := controlplane.ForTest(t)
 	client, err := kubernetes.NewForConfig(cp.AdminConfig())
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &mint{
-		api: client.CoreV1().Secrets(cp.Namespace(t, prefix)), prefix: prefix, rsa: true, labels: map[string]string{"a": "b"},
+	return &secretIssuer{
+		secrets: client.CoreV1().Secrets(cp.Namespace(t, prefix)), namePrefix: prefix, issueRSA: true, labels: map[string]string{"a": "b"},
 		log: slog.New(slog.DiscardHandler), now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC),
 	}
 }
 
-func (m *mint) everything(t *testing.T) map[string]map[string][]byte {
+func (m *secretIssuer) listSecretData(t *testing.T) map[string]map[string][]byte {
 	t.Helper()
-	list, err := m.api.List(t.Context(), metav1.ListOptions{LabelSelector: "a=b"})
+	list, err := m.secrets.List(t.Context(), metav1.ListOptions{LabelSelector: "a=b"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	all := map[string]map[string][]byte{}
 	for _, s := range list.Items {
-		all[strings.TrimPrefix(s.Name, m.prefix)] = s.Data
+		all[strings.TrimPrefix(s.Name, m.namePrefix)] = s.Data
 	}
 	return all
 }
 
-func (m *mint) run(t *testing.T) map[string]map[string][]byte {
+func (m *secretIssuer) ensureAndList(t *testing.T) map[string]map[string][]byte {
 	t.Helper()
-	if err := m.makeAll(t.Context(), []string{"rollcall.im.svc"}, []string{"etcd.im.svc"}, false); err != nil {
+	if err := m.ensureAllSecrets(t.Context(), []string{"rollcall.im.svc"}, []string{"etcd.im.svc"}, false); err != nil {
 		t.Fatal(err)
 	}
-	return m.everything(t)
+	return m.listSecretData(t)
 }
 
-func same(a, b map[string][]byte) bool { return maps.EqualFunc(a, b, bytes.Equal) }
+func secretDataEqual(a, b map[string][]byte) bool { return maps.EqualFunc(a, b, bytes.Equal) }
 
 func TestCertificatesAreMadeOnce(t *testing.T) {
-	m := newMint(t, "once")
-	first := m.run(t)
-	want := []string{secretAgent, secretCA, secretRSACA, secretServerRSA, secretEtcdCA, secretEtcd, secretEtcdClient, secretGossip, secretServer}
+	m := newTestIssuer(t, "once")
+	first := m.ensureAndList(t)
+	want := []string{agentSecretSuffix, caSecretSuffix, rsaCASecretSuffix, serverRSASecretSuffix, etcdCASecretSuffix, etcdSecretSuffix, etcdClientSecretSuffix, gossipSecretSuffix, serverSecretSuffix}
 	slices.Sort(want)
 	if got := slices.Sorted(maps.Keys(first)); !slices.Equal(got, want) {
 		t.Fatalf("Secrets are %v, want %v", got, want)
 	}
-	if _, err := tls.X509KeyPair(first[secretServer]["tls.crt"], first[secretServer]["tls.key"]); err != nil {
+	if _, err := tls.X509KeyPair(first[serverSecretSuffix]["tls.crt"], first[serverSecretSuffix]["tls.key"]); err != nil {
 		t.Error(err)
 	}
 	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(first[secretEtcd]["ca.crt"])
-	pair, err := tls.X509KeyPair(first[secretAgent]["tls.crt"], first[secretAgent]["tls.key"])
+	roots.AppendCertsFromPEM(first[etcdSecretSuffix]["ca.crt"])
+	pair, err := tls.X509KeyPair(first[agentSecretSuffix]["tls.crt"], first[agentSecretSuffix]["tls.key"])
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := pair.Leaf.Verify(x509.VerifyOptions{Roots: roots, CurrentTime: m.now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}); err == nil {
 		t.Error("the agent's certificate is valid for etcd")
 	}
-	if second := m.run(t); !maps.EqualFunc(first, second, same) {
+	if second := m.ensureAndList(t); !maps.EqualFunc(first, second, secretDataEqual) {
 		t.Error("a second run changed something")
 	}
 }
 
 func TestCertificatesAreRenewedAndTheGossipKeyIsKept(t *testing.T) {
-	m := newMint(t, "renewed")
-	first := m.run(t)
+	m := newTestIssuer(t, "renewed")
+	first := m.ensureAndList(t)
 	m.now = m.now.Add(pki.LeafLife - 24*time.Hour)
-	second := m.run(t)
+	second := m.ensureAndList(t)
 	for suffix, keep := range map[string]bool{
-		secretCA: true, secretRSACA: true, secretEtcdCA: true, secretGossip: true,
-		secretServer: false, secretServerRSA: false, secretAgent: false, secretEtcd: false, secretEtcdClient: false,
+		caSecretSuffix: true, rsaCASecretSuffix: true, etcdCASecretSuffix: true, gossipSecretSuffix: true,
+		serverSecretSuffix: false, serverRSASecretSuffix: false, agentSecretSuffix: false, etcdSecretSuffix: false, etcdClientSecretSuffix: false,
 	} {
-		if kept := same(first[suffix], second[suffix]); kept != keep {
+		if kept := secretDataEqual(first[suffix], second[suffix]); kept != keep {
 			t.Errorf("%s was kept: %v", suffix, kept)
 		}
 	}
 }
 
 func TestInvalidCASecretIsNotReplaced(t *testing.T) {
-	m := newMint(t, "broken")
-	first := m.run(t)
-	secret, err := m.api.Get(t.Context(), m.prefix+secretCA, metav1.GetOptions{})
+	m := newTestIssuer(t, "broken")
+	first := m.ensureAndList(t)
+	secret, err := m.secrets.Get(t.Context(), m.namePrefix+caSecretSuffix, metav1.GetOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	secret.Data[corev1.TLSCertKey] = []byte("x")
-	if _, err := m.api.Update(t.Context(), secret, metav1.UpdateOptions{}); err != nil {
+	if _, err := m.secrets.Update(t.Context(), secret, metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	err = m.makeAll(t.Context(), []string{"rollcall.im.svc"}, nil, false)
+	err = m.ensureAllSecrets(t.Context(), []string{"rollcall.im.svc"}, nil, false)
 	if err == nil || !strings.Contains(err.Error(), "broken-ca-key: it contains no valid authority. To create a new one, delete the Secret") {
 		t.Errorf("got %v", err)
 	}
-	if !same(first[secretServer], m.everything(t)[secretServer]) {
+	if !secretDataEqual(first[serverSecretSuffix], m.listSecretData(t)[serverSecretSuffix]) {
 		t.Error("the certificates of the broken authority were replaced")
 	}
 }
 
 func TestConcurrentRunsCreateSameCertificates(t *testing.T) {
-	m := newMint(t, "two")
+	m := newTestIssuer(t, "two")
 	failures := make(chan error, 4)
 	for range cap(failures) {
 		go func() {
-			failures <- m.makeAll(context.WithoutCancel(t.Context()), []string{"rollcall.im.svc"}, []string{"etcd.im.svc"}, false)
+			failures <- m.ensureAllSecrets(context.WithoutCancel(t.Context()), []string{"rollcall.im.svc"}, []string{"etcd.im.svc"}, false)
 		}()
 	}
 	for range cap(failures) {
@@ -132,43 +132,43 @@ func TestConcurrentRunsCreateSameCertificates(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	before := m.everything(t)
-	for _, suffix := range []string{secretServer, secretAgent} {
-		if !bytes.Equal(before[suffix]["ca.crt"], before[secretCA]["tls.crt"]) {
+	before := m.listSecretData(t)
+	for _, suffix := range []string{serverSecretSuffix, agentSecretSuffix} {
+		if !bytes.Equal(before[suffix]["ca.crt"], before[caSecretSuffix]["tls.crt"]) {
 			t.Errorf("%s has the certificate of another authority", suffix)
 		}
 	}
-	if after := m.run(t); !maps.EqualFunc(before, after, same) {
+	if after := m.ensureAndList(t); !maps.EqualFunc(before, after, secretDataEqual) {
 		t.Error("a later run changed something")
 	}
 }
 
 func TestSecretsAreRemoved(t *testing.T) {
-	m := newMint(t, "removed")
-	if err := m.makeAll(t.Context(), nil, nil, true); err != nil {
+	m := newTestIssuer(t, "removed")
+	if err := m.ensureAllSecrets(t.Context(), nil, nil, true); err != nil {
 		t.Fatal(err)
 	}
-	if got := fmt.Sprint(slices.Sorted(maps.Keys(m.everything(t)))); got != "[-gossip]" {
+	if got := fmt.Sprint(slices.Sorted(maps.Keys(m.listSecretData(t)))); got != "[-gossip]" {
 		t.Errorf("with only the gossip key, got the Secrets %s", got)
 	}
-	m.run(t)
-	for _, suffix := range madeByCertManager {
-		if _, err := m.api.Create(t.Context(), &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: m.prefix + suffix, Labels: m.labels}}, metav1.CreateOptions{}); err != nil {
+	m.ensureAndList(t)
+	for _, suffix := range certManagerSecretSuffixes {
+		if _, err := m.secrets.Create(t.Context(), &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: m.namePrefix + suffix, Labels: m.labels}}, metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for range 2 {
-		if err := m.removeAll(t.Context()); err != nil {
+		if err := m.deleteAllSecrets(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if left := m.everything(t); len(left) > 0 {
+	if left := m.listSecretData(t); len(left) > 0 {
 		t.Errorf("got remaining Secrets %v", slices.Collect(maps.Keys(left)))
 	}
 }
 
 func TestSecretsAreOwnedByInstallation(t *testing.T) {
-	m := newMint(t, "owned")
+	m := newTestIssuer(t, "owned")
 	m.webhookNames = []string{"webhook"}
 	cp := controlplane.ForTest(t)
 	core, err := kubernetes.NewForConfig(cp.AdminConfig())
@@ -179,21 +179,21 @@ func TestSecretsAreOwnedByInstallation(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m.run(t)
-	namespace := m.read(t, secretCA).Namespace
-	o := owner{m, objects, namespace, "installation"}
+	m.ensureAndList(t)
+	namespace := m.getSecret(t, caSecretSuffix).Namespace
+	o := ownerRefSetter{m, objects, namespace, "installation"}
 	for range 2 { // the second time, the installation has been deleted and installed again
 		installation, err := core.CoreV1().ConfigMaps(namespace).Create(t.Context(), &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "installation"}}, metav1.CreateOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		for range 2 {
-			if err := o.ownAll(t.Context(), nil); err != nil {
+			if err := o.setAllOwners(t.Context(), nil); err != nil {
 				t.Fatal(err)
 			}
 		}
 		for _, suffix := range secretSuffixes {
-			if refs := m.read(t, suffix).OwnerReferences; len(refs) != 1 || refs[0].UID != installation.UID || refs[0].Kind != "ConfigMap" || refs[0].APIVersion != "v1" {
+			if refs := m.getSecret(t, suffix).OwnerReferences; len(refs) != 1 || refs[0].UID != installation.UID || refs[0].Kind != "ConfigMap" || refs[0].APIVersion != "v1" {
 				t.Errorf("%s has the owners %+v", suffix, refs)
 			}
 		}
@@ -203,9 +203,9 @@ func TestSecretsAreOwnedByInstallation(t *testing.T) {
 	}
 }
 
-func (m *mint) read(t *testing.T, suffix string) *corev1.Secret {
+func (m *secretIssuer) getSecret(t *testing.T, suffix string) *corev1.Secret {
 	t.Helper()
-	s, err := m.api.Get(t.Context(), m.prefix+suffix, metav1.GetOptions{})
+	s, err := m.secrets.Get(t.Context(), m.namePrefix+suffix, metav1.GetOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}

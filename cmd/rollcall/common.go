@@ -26,34 +26,34 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/tls/certificate"
 )
 
-// common are the settings of all commands that run for a while.
-type common struct {
+// commonOptions are the settings of all long-running commands.
+type commonOptions struct {
 	logLevel, logFormat string
-	http                string
+	httpAddress         string
 }
 
-func (o *common) flags(f *pflag.FlagSet) {
+func (o *commonOptions) addFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.logLevel, "log-level", "info", "log level: debug, info, warn or error")
 	f.StringVar(&o.logFormat, "log-format", "json", "log format: json or text")
-	f.StringVar(&o.http, "http", "", "`address` for /metrics, /healthz and /readyz; empty: off")
+	f.StringVar(&o.httpAddress, "http", "", "`address` for /metrics, /healthz and /readyz; empty: off")
 }
 
-func (o *common) check(c *checks) {
+func (o *commonOptions) validate(c *flagValidator) {
 	if err := new(slog.LevelVar).UnmarshalText([]byte(o.logLevel)); err != nil {
-		c.fail("log-level", "%q is not debug, info, warn or error", o.logLevel)
+		c.addErrorf("log-level", "%q is not debug, info, warn or error", o.logLevel)
 	}
 	if o.logFormat != "json" && o.logFormat != "text" {
-		c.fail("log-format", "%q is not json or text", o.logFormat)
+		c.addErrorf("log-format", "%q is not json or text", o.logFormat)
 	}
-	if o.http != "" {
-		c.address("http", o.http, true)
+	if o.httpAddress != "" {
+		c.validateAddress("http", o.httpAddress, true)
 	}
 }
 
-// logger returns the logger, which controller-runtime and klog use too.
-func (o *common) logger() *slog.Logger {
+// newLogger creates the logger, and makes controller-runtime and klog use it too.
+func (o *commonOptions) newLogger() *slog.Logger {
 	var level slog.LevelVar
-	_ = level.UnmarshalText([]byte(o.logLevel)) // check has validated it
+	_ = level.UnmarshalText([]byte(o.logLevel)) // validate has reported any error
 	options := &slog.HandlerOptions{Level: &level}
 	var handler slog.Handler = slog.NewJSONHandler(os.Stderr, options)
 	if o.logFormat == "text" {
@@ -65,15 +65,15 @@ func (o *common) logger() *slog.Logger {
 	return log
 }
 
-// registry returns a registry with the metrics of the process and of Go.
-func registry() *prometheus.Registry {
+// newMetricsRegistry returns a registry with the metrics of the process and of Go.
+func newMetricsRegistry() *prometheus.Registry {
 	r := prometheus.NewRegistry()
 	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return r
 }
 
-// portInUse names the flag to change if another program uses an address.
-func portInUse(flag, address string, err error) error {
+// wrapListenError adds the flag of the address to an error of Listen, with a hint if the address is in use.
+func wrapListenError(flag, address string, err error) error {
 	if errors.Is(err, syscall.EADDRINUSE) {
 		return fmt.Errorf("%s is in use by another program: choose another address with --%s", address, flag)
 	}
@@ -82,47 +82,48 @@ func portInUse(flag, address string, err error) error {
 
 // etcdOptions are the settings for the connection to etcd.
 type etcdOptions struct {
-	endpoints     []string
-	ca, cert, key string
+	endpoints                 []string
+	caFile, certFile, keyFile string
 }
 
-func (o *etcdOptions) flags(f *pflag.FlagSet) {
+func (o *etcdOptions) addFlags(f *pflag.FlagSet) {
 	f.StringSliceVar(&o.endpoints, "etcd", nil, "etcd `endpoints`, http(s)://host:port, comma separated")
-	f.StringVar(&o.ca, "etcd-ca", "", "PEM `file` with the authority that signed etcd's certificates")
-	f.StringVar(&o.cert, "etcd-cert", "", "PEM `file` with the client certificate for etcd")
-	f.StringVar(&o.key, "etcd-key", "", "PEM `file` with the key of --etcd-cert")
+	f.StringVar(&o.caFile, "etcd-ca", "", "PEM `file` with the authority that signed etcd's certificates")
+	f.StringVar(&o.certFile, "etcd-cert", "", "PEM `file` with the client certificate for etcd")
+	f.StringVar(&o.keyFile, "etcd-key", "", "PEM `file` with the key of --etcd-cert")
 }
 
-func (o *etcdOptions) check(c *checks) {
+func (o *etcdOptions) validate(c *flagValidator) {
 	if len(o.endpoints) == 0 {
-		c.fail("etcd", "is needed: one or more endpoints, http(s)://host:port, comma separated")
+		c.addErrorf("etcd", "is needed: one or more endpoints, http(s)://host:port, comma separated")
 	}
 	for _, e := range o.endpoints {
 		u, err := url.Parse(e)
 		if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Port() == "" || strings.Trim(u.Path, "/") != "" {
-			c.fail("etcd", "%q is not an endpoint: write http://host:port or https://host:port", e)
+			c.addErrorf("etcd", "%q is not an endpoint: write http://host:port or https://host:port", e)
 		}
 	}
-	if (o.cert == "") != (o.key == "") {
-		c.fail("etcd-cert", "and --etcd-key must be set together")
+	if (o.certFile == "") != (o.keyFile == "") {
+		c.addErrorf("etcd-cert", "and --etcd-key must be set together")
 	}
 }
 
-// tls returns the TLS settings for the next connection, or nil for connections without TLS.
-func (o *etcdOptions) tls(log *slog.Logger) (func() *tls.Config, error) {
-	plain := func(endpoint string) bool { return strings.HasPrefix(endpoint, "http://") }
-	if o.ca == "" && o.cert == "" || slices.ContainsFunc(o.endpoints, plain) {
+// etcdTLSConfig returns a function that provides the current TLS config for each connection, or nil if TLS is
+// off.
+func (o *etcdOptions) etcdTLSConfig(log *slog.Logger) (func() *tls.Config, error) {
+	isPlainHTTP := func(endpoint string) bool { return strings.HasPrefix(endpoint, "http://") }
+	if o.caFile == "" && o.certFile == "" || slices.ContainsFunc(o.endpoints, isPlainHTTP) {
 		return nil, nil
 	}
-	files, err := certificate.New(certificate.Config{Cert: o.cert, Key: o.key, CA: o.ca, Logger: log})
+	files, err := certificate.New(certificate.Config{Cert: o.certFile, Key: o.keyFile, CA: o.caFile, Logger: log})
 	if err != nil {
 		return nil, fmt.Errorf("--etcd-ca, --etcd-cert and --etcd-key: %w", err)
 	}
 	return func() *tls.Config { return files.Client("") }, nil
 }
 
-func (o *etcdOptions) open(ctx context.Context, log *slog.Logger, r prometheus.Registerer) (*store.Store, error) {
-	config, err := o.tls(log)
+func (o *etcdOptions) openStore(ctx context.Context, log *slog.Logger, r prometheus.Registerer) (*store.Store, error) {
+	config, err := o.etcdTLSConfig(log)
 	if err != nil {
 		return nil, err
 	}
@@ -132,11 +133,11 @@ func (o *etcdOptions) open(ctx context.Context, log *slog.Logger, r prometheus.R
 // kubeOptions are the settings for the Kubernetes API.
 type kubeOptions struct{ kubeconfig string }
 
-func (o *kubeOptions) flags(f *pflag.FlagSet) {
+func (o *kubeOptions) addFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.kubeconfig, "kubeconfig", "", "kubeconfig `file`; empty: use the pod's ServiceAccount")
 }
 
-func (o *kubeOptions) rest() (*rest.Config, error) {
+func (o *kubeOptions) restConfig() (*rest.Config, error) {
 	if o.kubeconfig == "" {
 		config, err := rest.InClusterConfig()
 		if err != nil {
@@ -151,13 +152,13 @@ func (o *kubeOptions) rest() (*rest.Config, error) {
 	return config, nil
 }
 
-// runPart calls start and waits for everything that it adds to the group. All of it ends when ctx
-// ends or one of them fails.
-func runPart(ctx context.Context, start func(ctx context.Context, group *errgroup.Group) error) error {
+// runComponent calls start, and waits for all goroutines that start adds to the group. They stop when ctx is
+// cancelled or one of them fails.
+func runComponent(ctx context.Context, start func(ctx context.Context, group *errgroup.Group) error) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return start(ctx, group) })
 	if err := group.Wait(); err != nil && !errors.Is(err, context.Canceled) {
-		return failure{err}
+		return commandError{err}
 	}
 	return nil
 }

@@ -16,10 +16,10 @@ import (
 
 func etcdCommand() *cobra.Command {
 	var o struct {
-		common
+		commonOptions
 		kubeOptions
-		namespace, settings, out string
-		clients                  map[string]string
+		namespace, settings, configFile string
+		clientURLs                      map[string]string
 	}
 	cmd := &cobra.Command{
 		Use:   "etcd",
@@ -31,11 +31,11 @@ The command writes etcd's configuration file. With it, etcd continues with the d
 the pod, joins the other members, or starts a new cluster if most of them have lost
 their data. The command waits until one of these is possible.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var c checks
-			o.common.check(&c)
-			c.needed("namespace", o.namespace)
-			c.needed("settings", o.settings)
-			c.needed("out", o.out)
+			var c flagValidator
+			o.commonOptions.validate(&c)
+			c.require("namespace", o.namespace)
+			c.require("settings", o.settings)
+			c.require("out", o.configFile)
 			if err := c.err(); err != nil {
 				return err
 			}
@@ -44,47 +44,47 @@ their data. The command waits until one of these is possible.`,
 				return fmt.Errorf("--settings: %w", err)
 			}
 			for name := range settings.Peers {
-				if o.clients[name] == "" && name != settings.Name {
-					c.fail("client-urls", "has no URL for %s, which initial-cluster lists", name)
+				if o.clientURLs[name] == "" && name != settings.Name {
+					c.addErrorf("client-urls", "has no URL for %s, which initial-cluster lists", name)
 				}
 			}
 			if err := c.err(); err != nil {
 				return err
 			}
-			config, err := o.rest()
+			config, err := o.restConfig()
 			if err != nil {
 				return err
 			}
-			log := o.logger()
-			secure, err := etcdTLS(settings, log)
+			log := o.newLogger()
+			tlsConfig, err := etcdMemberTLSConfig(settings, log)
 			if err != nil {
 				return fmt.Errorf("--settings: client-transport-security: %w", err)
 			}
-			return runPart(cmd.Context(), func(ctx context.Context, _ *errgroup.Group) error {
+			return runComponent(cmd.Context(), func(ctx context.Context, _ *errgroup.Group) error {
 				client, err := kubernetes.NewForConfig(config)
 				if err != nil {
 					return err
 				}
 				return etcdbootstrap.Prepare(ctx, etcdbootstrap.Config{
-					Settings: settings, Out: o.out, Logger: log,
-					Kubernetes: memberPods{client.CoreV1(), o.namespace},
-					Etcd:       etcdbootstrap.Clients{URLs: o.clients, TLS: secure},
+					Settings: settings, Out: o.configFile, Logger: log,
+					Kubernetes: etcdKubeClient{client.CoreV1(), o.namespace},
+					Etcd:       etcdbootstrap.Clients{URLs: o.clientURLs, TLS: tlsConfig},
 				})
 			})
 		},
 	}
 	f := cmd.Flags()
-	o.common.flags(f)
-	o.kubeOptions.flags(f)
+	o.commonOptions.addFlags(f)
+	o.kubeOptions.addFlags(f)
 	f.StringVar(&o.namespace, "namespace", "", "`namespace` of the installation and of this pod")
 	f.StringVar(&o.settings, "settings", "", "content of etcd's configuration file as `YAML` or JSON. initial-cluster must list all members")
-	f.StringVar(&o.out, "out", "", "`file` to write, for etcd's --config-file. It must be on the same disk as data-dir")
-	f.StringToStringVar(&o.clients, "client-urls", nil, "URLs at which the members serve clients, as `NAME=URL`, comma separated")
+	f.StringVar(&o.configFile, "out", "", "`file` to write, for etcd's --config-file. It must be on the same disk as data-dir")
+	f.StringToStringVar(&o.clientURLs, "client-urls", nil, "URLs at which the members serve clients, as `NAME=URL`, comma separated")
 	return cmd
 }
 
-// etcdTLS returns the TLS settings for connections to the other members.
-func etcdTLS(s *etcdbootstrap.Settings, log *slog.Logger) (*tls.Config, error) {
+// etcdMemberTLSConfig returns the TLS settings for connections to the other members.
+func etcdMemberTLSConfig(s *etcdbootstrap.Settings, log *slog.Logger) (*tls.Config, error) {
 	if s.Cert == "" && s.CA == "" {
 		return nil, nil
 	}

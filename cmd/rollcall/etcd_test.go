@@ -32,31 +32,31 @@ import (
 	"github.com/rollcall-dev/rollcall/test/process"
 )
 
-// fleet simulates a StatefulSet and its kubelets. It runs etcd in each pod, and replaces deleted pods with new ones
+// fakeStatefulSet simulates a StatefulSet and its kubelets. It runs etcd in each pod, and replaces deleted pods with new ones
 // that have an empty disk.
-type fleet struct {
-	t         *testing.T
-	core      typedcorev1.CoreV1Interface
-	namespace string
-	program   string
-	dir       string
-	children  *process.Spawner
-	ports     map[string][2]int // for clients and peers
-	tls       *tls.Config
+type fakeStatefulSet struct {
+	t          *testing.T
+	coreClient typedcorev1.CoreV1Interface
+	namespace  string
+	etcdBinary string
+	dir        string
+	spawner    *process.Spawner
+	ports      map[string][2]int // the client port and the peer port of each pod
+	tlsConfig  *tls.Config
 
-	mu       sync.Mutex
-	replicas int
-	lives    map[string]*life
-	group    sync.WaitGroup
+	mu         sync.Mutex
+	replicas   int
+	podsByName map[string]*podHandle
+	wg         sync.WaitGroup
 }
 
-// life controls one pod.
-type life struct {
-	end  context.CancelFunc
-	lose chan struct{} // makes it lose its disk
+// podHandle controls one simulated pod.
+type podHandle struct {
+	cancel   context.CancelFunc
+	loseDisk chan struct{} // a send wipes the pod's disk
 }
 
-func newFleet(t *testing.T) *fleet {
+func newFakeStatefulSet(t *testing.T) *fakeStatefulSet {
 	cp := controlplane.ForTest(t)
 	client, err := kubernetes.NewForConfig(cp.AdminConfig())
 	if err != nil {
@@ -66,26 +66,26 @@ func newFleet(t *testing.T) *fleet {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f := &fleet{
-		t: t, core: client.CoreV1(), namespace: cp.Namespace(t, "etcd"), program: filepath.Join(programs, "etcd"), dir: t.TempDir(),
-		children: process.NewSpawner(), ports: map[string][2]int{}, lives: map[string]*life{},
+	f := &fakeStatefulSet{
+		t: t, coreClient: client.CoreV1(), namespace: cp.Namespace(t, "etcd"), etcdBinary: filepath.Join(programs, "etcd"), dir: t.TempDir(),
+		spawner: process.NewSpawner(), ports: map[string][2]int{}, podsByName: map[string]*podHandle{},
 	}
-	if _, err := f.core.ConfigMaps(f.namespace).Create(t.Context(), &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: pause.ConfigMap}}, metav1.CreateOptions{}); err != nil {
+	if _, err := f.coreClient.ConfigMaps(f.namespace).Create(t.Context(), &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: pause.ConfigMap}}, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	authority := certificatetest.New(t, "etcd")
-	authority.Issue("etcd", f.file("tls.crt"), f.file("tls.key"))
-	authority.Write(f.file("ca.crt"))
+	authority.Issue("etcd", f.tempPath("tls.crt"), f.tempPath("tls.key"))
+	authority.Write(f.tempPath("ca.crt"))
 	for i := range etcdbootstrap.Maximum {
 		f.ports[podName(i)] = [2]int{freePort(t), freePort(t)}
 	}
-	if f.tls, err = etcdTLS(&etcdbootstrap.Settings{Cert: f.file("tls.crt"), Key: f.file("tls.key"), CA: f.file("ca.crt")}, slog.New(slog.DiscardHandler)); err != nil {
+	if f.tlsConfig, err = etcdMemberTLSConfig(&etcdbootstrap.Settings{Cert: f.tempPath("tls.crt"), Key: f.tempPath("tls.key"), CA: f.tempPath("ca.crt")}, slog.New(slog.DiscardHandler)); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
 		f.scale(0)
-		f.group.Wait()
-		f.children.Close()
+		f.wg.Wait()
+		f.spawner.Close()
 	})
 	return f
 }
@@ -113,35 +113,35 @@ func freePort(t *testing.T) int {
 
 func podName(i int) string { return fmt.Sprint("rollcall-server-", i) }
 
-func (f *fleet) file(name string) string { return filepath.Join(f.dir, name) }
+func (f *fakeStatefulSet) tempPath(name string) string { return filepath.Join(f.dir, name) }
 
 // scale starts pods, or ends those with the highest numbers.
-func (f *fleet) scale(replicas int) {
+func (f *fakeStatefulSet) scale(replicas int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.replicas = replicas
 	for i := range etcdbootstrap.Maximum {
 		name := podName(i)
-		switch l := f.lives[name]; {
+		switch l := f.podsByName[name]; {
 		case i < replicas && l == nil:
 			ctx, end := context.WithCancel(context.Background())
-			l := &life{end: end, lose: make(chan struct{}, 1)}
-			f.lives[name] = l
-			f.group.Go(func() {
+			l := &podHandle{cancel: end, loseDisk: make(chan struct{}, 1)}
+			f.podsByName[name] = l
+			f.wg.Go(func() {
 				for ctx.Err() == nil {
-					f.live(ctx, name, l.lose)
+					f.runPod(ctx, name, l.loseDisk)
 				}
 			})
 		case i >= replicas && l != nil:
-			l.end()
-			delete(f.lives, name)
+			l.cancel()
+			delete(f.podsByName, name)
 		}
 	}
 }
 
-// live creates a pod and runs it until it is deleted.
-func (f *fleet) live(ctx context.Context, name string, lose <-chan struct{}) {
-	pods := f.core.Pods(f.namespace)
+// runPod creates a pod and runs it until it is deleted.
+func (f *fakeStatefulSet) runPod(ctx context.Context, name string, loseDisk <-chan struct{}) {
+	pods := f.coreClient.Pods(f.namespace)
 	spec := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: name},
 		Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "etcd", Image: "none"}}},
@@ -160,11 +160,11 @@ func (f *fleet) live(ctx context.Context, name string, lose <-chan struct{}) {
 	}
 	ctx, end := context.WithCancel(ctx)
 	defer end()
-	f.group.Go(func() { // ends the pod when its object is deleted, and deletes the object when the pod ends
+	f.wg.Go(func() { // ends the pod when its object is deleted, and deletes the object when the pod ends
 		defer end()
 		for every := time.NewTicker(50 * time.Millisecond); ; {
-			now, err := pods.Get(ctx, name, metav1.GetOptions{})
-			if ctx.Err() == nil && (err != nil || now.UID != pod.UID) {
+			current, err := pods.Get(ctx, name, metav1.GetOptions{})
+			if ctx.Err() == nil && (err != nil || current.UID != pod.UID) {
 				return
 			}
 			select {
@@ -176,13 +176,13 @@ func (f *fleet) live(ctx context.Context, name string, lose <-chan struct{}) {
 		}
 	})
 	for ctx.Err() == nil {
-		f.contain(ctx, name, disk, lose)
+		f.runContainers(ctx, name, disk, loseDisk)
 	}
 }
 
-// contain runs the pod's containers until the pod ends or loses its disk.
-func (f *fleet) contain(ctx context.Context, name, disk string, lose <-chan struct{}) {
-	settings, clients := f.settings(name, disk)
+// runContainers runs the pod's containers until the pod ends or loses its disk.
+func (f *fakeStatefulSet) runContainers(ctx context.Context, name, disk string, loseDisk <-chan struct{}) {
+	settings, clients := f.etcdConfig(name, disk)
 	s, err := etcdbootstrap.ReadSettings(settings)
 	if err != nil {
 		f.t.Error(err)
@@ -191,7 +191,7 @@ func (f *fleet) contain(ctx context.Context, name, disk string, lose <-chan stru
 	file := filepath.Join(disk, "etcd.yaml")
 	if err := etcdbootstrap.Prepare(ctx, etcdbootstrap.Config{
 		Settings: s, Out: file, Logger: slog.New(slog.NewTextHandler(f.t.Output(), nil)),
-		Kubernetes: memberPods{f.core, f.namespace}, Etcd: etcdbootstrap.Clients{URLs: clients, TLS: f.tls},
+		Kubernetes: etcdKubeClient{f.coreClient, f.namespace}, Etcd: etcdbootstrap.Clients{URLs: clients, TLS: f.tlsConfig},
 	}); err != nil {
 		return
 	}
@@ -201,21 +201,21 @@ func (f *fleet) contain(ctx context.Context, name, disk string, lose <-chan stru
 			f.t.Error(err)
 			return
 		}
-		cmd := exec.Command(f.program, "--config-file="+file)
+		cmd := exec.Command(f.etcdBinary, "--config-file="+file)
 		cmd.Stderr = log
-		etcd, err := f.children.Start(cmd)
+		etcd, err := f.spawner.Start(cmd)
 		log.Close()
 		if err != nil {
 			f.t.Error(err)
 			return
 		}
 		select {
-		case <-etcd.Done(): // it couldn't start; restart it like Kubernetes
+		case <-etcd.Done(): // etcd couldn't start; restart it, as Kubernetes would
 			select {
 			case <-time.After(time.Second):
 			case <-ctx.Done():
 			}
-		case <-lose:
+		case <-loseDisk:
 			etcd.Kill()
 			if err := errors.Join(os.RemoveAll(disk), os.Mkdir(disk, 0o700)); err != nil {
 				f.t.Error(err)
@@ -227,21 +227,21 @@ func (f *fleet) contain(ctx context.Context, name, disk string, lose <-chan stru
 	}
 }
 
-// settings returns etcd's configuration, as in the chart.
-func (f *fleet) settings(name, disk string) (text string, clients map[string]string) {
+// etcdConfig returns etcd's configuration, as in the chart.
+func (f *fakeStatefulSet) etcdConfig(name, disk string) (text string, clients map[string]string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	clients = map[string]string{}
 	var peers []string
 	for i := range max(f.replicas, 1) {
 		peers = append(peers, fmt.Sprintf("%s=https://127.0.0.1:%d", podName(i), f.ports[podName(i)][1]))
-		clients[podName(i)] = f.url(podName(i))
+		clients[podName(i)] = f.clientURL(podName(i))
 	}
-	security := fmt.Sprintf("{cert-file: %s, key-file: %s, trusted-ca-file: %s, client-cert-auth: true}", f.file("tls.crt"), f.file("tls.key"), f.file("ca.crt"))
+	security := fmt.Sprintf("{cert-file: %s, key-file: %s, trusted-ca-file: %s, client-cert-auth: true}", f.tempPath("tls.crt"), f.tempPath("tls.key"), f.tempPath("ca.crt"))
 	peer := fmt.Sprint("https://127.0.0.1:", f.ports[name][1])
 	return strings.Join([]string{
 		"name: " + name, "data-dir: " + filepath.Join(disk, "data"),
-		"listen-client-urls: " + f.url(name), "advertise-client-urls: " + f.url(name),
+		"listen-client-urls: " + f.clientURL(name), "advertise-client-urls: " + f.clientURL(name),
 		"listen-peer-urls: " + peer, "initial-advertise-peer-urls: " + peer,
 		"initial-cluster: " + strings.Join(peers, ","),
 		"client-transport-security: " + security, "peer-transport-security: " + security,
@@ -249,34 +249,36 @@ func (f *fleet) settings(name, disk string) (text string, clients map[string]str
 	}, "\n"), clients
 }
 
-func (f *fleet) url(name string) string { return fmt.Sprint("https://127.0.0.1:", f.ports[name][0]) }
+func (f *fakeStatefulSet) clientURL(name string) string {
+	return fmt.Sprint("https://127.0.0.1:", f.ports[name][0])
+}
 
-// replace deletes pods at the same time.
-func (f *fleet) replace(numbers ...int) {
+// deletePods deletes pods at the same time.
+func (f *fakeStatefulSet) deletePods(ordinals ...int) {
 	f.t.Helper()
-	for _, i := range numbers {
-		if err := f.core.Pods(f.namespace).Delete(f.t.Context(), podName(i), metav1.DeleteOptions{}); err != nil {
+	for _, i := range ordinals {
+		if err := f.coreClient.Pods(f.namespace).Delete(f.t.Context(), podName(i), metav1.DeleteOptions{}); err != nil {
 			f.t.Fatal(err)
 		}
 	}
 }
 
-func (f *fleet) client(name string) *clientv3.Client {
-	c, err := clientv3.New(clientv3.Config{Endpoints: []string{f.url(name)}, TLS: f.tls, Logger: zap.NewNop()})
+func (f *fakeStatefulSet) etcdClient(name string) *clientv3.Client {
+	c, err := clientv3.New(clientv3.Config{Endpoints: []string{f.clientURL(name)}, TLS: f.tlsConfig, Logger: zap.NewNop()})
 	if err != nil {
 		f.t.Fatal(err)
 	}
 	return c
 }
 
-// together waits until all pods are members of one cluster, and returns its ID.
-func (f *fleet) together(what string) uint64 {
+// waitForCluster waits until all pods are members of one cluster, and returns its ID.
+func (f *fakeStatefulSet) waitForCluster(what string) uint64 {
 	f.t.Helper()
 	started := time.Now()
 	var last error
 	for every := time.NewTicker(100 * time.Millisecond); time.Since(started) < 3*time.Minute; <-every.C {
 		var cluster uint64
-		if cluster, last = f.cluster(); last == nil {
+		if cluster, last = f.clusterID(); last == nil {
 			f.t.Logf("%s: all members have joined after %v", what, time.Since(started).Round(100*time.Millisecond))
 			return cluster
 		}
@@ -285,13 +287,13 @@ func (f *fleet) together(what string) uint64 {
 	return 0
 }
 
-// cluster returns the ID of the cluster if all pods are members and answer.
-func (f *fleet) cluster() (uint64, error) {
+// clusterID returns the ID of the cluster if all pods are members and answer.
+func (f *fakeStatefulSet) clusterID() (uint64, error) {
 	ctx, cancel := context.WithTimeout(f.t.Context(), 10*time.Second)
 	defer cancel()
 	var cluster uint64
 	for i := range f.replicas {
-		c := f.client(podName(i))
+		c := f.etcdClient(podName(i))
 		got, err := c.MemberList(ctx)
 		if err == nil {
 			_, err = c.Get(ctx, "any")
@@ -310,19 +312,19 @@ func (f *fleet) cluster() (uint64, error) {
 	return cluster, nil
 }
 
-// put writes a value, to recognise the cluster by.
-func (f *fleet) put(value string) {
+// putMarker writes a value that later shows whether etcd has kept its data.
+func (f *fakeStatefulSet) putMarker(value string) {
 	f.t.Helper()
-	c := f.client(podName(0))
+	c := f.etcdClient(podName(0))
 	defer c.Close()
 	if _, err := c.Put(f.t.Context(), "known", value); err != nil {
 		f.t.Fatal(err)
 	}
 }
 
-func (f *fleet) has() string {
+func (f *fakeStatefulSet) getMarker() string {
 	f.t.Helper()
-	c := f.client(podName(0))
+	c := f.etcdClient(podName(0))
 	defer c.Close()
 	got, err := c.Get(f.t.Context(), "known")
 	if err != nil {
@@ -334,13 +336,13 @@ func (f *fleet) has() string {
 	return string(got.Kvs[0].Value)
 }
 
-// replaced waits until pods have other UIDs than before.
-func (f *fleet) replaced(before map[string]types.UID, numbers ...int) {
+// waitForReplacement waits until pods have other UIDs than before.
+func (f *fakeStatefulSet) waitForReplacement(before map[string]types.UID, ordinals ...int) {
 	f.t.Helper()
 	deadline := time.Now().Add(2 * time.Minute)
 	for every := time.NewTicker(50 * time.Millisecond); ; <-every.C {
-		now, left := f.uids(), 0
-		for _, i := range numbers {
+		now, left := f.podUIDs(), 0
+		for _, i := range ordinals {
 			if uid := now[podName(i)]; uid == "" || uid == before[podName(i)] {
 				left++
 			}
@@ -354,9 +356,9 @@ func (f *fleet) replaced(before map[string]types.UID, numbers ...int) {
 	}
 }
 
-func (f *fleet) uids() map[string]types.UID {
+func (f *fakeStatefulSet) podUIDs() map[string]types.UID {
 	f.t.Helper()
-	pods, err := f.core.Pods(f.namespace).List(f.t.Context(), metav1.ListOptions{})
+	pods, err := f.coreClient.Pods(f.namespace).List(f.t.Context(), metav1.ListOptions{})
 	if err != nil {
 		f.t.Fatal(err)
 	}
@@ -371,49 +373,52 @@ func TestEtcdWithoutVolumesRecoversFromPodLoss(t *testing.T) {
 	t.Parallel()
 	type step struct {
 		name string
-		do   func(f *fleet, before map[string]types.UID)
+		do   func(f *fakeStatefulSet, before map[string]types.UID)
 	}
 	for name, c := range map[string]struct {
-		lost  bool // the pods form a new cluster after each step, and etcd has lost its data
-		steps []step
+		wantDataLost bool // the pods form a new cluster after each step, and etcd has lost its data
+		steps        []step
 	}{
 		"etcd keeps its data while most pods have theirs": {false, []step{
-			{"one pod is replaced", func(f *fleet, before map[string]types.UID) { f.replace(1); f.replaced(before, 1) }},
-			{"a container loses its disk", func(f *fleet, _ map[string]types.UID) { f.lives[podName(2)].lose <- struct{}{} }},
-			{"the ConfigMap is deleted, and a pod is replaced", func(f *fleet, before map[string]types.UID) {
-				patch := fmt.Sprintf(`{"metadata":{"annotations":{%q:null}}}`, membersAnnotation)
-				if _, err := f.core.ConfigMaps(f.namespace).Patch(f.t.Context(), pause.ConfigMap, types.MergePatchType, []byte(patch), metav1.PatchOptions{}); err != nil {
+			{"one pod is replaced", func(f *fakeStatefulSet, before map[string]types.UID) {
+				f.deletePods(1)
+				f.waitForReplacement(before, 1)
+			}},
+			{"a container loses its disk", func(f *fakeStatefulSet, _ map[string]types.UID) { f.podsByName[podName(2)].loseDisk <- struct{}{} }},
+			{"the ConfigMap is deleted, and a pod is replaced", func(f *fakeStatefulSet, before map[string]types.UID) {
+				patch := fmt.Sprintf(`{"metadata":{"annotations":{%q:null}}}`, etcdMembersAnnotation)
+				if _, err := f.coreClient.ConfigMaps(f.namespace).Patch(f.t.Context(), pause.ConfigMap, types.MergePatchType, []byte(patch), metav1.PatchOptions{}); err != nil {
 					f.t.Fatal(err)
 				}
-				f.replace(0)
-				f.replaced(before, 0)
+				f.deletePods(0)
+				f.waitForReplacement(before, 0)
 			}},
 		}},
 		"a new cluster starts when most pods have lost their data": {true, []step{
-			{"two pods are replaced, and the third one follows", func(f *fleet, before map[string]types.UID) {
-				f.replace(0, 1)
-				f.replaced(before, 0, 1, 2)
+			{"two pods are replaced, and the third one follows", func(f *fakeStatefulSet, before map[string]types.UID) {
+				f.deletePods(0, 1)
+				f.waitForReplacement(before, 0, 1, 2)
 			}},
-			{"all pods are replaced, and one again while they start", func(f *fleet, before map[string]types.UID) {
-				f.replace(0, 1, 2)
-				f.replaced(before, 0, 1, 2)
-				before = f.uids()
-				f.replace(2)
-				f.replaced(before, 2)
+			{"all pods are replaced, and one again while they start", func(f *fakeStatefulSet, before map[string]types.UID) {
+				f.deletePods(0, 1, 2)
+				f.waitForReplacement(before, 0, 1, 2)
+				before = f.podUIDs()
+				f.deletePods(2)
+				f.waitForReplacement(before, 2)
 			}},
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			f := newFleet(t)
+			f := newFakeStatefulSet(t)
 			f.scale(3)
-			cluster := f.together("all three start at once")
+			cluster := f.waitForCluster("all three start at once")
 			for _, s := range c.steps {
-				f.put(s.name)
-				s.do(f, f.uids())
-				now := f.together(s.name)
-				if has := f.has(); c.lost != (now != cluster) || c.lost != (has == "") {
-					t.Errorf("%s: a new cluster: %v, with the data %q. Want a new one: %v", s.name, now != cluster, has, c.lost)
+				f.putMarker(s.name)
+				s.do(f, f.podUIDs())
+				now := f.waitForCluster(s.name)
+				if has := f.getMarker(); c.wantDataLost != (now != cluster) || c.wantDataLost != (has == "") {
+					t.Errorf("%s: a new cluster: %v, with the data %q. Want a new one: %v", s.name, now != cluster, has, c.wantDataLost)
 				}
 				cluster = now
 			}
@@ -423,23 +428,23 @@ func TestEtcdWithoutVolumesRecoversFromPodLoss(t *testing.T) {
 
 func TestEtcdMembersAreAddedAndRemovedWithReplicas(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t)
+	f := newFakeStatefulSet(t)
 	f.scale(1)
-	one := f.together("one pod")
-	f.put("first")
+	one := f.waitForCluster("one pod")
+	f.putMarker("first")
 	f.scale(3) // a rolling update replaces the first pod once the others are ready
-	if three := f.together("two more pods"); three != one || f.has() != "first" {
+	if three := f.waitForCluster("two more pods"); three != one || f.getMarker() != "first" {
 		t.Error("the new pods didn't join the first one")
 	}
-	before := f.uids()
-	f.replace(0)
-	f.replaced(before, 0)
-	if three := f.together("the first pod is replaced"); three != one || f.has() != "first" {
+	before := f.podUIDs()
+	f.deletePods(0)
+	f.waitForReplacement(before, 0)
+	if three := f.waitForCluster("the first pod is replaced"); three != one || f.getMarker() != "first" {
 		t.Error("etcd's data was lost")
 	}
-	before = f.uids()
+	before = f.podUIDs()
 	f.scale(1)
-	f.replace(0)
-	f.replaced(before, 0)
-	f.together("one pod is left")
+	f.deletePods(0)
+	f.waitForReplacement(before, 0)
+	f.waitForCluster("one pod is left")
 }

@@ -14,24 +14,24 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/store/etcdbootstrap"
 )
 
-// membersAnnotation is on the installation's ConfigMap, and has the record of etcd's members.
-const membersAnnotation = "rollcall.dev/etcd-members"
+// etcdMembersAnnotation on the installation's ConfigMap holds the record of etcd's members.
+const etcdMembersAnnotation = "rollcall.dev/etcd-members"
 
-// memberPods implements [member.Kubernetes] with the Kubernetes API.
-type memberPods struct {
-	api       typedcorev1.CoreV1Interface
-	namespace string
+// etcdKubeClient implements [member.Kubernetes] with the Kubernetes API.
+type etcdKubeClient struct {
+	coreClient typedcorev1.CoreV1Interface
+	namespace  string
 }
 
 // Record implements [member.Kubernetes].
-func (m memberPods) Record(ctx context.Context) (r etcdbootstrap.Record, version string, err error) {
-	held, err := m.api.ConfigMaps(m.namespace).Get(ctx, pause.ConfigMap, metav1.GetOptions{})
+func (m etcdKubeClient) Record(ctx context.Context) (r etcdbootstrap.Record, version string, err error) {
+	held, err := m.coreClient.ConfigMaps(m.namespace).Get(ctx, pause.ConfigMap, metav1.GetOptions{})
 	if err != nil {
 		return r, "", err
 	}
-	if text := held.Annotations[membersAnnotation]; text != "" {
+	if text := held.Annotations[etcdMembersAnnotation]; text != "" {
 		if err := json.Unmarshal([]byte(text), &r); err != nil {
-			return r, "", fmt.Errorf("the annotation %s of ConfigMap %s can't be read. Remove it: %w", membersAnnotation, pause.ConfigMap, err)
+			return r, "", fmt.Errorf("the annotation %s of ConfigMap %s can't be read. Remove it: %w", etcdMembersAnnotation, pause.ConfigMap, err)
 		}
 	}
 	return r, held.ResourceVersion, nil
@@ -39,18 +39,18 @@ func (m memberPods) Record(ctx context.Context) (r etcdbootstrap.Record, version
 
 // SetRecord implements [member.Kubernetes]. The API server rejects the patch if the ConfigMap has
 // another resourceVersion.
-func (m memberPods) SetRecord(ctx context.Context, r etcdbootstrap.Record, version string) error {
+func (m etcdKubeClient) SetRecord(ctx context.Context, r etcdbootstrap.Record, version string) error {
 	text, err := json.Marshal(r)
 	if err != nil {
 		return err
 	}
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
-		"resourceVersion": version, "annotations": map[string]string{membersAnnotation: string(text)},
+		"resourceVersion": version, "annotations": map[string]string{etcdMembersAnnotation: string(text)},
 	}})
 	if err != nil {
 		return err
 	}
-	_, err = m.api.ConfigMaps(m.namespace).Patch(ctx, pause.ConfigMap, types.MergePatchType, patch, metav1.PatchOptions{})
+	_, err = m.coreClient.ConfigMaps(m.namespace).Patch(ctx, pause.ConfigMap, types.MergePatchType, patch, metav1.PatchOptions{})
 	if apierrors.IsConflict(err) {
 		return etcdbootstrap.ErrChanged
 	}
@@ -58,10 +58,10 @@ func (m memberPods) SetRecord(ctx context.Context, r etcdbootstrap.Record, versi
 }
 
 // Pods implements [member.Kubernetes].
-func (m memberPods) Pods(ctx context.Context, names []string) (map[string]string, error) {
+func (m etcdKubeClient) Pods(ctx context.Context, names []string) (map[string]string, error) {
 	uids := map[string]string{}
 	for _, name := range names {
-		pod, err := m.api.Pods(m.namespace).Get(ctx, name, metav1.GetOptions{})
+		pod, err := m.coreClient.Pods(m.namespace).Get(ctx, name, metav1.GetOptions{})
 		if apierrors.IsNotFound(err) {
 			continue
 		}
@@ -75,15 +75,15 @@ func (m memberPods) Pods(ctx context.Context, names []string) (map[string]string
 
 // DeletePod implements [member.Kubernetes]. The grace period is short, because the pod's etcd can't
 // answer its clients any more. A pod that is already terminating keeps its own grace period.
-func (m memberPods) DeletePod(ctx context.Context, name, uid string) error {
-	pod, err := m.api.Pods(m.namespace).Get(ctx, name, metav1.GetOptions{})
+func (m etcdKubeClient) DeletePod(ctx context.Context, name, uid string) error {
+	pod, err := m.coreClient.Pods(m.namespace).Get(ctx, name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) || err == nil && pod.DeletionTimestamp != nil {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	err = m.api.Pods(m.namespace).Delete(ctx, name, metav1.DeleteOptions{
+	err = m.coreClient.Pods(m.namespace).Delete(ctx, name, metav1.DeleteOptions{
 		GracePeriodSeconds: new(int64(1)), Preconditions: metav1.NewUIDPreconditions(uid),
 	})
 	if apierrors.IsNotFound(err) || apierrors.IsConflict(err) {

@@ -16,8 +16,8 @@ import (
 	"github.com/rollcall-dev/rollcall/server/auth"
 )
 
-// savedAs returns a text in the encodings of different editors and shells.
-func savedAs(t *testing.T, text string) map[string]string {
+// inAllEncodings returns a text in the encodings of different editors and shells.
+func inAllEncodings(t *testing.T, text string) map[string]string {
 	t.Helper()
 	wide := func(order unicode.Endianness) string {
 		s, err := unicode.UTF16(order, unicode.UseBOM).NewEncoder().String(strings.ReplaceAll(text, "\n", "\r\n"))
@@ -51,21 +51,21 @@ func TestFilesInWindowsEncodingsAreRead(t *testing.T) {
 		want       string
 	}{
 		{"settings", "audience: büro\nanonymous: true\n", func(path string) (string, error) {
-			var o accessOptions
+			var o authOptions
 			flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 			flags.String("config", path, "")
-			o.flags(flags)
+			o.addFlags(flags)
 			err := applySettings(flags, nil)
 			return o.audience, err
 		}, "büro"},
 		{"tokens", "secret eve connect,watch\nother bob connect\n", func(path string) (string, error) {
-			o := accessOptions{tokens: path}
-			a, err := o.others()
+			o := authOptions{tokensFile: path}
+			a, err := o.staticAuthenticator()
 			if err != nil {
 				return "", err
 			}
 			p, err := a.Authenticate(t.Context(), auth.Credentials{Password: []byte("secret")})
-			return p.Name + strings.Join(o.warnings, ""), err
+			return p.Name + strings.Join(o.tokenWarnings, ""), err
 		}, "eve"},
 		{"gossip keys", key + "\n", func(path string) (string, error) {
 			keys, err := readGossipKeys(path)
@@ -87,14 +87,14 @@ func TestFilesInWindowsEncodingsAreRead(t *testing.T) {
 			return "", err
 		}, ""},
 		{"a kubeconfig", "apiVersion: v1\nkind: Config\nclusters:\n- {name: c, cluster: {server: 'https://127.0.0.1:1'}}\ncontexts:\n- {name: c, context: {cluster: c}}\ncurrent-context: c\n", func(path string) (string, error) {
-			config, err := (&kubeOptions{kubeconfig: path}).rest()
+			config, err := (&kubeOptions{kubeconfig: path}).restConfig()
 			if err != nil {
 				return "", err
 			}
 			return config.Host, nil
 		}, "https://127.0.0.1:1"},
 	} {
-		for how, text := range savedAs(t, c.text) {
+		for how, text := range inAllEncodings(t, c.text) {
 			t.Run(c.name+" "+how, func(t *testing.T) {
 				path := filepath.Join(t.TempDir(), "file")
 				if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
@@ -110,10 +110,10 @@ func TestFilesInWindowsEncodingsAreRead(t *testing.T) {
 
 // PowerShell writes the output of a command to a file in UTF-16.
 func TestBackupInUTF16IsRestored(t *testing.T) {
-	at := "http://" + strings.Join(storetest.Etcd(t), ",http://")
-	for how, text := range savedAs(t, "{\"end\": 0}\n") {
-		if _, said, err := tell(t.Context(), text, "restore", "--etcd", at); err != nil || !strings.Contains(said, "Restored 0 of 0 clients") {
-			t.Errorf("%s: %q, %v", how, said, err)
+	etcdURL := "http://" + strings.Join(storetest.Etcd(t), ",http://")
+	for how, text := range inAllEncodings(t, "{\"end\": 0}\n") {
+		if _, output, err := runWithStdin(t.Context(), text, "restore", "--etcd", etcdURL); err != nil || !strings.Contains(output, "Restored 0 of 0 clients") {
+			t.Errorf("%s: %q, %v", how, output, err)
 		}
 	}
 }

@@ -10,11 +10,11 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/plaintext"
 )
 
-// gossipKeysEvery is how often the agent reads the file again. A kubelet updates it up to two minutes
-// after the Secret has changed.
-const gossipKeysEvery = 10 * time.Second
+// gossipKeysReloadInterval is how often the agent rereads --gossip-key-file. The kubelet updates the file up
+// to two minutes after the Secret has changed.
+const gossipKeysReloadInterval = 10 * time.Second
 
-// readGossipKeys reads --gossip-key-file. Without it, there are no keys.
+// readGossipKeys reads --gossip-key-file. It returns no keys if path is empty.
 func readGossipKeys(path string) (gossip.Keys, error) {
 	if path == "" {
 		return nil, nil
@@ -30,10 +30,10 @@ func readGossipKeys(path string) (gossip.Keys, error) {
 	return keys, nil
 }
 
-// followGossipKeys calls set with the keys in a file, until ctx ends. set returns whether they have
-// changed. If the file can't be read, the agent keeps its keys.
-func followGossipKeys(ctx context.Context, path string, every time.Duration, set func(gossip.Keys) (bool, error), log *slog.Logger) error {
-	tick := time.NewTicker(every)
+// watchGossipKeys rereads the file at each interval and passes its keys to setKeys, until ctx ends. setKeys
+// reports whether the keys have changed. If the file can't be read, the agent keeps its keys.
+func watchGossipKeys(ctx context.Context, path string, interval time.Duration, setKeys func(gossip.Keys) (bool, error), log *slog.Logger) error {
+	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for {
 		select {
@@ -44,7 +44,7 @@ func followGossipKeys(ctx context.Context, path string, every time.Duration, set
 		keys, err := readGossipKeys(path)
 		changed := false
 		if err == nil {
-			changed, err = set(keys)
+			changed, err = setKeys(keys)
 		}
 		switch {
 		case err != nil:

@@ -16,7 +16,7 @@ import (
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 
-// This uses a real API server.
+// The test needs a real API server.
 func TestPresencesOfOtherInstallationsAreForeign(t *testing.T) {
 	cp := controlplane.ForTest(t)
 	namespace := cp.Namespace(t, "im")

@@ -37,17 +37,17 @@ func run(ctx context.Context, args, environ []string) int {
 		return 0
 	}
 	fmt.Fprintln(os.Stderr, "rollcall: "+err.Error())
-	if errors.As(err, new(failure)) {
+	if errors.As(err, new(commandError)) {
 		return exitFailed
 	}
 	return exitUsage
 }
 
-// failure is an error of a command that has started. All other errors are about the command line
-// or the settings.
-type failure struct{ error }
+// commandError is an error in the execution of a command. All other errors are about the command line or the
+// settings.
+type commandError struct{ error }
 
-func (f failure) Unwrap() error { return f.error }
+func (f commandError) Unwrap() error { return f.error }
 
 func rootCommand(environ []string) *cobra.Command {
 	root := &cobra.Command{
@@ -62,35 +62,35 @@ func rootCommand(environ []string) *cobra.Command {
 		},
 	}
 	root.CompletionOptions.DisableDefaultCmd = true
-	add := func(group string, c *cobra.Command, parts ...*cobra.Command) *cobra.Command {
+	add := func(group string, c *cobra.Command, components ...*cobra.Command) *cobra.Command {
 		c.GroupID = group
 		c.Args = cobra.NoArgs
 		c.Flags().String("config", "", "read settings from this YAML `file`, with one key per flag. Flags and environment variables take precedence")
-		c.PreRunE = func(cmd *cobra.Command, _ []string) error { return applySettings(cmd.Flags(), environ, parts...) }
+		c.PreRunE = func(cmd *cobra.Command, _ []string) error { return applySettings(cmd.Flags(), environ, components...) }
 		root.AddCommand(c)
 		return c
 	}
-	const admin, part, chart, trial = "admin", "part", "chart", "trial"
+	const adminGroup, componentGroup, chartGroup, testGroup = "admin", "part", "chart", "trial"
 	root.AddGroup(
-		&cobra.Group{ID: admin, Title: "For administrators, in a pod of Rollcall:"},
-		&cobra.Group{ID: part, Title: "The parts of Rollcall, which the Helm chart runs:"},
-		&cobra.Group{ID: chart, Title: "Jobs and init containers of the Helm chart:"},
-		&cobra.Group{ID: trial, Title: "For tests and demonstrations:"},
+		&cobra.Group{ID: adminGroup, Title: "For administrators, in a pod of Rollcall:"},
+		&cobra.Group{ID: componentGroup, Title: "The parts of Rollcall, which the Helm chart runs:"},
+		&cobra.Group{ID: chartGroup, Title: "Jobs and init containers of the Helm chart:"},
+		&cobra.Group{ID: testGroup, Title: "For tests and demonstrations:"},
 	)
-	parts := []*cobra.Command{add(part, serverCommand()), add(part, agentCommand()), add(part, severCommand()), add(part, controllerCommand())}
-	// Administrators run these commands in the pods of the parts. The environment there has the
-	// settings of the part.
+	components := []*cobra.Command{add(componentGroup, serverCommand()), add(componentGroup, agentCommand()), add(componentGroup, severCommand()), add(componentGroup, controllerCommand())}
+	// Administrators run these commands in the pods of the components, whose environment has the component's
+	// settings.
 	for _, c := range []*cobra.Command{pauseCommand(), resumeCommand(), backupCommand(), restoreCommand()} {
-		add(admin, c, parts...)
+		add(adminGroup, c, components...)
 	}
 	for _, c := range []*cobra.Command{certificatesCommand(), etcdCommand(), uninstallCommand()} {
-		add(chart, c, parts...)
+		add(chartGroup, c, components...)
 	}
 	for _, c := range []*cobra.Command{tryCommand(), crowdCommand()} {
-		add(trial, c, parts...)
+		add(testGroup, c, components...)
 	}
 	simulate := simulateCommand()
-	simulate.GroupID = trial
+	simulate.GroupID = testGroup
 	root.AddCommand(simulate, version.Command())
 	return root
 }

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// releaseAfter is how long the start of a process takes at most.
-const releaseAfter = 10 * time.Second
+// pageReleaseDelay is how long releasePages waits, so that the process has finished starting.
+const pageReleaseDelay = 10 * time.Second
 
 // releasePages reduces the memory of processes that run on every node. After the start, it returns all
 // pages of the program's file to the kernel. Most of them are only needed at the start. The kernel maps
@@ -23,15 +23,15 @@ func releasePages(ctx context.Context, log *slog.Logger) error {
 	select {
 	case <-ctx.Done():
 		return nil
-	case <-time.After(releaseAfter):
+	case <-time.After(pageReleaseDelay):
 	}
-	if err := release(); err != nil {
+	if err := dropProgramPages(); err != nil {
 		log.Debug("Could not release the memory of the start", "error", err)
 	}
 	return nil
 }
 
-func release() error {
+func dropProgramPages() error {
 	program, err := os.Executable()
 	if err != nil {
 		return err
@@ -40,7 +40,7 @@ func release() error {
 	if err != nil {
 		return err
 	}
-	for _, r := range releasable(smaps, program) {
+	for _, r := range releasableRanges(smaps, program) {
 		if _, _, errno := unix.Syscall(unix.SYS_MADVISE, r.begin, r.end-r.begin, unix.MADV_DONTNEED); errno != 0 {
 			return errno
 		}
@@ -48,27 +48,27 @@ func release() error {
 	return nil
 }
 
-// pages is a range of addresses.
-type pages struct{ begin, end uintptr }
+// addressRange is a mapping in the virtual memory of the process.
+type addressRange struct{ begin, end uintptr }
 
-// releasable returns the mappings of a program's file that can be read from the file again. They are
+// releasableRanges returns the mappings of a program's file that can be read from the file again. They are
 // read-only and have no changed pages. (Pages with relocations were changed at the start.)
-func releasable(smaps []byte, program string) []pages {
-	var all []pages
-	var now pages
-	ours := false
+func releasableRanges(smaps []byte, program string) []addressRange {
+	var ranges []addressRange
+	var current addressRange
+	isCandidate := false
 	for lines := bufio.NewScanner(bytes.NewReader(smaps)); lines.Scan(); {
 		line := lines.Text()
 		var begin, end uintptr
 		if n, _ := fmt.Sscanf(line, "%x-%x ", &begin, &end); n == 2 {
 			fields := strings.Fields(line)
-			ours = len(fields) >= 6 && len(fields[1]) == 4 && fields[1][1] == '-' && strings.HasSuffix(line, " "+program)
-			now = pages{begin, end}
+			isCandidate = len(fields) >= 6 && len(fields[1]) == 4 && fields[1][1] == '-' && strings.HasSuffix(line, " "+program)
+			current = addressRange{begin, end}
 			continue
 		}
-		if rest, ok := strings.CutPrefix(line, "Anonymous:"); ok && ours && strings.Fields(rest)[0] == "0" {
-			all = append(all, now)
+		if rest, ok := strings.CutPrefix(line, "Anonymous:"); ok && isCandidate && strings.Fields(rest)[0] == "0" {
+			ranges = append(ranges, current)
 		}
 	}
-	return all
+	return ranges
 }

@@ -23,17 +23,17 @@ Anonymous:             0 kB
 7fff00000000-7fff00002000 r-xp 00000000 00:00 0 [vdso]
 Anonymous:             0 kB
 `
-	want := []pages{{0x400000, 0x2200000}, {0x2200000, 0x4300000}}
-	if got := releasable([]byte(smaps), "/usr/bin/rollcall"); !slices.Equal(got, want) {
+	want := []addressRange{{0x400000, 0x2200000}, {0x2200000, 0x4300000}}
+	if got := releasableRanges([]byte(smaps), "/usr/bin/rollcall"); !slices.Equal(got, want) {
 		t.Errorf("%x, want %x", got, want)
 	}
-	if got := releasable([]byte("nonsense\nAnonymous:\n"), "/usr/bin/rollcall"); len(got) != 0 {
+	if got := releasableRanges([]byte("nonsense\nAnonymous:\n"), "/usr/bin/rollcall"); len(got) != 0 {
 		t.Errorf("invalid input: got %x, want nothing", got)
 	}
 }
 
 func TestProgramRunsAfterReleasingPages(t *testing.T) {
-	if err := release(); err != nil {
+	if err := dropProgramPages(); err != nil {
 		t.Fatal(err)
 	}
 	program, err := os.Executable()
@@ -44,7 +44,7 @@ func TestProgramRunsAfterReleasingPages(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(releasable(smaps, program)) == 0 {
+	if len(releasableRanges(smaps, program)) == 0 {
 		t.Errorf("found no pages to release in\n%s", smaps)
 	}
 }

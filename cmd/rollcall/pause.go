@@ -17,12 +17,12 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
-// answerWithin is how long a command waits for etcd's next answer.
-const answerWithin = 10 * time.Second
+// etcdResponseTimeout is how long a command waits for each response from etcd.
+const etcdResponseTimeout = 10 * time.Second
 
 func pauseCommand() *cobra.Command {
 	var o etcdOptions
-	var why, by string
+	var reason, pausedBy string
 	cmd := &cobra.Command{
 		Use:   "pause",
 		Short: "Stop all failovers. Works while the Kubernetes API is down",
@@ -36,24 +36,24 @@ The command writes to etcd, so it works while the Kubernetes API is down. To exe
 single server or Presence, use "kubectl presence pause".`,
 		Example: `  kubectl exec -n rollcall-system deploy/rollcall-controller -- /rollcall pause --why "network maintenance until 04:00"`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return o.withPause(cmd.Context(), func(ctx context.Context, s *store.Store, now *record.FailoverPause) error {
+			return o.withCurrentPause(cmd.Context(), func(ctx context.Context, s *store.Store, current *record.FailoverPause) error {
 				out := cmd.OutOrStdout()
-				if now != nil {
-					fmt.Fprintf(out, "Rollcall was already paused, %s. Nothing was changed.\n", pauseText(now))
+				if current != nil {
+					fmt.Fprintf(out, "Rollcall was already paused, %s. Nothing was changed.\n", formatPause(current))
 					return nil
 				}
-				p := record.FailoverPause{PausedBy: by, Reason: why, Since: time.Now().UTC().Truncate(time.Second)}
+				p := record.FailoverPause{PausedBy: pausedBy, Reason: reason, Since: time.Now().UTC().Truncate(time.Second)}
 				if err := s.SetPause(ctx, p); err != nil {
 					return err
 				}
-				fmt.Fprintf(out, "Rollcall is paused, %s. It moves no clients until you run \"rollcall resume\".\n", pauseText(&p))
+				fmt.Fprintf(out, "Rollcall is paused, %s. It moves no clients until you run \"rollcall resume\".\n", formatPause(&p))
 				return nil
 			})
 		},
 	}
-	o.flags(cmd.Flags())
-	cmd.Flags().StringVar(&why, "why", "", "the `reason`, for your colleagues")
-	cmd.Flags().StringVar(&by, "by", whoAmI(), "your `name`")
+	o.addFlags(cmd.Flags())
+	cmd.Flags().StringVar(&reason, "why", "", "the `reason`, for your colleagues")
+	cmd.Flags().StringVar(&pausedBy, "by", currentUserAtHost(), "your `name`")
 	return cmd
 }
 
@@ -67,81 +67,82 @@ func resumeCommand() *cobra.Command {
 Servers and Presences with the annotation rollcall.dev/paused stay exempt. Remove that
 with "kubectl presence resume".`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return o.withPause(cmd.Context(), func(ctx context.Context, s *store.Store, was *record.FailoverPause) error {
-				// Do this even if was is nil, because there may be a record that can't be
-				// read.
+			return o.withCurrentPause(cmd.Context(), func(ctx context.Context, s *store.Store, current *record.FailoverPause) error {
+				// Clear the pause even if current is nil, because etcd may have a record that can't be
+				// decoded.
 				if err := s.ClearPause(ctx); err != nil {
 					return err
 				}
-				if was == nil {
+				if current == nil {
 					fmt.Fprintln(cmd.OutOrStdout(), "Rollcall wasn't paused.")
 				} else {
-					fmt.Fprintf(cmd.OutOrStdout(), "Rollcall moves clients again. It was paused, %s.\n", pauseText(was))
+					fmt.Fprintf(cmd.OutOrStdout(), "Rollcall moves clients again. It was paused, %s.\n", formatPause(current))
 				}
 				return nil
 			})
 		},
 	}
-	o.flags(cmd.Flags())
+	o.addFlags(cmd.Flags())
 	return cmd
 }
 
-// withPause reads the present pause, and calls do with it.
-func (o *etcdOptions) withPause(ctx context.Context, do func(context.Context, *store.Store, *record.FailoverPause) error) error {
-	return o.connect(ctx, func(ctx context.Context, s *store.Store, wait *etcdWait) error {
-		now, err := readPause(ctx, s)
+// withCurrentPause opens the store, and calls do with the current pause, which is nil if Rollcall isn't
+// paused.
+func (o *etcdOptions) withCurrentPause(ctx context.Context, do func(context.Context, *store.Store, *record.FailoverPause) error) error {
+	return o.withStore(ctx, func(ctx context.Context, s *store.Store, watchdog *etcdWatchdog) error {
+		current, err := readPause(ctx, s)
 		if err != nil {
 			return err
 		}
-		wait.answered("It is unknown whether the change was made. Run the command again.")
-		return do(ctx, s, now)
+		watchdog.reset("It is unknown whether the change was made. Run the command again.")
+		return do(ctx, s, current)
 	})
 }
 
-// etcdWait ends a command if etcd doesn't answer for answerWithin.
-type etcdWait struct {
-	timer *time.Timer
-	since time.Time
-	// state is what the command has achieved so far, for the error.
-	state string
+// etcdWatchdog cancels a command if etcd doesn't respond for etcdResponseTimeout.
+type etcdWatchdog struct {
+	timer       *time.Timer
+	lastResetAt time.Time
+	// progressNote describes what the command has done so far, for the error message.
+	progressNote string
 }
 
-func (w *etcdWait) answered(state string) {
-	w.timer.Reset(answerWithin)
-	w.since, w.state = time.Now(), state
+func (w *etcdWatchdog) reset(progressNote string) {
+	w.timer.Reset(etcdResponseTimeout)
+	w.lastResetAt, w.progressNote = time.Now(), progressNote
 }
 
-// stop stops the time limit until answered is called, so that the command can wait for
-// something else.
-func (w *etcdWait) stop() { w.timer.Stop() }
+// stop suspends the watchdog until the next reset, so that the command can wait for something other than
+// etcd.
+func (w *etcdWatchdog) stop() { w.timer.Stop() }
 
-// connect opens the store for do, and ends do if etcd doesn't answer.
-func (o *etcdOptions) connect(ctx context.Context, do func(context.Context, *store.Store, *etcdWait) error) error {
-	var c checks
-	o.check(&c)
+// withStore opens the store and calls do. It cancels the context of do if etcd stops responding.
+func (o *etcdOptions) withStore(ctx context.Context, do func(context.Context, *store.Store, *etcdWatchdog) error) error {
+	var c flagValidator
+	o.validate(&c)
 	if err := c.err(); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	wait := &etcdWait{timer: time.AfterFunc(answerWithin, func() { cancel(context.DeadlineExceeded) })}
-	defer wait.stop()
-	wait.answered("Nothing was changed.")
-	s, err := o.open(ctx, slog.New(slog.DiscardHandler), prometheus.NewRegistry())
+	watchdog := &etcdWatchdog{timer: time.AfterFunc(etcdResponseTimeout, func() { cancel(context.DeadlineExceeded) })}
+	defer watchdog.stop()
+	watchdog.reset("Nothing was changed.")
+	s, err := o.openStore(ctx, slog.New(slog.DiscardHandler), prometheus.NewRegistry())
 	if err == nil {
 		defer func() { _ = s.Close() }()
-		err = do(ctx, s, wait)
+		err = do(ctx, s, watchdog)
 	}
 	switch cause := context.Cause(ctx); {
 	case err == nil:
 		return nil
 	case cause == nil:
-		return failure{err}
+		return commandError{err}
 	case errors.Is(cause, context.Canceled):
-		return failure{fmt.Errorf("interrupted. %s", wait.state)}
+		return commandError{fmt.Errorf("interrupted. %s", watchdog.progressNote)}
 	}
-	return failure{fmt.Errorf("etcd at %s hasn't answered for %v. %s Check --etcd, and that most members of etcd are running (%w)",
-		strings.Join(o.endpoints, ","), time.Since(wait.since).Round(100*time.Millisecond), wait.state, err)}
+	return commandError{fmt.Errorf("etcd at %s hasn't answered for %v. %s Check --etcd, and that most members of etcd are running (%w)",
+		strings.Join(o.endpoints, ","), time.Since(watchdog.lastResetAt).Round(100*time.Millisecond), watchdog.progressNote, err)}
 }
 
 // readPause returns nil if Rollcall isn't paused.
@@ -159,8 +160,8 @@ func readPause(ctx context.Context, s *store.Store) (*record.FailoverPause, erro
 	return nil, errors.New("could not read from etcd whether Rollcall is paused")
 }
 
-// pauseText returns for example "since 2026-03-01 03:12:07 UTC by ann: network maintenance".
-func pauseText(p *record.FailoverPause) string {
+// formatPause returns for example "since 2026-03-01 03:12:07 UTC by ann: network maintenance".
+func formatPause(p *record.FailoverPause) string {
 	s := "since " + p.Since.UTC().Format("2006-01-02 15:04:05 UTC")
 	if p.PausedBy != "" {
 		s += " by " + p.PausedBy
@@ -171,8 +172,7 @@ func pauseText(p *record.FailoverPause) string {
 	return s
 }
 
-// whoAmI returns user@host.
-func whoAmI() string {
+func currentUserAtHost() string {
 	name := "somebody"
 	if u, err := user.Current(); err == nil && u.Username != "" {
 		name = u.Username

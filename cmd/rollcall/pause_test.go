@@ -12,9 +12,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 )
 
-// sayHere runs a command line and returns its output. It doesn't replace os.Stdout and os.Stderr, because etcd's
+// runAndCaptureStdout runs a command line and returns its output. It doesn't replace os.Stdout and os.Stderr, because etcd's
 // goroutines use them.
-func sayHere(ctx context.Context, environ []string, args ...string) (string, error) {
+func runAndCaptureStdout(ctx context.Context, environ []string, args ...string) (string, error) {
 	var out bytes.Buffer
 	root := rootCommand(environ)
 	root.SetArgs(args)
@@ -28,10 +28,10 @@ func TestPauseAndResumeReportPreviousState(t *testing.T) {
 	controller := []string{"ROLLCALL_ETCD=" + etcd, "ROLLCALL_NAMESPACE=rollcall-system", "ROLLCALL_ID=controller-0"}
 	times := regexp.MustCompile(`\d{4}-\d\d-\d\d \d\d:\d\d:\d\d UTC`)
 	for _, step := range []struct {
-		name    string
-		environ []string
-		args    []string
-		says    string
+		name       string
+		environ    []string
+		args       []string
+		wantOutput string
 	}{
 		{"resume when not paused", nil, []string{"resume", "--etcd", etcd}, "Rollcall wasn't paused.\n"},
 		{
@@ -49,9 +49,9 @@ func TestPauseAndResumeReportPreviousState(t *testing.T) {
 			"Rollcall is paused, since TIME by bob. It moves no clients until you run \"rollcall resume\".\n",
 		},
 	} {
-		said, err := sayHere(t.Context(), step.environ, step.args...)
-		if got := times.ReplaceAllString(said, "TIME"); err != nil || got != step.says {
-			t.Fatalf("%s: %q, %v; want %q", step.name, got, err, step.says)
+		output, err := runAndCaptureStdout(t.Context(), step.environ, step.args...)
+		if got := times.ReplaceAllString(output, "TIME"); err != nil || got != step.wantOutput {
+			t.Fatalf("%s: %q, %v; want %q", step.name, got, err, step.wantOutput)
 		}
 	}
 }
@@ -61,9 +61,9 @@ func TestPauseGivesUpWhenEtcdIsAway(t *testing.T) {
 	proxy.Cut()
 	for _, command := range []string{"pause", "resume"} {
 		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
-		_, err := sayHere(ctx, nil, command, "--etcd", "http://"+proxy.Endpoints()[0])
+		_, err := runAndCaptureStdout(ctx, nil, command, "--etcd", "http://"+proxy.Endpoints()[0])
 		cancel()
-		if !errors.As(err, new(failure)) || !strings.Contains(err.Error(), "hasn't answered for") ||
+		if !errors.As(err, new(commandError)) || !strings.Contains(err.Error(), "hasn't answered for") ||
 			!strings.Contains(err.Error(), "Nothing was changed. Check --etcd") {
 			t.Errorf("%s: %v", command, err)
 		}
@@ -72,15 +72,15 @@ func TestPauseGivesUpWhenEtcdIsAway(t *testing.T) {
 
 func TestPauseRefusesInvalidSettings(t *testing.T) {
 	for _, tt := range []struct {
-		name, says string
-		args       []string
+		name, wantErr string
+		args          []string
 	}{
 		{"no etcd", "--etcd is needed", []string{"pause"}},
 		{"no endpoint", "is not an endpoint", []string{"resume", "--etcd", "here"}},
 		{"an argument", `"servers"`, []string{"pause", "servers"}},
 	} {
-		status, stderr := runHere(t, nil, tt.args...)
-		if status != exitUsage || !strings.Contains(stderr, tt.says) {
+		status, stderr := runAndCaptureStderr(t, nil, tt.args...)
+		if status != exitUsage || !strings.Contains(stderr, tt.wantErr) {
 			t.Errorf("%s: status %d, %q", tt.name, status, stderr)
 		}
 	}

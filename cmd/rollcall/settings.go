@@ -21,25 +21,25 @@ const envPrefix = "ROLLCALL_"
 // applySettings sets flags that aren't on the command line from the environment, and then from the
 // --config file. It returns an error for unknown settings, which may be misspelt. It ignores
 // settings of the other commands, because this command may run in their pods.
-func applySettings(flags *pflag.FlagSet, environ []string, others ...*cobra.Command) error {
-	given := map[string]bool{}
-	flags.Visit(func(f *pflag.Flag) { given[f.Name] = true })
+func applySettings(flags *pflag.FlagSet, environ []string, otherCommands ...*cobra.Command) error {
+	isSet := map[string]bool{}
+	flags.Visit(func(f *pflag.Flag) { isSet[f.Name] = true })
 
 	set := func(source, name, value string) error {
 		f := flags.Lookup(name)
-		if f == nil && slices.ContainsFunc(others, func(c *cobra.Command) bool { return c.Flags().Lookup(name) != nil }) {
+		if f == nil && slices.ContainsFunc(otherCommands, func(c *cobra.Command) bool { return c.Flags().Lookup(name) != nil }) {
 			return nil
 		}
 		if f == nil || name == "help" {
 			return fmt.Errorf("%s: there is no such setting: run with --help to list them", source)
 		}
-		if given[name] {
+		if isSet[name] {
 			return nil
 		}
 		if err := flags.Set(name, value); err != nil {
 			return fmt.Errorf("%s: %w", source, err)
 		}
-		given[name] = true
+		isSet[name] = true
 		return nil
 	}
 
@@ -73,20 +73,20 @@ func applySettings(flags *pflag.FlagSet, environ []string, others ...*cobra.Comm
 	}
 	slices.Sort(names)
 	for _, name := range names {
-		if err := set(fmt.Sprintf("--config %s: %s", path, name), name, settingText(file[name])); err != nil {
+		if err := set(fmt.Sprintf("--config %s: %s", path, name), name, yamlToFlagValue(file[name])); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// settingText converts a YAML value to the text of a flag. Lists become comma separated.
-func settingText(v any) string {
+// yamlToFlagValue converts a YAML value to the text of a flag. Lists become comma separated.
+func yamlToFlagValue(v any) string {
 	switch v := v.(type) {
 	case []any:
 		parts := make([]string, len(v))
 		for i, e := range v {
-			parts[i] = settingText(e)
+			parts[i] = yamlToFlagValue(e)
 		}
 		return strings.Join(parts, ",")
 	case float64: // all YAML numbers; %v would print 100000 as 1e+05
@@ -96,61 +96,60 @@ func settingText(v any) string {
 	}
 }
 
-// checks collects everything that is wrong with a command's settings, so that a person can correct
-// all of it at once.
-type checks struct{ faults []string }
+// flagValidator collects all problems with a command's settings, so that the user can correct them at once.
+type flagValidator struct{ problems []string }
 
-func (c *checks) fail(flag, format string, args ...any) {
-	c.faults = append(c.faults, "--"+flag+" "+fmt.Sprintf(format, args...))
+func (c *flagValidator) addErrorf(flag, format string, args ...any) {
+	c.problems = append(c.problems, "--"+flag+" "+fmt.Sprintf(format, args...))
 }
 
-func (c *checks) needed(flag, value string) {
+func (c *flagValidator) require(flag, value string) {
 	if value == "" {
-		c.fail(flag, "is needed")
+		c.addErrorf(flag, "is needed")
 	}
 }
 
-// address checks an address, host:port. If it is one to listen on, the host can be empty, and the
-// port 0 for any free port.
-func (c *checks) address(flag, value string, listen bool) {
+// validateAddress checks an address of the form host:port. A listen address may have an empty host, and port
+// 0 for any free port.
+func (c *flagValidator) validateAddress(flag, value string, isListenAddress bool) {
 	host, port, err := net.SplitHostPort(value)
 	if err != nil {
-		c.fail(flag, "%q is not an address: write host:port, with brackets around an IPv6 host", value)
+		c.addErrorf(flag, "%q is not an address: write host:port, with brackets around an IPv6 host", value)
 		return
 	}
 	n, err := strconv.ParseUint(port, 10, 16)
 	switch {
 	case err != nil:
-		c.fail(flag, "%q: the port must be a number from 1 to 65535", value)
-	case n == 0 && !listen:
-		c.fail(flag, "%q: the port must not be 0", value)
-	case host == "" && !listen:
-		c.fail(flag, "%q: the host is missing", value)
+		c.addErrorf(flag, "%q: the port must be a number from 1 to 65535", value)
+	case n == 0 && !isListenAddress:
+		c.addErrorf(flag, "%q: the port must not be 0", value)
+	case host == "" && !isListenAddress:
+		c.addErrorf(flag, "%q: the host is missing", value)
 	}
 }
 
-// told returns an address as clients need it. The chart writes [$(HOST_IP)]:port, and the
-// brackets are wrong if the IP is an IPv4 address.
-func told(address string) string {
+// normalizeHostPort removes the brackets around an IPv4 address. The chart writes [$(HOST_IP)]:port for both
+// IP families, which clients can't use with IPv4.
+func normalizeHostPort(address string) string {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
-		return address // check has reported it
+		return address // validate has reported the error
 	}
 	return net.JoinHostPort(host, port)
 }
 
-func (c *checks) addresses(flag string, values []string) {
+func (c *flagValidator) validateAddresses(flag string, values []string) {
 	if len(values) == 0 {
-		c.fail(flag, "is needed: one or more addresses, host:port, comma separated")
+		c.addErrorf(flag, "is needed: one or more addresses, host:port, comma separated")
 	}
 	for _, v := range values {
-		c.address(flag, v, false)
+		c.validateAddress(flag, v, false)
 	}
 }
 
-func (c *checks) err() error {
-	if len(c.faults) == 0 {
+func (c *flagValidator) err() error {
+	if len(c.problems) == 0 {
 		return nil
 	}
-	return errors.New(strings.Join(c.faults, "; "))
+	return errors.New(strings.Join(c.problems, "; "))
 }

@@ -17,62 +17,62 @@ import (
 
 func severCommand() *cobra.Command {
 	var o struct {
-		common
+		commonOptions
 		kubeOptions
 		tlsClientOptions
 		installationOptions
-		node, zone, netns   string
-		cgroups, nodeNetns  string
-		presence, tokenFile string
-		servers             []string
-		checkKernel         bool
+		node, zone, netnsDir      string
+		cgroupsDir, nodeNetnsFile string
+		presence, tokenFile       string
+		servers                   []string
+		checkKernel               bool
 	}
 	cmd := &cobra.Command{
 		Use:   "sever",
 		Short: "Run a node's severer, which closes connections to hung pods and dead nodes",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if o.checkKernel {
-				if err := kernelSevers(); err != nil {
+				if err := checkKernelCanSever(); err != nil {
 					fmt.Println("Note:", err)
 					return nil
 				}
 				fmt.Println("This node's kernel can close connections.")
 				return nil
 			}
-			var c checks
-			o.common.check(&c)
-			o.tlsClientOptions.check(&c)
-			c.needed("node", o.node)
-			o.installationOptions.check(&c)
-			c.needed("netns", o.netns)
+			var c flagValidator
+			o.commonOptions.validate(&c)
+			o.tlsClientOptions.validate(&c)
+			c.require("node", o.node)
+			o.installationOptions.validate(&c)
+			c.require("netns", o.netnsDir)
 			if len(o.servers) > 0 {
-				c.addresses("servers", o.servers)
-				c.needed("token-file", o.tokenFile)
+				c.validateAddresses("servers", o.servers)
+				c.require("token-file", o.tokenFile)
 			}
 			if err := c.err(); err != nil {
 				return err
 			}
-			config, err := o.rest()
+			config, err := o.restConfig()
 			if err != nil {
 				return err
 			}
 			if o.presence == "" {
 				o.presence = o.namespace + "/nodes"
 			}
-			log, metrics := o.logger(), registry()
-			secure, err := o.tlsClientOptions.config(log)
+			log, metrics := o.newLogger(), newMetricsRegistry()
+			tlsConfig, err := o.tlsClientOptions.clientTLSConfig(log)
 			if err != nil {
 				return err
 			}
-			unable := kernelSevers()
-			if unable != nil {
-				log.Warn("The severer can't close connections on this node. It still reports what the kernel counts", "error", unable)
+			closeErr := checkKernelCanSever()
+			if closeErr != nil {
+				log.Warn("The severer can't close connections on this node. It still reports what the kernel counts", "error", closeErr)
 			}
-			oneProcessor()
-			return runPart(cmd.Context(), func(ctx context.Context, group *errgroup.Group) error {
-				web := o.serveHTTP(ctx, group, metrics)
-				sweeping := sweep.Config{
-					Node: o.node, Namespace: o.namespace, Namespaces: o.netns, NodeNamespace: o.nodeNetns, Logger: log, Registerer: metrics,
+			limitToOneProcessor()
+			return runComponent(cmd.Context(), func(ctx context.Context, group *errgroup.Group) error {
+				httpServer := o.startStatusServer(ctx, group, metrics)
+				sweepConfig := sweep.Config{
+					Node: o.node, Namespace: o.namespace, Namespaces: o.netnsDir, NodeNamespace: o.nodeNetnsFile, Logger: log, Registerer: metrics,
 				}
 				if len(o.servers) > 0 {
 					cluster, err := sampler.NewCluster(config, o.installation(), o.node)
@@ -80,23 +80,23 @@ func severCommand() *cobra.Command {
 						return err
 					}
 					kernel, err := sampler.New(sampler.Config{
-						CannotClose: errors.Is(unable, sockets.ErrDestroyUnsupported),
-						Node:        o.node, Zone: o.zone, Cluster: cluster, Namespaces: o.netns, Cgroups: o.cgroups, Presence: o.presence, Servers: o.servers,
-						Token: client.TokenFile(o.tokenFile), TLS: secure, Logger: log, Registerer: metrics,
+						CannotClose: errors.Is(closeErr, sockets.ErrDestroyUnsupported),
+						Node:        o.node, Zone: o.zone, Cluster: cluster, Namespaces: o.netnsDir, Cgroups: o.cgroupsDir, Presence: o.presence, Servers: o.servers,
+						Token: client.TokenFile(o.tokenFile), TLS: tlsConfig, Logger: log, Registerer: metrics,
 					})
 					if err != nil {
 						return err
 					}
 					group.Go(func() error { return cluster.Run(ctx) })
 					group.Go(func() error { return kernel.Run(ctx) })
-					sweeping.Reporter, sweeping.Observers = kernel, cluster.Observers
+					sweepConfig.Reporter, sweepConfig.Observers = kernel, cluster.Observers
 				}
-				sweeper, err := sweep.New(sweeping)
+				sweeper, err := sweep.New(sweepConfig)
 				if err != nil {
 					return err
 				}
 				s, err := sever.New(sever.Config{
-					RestConfig: config, Node: o.node, Namespace: o.namespace, Namespaces: o.netns, Sweeper: sweeper, Logger: log, Registerer: metrics,
+					RestConfig: config, Node: o.node, Namespace: o.namespace, Namespaces: o.netnsDir, Sweeper: sweeper, Logger: log, Registerer: metrics,
 				})
 				if err != nil {
 					return err
@@ -104,30 +104,30 @@ func severCommand() *cobra.Command {
 				group.Go(func() error { return sweeper.Run(ctx) })
 				group.Go(func() error { return s.Run(ctx) })
 				group.Go(func() error { return releasePages(ctx, log) })
-				web.readyWhen(s.Ready)
+				httpServer.setReadyCheck(s.Ready)
 				return nil
 			})
 		},
 	}
 	f := cmd.Flags()
-	o.common.flags(f)
-	o.kubeOptions.flags(f)
+	o.commonOptions.addFlags(f)
+	o.kubeOptions.addFlags(f)
 	f.StringVar(&o.node, "node", "", "name of this `node`")
 	f.StringVar(&o.zone, "zone", "", "value of this node's label topology.kubernetes.io/zone")
-	o.tlsClientOptions.flags(f)
-	o.installationOptions.flags(f)
+	o.tlsClientOptions.addFlags(f)
+	o.installationOptions.addFlags(f)
 	f.StringVar(&o.presence, "presence", "", "Presence of nodes, namespace/name; empty: nodes in --namespace")
 	f.StringSliceVar(&o.servers, "servers", nil, "`addresses` of heartbeat servers, host:port, comma separated. The severer reports to them what the kernel counts of the watched servers on this node; empty: no reports")
 	f.StringVar(&o.tokenFile, "token-file", "", "`file` with the credential for heartbeat servers. It is read again for each connection")
-	f.StringVar(&o.cgroups, "cgroups", "", "`directory` where this node's cgroups are mounted. The severer also reports what keeps a watched server from running: a CPU limit, or a lack of processors or memory; empty: off")
-	f.StringVar(&o.netns, "netns", "/run/netns", "`directory` where this node's container runtime mounts the network namespaces of pods")
-	f.StringVar(&o.nodeNetns, "node-netns", "", "`file` of this node's own network namespace, such as its /proc/1/ns/net. When another node dies, the conntrack table there shows which connections through Services lead to it; empty: these stay open")
+	f.StringVar(&o.cgroupsDir, "cgroups", "", "`directory` where this node's cgroups are mounted. The severer also reports what keeps a watched server from running: a CPU limit, or a lack of processors or memory; empty: off")
+	f.StringVar(&o.netnsDir, "netns", "/run/netns", "`directory` where this node's container runtime mounts the network namespaces of pods")
+	f.StringVar(&o.nodeNetnsFile, "node-netns", "", "`file` of this node's own network namespace, such as its /proc/1/ns/net. When another node dies, the conntrack table there shows which connections through Services lead to it; empty: these stay open")
 	f.BoolVar(&o.checkKernel, "check-kernel", false, "only print whether this node's kernel can close connections, and exit")
 	return cmd
 }
 
-// kernelSevers returns nil if this node's kernel can close connections, or else why it can't.
-func kernelSevers() error {
+// checkKernelCanSever returns an error if this node's kernel can't close connections.
+func checkKernelCanSever() error {
 	kernel, err := sockets.Open(nil)
 	if err != nil {
 		return err

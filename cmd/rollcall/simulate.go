@@ -13,13 +13,13 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/sim"
 )
 
-// interrupted is the exit status after a signal, as in shells: 128 + SIGINT.
-const interrupted = 130
+// exitInterrupted is the exit status after a signal, as in shells: 128 + SIGINT.
+const exitInterrupted = 130
 
 func simulateCommand() *cobra.Command {
 	var o struct {
-		seed uint64
-		plot string
+		seed     uint64
+		plotFile string
 	}
 	cmd := &cobra.Command{
 		Use:   "simulate FILE",
@@ -37,15 +37,15 @@ exit status is 1 if one was exceeded that the scenario doesn't list as known.`,
 				return err
 			}
 			// The simulation can't be interrupted otherwise, and has nothing to clean up.
-			defer context.AfterFunc(cmd.Context(), func() { os.Exit(interrupted) })()
+			defer context.AfterFunc(cmd.Context(), func() { os.Exit(exitInterrupted) })()
 			out := cmd.OutOrStdout()
 			trace := sim.Trace(sc, o.seed)
 			for _, n := range trace.Notes() {
 				fmt.Fprintln(out, n)
 			}
-			if o.plot != "" {
-				if err := drawPlot(o.plot, trace); err != nil {
-					return failure{err}
+			if o.plotFile != "" {
+				if err := drawPlot(o.plotFile, trace); err != nil {
+					return commandError{err}
 				}
 			}
 			result := sim.Run(sc, o.seed, false)
@@ -53,14 +53,14 @@ exit status is 1 if one was exceeded that the scenario doesn't list as known.`,
 			result.Write(out)
 			for _, m := range result.Misses() {
 				if m.Why == "" {
-					return failure{fmt.Errorf("%s has exceeded a limit", args[0])}
+					return commandError{fmt.Errorf("%s has exceeded a limit", args[0])}
 				}
 			}
 			return nil
 		},
 	}
 	cmd.Flags().Uint64Var(&o.seed, "seed", 1, "`seed` for all random decisions. The same seed gives the same result")
-	cmd.Flags().StringVar(&o.plot, "plot", "", "draw the first run as this SVG `file`")
+	cmd.Flags().StringVar(&o.plotFile, "plot", "", "draw the first run as this SVG `file`")
 	return cmd
 }
 

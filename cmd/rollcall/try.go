@@ -21,7 +21,7 @@ import (
 
 func tryCommand() *cobra.Command {
 	var o struct {
-		common
+		commonOptions
 		kubeOptions
 		tlsClientOptions
 		presence, id string
@@ -33,21 +33,21 @@ func tryCommand() *cobra.Command {
 		Use:   "try",
 		Short: "Connect one client, to test the installation",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var c checks
-			o.common.check(&c)
-			o.tlsClientOptions.check(&c)
-			c.addresses("servers", o.servers)
+			var c flagValidator
+			o.commonOptions.validate(&c)
+			o.tlsClientOptions.validate(&c)
+			c.validateAddresses("servers", o.servers)
 			namespace, name, err := wire.ParseUserName(o.presence)
 			if err != nil {
-				c.fail("presence", "%q is not namespace/name", o.presence)
+				c.addErrorf("presence", "%q is not namespace/name", o.presence)
 			}
 			if o.timeout <= 0 {
-				c.fail("timeout", "%s must be more than 0s", o.timeout)
+				c.addErrorf("timeout", "%s must be more than 0s", o.timeout)
 			}
 			if err := c.err(); err != nil {
 				return err
 			}
-			config, err := o.rest()
+			config, err := o.restConfig()
 			if err != nil {
 				return err
 			}
@@ -55,22 +55,22 @@ func tryCommand() *cobra.Command {
 			if err := v1alpha1.AddToScheme(scheme); err != nil {
 				return err
 			}
-			log := o.logger()
-			t := trial{presence: kube.ObjectKey{Namespace: namespace, Name: name}}
-			t.config = client.Config{
+			log := o.newLogger()
+			t := smokeTest{presence: kube.ObjectKey{Namespace: namespace, Name: name}}
+			t.clientConfig = client.Config{
 				Servers: o.servers, Presence: o.presence, ClientID: o.id, Interval: 2 * time.Second, Logger: log,
 			}
 			if o.tokenFile != "" {
-				t.config.Token = client.TokenFile(o.tokenFile)
+				t.clientConfig.Token = client.TokenFile(o.tokenFile)
 			}
-			if t.config.Dialer, err = o.dialer(log); err != nil {
+			if t.clientConfig.Dialer, err = o.tlsDialer(log); err != nil {
 				return err
 			}
-			if err := t.config.Validate(); err != nil {
+			if err := t.clientConfig.Validate(); err != nil {
 				return err
 			}
-			return runPart(cmd.Context(), func(ctx context.Context, _ *errgroup.Group) error {
-				if t.api, err = kube.New(config, kube.Options{Scheme: scheme}); err != nil {
+			return runComponent(cmd.Context(), func(ctx context.Context, _ *errgroup.Group) error {
+				if t.kubeReader, err = kube.New(config, kube.Options{Scheme: scheme}); err != nil {
 					return err
 				}
 				ctx, cancel := context.WithTimeout(ctx, o.timeout)
@@ -80,9 +80,9 @@ func tryCommand() *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	o.common.flags(f)
-	o.kubeOptions.flags(f)
-	o.tlsClientOptions.flags(f)
+	o.commonOptions.addFlags(f)
+	o.kubeOptions.addFlags(f)
+	o.tlsClientOptions.addFlags(f)
 	hostname, _ := os.Hostname()
 	f.StringVar(&o.presence, "presence", "", "Presence for the client, `namespace/name`")
 	f.StringVar(&o.id, "id", hostname, "`ID` of the client")
@@ -92,18 +92,18 @@ func tryCommand() *cobra.Command {
 	return cmd
 }
 
-// trial connects a client and waits until its Presence counts it.
-type trial struct {
-	config   client.Config
-	presence kube.ObjectKey
-	api      kube.Reader
+// smokeTest connects a client and waits until its Presence counts it.
+type smokeTest struct {
+	clientConfig client.Config
+	presence     kube.ObjectKey
+	kubeReader   kube.Reader
 }
 
-func (t trial) run(ctx context.Context, limit time.Duration) error {
+func (t smokeTest) run(ctx context.Context, timeout time.Duration) error {
 	begin := time.Now()
-	c, err := client.Dial(ctx, t.config)
+	c, err := client.Dial(ctx, t.clientConfig)
 	if err != nil {
-		return fmt.Errorf("could not connect to any of %s within %s: %w", strings.Join(t.config.Servers, ", "), limit, err)
+		return fmt.Errorf("could not connect to any of %s within %s: %w", strings.Join(t.clientConfig.Servers, ", "), timeout, err)
 	}
 	defer func() { _ = c.Close() }()
 	address, server := c.Server()
@@ -112,7 +112,7 @@ func (t trial) run(ctx context.Context, limit time.Duration) error {
 	lastErr := errors.New("it counts 0 clients")
 	err = wait.PollUntilContextCancel(ctx, 200*time.Millisecond, true, func(ctx context.Context) (bool, error) {
 		var p v1alpha1.Presence
-		if err := t.api.Get(ctx, t.presence, &p); err != nil {
+		if err := t.kubeReader.Get(ctx, t.presence, &p); err != nil {
 			if ctx.Err() == nil {
 				lastErr = err
 			}
@@ -121,7 +121,7 @@ func (t trial) run(ctx context.Context, limit time.Duration) error {
 		return p.Status.Counts.Alive > 0, nil
 	})
 	if err != nil {
-		return fmt.Errorf("the client is connected, but Presence %s didn't count it within %s. Check that the controllers are running: %w", t.presence, limit, lastErr)
+		return fmt.Errorf("the client is connected, but Presence %s didn't count it within %s. Check that the controllers are running: %w", t.presence, timeout, lastErr)
 	}
 	fmt.Printf("Counted in Presence %s after %s\n", t.presence, time.Since(begin).Round(time.Millisecond))
 	return nil

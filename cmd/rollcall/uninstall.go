@@ -11,7 +11,7 @@ import (
 
 func uninstallCommand() *cobra.Command {
 	var o struct {
-		common
+		commonOptions
 		kubeOptions
 		installationOptions
 		deployment string
@@ -25,28 +25,28 @@ isn't running any more.
 
 Running controllers do this themselves at helm uninstall. You can repeat the command.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var c checks
-			o.common.check(&c)
-			o.installationOptions.check(&c)
-			c.needed("deployment", o.deployment)
+			var c flagValidator
+			o.commonOptions.validate(&c)
+			o.installationOptions.validate(&c)
+			c.require("deployment", o.deployment)
 			if err := c.err(); err != nil {
 				return err
 			}
-			config, err := o.rest()
+			config, err := o.restConfig()
 			if err != nil {
 				return err
 			}
-			return runPart(cmd.Context(), func(ctx context.Context, _ *errgroup.Group) error {
+			return runComponent(cmd.Context(), func(ctx context.Context, _ *errgroup.Group) error {
 				return uninstall.Run(ctx, uninstall.Config{
-					RestConfig: config, Installation: o.installation(), Deployment: o.deployment, Logger: o.logger(),
+					RestConfig: config, Installation: o.installation(), Deployment: o.deployment, Logger: o.newLogger(),
 				})
 			})
 		},
 	}
 	f := cmd.Flags()
-	o.common.flags(f)
-	o.kubeOptions.flags(f)
-	o.installationOptions.flags(f)
+	o.commonOptions.addFlags(f)
+	o.kubeOptions.addFlags(f)
+	o.installationOptions.addFlags(f)
 	f.StringVar(&o.deployment, "deployment", "", "`name` of the controllers' Deployment")
 	return cmd
 }

@@ -17,40 +17,40 @@ import (
 )
 
 // webhookOptions are the settings of the controller's admission webhook.
-type webhookOptions struct{ listen, cert, key string }
+type webhookOptions struct{ webhookAddress, certFile, keyFile string }
 
-func (o *webhookOptions) flags(f *pflag.FlagSet) {
-	f.StringVar(&o.listen, "webhook-listen", "", "`address` for the admission webhook that keeps pods out of service in EndpointSlices; empty: off")
-	f.StringVar(&o.cert, "webhook-cert", "", "PEM `file` with the webhook's certificate")
-	f.StringVar(&o.key, "webhook-key", "", "PEM `file` with the key of --webhook-cert")
+func (o *webhookOptions) addFlags(f *pflag.FlagSet) {
+	f.StringVar(&o.webhookAddress, "webhook-listen", "", "`address` for the admission webhook that keeps pods out of service in EndpointSlices; empty: off")
+	f.StringVar(&o.certFile, "webhook-cert", "", "PEM `file` with the webhook's certificate")
+	f.StringVar(&o.keyFile, "webhook-key", "", "PEM `file` with the key of --webhook-cert")
 }
 
-func (o *webhookOptions) check(c *checks) {
-	if o.listen == "" {
-		if o.cert != "" || o.key != "" {
-			c.fail("webhook-listen", "is needed with --webhook-cert and --webhook-key")
+func (o *webhookOptions) validate(c *flagValidator) {
+	if o.webhookAddress == "" {
+		if o.certFile != "" || o.keyFile != "" {
+			c.addErrorf("webhook-listen", "is needed with --webhook-cert and --webhook-key")
 		}
 		return
 	}
-	c.address("webhook-listen", o.listen, true)
-	c.needed("webhook-cert", o.cert)
-	c.needed("webhook-key", o.key)
+	c.validateAddress("webhook-listen", o.webhookAddress, true)
+	c.require("webhook-cert", o.certFile)
+	c.require("webhook-key", o.keyFile)
 }
 
 // serveWebhook serves the webhook until ctx ends, if --webhook-listen is set.
 func (o *webhookOptions) serveWebhook(ctx context.Context, installation string, log *slog.Logger) error {
-	if o.listen == "" {
+	if o.webhookAddress == "" {
 		return nil
 	}
-	files, err := certificate.New(certificate.Config{Cert: o.cert, Key: o.key, Logger: log})
+	files, err := certificate.New(certificate.Config{Cert: o.certFile, Key: o.keyFile, Logger: log})
 	if err != nil {
 		return fmt.Errorf("--webhook-cert, --webhook-key: %w", err)
 	}
 	var config net.ListenConfig
 	config.SetMultipathTCP(false) // like the heartbeat server's listeners
-	listener, err := config.Listen(ctx, "tcp", o.listen)
+	listener, err := config.Listen(ctx, "tcp", o.webhookAddress)
 	if err != nil {
-		return portInUse("webhook-listen", o.listen, err)
+		return wrapListenError("webhook-listen", o.webhookAddress, err)
 	}
 	server := &http.Server{
 		Handler: webhook.Handler(installation), ReadTimeout: 5 * time.Second, WriteTimeout: 10 * time.Second,

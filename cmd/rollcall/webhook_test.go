@@ -26,7 +26,7 @@ import (
 const webhookName = "rollcall-webhook.im.svc"
 
 func TestCABundleFollowsTheAuthority(t *testing.T) {
-	m := newMint(t, "bundle")
+	m := newTestIssuer(t, "bundle")
 	m.webhookNames = []string{webhookName}
 	client, err := kubernetes.NewForConfig(controlplane.ForTest(t).AdminConfig())
 	if err != nil {
@@ -51,10 +51,10 @@ func TestCABundleFollowsTheAuthority(t *testing.T) {
 		{"the first run", func() {}, true},
 		{"the renewal of the certificate", func() { m.now = m.now.Add(pki.LeafLife) }, false},
 		{"the renewal of the authority", func() { m.now = m.now.Add(pki.AuthorityLife * 3 / 4) }, true},
-		{"a new authority", func() { m.api.Delete(t.Context(), m.prefix+secretCA, metav1.DeleteOptions{}) }, true},
+		{"a new authority", func() { m.secrets.Delete(t.Context(), m.namePrefix+caSecretSuffix, metav1.DeleteOptions{}) }, true},
 	} {
 		step.before()
-		secret, version := m.run(t)[secretWebhook], configuration.ResourceVersion
+		secret, version := m.ensureAndList(t)[webhookSecretSuffix], configuration.ResourceVersion
 		if err := m.writeCABundle(t.Context(), api, configuration.Name); err != nil {
 			t.Fatalf("%s: %v", step.name, err)
 		}

@@ -14,44 +14,44 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// errStarting is the answer of /readyz until readyWhen is called.
+// errStarting is the answer of /readyz until setReadyCheck is called.
 var errStarting = errors.New("starting: waiting for etcd and the Kubernetes API. If this takes long, read the log, and check that NetworkPolicies allow the connections (etcd: port 2379; API server: 443 or 6443; DNS: 53)")
 
-// endpoint is the HTTP server for metrics and health. It starts before everything else. So the
-// kubelet doesn't restart a pod that is waiting for etcd.
-type endpoint struct {
+// statusServer serves /metrics, /healthz and /readyz. It starts before everything else, so that the kubelet
+// doesn't restart a pod that is waiting for etcd.
+type statusServer struct {
 	*http.ServeMux // handlers can be added at any time
-	ready          atomic.Pointer[func() error]
+	readyCheck     atomic.Pointer[func() error]
 }
 
-// serveHTTP starts the endpoint in the group if --http is set.
-func (o *common) serveHTTP(ctx context.Context, group *errgroup.Group, gatherer prometheus.Gatherer) *endpoint {
-	e := &endpoint{ServeMux: http.NewServeMux()}
-	e.readyWhen(func() error { return errStarting })
+// startStatusServer returns a statusServer, and runs it in the group if --http is set.
+func (o *commonOptions) startStatusServer(ctx context.Context, group *errgroup.Group, gatherer prometheus.Gatherer) *statusServer {
+	e := &statusServer{ServeMux: http.NewServeMux()}
+	e.setReadyCheck(func() error { return errStarting })
 	e.Handle("GET /metrics", promhttp.HandlerFor(gatherer, promhttp.HandlerOpts{}))
 	e.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
 	e.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
-		if err := (*e.ready.Load())(); err != nil {
+		if err := (*e.readyCheck.Load())(); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
 		fmt.Fprintln(w, "ok")
 	})
-	if o.http != "" {
-		group.Go(func() error { return e.serve(ctx, o.http) })
+	if o.httpAddress != "" {
+		group.Go(func() error { return e.serve(ctx, o.httpAddress) })
 	}
 	return e
 }
 
-// readyWhen makes /readyz return the result of check.
-func (e *endpoint) readyWhen(check func() error) { e.ready.Store(&check) }
+// setReadyCheck makes /readyz return the result of check.
+func (e *statusServer) setReadyCheck(check func() error) { e.readyCheck.Store(&check) }
 
-func (e *endpoint) serve(ctx context.Context, address string) error {
+func (e *statusServer) serve(ctx context.Context, address string) error {
 	var config net.ListenConfig
 	config.SetMultipathTCP(false) // like the heartbeat server's listeners
 	listener, err := config.Listen(ctx, "tcp", address)
 	if err != nil {
-		return portInUse("http", address, err)
+		return wrapListenError("http", address, err)
 	}
 	server := &http.Server{Handler: e, ReadHeaderTimeout: 5 * time.Second, IdleTimeout: time.Minute}
 	done := context.AfterFunc(ctx, func() { _ = server.Close() })

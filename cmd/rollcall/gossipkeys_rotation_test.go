@@ -1,0 +1,146 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes/fake"
+
+	"github.com/rollcall-dev/rollcall/agent/gossip"
+)
+
+func testKey(n byte) []byte { return bytes.Repeat([]byte{n}, 32) }
+
+func TestGossipKeyRotationSteps(t *testing.T) {
+	at := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+	for _, c := range []struct {
+		name      string
+		state     keyRotationState
+		elapsed   time.Duration
+		requested bool
+		step      string
+		keys      gossip.Keys
+	}{
+		{"there is no key", keyRotationState{}, 0, false, stepSingleKey, gossip.Keys{testKey(9)}},
+		{"the key is new", keyRotationState{gossip.Keys{testKey(1)}, stepSingleKey, at}, maxGossipKeyAge - 1, false, stepSingleKey, gossip.Keys{testKey(1)}},
+		{"the key is old", keyRotationState{gossip.Keys{testKey(1)}, stepSingleKey, at}, maxGossipKeyAge, false, stepNewKeyAdded, gossip.Keys{testKey(1), testKey(9)}},
+		{"a user requests a new key", keyRotationState{gossip.Keys{testKey(1)}, stepSingleKey, at}, time.Second, true, stepNewKeyAdded, gossip.Keys{testKey(1), testKey(9)}},
+		{"some agents may not have the new key yet", keyRotationState{gossip.Keys{testKey(1), testKey(2)}, stepNewKeyAdded, at}, minRotationStepInterval - 1, true, stepNewKeyAdded, gossip.Keys{testKey(1), testKey(2)}},
+		{"all agents have the new key", keyRotationState{gossip.Keys{testKey(1), testKey(2)}, stepNewKeyAdded, at}, minRotationStepInterval, false, stepNewKeyActive, gossip.Keys{testKey(2), testKey(1)}},
+		{"some agents may still use the old key", keyRotationState{gossip.Keys{testKey(2), testKey(1)}, stepNewKeyActive, at}, minRotationStepInterval - 1, false, stepNewKeyActive, gossip.Keys{testKey(2), testKey(1)}},
+		{"no agent uses the old key", keyRotationState{gossip.Keys{testKey(2), testKey(1)}, stepNewKeyActive, at}, minRotationStepInterval, false, stepSingleKey, gossip.Keys{testKey(2)}},
+		{"a Secret of an earlier version", keyRotationState{keys: gossip.Keys{testKey(1)}}, 0, false, stepSingleKey, gossip.Keys{testKey(1)}},
+		{"a user has removed a key", keyRotationState{gossip.Keys{testKey(1)}, stepNewKeyActive, at}, minRotationStepInterval, false, stepSingleKey, gossip.Keys{testKey(1)}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			got, _ := c.state.nextState(at.Add(c.elapsed), c.requested, testKey(9))
+			if got.step != c.step || got.keys.Format() != c.keys.Format() {
+				t.Errorf("got step %s with %d keys", got.step, len(got.keys))
+			}
+		})
+	}
+}
+
+// The test runs a whole rotation, as the CronJob does. Agents with the keys of one step must be able to talk
+// to agents with those of the next.
+func TestGossipKeyRotationKeepsAgentsConnected(t *testing.T) {
+	api := fake.NewClientset().CoreV1().Secrets("system")
+	m := secretIssuer{secrets: api, namePrefix: "rollcall", log: slog.New(slog.DiscardHandler), now: time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)}
+	read := func() (*corev1.Secret, gossip.Keys) {
+		t.Helper()
+		s, err := api.Get(t.Context(), "rollcall"+gossipSecretSuffix, metav1.GetOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		keys, err := gossip.ParseKeys(string(s.Data[gossipKeysDataKey]))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return s, keys
+	}
+	run := func() gossip.Keys {
+		t.Helper()
+		if err := m.ensureGossipKeys(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		_, keys := read()
+		return keys
+	}
+	first := run()
+	s, _ := read()
+	s.Annotations[rotateRequestAnnotation] = "please"
+	if _, err := api.Update(t.Context(), s, metav1.UpdateOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	before := first
+	for range 3 {
+		m.now = m.now.Add(minRotationStepInterval)
+		now := run()
+		if bytes.Equal(nil, now[0]) || !containsKey(before, now[0]) || !containsKey(now, before[0]) {
+			t.Fatalf("agents with the keys of the last step and of this one can't read each other's messages")
+		}
+		if again := run(); again.Format() != now.Format() {
+			t.Fatal("a second run at once continued the rotation")
+		}
+		before = now
+	}
+	if len(before) != 1 || bytes.Equal(before[0], first[0]) {
+		t.Errorf("in the end, got %d keys, the first one is the old key: %v", len(before), bytes.Equal(before[0], first[0]))
+	}
+	m.now = m.now.Add(time.Hour)
+	if run().Format() != before.Format() {
+		t.Error("one request rotated the key twice")
+	}
+}
+
+func containsKey(keys gossip.Keys, key []byte) bool {
+	for _, k := range keys {
+		if bytes.Equal(k, key) {
+			return true
+		}
+	}
+	return false
+}
+
+func TestAgentsReloadGossipKeyFile(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "key")
+	write := func(text string) {
+		t.Helper()
+		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	write(gossip.Keys{testKey(1)}.Format())
+	got := make(chan gossip.Keys, 100)
+	last := ""
+	set := func(k gossip.Keys) (bool, error) {
+		if k.Format() == last {
+			return false, nil
+		}
+		last = k.Format()
+		got <- k
+		return true, nil
+	}
+	ctx, stop := context.WithCancel(t.Context())
+	done := make(chan error, 1)
+	go func() { done <- watchGossipKeys(ctx, file, time.Millisecond, set, slog.New(slog.DiscardHandler)) }()
+	if k := <-got; len(k) != 1 {
+		t.Errorf("got %d keys", len(k))
+	}
+	write("rubbish")
+	write(gossip.Keys{testKey(2), testKey(1)}.Format())
+	if k := <-got; len(k) != 2 || k[0][0] != 2 {
+		t.Errorf("%v", k)
+	}
+	stop()
+	if err := <-done; err != nil {
+		t.Error(err)
+	}
+}

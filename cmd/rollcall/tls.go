@@ -1,0 +1,140 @@
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"log/slog"
+	"net"
+
+	"github.com/spf13/pflag"
+
+	"github.com/rollcall-dev/rollcall/internal/tls/certificate"
+)
+
+// tlsClientOptions are the TLS settings for connections to heartbeat servers.
+type tlsClientOptions struct {
+	flagPrefix         string // prepended to the names of the flags
+	tlsEnabled         bool
+	caFile, serverName string
+	certFile, keyFile  string
+}
+
+func (o *tlsClientOptions) addFlags(f *pflag.FlagSet) {
+	f.BoolVar(&o.tlsEnabled, o.flagPrefix+"tls", false, "use TLS for connections to heartbeat servers")
+	f.StringVar(&o.caFile, o.flagPrefix+"tls-ca", "", "PEM `file` with the authority that signed the servers' certificates; empty: use the system's authorities")
+	f.StringVar(&o.serverName, o.flagPrefix+"tls-server-name", "", "`name` that the servers' certificates must have; empty: the host of the address")
+	f.StringVar(&o.certFile, o.flagPrefix+"tls-cert", "", "PEM `file` with a client certificate")
+	f.StringVar(&o.keyFile, o.flagPrefix+"tls-key", "", "PEM `file` with the key of --"+o.flagPrefix+"tls-cert")
+}
+
+func (o *tlsClientOptions) validate(c *flagValidator) {
+	if (o.certFile == "") != (o.keyFile == "") {
+		c.addErrorf(o.flagPrefix+"tls-cert", "and --%stls-key must be set together", o.flagPrefix)
+	}
+	if !o.tlsEnabled && (o.caFile != "" || o.serverName != "" || o.certFile != "") {
+		c.addErrorf(o.flagPrefix+"tls", "is needed with --%[1]stls-ca, --%[1]stls-server-name and --%[1]stls-cert", o.flagPrefix)
+	}
+}
+
+// clientTLSConfig returns a function that provides the current TLS config for each connection, or nil if TLS
+// is off.
+func (o *tlsClientOptions) clientTLSConfig(log *slog.Logger) (func() *tls.Config, error) {
+	if !o.tlsEnabled {
+		return nil, nil
+	}
+	files, err := certificate.New(certificate.Config{Cert: o.certFile, Key: o.keyFile, CA: o.caFile, Logger: log})
+	if err != nil {
+		return nil, fmt.Errorf("--tls-cert, --tls-ca: %w", err)
+	}
+	return func() *tls.Config { return files.Client(o.serverName) }, nil
+}
+
+// tlsDialer returns a function that opens TLS connections, or nil for connections without TLS.
+func (o *tlsClientOptions) tlsDialer(log *slog.Logger) (func(ctx context.Context, network, address string) (net.Conn, error), error) {
+	config, err := o.clientTLSConfig(log)
+	if config == nil || err != nil {
+		return nil, err
+	}
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		return certificate.Handshake(ctx, conn, address, config())
+	}, nil
+}
+
+// tlsServerOptions are the TLS settings of a heartbeat server.
+type tlsServerOptions struct {
+	tlsAddress              string
+	cert, key, clientCAFile string
+	requireClientCert       bool
+	// publicKeyPair and rsaKeyPair are the files of optional additional certificates.
+	publicKeyPair, rsaKeyPair struct{ cert, key string }
+	internalServerName        string // the SNI name that agents and other servers send to get --tls-cert
+}
+
+func (o *tlsServerOptions) addFlags(f *pflag.FlagSet) {
+	f.StringVar(&o.tlsAddress, "tls-listen", "", "`address` for MQTT over TLS; empty: off")
+	f.StringVar(&o.cert, "tls-cert", "", "PEM `file` with this server's certificate")
+	f.StringVar(&o.key, "tls-key", "", "PEM `file` with the key of --tls-cert")
+	f.StringVar(&o.publicKeyPair.cert, "tls-public-cert", "", "PEM `file` with a certificate that clients get instead of --tls-cert. Agents and servers still get --tls-cert, because they request the name --peer-tls-server-name")
+	f.StringVar(&o.publicKeyPair.key, "tls-public-key", "", "PEM `file` with the key of --tls-public-cert")
+	f.StringVar(&o.rsaKeyPair.cert, "tls-rsa-cert", "", "PEM `file` with an RSA certificate for clients that don't support ECDSA. These can also use cipher suites without forward secrecy (RSA key exchange)")
+	f.StringVar(&o.rsaKeyPair.key, "tls-rsa-key", "", "PEM `file` with the key of --tls-rsa-cert")
+	f.StringVar(&o.clientCAFile, "tls-client-ca", "", "PEM `file` with the authority that signs client certificates. A client with such a certificate and without a token logs in as the certificate's common name")
+	f.BoolVar(&o.requireClientCert, "tls-client-required", false, "reject clients without a certificate that --tls-client-ca has signed")
+}
+
+func (o *tlsServerOptions) validate(c *flagValidator) {
+	if o.tlsAddress == "" {
+		if o.cert != "" || o.key != "" || o.clientCAFile != "" || o.requireClientCert || o.publicKeyPair.cert != "" || o.rsaKeyPair.cert != "" {
+			c.addErrorf("tls-listen", "is needed with --tls-cert, --tls-public-cert, --tls-rsa-cert, --tls-client-ca and --tls-client-required")
+		}
+		return
+	}
+	if (o.publicKeyPair.cert == "") != (o.publicKeyPair.key == "") {
+		c.addErrorf("tls-public-cert", "and --tls-public-key must be set together")
+	}
+	if (o.rsaKeyPair.cert == "") != (o.rsaKeyPair.key == "") {
+		c.addErrorf("tls-rsa-cert", "and --tls-rsa-key must be set together")
+	}
+	if o.publicKeyPair.cert != "" && o.internalServerName == "" {
+		c.addErrorf("tls-public-cert", "needs --peer-tls-server-name: agents and servers request this name to get --tls-cert")
+	}
+	c.validateAddress("tls-listen", o.tlsAddress, true)
+	c.require("tls-cert", o.cert)
+	c.require("tls-key", o.key)
+	if o.requireClientCert && o.clientCAFile == "" {
+		c.addErrorf("tls-client-required", "needs --tls-client-ca")
+	}
+}
+
+// serverTLSConfig returns the TLS settings, or nil if the server doesn't use TLS.
+func (o *tlsServerOptions) serverTLSConfig(log *slog.Logger) (*tls.Config, error) {
+	if o.tlsAddress == "" {
+		return nil, nil
+	}
+	served := certificate.Served{Internal: o.internalServerName}
+	for _, x := range []struct {
+		flags string
+		files certificate.Config
+		into  **certificate.Files
+	}{
+		{"--tls-cert, --tls-client-ca", certificate.Config{Cert: o.cert, Key: o.key, CA: o.clientCAFile}, &served.Own},
+		{"--tls-public-cert", certificate.Config{Cert: o.publicKeyPair.cert, Key: o.publicKeyPair.key}, &served.Public},
+		{"--tls-rsa-cert", certificate.Config{Cert: o.rsaKeyPair.cert, Key: o.rsaKeyPair.key}, &served.RSA},
+	} {
+		if x.files.Cert == "" {
+			continue
+		}
+		x.files.Logger = log
+		files, err := certificate.New(x.files)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", x.flags, err)
+		}
+		*x.into = files
+	}
+	return served.Config(o.requireClientCert), nil
+}
