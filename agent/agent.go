@@ -2,7 +2,7 @@
 // nodes, probes the servers and pings the agents that are assigned to it, and reports what it sees
 // to the heartbeat servers. The controller decides what follows from the reports.
 //
-// verdict.Assign works out from the Kubernetes API which agent observes what. Agents and the
+// verdict.AssignObservers works out from the Kubernetes API which agent observes what. Agents and the
 // controller call it with the same data, so they agree without messages.
 package agent
 

@@ -39,14 +39,14 @@ func assign(me, namespace string, c Cluster, known func(node string) bool) assig
 		a.peers = append(a.peers, gossip.Peer{Node: p.Node, Address: p.GossipAddress})
 	}
 	var manned []Node
-	var candidates []verdict.Candidate
+	var candidates []verdict.ObserverCandidate
 	for _, n := range c.Nodes() {
 		if _, listed := agents[n.Name]; listed || known(n.Name) {
 			manned = append(manned, n)
-			candidates = append(candidates, verdict.Candidate{Observer: verdict.Observer{Name: n.Name, Zone: n.Zone}})
+			candidates = append(candidates, verdict.ObserverCandidate{Observer: verdict.Observer{Name: n.Name, Zone: n.Zone}})
 		}
 	}
-	electorate := verdict.NewElectorate(candidates)
+	electorate := verdict.NewObserverPool(candidates)
 	place := func(assigned []verdict.Observer) int {
 		return slices.IndexFunc(assigned, func(o verdict.Observer) bool { return o.Name == me })
 	}

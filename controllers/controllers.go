@@ -362,10 +362,10 @@ func (c *Controllers) Ready() error {
 	switch {
 	case r == nil:
 		return errors.New("the API server or etcd hasn't sent everything that is needed yet")
-	case !r.World.Warm:
+	case !r.World.WarmedUp:
 		return errors.New("warming up")
-	case r.World.StoreAway > 0:
-		return fmt.Errorf("etcd hasn't answered for %v", r.World.StoreAway.Round(time.Millisecond))
+	case r.World.StoreUnavailableFor > 0:
+		return fmt.Errorf("etcd hasn't answered for %v", r.World.StoreUnavailableFor.Round(time.Millisecond))
 	}
 	return nil
 }

@@ -176,7 +176,7 @@ func TestAReplicaThatDoesNotLeadWritesNothing(t *testing.T) {
 	w.ready(c)
 	w.hear(w.servers["server-2"], wire.ProbeHung, "a", "b", "c")
 	w.eventually("the standby detects the failed server", func() bool {
-		return c.loop.lastResult().State(w.servers["server-2"].name()).Bad()
+		return c.loop.lastResult().State(w.servers["server-2"].name()).IsFailed()
 	})
 	w.always("the standby writes nothing", 500*time.Millisecond, func() bool {
 		return len(w.failovers()) == 0 && w.directive("server-2") == nil && w.accepting("server-2") == "true" &&

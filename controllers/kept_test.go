@@ -72,7 +72,7 @@ func TestNewControllerRestoresPenaltiesAndReturningClients(t *testing.T) {
 	w.hear(back, wire.ProbeHung, "a", "b", "c")
 	w.eventually("the server is kept out of service because of its penalty", func() bool {
 		p := snapshot(t, w.store.WatchPenalties)[back.name()]
-		return p.Value > 6000 && p.Value < 6500 && p.SuppressedUntil.After(p.FailedAt) && !judged().Suppressed.IsZero()
+		return p.Value > 6000 && p.Value < 6500 && p.SuppressedUntil.After(p.FailedAt) && !judged().SuppressedUntil.IsZero()
 	})
 }
 

@@ -11,7 +11,7 @@ import (
 )
 
 // brakeReasons are the reasons why failover can be stopped.
-var brakeReasons = []string{verdict.BrakePaused, verdict.BrakeStoreAway, verdict.BrakeWarmingUp, verdict.BrakeTooManyLost, verdict.BrakeTooFewHealthy}
+var brakeReasons = []string{verdict.BrakePaused, verdict.BrakeStoreUnavailable, verdict.BrakeWarmingUp, verdict.BrakeTooManyLost, verdict.BrakeTooFewHealthy}
 
 // imbalanceReasons are the reasons why connections can be uneven.
 var imbalanceReasons = []string{

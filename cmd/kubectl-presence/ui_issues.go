@@ -156,7 +156,7 @@ func unhealthyIssue(p *v1alpha1.Presence, healthy *metav1.Condition, inactive *p
 		n += int(*o)
 	}
 	kind := strings.ToLower(strings.TrimSuffix(cmp.Or(p.Status.Subject, "Members"), "s"))
-	failedMembers := slices.DeleteFunc(slices.Clone(p.Status.NotAlive), func(m v1alpha1.MemberStatus) bool { return !verdict.State(m.State).Bad() })
+	failedMembers := slices.DeleteFunc(slices.Clone(p.Status.NotAlive), func(m v1alpha1.MemberStatus) bool { return !verdict.State(m.State).IsFailed() })
 	switch {
 	case n > 0:
 		c.Severity = severityFailed

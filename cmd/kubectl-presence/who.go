@@ -131,7 +131,7 @@ func clientState(s explain.Session) string {
 	switch {
 	case !s.Online:
 		return string(verdict.Offline)
-	case verdict.State(s.ServerState).Bad():
+	case verdict.State(s.ServerState).IsFailed():
 		return string(verdict.Orphaned)
 	default:
 		return string(verdict.Online)

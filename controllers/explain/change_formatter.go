@@ -26,7 +26,7 @@ func (w changeFormatter) describeAllOf(state verdict.State, set []evidenceChange
 func (w changeFormatter) describeRecovery(set []evidenceChange, mustLast bool) string {
 	s := fmt.Sprintf("It will be Alive once %s", joinPhrases(w.formatChanges(set, " and "), ", ", ", and "))
 	if mustLast {
-		s += fmt.Sprintf(", for %v without a break", w.explanation.Policy.Recovery)
+		s += fmt.Sprintf(", for %v without a break", w.explanation.Policy.RecoveryPeriod)
 	}
 	return s + "."
 }
@@ -40,14 +40,14 @@ func (w changeFormatter) describeStateAfterRecovery(at time.Time, state verdict.
 func (w changeFormatter) describeFixedLimits() []string {
 	var sentences []string
 	v, e := w.explanation.Verdict, w.explanation.Evidence
-	if len(e.Assigned) == 0 {
+	if len(e.AssignedObservers) == 0 {
 		sentences = append(sentences, "No agent can observe it. Run an agent on at least one other node.")
 	}
 	if v.Reason == verdict.ReasonNeverAnswered {
 		sentences = append(sentences, "It can't be Overloaded until this process has answered at least one observer.")
 	}
 	switch {
-	case e.Terminating && e.Lingers:
+	case e.Terminating && e.LongGracePeriod:
 		sentences = append(sentences, "Its pod is being deleted, so Rollcall takes action only if it hangs.")
 	case e.Terminating:
 		sentences = append(sentences, "Rollcall takes no action for it, because its pod is being deleted.")

@@ -39,8 +39,8 @@ const (
 func describeStateChanges(x Explanation) []string {
 	var sentences []string
 	f := changeFormatter{x}
-	if !x.Verdict.Recovering.IsZero() {
-		at := x.Verdict.Recovering.Add(x.Policy.Recovery)
+	if !x.Verdict.RecoveringSince.IsZero() {
+		at := x.Verdict.RecoveringSince.Add(x.Policy.RecoveryPeriod)
 		sentences = append(sentences, f.describeStateAfterRecovery(at, x.verdictFor(x.Evidence, at, x.Verdict).State))
 	}
 	for _, target := range []verdict.State{verdict.Overloaded, verdict.Dead} {
@@ -56,8 +56,8 @@ func describeStateChanges(x Explanation) []string {
 			sentences = append(sentences, f.describeAllOf(target, set))
 		}
 	}
-	if x.Verdict.State != verdict.Alive && x.Verdict.Recovering.IsZero() {
-		at := x.World.Now.Add(x.Policy.Recovery)
+	if x.Verdict.State != verdict.Alive && x.Verdict.RecoveringSince.IsZero() {
+		at := x.World.Now.Add(x.Policy.RecoveryPeriod)
 		statesAfter := func(all []evidenceChange) (now, later verdict.State) {
 			e := x.evidenceWith(all)
 			first := x.verdictFor(e, x.World.Now, x.Verdict)
@@ -77,7 +77,7 @@ func describeStateChanges(x Explanation) []string {
 func (x Explanation) verdictFor(e verdict.ServerEvidence, at time.Time, previous verdict.Verdict) verdict.Verdict {
 	w := x.World
 	w.Now = at
-	j := verdict.Servers(w, x.Policy, []verdict.ServerEvidence{e}, map[string]verdict.Verdict{e.Name: previous}, x.Brake)
+	j := verdict.JudgeServers(w, x.Policy, []verdict.ServerEvidence{e}, map[string]verdict.Verdict{e.Name: previous}, x.Brake)
 	return j.Verdicts[e.Name]
 }
 
@@ -98,13 +98,13 @@ func (x Explanation) worseningChanges(target verdict.State) []evidenceChange {
 	if target == verdict.Dead {
 		kind, result = observerReportsRefused, wire.ProbeRefused
 	}
-	for _, o := range x.Evidence.Assigned {
+	for _, o := range x.Evidence.AssignedObservers {
 		changes = append(changes, x.observerReportChange(o, kind, result))
 	}
 	if target == verdict.Overloaded {
 		changes = append(changes,
 			evidenceChange{kind: queueDelayTooLong, apply: func(e *verdict.ServerEvidence) { e.QueueDelay = x.Policy.AnswerTime + time.Millisecond }},
-			evidenceChange{kind: clientsLeaveServer, apply: func(e *verdict.ServerEvidence) { e.LeftLate = leftLateThreshold(e) }},
+			evidenceChange{kind: clientsLeaveServer, apply: func(e *verdict.ServerEvidence) { e.TimedOutClients = leftLateThreshold(e) }},
 		)
 	}
 	return append(changes, evidenceChange{kind: serverRecordExpires, apply: func(e *verdict.ServerEvidence) { e.Lease = verdict.LeaseGone }})
@@ -120,11 +120,11 @@ func (x Explanation) improvingChanges() []evidenceChange {
 				e.Observations[i].QueueDelay = 0
 			}
 		}},
-		{kind: clientsStopLeaving, apply: func(e *verdict.ServerEvidence) { e.LeftLate = 0 }},
+		{kind: clientsStopLeaving, apply: func(e *verdict.ServerEvidence) { e.TimedOutClients = 0 }},
 		{kind: podBecomesReady, apply: func(e *verdict.ServerEvidence) { e.Starting = false }},
-		{kind: podExemptionRemoved, apply: func(e *verdict.ServerEvidence) { e.Paused = false }},
+		{kind: podExemptionRemoved, apply: func(e *verdict.ServerEvidence) { e.Exempt = false }},
 	}
-	for _, o := range x.Evidence.Assigned {
+	for _, o := range x.Evidence.AssignedObservers {
 		changes = append(changes, x.observerReportChange(o, observerReportsOK, wire.ProbeOK))
 	}
 	return changes
@@ -134,17 +134,17 @@ func (x Explanation) improvingChanges() []evidenceChange {
 func (x Explanation) observerReportChange(observer verdict.Observer, kind changeKind, result wire.ProbeResult) evidenceChange {
 	return evidenceChange{kind: kind, observer: observer.Name, apply: func(e *verdict.ServerEvidence) {
 		observation := verdict.Observation{
-			Observer: observer, Band: string(result), Seen: x.World.Now, Incarnation: e.Incarnation, Healthy: true, Online: true,
-			Answered: result == wire.ProbeOK,
+			Observer: observer, Result: string(result), FirstSeenAt: x.World.Now, Incarnation: e.Incarnation, Healthy: true, Online: true,
+			HasAnswered: result == wire.ProbeOK,
 		}
 		for i := range e.Observations {
 			if e.Observations[i].Observer.Name != observer.Name {
 				continue
 			}
-			if o := &e.Observations[i]; ignoreReason(o, e) == "" && o.Band == string(result) {
+			if o := &e.Observations[i]; ignoreReason(o, e) == "" && o.Result == string(result) {
 				return // The observer already reports this result. Keep the old report, because its time counts.
 			}
-			observation.Answered = observation.Answered || e.Observations[i].Answered
+			observation.HasAnswered = observation.HasAnswered || e.Observations[i].HasAnswered
 			e.Observations[i] = observation
 			return
 		}

@@ -38,7 +38,7 @@ type Explanation struct {
 	// Presence is the "namespace/name" of the server's Presence, and Mode its failover mode.
 	Presence, Mode string
 
-	World    verdict.World
+	World    verdict.ControllerState
 	Policy   verdict.ServerPolicy
 	Evidence verdict.ServerEvidence
 	Verdict  verdict.Verdict

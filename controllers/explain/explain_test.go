@@ -26,18 +26,18 @@ var observers = []verdict.Observer{{Name: "node-4", Zone: "a"}, {Name: "node-5",
 // answers. At the second, they report the given bands, and change has changed the evidence.
 func fleet(change func(*verdict.ServerEvidence), bands ...string) Explanation {
 	e := verdict.ServerEvidence{
-		Name: "im/server-2", Incarnation: "u.1", Node: "node-2", Zone: "a", Assigned: observers,
+		Name: "im/server-2", Incarnation: "u.1", Node: "node-2", Zone: "a", AssignedObservers: observers,
 		Lease: verdict.LeaseLive, NodeState: verdict.Alive, Sessions: 1000,
 	}
 	well := e
 	for _, o := range observers {
 		well.Observations = append(well.Observations, verdict.Observation{
-			Observer: o, Band: "ok", Seen: noon.Add(-time.Hour), Healthy: true, Online: true, Answer: 3 * time.Millisecond,
+			Observer: o, Result: "ok", FirstSeenAt: noon.Add(-time.Hour), Healthy: true, Online: true, AnswerTime: 3 * time.Millisecond,
 		})
 	}
 	for i, band := range bands {
 		e.Observations = append(e.Observations, verdict.Observation{
-			Observer: observers[i], Band: band, Seen: noon.Add(-2 * time.Second), Healthy: true, Online: true,
+			Observer: observers[i], Result: band, FirstSeenAt: noon.Add(-2 * time.Second), Healthy: true, Online: true,
 		})
 	}
 	if change != nil {
@@ -45,13 +45,13 @@ func fleet(change func(*verdict.ServerEvidence), bands ...string) Explanation {
 	}
 	x := Explanation{
 		Presence: "im/servers", Mode: "Automatic", Evidence: e,
-		World:  verdict.World{Now: noon, Started: noon.Add(-time.Hour), Warm: true},
-		Policy: verdict.ServerPolicy{AnswerTime: 500 * time.Millisecond, Recovery: 5 * time.Second, Observers: 3},
+		World:  verdict.ControllerState{Now: noon, LeaderSince: noon.Add(-time.Hour), WarmedUp: true},
+		Policy: verdict.ServerPolicy{AnswerTime: 500 * time.Millisecond, RecoveryPeriod: 5 * time.Second, Observers: 3},
 	}
 	before := x.World
-	before.Now, before.Warm = noon.Add(-10*time.Second), false // so the first decision accepts the evidence at once
-	j := verdict.Servers(before, x.Policy, []verdict.ServerEvidence{well}, nil, verdict.Brake{})
-	j = verdict.Servers(x.World, x.Policy, []verdict.ServerEvidence{e}, j.Verdicts, j.Brake)
+	before.Now, before.WarmedUp = noon.Add(-10*time.Second), false // so the first decision accepts the evidence at once
+	j := verdict.JudgeServers(before, x.Policy, []verdict.ServerEvidence{well}, nil, verdict.Brake{})
+	j = verdict.JudgeServers(x.World, x.Policy, []verdict.ServerEvidence{e}, j.Verdicts, j.Brake)
 	x.Verdict, x.Brake = j.Verdicts[e.Name], j.Brake
 	return x
 }
@@ -98,7 +98,7 @@ func TestExplanationListsPossibleStateChanges(t *testing.T) {
 			},
 		},
 		{
-			name: "no agents at all", x: fleet(func(e *verdict.ServerEvidence) { e.Assigned = nil }), state: verdict.Unknown,
+			name: "no agents at all", x: fleet(func(e *verdict.ServerEvidence) { e.AssignedObservers = nil }), state: verdict.Unknown,
 			expect: []string{"No agent can observe it. Run an agent on at least one other node."},
 		},
 		{
@@ -113,7 +113,7 @@ func TestExplanationListsPossibleStateChanges(t *testing.T) {
 		},
 		{
 			name:  "exempt by annotation",
-			x:     fleet(func(e *verdict.ServerEvidence) { e.Paused = true }, "hung", "hung", "ok"),
+			x:     fleet(func(e *verdict.ServerEvidence) { e.Exempt = true }, "hung", "hung", "ok"),
 			state: verdict.Suspect,
 			expect: []string{
 				"It will be Alive once node-4 and node-5 get answers in time, for 5s without a break.",
@@ -146,7 +146,7 @@ func TestExplanationListsPossibleStateChanges(t *testing.T) {
 func TestARecoveringServerShowsWhenItWillBeAlive(t *testing.T) {
 	x := fleet(nil, "hung", "hung", "ok")
 	for i := range x.Evidence.Observations {
-		x.Evidence.Observations[i].Band, x.Evidence.Observations[i].Seen = "ok", noon
+		x.Evidence.Observations[i].Result, x.Evidence.Observations[i].FirstSeenAt = "ok", noon
 	}
 	x.Verdict = x.verdictFor(x.Evidence, noon, x.Verdict)
 	x.World.Now = noon.Add(2 * time.Second)
@@ -161,9 +161,9 @@ func TestIgnoredReportsSayWhy(t *testing.T) {
 		e.Observations[0].Healthy = false
 		e.Observations[1].Incarnation = "u.0"
 	}, "hung", "hung", "lossy")
-	x.Evidence.Assigned = append(slices.Clone(observers), verdict.Observer{Name: "node-7"}, verdict.Observer{Name: "node-8"})
+	x.Evidence.AssignedObservers = append(slices.Clone(observers), verdict.Observer{Name: "node-7"}, verdict.Observer{Name: "node-8"})
 	x.Evidence.Observations = append(x.Evidence.Observations, verdict.Observation{
-		Observer: verdict.Observer{Name: "node-8"}, Band: "unasked", Healthy: true, Online: true, Detail: "Secret im/web does not exist",
+		Observer: verdict.Observer{Name: "node-8"}, Result: "unasked", Healthy: true, Online: true, Detail: "Secret im/web does not exist",
 	})
 	var got []string
 	for _, o := range Of(x).Evidence.Observers {
@@ -194,8 +194,8 @@ func TestReportsExplainUnknownProgress(t *testing.T) {
 // it while all its workers are busy, or if it has never answered this observer.
 func TestReportsExplainWhyObserversWait(t *testing.T) {
 	x := fleet(func(e *verdict.ServerEvidence) {
-		e.Service = true
-		e.Observations[0].Answered = true
+		e.IsService = true
+		e.Observations[0].HasAnswered = true
 	}, "hung", "hung", "ok")
 	said := func() string {
 		o := Of(x).Evidence.Observers
@@ -204,7 +204,7 @@ func TestReportsExplainWhyObserversWait(t *testing.T) {
 	if got, want := said(), "|the server has never answered this observer in time|"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
-	x.Evidence.Kernel = verdict.Kernel{Band: "busy", Online: true, Healthy: true}
+	x.Evidence.Kernel = verdict.KernelObservation{Result: "busy", Online: true, Healthy: true}
 	const waits = "the server's workers are all busy, so it has to wait"
 	if got, want := said(), waits+"|"+waits+"|"; got != want {
 		t.Errorf("%q, want %q", got, want)

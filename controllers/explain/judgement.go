@@ -129,26 +129,26 @@ func Of(x Explanation) Judgement {
 	j := Judgement{
 		Server: e.Name, Presence: x.Presence, Mode: x.Mode, At: x.World.Now,
 		State: string(v.State), Since: v.Since, Reason: v.Reason, Message: v.Message,
-		Detected: v.Detected, Recovering: v.Recovering, Proven: v.Proven, Witnesses: v.Witnesses,
+		Detected: v.DetectedAt, Recovering: v.RecoveringSince, Proven: v.Proven, Witnesses: v.EvidenceSources,
 		Exempt: exemptionReason(&e, v.State),
 		Evidence: Evidence{
-			Observers: make([]Observer, 0, len(e.Assigned)), Incarnation: e.Incarnation,
+			Observers: make([]Observer, 0, len(e.AssignedObservers)), Incarnation: e.Incarnation,
 			Record: describeLease(e.Lease), Node: e.Node, NodeState: string(e.NodeState), Zone: e.Zone,
 			QueueDelay: metav1.Duration{Duration: maxQueueDelay(&e)},
-			LeftLate:   e.LeftLate, LeftLateLimit: leftLateThreshold(&e), Sessions: e.Sessions,
-			AnswerTime: metav1.Duration{Duration: x.Policy.AnswerTime}, Recovery: metav1.Duration{Duration: x.Policy.Recovery},
+			LeftLate:   e.TimedOutClients, LeftLateLimit: leftLateThreshold(&e), Sessions: e.Sessions,
+			AnswerTime: metav1.Duration{Duration: x.Policy.AnswerTime}, Recovery: metav1.Duration{Duration: x.Policy.RecoveryPeriod},
 		},
 		Changes: describeStateChanges(x),
 	}
 	if x.Brake.Frozen {
 		j.Frozen = &Frozen{Reason: x.Brake.Reason, Message: x.Brake.Message, Since: x.Brake.Since}
 	}
-	for _, a := range e.Assigned {
+	for _, a := range e.AssignedObservers {
 		o := findObservation(a.Name, &e)
 		observer := Observer{Name: a.Name, Zone: a.Zone, Ignored: ignoreReason(o, &e)}
 		if o != nil {
-			observer.Says, observer.Since, observer.Detail = o.Band, o.Seen, o.Detail
-			observer.Answer.Duration = o.Answer
+			observer.Says, observer.Since, observer.Detail = o.Result, o.FirstSeenAt, o.Detail
+			observer.Answer.Duration = o.AnswerTime
 			if progressDetail := o.Progress.Detail; progressDetail != "" && progressDetail != o.Detail {
 				observer.Detail = strings.TrimPrefix(o.Detail+"; ", "; ") + "progress is unknown: " + progressDetail
 			}
@@ -162,8 +162,8 @@ func withDefaults(x Explanation) Explanation {
 	if x.Policy.AnswerTime <= 0 {
 		x.Policy.AnswerTime = verdict.DefaultAnswerTime
 	}
-	if x.Policy.Recovery <= 0 {
-		x.Policy.Recovery = verdict.DefaultRecovery
+	if x.Policy.RecoveryPeriod <= 0 {
+		x.Policy.RecoveryPeriod = verdict.DefaultRecoveryPeriod
 	}
 	return x
 }
@@ -191,12 +191,12 @@ func ignoreReason(o *verdict.Observation, e *verdict.ServerEvidence) string {
 	case o.Incarnation != "" && e.Incarnation != "" && o.Incarnation != e.Incarnation:
 		return "it observed another process of this server"
 	}
-	result := wire.ProbeResult(o.Band)
+	result := wire.ProbeResult(o.Result)
 	isWaiting := (result == wire.ProbeHung || result == wire.ProbeSlow) && wire.AnsweredError(result, o.Detail) == ""
 	switch {
-	case (isWaiting && o.Progress.State != wire.ProgressStalled || result == wire.ProbeUnreachable) && e.Kernel.Online && e.Kernel.Healthy && e.Kernel.Band == string(wire.ProbeWorkersBusy):
+	case (isWaiting && o.Progress.State != wire.ProgressStalled || result == wire.ProbeUnreachable) && e.Kernel.Online && e.Kernel.Healthy && e.Kernel.Result == string(wire.ProbeWorkersBusy):
 		return "the server's workers are all busy, so it has to wait"
-	case isWaiting && e.Service && !o.Answered:
+	case isWaiting && e.IsService && !o.HasAnswered:
 		return "the server has never answered this observer in time"
 	}
 	switch result {
@@ -207,22 +207,22 @@ func ignoreReason(o *verdict.Observation, e *verdict.ServerEvidence) string {
 	case wire.ProbeNotSent:
 		return "it can't probe the server: " + o.Detail
 	}
-	return "this controller doesn't know the result " + o.Band
+	return "this controller doesn't know the result " + o.Result
 }
 
 func exemptionReason(e *verdict.ServerEvidence, state verdict.State) string {
 	switch {
 	case e.Starting:
 		return verdict.ReasonStarting
-	case e.Paused:
+	case e.Exempt:
 		return verdict.ReasonExempt
-	case e.Terminating && !state.Bad():
+	case e.Terminating && !state.IsFailed():
 		return verdict.ReasonTerminating
 	}
 	return ""
 }
 
-func describeLease(l verdict.Lease) string {
+func describeLease(l verdict.LeaseState) string {
 	if l == verdict.LeaseUnknown {
 		return "unknown"
 	}
@@ -243,5 +243,5 @@ func maxQueueDelay(e *verdict.ServerEvidence) time.Duration {
 // leftLateThreshold returns how many clients must leave because of late answers before this counts as
 // evidence.
 func leftLateThreshold(e *verdict.ServerEvidence) int {
-	return max(verdict.LeftLateMin, (e.Sessions*verdict.LeftLateShare+99)/100)
+	return max(verdict.MinLeavingClients, (e.Sessions*verdict.MinLeavingPercent+99)/100)
 }

@@ -153,12 +153,12 @@ func (f *fleet) observe(ctx context.Context) error {
 
 // assigned calls the functions for each agent that observes a node or a server.
 func (f *fleet) assigned(ofNode func(a *agent, node int), ofServer func(*agent, target)) {
-	candidates, agents := make([]verdict.Candidate, f.nodes), map[string]*agent{}
+	candidates, agents := make([]verdict.ObserverCandidate, f.nodes), map[string]*agent{}
 	for i := range candidates {
 		candidates[i].Observer = verdict.Observer{Name: nodeName(i), Zone: zoneName(i)}
 		agents[nodeName(i)] = f.agents[i]
 	}
-	electorate := verdict.NewElectorate(candidates)
+	electorate := verdict.NewObserverPool(candidates)
 	for i := range f.nodes {
 		for _, by := range electorate.Assign(nodeName(i), nodeName(i), watchers) {
 			ofNode(agents[by.Name], i)

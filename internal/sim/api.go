@@ -27,7 +27,7 @@ const serversName, clientsName = "servers", "clients"
 
 // api is the Kubernetes API server, with the objects that controllers watch.
 type api struct {
-	*fake.API
+	*fake.APIServer
 	w         *world
 	presences []*v1alpha1.Presence
 	nodes     []*corev1.Node
@@ -38,7 +38,7 @@ type api struct {
 }
 
 func newAPI(w *world) *api {
-	a := &api{API: fake.NewAPI(), w: w, made: make([]int, w.set.Servers), pods: make([]*corev1.Pod, w.set.Servers), renewed: map[string]time.Duration{}}
+	a := &api{APIServer: fake.NewAPIServer(), w: w, made: make([]int, w.set.Servers), pods: make([]*corev1.Pod, w.set.Servers), renewed: map[string]time.Duration{}}
 	created := metav1.NewTime(epoch)
 	meta := func(name string) metav1.ObjectMeta {
 		return metav1.ObjectMeta{Namespace: installation.Namespace, Name: name, UID: types.UID(name), CreationTimestamp: created}

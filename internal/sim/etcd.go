@@ -146,7 +146,7 @@ func (e *etcd) put(server int, r record.Server) {
 
 // do carries out an effect of a controller.
 func (e *etcd) do(of effect.Effect) {
-	for _, change := range e.Do(epoch.Add(e.w.now), of) {
+	for _, change := range e.Apply(epoch.Add(e.w.now), of) {
 		e.w.publish(change)
 		switch change := change.(type) {
 		case core.Directives:
@@ -218,7 +218,7 @@ func (e *etcd) snapshot() []core.Input {
 		everything(maps.Clone(e.Directives)),
 		everything(pause),
 		everything(maps.Clone(e.Assignments)),
-		everything(maps.Clone(e.Due)),
+		everything(maps.Clone(e.PendingFailbacks)),
 		everything(maps.Clone(e.Penalties)),
 	}
 }

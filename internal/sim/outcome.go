@@ -254,7 +254,7 @@ func (o *outcome) judged(r *judge.Result) {
 	}
 	for i, s := range o.w.servers {
 		v := pop.Judgement.Verdicts[s.name]
-		take(key{kindServer, i}, v, v.State.Bad())
+		take(key{kindServer, i}, v, v.State.IsFailed())
 	}
 	for i, a := range o.w.agents {
 		v := r.Nodes.Verdicts[a.name]

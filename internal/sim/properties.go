@@ -73,12 +73,12 @@ func (o *outcome) opened(r *judge.Result, fo *v1alpha1.Failover) {
 		o.wrongFailovers++
 	}
 	if v := pop.Judgement.Verdicts[serverName(server)]; !o.w.witnessed(server, &v) {
-		o.breach(TwoWitnesses, fmt.Sprintf("only %v do", v.Witnesses))
+		o.breach(TwoWitnesses, fmt.Sprintf("only %v do", v.EvidenceSources))
 	}
 	out, old := 1, 0 // out includes the server of this Failover
 	for i, x := range pop.Fleet {
 		switch {
-		case x.Out && x.Verdict.Old:
+		case x.Out && x.Verdict.IsOldFailure:
 			old++
 		case x.Out || i != server && slices.ContainsFunc(o.w.failovers, func(f *failoverObject) bool { return f.server == i && !f.finished() && f.drains() }):
 			out++
@@ -143,10 +143,10 @@ func (w *world) witnessed(server int, v *verdict.Verdict) bool {
 	for _, a := range w.observers[server] {
 		assigned[a.Zone] = true
 	}
-	for _, x := range v.Witnesses {
+	for _, x := range v.EvidenceSources {
 		var n int
 		if _, err := fmt.Sscanf(x, "node-%d", &n); err != nil { // this witness isn't an observer
-			return len(v.Witnesses) >= 2
+			return len(v.EvidenceSources) >= 2
 		}
 		zones[w.net.zone(n)] = true
 		names++

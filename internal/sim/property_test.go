@@ -150,7 +150,7 @@ func TestPropertyChecksDetectViolations(t *testing.T) {
 	move := func(w *world, c *controller) (*judge.Population, *v1alpha1.Failover) {
 		w.out.fault(kindServer, 0, true)
 		by, pop := w.observers[0], c.result.Of(installation.Namespace, serversName)
-		pop.Judgement.Verdicts[serverName(0)] = verdict.Verdict{State: verdict.Overloaded, Proven: true, Witnesses: []string{by[0].Name, by[1].Name}}
+		pop.Judgement.Verdicts[serverName(0)] = verdict.Verdict{State: verdict.Overloaded, Proven: true, EvidenceSources: []string{by[0].Name, by[1].Name}}
 		return pop, &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: installation.Namespace}, Spec: v1alpha1.FailoverSpec{
 			Server: "server-0", Reason: v1alpha1.FailoverOverloaded, Clients: 20,
 			Targets: []v1alpha1.FailoverTarget{{Server: "server-1", Weight: 10}, {Server: "server-2", Weight: 10}},
@@ -160,7 +160,7 @@ func TestPropertyChecksDetectViolations(t *testing.T) {
 		TwoWitnesses: func(w *world, c *controller) {
 			pop, fo := move(w, c)
 			v := pop.Judgement.Verdicts[serverName(0)]
-			v.Witnesses = v.Witnesses[:1]
+			v.EvidenceSources = v.EvidenceSources[:1]
 			pop.Judgement.Verdicts[serverName(0)] = v
 			w.out.opened(c.result, fo)
 		},
@@ -177,7 +177,7 @@ func TestPropertyChecksDetectViolations(t *testing.T) {
 		},
 		HalfServe: func(w *world, c *controller) {
 			pop, fo := move(w, c)
-			pop.Fleet[1].Out, pop.Fleet[1].Verdict.Old = true, true
+			pop.Fleet[1].Out, pop.Fleet[1].Verdict.IsOldFailure = true, true
 			fo.Spec.Targets = fo.Spec.Targets[1:]
 			w.out.opened(c.result, fo)
 		},

@@ -132,13 +132,13 @@ func (c *client) settleOn(s *server) {
 // install starts the agents and controllers.
 func (w *world) install() {
 	set := w.set
-	var candidates []verdict.Candidate
+	var candidates []verdict.ObserverCandidate
 	byNode := make(map[string]*agent, set.Nodes)
 	for _, a := range w.agents {
-		candidates = append(candidates, verdict.Candidate{Observer: verdict.Observer{Name: a.name, Zone: zoneName(w.net.zone(a.place))}})
+		candidates = append(candidates, verdict.ObserverCandidate{Observer: verdict.Observer{Name: a.name, Zone: zoneName(w.net.zone(a.place))}})
 		byNode[a.name] = a
 	}
-	voters := verdict.NewElectorate(candidates)
+	voters := verdict.NewObserverPool(candidates)
 	limits := probe.Limits{AnswerTime: set.AnswerTime, Window: time.Second}
 	for _, s := range w.servers {
 		observers := voters.Assign(s.name, nodeName(s.place), verdict.DefaultObservers)

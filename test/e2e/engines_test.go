@@ -182,7 +182,7 @@ func (s *served) watched(t *testing.T, length time.Duration) map[string]string {
 			t.Fatal(err)
 		}
 		for _, m := range p.Status.NotAlive {
-			if verdict.State(m.State).Bad() {
+			if verdict.State(m.State).IsFailed() {
 				accused[m.Name] = m.State + ": " + m.Message
 			}
 		}
@@ -209,7 +209,7 @@ func (s *served) hangAll(t *testing.T) []time.Duration {
 			t.Fatal(err)
 		}
 		for _, m := range p.Status.NotAlive {
-			if began, ok := hung[m.Name]; ok && found[m.Name] == 0 && verdict.State(m.State).Bad() {
+			if began, ok := hung[m.Name]; ok && found[m.Name] == 0 && verdict.State(m.State).IsFailed() {
 				found[m.Name] = m.Since.Sub(began)
 				t.Logf("%s: %s after %s: %s", m.Name, m.State, seconds(found[m.Name]), m.Message)
 			}

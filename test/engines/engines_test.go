@@ -105,7 +105,7 @@ func TestEngines(t *testing.T) {
 	until := time.Now().Add(*busyFor)
 	wait("the busy time to end", func() bool {
 		for _, m := range look().Status.NotAlive {
-			if verdict.State(m.State).Bad() {
+			if verdict.State(m.State).IsFailed() {
 				t.Fatalf("%s is only busy, but Rollcall reports it as %s: %s", m.Name, m.State, m.Message)
 			}
 		}
@@ -143,7 +143,7 @@ func TestEngines(t *testing.T) {
 			engines[i].become(t, service.Deadlocked)
 		}
 		for _, m := range look().Status.NotAlive {
-			if began, ok := hung[m.Name]; ok && found[m.Name] == 0 && verdict.State(m.State).Bad() {
+			if began, ok := hung[m.Name]; ok && found[m.Name] == 0 && verdict.State(m.State).IsFailed() {
 				found[m.Name] = m.Since.Sub(began)
 				t.Logf("%s: %s after %v: %s", m.Name, m.State, found[m.Name].Round(time.Millisecond), m.Message)
 			}

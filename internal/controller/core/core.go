@@ -146,7 +146,7 @@ func (c *Core) Decide(now time.Time, storeAway time.Duration) Decision {
 	wanted, next := c.act(r)
 	start, stop, held := c.agenda.plan(now, wanted)
 	next = timing.Earliest(next, r.Next(), held, now.Add(lookAgain))
-	if filled := c.book.Filled(); !r.World.Warm && !filled.IsZero() {
+	if filled := c.book.Filled(); !r.World.WarmedUp && !filled.IsZero() {
 		next = timing.Earliest(next, filled.Add(judge.Warmup))
 	}
 	c.decided, c.due = now, timing.Latest(next, now.Add(c.gap()))
@@ -176,7 +176,7 @@ func (c *Core) act(r *judge.Result) (wanted []effect.Effect, next time.Time) {
 		}
 	}
 	var outages outage.Decision
-	if r.World.Warm {
+	if r.World.WarmedUp {
 		outages = c.outages.Decide(failedNodes)
 		add(outages.Effects, outages.Next)
 	}
@@ -189,7 +189,7 @@ func (c *Core) act(r *judge.Result) (wanted []effect.Effect, next time.Time) {
 			add(c.failovers.Step(fo, c.term, facts))
 		}
 	}
-	if r.World.Warm {
+	if r.World.WarmedUp {
 		add(c.warm(r, outages))
 	}
 	add(c.duplicates.due(r), time.Time{})
@@ -276,7 +276,7 @@ func (c *Core) pod(server string) *cluster.Pod {
 // the leader would. While failover is stopped, the judgement may be wrong, so the standby waits
 // until the leader's lease expires.
 func (c *Core) succeed(r *judge.Result) (wanted []effect.Effect) {
-	if !r.World.Warm || r.Nodes.Brake.Frozen {
+	if !r.World.WarmedUp || r.Nodes.Brake.Frozen {
 		return nil
 	}
 	for name, v := range r.Nodes.Verdicts {

@@ -10,53 +10,53 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// API holds the Failovers of a Kubernetes API server.
-type API struct {
-	Failovers map[types.UID]*v1alpha1.Failover
-	version   int // the last resource version
+// APIServer holds the Failovers of a Kubernetes APIServer server.
+type APIServer struct {
+	Failovers           map[types.UID]*v1alpha1.Failover
+	lastResourceVersion int
 }
 
-// NewAPI returns an API without Failovers.
-func NewAPI() *API { return &API{Failovers: map[types.UID]*v1alpha1.Failover{}} }
+// NewAPIServer returns an APIServer without Failovers.
+func NewAPIServer() *APIServer { return &APIServer{Failovers: map[types.UID]*v1alpha1.Failover{}} }
 
-// Create stores a new Failover, and returns it as the API server would.
-func (a *API) Create(now time.Time, fo *v1alpha1.Failover) *v1alpha1.Failover {
-	made := a.next(fo)
-	made.UID = types.UID("failover-" + made.ResourceVersion)
-	made.CreationTimestamp = metav1.NewTime(now.Truncate(time.Second))
-	a.Failovers[made.UID] = made
-	return made
+// Create stores a new Failover, and returns it as the APIServer server would.
+func (a *APIServer) Create(now time.Time, fo *v1alpha1.Failover) *v1alpha1.Failover {
+	stored := a.withNextVersion(fo)
+	stored.UID = types.UID("failover-" + stored.ResourceVersion)
+	stored.CreationTimestamp = metav1.NewTime(now.Truncate(time.Second))
+	a.Failovers[stored.UID] = stored
+	return stored
 }
 
-// Adopt stores a Failover that exists already.
-func (a *API) Adopt(fo *v1alpha1.Failover) {
+// AddExisting stores a Failover that exists already.
+func (a *APIServer) AddExisting(fo *v1alpha1.Failover) {
 	if version, err := strconv.Atoi(fo.ResourceVersion); err == nil {
-		a.version = max(a.version, version)
+		a.lastResourceVersion = max(a.lastResourceVersion, version)
 	}
 	a.Failovers[fo.UID] = fo
 }
 
 // Update replaces a Failover. It returns nil if there is none with this UID.
-func (a *API) Update(fo *v1alpha1.Failover) *v1alpha1.Failover {
+func (a *APIServer) Update(fo *v1alpha1.Failover) *v1alpha1.Failover {
 	if a.Failovers[fo.UID] == nil {
 		return nil
 	}
-	made := a.next(fo)
-	a.Failovers[made.UID] = made
-	return made
+	stored := a.withNextVersion(fo)
+	a.Failovers[stored.UID] = stored
+	return stored
 }
 
 // Delete removes a Failover, and returns its last version. It returns nil if there is none with this UID.
-func (a *API) Delete(uid types.UID) *v1alpha1.Failover {
+func (a *APIServer) Delete(uid types.UID) *v1alpha1.Failover {
 	fo := a.Failovers[uid]
 	delete(a.Failovers, uid)
 	return fo
 }
 
-// next returns a copy with the next resource version.
-func (a *API) next(fo *v1alpha1.Failover) *v1alpha1.Failover {
-	a.version++
+// withNextVersion returns a copy with the next resource version.
+func (a *APIServer) withNextVersion(fo *v1alpha1.Failover) *v1alpha1.Failover {
+	a.lastResourceVersion++
 	fo = fo.DeepCopy()
-	fo.ResourceVersion = strconv.Itoa(a.version)
+	fo.ResourceVersion = strconv.Itoa(a.lastResourceVersion)
 	return fo
 }

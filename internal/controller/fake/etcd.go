@@ -1,4 +1,4 @@
-// Package fake carries out the controller's effects where there is no etcd and no Kubernetes API: in the
+// Package fake carries out the controller's effects where there is no etcd and no Kubernetes APIServer: in the
 // simulator, and when a recording is replayed with other settings. It returns what watches would show. Each effect
 // succeeds at once, so the caller adds delays and failures.
 package fake
@@ -14,27 +14,27 @@ import (
 
 // Etcd holds what controllers write to etcd, by server ("namespace/pod").
 type Etcd struct {
-	Directives  map[string]record.Directive
-	Due         map[string]record.PendingFailback
-	Penalties   map[string]record.FlapPenalty
-	Assignments map[string]record.FallbackAssignment
+	Directives       map[string]record.Directive
+	PendingFailbacks map[string]record.PendingFailback
+	Penalties        map[string]record.FlapPenalty
+	Assignments      map[string]record.FallbackAssignment
 }
 
 // NewEtcd returns an empty Etcd.
 func NewEtcd() *Etcd {
 	return &Etcd{
-		Directives: map[string]record.Directive{}, Due: map[string]record.PendingFailback{}, Penalties: map[string]record.FlapPenalty{},
+		Directives: map[string]record.Directive{}, PendingFailbacks: map[string]record.PendingFailback{}, Penalties: map[string]record.FlapPenalty{},
 		Assignments: map[string]record.FallbackAssignment{},
 	}
 }
 
-// Adopt stores records that exist already.
-func (e *Etcd) Adopt(in core.Input) {
+// AddExisting stores records that exist already.
+func (e *Etcd) AddExisting(in core.Input) {
 	switch in := in.(type) {
 	case core.Directives:
 		maps.Copy(e.Directives, in.Put)
 	case core.Due:
-		maps.Copy(e.Due, in.Put)
+		maps.Copy(e.PendingFailbacks, in.Put)
 	case core.Penalties:
 		maps.Copy(e.Penalties, in.Put)
 	case core.Assignments:
@@ -42,53 +42,53 @@ func (e *Etcd) Adopt(in core.Input) {
 	}
 }
 
-// Do carries out an effect. It returns no changes if the effect changes nothing here.
-func (e *Etcd) Do(now time.Time, of effect.Effect) (changes []core.Input) {
-	switch of := of.(type) {
+// Apply carries out an effect. It returns no changes if the effect changes nothing here.
+func (e *Etcd) Apply(now time.Time, eff effect.Effect) (changes []core.Input) {
+	switch eff := eff.(type) {
 	case effect.Direct:
-		return []core.Input{put(e.Directives, of.Server, of.Directive)}
+		return []core.Input{putRecord(e.Directives, eff.Server, eff.Directive)}
 	case effect.Withdraw:
-		return e.withdraw(now, of)
+		return e.withdrawDirective(now, eff)
 	case effect.Keep:
-		if of.Penalty != nil {
-			changes = append(changes, put(e.Penalties, of.Server, *of.Penalty))
+		if eff.Penalty != nil {
+			changes = append(changes, putRecord(e.Penalties, eff.Server, *eff.Penalty))
 		}
-		if of.Assignment != nil {
-			changes = append(changes, put(e.Assignments, of.Server, *of.Assignment))
+		if eff.Assignment != nil {
+			changes = append(changes, putRecord(e.Assignments, eff.Server, *eff.Assignment))
 		}
 	case effect.Forget:
-		switch of.What {
+		switch eff.What {
 		case effect.Due:
-			return []core.Input{remove(e.Due, of.Server)}
+			return []core.Input{deleteRecord(e.PendingFailbacks, eff.Server)}
 		case effect.Penalty:
-			return []core.Input{remove(e.Penalties, of.Server)}
+			return []core.Input{deleteRecord(e.Penalties, eff.Server)}
 		case effect.Assignment:
-			return []core.Input{remove(e.Assignments, of.Server)}
+			return []core.Input{deleteRecord(e.Assignments, eff.Server)}
 		}
 	}
 	return changes
 }
 
-// withdraw deletes the directive of a Failover. If it took the server out of service, the server should get
+// withdrawDirective deletes the directive of a Failover. If it took the server out of service, the server should get
 // clients back now.
-func (e *Etcd) withdraw(now time.Time, of effect.Withdraw) []core.Input {
-	d, known := e.Directives[of.Server]
-	if !known || d.Failover != of.Failover {
+func (e *Etcd) withdrawDirective(now time.Time, eff effect.Withdraw) []core.Input {
+	d, known := e.Directives[eff.Server]
+	if !known || d.Failover != eff.Failover {
 		return nil
 	}
-	changes := []core.Input{remove(e.Directives, of.Server)}
+	changes := []core.Input{deleteRecord(e.Directives, eff.Server)}
 	if d.Drain {
-		changes = append(changes, put(e.Due, of.Server, record.PendingFailback{Failover: of.Failover, RecoveredAt: now}))
+		changes = append(changes, putRecord(e.PendingFailbacks, eff.Server, record.PendingFailback{Failover: eff.Failover, RecoveredAt: now}))
 	}
 	return changes
 }
 
-func put[V any](into map[string]V, key string, value V) core.StoreUpdate[string, V] {
-	into[key] = value
+func putRecord[V any](records map[string]V, key string, value V) core.StoreUpdate[string, V] {
+	records[key] = value
 	return core.StoreUpdate[string, V]{Put: map[string]V{key: value}}
 }
 
-func remove[V any](from map[string]V, key string) core.StoreUpdate[string, V] {
-	delete(from, key)
+func deleteRecord[V any](records map[string]V, key string) core.StoreUpdate[string, V] {
+	delete(records, key)
 	return core.StoreUpdate[string, V]{Deleted: []string{key}}
 }

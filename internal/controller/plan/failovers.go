@@ -65,20 +65,20 @@ const (
 	RebalanceEvery = 10 * time.Minute
 )
 
-// Failovers decides what to do now. brake combines the brakes of servers and nodes (see verdict.Brake.Or).
+// Failovers decides what to do now. brake combines the brakes of servers and nodes (see verdict.Brake.Combine).
 // active are all Failovers in progress.
 //
 // Clients leave a server if all of these are true:
 //
 //   - Its state is Overloaded or Dead, and Proven.
 //   - It isn't exempt or out of service.
-//   - No more than MaxServers are then out of service. Old failures (verdict.Verdict.Old) don't count.
+//   - No more than MaxServers are then out of service. Old failures (verdict.Verdict.IsOldFailure) don't count.
 //   - The receivers have enough free capacity, after all moves that are in progress or decided before.
 //   - With Policy.Stay, the load of the other servers stays within Policy.MaxLoad. This doesn't apply to a
 //     Dead server, because its clients go to the others anyway.
 //
 // If so many servers have just become Suspect that the failures may have a common cause, clients stay for
-// a moment (verdict.Brake.Doubt).
+// a moment (verdict.Brake.HoldUntil).
 //
 // While failover is stopped, Failovers does nothing, with one exception. With Policy.Stay, a healthy
 // server comes back in service if too many servers have failed. The servers in service can't refuse
@@ -109,8 +109,8 @@ func Failovers(now time.Time, p Policy, brake verdict.Brake, servers []Server, a
 	}
 	d.Readmit = readmit
 	stuck := false
-	if len(faults) > 0 && now.Before(brake.Doubt) {
-		d.again(brake.Doubt)
+	if len(faults) > 0 && now.Before(brake.HoldUntil) {
+		d.again(brake.HoldUntil)
 	} else {
 		stuck = d.move(now, p, f, faults)
 	}
@@ -187,8 +187,8 @@ func newFleet(p Policy, servers []Server, active []Active) *fleet {
 		}
 	}
 	for _, s := range f.servers {
-		gone := s.Out || p.Mode == Advise && s.Advised && s.Verdict.State.Bad()
-		if gone && !s.Verdict.Old || f.leaving[s.Name] && !waits[s.Name] {
+		gone := s.Out || p.Mode == Advise && s.Advised && s.Verdict.State.IsFailed()
+		if gone && !s.Verdict.IsOldFailure || f.leaving[s.Name] && !waits[s.Name] {
 			f.takeOut(s)
 		}
 	}
@@ -213,11 +213,11 @@ func (f *fleet) faults(m Mode) []*Server {
 	var l []*Server
 	for _, s := range f.servers {
 		v := &s.Verdict
-		if v.State.Bad() && v.Proven && !s.Exempt && !s.Astray && !s.Out && !f.leaving[s.Name] && (m != Advise || !s.Advised) {
+		if v.State.IsFailed() && v.Proven && !s.Exempt && !s.Astray && !s.Out && !f.leaving[s.Name] && (m != Advise || !s.Advised) {
 			l = append(l, s)
 		}
 	}
-	slices.SortStableFunc(l, func(a, b *Server) int { return a.Verdict.Detected.Compare(b.Verdict.Detected) })
+	slices.SortStableFunc(l, func(a, b *Server) int { return a.Verdict.DetectedAt.Compare(b.Verdict.DetectedAt) })
 	return l
 }
 
@@ -244,7 +244,7 @@ func (f *fleet) readmit(m Mode) (well []string, restless []*Server) {
 }
 
 // suppressed returns true if a server fails too often.
-func suppressed(s *Server) bool { return !s.Verdict.Suppressed.IsZero() }
+func suppressed(s *Server) bool { return !s.Verdict.SuppressedUntil.IsZero() }
 
 // release puts one server back in service although it fails too often, if it is needed. It is needed if no
 // other server is in service, or if stuck is true because clients of a failed server can't move. Of the
@@ -253,14 +253,14 @@ func (d *Decision) release(f *fleet, restless []*Server, stuck bool) {
 	if len(restless) == 0 {
 		return
 	}
-	slices.SortStableFunc(restless, func(a, b *Server) int { return a.Verdict.Suppressed.Compare(b.Verdict.Suppressed) })
+	slices.SortStableFunc(restless, func(a, b *Server) int { return a.Verdict.SuppressedUntil.Compare(b.Verdict.SuppressedUntil) })
 	if stuck || len(d.Readmit) == 0 && !f.serving() {
 		d.Readmit = append(d.Readmit, restless[0].Name)
 		slices.Sort(d.Readmit)
 		restless = restless[1:]
 	}
 	for _, s := range restless {
-		d.block("%s stays out of service until %s, because it fails too often", s.Name, s.Verdict.Suppressed.UTC().Format("15:04:05 MST"))
+		d.block("%s stays out of service until %s, because it fails too often", s.Name, s.Verdict.SuppressedUntil.UTC().Format("15:04:05 MST"))
 	}
 }
 
@@ -306,7 +306,7 @@ func (d *Decision) move(now time.Time, p Policy, f *fleet, faults []*Server) (st
 		d.Moves = append(d.Moves, Move{
 			Server: s.Name, Incarnation: s.Incarnation, Reason: string(s.Verdict.State), Evidence: s.Verdict.Message,
 			Clients: s.Sessions, Targets: targets, Rate: r.pace(p.Rate, targets), FirstWave: firstWave(s.Sessions),
-			Detected: s.Verdict.Detected, AdviseOnly: p.Mode == Advise,
+			Detected: s.Verdict.DetectedAt, AdviseOnly: p.Mode == Advise,
 		})
 		r.take(targets)
 	}
@@ -330,7 +330,7 @@ func (d *Decision) restart(now time.Time, p Policy, f *fleet) {
 	for _, s := range f.servers {
 		hangs := s.Verdict.State == verdict.Overloaded || s.Verdict.State == verdict.Dead && s.Verdict.Reason == verdict.ReasonRefused && s.Runs
 		// A server that is only slow still serves its clients.
-		needed := slices.Contains(f.needed, s) && !s.Verdict.Stalled.IsZero()
+		needed := slices.Contains(f.needed, s) && !s.Verdict.StalledSince.IsZero()
 		out := s.Out && !slices.Contains(d.Relief, s.Name)
 		if !out && !needed || s.Exempt || s.Drained || f.leaving[s.Name] || !hangs || !s.Verdict.Proven {
 			continue

@@ -38,7 +38,7 @@ func (f *fleet) forecastLoad(now time.Time, m Mode) loadForecast {
 	var l loadForecast
 	for _, s := range f.servers {
 		switch v := &s.Verdict; {
-		case !v.State.Bad():
+		case !v.State.IsFailed():
 			if !s.Out && !s.Replacing && s.Address != "" {
 				l.Servers++
 				l.Total += s.Load
@@ -84,7 +84,7 @@ func (f *fleet) relief() (names []string) {
 	for _, s := range f.servers {
 		switch v := &s.Verdict; {
 		case s.Exempt || s.Drained:
-		case !s.Out && !f.leaving[s.Name] && !v.State.Bad():
+		case !s.Out && !f.leaving[s.Name] && !v.State.IsFailed():
 			return nil
 		case s.Out && v.State == verdict.Overloaded && (v.Reason == verdict.ReasonAnswersLate || v.Reason == verdict.ReasonRecovering):
 			names = append(names, s.Name)

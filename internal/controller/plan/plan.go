@@ -12,7 +12,7 @@
 //   - While clients move, Adjust adapts the pace to the receivers. The move pauses while failover is
 //     stopped and while a receiver is slow. A move that only evens the load also pauses while clients
 //     leave a failed server.
-//   - A server that fails too often (verdict.Verdict.Suppressed) stays out of service after it has
+//   - A server that fails too often (verdict.Verdict.SuppressedUntil) stays out of service after it has
 //     recovered, and receives no clients. It comes back earlier if no other server is in service, or if
 //     clients of another server can't move without it.
 //   - A server that is new or back in service gets its share of the clients, whatever the reason was

@@ -40,10 +40,10 @@ func drawVerdict(t *rapid.T, now time.Time) verdict.Verdict {
 		verdict.Alive, verdict.Alive, verdict.Alive, verdict.Alive, verdict.Suspect, verdict.Unknown, verdict.Overloaded, verdict.Dead,
 	}).Draw(t, "state")}
 	if rarely(t, "suppressed") {
-		v.Suppressed = now.Add(time.Hour)
+		v.SuppressedUntil = now.Add(time.Hour)
 	}
-	if v.State.Bad() {
-		v.Detected, v.Proven = now.Add(-time.Duration(rapid.IntRange(0, 5).Draw(t, "detected"))*time.Second), !rarely(t, "unproven")
+	if v.State.IsFailed() {
+		v.DetectedAt, v.Proven = now.Add(-time.Duration(rapid.IntRange(0, 5).Draw(t, "detected"))*time.Second), !rarely(t, "unproven")
 	}
 	return v
 }
@@ -87,7 +87,7 @@ func TestDecisionsUnderRandomLoad(t *testing.T) {
 			checkRest(t, now, p, fleet, brake, d)
 			p.Memory = d.Memory
 			for _, s := range fleet {
-				if s.Exempt || s.Out || s.Verdict.State.Bad() || s.Address == "" {
+				if s.Exempt || s.Out || s.Verdict.State.IsFailed() || s.Address == "" {
 					missed[s.Name] = true
 				}
 			}
@@ -121,7 +121,7 @@ func TestLoadOnlyKeepsOverloadedServersOfServices(t *testing.T) {
 		fleet, working, total := slices.Clone(idle), 0.0, 0.0
 		for i := range fleet {
 			s := &fleet[i]
-			if s.Load = rapid.IntRange(0, 100).Draw(t, "load"); !s.Verdict.State.Bad() && s.Address != "" {
+			if s.Load = rapid.IntRange(0, 100).Draw(t, "load"); !s.Verdict.State.IsFailed() && s.Address != "" {
 				working, total = working+1, total+float64(s.Load)
 			}
 		}
@@ -175,7 +175,7 @@ func checkDecision(t *rapid.T, p plan.Policy, fleet []plan.Server, missed map[st
 			t.Fatalf("a move in mode %s: %+v", p.Mode, m)
 		case s.Exempt || s.Out:
 			t.Fatalf("got a move from a server that is exempt or out of service: %+v", s)
-		case m.Count == 0 && (!s.Verdict.State.Bad() || !s.Verdict.Proven || m.Clients != s.Sessions):
+		case m.Count == 0 && (!s.Verdict.State.IsFailed() || !s.Verdict.Proven || m.Clients != s.Sessions):
 			t.Fatalf("a move without a proof: %+v of %+v", m, s)
 		case len(m.Targets) == 0 || len(m.Targets) > plan.MaxTargets:
 			t.Fatalf("%d targets", len(m.Targets))
@@ -204,11 +204,11 @@ func checkDecision(t *rapid.T, p plan.Policy, fleet []plan.Server, missed map[st
 	receivers, held, restless := 0, 0, false
 	for _, m := range d.Moves {
 		for name := range spread(m) {
-			restless = restless || !find(fleet, name).Verdict.Suppressed.IsZero()
+			restless = restless || !find(fleet, name).Verdict.SuppressedUntil.IsZero()
 		}
 	}
 	for _, s := range fleet {
-		if s.Verdict.State == verdict.Alive && !s.Exempt && !s.Out && s.Address != "" && s.QueueDelay == 0 && s.Verdict.Suppressed.IsZero() != restless {
+		if s.Verdict.State == verdict.Alive && !s.Exempt && !s.Out && s.Address != "" && s.QueueDelay == 0 && s.Verdict.SuppressedUntil.IsZero() != restless {
 			receivers++
 			held += s.Sessions
 		}
@@ -268,14 +268,14 @@ func checkRest(t *rapid.T, now time.Time, p plan.Policy, fleet []plan.Server, br
 	for _, s := range fleet {
 		moves := slices.ContainsFunc(d.Moves, func(m plan.Move) bool { return m.Server == s.Name })
 		sheds := slices.ContainsFunc(d.Shed, func(shed plan.Shed) bool { return shed.Server == s.Name })
-		stuck = stuck || s.Verdict.State.Bad() && s.Verdict.Proven && !s.Exempt && !s.Out && !moves
-		serving = serving || s.Verdict.State == verdict.Alive && !s.Exempt && !s.Out || slices.Contains(d.Readmit, s.Name) && s.Verdict.Suppressed.IsZero()
+		stuck = stuck || s.Verdict.State.IsFailed() && s.Verdict.Proven && !s.Exempt && !s.Out && !moves
+		serving = serving || s.Verdict.State == verdict.Alive && !s.Exempt && !s.Out || slices.Contains(d.Readmit, s.Name) && s.Verdict.SuppressedUntil.IsZero()
 		if sheds && (p.Mode != plan.Automatic || s.Verdict.State != verdict.Overloaded || s.Exempt || s.Out || moves || brake.Frozen && !s.Shedding) {
 			t.Fatalf("%+v refuses new clients", s)
 		}
 	}
 	for _, name := range d.Readmit {
-		if s := find(fleet, name); p.Mode == plan.Automatic && !s.Verdict.Suppressed.IsZero() && !stuck && serving {
+		if s := find(fleet, name); p.Mode == plan.Automatic && !s.Verdict.SuppressedUntil.IsZero() && !stuck && serving {
 			t.Fatalf("%s is suppressed, but put back in service without need", name)
 		}
 	}

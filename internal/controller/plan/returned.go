@@ -52,7 +52,7 @@ func (f *fleet) remember(now time.Time, m Memory, brake verdict.Brake, active []
 // away: all servers are Unknown when the controller starts, and a server that loses its connection to etcd
 // keeps its clients.
 func (f *fleet) away(s *Server) bool {
-	return s.Exempt || s.Out || f.leaving[s.Name] || s.Verdict.State.Bad()
+	return s.Exempt || s.Out || f.leaving[s.Name] || s.Verdict.State.IsFailed()
 }
 
 // bringBack plans the moves that give their share of clients to servers that are back in service. The

@@ -136,7 +136,7 @@ func receivers(l []plan.Target) string {
 	return strings.Join(to, " ")
 }
 
-func (b *bench) Apply(l scenario.Line) error {
+func (b *bench) Apply(l scenario.EvidenceLine) error {
 	now := epoch.Add(l.At)
 	switch l.Verb {
 	case "frozen":
@@ -147,7 +147,7 @@ func (b *bench) Apply(l scenario.Line) error {
 		return nil
 	case "doubt":
 		d, err := time.ParseDuration(l.Subject)
-		b.brake.Doubt = now.Add(d)
+		b.brake.HoldUntil = now.Add(d)
 		return err
 	case "drain":
 		b.drain = l.Subject
@@ -230,17 +230,17 @@ func serverArg(now time.Time, s *plan.Server, a scenario.Arg) (err error) {
 	switch a.Key {
 	case "state":
 		s.Verdict = verdict.Verdict{State: verdict.State(a.Value), Since: now, Message: "it is " + a.Value}
-		if s.Verdict.State.Bad() {
-			s.Verdict.Proven, s.Verdict.Detected = true, now
+		if s.Verdict.State.IsFailed() {
+			s.Verdict.Proven, s.Verdict.DetectedAt = true, now
 		}
 	case "reason":
 		s.Verdict.Reason = a.Value
 	case "stalled":
-		s.Verdict.Stalled = now
+		s.Verdict.StalledSince = now
 	case "unproven":
 		s.Verdict.Proven = false
 	case "old":
-		s.Verdict.Old = on
+		s.Verdict.IsOldFailure = on
 	case "sessions":
 		s.Sessions, err = strconv.Atoi(a.Value)
 	case "capacity":
@@ -254,9 +254,9 @@ func serverArg(now time.Time, s *plan.Server, a scenario.Arg) (err error) {
 	case "suppressed":
 		var d time.Duration
 		if d, err = time.ParseDuration(a.Value); d > 0 {
-			s.Verdict.Suppressed = now.Add(d)
+			s.Verdict.SuppressedUntil = now.Add(d)
 		} else {
-			s.Verdict.Suppressed = time.Time{}
+			s.Verdict.SuppressedUntil = time.Time{}
 		}
 	case "shedding":
 		s.Shedding = on

@@ -158,7 +158,7 @@ func (c *clients) direct(now time.Time, e effect.Direct, last *judge.Result) {
 	m := &move{Directive: d, from: d.MoveCount, since: now, allowed: float64(d.FirstWaveSize)}
 	if d.Drain {
 		m.from = c.on(e.Server, d.Incarnation)
-		if !last.Verdict(e.Server).MayServe() { // its record still counts clients that have left
+		if !last.Verdict(e.Server).MayHaveClients() { // its record still counts clients that have left
 			m.from -= max(c.left[d.Incarnation], last.Servers[e.Server].Left)
 		}
 	}
@@ -191,7 +191,7 @@ func (c *clients) move(now time.Time, last *judge.Result) []core.Input {
 			c.arrive(to, m.Incarnation, c.records[to].Takeovers[m.Incarnation], record.TakeoverCounts{Directed: some})
 			put[to] = c.record(to)
 		})
-		if last.Verdict(server).MayServe() { // otherwise it can't write its record
+		if last.Verdict(server).MayHaveClients() { // otherwise it can't write its record
 			put[server] = c.record(server)
 		}
 	}

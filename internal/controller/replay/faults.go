@@ -33,19 +33,19 @@ type faults struct {
 func (f *faults) judged(of subject, now time.Time, v verdict.Verdict) {
 	i, open := f.open[of]
 	switch {
-	case v.State.Bad() && !open:
-		if v.Detected.IsZero() { // a node may have none
-			v.Detected = v.Since
+	case v.State.IsFailed() && !open:
+		if v.DetectedAt.IsZero() { // a node may have none
+			v.DetectedAt = v.Since
 		}
 		f.open[of] = len(f.all)
 		f.all = append(f.all, Fault{
-			About: of.name, Node: of.node, Began: v.Detected, Found: v.Since, State: string(v.State), Reason: v.Reason, Message: v.Message,
+			About: of.name, Node: of.node, Began: v.DetectedAt, Found: v.Since, State: string(v.State), Reason: v.Reason, Message: v.Message,
 			incarnation: v.Incarnation,
 		})
 	case !open:
-	case !v.State.Bad():
+	case !v.State.IsFailed():
 		f.ended(of, now)
-	case !v.Recovering.IsZero() && f.all[i].FalseAlarm == "":
+	case !v.RecoveringSince.IsZero() && f.all[i].FalseAlarm == "":
 		f.all[i].answered(v)
 	}
 }
@@ -53,7 +53,7 @@ func (f *faults) judged(of subject, now time.Time, v verdict.Verdict) {
 // answered notes that a server answers again. If it does so soon, by itself, the alarm was false. A server that was
 // only slow may answer in time because clients have left it.
 func (f *Fault) answered(v verdict.Verdict) {
-	took := v.Recovering.Sub(f.Found)
+	took := v.RecoveringSince.Sub(f.Found)
 	if took < brief && v.Incarnation == f.incarnation && (f.Reason != verdict.ReasonAnswersLate || !f.left) {
 		f.FalseAlarm = fmt.Sprintf("it answered again after %.1fs", took.Seconds())
 	}
@@ -93,8 +93,8 @@ func (f *faults) began(server string, at time.Time) {
 func began(e *verdict.ServerEvidence, limits v1alpha1.OverloadSpec) (first time.Time) {
 	for i := range e.Observations {
 		o := &e.Observations[i]
-		at := o.Seen
-		switch wire.ProbeResult(o.Band) {
+		at := o.FirstSeenAt
+		switch wire.ProbeResult(o.Result) {
 		case wire.ProbeHung:
 			at = at.Add(-probe.Limits{AnswerTime: limits.AnswerTime.Duration}.HungAfter())
 		case wire.ProbeUnreachable:

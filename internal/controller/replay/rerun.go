@@ -38,7 +38,7 @@ type rerun struct {
 	now    time.Time
 
 	etcd     *fake.Etcd
-	api      *fake.API
+	api      *fake.APIServer
 	objects  objects
 	slices   endpoints
 	sweeps   sweeps
@@ -76,7 +76,7 @@ func (r *Recording) Play(change func(*v1alpha1.Presence) error) (*Story, error) 
 	s.measured(unsure)
 	x := &rerun{
 		core: decider, tell: newTeller(r.began), pace: newPace(r.began), change: s.change, now: r.began, reports: reports, limits: s.limits,
-		etcd: fake.NewEtcd(), api: fake.NewAPI(), objects: newObjects(), clients: newClients(), severers: newSeverers(), answers: r.answers(),
+		etcd: fake.NewEtcd(), api: fake.NewAPIServer(), objects: newObjects(), clients: newClients(), severers: newSeverers(), answers: r.answers(),
 		slices: newEndpoints(decider.Installation()), sweeps: r.sweeps(),
 	}
 	decider.Abandon()
@@ -213,7 +213,7 @@ func (x *rerun) finish(e *job) {
 }
 
 func (x *rerun) carryOut(of effect.Effect) (r effect.Result) {
-	x.take(x.etcd.Do(x.now, of))
+	x.take(x.etcd.Apply(x.now, of))
 	switch of := of.(type) {
 	case effect.CreateFailover:
 		r.Failover = x.api.Create(x.now, of.Failover)
@@ -282,7 +282,7 @@ func (x *rerun) evidence(in core.Input) (core.Input, error) {
 		if x.decided {
 			return nil, nil
 		}
-		x.etcd.Adopt(in)
+		x.etcd.AddExisting(in)
 	case core.Slice:
 		return x.slices.recorded(is, !x.decided), nil
 	case core.Object:
@@ -313,6 +313,6 @@ func (x *rerun) failover(is core.Object) core.Input {
 		fo = fo.DeepCopy()
 		fo.Status = v1alpha1.FailoverStatus{}
 	}
-	x.api.Adopt(fo)
+	x.api.AddExisting(fo)
 	return core.Object{Failover: fo}
 }

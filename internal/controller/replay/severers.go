@@ -107,7 +107,7 @@ func (s *severers) follow(now time.Time, fo, before *v1alpha1.Failover) {
 }
 
 // close closes the next connections, and returns what the severers report.
-func (s *severers) close(now time.Time, api *fake.API, directives map[string]record.Directive) (reports []core.Input) {
+func (s *severers) close(now time.Time, api *fake.APIServer, directives map[string]record.Directive) (reports []core.Input) {
 	s.next = time.Time{}
 	for uid, o := range s.orders {
 		fo := api.Failovers[uid]

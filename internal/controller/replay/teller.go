@@ -167,7 +167,7 @@ func (t *teller) tellServers(r *judge.Result, key types.NamespacedName, pop *jud
 			t.servers[name] = s
 			t.now.Servers = append(t.now.Servers, s)
 			t.faults.judged(subject{name, false}, r.World.Now, v)
-			if v.State.Bad() {
+			if v.State.IsFailed() {
 				t.faults.began(name, began(&e, pop.Presence.Spec.Servers.Overload))
 			}
 		}
@@ -194,14 +194,14 @@ func (t *teller) tellReports(server string, e *verdict.ServerEvidence) {
 	}
 	for j := range e.Observations {
 		o := &e.Observations[j]
-		said := Report{Server: server, Observer: o.Observer.Name, Says: o.Band, Detail: o.Detail, AnswerMillis: float64(o.Answer.Microseconds()) / 1000}
+		said := Report{Server: server, Observer: o.Observer.Name, Says: o.Result, Detail: o.Detail, AnswerMillis: float64(o.AnswerTime.Microseconds()) / 1000}
 		if !o.Online {
 			said.Says, said.Detail = "offline", ""
 		}
 		tell(said)
 	}
 	if k := e.Kernel; k.Online {
-		tell(Report{Server: server, Observer: "kernel", Says: k.Band, Detail: k.Detail})
+		tell(Report{Server: server, Observer: "kernel", Says: k.Result, Detail: k.Detail})
 	}
 	t.reports[server] = old[:i]
 }

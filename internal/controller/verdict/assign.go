@@ -1,43 +1,43 @@
 package verdict
 
-// Electorate holds the candidates for assignments. With 5,000 nodes, one assignment takes about
-// 40 µs. An Electorate never changes.
-type Electorate struct {
-	voters []voter `snapshot:"voters"`
-	zones  int     `snapshot:"zones"` // how many zones there are
+// ObserverPool holds the candidates from which observers are assigned. It is immutable. With 5,000 nodes, one
+// assignment takes about 40 µs.
+type ObserverPool struct {
+	candidates []hashedCandidate `snapshot:"voters"`
+	zoneCount  int               `snapshot:"zones"`
 }
 
-type voter struct {
-	*Candidate `snapshot:"Candidate"`
-	hash       uint64 `snapshot:"hash"`
-	zone       int    `snapshot:"zone"` // the number of its zone, from 0
+type hashedCandidate struct {
+	*ObserverCandidate `snapshot:"Candidate"`
+	nameHash           uint64 `snapshot:"hash"`
+	zoneIndex          int    `snapshot:"zone"` // from 0
 }
 
-// NewElectorate returns an Electorate with these candidates. The caller must not change them
+// NewObserverPool returns an ObserverPool with these candidates. The caller must not change them
 // afterwards. Their order doesn't matter. If two have the same name, the first one counts.
-func NewElectorate(candidates []Candidate) *Electorate {
-	e := &Electorate{voters: make([]voter, 0, len(candidates))}
-	zones, known := map[string]int{}, make(map[string]bool, len(candidates))
+func NewObserverPool(candidates []ObserverCandidate) *ObserverPool {
+	pool := &ObserverPool{candidates: make([]hashedCandidate, 0, len(candidates))}
+	zones, seen := map[string]int{}, make(map[string]bool, len(candidates))
 	for i := range candidates {
 		c := &candidates[i]
-		if known[c.Name] {
+		if seen[c.Name] {
 			continue
 		}
-		known[c.Name] = true
+		seen[c.Name] = true
 		zone, ok := zones[c.Zone]
 		if !ok {
 			zone = len(zones)
 			zones[c.Zone] = zone
 		}
-		e.voters = append(e.voters, voter{Candidate: c, hash: mix(hashString(c.Name)), zone: zone})
+		pool.candidates = append(pool.candidates, hashedCandidate{ObserverCandidate: c, nameHash: finalizeHash(hashString(c.Name)), zoneIndex: zone})
 	}
-	e.zones = len(zones)
-	return e
+	pool.zoneCount = len(zones)
+	return pool
 }
 
-// Assign is like Electorate.Assign, for a single call.
-func Assign(subject, subjectNode string, candidates []Candidate, k int) []Observer {
-	return NewElectorate(candidates).Assign(subject, subjectNode, k)
+// AssignObservers is like ObserverPool.Assign, for a single call.
+func AssignObservers(subject, subjectNode string, candidates []ObserverCandidate, k int) []Observer {
+	return NewObserverPool(candidates).Assign(subject, subjectNode, k)
 }
 
 // Assign chooses up to k candidates to observe a subject. The subject is a server ("namespace/pod")
@@ -50,38 +50,38 @@ func Assign(subject, subjectNode string, candidates []Candidate, k int) []Observ
 // Assign first takes the best candidate of each zone, in the order of their scores, and then the
 // best of the others. If a candidate is added or removed, at most one of the chosen ones changes.
 // If a candidate that wasn't chosen is removed, none changes.
-func (e *Electorate) Assign(subject, subjectNode string, k int) []Observer {
+func (p *ObserverPool) Assign(subject, subjectNode string, k int) []Observer {
 	if k <= 0 {
 		return nil
 	}
-	seed := mix(hashString(subject))
-	zones := make([]scored, e.zones) // the best of each zone
-	top := make([]scored, 0, 2*k)    // the best 2k of all, best first
-	for i := range e.voters {
-		s := scored{score: mix(seed ^ e.voters[i].hash), voter: &e.voters[i]}
-		best := &zones[s.zone]
-		first, among := best.voter == nil || s.before(*best), len(top) < 2*k || s.before(top[2*k-1])
-		if !first && !among || s.on(subjectNode) {
+	seed := finalizeHash(hashString(subject))
+	bestByZone := make([]scoredCandidate, p.zoneCount)
+	top := make([]scoredCandidate, 0, 2*k) // the best 2k of all, best first
+	for i := range p.candidates {
+		s := scoredCandidate{score: finalizeHash(seed ^ p.candidates[i].nameHash), hashedCandidate: &p.candidates[i]}
+		best := &bestByZone[s.zoneIndex]
+		leadsZone, inTop := best.hashedCandidate == nil || s.outranks(*best), len(top) < 2*k || s.outranks(top[2*k-1])
+		if !leadsZone && !inTop || s.runsOn(subjectNode) {
 			continue
 		}
-		if first {
+		if leadsZone {
 			*best = s
 		}
-		if among {
-			top = keepTop(top, s, 2*k)
+		if inTop {
+			top = insertTopN(top, s, 2*k)
 		}
 	}
 
-	best := make([]scored, 0, k)
-	for _, z := range zones {
-		if z.voter != nil {
-			best = keepTop(best, z, k)
+	best := make([]scoredCandidate, 0, k)
+	for _, z := range bestByZone {
+		if z.hashedCandidate != nil {
+			best = insertTopN(best, z, k)
 		}
 	}
 	// If k zones have candidates, best is full already. Otherwise top has enough others to fill it,
 	// because at most k of its 2k candidates are in best.
 	for _, s := range top {
-		if len(best) < k && !contains(best, s.voter) {
+		if len(best) < k && !containsCandidate(best, s.hashedCandidate) {
 			best = append(best, s)
 		}
 	}
@@ -95,57 +95,56 @@ func (e *Electorate) Assign(subject, subjectNode string, k int) []Observer {
 // AssignService is like Assign, for a service. If it finds fewer than two agents on other nodes, it
 // adds the agent on the service's own node at the end. So a cluster of one node has an observer,
 // too.
-func (e *Electorate) AssignService(subject, subjectNode string, k int) []Observer {
-	chosen := e.Assign(subject, subjectNode, k)
-	if len(chosen) >= min(k, deciding) || subjectNode == "" {
+func (p *ObserverPool) AssignService(subject, subjectNode string, k int) []Observer {
+	chosen := p.Assign(subject, subjectNode, k)
+	if len(chosen) >= min(k, minAgreeingObservers) || subjectNode == "" {
 		return chosen
 	}
-	for i := range e.voters {
-		if v := &e.voters[i]; v.Agent() && v.on(subjectNode) {
+	for i := range p.candidates {
+		if v := &p.candidates[i]; v.IsAgent() && v.runsOn(subjectNode) {
 			return append(chosen, v.Observer)
 		}
 	}
 	return chosen
 }
 
-// deciding is how many observers must agree if there is no other evidence.
-const deciding = 2
+// minAgreeingObservers is how many observers must agree if there is no other evidence.
+const minAgreeingObservers = 2
 
-type scored struct {
+type scoredCandidate struct {
 	score uint64
-	*voter
+	*hashedCandidate
 }
 
-// before returns true if s has a higher score than o. If the scores are equal, the name decides.
-func (s scored) before(o scored) bool {
+// outranks reports whether s has a higher score than o. The name breaks ties.
+func (s scoredCandidate) outranks(o scoredCandidate) bool {
 	return s.score > o.score || s.score == o.score && s.Name < o.Name
 }
 
-// on returns true if the candidate runs on a node.
-func (v *voter) on(node string) bool {
-	return node != "" && v.machine() == node
+func (v *hashedCandidate) runsOn(node string) bool {
+	return node != "" && v.nodeName() == node
 }
 
-// keepTop inserts s into a list that is sorted by score, and keeps the best n.
-func keepTop(top []scored, s scored, n int) []scored {
+// insertTopN inserts s into a list that is sorted by score, and keeps the best n.
+func insertTopN(top []scoredCandidate, s scoredCandidate, n int) []scoredCandidate {
 	if len(top) == n {
-		if !s.before(top[n-1]) {
+		if !s.outranks(top[n-1]) {
 			return top
 		}
 		top = top[:n-1]
 	}
 	i := len(top)
 	top = append(top, s)
-	for ; i > 0 && s.before(top[i-1]); i-- {
+	for ; i > 0 && s.outranks(top[i-1]); i-- {
 		top[i] = top[i-1]
 	}
 	top[i] = s
 	return top
 }
 
-func contains(l []scored, v *voter) bool {
+func containsCandidate(l []scoredCandidate, v *hashedCandidate) bool {
 	for i := range l {
-		if l[i].voter == v {
+		if l[i].hashedCandidate == v {
 			return true
 		}
 	}
@@ -155,21 +154,21 @@ func contains(l []scored, v *voter) bool {
 // Constants of the hash FNV-1a with 64 bits (RFC 9923). Never change the hash, because agents and
 // controllers of different versions must get the same assignments.
 const (
-	offset64 uint64 = 14695981039346656037
-	prime64  uint64 = 1099511628211
+	fnvOffset64 uint64 = 14695981039346656037
+	fnvPrime64  uint64 = 1099511628211
 )
 
 func hashString(s string) uint64 {
-	h := offset64
+	h := fnvOffset64
 	for i := range len(s) {
-		h = (h ^ uint64(s[i])) * prime64
+		h = (h ^ uint64(s[i])) * fnvPrime64
 	}
 	return h
 }
 
-// mix is the last step of MurmurHash3. Without it, names that only differ in their last character
+// finalizeHash is the last step of MurmurHash3. Without it, names that only differ in their last character
 // would have nearly the same high bits, and so similar scores.
-func mix(h uint64) uint64 {
+func finalizeHash(h uint64) uint64 {
 	h = (h ^ h>>33) * 0xff51afd7ed558ccd
 	h = (h ^ h>>33) * 0xc4ceb9fe1a85ec53
 	return h ^ h>>33

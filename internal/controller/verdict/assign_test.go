@@ -12,10 +12,10 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-func candidates(n, zones int) []verdict.Candidate {
-	var l []verdict.Candidate
+func newCandidates(n, zones int) []verdict.ObserverCandidate {
+	var l []verdict.ObserverCandidate
 	for i := range n {
-		l = append(l, verdict.Candidate{Observer: verdict.Observer{Name: fmt.Sprint("node-", i), Zone: fmt.Sprint("zone-", i%zones)}})
+		l = append(l, verdict.ObserverCandidate{Observer: verdict.Observer{Name: fmt.Sprint("node-", i), Zone: fmt.Sprint("zone-", i%zones)}})
 	}
 	return l
 }
@@ -23,7 +23,7 @@ func candidates(n, zones int) []verdict.Candidate {
 // The hash must never change, because agents and controllers of different releases must get the same
 // assignments.
 func TestAssignNeverChangesBetweenReleases(t *testing.T) {
-	got := verdict.Assign("rollcall-system/server-0", "node-1", candidates(9, 3), 3)
+	got := verdict.AssignObservers("rollcall-system/server-0", "node-1", newCandidates(9, 3), 3)
 	want := []verdict.Observer{{Name: "node-8", Zone: "zone-2"}, {Name: "node-4", Zone: "zone-1"}, {Name: "node-6", Zone: "zone-0"}}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Errorf("the assignment changed:\n%s", d)
@@ -33,12 +33,12 @@ func TestAssignNeverChangesBetweenReleases(t *testing.T) {
 func TestAssign(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		zones := rapid.IntRange(1, 5).Draw(t, "zones")
-		all := candidates(rapid.IntRange(0, 12).Draw(t, "candidates"), zones)
+		all := newCandidates(rapid.IntRange(0, 12).Draw(t, "candidates"), zones)
 		subject, k := rapid.StringMatching("im/s-[0-9]{1,4}").Draw(t, "subject"), rapid.IntRange(0, 5).Draw(t, "k")
 		own := fmt.Sprint("node-", rapid.IntRange(0, 12).Draw(t, "own"))
-		got := verdict.Assign(subject, own, all, k)
+		got := verdict.AssignObservers(subject, own, all, k)
 
-		eligible := slices.DeleteFunc(slices.Clone(all), func(c verdict.Candidate) bool { return c.Name == own })
+		eligible := slices.DeleteFunc(slices.Clone(all), func(c verdict.ObserverCandidate) bool { return c.Name == own })
 		seen, gotZones, allZones := map[string]bool{}, map[string]bool{}, map[string]bool{}
 		for _, c := range eligible {
 			allZones[c.Zone] = true
@@ -56,14 +56,14 @@ func TestAssign(t *testing.T) {
 		shuffled := slices.Clone(all)
 		rng := rand.New(rand.NewPCG(1, 2))
 		rng.Shuffle(len(shuffled), func(i, j int) { shuffled[i], shuffled[j] = shuffled[j], shuffled[i] })
-		if d := cmp.Diff(got, verdict.Assign(subject, own, shuffled, k)); d != "" {
+		if d := cmp.Diff(got, verdict.AssignObservers(subject, own, shuffled, k)); d != "" {
 			t.Fatalf("another order of the candidates changes the result:\n%s", d)
 		}
 
 		// If a candidate is removed, only this one is replaced.
 		for _, gone := range eligible {
-			rest := slices.DeleteFunc(slices.Clone(all), func(c verdict.Candidate) bool { return c.Name == gone.Name })
-			after := verdict.Assign(subject, own, rest, k)
+			rest := slices.DeleteFunc(slices.Clone(all), func(c verdict.ObserverCandidate) bool { return c.Name == gone.Name })
+			after := verdict.AssignObservers(subject, own, rest, k)
 			for _, o := range got {
 				if o.Name != gone.Name && !slices.Contains(after, o) {
 					t.Fatalf("after %s was removed, %s is no longer chosen: %v became %v", gone.Name, o.Name, got, after)
@@ -78,11 +78,11 @@ func TestAssign(t *testing.T) {
 
 func TestAssignGivesObserversEqualLoad(t *testing.T) {
 	for _, zones := range []int{1, 3, 5} {
-		all := candidates(30, zones)
+		all := newCandidates(30, zones)
 		load := map[string]int{}
 		const subjects, k = 10000, 3
 		for i := range subjects {
-			for _, o := range verdict.Assign(fmt.Sprint("im/server-", i), "", all, k) {
+			for _, o := range verdict.AssignObservers(fmt.Sprint("im/server-", i), "", all, k) {
 				load[o.Name]++
 			}
 		}
@@ -97,9 +97,9 @@ func TestAssignGivesObserversEqualLoad(t *testing.T) {
 
 // BenchmarkAssign chooses the reporters for 5,000 nodes, as each agent does when nodes change.
 func BenchmarkAssign(b *testing.B) {
-	all := candidates(5000, 3)
+	all := newCandidates(5000, 3)
 	for b.Loop() {
-		e := verdict.NewElectorate(all)
+		e := verdict.NewObserverPool(all)
 		for i := range all {
 			e.Assign(all[i].Name, all[i].Name, 3)
 		}
@@ -109,10 +109,10 @@ func BenchmarkAssign(b *testing.B) {
 // The agent on a service's own node comes last, and only if fewer than two other agents can observe it.
 func TestAssignServiceUsesAgentOnSameNodeLast(t *testing.T) {
 	for _, c := range []struct {
-		name             string
-		own              string
-		candidates, k    int
-		agents, onItsOwn int
+		name                  string
+		own                   string
+		candidates, k         int
+		agents, wantOnOwnNode int
 	}{
 		{"a single node", "node-0", 1, 3, 1, 1},
 		{"two nodes", "node-0", 2, 3, 2, 1},
@@ -123,7 +123,7 @@ func TestAssignServiceUsesAgentOnSameNodeLast(t *testing.T) {
 		{"the pod has no node yet", "", 1, 3, 1, 0},
 		{"no node has an agent", "node-0", 0, 3, 0, 0},
 	} {
-		got := verdict.NewElectorate(candidates(c.candidates, 3)).AssignService("shop/web-0", c.own, c.k)
+		got := verdict.NewObserverPool(newCandidates(c.candidates, 3)).AssignService("shop/web-0", c.own, c.k)
 		own := 0
 		for i, o := range got {
 			if o.Name == c.own {
@@ -133,8 +133,8 @@ func TestAssignServiceUsesAgentOnSameNodeLast(t *testing.T) {
 				}
 			}
 		}
-		if len(got) != c.agents || own != c.onItsOwn {
-			t.Errorf("%s: got observers %v, want %d, of which %d on the pod's own node", c.name, got, c.agents, c.onItsOwn)
+		if len(got) != c.agents || own != c.wantOnOwnNode {
+			t.Errorf("%s: got observers %v, want %d, of which %d on the pod's own node", c.name, got, c.agents, c.wantOnOwnNode)
 		}
 	}
 }

@@ -9,133 +9,134 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// Or combines the brake of the servers with that of the nodes. Failover is stopped if either of them
-// is Frozen.
-func (b Brake) Or(other Brake) Brake {
+// Combine merges the brake of the servers with that of the nodes. Failover is stopped if either of them is
+// Frozen.
+func (b Brake) Combine(other Brake) Brake {
 	if b.Frozen || !other.Frozen {
 		b.Since = timing.Latest(b.Since, other.Since)
 		return b
 	}
-	other.Doubt = b.Doubt // clients of a failed server don't wait for verdicts on nodes
+	other.HoldUntil = b.HoldUntil // clients of a failed server don't wait for verdicts on nodes
 	return other
 }
 
-// storeTrusted returns true if a missing record in etcd means that its owner is gone. It returns
-// false while etcd is down, and until every running server has had time to renew its record.
-func (w World) storeTrusted() bool {
-	return w.StoreAway < StoreAwayLimit && (w.StoreBack.IsZero() || !w.Now.Before(w.StoreBack.Add(StoreAwayLimit)))
+// isStoreTrusted reports whether a missing record in etcd means that its owner is gone. It returns false
+// while etcd is down, and until every running server has had time to renew its record.
+func (w ControllerState) isStoreTrusted() bool {
+	return w.StoreUnavailableFor < StoreOutageLimit && (w.StoreRecoveredAt.IsZero() || !w.Now.Before(w.StoreRecoveredAt.Add(StoreOutageLimit)))
 }
 
-// nextStoreChange returns when the result of storeTrusted will change if etcd stays as it is. Zero:
+// nextStoreTrustChange returns when the result of isStoreTrusted will change if etcd stays as it is. Zero:
 // never.
-func (w World) nextStoreChange() time.Time {
+func (w ControllerState) nextStoreTrustChange() time.Time {
 	switch {
-	case w.StoreAway > 0 && w.StoreAway < StoreAwayLimit:
-		return w.Now.Add(StoreAwayLimit - w.StoreAway)
-	case w.StoreAway == 0 && !w.storeTrusted():
-		return w.StoreBack.Add(StoreAwayLimit)
+	case w.StoreUnavailableFor > 0 && w.StoreUnavailableFor < StoreOutageLimit:
+		return w.Now.Add(StoreOutageLimit - w.StoreUnavailableFor)
+	case w.StoreUnavailableFor == 0 && !w.isStoreTrusted():
+		return w.StoreRecoveredAt.Add(StoreOutageLimit)
 	}
 	return time.Time{}
 }
 
-// census counts the servers of a Presence, or all nodes.
-type census struct {
-	what           string // "servers" or "nodes"
+// memberCounts is the input of the brake. It counts the servers of a Presence, or all nodes.
+type memberCounts struct {
+	memberKind     string // "servers" or "nodes"
 	total, healthy int
-	lost           []loss // without old failures (Verdict.Old)
-	maxLost        int    // how many may fail at once
-	minHealthy     int    // how many must be healthy
+	failed         []memberFailure // without old failures (Verdict.IsOldFailure)
+	maxFailed      int             // how many may fail at once
+	minHealthy     int             // how many must be healthy
 }
 
-// cause returns the reason and the message if these numbers stop failover. Otherwise both are empty.
-func (c *census) cause() (reason, message string) {
+// brakeReason returns the reason and the message if these counts stop failover. Otherwise both are empty.
+func (c *memberCounts) brakeReason() (reason, message string) {
 	switch {
-	case len(c.lost) > max(1, c.maxLost):
-		names := make([]string, len(c.lost))
-		for i := range c.lost {
-			names[i] = c.lost[i].name
+	case len(c.failed) > max(1, c.maxFailed):
+		names := make([]string, len(c.failed))
+		for i := range c.failed {
+			names[i] = c.failed[i].name
 		}
 		slices.Sort(names)
 		if len(names) > 5 {
 			names = append(names[:5], "…")
 		}
 		return BrakeTooManyLost, fmt.Sprintf("%d of %d %s have failed (%s). The limit is %d.",
-			len(c.lost), c.total, c.what, strings.Join(names, ", "), max(1, c.maxLost))
+			len(c.failed), c.total, c.memberKind, strings.Join(names, ", "), max(1, c.maxFailed))
 	case c.total > 0 && c.healthy < c.minHealthy:
 		return BrakeTooFewHealthy, fmt.Sprintf("%d of %d %s are healthy. At least %d must be.",
-			c.healthy, c.total, c.what, c.minHealthy)
+			c.healthy, c.total, c.memberKind, c.minHealthy)
 	}
 	return "", ""
 }
 
-// brake decides whether failover is stopped. It also returns when to decide again if nothing changes
-// before. While the controller starts or etcd is down, brake ignores the census, because healthy
-// members can then look lost.
-func (w World) brake(prev Brake, c *census) (Brake, time.Time) {
-	b := Brake{Lasting: prev.Lasting, Clear: prev.Clear, Settled: prev.Settled, Since: prev.Since}
-	var lasting string // the message for b.Lasting
-	if w.Warm && w.storeTrusted() {
-		lasting = b.last(w.Now, c)
+// nextBrake decides whether failover is stopped. It also returns when to decide again if nothing changes
+// before. While the controller starts or etcd is down, it ignores the counts, because healthy members can
+// then seem to have failed.
+func (w ControllerState) nextBrake(prev Brake, c *memberCounts) (Brake, time.Time) {
+	b := Brake{LatchedReason: prev.LatchedReason, CauseClearedAt: prev.CauseClearedAt, StartupDone: prev.StartupDone, Since: prev.Since}
+	var latchedMessage string
+	if w.WarmedUp && w.isStoreTrusted() {
+		latchedMessage = b.updateLatch(w.Now, c)
 	}
 	switch {
 	case w.Paused:
 		b.Reason, b.Message = BrakePaused, "Rollcall is paused. Run rollcall resume, or remove the annotation rollcall.dev/paused."
-	case w.StoreAway >= StoreAwayLimit:
-		b.Reason, b.Message = BrakeStoreAway, fmt.Sprintf("Rollcall's etcd hasn't answered for %v.", StoreAwayLimit)
-	case !w.storeTrusted():
-		b.Reason, b.Message = BrakeStoreAway, fmt.Sprintf("Rollcall's etcd has been back for less than %v.", StoreAwayLimit)
-	case !w.Warm:
+	case w.StoreUnavailableFor >= StoreOutageLimit:
+		b.Reason, b.Message = BrakeStoreUnavailable, fmt.Sprintf("Rollcall's etcd hasn't answered for %v.", StoreOutageLimit)
+	case !w.isStoreTrusted():
+		b.Reason, b.Message = BrakeStoreUnavailable, fmt.Sprintf("Rollcall's etcd has been back for less than %v.", StoreOutageLimit)
+	case !w.WarmedUp:
 		b.Reason, b.Message = BrakeWarmingUp, "The controller has just started."
-	case b.Lasting != "":
-		b.Reason, b.Message = b.Lasting, lasting
+	case b.LatchedReason != "":
+		b.Reason, b.Message = b.LatchedReason, latchedMessage
 	}
 	b.Frozen = b.Reason != ""
 	if b.Frozen != prev.Frozen {
 		b.Since = w.Now
 	}
-	next := w.nextStoreChange()
-	if thaw := b.Clear.Add(b.thaw()); !b.Clear.IsZero() && thaw.After(w.Now) {
-		next = timing.Earliest(next, thaw)
+	next := w.nextStoreTrustChange()
+	if resumeAt := b.CauseClearedAt.Add(b.resumeDelay()); !b.CauseClearedAt.IsZero() && resumeAt.After(w.Now) {
+		next = timing.Earliest(next, resumeAt)
 	}
 	return b, next
 }
 
-// thaw returns how long the cause must be gone before failover continues.
+// resumeDelay returns how long the cause must be gone before failover continues.
 //
-// After too many failures, that is ThawAfter. If too few servers are healthy, the cause is often a
+// After too many failures, that is BrakeReleaseDelay. If too few servers are healthy, the cause is often a
 // single server that answers late for a moment, while many clients connect to it. Clients of a hung
 // server shouldn't wait ten seconds because of that. So failover then continues after as long as it
-// was stopped, but not before ThawAtLeast and not later than ThawAfter.
-func (b *Brake) thaw() time.Duration {
-	if b.Lasting == BrakeTooFewHealthy {
-		return min(max(b.Clear.Sub(b.Since), ThawAtLeast), ThawAfter)
+// was stopped, but not before MinBrakeReleaseDelay and not later than BrakeReleaseDelay.
+func (b *Brake) resumeDelay() time.Duration {
+	if b.LatchedReason == BrakeTooFewHealthy {
+		return min(max(b.CauseClearedAt.Sub(b.Since), MinBrakeReleaseDelay), BrakeReleaseDelay)
 	}
-	return ThawAfter
+	return BrakeReleaseDelay
 }
 
-// last updates Lasting, Clear and Settled from a census. It returns the message for Lasting.
-func (b *Brake) last(now time.Time, c *census) string {
-	reason, message := c.cause()
-	first := !b.Settled // members were only starting, so failover can continue at once
-	b.Settled = b.Settled || reason == "" || len(c.lost) > 0
+// updateLatch updates LatchedReason, CauseClearedAt and StartupDone from the counts. It returns the message
+// for LatchedReason.
+func (b *Brake) updateLatch(now time.Time, c *memberCounts) string {
+	reason, message := c.brakeReason()
+	wasStarting := !b.StartupDone // members were only starting, so failover can continue at once
+	b.StartupDone = b.StartupDone || reason == "" || len(c.failed) > 0
 	switch {
 	case reason != "":
-		b.Lasting, b.Clear = reason, time.Time{}
+		b.LatchedReason, b.CauseClearedAt = reason, time.Time{}
 		return message
-	case b.Lasting == "":
+	case b.LatchedReason == "":
 		return ""
-	case first && b.Lasting == BrakeTooFewHealthy:
-		b.Lasting = ""
+	case wasStarting && b.LatchedReason == BrakeTooFewHealthy:
+		b.LatchedReason = ""
 		return ""
-	case b.Clear.IsZero():
-		b.Clear = now
-	case !now.Before(b.Clear.Add(b.thaw())):
-		b.Lasting, b.Clear = "", time.Time{}
+	case b.CauseClearedAt.IsZero():
+		b.CauseClearedAt = now
+	case !now.Before(b.CauseClearedAt.Add(b.resumeDelay())):
+		b.LatchedReason, b.CauseClearedAt = "", time.Time{}
 		return ""
 	}
-	better := "Enough " + c.what + " are healthy again."
-	if b.Lasting == BrakeTooManyLost {
-		better = "The number of failed " + c.what + " is within the limit again."
+	recoveredMessage := "Enough " + c.memberKind + " are healthy again."
+	if b.LatchedReason == BrakeTooManyLost {
+		recoveredMessage = "The number of failed " + c.memberKind + " is within the limit again."
 	}
-	return fmt.Sprintf("%s Failover resumes once that has lasted %v.", better, b.thaw().Round(time.Second))
+	return fmt.Sprintf("%s Failover resumes once that has lasted %v.", recoveredMessage, b.resumeDelay().Round(time.Second))
 }

@@ -6,43 +6,43 @@ import (
 )
 
 func TestFailoverResumesWithDelayAfterFailures(t *testing.T) {
-	w := World{Now: time.Unix(1000, 0), Warm: true}
-	few, enough := census{what: "servers", total: 3, minHealthy: 2}, census{what: "servers", total: 3, healthy: 3, minHealthy: 2}
-	lost := census{what: "servers", total: 3, healthy: 1, lost: []loss{{name: "a"}, {name: "b"}}, minHealthy: 2}
-	b, _ := w.brake(Brake{}, &few)
+	w := ControllerState{Now: time.Unix(1000, 0), WarmedUp: true}
+	few, enough := memberCounts{memberKind: "servers", total: 3, minHealthy: 2}, memberCounts{memberKind: "servers", total: 3, healthy: 3, minHealthy: 2}
+	lost := memberCounts{memberKind: "servers", total: 3, healthy: 1, failed: []memberFailure{{name: "a"}, {name: "b"}}, minHealthy: 2}
+	b, _ := w.nextBrake(Brake{}, &few)
 	if !b.Frozen || b.Reason != BrakeTooFewHealthy {
 		t.Fatalf("no server is known to be healthy: got %+v, want failover stopped", b)
 	}
 	w.Now = w.Now.Add(3 * time.Second)
-	if b, _ = w.brake(b, &enough); b.Frozen {
+	if b, _ = w.nextBrake(b, &enough); b.Frozen {
 		t.Fatalf("enough servers are healthy for the first time: got %+v, want failover allowed", b)
 	}
 	for _, c := range []struct {
-		name          string
-		c             census
-		lasted, thaws time.Duration
+		name              string
+		c                 memberCounts
+		lasted, wantDelay time.Duration
 	}{
-		{"too few healthy servers for 100 ms", few, 100 * time.Millisecond, ThawAtLeast},
+		{"too few healthy servers for 100 ms", few, 100 * time.Millisecond, MinBrakeReleaseDelay},
 		{"too few healthy servers for 3 s", few, 3 * time.Second, 3 * time.Second},
-		{"too few healthy servers for a minute", few, time.Minute, ThawAfter},
-		{"too many failed servers for 100 ms", lost, 100 * time.Millisecond, ThawAfter},
+		{"too few healthy servers for a minute", few, time.Minute, BrakeReleaseDelay},
+		{"too many failed servers for 100 ms", lost, 100 * time.Millisecond, BrakeReleaseDelay},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w, b := w, b
 			w.Now = w.Now.Add(time.Minute)
-			b, _ = w.brake(b, &c.c)
+			b, _ = w.nextBrake(b, &c.c)
 			w.Now = w.Now.Add(c.lasted)
-			b, next := w.brake(b, &enough)
-			if want := w.Now.Add(c.thaws); !b.Frozen || !next.Equal(want) {
+			b, next := w.nextBrake(b, &enough)
+			if want := w.Now.Add(c.wantDelay); !b.Frozen || !next.Equal(want) {
 				t.Fatalf("after recovery: got %+v until %v, want failover stopped until %v", b, next, want)
 			}
 			w.Now = next.Add(-1)
-			if b, _ = w.brake(b, &enough); !b.Frozen {
+			if b, _ = w.nextBrake(b, &enough); !b.Frozen {
 				t.Fatalf("just before the end of the delay: got %+v, want failover stopped", b)
 			}
 			w.Now = next
-			if b, _ = w.brake(b, &enough); b.Frozen {
-				t.Fatalf("%v after recovery: got %+v, want failover allowed", c.thaws, b)
+			if b, _ = w.nextBrake(b, &enough); b.Frozen {
+				t.Fatalf("%v after recovery: got %+v, want failover allowed", c.wantDelay, b)
 			}
 		})
 	}
@@ -55,16 +55,16 @@ func TestFailoverWaitsWhileOtherServersAreSuspect(t *testing.T) {
 		}
 		return all
 	}
-	failed := func(seconds ...int) (all []loss) {
+	failed := func(seconds ...int) (all []memberFailure) {
 		for _, began := range at(seconds...) {
-			all = append(all, loss{began: began})
+			all = append(all, memberFailure{failedAt: began})
 		}
 		return all
 	}
 	for _, c := range []struct {
 		name      string
 		suspected []time.Time
-		failed    []loss // the latest first
+		failed    []memberFailure // the latest first
 		maxLost   int
 		want      time.Time
 	}{
@@ -77,23 +77,23 @@ func TestFailoverWaitsWhileOtherServersAreSuspect(t *testing.T) {
 		{"too many servers have failed already", at(5), failed(9, 8), 1, time.Unix(6, 0)},
 		{"another server is suspected later than the failure", at(20), failed(9), 1, time.Unix(10, 0)},
 	} {
-		all := census{lost: c.failed, maxLost: c.maxLost}
-		if got := all.doubt(c.suspected, c.failed, DoubtFor); !got.Equal(c.want) {
+		all := memberCounts{failed: c.failed, maxFailed: c.maxLost}
+		if got := all.holdUntil(c.suspected, c.failed, SuspectHoldTime); !got.Equal(c.want) {
 			t.Errorf("%s: wait until %v, want %v", c.name, got, c.want)
 		}
 	}
 }
 
 func TestRepeatedShortFailuresCountAsOne(t *testing.T) {
-	w := World{Now: time.Unix(1000, 0), Warm: true}
-	few, enough := census{what: "servers", total: 3, healthy: 1, minHealthy: 2}, census{what: "servers", total: 3, healthy: 2, minHealthy: 2}
-	b, _ := w.brake(Brake{}, &enough)
+	w := ControllerState{Now: time.Unix(1000, 0), WarmedUp: true}
+	few, enough := memberCounts{memberKind: "servers", total: 3, healthy: 1, minHealthy: 2}, memberCounts{memberKind: "servers", total: 3, healthy: 2, minHealthy: 2}
+	b, _ := w.nextBrake(Brake{}, &enough)
 	var next time.Time
 	for range 8 {
 		w.Now = w.Now.Add(500 * time.Millisecond)
-		b, _ = w.brake(b, &few)
+		b, _ = w.nextBrake(b, &few)
 		w.Now = w.Now.Add(500 * time.Millisecond)
-		b, next = w.brake(b, &enough)
+		b, next = w.nextBrake(b, &enough)
 	}
 	if want := w.Now.Add(7500 * time.Millisecond); !next.Equal(want) {
 		t.Fatalf("failover is stopped until %v, want %v: the delay counts all short outages together", next, want)

@@ -21,33 +21,33 @@ func TestClientIsOfflineOnlyAfterFullLease(t *testing.T) {
 		}
 		p := verdict.ClientPolicy{
 			MissesUntilLate: rapid.IntRange(0, 3).Draw(t, "late"), MissesUntilOffline: rapid.IntRange(0, 3).Draw(t, "offline"),
-			Grace: time.Duration(rapid.IntRange(0, 10).Draw(t, "grace")) * time.Second,
+			GracePeriod: time.Duration(rapid.IntRange(0, 10).Draw(t, "grace")) * time.Second,
 		}
-		s := verdict.Session{
-			LastBeat: epoch.Add(-time.Duration(rapid.IntRange(0, 60).Draw(t, "beat")) * time.Second),
-			Interval: time.Duration(rapid.IntRange(0, 20).Draw(t, "interval")) * time.Second,
-			Goodbye:  rarely(t, "goodbye"), ServerLost: at("lost"), Failover: rarely(t, "failover"), FailoverEnded: at("ended"),
+		s := verdict.ClientEvidence{
+			LastHeartbeatAt:  epoch.Add(-time.Duration(rapid.IntRange(0, 60).Draw(t, "beat")) * time.Second),
+			Interval:         time.Duration(rapid.IntRange(0, 20).Draw(t, "interval")) * time.Second,
+			ClosedGracefully: drawRareBool(t, "goodbye"), ServerFailedAt: at("lost"), InFailover: drawRareBool(t, "failover"), FailoverEndedAt: at("ended"),
 		}
-		brake := verdict.Brake{Frozen: rarely(t, "frozen"), Since: at("thawed")}
+		brake := verdict.Brake{Frozen: drawRareBool(t, "frozen"), Since: at("thawed")}
 		now := epoch
-		v, next := verdict.Client(now, p, s, brake)
+		v, next := verdict.JudgeClient(now, p, s, brake)
 
-		if v.State == verdict.Offline && !s.Goodbye {
-			fair := []time.Time{s.LastBeat}
-			if !s.ServerLost.IsZero() {
-				fair = []time.Time{s.ServerLost, s.FailoverEnded, brake.Since}
-				if brake.Frozen || s.Failover {
+		if v.State == verdict.Offline && !s.ClosedGracefully {
+			fair := []time.Time{s.LastHeartbeatAt}
+			if !s.ServerFailedAt.IsZero() {
+				fair = []time.Time{s.ServerFailedAt, s.FailoverEndedAt, brake.Since}
+				if brake.Frozen || s.InFailover {
 					t.Fatalf("got Offline while failover is stopped, or the client is moving: %+v", v)
 				}
 			}
 			for _, f := range fair {
-				if now.Sub(f) < p.Lease(s.Interval) {
-					t.Fatalf("got Offline %v after %v, want at least the lease of %v", now.Sub(f), f, p.Lease(s.Interval))
+				if now.Sub(f) < p.LeaseDuration(s.Interval) {
+					t.Fatalf("got Offline %v after %v, want at least the lease of %v", now.Sub(f), f, p.LeaseDuration(s.Interval))
 				}
 			}
 		}
 		if next.IsZero() {
-			if later, _ := verdict.Client(now.Add(24*time.Hour), p, s, brake); later.State != v.State {
+			if later, _ := verdict.JudgeClient(now.Add(24*time.Hour), p, s, brake); later.State != v.State {
 				t.Fatalf("%s becomes %s within a day, but Next is zero", v.State, later.State)
 			}
 			return
@@ -55,10 +55,10 @@ func TestClientIsOfflineOnlyAfterFullLease(t *testing.T) {
 		if !next.After(now) {
 			t.Fatalf("Next is %v, want later than now, %v", next, now)
 		}
-		if before, _ := verdict.Client(next.Add(-1), p, s, brake); before.State != v.State {
+		if before, _ := verdict.JudgeClient(next.Add(-1), p, s, brake); before.State != v.State {
 			t.Fatalf("%s becomes %s before Next", v.State, before.State)
 		}
-		if after, _ := verdict.Client(next, p, s, brake); after.State == v.State {
+		if after, _ := verdict.JudgeClient(next, p, s, brake); after.State == v.State {
 			t.Fatalf("the state is still %s at Next", v.State)
 		}
 	})

@@ -17,38 +17,38 @@ type watchedService struct {
 }
 
 func newWatchedService() *watchedService {
-	s := &watchedService{now: epoch, evidence: verdict.ServerEvidence{Name: "shop/web-0", Incarnation: "uid", Node: "node-0", Service: true}}
+	s := &watchedService{now: epoch, evidence: verdict.ServerEvidence{Name: "shop/web-0", Incarnation: "uid", Node: "node-0", IsService: true}}
 	for _, zone := range []string{"a", "b", "c"} {
 		o := verdict.Observer{Name: "node-" + zone, Zone: zone}
-		s.evidence.Assigned = append(s.evidence.Assigned, o)
-		s.evidence.Observations = append(s.evidence.Observations, verdict.Observation{Observer: o, Healthy: true, Online: true, Answered: true})
+		s.evidence.AssignedObservers = append(s.evidence.AssignedObservers, o)
+		s.evidence.Observations = append(s.evidence.Observations, verdict.Observation{Observer: o, Healthy: true, Online: true, HasAnswered: true})
 	}
-	s.reports(wire.ProbeOK, wire.ProbeOK, wire.ProbeOK)
+	s.setResults(wire.ProbeOK, wire.ProbeOK, wire.ProbeOK)
 	return s
 }
 
-// reports sets what each observer reports now.
-func (s *watchedService) reports(bands ...wire.ProbeResult) {
-	for i, band := range bands {
-		if o := &s.evidence.Observations[i]; o.Band != string(band) {
-			o.Band, o.Seen = string(band), s.now
+// setResults sets the probe result of each observer, and judges the service.
+func (s *watchedService) setResults(results ...wire.ProbeResult) {
+	for i, result := range results {
+		if o := &s.evidence.Observations[i]; o.Result != string(result) {
+			o.Result, o.FirstSeenAt = string(result), s.now
 		}
 	}
-	s.after(0)
+	s.advance(0)
 }
 
-func (s *watchedService) after(d time.Duration) {
+func (s *watchedService) advance(d time.Duration) {
 	s.now = s.now.Add(d)
 	last := map[string]verdict.Verdict{s.evidence.Name: s.Verdict}
-	s.Verdict = verdict.Servers(verdict.World{Now: s.now, Warm: true}, verdict.ServerPolicy{}, []verdict.ServerEvidence{s.evidence}, last, verdict.Brake{}).Verdicts[s.evidence.Name]
+	s.Verdict = verdict.JudgeServers(verdict.ControllerState{Now: s.now, WarmedUp: true}, verdict.ServerPolicy{}, []verdict.ServerEvidence{s.evidence}, last, verdict.Brake{}).Verdicts[s.evidence.Name]
 }
 
-// stalls lets the service stand still. Observers notice it after HungAfter.
-func (s *watchedService) stalls(d time.Duration) {
-	s.after(verdict.HungAfter)
-	s.reports(wire.ProbeHung, wire.ProbeHung, wire.ProbeHung)
-	s.after(d - verdict.HungAfter)
-	s.reports(wire.ProbeOK, wire.ProbeOK, wire.ProbeOK)
+// stallFor stalls the service for d. Observers notice the stall after HungAfter.
+func (s *watchedService) stallFor(d time.Duration) {
+	s.advance(verdict.HungAfter)
+	s.setResults(wire.ProbeHung, wire.ProbeHung, wire.ProbeHung)
+	s.advance(d - verdict.HungAfter)
+	s.setResults(wire.ProbeOK, wire.ProbeOK, wire.ProbeOK)
 }
 
 func TestAServerIsStalledWhileMostObserversGetNoAnswer(t *testing.T) {
@@ -65,24 +65,24 @@ func TestAServerIsStalledWhileMostObserversGetNoAnswer(t *testing.T) {
 		{[]wire.ProbeResult{slow, hung, hung}, 50 * time.Second}, // one observer has got an answer
 		{[]wire.ProbeResult{ok, ok, hung}, 0},
 	} {
-		s.after(10 * time.Second)
-		s.reports(step.bands...)
+		s.advance(10 * time.Second)
+		s.setResults(step.bands...)
 		want := time.Time{}
 		if step.stalled > 0 {
 			want = epoch.Add(step.stalled)
 		}
-		if s.State != verdict.Overloaded || !s.Stalled.Equal(want) {
-			t.Errorf("step %d: %s, stalled since %v; want Overloaded, since %v", i, s.State, s.Stalled, want)
+		if s.State != verdict.Overloaded || !s.StalledSince.Equal(want) {
+			t.Errorf("step %d: %s, stalled since %v; want Overloaded, since %v", i, s.State, s.StalledSince, want)
 		}
 	}
 }
 
 func TestTheLengthOfAPauseIsMeasured(t *testing.T) {
 	s := newWatchedService()
-	if s.stalls(8 * time.Second); s.LongestPause != 8*time.Second {
+	if s.stallFor(8 * time.Second); s.LongestPause != 8*time.Second {
 		t.Errorf("got %v, want 8s", s.LongestPause)
 	}
-	s.reports(wire.ProbeRefused, wire.ProbeRefused, wire.ProbeRefused)
+	s.setResults(wire.ProbeRefused, wire.ProbeRefused, wire.ProbeRefused)
 	if s.LongestPause != 0 {
 		t.Errorf("the process has ended, and the pause is still %v", s.LongestPause)
 	}
@@ -102,15 +102,15 @@ func TestOnlyLongFailuresOfAServiceKeepItOutOfService(t *testing.T) {
 	} {
 		s := newWatchedService()
 		for range 20 {
-			if s.after(time.Minute - c.stall); c.withNode {
-				s.evidence.NodeStalls = []time.Time{s.now}
+			if s.advance(time.Minute - c.stall); c.withNode {
+				s.evidence.NodeStallTimes = []time.Time{s.now}
 			}
-			s.stalls(c.stall)
-			if s.after(time.Second); strings.Contains(s.Message, "the cause is probably the node") != c.withNode {
+			s.stallFor(c.stall)
+			if s.advance(time.Second); strings.Contains(s.Message, "the cause is probably the node") != c.withNode {
 				t.Fatalf("%s: the message is %q", c.name, s.Message)
 			}
 		}
-		if suppressed := !s.Suppressed.IsZero(); suppressed != c.suppressed {
+		if suppressed := !s.SuppressedUntil.IsZero(); suppressed != c.suppressed {
 			t.Errorf("%s, once a minute: suppressed is %t, with the penalty %.0f", c.name, suppressed, s.Penalty)
 		}
 	}
@@ -134,11 +134,11 @@ func TestTheExpectedPauseIsLearnedWithinABound(t *testing.T) {
 	} {
 		now = now.Add(step.later)
 		expected = expected.Merge(now, verdict.ExpectedPause{}).Learn(now, step.pause)
-		if got := expected.For(verdict.Verdict{}); got != step.want {
+		if got := expected.StallTimeout(verdict.Verdict{}); got != step.want {
 			t.Errorf("%s: got %v, want %v", step.name, got, step.want)
 		}
 	}
-	if got := (verdict.ExpectedPause{}).For(verdict.Verdict{StalledWithNode: true}); got != 8*second {
+	if got := (verdict.ExpectedPause{}).StallTimeout(verdict.Verdict{StalledWithNode: true}); got != 8*second {
 		t.Errorf("together with its node: got %v, want 8s", got)
 	}
 }

@@ -9,7 +9,7 @@ import (
 
 // Servers that fail again and again stay out of service for some time. The method is the one that BGP
 // uses for routes (RFC 2439): each failure adds a penalty, and the sum of the penalties decays. A
-// server whose sum reaches FlapSuppress is suppressed until the sum is down to FlapReuse.
+// server whose sum reaches FlapSuppressThreshold is suppressed until the sum is down to FlapReuseThreshold.
 //
 // The values are from table 1 of RFC 7196, which also recommends a limit of at least 6,000.
 //
@@ -18,93 +18,91 @@ import (
 const (
 	// FlapPenalty is added for each failure of a server.
 	FlapPenalty = 1000
-	// FlapSuppress is the sum from which a server stays out of service although it answers.
-	FlapSuppress = 6000
-	// FlapReuse is the sum at which a suppressed server can be back in service.
-	FlapReuse = 750
-	// FlapHalfLife is the time in which the sum halves.
+	// FlapSuppressThreshold is the penalty from which a server stays out of service although it answers.
+	FlapSuppressThreshold = 6000
+	// FlapReuseThreshold is the penalty at which a suppressed server can be back in service.
+	FlapReuseThreshold = 750
+	// FlapHalfLife is the time in which a server's penalty halves.
 	FlapHalfLife = 15 * time.Minute
-	// FlapCeiling is the largest sum. It decays to FlapReuse in an hour, so no server stays out longer.
-	FlapCeiling = FlapReuse << 4
+	// MaxFlapPenalty decays to FlapReuseThreshold in an hour, so no server stays out of service longer.
+	MaxFlapPenalty = FlapReuseThreshold << 4
 )
 
-// flap updates the penalties of a server, and explains them in the message. was is the state in the
-// last judgement, or Held if that is set.
+// updateFlapPenalty updates the penalty of a server, and explains it in the message. prevState is the State
+// in the last judgement, or its ExemptedState if that is set.
 //
-// Penalties belong to a pod. They stay when its process restarts, because a process that crashes
-// again and again fails too often as well. A new pod starts without penalties, because it may be
-// fixed.
+// Penalties belong to a pod. They stay when its process restarts, because a process that crashes again and
+// again fails too often as well. A new pod starts without penalties, because it may be fixed.
 //
-// A controller that has just started uses the penalties that the previous leader stored. If the
-// server has failed at that moment, the stored penalties may already include this failure, so flap
-// adds none.
+// A controller that has just started uses the penalties that the previous leader stored. If the server has
+// failed at that moment, the stored penalties may already include this failure, so none is added.
 //
-// An Overloaded service may only pause, which costs its clients little. Its penalty is added once the
-// failure has lasted for MaxPause, and never if its node is the cause.
-func (v *Verdict) flap(w World, was State, last Verdict, e *ServerEvidence) {
-	now, past := w.Now, e.Past
-	if !w.Warm && !past.At.IsZero() {
-		last.Incarnation, last.Penalty, last.PenaltyAt, last.Suppressed = past.Incarnation, past.Penalty, past.At, past.Suppressed
-		was = v.State
+// An Overloaded service may only pause, which costs its clients little. Its penalty is added once the failure
+// has lasted for MaxExpectedPause, and never if its node is the cause.
+func (v *Verdict) updateFlapPenalty(w ControllerState, prevState State, last Verdict, e *ServerEvidence) {
+	now, stored := w.Now, e.StoredPenalty
+	if !w.WarmedUp && !stored.PenaltyAt.IsZero() {
+		last.Incarnation, last.Penalty, last.PenaltyAt, last.SuppressedUntil = stored.Incarnation, stored.Penalty, stored.PenaltyAt, stored.SuppressedUntil
+		prevState = v.State
 	}
-	if pod(v.Incarnation) == pod(last.Incarnation) || last.Incarnation == "" {
-		v.Penalty, v.PenaltyAt, v.Suppressed = last.Penalty, last.PenaltyAt, last.Suppressed
+	if podUID(v.Incarnation) == podUID(last.Incarnation) || last.Incarnation == "" {
+		v.Penalty, v.PenaltyAt, v.SuppressedUntil = last.Penalty, last.PenaltyAt, last.SuppressedUntil
 	}
-	unpaid := v.State.Bad() && last.Excused
-	if v.State.Bad() && !was.Bad() {
-		v.Penalty, v.PenaltyAt, unpaid = decayed(v.Penalty, now.Sub(v.PenaltyAt)), now, true
+	penaltyPending := v.State.IsFailed() && last.PenaltyDeferred
+	if v.State.IsFailed() && !prevState.IsFailed() {
+		v.Penalty, v.PenaltyAt, penaltyPending = decayedPenalty(v.Penalty, now.Sub(v.PenaltyAt)), now, true
 	}
-	v.Excused = unpaid && e.Service && v.State == Overloaded &&
-		(now.Sub(v.PenaltyAt) < MaxPause || v.Reason == ReasonRecovering || v.StalledWithNode)
-	if unpaid && !v.Excused {
-		v.Penalty = min(v.Penalty+FlapPenalty, FlapCeiling)
-		if v.Penalty >= FlapSuppress || !v.Suppressed.IsZero() {
-			v.Suppressed = now.Add(untilReuse(v.Penalty))
+	v.PenaltyDeferred = penaltyPending && e.IsService && v.State == Overloaded &&
+		(now.Sub(v.PenaltyAt) < MaxExpectedPause || v.Reason == ReasonRecovering || v.StalledWithNode)
+	if penaltyPending && !v.PenaltyDeferred {
+		v.Penalty = min(v.Penalty+FlapPenalty, MaxFlapPenalty)
+		if v.Penalty >= FlapSuppressThreshold || !v.SuppressedUntil.IsZero() {
+			v.SuppressedUntil = now.Add(timeUntilReuse(v.Penalty))
 		}
 	}
-	if v.Suppressed.IsZero() {
+	if v.SuppressedUntil.IsZero() {
 		return
 	}
-	if !now.Before(v.Suppressed) {
-		v.Suppressed = time.Time{}
+	if !now.Before(v.SuppressedUntil) {
+		v.SuppressedUntil = time.Time{}
 		return
 	}
 	if v.State == Alive {
 		v.Reason = ReasonFlapping
 	}
 	v.Message += fmt.Sprintf(". It fails too often. If it is out of service, it stays out until %s, unless it is needed. A new pod in its place can serve at once",
-		v.Suppressed.UTC().Format("15:04:05 MST"))
+		v.SuppressedUntil.UTC().Format("15:04:05 MST"))
 }
 
-// excusedUntil returns when the present failure stops counting as a short pause. Zero: there is no such
+// penaltyDeferredUntil returns when the present failure stops counting as a short pause. Zero: there is no such
 // time after now.
-func (v *Verdict) excusedUntil(now time.Time) time.Time {
-	if until := v.PenaltyAt.Add(MaxPause); v.Excused && until.After(now) {
+func (v *Verdict) penaltyDeferredUntil(now time.Time) time.Time {
+	if until := v.PenaltyAt.Add(MaxExpectedPause); v.PenaltyDeferred && until.After(now) {
 		return until
 	}
 	return time.Time{}
 }
 
-// Spent returns true if the penalty has decayed so far that the controller can forget it.
-func (v Verdict) Spent(now time.Time) bool {
-	return decayed(v.Penalty, now.Sub(v.PenaltyAt)) < FlapPenalty/10
+// PenaltyExpired reports whether the penalty has decayed so far that the controller can forget it.
+func (v Verdict) PenaltyExpired(now time.Time) bool {
+	return decayedPenalty(v.Penalty, now.Sub(v.PenaltyAt)) < FlapPenalty/10
 }
 
-// decayed returns what is left of a penalty after some time.
-func decayed(penalty float64, after time.Duration) float64 {
+// decayedPenalty returns what is left of a penalty after some time.
+func decayedPenalty(penalty float64, after time.Duration) float64 {
 	if penalty == 0 {
 		return 0
 	}
 	return penalty * math.Exp2(-float64(max(after, 0))/float64(FlapHalfLife))
 }
 
-// untilReuse returns how long a penalty takes to decay to FlapReuse.
-func untilReuse(penalty float64) time.Duration {
-	return time.Duration(math.Log2(penalty/FlapReuse) * float64(FlapHalfLife)).Round(time.Second)
+// timeUntilReuse returns how long a penalty takes to decay to FlapReuseThreshold.
+func timeUntilReuse(penalty float64) time.Duration {
+	return time.Duration(math.Log2(penalty/FlapReuseThreshold) * float64(FlapHalfLife)).Round(time.Second)
 }
 
-// pod returns the UID of the pod from an incarnation, which is "<pod UID>.<start>".
-func pod(incarnation string) string {
+// podUID returns the UID of the pod from an incarnation, which is "<pod UID>.<start>".
+func podUID(incarnation string) string {
 	uid, _, _ := strings.Cut(incarnation, ".")
 	return uid
 }

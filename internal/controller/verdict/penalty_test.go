@@ -16,49 +16,49 @@ func TestPenaltiesUnderRandomFailures(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		now := epoch
 		observers := []verdict.Observer{{Name: "n1", Zone: "z1"}, {Name: "n2", Zone: "z2"}, {Name: "n3", Zone: "z3"}}
-		e := verdict.ServerEvidence{Name: "s", Incarnation: "uid.1", Assigned: observers}
+		e := verdict.ServerEvidence{Name: "s", Incarnation: "uid.1", AssignedObservers: observers}
 		var last verdict.Judgement
-		seen, said := now, ""
-		judge := func(band string) verdict.Verdict {
-			if band != said {
-				seen, said = now, band
+		seen, lastResult := now, ""
+		judge := func(result string) verdict.Verdict {
+			if result != lastResult {
+				seen, lastResult = now, result
 			}
 			e.Observations = nil
 			for _, o := range observers {
-				e.Observations = append(e.Observations, verdict.Observation{Observer: o, Band: band, Seen: seen, Online: true, Healthy: true})
+				e.Observations = append(e.Observations, verdict.Observation{Observer: o, Result: result, FirstSeenAt: seen, Online: true, Healthy: true})
 			}
-			last = verdict.Servers(verdict.World{Now: now, Warm: true}, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, last.Verdicts, last.Brake)
+			last = verdict.JudgeServers(verdict.ControllerState{Now: now, WarmedUp: true}, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, last.Verdicts, last.Brake)
 			return last.Verdicts["s"]
 		}
 		judge("ok")
 		sum, at := 0.0, now
 		for range rapid.IntRange(1, 30).Draw(t, "failures") {
 			now = now.Add(time.Duration(rapid.IntRange(1, 600).Draw(t, "well")) * time.Second)
-			before := last.Verdicts["s"].Suppressed
+			before := last.Verdicts["s"].SuppressedUntil
 			v := judge(rapid.SampledFrom([]string{"hung", "refused"}).Draw(t, "band"))
 			sum = min(12000, sum*math.Pow(0.5, now.Sub(at).Minutes()/15)+1000)
 			at = now
-			left := v.Suppressed.Sub(now)
-			switch suppressed := !v.Suppressed.IsZero(); {
+			left := v.SuppressedUntil.Sub(now)
+			switch suppressed := !v.SuppressedUntil.IsZero(); {
 			case math.Abs(v.Penalty-sum) > 1e-6*sum || !v.PenaltyAt.Equal(now):
 				t.Fatalf("got a penalty of %v at %v, want %v at %v", v.Penalty, v.PenaltyAt, sum, now)
 			case suppressed != (sum >= 6000 || before.After(now)):
-				t.Fatalf("suppressed until %v with a penalty of %v, after it was suppressed until %v", v.Suppressed, sum, before)
+				t.Fatalf("suppressed until %v with a penalty of %v, after it was suppressed until %v", v.SuppressedUntil, sum, before)
 			case suppressed && (left > time.Hour || math.Abs(sum*math.Pow(0.5, left.Minutes()/15)-750) > 1):
 				t.Fatalf("suppressed for %v with a penalty of %v, want until the penalty is 750, at most an hour", left, sum)
 			}
 			judge("refused") // this continues the same failure
 			now = now.Add(time.Second)
 			judge("ok")
-			now = now.Add(verdict.DefaultRecovery)
+			now = now.Add(verdict.DefaultRecoveryPeriod)
 			if v := judge("ok"); v.State != verdict.Alive || v.Penalty != last.Verdicts["s"].Penalty || v.PenaltyAt != at {
 				t.Fatalf("after recovery: got %+v, want Alive with the same penalty", v)
 			}
 			now = now.Add(time.Second)
 		}
 		now = now.Add(time.Hour)
-		if v := judge("ok"); !v.Suppressed.IsZero() {
-			t.Fatalf("still suppressed until %v an hour after the last failure", v.Suppressed)
+		if v := judge("ok"); !v.SuppressedUntil.IsZero() {
+			t.Fatalf("still suppressed until %v an hour after the last failure", v.SuppressedUntil)
 		}
 		e.Incarnation = "another.1"
 		judge("ok")
@@ -69,39 +69,39 @@ func TestPenaltiesUnderRandomFailures(t *testing.T) {
 }
 
 func TestNewLeaderUsesStoredPenalties(t *testing.T) {
-	left := verdict.Past{Incarnation: "uid.1", Penalty: 6500, At: epoch.Add(-10 * time.Minute), Suppressed: epoch.Add(35 * time.Minute)}
+	checkpoint := verdict.PenaltyCheckpoint{Incarnation: "uid.1", Penalty: 6500, PenaltyAt: epoch.Add(-10 * time.Minute), SuppressedUntil: epoch.Add(35 * time.Minute)}
 	for _, c := range []struct {
 		name, incarnation, band string
-		past                    verdict.Past
+		stored                  verdict.PenaltyCheckpoint
 		want                    float64
 		suppressed              bool
 	}{
-		{"a healthy server keeps its penalty", "uid.2", "ok", left, 6500, true},
-		{"a failed server keeps its penalty, and this failure isn't counted twice", "uid.1", "refused", left, 6500, true},
-		{"a failed server without a record keeps its penalty", "", "refused", left, 6500, true},
-		{"a replaced pod has no penalty", "another.1", "ok", left, 0, false},
-		{"a server without a stored penalty has none", "uid.1", "ok", verdict.Past{}, 0, false},
+		{"a healthy server keeps its penalty", "uid.2", "ok", checkpoint, 6500, true},
+		{"a failed server keeps its penalty, and this failure isn't counted twice", "uid.1", "refused", checkpoint, 6500, true},
+		{"a failed server without a record keeps its penalty", "", "refused", checkpoint, 6500, true},
+		{"a replaced pod has no penalty", "another.1", "ok", checkpoint, 0, false},
+		{"a server without a stored penalty has none", "uid.1", "ok", verdict.PenaltyCheckpoint{}, 0, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			e := verdict.ServerEvidence{Name: "s", Incarnation: c.incarnation, Past: c.past, Lease: verdict.LeaseLive}
+			e := verdict.ServerEvidence{Name: "s", Incarnation: c.incarnation, StoredPenalty: c.stored, Lease: verdict.LeaseLive}
 			for i, zone := range []string{"z1", "z2", "z3"} {
 				o := verdict.Observer{Name: string(rune('a' + i)), Zone: zone}
-				e.Assigned = append(e.Assigned, o)
-				e.Observations = append(e.Observations, verdict.Observation{Observer: o, Band: c.band, Online: true, Healthy: true})
+				e.AssignedObservers = append(e.AssignedObservers, o)
+				e.Observations = append(e.Observations, verdict.Observation{Observer: o, Result: c.band, Online: true, Healthy: true})
 			}
 			var last verdict.Judgement
-			judge := func(w verdict.World) verdict.Verdict {
-				last = verdict.Servers(w, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, last.Verdicts, last.Brake)
+			judge := func(w verdict.ControllerState) verdict.Verdict {
+				last = verdict.JudgeServers(w, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, last.Verdicts, last.Brake)
 				return last.Verdicts["s"]
 			}
-			for _, w := range []verdict.World{{Now: epoch}, {Now: epoch.Add(time.Second)}, {Now: epoch.Add(3 * time.Second), Warm: true}} {
-				if v := judge(w); v.Penalty != c.want || v.Suppressed.IsZero() == c.suppressed {
-					t.Fatalf("at %v: got a penalty of %v, suppressed until %v", w.Now, v.Penalty, v.Suppressed)
+			for _, w := range []verdict.ControllerState{{Now: epoch}, {Now: epoch.Add(time.Second)}, {Now: epoch.Add(3 * time.Second), WarmedUp: true}} {
+				if v := judge(w); v.Penalty != c.want || v.SuppressedUntil.IsZero() == c.suppressed {
+					t.Fatalf("at %v: got a penalty of %v, suppressed until %v", w.Now, v.Penalty, v.SuppressedUntil)
 				}
 			}
-			// A controller that is warm ignores what another one has stored.
-			e.Past = verdict.Past{Incarnation: "uid.1", Penalty: 11000, At: epoch.Add(4 * time.Second)}
-			if v := judge(verdict.World{Now: epoch.Add(5 * time.Second), Warm: true}); v.Penalty != c.want {
+			// A controller that has warmed up ignores the checkpoint of another one.
+			e.StoredPenalty = verdict.PenaltyCheckpoint{Incarnation: "uid.1", Penalty: 11000, PenaltyAt: epoch.Add(4 * time.Second)}
+			if v := judge(verdict.ControllerState{Now: epoch.Add(5 * time.Second), WarmedUp: true}); v.Penalty != c.want {
 				t.Errorf("the stored penalty changed that of a warm controller to %v, want %v", v.Penalty, c.want)
 			}
 		})
@@ -110,7 +110,7 @@ func TestNewLeaderUsesStoredPenalties(t *testing.T) {
 
 func TestPenaltyOfOneFailureIsSpentWithinAnHour(t *testing.T) {
 	v := verdict.Verdict{Penalty: 1000, PenaltyAt: epoch}
-	if v.Spent(epoch.Add(45*time.Minute)) || !v.Spent(epoch.Add(55*time.Minute)) || !(verdict.Verdict{}).Spent(epoch) {
+	if v.PenaltyExpired(epoch.Add(45*time.Minute)) || !v.PenaltyExpired(epoch.Add(55*time.Minute)) || !(verdict.Verdict{}).PenaltyExpired(epoch) {
 		t.Error("want the penalty of one failure to be spent after 55 minutes, and not after 45")
 	}
 }

@@ -14,10 +14,10 @@ import (
 )
 
 var (
-	bands  = []string{"ok", "ok", "slow", "hung", "lossy", "unasked", "refused", "unreachable", "tomorrow's"}
-	states = []verdict.State{"", verdict.Alive, verdict.Suspect, verdict.Overloaded, verdict.Dead, verdict.Unknown}
-	said   = []string{"", "alive", "suspect", "dead", "dead", "silent", "noUDP", "agentDown", "left"}
-	others = []string{verdict.KubeletWitness, verdict.SevererWitness, verdict.ServersWitness, verdict.AgentWitness}
+	probeResults       = []string{"ok", "ok", "slow", "hung", "lossy", "unasked", "refused", "unreachable", "tomorrow's"}
+	verdictStates      = []verdict.State{"", verdict.Alive, verdict.Suspect, verdict.Overloaded, verdict.Dead, verdict.Unknown}
+	reportedNodeStates = []string{"", "alive", "suspect", "dead", "dead", "silent", "noUDP", "agentDown", "left"}
+	signalSources      = []string{verdict.KubeletSource, verdict.SevererSource, verdict.ServersSource, verdict.AgentPodSource}
 )
 
 func drawObservers(t *rapid.T, label string) []verdict.Observer {
@@ -25,7 +25,7 @@ func drawObservers(t *rapid.T, label string) []verdict.Observer {
 	zones := rapid.IntRange(1, 3).Draw(t, label+"Zones")
 	for i := range rapid.IntRange(0, 5).Draw(t, label) {
 		o := verdict.Observer{Name: fmt.Sprint("n", i), Zone: fmt.Sprint("z", rapid.IntRange(1, zones).Draw(t, "zone"))}
-		if rarely(t, "standIn") {
+		if drawRareBool(t, "standIn") {
 			o.Node = "n0"
 		}
 		l = append(l, o)
@@ -36,63 +36,65 @@ func drawObservers(t *rapid.T, label string) []verdict.Observer {
 func drawServer(t *rapid.T, name string, now time.Time) verdict.ServerEvidence {
 	e := verdict.ServerEvidence{
 		Name: name, Incarnation: rapid.SampledFrom([]string{"", "1", "1", "1", "2"}).Draw(t, "incarnation"),
-		Starting: rarely(t, "starting"), Terminating: rarely(t, "terminating"), Lingers: rapid.Bool().Draw(t, "lingers"), Paused: rarely(t, "paused"),
-		Lease:      rapid.SampledFrom([]verdict.Lease{"", verdict.LeaseLive, verdict.LeaseLive, verdict.LeaseGone}).Draw(t, "lease"),
-		NodeState:  rapid.SampledFrom(states).Draw(t, "node"),
-		LeftLate:   rapid.SampledFrom([]int{0, 0, 0, 2, 3, 40}).Draw(t, "left"),
-		LeftBroken: rapid.SampledFrom([]int{0, 0, 0, 2, 3, 40}).Draw(t, "broken"),
-		Sessions:   rapid.SampledFrom([]int{0, 100, 2000}).Draw(t, "sessions"),
-		QueueDelay: rapid.SampledFrom([]time.Duration{0, 0, 0, 100 * time.Millisecond, time.Second}).Draw(t, "queue"),
-		Assigned:   drawObservers(t, "observers"),
+		Starting: drawRareBool(t, "starting"), Terminating: drawRareBool(t, "terminating"), LongGracePeriod: rapid.Bool().Draw(t, "lingers"), Exempt: drawRareBool(t, "paused"),
+		Lease:               rapid.SampledFrom([]verdict.LeaseState{"", verdict.LeaseLive, verdict.LeaseLive, verdict.LeaseGone}).Draw(t, "lease"),
+		NodeState:           rapid.SampledFrom(verdictStates).Draw(t, "node"),
+		TimedOutClients:     rapid.SampledFrom([]int{0, 0, 0, 2, 3, 40}).Draw(t, "left"),
+		DisconnectedClients: rapid.SampledFrom([]int{0, 0, 0, 2, 3, 40}).Draw(t, "broken"),
+		Sessions:            rapid.SampledFrom([]int{0, 100, 2000}).Draw(t, "sessions"),
+		QueueDelay:          rapid.SampledFrom([]time.Duration{0, 0, 0, 100 * time.Millisecond, time.Second}).Draw(t, "queue"),
+		AssignedObservers:   drawObservers(t, "observers"),
 	}
-	if rarely(t, "past") {
-		e.Past = verdict.Past{
-			Incarnation: "1", Penalty: 7000, At: now.Add(-time.Minute),
-			Suppressed: now.Add(time.Duration(rapid.IntRange(-10, 10).Draw(t, "suppressed")) * time.Minute),
+	if drawRareBool(t, "past") {
+		e.StoredPenalty = verdict.PenaltyCheckpoint{
+			Incarnation: "1", Penalty: 7000, PenaltyAt: now.Add(-time.Minute),
+			SuppressedUntil: now.Add(time.Duration(rapid.IntRange(-10, 10).Draw(t, "suppressed")) * time.Minute),
 		}
 	}
-	e.Kernel = verdict.Kernel{
-		Band:   rapid.SampledFrom([]string{"", "ok", "ok", "queueFull", "unread", "closed", "blind", "busy"}).Draw(t, "kernel"),
-		Strain: rapid.SampledFrom([]string{"", "", "", "throttled", "memory"}).Draw(t, "strain"),
-		Online: !rarely(t, "severerOffline"), Healthy: !rarely(t, "severerUnwell"), Booted: drawBoot(t, now),
+	e.Kernel = verdict.KernelObservation{
+		Result:   rapid.SampledFrom([]string{"", "ok", "ok", "queueFull", "unread", "closed", "blind", "busy"}).Draw(t, "kernel"),
+		Pressure: rapid.SampledFrom([]string{"", "", "", "throttled", "memory"}).Draw(t, "strain"),
+		Online:   !drawRareBool(t, "severerOffline"), Healthy: !drawRareBool(t, "severerUnwell"), ObserverStartedAt: drawStartTime(t, now),
 	}
-	for _, o := range append(slices.Clone(e.Assigned), verdict.Observer{Name: "stranger", Zone: "z9"}) {
-		if rarely(t, "mute") {
+	for _, o := range append(slices.Clone(e.AssignedObservers), verdict.Observer{Name: "stranger", Zone: "z9"}) {
+		if drawRareBool(t, "mute") {
 			continue
 		}
 		e.Observations = append(e.Observations, verdict.Observation{
-			Observer: o, Band: rapid.SampledFrom(bands).Draw(t, "band"),
-			Seen:        now.Add(-time.Duration(rapid.IntRange(0, 8000).Draw(t, "ago")) * time.Millisecond),
+			Observer: o, Result: rapid.SampledFrom(probeResults).Draw(t, "band"),
+			FirstSeenAt: now.Add(-time.Duration(rapid.IntRange(0, 8000).Draw(t, "ago")) * time.Millisecond),
 			Incarnation: rapid.SampledFrom([]string{"", "1", "1", "1", "2"}).Draw(t, "spokenTo"),
-			Healthy:     !rarely(t, "unwell"), Online: !rarely(t, "offline"), Booted: drawBoot(t, now),
-			Answer: rapid.SampledFrom([]time.Duration{0, 0, time.Millisecond, 300 * time.Millisecond, time.Second}).Draw(t, "answer"),
+			Healthy:     !drawRareBool(t, "unwell"), Online: !drawRareBool(t, "offline"), ObserverStartedAt: drawStartTime(t, now),
+			AnswerTime: rapid.SampledFrom([]time.Duration{0, 0, time.Millisecond, 300 * time.Millisecond, time.Second}).Draw(t, "answer"),
 		})
 	}
 	return e
 }
 
-// drawBoot returns when an observer or reporter started. For most of them, that is long ago.
-func drawBoot(t *rapid.T, now time.Time) time.Time {
-	if !rarely(t, "young") {
+// drawStartTime returns when an observer or reporter started. For most of them, that is long ago.
+func drawStartTime(t *rapid.T, now time.Time) time.Time {
+	if !drawRareBool(t, "young") {
 		return time.Time{}
 	}
 	return now.Add(-time.Duration(rapid.IntRange(0, 6000).Draw(t, "boot")) * time.Millisecond)
 }
 
-func grown(now, booted time.Time) bool { return booted.IsZero() || now.Sub(booted) >= 3*time.Second }
+func isWarmedUp(now, booted time.Time) bool {
+	return booted.IsZero() || now.Sub(booted) >= 3*time.Second
+}
 
-func drawWorld(t *rapid.T, now time.Time) verdict.World {
-	w := verdict.World{Now: now, Warm: !rarely(t, "cold"), Paused: rarely(t, "stop")}
+func drawControllerState(t *rapid.T, now time.Time) verdict.ControllerState {
+	w := verdict.ControllerState{Now: now, WarmedUp: !drawRareBool(t, "cold"), Paused: drawRareBool(t, "stop")}
 	switch rapid.IntRange(0, 9).Draw(t, "store") {
 	case 0:
-		w.StoreAway = time.Duration(rapid.IntRange(1, 20000).Draw(t, "away")) * time.Millisecond
+		w.StoreUnavailableFor = time.Duration(rapid.IntRange(1, 20000).Draw(t, "away")) * time.Millisecond
 	case 1:
-		w.StoreBack = now.Add(-time.Duration(rapid.IntRange(0, 9000).Draw(t, "back")) * time.Millisecond)
+		w.StoreRecoveredAt = now.Add(-time.Duration(rapid.IntRange(0, 9000).Draw(t, "back")) * time.Millisecond)
 	}
 	return w
 }
 
-func rarely(t *rapid.T, label string) bool { return rapid.IntRange(0, 9).Draw(t, label) == 0 }
+func drawRareBool(t *rapid.T, label string) bool { return rapid.IntRange(0, 9).Draw(t, label) == 0 }
 
 // TestServersUnderRandomEvidence judges random evidence again and again. Each judgement gets the results
 // of the one before.
@@ -103,38 +105,38 @@ func TestServersUnderRandomEvidence(t *testing.T) {
 		policy := verdict.ServerPolicy{}
 		for range rapid.IntRange(1, 6).Draw(t, "steps") {
 			now = now.Add(time.Duration(rapid.IntRange(0, 12000).Draw(t, "later")) * time.Millisecond)
-			w := drawWorld(t, now)
+			w := drawControllerState(t, now)
 			var ev []verdict.ServerEvidence
 			for i := range rapid.IntRange(0, 8).Draw(t, "servers") {
 				ev = append(ev, drawServer(t, fmt.Sprint("s", i), now))
 			}
-			j := verdict.Servers(w, policy, ev, last.Verdicts, last.Brake)
+			j := verdict.JudgeServers(w, policy, ev, last.Verdicts, last.Brake)
 			checkServers(t, w, ev, last, j)
 
-			again := verdict.Servers(w, policy, ev, j.Verdicts, j.Brake)
+			again := verdict.JudgeServers(w, policy, ev, j.Verdicts, j.Brake)
 			if d := cmp.Diff(j, again); d != "" {
 				t.Fatalf("judging again at the same moment changes the judgement:\n%s", d)
 			}
 			slices.Reverse(ev)
-			turned := verdict.Servers(w, policy, ev, maps.Clone(last.Verdicts), last.Brake)
+			turned := verdict.JudgeServers(w, policy, ev, maps.Clone(last.Verdicts), last.Brake)
 			if d := cmp.Diff(j, turned); d != "" {
 				t.Fatalf("the order of the evidence changes the judgement:\n%s", d)
 			}
-			checkNext(t, w.Now, j.Next, func(at time.Time) verdict.Judgement {
+			checkRecheckTime(t, w.Now, j.RecheckAt, func(at time.Time) verdict.Judgement {
 				later := w
 				later.Now = at
-				if w.StoreAway > 0 {
-					later.StoreAway += at.Sub(now)
+				if w.StoreUnavailableFor > 0 {
+					later.StoreUnavailableFor += at.Sub(now)
 				}
-				return verdict.Servers(later, policy, ev, j.Verdicts, j.Brake)
+				return verdict.JudgeServers(later, policy, ev, j.Verdicts, j.Brake)
 			}, j)
 			last = j
 		}
 	})
 }
 
-// checkNext checks that time alone doesn't change the judgement before Next.
-func checkNext(t *rapid.T, now, next time.Time, judge func(time.Time) verdict.Judgement, j verdict.Judgement) {
+// checkRecheckTime checks that time alone doesn't change the judgement before RecheckAt.
+func checkRecheckTime(t *rapid.T, now, next time.Time, judge func(time.Time) verdict.Judgement, j verdict.Judgement) {
 	if !next.IsZero() && !next.After(now) {
 		t.Fatalf("Next is %v, want later than now, %v", next, now)
 	}
@@ -150,43 +152,43 @@ func checkNext(t *rapid.T, now, next time.Time, judge func(time.Time) verdict.Ju
 	}
 }
 
-func checkServers(t *rapid.T, w verdict.World, ev []verdict.ServerEvidence, last, j verdict.Judgement) {
+func checkServers(t *rapid.T, w verdict.ControllerState, ev []verdict.ServerEvidence, last, j verdict.Judgement) {
 	lost, total, healthy := 0, 0, 0
 	for _, e := range ev {
 		v, was := j.Verdicts[e.Name], last.Verdicts[e.Name]
-		exempt := e.Starting || e.Terminating && !e.Lingers || e.Paused
+		exempt := e.Starting || e.Terminating && !e.LongGracePeriod || e.Exempt
 		switch {
-		case v.Proven && !v.State.Bad():
+		case v.Proven && !v.State.IsFailed():
 			t.Fatalf("%s is %s, but Proven, which only a failed server can be", e.Name, v.State)
-		case v.State.Bad() && exempt:
+		case v.State.IsFailed() && exempt:
 			t.Fatalf("%s is %s, though it is starting, terminating or paused", e.Name, v.State)
-		case v.State.Bad() && !v.Proven && !was.State.Bad() && !was.Held.Bad():
+		case v.State.IsFailed() && !v.Proven && !was.State.IsFailed() && !was.ExemptedState.IsFailed():
 			t.Fatalf("%s became %s without a proof", e.Name, v.State)
 		case v.Proven:
-			twoWitnesses(t, w, e, v, ev)
-		case (was.State.Bad() || !was.Failed.IsZero()) && v.State == verdict.Alive && countReports(w.Now, e, "ok", "unasked") < len(e.Assigned)/2+1:
+			checkTwoSources(t, w, e, v, ev)
+		case (was.State.IsFailed() || !was.FailedAt.IsZero()) && v.State == verdict.Alive && countReports(w.Now, e, "ok", "unasked") < len(e.AssignedObservers)/2+1:
 			t.Fatalf("%s recovered without a majority", e.Name)
 		}
-		if v.State.Bad() || v.State == verdict.Suspect {
-			if v.Detected.IsZero() || v.Detected.After(w.Now) {
-				t.Fatalf("%s is %s, detected at %v", e.Name, v.State, v.Detected)
+		if v.State.IsFailed() || v.State == verdict.Suspect {
+			if v.DetectedAt.IsZero() || v.DetectedAt.After(w.Now) {
+				t.Fatalf("%s is %s, detected at %v", e.Name, v.State, v.DetectedAt)
 			}
 		}
 		if v.Message == "" || v.Reason == "" || v.Since.IsZero() || v.Since.After(w.Now) {
 			t.Fatalf("%s: incomplete verdict %+v", e.Name, v)
 		}
-		if e.Starting || e.Terminating && !v.State.Bad() {
+		if e.Starting || e.Terminating && !v.State.IsFailed() {
 			continue
 		}
 		total++
-		if v.State.Bad() || v.Held.Bad() {
+		if v.State.IsFailed() || v.ExemptedState.IsFailed() {
 			lost++
 		}
-		if v.State == verdict.Alive || v.State == verdict.Suspect && v.Held == "" || v.Reason == verdict.ReasonUnasked {
+		if v.State == verdict.Alive || v.State == verdict.Suspect && v.ExemptedState == "" || v.Reason == verdict.ReasonCannotProbe {
 			healthy++ // an upper limit, because some of these aren't healthy
 		}
 	}
-	sure := w.Warm && !w.Paused && w.StoreAway < verdict.StoreAwayLimit
+	sure := w.WarmedUp && !w.Paused && w.StoreUnavailableFor < verdict.StoreOutageLimit
 	if !sure && !j.Brake.Frozen {
 		t.Fatalf("failover isn't stopped while the controller is starting, paused or without etcd: %+v", w)
 	}
@@ -201,78 +203,81 @@ func checkServers(t *rapid.T, w verdict.World, ev []verdict.ServerEvidence, last
 	}
 }
 
-// countReports returns how many assigned observers have a report that counts, with one of these bands.
-func countReports(now time.Time, e verdict.ServerEvidence, bands ...string) int {
-	return len(speakers(now, e, bands...))
+// countReports returns how many assigned observers have a usable report with one of these results.
+func countReports(now time.Time, e verdict.ServerEvidence, results ...string) int {
+	return len(observersReporting(now, e, results...))
 }
 
-func speakers(now time.Time, e verdict.ServerEvidence, bands ...string) (l []verdict.Observer) {
+func observersReporting(now time.Time, e verdict.ServerEvidence, results ...string) (l []verdict.Observer) {
 	for _, o := range e.Observations {
 		current := o.Incarnation == "" || e.Incarnation == "" || o.Incarnation == e.Incarnation
-		if o.Online && o.Healthy && grown(now, o.Booted) && current && slices.Contains(bands, o.Band) && slices.Contains(e.Assigned, o.Observer) {
+		if o.Online && o.Healthy && isWarmedUp(now, o.ObserverStartedAt) && current && slices.Contains(results, o.Result) && slices.Contains(e.AssignedObservers, o.Observer) {
 			l = append(l, o.Observer)
 		}
 	}
 	return l
 }
 
-// twoWitnesses checks that a proven failure has enough evidence: a majority of observers in two failure
-// domains, or one observer and another kind of evidence. It is a simple version of the rules in proven.
-func twoWitnesses(t *rapid.T, w verdict.World, e verdict.ServerEvidence, v verdict.Verdict, all []verdict.ServerEvidence) {
+// checkTwoSources checks that a proven failure has enough evidence: a majority of observers in two failure
+// domains, or one observer and another kind of evidence. It is a simple version of the rules in
+// tryProveFailure.
+func checkTwoSources(t *rapid.T, w verdict.ControllerState, e verdict.ServerEvidence, v verdict.Verdict, all []verdict.ServerEvidence) {
 	now := w.Now
-	accusers := speakers(now, e, "refused", "unreachable")
+	reporters := observersReporting(now, e, "refused", "unreachable")
 	if v.State == verdict.Overloaded {
-		accusers = speakers(now, e, "slow", "hung")
+		reporters = observersReporting(now, e, "slow", "hung")
 	}
 	zones, assigned := map[string]bool{}, map[string]bool{}
-	for _, o := range e.Assigned {
+	for _, o := range e.AssignedObservers {
 		assigned[o.Zone] = true
 	}
-	for _, o := range accusers {
+	for _, o := range reporters {
 		if len(assigned) > 1 {
 			zones[o.Zone] = true
 		} else {
 			machine := o.Node
-			if o.Agent() {
+			if o.IsAgent() {
 				machine = o.Name
 			}
 			zones[machine] = true
 		}
 	}
-	majority := 2*len(accusers) > len(e.Assigned)
-	storeWell := w.StoreAway < verdict.StoreAwayLimit && (w.StoreBack.IsZero() || w.Now.Sub(w.StoreBack) >= verdict.StoreAwayLimit)
-	leaseGone := e.Lease == verdict.LeaseGone && storeWell
+	majority := 2*len(reporters) > len(e.AssignedObservers)
+	storeTrusted := w.StoreUnavailableFor < verdict.StoreOutageLimit && (w.StoreRecoveredAt.IsZero() || w.Now.Sub(w.StoreRecoveredAt) >= verdict.StoreOutageLimit)
+	leaseGone := e.Lease == verdict.LeaseGone && storeTrusted
 	other := leaseGone || e.NodeState == verdict.Dead
 	if v.Reason == verdict.ReasonRefused {
-		other = other || e.LeftBroken >= 3
+		other = other || e.DisconnectedClients >= 3
 	}
 	if v.State == verdict.Overloaded {
-		other = leaseGone || e.QueueDelay > verdict.DefaultAnswerTime || e.LeftLate >= 3 || kernelSays(now, e, all)
+		other = leaseGone || e.QueueDelay > verdict.DefaultAnswerTime || e.TimedOutClients >= 3 || kernelConfirms(now, e, all)
 	}
-	two := majority && len(zones) >= 2 || len(accusers) >= 1 && other
-	if v.State == verdict.Overloaded && e.Kernel.Band == "queueFull" && kernelSays(now, e, all) {
+	two := majority && len(zones) >= 2 || len(reporters) >= 1 && other
+	if v.State == verdict.Overloaded && e.Kernel.Result == "queueFull" && kernelConfirms(now, e, all) {
 		two = two || countReports(now, e, "unreachable") >= 1
 	}
-	if !two || len(v.Witnesses) < 2 {
-		t.Fatalf("%s is %s without two independent witnesses: observers %v, zones %v, other evidence %v: %s", e.Name, v.State, accusers, zones, other, v.Message)
+	if !two || len(v.EvidenceSources) < 2 {
+		t.Fatalf("%s is %s without two independent witnesses: observers %v, zones %v, other evidence %v: %s", e.Name, v.State, reporters, zones, other, v.Message)
 	}
 }
 
-// kernelSays returns true if the report of a server's kernel confirms a single observer.
-func kernelSays(now time.Time, e verdict.ServerEvidence, all []verdict.ServerEvidence) bool {
-	counts := func(k verdict.Kernel) bool { return k.Online && k.Healthy && grown(now, k.Booted) }
-	strained := 0
+// kernelConfirms reports whether the report of a server's kernel confirms a single observer.
+func kernelConfirms(now time.Time, e verdict.ServerEvidence, all []verdict.ServerEvidence) bool {
+	counts := func(k verdict.KernelObservation) bool {
+		return k.Online && k.Healthy && isWarmedUp(now, k.ObserverStartedAt)
+	}
+	underPressure := 0
 	for _, o := range all {
-		if counts(o.Kernel) && o.Kernel.Strain != "" {
-			strained++
+		if counts(o.Kernel) && o.Kernel.Pressure != "" {
+			underPressure++
 		}
 	}
-	alike := strained >= 2 && strained > len(all)-strained
-	hangs, held := slices.Contains([]string{"queueFull", "unread"}, e.Kernel.Band), e.Kernel.Strain != "" && !alike
+	widespread := underPressure >= 2 && underPressure > len(all)-underPressure
+	hangs, throttled := slices.Contains([]string{"queueFull", "unread"}, e.Kernel.Result), e.Kernel.Pressure != "" && !widespread
 	prompt := e
-	prompt.Observations = slices.DeleteFunc(slices.Clone(e.Observations), func(o verdict.Observation) bool { return o.Answer >= verdict.DefaultAnswerTime/2 })
-	half := len(e.Assigned) / 2
-	return counts(e.Kernel) && (hangs && countReports(now, e, "ok") <= half || held && countReports(now, prompt, "ok") <= half)
+	prompt.Observations = slices.DeleteFunc(slices.Clone(e.Observations), func(o verdict.Observation) bool { return o.AnswerTime >= verdict.DefaultAnswerTime/2 })
+	half := len(e.AssignedObservers) / 2
+	return counts(e.Kernel) && (hangs && countReports(now, e, "ok") <= half || throttled && countReports(now, prompt, "ok") <= half)
 }
 
 // TestNodesUnderRandomEvidence is like TestServersUnderRandomEvidence, for nodes.
@@ -282,12 +287,12 @@ func TestNodesUnderRandomEvidence(t *testing.T) {
 		var last verdict.Judgement
 		for range rapid.IntRange(1, 6).Draw(t, "steps") {
 			now = now.Add(time.Duration(rapid.IntRange(0, 12000).Draw(t, "later")) * time.Millisecond)
-			w := drawWorld(t, now)
+			w := drawControllerState(t, now)
 			var ev []verdict.NodeEvidence
 			for i := range rapid.IntRange(0, 8).Draw(t, "nodes") {
 				ev = append(ev, drawNode(t, fmt.Sprint("m", i), now))
 			}
-			j := verdict.Nodes(w, ev, last.Verdicts, last.Brake)
+			j := verdict.JudgeNodes(w, ev, last.Verdicts, last.Brake)
 			lost := 0
 			for _, e := range ev {
 				v := j.Verdicts[e.Name]
@@ -298,22 +303,22 @@ func TestNodesUnderRandomEvidence(t *testing.T) {
 					t.Fatalf("%s became Dead without a proof", e.Name)
 				}
 				if v.Proven {
-					provenNode(t, now, e, v)
+					checkNodeProof(t, now, e, v)
 				}
 			}
 			if lost > 1 && float64(lost) > 0.15*float64(len(ev)) && !j.Brake.Frozen {
 				t.Fatalf("failover isn't stopped with %d of %d nodes failed", lost, len(ev))
 			}
-			if d := cmp.Diff(j, verdict.Nodes(w, ev, j.Verdicts, j.Brake)); d != "" {
+			if d := cmp.Diff(j, verdict.JudgeNodes(w, ev, j.Verdicts, j.Brake)); d != "" {
 				t.Fatalf("judging again at the same moment changes the judgement:\n%s", d)
 			}
-			checkNext(t, w.Now, j.Next, func(at time.Time) verdict.Judgement {
+			checkRecheckTime(t, w.Now, j.RecheckAt, func(at time.Time) verdict.Judgement {
 				later := w
 				later.Now = at
-				if w.StoreAway > 0 {
-					later.StoreAway += at.Sub(now)
+				if w.StoreUnavailableFor > 0 {
+					later.StoreUnavailableFor += at.Sub(now)
 				}
-				return verdict.Nodes(later, ev, j.Verdicts, j.Brake)
+				return verdict.JudgeNodes(later, ev, j.Verdicts, j.Brake)
 			}, j)
 			last = j
 		}
@@ -321,59 +326,59 @@ func TestNodesUnderRandomEvidence(t *testing.T) {
 }
 
 func drawNode(t *rapid.T, name string, now time.Time) verdict.NodeEvidence {
-	e := verdict.NodeEvidence{Name: name, Reporters: drawObservers(t, "reporters"), Deleted: rarely(t, "deleted"), Goodbye: rarely(t, "goodbye")}
+	e := verdict.NodeEvidence{Name: name, Reporters: drawObservers(t, "reporters"), Deleted: drawRareBool(t, "deleted"), AgentShutDown: drawRareBool(t, "goodbye")}
 	ago := func() time.Time {
 		return now.Add(-time.Duration(rapid.IntRange(0, 8000).Draw(t, "ago")) * time.Millisecond)
 	}
 	for range rapid.IntRange(0, 2).Draw(t, "sessions") {
-		e.Beats = append(e.Beats, verdict.Beats{
-			Online: rapid.IntRange(0, 3).Draw(t, "online") == 0, Seen: ago(),
+		e.AgentSessions = append(e.AgentSessions, verdict.AgentSession{
+			Online: rapid.IntRange(0, 3).Draw(t, "online") == 0, FirstSeenAt: ago(),
 			ServerState: rapid.SampledFrom([]verdict.State{verdict.Alive, verdict.Alive, verdict.Suspect, verdict.Dead}).Draw(t, "server"),
-			Deserted:    rarely(t, "deserted"),
+			Abandoned:   drawRareBool(t, "deserted"),
 		})
 	}
 	for _, r := range e.Reporters {
-		if !rarely(t, "mute") {
-			e.Words = append(e.Words, verdict.Word{Reporter: r, Says: rapid.SampledFrom(said).Draw(t, "says"), Seen: ago(),
-				Healthy: !rarely(t, "unwell"), Online: !rarely(t, "offline"), Booted: drawBoot(t, now)})
+		if !drawRareBool(t, "mute") {
+			e.Reports = append(e.Reports, verdict.NodeReport{Reporter: r, State: rapid.SampledFrom(reportedNodeStates).Draw(t, "says"), FirstSeenAt: ago(),
+				Healthy: !drawRareBool(t, "unwell"), Online: !drawRareBool(t, "offline"), ReporterStartedAt: drawStartTime(t, now)})
 		}
 	}
-	for _, name := range others {
-		if rarely(t, name) {
-			e.Words = append(e.Words, verdict.Word{Reporter: verdict.Observer{Name: name}, Healthy: true, Online: true, Seen: ago(),
-				Says: rapid.SampledFrom([]string{verdict.SaysLives, verdict.SaysGone}).Draw(t, "witness says")})
+	for _, name := range signalSources {
+		if drawRareBool(t, name) {
+			e.Reports = append(e.Reports, verdict.NodeReport{Reporter: verdict.Observer{Name: name}, Healthy: true, Online: true, FirstSeenAt: ago(),
+				State: rapid.SampledFrom([]string{verdict.SignalAlive, verdict.SignalGone}).Draw(t, "witness says")})
 		}
 	}
 	return e
 }
 
-// provenNode checks that a proven failure of a node has enough evidence: a heartbeat server reports that
+// checkNodeProof checks that a proven failure of a node has enough evidence: a heartbeat server reports that
 // the heartbeats stopped, or all servers that heard them are gone. Two reporters get no answer, and nothing shows that the machine runs.
-func provenNode(t *rapid.T, now time.Time, e verdict.NodeEvidence, v verdict.Verdict) {
+func checkNodeProof(t *rapid.T, now time.Time, e verdict.NodeEvidence, v verdict.Verdict) {
 	dead, silent, gone := map[string]bool{}, map[string]bool{}, false
-	for _, w := range e.Words {
-		if !w.Online || !w.Healthy || !grown(now, w.Booted) {
+	for _, w := range e.Reports {
+		if !w.Online || !w.Healthy || !isWarmedUp(now, w.ReporterStartedAt) {
 			continue
 		}
-		switch w.Says {
+		switch w.State {
 		case "dead":
 			dead[w.Reporter.Name] = true
 		case "silent":
 			silent[w.Reporter.Name] = true
-		case verdict.SaysGone:
-			gone = gone || w.Reporter.Name != verdict.AgentWitness
-		case verdict.SaysLives:
-			if w.Reporter.Name == verdict.SevererWitness {
+		case verdict.SignalGone:
+			gone = gone || w.Reporter.Name != verdict.AgentPodSource
+		case verdict.SignalAlive:
+			if w.Reporter.Name == verdict.SevererSource {
 				t.Fatalf("%s is Dead, though its severer reports", e.Name)
 			}
 		case "alive", "noUDP", "agentDown":
-			t.Fatalf("%s is Dead, though %s reports %s", e.Name, w.Reporter.Name, w.Says)
+			t.Fatalf("%s is Dead, though %s reports %s", e.Name, w.Reporter.Name, w.State)
 		}
 	}
 	offline, doubted := 0, 0
-	for _, b := range e.Beats {
+	for _, b := range e.AgentSessions {
 		switch {
-		case b.Deserted:
+		case b.Abandoned:
 			doubted++
 		case b.ServerState == verdict.Alive && b.Online:
 			t.Fatalf("%s is Dead, though it sends heartbeats", e.Name)
@@ -389,7 +394,7 @@ func provenNode(t *rapid.T, now time.Time, e verdict.NodeEvidence, v verdict.Ver
 	if gone { // some reporters can't tell whether the machine runs. Another kind of evidence confirms them.
 		maps.Copy(dead, silent)
 	}
-	if len(dead) < 2 || offline == 0 || len(v.Witnesses) < 3 {
+	if len(dead) < 2 || offline == 0 || len(v.EvidenceSources) < 3 {
 		t.Fatalf("%s is Dead with too little evidence: reported by %v, and %d of its sessions stopped", e.Name, dead, offline)
 	}
 }

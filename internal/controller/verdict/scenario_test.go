@@ -31,41 +31,41 @@ import (
 //	clients   late=N offline=N grace=D
 //	client C  interval=D beat goodbye serverLost failover=true|false
 func TestScenarios(t *testing.T) {
-	scenario.RunAll(t, "testdata/*.txt", func() scenario.Judge { return newBench() })
+	scenario.RunAll(t, "testdata/*.txt", func() scenario.Judge { return newScenarioJudge() })
 }
 
 var epoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
-type bench struct {
-	world     verdict.World
-	awaySince time.Time
-	policy    verdict.ServerPolicy
-	clients   verdict.ClientPolicy
-	who       map[string]*[2]bool // for each observer: online, healthy
-	booted    map[string]time.Time
-	servers   map[string]*verdict.ServerEvidence
-	nodes     map[string]*verdict.NodeEvidence
-	sessions  map[string]*verdict.Session
-	last      map[string]verdict.Judgement // by kind: "server" or "node"
-	lastSeen  map[string]verdict.Verdict   // last verdicts on clients
-	told      map[string]string            // the last printed brakes and servers with few observers
-	waits     map[string]time.Time         // the last printed values of Brake.Doubt
+type scenarioJudge struct {
+	world              verdict.ControllerState
+	storeDownSince     time.Time
+	policy             verdict.ServerPolicy
+	clientPolicy       verdict.ClientPolicy
+	observerStatus     map[string]*[2]bool // for each observer: online, healthy
+	startedAt          map[string]time.Time
+	servers            map[string]*verdict.ServerEvidence
+	nodes              map[string]*verdict.NodeEvidence
+	sessions           map[string]*verdict.ClientEvidence
+	lastJudgements     map[string]verdict.Judgement // by kind: "server" or "node"
+	lastClientVerdicts map[string]verdict.Verdict
+	lastPrinted        map[string]string // the last printed brakes and servers with few observers
+	lastPrintedHolds   map[string]time.Time
 }
 
-func newBench() *bench {
-	return &bench{
-		world: verdict.World{Warm: true}, who: map[string]*[2]bool{}, booted: map[string]time.Time{}, servers: map[string]*verdict.ServerEvidence{},
-		nodes: map[string]*verdict.NodeEvidence{}, sessions: map[string]*verdict.Session{},
-		last: map[string]verdict.Judgement{}, lastSeen: map[string]verdict.Verdict{}, told: map[string]string{}, waits: map[string]time.Time{},
+func newScenarioJudge() *scenarioJudge {
+	return &scenarioJudge{
+		world: verdict.ControllerState{WarmedUp: true}, observerStatus: map[string]*[2]bool{}, startedAt: map[string]time.Time{}, servers: map[string]*verdict.ServerEvidence{},
+		nodes: map[string]*verdict.NodeEvidence{}, sessions: map[string]*verdict.ClientEvidence{},
+		lastJudgements: map[string]verdict.Judgement{}, lastClientVerdicts: map[string]verdict.Verdict{}, lastPrinted: map[string]string{}, lastPrintedHolds: map[string]time.Time{},
 	}
 }
 
-func (b *bench) Judge(at time.Duration) (news []string, next time.Duration) {
+func (b *scenarioJudge) Judge(at time.Duration) (lines []string, next time.Duration) {
 	now := epoch.Add(at)
 	w := b.world
 	w.Now = now
-	if !b.awaySince.IsZero() {
-		w.StoreAway = max(1, now.Sub(b.awaySince))
+	if !b.storeDownSince.IsZero() {
+		w.StoreUnavailableFor = max(1, now.Sub(b.storeDownSince))
 	}
 
 	var ev []verdict.ServerEvidence
@@ -74,81 +74,81 @@ func (b *bench) Judge(at time.Duration) (news []string, next time.Duration) {
 		c.Observations = slices.Clone(e.Observations)
 		for i := range c.Observations {
 			o := &c.Observations[i]
-			o.Online, o.Healthy = b.standing(o.Observer.Name)
-			o.Booted = b.booted[o.Observer.Name]
+			o.Online, o.Healthy = b.statusOf(o.Observer.Name)
+			o.ObserverStartedAt = b.startedAt[o.Observer.Name]
 		}
 		ev = append(ev, c)
 	}
-	last := b.last["server"]
-	j := verdict.Servers(w, b.policy, ev, last.Verdicts, last.Brake)
-	news = append(news, b.news(now, "server", j)...)
-	soon := j.Next
+	last := b.lastJudgements["server"]
+	j := verdict.JudgeServers(w, b.policy, ev, last.Verdicts, last.Brake)
+	lines = append(lines, b.changedLines(now, "server", j)...)
+	soon := j.RecheckAt
 
 	var nodes []verdict.NodeEvidence
 	for _, e := range b.nodes {
 		c := *e
-		c.Words = slices.Clone(e.Words)
-		for i := range c.Words {
-			c.Words[i].Online, c.Words[i].Healthy = b.standing(c.Words[i].Reporter.Name)
-			c.Words[i].Booted = b.booted[c.Words[i].Reporter.Name]
+		c.Reports = slices.Clone(e.Reports)
+		for i := range c.Reports {
+			c.Reports[i].Online, c.Reports[i].Healthy = b.statusOf(c.Reports[i].Reporter.Name)
+			c.Reports[i].ReporterStartedAt = b.startedAt[c.Reports[i].Reporter.Name]
 		}
 		for _, r := range c.Reporters { // reporters without a report
-			online, well := b.standing(r.Name)
-			if !slices.ContainsFunc(c.Words, func(w verdict.Word) bool { return w.Reporter.Name == r.Name }) {
-				c.Words = append(c.Words, verdict.Word{Reporter: r, Online: online, Healthy: well})
+			online, healthy := b.statusOf(r.Name)
+			if !slices.ContainsFunc(c.Reports, func(w verdict.NodeReport) bool { return w.Reporter.Name == r.Name }) {
+				c.Reports = append(c.Reports, verdict.NodeReport{Reporter: r, Online: online, Healthy: healthy})
 			}
 		}
 		nodes = append(nodes, c)
 	}
-	last = b.last["node"]
-	n := verdict.Nodes(w, nodes, last.Verdicts, last.Brake)
+	last = b.lastJudgements["node"]
+	n := verdict.JudgeNodes(w, nodes, last.Verdicts, last.Brake)
 	if len(nodes) > 0 {
-		news = append(news, b.news(now, "node", n)...)
-		soon = timing.Earliest(soon, n.Next)
+		lines = append(lines, b.changedLines(now, "node", n)...)
+		soon = timing.Earliest(soon, n.RecheckAt)
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(b.sessions)) {
-		v, again := verdict.Client(now, b.clients, *b.sessions[name], j.Brake)
-		if v.State != b.lastSeen[name].State || v.Message != b.lastSeen[name].Message {
-			news = append(news, line("client", name, v))
+		v, again := verdict.JudgeClient(now, b.clientPolicy, *b.sessions[name], j.Brake)
+		if v.State != b.lastClientVerdicts[name].State || v.Message != b.lastClientVerdicts[name].Message {
+			lines = append(lines, formatVerdict("client", name, v))
 		}
-		b.lastSeen[name] = v
+		b.lastClientVerdicts[name] = v
 		soon = timing.Earliest(soon, again)
 	}
 	if soon.IsZero() {
-		return news, 0
+		return lines, 0
 	}
-	return news, soon.Sub(epoch)
+	return lines, soon.Sub(epoch)
 }
 
-func (b *bench) news(now time.Time, kind string, j verdict.Judgement) (news []string) {
+func (b *scenarioJudge) changedLines(now time.Time, kind string, j verdict.Judgement) (lines []string) {
 	for _, name := range slices.Sorted(maps.Keys(j.Verdicts)) {
-		if l := line(kind, name, j.Verdicts[name]); l != line(kind, name, b.last[kind].Verdicts[name]) {
-			news = append(news, l)
+		if l := formatVerdict(kind, name, j.Verdicts[name]); l != formatVerdict(kind, name, b.lastJudgements[kind].Verdicts[name]) {
+			lines = append(lines, l)
 		}
 	}
-	b.last[kind] = j
+	b.lastJudgements[kind] = j
 	brake := kind + "s thawed"
 	if j.Brake.Frozen {
 		brake = fmt.Sprintf("%ss frozen, %s: %s", kind, j.Brake.Reason, j.Brake.Message)
 	}
-	if was := b.told[kind]; was != brake && (was != "" || j.Brake.Frozen) {
-		news = append(news, brake)
+	if was := b.lastPrinted[kind]; was != brake && (was != "" || j.Brake.Frozen) {
+		lines = append(lines, brake)
 	}
-	b.told[kind] = brake
-	if wait := j.Brake.Doubt; !j.Brake.Frozen && now.Before(wait) && !wait.Equal(b.waits[kind]) {
-		news = append(news, fmt.Sprintf("%ss in doubt until %v", kind, wait.Sub(epoch)))
-		b.waits[kind] = wait
+	b.lastPrinted[kind] = brake
+	if wait := j.Brake.HoldUntil; !j.Brake.Frozen && now.Before(wait) && !wait.Equal(b.lastPrintedHolds[kind]) {
+		lines = append(lines, fmt.Sprintf("%ss in doubt until %v", kind, wait.Sub(epoch)))
+		b.lastPrintedHolds[kind] = wait
 	}
-	few := "few observers: " + strings.Join(j.FewObservers, " ")
-	if kind == "server" && few != b.told["few"] && (b.told["few"] != "" || len(j.FewObservers) > 0) {
-		news = append(news, few)
-		b.told["few"] = few
+	few := "few observers: " + strings.Join(j.UnderObserved, " ")
+	if kind == "server" && few != b.lastPrinted["few"] && (b.lastPrinted["few"] != "" || len(j.UnderObserved) > 0) {
+		lines = append(lines, few)
+		b.lastPrinted["few"] = few
 	}
-	return news
+	return lines
 }
 
-func line(kind, name string, v verdict.Verdict) string {
+func formatVerdict(kind, name string, v verdict.Verdict) string {
 	proven := ""
 	if v.Proven {
 		proven = ", proven"
@@ -156,14 +156,14 @@ func line(kind, name string, v verdict.Verdict) string {
 	return fmt.Sprintf("%s %s %s (%s%s): %s", kind, name, v.State, v.Reason, proven, v.Message)
 }
 
-func (b *bench) standing(name string) (online, well bool) {
-	if s := b.who[name]; s != nil {
+func (b *scenarioJudge) statusOf(name string) (online, healthy bool) {
+	if s := b.observerStatus[name]; s != nil {
 		return s[0], s[1]
 	}
 	return true, true
 }
 
-func (b *bench) Apply(l scenario.Line) error {
+func (b *scenarioJudge) Apply(l scenario.EvidenceLine) error {
 	now := epoch.Add(l.At)
 	switch l.Verb {
 	case "world":
@@ -171,24 +171,24 @@ func (b *bench) Apply(l scenario.Line) error {
 	case "observer":
 		return b.applyObserver(l, now)
 	case "policy":
-		return each(l, func(a scenario.Arg) (err error) {
+		return applyArgs(l, func(a scenario.Arg) (err error) {
 			switch a.Key {
 			case "answer":
 				b.policy.AnswerTime, err = time.ParseDuration(a.Value)
 			case "recovery":
-				b.policy.Recovery, err = time.ParseDuration(a.Value)
+				b.policy.RecoveryPeriod, err = time.ParseDuration(a.Value)
 			case "observers":
 				b.policy.Observers, err = strconv.Atoi(a.Value)
 			case "maxLost":
 				var n int
 				n, err = strconv.Atoi(a.Value)
-				b.policy.MaxLost = func(int) int { return n }
+				b.policy.MaxFailed = func(int) int { return n }
 			case "minHealthy":
 				var n int
 				n, err = strconv.Atoi(a.Value)
 				b.policy.MinHealthy = func(int) int { return n }
 			default:
-				return errUnknown
+				return errUnknownKey
 			}
 			return err
 		})
@@ -196,9 +196,9 @@ func (b *bench) Apply(l scenario.Line) error {
 		return b.applyServer(l, now)
 	case "sees":
 		e := b.servers[l.Subject]
-		return each(l, func(a scenario.Arg) error {
-			band, incarnation, _ := strings.Cut(a.Value, "@")
-			band, took, timed := strings.Cut(band, "/")
+		return applyArgs(l, func(a scenario.Arg) error {
+			result, incarnation, _ := strings.Cut(a.Value, "@")
+			result, took, timed := strings.Cut(result, "/")
 			var answer time.Duration
 			if timed {
 				var err error
@@ -208,15 +208,15 @@ func (b *bench) Apply(l scenario.Line) error {
 			}
 			e.Observations = slices.DeleteFunc(e.Observations, func(o verdict.Observation) bool { return o.Observer.Name == a.Key })
 			var progress wire.WorkProgress
-			if band == string(wire.ProgressStalled) {
-				band, progress.State = string(wire.ProbeHung), wire.ProgressStalled
+			if result == string(wire.ProgressStalled) {
+				result, progress.State = string(wire.ProbeHung), wire.ProgressStalled
 			}
-			if band == "working" {
-				band, progress.State = string(wire.ProbeOK), wire.ProgressBusy
+			if result == "working" {
+				result, progress.State = string(wire.ProbeOK), wire.ProgressBusy
 			}
-			if band != "nothing" {
+			if result != "nothing" {
 				e.Observations = append(e.Observations, verdict.Observation{
-					Observer: verdict.Observer{Name: a.Key}, Band: band, Incarnation: incarnation, Seen: now, Answer: answer, Progress: progress,
+					Observer: verdict.Observer{Name: a.Key}, Result: result, Incarnation: incarnation, FirstSeenAt: now, AnswerTime: answer, Progress: progress,
 				})
 			}
 			return nil
@@ -224,25 +224,25 @@ func (b *bench) Apply(l scenario.Line) error {
 	case "node":
 		return b.applyNode(l)
 	case "beats":
-		return b.applyBeats(l, now)
+		return b.applyAgentSessions(l, now)
 	case "word":
 		e := b.nodes[l.Subject]
-		return each(l, func(a scenario.Arg) error {
-			e.Words = slices.DeleteFunc(e.Words, func(w verdict.Word) bool { return w.Reporter.Name == a.Key })
-			e.Words = append(e.Words, verdict.Word{Reporter: verdict.Observer{Name: a.Key}, Says: a.Value, Seen: now})
+		return applyArgs(l, func(a scenario.Arg) error {
+			e.Reports = slices.DeleteFunc(e.Reports, func(w verdict.NodeReport) bool { return w.Reporter.Name == a.Key })
+			e.Reports = append(e.Reports, verdict.NodeReport{Reporter: verdict.Observer{Name: a.Key}, State: a.Value, FirstSeenAt: now})
 			return nil
 		})
 	case "clients":
-		return each(l, func(a scenario.Arg) (err error) {
+		return applyArgs(l, func(a scenario.Arg) (err error) {
 			switch a.Key {
 			case "late":
-				b.clients.MissesUntilLate, err = strconv.Atoi(a.Value)
+				b.clientPolicy.MissesUntilLate, err = strconv.Atoi(a.Value)
 			case "offline":
-				b.clients.MissesUntilOffline, err = strconv.Atoi(a.Value)
+				b.clientPolicy.MissesUntilOffline, err = strconv.Atoi(a.Value)
 			case "grace":
-				b.clients.Grace, err = time.ParseDuration(a.Value)
+				b.clientPolicy.GracePeriod, err = time.ParseDuration(a.Value)
 			default:
-				return errUnknown
+				return errUnknownKey
 			}
 			return err
 		})
@@ -252,9 +252,9 @@ func (b *bench) Apply(l scenario.Line) error {
 	return fmt.Errorf("unknown verb %q", l.Verb)
 }
 
-var errUnknown = fmt.Errorf("unknown key")
+var errUnknownKey = fmt.Errorf("unknown key")
 
-func each(l scenario.Line, apply func(scenario.Arg) error) error {
+func applyArgs(l scenario.EvidenceLine, apply func(scenario.Arg) error) error {
 	for _, a := range l.Args {
 		if err := apply(a); err != nil {
 			return fmt.Errorf("%s=%s: %w", a.Key, a.Value, err)
@@ -263,7 +263,7 @@ func each(l scenario.Line, apply func(scenario.Arg) error) error {
 	return nil
 }
 
-func observers(s string) (l []verdict.Observer) {
+func parseObservers(s string) (l []verdict.Observer) {
 	for o := range strings.SplitSeq(s, ",") {
 		o, node, _ := strings.Cut(o, "@")
 		name, zone, _ := strings.Cut(o, "/")

@@ -13,22 +13,22 @@ import (
 // service as Overloaded or Dead only if it has answered an observer before.
 func TestServiceThatNeverAnsweredIsOnlySuspect(t *testing.T) {
 	now := time.Now()
-	judge := func(service, answered bool, band wire.ProbeResult) verdict.Verdict {
-		e := verdict.ServerEvidence{Name: "im/web-0", Incarnation: "uid", Node: "node-0", Service: service}
+	judge := func(service, answered bool, result wire.ProbeResult) verdict.Verdict {
+		e := verdict.ServerEvidence{Name: "im/web-0", Incarnation: "uid", Node: "node-0", IsService: service}
 		for _, zone := range []string{"a", "b", "c"} {
 			o := verdict.Observer{Name: "node-" + zone, Zone: zone}
-			e.Assigned = append(e.Assigned, o)
+			e.AssignedObservers = append(e.AssignedObservers, o)
 			e.Observations = append(e.Observations, verdict.Observation{
-				Observer: o, Band: string(band), Seen: now, Healthy: true, Online: true, Answered: answered,
+				Observer: o, Result: string(result), FirstSeenAt: now, Healthy: true, Online: true, HasAnswered: answered,
 			})
 		}
-		cold := verdict.World{Now: now, Started: now}
-		return verdict.Servers(cold, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, nil, verdict.Brake{}).Verdicts[e.Name]
+		cold := verdict.ControllerState{Now: now, LeaderSince: now}
+		return verdict.JudgeServers(cold, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, nil, verdict.Brake{}).Verdicts[e.Name]
 	}
 	for _, tt := range []struct {
 		name              string
 		service, answered bool
-		band              wire.ProbeResult
+		result            wire.ProbeResult
 		want              verdict.State
 		reason            string
 	}{
@@ -39,7 +39,7 @@ func TestServiceThatNeverAnsweredIsOnlySuspect(t *testing.T) {
 		{"a service that refuses connections and never answered", true, false, wire.ProbeRefused, verdict.Suspect, verdict.ReasonNeverAnswered},
 		{"a service that refuses connections and answered before", true, true, wire.ProbeRefused, verdict.Dead, verdict.ReasonRefused},
 	} {
-		if v := judge(tt.service, tt.answered, tt.band); v.State != tt.want || v.Reason != tt.reason {
+		if v := judge(tt.service, tt.answered, tt.result); v.State != tt.want || v.Reason != tt.reason {
 			t.Errorf("%s: got %s with the reason %s, want %s with %s", tt.name, v.State, v.Reason, tt.want, tt.reason)
 		}
 	}
@@ -49,17 +49,17 @@ func TestServiceThatNeverAnsweredIsOnlySuspect(t *testing.T) {
 func TestServiceThatCannotBeProbedIsUnknown(t *testing.T) {
 	now := time.Now()
 	judge := func(bands ...wire.ProbeResult) verdict.Verdict {
-		e := verdict.ServerEvidence{Name: "im/web-0", Incarnation: "uid", Node: "node-0", Service: true}
+		e := verdict.ServerEvidence{Name: "im/web-0", Incarnation: "uid", Node: "node-0", IsService: true}
 		for i, zone := range []string{"a", "b", "c"} {
 			o := verdict.Observer{Name: "node-" + zone, Zone: zone}
-			e.Assigned = append(e.Assigned, o)
+			e.AssignedObservers = append(e.AssignedObservers, o)
 			e.Observations = append(e.Observations, verdict.Observation{
-				Observer: o, Band: string(bands[i]), Seen: now, Healthy: true, Online: true, Answered: true,
+				Observer: o, Result: string(bands[i]), FirstSeenAt: now, Healthy: true, Online: true, HasAnswered: true,
 				Detail: "Secret im/web-probe does not exist",
 			})
 		}
-		warm := verdict.World{Now: now, Started: now.Add(-time.Hour), Warm: true}
-		return verdict.Servers(warm, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, nil, verdict.Brake{}).Verdicts[e.Name]
+		warm := verdict.ControllerState{Now: now, LeaderSince: now.Add(-time.Hour), WarmedUp: true}
+		return verdict.JudgeServers(warm, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, nil, verdict.Brake{}).Verdicts[e.Name]
 	}
 	for _, tt := range []struct {
 		name    string
@@ -78,42 +78,42 @@ func TestServiceThatCannotBeProbedIsUnknown(t *testing.T) {
 }
 
 // judgeService judges a service by the reports of three observers and its kernel.
-func judgeService(kernel verdict.Kernel, said ...verdict.Observation) verdict.Verdict {
+func judgeService(kernel verdict.KernelObservation, observations ...verdict.Observation) verdict.Verdict {
 	now := time.Now()
-	e := verdict.ServerEvidence{Name: "im/web-0", Incarnation: "uid", Node: "node-0", Service: true, Kernel: kernel}
+	e := verdict.ServerEvidence{Name: "im/web-0", Incarnation: "uid", Node: "node-0", IsService: true, Kernel: kernel}
 	for i, zone := range []string{"a", "b", "c"} {
-		o := said[i]
-		o.Observer, o.Seen, o.Healthy, o.Online = verdict.Observer{Name: "node-" + zone, Zone: zone}, now, true, true
-		e.Assigned, e.Observations = append(e.Assigned, o.Observer), append(e.Observations, o)
+		o := observations[i]
+		o.Observer, o.FirstSeenAt, o.Healthy, o.Online = verdict.Observer{Name: "node-" + zone, Zone: zone}, now, true, true
+		e.AssignedObservers, e.Observations = append(e.AssignedObservers, o.Observer), append(e.Observations, o)
 	}
-	warm := verdict.World{Now: now, Started: now.Add(-time.Hour), Warm: true}
-	return verdict.Servers(warm, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, nil, verdict.Brake{}).Verdicts[e.Name]
+	warm := verdict.ControllerState{Now: now, LeaderSince: now.Add(-time.Hour), WarmedUp: true}
+	return verdict.JudgeServers(warm, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, nil, verdict.Brake{}).Verdicts[e.Name]
 }
 
 func TestServiceStateFollowsItsAnswers(t *testing.T) {
-	said := func(band wire.ProbeResult, detail string) verdict.Observation {
-		return verdict.Observation{Band: string(band), Detail: detail, Answered: true}
+	said := func(result wire.ProbeResult, detail string) verdict.Observation {
+		return verdict.Observation{Result: string(result), Detail: detail, HasAnswered: true}
 	}
 	ok, hung, refuses := said(wire.ProbeOK, ""), said(wire.ProbeHung, "no answer"), said(wire.ProbeNotSent, "it answers 401")
 	fails, late := said(wire.ProbeSlow, wire.ErrorAnswerPrefix+"503"), said(wire.ProbeSlow, "every answer took longer than 500ms")
-	stranger, broken := hung, fails
-	stranger.Answered, broken.Answered = false, false
-	busy := verdict.Kernel{Band: string(wire.ProbeWorkersBusy), Online: true, Healthy: true, Detail: "it answers the 1 connection"}
+	neverAnswered, broken := hung, fails
+	neverAnswered.HasAnswered, broken.HasAnswered = false, false
+	busy := verdict.KernelObservation{Result: string(wire.ProbeWorkersBusy), Online: true, Healthy: true, Detail: "it answers the 1 connection"}
 	for _, tt := range []struct {
 		name    string
-		kernel  verdict.Kernel
+		kernel  verdict.KernelObservation
 		said    []verdict.Observation
 		want    verdict.State
 		reason  string
 		message string
 	}{
-		{"errors are quoted", verdict.Kernel{}, []verdict.Observation{fails, fails, ok}, verdict.Overloaded, verdict.ReasonAnswersErrors, "it answers 503 to 2 of 3 observers"},
-		{"late answers are called late", verdict.Kernel{}, []verdict.Observation{late, late, ok}, verdict.Overloaded, verdict.ReasonAnswersLate, "later than 500ms"},
-		{"missing answers count if the other observers can't judge", verdict.Kernel{}, []verdict.Observation{hung, hung, refuses}, verdict.Overloaded, verdict.ReasonNotAnswering, "wait 1.4s"},
-		{"observers that never got an answer don't count", verdict.Kernel{}, []verdict.Observation{stranger, stranger, ok}, verdict.Alive, verdict.ReasonAnswering, ""},
-		{"two observers that never got an answer don't support a third", verdict.Kernel{}, []verdict.Observation{stranger, stranger, hung}, verdict.Suspect, verdict.ReasonFewWitnesses, ""},
-		{"no observer ever got an answer", verdict.Kernel{}, []verdict.Observation{stranger, stranger, stranger}, verdict.Suspect, verdict.ReasonNeverAnswered, "check servers.port and servers.probe"},
-		{"errors from the first moment on are quoted", verdict.Kernel{}, []verdict.Observation{broken, broken, broken}, verdict.Suspect, verdict.ReasonNeverAnswered, "it answers 503 to 3 of 3 observers"},
+		{"errors are quoted", verdict.KernelObservation{}, []verdict.Observation{fails, fails, ok}, verdict.Overloaded, verdict.ReasonAnswersErrors, "it answers 503 to 2 of 3 observers"},
+		{"late answers are called late", verdict.KernelObservation{}, []verdict.Observation{late, late, ok}, verdict.Overloaded, verdict.ReasonAnswersLate, "later than 500ms"},
+		{"missing answers count if the other observers can't judge", verdict.KernelObservation{}, []verdict.Observation{hung, hung, refuses}, verdict.Overloaded, verdict.ReasonNotAnswering, "wait 1.4s"},
+		{"observers that never got an answer don't count", verdict.KernelObservation{}, []verdict.Observation{neverAnswered, neverAnswered, ok}, verdict.Alive, verdict.ReasonAnswering, ""},
+		{"two observers that never got an answer don't support a third", verdict.KernelObservation{}, []verdict.Observation{neverAnswered, neverAnswered, hung}, verdict.Suspect, verdict.ReasonInsufficientEvidence, ""},
+		{"no observer ever got an answer", verdict.KernelObservation{}, []verdict.Observation{neverAnswered, neverAnswered, neverAnswered}, verdict.Suspect, verdict.ReasonNeverAnswered, "check servers.port and servers.probe"},
+		{"errors from the first moment on are quoted", verdict.KernelObservation{}, []verdict.Observation{broken, broken, broken}, verdict.Suspect, verdict.ReasonNeverAnswered, "it answers 503 to 3 of 3 observers"},
 		{"a single worker that is busy with a client", busy, []verdict.Observation{hung, hung, hung}, verdict.Alive, verdict.ReasonAnswering, "wait until a worker is free"},
 		{"a single busy worker with a full queue", busy, []verdict.Observation{hung, said(wire.ProbeUnreachable, ""), hung}, verdict.Alive, verdict.ReasonAnswering, ""},
 		{"errors count even if the single worker is busy", busy, []verdict.Observation{fails, fails, fails}, verdict.Overloaded, verdict.ReasonAnswersErrors, "it answers 503"},
@@ -128,15 +128,15 @@ func TestServiceStateFollowsItsAnswers(t *testing.T) {
 func TestAServiceThatRefusesTheProbeRecovers(t *testing.T) {
 	now := time.Now()
 	who := verdict.Observer{Name: "node-a", Zone: "a"}
-	e := verdict.ServerEvidence{Name: "im/web-0", Service: true, Assigned: []verdict.Observer{who}, Observations: []verdict.Observation{{
-		Observer: who, Band: string(wire.ProbeNotSent), Detail: "it answers 401", Seen: now, Healthy: true, Online: true, Answered: true,
+	e := verdict.ServerEvidence{Name: "im/web-0", IsService: true, AssignedObservers: []verdict.Observer{who}, Observations: []verdict.Observation{{
+		Observer: who, Result: string(wire.ProbeNotSent), Detail: "it answers 401", FirstSeenAt: now, Healthy: true, Online: true, HasAnswered: true,
 	}}}
-	prev := map[string]verdict.Verdict{e.Name: {State: verdict.Overloaded, Answered: true, Since: now.Add(-time.Minute), Detected: now.Add(-time.Minute)}}
-	for _, after := range []time.Duration{0, verdict.DefaultRecovery} {
-		w := verdict.World{Now: now.Add(after), Warm: true}
-		prev = verdict.Servers(w, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, prev, verdict.Brake{}).Verdicts
+	prev := map[string]verdict.Verdict{e.Name: {State: verdict.Overloaded, HasAnswered: true, Since: now.Add(-time.Minute), DetectedAt: now.Add(-time.Minute)}}
+	for _, after := range []time.Duration{0, verdict.DefaultRecoveryPeriod} {
+		w := verdict.ControllerState{Now: now.Add(after), WarmedUp: true}
+		prev = verdict.JudgeServers(w, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, prev, verdict.Brake{}).Verdicts
 	}
-	if v := prev[e.Name]; v.State != verdict.Unknown || v.Reason != verdict.ReasonUnasked {
+	if v := prev[e.Name]; v.State != verdict.Unknown || v.Reason != verdict.ReasonCannotProbe {
 		t.Errorf("got %s with the reason %s: %s", v.State, v.Reason, v.Message)
 	}
 }

@@ -11,118 +11,120 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// vote is a report that counts, of an observer on a server or of a reporter on a node.
+// vote is a usable report, of an observer on a server or of a reporter on a node.
 type vote struct {
 	Observer
-	seen   time.Time     // when it first reported this
-	answer time.Duration // the median answer time. Zero: not known.
-	fails  string        // the error that the server answers with, such as "503". Empty: none.
-	stalls bool          // the server's metrics show that it gets no work done
+	firstSeenAt   time.Time
+	answerTime    time.Duration // the median answer time. Zero: not known.
+	answeredError string        // the error that the server answers with, such as "503". Empty: none.
+	noProgress    bool          // the server's metrics show that it gets no work done
 }
 
-// votes are the reports on one server, by what they say. A majority means a majority of the assigned
-// observers, even if some of them have no report that counts.
-type votes struct {
-	assigned int // how many observers are assigned
-	// alone is true if the agent on the server's own node is the only observer.
-	alone bool
-	// zoned is true if the observers are in more than one zone. Then the zones are the failure
+// voteTally groups the reports on one server by their result. A majority means a majority of the assigned
+// observers, even if some of them have no usable report.
+type voteTally struct {
+	assignedCount int
+	// onlyLocalAgent is true if the agent on the server's own node is the only observer.
+	onlyLocalAgent bool
+	// multiZone is true if the observers are in more than one zone. Then the zones are the failure
 	// domains. Otherwise the nodes are.
-	zoned bool
+	multiZone bool
 
 	ok, slow, hung, refused, unreachable []vote
-	// working is how many observers in ok get late answers. They count as ok, because the server's
+	// progressingCount is how many observers in ok get late answers. They count as ok, because the server's
 	// metrics show that it gets work done.
-	working int
-	// strangers wait for an answer of a service that has never answered them. They don't count,
-	// because their probe may be wrong.
-	strangers []vote
-	// queued is how many observers wait while all workers of the server are busy with clients.
-	queued int
-	// lossy is how many observers lose packets on the way to the server.
-	lossy int
-	// unasked are the observers that can't judge the server, because something that the probe needs
-	// is missing, or because the server rejects the probe. want is the reason that the first of them
-	// reports.
-	unasked []vote
-	want    string
+	progressingCount int
+	// neverAnswered are the observers that wait for an answer of a service that has never answered them. They
+	// don't count, because their probe may be wrong.
+	neverAnswered []vote
+	// queuedCount is how many observers wait while all workers of the server are busy with clients.
+	queuedCount int
+	// lossyCount is how many observers lose packets on the way to the server.
+	lossyCount int
+	// cannotProbe are the observers that can't judge the server, because something that the probe needs is
+	// missing, or because the server rejects the probe. cannotProbeDetail is the reason that the first of
+	// them reports.
+	cannotProbe       []vote
+	cannotProbeDetail string
 
 	queueDelay time.Duration // the longest delay that the server has reported about its work queue
 
-	// grown is when the next report will count, if some reports are too early to count now. Zero:
+	// recheckAt is when the next report becomes usable, if some reports are too early to count now. Zero:
 	// there are none.
-	grown time.Time
+	recheckAt time.Time
 }
 
-// count sorts the evidence about a server into the fields of v.
-func (v *votes) count(now time.Time, e *ServerEvidence) {
-	*v = votes{
-		assigned: len(e.Assigned), zoned: zoned(e.Assigned), queueDelay: e.QueueDelay,
+// tally sorts the evidence about a server into the fields of v.
+func (v *voteTally) tally(now time.Time, e *ServerEvidence) {
+	*v = voteTally{
+		assignedCount: len(e.AssignedObservers), multiZone: spansZones(e.AssignedObservers), queueDelay: e.QueueDelay,
 		ok: v.ok[:0], slow: v.slow[:0], hung: v.hung[:0], refused: v.refused[:0], unreachable: v.unreachable[:0],
-		strangers: v.strangers[:0], unasked: v.unasked[:0],
+		neverAnswered: v.neverAnswered[:0], cannotProbe: v.cannotProbe[:0],
 	}
-	busy := e.Kernel.busy(now)
-	v.alone = len(e.Assigned) == 1 && e.local(e.Assigned[0])
-	for _, who := range e.Assigned {
-		o := wordOf(who.Name, e)
-		if o != nil && young(now, o.Booted) {
-			v.grown = timing.Earliest(v.grown, o.Booted.Add(AuthorWindow))
+	busy := e.Kernel.showsBusyWorkers(now)
+	v.onlyLocalAgent = len(e.AssignedObservers) == 1 && e.isLocalAgent(e.AssignedObservers[0])
+	for _, observer := range e.AssignedObservers {
+		o := usableObservation(observer.Name, e)
+		if o != nil && isWarmingUp(now, o.ObserverStartedAt) {
+			v.recheckAt = timing.Earliest(v.recheckAt, o.ObserverStartedAt.Add(ObserverWarmup))
 			o = nil
 		}
-		if o != nil && early(now, o, e) {
-			v.grown = timing.Earliest(v.grown, e.Registered.Add(AuthorWindow))
+		if o != nil && mayPredateIncarnation(now, o, e) {
+			v.recheckAt = timing.Earliest(v.recheckAt, e.RegisteredAt.Add(ObserverWarmup))
 			o = nil
 		}
-		if e.local(who) && !v.alone && (o == nil || e.NodeState == Dead) {
-			v.assigned-- // this agent fails together with the server, so it must not prevent a majority
+		if e.isLocalAgent(observer) && !v.onlyLocalAgent && (o == nil || e.NodeState == Dead) {
+			v.assignedCount-- // this agent fails together with the server, so it must not prevent a majority
 			continue
 		}
 		if o == nil {
 			continue
 		}
 		v.queueDelay = max(v.queueDelay, o.QueueDelay)
-		band := wire.ProbeResult(o.Band)
-		said := vote{who, o.Seen, o.Answer, wire.AnsweredError(band, o.Detail), band == wire.ProbeHung && o.Progress.State == wire.ProgressStalled}
+		result := wire.ProbeResult(o.Result)
+		cast := vote{observer, o.FirstSeenAt, o.AnswerTime, wire.AnsweredError(result, o.Detail), result == wire.ProbeHung && o.Progress.State == wire.ProgressStalled}
 		// An error that comes in time is an answer, so this observer doesn't wait for one.
-		waits := said.fails == "" && (band == wire.ProbeSlow || band == wire.ProbeHung)
-		if busy && !said.stalls && (waits || band == wire.ProbeUnreachable) {
-			v.queued++
+		waits := cast.answeredError == "" && (result == wire.ProbeSlow || result == wire.ProbeHung)
+		if busy && !cast.noProgress && (waits || result == wire.ProbeUnreachable) {
+			v.queuedCount++
 			continue
 		}
-		if waits && e.Service && !o.Answered {
-			v.strangers = append(v.strangers, said)
+		if waits && e.IsService && !o.HasAnswered {
+			v.neverAnswered = append(v.neverAnswered, cast)
 			continue
 		}
-		switch band {
+		switch result {
 		case wire.ProbeOK:
-			v.ok = append(v.ok, said)
+			v.ok = append(v.ok, cast)
 			if o.Progress.State == wire.ProgressBusy {
-				v.working++
+				v.progressingCount++
 			}
 		case wire.ProbeSlow:
-			v.slow = append(v.slow, said)
+			v.slow = append(v.slow, cast)
 		case wire.ProbeHung:
-			v.hung = append(v.hung, said)
+			v.hung = append(v.hung, cast)
 		case wire.ProbeRefused:
-			v.refused = append(v.refused, said)
+			v.refused = append(v.refused, cast)
 		case wire.ProbeUnreachable:
-			v.unreachable = append(v.unreachable, said)
+			v.unreachable = append(v.unreachable, cast)
 		case wire.ProbeLossy:
-			v.lossy++
+			v.lossyCount++
 		case wire.ProbeNotSent:
-			if v.unasked = append(v.unasked, said); len(v.unasked) == 1 {
-				v.want = o.Detail
+			if v.cannotProbe = append(v.cannotProbe, cast); len(v.cannotProbe) == 1 {
+				v.cannotProbeDetail = o.Detail
 			}
 		}
 	}
 }
 
-// local returns true if an observer is the agent on the server's own node.
-func (e *ServerEvidence) local(o Observer) bool { return o.Agent() && e.Node != "" && o.Name == e.Node }
+// isLocalAgent reports whether an observer is the agent on the server's own node.
+func (e *ServerEvidence) isLocalAgent(o Observer) bool {
+	return o.IsAgent() && e.Node != "" && o.Name == e.Node
+}
 
-// wordOf returns the observation of one observer. It returns nil if there is none, if the observer
+// usableObservation returns the observation of one observer. It returns nil if there is none, if the observer
 // isn't online and healthy, or if the observation is about another incarnation.
-func wordOf(name string, e *ServerEvidence) *Observation {
+func usableObservation(name string, e *ServerEvidence) *Observation {
 	for i := range e.Observations {
 		o := &e.Observations[i]
 		if o.Observer.Name != name {
@@ -139,19 +141,18 @@ func wordOf(name string, e *ServerEvidence) *Observation {
 	return nil
 }
 
-// early returns true if an observation may be about the time before this incarnation listened. A new
-// pod refuses connections until then.
-func early(now time.Time, o *Observation, e *ServerEvidence) bool {
-	return o.Incarnation == "" && o.Seen.Before(e.Registered) && now.Before(e.Registered.Add(AuthorWindow))
+// mayPredateIncarnation reports whether an observation may be about the time before this incarnation
+// listened. A new pod refuses connections until then.
+func mayPredateIncarnation(now time.Time, o *Observation, e *ServerEvidence) bool {
+	return o.Incarnation == "" && o.FirstSeenAt.Before(e.RegisteredAt) && now.Before(e.RegisteredAt.Add(ObserverWarmup))
 }
 
-// young returns true if an observer or reporter hasn't run for AuthorWindow yet.
-func young(now, booted time.Time) bool {
-	return !booted.IsZero() && now.Before(booted.Add(AuthorWindow))
+// isWarmingUp reports whether an observer or reporter has run for less than ObserverWarmup.
+func isWarmingUp(now, startedAt time.Time) bool {
+	return !startedAt.IsZero() && now.Before(startedAt.Add(ObserverWarmup))
 }
 
-// zoned returns true if the observers are in more than one zone.
-func zoned(all []Observer) bool {
+func spansZones(all []Observer) bool {
 	for _, o := range all {
 		if o.Zone != all[0].Zone {
 			return true
@@ -161,44 +162,45 @@ func zoned(all []Observer) bool {
 }
 
 // quorum returns how many observers are a majority.
-func (v *votes) quorum() int { return v.assigned/2 + 1 }
+func (v *voteTally) quorum() int { return v.assignedCount/2 + 1 }
 
-// late counts the observers that get late answers, errors or no answers, although the server's kernel
+// lateCount counts the observers that get late answers, errors or no answers, although the server's kernel
 // acknowledges their requests.
-func (v *votes) late() int { return len(v.slow) + len(v.hung) }
+func (v *voteTally) lateCount() int { return len(v.slow) + len(v.hung) }
 
-// against counts the observers that report a failure.
-func (v *votes) against() int { return v.late() + len(v.refused) + len(v.unreachable) }
+// failureCount counts the observers that report a failure.
+func (v *voteTally) failureCount() int { return v.lateCount() + len(v.refused) + len(v.unreachable) }
 
-// cutOff returns true if most observers can't reach the server, and none gets any answer.
-func (v *votes) cutOff() bool {
-	return len(v.unreachable)+len(v.refused) >= v.quorum() && len(v.unreachable) > 0 && len(v.ok) == 0 && v.late() == 0
+// isUnreachable reports whether most observers can't reach the server, and none gets any answer.
+func (v *voteTally) isUnreachable() bool {
+	return len(v.unreachable)+len(v.refused) >= v.quorum() && len(v.unreachable) > 0 && len(v.ok) == 0 && v.lateCount() == 0
 }
 
-// prompt counts the observers that get answers in less than half of the time limit. It includes
+// fastCount counts the observers that get answers in less than half of the time limit. It includes
 // observers that report no answer time, because they would report a longer one.
-func (v *votes) prompt(limit time.Duration) int {
+func (v *voteTally) fastCount(limit time.Duration) int {
 	n := 0
 	for i := range v.ok {
-		if v.ok[i].answer < limit/2 {
+		if v.ok[i].answerTime < limit/2 {
 			n++
 		}
 	}
 	return n
 }
 
-// counted counts the observers that can judge the server.
-func (v *votes) counted() int { return len(v.ok) + v.against() }
+// usableCount counts the observers that can judge the server.
+func (v *voteTally) usableCount() int { return len(v.ok) + v.failureCount() }
 
-// independent returns true if the votes come from at least two failure domains.
-func independent(zoned bool, groups ...[]vote) bool {
+// spansFailureDomains reports whether the votes come from at least two zones or, without multiZone, two
+// nodes.
+func spansFailureDomains(multiZone bool, groups ...[]vote) bool {
 	var first *vote
 	for _, g := range groups {
 		for i := range g {
 			switch {
 			case first == nil:
 				first = &g[i]
-			case zoned && g[i].Zone != first.Zone, !zoned && g[i].machine() != first.machine():
+			case multiZone && g[i].Zone != first.Zone, !multiZone && g[i].nodeName() != first.nodeName():
 				return true
 			}
 		}
@@ -206,18 +208,18 @@ func independent(zoned bool, groups ...[]vote) bool {
 	return false
 }
 
-// firstSeen returns the time of the first vote. Zero: there is none.
-func firstSeen(groups ...[]vote) time.Time {
+// earliestVoteTime returns zero if there are no votes.
+func earliestVoteTime(groups ...[]vote) time.Time {
 	var t time.Time
 	for _, g := range groups {
 		for i := range g {
-			t = timing.Earliest(t, g[i].seen)
+			t = timing.Earliest(t, g[i].firstSeenAt)
 		}
 	}
 	return t
 }
 
-func names(groups ...[]vote) []string {
+func voterNames(groups ...[]vote) []string {
 	var l []string
 	for _, g := range groups {
 		for _, o := range g {
@@ -227,15 +229,14 @@ func names(groups ...[]vote) []string {
 	return l
 }
 
-// share returns text such as "2 of 3 observers (node-4 in zone-1, controller on node-5) wait". one is
-// the verb for a single observer, and many the verb for several.
-func share(g []vote, of int, who, one, many string) string {
+// describeVoters returns text such as "2 of 3 observers (node-4 in zone-1, controller on node-5) wait".
+func describeVoters(g []vote, total int, noun, singularVerb, pluralVerb string) string {
 	var b strings.Builder
 	b.WriteString(strconv.Itoa(len(g)))
 	b.WriteString(" of ")
-	b.WriteString(strconv.Itoa(of))
+	b.WriteString(strconv.Itoa(total))
 	b.WriteByte(' ')
-	b.WriteString(who)
+	b.WriteString(noun)
 	for i, o := range g {
 		if i == 0 {
 			b.WriteString(" (")
@@ -247,41 +248,42 @@ func share(g []vote, of int, who, one, many string) string {
 			b.WriteString(" in ")
 			b.WriteString(o.Zone)
 		}
-		if !o.Agent() {
+		if !o.IsAgent() {
 			b.WriteString(" on ")
 			b.WriteString(o.Node)
 		}
 	}
 	b.WriteString(") ")
 	if len(g) == 1 {
-		b.WriteString(one)
+		b.WriteString(singularVerb)
 	} else {
-		b.WriteString(many)
+		b.WriteString(pluralVerb)
 	}
 	return b.String()
 }
 
-// stalled returns true if an observer reads in the server's metrics that it gets no work done.
-func (v *votes) stalled() bool {
-	return slices.ContainsFunc(v.hung, func(h vote) bool { return h.stalls })
+// reportsNoProgress reports whether an observer reads in the server's metrics that the server gets no work
+// done.
+func (v *voteTally) reportsNoProgress() bool {
+	return slices.ContainsFunc(v.hung, func(h vote) bool { return h.noProgress })
 }
 
-// failing returns true if all late observers get errors in time.
-func (v *votes) failing() bool {
-	return len(v.hung) == 0 && len(v.slow) > 0 && !slices.ContainsFunc(v.slow, func(s vote) bool { return s.fails == "" })
+// answersWithErrors reports whether all observers in lateCount get errors in time, and none a late answer.
+func (v *voteTally) answersWithErrors() bool {
+	return len(v.hung) == 0 && len(v.slow) > 0 && !slices.ContainsFunc(v.slow, func(s vote) bool { return s.answeredError == "" })
 }
 
-// complaint describes everything that observers report against the server.
-func (v *votes) complaint(limit time.Duration) string {
+// describeFailures describes everything that observers report against the server.
+func (v *voteTally) describeFailures(limit time.Duration) string {
 	var l []string
 	add := func(g []vote, one, many string) {
 		if len(g) > 0 {
-			l = append(l, share(g, v.assigned, "observers", one, many))
+			l = append(l, describeVoters(g, v.assignedCount, "observers", one, many))
 		}
 	}
 	var stalled, waiting []vote
 	for _, h := range v.hung {
-		if h.stalls {
+		if h.noProgress {
 			stalled = append(stalled, h)
 		} else {
 			waiting = append(waiting, h)
@@ -293,12 +295,12 @@ func (v *votes) complaint(limit time.Duration) string {
 	add(waiting, "waits "+hung, "wait "+hung)
 	slow := map[string][]vote{} // by the error; empty for late answers
 	for _, s := range v.slow {
-		slow[s.fails] = append(slow[s.fails], s)
+		slow[s.answeredError] = append(slow[s.answeredError], s)
 	}
 	add(slow[""], "gets its answers later than "+limit.String(), "get their answers later than "+limit.String())
 	delete(slow, "")
 	for _, what := range slices.Sorted(maps.Keys(slow)) {
-		l = append(l, wire.ErrorAnswerPrefix+what+" to "+strings.TrimSpace(share(slow[what], v.assigned, "observers", "", "")))
+		l = append(l, wire.ErrorAnswerPrefix+what+" to "+strings.TrimSpace(describeVoters(slow[what], v.assignedCount, "observers", "", "")))
 	}
 	add(v.refused, "is refused a connection", "are refused a connection")
 	add(v.unreachable, "gets nothing back, not even from the kernel", "get nothing back, not even from the kernel")

@@ -84,15 +84,15 @@ func penalties(r *judge.Result, now map[string]record.FlapPenalty) (effects []ef
 			continue
 		}
 		for server, v := range p.Judgement.Verdicts {
-			if v.Spent(r.World.Now) {
+			if v.PenaltyExpired(r.World.Now) {
 				continue
 			}
 			delete(spent, server)
-			if is, exists := now[server]; exists && is.Value == v.Penalty && is.FailedAt.Equal(v.PenaltyAt) && is.SuppressedUntil.Equal(v.Suppressed) {
+			if is, exists := now[server]; exists && is.Value == v.Penalty && is.FailedAt.Equal(v.PenaltyAt) && is.SuppressedUntil.Equal(v.SuppressedUntil) {
 				continue
 			}
 			effects = append(effects, effect.Keep{Server: server, Penalty: &record.FlapPenalty{
-				Incarnation: v.Incarnation, Value: v.Penalty, FailedAt: v.PenaltyAt, SuppressedUntil: v.Suppressed,
+				Incarnation: v.Incarnation, Value: v.Penalty, FailedAt: v.PenaltyAt, SuppressedUntil: v.SuppressedUntil,
 			}})
 		}
 	}

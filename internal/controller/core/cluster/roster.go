@@ -23,7 +23,7 @@ import (
 type Roster struct {
 	Nodes map[string]Node `snapshot:"Nodes"`
 	// Candidates are the nodes that may observe servers and other nodes, by name.
-	Candidates []verdict.Candidate `snapshot:"Candidates"`
+	Candidates []verdict.ObserverCandidate `snapshot:"Candidates"`
 	// Presences are the Presences of this installation, the oldest first.
 	Presences []Selection `snapshot:"Presences"`
 	// Selected are the pods that these Presences select. Taken are the pods that the Presences
@@ -70,9 +70,9 @@ func Read(o *Objects, ours v1alpha1.Installation, admission Admission) *Roster {
 		}
 		zone := n.Labels[corev1.LabelTopologyZone]
 		r.Nodes[n.Name] = Node{n.Name, zone, MarksOf(n), n.Labels, repels(n)}
-		r.Candidates = append(r.Candidates, verdict.Candidate{Observer: verdict.Observer{Name: n.Name, Zone: zone}})
+		r.Candidates = append(r.Candidates, verdict.ObserverCandidate{Observer: verdict.Observer{Name: n.Name, Zone: zone}})
 	}
-	slices.SortFunc(r.Candidates, func(a, b verdict.Candidate) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(r.Candidates, func(a, b verdict.ObserverCandidate) int { return cmp.Compare(a.Name, b.Name) })
 	r.Ailing = agentless(r.Nodes, ours.Namespace, o.pods[ours.Namespace])
 
 	all := make([]*v1alpha1.Presence, 0, len(o.presences))

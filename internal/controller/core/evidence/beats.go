@@ -106,14 +106,14 @@ func (b *Book) leave(node, client string) {
 }
 
 // Beats are the sessions of a node's agent. state returns the state of a server.
-func (b *Book) Beats(now time.Time, node string, state func(server string) verdict.State) []verdict.Beats {
-	all := make([]verdict.Beats, 0, len(b.beats[node]))
+func (b *Book) Beats(now time.Time, node string, state func(server string) verdict.State) []verdict.AgentSession {
+	all := make([]verdict.AgentSession, 0, len(b.beats[node]))
 	for _, s := range b.beats[node] {
-		is := verdict.Beats{Online: s.online, Seen: s.seen, ServerState: state(s.server)}
+		is := verdict.AgentSession{Online: s.online, FirstSeenAt: s.seen, ServerState: state(s.server)}
 		lost := b.lost(s)
 		gone := !lost.IsZero() && now.Sub(lost) >= deserted
-		ails := is.ServerState == verdict.Suspect || is.ServerState.Bad()
-		is.Deserted = gone && (s.online || is.ServerState != verdict.Alive) || ails && b.runsOn(s.server, node)
+		ails := is.ServerState == verdict.Suspect || is.ServerState.IsFailed()
+		is.Abandoned = gone && (s.online || is.ServerState != verdict.Alive) || ails && b.runsOn(s.server, node)
 		all = append(all, is)
 	}
 	return all

@@ -183,19 +183,19 @@ func (b *Book) Observations(now time.Time, server string, assigned []verdict.Obs
 			continue
 		}
 		all = append(all, verdict.Observation{
-			Observer:    o,
-			Band:        string(said.Result),
-			Seen:        said.seen,
-			Booted:      b.authors[o.Name].since,
-			Incarnation: said.Incarnation,
-			Answered:    said.HasAnswered,
-			Healthy:     said.HealthPenalty == 0,
-			Online:      b.speaks(now, o, server, said.BootTime, fails),
-			Answer:      time.Duration(said.AnswerMicros) * time.Microsecond,
-			QueueDelay:  time.Duration(said.QueueDelay) * time.Microsecond,
-			Detail:      said.Detail,
-			Progress:    said.Progress,
-			Load:        said.Load,
+			Observer:          o,
+			Result:            string(said.Result),
+			FirstSeenAt:       said.seen,
+			ObserverStartedAt: b.authors[o.Name].since,
+			Incarnation:       said.Incarnation,
+			HasAnswered:       said.HasAnswered,
+			Healthy:           said.HealthPenalty == 0,
+			Online:            b.speaks(now, o, server, said.BootTime, fails),
+			AnswerTime:        time.Duration(said.AnswerMicros) * time.Microsecond,
+			QueueDelay:        time.Duration(said.QueueDelay) * time.Microsecond,
+			Detail:            said.Detail,
+			Progress:          said.Progress,
+			Load:              said.Load,
 		})
 	}
 	return all
@@ -203,15 +203,15 @@ func (b *Book) Observations(now time.Time, server string, assigned []verdict.Obs
 
 // Kernel is what the severer on a node reports about the connections of a pod there. The
 // incarnation is the pod's UID.
-func (b *Book) Kernel(now time.Time, server, node, incarnation string) verdict.Kernel {
+func (b *Book) Kernel(now time.Time, server, node, incarnation string) verdict.KernelObservation {
 	by := wire.KernelObserver(node)
 	said, ok := b.observations[record.ObservationKey{Server: server, Observer: by}]
 	if !ok || said.Incarnation != incarnation {
-		return verdict.Kernel{Connections: -1}
+		return verdict.KernelObservation{Connections: -1}
 	}
-	k := verdict.Kernel{
-		Band: string(said.Result), Seen: said.seen, Booted: b.authors[by].since, Healthy: said.HealthPenalty == 0, Online: b.online(now, by, never),
-		Connections: -1, Detail: said.Detail, Strain: said.Pressure.Kind, StrainDetail: said.Pressure.Detail,
+	k := verdict.KernelObservation{
+		Result: string(said.Result), FirstSeenAt: said.seen, ObserverStartedAt: b.authors[by].since, Healthy: said.HealthPenalty == 0, Online: b.online(now, by, never),
+		Connections: -1, Detail: said.Detail, Pressure: said.Pressure.Kind, PressureDetail: said.Pressure.Detail,
 		CannotClose: said.CannotClose, Load: said.Load,
 	}
 	if said.Connections != nil {
@@ -245,19 +245,19 @@ func (b *Book) UpdateSuspicions(now time.Time, u record.WatchUpdate[record.Suspi
 
 // Words returns what reporters say about a node. If a reporter is offline and has reported
 // nothing, its report is empty. Such a reporter doesn't count as silent.
-func (b *Book) Words(now time.Time, node string, reporters []verdict.Observer, fails Fails) []verdict.Word {
-	all := make([]verdict.Word, 0, len(reporters))
+func (b *Book) Words(now time.Time, node string, reporters []verdict.Observer, fails Fails) []verdict.NodeReport {
+	all := make([]verdict.NodeReport, 0, len(reporters))
 	for _, r := range reporters {
 		said, ok := b.words[record.SuspicionKey{Node: node, Reporter: r.Name}]
 		online := b.online(now, r.Name, fails)
 		switch {
 		case ok:
-			all = append(all, verdict.Word{
-				Reporter: r, Says: string(said.State), Seen: said.seen, Booted: b.authors[r.Name].since,
+			all = append(all, verdict.NodeReport{
+				Reporter: r, State: string(said.State), FirstSeenAt: said.seen, ReporterStartedAt: b.authors[r.Name].since,
 				Healthy: said.HealthPenalty == 0, Online: online, Detail: said.Detail,
 			})
 		case !online:
-			all = append(all, verdict.Word{Reporter: r})
+			all = append(all, verdict.NodeReport{Reporter: r})
 		}
 	}
 	return all

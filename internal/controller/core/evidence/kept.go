@@ -77,7 +77,7 @@ func (b *Book) Penalties() map[string]record.FlapPenalty { return b.penalties }
 // speaks tells whether the observer that sent a report about a server still runs. An agent must be
 // online. Any other observer must be assigned to the server, with the process that sent the report.
 func (b *Book) speaks(now time.Time, who verdict.Observer, server string, boot int64, fails Fails) bool {
-	if who.Agent() {
+	if who.IsAgent() {
 		return b.online(now, who.Name, fails)
 	}
 	for _, s := range b.assignments[server].Observers {

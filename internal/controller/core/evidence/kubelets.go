@@ -54,21 +54,21 @@ func (b *Book) UpdateLease(l Lease) (renewed bool) {
 
 // Kubelet returns what the Lease of a node's kubelet says about the node. It returns false if that
 // isn't known.
-func (b *Book) Kubelet(now time.Time, node string) (verdict.Word, bool) {
+func (b *Book) Kubelet(now time.Time, node string) (verdict.NodeReport, bool) {
 	k, known := b.kubelets[node]
 	if !known || now.Sub(k.last.Began) > leaseStale {
-		return verdict.Word{}, false
+		return verdict.NodeReport{}, false
 	}
-	w := verdict.Word{Reporter: verdict.Observer{Name: verdict.KubeletWitness}, Online: true, Healthy: true}
+	w := verdict.NodeReport{Reporter: verdict.Observer{Name: verdict.KubeletSource}, Online: true, Healthy: true}
 	lasts := k.last.Duration
 	if lasts <= 0 {
 		lasts = leaseLasts
 	}
 	switch last := timing.Latest(k.since, k.noticed); {
 	case now.Sub(last) >= lasts:
-		w.Says, w.Seen = verdict.SaysGone, last.Add(lasts)
+		w.State, w.FirstSeenAt = verdict.SignalGone, last.Add(lasts)
 	case !k.renewed.IsZero():
-		w.Says, w.Seen = verdict.SaysLives, k.renewed
+		w.State, w.FirstSeenAt = verdict.SignalAlive, k.renewed
 	default:
 		return w, false
 	}

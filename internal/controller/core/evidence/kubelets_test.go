@@ -17,7 +17,7 @@ func TestLeaseRenewalShowsIfNodeIsAlive(t *testing.T) {
 			b.UpdateLease(Lease{Node: node, Renewed: at(min(s, off) / 10 * 10).Add(-time.Hour), Duration: 40 * time.Second, Began: at(s)})
 		}
 	}
-	says := func(node string, s int) string { w, _ := b.Kubelet(at(s), node); return w.Says }
+	says := func(node string, s int) string { w, _ := b.Kubelet(at(s), node); return w.State }
 
 	read("a", 2, 8, 1000)
 	read("b", 2, 8, 5)
@@ -26,7 +26,7 @@ func TestLeaseRenewalShowsIfNodeIsAlive(t *testing.T) {
 	}
 	read("a", 10, 16, 1000)
 	read("b", 10, 16, 5)
-	if w, _ := b.Kubelet(at(16), "a"); w.Says != verdict.SaysLives || !w.Seen.After(began) {
+	if w, _ := b.Kubelet(at(16), "a"); w.State != verdict.SignalAlive || !w.FirstSeenAt.After(began) {
 		t.Errorf("after a renewed its Lease: got %+v, want SaysLives", w)
 	}
 	if says("b", 16) != "" {
@@ -34,7 +34,7 @@ func TestLeaseRenewalShowsIfNodeIsAlive(t *testing.T) {
 	}
 	read("a", 18, 46, 1000)
 	read("b", 18, 46, 5)
-	if says("b", 46) != verdict.SaysGone || says("a", 46) != verdict.SaysLives {
+	if says("b", 46) != verdict.SignalGone || says("a", 46) != verdict.SignalAlive {
 		t.Errorf("after 46 s: got %q for a and %q for b, want SaysLives and SaysGone", says("a", 46), says("b", 46))
 	}
 	if says("a", 70) != "" || says("b", 70) != "" {

@@ -201,7 +201,7 @@ type Server struct {
 }
 
 // Lease tells whether etcd has the server's record.
-func (s Server) Lease() verdict.Lease {
+func (s Server) Lease() verdict.LeaseState {
 	switch {
 	case !s.Known:
 		return verdict.LeaseUnknown

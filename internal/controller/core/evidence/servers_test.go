@@ -166,7 +166,7 @@ func TestSessionIsDesertedIfItsServerIsGone(t *testing.T) {
 		t.Helper()
 		for node, want := range map[string]bool{"n1": beside, "n3": elsewhere} {
 			got := b.Beats(c.now, node, func(server string) verdict.State { return states[server] })
-			if len(got) != 1 || got[0].Deserted != want {
+			if len(got) != 1 || got[0].Abandoned != want {
 				t.Errorf("%s: the session of %s is %+v, want deserted: %v", what, node, got, want)
 			}
 		}
@@ -197,12 +197,12 @@ func TestKernelReportMustMatchNodeAndPod(t *testing.T) {
 			},
 		}})
 	}
-	if k := b.Kernel(c.now, "shop/web-0", "n1", "u"); k.Band != "" || k.Connections >= 0 {
+	if k := b.Kernel(c.now, "shop/web-0", "n1", "u"); k.Result != "" || k.Connections >= 0 {
 		t.Errorf("without a report: got %+v, want no band", k)
 	}
 	tell("n1", "u", wire.ProbeInputUnread, &three)
 	seen := c.now
-	if k := b.Kernel(c.now, "shop/web-0", "n1", "u"); k.Band != string(wire.ProbeInputUnread) || k.Connections != 3 || k.Online || k.Detail != "why" || !k.Booted.Equal(seen) {
+	if k := b.Kernel(c.now, "shop/web-0", "n1", "u"); k.Result != string(wire.ProbeInputUnread) || k.Connections != 3 || k.Online || k.Detail != "why" || !k.ObserverStartedAt.Equal(seen) {
 		t.Errorf("from a severer without a session: got %+v, want the report, offline", k)
 	}
 	b.UpdateBeats(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Reset: true, Put: map[record.SessionKey]record.Session{
@@ -210,11 +210,11 @@ func TestKernelReportMustMatchNodeAndPod(t *testing.T) {
 	}})
 	c.pass(time.Second)
 	tell("n1", "u", wire.ProbeInputUnread, nil)
-	if k := b.Kernel(c.now, "shop/web-0", "n1", "u"); !k.Online || !k.Seen.Equal(seen) || k.Connections >= 0 {
+	if k := b.Kernel(c.now, "shop/web-0", "n1", "u"); !k.Online || !k.FirstSeenAt.Equal(seen) || k.Connections >= 0 {
 		t.Errorf("from a severer with a session, without a number of connections: got %+v, want it online", k)
 	}
 	for _, other := range [][3]string{{"shop/web-1", "n1", "u"}, {"shop/web-0", "n2", "u"}, {"shop/web-0", "n1", "v"}} {
-		if k := b.Kernel(c.now, other[0], other[1], other[2]); k.Band != "" {
+		if k := b.Kernel(c.now, other[0], other[1], other[2]); k.Result != "" {
 			t.Errorf("another server, node or pod, %v: got %+v, want no report", other, k)
 		}
 	}
@@ -256,12 +256,12 @@ func TestSeenIsTimeOfLastBandChange(t *testing.T) {
 	first := c.now
 	c.pass(time.Second)
 	tell(wire.ProbeOK, 0)
-	if o := said(); !o.Seen.Equal(first) || !o.Healthy || o.Online {
+	if o := said(); !o.FirstSeenAt.Equal(first) || !o.Healthy || o.Online {
 		t.Errorf("the same band again: got %+v, want the first time", o)
 	}
 	tell(wire.ProbeHung, 2)
 	b.UpdateBeats(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{{Client: "n1:1"}: {}}})
-	if o := said(); !o.Seen.Equal(c.now) || o.Healthy || !o.Online {
+	if o := said(); !o.FirstSeenAt.Equal(c.now) || o.Healthy || !o.Online {
 		t.Errorf("another band from an unhealthy agent that is online: got %+v", o)
 	}
 	boot = 2
@@ -270,7 +270,7 @@ func TestSeenIsTimeOfLastBandChange(t *testing.T) {
 	restarted := c.now
 	c.pass(time.Second)
 	tell(wire.ProbeSlow, 0)
-	if o := said(); !o.Booted.Equal(restarted) {
+	if o := said(); !o.ObserverStartedAt.Equal(restarted) {
 		t.Errorf("an agent that was restarted at %v: got %+v", restarted, o)
 	}
 	b.UpdateObservations(c.now, record.WatchUpdate[record.ObservationKey, record.Observation]{Reset: true})

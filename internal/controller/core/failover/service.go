@@ -188,7 +188,7 @@ func (s Step) uncounted(fo *v1alpha1.Failover, f Facts) Step {
 // why says what keeps the severer from closing connections. It is empty if that isn't clear.
 func (f Facts) why() string {
 	switch {
-	case !f.State.Bad():
+	case !f.State.IsFailed():
 		return ", and Rollcall closes none while the server answers"
 	case f.Sever.Node == "":
 		return ": its pod is being deleted"

@@ -103,7 +103,7 @@ func (s Step) sever(fo *v1alpha1.Failover, f Facts) Step {
 		rate = f.Directive.Rate // another leader wrote it
 	}
 	may := f.Sever.Policy.Severs() && f.Sever.Node != "" && f.Sever.PodUID != "" && f.Sever.Out && !f.Sever.NodeFailed &&
-		Drains(fo) && f.Proven && f.State.Bad() && own && rate > 0 &&
+		Drains(fo) && f.Proven && f.State.IsFailed() && own && rate > 0 &&
 		(f.Service == nil || f.Server.Record.Incarnation == s.Memory.Incarnation)
 	if !may {
 		s.Status.Sever = nil

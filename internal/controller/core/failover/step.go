@@ -261,7 +261,7 @@ func (s Step) move(fo *v1alpha1.Failover, f Facts) Step {
 		return s.end(fo, f, v1alpha1.ReasonCancelled, f.Forbidden)
 	case automatic(fo) && f.Mode != v1alpha1.ModeAutomatic:
 		return s.end(fo, f, v1alpha1.ReasonCancelled, "The mode of the Presence is no longer Automatic.")
-	case !Drains(fo) && f.State.Bad():
+	case !Drains(fo) && f.State.IsFailed():
 		return s.end(fo, f, v1alpha1.ReasonCancelled, "The server has become "+string(f.State)+". Another Failover moves all its clients.")
 	case f.Directive != nil && !own && f.Now.Sub(s.Memory.Put) > echo:
 		return s.end(fo, f, v1alpha1.ReasonCancelled, "Failover "+f.Directive.Failover+" has taken over.")

@@ -89,7 +89,7 @@ func (s *nodeStep) runSweep(pods []NodePod) bool {
 		return false
 	}
 	if last := status.Sweep; last == nil || s.Now.Sub(last.RenewedAt.Time) >= sweepEvery || !slices.Equal(last.Addresses, addresses) {
-		silence := min(s.Now.Sub(s.Outage.Since), max(after, verdict.DefaultPause))
+		silence := min(s.Now.Sub(s.Outage.Since), max(after, verdict.DefaultExpectedPause))
 		status.Sweep = &v1alpha1.SweepOrder{
 			Round: m.Round, Addresses: addresses, Except: except, Frozen: s.Outage.Cause == verdict.OutageFrozen,
 			SilentFor: metav1.Duration{Duration: silence.Truncate(time.Millisecond)}, RenewedAt: cluster.MicroTime(s.Now),

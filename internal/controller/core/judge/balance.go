@@ -61,9 +61,9 @@ func (p *Population) uncounted() plan.Balance {
 		why := ""
 		switch {
 		case pod.Terminating:
-		case !k.Online || k.Band == "":
+		case !k.Online || k.Result == "":
 			why = "No severer reports the connections of %s, so Rollcall can't rebalance them. Run the severer on its node (Helm value agent.sever.enabled=true)."
-		case k.Band == string(wire.ProbeSocketsUnreadable):
+		case k.Result == string(wire.ProbeSocketsUnreadable):
 			why = "The severer can't read the connections of %s, so Rollcall can't rebalance them. The condition KernelAsked says why."
 		case k.CannotClose:
 			why = "The kernel of the node of %s can't close connections, so Rollcall can't rebalance them."

@@ -25,7 +25,7 @@ func TestConditionsThatBlockRebalancing(t *testing.T) {
 		{name: "the Service has affinity", change: func(p *Population) { p.Diversion.Affine = []string{"web"} }, barred: v1alpha1.ReasonSessionAffinity},
 		{name: "no severer reports", change: func(p *Population) { delete(p.Evidence, "shop/web-1") }, barred: v1alpha1.ReasonConnectionsUnknown},
 		{name: "a kernel can't close connections", change: func(p *Population) {
-			p.Evidence["shop/web-1"] = verdict.ServerEvidence{Kernel: verdict.Kernel{Online: true, Band: string(wire.ProbeOK), CannotClose: true}}
+			p.Evidence["shop/web-1"] = verdict.ServerEvidence{Kernel: verdict.KernelObservation{Online: true, Result: string(wire.ProbeOK), CannotClose: true}}
 		}, barred: v1alpha1.ReasonConnectionsUnknown},
 		{name: "a pod isn't ready, and not counted yet", change: func(p *Population) {
 			p.Pods[1].Ready = false
@@ -49,7 +49,7 @@ func TestConditionsThatBlockRebalancing(t *testing.T) {
 			}}}
 			for _, name := range []string{"shop/web-0", "shop/web-1"} {
 				p.Pods = append(p.Pods, cluster.Pod{Name: name, Ready: true, Revision: "a", Owner: cluster.Owner{Kind: "ReplicaSet", Name: "web-a", UID: "1"}})
-				p.Evidence[name] = verdict.ServerEvidence{Kernel: verdict.Kernel{Online: true, Band: string(wire.ProbeOK)}}
+				p.Evidence[name] = verdict.ServerEvidence{Kernel: verdict.KernelObservation{Online: true, Result: string(wire.ProbeOK)}}
 			}
 			c.change(p)
 			got := p.spread()

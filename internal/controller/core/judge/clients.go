@@ -36,7 +36,7 @@ func countClients(r *Result, presence string) ClientCounts {
 	for name, s := range r.Servers {
 		c.Moved += s.Moved
 		n, state := s.Record.Sessions[presence], r.State(name)
-		lost := !s.Live || state.Bad()
+		lost := !s.Live || state.IsFailed()
 		if n > 0 && (lost || state == verdict.Suspect) {
 			total := s.Record.TotalSessions()
 			n = n * max(0, total-s.Left) / total

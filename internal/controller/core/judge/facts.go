@@ -16,7 +16,7 @@ import (
 // Facts are what the next step of a Failover depends on. There are none while the controller
 // warms up or etcd doesn't answer.
 func (j *Judge) Facts(r *Result, fo *v1alpha1.Failover) (f failover.Facts, known bool) {
-	if !r.World.Warm || r.World.StoreAway >= verdict.StoreAwayLimit {
+	if !r.World.WarmedUp || r.World.StoreUnavailableFor >= verdict.StoreOutageLimit {
 		return f, false
 	}
 	server := fo.Namespace + "/" + fo.Spec.Server
@@ -53,7 +53,7 @@ func (j *Judge) Facts(r *Result, fo *v1alpha1.Failover) (f failover.Facts, known
 		f.Sever = failover.Severing{
 			Policy: policy.Sever, Installation: j.cfg.Installation.Namespace, Port: pop.Presence.Spec.Servers.Port,
 			Node: pod.Node, PodUID: pod.UID, Divert: pop.Diversion.Mode, Out: out,
-			After: pop.SeverAfter(v), Stalled: v.Stalled, ByMetrics: v.Reason == verdict.ReasonStalled, Restarts: policy.Restart != nil,
+			After: pop.SeverAfter(v), Stalled: v.StalledSince, ByMetrics: v.Reason == verdict.ReasonStalled, Restarts: policy.Restart != nil,
 			Progresses: failover.Progresses(fo), NodeFailed: r.Outages[pod.Node].Cause != "",
 		}
 	}

@@ -43,14 +43,14 @@ type Judge struct {
 	cfg     Config    `snapshot:"cfg"`
 	started time.Time `snapshot:"started"`
 
-	roster    *cluster.Roster                                `snapshot:"roster"`
-	observers observers                                      `snapshot:"observers"`
-	nodes     verdict.Judgement                              `snapshot:"nodes"`
-	servers   map[types.NamespacedName]verdict.Judgement     `snapshot:"servers"` // this and the next three by Presence
-	usual     map[types.NamespacedName]verdict.Calibration   `snapshot:"usual"`
-	memory    map[types.NamespacedName]plan.Memory           `snapshot:"memory"`
-	pauses    map[types.NamespacedName]verdict.ExpectedPause `snapshot:"pauses"`
-	last      *Result                                        `snapshot:"last"`
+	roster    *cluster.Roster                                     `snapshot:"roster"`
+	observers observers                                           `snapshot:"observers"`
+	nodes     verdict.Judgement                                   `snapshot:"nodes"`
+	servers   map[types.NamespacedName]verdict.Judgement          `snapshot:"servers"` // this and the next three by Presence
+	usual     map[types.NamespacedName]verdict.AnswerTimeBaseline `snapshot:"usual"`
+	memory    map[types.NamespacedName]plan.Memory                `snapshot:"memory"`
+	pauses    map[types.NamespacedName]verdict.ExpectedPause      `snapshot:"pauses"`
+	last      *Result                                             `snapshot:"last"`
 
 	begun map[types.UID]bool   `snapshot:"begun"` // pods that were ready or had a record at least once
 	alive map[string]time.Time `snapshot:"alive"` // when each server was last Alive
@@ -67,7 +67,7 @@ func New(cfg Config, now time.Time) *Judge {
 		cfg: cfg, started: now,
 		servers: map[types.NamespacedName]verdict.Judgement{},
 		memory:  map[types.NamespacedName]plan.Memory{},
-		usual:   map[types.NamespacedName]verdict.Calibration{},
+		usual:   map[types.NamespacedName]verdict.AnswerTimeBaseline{},
 		pauses:  map[types.NamespacedName]verdict.ExpectedPause{},
 		begun:   map[types.UID]bool{},
 		alive:   map[string]time.Time{},
@@ -173,36 +173,36 @@ func (j *Judge) forget(r *Result) {
 	maps.DeleteFunc(j.alive, func(server string, _ time.Time) bool { _, ok := r.pods[server]; return !ok })
 	maps.DeleteFunc(j.runs, func(server string, _ int32) bool { _, ok := r.pods[server]; return !ok })
 	maps.DeleteFunc(j.servers, func(key types.NamespacedName, _ verdict.Judgement) bool { return r.Populations[key] == nil })
-	maps.DeleteFunc(j.usual, func(key types.NamespacedName, _ verdict.Calibration) bool { return r.Populations[key] == nil })
+	maps.DeleteFunc(j.usual, func(key types.NamespacedName, _ verdict.AnswerTimeBaseline) bool { return r.Populations[key] == nil })
 	maps.DeleteFunc(j.memory, func(key types.NamespacedName, _ plan.Memory) bool { return r.Populations[key] == nil })
 	maps.DeleteFunc(j.pauses, func(key types.NamespacedName, _ verdict.ExpectedPause) bool { return r.Populations[key] == nil })
 }
 
 // world returns the controller's own situation, for example whether etcd answers.
-func (j *Judge) world(s Situation) verdict.World {
-	if away := s.StoreAway >= verdict.StoreAwayLimit; away != j.away {
+func (j *Judge) world(s Situation) verdict.ControllerState {
+	if away := s.StoreAway >= verdict.StoreOutageLimit; away != j.away {
 		if j.away {
 			j.back = s.Now
 		}
 		j.away = away
 	}
 	filled := j.cfg.Evidence.Filled()
-	return verdict.World{
-		Now: s.Now, Started: j.started,
-		Warm:      !filled.IsZero() && !s.Now.Before(timing.Latest(filled, j.started).Add(Warmup)),
-		StoreAway: s.StoreAway, StoreBack: j.back,
-		Paused: j.cfg.Evidence.Paused() != nil, Apart: j.cfg.Apart,
+	return verdict.ControllerState{
+		Now: s.Now, LeaderSince: j.started,
+		WarmedUp:            !filled.IsZero() && !s.Now.Before(timing.Latest(filled, j.started).Add(Warmup)),
+		StoreUnavailableFor: s.StoreAway, StoreRecoveredAt: j.back,
+		Paused: j.cfg.Evidence.Paused() != nil, GossipOnHostNetwork: j.cfg.Apart,
 	}
 }
 
 // lastState returns the state of a server in the last judgement. If the server has failed, but
-// Rollcall takes no action for it, lastState returns the failed state from Verdict.Held.
+// Rollcall takes no action for it, lastState returns the failed state from Verdict.ExemptedState.
 func (j *Judge) lastState(server string) verdict.State {
 	if j.last == nil {
 		return verdict.Unknown
 	}
-	if v := j.last.verdicts[server]; v.Held.Bad() {
-		return v.Held
+	if v := j.last.verdicts[server]; v.ExemptedState.IsFailed() {
+		return v.ExemptedState
 	}
 	return j.last.State(server)
 }
@@ -210,7 +210,7 @@ func (j *Judge) lastState(server string) verdict.State {
 // fails is an evidence.Fails. It uses the last judgement.
 func (j *Judge) fails(server, agent string) bool {
 	state := j.lastState(server)
-	return (state == verdict.Suspect || state.Bad()) && !slices.Contains(j.last.verdicts[server].Witnesses, agent)
+	return (state == verdict.Suspect || state.IsFailed()) && !slices.Contains(j.last.verdicts[server].EvidenceSources, agent)
 }
 
 // hasBegun tells whether a pod was ready, or had a record, at least once.

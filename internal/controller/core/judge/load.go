@@ -24,7 +24,7 @@ func observedLoad(all []verdict.Observation) int {
 	var buffer [8]int
 	loads := buffer[:0]
 	for i := range all {
-		if o := &all[i]; o.Online && o.Healthy && o.Band == string(wire.ProbeOK) {
+		if o := &all[i]; o.Online && o.Healthy && o.Result == string(wire.ProbeOK) {
 			loads = append(loads, o.Load)
 		}
 	}

@@ -17,15 +17,15 @@ import (
 const reporters = 3
 
 // judgeNodes judges all nodes, and those that were deleted one last time.
-func (j *Judge) judgeNodes(w verdict.World) verdict.Judgement {
+func (j *Judge) judgeNodes(w verdict.ControllerState) verdict.Judgement {
 	book, servers := j.cfg.Evidence, j.seenOn(w.Now)
 	all := make([]verdict.NodeEvidence, 0, len(j.roster.Nodes))
 	add := func(n cluster.Node, deleted bool) {
 		by := j.observers.ofNode(n.Name)
 		all = append(all, verdict.NodeEvidence{
 			Name: n.Name, Zone: n.Zone, Deleted: deleted, Reporters: by,
-			Beats: book.Beats(w.Now, n.Name, j.lastState),
-			Words: append(book.Words(w.Now, n.Name, by, j.fails), j.witnesses(w.Now, n.Name, servers[n.Name])...),
+			AgentSessions: book.Beats(w.Now, n.Name, j.lastState),
+			Reports:       append(book.Words(w.Now, n.Name, by, j.fails), j.witnesses(w.Now, n.Name, servers[n.Name])...),
 		})
 	}
 	for _, n := range j.roster.Nodes {
@@ -37,42 +37,42 @@ func (j *Judge) judgeNodes(w verdict.World) verdict.Judgement {
 		}
 	}
 	slices.SortFunc(all, func(a, b verdict.NodeEvidence) int { return cmp.Compare(a.Name, b.Name) })
-	return verdict.Nodes(w, all, j.nodes.Verdicts, j.nodes.Brake)
+	return verdict.JudgeNodes(w, all, j.nodes.Verdicts, j.nodes.Brake)
 }
 
 // witnesses are the signs of a node's life or death that don't come from other agents: its
 // kubelet's Lease, its severer, the servers on it, and the pod of its agent.
-func (j *Judge) witnesses(now time.Time, node string, servers []verdict.Observation) (all []verdict.Word) {
+func (j *Judge) witnesses(now time.Time, node string, servers []verdict.Observation) (all []verdict.NodeReport) {
 	if w, known := j.cfg.Evidence.Kubelet(now, node); known {
 		all = append(all, w)
 	}
-	add := func(who, says string) *verdict.Word {
-		all = append(all, verdict.Word{Reporter: verdict.Observer{Name: who}, Says: says, Online: true, Healthy: true})
+	add := func(who, says string) *verdict.NodeReport {
+		all = append(all, verdict.NodeReport{Reporter: verdict.Observer{Name: who}, State: says, Online: true, Healthy: true})
 		return &all[len(all)-1]
 	}
 	if online, offline := j.severerSession(now, node); online {
-		add(verdict.SevererWitness, verdict.SaysLives)
+		add(verdict.SevererSource, verdict.SignalAlive)
 	} else if !offline.IsZero() {
-		add(verdict.SevererWitness, verdict.SaysGone).Seen = offline
+		add(verdict.SevererSource, verdict.SignalGone).FirstSeenAt = offline
 	}
 	// The last report of an observer may be from before the node failed. So two must report that
 	// a server on it answers, and none that one is unreachable.
 	answered, unreachable := 0, time.Time{}
 	for _, o := range servers {
-		switch wire.ProbeResult(o.Band) {
+		switch wire.ProbeResult(o.Result) {
 		case wire.ProbeOK, wire.ProbeSlow:
 			answered++
 		case wire.ProbeUnreachable:
-			unreachable = timing.Latest(unreachable, o.Seen)
+			unreachable = timing.Latest(unreachable, o.FirstSeenAt)
 		}
 	}
 	if unreachable.IsZero() && answered >= 2 {
-		add(verdict.ServersWitness, verdict.SaysLives)
+		add(verdict.ServersSource, verdict.SignalAlive)
 	} else if answered == 0 && !unreachable.IsZero() {
-		add(verdict.ServersWitness, verdict.SaysGone).Seen = unreachable
+		add(verdict.ServersSource, verdict.SignalGone).FirstSeenAt = unreachable
 	}
 	if why := j.roster.Ailing[node]; why != "" {
-		add(verdict.AgentWitness, verdict.SaysGone).Detail = why
+		add(verdict.AgentPodSource, verdict.SignalGone).Detail = why
 	}
 	return all
 }
@@ -118,10 +118,10 @@ func (r *Result) Doubted() (names []string) {
 // which etcd didn't answer doesn't count.
 func (r *Result) Silent(node string) time.Duration {
 	v := r.Nodes.Verdicts[node]
-	if v.State != verdict.Dead || !v.Recovering.IsZero() {
+	if v.State != verdict.Dead || !v.RecoveringSince.IsZero() {
 		return 0
 	}
-	return max(0, r.World.Now.Sub(timing.Latest(v.Since, r.World.StoreBack)))
+	return max(0, r.World.Now.Sub(timing.Latest(v.Since, r.World.StoreRecoveredAt)))
 }
 
 // announceTaints adds to the messages of dead nodes when Rollcall will taint them.

@@ -15,7 +15,7 @@ import (
 // observers assigns agents to servers and nodes. It remembers the assignments, because one takes
 // 40 µs in a large cluster, and each judgement needs one for every server and node.
 type observers struct {
-	voters *verdict.Electorate `snapshot:"voters"`
+	voters *verdict.ObserverPool `snapshot:"voters"`
 	// from and crew are what voters was made from.
 	from     *cluster.Roster                `snapshot:"from"`
 	crew     int                            `snapshot:"crew"`
@@ -46,13 +46,13 @@ func (o *observers) renew(roster *cluster.Roster, book *evidence.Book) {
 	if o.voters != nil && o.from == roster && o.crew == book.Crew() {
 		return
 	}
-	var all []verdict.Candidate
+	var all []verdict.ObserverCandidate
 	for _, c := range roster.Candidates {
 		if book.HasAgent(c.Name) {
 			all = append(all, c)
 		}
 	}
-	o.voters, o.from, o.crew, o.assigned = verdict.NewElectorate(all), roster, book.Crew(), map[subject][]verdict.Observer{}
+	o.voters, o.from, o.crew, o.assigned = verdict.NewObserverPool(all), roster, book.Crew(), map[subject][]verdict.Observer{}
 	o.round++
 	maps.DeleteFunc(o.answered, func(_ string, a *answered) bool { return a.round < o.round-2 })
 }
@@ -92,10 +92,10 @@ func (o *observers) remember(server, incarnation string, all []verdict.Observati
 	a.round = o.round
 	for i := range all {
 		said := &all[i]
-		if said.Answered || said.Band == string(wire.ProbeOK) && said.Progress.State != wire.ProgressBusy {
+		if said.HasAnswered || said.Result == string(wire.ProbeOK) && said.Progress.State != wire.ProgressBusy {
 			a.by[said.Observer.Name] = true
 		}
-		said.Answered = a.by[said.Observer.Name]
+		said.HasAnswered = a.by[said.Observer.Name]
 	}
 	return all
 }
@@ -107,18 +107,18 @@ func (j *Judge) standIns(r *Result, p cluster.Pod, spec *v1alpha1.ServersSpec, a
 	if !spec.Probe.Heartbeats() {
 		return record.FallbackAssignment{}
 	}
-	var candidates []verdict.Candidate
+	var candidates []verdict.ObserverCandidate
 	boots := map[string]int64{}
 	add := func(name, node, zone string, boot int64) {
 		if known := j.roster.Nodes[node].Zone; known != "" {
 			zone = known
 		}
 		boots[name] = boot
-		candidates = append(candidates, verdict.Candidate{Observer: verdict.Observer{Name: name, Zone: zone, Node: node}})
+		candidates = append(candidates, verdict.ObserverCandidate{Observer: verdict.Observer{Name: name, Zone: zone, Node: node}})
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.Servers)) {
 		s := r.Servers[name]
-		if s.Live && s.Record.ObserverBootTime != 0 && name != p.Name && !s.Record.ShuttingDown && !j.lastState(name).Bad() {
+		if s.Live && s.Record.ObserverBootTime != 0 && name != p.Name && !s.Record.ShuttingDown && !j.lastState(name).IsFailed() {
 			add(record.ServerObserver(name), s.Record.Node, s.Record.Zone, s.Record.ObserverBootTime)
 		}
 	}
@@ -132,7 +132,7 @@ func (j *Judge) standIns(r *Result, p cluster.Pod, spec *v1alpha1.ServersSpec, a
 	if a.Address == "" {
 		a.Address = r.Servers[p.Name].Record.Address
 	}
-	for _, o := range verdict.StandIns(p.Name, agents, candidates, int(spec.Overload.Observers)) {
+	for _, o := range verdict.ChooseFallbackObservers(p.Name, agents, candidates, int(spec.Overload.Observers)) {
 		a.Observers = append(a.Observers, record.FallbackObserver{Name: o.Name, Node: o.Node, Zone: o.Zone, BootTime: boots[o.Name]})
 	}
 	return a
@@ -155,11 +155,11 @@ func (j *Judge) standing(server string, agents []verdict.Observer, count int) []
 func (j *Judge) discount(all []verdict.Observation, leading bool) []verdict.Observation {
 	for i := range all {
 		o := &all[i]
-		if o.Observer.Agent() {
+		if o.Observer.IsAgent() {
 			continue
 		}
 		if server, ok := record.ParseServerObserver(o.Observer.Name); ok {
-			o.Healthy = o.Healthy && !j.lastState(server).Bad()
+			o.Healthy = o.Healthy && !j.lastState(server).IsFailed()
 			continue
 		}
 		own := j.cfg.StandIn != nil && j.cfg.StandIn.Name == o.Observer.Name

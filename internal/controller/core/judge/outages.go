@@ -25,10 +25,10 @@ func (j *Judge) judgeOutages(r *Result) {
 		if servers == nil {
 			servers = r.serversByNode()
 		}
-		e := verdict.OutageEvidence{Node: v, Servers: servers[name], AgentAils: r.Roster.Ailing[name] != ""}
+		e := verdict.OutageEvidence{Node: v, Servers: servers[name], AgentProblemKnown: r.Roster.Ailing[name] != ""}
 		online, ended := j.severerSession(now, name)
-		e.SevererSilent, e.SevererEnded = !online && j.cfg.Evidence.HasAgent(wire.KernelObserver(name)), ended
-		e.KubeletRenewed, e.KubeletSilent = j.cfg.Evidence.KubeletRenewal(now, name)
+		e.SevererSilent, e.SevererEndedAt = !online && j.cfg.Evidence.HasAgent(wire.KernelObserver(name)), ended
+		e.KubeletRenewedAt, e.KubeletSilentFor = j.cfg.Evidence.KubeletRenewal(now, name)
 		if o, failed := verdict.JudgeOutage(now, e, last); failed {
 			r.Outages[name] = o
 		}
@@ -48,7 +48,7 @@ func (j *Judge) judgeOutages(r *Result) {
 // outagesBefore returns the outages of the last judgement. A controller that has just started takes them from the
 // Failovers, so that pods stay out of service until it sees their node work.
 func (j *Judge) outagesBefore(r *Result) map[string]verdict.Outage {
-	if r.World.Warm && j.last != nil {
+	if r.World.WarmedUp && j.last != nil {
 		return j.last.Outages
 	}
 	known := map[string]verdict.Outage{}
@@ -70,7 +70,7 @@ func (r *Result) serversByNode() map[string][]verdict.Verdict {
 
 // hasFailed tells whether a node is dead, cut off or frozen. Only the last judgement knows frozen nodes.
 func (j *Judge) hasFailed(r *Result, node string) bool {
-	return r.Nodes.Verdicts[node].Reach() == verdict.Dead || j.last != nil && j.last.Outages[node].Cause != ""
+	return r.Nodes.Verdicts[node].StateForClients() == verdict.Dead || j.last != nil && j.last.Outages[node].Cause != ""
 }
 
 // Severers returns what the severers on all nodes without an outage report about a node, in the order of their
@@ -93,7 +93,7 @@ func (j *Judge) Severers(r *Result, about string) []failover.SevererReport {
 
 // HasSeverers tells whether any severer reports.
 func (j *Judge) HasSeverers(r *Result) bool {
-	return slices.ContainsFunc(r.Roster.Candidates, func(c verdict.Candidate) bool {
+	return slices.ContainsFunc(r.Roster.Candidates, func(c verdict.ObserverCandidate) bool {
 		_, reports := j.cfg.Evidence.Sweep(r.World.Now, c.Name, c.Name)
 		return reports
 	})
@@ -114,11 +114,11 @@ func (j *Judge) unableSeverers(r *Result) []failover.SevererReport {
 func (j *Judge) severerSession(now time.Time, node string) (online bool, ended time.Time) {
 	for _, b := range j.cfg.Evidence.Beats(now, wire.KernelObserver(node), j.lastState) {
 		switch {
-		case b.Deserted || b.ServerState != verdict.Alive: // the server can't tell
+		case b.Abandoned || b.ServerState != verdict.Alive: // the server can't tell
 		case b.Online:
 			online = true
-		case b.Seen.After(ended):
-			ended = b.Seen
+		case b.FirstSeenAt.After(ended):
+			ended = b.FirstSeenAt
 		}
 	}
 	return online, ended

@@ -16,8 +16,8 @@ type stall struct {
 // noteStalls adds the stalled servers of a Presence to the result, for the next judgement.
 func (r *Result) noteStalls(pop *Population) {
 	for _, pod := range pop.Pods {
-		if v := pop.Judgement.Verdicts[pod.Name]; v.State == verdict.Overloaded && !v.Stalled.IsZero() && pod.Node != "" {
-			r.stalls[pod.Node] = append(r.stalls[pod.Node], stall{pop.Presence, v.Stalled})
+		if v := pop.Judgement.Verdicts[pod.Name]; v.State == verdict.Overloaded && !v.StalledSince.IsZero() && pod.Node != "" {
+			r.stalls[pod.Node] = append(r.stalls[pod.Node], stall{pop.Presence, v.StalledSince})
 		}
 	}
 }
@@ -52,7 +52,7 @@ func (j *Judge) learnPauses(now time.Time, pop *Population, before map[string]ve
 		was, is := before[pod.Name], pop.Judgement.Verdicts[pod.Name]
 		restarts, known := j.runs[pod.Name]
 		byItself := is.Incarnation == was.Incarnation && known && restarts == pod.Restarts
-		if was.State == verdict.Overloaded && !is.State.Bad() && !is.Held.Bad() && byItself && !was.StalledWithNode {
+		if was.State == verdict.Overloaded && !is.State.IsFailed() && !is.ExemptedState.IsFailed() && byItself && !was.StalledWithNode {
 			expected = expected.Learn(now, was.LongestPause)
 		}
 	}
@@ -67,5 +67,5 @@ func (p *Population) SeverAfter(v verdict.Verdict) time.Duration {
 	case spec.Probe.Heartbeats(): // their clients lose no requests
 		return 0
 	}
-	return p.ExpectedPause.For(v)
+	return p.ExpectedPause.StallTimeout(v)
 }

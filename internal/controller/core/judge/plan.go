@@ -81,17 +81,17 @@ func (j *Judge) planned(r *Result, pop *Population, p cluster.Pod, e verdict.Ser
 	one := plan.Server{
 		Name: p.Name, Incarnation: s.Record.Incarnation,
 		Sessions: s.Record.TotalSessions(), Capacity: s.Record.Capacity,
-		Verdict: v, Exempt: e.Starting || e.Terminating && !v.State.Bad() || e.Paused, Replacing: e.Starting || e.Terminating && !e.Lingers,
-		Astray:     e.Service && !pop.Diversion.From(p),
+		Verdict: v, Exempt: e.Starting || e.Terminating && !v.State.IsFailed() || e.Exempt, Replacing: e.Starting || e.Terminating && !e.LongGracePeriod,
+		Astray:     e.IsService && !pop.Diversion.From(p),
 		QueueDelay: queueDelay(s), Answer: answer(e.Observations), Load: load(&e),
 	}
 	if e.NodeFailed {
 		one.FailedNode = e.Node
 	}
-	if s.Receives() && (!e.Service || pop.Diversion.To(p)) {
+	if s.Receives() && (!e.IsService || pop.Diversion.To(p)) {
 		one.Address = s.Record.Address
 	}
-	if !s.Live || v.State.Bad() {
+	if !s.Live || v.State.IsFailed() {
 		one.Sessions = max(0, one.Sessions-s.Left)
 	}
 	d := j.cfg.Evidence.Directives()[p.Name]
@@ -103,7 +103,7 @@ func (j *Judge) planned(r *Result, pop *Population, p cluster.Pod, e verdict.Ser
 		one.Drained = d.Incarnation == s.Record.Incarnation && drained(mine, d.Failover)
 	}
 	if due, ok := j.cfg.Evidence.Due()[p.Name]; ok {
-		if one.Returned = !e.Service && j.returned(mine, p.Name, due.RecoveredAt, r.World.Now); !one.Returned {
+		if one.Returned = !e.IsService && j.returned(mine, p.Name, due.RecoveredAt, r.World.Now); !one.Returned {
 			pop.Paid = append(pop.Paid, p.Name)
 		}
 	}

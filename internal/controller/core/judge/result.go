@@ -20,8 +20,8 @@ import (
 
 // Result is one judgement of everything. It never changes, so any goroutine may read it.
 type Result struct {
-	World  verdict.World   `snapshot:"World"`
-	Roster *cluster.Roster `snapshot:"Roster"`
+	World  verdict.ControllerState `snapshot:"World"`
+	Roster *cluster.Roster         `snapshot:"Roster"`
 	// Nodes is the judgement of all nodes, whether or not a Presence selects them.
 	Nodes       verdict.Judgement                    `snapshot:"Nodes"`
 	Populations map[types.NamespacedName]*Population `snapshot:"Populations"` // by Presence
@@ -57,9 +57,9 @@ type Population struct {
 	// Evidence, World and Policy are what servers were judged on. Calibration is how long they
 	// usually take to answer, and Decision what to do about them.
 	Evidence    map[string]verdict.ServerEvidence `snapshot:"Evidence"`
-	World       verdict.World                     `snapshot:"World"`
+	World       verdict.ControllerState           `snapshot:"World"`
 	Policy      verdict.ServerPolicy              `snapshot:"Policy"`
-	Calibration verdict.Calibration               `snapshot:"Calibration"`
+	Calibration verdict.AnswerTimeBaseline        `snapshot:"Calibration"`
 	Decision    plan.Decision                     `snapshot:"Decision"`
 	// ExpectedPause is what Rollcall has learned about the pauses of the servers.
 	ExpectedPause verdict.ExpectedPause `snapshot:"ExpectedPause"`
@@ -92,9 +92,9 @@ type ClientCounts struct {
 
 // Next is when to judge again, even if nothing changes. It is zero if there is no need to.
 func (r *Result) Next() time.Time {
-	next := r.Nodes.Next
+	next := r.Nodes.RecheckAt
 	for _, p := range r.Populations {
-		next = timing.Earliest(timing.Earliest(next, p.Judgement.Next), p.Decision.Next)
+		next = timing.Earliest(timing.Earliest(next, p.Judgement.RecheckAt), p.Decision.Next)
 	}
 	return next
 }
@@ -149,15 +149,15 @@ func (p *Population) Brake(r *Result) verdict.Brake {
 	if p.Subject == v1alpha1.SubjectNodes {
 		return r.OutageBrake
 	}
-	return p.Judgement.Brake.Or(r.Nodes.Brake)
+	return p.Judgement.Brake.Combine(r.Nodes.Brake)
 }
 
 // Kernels are the severers' reports by server. They are nil for heartbeat servers.
-func (p *Population) Kernels() map[string]verdict.Kernel {
+func (p *Population) Kernels() map[string]verdict.KernelObservation {
 	if p.Subject != v1alpha1.SubjectServers || p.Presence.Spec.Servers.Probe.Heartbeats() {
 		return nil
 	}
-	all := make(map[string]verdict.Kernel, len(p.Evidence))
+	all := make(map[string]verdict.KernelObservation, len(p.Evidence))
 	for name, e := range p.Evidence {
 		all[name] = e.Kernel
 	}
@@ -168,7 +168,7 @@ func (p *Population) Kernels() map[string]verdict.Kernel {
 // each server it is the reason of the first observer.
 func (p *Population) Abstentions() map[string]string {
 	return p.reasons(func(o *verdict.Observation) string {
-		if o.Band != string(wire.ProbeNotSent) {
+		if o.Result != string(wire.ProbeNotSent) {
 			return ""
 		}
 		return o.Detail

@@ -25,23 +25,23 @@ func (j *Judge) judgeServers(r *Result, s Situation, pop *Population, mine []*v1
 	for _, p := range pop.Pods {
 		all = append(all, j.gather(r, s, spec, p))
 		e := &all[len(all)-1]
-		if e.Service {
+		if e.IsService {
 			r.Servers[p.Name] = connections(pop.Key().String(), p, e.Kernel)
 		}
-		e.Moved = j.moved(mine, p.Name, e.Incarnation)
-		e.NodeStalls = j.nodeStalls(e.Node, pop.Presence)
+		e.ClientsMoved = j.moved(mine, p.Name, e.Incarnation)
+		e.NodeStallTimes = j.nodeStalls(e.Node, pop.Presence)
 	}
 	last := j.servers[pop.Key()]
 	policy := verdict.ServerPolicy{
-		AnswerTime: spec.Overload.AnswerTime.Duration,
-		Recovery:   spec.Overload.Recovery.Duration,
-		Observers:  int(spec.Overload.Observers),
-		MinHealthy: func(total int) int { return scaled(spec.Failover.MinHealthy, total, true) },
+		AnswerTime:     spec.Overload.AnswerTime.Duration,
+		RecoveryPeriod: spec.Overload.Recovery.Duration,
+		Observers:      int(spec.Overload.Observers),
+		MinHealthy:     func(total int) int { return scaled(spec.Failover.MinHealthy, total, true) },
 	}
 	if most := spec.Failover.MaxFailed; most != (intstr.IntOrString{}) {
-		policy.MaxLost = func(total int) int { return scaled(most, total, false) }
+		policy.MaxFailed = func(total int) int { return scaled(most, total, false) }
 	}
-	pop.Judgement = verdict.Servers(w, policy, all, last.Verdicts, last.Brake)
+	pop.Judgement = verdict.JudgeServers(w, policy, all, last.Verdicts, last.Brake)
 	pop.World, pop.Policy, pop.Evidence = w, policy, make(map[string]verdict.ServerEvidence, len(all))
 	for _, e := range all {
 		pop.Evidence[e.Name] = e
@@ -51,7 +51,7 @@ func (j *Judge) judgeServers(r *Result, s Situation, pop *Population, mine []*v1
 	for name, v := range pop.Judgement.Verdicts {
 		if v.State == verdict.Alive {
 			j.alive[name], j.runs[name] = w.Now, r.pods[name].Restarts
-			if v.Detected.IsZero() {
+			if v.DetectedAt.IsZero() {
 				j.cfg.Evidence.Settle(w.Now, name)
 			}
 		}
@@ -77,13 +77,13 @@ func (j *Judge) gather(r *Result, s Situation, spec *v1alpha1.ServersSpec, p clu
 		assigned = j.standing(p.Name, assigned, wanted)
 	}
 	e := verdict.ServerEvidence{
-		Name: p.Name, Incarnation: server.Record.Incarnation, Registered: server.Registered, Zone: zone, Node: node,
-		Service:  service,
-		Starting: !j.hasBegun(p, server), Terminating: p.Terminating, Lingers: p.Lingers, Paused: p.Paused,
-		Assigned: assigned, Observations: j.discount(book.Observations(r.World.Now, p.Name, assigned, j.fails), s.Leading),
-		Lease: server.Lease(), NodeState: r.Nodes.Verdicts[node].Reach(), NodeFailed: j.hasFailed(r, node),
-		LeftLate: server.LeftLate, LeftBroken: server.LeftBroken, Sessions: server.Well.Clients,
-		QueueDelay: queueDelay(server), Past: j.past(p.Name),
+		Name: p.Name, Incarnation: server.Record.Incarnation, RegisteredAt: server.Registered, Zone: zone, Node: node,
+		IsService: service,
+		Starting:  !j.hasBegun(p, server), Terminating: p.Terminating, LongGracePeriod: p.Lingers, Exempt: p.Paused,
+		AssignedObservers: assigned, Observations: j.discount(book.Observations(r.World.Now, p.Name, assigned, j.fails), s.Leading),
+		Lease: server.Lease(), NodeState: r.Nodes.Verdicts[node].StateForClients(), NodeFailed: j.hasFailed(r, node),
+		TimedOutClients: server.LeftLate, DisconnectedClients: server.LeftBroken, Sessions: server.Well.Clients,
+		QueueDelay: queueDelay(server), StoredPenalty: j.past(p.Name),
 		Kernel: book.Kernel(r.World.Now, p.Name, node, string(p.UID)),
 	}
 	if service {
@@ -94,14 +94,14 @@ func (j *Judge) gather(r *Result, s Situation, spec *v1alpha1.ServersSpec, p clu
 }
 
 // past is what etcd says about earlier failures of a server.
-func (j *Judge) past(server string) verdict.Past {
+func (j *Judge) past(server string) verdict.PenaltyCheckpoint {
 	p := j.cfg.Evidence.Penalties()[server]
-	return verdict.Past{Incarnation: p.Incarnation, Penalty: p.Value, At: p.FailedAt, Suppressed: p.SuppressedUntil}
+	return verdict.PenaltyCheckpoint{Incarnation: p.Incarnation, Penalty: p.Value, PenaltyAt: p.FailedAt, SuppressedUntil: p.SuppressedUntil}
 }
 
 // connections makes a record for a server that has none. Its pod is the incarnation, and its
 // connections are the clients.
-func connections(presence string, p cluster.Pod, k verdict.Kernel) evidence.Server {
+func connections(presence string, p cluster.Pod, k verdict.KernelObservation) evidence.Server {
 	s := evidence.Server{
 		Service: true, Known: true, Live: true,
 		Record: record.Server{Incarnation: string(p.UID), Address: p.Address, Node: p.Node},
@@ -124,17 +124,17 @@ func (j *Judge) calibrate(pop *Population, all []verdict.ServerEvidence, now tim
 			slowest = max(slowest, answer(e.Observations))
 		}
 	}
-	c, next := j.usual[pop.Key()].Hear(now, slowest)
+	c, next := j.usual[pop.Key()].Observe(now, slowest)
 	j.usual[pop.Key()], pop.Calibration = c, c
-	pop.Judgement.Next = timing.Earliest(pop.Judgement.Next, next)
+	pop.Judgement.RecheckAt = timing.Earliest(pop.Judgement.RecheckAt, next)
 }
 
 // answer is the median of the answer times that healthy observers report. It is zero if none does.
 func answer(all []verdict.Observation) time.Duration {
 	var took []time.Duration
 	for _, o := range all {
-		if o.Online && o.Healthy && o.Answer > 0 {
-			took = append(took, o.Answer)
+		if o.Online && o.Healthy && o.AnswerTime > 0 {
+			took = append(took, o.AnswerTime)
 		}
 	}
 	if len(took) == 0 {

@@ -36,9 +36,9 @@ func TestServerFailsAccordingToOthersThanTheAgent(t *testing.T) {
 		v     verdict.Verdict
 		fails bool
 	}{
-		{"only the agent says so", verdict.Verdict{State: verdict.Suspect, Witnesses: []string{"n1"}}, false},
-		{"another agent says so", verdict.Verdict{State: verdict.Suspect, Witnesses: []string{"n2"}}, true},
-		{"both say so, so the agent works", verdict.Verdict{State: verdict.Dead, Witnesses: []string{"n1", "n2"}}, false},
+		{"only the agent says so", verdict.Verdict{State: verdict.Suspect, EvidenceSources: []string{"n1"}}, false},
+		{"another agent says so", verdict.Verdict{State: verdict.Suspect, EvidenceSources: []string{"n2"}}, true},
+		{"both say so, so the agent works", verdict.Verdict{State: verdict.Dead, EvidenceSources: []string{"n1", "n2"}}, false},
 		{"the server answers", verdict.Verdict{State: verdict.Alive}, false},
 	} {
 		j := &Judge{last: &Result{verdicts: map[string]verdict.Verdict{"im/a": c.v}}}

@@ -38,17 +38,17 @@ func (p *Population) Watched(r *Result) Watched {
 		possible = max(possible, min(w.Nodes, deciding))
 	}
 	has := map[string]int{}
-	for _, server := range p.Judgement.FewObservers {
+	for _, server := range p.Judgement.UnderObserved {
 		e := p.Evidence[server]
 		agents := 0
-		for _, o := range e.Assigned {
-			if o.Agent() {
+		for _, o := range e.AssignedObservers {
+			if o.IsAgent() {
 				agents++
 			}
 		}
 		has[server] = agents
-		w.StoodIn = w.StoodIn && len(e.Assigned) >= w.Wanted
-		sources := len(e.Assigned)
+		w.StoodIn = w.StoodIn && len(e.AssignedObservers) >= w.Wanted
+		sources := len(e.AssignedObservers)
 		if spec.Probe.Heartbeats() || reported(e.Kernel) { // the second source is its record in etcd, or its severer
 			sources++
 		}
@@ -70,6 +70,6 @@ func (p *Population) Watched(r *Result) Watched {
 }
 
 // reported tells whether the severer reports on a server.
-func reported(k verdict.Kernel) bool {
-	return k.Online && k.Band != "" && k.Band != string(wire.ProbeSocketsUnreadable)
+func reported(k verdict.KernelObservation) bool {
+	return k.Online && k.Result != "" && k.Result != string(wire.ProbeSocketsUnreadable)
 }

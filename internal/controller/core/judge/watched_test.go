@@ -28,12 +28,12 @@ func TestWatchedListsServersWithTooFewObservers(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			r := &Result{Roster: &cluster.Roster{Nodes: map[string]cluster.Node{}}}
-			var candidates []verdict.Candidate
+			var candidates []verdict.ObserverCandidate
 			for i := range c.nodes {
 				node := fmt.Sprintf("node-%d", i)
 				r.Roster.Nodes[node] = cluster.Node{}
 				if i < c.agents {
-					candidates = append(candidates, verdict.Candidate{Observer: verdict.Observer{Name: node}})
+					candidates = append(candidates, verdict.ObserverCandidate{Observer: verdict.Observer{Name: node}})
 				}
 			}
 			p := &Population{
@@ -45,10 +45,10 @@ func TestWatchedListsServersWithTooFewObservers(t *testing.T) {
 			}
 			for i := range c.nodes {
 				name, node := fmt.Sprintf("im/server-%d", i), fmt.Sprintf("node-%d", i)
-				assigned := verdict.Assign(name, node, candidates, c.wanted)
-				p.Evidence[name] = verdict.ServerEvidence{Name: name, Assigned: assigned}
+				assigned := verdict.AssignObservers(name, node, candidates, c.wanted)
+				p.Evidence[name] = verdict.ServerEvidence{Name: name, AssignedObservers: assigned}
 				if len(assigned) < c.wanted {
-					p.Judgement.FewObservers = append(p.Judgement.FewObservers, name)
+					p.Judgement.UnderObserved = append(p.Judgement.UnderObserved, name)
 				}
 			}
 			if w := p.Watched(r); w.Small != c.small || !slices.Equal(w.Short, c.short) {
@@ -61,21 +61,21 @@ func TestWatchedListsServersWithTooFewObservers(t *testing.T) {
 // In a small cluster, few agents can observe a pod. The pod of this test runs on node-0.
 func TestFailoverOfServiceNeedsTwoSources(t *testing.T) {
 	const server = "shop/web-0"
-	severer := verdict.Kernel{Online: true, Band: "ok", Connections: 3}
+	severer := verdict.KernelObservation{Online: true, Result: "ok", Connections: 3}
 	for _, c := range []struct {
 		name    string
 		nodes   int
 		agents  []string
-		kernel  verdict.Kernel
+		kernel  verdict.KernelObservation
 		small   bool
 		blocked bool
 	}{
-		{"one node", 1, []string{"node-0"}, verdict.Kernel{}, false, true},
+		{"one node", 1, []string{"node-0"}, verdict.KernelObservation{}, false, true},
 		{"one node, with the severer", 1, []string{"node-0"}, severer, true, false},
-		{"one node, whose severer can't see the pod", 1, []string{"node-0"}, verdict.Kernel{Online: true, Band: "blind"}, false, true},
-		{"two nodes", 2, []string{"node-0", "node-1"}, verdict.Kernel{}, true, false},
-		{"two nodes, the other without an agent", 2, []string{"node-0"}, verdict.Kernel{}, false, true},
-		{"two nodes, the server's own without an agent", 2, []string{"node-1"}, verdict.Kernel{}, false, true},
+		{"one node, whose severer can't see the pod", 1, []string{"node-0"}, verdict.KernelObservation{Online: true, Result: "blind"}, false, true},
+		{"two nodes", 2, []string{"node-0", "node-1"}, verdict.KernelObservation{}, true, false},
+		{"two nodes, the other without an agent", 2, []string{"node-0"}, verdict.KernelObservation{}, false, true},
+		{"two nodes, the server's own without an agent", 2, []string{"node-1"}, verdict.KernelObservation{}, false, true},
 		{"two nodes, the other without an agent, with the severer", 2, []string{"node-0"}, severer, false, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -83,9 +83,9 @@ func TestFailoverOfServiceNeedsTwoSources(t *testing.T) {
 			for i := range c.nodes {
 				r.Roster.Nodes[fmt.Sprintf("node-%d", i)] = cluster.Node{}
 			}
-			e := verdict.ServerEvidence{Name: server, Kernel: c.kernel, Service: true}
+			e := verdict.ServerEvidence{Name: server, Kernel: c.kernel, IsService: true}
 			for _, a := range c.agents {
-				e.Assigned = append(e.Assigned, verdict.Observer{Name: a})
+				e.AssignedObservers = append(e.AssignedObservers, verdict.Observer{Name: a})
 			}
 			p := &Population{
 				Selection: cluster.Selection{Subject: v1alpha1.SubjectServers, Presence: &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
@@ -93,7 +93,7 @@ func TestFailoverOfServiceNeedsTwoSources(t *testing.T) {
 				}}}},
 				Evidence: map[string]verdict.ServerEvidence{server: e},
 			}
-			p.Judgement.FewObservers = []string{server}
+			p.Judgement.UnderObserved = []string{server}
 			if w := p.Watched(r); w.Small != c.small || len(w.Blocked) == 1 != c.blocked || len(w.Short) == 1 == (c.small || c.blocked) {
 				t.Errorf("got %+v, want small %t and blocked %t", w, c.small, c.blocked)
 			}

@@ -4,7 +4,7 @@
 //
 // If in doubt, it does less:
 //
-//   - While failover is stopped or in doubt (verdict.Brake.Doubt), no taint is added or removed.
+//   - While failover is stopped or in doubt (verdict.Brake.HoldUntil), no taint is added or removed.
 //   - Only current evidence adds a taint. A node that merely was Dead keeps the taint that it has.
 //   - A node is tainted after it was Dead without a break for the time that the Presence says. Most
 //     nodes are back before that.
@@ -50,12 +50,12 @@ type Decision struct {
 
 // Limit is how many nodes of a cluster may be tainted at once: as many as may fail before failover
 // stops.
-func Limit(nodes int) int { return max(1, verdict.LostShare*nodes/100) }
+func Limit(nodes int) int { return max(1, verdict.MaxFailedPercent*nodes/100) }
 
 // Decide decides about all nodes of the cluster.
 func Decide(now time.Time, nodes []Node, brake verdict.Brake) Decision {
 	var d Decision
-	if brake.Frozen || now.Before(brake.Doubt) {
+	if brake.Frozen || now.Before(brake.HoldUntil) {
 		return d
 	}
 	nodes = slices.Clone(nodes)

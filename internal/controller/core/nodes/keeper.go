@@ -122,7 +122,7 @@ func (k *Keeper) Decide(s State) (effects []effect.Effect, next time.Time) {
 		effects = append(effects, k.marks(r)...)
 	}
 	events, next := k.count(s, wanted)
-	if doubt := r.Nodes.Brake.Doubt; r.World.Now.Before(doubt) {
+	if doubt := r.Nodes.Brake.HoldUntil; r.World.Now.Before(doubt) {
 		next = timing.Earliest(next, doubt)
 	}
 	return append(effects, events...), next

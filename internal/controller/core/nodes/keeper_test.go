@@ -25,7 +25,7 @@ var start = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 // mode, with the mode as its name.
 func judged(now time.Time, state verdict.State, nodes map[string]cluster.Node, modes ...v1alpha1.OnDeadMode) *judge.Result {
 	r := &judge.Result{
-		World: verdict.World{Now: now, Warm: true}, Nodes: verdict.Judgement{Verdicts: map[string]verdict.Verdict{}},
+		World: verdict.ControllerState{Now: now, WarmedUp: true}, Nodes: verdict.Judgement{Verdicts: map[string]verdict.Verdict{}},
 		Roster: &cluster.Roster{Nodes: nodes}, Populations: map[types.NamespacedName]*judge.Population{},
 	}
 	pop := judge.Population{Selection: cluster.Selection{Subject: v1alpha1.SubjectNodes}}

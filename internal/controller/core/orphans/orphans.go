@@ -26,9 +26,9 @@ const (
 	// again is the longest time between two checks of a server's clients. It is also the time
 	// between two requests to etcd for the servers that have clients on record.
 	again = 30 * time.Second
-	// AgentGrace is ClientPolicy.Grace for agents. They reconnect faster than clients.
+	// AgentGrace is ClientPolicy.GracePeriod for agents. They reconnect faster than clients.
 	AgentGrace = 500 * time.Millisecond
-	// defaultGrace is ClientPolicy.Grace for clients whose Presence is gone.
+	// defaultGrace is ClientPolicy.GracePeriod for clients whose Presence is gone.
 	defaultGrace = 5 * time.Second
 )
 
@@ -94,7 +94,7 @@ func (k *Keeper) Decide(s State) ([]effect.Effect, time.Time) {
 	}
 	// A client may have reached another server that couldn't tell etcd yet: while etcd was down,
 	// after it lost data, or while that server had no connection to it. Give it more time.
-	from := timing.Latest(timing.Latest(s.Result.World.StoreBack, k.rewound), k.mute)
+	from := timing.Latest(timing.Latest(s.Result.World.StoreRecoveredAt, k.rewound), k.mute)
 	var policies map[string]effect.ClientPolicy
 	for l, f := range k.lives {
 		if f.next.IsZero() {
@@ -168,9 +168,9 @@ func lost(l record.ServerInstance, noticed time.Time, s evidence.Server, pod *cl
 		return since, false
 	case !pod.Ready && !s.Known && v.State != verdict.Alive, !pod.Ready && pod.Terminating && v.State == verdict.Unknown:
 		return since, false // neither etcd, nor the kubelet, nor an observer says that it runs
-	case !pod.Terminating && v.MayServe():
+	case !pod.Terminating && v.MayHaveClients():
 		return time.Time{}, true
-	case v.State.Bad(), pod.Terminating && v.Held == verdict.Dead:
+	case v.State.IsFailed(), pod.Terminating && v.ExemptedState == verdict.Dead:
 		return timing.Latest(since, v.Since), false
 	}
 	return time.Time{}, false
@@ -185,10 +185,10 @@ func policiesOf(r *judge.Result) map[string]effect.ClientPolicy {
 			continue
 		}
 		policy := effect.ClientPolicy{Retention: spec.Retention.Duration, ClientPolicy: verdict.ClientPolicy{
-			MissesUntilLate: int(spec.MissesUntilLate), MissesUntilOffline: int(spec.MissesUntilOffline), Grace: defaultGrace,
+			MissesUntilLate: int(spec.MissesUntilLate), MissesUntilOffline: int(spec.MissesUntilOffline), GracePeriod: defaultGrace,
 		}}
 		if spec.Grace != nil {
-			policy.Grace = spec.Grace.Duration
+			policy.GracePeriod = spec.Grace.Duration
 		}
 		all[key.String()] = policy
 	}
@@ -221,7 +221,7 @@ func brakeOf(r *judge.Result, server string) verdict.Brake {
 		if _, ok := p.Judgement.Verdicts[server]; ok {
 			return p.Brake(r)
 		}
-		brake = brake.Or(p.Brake(r))
+		brake = brake.Combine(p.Brake(r))
 	}
 	return brake
 }

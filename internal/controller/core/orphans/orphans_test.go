@@ -28,7 +28,7 @@ func TestServerIsLostIfItsProcessIsGone(t *testing.T) {
 	is := func(state verdict.State, reason string) verdict.Verdict {
 		return verdict.Verdict{State: state, Reason: reason, Since: judged}
 	}
-	held := verdict.Verdict{State: verdict.Suspect, Reason: verdict.ReasonTerminating, Held: verdict.Dead, Since: judged}
+	held := verdict.Verdict{State: verdict.Suspect, Reason: verdict.ReasonTerminating, ExemptedState: verdict.Dead, Since: judged}
 	nobody := evidence.Server{}
 	for _, c := range []struct {
 		name   string
@@ -45,7 +45,7 @@ func TestServerIsLostIfItsProcessIsGone(t *testing.T) {
 		{"a process is lost if a later one has registered", of(later, true), pod("uid-1", false), is(verdict.Alive, verdict.ReasonAnswering), registered, false},
 		{"a Dead server without a record is lost", of(process, false), pod("uid-1", false), is(verdict.Dead, verdict.ReasonUnreachable), judged, false},
 		{"a Dead server is lost while its pod is being deleted", of(process, false), pod("uid-1", true), held, judged, false},
-		{"a Suspect server isn't lost while its pod is being deleted", of(process, false), pod("uid-1", true), is(verdict.Suspect, verdict.ReasonFewWitnesses), time.Time{}, false},
+		{"a Suspect server isn't lost while its pod is being deleted", of(process, false), pod("uid-1", true), is(verdict.Suspect, verdict.ReasonInsufficientEvidence), time.Time{}, false},
 		{"a server that isn't Ready and has no known record is lost", nobody, pod("uid-1", false), is(verdict.Suspect, verdict.ReasonStarting), noticed, false},
 		{"a server that answers and has no known record isn't lost", nobody, pod("uid-1", false), is(verdict.Alive, verdict.ReasonAnswering), time.Time{}, true},
 		{"an Unknown server is lost while its pod is being deleted", of(process, false), pod("uid-1", true), is(verdict.Unknown, ""), ended, false},

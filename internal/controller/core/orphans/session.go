@@ -15,12 +15,12 @@ func Session(now time.Time, sweep effect.Sweep, installation string, key record.
 	policy, known := sweep.Policies[key.Namespace+"/"+key.Presence]
 	switch {
 	case evidence.ByAgent(installation, key):
-		policy = effect.ClientPolicy{ClientPolicy: verdict.ClientPolicy{Grace: AgentGrace}}
+		policy = effect.ClientPolicy{ClientPolicy: verdict.ClientPolicy{GracePeriod: AgentGrace}}
 	case !known:
-		policy = effect.ClientPolicy{ClientPolicy: verdict.ClientPolicy{Grace: defaultGrace}}
+		policy = effect.ClientPolicy{ClientPolicy: verdict.ClientPolicy{GracePeriod: defaultGrace}}
 	}
-	v, next := verdict.Client(now, policy.ClientPolicy, verdict.Session{
-		Interval: interval, ServerLost: sweep.From, Failover: sweep.Moving, FailoverEnded: sweep.Moved,
+	v, next := verdict.JudgeClient(now, policy.ClientPolicy, verdict.ClientEvidence{
+		Interval: interval, ServerFailedAt: sweep.From, InFailover: sweep.Moving, FailoverEndedAt: sweep.Moved,
 	}, sweep.Brake)
 	if v.State == verdict.Offline {
 		return true, policy.Retention, time.Time{}

@@ -98,8 +98,8 @@ func (d *Decision) step(s State, fo *v1alpha1.Failover, found survey) {
 // mayOpen tells whether the evidence and the brake allow a new Failover for a node.
 func (d *Decision) mayOpen(s State, node string) bool {
 	brake := s.Result.OutageBrake
-	if s.Result.World.Now.Before(brake.Doubt) {
-		d.Next = timing.Earliest(d.Next, brake.Doubt)
+	if s.Result.World.Now.Before(brake.HoldUntil) {
+		d.Next = timing.Earliest(d.Next, brake.HoldUntil)
 		return false
 	}
 	return s.Result.Outages[node].Proven && !brake.Frozen

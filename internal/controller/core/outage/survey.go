@@ -167,7 +167,7 @@ func (f *survey) addPod(s State, one *resident, routed routes, reused map[string
 
 // severAfter returns how long the node must be silent before the connections of a pod are closed.
 func (f *survey) severAfter(one *resident) time.Duration {
-	after := verdict.ExpectedPause{}.For(verdict.Verdict{StalledWithNode: f.Outage.Cause == verdict.OutageFrozen})
+	after := verdict.ExpectedPause{}.StallTimeout(verdict.Verdict{StalledWithNode: f.Outage.Cause == verdict.OutageFrozen})
 	if set := f.presence.Spec.Nodes.Failover.SeverAfter; set != nil {
 		after = set.Duration
 	}

@@ -46,7 +46,7 @@ type world struct {
 	now  time.Time
 	core *core.Core
 	term int64
-	api  *fake.API
+	api  *fake.APIServer
 	etcd *fake.Etcd
 	// inputs are all inputs that a new controller needs, except Failovers.
 	inputs []core.Input
@@ -67,7 +67,7 @@ type world struct {
 
 func newWorld(t *testing.T, mode v1alpha1.FailoverMode) *world {
 	w := &world{
-		t: t, now: time.Unix(1_700_000_000, 0), api: fake.NewAPI(), etcd: fake.NewEtcd(), renewing: true,
+		t: t, now: time.Unix(1_700_000_000, 0), api: fake.NewAPIServer(), etcd: fake.NewEtcd(), renewing: true,
 		pods: map[string]*corev1.Pod{}, services: map[string]*corev1.Service{}, annotated: map[string][]types.UID{},
 		slices: map[string]*discoveryv1.EndpointSlice{}, statuses: map[string]v1alpha1.PresenceStatus{},
 		severers: map[string]wire.SweepReport{"node-0": {ClosedConnections: 7, DeletedFlows: 2}, "node-1": {ClosedConnections: 3}},
@@ -294,7 +294,7 @@ func (w *world) pass(d time.Duration) {
 
 func (w *world) carryOut(e effect.Effect) {
 	result := effect.Result{Of: effect.Named{Effect: e}, Yes: true}
-	w.take(w.etcd.Do(w.now, e)...)
+	w.take(w.etcd.Apply(w.now, e)...)
 	switch e := e.(type) {
 	case effect.Event, effect.StateChanged:
 		return

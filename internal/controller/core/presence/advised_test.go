@@ -23,7 +23,7 @@ func TestStatusSortsAdvisedIntervalsByNetwork(t *testing.T) {
 		t.Errorf("the second time: got advised intervals %v, want the same", again.AdvisedIntervals)
 	}
 	away := world()
-	away.StoreAway = verdict.StoreAwayLimit
+	away.StoreUnavailableFor = verdict.StoreOutageLimit
 	p.Advised = nil
 	if blind := Status(s, judged(away), p); len(blind.AdvisedIntervals) != 2 {
 		t.Errorf("while etcd is away: got advised intervals %v, want the last ones", blind.AdvisedIntervals)

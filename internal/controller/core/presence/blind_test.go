@@ -19,7 +19,7 @@ func TestStatusReportsEtcdOutageOnce(t *testing.T) {
 	if _, say := blind(known, w, p); say {
 		t.Error("the status is written while etcd answers")
 	}
-	w.StoreAway = verdict.StoreAwayLimit
+	w.StoreUnavailableFor = verdict.StoreOutageLimit
 	s, say := blind(known, w, p)
 	if !say || s.Reason != v1alpha1.ReasonStoreAway || !reflect.DeepEqual(s.Counts, known.Counts) || !reflect.DeepEqual(s.NotAlive, known.NotAlive) {
 		t.Errorf("etcd is away: got write %v with status %+v, want StoreAway and the last counts", say, s)

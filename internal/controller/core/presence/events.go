@@ -48,7 +48,7 @@ func event(presence *v1alpha1.Presence, pod effect.Ref, was, v verdict.Verdict) 
 		e.Reason, does = "ServerOverloaded", "is overloaded"
 	case v.State == verdict.Dead:
 		e.Reason, does = "ServerDead", "is dead"
-	case v.State == verdict.Alive && was.State.Bad():
+	case v.State == verdict.Alive && was.State.IsFailed():
 		e.Type, e.Reason, does = corev1.EventTypeNormal, "ServerRecovered", "answers again"
 	default:
 		return nil

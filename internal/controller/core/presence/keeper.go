@@ -93,7 +93,7 @@ func (k *Keeper) Decide(s State) (effects []effect.Effect, next time.Time) {
 			effects = append(effects, effect.WritePresence{Presence: key, UID: object.UID, Status: *g.writing, Overwritten: g.by})
 		}
 		next = timing.Earliest(next, due)
-		if k.told != nil && s.Result.World.Warm {
+		if k.told != nil && s.Result.World.WarmedUp {
 			effects = append(effects, changes(k.told, s.Result, pop)...)
 		}
 	}

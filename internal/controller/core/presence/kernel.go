@@ -16,7 +16,7 @@ import (
 
 // kernels sets the condition KernelAsked and the number of connections. Heartbeat servers have
 // neither.
-func kernels(s *v1alpha1.PresenceStatus, all map[string]verdict.Kernel, set setter) {
+func kernels(s *v1alpha1.PresenceStatus, all map[string]verdict.KernelObservation, set setter) {
 	if len(all) == 0 {
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionKernelAsked)
 		return
@@ -26,12 +26,12 @@ func kernels(s *v1alpha1.PresenceStatus, all map[string]verdict.Kernel, set sett
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		k := all[name]
 		switch {
-		case !k.Online || k.Band == "":
+		case !k.Online || k.Result == "":
 			away = append(away, name)
 			continue
-		case k.Band == string(wire.ProbeSocketsUnreadable):
+		case k.Result == string(wire.ProbeSocketsUnreadable):
 			blind = append(blind, name)
-		case k.Band == string(wire.ProbePortClosed):
+		case k.Result == string(wire.ProbePortClosed):
 			closed = append(closed, name)
 		}
 		if k.CannotClose {

@@ -17,7 +17,7 @@ func TestNewInstallationReplacesStatusOfOldOne(t *testing.T) {
 		t.Errorf("after the uninstallation: got status %+v, want NotRunning and the last counts", left)
 	}
 	warming := world()
-	warming.Warm = false
+	warming.WarmedUp = false
 	first := Status(left, judged(warming), p)
 	if first.Reason != v1alpha1.ReasonWarmingUp {
 		t.Errorf("a new controller starts with the reason %s, want WarmingUp", first.Reason)

@@ -52,10 +52,10 @@ func Status(last v1alpha1.PresenceStatus, r *judge.Result, p *judge.Population) 
 	set(v1alpha1.ConditionAccepted, metav1.ConditionTrue, v1alpha1.ReasonHonoured, "Rollcall applies the spec.")
 	ready := true
 	switch {
-	case w.StoreAway >= verdict.StoreAwayLimit:
+	case w.StoreUnavailableFor >= verdict.StoreOutageLimit:
 		ready = false
 		set(v1alpha1.ConditionReady, metav1.ConditionFalse, v1alpha1.ReasonStoreAway, "Rollcall's etcd doesn't answer, so Rollcall moves no clients. The counts and the condition Healthy are the last known.")
-	case !w.Warm:
+	case !w.WarmedUp:
 		ready = false
 		set(v1alpha1.ConditionReady, metav1.ConditionFalse, v1alpha1.ReasonWarmingUp, "The controller has just started. It detects failures and moves clients in a few seconds.")
 	default:
@@ -145,14 +145,14 @@ func calibration(s *v1alpha1.PresenceStatus, p *judge.Population, set setter) {
 		return
 	}
 	c, limit := p.Calibration, p.Presence.Spec.Servers.Overload.AnswerTime.Duration
-	usual := c.Usual.Round(100 * time.Microsecond)
+	usual := c.UsualAnswerTime.Round(100 * time.Microsecond)
 	switch {
-	case c.Usual == 0:
+	case c.UsualAnswerTime == 0:
 		set(v1alpha1.ConditionCalibrating, metav1.ConditionTrue, v1alpha1.ReasonMeasuring,
-			fmt.Sprintf("Measuring how long healthy servers take to answer. This needs %v of steady answers. Failover works meanwhile.", verdict.CalibrateFor))
-	case !c.Fits(limit):
+			fmt.Sprintf("Measuring how long healthy servers take to answer. This needs %v of steady answers. Failover works meanwhile.", verdict.CalibrationPeriod))
+	case !c.FitsLimit(limit):
 		set(v1alpha1.ConditionCalibrating, metav1.ConditionTrue, v1alpha1.ReasonAnswerTimeTooShort,
-			fmt.Sprintf("Healthy servers take up to %v to answer. That is close to the limit of %v, so a busy server may count as overloaded. Set servers.overload.answerTime to %v.", usual, limit, c.Suggest()))
+			fmt.Sprintf("Healthy servers take up to %v to answer. That is close to the limit of %v, so a busy server may count as overloaded. Set servers.overload.answerTime to %v.", usual, limit, c.SuggestedLimit()))
 	default:
 		set(v1alpha1.ConditionCalibrating, metav1.ConditionFalse, v1alpha1.ReasonCalibrated,
 			fmt.Sprintf("Healthy servers take up to %v to answer. The limit servers.overload.answerTime is %v.", usual, limit))

@@ -17,9 +17,11 @@ import (
 
 var now = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 
-func world() verdict.World { return verdict.World{Now: now, Warm: true} }
+func world() verdict.ControllerState { return verdict.ControllerState{Now: now, WarmedUp: true} }
 
-func judged(w verdict.World) *judge.Result { return &judge.Result{World: w, Roster: &cluster.Roster{}} }
+func judged(w verdict.ControllerState) *judge.Result {
+	return &judge.Result{World: w, Roster: &cluster.Roster{}}
+}
 
 // servers is a population of servers in some states.
 func servers(states ...verdict.State) *judge.Population {
@@ -42,7 +44,7 @@ func TestStatusHasConditionsAndCountsOfAllStates(t *testing.T) {
 	for _, c := range []struct {
 		name                string
 		population          *judge.Population
-		change              func(*judge.Population, *verdict.World)
+		change              func(*judge.Population, *verdict.ControllerState)
 		healthy, reason     string
 		ready, frozen, word string // reasons of Ready and Frozen; status.reason
 		dead, overloaded    int32
@@ -62,14 +64,14 @@ func TestStatusHasConditionsAndCountsOfAllStates(t *testing.T) {
 			healthy: "Unknown", reason: v1alpha1.ReasonNoMembers, ready: v1alpha1.ReasonJudging, frozen: v1alpha1.ReasonNotFrozen,
 			word: v1alpha1.ReasonNoMembers},
 		{name: "failover is stopped without free capacity", population: servers(verdict.Overloaded),
-			change: func(p *judge.Population, _ *verdict.World) {
+			change: func(p *judge.Population, _ *verdict.ControllerState) {
 				p.Decision = plan.Decision{NoHeadroom: true, Blocked: "full"}
 			},
 			healthy: "False", reason: v1alpha1.ReasonOverloaded, ready: v1alpha1.ReasonJudging, frozen: v1alpha1.ReasonNoHeadroom,
 			word: v1alpha1.ReasonOverloaded, overloaded: 1},
 		{name: "etcd is away", population: servers(verdict.Alive),
-			change: func(p *judge.Population, w *verdict.World) {
-				w.StoreAway = verdict.StoreAwayLimit
+			change: func(p *judge.Population, w *verdict.ControllerState) {
+				w.StoreUnavailableFor = verdict.StoreOutageLimit
 				p.Judgement.Brake = verdict.Brake{Frozen: true, Reason: v1alpha1.ReasonStoreAway}
 			},
 			healthy: "True", reason: v1alpha1.ReasonAllAlive, ready: v1alpha1.ReasonStoreAway, frozen: v1alpha1.ReasonStoreAway,
@@ -115,7 +117,7 @@ func TestServersAreFrozenIfNodesAreFrozen(t *testing.T) {
 func TestStatusKeepsLastStatesDuringWarmUp(t *testing.T) {
 	known := Status(v1alpha1.PresenceStatus{}, judged(world()), servers(verdict.Alive, verdict.Dead))
 	w := world()
-	w.Warm = false
+	w.WarmedUp = false
 	s := Status(known, judged(w), servers(verdict.Unknown, verdict.Unknown))
 	if s.Counts.Dead != 1 || s.NotAlive[0].State != string(verdict.Dead) || s.Reason != v1alpha1.ReasonWarmingUp {
 		t.Errorf("after the start: got %+v, want the last counts", s)
@@ -176,7 +178,7 @@ func TestCalibratingConditionComparesAnswerTime(t *testing.T) {
 	} {
 		p := servers(verdict.Alive)
 		p.Presence.Spec.Servers.Overload.AnswerTime.Duration = 500 * time.Millisecond
-		p.Calibration.Usual = c.usual
+		p.Calibration.UsualAnswerTime = c.usual
 		s := Status(v1alpha1.PresenceStatus{}, judged(world()), p)
 		got := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionCalibrating)
 		if got == nil || string(got.Status) != c.status || got.Reason != c.reason {

@@ -27,10 +27,10 @@ import (
 	"time"
 )
 
-var rewrite = flag.Bool("rewrite", false, "renew the expected part of scenario files")
+var rewriteFlag = flag.Bool("rewrite", false, "renew the expected part of scenario files")
 
-// Line is one line of evidence.
-type Line struct {
+// EvidenceLine is one line of evidence.
+type EvidenceLine struct {
 	At            time.Duration
 	Verb, Subject string
 	Args          []Arg
@@ -41,75 +41,75 @@ type Arg struct{ Key, Value string }
 
 // Judge is the code under test. Each file gets a new one.
 type Judge interface {
-	// Apply takes one line of evidence.
-	Apply(Line) error
+	// Apply adds one line of evidence.
+	Apply(EvidenceLine) error
 	// Judge returns the results that are new, one per line, and when to call it again. Zero: never.
 	Judge(at time.Duration) (news []string, next time.Duration)
 }
 
-// RunAll runs every file that matches the pattern, each with a fresh judge.
-func RunAll(t *testing.T, pattern string, fresh func() Judge) {
+// RunAll runs every file that matches the pattern, each with a new judge.
+func RunAll(t *testing.T, pattern string, newJudge func() Judge) {
 	files, err := filepath.Glob(pattern)
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no scenario matches %s: %v", pattern, err)
 	}
 	for _, f := range files {
-		t.Run(strings.TrimSuffix(filepath.Base(f), ".txt"), func(t *testing.T) { run(t, f, fresh()) })
+		t.Run(strings.TrimSuffix(filepath.Base(f), ".txt"), func(t *testing.T) { runFile(t, f, newJudge()) })
 	}
 }
 
-func run(t *testing.T, file string, j Judge) {
-	have, err := os.ReadFile(file)
+func runFile(t *testing.T, file string, j Judge) {
+	expected, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := replay(have, j)
+	got, err := replayFile(expected, j)
 	if err != nil {
 		t.Fatalf("%s:%v", file, err)
 	}
-	if bytes.Equal(have, got) {
+	if bytes.Equal(expected, got) {
 		return
 	}
-	if *rewrite {
+	if *rewriteFlag {
 		if err := os.WriteFile(file, got, 0o644); err != nil {
 			t.Fatal(err)
 		}
 		return
 	}
-	h, g := strings.Split(string(have), "\n"), strings.Split(string(got), "\n")
+	h, g := strings.Split(string(expected), "\n"), strings.Split(string(got), "\n")
 	for i := range max(len(h), len(g)) {
-		var want, is string
+		var want, actual string
 		if i < len(h) {
 			want = h[i]
 		}
 		if i < len(g) {
-			is = g[i]
+			actual = g[i]
 		}
-		if want != is {
-			t.Fatalf("%s:%d\n want %s\n  got %s\n(go test -rewrite accepts the new result)", file, i+1, want, is)
+		if want != actual {
+			t.Fatalf("%s:%d\n want %s\n  got %s\n(go test -rewrite accepts the new result)", file, i+1, want, actual)
 		}
 	}
 }
 
-// replay returns the file with the present results instead of the expected ones.
-func replay(file []byte, j Judge) ([]byte, error) {
+// replayFile returns the file with the present results instead of the expected ones.
+func replayFile(file []byte, j Judge) ([]byte, error) {
 	var out bytes.Buffer
 	var at, next time.Duration
-	open := false // the present step has lines that aren't judged yet
-	look := func(now time.Duration) {
-		var news []string
-		news, next = j.Judge(now)
-		for _, n := range news {
+	pending := false // the present step has lines that aren't judged yet
+	judgeAt := func(now time.Duration) {
+		var results []string
+		results, next = j.Judge(now)
+		for _, n := range results {
 			fmt.Fprintf(&out, "> %v %s\n", now, n)
 		}
-		open = false
+		pending = false
 	}
-	until := func(end time.Duration) error {
+	judgeUntil := func(end time.Duration) error {
 		for n := 0; next > 0 && next < end; n++ {
 			if n > 1000 {
 				return fmt.Errorf("the judge never comes to rest (at %v)", next)
 			}
-			look(next)
+			judgeAt(next)
 		}
 		return nil
 	}
@@ -121,13 +121,13 @@ func replay(file []byte, j Judge) ([]byte, error) {
 		case strings.HasPrefix(text, ">"):
 			continue
 		case text == "" || strings.HasPrefix(text, "#"):
-			if open {
-				look(at)
+			if pending {
+				judgeAt(at)
 			}
 			out.WriteString(text + "\n")
 			continue
 		}
-		l, err := parse(text)
+		l, err := parseLine(text)
 		if err != nil {
 			return nil, fmt.Errorf("%d: %w", n, err)
 		}
@@ -135,36 +135,36 @@ func replay(file []byte, j Judge) ([]byte, error) {
 			return nil, fmt.Errorf("%d: time goes back", n)
 		}
 		if l.At > at {
-			if open {
-				look(at)
+			if pending {
+				judgeAt(at)
 			}
-			if err := until(l.At); err != nil {
+			if err := judgeUntil(l.At); err != nil {
 				return nil, fmt.Errorf("%d: %w", n, err)
 			}
 		}
-		at, open = l.At, true
+		at, pending = l.At, true
 		if err := j.Apply(l); err != nil {
 			return nil, fmt.Errorf("%d: %w", n, err)
 		}
 		out.WriteString(text + "\n")
 	}
-	if open {
-		look(at)
+	if pending {
+		judgeAt(at)
 	}
-	err := until(1 << 62)
+	err := judgeUntil(1 << 62)
 	return out.Bytes(), err
 }
 
-func parse(text string) (Line, error) {
+func parseLine(text string) (EvidenceLine, error) {
 	f := strings.Fields(text)
 	if len(f) < 2 {
-		return Line{}, fmt.Errorf("%q is not TIME VERB [SUBJECT [KEY=VALUE…]]", text)
+		return EvidenceLine{}, fmt.Errorf("%q is not TIME VERB [SUBJECT [KEY=VALUE…]]", text)
 	}
 	at, err := time.ParseDuration(f[0])
 	if err != nil {
-		return Line{}, err
+		return EvidenceLine{}, err
 	}
-	l := Line{At: at, Verb: f[1]}
+	l := EvidenceLine{At: at, Verb: f[1]}
 	for i, a := range f[2:] {
 		key, value, ok := strings.Cut(a, "=")
 		switch {

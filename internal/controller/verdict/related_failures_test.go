@@ -12,30 +12,30 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// outage lets servers hang one after the other, after the given gaps. None recovers. While failover isn't
+// hangServersInTurn lets servers hang one after the other, after the given gaps. None recovers. While failover isn't
 // stopped, the clients of hung servers move at once. It returns how many servers had lost their clients
 // before each hang, and a quarter of an hour after the last one.
-func outage(servers int, gaps []time.Duration) (moved []int) {
+func hangServersInTurn(servers int, gaps []time.Duration) (moved []int) {
 	observers := []verdict.Observer{{Name: "n1", Zone: "z1"}, {Name: "n2", Zone: "z2"}}
 	ev := make([]verdict.ServerEvidence, servers)
-	report := func(i int, band string, now time.Time) {
+	report := func(i int, result string, now time.Time) {
 		ev[i].Observations = nil
 		for _, o := range observers {
-			ev[i].Observations = append(ev[i].Observations, verdict.Observation{Observer: o, Band: band, Seen: now, Healthy: true, Online: true})
+			ev[i].Observations = append(ev[i].Observations, verdict.Observation{Observer: o, Result: result, FirstSeenAt: now, Healthy: true, Online: true})
 		}
 	}
 	for i := range ev {
-		ev[i] = verdict.ServerEvidence{Name: fmt.Sprint("s", i), Assigned: observers}
+		ev[i] = verdict.ServerEvidence{Name: fmt.Sprint("s", i), AssignedObservers: observers}
 		report(i, "ok", epoch)
 	}
 	n, now, last := 0, epoch, verdict.Judgement{}
 	judge := func() {
 		for moves := true; moves; {
-			last = verdict.Servers(verdict.World{Now: now, Warm: true}, verdict.ServerPolicy{Observers: 2}, ev, last.Verdicts, last.Brake)
+			last = verdict.JudgeServers(verdict.ControllerState{Now: now, WarmedUp: true}, verdict.ServerPolicy{Observers: 2}, ev, last.Verdicts, last.Brake)
 			moves = false
 			for s := range ev {
-				if !ev[s].Moved && !last.Brake.Frozen && last.Verdicts[ev[s].Name].Proven {
-					ev[s].Moved, moves = true, true
+				if !ev[s].ClientsMoved && !last.Brake.Frozen && last.Verdicts[ev[s].Name].Proven {
+					ev[s].ClientsMoved, moves = true, true
 					n++
 				}
 			}
@@ -44,7 +44,7 @@ func outage(servers int, gaps []time.Duration) (moved []int) {
 	judge()
 	for i, gap := range append(slices.Clone(gaps), 15*time.Minute) {
 		for end := now.Add(gap); now.Before(end); judge() {
-			now = timing.Earliest(end, last.Next)
+			now = timing.Earliest(end, last.RecheckAt)
 		}
 		moved = append(moved, n)
 		if i < len(gaps) {
@@ -61,7 +61,7 @@ func TestFewClientsMoveIfServersFailTogether(t *testing.T) {
 		gaps := rapid.SliceOfN(rapid.Custom(func(t *rapid.T) time.Duration {
 			return time.Duration(rapid.IntRange(0, 59).Draw(t, "gap")) * time.Second
 		}), 1, servers).Draw(t, "gaps")
-		moved := outage(servers, gaps)
+		moved := hangServersInTurn(servers, gaps)
 		if n, limit := moved[len(gaps)-1], max(1, servers*15/100); n > limit {
 			t.Errorf("while servers fail, the clients of %d servers have moved (%v), want at most %d", n, moved, limit)
 		}
@@ -77,7 +77,7 @@ func TestUnrelatedFailuresDontWaitForEachOther(t *testing.T) {
 		gaps := rapid.SliceOfN(rapid.Custom(func(t *rapid.T) time.Duration {
 			return time.Duration(rapid.IntRange(60, 7200).Draw(t, "gap")) * time.Second
 		}), 1, servers).Draw(t, "gaps")
-		for i, n := range outage(servers, gaps) {
+		for i, n := range hangServersInTurn(servers, gaps) {
 			if want := min(i, servers/2); n != want {
 				t.Fatalf("after %d failures, the clients of %d servers have moved, want %d", i, n, want)
 			}
