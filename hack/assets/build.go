@@ -19,8 +19,8 @@ func buildKube(ctx context.Context, root, dir string) error {
 	minor, _, _ := strings.Cut(rest, ".")
 	kube := filepath.Join(dir, "kube")
 	if err := gobuild.Run(ctx, gobuild.Build{
-		What: "kube-apiserver and kubectl " + assets.KubeVersion,
-		Dir:  filepath.Join(root, "hack", "kube"), Packages: []string{"."}, Out: kube,
+		Description: "kube-apiserver and kubectl " + assets.KubeVersion,
+		Dir:         filepath.Join(root, "hack", "kube"), Packages: []string{"."}, OutputPath: kube,
 		LDFlags: fmt.Sprintf("-s -w -X %[1]s.gitVersion=v%[2]s -X %[1]s.gitMajor=%[3]s -X %[1]s.gitMinor=%[4]s",
 			version, assets.KubeVersion, major, minor),
 	}); err != nil {
@@ -41,7 +41,7 @@ func buildKube(ctx context.Context, root, dir string) error {
 // buildEtcd builds the etcd that the root go.mod pins.
 func buildEtcd(ctx context.Context, root, dir string) error {
 	return gobuild.Run(ctx, gobuild.Build{
-		What: "etcd", Dir: root, Packages: []string{"go.etcd.io/etcd/server/v3"},
-		Out: filepath.Join(dir, "etcd"), LDFlags: "-s -w",
+		Description: "etcd", Dir: root, Packages: []string{"go.etcd.io/etcd/server/v3"},
+		OutputPath: filepath.Join(dir, "etcd"), LDFlags: "-s -w",
 	})
 }

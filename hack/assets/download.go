@@ -15,43 +15,43 @@ import (
 )
 
 const (
-	// reachLimit is how long to wait for the download server.
-	reachLimit = 20 * time.Second
-	// downloadLimit ends a download that takes longer than a build.
-	downloadLimit = 4 * time.Minute
-	// archives is the download server that setup-envtest uses.
-	archives = "https://github.com/kubernetes-sigs/controller-tools/releases"
+	// connectTimeout is how long to wait for the download server.
+	connectTimeout = 20 * time.Second
+	// downloadTimeout ends a download that takes longer than a build.
+	downloadTimeout = 4 * time.Minute
+	// releasesURL is the download server that setup-envtest uses.
+	releasesURL = "https://github.com/kubernetes-sigs/controller-tools/releases"
 )
 
-// download runs setup-envtest, which downloads a release of the Kubernetes version in hack/kube, and
+// downloadAssets runs setup-envtest, which downloads a release of the Kubernetes version in hack/kube, and
 // returns its directory.
-func download(ctx context.Context, root string) (string, error) {
+func downloadAssets(ctx context.Context, root string) (string, error) {
 	minor := assets.KubeVersion[:strings.LastIndex(assets.KubeVersion, ".")] + ".x"
 	binDir := filepath.Join(root, "bin")
 	tool := filepath.Join(binDir, "tools", "setup-envtest")
 
-	say("asking whether Kubernetes %s can be downloaded (%s at most)", minor, reachLimit)
-	reach, cancel := context.WithTimeout(ctx, reachLimit)
+	logf("asking whether Kubernetes %s can be downloaded (%s at most)", minor, connectTimeout)
+	connectCtx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	if err := reachable(reach); err != nil {
+	if err := checkDownloadServer(connectCtx); err != nil {
 		return "", err
 	}
 	if err := gobuild.Run(ctx, gobuild.Build{
-		What: "setup-envtest", Dir: filepath.Join(root, "hack", "tools"),
-		Packages: []string{"sigs.k8s.io/controller-runtime/tools/setup-envtest"}, Out: tool,
+		Description: "setup-envtest", Dir: filepath.Join(root, "hack", "tools"),
+		Packages: []string{"sigs.k8s.io/controller-runtime/tools/setup-envtest"}, OutputPath: tool,
 	}); err != nil {
 		return "", err
 	}
-	index, cancel := context.WithTimeout(ctx, reachLimit)
+	listCtx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	if _, err := output(index, tool, "list", "--bin-dir", binDir, minor); err != nil {
+	if _, err := commandOutput(listCtx, tool, "list", "--bin-dir", binDir, minor); err != nil {
 		return "", err
 	}
 
-	say("downloading Kubernetes %s", minor)
-	limited, cancel := context.WithTimeout(ctx, downloadLimit)
+	logf("downloading Kubernetes %s", minor)
+	downloadCtx, cancel := context.WithTimeout(ctx, downloadTimeout)
 	defer cancel()
-	dir, err := output(limited, tool, "use", "--bin-dir", binDir, "-p", "path", minor)
+	dir, err := commandOutput(downloadCtx, tool, "use", "--bin-dir", binDir, "-p", "path", minor)
 	if err != nil {
 		return "", err
 	}
@@ -61,16 +61,16 @@ func download(ctx context.Context, root string) (string, error) {
 	return dir, nil
 }
 
-// reachable sends a request to the download server. If there is no answer, setup-envtest needn't be
+// checkDownloadServer sends a request to the download server. If there is no answer, setup-envtest needn't be
 // built.
-func reachable(ctx context.Context) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodHead, archives, nil)
+func checkDownloadServer(ctx context.Context) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodHead, releasesURL, nil)
 	if err != nil {
 		return fmt.Errorf("asking for the archives: %w", err)
 	}
 	resp, err := http.DefaultClient.Do(req)
 	if errors.Is(err, context.DeadlineExceeded) {
-		return fmt.Errorf("no answer within %s", reachLimit)
+		return fmt.Errorf("no answer within %s", connectTimeout)
 	}
 	if err != nil {
 		return fmt.Errorf("asking for the archives: %w", err)
@@ -82,8 +82,8 @@ func reachable(ctx context.Context) error {
 	return nil
 }
 
-// output runs a command and returns its output. Errors have the last line of stderr.
-func output(ctx context.Context, name string, args ...string) (string, error) {
+// commandOutput runs a command and returns its output. Errors have the last line of stderr.
+func commandOutput(ctx context.Context, name string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, name, args...)
 	out, err := cmd.Output()
 	if ctx.Err() != nil {

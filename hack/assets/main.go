@@ -37,7 +37,7 @@ func run(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	unlock, err := lock(root)
+	unlock, err := lockAssetsDir(root)
 	if err != nil {
 		return "", err
 	}
@@ -46,29 +46,29 @@ func run(ctx context.Context) (string, error) {
 	dir, err := assets.Find(root)
 	switch {
 	case err == nil && os.Getenv(assets.Env) != "":
-		say("using %s, from %s", dir, assets.Env)
+		logf("using %s, from %s", dir, assets.Env)
 		return dir, nil
 	case err == nil:
-		say("using %s", dir)
+		logf("using %s", dir)
 		return dir, nil
 	case !errors.Is(err, assets.ErrNone):
 		return "", err
 	}
 
 	// An earlier run may have been interrupted after it had built kube-apiserver.
-	if dir := withAPIServer(root); dir != "" {
+	if dir := findDirMissingOnlyEtcd(root); dir != "" {
 		return dir, buildEtcd(ctx, root, dir)
 	}
-	dir, err = download(ctx, root)
+	dir, err = downloadAssets(ctx, root)
 	if err == nil {
-		say("downloaded into %s", dir)
+		logf("downloaded into %s", dir)
 		return dir, nil
 	}
 	if ctx.Err() != nil {
 		return "", ctx.Err()
 	}
-	say("no download (%v): building from Go modules instead, once, minutes", err)
-	if err := enoughSpace(ctx); err != nil {
+	logf("no download (%v): building from Go modules instead, once, minutes", err)
+	if err := checkDiskSpace(ctx); err != nil {
 		return "", err
 	}
 	dir = assets.BuiltDir(root)
@@ -78,8 +78,8 @@ func run(ctx context.Context) (string, error) {
 	return dir, buildEtcd(ctx, root, dir)
 }
 
-// withAPIServer returns a directory that has everything except etcd.
-func withAPIServer(root string) string {
+// findDirMissingOnlyEtcd returns a directory that has everything except etcd.
+func findDirMissingOnlyEtcd(root string) string {
 	dirs, err := assets.Installed(root)
 	if err != nil {
 		return ""
@@ -92,8 +92,8 @@ func withAPIServer(root string) string {
 	return ""
 }
 
-// lock makes a second run wait for the first. The kernel releases the lock if the process dies.
-func lock(root string) (unlock func(), err error) {
+// lockAssetsDir makes a second run wait for the first. The kernel releases the lock if the process dies.
+func lockAssetsDir(root string) (unlock func(), err error) {
 	dir := filepath.Join(root, "bin", "k8s")
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, fmt.Errorf("making the assets' directory: %w", err)
@@ -103,7 +103,7 @@ func lock(root string) (unlock func(), err error) {
 		return nil, fmt.Errorf("opening the assets' lock: %w", err)
 	}
 	if syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) != nil {
-		say("waiting for another run to finish")
+		logf("waiting for another run to finish")
 		if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX); err != nil {
 			f.Close()
 			return nil, fmt.Errorf("taking the assets' lock: %w", err)
@@ -112,6 +112,6 @@ func lock(root string) (unlock func(), err error) {
 	return func() { f.Close() }, nil
 }
 
-func say(format string, args ...any) {
+func logf(format string, args ...any) {
 	fmt.Fprintf(os.Stderr, "assets: "+format+"\n", args...)
 }

@@ -32,18 +32,18 @@ func main() {
 }
 
 func run(page string) error {
-	var results []result
-	for _, g := range groups() {
+	var results []groupResult
+	for _, g := range allWorldGroups() {
 		fmt.Fprintln(os.Stderr, "Simulating", g.name)
-		r, err := g.run()
+		r, err := g.simulate()
 		if err != nil {
 			return fmt.Errorf("simulating %s: %w", g.name, err)
 		}
 		results = append(results, r)
 	}
-	fmt.Print(text(results))
+	fmt.Print(formatFullReport(results))
 	if page == "" {
 		return nil
 	}
-	return section.Write(page, "adaptive", brief(results))
+	return section.Write(page, "adaptive", formatDocsTable(results))
 }

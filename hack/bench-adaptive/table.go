@@ -7,53 +7,53 @@ import (
 	"time"
 )
 
-var columns = []string{"networks", "strategy", "search", "of use after", "never of use", "beats a day", "lost, search", "lost, week", "needless, week", "distance"}
+var statsHeader = []string{"networks", "strategy", "search", "of use after", "never of use", "beats a day", "lost, search", "lost, week", "needless, week", "distance"}
 
-func (r result) cells(s int) []string {
-	f := r.figures(s)
+func (r groupResult) statsRow(s int) []string {
+	f := r.statsFor(s)
 	return []string{
-		r.name, names[s], span(f.search), span(f.useful), fmt.Sprintf("%d of %d", f.unused, f.searches),
-		fmt.Sprintf("%.0f", f.beats), fmt.Sprintf("%.1f", f.lost), fmt.Sprintf("%.1f", f.stableLost),
-		fmt.Sprintf("%.1f", f.needless), fmt.Sprintf("%.0f %%", 100*f.distance),
+		r.name, strategyNames[s], formatDuration(f.meanSearchTime), formatDuration(f.meanTimeToUsefulInterval), fmt.Sprintf("%d of %d", f.uselessSearches, f.searchCount),
+		fmt.Sprintf("%.0f", f.heartbeatsPerDay), fmt.Sprintf("%.1f", f.lostPerSearch), fmt.Sprintf("%.1f", f.stableLostPerWeek),
+		fmt.Sprintf("%.1f", f.needlessReconnectsPerWeek), fmt.Sprintf("%.0f %%", 100*f.meanDistanceToTimeout),
 	}
 }
 
-var bars = []string{"networks", "search", "of use", "beats", "connections lost", "missed"}
+var comparisonHeader = []string{"networks", "search", "of use", "beats", "connections lost", "missed"}
 
-// against compares the results of bisect with those of mars.
-func (r result) against() []string {
-	m, b := r.figures(mars), r.figures(bisect)
-	missed := strings.Join(r.missed(), ", ")
+// comparisonRow compares the results of bisect with those of mars.
+func (r groupResult) comparisonRow() []string {
+	m, b := r.statsFor(strategyMars), r.statsFor(strategyBisect)
+	missed := strings.Join(r.missedGoals(), ", ")
 	if missed == "" {
 		missed = "none"
 	}
 	return []string{
 		r.name,
-		fmt.Sprintf("%.1f × faster", m.search.Seconds()/b.search.Seconds()),
-		fmt.Sprintf("%.1f × faster", m.useful.Seconds()/b.useful.Seconds()),
-		fmt.Sprintf("%.0f %%", 100*b.beats/m.beats),
-		fmt.Sprintf("%d to %d", b.allLost, m.allLost),
+		fmt.Sprintf("%.1f × faster", m.meanSearchTime.Seconds()/b.meanSearchTime.Seconds()),
+		fmt.Sprintf("%.1f × faster", m.meanTimeToUsefulInterval.Seconds()/b.meanTimeToUsefulInterval.Seconds()),
+		fmt.Sprintf("%.0f %%", 100*b.heartbeatsPerDay/m.heartbeatsPerDay),
+		fmt.Sprintf("%d to %d", b.totalLostConnections, m.totalLostConnections),
 		missed,
 	}
 }
 
-var singly = []string{"networks", "bar", "worlds that miss it", "at most by", "their timeouts"}
+var missedGoalsHeader = []string{"networks", "bar", "worlds that miss it", "at most by", "their timeouts"}
 
-// missing returns the goals that bisect misses in single worlds.
-func (r result) missing() [][]string {
+// missedGoalRows returns the goals that bisect misses in single worlds.
+func (r groupResult) missedGoalRows() [][]string {
 	var all [][]string
-	for _, b := range worldBars {
-		worlds, worst := r.misses(b)
+	for _, b := range worldGoals {
+		worlds, worst := r.worldsMissingGoal(b)
 		if len(worlds) == 0 {
 			continue
 		}
 		timeouts := "changing"
-		if r.still {
-			least, most := r.timeout(worlds[0]), time.Duration(0)
+		if r.hasFixedTimeouts {
+			shortest, longest := r.fixedTimeout(worlds[0]), time.Duration(0)
 			for _, w := range worlds {
-				least, most = min(least, r.timeout(w)), max(most, r.timeout(w))
+				shortest, longest = min(shortest, r.fixedTimeout(w)), max(longest, r.fixedTimeout(w))
 			}
-			timeouts = fmt.Sprintf("%.0f to %.0f s", least.Seconds(), most.Seconds())
+			timeouts = fmt.Sprintf("%.0f to %.0f s", shortest.Seconds(), longest.Seconds())
 		}
 		all = append(all, []string{
 			r.name, b.name, fmt.Sprintf("%d of %d", len(worlds), len(r.worlds)), fmt.Sprintf("%.1f %%", 100*(worst-1)), timeouts,
@@ -62,22 +62,22 @@ func (r result) missing() [][]string {
 	return all
 }
 
-// rows returns the rows of all tables.
-func rows(results []result) (compared, against, missing [][]string) {
+// allTableRows returns the rows of all tables.
+func allTableRows(results []groupResult) (statsRows, comparisonRows, missedRows [][]string) {
 	for _, r := range results {
-		for s := range names {
-			compared = append(compared, r.cells(s))
+		for s := range strategyNames {
+			statsRows = append(statsRows, r.statsRow(s))
 		}
-		against = append(against, r.against())
-		missing = append(missing, r.missing()...)
+		comparisonRows = append(comparisonRows, r.comparisonRow())
+		missedRows = append(missedRows, r.missedGoalRows()...)
 	}
-	return compared, against, missing
+	return statsRows, comparisonRows, missedRows
 }
 
-func text(results []result) string {
+func formatFullReport(results []groupResult) string {
 	var b strings.Builder
-	compared, against, missing := rows(results)
-	for _, table := range [][][]string{append([][]string{columns}, compared...), append([][]string{bars}, against...), append([][]string{singly}, missing...)} {
+	statsRows, comparisonRows, missedRows := allTableRows(results)
+	for _, table := range [][][]string{append([][]string{statsHeader}, statsRows...), append([][]string{comparisonHeader}, comparisonRows...), append([][]string{missedGoalsHeader}, missedRows...)} {
 		w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 		for _, row := range table {
 			fmt.Fprintln(w, strings.Join(row, "\t"))
@@ -88,16 +88,16 @@ func text(results []result) string {
 	return b.String()
 }
 
-// brief returns the table for the documentation: the groups without loss.
-func brief(results []result) string {
+// formatDocsTable returns the table for the documentation: the groups without loss.
+func formatDocsTable(results []groupResult) string {
 	var b strings.Builder
 	b.WriteString("| silent connections are dropped after | bisect | mars |\n|---|---|---|\n")
 	for _, r := range results {
 		if name, ok := strings.CutSuffix(r.name, ", no loss"); ok {
 			fmt.Fprintf(&b, "| %s |", name)
-			for _, s := range []int{bisect, mars} {
-				f := r.figures(s)
-				fmt.Fprintf(&b, " %s, %.0f |", span(f.search), f.beats)
+			for _, s := range []int{strategyBisect, strategyMars} {
+				f := r.statsFor(s)
+				fmt.Fprintf(&b, " %s, %.0f |", formatDuration(f.meanSearchTime), f.heartbeatsPerDay)
 			}
 			b.WriteString("\n")
 		}
@@ -105,7 +105,7 @@ func brief(results []result) string {
 	return b.String()
 }
 
-func span(d time.Duration) string {
+func formatDuration(d time.Duration) string {
 	switch {
 	case d >= 48*time.Hour:
 		return fmt.Sprintf("%.1f d", d.Hours()/24)

@@ -27,7 +27,7 @@ func main() {
 		os.Exit(2)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err := run(ctx, gobuild.Build{What: *what, Dir: *dir, Out: *out, LDFlags: *ldflags, Packages: flag.Args()})
+	err := run(ctx, gobuild.Build{Description: *what, Dir: *dir, OutputPath: *out, LDFlags: *ldflags, Packages: flag.Args()})
 	stop()
 	if err != nil {
 		fmt.Fprintf(os.Stderr, "build: %v\n", err)
@@ -37,13 +37,13 @@ func main() {
 
 // run builds b. Its Out is relative to the working directory, not to b.Dir.
 func run(ctx context.Context, b gobuild.Build) error {
-	out, err := filepath.Abs(b.Out)
+	out, err := filepath.Abs(b.OutputPath)
 	if err != nil {
-		return fmt.Errorf("finding %s: %w", b.Out, err)
+		return fmt.Errorf("finding %s: %w", b.OutputPath, err)
 	}
-	if strings.HasSuffix(b.Out, "/") {
+	if strings.HasSuffix(b.OutputPath, "/") {
 		out += "/"
 	}
-	b.Out = out
+	b.OutputPath = out
 	return gobuild.Run(ctx, b)
 }

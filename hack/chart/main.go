@@ -36,13 +36,13 @@ func run(ctx context.Context, check bool) error {
 	if err != nil {
 		return err
 	}
-	files := tree{root: root, written: map[string][]byte{}}
-	for _, step := range []func(context.Context, *tree) error{copies, defaults, readme, kustomization} {
+	files := generatedFiles{root: root, contentByPath: map[string][]byte{}}
+	for _, step := range []func(context.Context, *generatedFiles) error{copyCRDsAndRoles, generateDefaults, generateReadme, generateKustomization} {
 		if err := step(ctx, &files); err != nil {
 			return err
 		}
 		if !check { // later steps may read these files
-			if err := files.write(); err != nil {
+			if err := files.writeAll(); err != nil {
 				return err
 			}
 		}
@@ -50,23 +50,23 @@ func run(ctx context.Context, check bool) error {
 	if !check {
 		return nil
 	}
-	return files.check()
+	return files.checkUpToDate()
 }
 
-// tree has the generated files, by their path in the repository.
-type tree struct {
-	root    string
-	written map[string][]byte
+// generatedFiles collects the generated files, by their path in the repository.
+type generatedFiles struct {
+	root          string
+	contentByPath map[string][]byte
 }
 
-func (t *tree) read(name string) ([]byte, error) {
+func (t *generatedFiles) readFile(name string) ([]byte, error) {
 	return os.ReadFile(filepath.Join(t.root, filepath.FromSlash(name)))
 }
 
-func (t *tree) put(name string, content []byte) { t.written[name] = content }
+func (t *generatedFiles) addFile(name string, content []byte) { t.contentByPath[name] = content }
 
-func (t *tree) write() error {
-	for name, content := range t.written {
+func (t *generatedFiles) writeAll() error {
+	for name, content := range t.contentByPath {
 		path := filepath.Join(t.root, filepath.FromSlash(name))
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			return err
@@ -78,10 +78,10 @@ func (t *tree) write() error {
 	return nil
 }
 
-func (t *tree) check() error {
+func (t *generatedFiles) checkUpToDate() error {
 	stale := 0
-	for _, name := range slices.Sorted(maps.Keys(t.written)) {
-		if is, err := t.read(name); err != nil || !bytes.Equal(is, t.written[name]) {
+	for _, name := range slices.Sorted(maps.Keys(t.contentByPath)) {
+		if onDisk, err := t.readFile(name); err != nil || !bytes.Equal(onDisk, t.contentByPath[name]) {
 			fmt.Fprintf(os.Stderr, "chart: %s is stale\n", name)
 			stale++
 		}
@@ -92,28 +92,28 @@ func (t *tree) check() error {
 	return nil
 }
 
-// copies copies files into the chart, because Helm reads no others.
-func copies(_ context.Context, t *tree) error {
+// copyCRDsAndRoles copies files into the chart, because Helm reads no others.
+func copyCRDsAndRoles(_ context.Context, t *generatedFiles) error {
 	crds, err := filepath.Glob(filepath.Join(t.root, "config", "crd", "bases", "*.yaml"))
 	if err != nil {
 		return err
 	}
-	from := map[string]string{"charts/rollcall/files/roles.yaml": "config/rbac/roles.yaml"}
+	sourceByTarget := map[string]string{"charts/rollcall/files/roles.yaml": "config/rbac/roles.yaml"}
 	for _, path := range crds {
-		from["charts/rollcall/files/crds/"+filepath.Base(path)] = "config/crd/bases/" + filepath.Base(path)
+		sourceByTarget["charts/rollcall/files/crds/"+filepath.Base(path)] = "config/crd/bases/" + filepath.Base(path)
 	}
-	for to, name := range from {
-		content, err := t.read(name)
+	for target, name := range sourceByTarget {
+		content, err := t.readFile(name)
 		if err != nil {
 			return err
 		}
-		t.put(to, content)
+		t.addFile(target, content)
 	}
 	return nil
 }
 
-// kustomization renders the chart for use without Helm.
-func kustomization(ctx context.Context, t *tree) error {
+// generateKustomization renders the chart for use without Helm.
+func generateKustomization(ctx context.Context, t *generatedFiles) error {
 	h, err := helm.Find(ctx)
 	if err != nil {
 		return err
@@ -122,6 +122,6 @@ func kustomization(ctx context.Context, t *tree) error {
 	if err != nil {
 		return err
 	}
-	t.put("config/default/rollcall.yaml", withoutHelm(out))
+	t.addFile("config/default/rollcall.yaml", stripHelmLabel(out))
 	return nil
 }

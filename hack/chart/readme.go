@@ -11,55 +11,55 @@ import (
 )
 
 const (
-	chartReadme = "charts/rollcall/README.md"
-	beginValues = "<!-- begin values: written by hack/chart -->\n"
-	endValues   = "<!-- end values -->\n"
+	chartReadmePath   = "charts/rollcall/README.md"
+	valuesBeginMarker = "<!-- begin values: written by hack/chart -->\n"
+	valuesEndMarker   = "<!-- end values -->\n"
 )
 
-// value is a row of the table.
-type value struct{ name, fallback, text string }
+// documentedValue is a row in the README's table of Helm values.
+type documentedValue struct{ name, defaultValue, description string }
 
-// readme replaces the table of values in the chart's README.
-func readme(_ context.Context, t *tree) error {
-	source, err := t.read("charts/rollcall/values.yaml")
+// generateReadme replaces the table of values in the chart's README.
+func generateReadme(_ context.Context, t *generatedFiles) error {
+	source, err := t.readFile("charts/rollcall/values.yaml")
 	if err != nil {
 		return err
 	}
-	values, err := documented(string(source))
+	values, err := parseDocumentedValues(string(source))
 	if err != nil {
 		return err
 	}
-	text, err := t.read(chartReadme)
+	text, err := t.readFile(chartReadmePath)
 	if err != nil {
 		return err
 	}
-	before, rest, ok := bytes.Cut(text, []byte(beginValues))
-	_, after, ok2 := bytes.Cut(rest, []byte(endValues))
+	before, rest, ok := bytes.Cut(text, []byte(valuesBeginMarker))
+	_, after, ok2 := bytes.Cut(rest, []byte(valuesEndMarker))
 	if !ok || !ok2 {
-		return fmt.Errorf("%s has no place for the values: %q to %q", chartReadme, beginValues, endValues)
+		return fmt.Errorf("%s has no place for the values: %q to %q", chartReadmePath, valuesBeginMarker, valuesEndMarker)
 	}
 	var out bytes.Buffer
 	out.Write(before)
-	out.WriteString(beginValues + "| value | default | |\n|---|---|---|\n")
+	out.WriteString(valuesBeginMarker + "| value | default | |\n|---|---|---|\n")
 	for _, v := range values {
-		fmt.Fprintf(&out, "| `%s` | `%s` | %s |\n", v.name, v.fallback, strings.ReplaceAll(v.text, "|", `\|`))
+		fmt.Fprintf(&out, "| `%s` | `%s` | %s |\n", v.name, v.defaultValue, strings.ReplaceAll(v.description, "|", `\|`))
 	}
-	out.WriteString(endValues)
+	out.WriteString(valuesEndMarker)
 	out.Write(after)
-	t.put(chartReadme, out.Bytes())
+	t.addFile(chartReadmePath, out.Bytes())
 	return nil
 }
 
-// documented returns all values with their comments, which begin with "--". A value without such a
+// parseDocumentedValues returns all values with their comments, which begin with "--". A value without such a
 // comment is an error.
-func documented(source string) ([]value, error) {
+func parseDocumentedValues(source string) ([]documentedValue, error) {
 	var tree map[string]any
 	if err := yaml.Unmarshal([]byte(source), &tree); err != nil {
 		return nil, err
 	}
-	var values []value
+	var values []documentedValue
 	var path []string
-	text, inside := "", -1 // indent of the last documented value: deeper lines belong to its default
+	text, valueIndent := "", -1 // indent of the last documented value: deeper lines belong to its default
 	for n, line := range strings.Split(source, "\n") {
 		trimmed := strings.TrimSpace(line)
 		if comment, ok := strings.CutPrefix(trimmed, "# -- "); ok {
@@ -70,10 +70,10 @@ func documented(source string) ([]value, error) {
 			continue
 		}
 		indent := (len(line) - len(strings.TrimLeft(line, " "))) / 2
-		if inside >= 0 && indent > inside {
+		if valueIndent >= 0 && indent > valueIndent {
 			continue
 		}
-		inside = -1
+		valueIndent = -1
 		key, inline, ok := strings.Cut(trimmed, ":")
 		if !ok || indent > len(path) {
 			return nil, fmt.Errorf("values.yaml:%d is not understood: %q", n+1, line)
@@ -85,17 +85,17 @@ func documented(source string) ([]value, error) {
 			}
 			continue
 		}
-		fallback, err := json.Marshal(at(tree, path))
+		defaultValue, err := json.Marshal(valueAtPath(tree, path))
 		if err != nil {
 			return nil, err
 		}
-		values = append(values, value{strings.Join(path, "."), string(fallback), text})
-		text, inside = "", indent
+		values = append(values, documentedValue{strings.Join(path, "."), string(defaultValue), text})
+		text, valueIndent = "", indent
 	}
 	return values, nil
 }
 
-func at(tree map[string]any, path []string) any {
+func valueAtPath(tree map[string]any, path []string) any {
 	var v any = tree
 	for _, key := range path {
 		v = v.(map[string]any)[key]

@@ -106,7 +106,7 @@ func git(ctx context.Context, dir string, args ...string) (string, error) {
 func (c Checkout) Build(ctx context.Context, program, platform, out string) error {
 	system, arch, _ := strings.Cut(platform, "/")
 	return gobuild.Run(ctx, gobuild.Build{
-		What: program + " for " + platform, Dir: c.Root, Out: out, Packages: []string{"./cmd/" + program},
+		Description: program + " for " + platform, Dir: c.Root, OutputPath: out, Packages: []string{"./cmd/" + program},
 		LDFlags: "-s -w -X github.com/rollcall-dev/rollcall/internal/version.number=v" + c.Version,
 		// These variables would change the result.
 		Env: []string{"GOOS=" + system, "GOARCH=" + arch, "GOFLAGS=-trimpath -buildvcs=auto", "GOAMD64=v1", "GOARM64=v8.0", "GOEXPERIMENT="},

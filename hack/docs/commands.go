@@ -11,13 +11,13 @@ import (
 )
 
 var (
-	// listed matches a subcommand in a help text, and used the usage line.
-	listed = regexp.MustCompile(`(?m)^  ([a-z-]+) +(\S.*)$`)
-	used   = regexp.MustCompile(`(?m)^Usage:\n  (.*?)(?: \[flags\])?$`)
+	// subcommandPattern matches a subcommand in a help text, and usageLinePattern the usage line.
+	subcommandPattern = regexp.MustCompile(`(?m)^  ([a-z-]+) +(\S.*)$`)
+	usageLinePattern  = regexp.MustCompile(`(?m)^Usage:\n  (.*?)(?: \[flags\])?$`)
 )
 
-// commands lists the subcommands of a program in cmd/. "-NAME" leaves out a subcommand.
-func commands(root string, args []string) (string, error) {
+// commandsTable lists the subcommands of a program in cmd/. "-NAME" leaves out a subcommand.
+func commandsTable(root string, args []string) (string, error) {
 	if len(args) == 0 {
 		return "", fmt.Errorf("a program is needed")
 	}
@@ -47,7 +47,7 @@ func commands(root string, args []string) (string, error) {
 	_, overview, _ = strings.Cut(overview, " [command]\n")
 	overview, _, _ = strings.Cut(overview, "\nFlags:\n")
 	var rows [][]string
-	for _, m := range listed.FindAllStringSubmatch(overview, -1) {
+	for _, m := range subcommandPattern.FindAllStringSubmatch(overview, -1) {
 		if m[1] == "help" || slices.Contains(args, "-"+m[1]) {
 			continue
 		}
@@ -55,11 +55,11 @@ func commands(root string, args []string) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		use := used.FindStringSubmatch(text)
+		use := usageLinePattern.FindStringSubmatch(text)
 		if use == nil {
 			return "", fmt.Errorf("the help of %s has no usage", m[1])
 		}
 		rows = append(rows, []string{"`" + use[1] + "`", m[2]})
 	}
-	return table([]string{"command", "what it does"}, rows), nil
+	return markdownTable([]string{"command", "what it does"}, rows), nil
 }

@@ -9,39 +9,39 @@ import (
 // The bytes of a heartbeat on the network: a PINGREQ, a PINGRESP that also acknowledges it, and the
 // acknowledgement of the PINGRESP.
 const (
-	// segment is an IPv4 and a TCP header with timestamps (RFC 791, 9293, 7323).
-	segment = 20 + 32
-	ping    = 2
-	// record is what TLS 1.3 adds to each record (RFC 8446, section 5).
-	record = 5 + 1 + 16
+	// tcpIPHeaderBytes is an IPv4 and a TCP header with timestamps (RFC 791, 9293, 7323).
+	tcpIPHeaderBytes = 20 + 32
+	mqttPingBytes    = 2
+	// tlsRecordOverheadBytes is what TLS 1.3 adds to each record (RFC 8446, section 5).
+	tlsRecordOverheadBytes = 5 + 1 + 16
 
-	beat = 3*segment + 2*(ping+record)
-	// grace is the default of clients.grace in a Presence.
-	grace = 5 * time.Second
+	heartbeatBytes = 3*tcpIPHeaderBytes + 2*(mqttPingBytes+tlsRecordOverheadBytes)
+	// defaultClientGrace is the default of clients.grace in a Presence.
+	defaultClientGrace = 5 * time.Second
 )
 
-// costs compares heartbeat intervals of the Go SDK: their traffic, and how soon a failure is detected.
-func costs(string, []string) (string, error) {
+// heartbeatCostsTable compares heartbeat intervals of the Go SDK: their traffic, and how soon a failure is detected.
+func heartbeatCostsTable(string, []string) (string, error) {
 	var rows [][]string
-	for _, way := range []struct {
-		settings         string
-		interval, answer time.Duration
-		tries            int
+	for _, profile := range []struct {
+		settings             string
+		interval, ackTimeout time.Duration
+		tries                int
 	}{
 		{"`Interval: 1s, AckTimeout: 1s`", time.Second, time.Second, 2},
 		{"the defaults", 10 * time.Second, 2 * time.Second, 2},
 		{"`BackgroundInterval: 5m`", 5 * time.Minute, 8 * time.Second, 2},
 		{"`NewBisect`, on a network that allows 30 min", 1780 * time.Second, 8 * time.Second, 4},
 	} {
-		bytes := (24 * time.Hour).Seconds() / way.interval.Seconds() * beat
+		bytes := (24 * time.Hour).Seconds() / profile.interval.Seconds() * heartbeatBytes
 		rows = append(rows, []string{
-			way.settings, fmt.Sprintf("%.0f kB", bytes/1000), rounded(way.interval*3/2 + grace), rounded(way.interval + time.Duration(way.tries)*way.answer),
+			profile.settings, fmt.Sprintf("%.0f kB", bytes/1000), formatRoundedDuration(profile.interval*3/2 + defaultClientGrace), formatRoundedDuration(profile.interval + time.Duration(profile.tries)*profile.ackTimeout),
 		})
 	}
-	return table([]string{"settings", "traffic a day, with TLS", "others see that it is gone after", "it leaves a hung server after"}, rows), nil
+	return markdownTable([]string{"settings", "traffic a day, with TLS", "others see that it is gone after", "it leaves a hung server after"}, rows), nil
 }
 
-func rounded(d time.Duration) string {
+func formatRoundedDuration(d time.Duration) string {
 	if d < time.Minute {
 		return strings.TrimSuffix(fmt.Sprintf("%.1f", d.Seconds()), ".0") + " s"
 	}

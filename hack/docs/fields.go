@@ -11,20 +11,20 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// schema is the part of a CRD's schema that is used here.
-type schema struct {
-	Description string            `json:"description"`
-	Default     any               `json:"default"`
-	Properties  map[string]schema `json:"properties"`
-	Items       *schema           `json:"items"`
-	Type        string            `json:"type"`
-	Required    []string          `json:"required"`
-	MapType     string            `json:"x-kubernetes-map-type"`
+// crdSchema is the part of a CRD's schema that is used here.
+type crdSchema struct {
+	Description string               `json:"description"`
+	Default     any                  `json:"default"`
+	Properties  map[string]crdSchema `json:"properties"`
+	Items       *crdSchema           `json:"items"`
+	Type        string               `json:"type"`
+	Required    []string             `json:"required"`
+	MapType     string               `json:"x-kubernetes-map-type"`
 }
 
-// fields lists the fields below a path, for example "presences spec.servers". "-PATH" leaves out a field
+// fieldsTable lists the fields below a path, for example "presences spec.servers". "-PATH" leaves out a field
 // and everything below it.
-func fields(root string, args []string) (string, error) {
+func fieldsTable(root string, args []string) (string, error) {
 	if len(args) < 2 {
 		return "", fmt.Errorf("a kind and a path are needed")
 	}
@@ -36,7 +36,7 @@ func fields(root string, args []string) (string, error) {
 		Spec struct {
 			Versions []struct {
 				Schema struct {
-					OpenAPIV3Schema schema `json:"openAPIV3Schema"`
+					OpenAPIV3Schema crdSchema `json:"openAPIV3Schema"`
 				} `json:"schema"`
 			} `json:"versions"`
 		} `json:"spec"`
@@ -44,46 +44,46 @@ func fields(root string, args []string) (string, error) {
 	if err := yaml.Unmarshal(text, &crd); err != nil {
 		return "", err
 	}
-	at := crd.Spec.Versions[0].Schema.OpenAPIV3Schema
+	current := crd.Spec.Versions[0].Schema.OpenAPIV3Schema
 	required := false
 	for _, name := range strings.Split(args[1], ".") {
-		below, ok := at.Properties[name]
+		child, ok := current.Properties[name]
 		if !ok {
 			return "", fmt.Errorf("%s has no field %s", args[0], args[1])
 		}
-		at, required = below, slices.Contains(at.Required, name)
+		current, required = child, slices.Contains(current.Required, name)
 	}
 	_, path, _ := strings.Cut(args[1], ".") // without "spec" or "status"
-	rows := at.rows(path, required, args[2:])
+	rows := current.fieldRows(path, required, args[2:])
 	for _, row := range rows {
 		if row[2] == "" {
 			return "", fmt.Errorf("%s has no comment", row[0])
 		}
-		row[2] = sentence(row[2])
+		row[2] = commentToMarkdown(row[2])
 	}
 	if strings.HasPrefix(args[1], "status") {
 		for i := range rows {
 			rows[i] = []string{rows[i][0], rows[i][2]}
 		}
-		return table([]string{"field", "meaning"}, rows), nil
+		return markdownTable([]string{"field", "meaning"}, rows), nil
 	}
-	return table([]string{"field", "default", "meaning"}, rows), nil
+	return markdownTable([]string{"field", "default", "meaning"}, rows), nil
 }
 
-// rows returns the rows for a field and the fields below it. A required field that only contains others has
+// fieldRows returns the rows for a field and the fields below it. A required field that only contains others has
 // no row.
-func (s schema) rows(path string, required bool, without []string) (rows [][]string) {
-	if slices.Contains(without, "-"+path) {
+func (s crdSchema) fieldRows(path string, required bool, exclusions []string) (rows [][]string) {
+	if slices.Contains(exclusions, "-"+path) {
 		return nil
 	}
-	in := s
+	element := s
 	if s.Items != nil {
-		in, path = *s.Items, path+"[]"
+		element, path = *s.Items, path+"[]"
 	}
-	if len(in.Properties) == 0 || in.MapType == "atomic" || path == "conditions[]" { // Kubernetes's own types
-		fallback := ""
+	if len(element.Properties) == 0 || element.MapType == "atomic" || path == "conditions[]" { // Kubernetes's own types
+		defaultValue := ""
 		if required {
-			fallback = "required"
+			defaultValue = "required"
 		}
 		if s.Default != nil {
 			plain, isText := s.Default.(string)
@@ -91,20 +91,20 @@ func (s schema) rows(path string, required bool, without []string) (rows [][]str
 				encoded, _ := json.Marshal(s.Default) // it was decoded from JSON
 				plain = string(encoded)
 			}
-			fallback = "`" + plain + "`"
+			defaultValue = "`" + plain + "`"
 		}
-		return [][]string{{"`" + strings.TrimSuffix(path, "[]") + "`", fallback, s.Description}}
+		return [][]string{{"`" + strings.TrimSuffix(path, "[]") + "`", defaultValue, s.Description}}
 	}
 	if s.Default == nil && !required && s.Items == nil && strings.Contains(path, ".") {
 		rows = append(rows, []string{"`" + path + "`", "", s.Description})
 	}
-	names := make([]string, 0, len(in.Properties))
-	for name := range in.Properties {
+	names := make([]string, 0, len(element.Properties))
+	for name := range element.Properties {
 		names = append(names, name)
 	}
 	slices.Sort(names)
 	for _, name := range names {
-		rows = append(rows, in.Properties[name].rows(strings.TrimPrefix(path+"."+name, "."), slices.Contains(in.Required, name), without)...)
+		rows = append(rows, element.Properties[name].fieldRows(strings.TrimPrefix(path+"."+name, "."), slices.Contains(element.Required, name), exclusions)...)
 	}
 	return rows
 }

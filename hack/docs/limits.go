@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// clock is the part of package time that the constants use.
-const clock = `package time
+// timePackageStub is the part of package time that the constants use.
+const timePackageStub = `package time
 type Duration int64
 const (
 	Nanosecond  Duration = 1
@@ -25,22 +25,22 @@ const (
 	Hour                 = 60 * Minute
 )`
 
-// imports is an importer that provides only package time.
-type imports struct{ set *token.FileSet }
+// timeOnlyImporter is an importer that provides only package time.
+type timeOnlyImporter struct{ fileSet *token.FileSet }
 
-func (i imports) Import(path string) (*types.Package, error) {
+func (i timeOnlyImporter) Import(path string) (*types.Package, error) {
 	if path != "time" {
 		return nil, errors.New("not needed")
 	}
-	file, err := parser.ParseFile(i.set, "time.go", clock, parser.SkipObjectResolution)
+	file, err := parser.ParseFile(i.fileSet, "time.go", timePackageStub, parser.SkipObjectResolution)
 	if err != nil {
 		return nil, err
 	}
-	return new(types.Config).Check(path, i.set, []*ast.File{file}, nil)
+	return new(types.Config).Check(path, i.fileSet, []*ast.File{file}, nil)
 }
 
-// limits lists the named constants of a package, with their comments.
-func limits(root string, args []string) (string, error) {
+// limitsTable lists the named constants of a package, with their comments.
+func limitsTable(root string, args []string) (string, error) {
 	if len(args) < 2 {
 		return "", errors.New("a directory and constants are needed")
 	}
@@ -67,22 +67,22 @@ func limits(root string, args []string) (string, error) {
 			return true
 		})
 	}
-	config := types.Config{Importer: imports{set}, IgnoreFuncBodies: true, Error: func(error) {}} // other imports are missing
+	config := types.Config{Importer: timeOnlyImporter{set}, IgnoreFuncBodies: true, Error: func(error) {}} // other imports are missing
 	pkg, _ := config.Check(args[0], set, files, nil)
 	var rows [][]string
 	for _, name := range args[1:] {
-		value, ok := number(pkg.Scope().Lookup(name))
+		value, ok := formatNumericConst(pkg.Scope().Lookup(name))
 		text, found := strings.CutPrefix(comments[name], name+" is ")
 		if !ok || !found {
 			return "", fmt.Errorf("%s has no number %s with a comment that begins with its name", args[0], name)
 		}
-		rows = append(rows, []string{"`" + name + "`", value, sentence(text)})
+		rows = append(rows, []string{"`" + name + "`", value, commentToMarkdown(text)})
 	}
-	return table([]string{"limit", "value", "meaning"}, rows), nil
+	return markdownTable([]string{"limit", "value", "meaning"}, rows), nil
 }
 
-// number formats an exported constant that is a number or a duration.
-func number(o types.Object) (string, bool) {
+// formatNumericConst formats an exported constant that is a number or a duration.
+func formatNumericConst(o types.Object) (string, bool) {
 	c, ok := o.(*types.Const)
 	if !ok || !c.Exported() {
 		return "", false
@@ -90,15 +90,15 @@ func number(o types.Object) (string, bool) {
 	switch named, isNamed := c.Type().(*types.Named); {
 	case isNamed && named.Obj().Name() == "Duration":
 		n, _ := constant.Int64Val(c.Val())
-		return short(time.Duration(n)), true
+		return formatShortDuration(time.Duration(n)), true
 	case isNamed || c.Val().Kind() != constant.Int && c.Val().Kind() != constant.Float:
 		return "", false
 	}
 	return c.Val().String(), true
 }
 
-// short writes 10m0s as 10m.
-func short(d time.Duration) string {
+// formatShortDuration writes 10m0s as 10m.
+func formatShortDuration(d time.Duration) string {
 	text := d.String()
 	if strings.HasSuffix(text, "m0s") {
 		text = strings.TrimSuffix(text, "0s")

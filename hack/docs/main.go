@@ -17,17 +17,17 @@ import (
 	"github.com/rollcall-dev/rollcall/test/controlplane/assets"
 )
 
-// writers generate the text of a section. The first word of its name selects the writer, and the others are
-// the arguments. Other programs write sections with other names.
-var writers = map[string]func(root string, args []string) (string, error){
-	"fields":     fields,
-	"conditions": conditions,
-	"reasons":    reasons,
-	"metrics":    metrics,
-	"commands":   commands,
-	"limits":     limits,
-	"costs":      costs,
-	"presets":    presets,
+// sectionGenerators generate the text of a section. The first word of the section's name selects the
+// generator, and the other words are its arguments. Other programs write sections with other names.
+var sectionGenerators = map[string]func(root string, args []string) (string, error){
+	"fields":     fieldsTable,
+	"conditions": conditionsTable,
+	"reasons":    reasonsTable,
+	"metrics":    metricsTable,
+	"commands":   commandsTable,
+	"limits":     limitsTable,
+	"costs":      heartbeatCostsTable,
+	"presets":    presetsTable,
 }
 
 func main() {
@@ -53,7 +53,7 @@ func run(check bool) error {
 		if err != nil {
 			return err
 		}
-		page, err := renew(root, string(old))
+		page, err := regeneratePage(root, string(old))
 		switch {
 		case err != nil:
 			return fmt.Errorf("%s: %w", path, err)
@@ -68,15 +68,15 @@ func run(check bool) error {
 	return errors.Join(append(stale, err)...)
 }
 
-// renew generates all sections of a page that have a writer.
-func renew(root, page string) (string, error) {
+// regeneratePage generates all sections of a page that have a generator.
+func regeneratePage(root, page string) (string, error) {
 	for _, name := range section.Names(page) {
 		words := strings.Fields(name)
-		write, ours := writers[words[0]]
-		if !ours {
+		generate, ok := sectionGenerators[words[0]]
+		if !ok {
 			continue
 		}
-		text, err := write(root, words[1:])
+		text, err := generate(root, words[1:])
 		if err != nil {
 			return "", fmt.Errorf("section %q: %w", name, err)
 		}
@@ -87,16 +87,16 @@ func renew(root, page string) (string, error) {
 	return page, nil
 }
 
-// named matches commands, settings and labels in the text of a comment.
-var named = regexp.MustCompile(`\b(?:kubectl presence [a-z]+|rollcall pause|rollcall\.dev/[a-z-]+|[a-z]+(?:\.[a-zA-Z0-9/]+)+(?:=\w+)?|CAP_[A-Z_]+|CONFIG_[A-Z_]+)\b`)
+// codeSpanPattern matches commands, settings and labels in the text of a comment.
+var codeSpanPattern = regexp.MustCompile(`\b(?:kubectl presence [a-z]+|rollcall pause|rollcall\.dev/[a-z-]+|[a-z]+(?:\.[a-zA-Z0-9/]+)+(?:=\w+)?|CAP_[A-Z_]+|CONFIG_[A-Z_]+)\b`)
 
-// sentence converts a comment to Markdown.
-func sentence(text string) string {
-	return named.ReplaceAllString(strings.ToUpper(text[:1])+text[1:], "`$0`")
+// commentToMarkdown converts a comment to Markdown.
+func commentToMarkdown(text string) string {
+	return codeSpanPattern.ReplaceAllString(strings.ToUpper(text[:1])+text[1:], "`$0`")
 }
 
-// table formats a Markdown table.
-func table(head []string, rows [][]string) string {
+// markdownTable formats a Markdown table.
+func markdownTable(head []string, rows [][]string) string {
 	var b strings.Builder
 	line := func(cells []string) {
 		b.WriteString("| " + strings.Join(cells, " | ") + " |\n")

@@ -25,7 +25,7 @@ func TestSectionsAreGeneratedFromSource(t *testing.T) {
 		{"limits internal/controller/plan RebalanceAfter MaxOver", "| `MaxOver` | 1.25 | ", "1m0s"},
 		{"costs", "| the defaults | ", "%!"},
 	} {
-		page, err := renew(root, "<!-- begin "+c.section+" -->\n<!-- end -->\n")
+		page, err := regeneratePage(root, "<!-- begin "+c.section+" -->\n<!-- end -->\n")
 		if err != nil {
 			t.Error(err)
 			continue
@@ -43,7 +43,7 @@ func TestInvalidSectionErrorNamesSection(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"fields presences spec.nobody", "conditions Nobody", "metrics nobody_total", "limits internal/controller/plan Nobody", "commands"} {
-		if _, err := renew(root, "<!-- begin "+name+" -->\n<!-- end -->\n"); err == nil || !strings.Contains(err.Error(), name) {
+		if _, err := regeneratePage(root, "<!-- begin "+name+" -->\n<!-- end -->\n"); err == nil || !strings.Contains(err.Error(), name) {
 			t.Errorf("%s: the error is %v", name, err)
 		}
 	}
@@ -55,7 +55,7 @@ func TestNamesInCommentsAreFormattedAsCode(t *testing.T) {
 		"run kubectl presence adopt. Wait.":          "Run `kubectl presence adopt`. Wait.",
 		"a plain sentence. Another one, such as cn.": "A plain sentence. Another one, such as cn.",
 	} {
-		if got := sentence(text); got != want {
+		if got := commentToMarkdown(text); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

@@ -13,11 +13,11 @@ import (
 	"strings"
 )
 
-var metric = regexp.MustCompile(`^rollcall_[a-z_]+[a-z]$`)
+var metricNamePattern = regexp.MustCompile(`^rollcall_[a-z_]+[a-z]$`)
 
-// metrics lists metrics by their names without "rollcall_". In the source, the help text is the string after
+// metricsTable lists metrics by their names without "rollcall_". In the source, the help text is the string after
 // the name.
-func metrics(root string, names []string) (string, error) {
+func metricsTable(root string, names []string) (string, error) {
 	help := map[string]string{}
 	err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -43,7 +43,7 @@ func metrics(root string, names []string) (string, error) {
 			if name != "" && strings.HasSuffix(text, ".") {
 				help[name] = text
 			}
-			name = metric.FindString(text)
+			name = metricNamePattern.FindString(text)
 			return true
 		})
 		return nil
@@ -59,5 +59,5 @@ func metrics(root string, names []string) (string, error) {
 		}
 		rows = append(rows, []string{"`rollcall_" + name + "`", text})
 	}
-	return table([]string{"metric", "meaning"}, rows), nil
+	return markdownTable([]string{"metric", "meaning"}, rows), nil
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/probe/progress"
 )
 
-// presets lists the presets of the progress probe.
-func presets(string, []string) (string, error) {
+// presetsTable lists the presets of the progress probe.
+func presetsTable(string, []string) (string, error) {
 	code := func(all []string) string { return "`" + strings.Join(all, "`<br>`") + "`" }
 	var rows [][]string
 	for _, name := range slices.Sorted(maps.Keys(progress.Presets)) {
@@ -18,5 +18,5 @@ func presets(string, []string) (string, error) {
 		after := cmp.Or(p.StalledAfter, progress.DefaultStalledAfter).String()
 		rows = append(rows, []string{"`" + name + "`", p.Server, code(p.Waiting), code(p.Done), strings.Replace(after, "m0s", "m", 1)})
 	}
-	return table([]string{"preset", "server", "waiting", "done", "stalledAfter"}, rows), nil
+	return markdownTable([]string{"preset", "server", "waiting", "done", "stalledAfter"}, rows), nil
 }

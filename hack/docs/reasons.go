@@ -13,11 +13,11 @@ import (
 	"strings"
 )
 
-// documented is a constant with its comment.
-type documented struct{ name, value, text string }
+// documentedConst is a constant with its comment.
+type documentedConst struct{ name, value, comment string }
 
-// constants returns the string constants in api/v1alpha1 whose names have a prefix, in the order of the source.
-func constants(root, prefix string) (all []documented, err error) {
+// parseAPIConstants returns the string constants in api/v1alpha1 whose names have a prefix, in the order of the source.
+func parseAPIConstants(root, prefix string) (all []documentedConst, err error) {
 	files, err := filepath.Glob(filepath.Join(root, "api", "v1alpha1", "*.go"))
 	if err != nil {
 		return nil, err
@@ -48,7 +48,7 @@ func constants(root, prefix string) (all []documented, err error) {
 			if !found {
 				err = fmt.Errorf("%s has no comment that begins with its name", spec.Names[0].Name)
 			}
-			all = append(all, documented{spec.Names[0].Name, value, text})
+			all = append(all, documentedConst{spec.Names[0].Name, value, text})
 			return true
 		})
 		if err != nil {
@@ -58,11 +58,11 @@ func constants(root, prefix string) (all []documented, err error) {
 	return all, nil
 }
 
-var polarity = regexp.MustCompile(` (Positive|Negative) polarity\.$`)
+var polarityPattern = regexp.MustCompile(` (Positive|Negative) polarity\.$`)
 
-// conditions lists the named conditions.
-func conditions(root string, args []string) (string, error) {
-	all, err := constants(root, "Condition")
+// conditionsTable lists the named conditions.
+func conditionsTable(root string, args []string) (string, error) {
+	all, err := parseAPIConstants(root, "Condition")
 	if err != nil {
 		return "", err
 	}
@@ -70,59 +70,59 @@ func conditions(root string, args []string) (string, error) {
 	for _, name := range args {
 		for _, c := range all {
 			if c.value == name {
-				text := polarity.ReplaceAllString(c.text, "")
-				rows = append(rows, []string{"`" + name + "`", sentence(strings.TrimPrefix(text, "is "))})
+				text := polarityPattern.ReplaceAllString(c.comment, "")
+				rows = append(rows, []string{"`" + name + "`", commentToMarkdown(strings.TrimPrefix(text, "is "))})
 			}
 		}
 	}
 	if len(rows) != len(args) {
 		return "", fmt.Errorf("only %d of %d conditions exist", len(rows), len(args))
 	}
-	return table([]string{"condition", "meaning"}, rows), nil
+	return markdownTable([]string{"condition", "meaning"}, rows), nil
 }
 
-// status matches the beginning of a reason's comment: the condition and its status, or "status.reason".
-var status = regexp.MustCompile(`^\((status\.reason|(?:\w+=\w+(?: on a \w+)?(?:, )?)+)\): (.*)$`)
+// reasonCommentPattern matches the beginning of a reason's comment: the condition and its status, or "status.reason".
+var reasonCommentPattern = regexp.MustCompile(`^\((status\.reason|(?:\w+=\w+(?: on a \w+)?(?:, )?)+)\): (.*)$`)
 
-// reasons lists the reasons of the named conditions. After "amiss", it lists only those that need attention.
+// reasonsTable lists the reasons of the named conditions. After "amiss", it lists only those that need attention.
 // "-NAME" leaves out a reason.
-func reasons(root string, args []string) (string, error) {
-	named, amiss := args, len(args) > 0 && args[0] == "amiss"
-	if amiss {
-		named = args[1:]
+func reasonsTable(root string, args []string) (string, error) {
+	conditionNames, onlyAbnormal := args, len(args) > 0 && args[0] == "amiss"
+	if onlyAbnormal {
+		conditionNames = args[1:]
 	}
-	normal := map[string]string{}
-	all, err := constants(root, "Condition")
+	normalStatus := map[string]string{}
+	all, err := parseAPIConstants(root, "Condition")
 	if err != nil {
 		return "", err
 	}
 	for _, c := range all {
-		switch m := polarity.FindStringSubmatch(c.text); {
+		switch m := polarityPattern.FindStringSubmatch(c.comment); {
 		case m == nil:
 		case m[1] == "Positive":
-			normal[c.value] = "True"
+			normalStatus[c.value] = "True"
 		default:
-			normal[c.value] = "False"
+			normalStatus[c.value] = "False"
 		}
 	}
-	if all, err = constants(root, "Reason"); err != nil {
+	if all, err = parseAPIConstants(root, "Reason"); err != nil {
 		return "", err
 	}
 	var rows [][]string
-	for _, condition := range named {
+	for _, condition := range conditionNames {
 		for _, c := range all {
-			m := status.FindStringSubmatch(c.text)
+			m := reasonCommentPattern.FindStringSubmatch(c.comment)
 			if m == nil {
 				return "", fmt.Errorf("the comment of %s doesn't say of which condition it is the reason: write %s (Ready=False): …", c.name, c.name)
 			}
 			first, _, _ := strings.Cut(m[1], ",")
 			first, _, _ = strings.Cut(first, " ")
-			of, is, _ := strings.Cut(first, "=")
-			if of != condition || amiss && is != "" && normal[condition] == is || slices.Contains(named, "-"+c.value) {
+			conditionType, status, _ := strings.Cut(first, "=")
+			if conditionType != condition || onlyAbnormal && status != "" && normalStatus[condition] == status || slices.Contains(conditionNames, "-"+c.value) {
 				continue
 			}
-			rows = append(rows, []string{"`" + c.value + "`", "`" + first + "`", sentence(m[2])})
+			rows = append(rows, []string{"`" + c.value + "`", "`" + first + "`", commentToMarkdown(m[2])})
 		}
 	}
-	return table([]string{"reason", "condition", "meaning"}, rows), nil
+	return markdownTable([]string{"reason", "condition", "meaning"}, rows), nil
 }

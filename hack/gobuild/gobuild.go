@@ -14,14 +14,14 @@ import (
 
 // Build is one `go build`.
 type Build struct {
-	// What is being built, for messages.
-	What string
+	// Description names what is being built, for messages.
+	Description string
 	// Dir is a directory of the module that pins the packages.
 	Dir string
 	// Packages are main packages in that module or in its dependencies.
 	Packages []string
-	// Out is the file to write, or a directory that ends in a slash.
-	Out string
+	// OutputPath is the file to write, or a directory that ends in a slash.
+	OutputPath string
 	// LDFlags for the linker. Empty: none.
 	LDFlags string
 	// Env is added to the environment.
@@ -31,19 +31,19 @@ type Build struct {
 // Run builds without cgo, so that it needs no C compiler and the program runs on any Linux. It writes to
 // another file first and renames it, so that a half-written program can't be started.
 func Run(ctx context.Context, b Build) error {
-	if err := os.MkdirAll(filepath.Dir(b.Out), 0o755); err != nil {
-		return fmt.Errorf("building %s: %w", b.What, err)
+	if err := os.MkdirAll(filepath.Dir(b.OutputPath), 0o755); err != nil {
+		return fmt.Errorf("building %s: %w", b.Description, err)
 	}
-	unfinished := b.Out
-	if !strings.HasSuffix(b.Out, "/") {
-		unfinished += ".new"
+	tempPath := b.OutputPath
+	if !strings.HasSuffix(b.OutputPath, "/") {
+		tempPath += ".new"
 		// Start with a link to the present program. If that is up to date, Go doesn't link it again.
 		// Otherwise Go replaces the link, and the present program stays unchanged.
-		_ = os.Remove(unfinished)
-		_ = os.Link(b.Out, unfinished)
-		defer func() { _ = os.Remove(unfinished) }()
+		_ = os.Remove(tempPath)
+		_ = os.Link(b.OutputPath, tempPath)
+		defer func() { _ = os.Remove(tempPath) }()
 	}
-	args := append([]string{"build", "-v", "-ldflags", b.LDFlags, "-o", unfinished}, b.Packages...)
+	args := append([]string{"build", "-v", "-ldflags", b.LDFlags, "-o", tempPath}, b.Packages...)
 	cmd := exec.CommandContext(ctx, "go", args...)
 	cmd.Dir = b.Dir
 	cmd.Env = append(append(os.Environ(), "CGO_ENABLED=0", "GOWORK=off"), b.Env...)
@@ -51,36 +51,36 @@ func Run(ctx context.Context, b Build) error {
 	cmd.WaitDelay = 10 * time.Second
 	stderr, err := cmd.StderrPipe()
 	if err != nil {
-		return fmt.Errorf("building %s: %w", b.What, err)
+		return fmt.Errorf("building %s: %w", b.Description, err)
 	}
 	if err := cmd.Start(); err != nil {
-		return fmt.Errorf("building %s: %w", b.What, err)
+		return fmt.Errorf("building %s: %w", b.Description, err)
 	}
-	p := startProgress(b.What)
-	var complaint []string
+	p := startProgress(b.Description)
+	var errorLines []string
 	for lines := bufio.NewScanner(stderr); lines.Scan(); {
 		switch line := lines.Text(); {
 		case strings.HasPrefix(line, "go: downloading "):
-			p.downloading()
+			p.countDownload()
 		case strings.ContainsAny(line, " :"):
-			complaint = append(complaint, line)
+			errorLines = append(errorLines, line)
 		default: // -v prints the path of each package as it is compiled
-			p.compiling(line)
+			p.countPackage(line)
 		}
 	}
 	err = cmd.Wait()
 	p.stop(err == nil)
 	if ctx.Err() != nil {
-		return fmt.Errorf("building %s: %w", b.What, ctx.Err())
+		return fmt.Errorf("building %s: %w", b.Description, ctx.Err())
 	}
 	if err != nil {
-		return fmt.Errorf("building %s: %w\n%s", b.What, err, strings.Join(complaint, "\n"))
+		return fmt.Errorf("building %s: %w\n%s", b.Description, err, strings.Join(errorLines, "\n"))
 	}
-	if unfinished == b.Out {
+	if tempPath == b.OutputPath {
 		return nil
 	}
-	if err := os.Rename(unfinished, b.Out); err != nil {
-		return fmt.Errorf("building %s: %w", b.What, err)
+	if err := os.Rename(tempPath, b.OutputPath); err != nil {
+		return fmt.Errorf("building %s: %w", b.Description, err)
 	}
 	return nil
 }

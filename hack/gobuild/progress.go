@@ -7,34 +7,34 @@ import (
 	"time"
 )
 
-// quiet is how long a build takes before the first message.
-const quiet = 2 * time.Second
+// progressDelay is how long a build takes before the first message.
+const progressDelay = 2 * time.Second
 
-// progress prints how far a build is: on a terminal in one line, and otherwise every 15 s.
-type progress struct {
-	what     string
-	start    time.Time
-	terminal bool
-	done     chan struct{}
-	finished sync.WaitGroup
+// progressPrinter prints how far a build is: on a terminal in one line, and otherwise every 15 s.
+type progressPrinter struct {
+	description string
+	startedAt   time.Time
+	isTerminal  bool
+	done        chan struct{}
+	wg          sync.WaitGroup
 
-	mu         sync.Mutex // guards the rest
-	packages   int
-	downloaded int
-	last       string
+	mu                sync.Mutex // guards the rest
+	compiledPackages  int
+	downloadedModules int
+	lastPackage       string
 }
 
-func startProgress(what string) *progress {
+func startProgress(description string) *progressPrinter {
 	info, err := os.Stderr.Stat()
-	p := &progress{
-		what: what, start: time.Now(), done: make(chan struct{}),
-		terminal: err == nil && info.Mode()&os.ModeCharDevice != 0,
+	p := &progressPrinter{
+		description: description, startedAt: time.Now(), done: make(chan struct{}),
+		isTerminal: err == nil && info.Mode()&os.ModeCharDevice != 0,
 	}
 	period := 15 * time.Second
-	if p.terminal {
+	if p.isTerminal {
 		period = time.Second
 	}
-	p.finished.Go(func() {
+	p.wg.Go(func() {
 		tick := time.NewTicker(period)
 		defer tick.Stop()
 		for {
@@ -42,8 +42,8 @@ func startProgress(what string) *progress {
 			case <-p.done:
 				return
 			case <-tick.C:
-				if time.Since(p.start) > quiet {
-					p.print("building", false)
+				if time.Since(p.startedAt) > progressDelay {
+					p.printStatus("building", false)
 				}
 			}
 		}
@@ -51,44 +51,44 @@ func startProgress(what string) *progress {
 	return p
 }
 
-func (p *progress) downloading() {
+func (p *progressPrinter) countDownload() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.downloaded++
+	p.downloadedModules++
 }
 
-func (p *progress) compiling(pkg string) {
+func (p *progressPrinter) countPackage(pkg string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.packages++
-	p.last = pkg
+	p.compiledPackages++
+	p.lastPackage = pkg
 }
 
 // stop prints how long the build took, unless it was short.
-func (p *progress) stop(built bool) {
+func (p *progressPrinter) stop(succeeded bool) {
 	close(p.done)
-	p.finished.Wait()
+	p.wg.Wait()
 	switch {
-	case !built:
-		p.print("could not build", true)
-	case time.Since(p.start) > quiet:
-		p.print("built", true)
+	case !succeeded:
+		p.printStatus("could not build", true)
+	case time.Since(p.startedAt) > progressDelay:
+		p.printStatus("built", true)
 	}
 }
 
-func (p *progress) print(state string, last bool) {
+func (p *progressPrinter) printStatus(state string, isFinal bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	line := fmt.Sprintf("%s %s: %d s, %d packages compiled", state, p.what, int(time.Since(p.start).Seconds()), p.packages)
-	if p.packages == 0 && p.downloaded > 0 {
-		line += fmt.Sprintf(", %d modules downloaded", p.downloaded)
+	line := fmt.Sprintf("%s %s: %d s, %d packages compiled", state, p.description, int(time.Since(p.startedAt).Seconds()), p.compiledPackages)
+	if p.compiledPackages == 0 && p.downloadedModules > 0 {
+		line += fmt.Sprintf(", %d modules downloaded", p.downloadedModules)
 	}
 	switch {
-	case !p.terminal:
+	case !p.isTerminal:
 		fmt.Fprintln(os.Stderr, line)
-	case last:
+	case isFinal:
 		fmt.Fprintf(os.Stderr, "\r\033[K%s\n", line)
 	default:
-		fmt.Fprintf(os.Stderr, "\r\033[K%s (%s)", line, p.last)
+		fmt.Fprintf(os.Stderr, "\r\033[K%s (%s)", line, p.lastPackage)
 	}
 }

@@ -72,7 +72,7 @@ func (r release) archive(program, platform string) string {
 func (r release) tool(ctx context.Context, name, pkg string) (string, error) {
 	path := filepath.Join(r.Root, "bin", "release", name)
 	return path, gobuild.Run(ctx, gobuild.Build{
-		What: name, Dir: filepath.Join(r.Root, "hack", "release", "tools"), Out: path, Packages: []string{pkg}, LDFlags: "-s -w",
+		Description: name, Dir: filepath.Join(r.Root, "hack", "release", "tools"), OutputPath: path, Packages: []string{pkg}, LDFlags: "-s -w",
 		// The tool writes its own checksum into each list, so its build must be reproducible.
 		Env: []string{"GOFLAGS=-trimpath -buildvcs=false"},
 	})

@@ -32,9 +32,9 @@ func main() {
 	}
 }
 
-func run(seed uint64, only, docs string, rivals bool) error {
-	if only == "" || only == spreading {
-		if err := spreads(seed, docs); err != nil || only == spreading {
+func run(seed uint64, only, docs string, withAlternatives bool) error {
+	if only == "" || only == spreadSectionName {
+		if err := compareRebalancing(seed, docs); err != nil || only == spreadSectionName {
 			return err
 		}
 	}
@@ -50,45 +50,45 @@ func run(seed uint64, only, docs string, rivals bool) error {
 		}
 	}
 	began := time.Now()
-	results := runAll(names, scenarios, seed, rivals)
+	results := runScenarios(names, scenarios, seed, withAlternatives)
 	events := uint64(0)
 	for _, r := range results {
 		events += r.Events
 	}
 	fmt.Println()
 	sim.WriteTable(os.Stdout, names, results)
-	if rivals {
+	if withAlternatives {
 		fmt.Println()
 		sim.WriteRivals(os.Stdout, names, results)
 	}
 	fmt.Println()
 	sim.WriteDemo(os.Stdout, names, results)
 	fmt.Printf("\n%d scenarios, %.0f million events in %s.\n", len(names), float64(events)/1e6, time.Since(began).Round(time.Second))
-	unknown := 0
+	unexpectedMisses := 0
 	for i, r := range results {
 		for _, m := range r.Misses() {
 			fmt.Printf("MISSED %s: %s\n", names[i], m)
 			if m.Why == "" {
-				unknown++
+				unexpectedMisses++
 			}
 		}
 	}
 	if docs != "" {
-		if err := renew(docs, names, results, seed); err != nil {
+		if err := updateDocs(docs, names, results, seed); err != nil {
 			return err
 		}
 	}
-	if unknown > 0 {
-		return fmt.Errorf("%d figures aren't within their limits", unknown)
+	if unexpectedMisses > 0 {
+		return fmt.Errorf("%d figures aren't within their limits", unexpectedMisses)
 	}
 	return nil
 }
 
-// spreading is the name of the comparison in package spread, and of its table in the docs.
-const spreading = "spread"
+// spreadSectionName is the name of the comparison in package spread, and of its table in the docs.
+const spreadSectionName = "spread"
 
-// spreads compares ways to balance the connections of a Service.
-func spreads(seed uint64, docs string) error {
+// compareRebalancing compares ways to balance the connections of a Service.
+func compareRebalancing(seed uint64, docs string) error {
 	var b strings.Builder
 	if err := spread.WriteTable(&b, seed); err != nil {
 		return err
@@ -97,20 +97,20 @@ func spreads(seed uint64, docs string) error {
 	if docs == "" {
 		return nil
 	}
-	return section.Write(filepath.Join(docs, "contributing", "benchmarks.md"), spreading, b.String())
+	return section.Write(filepath.Join(docs, "contributing", "benchmarks.md"), spreadSectionName, b.String())
 }
 
-// runAll runs one scenario per processor at a time. It starts with those that probably take longest.
-func runAll(names []string, scenarios []*sim.Scenario, seed uint64, rivals bool) []*sim.Result {
+// runScenarios runs one scenario per processor at a time. It starts with those that probably take longest.
+func runScenarios(names []string, scenarios []*sim.Scenario, seed uint64, withAlternatives bool) []*sim.Result {
 	order := make([]int, len(names))
 	for i := range order {
 		order[i] = i
 	}
-	weight := func(i int) float64 {
+	estimatedCost := func(i int) float64 {
 		s := scenarios[i].Setting
 		return scenarios[i].End.Seconds() * float64(scenarios[i].Repeat) * float64(20*s.Servers+12*s.Nodes+s.Clients/10)
 	}
-	slices.SortFunc(order, func(a, b int) int { return cmp.Compare(weight(b), weight(a)) })
+	slices.SortFunc(order, func(a, b int) int { return cmp.Compare(estimatedCost(b), estimatedCost(a)) })
 	results := make([]*sim.Result, len(names))
 	var wg sync.WaitGroup
 	var mu sync.Mutex
@@ -119,7 +119,7 @@ func runAll(names []string, scenarios []*sim.Scenario, seed uint64, rivals bool)
 		wg.Go(func() {
 			for i := range next {
 				at := time.Now()
-				results[i] = sim.Run(scenarios[i], seed, rivals)
+				results[i] = sim.Run(scenarios[i], seed, withAlternatives)
 				mu.Lock()
 				fmt.Fprintf(os.Stderr, "%-18s %5.1fs\n", names[i], time.Since(at).Seconds())
 				mu.Unlock()
@@ -134,23 +134,23 @@ func runAll(names []string, scenarios []*sim.Scenario, seed uint64, rivals bool)
 	return results
 }
 
-// compared are the scenarios in the docs.
-var compared = []string{"stop", "hang", "slow", "node_100", "overload_hard", "soak"}
+// documentedScenarios are the scenarios in the docs.
+var documentedScenarios = []string{"stop", "hang", "slow", "node_100", "overload_hard", "soak"}
 
-// renew updates docs/contributing/benchmarks.md and the picture in it.
-func renew(dir string, names []string, results []*sim.Result, seed uint64) error {
+// updateDocs updates docs/contributing/benchmarks.md and the picture in it.
+func updateDocs(dir string, names []string, results []*sim.Result, seed uint64) error {
 	var b strings.Builder
-	var few []string
-	var rivals []*sim.Result
-	for _, name := range compared {
+	var docNames []string
+	var docResults []*sim.Result
+	for _, name := range documentedScenarios {
 		if i := slices.Index(names, name); i >= 0 {
-			few, rivals = append(few, name), append(rivals, results[i])
+			docNames, docResults = append(docNames, name), append(docResults, results[i])
 		}
 	}
-	sim.WriteRivals(&b, few, rivals)
-	wrong, missed := 0.0, []string{"none"}
+	sim.WriteRivals(&b, docNames, docResults)
+	wrongDecisions, missed := 0.0, []string{"none"}
 	for i, r := range results {
-		wrong += r.Figures["false.verdicts"] + r.Figures["false.nodes"] + r.Figures["false.failovers"] + r.Figures["false.offline"]
+		wrongDecisions += r.Figures["false.verdicts"] + r.Figures["false.nodes"] + r.Figures["false.failovers"] + r.Figures["false.offline"]
 		for _, m := range r.Misses() {
 			missed = append(missed, names[i]+": "+m.Limit.Text)
 		}
@@ -158,7 +158,7 @@ func renew(dir string, names []string, results []*sim.Result, seed uint64) error
 	if len(missed) > 1 {
 		missed = missed[1:]
 	}
-	fmt.Fprintf(&b, "\nWrong decisions of Rollcall in all %d scenarios: %.0f. Missed limits: %s.\n", len(results), wrong, strings.Join(missed, ", "))
+	fmt.Fprintf(&b, "\nWrong decisions of Rollcall in all %d scenarios: %.0f. Missed limits: %s.\n", len(results), wrongDecisions, strings.Join(missed, ", "))
 	if err := section.Write(filepath.Join(dir, "contributing", "benchmarks.md"), "simulator", b.String()); err != nil {
 		return err
 	}

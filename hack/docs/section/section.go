@@ -9,15 +9,15 @@ import (
 	"strings"
 )
 
-const end = "<!-- end -->"
+const endMarker = "<!-- end -->"
 
-func begin(name string) string { return "<!-- begin " + name + " -->\n" }
+func beginMarker(name string) string { return "<!-- begin " + name + " -->\n" }
 
-var beginnings = regexp.MustCompile(`(?m)^<!-- begin (.+) -->$`)
+var beginMarkerPattern = regexp.MustCompile(`(?m)^<!-- begin (.+) -->$`)
 
 // Names returns the names of a page's sections, in their order.
 func Names(page string) (names []string) {
-	for _, m := range beginnings.FindAllStringSubmatch(page, -1) {
+	for _, m := range beginMarkerPattern.FindAllStringSubmatch(page, -1) {
 		names = append(names, m[1])
 	}
 	return names
@@ -25,12 +25,12 @@ func Names(page string) (names []string) {
 
 // Replace returns the page with a new text in a section.
 func Replace(page, name, text string) (string, error) {
-	before, rest, ok := strings.Cut(page, begin(name))
-	_, after, ok2 := strings.Cut(rest, end)
+	before, rest, ok := strings.Cut(page, beginMarker(name))
+	_, after, ok2 := strings.Cut(rest, endMarker)
 	if !ok || !ok2 {
-		return "", fmt.Errorf("the page has no section %q: it needs the lines %q and %q", name, strings.TrimSpace(begin(name)), end)
+		return "", fmt.Errorf("the page has no section %q: it needs the lines %q and %q", name, strings.TrimSpace(beginMarker(name)), endMarker)
 	}
-	return before + begin(name) + "\n" + strings.TrimSpace(text) + "\n\n" + end + after, nil
+	return before + beginMarker(name) + "\n" + strings.TrimSpace(text) + "\n\n" + endMarker + after, nil
 }
 
 // Write replaces a section in a file.
@@ -39,9 +39,9 @@ func Write(path, name, text string) error {
 	if err != nil {
 		return err
 	}
-	renewed, err := Replace(string(page), name, text)
+	updated, err := Replace(string(page), name, text)
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
-	return os.WriteFile(path, []byte(renewed), 0o644)
+	return os.WriteFile(path, []byte(updated), 0o644)
 }

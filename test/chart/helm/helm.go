@@ -43,7 +43,7 @@ func Find(ctx context.Context) (*Helm, error) {
 	}
 	h.path = pinned
 	return h, gobuild.Run(ctx, gobuild.Build{
-		What: "Helm", Dir: filepath.Join(root, "hack", "helm"), Out: pinned, LDFlags: "-s -w",
+		Description: "Helm", Dir: filepath.Join(root, "hack", "helm"), OutputPath: pinned, LDFlags: "-s -w",
 		Packages: []string{"helm.sh/helm/v4/cmd/helm"},
 	})
 }

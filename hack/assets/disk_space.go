@@ -11,18 +11,18 @@ import (
 // Space that a build of kube-apiserver and kubectl needs in Go's caches. It uses 2.4 GB for compiled
 // packages and 0.6 GB for modules.
 const (
-	needCache   = 3 << 30
-	needModules = 1 << 30
+	minBuildCacheBytes  = 3 << 30
+	minModuleCacheBytes = 1 << 30
 )
 
-// enoughSpace checks the disks before a build that takes minutes.
-func enoughSpace(ctx context.Context) error {
+// checkDiskSpace checks the disks before a build that takes minutes.
+func checkDiskSpace(ctx context.Context) error {
 	out, err := exec.CommandContext(ctx, "go", "env", "GOCACHE", "GOMODCACHE").Output()
 	if err != nil {
 		return fmt.Errorf("asking go for its caches: %w", err)
 	}
 	dirs := strings.Split(strings.TrimSpace(string(out)), "\n")
-	for i, need := range []uint64{needCache, needModules} {
+	for i, need := range []uint64{minBuildCacheBytes, minModuleCacheBytes} {
 		var fs syscall.Statfs_t
 		// Go creates a missing cache itself.
 		if i >= len(dirs) || syscall.Statfs(dirs[i], &fs) != nil {
