@@ -206,7 +206,7 @@ func blackhole(t *testing.T, ip [4]byte) (port int) {
 func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 	t.Parallel()
 	limits := probe.Limits{AnswerTime: 500 * time.Millisecond, Window: time.Second}
-	etcd := storetest.Etcd(t)
+	etcd := storetest.StartEndpoints(t)
 	rec := newStoreView(t, open(t, etcd))
 	c := &fakeCluster{}
 	for i := range 2 {

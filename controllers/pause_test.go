@@ -44,14 +44,14 @@ func TestPauseSurvivesEtcdDataLoss(t *testing.T) {
 			return now != nil && now != term
 		})
 	}
-	unpaused := w.etcd.Save()
+	unpaused := w.etcd.TakeBackup()
 
 	p := record.FailoverPause{PausedBy: "ann", Reason: "network maintenance", Since: time.Now().UTC().Truncate(time.Second)}
 	if err := w.store.SetPause(t.Context(), p); err != nil {
 		t.Fatal(err)
 	}
 	w.eventually("the pause is copied to Kubernetes", func() bool { n := w.note(); return n.Pause != nil && *n.Pause == p })
-	paused := w.etcd.Save()
+	paused := w.etcd.TakeBackup()
 
 	for _, loss := range []struct {
 		name   string

@@ -61,7 +61,7 @@ func (c *v5) sign(t *testing.T, at time.Time, topic, payload string) paho.UserPr
 
 func TestUnsignedHeartbeatsAreRefusedIfRequired(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a")
+	a := start(t, storetest.StartEndpoints(t), "a")
 	c := must(t, a.addr(), id("c"), user("im/signed"), every(10))
 	now := time.Now()
 	signed := c.sign(t, now, wire.TopicHeartbeat, `{"attributes":{"a":"b"}}`)
@@ -111,7 +111,7 @@ func (c *v5) unanswered(t *testing.T, signed paho.UserProperty) {
 
 func TestLateSignedHeartbeatKeepsConnection(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a")
+	a := start(t, storetest.StartEndpoints(t), "a")
 	c := must(t, a.addr(), id("c"), user("im/signed"), every(10))
 	now := time.Now()
 	c.unanswered(t, c.sign(t, now.Add(-2*time.Minute), wire.TopicHeartbeat, ""))
@@ -151,7 +151,7 @@ func TestResumedServerKeepsClientsWithSignedHeartbeats(t *testing.T) {
 
 func TestPingsDontRenewLeaseIfSignaturesAreRequired(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a")
+	a := start(t, storetest.StartEndpoints(t), "a")
 	c := dial(t, a.addr())
 	c.send(connect5bytes("pings", "im/signed", "alice", 1))
 	c.packet()
@@ -180,7 +180,7 @@ func TestPingsDontRenewLeaseIfSignaturesAreRequired(t *testing.T) {
 
 func TestMQTT311IsRefusedIfSignaturesAreRequired(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a")
+	a := start(t, storetest.StartEndpoints(t), "a")
 	c := dial(t, a.addr())
 	c.send(connect3bytes(4, "old", "im/signed", "alice"))
 	if got := c.rest(); string(got) != "\x20\x02\x00\x05" {
@@ -193,7 +193,7 @@ func TestMQTT311IsRefusedIfSignaturesAreRequired(t *testing.T) {
 
 func TestIntervalBoundsDependOnNetworkAndRegion(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a")
+	a := start(t, storetest.StartEndpoints(t), "a")
 	home := must(t, a.addr(), id("home"), user("im/roaming"), every(60))
 	if k := home.ack.Properties.ServerKeepAlive; k != nil {
 		t.Errorf("without a network: got a keepalive of %d s, want none", *k)
@@ -227,7 +227,7 @@ func TestIntervalBoundsDependOnNetworkAndRegion(t *testing.T) {
 
 func TestClientOutcomesSetAdvisedInterval(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a")
+	a := start(t, storetest.StartEndpoints(t), "a")
 	for i := range 24 { // outcomes may count different clients as one
 		c := must(t, a.addr(), id(fmt.Sprintf("c%d", i)), user("im/roaming"), says(wire.PropNetwork, "cell"))
 		if code := c.publish(t, wire.TopicHeartbeat, `{"outcomes":[{"interval":60000,"answered":120},{"interval":300000,"answered":110,"lost":10}]}`); code != 0 {
@@ -247,7 +247,7 @@ func TestClientOutcomesSetAdvisedInterval(t *testing.T) {
 
 func TestLastAttributesAreRecorded(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a")
+	a := start(t, storetest.StartEndpoints(t), "a")
 	c := must(t, a.addr(), id("c"), every(60))
 	onlineBeating(t, a, "phone", "c", c.conn)
 	for i := range 5 {
@@ -264,7 +264,7 @@ func TestLastAttributesAreRecorded(t *testing.T) {
 
 func TestLastAttributesAreRecordedOnDisconnect(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a")
+	a := start(t, storetest.StartEndpoints(t), "a")
 	c := must(t, a.addr(), id("c"), every(60))
 	online(t, a, "phone", "c") // otherwise there is nothing to revoke
 	for _, says := range []string{"one", "two"} {
@@ -281,7 +281,7 @@ func TestLastAttributesAreRecordedOnDisconnect(t *testing.T) {
 
 func TestSDKSignsHeartbeatsIfRequired(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a")
+	a := start(t, storetest.StartEndpoints(t), "a")
 	registry := prometheus.NewRegistry()
 	events := make(chan client.Event, 100)
 	c, err := client.Dial(t.Context(), client.Config{

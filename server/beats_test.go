@@ -176,7 +176,7 @@ func TestHTTPHeartbeatsKeepSession(t *testing.T) {
 
 func TestHTTPClientGoesOfflineAfterLease(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a", onHTTP)
+	a := start(t, storetest.StartEndpoints(t), "a", onHTTP)
 	r := byHTTP(t, a, "alice")
 	if got := r.ask(http.MethodPut, "/v1/beats/im/quick/once", `{"interval":1000}`); got.status != 200 || got.Lease != 2000 {
 		t.Fatalf("got the answer %+v", got)
@@ -216,7 +216,7 @@ func TestHTTPClientMovesToAnotherServer(t *testing.T) {
 
 func TestInvalidHTTPHeartbeatsAreRefused(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a", onHTTP, func(c *server.Config) { c.SessionsPerPresence = 1 })
+	a := start(t, storetest.StartEndpoints(t), "a", onHTTP, func(c *server.Config) { c.SessionsPerPresence = 1 })
 	if got := byHTTP(t, a, "alice").ask(http.MethodPut, "/v1/beats/im/late/first", ""); got.status != 200 {
 		t.Fatalf("got the answer %+v", got)
 	}
@@ -292,7 +292,7 @@ func TestDrainingServerRedirectsHTTPHeartbeats(t *testing.T) {
 func TestClientCertificateAllowsHTTPSHeartbeats(t *testing.T) {
 	t.Parallel()
 	p := newPKI(t)
-	a := start(t, storetest.Etcd(t), "a", func(c *server.Config) {
+	a := start(t, storetest.StartEndpoints(t), "a", func(c *server.Config) {
 		c.Authenticator, c.ListenBeatsTLS, c.TLS = &doorman{}, "127.0.0.1:0", p.server.Server(false)
 	})
 	r := requests(t, "https://"+a.AddrOf(transport.HTTPS).String(), "", p.client.Client("rollcall"))
@@ -331,7 +331,7 @@ func TestClientCertificateAllowsHTTPSHeartbeats(t *testing.T) {
 func TestHTTPListenerReadsProxyHeader(t *testing.T) {
 	t.Parallel()
 	who := &addressed{}
-	a := start(t, storetest.Etcd(t), "a", onHTTP, func(c *server.Config) {
+	a := start(t, storetest.StartEndpoints(t), "a", onHTTP, func(c *server.Config) {
 		c.Authenticator, c.Listeners = who, map[transport.Listener]transport.Options{transport.HTTP: {Proxied: loopback}}
 	})
 	ask := func(beginning []byte) string {
@@ -359,7 +359,7 @@ func TestHTTPListenerReadsProxyHeader(t *testing.T) {
 // heartbeats.
 func TestOrdinaryHTTPClientsCanSendHeartbeats(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a", onHTTP)
+	a := start(t, storetest.StartEndpoints(t), "a", onHTTP)
 	for _, c := range []struct {
 		name, method, authorization, body string
 		status                            int

@@ -39,7 +39,7 @@ func TestIdleClientsNeedNoGoroutine(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it takes a while")
 	}
-	a := start(t, storetest.Etcd(t), "a", func(c *server.Config) { c.Capacity, c.ConnectRate = 10000, 1e6 })
+	a := start(t, storetest.StartEndpoints(t), "a", func(c *server.Config) { c.Capacity, c.ConnectRate = 10000, 1e6 })
 	before := runtime.NumGoroutine()
 	idle := make([]net.Conn, 2000)
 	for i := range idle {
@@ -118,7 +118,7 @@ func (s slow) Authenticate(ctx context.Context, c auth.Credentials) (auth.Princi
 func TestSlowAuthenticatorDoesntBlockOtherClients(t *testing.T) {
 	t.Parallel()
 	release := slow{word: make(chan struct{})}
-	a := start(t, storetest.Etcd(t), "a", func(c *server.Config) {
+	a := start(t, storetest.StartEndpoints(t), "a", func(c *server.Config) {
 		c.Authenticator = release
 		if c.Loops == 0 {
 			c.Loops = 1 // so that one loop has both connections

@@ -64,7 +64,7 @@ func (c *v5) hints() string { return c.ack.Properties.User.Get("rollcall-servers
 func TestReplacedServerDisconnectsItsClients(t *testing.T) {
 	t.Parallel()
 	p := newPKI(t)
-	endpoints := storetest.Etcd(t)
+	endpoints := storetest.StartEndpoints(t)
 	twin := func(incarnation string) (*server.Server, <-chan error) {
 		s, err := server.New(server.Config{
 			Name: "twin", Namespace: "rollcall-system", Incarnation: incarnation, Listen: "127.0.0.1:0", ListenTLS: "127.0.0.1:0",
@@ -109,7 +109,7 @@ func TestServerKeepsItsNameAfterRestore(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
 	first := start(t, etcd.Endpoints(), "again")
-	backup := etcd.Save()
+	backup := etcd.TakeBackup()
 	first.stop()
 	second := start(t, etcd.Endpoints(), "again")
 	etcd.Restore(backup)

@@ -71,7 +71,7 @@ func behind(t *testing.T, who auth.Authenticator, loops int) (*running, []way) {
 	} {
 		doors[l] = transport.Options{Proxied: loopback}
 	}
-	a := start(t, storetest.Etcd(t), "a", func(c *server.Config) {
+	a := start(t, storetest.StartEndpoints(t), "a", func(c *server.Config) {
 		const any = "127.0.0.1:0"
 		c.Authenticator, c.TLS, c.Listeners, c.Loops = who, files.server.Server(false), doors, loops
 		c.ListenTLS, c.ListenBalanced, c.ListenWebSocket, c.ListenWebSocketTLS = any, any, any, any
@@ -180,7 +180,7 @@ func TestProxyHeaderOfUntrustedAddressIsRefused(t *testing.T) {
 	t.Parallel()
 	for name, loops := range map[string]int{"event loops": 0, "the standard library": -1} {
 		t.Run(name, func(t *testing.T) {
-			a := start(t, storetest.Etcd(t), "a", onWeb, func(c *server.Config) {
+			a := start(t, storetest.StartEndpoints(t), "a", onWeb, func(c *server.Config) {
 				elsewhere := transport.Options{Proxied: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}}
 				c.Loops, c.Listeners = loops, map[transport.Listener]transport.Options{transport.Plain: elsewhere, transport.WebSocket: elsewhere}
 			})
@@ -211,7 +211,7 @@ func TestConnectionsPerAddressAreLimited(t *testing.T) {
 	t.Parallel()
 	for name, loops := range map[string]int{"event loops": 0, "the standard library": -1} {
 		t.Run(name, func(t *testing.T) {
-			a := start(t, storetest.Etcd(t), "a", func(c *server.Config) {
+			a := start(t, storetest.StartEndpoints(t), "a", func(c *server.Config) {
 				c.Authenticator, c.Loops, c.ConnectionsPerAddress = &addressed{}, loops, 2
 				c.Listeners = map[transport.Listener]transport.Options{transport.Plain: {Proxied: loopback}}
 			})
@@ -256,7 +256,7 @@ func TestConnectionsFarBeyondLimitAreClosedAtOnce(t *testing.T) {
 			"connections": func(c *server.Config) { c.MaxConnections = 6 },
 		} {
 			t.Run(name+"/"+limit, func(t *testing.T) {
-				a := start(t, storetest.Etcd(t), "a", change, func(c *server.Config) { c.Loops = loops })
+				a := start(t, storetest.StartEndpoints(t), "a", change, func(c *server.Config) { c.Loops = loops })
 				for range 6 {
 					dial(t, a.addr())
 				}
@@ -277,7 +277,7 @@ func TestConnectionsFarBeyondLimitAreClosedAtOnce(t *testing.T) {
 
 func TestInvalidListenerConfigIsRefused(t *testing.T) {
 	t.Parallel()
-	st := open(t, storetest.Etcd(t))
+	st := open(t, storetest.StartEndpoints(t))
 	for name, change := range map[string]func(*server.Config){
 		"options for a listener that is off": func(c *server.Config) {
 			c.Listeners = map[transport.Listener]transport.Options{transport.TLS: {Connections: 1}}
@@ -305,7 +305,7 @@ func TestLoadBalancerMayPreserveClientAddresses(t *testing.T) {
 	for name, loops := range map[string]int{"event loops": 0, "the standard library": -1} {
 		t.Run(name, func(t *testing.T) {
 			who := &addressed{}
-			a := start(t, storetest.Etcd(t), "a", func(c *server.Config) {
+			a := start(t, storetest.StartEndpoints(t), "a", func(c *server.Config) {
 				c.Authenticator, c.Loops, c.ConnectionsPerAddress = who, loops, 10
 				c.Listeners = map[transport.Listener]transport.Options{transport.Plain: {
 					Proxied: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}, PreservesAddress: true,

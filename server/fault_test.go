@@ -14,7 +14,7 @@ import (
 func TestAnswerDelayFaultKeepsOrderOfAnswers(t *testing.T) {
 	t.Parallel()
 	faults := transport.NewFaults()
-	a := start(t, storetest.Etcd(t), "a", func(c *server.Config) { c.Faults = faults })
+	a := start(t, storetest.StartEndpoints(t), "a", func(c *server.Config) { c.Faults = faults })
 	const delay = 400 * time.Millisecond
 	faults.SetAnswerDelay(delay)
 

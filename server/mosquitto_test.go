@@ -44,7 +44,7 @@ func spawn(t *testing.T, addr, program string, args ...string) (lines <-chan str
 // Mosquitto's own clients can subscribe in both versions with QoS 0 and 1.
 func TestMosquittoSubGetsPresenceChanges(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a", watched)
+	a := start(t, storetest.StartEndpoints(t), "a", watched)
 	for _, version := range []string{"311", "5"} {
 		for _, qos := range []string{"0", "1", "2"} {
 			t.Run(version+" with QoS "+qos, func(t *testing.T) {

@@ -20,7 +20,7 @@ import (
 
 func TestAnyMQTTClientIDIsAccepted(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a", watched)
+	a := start(t, storetest.StartEndpoints(t), "a", watched)
 	l := subscribe(t, must(t, a.addr(), id("w"), password("eve")), everyone(1))
 	for _, name := range []string{
 		"mosqsub|1234-host", "device/17", "sensor 7", "werkstatt-ö", "{uuid}", "auth0|5f7c8ec7", "+", "#", "$current", "\x1b[2J", "100%",
@@ -36,7 +36,7 @@ func TestAnyMQTTClientIDIsAccepted(t *testing.T) {
 
 func TestSubscriberWithoutClientIDIsNotCounted(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a", watched)
+	a := start(t, storetest.StartEndpoints(t), "a", watched)
 	assigned := must(t, a.addr(), id(""), password("eve")).ack.Properties.AssignedClientID
 	if assigned == "" {
 		t.Error("a client with MQTT 5 didn't get its assigned client ID")
@@ -65,7 +65,7 @@ func TestSubscriberWithoutClientIDIsNotCounted(t *testing.T) {
 
 func TestHeartbeatWithoutClientIDIsRefused(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a")
+	a := start(t, storetest.StartEndpoints(t), "a")
 	c := must(t, a.addr(), id(""))
 	_, err := c.Publish(t.Context(), &paho.Publish{Topic: wire.TopicHeartbeat, QoS: 1, Payload: []byte("{}")})
 	if err == nil || a.refused("client-id") != 1 {
@@ -76,7 +76,7 @@ func TestHeartbeatWithoutClientIDIsRefused(t *testing.T) {
 
 func TestWatchOnlyClientTakesOverNoSession(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a", func(c *server.Config) { c.Authenticator = spectators{watchers{others: true}} })
+	a := start(t, storetest.StartEndpoints(t), "a", func(c *server.Config) { c.Authenticator = spectators{watchers{others: true}} })
 	member := must(t, a.addr(), id("c"))
 	online(t, a, "phone", "c")
 	first := must(t, a.addr(), id("c"), password("viewer"))
@@ -93,7 +93,7 @@ func TestWatchOnlyClientTakesOverNoSession(t *testing.T) {
 
 func TestPahoReportsWrongPassword(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a")
+	a := start(t, storetest.StartEndpoints(t), "a")
 	var said []string
 	for line := range spawn(t, a.addr(), "paho_cs_pub", "-t", wire.TopicHeartbeat, "-m", "{}", "-i", "w", "-u", "im/phone", "-P", "wrong") {
 		said = append(said, line)
@@ -106,7 +106,7 @@ func TestPahoReportsWrongPassword(t *testing.T) {
 func TestLongTokenIsAcceptedInMQTT311AndMQTT5(t *testing.T) {
 	t.Parallel()
 	long := strings.Repeat("t", 8<<10)
-	a := start(t, storetest.Etcd(t), "a", func(c *server.Config) { c.Authenticator = only(long) })
+	a := start(t, storetest.StartEndpoints(t), "a", func(c *server.Config) { c.Authenticator = only(long) })
 	for _, version := range []string{"311", "5"} {
 		for range spawn(t, a.addr(), "mosquitto_pub", "-V", version, "-i", "v"+version, "-q", "1", "-u", "im/phone", "-P", long, "-t", wire.TopicHeartbeat, "-m", "{}") {
 			t.Error("mosquitto_pub printed an error")
@@ -126,7 +126,7 @@ func short(c *server.Config) {
 // interval, or never.
 func TestClientIgnoringServerKeepAliveStaysOnline(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a", short)
+	a := start(t, storetest.StartEndpoints(t), "a", short)
 	spawn(t, a.addr(), "paho_c_sub", "-V", "5", "-k", "60", "-i", "paho-c", "-u", "im/phone", "-P", "alice", "-t", "x")
 	idle := map[string]*raw{}
 	for name, connect := range map[string][]byte{
@@ -188,7 +188,7 @@ func TestSilentConnectionsDontBlockNewClients(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it takes a while")
 	}
-	a := start(t, storetest.Etcd(t), "a")
+	a := start(t, storetest.StartEndpoints(t), "a")
 	from := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}
 	for range 3000 {
 		c, err := from.DialContext(t.Context(), "tcp", a.addr())

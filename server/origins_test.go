@@ -60,7 +60,7 @@ func TestAllowedOriginCanSendHeartbeats(t *testing.T) {
 	t.Parallel()
 	for name, allowed := range map[string]string{"by its name": page, "like all": "*"} {
 		t.Run(name, func(t *testing.T) {
-			a := start(t, storetest.Etcd(t), "a", onHTTP, allowing("https://other.example.com", allowed), func(c *server.Config) { c.SessionsPerPresence = 1 })
+			a := start(t, storetest.StartEndpoints(t), "a", onHTTP, allowing("https://other.example.com", allowed), func(c *server.Config) { c.SessionsPerPresence = 1 })
 			byHTTP(t, a, "alice").ask(http.MethodPut, "/v1/beats/im/late/first", "")
 			got := fetch(t, page, a)
 			for i, status := range []int{200, 200, 204, 401, 503} {
@@ -80,7 +80,7 @@ func TestAllowedOriginCanSendHeartbeats(t *testing.T) {
 
 func TestRefusedOriginGetsSettingToChange(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a", onHTTP, onWeb, allowing("https://other.example.com"))
+	a := start(t, storetest.StartEndpoints(t), "a", onHTTP, onWeb, allowing("https://other.example.com"))
 	for _, f := range fetch(t, page, a) {
 		if f.Failed == "" {
 			t.Errorf("%s: the browser let the page read %+v", f.Request, f)
@@ -103,7 +103,7 @@ func TestRefusedOriginGetsSettingToChange(t *testing.T) {
 // own host.
 func TestAllowedOriginsApplyToHTTPAndWebSocket(t *testing.T) {
 	t.Parallel()
-	etcd := storetest.Etcd(t)
+	etcd := storetest.StartEndpoints(t)
 	for _, c := range []struct {
 		name            string
 		set             func(*server.Config)
@@ -145,7 +145,7 @@ func TestWildcardOriginCantUseClientCertificate(t *testing.T) {
 	t.Parallel()
 	p := newPKI(t)
 	for allowed, want := range map[string]int{"*": http.StatusForbidden, page: http.StatusOK} {
-		a := start(t, storetest.Etcd(t), "a", allowing(allowed), func(c *server.Config) {
+		a := start(t, storetest.StartEndpoints(t), "a", allowing(allowed), func(c *server.Config) {
 			c.Authenticator, c.ListenBeatsTLS, c.TLS = &doorman{}, "127.0.0.1:0", p.server.Server(false)
 		})
 		r := requests(t, "https://"+a.AddrOf(transport.HTTPS).String(), "", p.client.Client("rollcall"))

@@ -15,7 +15,7 @@ import (
 
 func TestInvalidPacketsInSessionAreRefused(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a")
+	a := start(t, storetest.StartEndpoints(t), "a")
 	publish := func(flags byte, topic, rest string) []byte {
 		body := append([]byte{0, byte(len(topic))}, topic+rest...)
 		return append([]byte{0x30 | flags, byte(len(body))}, body...)
@@ -103,7 +103,7 @@ func publication(version byte, flags byte, topic, properties string, payload int
 // client stays connected.
 func TestUnsupportedMessagesKeepConnection(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a", watched)
+	a := start(t, storetest.StartEndpoints(t), "a", watched)
 	const plug, beat = "home/plug-1/status", wire.TopicHeartbeat
 	mine := wire.PresenceTopic("im", "phone", "c")
 	subscribe := func(version byte, filter, properties string, options byte) []byte {
@@ -196,7 +196,7 @@ func TestUnsupportedMessagesKeepConnection(t *testing.T) {
 
 func TestLongMessageMayArriveInPieces(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a")
+	a := start(t, storetest.StartEndpoints(t), "a")
 	r := dial(t, a.addr())
 	r.send(connect3bytes(4, "c", "im/phone", "alice"))
 	hears(t, r.conn, accepted3, "CONNACK")
@@ -214,7 +214,7 @@ func TestLongMessageMayArriveInPieces(t *testing.T) {
 
 func TestMessagesContainSubscriptionIdentifier(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a", watched)
+	a := start(t, storetest.StartEndpoints(t), "a", watched)
 	got := make(chan int, 16)
 	r := dial(t, a.addr())
 	r.send(connect5bytes("c", "im/phone", "eve", 20))
@@ -236,7 +236,7 @@ func TestMessagesContainSubscriptionIdentifier(t *testing.T) {
 
 func TestNumericAndBooleanAttributesBecomeText(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a")
+	a := start(t, storetest.StartEndpoints(t), "a")
 	c := must(t, a.addr(), id("c"))
 	if _, err := c.Publish(t.Context(), &paho.Publish{Topic: wire.TopicHeartbeat, QoS: 1, Payload: []byte("\ufeff" + `{"attributes":{"battery":80,"mains":true,"room":null}}`)}); err != nil {
 		t.Fatal(err)

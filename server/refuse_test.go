@@ -21,7 +21,7 @@ func TestRefusedConnectGetsStandardReasonCode(t *testing.T) {
 	for name, by := range map[string]auth.Authenticator{"authenticated on the event loop": instant{}, "authenticated aside": clients{}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			checkRefusals(t, start(t, storetest.Etcd(t), "a", func(c *server.Config) { c.Authenticator = by }))
+			checkRefusals(t, start(t, storetest.StartEndpoints(t), "a", func(c *server.Config) { c.Authenticator = by }))
 		})
 	}
 }
@@ -105,7 +105,7 @@ func withProperties(connect []byte, properties string) []byte {
 
 func TestTooLargeMQTT5ConnectGetsReasonCode(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a")
+	a := start(t, storetest.StartEndpoints(t), "a")
 	r := dial(t, a.addr())
 	b := connect5bytes("c", "im/phone", strings.Repeat("x", 17_000), 20)
 	r.send(b[:100]) // the header says that the packet is too long, and the version follows it
@@ -115,7 +115,7 @@ func TestTooLargeMQTT5ConnectGetsReasonCode(t *testing.T) {
 
 func TestHeartbeatAnswerContainsServerLoad(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a")
+	a := start(t, storetest.StartEndpoints(t), "a")
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	c := must(t, a.addr(), id("c"))
@@ -149,7 +149,7 @@ func TestHeartbeatAnswerContainsServerLoad(t *testing.T) {
 
 func TestClientsBeyondConnectRateGetRetryTime(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a", func(c *server.Config) { c.ConnectRate, c.ConnectBurst = 0.1, 2 })
+	a := start(t, storetest.StartEndpoints(t), "a", func(c *server.Config) { c.ConnectRate, c.ConnectBurst = 0.1, 2 })
 	must(t, a.addr(), id("c1"))
 	must(t, a.addr(), id("c2"))
 	last := 0
@@ -171,7 +171,7 @@ func TestClientsBeyondConnectRateGetRetryTime(t *testing.T) {
 
 func TestRefusedCredentialsDontUseConnectRate(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a", onHTTP, func(c *server.Config) { c.ConnectRate, c.ConnectBurst = 0.1, 2 })
+	a := start(t, storetest.StartEndpoints(t), "a", onHTTP, func(c *server.Config) { c.ConnectRate, c.ConnectBurst = 0.1, 2 })
 	for range 10 {
 		if c := connect5(t, a.addr(), id("stranger"), password("junk")); c.err == nil || c.ack.ReasonCode != 0x86 {
 			t.Fatalf("with a wrong password: got %v, want bad user name or password", c.ack)
@@ -188,7 +188,7 @@ func TestRefusedCredentialsDontUseConnectRate(t *testing.T) {
 
 func TestFullServerRefusesNewClients(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a", func(c *server.Config) { c.Capacity = 1 })
+	a := start(t, storetest.StartEndpoints(t), "a", func(c *server.Config) { c.Capacity = 1 })
 	must(t, a.addr(), id("c1"))
 	if c := connect5(t, a.addr(), id("c2")); c.err == nil || c.ack.ReasonCode != 0x97 {
 		t.Errorf("got %v, want quota exceeded", c.ack)
@@ -197,7 +197,7 @@ func TestFullServerRefusesNewClients(t *testing.T) {
 
 func TestConnectionWithoutConnectPacketTimesOut(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a")
+	a := start(t, storetest.StartEndpoints(t), "a")
 	silent, slow := dial(t, a.addr()), dial(t, a.addr())
 	from := time.Now()
 	slow.send(connect5bytes("c", "im/phone", "alice", 20)[:20])

@@ -15,7 +15,7 @@ import (
 
 func TestAgentReportIsStoredBeforeAcknowledgement(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a")
+	a := start(t, storetest.StartEndpoints(t), "a")
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	agent := must(t, a.addr(), id("n1:0"), user("rollcall-system/nodes"), password("agent"), every(1))

@@ -16,7 +16,7 @@ import (
 
 func TestClientConnectsSendsHeartbeatAndLeaves(t *testing.T) {
 	t.Parallel()
-	endpoints := storetest.Etcd(t)
+	endpoints := storetest.StartEndpoints(t)
 	a := start(t, endpoints, "a", func(c *server.Config) { c.Zone, c.Node = "z1", "n1" })
 	c := must(t, a.addr(), id("c1"), every(20))
 	first := online(t, a, "phone", "c1")
@@ -58,7 +58,7 @@ func ping(t testing.TB, conn net.Conn) {
 
 func TestMQTT311ClientWithoutKeepAliveGetsMaxInterval(t *testing.T) {
 	t.Parallel()
-	endpoints := storetest.Etcd(t)
+	endpoints := storetest.StartEndpoints(t)
 	a := start(t, endpoints, "a")
 	lost := make(chan error, 1)
 	options := mqtt3.NewClientOptions().AddBroker("tcp://" + a.addr()).SetClientID("old").SetUsername("im/phone").SetPassword("alice").
@@ -94,7 +94,7 @@ func TestMQTT311ClientWithoutKeepAliveGetsMaxInterval(t *testing.T) {
 
 func TestServerKeepAliveIsWithinPresenceBounds(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a")
+	a := start(t, storetest.StartEndpoints(t), "a")
 	for _, c := range []struct {
 		name string
 		asks uint16
@@ -114,7 +114,7 @@ func TestServerKeepAliveIsWithinPresenceBounds(t *testing.T) {
 
 func TestSilentClientGoesOfflineAfterLease(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a")
+	a := start(t, storetest.StartEndpoints(t), "a")
 	c := dial(t, a.addr())
 	from := time.Now()
 	c.send(connect5bytes("silent", "im/late", "alice", 1))
@@ -140,7 +140,7 @@ func TestSilentClientGoesOfflineAfterLease(t *testing.T) {
 
 func TestAnyPacketRenewsLease(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a")
+	a := start(t, storetest.StartEndpoints(t), "a")
 	c := must(t, a.addr(), user("im/quick"), every(3)) // a lease of 5 s
 	beat := time.NewTicker(500 * time.Millisecond)
 	defer beat.Stop()

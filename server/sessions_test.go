@@ -45,7 +45,7 @@ func list(t *testing.T, s *server.Server, token, query string) (listed, int) {
 
 func TestSessionListNeedsWatchPermission(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a", onHTTP, watched)
+	a := start(t, storetest.StartEndpoints(t), "a", onHTTP, watched)
 	want := map[string]bool{}
 	for i := range 25 {
 		name := fmt.Sprintf("c-%d", i)

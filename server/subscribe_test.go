@@ -207,7 +207,7 @@ func TestOfflineClientCanBeWatched(t *testing.T) {
 
 func TestSubscriptionsPerClientAreLimited(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a", watched)
+	a := start(t, storetest.StartEndpoints(t), "a", watched)
 	w := must(t, a.addr(), id("w"), password("eve"))
 	for i := range 17 {
 		ack, _ := w.Subscribe(t.Context(), &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{{Topic: wire.PresenceTopic("im", "phone", fmt.Sprint("c", i))}}})

@@ -15,7 +15,7 @@ import (
 
 func TestWebSocketWithoutPongIsDisconnected(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a", onWeb, func(c *server.Config) { c.WebSocketPing = time.Second })
+	a := start(t, storetest.StartEndpoints(t), "a", onWeb, func(c *server.Config) { c.WebSocketPing = time.Second })
 	pinged := func(answers bool) (*websocket.Conn, *atomic.Int64) {
 		ctx, cancel := context.WithTimeout(t.Context(), patience)
 		defer cancel()
@@ -53,7 +53,7 @@ func TestWebSocketWithoutPongIsDisconnected(t *testing.T) {
 // A browser answers pings even if the program on its page hangs.
 func TestWebSocketPongDoesntRenewLease(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a", onWeb, func(c *server.Config) { c.WebSocketPing = time.Second })
+	a := start(t, storetest.StartEndpoints(t), "a", onWeb, func(c *server.Config) { c.WebSocketPing = time.Second })
 	conn := dialWeb(t, "ws://"+a.AddrOf(transport.WebSocket).String(), nil, "mqtt")
 	over := websocket.NetConn(t.Context(), conn, websocket.MessageBinary)
 	if _, err := over.Write(connect5bytes("hung", "im/quick", "alice", 5)); err != nil {

@@ -57,7 +57,7 @@ func overWeb(t *testing.T, conn *websocket.Conn, name string) *v5 {
 func TestClientsConnectOverWebSocket(t *testing.T) {
 	t.Parallel()
 	p := newPKI(t)
-	a := start(t, storetest.Etcd(t), "a", onWeb, func(c *server.Config) { c.ListenWebSocketTLS, c.TLS = "127.0.0.1:0", p.server.Server(false) })
+	a := start(t, storetest.StartEndpoints(t), "a", onWeb, func(c *server.Config) { c.ListenWebSocketTLS, c.TLS = "127.0.0.1:0", p.server.Server(false) })
 	over := &http.Client{Transport: &http.Transport{TLSClientConfig: p.client.Client("rollcall")}}
 	t.Cleanup(over.CloseIdleConnections)
 	for name, dial := range map[string]func() *websocket.Conn{
@@ -95,7 +95,7 @@ func TestClientsConnectOverWebSocket(t *testing.T) {
 
 func TestMQTTPacketsMaySpanWebSocketFrames(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a", onWeb)
+	a := start(t, storetest.StartEndpoints(t), "a", onWeb)
 	conn := dialWeb(t, "ws://"+a.AddrOf(transport.WebSocket).String(), nil, "mqtt")
 	r := &raw{t, websocket.NetConn(t.Context(), conn, websocket.MessageBinary)}
 	all := append(connect3bytes(4, "c", "im/phone", "alice"), pingreq...)
@@ -111,7 +111,7 @@ func TestMQTTPacketsMaySpanWebSocketFrames(t *testing.T) {
 
 func TestWebSocketWithoutMQTTIsRefused(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a", onWeb)
+	a := start(t, storetest.StartEndpoints(t), "a", onWeb)
 	url := "ws://" + a.AddrOf(transport.WebSocket).String()
 	ends := func(c *websocket.Conn) {
 		t.Helper()
@@ -152,7 +152,7 @@ func TestMQTTJSConnectsOverWebSocket(t *testing.T) {
 		reason, _, _ := strings.Cut(string(out), "\n")
 		t.Skipf("SKIPPED: node has no MQTT.js (npm install -g mqtt, NODE_PATH=$(npm root -g)): %v %s", err, reason)
 	}
-	a := start(t, storetest.Etcd(t), "a", onWeb, watched)
+	a := start(t, storetest.StartEndpoints(t), "a", onWeb, watched)
 	host, port, _ := net.SplitHostPort(a.AddrOf(transport.WebSocket).String())
 	for _, version := range []int{4, 5} {
 		script := fmt.Sprintf(`

@@ -76,7 +76,7 @@ func TestWillIsPublishedOnlyWhenClientGoesOffline(t *testing.T) {
 
 func TestOnlyInvalidPresenceWillPreventsConnect(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a")
+	a := start(t, storetest.StartEndpoints(t), "a")
 	for _, c := range []struct {
 		name   string
 		change func(*paho.WillMessage, *paho.WillProperties)

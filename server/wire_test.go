@@ -107,7 +107,7 @@ func connect3bytes(level byte, client, user, password string) []byte {
 // stay online if they ping as they said.
 func TestMQTT311KeepAliveMayExceedMaxInterval(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.Etcd(t), "a")
+	a := start(t, storetest.StartEndpoints(t), "a")
 	for _, c := range []struct {
 		name     string
 		seconds  byte

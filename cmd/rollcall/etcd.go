@@ -39,11 +39,11 @@ their data. The command waits until one of these is possible.`,
 			if err := c.err(); err != nil {
 				return err
 			}
-			settings, err := etcdbootstrap.ReadSettings(o.settings)
+			settings, err := etcdbootstrap.ParseSettings(o.settings)
 			if err != nil {
 				return fmt.Errorf("--settings: %w", err)
 			}
-			for name := range settings.Peers {
+			for name := range settings.PeerURLs {
 				if o.clientURLs[name] == "" && name != settings.Name {
 					c.addErrorf("client-urls", "has no URL for %s, which initial-cluster lists", name)
 				}
@@ -66,9 +66,9 @@ their data. The command waits until one of these is possible.`,
 					return err
 				}
 				return etcdbootstrap.Prepare(ctx, etcdbootstrap.Config{
-					Settings: settings, Out: o.configFile, Logger: log,
+					Settings: settings, OutputPath: o.configFile, Logger: log,
 					Kubernetes: etcdKubeClient{client.CoreV1(), o.namespace},
-					Etcd:       etcdbootstrap.Clients{URLs: o.clientURLs, TLS: tlsConfig},
+					Etcd:       etcdbootstrap.EtcdClient{ClientURLs: o.clientURLs, TLS: tlsConfig},
 				})
 			})
 		},
@@ -85,10 +85,10 @@ their data. The command waits until one of these is possible.`,
 
 // etcdMemberTLSConfig returns the TLS settings for connections to the other members.
 func etcdMemberTLSConfig(s *etcdbootstrap.Settings, log *slog.Logger) (*tls.Config, error) {
-	if s.Cert == "" && s.CA == "" {
+	if s.CertFile == "" && s.CAFile == "" {
 		return nil, nil
 	}
-	files, err := certificate.New(certificate.Config{Cert: s.Cert, Key: s.Key, CA: s.CA, Logger: log})
+	files, err := certificate.New(certificate.Config{Cert: s.CertFile, Key: s.KeyFile, CA: s.CAFile, Logger: log})
 	if err != nil {
 		return nil, err
 	}

@@ -76,10 +76,10 @@ func newFakeStatefulSet(t *testing.T) *fakeStatefulSet {
 	authority := certificatetest.New(t, "etcd")
 	authority.Issue("etcd", f.tempPath("tls.crt"), f.tempPath("tls.key"))
 	authority.Write(f.tempPath("ca.crt"))
-	for i := range etcdbootstrap.Maximum {
+	for i := range etcdbootstrap.MaxMembers {
 		f.ports[podName(i)] = [2]int{freePort(t), freePort(t)}
 	}
-	if f.tlsConfig, err = etcdMemberTLSConfig(&etcdbootstrap.Settings{Cert: f.tempPath("tls.crt"), Key: f.tempPath("tls.key"), CA: f.tempPath("ca.crt")}, slog.New(slog.DiscardHandler)); err != nil {
+	if f.tlsConfig, err = etcdMemberTLSConfig(&etcdbootstrap.Settings{CertFile: f.tempPath("tls.crt"), KeyFile: f.tempPath("tls.key"), CAFile: f.tempPath("ca.crt")}, slog.New(slog.DiscardHandler)); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
@@ -120,7 +120,7 @@ func (f *fakeStatefulSet) scale(replicas int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.replicas = replicas
-	for i := range etcdbootstrap.Maximum {
+	for i := range etcdbootstrap.MaxMembers {
 		name := podName(i)
 		switch l := f.podsByName[name]; {
 		case i < replicas && l == nil:
@@ -183,15 +183,15 @@ func (f *fakeStatefulSet) runPod(ctx context.Context, name string, loseDisk <-ch
 // runContainers runs the pod's containers until the pod ends or loses its disk.
 func (f *fakeStatefulSet) runContainers(ctx context.Context, name, disk string, loseDisk <-chan struct{}) {
 	settings, clients := f.etcdConfig(name, disk)
-	s, err := etcdbootstrap.ReadSettings(settings)
+	s, err := etcdbootstrap.ParseSettings(settings)
 	if err != nil {
 		f.t.Error(err)
 		return
 	}
 	file := filepath.Join(disk, "etcd.yaml")
 	if err := etcdbootstrap.Prepare(ctx, etcdbootstrap.Config{
-		Settings: s, Out: file, Logger: slog.New(slog.NewTextHandler(f.t.Output(), nil)),
-		Kubernetes: etcdKubeClient{f.coreClient, f.namespace}, Etcd: etcdbootstrap.Clients{URLs: clients, TLS: f.tlsConfig},
+		Settings: s, OutputPath: file, Logger: slog.New(slog.NewTextHandler(f.t.Output(), nil)),
+		Kubernetes: etcdKubeClient{f.coreClient, f.namespace}, Etcd: etcdbootstrap.EtcdClient{ClientURLs: clients, TLS: f.tlsConfig},
 	}); err != nil {
 		return
 	}

@@ -23,8 +23,8 @@ type etcdKubeClient struct {
 	namespace  string
 }
 
-// Record implements [member.Kubernetes].
-func (m etcdKubeClient) Record(ctx context.Context) (r etcdbootstrap.Record, version string, err error) {
+// GetState implements [member.Kubernetes].
+func (m etcdKubeClient) GetState(ctx context.Context) (r etcdbootstrap.ClusterState, version string, err error) {
 	held, err := m.coreClient.ConfigMaps(m.namespace).Get(ctx, pause.ConfigMap, metav1.GetOptions{})
 	if err != nil {
 		return r, "", err
@@ -37,9 +37,9 @@ func (m etcdKubeClient) Record(ctx context.Context) (r etcdbootstrap.Record, ver
 	return r, held.ResourceVersion, nil
 }
 
-// SetRecord implements [member.Kubernetes]. The API server rejects the patch if the ConfigMap has
+// UpdateState implements [member.Kubernetes]. The API server rejects the patch if the ConfigMap has
 // another resourceVersion.
-func (m etcdKubeClient) SetRecord(ctx context.Context, r etcdbootstrap.Record, version string) error {
+func (m etcdKubeClient) UpdateState(ctx context.Context, r etcdbootstrap.ClusterState, version string) error {
 	text, err := json.Marshal(r)
 	if err != nil {
 		return err
@@ -52,13 +52,13 @@ func (m etcdKubeClient) SetRecord(ctx context.Context, r etcdbootstrap.Record, v
 	}
 	_, err = m.coreClient.ConfigMaps(m.namespace).Patch(ctx, pause.ConfigMap, types.MergePatchType, patch, metav1.PatchOptions{})
 	if apierrors.IsConflict(err) {
-		return etcdbootstrap.ErrChanged
+		return etcdbootstrap.ErrConflict
 	}
 	return err
 }
 
-// Pods implements [member.Kubernetes].
-func (m etcdKubeClient) Pods(ctx context.Context, names []string) (map[string]string, error) {
+// PodUIDs implements [member.Kubernetes].
+func (m etcdKubeClient) PodUIDs(ctx context.Context, names []string) (map[string]string, error) {
 	uids := map[string]string{}
 	for _, name := range names {
 		pod, err := m.coreClient.Pods(m.namespace).Get(ctx, name, metav1.GetOptions{})

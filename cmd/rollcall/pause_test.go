@@ -24,7 +24,7 @@ func runAndCaptureStdout(ctx context.Context, environ []string, args ...string) 
 }
 
 func TestPauseAndResumeReportPreviousState(t *testing.T) {
-	etcd := "http://" + strings.Join(storetest.Etcd(t), ",http://")
+	etcd := "http://" + strings.Join(storetest.StartEndpoints(t), ",http://")
 	controller := []string{"ROLLCALL_ETCD=" + etcd, "ROLLCALL_NAMESPACE=rollcall-system", "ROLLCALL_ID=controller-0"}
 	times := regexp.MustCompile(`\d{4}-\d\d-\d\d \d\d:\d\d:\d\d UTC`)
 	for _, step := range []struct {
@@ -57,8 +57,8 @@ func TestPauseAndResumeReportPreviousState(t *testing.T) {
 }
 
 func TestPauseGivesUpWhenEtcdIsAway(t *testing.T) {
-	proxy := storetest.Start(t).Proxy()
-	proxy.Cut()
+	proxy := storetest.Start(t).NewProxy()
+	proxy.Disconnect()
 	for _, command := range []string{"pause", "resume"} {
 		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 		_, err := runAndCaptureStdout(ctx, nil, command, "--etcd", "http://"+proxy.Endpoints()[0])

@@ -10,7 +10,7 @@ import (
 
 func TestTenThousandSessionsAreWrittenAndFound(t *testing.T) {
 	t.Parallel()
-	s := openStore(t, storetest.Etcd(t))
+	s := openStore(t, storetest.StartEndpoints(t))
 	const n = 10_000
 	begun := time.Now()
 	for i := 0; i < n; i += BucketSize {
@@ -56,7 +56,7 @@ func TestTenThousandSessionsAreWrittenAndFound(t *testing.T) {
 
 // BenchmarkWriteSessions measures takeovers of sessions in full batches. Each operation is one session.
 func BenchmarkWriteSessions(b *testing.B) {
-	s := openStore(b, storetest.Etcd(b))
+	s := openStore(b, storetest.StartEndpoints(b))
 	bucket := s.bucket(b, serverA, serverA+".1")
 	revisions := make([]int64, MaxBatch)
 	writes := make([]SessionWrite, MaxBatch)

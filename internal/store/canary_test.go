@@ -30,32 +30,32 @@ func TestRestoredEtcdIsDetectedAfterReconnect(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name      string
-		meanwhile func(t *testing.T, etcd *storetest.Server, before, after storetest.Copy)
+		meanwhile func(t *testing.T, etcd *storetest.Server, before, after storetest.Backup)
 		want      uint32 // rewinds
 	}{
-		{"nothing has happened", func(*testing.T, *storetest.Server, storetest.Copy, storetest.Copy) {}, 0},
-		{"etcd was restarted", func(_ *testing.T, etcd *storetest.Server, _, _ storetest.Copy) { etcd.Stop(); etcd.Restart() }, 0},
-		{"etcd was compacted", func(t *testing.T, etcd *storetest.Server, _, _ storetest.Copy) {
+		{"nothing has happened", func(*testing.T, *storetest.Server, storetest.Backup, storetest.Backup) {}, 0},
+		{"etcd was restarted", func(_ *testing.T, etcd *storetest.Server, _, _ storetest.Backup) { etcd.Stop(); etcd.Restart() }, 0},
+		{"etcd was compacted", func(t *testing.T, etcd *storetest.Server, _, _ storetest.Backup) {
 			putServers(t, etcd.Client(), "ns/x", "ns/y")
 			etcd.Compact()
 		}, 0},
-		{"a complete backup was restored", func(_ *testing.T, etcd *storetest.Server, _, after storetest.Copy) {
+		{"a complete backup was restored", func(_ *testing.T, etcd *storetest.Server, _, after storetest.Backup) {
 			etcd.Restore(after)
 		}, 0},
-		{"an older backup was restored", func(_ *testing.T, etcd *storetest.Server, before, _ storetest.Copy) {
+		{"an older backup was restored", func(_ *testing.T, etcd *storetest.Server, before, _ storetest.Backup) {
 			etcd.Restore(before)
 		}, 1},
-		{"an older backup was restored, and etcd has a higher revision than before", func(t *testing.T, etcd *storetest.Server, before, _ storetest.Copy) {
+		{"an older backup was restored, and etcd has a higher revision than before", func(t *testing.T, etcd *storetest.Server, before, _ storetest.Backup) {
 			etcd.Restore(before)
 			putServers(t, etcd.Client(), "ns/p", "ns/q", "ns/r", "ns/s", "ns/t", "ns/u", "ns/v", "ns/w")
 		}, 1},
-		{"an older backup was restored, and the last known key was written at the same revision", func(t *testing.T, etcd *storetest.Server, before, _ storetest.Copy) {
+		{"an older backup was restored, and the last known key was written at the same revision", func(t *testing.T, etcd *storetest.Server, before, _ storetest.Backup) {
 			etcd.Restore(before)
 			raw := etcd.Client()
 			putServers(t, raw, "ns/p", "ns/q", "ns/r")
 			must(raw.Put(t.Context(), serversRoot+"ns/a", `{"incarnation":"2"}`))(t)
 		}, 1},
-		{"an older backup was restored and compacted, and etcd has a higher revision than before", func(t *testing.T, etcd *storetest.Server, before, _ storetest.Copy) {
+		{"an older backup was restored and compacted, and etcd has a higher revision than before", func(t *testing.T, etcd *storetest.Server, before, _ storetest.Backup) {
 			etcd.Restore(before)
 			putServers(t, etcd.Client(), "ns/p", "ns/q", "ns/r", "ns/s", "ns/t", "ns/u", "ns/v", "ns/w")
 			etcd.Compact()
@@ -64,10 +64,10 @@ func TestRestoredEtcdIsDetectedAfterReconnect(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			etcd := storetest.Start(t)
-			way := etcd.Proxy()
+			way := etcd.NewProxy()
 			s := openStore(t, way.Endpoints())
 			putServers(t, etcd.Client(), "ns/a", "ns/b")
-			before := etcd.Save()
+			before := etcd.TakeBackup()
 			var w watched
 			watch := s.WatchServers(s.ctx)
 			w.sees(t, watch, "ns/a", "ns/b")
@@ -80,11 +80,11 @@ func TestRestoredEtcdIsDetectedAfterReconnect(t *testing.T) {
 				proven, _ := s.canary.known(0)
 				return proven.key == serversRoot+"ns/a" && s.Revision() == must(s.Sync(s.ctx))(t)
 			})
-			after := etcd.Save()
-			way.Cut()
+			after := etcd.TakeBackup()
+			way.Disconnect()
 			connections := s.canary.connections.Load()
 			c.meanwhile(t, etcd, before, after)
-			way.Mend()
+			way.Heal()
 			until(t, "the store has checked etcd after a new connection", func() bool {
 				return s.canary.connections.Load() > connections && s.canary.asked.Load() == s.canary.connections.Load()
 			})
@@ -103,7 +103,7 @@ func TestRecordSeenBeforeCheckShowsLaterRestore(t *testing.T) {
 	s := openStore(t, etcd.Endpoints())
 	raw := etcd.Client()
 	putServers(t, raw, "ns/a")
-	before := etcd.Save()
+	before := etcd.TakeBackup()
 	var w watched
 	watch := s.WatchServers(s.ctx)
 	w.sees(t, watch, "ns/a")
@@ -125,7 +125,7 @@ func TestRestoreIsDetectedIfOnlyLeasesAreRenewed(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
 	s := openStore(t, etcd.Endpoints())
-	before := etcd.Save()
+	before := etcd.TakeBackup()
 	putServers(t, etcd.Client(), "ns/a", "ns/b")
 	must(s.Sync(s.ctx))(t)
 	busy, idle := context.WithCancel(s.ctx)

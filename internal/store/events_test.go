@@ -27,7 +27,7 @@ func upTo(t *testing.T, c <-chan SessionEvents, rev int64) (last map[record.Sess
 func TestWatchSessionsReportsChangesAndGaps(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
-	way := etcd.Proxy()
+	way := etcd.NewProxy()
 	s, other := openStore(t, way.Endpoints()), openStore(t, etcd.Endpoints())
 	bucket := other.bucket(t, serverB, "1")
 	put := func(name string, rev int64) int64 {
@@ -74,18 +74,18 @@ func TestWatchSessionsReportsChangesAndGaps(t *testing.T) {
 	}
 
 	// A compaction is no gap if the watch had seen everything...
-	way.Cut()
+	way.Disconnect()
 	etcd.Compact()
-	way.Mend()
+	way.Heal()
 	b := put("b", 0)
 	if got, gap := upTo(t, events, b); gap || len(got) != 1 {
 		t.Errorf("after a compaction: got %+v, gap %v, want one change and no gap", got, gap)
 	}
 	// ...and it is one if the watch had missed a change.
-	way.Cut()
+	way.Disconnect()
 	put("c", put("c", 0))
 	etcd.Compact()
-	way.Mend()
+	way.Heal()
 	now = must(s.Sync(s.ctx))(t)
 	if _, gap := upTo(t, events, now); !gap {
 		t.Error("got no gap after a compaction with a missed change")

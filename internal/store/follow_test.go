@@ -43,7 +43,7 @@ func (f *followed) changes(name string) (revisions []int64, gaps int) {
 func TestFollowPresenceTellsEveryChangeInOrder(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
-	way := etcd.Proxy()
+	way := etcd.NewProxy()
 	s, other := openStore(t, way.Endpoints()), openStore(t, etcd.Endpoints())
 	bucket := other.bucket(t, serverB, "1")
 	put := func(name string, rev int64) int64 {
@@ -73,19 +73,19 @@ func TestFollowPresenceTellsEveryChangeInOrder(t *testing.T) {
 		t.Errorf("got changes at revisions %v, want %v", got, want)
 	}
 	// After a broken connection, nothing is missing...
-	way.Cut()
+	way.Disconnect()
 	rev = put("a", rev)
-	way.Mend()
+	way.Heal()
 	want = append(want, rev)
 	until(t, "the change during the outage has arrived", func() bool { got, _ := f.changes("a"); return slices.Equal(got, want) })
 	if _, gaps := f.changes("a"); gaps != 1 {
 		t.Errorf("got %d gaps, want only the one at the start", gaps)
 	}
 	// ...unless etcd has deleted the changes. Then there is a gap.
-	way.Cut()
+	way.Disconnect()
 	put("a", put("a", rev))
 	etcd.Compact()
-	way.Mend()
+	way.Heal()
 	until(t, "a gap is reported", func() bool { _, gaps := f.changes("a"); return gaps == 2 })
 	cancel()
 	closes(t, "FollowPresence returns", ended)

@@ -122,15 +122,15 @@ func TestACampaignEndsWithItsContext(t *testing.T) {
 func TestLeaderCutOffFromEtcdIsReplaced(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
-	way := etcd.Proxy()
+	way := etcd.NewProxy()
 	a, b := openStore(t, way.Endpoints()), openStore(t, etcd.Endpoints())
 	first := must(a.Campaign(a.ctx, "a"))(t)
-	way.Cut()
+	way.Disconnect()
 	begun := time.Now()
 	second := must(b.Campaign(b.ctx, "b"))(t)
 	t.Logf("another leader was elected after %v", time.Since(begun))
 	closes(t, "the first leadership is lost", first.Lost())
-	way.Mend()
+	way.Heal()
 	if err := first.PutDirective(a.ctx, serverA, record.Directive{}); !errors.Is(err, ErrNotLeader) {
 		t.Errorf("error %v, want %v", err, ErrNotLeader)
 	}

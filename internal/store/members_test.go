@@ -19,7 +19,7 @@ import (
 func TestLearnerEndpointIsNotUsed(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
-	learner := etcd.Learner()
+	learner := etcd.AddLearner()
 	for name, endpoints := range map[string][]string{
 		"first": slices.Concat(learner.Endpoints(), etcd.Endpoints()),
 		"last":  slices.Concat(etcd.Endpoints(), learner.Endpoints()),
@@ -50,7 +50,7 @@ func TestLearnerEndpointIsNotUsed(t *testing.T) {
 func TestALearnerThatAppearsLaterFailsNoRequest(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
-	learner := etcd.Learner()
+	learner := etcd.AddLearner()
 	learner.Stop()
 	s := openStore(t, slices.Concat(etcd.Endpoints(), learner.Endpoints()))
 	learner.Restart()
@@ -68,7 +68,7 @@ func TestEndpointsOfTwoClustersAreRefused(t *testing.T) {
 	told := make(chan string, 100)
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
-	endpoints := slices.Concat(storetest.Etcd(t), storetest.Etcd(t))
+	endpoints := slices.Concat(storetest.StartEndpoints(t), storetest.StartEndpoints(t))
 	go func() {
 		_, err := Open(ctx, Config{Endpoints: endpoints, Logger: slog.New(slog.NewTextHandler(lines(told), nil))})
 		ended <- err

@@ -85,14 +85,14 @@ func TestCheckVersionRefusesOldEtcd(t *testing.T) {
 
 func TestAwayIncludesTimeWhileProcessWasStopped(t *testing.T) {
 	t.Parallel()
-	way := storetest.Start(t).Proxy()
+	way := storetest.Start(t).NewProxy()
 	s := openStore(t, way.Endpoints())
 	until(t, "etcd answers", func() bool { return s.Away(s.clock()) == 0 })
-	way.Cut() // so that etcd can't answer before the check
+	way.Disconnect() // so that etcd can't answer before the check
 	s.jumped.Store(int64(10 * time.Second))
 	if away := s.Away(s.clock()); away < 8*time.Second {
 		t.Errorf("etcd is away for %v after this process was suspended for 10 s, want at least 8 s", away)
 	}
-	way.Mend()
+	way.Heal()
 	until(t, "etcd has answered", func() bool { return s.Away(s.clock()) == 0 })
 }

@@ -11,7 +11,7 @@ import (
 
 func TestPersistRetriesRequestsThatEtcdRefuses(t *testing.T) {
 	t.Parallel()
-	s := openStore(t, storetest.Etcd(t))
+	s := openStore(t, storetest.StartEndpoints(t))
 	asked := 0
 	if err := s.persist(s.ctx, opServer, func(context.Context) error {
 		if asked++; asked < 3 {

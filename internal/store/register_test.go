@@ -118,13 +118,13 @@ func TestALeaseIsLostWhenEtcdStopsAndNotBefore(t *testing.T) {
 func TestShortEtcdOutageKeepsLease(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
-	way := etcd.Proxy()
+	way := etcd.NewProxy()
 	s := openStore(t, way.Endpoints())
 	r := must(s.Register(s.ctx, serverA, record.Server{Incarnation: "1"}))(t)
 	cut := time.Now()
-	way.Cut()
+	way.Disconnect()
 	until(t, "a renewal fails", func() bool { return s.count(opRenew, outcomeUnsent)+s.count(opRenew, outcomeUnknown) > 0 })
-	way.Mend()
+	way.Heal()
 	before := s.count(opRenew, outcomeOK)
 	until(t, "the lease is renewed again or lost", func() bool {
 		return s.count(opRenew, outcomeOK) > before || !r.Valid(time.Now())

@@ -11,10 +11,10 @@ func TestWatchReportsGapBeforeRestoredData(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name string
-		lose func(etcd *storetest.Server, saved storetest.Copy)
+		lose func(etcd *storetest.Server, saved storetest.Backup)
 	}{
-		{"wiped", func(etcd *storetest.Server, _ storetest.Copy) { etcd.Wipe() }},
-		{"restored", func(etcd *storetest.Server, saved storetest.Copy) { etcd.Restore(saved) }},
+		{"wiped", func(etcd *storetest.Server, _ storetest.Backup) { etcd.Wipe() }},
+		{"restored", func(etcd *storetest.Server, saved storetest.Backup) { etcd.Restore(saved) }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -22,7 +22,7 @@ func TestWatchReportsGapBeforeRestoredData(t *testing.T) {
 			s := openStore(t, etcd.Endpoints())
 			bucket := s.bucket(t, serverA, "1")
 			s.write(t, SessionWrite{Key: client("a"), Session: session(serverA), Bucket: bucket})
-			saved := etcd.Save()
+			saved := etcd.TakeBackup()
 			events := must(s.WatchSessions(s.ctx, 0))(t)
 			writeMany(t, s, s.bucket(t, serverA, "1"), 300)
 			high := s.Revision()

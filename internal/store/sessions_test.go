@@ -21,7 +21,7 @@ const (
 func TestWriteSessionsChecksRevisions(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
-	way := etcd.Proxy()
+	way := etcd.NewProxy()
 	s := openStore(t, way.Endpoints())
 	raw := etcd.Client()
 	inA, inB := s.bucket(t, serverA, serverA+".1"), s.bucket(t, serverB, serverB+".1")
@@ -94,7 +94,7 @@ func TestWriteSessionsChecksRevisions(t *testing.T) {
 			}
 		}},
 		{"after a lost answer, the server finds its own write", func(t *testing.T) {
-			way.Mute()
+			way.HoldResponses()
 			ctx, cancel := context.WithCancel(s.ctx)
 			defer cancel()
 			written := make(chan error, 1)
@@ -105,7 +105,7 @@ func TestWriteSessionsChecksRevisions(t *testing.T) {
 			until(t, "the write has arrived", func() bool { return count(t, raw, sessionsRoot+"im/android/mine") == 1 })
 			cancel()
 			err := next(t, written)
-			way.Mend()
+			way.Heal()
 			if !errors.Is(err, ErrUnknownOutcome) {
 				t.Fatalf("error %v, want %v", err, ErrUnknownOutcome)
 			}
@@ -211,15 +211,15 @@ func TestWriteSessionsChecksRevisions(t *testing.T) {
 func TestUnsentWriteHasKnownOutcome(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
-	way := etcd.Proxy()
+	way := etcd.NewProxy()
 	s := openStore(t, way.Endpoints())
 	bucket := s.bucket(t, serverA, serverA+".1")
-	way.Cut()
+	way.Disconnect()
 	until(t, "a write fails before it is sent", func() bool {
 		_, err := s.WriteSessions(s.ctx, []SessionWrite{{Key: client("a"), Session: session(serverA), Bucket: bucket}})
 		return err != nil && !errors.Is(err, ErrUnknownOutcome)
 	})
-	way.Mend()
+	way.Heal()
 	until(t, "etcd answers", func() bool { return s.Away(time.Now()) == 0 })
 	expectWins(t, s.write(t, SessionWrite{Key: client("a"), Session: session(serverA), Bucket: bucket}), true)
 }

@@ -61,24 +61,24 @@ func TestWatchContinuesAfterEtcdOutages(t *testing.T) {
 		{
 			"a watch continues after a lost connection",
 			func(t *testing.T, etcd *storetest.Server, way *storetest.Proxy) {
-				way.Cut()
+				way.Disconnect()
 				raw := etcd.Client()
 				putServers(t, raw, "ns/c")
 				must(raw.Delete(context.Background(), serversRoot+"ns/a"))(t)
-				way.Mend()
+				way.Heal()
 			},
 			[]string{"ns/b", "ns/c"}, 1,
 		},
 		{
 			"a watch starts again if etcd was compacted while the connection was lost",
 			func(t *testing.T, etcd *storetest.Server, way *storetest.Proxy) {
-				way.Cut()
+				way.Disconnect()
 				raw := etcd.Client()
 				putServers(t, raw, "ns/c")
 				must(raw.Delete(context.Background(), serversRoot+"ns/a"))(t)
 				putServers(t, raw, "ns/c")
 				etcd.Compact()
-				way.Mend()
+				way.Heal()
 			},
 			[]string{"ns/b", "ns/c"}, 2,
 		},
@@ -94,11 +94,11 @@ func TestWatchContinuesAfterEtcdOutages(t *testing.T) {
 		{
 			"a watch starts again after etcd was compacted and restarted",
 			func(t *testing.T, etcd *storetest.Server, way *storetest.Proxy) {
-				way.Cut()
+				way.Disconnect()
 				putServers(t, etcd.Client(), "ns/c", "ns/d")
 				etcd.Compact()
 				etcd.Stop()
-				way.Mend()
+				way.Heal()
 				etcd.Restart()
 			},
 			[]string{"ns/a", "ns/b", "ns/c", "ns/d"}, 2,
@@ -125,7 +125,7 @@ func TestWatchContinuesAfterEtcdOutages(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			etcd := storetest.Start(t)
-			way := etcd.Proxy()
+			way := etcd.NewProxy()
 			s := openStore(t, way.Endpoints())
 			putServers(t, etcd.Client(), "ns/a", "ns/b")
 			watch := s.WatchServers(s.ctx)
@@ -161,7 +161,7 @@ func TestAWatchListsMoreThanOnePageAtOneRevision(t *testing.T) {
 
 func TestPauseIsSetSeenAndCleared(t *testing.T) {
 	t.Parallel()
-	s := openStore(t, storetest.Etcd(t))
+	s := openStore(t, storetest.StartEndpoints(t))
 	watch := s.WatchPause(s.ctx)
 	if got := next(t, watch); !got.Reset || len(got.Put) > 0 {
 		t.Fatalf("the first update is %+v, want an empty reset", got)
@@ -182,7 +182,7 @@ func TestPauseIsSetSeenAndCleared(t *testing.T) {
 
 func TestAWatchEndsWithItsContextAndWithTheStore(t *testing.T) {
 	t.Parallel()
-	s := openStore(t, storetest.Etcd(t))
+	s := openStore(t, storetest.StartEndpoints(t))
 	ctx, cancel := context.WithCancel(s.ctx)
 	byContext, byStore := s.WatchServers(ctx), s.WatchServers(s.ctx)
 	sessions := must(s.WatchSessions(s.ctx, 0))(t)

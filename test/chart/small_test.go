@@ -191,11 +191,11 @@ func TestEtcdMemberSettingsAreReadable(t *testing.T) {
 			t.Fatalf("%s: no init container prepares etcd", set)
 		}
 		args := spec.InitContainers[i].Args
-		settings, err := etcdbootstrap.ReadSettings(strings.ReplaceAll(flag(t, args, "settings"), "$(POD_NAME)", "rollcall-server-0"))
+		settings, err := etcdbootstrap.ParseSettings(strings.ReplaceAll(flag(t, args, "settings"), "$(POD_NAME)", "rollcall-server-0"))
 		if err != nil {
 			t.Fatalf("%s: %v", set, err)
 		}
-		if len(settings.Peers) != members || settings.Cert == "" || strings.Count(flag(t, args, "client-urls"), "=https://rollcall-server-") != members {
+		if len(settings.PeerURLs) != members || settings.CertFile == "" || strings.Count(flag(t, args, "client-urls"), "=https://rollcall-server-") != members {
 			t.Errorf("%s: %+v %v", set, settings, args)
 		}
 		etcd := spec.InitContainers[i+1]

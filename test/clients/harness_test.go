@@ -63,7 +63,7 @@ func serve(t *testing.T, change ...func(*server.Config)) *rollcall {
 	r := &rollcall{registry: prometheus.NewRegistry(), log: &journal{}}
 	logger := slog.New(slog.NewTextHandler(r.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	var err error
-	r.store, err = store.Open(t.Context(), store.Config{Endpoints: storetest.Etcd(t), Logger: logger, Registerer: prometheus.NewRegistry()})
+	r.store, err = store.Open(t.Context(), store.Config{Endpoints: storetest.StartEndpoints(t), Logger: logger, Registerer: prometheus.NewRegistry()})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -103,8 +103,8 @@ var table = []row{
 	},
 	{
 		name: "etcd, for one server",
-		away: func(t *test) { t.way.Cut() },
-		back: func(t *test) { t.way.Mend() },
+		away: func(t *test) { t.way.Disconnect() },
+		back: func(t *test) { t.way.Heal() },
 	},
 	{
 		name:  "one heartbeat server",
@@ -158,7 +158,7 @@ func start(ctx context.Context, t *testing.T) *test {
 				return endpoint
 			}
 			if all.way == nil {
-				all.way = storetest.ProxyTo(t, strings.TrimPrefix(endpoint, "http://"))
+				all.way = storetest.NewProxyTo(t, strings.TrimPrefix(endpoint, "http://"))
 			}
 			return "http://" + all.way.Endpoints()[0]
 		},

@@ -133,7 +133,7 @@ func TestReplacedLeaderCantWrite(t *testing.T) {
 	all.Go(func() { p.watch(ctx, client) })
 	var ways []*storetest.Proxy
 	for i := range candidates {
-		ways = append(ways, etcd.Proxy())
+		ways = append(ways, etcd.NewProxy())
 		s, err := store.Open(ctx, store.Config{Endpoints: ways[i].Endpoints(), Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)
@@ -162,9 +162,9 @@ func TestReplacedLeaderCantWrite(t *testing.T) {
 		t.Logf("change %d: candidate %d %s in term %d", n, leader, how, terms)
 		switch how {
 		case "is cut off":
-			way.Cut()
+			way.Disconnect()
 		case "isn't answered", "isn't answered and is unseated":
-			way.Mute() // etcd receives its directives, but the leader gets no answer
+			way.HoldResponses() // etcd receives its directives, but the leader gets no answer
 		}
 		if strings.HasSuffix(how, "unseated") {
 			unseated, err := judge.Unseat(ctx, func(id string) bool { return id == fmt.Sprint("candidate-", leader) })
@@ -174,7 +174,7 @@ func TestReplacedLeaderCantWrite(t *testing.T) {
 			t.Logf("unseated: %v", unseated)
 		}
 		harness.Eventually(t, "another candidate leads", func() bool { now, _, _ := look(); return now != leader })
-		way.Mend()
+		way.Heal()
 		harness.Eventually(t, "etcd refuses the former leader", func() bool { _, _, now := look(); return now > refused })
 	}
 	cancel()

@@ -17,7 +17,7 @@ import (
 type nemesis struct {
 	w     *world
 	rand  *rand.Rand
-	saved *storetest.Copy
+	saved *storetest.Backup
 	// lost counts how often etcd was restored or wiped.
 	lost int
 }
@@ -30,20 +30,20 @@ var faults = []struct {
 }{
 	{"pause", (*nemesis).stop},
 	{"cut off from etcd", func(n *nemesis, server int) func() {
-		n.w.ways[server].Cut()
-		return n.w.ways[server].Mend
+		n.w.ways[server].Disconnect()
+		return n.w.ways[server].Heal
 	}},
 	// etcd receives the server's writes, but the server gets no answer.
 	{"no answers from etcd", func(n *nemesis, server int) func() {
-		n.w.ways[server].Mute()
-		return n.w.ways[server].Mend
+		n.w.ways[server].HoldResponses()
+		return n.w.ways[server].Heal
 	}},
 	// The same, and the server is paused before it notices.
 	{"no answers from etcd, and pause", func(n *nemesis, server int) func() {
-		n.w.ways[server].Mute()
+		n.w.ways[server].HoldResponses()
 		n.while(200*time.Millisecond, 200*time.Millisecond)
 		wake := n.stop(server)
-		return func() { n.w.ways[server].Mend(); wake() }
+		return func() { n.w.ways[server].Heal(); wake() }
 	}},
 	{"kill", func(n *nemesis, server int) func() {
 		l := n.w.life(server)
@@ -66,13 +66,13 @@ var faults = []struct {
 		return wake
 	}},
 	{"etcd restored, and cut off", func(n *nemesis, server int) func() {
-		n.w.ways[server].Cut()
+		n.w.ways[server].Disconnect()
 		n.restore()
-		return n.w.ways[server].Mend
+		return n.w.ways[server].Heal
 	}},
 	{"etcd wiped", func(n *nemesis, _ int) func() {
 		n.lost++
-		n.w.restore(storetest.Copy{}, n.w.etcd.Wipe)
+		n.w.restore(storetest.Backup{}, n.w.etcd.Wipe)
 		n.saved = nil
 		return func() {}
 	}},
@@ -97,7 +97,7 @@ func (n *nemesis) stop(server int) (wake func()) {
 func (n *nemesis) restore() {
 	n.lost++
 	if n.saved == nil {
-		n.w.restore(storetest.Copy{}, n.w.etcd.Wipe)
+		n.w.restore(storetest.Backup{}, n.w.etcd.Wipe)
 		return
 	}
 	n.w.restore(*n.saved, func() { n.w.etcd.Restore(*n.saved) })

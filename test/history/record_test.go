@@ -241,7 +241,7 @@ func (r *recorder) restored(begin, revision int64) {
 }
 
 // restore calls do, which restores etcd from a backup, and records the changes from there on.
-func (w *world) restore(c storetest.Copy, do func()) {
+func (w *world) restore(c storetest.Backup, do func()) {
 	w.unwatch()
 	w.record.turn()
 	begin := w.record.now()

@@ -62,7 +62,7 @@ func newWorld(t testing.TB) *world {
 	w.record = newRecorder(t, w.client)
 	w.watch(1)
 	for i := range servers {
-		w.ways = append(w.ways, w.etcd.Proxy())
+		w.ways = append(w.ways, w.etcd.NewProxy())
 		w.lives = append(w.lives, nil)
 		w.revive(i)
 	}
@@ -129,8 +129,8 @@ func (w *world) isAt(client string, l *life) bool {
 }
 
 // save makes a backup of etcd. It returns when the recorder has seen all records in it.
-func (w *world) save() storetest.Copy {
-	c := w.etcd.Save()
+func (w *world) save() storetest.Backup {
+	c := w.etcd.TakeBackup()
 	harness.Eventually(w.t, "the recorder has seen all records in the backup", func() bool {
 		_, revisions, err := w.records(clientv3.WithRev(c.Revision))
 		if err != nil {

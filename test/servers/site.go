@@ -78,7 +78,7 @@ func Start(t testing.TB, c Config) *Site {
 	if testing.Short() {
 		t.Skip("runs an etcd")
 	}
-	endpoints := storetest.Etcd(t)
+	endpoints := storetest.StartEndpoints(t)
 	ctx, cancel := context.WithTimeout(context.Background(), harness.Patience)
 	defer cancel()
 	st, err := store.Open(ctx, store.Config{Endpoints: endpoints})

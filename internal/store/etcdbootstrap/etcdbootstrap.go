@@ -31,237 +31,238 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// retryEvery is the pause between attempts.
-const retryEvery = time.Second
+const retryInterval = time.Second
 
-// ErrChanged means that another pod changed the record first.
-var ErrChanged = errors.New("the record has changed")
+// ErrConflict means that another pod changed the cluster state first.
+var ErrConflict = errors.New("the record has changed")
 
-// errNoTurn means that this pod must name itself in [Record.Joining] before it joins.
-var errNoTurn = errors.New("this pod hasn't taken its turn to join")
+// errJoinNotClaimed means that this pod must put its name into [ClusterState.JoiningPod] before it joins.
+var errJoinNotClaimed = errors.New("this pod hasn't taken its turn to join")
 
-// Kubernetes stores the record and knows the pods. Each member has the name of its pod.
-type Kubernetes interface {
-	// Record returns the zero Record if there is none, and a version for SetRecord.
-	Record(ctx context.Context) (r Record, version string, err error)
-	// SetRecord returns ErrChanged if the record has another version by now.
-	SetRecord(ctx context.Context, r Record, version string) error
-	// Pods returns the UIDs of the named pods that exist, by name.
-	Pods(ctx context.Context, names []string) (map[string]string, error)
+// KubernetesAPI stores the cluster state, and looks up and deletes pods. Each etcd member has the name of its
+// pod.
+type KubernetesAPI interface {
+	// GetState returns the cluster state and a version for UpdateState. The state is zero if none is stored.
+	GetState(ctx context.Context) (r ClusterState, version string, err error)
+	// UpdateState returns ErrConflict if the stored state no longer has the given version.
+	UpdateState(ctx context.Context, r ClusterState, version string) error
+	// PodUIDs returns the UIDs of the named pods that exist, by name.
+	PodUIDs(ctx context.Context, names []string) (map[string]string, error)
 	// DeletePod deletes a pod if it still has this UID.
 	DeletePod(ctx context.Context, name, uid string) error
 }
 
-// Etcd talks to running members. It finds them by the names of their pods.
-type Etcd interface {
-	// Entries returns the members that one of them knows. If quorum is true, it fails unless the
+// MemberAPI manages etcd's membership through a running member, which from or via names by its pod.
+type MemberAPI interface {
+	// ListMembers returns the members that one member knows. If needQuorum is true, it fails unless the
 	// cluster has a quorum.
-	Entries(ctx context.Context, from string, quorum bool) ([]Entry, error)
-	// Add adds a voting member, and returns all members.
-	Add(ctx context.Context, via, peerURL string) ([]Entry, error)
-	// Remove removes a member.
-	Remove(ctx context.Context, via string, id uint64) error
+	ListMembers(ctx context.Context, from string, needQuorum bool) ([]Member, error)
+	// AddMember adds a voting member, and returns all members.
+	AddMember(ctx context.Context, via, peerURL string) ([]Member, error)
+	// RemoveMember removes a member.
+	RemoveMember(ctx context.Context, via string, id uint64) error
 }
 
-// Entry is a member in etcd's list of members.
-type Entry struct {
+// Member is an entry in etcd's list of members.
+type Member struct {
 	ID uint64
 	// Name is empty until the member has started.
 	Name    string
 	PeerURL string
 }
 
-// Config of a member. All fields but Random and Wait are required.
+// Config holds the inputs of Prepare. All fields but RandomName and WaitBeforeRetry are required.
 type Config struct {
 	Settings *Settings
-	// Out is the path for etcd's configuration file. It must be on the same disk as etcd's data.
-	Out        string
-	Kubernetes Kubernetes
-	Etcd       Etcd
+	// OutputPath is the path for etcd's configuration file. It must be on the same disk as etcd's data.
+	OutputPath string
+	Kubernetes KubernetesAPI
+	Etcd       MemberAPI
 	Logger     *slog.Logger
-	// Random returns a new random name. nil: crypto/rand.
-	Random func() string
-	// Wait pauses before the next attempt. nil: for a second.
-	Wait func(ctx context.Context) error
+	// RandomName returns a new random name. nil: crypto/rand.
+	RandomName func() string
+	// WaitBeforeRetry blocks until the next attempt. nil: wait for a second.
+	WaitBeforeRetry func(ctx context.Context) error
 }
 
 // Prepare writes the configuration file, and returns when etcd can start with it.
 func Prepare(ctx context.Context, cfg Config) error {
-	if cfg.Random == nil {
-		cfg.Random = rand.Text
+	if cfg.RandomName == nil {
+		cfg.RandomName = rand.Text
 	}
-	if cfg.Wait == nil {
-		cfg.Wait = func(ctx context.Context) error { return timing.Sleep(ctx, retryEvery) }
+	if cfg.WaitBeforeRetry == nil {
+		cfg.WaitBeforeRetry = func(ctx context.Context) error { return timing.Sleep(ctx, retryInterval) }
 	}
 	s := cfg.Settings
 	if s.hasData() {
 		cfg.Logger.Info("This pod has the member's data, so etcd continues with it", "member", s.Name)
-		return s.write(cfg.Out, "existing", "rollcall", s.Peers) // etcd ignores these three if it has data
+		return s.writeConfigFile(cfg.OutputPath, "existing", "rollcall", s.PeerURLs) // etcd ignores these three if it has data
 	}
-	disk, err := s.disk(cfg.Random)
+	diskID, err := s.ensureDiskID(cfg.RandomName)
 	if err != nil {
 		return fmt.Errorf("marking the disk: %w", err)
 	}
-	m := preparation{Config: cfg, disk: disk}
-	for said := ""; ; {
-		ready, err := m.try(ctx)
+	m := bootstrapper{Config: cfg, diskID: diskID}
+	for lastLogged := ""; ; {
+		ready, err := m.tryBootstrap(ctx)
 		if ready {
 			return nil
 		}
-		if err != nil && err.Error() != said {
-			said = err.Error()
+		if err != nil && err.Error() != lastLogged {
+			lastLogged = err.Error()
 			cfg.Logger.Warn("This member can't start yet; trying again", "member", s.Name, "error", err)
 		}
-		if err := cfg.Wait(ctx); err != nil {
+		if err := cfg.WaitBeforeRetry(ctx); err != nil {
 			return err
 		}
 	}
 }
 
-// preparation prepares a member that has no data on its disk.
-type preparation struct {
+// bootstrapper prepares a member that has no data on its disk.
+type bootstrapper struct {
 	Config
-	disk string
+	diskID string
 }
 
-// try takes as many steps as possible. It returns true when the record has this disk, and the
-// file is written.
-func (m *preparation) try(ctx context.Context) (bool, error) {
+// tryBootstrap takes as many steps as possible. It returns true when the cluster state lists this disk and
+// the configuration file is written.
+func (m *bootstrapper) tryBootstrap(ctx context.Context) (bool, error) {
 	name := m.Settings.Name
-	record, version, err := m.Kubernetes.Record(ctx)
+	state, version, err := m.Kubernetes.GetState(ctx)
 	if err != nil {
 		return false, fmt.Errorf("reading which pods hold the cluster's data: %w", err)
 	}
-	pods, err := m.Kubernetes.Pods(ctx, record.names(name))
+	pods, err := m.Kubernetes.PodUIDs(ctx, state.relevantPodNames(name))
 	if err != nil {
 		return false, fmt.Errorf("looking for the other members' pods: %w", err)
 	}
 	if pods[name] == "" {
 		return false, fmt.Errorf("there is no pod called %s: members must be called like their pods", name)
 	}
-	me := Holder{Disk: m.disk, Pod: pods[name]}
-	switch record.next(name, m.disk, pods, len(m.Settings.Peers) == 1) {
-	case start:
-		m.Logger.Info("This pod is a member of the etcd cluster, and etcd can start", "member", name, "members", sorted(record.Members))
-		return m.clear(ctx, record)
-	case confess:
-		record = record.with(name, Holder{Disk: record.Members[name].Disk})
-	case found:
-		if record.Cluster == "" {
-			if lost := m.recover(ctx); lost != nil {
-				record = *lost
+	self := MemberDisk{DiskID: m.diskID, PodUID: pods[name]}
+	switch state.nextStep(name, m.diskID, pods, len(m.Settings.PeerURLs) == 1) {
+	case stepStartEtcd:
+		m.Logger.Info("This pod is a member of the etcd cluster, and etcd can start", "member", name, "members", sortedKeys(state.Members))
+		return m.deleteStalePods(ctx, state)
+	case stepReportDataLoss:
+		state = state.withMember(name, MemberDisk{DiskID: state.Members[name].DiskID})
+	case stepCreateCluster:
+		if state.ClusterToken == "" {
+			if recovered := m.recoverState(ctx); recovered != nil {
+				state = *recovered
 				break
 			}
 		}
-		token := m.Random()
-		if err := m.Settings.write(m.Out, "new", token, map[string]string{name: m.Settings.Peers[name]}); err != nil {
+		token := m.RandomName()
+		if err := m.Settings.writeConfigFile(m.OutputPath, "new", token, map[string]string{name: m.Settings.PeerURLs[name]}); err != nil {
 			return false, err
 		}
-		record = record.successor(token, name, me, pods)
-	case join:
-		entries, err := m.join(ctx, record, pods)
-		if errors.Is(err, errNoTurn) {
-			record.Joining = name
+		state = state.withNewCluster(token, name, self, pods)
+	case stepJoinCluster:
+		members, err := m.joinCluster(ctx, state, pods)
+		if errors.Is(err, errJoinNotClaimed) {
+			state.JoiningPod = name
 			break
 		}
 		if err != nil {
 			return false, fmt.Errorf("joining the other members: %w", err)
 		}
-		if err := m.Settings.write(m.Out, "existing", record.Cluster, m.named(entries)); err != nil {
+		if err := m.Settings.writeConfigFile(m.OutputPath, "existing", state.ClusterToken, m.peerURLsByName(members)); err != nil {
 			return false, err
 		}
-		record = record.with(name, me)
+		state = state.withMember(name, self)
 	}
-	if err := m.Kubernetes.SetRecord(ctx, record, version); err != nil && !errors.Is(err, ErrChanged) {
+	if err := m.Kubernetes.UpdateState(ctx, state, version); err != nil && !errors.Is(err, ErrConflict) {
 		return false, fmt.Errorf("writing which pods hold the cluster's data: %w", err)
 	}
-	return m.try(ctx)
+	return m.tryBootstrap(ctx)
 }
 
-// clear deletes the pods that still have data of a lost cluster. Their successors join this one.
-func (m *preparation) clear(ctx context.Context, record Record) (bool, error) {
-	for _, name := range sorted(record.Remnants) {
-		if err := m.Kubernetes.DeletePod(ctx, name, record.Remnants[name]); err != nil {
+// deleteStalePods deletes the pods that still have data of a lost cluster. Their replacements join the
+// current cluster.
+func (m *bootstrapper) deleteStalePods(ctx context.Context, state ClusterState) (bool, error) {
+	for _, name := range sortedKeys(state.StalePods) {
+		if err := m.Kubernetes.DeletePod(ctx, name, state.StalePods[name]); err != nil {
 			return false, fmt.Errorf("deleting pod %s, whose etcd has lost its cluster: %w", name, err)
 		}
 	}
 	return true, nil
 }
 
-// recover creates the record again from a running member, after somebody has deleted it. It
-// returns nil if no member answers, because then there was no cluster yet.
-func (m *preparation) recover(ctx context.Context) *Record {
-	for _, from := range sorted(m.Settings.Peers) {
+// recoverState rebuilds a deleted cluster state from a running member. It returns nil if no member answers,
+// because then there was no cluster yet.
+func (m *bootstrapper) recoverState(ctx context.Context) *ClusterState {
+	for _, from := range sortedKeys(m.Settings.PeerURLs) {
 		if from == m.Settings.Name {
 			continue
 		}
-		entries, err := m.Etcd.Entries(ctx, from, false)
+		members, err := m.Etcd.ListMembers(ctx, from, false)
 		if err != nil {
 			continue
 		}
-		names := sorted(m.named(entries))
-		pods, err := m.Kubernetes.Pods(ctx, names)
+		names := sortedKeys(m.peerURLsByName(members))
+		pods, err := m.Kubernetes.PodUIDs(ctx, names)
 		if err != nil {
 			continue
 		}
-		r := Record{Cluster: "recovered"}
+		r := ClusterState{ClusterToken: "recovered"}
 		for _, name := range names {
-			h := Holder{Disk: "unknown", Pod: pods[name]}
+			h := MemberDisk{DiskID: "unknown", PodUID: pods[name]}
 			if name == m.Settings.Name {
-				h.Pod = ""
+				h.PodUID = ""
 			}
-			r = r.with(name, h)
+			r = r.withMember(name, h)
 		}
 		return &r
 	}
 	return nil
 }
 
-// join makes this pod a member and returns all members.
-func (m *preparation) join(ctx context.Context, record Record, pods map[string]string) ([]Entry, error) {
-	name, url := m.Settings.Name, m.Settings.Peers[m.Settings.Name]
-	_, ran := record.Members[name]
+// joinCluster makes this pod a member and returns all members.
+func (m *bootstrapper) joinCluster(ctx context.Context, state ClusterState, pods map[string]string) ([]Member, error) {
+	name, url := m.Settings.Name, m.Settings.PeerURLs[m.Settings.Name]
+	_, hasRunBefore := state.Members[name]
 	var failures []error
-	// If the cluster had one member and this pod was added as the second, there is no quorum until
-	// this pod starts. So ask without a quorum too whether it was added.
-	for _, quorum := range []bool{true, false} {
-		for _, via := range sorted(record.holders(pods)) {
-			entries, err := m.Etcd.Entries(ctx, via, quorum)
+	// If the cluster had one member and this pod was added as the second, there is no quorum until this pod
+	// starts. So the second round checks without a quorum whether this pod was added.
+	for _, needQuorum := range []bool{true, false} {
+		for _, via := range sortedKeys(state.podsWithData(pods)) {
+			members, err := m.Etcd.ListMembers(ctx, via, needQuorum)
 			if err != nil {
 				failures = append(failures, fmt.Errorf("%s: %w", via, err))
 				continue
 			}
-			i := slices.IndexFunc(entries, func(e Entry) bool { return e.PeerURL == url })
+			i := slices.IndexFunc(members, func(e Member) bool { return e.PeerURL == url })
 			switch {
-			case i >= 0 && !ran:
-				return entries, nil // this pod or its predecessor was added and never started, so it hasn't voted
-			case !quorum:
+			case i >= 0 && !hasRunBefore:
+				return members, nil // this pod or its predecessor was added and never started, so it hasn't voted
+			case !needQuorum:
 				continue
-			case len(entries) == 1 && record.Joining != name:
-				if pods[record.Joining] != "" {
-					return nil, fmt.Errorf("pod %s joins first", record.Joining)
+			case len(members) == 1 && state.JoiningPod != name:
+				if pods[state.JoiningPod] != "" {
+					return nil, fmt.Errorf("pod %s joins first", state.JoiningPod)
 				}
-				return nil, errNoTurn
+				return nil, errJoinNotClaimed
 			case i >= 0:
-				if err := m.Etcd.Remove(ctx, via, entries[i].ID); err != nil {
+				if err := m.Etcd.RemoveMember(ctx, via, members[i].ID); err != nil {
 					return nil, fmt.Errorf("removing the former member: %w", err)
 				}
 			}
-			return m.Etcd.Add(ctx, via, url)
+			return m.Etcd.AddMember(ctx, via, url)
 		}
 	}
 	return nil, errors.Join(failures...)
 }
 
-// named returns the members' URLs by name. etcd doesn't know the name of a member that hasn't
+// peerURLsByName returns the members' ClientURLs by name. etcd doesn't know the name of a member that hasn't
 // started, so it comes from the settings.
-func (m *preparation) named(entries []Entry) map[string]string {
+func (m *bootstrapper) peerURLsByName(members []Member) map[string]string {
 	names := map[string]string{}
-	for name, url := range m.Settings.Peers {
+	for name, url := range m.Settings.PeerURLs {
 		names[url] = name
 	}
 	peers := map[string]string{}
-	for _, e := range entries {
+	for _, e := range members {
 		name := e.Name
 		if known, ok := names[e.PeerURL]; ok {
 			name = known
@@ -271,4 +272,4 @@ func (m *preparation) named(entries []Entry) map[string]string {
 	return peers
 }
 
-func sorted[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
+func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }

@@ -14,117 +14,118 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-var errAway = errors.New("no answer")
+var errNoResponse = errors.New("no answer")
 
-// world simulates a Kubernetes API, pods and their etcd clusters. Only one pod's Prepare runs at a time, until it
-// calls the world again.
-type world struct {
-	dir      string
-	names    []string
-	serial   int
-	record   Record
-	version  int
-	pods     map[string]*pod
-	clusters []*cluster
-	faults   []string
-	// losing means that calls take effect, but their answers are lost.
-	losing bool
+// simulation simulates a Kubernetes API, pods and their etcd clusters. Only one pod's Prepare runs at a time,
+// until its next call into the simulation.
+type simulation struct {
+	dir        string
+	podNames   []string
+	lastID     int
+	state      ClusterState
+	version    int
+	pods       map[string]*fakePod
+	clusters   []*fakeCluster
+	violations []string
+	// dropResponses means that calls take effect, but their answers are lost.
+	dropResponses bool
 }
 
-// cluster is the true state of an etcd cluster.
-type cluster struct{ voters []*voter }
+// fakeCluster is the true state of an etcd cluster.
+type fakeCluster struct{ members []*fakeMember }
 
-type voter struct {
-	Entry
+type fakeMember struct {
+	Member
 	disk string // the disk on which this member has started; empty: none
 }
 
-// pod is a pod with one UID.
-type pod struct {
-	w         *world
-	name, uid string
-	dir       string // its disk
-	cut       bool   // it can reach the API, but no other pod
-	cancel    context.CancelFunc
-	turn      chan struct{}
-	idle      chan struct{}
-	ended     bool // Prepare has returned
-	ready     bool // etcd can start
-	runs      bool // etcd is running
+// fakePod is a pod with one UID.
+type fakePod struct {
+	sim             *simulation
+	name, uid       string
+	dir             string // its disk
+	isPartitioned   bool   // the pod can reach the API, but no other pod
+	cancel          context.CancelFunc
+	resume          chan struct{}
+	yielded         chan struct{}
+	prepareReturned bool
+	canStartEtcd    bool
+	isEtcdRunning   bool
 }
 
-func (w *world) next(prefix string) string { w.serial++; return fmt.Sprint(prefix, w.serial) }
+func (w *simulation) nextID(prefix string) string { w.lastID++; return fmt.Sprint(prefix, w.lastID) }
 
-func url(name string) string { return "http://" + name }
+func peerURLOf(name string) string { return "http://" + name }
 
-// replace creates a new pod with an empty disk in place of the old one.
-func (w *world) replace(name string) {
+// replacePod creates a new pod with an empty disk in place of the old one.
+func (w *simulation) replacePod(name string) {
 	if old := w.pods[name]; old != nil {
 		old.kill()
 	}
-	p := &pod{w: w, name: name, uid: w.next("pod-"), turn: make(chan struct{}), idle: make(chan struct{})}
+	p := &fakePod{sim: w, name: name, uid: w.nextID("pod-"), resume: make(chan struct{}), yielded: make(chan struct{})}
 	w.pods[name] = p
-	p.empty()
-	p.prepare()
+	p.replaceDisk()
+	p.runInitContainer()
 }
 
-func (p *pod) empty() { p.dir, p.runs = filepath.Join(p.w.dir, p.w.next("disk-")), false }
+func (p *fakePod) replaceDisk() {
+	p.dir, p.isEtcdRunning = filepath.Join(p.sim.dir, p.sim.nextID("disk-")), false
+}
 
-// prepare runs the init container.
-func (p *pod) prepare() {
+func (p *fakePod) runInitContainer() {
 	if err := os.MkdirAll(p.dir, 0o700); err != nil {
 		panic(err)
 	}
 	var peers []string
-	for _, n := range p.w.names {
-		peers = append(peers, n+"="+url(n))
+	for _, n := range p.sim.podNames {
+		peers = append(peers, n+"="+peerURLOf(n))
 	}
-	settings, err := ReadSettings(fmt.Sprintf("name: %s\ndata-dir: %s\ninitial-cluster: %s\n", p.name, p.dir, strings.Join(peers, ",")))
+	settings, err := ParseSettings(fmt.Sprintf("name: %s\ndata-dir: %s\ninitial-cluster: %s\n", p.name, p.dir, strings.Join(peers, ",")))
 	if err != nil {
 		panic(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	p.cancel, p.ended, p.ready = cancel, false, false
+	p.cancel, p.prepareReturned, p.canStartEtcd = cancel, false, false
 	go func() {
 		err := Prepare(ctx, Config{
-			Settings: settings, Out: filepath.Join(p.dir, "out"), Kubernetes: api{p}, Etcd: api{p}, Logger: slog.New(slog.DiscardHandler),
-			Random: func() string { return p.w.next("random-") }, Wait: p.pause,
+			Settings: settings, OutputPath: filepath.Join(p.dir, "out"), Kubernetes: fakeAPI{p}, Etcd: fakeAPI{p}, Logger: slog.New(slog.DiscardHandler),
+			RandomName: func() string { return p.sim.nextID("random-") }, WaitBeforeRetry: p.yield,
 		})
-		p.ended, p.ready = true, err == nil
-		p.idle <- struct{}{}
+		p.prepareReturned, p.canStartEtcd = true, err == nil
+		p.yielded <- struct{}{}
 	}()
-	<-p.idle
+	<-p.yielded
 }
 
-// pause lets the world continue.
-func (p *pod) pause(ctx context.Context) error {
-	p.idle <- struct{}{}
-	<-p.turn
+// yield hands control back to the simulation, until the pod is advanced again.
+func (p *fakePod) yield(ctx context.Context) error {
+	p.yielded <- struct{}{}
+	<-p.resume
 	return ctx.Err()
 }
 
-func (p *pod) advance() {
-	if p.ended {
-		p.start()
+func (p *fakePod) advance() {
+	if p.prepareReturned {
+		p.startEtcd()
 		return
 	}
-	p.turn <- struct{}{}
-	<-p.idle
+	p.resume <- struct{}{}
+	<-p.yielded
 }
 
 // kill ends all containers of the pod.
-func (p *pod) kill() {
+func (p *fakePod) kill() {
 	p.cancel()
-	for !p.ended {
+	for !p.prepareReturned {
 		p.advance()
 	}
-	p.ready, p.runs = false, false
+	p.canStartEtcd, p.isEtcdRunning = false, false
 }
 
-// start simulates etcd's start with its configuration file: it starts a cluster, or joins the one of its peers. If
+// startEtcd simulates etcd's start with its configuration file: it starts a cluster, or joins the one of its peers. If
 // it can't, Kubernetes starts it again later.
-func (p *pod) start() {
-	if p.runs || !p.ready {
+func (p *fakePod) startEtcd() {
+	if p.isEtcdRunning || !p.canStartEtcd {
 		return
 	}
 	var file struct {
@@ -137,41 +138,41 @@ func (p *pod) start() {
 	}
 	wal := filepath.Join(p.dir, "member", "wal", "0.wal")
 	if _, err := os.Stat(wal); err == nil {
-		p.runs = true
+		p.isEtcdRunning = true
 		return
 	}
 	if file.State == "new" {
-		p.w.clusters = append(p.w.clusters, &cluster{voters: []*voter{{Entry{uint64(p.w.serial), p.name, url(p.name)}, p.dir}}})
+		p.sim.clusters = append(p.sim.clusters, &fakeCluster{members: []*fakeMember{{Member{uint64(p.sim.lastID), p.name, peerURLOf(p.name)}, p.dir}}})
 	} else {
-		c, v := p.found(strings.Split(file.Cluster, ","))
+		c, v := p.findCluster(strings.Split(file.Cluster, ","))
 		if v == nil {
 			return
 		}
 		if v.disk != "" {
-			p.w.fault("%s starts as a member that disk %s was", p.dir, v.disk)
+			p.sim.recordViolation("%s starts as a member that disk %s was", p.dir, v.disk)
 		}
 		v.disk = p.dir
-		if c.quorum(p.w) {
+		if c.hasQuorum(p.sim) {
 			v.Name = p.name
 		}
 	}
-	p.runs = true
+	p.isEtcdRunning = true
 	if err := errors.Join(os.MkdirAll(filepath.Dir(wal), 0o700), os.WriteFile(wal, nil, 0o600)); err != nil {
 		panic(err)
 	}
 }
 
-// found returns the cluster of the given peers (NAME=URL) that lists this pod.
-func (p *pod) found(peers []string) (*cluster, *voter) {
+// findCluster returns the cluster of the given peers (NAME=URL) that lists this pod.
+func (p *fakePod) findCluster(peers []string) (*fakeCluster, *fakeMember) {
 	for _, peer := range peers {
 		name, _, _ := strings.Cut(peer, "=")
-		other := p.w.pods[name]
-		c := p.w.of(other)
-		if other == p || c == nil || !other.runs || other.cut || p.cut || len(c.voters) != len(peers) {
+		other := p.sim.pods[name]
+		c := p.sim.clusterOf(other)
+		if other == p || c == nil || !other.isEtcdRunning || other.isPartitioned || p.isPartitioned || len(c.members) != len(peers) {
 			continue
 		}
-		for _, v := range c.voters {
-			if v.PeerURL == url(p.name) {
+		for _, v := range c.members {
+			if v.PeerURL == peerURLOf(p.name) {
 				return c, v
 			}
 		}
@@ -179,10 +180,10 @@ func (p *pod) found(peers []string) (*cluster, *voter) {
 	return nil, nil
 }
 
-// of returns the cluster that a pod's disk belongs to.
-func (w *world) of(p *pod) *cluster {
+// clusterOf returns the cluster that a pod's disk belongs to.
+func (w *simulation) clusterOf(p *fakePod) *fakeCluster {
 	for _, c := range w.clusters {
-		for _, v := range c.voters {
+		for _, v := range c.members {
 			if v.disk == p.dir {
 				return c
 			}
@@ -191,151 +192,151 @@ func (w *world) of(p *pod) *cluster {
 	return nil
 }
 
-// quorum reports whether most of a cluster's disks exist, even if they can't be reached.
-func (c *cluster) quorum(w *world) bool {
-	there := 0
-	for _, v := range c.voters {
+// hasQuorum reports whether most of a cluster's disks exist, even if they can't be reached.
+func (c *fakeCluster) hasQuorum(w *simulation) bool {
+	count := 0
+	for _, v := range c.members {
 		for _, p := range w.pods {
 			if v.disk == p.dir {
-				there++
+				count++
 			}
 		}
 	}
-	return there > len(c.voters)/2
+	return count > len(c.members)/2
 }
 
-// answers reports whether a cluster has a quorum that can be reached now.
-func (c *cluster) answers(w *world) bool {
-	there := 0
-	for _, v := range c.voters {
+// hasReachableQuorum reports whether a cluster has a quorum that can be reached now.
+func (c *fakeCluster) hasReachableQuorum(w *simulation) bool {
+	count := 0
+	for _, v := range c.members {
 		for _, p := range w.pods {
-			if v.disk == p.dir && p.runs && !p.cut {
-				there++
+			if v.disk == p.dir && p.isEtcdRunning && !p.isPartitioned {
+				count++
 			}
 		}
 	}
-	return there > len(c.voters)/2
+	return count > len(c.members)/2
 }
 
-func (w *world) fault(format string, args ...any) {
-	w.faults = append(w.faults, fmt.Sprintf(format, args...))
+func (w *simulation) recordViolation(format string, args ...any) {
+	w.violations = append(w.violations, fmt.Sprintf(format, args...))
 }
 
-// check verifies what must always be true.
-func (w *world) check() {
+// checkInvariants verifies what must always be true.
+func (w *simulation) checkInvariants() {
 	alive := 0
 	for _, c := range w.clusters {
-		if c.quorum(w) {
+		if c.hasQuorum(w) {
 			alive++
 		}
 	}
 	if alive > 1 {
-		w.fault("%d clusters have a quorum", alive)
+		w.recordViolation("%d clusters have a quorum", alive)
 	}
 }
 
-// whole reports whether all pods are in one cluster.
-func (w *world) whole() bool {
+// hasConverged reports whether all pods are in one cluster.
+func (w *simulation) hasConverged() bool {
 	for _, p := range w.pods {
-		if c := w.of(p); !p.runs || c != w.of(w.pods[w.names[0]]) || len(c.voters) != len(w.names) {
+		if c := w.clusterOf(p); !p.isEtcdRunning || c != w.clusterOf(w.pods[w.podNames[0]]) || len(c.members) != len(w.podNames) {
 			return false
 		}
 	}
 	return true
 }
 
-// api is the world as seen by one pod.
-type api struct{ *pod }
+// fakeAPI is the simulation as seen by one pod.
+type fakeAPI struct{ *fakePod }
 
-func (a api) Record(ctx context.Context) (Record, string, error) {
-	if err := a.pause(ctx); err != nil {
-		return Record{}, "", err
+func (a fakeAPI) GetState(ctx context.Context) (ClusterState, string, error) {
+	if err := a.yield(ctx); err != nil {
+		return ClusterState{}, "", err
 	}
-	return a.w.record, fmt.Sprint(a.w.version), nil
+	return a.sim.state, fmt.Sprint(a.sim.version), nil
 }
 
-func (a api) SetRecord(ctx context.Context, r Record, version string) error {
-	if err := a.pause(ctx); err != nil {
+func (a fakeAPI) UpdateState(ctx context.Context, r ClusterState, version string) error {
+	if err := a.yield(ctx); err != nil {
 		return err
 	}
-	if version != fmt.Sprint(a.w.version) {
-		return ErrChanged
+	if version != fmt.Sprint(a.sim.version) {
+		return ErrConflict
 	}
-	if r.Cluster != a.w.record.Cluster {
-		for _, c := range a.w.clusters {
-			if c.quorum(a.w) {
-				a.w.fault("%s starts a new cluster, though another has a quorum", a.name)
+	if r.ClusterToken != a.sim.state.ClusterToken {
+		for _, c := range a.sim.clusters {
+			if c.hasQuorum(a.sim) {
+				a.sim.recordViolation("%s starts a new cluster, though another has a quorum", a.name)
 			}
 		}
 	}
-	a.w.record = r
-	a.w.version++
-	return a.lost()
+	a.sim.state = r
+	a.sim.version++
+	return a.responseError()
 }
 
-func (a api) Pods(ctx context.Context, names []string) (map[string]string, error) {
-	if err := a.pause(ctx); err != nil {
+func (a fakeAPI) PodUIDs(ctx context.Context, names []string) (map[string]string, error) {
+	if err := a.yield(ctx); err != nil {
 		return nil, err
 	}
 	uids := map[string]string{}
 	for _, n := range names {
-		uids[n] = a.w.pods[n].uid
+		uids[n] = a.sim.pods[n].uid
 	}
 	return uids, nil
 }
 
-func (a api) DeletePod(ctx context.Context, name, uid string) error {
-	if err := a.pause(ctx); err != nil {
+func (a fakeAPI) DeletePod(ctx context.Context, name, uid string) error {
+	if err := a.yield(ctx); err != nil {
 		return err
 	}
-	if a.w.pods[name].uid == uid {
-		a.w.replace(name)
+	if a.sim.pods[name].uid == uid {
+		a.sim.replacePod(name)
 	}
-	return a.lost()
+	return a.responseError()
 }
 
-func (a api) lost() error {
-	if a.w.losing {
-		return errAway
+func (a fakeAPI) responseError() error {
+	if a.sim.dropResponses {
+		return errNoResponse
 	}
 	return nil
 }
 
-// reach returns the cluster of another pod, if this pod can reach it.
-func (a api) reach(ctx context.Context, name string, quorum bool) (*cluster, error) {
-	if err := a.pause(ctx); err != nil {
+// reachCluster returns the cluster of another pod, if this pod can reach it.
+func (a fakeAPI) reachCluster(ctx context.Context, name string, needQuorum bool) (*fakeCluster, error) {
+	if err := a.yield(ctx); err != nil {
 		return nil, err
 	}
-	p := a.w.pods[name]
-	if c := a.w.of(p); c != nil && p.runs && !p.cut && !a.cut && (!quorum || c.answers(a.w)) {
+	p := a.sim.pods[name]
+	if c := a.sim.clusterOf(p); c != nil && p.isEtcdRunning && !p.isPartitioned && !a.isPartitioned && (!needQuorum || c.hasReachableQuorum(a.sim)) {
 		return c, nil
 	}
-	return nil, errAway
+	return nil, errNoResponse
 }
 
-func (c *cluster) entries() []Entry {
-	var all []Entry
-	for _, v := range c.voters {
-		all = append(all, v.Entry)
+func (c *fakeCluster) memberList() []Member {
+	var all []Member
+	for _, v := range c.members {
+		all = append(all, v.Member)
 	}
 	return all
 }
 
-func (a api) Entries(ctx context.Context, from string, quorum bool) ([]Entry, error) {
-	c, err := a.reach(ctx, from, quorum)
+func (a fakeAPI) ListMembers(ctx context.Context, from string, needQuorum bool) ([]Member, error) {
+	c, err := a.reachCluster(ctx, from, needQuorum)
 	if err != nil {
 		return nil, err
 	}
-	return c.entries(), nil
+	return c.memberList(), nil
 }
 
-func (a api) Add(ctx context.Context, via, peerURL string) ([]Entry, error) {
-	c, err := a.reach(ctx, via, true)
+func (a fakeAPI) AddMember(ctx context.Context, via, peerURL string) ([]Member, error) {
+	c, err := a.reachCluster(ctx, via, true)
 	if err != nil {
 		return nil, err
 	}
 	started := 0
-	for _, v := range c.voters {
+	for _, v := range c.members {
 		if v.PeerURL == peerURL {
 			return nil, errors.New("peer URLs already exist")
 		}
@@ -343,29 +344,29 @@ func (a api) Add(ctx context.Context, via, peerURL string) ([]Entry, error) {
 			started++
 		}
 	}
-	if size := len(c.voters) + 1; size > 2 && started < size/2+1 {
+	if size := len(c.members) + 1; size > 2 && started < size/2+1 {
 		return nil, errors.New("not enough started members")
 	}
 	// The only member of a cluster accepts another request until it has applied this one.
-	if len(c.voters) == 1 {
-		if err := a.pause(ctx); err != nil {
+	if len(c.members) == 1 {
+		if err := a.yield(ctx); err != nil {
 			return nil, err
 		}
 	}
-	a.w.serial++
-	c.voters = append(c.voters, &voter{Entry: Entry{ID: uint64(a.w.serial), PeerURL: peerURL}})
-	return c.entries(), a.lost()
+	a.sim.lastID++
+	c.members = append(c.members, &fakeMember{Member: Member{ID: uint64(a.sim.lastID), PeerURL: peerURL}})
+	return c.memberList(), a.responseError()
 }
 
-func (a api) Remove(ctx context.Context, via string, id uint64) error {
-	c, err := a.reach(ctx, via, true)
+func (a fakeAPI) RemoveMember(ctx context.Context, via string, id uint64) error {
+	c, err := a.reachCluster(ctx, via, true)
 	if err != nil {
 		return err
 	}
-	for i, v := range c.voters {
+	for i, v := range c.members {
 		if v.ID == id {
-			c.voters = append(c.voters[:i:i], c.voters[i+1:]...)
-			return a.lost()
+			c.members = append(c.members[:i:i], c.members[i+1:]...)
+			return a.responseError()
 		}
 	}
 	return errors.New("no such member")
@@ -380,9 +381,9 @@ func TestMembersNeverFormTwoClusters(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer os.RemoveAll(dir)
-		w := &world{dir: dir, names: []string{"a", "b", "c"}, pods: map[string]*pod{}}
-		for _, n := range w.names {
-			w.replace(n)
+		w := &simulation{dir: dir, podNames: []string{"a", "b", "c"}, pods: map[string]*fakePod{}}
+		for _, n := range w.podNames {
+			w.replacePod(n)
 		}
 		defer func() {
 			for _, p := range w.pods {
@@ -390,54 +391,54 @@ func TestMembersNeverFormTwoClusters(t *testing.T) {
 			}
 		}()
 		verify := func() {
-			w.check()
-			if len(w.faults) > 0 {
-				t.Fatal(strings.Join(w.faults, "; "))
+			w.checkInvariants()
+			if len(w.violations) > 0 {
+				t.Fatal(strings.Join(w.violations, "; "))
 			}
 		}
 		for range rapid.IntRange(0, 200).Draw(t, "steps") {
-			p := w.pods[rapid.SampledFrom(w.names).Draw(t, "pod")]
-			w.losing = rapid.IntRange(0, 9).Draw(t, "losing") == 9
+			p := w.pods[rapid.SampledFrom(w.podNames).Draw(t, "pod")]
+			w.dropResponses = rapid.IntRange(0, 9).Draw(t, "losing") == 9
 			switch rapid.IntRange(0, 39).Draw(t, "event") {
 			case 0:
-				w.replace(p.name)
+				w.replacePod(p.name)
 			case 1: // the machine was reinstalled, and Kubernetes still has the pod
 				p.kill()
-				p.empty()
-				p.prepare()
+				p.replaceDisk()
+				p.runInitContainer()
 			case 2: // the machine restarts
 				p.kill()
-				p.prepare()
+				p.runInitContainer()
 			case 3:
-				p.cut = !p.cut
+				p.isPartitioned = !p.isPartitioned
 			default:
 				p.advance()
 			}
 			verify()
 		}
 		for _, p := range w.pods {
-			p.cut = false
+			p.isPartitioned = false
 		}
-		w.losing = false
-		for i := 0; !w.whole(); i++ {
+		w.dropResponses = false
+		for i := 0; !w.hasConverged(); i++ {
 			if i == 1000 {
-				t.Fatalf("the pods don't find together: %+v, clusters %v", w.record, w.describe())
+				t.Fatalf("the pods don't find together: %+v, clusters %v", w.state, w.describe())
 			}
-			w.pods[w.names[i%len(w.names)]].advance()
+			w.pods[w.podNames[i%len(w.podNames)]].advance()
 			verify()
 		}
 	})
 }
 
-func (w *world) describe() string {
+func (w *simulation) describe() string {
 	var s strings.Builder
 	for i, c := range w.clusters {
-		for _, v := range c.voters {
+		for _, v := range c.members {
 			fmt.Fprintf(&s, "%d: %s (%s); ", i, v.PeerURL, filepath.Base(v.disk))
 		}
 	}
 	for _, p := range w.pods {
-		fmt.Fprintf(&s, "%s: %s, %s, ready %v, runs %v; ", p.name, p.uid, filepath.Base(p.dir), p.ready, p.runs)
+		fmt.Fprintf(&s, "%s: %s, %s, ready %v, runs %v; ", p.name, p.uid, filepath.Base(p.dir), p.canStartEtcd, p.isEtcdRunning)
 	}
 	return s.String()
 }

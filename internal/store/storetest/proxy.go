@@ -9,51 +9,51 @@ import (
 
 // Proxy forwards one client's connections to a server, so that a test can cut off only this client.
 type Proxy struct {
-	target string
-	listen net.Listener
-	wg     sync.WaitGroup
+	target   string
+	listener net.Listener
+	wg       sync.WaitGroup
 
-	mu    sync.Mutex
-	cond  *sync.Cond
-	cut   bool
-	mute  bool
-	conns map[net.Conn]bool
+	mu            sync.Mutex
+	cond          *sync.Cond
+	isCut         bool
+	holdResponses bool
+	conns         map[net.Conn]bool
 }
 
-// Proxy creates another proxy for this etcd server. It ends with the test.
-func (s *Server) Proxy() *Proxy {
+// NewProxy creates another proxy for this etcd server. It ends with the test.
+func (s *Server) NewProxy() *Proxy {
 	s.t.Helper()
-	p := ProxyTo(s.t, s.client.Host)
-	s.ways = append(s.ways, p)
+	p := NewProxyTo(s.t, s.clientURL.Host)
+	s.proxies = append(s.proxies, p)
 	return p
 }
 
-// ProxyTo creates a proxy for any address, host:port. It ends with the test.
-func ProxyTo(t testing.TB, address string) *Proxy {
+// NewProxyTo creates a proxy for any address, host:port. It ends with the test.
+func NewProxyTo(t testing.TB, address string) *Proxy {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatalf("listen: %v", err)
 	}
-	p := &Proxy{target: address, listen: l, conns: make(map[net.Conn]bool)}
+	p := &Proxy{target: address, listener: l, conns: make(map[net.Conn]bool)}
 	p.cond = sync.NewCond(&p.mu)
-	p.wg.Go(p.accept)
+	p.wg.Go(p.acceptLoop)
 	t.Cleanup(func() { p.close(t) })
 	return p
 }
 
 // Endpoints returns the proxy's address, for the client.
-func (p *Proxy) Endpoints() []string { return []string{p.listen.Addr().String()} }
+func (p *Proxy) Endpoints() []string { return []string{p.listener.Addr().String()} }
 
-// Cut closes all connections, and refuses new ones until Mend.
-func (p *Proxy) Cut() { p.block() }
+// Disconnect closes all connections, and refuses new ones until Heal is called.
+func (p *Proxy) Disconnect() { p.disconnectTemporarily() }
 
-// block does the same as Cut. The returned function undoes it.
-func (p *Proxy) block() (undo func()) {
+// disconnectTemporarily is like Disconnect, and returns a function that undoes it.
+func (p *Proxy) disconnectTemporarily() (undo func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	was := p.cut
-	p.cut = true
+	wasCut := p.isCut
+	p.isCut = true
 	p.cond.Broadcast()
 	for c := range p.conns {
 		_ = c.Close()
@@ -61,36 +61,37 @@ func (p *Proxy) block() (undo func()) {
 	return func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.cut = was
+		p.isCut = wasCut
 	}
 }
 
-// Mute forwards requests and holds back the answers, until Mend or Cut.
-func (p *Proxy) Mute() {
+// HoldResponses makes the proxy forward requests and hold back the responses, until Heal or Disconnect is
+// called.
+func (p *Proxy) HoldResponses() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.mute = true
+	p.holdResponses = true
 }
 
-// Mend ends Cut and Mute. Answers that were held back arrive now.
-func (p *Proxy) Mend() {
+// Heal undoes Disconnect and HoldResponses. Responses that were held back arrive now.
+func (p *Proxy) Heal() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.cut, p.mute = false, false
+	p.isCut, p.holdResponses = false, false
 	p.cond.Broadcast()
 }
 
 func (p *Proxy) close(t testing.TB) {
-	if err := p.listen.Close(); err != nil {
+	if err := p.listener.Close(); err != nil {
 		t.Errorf("close proxy: %v", err)
 	}
-	p.Cut()
+	p.Disconnect()
 	p.wg.Wait()
 }
 
-func (p *Proxy) accept() {
+func (p *Proxy) acceptLoop() {
 	for {
-		c, err := p.listen.Accept()
+		c, err := p.listener.Accept()
 		if err != nil {
 			return
 		}
@@ -99,15 +100,15 @@ func (p *Proxy) accept() {
 }
 
 func (p *Proxy) serve(client net.Conn) {
-	if !p.keep(client) {
+	if !p.trackConn(client) {
 		return
 	}
-	defer p.drop(client)
+	defer p.closeConn(client)
 	server, err := net.Dial("tcp", p.target)
-	if err != nil || !p.keep(server) {
+	if err != nil || !p.trackConn(server) {
 		return
 	}
-	defer p.drop(server)
+	defer p.closeConn(server)
 	var both sync.WaitGroup
 	pump := func(to io.Writer, from io.Reader) func() {
 		return func() {
@@ -117,30 +118,30 @@ func (p *Proxy) serve(client net.Conn) {
 		}
 	}
 	both.Go(pump(server, client))
-	both.Go(pump(answers{p, client}, server))
+	both.Go(pump(responseWriter{p, client}, server))
 	both.Wait()
 }
 
-// answers forwards data to the client, and waits while the proxy is muted.
-type answers struct {
-	p  *Proxy
-	to io.Writer
+// responseWriter forwards data to the client, and blocks while the proxy holds back responses.
+type responseWriter struct {
+	proxy  *Proxy
+	client io.Writer
 }
 
-func (a answers) Write(b []byte) (int, error) {
-	a.p.mu.Lock()
-	for a.p.mute && !a.p.cut {
-		a.p.cond.Wait()
+func (a responseWriter) Write(b []byte) (int, error) {
+	a.proxy.mu.Lock()
+	for a.proxy.holdResponses && !a.proxy.isCut {
+		a.proxy.cond.Wait()
 	}
-	a.p.mu.Unlock()
-	return a.to.Write(b)
+	a.proxy.mu.Unlock()
+	return a.client.Write(b)
 }
 
-// keep registers a connection. If the proxy is cut, it closes the connection and returns false.
-func (p *Proxy) keep(c net.Conn) bool {
+// trackConn registers a connection. If the proxy is disconnected, it closes the connection and returns false.
+func (p *Proxy) trackConn(c net.Conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.cut {
+	if p.isCut {
 		_ = c.Close()
 		return false
 	}
@@ -148,7 +149,7 @@ func (p *Proxy) keep(c net.Conn) bool {
 	return true
 }
 
-func (p *Proxy) drop(c net.Conn) {
+func (p *Proxy) closeConn(c net.Conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.conns, c)

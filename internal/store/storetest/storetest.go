@@ -20,20 +20,20 @@ import (
 
 // Server is an etcd server that a test can stop and start again, with the same address.
 type Server struct {
-	t      testing.TB
-	dir    string
-	client url.URL
-	peer   url.URL
-	etcd   *embed.Etcd
-	name   string
-	// joins lists the members of the cluster that this server joins, as "name=URL". Empty: it has its own
+	t         testing.TB
+	dataDir   string
+	clientURL url.URL
+	peerURL   url.URL
+	etcd      *embed.Etcd
+	name      string
+	// existingMembers lists the members of the cluster that this server joins, as "name=URL". Empty: it has its own
 	// cluster.
-	joins string
-	ways  []*Proxy // the first one is for Endpoints
+	existingMembers string
+	proxies         []*Proxy // the first one is for Endpoints
 }
 
-// Etcd starts an etcd server and returns its endpoints. It stops with the test.
-func Etcd(t testing.TB) []string {
+// StartEndpoints starts an etcd server and returns its endpoints. It stops with the test.
+func StartEndpoints(t testing.TB) []string {
 	t.Helper()
 	return Start(t).Endpoints()
 }
@@ -41,49 +41,49 @@ func Etcd(t testing.TB) []string {
 // Start starts an etcd server that the test can stop and restart.
 func Start(t testing.TB) *Server {
 	t.Helper()
-	s := &Server{t: t, name: "test", dir: t.TempDir(), client: freeURL(t), peer: freeURL(t)}
+	s := &Server{t: t, name: "test", dataDir: t.TempDir(), clientURL: freeURL(t), peerURL: freeURL(t)}
 	s.Restart()
 	t.Cleanup(s.Stop)
-	s.Proxy()
+	s.NewProxy()
 	return s
 }
 
-// Learner starts a second server and adds it to this one's cluster as a learner: it has the data but can't
+// AddLearner starts a second server and adds it to this one's cluster as a learner: it has the data but can't
 // vote. Client().MemberPromote makes it a voting member.
-func (s *Server) Learner() *Server {
+func (s *Server) AddLearner() *Server {
 	s.t.Helper()
-	l := &Server{t: s.t, name: "learner", dir: s.t.TempDir(), client: freeURL(s.t), peer: freeURL(s.t)}
-	l.joins = s.name + "=" + s.peer.String()
+	l := &Server{t: s.t, name: "learner", dataDir: s.t.TempDir(), clientURL: freeURL(s.t), peerURL: freeURL(s.t)}
+	l.existingMembers = s.name + "=" + s.peerURL.String()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
-	if _, err := s.Client().MemberAddAsLearner(ctx, []string{l.peer.String()}); err != nil {
+	if _, err := s.Client().MemberAddAsLearner(ctx, []string{l.peerURL.String()}); err != nil {
 		s.t.Fatalf("add a learner: %v", err)
 	}
 	l.Restart()
 	s.t.Cleanup(l.Stop)
-	l.Proxy()
+	l.NewProxy()
 	return l
 }
 
 // Endpoints returns the address of the server. It stays the same after a Restart.
-func (s *Server) Endpoints() []string { return s.ways[0].Endpoints() }
+func (s *Server) Endpoints() []string { return s.proxies[0].Endpoints() }
 
 // Restart starts the stopped server with its data, and waits until it is ready.
 func (s *Server) Restart() {
 	s.t.Helper()
 	cfg := embed.NewConfig()
-	cfg.Dir = s.dir
+	cfg.Dir = s.dataDir
 	cfg.Name = s.name
 	cfg.UnsafeNoFsync = true
 	cfg.LogLevel = "fatal"
 	cfg.LogOutputs = []string{"/dev/null"}
-	cfg.ListenClientUrls = []url.URL{s.client}
+	cfg.ListenClientUrls = []url.URL{s.clientURL}
 	cfg.AdvertiseClientUrls = cfg.ListenClientUrls
-	cfg.ListenPeerUrls = []url.URL{s.peer}
+	cfg.ListenPeerUrls = []url.URL{s.peerURL}
 	cfg.AdvertisePeerUrls = cfg.ListenPeerUrls
-	cfg.InitialCluster = cfg.Name + "=" + s.peer.String()
-	if s.joins != "" {
-		cfg.InitialCluster += "," + s.joins
+	cfg.InitialCluster = cfg.Name + "=" + s.peerURL.String()
+	if s.existingMembers != "" {
+		cfg.InitialCluster += "," + s.existingMembers
 		cfg.ClusterState = embed.ClusterStateFlagExisting
 	}
 	etcd, err := embed.StartEtcd(cfg)
@@ -108,7 +108,7 @@ func (s *Server) Stop() {
 		return
 	}
 	// Break all connections first. Otherwise etcd would wait 7 s for watches to end.
-	defer s.bar()()
+	defer s.disconnectClients()()
 	s.etcd.Close()
 	s.etcd = nil
 }
@@ -117,24 +117,24 @@ func (s *Server) Stop() {
 func (s *Server) Wipe() {
 	s.t.Helper()
 	s.Stop()
-	s.dir = s.t.TempDir()
+	s.dataDir = s.t.TempDir()
 	s.Restart()
 }
 
-// Copy is a backup of a server's data.
-type Copy struct {
+// Backup is a copy of a server's data.
+type Backup struct {
 	// Revision of the data.
 	Revision int64
-	dir      string
+	dataDir  string
 }
 
-// Save makes a backup. The server is stopped during that time.
-func (s *Server) Save() Copy {
+// TakeBackup makes a backup. The server is stopped during that time.
+func (s *Server) TakeBackup() Backup {
 	s.t.Helper()
-	defer s.bar()()
-	c := Copy{dir: s.t.TempDir()}
+	defer s.disconnectClients()()
+	c := Backup{dataDir: s.t.TempDir()}
 	s.Stop()
-	s.copy(c.dir, s.dir)
+	s.copyDataDir(c.dataDir, s.dataDir)
 	s.Restart()
 	c.Revision = s.etcd.Server.KV().Rev()
 	return c
@@ -142,20 +142,20 @@ func (s *Server) Save() Copy {
 
 // Restore replaces the server's data with a backup. Later changes are lost, and their revisions are used
 // again.
-func (s *Server) Restore(c Copy) {
+func (s *Server) Restore(c Backup) {
 	s.t.Helper()
-	defer s.bar()()
+	defer s.disconnectClients()()
 	s.Stop()
-	s.dir = s.t.TempDir()
-	s.copy(s.dir, c.dir)
+	s.dataDir = s.t.TempDir()
+	s.copyDataDir(s.dataDir, c.dataDir)
 	s.Restart()
 }
 
-// bar closes all connections and refuses new ones, until the returned function is called.
-func (s *Server) bar() (undo func()) {
+// disconnectClients closes all connections and refuses new ones, until the returned function is called.
+func (s *Server) disconnectClients() (undo func()) {
 	var undos []func()
-	for _, p := range s.ways {
-		undos = append(undos, p.block())
+	for _, p := range s.proxies {
+		undos = append(undos, p.disconnectTemporarily())
 	}
 	return func() {
 		for _, undo := range undos {
@@ -164,7 +164,7 @@ func (s *Server) bar() (undo func()) {
 	}
 }
 
-func (s *Server) copy(to, from string) {
+func (s *Server) copyDataDir(to, from string) {
 	s.t.Helper()
 	if err := os.CopyFS(to, os.DirFS(from)); err != nil {
 		s.t.Fatalf("copy etcd's data: %v", err)
