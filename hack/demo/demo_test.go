@@ -15,7 +15,7 @@ func TestDemoRunsAtSmallScale(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts a real API server, two etcd and eleven processes")
 	}
-	if faults := preflight(); len(faults) > 0 {
+	if faults := checkPrerequisites(); len(faults) > 0 {
 		t.Fatal(faults)
 	}
 	binary := filepath.Join(t.TempDir(), "rollcall")
@@ -26,16 +26,16 @@ func TestDemoRunsAtSmallScale(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	defer cancel()
-	o := options{once: true, clients: 60, binary: binary, patience: 3 * time.Minute}
-	w, err := newWorld(ctx, o)
+	o := options{exitWhenDone: true, clientCount: 60, binaryPath: binary, minStepTimeout: 3 * time.Minute}
+	w, err := startDemoCluster(ctx, o)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer w.Close()
 	for _, fault := range []string{faultStop, faultSlow} {
 		t.Run(fault, func(t *testing.T) {
-			w.options.fault, w.figures = fault, figures{}
-			if err := tell(ctx, w, w.options); err != nil {
+			w.options.fault, w.results = fault, demoResults{}
+			if err := runScenario(ctx, w, w.options); err != nil {
 				t.Fatalf("%v\nLogs:\n%s", err, w.LogTails())
 			}
 			check(t, w, w.options)
@@ -43,29 +43,29 @@ func TestDemoRunsAtSmallScale(t *testing.T) {
 	}
 }
 
-func check(t *testing.T, w *world, o options) {
+func check(t *testing.T, w *demoCluster, o options) {
 	t.Helper()
-	f := w.figures
+	f := w.results
 	if f.VerdictSeconds < 0 {
 		t.Error("the server was never reported as Overloaded")
 	}
 	if f.AllMovedSeconds < 0 {
 		t.Error("not every client was moved")
 	}
-	if f.Affected == 0 {
+	if f.AffectedClients == 0 {
 		t.Error("the server had no clients when it failed, so the demo showed nothing")
 	}
-	if moved := f.MovedBy.Directive + f.MovedBy.OwnTimeout + f.MovedBy.Severed; moved < f.Affected {
-		t.Errorf("the Failover counts %d clients moved, %d were", moved, f.Affected)
+	if moved := f.MovedBy.Directive + f.MovedBy.OwnTimeout + f.MovedBy.Severed; moved < f.AffectedClients {
+		t.Errorf("the Failover counts %d clients moved, %d were", moved, f.AffectedClients)
 	}
 	if o.fault == faultStop && f.MovedBy.Directive > 0 {
 		t.Errorf("a stopped server moved %d clients itself", f.MovedBy.Directive)
 	}
-	if f.Offline > 0 || f.StaleWrites > 0 {
-		t.Errorf("%d clients were marked as offline, and there were %d stale writes; want none", f.Offline, f.StaleWrites)
+	if f.OfflineClients > 0 || f.StaleWrites > 0 {
+		t.Errorf("%d clients were marked as offline, and there were %d stale writes; want none", f.OfflineClients, f.StaleWrites)
 	}
-	if f.BackSeconds < 0 {
-		t.Errorf("the server got only %d clients back, want its share", f.BackClients)
+	if f.FailbackSeconds < 0 {
+		t.Errorf("the server got only %d clients back, want its share", f.FailbackClients)
 	}
 	if t.Failed() {
 		t.Logf("Logs:\n%s", w.LogTails())

@@ -26,25 +26,25 @@ const (
 )
 
 type options struct {
-	once              bool
+	exitWhenDone      bool
 	fault             string
-	clients           int
+	clientCount       int
 	withoutController bool
-	record            string // a file for the recording; empty: none
-	binary            string // the program rollcall; empty: bin/rollcall
-	// patience replaces shorter limits for the steps of the demo.
-	patience time.Duration
+	recordingPath     string // a file for the recording; empty: none
+	binaryPath        string // the program rollcall; empty: bin/rollcall
+	// minStepTimeout replaces shorter timeouts for the steps of the demo.
+	minStepTimeout time.Duration
 }
 
-func parse(args []string) (options, error) {
+func parseFlags(args []string) (options, error) {
 	var o options
 	f := flag.NewFlagSet("demo", flag.ContinueOnError)
 	f.SetOutput(io.Discard)
-	f.BoolVar(&o.once, "once", false, "end by itself, with one line of JSON; exit status 1 when a figure misses its bar")
+	f.BoolVar(&o.exitWhenDone, "once", false, "end by itself, with one line of JSON; exit status 1 when a figure misses its bar")
 	f.StringVar(&o.fault, "fault", faultStop, "what happens to the server: stop, kill or slow")
-	f.IntVar(&o.clients, "clients", 2000, "how many clients, 30 to 6000")
+	f.IntVar(&o.clientCount, "clients", 2000, "how many clients, 30 to 6000")
 	f.BoolVar(&o.withoutController, "without-controller", false, "stop the controllers before the fault")
-	f.StringVar(&o.record, "record", "", "write what the controller has recorded to a file, and replay it with other answer times")
+	f.StringVar(&o.recordingPath, "record", "", "write what the controller has recorded to a file, and replay it with other answer times")
 	if err := f.Parse(args); err != nil {
 		if errors.Is(err, flag.ErrHelp) {
 			f.SetOutput(os.Stderr)
@@ -57,16 +57,16 @@ func parse(args []string) (options, error) {
 		return o, fmt.Errorf("unknown argument %q (see --help)", f.Arg(0))
 	case !slices.Contains([]string{faultStop, faultKill, faultSlow}, o.fault):
 		return o, fmt.Errorf("--fault %q is not stop, kill or slow", o.fault)
-	case o.clients < 30 || o.clients > 6000:
-		return o, fmt.Errorf("--clients %d is not from 30 to 6000", o.clients)
-	case o.record != "" && o.withoutController:
+	case o.clientCount < 30 || o.clientCount > 6000:
+		return o, fmt.Errorf("--clients %d is not from 30 to 6000", o.clientCount)
+	case o.recordingPath != "" && o.withoutController:
 		return o, errors.New("--record needs a controller")
 	}
 	return o, nil
 }
 
 func main() {
-	o, err := parse(os.Args[1:])
+	o, err := parseFlags(os.Args[1:])
 	if errors.Is(err, flag.ErrHelp) {
 		return
 	}
@@ -74,8 +74,8 @@ func main() {
 		fmt.Fprintln(os.Stderr, "demo: "+err.Error())
 		os.Exit(2)
 	}
-	if faults := preflight(); len(faults) > 0 {
-		fmt.Fprintln(os.Stderr, "demo: this machine can't run it yet:\n  "+strings.Join(faults, "\n  "))
+	if problems := checkPrerequisites(); len(problems) > 0 {
+		fmt.Fprintln(os.Stderr, "demo: this machine can't run it yet:\n  "+strings.Join(problems, "\n  "))
 		os.Exit(2)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
@@ -85,10 +85,10 @@ func main() {
 }
 
 func run(ctx context.Context, o options) int {
-	w, err := newWorld(ctx, o)
+	w, err := startDemoCluster(ctx, o)
 	if err == nil {
 		defer w.Close()
-		err = tell(ctx, w, o)
+		err = runScenario(ctx, w, o)
 	}
 	switch {
 	case err == nil:
@@ -101,11 +101,11 @@ func run(ctx context.Context, o options) int {
 		fmt.Fprintf(os.Stderr, "demo: %v\n", err)
 		return 1
 	}
-	if !o.once || w == nil {
+	if !o.exitWhenDone || w == nil {
 		return 0
 	}
-	missed := w.figures.missed(o)
-	line, _ := json.Marshal(w.figures)
+	missed := w.results.missedLimits(o)
+	line, _ := json.Marshal(w.results)
 	for _, m := range missed {
 		fmt.Println("missed: " + m)
 	}

@@ -11,29 +11,29 @@ import (
 
 // What the demo needs, with a reserve.
 const (
-	needFiles  = 8192    // open files, for 6000 clients in one process
-	needMemory = 2 << 30 // bytes available: kube-apiserver 0.4 GB, the rest 0.6 GB
-	needDisk   = 1 << 30 // bytes for temporary files
+	minOpenFiles   = 8192    // open files, for 6000 clients in one process
+	minMemoryBytes = 2 << 30 // bytes available: kube-apiserver 0.4 GB, the rest 0.6 GB
+	minDiskBytes   = 1 << 30 // bytes for temporary files
 )
 
-// preflight lists what this machine lacks, and how to fix it.
-func preflight() []string {
+// checkPrerequisites lists what this machine lacks, and how to fix it.
+func checkPrerequisites() []string {
 	if runtime.GOOS != "linux" {
 		return []string{"the demo needs Linux (it stops processes, and reads the kernel's word on connections); on " + runtime.GOOS + ", run it in a Linux virtual machine or container"}
 	}
-	var faults []string
+	var problems []string
 	var files syscall.Rlimit
-	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err == nil && files.Max < needFiles {
-		faults = append(faults, fmt.Sprintf("a process may hold %d open files, %d are needed: raise it with `ulimit -Hn %d`, or in /etc/security/limits.conf", files.Max, needFiles, needFiles))
+	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err == nil && files.Max < minOpenFiles {
+		problems = append(problems, fmt.Sprintf("a process may hold %d open files, %d are needed: raise it with `ulimit -Hn %d`, or in /etc/security/limits.conf", files.Max, minOpenFiles, minOpenFiles))
 	}
-	if available, ok := memoryAvailable(); ok && available < needMemory {
-		faults = append(faults, fmt.Sprintf("%d MiB of memory are available, %d MiB are needed: end something else", available>>20, needMemory>>20))
+	if available, ok := memoryAvailable(); ok && available < minMemoryBytes {
+		problems = append(problems, fmt.Sprintf("%d MiB of memory are available, %d MiB are needed: end something else", available>>20, minMemoryBytes>>20))
 	}
 	var disk syscall.Statfs_t
-	if err := syscall.Statfs(os.TempDir(), &disk); err == nil && disk.Bavail*uint64(disk.Bsize) < needDisk {
-		faults = append(faults, fmt.Sprintf("%s has %d MiB free, %d MiB are needed: make room, or set TMPDIR to another place", os.TempDir(), disk.Bavail*uint64(disk.Bsize)>>20, needDisk>>20))
+	if err := syscall.Statfs(os.TempDir(), &disk); err == nil && disk.Bavail*uint64(disk.Bsize) < minDiskBytes {
+		problems = append(problems, fmt.Sprintf("%s has %d MiB free, %d MiB are needed: make room, or set TMPDIR to another place", os.TempDir(), disk.Bavail*uint64(disk.Bsize)>>20, minDiskBytes>>20))
 	}
-	return faults
+	return problems
 }
 
 func memoryAvailable() (bytes uint64, ok bool) {

@@ -11,11 +11,11 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/replay"
 )
 
-// answerTimes are the values of servers.overload.answerTime that the demo tries on its recording.
-var answerTimes = []time.Duration{100 * time.Millisecond, 500 * time.Millisecond, 2 * time.Second}
+// replayAnswerTimes are the values of servers.overload.answerTime that the demo tries on its recording.
+var replayAnswerTimes = []time.Duration{100 * time.Millisecond, 500 * time.Millisecond, 2 * time.Second}
 
-// record writes the recording of the leading controller to a file, and prints what other answer times would have done.
-func (w *world) record(ctx context.Context, name string) error {
+// saveAndReplayRecording writes the recording of the leading controller to a file, and prints what other answer times would have done.
+func (w *demoCluster) saveAndReplayRecording(ctx context.Context, name string) error {
 	file, err := os.Create(name)
 	if err != nil {
 		return err
@@ -31,9 +31,9 @@ func (w *world) record(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	heading("With other answer times (from %s):", name)
+	printHeading("With other answer times (from %s):", name)
 	fmt.Println("| `answerTime` | found after | clients moved | false alarms |\n|---|---|---|---|")
-	for _, t := range answerTimes {
+	for _, t := range replayAnswerTimes {
 		s, err := r.Play(func(p *v1alpha1.Presence) error {
 			if p.Spec.Servers != nil {
 				p.Spec.Servers.Overload.AnswerTime.Duration = t

@@ -1,0 +1,140 @@
+package main
+
+import (
+	"bufio"
+	"encoding/json"
+	"io"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/client"
+	"github.com/rollcall-dev/rollcall/internal/client/crowd"
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+// clientTracker tracks which server each client is connected to, from the events that the clients print.
+type clientTracker struct {
+	mu                  sync.Mutex
+	serverByClient      map[string]string // servers are "namespace/name"
+	clientsByServer     map[string]int
+	peakClientsByServer map[string]int // since the fault
+	victimServer        string
+	faultAt             time.Time
+	clientsOnVictim     map[string]struct{} // clients that are still on the victim
+	firstMovedAt        time.Time
+	lastMovedAt         time.Time
+	victimConnectTimes  map[string][]time.Time // when each client connected to the victim after its repair
+	changed             chan struct{}
+}
+
+func newClientTracker() *clientTracker {
+	return &clientTracker{serverByClient: map[string]string{}, clientsByServer: map[string]int{}, peakClientsByServer: map[string]int{}, victimConnectTimes: map[string][]time.Time{}, changed: make(chan struct{}, 1)}
+}
+
+// readEvents processes the events that the clients print.
+func (v *clientTracker) readEvents(r io.Reader) {
+	lines := bufio.NewScanner(r)
+	for lines.Scan() {
+		var line crowd.Line
+		if json.Unmarshal(lines.Bytes(), &line) == nil {
+			v.handleEvent(line)
+		}
+	}
+}
+
+func (v *clientTracker) handleEvent(e crowd.Line) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if e.Kind != client.Connected && e.Kind != client.Moved {
+		return
+	}
+	if old, ok := v.serverByClient[e.Client]; ok {
+		v.clientsByServer[old]--
+	}
+	v.serverByClient[e.Client] = e.To
+	v.clientsByServer[e.To]++
+	v.peakClientsByServer[e.To] = max(v.peakClientsByServer[e.To], v.clientsByServer[e.To])
+	if e.To == v.victimServer {
+		v.victimConnectTimes[e.Client] = append(v.victimConnectTimes[e.Client], e.At)
+	} else if _, ok := v.clientsOnVictim[e.Client]; ok {
+		delete(v.clientsOnVictim, e.Client)
+		if v.firstMovedAt.IsZero() {
+			v.firstMovedAt = e.At
+		}
+		v.lastMovedAt = e.At
+	}
+	timing.Wake(v.changed)
+}
+
+// startMeasurement starts the measurement, and returns how many clients are connected to the victim.
+func (v *clientTracker) startMeasurement(victim string, at time.Time) int {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.victimServer, v.faultAt = victim, at
+	v.firstMovedAt, v.lastMovedAt = time.Time{}, time.Time{}
+	v.clientsOnVictim = map[string]struct{}{}
+	for client, server := range v.serverByClient {
+		if server == victim {
+			v.clientsOnVictim[client] = struct{}{}
+		}
+	}
+	v.peakClientsByServer = maps.Clone(v.clientsByServer)
+	clear(v.victimConnectTimes)
+	return len(v.clientsOnVictim)
+}
+
+type moveProgress struct {
+	remainingClients          int
+	firstMovedAt, lastMovedAt time.Time
+}
+
+func (v *clientTracker) progress() moveProgress {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return moveProgress{remainingClients: len(v.clientsOnVictim), firstMovedAt: v.firstMovedAt, lastMovedAt: v.lastMovedAt}
+}
+
+// countOnServer returns the number of clients on a server.
+func (v *clientTracker) countOnServer(server string) int {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.clientsByServer[server]
+}
+
+func (v *clientTracker) totalClients() int {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return len(v.serverByClient)
+}
+
+// peakReceiverLoad returns the highest load of any server except the victim, divided by their mean load.
+func (v *clientTracker) peakReceiverLoad() float64 {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	receivers, most := 0, 0
+	for server, n := range v.peakClientsByServer {
+		if server != v.victimServer {
+			receivers++
+			most = max(most, n)
+		}
+	}
+	if receivers == 0 || len(v.serverByClient) == 0 {
+		return 0
+	}
+	return float64(most) / (float64(len(v.serverByClient)) / float64(receivers))
+}
+
+// hadConnectedToVictim reports whether a client had connected to the victim when the victim wrote its record. The record
+// may be up to a second earlier than the client's own event, if the machine is busy.
+func (v *clientTracker) hadConnectedToVictim(client string, at time.Time) bool {
+	const tolerance = time.Second
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for _, t := range v.victimConnectTimes[client] {
+		if t.Before(at.Add(tolerance)) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,269 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/timing"
+	"github.com/rollcall-dev/rollcall/test/installation"
+)
+
+// victimIndex is the index of the victim, the server that fails. It is the last server.
+const victimIndex = serverCount - 1
+
+const (
+	slowAnswerDelay = 800 * time.Millisecond // less than the clients' own timeout of 1 s
+	// minSuspendTime is the minimum time for which a server is suspended. It is longer than the server's lease
+	// in etcd, so the lease has ended when the server resumes.
+	minSuspendTime = 8 * time.Second
+	// Timeouts for moving the clients, for the Failover to complete, and for the server to get its share of
+	// the clients back.
+	moveTimeout             = 30 * time.Second
+	failoverCompleteTimeout = 10 * time.Second
+	failbackTimeout         = 90 * time.Second
+	// noControllerWatchTime is how long the demo watches a slow server if there is no controller.
+	noControllerWatchTime = 15 * time.Second
+)
+
+// runScenario runs the demo: the fault, the failover and the repair.
+func runScenario(ctx context.Context, w *demoCluster, o options) error {
+	w.printSetupStep("ready: %d clients on %d servers", w.clients.totalClients(), serverCount)
+	if !o.exitWhenDone {
+		page, err := w.Page(ctx, "")
+		if err != nil {
+			return err
+		}
+		w.printSetupStep("watch it in a browser: %s", page)
+	}
+	w.printKubectlTables(ctx, "Before", 0)
+	if o.withoutController {
+		for i := range controllerCount {
+			w.Kill(installation.ControllerName(i))
+		}
+		w.printSetupStep("both controllers are ended: nobody is left to judge")
+	}
+	watchCtx, stop := context.WithCancel(ctx)
+	defer stop()
+	watcher := w.startWatcher(watchCtx)
+
+	if err := w.injectFault(ctx); err != nil {
+		return err
+	}
+	if err := w.waitForClientsMoved(ctx); err != nil {
+		return err
+	}
+	w.results.VerdictSeconds = w.secondsSinceFault(watcher.verdictTime())
+	w.printKubectlTables(ctx, "During", 1)
+
+	repairedAt, err := w.repairVictim(ctx, watcher)
+	if err != nil {
+		return err
+	}
+	if !o.withoutController {
+		if err := w.waitForFailback(ctx, repairedAt); err != nil {
+			return err
+		}
+	}
+	// By now, the repaired server would have written any old records.
+	w.printKubectlTables(ctx, "After", 1)
+	w.results.OfflineClients = watcher.countOfflineClients()
+	w.results.StaleWrites = watcher.countStaleWrites(w.clients)
+	if n := w.results.StaleWrites; n == 0 && o.fault != faultSlow {
+		fmt.Printf("%s wrote nothing about the clients that it had lost.\n", serverName(victimIndex))
+	}
+	if o.recordingPath != "" {
+		if err := w.saveAndReplayRecording(ctx, o.recordingPath); err != nil {
+			return err
+		}
+	}
+	if o.exitWhenDone {
+		return nil
+	}
+	printHeading("Look further (until Ctrl-C):")
+	fmt.Printf("  export KUBECONFIG=%s\n  kubectl get presence,failovers -A\n  kubectl describe failovers -n %s\n  ETCDCTL_ENDPOINTS=%s etcdctl get --prefix /rollcall/v1/servers/\n  ls %s/*.log\n",
+		w.Plane.AdminKubeconfig(), namespace, w.Etcd.Endpoint(), w.Dir())
+	fmt.Printf("(kubectl is %s, etcdctl is anybody's.)\n", w.Plane.Kubectl())
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+// injectFault breaks the victim.
+func (w *demoCluster) injectFault(ctx context.Context) error {
+	name := serverName(victimIndex)
+	what := map[string]string{
+		faultStop: "SIGSTOP: the kernel still accepts and acknowledges for it, and nothing answers",
+		faultKill: "SIGKILL: the process is gone",
+		faultSlow: fmt.Sprintf("every answer of it is %s late", slowAnswerDelay),
+	}[w.options.fault]
+	printHeading("The fault: %s", name)
+	at := time.Now()
+	w.results.Fault, w.results.Clients = w.options.fault, w.options.clientCount
+	w.results.FailbackSeconds = -1
+	w.results.AffectedClients = w.clients.startMeasurement(namespace+"/"+name, at)
+	w.timeline.resetOrigin(at)
+	w.timeline.printEvent(at, "fault", "%s (%d clients): %s", name, w.results.AffectedClients, what)
+	switch w.options.fault {
+	case faultStop:
+		return w.Part(name).Pause()
+	case faultKill:
+		w.Kill(name)
+		return nil
+	default:
+		return w.AnswerDelay(ctx, victimIndex, slowAnswerDelay)
+	}
+}
+
+// waitForClientsMoved waits until all clients have left the victim, and prints the progress.
+func (w *demoCluster) waitForClientsMoved(ctx context.Context) error {
+	limit := max(moveTimeout, w.options.minStepTimeout)
+	if w.options.withoutController && w.options.fault == faultSlow {
+		limit = noControllerWatchTime
+	}
+	deadline := time.NewTimer(limit)
+	defer deadline.Stop()
+	printedFirst, printedHalf := false, false
+	for {
+		p := w.clients.progress()
+		moved := w.results.AffectedClients - p.remainingClients
+		if moved > 0 && !printedFirst {
+			printedFirst = true
+			w.timeline.printEvent(p.firstMovedAt, "moved", "the first client is on another server")
+		}
+		if 2*moved >= w.results.AffectedClients && !printedHalf {
+			printedHalf = true
+			w.timeline.printEvent(p.lastMovedAt, "moved", "half of them are")
+		}
+		if p.remainingClients == 0 {
+			w.timeline.printEvent(p.lastMovedAt, "moved", "all %d are", w.results.AffectedClients)
+			w.results.AllMovedSeconds = w.secondsSinceFault(p.lastMovedAt)
+			break
+		}
+		select {
+		case <-w.clients.changed:
+			continue
+		case <-deadline.C:
+			w.timeline.printEvent(time.Now(), "watched", "%d clients are still on %s", p.remainingClients, serverName(victimIndex))
+			w.results.AllMovedSeconds = -1
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		break
+	}
+	w.results.FirstMovedSeconds = w.secondsSinceFault(w.clients.progress().firstMovedAt)
+	w.results.MaxReceiverLoad = roundToThousandths(w.clients.peakReceiverLoad())
+	if w.options.withoutController {
+		return nil
+	}
+	// The Failover completes a moment after the last client has moved.
+	var failover v1alpha1.Failover
+	err := w.WaitFor(ctx, "the Failover to be complete", max(failoverCompleteTimeout, w.options.minStepTimeout), func() bool { return w.findVictimFailover(ctx, &failover) && failover.Status.CompletedAt != nil })
+	if err != nil && ctx.Err() == nil {
+		w.timeline.printEvent(time.Now(), "watched", "the Failover is not complete: %v", err)
+		err = nil
+	}
+	by := failover.Status.MovedBy
+	w.results.MovedBy = movedByCounts{Directive: int(by.Directive), OwnTimeout: int(by.OwnTimeout), Severed: int(by.Severed)}
+	return err
+}
+
+// findVictimFailover finds the victim's Failover since the fault.
+func (w *demoCluster) findVictimFailover(ctx context.Context, found *v1alpha1.Failover) bool {
+	var list v1alpha1.FailoverList
+	if w.API.List(ctx, &list, client.InNamespace(namespace)) != nil {
+		return false
+	}
+	for _, f := range list.Items {
+		if f.Spec.Server == serverName(victimIndex) && !f.CreationTimestamp.Time.Before(w.clients.faultAt.Truncate(time.Second)) {
+			*found = f
+			return true
+		}
+	}
+	return false
+}
+
+// repairVictim repairs the victim, and returns the time.
+func (w *demoCluster) repairVictim(ctx context.Context, watcher *clusterWatcher) (time.Time, error) {
+	name := serverName(victimIndex)
+	if w.options.fault == faultStop {
+		if err := timing.Sleep(ctx, minSuspendTime-time.Since(w.clients.faultAt)); err != nil {
+			return time.Time{}, err
+		}
+	}
+	printHeading("The repair: %s", name)
+	at := time.Now()
+	watcher.setRepairedAt(at)
+	w.timeline.resetOrigin(at)
+	switch w.options.fault {
+	case faultStop:
+		w.timeline.printEvent(at, "repair", "SIGCONT: it wakes up, and does not know how long it was away")
+		return at, w.Part(name).Resume()
+	case faultKill:
+		w.timeline.printEvent(at, "repair", "restarted, as its kubelet would: another incarnation")
+		return at, w.StartServer(ctx, victimIndex)
+	default:
+		w.timeline.printEvent(at, "repair", "its answers are in time again")
+		return at, w.AnswerDelay(ctx, victimIndex, 0)
+	}
+}
+
+// waitForFailback waits until the victim has its share of the clients again.
+func (w *demoCluster) waitForFailback(ctx context.Context, repairedAt time.Time) error {
+	name := namespace + "/" + serverName(victimIndex)
+	share := w.options.clientCount / serverCount
+	err := w.WaitFor(ctx, serverName(victimIndex)+" to get its share back", max(failbackTimeout, w.options.minStepTimeout), func() bool {
+		return float64(w.clients.countOnServer(name)) >= 0.9*float64(share)
+	})
+	w.results.FailbackClients = w.clients.countOnServer(name)
+	if err == nil {
+		now := time.Now()
+		w.results.FailbackSeconds = roundToThousandths(now.Sub(repairedAt).Seconds())
+		w.timeline.printEvent(now, "back", "%s serves %d clients again", serverName(victimIndex), w.results.FailbackClients)
+		err = w.WaitFor(ctx, "the last Failover to end", max(moveTimeout, w.options.minStepTimeout), func() bool { return w.allFailoversCompleted(ctx) })
+	}
+	if err == nil {
+		return nil
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	w.timeline.printEvent(time.Now(), "watched", "%v; %s serves %d clients", err, serverName(victimIndex), w.clients.countOnServer(name))
+	return nil
+}
+
+// allFailoversCompleted reports whether all Failovers have ended.
+func (w *demoCluster) allFailoversCompleted(ctx context.Context) bool {
+	var list v1alpha1.FailoverList
+	if w.API.List(ctx, &list, client.InNamespace(namespace)) != nil {
+		return false
+	}
+	for _, f := range list.Items {
+		if f.Status.CompletedAt == nil {
+			return false
+		}
+	}
+	return true
+}
+
+// printKubectlTables prints the output of kubectl get.
+func (w *demoCluster) printKubectlTables(ctx context.Context, when string, failovers int) {
+	printHeading("%s: kubectl get presence -A", when)
+	fmt.Print(w.Kubectl(ctx, "get", "presence", "-A"))
+	if failovers > 0 {
+		printHeading("%s: kubectl get failovers -A", when)
+		fmt.Print(w.Kubectl(ctx, "get", "failovers", "-A"))
+	}
+}
+
+// secondsSinceFault returns the time since the fault, or -1 if at is zero.
+func (w *demoCluster) secondsSinceFault(at time.Time) float64 {
+	if at.IsZero() {
+		return -1
+	}
+	return roundToThousandths(at.Sub(w.clients.faultAt).Seconds())
+}
+
+func roundToThousandths(x float64) float64 { return float64(int64(x*1000+0.5)) / 1000 }
