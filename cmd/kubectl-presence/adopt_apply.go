@@ -79,7 +79,7 @@ func (p *plugin) applyChange(ctx context.Context, c *clusterClient, change adopt
 		return generation, nil
 	case apierrors.IsNotFound(err) && change.Object.Kind.Kind == "Pod":
 		return 0, nil
-	case apierrors.IsNotFound(err) && isAboutObject(err):
+	case apierrors.IsNotFound(err) && isObjectNotFound(err):
 		return 0, commandErrorf("%s was deleted in the meantime", change.Object)
 	case errors.As(err, &cmdErr):
 		return 0, cmdErr

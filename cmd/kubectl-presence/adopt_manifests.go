@@ -41,7 +41,7 @@ func (p *plugin) printManifestPatches(ctx context.Context, c *adoptionReader, na
 
 // patchToYAML returns a patch as a YAML document. The namespace can be empty.
 func patchToYAML(m adoption.ManifestPatch, namespace string) (string, error) {
-	metadata, _ := m.Patch["metadata"].(map[string]any) // set only for a pod
+	metadata, _ := m.Patch["metadata"].(map[string]any) // only the patch of a pod has metadata
 	if metadata == nil {
 		metadata = map[string]any{}
 	}

@@ -40,7 +40,7 @@ func (p *plugin) newAdoptionReader() (*adoptionReader, error) {
 func (a *adoptionReader) readState(ctx context.Context, name string) (adoption.State, error) {
 	var s adoption.State
 	err := a.Get(ctx, client.ObjectKey{Namespace: a.namespace, Name: name}, &s.Service)
-	if apierrors.IsNotFound(err) && isAboutObject(err) {
+	if apierrors.IsNotFound(err) && isObjectNotFound(err) {
 		return s, commandErrorf("there is no Service %s in namespace %s. Choose the namespace with -n, or list its Services: kubectl get services -n %s", name, a.namespace, a.namespace)
 	} else if err != nil {
 		return s, a.wrapAPIError("reading service/"+name, err)
@@ -67,7 +67,7 @@ func (a *adoptionReader) readState(ctx context.Context, name string) (adoption.S
 	}
 	var presences v1alpha1.PresenceList
 	err = a.List(ctx, &presences, client.InNamespace(a.namespace))
-	if apierrors.IsNotFound(err) && !isAboutObject(err) {
+	if apierrors.IsNotFound(err) && !isObjectNotFound(err) {
 		return s, nil // Rollcall may be installed later
 	}
 	s.Presences = serverPresences(&presences)

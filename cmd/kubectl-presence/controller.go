@@ -88,7 +88,7 @@ func (p *plugin) queryControllers(ctx context.Context, c *clusterClient, path st
 // controllerPod is a pod that runs a controller.
 type controllerPod struct {
 	namespace, name string
-	port            int // of the controller's HTTP server
+	port            int // the port of the controller's HTTP server
 }
 
 func (c *clusterClient) listControllerPods(ctx context.Context, namespace string) (all []controllerPod, err error) {

@@ -26,9 +26,9 @@ func TestDrainProgressPrintsOneLinePerChange(t *testing.T) {
 		return s
 	}
 	waiting := v1alpha1.FailoverStatus{}
-	room := status(0, 16021, metav1.ConditionTrue, v1alpha1.ReasonNoHeadroom, "server-1 and server-3 have less than 20 % of their capacity left")
+	noHeadroom := status(0, 16021, metav1.ConditionTrue, v1alpha1.ReasonNoHeadroom, "server-1 and server-3 have less than 20 % of their capacity left")
 	first := status(802, 15219, metav1.ConditionTrue, v1alpha1.ReasonMoving, "The directive is written.")
-	more := status(9120, 6901, metav1.ConditionTrue, v1alpha1.ReasonMoving, "The directive is written.")
+	second := status(9120, 6901, metav1.ConditionTrue, v1alpha1.ReasonMoving, "The directive is written.")
 	for _, tt := range []struct {
 		name  string
 		steps []timedStatus
@@ -38,12 +38,12 @@ func TestDrainProgressPrintsOneLinePerChange(t *testing.T) {
 			{0, waiting},
 			{500 * time.Millisecond, first},
 			{time.Second, first},
-			{1500 * time.Millisecond, more},
+			{1500 * time.Millisecond, second},
 			{33 * time.Second, status(16021, 0, metav1.ConditionFalse, v1alpha1.ReasonMoved, "All 16021 clients are elsewhere, or gone.")},
 		}, false},
 		{"no-room-then-cancelled", []timedStatus{
-			{0, room},
-			{time.Second, room},
+			{0, noHeadroom},
+			{time.Second, noHeadroom},
 			{9 * time.Second, status(0, 16021, metav1.ConditionFalse, v1alpha1.ReasonCancelled, "Rollcall is paused by ann: new switches.")},
 		}, true},
 		{"not-counted", []timedStatus{

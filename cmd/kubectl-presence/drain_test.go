@@ -27,7 +27,7 @@ func TestDrainChoosesPresenceThatSelectsServer(t *testing.T) {
 	refused := newPresence("newer", broker)
 	refused.Status.Conditions = []metav1.Condition{{Type: v1alpha1.ConditionAccepted, Status: metav1.ConditionFalse, Reason: v1alpha1.ReasonConflict}}
 	all := []v1alpha1.Presence{newPresence("web", map[string]string{"app": "web"}), refused, newPresence("brokers", broker)}
-	for _, tt := range []struct{ name, requested, of, why string }{
+	for _, tt := range []struct{ name, requested, presence, reason string }{
 		{"the accepted Presence", "", "brokers", ""},
 		{"the Presence in the command", "brokers", "brokers", ""},
 		{"an unknown Presence", "b", "", "namespace im has no Presence b of servers"},
@@ -35,18 +35,18 @@ func TestDrainChoosesPresenceThatSelectsServer(t *testing.T) {
 		{"a Presence that isn't accepted", "newer", "", "the older Presence brokers selects it too"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			of, why := choosePresence(all, newPod(broker), tt.requested)
+			presence, reason := choosePresence(all, newPod(broker), tt.requested)
 			name := ""
-			if of != nil {
-				name = of.Name
+			if presence != nil {
+				name = presence.Name
 			}
-			if name != tt.of || !strings.HasPrefix(why, tt.why) || (why == "") != (tt.why == "") {
-				t.Errorf("%q, %q", name, why)
+			if name != tt.presence || !strings.HasPrefix(reason, tt.reason) || (reason == "") != (tt.reason == "") {
+				t.Errorf("%q, %q", name, reason)
 			}
 		})
 	}
-	if of, why := choosePresence(all, newPod(nil), ""); of != nil || !strings.Contains(why, "no Presence in namespace im selects it") {
-		t.Errorf("a pod that no Presence selects: got %v, %q", of, why)
+	if presence, reason := choosePresence(all, newPod(nil), ""); presence != nil || !strings.Contains(reason, "no Presence in namespace im selects it") {
+		t.Errorf("a pod that no Presence selects: got %v, %q", presence, reason)
 	}
 }
 
@@ -116,8 +116,8 @@ func TestDrainIsRefusedWithReason(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			presence, pod := newPresence("brokers", nil), newPod(nil)
 			tt.change(&presence, pod)
-			if why := drainBlockedReason(&presence, &serverObjects{pod: pod, failovers: tt.failovers}); !strings.Contains(why, tt.wantReason) || (why == "") != (tt.wantReason == "") {
-				t.Errorf("%q, want %q", why, tt.wantReason)
+			if reason := drainBlockedReason(&presence, &serverObjects{pod: pod, failovers: tt.failovers}); !strings.Contains(reason, tt.wantReason) || (reason == "") != (tt.wantReason == "") {
+				t.Errorf("%q, want %q", reason, tt.wantReason)
 			}
 		})
 	}

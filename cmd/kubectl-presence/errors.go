@@ -36,7 +36,7 @@ func (c *clusterClient) wrapAPIError(operation string, err error) error {
 		return commandErrorf("%s is not allowed: ask an administrator of the cluster for this permission (%w)", operation, err)
 	case apierrors.IsUnauthorized(err):
 		return commandErrorf("%s: the Kubernetes API at %s rejects your credentials. Log in to the cluster again", operation, c.host)
-	case apierrors.IsNotFound(err) && !isAboutObject(err):
+	case apierrors.IsNotFound(err) && !isObjectNotFound(err):
 		return commandErrorf("%s: the cluster at %s has no such resource. Choose the cluster with --context, or install Rollcall's CRDs", operation, c.host)
 	case errors.Is(err, context.Canceled):
 		return commandErrorf("%s: interrupted", operation)
@@ -51,9 +51,9 @@ func (c *clusterClient) wrapAPIError(operation string, err error) error {
 	}
 }
 
-// isAboutObject reports whether a "not found" error is about one object, and not about a kind that the
+// isObjectNotFound reports whether a "not found" error is about one object, and not about a kind that the
 // cluster doesn't have.
-func isAboutObject(err error) bool {
+func isObjectNotFound(err error) bool {
 	var status apierrors.APIStatus
 	if !errors.As(err, &status) || status.Status().Details == nil {
 		return false

@@ -56,16 +56,16 @@ func failoverRow(fo *v1alpha1.Failover, now time.Time) []string {
 	}
 	row[2] = strconv.Itoa(int(s.Receivers))
 	for i, n := range []int32{s.Moved, s.Pending, s.Lost} {
-		if row[3+i] = strconv.Itoa(int(n)); areClientsUncounted(fo) {
+		if row[3+i] = strconv.Itoa(int(n)); mayBeUncounted(fo) {
 			row[3+i] = "?"
 		}
 	}
 	return row
 }
 
-// areClientsUncounted reports whether the zero counts in a Failover's status may mean "not counted" instead
+// mayBeUncounted reports whether the zero counts in a Failover's status may mean "not counted" instead
 // of "none".
-func areClientsUncounted(fo *v1alpha1.Failover) bool {
+func mayBeUncounted(fo *v1alpha1.Failover) bool {
 	s := fo.Status
 	return failoverState(fo) == v1alpha1.ReasonNotCounted ||
 		failoverState(fo) == v1alpha1.ReasonMoving && fo.Spec.Clients == 0 && s.Moved == 0 && s.Pending == 0 && s.Lost == 0

@@ -131,7 +131,7 @@ func TestKubeconfigsAreMerged(t *testing.T) {
 }
 
 func TestAProxyOfTheKubeconfigIsUsed(t *testing.T) {
-	proxy, first := newEmptyAPIServer(t) // it answers requests for all hosts
+	proxy, first := newEmptyAPIServer(t) // the server answers requests for any host, so it can act as a proxy
 	proxy.Start()
 	output := runWhy(t, "--kubeconfig", writeKubeconfig(t, "http://api.test", `, proxy-url: "`+proxy.URL+`"`, "token: secret"))
 	if r := first(); r == nil || r.Host != "api.test" {

@@ -80,7 +80,7 @@ func (p *plugin) setPausedAnnotation(ctx context.Context, arg string, value *str
 	}
 	key := client.ObjectKey{Namespace: c.namespace, Name: name}
 	kindAndName := kind + "/" + name
-	if err := c.Get(ctx, key, object); apierrors.IsNotFound(err) && isAboutObject(err) {
+	if err := c.Get(ctx, key, object); apierrors.IsNotFound(err) && isObjectNotFound(err) {
 		return commandErrorf("there is no %s %s in namespace %s. Choose the namespace with -n, or list what is there: kubectl get presences,pods -n %s", kind, name, c.namespace, c.namespace)
 	} else if err != nil {
 		return p.wrapPauseError(c, "reading "+kindAndName, err)

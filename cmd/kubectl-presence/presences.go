@@ -56,7 +56,7 @@ func blockingDivertCondition(presence *v1alpha1.Presence, pod *corev1.Pod) *meta
 	if c == nil || c.Status != metav1.ConditionFalse {
 		return nil
 	}
-	// These reasons apply only to some of the pods.
+	// The reasons NotLabelled and NotGated only concern pods that lack the label or the readiness gate.
 	switch _, labelled := pod.Labels[v1alpha1.AcceptingLabel]; {
 	case c.Reason == v1alpha1.ReasonNotLabelled && labelled, c.Reason == v1alpha1.ReasonNotGated && v1alpha1.Gated(pod):
 		return nil

@@ -104,7 +104,7 @@ Presences stay, and so do IP addresses.`,
 // stored, so hashing all possible IDs doesn't reveal the originals.
 func newClientIDHasher() func(client string) string {
 	key := make([]byte, sha256.Size)
-	_, _ = rand.Read(key) // it never fails
+	_, _ = rand.Read(key) // rand.Read never fails
 	return func(client string) string {
 		h := hmac.New(sha256.New, key)
 		_, _ = h.Write([]byte(client))
@@ -192,7 +192,8 @@ func (c *clusterClient) streamViaProxy(ctx context.Context, namespace, name stri
 // recordingEncoding is the encoding in which controllers keep their recordings.
 const recordingEncoding = "zstd"
 
-// decompress decompresses a recording, unless a proxy has done that already. Closing the result closes the body.
+// decompress returns a reader of the uncompressed recording. A proxy may have decompressed the body already.
+// Closing the reader closes the body.
 func decompress(body io.ReadCloser) (io.ReadCloser, error) {
 	buffered := bufio.NewReader(body)
 	if start, _ := buffered.Peek(1); string(start) == "{" {

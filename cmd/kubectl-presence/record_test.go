@@ -84,10 +84,10 @@ func TestRecordSavesRecordingOfController(t *testing.T) {
 		controllers map[string]http.Handler
 		args        string
 		status      int
-		stdout      string // a part of the output
-		notInStdout string // must not be in the output
+		stdout      string // a substring of stdout
+		notInStdout string
 		stderr      string
-		decisions   int // at least, and at most 10 more
+		decisions   int // the minimum; up to 11 more are accepted
 	}{
 		"the leader's recording":         {two, "", 0, `"incarnation":"two"`, `"incarnation":"one"`, "Controller two recorded this from", 50},
 		"another controller's recording": {two, "--replica one", 0, `"incarnation":"one"`, `"incarnation":"two"`, "Controller one recorded this from", 50},

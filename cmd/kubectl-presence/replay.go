@@ -14,8 +14,8 @@ import (
 
 func (p *plugin) replayCommand() *cobra.Command {
 	var o outputOptions
-	var n settingsOverrides
-	now := false
+	var overrides settingsOverrides
+	fromCluster := false
 	cmd := &cobra.Command{
 		Use:   "replay FILE | replay --now",
 		Short: "Show from a recording what Rollcall saw, decided and did, or would do with other settings",
@@ -38,7 +38,7 @@ If all servers have the mode Automatic already, it prints what happened.`,
   kubectl presence replay --now`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			switch {
-			case !now:
+			case !fromCluster:
 				return exactlyOneArg("recording")(cmd, args)
 			case len(args) > 0:
 				return errors.New("use either a file or --now")
@@ -46,37 +46,37 @@ If all servers have the mode Automatic already, it prints what happened.`,
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if !now {
+			if !fromCluster {
 				r, err := p.readRecording(args[0])
 				if err != nil {
 					return err
 				}
-				return p.printReplay(r, &n, &o)
+				return p.printReplay(r, &overrides, &o)
 			}
 			r, err := p.downloadLastHour(cmd.Context())
 			if err != nil {
 				return err
 			}
-			n.forceAutomatic = n.isEmpty() && hasNonAutomaticMode(r.Presences())
-			return p.printReplay(r, &n, &o)
+			overrides.forceAutomatic = overrides.isEmpty() && hasNonAutomaticMode(r.Presences())
+			return p.printReplay(r, &overrides, &o)
 		},
 	}
-	cmd.Flags().BoolVar(&now, "now", false, "Replay the last hour of the cluster")
+	cmd.Flags().BoolVar(&fromCluster, "now", false, "Replay the last hour of the cluster")
 	o.addFlag(cmd)
-	n.addFlags(cmd)
+	overrides.addFlags(cmd)
 	return cmd
 }
 
 // printReplay prints what happened, or what new settings would have changed.
-func (p *plugin) printReplay(r *replay.Recording, n *settingsOverrides, o *outputOptions) error {
-	c, err := n.compare(r)
+func (p *plugin) printReplay(r *replay.Recording, overrides *settingsOverrides, o *outputOptions) error {
+	c, err := overrides.compare(r)
 	switch {
 	case err != nil:
 		return err
 	case c != nil && o.format != "":
 		return o.print(p.stdout, c)
 	case c != nil:
-		fmt.Fprint(p.stdout, formatComparison(c, n.String()))
+		fmt.Fprint(p.stdout, formatComparison(c, overrides.String()))
 	case o.format != "":
 		return o.print(p.stdout, r.Story())
 	default:

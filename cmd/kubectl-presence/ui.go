@@ -158,6 +158,6 @@ func openBrowser(ctx context.Context, address string) error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	go func() { _ = cmd.Wait() }() // some of these programs run as long as the browser
+	go func() { _ = cmd.Wait() }() // xdg-open may run as long as the browser does
 	return nil
 }

@@ -49,7 +49,7 @@ type actionPreview struct {
 	// Command is the equivalent command for a terminal.
 	Command      string   `json:"command"`
 	Consequences []string `json:"happens"`
-	// Changes are the changes of adopt, as a diff.
+	// Changes is the diff that the action adopt would apply.
 	Changes string `json:"changes,omitempty"`
 }
 

@@ -71,7 +71,8 @@ func (d *uiHandler) newMux() http.Handler {
 	return mux
 }
 
-// recordingHandler returns a handler whose response respond computes from the recording.
+// recordingHandler returns an HTTP handler that loads the recording, and calls respond to compute the
+// response.
 func (d *uiHandler) recordingHandler(respond func(*replay.Recording, url.Values) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var v any

@@ -107,7 +107,8 @@ func inactiveIssue(p *v1alpha1.Presence) *presenceIssue {
 	return c
 }
 
-// missingPermissionReason returns the reason if it is about a missing permission of the controller, and otherwise "".
+// missingPermissionReason returns reason if it means that the controller lacks a permission, and otherwise
+// "".
 func missingPermissionReason(reason string) string {
 	if reason == v1alpha1.ReasonMayNotTaint || reason == v1alpha1.ReasonMayNotEvict {
 		return reason

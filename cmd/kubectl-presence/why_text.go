@@ -218,7 +218,7 @@ func (r *serverReport) describeOutOfService() string {
 // describeProgress returns a sentence about the progress of a running Failover.
 func describeProgress(fo *v1alpha1.Failover) string {
 	switch {
-	case failoverState(fo) == v1alpha1.ReasonMoving && areClientsUncounted(fo):
+	case failoverState(fo) == v1alpha1.ReasonMoving && mayBeUncounted(fo):
 		return fmt.Sprintf("Failover %s is moving its clients. Nobody has counted them yet.", fo.Name)
 	case failoverState(fo) == v1alpha1.ReasonMoving:
 		return fmt.Sprintf("Failover %s is moving its clients: %d have moved, %d are left.", fo.Name, fo.Status.Moved, fo.Status.Pending)

@@ -16,7 +16,7 @@ import (
 )
 
 // runWithStdin runs a command with an input, and returns its stdout and stderr.
-func runWithStdin(ctx context.Context, stdin string, args ...string) (out, output string, err error) {
+func runWithStdin(ctx context.Context, stdin string, args ...string) (gotStdout, gotStderr string, err error) {
 	var stdout, stderr bytes.Buffer
 	root := rootCommand(nil)
 	root.SetArgs(args)

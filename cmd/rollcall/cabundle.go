@@ -18,8 +18,8 @@ import (
 // after the Job.
 const webhookConfigTimeout = 2 * time.Minute
 
-// writeCABundle makes the API server trust the webhook's certificate: it writes the authority into
-// all webhooks of the named configuration.
+// writeCABundle makes the API server trust the webhook's certificate: it writes the CA into all webhooks of
+// the named configuration.
 func (m *secretIssuer) writeCABundle(ctx context.Context, api typedadmissionv1.MutatingWebhookConfigurationInterface, name string) error {
 	secret, err := m.secrets.Get(ctx, m.namePrefix+webhookSecretSuffix, metav1.GetOptions{})
 	if err != nil {
@@ -34,7 +34,7 @@ func (m *secretIssuer) writeCABundle(ctx context.Context, api typedadmissionv1.M
 		if err != nil {
 			return false, err
 		}
-		// A patch, because an update would drop the fields that a newer Kubernetes has added.
+		// Use a patch, because an update would drop the fields that a newer Kubernetes has added.
 		var operations []any
 		for i, w := range configuration.Webhooks {
 			if !bytes.Equal(w.ClientConfig.CABundle, authority) {

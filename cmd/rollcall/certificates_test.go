@@ -22,7 +22,7 @@ import (
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 
-// newTestIssuer returns a mint for a new namespace of a real API server.
+// newTestIssuer returns a secretIssuer for a new namespace of a real API server.
 func newTestIssuer(t *testing.T, prefix string) *secretIssuer {
 	t.Helper()
 	cp := controlplane.ForTest(t)

@@ -17,13 +17,14 @@ import (
 // etcdMembersAnnotation on the installation's ConfigMap holds the record of etcd's members.
 const etcdMembersAnnotation = "rollcall.dev/etcd-members"
 
-// etcdKubeClient implements [member.Kubernetes] with the Kubernetes API.
+// etcdKubeClient gives package etcdbootstrap access to the pods of etcd's members, and to their record in the
+// installation's ConfigMap.
 type etcdKubeClient struct {
 	coreClient typedcorev1.CoreV1Interface
 	namespace  string
 }
 
-// GetState implements [member.Kubernetes].
+// Record returns the record of etcd's members, and the resourceVersion of the ConfigMap that holds it.
 func (m etcdKubeClient) GetState(ctx context.Context) (r etcdbootstrap.ClusterState, version string, err error) {
 	held, err := m.coreClient.ConfigMaps(m.namespace).Get(ctx, pause.ConfigMap, metav1.GetOptions{})
 	if err != nil {
@@ -37,7 +38,7 @@ func (m etcdKubeClient) GetState(ctx context.Context) (r etcdbootstrap.ClusterSt
 	return r, held.ResourceVersion, nil
 }
 
-// UpdateState implements [member.Kubernetes]. The API server rejects the patch if the ConfigMap has
+// SetRecord writes the record of etcd's members. The API server rejects the patch if the ConfigMap has
 // another resourceVersion.
 func (m etcdKubeClient) UpdateState(ctx context.Context, r etcdbootstrap.ClusterState, version string) error {
 	text, err := json.Marshal(r)
@@ -57,7 +58,7 @@ func (m etcdKubeClient) UpdateState(ctx context.Context, r etcdbootstrap.Cluster
 	return err
 }
 
-// PodUIDs implements [member.Kubernetes].
+// Pods returns the UIDs of the named pods that exist, by name.
 func (m etcdKubeClient) PodUIDs(ctx context.Context, names []string) (map[string]string, error) {
 	uids := map[string]string{}
 	for _, name := range names {
@@ -73,8 +74,8 @@ func (m etcdKubeClient) PodUIDs(ctx context.Context, names []string) (map[string
 	return uids, nil
 }
 
-// DeletePod implements [member.Kubernetes]. The grace period is short, because the pod's etcd can't
-// answer its clients any more. A pod that is already terminating keeps its own grace period.
+// DeletePod deletes a pod if it still has the given UID. The grace period is short, because the pod's etcd
+// can't answer its clients any more. A pod that is already terminating keeps its own grace period.
 func (m etcdKubeClient) DeletePod(ctx context.Context, name, uid string) error {
 	pod, err := m.coreClient.Pods(m.namespace).Get(ctx, name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) || err == nil && pod.DeletionTimestamp != nil {

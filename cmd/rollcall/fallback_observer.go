@@ -17,7 +17,7 @@ import (
 type fallbackObserverOptions struct {
 	tlsClientOptions
 	tokenFile string
-	// node and zone of this pod.
+	// node and zone are where this pod runs.
 	node, zone string
 }
 

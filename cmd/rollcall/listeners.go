@@ -41,7 +41,8 @@ func (o *listenerOptions) addFlags(f *pflag.FlagSet) {
 	f.StringSliceVar(&o.allowedOrigins, "allowed-origins", nil, "`origins` of web pages that may send heartbeats by HTTP and connect over WebSocket, such as https://app.example.com, comma separated; *: all; empty: none but the server's own. If it isn't set, WebSocket accepts all origins")
 }
 
-// tcpAddresses returns the addresses of all TCP listeners. tlsAddress is the value of --tlsAddress-listen.
+// tcpAddresses returns the addresses of all TCP listeners, including the TLS listener, whose flag belongs to
+// tlsServerOptions.
 func (o *listenerOptions) tcpAddresses(tlsAddress string) map[transport.Listener]string {
 	return map[transport.Listener]string{
 		transport.Plain: o.mqttAddress, transport.TLS: tlsAddress, transport.Balanced: o.balancedMQTTAddress,

@@ -16,9 +16,9 @@ import (
 // pageReleaseDelay is how long releasePages waits, so that the process has finished starting.
 const pageReleaseDelay = 10 * time.Second
 
-// releasePages reduces the memory of processes that run on every node. After the start, it returns all
-// pages of the program's file to the kernel. Most of them are only needed at the start. The kernel maps
-// the others again when the process uses them.
+// releasePages reduces the resident memory of processes that run on every node. After startup, it returns all
+// pages of the executable to the kernel. Most of them are only needed during startup. The kernel maps the
+// others again when the process uses them.
 func releasePages(ctx context.Context, log *slog.Logger) error {
 	select {
 	case <-ctx.Done():
@@ -51,8 +51,8 @@ func dropProgramPages() error {
 // addressRange is a mapping in the virtual memory of the process.
 type addressRange struct{ begin, end uintptr }
 
-// releasableRanges returns the mappings of a program's file that can be read from the file again. They are
-// read-only and have no changed pages. (Pages with relocations were changed at the start.)
+// releasableRanges returns the mappings of the executable that the kernel can reload from the file: those
+// that are read-only and have no modified pages. (Relocations modify pages at startup.)
 func releasableRanges(smaps []byte, program string) []addressRange {
 	var ranges []addressRange
 	var current addressRange

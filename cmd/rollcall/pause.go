@@ -145,7 +145,7 @@ func (o *etcdOptions) withStore(ctx context.Context, do func(context.Context, *s
 		strings.Join(o.endpoints, ","), time.Since(watchdog.lastResetAt).Round(100*time.Millisecond), watchdog.progressNote, err)}
 }
 
-// readPause returns nil if Rollcall isn't paused.
+// readPause returns the current pause from etcd, or nil if Rollcall isn't paused.
 func readPause(ctx context.Context, s *store.Store) (*record.FailoverPause, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

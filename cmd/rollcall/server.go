@@ -30,7 +30,7 @@ type serverOptions struct {
 	installationOptions
 	listenerOptions
 	admissionOptions
-	fallback                        fallbackObserverOptions // for observing other servers
+	fallback                        fallbackObserverOptions // observes other servers if there are too few agents
 	podName, podUID, zone, node     string
 	capacity, eventLoops, gcPercent int
 	memoryLimit                     int64

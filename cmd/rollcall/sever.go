@@ -132,6 +132,6 @@ func checkKernelCanSever() error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = kernel.Close() }() // nothing was written
+	defer func() { _ = kernel.Close() }() // nothing was written to the socket, so an error of Close doesn't matter
 	return kernel.CheckDestroySupport()
 }

@@ -36,7 +36,7 @@ exit status is 1 if one was exceeded that the scenario doesn't list as known.`,
 			if err != nil {
 				return err
 			}
-			// The simulation can't be interrupted otherwise, and has nothing to clean up.
+			// Exit on a signal: the simulation takes no context, and has nothing to clean up.
 			defer context.AfterFunc(cmd.Context(), func() { os.Exit(exitInterrupted) })()
 			out := cmd.OutOrStdout()
 			trace := sim.Trace(sc, o.seed)

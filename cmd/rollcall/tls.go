@@ -67,45 +67,45 @@ func (o *tlsClientOptions) tlsDialer(log *slog.Logger) (func(ctx context.Context
 
 // tlsServerOptions are the TLS settings of a heartbeat server.
 type tlsServerOptions struct {
-	tlsAddress              string
-	cert, key, clientCAFile string
-	requireClientCert       bool
+	tlsAddress                      string
+	certFile, keyFile, clientCAFile string
+	requireClientCert               bool
 	// publicKeyPair and rsaKeyPair are the files of optional additional certificates.
-	publicKeyPair, rsaKeyPair struct{ cert, key string }
+	publicKeyPair, rsaKeyPair struct{ certFile, keyFile string }
 	internalServerName        string // the SNI name that agents and other servers send to get --tls-cert
 }
 
 func (o *tlsServerOptions) addFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.tlsAddress, "tls-listen", "", "`address` for MQTT over TLS; empty: off")
-	f.StringVar(&o.cert, "tls-cert", "", "PEM `file` with this server's certificate")
-	f.StringVar(&o.key, "tls-key", "", "PEM `file` with the key of --tls-cert")
-	f.StringVar(&o.publicKeyPair.cert, "tls-public-cert", "", "PEM `file` with a certificate that clients get instead of --tls-cert. Agents and servers still get --tls-cert, because they request the name --peer-tls-server-name")
-	f.StringVar(&o.publicKeyPair.key, "tls-public-key", "", "PEM `file` with the key of --tls-public-cert")
-	f.StringVar(&o.rsaKeyPair.cert, "tls-rsa-cert", "", "PEM `file` with an RSA certificate for clients that don't support ECDSA. These can also use cipher suites without forward secrecy (RSA key exchange)")
-	f.StringVar(&o.rsaKeyPair.key, "tls-rsa-key", "", "PEM `file` with the key of --tls-rsa-cert")
+	f.StringVar(&o.certFile, "tls-cert", "", "PEM `file` with this server's certificate")
+	f.StringVar(&o.keyFile, "tls-key", "", "PEM `file` with the key of --tls-cert")
+	f.StringVar(&o.publicKeyPair.certFile, "tls-public-cert", "", "PEM `file` with a certificate that clients get instead of --tls-cert. Agents and servers still get --tls-cert, because they request the name --peer-tls-server-name")
+	f.StringVar(&o.publicKeyPair.keyFile, "tls-public-key", "", "PEM `file` with the key of --tls-public-cert")
+	f.StringVar(&o.rsaKeyPair.certFile, "tls-rsa-cert", "", "PEM `file` with an RSA certificate for clients that don't support ECDSA. These can also use cipher suites without forward secrecy (RSA key exchange)")
+	f.StringVar(&o.rsaKeyPair.keyFile, "tls-rsa-key", "", "PEM `file` with the key of --tls-rsa-cert")
 	f.StringVar(&o.clientCAFile, "tls-client-ca", "", "PEM `file` with the authority that signs client certificates. A client with such a certificate and without a token logs in as the certificate's common name")
 	f.BoolVar(&o.requireClientCert, "tls-client-required", false, "reject clients without a certificate that --tls-client-ca has signed")
 }
 
 func (o *tlsServerOptions) validate(c *flagValidator) {
 	if o.tlsAddress == "" {
-		if o.cert != "" || o.key != "" || o.clientCAFile != "" || o.requireClientCert || o.publicKeyPair.cert != "" || o.rsaKeyPair.cert != "" {
+		if o.certFile != "" || o.keyFile != "" || o.clientCAFile != "" || o.requireClientCert || o.publicKeyPair.certFile != "" || o.rsaKeyPair.certFile != "" {
 			c.addErrorf("tls-listen", "is needed with --tls-cert, --tls-public-cert, --tls-rsa-cert, --tls-client-ca and --tls-client-required")
 		}
 		return
 	}
-	if (o.publicKeyPair.cert == "") != (o.publicKeyPair.key == "") {
+	if (o.publicKeyPair.certFile == "") != (o.publicKeyPair.keyFile == "") {
 		c.addErrorf("tls-public-cert", "and --tls-public-key must be set together")
 	}
-	if (o.rsaKeyPair.cert == "") != (o.rsaKeyPair.key == "") {
+	if (o.rsaKeyPair.certFile == "") != (o.rsaKeyPair.keyFile == "") {
 		c.addErrorf("tls-rsa-cert", "and --tls-rsa-key must be set together")
 	}
-	if o.publicKeyPair.cert != "" && o.internalServerName == "" {
+	if o.publicKeyPair.certFile != "" && o.internalServerName == "" {
 		c.addErrorf("tls-public-cert", "needs --peer-tls-server-name: agents and servers request this name to get --tls-cert")
 	}
 	c.validateAddress("tls-listen", o.tlsAddress, true)
-	c.require("tls-cert", o.cert)
-	c.require("tls-key", o.key)
+	c.require("tls-cert", o.certFile)
+	c.require("tls-key", o.keyFile)
 	if o.requireClientCert && o.clientCAFile == "" {
 		c.addErrorf("tls-client-required", "needs --tls-client-ca")
 	}
@@ -122,9 +122,9 @@ func (o *tlsServerOptions) serverTLSConfig(log *slog.Logger) (*tls.Config, error
 		files certificate.Config
 		into  **certificate.Files
 	}{
-		{"--tls-cert, --tls-client-ca", certificate.Config{Cert: o.cert, Key: o.key, CA: o.clientCAFile}, &served.Own},
-		{"--tls-public-cert", certificate.Config{Cert: o.publicKeyPair.cert, Key: o.publicKeyPair.key}, &served.Public},
-		{"--tls-rsa-cert", certificate.Config{Cert: o.rsaKeyPair.cert, Key: o.rsaKeyPair.key}, &served.RSA},
+		{"--tls-cert, --tls-client-ca", certificate.Config{Cert: o.certFile, Key: o.keyFile, CA: o.clientCAFile}, &served.Own},
+		{"--tls-public-cert", certificate.Config{Cert: o.publicKeyPair.certFile, Key: o.publicKeyPair.keyFile}, &served.Public},
+		{"--tls-rsa-cert", certificate.Config{Cert: o.rsaKeyPair.certFile, Key: o.rsaKeyPair.keyFile}, &served.RSA},
 	} {
 		if x.files.Cert == "" {
 			continue

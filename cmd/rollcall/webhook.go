@@ -47,7 +47,7 @@ func (o *webhookOptions) serveWebhook(ctx context.Context, installation string, 
 		return fmt.Errorf("--webhook-cert, --webhook-key: %w", err)
 	}
 	var config net.ListenConfig
-	config.SetMultipathTCP(false) // like the heartbeat server's listeners
+	config.SetMultipathTCP(false) // plain TCP, like the heartbeat server's listeners
 	listener, err := config.Listen(ctx, "tcp", o.webhookAddress)
 	if err != nil {
 		return wrapListenError("webhook-listen", o.webhookAddress, err)

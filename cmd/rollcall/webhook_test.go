@@ -34,7 +34,7 @@ func TestCABundleFollowsTheAuthority(t *testing.T) {
 	}
 	api := client.AdmissionregistrationV1().MutatingWebhookConfigurations()
 	configuration := &admissionv1.MutatingWebhookConfiguration{ObjectMeta: metav1.ObjectMeta{GenerateName: "bundle-"}}
-	for _, name := range []string{"first.example.com", "second.example.com"} { // without rules, they are never called
+	for _, name := range []string{"first.example.com", "second.example.com"} { // these webhooks have no rules, so the API server never calls them
 		configuration.Webhooks = append(configuration.Webhooks, admissionv1.MutatingWebhook{
 			Name: name, AdmissionReviewVersions: []string{"v1"}, SideEffects: new(admissionv1.SideEffectClassNone),
 			ClientConfig: admissionv1.WebhookClientConfig{Service: &admissionv1.ServiceReference{Namespace: "im", Name: "rollcall-webhook"}},

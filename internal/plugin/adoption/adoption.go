@@ -48,8 +48,8 @@ type State struct {
 	Rollouts []unstructured.Unstructured
 	// OtherWorkloads are the selectors of the Pods' workloads of any other kind, by UID.
 	OtherWorkloads map[types.UID]WorkloadSelector
-	// DisruptionBudgets and NetworkPolicies are all PodDisruptionBudgets and NetworkPolicies of the namespace. They can
-	// select the label, too.
+	// DisruptionBudgets and NetworkPolicies are all objects of these kinds in the namespace. Their selectors
+	// can use the label, too.
 	DisruptionBudgets []policyv1.PodDisruptionBudget
 	NetworkPolicies   []networkingv1.NetworkPolicy
 	// Presences are all Presences of the namespace, the oldest first. They determine how Rollcall takes pods

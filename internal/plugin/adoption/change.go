@@ -17,7 +17,7 @@ import (
 type ObjectRef struct {
 	Kind schema.GroupVersionKind
 	Name string
-	// UID distinguishes it from a later object with the same name.
+	// UID distinguishes the object from a later one with the same name.
 	UID types.UID
 }
 
@@ -208,7 +208,7 @@ func (a WaitCondition) IsMet(current *unstructured.Unstructured, generation int6
 	}
 	intField := func(path ...string) int64 {
 		v, _, _ := unstructured.NestedFieldNoCopy(current.Object, path...)
-		n, _ := strconv.ParseInt(fmt.Sprint(v), 10, 64) // the generation of a Rollout is a string
+		n, _ := strconv.ParseInt(fmt.Sprint(v), 10, 64) // a Rollout's observedGeneration is a string
 		return n
 	}
 	stringField := func(path ...string) string {

@@ -29,7 +29,7 @@ const PausedLabel = "rollcall.dev/adopting"
 //
 // Older ReplicaSets get the label too. Otherwise the Service wouldn't route to the pods after a
 // rollback.
-func (p *planner) planDeployment(pod *corev1.Pod, podOwner *appsv1.ReplicaSet, d *appsv1.Deployment) error {
+func (p *planner) planDeployment(pod *corev1.Pod, podReplicaSet *appsv1.ReplicaSet, d *appsv1.Deployment) error {
 	object := workloadRef("Deployment", d)
 	change, needed, err := p.templateChange(object, &d.Spec.Template)
 	if err != nil {
@@ -44,8 +44,8 @@ func (p *planner) planDeployment(pod *corev1.Pod, podOwner *appsv1.ReplicaSet, d
 	switch {
 	case current == nil && d.Spec.Paused:
 		return fmt.Errorf("%s is paused, and has changes that aren't rolled out. Resume it, wait for %s, and run this command again", object, p.rolloutStatusCommand(object))
-	case current == nil || current.UID != podOwner.UID || slices.ContainsFunc(replicaSets, func(rs *appsv1.ReplicaSet) bool { return rs != current && hasReplicas(rs) }):
-		return fmt.Errorf("%s is being rolled out (pod %s belongs to ReplicaSet %s). Wait for %s, and run this command again", object, pod.Name, podOwner.Name, p.rolloutStatusCommand(object))
+	case current == nil || current.UID != podReplicaSet.UID || slices.ContainsFunc(replicaSets, func(rs *appsv1.ReplicaSet) bool { return rs != current && hasReplicas(rs) }):
+		return fmt.Errorf("%s is being rolled out (pod %s belongs to ReplicaSet %s). Wait for %s, and run this command again", object, pod.Name, podReplicaSet.Name, p.rolloutStatusCommand(object))
 	case !needed && !pausedByUs:
 		return nil
 	}

@@ -28,7 +28,7 @@ func (p *planner) divertsWithoutLabel() (bool, error) {
 		return true, nil
 	case "":
 		if p.ReplaceLivenessProbe && !p.serviceSelectsLabel() && apimeta.IsStatusConditionTrue(presence.Status.Conditions, v1alpha1.ConditionDiverted) {
-			return true, nil // the command is only about the probe
+			return true, nil // pods can already be taken out of service, so only the liveness probe changes
 		}
 		if p.serviceSelectsLabel() || p.Service.Spec.PublishNotReadyAddresses || slices.ContainsFunc(p.livePods, lacksGate) {
 			return false, nil

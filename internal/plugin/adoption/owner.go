@@ -15,7 +15,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// workload is a workload in a State.
+// workload is a Deployment, ReplicaSet, StatefulSet, DaemonSet or Rollout from a State.
 type workload struct {
 	ObjectRef
 	resource metav1.Object

@@ -27,18 +27,18 @@ func (p *planner) planWorkloads() error {
 		if done[owner.UID] {
 			continue
 		}
-		known, err := p.planWorkload(pod, owner)
+		coversAllPods, err := p.planWorkload(pod, owner)
 		if err != nil {
 			return err
 		}
-		done[owner.UID] = known
+		done[owner.UID] = coversAllPods
 	}
 	return nil
 }
 
-// planWorkload plans the change of a pod's owner. It returns true if this is enough for all pods of
-// that owner.
-func (p *planner) planWorkload(pod *corev1.Pod, owner *metav1.OwnerReference) (known bool, err error) {
+// planWorkload plans the change of a pod's owner. coversAllPods is true if the owner's other pods need no
+// check of their own.
+func (p *planner) planWorkload(pod *corev1.Pod, owner *metav1.OwnerReference) (coversAllPods bool, err error) {
 	switch w := p.workloadsByUID[owner.UID].resource.(type) {
 	case *appsv1.ReplicaSet:
 		return p.planReplicaSet(pod, w)
@@ -50,7 +50,8 @@ func (p *planner) planWorkload(pod *corev1.Pod, owner *metav1.OwnerReference) (k
 	return false, p.handleUnsupportedWorkload(pod, owner.Kind, owner.Name)
 }
 
-// handleUnsupportedWorkload handles a workload whose pod template this command can't change.
+// handleUnsupportedWorkload adds a note, or returns an error if the pod lacks the label, for a workload whose
+// pod template this command can't change.
 func (p *planner) handleUnsupportedWorkload(pod *corev1.Pod, kind, name string) error {
 	switch _, has := pod.Labels[labelKey]; {
 	case p.Undo:
@@ -71,7 +72,7 @@ func (p *planner) noteIfManaged(o metav1.Object, name string) {
 	}
 }
 
-func (p *planner) planReplicaSet(pod *corev1.Pod, rs *appsv1.ReplicaSet) (known bool, err error) {
+func (p *planner) planReplicaSet(pod *corev1.Pod, rs *appsv1.ReplicaSet) (coversAllPods bool, err error) {
 	owner := metav1.GetControllerOf(rs)
 	if owner == nil {
 		change, needed, err := p.templateChange(workloadRef("ReplicaSet", rs), &rs.Spec.Template)
