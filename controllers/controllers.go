@@ -185,7 +185,7 @@ func (c *Controllers) initComponents() (err error) {
 	if err != nil {
 		return err
 	}
-	cfg.Store.OnRewind(func() { c.loop.Take(core.Rewound{}) })
+	cfg.Store.OnDataLoss(func() { c.loop.Take(core.Rewound{}) })
 	starter := &readiness.Starter{Pods: readiness.Pods{API: api, Live: apiReader}, Logger: cfg.Logger, Forgotten: c}
 	return errors.Join(
 		starter.Register(c.manager),

@@ -66,7 +66,7 @@ func TestNewControllerRestoresPenaltiesAndReturningClients(t *testing.T) {
 		}
 		return false
 	})
-	w.eventually("no clients are due any more", func() bool { return len(snapshot(t, w.store.WatchDue)) == 0 })
+	w.eventually("no clients are due any more", func() bool { return len(snapshot(t, w.store.WatchPendingFailbacks)) == 0 })
 
 	// The next failure adds to the old penalty. The new penalty is stored in etcd, too.
 	w.hear(back, wire.ProbeHung, "a", "b", "c")

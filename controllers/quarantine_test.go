@@ -59,7 +59,7 @@ func (m *mortal) beats(online bool) {
 		write.Bucket = bucket.ID
 	}
 	done, err := m.w.store.WriteSessions(m.w.t.Context(), []store.SessionWrite{write})
-	if err != nil || !done[0].Won {
+	if err != nil || !done[0].Written {
 		m.w.t.Fatalf("%v: %+v", err, done)
 	}
 	m.revision = done[0].Revision

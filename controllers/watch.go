@@ -43,7 +43,7 @@ func watchStore(ctx context.Context, s *store.Store, namespace string, l *contro
 	forwardUpdates(ctx, &wg, l, s.WatchDirectives(ctx))
 	forwardUpdates(ctx, &wg, l, s.WatchPause(ctx))
 	forwardUpdates(ctx, &wg, l, s.WatchAssignments(ctx))
-	forwardUpdates(ctx, &wg, l, s.WatchDue(ctx))
+	forwardUpdates(ctx, &wg, l, s.WatchPendingFailbacks(ctx))
 	forwardUpdates(ctx, &wg, l, s.WatchPenalties(ctx))
 	wg.Wait()
 }

@@ -31,7 +31,7 @@ func (s *obliging) WriteSessions(_ context.Context, writes []store.SessionWrite)
 	results := make([]store.SessionResult, len(writes))
 	s.revision++
 	for i := range results {
-		results[i] = store.SessionResult{Won: true, Revision: s.revision, AsOf: s.revision}
+		results[i] = store.SessionResult{Written: true, Revision: s.revision, AsOfRevision: s.revision}
 	}
 	return results, nil
 }
@@ -68,7 +68,7 @@ func BenchmarkMemory(b *testing.B) {
 				Key: keyOf(v.Class, v.Client), Number: v.Arrival, Proof: 1,
 				Session: record.Session{Principal: v.Principal, Since: v.Began, Interval: v.Interval.Milliseconds()},
 			})
-			if s.recorder.Waiting() == store.MaxBatch {
+			if s.recorder.Waiting() == store.MaxBatchSize {
 				err = s.recorder.Flush(b.Context())
 			}
 			return err == nil

@@ -38,7 +38,7 @@ func (s *Server) heed(ctx context.Context, u record.WatchUpdate[string, record.D
 	switch {
 	case ok && directive.Incarnation == s.cfg.Incarnation:
 		var err error
-		if directive, ok, err = s.cfg.Store.Directive(ctx, s.name); err != nil {
+		if directive, ok, err = s.cfg.Store.GetDirective(ctx, s.name); err != nil {
 			return err
 		}
 	case ok, u.Reset, slices.Contains(u.Deleted, s.name):

@@ -133,7 +133,7 @@ func New(cfg Config) (*Server, error) {
 	if s.hub, err = watch.New(watch.Config{Store: cfg.Store, Logger: cfg.Logger}); err != nil {
 		return nil, err
 	}
-	cfg.Store.OnRewind(s.clock.Distrust) // after a restore, older packets don't prove that a client is still here
+	cfg.Store.OnDataLoss(s.clock.Distrust) // after a restore, older packets don't prove that a client is still here
 	if err := s.listen(); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}

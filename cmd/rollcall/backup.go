@@ -51,7 +51,7 @@ others again after etcd has lost its data. Restore the backup with "rollcall res
 				}
 				clients := 0
 				onRead := func() { watchdog.reset("The backup is incomplete.") }
-				if err := s.Tombstones(ctx, onRead, func(t store.Tombstone) error {
+				if err := s.ForEachTombstone(ctx, onRead, func(t store.Tombstone) error {
 					clients++
 					p.printThrottled("Saved %d clients", clients)
 					return out.Encode(backupLine{Client: &t})
@@ -122,7 +122,7 @@ func (r *backupRestorer) run(ctx context.Context) error {
 			}
 		case line.Client != nil:
 			r.batch, r.clientsRead = append(r.batch, *line.Client), r.clientsRead+1
-			if len(r.batch) == store.MaxBatch {
+			if len(r.batch) == store.MaxBatchSize {
 				if err := r.flushBatch(ctx); err != nil {
 					return err
 				}
@@ -155,7 +155,7 @@ func (r *backupRestorer) restorePause(ctx context.Context, p record.FailoverPaus
 }
 
 func (r *backupRestorer) flushBatch(ctx context.Context) error {
-	written, err := r.store.Bury(ctx, r.batch)
+	written, err := r.store.RestoreTombstones(ctx, r.batch)
 	if err != nil {
 		return err
 	}

@@ -49,7 +49,7 @@ func TestRestoreRecoversOfflineClientsAndPause(t *testing.T) {
 	write := func(s *store.Store, writes ...store.SessionWrite) {
 		t.Helper()
 		for len(writes) > 0 {
-			n := min(len(writes), store.MaxBatch)
+			n := min(len(writes), store.MaxBatchSize)
 			if _, err := s.WriteSessions(t.Context(), writes[:n]); err != nil {
 				t.Fatal(err)
 			}

@@ -30,5 +30,5 @@ func (o *installationOptions) installation() v1alpha1.Installation {
 // claimStore marks the etcd as belonging to this installation. It returns an error if another installation
 // uses that etcd.
 func (o *installationOptions) claimStore(ctx context.Context, s *store.Store) error {
-	return s.Claim(ctx, o.namespace)
+	return s.ClaimForInstallation(ctx, o.namespace)
 }

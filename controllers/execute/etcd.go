@@ -43,12 +43,12 @@ func (x *Executor) tryEtcdEffect(ctx context.Context, t *lead.Term, e effect.Eff
 		case effect.Penalty:
 			err = t.DeletePenalty(ctx, e.Server)
 		case effect.Due:
-			err = t.DeleteDue(ctx, e.Server)
+			err = t.DeletePendingFailback(ctx, e.Server)
 		}
 	case effect.CountSessions:
 		r.Count, err = x.countSessions(ctx, e)
 	case effect.ReadLives:
-		instances, err := x.cfg.Store.Lives(ctx)
+		instances, err := x.cfg.Store.ListServerInstances(ctx)
 		for l := range instances {
 			r.Lives = append(r.Lives, l)
 		}
@@ -123,7 +123,7 @@ func (x *Executor) expireOrphans(ctx context.Context, t *lead.Term, e effect.Swe
 		offlineSession := *s.Session
 		offlineSession.Offline, offlineSession.Since, offlineSession.LastSeen = true, now.UnixMilli(), e.Lost.UnixMilli()
 		batch = append(batch, store.SessionWrite{Key: s.Key, Session: offlineSession, Revision: s.Revision, Retention: retention})
-		if len(batch) == store.MaxBatch {
+		if len(batch) == store.MaxBatchSize {
 			if err := x.markClientsOffline(ctx, t, e.Server, batch); err != nil {
 				return nextCheckAt, err
 			}
@@ -146,7 +146,7 @@ func (x *Executor) markClientsOffline(ctx context.Context, t *lead.Term, server 
 	clients, agents := 0, 0
 	for i, r := range results {
 		switch {
-		case !r.Won:
+		case !r.Written:
 		case evidence.ByAgent(x.cfg.Installation.Namespace, batch[i].Key):
 			agents++
 		default:
@@ -160,7 +160,7 @@ func (x *Executor) markClientsOffline(ctx context.Context, t *lead.Term, server 
 
 // revokeLeadership removes the controllers on a dead node from the election.
 func (x *Executor) revokeLeadership(ctx context.Context, e effect.Unseat) error {
-	revoked, err := x.cfg.Store.Unseat(ctx, func(id string) bool { return slices.Contains(e.Pods, id) })
+	revoked, err := x.cfg.Store.RevokeLeadership(ctx, func(id string) bool { return slices.Contains(e.Pods, id) })
 	if revoked {
 		x.cfg.Logger.Info("Controllers on a dead node were removed from the election", "node", e.Node)
 	}

@@ -103,11 +103,11 @@ func (r *Keeper) Begin(ctx context.Context, l *store.Leadership) {
 }
 
 func (r *Keeper) compareAndRestore(ctx context.Context, l *store.Leadership) error {
-	found, err := l.ChangeSwitch(ctx, leaveUnchanged)
+	found, err := l.UpdatePauseState(ctx, leaveUnchanged)
 	if err != nil {
 		return err
 	}
-	if last, _ := r.syncStatus(); found.Data != "" && found.Data == last.Data {
+	if last, _ := r.syncStatus(); found.DataID != "" && found.DataID == last.Data {
 		r.setSyncStatus(last, syncDone)
 		return nil // etcd has the same data as before. The API server isn't needed, and may be down.
 	}
@@ -115,7 +115,7 @@ func (r *Keeper) compareAndRestore(ctx context.Context, l *store.Leadership) err
 	if err != nil {
 		return err
 	}
-	if checkpoint.Data == found.Data && checkpoint.Data != "" {
+	if checkpoint.Data == found.DataID && checkpoint.Data != "" {
 		r.setSyncStatus(checkpoint, syncDone)
 		return nil
 	}
@@ -131,7 +131,7 @@ func (r *Keeper) compareAndRestore(ctx context.Context, l *store.Leadership) err
 // this process applies the right pause.
 func (r *Keeper) restorePause(ctx context.Context, l *store.Leadership, checkpoint Note) error {
 	var previous *record.FailoverPause
-	found, err := l.ChangeSwitch(ctx, func(s store.Switch) store.Switch {
+	found, err := l.UpdatePauseState(ctx, func(s store.PauseState) store.PauseState {
 		previous = s.Pause
 		if wanted := choosePause(previous, checkpoint); !equalPauses(previous, wanted) {
 			s.Pause = wanted
@@ -154,7 +154,7 @@ func (r *Keeper) restorePause(ctx context.Context, l *store.Leadership, checkpoi
 	return r.waitUntilApplied(ctx, found.Pause)
 }
 
-func leaveUnchanged(s store.Switch) store.Switch { return s }
+func leaveUnchanged(s store.PauseState) store.PauseState { return s }
 
 // choosePause decides which pause applies after etcd's data was lost or replaced by a backup. A pause in etcd
 // applies only if it isn't older than the checkpoint. If both are from the same second, etcd's pause applies,
@@ -214,7 +214,7 @@ func (r *Keeper) Wait() { r.wg.Wait() }
 // this process has may be from before etcd's data was lost. Then it stores the annotation's new random ID in
 // etcd, too. A backup from before this change has another ID.
 func (r *Keeper) copyToConfigMap(ctx context.Context, l *store.Leadership) error {
-	found, err := l.ChangeSwitch(ctx, leaveUnchanged)
+	found, err := l.UpdatePauseState(ctx, leaveUnchanged)
 	if err != nil {
 		return err
 	}
@@ -232,8 +232,8 @@ func (r *Keeper) copyToConfigMap(ctx context.Context, l *store.Leadership) error
 	if err := r.API.Patch(ctx, configMap, client.RawPatch(types.MergePatchType, patch)); err != nil {
 		return err
 	}
-	_, err = l.ChangeSwitch(ctx, func(s store.Switch) store.Switch {
-		s.Data = checkpoint.Data
+	_, err = l.UpdatePauseState(ctx, func(s store.PauseState) store.PauseState {
+		s.DataID = checkpoint.Data
 		return s
 	})
 	if err != nil {

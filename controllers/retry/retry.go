@@ -82,7 +82,7 @@ func Final(err error) bool {
 	return apierrors.IsNotFound(err) || apierrors.IsInvalid(err) || apierrors.IsBadRequest(err) ||
 		apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err) ||
 		apierrors.HasStatusCause(err, "NamespaceTerminating") ||
-		errors.Is(err, store.ErrNotLeader) || errors.Is(err, store.ErrLost)
+		errors.Is(err, store.ErrNotLeader) || errors.Is(err, store.ErrLeaseLost)
 }
 
 // Limiter returns a rate limiter for a reconciler's work queue, with the same backoff as Retrier.Do.

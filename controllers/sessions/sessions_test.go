@@ -36,7 +36,7 @@ func TestAClientIsFoundUnderEveryPresenceThatKnowsIt(t *testing.T) {
 		{Key: record.SessionKey{Namespace: "im", Presence: "ios", Client: "c1"}, Session: left},
 		{Key: record.SessionKey{Namespace: "im", Presence: "android", Client: "c2"}, Session: online, Bucket: bucket.ID},
 	})
-	if err != nil || !results[0].Won || !results[1].Won {
+	if err != nil || !results[0].Written || !results[1].Written {
 		t.Fatalf("%v, %v", results, err)
 	}
 

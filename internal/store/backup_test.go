@@ -7,21 +7,21 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 )
 
-func TestTombstonesReturnsOnlyOfflineClients(t *testing.T) {
+func TestForEachTombstoneReturnsOnlyOfflineClients(t *testing.T) {
 	s := openStore(t, storetest.Start(t).Endpoints())
-	bucket := s.bucket(t, serverA, "1")
-	gone := session(serverA)
+	bucket := s.mustCreateBucket(t, serverA, "1")
+	gone := onlineSession(serverA)
 	gone.Offline = true
-	s.write(t, SessionWrite{Key: client("a"), Session: session(serverA), Bucket: bucket},
-		SessionWrite{Key: client("b"), Session: session(serverA), Bucket: bucket}, SessionWrite{Key: client("c"), Session: gone})
-	heard, offline := 0, []record.SessionKey{}
-	if err := s.Tombstones(s.ctx, func() { heard++ }, func(t Tombstone) error {
+	s.mustWrite(t, SessionWrite{Key: clientKey("a"), Session: onlineSession(serverA), Bucket: bucket},
+		SessionWrite{Key: clientKey("b"), Session: onlineSession(serverA), Bucket: bucket}, SessionWrite{Key: clientKey("c"), Session: gone})
+	progressCalls, offline := 0, []record.SessionKey{}
+	if err := s.ForEachTombstone(s.ctx, func() { progressCalls++ }, func(t Tombstone) error {
 		offline = append(offline, t.Key)
 		return nil
 	}); err != nil {
 		t.Fatal(err)
 	}
-	if heard != 3 || len(offline) != 1 || offline[0] != client("c") {
-		t.Errorf("counted %d sessions with %v offline, want 3 with c offline", heard, offline)
+	if progressCalls != 3 || len(offline) != 1 || offline[0] != clientKey("c") {
+		t.Errorf("counted %d sessions with %v offline, want 3 with c offline", progressCalls, offline)
 	}
 }

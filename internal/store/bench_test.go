@@ -12,15 +12,15 @@ func TestTenThousandSessionsAreWrittenAndFound(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, storetest.StartEndpoints(t))
 	const n = 10_000
-	begun := time.Now()
-	for i := 0; i < n; i += BucketSize {
-		bucket := s.bucket(t, serverA, serverA+".1")
+	startedAt := time.Now()
+	for i := 0; i < n; i += MaxSessionsPerBucket {
+		bucket := s.mustCreateBucket(t, serverA, serverA+".1")
 		var writes []SessionWrite
-		for j := i; j < min(n, i+BucketSize); j++ {
-			writes = append(writes, SessionWrite{Key: numbered(j), Session: session(serverA), Bucket: bucket})
+		for j := i; j < min(n, i+MaxSessionsPerBucket); j++ {
+			writes = append(writes, SessionWrite{Key: numberedClientKey(j), Session: onlineSession(serverA), Bucket: bucket})
 		}
 		for len(writes) > 0 {
-			batch := writes[:min(MaxBatch, len(writes))]
+			batch := writes[:min(MaxBatchSize, len(writes))]
 			results, err := s.WriteSessions(s.ctx, batch)
 			if errors.Is(err, ErrUnknownOutcome) {
 				continue // the machine is busy, and the next attempt finds the write
@@ -30,14 +30,14 @@ func TestTenThousandSessionsAreWrittenAndFound(t *testing.T) {
 			}
 			writes = writes[len(batch):]
 			for _, r := range results {
-				if !r.Won && !r.Ours(serverA+".1") {
+				if !r.Written && !r.IsOwnedBy(serverA+".1") {
 					t.Fatalf("lost: %+v", r)
 				}
 			}
 		}
 	}
-	t.Logf("wrote %d sessions in %v", n, time.Since(begun))
-	begun = time.Now()
+	t.Logf("wrote %d sessions in %v", n, time.Since(startedAt))
+	startedAt = time.Now()
 	found := 0
 	for k, err := range s.SessionsOf(s.ctx, serverA, serverA+".1") {
 		if err != nil {
@@ -51,22 +51,22 @@ func TestTenThousandSessionsAreWrittenAndFound(t *testing.T) {
 	if found != n {
 		t.Errorf("found %d sessions, want %d", found, n)
 	}
-	t.Logf("found them in %v", time.Since(begun))
+	t.Logf("found them in %v", time.Since(startedAt))
 }
 
 // BenchmarkWriteSessions measures takeovers of sessions in full batches. Each operation is one session.
 func BenchmarkWriteSessions(b *testing.B) {
 	s := openStore(b, storetest.StartEndpoints(b))
-	bucket := s.bucket(b, serverA, serverA+".1")
-	revisions := make([]int64, MaxBatch)
-	writes := make([]SessionWrite, MaxBatch)
+	bucket := s.mustCreateBucket(b, serverA, serverA+".1")
+	revisions := make([]int64, MaxBatchSize)
+	writes := make([]SessionWrite, MaxBatchSize)
 	b.ResetTimer()
-	for done := 0; done < b.N; done += MaxBatch {
+	for done := 0; done < b.N; done += MaxBatchSize {
 		for i := range writes {
-			writes[i] = SessionWrite{Key: numbered(i), Session: session(serverA), Bucket: bucket, Revision: revisions[i]}
+			writes[i] = SessionWrite{Key: numberedClientKey(i), Session: onlineSession(serverA), Bucket: bucket, Revision: revisions[i]}
 		}
-		for i, r := range s.write(b, writes...) {
-			if !r.Won {
+		for i, r := range s.mustWrite(b, writes...) {
+			if !r.Written {
 				b.Fatalf("lost: %+v", r)
 			}
 			revisions[i] = r.Revision

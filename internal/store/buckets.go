@@ -18,18 +18,18 @@ import (
 )
 
 const (
-	// BucketSize is how many sessions a bucket can hold. etcd removes all records of a lease in
+	// MaxSessionsPerBucket is how many sessions a bucket can hold. etcd removes all records of a lease in
 	// one step and handles no other request during it.
-	BucketSize = 4096
-	// renewBucketsEvery gives at least three attempts within the TTL.
-	renewBucketsEvery = record.SessionLeaseTTL / 4
+	MaxSessionsPerBucket = 4096
+	// bucketRenewInterval allows at least three renewal attempts within a bucket's TTL.
+	bucketRenewInterval = record.SessionLeaseTTL / 4
 )
 
-// BucketID names a bucket. It is also the ID of its lease.
+// BucketID identifies a bucket. It is also the ID of the bucket's etcd lease.
 type BucketID int64
 
-// Bucket is a lease that up to BucketSize sessions of one incarnation share. The store finds
-// the sessions of a lost server by its buckets. The caller counts the sessions in a bucket.
+// Bucket is an etcd lease that up to MaxSessionsPerBucket sessions of one server incarnation share. The store
+// uses the buckets to find the sessions of a lost server. The caller must count the sessions in a bucket.
 type Bucket struct {
 	ID          BucketID
 	Server      string // "namespace/pod"
@@ -43,7 +43,7 @@ type bucketRecord struct {
 
 // NewBucket creates a bucket. The store renews it until the store is closed.
 func (s *Store) NewBucket(ctx context.Context, server, incarnation string) (Bucket, error) {
-	if err := validServer(server); err != nil {
+	if err := validateServerName(server); err != nil {
 		return Bucket{}, fmt.Errorf("store: %w", err)
 	}
 	value, err := json.Marshal(bucketRecord{Incarnation: incarnation})
@@ -51,14 +51,14 @@ func (s *Store) NewBucket(ctx context.Context, server, incarnation string) (Buck
 		return Bucket{}, fmt.Errorf("store: encode bucket: %w", err)
 	}
 	var lease clientv3.LeaseID
-	if err := s.retry(ctx, opLease, func(ctx context.Context) (err error) {
-		lease, _, err = s.grant(ctx, record.SessionLeaseTTL)
+	if err := s.retryRequest(ctx, opLease, func(ctx context.Context) (err error) {
+		lease, _, err = s.grantLease(ctx, record.SessionLeaseTTL)
 		return err
 	}); err != nil {
 		return Bucket{}, err
 	}
 	id := BucketID(lease)
-	if err := s.retry(ctx, opLease, func(ctx context.Context) error {
+	if err := s.retryRequest(ctx, opLease, func(ctx context.Context) error {
 		_, err := s.client.Put(ctx, bucketPath(server, id), string(value), clientv3.WithLease(lease))
 		return err
 	}); err != nil {
@@ -73,18 +73,18 @@ func (s *Store) NewBucket(ctx context.Context, server, incarnation string) (Buck
 // sessions may begin and end while SessionsOf reads them.
 func (s *Store) SessionsOf(ctx context.Context, server, incarnation string) iter.Seq2[KeyedSession, error] {
 	return func(yield func(KeyedSession, error) bool) {
-		ids, err := s.bucketsOf(ctx, server, incarnation)
+		ids, err := s.listBuckets(ctx, server, incarnation)
 		if err != nil {
 			yield(KeyedSession{}, err)
 			return
 		}
 		for _, id := range ids {
-			keys, err := s.keysOf(ctx, id)
+			keys, err := s.listBucketKeys(ctx, id)
 			if err != nil {
 				yield(KeyedSession{}, err)
 				return
 			}
-			for batch := range slices.Chunk(keys, MaxBatch) {
+			for batch := range slices.Chunk(keys, MaxBatchSize) {
 				found, err := s.ReadSessions(ctx, batch)
 				if err != nil {
 					yield(KeyedSession{}, err)
@@ -92,7 +92,7 @@ func (s *Store) SessionsOf(ctx context.Context, server, incarnation string) iter
 				}
 				for i, f := range found {
 					if f.Current == nil || f.Current.Offline || f.Current.Server != server ||
-						incarnation != "" && !f.Ours(incarnation) {
+						incarnation != "" && !f.IsOwnedBy(incarnation) {
 						continue
 					}
 					if !yield(KeyedSession{Key: batch[i], Session: f.Current, Revision: f.Revision}, nil) {
@@ -104,23 +104,23 @@ func (s *Store) SessionsOf(ctx context.Context, server, incarnation string) iter
 	}
 }
 
-func (s *Store) bucketsOf(ctx context.Context, server, incarnation string) ([]BucketID, error) {
-	if err := validServer(server); err != nil {
+func (s *Store) listBuckets(ctx context.Context, server, incarnation string) ([]BucketID, error) {
+	if err := validateServerName(server); err != nil {
 		return nil, fmt.Errorf("store: %w", err)
 	}
-	prefix := bucketsPath(server)
-	got, err := s.get(ctx, opList, prefix, clientv3.WithPrefix())
+	prefix := serverBucketsPrefix(server)
+	got, err := s.getWithRetry(ctx, opList, prefix, clientv3.WithPrefix())
 	if err != nil {
 		return nil, err
 	}
 	var ids []BucketID
 	for _, kv := range got.Kvs {
-		id, ok := parseBucket(strings.TrimPrefix(string(kv.Key), prefix))
+		id, ok := parseBucketID(strings.TrimPrefix(string(kv.Key), prefix))
 		if !ok {
-			s.unreadable(kindBucket, kv, errors.New("not a bucket's key"))
+			s.logUnreadableRecord(kindBucket, kv, errors.New("not a bucket's key"))
 			continue
 		}
-		rec, ok := decode[bucketRecord](s, kindBucket, kv)
+		rec, ok := decodeRecord[bucketRecord](s, kindBucket, kv)
 		if ok && (incarnation == "" || rec.Incarnation == incarnation) {
 			ids = append(ids, id)
 		}
@@ -128,94 +128,94 @@ func (s *Store) bucketsOf(ctx context.Context, server, incarnation string) ([]Bu
 	return ids, nil
 }
 
-// keysOf lists the sessions in a bucket.
-func (s *Store) keysOf(ctx context.Context, id BucketID) ([]record.SessionKey, error) {
-	got, err := s.timeToLive(ctx, opList, clientv3.LeaseID(id), clientv3.WithAttachedKeys())
+// listBucketKeys returns the keys of the sessions in a bucket.
+func (s *Store) listBucketKeys(ctx context.Context, id BucketID) ([]record.SessionKey, error) {
+	got, err := s.leaseTimeToLive(ctx, opList, clientv3.LeaseID(id), clientv3.WithAttachedKeys())
 	if err != nil {
 		return nil, err
 	}
 	var keys []record.SessionKey
 	for _, k := range got.Keys {
-		rest, ok := strings.CutPrefix(string(k), sessionsRoot)
+		rest, ok := strings.CutPrefix(string(k), sessionsPrefix)
 		if !ok {
 			continue // the bucket's own record
 		}
-		if key, ok := parseSession(rest); ok {
+		if key, ok := parseSessionKey(rest); ok {
 			keys = append(keys, key)
 		}
 	}
 	return keys, nil
 }
 
-// Lives returns all incarnations that have buckets, and so may have sessions.
-func (s *Store) Lives(ctx context.Context) (map[record.ServerInstance]bool, error) {
-	got, err := s.get(ctx, opList, bucketsRoot, clientv3.WithPrefix())
+// ListServerInstances returns all server instances that have buckets, and so may have sessions.
+func (s *Store) ListServerInstances(ctx context.Context) (map[record.ServerInstance]bool, error) {
+	got, err := s.getWithRetry(ctx, opList, bucketsPrefix, clientv3.WithPrefix())
 	if err != nil {
 		return nil, err
 	}
-	lives := map[record.ServerInstance]bool{}
+	instances := map[record.ServerInstance]bool{}
 	for _, kv := range got.Kvs {
-		path := strings.TrimPrefix(string(kv.Key), bucketsRoot)
-		server, ok := parseServer(path[:max(0, strings.LastIndexByte(path, '/'))])
+		path := strings.TrimPrefix(string(kv.Key), bucketsPrefix)
+		server, ok := parseServerKey(path[:max(0, strings.LastIndexByte(path, '/'))])
 		if !ok {
-			s.unreadable(kindBucket, kv, errors.New("not a bucket's key"))
+			s.logUnreadableRecord(kindBucket, kv, errors.New("not a bucket's key"))
 			continue
 		}
-		if rec, ok := decode[bucketRecord](s, kindBucket, kv); ok {
-			lives[record.ServerInstance{server, rec.Incarnation}] = true
+		if rec, ok := decodeRecord[bucketRecord](s, kindBucket, kv); ok {
+			instances[record.ServerInstance{server, rec.Incarnation}] = true
 		}
 	}
-	return lives, nil
+	return instances, nil
 }
 
-// buckets holds the buckets that this Store renews.
-type buckets struct {
-	mu   sync.Mutex
-	live map[BucketID]bool
+// bucketSet holds the buckets whose leases this Store renews.
+type bucketSet struct {
+	mu     sync.Mutex
+	active map[BucketID]bool
 }
 
-func (b *buckets) add(id BucketID) {
+func (b *bucketSet) add(id BucketID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.live == nil {
-		b.live = make(map[BucketID]bool)
+	if b.active == nil {
+		b.active = make(map[BucketID]bool)
 	}
-	b.live[id] = true
+	b.active[id] = true
 }
 
 // remove forgets a bucket, and reports whether this Store renewed it.
-func (b *buckets) remove(id BucketID) bool {
+func (b *bucketSet) remove(id BucketID) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	was := b.live[id]
-	delete(b.live, id)
-	return was
+	wasActive := b.active[id]
+	delete(b.active, id)
+	return wasActive
 }
 
-func (b *buckets) ids() []BucketID {
+func (b *bucketSet) ids() []BucketID {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return slices.Sorted(maps.Keys(b.live))
+	return slices.Sorted(maps.Keys(b.active))
 }
 
-func (s *Store) renewBucketsForever() {
-	for timing.Sleep(s.ctx, timing.Jitter(renewBucketsEvery, 0.1)) == nil {
+func (s *Store) runBucketRenewal() {
+	for timing.Sleep(s.ctx, timing.Jitter(bucketRenewInterval, 0.1)) == nil {
 		if err := s.renewBuckets(s.ctx); err != nil && s.ctx.Err() == nil {
 			s.log.Warn("Could not renew buckets of sessions", "error", err)
 		}
 	}
 }
 
-// renewBuckets renews every bucket once, and forgets those that have ended.
+// renewBuckets renews every bucket once, and forgets the buckets that have expired.
 func (s *Store) renewBuckets(ctx context.Context) error {
 	for _, id := range s.buckets.ids() {
-		err := s.retry(ctx, opRenew, func(ctx context.Context) error {
-			_, err := s.renew(ctx, clientv3.LeaseID(id))
+		err := s.retryRequest(ctx, opRenewLease, func(ctx context.Context) error {
+			_, err := s.renewLease(ctx, clientv3.LeaseID(id))
 			return err
 		})
 		switch {
-		case errors.Is(err, ErrLost):
-			s.bucketGone(id)
+		case errors.Is(err, ErrLeaseLost):
+			s.forgetExpiredBucket(id)
 		case err != nil:
 			return err
 		}
@@ -223,30 +223,29 @@ func (s *Store) renewBuckets(ctx context.Context) error {
 	return nil
 }
 
-func (s *Store) bucketGone(id BucketID) {
+func (s *Store) forgetExpiredBucket(id BucketID) {
 	if s.buckets.remove(id) {
-		s.metrics.leases.WithLabelValues(kindBucket).Inc()
+		s.metrics.leasesLost.WithLabelValues(kindBucket).Inc()
 		s.log.Warn("A bucket of sessions has ended", "bucket", int64(id))
 	}
 }
 
-// endedAmong asks etcd which of these leases have ended. The value in the map is true for leases
-// of tombstones. gone has the buckets that have ended. If a lease of tombstones has ended,
-// retentions is true, and the next tombstone gets a new lease.
-func (s *Store) endedAmong(ctx context.Context, leases map[clientv3.LeaseID]bool) (gone []BucketID, retentions bool, _ error) {
-	for id, tombstones := range leases {
-		got, err := s.timeToLive(ctx, opLease, id)
+// findExpiredLeases asks etcd which of the leases have expired, and stops using them, so that the next
+// tombstone gets a new lease. The value in the map is true for a tombstone lease and false for a bucket.
+func (s *Store) findExpiredLeases(ctx context.Context, leases map[clientv3.LeaseID]bool) (expiredBuckets []BucketID, tombstoneLeaseExpired bool, _ error) {
+	for id, isTombstoneLease := range leases {
+		got, err := s.leaseTimeToLive(ctx, opLease, id)
 		switch {
 		case err != nil:
 			return nil, false, err
 		case got.TTL > 0:
-		case tombstones:
-			s.retentions.drop(id)
-			retentions = true
+		case isTombstoneLease:
+			s.tombstoneLeases.forget(id)
+			tombstoneLeaseExpired = true
 		default:
-			gone = append(gone, BucketID(id))
-			s.bucketGone(BucketID(id))
+			expiredBuckets = append(expiredBuckets, BucketID(id))
+			s.forgetExpiredBucket(BucketID(id))
 		}
 	}
-	return gone, retentions, nil
+	return expiredBuckets, tombstoneLeaseExpired, nil
 }

@@ -11,14 +11,14 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 )
 
-func sessionsOf(t *testing.T, s *opened, server, incarnation string) []string {
+func clientsOnServer(t *testing.T, s *testStore, server, incarnation string) []string {
 	t.Helper()
 	var names []string
 	for k, err := range s.SessionsOf(s.ctx, server, incarnation) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := s.read(t, k.Key); got.Revision != k.Revision {
+		if got := s.mustRead(t, k.Key); got.Revision != k.Revision {
 			t.Errorf("%v was listed at revision %d, but is at %d", k.Key, k.Revision, got.Revision)
 		}
 		names = append(names, k.Key.Client)
@@ -31,32 +31,32 @@ func TestSessionsOfFindsClientsOfLostServer(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
 	lost, other, reader := openStore(t, etcd.Endpoints()), openStore(t, etcd.Endpoints()), openStore(t, etcd.Endpoints())
-	first, second := lost.bucket(t, serverA, serverA+".1"), lost.bucket(t, serverA, serverA+".1")
-	elsewhere := other.bucket(t, serverB, serverB+".1")
-	reborn := other.bucket(t, serverA, serverA+".2")
+	first, second := lost.mustCreateBucket(t, serverA, serverA+".1"), lost.mustCreateBucket(t, serverA, serverA+".1")
+	elsewhere := other.mustCreateBucket(t, serverB, serverB+".1")
+	restarted := other.mustCreateBucket(t, serverA, serverA+".2")
 	put := func(name, server, incarnation string, bucket BucketID) int64 {
 		t.Helper()
-		w := SessionWrite{Key: client(name), Session: session(server), Bucket: bucket}
+		w := SessionWrite{Key: clientKey(name), Session: onlineSession(server), Bucket: bucket}
 		w.Session.Incarnation = incarnation
-		r := lost.write(t, w)
-		expectWins(t, r, true)
+		r := lost.mustWrite(t, w)
+		expectWritten(t, r, true)
 		return r[0].Revision
 	}
 	put("a", serverA, serverA+".1", first)
 	put("b", serverA, serverA+".1", second)
 	moved := put("moved", serverA, serverA+".1", first)
 	left := put("left", serverA, serverA+".1", first)
-	put("reborn", serverA, serverA+".2", reborn)
+	put("reborn", serverA, serverA+".2", restarted)
 	put("elsewhere", serverB, serverB+".1", elsewhere)
-	expectWins(t, other.write(t,
-		SessionWrite{Key: client("moved"), Session: session(serverB), Bucket: elsewhere, Revision: moved},
-		SessionWrite{Key: client("left"), Session: record.Session{Offline: true, Server: serverA, Incarnation: serverA + ".1"}, Revision: left},
+	expectWritten(t, other.mustWrite(t,
+		SessionWrite{Key: clientKey("moved"), Session: onlineSession(serverB), Bucket: elsewhere, Revision: moved},
+		SessionWrite{Key: clientKey("left"), Session: record.Session{Offline: true, Server: serverA, Incarnation: serverA + ".1"}, Revision: left},
 	), true, true)
 	if err := lost.Close(); err != nil {
 		t.Fatal(err)
 	}
 	want := map[record.ServerInstance]bool{{serverA, serverA + ".1"}: true, {serverA, serverA + ".2"}: true, {serverB, serverB + ".1"}: true}
-	if got := must(reader.Lives(reader.ctx))(t); !maps.Equal(got, want) {
+	if got := must(reader.ListServerInstances(reader.ctx))(t); !maps.Equal(got, want) {
 		t.Errorf("got the incarnations %v, want %v", got, want)
 	}
 
@@ -72,7 +72,7 @@ func TestSessionsOfFindsClientsOfLostServer(t *testing.T) {
 		{"a name that is a prefix of another server's finds none of its sessions", "rollcall/server", "", nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if got := sessionsOf(t, reader, c.server, c.incarnation); !slices.Equal(got, c.want) {
+			if got := clientsOnServer(t, reader, c.server, c.incarnation); !slices.Equal(got, c.want) {
 				t.Errorf("found sessions of %v, want %v", got, c.want)
 			}
 		})
@@ -86,7 +86,7 @@ func TestSessionsOfFindsClientsOfLostServer(t *testing.T) {
 	})
 	t.Run("a revoked bucket has no sessions", func(t *testing.T) {
 		must(etcd.Client().Revoke(reader.ctx, clientv3.LeaseID(second)))(t)
-		if got, want := sessionsOf(t, reader, serverA, serverA+".1"), []string{"a"}; !slices.Equal(got, want) {
+		if got, want := clientsOnServer(t, reader, serverA, serverA+".1"), []string{"a"}; !slices.Equal(got, want) {
 			t.Errorf("found sessions of %v, want %v", got, want)
 		}
 	})
@@ -96,7 +96,7 @@ func TestRevokedBucketIsNotRenewed(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
 	s := openStore(t, etcd.Endpoints())
-	kept, dead := s.bucket(t, serverA, "1"), s.bucket(t, serverA, "1")
+	kept, dead := s.mustCreateBucket(t, serverA, "1"), s.mustCreateBucket(t, serverA, "1")
 	must(etcd.Client().Revoke(s.ctx, clientv3.LeaseID(dead)))(t)
 	for range 2 {
 		if err := s.renewBuckets(s.ctx); err != nil || !slices.Equal(s.buckets.ids(), []BucketID{kept}) {

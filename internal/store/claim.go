@@ -7,20 +7,20 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// OwnedError means that etcd belongs to another installation.
-type OwnedError struct{ Owner, Claimant string }
+// AlreadyClaimedError means that etcd belongs to another installation.
+type AlreadyClaimedError struct{ Owner, Claimant string }
 
-func (e *OwnedError) Error() string {
+func (e *AlreadyClaimedError) Error() string {
 	return fmt.Sprintf("this etcd belongs to the Rollcall installation in namespace %s. Give the one in namespace %s its own etcd. "+
-		"If the other installation no longer exists, delete its keys: etcdctl del --prefix %s", e.Owner, e.Claimant, root)
+		"If the other installation no longer exists, delete its keys: etcdctl del --prefix %s", e.Owner, e.Claimant, rootPrefix)
 }
 
-// Claim reserves etcd for one installation (its namespace), forever. It returns an *OwnedError if
-// another installation has claimed it. Call it before the first write, because two installations
-// would use each other's servers, leaders and directives.
-func (s *Store) Claim(ctx context.Context, installation string) error {
+// ClaimForInstallation permanently reserves etcd for one installation, named by its namespace. It returns an
+// *AlreadyClaimedError if another installation has claimed etcd. Call it before the first write, because two
+// installations would use each other's servers, leaders and directives.
+func (s *Store) ClaimForInstallation(ctx context.Context, installation string) error {
 	var owner string
-	err := s.retry(ctx, opClaim, func(ctx context.Context) error {
+	err := s.retryRequest(ctx, opClaim, func(ctx context.Context) error {
 		got, err := s.client.Txn(ctx).
 			If(clientv3.Compare(clientv3.CreateRevision(installationKey), "=", 0)).
 			Then(clientv3.OpPut(installationKey, installation)).
@@ -39,7 +39,7 @@ func (s *Store) Claim(ctx context.Context, installation string) error {
 		return fmt.Errorf("store: claim etcd for the installation: %w", err)
 	}
 	if owner != installation {
-		return &OwnedError{Owner: owner, Claimant: installation}
+		return &AlreadyClaimedError{Owner: owner, Claimant: installation}
 	}
 	return nil
 }

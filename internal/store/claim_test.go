@@ -13,16 +13,16 @@ func TestEtcdBelongsToOneInstallation(t *testing.T) {
 	endpoints := storetest.Start(t).Endpoints()
 	first, second := openStore(t, endpoints), openStore(t, endpoints)
 	for range 2 { // every start claims it again
-		if err := first.Claim(first.ctx, "rollcall-a"); err != nil {
+		if err := first.ClaimForInstallation(first.ctx, "rollcall-a"); err != nil {
 			t.Fatal(err)
 		}
 	}
-	err := second.Claim(second.ctx, "rollcall-b")
-	var owned *OwnedError
+	err := second.ClaimForInstallation(second.ctx, "rollcall-b")
+	var owned *AlreadyClaimedError
 	if !errors.As(err, &owned) || owned.Owner != "rollcall-a" || !strings.Contains(err.Error(), "Give the one in namespace rollcall-b its own etcd") {
 		t.Fatalf("a second installation got %v, want an OwnedError that names the first", err)
 	}
-	if err := second.Claim(second.ctx, "rollcall-a"); err != nil {
+	if err := second.ClaimForInstallation(second.ctx, "rollcall-a"); err != nil {
 		t.Errorf("another component of the first installation got %v", err)
 	}
 }

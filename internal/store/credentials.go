@@ -8,21 +8,21 @@ import (
 	"google.golang.org/grpc/credentials"
 )
 
-// renewed gets the current TLS settings at each handshake, so a renewed certificate needs no
+// reloadingCredentials gets the current TLS settings at each handshake, so a renewed certificate needs no
 // restart.
-type renewed struct {
+type reloadingCredentials struct {
 	credentials.TransportCredentials
-	config func() *tls.Config
+	tlsConfig func() *tls.Config
 }
 
-func newRenewed(config func() *tls.Config) renewed {
-	return renewed{credentials.NewTLS(config()), config}
+func newReloadingCredentials(config func() *tls.Config) reloadingCredentials {
+	return reloadingCredentials{credentials.NewTLS(config()), config}
 }
 
-// ClientHandshake uses the current settings.
-func (r renewed) ClientHandshake(ctx context.Context, authority string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	return credentials.NewTLS(r.config()).ClientHandshake(ctx, authority, conn)
+// ClientHandshake performs the handshake with the current TLS settings.
+func (r reloadingCredentials) ClientHandshake(ctx context.Context, authority string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	return credentials.NewTLS(r.tlsConfig()).ClientHandshake(ctx, authority, conn)
 }
 
 // Clone returns r, because it has no state.
-func (r renewed) Clone() credentials.TransportCredentials { return r }
+func (r reloadingCredentials) Clone() credentials.TransportCredentials { return r }

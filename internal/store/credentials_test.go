@@ -21,21 +21,21 @@ func TestNewCAOfEtcdIsTrustedWithoutRestart(t *testing.T) {
 	}
 	before, after := authority("before"), authority("after")
 	trusted := before
-	creds := newRenewed(func() *tls.Config { return files(t, certificate.Config{CA: trusted}).Client("") }).Clone()
+	creds := newReloadingCredentials(func() *tls.Config { return loadCertificates(t, certificate.Config{CA: trusted}).Client("") }).Clone()
 
 	pair, err := tls.LoadX509KeyPair(after+".crt", after+".key")
 	if err != nil {
 		t.Fatal(err)
 	}
 	etcd := &tls.Config{Certificates: []tls.Certificate{pair}, NextProtos: []string{"h2"}}
-	at, err := tls.Listen("tcp", "127.0.0.1:0", etcd)
+	listener, err := tls.Listen("tcp", "127.0.0.1:0", etcd)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer at.Close()
+	defer listener.Close()
 	go func() {
 		for {
-			c, err := at.Accept()
+			c, err := listener.Accept()
 			if err != nil {
 				return
 			}
@@ -43,8 +43,8 @@ func TestNewCAOfEtcdIsTrustedWithoutRestart(t *testing.T) {
 			_ = c.Close()
 		}
 	}()
-	shake := func() error {
-		conn, err := net.Dial("tcp", at.Addr().String())
+	handshake := func() error {
+		conn, err := net.Dial("tcp", listener.Addr().String())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -52,16 +52,16 @@ func TestNewCAOfEtcdIsTrustedWithoutRestart(t *testing.T) {
 		_, _, err = creds.ClientHandshake(t.Context(), "localhost:2379", conn)
 		return err
 	}
-	if err := shake(); err == nil {
+	if err := handshake(); err == nil {
 		t.Error("accepted a certificate of an authority that isn't trusted")
 	}
 	trusted = after
-	if err := shake(); err != nil {
+	if err := handshake(); err != nil {
 		t.Errorf("after the trusted authority was replaced: %v", err)
 	}
 }
 
-func files(t *testing.T, cfg certificate.Config) *certificate.Files {
+func loadCertificates(t *testing.T, cfg certificate.Config) *certificate.Files {
 	t.Helper()
 	f, err := certificate.New(cfg)
 	if err != nil {

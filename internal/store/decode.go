@@ -7,41 +7,41 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// readSession reads a record that appendSession has written. It returns false for a record that
-// encoding/json must read, for example because it contains escapes or attributes. Otherwise the
-// result is the same, in a fraction of the time. Each server reads the records of all servers.
+// decodeSessionFast decodes a record that appendSessionJSON has written. It returns false for a record that
+// needs encoding/json, for example because the record contains escapes or attributes. Otherwise the result is
+// the same, in a fraction of the time. Speed matters because each server reads the records of all servers.
 //
-// Texts that are equal to those in s aren't copied again.
-func readSession(b []byte, s *record.Session) bool {
-	f := fields{rest: b}
-	server := f.text(`{"server":"`, s.Server)
+// Strings that equal those already in s are reused instead of allocated.
+func decodeSessionFast(b []byte, s *record.Session) bool {
+	f := jsonFieldReader{rest: b}
+	server := f.readString(`{"server":"`, s.Server)
 	if len(f.rest) == len(b) {
 		return false
 	}
-	read := record.Session{
-		Server: server, Incarnation: f.text(`,"incarnation":"`, s.Incarnation), Principal: f.text(`,"principal":"`, s.Principal),
-		Offline: f.has(`,"offline":true`),
-		Since:   f.number(`,"since":`), LastSeen: f.number(`,"lastSeen":`), Interval: f.number(`,"interval":`),
+	decoded := record.Session{
+		Server: server, Incarnation: f.readString(`,"incarnation":"`, s.Incarnation), Principal: f.readString(`,"principal":"`, s.Principal),
+		Offline: f.consumeLiteral(`,"offline":true`),
+		Since:   f.readInt(`,"since":`), LastSeen: f.readInt(`,"lastSeen":`), Interval: f.readInt(`,"interval":`),
 	}
 	if string(f.rest) != "}" {
 		return false
 	}
-	*s = read
+	*s = decoded
 	return true
 }
 
-// fields are the fields of a JSON object that aren't read yet. A field that is missing has the zero
-// value. A field that can't be read stays in rest.
-type fields struct{ rest []byte }
+// jsonFieldReader reads the fields of a JSON object in a fixed order. A missing field yields the zero value.
+// A field that can't be parsed stays in rest.
+type jsonFieldReader struct{ rest []byte }
 
-func (f *fields) has(name string) bool {
+func (f *jsonFieldReader) consumeLiteral(name string) bool {
 	rest, ok := bytes.CutPrefix(f.rest, []byte(name))
 	f.rest = rest
 	return ok
 }
 
-// text returns a field, which is probably equal to like.
-func (f *fields) text(name, like string) string {
+// readString reads a string field. If the value equals hint, it returns hint to avoid an allocation.
+func (f *jsonFieldReader) readString(name, hint string) string {
 	value, ok := bytes.CutPrefix(f.rest, []byte(name))
 	if !ok {
 		return ""
@@ -50,8 +50,8 @@ func (f *fields) text(name, like string) string {
 		switch {
 		case c == '"':
 			f.rest = value[i+1:]
-			if string(value[:i]) == like {
-				return like
+			if string(value[:i]) == hint {
+				return hint
 			}
 			return string(value[:i])
 		case c < ' ' || c > '~' || c == '\\':
@@ -61,7 +61,7 @@ func (f *fields) text(name, like string) string {
 	return ""
 }
 
-func (f *fields) number(name string) int64 {
+func (f *jsonFieldReader) readInt(name string) int64 {
 	value, ok := bytes.CutPrefix(f.rest, []byte(name))
 	if !ok {
 		return 0

@@ -13,10 +13,10 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// PutDirective tells a server what to do. It doesn't write a directive that already exists. It
-// doesn't replace the directive of a Failover with a directive that belongs to no Failover.
+// PutDirective writes a server's directive, unless an equal one exists. A directive that belongs to no
+// Failover never replaces the directive of a Failover.
 func (l *Leadership) PutDirective(ctx context.Context, server string, d record.Directive) error {
-	if err := validServer(server); err != nil {
+	if err := validateServerName(server); err != nil {
 		return fmt.Errorf("store: %w", err)
 	}
 	d.Term = l.term
@@ -24,11 +24,11 @@ func (l *Leadership) PutDirective(ctx context.Context, server string, d record.D
 	if err != nil {
 		return fmt.Errorf("store: encode directive: %w", err)
 	}
-	path := directivesRoot + server
-	return l.change(ctx, opDirect, []string{path}, func(found []*mvccpb.KeyValue) ([]clientv3.Op, error) {
+	path := directivesPrefix + server
+	return l.readModifyWrite(ctx, opWriteDirective, []string{path}, func(found []*mvccpb.KeyValue) ([]clientv3.Op, error) {
 		if found[0] != nil {
-			now, ok := decode[record.Directive](l.s, kindDirective, found[0])
-			if ok && (reflect.DeepEqual(now, d) || d.Failover == "" && now.Failover != "") {
+			current, ok := decodeRecord[record.Directive](l.store, kindDirective, found[0])
+			if ok && (reflect.DeepEqual(current, d) || d.Failover == "" && current.Failover != "") {
 				return nil, nil
 			}
 		}
@@ -36,50 +36,50 @@ func (l *Leadership) PutDirective(ctx context.Context, server string, d record.D
 	})
 }
 
-// DeleteDirective deletes a server's directive if it belongs to this Failover. If that was a
-// drain, the server gets clients back later: see Due.
+// DeleteDirective deletes a server's directive if it belongs to the given Failover. If the directive was a
+// drain, DeleteDirective also records a pending failback, so that the server gets clients back later.
 func (l *Leadership) DeleteDirective(ctx context.Context, server, failover string) error {
-	if err := validServer(server); err != nil {
+	if err := validateServerName(server); err != nil {
 		return fmt.Errorf("store: %w", err)
 	}
-	path := directivesRoot + server
-	return l.change(ctx, opDirect, []string{path}, func(found []*mvccpb.KeyValue) ([]clientv3.Op, error) {
+	path := directivesPrefix + server
+	return l.readModifyWrite(ctx, opWriteDirective, []string{path}, func(found []*mvccpb.KeyValue) ([]clientv3.Op, error) {
 		if found[0] == nil {
 			return nil, nil
 		}
-		now, _ := decode[record.Directive](l.s, kindDirective, found[0])
-		if now.Failover != failover {
+		current, _ := decodeRecord[record.Directive](l.store, kindDirective, found[0])
+		if current.Failover != failover {
 			return nil, nil
 		}
 		ops := []clientv3.Op{clientv3.OpDelete(path)}
-		if now.Drain {
-			due, err := json.Marshal(record.PendingFailback{Failover: failover, RecoveredAt: l.s.clock()})
+		if current.Drain {
+			failback, err := json.Marshal(record.PendingFailback{Failover: failover, RecoveredAt: l.store.clock()})
 			if err != nil {
 				return nil, fmt.Errorf("store: encode due: %w", err)
 			}
-			ops = append(ops, clientv3.OpPut(dueRoot+server, string(due)))
+			ops = append(ops, clientv3.OpPut(pendingFailbacksPrefix+server, string(failback)))
 		}
 		return ops, nil
 	})
 }
 
-// Directive returns the current directive of a server, confirmed by etcd's quorum, and whether
+// GetDirective returns the current directive of a server, confirmed by etcd's quorum, and whether
 // there is one. It tries until etcd answers or ctx ends.
-func (s *Store) Directive(ctx context.Context, server string) (record.Directive, bool, error) {
-	got, err := s.get(ctx, opRead, directivesRoot+server)
+func (s *Store) GetDirective(ctx context.Context, server string) (record.Directive, bool, error) {
+	got, err := s.getWithRetry(ctx, opRead, directivesPrefix+server)
 	if err != nil || len(got.Kvs) == 0 {
 		return record.Directive{}, false, err
 	}
-	d, ok := decode[record.Directive](s, kindDirective, got.Kvs[0])
+	d, ok := decodeRecord[record.Directive](s, kindDirective, got.Kvs[0])
 	return d, ok, nil
 }
 
-// MarkOffline is WriteSessions for the leader. If the term has ended, it writes nothing and
+// MarkOffline is WriteSessions, fenced by the leader's term. If the term has ended, it writes nothing and
 // returns ErrNotLeader.
 func (l *Leadership) MarkOffline(ctx context.Context, writes []SessionWrite) ([]SessionResult, error) {
-	results, err := l.s.writeSessions(ctx, opOffline, writes, l.inTerm())
+	results, err := l.store.writeSessions(ctx, opMarkOffline, writes, l.termGuard())
 	if errors.Is(err, ErrNotLeader) {
-		l.lease.finish()
+		l.lease.markLost()
 	}
 	return results, err
 }

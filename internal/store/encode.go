@@ -7,13 +7,13 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// appendSession appends what json.Marshal returns for a session. It takes a fraction of the time,
+// appendSessionJSON appends what json.Marshal returns for a session. It takes a fraction of the time,
 // because it doesn't use reflection.
-func appendSession(b []byte, s *record.Session) []byte {
-	b = appendText(append(b, `{"server":`...), s.Server)
-	b = appendText(append(b, `,"incarnation":`...), s.Incarnation)
+func appendSessionJSON(b []byte, s *record.Session) []byte {
+	b = appendJSONString(append(b, `{"server":`...), s.Server)
+	b = appendJSONString(append(b, `,"incarnation":`...), s.Incarnation)
 	if s.Principal != "" {
-		b = appendText(append(b, `,"principal":`...), s.Principal)
+		b = appendJSONString(append(b, `,"principal":`...), s.Principal)
 	}
 	if s.Offline {
 		b = append(b, `,"offline":true`...)
@@ -32,8 +32,7 @@ func appendSession(b []byte, s *record.Session) []byte {
 	return append(b, '}')
 }
 
-// appendText appends a JSON string.
-func appendText(b []byte, s string) []byte {
+func appendJSONString(b []byte, s string) []byte {
 	for i := range len(s) {
 		if c := s[i]; c < ' ' || c > '~' || c == '"' || c == '\\' || c == '<' || c == '>' || c == '&' {
 			return appendJSON(b, s) // it may need escapes
@@ -43,6 +42,6 @@ func appendText(b []byte, s string) []byte {
 }
 
 func appendJSON(b []byte, v any) []byte {
-	text, _ := json.Marshal(v) // never fails for texts, bytes and maps of texts
+	text, _ := json.Marshal(v) // never fails for strings, byte slices and maps of strings
 	return append(b, text...)
 }

@@ -27,13 +27,13 @@ func FuzzAppendSession(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := appendSession([]byte("before"), &s); string(got) != "before"+string(want) {
+		if got := appendSessionJSON([]byte("before"), &s); string(got) != "before"+string(want) {
 			t.Errorf("got  %s\nwant before%s", got, want)
 		}
 	})
 }
 
-// FuzzReadSession compares the sessions that readSession reads with those of encoding/json.
+// FuzzReadSession compares the sessions that decodeSessionFast reads with those of encoding/json.
 func FuzzReadSession(f *testing.F) {
 	for _, record := range []string{
 		`{"server":"im/server-0","incarnation":"pid-1.2","principal":"alice","offline":true,"since":1700000000000,"lastSeen":5,"interval":60000}`,
@@ -44,7 +44,7 @@ func FuzzReadSession(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, encoded []byte) {
 		var got, want record.Session
-		if !readSession(encoded, &got) {
+		if !decodeSessionFast(encoded, &got) {
 			return
 		}
 		if err := json.Unmarshal(encoded, &want); err != nil || !reflect.DeepEqual(got, want) {
@@ -59,7 +59,7 @@ func TestUsualSessionIsReadWithoutReflection(t *testing.T) {
 		{Server: "im/server-0", Incarnation: "pid-1.2", Offline: true, Since: 1_700_000_000_000, LastSeen: 1_699_999_999_000, Interval: 60_000},
 	} {
 		var got record.Session
-		if !readSession(appendSession(nil, &want), &got) || !reflect.DeepEqual(got, want) {
+		if !decodeSessionFast(appendSessionJSON(nil, &want), &got) || !reflect.DeepEqual(got, want) {
 			t.Errorf("got %+v, want %+v", got, want)
 		}
 	}

@@ -18,16 +18,16 @@ type KeyedSession struct {
 	Revision int64           // of the change
 }
 
-// SessionEvents are changes of sessions, in their order.
+// SessionEvents is a batch of session changes, in the order in which they happened.
 type SessionEvents struct {
 	// Revision is the revision up to which all changes have been sent. Changes may be empty.
 	Revision int64
 	Changes  []KeyedSession
-	// Gap means that changes up to Revision may be missing.
-	Gap bool
-	// History is the value of Rewinds for these revisions. If it has changed, Gap is set, and
-	// revisions from before can't be compared with later ones.
-	History uint32
+	// HasGap reports that changes up to Revision may be missing.
+	HasGap bool
+	// HistoryID is the value of Store.Rewinds for these revisions. If it has changed, HasGap is set, and
+	// earlier revisions can't be compared with later ones.
+	HistoryID uint32
 }
 
 // WatchSessions sends the changes of all sessions, beginning with the revision in from. If from
@@ -46,42 +46,42 @@ func (s *Store) WatchSessions(ctx context.Context, from int64) (<-chan SessionEv
 		}
 		from = now + 1
 	}
-	box := newMailbox(&sessionEvents{})
-	f := s.sessionFollower(sessionsRoot, box.put)
-	f.from = from
-	f.changes(from-1, nil)
-	return deliver(ctx, s, box, f), nil
+	queue := newMergingQueue(&sessionEventMerger{})
+	f := s.newSessionWatcher(sessionsPrefix, queue.put)
+	f.startRevision = from
+	f.onEvents(from-1, nil)
+	return startWatcher(ctx, s, queue, f), nil
 }
 
-// FollowPresence calls f with every change of one Presence's sessions, until ctx or the store
-// ends. The first call has Gap set. f must not block.
+// FollowPresence calls f with every change of one Presence's sessions, until ctx or the store ends. The first
+// call has HasGap set. f must not block.
 func (s *Store) FollowPresence(ctx context.Context, namespace, presence string, f func(SessionEvents)) {
-	ctx, cancel := s.bound(ctx)
+	ctx, cancel := s.withStoreContext(ctx)
 	defer cancel()
-	s.follow(ctx, s.sessionFollower(presenceRoot(namespace, presence), f))
+	s.runWatcher(ctx, s.newSessionWatcher(presencePrefix(namespace, presence), f))
 }
 
-func (s *Store) sessionFollower(root string, send func(SessionEvents)) follower {
-	history := s.Rewinds()
+func (s *Store) newSessionWatcher(prefix string, send func(SessionEvents)) prefixWatcher {
+	historyID := s.Rewinds()
 	var last record.Session
-	return follower{
-		kind: kindSession,
-		root: root,
-		begin: func(ctx context.Context) (int64, error) {
-			history = s.Rewinds()
+	return prefixWatcher{
+		kind:   kindSession,
+		prefix: prefix,
+		resync: func(ctx context.Context) (int64, error) {
+			historyID = s.Rewinds()
 			now, err := s.Sync(ctx)
 			if err == nil {
-				send(SessionEvents{Revision: now, Gap: true, History: history})
+				send(SessionEvents{Revision: now, HasGap: true, HistoryID: historyID})
 			}
 			return now, err
 		},
-		changes: func(rev int64, events []*clientv3.Event) {
-			e := SessionEvents{Revision: rev, History: history}
+		onEvents: func(rev int64, events []*clientv3.Event) {
+			e := SessionEvents{Revision: rev, HistoryID: historyID}
 			if len(events) > 0 {
 				e.Changes = make([]KeyedSession, 0, len(events))
 			}
 			for _, ev := range events {
-				if c, ok := s.sessionChange(ev, &last); ok {
+				if c, ok := s.decodeSessionEvent(ev, &last); ok {
 					e.Changes = append(e.Changes, c)
 				}
 			}
@@ -90,87 +90,88 @@ func (s *Store) sessionFollower(root string, send func(SessionEvents)) follower 
 	}
 }
 
-// sessionChange returns the change that an event describes. last is the session of the previous event.
-// Most sessions have the same server and principal, so both sessions share these texts in memory.
-func (s *Store) sessionChange(e *clientv3.Event, last *record.Session) (KeyedSession, bool) {
-	key, ok := parseSession(strings.TrimPrefix(string(e.Kv.Key), sessionsRoot))
+// decodeSessionEvent returns the session change that an etcd event describes. last is the session of the
+// previous event. Most sessions have the same server and principal, so the new session shares those strings
+// with last.
+func (s *Store) decodeSessionEvent(e *clientv3.Event, last *record.Session) (KeyedSession, bool) {
+	key, ok := parseSessionKey(strings.TrimPrefix(string(e.Kv.Key), sessionsPrefix))
 	if !ok {
-		s.unreadable(kindSession, e.Kv, errors.New("not the key of a session"))
+		s.logUnreadableRecord(kindSession, e.Kv, errors.New("not the key of a session"))
 		return KeyedSession{}, false
 	}
 	c := KeyedSession{Key: key, Revision: e.Kv.ModRevision}
 	if e.Type != mvccpb.Event_DELETE {
 		c.Session = &record.Session{Server: last.Server, Incarnation: last.Incarnation, Principal: last.Principal}
-		if !readSession(e.Kv.Value, c.Session) {
-			*c.Session, _ = decode[record.Session](s, kindSession, e.Kv) // empty if it can't be read, so no server holds it
+		if !decodeSessionFast(e.Kv.Value, c.Session) {
+			*c.Session, _ = decodeRecord[record.Session](s, kindSession, e.Kv) // an unreadable record yields an empty session, which no server owns
 		}
 		*last = *c.Session
 	}
 	return c, true
 }
 
-// ListPresence calls each for every session of a Presence, including tombstones, as of the
-// revision that it returns. It stops at the first error of each. If each takes so long that
-// etcd has deleted that revision (after a minute or more), ListPresence returns an error.
-func (s *Store) ListPresence(ctx context.Context, namespace, presence string, each func(KeyedSession) error) (int64, error) {
-	return s.listSessions(ctx, presenceRoot(namespace, presence), func(k KeyedSession, _ clientv3.LeaseID) error { return each(k) })
+// ListPresence calls fn for every session of a Presence, including tombstones, as of the revision that it
+// returns. It stops at the first error of fn. If fn takes so long that etcd has compacted that revision
+// (after a minute or more), ListPresence returns an error.
+func (s *Store) ListPresence(ctx context.Context, namespace, presence string, fn func(KeyedSession) error) (int64, error) {
+	return s.listSessions(ctx, presencePrefix(namespace, presence), func(k KeyedSession, _ clientv3.LeaseID) error { return fn(k) })
 }
 
 // listSessions is ListPresence for all keys below root. It also passes the lease of each session.
-func (s *Store) listSessions(ctx context.Context, root string, each func(KeyedSession, clientv3.LeaseID) error) (int64, error) {
-	return s.list(ctx, root, func(kv *mvccpb.KeyValue) error {
-		key, ok := parseSession(strings.TrimPrefix(string(kv.Key), sessionsRoot))
+func (s *Store) listSessions(ctx context.Context, prefix string, fn func(KeyedSession, clientv3.LeaseID) error) (int64, error) {
+	return s.listPrefix(ctx, prefix, func(kv *mvccpb.KeyValue) error {
+		key, ok := parseSessionKey(strings.TrimPrefix(string(kv.Key), sessionsPrefix))
 		if !ok {
 			return nil
 		}
-		session, ok := decode[record.Session](s, kindSession, kv)
+		session, ok := decodeRecord[record.Session](s, kindSession, kv)
 		if !ok {
 			return nil
 		}
-		return each(KeyedSession{Key: key, Session: &session, Revision: kv.ModRevision}, clientv3.LeaseID(kv.Lease))
+		return fn(KeyedSession{Key: key, Session: &session, Revision: kv.ModRevision}, clientv3.LeaseID(kv.Lease))
 	})
 }
 
-// maxWaiting limits how many clients' changes wait for a slow reader. Beyond it, the changes are
-// dropped and the reader gets a Gap.
-const maxWaiting = 1 << 17
+// maxPendingSessionChanges limits how many clients' changes wait for a slow reader. Beyond the limit, the
+// changes are dropped and the reader gets an event with HasGap set.
+const maxPendingSessionChanges = 1 << 17
 
-// sessionEvents merges events for a slow reader: it keeps the latest change of each client.
-type sessionEvents struct {
+// sessionEventMerger merges events for a slow reader: it keeps the latest change of each client.
+type sessionEventMerger struct {
 	SessionEvents
-	latest map[record.SessionKey]int // the client's index in Changes; nil: nothing was merged yet
+	indexByKey map[record.SessionKey]int // index into Changes; nil until the first merge
 }
 
-func (g *sessionEvents) add(e SessionEvents) {
-	if e.Gap {
-		*g = sessionEvents{SessionEvents: SessionEvents{Gap: true}}
+func (g *sessionEventMerger) add(e SessionEvents) {
+	if e.HasGap {
+		*g = sessionEventMerger{SessionEvents: SessionEvents{HasGap: true}}
 	}
-	g.Revision, g.History = e.Revision, e.History
-	if len(g.Changes) == 0 { // usually, because readers are fast
+	g.Revision, g.HistoryID = e.Revision, e.HistoryID
+	if len(g.Changes) == 0 { // the usual case, because readers are fast
 		g.Changes = e.Changes
 		return
 	}
-	if g.latest == nil {
-		g.latest = make(map[record.SessionKey]int, len(g.Changes)+len(e.Changes))
+	if g.indexByKey == nil {
+		g.indexByKey = make(map[record.SessionKey]int, len(g.Changes)+len(e.Changes))
 		for i, c := range g.Changes {
-			g.latest[c.Key] = i
+			g.indexByKey[c.Key] = i
 		}
 	}
 	for _, c := range e.Changes {
-		if i, ok := g.latest[c.Key]; ok {
+		if i, ok := g.indexByKey[c.Key]; ok {
 			g.Changes[i] = c
 			continue
 		}
-		if len(g.Changes) >= maxWaiting {
-			g.Gap, g.Changes, g.latest = true, nil, map[record.SessionKey]int{}
+		if len(g.Changes) >= maxPendingSessionChanges {
+			g.HasGap, g.Changes, g.indexByKey = true, nil, map[record.SessionKey]int{}
 		}
-		g.latest[c.Key] = len(g.Changes)
+		g.indexByKey[c.Key] = len(g.Changes)
 		g.Changes = append(g.Changes, c)
 	}
 }
 
-func (g *sessionEvents) take() SessionEvents {
+func (g *sessionEventMerger) take() SessionEvents {
 	e := g.SessionEvents
-	*g = sessionEvents{}
+	*g = sessionEventMerger{}
 	return e
 }

@@ -8,13 +8,13 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 )
 
-// upTo reads events up to a revision, and returns the last change of each client.
-func upTo(t *testing.T, c <-chan SessionEvents, rev int64) (last map[record.SessionKey]KeyedSession, gap bool) {
+// receiveUntilRevision reads events up to a revision, and returns the last change of each client.
+func receiveUntilRevision(t *testing.T, c <-chan SessionEvents, rev int64) (last map[record.SessionKey]KeyedSession, gap bool) {
 	t.Helper()
 	last = make(map[record.SessionKey]KeyedSession)
 	for {
-		e := next(t, c)
-		gap = gap || e.Gap
+		e := receive(t, c)
+		gap = gap || e.HasGap
 		for _, ch := range e.Changes {
 			last[ch.Key] = ch
 		}
@@ -27,30 +27,30 @@ func upTo(t *testing.T, c <-chan SessionEvents, rev int64) (last map[record.Sess
 func TestWatchSessionsReportsChangesAndGaps(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
-	way := etcd.NewProxy()
-	s, other := openStore(t, way.Endpoints()), openStore(t, etcd.Endpoints())
-	bucket := other.bucket(t, serverB, "1")
+	proxy := etcd.NewProxy()
+	s, other := openStore(t, proxy.Endpoints()), openStore(t, etcd.Endpoints())
+	bucket := other.mustCreateBucket(t, serverB, "1")
 	put := func(name string, rev int64) int64 {
 		t.Helper()
-		r := other.write(t, SessionWrite{Key: client(name), Session: session(serverB), Bucket: bucket, Revision: rev})
-		expectWins(t, r, true)
+		r := other.mustWrite(t, SessionWrite{Key: clientKey(name), Session: onlineSession(serverB), Bucket: bucket, Revision: rev})
+		expectWritten(t, r, true)
 		return r[0].Revision
 	}
 	before := put("before", 0)
 	events := must(s.WatchSessions(s.ctx, 0))(t)
-	if first := next(t, events); first.Revision < before || len(first.Changes) > 0 || first.Gap {
+	if first := receive(t, events); first.Revision < before || len(first.Changes) > 0 || first.HasGap {
 		t.Fatalf("the first event is %+v, want no changes and no gap, at revision %d or later", first, before)
 	}
 
 	a := put("a", 0)
-	got, gap := upTo(t, events, a)
-	if c := got[client("a")]; gap || len(got) != 1 || c.Session.Server != serverB || c.Revision != a {
+	got, gap := receiveUntilRevision(t, events, a)
+	if c := got[clientKey("a")]; gap || len(got) != 1 || c.Session.Server != serverB || c.Revision != a {
 		t.Errorf("got %+v, want client a at revision %d, and no gap", got, a)
 	}
 
-	r := other.write(t, SessionWrite{Key: client("a"), Revision: a, Delete: true})
-	got, _ = upTo(t, events, r[0].Revision)
-	if c, told := got[client("a")]; !told || c.Session != nil {
+	r := other.mustWrite(t, SessionWrite{Key: clientKey("a"), Revision: a, Delete: true})
+	got, _ = receiveUntilRevision(t, events, r[0].Revision)
+	if c, found := got[clientKey("a")]; !found || c.Session != nil {
 		t.Errorf("after a deletion: got %+v, want client a without a session", got)
 	}
 
@@ -62,49 +62,49 @@ func TestWatchSessionsReportsChangesAndGaps(t *testing.T) {
 	if err := s.RequestProgress(s.ctx); err != nil {
 		t.Fatal(err)
 	}
-	if got, gap := upTo(t, events, now); gap || len(got) > 0 {
+	if got, gap := receiveUntilRevision(t, events, now); gap || len(got) > 0 {
 		t.Errorf("after a progress request: got %+v, want no changes", got)
 	}
 
 	// A watch can start at an earlier revision.
 	again := must(s.WatchSessions(s.ctx, a))(t)
-	got, gap = upTo(t, again, r[0].Revision)
-	if _, told := got[client("a")]; !told || gap || len(got) != 1 {
+	got, gap = receiveUntilRevision(t, again, r[0].Revision)
+	if _, found := got[clientKey("a")]; !found || gap || len(got) != 1 {
 		t.Errorf("from revision %d on: got %+v, want only client a, and no gap", a, got)
 	}
 
 	// A compaction is no gap if the watch had seen everything...
-	way.Disconnect()
+	proxy.Disconnect()
 	etcd.Compact()
-	way.Heal()
+	proxy.Heal()
 	b := put("b", 0)
-	if got, gap := upTo(t, events, b); gap || len(got) != 1 {
+	if got, gap := receiveUntilRevision(t, events, b); gap || len(got) != 1 {
 		t.Errorf("after a compaction: got %+v, gap %v, want one change and no gap", got, gap)
 	}
 	// ...and it is one if the watch had missed a change.
-	way.Disconnect()
+	proxy.Disconnect()
 	put("c", put("c", 0))
 	etcd.Compact()
-	way.Heal()
+	proxy.Heal()
 	now = must(s.Sync(s.ctx))(t)
-	if _, gap := upTo(t, events, now); !gap {
+	if _, gap := receiveUntilRevision(t, events, now); !gap {
 		t.Error("got no gap after a compaction with a missed change")
 	}
 	d := put("d", 0)
-	if got, gap := upTo(t, events, d); gap || len(got) != 1 {
+	if got, gap := receiveUntilRevision(t, events, d); gap || len(got) != 1 {
 		t.Errorf("after the gap: got %+v, gap %v, want one change and no gap", got, gap)
 	}
 }
 
 func TestSlowReaderGetsLatestSessionOfEachClient(t *testing.T) {
-	var g sessionEvents
+	var g sessionEventMerger
 	for rev := range int64(10) {
 		g.add(SessionEvents{Revision: rev, Changes: []KeyedSession{
-			{Key: client("a"), Revision: rev}, {Key: client(fmt.Sprint(rev)), Revision: rev},
+			{Key: clientKey("a"), Revision: rev}, {Key: clientKey(fmt.Sprint(rev)), Revision: rev},
 		}})
 	}
 	e := g.take()
-	if e.Revision != 9 || len(e.Changes) != 11 || e.Changes[0].Revision != 9 || e.Gap {
+	if e.Revision != 9 || len(e.Changes) != 11 || e.Changes[0].Revision != 9 || e.HasGap {
 		t.Errorf("got %+v, want the latest change of each of 11 clients", e)
 	}
 	if e := g.take(); len(e.Changes) > 0 {
@@ -113,11 +113,11 @@ func TestSlowReaderGetsLatestSessionOfEachClient(t *testing.T) {
 }
 
 func TestReaderThatIsTooSlowGetsGap(t *testing.T) {
-	var g sessionEvents
-	for i := range maxWaiting + 1 {
-		g.add(SessionEvents{Revision: int64(i), Changes: []KeyedSession{{Key: numbered(i)}}})
+	var g sessionEventMerger
+	for i := range maxPendingSessionChanges + 1 {
+		g.add(SessionEvents{Revision: int64(i), Changes: []KeyedSession{{Key: numberedClientKey(i)}}})
 	}
-	if e := g.take(); !e.Gap || len(e.Changes) != 1 || e.Revision != maxWaiting {
-		t.Errorf("got %d changes up to revision %d, gap %v; want only the last change, after a gap", len(e.Changes), e.Revision, e.Gap)
+	if e := g.take(); !e.HasGap || len(e.Changes) != 1 || e.Revision != maxPendingSessionChanges {
+		t.Errorf("got %d changes up to revision %d, gap %v; want only the last change, after a gap", len(e.Changes), e.Revision, e.HasGap)
 	}
 }

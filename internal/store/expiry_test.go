@@ -15,14 +15,14 @@ func TestOfflineRecordsExpireDespiteEtcdElections(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
 	s := openStore(t, etcd.Endpoints())
-	bucket := s.bucket(t, serverA, "1")
+	bucket := s.mustCreateBucket(t, serverA, "1")
 	gone := func(at time.Duration) record.Session {
 		return record.Session{Offline: true, Server: serverA, Since: at.Milliseconds()}
 	}
-	s.write(t,
-		SessionWrite{Key: client("hour"), Session: gone(0), Retention: time.Hour},
-		SessionWrite{Key: client("day"), Session: gone(0), Retention: 24 * time.Hour},
-		SessionWrite{Key: client("here"), Session: session(serverA), Bucket: bucket},
+	s.mustWrite(t,
+		SessionWrite{Key: clientKey("hour"), Session: gone(0), Retention: time.Hour},
+		SessionWrite{Key: clientKey("day"), Session: gone(0), Retention: 24 * time.Hour},
+		SessionWrite{Key: clientKey("here"), Session: onlineSession(serverA), Bucket: bucket},
 	)
 	// An earlier version didn't store the end of its leases. Leases of other programs must stay.
 	raw := etcd.Client()
@@ -31,14 +31,14 @@ func TestOfflineRecordsExpireDespiteEtcdElections(t *testing.T) {
 		lease := must(raw.Grant(s.ctx, ttl))(t).ID
 		must(raw.Put(s.ctx, key, `{"offline":true}`, clientv3.WithLease(lease)))(t)
 	}
-	put(sessionPath(client("earlier")), 3*3600)
+	put(sessionPath(clientKey("earlier")), 3*3600)
 	put("/another/program", 3600)
 
-	w := sweeper{s: s.Store, others: map[clientv3.LeaseID]bool{}}
+	w := tombstoneCollector{store: s.Store, unrelatedLeases: map[clientv3.LeaseID]bool{}}
 	for _, c := range []struct {
-		name string
-		pass time.Duration
-		left []string
+		name          string
+		elapsed       time.Duration
+		wantRemaining []string
 	}{
 		{"a record is kept before its retention ends", 30 * time.Minute, []string{"day", "earlier", "here", "hour"}},
 		{"a record is removed when its own retention ends", time.Hour, []string{"day", "earlier", "here"}},
@@ -47,24 +47,24 @@ func TestOfflineRecordsExpireDespiteEtcdElections(t *testing.T) {
 	} {
 		etcd.Stop()
 		etcd.Restart()
-		s.jumped.Add(int64(c.pass))
-		if err := w.once(s.ctx); err != nil {
+		s.clockOffset.Add(int64(c.elapsed))
+		if err := w.revokeOverdueLeases(s.ctx); err != nil {
 			t.Fatal(err)
 		}
 		for _, name := range []string{"day", "earlier", "here", "hour"} {
 			kept := false
-			for _, l := range c.left {
+			for _, l := range c.wantRemaining {
 				kept = kept || l == name
 			}
-			if found := s.read(t, client(name)).Current != nil; found != kept {
+			if found := s.mustRead(t, clientKey(name)).Current != nil; found != kept {
 				t.Errorf("%s: record %s exists: %v, want %v", c.name, name, found, kept)
 			}
 		}
 	}
-	if count(t, raw, "/another/") != 1 {
+	if countKeys(t, raw, "/another/") != 1 {
 		t.Error("another program's key was removed")
 	}
-	if n := count(t, raw, expiriesRoot); n != 0 {
+	if n := countKeys(t, raw, leaseExpiriesPrefix); n != 0 {
 		t.Errorf("%d stored times are left after their leases ended", n)
 	}
 }

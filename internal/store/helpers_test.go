@@ -29,25 +29,25 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// patience is the time limit for everything, even on a busy machine.
-const patience = time.Minute
+// testTimeout limits every wait. It is long enough for a busy machine.
+const testTimeout = time.Minute
 
-// opened is a store with a clock that the test can move.
-type opened struct {
+// testStore is a store with a clock that the test can move.
+type testStore struct {
 	*Store
-	ctx    context.Context
-	jumped atomic.Int64 // nanoseconds by which the clock is ahead
+	ctx         context.Context
+	clockOffset atomic.Int64 // nanoseconds by which the clock is ahead
 }
 
-func openStore(t testing.TB, endpoints []string) *opened {
+func openStore(t testing.TB, endpoints []string) *testStore {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 10*patience)
-	o := &opened{ctx: ctx}
-	s, err := open(ctx, Config{
+	ctx, cancel := context.WithTimeout(context.Background(), 10*testTimeout)
+	o := &testStore{ctx: ctx}
+	s, err := openWithClock(ctx, Config{
 		Endpoints:  endpoints,
 		Logger:     slog.New(slog.NewTextHandler(t.Output(), nil)),
 		Registerer: prometheus.NewPedanticRegistry(),
-	}, func() time.Time { return time.Now().Add(time.Duration(o.jumped.Load())) })
+	}, func() time.Time { return time.Now().Add(time.Duration(o.clockOffset.Load())) })
 	if err != nil {
 		cancel()
 		t.Fatalf("open: %v", err)
@@ -62,12 +62,12 @@ func openStore(t testing.TB, endpoints []string) *opened {
 	return o
 }
 
-// until waits for a condition.
-func until(t testing.TB, what string, met func() bool) {
+// waitUntil polls cond, and fails the test after testTimeout.
+func waitUntil(t testing.TB, what string, cond func() bool) {
 	t.Helper()
 	tick := time.NewTicker(2 * time.Millisecond)
 	defer tick.Stop()
-	for end := time.After(patience); !met(); {
+	for end := time.After(testTimeout); !cond(); {
 		select {
 		case <-tick.C:
 		case <-end:
@@ -76,16 +76,16 @@ func until(t testing.TB, what string, met func() bool) {
 	}
 }
 
-func closes(t testing.TB, what string, c <-chan struct{}) {
+func waitForClose(t testing.TB, what string, c <-chan struct{}) {
 	t.Helper()
 	select {
 	case <-c:
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Fatalf("timed out waiting until %s", what)
 	}
 }
 
-func next[T any](t testing.TB, c <-chan T) T {
+func receive[T any](t testing.TB, c <-chan T) T {
 	t.Helper()
 	select {
 	case v, ok := <-c:
@@ -93,13 +93,13 @@ func next[T any](t testing.TB, c <-chan T) T {
 			t.Fatal("the channel was closed")
 		}
 		return v
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Fatal("timed out waiting for an update")
 	}
 	panic("unreachable")
 }
 
-func (o *opened) count(op, outcome string) int {
+func (o *testStore) requestCount(op, outcome string) int {
 	return int(testutil.ToFloat64(o.metrics.requests.WithLabelValues(op, outcome)))
 }
 
@@ -113,22 +113,22 @@ func must[T any](v T, err error) func(testing.TB) T {
 	}
 }
 
-func (o *opened) bucket(t testing.TB, server, incarnation string) BucketID {
+func (o *testStore) mustCreateBucket(t testing.TB, server, incarnation string) BucketID {
 	t.Helper()
 	return must(o.NewBucket(o.ctx, server, incarnation))(t).ID
 }
 
-func (o *opened) write(t testing.TB, writes ...SessionWrite) []SessionResult {
+func (o *testStore) mustWrite(t testing.TB, writes ...SessionWrite) []SessionResult {
 	t.Helper()
 	results, err := o.WriteSessions(o.ctx, writes)
 	for errors.Is(err, ErrUnknownOutcome) { // the machine is too busy for the timeout of 3 s
 		var found []SessionResult
 		for _, w := range writes {
-			r := o.read(t, w.Key)
-			r.Won = r.Ours(w.Session.Incarnation) && r.Revision != w.Revision
+			r := o.mustRead(t, w.Key)
+			r.Written = r.IsOwnedBy(w.Session.Incarnation) && r.Revision != w.Revision
 			found = append(found, r)
 		}
-		if slices.ContainsFunc(found, func(r SessionResult) bool { return r.Won }) {
+		if slices.ContainsFunc(found, func(r SessionResult) bool { return r.Written }) {
 			return found
 		}
 		results, err = o.WriteSessions(o.ctx, writes)
@@ -136,46 +136,46 @@ func (o *opened) write(t testing.TB, writes ...SessionWrite) []SessionResult {
 	return must(results, err)(t)
 }
 
-func (o *opened) read(t testing.TB, k record.SessionKey) SessionResult {
+func (o *testStore) mustRead(t testing.TB, k record.SessionKey) SessionResult {
 	t.Helper()
 	return must(o.ReadSessions(o.ctx, []record.SessionKey{k}))(t)[0]
 }
 
-func client(name string) record.SessionKey {
+func clientKey(name string) record.SessionKey {
 	return record.SessionKey{Namespace: "im", Presence: "android", Client: name}
 }
 
-func numbered(i int) record.SessionKey { return client(fmt.Sprintf("client-%05d", i)) }
+func numberedClientKey(i int) record.SessionKey { return clientKey(fmt.Sprintf("client-%05d", i)) }
 
-// session is an online session on a server.
-func session(server string) record.Session {
+// onlineSession returns a session that is online on a server.
+func onlineSession(server string) record.Session {
 	return record.Session{Server: server, Incarnation: server + ".1", Since: 1, Interval: 5000}
 }
 
-func wins(results []SessionResult) []bool {
+func writtenFlags(results []SessionResult) []bool {
 	var w []bool
 	for _, r := range results {
-		w = append(w, r.Won)
+		w = append(w, r.Written)
 	}
 	return w
 }
 
-func expectWins(t testing.TB, results []SessionResult, want ...bool) {
+func expectWritten(t testing.TB, results []SessionResult, want ...bool) {
 	t.Helper()
-	if got := wins(results); !slices.Equal(got, want) {
+	if got := writtenFlags(results); !slices.Equal(got, want) {
 		t.Fatalf("got writes accepted: %v, want %v", got, want)
 	}
 }
 
-func count(t testing.TB, raw *clientv3.Client, root string) int64 {
+func countKeys(t testing.TB, raw *clientv3.Client, prefix string) int64 {
 	t.Helper()
-	return must(raw.Get(context.Background(), root, clientv3.WithPrefix(), clientv3.WithCountOnly()))(t).Count
+	return must(raw.Get(context.Background(), prefix, clientv3.WithPrefix(), clientv3.WithCountOnly()))(t).Count
 }
 
-// reported is a report with one observation, of server A.
-func reported(node string, seq int64, band wire.ProbeResult) wire.AgentReport {
+// newReport returns a report with one observation, of server A.
+func newReport(node string, seq int64, result wire.ProbeResult) wire.AgentReport {
 	return wire.AgentReport{
 		Node: node, Zone: "z1", BootTime: 1, Seq: seq,
-		Observations: map[string]wire.Observation{serverA: {Result: band, Address: "127.0.0.1:1", AnswerMicros: 800}},
+		Observations: map[string]wire.Observation{serverA: {Result: result, Address: "127.0.0.1:1", AnswerMicros: 800}},
 	}
 }

@@ -5,98 +5,97 @@ import (
 	"sync/atomic"
 )
 
-// history is the sequence of revisions that this process has seen. If etcd is wiped or restored
+// revisionHistory is the sequence of revisions that this process has seen. If etcd is wiped or restored
 // from a backup, it loses revisions and uses their numbers again. Then a new history begins, and
 // revisions of the old one mean nothing any more.
-type history struct {
-	// seen is the highest revision in any answer. Only written under mu.
-	seen atomic.Int64
-	// number counts the losses. Only written under mu.
-	number atomic.Uint32
-	// cluster is etcd's cluster ID. 0: not known yet. Only written under mu.
-	cluster atomic.Uint64
+type revisionHistory struct {
+	// highestRevision is the highest revision in any response. Only written under mu.
+	highestRevision atomic.Int64
+	// id increases by one with each data loss. Only written under mu.
+	id atomic.Uint32
+	// clusterID is etcd's cluster ID, or 0 if it isn't known yet. Only written under mu.
+	clusterID atomic.Uint64
 
-	mu       sync.Mutex
-	lost     chan struct{} // closed when the history is lost, and replaced by a new channel
-	onRewind []func()
+	mu               sync.Mutex
+	dataLost         chan struct{} // closed when the history is lost, and replaced by a new channel
+	dataLossHandlers []func()
 }
 
-// Rewinds returns how often etcd has lost revisions. Only revisions with the same number can be
-// compared.
-func (s *Store) Rewinds() uint32 { return s.history.number.Load() }
+// Rewinds returns how often etcd has lost data because it was wiped or restored. The count is also the ID of
+// the current revision history: only revisions with the same ID can be compared.
+func (s *Store) Rewinds() uint32 { return s.history.id.Load() }
 
-// OnRewind registers a function that is called whenever etcd turns out to have lost revisions.
-// It is called twice, just before and just after Revision goes down, and before the caller gets
-// the answer that showed the loss. It must not block, and may use only Revision and Rewinds of
-// the Store.
-func (s *Store) OnRewind(f func()) {
+// OnDataLoss registers f to be called whenever etcd turns out to have lost revisions. f is called twice: just
+// before and just after Revision goes down. Both calls happen before the request that revealed the loss
+// returns. f must not block, and may call only the Store's Revision and Rewinds.
+func (s *Store) OnDataLoss(f func()) {
 	s.history.mu.Lock()
 	defer s.history.mu.Unlock()
-	s.history.onRewind = append(s.history.onRewind, f)
+	s.history.dataLossHandlers = append(s.history.dataLossHandlers, f)
 }
 
-// lostSignal is closed when the present history is lost.
-func (h *history) lostSignal() <-chan struct{} {
+// dataLostSignal returns a channel that is closed when the current history is lost.
+func (h *revisionHistory) dataLostSignal() <-chan struct{} {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.lost
+	return h.dataLost
 }
 
-// see notes a revision from an answer. number is the history in which the request was made. see
-// ignores the answer if a new history has begun since then.
-func (h *history) see(rev int64, number uint32) {
-	if rev <= h.seen.Load() {
+// observeRevision records the revision of a response. historyID is the history in which the request was made.
+// The response is ignored if a new history has begun since then.
+func (h *revisionHistory) observeRevision(rev int64, historyID uint32) {
+	if rev <= h.highestRevision.Load() {
 		return
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if number == h.number.Load() && rev > h.seen.Load() {
-		h.seen.Store(rev)
+	if historyID == h.id.Load() && rev > h.highestRevision.Load() {
+		h.highestRevision.Store(rev)
 	}
 }
 
-// isLost reports whether an answer shows that etcd has lost revisions. In that case, the answer's
-// revision is lower than the one known before the request, or another cluster has answered.
+// showsDataLoss reports whether a response shows that etcd has lost revisions: its revision is lower than the
+// one known before the request, or it comes from another cluster.
 //
-// It can't detect a restored backup whose revision is already higher again. The canary detects
-// that.
-func (h *history) isLost(known, rev int64, cluster uint64, number uint32) bool {
-	was := h.cluster.Load()
-	if was == 0 && cluster != 0 {
+// A restored backup whose revision is already higher again passes this check. restoreDetector covers that
+// case.
+func (h *revisionHistory) showsDataLoss(knownRev, rev int64, cluster uint64, historyID uint32) bool {
+	knownCluster := h.clusterID.Load()
+	if knownCluster == 0 && cluster != 0 {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		if h.cluster.Load() == 0 && h.number.Load() == number {
-			h.cluster.Store(cluster)
+		if h.clusterID.Load() == 0 && h.id.Load() == historyID {
+			h.clusterID.Store(cluster)
 		}
-		was = h.cluster.Load()
+		knownCluster = h.clusterID.Load()
 	}
-	return rev < known || cluster != 0 && cluster != was
+	return rev < knownRev || cluster != 0 && cluster != knownCluster
 }
 
-// rewind begins a new history, unless another answer has already done so.
-func (s *Store) rewind(known, rev int64, cluster uint64, number uint32) {
+// handleDataLoss begins a new history, unless another response has already caused that.
+func (s *Store) handleDataLoss(knownRev, rev int64, cluster uint64, historyID uint32) {
 	h := &s.history
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.number.Load() != number {
+	if h.id.Load() != historyID {
 		return
 	}
-	// Two calls, because a reader may compare its own revision with Revision between them. After
-	// the second call it knows that the comparison doesn't count.
-	h.callOnRewind()
-	h.number.Add(1)
-	h.seen.Store(rev)
-	h.cluster.Store(cluster)
-	s.elections.forget()
-	h.callOnRewind()
-	close(h.lost)
-	h.lost = make(chan struct{})
-	s.metrics.rewinds.Inc()
-	s.log.Error("Etcd was wiped or restored from a backup", "knownRevision", known, "revision", rev)
+	// The handlers are called twice, because a reader may compare its own revision with Revision between the
+	// calls. The second call shows the reader that its comparison is invalid.
+	h.callDataLossHandlers()
+	h.id.Add(1)
+	h.highestRevision.Store(rev)
+	h.clusterID.Store(cluster)
+	s.etcdElections.resetTerm()
+	h.callDataLossHandlers()
+	close(h.dataLost)
+	h.dataLost = make(chan struct{})
+	s.metrics.dataLosses.Inc()
+	s.log.Error("Etcd was wiped or restored from a backup", "knownRevision", knownRev, "revision", rev)
 }
 
-func (h *history) callOnRewind() {
-	for _, f := range h.onRewind {
+func (h *revisionHistory) callDataLossHandlers() {
+	for _, f := range h.dataLossHandlers {
 		f()
 	}
 }

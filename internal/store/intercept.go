@@ -18,36 +18,36 @@ import (
 func (s *Store) interceptRequest(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn,
 	invoke grpc.UnaryInvoker, opts ...grpc.CallOption,
 ) error {
-	number := s.Rewinds() // before known: if etcd loses revisions in between, the answer is ignored
-	known, asked := s.Revision(), s.clock()
+	historyID := s.Rewinds() // read before knownRev: if etcd loses revisions in between, the response is ignored
+	knownRev, requestedAt := s.Revision(), s.clock()
 	var p peer.Peer
 	opts = append(opts, grpc.Peer(&p))
 	err := invoke(ctx, method, req, reply, cc, opts...)
 	for range 2 * len(s.endpoints) { // each attempt uses the next connection
-		if !fromLearner(err) {
+		if !isLearnerError(err) {
 			break
 		}
-		s.suspectLearner()
+		s.triggerLearnerCheck()
 		err = invoke(ctx, method, req, reply, cc, opts...)
 	}
-	if cause, ok := ctx.Value(causeKey{}).(*error); ok {
+	if cause, ok := ctx.Value(grpcErrorContextKey{}).(*error); ok {
 		*cause = err
 	}
-	if sent, ok := ctx.Value(sentKey{}).(*bool); ok && (err == nil || p.Addr != nil) {
+	if sent, ok := ctx.Value(sentFlagContextKey{}).(*bool); ok && (err == nil || p.Addr != nil) {
 		*sent = true
 	}
 	if err != nil || strings.HasPrefix(method, "/etcdserverpb.Maintenance/") {
 		return err // a member answers Maintenance requests without the quorum
 	}
-	s.pulse.answered(asked)
+	s.contact.recordContact(requestedAt)
 	if rev := revisionOf(reply); rev > 0 {
-		cluster := reply.(header).GetHeader().GetClusterId()
-		if strings.HasPrefix(method, "/etcdserverpb.KV/") && s.history.isLost(known, rev, cluster, number) {
-			s.rewind(known, rev, cluster, number)
+		cluster := reply.(etcdResponse).GetHeader().GetClusterId()
+		if strings.HasPrefix(method, "/etcdserverpb.KV/") && s.history.showsDataLoss(knownRev, rev, cluster, historyID) {
+			s.handleDataLoss(knownRev, rev, cluster, historyID)
 		}
-		s.elections.see(reply.(header).GetHeader().GetRaftTerm())
-		s.checkCanary(ctx)
-		s.history.see(rev, number)
+		s.etcdElections.observeTerm(reply.(etcdResponse).GetHeader().GetRaftTerm())
+		s.checkForRestore(ctx)
+		s.history.observeRevision(rev, historyID)
 	}
 	return nil
 }
@@ -56,37 +56,37 @@ func (s *Store) interceptRequest(ctx context.Context, method string, req, reply 
 func (s *Store) interceptStream(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string,
 	open grpc.Streamer, opts ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
-	number := s.Rewinds()
+	historyID := s.Rewinds()
 	stream, err := open(ctx, desc, cc, method, opts...)
 	if err != nil {
 		return nil, err
 	}
-	return seenStream{stream, s, number}, nil
+	return revisionTrackingStream{stream, s, historyID}, nil
 }
 
-// seenStream notes the revision of every message.
-type seenStream struct {
+// revisionTrackingStream records the revision of every message that it receives.
+type revisionTrackingStream struct {
 	grpc.ClientStream
-	store  *Store
-	number uint32
+	store     *Store
+	historyID uint32
 }
 
-func (s seenStream) RecvMsg(m any) error {
+func (s revisionTrackingStream) RecvMsg(m any) error {
 	err := s.ClientStream.RecvMsg(m)
 	switch {
 	case err == nil:
-		s.store.history.see(revisionOf(m), s.number)
-	case fromLearner(err):
-		s.store.suspectLearner()
+		s.store.history.observeRevision(revisionOf(m), s.historyID)
+	case isLearnerError(err):
+		s.store.triggerLearnerCheck()
 	}
 	return err
 }
 
-// header is part of all of etcd's answers.
-type header interface{ GetHeader() *pb.ResponseHeader }
+// etcdResponse is implemented by all of etcd's responses.
+type etcdResponse interface{ GetHeader() *pb.ResponseHeader }
 
 func revisionOf(reply any) int64 {
-	if h, ok := reply.(header); ok {
+	if h, ok := reply.(etcdResponse); ok {
 		return h.GetHeader().GetRevision()
 	}
 	return 0

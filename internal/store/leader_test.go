@@ -26,7 +26,7 @@ func TestFormerLeaderCannotWrite(t *testing.T) {
 		}
 		won <- l
 	}()
-	until(t, "the second candidate has joined the election", func() bool { return count(t, raw, electionRoot) == 2 })
+	waitUntil(t, "the second candidate has joined the election", func() bool { return countKeys(t, raw, electionPrefix) == 2 })
 	select {
 	case <-won:
 		t.Fatal("the second candidate became leader beside the first")
@@ -37,15 +37,15 @@ func TestFormerLeaderCannotWrite(t *testing.T) {
 		t.Fatal(err)
 	}
 	watch := a.WatchDirectives(a.ctx)
-	if got := next(t, watch).Put[serverA]; got.Term != first.Term() || got.Failover != "ns/one" {
+	if got := receive(t, watch).Put[serverA]; got.Term != first.Term() || got.Failover != "ns/one" {
 		t.Errorf("got directive %+v, want failover ns/one in term %d", got, first.Term())
 	}
-	bucket := a.bucket(t, serverA, serverA+".1")
-	rev := a.write(t, SessionWrite{Key: client("a"), Session: session(serverA), Bucket: bucket})[0].Revision
+	bucket := a.mustCreateBucket(t, serverA, serverA+".1")
+	rev := a.mustWrite(t, SessionWrite{Key: clientKey("a"), Session: onlineSession(serverA), Bucket: bucket})[0].Revision
 
 	// The leader's lease ends, and the leader hasn't noticed yet.
 	must(raw.Revoke(a.ctx, first.lease.id))(t)
-	offline := []SessionWrite{{Key: client("a"), Session: record.Session{Offline: true, Server: serverA}, Revision: rev}}
+	offline := []SessionWrite{{Key: clientKey("a"), Session: record.Session{Offline: true, Server: serverA}, Revision: rev}}
 	for what, err := range map[string]error{
 		"a directive": first.PutDirective(a.ctx, serverA, record.Directive{Failover: "ns/two"}),
 		"a deletion":  first.DeleteDirective(a.ctx, serverA, "ns/one"),
@@ -58,8 +58,8 @@ func TestFormerLeaderCannotWrite(t *testing.T) {
 			t.Errorf("%s of a former leader: got error %v, want %v", what, err, ErrNotLeader)
 		}
 	}
-	closes(t, "the first leadership is lost", first.Lost())
-	second := next(t, won)
+	waitForClose(t, "the first leadership is lost", first.Lost())
+	second := receive(t, won)
 	if second.Term() <= first.Term() {
 		t.Errorf("got term %d, want more than the first leader's %d", second.Term(), first.Term())
 	}
@@ -67,25 +67,25 @@ func TestFormerLeaderCannotWrite(t *testing.T) {
 	if err := second.DeleteDirective(b.ctx, serverA, "ns/other"); err != nil {
 		t.Fatal(err)
 	}
-	if count(t, raw, directivesRoot) != 1 {
+	if countKeys(t, raw, directivesPrefix) != 1 {
 		t.Error("another failover's directive was deleted")
 	}
 	if err := second.DeleteDirective(b.ctx, serverA, "ns/one"); err != nil {
 		t.Fatal(err)
 	}
-	if got := next(t, watch); len(got.Deleted) != 1 || got.Deleted[0] != serverA {
+	if got := receive(t, watch); len(got.Deleted) != 1 || got.Deleted[0] != serverA {
 		t.Errorf("got update %+v, want the directive deleted", got)
 	}
 	if err := second.DeleteDirective(b.ctx, serverA, "ns/one"); err != nil {
 		t.Errorf("deleting a directive a second time: %v", err)
 	}
-	expectWins(t, must(second.MarkOffline(b.ctx, offline))(t), true)
-	expectWins(t, must(second.MarkOffline(b.ctx, offline))(t), false)
+	expectWritten(t, must(second.MarkOffline(b.ctx, offline))(t), true)
+	expectWritten(t, must(second.MarkOffline(b.ctx, offline))(t), false)
 
 	if err := second.Resign(b.ctx); err != nil {
 		t.Fatal(err)
 	}
-	closes(t, "a resigned leadership is lost", second.Lost())
+	waitForClose(t, "a resigned leadership is lost", second.Lost())
 	third := must(a.Campaign(a.ctx, "a"))(t)
 	if third.Term() <= second.Term() {
 		t.Errorf("got term %d, want more than the second leader's %d", third.Term(), second.Term())
@@ -104,13 +104,13 @@ func TestACampaignEndsWithItsContext(t *testing.T) {
 		done <- err
 	}()
 	raw := etcd.Client()
-	until(t, "the second candidate has joined the election", func() bool { return count(t, raw, electionRoot) == 2 })
+	waitUntil(t, "the second candidate has joined the election", func() bool { return countKeys(t, raw, electionPrefix) == 2 })
 	cancel()
-	if err := next(t, done); !errors.Is(err, context.Canceled) {
+	if err := receive(t, done); !errors.Is(err, context.Canceled) {
 		t.Errorf("got error %v, want context.Canceled", err)
 	}
-	until(t, "the canceled candidate's keys are deleted", func() bool {
-		for _, kv := range must(raw.Get(a.ctx, electionRoot, clientv3.WithPrefix()))(t).Kvs {
+	waitUntil(t, "the canceled candidate's keys are deleted", func() bool {
+		for _, kv := range must(raw.Get(a.ctx, electionPrefix, clientv3.WithPrefix()))(t).Kvs {
 			if string(kv.Value) == "b" {
 				return false
 			}
@@ -122,15 +122,15 @@ func TestACampaignEndsWithItsContext(t *testing.T) {
 func TestLeaderCutOffFromEtcdIsReplaced(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
-	way := etcd.NewProxy()
-	a, b := openStore(t, way.Endpoints()), openStore(t, etcd.Endpoints())
+	proxy := etcd.NewProxy()
+	a, b := openStore(t, proxy.Endpoints()), openStore(t, etcd.Endpoints())
 	first := must(a.Campaign(a.ctx, "a"))(t)
-	way.Disconnect()
-	begun := time.Now()
+	proxy.Disconnect()
+	startedAt := time.Now()
 	second := must(b.Campaign(b.ctx, "b"))(t)
-	t.Logf("another leader was elected after %v", time.Since(begun))
-	closes(t, "the first leadership is lost", first.Lost())
-	way.Heal()
+	t.Logf("another leader was elected after %v", time.Since(startedAt))
+	waitForClose(t, "the first leadership is lost", first.Lost())
+	proxy.Heal()
 	if err := first.PutDirective(a.ctx, serverA, record.Directive{}); !errors.Is(err, ErrNotLeader) {
 		t.Errorf("error %v, want %v", err, ErrNotLeader)
 	}

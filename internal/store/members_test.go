@@ -26,15 +26,15 @@ func TestLearnerEndpointIsNotUsed(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := openStore(t, endpoints)
-			bucket := s.bucket(t, serverA, "1")
+			bucket := s.mustCreateBucket(t, serverA, "1")
 			lease := must(s.Register(s.ctx, serverA, record.Server{Incarnation: "1"}))(t)
 			follow := s.WatchServers(s.ctx)
-			for _, found := next(t, follow).Put[serverA]; !found; _, found = next(t, follow).Put[serverA] {
+			for _, found := receive(t, follow).Put[serverA]; !found; _, found = receive(t, follow).Put[serverA] {
 			}
 			for i := range 20 {
-				k := numbered(i)
+				k := numberedClientKey(i)
 				k.Presence = name
-				expectWins(t, s.write(t, SessionWrite{Key: k, Session: session(serverA), Bucket: bucket}), true)
+				expectWritten(t, s.mustWrite(t, SessionWrite{Key: k, Session: onlineSession(serverA), Bucket: bucket}), true)
 			}
 			if got := s.client.Endpoints(); !slices.Equal(got, etcd.Endpoints()) {
 				t.Errorf("the store uses the endpoints %v, want %v", got, etcd.Endpoints())
@@ -54,53 +54,53 @@ func TestALearnerThatAppearsLaterFailsNoRequest(t *testing.T) {
 	learner.Stop()
 	s := openStore(t, slices.Concat(etcd.Endpoints(), learner.Endpoints()))
 	learner.Restart()
-	bucket := s.bucket(t, serverA, "1")
+	bucket := s.mustCreateBucket(t, serverA, "1")
 	i := 0
-	until(t, "the store stops using the learner", func() bool {
+	waitUntil(t, "the store stops using the learner", func() bool {
 		i++
-		expectWins(t, s.write(t, SessionWrite{Key: numbered(i), Session: session(serverA), Bucket: bucket}), true)
+		expectWritten(t, s.mustWrite(t, SessionWrite{Key: numberedClientKey(i), Session: onlineSession(serverA), Bucket: bucket}), true)
 		return slices.Equal(s.client.Endpoints(), etcd.Endpoints())
 	})
 }
 
 func TestEndpointsOfTwoClustersAreRefused(t *testing.T) {
 	t.Parallel()
-	told := make(chan string, 100)
+	logLines := make(chan string, 100)
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	endpoints := slices.Concat(storetest.StartEndpoints(t), storetest.StartEndpoints(t))
 	go func() {
-		_, err := Open(ctx, Config{Endpoints: endpoints, Logger: slog.New(slog.NewTextHandler(lines(told), nil))})
+		_, err := Open(ctx, Config{Endpoints: endpoints, Logger: slog.New(slog.NewTextHandler(lineWriter(logLines), nil))})
 		ended <- err
 	}()
-	line := next(t, told)
+	line := receive(t, logLines)
 	for !strings.Contains(line, "different clusters") {
-		line = next(t, told)
+		line = receive(t, logLines)
 	}
 	if !strings.Contains(line, endpoints[0]) || !strings.Contains(line, endpoints[1]) {
 		t.Errorf("got the log line %q", line)
 	}
 	cancel()
-	if err := next(t, ended); err == nil {
+	if err := receive(t, ended); err == nil {
 		t.Error("Open succeeded with endpoints of two clusters")
 	}
 }
 
 func TestLogExplainsWhyNoEndpointAnswers(t *testing.T) {
 	t.Parallel()
-	told := make(chan string, 100)
+	logLines := make(chan string, 100)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	ended := make(chan error, 1)
 	go func() {
-		_, err := Open(ctx, Config{Endpoints: []string{"http://127.0.0.1:1"}, Logger: slog.New(slog.NewTextHandler(lines(told), nil))})
+		_, err := Open(ctx, Config{Endpoints: []string{"http://127.0.0.1:1"}, Logger: slog.New(slog.NewTextHandler(lineWriter(logLines), nil))})
 		ended <- err
 	}()
-	if line := next(t, told); !strings.Contains(line, "127.0.0.1:1: connect: connection refused") {
+	if line := receive(t, logLines); !strings.Contains(line, "127.0.0.1:1: connect: connection refused") {
 		t.Errorf("got the log line %q", line)
 	}
 	cancel()
-	if err := next(t, ended); err == nil {
+	if err := receive(t, ended); err == nil {
 		t.Error("Open succeeded without a reachable endpoint")
 	}
 }
@@ -111,14 +111,14 @@ func TestRequestRefusedByLearnerCanBeRetried(t *testing.T) {
 		"etcd 3.6":        rpctypes.ErrGRPCNotSupportedForLearner,
 		"as an EtcdError": rpctypes.Error(rpctypes.ErrGRPCNotSupportedForLearner),
 	} {
-		if !refused(err) || permanent(err) {
-			t.Errorf("%s: got refused %v and permanent %v, want true and false", name, refused(err), permanent(err))
+		if !isRefused(err) || isPermanent(err) {
+			t.Errorf("%s: got refused %v and permanent %v, want true and false", name, isRefused(err), isPermanent(err))
 		}
 	}
-	if _, learners := voting([]member{{endpoint: "a", learner: true}, {endpoint: "b", err: errors.New("away")}}); learners != 1 {
+	if _, learners := votingEndpoints([]memberStatus{{endpoint: "a", isLearner: true}, {endpoint: "b", err: errors.New("away")}}); learners != 1 {
 		t.Errorf("got %d learners, want 1", learners)
 	}
-	if all, _ := voting([]member{{endpoint: "a", learner: true}}); len(all) != 1 {
+	if all, _ := votingEndpoints([]memberStatus{{endpoint: "a", isLearner: true}}); len(all) != 1 {
 		t.Errorf("with a learner as the only member, got %v, want this member", all)
 	}
 }

@@ -15,11 +15,11 @@ func TestOpenWaitsForEtcd(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
 	etcd.Stop()
-	opened, told := make(chan *Store, 1), make(chan string, 100)
+	opened, logLines := make(chan *Store, 1), make(chan string, 100)
 	go func() {
 		s, err := Open(context.Background(), Config{
 			Endpoints: etcd.Endpoints(),
-			Logger:    slog.New(slog.NewTextHandler(lines(told), nil)),
+			Logger:    slog.New(slog.NewTextHandler(lineWriter(logLines), nil)),
 		})
 		if err != nil {
 			t.Errorf("open: %v", err)
@@ -27,7 +27,7 @@ func TestOpenWaitsForEtcd(t *testing.T) {
 		opened <- s
 	}()
 	for range 2 {
-		if line := next(t, told); !strings.Contains(line, "Etcd doesn't answer") {
+		if line := receive(t, logLines); !strings.Contains(line, "Etcd doesn't answer") {
 			t.Errorf("got the log line %q, want that etcd doesn't answer", line)
 		}
 	}
@@ -35,17 +35,17 @@ func TestOpenWaitsForEtcd(t *testing.T) {
 		t.Fatal("opened without an etcd")
 	}
 	etcd.Restart()
-	s := next(t, opened)
-	until(t, "etcd is there", func() bool { return s.Away(time.Now()) == 0 })
+	s := receive(t, opened)
+	waitUntil(t, "etcd is there", func() bool { return s.Away(time.Now()) == 0 })
 	if err := s.Close(); err != nil {
 		t.Error(err)
 	}
 }
 
-// lines sends each logged line to a channel.
-type lines chan<- string
+// lineWriter sends each logged line to a channel.
+type lineWriter chan<- string
 
-func (l lines) Write(b []byte) (int, error) {
+func (l lineWriter) Write(b []byte) (int, error) {
 	select {
 	case l <- string(b):
 	default:
@@ -77,7 +77,7 @@ func TestCheckVersionRefusesOldEtcd(t *testing.T) {
 		"3.5.13": true, "3.5.21": true, "3.6.0": true, "3.7.0-rc.1": true, "4.0.0": true,
 		"3.5.12": false, "3.4.31": false, "3.5.13-rc.0": false, "2.3.8": false, "": false, "new": false,
 	} {
-		if err := checkVersion("here", version); ok != (err == nil) || err != nil && !errors.Is(err, ErrTooOld) {
+		if err := checkVersion("here", version); ok != (err == nil) || err != nil && !errors.Is(err, ErrEtcdTooOld) {
 			t.Errorf("%q: %v", version, err)
 		}
 	}
@@ -85,14 +85,14 @@ func TestCheckVersionRefusesOldEtcd(t *testing.T) {
 
 func TestAwayIncludesTimeWhileProcessWasStopped(t *testing.T) {
 	t.Parallel()
-	way := storetest.Start(t).NewProxy()
-	s := openStore(t, way.Endpoints())
-	until(t, "etcd answers", func() bool { return s.Away(s.clock()) == 0 })
-	way.Disconnect() // so that etcd can't answer before the check
-	s.jumped.Store(int64(10 * time.Second))
+	proxy := storetest.Start(t).NewProxy()
+	s := openStore(t, proxy.Endpoints())
+	waitUntil(t, "etcd answers", func() bool { return s.Away(s.clock()) == 0 })
+	proxy.Disconnect() // so that etcd can't answer before the check
+	s.clockOffset.Store(int64(10 * time.Second))
 	if away := s.Away(s.clock()); away < 8*time.Second {
 		t.Errorf("etcd is away for %v after this process was suspended for 10 s, want at least 8 s", away)
 	}
-	way.Heal()
-	until(t, "etcd has answered", func() bool { return s.Away(s.clock()) == 0 })
+	proxy.Heal()
+	waitUntil(t, "etcd has answered", func() bool { return s.Away(s.clock()) == 0 })
 }

@@ -17,7 +17,7 @@ func (s *Store) SetPause(ctx context.Context, p record.FailoverPause) error {
 	if err != nil {
 		return fmt.Errorf("store: encode pause: %w", err)
 	}
-	return s.retry(ctx, opPause, func(ctx context.Context) error {
+	return s.retryRequest(ctx, opWritePause, func(ctx context.Context) error {
 		_, err := s.client.Put(ctx, pauseKey, string(value))
 		return err
 	})
@@ -25,7 +25,7 @@ func (s *Store) SetPause(ctx context.Context, p record.FailoverPause) error {
 
 // ClearPause ends the pause. It does nothing if there is none.
 func (s *Store) ClearPause(ctx context.Context) error {
-	return s.retry(ctx, opPause, func(ctx context.Context) error {
+	return s.retryRequest(ctx, opWritePause, func(ctx context.Context) error {
 		_, err := s.client.Txn(ctx).
 			If(clientv3.Compare(clientv3.ModRevision(pauseKey), ">", 0)).
 			Then(clientv3.OpDelete(pauseKey)).
@@ -34,39 +34,38 @@ func (s *Store) ClearPause(ctx context.Context) error {
 	})
 }
 
-// Switch is the pause, together with the name of the data that it belongs to.
-type Switch struct {
-	// Data is a random name for the data in etcd. The leader changes it with every pause, and keeps a copy
-	// in Kubernetes. If the two differ, etcd was wiped or restored from a backup.
-	Data string
+// PauseState is the pause, together with the ID of the etcd data that it belongs to.
+type PauseState struct {
+	// DataID is a random ID for the data in etcd. The leader changes it with every pause, and keeps a copy in
+	// Kubernetes. If the two differ, etcd was wiped or restored from a backup.
+	DataID string
 	// Pause is nil if Rollcall isn't paused.
 	Pause *record.FailoverPause
 }
 
-// ChangeSwitch reads the switch and passes it to change. It writes and returns the switch that
-// change returns. If somebody else changes the switch in the meantime, it starts again. It writes
-// only while this term lasts.
-func (l *Leadership) ChangeSwitch(ctx context.Context, change func(Switch) Switch) (Switch, error) {
-	var now Switch
-	err := l.change(ctx, opPause, []string{pauseKey, dataKey}, func(kvs []*mvccpb.KeyValue) ([]clientv3.Op, error) {
-		var found Switch
+// UpdatePauseState reads the pause state, passes it to update, and writes and returns the result. If another
+// writer changes the pause in the meantime, it starts again. It writes only while this term lasts.
+func (l *Leadership) UpdatePauseState(ctx context.Context, update func(PauseState) PauseState) (PauseState, error) {
+	var updated PauseState
+	err := l.readModifyWrite(ctx, opWritePause, []string{pauseKey, dataIDKey}, func(kvs []*mvccpb.KeyValue) ([]clientv3.Op, error) {
+		var current PauseState
 		if kvs[0] != nil {
-			if p, ok := decode[record.FailoverPause](l.s, kindPause, kvs[0]); ok {
-				found.Pause = &p
+			if p, ok := decodeRecord[record.FailoverPause](l.store, kindPause, kvs[0]); ok {
+				current.Pause = &p
 			}
 		}
 		if kvs[1] != nil {
-			found.Data = string(kvs[1].Value)
+			current.DataID = string(kvs[1].Value)
 		}
-		if now = change(found); now == found {
+		if updated = update(current); updated == current {
 			return nil, nil
 		}
-		ops := []clientv3.Op{clientv3.OpPut(dataKey, now.Data)}
-		if now.Pause == nil {
+		ops := []clientv3.Op{clientv3.OpPut(dataIDKey, updated.DataID)}
+		if updated.Pause == nil {
 			return append(ops, clientv3.OpDelete(pauseKey)), nil
 		}
-		if now.Pause != found.Pause {
-			value, err := json.Marshal(now.Pause)
+		if updated.Pause != current.Pause {
+			value, err := json.Marshal(updated.Pause)
 			if err != nil {
 				return nil, fmt.Errorf("store: encode pause: %w", err)
 			}
@@ -74,5 +73,5 @@ func (l *Leadership) ChangeSwitch(ctx context.Context, change func(Switch) Switc
 		}
 		return ops, nil
 	})
-	return now, err
+	return updated, err
 }

@@ -13,41 +13,41 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// writeReports writes the entries of agents' reports until the store ends.
-func (s *Store) writeReports() {
+// runReportWriter writes the entries of agents' reports until the store ends.
+func (s *Store) runReportWriter() {
 	r := &s.reports
 	select {
-	case <-r.copied:
+	case <-r.cacheSynced:
 	case <-s.ctx.Done():
 		return
 	}
-	var wait backoff
+	var wait retryBackoff
 	for {
 		select {
-		case <-r.work:
+		case <-r.wakeWriter:
 		case <-s.ctx.Done():
 			return
 		}
-		for todo := r.changes(); len(todo) > 0; todo = r.changes() {
-			err := s.writeChanges(todo)
+		for changes := r.pendingChanges(); len(changes) > 0; changes = r.pendingChanges() {
+			err := s.writeEntryChanges(changes)
 			if err == nil {
-				wait = backoff{}
+				wait = retryBackoff{}
 				continue
 			}
 			s.log.Debug("Could not write agents' reports; trying again", "error", err)
 			if wait.sleep(s.ctx) != nil {
 				return
 			}
-			s.metrics.retries.WithLabelValues(opReport).Inc()
+			s.metrics.retries.WithLabelValues(opWriteReport).Inc()
 		}
 	}
 }
 
-// writeChanges changes each key that still has the known revision, and updates the copy with what
-// etcd has afterwards.
-func (s *Store) writeChanges(todo []change) error {
+// writeEntryChanges writes each key that still has the cached revision, and updates the cache with what etcd
+// has afterwards.
+func (s *Store) writeEntryChanges(changes []entryChange) error {
 	r := &s.reports
-	for batch := range slices.Chunk(todo, MaxBatch) {
+	for batch := range slices.Chunk(changes, MaxBatchSize) {
 		lease, err := s.reportLease()
 		if err != nil {
 			return err
@@ -56,17 +56,17 @@ func (s *Store) writeChanges(todo []change) error {
 		for i, c := range batch {
 			op := clientv3.OpDelete(c.key)
 			if c.entry != nil {
-				op = clientv3.OpPut(c.key, c.entry.value, clientv3.WithLease(clientv3.LeaseID(lease)))
+				op = clientv3.OpPut(c.key, c.entry.encoded, clientv3.WithLease(clientv3.LeaseID(lease)))
 			}
 			ops[i] = ifUnchanged(c.key, c.revision, op)
 		}
 		var resp *clientv3.TxnResponse
-		err = s.attempt(s.ctx, opReport, func(ctx context.Context) (err error) {
+		err = s.requestOnce(s.ctx, opWriteReport, func(ctx context.Context) (err error) {
 			resp, err = s.client.Txn(ctx).Then(ops...).Commit()
 			return err
 		})
 		if errors.Is(err, rpctypes.ErrLeaseNotFound) {
-			s.bucketGone(lease)
+			s.forgetExpiredBucket(lease)
 			r.mu.Lock()
 			r.bucket = 0
 			r.mu.Unlock()
@@ -76,15 +76,15 @@ func (s *Store) writeChanges(todo []change) error {
 		}
 		r.mu.Lock()
 		for i, c := range batch {
-			one := resp.Responses[i].GetResponseTxn()
-			if one.Succeeded {
-				r.note(c.key, c.agent, resp.Header.Revision, c.entry)
+			txn := resp.Responses[i].GetResponseTxn()
+			if txn.Succeeded {
+				r.updateCache(c.key, c.agent, resp.Header.Revision, c.entry)
 				continue
 			}
-			if kvs := one.Responses[0].GetResponseRange().Kvs; len(kvs) > 0 {
-				s.noteEntry(kvs[0])
+			if kvs := txn.Responses[0].GetResponseRange().Kvs; len(kvs) > 0 {
+				s.cacheRecord(kvs[0])
 			} else {
-				r.note(c.key, c.agent, resp.Header.Revision, nil)
+				r.updateCache(c.key, c.agent, resp.Header.Revision, nil)
 			}
 		}
 		r.mu.Unlock()
@@ -104,8 +104,8 @@ func (s *Store) reportLease() (BucketID, error) {
 		return id, nil
 	}
 	var lease clientv3.LeaseID
-	if err := s.attempt(s.ctx, opLease, func(ctx context.Context) (err error) {
-		lease, _, err = s.grant(ctx, record.SessionLeaseTTL)
+	if err := s.requestOnce(s.ctx, opLease, func(ctx context.Context) (err error) {
+		lease, _, err = s.grantLease(ctx, record.SessionLeaseTTL)
 		return err
 	}); err != nil {
 		return 0, err
@@ -118,20 +118,20 @@ func (s *Store) reportLease() (BucketID, error) {
 	return id, nil
 }
 
-// copyEntries keeps one part of the copy up to date: all observations, or all suspicions.
-func (s *Store) copyEntries(root string) {
+// runEntryCache keeps one half of the cache up to date: all observations, or all suspicions.
+func (s *Store) runEntryCache(prefix string) {
 	r := &s.reports
 	kind := kindObservation
-	if root == suspicionsRoot {
+	if prefix == suspicionsPrefix {
 		kind = kindSuspicion
 	}
 	first := true
-	s.follow(s.ctx, follower{
-		kind: kind,
-		root: root,
-		begin: func(ctx context.Context) (int64, error) {
+	s.runWatcher(s.ctx, prefixWatcher{
+		kind:   kind,
+		prefix: prefix,
+		resync: func(ctx context.Context) (int64, error) {
 			var all []*mvccpb.KeyValue
-			rev, err := s.list(ctx, root, func(kv *mvccpb.KeyValue) error {
+			rev, err := s.listPrefix(ctx, prefix, func(kv *mvccpb.KeyValue) error {
 				all = append(all, kv)
 				return nil
 			})
@@ -140,70 +140,70 @@ func (s *Store) copyEntries(root string) {
 			}
 			r.mu.Lock()
 			defer r.mu.Unlock()
-			for key, old := range r.stored {
-				if strings.HasPrefix(key, root) { // the watch will show what was written since the list
-					delete(r.stored, key)
-					delete(r.keys[old.agent], key)
+			for key, old := range r.cachedEntries {
+				if strings.HasPrefix(key, prefix) { // the watch will show what was written since the list
+					delete(r.cachedEntries, key)
+					delete(r.cachedKeysByAgent[old.agent], key)
 				}
 			}
 			for _, kv := range all {
-				s.noteEntry(kv)
+				s.cacheRecord(kv)
 			}
-			for agent := range r.last {
+			for agent := range r.lastByAgent {
 				r.markDirty(agent)
 			}
 			if first {
 				first = false
-				if r.loaded++; r.loaded == 2 {
-					close(r.copied)
+				if r.syncedPrefixes++; r.syncedPrefixes == 2 {
+					close(r.cacheSynced)
 				}
 			}
 			return rev, nil
 		},
-		changes: func(_ int64, events []*clientv3.Event) {
+		onEvents: func(_ int64, events []*clientv3.Event) {
 			r.mu.Lock()
 			defer r.mu.Unlock()
 			for _, e := range events {
 				if e.Type == mvccpb.Event_DELETE {
-					if agent, _, ok := agentOf(string(e.Kv.Key)); ok {
-						r.note(string(e.Kv.Key), agent, e.Kv.ModRevision, nil)
+					if agent, _, ok := parseEntryKey(string(e.Kv.Key)); ok {
+						r.updateCache(string(e.Kv.Key), agent, e.Kv.ModRevision, nil)
 						r.markDirty(agent)
 					}
 					continue
 				}
-				r.markDirty(s.noteEntry(e.Kv))
+				r.markDirty(s.cacheRecord(e.Kv))
 			}
 		},
 	})
 }
 
-// noteEntry updates the copy with a record, and returns its agent. A record that can't be read
-// counts as older than any report. The caller holds reports.mu.
-func (s *Store) noteEntry(kv *mvccpb.KeyValue) string {
+// cacheRecord puts a record from etcd into the cache, and returns the record's agent. An unreadable record
+// counts as older than any report. The caller holds s.reports.mu.
+func (s *Store) cacheRecord(kv *mvccpb.KeyValue) string {
 	key := string(kv.Key)
-	agent, kind, ok := agentOf(key)
+	agent, kind, ok := parseEntryKey(key)
 	if !ok {
-		s.unreadable(kind, kv, errors.New("not the key of an agent's report"))
+		s.logUnreadableRecord(kind, kv, errors.New("not the key of an agent's report"))
 		return ""
 	}
-	var e entry
+	var e reportEntry
 	if kind == kindObservation {
-		rec, _ := decode[record.Observation](s, kind, kv)
+		rec, _ := decodeRecord[record.Observation](s, kind, kv)
 		e = observationEntry(rec)
 	} else {
-		rec, _ := decode[record.Suspicion](s, kind, kv)
+		rec, _ := decodeRecord[record.Suspicion](s, kind, kv)
 		e = suspicionEntry(rec)
 	}
-	s.reports.note(key, agent, kv.ModRevision, &e)
+	s.reports.updateCache(key, agent, kv.ModRevision, &e)
 	return agent
 }
 
-// agentOf returns the agent and the kind of an entry by its key.
-func agentOf(key string) (agent, kind string, ok bool) {
-	if rest, is := strings.CutPrefix(key, observationsRoot); is {
-		k, ok := parseObservation(rest)
+// parseEntryKey returns the agent and the kind of record that an entry's key names.
+func parseEntryKey(key string) (agent, kind string, ok bool) {
+	if rest, found := strings.CutPrefix(key, observationsPrefix); found {
+		k, ok := parseObservationKey(rest)
 		return k.Observer, kindObservation, ok
 	}
-	k, ok := parseSuspicion(strings.TrimPrefix(key, suspicionsRoot))
+	k, ok := parseSuspicionKey(strings.TrimPrefix(key, suspicionsPrefix))
 	return k.Reporter, kindSuspicion, ok
 }

@@ -24,23 +24,23 @@ type Registration struct {
 // earlier incarnation. It tries until it succeeds or ctx ends, even if etcd refuses: the server
 // must keep running, because it has clients.
 func (s *Store) Register(ctx context.Context, server string, rec record.Server) (*Registration, error) {
-	if err := validServer(server); err != nil {
+	if err := validateServerName(server); err != nil {
 		return nil, fmt.Errorf("store: %w", err)
 	}
 	value, err := json.Marshal(rec)
 	if err != nil {
 		return nil, fmt.Errorf("store: encode server: %w", err)
 	}
-	path := serversRoot + server
+	path := serversPrefix + server
 	var (
-		id    clientv3.LeaseID
-		ttl   time.Duration
-		asked time.Time
+		id          clientv3.LeaseID
+		ttl         time.Duration
+		requestedAt time.Time
 	)
-	// Each attempt has a new lease, because the one before may have expired in the meantime.
-	if err := s.persist(ctx, opServer, func(ctx context.Context) (err error) {
-		asked = s.clock()
-		if id, ttl, err = s.grant(ctx, ServerTTL); err != nil {
+	// Each attempt uses a new lease, because the previous lease may have expired in the meantime.
+	if err := s.retryUntilSuccess(ctx, opWriteServer, func(ctx context.Context) (err error) {
+		requestedAt = s.clock()
+		if id, ttl, err = s.grantLease(ctx, ServerTTL); err != nil {
 			return err
 		}
 		_, err = s.client.Put(ctx, path, string(value), clientv3.WithLease(id))
@@ -48,20 +48,20 @@ func (s *Store) Register(ctx context.Context, server string, rec record.Server) 
 	}); err != nil {
 		return nil, err
 	}
-	return &Registration{path: path, lease: s.hold(id, kindServer, asked, ttl)}, nil
+	return &Registration{path: path, lease: s.holdLease(id, kindServer, requestedAt, ttl)}, nil
 }
 
-// Update replaces the record. It returns ErrLost if the lease has ended or another incarnation
+// Update replaces the record. It returns ErrLeaseLost if the lease has ended or another incarnation
 // has registered under the same name. Then Lost is closed too.
 func (r *Registration) Update(ctx context.Context, rec record.Server) error {
 	value, err := json.Marshal(rec)
 	if err != nil {
 		return fmt.Errorf("store: encode server: %w", err)
 	}
-	s := r.lease.s
-	return s.retry(ctx, opServer, func(ctx context.Context) error {
-		if !r.lease.valid(s.clock()) {
-			return ErrLost
+	s := r.lease.store
+	return s.retryRequest(ctx, opWriteServer, func(ctx context.Context) error {
+		if !r.lease.isValid(s.clock()) {
+			return ErrLeaseLost
 		}
 		// While the record is ours, it has our lease.
 		resp, err := s.client.Txn(ctx).
@@ -69,20 +69,20 @@ func (r *Registration) Update(ctx context.Context, rec record.Server) error {
 			Then(clientv3.OpPut(r.path, string(value), clientv3.WithLease(r.lease.id))).
 			Commit()
 		if err == nil && !resp.Succeeded {
-			r.lease.gone("Another process has registered under this name")
-			r.lease.finish()
-			return ErrLost
+			r.lease.recordLoss("Another process has registered under this name")
+			r.lease.markLost()
+			return ErrLeaseLost
 		}
 		return err
 	})
 }
 
-// Valid reports, without asking etcd, whether the lease certainly still exists. It is false
+// IsValid reports, without asking etcd, whether the lease certainly still exists. It is false
 // from the moment at which the lease may have ended, even if this process was suspended and
 // has only just resumed.
-func (r *Registration) Valid(now time.Time) bool { return r.lease.valid(now) }
+func (r *Registration) IsValid(now time.Time) bool { return r.lease.isValid(now) }
 
-// Lost is closed when the lease has ended, or couldn't be renewed in time.
+// Lost returns a channel that is closed when the lease has ended, or couldn't be renewed in time.
 func (r *Registration) Lost() <-chan struct{} { return r.lease.lost }
 
 // Close removes the record at once.

@@ -16,52 +16,52 @@ func TestRegistrationLastsAsLongAsItsLease(t *testing.T) {
 	etcd := storetest.Start(t)
 	raw := etcd.Client()
 	record := record.Server{Incarnation: "1", Address: "127.0.0.1:1883", Capacity: 10}
-	held := func(t *testing.T, s *opened, server string) int {
-		return len(must(raw.Get(s.ctx, serversRoot+server))(t).Kvs)
+	held := func(t *testing.T, s *testStore, server string) int {
+		return len(must(raw.Get(s.ctx, serversPrefix+server))(t).Kvs)
 	}
 	for _, c := range []struct {
 		name string
-		run  func(t *testing.T, s *opened)
+		run  func(t *testing.T, s *testStore)
 	}{
-		{"a record exists until its registration is closed", func(t *testing.T, s *opened) {
+		{"a record exists until its registration is closed", func(t *testing.T, s *testStore) {
 			r := must(s.Register(s.ctx, "ns/closed", record))(t)
-			if held(t, s, "ns/closed") != 1 || !r.Valid(time.Now()) {
+			if held(t, s, "ns/closed") != 1 || !r.IsValid(time.Now()) {
 				t.Fatal("the record doesn't exist, or the registration isn't valid")
 			}
 			if err := r.Close(s.ctx); err != nil {
 				t.Fatal(err)
 			}
-			closes(t, "a closed registration is lost", r.Lost())
-			if held(t, s, "ns/closed") != 0 || r.Valid(time.Now()) {
+			waitForClose(t, "a closed registration is lost", r.Lost())
+			if held(t, s, "ns/closed") != 0 || r.IsValid(time.Now()) {
 				t.Error("the record still exists, or the registration is still valid")
 			}
-			if err := r.Update(s.ctx, record); !errors.Is(err, ErrLost) {
+			if err := r.Update(s.ctx, record); !errors.Is(err, ErrLeaseLost) {
 				t.Errorf("update after Close: got error %v, want ErrLost", err)
 			}
 		}},
-		{"a lease that is revoked is lost within a second or so", func(t *testing.T, s *opened) {
+		{"a lease that is revoked is lost within a second or so", func(t *testing.T, s *testStore) {
 			r := must(s.Register(s.ctx, "ns/revoked", record))(t)
 			must(raw.Revoke(s.ctx, r.lease.id))(t)
-			closes(t, "the registration is lost", r.Lost())
+			waitForClose(t, "the registration is lost", r.Lost())
 		}},
-		{"an incarnation that has been replaced cannot write its record", func(t *testing.T, s *opened) {
+		{"an incarnation that has been replaced cannot write its record", func(t *testing.T, s *testStore) {
 			old := must(s.Register(s.ctx, "ns/replaced", record))(t)
 			newer := record
 			newer.Incarnation = "2"
 			must(s.Register(s.ctx, "ns/replaced", newer))(t)
-			if err := old.Update(s.ctx, record); !errors.Is(err, ErrLost) {
-				t.Errorf("error %v, want %v", err, ErrLost)
+			if err := old.Update(s.ctx, record); !errors.Is(err, ErrLeaseLost) {
+				t.Errorf("error %v, want %v", err, ErrLeaseLost)
 			}
-			closes(t, "the old registration is lost", old.Lost())
-			w := next(t, s.WatchServers(s.ctx))
+			waitForClose(t, "the old registration is lost", old.Lost())
+			w := receive(t, s.WatchServers(s.ctx))
 			if got := w.Put["ns/replaced"]; got.Incarnation != "2" {
 				t.Errorf("got record %+v, want that of incarnation 2", got)
 			}
 		}},
-		{"a watch gets an update", func(t *testing.T, s *opened) {
+		{"a watch gets an update", func(t *testing.T, s *testStore) {
 			r := must(s.Register(s.ctx, "ns/updated", record))(t)
 			watch := s.WatchServers(s.ctx)
-			if got := next(t, watch); !got.Reset || got.Put["ns/updated"].Capacity != 10 {
+			if got := receive(t, watch); !got.Reset || got.Put["ns/updated"].Capacity != 10 {
 				t.Fatalf("the first update is %+v, want a reset with capacity 10", got)
 			}
 			changed := record
@@ -69,23 +69,23 @@ func TestRegistrationLastsAsLongAsItsLease(t *testing.T) {
 			if err := r.Update(s.ctx, changed); err != nil {
 				t.Fatal(err)
 			}
-			got := next(t, watch)
+			got := receive(t, watch)
 			if up := got.Put["ns/updated"]; got.Reset || up.TotalSessions() != 3 {
 				t.Errorf("the second update is %+v, want 3 sessions without a reset", got)
 			}
 		}},
-		{"a process that was suspended for longer than the TTL loses its lease at once", func(t *testing.T, s *opened) {
+		{"a process that was suspended for longer than the TTL loses its lease at once", func(t *testing.T, s *testStore) {
 			r := must(s.Register(s.ctx, "ns/stopped", record))(t)
-			s.jumped.Store(int64(ServerTTL + time.Second))
-			if r.Valid(s.clock()) {
+			s.clockOffset.Store(int64(ServerTTL + time.Second))
+			if r.IsValid(s.clock()) {
 				t.Error("the registration is still valid")
 			}
-			if err := r.Update(s.ctx, record); !errors.Is(err, ErrLost) {
-				t.Errorf("error %v, want %v", err, ErrLost)
+			if err := r.Update(s.ctx, record); !errors.Is(err, ErrLeaseLost) {
+				t.Errorf("error %v, want %v", err, ErrLeaseLost)
 			}
-			closes(t, "the registration is lost", r.Lost())
+			waitForClose(t, "the registration is lost", r.Lost())
 		}},
-		{"an invalid name is refused", func(t *testing.T, s *opened) {
+		{"an invalid name is refused", func(t *testing.T, s *testStore) {
 			if _, err := s.Register(s.ctx, "pod", record); err == nil {
 				t.Error("registered")
 			}
@@ -102,8 +102,8 @@ func TestALeaseIsLostWhenEtcdStopsAndNotBefore(t *testing.T) {
 	r := must(s.Register(s.ctx, serverA, record.Server{Incarnation: "1"}))(t)
 	stopped := time.Now()
 	etcd.Stop()
-	until(t, "etcd is detected as away", func() bool { return s.Away(time.Now()) > 0 })
-	closes(t, "the lease is lost", r.Lost())
+	waitUntil(t, "etcd is detected as away", func() bool { return s.Away(time.Now()) > 0 })
+	waitForClose(t, "the lease is lost", r.Lost())
 	// The last renewal may have been up to a second before the stop, or more on a busy machine.
 	after := time.Since(stopped)
 	t.Logf("lost after %v", after)
@@ -111,28 +111,30 @@ func TestALeaseIsLostWhenEtcdStopsAndNotBefore(t *testing.T) {
 		t.Errorf("the lease was lost after only %v", after)
 	}
 	etcd.Restart()
-	until(t, "etcd answers", func() bool { return s.Away(time.Now()) == 0 })
+	waitUntil(t, "etcd answers", func() bool { return s.Away(time.Now()) == 0 })
 	must(s.Register(s.ctx, serverA, record.Server{Incarnation: "1"}))(t)
 }
 
 func TestShortEtcdOutageKeepsLease(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
-	way := etcd.NewProxy()
-	s := openStore(t, way.Endpoints())
+	proxy := etcd.NewProxy()
+	s := openStore(t, proxy.Endpoints())
 	r := must(s.Register(s.ctx, serverA, record.Server{Incarnation: "1"}))(t)
 	cut := time.Now()
-	way.Disconnect()
-	until(t, "a renewal fails", func() bool { return s.count(opRenew, outcomeUnsent)+s.count(opRenew, outcomeUnknown) > 0 })
-	way.Heal()
-	before := s.count(opRenew, outcomeOK)
-	until(t, "the lease is renewed again or lost", func() bool {
-		return s.count(opRenew, outcomeOK) > before || !r.Valid(time.Now())
+	proxy.Disconnect()
+	waitUntil(t, "a renewal fails", func() bool {
+		return s.requestCount(opRenewLease, outcomeUnsent)+s.requestCount(opRenewLease, outcomeUnknown) > 0
+	})
+	proxy.Heal()
+	before := s.requestCount(opRenewLease, outcomeOK)
+	waitUntil(t, "the lease is renewed again or lost", func() bool {
+		return s.requestCount(opRenewLease, outcomeOK) > before || !r.IsValid(time.Now())
 	})
 	if away := time.Since(cut); away > ServerTTL/2 {
 		t.Skipf("this machine is too slow for a short outage: %v", away)
 	}
-	if !r.Valid(time.Now()) {
+	if !r.IsValid(time.Now()) {
 		t.Error("the lease was lost in a short outage")
 	}
 }
@@ -142,10 +144,10 @@ func TestNothingIsWrittenToEtcdWithoutChanges(t *testing.T) {
 	etcd := storetest.Start(t)
 	s := openStore(t, etcd.Endpoints())
 	must(s.Register(s.ctx, serverA, record.Server{Incarnation: "1"}))(t)
-	bucket := s.bucket(t, serverA, "1")
-	s.write(t, SessionWrite{Key: client("a"), Session: session(serverA), Bucket: bucket})
+	bucket := s.mustCreateBucket(t, serverA, "1")
+	s.mustWrite(t, SessionWrite{Key: clientKey("a"), Session: onlineSession(serverA), Bucket: bucket})
 	l := must(s.Campaign(s.ctx, "me"))(t)
-	report := reported("n1", 1, "ok")
+	report := newReport("n1", 1, "ok")
 	for range 2 {
 		if err := s.PutReport(s.ctx, report); err != nil {
 			t.Fatal(err)
@@ -155,8 +157,8 @@ func TestNothingIsWrittenToEtcdWithoutChanges(t *testing.T) {
 		}
 	}
 	rest := must(s.Sync(s.ctx))(t)
-	renewals := s.count(opRenew, outcomeOK)
-	until(t, "leases are renewed a few times", func() bool { return s.count(opRenew, outcomeOK) >= renewals+8 })
+	renewals := s.requestCount(opRenewLease, outcomeOK)
+	waitUntil(t, "leases are renewed a few times", func() bool { return s.requestCount(opRenewLease, outcomeOK) >= renewals+8 })
 	for seq := range int64(5) {
 		report.Seq = 2 + seq
 		if err := s.PutReport(s.ctx, report); err != nil {
@@ -175,7 +177,7 @@ func TestNothingIsWrittenToEtcdWithoutChanges(t *testing.T) {
 	if now := must(s.Sync(s.ctx))(t); now != rest {
 		t.Errorf("something was written at rest: etcd went from revision %d to %d", rest, now)
 	}
-	keys := must(etcd.Client().Get(s.ctx, root, clientv3.WithPrefix(), clientv3.WithCountOnly()))(t).Count
+	keys := must(etcd.Client().Get(s.ctx, rootPrefix, clientv3.WithPrefix(), clientv3.WithCountOnly()))(t).Count
 	if keys != 6 { // server, bucket, session, election, observation, directive
 		t.Errorf("etcd holds %d keys, want 6", keys)
 	}

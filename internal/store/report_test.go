@@ -18,26 +18,26 @@ func TestPutReportStoresNewestReport(t *testing.T) {
 	raw := etcd.Client()
 	// Two servers, through which the same agent reports.
 	a, b := openStore(t, etcd.Endpoints()), openStore(t, etcd.Endpoints())
-	put := func(t *testing.T, s *opened, r wire.AgentReport) {
+	put := func(t *testing.T, s *testStore, r wire.AgentReport) {
 		t.Helper()
 		if err := s.PutReport(s.ctx, r); err != nil {
 			t.Fatal(err)
 		}
 	}
 	path := func(server, node string) string { return observationPath(record.ObservationKey{server, node}) }
-	held := func(t *testing.T, key string) (record.Observation, int64) {
+	stored := func(t *testing.T, key string) (record.Observation, int64) {
 		t.Helper()
 		kvs := must(raw.Get(a.ctx, key))(t).Kvs
 		if len(kvs) == 0 {
 			return record.Observation{}, 0
 		}
-		o, _ := decode[record.Observation](a.Store, kindObservation, kvs[0])
+		o, _ := decodeRecord[record.Observation](a.Store, kindObservation, kvs[0])
 		return o, kvs[0].ModRevision
 	}
-	expect := func(t *testing.T, node string, band wire.ProbeResult, seq int64) {
+	expect := func(t *testing.T, node string, result wire.ProbeResult, seq int64) {
 		t.Helper()
-		if o, _ := held(t, path(serverA, node)); o.Result != band || o.Seq != seq {
-			t.Errorf("etcd holds %q from report %d, want %q from report %d", o.Result, o.Seq, band, seq)
+		if o, _ := stored(t, path(serverA, node)); o.Result != result || o.Seq != seq {
+			t.Errorf("etcd holds %q from report %d, want %q from report %d", o.Result, o.Seq, result, seq)
 		}
 	}
 
@@ -46,109 +46,109 @@ func TestPutReportStoresNewestReport(t *testing.T) {
 		run  func(t *testing.T, node string)
 	}{
 		{"only changes are written", func(t *testing.T, node string) {
-			put(t, a, reported(node, 1, wire.ProbeOK))
-			_, before := held(t, path(serverA, node))
-			put(t, a, reported(node, 2, wire.ProbeOK))
-			if _, after := held(t, path(serverA, node)); after != before {
+			put(t, a, newReport(node, 1, wire.ProbeOK))
+			_, before := stored(t, path(serverA, node))
+			put(t, a, newReport(node, 2, wire.ProbeOK))
+			if _, after := stored(t, path(serverA, node)); after != before {
 				t.Error("an unchanged observation was written again")
 			}
-			put(t, a, reported(node, 3, wire.ProbeHung))
+			put(t, a, newReport(node, 3, wire.ProbeHung))
 			expect(t, node, wire.ProbeHung, 3)
 		}},
 		{"an older report does not overwrite a newer one that came through another server", func(t *testing.T, node string) {
-			put(t, a, reported(node, 6, wire.ProbeOK))
-			put(t, b, reported(node, 5, wire.ProbeHung))
+			put(t, a, newReport(node, 6, wire.ProbeOK))
+			put(t, b, newReport(node, 5, wire.ProbeHung))
 			expect(t, node, wire.ProbeOK, 6)
 		}},
 		{"an older report through the same server is dropped", func(t *testing.T, node string) {
-			put(t, a, reported(node, 6, wire.ProbeOK))
-			put(t, a, reported(node, 5, wire.ProbeHung))
+			put(t, a, newReport(node, 6, wire.ProbeOK))
+			put(t, a, newReport(node, 5, wire.ProbeHung))
 			expect(t, node, wire.ProbeOK, 6)
 		}},
 		{"a report after an agent's restart is newer, whatever its sequence number", func(t *testing.T, node string) {
-			put(t, a, reported(node, 9, wire.ProbeHung))
-			anew := reported(node, 1, wire.ProbeOK)
-			anew.BootTime = 2
-			put(t, b, anew)
+			put(t, a, newReport(node, 9, wire.ProbeHung))
+			restarted := newReport(node, 1, wire.ProbeOK)
+			restarted.BootTime = 2
+			put(t, b, restarted)
 			expect(t, node, wire.ProbeOK, 1)
-			put(t, a, reported(node, 10, wire.ProbeHung)) // from before the restart
+			put(t, a, newReport(node, 10, wire.ProbeHung)) // from before the restart
 			expect(t, node, wire.ProbeOK, 1)
 		}},
 		{"a report after an agent's restart is newer, even if the node's clock was set back", func(t *testing.T, node string) {
-			ahead, anew := reported(node, 9, wire.ProbeHung), reported(node, 1, wire.ProbeOK)
-			ahead.BootTime, anew.BootTime = time.Now().Add(2*time.Hour).UnixNano(), time.Now().UnixNano()
+			ahead, restarted := newReport(node, 9, wire.ProbeHung), newReport(node, 1, wire.ProbeOK)
+			ahead.BootTime, restarted.BootTime = time.Now().Add(2*time.Hour).UnixNano(), time.Now().UnixNano()
 			put(t, a, ahead)
 			put(t, b, ahead)
-			put(t, b, anew)
+			put(t, b, restarted)
 			expect(t, node, wire.ProbeOK, 1)
-			until(t, "the other server has forgotten the agent's earlier start time, which is in the future", func() bool {
+			waitUntil(t, "the other server has forgotten the agent's earlier start time, which is in the future", func() bool {
 				a.reports.mu.Lock()
 				defer a.reports.mu.Unlock()
-				return a.reports.last[node] == nil
+				return a.reports.lastByAgent[node] == nil
 			})
 		}},
 		{"observations missing from the next report are deleted, those of other agents aren't", func(t *testing.T, node string) {
-			r := reported(node, 1, wire.ProbeOK)
+			r := newReport(node, 1, wire.ProbeOK)
 			r.Observations[serverB] = wire.Observation{Result: wire.ProbeSlow}
 			r.Suspicions = map[string]wire.Suspicion{"n9": {State: wire.NodeDead}}
 			put(t, a, r)
-			put(t, b, reported(node+"-other", 1, wire.ProbeOK))
-			put(t, b, reported(node, 2, wire.ProbeOK))
-			there := func(key string) bool { return len(must(raw.Get(a.ctx, key))(t).Kvs) > 0 }
+			put(t, b, newReport(node+"-other", 1, wire.ProbeOK))
+			put(t, b, newReport(node, 2, wire.ProbeOK))
+			exists := func(key string) bool { return len(must(raw.Get(a.ctx, key))(t).Kvs) > 0 }
 			// The other server sees them through its watch.
-			until(t, "the agent's missing observations are deleted", func() bool {
-				return !there(path(serverB, node)) && !there(suspicionPath(record.SuspicionKey{"n9", node}))
+			waitUntil(t, "the agent's missing observations are deleted", func() bool {
+				return !exists(path(serverB, node)) && !exists(suspicionPath(record.SuspicionKey{"n9", node}))
 			})
-			if !there(path(serverA, node)) || !there(path(serverA, node+"-other")) {
+			if !exists(path(serverA, node)) || !exists(path(serverA, node+"-other")) {
 				t.Error("other observations were deleted too")
 			}
 		}},
 		{"an older report that was written after a deletion is deleted", func(t *testing.T, node string) {
-			put(t, a, reported(node, 1, wire.ProbeOK))
-			empty := reported(node, 3, wire.ProbeOK)
+			put(t, a, newReport(node, 1, wire.ProbeOK))
+			empty := newReport(node, 3, wire.ProbeOK)
 			empty.Observations = nil
 			put(t, a, empty)
-			put(t, b, reported(node, 2, wire.ProbeHung))
-			until(t, "the older observation is deleted", func() bool {
-				_, rev := held(t, path(serverA, node))
+			put(t, b, newReport(node, 2, wire.ProbeHung))
+			waitUntil(t, "the older observation is deleted", func() bool {
+				_, rev := stored(t, path(serverA, node))
 				return rev == 0
 			})
 		}},
 		{"an older report is corrected, even if the newer one wasn't written for lack of changes", func(t *testing.T, node string) {
-			put(t, a, reported(node, 1, wire.ProbeOK))
-			put(t, a, reported(node, 7, wire.ProbeOK)) // changes nothing, so it isn't written
-			put(t, b, reported(node, 5, wire.ProbeHung))
-			until(t, "the newer observation is written", func() bool {
-				o, _ := held(t, path(serverA, node))
+			put(t, a, newReport(node, 1, wire.ProbeOK))
+			put(t, a, newReport(node, 7, wire.ProbeOK)) // changes nothing, so it isn't written
+			put(t, b, newReport(node, 5, wire.ProbeHung))
+			waitUntil(t, "the newer observation is written", func() bool {
+				o, _ := stored(t, path(serverA, node))
 				return o.Result == wire.ProbeOK && o.Seq == 7
 			})
 		}},
 		{"an observation that another program deletes is written again", func(t *testing.T, node string) {
-			put(t, a, reported(node, 1, wire.ProbeOK))
+			put(t, a, newReport(node, 1, wire.ProbeOK))
 			must(raw.Delete(a.ctx, path(serverA, node)))(t)
-			until(t, "the observation is written again", func() bool {
-				_, rev := held(t, path(serverA, node))
+			waitUntil(t, "the observation is written again", func() bool {
+				_, rev := stored(t, path(serverA, node))
 				return rev > 0
 			})
 		}},
 		{"an observation that can't be read is replaced", func(t *testing.T, node string) {
 			must(raw.Put(a.ctx, path(serverA, node), "not ours"))(t)
-			put(t, a, reported(node, 1, wire.ProbeOK))
+			put(t, a, newReport(node, 1, wire.ProbeOK))
 			expect(t, node, wire.ProbeOK, 1)
 		}},
 		{"observations are written again after their lease is revoked", func(t *testing.T, node string) {
-			put(t, a, reported(node, 1, wire.ProbeOK))
+			put(t, a, newReport(node, 1, wire.ProbeOK))
 			kv := must(raw.Get(a.ctx, path(serverA, node)))(t).Kvs[0]
 			must(raw.Revoke(a.ctx, clientv3.LeaseID(kv.Lease)))(t)
-			until(t, "the observation is written again", func() bool {
-				_, rev := held(t, path(serverA, node))
+			waitUntil(t, "the observation is written again", func() bool {
+				_, rev := stored(t, path(serverA, node))
 				return rev > 0
 			})
 		}},
 		{"names that can't be part of a key are refused", func(t *testing.T, node string) {
-			bad := reported(node, 1, wire.ProbeOK)
+			bad := newReport(node, 1, wire.ProbeOK)
 			bad.Observations["no-namespace"] = wire.Observation{}
-			for _, r := range []wire.AgentReport{bad, reported("", 1, wire.ProbeOK), reported("a/b", 1, wire.ProbeOK)} {
+			for _, r := range []wire.AgentReport{bad, newReport("", 1, wire.ProbeOK), newReport("a/b", 1, wire.ProbeOK)} {
 				if err := a.PutReport(a.ctx, r); err == nil {
 					t.Errorf("accepted %+v", r)
 				}
@@ -159,8 +159,9 @@ func TestPutReportStoresNewestReport(t *testing.T) {
 	}
 }
 
-// An agent that was stalled probes a node again before it reports the node. So its reports about nodes still
-// count. Otherwise Rollcall would detect a dead machine seconds later, just when all machines are busy.
+// An agent whose process was paused probes a node again before it reports the node. So its reports about
+// nodes still count. Otherwise Rollcall would detect a dead machine seconds later, just when all machines are
+// busy.
 func TestReportAboutNodeCountsAfterStall(t *testing.T) {
 	for what, r := range map[string]wire.AgentReport{
 		"after a stall":                 {HealthPenalty: 1},
@@ -169,11 +170,11 @@ func TestReportAboutNodeCountsAfterStall(t *testing.T) {
 		r.Node = "n"
 		r.Observations = map[string]wire.Observation{serverA: {Result: wire.ProbeHung}}
 		r.Suspicions = map[string]wire.Suspicion{"m": {State: wire.NodeDead}}
-		words := must(entriesOf(r))(t)
-		if !words[observationPath(record.ObservationKey{serverA, "n"})].unwell {
+		entries := must(reportEntriesByKey(r))(t)
+		if !entries[observationPath(record.ObservationKey{serverA, "n"})].observerUnhealthy {
 			t.Errorf("%s: an observation of the agent counts, want it to be ignored", what)
 		}
-		if got, want := words[suspicionPath(record.SuspicionKey{"m", "n"})].unwell, r.GossipHealthPenalty > 0; got != want {
+		if got, want := entries[suspicionPath(record.SuspicionKey{"m", "n"})].observerUnhealthy, r.GossipHealthPenalty > 0; got != want {
 			t.Errorf("%s: the agent's report about a node is ignored: %v, want %v", what, got, want)
 		}
 	}
@@ -207,8 +208,8 @@ func TestOnlyRelevantChangesOfReportAreWritten(t *testing.T) {
 			c.change(&changed, &o)
 			changed.Observations = map[string]wire.Observation{serverA: o}
 			key := observationPath(record.ObservationKey{serverA, "n"})
-			was, is := must(entriesOf(base))(t)[key], must(entriesOf(changed))(t)[key]
-			if got := is.differs(was); got != c.want {
+			before, after := must(reportEntriesByKey(base))(t)[key], must(reportEntriesByKey(changed))(t)[key]
+			if got := after.differsFrom(before); got != c.want {
 				t.Errorf("worth writing: %v, want %v", got, c.want)
 			}
 		})

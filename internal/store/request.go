@@ -18,32 +18,32 @@ import (
 const (
 	// requestTimeout limits one attempt. If an etcd member hangs, the next attempt asks another.
 	requestTimeout = 3 * time.Second
-	// reportTimeout is shorter, because the death of a node must be detected soon.
-	reportTimeout = time.Second
+	// reportWriteTimeout is shorter than requestTimeout, because the death of a node must be detected soon.
+	reportWriteTimeout = time.Second
 
-	// The pause before another attempt is random, below a limit that doubles from backoffMin to
-	// backoffMax ("full jitter" in the AWS article "Exponential Backoff And Jitter").
-	backoffMin = 50 * time.Millisecond
-	backoffMax = 2 * time.Second
+	// The delay before a retry is random, below a limit that doubles from minRetryBackoff to maxRetryBackoff
+	// ("full jitter" in the AWS article "Exponential Backoff And Jitter").
+	minRetryBackoff = 50 * time.Millisecond
+	maxRetryBackoff = 2 * time.Second
 )
 
-// attempt makes a request once and counts it. The error is ErrUnknownOutcome if etcd may have
+// requestOnce makes a request once and counts it. The error is ErrUnknownOutcome if etcd may have
 // made a write without answering.
-func (s *Store) attempt(ctx context.Context, op string, f func(context.Context) error) error {
+func (s *Store) requestOnce(ctx context.Context, op string, f func(context.Context) error) error {
 	timeout := requestTimeout
-	if op == opReport {
-		timeout = reportTimeout
+	if op == opWriteReport {
+		timeout = reportWriteTimeout
 	}
 	var sent bool
-	rctx, cancel := context.WithTimeout(context.WithValue(ctx, sentKey{}, &sent), timeout)
+	rctx, cancel := context.WithTimeout(context.WithValue(ctx, sentFlagContextKey{}, &sent), timeout)
 	defer cancel()
-	defer s.elections.giveUp(rctx, cancel)()
-	begun := time.Now()
+	defer s.etcdElections.cancelAfterElection(rctx, cancel)()
+	startedAt := time.Now()
 	err := f(rctx)
 	outcome := outcomeOK
 	switch {
 	case err == nil:
-	case refused(err):
+	case isRefused(err):
 		outcome = outcomeRefused
 	case sent:
 		outcome = outcomeUnknown
@@ -52,33 +52,32 @@ func (s *Store) attempt(ctx context.Context, op string, f func(context.Context) 
 	}
 	switch {
 	case err == nil:
-	case outcome == outcomeUnknown && !repeatable[op]:
+	case outcome == outcomeUnknown && !idempotentOps[op]:
 		err = fmt.Errorf("store: %s: %w: %w", op, ErrUnknownOutcome, err)
 	default:
 		err = fmt.Errorf("store: %s: %w", op, err)
 	}
-	s.metrics.observe(op, outcome, time.Since(begun))
+	s.metrics.observeRequest(op, outcome, time.Since(startedAt))
 	return err
 }
 
-// sentKey is the context key of a *bool. interceptRequest sets it once the request has
+// sentFlagContextKey is the context key of a *bool. interceptRequest sets it once the request has
 // reached a connection.
-type sentKey struct{}
+type sentFlagContextKey struct{}
 
-// repeatable requests change no record, or change it in the same way each time. So it doesn't
-// matter whether etcd has carried out a request that it didn't answer.
-var repeatable = map[string]bool{
-	opSync: true, opPulse: true, opList: true, opRead: true, opLease: true, opRenew: true, opClaim: true,
+// idempotentOps change no record, or change it in the same way each time. So it doesn't matter whether etcd
+// has carried out such a request without answering.
+var idempotentOps = map[string]bool{
+	opSync: true, opHealthCheck: true, opList: true, opRead: true, opLease: true, opRenewLease: true, opClaim: true,
 }
 
-// retry repeats a request until it succeeds, ctx ends, or etcd refuses it for a reason that
-// won't pass.
-func (s *Store) retry(ctx context.Context, op string, f func(context.Context) error) error {
-	ctx, cancel := s.bound(ctx)
+// retryRequest repeats a request until it succeeds, ctx ends, or the error is permanent.
+func (s *Store) retryRequest(ctx context.Context, op string, f func(context.Context) error) error {
+	ctx, cancel := s.withStoreContext(ctx)
 	defer cancel()
-	for wait := (backoff{}); ; {
-		err := s.attempt(ctx, op, f)
-		if err == nil || permanent(err) {
+	for wait := (retryBackoff{}); ; {
+		err := s.requestOnce(ctx, op, f)
+		if err == nil || isPermanent(err) {
 			return err
 		}
 		if wait.sleep(ctx) != nil {
@@ -88,19 +87,19 @@ func (s *Store) retry(ctx context.Context, op string, f func(context.Context) er
 	}
 }
 
-// persist repeats a request until it succeeds or ctx ends, whatever etcd answers. An
+// retryUntilSuccess repeats a request until it succeeds or ctx ends, whatever etcd answers. An
 // administrator may have to fix permissions first, for example.
-func (s *Store) persist(ctx context.Context, op string, f func(context.Context) error) error {
-	ctx, cancel := s.bound(ctx)
+func (s *Store) retryUntilSuccess(ctx context.Context, op string, f func(context.Context) error) error {
+	ctx, cancel := s.withStoreContext(ctx)
 	defer cancel()
-	logged := ""
-	for wait := (backoff{}); ; {
-		err := s.retry(ctx, op, f)
+	lastLogged := ""
+	for wait := (retryBackoff{}); ; {
+		err := s.retryRequest(ctx, op, f)
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
-		if text := err.Error(); text != logged {
-			logged = text
+		if text := err.Error(); text != lastLogged {
+			lastLogged = text
 			s.log.Error("Etcd refused a request; trying again", "error", err)
 		}
 		if wait.sleep(ctx) != nil {
@@ -109,10 +108,10 @@ func (s *Store) persist(ctx context.Context, op string, f func(context.Context) 
 	}
 }
 
-// get reads keys, and repeats that until etcd answers or ctx ends.
-func (s *Store) get(ctx context.Context, op, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
+// getWithRetry reads keys, and repeats that until etcd answers or ctx ends.
+func (s *Store) getWithRetry(ctx context.Context, op, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
 	var got *clientv3.GetResponse
-	err := s.retry(ctx, op, func(ctx context.Context) (err error) {
+	err := s.retryRequest(ctx, op, func(ctx context.Context) (err error) {
 		got, err = s.client.Get(ctx, key, opts...)
 		return err
 	})
@@ -130,15 +129,15 @@ func ifUnchanged(key string, revision int64, changes ...clientv3.Op) clientv3.Op
 	)
 }
 
-// refused reports whether the error proves that the request was not carried out.
-func refused(err error) bool {
-	if errors.Is(err, ErrNotLeader) || errors.Is(err, ErrLost) || errors.Is(err, ErrTooOld) || errors.Is(err, errChanged) {
+// isRefused reports whether the error proves that the request was not carried out.
+func isRefused(err error) bool {
+	if errors.Is(err, ErrNotLeader) || errors.Is(err, ErrLeaseLost) || errors.Is(err, ErrEtcdTooOld) || errors.Is(err, errConflict) {
 		return true
 	}
-	if fromLearner(err) {
+	if isLearnerError(err) {
 		return true
 	}
-	switch code(err) {
+	switch grpcCode(err) {
 	case codes.InvalidArgument, codes.NotFound, codes.FailedPrecondition, codes.OutOfRange,
 		codes.ResourceExhausted, codes.PermissionDenied, codes.Unauthenticated, codes.Unimplemented:
 		return true
@@ -146,21 +145,21 @@ func refused(err error) bool {
 	return false
 }
 
-// permanent reports whether repeating the request would give the same error.
-func permanent(err error) bool {
-	for _, passing := range []error{
-		rpctypes.ErrTooManyRequests, rpctypes.ErrNoSpace, errChanged,
+// isPermanent reports whether repeating the request would give the same error.
+func isPermanent(err error) bool {
+	for _, transient := range []error{
+		rpctypes.ErrTooManyRequests, rpctypes.ErrNoSpace, errConflict,
 		rpctypes.ErrNotCapable,                             // the members of a new cluster haven't agreed on a version yet
 		rpctypes.ErrNotLeader, rpctypes.ErrAuthOldRevision, // another attempt reaches the new leader, or has the new permissions
 	} {
-		if errors.Is(err, passing) {
+		if errors.Is(err, transient) {
 			return false
 		}
 	}
-	return refused(err) && !fromLearner(err)
+	return isRefused(err) && !isLearnerError(err)
 }
 
-func code(err error) codes.Code {
+func grpcCode(err error) codes.Code {
 	var e rpctypes.EtcdError
 	if errors.As(err, &e) {
 		return e.Code()
@@ -178,13 +177,13 @@ func code(err error) codes.Code {
 	return codes.Unknown
 }
 
-// backoff is the pause between attempts. The zero value is ready to use.
-type backoff struct{ limit time.Duration }
+// retryBackoff computes the delays between attempts. The zero value is ready to use.
+type retryBackoff struct{ limit time.Duration }
 
-func (b *backoff) next() time.Duration {
-	b.limit = min(max(2*b.limit, backoffMin), backoffMax)
+func (b *retryBackoff) next() time.Duration {
+	b.limit = min(max(2*b.limit, minRetryBackoff), maxRetryBackoff)
 	return rand.N(b.limit) + time.Millisecond
 }
 
-// sleep returns ctx's error if ctx ends first.
-func (b *backoff) sleep(ctx context.Context) error { return timing.Sleep(ctx, b.next()) }
+// sleep waits for the next delay. It returns ctx's error if ctx ends first.
+func (b *retryBackoff) sleep(ctx context.Context) error { return timing.Sleep(ctx, b.next()) }

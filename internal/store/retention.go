@@ -9,64 +9,65 @@ import (
 )
 
 const (
-	// DefaultRetention is how long tombstones are kept.
-	DefaultRetention = 24 * time.Hour
-	// retentionShare sets how long new tombstones get the same lease: for 1/24 of their
-	// retention. The lease lasts that much longer than the retention.
-	retentionShare = 24
+	// DefaultTombstoneRetention is how long tombstones are kept.
+	DefaultTombstoneRetention = 24 * time.Hour
+	// leasesPerRetention sets how long new tombstones share one lease: for 1/24 of their retention. The
+	// lease's TTL exceeds the retention by that time.
+	leasesPerRetention = 24
 )
 
-// retentions are the leases that new tombstones get, one for each retention. They are never
-// renewed. A full or old one is replaced.
-type retentions struct {
-	mu   sync.Mutex
-	open map[time.Duration]*retention
+// tombstoneLeasePool holds the leases that new tombstones get, one for each retention period. The leases are
+// never renewed. A lease that is full or too old is replaced.
+type tombstoneLeasePool struct {
+	mu          sync.Mutex
+	byRetention map[time.Duration]*tombstoneLease
 }
 
-type retention struct {
-	id    clientv3.LeaseID
-	keys  int
-	until time.Time // when new tombstones get another lease
+type tombstoneLease struct {
+	id          clientv3.LeaseID
+	keyCount    int
+	usableUntil time.Time // later tombstones get a new lease
 }
 
-// lease returns the lease for one more tombstone. keep is its retention. 0: DefaultRetention.
-func (r *retentions) lease(ctx context.Context, s *Store, keep time.Duration) (clientv3.LeaseID, error) {
-	if keep == 0 {
-		keep = DefaultRetention
+// acquire returns the lease for one more tombstone. A retention of 0 means DefaultTombstoneRetention.
+func (r *tombstoneLeasePool) acquire(ctx context.Context, s *Store, retention time.Duration) (clientv3.LeaseID, error) {
+	if retention == 0 {
+		retention = DefaultTombstoneRetention
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := s.clock()
-	if t := r.open[keep]; t != nil && t.keys < BucketSize && now.Before(t.until) {
-		t.keys++
+	if t := r.byRetention[retention]; t != nil && t.keyCount < MaxSessionsPerBucket && now.Before(t.usableUntil) {
+		t.keyCount++
 		return t.id, nil
 	}
-	share := keep / retentionShare
+	reuseFor := retention / leasesPerRetention
 	var (
 		id  clientv3.LeaseID
 		ttl time.Duration
 	)
-	if err := s.attempt(ctx, opLease, func(ctx context.Context) (err error) {
-		id, ttl, err = s.grant(ctx, keep+share)
+	if err := s.requestOnce(ctx, opLease, func(ctx context.Context) (err error) {
+		id, ttl, err = s.grantLease(ctx, retention+reuseFor)
 		return err
 	}); err != nil {
 		return 0, err
 	}
-	if r.open == nil {
-		r.open = make(map[time.Duration]*retention)
+	if r.byRetention == nil {
+		r.byRetention = make(map[time.Duration]*tombstoneLease)
 	}
-	r.open[keep] = &retention{id: id, keys: 1, until: now.Add(share)}
-	// If this fails, the lease is still used for the next tombstone. The leader stores its end.
-	return id, s.putExpiry(ctx, id, now.Add(ttl))
+	r.byRetention[retention] = &tombstoneLease{id: id, keyCount: 1, usableUntil: now.Add(reuseFor)}
+	// If putLeaseExpiry fails, the next tombstone still uses the lease, and the leader stores its expiry time
+	// later.
+	return id, s.putLeaseExpiry(ctx, id, now.Add(ttl))
 }
 
-// drop forgets a lease that has ended.
-func (r *retentions) drop(id clientv3.LeaseID) {
+// forget stops using a lease that has expired.
+func (r *tombstoneLeasePool) forget(id clientv3.LeaseID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for keep, t := range r.open {
+	for retention, t := range r.byRetention {
 		if t.id == id {
-			delete(r.open, keep)
+			delete(r.byRetention, retention)
 		}
 	}
 }

@@ -49,7 +49,7 @@ const (
 // minutes late that etcd is back.
 var dialBackoff = grpcbackoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.5, MaxDelay: 2 * time.Second}
 
-// Config of a Store.
+// Config holds the settings of a Store.
 type Config struct {
 	// Endpoints of etcd, as host:port or URL. At least one is required.
 	Endpoints []string
@@ -77,43 +77,43 @@ type Store struct {
 
 	// endpoints are those of the Config. The client uses only those of voting members.
 	endpoints []string
-	// learner holds a value after a learner has refused a request.
-	learner chan struct{}
-	// learnersAtFirst is how many learners Open found.
-	learnersAtFirst int
+	// learnerCheckSignal holds a value after a learner has refused a request.
+	learnerCheckSignal chan struct{}
+	// initialLearners is how many learners Open found.
+	initialLearners int
 
 	ctx    context.Context // ends with Close
 	cancel context.CancelFunc
 
-	closing sync.Mutex // Close sets closed before it waits, so that spawn adds nothing to wg after that
+	closeMu sync.Mutex // Close sets closed before it waits, so that spawn adds nothing to wg after that
 	closed  bool
 	wg      sync.WaitGroup
 
-	pulse     pulse
-	history   history
-	canary    canary
-	elections elections
-	watching  atomic.Int64 // number of active watches
-	// undisputed: the last batch of sessions found no record that somebody else had changed.
-	undisputed atomic.Bool
+	contact         contactTracker
+	history         revisionHistory
+	restoreDetector restoreDetector
+	etcdElections   etcdElectionTracker
+	activeWatches   atomic.Int64
+	// lastBatchConflictFree reports that no write in the last batch of sessions had a revision conflict.
+	lastBatchConflictFree atomic.Bool
 
-	buckets    buckets
-	retentions retentions
-	reports    reports
+	buckets         bucketSet
+	tombstoneLeases tombstoneLeasePool
+	reports         reportReconciler
 }
 
 // Open connects to etcd. If etcd doesn't answer, it tries again until ctx ends. If etcd is too
-// old, it returns ErrTooOld at once. The Store outlives ctx: end it with Close.
-func Open(ctx context.Context, cfg Config) (*Store, error) { return open(ctx, cfg, time.Now) }
+// old, it returns ErrEtcdTooOld at once. The Store outlives ctx: end it with Close.
+func Open(ctx context.Context, cfg Config) (*Store, error) { return openWithClock(ctx, cfg, time.Now) }
 
-// open has a clock, so that a test can simulate a suspended process.
-func open(ctx context.Context, cfg Config, clock func() time.Time) (*Store, error) {
+// openWithClock is Open with a custom clock, so that a test can simulate a suspended process.
+func openWithClock(ctx context.Context, cfg Config, clock func() time.Time) (*Store, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
 	s := &Store{
-		log: cfg.Logger, clock: clock, endpoints: cfg.Endpoints, learner: make(chan struct{}, 1),
-		pulse: pulse{epoch: clock()}, history: history{lost: make(chan struct{})},
+		log: cfg.Logger, clock: clock, endpoints: cfg.Endpoints, learnerCheckSignal: make(chan struct{}, 1),
+		contact: contactTracker{epoch: clock()}, history: revisionHistory{dataLost: make(chan struct{})},
 	}
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)
@@ -124,10 +124,10 @@ func open(ctx context.Context, cfg Config, clock func() time.Time) (*Store, erro
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: dialBackoff, MinConnectTimeout: requestTimeout}),
 		grpc.WithChainUnaryInterceptor(s.interceptRequest),
 		grpc.WithChainStreamInterceptor(s.interceptStream),
-		grpc.WithStatsHandler(&s.canary),
+		grpc.WithStatsHandler(&s.restoreDetector),
 	}
 	if cfg.TLS != nil {
-		options = append(options, grpc.WithTransportCredentials(newRenewed(cfg.TLS)))
+		options = append(options, grpc.WithTransportCredentials(newReloadingCredentials(cfg.TLS)))
 	}
 	client, err := clientv3.New(clientv3.Config{
 		Context:              s.ctx,
@@ -153,17 +153,17 @@ func open(ctx context.Context, cfg Config, clock func() time.Time) (*Store, erro
 			return nil, fmt.Errorf("store: register metrics: %w", err)
 		}
 	}
-	s.spawn(s.checkPulse)
-	s.spawn(s.renewBucketsForever)
-	s.spawn(s.followMembers)
+	s.spawn(s.runHealthChecks)
+	s.spawn(s.runBucketRenewal)
+	s.spawn(s.runLearnerChecks)
 	return s, nil
 }
 
 // Close ends all watches and renewals, and waits for them. It revokes no lease: they expire.
 func (s *Store) Close() error {
-	s.closing.Lock()
+	s.closeMu.Lock()
 	s.closed = true
-	s.closing.Unlock()
+	s.closeMu.Unlock()
 	s.cancel()
 	s.wg.Wait()
 	if err := s.client.Close(); err != nil && !errors.Is(err, context.Canceled) {
@@ -175,8 +175,8 @@ func (s *Store) Close() error {
 // spawn runs f in a goroutine that Close waits for. After Close it returns false and doesn't
 // run f.
 func (s *Store) spawn(f func()) bool {
-	s.closing.Lock()
-	defer s.closing.Unlock()
+	s.closeMu.Lock()
+	defer s.closeMu.Unlock()
 	if s.closed {
 		return false
 	}
@@ -184,20 +184,20 @@ func (s *Store) spawn(f func()) bool {
 	return true
 }
 
-// bound returns a context that ends with ctx or with the store.
-func (s *Store) bound(ctx context.Context) (context.Context, context.CancelFunc) {
+// withStoreContext returns a context that ends with ctx or with the store.
+func (s *Store) withStoreContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(s.ctx, cancel)
 	return ctx, func() { stop(); cancel() }
 }
 
 // Revision returns the highest etcd revision that this process has seen in an answer.
-func (s *Store) Revision() int64 { return s.history.seen.Load() }
+func (s *Store) Revision() int64 { return s.history.highestRevision.Load() }
 
 // Sync returns etcd's current revision, confirmed by its quorum. Every write that was
 // acknowledged before the call has this revision or a lower one.
 func (s *Store) Sync(ctx context.Context) (int64, error) {
-	got, err := s.get(ctx, opSync, missingKey, clientv3.WithCountOnly())
+	got, err := s.getWithRetry(ctx, opSync, healthCheckKey, clientv3.WithCountOnly())
 	if err != nil {
 		return 0, err
 	}

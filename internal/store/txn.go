@@ -12,26 +12,26 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// edit is what etcd must do for a SessionWrite.
-type edit struct {
-	key      string
-	revision int64  // that the key must have; 0: it must not exist
-	value    []byte // nil: delete the key
-	lease    clientv3.LeaseID
+// conditionalWrite is a SessionWrite in etcd's terms: a put or delete that requires a revision.
+type conditionalWrite struct {
+	key              string
+	expectedRevision int64  // 0: the key must not exist
+	value            []byte // nil: delete the key
+	lease            clientv3.LeaseID
 }
 
-func (c *edit) op() clientv3.Op {
+func (c *conditionalWrite) toOp() clientv3.Op {
 	if c.value == nil {
 		return clientv3.OpDelete(c.key)
 	}
 	return clientv3.OpPut(c.key, string(c.value), clientv3.WithLease(c.lease))
 }
 
-// commitAll makes all changes if all keys have their revisions, and otherwise none. It does the same
+// commitAllOrNone makes all changes if all keys have their revisions, and otherwise none. It does the same
 // as clientv3.Txn, but encodes the request itself, without the copies and the reflection. Each client
 // that connects causes one change.
-func (s *Store) commitAll(ctx context.Context, changes []edit) (*outcome, error) {
-	var o outcome
+func (s *Store) commitAllOrNone(ctx context.Context, changes []conditionalWrite) (*txnResponse, error) {
+	var o txnResponse
 	err := s.client.ActiveConnection().Invoke(ctx, pb.KV_Txn_FullMethodName, txnRequest(changes), &o,
 		grpc.ForceCodecV2(txnCodec{}), grpc.WaitForReady(true)) // clientv3 waits as well
 	if err != nil {
@@ -41,22 +41,22 @@ func (s *Store) commitAll(ctx context.Context, changes []edit) (*outcome, error)
 }
 
 // txnRequest makes all changes if all keys have their revisions.
-type txnRequest []edit
+type txnRequest []conditionalWrite
 
-// outcome is what commitAll needs of a pb.TxnResponse.
-type outcome struct {
+// txnResponse is the part of a pb.TxnResponse that commitAllOrNone needs.
+type txnResponse struct {
 	header    pb.ResponseHeader
 	succeeded bool
 }
 
 // GetHeader returns the header, like the methods of etcd's own answers.
-func (o *outcome) GetHeader() *pb.ResponseHeader { return &o.header }
+func (o *txnResponse) GetHeader() *pb.ResponseHeader { return &o.header }
 
-// txnBuffers have the sizes of usual batches. For more than 32 KiB, gRPC's own pool clears a buffer of
-// 1 MiB each time.
-var txnBuffers = mem.NewTieredBufferPool(4<<10, 16<<10, 64<<10, 128<<10)
+// txnBufferPool has buffers in the sizes of typical batches. For more than 32 KiB, gRPC's own pool clears a
+// buffer of 1 MiB each time.
+var txnBufferPool = mem.NewTieredBufferPool(4<<10, 16<<10, 64<<10, 128<<10)
 
-// txnCodec is gRPC's codec for commitAll.
+// txnCodec is gRPC's codec for commitAllOrNone.
 type txnCodec struct{}
 
 // Name is empty, so that gRPC names the default content type.
@@ -68,14 +68,14 @@ func (txnCodec) Marshal(v any) (mem.BufferSlice, error) {
 	if !ok {
 		return nil, fmt.Errorf("store: encode %T, want a txnRequest", v)
 	}
-	b := txnBuffers.Get(r.most())
-	*b = r.append((*b)[:0])
-	return mem.BufferSlice{mem.NewBuffer(b, txnBuffers)}, nil
+	b := txnBufferPool.Get(r.maxEncodedSize())
+	*b = r.appendEncoded((*b)[:0])
+	return mem.BufferSlice{mem.NewBuffer(b, txnBufferPool)}, nil
 }
 
-// Unmarshal decodes a pb.TxnResponse into an outcome.
+// Unmarshal decodes a pb.TxnResponse into a txnResponse.
 func (txnCodec) Unmarshal(data mem.BufferSlice, v any) error {
-	o, ok := v.(*outcome)
+	o, ok := v.(*txnResponse)
 	if !ok {
 		return fmt.Errorf("store: decode into %T, want an outcome", v)
 	}
@@ -84,7 +84,7 @@ func (txnCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	return o.decode(all.ReadOnlyData())
 }
 
-func (o *outcome) decode(b []byte) error {
+func (o *txnResponse) decode(b []byte) error {
 	for len(b) > 0 {
 		field, kind, n := protowire.ConsumeTag(b)
 		if n < 0 {
@@ -112,8 +112,8 @@ func (o *outcome) decode(b []byte) error {
 	return nil
 }
 
-// most returns a size in bytes that the encoded request never exceeds.
-func (r txnRequest) most() int {
+// maxEncodedSize returns an upper bound, in bytes, for the encoded request.
+func (r txnRequest) maxEncodedSize() int {
 	size := 0
 	for i := range r {
 		size += 2*len(r[i].key) + len(r[i].value) + 96 // for all tags and numbers
@@ -121,8 +121,8 @@ func (r txnRequest) most() int {
 	return size
 }
 
-// append appends the encoded request.
-func (r txnRequest) append(b []byte) []byte {
+// appendEncoded appends the request's protobuf encoding to b.
+func (r txnRequest) appendEncoded(b []byte) []byte {
 	for i := range r {
 		b = appendCompare(b, &r[i])
 	}
@@ -133,41 +133,41 @@ func (r txnRequest) append(b []byte) []byte {
 }
 
 // appendCompare appends TxnRequest.compare: the key's revision must be that of the change.
-func appendCompare(b []byte, c *edit) []byte {
+func appendCompare(b []byte, c *conditionalWrite) []byte {
 	b = protowire.AppendTag(b, 1, protowire.BytesType)
-	b = protowire.AppendVarint(b, uint64(2+sizeText(len(c.key))+1+protowire.SizeVarint(uint64(c.revision))))
+	b = protowire.AppendVarint(b, uint64(2+bytesFieldSize(len(c.key))+1+protowire.SizeVarint(uint64(c.expectedRevision))))
 	b = protowire.AppendTag(b, 2, protowire.VarintType) // Compare.target. Compare.result is EQUAL by default
 	b = protowire.AppendVarint(b, uint64(pb.Compare_MOD))
-	b = appendField(b, 3, c.key)
+	b = appendBytesField(b, 3, c.key)
 	b = protowire.AppendTag(b, 6, protowire.VarintType) // Compare.mod_revision
-	return protowire.AppendVarint(b, uint64(c.revision))
+	return protowire.AppendVarint(b, uint64(c.expectedRevision))
 }
 
 // appendOp appends TxnRequest.success: a PutRequest or a DeleteRangeRequest.
-func appendOp(b []byte, c *edit) []byte {
-	field, size := protowire.Number(3), sizeText(len(c.key)) // RequestOp.request_delete_range
+func appendOp(b []byte, c *conditionalWrite) []byte {
+	field, size := protowire.Number(3), bytesFieldSize(len(c.key)) // RequestOp.request_delete_range
 	if c.value != nil {
 		field = 2 // RequestOp.request_put
-		size += sizeText(len(c.value)) + 1 + protowire.SizeVarint(uint64(c.lease))
+		size += bytesFieldSize(len(c.value)) + 1 + protowire.SizeVarint(uint64(c.lease))
 	}
 	b = protowire.AppendTag(b, 2, protowire.BytesType)
-	b = protowire.AppendVarint(b, uint64(sizeText(size)))
+	b = protowire.AppendVarint(b, uint64(bytesFieldSize(size)))
 	b = protowire.AppendTag(b, field, protowire.BytesType)
 	b = protowire.AppendVarint(b, uint64(size))
-	b = appendField(b, 1, c.key)
+	b = appendBytesField(b, 1, c.key)
 	if c.value != nil {
-		b = appendField(b, 2, c.value)
+		b = appendBytesField(b, 2, c.value)
 		b = protowire.AppendTag(b, 3, protowire.VarintType)
 		b = protowire.AppendVarint(b, uint64(c.lease))
 	}
 	return b
 }
 
-func appendField[T string | []byte](b []byte, field protowire.Number, v T) []byte {
+func appendBytesField[T string | []byte](b []byte, field protowire.Number, v T) []byte {
 	b = protowire.AppendTag(b, field, protowire.BytesType)
 	b = protowire.AppendVarint(b, uint64(len(v)))
 	return append(b, v...)
 }
 
-// sizeText returns the size of a field of n bytes with its tag, which takes one byte.
-func sizeText(n int) int { return 1 + protowire.SizeBytes(n) }
+// bytesFieldSize returns the size of a field of n bytes with its tag, which takes one byte.
+func bytesFieldSize(n int) int { return 1 + protowire.SizeBytes(n) }

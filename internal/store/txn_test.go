@@ -18,19 +18,19 @@ func FuzzEncodeTxn(f *testing.F) {
 		if value == nil {
 			value = []byte{}
 		}
-		edits := []edit{{key: key, revision: revision, value: value, lease: clientv3.LeaseID(lease)}, {key: deleted, revision: last}}
-		var remote lastTxn
+		edits := []conditionalWrite{{key: key, expectedRevision: revision, value: value, lease: clientv3.LeaseID(lease)}, {key: deleted, expectedRevision: last}}
+		var remote txnRecorder
 		txn := clientv3.NewKVFromKVClient(&remote, nil).Txn(t.Context())
 		_, _ = txn.If(
 			clientv3.Compare(clientv3.ModRevision(key), "=", revision), clientv3.Compare(clientv3.ModRevision(deleted), "=", last),
-		).Then(edits[0].op(), edits[1].op()).Commit()
+		).Then(edits[0].toOp(), edits[1].toOp()).Commit()
 		var got pb.TxnRequest
 		encoded, err := txnCodec{}.Marshal(txnRequest(edits))
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer encoded.Free()
-		if most := txnRequest(edits).most(); encoded.Len() > most {
+		if most := txnRequest(edits).maxEncodedSize(); encoded.Len() > most {
 			t.Errorf("%d bytes, and at most %d were expected", encoded.Len(), most)
 		}
 		if err := proto.Unmarshal(encoded.Materialize(), &got); err != nil {
@@ -42,13 +42,13 @@ func FuzzEncodeTxn(f *testing.F) {
 	})
 }
 
-// lastTxn keeps the last transaction instead of sending it.
-type lastTxn struct {
+// txnRecorder keeps the last transaction instead of sending it.
+type txnRecorder struct {
 	pb.KVClient
 	request *pb.TxnRequest
 }
 
-func (l *lastTxn) Txn(_ context.Context, r *pb.TxnRequest, _ ...grpc.CallOption) (*pb.TxnResponse, error) {
+func (l *txnRecorder) Txn(_ context.Context, r *pb.TxnRequest, _ ...grpc.CallOption) (*pb.TxnResponse, error) {
 	l.request = r
 	return &pb.TxnResponse{}, nil
 }

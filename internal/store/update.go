@@ -7,17 +7,17 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// updates merges updates for a slow reader.
-type updates[K comparable, V any] struct {
-	reset    bool
+// updateMerger merges updates for a slow reader.
+type updateMerger[K comparable, V any] struct {
+	isReset  bool
 	revision int64
 	put      map[K]V
 	deleted  map[K]struct{}
 }
 
-func (g *updates[K, V]) add(u record.WatchUpdate[K, V]) {
+func (g *updateMerger[K, V]) add(u record.WatchUpdate[K, V]) {
 	if u.Reset {
-		*g = updates[K, V]{reset: true}
+		*g = updateMerger[K, V]{isReset: true}
 	}
 	g.revision = u.Revision
 	for k, v := range u.Put {
@@ -28,7 +28,7 @@ func (g *updates[K, V]) add(u record.WatchUpdate[K, V]) {
 	}
 }
 
-func (g *updates[K, V]) set(k K, v V) {
+func (g *updateMerger[K, V]) set(k K, v V) {
 	if g.put == nil {
 		g.put = make(map[K]V)
 	}
@@ -36,9 +36,9 @@ func (g *updates[K, V]) set(k K, v V) {
 	delete(g.deleted, k)
 }
 
-func (g *updates[K, V]) remove(k K) {
+func (g *updateMerger[K, V]) remove(k K) {
 	delete(g.put, k)
-	if g.reset {
+	if g.isReset {
 		return // the reader already drops every key that isn't in Put
 	}
 	if g.deleted == nil {
@@ -47,8 +47,8 @@ func (g *updates[K, V]) remove(k K) {
 	g.deleted[k] = struct{}{}
 }
 
-func (g *updates[K, V]) take() record.WatchUpdate[K, V] {
-	u := record.WatchUpdate[K, V]{Reset: g.reset, Revision: g.revision, Put: g.put, Deleted: slices.Collect(maps.Keys(g.deleted))}
-	*g = updates[K, V]{}
+func (g *updateMerger[K, V]) take() record.WatchUpdate[K, V] {
+	u := record.WatchUpdate[K, V]{Reset: g.isReset, Revision: g.revision, Put: g.put, Deleted: slices.Collect(maps.Keys(g.deleted))}
+	*g = updateMerger[K, V]{}
 	return u
 }

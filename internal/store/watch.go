@@ -16,97 +16,97 @@ import (
 
 // WatchServers watches heartbeat servers by "namespace/pod".
 func (s *Store) WatchServers(ctx context.Context) <-chan record.WatchUpdate[string, record.Server] {
-	return watch(ctx, s, view[string, record.Server]{kindServer, serversRoot, parseServer})
+	return watchRecords(ctx, s, recordType[string, record.Server]{kindServer, serversPrefix, parseServerKey})
 }
 
 // WatchObservations watches what observers report about servers.
 func (s *Store) WatchObservations(ctx context.Context) <-chan record.WatchUpdate[record.ObservationKey, record.Observation] {
-	return watch(ctx, s, view[record.ObservationKey, record.Observation]{kindObservation, observationsRoot, parseObservation})
+	return watchRecords(ctx, s, recordType[record.ObservationKey, record.Observation]{kindObservation, observationsPrefix, parseObservationKey})
 }
 
 // WatchSuspicions watches what agents report about other nodes.
 func (s *Store) WatchSuspicions(ctx context.Context) <-chan record.WatchUpdate[record.SuspicionKey, record.Suspicion] {
-	return watch(ctx, s, view[record.SuspicionKey, record.Suspicion]{kindSuspicion, suspicionsRoot, parseSuspicion})
+	return watchRecords(ctx, s, recordType[record.SuspicionKey, record.Suspicion]{kindSuspicion, suspicionsPrefix, parseSuspicionKey})
 }
 
 // WatchDirectives watches directives by server.
 func (s *Store) WatchDirectives(ctx context.Context) <-chan record.WatchUpdate[string, record.Directive] {
-	return watch(ctx, s, view[string, record.Directive]{kindDirective, directivesRoot, parseServer})
+	return watchRecords(ctx, s, recordType[string, record.Directive]{kindDirective, directivesPrefix, parseServerKey})
 }
 
 // WatchAssignments watches assignments by the server that is observed.
 func (s *Store) WatchAssignments(ctx context.Context) <-chan record.WatchUpdate[string, record.FallbackAssignment] {
-	return watch(ctx, s, view[string, record.FallbackAssignment]{kindAssignment, assignmentsRoot, parseServer})
+	return watchRecords(ctx, s, recordType[string, record.FallbackAssignment]{kindAssignment, assignmentsPrefix, parseServerKey})
 }
 
-// WatchDue watches which servers get clients back.
-func (s *Store) WatchDue(ctx context.Context) <-chan record.WatchUpdate[string, record.PendingFailback] {
-	return watch(ctx, s, view[string, record.PendingFailback]{kindDue, dueRoot, parseServer})
+// WatchPendingFailbacks watches which servers are waiting to get their clients back.
+func (s *Store) WatchPendingFailbacks(ctx context.Context) <-chan record.WatchUpdate[string, record.PendingFailback] {
+	return watchRecords(ctx, s, recordType[string, record.PendingFailback]{kindPendingFailback, pendingFailbacksPrefix, parseServerKey})
 }
 
 // WatchPenalties watches the penalties of servers.
 func (s *Store) WatchPenalties(ctx context.Context) <-chan record.WatchUpdate[string, record.FlapPenalty] {
-	return watch(ctx, s, view[string, record.FlapPenalty]{kindPenalty, penaltiesRoot, parseServer})
+	return watchRecords(ctx, s, recordType[string, record.FlapPenalty]{kindPenalty, penaltiesPrefix, parseServerKey})
 }
 
 // WatchPause watches whether Rollcall is paused. The only key is PauseKey.
 func (s *Store) WatchPause(ctx context.Context) <-chan record.WatchUpdate[string, record.FailoverPause] {
-	return watch(ctx, s, view[string, record.FailoverPause]{kindPause, pauseKey, func(rest string) (string, bool) { return record.PauseKey, rest == "" }})
+	return watchRecords(ctx, s, recordType[string, record.FailoverPause]{kindPause, pauseKey, func(rest string) (string, bool) { return record.PauseKey, rest == "" }})
 }
 
 // WatchPresence watches the sessions of one Presence, including tombstones.
 func (s *Store) WatchPresence(ctx context.Context, namespace, presence string) <-chan record.WatchUpdate[record.SessionKey, record.Session] {
-	return watch(ctx, s, view[record.SessionKey, record.Session]{kindSession, presenceRoot(namespace, presence), func(client string) (record.SessionKey, bool) {
+	return watchRecords(ctx, s, recordType[record.SessionKey, record.Session]{kindSession, presencePrefix(namespace, presence), func(client string) (record.SessionKey, bool) {
 		k := record.SessionKey{Namespace: namespace, Presence: presence, Client: client}
 		return k, validateSessionKey(k) == nil
 	}})
 }
 
-// view is one kind of record.
-type view[K comparable, V any] struct {
-	kind  string
-	root  string                 // the beginning of all keys
-	parse func(string) (K, bool) // parses the rest of a key
+// recordType describes where the records of one kind are stored, and how to parse their keys.
+type recordType[K comparable, V any] struct {
+	kind     string
+	prefix   string
+	parseKey func(string) (K, bool) // gets a key without the prefix
 }
 
-func watch[K comparable, V any](ctx context.Context, s *Store, w view[K, V]) <-chan record.WatchUpdate[K, V] {
-	box := newMailbox(&updates[K, V]{})
-	return deliver(ctx, s, box, follower{
-		kind: w.kind,
-		root: w.root,
-		begin: func(ctx context.Context) (int64, error) {
-			all := updates[K, V]{reset: true}
-			rev, err := s.list(ctx, w.root, func(kv *mvccpb.KeyValue) error {
-				w.add(s, &all, kv, false)
+func watchRecords[K comparable, V any](ctx context.Context, s *Store, w recordType[K, V]) <-chan record.WatchUpdate[K, V] {
+	queue := newMergingQueue(&updateMerger[K, V]{})
+	return startWatcher(ctx, s, queue, prefixWatcher{
+		kind:   w.kind,
+		prefix: w.prefix,
+		resync: func(ctx context.Context) (int64, error) {
+			all := updateMerger[K, V]{isReset: true}
+			rev, err := s.listPrefix(ctx, w.prefix, func(kv *mvccpb.KeyValue) error {
+				w.addToUpdate(s, &all, kv, false)
 				return nil
 			})
 			if err == nil {
 				all.revision = rev
-				box.put(all.take())
+				queue.put(all.take())
 			}
 			return rev, err
 		},
-		changes: func(rev int64, events []*clientv3.Event) {
-			some := updates[K, V]{revision: rev}
+		onEvents: func(rev int64, events []*clientv3.Event) {
+			batch := updateMerger[K, V]{revision: rev}
 			for _, e := range events {
-				w.add(s, &some, e.Kv, e.Type == mvccpb.Event_DELETE)
+				w.addToUpdate(s, &batch, e.Kv, e.Type == mvccpb.Event_DELETE)
 			}
 			if len(events) > 0 {
-				box.put(some.take())
+				queue.put(batch.take())
 			}
 		},
 	})
 }
 
-// add adds a record to an update. A record that can't be read counts as deleted.
-func (w view[K, V]) add(s *Store, u *updates[K, V], kv *mvccpb.KeyValue, deleted bool) {
-	k, ok := w.parse(strings.TrimPrefix(string(kv.Key), w.root))
+// addToUpdate adds a record to an update. A record that can't be read counts as deleted.
+func (w recordType[K, V]) addToUpdate(s *Store, u *updateMerger[K, V], kv *mvccpb.KeyValue, deleted bool) {
+	k, ok := w.parseKey(strings.TrimPrefix(string(kv.Key), w.prefix))
 	if !ok {
-		s.unreadable(w.kind, kv, fmt.Errorf("not the key of a %s", w.kind))
+		s.logUnreadableRecord(w.kind, kv, fmt.Errorf("not the key of a %s", w.kind))
 		return
 	}
 	if !deleted {
-		if v, ok := decode[V](s, w.kind, kv); ok {
+		if v, ok := decodeRecord[V](s, w.kind, kv); ok {
 			u.set(k, v)
 			return
 		}
@@ -114,17 +114,17 @@ func (w view[K, V]) add(s *Store, u *updates[K, V], kv *mvccpb.KeyValue, deleted
 	u.remove(k)
 }
 
-// deliver follows keys until ctx or the store ends, and sends what the follower puts into the
-// mailbox to the returned channel.
-func deliver[T any](ctx context.Context, s *Store, box *mailbox[T], f follower) <-chan T {
-	ctx, cancel := s.bound(ctx)
-	s.spawn(func() { s.follow(ctx, f) })
+// startWatcher runs f until ctx or the store ends. The returned channel receives the values that f puts into
+// the queue.
+func startWatcher[T any](ctx context.Context, s *Store, queue *mergingQueue[T], f prefixWatcher) <-chan T {
+	ctx, cancel := s.withStoreContext(ctx)
+	s.spawn(func() { s.runWatcher(ctx, f) })
 	send := func() {
 		defer cancel()
-		box.run(ctx)
+		queue.run(ctx)
 	}
 	if !s.spawn(send) {
 		send() // the store is closed, so ctx has ended and this only closes the channel
 	}
-	return box.out
+	return queue.out
 }

@@ -14,29 +14,29 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 )
 
-// watched applies updates like every reader of a watch.
-type watched struct {
-	resets int
-	held   map[string]record.Server
+// watchedServers applies updates like every reader of a watch.
+type watchedServers struct {
+	resets  int
+	servers map[string]record.Server
 }
 
-func (w *watched) take(u record.WatchUpdate[string, record.Server]) {
+func (w *watchedServers) applyUpdate(u record.WatchUpdate[string, record.Server]) {
 	if u.Reset {
 		w.resets++
-		w.held = make(map[string]record.Server)
+		w.servers = make(map[string]record.Server)
 	}
-	maps.Copy(w.held, u.Put)
+	maps.Copy(w.servers, u.Put)
 	for _, k := range u.Deleted {
-		delete(w.held, k)
+		delete(w.servers, k)
 	}
 }
 
-// sees reads updates until the watch has exactly these servers.
-func (w *watched) sees(t *testing.T, c <-chan record.WatchUpdate[string, record.Server], want ...string) {
+// waitForServers reads updates until the watch has exactly these servers.
+func (w *watchedServers) waitForServers(t *testing.T, c <-chan record.WatchUpdate[string, record.Server], want ...string) {
 	t.Helper()
 	for {
-		w.take(next(t, c))
-		if slices.Equal(slices.Sorted(maps.Keys(w.held)), want) {
+		w.applyUpdate(receive(t, c))
+		if slices.Equal(slices.Sorted(maps.Keys(w.servers)), want) {
 			return
 		}
 	}
@@ -45,7 +45,7 @@ func (w *watched) sees(t *testing.T, c <-chan record.WatchUpdate[string, record.
 func putServers(t *testing.T, raw *clientv3.Client, names ...string) {
 	t.Helper()
 	for _, n := range names {
-		must(raw.Put(context.Background(), serversRoot+n, `{"incarnation":"1"}`))(t)
+		must(raw.Put(context.Background(), serversPrefix+n, `{"incarnation":"1"}`))(t)
 	}
 }
 
@@ -53,32 +53,32 @@ func TestWatchContinuesAfterEtcdOutages(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name string
-		// meanwhile runs after the watch has started
-		meanwhile func(t *testing.T, etcd *storetest.Server, way *storetest.Proxy)
-		want      []string
-		resets    int
+		// disrupt runs after the watch has started
+		disrupt func(t *testing.T, etcd *storetest.Server, proxy *storetest.Proxy)
+		want    []string
+		resets  int
 	}{
 		{
 			"a watch continues after a lost connection",
-			func(t *testing.T, etcd *storetest.Server, way *storetest.Proxy) {
-				way.Disconnect()
+			func(t *testing.T, etcd *storetest.Server, proxy *storetest.Proxy) {
+				proxy.Disconnect()
 				raw := etcd.Client()
 				putServers(t, raw, "ns/c")
-				must(raw.Delete(context.Background(), serversRoot+"ns/a"))(t)
-				way.Heal()
+				must(raw.Delete(context.Background(), serversPrefix+"ns/a"))(t)
+				proxy.Heal()
 			},
 			[]string{"ns/b", "ns/c"}, 1,
 		},
 		{
 			"a watch starts again if etcd was compacted while the connection was lost",
-			func(t *testing.T, etcd *storetest.Server, way *storetest.Proxy) {
-				way.Disconnect()
+			func(t *testing.T, etcd *storetest.Server, proxy *storetest.Proxy) {
+				proxy.Disconnect()
 				raw := etcd.Client()
 				putServers(t, raw, "ns/c")
-				must(raw.Delete(context.Background(), serversRoot+"ns/a"))(t)
+				must(raw.Delete(context.Background(), serversPrefix+"ns/a"))(t)
 				putServers(t, raw, "ns/c")
 				etcd.Compact()
-				way.Heal()
+				proxy.Heal()
 			},
 			[]string{"ns/b", "ns/c"}, 2,
 		},
@@ -93,12 +93,12 @@ func TestWatchContinuesAfterEtcdOutages(t *testing.T) {
 		},
 		{
 			"a watch starts again after etcd was compacted and restarted",
-			func(t *testing.T, etcd *storetest.Server, way *storetest.Proxy) {
-				way.Disconnect()
+			func(t *testing.T, etcd *storetest.Server, proxy *storetest.Proxy) {
+				proxy.Disconnect()
 				putServers(t, etcd.Client(), "ns/c", "ns/d")
 				etcd.Compact()
 				etcd.Stop()
-				way.Heal()
+				proxy.Heal()
 				etcd.Restart()
 			},
 			[]string{"ns/a", "ns/b", "ns/c", "ns/d"}, 2,
@@ -115,8 +115,8 @@ func TestWatchContinuesAfterEtcdOutages(t *testing.T) {
 			"records that can't be read are counted and left out",
 			func(t *testing.T, etcd *storetest.Server, _ *storetest.Proxy) {
 				raw := etcd.Client()
-				must(raw.Put(context.Background(), serversRoot+"ns/b", "not ours"))(t)
-				must(raw.Put(context.Background(), serversRoot+"a/b/c", "{}"))(t)
+				must(raw.Put(context.Background(), serversPrefix+"ns/b", "not ours"))(t)
+				must(raw.Put(context.Background(), serversPrefix+"a/b/c", "{}"))(t)
 				putServers(t, raw, "ns/c")
 			},
 			[]string{"ns/a", "ns/c"}, 1,
@@ -125,14 +125,14 @@ func TestWatchContinuesAfterEtcdOutages(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			etcd := storetest.Start(t)
-			way := etcd.NewProxy()
-			s := openStore(t, way.Endpoints())
+			proxy := etcd.NewProxy()
+			s := openStore(t, proxy.Endpoints())
 			putServers(t, etcd.Client(), "ns/a", "ns/b")
 			watch := s.WatchServers(s.ctx)
-			var w watched
-			w.sees(t, watch, "ns/a", "ns/b")
-			c.meanwhile(t, etcd, way)
-			w.sees(t, watch, c.want...)
+			var w watchedServers
+			w.waitForServers(t, watch, "ns/a", "ns/b")
+			c.disrupt(t, etcd, proxy)
+			w.waitForServers(t, watch, c.want...)
 			// The watch may see the wiped etcd while it is still empty, and then start twice.
 			if w.resets > c.resets || w.resets < min(c.resets, 2) {
 				t.Errorf("%d resets, want %d", w.resets, c.resets)
@@ -145,12 +145,12 @@ func TestAWatchListsMoreThanOnePageAtOneRevision(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
 	s := openStore(t, etcd.Endpoints())
-	bucket := s.bucket(t, serverA, "1")
-	const n = pageSize + 3*MaxBatch
-	writeMany(t, s, bucket, n)
+	bucket := s.mustCreateBucket(t, serverA, "1")
+	const n = listPageSize + 3*MaxBatchSize
+	writeNumberedSessions(t, s, bucket, n)
 	other := record.SessionKey{Namespace: "im", Presence: "android2", Client: "x"}
-	s.write(t, SessionWrite{Key: other, Session: session(serverA), Bucket: bucket})
-	got := next(t, s.WatchPresence(s.ctx, "im", "android"))
+	s.mustWrite(t, SessionWrite{Key: other, Session: onlineSession(serverA), Bucket: bucket})
+	got := receive(t, s.WatchPresence(s.ctx, "im", "android"))
 	if !got.Reset || len(got.Put) != n {
 		t.Errorf("the first update has %d clients, want %d", len(got.Put), n)
 	}
@@ -163,19 +163,19 @@ func TestPauseIsSetSeenAndCleared(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, storetest.StartEndpoints(t))
 	watch := s.WatchPause(s.ctx)
-	if got := next(t, watch); !got.Reset || len(got.Put) > 0 {
+	if got := receive(t, watch); !got.Reset || len(got.Put) > 0 {
 		t.Fatalf("the first update is %+v, want an empty reset", got)
 	}
 	if err := s.SetPause(s.ctx, record.FailoverPause{PausedBy: "me", Reason: "maintenance"}); err != nil {
 		t.Fatal(err)
 	}
-	if got := next(t, watch); got.Put[record.PauseKey].PausedBy != "me" {
+	if got := receive(t, watch); got.Put[record.PauseKey].PausedBy != "me" {
 		t.Errorf("got the unexpected update %+v", got)
 	}
 	if err := s.ClearPause(s.ctx); err != nil {
 		t.Fatal(err)
 	}
-	if got := next(t, watch); !slices.Equal(got.Deleted, []string{record.PauseKey}) {
+	if got := receive(t, watch); !slices.Equal(got.Deleted, []string{record.PauseKey}) {
 		t.Errorf("got the unexpected update %+v", got)
 	}
 }
@@ -187,19 +187,19 @@ func TestAWatchEndsWithItsContextAndWithTheStore(t *testing.T) {
 	byContext, byStore := s.WatchServers(ctx), s.WatchServers(s.ctx)
 	sessions := must(s.WatchSessions(s.ctx, 0))(t)
 	cancel()
-	drain(t, byContext)
-	next(t, byStore)
+	drainUntilClosed(t, byContext)
+	receive(t, byStore)
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	drain(t, byStore)
-	drain(t, sessions)
-	drain(t, s.WatchServers(context.Background())) // a watch on a closed store
+	drainUntilClosed(t, byStore)
+	drainUntilClosed(t, sessions)
+	drainUntilClosed(t, s.WatchServers(context.Background())) // a watch on a closed store
 }
 
-func drain[T any](t *testing.T, c <-chan T) {
+func drainUntilClosed[T any](t *testing.T, c <-chan T) {
 	t.Helper()
-	until(t, "the channel is closed", func() bool {
+	waitUntil(t, "the channel is closed", func() bool {
 		select {
 		case _, open := <-c:
 			return !open
@@ -224,7 +224,7 @@ func TestMergedUpdatesEqualSingleUpdates(t *testing.T) {
 			return s
 		}
 		one, merged := state{1: 1, 2: 2, 3: 3}, state{1: 1, 2: 2, 3: 3}
-		var g updates[int, int]
+		var g updateMerger[int, int]
 		key := rapid.IntRange(1, 5)
 		for i := range rapid.IntRange(1, 12).Draw(t, "updates") {
 			u := record.WatchUpdate[int, int]{
@@ -252,15 +252,15 @@ func TestMergedUpdatesEqualSingleUpdates(t *testing.T) {
 	})
 }
 
-func writeMany(t testing.TB, s *opened, bucket BucketID, n int) {
+func writeNumberedSessions(t testing.TB, s *testStore, bucket BucketID, n int) {
 	t.Helper()
-	for i := 0; i < n; i += MaxBatch {
+	for i := 0; i < n; i += MaxBatchSize {
 		var writes []SessionWrite
-		for j := i; j < min(n, i+MaxBatch); j++ {
-			writes = append(writes, SessionWrite{Key: numbered(j), Session: session(serverA), Bucket: bucket})
+		for j := i; j < min(n, i+MaxBatchSize); j++ {
+			writes = append(writes, SessionWrite{Key: numberedClientKey(j), Session: onlineSession(serverA), Bucket: bucket})
 		}
-		for _, r := range s.write(t, writes...) {
-			if !r.Won {
+		for _, r := range s.mustWrite(t, writes...) {
+			if !r.Written {
 				t.Fatal(fmt.Errorf("lost: %+v", r))
 			}
 		}

@@ -11,7 +11,7 @@ import (
 // client warns of every failed attempt, and the store counts and logs these itself.
 type zapToSlog struct{ log *slog.Logger }
 
-func (z zapToSlog) level(l zapcore.Level) slog.Level {
+func (z zapToSlog) slogLevel(l zapcore.Level) slog.Level {
 	switch {
 	case l >= zapcore.ErrorLevel:
 		return slog.LevelWarn
@@ -22,11 +22,11 @@ func (z zapToSlog) level(l zapcore.Level) slog.Level {
 }
 
 func (z zapToSlog) Enabled(l zapcore.Level) bool {
-	return z.log.Enabled(context.Background(), z.level(l))
+	return z.log.Enabled(context.Background(), z.slogLevel(l))
 }
 
 func (z zapToSlog) With(fields []zapcore.Field) zapcore.Core {
-	return zapToSlog{z.log.With(attributes(fields)...)}
+	return zapToSlog{z.log.With(toSlogArgs(fields)...)}
 }
 
 func (z zapToSlog) Check(e zapcore.Entry, to *zapcore.CheckedEntry) *zapcore.CheckedEntry {
@@ -37,14 +37,14 @@ func (z zapToSlog) Check(e zapcore.Entry, to *zapcore.CheckedEntry) *zapcore.Che
 }
 
 func (z zapToSlog) Write(e zapcore.Entry, fields []zapcore.Field) error {
-	args := append(attributes(fields), "detail", e.Message)
-	z.log.Log(context.Background(), z.level(e.Level), "Message from the etcd client", args...)
+	args := append(toSlogArgs(fields), "detail", e.Message)
+	z.log.Log(context.Background(), z.slogLevel(e.Level), "Message from the etcd client", args...)
 	return nil
 }
 
 func (z zapToSlog) Sync() error { return nil }
 
-func attributes(fields []zapcore.Field) []any {
+func toSlogArgs(fields []zapcore.Field) []any {
 	m := zapcore.NewMapObjectEncoder()
 	for _, f := range fields {
 		f.AddTo(m)

@@ -38,7 +38,7 @@ type Presence struct {
 	MaxSkew time.Duration
 	// Grace is added to every lease.
 	Grace time.Duration
-	// Retention is how long the record of an offline client is kept; 0: store.DefaultRetention.
+	// Retention is how long the record of an offline client is kept; 0: store.DefaultTombstoneRetention.
 	Retention time.Duration
 	// MissesUntilLate is how many heartbeats may be missing before a client counts as late.
 	// MissesUntilOffline is how many times 1.5 intervals may pass before it is offline; 0: 1.

@@ -47,8 +47,8 @@ func (r *Recorder) runWriter(ctx context.Context) error {
 				break
 			}
 			backoff = 100 * time.Millisecond
-			full := sent >= store.MaxBatch
-			if hasFullBatch = full && r.Waiting() >= store.MaxBatch; full && !hasFullBatch {
+			full := sent >= store.MaxBatchSize
+			if hasFullBatch = full && r.Waiting() >= store.MaxBatchSize; full && !hasFullBatch {
 				r.wakeWriterIfQueued() // the remaining entries wait for the next batch to fill
 			}
 		}
@@ -80,7 +80,7 @@ func (r *Recorder) awaitBatch(ctx context.Context) error {
 func (r *Recorder) hasUrgentBatch() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.queuedCount >= store.MaxBatch || len(r.priorityQueue) > 0
+	return r.queuedCount >= store.MaxBatchSize || len(r.priorityQueue) > 0
 }
 
 // Waiting returns how many clients wait to be written.
@@ -175,7 +175,7 @@ func (r *Recorder) fillBatch(b *storeBatch, now time.Time) {
 			r.pushEntry(e)
 		}
 	}()
-	for len(b.writes) < store.MaxBatch && len(b.readEntries) < store.MaxBatch {
+	for len(b.writes) < store.MaxBatchSize && len(b.readEntries) < store.MaxBatchSize {
 		e := r.popEntry()
 		if e == nil {
 			break
@@ -221,7 +221,7 @@ func (r *Recorder) buildWrite(e *clientEntry) (store.SessionWrite, bool) {
 
 // handleWriteResults handles the results of a batch of writes.
 func (r *Recorder) handleWriteResults(b *storeBatch, results []store.SessionResult, err error) {
-	var gone *store.BucketGoneError
+	var gone *store.BucketExpiredError
 	errors.As(err, &gone)
 	r.updateEntries(b.writeEntries, func(i int, e *clientEntry) {
 		switch {
@@ -235,7 +235,7 @@ func (r *Recorder) handleWriteResults(b *storeBatch, results []store.SessionResu
 		case err != nil:
 			r.metrics.writes.WithLabelValues("failed").Inc()
 			e.onRequestFailed()
-		case results[i].Won:
+		case results[i].Written:
 			r.metrics.writes.WithLabelValues("won").Inc()
 			e.onWriteSucceeded(b.snapshots[i], results[i].Revision)
 		default:
@@ -265,7 +265,7 @@ func (r *Recorder) requeueReads(b *storeBatch) {
 
 // applyStoredRecord updates an entry with the record that a read or a failed compare has returned.
 func (r *Recorder) applyStoredRecord(e *clientEntry, got store.SessionResult) {
-	e.stateMachine.onRecordRead(r.observeRecord(e, got.AsOf, got.Revision, got.Current))
+	e.stateMachine.onRecordRead(r.observeRecord(e, got.AsOfRevision, got.Revision, got.Current))
 }
 
 // updateEntries calls f for every entry and reconciles it. Then it reports the lost sessions to Config.Lost.
@@ -319,7 +319,7 @@ type bucketPool struct {
 func (b *bucketPool) ensureCapacity(ctx context.Context) error {
 	b.createMu.Lock()
 	defer b.createMu.Unlock()
-	if b.freeSlots() >= writerCount*store.MaxBatch {
+	if b.freeSlots() >= writerCount*store.MaxBatchSize {
 		return nil
 	}
 	created, err := b.cfg.Store.NewBucket(ctx, b.cfg.Server, b.cfg.Incarnation)
@@ -340,7 +340,7 @@ func (b *bucketPool) freeSlots() int {
 	defer b.mu.Unlock()
 	n := 0
 	for _, members := range b.recordCounts {
-		n += store.BucketSize - members
+		n += store.MaxSessionsPerBucket - members
 	}
 	return n
 }
@@ -350,7 +350,7 @@ func (b *bucketPool) acquireSlot() store.BucketID {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for id, members := range b.recordCounts {
-		if members < store.BucketSize {
+		if members < store.MaxSessionsPerBucket {
 			b.recordCounts[id]++
 			return id
 		}

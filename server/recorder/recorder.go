@@ -79,7 +79,7 @@ type Config struct {
 	// call the Recorder.
 	Lost func(key record.SessionKey, arrival uint64, reason Loss)
 	// Retention returns how long the record of an offline client is kept. If it is nil or
-	// returns 0, that is store.DefaultRetention. It must not call the Recorder.
+	// returns 0, that is store.DefaultTombstoneRetention. It must not call the Recorder.
 	Retention func(key record.SessionKey) time.Duration
 	// Limit is how many clients may wait to be written before Full returns true; 0: 65536.
 	Limit      int

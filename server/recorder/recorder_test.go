@@ -131,16 +131,16 @@ func (h *simServer) applyWrite(sw store.SessionWrite) store.SessionResult {
 	now, exists := w.records[name]
 	if now.rev != sw.Revision {
 		if !exists {
-			return store.SessionResult{AsOf: w.rev}
+			return store.SessionResult{AsOfRevision: w.rev}
 		}
 		c := now.Session
-		return store.SessionResult{Revision: now.rev, AsOf: w.rev, Current: &c}
+		return store.SessionResult{Revision: now.rev, AsOfRevision: w.rev, Current: &c}
 	}
 	if sw.Session.Offline && (!exists || now.Incarnation != h.recorder.cfg.Incarnation || now.Offline) {
 		w.Fatalf("%s wrote %s offline over the record of another server, %+v", h.name, name, now)
 	}
 	w.commitWrite(name, &sw.Session)
-	return store.SessionResult{Won: true, Revision: w.rev, AsOf: w.rev}
+	return store.SessionResult{Written: true, Revision: w.rev, AsOfRevision: w.rev}
 }
 
 func (h *simServer) WriteSessions(_ context.Context, writes []store.SessionWrite) ([]store.SessionResult, error) {
@@ -189,7 +189,7 @@ func (h *simServer) ReadSessions(_ context.Context, keys []record.SessionKey) ([
 	results := make([]store.SessionResult, len(keys))
 	asOf := h.sim.rev
 	for i, k := range keys {
-		results[i] = store.SessionResult{AsOf: asOf}
+		results[i] = store.SessionResult{AsOfRevision: asOf}
 		if r, ok := h.sim.records[k.Client]; ok {
 			c := r.Session
 			results[i].Revision, results[i].Current = r.rev, &c

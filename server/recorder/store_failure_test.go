@@ -45,7 +45,7 @@ func (s *flakyStore) WriteSessions(_ context.Context, writes []store.SessionWrit
 	results := make([]store.SessionResult, len(writes))
 	for i, w := range writes {
 		s.rev++
-		results[i] = store.SessionResult{Won: true, Revision: s.rev, AsOf: s.rev}
+		results[i] = store.SessionResult{Written: true, Revision: s.rev, AsOfRevision: s.rev}
 		if w.Session.Offline {
 			s.lastOfflineWriteAt = time.Now()
 		} else {
@@ -192,7 +192,7 @@ func TestUrgentBatchesDoNotWaitForThePace(t *testing.T) {
 	for name, happen := range map[string]func(*Recorder){
 		"an agent is offline": func(r *Recorder) { r.Offline(sessionKey("agent"), 1, time.Now(), time.Now().Add(-time.Second)) },
 		"the batch is full": func(r *Recorder) {
-			for i := range store.MaxBatch - 1 {
+			for i := range store.MaxBatchSize - 1 {
 				r.Online(Arrival{Key: sessionKey(fmt.Sprint("c", i)), Number: 1, Proof: 10})
 			}
 		},
@@ -230,12 +230,12 @@ func TestOfflineAgentIsWrittenBeforeNewClients(t *testing.T) {
 	if err := r.Flush(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	for i := range 2 * store.MaxBatch {
+	for i := range 2 * store.MaxBatchSize {
 		r.Online(Arrival{Key: sessionKey(fmt.Sprint("c", i)), Number: uint64(i + 2), Proof: 100})
 	}
 	r.Offline(sessionKey("agent"), 1, now, now.Add(-time.Second))
 	var b storeBatch
-	if r.fillBatch(&b, now); len(b.writes) != store.MaxBatch || b.writes[0].Key != sessionKey("agent") || !b.writes[0].Session.Offline {
+	if r.fillBatch(&b, now); len(b.writes) != store.MaxBatchSize || b.writes[0].Key != sessionKey("agent") || !b.writes[0].Session.Offline {
 		t.Errorf("the first batch has %d writes and starts with %+v, want a full batch with the offline agent first", len(b.writes), b.writes[0])
 	}
 }

@@ -49,14 +49,14 @@ func (r *Recorder) watchSessions(ctx context.Context) error {
 		}
 		r.watchStartOnce.Do(func() { close(r.watchStarted) })
 		for e := range events {
-			if e.Gap {
-				r.resync(ctx, e.History)
+			if e.HasGap {
+				r.resync(ctx, e.HistoryID)
 			}
 			for _, c := range e.Changes {
 				r.handleRecordChange(c)
 			}
 			r.mu.Lock()
-			r.watchRevision, r.restoreCount = e.Revision, e.History
+			r.watchRevision, r.restoreCount = e.Revision, e.HistoryID
 			r.mu.Unlock()
 			from = e.Revision + 1
 		}

@@ -50,14 +50,14 @@ func (f *feed) next() uint64 { return f.base + uint64(len(f.log)) }
 func (f *feed) take(c store.SessionEvents) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if c.Gap {
+	if c.HasGap {
 		f.round++
 		f.base, f.log = f.next(), nil
 		for client := range f.alarms {
 			f.ring(client)
 		}
 	}
-	f.history = c.History
+	f.history = c.HistoryID
 	for _, change := range c.Changes {
 		f.ring("")
 		f.ring(change.Key.Client)

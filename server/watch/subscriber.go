@@ -170,11 +170,11 @@ func (p *Place) tellOne(ctx context.Context, sink Sink) (int64, error) {
 	if err != nil {
 		return 0, fmt.Errorf("read: %w", err)
 	}
-	state := wire.PresenceState{State: wire.StateOffline, Revision: r.AsOf}
+	state := wire.PresenceState{State: wire.StateOffline, Revision: r.AsOfRevision}
 	if r.Current != nil && r.Current.Incarnation != "" {
 		state = stateOf(r.Current, r.Revision)
 	}
-	return r.AsOf, send(ctx, sink, key.Client, state, true)
+	return r.AsOfRevision, send(ctx, sink, key.Client, state, true)
 }
 
 func send(ctx context.Context, sink Sink, client string, state wire.PresenceState, current bool) error {

@@ -46,7 +46,7 @@ func (f *fake) FollowPresence(ctx context.Context, _, _ string, tell func(store.
 	n := f.next
 	f.next++
 	f.followers[n] = tell
-	tell(store.SessionEvents{Revision: f.revision, Gap: true, History: f.history})
+	tell(store.SessionEvents{Revision: f.revision, HasGap: true, HistoryID: f.history})
 	f.mu.Unlock()
 	<-ctx.Done()
 	f.mu.Lock()
@@ -85,7 +85,7 @@ func (f *fake) ReadSessions(_ context.Context, keys []record.SessionKey) ([]stor
 	var found []store.SessionResult
 	for _, key := range keys {
 		k := f.records[key.Client]
-		found = append(found, store.SessionResult{AsOf: f.revision, Current: k.Session, Revision: k.Revision})
+		found = append(found, store.SessionResult{AsOfRevision: f.revision, Current: k.Session, Revision: k.Revision})
 	}
 	return found, nil
 }
@@ -100,7 +100,7 @@ func (f *fake) put(client string, s record.Session, told bool) int64 {
 	f.records[client] = k
 	if told {
 		for _, tell := range f.followers {
-			tell(store.SessionEvents{Revision: f.revision, Changes: []store.KeyedSession{k}, History: f.history})
+			tell(store.SessionEvents{Revision: f.revision, Changes: []store.KeyedSession{k}, HistoryID: f.history})
 		}
 	}
 	return f.revision
@@ -111,7 +111,7 @@ func (f *fake) gap(history uint32) {
 	defer f.mu.Unlock()
 	f.history = history
 	for _, tell := range f.followers {
-		tell(store.SessionEvents{Revision: f.revision, Gap: true, History: history})
+		tell(store.SessionEvents{Revision: f.revision, HasGap: true, HistoryID: history})
 	}
 }
 

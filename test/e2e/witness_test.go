@@ -146,7 +146,7 @@ func leads(ctx context.Context, ended <-chan struct{}, port int, config *tls.Con
 // read receives the changes from one member of etcd. After a gap, it lists all sessions.
 func (v *witness) read(ctx context.Context, member *store.Store) {
 	member.FollowPresence(ctx, peopleNamespace, peoplePresence, func(e store.SessionEvents) {
-		if e.Gap {
+		if e.HasGap {
 			v.group.Go(func() { v.list(ctx, member) })
 		}
 		v.take(e.Changes)

@@ -127,7 +127,7 @@ func (p *people) came(l crowd.Line) {
 func (p *people) read(events <-chan store.SessionEvents) {
 	for e := range events {
 		p.mu.Lock()
-		if e.Gap {
+		if e.HasGap {
 			p.t.Error("The watch missed changes, so a client that was marked as offline may be overlooked")
 		}
 		for _, c := range e.Changes {

@@ -167,7 +167,7 @@ func TestReplacedLeaderCantWrite(t *testing.T) {
 			way.HoldResponses() // etcd receives its directives, but the leader gets no answer
 		}
 		if strings.HasSuffix(how, "unseated") {
-			unseated, err := judge.Unseat(ctx, func(id string) bool { return id == fmt.Sprint("candidate-", leader) })
+			unseated, err := judge.RevokeLeadership(ctx, func(id string) bool { return id == fmt.Sprint("candidate-", leader) })
 			if err != nil {
 				t.Fatal(err)
 			}

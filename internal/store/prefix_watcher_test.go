@@ -11,28 +11,28 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 )
 
-// followed collects the events of FollowPresence.
-type followed struct {
-	mu   sync.Mutex
-	told []SessionEvents
+// eventCollector collects the events of FollowPresence.
+type eventCollector struct {
+	mu     sync.Mutex
+	events []SessionEvents
 }
 
-func (f *followed) add(c SessionEvents) {
+func (f *eventCollector) add(c SessionEvents) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.told = append(f.told, c)
+	f.events = append(f.events, c)
 }
 
-// changes returns the revisions of a client's changes, and the number of gaps.
-func (f *followed) changes(name string) (revisions []int64, gaps int) {
+// revisionsAndGaps returns the revisions of a client's changes, and the number of gaps.
+func (f *eventCollector) revisionsAndGaps(name string) (revisions []int64, gaps int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for _, t := range f.told {
-		if t.Gap {
+	for _, t := range f.events {
+		if t.HasGap {
 			gaps++
 		}
 		for _, c := range t.Changes {
-			if c.Key == client(name) {
+			if c.Key == clientKey(name) {
 				revisions = append(revisions, c.Revision)
 			}
 		}
@@ -43,24 +43,24 @@ func (f *followed) changes(name string) (revisions []int64, gaps int) {
 func TestFollowPresenceTellsEveryChangeInOrder(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
-	way := etcd.NewProxy()
-	s, other := openStore(t, way.Endpoints()), openStore(t, etcd.Endpoints())
-	bucket := other.bucket(t, serverB, "1")
+	proxy := etcd.NewProxy()
+	s, other := openStore(t, proxy.Endpoints()), openStore(t, etcd.Endpoints())
+	bucket := other.mustCreateBucket(t, serverB, "1")
 	put := func(name string, rev int64) int64 {
 		t.Helper()
-		r := other.write(t, SessionWrite{Key: client(name), Session: session(serverB), Bucket: bucket, Revision: rev})
-		expectWins(t, r, true)
+		r := other.mustWrite(t, SessionWrite{Key: clientKey(name), Session: onlineSession(serverB), Bucket: bucket, Revision: rev})
+		expectWritten(t, r, true)
 		return r[0].Revision
 	}
-	var f followed
+	var f eventCollector
 	ctx, cancel := context.WithCancel(s.ctx)
 	ended := make(chan struct{})
-	key := client("a")
+	key := clientKey("a")
 	go func() {
 		defer close(ended)
 		s.FollowPresence(ctx, key.Namespace, key.Presence, f.add)
 	}()
-	until(t, "the list is complete", func() bool { _, gaps := f.changes("a"); return gaps == 1 })
+	waitUntil(t, "the list is complete", func() bool { _, gaps := f.revisionsAndGaps("a"); return gaps == 1 })
 
 	var want []int64
 	rev := int64(0)
@@ -68,44 +68,44 @@ func TestFollowPresenceTellsEveryChangeInOrder(t *testing.T) {
 		rev = put("a", rev)
 		want = append(want, rev)
 	}
-	until(t, "all changes have arrived", func() bool { got, _ := f.changes("a"); return len(got) == len(want) })
-	if got, _ := f.changes("a"); !slices.Equal(got, want) {
+	waitUntil(t, "all changes have arrived", func() bool { got, _ := f.revisionsAndGaps("a"); return len(got) == len(want) })
+	if got, _ := f.revisionsAndGaps("a"); !slices.Equal(got, want) {
 		t.Errorf("got changes at revisions %v, want %v", got, want)
 	}
 	// After a broken connection, nothing is missing...
-	way.Disconnect()
+	proxy.Disconnect()
 	rev = put("a", rev)
-	way.Heal()
+	proxy.Heal()
 	want = append(want, rev)
-	until(t, "the change during the outage has arrived", func() bool { got, _ := f.changes("a"); return slices.Equal(got, want) })
-	if _, gaps := f.changes("a"); gaps != 1 {
+	waitUntil(t, "the change during the outage has arrived", func() bool { got, _ := f.revisionsAndGaps("a"); return slices.Equal(got, want) })
+	if _, gaps := f.revisionsAndGaps("a"); gaps != 1 {
 		t.Errorf("got %d gaps, want only the one at the start", gaps)
 	}
 	// ...unless etcd has deleted the changes. Then there is a gap.
-	way.Disconnect()
+	proxy.Disconnect()
 	put("a", put("a", rev))
 	etcd.Compact()
-	way.Heal()
-	until(t, "a gap is reported", func() bool { _, gaps := f.changes("a"); return gaps == 2 })
+	proxy.Heal()
+	waitUntil(t, "a gap is reported", func() bool { _, gaps := f.revisionsAndGaps("a"); return gaps == 2 })
 	cancel()
-	closes(t, "FollowPresence returns", ended)
+	waitForClose(t, "FollowPresence returns", ended)
 }
 
 func TestListPresenceReturnsAllClients(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
 	s := openStore(t, etcd.Endpoints())
-	bucket := s.bucket(t, serverB, "1")
-	const n = 2*pageSize + 5
+	bucket := s.mustCreateBucket(t, serverB, "1")
+	const n = 2*listPageSize + 5
 	var last int64
-	for i := 0; i < n; i += MaxBatch {
+	for i := 0; i < n; i += MaxBatchSize {
 		var writes []SessionWrite
-		for j := i; j < min(i+MaxBatch, n); j++ {
-			writes = append(writes, SessionWrite{Key: client(fmt.Sprint("c", j)), Session: session(serverB), Bucket: bucket})
+		for j := i; j < min(i+MaxBatchSize, n); j++ {
+			writes = append(writes, SessionWrite{Key: clientKey(fmt.Sprint("c", j)), Session: onlineSession(serverB), Bucket: bucket})
 		}
-		last = s.write(t, writes...)[0].Revision
+		last = s.mustWrite(t, writes...)[0].Revision
 	}
-	key := client("c0")
+	key := clientKey("c0")
 	seen := map[string]bool{}
 	rev, err := s.ListPresence(s.ctx, key.Namespace, key.Presence, func(k KeyedSession) error {
 		seen[k.Key.Client] = k.Session.Server == serverB && k.Revision > 0

@@ -14,10 +14,10 @@ func TestNextLeaderGetsAssignmentsAndPenalties(t *testing.T) {
 	etcd := storetest.Start(t)
 	a, b := openStore(t, etcd.Endpoints()), openStore(t, etcd.Endpoints())
 	first := must(a.Campaign(a.ctx, "a"))(t)
-	assigned, owed, failed := b.WatchAssignments(b.ctx), b.WatchDue(b.ctx), b.WatchPenalties(b.ctx)
-	next(t, assigned)
-	next(t, owed)
-	next(t, failed)
+	assignments, failbacks, penalties := b.WatchAssignments(b.ctx), b.WatchPendingFailbacks(b.ctx), b.WatchPenalties(b.ctx)
+	receive(t, assignments)
+	receive(t, failbacks)
+	receive(t, penalties)
 
 	at := time.Unix(1_800_000_000, 0).UTC()
 	check := func(err error) {
@@ -27,25 +27,25 @@ func TestNextLeaderGetsAssignmentsAndPenalties(t *testing.T) {
 		}
 	}
 	check(first.PutAssignment(a.ctx, serverA, record.FallbackAssignment{Address: "a:1", Observers: []record.FallbackObserver{{Name: record.ServerObserver("ns/b"), BootTime: 7}}}))
-	if got := next(t, assigned).Put[serverA]; got.Term != first.Term() || got.Address != "a:1" || got.Observers[0].Name != "server:ns:b" {
+	if got := receive(t, assignments).Put[serverA]; got.Term != first.Term() || got.Address != "a:1" || got.Observers[0].Name != "server:ns:b" {
 		t.Errorf("got assignment %+v, want address a:1 and stand-in server:ns:b in term %d", got, first.Term())
 	}
 	want := record.FlapPenalty{Incarnation: "u.1", Value: 3000, FailedAt: at, SuppressedUntil: at.Add(time.Hour)}
 	check(first.PutPenalty(a.ctx, serverA, want))
-	if got := next(t, failed).Put[serverA]; got != want {
+	if got := receive(t, penalties).Put[serverA]; got != want {
 		t.Errorf("got penalty %+v, want %+v", got, want)
 	}
 
 	// After a server was drained, it gets clients back later. After a move of some clients, it doesn't.
 	check(first.PutDirective(a.ctx, serverA, record.Directive{Failover: "ns/some", Incarnation: "u.1", MoveCount: 3}))
 	check(first.DeleteDirective(a.ctx, serverA, "ns/some"))
-	if n := count(t, etcd.Client(), dueRoot); n != 0 {
+	if n := countKeys(t, etcd.Client(), pendingFailbacksPrefix); n != 0 {
 		t.Errorf("%d records of clients to return are left after only some clients moved, want none", n)
 	}
 	check(first.PutDirective(a.ctx, serverA, record.Directive{Failover: "ns/all", Incarnation: "u.1", Drain: true}))
 	check(first.DeleteDirective(a.ctx, serverA, "ns/other"))
 	check(first.DeleteDirective(a.ctx, serverA, "ns/all"))
-	if got := next(t, owed).Put[serverA]; got.Failover != "ns/all" || got.RecoveredAt.IsZero() {
+	if got := receive(t, failbacks).Put[serverA]; got.Failover != "ns/all" || got.RecoveredAt.IsZero() {
 		t.Errorf("got %+v, want a record that clients return after failover ns/all", got)
 	}
 
@@ -53,7 +53,7 @@ func TestNextLeaderGetsAssignmentsAndPenalties(t *testing.T) {
 	for what, err := range map[string]error{
 		"an assignment":                 first.PutAssignment(a.ctx, serverA, record.FallbackAssignment{}),
 		"a penalty":                     first.DeletePenalty(a.ctx, serverA),
-		"a record of clients to return": first.DeleteDue(a.ctx, serverA),
+		"a record of clients to return": first.DeletePendingFailback(a.ctx, serverA),
 	} {
 		if !errors.Is(err, ErrNotLeader) {
 			t.Errorf("%s of a former leader: got error %v, want %v", what, err, ErrNotLeader)
@@ -62,9 +62,9 @@ func TestNextLeaderGetsAssignmentsAndPenalties(t *testing.T) {
 	second := must(b.Campaign(b.ctx, "b"))(t)
 	check(second.DeleteAssignment(b.ctx, serverA))
 	check(second.DeletePenalty(b.ctx, serverA))
-	check(second.DeleteDue(b.ctx, serverA))
+	check(second.DeletePendingFailback(b.ctx, serverA))
 	for what, deleted := range map[string][]string{
-		"assignment": next(t, assigned).Deleted, "penalty": next(t, failed).Deleted, "due": next(t, owed).Deleted,
+		"assignment": receive(t, assignments).Deleted, "penalty": receive(t, penalties).Deleted, "due": receive(t, failbacks).Deleted,
 	} {
 		if len(deleted) != 1 || deleted[0] != serverA {
 			t.Errorf("%s: deleted those of %v, want only %s", what, deleted, serverA)

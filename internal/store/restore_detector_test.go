@@ -9,29 +9,29 @@ import (
 )
 
 func TestWatchedRecordIsProvenOnlyAfterAskingEtcd(t *testing.T) {
-	c := &canary{}
+	c := &restoreDetector{}
 	c.connections.Store(1)
-	c.asked.Store(1)
-	c.witness(0, []byte("known"), nil, 5)
+	c.checkedConnections.Store(1)
+	c.observeRecord(0, []byte("known"), nil, 5)
 	c.connections.Store(2)
-	c.witness(0, []byte("of the backup"), nil, 9)
-	backup := landmark{"of the backup", "", 9}
-	if proven, latest := c.known(0); proven != (landmark{"known", "", 5}) || latest != backup {
-		t.Errorf("got %+v and %+v to check, want the last record before the connection and the latest one", proven, latest)
+	c.observeRecord(0, []byte("of the backup"), nil, 9)
+	backup := canaryRecord{"of the backup", "", 9}
+	if verified, latest := c.recordsToCheck(0); verified != (canaryRecord{"known", "", 5}) || latest != backup {
+		t.Errorf("got %+v and %+v to check, want the last record before the connection and the latest one", verified, latest)
 	}
-	c.prove(0, backup, 2)
-	c.witness(0, []byte("next"), nil, 10)
-	if proven, latest := c.known(0); proven != (landmark{"next", "", 10}) || latest != proven {
-		t.Errorf("got %+v and %+v to check, want the latest record for both", proven, latest)
+	c.markVerified(0, backup, 2)
+	c.observeRecord(0, []byte("next"), nil, 10)
+	if verified, latest := c.recordsToCheck(0); verified != (canaryRecord{"next", "", 10}) || latest != verified {
+		t.Errorf("got %+v and %+v to check, want the latest record for both", verified, latest)
 	}
 }
 
 func TestRestoredEtcdIsDetectedAfterReconnect(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		name      string
-		meanwhile func(t *testing.T, etcd *storetest.Server, before, after storetest.Backup)
-		want      uint32 // rewinds
+		name              string
+		whileDisconnected func(t *testing.T, etcd *storetest.Server, before, after storetest.Backup)
+		wantDataLosses    uint32
 	}{
 		{"nothing has happened", func(*testing.T, *storetest.Server, storetest.Backup, storetest.Backup) {}, 0},
 		{"etcd was restarted", func(_ *testing.T, etcd *storetest.Server, _, _ storetest.Backup) { etcd.Stop(); etcd.Restart() }, 0},
@@ -53,7 +53,7 @@ func TestRestoredEtcdIsDetectedAfterReconnect(t *testing.T) {
 			etcd.Restore(before)
 			raw := etcd.Client()
 			putServers(t, raw, "ns/p", "ns/q", "ns/r")
-			must(raw.Put(t.Context(), serversRoot+"ns/a", `{"incarnation":"2"}`))(t)
+			must(raw.Put(t.Context(), serversPrefix+"ns/a", `{"incarnation":"2"}`))(t)
 		}, 1},
 		{"an older backup was restored and compacted, and etcd has a higher revision than before", func(t *testing.T, etcd *storetest.Server, before, _ storetest.Backup) {
 			etcd.Restore(before)
@@ -64,32 +64,32 @@ func TestRestoredEtcdIsDetectedAfterReconnect(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			etcd := storetest.Start(t)
-			way := etcd.NewProxy()
-			s := openStore(t, way.Endpoints())
+			proxy := etcd.NewProxy()
+			s := openStore(t, proxy.Endpoints())
 			putServers(t, etcd.Client(), "ns/a", "ns/b")
 			before := etcd.TakeBackup()
-			var w watched
+			var w watchedServers
 			watch := s.WatchServers(s.ctx)
-			w.sees(t, watch, "ns/a", "ns/b")
+			w.waitForServers(t, watch, "ns/a", "ns/b")
 			putServers(t, etcd.Client(), "ns/a", "ns/b") // again
 			putServers(t, etcd.Client(), "ns/c")
-			w.sees(t, watch, "ns/a", "ns/b", "ns/c")
+			w.waitForServers(t, watch, "ns/a", "ns/b", "ns/c")
 			// This record is in the first backup too, with an older revision.
 			putServers(t, etcd.Client(), "ns/a")
-			until(t, "the last change is known", func() bool {
-				proven, _ := s.canary.known(0)
-				return proven.key == serversRoot+"ns/a" && s.Revision() == must(s.Sync(s.ctx))(t)
+			waitUntil(t, "the last change is known", func() bool {
+				verified, _ := s.restoreDetector.recordsToCheck(0)
+				return verified.key == serversPrefix+"ns/a" && s.Revision() == must(s.Sync(s.ctx))(t)
 			})
 			after := etcd.TakeBackup()
-			way.Disconnect()
-			connections := s.canary.connections.Load()
-			c.meanwhile(t, etcd, before, after)
-			way.Heal()
-			until(t, "the store has checked etcd after a new connection", func() bool {
-				return s.canary.connections.Load() > connections && s.canary.asked.Load() == s.canary.connections.Load()
+			proxy.Disconnect()
+			connections := s.restoreDetector.connections.Load()
+			c.whileDisconnected(t, etcd, before, after)
+			proxy.Heal()
+			waitUntil(t, "the store has checked etcd after a new connection", func() bool {
+				return s.restoreDetector.connections.Load() > connections && s.restoreDetector.checkedConnections.Load() == s.restoreDetector.connections.Load()
 			})
-			if got := s.Rewinds(); got != c.want {
-				t.Errorf("detected %d restored backups, want %d", got, c.want)
+			if got := s.Rewinds(); got != c.wantDataLosses {
+				t.Errorf("detected %d restored backups, want %d", got, c.wantDataLosses)
 			}
 		})
 	}
@@ -104,19 +104,19 @@ func TestRecordSeenBeforeCheckShowsLaterRestore(t *testing.T) {
 	raw := etcd.Client()
 	putServers(t, raw, "ns/a")
 	before := etcd.TakeBackup()
-	var w watched
+	var w watchedServers
 	watch := s.WatchServers(s.ctx)
-	w.sees(t, watch, "ns/a")
-	until(t, "the connection is checked", s.canary.sure)
-	s.canary.connections.Add(1) // as if there were a new connection, which the pulse checks within a second
+	w.waitForServers(t, watch, "ns/a")
+	waitUntil(t, "the connection is checked", s.restoreDetector.allConnectionsChecked)
+	s.restoreDetector.connections.Add(1) // as if there were a new connection, which the health check covers within a second
 	putServers(t, raw, "ns/b")
-	until(t, "the change is known, and the connection is checked", func() bool {
-		proven, _ := s.canary.known(0)
-		return proven.key == serversRoot+"ns/b" && s.canary.sure()
+	waitUntil(t, "the change is known, and the connection is checked", func() bool {
+		verified, _ := s.restoreDetector.recordsToCheck(0)
+		return verified.key == serversPrefix+"ns/b" && s.restoreDetector.allConnectionsChecked()
 	})
 	etcd.Restore(before)
 	putServers(t, etcd.Client(), "ns/p", "ns/q")
-	until(t, "the restored backup is detected", func() bool { return s.Rewinds() == 1 })
+	waitUntil(t, "the restored backup is detected", func() bool { return s.Rewinds() == 1 })
 }
 
 // If a server's clients don't change, it only renews leases. The backup contains these leases, so a renewal
@@ -130,12 +130,12 @@ func TestRestoreIsDetectedIfOnlyLeasesAreRenewed(t *testing.T) {
 	must(s.Sync(s.ctx))(t)
 	busy, idle := context.WithCancel(s.ctx)
 	defer idle()
-	go func() { // like lease renewals, but without the pause that lets the pulse make a request
-		for timing.Sleep(busy, pulseEvery/100) == nil {
-			s.pulse.answered(s.clock())
+	go func() { // like lease renewals, but so frequent that the health check makes no request
+		for timing.Sleep(busy, healthCheckInterval/100) == nil {
+			s.contact.recordContact(s.clock())
 		}
 	}()
-	until(t, "the connection is checked", func() bool { return s.canary.sure() })
+	waitUntil(t, "the connection is checked", func() bool { return s.restoreDetector.allConnectionsChecked() })
 	etcd.Restore(before)
-	until(t, "the restored backup is detected", func() bool { return s.Rewinds() == 1 })
+	waitUntil(t, "the restored backup is detected", func() bool { return s.Rewinds() == 1 })
 }

@@ -1,0 +1,61 @@
+package store
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/rollcall-dev/rollcall/internal/record"
+)
+
+// PutAssignment sets which servers and controllers observe a server ("namespace/pod") in addition
+// to the agents.
+func (l *Leadership) PutAssignment(ctx context.Context, server string, a record.FallbackAssignment) error {
+	a.Term = l.term
+	return l.putServerRecord(ctx, assignmentsPrefix, server, a)
+}
+
+// DeleteAssignment deletes the assignment, so that only agents observe the server.
+func (l *Leadership) DeleteAssignment(ctx context.Context, server string) error {
+	return l.deleteServerRecord(ctx, assignmentsPrefix, server)
+}
+
+// PutPenalty stores the penalty of a server.
+func (l *Leadership) PutPenalty(ctx context.Context, server string, p record.FlapPenalty) error {
+	return l.putServerRecord(ctx, penaltiesPrefix, server, p)
+}
+
+// DeletePenalty deletes the penalty of a server.
+func (l *Leadership) DeletePenalty(ctx context.Context, server string) error {
+	return l.deleteServerRecord(ctx, penaltiesPrefix, server)
+}
+
+// DeletePendingFailback deletes a server's pending failback, after the server has its share of the clients
+// back.
+func (l *Leadership) DeletePendingFailback(ctx context.Context, server string) error {
+	return l.deleteServerRecord(ctx, pendingFailbacksPrefix, server)
+}
+
+func (l *Leadership) putServerRecord(ctx context.Context, prefix, server string, record any) error {
+	value, err := json.Marshal(record)
+	if err != nil {
+		return fmt.Errorf("store: encode %T: %w", record, err)
+	}
+	return l.writeServerRecord(ctx, server, clientv3.OpPut(prefix+server, string(value)))
+}
+
+func (l *Leadership) deleteServerRecord(ctx context.Context, prefix, server string) error {
+	return l.writeServerRecord(ctx, server, clientv3.OpDelete(prefix+server))
+}
+
+func (l *Leadership) writeServerRecord(ctx context.Context, server string, op clientv3.Op) error {
+	if err := validateServerName(server); err != nil {
+		return fmt.Errorf("store: %w", err)
+	}
+	return l.store.retryRequest(ctx, opWriteCheckpoint, func(ctx context.Context) error {
+		_, err := l.commitInTerm(ctx, op)
+		return err
+	})
+}

@@ -1,0 +1,98 @@
+package store
+
+import (
+	"context"
+	"math/rand/v2"
+	"sync/atomic"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+const (
+	// healthCheckInterval is how often the store checks that etcd answers. The response to any other request
+	// counts as a check.
+	healthCheckInterval = time.Second
+	// unavailableAfter is the age of etcd's last response beyond which etcd counts as unavailable.
+	unavailableAfter = 1500 * time.Millisecond
+	// logUnavailableAfter is how long etcd must be unavailable before the store logs a warning.
+	logUnavailableAfter = 5 * time.Second
+	// watchProgressInterval is how often the store calls RequestProgress. A watch that reconnects then
+	// needs little history. Without a request, etcd sends its revision only every 10 minutes.
+	watchProgressInterval = 30 * time.Second
+)
+
+// contactTracker records when etcd last answered. A response counts from the time of its request, on the
+// monotonic clock. So a response that waited in a buffer while the process was suspended counts as old.
+type contactTracker struct {
+	epoch       time.Time
+	lastContact atomic.Int64 // in nanoseconds since epoch
+}
+
+func (p *contactTracker) recordContact(requestedAt time.Time) {
+	at := int64(requestedAt.Sub(p.epoch))
+	for {
+		old := p.lastContact.Load()
+		if at <= old || p.lastContact.CompareAndSwap(old, at) {
+			return
+		}
+	}
+}
+
+func (p *contactTracker) sinceLastContact(now time.Time) time.Duration {
+	return now.Sub(p.epoch) - time.Duration(p.lastContact.Load())
+}
+
+// Away returns for how long etcd has been unavailable, which is the time since its quorum last answered this
+// process. It returns 0 for the first 1.5 s without a response.
+func (s *Store) Away(now time.Time) time.Duration {
+	if d := s.contact.sinceLastContact(now); d > unavailableAfter {
+		return d
+	}
+	return 0
+}
+
+// runHealthChecks reads healthCheckKey once a second, unless etcd has answered another request. It always
+// reads the key after a new connection, because lease renewals alone don't show that etcd was restored from a
+// backup.
+func (s *Store) runHealthChecks() {
+	var unavailableSince time.Time // zero unless the warning was logged
+	lastProgressAt := s.clock()
+	var timeout growingTimeout
+	for s.ctx.Err() == nil {
+		wait := healthCheckInterval - s.contact.sinceLastContact(s.clock())
+		if wait <= 0 || !s.restoreDetector.allConnectionsChecked() {
+			err := s.requestOnce(s.ctx, opHealthCheck, func(ctx context.Context) error {
+				ctx, cancel := context.WithTimeout(ctx, healthCheckInterval)
+				defer cancel()
+				ctx, cancel = timeout.withNextTimeout(ctx)
+				defer cancel()
+				_, err := s.client.Get(ctx, healthCheckKey, clientv3.WithCountOnly())
+				return err
+			})
+			if err == nil {
+				timeout = growingTimeout{}
+			} else {
+				wait = rand.N(healthCheckInterval / 10)
+			}
+		}
+		now := s.clock()
+		switch silence := s.contact.sinceLastContact(now); {
+		case silence > logUnavailableAfter && unavailableSince.IsZero():
+			unavailableSince = now.Add(-silence)
+			s.log.Warn("Etcd doesn't answer", "away", silence)
+		case silence <= unavailableAfter && !unavailableSince.IsZero():
+			s.log.Info("Etcd answers again", "away", now.Sub(unavailableSince))
+			unavailableSince = time.Time{}
+		}
+		if now.Sub(lastProgressAt) >= watchProgressInterval {
+			lastProgressAt = now
+			if err := s.RequestProgress(s.ctx); err != nil && s.ctx.Err() == nil {
+				s.log.Debug("Could not ask for the progress of watches", "error", err)
+			}
+		}
+		_ = timing.Sleep(s.ctx, max(wait, time.Millisecond))
+	}
+}

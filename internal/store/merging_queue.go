@@ -1,0 +1,62 @@
+package store
+
+import (
+	"context"
+	"sync"
+
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+// merger merges the values that are added, until take returns them as one.
+type merger[T any] interface {
+	add(T)
+	take() T
+}
+
+// mergingQueue passes values from a watch, which must not block, to a reader that may be slow. It merges the
+// values that the reader hasn't received yet.
+type mergingQueue[T any] struct {
+	out      chan T
+	notEmpty chan struct{} // holds a value while there are pending values
+
+	mu      sync.Mutex
+	pending merger[T]
+}
+
+func newMergingQueue[T any](m merger[T]) *mergingQueue[T] {
+	return &mergingQueue[T]{out: make(chan T), notEmpty: make(chan struct{}, 1), pending: m}
+}
+
+func (m *mergingQueue[T]) put(v T) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.pending.add(v)
+	timing.Wake(m.notEmpty)
+}
+
+func (m *mergingQueue[T]) take() T {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	select {
+	case <-m.notEmpty: // put was called since run woke up, and its value is taken now as well
+	default:
+	}
+	return m.pending.take()
+}
+
+// run sends the pending values to m.out until ctx ends, and then closes m.out.
+func (m *mergingQueue[T]) run(ctx context.Context) {
+	defer close(m.out)
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-m.notEmpty:
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case m.out <- m.take():
+		}
+	}
+}
