@@ -14,17 +14,18 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/store/etcdbootstrap"
 )
 
-// etcdMembersAnnotation on the installation's ConfigMap holds the record of etcd's members.
+// etcdMembersAnnotation on the installation's ConfigMap holds the etcdbootstrap.ClusterState, as JSON.
 const etcdMembersAnnotation = "rollcall.dev/etcd-members"
 
-// etcdKubeClient gives package etcdbootstrap access to the pods of etcd's members, and to their record in the
-// installation's ConfigMap.
+// etcdKubeClient gives package etcdbootstrap access to the pods of etcd's members, and to the cluster state
+// in the installation's ConfigMap.
 type etcdKubeClient struct {
 	coreClient typedcorev1.CoreV1Interface
 	namespace  string
 }
 
-// Record returns the record of etcd's members, and the resourceVersion of the ConfigMap that holds it.
+// GetState returns the stored state of the etcd cluster, and the resourceVersion of the ConfigMap that holds
+// it.
 func (m etcdKubeClient) GetState(ctx context.Context) (r etcdbootstrap.ClusterState, version string, err error) {
 	held, err := m.coreClient.ConfigMaps(m.namespace).Get(ctx, pause.ConfigMap, metav1.GetOptions{})
 	if err != nil {
@@ -38,7 +39,7 @@ func (m etcdKubeClient) GetState(ctx context.Context) (r etcdbootstrap.ClusterSt
 	return r, held.ResourceVersion, nil
 }
 
-// SetRecord writes the record of etcd's members. The API server rejects the patch if the ConfigMap has
+// UpdateState stores the state of the etcd cluster. The API server rejects the patch if the ConfigMap has
 // another resourceVersion.
 func (m etcdKubeClient) UpdateState(ctx context.Context, r etcdbootstrap.ClusterState, version string) error {
 	text, err := json.Marshal(r)
@@ -58,7 +59,7 @@ func (m etcdKubeClient) UpdateState(ctx context.Context, r etcdbootstrap.Cluster
 	return err
 }
 
-// Pods returns the UIDs of the named pods that exist, by name.
+// PodUIDs returns the UIDs of the named pods that exist, by name.
 func (m etcdKubeClient) PodUIDs(ctx context.Context, names []string) (map[string]string, error) {
 	uids := map[string]string{}
 	for _, name := range names {
