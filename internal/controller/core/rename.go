@@ -59,7 +59,7 @@ func (x *renamer) duplicate(d record.DuplicateClientID) record.DuplicateClientID
 // codec writes a snapshot with the new IDs.
 func (x *renamer) codec() snapshot.Codec {
 	c := memory
-	c.Replace = map[reflect.Type]func(any) any{
+	c.WriteTransforms = map[reflect.Type]func(any) any{
 		reflect.TypeFor[record.DuplicateClientID](): func(v any) any { return x.duplicate(v.(record.DuplicateClientID)) },
 		reflect.TypeFor[duplicate](): func(v any) any {
 			d := v.(duplicate)

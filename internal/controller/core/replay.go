@@ -14,7 +14,7 @@ import (
 )
 
 // inputKinds are the types of inputs by their names in recordings. The names must never change.
-var inputKinds = snapshot.Kinds{
+var inputKinds = snapshot.TypeRegistry{
 	"Servers":      reflect.TypeFor[Servers](),
 	"Observations": reflect.TypeFor[Observations](),
 	"Suspicions":   reflect.TypeFor[Suspicions](),

@@ -23,18 +23,18 @@ import (
 // memory describes what a Core remembers. The values of these types are replaced and never changed,
 // so a snapshot can share them with the Core.
 var memory = snapshot.Codec{
-	Shared: append(evidence.Shared(),
+	ImmutableTypes: append(evidence.Shared(),
 		reflect.TypeFor[corev1.Node](), reflect.TypeFor[corev1.Pod](), reflect.TypeFor[corev1.Service](), reflect.TypeFor[discoveryv1.EndpointSlice](),
 		reflect.TypeFor[v1alpha1.Presence](), reflect.TypeFor[v1alpha1.Failover](),
 		reflect.TypeFor[record.Server](), reflect.TypeFor[record.Observation](), reflect.TypeFor[record.Suspicion](),
 		reflect.TypeFor[cluster.Roster](), reflect.TypeFor[judge.Result](), reflect.TypeFor[verdict.ObserverPool](), reflect.TypeFor[verdict.Judgement](),
 		reflect.TypeFor[effect.Effect](), reflect.TypeFor[[]verdict.Observer](),
 	),
-	Clone: map[reflect.Type]func(any) any{
+	MapCloners: map[reflect.Type]func(any) any{
 		reflect.TypeFor[map[string]*corev1.Pod]():  func(all any) any { return maps.Clone(all.(map[string]*corev1.Pod)) },
 		reflect.TypeFor[map[string]*corev1.Node](): func(all any) any { return maps.Clone(all.(map[string]*corev1.Node)) },
 	},
-	Kinds: effect.Kinds,
+	InterfaceTypes: effect.Kinds,
 }
 
 // Snapshot is a Core at one moment. It doesn't change, so another goroutine may write it.

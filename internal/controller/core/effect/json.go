@@ -17,7 +17,7 @@ type named struct {
 }
 
 // Kinds are the types of effects by their names in recordings. The names must never change.
-var Kinds = snapshot.Kinds{
+var Kinds = snapshot.TypeRegistry{
 	"CreateFailover":  reflect.TypeFor[CreateFailover](),
 	"WriteFailover":   reflect.TypeFor[WriteFailover](),
 	"DeleteFailover":  reflect.TypeFor[DeleteFailover](),

@@ -7,128 +7,127 @@ import (
 
 // Copy returns a copy of what v points to. It is fast, because it copies only what can change.
 func Copy[T any](c Codec, v *T) *T {
-	x := copier{Codec: c, plain: map[reflect.Type]bool{}, copies: map[reference]reflect.Value{}}
-	for _, t := range c.Shared {
-		x.plain[t] = true
+	x := deepCopier{Codec: c, shareable: map[reflect.Type]bool{}, copies: map[referenceKey]reflect.Value{}}
+	for _, t := range c.ImmutableTypes {
+		x.shareable[t] = true
 	}
-	return x.value(reflect.ValueOf(v)).Interface().(*T)
+	return x.copyValue(reflect.ValueOf(v)).Interface().(*T)
 }
 
-type copier struct {
+type deepCopier struct {
 	Codec
-	plain  map[reflect.Type]bool // types without references to anything that can change
-	copies map[reference]reflect.Value
+	shareable map[reflect.Type]bool // types that refer to nothing mutable
+	copies    map[referenceKey]reflect.Value
 }
 
-func (x *copier) isPlain(t reflect.Type) bool {
-	plain, known := x.plain[t]
+func (x *deepCopier) isShareable(t reflect.Type) bool {
+	shareable, known := x.shareable[t]
 	if known {
-		return plain
+		return shareable
 	}
-	x.plain[t] = false // in case it refers to itself
+	x.shareable[t] = false // in case it refers to itself
 	switch t.Kind() {
 	case reflect.Pointer:
-		plain = slices.Contains(x.Shared, t.Elem())
+		shareable = slices.Contains(x.ImmutableTypes, t.Elem())
 	case reflect.Map, reflect.Slice, reflect.Interface:
 	case reflect.Array:
-		plain = x.isPlain(t.Elem())
+		shareable = x.isShareable(t.Elem())
 	case reflect.Struct:
-		plain = t == timeType
-		if !plain {
-			plain = true
+		shareable = t == timeType
+		if !shareable {
+			shareable = true
 			for i := range t.NumField() {
-				plain = plain && x.isPlain(t.Field(i).Type)
+				shareable = shareable && x.isShareable(t.Field(i).Type)
 			}
 		}
 	default:
-		plain = true
+		shareable = true
 	}
-	x.plain[t] = plain
-	return plain
+	x.shareable[t] = shareable
+	return shareable
 }
 
-// value returns a copy of v.
-func (x *copier) value(v reflect.Value) reflect.Value {
-	if x.isPlain(v.Type()) {
+func (x *deepCopier) copyValue(v reflect.Value) reflect.Value {
+	if x.isShareable(v.Type()) {
 		return v
 	}
 	switch v.Kind() {
 	case reflect.Struct, reflect.Array:
-		made := reflect.New(v.Type()).Elem()
-		made.Set(v)
-		x.inside(made)
-		return made
+		copied := reflect.New(v.Type()).Elem()
+		copied.Set(v)
+		x.copyInPlace(copied)
+		return copied
 	case reflect.Interface:
 		if v.IsNil() {
 			return v
 		}
-		made := reflect.New(v.Type()).Elem()
-		made.Set(x.value(v.Elem()))
-		return made
+		copied := reflect.New(v.Type()).Elem()
+		copied.Set(x.copyValue(v.Elem()))
+		return copied
 	}
 	if v.IsNil() {
 		return v
 	}
-	r := referenceOf(v)
-	if made, known := x.copies[r]; known {
-		return made
+	r := referenceKeyOf(v)
+	if copied, known := x.copies[r]; known {
+		return copied
 	}
-	var made reflect.Value
+	var copied reflect.Value
 	switch v.Kind() {
 	case reflect.Pointer:
-		made = reflect.New(v.Type().Elem())
-		x.copies[r] = made
-		made.Elem().Set(v.Elem())
-		x.inside(made.Elem())
+		copied = reflect.New(v.Type().Elem())
+		x.copies[r] = copied
+		copied.Elem().Set(v.Elem())
+		x.copyInPlace(copied.Elem())
 	case reflect.Slice:
-		made = reflect.MakeSlice(v.Type(), v.Len(), v.Len())
-		x.copies[r] = made
-		reflect.Copy(made, v)
-		for i := range made.Len() {
-			x.inside(made.Index(i))
+		copied = reflect.MakeSlice(v.Type(), v.Len(), v.Len())
+		x.copies[r] = copied
+		reflect.Copy(copied, v)
+		for i := range copied.Len() {
+			x.copyInPlace(copied.Index(i))
 		}
 	default:
-		if clone := x.Clone[v.Type()]; clone != nil {
-			made = reflect.ValueOf(clone(v.Interface()))
-			x.copies[r] = made
+		if clone := x.MapCloners[v.Type()]; clone != nil {
+			copied = reflect.ValueOf(clone(v.Interface()))
+			x.copies[r] = copied
 			break
 		}
-		made = reflect.MakeMapWithSize(v.Type(), v.Len())
-		x.copies[r] = made
-		x.entries(made, v)
+		copied = reflect.MakeMapWithSize(v.Type(), v.Len())
+		x.copies[r] = copied
+		x.copyMapEntries(copied, v)
 	}
-	return made
+	return copied
 }
 
-// entries copies the entries of a map. Keys never refer to anything that can change.
-func (x *copier) entries(into, from reflect.Value) {
+// copyMapEntries copies the entries of a map. Keys never refer to anything that can change.
+func (x *deepCopier) copyMapEntries(into, from reflect.Value) {
 	key, value := reflect.New(from.Type().Key()).Elem(), reflect.New(from.Type().Elem()).Elem()
-	plain := x.isPlain(value.Type())
-	for all := from.MapRange(); all.Next(); {
-		key.SetIterKey(all)
-		value.SetIterValue(all)
-		if !plain {
-			x.inside(value)
+	shareable := x.isShareable(value.Type())
+	for iter := from.MapRange(); iter.Next(); {
+		key.SetIterKey(iter)
+		value.SetIterValue(iter)
+		if !shareable {
+			x.copyInPlace(value)
 		}
 		into.SetMapIndex(key, value)
 	}
 }
 
-// inside replaces everything in v that can change by copies.
-func (x *copier) inside(v reflect.Value) {
+// copyInPlace replaces everything mutable in v by copies.
+func (x *deepCopier) copyInPlace(v reflect.Value) {
 	switch {
-	case x.isPlain(v.Type()):
+	case x.isShareable(v.Type()):
 	case v.Kind() == reflect.Struct:
 		for i := range v.NumField() {
-			if field := v.Field(i); !x.isPlain(field.Type()) {
-				x.inside(open(field))
+			if field := v.Field(i); !x.isShareable(field.Type()) {
+				x.copyInPlace(makeAccessible(field))
 			}
 		}
 	case v.Kind() == reflect.Array:
 		for i := range v.Len() {
-			x.inside(v.Index(i))
+			x.copyInPlace(v.Index(i))
 		}
 	default:
-		v.Set(x.value(v))
+		v.Set(x.copyValue(v))
 	}
 }

@@ -12,70 +12,69 @@ import (
 
 // Read reads what Write has written into what v points to. Fields that the text leaves out stay as they are.
 func Read[T any](c Codec, text []byte, v *T) error {
-	r := &reader{Codec: c, from: json.NewDecoder(bytes.NewReader(text)), known: map[int]reflect.Value{}, structs: map[reflect.Type]map[string]int{}}
-	r.from.UseNumber()
-	return r.value(reflect.ValueOf(v).Elem())
+	r := &reader{Codec: c, decoder: json.NewDecoder(bytes.NewReader(text)), valuesByRefID: map[int]reflect.Value{}, fieldIndexes: map[reflect.Type]map[string]int{}}
+	r.decoder.UseNumber()
+	return r.readValue(reflect.ValueOf(v).Elem())
 }
 
 type reader struct {
 	Codec
-	from    *json.Decoder
-	known   map[int]reflect.Value
-	structs map[reflect.Type]map[string]int // the fields of structs, by lower-case name
+	decoder       *json.Decoder
+	valuesByRefID map[int]reflect.Value
+	fieldIndexes  map[reflect.Type]map[string]int // the fields of structs, by lower-case name
 }
 
-// value reads the next value into v.
-func (r *reader) value(v reflect.Value) error {
-	token, err := r.from.Token()
+func (r *reader) readValue(v reflect.Value) error {
+	token, err := r.decoder.Token()
 	if err != nil {
 		return err
 	}
-	switch is := token.(type) {
+	switch typed := token.(type) {
 	case nil:
 		return nil
 	case bool:
 		if v.Kind() == reflect.Bool {
-			v.SetBool(is)
+			v.SetBool(typed)
 			return nil
 		}
 	case json.Number:
-		return r.number(v, is.String())
+		return r.readNumber(v, typed.String())
 	case string:
-		return r.text(v, is)
+		return r.readString(v, typed)
 	case json.Delim:
 		switch {
-		case is == '{' && v.Kind() == reflect.Struct:
-			return r.object(v)
-		case is == '[' && v.Kind() == reflect.Array:
+		case typed == '{' && v.Kind() == reflect.Struct:
+			return r.readStruct(v)
+		case typed == '[' && v.Kind() == reflect.Array:
 			for i := range v.Len() {
-				if err := r.value(v.Index(i)); err != nil {
+				if err := r.readValue(v.Index(i)); err != nil {
 					return err
 				}
 			}
-			return r.end()
-		case is == '[' && v.Kind() == reflect.Interface:
-			return r.kind(v)
-		case is == '[' && (v.Kind() == reflect.Pointer || v.Kind() == reflect.Map || v.Kind() == reflect.Slice):
-			return r.reference(v)
+			return r.readClosingDelim()
+		case typed == '[' && v.Kind() == reflect.Interface:
+			return r.readInterface(v)
+		case typed == '[' && (v.Kind() == reflect.Pointer || v.Kind() == reflect.Map || v.Kind() == reflect.Slice):
+			return r.readReference(v)
 		}
 	}
-	return mismatch(v, token)
+	return typeMismatchError(v, token)
 }
 
-func mismatch(v reflect.Value, token json.Token) error {
+func typeMismatchError(v reflect.Value, token json.Token) error {
 	return fmt.Errorf("%v isn't a %s", token, v.Type())
 }
 
-// end reads the end of an object or a list.
-func (r *reader) end() error {
-	token, err := r.from.Token()
+// readClosingDelim reads the end of an object or a list.
+func (r *reader) readClosingDelim() error {
+	token, err := r.decoder.Token()
 	if err == nil && token != json.Delim(']') && token != json.Delim('}') {
 		err = fmt.Errorf("%v is one value too many", token)
 	}
 	return err
 }
 
-func (r *reader) number(v reflect.Value, text string) error {
+func (r *reader) readNumber(v reflect.Value, text string) error {
 	switch v.Kind() {
 	case reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64:
 		n, err := strconv.ParseInt(text, 10, v.Type().Bits())
@@ -87,15 +86,15 @@ func (r *reader) number(v reflect.Value, text string) error {
 		return err
 	case reflect.Pointer, reflect.Map, reflect.Slice:
 		n, err := strconv.Atoi(text)
-		if known, ok := r.known[n]; err == nil && ok && known.Type() == v.Type() {
+		if known, ok := r.valuesByRefID[n]; err == nil && ok && known.Type() == v.Type() {
 			v.Set(known)
 			return nil
 		}
 	}
-	return mismatch(v, text)
+	return typeMismatchError(v, text)
 }
 
-func (r *reader) text(v reflect.Value, text string) (err error) {
+func (r *reader) readString(v reflect.Value, text string) (err error) {
 	switch {
 	case v.Kind() == reflect.String:
 		v.SetString(text)
@@ -110,13 +109,13 @@ func (r *reader) text(v reflect.Value, text string) (err error) {
 		}
 		v.Set(reflect.ValueOf(at))
 	default:
-		return mismatch(v, text)
+		return typeMismatchError(v, text)
 	}
 	return err
 }
 
-func (r *reader) object(v reflect.Value) error {
-	fields, known := r.structs[v.Type()]
+func (r *reader) readStruct(v reflect.Value) error {
+	fields, known := r.fieldIndexes[v.Type()]
 	if !known {
 		fields = map[string]int{}
 		for i := range v.NumField() {
@@ -124,10 +123,10 @@ func (r *reader) object(v reflect.Value) error {
 				fields[strings.ToLower(name)] = i
 			}
 		}
-		r.structs[v.Type()] = fields
+		r.fieldIndexes[v.Type()] = fields
 	}
-	for r.from.More() {
-		name, err := r.from.Token()
+	for r.decoder.More() {
+		name, err := r.decoder.Token()
 		if err != nil {
 			return err
 		}
@@ -135,39 +134,39 @@ func (r *reader) object(v reflect.Value) error {
 		if !known {
 			return fmt.Errorf("%s has no field %s", v.Type(), name)
 		}
-		if err := r.value(open(v.Field(i))); err != nil {
+		if err := r.readValue(makeAccessible(v.Field(i))); err != nil {
 			return err
 		}
 	}
-	return r.end()
+	return r.readClosingDelim()
 }
 
-// kind reads the value of an interface, which begins with the name of its type.
-func (r *reader) kind(v reflect.Value) error {
+// readInterface reads the value of an interface, which begins with the name of its type.
+func (r *reader) readInterface(v reflect.Value) error {
 	name := ""
-	if err := r.value(reflect.ValueOf(&name).Elem()); err != nil {
+	if err := r.readValue(reflect.ValueOf(&name).Elem()); err != nil {
 		return err
 	}
-	kind, known := r.Kinds[name]
+	kind, known := r.InterfaceTypes[name]
 	if !known || !kind.AssignableTo(v.Type()) {
-		return mismatch(v, name)
+		return typeMismatchError(v, name)
 	}
-	made := reflect.New(kind).Elem()
-	if err := r.value(made); err != nil {
+	value := reflect.New(kind).Elem()
+	if err := r.readValue(value); err != nil {
 		return err
 	}
-	v.Set(made)
-	return r.end()
+	v.Set(value)
+	return r.readClosingDelim()
 }
 
-// reference reads what a pointer, a map or a slice refers to, for the first time.
-func (r *reader) reference(v reflect.Value) error {
-	if !r.from.More() && v.Kind() == reflect.Slice {
+// readReference reads the target of a pointer, a map or a slice at its first occurrence.
+func (r *reader) readReference(v reflect.Value) error {
+	if !r.decoder.More() && v.Kind() == reflect.Slice {
 		v.Set(reflect.MakeSlice(v.Type(), 0, 0))
-		return r.end()
+		return r.readClosingDelim()
 	}
-	number := 0
-	if err := r.value(reflect.ValueOf(&number).Elem()); err != nil {
+	refID := 0
+	if err := r.readValue(reflect.ValueOf(&refID).Elem()); err != nil {
 		return err
 	}
 	var err error
@@ -176,62 +175,61 @@ func (r *reader) reference(v reflect.Value) error {
 		if v.IsNil() {
 			v.Set(reflect.New(v.Type().Elem()))
 		}
-		made := reflect.New(v.Type()).Elem()
-		made.Set(v)
-		r.known[number] = made
-		err = r.value(made.Elem())
+		ref := reflect.New(v.Type()).Elem()
+		ref.Set(v)
+		r.valuesByRefID[refID] = ref
+		err = r.readValue(ref.Elem())
 	case reflect.Map:
-		made := reflect.MakeMap(v.Type())
-		v.Set(made)
-		r.known[number] = made
-		err = r.entries(made)
+		ref := reflect.MakeMap(v.Type())
+		v.Set(ref)
+		r.valuesByRefID[refID] = ref
+		err = r.readMapEntries(ref)
 	default:
-		err = r.list(v, number)
+		err = r.readSlice(v, refID)
 	}
 	if err != nil {
 		return err
 	}
-	return r.end()
+	return r.readClosingDelim()
 }
 
-func (r *reader) entries(into reflect.Value) error {
-	if err := r.begin(); err != nil {
+func (r *reader) readMapEntries(into reflect.Value) error {
+	if err := r.readListStart(); err != nil {
 		return err
 	}
-	for r.from.More() {
+	for r.decoder.More() {
 		key, value := reflect.New(into.Type().Key()).Elem(), reflect.New(into.Type().Elem()).Elem()
-		if err := r.value(key); err != nil {
+		if err := r.readValue(key); err != nil {
 			return err
 		}
-		if err := r.value(value); err != nil {
+		if err := r.readValue(value); err != nil {
 			return err
 		}
 		into.SetMapIndex(key, value)
 	}
-	return r.end()
+	return r.readClosingDelim()
 }
 
-// list reads a slice. Nothing refers to a slice from inside it.
-func (r *reader) list(v reflect.Value, number int) error {
-	if err := r.begin(); err != nil {
+// readSlice reads a slice. Nothing refers to a slice from inside it.
+func (r *reader) readSlice(v reflect.Value, refID int) error {
+	if err := r.readListStart(); err != nil {
 		return err
 	}
-	all := reflect.MakeSlice(v.Type(), 0, 0)
-	for r.from.More() {
-		one := reflect.New(v.Type().Elem()).Elem()
-		if err := r.value(one); err != nil {
+	slice := reflect.MakeSlice(v.Type(), 0, 0)
+	for r.decoder.More() {
+		elem := reflect.New(v.Type().Elem()).Elem()
+		if err := r.readValue(elem); err != nil {
 			return err
 		}
-		all = reflect.Append(all, one)
+		slice = reflect.Append(slice, elem)
 	}
-	v.Set(all)
-	r.known[number] = all
-	return r.end()
+	v.Set(slice)
+	r.valuesByRefID[refID] = slice
+	return r.readClosingDelim()
 }
 
-// begin reads the beginning of a list.
-func (r *reader) begin() error {
-	token, err := r.from.Token()
+func (r *reader) readListStart() error {
+	token, err := r.decoder.Token()
 	if err == nil && token != json.Delim('[') {
 		err = fmt.Errorf("%v isn't the beginning of a list", token)
 	}

@@ -17,21 +17,22 @@ import (
 
 // Codec copies, writes and reads values. Functions can't be written: they are nil afterwards.
 type Codec struct {
-	// Shared are types whose values never change. Copies refer to the same ones.
-	Shared []reflect.Type
-	// Clone has faster ways to copy large maps. The maps' values must be of Shared types.
-	Clone map[reflect.Type]func(any) any
-	// Replace changes structs of some types while they are written.
-	Replace map[reflect.Type]func(any) any
-	// Kinds are the types that a field of an interface type can hold.
-	Kinds Kinds
+	// ImmutableTypes are types whose values never change. A copy shares such values with the original.
+	ImmutableTypes []reflect.Type
+	// MapCloners are faster functions to copy large maps, by map type. The maps' values must be of
+	// ImmutableTypes.
+	MapCloners map[reflect.Type]func(any) any
+	// WriteTransforms change structs while they are written, by struct type.
+	WriteTransforms map[reflect.Type]func(any) any
+	// InterfaceTypes are the types that a field of an interface type can hold.
+	InterfaceTypes TypeRegistry
 }
 
-// Kinds gives types fixed names, so that a reader knows which type to create.
-type Kinds map[string]reflect.Type
+// TypeRegistry gives types fixed names, so that a reader knows which type to create.
+type TypeRegistry map[string]reflect.Type
 
 // NameOf returns the name of a type.
-func (k Kinds) NameOf(t reflect.Type) (string, error) {
+func (k TypeRegistry) NameOf(t reflect.Type) (string, error) {
 	for name, kind := range k {
 		if kind == t {
 			return name, nil
@@ -53,36 +54,37 @@ func FieldName(owner reflect.Type, f reflect.StructField) string {
 
 var timeType = reflect.TypeFor[time.Time]()
 
-// localTime is the format of times in the local zone. They never end in Z, so they are local again when they are read,
+// localTimeLayout is the format of times in the local zone. They never end in Z, so they are local again when they are read,
 // also on a machine in another zone.
-const localTime = "2006-01-02T15:04:05.999999999-07:00"
+const localTimeLayout = "2006-01-02T15:04:05.999999999-07:00"
 
-// open makes an unexported field as usable as others. The struct must be addressable.
-func open(field reflect.Value) reflect.Value {
+// makeAccessible allows reading and setting an unexported field by reflection. The struct must be
+// addressable.
+func makeAccessible(field reflect.Value) reflect.Value {
 	return reflect.NewAt(field.Type(), field.Addr().UnsafePointer()).Elem()
 }
 
-// addressable returns v or, if it isn't addressable, a copy that is. The function open needs that.
+// addressable returns v or, if v isn't addressable, an addressable copy, as makeAccessible requires.
 func addressable(v reflect.Value) reflect.Value {
 	if v.CanAddr() {
 		return v
 	}
-	made := reflect.New(v.Type()).Elem()
-	made.Set(v)
-	return made
+	copied := reflect.New(v.Type()).Elem()
+	copied.Set(v)
+	return copied
 }
 
-// reference is what a pointer, a map or a slice refers to.
-type reference struct {
-	kind reflect.Type
-	at   unsafe.Pointer
-	size int // of a slice
+// referenceKey identifies the target of a pointer, a map or a slice.
+type referenceKey struct {
+	typ      reflect.Type
+	address  unsafe.Pointer
+	sliceLen int
 }
 
-func referenceOf(v reflect.Value) reference {
-	r := reference{kind: v.Type(), at: v.UnsafePointer()}
+func referenceKeyOf(v reflect.Value) referenceKey {
+	r := referenceKey{typ: v.Type(), address: v.UnsafePointer()}
 	if v.Kind() == reflect.Slice {
-		r.size = v.Len()
+		r.sliceLen = v.Len()
 	}
 	return r
 }

@@ -39,8 +39,8 @@ type frozen struct {
 }
 
 var codec = Codec{
-	Shared: []reflect.Type{reflect.TypeFor[frozen]()},
-	Kinds:  Kinds{"square": reflect.TypeFor[square]()},
+	ImmutableTypes: []reflect.Type{reflect.TypeFor[frozen]()},
+	InterfaceTypes: TypeRegistry{"square": reflect.TypeFor[square]()},
 }
 
 // ring returns two nodes that refer to each other, and share a slice.

@@ -15,29 +15,28 @@ import (
 
 // Write writes what v points to as JSON.
 func Write[T any](c Codec, to io.Writer, v *T) error {
-	w := &writer{Codec: c, to: bufio.NewWriterSize(to, 64<<10), known: map[reference]int{}, structs: map[reflect.Type][]field{}}
-	if err := w.value(reflect.ValueOf(v).Elem()); err != nil {
+	w := &writer{Codec: c, out: bufio.NewWriterSize(to, 64<<10), refIDs: map[referenceKey]int{}, fieldsByType: map[reflect.Type][]structField{}}
+	if err := w.writeValue(reflect.ValueOf(v).Elem()); err != nil {
 		return err
 	}
-	return w.to.Flush()
+	return w.out.Flush()
 }
 
 type writer struct {
 	Codec
-	to      *bufio.Writer
-	buffer  []byte
-	known   map[reference]int
-	structs map[reflect.Type][]field
+	out          *bufio.Writer
+	buffer       []byte
+	refIDs       map[referenceKey]int
+	fieldsByType map[reflect.Type][]structField
 }
 
-// field is a field of a struct.
-type field struct {
-	index int
-	name  string // as the key of a JSON object: "Name":
+type structField struct {
+	index   int
+	jsonKey string // as the key of a JSON object: "Name":
 }
 
-func (w *writer) fields(t reflect.Type) ([]field, error) {
-	all, known := w.structs[t]
+func (w *writer) structFields(t reflect.Type) ([]structField, error) {
+	all, known := w.fieldsByType[t]
 	if known {
 		return all, nil
 	}
@@ -50,15 +49,15 @@ func (w *writer) fields(t reflect.Type) ([]field, error) {
 		if name == "" {
 			return nil, fmt.Errorf("snapshot: the field %s of %s needs the tag snapshot or json", f.Name, t)
 		}
-		all = append(all, field{i, strconv.Quote(name) + ":"})
+		all = append(all, structField{i, strconv.Quote(name) + ":"})
 	}
-	w.structs[t] = all
+	w.fieldsByType[t] = all
 	return all, nil
 }
 
-func (w *writer) text(s string) { _, _ = w.to.WriteString(s) } // Flush returns the first error
+func (w *writer) writeRaw(s string) { _, _ = w.out.WriteString(s) } // Flush returns the first error
 
-func (w *writer) value(v reflect.Value) error {
+func (w *writer) writeValue(v reflect.Value) error {
 	w.buffer = w.buffer[:0]
 	switch v.Kind() {
 	case reflect.Bool:
@@ -71,34 +70,34 @@ func (w *writer) value(v reflect.Value) error {
 		w.buffer = strconv.AppendFloat(append(w.buffer, '"'), v.Float(), 'g', -1, 64)
 		w.buffer = append(w.buffer, '"')
 	case reflect.String:
-		w.buffer = appendText(w.buffer, v.String())
+		w.buffer = appendJSONString(w.buffer, v.String())
 	case reflect.Struct:
-		return w.object(v)
+		return w.writeStruct(v)
 	case reflect.Array:
-		return w.list(v)
+		return w.writeList(v)
 	case reflect.Interface:
 		if v.IsNil() {
-			w.text("null")
+			w.writeRaw("null")
 			return nil
 		}
-		kind, err := w.Kinds.NameOf(v.Elem().Type())
+		kind, err := w.InterfaceTypes.NameOf(v.Elem().Type())
 		if err != nil {
 			return err
 		}
-		w.text("[" + strconv.Quote(kind) + ",")
-		err = w.value(addressable(v.Elem()))
-		w.text("]")
+		w.writeRaw("[" + strconv.Quote(kind) + ",")
+		err = w.writeValue(addressable(v.Elem()))
+		w.writeRaw("]")
 		return err
 	case reflect.Pointer, reflect.Map, reflect.Slice:
-		return w.reference(v)
+		return w.writeReference(v)
 	default:
 		return fmt.Errorf("snapshot: a %s can't be written", v.Type())
 	}
-	_, _ = w.to.Write(w.buffer)
+	_, _ = w.out.Write(w.buffer)
 	return nil
 }
 
-func appendText(to []byte, s string) []byte {
+func appendJSONString(to []byte, s string) []byte {
 	for i := range len(s) {
 		if c := s[i]; c < ' ' || c == '"' || c == '\\' || c >= utf8.RuneSelf {
 			quoted, _ := json.Marshal(s) // a string has no errors
@@ -108,119 +107,119 @@ func appendText(to []byte, s string) []byte {
 	return append(append(append(to, '"'), s...), '"')
 }
 
-func (w *writer) object(v reflect.Value) error {
+func (w *writer) writeStruct(v reflect.Value) error {
 	if v.Type() == timeType {
-		at, layout := v.Interface().(time.Time), localTime
+		at, layout := v.Interface().(time.Time), localTimeLayout
 		if at.Location() == time.UTC {
 			layout = time.RFC3339Nano
 		}
 		w.buffer = at.AppendFormat(append(w.buffer, '"'), layout)
-		_, _ = w.to.Write(append(w.buffer, '"'))
+		_, _ = w.out.Write(append(w.buffer, '"'))
 		return nil
 	}
-	if replace := w.Replace[v.Type()]; replace != nil {
+	if replace := w.WriteTransforms[v.Type()]; replace != nil {
 		v = addressable(reflect.ValueOf(replace(v.Interface())))
 	}
-	fields, err := w.fields(v.Type())
+	fields, err := w.structFields(v.Type())
 	if err != nil {
 		return err
 	}
 	separator := "{"
 	for _, f := range fields {
-		is := v.Field(f.index)
-		if is.IsZero() {
+		value := v.Field(f.index)
+		if value.IsZero() {
 			continue
 		}
-		w.text(separator)
-		w.text(f.name)
+		w.writeRaw(separator)
+		w.writeRaw(f.jsonKey)
 		separator = ","
-		if err := w.value(open(is)); err != nil {
+		if err := w.writeValue(makeAccessible(value)); err != nil {
 			return err
 		}
 	}
 	if separator == "{" {
-		w.text("{")
+		w.writeRaw("{")
 	}
-	w.text("}")
+	w.writeRaw("}")
 	return nil
 }
 
-func (w *writer) reference(v reflect.Value) error {
+func (w *writer) writeReference(v reflect.Value) error {
 	if v.IsNil() {
-		w.text("null")
+		w.writeRaw("null")
 		return nil
 	}
 	if v.Kind() == reflect.Slice && v.Len() == 0 {
-		w.text("[]")
+		w.writeRaw("[]")
 		return nil
 	}
-	r := referenceOf(v)
-	if number, known := w.known[r]; known {
-		w.text(strconv.Itoa(number))
+	r := referenceKeyOf(v)
+	if number, known := w.refIDs[r]; known {
+		w.writeRaw(strconv.Itoa(number))
 		return nil
 	}
-	w.known[r] = len(w.known) + 1
-	w.text("[" + strconv.Itoa(len(w.known)) + ",")
+	w.refIDs[r] = len(w.refIDs) + 1
+	w.writeRaw("[" + strconv.Itoa(len(w.refIDs)) + ",")
 	var err error
 	switch v.Kind() {
 	case reflect.Pointer:
-		err = w.value(v.Elem())
+		err = w.writeValue(v.Elem())
 	case reflect.Map:
-		err = w.entries(v)
+		err = w.writeMapEntries(v)
 	default:
-		err = w.list(v)
+		err = w.writeList(v)
 	}
-	w.text("]")
+	w.writeRaw("]")
 	return err
 }
 
-func (w *writer) list(v reflect.Value) error {
+func (w *writer) writeList(v reflect.Value) error {
 	separator := "["
 	for i := range v.Len() {
-		w.text(separator)
+		w.writeRaw(separator)
 		separator = ","
-		if err := w.value(v.Index(i)); err != nil {
+		if err := w.writeValue(v.Index(i)); err != nil {
 			return err
 		}
 	}
 	if separator == "[" {
-		w.text("[")
+		w.writeRaw("[")
 	}
-	w.text("]")
+	w.writeRaw("]")
 	return nil
 }
 
-// entries writes a map as a list of keys and values, sorted by key, so that the same value always
+// writeMapEntries writes a map as a list of keys and values, sorted by key, so that the same value always
 // leads to the same text.
-func (w *writer) entries(v reflect.Value) error {
+func (w *writer) writeMapEntries(v reflect.Value) error {
 	type entry struct {
-		key   reflect.Value
-		order string
+		key     reflect.Value
+		sortKey string
 	}
 	all := make([]entry, 0, v.Len())
 	for _, key := range v.MapKeys() {
-		order := key.String()
+		sortKey := key.String()
 		if key.Kind() != reflect.String {
-			order = fmt.Sprint(key)
+			sortKey = fmt.Sprint(key)
 		}
-		all = append(all, entry{key, order})
+		all = append(all, entry{key, sortKey})
 	}
-	slices.SortFunc(all, func(a, b entry) int { return strings.Compare(a.order, b.order) })
+	slices.SortFunc(all, func(a, b entry) int { return strings.Compare(a.sortKey, b.sortKey) })
 	separator := "["
 	for _, e := range all {
-		w.text(separator)
+		w.writeRaw(separator)
 		separator = ","
-		if err := w.value(addressable(e.key)); err != nil {
+		if err := w.writeValue(addressable(e.key)); err != nil {
 			return err
 		}
-		w.text(",")
-		if err := w.value(addressable(v.MapIndex(e.key))); err != nil {
+		w.writeRaw(",")
+		if err := w.writeValue(addressable(v.MapIndex(e.key))); err != nil {
 			return err
 		}
 	}
 	if separator == "[" {
-		w.text("[")
+		w.writeRaw("[")
 	}
-	w.text("]")
+	w.writeRaw("]")
 	return nil
 }
