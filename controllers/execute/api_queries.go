@@ -21,7 +21,7 @@ var helmValueByResource = map[string]string{
 }
 
 // checkPermission asks the Client server whether the controller has a permission.
-func (x *Executor) checkPermission(ctx context.Context, e effect.AskPermission) (bool, error) {
+func (x *Executor) checkPermission(ctx context.Context, e effect.CheckPermission) (bool, error) {
 	review := &authorizationv1.SelfSubjectAccessReview{Spec: authorizationv1.SelfSubjectAccessReviewSpec{
 		ResourceAttributes: &authorizationv1.ResourceAttributes{Verb: e.Verb, Resource: e.Resource, Subresource: e.Subresource},
 	}}
@@ -36,12 +36,12 @@ func (x *Executor) checkPermission(ctx context.Context, e effect.AskPermission) 
 }
 
 // readWorkload reads whether the selector of a workload requires the label AcceptingLabel.
-func (x *Executor) readWorkload(ctx context.Context, e effect.ReadWorkload) (r effect.Result, err error) {
+func (x *Executor) readWorkload(ctx context.Context, e effect.ReadWorkloadSelector) (r effect.Result, err error) {
 	owner := metav1.OwnerReference{APIVersion: e.APIVersion, Kind: e.Kind, Name: e.Name, UID: e.UID}
 	selector, immutable, err := x.cfg.Workloads.Selector(ctx, e.Namespace, owner)
 	switch {
 	case err == nil:
-		return effect.Result{Yes: selector != nil && adoption.DependsOnLabel(selector), Fixed: immutable}, nil
+		return effect.Result{Confirmed: selector != nil && adoption.DependsOnLabel(selector), SelectorImmutable: immutable}, nil
 	case owners.Passing(err):
 		return r, err
 	}
@@ -49,7 +49,7 @@ func (x *Executor) readWorkload(ctx context.Context, e effect.ReadWorkload) (r e
 		x.cfg.Logger.Warn("The controller isn't allowed to read by which labels a workload selects its pods. If rollcall.dev/accepting is among them, the workload loses each pod that is taken out of service. Allow the controller's ServiceAccount to get this kind of workload",
 			"kind", e.Kind, "workload", e.Namespace+"/"+e.Name, "error", err)
 	}
-	return effect.Result{Final: true}, nil
+	return effect.Result{Permanent: true}, nil
 }
 
 // isFirstWarning reports whether the warning with this key hasn't been logged yet, and marks it as logged.

@@ -22,39 +22,39 @@ import (
 func (x *Executor) tryEtcdEffect(ctx context.Context, t *lead.Term, e effect.Effect) (r effect.Result, err error) {
 	log := x.cfg.Logger
 	switch e := e.(type) {
-	case effect.Direct:
+	case effect.PutDirective:
 		if err = t.PutDirective(ctx, e.Server, e.Directive); err == nil {
-			x.metrics.observeDirectiveLatency(e.Detected)
+			x.metrics.observeDirectiveLatency(e.DetectedAt)
 			d := e.Directive
 			log.Info("Directive written", "server", e.Server, "failover", d.Failover, "drain", d.Drain, "count", d.MoveCount,
 				"rate", d.Rate, "firstWave", d.FirstWaveSize, "targets", len(d.Targets), "refuse", d.RefuseNewClients)
 		}
-	case effect.Withdraw:
+	case effect.DeleteDirective:
 		return r, x.withdrawDirective(ctx, t, e)
-	case effect.Keep:
+	case effect.PutCheckpoint:
 		if e.Assignment != nil {
 			return r, t.PutAssignment(ctx, e.Server, *e.Assignment)
 		}
 		return r, t.PutPenalty(ctx, e.Server, *e.Penalty)
-	case effect.Forget:
-		switch e.What {
-		case effect.Assignment:
+	case effect.DeleteCheckpoint:
+		switch e.Kind {
+		case effect.CheckpointAssignment:
 			err = t.DeleteAssignment(ctx, e.Server)
-		case effect.Penalty:
+		case effect.CheckpointPenalty:
 			err = t.DeletePenalty(ctx, e.Server)
-		case effect.Due:
+		case effect.CheckpointPendingFailback:
 			err = t.DeletePendingFailback(ctx, e.Server)
 		}
 	case effect.CountSessions:
-		r.Count, err = x.countSessions(ctx, e)
-	case effect.ReadLives:
+		r.SessionCount, err = x.countSessions(ctx, e)
+	case effect.ListServerInstances:
 		instances, err := x.cfg.Store.ListServerInstances(ctx)
 		for l := range instances {
-			r.Lives = append(r.Lives, l)
+			r.ServerInstances = append(r.ServerInstances, l)
 		}
 		return r, err
-	case effect.Sweep:
-		r.Next, err = x.expireOrphans(ctx, t, e)
+	case effect.ExpireOrphans:
+		r.NextExpiryCheck, err = x.expireOrphans(ctx, t, e)
 	default:
 		return r, fmt.Errorf("%T can't be carried out", e)
 	}
@@ -63,13 +63,13 @@ func (x *Executor) tryEtcdEffect(ctx context.Context, t *lead.Term, e effect.Eff
 
 // withdrawDirective deletes a directive. If the pod must go back in service, it restores the pod first: once
 // the directive is deleted, no controller knows that the pod is out of service.
-func (x *Executor) withdrawDirective(ctx context.Context, t *lead.Term, e effect.Withdraw) error {
-	if e.Confirm {
+func (x *Executor) withdrawDirective(ctx context.Context, t *lead.Term, e effect.DeleteDirective) error {
+	if e.VerifyFailoverGone {
 		if exists, err := x.failoverExists(ctx, e.Failover); err != nil || exists {
 			return err
 		}
 	}
-	if e.Restore {
+	if e.RestorePod {
 		err := x.pods.Restore(ctx, e.Server)
 		if apierrors.IsForbidden(err) { // another attempt would be forbidden, too
 			x.cfg.Logger.Warn("A pod that no Presence selects stays out of service, because the controller isn't allowed to change it", "server", e.Server, "error", err)
@@ -80,7 +80,7 @@ func (x *Executor) withdrawDirective(ctx context.Context, t *lead.Term, e effect
 	if err := t.DeleteDirective(ctx, e.Server, e.Failover); err != nil {
 		return err
 	}
-	x.cfg.Logger.Info("Directive withdrawn", "server", e.Server, "failover", e.Failover, "because", e.Because)
+	x.cfg.Logger.Info("Directive withdrawn", "server", e.Server, "failover", e.Failover, "because", e.Reason)
 	return nil
 }
 
@@ -106,7 +106,7 @@ func (x *Executor) countSessions(ctx context.Context, e effect.CountSessions) (n
 }
 
 // expireOrphans marks clients of a lost server offline. It returns when to check the remaining clients again.
-func (x *Executor) expireOrphans(ctx context.Context, t *lead.Term, e effect.Sweep) (nextCheckAt time.Time, err error) {
+func (x *Executor) expireOrphans(ctx context.Context, t *lead.Term, e effect.ExpireOrphans) (nextCheckAt time.Time, err error) {
 	now := time.Now()
 	var batch []store.SessionWrite
 	for s, err := range x.cfg.Store.SessionsOf(ctx, e.Server, e.Incarnation) {
@@ -121,7 +121,7 @@ func (x *Executor) expireOrphans(ctx context.Context, t *lead.Term, e effect.Swe
 			continue
 		}
 		offlineSession := *s.Session
-		offlineSession.Offline, offlineSession.Since, offlineSession.LastSeen = true, now.UnixMilli(), e.Lost.UnixMilli()
+		offlineSession.Offline, offlineSession.Since, offlineSession.LastSeen = true, now.UnixMilli(), e.ServerLostAt.UnixMilli()
 		batch = append(batch, store.SessionWrite{Key: s.Key, Session: offlineSession, Revision: s.Revision, Retention: retention})
 		if len(batch) == store.MaxBatchSize {
 			if err := x.markClientsOffline(ctx, t, e.Server, batch); err != nil {
@@ -159,7 +159,7 @@ func (x *Executor) markClientsOffline(ctx context.Context, t *lead.Term, server 
 }
 
 // revokeLeadership removes the controllers on a dead node from the election.
-func (x *Executor) revokeLeadership(ctx context.Context, e effect.Unseat) error {
+func (x *Executor) revokeLeadership(ctx context.Context, e effect.RevokeLeadership) error {
 	revoked, err := x.cfg.Store.RevokeLeadership(ctx, func(id string) bool { return slices.Contains(e.Pods, id) })
 	if revoked {
 		x.cfg.Logger.Info("Controllers on a dead node were removed from the election", "node", e.Node)

@@ -104,9 +104,9 @@ func (x *Executor) runWithRetries(ctx context.Context, t *lead.Term, e effect.Ef
 		result, err = x.tryEffect(ctx, t, e)
 		return err
 	})
-	result.Of = effect.Named{Effect: e}
+	result.Effect = effect.Envelope{Effect: e}
 	if err != nil {
-		result.Error, result.Forbidden, result.Final = err.Error(), apierrors.IsForbidden(err), retry.Final(err)
+		result.Error, result.Forbidden, result.Permanent = err.Error(), apierrors.IsForbidden(err), retry.Final(err)
 		if !errors.Is(err, context.Canceled) {
 			x.cfg.Logger.Warn("A change failed. The controller tries again if it is still needed", "change", e.Key(), "error", err)
 		}
@@ -122,19 +122,19 @@ func (x *Executor) runWithRetries(ctx context.Context, t *lead.Term, e effect.Ef
 func (x *Executor) tryEffect(ctx context.Context, t *lead.Term, e effect.Effect) (r effect.Result, err error) {
 	log := x.cfg.Logger
 	switch e := e.(type) {
-	case effect.Unseat:
+	case effect.RevokeLeadership:
 		return r, x.revokeLeadership(ctx, e)
-	case effect.WritePresence:
+	case effect.WritePresenceStatus:
 		return x.applyPresenceStatus(ctx, e)
-	case effect.AskPermission:
-		r.Yes, err = x.checkPermission(ctx, e)
-	case effect.ReadWorkload:
+	case effect.CheckPermission:
+		r.Confirmed, err = x.checkPermission(ctx, e)
+	case effect.ReadWorkloadSelector:
 		return x.readWorkload(ctx, e)
-	case effect.SetLabel:
+	case effect.SetAcceptingLabel:
 		if err = x.pods.SetLabel(ctx, e.Server, e.UID, e.Value); err == nil {
 			log.Info("Label changed", "server", e.Server, "accepting", e.Value)
 		}
-	case effect.SetGate:
+	case effect.SetReadinessGate:
 		if err = x.pods.SetGate(ctx, e.Server, e.UID, e.Status); err == nil {
 			log.Info("Readiness gate changed", "server", e.Server, "accepting", string(e.Status))
 		}
@@ -143,22 +143,22 @@ func (x *Executor) tryEffect(ctx context.Context, t *lead.Term, e effect.Effect)
 			log.Info("EndpointSlice changed", "endpointSlice", e.Slice.String(), "outOfService", e.Pods)
 		}
 	case effect.TestAdmission:
-		r.Yes, err = x.endpointSlices.TestAdmission(ctx, e.Slice, e.Pod)
-	case effect.Evict:
-		if r.Yes, err = x.pods.Evict(ctx, e.Server, e.UID); r.Yes {
+		r.Confirmed, err = x.endpointSlices.TestAdmission(ctx, e.Slice, e.Pod)
+	case effect.EvictPod:
+		if r.Confirmed, err = x.pods.Evict(ctx, e.Server, e.UID); r.Confirmed {
 			log.Warn("Server evicted, because it hangs", "server", e.Server)
 		}
-	case effect.Taint:
-		if r.Yes, err = x.nodes.Do(ctx, e.Deed, e.Node); r.Yes {
-			log.Info("Taint changed", "node", e.Node, "deed", string(e.Deed), "state", string(e.Verdict.State), "evidence", e.Verdict.Message)
+	case effect.UpdateTaint:
+		if r.Confirmed, err = x.nodes.Do(ctx, e.Op, e.Node); r.Confirmed {
+			log.Info("Taint changed", "node", e.Node, "deed", string(e.Op), "state", string(e.Verdict.State), "evidence", e.Verdict.Message)
 		}
-	case effect.MarkNode:
+	case effect.SetNodeCondition:
 		if err = x.nodes.Mark(ctx, e); err == nil {
 			log.Info("Node condition changed", "node", e.Node, "type", v1alpha1.NodeDead, "dead", e.Dead, "evidence", e.Message)
 		}
 	case effect.CreateFailover:
 		return x.createFailover(ctx, e)
-	case effect.WriteFailover:
+	case effect.WriteFailoverStatus:
 		return x.applyFailoverStatus(ctx, e)
 	case effect.DeleteFailover:
 		return r, x.deleteFailover(ctx, e)
@@ -176,33 +176,33 @@ func operationLabel(e effect.Effect) string {
 	switch e := e.(type) {
 	case effect.CreateFailover:
 		return "createFailover"
-	case effect.WriteFailover:
+	case effect.WriteFailoverStatus:
 		return "failoverStatus"
 	case effect.DeleteFailover:
 		return "pruneFailovers"
-	case effect.Direct:
+	case effect.PutDirective:
 		return "putDirective"
-	case effect.Withdraw:
+	case effect.DeleteDirective:
 		return "deleteDirective"
-	case effect.CountSessions, effect.ReadLives, effect.Sweep:
+	case effect.CountSessions, effect.ListServerInstances, effect.ExpireOrphans:
 		return "countSessions"
-	case effect.SetLabel:
+	case effect.SetAcceptingLabel:
 		return "label"
-	case effect.SetGate:
+	case effect.SetReadinessGate:
 		return "gate"
 	case effect.SetOutOfService, effect.TestAdmission:
 		return "endpointSlice"
-	case effect.Evict:
+	case effect.EvictPod:
 		return "evict"
-	case effect.WritePresence:
+	case effect.WritePresenceStatus:
 		return "presenceStatus"
-	case effect.Taint:
+	case effect.UpdateTaint:
 		return "taint"
-	case effect.MarkNode:
+	case effect.SetNodeCondition:
 		return "markNode"
-	case effect.Unseat:
+	case effect.RevokeLeadership:
 		return "unseat"
-	case effect.AskPermission:
+	case effect.CheckPermission:
 		switch {
 		case e.Subresource == "eviction":
 			return "mayEvict"
@@ -212,7 +212,7 @@ func operationLabel(e effect.Effect) string {
 			return "mayMarkNodes"
 		}
 		return "mayTaint"
-	case effect.ReadWorkload:
+	case effect.ReadWorkloadSelector:
 		return "readWorkload"
 	}
 	return "keep"

@@ -55,7 +55,7 @@ func (x *Executor) deleteFailover(ctx context.Context, e effect.DeleteFailover) 
 }
 
 // applyFailoverStatus writes a status by server-side apply.
-func (x *Executor) applyFailoverStatus(ctx context.Context, e effect.WriteFailover) (r effect.Result, err error) {
+func (x *Executor) applyFailoverStatus(ctx context.Context, e effect.WriteFailoverStatus) (r effect.Result, err error) {
 	fo, s := e.Failover, e.Failover.Status.DeepCopy() // Apply writes into what its argument points to
 	status := ac.FailoverStatus().
 		WithObservedGeneration(s.ObservedGeneration).
@@ -93,10 +93,10 @@ func (x *Executor) applyFailoverStatus(ctx context.Context, e effect.WriteFailov
 	}
 	// The outcome Advised raises a critical alert. It isn't counted for nodes, because they get only advice
 	// by default, and their failures are routine.
-	if outcome := failover.Outcome(updated); failover.Finished(updated) && !e.Ended && (!updated.OfNode() || outcome != v1alpha1.ReasonAdvised) {
+	if outcome := failover.Outcome(updated); failover.Finished(updated) && !e.AlreadyEnded && (!updated.OfNode() || outcome != v1alpha1.ReasonAdvised) {
 		x.metrics.failoversFinished.WithLabelValues(outcome).Inc()
 	}
-	if e.News {
+	if e.Urgent {
 		x.cfg.Logger.Info("Failover changed", "failover", fo.Namespace+"/"+fo.Name, "state", failover.Outcome(updated),
 			"moved", s.Moved, "pending", s.Pending, "lost", s.Lost)
 	}
@@ -116,17 +116,17 @@ func nodeStatusApplyConfig(s *v1alpha1.NodeFailoverStatus) *ac.NodeFailoverStatu
 	return node
 }
 
-func (x *Executor) applyPresenceStatus(ctx context.Context, e effect.WritePresence) (r effect.Result, err error) {
-	if e.Overwritten != "" {
+func (x *Executor) applyPresenceStatus(ctx context.Context, e effect.WritePresenceStatus) (r effect.Result, err error) {
+	if e.OverwrittenBy != "" {
 		x.cfg.Retrier.Count("presenceRepair")
-		x.cfg.Logger.Warn("Another program has overwritten the status of a Presence. The controller writes it again", "presence", e.Presence.String(), "program", e.Overwritten)
+		x.cfg.Logger.Warn("Another program has overwritten the status of a Presence. The controller writes it again", "presence", e.Presence.String(), "program", e.OverwrittenBy)
 	}
-	r.Version, err = WritePresence(ctx, x.cfg.Client, e)
+	r.ResourceVersion, err = WritePresence(ctx, x.cfg.Client, e)
 	return r, err
 }
 
 // WritePresence writes a status by server-side apply. It returns the new resource version of the object.
-func WritePresence(ctx context.Context, api client.Client, e effect.WritePresence) (version string, err error) {
+func WritePresence(ctx context.Context, api client.Client, e effect.WritePresenceStatus) (version string, err error) {
 	s := e.Status.DeepCopy() // Apply writes into what its argument points to
 	counts := ac.PresenceCounts().
 		WithMembers(s.Counts.Members).WithAlive(s.Counts.Alive).WithSuspect(s.Counts.Suspect).WithDead(s.Counts.Dead)
@@ -207,7 +207,7 @@ func (x *Executor) recordEvent(e effect.Event) {
 }
 
 // eventObject returns the fields of an object that an Event needs.
-func eventObject(r effect.Ref) *metav1.PartialObjectMetadata {
+func eventObject(r effect.ObjectRef) *metav1.PartialObjectMetadata {
 	o := &metav1.PartialObjectMetadata{ObjectMeta: metav1.ObjectMeta{Namespace: r.Namespace, Name: r.Name, UID: r.UID}}
 	kind := schema.GroupVersionKind{Version: "v1", Kind: r.Kind}
 	if r.Kind == "Presence" || r.Kind == "Failover" {

@@ -32,7 +32,7 @@ type Nodes struct {
 
 // Do changes the taint of a node, or the annotation that belongs to it. changed is false if there was
 // nothing to do.
-func (n Nodes) Do(ctx context.Context, op effect.Deed, name string) (changed bool, err error) {
+func (n Nodes) Do(ctx context.Context, op effect.TaintOp, name string) (changed bool, err error) {
 	err = clientretry.RetryOnConflict(clientretry.DefaultBackoff, func() error {
 		changed, err = n.tryPatchTaint(ctx, op, name)
 		return err
@@ -40,7 +40,7 @@ func (n Nodes) Do(ctx context.Context, op effect.Deed, name string) (changed boo
 	return changed, client.IgnoreNotFound(err)
 }
 
-func (n Nodes) tryPatchTaint(ctx context.Context, op effect.Deed, name string) (changed bool, err error) {
+func (n Nodes) tryPatchTaint(ctx context.Context, op effect.TaintOp, name string) (changed bool, err error) {
 	var node corev1.Node
 	if err := n.Live.Get(ctx, types.NamespacedName{Name: name}, &node); err != nil {
 		return false, err
@@ -50,16 +50,16 @@ func (n Nodes) tryPatchTaint(ctx context.Context, op effect.Deed, name string) (
 	taints := slices.Clone(node.Spec.Taints)
 	var taintedBy any // null removes the annotation
 	switch {
-	case op == effect.Put && !marks.HasTaint:
+	case op == effect.TaintAdd && !marks.HasTaint:
 		taintedBy = n.Installation
 		taints = append(taints, corev1.Taint{
 			Key: v1alpha1.UnreachableTaint, Effect: corev1.TaintEffectNoExecute, TimeAdded: new(metav1.NewTime(time.Now())),
 		})
-	case op == effect.Take && isOwnTaint:
+	case op == effect.TaintRemove && isOwnTaint:
 		taints = slices.DeleteFunc(taints, func(t corev1.Taint) bool {
 			return t.Key == v1alpha1.UnreachableTaint && t.Effect == corev1.TaintEffectNoExecute
 		})
-	case op == effect.Disown && !isOwnTaint && marks.TaintedBy == n.Installation:
+	case op == effect.TaintRemoveAnnotation && !isOwnTaint && marks.TaintedBy == n.Installation:
 	default:
 		return false, nil
 	}
@@ -79,7 +79,7 @@ func (n Nodes) tryPatchTaint(ctx context.Context, op effect.Deed, name string) (
 // Release removes the taint of this installation from a node, even if the node is dead. It is for
 // uninstalling Rollcall.
 func (n Nodes) Release(ctx context.Context, name string) (changed bool, err error) {
-	for _, op := range []effect.Deed{effect.Take, effect.Disown} {
+	for _, op := range []effect.TaintOp{effect.TaintRemove, effect.TaintRemoveAnnotation} {
 		opChanged, err := n.Do(ctx, op, name)
 		if err != nil {
 			return changed, err
@@ -90,7 +90,7 @@ func (n Nodes) Release(ctx context.Context, name string) (changed bool, err erro
 }
 
 // Mark sets the condition v1alpha1.NodeDead of a node.
-func (n Nodes) Mark(ctx context.Context, e effect.MarkNode) error {
+func (n Nodes) Mark(ctx context.Context, e effect.SetNodeCondition) error {
 	now := metav1.NewTime(time.Now())
 	c := corev1.NodeCondition{
 		Type: v1alpha1.NodeDead, Status: corev1.ConditionFalse, Reason: e.Reason, Message: e.Message,

@@ -228,7 +228,7 @@ func (c *controller) done(x *work, r effect.Result) {
 	}
 	x.over = true
 	delete(c.running, x.of.Key())
-	r.Of = effect.Named{Effect: x.of}
+	r.Effect = effect.Envelope{Effect: x.of}
 	c.take(core.Done{Result: r})
 }
 
@@ -279,23 +279,23 @@ func (c *controller) carryOut(e effect.Effect) {
 			w.out.opened(c.result, e.Failover)
 		}
 		api(func() effect.Result { return effect.Result{Failover: w.api.create(e.Failover)} })
-	case effect.WriteFailover:
+	case effect.WriteFailoverStatus:
 		api(func() effect.Result { return effect.Result{Failover: w.api.update(e.Failover)} })
 	case effect.DeleteFailover:
 		api(plain(func() { w.api.delete(e.UID) }))
-	case effect.SetLabel:
+	case effect.SetAcceptingLabel:
 		api(plain(func() { w.api.label(w.byName[e.Server], e.Value) }))
-	case effect.AskPermission:
-		api(func() effect.Result { return effect.Result{Yes: true} })
-	case effect.Direct, effect.Withdraw, effect.Keep, effect.Forget:
+	case effect.CheckPermission:
+		api(func() effect.Result { return effect.Result{Confirmed: true} })
+	case effect.PutDirective, effect.DeleteDirective, effect.PutCheckpoint, effect.DeleteCheckpoint:
 		etcd(plain(func() { w.etcd.do(e) }))
 	case effect.CountSessions:
-		etcd(func() effect.Result { return effect.Result{Count: w.owned[w.lifeBy[e.Incarnation]]} })
-	case effect.ReadLives:
-		etcd(func() effect.Result { return effect.Result{Lives: w.etcd.lives()} })
-	case effect.Sweep:
-		etcd(func() effect.Result { return effect.Result{Next: c.sweep(e)} })
-	case effect.Unseat:
+		etcd(func() effect.Result { return effect.Result{SessionCount: w.owned[w.lifeBy[e.Incarnation]]} })
+	case effect.ListServerInstances:
+		etcd(func() effect.Result { return effect.Result{ServerInstances: w.etcd.lives()} })
+	case effect.ExpireOrphans:
+		etcd(func() effect.Result { return effect.Result{NextExpiryCheck: c.sweep(e)} })
+	case effect.RevokeLeadership:
 		w.etcd.write(c.place, func() bool { return !x.over && c.life == life }, func() {
 			if l := w.etcd.leader; l >= 0 && nodeName(w.controllers[l].place) == e.Node {
 				w.etcd.leader = -1
@@ -308,7 +308,7 @@ func (c *controller) carryOut(e effect.Effect) {
 }
 
 // sweep marks clients of a lost server offline. It returns when to check the remaining clients.
-func (c *controller) sweep(e effect.Sweep) (next time.Time) {
+func (c *controller) sweep(e effect.ExpireOrphans) (next time.Time) {
 	w, life := c.w, c.w.lifeBy[e.Incarnation]
 	if w.owned[life] == 0 {
 		return next

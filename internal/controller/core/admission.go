@@ -79,7 +79,7 @@ func testOn(all iter.Seq[*discoveryv1.EndpointSlice]) []effect.Effect {
 // answered applies the result of a test. A test that didn't reach the API server says nothing.
 func (a *admissionTest) answered(now time.Time, r effect.Result) {
 	switch {
-	case r.Yes:
+	case r.Confirmed:
 		*a = admissionTest{due: now.Add(testAdmissionEvery)}
 	case r.Forbidden || !r.Failed():
 		*a = admissionTest{due: now.Add(retestAdmission), failures: a.failures + 1, err: r.Error}

@@ -70,12 +70,12 @@ func (a agenda) plan(now time.Time, wanted []effect.Effect) (start []effect.Effe
 
 // ended notes the result of an effect.
 func (a agenda) ended(now time.Time, r effect.Result) {
-	j := a[r.Of.Key()]
+	j := a[r.Effect.Key()]
 	if j == nil {
 		return
 	}
-	if j.stopped || !r.Failed() && answers(r.Of.Effect) {
-		delete(a, r.Of.Key())
+	if j.stopped || !r.Failed() && answers(r.Effect.Effect) {
+		delete(a, r.Effect.Key())
 		return
 	}
 	j.until = now.Add(echo)
@@ -86,7 +86,7 @@ func (a agenda) ended(now time.Time, r effect.Result) {
 // Frozen would only be written after the last change.
 func status(e effect.Effect) bool {
 	switch e.(type) {
-	case effect.WritePresence, effect.WriteFailover:
+	case effect.WritePresenceStatus, effect.WriteFailoverStatus:
 		return true
 	}
 	return false
@@ -97,9 +97,9 @@ func status(e effect.Effect) bool {
 // each about one server or node.
 func urgency(e effect.Effect) int {
 	switch e.(type) {
-	case effect.CreateFailover, effect.Direct, effect.SetLabel, effect.SetGate, effect.SetOutOfService:
+	case effect.CreateFailover, effect.PutDirective, effect.SetAcceptingLabel, effect.SetReadinessGate, effect.SetOutOfService:
 		return 0
-	case effect.WritePresence:
+	case effect.WritePresenceStatus:
 		return 1
 	}
 	return 2
@@ -119,8 +119,8 @@ func announces(e effect.Effect) bool {
 // other effects, it waits until a watch shows the change.
 func answers(e effect.Effect) bool {
 	switch e.(type) {
-	case effect.CreateFailover, effect.WriteFailover, effect.WritePresence, effect.CountSessions, effect.ReadLives, effect.Sweep,
-		effect.AskPermission, effect.ReadWorkload, effect.TestAdmission:
+	case effect.CreateFailover, effect.WriteFailoverStatus, effect.WritePresenceStatus, effect.CountSessions, effect.ListServerInstances, effect.ExpireOrphans,
+		effect.CheckPermission, effect.ReadWorkloadSelector, effect.TestAdmission:
 		return true
 	}
 	return false

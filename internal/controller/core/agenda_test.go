@@ -15,13 +15,13 @@ import (
 var servers = types.NamespacedName{Namespace: "rollcall-system", Name: "servers"}
 
 func dead(n int32) effect.Effect {
-	return effect.WritePresence{Presence: servers, Status: v1alpha1.PresenceStatus{Counts: v1alpha1.PresenceCounts{Dead: n}}}
+	return effect.WritePresenceStatus{Presence: servers, Status: v1alpha1.PresenceStatus{Counts: v1alpha1.PresenceCounts{Dead: n}}}
 }
 
 func TestStatusOfPresenceWaitsOnlyForFailovers(t *testing.T) {
 	start, _, _ := agenda{}.plan(benchStart, []effect.Effect{
-		effect.Keep{Server: "im/a", Penalty: &record.FlapPenalty{}}, effect.MarkNode{Node: "node-1"}, dead(1),
-		effect.StateChanged{Server: "im/a"}, effect.SetLabel{Server: "im/a"}, effect.Direct{Server: "im/a"},
+		effect.PutCheckpoint{Server: "im/a", Penalty: &record.FlapPenalty{}}, effect.SetNodeCondition{Node: "node-1"}, dead(1),
+		effect.StateChanged{Server: "im/a"}, effect.SetAcceptingLabel{Server: "im/a"}, effect.PutDirective{Server: "im/a"},
 	})
 	var got []string
 	for _, e := range start {
@@ -46,7 +46,7 @@ func TestStatusIsWrittenWhileItGoesOnChanging(t *testing.T) {
 			writing = start[0]
 		}
 		if i%10 == 9 {
-			a.ended(now, effect.Result{Of: effect.Named{Effect: writing}})
+			a.ended(now, effect.Result{Effect: effect.Envelope{Effect: writing}})
 			written++
 		}
 		now = now.Add(20 * time.Millisecond)

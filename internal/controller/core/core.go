@@ -196,9 +196,9 @@ func (c *Core) act(r *judge.Result) (wanted []effect.Effect, next time.Time) {
 	add(c.workloads.read(now, r.Roster), time.Time{})
 	add(c.presence.Decide(statuses))
 	for i, e := range wanted {
-		if w, ok := e.(effect.Withdraw); ok { // if a Presence selects the pod, package serving puts it back
+		if w, ok := e.(effect.DeleteDirective); ok { // if a Presence selects the pod, package serving puts it back
 			_, selected := r.Pod(w.Server)
-			w.Restore = !selected
+			w.RestorePod = !selected
 			wanted[i] = w
 		}
 	}
@@ -284,7 +284,7 @@ func (c *Core) succeed(r *judge.Result) (wanted []effect.Effect) {
 			continue
 		}
 		if pods := c.objects.PodsOn(c.cfg.Installation.Namespace, name); len(pods) > 0 {
-			wanted = append(wanted, effect.Unseat{Node: name, Pods: pods})
+			wanted = append(wanted, effect.RevokeLeadership{Node: name, Pods: pods})
 		}
 	}
 	return wanted
@@ -293,46 +293,46 @@ func (c *Core) succeed(r *judge.Result) (wanted []effect.Effect) {
 // done applies the result of an effect. It tells how soon to decide again.
 func (c *Core) done(now time.Time, r effect.Result) wake {
 	c.agenda.ended(now, r)
-	switch of := r.Of.Effect.(type) {
+	switch of := r.Effect.Effect.(type) {
 	case effect.CreateFailover:
 		c.events = append(c.events, c.failovers.Created(now, r, of)...)
 		return atOnce
-	case effect.Direct:
+	case effect.PutDirective:
 		c.failovers.Directed(of.Server, of.Directive.Failover, r)
 		return atOnce
-	case effect.Withdraw:
+	case effect.DeleteDirective:
 		c.failovers.Directed(of.Server, of.Failover, r)
-	case effect.WriteFailover:
+	case effect.WriteFailoverStatus:
 		c.events = append(c.events, c.failovers.Wrote(r, of)...)
 	case effect.CountSessions:
 		c.failovers.Counted(of, r)
-	case effect.WritePresence:
+	case effect.WritePresenceStatus:
 		c.presence.Wrote(of, r)
 		return later
-	case effect.ReadLives:
+	case effect.ListServerInstances:
 		c.orphans.Read(now, r, func(name string) evidence.Server { return c.book.Server(now, name) })
-	case effect.Sweep:
+	case effect.ExpireOrphans:
 		if c.orphans.Swept(now, of, r) {
 			c.book.Empty(of.Server, of.Incarnation)
 		}
-	case effect.AskPermission:
+	case effect.CheckPermission:
 		c.rights.answered(now, of, r)
 	case effect.TestAdmission:
 		c.admission.answered(now, r)
-	case effect.ReadWorkload:
+	case effect.ReadWorkloadSelector:
 		c.workloads.answered(now, of, r)
-	case effect.SetGate:
+	case effect.SetReadinessGate:
 		c.rights.doubt(gatePods, r)
-	case effect.MarkNode:
+	case effect.SetNodeCondition:
 		c.rights.doubt(markNodes, r)
-	case effect.Taint:
+	case effect.UpdateTaint:
 		c.rights.doubt(taintNodes, r)
-		if r.Yes {
+		if r.Confirmed {
 			c.events = append(c.events, nodes.Tainted(of)...)
 		}
-	case effect.Evict:
+	case effect.EvictPod:
 		c.rights.doubt(evictPods, r)
-		if r.Yes {
+		if r.Confirmed {
 			c.events = append(c.events, serving.Evicted(of))
 		}
 	}

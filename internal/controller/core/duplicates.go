@@ -59,7 +59,7 @@ func (d duplicates) due(r *judge.Result) (events []effect.Effect) {
 }
 
 // clientIDShared says which devices disconnect each other.
-func clientIDShared(presence effect.Ref, d record.DuplicateClientID) effect.Event {
+func clientIDShared(presence effect.ObjectRef, d record.DuplicateClientID) effect.Event {
 	return effect.Event{
 		Regarding: presence, Type: corev1.EventTypeWarning, Reason: duplicateReason, Action: "Connect",
 		Note: fmt.Sprintf("Several devices use the client ID %s and disconnect each other. They connect from %s. Give each device an ID of its own.",

@@ -48,7 +48,7 @@ func TestEventsAboutSharedClientIDsAreRateLimited(t *testing.T) {
 	if got := said(many...); len(got) != duplicatesAtOnce-1 {
 		t.Errorf("many duplicates: got %d Events, want %d", len(got), duplicatesAtOnce-1)
 	}
-	if long := clientIDShared(effect.Ref{}, record.DuplicateClientID{Client: strings.Repeat("ö", 512)}).Note; len(long) > 900 {
+	if long := clientIDShared(effect.ObjectRef{}, record.DuplicateClientID{Client: strings.Repeat("ö", 512)}).Note; len(long) > 900 {
 		t.Errorf("an Event with a long client ID has %d bytes", len(long))
 	}
 }

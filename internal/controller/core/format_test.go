@@ -50,7 +50,7 @@ func TestEveryFieldOfSnapshotsHasUniqueFixedName(t *testing.T) {
 		}
 	}
 	visitStructs(reflect.TypeFor[Core](), seen, check)
-	for _, kind := range effect.Kinds {
+	for _, kind := range effect.TypesByName {
 		visitStructs(kind, seen, check)
 	}
 }
@@ -65,7 +65,7 @@ func TestEveryFieldOfInputsAndEffectsHasFixedName(t *testing.T) {
 		}
 	}
 	visitStructs(reflect.TypeFor[Config](), seen, check)
-	for _, kinds := range []snapshot.TypeRegistry{inputKinds, effect.Kinds} {
+	for _, kinds := range []snapshot.TypeRegistry{inputKinds, effect.TypesByName} {
 		for _, kind := range kinds {
 			visitStructs(kind, seen, check)
 		}

@@ -12,17 +12,17 @@ import (
 
 // These are permissions that not every installation gives to the controller.
 var (
-	evictPods  = effect.AskPermission{Verb: "create", Resource: "pods", Subresource: "eviction"}
-	gatePods   = effect.AskPermission{Verb: "patch", Resource: "pods", Subresource: "status"}
-	taintNodes = effect.AskPermission{Verb: "patch", Resource: "nodes"}
-	markNodes  = effect.AskPermission{Verb: "patch", Resource: "nodes", Subresource: "status"}
+	evictPods  = effect.CheckPermission{Verb: "create", Resource: "pods", Subresource: "eviction"}
+	gatePods   = effect.CheckPermission{Verb: "patch", Resource: "pods", Subresource: "status"}
+	taintNodes = effect.CheckPermission{Verb: "patch", Resource: "nodes"}
+	markNodes  = effect.CheckPermission{Verb: "patch", Resource: "nodes", Subresource: "status"}
 )
 
 // askAgain is how long an answer about a permission is valid.
 const askAgain = 30 * time.Second
 
 // rights are the answers about permissions.
-type rights map[effect.AskPermission]right
+type rights map[effect.CheckPermission]right
 
 type right struct {
 	asked   time.Time `snapshot:"asked"` // zero: ask again
@@ -31,7 +31,7 @@ type right struct {
 
 // may tells whether the controller certainly has a permission. If the answer is old, it adds the
 // question to wanted.
-func (r rights) may(now time.Time, q effect.AskPermission, wanted *[]effect.Effect) bool {
+func (r rights) may(now time.Time, q effect.CheckPermission, wanted *[]effect.Effect) bool {
 	if now.Sub(r[q].asked) >= askAgain {
 		*wanted = append(*wanted, q)
 	}
@@ -39,19 +39,19 @@ func (r rights) may(now time.Time, q effect.AskPermission, wanted *[]effect.Effe
 }
 
 // refused tells whether the controller certainly lacks a permission.
-func (r rights) refused(q effect.AskPermission) bool {
+func (r rights) refused(q effect.CheckPermission) bool {
 	is, known := r[q]
 	return known && !is.allowed
 }
 
-func (r rights) answered(now time.Time, q effect.AskPermission, a effect.Result) {
+func (r rights) answered(now time.Time, q effect.CheckPermission, a effect.Result) {
 	if !a.Failed() {
-		r[q] = right{asked: now, allowed: a.Yes}
+		r[q] = right{asked: now, allowed: a.Confirmed}
 	}
 }
 
 // doubt makes the controller ask for a permission again after the API server has refused a change.
-func (r rights) doubt(q effect.AskPermission, a effect.Result) {
+func (r rights) doubt(q effect.CheckPermission, a effect.Result) {
 	if is, known := r[q]; known && a.Forbidden {
 		r[q] = right{allowed: is.allowed}
 	}
@@ -77,7 +77,7 @@ func (w workloads) read(now time.Time, roster *cluster.Roster) (wanted []effect.
 	maps.DeleteFunc(w, func(uid types.UID, _ workload) bool { _, exists := roster.Workloads[uid]; return !exists })
 	for uid, of := range roster.Workloads {
 		if is, known := w[uid]; !known || !is.until.IsZero() && !now.Before(is.until) {
-			wanted = append(wanted, effect.ReadWorkload{Workload: of})
+			wanted = append(wanted, effect.ReadWorkloadSelector{Workload: of})
 		}
 	}
 	return wanted
@@ -86,15 +86,15 @@ func (w workloads) read(now time.Time, roster *cluster.Roster) (wanted []effect.
 // answered applies the selector of a workload. If it can't be read, the controller assumes that the
 // workload loses no pods. Only few custom workloads could lose one, because their operators choose the
 // selectors.
-func (w workloads) answered(now time.Time, of effect.ReadWorkload, a effect.Result) {
+func (w workloads) answered(now time.Time, of effect.ReadWorkloadSelector, a effect.Result) {
 	switch {
-	case a.Final:
+	case a.Permanent:
 		w[of.UID] = workload{binds: w[of.UID].binds, until: now.Add(unreadable)}
 	case a.Failed():
-	case a.Fixed:
-		w[of.UID] = workload{binds: a.Yes}
+	case a.SelectorImmutable:
+		w[of.UID] = workload{binds: a.Confirmed}
 	default:
-		w[of.UID] = workload{binds: a.Yes, until: now.Add(readAgain)}
+		w[of.UID] = workload{binds: a.Confirmed, until: now.Add(readAgain)}
 	}
 }
 

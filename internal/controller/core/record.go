@@ -32,9 +32,9 @@ type line struct {
 
 // decision is a Decision in a recording.
 type decision struct {
-	StoreAway time.Duration  `json:"storeAway,omitempty"`
-	Start     []effect.Named `json:"start,omitempty"`
-	Stop      []string       `json:"stop,omitempty"`
+	StoreAway time.Duration     `json:"storeAway,omitempty"`
+	Start     []effect.Envelope `json:"start,omitempty"`
+	Stop      []string          `json:"stop,omitempty"`
 }
 
 // Recorder writes everything that a Core takes and decides, as JSON lines. A nil Recorder writes nothing.
@@ -104,7 +104,7 @@ func (r *Recorder) decision(now time.Time, d *decision) error {
 func decisionLine(storeAway time.Duration, d Decision) *decision {
 	r := &decision{StoreAway: storeAway, Stop: d.Stop}
 	for _, e := range d.Start {
-		r.Start = append(r.Start, effect.Named{Effect: e})
+		r.Start = append(r.Start, effect.Envelope{Effect: e})
 	}
 	return r
 }

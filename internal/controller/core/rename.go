@@ -79,7 +79,7 @@ func (x *renamer) input(in Input) Input {
 			in.Put[name] = s
 		}
 	case Done:
-		if _, sweeps := in.Of.Effect.(effect.Sweep); sweeps && in.Failed() {
+		if _, sweeps := in.Effect.Effect.(effect.ExpireOrphans); sweeps && in.Failed() {
 			in.Error = "marking clients offline failed" // the original error can contain a client ID
 			return in
 		}
@@ -104,6 +104,6 @@ func (x *renamer) decision(to *Recorder, e Entry) error {
 			d.Start[i].Effect = event
 		}
 	}
-	slices.SortStableFunc(d.Start, func(a, b effect.Named) int { return cmp.Compare(a.Key(), b.Key()) }) // as agenda.plan does
+	slices.SortStableFunc(d.Start, func(a, b effect.Envelope) int { return cmp.Compare(a.Key(), b.Key()) }) // as agenda.plan does
 	return to.decision(e.At, &d)
 }

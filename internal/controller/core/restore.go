@@ -34,7 +34,7 @@ var memory = snapshot.Codec{
 		reflect.TypeFor[map[string]*corev1.Pod]():  func(all any) any { return maps.Clone(all.(map[string]*corev1.Pod)) },
 		reflect.TypeFor[map[string]*corev1.Node](): func(all any) any { return maps.Clone(all.(map[string]*corev1.Node)) },
 	},
-	InterfaceTypes: effect.Kinds,
+	InterfaceTypes: effect.TypesByName,
 }
 
 // Snapshot is a Core at one moment. It doesn't change, so another goroutine may write it.

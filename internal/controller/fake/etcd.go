@@ -45,24 +45,24 @@ func (e *Etcd) AddExisting(in core.Input) {
 // Apply carries out an effect. It returns no changes if the effect changes nothing here.
 func (e *Etcd) Apply(now time.Time, eff effect.Effect) (changes []core.Input) {
 	switch eff := eff.(type) {
-	case effect.Direct:
+	case effect.PutDirective:
 		return []core.Input{putRecord(e.Directives, eff.Server, eff.Directive)}
-	case effect.Withdraw:
+	case effect.DeleteDirective:
 		return e.withdrawDirective(now, eff)
-	case effect.Keep:
+	case effect.PutCheckpoint:
 		if eff.Penalty != nil {
 			changes = append(changes, putRecord(e.Penalties, eff.Server, *eff.Penalty))
 		}
 		if eff.Assignment != nil {
 			changes = append(changes, putRecord(e.Assignments, eff.Server, *eff.Assignment))
 		}
-	case effect.Forget:
-		switch eff.What {
-		case effect.Due:
+	case effect.DeleteCheckpoint:
+		switch eff.Kind {
+		case effect.CheckpointPendingFailback:
 			return []core.Input{deleteRecord(e.PendingFailbacks, eff.Server)}
-		case effect.Penalty:
+		case effect.CheckpointPenalty:
 			return []core.Input{deleteRecord(e.Penalties, eff.Server)}
-		case effect.Assignment:
+		case effect.CheckpointAssignment:
 			return []core.Input{deleteRecord(e.Assignments, eff.Server)}
 		}
 	}
@@ -71,7 +71,7 @@ func (e *Etcd) Apply(now time.Time, eff effect.Effect) (changes []core.Input) {
 
 // withdrawDirective deletes the directive of a Failover. If it took the server out of service, the server should get
 // clients back now.
-func (e *Etcd) withdrawDirective(now time.Time, eff effect.Withdraw) []core.Input {
+func (e *Etcd) withdrawDirective(now time.Time, eff effect.DeleteDirective) []core.Input {
 	d, known := e.Directives[eff.Server]
 	if !known || d.Failover != eff.Failover {
 		return nil

@@ -146,7 +146,7 @@ func (c *clients) on(server, incarnation string) int {
 }
 
 // direct starts to carry out a directive, or changes the pace.
-func (c *clients) direct(now time.Time, e effect.Direct, last *judge.Result) {
+func (c *clients) direct(now time.Time, e effect.PutDirective, last *judge.Result) {
 	d := e.Directive
 	if d.RefuseNewClients || len(d.Targets) == 0 {
 		return

@@ -27,32 +27,32 @@ func deed(e effect.Effect) (Effect, bool) {
 	case effect.CreateFailover:
 		fo := e.Failover
 		return Effect{About: subjectOf(fo), Does: "creates Failover " + fo.Name, Why: fo.Spec.Evidence}, true
-	case effect.Direct:
+	case effect.PutDirective:
 		if e.Directive.RefuseNewClients {
 			return Effect{About: e.Server, Does: "has it refuse new clients"}, true
 		}
 		return Effect{About: e.Server, Does: moves(e.Directive), Why: fmt.Sprintf("%.0f per second at first", e.Directive.Rate)}, true
-	case effect.Withdraw:
-		return Effect{About: e.Server, Does: "ends the order to move clients", Why: e.Because}, true
-	case effect.SetLabel:
+	case effect.DeleteDirective:
+		return Effect{About: e.Server, Does: "ends the order to move clients", Why: e.Reason}, true
+	case effect.SetAcceptingLabel:
 		return service(e.Server, e.Value != "false"), true
-	case effect.SetGate:
+	case effect.SetReadinessGate:
 		return service(e.Server, e.Status != corev1.ConditionFalse), true
 	case effect.SetOutOfService: // only if it has failed: see tellEndpoints
 		return Effect{About: e.Slice.String(), Does: "changes the EndpointSlice"}, true
-	case effect.Evict:
+	case effect.EvictPod:
 		return Effect{About: e.Server, Does: "evicts the pod", Why: "it hung for failover.restart.after"}, true
-	case effect.Taint:
-		if e.Deed == effect.Put {
+	case effect.UpdateTaint:
+		if e.Op == effect.TaintAdd {
 			return Effect{About: e.Node, Does: "taints the node", Why: e.Verdict.Message}, true
 		}
 		return Effect{About: e.Node, Does: "removes the taint", Why: e.Verdict.Message}, true
-	case effect.MarkNode:
+	case effect.SetNodeCondition:
 		if e.Dead {
 			return Effect{About: e.Node, Does: "marks the node as dead", Why: e.Message}, true
 		}
 		return Effect{About: e.Node, Does: "marks the node as not dead", Why: e.Message}, true
-	case effect.Unseat:
+	case effect.RevokeLeadership:
 		return Effect{About: e.Node, Does: "ends the term of the leading controller", Why: "its node has died"}, true
 	}
 	return Effect{}, false
@@ -73,11 +73,11 @@ func moves(d record.Directive) string {
 // podOf returns the UID of the pod that an effect changes. The next pod of a StatefulSet has the same name.
 func podOf(e effect.Effect) types.UID {
 	switch e := e.(type) {
-	case effect.SetLabel:
+	case effect.SetAcceptingLabel:
 		return e.UID
-	case effect.SetGate:
+	case effect.SetReadinessGate:
 		return e.UID
-	case effect.Evict:
+	case effect.EvictPod:
 		return e.UID
 	}
 	return ""

@@ -93,7 +93,7 @@ func (o *objects) do(now time.Time, of effect.Effect, take func([]core.Input)) (
 	var server string
 	var set func(*mark)
 	switch of := of.(type) {
-	case effect.WritePresence:
+	case effect.WritePresenceStatus:
 		p := o.presences[of.Presence]
 		if p == nil {
 			return "", false
@@ -104,11 +104,11 @@ func (o *objects) do(now time.Time, of effect.Effect, take func([]core.Input)) (
 		o.presences[of.Presence] = &made
 		take([]core.Input{core.Object{Presence: &made}})
 		return made.ResourceVersion, true
-	case effect.SetLabel:
+	case effect.SetAcceptingLabel:
 		server, set = of.Server, func(m *mark) { m.accepting = of.Value }
-	case effect.SetGate:
+	case effect.SetReadinessGate:
 		server, set = of.Server, func(m *mark) { m.gate = of.Status }
-	case effect.Evict:
+	case effect.EvictPod:
 		server, set = of.Server, func(m *mark) { m.evicted = &metav1.Time{Time: now} }
 	default:
 		return "", true

@@ -18,7 +18,7 @@ func TestStatusWriteDoesNotRestoreDeletedPresence(t *testing.T) {
 	o.recorded(is)
 	is.Deleted = true
 	o.recorded(is)
-	_, done := o.do(time.Time{}, effect.WritePresence{Presence: types.NamespacedName{Namespace: "shop", Name: "web"}}, func(all []core.Input) {
+	_, done := o.do(time.Time{}, effect.WritePresenceStatus{Presence: types.NamespacedName{Namespace: "shop", Name: "web"}}, func(all []core.Input) {
 		t.Errorf("the core gets %+v", all)
 	})
 	if done {

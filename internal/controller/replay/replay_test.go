@@ -142,9 +142,9 @@ func TestStoryShowsEachActionOncePerPod(t *testing.T) {
 	faster := move
 	faster.Rate = 20
 	for _, e := range []effect.Effect{
-		effect.SetLabel{Server: "shop/web-0", UID: "first", Value: "false"}, effect.SetLabel{Server: "shop/web-0", UID: "first", Value: "false"},
-		effect.SetLabel{Server: "shop/web-0", UID: "next", Value: "false"},
-		effect.Direct{Server: "shop/web-0", Directive: move}, effect.Direct{Server: "shop/web-0", Directive: faster},
+		effect.SetAcceptingLabel{Server: "shop/web-0", UID: "first", Value: "false"}, effect.SetAcceptingLabel{Server: "shop/web-0", UID: "first", Value: "false"},
+		effect.SetAcceptingLabel{Server: "shop/web-0", UID: "next", Value: "false"},
+		effect.PutDirective{Server: "shop/web-0", Directive: move}, effect.PutDirective{Server: "shop/web-0", Directive: faster},
 	} {
 		d := decider.Decide(now, 0)
 		d.Start = []effect.Effect{e}

@@ -130,9 +130,9 @@ func (r *Recording) answers() map[string]effect.Result {
 		if !ok {
 			continue
 		}
-		switch done.Of.Effect.(type) {
-		case effect.AskPermission, effect.TestAdmission, effect.ReadWorkload:
-			all[done.Of.Key()] = done.Result
+		switch done.Effect.Effect.(type) {
+		case effect.CheckPermission, effect.TestAdmission, effect.ReadWorkloadSelector:
+			all[done.Effect.Key()] = done.Result
 		}
 	}
 	return all
@@ -208,7 +208,7 @@ func (x *rerun) finish(e *job) {
 	if !e.stopped {
 		r = x.carryOut(e.of)
 	}
-	r.Of = effect.Named{Effect: e.of}
+	r.Effect = effect.Envelope{Effect: e.of}
 	x.core.Take(x.now, core.Done{Result: r})
 }
 
@@ -218,10 +218,10 @@ func (x *rerun) carryOut(of effect.Effect) (r effect.Result) {
 	case effect.CreateFailover:
 		r.Failover = x.api.Create(x.now, of.Failover)
 		x.take([]core.Input{core.Object{Failover: r.Failover}})
-	case effect.WriteFailover:
+	case effect.WriteFailoverStatus:
 		before := x.api.Failovers[of.Failover.UID]
 		if r.Failover = x.api.Update(of.Failover); r.Failover == nil {
-			return effect.Result{Error: "the Failover doesn't exist", Final: true}
+			return effect.Result{Error: "the Failover doesn't exist", Permanent: true}
 		}
 		if x.isService(r.Failover.Namespace + "/" + r.Failover.Spec.Server) {
 			x.severers.follow(x.now, r.Failover, before)
@@ -232,25 +232,25 @@ func (x *rerun) carryOut(of effect.Effect) (r effect.Result) {
 		if fo := x.api.Delete(of.UID); fo != nil {
 			x.take([]core.Input{core.Object{Failover: fo, Deleted: true}})
 		}
-	case effect.Direct:
+	case effect.PutDirective:
 		if !x.isService(of.Server) {
 			x.clients.direct(x.now, of, x.last)
 		}
-	case effect.Withdraw:
+	case effect.DeleteDirective:
 		x.clients.stop(of.Server)
 	case effect.CountSessions:
-		r.Count = x.clients.on(of.Server, of.Incarnation)
+		r.SessionCount = x.clients.on(of.Server, of.Incarnation)
 	case effect.SetOutOfService:
 		x.take(x.slices.do(of))
-	case effect.AskPermission, effect.TestAdmission:
+	case effect.CheckPermission, effect.TestAdmission:
 		if answer, known := x.answers[of.Key()]; known {
 			return answer
 		}
-		r.Yes = true
-	case effect.ReadWorkload:
+		r.Confirmed = true
+	case effect.ReadWorkloadSelector:
 		return x.answers[of.Key()]
 	default:
-		r.Version, r.Yes = x.objects.do(x.now, of, x.take)
+		r.ResourceVersion, r.Confirmed = x.objects.do(x.now, of, x.take)
 	}
 	return r
 }

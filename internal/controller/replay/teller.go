@@ -102,9 +102,9 @@ func (t *teller) flush() {
 
 // result tells that an effect has failed.
 func (t *teller) result(at time.Time, r effect.Result) {
-	stopped := t.stopped[r.Of.Key()]
-	delete(t.stopped, r.Of.Key())
-	if told, ok := deed(r.Of.Effect); ok && r.Failed() && !stopped {
+	stopped := t.stopped[r.Effect.Key()]
+	delete(t.stopped, r.Effect.Key())
+	if told, ok := deed(r.Effect.Effect); ok && r.Failed() && !stopped {
 		told.Error = r.Error
 		t.now.At, t.now.Effects = at, append(t.now.Effects, told)
 		t.flush()

@@ -186,7 +186,7 @@ func (r *rollcall) observe() {
 
 // carryOut carries out an effect at once.
 func (r *rollcall) carryOut(e effect.Effect) {
-	result := effect.Result{Of: effect.Named{Effect: e}, Yes: true}
+	result := effect.Result{Effect: effect.Envelope{Effect: e}, Confirmed: true}
 	switch e := e.(type) {
 	case effect.Event, effect.StateChanged:
 		return // these effects only inform people
@@ -194,7 +194,7 @@ func (r *rollcall) carryOut(e effect.Effect) {
 		fo := e.Failover.DeepCopy()
 		fo.UID, fo.CreationTimestamp = types.UID(fo.Name), metav1.NewTime(r.clock())
 		result.Failover = r.stored(fo)
-	case effect.WriteFailover:
+	case effect.WriteFailoverStatus:
 		// The result has only what the controller writes. The watch shows the whole object a moment later.
 		result.Failover = e.Failover.DeepCopy()
 		result.Failover.ResourceVersion = strconv.Itoa(r.version + 1)
@@ -212,17 +212,17 @@ func (r *rollcall) carryOut(e effect.Effect) {
 	case effect.DeleteFailover:
 		r.take(core.Object{Failover: r.failovers[e.Failover.Name], Deleted: true})
 		delete(r.failovers, e.Failover.Name)
-	case effect.Direct:
+	case effect.PutDirective:
 		r.directives[e.Server] = e.Directive
 		r.take(core.Directives{Put: map[string]record.Directive{e.Server: e.Directive}})
-	case effect.Withdraw:
+	case effect.DeleteDirective:
 		delete(r.directives, e.Server)
 		r.take(core.Directives{Deleted: []string{e.Server}})
-	case effect.WritePresence:
+	case effect.WritePresenceStatus:
 		r.presence = r.presence.DeepCopy()
 		r.presence.Status = e.Status
-	case effect.ReadWorkload:
-		result.Yes, result.Fixed = false, true
+	case effect.ReadWorkloadSelector:
+		result.Confirmed, result.SelectorImmutable = false, true
 	}
 	r.take(core.Done{Result: result})
 }

@@ -44,12 +44,12 @@ func (k *Keeper) assignments(r *judge.Result, now map[string]record.FallbackAssi
 		case exists && is.Term == k.term && same(is, wanted):
 		case !exists && (len(wanted.Observers) == 0 || r.World.Now.Sub(k.few[server]) < patience):
 		default:
-			effects = append(effects, effect.Keep{Server: server, Assignment: &wanted})
+			effects = append(effects, effect.PutCheckpoint{Server: server, Assignment: &wanted})
 		}
 	}
 	for server := range now {
 		if _, few := r.Assignments[server]; !few {
-			effects = append(effects, effect.Forget{Server: server, What: effect.Assignment})
+			effects = append(effects, effect.DeleteCheckpoint{Server: server, Kind: effect.CheckpointAssignment})
 		}
 	}
 	return effects
@@ -69,7 +69,7 @@ func due(r *judge.Result, now map[string]record.PendingFailback) (effects []effe
 	}
 	for server := range now {
 		if _, exists := r.Pod(server); !exists || paid[server] {
-			effects = append(effects, effect.Forget{Server: server, What: effect.Due})
+			effects = append(effects, effect.DeleteCheckpoint{Server: server, Kind: effect.CheckpointPendingFailback})
 		}
 	}
 	return effects
@@ -91,13 +91,13 @@ func penalties(r *judge.Result, now map[string]record.FlapPenalty) (effects []ef
 			if is, exists := now[server]; exists && is.Value == v.Penalty && is.FailedAt.Equal(v.PenaltyAt) && is.SuppressedUntil.Equal(v.SuppressedUntil) {
 				continue
 			}
-			effects = append(effects, effect.Keep{Server: server, Penalty: &record.FlapPenalty{
+			effects = append(effects, effect.PutCheckpoint{Server: server, Penalty: &record.FlapPenalty{
 				Incarnation: v.Incarnation, Value: v.Penalty, FailedAt: v.PenaltyAt, SuppressedUntil: v.SuppressedUntil,
 			}})
 		}
 	}
 	for server := range spent {
-		effects = append(effects, effect.Forget{Server: server, What: effect.Penalty})
+		effects = append(effects, effect.DeleteCheckpoint{Server: server, Kind: effect.CheckpointPenalty})
 	}
 	return effects
 }

@@ -22,36 +22,38 @@ const Timeout = 10 * time.Second
 // FieldManager owns everything that the controllers write to the API server.
 const FieldManager = "rollcall-controller"
 
-// Effect is one thing to do. Package core goes on asking for it until it sees the result.
+// Effect is one action of the controller. Package core requests it in every decision until it sees the
+// result.
 type Effect interface {
-	// Key says what is changed. Only one effect with a key is carried out at a time.
+	// Key identifies what the effect changes. Only one effect per key runs at a time.
 	Key() string
 }
 
-// Result says how an effect ended.
+// Result is the outcome of an effect.
 type Result struct {
-	Of Named `json:"Of"`
-	// Error is why it failed. It is empty if it succeeded. Forbidden tells that the controller
-	// lacks a permission.
+	Effect Envelope `json:"Of"`
+	// Error is why the effect failed, and empty if it succeeded. Forbidden is true if the controller lacks a
+	// permission.
 	Error     string `json:"Error,omitempty"`
 	Forbidden bool   `json:"Forbidden,omitempty"`
-	// Final tells that another attempt wouldn't help.
-	Final bool `json:"Final,omitempty"`
-	// Failover is the object after CreateFailover and WriteFailover.
+	// Permanent is true if a retry wouldn't help.
+	Permanent bool `json:"Final,omitempty"`
+	// Failover is the object after CreateFailover and WriteFailoverStatus.
 	Failover *v1alpha1.Failover `json:"Failover,omitempty"`
-	// Version is the resource version of the object after WritePresence.
-	Version string `json:"Version,omitempty"`
-	// Count answers CountSessions.
-	Count int `json:"Count,omitempty"`
-	// Lives answers ReadLives.
-	Lives []record.ServerInstance `json:"Lives,omitempty"`
-	// Next answers Sweep: when to sweep again. It is zero if no client is left.
-	Next time.Time `json:"Next,omitzero"`
-	// Yes answers AskPermission (allowed), ReadWorkload (the selector requires the label),
-	// TestAdmission (it works), and Taint and Evict (the object was changed).
-	Yes bool `json:"Yes,omitempty"`
-	// Fixed answers ReadWorkload: the API server refuses to change this selector.
-	Fixed bool `json:"Fixed,omitempty"`
+	// ResourceVersion is the resource version of the Presence after WritePresenceStatus.
+	ResourceVersion string `json:"Version,omitempty"`
+	// SessionCount is the result of CountSessions.
+	SessionCount int `json:"Count,omitempty"`
+	// ServerInstances is the result of ListServerInstances.
+	ServerInstances []record.ServerInstance `json:"Lives,omitempty"`
+	// NextExpiryCheck is when to repeat ExpireOrphans. It is zero if no client is left.
+	NextExpiryCheck time.Time `json:"Next,omitzero"`
+	// Confirmed is the answer of the effects that have a boolean result. CheckPermission confirms that the
+	// action is allowed, ReadWorkloadSelector that the selector requires the label, and TestAdmission that
+	// admission works. UpdateTaint and EvictPod confirm that they changed the object.
+	Confirmed bool `json:"Yes,omitempty"`
+	// SelectorImmutable is set by ReadWorkloadSelector if the API server rejects changes of the selector.
+	SelectorImmutable bool `json:"Fixed,omitempty"`
 }
 
 // Failed tells whether the effect failed.
@@ -62,13 +64,13 @@ type CreateFailover struct {
 	Failover *v1alpha1.Failover `json:"Failover"`
 }
 
-// WriteFailover writes the status of a Failover.
-type WriteFailover struct {
+// WriteFailoverStatus writes the status of a Failover.
+type WriteFailoverStatus struct {
 	Failover *v1alpha1.Failover `json:"Failover"`
-	// News tells that more than counts have changed.
-	News bool `json:"News,omitempty"`
-	// Ended tells that an earlier write has ended the Failover.
-	Ended bool `json:"Ended,omitempty"`
+	// Urgent is true if more than counts have changed.
+	Urgent bool `json:"News,omitempty"`
+	// AlreadyEnded is true if an earlier write has ended the Failover.
+	AlreadyEnded bool `json:"Ended,omitempty"`
 }
 
 // DeleteFailover deletes an old Failover.
@@ -77,26 +79,26 @@ type DeleteFailover struct {
 	UID      types.UID            `json:"UID"`
 }
 
-// Direct writes the directive of a server into etcd. The server obeys it.
-type Direct struct {
+// PutDirective writes the directive of a server into etcd, where the server reads it.
+type PutDirective struct {
 	Server    string           `json:"Server"`
 	Directive record.Directive `json:"Directive"`
-	// Detected is when the first evidence of the fault was seen. It is zero if the directive
+	// DetectedAt is when the first evidence of the fault was seen. It is zero if the directive
 	// doesn't begin a Failover.
-	Detected time.Time `json:"Detected,omitzero"`
+	DetectedAt time.Time `json:"Detected,omitzero"`
 }
 
-// Withdraw deletes the directive of a server.
-type Withdraw struct {
+// DeleteDirective deletes the directive of a server.
+type DeleteDirective struct {
 	Server   string `json:"Server"`
-	Failover string `json:"Failover"` // Failover is the one in the directive
-	// Because says why, for the log.
-	Because string `json:"Because"`
-	// Restore puts the pod back in service first, because no Presence selects it any more.
-	Restore bool `json:"Restore,omitempty"`
-	// Confirm tells the executor to check first that the API server has no such Failover, because
-	// the cache may be out of date.
-	Confirm bool `json:"Confirm,omitempty"`
+	Failover string `json:"Failover"` // as named in the directive
+	// Reason is for the log.
+	Reason string `json:"Because"`
+	// RestorePod puts the pod back in service first, because no Presence selects it any more.
+	RestorePod bool `json:"Restore,omitempty"`
+	// VerifyFailoverGone makes the executor check first that the API server has no such Failover, because the
+	// cache may be out of date.
+	VerifyFailoverGone bool `json:"Confirm,omitempty"`
 }
 
 // CountSessions counts the clients that etcd still has on one incarnation of a server.
@@ -104,45 +106,46 @@ type CountSessions struct {
 	Failover    types.NamespacedName `json:"Failover"`
 	Server      string               `json:"Server"`
 	Incarnation string               `json:"Incarnation"`
-	// Since is when a client last moved. The count is ignored if another client has moved in the
+	// LastMovedAt is when a client last moved. The count is ignored if another client has moved in the
 	// meantime.
-	Since time.Time `json:"Since"`
+	LastMovedAt time.Time `json:"Since"`
 }
 
-// ReadLives asks etcd which server processes have clients on record.
-type ReadLives struct{}
+// ListServerInstances reads from etcd which server instances have client sessions.
+type ListServerInstances struct{}
 
-// Sweep marks clients of a lost server as offline if they haven't reached another server in time.
-type Sweep struct {
+// ExpireOrphans marks clients of a lost server as offline if they haven't reached another server in time.
+type ExpireOrphans struct {
 	Server      string `json:"Server"`
 	Incarnation string `json:"Incarnation"`
-	// Lost is when the server was lost. From is when the clients' time to reconnect begins.
-	Lost time.Time `json:"Lost"`
-	From time.Time `json:"From"`
-	// Moving tells that a Failover is moving the clients. Moved is when the last such Failover ended.
-	Moving bool          `json:"Moving"`
-	Moved  time.Time     `json:"Moved,omitzero"`
-	Brake  verdict.Brake `json:"Brake"`
+	// ServerLostAt is when the server was lost. GraceStart is when the clients' time to reconnect begins.
+	ServerLostAt time.Time `json:"Lost"`
+	GraceStart   time.Time `json:"From"`
+	// FailoverActive is true while a Failover moves the clients. FailoverEndedAt is when the last such
+	// Failover ended.
+	FailoverActive  bool          `json:"Moving"`
+	FailoverEndedAt time.Time     `json:"Moved,omitzero"`
+	Brake           verdict.Brake `json:"Brake"`
 	// Policies are the policies of the Presences for clients, by "namespace/name".
 	Policies map[string]ClientPolicy `json:"Policies"`
 }
 
-// ClientPolicy says when a client of a Presence counts as offline.
+// ClientPolicy defines when a client of a Presence counts as offline.
 type ClientPolicy struct {
 	verdict.ClientPolicy `snapshot:"ClientPolicy"`
 	// Retention is how long etcd keeps the record of an offline client.
 	Retention time.Duration `json:"Retention"`
 }
 
-// SetLabel sets the label AcceptingLabel of a pod, which Services select.
-type SetLabel struct {
+// SetAcceptingLabel sets the label AcceptingLabel of a pod, which Services select.
+type SetAcceptingLabel struct {
 	Server string    `json:"Server"`
 	UID    types.UID `json:"UID"`
 	Value  string    `json:"Value"`
 }
 
-// SetGate sets the condition AcceptingGate of a pod.
-type SetGate struct {
+// SetReadinessGate sets the condition AcceptingGate of a pod.
+type SetReadinessGate struct {
 	Server string                 `json:"Server"`
 	UID    types.UID              `json:"UID"`
 	Status corev1.ConditionStatus `json:"Status"`
@@ -153,7 +156,7 @@ type SetOutOfService struct {
 	Slice types.NamespacedName `json:"Slice"`
 	// Pods is empty if the annotation should be removed.
 	Pods []types.UID `json:"Pods,omitempty"`
-	// Resync tells that a pod returns to service, so Kubernetes must write the slice again.
+	// Resync is true if a pod returns to service, so Kubernetes must write the slice again.
 	Resync bool `json:"Resync,omitempty"`
 }
 
@@ -163,98 +166,100 @@ type TestAdmission struct {
 	Pod   types.UID            `json:"Pod"`
 }
 
-// Evict evicts a pod.
-type Evict struct {
+// EvictPod evicts a pod.
+type EvictPod struct {
 	Server   string    `json:"Server"`
 	UID      types.UID `json:"UID"`
-	Presence Ref       `json:"Presence"`
+	Presence ObjectRef `json:"Presence"`
 }
 
-// Taint changes the taint of a dead node.
-type Taint struct {
-	Node string `json:"Node"`
-	Deed Deed   `json:"Deed"`
-	// Presence is the Presence that wants the taint. It is empty if none wants it any more.
-	Presence Ref             `json:"Presence"`
+// UpdateTaint changes the taint of a dead node.
+type UpdateTaint struct {
+	Node string  `json:"Node"`
+	Op   TaintOp `json:"Deed"`
+	// Presence is the Presence that requests the taint. It is empty if no Presence does any more.
+	Presence ObjectRef       `json:"Presence"`
 	Verdict  verdict.Verdict `json:"Verdict"`
 }
 
-// Deed is how Taint changes a node.
-type Deed string
+// TaintOp is the change that UpdateTaint makes to a node.
+type TaintOp string
 
 const (
-	// Put adds the taint.
-	Put Deed = "put"
-	// Take removes the taint of this installation.
-	Take Deed = "take"
-	// Disown removes only the annotation that names this installation, because the taint isn't its own.
-	Disown Deed = "disown"
+	// TaintAdd adds the taint.
+	TaintAdd TaintOp = "put"
+	// TaintRemove removes the taint of this installation.
+	TaintRemove TaintOp = "take"
+	// TaintRemoveAnnotation removes only the annotation that names this installation, because the
+	// installation didn't add the taint.
+	TaintRemoveAnnotation TaintOp = "disown"
 )
 
-// MarkNode sets the condition v1alpha1.NodeDead of a node.
-type MarkNode struct {
+// SetNodeCondition sets the condition v1alpha1.NodeDead of a node.
+type SetNodeCondition struct {
 	Node    string `json:"Node"`
 	Dead    bool   `json:"Dead"`
 	Reason  string `json:"Reason"`
 	Message string `json:"Message"`
 }
 
-// WritePresence writes the status of a Presence.
-type WritePresence struct {
+// WritePresenceStatus writes the status of a Presence.
+type WritePresenceStatus struct {
 	Presence types.NamespacedName    `json:"Presence"`
 	UID      types.UID               `json:"UID"`
 	Status   v1alpha1.PresenceStatus `json:"Status"`
-	// Overwritten names the program that has overwritten the status. It is empty if none has.
-	Overwritten string `json:"Overwritten,omitempty"`
+	// OverwrittenBy names the program that has overwritten the status. It is empty if none has.
+	OverwrittenBy string `json:"Overwritten,omitempty"`
 }
 
-// Keep writes into etcd what the next leader must know about a server. One field is set.
-type Keep struct {
+// PutCheckpoint writes into etcd what the next leader must know about a server. Either Assignment or Penalty
+// is set.
+type PutCheckpoint struct {
 	Server     string                     `json:"Server"`
 	Assignment *record.FallbackAssignment `json:"Assignment,omitempty"`
 	Penalty    *record.FlapPenalty        `json:"Penalty,omitempty"`
 }
 
-// Forget deletes a record about a server from etcd.
-type Forget struct {
-	Server string `json:"Server"`
-	What   Kept   `json:"What"`
+// DeleteCheckpoint deletes a checkpoint record about a server from etcd.
+type DeleteCheckpoint struct {
+	Server string         `json:"Server"`
+	Kind   CheckpointKind `json:"What"`
 }
 
-// Kept is a kind of record that leaders keep for their successors.
-type Kept string
+// CheckpointKind is a kind of record that a leader stores for the next leader.
+type CheckpointKind string
 
 const (
-	// Assignment lists the observers that stand in for missing agents of a server.
-	Assignment Kept = "assignment"
-	// Penalty says how often a server has failed.
-	Penalty Kept = "penalty"
-	// Due says that a server should get clients back.
-	Due Kept = "due"
+	// CheckpointAssignment lists the fallback observers of a server.
+	CheckpointAssignment CheckpointKind = "assignment"
+	// CheckpointPenalty records how often a server has failed.
+	CheckpointPenalty CheckpointKind = "penalty"
+	// CheckpointPendingFailback records that a server should get clients back.
+	CheckpointPendingFailback CheckpointKind = "due"
 )
 
-// Unseat removes the controllers on a dead node from the election: the leader, and candidates that would
-// become the next one.
-type Unseat struct {
+// RevokeLeadership removes the controllers on a dead node from the leader election: the leader, and
+// candidates that would become the next leader.
+type RevokeLeadership struct {
 	Node string `json:"Node"`
 	// Pods are the pods of the installation on that node. In the election, a controller has the name
 	// of its pod.
 	Pods []string `json:"Pods"`
 }
 
-// AskPermission asks the API server whether the controller may do something.
-type AskPermission struct {
+// CheckPermission asks the API server whether the controller may do something.
+type CheckPermission struct {
 	Verb        string `json:"Verb"`
 	Resource    string `json:"Resource"`
 	Subresource string `json:"Subresource"`
 }
 
-// ReadWorkload reads whether the selector of a workload requires the label AcceptingLabel.
-type ReadWorkload struct {
+// ReadWorkloadSelector reads whether the selector of a workload requires the label AcceptingLabel.
+type ReadWorkloadSelector struct {
 	cluster.Workload `snapshot:"Workload"`
 }
 
-// StateChanged says in the log that a server has another state now.
+// StateChanged logs that the state of a server has changed.
 type StateChanged struct {
 	Presence string `json:"Presence"`
 	Server   string `json:"Server"`
@@ -268,25 +273,25 @@ type StateChanged struct {
 
 // Event is a Kubernetes Event. The fields are those of an Event of the API group events.k8s.io.
 type Event struct {
-	Regarding Ref    `json:"Regarding"`
-	Related   Ref    `json:"Related"`
-	Type      string `json:"Type"`
-	Reason    string `json:"Reason"`
-	Action    string `json:"Action"`
-	Note      string `json:"Note"`
+	Regarding ObjectRef `json:"Regarding"`
+	Related   ObjectRef `json:"Related"`
+	Type      string    `json:"Type"`
+	Reason    string    `json:"Reason"`
+	Action    string    `json:"Action"`
+	Note      string    `json:"Note"`
 }
 
-// Ref names an object in an Event.
-type Ref struct {
+// ObjectRef names an object in an Event.
+type ObjectRef struct {
 	Kind      string    `json:"Kind"`
 	Namespace string    `json:"Namespace"`
 	Name      string    `json:"Name"`
 	UID       types.UID `json:"UID"`
 }
 
-// RefOf names an object of a kind.
-func RefOf(kind string, o metav1.Object) Ref {
-	return Ref{kind, o.GetNamespace(), o.GetName(), o.GetUID()}
+// RefOf returns a reference to an object of the given kind.
+func RefOf(kind string, o metav1.Object) ObjectRef {
+	return ObjectRef{kind, o.GetNamespace(), o.GetName(), o.GetUID()}
 }
 
 // Key implements Effect.
@@ -295,33 +300,33 @@ func (e CreateFailover) Key() string {
 }
 
 // Key implements Effect.
-func (e WriteFailover) Key() string {
+func (e WriteFailoverStatus) Key() string {
 	return "failoverStatus " + e.Failover.Namespace + "/" + e.Failover.Name
 }
 
 // Key implements Effect.
 func (e DeleteFailover) Key() string { return "pruneFailovers " + e.Failover.String() }
 
-// Key implements Effect. Direct and Withdraw change the same record.
-func (e Direct) Key() string { return "directive " + e.Server }
+// Key implements Effect. PutDirective and DeleteDirective change the same record.
+func (e PutDirective) Key() string { return "directive " + e.Server }
 
 // Key implements Effect.
-func (e Withdraw) Key() string { return "directive " + e.Server }
+func (e DeleteDirective) Key() string { return "directive " + e.Server }
 
 // Key implements Effect.
 func (e CountSessions) Key() string { return "countSessions " + e.Failover.String() }
 
 // Key implements Effect.
-func (e ReadLives) Key() string { return "lives" }
+func (e ListServerInstances) Key() string { return "lives" }
 
 // Key implements Effect.
-func (e Sweep) Key() string { return "sweep " + e.Server + " " + e.Incarnation }
+func (e ExpireOrphans) Key() string { return "sweep " + e.Server + " " + e.Incarnation }
 
 // Key implements Effect.
-func (e SetLabel) Key() string { return "label " + e.Server }
+func (e SetAcceptingLabel) Key() string { return "label " + e.Server }
 
 // Key implements Effect.
-func (e SetGate) Key() string { return "gate " + e.Server }
+func (e SetReadinessGate) Key() string { return "gate " + e.Server }
 
 // Key implements Effect.
 func (e SetOutOfService) Key() string { return "endpoints " + e.Slice.String() }
@@ -330,19 +335,19 @@ func (e SetOutOfService) Key() string { return "endpoints " + e.Slice.String() }
 func (e TestAdmission) Key() string { return "admission" }
 
 // Key implements Effect.
-func (e Evict) Key() string { return "evict " + e.Server }
+func (e EvictPod) Key() string { return "evict " + e.Server }
 
 // Key implements Effect.
-func (e Taint) Key() string { return "taint " + e.Node }
+func (e UpdateTaint) Key() string { return "taint " + e.Node }
 
 // Key implements Effect.
-func (e MarkNode) Key() string { return "markNode " + e.Node }
+func (e SetNodeCondition) Key() string { return "markNode " + e.Node }
 
 // Key implements Effect.
-func (e WritePresence) Key() string { return "presenceStatus " + e.Presence.String() }
+func (e WritePresenceStatus) Key() string { return "presenceStatus " + e.Presence.String() }
 
 // Key implements Effect.
-func (e Keep) Key() string {
+func (e PutCheckpoint) Key() string {
 	if e.Assignment != nil {
 		return "keep assignment " + e.Server
 	}
@@ -350,18 +355,18 @@ func (e Keep) Key() string {
 }
 
 // Key implements Effect.
-func (e Forget) Key() string { return "keep " + string(e.What) + " " + e.Server }
+func (e DeleteCheckpoint) Key() string { return "keep " + string(e.Kind) + " " + e.Server }
 
 // Key implements Effect.
-func (e Unseat) Key() string { return "unseat " + e.Node }
+func (e RevokeLeadership) Key() string { return "unseat " + e.Node }
 
 // Key implements Effect.
-func (e AskPermission) Key() string {
+func (e CheckPermission) Key() string {
 	return "permission " + e.Verb + " " + e.Resource + "/" + e.Subresource
 }
 
 // Key implements Effect.
-func (e ReadWorkload) Key() string { return "workload " + string(e.UID) }
+func (e ReadWorkloadSelector) Key() string { return "workload " + string(e.UID) }
 
 // Key implements Effect.
 func (e StateChanged) Key() string { return "state " + e.Server + " " + e.To }

@@ -8,66 +8,67 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/snapshot"
 )
 
-// Named is an effect together with the name of its type, so that it can be read from JSON.
-type Named struct{ Effect }
+// Envelope wraps an effect for JSON. It adds the name of the effect's type, so that the effect can be
+// decoded.
+type Envelope struct{ Effect }
 
-type named struct {
+type envelopeJSON struct {
 	Kind  string          `json:"kind"`
 	Value json.RawMessage `json:"value"`
 }
 
-// Kinds are the types of effects by their names in recordings. The names must never change.
-var Kinds = snapshot.TypeRegistry{
+// TypesByName are the types of effects by their names in recordings. The names must never change.
+var TypesByName = snapshot.TypeRegistry{
 	"CreateFailover":  reflect.TypeFor[CreateFailover](),
-	"WriteFailover":   reflect.TypeFor[WriteFailover](),
+	"WriteFailover":   reflect.TypeFor[WriteFailoverStatus](),
 	"DeleteFailover":  reflect.TypeFor[DeleteFailover](),
-	"Direct":          reflect.TypeFor[Direct](),
-	"Withdraw":        reflect.TypeFor[Withdraw](),
+	"Direct":          reflect.TypeFor[PutDirective](),
+	"Withdraw":        reflect.TypeFor[DeleteDirective](),
 	"CountSessions":   reflect.TypeFor[CountSessions](),
-	"ReadLives":       reflect.TypeFor[ReadLives](),
-	"Sweep":           reflect.TypeFor[Sweep](),
-	"SetLabel":        reflect.TypeFor[SetLabel](),
-	"SetGate":         reflect.TypeFor[SetGate](),
+	"ReadLives":       reflect.TypeFor[ListServerInstances](),
+	"Sweep":           reflect.TypeFor[ExpireOrphans](),
+	"SetLabel":        reflect.TypeFor[SetAcceptingLabel](),
+	"SetGate":         reflect.TypeFor[SetReadinessGate](),
 	"SetOutOfService": reflect.TypeFor[SetOutOfService](),
 	"TestAdmission":   reflect.TypeFor[TestAdmission](),
-	"Evict":           reflect.TypeFor[Evict](),
-	"Taint":           reflect.TypeFor[Taint](),
-	"MarkNode":        reflect.TypeFor[MarkNode](),
-	"WritePresence":   reflect.TypeFor[WritePresence](),
-	"Keep":            reflect.TypeFor[Keep](),
-	"Forget":          reflect.TypeFor[Forget](),
-	"Unseat":          reflect.TypeFor[Unseat](),
-	"AskPermission":   reflect.TypeFor[AskPermission](),
-	"ReadWorkload":    reflect.TypeFor[ReadWorkload](),
+	"Evict":           reflect.TypeFor[EvictPod](),
+	"Taint":           reflect.TypeFor[UpdateTaint](),
+	"MarkNode":        reflect.TypeFor[SetNodeCondition](),
+	"WritePresence":   reflect.TypeFor[WritePresenceStatus](),
+	"Keep":            reflect.TypeFor[PutCheckpoint](),
+	"Forget":          reflect.TypeFor[DeleteCheckpoint](),
+	"Unseat":          reflect.TypeFor[RevokeLeadership](),
+	"AskPermission":   reflect.TypeFor[CheckPermission](),
+	"ReadWorkload":    reflect.TypeFor[ReadWorkloadSelector](),
 	"StateChanged":    reflect.TypeFor[StateChanged](),
 	"Event":           reflect.TypeFor[Event](),
 }
 
 // MarshalJSON implements json.Marshaler.
-func (n Named) MarshalJSON() ([]byte, error) {
+func (n Envelope) MarshalJSON() ([]byte, error) {
 	value, err := json.Marshal(n.Effect)
 	if err != nil {
 		return nil, err
 	}
-	kind, err := Kinds.NameOf(reflect.TypeOf(n.Effect))
+	kind, err := TypesByName.NameOf(reflect.TypeOf(n.Effect))
 	if err != nil {
 		return nil, err
 	}
-	return json.Marshal(named{kind, value})
+	return json.Marshal(envelopeJSON{kind, value})
 }
 
 // UnmarshalJSON implements json.Unmarshaler.
-func (n *Named) UnmarshalJSON(text []byte) error {
-	var is named
-	if err := json.Unmarshal(text, &is); err != nil {
+func (n *Envelope) UnmarshalJSON(text []byte) error {
+	var raw envelopeJSON
+	if err := json.Unmarshal(text, &raw); err != nil {
 		return err
 	}
-	kind, known := Kinds[is.Kind]
+	kind, known := TypesByName[raw.Kind]
 	if !known {
-		return fmt.Errorf("unknown effect %q", is.Kind)
+		return fmt.Errorf("unknown effect %q", raw.Kind)
 	}
 	e := reflect.New(kind)
-	if err := json.Unmarshal(is.Value, e.Interface()); err != nil {
+	if err := json.Unmarshal(raw.Value, e.Interface()); err != nil {
 		return err
 	}
 	n.Effect = e.Elem().Interface().(Effect)

@@ -77,7 +77,7 @@ func (f *Failovers) Step(fo *v1alpha1.Failover, term int64, facts Facts) (effect
 	}
 	if step.Stalled {
 		effects = append(effects, effect.CountSessions{
-			Failover: cluster.KeyOf(fo), Server: serverOf(fo), Incarnation: l.memory.Incarnation, Since: l.memory.Grown,
+			Failover: cluster.KeyOf(fo), Server: serverOf(fo), Incarnation: l.memory.Incarnation, LastMovedAt: l.memory.Grown,
 		})
 	}
 	write, due := l.write(fo, facts.Now)
@@ -99,11 +99,11 @@ func (l *life) take(s Step) {
 // directive returns the effect that writes or deletes the directive.
 func (s *Step) directive(fo *v1alpha1.Failover) effect.Effect {
 	if s.Withdraw {
-		return effect.Withdraw{Server: serverOf(fo), Failover: fo.Namespace + "/" + fo.Name, Because: "the Failover has ended"}
+		return effect.DeleteDirective{Server: serverOf(fo), Failover: fo.Namespace + "/" + fo.Name, Reason: "the Failover has ended"}
 	}
-	d := effect.Direct{Server: serverOf(fo), Directive: *s.Put}
+	d := effect.PutDirective{Server: serverOf(fo), Directive: *s.Put}
 	if fo.Spec.DetectedAt != nil && !s.Paced {
-		d.Detected = fo.Spec.DetectedAt.Time
+		d.DetectedAt = fo.Spec.DetectedAt.Time
 	}
 	return d
 }
@@ -136,14 +136,14 @@ func (f *Failovers) Draining() map[string]record.Directive {
 // Counted applies the result of CountSessions. It ignores the result if a client has moved since.
 func (f *Failovers) Counted(of effect.CountSessions, r effect.Result) {
 	e := f.all[of.Failover]
-	if e != nil && !r.Failed() && e.life.memory.Incarnation == of.Incarnation && e.life.memory.Grown.Equal(of.Since) {
-		e.life.memory.Remaining = r.Count
+	if e != nil && !r.Failed() && e.life.memory.Incarnation == of.Incarnation && e.life.memory.Grown.Equal(of.LastMovedAt) {
+		e.life.memory.Remaining = r.SessionCount
 	}
 }
 
 // write returns the effect that writes the status, if it is due. Otherwise it returns when it
 // will be.
-func (l *life) write(fo *v1alpha1.Failover, now time.Time) (e *effect.WriteFailover, due time.Time) {
+func (l *life) write(fo *v1alpha1.Failover, now time.Time) (e *effect.WriteFailoverStatus, due time.Time) {
 	since := l.written
 	if l.writing != nil {
 		since = *l.writing
@@ -166,11 +166,11 @@ func (l *life) write(fo *v1alpha1.Failover, now time.Time) (e *effect.WriteFailo
 	}
 	object := fo.DeepCopy()
 	object.Status = *l.writing.DeepCopy()
-	return &effect.WriteFailover{Failover: object, News: l.news, Ended: meta.IsStatusConditionFalse(l.written.Conditions, v1alpha1.ConditionProcessing)}, time.Time{}
+	return &effect.WriteFailoverStatus{Failover: object, Urgent: l.news, AlreadyEnded: meta.IsStatusConditionFalse(l.written.Conditions, v1alpha1.ConditionProcessing)}, time.Time{}
 }
 
 // Wrote applies the result of WriteFailover. It returns the Event that announces the end.
-func (f *Failovers) Wrote(r effect.Result, of effect.WriteFailover) []effect.Effect {
+func (f *Failovers) Wrote(r effect.Result, of effect.WriteFailoverStatus) []effect.Effect {
 	e := f.all[cluster.KeyOf(of.Failover)]
 	if e == nil || e.object.UID != of.Failover.UID || e.life.writing == nil {
 		return nil

@@ -11,15 +11,15 @@ import (
 )
 
 // Tainted returns the Event that announces a changed taint. There is none if no Presence wants it.
-func Tainted(e effect.Taint) []effect.Effect {
-	event := effect.Event{Regarding: e.Presence, Related: effect.Ref{Kind: "Node", Name: e.Node}}
+func Tainted(e effect.UpdateTaint) []effect.Effect {
+	event := effect.Event{Regarding: e.Presence, Related: effect.ObjectRef{Kind: "Node", Name: e.Node}}
 	switch {
 	case e.Presence.Name == "":
 		return nil
-	case e.Deed == effect.Put:
+	case e.Op == effect.TaintAdd:
 		event.Type, event.Reason, event.Action = corev1.EventTypeWarning, "NodeTainted", "Taint"
 		event.Note = fmt.Sprintf("%s is dead and was tainted %s:NoExecute: %s", e.Node, v1alpha1.UnreachableTaint, quote(e.Verdict.Message))
-	case e.Deed == effect.Take:
+	case e.Op == effect.TaintRemove:
 		event.Type, event.Reason, event.Action = corev1.EventTypeNormal, "NodeUntainted", "Untaint"
 		event.Note = fmt.Sprintf("%s is %s again, and its taint was removed: %s", e.Node, e.Verdict.State, quote(e.Verdict.Message))
 	default:
@@ -29,13 +29,13 @@ func Tainted(e effect.Taint) []effect.Effect {
 }
 
 // podsElsewhere announces that all pods of a tainted node run elsewhere.
-func podsElsewhere(presence effect.Ref, node string, pods int, took time.Duration) effect.Event {
+func podsElsewhere(presence effect.ObjectRef, node string, pods int, took time.Duration) effect.Event {
 	text := fmt.Sprintf("%d pods", pods)
 	if pods == 1 {
 		text = "1 pod"
 	}
 	return effect.Event{
-		Regarding: presence, Related: effect.Ref{Kind: "Node", Name: node},
+		Regarding: presence, Related: effect.ObjectRef{Kind: "Node", Name: node},
 		Type: corev1.EventTypeNormal, Reason: "PodsElsewhere", Action: "Taint",
 		Note: fmt.Sprintf("%s of %s ready on other nodes %v after it was tainted", text, node, took.Round(time.Millisecond)),
 	}

@@ -54,9 +54,9 @@ type Keeper struct {
 // evacuation of one node, for a Presence.
 type evacuation struct {
 	*Evacuation `snapshot:"Evacuation"`
-	presence    effect.Ref `snapshot:"presence"`
-	counted     bool       `snapshot:"counted"` // pods were counted at least once
-	told        bool       `snapshot:"told"`    // an Event has said how long it took
+	presence    effect.ObjectRef `snapshot:"presence"`
+	counted     bool             `snapshot:"counted"` // pods were counted at least once
+	told        bool             `snapshot:"told"`    // an Event has said how long it took
 }
 
 // WantsTaints tells whether a Presence wants dead nodes tainted.
@@ -107,11 +107,11 @@ func (k *Keeper) Decide(s State) (effects []effect.Effect, next time.Time) {
 	}
 	k.held, k.refused = d.Held, s.Refused
 	for _, what := range []struct {
-		deed  effect.Deed
+		deed  effect.TaintOp
 		nodes []string
-	}{{effect.Put, d.Put}, {effect.Take, d.Take}, {effect.Disown, d.Disown}} {
+	}{{effect.TaintAdd, d.Put}, {effect.TaintRemove, d.Take}, {effect.TaintRemoveAnnotation, d.Disown}} {
 		for _, n := range what.nodes {
-			e := effect.Taint{Node: n, Deed: what.deed, Verdict: r.Nodes.Verdicts[n]}
+			e := effect.UpdateTaint{Node: n, Op: what.deed, Verdict: r.Nodes.Verdicts[n]}
 			if p := wanted[n]; p != nil {
 				e.Presence = effect.RefOf("Presence", p)
 			}
@@ -153,14 +153,14 @@ func (k *Keeper) marks(r *judge.Result) (effects []effect.Effect) {
 	d := Decide(r.World.Now, nodes, r.Nodes.Brake)
 	for _, n := range d.Put {
 		v := r.Nodes.Verdicts[n]
-		effects = append(effects, effect.MarkNode{Node: n, Dead: true, Reason: v.Reason, Message: cluster.SaidBy(k.Installation) + v.Message})
+		effects = append(effects, effect.SetNodeCondition{Node: n, Dead: true, Reason: v.Reason, Message: cluster.SaidBy(k.Installation) + v.Message})
 	}
 	for _, n := range d.Take {
 		v, message := r.Nodes.Verdicts[n], "The node answers again."
 		if v.State == verdict.Dead {
 			message = "No Presence selects the node any more."
 		}
-		effects = append(effects, effect.MarkNode{Node: n, Reason: v.Reason, Message: cluster.SaidBy(k.Installation) + message})
+		effects = append(effects, effect.SetNodeCondition{Node: n, Reason: v.Reason, Message: cluster.SaidBy(k.Installation) + message})
 	}
 	return effects
 }

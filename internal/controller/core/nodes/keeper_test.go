@@ -44,10 +44,10 @@ func judged(now time.Time, state verdict.State, nodes map[string]cluster.Node, m
 	return r
 }
 
-func taintsOf(effects []effect.Effect) (all []effect.Deed) {
+func taintsOf(effects []effect.Effect) (all []effect.TaintOp) {
 	for _, e := range effects {
-		if t, ok := e.(effect.Taint); ok {
-			all = append(all, t.Deed)
+		if t, ok := e.(effect.UpdateTaint); ok {
+			all = append(all, t.Op)
 		}
 	}
 	return all
@@ -62,11 +62,11 @@ func TestBlockedTaintIsReportedOnlyInTaintMode(t *testing.T) {
 		refused bool
 		state   verdict.State
 		modes   []v1alpha1.OnDeadMode
-		deeds   []effect.Deed
+		deeds   []effect.TaintOp
 		blocked bool
 	}{
 		{"all nodes are alive", false, verdict.Alive, []v1alpha1.OnDeadMode{taint, advise}, nil, false},
-		{"two nodes are dead, and one may be tainted", false, verdict.Dead, []v1alpha1.OnDeadMode{taint, advise}, []effect.Deed{effect.Put}, true},
+		{"two nodes are dead, and one may be tainted", false, verdict.Dead, []v1alpha1.OnDeadMode{taint, advise}, []effect.TaintOp{effect.TaintAdd}, true},
 		{"the nodes are alive again", false, verdict.Alive, []v1alpha1.OnDeadMode{taint, advise}, nil, false},
 		{"the controller has no permission", true, verdict.Dead, []v1alpha1.OnDeadMode{taint, advise}, nil, true},
 		{"no Presence has the mode Taint any more", true, verdict.Dead, []v1alpha1.OnDeadMode{advise}, nil, false},

@@ -76,7 +76,7 @@ func (k *Keeper) Decide(s State) ([]effect.Effect, time.Time) {
 	}
 	k.looked, k.effects = now, nil
 	if now.Sub(k.read) >= again {
-		k.effects = append(k.effects, effect.ReadLives{})
+		k.effects = append(k.effects, effect.ListServerInstances{})
 	}
 	for name, server := range s.Result.Servers {
 		if server.Known && !server.Service {
@@ -108,9 +108,9 @@ func (k *Keeper) Decide(s State) ([]effect.Effect, time.Time) {
 			policies = policiesOf(s.Result)
 		}
 		moving, moved := progress(s.Result.Failovers, l.Server)
-		k.effects = append(k.effects, effect.Sweep{
-			Server: l.Server, Incarnation: l.Incarnation, Lost: f.lost, From: timing.Latest(f.lost, from),
-			Moving: moving, Moved: moved, Brake: brake, Policies: policies,
+		k.effects = append(k.effects, effect.ExpireOrphans{
+			Server: l.Server, Incarnation: l.Incarnation, ServerLostAt: f.lost, GraceStart: timing.Latest(f.lost, from),
+			FailoverActive: moving, FailoverEndedAt: moved, Brake: brake, Policies: policies,
 		})
 	}
 	return k.effects, now.Add(Every)
@@ -129,7 +129,7 @@ func (k *Keeper) Read(now time.Time, r effect.Result, servers func(name string) 
 	}
 	k.read, k.looked = now, time.Time{}
 	found := map[record.ServerInstance]bool{}
-	for _, l := range r.Lives {
+	for _, l := range r.ServerInstances {
 		found[l] = true
 		k.notice(l, now)
 	}
@@ -139,7 +139,7 @@ func (k *Keeper) Read(now time.Time, r effect.Result, servers func(name string) 
 }
 
 // Swept applies the result of Sweep. It tells whether no client is left.
-func (k *Keeper) Swept(now time.Time, of effect.Sweep, r effect.Result) (empty bool) {
+func (k *Keeper) Swept(now time.Time, of effect.ExpireOrphans, r effect.Result) (empty bool) {
 	// Otherwise the next decision would repeat it at once. Decide has returned the old slice, so that must stay
 	// as it is.
 	k.effects = slices.DeleteFunc(slices.Clone(k.effects), func(e effect.Effect) bool { return e.Key() == of.Key() })
@@ -147,7 +147,7 @@ func (k *Keeper) Swept(now time.Time, of effect.Sweep, r effect.Result) (empty b
 	if f == nil {
 		return false
 	}
-	if f.next, f.frozen = r.Next, of.Brake.Frozen; r.Failed() {
+	if f.next, f.frozen = r.NextExpiryCheck, of.Brake.Frozen; r.Failed() {
 		f.next = now.Add(Every)
 	}
 	return f.next.IsZero()

@@ -88,7 +88,7 @@ func TestClientsOfALostServerAreReadSeldomWhileFailoverIsStopped(t *testing.T) {
 		for end := r.World.Now.Add(during); r.World.Now.Before(end); r.World.Now = r.World.Now.Add(20 * time.Millisecond) {
 			effects, _ := k.Decide(s)
 			for _, e := range effects {
-				of, ok := e.(effect.Sweep)
+				of, ok := e.(effect.ExpireOrphans)
 				if !ok {
 					continue
 				}
@@ -97,7 +97,7 @@ func TestClientsOfALostServerAreReadSeldomWhileFailoverIsStopped(t *testing.T) {
 				if offline {
 					t.Fatalf("the client is offline at %v", r.World.Now)
 				}
-				k.Swept(r.World.Now, of, effect.Result{Next: next})
+				k.Swept(r.World.Now, of, effect.Result{NextExpiryCheck: next})
 			}
 		}
 		return n

@@ -11,7 +11,7 @@ import (
 
 // Session decides about one client of a lost server. If the client isn't offline yet, next is when
 // to look at it again. installation is the namespace of this installation.
-func Session(now time.Time, sweep effect.Sweep, installation string, key record.SessionKey, interval time.Duration) (offline bool, retention time.Duration, next time.Time) {
+func Session(now time.Time, sweep effect.ExpireOrphans, installation string, key record.SessionKey, interval time.Duration) (offline bool, retention time.Duration, next time.Time) {
 	policy, known := sweep.Policies[key.Namespace+"/"+key.Presence]
 	switch {
 	case evidence.ByAgent(installation, key):
@@ -20,13 +20,13 @@ func Session(now time.Time, sweep effect.Sweep, installation string, key record.
 		policy = effect.ClientPolicy{ClientPolicy: verdict.ClientPolicy{GracePeriod: defaultGrace}}
 	}
 	v, next := verdict.JudgeClient(now, policy.ClientPolicy, verdict.ClientEvidence{
-		Interval: interval, ServerFailedAt: sweep.From, InFailover: sweep.Moving, FailoverEndedAt: sweep.Moved,
+		Interval: interval, ServerFailedAt: sweep.GraceStart, InFailover: sweep.FailoverActive, FailoverEndedAt: sweep.FailoverEndedAt,
 	}, sweep.Brake)
 	if v.State == verdict.Offline {
 		return true, policy.Retention, time.Time{}
 	}
 	switch {
-	case sweep.Moving && !sweep.Brake.Frozen: // that can end at any time
+	case sweep.FailoverActive && !sweep.Brake.Frozen: // that can end at any time
 		next = now.Add(Every)
 	case next.IsZero() || next.After(now.Add(again)):
 		next = now.Add(again)

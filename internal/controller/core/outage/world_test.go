@@ -293,22 +293,22 @@ func (w *world) pass(d time.Duration) {
 }
 
 func (w *world) carryOut(e effect.Effect) {
-	result := effect.Result{Of: effect.Named{Effect: e}, Yes: true}
+	result := effect.Result{Effect: effect.Envelope{Effect: e}, Confirmed: true}
 	w.take(w.etcd.Apply(w.now, e)...)
 	switch e := e.(type) {
 	case effect.Event, effect.StateChanged:
 		return
-	case effect.SetGate, effect.SetLabel, effect.Evict:
+	case effect.SetReadinessGate, effect.SetAcceptingLabel, effect.EvictPod:
 		w.t.Errorf("The controller changes a pod: %+v", e)
 	case effect.CreateFailover:
 		result.Failover = w.api.Create(w.now, e.Failover)
-	case effect.WriteFailover:
+	case effect.WriteFailoverStatus:
 		result.Failover = w.api.Update(e.Failover)
 		w.sweep(e.Failover)
 	case effect.SetOutOfService:
 		w.annotated[e.Slice.Name] = e.Pods
 		w.syncSlices()
-	case effect.WritePresence:
+	case effect.WritePresenceStatus:
 		w.statuses[e.Presence.Name] = e.Status
 	}
 	w.core.Take(w.now, core.Done{Result: result})

@@ -27,7 +27,7 @@ func (g *page) blind(key types.NamespacedName, object *v1alpha1.Presence, w verd
 		}
 		g.writing = &status
 	}
-	return []effect.Effect{effect.WritePresence{Presence: key, UID: object.UID, Status: *g.writing}}
+	return []effect.Effect{effect.WritePresenceStatus{Presence: key, UID: object.UID, Status: *g.writing}}
 }
 
 // blind returns a status that says that etcd is down. Everything else in it is the last known. say

@@ -32,7 +32,7 @@ func changes(last, now *judge.Result, p *judge.Population) (effects []effect.Eff
 		e := effect.StateChanged{Presence: p.Key().String(), Server: name, From: string(was.State), To: string(v.State), Reason: v.Reason, Evidence: v.Message}
 		if pod, ok := now.Pod(name); ok {
 			_, short, _ := strings.Cut(name, "/")
-			e.Event = event(p.Presence, effect.Ref{Kind: "Pod", Namespace: p.Presence.Namespace, Name: short, UID: pod.UID}, was, v)
+			e.Event = event(p.Presence, effect.ObjectRef{Kind: "Pod", Namespace: p.Presence.Namespace, Name: short, UID: pod.UID}, was, v)
 		}
 		effects = append(effects, e)
 	}
@@ -40,7 +40,7 @@ func changes(last, now *judge.Result, p *judge.Population) (effects []effect.Eff
 }
 
 // event announces a change that people should know of. It is nil for others.
-func event(presence *v1alpha1.Presence, pod effect.Ref, was, v verdict.Verdict) *effect.Event {
+func event(presence *v1alpha1.Presence, pod effect.ObjectRef, was, v verdict.Verdict) *effect.Event {
 	e := effect.Event{Regarding: effect.RefOf("Presence", presence), Related: pod, Type: corev1.EventTypeWarning, Action: "Judge"}
 	var does string
 	switch {

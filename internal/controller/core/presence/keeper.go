@@ -90,7 +90,7 @@ func (k *Keeper) Decide(s State) (effects []effect.Effect, next time.Time) {
 		}
 		write, due := g.decide(s, key, object, pop)
 		if write {
-			effects = append(effects, effect.WritePresence{Presence: key, UID: object.UID, Status: *g.writing, Overwritten: g.by})
+			effects = append(effects, effect.WritePresenceStatus{Presence: key, UID: object.UID, Status: *g.writing, OverwrittenBy: g.by})
 		}
 		next = timing.Earliest(next, due)
 		if k.told != nil && s.Result.World.WarmedUp {
@@ -172,7 +172,7 @@ func (g *page) say(s State, key types.NamespacedName, last v1alpha1.PresenceStat
 }
 
 // Wrote applies the result of WritePresence.
-func (k *Keeper) Wrote(of effect.WritePresence, r effect.Result) {
+func (k *Keeper) Wrote(of effect.WritePresenceStatus, r effect.Result) {
 	g := k.all[of.Presence]
 	if g == nil || g.writing == nil {
 		return
@@ -185,7 +185,7 @@ func (k *Keeper) Wrote(of effect.WritePresence, r effect.Result) {
 	case of.Status.Reason == v1alpha1.ReasonStoreAway: // the next leader writes the whole status
 		delete(k.all, of.Presence)
 	default:
-		g.uid, g.term, g.status, g.version = of.UID, g.leading, of.Status, r.Version
+		g.uid, g.term, g.status, g.version = of.UID, g.leading, of.Status, r.ResourceVersion
 	}
 }
 

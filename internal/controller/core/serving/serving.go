@@ -92,11 +92,11 @@ func (k *Keeper) Decide(s State) (effects []effect.Effect) {
 		}
 		for _, server := range pop.Decision.Readmit {
 			if d, ok := s.Directives[server]; ok {
-				effects = append(effects, effect.Withdraw{Server: server, Failover: d.Failover, Because: "the server may serve again"})
+				effects = append(effects, effect.DeleteDirective{Server: server, Failover: d.Failover, Reason: "the server may serve again"})
 			}
 		}
 		if pod, ok := r.Pod(pop.Decision.Restart); ok && s.evictable(pop.Diversion, pod, out[pod.Name]) {
-			effects = append(effects, effect.Evict{Server: pod.Name, UID: pod.UID, Presence: effect.RefOf("Presence", pop.Presence)})
+			effects = append(effects, effect.EvictPod{Server: pod.Name, UID: pod.UID, Presence: effect.RefOf("Presence", pop.Presence)})
 		}
 	}
 	k.stay = stay
@@ -140,9 +140,9 @@ func labels(pop *judge.Population, out, leaving map[string]bool, workloads Workl
 		switch {
 		case !pod.Labelled || pod.Terminating && !pod.Lingers:
 		case out[pod.Name] && pod.Accepting != "false" && byLabel && detachable(pod, workloads):
-			effects = append(effects, effect.SetLabel{Server: pod.Name, UID: pod.UID, Value: "false"})
+			effects = append(effects, effect.SetAcceptingLabel{Server: pod.Name, UID: pod.UID, Value: "false"})
 		case !out[pod.Name] && !leaving[pod.Name] && pod.Accepting == "false":
-			effects = append(effects, effect.SetLabel{Server: pod.Name, UID: pod.UID, Value: "true"})
+			effects = append(effects, effect.SetAcceptingLabel{Server: pod.Name, UID: pod.UID, Value: "true"})
 		}
 	}
 	return effects
@@ -176,9 +176,9 @@ func gates(d cluster.Diversion, pods []cluster.Pod, out, leaving map[string]bool
 				kept = append(kept, p.Name)
 				continue
 			}
-			effects = append(effects, effect.SetGate{Server: p.Name, UID: p.UID, Status: corev1.ConditionFalse})
+			effects = append(effects, effect.SetReadinessGate{Server: p.Name, UID: p.UID, Status: corev1.ConditionFalse})
 		case !out[p.Name] && !leaving[p.Name] && p.Gate == corev1.ConditionFalse:
-			effects = append(effects, effect.SetGate{Server: p.Name, UID: p.UID, Status: corev1.ConditionTrue})
+			effects = append(effects, effect.SetReadinessGate{Server: p.Name, UID: p.UID, Status: corev1.ConditionTrue})
 		}
 	}
 	return effects, kept
@@ -233,14 +233,14 @@ func (s State) ended() (effects []effect.Effect) {
 		switch {
 		case fo == nil:
 			namespace, name, _ := strings.Cut(d.Failover, "/")
-			effects = append(effects, effect.Withdraw{
-				Server: server, Failover: d.Failover, Because: "its Failover was deleted",
-				Confirm: !s.Exists(types.NamespacedName{Namespace: namespace, Name: name}),
+			effects = append(effects, effect.DeleteDirective{
+				Server: server, Failover: d.Failover, Reason: "its Failover was deleted",
+				VerifyFailoverGone: !s.Exists(types.NamespacedName{Namespace: namespace, Name: name}),
 			})
 		case failover.Finished(fo) && (!selected || pod.Other(d.Incarnation) && (pod.Gated || s.inSlices(fo))):
 			// A new pod with the readiness gate can't become ready before the directive is gone. In
 			// EndpointSlices, a new pod is in service from the start.
-			effects = append(effects, effect.Withdraw{Server: server, Failover: d.Failover, Because: "its pod is gone"})
+			effects = append(effects, effect.DeleteDirective{Server: server, Failover: d.Failover, Reason: "its pod is gone"})
 		}
 	}
 	return effects
@@ -265,22 +265,22 @@ func (s State) shed() (effects []effect.Effect) {
 			if exists && (!d.RefuseNewClients || d.Incarnation == want.Incarnation && d.RetryAfter == want.RetryAfter) {
 				continue
 			}
-			effects = append(effects, effect.Direct{Server: shed.Server, Directive: want})
+			effects = append(effects, effect.PutDirective{Server: shed.Server, Directive: want})
 		}
 	}
 	for server, d := range s.Directives {
 		if d.RefuseNewClients && !wanted[server] {
-			effects = append(effects, effect.Withdraw{Server: server, Because: "the server accepts new clients again"})
+			effects = append(effects, effect.DeleteDirective{Server: server, Reason: "the server accepts new clients again"})
 		}
 	}
 	return effects
 }
 
 // Evicted returns the Event that announces an eviction.
-func Evicted(e effect.Evict) effect.Event {
+func Evicted(e effect.EvictPod) effect.Event {
 	namespace, name, _ := strings.Cut(e.Server, "/")
 	return effect.Event{
-		Regarding: e.Presence, Related: effect.Ref{Kind: "Pod", Namespace: namespace, Name: name, UID: e.UID},
+		Regarding: e.Presence, Related: effect.ObjectRef{Kind: "Pod", Namespace: namespace, Name: name, UID: e.UID},
 		Type: corev1.EventTypeWarning, Reason: "ServerEvicted", Action: "Restart",
 		Note: name + " was evicted: it hung for failover.restart.after",
 	}

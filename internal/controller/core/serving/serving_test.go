@@ -23,7 +23,7 @@ func gated(name string, is corev1.ConditionStatus) cluster.Pod {
 func words(all []effect.Effect) []string {
 	var said []string
 	for _, e := range all {
-		set := e.(effect.SetGate)
+		set := e.(effect.SetReadinessGate)
 		said = append(said, set.Server+" "+string(set.Status))
 	}
 	return said
@@ -112,21 +112,21 @@ type play struct {
 	pods     []cluster.Pod
 	well     []bool // their containers are ready
 	out      map[string]bool
-	pending  []effect.SetGate // in progress
+	pending  []effect.SetReadinessGate // in progress
 }
 
 // decide replaces the changes in progress by those that are wanted now, as the controller does.
 func (c *play) decide() {
 	all, _ := gates(cluster.Diversion{Mode: v1alpha1.DivertReadinessGate, Ready: c.services}, c.pods, c.out, nil)
-	var wanted []effect.SetGate
+	var wanted []effect.SetReadinessGate
 	for _, e := range all {
-		wanted = append(wanted, e.(effect.SetGate))
+		wanted = append(wanted, e.(effect.SetReadinessGate))
 	}
 	c.pending = wanted
 }
 
 // land completes one change. The pod becomes Ready or NotReady, as with a kubelet.
-func (c *play) land(w effect.SetGate) {
+func (c *play) land(w effect.SetReadinessGate) {
 	for i := range c.pods {
 		if p := &c.pods[i]; p.Name == w.Server {
 			p.Gate, p.Ready = w.Status, c.well[i] && w.Status == corev1.ConditionTrue
