@@ -138,7 +138,7 @@ func (c *Config) validate() error {
 // Agent is the agent of one node.
 type Agent struct {
 	cfg       Config
-	stall     pausedetector.Watch
+	stall     pausedetector.Detector
 	board     *report.Collector
 	gossip    *gossip.Gossip
 	suspicion *peers.Reporter
@@ -178,7 +178,7 @@ func New(cfg Config) (*Agent, error) {
 		Forget:      a.board.RemoveServer,
 		ProtocolFor: func(t prober.Target) prober.Protocol { return way(t, a.secrets) },
 		PhaseFor:    func(server string, every time.Duration) time.Duration { return phaseOf(cfg.Node, server, every) },
-		ScraperFor: func(t prober.Target, tell func(progress.Work)) (prober.Protocol, time.Duration) {
+		ScraperFor: func(t prober.Target, tell func(progress.WorkStatus)) (prober.Protocol, time.Duration) {
 			return scrape(t, a.secrets, tell)
 		},
 		ObserverIndex: func(server string) (n, of int) { t := (*a.turns.Load())[server]; return t.n, t.of },
@@ -186,7 +186,7 @@ func New(cfg Config) (*Agent, error) {
 	err = cfg.Registerer.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "rollcall_agent_stalls_total",
 		Help: "How often this agent was held up. Its observations then don't count for a moment.",
-	}, func() float64 { return float64(a.stall.Count()) }))
+	}, func() float64 { return float64(a.stall.PauseCount()) }))
 	if err != nil {
 		return nil, fmt.Errorf("agent: %w", err)
 	}

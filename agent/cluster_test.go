@@ -250,7 +250,7 @@ func TestHTTPProbeSendsTokenFromSecret(t *testing.T) {
 	}
 	said := make(chan wire.Observation, 100)
 	group := prober.NewGroup(prober.GroupConfig{
-		BaseConfig:  prober.Config{PauseDetector: &pausedetector.Watch{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
+		BaseConfig:  prober.Config{PauseDetector: &pausedetector.Detector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
 		Observe:     func(_ prober.Target, o wire.Observation) { said <- o },
 		Forget:      func(string) {},
 		ProtocolFor: func(t prober.Target) prober.Protocol { return way(t, secrets) },

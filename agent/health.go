@@ -32,10 +32,10 @@ func (a *Agent) watchHealth(ctx context.Context) error {
 		case <-timer.C:
 		}
 		now := time.Now()
-		a.stall.Check(due, now)
+		a.stall.CheckForPause(due, now)
 		due = probe.NextTick(now.Add(healthEvery-probe.Interval/2), a.phase)
 		timer.Reset(time.Until(due))
-		stalled, score, alone := a.stall.Health(now), a.gossip.Health(), a.isolation()
+		stalled, score, alone := a.stall.HealthPenalty(now), a.gossip.Health(), a.isolation()
 		deaf := was.look(now, max(score-tolerated, alone))
 		health := max(deaf, stalled)
 		if ill != (health > 0) {
@@ -59,7 +59,7 @@ func (i *illness) look(now time.Time, sign int) int {
 	switch {
 	case sign > 0:
 		i.last, i.worst = now, max(i.worst, sign)
-	case now.Sub(i.last) >= pausedetector.Memory:
+	case now.Sub(i.last) >= pausedetector.DistrustPeriod:
 		i.worst = 0
 	}
 	return i.worst

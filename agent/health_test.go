@@ -22,7 +22,7 @@ func TestAgentRecoversAfterPacketLossEnds(t *testing.T) {
 	for ill.look(now, 0) > 0 {
 		now = now.Add(healthEvery)
 	}
-	if took, want := now.Sub(began), signs+pausedetector.Memory; took < want-healthEvery || took > want+healthEvery {
+	if took, want := now.Sub(began), signs+pausedetector.DistrustPeriod; took < want-healthEvery || took > want+healthEvery {
 		t.Errorf("the agent was unhealthy for %v, want %v", took, want)
 	}
 }

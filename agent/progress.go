@@ -39,7 +39,7 @@ func metricsOf(spec *v1alpha1.ServersSpec, pod *corev1.Pod) string {
 
 // scrape returns how to read a server's metrics, and how long it may make no progress. The Way is
 // nil without a progress probe. If the Presence has invalid settings, it reports why.
-func scrape(t prober.Target, secrets *secrets, tell func(progress.Work)) (prober.Protocol, time.Duration) {
+func scrape(t prober.Target, secrets *secrets, tell func(progress.WorkStatus)) (prober.Protocol, time.Duration) {
 	var spec v1alpha1.ProbeSpec
 	if err := json.Unmarshal([]byte(t.ProbeSpec), &spec); err != nil || spec.Progress == nil {
 		return nil, 0 // way reports the error
@@ -65,17 +65,17 @@ func scrapeOf(spec *v1alpha1.ProgressProbe, t prober.Target, secrets *secrets) (
 		return nil, fmt.Errorf("this agent is older than the preset %q: update it, or set waiting and done in %s", spec.Preset, field)
 	}
 	if len(spec.Waiting) > 0 {
-		preset.Waiting = spec.Waiting
+		preset.WaitingSelectors = spec.Waiting
 	}
 	if len(spec.Done) > 0 {
-		preset.Done = spec.Done
+		preset.DoneSelectors = spec.Done
 	}
 	s := &prober.MetricsScraper{Address: t.MetricsAddress, Path: cmp.Or(spec.Path, preset.Path, "/metrics")}
 	for _, l := range []struct {
 		name      string
 		selectors []string
 		to        *[]progress.Selector
-	}{{"waiting", preset.Waiting, &s.Query.Waiting}, {"done", preset.Done, &s.Query.Done}} {
+	}{{"waiting", preset.WaitingSelectors, &s.Query.WaitingGauges}, {"done", preset.DoneSelectors, &s.Query.DoneCounters}} {
 		for _, text := range l.selectors {
 			selector, err := progress.ParseSelector(text)
 			if err != nil {

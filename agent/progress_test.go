@@ -46,7 +46,7 @@ func TestProgressProbeUsesPresetAndOverrides(t *testing.T) {
 	} {
 		servers := &v1alpha1.ServersSpec{Port: intstr.FromString("http"), Probe: v1alpha1.ProbeSpec{Progress: &c.spec}}
 		target := prober.Target{Server: "ns/a", ProbeSpec: question(servers.Probe), MetricsAddress: metricsOf(servers, pod), ObserverCount: 3}
-		way, after := scrape(target, secrets, func(progress.Work) {})
+		way, after := scrape(target, secrets, func(progress.WorkStatus) {})
 		if after != c.after {
 			t.Errorf("%s: stalled after %v, want %v", name, after, c.after)
 		}

@@ -58,8 +58,8 @@ type secrets struct {
 
 // secret is the last known state of a Secret.
 type secret struct {
-	headers http.Header      // nil if there are none
-	none    *probe.Unaskable // why there are no headers; nil before the first attempt
+	headers http.Header              // nil if there are none
+	none    *probe.InconclusiveError // why there are no headers; nil before the first attempt
 	used    time.Time
 	readAt  time.Time // when to read it next
 }
@@ -89,7 +89,7 @@ type credentials struct {
 
 // Headers returns the headers to send, or why there are none. Both are nil before the first attempt
 // to read the Secret.
-func (c *credentials) Headers() (http.Header, *probe.Unaskable) {
+func (c *credentials) Headers() (http.Header, *probe.InconclusiveError) {
 	s := c.from
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -105,7 +105,7 @@ func (c *credentials) Headers() (http.Header, *probe.Unaskable) {
 }
 
 // RecordRejection makes the agent read the Secret again soon, because a server refused its headers.
-func (c *credentials) RecordRejection(code int) *probe.Unaskable {
+func (c *credentials) RecordRejection(code int) *probe.InconclusiveError {
 	s := c.from
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -116,7 +116,7 @@ func (c *credentials) RecordRejection(code int) *probe.Unaskable {
 			timing.Wake(s.wake)
 		}
 	}
-	return &probe.Unaskable{Why: fmt.Sprintf("it answers %d to the headers of Secret %s: put a valid credential there", code, c.name)}
+	return &probe.InconclusiveError{Reason: fmt.Sprintf("it answers %d to the headers of Secret %s: put a valid credential there", code, c.name)}
 }
 
 // run reads Secrets until ctx ends.
@@ -195,10 +195,10 @@ func (s *secrets) read(ctx context.Context, name types.NamespacedName) {
 		s.log.Warn("Can't read a Secret again, still using its last headers", "secret", name, "error", err)
 		return
 	}
-	none := (*probe.Unaskable)(nil)
+	none := (*probe.InconclusiveError)(nil)
 	if why != "" {
-		none = &probe.Unaskable{Why: why}
-		if held.none == nil || held.none.Why != why {
+		none = &probe.InconclusiveError{Reason: why}
+		if held.none == nil || held.none.Reason != why {
 			s.log.Warn("Can't use a Secret for probes", "secret", name, "why", why, "error", err)
 		}
 	}

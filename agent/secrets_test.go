@@ -77,7 +77,7 @@ func expect(t *testing.T, c prober.Credentials, authorization, none string) {
 	t.Helper()
 	h, why := c.Headers()
 	switch {
-	case why == nil && none != "", why != nil && (none == "" || !strings.Contains(why.Why, none)):
+	case why == nil && none != "", why != nil && (none == "" || !strings.Contains(why.Reason, none)):
 		t.Errorf("got the reason %v, want %q", why, none)
 	case h.Get("Authorization") != authorization:
 		t.Errorf("got headers %v, want %q", h, authorization)
@@ -151,7 +151,7 @@ func TestSecretIsReadAgainAfterServerRefusesIt(t *testing.T) {
 		synctest.Wait()
 		v.set(map[string][]byte{"Authorization": []byte("Bearer two")}, nil)
 		for range 100 {
-			if why := c.RecordRejection(http.StatusForbidden).Why; why != "it answers 403 to the headers of Secret im/web-probe: put a valid credential there" {
+			if why := c.RecordRejection(http.StatusForbidden).Reason; why != "it answers 403 to the headers of Secret im/web-probe: put a valid credential there" {
 				t.Fatalf("got the reason %q", why)
 			}
 		}

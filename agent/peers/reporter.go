@@ -69,7 +69,7 @@ type Config struct {
 	Forget  func(node string)
 
 	// Stall is shared by all loops of the process.
-	Stall  *pausedetector.Watch
+	Stall  *pausedetector.Detector
 	Logger *slog.Logger
 }
 
@@ -158,7 +158,7 @@ func (r *Reporter) Run(ctx context.Context) error {
 			ev = &e
 		}
 		now := time.Now()
-		if r.cfg.Stall.Check(due, now) {
+		if r.cfg.Stall.CheckForPause(due, now) {
 			r.cfg.Logger.Debug("Reporter loop was stalled", "late", now.Sub(due))
 			for _, s := range r.subjects {
 				s.RecordPause(now)

@@ -90,7 +90,7 @@ func TestReporterReportsNodeAndAgentStates(t *testing.T) {
 			},
 			Observe: func(node string, s wire.Suspicion) { tell("%s %s", node, s.State) },
 			Forget:  func(node string) { tell("%s forgotten", node) },
-			Stall:   &pausedetector.Watch{}, Logger: slog.New(slog.DiscardHandler),
+			Stall:   &pausedetector.Detector{}, Logger: slog.New(slog.DiscardHandler),
 		})
 		ctx, stop := context.WithCancel(t.Context())
 		done := make(chan error)
@@ -150,7 +150,7 @@ func TestAgentsAnsweringGossipAreNotPinged(t *testing.T) {
 			},
 			Observe: func(_ string, s wire.Suspicion) { words <- s },
 			Forget:  func(string) {},
-			Stall:   &pausedetector.Watch{}, Logger: slog.New(slog.DiscardHandler),
+			Stall:   &pausedetector.Detector{}, Logger: slog.New(slog.DiscardHandler),
 		})
 		ctx, stop := context.WithCancel(t.Context())
 		done := make(chan error)

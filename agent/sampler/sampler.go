@@ -107,7 +107,7 @@ type Sampler struct {
 	reporter *reporter.Reporter
 	enter    func(ctx context.Context, addresses []netip.Addr) (namespace, error)
 	cgroups  fs.FS // nil if they can't be read
-	stall    pausedetector.Watch
+	stall    pausedetector.Detector
 	looks    prometheus.Counter
 	servers  *prometheus.GaugeVec
 	strained *prometheus.GaugeVec
@@ -152,7 +152,7 @@ func New(cfg Config) (*Sampler, error) {
 	stalls := prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "rollcall_kernel_stalls_total",
 		Help: "How often the severer was held up. Its reports then don't count for 3 s.",
-	}, func() float64 { return float64(s.stall.Count()) })
+	}, func() float64 { return float64(s.stall.PauseCount()) })
 	for _, c := range []prometheus.Collector{s.looks, s.servers, s.strained, stalls} {
 		if err := cfg.Registerer.Register(c); err != nil {
 			return nil, fmt.Errorf("sampler: %w", err)
@@ -282,8 +282,8 @@ func (s *Sampler) watch(t Target) *watch {
 func (s *Sampler) woke(due, now time.Time) {
 	s.mu.Lock() // otherwise an older result could replace a newer one
 	defer s.mu.Unlock()
-	s.stall.Check(due, now)
-	s.board.SetHealth(s.stall.Health(now))
+	s.stall.CheckForPause(due, now)
+	s.board.SetHealth(s.stall.HealthPenalty(now))
 }
 
 func (s *Sampler) tell(server string, o wire.Observation) {

@@ -29,10 +29,10 @@ func TestDelayedSamplerReportsItselfUnhealthy(t *testing.T) {
 		late  time.Duration
 		want  int // reported health
 	}{
-		{"as late as allowed", time.Second, pausedetector.Limit, 0},
-		{"later", time.Second, pausedetector.Limit + time.Millisecond, 1},
+		{"as late as allowed", time.Second, pausedetector.MaxTimerDelay, 0},
+		{"later", time.Second, pausedetector.MaxTimerDelay + time.Millisecond, 1},
 		{"in time, soon after a late one", time.Second, 0, 1},
-		{"in time, after the late one no longer counts", pausedetector.Memory - time.Second, 0, 0},
+		{"in time, after the late one no longer counts", pausedetector.DistrustPeriod - time.Second, 0, 0},
 	} {
 		now = now.Add(wakes.after)
 		s.woke(now.Add(-wakes.late), now)

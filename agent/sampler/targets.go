@@ -89,7 +89,7 @@ func targetOf(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 		Window: cmp.Or(p.Spec.Servers.Overload.Window.Duration, kube.DefaultWindow),
 		// This is at least as long as an observer waits for an answer. It is also longer than the
 		// time between two questions on a connection that stays open.
-		Silence: max(probe.HungAfter, p.Spec.Servers.Overload.AnswerTime.Duration, prober.ServiceInterval(int(p.Spec.Servers.Overload.Observers))+margin),
+		Silence: max(probe.MinHangTimeout, p.Spec.Servers.Overload.AnswerTime.Duration, prober.ServiceInterval(int(p.Spec.Servers.Overload.Observers))+margin),
 	}
 	if pod.Status.Phase != corev1.PodRunning || len(t.Addresses) == 0 {
 		return t, false

@@ -256,7 +256,7 @@ func (f *fleet) events() (all []event) {
 		if inFailedZone(a.on) || !inFailedZone(t.on) {
 			return
 		}
-		all = append(all, event{probe.HungAfter + rand.N(probe.Interval), func(ctx context.Context) error {
+		all = append(all, event{probe.MinHangTimeout + rand.N(probe.Interval), func(ctx context.Context) error {
 			return a.tell(ctx, func(r *wire.AgentReport) {
 				o := r.Observations[t.name]
 				o.Result, o.Since, o.AnswerMicros, o.Detail = wire.ProbeUnreachable, time.Now(), 0, "nothing has come from it for 1.40s"

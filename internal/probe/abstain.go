@@ -5,74 +5,78 @@ import (
 	"time"
 )
 
-// abstainFor is how long the probe keeps abstaining after the last refusal. A rate limiter accepts
-// some questions and refuses others. Without this wait, the band would change each time, and each
-// change is written to etcd.
-const abstainFor = 30 * time.Second
+// abstentionHoldTime is how long the probe keeps abstaining after the last rejected request. A rate limiter
+// accepts some requests and rejects others. Without this wait, the probe result would change each time, and
+// each change is written to etcd.
+const abstentionHoldTime = 30 * time.Second
 
-// Unaskable says why the probe can't judge the server: it can't ask, or the server refuses the
-// question.
-type Unaskable struct {
-	// Why names the problem and the setting that fixes it. It continues a sentence about the
-	// server, such as "it speaks TLS: …".
-	Why string
-	// Topic identifies the reason if the text of Why varies. If Topic is empty, Why is compared.
-	Topic string
-	// Answered means that the server itself refused. So it is awake.
-	Answered bool
-	// Ended means that the connection ended without an answer, probably because of Why. If the
-	// server was silent before that, the silence counts.
-	Ended bool
+// InconclusiveError explains why the probe can't judge the server: the probe can't send its request, or the
+// server rejects the request.
+type InconclusiveError struct {
+	// Reason names the problem and the setting that fixes it. The text continues a sentence about the server,
+	// such as "it speaks TLS: …".
+	Reason string
+	// ReasonKey identifies a reason whose text varies. If ReasonKey is empty, Reason is compared.
+	ReasonKey string
+	// ServerAnswered is true if the server itself rejected the request, which shows that it doesn't hang.
+	ServerAnswered bool
+	// ConnClosed is true if the connection ended without an answer, probably because of Reason. A long
+	// silence before the close still counts against the server.
+	ConnClosed bool
 }
 
-func (u *Unaskable) Error() string { return u.Why }
+func (e *InconclusiveError) Error() string { return e.Reason }
 
 // abstention is the current reason not to judge the server. The zero value means that there is
 // none.
 type abstention struct {
-	// why is the reason, or empty. topic identifies it: see Unaskable.Topic.
-	why, topic string
-	// since is when the reason was last confirmed, and over when a good answer last ended an
+	// abstainReason and abstainReasonKey are copied from the InconclusiveError. The reason is empty while the
+	// probe doesn't abstain.
+	abstainReason, abstainReasonKey string
+	// abstainConfirmedAt is when the reason last occurred. abstainEndedAt is when a good answer last ended an
 	// abstention.
-	since, over time.Time
-	// relapses is how often a refusal followed a good answer within abstainFor. From the second
-	// time on, the probe expects more refusals, and good answers don't end the abstention at once.
-	relapses int
+	abstainConfirmedAt, abstainEndedAt time.Time
+	// abstainRecurrences counts how often a rejection followed a good answer within abstentionHoldTime. From
+	// the second time on, the probe expects more rejections, and good answers don't end the abstention at
+	// once.
+	abstainRecurrences int
 }
 
-// Unasked records that the observer couldn't ask the server. This says nothing about the server.
-func (e *Evidence) Unasked(u *Unaskable, now time.Time) {
+// RecordInconclusive records that the observer couldn't probe the server. That is no evidence for or against
+// the server.
+func (e *Evidence) RecordInconclusive(cause *InconclusiveError, now time.Time) {
 	switch {
-	case e.why != "":
-	case !e.over.IsZero() && now.Sub(e.over) < abstainFor:
-		e.relapses++
+	case e.abstainReason != "":
+	case !e.abstainEndedAt.IsZero() && now.Sub(e.abstainEndedAt) < abstentionHoldTime:
+		e.abstainRecurrences++
 	default:
-		e.relapses = 0
+		e.abstainRecurrences = 0
 	}
-	if e.why == "" || u.Topic == "" || u.Topic != e.topic {
-		e.why, e.topic = u.Why, u.Topic
+	if e.abstainReason == "" || cause.ReasonKey == "" || cause.ReasonKey != e.abstainReasonKey {
+		e.abstainReason, e.abstainReasonKey = cause.Reason, cause.ReasonKey
 	}
-	e.since = now
+	e.abstainConfirmedAt = now
 }
 
-// Declined records that the server refused the oldest question of a connection. The server is
-// awake, so this only counts against it if the refusal came late.
-func (e *Evidence) Declined(id int, u *Unaskable, limit time.Duration, now time.Time) {
-	if l := e.link(id); l != nil {
-		if i := slices.IndexFunc(l.pending, func(q question) bool { return q.kind == Request }); i >= 0 {
-			e.replied(l, i, limit, now)
+// RecordRejection records that the server rejected the oldest request of a connection. The server did answer,
+// so the rejection only counts against it if it came late.
+func (e *Evidence) RecordRejection(id int, cause *InconclusiveError, limit time.Duration, now time.Time) {
+	if conn := e.connByID(id); conn != nil {
+		if i := slices.IndexFunc(conn.pending, func(req pendingRequest) bool { return req.kind == KindService }); i >= 0 {
+			e.completeRequest(conn, i, limit, now)
 		}
 	}
-	e.Unasked(u, now)
+	e.RecordInconclusive(cause, now)
 }
 
-// AnsweredInTime reports whether the server has ever answered this probe in time.
-func (e *Evidence) AnsweredInTime() bool { return !e.inTime.IsZero() }
+// HasAnsweredInTime reports whether the server has ever answered this probe in time.
+func (e *Evidence) HasAnsweredInTime() bool { return !e.lastTimelyAnswerAt.IsZero() }
 
-// usable records that an answer says how the server works. This ends an abstention.
-func (e *Evidence) usable(now time.Time) {
-	if e.why == "" || e.relapses > 1 && now.Sub(e.since) < abstainFor {
+// maybeEndAbstention is called for each conclusive answer. It ends the abstention, unless rejections have
+// kept recurring recently.
+func (e *Evidence) maybeEndAbstention(now time.Time) {
+	if e.abstainReason == "" || e.abstainRecurrences > 1 && now.Sub(e.abstainConfirmedAt) < abstentionHoldTime {
 		return
 	}
-	e.abstention = abstention{over: now, relapses: e.relapses}
+	e.abstention = abstention{abstainEndedAt: now, abstainRecurrences: e.abstainRecurrences}
 }

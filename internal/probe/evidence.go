@@ -1,9 +1,9 @@
-// Package probe finds out from the answers to probes whether a server works. It does no I/O.
-// internal/probe/prober sends the questions, and internal/sim simulates them.
+// Package probe derives from the answers to probe requests whether a server works. It does no I/O.
+// internal/probe/prober sends the requests, and internal/sim simulates them.
 //
-// Each question gets two answers. The kernel of the server's machine acknowledges the packet, and
-// the server itself answers. Evidence records both. Judge turns them into a band, such as ok, slow
-// or hung. internal/controller/verdict then decides from the bands of several observers.
+// Each request gets two replies. The kernel of the server's machine acknowledges the packet, and the server
+// process answers. Evidence records both. Judge turns them into a probe result, such as ok, slow or hung.
+// internal/controller/verdict then decides from the results of several observers.
 package probe
 
 import (
@@ -14,38 +14,38 @@ import (
 )
 
 const (
-	// HungAfter is how long a question must be unanswered before the server can count as hung. By
-	// then, seven questions in a row are unanswered. Limits.HungAfter may be longer.
-	HungAfter = 1400 * time.Millisecond
-	// Quiet is how long no packets may have been lost before silence counts against the server.
-	// Until then, the network may be the cause.
-	Quiet = 3 * time.Second
+	// MinHangTimeout is how long a request must be unanswered before the server can count as hung. By then,
+	// seven requests in a row are unanswered. Limits.HangTimeout may be longer.
+	MinHangTimeout = 1400 * time.Millisecond
+	// PacketLossWindow is how long after a lost packet the probe blames the network, not the server, for
+	// missing answers.
+	PacketLossWindow = 3 * time.Second
 
-	// maxPending limits the unanswered questions per connection. More of them would only fill the
+	// maxPendingRequests limits the unanswered questions per connection. More of them would only fill the
 	// server's receive buffer.
-	maxPending = 64
-	// maxAnswers limits the answers that are kept for the median.
-	maxAnswers = 64
+	maxPendingRequests = 64
+	// maxAnswerSamples limits the answers that are kept for the median.
+	maxAnswerSamples = 64
 )
 
-// Kind is a kind of question.
-type Kind uint8
+// RequestKind is the type of a probe request.
+type RequestKind uint8
 
 // The kinds of questions, with their answers.
 const (
-	Connect Kind = iota // CONNECT, answered by CONNACK
-	Ping                // PINGREQ, answered by PINGRESP
-	Beat                // PUBLISH of a heartbeat with QoS 1, answered by PUBACK
-	Request             // a question to a server that isn't a heartbeat server
+	KindConnect   RequestKind = iota // CONNECT, answered by CONNACK
+	KindPing                         // PINGREQ, answered by PINGRESP
+	KindHeartbeat                    // PUBLISH of a heartbeat with QoS 1, answered by PUBACK
+	KindService                      // a question to a server that isn't a heartbeat server
 )
 
-// Kernel is what the kernels on both ends know about a connection.
-type Kernel struct {
-	// Acked is the number of sent payload bytes that the other kernel has acknowledged.
-	Acked uint64
-	// Disturbance counts signs of lost packets: what this kernel sent again, and what arrived twice
-	// or in the wrong order.
-	Disturbance uint64
+// TCPStats holds the kernel's counters for one TCP connection.
+type TCPStats struct {
+	// BytesAcked is the number of sent payload bytes that the peer's kernel has acknowledged.
+	BytesAcked uint64
+	// LossEvents counts signs of lost packets: retransmissions, duplicates and packets that arrived out of
+	// order.
+	LossEvents uint64
 }
 
 // DialResult is the result of an attempt to connect.
@@ -53,281 +53,277 @@ type DialResult uint8
 
 // The results of an attempt to connect.
 const (
-	DialConnected DialResult = iota
-	DialRefused              // reset: the machine is alive, but no process listens
-	DialFailed               // no answer, or an error message from a router
-	DialLocal                // it failed on this machine, and says nothing about the server
+	DialConnected  DialResult = iota
+	DialRefused               // reset: the machine is alive, but no process listens
+	DialFailed                // no answer, or an error message from a router
+	DialLocalError            // it failed on this machine, and says nothing about the server
 )
 
-// question is a question that the server hasn't answered yet.
-type question struct {
-	kind   Kind
-	packet uint16 // packet identifier of a Beat
-	sent   time.Time
-	end    uint64 // payload bytes written on the connection when it was sent
+type pendingRequest struct {
+	kind      RequestKind
+	packetID  uint16 // only for KindHeartbeat
+	sentAt    time.Time
+	endOffset uint64 // payload bytes written on the connection, including this request
 }
 
-type answer struct {
-	at   time.Time
-	took time.Duration
+type answerSample struct {
+	receivedAt time.Time
+	latency    time.Duration
 }
 
-// link is what is known about one connection.
-type link struct {
-	id        int
-	connected bool       // the server has answered the first question
-	pending   []question // oldest first
-	written   uint64
-	kernel    Kernel
-	progress  time.Time // when Kernel.Acked last grew
+// connState is the evidence about one connection.
+type connState struct {
+	id             int
+	hasFirstAnswer bool
+	pending        []pendingRequest // oldest first
+	bytesWritten   uint64
+	tcpStats       TCPStats
+	lastAckAt      time.Time // when TCPStats.BytesAcked last grew
 }
 
 // Evidence records what the probes of one server have seen. Its size is limited. Only one goroutine
 // may use it.
 type Evidence struct {
-	began time.Time
-	// stall is the end of the last stall of this process. Questions from before count as asked at
-	// that time, and the time of their answers is ignored.
-	stall time.Time
+	startedAt time.Time
+	// pauseEndedAt is the end of the last pause of this process. Earlier requests count as sent at that time,
+	// and the latency of their answers is ignored.
+	pauseEndedAt time.Time
 
-	links []*link
-	// disturbed is when Kernel.Disturbance last grew on any connection, closed ones included. A new
-	// connection has no history yet that could tell a bad network from a hung server.
-	disturbed time.Time
+	conns []*connState
+	// lastPacketLossAt is when TCPStats.LossEvents last grew on any connection, closed ones included. A new
+	// connection has no history yet that could distinguish a bad network from a hung server.
+	lastPacketLossAt time.Time
 
-	// inTime is when the last answer in time came, and late is when the last late answer came.
-	// lates is the number of late answers since the last one in time.
-	inTime, late time.Time
-	lates        int
-	answers      []answer // the last maxAnswers, oldest first
+	lastTimelyAnswerAt, lastLateAnswerAt time.Time
+	consecutiveLateAnswers               int
+	recentAnswers                        []answerSample // the last maxAnswerSamples, oldest first
 
-	// reached is the last sign of life from the server's machine: a connection, an acknowledgement,
-	// an answer or a reset.
-	reached time.Time
-	// failing is the start of the first attempt to connect that failed after the last sign of life.
-	// Zero: none has failed.
-	failing time.Time
-	// refused means that the last attempts to connect were refused. broken counts connections in a
-	// row that the server closed before it answered.
-	refused bool
-	broken  int
-	// local means that attempts currently fail on this machine.
-	local bool
-	// turned is how many attempts to open another connection have failed in a row, while the
-	// server's kernel still acknowledged packets on the first one.
-	turned int
-	// wrong is the error that the server last reported. A good answer clears it.
-	wrong string
+	// lastContactAt is when the server's machine last reacted: with a handshake, an acknowledgement, an
+	// answer or a reset.
+	lastContactAt time.Time
+	// dialFailingSince is the start of the first dial that failed after lastContactAt. It is zero if none has
+	// failed.
+	dialFailingSince time.Time
+	// isRefusingConns reports whether the last dials were refused. consecutiveEarlyCloses counts the
+	// connections in a row that the server closed before it answered.
+	isRefusingConns        bool
+	consecutiveEarlyCloses int
+	// hasLocalDialError reports whether the last dial failed because of a problem on this machine.
+	hasLocalDialError bool
+	// consecutiveBlockedDials counts the dials in a row that failed while the server's kernel still
+	// acknowledged packets on an existing connection.
+	consecutiveBlockedDials int
+	// lastServerError is cleared by the next good answer.
+	lastServerError string
 	abstention
 }
 
 // NewEvidence returns an empty Evidence. now is when the probe starts.
-func NewEvidence(now time.Time) *Evidence { return &Evidence{began: now} }
+func NewEvidence(now time.Time) *Evidence { return &Evidence{startedAt: now} }
 
-// Stalled records a stall of this process that ended at now.
-func (e *Evidence) Stalled(now time.Time) { e.stall = timing.Latest(e.stall, now) }
+// RecordPause records a pause of this process that ended at now.
+func (e *Evidence) RecordPause(now time.Time) { e.pauseEndedAt = timing.Latest(e.pauseEndedAt, now) }
 
-// Dialed records the result of an attempt to connect. With DialConnected, id names
-// the new connection, and k is what the kernel says before any data is sent.
-func (e *Evidence) Dialed(id int, began, now time.Time, r DialResult, k Kernel) {
-	e.local = r == DialLocal
+// RecordDial records the result of an attempt to connect. With DialConnected, id identifies the new
+// connection, and stats are its counters before any data is sent.
+func (e *Evidence) RecordDial(id int, startedAt, now time.Time, r DialResult, stats TCPStats) {
+	e.hasLocalDialError = r == DialLocalError
 	switch r {
 	case DialConnected:
-		e.refused = false
-		e.turned = 0
-		e.sign(now)
-		l := &link{id: id, kernel: k, progress: now}
-		if k.Disturbance > 0 {
-			e.disturbed = now
+		e.isRefusingConns = false
+		e.consecutiveBlockedDials = 0
+		e.recordContact(now)
+		conn := &connState{id: id, tcpStats: stats, lastAckAt: now}
+		if stats.LossEvents > 0 {
+			e.lastPacketLossAt = now
 		}
-		e.links = append(e.links, l)
+		e.conns = append(e.conns, conn)
 	case DialRefused:
-		e.sign(now)
-		e.refused = true
+		e.recordContact(now)
+		e.isRefusingConns = true
 	case DialFailed:
-		e.refused = false
-		if e.failing.IsZero() {
-			e.failing = began
+		e.isRefusingConns = false
+		if e.dialFailingSince.IsZero() {
+			e.dialFailingSince = startedAt
 		}
 	}
 }
 
-// Asked records a question. If it returns false, too many questions are unanswered, and this one
-// must not be sent.
-func (e *Evidence) Asked(id int, kind Kind, packet uint16, now time.Time) bool {
-	l := e.link(id)
-	if l == nil || len(l.pending) >= maxPending {
+// RecordRequest records a request that is about to be sent. It returns false if too many requests are
+// unanswered. The caller must then not send the request.
+func (e *Evidence) RecordRequest(id int, kind RequestKind, packetID uint16, now time.Time) bool {
+	conn := e.connByID(id)
+	if conn == nil || len(conn.pending) >= maxPendingRequests {
 		return false
 	}
-	l.pending = append(l.pending, question{kind: kind, packet: packet, sent: now, end: l.written})
+	conn.pending = append(conn.pending, pendingRequest{kind: kind, packetID: packetID, sentAt: now, endOffset: conn.bytesWritten})
 	return true
 }
 
-// Written records how many payload bytes were written on a connection so far, TLS included. The
-// last ones belong to the last question.
-func (e *Evidence) Written(id int, total uint64) {
-	l := e.link(id)
-	if l == nil || total <= l.written {
+// RecordBytesWritten records how many payload bytes were written on a connection so far, TLS included. The
+// newly written bytes belong to the last request.
+func (e *Evidence) RecordBytesWritten(id int, total uint64) {
+	conn := e.connByID(id)
+	if conn == nil || total <= conn.bytesWritten {
 		return
 	}
-	l.written = total
-	if n := len(l.pending); n > 0 {
-		l.pending[n-1].end = total
+	conn.bytesWritten = total
+	if n := len(conn.pending); n > 0 {
+		conn.pending[n-1].endOffset = total
 	}
 }
 
-// Answered records the answer to the oldest question with this kind and packet identifier. limit is
-// the longest time that counts as in time. Answered returns how long the answer took, or false if
+// RecordAnswer records the answer to the oldest question with this kind and packet identifier. limit is
+// the longest time that counts as in time. RecordAnswer returns how long the answer took, or false if
 // there was no such question.
-func (e *Evidence) Answered(id int, kind Kind, packet uint16, limit time.Duration, now time.Time) (time.Duration, bool) {
-	l := e.link(id)
-	if l == nil {
+func (e *Evidence) RecordAnswer(id int, kind RequestKind, packetID uint16, limit time.Duration, now time.Time) (time.Duration, bool) {
+	conn := e.connByID(id)
+	if conn == nil {
 		return 0, false
 	}
-	i := slices.IndexFunc(l.pending, func(q question) bool { return q.kind == kind && q.packet == packet })
+	i := slices.IndexFunc(conn.pending, func(req pendingRequest) bool { return req.kind == kind && req.packetID == packetID })
 	if i < 0 {
 		return 0, false
 	}
-	e.usable(now)
-	return e.replied(l, i, limit, now), true
+	e.maybeEndAbstention(now)
+	return e.completeRequest(conn, i, limit, now), true
 }
 
-// replied records the answer to question i of a connection, and returns how long it took.
-func (e *Evidence) replied(l *link, i int, limit time.Duration, now time.Time) time.Duration {
-	q := l.pending[i]
-	kind := q.kind
-	l.pending = slices.Delete(l.pending, i, i+1)
-	e.broken = 0
-	e.sign(now)
-	if kind == Connect || kind == Request {
-		l.connected = true
+// completeRequest records the answer to pending request i of a connection, and returns its latency.
+func (e *Evidence) completeRequest(conn *connState, i int, limit time.Duration, now time.Time) time.Duration {
+	req := conn.pending[i]
+	kind := req.kind
+	conn.pending = slices.Delete(conn.pending, i, i+1)
+	e.consecutiveEarlyCloses = 0
+	e.recordContact(now)
+	if kind == KindConnect || kind == KindService {
+		conn.hasFirstAnswer = true
 	}
-	took := now.Sub(q.sent)
-	if q.sent.Before(e.stall) {
+	took := now.Sub(req.sentAt)
+	if req.sentAt.Before(e.pauseEndedAt) {
 		return took
 	}
 	if took <= limit {
-		e.inTime, e.lates, e.wrong = now, 0, ""
+		e.lastTimelyAnswerAt, e.consecutiveLateAnswers, e.lastServerError = now, 0, ""
 	} else {
-		e.late = now
-		e.lates++
+		e.lastLateAnswerAt = now
+		e.consecutiveLateAnswers++
 	}
-	if len(e.answers) == maxAnswers {
-		e.answers = append(e.answers[:0], e.answers[1:]...)
+	if len(e.recentAnswers) == maxAnswerSamples {
+		e.recentAnswers = append(e.recentAnswers[:0], e.recentAnswers[1:]...)
 	}
-	e.answers = append(e.answers, answer{now, took})
+	e.recentAnswers = append(e.recentAnswers, answerSample{now, took})
 	return took
 }
 
-// Wrong records an answer that reports an error of the server. It counts as late.
-func (e *Evidence) Wrong(id int, kind Kind, what string, now time.Time) (time.Duration, bool) {
-	took, ok := e.Answered(id, kind, 0, -1, now)
+// RecordServerError records an answer that reports an error of the server. It counts as late.
+func (e *Evidence) RecordServerError(id int, kind RequestKind, message string, now time.Time) (time.Duration, bool) {
+	took, ok := e.RecordAnswer(id, kind, 0, -1, now)
 	if ok {
-		e.wrong = what
+		e.lastServerError = message
 	}
 	return took, ok
 }
 
-// TurnedAway records that another connection failed, while the server's kernel still acknowledges
-// packets on the first one. Either the server's accept queue is full, or a firewall blocks new
-// connections only.
-func (e *Evidence) TurnedAway() { e.turned++ }
+// RecordBlockedDial records that a dial failed while the server's kernel still acknowledges packets on an
+// existing connection. Either the server's accept queue is full, or a firewall blocks new connections only.
+func (e *Evidence) RecordBlockedDial() { e.consecutiveBlockedDials++ }
 
-// Sampled records what the kernel says about a connection.
-func (e *Evidence) Sampled(id int, k Kernel, now time.Time) {
-	l := e.link(id)
-	if l == nil {
+// RecordTCPStats records the kernel's current counters for a connection.
+func (e *Evidence) RecordTCPStats(id int, stats TCPStats, now time.Time) {
+	conn := e.connByID(id)
+	if conn == nil {
 		return
 	}
-	if k.Acked > l.kernel.Acked {
-		l.progress = now
-		e.sign(now)
+	if stats.BytesAcked > conn.tcpStats.BytesAcked {
+		conn.lastAckAt = now
+		e.recordContact(now)
 	}
-	if k.Disturbance > l.kernel.Disturbance {
-		e.disturbed = now
+	if stats.LossEvents > conn.tcpStats.LossEvents {
+		e.lastPacketLossAt = now
 	}
-	l.kernel = k
+	conn.tcpStats = stats
 }
 
-// Closed forgets a connection. byPeer means that the server closed it. If the server does this
-// twice in a row before it answers, it counts as refusing connections.
-func (e *Evidence) Closed(id int, byPeer bool, now time.Time) {
-	l := e.link(id)
-	if l == nil {
+// RecordClose forgets a connection. byPeer is true if the server closed it. A server that closes two
+// connections in a row before it answers counts as refusing connections.
+func (e *Evidence) RecordClose(id int, byPeer bool, now time.Time) {
+	conn := e.connByID(id)
+	if conn == nil {
 		return
 	}
-	e.links = slices.DeleteFunc(e.links, func(x *link) bool { return x == l })
+	e.conns = slices.DeleteFunc(e.conns, func(x *connState) bool { return x == conn })
 	if !byPeer {
 		return
 	}
-	e.sign(now)
-	if !l.connected {
-		if e.broken++; e.broken >= 2 {
-			e.refused = true
+	e.recordContact(now)
+	if !conn.hasFirstAnswer {
+		if e.consecutiveEarlyCloses++; e.consecutiveEarlyCloses >= 2 {
+			e.isRefusingConns = true
 		}
 	}
 }
 
-// Troubled reports whether packets on a connection have been unacknowledged for d. The probe then
+// IsAckOverdue reports whether packets on a connection have been unacknowledged for timeout. The probe then
 // tries another connection.
-func (e *Evidence) Troubled(id int, d time.Duration, now time.Time) bool {
-	l := e.link(id)
-	if l == nil {
+func (e *Evidence) IsAckOverdue(id int, timeout time.Duration, now time.Time) bool {
+	conn := e.connByID(id)
+	if conn == nil {
 		return false
 	}
-	since := l.unacked()
-	return !since.IsZero() && now.Sub(timing.Latest(since, l.progress, e.stall)) >= d
+	since := conn.unackedSince()
+	return !since.IsZero() && now.Sub(timing.Latest(since, conn.lastAckAt, e.pauseEndedAt)) >= timeout
 }
 
-// Reached returns how long ago the last sign of life came from the server's machine.
-func (e *Evidence) Reached(now time.Time) time.Duration { return now.Sub(e.reached) }
+// TimeSinceContact returns how long ago the server's machine last sent anything.
+func (e *Evidence) TimeSinceContact(now time.Time) time.Duration { return now.Sub(e.lastContactAt) }
 
-// Oldest returns the age of the oldest unanswered question of a connection. It returns 0 if there
+// OldestRequestAge returns the age of the oldest unanswered question of a connection. It returns 0 if there
 // is none.
-func (e *Evidence) Oldest(id int, now time.Time) time.Duration {
-	l := e.link(id)
-	if l == nil || len(l.pending) == 0 {
+func (e *Evidence) OldestRequestAge(id int, now time.Time) time.Duration {
+	conn := e.connByID(id)
+	if conn == nil || len(conn.pending) == 0 {
 		return 0
 	}
-	return now.Sub(timing.Latest(l.pending[0].sent, e.stall))
+	return now.Sub(timing.Latest(conn.pending[0].sentAt, e.pauseEndedAt))
 }
 
-// Median returns the median answer time within the last window. It returns 0 if there were no
+// MedianLatency returns the median answer time within the last window. It returns 0 if there were no
 // answers.
-func (e *Evidence) Median(window time.Duration, now time.Time) time.Duration {
-	var took []time.Duration
-	for _, a := range e.answers {
-		if now.Sub(a.at) < window {
-			took = append(took, a.took)
+func (e *Evidence) MedianLatency(window time.Duration, now time.Time) time.Duration {
+	var latencies []time.Duration
+	for _, a := range e.recentAnswers {
+		if now.Sub(a.receivedAt) < window {
+			latencies = append(latencies, a.latency)
 		}
 	}
-	if len(took) == 0 {
+	if len(latencies) == 0 {
 		return 0
 	}
-	slices.Sort(took)
-	return took[len(took)/2]
+	slices.Sort(latencies)
+	return latencies[len(latencies)/2]
 }
 
-func (e *Evidence) sign(now time.Time) {
-	e.reached = timing.Latest(e.reached, now)
-	e.failing = time.Time{}
+func (e *Evidence) recordContact(now time.Time) {
+	e.lastContactAt = timing.Latest(e.lastContactAt, now)
+	e.dialFailingSince = time.Time{}
 }
 
-func (e *Evidence) link(id int) *link {
-	for _, l := range e.links {
-		if l.id == id {
-			return l
+func (e *Evidence) connByID(id int) *connState {
+	for _, conn := range e.conns {
+		if conn.id == id {
+			return conn
 		}
 	}
 	return nil
 }
 
-// unacked returns the time of the oldest question that the other kernel hasn't acknowledged. It
-// returns zero if it has acknowledged all.
-func (l *link) unacked() time.Time {
-	for _, q := range l.pending {
-		if q.end > l.kernel.Acked {
-			return q.sent
+// unackedSince returns the send time of the oldest request that the peer's kernel hasn't acknowledged. It
+// returns zero if all are acknowledged.
+func (c *connState) unackedSince() time.Time {
+	for _, req := range c.pending {
+		if req.endOffset > c.tcpStats.BytesAcked {
+			return req.sentAt
 		}
 	}
 	return time.Time{}

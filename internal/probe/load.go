@@ -9,22 +9,24 @@ import (
 )
 
 const (
-	// minSamples is how many answers an estimate needs, and minWaits how many of them must have
-	// clearly waited. A pause delays one answer only, because the probe asks nothing meanwhile.
-	minSamples, minWaits = 10, 4
-	// maxSamples and maxSampleAge limit the answers that count while the load is steady. With 30
+	// minLoadSamples is how many answers an estimate needs, and minQueuedSamples how many of them must have
+	// clearly waited. A pause of the server delays one answer only, because the probe sends no request
+	// meanwhile.
+	minLoadSamples, minQueuedSamples = 10, 4
+	// maxLoadSamples and maxSampleAge limit the answers that count while the load is steady. With 30
 	// answers, chance alone moves the estimate by 9 points, and each change is written to etcd.
-	maxSamples, maxSampleAge = 512, 20 * time.Minute
+	maxLoadSamples, maxSampleAge = 512, 20 * time.Minute
 	// noiseSamples is how many of the last connections show the delays of the network and the agent.
 	noiseSamples = 32
-	// An answer has clearly waited if it took longer than the fast ones by waitFactor times their
-	// time plus waitMargin. So a health check may take anything from 3 to 15 ms.
-	waitFactor, waitMargin = 3, 4 * time.Millisecond
-	// noiseFactor is how many times longer than a slow handshake a wait must be.
-	noiseFactor = 3
-	// clusterMargin is by how many standard deviations the fast answers must stand out, and changeMargin
-	// how sure a change of the load must be. Both come from the simulations in the tests.
-	clusterMargin, changeMargin = 1.5, 2.5
+	// An answer has clearly waited if it took longer than the fast answers by queueWaitFactor times their
+	// latency plus queueWaitMargin. So a health check may take anything from 3 to 15 ms.
+	queueWaitFactor, queueWaitMargin = 3, 4 * time.Millisecond
+	// handshakeNoiseFactor is how many times longer than a slow handshake a wait must be.
+	handshakeNoiseFactor = 3
+	// fastClusterStdDevs is by how many standard deviations the cluster of fast answers must stand out.
+	// changePointThreshold is the extra log-likelihood that a change of the load needs. Both come from the
+	// simulations in the tests.
+	fastClusterStdDevs, changePointThreshold = 1.5, 2.5
 )
 
 // LoadMeter estimates how busy a server is, from the share of probes that had to wait behind other
@@ -36,87 +38,89 @@ const (
 //
 // The zero value is ready to use. Only one goroutine may use it.
 type LoadMeter struct {
-	samples []loadSample // since the load last changed, oldest first
-	load    int
+	samples     []loadSample // since the load last changed, oldest first
+	loadPercent int
 }
 
 type loadSample struct {
-	at              int64 // Unix seconds
-	handshake, took time.Duration
+	unixSeconds               int64
+	handshakeTime, answerTime time.Duration
 }
 
 // Load returns the estimate in percent, as wire.LoadToReport reports it.
-func (m *LoadMeter) Load() int { return m.load }
+func (m *LoadMeter) Load() int { return m.loadPercent }
 
 // Add records a good answer on a new connection. handshake is how long it took to connect, and took
 // how long the answer took after that.
 func (m *LoadMeter) Add(now time.Time, handshake, took time.Duration) {
 	oldest := now.Add(-maxSampleAge).Unix()
-	m.drop(max(len(m.samples)+1-maxSamples, 0))
-	for len(m.samples) > 0 && m.samples[0].at < oldest {
-		m.drop(1)
+	m.dropOldest(max(len(m.samples)+1-maxLoadSamples, 0))
+	for len(m.samples) > 0 && m.samples[0].unixSeconds < oldest {
+		m.dropOldest(1)
 	}
 	m.samples = append(m.samples, loadSample{now.Unix(), handshake, took})
-	if len(m.samples) < minSamples {
-		m.load = 0
+	if len(m.samples) < minLoadSamples {
+		m.loadPercent = 0
 		return
 	}
-	fast, margin := m.baseline()
-	if n := m.changePoint(fast + margin); n > 0 {
-		m.drop(n)
-		fast, margin = m.baseline()
+	fast, margin := m.baselineLatency()
+	if n := m.findChangePoint(fast + margin); n > 0 {
+		m.dropOldest(n)
+		fast, margin = m.baselineLatency()
 	}
-	m.load = wire.LoadToReport(m.load, m.estimate(fast, margin))
+	m.loadPercent = wire.LoadToReport(m.loadPercent, m.estimateLoad(fast, margin))
 }
 
-func (m *LoadMeter) drop(n int) { m.samples = slices.Delete(m.samples, 0, n) }
+func (m *LoadMeter) dropOldest(n int) { m.samples = slices.Delete(m.samples, 0, n) }
 
-// baseline returns how long an answer takes without a wait, and how much longer it takes if it has
+// baselineLatency returns how long an answer takes without a wait, and how much longer it takes if it has
 // clearly waited. The server's kernel completes a handshake without the server's process. So slow
 // handshakes show delays of the network or of this agent, and those must not count as waits.
-func (m *LoadMeter) baseline() (fast, margin time.Duration) {
-	var buffer [maxSamples]time.Duration
+func (m *LoadMeter) baselineLatency() (fast, margin time.Duration) {
+	var buffer [maxLoadSamples]time.Duration
 	times := buffer[:0]
 	for _, s := range m.samples {
-		times = append(times, s.took)
+		times = append(times, s.answerTime)
 	}
 	slices.Sort(times)
 	fast = times[1+len(times)/16] // not the fastest, which may be an exception
 
 	times = buffer[:0]
 	for _, s := range m.samples[max(0, len(m.samples)-noiseSamples):] {
-		times = append(times, s.handshake)
+		times = append(times, s.handshakeTime)
 	}
 	slices.Sort(times)
 	noise := times[len(times)*7/8]
-	return fast, max(waitFactor*fast+waitMargin, noiseFactor*noise)
+	return fast, max(queueWaitFactor*fast+queueWaitMargin, handshakeNoiseFactor*noise)
 }
 
-// changePoint returns how many samples are from before the load changed. It returns zero if the load
-// hasn't changed, or too few samples have come since. It finds the sample before and after which the
-// shares of answers above limit differ most, and checks with a likelihood-ratio test that this isn't chance.
-func (m *LoadMeter) changePoint(limit time.Duration) int {
-	n, all := len(m.samples), 0
+// findChangePoint returns how many samples are from before the load changed. It returns zero if the load
+// hasn't changed, or too few samples have come since.
+//
+// It splits the samples where the shares of answers slower than limit differ most. A likelihood-ratio test
+// then checks that the difference isn't chance.
+func (m *LoadMeter) findChangePoint(limit time.Duration) int {
+	n, totalWaits := len(m.samples), 0
 	for _, s := range m.samples {
-		if s.took > limit {
-			all++
+		if s.answerTime > limit {
+			totalWaits++
 		}
 	}
 	point, waitsBefore, waits, best := 0, 0, 0, 0.0
 	for i := 1; i < n; i++ {
-		if m.samples[i-1].took > limit {
+		if m.samples[i-1].answerTime > limit {
 			waits++
 		}
-		excess := float64(waits*n - all*i)
+		excess := float64(waits*n - totalWaits*i)
 		if score := excess * excess / float64(i*(n-i)); score > best {
 			point, waitsBefore, best = i, waits, score
 		}
 	}
-	if n-point < minSamples {
+	if n-point < minLoadSamples {
 		return 0
 	}
-	gain := logLikelihood(waitsBefore, point) + logLikelihood(all-waitsBefore, n-point) - logLikelihood(all, n)
-	if gain < math.Log(float64(n))+changeMargin { // the more samples, the more chances to be wrong
+	gain := logLikelihood(waitsBefore, point) + logLikelihood(totalWaits-waitsBefore, n-point) - logLikelihood(totalWaits, n)
+	if gain < math.Log(float64(n))+changePointThreshold { // the more samples, the more chances to be wrong
 		return 0
 	}
 	return point
@@ -132,11 +136,11 @@ func logLikelihood(k, n int) float64 {
 	return float64(k)*math.Log(p) + float64(n-k)*math.Log(1-p)
 }
 
-// estimate returns the share of answers that have waited, in percent.
-func (m *LoadMeter) estimate(fast, margin time.Duration) int {
+// estimateLoad returns the share of answers that have waited, in percent.
+func (m *LoadMeter) estimateLoad(fast, margin time.Duration) int {
 	var prompt, nearby, unclear, short, long int
 	for _, s := range m.samples {
-		switch wait := s.took - fast; {
+		switch wait := s.answerTime - fast; {
 		case wait < -margin/8:
 		case wait <= margin/8:
 			prompt++
@@ -150,13 +154,14 @@ func (m *LoadMeter) estimate(fast, margin time.Duration) int {
 			long++
 		}
 	}
-	// A server that is idle at times answers all those probes in nearly the same time. Without such a
-	// cluster, it is the time of the health check itself that varies. A new estimate needs a clear one.
+	// A server that is sometimes idle answers all probes during idle times with nearly the same latency.
+	// Without such a cluster, the variation comes from the health check itself. A first estimate needs an
+	// especially clear cluster.
 	needed := float64(nearby)
-	if m.load == 0 {
-		needed += clusterMargin * math.Sqrt(float64(prompt+nearby))
+	if m.loadPercent == 0 {
+		needed += fastClusterStdDevs * math.Sqrt(float64(prompt+nearby))
 	}
-	if short+long < minWaits || float64(prompt) <= needed {
+	if short+long < minQueuedSamples || float64(prompt) <= needed {
 		return 0
 	}
 	// Waits below the margin are about as frequent as those just above it.

@@ -8,12 +8,12 @@ import (
 	"time"
 )
 
-// answerTimes returns how long the handshake and the answer of the probe in second n take, in ms.
-type answerTimes func(r *rand.Rand, n int) (handshake, took float64)
+// latencyModel returns how long the handshake and the answer of the probe in second n take, in ms.
+type latencyModel func(r *rand.Rand, n int) (handshake, took float64)
 
-// eventLoop is a server whose requests come at random moments, and take cost ms each. The wait in such
+// eventLoopModel is a server whose requests come at random moments, and take cost ms each. The wait in such
 // a queue is a sum of uniform times, whose number is geometric (Pollaczek and Khinchine).
-func eventLoop(cost, utilisation float64) answerTimes {
+func eventLoopModel(cost, utilisation float64) latencyModel {
 	return func(r *rand.Rand, _ int) (float64, float64) {
 		took := 0.7 + 0.4*r.Float64()
 		for r.Float64() < utilisation {
@@ -23,8 +23,8 @@ func eventLoop(cost, utilisation float64) answerTimes {
 	}
 }
 
-// then changes from one behaviour to another in second at.
-func (a answerTimes) then(at int, b answerTimes) answerTimes {
+// switchAt changes from one behaviour to another in second at.
+func (a latencyModel) switchAt(at int, b latencyModel) latencyModel {
 	return func(r *rand.Rand, n int) (float64, float64) {
 		if n < at {
 			return a(r, n)
@@ -33,12 +33,12 @@ func (a answerTimes) then(at int, b answerTimes) answerTimes {
 	}
 }
 
-func healthCheck(from, to float64) answerTimes {
+func uniformLatencyModel(from, to float64) latencyModel {
 	return func(r *rand.Rand, _ int) (float64, float64) { return 0.2, from + (to-from)*r.Float64() }
 }
 
-// loads returns the estimate after each probe, with one probe per second.
-func loads(seed, seconds int, times answerTimes) []int {
+// simulateLoadEstimates returns the estimate after each probe, with one probe per second.
+func simulateLoadEstimates(seed, seconds int, times latencyModel) []int {
 	var m LoadMeter
 	r, all := rand.New(rand.NewPCG(uint64(seed), 0)), make([]int, seconds)
 	for n := range all {
@@ -51,45 +51,45 @@ func loads(seed, seconds int, times answerTimes) []int {
 
 // Each case runs 200 times, with one observer. Above 45 %, one of two pods no longer goes out of service.
 func TestLoadIsEstimatedFromWaits(t *testing.T) {
-	idle := eventLoop(0, 0)
+	idle := eventLoopModel(0, 0)
 	delays := func(r *rand.Rand, _ int) (float64, float64) {
 		delay := func() float64 { return float64(r.IntN(2)) * 20 * r.ExpFloat64() }
 		return 0.2 + delay(), 1 + delay()
 	}
 	for _, tt := range []struct {
 		name     string
-		times    answerTimes
+		times    latencyModel
 		seconds  int
 		from, to int // the range of the estimate
 		percent  int // of the runs must be in the range
 	}{
 		{"an idle server", idle, 30, 0, 0, 100},
-		{"too few answers", eventLoop(50, 0.6), minSamples - 1, 0, 0, 100},
-		{"a single pause", idle.then(5, healthCheck(2000, 2000)).then(6, idle), 10, 0, 0, 100},
-		{"a health check of 3 to 15 ms, at first", healthCheck(3, 15), 10, 0, 0, 100},
-		{"a health check of 3 to 15 ms", healthCheck(3, 15), 60, 0, 0, 100},
-		{"a health check of 1 to 15 ms", healthCheck(1, 15), 30, 0, 45, 97},
-		{"a health check of 1 to 100 ms", healthCheck(1, 100), 60, 0, 45, 90},
-		{"a health check of 1 to 100 ms, later", healthCheck(1, 100), 300, 0, 45, 97},
+		{"too few answers", eventLoopModel(50, 0.6), minLoadSamples - 1, 0, 0, 100},
+		{"a single pause", idle.switchAt(5, uniformLatencyModel(2000, 2000)).switchAt(6, idle), 10, 0, 0, 100},
+		{"a health check of 3 to 15 ms, at first", uniformLatencyModel(3, 15), 10, 0, 0, 100},
+		{"a health check of 3 to 15 ms", uniformLatencyModel(3, 15), 60, 0, 0, 100},
+		{"a health check of 1 to 15 ms", uniformLatencyModel(1, 15), 30, 0, 45, 97},
+		{"a health check of 1 to 100 ms", uniformLatencyModel(1, 100), 60, 0, 45, 90},
+		{"a health check of 1 to 100 ms, later", uniformLatencyModel(1, 100), 300, 0, 45, 97},
 		{"a health check with a long tail", func(r *rand.Rand, _ int) (float64, float64) { return 0.2, 5 * math.Exp(r.NormFloat64()) }, 60, 0, 45, 98},
-		{"a health check that gets slower", idle.then(60, healthCheck(20, 25)), 72, 0, 0, 100},
-		{"a health check that was slow at the start", healthCheck(20, 25).then(10, idle), 21, 0, 0, 100},
+		{"a health check that gets slower", idle.switchAt(60, uniformLatencyModel(20, 25)), 72, 0, 0, 100},
+		{"a health check that was slow at the start", uniformLatencyModel(20, 25).switchAt(10, idle), 21, 0, 0, 100},
 		{"delays of the network or the agent, at first", delays, 10, 0, 45, 98},
 		{"delays of the network or the agent", delays, 30, 0, 0, 99},
-		{"30 % in requests of 20 ms", eventLoop(20, 0.3), 30, 0, 45, 93},
-		{"60 % in requests of 50 ms, at first", eventLoop(50, 0.6), 15, 46, 100, 70},
-		{"60 % in requests of 50 ms", eventLoop(50, 0.6), 60, 46, 75, 90},
-		{"60 % in requests of 20 ms", eventLoop(20, 0.6), 60, 46, 75, 85},
-		{"60 % in requests of 10 ms", eventLoop(10, 0.6), 60, 46, 75, 85},
-		{"85 % in requests of 20 ms", eventLoop(20, 0.85), 60, 70, 100, 85},
-		{"the load begins", idle.then(100, eventLoop(50, 0.6)), 130, 46, 100, 90},
-		{"the load ends", eventLoop(50, 0.6).then(100, idle), 115, 0, 0, 95},
+		{"30 % in requests of 20 ms", eventLoopModel(20, 0.3), 30, 0, 45, 93},
+		{"60 % in requests of 50 ms, at first", eventLoopModel(50, 0.6), 15, 46, 100, 70},
+		{"60 % in requests of 50 ms", eventLoopModel(50, 0.6), 60, 46, 75, 90},
+		{"60 % in requests of 20 ms", eventLoopModel(20, 0.6), 60, 46, 75, 85},
+		{"60 % in requests of 10 ms", eventLoopModel(10, 0.6), 60, 46, 75, 85},
+		{"85 % in requests of 20 ms", eventLoopModel(20, 0.85), 60, 70, 100, 85},
+		{"the load begins", idle.switchAt(100, eventLoopModel(50, 0.6)), 130, 46, 100, 90},
+		{"the load ends", eventLoopModel(50, 0.6).switchAt(100, idle), 115, 0, 0, 95},
 	} {
 		const runs = 200
 		var got []int
 		within := 0
 		for seed := range runs {
-			load := loads(seed, tt.seconds, tt.times)[tt.seconds-1]
+			load := simulateLoadEstimates(seed, tt.seconds, tt.times)[tt.seconds-1]
 			if got = append(got, load); tt.from <= load && load <= tt.to {
 				within++
 			}
@@ -104,13 +104,13 @@ func TestLoadIsEstimatedFromWaits(t *testing.T) {
 
 // Each change is written to etcd.
 func TestSteadyLoadRarelyChangesTheEstimate(t *testing.T) {
-	const hours, settled = 5, 600
-	for utilisation, most := range map[float64]int{0: 0, 0.1: 1, 0.3: 3, 0.6: 3} {
-		all := loads(1, settled+hours*3600, eventLoop(20, utilisation))[settled:]
+	const hours, warmupSeconds = 5, 600
+	for utilisation, maxPerHour := range map[float64]int{0: 0, 0.1: 1, 0.3: 3, 0.6: 3} {
+		all := simulateLoadEstimates(1, warmupSeconds+hours*3600, eventLoopModel(20, utilisation))[warmupSeconds:]
 		changes := len(slices.Compact(all)) - 1
 		t.Logf("at %v: %d changes in %d hours", utilisation, changes, hours)
-		if changes > most*hours {
-			t.Errorf("at a utilisation of %v: got %d changes in %d hours, want at most %d per hour", utilisation, changes, hours, most)
+		if changes > maxPerHour*hours {
+			t.Errorf("at a utilisation of %v: got %d changes in %d hours, want at most %d per hour", utilisation, changes, hours, maxPerHour)
 		}
 	}
 }
@@ -131,7 +131,7 @@ func TestOldAnswersDontCountForTheLoad(t *testing.T) {
 func TestFullLoadMeterDoesNotAllocate(t *testing.T) {
 	var m LoadMeter
 	add := func() { m.Add(time.Unix(1, 0), time.Millisecond, time.Millisecond) }
-	for range maxSamples {
+	for range maxLoadSamples {
 		add()
 	}
 	if n := testing.AllocsPerRun(100, add); n != 0 {

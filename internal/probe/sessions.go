@@ -3,275 +3,278 @@ package probe
 import "time"
 
 const (
-	// DoubtAfter is how long the kernel of the server's machine may leave a question
-	// unacknowledged. After that, a second connection tells a bad connection from a bad network.
-	DoubtAfter = 400 * time.Millisecond
-	// rotationJitter is how much the length of sessions varies, as a share of Rotation.
-	rotationJitter = 0.2
-	// apart is the shortest time between a question and the next one, unless the first is
-	// already answered. The server's kernel delays its acknowledgement, usually by 40 ms. If a
-	// second small packet is in flight, our kernel sends that one again after two round trips
-	// (a tail loss probe: RFC 8985, section 7.2). This would look like a network that loses
-	// packets, and excuse a server that hangs at that moment.
-	apart = Interval / 2
-	// minRetry and maxRetry limit the random wait between attempts to connect. After the loss of
+	// AckTimeout is how long the kernel of the server's machine may leave a request unacknowledged. After
+	// that, the probe opens a second connection to distinguish a bad connection from a bad network.
+	AckTimeout = 400 * time.Millisecond
+	// lifetimeJitter is how much the length of sessions varies, as a share of SessionLifetime.
+	lifetimeJitter = 0.2
+	// minRequestSpacing is the shortest time between an unanswered request and the next one. The server's
+	// kernel delays its acknowledgement, usually by 40 ms. If a second small packet is in flight, our kernel
+	// retransmits it after two round trips (a tail loss probe: RFC 8985, section 7.2). The retransmission
+	// would look like packet loss, and hide a hang that begins at that moment.
+	minRequestSpacing = Interval / 2
+	// minDialBackoff and maxDialBackoff limit the random wait between attempts to connect. After the loss of
 	// a session that worked, the first attempt follows at once.
-	minRetry = 50 * time.Millisecond
-	maxRetry = time.Second
-	// refusedRetry replaces maxRetry after the server refused a session.
-	refusedRetry = 2 * time.Second
+	minDialBackoff = 50 * time.Millisecond
+	maxDialBackoff = time.Second
+	// maxRefusedBackoff replaces maxDialBackoff after the server refused a session.
+	maxRefusedBackoff = 2 * time.Second
 )
 
-// Connections carries out what Sessions decides.
-type Connections interface {
-	// Dial starts an attempt to connect. Its end must be reported with Sessions.Dialed.
+// SessionTransport does the network I/O for a SessionManager.
+type SessionTransport interface {
+	// Dial starts an attempt to connect. Its result must be passed to SessionManager.HandleDial.
 	Dial(id int, now time.Time)
-	// Ask sends a question. packet is the packet identifier of a Beat.
-	Ask(id int, kind Kind, packet uint16, now time.Time)
-	// Sample records in the Evidence what the kernel knows about a connection.
-	Sample(id int, now time.Time)
-	// Close closes a connection. With goodbye, it tells the server first. Sessions only asks for
-	// that if the server has accepted the session: a TLS handshake that hangs would block.
-	Close(id int, goodbye bool)
+	// SendRequest sends a probe request. packetID is only used with KindHeartbeat.
+	SendRequest(id int, kind RequestKind, packetID uint16, now time.Time)
+	// SampleTCPStats records the kernel's counters for a connection in the Evidence.
+	SampleTCPStats(id int, now time.Time)
+	// Close closes a connection. With sendDisconnect, it sends a DISCONNECT first. The SessionManager only
+	// sets that if the server has accepted the session: during a TLS handshake that hangs, the write would
+	// block.
+	Close(id int, sendDisconnect bool)
 }
 
-// Sessions decides when a probe connects to a heartbeat server, and what it asks. There is one
-// session. Now and then another one replaces it, so that the probe also notices when a server
-// takes no new clients. It has no I/O and no clock. Only one goroutine may use it.
-type Sessions struct {
-	Evidence    *Evidence
-	Limits      Limits
-	Connections Connections
-	// Rotation is how long a session lasts on average.
-	Rotation time.Duration
-	// Random returns numbers from 0 to 1, without 1.
+// SessionManager decides when a probe connects to a heartbeat server, and which requests it sends. It keeps
+// one session and replaces it periodically, so that the probe also notices when a server accepts no new
+// clients. It has no I/O and no clock. Only one goroutine may use it.
+type SessionManager struct {
+	Evidence  *Evidence
+	Limits    Limits
+	Transport SessionTransport
+	// SessionLifetime is how long a session lasts on average.
+	SessionLifetime time.Duration
+	// Random returns numbers in [0, 1).
 	Random func() float64
 
-	// next replaces current as soon as the server has answered on it. Each may be nil. While
-	// both exist, both are asked.
-	current, next *session
-	dialing       bool
-	made          int // number of attempts to connect
-	failures      int // attempts in a row without a working session
+	// replacement replaces current as soon as the server has answered on it. Each may be nil. While both
+	// exist, both carry requests.
+	current, replacement *sessionState
+	isDialing            bool
+	dialCount            int
+	consecutiveFailures  int // attempts in a row without a working session
 
-	tickAt, retryAt, rotateAt time.Time
+	nextTickAt, retryAt, rotateAt time.Time
 }
 
-type session struct {
-	id        int
-	connected bool // the server has accepted the session
-	proven    bool // the server has answered a question on it
-	beats     uint16
-	ticks     int
-	asked     time.Time // when a question was last asked
+type sessionState struct {
+	id            int
+	isAccepted    bool
+	hasAnswered   bool // the server has answered a request after CONNECT
+	lastPacketID  uint16
+	requestCount  int
+	lastRequestAt time.Time
 }
 
-// Begin plans the first session for now, and the first question for tickAt.
-func (s *Sessions) Begin(now, tickAt time.Time) {
-	s.tickAt, s.retryAt = tickAt, now
-	s.rotate(now)
+// Start schedules the first dial for now, and the first request for nextTickAt.
+func (s *SessionManager) Start(now, tickAt time.Time) {
+	s.nextTickAt, s.retryAt = tickAt, now
+	s.scheduleRotation(now)
 }
 
-// Due returns when to call Tick next.
-func (s *Sessions) Due() time.Time {
-	if s.idle() && s.retryAt.Before(s.tickAt) {
+// NextWakeup returns when to call Tick next.
+func (s *SessionManager) NextWakeup() time.Time {
+	if s.needsSession() && s.retryAt.Before(s.nextTickAt) {
 		return s.retryAt
 	}
-	return s.tickAt
+	return s.nextTickAt
 }
 
-// idle reports whether there is no session, and none is being made.
-func (s *Sessions) idle() bool { return s.current == nil && s.next == nil && !s.dialing }
+// needsSession reports whether there is neither a session nor a dial in progress.
+func (s *SessionManager) needsSession() bool {
+	return s.current == nil && s.replacement == nil && !s.isDialing
+}
 
-// Tick does what is due. judge is when the Evidence must be judged again: Tick first records
-// what the kernel knows at that time. Tick reports whether it was time for a question.
-func (s *Sessions) Tick(now, judge time.Time) bool {
-	asking := !now.Before(s.tickAt)
-	if asking || !judge.IsZero() && !now.Before(judge) {
-		s.each(func(x *session) { s.Connections.Sample(x.id, now) })
+// Tick sends the requests and starts the dials that are due. It reports whether a request was due. recheckAt
+// is when the Evidence must be judged again: from that time on, Tick samples the TCP statistics first.
+func (s *SessionManager) Tick(now, recheckAt time.Time) bool {
+	isRequestDue := !now.Before(s.nextTickAt)
+	if isRequestDue || !recheckAt.IsZero() && !now.Before(recheckAt) {
+		s.forEachSession(func(x *sessionState) { s.Transport.SampleTCPStats(x.id, now) })
 	}
-	if asking {
-		if s.tickAt = s.tickAt.Add(Interval); !s.tickAt.After(now) {
-			s.tickAt = now.Add(Interval)
+	if isRequestDue {
+		if s.nextTickAt = s.nextTickAt.Add(Interval); !s.nextTickAt.After(now) {
+			s.nextTickAt = now.Add(Interval)
 		}
-		s.each(func(x *session) {
-			if x.connected && (now.Sub(x.asked) >= apart || s.Evidence.Oldest(x.id, now) == 0) {
-				s.question(x, now)
+		s.forEachSession(func(x *sessionState) {
+			if x.isAccepted && (now.Sub(x.lastRequestAt) >= minRequestSpacing || s.Evidence.OldestRequestAge(x.id, now) == 0) {
+				s.sendNextRequest(x, now)
 			}
 		})
-		s.doubt(now)
+		s.maybeDialReplacement(now)
 	}
-	if s.idle() && !now.Before(s.retryAt) {
+	if s.needsSession() && !now.Before(s.retryAt) {
 		s.dial(now)
 	}
-	return asking
+	return isRequestDue
 }
 
-func (s *Sessions) each(do func(*session)) {
+func (s *SessionManager) forEachSession(do func(*sessionState)) {
 	if s.current != nil {
 		do(s.current)
 	}
-	if s.next != nil {
-		do(s.next)
+	if s.replacement != nil {
+		do(s.replacement)
 	}
 }
 
-// doubt begins another session if the current one is old, or gets no acknowledgement.
-func (s *Sessions) doubt(now time.Time) {
-	if s.current == nil || s.next != nil || s.dialing || now.Before(s.retryAt) {
+// maybeDialReplacement opens a second session if the current one has expired, or its packets aren't
+// acknowledged.
+func (s *SessionManager) maybeDialReplacement(now time.Time) {
+	if s.current == nil || s.replacement != nil || s.isDialing || now.Before(s.retryAt) {
 		return
 	}
-	// An old session with an unanswered question stays: that question is evidence.
-	old := !now.Before(s.rotateAt) && s.Evidence.Oldest(s.current.id, now) <= Interval
-	if old || s.Evidence.Troubled(s.current.id, DoubtAfter, now) {
+	// An expired session with an unanswered request stays open, because that request is evidence of a hang.
+	isExpired := !now.Before(s.rotateAt) && s.Evidence.OldestRequestAge(s.current.id, now) <= Interval
+	if isExpired || s.Evidence.IsAckOverdue(s.current.id, AckTimeout, now) {
 		s.dial(now)
 	}
 }
 
-func (s *Sessions) dial(now time.Time) {
-	s.dialing = true
-	s.made++
-	s.Connections.Dial(s.made, now)
+func (s *SessionManager) dial(now time.Time) {
+	s.isDialing = true
+	s.dialCount++
+	s.Transport.Dial(s.dialCount, now)
 }
 
-// question asks the next question: in turns a PINGREQ and a heartbeat.
-func (s *Sessions) question(x *session, now time.Time) {
-	x.asked = now
-	x.ticks++
-	if x.ticks%2 == 1 {
-		s.ask(x, Ping, 0, now)
+// sendNextRequest alternates between a PINGREQ and a heartbeat.
+func (s *SessionManager) sendNextRequest(x *sessionState, now time.Time) {
+	x.lastRequestAt = now
+	x.requestCount++
+	if x.requestCount%2 == 1 {
+		s.sendRequest(x, KindPing, 0, now)
 		return
 	}
-	if x.beats++; x.beats == 0 {
-		x.beats = 1 // 0 is no packet identifier
+	if x.lastPacketID++; x.lastPacketID == 0 {
+		x.lastPacketID = 1 // 0 isn't a valid packet identifier
 	}
-	s.ask(x, Beat, x.beats, now)
+	s.sendRequest(x, KindHeartbeat, x.lastPacketID, now)
 }
 
-func (s *Sessions) ask(x *session, kind Kind, packet uint16, now time.Time) {
-	if s.Evidence.Asked(x.id, kind, packet, now) {
-		s.Connections.Ask(x.id, kind, packet, now)
+func (s *SessionManager) sendRequest(x *sessionState, kind RequestKind, packetID uint16, now time.Time) {
+	if s.Evidence.RecordRequest(x.id, kind, packetID, now) {
+		s.Transport.SendRequest(x.id, kind, packetID, now)
 	}
 }
 
-// Dialed takes the result of an attempt to connect, with the times of its start and its end. k is
-// what the kernel says before any data is sent.
-func (s *Sessions) Dialed(id int, began, at, now time.Time, r DialResult, k Kernel) {
-	s.dialing = false
+// HandleDial processes the result of an attempt to connect. stats are the connection's counters before any
+// data is sent.
+func (s *SessionManager) HandleDial(id int, startedAt, endedAt, now time.Time, r DialResult, stats TCPStats) {
+	s.isDialing = false
 	if r != DialConnected {
-		s.Evidence.Dialed(0, began, now, r, Kernel{})
-		s.backOff(maxRetry, now)
+		s.Evidence.RecordDial(0, startedAt, now, r, TCPStats{})
+		s.scheduleRetry(maxDialBackoff, now)
 		return
 	}
-	s.Evidence.Dialed(id, began, at, r, k)
-	x := &session{id: id}
+	s.Evidence.RecordDial(id, startedAt, endedAt, r, stats)
+	x := &sessionState{id: id}
 	if s.current == nil {
 		s.current = x
 	} else {
-		s.next = x
+		s.replacement = x
 	}
-	s.ask(x, Connect, 0, now)
+	s.sendRequest(x, KindConnect, 0, now)
 }
 
-// Answered takes an answer, and at is when it came. It returns how long the answer took. If it
-// returns false, there was no such question, and the session is closed.
-func (s *Sessions) Answered(id int, kind Kind, packet uint16, at, now time.Time) (time.Duration, bool) {
-	took, ok := s.Evidence.Answered(id, kind, packet, s.Limits.AnswerTime, at)
-	x := s.session(id)
+// HandleAnswer processes an answer, and returns its latency. If no pending request matches, it closes the
+// session and returns false.
+func (s *SessionManager) HandleAnswer(id int, kind RequestKind, packetID uint16, receivedAt, now time.Time) (time.Duration, bool) {
+	took, ok := s.Evidence.RecordAnswer(id, kind, packetID, s.Limits.AnswerTime, receivedAt)
+	x := s.sessionByID(id)
 	switch {
 	case !ok:
-		s.drop(id, false, now)
-		s.backOff(maxRetry, now)
-	case kind == Connect:
-		x.connected = true
-		s.question(x, now)
+		s.dropSession(id, false, now)
+		s.scheduleRetry(maxDialBackoff, now)
+	case kind == KindConnect:
+		x.isAccepted = true
+		s.sendNextRequest(x, now)
 	default:
-		s.proven(x, now)
+		s.confirmSession(x, now)
 	}
 	return took, ok
 }
 
-// Refused takes the answer to Connect if the server refuses the session. wait is how long it asks
-// the probe to wait. The answer shows that the server works.
-func (s *Sessions) Refused(id int, wait time.Duration, at, now time.Time) {
-	s.Evidence.Answered(id, Connect, 0, s.Limits.AnswerTime, at)
-	s.drop(id, false, now)
-	s.failures = max(s.failures, 3)
-	s.backOff(refusedRetry, now)
-	if at := now.Add(min(wait, time.Minute)); at.After(s.retryAt) {
+// HandleRefusal processes a CONNACK that refuses the session. retryAfter is how long the server asks the
+// probe to wait. The refusal shows that the server works.
+func (s *SessionManager) HandleRefusal(id int, retryAfter time.Duration, at, now time.Time) {
+	s.Evidence.RecordAnswer(id, KindConnect, 0, s.Limits.AnswerTime, at)
+	s.dropSession(id, false, now)
+	s.consecutiveFailures = max(s.consecutiveFailures, 3)
+	s.scheduleRetry(maxRefusedBackoff, now)
+	if at := now.Add(min(retryAfter, time.Minute)); at.After(s.retryAt) {
 		s.retryAt = at
 	}
 }
 
-// proven notes that the server has answered on a session that it had accepted before. A new
-// session then replaces the current one, unless that has an unanswered question: it is evidence.
-func (s *Sessions) proven(x *session, now time.Time) {
-	if !x.proven {
-		x.proven, s.failures = true, 0
+// confirmSession records that the server has answered on an accepted session. A confirmed replacement then
+// becomes the current session, unless the current one has an unanswered request, which is evidence of a hang.
+func (s *SessionManager) confirmSession(x *sessionState, now time.Time) {
+	if !x.hasAnswered {
+		x.hasAnswered, s.consecutiveFailures = true, 0
 	}
 	old := s.current
-	if s.next == nil || !s.next.proven || old == nil {
+	if s.replacement == nil || !s.replacement.hasAnswered || old == nil {
 		return
 	}
-	if s.Evidence.Oldest(old.id, now) > Interval && !s.Evidence.Troubled(old.id, DoubtAfter, now) {
+	if s.Evidence.OldestRequestAge(old.id, now) > Interval && !s.Evidence.IsAckOverdue(old.id, AckTimeout, now) {
 		return
 	}
-	s.Connections.Close(old.id, old.connected)
-	s.Evidence.Closed(old.id, false, now)
-	s.current, s.next = s.next, nil
-	s.rotate(now)
+	s.Transport.Close(old.id, old.isAccepted)
+	s.Evidence.RecordClose(old.id, false, now)
+	s.current, s.replacement = s.replacement, nil
+	s.scheduleRotation(now)
 }
 
-// Lost takes the end of a connection that Sessions didn't close. byPeer means that the server
-// closed it.
-func (s *Sessions) Lost(id int, byPeer bool, now time.Time) {
-	x := s.session(id)
+// HandleConnLost processes the end of a connection that the SessionManager didn't close. byPeer is true if
+// the server closed it.
+func (s *SessionManager) HandleConnLost(id int, byPeer bool, now time.Time) {
+	x := s.sessionByID(id)
 	if x == nil {
 		return
 	}
-	s.drop(id, byPeer, now)
+	s.dropSession(id, byPeer, now)
 	switch {
 	case s.current != nil: // the other session goes on
-	case x.proven:
+	case x.hasAnswered:
 		s.retryAt = now // a refusal now shows that the process is gone
 	default:
-		s.backOff(maxRetry, now)
+		s.scheduleRetry(maxDialBackoff, now)
 	}
 }
 
-func (s *Sessions) session(id int) *session {
+func (s *SessionManager) sessionByID(id int) *sessionState {
 	switch {
 	case s.current != nil && s.current.id == id:
 		return s.current
-	case s.next != nil && s.next.id == id:
-		return s.next
+	case s.replacement != nil && s.replacement.id == id:
+		return s.replacement
 	}
 	return nil
 }
 
-// drop closes a session and forgets it.
-func (s *Sessions) drop(id int, byPeer bool, now time.Time) {
-	s.Connections.Close(id, false)
-	s.Evidence.Closed(id, byPeer, now)
+// dropSession closes a session and forgets it.
+func (s *SessionManager) dropSession(id int, byPeer bool, now time.Time) {
+	s.Transport.Close(id, false)
+	s.Evidence.RecordClose(id, byPeer, now)
 	if s.current != nil && s.current.id == id {
-		s.current = s.next
+		s.current = s.replacement
 	}
-	s.next = nil
+	s.replacement = nil
 }
 
-// End closes all sessions.
-func (s *Sessions) End() {
-	s.each(func(x *session) { s.Connections.Close(x.id, x.connected) })
-	s.current, s.next = nil, nil
+// CloseAll closes all sessions.
+func (s *SessionManager) CloseAll() {
+	s.forEachSession(func(x *sessionState) { s.Transport.Close(x.id, x.isAccepted) })
+	s.current, s.replacement = nil, nil
 }
 
-// backOff sets the time of the next attempt: a random wait whose limit doubles with each failure.
-func (s *Sessions) backOff(most time.Duration, now time.Time) {
-	bound := min(minRetry<<min(s.failures, 10), most)
-	s.failures++
+// scheduleRetry sets the time of the next dial, using exponential backoff with full jitter.
+func (s *SessionManager) scheduleRetry(maxBackoff time.Duration, now time.Time) {
+	bound := min(minDialBackoff<<min(s.consecutiveFailures, 10), maxBackoff)
+	s.consecutiveFailures++
 	s.retryAt = now.Add(time.Duration(s.Random()*float64(bound)) + 1)
 }
 
-func (s *Sessions) rotate(now time.Time) {
-	s.rotateAt = now.Add(time.Duration(float64(s.Rotation) * (1 + rotationJitter*(2*s.Random()-1))))
+func (s *SessionManager) scheduleRotation(now time.Time) {
+	s.rotateAt = now.Add(time.Duration(float64(s.SessionLifetime) * (1 + lifetimeJitter*(2*s.Random()-1))))
 }

@@ -5,32 +5,33 @@ import (
 	"time"
 )
 
-// answering is a server whose connections always work. It counts questions, and notes how
+// fakeTransport is a SessionTransport whose dials always succeed. It counts requests, and records how
 // connections were closed.
-type answering struct {
-	*Sessions
-	asked    int
-	goodbyes map[int]bool // by ID; false: closed without a goodbye
+type fakeTransport struct {
+	*SessionManager
+	requestCount   int
+	sentDisconnect map[int]bool // by ID of the closed connection
 }
 
-func newAnswering(now time.Time) *answering {
-	a := &answering{goodbyes: map[int]bool{}}
-	a.Sessions = &Sessions{Evidence: NewEvidence(now), Limits: limits, Connections: a, Rotation: Rotation, Random: func() float64 { return 0.5 }}
-	a.Begin(now, now)
+func newFakeTransport(now time.Time) *fakeTransport {
+	a := &fakeTransport{sentDisconnect: map[int]bool{}}
+	a.SessionManager = &SessionManager{Evidence: NewEvidence(now), Limits: testLimits, Transport: a, SessionLifetime: SessionLifetime, Random: func() float64 { return 0.5 }}
+	a.Start(now, now)
 	return a
 }
 
-func (a *answering) Dial(id int, now time.Time)       { a.Dialed(id, now, now, now, DialConnected, Kernel{}) }
-func (a *answering) Ask(int, Kind, uint16, time.Time) { a.asked++ }
-func (a *answering) Sample(int, time.Time)            {}
-func (a *answering) Close(id int, goodbye bool)       { a.goodbyes[id] = goodbye }
-func (a *answering) tick(now time.Time, after time.Duration) {
-	a.tickAt = now.Add(after)
-	a.Tick(a.tickAt, time.Time{})
+func (a *fakeTransport) Dial(id int, now time.Time) {
+	a.HandleDial(id, now, now, now, DialConnected, TCPStats{})
+}
+func (a *fakeTransport) SendRequest(int, RequestKind, uint16, time.Time) { a.requestCount++ }
+func (a *fakeTransport) SampleTCPStats(int, time.Time)                   {}
+func (a *fakeTransport) Close(id int, sendDisconnect bool)               { a.sentDisconnect[id] = sendDisconnect }
+func (a *fakeTransport) tick(now time.Time, after time.Duration) {
+	a.nextTickAt = now.Add(after)
+	a.Tick(a.nextTickAt, time.Time{})
 }
 
-// If two small packets are in flight, the kernel takes them for lost before the server's
-// machine acknowledges them.
+// If two small packets are in flight, the kernel retransmits one before the delayed acknowledgement arrives.
 func TestNextPingWaitsForAcknowledgement(t *testing.T) {
 	for name, c := range map[string]struct {
 		answered bool
@@ -43,15 +44,15 @@ func TestNextPingWaitsForAcknowledgement(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			now := time.Unix(1000, 0)
-			a := newAnswering(now)
-			a.Tick(now, time.Time{})            // connects
-			a.Answered(1, Connect, 0, now, now) // and asks at once
+			a := newFakeTransport(now)
+			a.Tick(now, time.Time{})                    // connects
+			a.HandleAnswer(1, KindConnect, 0, now, now) // and sends a request at once
 			if c.answered {
-				a.Answered(1, Ping, 0, now, now)
+				a.HandleAnswer(1, KindPing, 0, now, now)
 			}
-			before := a.asked
+			before := a.requestCount
 			a.tick(now, c.after)
-			if got := a.asked - before; got != c.want {
+			if got := a.requestCount - before; got != c.want {
 				t.Errorf("got %d questions, want %d", got, c.want)
 			}
 		})
@@ -66,18 +67,18 @@ func TestDisconnectIsSentOnlyOnAcceptedSessions(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			now := time.Unix(1000, 0)
-			a := newAnswering(now)
+			a := newFakeTransport(now)
 			a.Tick(now, time.Time{}) // connects
 			if c.accepted {
-				a.Answered(1, Connect, 0, now, now)
+				a.HandleAnswer(1, KindConnect, 0, now, now)
 			}
-			a.Evidence.Written(1, 100) // and the kernel there acknowledges none of it
-			now = now.Add(DoubtAfter)
+			a.Evidence.RecordBytesWritten(1, 100) // the server's kernel acknowledges none of these bytes
+			now = now.Add(AckTimeout)
 			a.Tick(now, time.Time{}) // connects again
-			a.Answered(2, Connect, 0, now, now)
-			a.Answered(2, Ping, 0, now, now)
-			if goodbye, closed := a.goodbyes[1]; !closed || goodbye != c.accepted {
-				t.Errorf("closed: %v, with a goodbye: %v, want %v", closed, goodbye, c.accepted)
+			a.HandleAnswer(2, KindConnect, 0, now, now)
+			a.HandleAnswer(2, KindPing, 0, now, now)
+			if sendDisconnect, closed := a.sentDisconnect[1]; !closed || sendDisconnect != c.accepted {
+				t.Errorf("closed: %v, with a goodbye: %v, want %v", closed, sendDisconnect, c.accepted)
 			}
 		})
 	}

@@ -26,7 +26,7 @@ const (
 type agent struct {
 	process
 	name     string
-	watch    *pausedetector.Watch
+	watch    *pausedetector.Detector
 	board    *report.Collector
 	probers  []*prober
 	subjects []*subject
@@ -73,7 +73,7 @@ func nodeName(i int) string { return "node-" + strconv.Itoa(i) }
 func (a *agent) begin() {
 	a.start()
 	a.boot++
-	a.watch = &pausedetector.Watch{}
+	a.watch = &pausedetector.Detector{}
 	a.board = report.NewCollector()
 	a.score, a.heard, a.ill, a.looking = 0, a.w.now, -time.Hour, false
 	a.seq, a.sealing, a.latest, a.accepted = 0, false, nil, 0
@@ -181,10 +181,10 @@ func (a *agent) look() {
 		a.ill = w.now
 	}
 	deaf := 0
-	if w.now-a.ill < pausedetector.Memory {
+	if w.now-a.ill < pausedetector.DistrustPeriod {
 		deaf = 1
 	}
-	a.board.SetHealth(max(deaf, a.watch.Health(a.clock())))
+	a.board.SetHealth(max(deaf, a.watch.HealthPenalty(a.clock())))
 	a.board.SetGossipHealth(deaf)
 	a.tell()
 }

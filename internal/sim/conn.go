@@ -21,7 +21,7 @@ type conn struct {
 
 // message is a probe or its answer.
 type message struct {
-	kind  probe.Kind
+	kind  probe.RequestKind
 	id    uint16
 	end   uint64        // position of its last byte in the flow
 	delay time.Duration // the server's queue delay, in the answer to a Beat
@@ -174,9 +174,9 @@ func (f *flow) settle() {
 }
 
 // sample returns what the prober's kernel knows about the connection.
-func (c *conn) sample() probe.Kernel {
+func (c *conn) sample() probe.TCPStats {
 	c.up.settle()
-	return probe.Kernel{Acked: c.up.acked, Disturbance: c.up.resent + c.down.unexpected}
+	return probe.TCPStats{BytesAcked: c.up.acked, LossEvents: c.up.resent + c.down.unexpected}
 }
 
 // reset tells the prober that the server's process has ended.
@@ -190,7 +190,7 @@ func (c *conn) reset() {
 // kernel resets the connection.
 func (c *conn) keepAlive() {
 	w := c.w
-	if w.now-c.sent < probe.KeepAliveAfter {
+	if w.now-c.sent < probe.TCPKeepAliveIdle {
 		return
 	}
 	c.sent = w.now

@@ -15,7 +15,7 @@ type prober struct {
 	server *server
 	limits probe.Limits
 
-	sessions  *probe.Sessions
+	sessions  *probe.SessionManager
 	evidence  *probe.Evidence
 	judgement probe.Judgement
 	life      int           // life of the server when it last answered a CONNECT
@@ -30,10 +30,10 @@ func (p *prober) begin() {
 	now, random := p.a.clock(), p.a.w.rnd
 	p.evidence, p.judgement = probe.NewEvidence(now), probe.Judgement{}
 	p.conns, p.life, p.delay = nil, 0, 0
-	p.sessions = &probe.Sessions{
-		Evidence: p.evidence, Limits: p.limits, Connections: p, Rotation: probe.Rotation, Random: random.Float64,
+	p.sessions = &probe.SessionManager{
+		Evidence: p.evidence, Limits: p.limits, Transport: p, SessionLifetime: probe.SessionLifetime, Random: random.Float64,
 	}
-	p.sessions.Begin(now, now.Add(time.Duration(random.Int64N(int64(probe.Interval)))))
+	p.sessions.Start(now, now.Add(time.Duration(random.Int64N(int64(probe.Interval)))))
 	p.posted = time.Time{}
 	p.step(nil)
 }
@@ -71,16 +71,16 @@ func (p *prober) event(f func(now time.Time)) {
 // step does what the agent's loop does each time that it wakes up. f is what woke it up, or nil.
 func (p *prober) step(f func(now time.Time)) {
 	now := p.a.clock()
-	if p.a.watch.Check(p.sessions.Due(), now) {
+	if p.a.watch.CheckForPause(p.sessions.NextWakeup(), now) {
 		p.a.stalledAt()
 	}
-	if last := p.a.watch.Last(); !last.IsZero() {
-		p.evidence.Stalled(last)
+	if last := p.a.watch.LastPauseEnd(); !last.IsZero() {
+		p.evidence.RecordPause(last)
 	}
 	if f != nil {
 		f(now)
 	}
-	if p.sessions.Tick(now, p.judgement.Next) {
+	if p.sessions.Tick(now, p.judgement.RecheckAt) {
 		for _, c := range p.conns {
 			c.keepAlive()
 		}
@@ -91,7 +91,7 @@ func (p *prober) step(f func(now time.Time)) {
 
 // post adds an event for the next step.
 func (p *prober) post() {
-	due := timing.Earliest(p.sessions.Due(), p.judgement.Next)
+	due := timing.Earliest(p.sessions.NextWakeup(), p.judgement.RecheckAt)
 	if due.Equal(p.posted) {
 		return
 	}
@@ -110,24 +110,26 @@ func (p *prober) conn(id int) *conn {
 	return nil
 }
 
-// Ask implements probe.Connections.
-func (p *prober) Ask(id int, kind probe.Kind, packet uint16, _ time.Time) {
-	c, size := p.conn(id), map[probe.Kind]uint64{probe.Connect: 60, probe.Ping: 2, probe.Beat: 19}[kind]
+// SendRequest implements probe.SessionTransport.
+func (p *prober) SendRequest(id int, kind probe.RequestKind, packet uint16, _ time.Time) {
+	c, size := p.conn(id), map[probe.RequestKind]uint64{probe.KindConnect: 60, probe.KindPing: 2, probe.KindHeartbeat: 19}[kind]
 	c.sent = p.a.w.now
 	c.up.send(message{kind: kind, id: packet}, size)
-	p.evidence.Written(id, c.up.written)
+	p.evidence.RecordBytesWritten(id, c.up.written)
 }
 
-// Sample implements probe.Connections.
-func (p *prober) Sample(id int, now time.Time) { p.evidence.Sampled(id, p.conn(id).sample(), now) }
+// SampleTCPStats implements probe.SessionTransport.
+func (p *prober) SampleTCPStats(id int, now time.Time) {
+	p.evidence.RecordTCPStats(id, p.conn(id).sample(), now)
+}
 
-// Close implements probe.Connections.
+// Close implements probe.SessionTransport.
 func (p *prober) Close(id int, _ bool) {
 	p.conn(id).closed = true
 	p.conns = slices.DeleteFunc(p.conns, func(c *conn) bool { return c.id == id })
 }
 
-// Dial implements probe.Connections.
+// Dial implements probe.SessionTransport.
 func (p *prober) Dial(id int, now time.Time) { p.syn(id, now, p.a.w.now, synRTO) }
 
 // syn opens a TCP connection. If that fails, it tries again until probe.DialTimeout has passed.
@@ -167,7 +169,7 @@ func (p *prober) dialed(id int, began time.Time, r probe.DialResult, now time.Ti
 	if r == probe.DialConnected {
 		p.conns = append(p.conns, newConn(p, id, p.server))
 	}
-	p.sessions.Dialed(id, began, now, now, r, probe.Kernel{})
+	p.sessions.HandleDial(id, began, now, now, r, probe.TCPStats{})
 }
 
 // answer receives the server's answer to a probe.
@@ -177,12 +179,12 @@ func (p *prober) answer(c *conn, m message) {
 			return
 		}
 		switch m.kind {
-		case probe.Beat:
+		case probe.KindHeartbeat:
 			p.delay = m.delay
-		case probe.Connect:
+		case probe.KindConnect:
 			p.life = c.life
 		}
-		p.sessions.Answered(c.id, m.kind, m.id, now, now)
+		p.sessions.HandleAnswer(c.id, m.kind, m.id, now, now)
 	})
 }
 
@@ -197,7 +199,7 @@ func (p *prober) severed() {
 func (p *prober) lost(c *conn) {
 	p.event(func(now time.Time) {
 		if !c.closed {
-			p.sessions.Lost(c.id, true, now)
+			p.sessions.HandleConnLost(c.id, true, now)
 		}
 	})
 }
@@ -206,12 +208,12 @@ func (p *prober) lost(c *conn) {
 func (p *prober) judge(now time.Time) {
 	p.judgement = p.evidence.Judge(p.limits, p.judgement, now)
 	j := &p.judgement
-	if j.Band == "" {
+	if j.Result == "" {
 		return
 	}
 	p.a.board.SetObservation(p.server.name, p.limits.AnswerTime, wire.Observation{
-		Result: j.Band, Detail: j.Detail, Incarnation: p.a.w.incarnations[p.life], QueueDelay: p.delay.Microseconds(),
-		AnswerMicros: p.evidence.Median(max(p.limits.Window, time.Second), now).Microseconds(),
+		Result: j.Result, Detail: j.Detail, Incarnation: p.a.w.incarnations[p.life], QueueDelay: p.delay.Microseconds(),
+		AnswerMicros: p.evidence.MedianLatency(max(p.limits.Window, time.Second), now).Microseconds(),
 	})
 	p.a.tell()
 }

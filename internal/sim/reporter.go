@@ -43,7 +43,7 @@ func (s *subject) handle(kind int, arg int64) {
 		return
 	}
 	now := s.a.clock()
-	if s.a.watch.Check(s.due, now) {
+	if s.a.watch.CheckForPause(s.due, now) {
 		for _, o := range s.a.subjects {
 			o.RecordPause(now)
 		}

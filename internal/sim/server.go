@@ -145,7 +145,7 @@ func (s *server) asked(c *conn, m message) {
 		return
 	}
 	cost := costPing
-	if m.kind == probe.Connect {
+	if m.kind == probe.KindConnect {
 		cost = costConnect
 	}
 	s.answer(cost, func() bool { return !c.closed }, func() {

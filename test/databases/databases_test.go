@@ -153,7 +153,7 @@ func (d *database) answers(t *testing.T, way prober.Protocol) {
 func (d *database) refuses(t *testing.T, way prober.Protocol, advice string) {
 	t.Helper()
 	err := d.ask(t, way)
-	if refusal, ok := errors.AsType[*probe.Unaskable](err); !ok || !refusal.Answered || !strings.Contains(refusal.Why, advice) {
+	if refusal, ok := errors.AsType[*probe.InconclusiveError](err); !ok || !refusal.ServerAnswered || !strings.Contains(refusal.Reason, advice) {
 		t.Errorf("%v; want a refusal with the advice %q", err, advice)
 	}
 }
@@ -169,7 +169,7 @@ func (d *database) hangs(t *testing.T, way prober.Protocol) {
 	p, err := prober.New(prober.Config{
 		Server: "shop/db-0", Address: d.address, Limits: probe.Limits{AnswerTime: 500 * time.Millisecond, Window: time.Second},
 		Protocol: way, Interval: prober.ServiceInterval(3),
-		Observe: func(o wire.Observation) { band.Store(o.Result) }, PauseDetector: &pausedetector.Watch{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
+		Observe: func(o wire.Observation) { band.Store(o.Result) }, PauseDetector: &pausedetector.Detector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
 	})
 	if err != nil {
 		t.Fatal(err)

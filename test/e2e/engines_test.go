@@ -131,12 +131,12 @@ func (s *served) all(t *testing.T, m service.Mode) {
 func (s *served) allBusy(t *testing.T) {
 	t.Helper()
 	var query progress.Query
-	for _, name := range progress.Presets["vllm"].Waiting {
+	for _, name := range progress.Presets["vllm"].WaitingSelectors {
 		selector, err := progress.ParseSelector(name)
 		if err != nil {
 			t.Fatal(err)
 		}
-		query.Waiting = append(query.Waiting, selector)
+		query.WaitingGauges = append(query.WaitingGauges, selector)
 	}
 	busy := map[string]bool{} // engines that had waiting requests
 	if err := poll(t.Context(), "all engines to be alive and busy", readyWithin, func() (bool, error) {
@@ -164,7 +164,7 @@ func (s *served) allBusy(t *testing.T) {
 			if err != nil {
 				return false, fmt.Errorf("read the metrics of %s: %w", name, err)
 			}
-			busy[name] = now.Waiting > 0
+			busy[name] = now.WaitingSum > 0
 		}
 		return len(busy) == engines && !slices.Contains(slices.Collect(maps.Values(busy)), false), fmt.Errorf("engines with waiting requests: %v", busy)
 	}); err != nil {

@@ -96,9 +96,9 @@ func began(e *verdict.ServerEvidence, limits v1alpha1.OverloadSpec) (first time.
 		at := o.FirstSeenAt
 		switch wire.ProbeResult(o.Result) {
 		case wire.ProbeHung:
-			at = at.Add(-probe.Limits{AnswerTime: limits.AnswerTime.Duration}.HungAfter())
+			at = at.Add(-probe.Limits{AnswerTime: limits.AnswerTime.Duration}.HangTimeout())
 		case wire.ProbeUnreachable:
-			at = at.Add(-probe.HungAfter)
+			at = at.Add(-probe.MinHangTimeout)
 		case wire.ProbeSlow:
 			at = at.Add(-limits.Window.Duration)
 		case wire.ProbeRefused:

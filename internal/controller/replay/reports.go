@@ -69,9 +69,9 @@ func (r *report) judge(l limits) (unsure bool) {
 	switch {
 	case r.Progress.State != "" || wire.AnsweredError(r.Result, r.Detail) != "":
 	case r.Result == wire.ProbeHung:
-		if more := l.now.HungAfter() - l.was.HungAfter(); more != 0 {
+		if more := l.now.HangTimeout() - l.was.HangTimeout(); more != 0 {
 			r.at = r.at.Add(more)
-			r.Detail = fmt.Sprintf("the oldest question has been unanswered for %.2fs, although the kernel acknowledged it", l.now.HungAfter().Seconds())
+			r.Detail = fmt.Sprintf("the oldest question has been unanswered for %.2fs, although the kernel acknowledged it", l.now.HangTimeout().Seconds())
 		}
 	case r.Result == wire.ProbeSlow && (took == 0 || took > late):
 		r.at = r.at.Add(l.now.Window - l.was.Window)

@@ -81,7 +81,7 @@ func (c *Config) probeClientID(n int) string {
 // Observer is the fallback observer of one process.
 type Observer struct {
 	cfg           Config
-	pauseDetector pausedetector.Watch
+	pauseDetector pausedetector.Detector
 	board         *report.Collector
 	metrics       *prober.Metrics
 	phase         time.Duration
@@ -177,8 +177,8 @@ func (w *Observer) watchForPauses(ctx context.Context) error {
 		case <-tick.C:
 		}
 		now := time.Now()
-		w.pauseDetector.Check(scheduledAt, now)
-		w.board.SetHealth(w.pauseDetector.Health(now))
+		w.pauseDetector.CheckForPause(scheduledAt, now)
+		w.board.SetHealth(w.pauseDetector.HealthPenalty(now))
 		scheduledAt = now.Add(pauseCheckInterval)
 		tick.Reset(pauseCheckInterval)
 	}

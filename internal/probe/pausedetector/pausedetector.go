@@ -1,5 +1,5 @@
-// Package pausedetector notices when this process was held up: it had no CPU time, was stopped or swapped
-// out. Then it reads answers late, and would blame the servers. So what it observes must not count
+// Package pausedetector notices when this process was paused: it had no CPU time, or was stopped or swapped
+// out. A paused process reads answers late, and would blame the servers. So its observations must not count
 // for a while.
 package pausedetector
 
@@ -9,53 +9,53 @@ import (
 )
 
 const (
-	// Limit is how late a timer may fire. It is one probe interval. After a longer delay, an answer
-	// may already look late.
-	Limit = 200 * time.Millisecond
-	// Memory is how long observations don't count after a stall.
-	Memory = 3 * time.Second
+	// MaxTimerDelay is how late a timer may fire before that counts as a pause. It equals one probe interval:
+	// after a longer delay, an answer may already look late.
+	MaxTimerDelay = 200 * time.Millisecond
+	// DistrustPeriod is how long observations don't count after a pause.
+	DistrustPeriod = 3 * time.Second
 )
 
-// Watch remembers the last stall. All loops of a process share one, because a stall holds up all of
-// them. The zero value is ready to use.
-type Watch struct {
-	last  atomic.Pointer[time.Time]
-	count atomic.Int64
+// Detector remembers the last pause. All loops of a process share one, because a pause affects all of them.
+// The zero value is ready to use.
+type Detector struct {
+	lastPauseEnd atomic.Pointer[time.Time]
+	pauseCount   atomic.Int64
 }
 
-// Check reports whether a loop was stalled. due is when the loop should have run, and now is when
-// it runs. Check remembers the stall. Loops must call it first whenever they wake up. Answers may
-// have arrived during the stall, and be read before the late timer fires.
-func (w *Watch) Check(due, now time.Time) bool {
-	if due.IsZero() || now.Sub(due) <= Limit {
+// CheckForPause reports whether a loop that should have run at scheduledAt was paused, and records the pause.
+// Loops must call it first whenever they wake up: answers that arrived during the pause may be read before
+// the late timer fires.
+func (d *Detector) CheckForPause(scheduledAt, now time.Time) bool {
+	if scheduledAt.IsZero() || now.Sub(scheduledAt) <= MaxTimerDelay {
 		return false
 	}
 	for {
-		last := w.last.Load()
+		last := d.lastPauseEnd.Load()
 		if last != nil && !now.After(*last) {
 			return true
 		}
-		if w.last.CompareAndSwap(last, &now) {
-			w.count.Add(1)
+		if d.lastPauseEnd.CompareAndSwap(last, &now) {
+			d.pauseCount.Add(1)
 			return true
 		}
 	}
 }
 
-// Last returns the end of the last stall, or zero if there was none.
-func (w *Watch) Last() time.Time {
-	if last := w.last.Load(); last != nil {
+// LastPauseEnd returns the end of the last pause, or zero if there was none.
+func (d *Detector) LastPauseEnd() time.Time {
+	if last := d.lastPauseEnd.Load(); last != nil {
 		return *last
 	}
 	return time.Time{}
 }
 
-// Count returns the number of stalls. Each loop that notices a stall counts it once.
-func (w *Watch) Count() int64 { return w.count.Load() }
+// PauseCount returns the number of pauses. Each loop that notices a pause counts it once.
+func (d *Detector) PauseCount() int64 { return d.pauseCount.Load() }
 
-// Health returns 1 if there was a stall within Memory, and else 0.
-func (w *Watch) Health(now time.Time) int {
-	if last := w.last.Load(); last != nil && now.Sub(*last) < Memory {
+// HealthPenalty returns 1 if there was a pause within DistrustPeriod, and 0 otherwise.
+func (d *Detector) HealthPenalty(now time.Time) int {
+	if last := d.lastPauseEnd.Load(); last != nil && now.Sub(*last) < DistrustPeriod {
 		return 1
 	}
 	return 0

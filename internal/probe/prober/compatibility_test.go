@@ -96,7 +96,7 @@ func TestHTTPAnswersAreClassified(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			err := probeOnce(t, &HTTPProbe{Address: "web", Path: "/", SuccessCodes: StatusCodes{{200, 399}}}, startTCPServer(t, respondWith(c.answer)))
-			inconclusive, _ := errors.AsType[*probe.Unaskable](err)
+			inconclusive, _ := errors.AsType[*probe.InconclusiveError](err)
 			if (inconclusive != nil) != (c.refusal != good) || isServerError(err) != (c.failure != good) || !strings.Contains(fmt.Sprint(err), c.refusal+c.failure) {
 				t.Errorf("%v; want %q", err, c.refusal+c.failure)
 			}
@@ -176,7 +176,7 @@ func TestErrorExplainsFailedTLSHandshake(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			err := probeOnce(t, &HTTPProbe{Address: "web", Path: "/", SuccessCodes: StatusCodes{{404, 404}}, TLS: &tls.Config{InsecureSkipVerify: true}}, c.address)
-			if inconclusive, ok := errors.AsType[*probe.Unaskable](err); !ok || !strings.Contains(inconclusive.Why, c.want) {
+			if inconclusive, ok := errors.AsType[*probe.InconclusiveError](err); !ok || !strings.Contains(inconclusive.Reason, c.want) {
 				t.Errorf("%v; want %q", err, c.want)
 			}
 		})
@@ -203,7 +203,7 @@ func TestErrorQuotesUnexpectedTCPAnswer(t *testing.T) {
 			})
 			err := probeOnce(t, &TCPProbe{Send: []byte("PING\r\n"), Expect: []byte("+PONG")}, address)
 			text := strings.TrimSpace(c.answer[strings.IndexAny(c.answer, "H-"):])
-			if inconclusive, ok := errors.AsType[*probe.Unaskable](err); !ok || !inconclusive.Answered || !strings.Contains(inconclusive.Why, text) {
+			if inconclusive, ok := errors.AsType[*probe.InconclusiveError](err); !ok || !inconclusive.ServerAnswered || !strings.Contains(inconclusive.Reason, text) {
 				t.Errorf("%v; want a quotation of %q", err, text)
 			}
 		})

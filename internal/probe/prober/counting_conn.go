@@ -14,7 +14,7 @@ type countingConn struct {
 	net.Conn
 	bytesWritten atomic.Uint64
 	statsReader  tcpStatsReader
-	initialStats probe.Kernel // from before the first write
+	initialStats probe.TCPStats // from before the first write
 }
 
 func newCountingConn(conn net.Conn) *countingConn {
@@ -31,9 +31,9 @@ func (c *countingConn) Write(b []byte) (int, error) {
 
 // recordStats records the connection's written bytes and TCPProbe statistics in the Evidence.
 func (c *countingConn) recordStats(e *probe.Evidence, id int, now time.Time) {
-	e.Written(id, c.bytesWritten.Load())
+	e.RecordBytesWritten(id, c.bytesWritten.Load())
 	if k, ok := c.statsReader.readStats(); ok {
-		e.Sampled(id, k, now)
+		e.RecordTCPStats(id, k, now)
 	}
 }
 

@@ -149,7 +149,7 @@ func (s *mysqlSession) login(ctx context.Context, tlsConfig *tls.Config) error {
 
 var (
 	errNotMySQL = errors.New("it isn't a packet of MySQL")
-	errNoTLS    = &probe.Unaskable{Answered: true, Why: "it doesn't support TLS: remove tls from servers.probe.tcp"}
+	errNoTLS    = &probe.InconclusiveError{ServerAnswered: true, Reason: "it doesn't support TLS: remove tls from servers.probe.tcp"}
 )
 
 // parseMySQLGreeting returns the capabilities of a server, and the plugin that checks passwords by default.

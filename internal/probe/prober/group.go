@@ -49,7 +49,7 @@ type GroupConfig struct {
 	// ScraperFor returns the Protocol that scrapes the metrics of a Target with a ProbeSpec, and how long the
 	// server may make no progress. The Protocol passes its results to onWork. It is nil if the metrics aren't
 	// read.
-	ScraperFor func(t Target, tell func(progress.Work)) (protocol Protocol, stalledAfter time.Duration)
+	ScraperFor func(t Target, tell func(progress.WorkStatus)) (protocol Protocol, stalledAfter time.Duration)
 	// ObserverIndex returns this observer's zero-based position among the server's observers, and their
 	// number.
 	ObserverIndex func(server string) (n, total int)
@@ -168,7 +168,7 @@ func (g *Group) newProbers(t Target) ([]*Prober, error) {
 	return probers, nil
 }
 
-func (g *Group) newScraper(t Target, onWork func(progress.Work)) (Protocol, time.Duration) {
+func (g *Group) newScraper(t Target, onWork func(progress.WorkStatus)) (Protocol, time.Duration) {
 	if g.cfg.ScraperFor == nil {
 		return nil, 0
 	}

@@ -19,7 +19,7 @@ func TestResultIsKeptWhenProbeSettingsChange(t *testing.T) {
 	}
 	forgotten := 0
 	g := NewGroup(GroupConfig{
-		BaseConfig:  Config{PauseDetector: &pausedetector.Watch{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
+		BaseConfig:  Config{PauseDetector: &pausedetector.Detector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
 		Observe:     func(Target, wire.Observation) {},
 		Forget:      func(string) { forgotten++ },
 		ProtocolFor: func(Target) Protocol { return InvalidProbe{Reason: "this test asks nothing"} },

@@ -101,7 +101,7 @@ func (c *coalescingConn) Write(b []byte) (int, error) {
 // status is in the header, otherwise in the trailer.
 func (g *GRPCProbe) classifyResponse(resp *http.Response, body []byte) error {
 	rejected := func(format string, a ...any) error {
-		return &probe.Unaskable{Answered: true, Why: fmt.Sprintf(format, a...)}
+		return &probe.InconclusiveError{ServerAnswered: true, Reason: fmt.Sprintf(format, a...)}
 	}
 	switch code := resp.StatusCode; {
 	case code >= 500:

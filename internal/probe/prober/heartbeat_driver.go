@@ -23,32 +23,32 @@ var heartbeatDialer = net.Dialer{Timeout: probe.DialTimeout, KeepAliveConfig: tc
 // probe.SessionManager decides when to connect and to send.
 type heartbeatDriver struct {
 	*Prober
-	sessions  probe.Sessions
+	sessions  probe.SessionManager
 	connsByID map[int]*mqttConn
 }
 
 func (h *heartbeatDriver) start(ctx context.Context, now time.Time) {
-	h.sessions = probe.Sessions{
-		Evidence: h.evidence, Limits: h.cfg.Limits, Connections: mqttTransport{ctx, h}, Rotation: h.cfg.SessionLifetime, Random: rand.Float64,
+	h.sessions = probe.SessionManager{
+		Evidence: h.evidence, Limits: h.cfg.Limits, Transport: mqttTransport{ctx, h}, SessionLifetime: h.cfg.SessionLifetime, Random: rand.Float64,
 	}
-	h.sessions.Begin(now, probe.NextTick(now, h.cfg.Phase))
+	h.sessions.Start(now, probe.NextTick(now, h.cfg.Phase))
 }
 
-func (h *heartbeatDriver) nextWakeup() time.Time { return h.sessions.Due() }
+func (h *heartbeatDriver) nextWakeup() time.Time { return h.sessions.NextWakeup() }
 
 func (h *heartbeatDriver) tick(_ context.Context, now time.Time) bool {
-	return h.sessions.Tick(now, h.judgement.Next)
+	return h.sessions.Tick(now, h.judgement.RecheckAt)
 }
 
-func (h *heartbeatDriver) closeAll() { h.sessions.End() }
+func (h *heartbeatDriver) closeAll() { h.sessions.CloseAll() }
 
-// mqttTransport implements probe.Connections. ctx is the context of Run.
+// mqttTransport implements probe.SessionTransport. ctx is the context of Run.
 type mqttTransport struct {
 	ctx context.Context
 	*heartbeatDriver
 }
 
-// Dial implements probe.Connections.
+// Dial implements probe.SessionTransport.
 func (c mqttTransport) Dial(id int, now time.Time) {
 	c.wg.Go(func() {
 		a := dialAttempt{id: id, startedAt: now}
@@ -60,14 +60,14 @@ func (c mqttTransport) Dial(id int, now time.Time) {
 	})
 }
 
-// Ask implements probe.Connections.
-func (c mqttTransport) Ask(id int, kind probe.Kind, packetID uint16, now time.Time) {
+// SendRequest implements probe.SessionTransport.
+func (c mqttTransport) SendRequest(id int, kind probe.RequestKind, packetID uint16, now time.Time) {
 	s, b := c.connsByID[id], mqtt.Ping
 	switch kind {
-	case probe.Connect:
+	case probe.KindConnect:
 		c.wg.Go(func() { c.readAnswers(s) })
 		return
-	case probe.Beat:
+	case probe.KindHeartbeat:
 		var err error
 		if b, err = encodeHeartbeat(packetID); err != nil {
 			c.cfg.Logger.Error("Can't encode a probe's heartbeat", "error", err)
@@ -76,7 +76,7 @@ func (c mqttTransport) Ask(id int, kind probe.Kind, packetID uint16, now time.Ti
 	}
 	s.raw.SetWriteDeadline(now.Add(writeTimeout))
 	_, err := s.conn.Write(b)
-	c.evidence.Written(id, s.raw.bytesWritten.Load())
+	c.evidence.RecordBytesWritten(id, s.raw.bytesWritten.Load())
 	switch {
 	case err == nil:
 		c.cfg.Metrics.requestsSent.Inc()
@@ -85,12 +85,12 @@ func (c mqttTransport) Ask(id int, kind probe.Kind, packetID uint16, now time.Ti
 	}
 }
 
-// Sample implements probe.Connections.
-func (c mqttTransport) Sample(id int, now time.Time) {
+// SampleTCPStats implements probe.SessionTransport.
+func (c mqttTransport) SampleTCPStats(id int, now time.Time) {
 	c.connsByID[id].raw.recordStats(c.evidence, id, now)
 }
 
-// Close implements probe.Connections.
+// Close implements probe.SessionTransport.
 func (c mqttTransport) Close(id int, sendDisconnect bool) {
 	s := c.connsByID[id]
 	delete(c.connsByID, id)
@@ -107,11 +107,11 @@ func (h *heartbeatDriver) connect(ctx context.Context, id int) (*mqttConn, probe
 	defer cancel()
 	token, err := h.cfg.Token(ctx)
 	if err != nil {
-		return nil, probe.DialLocal, fmt.Errorf("get a token: %w", err)
+		return nil, probe.DialLocalError, fmt.Errorf("get a token: %w", err)
 	}
 	connect, err := encodeConnect(h.cfg.ClientID(id), h.cfg.User, token)
 	if err != nil {
-		return nil, probe.DialLocal, err
+		return nil, probe.DialLocalError, err
 	}
 	conn, err := heartbeatDialer.DialContext(ctx, "tcp", h.cfg.Address)
 	if err != nil {
@@ -122,7 +122,7 @@ func (h *heartbeatDriver) connect(ctx context.Context, id int) (*mqttConn, probe
 	if h.cfg.TLS != nil {
 		if err := s.enableTLS(h.cfg.Address, h.cfg.TLS()); err != nil {
 			conn.Close()
-			return nil, probe.DialLocal, err
+			return nil, probe.DialLocalError, err
 		}
 	}
 	return s, probe.DialConnected, nil
@@ -144,14 +144,14 @@ func (c mqttTransport) handleDial(a dialAttempt, now time.Time) {
 		return
 	}
 	c.cfg.Metrics.sessionAttempts.WithLabelValues(dialOutcomeLabel(a.result)).Inc()
-	if a.result == probe.DialLocal {
+	if a.result == probe.DialLocalError {
 		c.cfg.Logger.Warn("Can't probe from this node", "server", c.cfg.Server, "error", a.err)
 	}
-	var initialStats probe.Kernel
+	var initialStats probe.TCPStats
 	if a.conn != nil {
 		c.connsByID[a.id], initialStats = a.conn, a.conn.raw.initialStats
 	}
-	c.sessions.Dialed(a.id, a.startedAt, a.endedAt, now, a.result, initialStats)
+	c.sessions.HandleDial(a.id, a.startedAt, a.endedAt, now, a.result, initialStats)
 }
 
 // readAnswers passes the packets of a connection to the prober's loop, until the connection ends.
@@ -178,13 +178,13 @@ func (h *heartbeatDriver) handlePacket(id int, pkt *answerPacket, receivedAt, no
 	case pkt.isDisconnect:
 		h.cfg.Logger.Info("Server ended a probe", "server", h.cfg.Server, "reason", pkt.reasonCode)
 		return // the end of the connection follows
-	case pkt.kind == probe.Connect && pkt.reasonCode != 0:
+	case pkt.kind == probe.KindConnect && pkt.reasonCode != 0:
 		h.cfg.Metrics.sessionAttempts.WithLabelValues("notAdmitted").Inc()
 		h.cfg.Logger.Warn("Server refuses probes", "server", h.cfg.Server, "reason", pkt.reasonCode)
-		h.sessions.Refused(id, pkt.retryAfter, receivedAt, now)
+		h.sessions.HandleRefusal(id, pkt.retryAfter, receivedAt, now)
 		return
 	}
-	took, ok := h.sessions.Answered(id, pkt.kind, pkt.packetID, receivedAt, now)
+	took, ok := h.sessions.HandleAnswer(id, pkt.kind, pkt.packetID, receivedAt, now)
 	if !ok {
 		h.cfg.Logger.Warn("Server sent an answer without a question", "server", h.cfg.Server, "kind", pkt.kind)
 		return
@@ -204,5 +204,5 @@ func (h *heartbeatDriver) handleConnLost(id int, err error, now time.Time) {
 		h.cfg.Logger.Warn("Server has an invalid certificate", "server", h.cfg.Server, "error", err)
 	}
 	h.cfg.Logger.Debug("Probe session ended", "server", h.cfg.Server, "error", err)
-	h.sessions.Lost(id, isClosedByPeer(err), now)
+	h.sessions.HandleConnLost(id, isClosedByPeer(err), now)
 }

@@ -82,7 +82,7 @@ func (h *HTTPProbe) newRequest(ctx context.Context) (*http.Request, error) {
 	}
 	req, err := http.NewRequestWithContext(ctx, method, "http://"+h.Address+h.Path, nil)
 	if err != nil {
-		return nil, &probe.Unaskable{Why: fmt.Sprintf("servers.probe.http.path is invalid: %v", err)}
+		return nil, &probe.InconclusiveError{Reason: fmt.Sprintf("servers.probe.http.path is invalid: %v", err)}
 	}
 	req.Host, req.Close = h.Host, true
 	req.Header.Set("User-Agent", userAgent)
@@ -111,7 +111,7 @@ func (h *HTTPProbe) readResponse(conn net.Conn, req *http.Request) error {
 	limited := &io.LimitedReader{R: conn, N: 2 * maxAnswerBytes} // for the header and the body
 	r := bufio.NewReaderSize(limited, 1<<10)
 	if first, err := r.Peek(1); err == nil && first[0] == tlsAlertRecordType && h.TLS == nil {
-		return &probe.Unaskable{Answered: true, Why: "it speaks TLS: set servers.probe.http.tls"}
+		return &probe.InconclusiveError{ServerAnswered: true, Reason: "it speaks TLS: set servers.probe.http.tls"}
 	}
 	var resp *http.Response
 	for {
@@ -169,10 +169,10 @@ func (h *HTTPProbe) classifyResponse(resp *http.Response, body []byte) error {
 	}
 	if (code == http.StatusUnauthorized || code == http.StatusForbidden) && h.Credentials != nil {
 		refused := *h.Credentials.RecordRejection(code)
-		refused.Answered = true
+		refused.ServerAnswered = true
 		return &refused
 	}
-	return &probe.Unaskable{Answered: true, Why: fmt.Sprintf("it answers %s: %s", statusLine(code), h.rejectionAdvice(resp, body))}
+	return &probe.InconclusiveError{ServerAnswered: true, Reason: fmt.Sprintf("it answers %s: %s", statusLine(code), h.rejectionAdvice(resp, body))}
 }
 
 // statusLine returns a status code with its text, such as "404 Not Found".

@@ -19,9 +19,11 @@ func TestOnlyComparableAnswersCountForTheLoad(t *testing.T) {
 		{"pages of metrics", func(r *serviceDriver, _ *serviceConn) {
 			r.cfg.NextRequestAt = func(now time.Time) time.Time { return now }
 		}, 0},
-		{"answers during a stall of the agent", func(r *serviceDriver, _ *serviceConn) { r.cfg.PauseDetector.Check(start, start.Add(time.Second)) }, 0},
+		{"answers during a stall of the agent", func(r *serviceDriver, _ *serviceConn) {
+			r.cfg.PauseDetector.CheckForPause(start, start.Add(time.Second))
+		}, 0},
 	} {
-		r := &serviceDriver{Prober: &Prober{cfg: Config{PauseDetector: &pausedetector.Watch{}}}}
+		r := &serviceDriver{Prober: &Prober{cfg: Config{PauseDetector: &pausedetector.Detector{}}}}
 		l := &serviceConn{dialedAt: start, lastRequestAt: start}
 		tt.change(r, l)
 		for n := range 20 {

@@ -36,7 +36,7 @@ func NewMetrics(r prometheus.Registerer) (*Metrics, error) {
 			Help: "Changes of what a probe reports of a server, by report.",
 		}, []string{"band"}),
 	}
-	for _, r := range []probe.DialResult{probe.DialConnected, probe.DialRefused, probe.DialFailed, probe.DialLocal} {
+	for _, r := range []probe.DialResult{probe.DialConnected, probe.DialRefused, probe.DialFailed, probe.DialLocalError} {
 		m.sessionAttempts.WithLabelValues(dialOutcomeLabel(r))
 	}
 	m.sessionAttempts.WithLabelValues("notAdmitted")

@@ -31,7 +31,7 @@ const (
 
 // answerPacket holds the parts of a received packet that matter to a probe.
 type answerPacket struct {
-	kind         probe.Kind
+	kind         probe.RequestKind
 	packetID     uint16
 	reasonCode   byte
 	isDisconnect bool
@@ -119,12 +119,12 @@ func parseAnswerPacket(b []byte) (*answerPacket, error) {
 	switch pk.FixedHeader.Type {
 	case packets.Connack:
 		err = pk.ConnackDecode(b[body:])
-		p.kind = probe.Connect
+		p.kind = probe.KindConnect
 	case packets.Pingresp:
-		p.kind = probe.Ping
+		p.kind = probe.KindPing
 	case packets.Puback:
 		err = pk.PubackDecode(b[body:])
-		p.kind, p.packetID = probe.Beat, pk.PacketID
+		p.kind, p.packetID = probe.KindHeartbeat, pk.PacketID
 	case packets.Disconnect:
 		err = pk.DisconnectDecode(b[body:])
 		p.isDisconnect = true
@@ -206,7 +206,7 @@ func classifyDialError(err error) probe.DialResult {
 	case errors.As(err, &ne) && ne.Timeout():
 		return probe.DialFailed
 	}
-	return probe.DialLocal
+	return probe.DialLocalError
 }
 
 // isClosedByPeer reports whether the server closed the connection.

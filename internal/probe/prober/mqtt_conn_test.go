@@ -23,21 +23,21 @@ func TestParseReadsAnswersOfServer(t *testing.T) {
 	}{
 		"CONNACK": {
 			mqtt.Connack{Version: mqtt.V5, User: []mqtt.User{{Name: wire.PropIncarnation, Value: "uid.1"}}}.Append(nil, 0),
-			answerPacket{kind: probe.Connect, incarnation: "uid.1", queueDelay: -1},
+			answerPacket{kind: probe.KindConnect, incarnation: "uid.1", queueDelay: -1},
 		},
 		"CONNACK that refuses": {
 			mqtt.Connack{Version: mqtt.V5, Reason: mqtt.ServerBusy, User: []mqtt.User{{Name: wire.PropRetryAfter, Value: "1500"}}}.Append(nil, 0),
-			answerPacket{kind: probe.Connect, reasonCode: byte(mqtt.ServerBusy), retryAfter: 1500 * time.Millisecond, queueDelay: -1},
+			answerPacket{kind: probe.KindConnect, reasonCode: byte(mqtt.ServerBusy), retryAfter: 1500 * time.Millisecond, queueDelay: -1},
 		},
-		"PINGRESP": {mqtt.Pong, answerPacket{kind: probe.Ping, queueDelay: -1}},
-		"PUBACK":   {mqtt.Puback{PacketID: 7}.Append(nil, mqtt.V5, 0), answerPacket{kind: probe.Beat, packetID: 7, queueDelay: -1}},
+		"PINGRESP": {mqtt.Pong, answerPacket{kind: probe.KindPing, queueDelay: -1}},
+		"PUBACK":   {mqtt.Puback{PacketID: 7}.Append(nil, mqtt.V5, 0), answerPacket{kind: probe.KindHeartbeat, packetID: 7, queueDelay: -1}},
 		"PUBACK with vitals": {
 			mqtt.Puback{PacketID: 8, User: []mqtt.User{{Name: wire.PropQueueDelay, Value: "2500"}}}.Append(nil, mqtt.V5, 0),
-			answerPacket{kind: probe.Beat, packetID: 8, queueDelay: 2500 * time.Microsecond},
+			answerPacket{kind: probe.KindHeartbeat, packetID: 8, queueDelay: 2500 * time.Microsecond},
 		},
 		"PUBACK with invalid vitals": {
 			mqtt.Puback{PacketID: 9, User: []mqtt.User{{Name: wire.PropQueueDelay, Value: "-1"}}}.Append(nil, mqtt.V5, 0),
-			answerPacket{kind: probe.Beat, packetID: 9, queueDelay: -1},
+			answerPacket{kind: probe.KindHeartbeat, packetID: 9, queueDelay: -1},
 		},
 		"DISCONNECT": {mqtt.Goodbye{Reason: mqtt.ServerShuttingDown}.Append(nil, 0), answerPacket{isDisconnect: true, reasonCode: byte(mqtt.ServerShuttingDown), queueDelay: -1}},
 	} {
@@ -84,9 +84,9 @@ func TestConnectionErrorsAreClassified(t *testing.T) {
 		syscall.EHOSTUNREACH:     probe.DialFailed,
 		syscall.ETIMEDOUT:        probe.DialFailed,
 		context.DeadlineExceeded: probe.DialFailed,
-		syscall.ENETUNREACH:      probe.DialLocal,
-		syscall.EMFILE:           probe.DialLocal,
-		syscall.EADDRNOTAVAIL:    probe.DialLocal,
+		syscall.ENETUNREACH:      probe.DialLocalError,
+		syscall.EMFILE:           probe.DialLocalError,
+		syscall.EADDRNOTAVAIL:    probe.DialLocalError,
 	} {
 		wrapped := err
 		if err != nil {

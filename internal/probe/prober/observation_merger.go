@@ -19,7 +19,7 @@ type observationMerger struct {
 
 	mu                                   sync.Mutex
 	healthObservation, scrapeObservation wire.Observation
-	work                                 progress.Work
+	work                                 progress.WorkStatus
 	lastReported                         wire.Observation
 }
 
@@ -34,12 +34,12 @@ func (m *observationMerger) onScrapeObservation(o wire.Observation) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.scrapeObservation = o; m.isMetricsOnly {
-		m.healthObservation = progress.Alone(o)
+		m.healthObservation = progress.ObserveMetricsOnly(o)
 	}
 	m.reportLocked()
 }
 
-func (m *observationMerger) onWorkStatus(w progress.Work) {
+func (m *observationMerger) onWorkStatus(w progress.WorkStatus) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.work = w

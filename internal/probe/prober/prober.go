@@ -20,7 +20,7 @@ import (
 // tcpKeepAlive makes TCPProbe check idle connections. A probe stops sending when too many requests are unanswered.
 // If the server's machine then reboots, it forgets the connection. Without the check, the server would seem
 // to hang forever.
-var tcpKeepAlive = net.KeepAliveConfig{Enable: true, Idle: probe.KeepAliveAfter, Interval: probe.KeepAliveAfter, Count: 3}
+var tcpKeepAlive = net.KeepAliveConfig{Enable: true, Idle: probe.TCPKeepAliveIdle, Interval: probe.TCPKeepAliveIdle, Count: 3}
 
 // Config says which server to probe, and how. A server is a heartbeat server unless Way is set.
 type Config struct {
@@ -58,7 +58,7 @@ type Config struct {
 	// come from one goroutine. It must not block.
 	Observe func(wire.Observation)
 	// PauseDetector is shared by all loops of the process.
-	PauseDetector *pausedetector.Watch
+	PauseDetector *pausedetector.Detector
 	Logger        *slog.Logger
 	Metrics       *Metrics
 }
@@ -68,7 +68,7 @@ func (c *Config) validate() error {
 		return fmt.Errorf("address of %s: %w", c.Server, err)
 	}
 	if c.SessionLifetime == 0 {
-		c.SessionLifetime = probe.Rotation
+		c.SessionLifetime = probe.SessionLifetime
 	}
 	if c.Protocol == nil {
 		c.Interval = probe.Interval
@@ -144,7 +144,7 @@ func (p *Prober) Run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
-		wakeAt := timing.Earliest(p.driver.nextWakeup(), p.judgement.Next)
+		wakeAt := timing.Earliest(p.driver.nextWakeup(), p.judgement.RecheckAt)
 		timer.Reset(time.Until(wakeAt))
 		var event func(time.Time)
 		select {
@@ -154,10 +154,10 @@ func (p *Prober) Run(ctx context.Context) error {
 		case <-timer.C:
 		}
 		now := time.Now()
-		if p.cfg.PauseDetector.Check(wakeAt, now) {
+		if p.cfg.PauseDetector.CheckForPause(wakeAt, now) {
 			p.cfg.Logger.Debug("Probe loop was stalled", "server", p.cfg.Server, "late", now.Sub(wakeAt))
 		}
-		p.evidence.Stalled(p.cfg.PauseDetector.Last())
+		p.evidence.RecordPause(p.cfg.PauseDetector.LastPauseEnd())
 		if event != nil {
 			event(now)
 		}
@@ -180,16 +180,16 @@ func (p *Prober) judgeAndReport(now time.Time, wasRequestDue bool) {
 	before := p.judgement
 	p.judgement = p.evidence.Judge(p.cfg.Limits, p.judgement, now)
 	j := p.judgement
-	if j.Band != before.Band {
-		p.cfg.Metrics.resultChanges.WithLabelValues(string(j.Band)).Inc()
-		p.cfg.Logger.Info("Probe band changed", "server", p.cfg.Server, "from", before.Band, "to", j.Band, "detail", j.Detail)
+	if j.Result != before.Result {
+		p.cfg.Metrics.resultChanges.WithLabelValues(string(j.Result)).Inc()
+		p.cfg.Logger.Info("Probe band changed", "server", p.cfg.Server, "from", before.Result, "to", j.Result, "detail", j.Detail)
 	}
-	if j.Band == "" || !wasRequestDue && !p.observationChanged && j.Band == before.Band && j.Detail == before.Detail {
+	if j.Result == "" || !wasRequestDue && !p.observationChanged && j.Result == before.Result && j.Detail == before.Detail {
 		return
 	}
 	p.observationChanged = false
-	p.observation.Result, p.observation.Since, p.observation.Detail, p.observation.Address = j.Band, j.Since, j.Detail, p.cfg.Address
-	p.observation.HasAnswered = p.cfg.Protocol != nil && p.evidence.AnsweredInTime()
-	p.observation.AnswerMicros = p.evidence.Median(max(p.cfg.Limits.Window, 2*p.cfg.Interval, time.Second), now).Microseconds()
+	p.observation.Result, p.observation.Since, p.observation.Detail, p.observation.Address = j.Result, j.Since, j.Detail, p.cfg.Address
+	p.observation.HasAnswered = p.cfg.Protocol != nil && p.evidence.HasAnsweredInTime()
+	p.observation.AnswerMicros = p.evidence.MedianLatency(max(p.cfg.Limits.Window, 2*p.cfg.Interval, time.Second), now).Microseconds()
 	p.cfg.Observe(p.observation)
 }

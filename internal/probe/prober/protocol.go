@@ -51,7 +51,7 @@ func (n InvalidProbe) Multiplexes() bool { return false }
 
 // Open returns the reason as an Unaskable.
 func (n InvalidProbe) Open(context.Context, net.Conn) (ProbeFunc, error) {
-	return nil, &probe.Unaskable{Why: n.Reason}
+	return nil, &probe.InconclusiveError{Reason: n.Reason}
 }
 
 // Credentials are headers from a source that may change or be missing. The methods don't block and
@@ -59,10 +59,10 @@ func (n InvalidProbe) Open(context.Context, net.Conn) (ProbeFunc, error) {
 type Credentials interface {
 	// Headers returns the headers to send, which callers must not change, or why there are none.
 	// Both are nil while the headers are being read.
-	Headers() (http.Header, *probe.Unaskable)
+	Headers() (http.Header, *probe.InconclusiveError)
 	// RecordRejection records that a server rejected the headers, which may be out of date. It returns the
 	// error to report.
-	RecordRejection(code int) *probe.Unaskable
+	RecordRejection(code int) *probe.InconclusiveError
 }
 
 // errRetryLater means that this attempt doesn't count, and a usable request follows soon.
@@ -96,7 +96,7 @@ func startTLS(ctx context.Context, conn net.Conn, config *tls.Config, protocols 
 // classifyConnError turns the error of a connection into an InconclusiveError with advice. It returns nil,
 // errRetryLater and an InconclusiveError unchanged.
 func classifyConnError(conn net.Conn, err error) error {
-	if _, known := errors.AsType[*probe.Unaskable](err); known || err == nil || errors.Is(err, errRetryLater) {
+	if _, known := errors.AsType[*probe.InconclusiveError](err); known || err == nil || errors.Is(err, errRetryLater) {
 		return err
 	}
 	s, isTLS := conn.(*tlsConn)
@@ -109,20 +109,20 @@ func classifyConnError(conn net.Conn, err error) error {
 		// The server's clients may trust another authority, so the server may be fine. The current
 		// time is removed, or the message would change with each question.
 		reason, _, _ := strings.Cut(certErr.Err.Error(), ": current time")
-		return &probe.Unaskable{Answered: true, Why: "its certificate is not trusted (" + reason + "): change caBundle or serverName in tls of servers.probe"}
+		return &probe.InconclusiveError{ServerAnswered: true, Reason: "its certificate is not trusted (" + reason + "): change caBundle or serverName in tls of servers.probe"}
 	case isTLS && s.clientCertRequested.Load() && (alert || isConnClosed(err)):
-		return &probe.Unaskable{Answered: alert, Ended: !alert, Why: "it requires a client certificate, which observers don't have: " +
+		return &probe.InconclusiveError{ServerAnswered: alert, ConnClosed: !alert, Reason: "it requires a client certificate, which observers don't have: " +
 			"let servers.probe ask a port or path that needs none, or make the certificate optional"}
 	case alert:
-		return &probe.Unaskable{Answered: true, Why: fmt.Sprintf("it refuses the TLS connection (%v): check tls.serverName of servers.probe", opErr.Err)}
+		return &probe.InconclusiveError{ServerAnswered: true, Reason: fmt.Sprintf("it refuses the TLS connection (%v): check tls.serverName of servers.probe", opErr.Err)}
 	case isPlaintext:
-		return &probe.Unaskable{Answered: true, Why: "it doesn't speak TLS on servers.port: remove tls from servers.probe"}
+		return &probe.InconclusiveError{ServerAnswered: true, Reason: "it doesn't speak TLS on servers.port: remove tls from servers.probe"}
 	case !isConnClosed(err):
-		return &probe.Unaskable{Answered: true, Topic: "nonsense", Why: "its answer can't be understood (" + quotePrintable([]byte(err.Error())) + "): check servers.port and the kind of servers.probe"}
+		return &probe.InconclusiveError{ServerAnswered: true, ReasonKey: "nonsense", Reason: "its answer can't be understood (" + quotePrintable([]byte(err.Error())) + "): check servers.port and the kind of servers.probe"}
 	case isTLS:
-		return &probe.Unaskable{Ended: true, Why: "it closes TLS connections without an answer: check tls of servers.probe, and whether a firewall or a service mesh lets the agents in"}
+		return &probe.InconclusiveError{ConnClosed: true, Reason: "it closes TLS connections without an answer: check tls of servers.probe, and whether a firewall or a service mesh lets the agents in"}
 	}
-	return &probe.Unaskable{Ended: true, Why: "it closes connections without an answer. If a service mesh requires mutual TLS, allow plain connections to servers.port " +
+	return &probe.InconclusiveError{ConnClosed: true, Reason: "it closes connections without an answer. If a service mesh requires mutual TLS, allow plain connections to servers.port " +
 		"(in Istio, a PeerAuthentication with mode PERMISSIVE for the port). If the server speaks TLS, set tls in servers.probe"}
 }
 

@@ -96,7 +96,7 @@ func (w *writeCountingConn) Write(b []byte) (int, error) {
 	return w.Conn.Write(b)
 }
 
-// Two small packets in flight would look like a network that loses packets (see probe.Sessions).
+// Two small packets in flight would look like a network that loses packets (see probe.SessionManager).
 func TestProbeRequestIsSentInOneWrite(t *testing.T) {
 	t.Parallel()
 	serving := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

@@ -28,10 +28,10 @@ type MetricsScraper struct {
 	TLS         *tls.Config
 	Query       progress.Query
 	// OnWorkStatus receives the result of each scrape. It must not block.
-	OnWorkStatus func(progress.Work)
+	OnWorkStatus func(progress.WorkStatus)
 
 	mu            sync.Mutex // a second request may begin while the first is unanswered
-	StallDetector progress.Rule
+	StallDetector progress.StallDetector
 }
 
 // scrapeAcceptHeader lists the formats that package progress reads.
@@ -49,7 +49,7 @@ func (s *MetricsScraper) Open(ctx context.Context, conn net.Conn) (ProbeFunc, er
 	return func(ctx context.Context) error {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+s.Address+s.Path, http.NoBody)
 		if err != nil {
-			return &probe.Unaskable{Why: fmt.Sprintf("servers.probe.progress.path is invalid: %v", err)}
+			return &probe.InconclusiveError{Reason: fmt.Sprintf("servers.probe.progress.path is invalid: %v", err)}
 		}
 		req.Close = true
 		req.Header = http.Header{"User-Agent": {userAgent}, "Accept": {scrapeAcceptHeader}, "Accept-Encoding": {"gzip"}}
@@ -64,23 +64,23 @@ func (s *MetricsScraper) Open(ctx context.Context, conn net.Conn) (ProbeFunc, er
 		_, writeErr := conn.Write(request.Bytes())
 		page, err := s.readPage(conn, req)
 		if err == nil {
-			var work progress.Work
+			var work progress.WorkStatus
 			if work, err = s.judgePage(page, startedAt); err == nil {
 				s.OnWorkStatus(work)
 				return nil
 			}
 		}
-		if p, ok := errors.AsType[progress.Problem](err); ok {
-			return &probe.Unaskable{Answered: true, Why: string(p)}
+		if p, ok := errors.AsType[progress.MetricsError](err); ok {
+			return &probe.InconclusiveError{ServerAnswered: true, Reason: string(p)}
 		}
 		return withScrapeSettingNames(classifyConnError(conn, errors.Join(err, writeErr)))
 	}, nil
 }
 
-func (s *MetricsScraper) judgePage(page io.Reader, startedAt time.Time) (progress.Work, error) {
+func (s *MetricsScraper) judgePage(page io.Reader, startedAt time.Time) (progress.WorkStatus, error) {
 	reading, err := s.Query.Read(page)
 	if err != nil {
-		return progress.Work{}, err
+		return progress.WorkStatus{}, err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -91,7 +91,7 @@ func (s *MetricsScraper) judgePage(page io.Reader, startedAt time.Time) (progres
 func (s *MetricsScraper) readPage(conn net.Conn, req *http.Request) (io.Reader, error) {
 	r := bufio.NewReader(conn)
 	if first, err := r.Peek(1); err == nil && first[0] == tlsAlertRecordType && s.TLS == nil {
-		return nil, progress.Problem("its metrics are behind TLS: set servers.probe.progress.tls")
+		return nil, progress.MetricsError("its metrics are behind TLS: set servers.probe.progress.tls")
 	}
 	resp, err := http.ReadResponse(r, req) //nolint:bodyclose // the caller closes the connection
 	if err != nil {
@@ -116,7 +116,7 @@ func (s *MetricsScraper) rejectionError(resp *http.Response) error {
 	case code == http.StatusUnauthorized, code == http.StatusForbidden:
 		if s.Credentials != nil {
 			refused := *s.Credentials.RecordRejection(code)
-			refused.Answered = true
+			refused.ServerAnswered = true
 			return &refused
 		}
 		advice = "give a credential in " + field + "headersFrom"
@@ -129,18 +129,18 @@ func (s *MetricsScraper) rejectionError(resp *http.Response) error {
 	case code >= 500:
 		advice = "look at the server's log"
 	}
-	return progress.Problem(fmt.Sprintf("it answers %s to the request for its metrics: %s", statusLine(code), advice))
+	return progress.MetricsError(fmt.Sprintf("it answers %s to the request for its metrics: %s", statusLine(code), advice))
 }
 
 // withScrapeSettingNames rewrites an error to name the settings under servers.probe.progress instead of those
 // of the health check.
 func withScrapeSettingNames(err error) error {
-	u, ok := errors.AsType[*probe.Unaskable](err)
+	u, ok := errors.AsType[*probe.InconclusiveError](err)
 	if !ok {
 		return err
 	}
 	renamed := *u
-	renamed.Why = strings.NewReplacer("servers.port", "servers.probe.progress.port", "servers.probe", "servers.probe.progress").Replace(u.Why)
+	renamed.Reason = strings.NewReplacer("servers.port", "servers.probe.progress.port", "servers.probe", "servers.probe.progress").Replace(u.Reason)
 	return &renamed
 }
 

@@ -75,7 +75,7 @@ func (e *fakeMetricsServer) startProbers(t *testing.T, withHealthCheck bool) *ob
 	}
 	address := e.Listener.Addr().String()
 	g := NewGroup(GroupConfig{
-		BaseConfig: Config{PauseDetector: &pausedetector.Watch{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
+		BaseConfig: Config{PauseDetector: &pausedetector.Detector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
 		Observe:    func(_ Target, o wire.Observation) { w.observe(o) },
 		Forget:     func(string) {},
 		ProtocolFor: func(Target) Protocol {
@@ -85,12 +85,12 @@ func (e *fakeMetricsServer) startProbers(t *testing.T, withHealthCheck bool) *ob
 			return &HTTPProbe{Address: address, Path: "/health", SuccessCodes: StatusCodes{{200, 399}}}
 		},
 		PhaseFor: func(string, time.Duration) time.Duration { return 0 },
-		ScraperFor: func(_ Target, onWork func(progress.Work)) (Protocol, time.Duration) {
+		ScraperFor: func(_ Target, onWork func(progress.WorkStatus)) (Protocol, time.Duration) {
 			if e.lacksMetricsPort {
 				return InvalidProbe{Reason: "there is no such port"}, stalledAfter
 			}
-			s := &MetricsScraper{Address: address, Path: "/metrics", OnWorkStatus: onWork, StallDetector: progress.Rule{StalledAfter: stalledAfter}}
-			for text, to := range map[string]*[]progress.Selector{`queue{model="a"}`: &s.Query.Waiting, "served_total": &s.Query.Done} {
+			s := &MetricsScraper{Address: address, Path: "/metrics", OnWorkStatus: onWork, StallDetector: progress.StallDetector{StalledAfter: stalledAfter}}
+			for text, to := range map[string]*[]progress.Selector{`queue{model="a"}`: &s.Query.WaitingGauges, "served_total": &s.Query.DoneCounters} {
 				selector, err := progress.ParseSelector(text)
 				if err != nil {
 					t.Error(err)

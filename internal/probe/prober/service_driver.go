@@ -96,7 +96,7 @@ func (r *serviceDriver) dialInterval() time.Duration {
 
 // baseRequestTimeout returns the value of requestTimeout before any doubling.
 func (r *serviceDriver) baseRequestTimeout() time.Duration {
-	return max(minRequestTimeout, 2*r.cfg.Limits.HungAfter())
+	return max(minRequestTimeout, 2*r.cfg.Limits.HangTimeout())
 }
 
 func (r *serviceDriver) nextWakeup() time.Time {
@@ -127,7 +127,7 @@ func (r *serviceDriver) tick(ctx context.Context, now time.Time) bool {
 		}
 	}
 	for _, sc := range r.oneShotConns {
-		if sc.conn != nil && !sc.isHalfClosed && now.Sub(sc.dialedAt) >= max(halfCloseAfter, r.cfg.Limits.HungAfter()) {
+		if sc.conn != nil && !sc.isHalfClosed && now.Sub(sc.dialedAt) >= max(halfCloseAfter, r.cfg.Limits.HangTimeout()) {
 			sc.isHalfClosed = true
 			sc.conn.closeWrite()
 		}
@@ -177,7 +177,7 @@ func (r *serviceDriver) sendOnPersistent(sc *serviceConn, now time.Time) {
 
 // recordRequest records a request that is about to be sent. It returns false if too many are unanswered.
 func (r *serviceDriver) recordRequest(sc *serviceConn, now time.Time) bool {
-	if !r.evidence.Asked(sc.id, probe.Request, 0, now) {
+	if !r.evidence.RecordRequest(sc.id, probe.KindService, 0, now) {
 		return false
 	}
 	sc.isBusy, sc.lastRequestAt = true, now
@@ -236,7 +236,7 @@ func (r *serviceDriver) handleConnected(sc *serviceConn, c *countingConn, at tim
 		return
 	}
 	sc.conn = c
-	r.evidence.Dialed(sc.id, sc.dialedAt, at, probe.DialConnected, c.initialStats)
+	r.evidence.RecordDial(sc.id, sc.dialedAt, at, probe.DialConnected, c.initialStats)
 	r.cfg.Metrics.sessionAttempts.WithLabelValues(dialOutcomeLabel(probe.DialConnected)).Inc()
 	r.recordRequest(sc, at)
 }
@@ -249,9 +249,9 @@ func (r *serviceDriver) handleDialError(sc *serviceConn, err error, now time.Tim
 	r.cfg.Metrics.sessionAttempts.WithLabelValues(dialOutcomeLabel(result)).Inc()
 	r.cfg.Logger.Debug("Probe can't connect", "server", r.cfg.Server, "error", err)
 	if result == probe.DialFailed && r.isPersistentConnAlive(now) {
-		r.evidence.TurnedAway()
+		r.evidence.RecordBlockedDial()
 	} else {
-		r.evidence.Dialed(0, sc.dialedAt, now, result, probe.Kernel{})
+		r.evidence.RecordDial(0, sc.dialedAt, now, result, probe.TCPStats{})
 	}
 	r.untrackConn(sc)
 }
@@ -259,8 +259,8 @@ func (r *serviceDriver) handleDialError(sc *serviceConn, err error, now time.Tim
 // isPersistentConnAlive reports whether the server's kernel still acknowledges packets on the persistent
 // connection.
 func (r *serviceDriver) isPersistentConnAlive(now time.Time) bool {
-	return r.persistentConn != nil && r.persistentConn.conn != nil && !r.evidence.Troubled(r.persistentConn.id, probe.DoubtAfter, now) &&
-		r.evidence.Reached(now) < r.cfg.Interval+probe.DialTimeout
+	return r.persistentConn != nil && r.persistentConn.conn != nil && !r.evidence.IsAckOverdue(r.persistentConn.id, probe.AckTimeout, now) &&
+		r.evidence.TimeSinceContact(now) < r.cfg.Interval+probe.DialTimeout
 }
 
 // handleResult processes the outcome of a request. err is what the ProbeFunc returned.
@@ -270,23 +270,23 @@ func (r *serviceDriver) handleResult(sc *serviceConn, err error, endedAt, now ti
 	}
 	sc.isBusy = false
 	serverErr, isServerErr := errors.AsType[*ServerError](err)
-	inconclusive, isInconclusive := errors.AsType[*probe.Unaskable](err)
-	serverAnswered := err == nil || isServerErr || isInconclusive && inconclusive.Answered
+	inconclusive, isInconclusive := errors.AsType[*probe.InconclusiveError](err)
+	serverAnswered := err == nil || isServerErr || isInconclusive && inconclusive.ServerAnswered
 	switch {
 	case err == nil:
-		if took, ok := r.evidence.Answered(sc.id, probe.Request, 0, r.cfg.Limits.AnswerTime, endedAt); ok {
+		if took, ok := r.evidence.RecordAnswer(sc.id, probe.KindService, 0, r.cfg.Limits.AnswerTime, endedAt); ok {
 			r.cfg.Metrics.answerSeconds.Observe(took.Seconds())
 			r.updateLoad(sc, took, endedAt)
 		}
 	case isServerErr:
-		r.evidence.Wrong(sc.id, probe.Request, serverErr.Status, endedAt)
-	case isInconclusive && inconclusive.Ended:
+		r.evidence.RecordServerError(sc.id, probe.KindService, serverErr.Status, endedAt)
+	case isInconclusive && inconclusive.ConnClosed:
 		r.cfg.Logger.Debug("Server ended a probe's connection", "server", r.cfg.Server, "error", err)
 		r.handleUnansweredClose(sc, inconclusive, endedAt, now)
-	case isInconclusive && inconclusive.Answered:
-		r.evidence.Declined(sc.id, inconclusive, r.cfg.Limits.AnswerTime, endedAt)
+	case isInconclusive && inconclusive.ServerAnswered:
+		r.evidence.RecordRejection(sc.id, inconclusive, r.cfg.Limits.AnswerTime, endedAt)
 	case isInconclusive:
-		r.evidence.Unasked(inconclusive, endedAt)
+		r.evidence.RecordInconclusive(inconclusive, endedAt)
 	case errors.Is(err, errRetryLater):
 	default:
 		r.cfg.Logger.Debug("Probe failed", "server", r.cfg.Server, "error", err)
@@ -318,7 +318,7 @@ func (r *serviceDriver) handleResult(sc *serviceConn, err error, endedAt, now ti
 // updateLoad adds a good answer to the load estimate. Only similar requests can be compared, so those on the
 // persistent connection don't count. Neither do metrics scrapes, whose duration varies.
 func (r *serviceDriver) updateLoad(sc *serviceConn, took time.Duration, at time.Time) {
-	if sc == r.persistentConn || r.cfg.NextRequestAt != nil || sc.dialedAt.Before(r.cfg.PauseDetector.Last()) {
+	if sc == r.persistentConn || r.cfg.NextRequestAt != nil || sc.dialedAt.Before(r.cfg.PauseDetector.LastPauseEnd()) {
 		return
 	}
 	r.loadMeter.Add(at, sc.lastRequestAt.Sub(sc.dialedAt), took)
@@ -327,24 +327,24 @@ func (r *serviceDriver) updateLoad(sc *serviceConn, took time.Duration, at time.
 
 // handleUnansweredClose handles the end of a connection with a pending request. A long silence before the
 // close counts against the server. An immediate close counts as a rejection.
-func (r *serviceDriver) handleUnansweredClose(sc *serviceConn, cause *probe.Unaskable, at, now time.Time) {
+func (r *serviceDriver) handleUnansweredClose(sc *serviceConn, cause *probe.InconclusiveError, at, now time.Time) {
 	took := now.Sub(sc.lastRequestAt)
 	switch limits := r.cfg.Limits; {
 	case sc.hasAnswered: // a persistent connection may end between two requests
 		r.nextPersistentAt = now
-	case took >= limits.HungAfter(): // the server counts as hung until it answers
+	case took >= limits.HangTimeout(): // the server counts as hung until it answers
 	case took > limits.AnswerTime:
-		r.evidence.Answered(sc.id, probe.Request, 0, limits.AnswerTime, at)
+		r.evidence.RecordAnswer(sc.id, probe.KindService, 0, limits.AnswerTime, at)
 	default:
 		if r.consecutiveEarlyCloses++; r.consecutiveEarlyCloses >= earlyCloseThreshold {
-			r.evidence.Unasked(cause, now)
+			r.evidence.RecordInconclusive(cause, now)
 		}
 	}
 }
 
 // dropConn closes a connection and forgets it.
 func (r *serviceDriver) dropConn(sc *serviceConn, now time.Time) {
-	r.evidence.Closed(sc.id, false, now)
+	r.evidence.RecordClose(sc.id, false, now)
 	r.untrackConn(sc)
 }
 

@@ -34,7 +34,7 @@ func startServiceProber(t *testing.T, address string, protocol Protocol, observe
 	}
 	p, err := New(Config{
 		Server: "ns/web-0", Address: address, Limits: testLimits, Protocol: protocol, Interval: ServiceInterval(observers),
-		Observe: w.observe, PauseDetector: &pausedetector.Watch{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
+		Observe: w.observe, PauseDetector: &pausedetector.Detector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -119,7 +119,7 @@ func TestHTTPServiceThatHangs(t *testing.T) {
 	w.waitForResult(wire.ProbeOK)
 	fault := time.Now()
 	s.hang()
-	assertNotTooEarly(t, w.waitForResult(wire.ProbeHung), fault, probe.HungAfter)
+	assertNotTooEarly(t, w.waitForResult(wire.ProbeHung), fault, probe.MinHangTimeout)
 	s.resume()
 	w.waitForResult(wire.ProbeOK)
 	s.mu.Lock()
@@ -139,7 +139,7 @@ func TestHTTPSServiceThatHangs(t *testing.T) {
 	w.waitForResult(wire.ProbeOK)
 	fault := time.Now()
 	s.hang()
-	assertNotTooEarly(t, w.waitForResult(wire.ProbeHung), fault, probe.HungAfter)
+	assertNotTooEarly(t, w.waitForResult(wire.ProbeHung), fault, probe.MinHangTimeout)
 	s.resume()
 	w.waitForResult(wire.ProbeOK)
 }
@@ -175,20 +175,20 @@ func TestAServiceThatAnswersWithAnotherCodeIsSlow(t *testing.T) {
 // fakeCredentials implements Credentials. The zero value means that the headers are still being read.
 type fakeCredentials struct {
 	headers     atomic.Pointer[http.Header]
-	unavailable atomic.Pointer[probe.Unaskable]
+	unavailable atomic.Pointer[probe.InconclusiveError]
 	rejections  atomic.Int32
 }
 
-func (d *fakeCredentials) Headers() (http.Header, *probe.Unaskable) {
+func (d *fakeCredentials) Headers() (http.Header, *probe.InconclusiveError) {
 	if h := d.headers.Load(); h != nil {
 		return *h, nil
 	}
 	return nil, d.unavailable.Load()
 }
 
-func (d *fakeCredentials) RecordRejection(code int) *probe.Unaskable {
+func (d *fakeCredentials) RecordRejection(code int) *probe.InconclusiveError {
 	d.rejections.Add(1)
-	return &probe.Unaskable{Why: fmt.Sprintf("it answers %d to that", code)}
+	return &probe.InconclusiveError{Reason: fmt.Sprintf("it answers %d to that", code)}
 }
 
 func TestMissingCredentialsDoNotCountAsFailure(t *testing.T) {
@@ -196,7 +196,7 @@ func TestMissingCredentialsDoNotCountAsFailure(t *testing.T) {
 	s := newFakeWebServer(t, (*httptest.Server).Start)
 	protocol, d := s.newProbe(t), &fakeCredentials{}
 	protocol.Credentials = d
-	d.unavailable.Store(&probe.Unaskable{Why: "there is none"})
+	d.unavailable.Store(&probe.InconclusiveError{Reason: "there is none"})
 	w := startServiceProber(t, s.address(), protocol, 3)
 	if o := w.waitForResult(wire.ProbeNotSent); o.Detail != "there is none" || o.HasAnswered {
 		t.Errorf("without them: %+v", o)
@@ -221,7 +221,7 @@ func TestMissingCredentialsDoNotCountAsFailure(t *testing.T) {
 	w.waitForResult(wire.ProbeOK)
 	fault := time.Now()
 	s.hang()
-	assertNotTooEarly(t, w.waitForResult(wire.ProbeHung), fault, probe.HungAfter)
+	assertNotTooEarly(t, w.waitForResult(wire.ProbeHung), fault, probe.MinHangTimeout)
 }
 
 // Even if a server can't be judged, the probe must notice that it is gone.
@@ -230,7 +230,7 @@ func TestClosedPortIsDetectedWithoutCredentials(t *testing.T) {
 	s := newFakeWebServer(t, (*httptest.Server).Start)
 	protocol, d := s.newProbe(t), &fakeCredentials{}
 	protocol.Credentials = d
-	d.unavailable.Store(&probe.Unaskable{Why: "there is none"})
+	d.unavailable.Store(&probe.InconclusiveError{Reason: "there is none"})
 	w := startServiceProber(t, s.address(), protocol, 3)
 	w.waitForResult(wire.ProbeNotSent)
 	s.Listener.Close()
@@ -387,10 +387,10 @@ func TestLostRequestIsDroppedAfterLaterAnswers(t *testing.T) {
 		{"once others have been answered for long", minRequestTimeout, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p := &serviceDriver{Prober: &Prober{cfg: Config{Limits: testLimits, PauseDetector: &pausedetector.Watch{}, Metrics: metrics}, evidence: probe.NewEvidence(begun)}}
+			p := &serviceDriver{Prober: &Prober{cfg: Config{Limits: testLimits, PauseDetector: &pausedetector.Detector{}, Metrics: metrics}, evidence: probe.NewEvidence(begun)}}
 			ask := func(id int, now time.Time) *serviceConn {
 				l := &serviceConn{id: id, dialedAt: now, cancel: func() {}, sendNext: make(chan struct{}, 1)}
-				p.evidence.Dialed(id, now, now, probe.DialConnected, probe.Kernel{})
+				p.evidence.RecordDial(id, now, now, probe.DialConnected, probe.TCPStats{})
 				p.sendOnPersistent(l, now)
 				return l
 			}
@@ -402,8 +402,8 @@ func TestLostRequestIsDroppedAfterLaterAnswers(t *testing.T) {
 			if (p.persistentConn == nil) != c.wantDropped {
 				t.Fatalf("forgone: %v, want %v", p.persistentConn == nil, c.wantDropped)
 			}
-			if j := p.evidence.Judge(testLimits, probe.Judgement{}, now); (j.Band == wire.ProbeHung) == c.wantDropped {
-				t.Errorf("then the server is %q", j.Band)
+			if j := p.evidence.Judge(testLimits, probe.Judgement{}, now); (j.Result == wire.ProbeHung) == c.wantDropped {
+				t.Errorf("then the server is %q", j.Result)
 			}
 		})
 	}

@@ -127,7 +127,7 @@ func (t *TCPProbe) rejectionError(answer []byte) error {
 // unexpectedAnswerError returns an InconclusiveError that quotes an answer. advice begins with a comma or a
 // colon, or is empty. The answer may contain a number that differs each time, so the error has a ReasonKey.
 func unexpectedAnswerError(answer []byte, advice string) error {
-	return &probe.Unaskable{Answered: true, Topic: "unexpected", Why: "it answers " + quotePrintable(longestPrintableText(answer)) + advice}
+	return &probe.InconclusiveError{ServerAnswered: true, ReasonKey: "unexpected", Reason: "it answers " + quotePrintable(longestPrintableText(answer)) + advice}
 }
 
 // sendTLSCloseNotify ends a TLS connection properly. Otherwise, some servers log an error.

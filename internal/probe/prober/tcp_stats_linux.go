@@ -16,32 +16,32 @@ type tcpStatsReader struct {
 	initialBytesAcked uint64
 }
 
-func newTCPStatsReader(c net.Conn) (tcpStatsReader, probe.Kernel) {
+func newTCPStatsReader(c net.Conn) (tcpStatsReader, probe.TCPStats) {
 	s := tcpStatsReader{}
 	if sc, ok := c.(syscall.Conn); ok {
 		s.raw, _ = sc.SyscallConn()
 	}
 	k, _ := s.readStats()
-	s.initialBytesAcked, k.Acked = k.Acked, 0
+	s.initialBytesAcked, k.BytesAcked = k.BytesAcked, 0
 	return s, k
 }
 
 // readStats reads tcp_info, which exists since Linux 4.2. Duplicates are counted since 4.18, and
 // packets in the wrong order since 5.4. It returns false if the connection is closed, or isn't a
 // TCPProbe connection of this kernel.
-func (s tcpStatsReader) readStats() (probe.Kernel, bool) {
+func (s tcpStatsReader) readStats() (probe.TCPStats, bool) {
 	if s.raw == nil {
-		return probe.Kernel{}, false
+		return probe.TCPStats{}, false
 	}
 	var info *unix.TCPInfo
 	var err error
 	if e := s.raw.Control(func(fd uintptr) {
 		info, err = unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
 	}); e != nil || err != nil {
-		return probe.Kernel{}, false
+		return probe.TCPStats{}, false
 	}
-	return probe.Kernel{
-		Acked:       info.Bytes_acked - s.initialBytesAcked,
-		Disturbance: uint64(info.Total_retrans) + uint64(info.Rcv_ooopack) + uint64(info.Dsack_dups),
+	return probe.TCPStats{
+		BytesAcked: info.Bytes_acked - s.initialBytesAcked,
+		LossEvents: uint64(info.Total_retrans) + uint64(info.Rcv_ooopack) + uint64(info.Dsack_dups),
 	}, true
 }

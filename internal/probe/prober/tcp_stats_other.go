@@ -12,8 +12,8 @@ import (
 // the network, and never reports that the server hangs.
 type tcpStatsReader struct{}
 
-func newTCPStatsReader(net.Conn) (tcpStatsReader, probe.Kernel) {
-	return tcpStatsReader{}, probe.Kernel{}
+func newTCPStatsReader(net.Conn) (tcpStatsReader, probe.TCPStats) {
+	return tcpStatsReader{}, probe.TCPStats{}
 }
 
-func (tcpStatsReader) readStats() (probe.Kernel, bool) { return probe.Kernel{}, false }
+func (tcpStatsReader) readStats() (probe.TCPStats, bool) { return probe.TCPStats{}, false }

@@ -10,37 +10,37 @@ import (
 
 func TestMergeCombinesHealthCheckAndMetrics(t *testing.T) {
 	now := time.Unix(1000, 0)
-	busy := Work{State: Busy, Until: now.Add(time.Second)}
-	stalled := Work{State: Stalled, Detail: "requests wait"}
-	is := func(b wire.ProbeResult) wire.Observation {
+	busy := WorkStatus{State: WorkBusy, BusyUntil: now.Add(time.Second)}
+	stalled := WorkStatus{State: WorkStalled, Detail: "requests wait"}
+	observed := func(b wire.ProbeResult) wire.Observation {
 		return wire.Observation{Result: b, Address: "10.0.0.1:9090", HasAnswered: true}
 	}
-	errors := is(wire.ProbeSlow)
-	errors.Detail = wire.ErrorAnswerPrefix + "503"
+	withErrors := observed(wire.ProbeSlow)
+	withErrors.Detail = wire.ErrorAnswerPrefix + "503"
 	for name, c := range map[string]struct {
 		health, metrics wire.Observation
-		work            Work
-		band            wire.ProbeResult
-		says            wire.ProgressState
+		work            WorkStatus
+		wantResult      wire.ProbeResult
+		wantProgress    wire.ProgressState
 		detail          string
 	}{
-		"a server that stalls hangs":                     {is(wire.ProbeOK), is(wire.ProbeOK), stalled, wire.ProbeHung, wire.ProgressStalled, ""},
-		"late answers of a busy server don't count":      {is(wire.ProbeSlow), is(wire.ProbeOK), busy, wire.ProbeOK, wire.ProgressBusy, ""},
-		"missing answers of a busy server don't count":   {is(wire.ProbeHung), is(wire.ProbeOK), busy, wire.ProbeOK, wire.ProgressBusy, ""},
-		"errors count even if the server makes progress": {errors, is(wire.ProbeOK), busy, wire.ProbeSlow, "", ""},
-		"refused connections of a busy server count":     {is(wire.ProbeRefused), is(wire.ProbeOK), busy, wire.ProbeRefused, "", ""},
-		"a process that has ended doesn't stall":         {is(wire.ProbeRefused), is(wire.ProbeRefused), stalled, wire.ProbeRefused, "", ""},
-		"work that was done long ago doesn't count":      {is(wire.ProbeHung), is(wire.ProbeHung), Work{State: Busy, Until: now}, wire.ProbeHung, "", ""},
-		"the health check of an idle server counts":      {is(wire.ProbeHung), is(wire.ProbeOK), Work{State: Idle}, wire.ProbeHung, "", ""},
-		"the first metrics are still on their way":       {is(wire.ProbeOK), wire.Observation{}, Work{}, "", "", ""},
-		"late answers wait for the first metrics":        {is(wire.ProbeSlow), wire.Observation{}, Work{}, "", "", ""},
-		"the progress isn't known yet":                   {is(wire.ProbeOK), is(wire.ProbeOK), Work{}, "", "", ""},
-		"nothing listens on the port of the metrics":     {is(wire.ProbeOK), is(wire.ProbeRefused), Work{}, wire.ProbeOK, wire.ProgressUnknown, "nothing listens on 10.0.0.1:9090"},
-		"a firewall blocks the metrics":                  {is(wire.ProbeSlow), is(wire.ProbeUnreachable), Work{}, wire.ProbeSlow, wire.ProgressUnknown, "network policies"},
-		"the metrics take forever":                       {is(wire.ProbeOK), is(wire.ProbeHung), Work{}, wire.ProbeOK, wire.ProgressUnknown, "shorter page"},
+		"a server that stalls hangs":                     {observed(wire.ProbeOK), observed(wire.ProbeOK), stalled, wire.ProbeHung, wire.ProgressStalled, ""},
+		"late answers of a busy server don't count":      {observed(wire.ProbeSlow), observed(wire.ProbeOK), busy, wire.ProbeOK, wire.ProgressBusy, ""},
+		"missing answers of a busy server don't count":   {observed(wire.ProbeHung), observed(wire.ProbeOK), busy, wire.ProbeOK, wire.ProgressBusy, ""},
+		"errors count even if the server makes progress": {withErrors, observed(wire.ProbeOK), busy, wire.ProbeSlow, "", ""},
+		"refused connections of a busy server count":     {observed(wire.ProbeRefused), observed(wire.ProbeOK), busy, wire.ProbeRefused, "", ""},
+		"a process that has ended doesn't stall":         {observed(wire.ProbeRefused), observed(wire.ProbeRefused), stalled, wire.ProbeRefused, "", ""},
+		"work that was done long ago doesn't count":      {observed(wire.ProbeHung), observed(wire.ProbeHung), WorkStatus{State: WorkBusy, BusyUntil: now}, wire.ProbeHung, "", ""},
+		"the health check of an idle server counts":      {observed(wire.ProbeHung), observed(wire.ProbeOK), WorkStatus{State: WorkIdle}, wire.ProbeHung, "", ""},
+		"the first metrics are still on their way":       {observed(wire.ProbeOK), wire.Observation{}, WorkStatus{}, "", "", ""},
+		"late answers wait for the first metrics":        {observed(wire.ProbeSlow), wire.Observation{}, WorkStatus{}, "", "", ""},
+		"the progress isn't known yet":                   {observed(wire.ProbeOK), observed(wire.ProbeOK), WorkStatus{}, "", "", ""},
+		"nothing listens on the port of the metrics":     {observed(wire.ProbeOK), observed(wire.ProbeRefused), WorkStatus{}, wire.ProbeOK, wire.ProgressUnknown, "nothing listens on 10.0.0.1:9090"},
+		"a firewall blocks the metrics":                  {observed(wire.ProbeSlow), observed(wire.ProbeUnreachable), WorkStatus{}, wire.ProbeSlow, wire.ProgressUnknown, "network policies"},
+		"the metrics take forever":                       {observed(wire.ProbeOK), observed(wire.ProbeHung), WorkStatus{}, wire.ProbeOK, wire.ProgressUnknown, "shorter page"},
 	} {
 		o := Merge(c.health, c.metrics, c.work, now)
-		if o.Result != c.band || o.Progress.State != c.says || !strings.Contains(o.Progress.Detail, c.detail) {
+		if o.Result != c.wantResult || o.Progress.State != c.wantProgress || !strings.Contains(o.Progress.Detail, c.detail) {
 			t.Errorf("%s: %+v", name, o)
 		}
 	}
@@ -48,11 +48,11 @@ func TestMergeCombinesHealthCheckAndMetrics(t *testing.T) {
 
 func TestServerThatNeverHadMetricsIsNotJudged(t *testing.T) {
 	refused := wire.Observation{Result: wire.ProbeRefused, Address: "10.0.0.1:9090"}
-	if o := Alone(refused); o.Result != wire.ProbeNotSent || !strings.Contains(o.Detail, "set servers.probe.progress.port") {
+	if o := ObserveMetricsOnly(refused); o.Result != wire.ProbeNotSent || !strings.Contains(o.Detail, "set servers.probe.progress.port") {
 		t.Errorf("never had metrics: %+v", o)
 	}
 	refused.HasAnswered = true
-	if o := Alone(refused); o.Result != wire.ProbeRefused {
+	if o := ObserveMetricsOnly(refused); o.Result != wire.ProbeRefused {
 		t.Errorf("had metrics before: %+v", o)
 	}
 }

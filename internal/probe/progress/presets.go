@@ -2,19 +2,18 @@ package progress
 
 import "time"
 
-// DefaultStalledAfter is for servers without a Preset, and for those that don't need another one.
+// DefaultStalledAfter applies to servers without a Preset, and to presets that don't set StalledAfter.
 const DefaultStalledAfter = 30 * time.Second
 
-// Preset says where a kind of server has its metrics, and which of them tell whether it gets work done.
+// Preset describes where a kind of server exposes its metrics, and which of them show progress.
 type Preset struct {
-	// Server is the name of the software, for people. It includes what the software needs to have these
-	// metrics.
-	Server string
+	// DisplayName is the name of the software, together with what it needs to expose these metrics.
+	DisplayName string
 	// Port is 0 if the metrics are on the port for clients. Path is empty for /metrics.
 	Port int32
 	Path string
-	// Waiting and Done are selectors.
-	Waiting, Done []string
+	// WaitingSelectors select gauges of waiting requests. DoneSelectors select counters of finished work.
+	WaitingSelectors, DoneSelectors []string
 	// StalledAfter is 0 for the default.
 	StalledAfter time.Duration
 }
@@ -23,72 +22,72 @@ type Preset struct {
 // Counters must also increase during a long request, and not with a request for the metrics.
 var Presets = map[string]Preset{
 	"vllm": {
-		Server:  "vLLM",
-		Waiting: []string{"vllm:num_requests_running", "vllm:num_requests_waiting"},
+		DisplayName:      "vLLM",
+		WaitingSelectors: []string{"vllm:num_requests_running", "vllm:num_requests_waiting"},
 		// prompt_tokens_total increases with the first token of the answer. This takes long for a long
 		// prompt.
-		Done:         []string{"vllm:prompt_tokens_total", "vllm:generation_tokens_total"},
-		StalledAfter: time.Minute,
+		DoneSelectors: []string{"vllm:prompt_tokens_total", "vllm:generation_tokens_total"},
+		StalledAfter:  time.Minute,
 	},
 	"sglang": {
-		Server:  "SGLang with `--enable-metrics`",
-		Waiting: []string{"sglang:num_running_reqs", "sglang:num_queue_reqs"},
+		DisplayName:      "SGLang with `--enable-metrics`",
+		WaitingSelectors: []string{"sglang:num_running_reqs", "sglang:num_queue_reqs"},
 		// generation_tokens_total only increases at the end of a request.
-		Done:         []string{"sglang:realtime_tokens_total"},
-		StalledAfter: time.Minute,
+		DoneSelectors: []string{"sglang:realtime_tokens_total"},
+		StalledAfter:  time.Minute,
 	},
 	"tgi": {
-		Server:       "Text Generation Inference",
-		Waiting:      []string{"tgi_batch_current_size", "tgi_queue_size"},
-		Done:         []string{"tgi_batch_inference_success"},
-		StalledAfter: time.Minute,
+		DisplayName:      "Text Generation Inference",
+		WaitingSelectors: []string{"tgi_batch_current_size", "tgi_queue_size"},
+		DoneSelectors:    []string{"tgi_batch_inference_success"},
+		StalledAfter:     time.Minute,
 	},
 	"triton": {
-		Server:       "Triton Inference Server",
-		Port:         8002,
-		Waiting:      []string{"nv_inference_pending_request_count"},
-		Done:         []string{"nv_inference_exec_count", "nv_inference_request_success", "nv_inference_request_failure"},
-		StalledAfter: time.Minute,
+		DisplayName:      "Triton Inference Server",
+		Port:             8002,
+		WaitingSelectors: []string{"nv_inference_pending_request_count"},
+		DoneSelectors:    []string{"nv_inference_exec_count", "nv_inference_request_success", "nv_inference_request_failure"},
+		StalledAfter:     time.Minute,
 	},
 	"nats": {
-		Server:  "NATS with the exporter of its Helm chart",
-		Port:    7777,
-		Waiting: []string{"nats_connz_pending_bytes"},
-		Done:    []string{"nats_varz_out_msgs"},
+		DisplayName:      "NATS with the exporter of its Helm chart",
+		Port:             7777,
+		WaitingSelectors: []string{"nats_connz_pending_bytes"},
+		DoneSelectors:    []string{"nats_varz_out_msgs"},
 	},
 	"envoy": {
-		Server: "Envoy. Add `http` with a path that Envoy serves",
-		Port:   9901,
-		Path:   "/stats/prometheus",
+		DisplayName: "Envoy. Add `http` with a path that Envoy serves",
+		Port:        9901,
+		Path:        "/stats/prometheus",
 		// The admin interface counts the requests for the metrics.
-		Waiting: []string{`envoy_http_downstream_rq_active{envoy_http_conn_manager_prefix!="admin"}`},
-		Done:    []string{`envoy_http_downstream_rq_completed{envoy_http_conn_manager_prefix!="admin"}`},
+		WaitingSelectors: []string{`envoy_http_downstream_rq_active{envoy_http_conn_manager_prefix!="admin"}`},
+		DoneSelectors:    []string{`envoy_http_downstream_rq_completed{envoy_http_conn_manager_prefix!="admin"}`},
 	},
 	"caddy": {
-		Server:  "Caddy (Go). Add `http` with a path that Caddy serves",
-		Port:    2019,
-		Waiting: []string{"caddy_http_requests_in_flight"},
-		Done:    []string{"caddy_http_requests_total"},
+		DisplayName:      "Caddy (Go). Add `http` with a path that Caddy serves",
+		Port:             2019,
+		WaitingSelectors: []string{"caddy_http_requests_in_flight"},
+		DoneSelectors:    []string{"caddy_http_requests_total"},
 	},
 	"etcd": {
-		Server:  "etcd (Go)",
-		Waiting: []string{"etcd_server_proposals_pending"},
-		Done:    []string{"etcd_server_proposals_applied_total"},
+		DisplayName:      "etcd (Go)",
+		WaitingSelectors: []string{"etcd_server_proposals_pending"},
+		DoneSelectors:    []string{"etcd_server_proposals_applied_total"},
 	},
 	"spring-boot": {
-		Server: "Spring Boot (Java) with Actuator and a HikariCP pool",
-		Path:   "/actuator/prometheus",
+		DisplayName: "Spring Boot (Java) with Actuator and a HikariCP pool",
+		Path:        "/actuator/prometheus",
 		// Metrics of requests would also count the requests for the metrics.
-		Waiting: []string{"hikaricp_connections_pending"},
-		Done:    []string{"hikaricp_connections_usage_seconds_count"},
+		WaitingSelectors: []string{"hikaricp_connections_pending"},
+		DoneSelectors:    []string{"hikaricp_connections_usage_seconds_count"},
 	},
 	"postgresql": {
-		Server: "PostgreSQL with postgres_exporter as a sidecar. Ignores the database `postgres`, which the exporter uses",
-		Port:   9187,
+		DisplayName: "PostgreSQL with postgres_exporter as a sidecar. Ignores the database `postgres`, which the exporter uses",
+		Port:        9187,
 		// Without active clients, the exporter has a series without a backend_type.
-		Waiting: []string{`pg_stat_activity_count{state="active",backend_type=~"client backend|",datname!="postgres"}`},
+		WaitingSelectors: []string{`pg_stat_activity_count{state="active",backend_type=~"client backend|",datname!="postgres"}`},
 		// These counters increase at the end of a transaction.
-		Done:         []string{`pg_stat_database_xact_commit{datname!="postgres"}`, `pg_stat_database_xact_rollback{datname!="postgres"}`},
-		StalledAfter: 10 * time.Minute,
+		DoneSelectors: []string{`pg_stat_database_xact_commit{datname!="postgres"}`, `pg_stat_database_xact_rollback{datname!="postgres"}`},
+		StalledAfter:  10 * time.Minute,
 	},
 }

@@ -11,10 +11,10 @@ import (
 
 func TestPresetsAreValid(t *testing.T) {
 	for name, p := range Presets {
-		if len(p.Waiting) == 0 || len(p.Done) == 0 || p.Path != "" && p.Path[0] != '/' {
+		if len(p.WaitingSelectors) == 0 || len(p.DoneSelectors) == 0 || p.Path != "" && p.Path[0] != '/' {
 			t.Errorf("preset %s is incomplete: %+v", name, p)
 		}
-		for _, text := range slices.Concat(p.Waiting, p.Done) {
+		for _, text := range slices.Concat(p.WaitingSelectors, p.DoneSelectors) {
 			if _, err := ParseSelector(text); err != nil {
 				t.Errorf("preset %s: %v", name, err)
 			}

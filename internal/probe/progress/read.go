@@ -12,123 +12,122 @@ import (
 )
 
 const (
-	// MaxPage limits how much of a page of metrics is read.
-	MaxPage = 64 << 20
-	// maxLine is the longest line that is read. Longer ones are skipped.
-	maxLine = 64 << 10
+	// MaxPageBytes limits how much of a page of metrics is read.
+	MaxPageBytes = 64 << 20
+	// maxLineBytes is the longest line that is read. Longer ones are skipped.
+	maxLineBytes = 64 << 10
 )
 
-// Problem says why metrics can't tell whether a server gets work done, and how to fix that. It
-// continues a sentence about the server, such as "its metrics have no …".
-type Problem string
+// MetricsError explains why the metrics don't show whether a server makes progress, and how to fix that. The
+// text continues a sentence about the server, such as "its metrics have no …".
+type MetricsError string
 
-func (p Problem) Error() string { return string(p) }
+func (p MetricsError) Error() string { return string(p) }
 
-// Query says which series to read.
-type Query struct{ Waiting, Done []Selector }
+// Query selects the series to read.
+type Query struct{ WaitingGauges, DoneCounters []Selector }
 
-// Reading is what the selected series of a server said at one time.
-type Reading struct {
-	// Waiting is the sum of the gauges. Gauges below 0 don't count.
-	Waiting float64
-	// Done is the sum of the counters. Mark changes if any counter does. Unlike a sum with rounding
-	// errors, Mark doesn't depend on the order of the counters.
-	Done float64
-	Mark uint64
+// MetricsReading summarises the selected series of one scrape.
+type MetricsReading struct {
+	// WaitingSum is the sum of the gauges. Gauges below 0 don't count.
+	WaitingSum float64
+	// DoneSum is the sum of the counters. DoneFingerprint changes if any counter does. Unlike a sum with
+	// rounding errors, the fingerprint doesn't depend on the order of the counters.
+	DoneSum         float64
+	DoneFingerprint uint64
 }
 
-// Read reads a page of metrics in the Prometheus text format or in OpenMetrics. It holds one line at
-// a time, and looks only at those of the selected metrics. The error is a Problem if a person must
-// solve it.
-func (q *Query) Read(page io.Reader) (Reading, error) {
-	limited := &io.LimitedReader{R: page, N: MaxPage}
-	lines := bufio.NewReaderSize(limited, maxLine)
-	s := scan{found: make([]found, 0, len(q.Waiting)+len(q.Done))}
-	for i := range q.Waiting {
-		s.found = append(s.found, found{Selector: &q.Waiting[i], gauge: true})
+// Read parses a page of metrics in the Prometheus text format or in OpenMetrics. It holds one line at a time,
+// and parses only the lines of the selected metrics. The error is a MetricsError if the user must fix
+// something.
+func (q *Query) Read(page io.Reader) (MetricsReading, error) {
+	limited := &io.LimitedReader{R: page, N: MaxPageBytes}
+	lines := bufio.NewReaderSize(limited, maxLineBytes)
+	s := pageScanner{metrics: make([]selectedMetric, 0, len(q.WaitingGauges)+len(q.DoneCounters))}
+	for i := range q.WaitingGauges {
+		s.metrics = append(s.metrics, selectedMetric{Selector: &q.WaitingGauges[i], isGauge: true})
 	}
-	for i := range q.Done {
-		s.found = append(s.found, found{Selector: &q.Done[i]})
+	for i := range q.DoneCounters {
+		s.metrics = append(s.metrics, selectedMetric{Selector: &q.DoneCounters[i]})
 	}
-	for rest := false; ; { // rest: the line is the rest of one that was too long
+	for inLongLine := false; ; {
 		line, err := lines.ReadSlice('\n')
-		if !rest && (err == nil || errors.Is(err, io.EOF)) {
-			if err := s.line(line); err != nil {
-				return Reading{}, err
+		if !inLongLine && (err == nil || errors.Is(err, io.EOF)) {
+			if err := s.parseLine(line); err != nil {
+				return MetricsReading{}, err
 			}
 		}
-		switch rest = errors.Is(err, bufio.ErrBufferFull); {
-		case err == nil, rest:
+		switch inLongLine = errors.Is(err, bufio.ErrBufferFull); {
+		case err == nil, inLongLine:
 		case !errors.Is(err, io.EOF):
-			return Reading{}, err
+			return MetricsReading{}, err
 		case limited.N <= 0:
-			return Reading{}, Problem(fmt.Sprintf("its metrics are longer than %d MiB: set servers.probe.progress.path to a shorter page", MaxPage>>20))
+			return MetricsReading{}, MetricsError(fmt.Sprintf("its metrics are longer than %d MiB: set servers.probe.progress.path to a shorter page", MaxPageBytes>>20))
 		default:
-			return s.Reading, s.missing()
+			return s.MetricsReading, s.checkAllFound()
 		}
 	}
 }
 
-// found is what a page has of one selected metric.
-type found struct {
+// selectedMetric records what a page contains of one selected metric.
+type selectedMetric struct {
 	*Selector
-	gauge                     bool
-	declared, exists, matched bool
+	isGauge                                   bool
+	hasTypeLine, hasSeries, hasMatchingSeries bool
 }
 
-func (f *found) field() string {
-	if f.gauge {
+func (f *selectedMetric) specField() string {
+	if f.isGauge {
 		return "servers.probe.progress.waiting"
 	}
 	return "servers.probe.progress.done"
 }
 
-type scan struct {
-	Reading
-	found []found
+type pageScanner struct {
+	MetricsReading
+	metrics []selectedMetric
 }
 
-// line reads one line.
-func (s *scan) line(line []byte) error {
+func (s *pageScanner) parseLine(line []byte) error {
 	line = bytes.TrimLeft(line, " \t")
 	if len(line) == 0 {
 		return nil
 	}
 	switch line[0] {
 	case '#':
-		return s.comment(line[1:])
+		return s.parseComment(line[1:])
 	case '{':
 		// {"my.metric",code="200"} 5
-		if name, ok := quotedName(line[1:]); ok {
-			for i := range s.found {
-				if f := &s.found[i]; f.name == string(name) {
-					s.sample(f, line)
+		if name, ok := quotedMetricName(line[1:]); ok {
+			for i := range s.metrics {
+				if f := &s.metrics[i]; f.name == string(name) {
+					s.parseSample(f, line)
 				}
 			}
 		}
 		return nil
 	}
-	for i := range s.found {
-		f := &s.found[i]
-		if n := len(f.name); len(line) > n && line[0] == f.name[0] && string(line[:n]) == f.name && (line[n] == '{' || blank(line[n])) {
-			s.sample(f, bytes.TrimLeft(line[n:], " \t"))
+	for i := range s.metrics {
+		f := &s.metrics[i]
+		if n := len(f.name); len(line) > n && line[0] == f.name[0] && string(line[:n]) == f.name && (line[n] == '{' || isBlank(line[n])) {
+			s.parseSample(f, bytes.TrimLeft(line[n:], " \t"))
 		}
 	}
 	return nil
 }
 
-// sample reads the labels and the value of a series. It ignores lines that aren't valid.
-func (s *scan) sample(f *found, line []byte) {
-	f.exists = true
+// parseSample reads the labels and the value of a series. It ignores lines that aren't valid.
+func (s *pageScanner) parseSample(f *selectedMetric, line []byte) {
+	f.hasSeries = true
 	value := line
 	if bytes.HasPrefix(line, []byte("{")) {
-		rest, ok := afterLabels(line[1:])
+		rest, ok := skipLabels(line[1:])
 		if !ok {
 			return
 		}
 		value = rest
 		for i := range f.matchers {
-			if m := &f.matchers[i]; !m.matches(labelOf(line[1:], m.label)) {
+			if m := &f.matchers[i]; !m.matches(labelValue(line[1:], m.label)) {
 				return
 			}
 		}
@@ -147,22 +146,23 @@ func (s *scan) sample(f *found, line []byte) {
 	if err != nil && !errors.Is(err, strconv.ErrRange) || bytes.ContainsAny(value, "_pP") {
 		return
 	}
-	f.matched = true
+	f.hasMatchingSeries = true
 	switch {
 	case math.IsNaN(v):
-	case f.gauge:
-		s.Waiting += max(0, v)
+	case f.isGauge:
+		s.WaitingSum += max(0, v)
 	case v != 0: // a new counter with the value 0 doesn't mean that work was done
-		s.Done += v
-		s.Mark += mix(math.Float64bits(v))
+		s.DoneSum += v
+		s.DoneFingerprint += mixHash(math.Float64bits(v))
 	}
 }
 
-// comment checks the type of a selected metric. A counter can't say that something waits: it stays
-// above 0 forever. The opposite is common, because many exporters declare counters as gauges.
-func (s *scan) comment(line []byte) error {
+// parseComment checks the declared type of a selected metric. A counter can't show that requests wait,
+// because it stays above 0 forever. A gauge is accepted in place of a counter, because many exporters declare
+// counters as gauges.
+func (s *pageScanner) parseComment(line []byte) error {
 	line = bytes.TrimLeft(line, " \t")
-	if !bytes.HasPrefix(line, []byte("TYPE")) || len(line) < 5 || !blank(line[4]) {
+	if !bytes.HasPrefix(line, []byte("TYPE")) || len(line) < 5 || !isBlank(line[4]) {
 		return nil
 	}
 	line = bytes.TrimSpace(line[4:])
@@ -171,69 +171,69 @@ func (s *scan) comment(line []byte) error {
 		return nil
 	}
 	name, kind := bytes.Trim(bytes.TrimSpace(line[:end]), `"`), line[end+1:]
-	for i := range s.found {
-		f := &s.found[i]
+	for i := range s.metrics {
+		f := &s.metrics[i]
 		// In OpenMetrics, the name of a counter lacks the suffix of its series.
 		if string(name) != f.name && string(name) != strings.TrimSuffix(f.name, "_total") {
 			continue
 		}
-		f.declared = true
-		if f.gauge && string(kind) == "counter" {
-			return Problem(fmt.Sprintf("%s is a counter, and never falls: set %s to a gauge of the requests that wait", f.name, f.field()))
+		f.hasTypeLine = true
+		if f.isGauge && string(kind) == "counter" {
+			return MetricsError(fmt.Sprintf("%s is a counter, and never falls: set %s to a gauge of the requests that wait", f.name, f.specField()))
 		}
 	}
 	return nil
 }
 
-// missing returns a Problem if a selected metric doesn't exist. Without this metric, a server that
-// works could look as if it doesn't. Some servers declare a metric before it has series.
-func (s *scan) missing() error {
-	for i := range s.found {
-		f := &s.found[i]
+// checkAllFound returns a MetricsError if a selected metric doesn't exist. Without the metric, a working
+// server could look stalled. Some servers declare a metric before it has series.
+func (s *pageScanner) checkAllFound() error {
+	for i := range s.metrics {
+		f := &s.metrics[i]
 		switch {
-		case f.matched, f.declared && !f.exists:
-		case f.exists:
-			return Problem(fmt.Sprintf("no series of its metrics matches %s: correct the labels in %s", f.text, f.field()))
+		case f.hasMatchingSeries, f.hasTypeLine && !f.hasSeries:
+		case f.hasSeries:
+			return MetricsError(fmt.Sprintf("no series of its metrics matches %s: correct the labels in %s", f.text, f.specField()))
 		default:
-			return Problem(fmt.Sprintf("its metrics have no %s: correct %s, or wait if the server creates it with the first request", f.name, f.field()))
+			return MetricsError(fmt.Sprintf("its metrics have no %s: correct %s, or wait if the server creates it with the first request", f.name, f.specField()))
 		}
 	}
 	return nil
 }
 
-func blank(b byte) bool { return b == ' ' || b == '\t' }
+func isBlank(b byte) bool { return b == ' ' || b == '\t' }
 
-// quotedName returns the name of the metric if it is in the labels of a series. It is the only quoted
+// quotedMetricName returns the name of the metric if it is in the labels of a series. It is the only quoted
 // text without a value there.
-func quotedName(labels []byte) (name []byte, ok bool) {
+func quotedMetricName(labels []byte) (name []byte, ok bool) {
 	for {
 		label, _, after, more := cutLabel(labels)
 		if !more {
 			return name, ok
 		}
-		if label.lone {
-			name, ok = label.plain(), true
+		if label.isMetricName {
+			name, ok = label.unescaped(), true
 		}
 		labels = after
 	}
 }
 
-// labelOf returns the value of a label. It is empty if the series doesn't have the label.
-func labelOf(labels []byte, name string) []byte {
+// labelValue returns the value of a label. It is empty if the series doesn't have the label.
+func labelValue(labels []byte, name string) []byte {
 	for {
 		label, value, after, more := cutLabel(labels)
 		if !more {
 			return nil
 		}
-		if !label.lone && string(label.plain()) == name {
-			return value.plain()
+		if !label.isMetricName && string(label.unescaped()) == name {
+			return value.unescaped()
 		}
 		labels = after
 	}
 }
 
-// afterLabels returns what follows the closing brace.
-func afterLabels(labels []byte) (rest []byte, ok bool) {
+// skipLabels returns what follows the closing brace.
+func skipLabels(labels []byte) (rest []byte, ok bool) {
 	for {
 		_, _, after, more := cutLabel(labels)
 		if !more {
@@ -244,16 +244,15 @@ func afterLabels(labels []byte) (rest []byte, ok bool) {
 	}
 }
 
-// token is a part of a series: the name or the value of a label.
-type token struct {
-	text    []byte
-	escaped bool // text has escapes
-	lone    bool // a quoted name without a value: that of the metric
+// labelToken is a part of a series: the name or the value of a label.
+type labelToken struct {
+	text         []byte
+	hasEscapes   bool
+	isMetricName bool // a quoted name without a value
 }
 
-// plain returns the text without escapes.
-func (t token) plain() []byte {
-	if !t.escaped {
+func (t labelToken) unescaped() []byte {
+	if !t.hasEscapes {
 		return t.text
 	}
 	out := make([]byte, 0, len(t.text))
@@ -273,7 +272,7 @@ func (t token) plain() []byte {
 
 // cutLabel returns the first label and what follows it. It returns false at the end, or if the text
 // isn't valid.
-func cutLabel(text []byte) (name, value token, rest []byte, ok bool) {
+func cutLabel(text []byte) (name, value labelToken, rest []byte, ok bool) {
 	text = bytes.TrimLeft(text, " \t")
 	if len(text) == 0 || text[0] == '}' {
 		return name, value, text, false
@@ -287,7 +286,7 @@ func cutLabel(text []byte) (name, value token, rest []byte, ok bool) {
 		if end <= 0 {
 			return name, value, text, false
 		}
-		name, rest = token{text: text[:end]}, text[end:]
+		name, rest = labelToken{text: text[:end]}, text[end:]
 	}
 	rest = bytes.TrimLeft(rest, " \t")
 	switch {
@@ -297,7 +296,7 @@ func cutLabel(text []byte) (name, value token, rest []byte, ok bool) {
 		}
 		rest = bytes.TrimLeft(rest, " \t")
 	case text[0] == '"':
-		name.lone = true
+		name.isMetricName = true
 	default:
 		return name, value, text, false
 	}
@@ -308,14 +307,14 @@ func cutLabel(text []byte) (name, value token, rest []byte, ok bool) {
 }
 
 // cutQuoted returns the string at the beginning of text.
-func cutQuoted(text []byte) (t token, rest []byte, ok bool) {
+func cutQuoted(text []byte) (t labelToken, rest []byte, ok bool) {
 	if len(text) == 0 || text[0] != '"' {
 		return t, text, false
 	}
 	for i := 1; i < len(text); i++ {
 		switch text[i] {
 		case '\\':
-			t.escaped = true
+			t.hasEscapes = true
 			i++
 		case '"':
 			t.text = text[1:i]
@@ -325,8 +324,8 @@ func cutQuoted(text []byte) (t token, rest []byte, ok bool) {
 	return t, text, false
 }
 
-// mix is the last step of MurmurHash3. Sums of its results differ if any of the values does.
-func mix(h uint64) uint64 {
+// mixHash is the finaliser of MurmurHash3. A sum of its results changes if any input does.
+func mixHash(h uint64) uint64 {
 	h = (h ^ h>>33) * 0xff51afd7ed558ccd
 	h = (h ^ h>>33) * 0xc4ceb9fe1a85ec53
 	return h ^ h>>33

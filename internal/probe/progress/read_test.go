@@ -16,13 +16,13 @@ import (
 	"github.com/prometheus/common/model"
 )
 
-func query(t testing.TB, waiting, done string) *Query {
+func mustParseQuery(t testing.TB, waiting, done string) *Query {
 	t.Helper()
 	q := &Query{}
 	for _, l := range []struct {
 		text string
 		to   *[]Selector
-	}{{waiting, &q.Waiting}, {done, &q.Done}} {
+	}{{waiting, &q.WaitingGauges}, {done, &q.DoneCounters}} {
 		for text := range strings.SplitSeq(l.text, ";") {
 			s, err := ParseSelector(text)
 			if err != nil {
@@ -62,12 +62,12 @@ func TestReadParsesAllMetricsFormats(t *testing.T) {
 		"values that are no numbers of requests": {
 			"queue{m=\"a\"} NaN\nqueue{m=\"b\"} -1\nqueue{m=\"c\"} 2\nserved_total 1e3\n", "queue", "served_total", [2]float64{2, 1000}},
 		"a metric without series yet": {"# TYPE queue gauge\n# TYPE served counter\n", "queue", "served_total", [2]float64{}},
-		"a line that is too long":     {"long{m=\"" + strings.Repeat("x", 3*maxLine) + "\"} 1\nqueue 1\nserved_total 2\n", "queue", "served_total", [2]float64{1, 2}},
+		"a line that is too long":     {"long{m=\"" + strings.Repeat("x", 3*maxLineBytes) + "\"} 1\nqueue 1\nserved_total 2\n", "queue", "served_total", [2]float64{1, 2}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got, err := query(t, c.waiting, c.done).Read(iotest.OneByteReader(strings.NewReader(c.page)))
-			if err != nil || got.Waiting != c.want[0] || got.Done != c.want[1] {
-				t.Errorf("got %v and %v (%v), want %v", got.Waiting, got.Done, err, c.want)
+			got, err := mustParseQuery(t, c.waiting, c.done).Read(iotest.OneByteReader(strings.NewReader(c.page)))
+			if err != nil || got.WaitingSum != c.want[0] || got.DoneSum != c.want[1] {
+				t.Errorf("got %v and %v (%v), want %v", got.WaitingSum, got.DoneSum, err, c.want)
 			}
 		})
 	}
@@ -81,8 +81,8 @@ func TestReadExplainsUnusableMetrics(t *testing.T) {
 		"a web page":                   {"<html><body>Welcome</body></html>", "its metrics have no queue: correct servers.probe.progress.waiting"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, err := query(t, "queue", `served_total{m="a"}`).Read(strings.NewReader(c.page))
-			if p, ok := errors.AsType[Problem](err); !ok || !strings.HasPrefix(string(p), c.want) {
+			_, err := mustParseQuery(t, "queue", `served_total{m="a"}`).Read(strings.NewReader(c.page))
+			if p, ok := errors.AsType[MetricsError](err); !ok || !strings.HasPrefix(string(p), c.want) {
 				t.Errorf("got %v, want %s", err, c.want)
 			}
 		})
@@ -91,28 +91,28 @@ func TestReadExplainsUnusableMetrics(t *testing.T) {
 
 func TestReadFailsIfThePageBreaksOff(t *testing.T) {
 	page := io.MultiReader(strings.NewReader("queue 1\nserved_total 1\n"), iotest.ErrReader(io.ErrUnexpectedEOF))
-	if _, err := query(t, "queue", "served_total").Read(page); !errors.Is(err, io.ErrUnexpectedEOF) {
+	if _, err := mustParseQuery(t, "queue", "served_total").Read(page); !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Errorf("got %v, want io.ErrUnexpectedEOF", err)
 	}
 }
 
-// zeros is an endless page.
-type zeros struct{}
+// zeroReader is an endless page.
+type zeroReader struct{}
 
-func (zeros) Read(b []byte) (int, error) {
+func (zeroReader) Read(b []byte) (int, error) {
 	clear(b)
 	return len(b), nil
 }
 
 func TestReadRefusesEndlessPage(t *testing.T) {
-	_, err := query(t, "queue", "served_total").Read(zeros{})
-	if p, ok := errors.AsType[Problem](err); !ok || !strings.Contains(string(p), "longer than 64 MiB") {
+	_, err := mustParseQuery(t, "queue", "served_total").Read(zeroReader{})
+	if p, ok := errors.AsType[MetricsError](err); !ok || !strings.Contains(string(p), "longer than 64 MiB") {
 		t.Errorf("got %v", err)
 	}
 }
 
-func TestMarkChangesWithValuesButNotWithOrder(t *testing.T) {
-	q := query(t, "queue", "served_total")
+func TestFingerprintChangesWithValuesButNotWithOrder(t *testing.T) {
+	q := mustParseQuery(t, "queue", "served_total")
 	read := func(done ...string) uint64 {
 		page := "queue 1\n# TYPE served counter\n"
 		for i, d := range done {
@@ -122,7 +122,7 @@ func TestMarkChangesWithValuesButNotWithOrder(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return r.Mark
+		return r.DoneFingerprint
 	}
 	if read("0.1", "1e15", "0.3") != read("0.3", "0.1", "1e15") {
 		t.Error("the order of the metrics changes the fingerprint")
@@ -147,21 +147,21 @@ func bigPage() []byte {
 }
 
 func TestReadNeedsLittleMemoryForLargePage(t *testing.T) {
-	page, q := bigPage(), query(t, "queue", "served_total")
+	page, q := bigPage(), mustParseQuery(t, "queue", "served_total")
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	r, err := q.Read(bytes.NewReader(page))
 	runtime.ReadMemStats(&after)
-	if err != nil || r.Done != 17 {
+	if err != nil || r.DoneSum != 17 {
 		t.Fatal(r, err)
 	}
-	if used := after.TotalAlloc - before.TotalAlloc; used > 2*maxLine {
+	if used := after.TotalAlloc - before.TotalAlloc; used > 2*maxLineBytes {
 		t.Errorf("reading %d bytes took %d bytes of memory", len(page), used)
 	}
 }
 
 func BenchmarkRead10MB(b *testing.B) {
-	page, q := bigPage(), query(b, "queue;running", `served_total{code!~"5.."};tokens_total`)
+	page, q := bigPage(), mustParseQuery(b, "queue;running", `served_total{code!~"5.."};tokens_total`)
 	page = append(page, "running 1\ntokens_total 1\n"...)
 	b.SetBytes(int64(len(page)))
 	b.ReportAllocs()
@@ -185,26 +185,26 @@ func FuzzRead(f *testing.F) {
 	} {
 		f.Add(page)
 	}
-	q := query(f, `queue`, `served_total{m=~"a*"}`)
+	q := mustParseQuery(f, `queue`, `served_total{m=~"a*"}`)
 	f.Fuzz(func(t *testing.T, page string) {
 		got, err := q.Read(strings.NewReader(page))
 		if again, err2 := q.Read(iotest.HalfReader(strings.NewReader(page))); again != got || (err == nil) != (err2 == nil) {
 			t.Errorf("read in parts: %v (%v), at once: %v (%v)", again, err2, got, err)
 		}
-		families := parse(page)
+		families := parseWithPrometheus(page)
 		if families == nil {
 			return // the page isn't valid, so any result is right that doesn't panic
 		}
-		var want Reading
+		var want MetricsReading
 		if family := families["queue"]; family != nil && err == nil {
 			for _, m := range family.Metric {
-				if v := valueOf(m); v > 0 {
-					want.Waiting += v
+				if v := metricValue(m); v > 0 {
+					want.WaitingSum += v
 				}
 			}
 		}
-		if err == nil && (got.Waiting != want.Waiting) {
-			t.Errorf("waiting is %v, want %v", got.Waiting, want.Waiting)
+		if err == nil && (got.WaitingSum != want.WaitingSum) {
+			t.Errorf("waiting is %v, want %v", got.WaitingSum, want.WaitingSum)
 		}
 		done := 0.0
 		if family := families["served_total"]; family != nil && err == nil {
@@ -215,19 +215,19 @@ func FuzzRead(f *testing.F) {
 						label = l.GetValue()
 					}
 				}
-				if v := valueOf(m); strings.Trim(label, "a") == "" && !math.IsNaN(v) {
+				if v := metricValue(m); strings.Trim(label, "a") == "" && !math.IsNaN(v) {
 					done += v
 				}
 			}
 		}
-		if err == nil && got.Done != done && !(math.IsNaN(got.Done) && math.IsNaN(done)) {
-			t.Errorf("done is %v, want %v", got.Done, done)
+		if err == nil && got.DoneSum != done && !(math.IsNaN(got.DoneSum) && math.IsNaN(done)) {
+			t.Errorf("done is %v, want %v", got.DoneSum, done)
 		}
 	})
 }
 
-// parse returns nil if the page isn't valid. The parser panics for some of those.
-func parse(page string) (families map[string]*dto.MetricFamily) {
+// parseWithPrometheus returns nil if the page isn't valid. The parser panics for some of those.
+func parseWithPrometheus(page string) (families map[string]*dto.MetricFamily) {
 	defer func() {
 		if recover() != nil {
 			families = nil
@@ -241,7 +241,7 @@ func parse(page string) (families map[string]*dto.MetricFamily) {
 	return families
 }
 
-func valueOf(m *dto.Metric) float64 {
+func metricValue(m *dto.Metric) float64 {
 	switch {
 	case m.Gauge != nil:
 		return m.Gauge.GetValue()

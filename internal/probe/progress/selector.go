@@ -12,17 +12,17 @@ import (
 // http_requests_total{code!~"5.."}.
 type Selector struct {
 	text, name string
-	matchers   []matcher
+	matchers   []labelMatcher
 }
 
-// matcher compares one label. A missing label has the value "".
-type matcher struct {
+// labelMatcher compares one label. A missing label has the value "".
+type labelMatcher struct {
 	label, value string
-	pattern      *regexp.Regexp // nil: compares value
-	not          bool
+	pattern      *regexp.Regexp // nil for = and !=, which use value
+	isNegated    bool
 }
 
-// String returns the text that the Selector was made of.
+// String returns the text that the Selector was parsed from.
 func (s Selector) String() string { return s.text }
 
 // ParseSelector reads a selector.
@@ -35,7 +35,7 @@ func ParseSelector(text string) (Selector, error) {
 		s.name, rest = rest, ""
 	}
 	if rest != "" {
-		if err := s.readMatchers(rest[1:]); err != nil {
+		if err := s.parseMatchers(rest[1:]); err != nil {
 			return Selector{}, fmt.Errorf("%q: %w", text, err)
 		}
 	} else if strings.ContainsAny(s.name, " \t\n\"'`=},") {
@@ -47,8 +47,8 @@ func ParseSelector(text string) (Selector, error) {
 	return s, nil
 }
 
-// readMatchers reads what follows the opening brace.
-func (s *Selector) readMatchers(rest string) error {
+// parseMatchers reads what follows the opening brace.
+func (s *Selector) parseMatchers(rest string) error {
 	for {
 		rest = strings.TrimLeft(rest, " \t\n")
 		if after, closed := strings.CutPrefix(rest, "}"); closed {
@@ -59,7 +59,7 @@ func (s *Selector) readMatchers(rest string) error {
 		}
 		var label, value string
 		var err error
-		if quoted(rest) {
+		if startsWithQuote(rest) {
 			if label, rest, err = unquote(rest); err != nil {
 				return err
 			}
@@ -71,7 +71,7 @@ func (s *Selector) readMatchers(rest string) error {
 			label, rest = rest[:end], rest[end:]
 		}
 		rest = strings.TrimLeft(rest, " \t\n")
-		m := matcher{label: label}
+		m := labelMatcher{label: label}
 		switch {
 		case s.name == "" && (rest == "" || rest[0] == ',' || rest[0] == '}'):
 			s.name = label // {"my.metric", code="200"}
@@ -82,13 +82,13 @@ func (s *Selector) readMatchers(rest string) error {
 			if rest[1] == '=' || rest[1] == '~' {
 				operator = rest[:2]
 			}
-			if rest, err = m.operator(operator, rest); err != nil {
+			if rest, err = m.parseOperator(operator, rest); err != nil {
 				return err
 			}
 			if value, rest, err = unquote(rest); err != nil {
 				return fmt.Errorf("the value of label %s: %w", label, err)
 			}
-			if err := m.compare(value); err != nil {
+			if err := m.setValue(value); err != nil {
 				return err
 			}
 			s.matchers = append(s.matchers, m)
@@ -102,24 +102,24 @@ func (s *Selector) readMatchers(rest string) error {
 	}
 }
 
-var anyPattern = regexp.MustCompile("")
+var placeholderPattern = regexp.MustCompile("")
 
-// operator reads one of =, !=, =~ and !~, and returns what follows it.
-func (m *matcher) operator(operator, rest string) (string, error) {
+// parseOperator reads one of =, !=, =~ and !~, and returns what follows it.
+func (m *labelMatcher) parseOperator(operator, rest string) (string, error) {
 	switch operator {
 	case "=", "!=", "=~", "!~":
 	default:
 		return "", fmt.Errorf("one of =, !=, =~ and !~ must follow label %s", m.label)
 	}
-	m.not = operator[0] == '!'
+	m.isNegated = operator[0] == '!'
 	if strings.HasSuffix(operator, "~") {
-		m.pattern = anyPattern
+		m.pattern = placeholderPattern
 	}
 	return strings.TrimLeft(rest[len(operator):], " \t\n"), nil
 }
 
-// compare sets the value to compare with. A pattern must match the whole label, as in PromQL.
-func (m *matcher) compare(value string) (err error) {
+// setValue sets the value to compare with. A pattern must match the whole label, as in PromQL.
+func (m *labelMatcher) setValue(value string) (err error) {
 	if m.pattern == nil {
 		m.value = value
 		return nil
@@ -130,18 +130,18 @@ func (m *matcher) compare(value string) (err error) {
 	return nil
 }
 
-func (m *matcher) matches(value []byte) bool {
+func (m *labelMatcher) matches(value []byte) bool {
 	if m.pattern != nil {
-		return m.pattern.Match(value) != m.not
+		return m.pattern.Match(value) != m.isNegated
 	}
-	return (string(value) == m.value) != m.not
+	return (string(value) == m.value) != m.isNegated
 }
 
-func quoted(s string) bool { return s != "" && strings.IndexByte("\"'`", s[0]) >= 0 }
+func startsWithQuote(s string) bool { return s != "" && strings.IndexByte("\"'`", s[0]) >= 0 }
 
 // unquote reads a string in any of PromQL's quotes, and returns what follows it.
 func unquote(s string) (value, rest string, err error) {
-	if !quoted(s) {
+	if !startsWithQuote(s) {
 		return "", "", errors.New("it must be in quotes")
 	}
 	quote, end := s[0], 1
@@ -154,7 +154,7 @@ func unquote(s string) (value, rest string, err error) {
 		return "", "", errors.New("the closing quote is missing")
 	}
 	text, rest := s[:end+1], s[end+1:]
-	if quote == '\'' { // Go only knows such quotes for single characters
+	if quote == '\'' { // Go allows single quotes only around one character
 		text = `"` + strings.NewReplacer(`\'`, `'`, `\\`, `\\`, `"`, `\"`).Replace(text[1:end]) + `"`
 	}
 	if value, err = strconv.Unquote(text); err != nil {

@@ -1,0 +1,94 @@
+// Package progress decides from a server's own metrics whether it gets work done. Many servers hang while
+// their health check still answers, because the health check has its own thread. Others are so busy that the
+// health check answers late. Metrics distinguish the two: requests wait in both, but only a busy server
+// finishes some.
+//
+// The package does no I/O. A Query reads the metrics, a StallDetector decides, and Merge combines the result
+// with that of the health check. internal/probe/prober scrapes the servers.
+package progress
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+// WorkState classifies a server's progress, based on its metrics.
+type WorkState uint8
+
+// The states of a server's work.
+const (
+	WorkUnknown WorkState = iota // requests have waited since the first reading, and nothing else is known yet
+	WorkIdle                     // no request waits, so the metrics are inconclusive
+	WorkBusy                     // requests wait, and work gets done
+	WorkStalled                  // requests wait, and no work was done for StallDetector.StalledAfter
+)
+
+// WorkStatus is the result of a StallDetector.
+type WorkStatus struct {
+	State WorkState
+	// BusyUntil is when WorkBusy expires if no newer metrics arrive.
+	BusyUntil time.Time
+	// Detail explains WorkStalled.
+	Detail string
+}
+
+const (
+	// maxCounterResets is how often the counters may decrease before the metrics count as inconsistent. A
+	// counter decreases when its process restarts. Repeated decreases mean that several processes answer in
+	// turn.
+	maxCounterResets = 4
+	// Times may be off by StalledAfter / toleranceDivisor. Observers read the metrics just when StalledAfter
+	// is over. Without a tolerance, a reading that is a few milliseconds early would cost another round.
+	toleranceDivisor = 20
+	// unrelatedResetGap is how many readings must lie between two counter resets for them to count as
+	// unrelated.
+	unrelatedResetGap = 3
+)
+
+// StallDetector derives a WorkStatus from a series of readings. Set StalledAfter before the first reading.
+type StallDetector struct {
+	// StalledAfter is how long no work may be done while requests wait.
+	StalledAfter time.Duration
+
+	hasReading         bool
+	hasSeenHealthy     bool // there was a time without waiting requests, or with progress
+	lastReading        MetricsReading
+	noProgressSince    time.Time // when last.Mark was first read while requests waited, within the tolerance
+	counterResets      int
+	readingsSinceReset int
+}
+
+// Judge processes the next reading. startedAt and endedAt are the start and the end of the scrape: the values
+// are from a moment in between. The error is a MetricsError.
+func (r *StallDetector) Judge(reading MetricsReading, startedAt, endedAt time.Time) (WorkStatus, error) {
+	last, first := r.lastReading, !r.hasReading
+	r.lastReading, r.hasReading = reading, true
+	if first || reading.DoneFingerprint != last.DoneFingerprint || last.WaitingSum == 0 {
+		r.noProgressSince = timing.Latest(startedAt, endedAt.Add(-r.StalledAfter/toleranceDivisor))
+	}
+	if r.readingsSinceReset++; !first && reading.DoneSum < last.DoneSum {
+		if r.readingsSinceReset > unrelatedResetGap {
+			r.counterResets = 0
+		}
+		r.counterResets++
+		r.readingsSinceReset = 0
+	}
+	r.hasSeenHealthy = r.hasSeenHealthy || reading.WaitingSum == 0 || !first && reading.DoneFingerprint != last.DoneFingerprint
+	stalled := startedAt.Sub(r.noProgressSince) >= r.StalledAfter-r.StalledAfter/toleranceDivisor
+	switch {
+	case r.counterResets >= maxCounterResets && r.readingsSinceReset <= maxCounterResets*unrelatedResetGap:
+		return WorkStatus{}, MetricsError("the counters of servers.probe.progress.done rise and fall, as if several processes answered in turn: let the server combine their metrics, or set servers.probe.progress.port to that of one process")
+	case reading.WaitingSum == 0:
+		return WorkStatus{State: WorkIdle}, nil
+	case !stalled && !r.hasSeenHealthy:
+		return WorkStatus{}, nil
+	case !stalled:
+		return WorkStatus{State: WorkBusy, BusyUntil: r.noProgressSince.Add(r.StalledAfter)}, nil
+	case reading.DoneSum == 0:
+		// The counters have never moved, so they may be the wrong ones.
+		return WorkStatus{}, MetricsError("requests wait, but the counters of servers.probe.progress.done have always been 0: set it to counters that increase while the server works")
+	}
+	return WorkStatus{State: WorkStalled, Detail: fmt.Sprintf("requests wait, and its metrics show no work done for %v", r.StalledAfter)}, nil
+}
