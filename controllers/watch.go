@@ -203,9 +203,9 @@ func (l *controlLoop) enqueueLease(nodeLease *coordinationv1.Lease, readStartedA
 	if nodeLease.Spec.RenewTime == nil {
 		return
 	}
-	lease := evidence.Lease{Node: nodeLease.Name, Renewed: nodeLease.Spec.RenewTime.Time, Began: readStartedAt}
+	lease := evidence.KubeletLease{Node: nodeLease.Name, RenewTime: nodeLease.Spec.RenewTime.Time, ReadStartedAt: readStartedAt}
 	if s := nodeLease.Spec.LeaseDurationSeconds; s != nil {
 		lease.Duration = time.Duration(*s) * time.Second
 	}
-	l.Take(core.Lease{Lease: lease})
+	l.Take(core.Lease{KubeletLease: lease})
 }

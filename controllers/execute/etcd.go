@@ -98,7 +98,7 @@ func (x *Executor) countSessions(ctx context.Context, e effect.CountSessions) (n
 		if err != nil {
 			return 0, err
 		}
-		if s.Session != nil && s.Session.Incarnation == e.Incarnation && !s.Session.Offline && !evidence.ByAgent(x.cfg.Installation.Namespace, s.Key) {
+		if s.Session != nil && s.Session.Incarnation == e.Incarnation && !s.Session.Offline && !evidence.IsAgentSession(x.cfg.Installation.Namespace, s.Key) {
 			n++
 		}
 	}
@@ -147,7 +147,7 @@ func (x *Executor) markClientsOffline(ctx context.Context, t *lead.Term, server 
 	for i, r := range results {
 		switch {
 		case !r.Written:
-		case evidence.ByAgent(x.cfg.Installation.Namespace, batch[i].Key):
+		case evidence.IsAgentSession(x.cfg.Installation.Namespace, batch[i].Key):
 			agents++
 		default:
 			clients++

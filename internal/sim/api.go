@@ -203,5 +203,5 @@ func (a *api) lease(node string, began time.Time) core.Input {
 	if w := a.w; !w.net.dead[n] && !w.cut(n, w.net.store()) {
 		a.renewed[node] = w.now.Truncate(leaseRenew)
 	}
-	return core.Lease{Lease: evidence.Lease{Node: node, Renewed: epoch.Add(a.renewed[node]), Began: began}}
+	return core.Lease{KubeletLease: evidence.KubeletLease{Node: node, RenewTime: epoch.Add(a.renewed[node]), ReadStartedAt: began}}
 }

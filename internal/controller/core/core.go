@@ -72,7 +72,7 @@ type Core struct {
 	decided time.Time `snapshot:"decided"` // when the last decision was made
 	due     time.Time `snapshot:"due"`     // see Due
 
-	book      *evidence.Book      `snapshot:"book"`
+	book      *evidence.Cache     `snapshot:"book"`
 	objects   *cluster.Objects    `snapshot:"objects"`
 	endpoints *cluster.Endpoints  `snapshot:"endpoints"`
 	roster    *cluster.Roster     `snapshot:"roster"` // nil: objects have changed
@@ -111,7 +111,7 @@ func New(cfg Config, now time.Time) *Core {
 }
 
 // Filled tells whether the core has received everything from etcd once.
-func (c *Core) Filled() bool { return !c.book.Filled().IsZero() }
+func (c *Core) Filled() bool { return !c.book.SyncedAt().IsZero() }
 
 // Decision is what to do now.
 type Decision struct {
@@ -146,7 +146,7 @@ func (c *Core) Decide(now time.Time, storeAway time.Duration) Decision {
 	wanted, next := c.act(r)
 	start, stop, held := c.agenda.plan(now, wanted)
 	next = timing.Earliest(next, r.Next(), held, now.Add(lookAgain))
-	if filled := c.book.Filled(); !r.World.WarmedUp && !filled.IsZero() {
+	if filled := c.book.SyncedAt(); !r.World.WarmedUp && !filled.IsZero() {
 		next = timing.Earliest(next, filled.Add(judge.Warmup))
 	}
 	c.decided, c.due = now, timing.Latest(next, now.Add(c.gap()))
@@ -255,7 +255,7 @@ func restarts(r *judge.Result) bool {
 func baseline(r *judge.Result, m plan.Move) evidence.Baseline {
 	s := r.Servers[m.Server]
 	if m.Count == 0 {
-		return s.Well
+		return s.LastHealthy
 	}
 	return evidence.Baseline{Clients: s.Record.TotalSessions(), TakenOver: s.TakenOver}
 }
@@ -310,10 +310,10 @@ func (c *Core) done(now time.Time, r effect.Result) wake {
 		c.presence.Wrote(of, r)
 		return later
 	case effect.ListServerInstances:
-		c.orphans.Read(now, r, func(name string) evidence.Server { return c.book.Server(now, name) })
+		c.orphans.Read(now, r, func(name string) evidence.ServerInfo { return c.book.Server(now, name) })
 	case effect.ExpireOrphans:
 		if c.orphans.Swept(now, of, r) {
-			c.book.Empty(of.Server, of.Incarnation)
+			c.book.ClearSessions(of.Server, of.Incarnation)
 		}
 	case effect.CheckPermission:
 		c.rights.answered(now, of, r)

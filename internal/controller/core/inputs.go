@@ -82,7 +82,7 @@ type Slice struct {
 }
 
 // Lease is the Lease of a node's kubelet.
-type Lease struct{ evidence.Lease }
+type Lease struct{ evidence.KubeletLease }
 
 // LeasesEvery is how often the Leases of nodes that may be dead must be read.
 const LeasesEvery = 2 * time.Second
@@ -106,7 +106,7 @@ func (Rewound) apply(c *Core, now time.Time) wake {
 }
 
 func (in Lease) apply(c *Core, _ time.Time) wake {
-	if c.book.UpdateLease(in.Lease) {
+	if c.book.UpdateLease(in.KubeletLease) {
 		return soon
 	}
 	return later

@@ -20,12 +20,12 @@ func (c *Core) Known() (all []Input) {
 		all = append(all, Object{Failover: fo})
 	}
 	return append(all,
-		everything(c.book.Records()),
+		everything(c.book.ServerRecords()),
 		everything(c.book.Directives()),
 		everything(c.book.Assignments()),
-		everything(c.book.Due()),
+		everything(c.book.PendingFailbacks()),
 		everything(c.book.Penalties()),
-		Observations{Reset: true, Put: c.book.Reports()},
+		Observations{Reset: true, Put: c.book.AllObservations()},
 	)
 }
 

@@ -23,7 +23,7 @@ import (
 // memory describes what a Core remembers. The values of these types are replaced and never changed,
 // so a snapshot can share them with the Core.
 var memory = snapshot.Codec{
-	ImmutableTypes: append(evidence.Shared(),
+	ImmutableTypes: append(evidence.ImmutableTypes(),
 		reflect.TypeFor[corev1.Node](), reflect.TypeFor[corev1.Pod](), reflect.TypeFor[corev1.Service](), reflect.TypeFor[discoveryv1.EndpointSlice](),
 		reflect.TypeFor[v1alpha1.Presence](), reflect.TypeFor[v1alpha1.Failover](),
 		reflect.TypeFor[record.Server](), reflect.TypeFor[record.Observation](), reflect.TypeFor[record.Suspicion](),

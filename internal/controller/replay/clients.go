@@ -159,7 +159,7 @@ func (c *clients) direct(now time.Time, e effect.PutDirective, last *judge.Resul
 	if d.Drain {
 		m.from = c.on(e.Server, d.Incarnation)
 		if !last.Verdict(e.Server).MayHaveClients() { // its record still counts clients that have left
-			m.from -= max(c.left[d.Incarnation], last.Servers[e.Server].Left)
+			m.from -= max(c.left[d.Incarnation], last.Servers[e.Server].TakenOverSinceWrite)
 		}
 	}
 	if _, known := c.early[d.Incarnation]; !known {

@@ -256,7 +256,7 @@ func (x *rerun) carryOut(of effect.Effect) (r effect.Result) {
 }
 
 // isService tells whether a server isn't a heartbeat server, so that only severers can move its clients.
-func (x *rerun) isService(server string) bool { return x.last.Servers[server].Service }
+func (x *rerun) isService(server string) bool { return x.last.Servers[server].IsService }
 
 // evidence returns an input from the recording as the core should see it. It returns nil for what is different in this
 // run, such as the results of effects.

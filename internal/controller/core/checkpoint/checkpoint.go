@@ -25,11 +25,11 @@ type Keeper struct {
 }
 
 // Decide returns what to change in etcd now.
-func (k *Keeper) Decide(r *judge.Result, term int64, book *evidence.Book) []effect.Effect {
+func (k *Keeper) Decide(r *judge.Result, term int64, book *evidence.Cache) []effect.Effect {
 	if k.few == nil || k.term != term {
 		k.few, k.term = map[string]time.Time{}, term
 	}
-	return slices.Concat(k.assignments(r, book.Assignments()), due(r, book.Due()), penalties(r, book.Penalties()))
+	return slices.Concat(k.assignments(r, book.Assignments()), due(r, book.PendingFailbacks()), penalties(r, book.Penalties()))
 }
 
 // assignments assigns stand-ins to the servers that too few agents can observe.

@@ -7,10 +7,10 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// Duplicates are the client IDs that several devices use at the same time. If the devices are
-// on different servers, each server reports some of the addresses. Those of a Presence are in the order
-// in which they began.
-func (b *Book) Duplicates() []record.DuplicateClientID {
+// DuplicateClients returns the client IDs that several devices use at the same time, sorted by Presence and
+// then by start time. If the devices are on different servers, it merges the addresses that each server
+// reports.
+func (b *Cache) DuplicateClients() []record.DuplicateClientID {
 	var all []record.DuplicateClientID
 	for _, s := range b.servers {
 		if !s.live {

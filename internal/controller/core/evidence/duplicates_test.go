@@ -21,7 +21,7 @@ func TestSharedClientIDsOfAllServersAreMerged(t *testing.T) {
 	}})
 	b.UpdateServers(time.Now(), record.WatchUpdate[string, record.Server]{Deleted: []string{"im/c"}})
 	want := []record.DuplicateClientID{at(1, "c", "10.0.0.1:1", "10.0.0.2:2"), at(3, "b", "10.0.0.3:3")}
-	if d := cmp.Diff(want, b.Duplicates()); d != "" {
+	if d := cmp.Diff(want, b.DuplicateClients()); d != "" {
 		t.Error(d)
 	}
 }

@@ -14,10 +14,10 @@ func TestLeaseRenewalShowsIfNodeIsAlive(t *testing.T) {
 	b := New()
 	read := func(node string, from, to, off int) {
 		for s := from; s <= to; s += 2 {
-			b.UpdateLease(Lease{Node: node, Renewed: at(min(s, off) / 10 * 10).Add(-time.Hour), Duration: 40 * time.Second, Began: at(s)})
+			b.UpdateLease(KubeletLease{Node: node, RenewTime: at(min(s, off) / 10 * 10).Add(-time.Hour), Duration: 40 * time.Second, ReadStartedAt: at(s)})
 		}
 	}
-	says := func(node string, s int) string { w, _ := b.Kubelet(at(s), node); return w.State }
+	says := func(node string, s int) string { w, _ := b.KubeletReport(at(s), node); return w.State }
 
 	read("a", 2, 8, 1000)
 	read("b", 2, 8, 5)
@@ -26,7 +26,7 @@ func TestLeaseRenewalShowsIfNodeIsAlive(t *testing.T) {
 	}
 	read("a", 10, 16, 1000)
 	read("b", 10, 16, 5)
-	if w, _ := b.Kubelet(at(16), "a"); w.State != verdict.SignalAlive || !w.FirstSeenAt.After(began) {
+	if w, _ := b.KubeletReport(at(16), "a"); w.State != verdict.SignalAlive || !w.FirstSeenAt.After(began) {
 		t.Errorf("after a renewed its Lease: got %+v, want SaysLives", w)
 	}
 	if says("b", 16) != "" {

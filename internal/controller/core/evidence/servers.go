@@ -9,61 +9,61 @@ import (
 )
 
 const (
-	// settle is how long ago a client must have left a healthy server to be ignored by a later
-	// Failover. It is longer than it takes to detect a failure. So clients that leave on their
-	// own just before the failure is detected count as moved by the Failover that follows.
-	settle = 5 * time.Second
-	// LeftWindow is how long a client's reason for leaving a server counts.
-	LeftWindow = 5 * time.Second
-	// forgetOrigin is how long clients that left an incarnation are remembered after the last
+	// baselineLag is how long ago a client must have left a healthy server to be ignored by a later Failover.
+	// It is longer than it takes to detect a failure. So clients that leave on their own just before the
+	// failure is detected count as moved by the Failover that follows.
+	baselineLag = 5 * time.Second
+	// DepartureWindow is how long a client's reason for leaving a server counts.
+	DepartureWindow = 5 * time.Second
+	// takeoverRetention is how long clients that left an incarnation are remembered after the last
 	// record that mentions it.
-	forgetOrigin = time.Hour
-	// forgetServer is how long a lost server is remembered: as long as the store keeps the
+	takeoverRetention = time.Hour
+	// lostServerRetention is how long a lost server is remembered: as long as the store keeps the
 	// index of its sessions.
-	forgetServer = record.SessionLeaseTTL
+	lostServerRetention = record.SessionLeaseTTL
 )
 
-// server is the last known record of a server.
-type server struct {
+// cachedServer is the last known record of a server.
+type cachedServer struct {
 	record record.Server `snapshot:"record"`
-	// live tells whether etcd still has the record. It last changed at the time changed.
-	live    bool      `snapshot:"live"`
-	changed time.Time `snapshot:"changed"`
-	// registered is when this incarnation appeared. It is zero for the first snapshot.
-	registered time.Time `snapshot:"registered"`
-	written    time.Time `snapshot:"written"`   // when the record was last written
-	writes     int       `snapshot:"writes"`    // how often the record was written
-	takenOver  int       `snapshot:"takenOver"` // how many clients other servers had taken over when the record was written
-	well       Baseline  `snapshot:"well"`
-	wellFrom   int       `snapshot:"wellFrom"` // the value of writes when well.Clients was set
+	// live is true while etcd has the record.
+	live          bool      `snapshot:"live"`
+	liveChangedAt time.Time `snapshot:"changed"`
+	// registeredAt is when this incarnation appeared. It is zero for the first snapshot.
+	registeredAt     time.Time `snapshot:"registered"`
+	writtenAt        time.Time `snapshot:"written"`
+	writeCount       int       `snapshot:"writes"`
+	takenOverAtWrite int       `snapshot:"takenOver"` // how many clients other servers had taken over when the record was written
+	lastHealthy      Baseline  `snapshot:"well"`
+	lastHealthyWrite int       `snapshot:"wellFrom"` // writeCount when lastHealthy.Clients was set
 }
 
-// Baseline is what a server held when it was last healthy.
+// Baseline holds the client counts of a server at the time when it was last healthy.
 type Baseline struct {
 	Clients int `snapshot:"Clients"`
 	// TakenOver counts the clients that other servers had taken over from it by then.
 	TakenOver record.TakeoverCounts `snapshot:"TakenOver"`
 }
 
-// origin counts the clients that other servers have taken over from one incarnation.
-type origin struct {
-	total  record.TakeoverCounts `snapshot:"total"`
-	growth []growth              `snapshot:"growth"` // the totals after each recent change, oldest first
-	last   time.Time             `snapshot:"last"`
+// takeoverHistory counts the clients that other servers have taken over from one incarnation.
+type takeoverHistory struct {
+	total           record.TakeoverCounts `snapshot:"total"`
+	samples         []takeoverSample      `snapshot:"growth"` // the totals after each recent change, oldest first
+	lastMentionedAt time.Time             `snapshot:"last"`
 }
 
-type growth struct {
+type takeoverSample struct {
 	at    time.Time             `snapshot:"at"`
 	total record.TakeoverCounts `snapshot:"total"`
 }
 
-// before is the total at an earlier time.
-func (o *origin) before(at time.Time) record.TakeoverCounts {
+// totalAt returns the total at an earlier time.
+func (o *takeoverHistory) totalAt(at time.Time) record.TakeoverCounts {
 	total := record.TakeoverCounts{}
 	if o == nil {
 		return total
 	}
-	for _, g := range o.growth {
+	for _, g := range o.samples {
 		if g.at.After(at) {
 			break
 		}
@@ -73,135 +73,134 @@ func (o *origin) before(at time.Time) record.TakeoverCounts {
 }
 
 // add counts more clients. at is zero if it isn't known when they moved.
-func (o *origin) add(more record.TakeoverCounts, at, now time.Time) {
-	o.total = o.total.Plus(more)
-	o.growth = append(o.growth, growth{at: at, total: o.total})
-	keep := now.Add(-max(settle, LeftWindow) - time.Second)
-	for len(o.growth) > 1 && o.growth[1].at.Before(keep) {
-		o.growth = o.growth[1:]
+func (o *takeoverHistory) add(added record.TakeoverCounts, at, now time.Time) {
+	o.total = o.total.Plus(added)
+	o.samples = append(o.samples, takeoverSample{at: at, total: o.total})
+	cutoff := now.Add(-max(baselineLag, DepartureWindow) - time.Second)
+	for len(o.samples) > 1 && o.samples[1].at.Before(cutoff) {
+		o.samples = o.samples[1:]
 	}
 }
 
 // UpdateServers applies changes of the servers' records.
-func (b *Book) UpdateServers(now time.Time, u record.WatchUpdate[string, record.Server]) {
+func (b *Cache) UpdateServers(now time.Time, u record.WatchUpdate[string, record.Server]) {
 	if u.Reset {
 		for name, s := range b.servers {
 			if _, ok := u.Put[name]; !ok {
-				s.gone(now)
+				s.markGone(now)
 			}
 		}
 	}
-	first := b.filled&fromServers == 0
-	for name, latest := range u.Put { // first, because write needs the counts from all records
-		b.count(name, latest, now, first)
+	isInitialSync := b.syncedSources&sourceServers == 0
+	for name, latest := range u.Put { // first, because storeServer needs the counts from all records
+		b.countTakeovers(name, latest, now, isInitialSync)
 	}
 	for name, latest := range u.Put {
-		b.write(name, latest, now, first)
+		b.storeServer(name, latest, now, isInitialSync)
 	}
 	for _, name := range u.Deleted {
 		if s := b.servers[name]; s != nil {
-			s.gone(now)
+			s.markGone(now)
 		}
 	}
-	maps.DeleteFunc(b.origins, func(_ string, o *origin) bool { return now.Sub(o.last) > forgetOrigin })
-	b.arrived(now, fromServers, u.Reset)
+	maps.DeleteFunc(b.takeoverHistories, func(_ string, o *takeoverHistory) bool { return now.Sub(o.lastMentionedAt) > takeoverRetention })
+	b.markSynced(now, sourceServers, u.Reset)
 }
 
-func (s *server) gone(now time.Time) {
+func (s *cachedServer) markGone(now time.Time) {
 	if s.live {
-		s.live, s.changed = false, now
+		s.live, s.liveChangedAt = false, now
 	}
 }
 
-// count adds the clients that a server has taken over from others since its last record. They
+// countTakeovers adds the clients that a server has taken over from others since its last record. They
 // stay counted when the server restarts.
-func (b *Book) count(name string, latest record.Server, now time.Time, first bool) {
+func (b *Cache) countTakeovers(name string, latest record.Server, now time.Time, isInitialSync bool) {
 	var before map[string]record.TakeoverCounts
 	if s := b.servers[name]; s != nil && s.record.Incarnation == latest.Incarnation {
 		before = s.record.Takeovers
 	}
 	at := now
-	if first {
+	if isInitialSync {
 		at = time.Time{}
 	}
 	for from, t := range latest.Takeovers {
-		o := b.origins[from]
+		o := b.takeoverHistories[from]
 		if o == nil {
-			o = &origin{}
-			b.origins[from] = o
+			o = &takeoverHistory{}
+			b.takeoverHistories[from] = o
 		}
-		o.last = now
+		o.lastMentionedAt = now
 		if grown := t.Since(before[from]); grown.Total() > 0 {
 			o.add(grown, at, now)
 		}
 	}
 }
 
-// write replaces the record of a server.
-func (b *Book) write(name string, latest record.Server, now time.Time, first bool) {
+func (b *Cache) storeServer(name string, latest record.Server, now time.Time, isInitialSync bool) {
 	s := b.servers[name]
 	if s == nil {
-		s = &server{}
+		s = &cachedServer{}
 		b.servers[name] = s
 	}
 	if !s.live {
-		s.live, s.changed = true, now
+		s.live, s.liveChangedAt = true, now
 	}
-	fresh := s.record.Incarnation != latest.Incarnation
-	s.record, s.written = latest, now
-	s.writes++
+	isNewIncarnation := s.record.Incarnation != latest.Incarnation
+	s.record, s.writtenAt = latest, now
+	s.writeCount++
 	taken := b.Takeovers(latest.Incarnation)
-	if fresh || !latest.CatchingUp { // a server that is behind still counts clients that left while it was stopped
-		s.takenOver = taken.Total()
+	if isNewIncarnation || !latest.CatchingUp { // a server that is behind still counts clients that left while it was stopped
+		s.takenOverAtWrite = taken.Total()
 	}
-	if !fresh {
+	if !isNewIncarnation {
 		return
 	}
-	s.well, s.wellFrom = Baseline{Clients: latest.TotalSessions(), TakenOver: taken}, s.writes
-	if s.registered = now; first {
-		s.registered = time.Time{}
+	s.lastHealthy, s.lastHealthyWrite = Baseline{Clients: latest.TotalSessions(), TakenOver: taken}, s.writeCount
+	if s.registeredAt = now; isInitialSync {
+		s.registeredAt = time.Time{}
 	}
 }
 
 // Takeovers counts the clients that other servers have taken over from an incarnation.
-func (b *Book) Takeovers(incarnation string) record.TakeoverCounts {
-	if o := b.origins[incarnation]; o != nil {
+func (b *Cache) Takeovers(incarnation string) record.TakeoverCounts {
+	if o := b.takeoverHistories[incarnation]; o != nil {
 		return o.total
 	}
 	return record.TakeoverCounts{}
 }
 
-// Server is what is known about one server.
-type Server struct {
+// ServerInfo is what is known about one server.
+type ServerInfo struct {
 	Record record.Server `snapshot:"Record"`
-	// Known tells whether a record was ever seen, and Live whether etcd still has it.
+	// Known is true if a record was ever seen, and Live if etcd still has it.
 	Known bool `snapshot:"Known"`
 	Live  bool `snapshot:"Live"`
-	// Registered is when its incarnation appeared. It is zero if that was before this
+	// RegisteredAt is when its incarnation appeared. It is zero if that was before this
 	// controller started.
-	Registered time.Time `snapshot:"Registered"`
-	// Changed is when Live last changed, and Written when the record was last written.
-	Changed time.Time `snapshot:"Changed"`
-	Written time.Time `snapshot:"Written"`
-	// Well is what it held when it was last healthy.
-	Well Baseline `snapshot:"Well"`
+	RegisteredAt time.Time `snapshot:"Registered"`
+	// LiveChangedAt is when Live last changed, and WrittenAt when the record was last written.
+	LiveChangedAt time.Time `snapshot:"Changed"`
+	WrittenAt     time.Time `snapshot:"Written"`
+	// LastHealthy has the server's client counts at the time when it was last healthy.
+	LastHealthy Baseline `snapshot:"Well"`
 	// TakenOver counts the clients that other servers have taken over from its incarnation.
 	TakenOver record.TakeoverCounts `snapshot:"TakenOver"`
-	// Left is how many clients in the record other servers have taken over since the record was
-	// written.
-	Left int `snapshot:"Left"`
-	// Moved is how many of its clients others have taken over within LeftWindow. LeftLate of
-	// them reported late answers, and LeftBroken a broken connection.
-	Moved      int `snapshot:"Moved"`
-	LeftLate   int `snapshot:"LeftLate"`
-	LeftBroken int `snapshot:"LeftBroken"`
-	// Service tells that it isn't a heartbeat server. Such a server has no record. Package judge
-	// makes one from its pod and its connections.
-	Service bool `snapshot:"Service"`
+	// TakenOverSinceWrite is how many clients in the record other servers have taken over since the record
+	// was written.
+	TakenOverSinceWrite int `snapshot:"Left"`
+	// RecentlyMoved is how many of its clients other servers have taken over within DepartureWindow. The next
+	// two fields count those among them that reported late answers, and a broken connection.
+	RecentlyMoved       int `snapshot:"Moved"`
+	LeftAfterLateAnswer int `snapshot:"LeftLate"`
+	LeftAfterDisconnect int `snapshot:"LeftBroken"`
+	// IsService is true for a server that isn't a heartbeat server. Such a server has no record in etcd, so
+	// package judge builds one from its pod and its connections.
+	IsService bool `snapshot:"Service"`
 }
 
-// Lease tells whether etcd has the server's record.
-func (s Server) Lease() verdict.LeaseState {
+// LeaseState returns whether etcd has the server's record, had it, or never had it.
+func (s ServerInfo) LeaseState() verdict.LeaseState {
 	switch {
 	case !s.Known:
 		return verdict.LeaseUnknown
@@ -212,30 +211,30 @@ func (s Server) Lease() verdict.LeaseState {
 	}
 }
 
-// Receives tells whether the server itself is ready for more clients.
-func (s Server) Receives() bool { return s.Live && !s.Record.CatchingUp }
+// AcceptsClients tells whether the server itself is ready for more clients.
+func (s ServerInfo) AcceptsClients() bool { return s.Live && !s.Record.CatchingUp }
 
-// Server is what is known about a server now.
-func (b *Book) Server(now time.Time, name string) Server {
+// Server returns what is known about a server now.
+func (b *Cache) Server(now time.Time, name string) ServerInfo {
 	s := b.servers[name]
 	if s == nil {
-		return Server{}
+		return ServerInfo{}
 	}
 	total := b.Takeovers(s.record.Incarnation)
-	lately := total.Since(b.origins[s.record.Incarnation].before(now.Add(-LeftWindow)))
-	return Server{
-		Record: s.record, Known: true, Live: s.live, Changed: s.changed, Written: s.written,
-		Registered: s.registered,
-		Well:       s.well,
-		TakenOver:  total,
-		Left:       max(0, total.Total()-s.takenOver),
-		Moved:      lately.Total(),
-		LeftLate:   lately.Late, LeftBroken: lately.Broken,
+	recent := total.Since(b.takeoverHistories[s.record.Incarnation].totalAt(now.Add(-DepartureWindow)))
+	return ServerInfo{
+		Record: s.record, Known: true, Live: s.live, LiveChangedAt: s.liveChangedAt, WrittenAt: s.writtenAt,
+		RegisteredAt:        s.registeredAt,
+		LastHealthy:         s.lastHealthy,
+		TakenOver:           total,
+		TakenOverSinceWrite: max(0, total.Total()-s.takenOverAtWrite),
+		RecentlyMoved:       recent.Total(),
+		LeftAfterLateAnswer: recent.Late, LeftAfterDisconnect: recent.Broken,
 	}
 }
 
-// Records are the records in etcd, by server.
-func (b *Book) Records() map[string]record.Server {
+// ServerRecords returns the records that are in etcd, by server.
+func (b *Cache) ServerRecords() map[string]record.Server {
 	all := make(map[string]record.Server, len(b.servers))
 	for name, s := range b.servers {
 		if s.live {
@@ -245,50 +244,53 @@ func (b *Book) Records() map[string]record.Server {
 	return all
 }
 
-// Servers is what is known about all servers now, in a new map.
-func (b *Book) Servers(now time.Time) map[string]Server {
-	all := make(map[string]Server, len(b.servers))
+// Servers returns what is known about all servers now, in a new map.
+func (b *Cache) Servers(now time.Time) map[string]ServerInfo {
+	all := make(map[string]ServerInfo, len(b.servers))
 	for name := range b.servers {
 		all[name] = b.Server(now, name)
 	}
 	return all
 }
 
-// Settle updates the baseline of a healthy server. If the server has written its record since
-// the last call, the baseline is the record. Otherwise only TakenOver changes: it then includes
-// the clients that left at least settle ago.
-func (b *Book) Settle(now time.Time, name string) {
+// UpdateBaseline updates the baseline of a healthy server. If the server has written its record since the
+// last call, the baseline is the record. Otherwise only TakenOver changes: it then includes the clients that
+// left at least baselineLag ago.
+func (b *Cache) UpdateBaseline(now time.Time, name string) {
 	s := b.servers[name]
 	if s == nil || !s.live {
 		return
 	}
 	inc := s.record.Incarnation
-	if s.wellFrom != s.writes {
-		s.well, s.wellFrom = Baseline{Clients: s.record.TotalSessions(), TakenOver: b.Takeovers(inc)}, s.writes
+	if s.lastHealthyWrite != s.writeCount {
+		s.lastHealthy, s.lastHealthyWrite = Baseline{Clients: s.record.TotalSessions(), TakenOver: b.Takeovers(inc)}, s.writeCount
 		return
 	}
-	if old := b.origins[inc].before(now.Add(-settle)); old.Total() > s.well.TakenOver.Total() {
-		s.well.TakenOver = old
+	if old := b.takeoverHistories[inc].totalAt(now.Add(-baselineLag)); old.Total() > s.lastHealthy.TakenOver.Total() {
+		s.lastHealthy.TakenOver = old
 	}
 }
 
-// Empty notes that a lost incarnation has no sessions left.
-func (b *Book) Empty(name, incarnation string) {
+// ClearSessions records that a lost incarnation has no sessions left.
+func (b *Cache) ClearSessions(name, incarnation string) {
 	if s := b.servers[name]; s != nil && !s.live && s.record.Incarnation == incarnation {
 		s.record.Sessions, s.record.LateSessions = nil, nil
 	}
 }
 
-// Forget removes servers that were lost long ago, unless exists says that they have a pod.
-func (b *Book) Forget(now time.Time, exists func(server string) bool) {
-	maps.DeleteFunc(b.servers, func(name string, s *server) bool {
-		return !s.live && !exists(name) && now.Sub(s.changed) > forgetServer
+// Prune removes servers that were lost long ago and have no pod, and the processes of observers that are
+// gone.
+func (b *Cache) Prune(now time.Time, hasPod func(server string) bool) {
+	maps.DeleteFunc(b.servers, func(name string, s *cachedServer) bool {
+		return !s.live && !hasPod(name) && now.Sub(s.liveChangedAt) > lostServerRetention
 	})
-	standIns := map[string]bool{}
+	fallbackObservers := map[string]bool{}
 	for _, a := range b.assignments {
 		for _, s := range a.Observers {
-			standIns[s.Name] = true
+			fallbackObservers[s.Name] = true
 		}
 	}
-	maps.DeleteFunc(b.authors, func(who string, _ author) bool { return b.beats[who] == nil && !standIns[who] })
+	maps.DeleteFunc(b.observerProcesses, func(observer string, _ observerProcess) bool {
+		return b.sessionsByNode[observer] == nil && !fallbackObservers[observer]
+	})
 }

@@ -14,7 +14,7 @@ type clock struct{ now time.Time }
 
 func (c *clock) pass(d time.Duration) { c.now = c.now.Add(d) }
 
-func newBook() (*Book, *clock) {
+func newBook() (*Cache, *clock) {
 	c := &clock{now: time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)}
 	return New(), c
 }
@@ -23,7 +23,7 @@ func serverRecord(incarnation string, sessions int, takeovers map[string]record.
 	return record.Server{Incarnation: incarnation, Sessions: map[string]int{"im/apps": sessions}, Takeovers: takeovers}
 }
 
-func put(b *Book, c *clock, servers map[string]record.Server, deleted ...string) {
+func put(b *Cache, c *clock, servers map[string]record.Server, deleted ...string) {
 	b.UpdateServers(c.now, record.WatchUpdate[string, record.Server]{Put: servers, Deleted: deleted})
 }
 
@@ -35,31 +35,31 @@ func TestBaselineIsFromLastTimeServerWasHealthy(t *testing.T) {
 	check := func(what string, clients, taken, left int) {
 		t.Helper()
 		s := b.Server(c.now, "im/a")
-		if s.Well.Clients != clients || s.Well.TakenOver.Total() != taken || s.Left != left {
+		if s.LastHealthy.Clients != clients || s.LastHealthy.TakenOver.Total() != taken || s.TakenOverSinceWrite != left {
 			t.Errorf("%s: got %d clients, %d taken over and %d left, want %d, %d and %d", what,
-				s.Well.Clients, s.Well.TakenOver.Total(), s.Left, clients, taken, left)
+				s.LastHealthy.Clients, s.LastHealthy.TakenOver.Total(), s.TakenOverSinceWrite, clients, taken, left)
 		}
 	}
-	b.Settle(c.now, "im/a")
+	b.UpdateBaseline(c.now, "im/a")
 	check("changes before the first snapshot don't count", 100, 4, 0)
 
 	put(b, c, map[string]record.Server{"im/b": serverRecord("b1", 53, map[string]record.TakeoverCounts{"a1": {Directed: 4, Late: 3}})})
-	b.Settle(c.now, "im/a")
+	b.UpdateBaseline(c.now, "im/a")
 	check("a client that left counts until the server's record is written again", 100, 4, 3)
-	c.pass(settle)
-	b.Settle(c.now, "im/a")
+	c.pass(baselineLag)
+	b.UpdateBaseline(c.now, "im/a")
 	check("a client that left no longer counts if no others follow", 100, 7, 3)
 
 	put(b, c, map[string]record.Server{"im/a": serverRecord("a1", 97, nil)})
-	b.Settle(c.now, "im/a")
+	b.UpdateBaseline(c.now, "im/a")
 	check("clients that left no longer count after the server has written its record", 97, 7, 0)
 
-	// From here on, the server isn't healthy, so the test doesn't call Settle.
+	// From here on, the server isn't healthy, so the test doesn't call UpdateBaseline.
 	put(b, c, map[string]record.Server{"im/b": serverRecord("b1", 60, map[string]record.TakeoverCounts{"a1": {Directed: 4, Late: 10}})})
 	c.pass(time.Minute)
 	put(b, c, map[string]record.Server{"im/b": serverRecord("b2", 1, map[string]record.TakeoverCounts{"a1": {Late: 1}})}, "im/a")
 	check("clients that left still count after the server that took them over restarts", 97, 7, 8)
-	if s := b.Server(c.now, "im/a"); s.Lease() != verdict.LeaseGone || s.Record.TotalSessions() != 97 {
+	if s := b.Server(c.now, "im/a"); s.LeaseState() != verdict.LeaseGone || s.Record.TotalSessions() != 97 {
 		t.Errorf("a server without a record: got %+v, want its last record and LeaseGone", s)
 	}
 }
@@ -71,19 +71,19 @@ func TestLeftLateCountsOnlyRecentClients(t *testing.T) {
 	}})
 	late := func(want int) {
 		t.Helper()
-		if got := b.Server(c.now, "im/a").LeftLate; got != want {
+		if got := b.Server(c.now, "im/a").LeftAfterLateAnswer; got != want {
 			t.Errorf("%d clients left because of late answers, want %d", got, want)
 		}
 	}
 	late(0)
 	put(b, c, map[string]record.Server{"im/b": serverRecord("b1", 2, map[string]record.TakeoverCounts{"a1": {Late: 11, Directed: 5}})})
 	late(2)
-	c.pass(LeftWindow / 2)
+	c.pass(DepartureWindow / 2)
 	put(b, c, map[string]record.Server{"im/b": serverRecord("b1", 3, map[string]record.TakeoverCounts{"a1": {Late: 12, Directed: 5}})})
 	late(3)
-	c.pass(LeftWindow/2 + time.Millisecond)
+	c.pass(DepartureWindow/2 + time.Millisecond)
 	late(1)
-	c.pass(LeftWindow)
+	c.pass(DepartureWindow)
 	late(0)
 }
 
@@ -92,7 +92,7 @@ func TestObserverIsOfflineIfAllItsServersAreLost(t *testing.T) {
 	b.UpdateServers(c.now, record.WatchUpdate[string, record.Server]{Reset: true, Put: map[string]record.Server{
 		"im/a": serverRecord("a1", 1, nil), "im/b": serverRecord("b1", 1, nil),
 	}})
-	b.UpdateBeats(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Reset: true, Put: map[record.SessionKey]record.Session{
+	b.UpdateAgentSessions(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Reset: true, Put: map[record.SessionKey]record.Session{
 		{Client: "n1:0"}: {Server: "im/a", Incarnation: "a1"}, {Client: "n1:1"}: {Server: "im/b", Incarnation: "b1"},
 	}})
 	b.UpdateObservations(c.now, record.WatchUpdate[record.ObservationKey, record.Observation]{Reset: true, Put: map[record.ObservationKey]record.Observation{
@@ -100,7 +100,7 @@ func TestObserverIsOfflineIfAllItsServersAreLost(t *testing.T) {
 	}})
 	online := func(what string, want bool) {
 		t.Helper()
-		if o := b.Observations(c.now, "im/c", []verdict.Observer{{Name: "n1"}}, never); o[0].Online != want {
+		if o := b.Observations(c.now, "im/c", []verdict.Observer{{Name: "n1"}}, neverFailing); o[0].Online != want {
 			t.Errorf("%s: got online %v", what, o[0].Online)
 		}
 	}
@@ -110,17 +110,17 @@ func TestObserverIsOfflineIfAllItsServersAreLost(t *testing.T) {
 	online("one of the agent's servers is live", true)
 	put(b, c, map[string]record.Server{"im/b": serverRecord("b2", 0, nil)})
 	online("the other server has just restarted", true)
-	c.pass(deserted)
+	c.pass(lostServerGrace)
 	online("the agent hasn't reconnected after that", false)
-	b.UpdateBeats(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{
+	b.UpdateAgentSessions(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{
 		{Client: "n1:1"}: {Server: "im/b", Incarnation: "b2"},
 	}})
 	online("the agent has reconnected", true)
-	b.UpdateBeats(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{
+	b.UpdateAgentSessions(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{
 		{Client: "n1:1"}: {Server: "im/d", Incarnation: "d1"},
 	}})
 	online("the agent is on a server whose record may arrive soon", true)
-	c.pass(deserted)
+	c.pass(lostServerGrace)
 	online("the record of this server never arrived", false)
 }
 
@@ -133,7 +133,7 @@ func TestObserverIsOfflineIfOnlyFailingServersHaveItsSession(t *testing.T) {
 	silent.LastSeen = 7
 	for _, is := range []struct {
 		what  string
-		fails bool           // what Fails says about im/a
+		fails bool           // what ServerFailingFunc says about im/a
 		on    record.Session // the agent's session on im/b
 		wants bool
 	}{
@@ -142,10 +142,10 @@ func TestObserverIsOfflineIfOnlyFailingServersHaveItsSession(t *testing.T) {
 		{"the other server says that the agent is silent", true, silent, false},
 		{"the same, but this server works, or only the agent says that it doesn't", false, silent, true},
 	} {
-		b.UpdateBeats(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{
+		b.UpdateAgentSessions(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{
 			{Client: "n1:0"}: {Server: "im/a", Incarnation: "1"}, {Client: "n1:1"}: is.on,
 		}})
-		got := b.Words(c.now, "n2", []verdict.Observer{{Name: "n1"}}, func(server, agent string) bool {
+		got := b.NodeReports(c.now, "n2", []verdict.Observer{{Name: "n1"}}, func(server, agent string) bool {
 			return server == "im/a" && agent == "n1" && is.fails
 		})
 		if online := len(got) == 0; online != is.wants { // an observer that is offline has an empty word
@@ -158,14 +158,14 @@ func TestSessionIsDesertedIfItsServerIsGone(t *testing.T) {
 	b, c := newBook()
 	on := func(node string) record.Server { r := serverRecord("1", 1, nil); r.Node = node; return r }
 	b.UpdateServers(c.now, record.WatchUpdate[string, record.Server]{Reset: true, Put: map[string]record.Server{"im/a": on("n1"), "im/b": on("n2")}})
-	b.UpdateBeats(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Reset: true, Put: map[record.SessionKey]record.Session{
+	b.UpdateAgentSessions(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Reset: true, Put: map[record.SessionKey]record.Session{
 		{Client: "n1:0"}: {Server: "im/a", Incarnation: "1"}, {Client: "n3:0"}: {Server: "im/a", Incarnation: "1"},
 	}})
 	states := map[string]verdict.State{"im/a": verdict.Alive}
 	expect := func(what string, beside, elsewhere bool) {
 		t.Helper()
 		for node, want := range map[string]bool{"n1": beside, "n3": elsewhere} {
-			got := b.Beats(c.now, node, func(server string) verdict.State { return states[server] })
+			got := b.AgentSessions(c.now, node, func(server string) verdict.State { return states[server] })
 			if len(got) != 1 || got[0].Abandoned != want {
 				t.Errorf("%s: the session of %s is %+v, want deserted: %v", what, node, got, want)
 			}
@@ -177,9 +177,9 @@ func TestSessionIsDesertedIfItsServerIsGone(t *testing.T) {
 	states["im/a"] = verdict.Dead
 	put(b, c, nil, "im/a")
 	expect("the server's record has just expired", true, false)
-	c.pass(deserted)
+	c.pass(lostServerGrace)
 	expect("the agents had time to connect to another server", true, true)
-	b.UpdateBeats(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{
+	b.UpdateAgentSessions(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{
 		{Client: "n1:0"}: {Server: "im/a", Incarnation: "1", Offline: true}, {Client: "n3:0"}: {Server: "im/b", Incarnation: "1"},
 	}})
 	states["im/b"] = verdict.Alive
@@ -197,28 +197,28 @@ func TestKernelReportMustMatchNodeAndPod(t *testing.T) {
 			},
 		}})
 	}
-	if k := b.Kernel(c.now, "shop/web-0", "n1", "u"); k.Result != "" || k.Connections >= 0 {
+	if k := b.KernelReport(c.now, "shop/web-0", "n1", "u"); k.Result != "" || k.Connections >= 0 {
 		t.Errorf("without a report: got %+v, want no band", k)
 	}
 	tell("n1", "u", wire.ProbeInputUnread, &three)
 	seen := c.now
-	if k := b.Kernel(c.now, "shop/web-0", "n1", "u"); k.Result != string(wire.ProbeInputUnread) || k.Connections != 3 || k.Online || k.Detail != "why" || !k.ObserverStartedAt.Equal(seen) {
+	if k := b.KernelReport(c.now, "shop/web-0", "n1", "u"); k.Result != string(wire.ProbeInputUnread) || k.Connections != 3 || k.Online || k.Detail != "why" || !k.ObserverStartedAt.Equal(seen) {
 		t.Errorf("from a severer without a session: got %+v, want the report, offline", k)
 	}
-	b.UpdateBeats(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Reset: true, Put: map[record.SessionKey]record.Session{
+	b.UpdateAgentSessions(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Reset: true, Put: map[record.SessionKey]record.Session{
 		{Client: "kernel:n1:1"}: {Server: "im/a", Incarnation: "a1"},
 	}})
 	c.pass(time.Second)
 	tell("n1", "u", wire.ProbeInputUnread, nil)
-	if k := b.Kernel(c.now, "shop/web-0", "n1", "u"); !k.Online || !k.FirstSeenAt.Equal(seen) || k.Connections >= 0 {
+	if k := b.KernelReport(c.now, "shop/web-0", "n1", "u"); !k.Online || !k.FirstSeenAt.Equal(seen) || k.Connections >= 0 {
 		t.Errorf("from a severer with a session, without a number of connections: got %+v, want it online", k)
 	}
 	for _, other := range [][3]string{{"shop/web-1", "n1", "u"}, {"shop/web-0", "n2", "u"}, {"shop/web-0", "n1", "v"}} {
-		if k := b.Kernel(c.now, other[0], other[1], other[2]); k.Result != "" {
+		if k := b.KernelReport(c.now, other[0], other[1], other[2]); k.Result != "" {
 			t.Errorf("another server, node or pod, %v: got %+v, want no report", other, k)
 		}
 	}
-	if all := b.Observations(c.now, "shop/web-0", []verdict.Observer{{Name: "n1"}}, never); len(all) != 0 {
+	if all := b.Observations(c.now, "shop/web-0", []verdict.Observer{{Name: "n1"}}, neverFailing); len(all) != 0 {
 		t.Errorf("a severer's report counts as an observation: %+v", all)
 	}
 }
@@ -229,7 +229,7 @@ func TestLoadsOfObserverAndKernelAreEvidence(t *testing.T) {
 		{Server: "shop/web-0", Observer: "n2"}:                      {Observation: wire.Observation{Result: wire.ProbeOK, Load: 60}},
 		{Server: "shop/web-0", Observer: wire.KernelObserver("n1")}: {Observation: wire.Observation{Result: wire.ProbeOK, Incarnation: "u", Load: 40}},
 	}})
-	all, k := b.Observations(c.now, "shop/web-0", []verdict.Observer{{Name: "n2"}}, never), b.Kernel(c.now, "shop/web-0", "n1", "u")
+	all, k := b.Observations(c.now, "shop/web-0", []verdict.Observer{{Name: "n2"}}, neverFailing), b.KernelReport(c.now, "shop/web-0", "n1", "u")
 	if len(all) != 1 || all[0].Load != 60 || k.Load != 40 {
 		t.Errorf("got %+v and %+v, want loads of 60 and 40", all, k)
 	}
@@ -244,24 +244,24 @@ func TestSeenIsTimeOfLastBandChange(t *testing.T) {
 			key: {Observation: wire.Observation{Result: band, Incarnation: "a1", Since: c.now.Add(-time.Hour)}, HealthPenalty: health, BootTime: boot},
 		}})
 	}
-	said := func() verdict.Observation {
+	report := func() verdict.Observation {
 		t.Helper()
-		all := b.Observations(c.now, "im/a", []verdict.Observer{{Name: "n1"}, {Name: "n2"}}, never)
+		all := b.Observations(c.now, "im/a", []verdict.Observer{{Name: "n1"}, {Name: "n2"}}, neverFailing)
 		if len(all) != 1 {
 			t.Fatalf("got %d observations, want only that of the agent that has reported", len(all))
 		}
 		return all[0]
 	}
 	tell(wire.ProbeOK, 0)
-	first := c.now
+	isInitialSync := c.now
 	c.pass(time.Second)
 	tell(wire.ProbeOK, 0)
-	if o := said(); !o.FirstSeenAt.Equal(first) || !o.Healthy || o.Online {
+	if o := report(); !o.FirstSeenAt.Equal(isInitialSync) || !o.Healthy || o.Online {
 		t.Errorf("the same band again: got %+v, want the first time", o)
 	}
 	tell(wire.ProbeHung, 2)
-	b.UpdateBeats(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{{Client: "n1:1"}: {}}})
-	if o := said(); !o.FirstSeenAt.Equal(c.now) || o.Healthy || !o.Online {
+	b.UpdateAgentSessions(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{{Client: "n1:1"}: {}}})
+	if o := report(); !o.FirstSeenAt.Equal(c.now) || o.Healthy || !o.Online {
 		t.Errorf("another band from an unhealthy agent that is online: got %+v", o)
 	}
 	boot = 2
@@ -270,11 +270,11 @@ func TestSeenIsTimeOfLastBandChange(t *testing.T) {
 	restarted := c.now
 	c.pass(time.Second)
 	tell(wire.ProbeSlow, 0)
-	if o := said(); !o.ObserverStartedAt.Equal(restarted) {
+	if o := report(); !o.ObserverStartedAt.Equal(restarted) {
 		t.Errorf("an agent that was restarted at %v: got %+v", restarted, o)
 	}
 	b.UpdateObservations(c.now, record.WatchUpdate[record.ObservationKey, record.Observation]{Reset: true})
-	if all := b.Observations(c.now, "im/a", []verdict.Observer{{Name: "n1"}}, never); len(all) != 0 {
+	if all := b.Observations(c.now, "im/a", []verdict.Observer{{Name: "n1"}}, neverFailing); len(all) != 0 {
 		t.Errorf("after an empty snapshot: got observations %v, want none", all)
 	}
 }

@@ -25,7 +25,7 @@ func TestFailoverPaceFollowsStateOfReceivers(t *testing.T) {
 	fleet := []plan.Server{{Name: "im/a", Sessions: 1000, Out: true, Verdict: verdict.Verdict{State: verdict.Overloaded}}, receiver("im/b"), receiver("im/c")}
 	f := Facts{
 		Now: start, Mode: v1alpha1.ModeAutomatic, Rate: 400, State: verdict.Overloaded,
-		Server: evidence.Server{Known: true, Live: true, Record: record.Server{
+		Server: evidence.ServerInfo{Known: true, Live: true, Record: record.Server{
 			Incarnation: "now", Sessions: map[string]int{"im/apps": 1000}, Drain: &record.DrainProgress{Failover: "im/fo"},
 		}},
 		TakenOver: func(string) record.TakeoverCounts { return record.TakeoverCounts{} },

@@ -27,7 +27,7 @@ func stuck() (*v1alpha1.Failover, Memory, Facts) {
 	m := Memory{Incarnation: "now", Clients: 100, Remaining: -1, Put: start, Began: start}
 	f := Facts{
 		Now: start.Add(10 * time.Second), Mode: v1alpha1.ModeAutomatic, Rate: 500, State: verdict.Overloaded, Proven: true,
-		Server:    evidence.Server{Known: true, Record: record.Server{Incarnation: "now", Sessions: map[string]int{"im/apps": 100}}},
+		Server:    evidence.ServerInfo{Known: true, Record: record.Server{Incarnation: "now", Sessions: map[string]int{"im/apps": 100}}},
 		TakenOver: func(string) record.TakeoverCounts { return record.TakeoverCounts{} },
 		Directive: &record.Directive{Failover: "im/fo", Drain: true, Rate: 400, FirstWaveSize: 20},
 		Sever: Severing{

@@ -46,7 +46,7 @@ type Facts struct {
 	// it.
 	State  verdict.State
 	Proven bool
-	Server evidence.Server
+	Server evidence.ServerInfo
 	// TakenOver counts the clients that other servers have taken over from an incarnation.
 	TakenOver func(incarnation string) record.TakeoverCounts
 	// Directive is the server's directive in etcd, or nil.
@@ -306,7 +306,7 @@ func (s Step) count(fo *v1alpha1.Failover, f Facts) Step {
 	}
 	s.Status.Pending = int32(pending)
 
-	idle := f.Now.Sub(timing.Latest(s.Memory.Grown, s.Memory.Put, f.Server.Written))
+	idle := f.Now.Sub(timing.Latest(s.Memory.Grown, s.Memory.Put, f.Server.WrittenAt))
 	own := f.Server.Live && f.Server.Record.Incarnation == s.Memory.Incarnation
 	told := own && f.obeyed(fo) && f.Server.Record.Drain.Done
 	switch {

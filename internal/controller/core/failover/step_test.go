@@ -111,7 +111,7 @@ func TestAdvanceSetsFailoverOutcome(t *testing.T) {
 		}, outcome: v1alpha1.ReasonMoved, moved: 98, lost: 2, firsts: true},
 		{name: "clients that went offline on another process don't count as lost", change: func(f *Facts, _ *Memory) { f.Server.Record.Incarnation, f.Server.Record.EndedSessions = "later", 5 },
 			outcome: v1alpha1.ReasonMoving, pending: 100, stalled: true},
-		{name: "the failover doesn't end while the server's empty record is new", change: func(f *Facts, _ *Memory) { live(f, 0); f.Server.Written = f.Now },
+		{name: "the failover doesn't end while the server's empty record is new", change: func(f *Facts, _ *Memory) { live(f, 0); f.Server.WrittenAt = f.Now },
 			outcome: v1alpha1.ReasonMoving, pending: 100, stalled: true},
 		{name: "the last record of a dead server doesn't end the failover", change: func(f *Facts, _ *Memory) { live(f, 0); f.Server.Live = false },
 			outcome: v1alpha1.ReasonMoving, pending: 100, stalled: true},
@@ -207,7 +207,7 @@ func (s scene) play(t *testing.T) {
 	}
 	f := Facts{
 		Now: start.Add(10 * time.Second), Mode: v1alpha1.ModeAutomatic, Rate: 500, State: verdict.Overloaded,
-		Server:    evidence.Server{Known: true, Record: record.Server{Incarnation: "now", Sessions: map[string]int{"im/apps": 100}}},
+		Server:    evidence.ServerInfo{Known: true, Record: record.Server{Incarnation: "now", Sessions: map[string]int{"im/apps": 100}}},
 		TakenOver: func(string) record.TakeoverCounts { return record.TakeoverCounts{} },
 		Choice:    Choice{Targets: []plan.Target{{Server: "im/server-0", Address: "a:1", Weight: 1}}, Rate: 400},
 	}
@@ -256,7 +256,7 @@ func TestRecoveredMessageSaysIfServerRestarted(t *testing.T) {
 	} {
 		got := Advance(fo, Memory{Incarnation: "now", Clients: 100, Remaining: -1}, Facts{
 			Now: start, Mode: v1alpha1.ModeAutomatic, State: verdict.Alive,
-			Server:    evidence.Server{Known: true, Live: true, Record: record.Server{Incarnation: process, Sessions: map[string]int{"im/apps": 100}}},
+			Server:    evidence.ServerInfo{Known: true, Live: true, Record: record.Server{Incarnation: process, Sessions: map[string]int{"im/apps": 100}}},
 			TakenOver: func(string) record.TakeoverCounts { return record.TakeoverCounts{} },
 		})
 		if c := meta.FindStatusCondition(got.Status.Conditions, v1alpha1.ConditionSucceeded); c.Reason != v1alpha1.ReasonRecovered || c.Message != want {
@@ -268,7 +268,7 @@ func TestRecoveredMessageSaysIfServerRestarted(t *testing.T) {
 func TestNewLeaderRestoresProgressOfFailover(t *testing.T) {
 	facts := Facts{
 		Now:       start,
-		Server:    evidence.Server{Known: true, Record: record.Server{Incarnation: "later", Sessions: map[string]int{"im/apps": 3}}},
+		Server:    evidence.ServerInfo{Known: true, Record: record.Server{Incarnation: "later", Sessions: map[string]int{"im/apps": 3}}},
 		TakenOver: func(string) record.TakeoverCounts { return record.TakeoverCounts{Directed: 60, Late: 30, Severed: 10} },
 		Directive: &record.Directive{Failover: "im/fo", Incarnation: "now"},
 	}
@@ -324,7 +324,7 @@ func TestNewLeaderCountsLostClientsOnceRecordIsBack(t *testing.T) {
 		{what: "the process has counted 5000 offline clients since its start", process: "now", ended: 5000, lost: 3},
 		{what: "the process counts two more offline clients", process: "now", ended: 5002, lost: 5},
 	} {
-		facts.Server = evidence.Server{Known: c.process != "", Record: record.Server{
+		facts.Server = evidence.ServerInfo{Known: c.process != "", Record: record.Server{
 			Incarnation: c.process, EndedSessions: c.ended, Sessions: map[string]int{"im/apps": 90},
 		}}
 		fo.Status = step.Status

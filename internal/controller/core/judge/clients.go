@@ -34,12 +34,12 @@ func advised(r *Result, presence string) map[string]time.Duration {
 func countClients(r *Result, presence string) ClientCounts {
 	var c ClientCounts
 	for name, s := range r.Servers {
-		c.Moved += s.Moved
+		c.Moved += s.RecentlyMoved
 		n, state := s.Record.Sessions[presence], r.State(name)
 		lost := !s.Live || state.IsFailed()
 		if n > 0 && (lost || state == verdict.Suspect) {
 			total := s.Record.TotalSessions()
-			n = n * max(0, total-s.Left) / total
+			n = n * max(0, total-s.TakenOverSinceWrite) / total
 		}
 		if lost {
 			c.Orphaned += n

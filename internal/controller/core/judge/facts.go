@@ -119,7 +119,7 @@ func choose(r *Result, pop *Population, fo *v1alpha1.Failover) failover.Choice {
 	}
 	for _, t := range fo.Spec.Targets {
 		name := fo.Namespace + "/" + t.Server
-		if s := r.Servers[name]; s.Receives() && t.Weight > 0 {
+		if s := r.Servers[name]; s.AcceptsClients() && t.Weight > 0 {
 			named.Targets = append(named.Targets, plan.Target{Server: name, Address: s.Record.Address, Weight: int(t.Weight)})
 		}
 	}

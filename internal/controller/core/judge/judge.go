@@ -27,7 +27,7 @@ const Warmup = 2 * time.Second
 
 // Config of a Judge. Evidence, Endpoints, Failovers and Installation are needed.
 type Config struct {
-	Evidence     *evidence.Book        `snapshot:"Evidence"`
+	Evidence     *evidence.Cache       `snapshot:"Evidence"`
 	Endpoints    *cluster.Endpoints    `snapshot:"Endpoints"`
 	Failovers    *failover.Failovers   `snapshot:"Failovers"`
 	Installation v1alpha1.Installation `snapshot:"Installation"`
@@ -94,7 +94,7 @@ type Situation struct {
 func (j *Judge) Judge(s Situation) *Result {
 	if j.roster != s.Roster {
 		j.roster = s.Roster
-		j.cfg.Evidence.Forget(s.Now, func(server string) bool { return s.Roster.Selected[server] })
+		j.cfg.Evidence.Prune(s.Now, func(server string) bool { return s.Roster.Selected[server] })
 	}
 	r := &Result{
 		World:       j.world(s),
@@ -103,7 +103,7 @@ func (j *Judge) Judge(s Situation) *Result {
 		Servers:     j.cfg.Evidence.Servers(s.Now),
 		Assignments: map[string]record.FallbackAssignment{},
 		Pause:       j.cfg.Evidence.Paused(),
-		Duplicates:  j.cfg.Evidence.Duplicates(),
+		Duplicates:  j.cfg.Evidence.DuplicateClients(),
 		Directives:  maps.Clone(j.cfg.Evidence.Directives()),
 		pods:        map[string]cluster.Pod{},
 		verdicts:    map[string]verdict.Verdict{},
@@ -186,7 +186,7 @@ func (j *Judge) world(s Situation) verdict.ControllerState {
 		}
 		j.away = away
 	}
-	filled := j.cfg.Evidence.Filled()
+	filled := j.cfg.Evidence.SyncedAt()
 	return verdict.ControllerState{
 		Now: s.Now, LeaderSince: j.started,
 		WarmedUp:            !filled.IsZero() && !s.Now.Before(timing.Latest(filled, j.started).Add(Warmup)),
@@ -207,14 +207,14 @@ func (j *Judge) lastState(server string) verdict.State {
 	return j.last.State(server)
 }
 
-// fails is an evidence.Fails. It uses the last judgement.
+// fails is an evidence.ServerFailingFunc. It uses the last judgement.
 func (j *Judge) fails(server, agent string) bool {
 	state := j.lastState(server)
 	return (state == verdict.Suspect || state.IsFailed()) && !slices.Contains(j.last.verdicts[server].EvidenceSources, agent)
 }
 
 // hasBegun tells whether a pod was ready, or had a record, at least once.
-func (j *Judge) hasBegun(p cluster.Pod, s evidence.Server) bool {
+func (j *Judge) hasBegun(p cluster.Pod, s evidence.ServerInfo) bool {
 	if j.begun[p.UID] {
 		return true
 	}

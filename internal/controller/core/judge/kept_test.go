@@ -12,20 +12,20 @@ import (
 )
 
 func TestOnlyHealthyServersStandInAsObservers(t *testing.T) {
-	server := func(change func(*evidence.Server)) evidence.Server {
-		s := evidence.Server{Known: true, Live: true, Record: record.Server{ObserverBootTime: 7}}
+	server := func(change func(*evidence.ServerInfo)) evidence.ServerInfo {
+		s := evidence.ServerInfo{Known: true, Live: true, Record: record.Server{ObserverBootTime: 7}}
 		if change != nil {
 			change(&s)
 		}
 		return s
 	}
-	r := &Result{Servers: map[string]evidence.Server{
+	r := &Result{Servers: map[string]evidence.ServerInfo{
 		"im/subject": server(nil),
 		"im/well":    server(nil),
 		"im/unknown": server(nil),
-		"im/gone":    server(func(s *evidence.Server) { s.Live = false }),
-		"im/cannot":  server(func(s *evidence.Server) { s.Record.ObserverBootTime = 0 }),
-		"im/leaving": server(func(s *evidence.Server) { s.Record.ShuttingDown = true }),
+		"im/gone":    server(func(s *evidence.ServerInfo) { s.Live = false }),
+		"im/cannot":  server(func(s *evidence.ServerInfo) { s.Record.ObserverBootTime = 0 }),
+		"im/leaving": server(func(s *evidence.ServerInfo) { s.Record.ShuttingDown = true }),
 		"im/hung":    server(nil),
 	}}
 	j := &Judge{roster: &cluster.Roster{}}

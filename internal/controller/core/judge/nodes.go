@@ -24,8 +24,8 @@ func (j *Judge) judgeNodes(w verdict.ControllerState) verdict.Judgement {
 		by := j.observers.ofNode(n.Name)
 		all = append(all, verdict.NodeEvidence{
 			Name: n.Name, Zone: n.Zone, Deleted: deleted, Reporters: by,
-			AgentSessions: book.Beats(w.Now, n.Name, j.lastState),
-			Reports:       append(book.Words(w.Now, n.Name, by, j.fails), j.witnesses(w.Now, n.Name, servers[n.Name])...),
+			AgentSessions: book.AgentSessions(w.Now, n.Name, j.lastState),
+			Reports:       append(book.NodeReports(w.Now, n.Name, by, j.fails), j.witnesses(w.Now, n.Name, servers[n.Name])...),
 		})
 	}
 	for _, n := range j.roster.Nodes {
@@ -43,7 +43,7 @@ func (j *Judge) judgeNodes(w verdict.ControllerState) verdict.Judgement {
 // witnesses are the signs of a node's life or death that don't come from other agents: its
 // kubelet's Lease, its severer, the servers on it, and the pod of its agent.
 func (j *Judge) witnesses(now time.Time, node string, servers []verdict.Observation) (all []verdict.NodeReport) {
-	if w, known := j.cfg.Evidence.Kubelet(now, node); known {
+	if w, known := j.cfg.Evidence.KubeletReport(now, node); known {
 		all = append(all, w)
 	}
 	add := func(who, says string) *verdict.NodeReport {

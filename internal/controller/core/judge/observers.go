@@ -42,8 +42,8 @@ type answered struct {
 }
 
 // renew starts again if nodes or agents have come or gone.
-func (o *observers) renew(roster *cluster.Roster, book *evidence.Book) {
-	if o.voters != nil && o.from == roster && o.crew == book.Crew() {
+func (o *observers) renew(roster *cluster.Roster, book *evidence.Cache) {
+	if o.voters != nil && o.from == roster && o.crew == book.AgentsGeneration() {
 		return
 	}
 	var all []verdict.ObserverCandidate
@@ -52,7 +52,7 @@ func (o *observers) renew(roster *cluster.Roster, book *evidence.Book) {
 			all = append(all, c)
 		}
 	}
-	o.voters, o.from, o.crew, o.assigned = verdict.NewObserverPool(all), roster, book.Crew(), map[subject][]verdict.Observer{}
+	o.voters, o.from, o.crew, o.assigned = verdict.NewObserverPool(all), roster, book.AgentsGeneration(), map[subject][]verdict.Observer{}
 	o.round++
 	maps.DeleteFunc(o.answered, func(_ string, a *answered) bool { return a.round < o.round-2 })
 }

@@ -85,7 +85,7 @@ func (j *Judge) Severers(r *Result, about string) []failover.SevererReport {
 		if about == "" {
 			node = c.Name
 		}
-		s.SweepReport, s.Reports = j.cfg.Evidence.Sweep(r.World.Now, node, c.Name)
+		s.SweepReport, s.Reports = j.cfg.Evidence.SweepReport(r.World.Now, node, c.Name)
 		all = append(all, s)
 	}
 	return all
@@ -94,7 +94,7 @@ func (j *Judge) Severers(r *Result, about string) []failover.SevererReport {
 // HasSeverers tells whether any severer reports.
 func (j *Judge) HasSeverers(r *Result) bool {
 	return slices.ContainsFunc(r.Roster.Candidates, func(c verdict.ObserverCandidate) bool {
-		_, reports := j.cfg.Evidence.Sweep(r.World.Now, c.Name, c.Name)
+		_, reports := j.cfg.Evidence.SweepReport(r.World.Now, c.Name, c.Name)
 		return reports
 	})
 }
@@ -112,7 +112,7 @@ func (j *Judge) unableSeverers(r *Result) []failover.SevererReport {
 // severerSession tells whether a node's severer is connected to a healthy server. If it isn't, ended is when its
 // last session ended, and zero if no server can tell.
 func (j *Judge) severerSession(now time.Time, node string) (online bool, ended time.Time) {
-	for _, b := range j.cfg.Evidence.Beats(now, wire.KernelObserver(node), j.lastState) {
+	for _, b := range j.cfg.Evidence.AgentSessions(now, wire.KernelObserver(node), j.lastState) {
 		switch {
 		case b.Abandoned || b.ServerState != verdict.Alive: // the server can't tell
 		case b.Online:

@@ -88,11 +88,11 @@ func (j *Judge) planned(r *Result, pop *Population, p cluster.Pod, e verdict.Ser
 	if e.NodeFailed {
 		one.FailedNode = e.Node
 	}
-	if s.Receives() && (!e.IsService || pop.Diversion.To(p)) {
+	if s.AcceptsClients() && (!e.IsService || pop.Diversion.To(p)) {
 		one.Address = s.Record.Address
 	}
 	if !s.Live || v.State.IsFailed() {
-		one.Sessions = max(0, one.Sessions-s.Left)
+		one.Sessions = max(0, one.Sessions-s.TakenOverSinceWrite)
 	}
 	d := j.cfg.Evidence.Directives()[p.Name]
 	one.Shedding = d.RefuseNewClients
@@ -102,7 +102,7 @@ func (j *Judge) planned(r *Result, pop *Population, p cluster.Pod, e verdict.Ser
 		one.Out = true
 		one.Drained = d.Incarnation == s.Record.Incarnation && drained(mine, d.Failover)
 	}
-	if due, ok := j.cfg.Evidence.Due()[p.Name]; ok {
+	if due, ok := j.cfg.Evidence.PendingFailbacks()[p.Name]; ok {
 		if one.Returned = !e.IsService && j.returned(mine, p.Name, due.RecoveredAt, r.World.Now); !one.Returned {
 			pop.Paid = append(pop.Paid, p.Name)
 		}

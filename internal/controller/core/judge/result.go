@@ -25,7 +25,7 @@ type Result struct {
 	// Nodes is the judgement of all nodes, whether or not a Presence selects them.
 	Nodes       verdict.Judgement                    `snapshot:"Nodes"`
 	Populations map[types.NamespacedName]*Population `snapshot:"Populations"` // by Presence
-	Servers     map[string]evidence.Server           `snapshot:"Servers"`
+	Servers     map[string]evidence.ServerInfo       `snapshot:"Servers"`
 	// Outages are the nodes whose pods don't serve their clients, by name. OutageBrake tells whether their
 	// clients may be moved.
 	Outages     map[string]verdict.Outage `snapshot:"Outages"`

@@ -52,7 +52,7 @@ func (j *Judge) judgeServers(r *Result, s Situation, pop *Population, mine []*v1
 		if v.State == verdict.Alive {
 			j.alive[name], j.runs[name] = w.Now, r.pods[name].Restarts
 			if v.DetectedAt.IsZero() {
-				j.cfg.Evidence.Settle(w.Now, name)
+				j.cfg.Evidence.UpdateBaseline(w.Now, name)
 			}
 		}
 	}
@@ -77,14 +77,14 @@ func (j *Judge) gather(r *Result, s Situation, spec *v1alpha1.ServersSpec, p clu
 		assigned = j.standing(p.Name, assigned, wanted)
 	}
 	e := verdict.ServerEvidence{
-		Name: p.Name, Incarnation: server.Record.Incarnation, RegisteredAt: server.Registered, Zone: zone, Node: node,
+		Name: p.Name, Incarnation: server.Record.Incarnation, RegisteredAt: server.RegisteredAt, Zone: zone, Node: node,
 		IsService: service,
 		Starting:  !j.hasBegun(p, server), Terminating: p.Terminating, LongGracePeriod: p.Lingers, Exempt: p.Paused,
 		AssignedObservers: assigned, Observations: j.discount(book.Observations(r.World.Now, p.Name, assigned, j.fails), s.Leading),
-		Lease: server.Lease(), NodeState: r.Nodes.Verdicts[node].StateForClients(), NodeFailed: j.hasFailed(r, node),
-		TimedOutClients: server.LeftLate, DisconnectedClients: server.LeftBroken, Sessions: server.Well.Clients,
+		Lease: server.LeaseState(), NodeState: r.Nodes.Verdicts[node].StateForClients(), NodeFailed: j.hasFailed(r, node),
+		TimedOutClients: server.LeftAfterLateAnswer, DisconnectedClients: server.LeftAfterDisconnect, Sessions: server.LastHealthy.Clients,
 		QueueDelay: queueDelay(server), StoredPenalty: j.past(p.Name),
-		Kernel: book.Kernel(r.World.Now, p.Name, node, string(p.UID)),
+		Kernel: book.KernelReport(r.World.Now, p.Name, node, string(p.UID)),
 	}
 	if service {
 		e.Incarnation = string(p.UID)
@@ -101,9 +101,9 @@ func (j *Judge) past(server string) verdict.PenaltyCheckpoint {
 
 // connections makes a record for a server that has none. Its pod is the incarnation, and its
 // connections are the clients.
-func connections(presence string, p cluster.Pod, k verdict.KernelObservation) evidence.Server {
-	s := evidence.Server{
-		Service: true, Known: true, Live: true,
+func connections(presence string, p cluster.Pod, k verdict.KernelObservation) evidence.ServerInfo {
+	s := evidence.ServerInfo{
+		IsService: true, Known: true, Live: true,
 		Record: record.Server{Incarnation: string(p.UID), Address: p.Address, Node: p.Node},
 	}
 	if s.Record.Address == "" {
@@ -111,7 +111,7 @@ func connections(presence string, p cluster.Pod, k verdict.KernelObservation) ev
 	}
 	if k.Connections > 0 {
 		s.Record.Sessions = map[string]int{presence: k.Connections}
-		s.Well.Clients = k.Connections
+		s.LastHealthy.Clients = k.Connections
 	}
 	return s
 }
@@ -144,7 +144,7 @@ func answer(all []verdict.Observation) time.Duration {
 	return took[len(took)/2]
 }
 
-func queueDelay(s evidence.Server) time.Duration {
+func queueDelay(s evidence.ServerInfo) time.Duration {
 	return time.Duration(s.Record.QueueDelay) * time.Millisecond
 }
 

@@ -14,14 +14,14 @@ func TestServerBehindEtcdGetsNoClients(t *testing.T) {
 	j := New(Config{Evidence: evidence.New()}, time.Now())
 	for _, tt := range []struct {
 		name string
-		s    evidence.Server
+		s    evidence.ServerInfo
 		want string
 	}{
-		{"a live server", evidence.Server{Live: true, Record: record.Server{Address: "a:8883"}}, "a:8883"},
-		{"a server that is behind", evidence.Server{Live: true, Record: record.Server{Address: "a:8883", CatchingUp: true}}, ""},
-		{"a server that is gone", evidence.Server{Record: record.Server{Address: "a:8883"}}, ""},
+		{"a live server", evidence.ServerInfo{Live: true, Record: record.Server{Address: "a:8883"}}, "a:8883"},
+		{"a server that is behind", evidence.ServerInfo{Live: true, Record: record.Server{Address: "a:8883", CatchingUp: true}}, ""},
+		{"a server that is gone", evidence.ServerInfo{Record: record.Server{Address: "a:8883"}}, ""},
 	} {
-		r := &Result{Servers: map[string]evidence.Server{"im/a": tt.s}}
+		r := &Result{Servers: map[string]evidence.ServerInfo{"im/a": tt.s}}
 		if got := j.planned(r, &Population{}, cluster.Pod{Name: "im/a"}, verdict.ServerEvidence{}, nil).Address; got != tt.want {
 			t.Errorf("%s: got address %q for clients, want %q", tt.name, got, tt.want)
 		}

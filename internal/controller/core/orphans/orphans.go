@@ -79,7 +79,7 @@ func (k *Keeper) Decide(s State) ([]effect.Effect, time.Time) {
 		k.effects = append(k.effects, effect.ListServerInstances{})
 	}
 	for name, server := range s.Result.Servers {
-		if server.Known && !server.Service {
+		if server.Known && !server.IsService {
 			k.notice(record.ServerInstance{Server: name, Incarnation: server.Record.Incarnation}, now)
 		}
 	}
@@ -123,7 +123,7 @@ func (k *Keeper) notice(l record.ServerInstance, now time.Time) {
 }
 
 // Read applies the result of ReadLives.
-func (k *Keeper) Read(now time.Time, r effect.Result, servers func(name string) evidence.Server) {
+func (k *Keeper) Read(now time.Time, r effect.Result, servers func(name string) evidence.ServerInfo) {
 	if r.Failed() || k.lives == nil {
 		return
 	}
@@ -156,10 +156,10 @@ func (k *Keeper) Swept(now time.Time, of effect.ExpireOrphans, r effect.Result) 
 // lost returns when a server process was lost. It returns zero if the process may still serve
 // clients. An expired record doesn't prove the loss, because the server may still answer. mute
 // tells that this seems to be so.
-func lost(l record.ServerInstance, noticed time.Time, s evidence.Server, pod *cluster.Pod, v verdict.Verdict) (since time.Time, mute bool) {
+func lost(l record.ServerInstance, noticed time.Time, s evidence.ServerInfo, pod *cluster.Pod, v verdict.Verdict) (since time.Time, mute bool) {
 	latest := s.Record.Incarnation == l.Incarnation
-	if since = s.Changed; !latest {
-		since = timing.Latest(noticed, s.Registered)
+	if since = s.LiveChangedAt; !latest {
+		since = timing.Latest(noticed, s.RegisteredAt)
 	}
 	switch {
 	case latest && s.Live:

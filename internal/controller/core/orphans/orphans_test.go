@@ -19,8 +19,8 @@ func TestServerIsLostIfItsProcessIsGone(t *testing.T) {
 	const process, later = "uid-1.1", "uid-1.2"
 	at := func(minute int) time.Time { return time.Date(2030, 1, 1, 12, minute, 0, 0, time.UTC) }
 	noticed, ended, registered, judged := at(1), at(2), at(3), at(4)
-	of := func(incarnation string, live bool) evidence.Server {
-		return evidence.Server{Known: true, Live: live, Changed: ended, Registered: registered, Record: record.Server{Incarnation: incarnation}}
+	of := func(incarnation string, live bool) evidence.ServerInfo {
+		return evidence.ServerInfo{Known: true, Live: live, LiveChangedAt: ended, RegisteredAt: registered, Record: record.Server{Incarnation: incarnation}}
 	}
 	pod := func(uid types.UID, terminating bool) *cluster.Pod {
 		return &cluster.Pod{Name: "im/a", UID: uid, Terminating: terminating}
@@ -29,10 +29,10 @@ func TestServerIsLostIfItsProcessIsGone(t *testing.T) {
 		return verdict.Verdict{State: state, Reason: reason, Since: judged}
 	}
 	held := verdict.Verdict{State: verdict.Suspect, Reason: verdict.ReasonTerminating, ExemptedState: verdict.Dead, Since: judged}
-	nobody := evidence.Server{}
+	nobody := evidence.ServerInfo{}
 	for _, c := range []struct {
 		name   string
-		server evidence.Server
+		server evidence.ServerInfo
 		pod    *cluster.Pod
 		v      verdict.Verdict
 		since  time.Time
@@ -78,7 +78,7 @@ func TestClientsAreNotDeclaredOfflineWhileNodesAreFrozen(t *testing.T) {
 func TestClientsOfALostServerAreReadSeldomWhileFailoverIsStopped(t *testing.T) {
 	const server, incarnation = "im/a", "uid-1.1"
 	start := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
-	r := &judge.Result{Servers: map[string]evidence.Server{server: {Known: true, Changed: start, Record: record.Server{Incarnation: incarnation}}}}
+	r := &judge.Result{Servers: map[string]evidence.ServerInfo{server: {Known: true, LiveChangedAt: start, Record: record.Server{Incarnation: incarnation}}}}
 	r.Nodes.Brake.Frozen = true
 	s := State{Result: r, Term: 1, Pod: func(string) *cluster.Pod { return nil }}
 	var k Keeper

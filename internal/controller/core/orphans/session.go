@@ -14,7 +14,7 @@ import (
 func Session(now time.Time, sweep effect.ExpireOrphans, installation string, key record.SessionKey, interval time.Duration) (offline bool, retention time.Duration, next time.Time) {
 	policy, known := sweep.Policies[key.Namespace+"/"+key.Presence]
 	switch {
-	case evidence.ByAgent(installation, key):
+	case evidence.IsAgentSession(installation, key):
 		policy = effect.ClientPolicy{ClientPolicy: verdict.ClientPolicy{GracePeriod: AgentGrace}}
 	case !known:
 		policy = effect.ClientPolicy{ClientPolicy: verdict.ClientPolicy{GracePeriod: defaultGrace}}

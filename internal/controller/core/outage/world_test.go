@@ -273,7 +273,7 @@ func (w *world) pass(d time.Duration) {
 			if w.renewing {
 				w.renewed = w.now.Truncate(10 * time.Second)
 			}
-			w.core.Take(w.now, core.Lease{Lease: evidence.Lease{Node: victim, Renewed: w.renewed, Began: w.now}})
+			w.core.Take(w.now, core.Lease{KubeletLease: evidence.KubeletLease{Node: victim, RenewTime: w.renewed, ReadStartedAt: w.now}})
 		}
 		if !w.core.Due().After(w.now) {
 			for _, e := range w.core.Decide(w.now, 0).Start {

@@ -1,0 +1,170 @@
+package evidence
+
+import (
+	"maps"
+	"reflect"
+	"strings"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/record"
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+// NodesPresence is the Presence of the agents' own sessions, in the installation's namespace.
+const NodesPresence = "nodes"
+
+// lostServerGrace is how long a session counts as online after its server was lost. A running agent has
+// connected to another server by then.
+const lostServerGrace = 2 * time.Second
+
+// IsAgentSession tells whether a session belongs to an agent of the installation in the given namespace. Agents
+// are not clients: they end with their node, and find another server by themselves.
+func IsAgentSession(namespace string, key record.SessionKey) bool {
+	return key.Namespace == namespace && key.Presence == NodesPresence
+}
+
+// agentSession is one of an agent's two sessions.
+type agentSession struct {
+	online          bool      `snapshot:"online"`
+	timedOut        bool      `snapshot:"silent"` // the server has ended the session because the agent was silent
+	onlineChangedAt time.Time `snapshot:"seen"`
+	// server ("namespace/name") and incarnation identify the server instance that has the session. acquiredAt
+	// is when that instance got the session.
+	server      string    `snapshot:"server"`
+	incarnation string    `snapshot:"incarnation"`
+	acquiredAt  time.Time `snapshot:"held"`
+}
+
+// agentSessions are the sessions of one agent, by client ID. The map is copied on write, so a snapshot
+// needn't copy it.
+type agentSessions map[string]agentSession
+
+// ImmutableTypes returns the types of this package whose values never change. A snapshot refers to them instead of
+// copying them.
+func ImmutableTypes() []reflect.Type { return []reflect.Type{reflect.TypeFor[agentSessions]()} }
+
+// nodeOfClientID returns the node from the client ID of an agent's session, "<node>:<number>".
+func nodeOfClientID(client string) string {
+	if i := strings.LastIndexByte(client, ':'); i >= 0 {
+		return client[:i]
+	}
+	return client
+}
+
+// UpdateAgentSessions applies changes of the agents' sessions.
+func (b *Cache) UpdateAgentSessions(now time.Time, u record.WatchUpdate[record.SessionKey, record.Session]) {
+	if u.Reset {
+		present := make(map[string]bool, len(u.Put))
+		for k := range u.Put {
+			present[k.Client] = true
+		}
+		for node, sessions := range b.sessionsByNode {
+			for client := range sessions {
+				if !present[client] {
+					b.removeAgentSession(node, client)
+				}
+			}
+		}
+	}
+	for k, s := range u.Put {
+		node := nodeOfClientID(k.Client)
+		old, known := b.sessionsByNode[node][k.Client]
+		session := agentSession{online: !s.Offline, timedOut: s.Offline && s.LastSeen < s.Since, onlineChangedAt: now, server: s.Server, incarnation: s.Incarnation, acquiredAt: now}
+		if known && old.online == session.online {
+			session.onlineChangedAt = old.onlineChangedAt
+		}
+		if known && old.incarnation == session.incarnation {
+			session.acquiredAt = old.acquiredAt
+		}
+		sessions := maps.Clone(b.sessionsByNode[node])
+		if sessions == nil {
+			sessions = agentSessions{}
+			b.agentsGeneration++
+		}
+		sessions[k.Client] = session
+		b.sessionsByNode[node] = sessions
+	}
+	for _, k := range u.Deleted {
+		b.removeAgentSession(nodeOfClientID(k.Client), k.Client)
+	}
+	b.markSynced(now, sourceAgentSessions, u.Reset)
+}
+
+func (b *Cache) removeAgentSession(node, client string) {
+	if _, known := b.sessionsByNode[node][client]; !known {
+		return
+	}
+	if len(b.sessionsByNode[node]) == 1 {
+		delete(b.sessionsByNode, node)
+		b.agentsGeneration++
+		return
+	}
+	b.sessionsByNode[node] = maps.Clone(b.sessionsByNode[node])
+	delete(b.sessionsByNode[node], client)
+}
+
+// AgentSessions returns the sessions of a node's agent. stateOf returns the state of a server.
+func (b *Cache) AgentSessions(now time.Time, node string, stateOf func(server string) verdict.State) []verdict.AgentSession {
+	all := make([]verdict.AgentSession, 0, len(b.sessionsByNode[node]))
+	for _, s := range b.sessionsByNode[node] {
+		session := verdict.AgentSession{Online: s.online, FirstSeenAt: s.onlineChangedAt, ServerState: stateOf(s.server)}
+		lostAt := b.serverLostAt(s)
+		gone := !lostAt.IsZero() && now.Sub(lostAt) >= lostServerGrace
+		serverFailing := session.ServerState == verdict.Suspect || session.ServerState.IsFailed()
+		session.Abandoned = gone && (s.online || session.ServerState != verdict.Alive) || serverFailing && b.serverRunsOn(s.server, node)
+		all = append(all, session)
+	}
+	return all
+}
+
+// serverRunsOn tells whether a server runs on a node. If both fail together, etcd shows the agent's session on
+// the server as online until the server's record expires.
+func (b *Cache) serverRunsOn(server, node string) bool {
+	holder := b.servers[server]
+	return holder != nil && holder.record.Node == node
+}
+
+// AgentsGeneration is a number that changes whenever HasAgent changes for a node.
+func (b *Cache) AgentsGeneration() int { return b.agentsGeneration }
+
+// HasAgent tells whether etcd has a session of a node's agent, online or not.
+func (b *Cache) HasAgent(node string) bool { return b.sessionsByNode[node] != nil }
+
+// ServerFailingFunc reports whether a server is failing and the agent isn't among the observers that report
+// the failure.
+type ServerFailingFunc func(server, agent string) bool
+
+// isAgentOnline reports whether a node's agent is online. Soon after a server is lost, its sessions don't
+// count any more. Otherwise an agent would stay online forever if it died together with both its servers.
+//
+// A failing server can't end a session. So if another server has timed the agent out, sessions on failing
+// servers don't count either. But an agent that reports such a failure works, and is about to connect to
+// another server.
+func (b *Cache) isAgentOnline(now time.Time, node string, isFailing ServerFailingFunc) bool {
+	timedOut := false
+	for _, s := range b.sessionsByNode[node] {
+		timedOut = timedOut || s.timedOut
+	}
+	for _, s := range b.sessionsByNode[node] {
+		lostAt := b.serverLostAt(s)
+		if s.online && (lostAt.IsZero() || now.Sub(lostAt) < lostServerGrace) && (!timedOut || !isFailing(s.server, node)) {
+			return true
+		}
+	}
+	return false
+}
+
+// serverLostAt returns when the server of a session was lost. It returns zero if the server is live.
+func (b *Cache) serverLostAt(s agentSession) time.Time {
+	holder := b.servers[s.server]
+	switch {
+	case holder == nil: // the server's record is about to arrive, or the server ended before this controller started
+		return s.acquiredAt
+	case holder.record.Incarnation != s.incarnation:
+		return timing.Latest(s.acquiredAt, holder.registeredAt)
+	case holder.live:
+		return time.Time{}
+	}
+	return holder.liveChangedAt
+}

@@ -1,0 +1,273 @@
+// Package evidence holds what the controller knows about servers, clients and nodes. It
+// comes from etcd and from the Leases of kubelets. The package doesn't judge: package
+// verdict does.
+//
+// All times are those of this controller's clock, taken when a change arrived. Clocks of
+// other machines are never compared with it.
+package evidence
+
+import (
+	"maps"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/record"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// sourceMask has one bit for each of etcd's key ranges. Each must have delivered a first snapshot before the
+// controller can judge.
+type sourceMask uint16
+
+const (
+	sourceServers sourceMask = 1 << iota
+	sourceObservations
+	sourceSuspicions
+	sourceAgentSessions
+	sourceDirectives
+	sourcePause
+	sourceAssignments
+	sourcePendingFailbacks
+	sourcePenalties
+	allSources = 1<<iota - 1
+)
+
+// Cache holds the evidence. It isn't safe for concurrent use. Callers must not change the maps that it
+// returns.
+type Cache struct {
+	syncedSources sourceMask `snapshot:"filled"`
+	syncedAt      time.Time  `snapshot:"filledAt"` // when the last source delivered its first snapshot; zero until then
+
+	servers           map[string]*cachedServer                    `snapshot:"servers"` // by "namespace/pod"
+	takeoverHistories map[string]*takeoverHistory                 `snapshot:"origins"` // by incarnation
+	observations      map[record.ObservationKey]cachedObservation `snapshot:"observations"`
+	nodeReports       map[record.SuspicionKey]cachedNodeReport    `snapshot:"words"`
+	sessionsByNode    map[string]agentSessions                    `snapshot:"beats"`
+	agentsGeneration  int                                         `snapshot:"crew"`     // changes whenever a node is added to sessionsByNode or removed
+	observerProcesses map[string]observerProcess                  `snapshot:"authors"`  // by observer
+	kubeletLeases     map[string]leaseHistory                     `snapshot:"kubelets"` // by node
+
+	directives       map[string]record.Directive          `snapshot:"directives"` // this and the next three by server
+	assignments      map[string]record.FallbackAssignment `snapshot:"assignments"`
+	pendingFailbacks map[string]record.PendingFailback    `snapshot:"due"`
+	penalties        map[string]record.FlapPenalty        `snapshot:"penalties"`
+	pause            *record.FailoverPause                `snapshot:"pause"`
+}
+
+// New makes an empty Cache.
+func New() *Cache {
+	return &Cache{
+		servers:           map[string]*cachedServer{},
+		takeoverHistories: map[string]*takeoverHistory{},
+		observations:      map[record.ObservationKey]cachedObservation{},
+		nodeReports:       map[record.SuspicionKey]cachedNodeReport{},
+		sessionsByNode:    map[string]agentSessions{},
+		observerProcesses: map[string]observerProcess{},
+		kubeletLeases:     map[string]leaseHistory{},
+		directives:        map[string]record.Directive{},
+		assignments:       map[string]record.FallbackAssignment{},
+		pendingFailbacks:  map[string]record.PendingFailback{},
+		penalties:         map[string]record.FlapPenalty{},
+	}
+}
+
+// SyncedAt returns when the last source delivered its first snapshot. It returns zero while a snapshot is
+// missing.
+func (b *Cache) SyncedAt() time.Time { return b.syncedAt }
+
+// markSynced records that a source has delivered its first snapshot.
+func (b *Cache) markSynced(now time.Time, s sourceMask, reset bool) {
+	if !reset || b.syncedSources&s != 0 {
+		return
+	}
+	b.syncedSources |= s
+	if b.syncedSources == allSources {
+		b.syncedAt = now
+	}
+}
+
+// applyUpdate applies an update to the map cached. For each new record, convert returns the value to store.
+// It gets the record, and the old value if there is one.
+func applyUpdate[K comparable, V, H any](cached map[K]H, u record.WatchUpdate[K, V], convert func(key K, old H, known bool, v V) H) {
+	if u.Reset {
+		maps.DeleteFunc(cached, func(k K, _ H) bool { _, ok := u.Put[k]; return !ok })
+	}
+	for k, v := range u.Put {
+		old, known := cached[k]
+		cached[k] = convert(k, old, known, v)
+	}
+	for _, k := range u.Deleted {
+		delete(cached, k)
+	}
+}
+
+// observerProcess is the current process of an observer: of an agent, a heartbeat server or a
+// controller.
+type observerProcess struct {
+	bootID int64 `snapshot:"boot"`
+	// firstReportAt is when the controller first received a report from this process. It is zero if that
+	// report was in the first snapshot.
+	firstReportAt time.Time `snapshot:"since"`
+}
+
+// trackObserverProcess records which process of an observer has sent a report. boot identifies the process.
+// isInitialSync is true if the report is part of a source's first snapshot.
+func (b *Cache) trackObserverProcess(observer string, boot int64, now time.Time, isInitialSync bool) {
+	if a, known := b.observerProcesses[observer]; known && a.bootID == boot {
+		return
+	}
+	a := observerProcess{bootID: boot}
+	if !isInitialSync {
+		a.firstReportAt = now
+	}
+	b.observerProcesses[observer] = a
+}
+
+// cachedObservation is what one observer reports about one server.
+type cachedObservation struct {
+	record.Observation `snapshot:"Observation"`
+	firstSeenAt        time.Time `snapshot:"seen"` // when the observer first reported this probe result for this incarnation
+}
+
+// Apply applies a record.Update. It ignores kinds of records that the controller doesn't read.
+func (b *Cache) Apply(now time.Time, update any) {
+	switch u := update.(type) {
+	case record.WatchUpdate[string, record.Server]:
+		b.UpdateServers(now, u)
+	case record.WatchUpdate[record.ObservationKey, record.Observation]:
+		b.UpdateObservations(now, u)
+	case record.WatchUpdate[record.SuspicionKey, record.Suspicion]:
+		b.UpdateSuspicions(now, u)
+	case record.WatchUpdate[record.SessionKey, record.Session]:
+		b.UpdateAgentSessions(now, u)
+	case record.WatchUpdate[string, record.Directive]:
+		b.UpdateDirectives(now, u)
+	case record.WatchUpdate[string, record.FailoverPause]:
+		b.UpdatePause(now, u)
+	case record.WatchUpdate[string, record.FallbackAssignment]:
+		b.UpdateAssignments(now, u)
+	case record.WatchUpdate[string, record.PendingFailback]:
+		b.UpdatePendingFailbacks(now, u)
+	case record.WatchUpdate[string, record.FlapPenalty]:
+		b.UpdatePenalties(now, u)
+	}
+}
+
+// UpdateObservations applies what observers report about servers.
+func (b *Cache) UpdateObservations(now time.Time, u record.WatchUpdate[record.ObservationKey, record.Observation]) {
+	isInitialSync := u.Reset && b.syncedSources&sourceObservations == 0
+	applyUpdate(b.observations, u, func(k record.ObservationKey, old cachedObservation, known bool, o record.Observation) cachedObservation {
+		b.trackObserverProcess(k.Observer, o.BootTime, now, isInitialSync)
+		if known && old.Result == o.Result && old.Incarnation == o.Incarnation {
+			return cachedObservation{o, old.firstSeenAt}
+		}
+		return cachedObservation{o, now}
+	})
+	b.markSynced(now, sourceObservations, u.Reset)
+}
+
+// AllObservations returns the newest reports about all servers, in a new map.
+func (b *Cache) AllObservations() map[record.ObservationKey]record.Observation {
+	all := make(map[record.ObservationKey]record.Observation, len(b.observations))
+	for k, o := range b.observations {
+		all[k] = o.Observation
+	}
+	return all
+}
+
+// Observations returns the reports about a server by the observers that are assigned to it.
+func (b *Cache) Observations(now time.Time, server string, assigned []verdict.Observer, isFailing ServerFailingFunc) []verdict.Observation {
+	all := make([]verdict.Observation, 0, len(assigned))
+	for _, o := range assigned {
+		report, ok := b.observations[record.ObservationKey{Server: server, Observer: o.Name}]
+		if !ok {
+			continue
+		}
+		all = append(all, verdict.Observation{
+			Observer:          o,
+			Result:            string(report.Result),
+			FirstSeenAt:       report.firstSeenAt,
+			ObserverStartedAt: b.observerProcesses[o.Name].firstReportAt,
+			Incarnation:       report.Incarnation,
+			HasAnswered:       report.HasAnswered,
+			Healthy:           report.HealthPenalty == 0,
+			Online:            b.isObserverOnline(now, o, server, report.BootTime, isFailing),
+			AnswerTime:        time.Duration(report.AnswerMicros) * time.Microsecond,
+			QueueDelay:        time.Duration(report.QueueDelay) * time.Microsecond,
+			Detail:            report.Detail,
+			Progress:          report.Progress,
+			Load:              report.Load,
+		})
+	}
+	return all
+}
+
+// KernelReport returns what the severer on a node reports about the connections of a pod there. The
+// incarnation is the pod's UID.
+func (b *Cache) KernelReport(now time.Time, server, node, incarnation string) verdict.KernelObservation {
+	severer := wire.KernelObserver(node)
+	report, ok := b.observations[record.ObservationKey{Server: server, Observer: severer}]
+	if !ok || report.Incarnation != incarnation {
+		return verdict.KernelObservation{Connections: -1}
+	}
+	k := verdict.KernelObservation{
+		Result: string(report.Result), FirstSeenAt: report.firstSeenAt, ObserverStartedAt: b.observerProcesses[severer].firstReportAt, Healthy: report.HealthPenalty == 0, Online: b.isAgentOnline(now, severer, neverFailing),
+		Connections: -1, Detail: report.Detail, Pressure: report.Pressure.Kind, PressureDetail: report.Pressure.Detail,
+		CannotClose: report.CannotClose, Load: report.Load,
+	}
+	if report.Connections != nil {
+		k.Connections = *report.Connections
+	}
+	return k
+}
+
+// neverFailing is the ServerFailingFunc for severers. A severer can be the only observer that reports a
+// failure of the server that has its session, so this session must count.
+func neverFailing(string, string) bool { return false }
+
+// cachedNodeReport is what one agent reports about another node.
+type cachedNodeReport struct {
+	record.Suspicion `snapshot:"Suspicion"`
+	firstSeenAt      time.Time `snapshot:"seen"`
+}
+
+// UpdateSuspicions applies what agents report about other nodes.
+func (b *Cache) UpdateSuspicions(now time.Time, u record.WatchUpdate[record.SuspicionKey, record.Suspicion]) {
+	isInitialSync := u.Reset && b.syncedSources&sourceSuspicions == 0
+	applyUpdate(b.nodeReports, u, func(k record.SuspicionKey, old cachedNodeReport, known bool, s record.Suspicion) cachedNodeReport {
+		b.trackObserverProcess(k.Reporter, s.BootTime, now, isInitialSync)
+		if known && old.State == s.State {
+			return cachedNodeReport{s, old.firstSeenAt}
+		}
+		return cachedNodeReport{s, now}
+	})
+	b.markSynced(now, sourceSuspicions, u.Reset)
+}
+
+// NodeReports returns the reports of the given agents about a node. An agent that is offline and has reported
+// nothing gets an empty report, so that it doesn't count as silent.
+func (b *Cache) NodeReports(now time.Time, node string, reporters []verdict.Observer, isFailing ServerFailingFunc) []verdict.NodeReport {
+	all := make([]verdict.NodeReport, 0, len(reporters))
+	for _, r := range reporters {
+		report, ok := b.nodeReports[record.SuspicionKey{Node: node, Reporter: r.Name}]
+		online := b.isAgentOnline(now, r.Name, isFailing)
+		switch {
+		case ok:
+			all = append(all, verdict.NodeReport{
+				Reporter: r, State: string(report.State), FirstSeenAt: report.firstSeenAt, ReporterStartedAt: b.observerProcesses[r.Name].firstReportAt,
+				Healthy: report.HealthPenalty == 0, Online: online, Detail: report.Detail,
+			})
+		case !online:
+			all = append(all, verdict.NodeReport{Reporter: r})
+		}
+	}
+	return all
+}
+
+// SweepReport returns what the severer on one node reports about the connections to another, or about itself. It
+// returns false if the severer isn't online or has sent no such report.
+func (b *Cache) SweepReport(now time.Time, subjectNode, severerNode string) (wire.SweepReport, bool) {
+	severer := wire.KernelObserver(severerNode)
+	report, ok := b.nodeReports[record.SuspicionKey{Node: subjectNode, Reporter: severer}]
+	return report.Sweep, ok && b.isAgentOnline(now, severer, neverFailing)
+}

@@ -1,0 +1,86 @@
+package evidence
+
+import (
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+const (
+	// maxLeaseReadAge is how long a Lease counts after it was last read.
+	maxLeaseReadAge = 15 * time.Second
+	// defaultLeaseDuration applies to a Lease without spec.leaseDurationSeconds.
+	defaultLeaseDuration = 40 * time.Second
+)
+
+// KubeletLease is the Lease of a node's kubelet. Kubelets renew it every 10 s.
+type KubeletLease struct {
+	Node string `json:"node"`
+	// RenewTime is spec.renewTime, by the kubelet's clock. It is only compared with earlier values of
+	// this Lease.
+	RenewTime time.Time `json:"renewed"`
+	// Duration is spec.leaseDurationSeconds. Zero means 40 s.
+	Duration time.Duration `json:"duration"`
+	// ReadStartedAt is when the controller began to read the Lease.
+	ReadStartedAt time.Time `json:"began"`
+}
+
+// leaseHistory is what repeated reads of one Lease have shown.
+type leaseHistory struct {
+	lastRead KubeletLease `snapshot:"last"`
+	// watchedSince is when the controller began to read the Lease without a long break.
+	watchedSince time.Time `snapshot:"since"`
+	// The kubelet's last renewal happened after renewedAfter. renewalNoticedAt is the start of the read that
+	// showed the renewal. Both are zero if no renewal was seen.
+	renewedAfter     time.Time `snapshot:"renewed"`
+	renewalNoticedAt time.Time `snapshot:"noticed"`
+}
+
+// UpdateLease applies a read of a Lease. It tells whether the kubelet has renewed the Lease
+// since the read before.
+func (b *Cache) UpdateLease(l KubeletLease) (renewed bool) {
+	k, known := b.kubeletLeases[l.Node]
+	if !known || l.ReadStartedAt.Sub(k.lastRead.ReadStartedAt) > maxLeaseReadAge {
+		k = leaseHistory{lastRead: l, watchedSince: l.ReadStartedAt}
+	}
+	if renewed = !k.lastRead.RenewTime.Equal(l.RenewTime); renewed {
+		k.renewedAfter, k.renewalNoticedAt = k.lastRead.ReadStartedAt, l.ReadStartedAt
+	}
+	k.lastRead = l
+	b.kubeletLeases[l.Node] = k
+	return renewed
+}
+
+// KubeletReport derives a report about a node from the Lease of its kubelet. It returns false if the Lease
+// allows no conclusion.
+func (b *Cache) KubeletReport(now time.Time, node string) (verdict.NodeReport, bool) {
+	k, known := b.kubeletLeases[node]
+	if !known || now.Sub(k.lastRead.ReadStartedAt) > maxLeaseReadAge {
+		return verdict.NodeReport{}, false
+	}
+	w := verdict.NodeReport{Reporter: verdict.Observer{Name: verdict.KubeletSource}, Online: true, Healthy: true}
+	duration := k.lastRead.Duration
+	if duration <= 0 {
+		duration = defaultLeaseDuration
+	}
+	switch last := timing.Latest(k.watchedSince, k.renewalNoticedAt); {
+	case now.Sub(last) >= duration:
+		w.State, w.FirstSeenAt = verdict.SignalGone, last.Add(duration)
+	case !k.renewedAfter.IsZero():
+		w.State, w.FirstSeenAt = verdict.SignalAlive, k.renewedAfter
+	default:
+		return w, false
+	}
+	return w, true
+}
+
+// KubeletRenewal returns a time after which a node's kubelet has renewed its Lease, and for how long reads have
+// shown no renewal since. Both are zero if that isn't known.
+func (b *Cache) KubeletRenewal(now time.Time, node string) (renewedAfter time.Time, silentFor time.Duration) {
+	k, known := b.kubeletLeases[node]
+	if !known || now.Sub(k.lastRead.ReadStartedAt) > maxLeaseReadAge {
+		return time.Time{}, 0
+	}
+	return k.renewedAfter, k.lastRead.ReadStartedAt.Sub(timing.Latest(k.watchedSince, k.renewalNoticedAt))
+}
