@@ -22,113 +22,113 @@ import (
 // reserves memory for that many on each connection: 512 KiB with MQTT's default.
 const receiveMaximum = 16
 
-// attempt connects to one server: it reads the token, connects and waits for the CONNACK. It
-// returns a session and the event accepted, or nil and the event rejected.
-func (c *Client) attempt(ctx context.Context, d dial) (*session, any) {
-	ctx, cancel := context.WithTimeoutCause(ctx, d.timeout, ErrTimeout)
+// attemptConnect connects to one server: it reads the token, dials and waits for the CONNACK. It returns a
+// session and an acceptedEvent, or nil and a connectFailedEvent.
+func (c *Client) attemptConnect(ctx context.Context, action dialAction) (*session, any) {
+	ctx, cancel := context.WithTimeoutCause(ctx, action.timeout, ErrTimeout)
 	defer cancel()
 	password := c.cfg.Password
 	if c.cfg.Token != nil {
 		token, err := c.cfg.Token(ctx)
 		if err != nil {
-			return nil, rejected{id: d.id, address: d.address, err: fmt.Errorf("read token: %w", err), ours: true}
+			return nil, connectFailedEvent{attemptID: action.attemptID, address: action.address, err: fmt.Errorf("read token: %w", err), isLocalError: true}
 		}
 		password = token
 	}
-	fail := func(err error, g guidance) (*session, any) {
-		r := rejected{id: d.id, address: d.address, guidance: g}
+	fail := func(err error, g routingHints) (*session, any) {
+		r := connectFailedEvent{attemptID: action.attemptID, address: action.address, hints: g}
 		if ctx.Err() != nil {
-			r.unanswered = !unreached(err)
+			r.connackTimedOut = !isDialError(err)
 			err = context.Cause(ctx)
 		}
-		r.err = &AttemptError{d.address, err}
+		r.err = &AttemptError{action.address, err}
 		return nil, r
 	}
-	nc, err := c.cfg.Dialer(ctx, "tcp", d.address)
+	nc, err := c.cfg.Dialer(ctx, "tcp", action.address)
 	if err == nil && c.cfg.TLS != nil {
-		nc, err = certificate.Handshake(ctx, nc, d.address, c.cfg.TLS)
+		nc, err = certificate.Handshake(ctx, nc, action.address, c.cfg.TLS)
 	}
 	if err != nil {
-		return fail(err, guidance{})
+		return fail(err, routingHints{})
 	}
-	s := c.newSession(nc, d)
+	s := c.newSession(nc, action)
 	stop := context.AfterFunc(ctx, func() { _ = s.conn.Close() })
-	ack, err := s.paho.Connect(ctx, c.connectPacket(password, d))
+	ack, err := s.paho.Connect(ctx, c.connectPacket(password, action))
 	inTime := stop()
 	if err == nil {
 		if !inTime {
 			err = ErrTimeout
-		} else if err = s.welcome(ack.Properties); err == nil {
-			s.line = c.newLine(ctx, ack.Properties.User)
-			a := accepted{id: d.id, address: d.address, server: s.server, guidance: guidanceOf(ack.Properties.User, "")}
+		} else if err = s.applyConnack(ack.Properties); err == nil {
+			s.udp = c.openUDPChannel(ctx, ack.Properties.User)
+			a := acceptedEvent{attemptID: action.attemptID, address: action.address, server: s.server, hints: parseRoutingHints(ack.Properties.User, "")}
 			if k := ack.Properties.ServerKeepAlive; k != nil {
 				a.keepAlive = *k
 			}
 			return s, a
 		}
 		s.close()
-		return fail(err, guidance{})
+		return fail(err, routingHints{})
 	}
-	s.bury()
+	s.cancel()
 	if ack != nil {
 		return fail(&Refusal{"CONNACK", ack.ReasonCode, ack.Properties.ReasonString},
-			guidanceOf(ack.Properties.User, ack.Properties.ServerReference))
+			parseRoutingHints(ack.Properties.User, ack.Properties.ServerReference))
 	}
-	if !brokenPipe(err) && !errors.Is(err, ErrProtocol) {
-		err = fmt.Errorf("%w: %w", ErrProtocol, err) // the answer was read, but it makes no sense
+	if !isConnError(err) && !errors.Is(err, ErrProtocol) {
+		err = fmt.Errorf("%w: %w", ErrProtocol, err) // the answer was read, but is invalid
 	}
-	return fail(s.conn.cause(err), guidance{})
+	return fail(s.conn.failureCause(err), routingHints{})
 }
 
 // newSession returns a session on a new connection.
-func (c *Client) newSession(nc net.Conn, d dial) *session {
-	s := &session{kernel: kernelOf(nc), address: d.address, adopted: make(chan struct{}), tell: c.hear, now: c.cfg.Clock.Now, taken: make(chan struct{}, 1)}
-	s.life, s.bury = context.WithCancel(context.Background())
-	s.kernel.fit(time.Duration(d.keepAlive)*time.Second, d.timeout)
-	s.conn = newConn(nc, c.cfg.AckTimeout, func(kind byte) {
-		s.inTurn(kind)
-		s.tell(s, heard{pong: kind == packets.PINGRESP})
+func (c *Client) newSession(nc net.Conn, action dialAction) *session {
+	s := &session{socket: unwrapTCPSocket(nc), address: action.address, adopted: make(chan struct{}), postEvent: c.postSessionEvent, now: c.cfg.Clock.Now, messageHandled: make(chan struct{}, 1)}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.socket.setTimeouts(time.Duration(action.keepAlive)*time.Second, action.timeout)
+	s.conn = newValidatingConn(nc, c.cfg.AckTimeout, func(kind byte) {
+		s.waitForPreviousMessage(kind)
+		s.postEvent(s, packetEvent{isPingResp: kind == packets.PINGRESP})
 	})
 	s.paho = paho.NewClient(paho.ClientConfig{
 		Conn:        s.conn,
 		PingHandler: noPinger{},
 		AuthHandler: noAuth{},
-		// So long that it has no effect: attempts and messages have their own time limits.
+		// This timeout is meant to never expire: attempts and messages have their own time limits.
 		PacketTimeout: 24 * time.Hour,
 		OnPublishReceived: []func(paho.PublishReceived) (bool, error){func(p paho.PublishReceived) (bool, error) {
-			c.watches.take(s, p.Packet)
+			c.watches.handleMessage(s, p.Packet)
 			select {
-			case s.taken <- struct{}{}:
-			case <-s.life.Done():
+			case s.messageHandled <- struct{}{}:
+			case <-s.ctx.Done():
 			}
 			return true, nil
 		}},
 		OnClientError: func(err error) {
 			if !s.closedOnPurpose.Load() {
-				s.tell(s, broke{s.conn.cause(err)})
+				s.postEvent(s, connFailedEvent{s.conn.failureCause(err)})
 			}
 		},
 		OnServerDisconnect: func(p *paho.Disconnect) {
 			if s.closedOnPurpose.Load() {
 				return
 			}
-			g := guidanceOf(p.Properties.User, p.Properties.ServerReference)
-			s.tell(s, dismissed{&Refusal{"DISCONNECT", p.ReasonCode, p.Properties.ReasonString}, g})
+			g := parseRoutingHints(p.Properties.User, p.Properties.ServerReference)
+			s.postEvent(s, disconnectEvent{&Refusal{"DISCONNECT", p.ReasonCode, p.Properties.ReasonString}, g})
 		},
 	})
 	return s
 }
 
-func (c *Client) connectPacket(password string, d dial) *paho.Connect {
-	most, size := uint16(receiveMaximum), uint32(maxPacket)
+func (c *Client) connectPacket(password string, action dialAction) *paho.Connect {
+	maxInFlight, size := uint16(receiveMaximum), uint32(maxPacketBytes)
 	p := &paho.Connect{
 		ClientID:     c.cfg.ClientID,
 		Username:     c.cfg.Presence,
 		UsernameFlag: true,
-		KeepAlive:    d.keepAlive,
+		KeepAlive:    action.keepAlive,
 		CleanStart:   true,
 		Properties: &paho.ConnectProperties{
-			ReceiveMaximum:     &most,
+			ReceiveMaximum:     &maxInFlight,
 			MaximumPacketSize:  &size,
 			RequestProblemInfo: true,
 		},
@@ -139,11 +139,11 @@ func (c *Client) connectPacket(password string, d dial) *paho.Connect {
 	if c.cfg.UDP {
 		p.Properties.User.Add(wire.PropUDP, "1")
 	}
-	if d.left != "" {
-		p.Properties.User.Add(wire.PropLeftServer, d.left)
+	if action.leftServer != "" {
+		p.Properties.User.Add(wire.PropLeftServer, action.leftServer)
 	}
-	for _, where := range c.where().properties() {
-		p.Properties.User.Add(where.Name, where.Value)
+	for _, prop := range c.currentPlace().userProperties() {
+		p.Properties.User.Add(prop.Name, prop.Value)
 	}
 	if c.cfg.Will != nil {
 		namespace, presence, _ := wire.ParseUserName(c.cfg.Presence)
@@ -153,34 +153,34 @@ func (c *Client) connectPacket(password string, d dial) *paho.Connect {
 	return p
 }
 
-// welcome reads what a CONNACK says about the server.
-func (s *session) welcome(p *paho.ConnackProperties) (err error) {
-	s.server, _ = property(p.User, wire.PropServer)
+// applyConnack stores the server's name, packet size limit and signing key from a CONNACK.
+func (s *session) applyConnack(p *paho.ConnackProperties) (err error) {
+	s.server, _ = userProperty(p.User, wire.PropServer)
 	if p.MaximumPacketSize != nil {
-		s.largest = int(*p.MaximumPacketSize)
+		s.maxPacketBytes = int(*p.MaximumPacketSize)
 	}
-	if key, ok := property(p.User, wire.PropHeartbeatKey); ok {
-		s.signer, err = newSigner(key)
+	if key, ok := userProperty(p.User, wire.PropHeartbeatKey); ok {
+		s.signer, err = newHeartbeatSigner(key)
 	}
 	return err
 }
 
-// guidanceOf reads from a CONNACK or a DISCONNECT which servers the client should use.
-func guidanceOf(user paho.UserProperties, reference string) guidance {
-	var g guidance
-	list, listed := property(user, wire.PropServers)
-	if listed {
-		g.listed, g.servers = true, wire.ParseServers(list)
+// parseRoutingHints reads from a CONNACK or a DISCONNECT which servers the client should use.
+func parseRoutingHints(user paho.UserProperties, reference string) routingHints {
+	var hints routingHints
+	list, hasList := userProperty(user, wire.PropServers)
+	if hasList {
+		hints.hasServerList, hints.servers = true, wire.ParseServers(list)
 	}
-	g.references = strings.Fields(reference)
-	after, _ := property(user, wire.PropRetryAfter)
-	if ms, err := strconv.ParseUint(after, 10, 32); err == nil {
-		g.retryAfter = time.Duration(ms) * time.Millisecond
+	hints.references = strings.Fields(reference)
+	retryAfter, _ := userProperty(user, wire.PropRetryAfter)
+	if ms, err := strconv.ParseUint(retryAfter, 10, 32); err == nil {
+		hints.retryAfter = time.Duration(ms) * time.Millisecond
 	}
-	return g
+	return hints
 }
 
-func property(user paho.UserProperties, key string) (string, bool) {
+func userProperty(user paho.UserProperties, key string) (string, bool) {
 	for _, p := range user {
 		if p.Key == key {
 			return p.Value, true
@@ -189,14 +189,14 @@ func property(user paho.UserProperties, key string) (string, bool) {
 	return "", false
 }
 
-// brokenPipe reports whether err is a failure of the connection, and not of the protocol.
-func brokenPipe(err error) bool {
+// isConnError reports whether err is a failure of the connection, and not of the protocol.
+func isConnError(err error) bool {
 	var network net.Error
 	return errors.As(err, &network) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, io.ErrClosedPipe)
 }
 
-// unreached reports whether err says that no connection was established.
-func unreached(err error) bool {
+// isDialError reports whether err means that no connection was established.
+func isDialError(err error) bool {
 	var network *net.OpError
 	return errors.As(err, &network) && network.Op == "dial"
 }

@@ -19,8 +19,8 @@ func TestClientLeavesServerWhenPacketsAreDropped(t *testing.T) {
 		return
 	}
 	s := servers.Start(t, servers.Config{Servers: 3, Hosts: []string{"127.0.1.1", "127.0.1.2", "127.0.1.3"}})
-	p := gather(t, s)
-	begun := time.Now()
+	p := startFleet(t, s)
+	startedAt := time.Now()
 	namespacetest.DropPacketsTo(t, "127.0.1.1")
-	p.left(begun, "broken") // the reason isn't "late", because the server isn't at fault
+	p.waitUntilMovedOff(startedAt, "broken") // the reason isn't "late", because the server isn't at fault
 }

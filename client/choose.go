@@ -7,13 +7,13 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// choose returns the index of one of candidates, of which there must be at least one. It draws two
+// chooseServer returns the index of one of candidates, of which there must be at least one. It draws two
 // at random, and prefers the one with more free capacity.
 //
 // It doesn't always take the server with more capacity. The loads can be hours old, and all
 // clients of a hung server have nearly the same list. They would all move to the same server (see
 // TestChooseDoesNotHerd).
-func choose(rnd *rand.Rand, candidates []wire.ServerHint) int {
+func chooseServer(rnd *rand.Rand, candidates []wire.ServerHint) int {
 	n := len(candidates)
 	if n == 1 {
 		return 0
@@ -22,24 +22,24 @@ func choose(rnd *rand.Rand, candidates []wire.ServerHint) int {
 	if j >= i {
 		j++
 	}
-	a, b := room(candidates[i]), room(candidates[j])
+	a, b := freeCapacity(candidates[i]), freeCapacity(candidates[j])
 	if rnd.IntN(a+b) < a {
 		return i
 	}
 	return j
 }
 
-// room returns the free capacity of a server in percent. It is at least 1, so that a full server
+// freeCapacity returns the free capacity of a server in percent. It is at least 1, so that a full server
 // can still be chosen.
-func room(h wire.ServerHint) int { return 101 - min(max(h.Load, 0), 100) }
+func freeCapacity(h wire.ServerHint) int { return 101 - min(max(h.Load, 0), 100) }
 
-// backoff returns the wait before round n, which counts from 0. It is random and below least × 2^n
-// and most. This is "full jitter" (AWS Architecture Blog, 2015). It spreads clients better than
-// other forms.
-func backoff(rnd *rand.Rand, least, most time.Duration, n int) time.Duration {
-	ceiling := most
-	if n < 62 && least <= most>>n {
-		ceiling = least << n
+// jitteredBackoff returns the wait before round n, which counts from 0. The wait is random, and below both
+// minimum × 2^n and maximum. This is "full jitter" (AWS Architecture Blog, 2015), which spreads clients
+// better than other forms.
+func jitteredBackoff(rnd *rand.Rand, minimum, maximum time.Duration, n int) time.Duration {
+	ceiling := maximum
+	if n < 62 && minimum <= maximum>>n {
+		ceiling = minimum << n
 	}
 	if ceiling <= 0 {
 		return 0

@@ -13,36 +13,36 @@ import (
 // Client is a connection to Rollcall that moves between servers. Its methods allow concurrent
 // calls.
 type Client struct {
-	cfg     Config // with defaults
-	events  emitter
-	metrics metrics
-	needs   atomic.Int64 // how many callers need a TCP connection (UDP clients close it)
-	inbox   chan news
-	watches watches
-	recent  recent
+	cfg          Config // with defaults
+	events       eventDispatcher
+	metrics      clientMetrics
+	tcpUsers     atomic.Int64 // callers that need the TCP connection in UDP mode
+	inbox        chan loopMessage
+	watches      watchRegistry
+	resendBuffer resendBuffer
 
-	ctx    context.Context // ends when Close is called
-	cancel context.CancelFunc
-	wg     sync.WaitGroup // all goroutines of the client
-	ended  chan struct{}  // closed when the loop has ended
+	ctx      context.Context // ends when Close is called
+	cancel   context.CancelFunc
+	wg       sync.WaitGroup // all goroutines of the client
+	loopDone chan struct{}
 
-	mu      sync.Mutex
-	current *session      // nil: not connected
-	lastErr error         // of the last attempt to connect; nil while connected
-	changed chan struct{} // closed and replaced when current or lastErr changes
-	byeErr  error         // what Close returns if it is called now
-	// heartbeat is the state of Config.Heartbeat when the loop ended.
-	heartbeat adaptive.State
-	// attributes are sent to every new server. version is 1 at first and grows with each change.
-	attributes map[string]string
-	version    uint64
-	place      Place
+	mu             sync.Mutex
+	currentSession *session      // nil: not connected
+	lastConnectErr error         // nil while connected
+	stateChanged   chan struct{} // closed and replaced by setConnState
+	closeErr       error         // what Close returns if it is called now
+	// finalHeartbeatState is the state of Config.Heartbeat when the loop ended.
+	finalHeartbeatState adaptive.State
+	// attributes are sent to every new server. attributesVersion starts at 1 and grows with each change.
+	attributes        map[string]string
+	attributesVersion uint64
+	place             Place
 }
 
 // New returns a client that connects in the background. Its error lists everything that is wrong in
 // the Config.
 func New(cfg Config) (*Client, error) {
-	cfg = cfg.settle()
+	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("client config: %w", err)
 	}
@@ -50,14 +50,14 @@ func New(cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("client config: Registerer: %w", err)
 	}
-	c := &Client{cfg: cfg, metrics: m, inbox: make(chan news), watches: newWatches(), ended: make(chan struct{}), changed: make(chan struct{}), attributes: cfg.Attributes, version: 1, place: cfg.Place}
-	c.recent.keep = cfg.Resend
+	c := &Client{cfg: cfg, metrics: m, inbox: make(chan loopMessage), watches: newWatchRegistry(), loopDone: make(chan struct{}), stateChanged: make(chan struct{}), attributes: cfg.Attributes, attributesVersion: 1, place: cfg.Place}
+	c.resendBuffer.retention = cfg.Resend
 	if cfg.OnEvent != nil {
-		c.events.f = func(e Event) { cfg.OnEvent(c, e) }
+		c.events.handler = func(e Event) { cfg.OnEvent(c, e) }
 	}
 	c.events.wg = &c.wg
 	c.ctx, c.cancel = context.WithCancel(context.Background())
-	c.wg.Go(c.loop)
+	c.wg.Go(c.runLoop)
 	return c, nil
 }
 
@@ -70,12 +70,12 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 		return nil, err
 	}
 	for {
-		s, changed, lastErr := c.state()
+		s, changed, lastErr := c.connState()
 		var refusal *Refusal
 		if s != nil {
 			return c, nil
 		}
-		if errors.As(lastErr, &refusal) && refusal.hopeless() {
+		if errors.As(lastErr, &refusal) && refusal.appliesToAllServers() {
 			return nil, errors.Join(lastErr, c.Close())
 		}
 		select {
@@ -89,7 +89,7 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 // Server returns the address and the name of the server that the client is connected to. Both are
 // empty while it isn't connected. The name is also empty if the server didn't send one.
 func (c *Client) Server() (address, server string) {
-	s, _, _ := c.state()
+	s, _, _ := c.connState()
 	if s == nil {
 		return "", ""
 	}
@@ -104,30 +104,30 @@ func (c *Client) Close() error {
 	c.wg.Wait()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	err := c.byeErr
-	c.byeErr = nil
+	err := c.closeErr
+	c.closeErr = nil
 	if err != nil {
 		return fmt.Errorf("leave: %w", err)
 	}
 	return nil
 }
 
-func (c *Client) state() (current *session, changed <-chan struct{}, lastErr error) {
+func (c *Client) connState() (current *session, changed <-chan struct{}, lastErr error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.current, c.changed, c.lastErr
+	return c.currentSession, c.stateChanged, c.lastConnectErr
 }
 
-func (c *Client) setBye(err error) {
+func (c *Client) setCloseErr(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.byeErr = err
+	c.closeErr = err
 }
 
-func (c *Client) setState(s *session, lastErr error) {
+func (c *Client) setConnState(s *session, lastErr error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.current, c.lastErr = s, lastErr
-	close(c.changed)
-	c.changed = make(chan struct{})
+	c.currentSession, c.lastConnectErr = s, lastErr
+	close(c.stateChanged)
+	c.stateChanged = make(chan struct{})
 }

@@ -14,39 +14,39 @@ import (
 )
 
 const (
-	a = "a:1883"
-	b = "b:1883"
-	c = "c:1883"
+	addrA = "a:1883"
+	addrB = "b:1883"
+	addrC = "c:1883"
 )
 
 // Otherwise the new server may not record the client, and disconnect it.
 func TestMovedClientPingsAgainSoon(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one, two := server(a, hint(b, 0)), server(b)
-		s := newWorld(one, two).start(t, nil, a)
-		s.expect(Connected, a)
-		one.hangUp()
-		moved := s.expect(Moved, b).At
-		s.quiet(8 * time.Second)
-		s.close()
-		_, pings, _ := two.seen()
-		if len(pings) != 3 || pings[1].Sub(moved) != confirmAfter || pings[2].Sub(moved) != confirmAfter+5*time.Second {
+	runInSynctest(t, func(t *testing.T) {
+		one, two := newFakeServer(addrA, serverHint(addrB, 0)), newFakeServer(addrB)
+		s := newFakeNetwork(one, two).startClient(t, nil, addrA)
+		s.expectEvent(Connected, addrA)
+		one.closeConns()
+		moved := s.expectEvent(Moved, addrB).At
+		s.expectNoEventFor(8 * time.Second)
+		s.mustClose()
+		_, pings, _ := two.receivedPackets()
+		if len(pings) != 3 || pings[1].Sub(moved) != confirmHeartbeatDelay || pings[2].Sub(moved) != confirmHeartbeatDelay+5*time.Second {
 			t.Errorf("pings at %v after a move at %v, want them after 0 s, 2 s and 7 s", pings, moved)
 		}
 	})
 }
 
 func TestClientPingsOnConnectAndAtInterval(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one := server(a)
-		s := newWorld(one).start(t, nil)
-		e := s.expect(Connected, a)
+	runInSynctest(t, func(t *testing.T) {
+		one := newFakeServer(addrA)
+		s := newFakeNetwork(one).startClient(t, nil)
+		e := s.expectEvent(Connected, addrA)
 		if e.Server != "test/a" || e.Previous != "" || e.Reason != "" || e.Err != nil {
 			t.Errorf("event %+v", e)
 		}
-		s.quiet(12 * time.Second)
-		s.close()
-		connects, pings, byes := one.seen()
+		s.expectNoEventFor(12 * time.Second)
+		s.mustClose()
+		connects, pings, disconnectCodes := one.receivedPackets()
 		var at []time.Duration
 		for _, p := range pings {
 			at = append(at, p.Sub(e.At))
@@ -55,11 +55,11 @@ func TestClientPingsOnConnectAndAtInterval(t *testing.T) {
 			t.Errorf("pings at %v, want 0s 5s 10s", at)
 		}
 		connect := connects[0]
-		if connect.Username != "im/android" || connect.ClientID != "ann" || connect.KeepAlive != 5 || !connect.CleanStart || one.left() != "" {
+		if connect.Username != "im/android" || connect.ClientID != "ann" || connect.KeepAlive != 5 || !connect.CleanStart || one.leftServerReport() != "" {
 			t.Errorf("CONNECT %v", connect)
 		}
-		if len(byes) != 1 || byes[0] != packets.DisconnectNormalDisconnection {
-			t.Errorf("DISCONNECTs %v, want one 0x00", byes)
+		if len(disconnectCodes) != 1 || disconnectCodes[0] != packets.DisconnectNormalDisconnection {
+			t.Errorf("DISCONNECTs %v, want one 0x00", disconnectCodes)
 		}
 	})
 }
@@ -67,32 +67,32 @@ func TestClientPingsOnConnectAndAtInterval(t *testing.T) {
 func TestClientLeavesHungServerAfterConfiguredMisses(t *testing.T) {
 	for misses := 1; misses <= 3; misses++ {
 		t.Run(fmt.Sprintf("%d misses", misses), func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				one, two := server(a, hint(b, 10)), server(b)
-				s := newWorld(one, two).start(t, func(c *Config) { c.Misses = misses }, a)
-				first := s.expect(Connected, a)
-				s.quiet(2 * time.Second)
-				one.set(func() { one.mute = true }) // the next heartbeat is due at 5 s
+			runInSynctest(t, func(t *testing.T) {
+				one, two := newFakeServer(addrA, serverHint(addrB, 10)), newFakeServer(addrB)
+				s := newFakeNetwork(one, two).startClient(t, func(c *Config) { c.Misses = misses }, addrA)
+				first := s.expectEvent(Connected, addrA)
+				s.expectNoEventFor(2 * time.Second)
+				one.withLock(func() { one.ignorePackets = true }) // the next heartbeat is due at 5 s
 				for n := 1; n <= misses; n++ {
-					e := s.expect(Late, a)
+					e := s.expectEvent(Late, addrA)
 					if want := 5*time.Second + time.Duration(n)*time.Second; e.At.Sub(first.At) != want {
 						t.Errorf("late answer %d at %v, want %v", n, e.At.Sub(first.At), want)
 					}
 				}
-				e := s.expect(Moved, b)
+				e := s.expectEvent(Moved, addrB)
 				if want := time.Duration(5+misses) * time.Second; e.At.Sub(first.At) != want {
 					t.Errorf("moved after %v, want %v", e.At.Sub(first.At), want)
 				}
 				if e.Previous != "test/a" || e.Server != "test/b" || e.Reason != wire.LeaveReasonLate || !errors.Is(e.Err, ErrLate) {
 					t.Errorf("event %+v", e)
 				}
-				if two.left() != a+" late" {
-					t.Errorf("the next server got the report %q, want %q", two.left(), a+" late")
+				if two.leftServerReport() != addrA+" late" {
+					t.Errorf("the next server got the report %q, want %q", two.leftServerReport(), addrA+" late")
 				}
-				if _, _, byes := one.seen(); len(byes) != 0 {
+				if _, _, disconnectCodes := one.receivedPackets(); len(disconnectCodes) != 0 {
 					t.Error("the client sent a DISCONNECT to the late server, which would set the client offline")
 				}
-				s.close()
+				s.mustClose()
 			})
 		})
 	}
@@ -100,14 +100,14 @@ func TestClientLeavesHungServerAfterConfiguredMisses(t *testing.T) {
 
 // If all servers are late, leaving them makes it worse.
 func TestAllowedMissesGrowWithEachLateServer(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one, two := server(a, hint(b, 10)), server(b, hint(a, 10))
-		mute := func(is bool) {
-			one.set(func() { one.mute = is })
-			two.set(func() { two.mute = is })
+	runInSynctest(t, func(t *testing.T) {
+		one, two := newFakeServer(addrA, serverHint(addrB, 10)), newFakeServer(addrB, serverHint(addrA, 10))
+		mute := func(muted bool) {
+			one.withLock(func() { one.ignorePackets = muted })
+			two.withLock(func() { two.ignorePackets = muted })
 		}
-		s := newWorld(one, two).start(t, func(c *Config) { c.Misses = 2 }, a)
-		patience := func(servers int) (all []int) {
+		s := newFakeNetwork(one, two).startClient(t, func(c *Config) { c.Misses = 2 }, addrA)
+		missesBeforeLeaving := func(servers int) (all []int) {
 			for late := 0; len(all) < servers; {
 				switch e := <-s.events; e.Kind {
 				case Late:
@@ -118,16 +118,16 @@ func TestAllowedMissesGrowWithEachLateServer(t *testing.T) {
 			}
 			return all
 		}
-		s.expect(Connected, a)
-		s.quiet(time.Minute)
+		s.expectEvent(Connected, addrA)
+		s.expectNoEventFor(time.Minute)
 		mute(true)
-		if got, want := patience(6), []int{2, 2, 4, 8, 8, 8}; !slices.Equal(got, want) {
+		if got, want := missesBeforeLeaving(6), []int{2, 2, 4, 8, 8, 8}; !slices.Equal(got, want) {
 			t.Errorf("the client left servers after %v late answers, want %v", got, want)
 		}
-		calm := func() {
+		recoverServers := func() {
 			mute(false)
-			one.hangUp() // the answers that were held back never come
-			two.hangUp()
+			one.closeConns() // the answers that were held back never come
+			two.closeConns()
 			for over := time.After(5 * time.Minute); ; {
 				select {
 				case <-s.events:
@@ -136,30 +136,30 @@ func TestAllowedMissesGrowWithEachLateServer(t *testing.T) {
 				}
 			}
 		}
-		calm()
+		recoverServers()
 		mute(true)
-		if got, want := patience(1), []int{2}; !slices.Equal(got, want) {
+		if got, want := missesBeforeLeaving(1), []int{2}; !slices.Equal(got, want) {
 			t.Errorf("the client left a server that was reliable for long after %v late answers, want %v", got, want)
 		}
-		calm()
-		s.close()
+		recoverServers()
+		s.mustClose()
 	})
 }
 
 func TestPublishReturnsServerRefusal(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one := server(a)
-		s := newWorld(one).start(t, nil)
+	runInSynctest(t, func(t *testing.T) {
+		one := newFakeServer(addrA)
+		s := newFakeNetwork(one).startClient(t, nil)
 		if err := s.Report(context.Background(), []byte("{}")); err != nil {
 			t.Error(err)
 		}
-		one.set(func() { one.puback = packets.PubackNotAuthorized })
+		one.withLock(func() { one.pubackCode = packets.PubackNotAuthorized })
 		err := s.Report(context.Background(), []byte("{}"))
 		var refusal *Refusal
 		if !errors.As(err, &refusal) || refusal.Code != packets.PubackNotAuthorized || !errors.Is(err, ErrCredentials) {
 			t.Errorf("error %v, want a refusal", err)
 		}
-		s.close()
+		s.mustClose()
 		if err := s.Beat(context.Background(), nil); !errors.Is(err, ErrClosed) {
 			t.Errorf("error %v, want ErrClosed", err)
 		}

@@ -2,7 +2,7 @@ package client
 
 import "time"
 
-// Clock tells the time and makes timers. Tests can replace it.
+// Clock provides the current time and timers. Tests can replace it.
 type Clock interface {
 	Now() time.Time
 	// After returns a channel that gets the time when d has passed, and a function that stops the

@@ -12,23 +12,23 @@ import (
 )
 
 const (
-	// maxPacket is the largest packet that the client accepts, in bytes without the fixed header.
+	// maxPacketBytes is the largest packet that the client accepts, in bytes without the fixed header.
 	// The client sends this limit in CONNECT and checks it, because paho would otherwise reserve up
 	// to 256 MiB for the length in a header.
-	maxPacket = 64 << 10
-	// lastWords is how long the client still reads after a write has failed. The server may have
+	maxPacketBytes = 64 << 10
+	// readGraceAfterWriteError is how long the client still reads after a write has failed. The server may have
 	// sent a DISCONNECT that names another server.
-	lastWords = 100 * time.Millisecond
+	readGraceAfterWriteError = 100 * time.Millisecond
 )
 
-// conn is the connection that paho uses. It accepts only packets that a heartbeat server can send,
+// validatingConn is the connection that paho uses. It accepts only packets that a heartbeat server can send,
 // because paho panics on some others. It also reports each packet, and limits the time of a write.
-type conn struct {
+type validatingConn struct {
 	net.Conn
 	sync.Locker // packets.ControlPacket.WriteTo locks it, so that packets don't mix
 
 	reader       *bufio.Reader
-	frames       frames
+	validator    packetValidator
 	writeTimeout time.Duration
 	onPacket     func(kind byte) // called by the reading goroutine for each packet after CONNACK; can block
 
@@ -36,8 +36,8 @@ type conn struct {
 	writeErr error // the first error
 }
 
-func newConn(c net.Conn, writeTimeout time.Duration, onPacket func(byte)) *conn {
-	return &conn{
+func newValidatingConn(c net.Conn, writeTimeout time.Duration, onPacket func(byte)) *validatingConn {
+	return &validatingConn{
 		Conn:         c,
 		Locker:       &sync.Mutex{},
 		reader:       bufio.NewReaderSize(c, 256),
@@ -47,12 +47,12 @@ func newConn(c net.Conn, writeTimeout time.Duration, onPacket func(byte)) *conn 
 }
 
 // Read checks the packets that it reads. Only one goroutine may call it at a time.
-func (c *conn) Read(p []byte) (int, error) {
+func (c *validatingConn) Read(p []byte) (int, error) {
 	n, err := c.reader.Read(p)
 	for i := range p[:n] {
-		kind, done, bad := c.frames.feed(p[i])
-		if bad != nil {
-			return 0, bad
+		kind, done, invalid := c.validator.consumeByte(p[i])
+		if invalid != nil {
+			return 0, invalid
 		}
 		if done && kind != packets.CONNACK {
 			c.onPacket(kind)
@@ -62,8 +62,8 @@ func (c *conn) Read(p []byte) (int, error) {
 }
 
 // Write fails after the write timeout. After an error, Read fails too, at the latest after
-// lastWords.
-func (c *conn) Write(p []byte) (int, error) {
+// readGraceAfterWriteError.
+func (c *validatingConn) Write(p []byte) (int, error) {
 	_ = c.SetWriteDeadline(time.Now().Add(c.writeTimeout))
 	n, err := c.Conn.Write(p)
 	if err == nil {
@@ -77,13 +77,13 @@ func (c *conn) Write(p []byte) (int, error) {
 	if os.IsTimeout(err) {
 		_ = c.Close() // the server may have got half a packet
 	} else {
-		_ = c.SetReadDeadline(time.Now().Add(lastWords))
+		_ = c.SetReadDeadline(time.Now().Add(readGraceAfterWriteError))
 	}
 	return n, err
 }
 
-// cause returns why the connection failed: the error of a write, if there was one before readErr.
-func (c *conn) cause(readErr error) error {
+// failureCause returns why the connection failed: the error of a write, if there was one before readErr.
+func (c *validatingConn) failureCause(readErr error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.writeErr != nil {
@@ -92,63 +92,63 @@ func (c *conn) cause(readErr error) error {
 	return readErr
 }
 
-var pingreq = []byte{packets.PINGREQ << 4, 0}
+var pingreqPacket = []byte{packets.PINGREQ << 4, 0}
 
-// ping sends a PINGREQ. If that fails, Read returns the error.
-func (c *conn) ping() {
+// sendPing sends a PINGREQ. If that fails, Read returns the error.
+func (c *validatingConn) sendPing() {
 	c.Lock()
 	defer c.Unlock()
-	_, _ = c.Write(pingreq)
+	_, _ = c.Write(pingreqPacket)
 }
 
-// frames checks a stream of bytes for packets that a heartbeat server never sends. The first packet
+// packetValidator checks a stream of bytes for packets that a heartbeat server never sends. The first packet
 // must be CONNACK. After that, PUBLISH (QoS 0 and 1), PUBACK, SUBACK, UNSUBACK, PINGRESP and
 // DISCONNECT can follow.
-type frames struct {
-	kind      byte
-	connected bool // CONNACK was read
-	where     int  // position in the packet: 0 type, 1 to 4 length, 5 content
-	left      int  // how many bytes of content are missing
+type packetValidator struct {
+	packetType     byte
+	hasReadConnack bool
+	position       int // 0: type, 1 to 4: length, 5: content
+	remainingBytes int // of the content
 }
 
-// feed takes the next byte. done is true for the last byte of a packet, and kind is the packet's
+// consumeByte takes the next byte. done is true for the last byte of a packet, and kind is the packet's
 // type.
-func (f *frames) feed(b byte) (kind byte, done bool, err error) {
-	switch f.where {
+func (f *packetValidator) consumeByte(b byte) (kind byte, done bool, err error) {
+	switch f.position {
 	case 0:
-		if !f.permits(b) {
+		if !f.isAllowedHeader(b) {
 			return 0, false, fmt.Errorf("%w: a packet begins with 0x%02X", ErrProtocol, b)
 		}
-		f.kind, f.where, f.left = b>>4, 1, 0
+		f.packetType, f.position, f.remainingBytes = b>>4, 1, 0
 		return 0, false, nil
 	case 5:
-		f.left--
+		f.remainingBytes--
 	default:
-		f.left |= int(b&0x7F) << (7 * (f.where - 1))
+		f.remainingBytes |= int(b&0x7F) << (7 * (f.position - 1))
 		if b&0x80 != 0 {
-			if f.where == 4 {
+			if f.position == 4 {
 				return 0, false, fmt.Errorf("%w: the length of a packet has more than 4 bytes", ErrProtocol)
 			}
-			f.where++
+			f.position++
 			return 0, false, nil
 		}
-		if f.left > maxPacket {
-			return 0, false, fmt.Errorf("%w: a packet has %d bytes, and the maximum is %d", ErrProtocol, f.left, maxPacket)
+		if f.remainingBytes > maxPacketBytes {
+			return 0, false, fmt.Errorf("%w: a packet has %d bytes, and the maximum is %d", ErrProtocol, f.remainingBytes, maxPacketBytes)
 		}
-		if !f.connected && f.left < 3 {
+		if !f.hasReadConnack && f.remainingBytes < 3 {
 			return 0, false, fmt.Errorf("%w: the CONNACK is from an older MQTT version", ErrProtocol)
 		}
-		f.where = 5
+		f.position = 5
 	}
-	if f.left > 0 {
+	if f.remainingBytes > 0 {
 		return 0, false, nil
 	}
-	f.where, f.connected = 0, true
-	return f.kind, true, nil
+	f.position, f.hasReadConnack = 0, true
+	return f.packetType, true, nil
 }
 
-func (f *frames) permits(b byte) bool {
-	if !f.connected {
+func (f *packetValidator) isAllowedHeader(b byte) bool {
+	if !f.hasReadConnack {
 		return b == packets.CONNACK<<4
 	}
 	switch b >> 4 {

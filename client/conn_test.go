@@ -10,16 +10,16 @@ import (
 	"github.com/eclipse/paho.golang/packets"
 )
 
-// script is a connection that returns the given bytes, at most step at a time.
-type script struct {
+// chunkedConn is a connection that returns the given bytes, at most step at a time.
+type chunkedConn struct {
 	net.Conn
-	r    *bytes.Reader
-	step int
+	data      *bytes.Reader
+	chunkSize int
 }
 
-func (s *script) Read(p []byte) (int, error)      { return s.r.Read(p[:min(len(p), s.step)]) }
-func (s *script) Close() error                    { return nil }
-func (s *script) SetReadDeadline(time.Time) error { return nil }
+func (s *chunkedConn) Read(p []byte) (int, error)      { return s.data.Read(p[:min(len(p), s.chunkSize)]) }
+func (s *chunkedConn) Close() error                    { return nil }
+func (s *chunkedConn) SetReadDeadline(time.Time) error { return nil }
 
 // Whatever a server sends, paho must not panic or reserve more memory than declared. conn must
 // report every packet that paho reads, and pass on none that frames refuses.
@@ -30,8 +30,8 @@ func FuzzConn(f *testing.F) {
 	f.Add([]byte{0x20, 0xFF, 0xFF, 0xFF, 0x7F}, 2)
 	f.Add([]byte("HTTP/1.1 200 OK\r\n"), 7)
 	f.Fuzz(func(t *testing.T, data []byte, step int) {
-		told := 0
-		c := newConn(&script{r: bytes.NewReader(data), step: max(step, 1)}, time.Second, func(byte) { told++ })
+		reported := 0
+		c := newValidatingConn(&chunkedConn{data: bytes.NewReader(data), chunkSize: max(step, 1)}, time.Second, func(byte) { reported++ })
 		read := 0
 		for {
 			p, err := packets.ReadPacket(c)
@@ -44,8 +44,8 @@ func FuzzConn(f *testing.F) {
 			read++
 		}
 		// paho may have refused the content of the last packet.
-		if read > 0 && told != read-1 && told != read {
-			t.Fatalf("%d packets after CONNACK were reported, want the %d that were read", told, read-1)
+		if read > 0 && reported != read-1 && reported != read {
+			t.Fatalf("%d packets after CONNACK were reported, want the %d that were read", reported, read-1)
 		}
 	})
 }
@@ -53,13 +53,13 @@ func FuzzConn(f *testing.F) {
 func TestConnReadsPacketsInFragments(t *testing.T) {
 	data := []byte{0x20, 3, 0, 0, 0, 0xD0, 0, 0xD0, 0}
 	for step := 1; step <= len(data); step++ {
-		var told []byte
-		c := newConn(&script{r: bytes.NewReader(data), step: step}, time.Second, func(k byte) { told = append(told, k) })
+		var reported []byte
+		c := newValidatingConn(&chunkedConn{data: bytes.NewReader(data), chunkSize: step}, time.Second, func(k byte) { reported = append(reported, k) })
 		if _, err := io.Copy(io.Discard, struct{ io.Reader }{c}); err != nil {
 			t.Fatal(err)
 		}
-		if !bytes.Equal(told, []byte{packets.PINGRESP, packets.PINGRESP}) {
-			t.Errorf("reading %d bytes at a time: got packet types %v, want two PINGRESP", step, told)
+		if !bytes.Equal(reported, []byte{packets.PINGRESP, packets.PINGRESP}) {
+			t.Errorf("reading %d bytes at a time: got packet types %v, want two PINGRESP", step, reported)
 		}
 	}
 }

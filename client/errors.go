@@ -30,10 +30,10 @@ var (
 	ErrTooLarge = errors.New("too large for the server")
 )
 
-// errNotConnected is what Close returns if there is no server to tell.
+// errNotConnected is what Close returns if no server could be informed.
 var errNotConnected = errors.New("no server is connected")
 
-// AttemptError says why connecting to one address failed.
+// AttemptError is the error of an attempt to connect to one address.
 type AttemptError struct {
 	Address string
 	Err     error
@@ -73,9 +73,9 @@ func (r *Refusal) Is(target error) bool {
 	return false
 }
 
-// personal reports whether the server works and refuses only this client: because of its
+// isClientSpecific reports whether the server works and refuses only this client: because of its
 // credentials, the clock in its signatures (0x83), or because no valid heartbeat arrived (0x8D).
-func (r *Refusal) personal() bool {
+func (r *Refusal) isClientSpecific() bool {
 	switch r.Code {
 	case packets.DisconnectImplementationSpecificError, packets.DisconnectKeepAliveTimeout:
 		return true
@@ -83,8 +83,8 @@ func (r *Refusal) personal() bool {
 	return r.Is(ErrCredentials)
 }
 
-// hopeless reports whether every other server would refuse the client, too.
-func (r *Refusal) hopeless() bool {
+// appliesToAllServers reports whether every other server would refuse the client, too.
+func (r *Refusal) appliesToAllServers() bool {
 	switch r.Code {
 	case packets.ConnackMalformedPacket, packets.ConnackProtocolError, packets.ConnackUnsupportedProtocolVersion,
 		packets.ConnackInvalidClientID, packets.ConnackPacketTooLarge:
@@ -93,8 +93,8 @@ func (r *Refusal) hopeless() bool {
 	return r.Is(ErrCredentials)
 }
 
-// busy reports whether the server may accept the client later.
-func (r *Refusal) busy() bool {
+// isServerBusy reports whether the server may accept the client later.
+func (r *Refusal) isServerBusy() bool {
 	switch r.Code {
 	case packets.ConnackServerBusy, packets.ConnackQuotaExceeded, packets.ConnackConnectionRateExceeded:
 		return true
@@ -102,7 +102,7 @@ func (r *Refusal) busy() bool {
 	return false
 }
 
-// directed reports whether the server sends the client to another one.
-func (r *Refusal) directed() bool {
+// isRedirect reports whether the server sends the client to another one.
+func (r *Refusal) isRedirect() bool {
 	return r.Code == packets.DisconnectUseAnotherServer || r.Code == packets.DisconnectServerMoved
 }

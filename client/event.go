@@ -56,41 +56,41 @@ type Event struct {
 	Err error
 }
 
-// emitter calls f with events, in order and one at a time. It has a goroutine only while there are
-// events in the queue.
-type emitter struct {
-	f  func(Event)
-	wg *sync.WaitGroup
+// eventDispatcher calls handler with events, in order and one at a time. It has a goroutine only while there
+// are events in the queue.
+type eventDispatcher struct {
+	handler func(Event)
+	wg      *sync.WaitGroup
 
-	mu      sync.Mutex
-	queue   []Event
-	running bool // a goroutine runs drain
+	mu         sync.Mutex
+	queue      []Event
+	isDraining bool
 }
 
-func (e *emitter) emit(ev Event) {
-	if e.f == nil {
+func (e *eventDispatcher) emit(ev Event) {
+	if e.handler == nil {
 		return
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.queue = append(e.queue, ev)
-	if !e.running {
-		e.running = true
+	if !e.isDraining {
+		e.isDraining = true
 		e.wg.Go(e.drain)
 	}
 }
 
-func (e *emitter) drain() {
+func (e *eventDispatcher) drain() {
 	for {
 		e.mu.Lock()
 		if len(e.queue) == 0 {
-			e.queue, e.running = nil, false
+			e.queue, e.isDraining = nil, false
 			e.mu.Unlock()
 			return
 		}
 		ev := e.queue[0]
 		e.queue = e.queue[1:]
 		e.mu.Unlock()
-		e.f(ev)
+		e.handler(ev)
 	}
 }

@@ -18,159 +18,159 @@ import (
 )
 
 func TestClientStaysAfterSingleLateAnswer(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one, two := server(a, hint(b, 10)), server(b)
-		s := newWorld(one, two).start(t, nil, a)
-		s.expect(Connected, a)
+	runInSynctest(t, func(t *testing.T) {
+		one, two := newFakeServer(addrA, serverHint(addrB, 10)), newFakeServer(addrB)
+		s := newFakeNetwork(one, two).startClient(t, nil, addrA)
+		s.expectEvent(Connected, addrA)
 		for n := 1; n <= 3; n++ { // never two late answers in a row
-			s.quiet(3 * time.Second) // after the late answer, the client has sent another heartbeat at once
-			one.set(func() { one.delays = []time.Duration{1200 * time.Millisecond} })
-			s.expect(Late, a)
+			s.expectNoEventFor(3 * time.Second) // after the late answer, the client has sent another heartbeat at once
+			one.withLock(func() { one.nextAnswerDelays = []time.Duration{1200 * time.Millisecond} })
+			s.expectEvent(Late, addrA)
 		}
-		s.quiet(time.Minute)
-		s.close()
+		s.expectNoEventFor(time.Minute)
+		s.mustClose()
 	})
 }
 
 func TestClientLeavesServerThatIsAlwaysLate(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one, two := server(a, hint(b, 10)), server(b)
-		one.delay = 1200 * time.Millisecond
-		s := newWorld(one, two).start(t, nil, a)
-		first := s.expect(Connected, a)
-		s.expect(Late, a)
-		s.expect(Late, a)
-		if e := s.expect(Moved, b); e.At.Sub(first.At) != 2*time.Second || e.Reason != wire.LeaveReasonLate {
+	runInSynctest(t, func(t *testing.T) {
+		one, two := newFakeServer(addrA, serverHint(addrB, 10)), newFakeServer(addrB)
+		one.answerDelay = 1200 * time.Millisecond
+		s := newFakeNetwork(one, two).startClient(t, nil, addrA)
+		first := s.expectEvent(Connected, addrA)
+		s.expectEvent(Late, addrA)
+		s.expectEvent(Late, addrA)
+		if e := s.expectEvent(Moved, addrB); e.At.Sub(first.At) != 2*time.Second || e.Reason != wire.LeaveReasonLate {
 			t.Errorf("moved after %v (%s), want 2s (late)", e.At.Sub(first.At), e.Reason)
 		}
-		s.close()
+		s.mustClose()
 	})
 }
 
 func TestClientStaysIfAnswersArriveWithinAckTimeout(t *testing.T) {
 	for _, interval := range []time.Duration{300 * time.Millisecond, 5 * time.Second} { // with and without several unanswered heartbeats
 		t.Run(interval.String(), func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				one, two := server(a, hint(b, 0)), server(b)
-				one.delay = 800 * time.Millisecond
-				s := newWorld(one, two).start(t, func(c *Config) { c.Interval, c.Misses = interval, 1 }, a)
-				s.expect(Connected, a)
-				s.quiet(10 * time.Minute)
-				s.close()
+			runInSynctest(t, func(t *testing.T) {
+				one, two := newFakeServer(addrA, serverHint(addrB, 0)), newFakeServer(addrB)
+				one.answerDelay = 800 * time.Millisecond
+				s := newFakeNetwork(one, two).startClient(t, func(c *Config) { c.Interval, c.Misses = interval, 1 }, addrA)
+				s.expectEvent(Connected, addrA)
+				s.expectNoEventFor(10 * time.Minute)
+				s.mustClose()
 			})
 		})
 	}
 }
 
-// failing is a connection whose writes fail from a certain time on, and whose reads return nothing.
+// writeFailingConn is a connection whose writes fail from a certain time on, and whose reads return nothing.
 // Connections are like this if the peer's reset was lost.
-type failing struct {
+type writeFailingConn struct {
 	net.Conn
-	mu     sync.Mutex
-	broken bool
+	mu         sync.Mutex
+	failWrites bool
 }
 
-func (f *failing) Write(p []byte) (int, error) {
+func (f *writeFailingConn) Write(p []byte) (int, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.broken {
+	if f.failWrites {
 		return 0, &net.OpError{Op: "write", Err: syscall.EPIPE}
 	}
 	return f.Conn.Write(p)
 }
 
 func TestClientMovesAfterFirstWriteError(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one, two := server(a, hint(b, 10)), server(b)
-		w := newWorld(one, two)
-		var conn *failing
-		s := w.start(t, func(c *Config) {
+	runInSynctest(t, func(t *testing.T) {
+		one, two := newFakeServer(addrA, serverHint(addrB, 10)), newFakeServer(addrB)
+		w := newFakeNetwork(one, two)
+		var conn *writeFailingConn
+		s := w.startClient(t, func(c *Config) {
 			c.Dialer = func(ctx context.Context, network, address string) (net.Conn, error) {
 				nc, err := w.dial(ctx, network, address)
-				if address == a {
-					conn = &failing{Conn: nc}
+				if address == addrA {
+					conn = &writeFailingConn{Conn: nc}
 					return conn, err
 				}
 				return nc, err
 			}
-		}, a)
-		first := s.expect(Connected, a)
-		s.quiet(time.Second)
+		}, addrA)
+		first := s.expectEvent(Connected, addrA)
+		s.expectNoEventFor(time.Second)
 		conn.mu.Lock()
-		conn.broken = true
+		conn.failWrites = true
 		conn.mu.Unlock()
-		e := s.expect(Moved, b)
-		if late := e.At.Sub(first.At) - 5*time.Second; late < 0 || late > lastWords {
-			t.Errorf("moved %v after the failed write, want between 0 and %v", late, lastWords)
+		e := s.expectEvent(Moved, addrB)
+		if late := e.At.Sub(first.At) - 5*time.Second; late < 0 || late > readGraceAfterWriteError {
+			t.Errorf("moved %v after the failed write, want between 0 and %v", late, readGraceAfterWriteError)
 		}
-		if e.Reason != wire.LeaveReasonBroken || !errors.Is(e.Err, syscall.EPIPE) || two.left() != a+" broken" {
-			t.Errorf("got event %+v, and the next server got the report %q; want broken in both", e, two.left())
+		if e.Reason != wire.LeaveReasonBroken || !errors.Is(e.Err, syscall.EPIPE) || two.leftServerReport() != addrA+" broken" {
+			t.Errorf("got event %+v, and the next server got the report %q; want broken in both", e, two.leftServerReport())
 		}
-		s.close()
+		s.mustClose()
 	})
 }
 
 func TestClientMovesAtOnceWhenConnectionCloses(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one, two := server(a, hint(b, 10)), server(b)
-		s := newWorld(one, two).start(t, nil, a)
-		s.expect(Connected, a)
-		s.quiet(7 * time.Second)
-		begun := time.Now()
-		one.hangUp()
-		if e := s.expect(Moved, b); e.At != begun || e.Reason != wire.LeaveReasonBroken || !errors.Is(e.Err, io.EOF) {
-			t.Errorf("after %v: %+v", e.At.Sub(begun), e)
+	runInSynctest(t, func(t *testing.T) {
+		one, two := newFakeServer(addrA, serverHint(addrB, 10)), newFakeServer(addrB)
+		s := newFakeNetwork(one, two).startClient(t, nil, addrA)
+		s.expectEvent(Connected, addrA)
+		s.expectNoEventFor(7 * time.Second)
+		startedAt := time.Now()
+		one.closeConns()
+		if e := s.expectEvent(Moved, addrB); e.At != startedAt || e.Reason != wire.LeaveReasonBroken || !errors.Is(e.Err, io.EOF) {
+			t.Errorf("after %v: %+v", e.At.Sub(startedAt), e)
 		}
-		s.close()
+		s.mustClose()
 	})
 }
 
 func TestClientFollowsServerReferenceInDISCONNECT(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInSynctest(t, func(t *testing.T) {
 		// The reference takes precedence over the list of servers.
-		one, two, three := server(a, hint(b, 0)), server(b), server(c)
-		s := newWorld(one, two, three).start(t, nil, a)
-		s.expect(Connected, a)
-		s.quiet(time.Minute)
-		begun := time.Now()
-		one.tell(packets.DisconnectUseAnotherServer, &packets.Properties{
-			ServerReference: "nonsense " + c + " " + b,
-			User:            []packets.User{{Key: wire.PropServers, Value: wire.FormatServers([]wire.ServerHint{hint(b, 0), hint(c, 99)})}},
+		one, two, three := newFakeServer(addrA, serverHint(addrB, 0)), newFakeServer(addrB), newFakeServer(addrC)
+		s := newFakeNetwork(one, two, three).startClient(t, nil, addrA)
+		s.expectEvent(Connected, addrA)
+		s.expectNoEventFor(time.Minute)
+		startedAt := time.Now()
+		one.sendDisconnect(packets.DisconnectUseAnotherServer, &packets.Properties{
+			ServerReference: "nonsense " + addrC + " " + addrB,
+			User:            []packets.User{{Key: wire.PropServers, Value: wire.FormatServers([]wire.ServerHint{serverHint(addrB, 0), serverHint(addrC, 99)})}},
 		})
-		e := s.expect(Moved, c)
+		e := s.expectEvent(Moved, addrC)
 		var refusal *Refusal
-		if e.At != begun || e.Reason != wire.LeaveReasonDirected || !errors.As(e.Err, &refusal) || refusal.Code != 0x9C {
-			t.Errorf("after %v: %+v", e.At.Sub(begun), e)
+		if e.At != startedAt || e.Reason != wire.LeaveReasonDirected || !errors.As(e.Err, &refusal) || refusal.Code != 0x9C {
+			t.Errorf("after %v: %+v", e.At.Sub(startedAt), e)
 		}
-		if three.left() != a+" directed" {
-			t.Errorf("the next server got the report %q, want %q", three.left(), a+" directed")
+		if three.leftServerReport() != addrA+" directed" {
+			t.Errorf("the next server got the report %q, want %q", three.leftServerReport(), addrA+" directed")
 		}
-		s.close()
+		s.mustClose()
 	})
 }
 
 func TestClientFollowsServerReferenceInCONNACK(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one, two := server(a), server(b)
-		one.refuse = &packets.Connack{ReasonCode: packets.ConnackUseAnotherServer, Properties: &packets.Properties{ServerReference: b}}
-		s := newWorld(one, two).start(t, nil, a)
-		s.expect(Connected, b)
-		s.quiet(time.Minute)
-		s.close()
+	runInSynctest(t, func(t *testing.T) {
+		one, two := newFakeServer(addrA), newFakeServer(addrB)
+		one.refusalConnack = &packets.Connack{ReasonCode: packets.ConnackUseAnotherServer, Properties: &packets.Properties{ServerReference: addrB}}
+		s := newFakeNetwork(one, two).startClient(t, nil, addrA)
+		s.expectEvent(Connected, addrB)
+		s.expectNoEventFor(time.Minute)
+		s.mustClose()
 	})
 }
 
 func TestClientPrefersServerListToBootstrapServers(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one, two, three := server(a, hint(b, 50)), server(b, hint(a, 50)), server(c)
-		w := newWorld(one, two, three)
-		s := w.start(t, func(cfg *Config) { cfg.Exclude = func(x string) bool { return x == c } }, a, c)
-		s.expect(Connected, a) // c is excluded
-		one.hangUp()
-		s.expect(Moved, b) // the client knows b only from the list
-		s.close()
-		for _, at := range w.attempts() {
-			if at.address == c {
+	runInSynctest(t, func(t *testing.T) {
+		one, two, three := newFakeServer(addrA, serverHint(addrB, 50)), newFakeServer(addrB, serverHint(addrA, 50)), newFakeServer(addrC)
+		w := newFakeNetwork(one, two, three)
+		s := w.startClient(t, func(cfg *Config) { cfg.Exclude = func(x string) bool { return x == addrC } }, addrA, addrC)
+		s.expectEvent(Connected, addrA) // c is excluded
+		one.closeConns()
+		s.expectEvent(Moved, addrB) // the client knows b only from the list
+		s.mustClose()
+		for _, at := range w.dialAttempts() {
+			if at.address == addrC {
 				t.Error("an excluded address was dialled")
 			}
 		}
@@ -178,73 +178,73 @@ func TestClientPrefersServerListToBootstrapServers(t *testing.T) {
 }
 
 func TestClientTriesBootstrapServersLast(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one, three := server(a, hint(b, 0)), server(c)
-		w := newWorld(one, three) // b doesn't exist
-		s := w.start(t, func(cfg *Config) { cfg.Exclude = func(x string) bool { return x == c && one.connected() == 0 } }, a, c)
-		s.expect(Connected, a)
-		s.quiet(time.Minute)
-		w.remove(one)
-		if e := s.expect(Moved, c); e.Reason != wire.LeaveReasonBroken {
+	runInSynctest(t, func(t *testing.T) {
+		one, three := newFakeServer(addrA, serverHint(addrB, 0)), newFakeServer(addrC)
+		w := newFakeNetwork(one, three) // b doesn't exist
+		s := w.startClient(t, func(cfg *Config) { cfg.Exclude = func(x string) bool { return x == addrC && one.connectCount() == 0 } }, addrA, addrC)
+		s.expectEvent(Connected, addrA)
+		s.expectNoEventFor(time.Minute)
+		w.removeServer(one)
+		if e := s.expectEvent(Moved, addrC); e.Reason != wire.LeaveReasonBroken {
 			t.Errorf("%+v", e)
 		}
-		s.close()
+		s.mustClose()
 		var tried []string
-		for _, at := range w.attempts() {
+		for _, at := range w.dialAttempts() {
 			tried = append(tried, at.address)
 		}
-		if want := []string{a, b, c}; !slices.Equal(tried, want) {
+		if want := []string{addrA, addrB, addrC}; !slices.Equal(tried, want) {
 			t.Errorf("tried %v, want %v", tried, want)
 		}
 	})
 }
 
 func TestClientAvoidsLeftServersForAvoidFor(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInSynctest(t, func(t *testing.T) {
 		// All servers recommend the one that the client has left.
-		one, two, three := server(a, hint(b, 90)), server(b, hint(a, 0), hint(c, 90)), server(c, hint(a, 0), hint(b, 90))
-		w := newWorld(one, two, three)
-		s := w.start(t, nil, a)
-		s.expect(Connected, a)
-		s.quiet(10 * time.Second)
-		one.hangUp()
-		left := s.expect(Moved, b).At
-		s.quiet(10 * time.Second)
-		two.hangUp()
-		s.expect(Moved, c)
-		s.quiet(time.Until(left.Add(29 * time.Second)))
-		if n := one.connected(); n != 1 {
-			t.Errorf("connected to %s %d times, want once", a, n)
+		one, two, three := newFakeServer(addrA, serverHint(addrB, 90)), newFakeServer(addrB, serverHint(addrA, 0), serverHint(addrC, 90)), newFakeServer(addrC, serverHint(addrA, 0), serverHint(addrB, 90))
+		w := newFakeNetwork(one, two, three)
+		s := w.startClient(t, nil, addrA)
+		s.expectEvent(Connected, addrA)
+		s.expectNoEventFor(10 * time.Second)
+		one.closeConns()
+		left := s.expectEvent(Moved, addrB).At
+		s.expectNoEventFor(10 * time.Second)
+		two.closeConns()
+		s.expectEvent(Moved, addrC)
+		s.expectNoEventFor(time.Until(left.Add(29 * time.Second)))
+		if n := one.connectCount(); n != 1 {
+			t.Errorf("connected to %s %d times, want once", addrA, n)
 		}
-		s.quiet(2 * time.Second)
-		three.hangUp()
-		s.expect(Moved, a) // the client avoids the other servers for longer
-		s.close()
+		s.expectNoEventFor(2 * time.Second)
+		three.closeConns()
+		s.expectEvent(Moved, addrA) // the client avoids the other servers for longer
+		s.mustClose()
 	})
 }
 
 func TestServerReferenceOverridesAvoidFor(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one, two, three := server(a, hint(b, 0)), server(b, hint(c, 0)), server(c)
-		s := newWorld(one, two, three).start(t, nil, a)
-		s.expect(Connected, a)
-		s.quiet(10 * time.Second)
-		one.hangUp()
-		s.expect(Moved, b)
-		s.quiet(10 * time.Second) // less than AvoidFor
-		one.set(func() { one.hints = []wire.ServerHint{hint(b, 0), hint(c, 0)} })
-		two.tell(packets.DisconnectUseAnotherServer, &packets.Properties{ServerReference: a})
-		if e := s.expect(Moved, a); e.Reason != wire.LeaveReasonDirected {
+	runInSynctest(t, func(t *testing.T) {
+		one, two, three := newFakeServer(addrA, serverHint(addrB, 0)), newFakeServer(addrB, serverHint(addrC, 0)), newFakeServer(addrC)
+		s := newFakeNetwork(one, two, three).startClient(t, nil, addrA)
+		s.expectEvent(Connected, addrA)
+		s.expectNoEventFor(10 * time.Second)
+		one.closeConns()
+		s.expectEvent(Moved, addrB)
+		s.expectNoEventFor(10 * time.Second) // less than AvoidFor
+		one.withLock(func() { one.hints = []wire.ServerHint{serverHint(addrB, 0), serverHint(addrC, 0)} })
+		two.sendDisconnect(packets.DisconnectUseAnotherServer, &packets.Properties{ServerReference: addrA})
+		if e := s.expectEvent(Moved, addrA); e.Reason != wire.LeaveReasonDirected {
 			t.Errorf("%+v", e)
 		}
 		// A server that refuses the client doesn't recommend others.
-		two.set(func() {
-			two.refuse = &packets.Connack{ReasonCode: packets.ConnackUseAnotherServer, Properties: &packets.Properties{ServerReference: a}}
+		two.withLock(func() {
+			two.refusalConnack = &packets.Connack{ReasonCode: packets.ConnackUseAnotherServer, Properties: &packets.Properties{ServerReference: addrA}}
 		})
-		s.quiet(40 * time.Second)
-		one.hangUp()
-		s.expect(Moved, c)
-		s.close()
+		s.expectNoEventFor(40 * time.Second)
+		one.closeConns()
+		s.expectEvent(Moved, addrC)
+		s.mustClose()
 	})
 }
 
@@ -254,56 +254,56 @@ func TestClientWaitsForBusyServerInsteadOfReturning(t *testing.T) {
 		least, most time.Duration
 	}{
 		"for the time that the server asks for":    {packets.Properties{User: []packets.User{{Key: wire.PropRetryAfter, Value: "2000"}}}, 2 * time.Second, 2200 * time.Millisecond},
-		"for a second if the server gives no time": {packets.Properties{}, busyFor, busyFor + 200*time.Millisecond},
+		"for a second if the server gives no time": {packets.Properties{}, defaultRetryAfter, defaultRetryAfter + 200*time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				one, two := server(a, hint(b, 0)), server(b)
-				two.refuse = &packets.Connack{ReasonCode: packets.ConnackQuotaExceeded, Properties: &test.properties}
-				w := newWorld(one, two)
-				s := w.start(t, nil, a)
-				s.expect(Connected, a)
-				s.quiet(10 * time.Second)
-				begun := time.Now()
-				one.hangUp()
-				s.quiet(500 * time.Millisecond)
-				two.set(func() { two.refuse = nil })
-				if wait := s.expect(Moved, b).At.Sub(begun); wait < test.least || wait > test.most {
+			runInSynctest(t, func(t *testing.T) {
+				one, two := newFakeServer(addrA, serverHint(addrB, 0)), newFakeServer(addrB)
+				two.refusalConnack = &packets.Connack{ReasonCode: packets.ConnackQuotaExceeded, Properties: &test.properties}
+				w := newFakeNetwork(one, two)
+				s := w.startClient(t, nil, addrA)
+				s.expectEvent(Connected, addrA)
+				s.expectNoEventFor(10 * time.Second)
+				startedAt := time.Now()
+				one.closeConns()
+				s.expectNoEventFor(500 * time.Millisecond)
+				two.withLock(func() { two.refusalConnack = nil })
+				if wait := s.expectEvent(Moved, addrB).At.Sub(startedAt); wait < test.least || wait > test.most {
 					t.Errorf("moved after %v, want %v to %v", wait, test.least, test.most)
 				}
-				if n := two.connected(); n != 2 {
+				if n := two.connectCount(); n != 2 {
 					t.Errorf("%d attempts, want 2", n)
 				}
-				s.close()
+				s.mustClose()
 			})
 		})
 	}
 }
 
 func TestClientReconnectsToOnlyReachableServer(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one := server(a, hint(b, 0)) // b doesn't exist
-		s := newWorld(one).start(t, nil, a)
-		s.expect(Connected, a)
-		s.quiet(10 * time.Second)
-		begun := time.Now()
-		one.hangUp()
-		if e := s.expect(Connected, a); e.At.Sub(begun) > time.Second || e.Previous != "test/a" || e.Reason != wire.LeaveReasonBroken {
-			t.Errorf("after %v: %+v", e.At.Sub(begun), e)
+	runInSynctest(t, func(t *testing.T) {
+		one := newFakeServer(addrA, serverHint(addrB, 0)) // b doesn't exist
+		s := newFakeNetwork(one).startClient(t, nil, addrA)
+		s.expectEvent(Connected, addrA)
+		s.expectNoEventFor(10 * time.Second)
+		startedAt := time.Now()
+		one.closeConns()
+		if e := s.expectEvent(Connected, addrA); e.At.Sub(startedAt) > time.Second || e.Previous != "test/a" || e.Reason != wire.LeaveReasonBroken {
+			t.Errorf("after %v: %+v", e.At.Sub(startedAt), e)
 		}
-		s.close()
+		s.mustClose()
 	})
 }
 
 func TestOfflineEventIsSentOnceAfterLeaseExpires(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one := server(a)
-		w := newWorld(one)
-		s := w.start(t, nil)
-		first := s.expect(Connected, a)
-		s.quiet(3 * time.Second)
-		w.remove(one)
-		e := s.expect(Offline, "")
+	runInSynctest(t, func(t *testing.T) {
+		one := newFakeServer(addrA)
+		w := newFakeNetwork(one)
+		s := w.startClient(t, nil)
+		first := s.expectEvent(Connected, addrA)
+		s.expectNoEventFor(3 * time.Second)
+		w.removeServer(one)
+		e := s.expectEvent(Offline, "")
 		if after := e.At.Sub(first.At); after != 7500*time.Millisecond {
 			t.Errorf("offline %v after the last beat, want 1.5 × 5 s", after)
 		}
@@ -313,29 +313,29 @@ func TestOfflineEventIsSentOnceAfterLeaseExpires(t *testing.T) {
 		if address, name := s.Server(); address != "" || name != "" {
 			t.Errorf("Server returned %q, %q while offline, want nothing", address, name)
 		}
-		s.quiet(time.Hour)
+		s.expectNoEventFor(time.Hour)
 		w.mu.Lock()
-		w.servers[a] = one
+		w.servers[addrA] = one
 		w.mu.Unlock()
-		s.expect(Connected, a)
-		s.close()
+		s.expectEvent(Connected, addrA)
+		s.mustClose()
 		// With random waits of up to 5 s, there is one attempt in 2.5 s on average.
-		if n := len(w.attempts()); n < 1100 || n > 1800 {
+		if n := len(w.dialAttempts()); n < 1100 || n > 1800 {
 			t.Errorf("%d attempts in an hour, want about 1440", n)
 		}
 	})
 }
 
 func TestClientBacksOffAfterSessionTakeover(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one := server(a)
-		w := newWorld(one)
-		s := w.start(t, func(c *Config) { c.Interval = 30 * time.Second })
+	runInSynctest(t, func(t *testing.T) {
+		one := newFakeServer(addrA)
+		w := newFakeNetwork(one)
+		s := w.startClient(t, func(c *Config) { c.Interval = 30 * time.Second })
 		for range 20 {
-			s.expect(Connected, a)
-			one.tell(packets.DisconnectSessionTakenOver, nil)
+			s.expectEvent(Connected, addrA)
+			one.sendDisconnect(packets.DisconnectSessionTakenOver, nil)
 		}
-		if took := time.Since(s.begun); took < 15*time.Second {
+		if took := time.Since(s.startedAt); took < 15*time.Second {
 			t.Errorf("reconnected 20 times within %v, want at least 15 s", took)
 		}
 		_ = s.Close() // the last DISCONNECT may not have arrived yet
@@ -343,40 +343,40 @@ func TestClientBacksOffAfterSessionTakeover(t *testing.T) {
 }
 
 func TestPublishCompletesAfterMove(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one, two := server(a, hint(b, 0)), server(b)
-		one.mute = true
-		s := newWorld(one, two).start(t, nil, a)
-		s.expect(Connected, a)
+	runInSynctest(t, func(t *testing.T) {
+		one, two := newFakeServer(addrA, serverHint(addrB, 0)), newFakeServer(addrB)
+		one.ignorePackets = true
+		s := newFakeNetwork(one, two).startClient(t, nil, addrA)
+		s.expectEvent(Connected, addrA)
 		done := make(chan error, 1)
 		go func() { done <- s.Beat(context.Background(), []byte(`{"x":1}`)) }()
-		s.expect(Late, a)
-		s.expect(Late, a)
-		s.expect(Moved, b)
+		s.expectEvent(Late, addrA)
+		s.expectEvent(Late, addrA)
+		s.expectEvent(Moved, addrB)
 		moved := time.Now()
 		if err := <-done; err != nil || time.Since(moved) > time.Second {
 			t.Errorf("Beat returned %v %v after the move, want no error within 1 s", err, time.Since(moved))
 		}
-		two.set(func() { two.mute = true })
+		two.withLock(func() { two.ignorePackets = true })
 		ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 		defer cancel()
 		if err := s.Beat(ctx, nil); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), wire.TopicHeartbeat) {
 			t.Errorf("error %v", err)
 		}
-		s.close()
+		s.mustClose()
 	})
 }
 
 func TestServerKeepAliveOverridesInterval(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one := server(a)
-		one.keep = 30
-		s := newWorld(one).start(t, nil)
-		s.expect(Connected, a)
-		s.quiet(10*time.Minute + time.Second)
-		if n := one.pinged(); n != 21 {
+	runInSynctest(t, func(t *testing.T) {
+		one := newFakeServer(addrA)
+		one.serverKeepAlive = 30
+		s := newFakeNetwork(one).startClient(t, nil)
+		s.expectEvent(Connected, addrA)
+		s.expectNoEventFor(10*time.Minute + time.Second)
+		if n := one.pingCount(); n != 21 {
 			t.Errorf("%d pings in 10 min, want 21", n)
 		}
-		s.close()
+		s.mustClose()
 	})
 }

@@ -40,27 +40,27 @@ func ackTimeout(t testing.TB) time.Duration {
 	return d
 }
 
-// people is a crowd with its events.
-type people struct {
+// clientFleet is a group of simulated clients, with their events.
+type clientFleet struct {
 	*crowd.Crowd
 	site *servers.Site
 	t    *testing.T
 
-	mu    sync.Mutex
-	lines []crowd.Line
+	mu     sync.Mutex
+	events []crowd.Line
 }
 
-// gather starts a crowd and waits until all clients are connected.
-func gather(t *testing.T, s *servers.Site) *people {
+// startFleet starts simulated clients and waits until all are connected.
+func startFleet(t *testing.T, s *servers.Site) *clientFleet {
 	t.Helper()
-	p := &people{site: s, t: t}
+	p := &clientFleet{site: s, t: t}
 	c, err := crowd.New(crowd.Config{
 		Count: faultClients, Servers: s.Addresses(), Presence: servers.Presence, StartRate: 1000,
 		Interval: faultInterval, AckTimeout: ackTimeout(t), MinAckTimeout: ackTimeout(t), Misses: 2,
 		OnLine: func(l crowd.Line) {
 			p.mu.Lock()
 			defer p.mu.Unlock()
-			p.lines = append(p.lines, l)
+			p.events = append(p.events, l)
 		},
 	})
 	if err != nil {
@@ -76,12 +76,12 @@ func gather(t *testing.T, s *servers.Site) *people {
 			t.Error(err)
 		}
 	})
-	harness.Eventually(t, "all clients are connected", func() bool { return total(c.Snapshot()) == faultClients })
-	p.recorded()
+	harness.Eventually(t, "all clients are connected", func() bool { return connectedCount(c.Snapshot()) == faultClients })
+	p.waitUntilRecorded()
 	return p
 }
 
-func total(s crowd.Snapshot) int {
+func connectedCount(s crowd.Snapshot) int {
 	n := 0
 	for _, k := range s.Connected {
 		n += k
@@ -89,8 +89,8 @@ func total(s crowd.Snapshot) int {
 	return n
 }
 
-// recorded waits until the store names the current server of every client.
-func (p *people) recorded() {
+// waitUntilRecorded waits until the store names the current server of every client.
+func (p *clientFleet) waitUntilRecorded() {
 	p.t.Helper()
 	var keys []record.SessionKey
 	for n := range faultClients {
@@ -114,26 +114,26 @@ func (p *people) recorded() {
 				return false
 			}
 		}
-		return total(p.Snapshot()) == faultClients
+		return connectedCount(p.Snapshot()) == faultClients
 	})
 }
 
-// left waits until all clients have moved off the first server, for one of the reasons. It logs how
+// waitUntilMovedOff waits until all clients have moved off the first server, for one of the reasons. It logs how
 // long this took after the fault, and after the first unanswered heartbeat.
-func (p *people) left(begun time.Time, reasons string) {
+func (p *clientFleet) waitUntilMovedOff(startedAt time.Time, reasons string) {
 	t, from := p.t, p.site.Servers[0].Name
 	t.Helper()
 	harness.Eventually(t, "all clients have moved to other servers", func() bool {
 		s := p.Snapshot()
-		return s.Connected[from] == 0 && total(s) == faultClients
+		return s.Connected[from] == 0 && connectedCount(s) == faultClients
 	})
-	p.recorded()
+	p.waitUntilRecorded()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var all, beat []time.Duration
 	late := map[string]time.Time{}
-	for _, l := range p.lines {
-		if l.At.Before(begun) {
+	for _, l := range p.events {
+		if l.At.Before(startedAt) {
 			continue // while the servers started, the machine was busy
 		}
 		switch l.Kind {
@@ -147,13 +147,13 @@ func (p *people) left(begun time.Time, reasons string) {
 			if l.From != from || !strings.Contains(reasons, l.Reason) {
 				t.Errorf("%s moved from %s (%s), want from %s (%s): %s", l.Client, l.From, l.Reason, from, reasons, l.Error)
 			}
-			all = append(all, l.At.Sub(begun))
+			all = append(all, l.At.Sub(startedAt))
 			if at, ok := late[l.Client]; ok {
 				beat = append(beat, l.At.Sub(at))
 			}
 		}
 	}
-	say := func(what string, l []time.Duration) {
+	logDurations := func(what string, l []time.Duration) {
 		if len(l) == 0 {
 			return
 		}
@@ -163,8 +163,8 @@ func (p *people) left(begun time.Time, reasons string) {
 	}
 	s := p.Snapshot()
 	t.Logf("interval %v, answer timeout at most %v, leaving takes %v; moved %v, now %v", faultInterval, ackTimeout(t), 2*ackTimeout(t), s.MovesBy, s.Connected)
-	say("moved after the fault", all)
-	say("moved after the first unanswered heartbeat", beat)
+	logDurations("moved after the fault", all)
+	logDurations("moved after the first unanswered heartbeat", beat)
 }
 
 func TestClientLeavesFaultyServer(t *testing.T) {
@@ -176,21 +176,21 @@ func TestClientLeavesFaultyServer(t *testing.T) {
 		{"stopped", "late", func(_ *testing.T, s *servers.Site) { s.Servers[0].Stop() }},
 		{"killed", "broken", func(_ *testing.T, s *servers.Site) { s.Servers[0].Kill() }},
 		{"slow", "late", func(t *testing.T, s *servers.Site) { s.Servers[0].Delay(2 * ackTimeout(t)) }},
-		{"draining", "directed", drain},
+		{"draining", "directed", drainFirstServer},
 	} {
 		t.Run(fault.name, func(t *testing.T) {
 			t.Parallel()
 			s := servers.Start(t, servers.Config{Servers: 3})
-			p := gather(t, s)
-			begun := time.Now()
+			p := startFleet(t, s)
+			startedAt := time.Now()
 			fault.begin(t, s)
-			p.left(begun, fault.reasons)
+			p.waitUntilMovedOff(startedAt, fault.reasons)
 		})
 	}
 }
 
-// drain moves all clients from the first server to the last one.
-func drain(t *testing.T, s *servers.Site) {
+// drainFirstServer moves all clients from the first server to the last one.
+func drainFirstServer(t *testing.T, s *servers.Site) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -209,7 +209,7 @@ func drain(t *testing.T, s *servers.Site) {
 func TestClientStaysOnSlightlySlowServer(t *testing.T) {
 	t.Parallel()
 	s := servers.Start(t, servers.Config{Servers: 2})
-	p := gather(t, s)
+	p := startFleet(t, s)
 	s.Servers[0].Delay(ackTimeout(t) / 8)
 	<-time.After(faultInterval + 2*time.Second)
 	if got := p.Snapshot(); got.Moves != 0 {
@@ -252,9 +252,9 @@ func TestRealServerAcceptsBeatsAndRefusesReports(t *testing.T) {
 	if err := c.Close(); err != nil {
 		t.Error(err)
 	}
-	begun := time.Now()
+	startedAt := time.Now()
 	harness.Eventually(t, "the session is recorded as offline", recorded(true))
-	t.Logf("offline %v after Close", time.Since(begun).Round(time.Millisecond))
+	t.Logf("offline %v after Close", time.Since(startedAt).Round(time.Millisecond))
 }
 
 // The servers of a watcher and of the watched client fail and return.
@@ -277,20 +277,20 @@ func TestWatchSurvivesServerFailures(t *testing.T) {
 		return c
 	}
 	watcher := dial("watcher", nil)
-	told := make(chan client.Change, 100)
+	changes := make(chan client.Change, 100)
 	go func() {
 		for c, err := range watcher.Watch(ctx, servers.Presence, "") {
 			if err != nil {
 				c.Client = err.Error()
 			}
-			told <- c
+			changes <- c
 		}
 	}()
 	until := func(what string, ok func(client.Change) bool) client.Change {
 		t.Helper()
 		for {
 			select {
-			case c := <-told:
+			case c := <-changes:
 				if ok(c) {
 					return c
 				}

@@ -19,31 +19,31 @@ import (
 )
 
 const (
-	leavers         = 10_000
-	leavingInterval = 10 * time.Second
-	// leavingRate is the rate at which the receiving servers together accept clients.
-	leavingRate = 500
+	benchClientCount       = 10_000
+	benchHeartbeatInterval = 10 * time.Second
+	// benchMoveRate is the rate at which the receiving servers together accept clients.
+	benchMoveRate = 500
 )
 
-// arrivals counts, for each second after a fault, how many clients have moved.
-type arrivals struct {
-	mu       sync.Mutex
-	begun    time.Time // zero: there was no fault yet
-	moved    []int     // clients that another server has accepted
-	connects []float64 // attempts to connect, also those that a server refused
+// moveCounter counts, for each second after a fault, how many clients have moved.
+type moveCounter struct {
+	mu                sync.Mutex
+	faultAt           time.Time // zero: there was no fault yet
+	movesPerSecond    []int     // clients that another server has accepted
+	connectsPerSecond []float64 // attempts to connect, also those that a server refused
 }
 
-func (a *arrivals) take(l crowd.Line) {
+func (a *moveCounter) recordEvent(l crowd.Line) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if l.Kind != client.Moved || a.begun.IsZero() {
+	if l.Kind != client.Moved || a.faultAt.IsZero() {
 		return
 	}
-	second := int(l.At.Sub(a.begun) / time.Second)
-	for len(a.moved) <= second {
-		a.moved = append(a.moved, 0)
+	second := int(l.At.Sub(a.faultAt) / time.Second)
+	for len(a.movesPerSecond) <= second {
+		a.movesPerSecond = append(a.movesPerSecond, 0)
 	}
-	a.moved[second]++
+	a.movesPerSecond[second]++
 }
 
 // BenchmarkLeaving moves 10,000 clients off one server. In one case, the server is suspended,
@@ -56,7 +56,7 @@ func BenchmarkLeaving(b *testing.B) {
 		connectRates []float64
 		leave        func(*testing.B, *servers.Site)
 	}{
-		{"stopped", []float64{0, leavingRate / 2, leavingRate / 2}, func(_ *testing.B, s *servers.Site) { s.Servers[0].Stop() }},
+		{"stopped", []float64{0, benchMoveRate / 2, benchMoveRate / 2}, func(_ *testing.B, s *servers.Site) { s.Servers[0].Stop() }},
 		{"drained", nil, func(b *testing.B, s *servers.Site) {
 			ctx, cancel := context.WithTimeout(b.Context(), time.Minute)
 			defer cancel()
@@ -64,7 +64,7 @@ func BenchmarkLeaving(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
-			d := record.Directive{Failover: "test/drain", Incarnation: servers.Incarnation("server-0"), Drain: true, Rate: leavingRate, FirstWaveSize: 1}
+			d := record.Directive{Failover: "test/drain", Incarnation: servers.Incarnation("server-0"), Drain: true, Rate: benchMoveRate, FirstWaveSize: 1}
 			for _, to := range s.Servers[1:] {
 				d.Targets = append(d.Targets, record.MoveTarget{Server: to.Name, Address: to.Address, Weight: 1})
 			}
@@ -75,20 +75,20 @@ func BenchmarkLeaving(b *testing.B) {
 	} {
 		b.Run(test.name, func(b *testing.B) {
 			for b.Loop() {
-				s := servers.Start(b, servers.Config{Servers: 3, ConnectRates: test.connectRates, Capacity: leavers})
-				leaving(b, s, test.name, test.leave)
+				s := servers.Start(b, servers.Config{Servers: 3, ConnectRates: test.connectRates, Capacity: benchClientCount})
+				runLeavingBenchmark(b, s, test.name, test.leave)
 			}
 		})
 	}
 }
 
-func leaving(b *testing.B, s *servers.Site, name string, leave func(*testing.B, *servers.Site)) {
+func runLeavingBenchmark(b *testing.B, s *servers.Site, name string, leave func(*testing.B, *servers.Site)) {
 	registry := prometheus.NewRegistry()
-	var a arrivals
-	before := rss(b)
+	var a moveCounter
+	before := residentBytes(b)
 	c, err := crowd.New(crowd.Config{
-		Count: leavers, Servers: s.Addresses()[:1], Presence: servers.Presence, StartRate: 1000,
-		Interval: leavingInterval, AckTimeout: time.Second, Misses: 2, OnLine: a.take, Registerer: registry,
+		Count: benchClientCount, Servers: s.Addresses()[:1], Presence: servers.Presence, StartRate: 1000,
+		Interval: benchHeartbeatInterval, AckTimeout: time.Second, Misses: 2, OnLine: a.recordEvent, Registerer: registry,
 	})
 	if err != nil {
 		b.Fatal(err)
@@ -98,27 +98,27 @@ func leaving(b *testing.B, s *servers.Site, name string, leave func(*testing.B, 
 	go func() { done <- c.Run(ctx) }()
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
-	for c.Snapshot().Connected[s.Servers[0].Name] < leavers {
+	for c.Snapshot().Connected[s.Servers[0].Name] < benchClientCount {
 		<-tick.C
 	}
-	b.ReportMetric(float64(rss(b)-before)/leavers, "B/client")
-	b.ReportMetric(float64(runtime.NumGoroutine())/leavers, "goroutines/client")
+	b.ReportMetric(float64(residentBytes(b)-before)/benchClientCount, "B/client")
+	b.ReportMetric(float64(runtime.NumGoroutine())/benchClientCount, "goroutines/client")
 
 	// All clients share the garbage collector of this process, which real clients don't.
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	leave(b, s)
 	a.mu.Lock()
-	a.begun = time.Now()
+	a.faultAt = time.Now()
 	a.mu.Unlock()
-	last := attempts(b, registry)
-	a.connects = []float64{0}
-	for total(c.Snapshot())-c.Snapshot().Connected[s.Servers[0].Name] < leavers {
+	last := answeredConnects(b, registry)
+	a.connectsPerSecond = []float64{0}
+	for connectedCount(c.Snapshot())-c.Snapshot().Connected[s.Servers[0].Name] < benchClientCount {
 		<-tick.C
-		now, second := attempts(b, registry), int(time.Since(a.begun)/time.Second)-1
-		for len(a.connects) <= second {
-			a.connects = append(a.connects, 0)
+		now, second := answeredConnects(b, registry), int(time.Since(a.faultAt)/time.Second)-1
+		for len(a.connectsPerSecond) <= second {
+			a.connectsPerSecond = append(a.connectsPerSecond, 0)
 		}
-		a.connects[max(second, 0)] += now - last
+		a.connectsPerSecond[max(second, 0)] += now - last
 		last = now
 	}
 	snapshot := c.Snapshot()
@@ -128,22 +128,22 @@ func leaving(b *testing.B, s *servers.Site, name string, leave func(*testing.B, 
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	most, mostConnects := 0.0, 0.0
-	for _, n := range a.moved {
-		most = max(most, float64(n))
+	maximum, mostConnects := 0.0, 0.0
+	for _, n := range a.movesPerSecond {
+		maximum = max(maximum, float64(n))
 	}
-	for _, n := range a.connects {
+	for _, n := range a.connectsPerSecond {
 		mostConnects = max(mostConnects, n)
 	}
-	b.ReportMetric(most, "arrivals/s")
+	b.ReportMetric(maximum, "arrivals/s")
 	b.ReportMetric(mostConnects, "connects/s")
-	b.ReportMetric(float64(len(a.moved)), "s")
+	b.ReportMetric(float64(len(a.movesPerSecond)), "s")
 	b.ReportMetric(float64(snapshot.Offline), "offline")
 	b.Logf("%s: %v, now at %v, offline %d", name, snapshot.MovesBy, snapshot.Connected, snapshot.Offline)
 }
 
-// attempts returns how many CONNECT packets the servers have answered.
-func attempts(b *testing.B, r *prometheus.Registry) float64 {
+// answeredConnects returns how many CONNECT packets the servers have answered.
+func answeredConnects(b *testing.B, r *prometheus.Registry) float64 {
 	b.Helper()
 	families, err := r.Gather()
 	if err != nil {
@@ -162,8 +162,8 @@ func attempts(b *testing.B, r *prometheus.Registry) float64 {
 	return n
 }
 
-// rss returns the resident memory of this process in bytes, after a garbage collection.
-func rss(b *testing.B) int64 {
+// residentBytes returns the resident memory of this process in bytes, after a garbage collection.
+func residentBytes(b *testing.B) int64 {
 	b.Helper()
 	runtime.GC()
 	data, err := os.ReadFile("/proc/self/statm")

@@ -8,77 +8,77 @@ import (
 	"github.com/rollcall-dev/rollcall/client/adaptive"
 )
 
-// news is an event for the loop.
-type news struct {
-	of    *session // the connection that the event is about; nil: the client itself
-	event any      // for the core
+// loopMessage carries an event to the eventLoop.
+type loopMessage struct {
+	session *session // nil if the event is about the client itself
+	event   any      // for the stateMachine
 }
 
-// connectionUnneeded: something doesn't need the TCP connection any more.
-type connectionUnneeded struct{}
+// tcpReleasedEvent: a caller no longer needs the TCP connection.
+type tcpReleasedEvent struct{}
 
-// asked asks the loop for the state of Config.Heartbeat.
-type asked chan<- adaptive.State
+// heartbeatStateRequest asks the eventLoop for the state of Config.Heartbeat.
+type heartbeatStateRequest chan<- adaptive.State
 
-// loop runs in one goroutine for the whole life of the client. It alone uses the core, the current
-// connection and the timer.
-type loop struct {
+// eventLoop runs in one goroutine for the lifetime of the client. It owns the stateMachine, the active
+// session and the timer.
+type eventLoop struct {
 	*Client
-	core    *core
-	current *session // nil: not connected
-	offered *session // accepted, but not adopted or discarded yet
-	trying  map[int]context.CancelFunc
-	lostAt  time.Time // when the last connection was lost
-	now     time.Time // the time of the core's last decision
+	machine        *stateMachine
+	activeSession  *session // nil: not connected
+	pendingSession *session // accepted, but not adopted or discarded yet
+	attemptCancels map[int]context.CancelFunc
+	connLostAt     time.Time
+	lastStepAt     time.Time
 }
 
-func (c *Client) loop() {
-	l := &loop{
-		Client: c, trying: map[int]context.CancelFunc{},
-		core: newCore(c.cfg, rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64()))),
+func (c *Client) runLoop() {
+	l := &eventLoop{
+		Client: c, attemptCancels: map[int]context.CancelFunc{},
+		machine: newStateMachine(c.cfg, rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64()))),
 	}
-	l.step(started{})
-	for l.next() {
+	l.step(startEvent{})
+	for l.handleNext() {
 	}
 	c.mu.Lock()
-	c.heartbeat = l.core.rhythm.state
+	c.finalHeartbeatState = l.machine.intervals.strategyState
 	c.mu.Unlock()
-	close(c.ended)
-	l.giveUp()
-	if l.current != nil {
-		c.leave(l.current)
+	close(c.loopDone)
+	l.cancelAttempts()
+	if l.activeSession != nil {
+		c.disconnect(l.activeSession)
 		c.metrics.connected.Dec()
 	}
 }
 
-// next handles the next event. It returns false when the client is closed.
-func (l *loop) next() bool {
-	var due <-chan time.Time
-	if at := l.core.wake(); !at.IsZero() {
+// handleNext handles the next event. It returns false when the client is closed.
+func (l *eventLoop) handleNext() bool {
+	var timer <-chan time.Time
+	if at := l.machine.nextWakeup(); !at.IsZero() {
 		c, stop := l.cfg.Clock.After(at.Sub(l.cfg.Clock.Now()))
 		defer stop()
-		due = c
+		timer = c
 	}
 	select {
 	case <-l.ctx.Done():
 		return false
 	case n := <-l.inbox:
-		l.take(n)
-	case <-due:
+		l.handleMessage(n)
+	case <-timer:
 		// Handle waiting events before the timer. An answer that has arrived isn't late.
-		for waiting := true; waiting; {
+		for hasMore := true; hasMore; {
 			select {
 			case n := <-l.inbox:
-				l.take(n)
+				l.handleMessage(n)
 			default:
-				waiting = false
+				hasMore = false
 			}
 		}
-		t := ticked{}
-		if l.current != nil && l.core.expects(l.cfg.Clock.Now()) {
-			t.path = unacknowledged // datagrams have no acknowledgement
-			if !l.current.byDatagram() {
-				t.path = l.current.kernel.path()
+		t := tickEvent{}
+		if l.activeSession != nil && l.machine.isAnswerOverdue(l.cfg.Clock.Now()) {
+			t.ackState = ackPending // datagrams have no acknowledgement
+			if !l.activeSession.isUDPOnly() {
+				t.ackState = l.activeSession.socket.ackState()
 			}
 		}
 		l.step(t)
@@ -86,128 +86,128 @@ func (l *loop) next() bool {
 	return true
 }
 
-func (l *loop) take(n news) {
-	switch e := n.event.(type) {
-	case asked:
-		e <- l.core.rhythm.state
+func (l *eventLoop) handleMessage(msg loopMessage) {
+	switch e := msg.event.(type) {
+	case heartbeatStateRequest:
+		e <- l.machine.intervals.strategyState
 		return
-	case reply:
-		if n.of == l.current {
-			l.replied(n.of, e)
+	case datagramReplyEvent:
+		if msg.session == l.activeSession {
+			l.handleDatagramReply(msg.session, e)
 		}
 		return
-	case unreachable:
-		if n.of != l.current || !n.of.byDatagram() {
-			n.of.line.tried = trials
+	case udpFailedEvent:
+		if msg.session != l.activeSession || !msg.session.isUDPOnly() {
+			msg.session.udp.trialsSent = maxUDPTrials
 			return
 		}
-		n.event = broke(e)
-	case connectionNeeded:
-		if l.current == nil || !l.current.byDatagram() {
+		msg.event = connFailedEvent(e)
+	case tcpNeededEvent:
+		if l.activeSession == nil || !l.activeSession.isUDPOnly() {
 			return
 		}
-	case connectionUnneeded:
-		l.settleBy(l.current)
+	case tcpReleasedEvent:
+		l.maybeSwitchToUDP(l.activeSession)
 		return
-	case watchStarted:
-		if s := l.current; s != nil && s.byDatagram() {
-			l.step(connectionNeeded{}) // the client connects again, and then subscribes to all watches
+	case watchStartedEvent:
+		if s := l.activeSession; s != nil && s.isUDPOnly() {
+			l.step(tcpNeededEvent{}) // the client connects again, and then subscribes to all watches
 		} else if s != nil {
-			l.watch(s)
+			l.startSubscriptionSync(s)
 		}
 		return
-	case accepted:
-		delete(l.trying, e.id)
-		l.offered = n.of
-		l.metrics.attempts.WithLabelValues(outcomeAccepted).Inc()
-	case rejected:
-		delete(l.trying, e.id)
-		if l.core.attempts[e.id] != "" {
+	case acceptedEvent:
+		delete(l.attemptCancels, e.attemptID)
+		l.pendingSession = msg.session
+		l.metrics.connectAttempts.WithLabelValues(outcomeAccepted).Inc()
+	case connectFailedEvent:
+		delete(l.attemptCancels, e.attemptID)
+		if l.machine.attemptAddresses[e.attemptID] != "" {
 			l.cfg.Logger.Debug("Could not connect", "address", e.address, "error", e.err)
-			l.metrics.attempts.WithLabelValues(outcomeOf(e.err)).Inc()
-			l.setState(nil, e.err)
+			l.metrics.connectAttempts.WithLabelValues(attemptOutcome(e.err)).Inc()
+			l.setConnState(nil, e.err)
 		}
-	case heard:
-		if n.of != l.current {
+	case packetEvent:
+		if msg.session != l.activeSession {
 			return
 		}
-		if b := &l.core.beats; e.pong && len(b.sent) > 0 {
-			l.metrics.answer.Observe(l.cfg.Clock.Now().Sub(b.sent[0].at).Seconds())
+		if b := &l.machine.heartbeats; e.isPingResp && len(b.unanswered) > 0 {
+			l.metrics.answerSeconds.Observe(l.cfg.Clock.Now().Sub(b.unanswered[0].sentAt).Seconds())
 		}
-	case broke, dismissed, spoke, declined:
-		if n.of != l.current {
+	case connFailedEvent, disconnectEvent, heartbeatPublishedEvent, intervalRefusedEvent:
+		if msg.session != l.activeSession {
 			return
 		}
 	}
-	l.step(n.event)
+	l.step(msg.event)
 }
 
-func (l *loop) step(event any) {
-	l.now = l.cfg.Clock.Now()
-	for _, action := range l.core.step(l.now, event) {
+func (l *eventLoop) step(event any) {
+	l.lastStepAt = l.cfg.Clock.Now()
+	for _, action := range l.machine.step(l.lastStepAt, event) {
 		l.perform(action)
 	}
 }
 
 // perform carries out one action.
-func (l *loop) perform(action any) {
+func (l *eventLoop) perform(action any) {
 	switch a := action.(type) {
-	case dial:
+	case dialAction:
 		ctx, cancel := context.WithCancel(l.ctx)
-		l.trying[a.id] = cancel
-		l.wg.Go(func() { defer cancel(); l.connect(ctx, a) })
-	case giveUp:
-		l.giveUp()
-	case adopt:
-		l.current, l.offered = l.offered, nil
+		l.attemptCancels[a.attemptID] = cancel
+		l.wg.Go(func() { defer cancel(); l.runAttempt(ctx, a) })
+	case cancelAttemptsAction:
+		l.cancelAttempts()
+	case adoptSessionAction:
+		l.activeSession, l.pendingSession = l.pendingSession, nil
 		l.metrics.connected.Inc()
-		l.setState(l.current, nil)
-		l.setBye(nil)
-		if s := l.current; s.line != nil {
-			l.wg.Go(func() { s.line.listen(func(e any) { s.tell(s, e) }) })
+		l.setConnState(l.activeSession, nil)
+		l.setCloseErr(nil)
+		if s := l.activeSession; s.udp != nil {
+			l.wg.Go(func() { s.udp.readReplies(func(e any) { s.postEvent(s, e) }) })
 		}
-		l.adopted(l.current)
-		close(l.current.adopted)
-	case discard:
-		l.wg.Go(l.offered.close)
-		l.offered = nil
-	case ping:
-		l.metrics.beats.Inc()
-		s, now := l.current, l.cfg.Clock.Now()
-		if !l.beatBy(s) {
-			l.wg.Go(func() { s.beat(now) })
+		l.restoreSessionState(l.activeSession)
+		close(l.activeSession.adopted)
+	case discardSessionAction:
+		l.wg.Go(l.pendingSession.close)
+		l.pendingSession = nil
+	case pingAction:
+		l.metrics.heartbeatsSent.Inc()
+		s, now := l.activeSession, l.cfg.Clock.Now()
+		if !l.sendUDPHeartbeat(s) {
+			l.wg.Go(func() { s.sendHeartbeat(now) })
 		}
-	case report:
-		if s := l.current; !s.byDatagram() { // a report isn't worth a new connection
-			l.wg.Go(func() { l.report(s, a) })
+	case idleReportAction:
+		if s := l.activeSession; !s.isUDPOnly() { // a report isn't worth a new connection
+			l.wg.Go(func() { l.sendIdleReport(s, a) })
 		}
-	case declare:
-		if s := l.current; s.byDatagram() {
-			l.metrics.changes.Inc()
-			s.line.declare(time.Duration(a.seconds) * time.Second)
-			l.beatBy(s)
+	case declareIntervalAction:
+		if s := l.activeSession; s.isUDPOnly() {
+			l.metrics.intervalChanges.Inc()
+			s.udp.setInterval(time.Duration(a.seconds) * time.Second)
+			l.sendUDPHeartbeat(s)
 		} else {
-			l.wg.Go(func() { l.declare(s, a) })
+			l.wg.Go(func() { l.sendInterval(s, a) })
 		}
-	case fit:
-		l.current.kernel.fit(a.interval, l.patience())
-	case hangUp:
-		l.lostAt = l.cfg.Clock.Now()
-		l.setState(nil, nil)
-		l.setBye(errNotConnected)
+	case setTCPTimeoutsAction:
+		l.activeSession.socket.setTimeouts(a.interval, l.tcpUserTimeout())
+	case closeConnAction:
+		l.connLostAt = l.cfg.Clock.Now()
+		l.setConnState(nil, nil)
+		l.setCloseErr(errNotConnected)
 		l.metrics.connected.Dec()
-		l.wg.Go(l.current.close)
-		l.current = nil
-	case tell:
-		l.log(a.event)
+		l.wg.Go(l.activeSession.close)
+		l.activeSession = nil
+	case notifyAction:
+		l.logEvent(a.event)
 		l.metrics.events.WithLabelValues(string(a.event.Kind)).Inc()
 		l.events.emit(a.event)
 	}
 }
 
-// patience is the time after which the client has certainly left a server that acknowledges
+// tcpUserTimeout returns the time after which the client has certainly left a server that acknowledges
 // nothing.
-func (l *loop) patience() time.Duration {
+func (l *eventLoop) tcpUserTimeout() time.Duration {
 	tries := l.cfg.Misses
 	if l.cfg.Heartbeat != nil {
 		tries = max(tries, 4)
@@ -215,45 +215,45 @@ func (l *loop) patience() time.Duration {
 	return time.Duration(tries+1) * l.cfg.AckTimeout
 }
 
-func (l *loop) giveUp() {
-	for id, cancel := range l.trying {
+func (l *eventLoop) cancelAttempts() {
+	for id, cancel := range l.attemptCancels {
 		cancel()
-		delete(l.trying, id)
+		delete(l.attemptCancels, id)
 	}
 }
 
-// connect makes one attempt, and passes the result to the loop.
-func (c *Client) connect(ctx context.Context, d dial) {
-	s, event := c.attempt(ctx, d)
+// runAttempt makes one attempt, and passes the result to the loop.
+func (c *Client) runAttempt(ctx context.Context, action dialAction) {
+	s, event := c.attemptConnect(ctx, action)
 	select {
-	case c.inbox <- news{s, event}:
+	case c.inbox <- loopMessage{s, event}:
 	case <-c.ctx.Done():
 		if s != nil {
-			c.leave(s)
+			c.disconnect(s)
 		}
 	}
 }
 
-// hear passes an event of a connection to the loop.
-func (c *Client) hear(s *session, event any) {
+// postSessionEvent passes an event of a connection to the loop.
+func (c *Client) postSessionEvent(s *session, event any) {
 	select {
 	case <-s.adopted:
-	case <-s.life.Done():
+	case <-s.ctx.Done():
 		return
 	}
 	select {
-	case c.inbox <- news{s, event}:
-	case <-s.life.Done():
+	case c.inbox <- loopMessage{s, event}:
+	case <-s.ctx.Done():
 	}
 }
 
-// leave disconnects from the server, and keeps the result for Close.
-func (c *Client) leave(s *session) {
-	c.setState(nil, ErrClosed)
-	c.setBye(s.goodbye(c.cfg.AckTimeout))
+// disconnect disconnects from the server, and keeps the result for Close.
+func (c *Client) disconnect(s *session) {
+	c.setConnState(nil, ErrClosed)
+	c.setCloseErr(s.disconnect(c.cfg.AckTimeout))
 }
 
-func (c *Client) log(e Event) {
+func (c *Client) logEvent(e Event) {
 	log := c.cfg.Logger.With("server", e.Server, "address", e.Address)
 	switch e.Kind {
 	case Connected:

@@ -8,9 +8,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// place returns the network and the region in the last CONNECT.
-func (s *scripted) place() (p Place) {
-	connects, _, _ := s.seen()
+// lastPlace returns the network and the region in the last CONNECT.
+func (s *fakeServer) lastPlace() (p Place) {
+	connects, _, _ := s.receivedPackets()
 	for _, u := range connects[len(connects)-1].Properties.User {
 		switch u.Key {
 		case wire.PropNetwork:
@@ -22,12 +22,12 @@ func (s *scripted) place() (p Place) {
 	return p
 }
 
-// reported returns the sum of all reported outcomes.
-func (s *scripted) reported() (all map[int64][2]int, reports int) {
+// reportedOutcomes returns the sum of all reported outcomes.
+func (s *fakeServer) reportedOutcomes() (all map[int64][2]int, reports int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	all = map[int64][2]int{}
-	for _, p := range s.taken {
+	for _, p := range s.published {
 		var b struct{ Outcomes []wire.IdleOutcomes }
 		if p.topic != wire.TopicHeartbeat || json.Unmarshal(p.payload, &b) != nil || b.Outcomes == nil {
 			continue
@@ -42,96 +42,96 @@ func (s *scripted) reported() (all map[int64][2]int, reports int) {
 }
 
 func TestClientSendsPlaceOnConnect(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one := server(a)
-		s := newWorld(one).start(t, func(c *Config) { c.Place = Place{NetworkCell, "cn"} }, a)
-		s.expect(Connected, a)
-		if got := one.place(); got != (Place{"cell", "cn"}) {
+	runInSynctest(t, func(t *testing.T) {
+		one := newFakeServer(addrA)
+		s := newFakeNetwork(one).startClient(t, func(c *Config) { c.Place = Place{NetworkCell, "cn"} }, addrA)
+		s.expectEvent(Connected, addrA)
+		if got := one.lastPlace(); got != (Place{"cell", "cn"}) {
 			t.Errorf("the server got the place %+v", got)
 		}
 		if err := s.SetPlace(Place{Network: NetworkWiFi}); err != nil {
 			t.Error(err)
 		}
 		s.NetworkChanged("home")
-		s.expect(Connected, a)
-		if got := one.place(); got != (Place{"wifi", ""}) {
+		s.expectEvent(Connected, addrA)
+		if got := one.lastPlace(); got != (Place{"wifi", ""}) {
 			t.Errorf("the server got the place %+v", got)
 		}
 		if err := s.SetPlace(Place{Region: "a b"}); err == nil {
 			t.Error("a region with a space was accepted")
 		}
-		s.close()
+		s.mustClose()
 	})
 }
 
 func TestClientWithPlaceUsesServerInterval(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one := server(a)
-		one.keep = 2
-		s := newWorld(one).start(t, func(c *Config) { c.Place = Place{Network: NetworkCell} }, a)
-		s.expect(Connected, a)
-		s.quiet(20*time.Second + time.Millisecond)
-		if n := one.pinged(); n != 11 {
+	runInSynctest(t, func(t *testing.T) {
+		one := newFakeServer(addrA)
+		one.serverKeepAlive = 2
+		s := newFakeNetwork(one).startClient(t, func(c *Config) { c.Place = Place{Network: NetworkCell} }, addrA)
+		s.expectEvent(Connected, addrA)
+		s.expectNoEventFor(20*time.Second + time.Millisecond)
+		if n := one.pingCount(); n != 11 {
 			t.Errorf("%d beats in 20 s, want one every 2 s", n)
 		}
-		s.close()
+		s.mustClose()
 	})
 }
 
 func TestSurvivedIntervalsAreReported(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one := server(a)
-		s := newWorld(one).start(t, func(c *Config) { c.Place, c.Interval = Place{Network: NetworkCell}, time.Minute }, a)
-		s.expect(Connected, a)
-		s.quiet(140 * time.Minute)
-		all, reports := one.reported()
-		if reports != 2 || all[60_000][0] < 2*reportAfter || all[60_000][1] != 0 {
+	runInSynctest(t, func(t *testing.T) {
+		one := newFakeServer(addrA)
+		s := newFakeNetwork(one).startClient(t, func(c *Config) { c.Place, c.Interval = Place{Network: NetworkCell}, time.Minute }, addrA)
+		s.expectEvent(Connected, addrA)
+		s.expectNoEventFor(140 * time.Minute)
+		all, reports := one.reportedOutcomes()
+		if reports != 2 || all[60_000][0] < 2*idleReportBatchSize || all[60_000][1] != 0 {
 			t.Errorf("got %d reports, want 2: %v", reports, all)
 		}
-		s.close()
+		s.mustClose()
 	})
 }
 
 func TestIntervalsAreNotReportedWithoutNetwork(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one := server(a)
-		s := newWorld(one).start(t, func(c *Config) { c.Interval = time.Minute }, a)
-		s.expect(Connected, a)
-		s.quiet(140 * time.Minute)
-		if _, reports := one.reported(); reports != 0 {
+	runInSynctest(t, func(t *testing.T) {
+		one := newFakeServer(addrA)
+		s := newFakeNetwork(one).startClient(t, func(c *Config) { c.Interval = time.Minute }, addrA)
+		s.expectEvent(Connected, addrA)
+		s.expectNoEventFor(140 * time.Minute)
+		if _, reports := one.reportedOutcomes(); reports != 0 {
 			t.Errorf("got %d reports, want none", reports)
 		}
-		s.close()
+		s.mustClose()
 	})
 }
 
 func TestIntervalThatLostConnectionIsReported(t *testing.T) {
-	var lost tally
-	lost.add(time.Minute, false)
-	if lost.due(epoch) {
+	var stats idleStats
+	stats.record(time.Minute, false)
+	if stats.isReportDue(epoch) {
 		t.Error("a report is due before the network is known")
 	}
-	lost.on = true
-	lost.add(10*time.Second, false)
-	if lost.due(epoch) {
+	stats.isEnabled = true
+	stats.record(10*time.Second, false)
+	if stats.isReportDue(epoch) {
 		t.Error("a report is due for an interval that is too short to lose a connection")
 	}
-	lost.add(295*time.Second, false)
-	lost.add(295*time.Second, true)
-	if !lost.due(epoch) {
+	stats.record(295*time.Second, false)
+	stats.record(295*time.Second, true)
+	if !stats.isReportDue(epoch) {
 		t.Fatal("no report is due after a lost connection")
 	}
-	if got := lost.take(epoch); len(got) != 1 || got[0] != (wire.IdleOutcomes{Interval: 270_000, Survived: 1, Lost: 1}) {
+	if got := stats.takeOutcomes(epoch); len(got) != 1 || got[0] != (wire.IdleOutcomes{Interval: 270_000, Survived: 1, Lost: 1}) {
 		t.Errorf("reported %+v", got)
 	}
-	lost.add(time.Minute, false)
-	if lost.due(epoch.Add(reportEvery - 1)) {
+	stats.record(time.Minute, false)
+	if stats.isReportDue(epoch.Add(minIdleReportInterval - 1)) {
 		t.Error("a second report is due before reportEvery has passed")
 	}
 	for range 10_000 {
-		lost.add(time.Minute, true)
+		stats.record(time.Minute, true)
 	}
-	if err := wire.CheckIdleOutcomes(lost.take(epoch)); err != nil {
+	if err := wire.CheckIdleOutcomes(stats.takeOutcomes(epoch)); err != nil {
 		t.Error(err)
 	}
 }

@@ -20,23 +20,23 @@ import (
 // The data is nil or a JSON object. Servers don't store it and don't pass it on. To tell others
 // about the client, use SetAttributes.
 func (c *Client) Beat(ctx context.Context, data []byte) error {
-	if err := checkData(data); err != nil {
+	if err := checkHeartbeatData(data); err != nil {
 		return fmt.Errorf("heartbeat: %w", err)
 	}
-	return c.publishAndKeep(ctx, wire.TopicHeartbeat, data)
+	return c.publishAndBuffer(ctx, wire.TopicHeartbeat, data)
 }
 
 // Report sends observations. Only Rollcall's own agents use it, and they need the permission to
 // report.
 func (c *Client) Report(ctx context.Context, report []byte) error {
-	return c.publishAndKeep(ctx, wire.TopicReport, report)
+	return c.publishAndBuffer(ctx, wire.TopicReport, report)
 }
 
-// reserved are names in a heartbeat that change the session. Programs set them through methods and
-// Config, so that the client knows them too.
-var reserved = []string{"interval", "attributes", "network", "region", "outcomes"}
+// reservedDataKeys are the keys in a heartbeat that change the session. Programs set them through methods and
+// Config, so that the client knows their values too.
+var reservedDataKeys = []string{"interval", "attributes", "network", "region", "outcomes"}
 
-func checkData(data []byte) error {
+func checkHeartbeatData(data []byte) error {
 	if len(data) == 0 {
 		return nil
 	}
@@ -45,31 +45,31 @@ func checkData(data []byte) error {
 		return fmt.Errorf("data is not a JSON object: %w", err)
 	}
 	for name := range object {
-		if slices.ContainsFunc(reserved, func(s string) bool { return strings.EqualFold(s, name) }) {
+		if slices.ContainsFunc(reservedDataKeys, func(s string) bool { return strings.EqualFold(s, name) }) {
 			return fmt.Errorf("data: %q is reserved: use Config, SetAttributes or SetPlace instead", name)
 		}
 	}
 	return nil
 }
 
-// publishAndKeep publishes data, and remembers it for Config.Resend.
-func (c *Client) publishAndKeep(ctx context.Context, topic string, payload []byte) error {
+// publishAndBuffer publishes data, and remembers it for Config.Resend.
+func (c *Client) publishAndBuffer(ctx context.Context, topic string, payload []byte) error {
 	err := c.publish(ctx, topic, payload)
 	if err == nil {
-		c.recent.add(c.cfg.Clock.Now(), topic, payload)
+		c.resendBuffer.add(c.cfg.Clock.Now(), topic, payload)
 	}
 	return err
 }
 
 func (c *Client) publish(ctx context.Context, topic string, payload []byte) error {
 	fail := func(err error) error { return fmt.Errorf("publish to %s: %w", topic, err) }
-	defer c.need()()
+	defer c.requireTCP()()
 	for {
-		s, changed, _ := c.state()
+		s, changed, _ := c.connState()
 		if s != nil && !s.closedOnPurpose.Load() {
-			err := s.publishing(ctx, topic, payload, func() {
+			err := s.publishWithHook(ctx, topic, payload, func() {
 				if topic == wire.TopicHeartbeat {
-					c.hear(s, spoke{})
+					c.postSessionEvent(s, heartbeatPublishedEvent{})
 				}
 			})
 			var refusal *Refusal

@@ -9,11 +9,11 @@ import (
 )
 
 func TestOversizedDataFailsWithoutMove(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one, two := server(a, hint(b, 0)), server(b)
-		one.largest = 4096
-		s := newWorld(one, two).start(t, nil, a)
-		s.expect(Connected, a)
+	runInSynctest(t, func(t *testing.T) {
+		one, two := newFakeServer(addrA, serverHint(addrB, 0)), newFakeServer(addrB)
+		one.maxPacketSize = 4096
+		s := newFakeNetwork(one, two).startClient(t, nil, addrA)
+		s.expectEvent(Connected, addrA)
 		// The packet has 24 bytes besides the report.
 		if err := s.Report(t.Context(), make([]byte, 4096-24)); err != nil {
 			t.Error(err)
@@ -26,25 +26,25 @@ func TestOversizedDataFailsWithoutMove(t *testing.T) {
 				t.Errorf("%s: error %v", what, err)
 			}
 		}
-		s.quiet(time.Minute)
-		s.close()
+		s.expectNoEventFor(time.Minute)
+		s.mustClose()
 	})
 }
 
 func TestAttributeLimitCountsEscapedJSON(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		s := newWorld(server(a)).start(t, nil)
-		s.expect(Connected, a)
+	runInSynctest(t, func(t *testing.T) {
+		s := newFakeNetwork(newFakeServer(addrA)).startClient(t, nil)
+		s.expectEvent(Connected, addrA)
 		for text, fits := range map[string]bool{"a": true, "\"": true, "ż": true, "<": false, "\x01": false, "\xff": false} {
 			attributes := map[string]string{"x": strings.Repeat(text, 1000/len(text))}
 			if err := s.SetAttributes(t.Context(), attributes); (err == nil) != fits {
 				t.Errorf("1,000 bytes of %q: %v", text, err)
 			}
-			if err := (Config{Servers: []string{a}, Presence: "im/android", ClientID: "x", Attributes: attributes}).Validate(); (err == nil) != fits {
+			if err := (Config{Servers: []string{addrA}, Presence: "im/android", ClientID: "x", Attributes: attributes}).Validate(); (err == nil) != fits {
 				t.Errorf("1,000 bytes of %q in the Config: %v", text, err)
 			}
 		}
-		s.close()
+		s.mustClose()
 	})
 }
 
@@ -53,33 +53,33 @@ func TestBeatDataRejectsReservedFields(t *testing.T) {
 		"": true, "{}": true, `{"room":7}`: true,
 		"7": false, "{": false, `{"interval":1000}`: false, `{"Attributes":{}}`: false, `{"room":7,"network":"cell"}`: false,
 	} {
-		if err := checkData([]byte(data)); (err == nil) != ok {
+		if err := checkHeartbeatData([]byte(data)); (err == nil) != ok {
 			t.Errorf("%s: %v", data, err)
 		}
 	}
 }
 
 func TestOldAttributesAreNotSentAgain(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one, two := server(a, hint(b, 0)), server(b)
-		s := newWorld(one, two).start(t, func(c *Config) { c.Resend = 10 * time.Second }, a)
-		s.expect(Connected, a)
+	runInSynctest(t, func(t *testing.T) {
+		one, two := newFakeServer(addrA, serverHint(addrB, 0)), newFakeServer(addrB)
+		s := newFakeNetwork(one, two).startClient(t, func(c *Config) { c.Resend = 10 * time.Second }, addrA)
+		s.expectEvent(Connected, addrA)
 		if err := s.SetAttributes(t.Context(), map[string]string{"version": "1"}); err != nil {
 			t.Error(err)
 		}
-		one.set(func() { one.mute = true })
+		one.withLock(func() { one.ignorePackets = true })
 		done := make(chan error, 1)
 		go func() { done <- s.SetAttributes(t.Context(), map[string]string{"version": "2"}) }()
-		s.expect(Late, a)
-		s.expect(Late, a)
-		s.expect(Moved, b)
+		s.expectEvent(Late, addrA)
+		s.expectEvent(Late, addrA)
+		s.expectEvent(Moved, addrB)
 		if err := <-done; err != nil {
 			t.Error(err)
 		}
-		s.quiet(time.Second)
+		s.expectNoEventFor(time.Second)
 		two.mu.Lock()
 		defer two.mu.Unlock()
-		for _, p := range two.taken {
+		for _, p := range two.published {
 			if strings.Contains(string(p.payload), `"1"`) {
 				t.Errorf("the next server got the outdated publication %s", p.payload)
 			}

@@ -7,50 +7,51 @@ import (
 
 // Limits of the data that Config.Resend keeps.
 const (
-	maxRecent      = 64
-	maxRecentBytes = 64 << 10
+	maxResendMessages = 64
+	maxResendBytes    = 64 << 10
 )
 
-// recent holds data that servers acknowledged recently, for Config.Resend.
-type recent struct {
-	keep time.Duration // Config.Resend; zero: keep nothing
+// resendBuffer holds data that servers acknowledged recently, for Config.Resend.
+type resendBuffer struct {
+	retention time.Duration // Config.Resend; zero: keep nothing
 
-	mu    sync.Mutex
-	all   []publication // oldest first
-	bytes int
+	mu         sync.Mutex
+	messages   []ackedMessage // oldest first
+	totalBytes int
 }
 
-type publication struct {
-	at      time.Time // when the server acknowledged it
+type ackedMessage struct {
+	ackedAt time.Time
 	topic   string
 	payload []byte
 }
 
-func (r *recent) add(now time.Time, topic string, payload []byte) {
-	if r.keep == 0 {
+func (r *resendBuffer) add(now time.Time, topic string, payload []byte) {
+	if r.retention == 0 {
 		return
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.all = append(r.all, publication{now, topic, payload})
-	r.bytes += len(topic) + len(payload)
-	for len(r.all) > 0 && (len(r.all) > maxRecent || r.bytes > maxRecentBytes || now.Sub(r.all[0].at) > r.keep) {
-		r.bytes -= len(r.all[0].topic) + len(r.all[0].payload)
-		r.all[0] = publication{}
-		r.all = r.all[1:]
+	r.messages = append(r.messages, ackedMessage{now, topic, payload})
+	r.totalBytes += len(topic) + len(payload)
+	for len(r.messages) > 0 && (len(r.messages) > maxResendMessages || r.totalBytes > maxResendBytes || now.Sub(r.messages[0].ackedAt) > r.retention) {
+		r.totalBytes -= len(r.messages[0].topic) + len(r.messages[0].payload)
+		r.messages[0] = ackedMessage{}
+		r.messages = r.messages[1:]
 	}
 }
 
-// take removes all data, and returns what was acknowledged at most keep before lost.
-func (r *recent) take(lost time.Time) []publication {
+// takeAll empties the buffer, and returns the messages that were acknowledged at most retention before
+// connLostAt.
+func (r *resendBuffer) takeAll(connLostAt time.Time) []ackedMessage {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	var out []publication
-	for _, p := range r.all {
-		if lost.Sub(p.at) <= r.keep {
+	var out []ackedMessage
+	for _, p := range r.messages {
+		if connLostAt.Sub(p.ackedAt) <= r.retention {
 			out = append(out, p)
 		}
 	}
-	r.all, r.bytes = nil, 0
+	r.messages, r.totalBytes = nil, 0
 	return out
 }

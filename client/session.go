@@ -15,70 +15,70 @@ import (
 // one.
 type session struct {
 	address, server string
-	conn            *conn
-	kernel          kernel
-	largest         int // size of a packet that the server accepts, in bytes; 0: any
+	conn            *validatingConn
+	socket          tcpSocket
+	maxPacketBytes  int // that the server accepts; 0: no limit
 	paho            *paho.Client
 
 	adopted chan struct{} // closed when the loop has adopted the session
-	// life ends when the loop has given up the session. bury ends it.
-	life context.Context
-	bury context.CancelFunc
-	tell func(*session, any)
+	// ctx ends when the eventLoop has given up the session.
+	ctx       context.Context
+	cancel    context.CancelFunc
+	postEvent func(*session, any)
 
-	// line sends datagrams. Nil: the server or the client doesn't use UDP. closedOnPurpose is set
-	// when the client closes the TCP connection on purpose, because it uses UDP. Errors of the
-	// connection are then ignored.
-	line            *line
+	// udp is nil if the server or the client doesn't use UDP. closedOnPurpose is set when the client closes
+	// the TCP connection because it has switched to UDP. Errors of the connection are then ignored.
+	udp             *udpChannel
 	closedOnPurpose atomic.Bool
 
 	// signer signs heartbeats. Nil: the server doesn't ask for signatures.
-	signer *signer
+	signer *heartbeatSigner
 	now    func() time.Time
 
-	// followed is set after the first Watch. Only the loop uses it.
-	followed bool
-	// untaken is set if the last packet was a message that the watches haven't handled yet. Only
-	// the reading goroutine uses it. taken gets a value when they have handled it.
-	untaken bool
-	taken   chan struct{} // capacity 1
+	// isSyncingSubscriptions is set after the first Watch. Only the eventLoop uses it.
+	isSyncingSubscriptions bool
+	// hasUnhandledMessage is set if the last packet was a message that the watchRegistry may not have handled
+	// yet. Only the reading goroutine uses it. messageHandled receives a value when the message has been
+	// handled.
+	hasUnhandledMessage bool
+	messageHandled      chan struct{} // capacity 1
 }
 
-// inTurn is called for each packet. If the previous packet was a message, it waits until the
-// watches have handled that. paho passes messages to another goroutine. Without this, a message
-// from before an UNSUBACK could count for the next subscription with the same filter.
-func (s *session) inTurn(kind byte) {
-	if s.untaken {
+// waitForPreviousMessage is called for each packet. If the previous packet was a message, it waits until the
+// watchRegistry has handled that. paho passes messages to another goroutine. Without the wait, a message from
+// before an UNSUBACK could count for the next subscription with the same filter.
+func (s *session) waitForPreviousMessage(kind byte) {
+	if s.hasUnhandledMessage {
 		select {
-		case <-s.taken:
-		case <-s.life.Done():
+		case <-s.messageHandled:
+		case <-s.ctx.Done():
 		}
 	}
-	s.untaken = kind == packets.PUBLISH
+	s.hasUnhandledMessage = kind == packets.PUBLISH
 }
 
 // publish sends with QoS 1 and waits for the PUBACK. After a *Refusal the server doesn't have the
 // message. After any other error it may have it.
 func (s *session) publish(ctx context.Context, topic string, payload []byte) error {
-	return s.publishing(ctx, topic, payload, func() {})
+	return s.publishWithHook(ctx, topic, payload, func() {})
 }
 
-// publishing is like publish, but calls sends just before it sends the message.
-func (s *session) publishing(ctx context.Context, topic string, payload []byte, sends func()) error {
+// publishWithHook is like publish, but calls beforeSend just before it sends the message.
+func (s *session) publishWithHook(ctx context.Context, topic string, payload []byte, beforeSend func()) error {
 	// paho would wait for the PUBACK even after the connection has ended.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(s.life, cancel)()
+	defer context.AfterFunc(s.ctx, cancel)()
 	p := &paho.Publish{Topic: topic, QoS: 1, Payload: payload}
-	done, err := s.signed(ctx, p)
+	done, err := s.signMessage(ctx, p)
 	if err != nil {
 		return err
 	}
 	defer done()
-	if n := size(p); s.largest > 0 && n > s.largest {
-		return fmt.Errorf("%w: the packet has %d bytes, and the maximum is %d", ErrTooLarge, n, s.largest)
+	if n := packetSize(p); s.maxPacketBytes > 0 && n > s.maxPacketBytes {
+		return fmt.Errorf("%w: the packet has %d bytes, and the maximum is %d", ErrTooLarge, n, s.maxPacketBytes)
 	}
-	sends()
+	beforeSend()
 	r, err := s.paho.Publish(ctx, p)
 	if r != nil && r.ReasonCode >= 0x80 {
 		refusal := &Refusal{Packet: "PUBACK", Code: r.ReasonCode}
@@ -90,8 +90,8 @@ func (s *session) publishing(ctx context.Context, topic string, payload []byte, 
 	return err
 }
 
-// size returns the size of a message as a packet, in bytes.
-func size(p *paho.Publish) int {
+// packetSize returns the size of a message as a packet, in bytes.
+func packetSize(p *paho.Publish) int {
 	n, _ := p.Packet().WriteTo(io.Discard)
 	return int(n)
 }
@@ -111,22 +111,22 @@ func (s *session) subscribe(ctx context.Context, filter string) error {
 
 // close closes the connection without a DISCONNECT, and waits for paho.
 func (s *session) close() {
-	s.bury()
+	s.cancel()
 	_ = s.conn.Close()
 	<-s.paho.Done()
-	if s.line != nil {
-		_ = s.line.conn.Close()
+	if s.udp != nil {
+		_ = s.udp.conn.Close()
 	}
 }
 
-// goodbye disconnects, so that the server reports the client offline.
-func (s *session) goodbye(within time.Duration) error {
-	s.bury()
-	if s.line != nil {
-		defer func() { _ = s.line.conn.Close() }()
+// disconnect ends the session properly, so that the server reports the client offline.
+func (s *session) disconnect(timeout time.Duration) error {
+	s.cancel()
+	if s.udp != nil {
+		defer func() { _ = s.udp.conn.Close() }()
 	}
-	if s.byDatagram() {
-		err := s.line.leave(within)
+	if s.isUDPOnly() {
+		err := s.udp.sendLeave(timeout)
 		<-s.paho.Done()
 		return err
 	}
@@ -137,5 +137,5 @@ func (s *session) goodbye(within time.Duration) error {
 
 // unsubscribe ends a subscription.
 func (s *session) unsubscribe(filter string) {
-	_, _ = s.paho.Unsubscribe(s.life, &paho.Unsubscribe{Topics: []string{filter}}) // an error means that the session has ended
+	_, _ = s.paho.Unsubscribe(s.ctx, &paho.Unsubscribe{Topics: []string{filter}}) // an error means that the session has ended
 }

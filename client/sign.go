@@ -17,76 +17,77 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// signer signs the heartbeats of one connection with the server's key.
-type signer struct {
-	// turn holds a value while a goroutine signs and sends a message. Signatures must arrive in
-	// their order.
-	turn chan struct{}
+// heartbeatSigner signs the heartbeats of one connection with the server's key.
+type heartbeatSigner struct {
+	// sendLock holds a value while a goroutine signs and sends a message. Signatures must arrive in order.
+	sendLock chan struct{}
 
-	// Only the goroutine that has filled turn uses the fields below.
+	// sendLock guards the fields below.
 
-	mac  hash.Hash
-	last int64 // the time of the last signature, in Unix milliseconds
-	text []byte
+	mac           hash.Hash
+	lastTimestamp int64 // of the last signature, in Unix milliseconds
+	headerBuf     []byte
 }
 
-// newSigner returns a signer with the key from a CONNACK.
-func newSigner(key string) (*signer, error) {
+// newHeartbeatSigner returns a signer with the key from a CONNACK.
+func newHeartbeatSigner(key string) (*heartbeatSigner, error) {
 	secret, err := base64.RawURLEncoding.DecodeString(key)
 	if err != nil || len(secret) != wire.HeartbeatKeySize {
 		return nil, fmt.Errorf("%w: %s is not %d bytes in base64url", ErrProtocol, wire.PropHeartbeatKey, wire.HeartbeatKeySize)
 	}
-	return &signer{turn: make(chan struct{}, 1), mac: hmac.New(sha256.New, secret)}, nil
+	return &heartbeatSigner{sendLock: make(chan struct{}, 1), mac: hmac.New(sha256.New, secret)}, nil
 }
 
-// signs reports whether messages on a topic are heartbeats, which need a signature.
-func signs(topic string) bool { return topic == wire.TopicHeartbeat || topic == wire.TopicKeepAlive }
+// needsSignature reports whether messages on a topic are heartbeats, which need a signature.
+func needsSignature(topic string) bool {
+	return topic == wire.TopicHeartbeat || topic == wire.TopicKeepAlive
+}
 
 // sign returns the value of wire.PropSignature. Its time is always later than in the last signature,
 // even if the clock was set back.
-func (s *signer) sign(now time.Time, topic string, payload []byte) string {
-	s.last = max(now.UnixMilli(), s.last+1)
-	stamp := strconv.FormatInt(s.last, 10)
-	s.text = wire.AppendSignedHeader(s.text[:0], topic, stamp)
+func (s *heartbeatSigner) sign(now time.Time, topic string, payload []byte) string {
+	s.lastTimestamp = max(now.UnixMilli(), s.lastTimestamp+1)
+	stamp := strconv.FormatInt(s.lastTimestamp, 10)
+	s.headerBuf = wire.AppendSignedHeader(s.headerBuf[:0], topic, stamp)
 	s.mac.Reset()
-	s.mac.Write(s.text)
+	s.mac.Write(s.headerBuf)
 	s.mac.Write(payload)
 	return stamp + " " + base64.RawURLEncoding.EncodeToString(s.mac.Sum(nil))
 }
 
-// beat sends a PINGREQ. If the server wants signatures, it first sends a signed message, unless
+// sendHeartbeat sends a PINGREQ. If the server wants signatures, it first sends a signed message, unless
 // another one is just being sent.
-func (s *session) beat(now time.Time) {
+func (s *session) sendHeartbeat(now time.Time) {
 	if s.signer == nil {
-		s.conn.ping()
+		s.conn.sendPing()
 		return
 	}
 	var b bytes.Buffer
 	select {
-	case s.signer.turn <- struct{}{}:
-		defer func() { <-s.signer.turn }()
+	case s.signer.sendLock <- struct{}{}:
+		defer func() { <-s.signer.sendLock }()
 		signed := []packets.User{{Key: wire.PropSignature, Value: s.signer.sign(now, wire.TopicHeartbeat, nil)}}
 		_, _ = (&packets.Publish{Topic: wire.TopicHeartbeat, Properties: &packets.Properties{User: signed}}).WriteTo(&b) // writes to memory, which can't fail
 	default:
 	}
-	b.Write(pingreq)
+	b.Write(pingreqPacket)
 	s.conn.Lock()
 	defer s.conn.Unlock()
 	_, _ = s.conn.Write(b.Bytes()) // if this fails, Read returns the error
 }
 
-// signed signs a message if it needs a signature. Other goroutines can't sign until done is
+// signMessage signs a message if it needs a signature. Other goroutines can't sign until done is
 // called.
-func (s *session) signed(ctx context.Context, p *paho.Publish) (done func(), err error) {
-	if s.signer == nil || !signs(p.Topic) {
+func (s *session) signMessage(ctx context.Context, p *paho.Publish) (done func(), err error) {
+	if s.signer == nil || !needsSignature(p.Topic) {
 		return func() {}, nil
 	}
 	select {
-	case s.signer.turn <- struct{}{}:
+	case s.signer.sendLock <- struct{}{}:
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
 	p.Properties = &paho.PublishProperties{}
 	p.Properties.User.Add(wire.PropSignature, s.signer.sign(s.now(), p.Topic, p.Payload))
-	return func() { <-s.signer.turn }, nil
+	return func() { <-s.signer.sendLock }, nil
 }

@@ -25,7 +25,7 @@ func TestSignaturesMatchPublishedVectors(t *testing.T) {
 		t.Fatalf("%d vectors: %v", len(vectors), err)
 	}
 	for _, v := range vectors {
-		s, err := newSigner(v.Key)
+		s, err := newHeartbeatSigner(v.Key)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -41,7 +41,7 @@ func TestSignaturesMatchPublishedVectors(t *testing.T) {
 }
 
 func TestSignatureTimestampsAlwaysIncrease(t *testing.T) {
-	s, err := newSigner(base64.RawURLEncoding.EncodeToString(make([]byte, 32)))
+	s, err := newHeartbeatSigner(base64.RawURLEncoding.EncodeToString(make([]byte, 32)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,38 +58,38 @@ func TestSignatureTimestampsAlwaysIncrease(t *testing.T) {
 
 func TestInvalidSigningKeyIsRefused(t *testing.T) {
 	for _, key := range []string{"AAAA", "!", base64.RawURLEncoding.EncodeToString(make([]byte, 33)), base64.StdEncoding.EncodeToString(make([]byte, 32))} {
-		if _, err := newSigner(key); !errors.Is(err, ErrProtocol) {
+		if _, err := newHeartbeatSigner(key); !errors.Is(err, ErrProtocol) {
 			t.Errorf("%q: %v", key, err)
 		}
 	}
 }
 
 func TestHeartbeatsAreSignedIfServerSendsKey(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one := server(a)
-		one.key = base64.RawURLEncoding.EncodeToString(make([]byte, 32))
-		s := newWorld(one).start(t, func(c *Config) { c.Attributes = map[string]string{"version": "1"} }, a)
-		s.expect(Connected, a)
-		s.quiet(time.Minute)
+	runInSynctest(t, func(t *testing.T) {
+		one := newFakeServer(addrA)
+		one.signingKey = base64.RawURLEncoding.EncodeToString(make([]byte, 32))
+		s := newFakeNetwork(one).startClient(t, func(c *Config) { c.Attributes = map[string]string{"version": "1"} }, addrA)
+		s.expectEvent(Connected, addrA)
+		s.expectNoEventFor(time.Minute)
 		if err := s.Beat(t.Context(), []byte(`{}`)); err != nil {
 			t.Error(err)
 		}
 		s.Background()
-		s.quiet(time.Minute)
+		s.expectNoEventFor(time.Minute)
 		one.mu.Lock()
 		defer one.mu.Unlock()
-		if len(one.signed) < len(one.pings) || len(one.pings) < 20 {
-			t.Fatalf("got %d signed publications and %d pings, want at least 20 pings, and a publication for each", len(one.signed), len(one.pings))
+		if len(one.signatures) < len(one.pingTimes) || len(one.pingTimes) < 20 {
+			t.Fatalf("got %d signed publications and %d pings, want at least 20 pings, and a publication for each", len(one.signatures), len(one.pingTimes))
 		}
-		check, _ := newSigner(one.key)
-		for i, p := range one.taken {
-			stamp, _, _ := strings.Cut(one.signed[i], " ")
+		check, _ := newHeartbeatSigner(one.signingKey)
+		for i, p := range one.published {
+			stamp, _, _ := strings.Cut(one.signatures[i], " ")
 			at, err := strconv.ParseInt(stamp, 10, 64)
-			if err != nil || at <= check.last {
-				t.Fatalf("%s has the signature %q, want a time stamp after %d", p.topic, one.signed[i], check.last)
+			if err != nil || at <= check.lastTimestamp {
+				t.Fatalf("%s has the signature %q, want a time stamp after %d", p.topic, one.signatures[i], check.lastTimestamp)
 			}
-			if want := check.sign(time.UnixMilli(at), p.topic, p.payload); one.signed[i] != want {
-				t.Errorf("%s %q has the signature %q, want %q", p.topic, p.payload, one.signed[i], want)
+			if want := check.sign(time.UnixMilli(at), p.topic, p.payload); one.signatures[i] != want {
+				t.Errorf("%s %q has the signature %q, want %q", p.topic, p.payload, one.signatures[i], want)
 			}
 		}
 		go s.Close()
@@ -103,20 +103,20 @@ func TestRefusedHeartbeatIsNotReportedAsServerFault(t *testing.T) {
 		"invalid credentials": packets.DisconnectNotAuthorized,
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				one, two := server(a, hint(b, 0)), server(b)
-				s := newWorld(one, two).start(t, nil, a)
-				s.expect(Connected, a)
-				s.quiet(time.Minute)
-				one.tell(code, nil)
-				e := s.expect(Moved, b)
+			runInSynctest(t, func(t *testing.T) {
+				one, two := newFakeServer(addrA, serverHint(addrB, 0)), newFakeServer(addrB)
+				s := newFakeNetwork(one, two).startClient(t, nil, addrA)
+				s.expectEvent(Connected, addrA)
+				s.expectNoEventFor(time.Minute)
+				one.sendDisconnect(code, nil)
+				e := s.expectEvent(Moved, addrB)
 				if e.Reason != ReasonRefused || errors.Is(e.Err, ErrCredentials) != (code == packets.DisconnectNotAuthorized) {
 					t.Errorf("%+v", e)
 				}
-				if left := two.left(); left != "" {
+				if left := two.leftServerReport(); left != "" {
 					t.Errorf("the next server got the report %q, want none", left)
 				}
-				s.close()
+				s.mustClose()
 			})
 		})
 	}
@@ -125,43 +125,43 @@ func TestRefusedHeartbeatIsNotReportedAsServerFault(t *testing.T) {
 // The server refuses a shorter interval, because its signature is late. The client must not
 // declare it again at once.
 func TestRefusedIntervalIsNotResentAtOnce(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one := server(a)
-		s := newWorld(one).start(t, func(c *Config) { c.BackgroundInterval = time.Minute }, a)
-		s.expect(Connected, a)
+	runInSynctest(t, func(t *testing.T) {
+		one := newFakeServer(addrA)
+		s := newFakeNetwork(one).startClient(t, func(c *Config) { c.BackgroundInterval = time.Minute }, addrA)
+		s.expectEvent(Connected, addrA)
 		s.Background()
-		s.quiet(time.Minute)
-		one.set(func() { one.puback = packets.PubackImplementationSpecificError })
-		before := one.publications()
+		s.expectNoEventFor(time.Minute)
+		one.withLock(func() { one.pubackCode = packets.PubackImplementationSpecificError })
+		before := one.publishCount()
 		s.Foreground()
-		s.quiet(time.Minute)
-		if n := one.publications() - before; n != 1 {
+		s.expectNoEventFor(time.Minute)
+		if n := one.publishCount() - before; n != 1 {
 			t.Errorf("the server got %d publications, want 1", n)
 		}
-		s.close()
+		s.mustClose()
 	})
 }
 
 // If the credentials have expired, all servers refuse the client. It must not retry too often.
 func TestClientWithExpiredCredentialsRetriesSlowly(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one := server(a)
-		w := newWorld(one)
-		s := w.start(t, nil, a)
-		told := 0
+	runInSynctest(t, func(t *testing.T) {
+		one := newFakeServer(addrA)
+		w := newFakeNetwork(one)
+		s := w.startClient(t, nil, addrA)
+		credentialErrors := 0
 		for range 60 {
 			<-time.After(time.Second) // time in the bubble
-			one.tell(packets.DisconnectNotAuthorized, &packets.Properties{ReasonString: "the right to be here was taken back"})
+			one.sendDisconnect(packets.DisconnectNotAuthorized, &packets.Properties{ReasonString: "the right to be here was taken back"})
 			for len(s.events) > 0 {
 				if e := <-s.events; errors.Is(e.Err, ErrCredentials) {
-					told++
+					credentialErrors++
 				}
 			}
 		}
-		if n := len(w.attempts()); n > 50 {
+		if n := len(w.dialAttempts()); n > 50 {
 			t.Errorf("got %d attempts in a minute, want at most 50", n)
 		}
-		if told == 0 {
+		if credentialErrors == 0 {
 			t.Error("got no event with ErrCredentials")
 		}
 		go s.Close()

@@ -15,8 +15,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/tls/certificate/certificatetest"
 )
 
-// issued returns a certificate, and the authority that has signed it.
-func issued(t *testing.T) *certificate.Files {
+// issueCertificate returns a certificate, and the authority that has signed it.
+func issueCertificate(t *testing.T) *certificate.Files {
 	t.Helper()
 	dir := t.TempDir()
 	cert, key, ca := filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.key"), filepath.Join(dir, "ca.crt")
@@ -31,7 +31,7 @@ func issued(t *testing.T) *certificate.Files {
 }
 
 func TestTLSSessionResumesOnAnotherServer(t *testing.T) {
-	files := issued(t)
+	files := issueCertificate(t)
 	servers := []*agenttest.Server{agenttest.NewServer(t, "ns/server-0"), agenttest.NewServer(t, "ns/server-1")}
 	for _, s := range servers {
 		s.EnableTLS(files.Server(false))
@@ -65,7 +65,7 @@ func TestTLSSessionResumesOnAnotherServer(t *testing.T) {
 
 func TestClientConnectsOverTLS(t *testing.T) {
 	s := agenttest.NewServer(t, "ns/server-0")
-	files := issued(t)
+	files := issueCertificate(t)
 	s.EnableTLS(files.Server(false))
 	config := client.Config{
 		Servers: []string{s.Address}, Presence: "im/android", ClientID: "c", Interval: time.Second, AckTimeout: faultAckTimeout,

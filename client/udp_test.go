@@ -21,8 +21,8 @@ import (
 	"github.com/rollcall-dev/rollcall/test/servers"
 )
 
-// secureSite starts servers with TLS and UDP, and returns the TLS configuration of their clients.
-func secureSite(t *testing.T, count int) (*servers.Site, *tls.Config) {
+// startTLSServers starts servers with TLS and UDP, and returns the TLS configuration of their clients.
+func startTLSServers(t *testing.T, count int) (*servers.Site, *tls.Config) {
 	t.Helper()
 	dir := t.TempDir()
 	cert, key, ca := filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.key"), filepath.Join(dir, "ca.crt")
@@ -36,82 +36,82 @@ func secureSite(t *testing.T, count int) (*servers.Site, *tls.Config) {
 	return servers.Start(t, servers.Config{Servers: count, Cert: cert, Key: key}), files.Client("")
 }
 
-// ways counts the connections of a client. It can drop the client's datagrams.
-type ways struct {
-	mu        sync.Mutex
-	open      map[string]int // open connections by network
-	asked     atomic.Int64   // datagrams that the client has sent
-	answered  atomic.Int64
-	lose      func(n int64) bool // whether to drop the n-th datagram; nil: never
-	connected atomic.Int64       // TCP connections, including closed ones
+// trackingDialer counts the connections of a client. It can drop the client's datagrams.
+type trackingDialer struct {
+	mu                sync.Mutex
+	openByNetwork     map[string]int
+	datagramsSent     atomic.Int64
+	datagramsReceived atomic.Int64
+	shouldDrop        func(n int64) bool // whether to drop the n-th datagram; nil: never
+	tcpDials          atomic.Int64       // TCP connections, including closed ones
 }
 
-type way struct {
+type trackedConn struct {
 	net.Conn
-	w       *ways
+	dialer  *trackingDialer
 	network string
 	once    sync.Once
 }
 
-func (w *ways) dial(ctx context.Context, network, address string) (net.Conn, error) {
+func (w *trackingDialer) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	c, err := new(net.Dialer).DialContext(ctx, network, address)
 	if err != nil {
 		return nil, err
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.open == nil {
-		w.open = map[string]int{}
+	if w.openByNetwork == nil {
+		w.openByNetwork = map[string]int{}
 	}
-	w.open[network]++
+	w.openByNetwork[network]++
 	if network == "tcp" {
-		w.connected.Add(1)
+		w.tcpDials.Add(1)
 	}
-	return &way{Conn: c, w: w, network: network}, nil
+	return &trackedConn{Conn: c, dialer: w, network: network}, nil
 }
 
-func (c *way) Write(b []byte) (int, error) {
+func (c *trackedConn) Write(b []byte) (int, error) {
 	if c.network == "udp" {
-		if n := c.w.asked.Add(1); c.w.lose != nil && c.w.lose(n) {
+		if n := c.dialer.datagramsSent.Add(1); c.dialer.shouldDrop != nil && c.dialer.shouldDrop(n) {
 			return len(b), nil
 		}
 	}
 	return c.Conn.Write(b)
 }
 
-func (c *way) Read(b []byte) (int, error) {
+func (c *trackedConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if c.network == "udp" && err == nil {
-		c.w.answered.Add(1)
+		c.dialer.datagramsReceived.Add(1)
 	}
 	return n, err
 }
 
-func (c *way) Close() error {
+func (c *trackedConn) Close() error {
 	c.once.Do(func() {
-		c.w.mu.Lock()
-		defer c.w.mu.Unlock()
-		c.w.open[c.network]--
+		c.dialer.mu.Lock()
+		defer c.dialer.mu.Unlock()
+		c.dialer.openByNetwork[c.network]--
 	})
 	return c.Conn.Close()
 }
 
-func (w *ways) count(network string) int {
+func (w *trackingDialer) openConns(network string) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.open[network]
+	return w.openByNetwork[network]
 }
 
-// alone waits until the client uses only UDP.
-func (w *ways) alone(t *testing.T) {
+// waitUntilUDPOnly waits until the client uses only UDP.
+func (w *trackingDialer) waitUntilUDPOnly(t *testing.T) {
 	t.Helper()
 	harness.Eventually(t, "the connection is closed, and datagrams are answered", func() bool {
-		return w.count("tcp") == 0 && w.count("udp") == 1 && w.answered.Load() > 0
+		return w.openConns("tcp") == 0 && w.openConns("udp") == 1 && w.datagramsReceived.Load() > 0
 	})
 }
 
-// beating connects a client that uses UDP. The channel gets its events.
-func beating(t *testing.T, config *tls.Config, w *ways, id string, addresses []string, change ...func(*client.Config)) (*client.Client, <-chan client.Event) {
+// dialUDPClient connects a client that uses UDP. The channel gets its events.
+func dialUDPClient(t *testing.T, config *tls.Config, w *trackingDialer, id string, addresses []string, change ...func(*client.Config)) (*client.Client, <-chan client.Event) {
 	t.Helper()
 	events := make(chan client.Event, 1000)
 	c := client.Config{
@@ -131,8 +131,8 @@ func beating(t *testing.T, config *tls.Config, w *ways, id string, addresses []s
 	return one, events
 }
 
-// next waits for an event of a kind, and skips others.
-func next(t *testing.T, events <-chan client.Event, kind client.Kind) client.Event {
+// waitForEvent waits for an event of a kind, and skips others.
+func waitForEvent(t *testing.T, events <-chan client.Event, kind client.Kind) client.Event {
 	t.Helper()
 	limit := time.NewTimer(time.Minute)
 	defer limit.Stop()
@@ -148,8 +148,8 @@ func next(t *testing.T, events <-chan client.Event, kind client.Kind) client.Eve
 	}
 }
 
-// gone waits until the store says that a client is offline.
-func gone(t *testing.T, s *servers.Site, member string) {
+// waitUntilOffline waits until the store says that a client is offline.
+func waitUntilOffline(t *testing.T, s *servers.Site, member string) {
 	t.Helper()
 	harness.Eventually(t, member+" is offline", func() bool {
 		got, err := s.Store.ReadSessions(t.Context(), []record.SessionKey{{Namespace: "im", Presence: "android", Client: member}})
@@ -159,60 +159,60 @@ func gone(t *testing.T, s *servers.Site, member string) {
 
 func TestUDPHeartbeatsReplaceConnection(t *testing.T) {
 	t.Parallel()
-	s, config := secureSite(t, 1)
-	var w ways
-	c, events := beating(t, config, &w, "c", s.Addresses())
-	w.alone(t)
-	before := w.answered.Load()
-	harness.Eventually(t, "four more heartbeats are answered", func() bool { return w.answered.Load() >= before+4 })
+	s, config := startTLSServers(t, 1)
+	var w trackingDialer
+	c, events := dialUDPClient(t, config, &w, "c", s.Addresses())
+	w.waitUntilUDPOnly(t)
+	before := w.datagramsReceived.Load()
+	harness.Eventually(t, "four more heartbeats are answered", func() bool { return w.datagramsReceived.Load() >= before+4 })
 	s.Recorded(t, "c", s.Servers[0].Name)
-	if next(t, events, client.Connected); len(events) != 0 {
+	if waitForEvent(t, events, client.Connected); len(events) != 0 {
 		t.Errorf("got the unexpected event %+v", <-events)
 	}
-	if n := w.connected.Load(); n != 1 {
+	if n := w.tcpDials.Load(); n != 1 {
 		t.Errorf("%d connections, want 1", n)
 	}
 	if err := c.Close(); err != nil {
 		t.Error(err)
 	}
-	gone(t, s, "c")
-	if n := w.count("udp"); n != 0 {
+	waitUntilOffline(t, s, "c")
+	if n := w.openConns("udp"); n != 0 {
 		t.Errorf("%d UDP sockets are still open, want none", n)
 	}
 }
 
 func TestClientKeepsConnectionIfUDPIsBlocked(t *testing.T) {
 	t.Parallel()
-	s, config := secureSite(t, 1)
-	w := ways{lose: func(int64) bool { return true }}
-	c, events := beating(t, config, &w, "c", s.Addresses())
-	harness.Eventually(t, "the client stops trying UDP", func() bool { return w.asked.Load() == 3 })
+	s, config := startTLSServers(t, 1)
+	w := trackingDialer{shouldDrop: func(int64) bool { return true }}
+	c, events := dialUDPClient(t, config, &w, "c", s.Addresses())
+	harness.Eventually(t, "the client stops trying UDP", func() bool { return w.datagramsSent.Load() == 3 })
 	if err := c.Beat(t.Context(), nil); err != nil {
 		t.Error(err)
 	}
-	if next(t, events, client.Connected); len(events) != 0 || w.count("tcp") != 1 {
-		t.Errorf("got %d more events and %d connections, want none and 1", len(events), w.count("tcp"))
+	if waitForEvent(t, events, client.Connected); len(events) != 0 || w.openConns("tcp") != 1 {
+		t.Errorf("got %d more events and %d connections, want none and 1", len(events), w.openConns("tcp"))
 	}
 	if err := c.Close(); err != nil {
 		t.Error(err)
 	}
-	gone(t, s, "c")
+	waitUntilOffline(t, s, "c")
 }
 
 func TestClientStaysAfterSingleLostDatagrams(t *testing.T) {
 	t.Parallel()
-	s, config := secureSite(t, 2)
-	w := ways{lose: func(n int64) bool { return n%4 == 0 }}
-	_, events := beating(t, config, &w, "c", s.Addresses(), func(c *client.Config) { c.Misses = 4 })
-	w.alone(t)
-	harness.Eventually(t, "heartbeats are answered after two lost ones", func() bool { return w.answered.Load() >= 7 })
-	next(t, events, client.Connected)
+	s, config := startTLSServers(t, 2)
+	w := trackingDialer{shouldDrop: func(n int64) bool { return n%4 == 0 }}
+	_, events := dialUDPClient(t, config, &w, "c", s.Addresses(), func(c *client.Config) { c.Misses = 4 })
+	w.waitUntilUDPOnly(t)
+	harness.Eventually(t, "heartbeats are answered after two lost ones", func() bool { return w.datagramsReceived.Load() >= 7 })
+	waitForEvent(t, events, client.Connected)
 	for len(events) > 0 {
 		if e := <-events; e.Kind != client.Late {
 			t.Errorf("got the unexpected event %+v", e)
 		}
 	}
-	if n := w.connected.Load(); n != 1 {
+	if n := w.tcpDials.Load(); n != 1 {
 		t.Errorf("%d connections, want 1", n)
 	}
 }
@@ -229,24 +229,24 @@ func TestUDPClientLeavesFailedServer(t *testing.T) {
 	} {
 		t.Run(fault.name, func(t *testing.T) {
 			t.Parallel()
-			s, config := secureSite(t, 2)
-			var w ways
-			_, events := beating(t, config, &w, "c", s.Addresses())
-			at := next(t, events, client.Connected)
-			w.alone(t)
+			s, config := startTLSServers(t, 2)
+			var w trackingDialer
+			_, events := dialUDPClient(t, config, &w, "c", s.Addresses())
+			at := waitForEvent(t, events, client.Connected)
+			w.waitUntilUDPOnly(t)
 			old, other := s.Servers[0], s.Servers[1]
 			if at.Server == other.Name {
 				old, other = other, old
 			}
 			s.Recorded(t, "c", old.Name)
-			begun := time.Now()
+			startedAt := time.Now()
 			fault.do(old)
-			e := next(t, events, client.Moved)
-			t.Logf("moved after %v", time.Since(begun))
+			e := waitForEvent(t, events, client.Moved)
+			t.Logf("moved after %v", time.Since(startedAt))
 			if e.Server != other.Name || e.Previous != old.Name || e.Reason != "broken" {
 				t.Errorf("got event %+v, want a move to %s with the reason broken", e, other.Name)
 			}
-			w.alone(t)
+			w.waitUntilUDPOnly(t)
 			s.Recorded(t, "c", other.Name)
 		})
 	}
@@ -254,11 +254,11 @@ func TestUDPClientLeavesFailedServer(t *testing.T) {
 
 func TestUDPClientMovesOffDrainedServer(t *testing.T) {
 	t.Parallel()
-	s, config := secureSite(t, 2)
-	var w ways
-	_, events := beating(t, config, &w, "c", s.Addresses()[:1])
-	next(t, events, client.Connected)
-	w.alone(t)
+	s, config := startTLSServers(t, 2)
+	var w trackingDialer
+	_, events := dialUDPClient(t, config, &w, "c", s.Addresses()[:1])
+	waitForEvent(t, events, client.Connected)
+	w.waitUntilUDPOnly(t)
 	s.Recorded(t, "c", s.Servers[0].Name)
 	leader, err := s.Store.Campaign(t.Context(), "test")
 	if err != nil {
@@ -272,7 +272,7 @@ func TestUDPClientMovesOffDrainedServer(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	if e := next(t, events, client.Moved); e.Server != to.Name || e.Reason != "directed" {
+	if e := waitForEvent(t, events, client.Moved); e.Server != to.Name || e.Reason != "directed" {
 		t.Errorf("got event %+v, want a directed move to %s", e, to.Name)
 	}
 	s.Recorded(t, "c", to.Name)
@@ -280,62 +280,62 @@ func TestUDPClientMovesOffDrainedServer(t *testing.T) {
 
 func TestUDPClientReconnectsForAttributesAndWatches(t *testing.T) {
 	t.Parallel()
-	s, config := secureSite(t, 1)
-	var w ways
-	c, events := beating(t, config, &w, "c", s.Addresses())
-	next(t, events, client.Connected)
-	w.alone(t)
+	s, config := startTLSServers(t, 1)
+	var w trackingDialer
+	c, events := dialUDPClient(t, config, &w, "c", s.Addresses())
+	waitForEvent(t, events, client.Connected)
+	w.waitUntilUDPOnly(t)
 	for i := range 2 {
 		if err := c.SetAttributes(t.Context(), map[string]string{"room": fmt.Sprint(i)}); err != nil {
 			t.Fatal(err)
 		}
-		if e := next(t, events, client.Connected); e.Reason != client.ReasonNeeded {
+		if e := waitForEvent(t, events, client.Connected); e.Reason != client.ReasonNeeded {
 			t.Errorf("got event %+v, want ReasonNeeded", e)
 		}
-		w.alone(t)
+		w.waitUntilUDPOnly(t)
 	}
 	ctx, stop := context.WithCancel(t.Context())
-	told := make(chan client.Change)
+	changes := make(chan client.Change)
 	go func() {
-		defer close(told)
+		defer close(changes)
 		for change, err := range c.Watch(ctx, servers.Presence, "") {
 			if err != nil {
 				t.Error(err)
 			}
-			told <- change
+			changes <- change
 		}
 	}()
-	first := <-told
+	first := <-changes
 	if first.Client == "" { // the client itself isn't in the list yet
-		first = <-told
+		first = <-changes
 	}
 	if first.Client != "c" || !first.Online {
 		t.Errorf("the first change is %+v, want the client itself, online", first)
 	}
-	if w.count("tcp") != 1 {
+	if w.openConns("tcp") != 1 {
 		t.Error("a client that watches has no TCP connection")
 	}
 	stop()
-	for range told {
+	for range changes {
 	}
-	w.alone(t)
+	w.waitUntilUDPOnly(t)
 }
 
 func TestUDPClientReconnectsAfterSessionLoss(t *testing.T) {
 	t.Parallel()
-	s, config := secureSite(t, 1)
-	var w, another ways
-	_, events := beating(t, config, &w, "c", s.Addresses())
-	next(t, events, client.Connected)
-	w.alone(t)
-	second, _ := beating(t, config, &another, "c", s.Addresses(), func(c *client.Config) { c.UDP = false })
+	s, config := startTLSServers(t, 1)
+	var w, another trackingDialer
+	_, events := dialUDPClient(t, config, &w, "c", s.Addresses())
+	waitForEvent(t, events, client.Connected)
+	w.waitUntilUDPOnly(t)
+	second, _ := dialUDPClient(t, config, &another, "c", s.Addresses(), func(c *client.Config) { c.UDP = false })
 	if err := second.Close(); err != nil { // this ends the session of both clients
 		t.Logf("the second was taken over already: %v", err)
 	}
-	if e := next(t, events, client.Connected); !errors.Is(e.Err, client.ErrForgotten) {
+	if e := waitForEvent(t, events, client.Connected); !errors.Is(e.Err, client.ErrForgotten) {
 		t.Errorf("got event %+v, want ErrForgotten", e)
 	}
-	w.alone(t)
+	w.waitUntilUDPOnly(t)
 	s.Recorded(t, "c", s.Servers[0].Name)
 }
 

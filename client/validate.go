@@ -17,10 +17,9 @@ import (
 )
 
 // Validate returns all errors in a Config, each with the name of its field. New and Dial call it.
-func (c Config) Validate() error { return c.settle().validate() }
+func (c Config) Validate() error { return c.withDefaults().validate() }
 
-// settle returns the Config with its defaults.
-func (c Config) settle() Config {
+func (c Config) withDefaults() Config {
 	c.Interval = cmp.Or(c.Interval, DefaultInterval)
 	c.BackgroundInterval = cmp.Or(c.BackgroundInterval, c.Interval)
 	c.AckTimeout = cmp.Or(c.AckTimeout, DefaultAckTimeout)
@@ -40,7 +39,7 @@ func (c Config) settle() Config {
 	}
 	if c.TLS != nil && c.TLS.ClientSessionCache == nil {
 		c.TLS = c.TLS.Clone()
-		c.TLS.ClientSessionCache = new(ticket)
+		c.TLS.ClientSessionCache = new(singleSessionCache)
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -56,10 +55,10 @@ func (c Config) settle() Config {
 
 // validate checks a Config that has its defaults.
 func (c Config) validate() error {
-	var faults []error
+	var errs []error
 	check := func(field string, err error) {
 		if err != nil {
-			faults = append(faults, fmt.Errorf("%s: %w", field, err))
+			errs = append(errs, fmt.Errorf("%s: %w", field, err))
 		}
 	}
 	require := func(field string, ok bool, format string, args ...any) {
@@ -75,13 +74,13 @@ func (c Config) validate() error {
 	require("Presence", err == nil, "%q must be namespace/name", c.Presence)
 	require("ClientID", wire.ValidClientID(c.ClientID), "%q must have 1 to %d bytes of UTF-8, and no U+0000", c.ClientID, wire.MaxClientIDBytes)
 	require("Token", c.Token == nil || c.Password == "", "is set together with Password: set only one of them")
-	const longest = math.MaxUint16 * time.Second
-	require("Interval", c.Interval > 0 && c.Interval <= longest, "%v is not between 0 and %v", c.Interval, longest)
-	require("BackgroundInterval", c.BackgroundInterval > 0 && c.BackgroundInterval <= longest, "%v is not between 0 and %v", c.BackgroundInterval, longest)
+	const maxInterval = math.MaxUint16 * time.Second
+	require("Interval", c.Interval > 0 && c.Interval <= maxInterval, "%v is not between 0 and %v", c.Interval, maxInterval)
+	require("BackgroundInterval", c.BackgroundInterval > 0 && c.BackgroundInterval <= maxInterval, "%v is not between 0 and %v", c.BackgroundInterval, maxInterval)
 	require("Jitter", c.Jitter < 1, "%v is not below 1", c.Jitter)
 	check("HeartbeatState", checkState(c.Heartbeat, c.HeartbeatState))
 	require("Network", len(c.Network) <= adaptive.MaxNetworkName, "longer than %d bytes", adaptive.MaxNetworkName)
-	check("Place", c.Place.check())
+	check("Place", c.Place.validate())
 	require("AckTimeout", c.AckTimeout >= 0, "%v is negative", c.AckTimeout)
 	require("MinAckTimeout", c.MinAckTimeout >= 0 && (c.AckTimeout < 0 || c.MinAckTimeout <= c.AckTimeout), "%v is not between 0 and AckTimeout, %v", c.MinAckTimeout, c.AckTimeout)
 	require("Misses", c.Misses >= 0, "%d is negative", c.Misses)
@@ -92,7 +91,7 @@ func (c Config) validate() error {
 	check("Attributes", checkAttributes(c.Attributes))
 	require("Will", len(c.Will) <= wire.MaxWillBytes, "longer than %d bytes", wire.MaxWillBytes)
 	require("Resend", c.Resend >= 0 && c.Resend <= MaxResend, "%v is not between 0 and %v", c.Resend, MaxResend)
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 // checkState returns an error if s can't be a stored state of a strategy.

@@ -27,22 +27,22 @@ import (
 func (c *Client) Watch(ctx context.Context, presence, client string) iter.Seq2[Change, error] {
 	return func(yield func(Change, error) bool) {
 		fail := func(err error) { yield(Change{}, fmt.Errorf("watch %s: %w", presence, err)) }
-		filter, err := filterOf(presence, client)
+		filter, err := watchFilter(presence, client)
 		if err != nil {
 			fail(err)
 			return
 		}
-		w, err := c.watches.begin(filter)
+		w, err := c.watches.addWatcher(filter)
 		if err != nil {
 			fail(err)
 			return
 		}
-		defer c.unwatch(w)
-		c.say(watchStarted{})
+		defer c.stopWatcher(w)
+		c.postEvent(watchStartedEvent{})
 		for {
 			select {
-			case <-w.more:
-				for _, change := range c.watches.unread(w) {
+			case <-w.hasChanges:
+				for _, change := range c.watches.takeUnread(w) {
 					if !yield(change, nil) {
 						return
 					}
@@ -60,57 +60,57 @@ func (c *Client) Watch(ctx context.Context, presence, client string) iter.Seq2[C
 	}
 }
 
-// everybody is the wildcard for all clients in an MQTT filter.
-const everybody = wire.AllClients
+// allClientsWildcard is the wildcard for all clients in an MQTT filter.
+const allClientsWildcard = wire.AllClients
 
-// filterOf returns the MQTT filter to subscribe to.
-func filterOf(presence, client string) (string, error) {
+// watchFilter returns the MQTT filter to subscribe to.
+func watchFilter(presence, client string) (string, error) {
 	namespace, name, err := wire.ParseUserName(presence)
 	switch {
 	case err != nil:
 		return "", errors.New("the Presence must be namespace/name")
 	case client == "":
-		client = everybody
+		client = allClientsWildcard
 	case !wire.ValidClientID(client):
 		return "", fmt.Errorf("%q is not a client ID", client)
 	}
 	return wire.PresenceTopic(namespace, name, client), nil
 }
 
-// watchStarted tells the loop that there is a new Watch.
-type watchStarted struct{}
+// watchStartedEvent: the program has called Watch.
+type watchStartedEvent struct{}
 
-func (c *Client) unwatch(w *watch) {
-	c.watches.end(w)
+func (c *Client) stopWatcher(w *watcher) {
+	c.watches.removeWatcher(w)
 	if c.cfg.UDP {
-		c.say(connectionUnneeded{}) // the connection may not be needed any more
+		c.postEvent(tcpReleasedEvent{}) // the connection may not be needed any more
 	}
 }
 
-// watch is one running call of Watch.
-type watch struct {
-	feed    *feed
-	refused chan error    // capacity 1
-	more    chan struct{} // capacity 1: queue has changes
+// watcher is one running call of Watch.
+type watcher struct {
+	subscription *subscription
+	refused      chan error    // capacity 1
+	hasChanges   chan struct{} // capacity 1
 
 	// watches.mu guards the fields below.
 
 	// queue holds the changes that the caller hasn't read: the latest one of each client.
-	queue []Change
-	place map[string]int // index in queue, by client
+	queue      []Change
+	queueIndex map[string]int // by client ID
 }
 
-func (w *watch) tell(changes []Change) {
+func (w *watcher) enqueue(changes []Change) {
 	for _, change := range changes {
 		// The Change without a Client keeps its place after the clients that it follows.
-		if at, ok := w.place[change.Client]; ok && change.Client != "" {
+		if at, ok := w.queueIndex[change.Client]; ok && change.Client != "" {
 			w.queue[at] = change
 			continue
 		}
-		w.place[change.Client] = len(w.queue)
+		w.queueIndex[change.Client] = len(w.queue)
 		w.queue = append(w.queue, change)
 	}
 	if len(w.queue) > 0 {
-		timing.Wake(w.more)
+		timing.Wake(w.hasChanges)
 	}
 }

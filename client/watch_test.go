@@ -15,232 +15,232 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// watching returns the changes that Watch reports.
-func (s *subject) watching(ctx context.Context, presence, client string) <-chan Change {
-	told := make(chan Change)
+// startWatch returns the changes that Watch reports.
+func (s *testClient) startWatch(ctx context.Context, presence, client string) <-chan Change {
+	changes := make(chan Change)
 	go func() {
-		defer close(told)
+		defer close(changes)
 		for c, err := range s.Watch(ctx, presence, client) {
 			if err != nil {
 				c.Client = "error: " + err.Error()
 			}
-			told <- c
+			changes <- c
 		}
 	}()
-	return told
+	return changes
 }
 
 func TestWatchContinuesAfterMove(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one, two := server(a, hint(b, 0)), server(b)
-		s := newWorld(one, two).start(t, nil, a)
+	runInSynctest(t, func(t *testing.T) {
+		one, two := newFakeServer(addrA, serverHint(addrB, 0)), newFakeServer(addrB)
+		s := newFakeNetwork(one, two).startClient(t, nil, addrA)
 		ctx, stop := context.WithCancel(t.Context())
-		told := s.watching(ctx, "im/android", "") // before the client is connected
-		s.expect(Connected, a)
+		changes := s.startWatch(ctx, "im/android", "") // before the client is connected
+		s.expectEvent(Connected, addrA)
 		next := func(client string, online bool, revision int64) {
 			t.Helper()
-			if c := <-told; c.Client != client || c.Online != online || c.Revision != revision {
+			if c := <-changes; c.Client != client || c.Online != online || c.Revision != revision {
 				t.Errorf("got change %+v, want client %q, online %v, revision %d", c, client, online, revision)
 			}
 		}
-		s.quiet(time.Second)
-		if f := one.subscribed(); !slices.Equal(f, []string{"$rollcall/presence/im/android/+"}) {
+		s.expectNoEventFor(time.Second)
+		if f := one.subscribedFilters(); !slices.Equal(f, []string{"$rollcall/presence/im/android/+"}) {
 			t.Errorf("subscribed to %v", f)
 		}
-		one.publish("ann", wire.PresenceState{State: wire.StateOnline, Revision: 5, Interval: 5000, Server: "test/a"}, true)
-		one.publish("bob", wire.PresenceState{State: wire.StateOnline, Revision: 6}, true)
-		one.publish(wire.EndOfClientList, wire.PresenceState{State: wire.StateCurrent, Revision: 7}, true)
-		one.publish("cid", wire.PresenceState{State: wire.StateOnline, Revision: 8}, false)
-		one.publish("cid", wire.PresenceState{State: wire.StateOnline, Revision: 8}, false)
-		if c := <-told; c.Client != "ann" || c.Interval != 5*time.Second || c.Server != "test/a" {
+		one.publishState("ann", wire.PresenceState{State: wire.StateOnline, Revision: 5, Interval: 5000, Server: "test/a"}, true)
+		one.publishState("bob", wire.PresenceState{State: wire.StateOnline, Revision: 6}, true)
+		one.publishState(wire.EndOfClientList, wire.PresenceState{State: wire.StateCurrent, Revision: 7}, true)
+		one.publishState("cid", wire.PresenceState{State: wire.StateOnline, Revision: 8}, false)
+		one.publishState("cid", wire.PresenceState{State: wire.StateOnline, Revision: 8}, false)
+		if c := <-changes; c.Client != "ann" || c.Interval != 5*time.Second || c.Server != "test/a" {
 			t.Errorf("%+v", c)
 		}
 		next("bob", true, 6)
 		next("", false, 7)
 		next("cid", true, 8)
-		one.hangUp()
-		s.expect(Moved, b)
-		s.quiet(time.Second)
-		two.publish("bob", wire.PresenceState{State: wire.StateOnline, Revision: 6}, true)
-		two.publish("cid", wire.PresenceState{State: wire.StateOnline, Revision: 12}, true)
-		two.publish(wire.EndOfClientList, wire.PresenceState{State: wire.StateCurrent, Revision: 13}, true)
+		one.closeConns()
+		s.expectEvent(Moved, addrB)
+		s.expectNoEventFor(time.Second)
+		two.publishState("bob", wire.PresenceState{State: wire.StateOnline, Revision: 6}, true)
+		two.publishState("cid", wire.PresenceState{State: wire.StateOnline, Revision: 12}, true)
+		two.publishState(wire.EndOfClientList, wire.PresenceState{State: wire.StateCurrent, Revision: 13}, true)
 		next("cid", true, 12)
 		next("ann", false, 13)
 		next("", false, 13)
 		stop()
-		if c, ok := <-told; ok {
+		if c, ok := <-changes; ok {
 			t.Errorf("got change %+v after the watch ended", c)
 		}
-		s.quiet(time.Second)
-		if f := two.subscribed(); len(f) != 0 {
+		s.expectNoEventFor(time.Second)
+		if f := two.subscribedFilters(); len(f) != 0 {
 			t.Errorf("still subscribed to %v", f)
 		}
-		s.close()
+		s.mustClose()
 	})
 }
 
 func TestWatchGetsChangesRightAfterPreviousWatchEnds(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one := server(a)
-		s := newWorld(one).start(t, nil)
-		s.expect(Connected, a)
+	runInSynctest(t, func(t *testing.T) {
+		one := newFakeServer(addrA)
+		s := newFakeNetwork(one).startClient(t, nil)
+		s.expectEvent(Connected, addrA)
 		for n := range int64(100) {
 			for range 3 {
 				ctx, stop := context.WithCancel(t.Context())
-				told := s.watching(ctx, "im/android", "")
+				changes := s.startWatch(ctx, "im/android", "")
 				synctest.Wait()
 				stop()
-				<-told
+				<-changes
 			}
 			ctx, stop := context.WithCancel(t.Context())
-			told := s.watching(ctx, "im/android", "")
-			s.quiet(time.Second)
-			if f := one.subscribed(); len(f) != 1 {
+			changes := s.startWatch(ctx, "im/android", "")
+			s.expectNoEventFor(time.Second)
+			if f := one.subscribedFilters(); len(f) != 1 {
 				t.Fatalf("round %d: subscribed to %v, want one filter", n, f)
 			}
-			one.publish("bob", wire.PresenceState{State: wire.StateOnline, Revision: n + 1}, true)
-			if c := <-told; c.Client != "bob" || c.Revision != n+1 {
+			one.publishState("bob", wire.PresenceState{State: wire.StateOnline, Revision: n + 1}, true)
+			if c := <-changes; c.Client != "bob" || c.Revision != n+1 {
 				t.Errorf("got change %+v, want bob", c)
 			}
 			stop()
-			<-told
+			<-changes
 		}
-		s.close()
+		s.mustClose()
 	})
 }
 
 func TestSecondWatchGetsClientsAlreadyKnown(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one := server(a)
-		s := newWorld(one).start(t, nil)
-		s.expect(Connected, a)
+	runInSynctest(t, func(t *testing.T) {
+		one := newFakeServer(addrA)
+		s := newFakeNetwork(one).startClient(t, nil)
+		s.expectEvent(Connected, addrA)
 		ctx, stop := context.WithCancel(t.Context())
-		first := s.watching(ctx, "im/android", "")
-		s.quiet(time.Second)
-		next := func(told <-chan Change, client string, online bool, revision int64) {
+		first := s.startWatch(ctx, "im/android", "")
+		s.expectNoEventFor(time.Second)
+		next := func(changes <-chan Change, client string, online bool, revision int64) {
 			t.Helper()
-			if c := <-told; c.Client != client || c.Online != online || c.Revision != revision {
+			if c := <-changes; c.Client != client || c.Online != online || c.Revision != revision {
 				t.Errorf("got change %+v, want client %q, online %v, revision %d", c, client, online, revision)
 			}
 		}
-		one.publish("ann", wire.PresenceState{State: wire.StateOnline, Revision: 5}, true)
+		one.publishState("ann", wire.PresenceState{State: wire.StateOnline, Revision: 5}, true)
 		next(first, "ann", true, 5)
-		second := s.watching(ctx, "im/android", "") // while the first one gets the list
+		second := s.startWatch(ctx, "im/android", "") // while the first one gets the list
 		next(second, "ann", true, 5)
-		one.publish("bob", wire.PresenceState{State: wire.StateOnline, Revision: 6}, true)
-		one.publish(wire.EndOfClientList, wire.PresenceState{State: wire.StateCurrent, Revision: 7}, true)
-		for _, told := range []<-chan Change{first, second} {
-			next(told, "bob", true, 6)
-			next(told, "", false, 7)
+		one.publishState("bob", wire.PresenceState{State: wire.StateOnline, Revision: 6}, true)
+		one.publishState(wire.EndOfClientList, wire.PresenceState{State: wire.StateCurrent, Revision: 7}, true)
+		for _, changes := range []<-chan Change{first, second} {
+			next(changes, "bob", true, 6)
+			next(changes, "", false, 7)
 		}
-		one.publish("bob", wire.PresenceState{State: wire.StateOffline, Revision: 9}, false)
+		one.publishState("bob", wire.PresenceState{State: wire.StateOffline, Revision: 9}, false)
 		next(first, "bob", false, 9)
 		next(second, "bob", false, 9)
-		third := s.watching(ctx, "im/android", "")
+		third := s.startWatch(ctx, "im/android", "")
 		next(third, "ann", true, 5)
 		next(third, "", false, 9)
-		if f := one.subscribed(); len(f) != 1 {
+		if f := one.subscribedFilters(); len(f) != 1 {
 			t.Errorf("subscribed to %v, want once", f)
 		}
 		stop()
-		for _, told := range []<-chan Change{first, second, third} {
-			if c, ok := <-told; ok {
+		for _, changes := range []<-chan Change{first, second, third} {
+			if c, ok := <-changes; ok {
 				t.Errorf("got change %+v after the watch ended", c)
 			}
 		}
-		s.close()
+		s.mustClose()
 	})
 }
 
 func TestEndOfListComesAfterItsClients(t *testing.T) {
-	w := newWatches()
-	one, _ := w.begin("x")
-	one.tell([]Change{{Client: "ann", Online: true, Revision: 5}, {Revision: 6}}) // the caller reads nothing, and the client moves to another server
-	one.tell([]Change{{Client: "bob", Online: true, Revision: 7}, {Revision: 8}})
-	if q := w.unread(one); len(q) == 0 || q[len(q)-1].Revision != 8 {
+	w := newWatchRegistry()
+	one, _ := w.addWatcher("x")
+	one.enqueue([]Change{{Client: "ann", Online: true, Revision: 5}, {Revision: 6}}) // the caller reads nothing, and the client moves to another server
+	one.enqueue([]Change{{Client: "bob", Online: true, Revision: 7}, {Revision: 8}})
+	if q := w.takeUnread(one); len(q) == 0 || q[len(q)-1].Revision != 8 {
 		t.Errorf("got changes %+v, want the end of the second list last", q)
 	}
 }
 
 func TestWatchRetriesUntilServerHasCapacity(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one, two := server(a, hint(b, 0)), server(b)
-		s := newWorld(one, two).start(t, nil, a)
-		s.expect(Connected, a)
+	runInSynctest(t, func(t *testing.T) {
+		one, two := newFakeServer(addrA, serverHint(addrB, 0)), newFakeServer(addrB)
+		s := newFakeNetwork(one, two).startClient(t, nil, addrA)
+		s.expectEvent(Connected, addrA)
 		ctx, stop := context.WithCancel(t.Context())
-		told := s.watching(ctx, "im/android", "")
-		s.quiet(time.Second)
-		two.suback = packets.SubackQuotaexceeded
-		one.hangUp()
-		s.expect(Moved, b)
-		s.quiet(time.Minute)
-		if n := len(two.subscribed()); n < 10 || n > 60 {
+		changes := s.startWatch(ctx, "im/android", "")
+		s.expectNoEventFor(time.Second)
+		two.subackCode = packets.SubackQuotaexceeded
+		one.closeConns()
+		s.expectEvent(Moved, addrB)
+		s.expectNoEventFor(time.Minute)
+		if n := len(two.subscribedFilters()); n < 10 || n > 60 {
 			t.Errorf("subscribed %d times in a minute, want about 24", n)
 		}
-		two.set(func() { two.suback, two.filters = 0, nil })
-		s.quiet(DefaultMaxBackoff)
-		if n := len(two.subscribed()); n != 1 {
+		two.withLock(func() { two.subackCode, two.filters = 0, nil })
+		s.expectNoEventFor(DefaultMaxBackoff)
+		if n := len(two.subscribedFilters()); n != 1 {
 			t.Errorf("subscribed %d times after the server had room, want once", n)
 		}
-		two.publish("bob", wire.PresenceState{State: wire.StateOnline, Revision: 6}, true)
-		if c := <-told; c.Client != "bob" {
+		two.publishState("bob", wire.PresenceState{State: wire.StateOnline, Revision: 6}, true)
+		if c := <-changes; c.Client != "bob" {
 			t.Errorf("got change %+v, want bob", c)
 		}
 		stop()
-		<-told
-		s.close()
+		<-changes
+		s.mustClose()
 	})
 }
 
 func TestWatchFailsAboveSubscriptionLimit(t *testing.T) {
-	w := newWatches()
+	w := newWatchRegistry()
 	for n := range wire.MaxSubscriptions {
-		if _, err := w.begin(strconv.Itoa(n)); err != nil {
+		if _, err := w.addWatcher(strconv.Itoa(n)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if _, err := w.begin("0"); err != nil {
+	if _, err := w.addWatcher("0"); err != nil {
 		t.Errorf("a second watch of the same client was refused: %v", err)
 	}
-	if _, err := w.begin("another"); err == nil {
+	if _, err := w.addWatcher("another"); err == nil {
 		t.Error("got no error for more watches than a server accepts")
 	}
 }
 
 func TestSlowWatchGetsLatestChangeOfEachClient(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one := server(a)
-		s := newWorld(one).start(t, nil)
-		s.expect(Connected, a)
+	runInSynctest(t, func(t *testing.T) {
+		one := newFakeServer(addrA)
+		s := newFakeNetwork(one).startClient(t, nil)
+		s.expectEvent(Connected, addrA)
 		ctx, stop := context.WithCancel(t.Context())
-		told := s.watching(ctx, "im/android", "")
-		s.quiet(time.Second)
-		one.publish("ann", wire.PresenceState{State: wire.StateOnline, Revision: 1}, false)
-		s.quiet(time.Second) // the caller reads this change, and then no more
+		changes := s.startWatch(ctx, "im/android", "")
+		s.expectNoEventFor(time.Second)
+		one.publishState("ann", wire.PresenceState{State: wire.StateOnline, Revision: 1}, false)
+		s.expectNoEventFor(time.Second) // the caller reads this change, and then no more
 		for n := range 1000 {
-			one.publish("bob", wire.PresenceState{State: wire.StateOnline, Revision: int64(2*n + 2)}, false)
-			one.publish("cid", wire.PresenceState{State: wire.StateOffline, Revision: int64(2*n + 3)}, false)
+			one.publishState("bob", wire.PresenceState{State: wire.StateOnline, Revision: int64(2*n + 2)}, false)
+			one.publishState("cid", wire.PresenceState{State: wire.StateOffline, Revision: int64(2*n + 3)}, false)
 		}
-		s.quiet(10 * time.Minute) // the caller reads nothing
+		s.expectNoEventFor(10 * time.Minute) // the caller reads nothing
 		for _, want := range []Change{{Client: "ann", Revision: 1}, {Client: "bob", Revision: 2000}, {Client: "cid", Revision: 2001}} {
-			if c := <-told; c.Client != want.Client || c.Revision != want.Revision {
+			if c := <-changes; c.Client != want.Client || c.Revision != want.Revision {
 				t.Errorf("got change %+v, want %+v", c, want)
 			}
 		}
 		stop()
-		if c, ok := <-told; ok {
+		if c, ok := <-changes; ok {
 			t.Errorf("got change %+v, want no more", c)
 		}
-		s.close()
+		s.mustClose()
 	})
 }
 
 func TestRefusedWatchReturnsError(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one := server(a)
-		one.suback = 0x80 | 0x07 // not authorized
-		s := newWorld(one).start(t, nil)
-		s.expect(Connected, a)
+	runInSynctest(t, func(t *testing.T) {
+		one := newFakeServer(addrA)
+		one.subackCode = 0x80 | 0x07 // not authorized
+		s := newFakeNetwork(one).startClient(t, nil)
+		s.expectEvent(Connected, addrA)
 		for _, err := range s.Watch(t.Context(), "im/android", "") {
 			var refusal *Refusal
 			if !errors.As(err, &refusal) || !errors.Is(err, ErrCredentials) || refusal.Packet != "SUBACK" {
@@ -258,11 +258,11 @@ func TestRefusedWatchReturnsError(t *testing.T) {
 				t.Errorf("%v: %d errors, want 1", bad, n)
 			}
 		}
-		one.set(func() { one.suback = 0 })
-		told := s.watching(t.Context(), "im/android", "")
-		s.quiet(time.Second)
-		s.close()
-		if c := <-told; !strings.Contains(c.Client, ErrClosed.Error()) {
+		one.withLock(func() { one.subackCode = 0 })
+		changes := s.startWatch(t.Context(), "im/android", "")
+		s.expectNoEventFor(time.Second)
+		s.mustClose()
+		if c := <-changes; !strings.Contains(c.Client, ErrClosed.Error()) {
 			t.Errorf("got %+v, want ErrClosed", c)
 		}
 	})

@@ -14,9 +14,9 @@ import (
 // A server can send pings of the WebSocket protocol (RFC 6455, section 5.5.2), so that a proxy
 // keeps the connection. The dialer of the program answers them, not the client.
 func TestWebSocketPingsAreAnswered(t *testing.T) {
-	one := server(a)
+	one := newFakeServer(addrA)
 	pinged := make(chan error, 8)
-	there := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	httpServer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ws, err := websocket.Accept(w, r, &websocket.AcceptOptions{Subprotocols: []string{"mqtt"}})
 		if err != nil {
 			pinged <- err
@@ -34,11 +34,11 @@ func TestWebSocketPingsAreAnswered(t *testing.T) {
 		}
 		<-served
 	}))
-	defer there.Close()
+	defer httpServer.Close()
 
 	connected := make(chan Event, 8)
 	c, err := New(Config{
-		Servers: []string{there.Listener.Addr().String()}, Presence: "im/android", ClientID: "ann", Interval: time.Hour, AckTimeout: time.Minute,
+		Servers: []string{httpServer.Listener.Addr().String()}, Presence: "im/android", ClientID: "ann", Interval: time.Hour, AckTimeout: time.Minute,
 		OnEvent: func(_ *Client, e Event) { connected <- e },
 		Dialer: func(ctx context.Context, _, address string) (net.Conn, error) {
 			ws, _, err := websocket.Dial(ctx, "ws://"+address, &websocket.DialOptions{Subprotocols: []string{"mqtt"}}) //nolint:bodyclose // there is none after an upgrade

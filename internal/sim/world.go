@@ -52,7 +52,7 @@ type world struct {
 
 	clientConfig, agentConfig clientConfig
 	hints                     directory
-	fresh                     []hint // memory that client.next reuses
+	fresh                     []hint // memory that client.waitForEvent reuses
 
 	// A life is one run of a server's process. Lives are numbered from 1. These fields use that number.
 	lifeOf       []int          // number of the server

@@ -9,7 +9,7 @@ import (
 
 // The expected values are calculated by hand with the rules of RFC 6298.
 func TestAckTimeoutFollowsRFC6298(t *testing.T) {
-	r := roundTrip{floor: time.Millisecond, ceiling: time.Minute}
+	r := rttEstimator{minTimeout: time.Millisecond, maxTimeout: time.Minute}
 	if got := r.timeout(); got != time.Minute {
 		t.Errorf("before any answer, the timeout is %v, want the ceiling", got)
 	}
@@ -34,16 +34,16 @@ func TestAckTimeoutFollowsRFC6298(t *testing.T) {
 func TestAckTimeoutStaysWithinBounds(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		floor := time.Duration(rapid.Int64Range(1, int64(time.Minute)).Draw(t, "floor"))
-		r := roundTrip{floor: floor, ceiling: floor + time.Duration(rapid.Int64Range(0, int64(time.Minute)).Draw(t, "more"))}
+		r := rttEstimator{minTimeout: floor, maxTimeout: floor + time.Duration(rapid.Int64Range(0, int64(time.Minute)).Draw(t, "more"))}
 		longest := time.Duration(0)
 		for _, ns := range rapid.SliceOf(rapid.Int64Range(0, int64(time.Hour))).Draw(t, "answers") {
 			r.observe(time.Duration(ns))
 			longest = max(longest, time.Duration(ns))
-			if got := r.timeout(); got < r.floor || got > r.ceiling {
-				t.Fatalf("the timeout %v is not in [%v, %v]", got, r.floor, r.ceiling)
+			if got := r.timeout(); got < r.minTimeout || got > r.maxTimeout {
+				t.Fatalf("the timeout %v is not in [%v, %v]", got, r.minTimeout, r.maxTimeout)
 			}
-			if r.smoothed > longest+1 || r.variation > longest+1 {
-				t.Fatalf("the smoothed time is %v and the variation %v, but no answer took more than %v", r.smoothed, r.variation, longest)
+			if r.smoothedRTT > longest+1 || r.rttVariation > longest+1 {
+				t.Fatalf("the smoothed time is %v and the variation %v, but no answer took more than %v", r.smoothedRTT, r.rttVariation, longest)
 			}
 		}
 	})

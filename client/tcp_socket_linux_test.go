@@ -8,10 +8,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// layered is a connection around another one, as with TLS.
-type layered struct{ net.Conn }
+// wrappedConn is a connection around another one, as with TLS.
+type wrappedConn struct{ net.Conn }
 
-func (l layered) NetConn() net.Conn { return l.Conn }
+func (l wrappedConn) NetConn() net.Conn { return l.Conn }
 
 func TestKernelReportsAcksAndSetsTCPTimeouts(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -24,13 +24,13 @@ func TestKernelReportsAcksAndSetsTCPTimeouts(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	k := kernelOf(layered{layered{conn}})
-	if _, err := conn.Write(pingreq); err != nil {
+	k := unwrapTCPSocket(wrappedConn{wrappedConn{conn}})
+	if _, err := conn.Write(pingreqPacket); err != nil {
 		t.Fatal(err)
 	}
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
-	for end := time.Now().Add(time.Minute); k.path() != acknowledged; <-tick.C {
+	for end := time.Now().Add(time.Minute); k.ackState() != ackComplete; <-tick.C {
 		if time.Now().After(end) {
 			t.Fatal("two bytes over the loopback are not acknowledged within a minute")
 		}
@@ -39,7 +39,7 @@ func TestKernelReportsAcksAndSetsTCPTimeouts(t *testing.T) {
 		interval  time.Duration
 		idle, per int
 	}{{10 * time.Second, 15, 5}, {10 * time.Minute, 900, 60}, {18 * time.Hour, 32767, 60}} {
-		k.fit(test.interval, 3*time.Second)
+		k.setTimeouts(test.interval, 3*time.Second)
 		for option, want := range map[int]int{unix.TCP_KEEPIDLE: test.idle, unix.TCP_KEEPINTVL: test.per, unix.TCP_KEEPCNT: 3, unix.TCP_USER_TIMEOUT: 3000} {
 			got := 0
 			if e := k.raw.Control(func(fd uintptr) { got, err = unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, option) }); e != nil || err != nil {
@@ -51,11 +51,11 @@ func TestKernelReportsAcksAndSetsTCPTimeouts(t *testing.T) {
 		}
 	}
 	_ = conn.Close()
-	if p := k.path(); p != unknown {
+	if p := k.ackState(); p != ackUnknown {
 		t.Errorf("a closed connection: got state %d, want unknown", p)
 	}
-	if p := kernelOf(layered{nil}).path(); p != unknown {
+	if p := unwrapTCPSocket(wrappedConn{nil}).ackState(); p != ackUnknown {
 		t.Errorf("no connection: got state %d, want unknown", p)
 	}
-	kernel{}.fit(time.Second, time.Second) // without a connection this does nothing
+	tcpSocket{}.setTimeouts(time.Second, time.Second) // without a connection this does nothing
 }

@@ -6,26 +6,26 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// path reports whether the server's kernel has acknowledged everything (TCP_INFO).
-func (k kernel) path() path {
+// ackState reports whether the server's kernel has acknowledged everything (TCP_INFO).
+func (k tcpSocket) ackState() tcpAckState {
 	if k.raw == nil {
-		return unknown
+		return ackUnknown
 	}
 	var info *unix.TCPInfo
 	var err error
 	if e := k.raw.Control(func(fd uintptr) {
 		info, err = unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
 	}); e != nil || err != nil {
-		return unknown
+		return ackUnknown
 	}
 	if info.Unacked > 0 || info.Notsent_bytes > 0 {
-		return unacknowledged
+		return ackPending
 	}
-	return acknowledged
+	return ackComplete
 }
 
 // setUserTimeout sets how long data can stay unacknowledged (TCP_USER_TIMEOUT, RFC 5482).
-func (k kernel) setUserTimeout(d time.Duration) {
+func (k tcpSocket) setUserTimeout(d time.Duration) {
 	_ = k.raw.Control(func(fd uintptr) {
 		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(d.Milliseconds()))
 	})

@@ -43,41 +43,41 @@ func TestInvalidCONNACKReturnsTypedErrorAndTriesNextServer(t *testing.T) {
 	}
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				one, two := server(a), server(b)
-				one.raw, one.silent = test.raw, test.silent
-				w := newWorld(one, two)
+			runInSynctest(t, func(t *testing.T) {
+				one, two := newFakeServer(addrA), newFakeServer(addrB)
+				one.rawConnack, one.ignoreConnect = test.raw, test.silent
+				w := newFakeNetwork(one, two)
 				// With only this server, the program gets the error.
-				s := w.start(t, nil, a)
-				e := s.expect(Offline, "")
+				s := w.startClient(t, nil, addrA)
+				e := s.expectEvent(Offline, "")
 				var attempt *AttemptError
-				if !errors.As(e.Err, &attempt) || attempt.Address != a || test.want != nil && !errors.Is(e.Err, test.want) {
+				if !errors.As(e.Err, &attempt) || attempt.Address != addrA || test.want != nil && !errors.Is(e.Err, test.want) {
 					t.Errorf("error %v, want %v", e.Err, test.want)
 				}
-				if took := e.At.Sub(s.begun); took != test.within {
+				if took := e.At.Sub(s.startedAt); took != test.within {
 					t.Errorf("the error came after %v, want %v", took, test.within)
 				}
-				s.close()
+				s.mustClose()
 				// With another server, the client connects to that one.
-				one.set(func() { one.refuse = nil })
-				s = w.start(t, func(c *Config) { c.Exclude = func(x string) bool { return x == b && one.connected() < 2 } }, a, b)
+				one.withLock(func() { one.refusalConnack = nil })
+				s = w.startClient(t, func(c *Config) { c.Exclude = func(x string) bool { return x == addrB && one.connectCount() < 2 } }, addrA, addrB)
 				var connected Event
 				for connected = <-s.events; connected.Kind == Offline; connected = <-s.events {
 				}
-				if connected.Address != b {
+				if connected.Address != addrB {
 					t.Errorf("%+v", connected)
 				}
-				s.close()
+				s.mustClose()
 			})
 		})
 	}
 
 	t.Run("a CONNACK with an authentication method that the client didn't request", func(t *testing.T) {
-		bubble(t, func(t *testing.T) {
-			one := server(a)
-			one.raw = append(connack(&packets.Properties{AuthMethod: "x"}), 0xD0, 0)
-			s := newWorld(one).start(t, nil)
-			s.expect(Connected, a)
+		runInSynctest(t, func(t *testing.T) {
+			one := newFakeServer(addrA)
+			one.rawConnack = append(connack(&packets.Properties{AuthMethod: "x"}), 0xD0, 0)
+			s := newFakeNetwork(one).startClient(t, nil)
+			s.expectEvent(Connected, addrA)
 			_ = s.Close() // an error means that the server has gone
 		})
 	})
@@ -95,43 +95,43 @@ func TestClientLeavesServerAfterInvalidPacket(t *testing.T) {
 		"a packet that is too long": {0x30, 0x81, 0x80, 0x04},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				one, two := server(a, hint(b, 0)), server(b)
-				s := newWorld(one, two).start(t, nil, a)
-				s.expect(Connected, a)
-				s.quiet(time.Second)
+			runInSynctest(t, func(t *testing.T) {
+				one, two := newFakeServer(addrA, serverHint(addrB, 0)), newFakeServer(addrB)
+				s := newFakeNetwork(one, two).startClient(t, nil, addrA)
+				s.expectEvent(Connected, addrA)
+				s.expectNoEventFor(time.Second)
 				one.mu.Lock()
 				for conn := range one.conns {
 					_, _ = conn.Write(raw)
 				}
 				one.mu.Unlock()
-				if e := s.expect(Moved, b); e.Reason != wire.LeaveReasonBroken || !errors.Is(e.Err, ErrProtocol) {
+				if e := s.expectEvent(Moved, addrB); e.Reason != wire.LeaveReasonBroken || !errors.Is(e.Err, ErrProtocol) {
 					t.Errorf("%+v", e)
 				}
-				s.close()
+				s.mustClose()
 			})
 		})
 	}
 }
 
 func TestDialFailsAtOnceOnWrongCredentials(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one := server(a)
-		one.refuse = &packets.Connack{ReasonCode: packets.ConnackBadUsernameOrPassword, Properties: &packets.Properties{ReasonString: "expired"}}
-		w := newWorld(one)
-		begun := time.Now()
-		_, err := Dial(context.Background(), Config{Servers: []string{a}, Presence: "im/android", ClientID: "ann", Password: "x", Dialer: w.dial})
-		if !errors.Is(err, ErrCredentials) || !strings.Contains(err.Error(), "expired") || !time.Now().Equal(begun) {
-			t.Errorf("got error %v after %v, want ErrCredentials with the server's reason at once", err, time.Since(begun))
+	runInSynctest(t, func(t *testing.T) {
+		one := newFakeServer(addrA)
+		one.refusalConnack = &packets.Connack{ReasonCode: packets.ConnackBadUsernameOrPassword, Properties: &packets.Properties{ReasonString: "expired"}}
+		w := newFakeNetwork(one)
+		startedAt := time.Now()
+		_, err := Dial(context.Background(), Config{Servers: []string{addrA}, Presence: "im/android", ClientID: "ann", Password: "x", Dialer: w.dial})
+		if !errors.Is(err, ErrCredentials) || !strings.Contains(err.Error(), "expired") || !time.Now().Equal(startedAt) {
+			t.Errorf("got error %v after %v, want ErrCredentials with the server's reason at once", err, time.Since(startedAt))
 		}
 	})
 }
 
 func TestDialTimeoutReturnsLastConnectError(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInSynctest(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
-		_, err := Dial(ctx, Config{Servers: []string{a}, Presence: "im/android", ClientID: "ann", Dialer: newWorld().dial})
+		_, err := Dial(ctx, Config{Servers: []string{addrA}, Presence: "im/android", ClientID: "ann", Dialer: newFakeNetwork().dial})
 		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "connection refused") {
 			t.Errorf("error %v", err)
 		}
@@ -139,39 +139,39 @@ func TestDialTimeoutReturnsLastConnectError(t *testing.T) {
 }
 
 func TestRefusedCredentialsAreRetriedSlowly(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInSynctest(t, func(t *testing.T) {
 		refuse := &packets.Connack{ReasonCode: packets.ConnackNotAuthorized, Properties: &packets.Properties{}}
-		one, two := server(a), server(b)
-		one.refuse, two.refuse = refuse, refuse
-		w := newWorld(one, two)
+		one, two := newFakeServer(addrA), newFakeServer(addrB)
+		one.refusalConnack, two.refusalConnack = refuse, refuse
+		w := newFakeNetwork(one, two)
 		var token atomic.Value
 		token.Store("old")
-		s := w.start(t, func(c *Config) {
+		s := w.startClient(t, func(c *Config) {
 			c.Token = func(context.Context) (string, error) { return token.Load().(string), nil }
 		})
-		if e := s.expect(Offline, ""); !errors.Is(e.Err, ErrCredentials) {
+		if e := s.expectEvent(Offline, ""); !errors.Is(e.Err, ErrCredentials) {
 			t.Errorf("%+v", e)
 		}
-		s.quiet(time.Minute)
-		if n := len(w.attempts()); n > 25 {
+		s.expectNoEventFor(time.Minute)
+		if n := len(w.dialAttempts()); n > 25 {
 			t.Errorf("got %d attempts in a minute, want at most 25", n)
 		}
 		token.Store("new")
-		one.set(func() { one.refuse = nil })
-		two.set(func() { two.refuse = nil })
-		e := s.expect(Connected, pick(s))
-		connects, _, _ := w.servers[e.Address].seen()
+		one.withLock(func() { one.refusalConnack = nil })
+		two.withLock(func() { two.refusalConnack = nil })
+		e := s.expectEvent(Connected, waitForConnection(s))
+		connects, _, _ := w.servers[e.Address].receivedPackets()
 		if got := string(connects[len(connects)-1].Password); got != "new" {
 			t.Errorf("token %q, want the renewed one", got)
 		}
-		s.close()
+		s.mustClose()
 	})
 }
 
-// pick waits until a client is connected, and returns the server's address.
-func pick(s *subject) string {
+// waitForConnection waits until a client is connected, and returns the server's address.
+func waitForConnection(s *testClient) string {
 	for {
-		at, changed, _ := s.state()
+		at, changed, _ := s.connState()
 		if at != nil {
 			return at.address
 		}
@@ -180,12 +180,12 @@ func pick(s *subject) string {
 }
 
 func TestUnreadableTokenIsRetriedWithoutConnecting(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one := server(a)
-		w := newWorld(one)
+	runInSynctest(t, func(t *testing.T) {
+		one := newFakeServer(addrA)
+		w := newFakeNetwork(one)
 		unreadable := errors.New("no such file")
 		fails := 3
-		s := w.start(t, func(c *Config) {
+		s := w.startClient(t, func(c *Config) {
 			c.Token = func(context.Context) (string, error) {
 				if fails--; fails >= 0 {
 					return "", unreadable
@@ -193,14 +193,14 @@ func TestUnreadableTokenIsRetriedWithoutConnecting(t *testing.T) {
 				return "x", nil
 			}
 		})
-		if e := s.expect(Offline, ""); !errors.Is(e.Err, unreadable) {
+		if e := s.expectEvent(Offline, ""); !errors.Is(e.Err, unreadable) {
 			t.Errorf("%+v", e)
 		}
-		s.expect(Connected, a)
-		if n := len(w.attempts()); n != 1 {
+		s.expectEvent(Connected, addrA)
+		if n := len(w.dialAttempts()); n != 1 {
 			t.Errorf("%d connections, want 1", n)
 		}
-		s.close()
+		s.mustClose()
 	})
 }
 
@@ -222,15 +222,15 @@ func TestCloseInterruptsConnect(t *testing.T) {
 	}
 	for name, change := range stages {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				one := server(a)
-				one.silent = true
-				s := newWorld(one).start(t, change, a)
-				s.quiet(500 * time.Millisecond)
-				begun := time.Now()
-				s.close()
-				s.close()
-				if took := time.Since(begun); took != 0 {
+			runInSynctest(t, func(t *testing.T) {
+				one := newFakeServer(addrA)
+				one.ignoreConnect = true
+				s := newFakeNetwork(one).startClient(t, change, addrA)
+				s.expectNoEventFor(500 * time.Millisecond)
+				startedAt := time.Now()
+				s.mustClose()
+				s.mustClose()
+				if took := time.Since(startedAt); took != 0 {
 					t.Errorf("Close took %v", took)
 				}
 			})
@@ -261,44 +261,44 @@ func TestConfigErrorListsAllInvalidFields(t *testing.T) {
 	if _, err := New(Config{}); err == nil || !strings.Contains(err.Error(), "Servers: none") {
 		t.Errorf("error %v", err)
 	}
-	if err := (Config{Servers: []string{a}, Presence: "im/android", ClientID: "x", Interval: 65536 * time.Second}).Validate(); err == nil {
+	if err := (Config{Servers: []string{addrA}, Presence: "im/android", ClientID: "x", Interval: 65536 * time.Second}).Validate(); err == nil {
 		t.Error("an interval that keepalive can't declare was accepted")
 	}
 }
 
 func TestBlockedOnEventDoesNotDelayHeartbeats(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one, two := server(a, hint(b, 0)), server(b)
+	runInSynctest(t, func(t *testing.T) {
+		one, two := newFakeServer(addrA, serverHint(addrB, 0)), newFakeServer(addrB)
 		release := make(chan struct{})
-		inside, told := 0, 0
-		s := newWorld(one, two).start(t, func(c *Config) {
+		inside, eventCount := 0, 0
+		s := newFakeNetwork(one, two).startClient(t, func(c *Config) {
 			c.OnEvent = func(*Client, Event) {
 				if inside++; inside != 1 {
 					t.Error("OnEvent was called concurrently")
 				}
 				<-release
 				inside--
-				told++
+				eventCount++
 			}
-		}, a)
-		s.quiet(62 * time.Second)
-		one.hangUp()
-		s.quiet(60 * time.Second) // the second heartbeat comes after 2 s
-		if n, m := one.pinged(), two.pinged(); n != 13 || m != 13 {
+		}, addrA)
+		s.expectNoEventFor(62 * time.Second)
+		one.closeConns()
+		s.expectNoEventFor(60 * time.Second) // the second heartbeat comes after 2 s
+		if n, m := one.pingCount(), two.pingCount(); n != 13 || m != 13 {
 			t.Errorf("the servers got %d and %d pings, want 13 each", n, m)
 		}
 		close(release)
-		s.close()
-		if told != 2 {
-			t.Errorf("OnEvent got %d events, want 2", told)
+		s.mustClose()
+		if eventCount != 2 {
+			t.Errorf("OnEvent got %d events, want 2", eventCount)
 		}
 	})
 }
 
 func TestOnEventCanCallClientDuringClose(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInSynctest(t, func(t *testing.T) {
 		inside := make(chan struct{})
-		s := newWorld(server(a)).start(t, func(c *Config) {
+		s := newFakeNetwork(newFakeServer(addrA)).startClient(t, func(c *Config) {
 			c.OnEvent = func(c *Client, _ Event) {
 				close(inside)
 				<-c.ctx.Done() // Close was called
@@ -309,26 +309,26 @@ func TestOnEventCanCallClientDuringClose(t *testing.T) {
 			}
 		})
 		<-inside
-		s.close()
+		s.mustClose()
 	})
 }
 
 func TestCloseFailsIfServerIsUnreachable(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		one := server(a)
-		w := newWorld(one)
-		s := w.start(t, nil)
-		s.expect(Connected, a)
-		w.remove(one)
-		s.quiet(time.Second)
+	runInSynctest(t, func(t *testing.T) {
+		one := newFakeServer(addrA)
+		w := newFakeNetwork(one)
+		s := w.startClient(t, nil)
+		s.expectEvent(Connected, addrA)
+		w.removeServer(one)
+		s.expectNoEventFor(time.Second)
 		if err := s.Close(); err == nil {
 			t.Error("Close returned no error, though it couldn't reach the server that holds the session")
 		}
 		if err := s.Close(); err != nil {
 			t.Errorf("a second Close: %v", err)
 		}
-		never := w.start(t, nil, a)
-		never.expect(Offline, "")
-		never.close() // the client never reached a server
+		never := w.startClient(t, nil, addrA)
+		never.expectEvent(Offline, "")
+		never.mustClose() // the client never reached a server
 	})
 }

@@ -21,18 +21,18 @@ func TestDatagramIsResentWithServerTimeAfterClockStop(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	of := datagram.Session{Place: 65, Arrival: 7}
+	sessionID := datagram.Session{Place: 65, Arrival: 7}
 	server, err := datagram.NewServer([datagram.KeySize]byte{1})
 	if err != nil {
 		t.Fatal(err)
 	}
-	box, err := datagram.NewClient(of, server.Key(of))
+	codec, err := datagram.NewClient(sessionID, server.Key(sessionID))
 	if err != nil {
 		t.Fatal(err)
 	}
 	now := time.Unix(1000, 0)
-	l := &line{conn: conn, now: func() time.Time { return now }, questions: box, told: 5000, at: now}
-	asked := func() datagram.Message {
+	l := &udpChannel{conn: conn, now: func() time.Time { return now }, sendCodec: codec, serverTimeMillis: 5000, serverTimeReceivedAt: now}
+	readDatagram := func() datagram.Message {
 		t.Helper()
 		if err := socket.SetReadDeadline(time.Now().Add(time.Minute)); err != nil {
 			t.Fatal(err)
@@ -49,24 +49,24 @@ func TestDatagramIsResentWithServerTimeAfterClockStop(t *testing.T) {
 	}
 	now = now.Add(time.Second)
 	decided := now
-	l.ask(datagram.Beat, decided)
-	if m := asked(); m.Counter != 1 || m.Time != 6000 {
+	l.send(datagram.Beat, decided)
+	if m := readDatagram(); m.Counter != 1 || m.Time != 6000 {
 		t.Fatalf("the first datagram is %+v, want counter 1 and time 6000", m)
 	}
 	now = now.Add(100 * time.Millisecond)
-	skewed := datagram.Message{Kind: datagram.Skewed, Session: of, Counter: 1, Time: 66_000}
-	r := l.heard(skewed)
-	new(loop).replied(&session{line: l}, r)
+	skewed := datagram.Message{Kind: datagram.Skewed, Session: sessionID, Counter: 1, Time: 66_000}
+	r := l.recordReply(skewed)
+	new(eventLoop).handleDatagramReply(&session{udp: l}, r)
 	now = now.Add(time.Hour)
-	new(loop).replied(&session{line: l}, l.heard(skewed)) // the network has repeated the answer
-	if m := asked(); m.Counter != 2 || m.Time != 66_000 || !r.at.Equal(decided) {
-		t.Errorf("the repeated datagram is %+v, decided at %v; want counter 2, time 66000, decided at %v", m, r.at, decided)
+	new(eventLoop).handleDatagramReply(&session{udp: l}, l.recordReply(skewed)) // the network has repeated the answer
+	if m := readDatagram(); m.Counter != 2 || m.Time != 66_000 || !r.sentAt.Equal(decided) {
+		t.Errorf("the repeated datagram is %+v, decided at %v; want counter 2, time 66000, decided at %v", m, r.sentAt, decided)
 	}
-	l.ask(datagram.Beat, now)
-	if m := asked(); m.Counter != 3 || m.Time != 66_000+uint64(time.Hour.Milliseconds()) {
+	l.send(datagram.Beat, now)
+	if m := readDatagram(); m.Counter != 3 || m.Time != 66_000+uint64(time.Hour.Milliseconds()) {
 		t.Errorf("the next datagram is %+v, want counter 3, and a time one hour later", m)
 	}
-	if r := l.heard(datagram.Message{Kind: datagram.OK, Counter: 2, Time: 66_100}); !r.at.Equal(decided) {
-		t.Errorf("the repeated heartbeat has the time %v, want the time of the first attempt", r.at)
+	if r := l.recordReply(datagram.Message{Kind: datagram.OK, Counter: 2, Time: 66_100}); !r.sentAt.Equal(decided) {
+		t.Errorf("the repeated heartbeat has the time %v, want the time of the first attempt", r.sentAt)
 	}
 }

@@ -1,0 +1,220 @@
+package client
+
+import (
+	"math/rand/v2"
+	"time"
+)
+
+// heartbeatTracker decides when to send heartbeats on one connection, when an answer is late, and when to
+// leave the server. The intervalPolicy decides how long the connection may be idle.
+type heartbeatTracker struct {
+	intervals *intervalPolicy
+	rtt       rttEstimator
+	idleStats *idleStats
+	maxMisses int // how many late answers in a row make the client leave
+
+	nextSendAt time.Time
+	// isConfirmPending reports whether the next heartbeat is the early one from scheduleConfirmation.
+	isConfirmPending bool
+	// unanswered holds the oldest heartbeat first. The server answers them in order.
+	unanswered []sentHeartbeat
+	// answerDeadline is when the next answer is late. It is zero if no answer is pending.
+	answerDeadline time.Time
+	// consecutiveMisses counts late answers since the last answer in time.
+	consecutiveMisses int
+	// hasExcusedPause is set if a deadline passed while this process was suspended. The client doesn't count
+	// that as a miss, but only once until the next answer in time. Otherwise a slow process would never
+	// leave.
+	hasExcusedPause bool
+	// lastSentAt is when the client last sent a packet. The server measures the client's silence from then
+	// on.
+	lastSentAt time.Time
+	// lastTrafficAt is when a packet was last sent or received. NATs measure the idle time from then on.
+	lastTrafficAt time.Time
+}
+
+// sentHeartbeat is an unanswered heartbeat.
+type sentHeartbeat struct {
+	sentAt time.Time
+	// idleBefore is how long the connection was idle before this heartbeat.
+	idleBefore time.Duration
+	// isPing is true for a PINGREQ, and false for a message that counts as a heartbeat. The strategy
+	// learns only from PINGREQs.
+	isPing bool
+}
+
+// tcpAckState is whether the server's kernel has acknowledged the data that the client sent.
+type tcpAckState int
+
+const (
+	// ackUnknown: the local kernel doesn't report acknowledgements.
+	ackUnknown tcpAckState = iota
+	// ackComplete: the server's kernel has acknowledged everything. If no answer comes, the server
+	// process is at fault, and not the network.
+	ackComplete
+	// ackPending: the network or the server's machine may be at fault.
+	ackPending
+)
+
+// heartbeatDecision is the result of heartbeatTracker.tick.
+type heartbeatDecision int
+
+const (
+	decisionWait  heartbeatDecision = iota
+	decisionPing                    // send a PINGREQ
+	decisionLate                    // an answer is late: report it, and send a PINGREQ
+	decisionLeave                   // too many answers are late: leave the server
+)
+
+// start records the first heartbeat, which the client sends at once. It proves that the client is
+// alive, even if the server accepted the connection late.
+func (b *heartbeatTracker) start(now time.Time, rnd *rand.Rand) {
+	b.lastTrafficAt = now
+	b.recordPing(now, rnd)
+	b.nextSendAt = b.intervals.secondHeartbeatAt(now, rnd)
+}
+
+// confirmHeartbeatDelay is how soon a client that has changed servers sends its second heartbeat.
+const confirmHeartbeatDelay = 2 * time.Second
+
+// scheduleConfirmation brings the second heartbeat forward, for a client that was on another server before.
+// The new server needs a packet that is newer than the other server's record of the client. The first packets
+// may come before that record, and without a newer one the server disconnects the client after 5 s.
+func (b *heartbeatTracker) scheduleConfirmation(now time.Time) {
+	if at := now.Add(confirmHeartbeatDelay); !b.intervals.isAdaptive() && b.nextSendAt.After(at) {
+		b.nextSendAt, b.isConfirmPending = at, true
+	}
+}
+
+// recordPing records a PINGREQ that is sent now.
+func (b *heartbeatTracker) recordPing(now time.Time, rnd *rand.Rand) { b.recordSend(now, rnd, true) }
+
+// recordSend records a packet that is sent now, and that the server will answer.
+func (b *heartbeatTracker) recordSend(now time.Time, rnd *rand.Rand, isPing bool) {
+	b.unanswered = append(b.unanswered, sentHeartbeat{sentAt: now, idleBefore: now.Sub(b.lastTrafficAt), isPing: isPing})
+	b.lastSentAt, b.lastTrafficAt = now, now
+	if b.answerDeadline.IsZero() {
+		b.answerDeadline = now.Add(b.rtt.timeout())
+	}
+	b.nextSendAt = b.intervals.nextHeartbeatAt(now, rnd)
+}
+
+// dropSentBefore removes the heartbeats that were sent before at, because they or their answers are lost. It
+// reports whether a heartbeat sent exactly at that time is still unanswered.
+func (b *heartbeatTracker) dropSentBefore(at time.Time) bool {
+	for len(b.unanswered) > 0 && b.unanswered[0].sentAt.Before(at) {
+		b.unanswered = b.unanswered[1:]
+	}
+	return len(b.unanswered) > 0 && b.unanswered[0].sentAt.Equal(at)
+}
+
+// recordReceive records a packet from the server. A PINGRESP answers the oldest PINGREQ. If it is late, the
+// misses stay, because the client must leave a server that is always late. Any other packet answers
+// all heartbeats.
+func (b *heartbeatTracker) recordReceive(now time.Time, isPingResp bool, rnd *rand.Rand) {
+	timely, wasWaiting := true, len(b.unanswered) > 0
+	var answered sentHeartbeat
+	if wasWaiting {
+		answered = b.unanswered[0]
+	}
+	if isPingResp && wasWaiting {
+		took := now.Sub(answered.sentAt)
+		timely = took <= b.rtt.timeout()
+		b.rtt.observe(took)
+		b.unanswered = b.unanswered[1:]
+	} else {
+		b.unanswered = nil
+	}
+	if timely {
+		b.consecutiveMisses, b.hasExcusedPause = 0, false
+	}
+	b.answerDeadline = time.Time{}
+	if len(b.unanswered) > 0 {
+		b.answerDeadline = b.unanswered[0].sentAt.Add(b.rtt.timeout())
+	}
+	b.lastTrafficAt = now
+	if wasWaiting && answered.isPing {
+		b.idleStats.record(answered.idleBefore, true)
+	}
+	if wasWaiting && b.intervals.isAdaptive() {
+		if answered.isPing {
+			b.intervals.onAnswered(now, answered.idleBefore)
+		}
+		// Count the next silence from the answer. Its acknowledgement was the last packet that a
+		// NAT saw, so the silence is as long as the strategy decided.
+		b.nextSendAt = b.intervals.nextHeartbeatAt(now, rnd)
+	}
+}
+
+// tick returns what to do now. If that includes a PINGREQ, tick records it as sent. ackState matters only if
+// an answer is late.
+func (b *heartbeatTracker) tick(now time.Time, rnd *rand.Rand, ackState tcpAckState) heartbeatDecision {
+	if !b.answerDeadline.IsZero() && !now.Before(b.answerDeadline) {
+		return b.handleOverdue(now, rnd, ackState)
+	}
+	if !now.Before(b.nextSendAt) {
+		b.recordPing(now, rnd)
+		if b.isConfirmPending {
+			b.nextSendAt, b.isConfirmPending = b.intervals.secondHeartbeatAt(now, rnd), false
+		}
+		return decisionPing
+	}
+	return decisionWait
+}
+
+func (b *heartbeatTracker) handleOverdue(now time.Time, rnd *rand.Rand, ackState tcpAckState) heartbeatDecision {
+	// If the timer fired much too late, this process was suspended, and the answers may be waiting
+	// unread.
+	if now.Sub(b.answerDeadline) > b.rtt.timeout()/2 && !b.hasExcusedPause {
+		b.hasExcusedPause = true
+		b.answerDeadline = time.Time{}
+		b.recordPing(now, rnd)
+		return decisionPing
+	}
+	b.answerDeadline = time.Time{}
+	b.consecutiveMisses++
+	shouldLeave := b.consecutiveMisses >= b.maxMisses
+	if n := len(b.unanswered); b.intervals.isAdaptive() && ackState != ackComplete && n > 0 && b.unanswered[n-1].isPing {
+		shouldLeave = b.intervals.onUnanswered(now, b.unanswered[n-1].idleBefore)
+	} else if shouldLeave {
+		b.intervals.onConnLost(now, 0) // the network isn't at fault, so the strategy learns nothing
+	}
+	if shouldLeave {
+		if n := len(b.unanswered); n > 0 && b.unanswered[0].isPing && (ackState == ackPending || ackState == ackUnknown && b.intervals.isAdaptive()) {
+			b.idleStats.record(b.unanswered[0].idleBefore, false)
+		}
+		return decisionLeave
+	}
+	b.recordPing(now, rnd)
+	return decisionLate
+}
+
+// recordConnEnd records that the connection has ended. onPurpose is true if the server or the client closed
+// it deliberately.
+func (b *heartbeatTracker) recordConnEnd(now time.Time, onPurpose bool) {
+	silence := time.Duration(0)
+	if n := len(b.unanswered); !onPurpose && n > 0 && b.unanswered[n-1].isPing {
+		silence = b.unanswered[n-1].idleBefore
+		b.idleStats.record(b.unanswered[0].idleBefore, false)
+	}
+	b.intervals.onConnLost(now, silence)
+}
+
+// restartWithPing records an immediate PINGREQ, and restarts the answer deadline from now.
+func (b *heartbeatTracker) restartWithPing(now time.Time, rnd *rand.Rand) {
+	b.answerDeadline = time.Time{}
+	b.recordPing(now, rnd)
+}
+
+// reschedule recomputes the time of the next heartbeat after the interval has changed.
+func (b *heartbeatTracker) reschedule(rnd *rand.Rand) {
+	b.nextSendAt = b.intervals.nextHeartbeatAt(b.lastSentAt, rnd)
+}
+
+// nextWakeup returns when to call tick next.
+func (b *heartbeatTracker) nextWakeup() time.Time {
+	if !b.answerDeadline.IsZero() && b.answerDeadline.Before(b.nextSendAt) {
+		return b.answerDeadline
+	}
+	return b.nextSendAt
+}

@@ -1,0 +1,36 @@
+package client
+
+import "time"
+
+// rttGranularity is the minimum margin above the smoothed round trip. RFC 6298 calls it G.
+const rttGranularity = 10 * time.Millisecond
+
+// rttEstimator estimates how long an answer may take, as TCP does (RFC 6298), with two differences.
+// All answers count, because the client knows which heartbeat they belong to (TCP needs Karn's
+// algorithm). And the timeout doesn't double after a late answer, because the client must leave a
+// hung server in a known time.
+type rttEstimator struct {
+	minTimeout, maxTimeout time.Duration
+	// smoothedRTT and rttVariation are SRTT and RTTVAR in the RFC. smoothedRTT is zero before the first
+	// answer.
+	smoothedRTT, rttVariation time.Duration
+}
+
+// observe records how long an answer took.
+func (r *rttEstimator) observe(d time.Duration) {
+	d = max(d, 1)
+	if r.smoothedRTT == 0 {
+		r.smoothedRTT, r.rttVariation = d, d/2
+		return
+	}
+	r.rttVariation += ((r.smoothedRTT - d).Abs() - r.rttVariation) / 4
+	r.smoothedRTT += (d - r.smoothedRTT) / 8
+}
+
+// timeout returns how long to wait for an answer.
+func (r *rttEstimator) timeout() time.Duration {
+	if r.smoothedRTT == 0 {
+		return r.maxTimeout
+	}
+	return min(max(r.smoothedRTT+max(rttGranularity, 4*r.rttVariation), r.minTimeout), r.maxTimeout)
+}

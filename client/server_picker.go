@@ -1,0 +1,274 @@
+package client
+
+import (
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+const (
+	// maxServerHints is the maximum size of a list of servers. Servers send at most 16.
+	maxServerHints = 64
+	// maxRetryAfter is the longest wait that a server can ask for.
+	maxRetryAfter = 5 * time.Minute
+	// defaultRetryAfter is the wait if a busy server doesn't specify one.
+	defaultRetryAfter = time.Second
+)
+
+// routingHints are a server's instructions on where to connect next.
+type routingHints struct {
+	// hasServerList is true if the server sent a list of servers. It replaces the last list.
+	hasServerList bool
+	servers       []wire.ServerHint
+	references    []string      // MQTT's Server Reference: try these first, in order
+	retryAfter    time.Duration // how long not to return to this server; zero: no limit
+}
+
+// addressState is what the client knows about an address. A time that has passed has no effect.
+type addressState struct {
+	avoidUntil         time.Time // the client left this server
+	failedAt           time.Time // the last attempt to connect failed
+	deprioritizedUntil time.Time
+	retryNotBefore     time.Time // the server asked the client to wait
+}
+
+// serverPicker tracks all known servers and chooses the next one to dial. In a round it chooses each address
+// at most once.
+type serverPicker struct {
+	avoidFor           time.Duration
+	exclude            func(string) bool
+	bootstrapAddresses []string
+	knownServers       []wire.ServerHint // the latest list, and the last server
+	preferredAddresses []string          // Server References, tried first
+	stateByAddress     map[string]addressState
+	triedThisRound     map[string]bool
+	// Servers are also avoided by name, because an address can belong to a Service, and so to several
+	// servers.
+	namesByAddress   map[string]string
+	avoidUntilByName map[string]time.Time
+}
+
+func newServerPicker(bootstrap []string, avoidFor time.Duration, exclude func(string) bool) serverPicker {
+	return serverPicker{
+		avoidFor:           avoidFor,
+		exclude:            exclude,
+		bootstrapAddresses: slices.Compact(slices.Sorted(slices.Values(bootstrap))),
+		stateByAddress:     map[string]addressState{},
+		triedThisRound:     map[string]bool{},
+		namesByAddress:     map[string]string{}, avoidUntilByName: map[string]time.Time{},
+	}
+}
+
+// applyHints records the routing hints from the server at address.
+func (r *serverPicker) applyHints(now time.Time, address string, hints routingHints) {
+	if hints.hasServerList {
+		r.knownServers = nil
+		for _, h := range hints.servers {
+			known := slices.ContainsFunc(r.knownServers, func(k wire.ServerHint) bool { return k.Address == h.Address })
+			if !known && len(r.knownServers) < maxServerHints && checkAddress(h.Address) == nil {
+				r.knownServers = append(r.knownServers, h)
+			}
+		}
+	}
+	for _, a := range hints.references {
+		if len(r.preferredAddresses) < maxServerHints && checkAddress(a) == nil {
+			r.preferredAddresses = append(r.preferredAddresses, a)
+		}
+	}
+	if hints.retryAfter > 0 {
+		rec := r.stateByAddress[address]
+		rec.retryNotBefore = now.Add(min(hints.retryAfter, maxRetryAfter))
+		r.stateByAddress[address] = rec
+	}
+}
+
+// stopAvoiding makes addresses usable again that another server recommends. That server knows that they have
+// recovered.
+func (r *serverPicker) stopAvoiding(addresses []string) {
+	for _, a := range addresses {
+		if rec, ok := r.stateByAddress[a]; ok {
+			rec.avoidUntil = time.Time{}
+			r.stateByAddress[a] = rec
+		}
+		delete(r.avoidUntilByName, r.namesByAddress[a])
+	}
+}
+
+// shouldAvoid reports whether the client left this server recently and knows the address of another one. The
+// client then closes the connection. If address belongs to a Service, the next connection may reach another
+// server.
+func (r *serverPicker) shouldAvoid(now time.Time, address, name string) bool {
+	return name != "" && r.avoidUntilByName[name].After(now) &&
+		slices.ContainsFunc(r.knownServers, func(h wire.ServerHint) bool { return h.Address != address && !r.isExcluded(h.Address) })
+}
+
+// allowRetry allows another attempt at an address in this round.
+func (r *serverPicker) allowRetry(address string) { delete(r.triedThisRound, address) }
+
+// clearFailures forgets failed attempts, because the network was at fault.
+func (r *serverPicker) clearFailures() {
+	for a, rec := range r.stateByAddress {
+		rec.deprioritizedUntil = time.Time{}
+		r.stateByAddress[a] = rec
+	}
+}
+
+// markConnected records that a server has accepted the client.
+func (r *serverPicker) markConnected(now time.Time, address, name string) {
+	r.preferredAddresses = nil
+	delete(r.stateByAddress, address)
+	for a, rec := range r.stateByAddress { // remove records without effect
+		if !rec.avoidUntil.After(now) && !rec.deprioritizedUntil.After(now) && !rec.retryNotBefore.After(now) {
+			delete(r.stateByAddress, a)
+		}
+	}
+	for n, until := range r.avoidUntilByName {
+		if n == name || !until.After(now) {
+			delete(r.avoidUntilByName, n)
+		}
+	}
+	if len(r.namesByAddress) >= maxServerHints {
+		clear(r.namesByAddress)
+	}
+	r.namesByAddress[address] = name
+}
+
+// markLeft records that the client has left a server. It adds the server to the list, because the list
+// that a server sends has only the other servers.
+func (r *serverPicker) markLeft(now time.Time, address, name string) {
+	until := now.Add(r.avoidFor)
+	if name != "" {
+		r.avoidUntilByName[name] = until
+	}
+	rec := r.stateByAddress[address]
+	rec.avoidUntil = until
+	r.stateByAddress[address] = rec
+	if !slices.ContainsFunc(r.knownServers, func(h wire.ServerHint) bool { return h.Address == address }) {
+		r.knownServers = append(r.knownServers, wire.ServerHint{Address: address, Load: 100})
+	}
+}
+
+func (r *serverPicker) markFailed(now time.Time, address string) {
+	rec := r.stateByAddress[address]
+	rec.failedAt, rec.deprioritizedUntil = now, now.Add(r.avoidFor)
+	r.stateByAddress[address] = rec
+}
+
+// markBusy records that a server has no capacity for the client now.
+func (r *serverPicker) markBusy(now time.Time, address string) {
+	rec := r.stateByAddress[address]
+	if !rec.retryNotBefore.After(now) {
+		rec.retryNotBefore = now.Add(defaultRetryAfter)
+	}
+	r.stateByAddress[address] = rec
+}
+
+func (r *serverPicker) startRound() { clear(r.triedThisRound) }
+
+// pickNext returns the next address to try, in this order: references, the list of servers,
+// Config.Servers, and addresses that failed recently, the oldest failure first. It returns servers
+// that the client has left only if all others have failed, and none of them asked the client to
+// wait. False: the round is over.
+func (r *serverPicker) pickNext(now time.Time, rnd *rand.Rand) (string, bool) {
+	for len(r.preferredAddresses) > 0 {
+		a := r.preferredAddresses[0]
+		r.preferredAddresses = r.preferredAddresses[1:]
+		rec := r.stateByAddress[a]
+		if r.canTry(a) && !rec.avoidUntil.After(now) && !rec.retryNotBefore.After(now) {
+			return r.markTried(a), true
+		}
+	}
+	var listed, bootstrap []wire.ServerHint
+	var failed, avoided []string
+	hasBusyServer := false
+	classify := func(h wire.ServerHint, fresh *[]wire.ServerHint) {
+		switch rec := r.stateByAddress[h.Address]; {
+		case r.isExcluded(h.Address):
+		case rec.avoidUntil.After(now):
+			if !r.triedThisRound[h.Address] && !rec.retryNotBefore.After(now) {
+				avoided = append(avoided, h.Address)
+			}
+		case rec.retryNotBefore.After(now):
+			hasBusyServer = true
+		case r.triedThisRound[h.Address]:
+		case rec.deprioritizedUntil.After(now):
+			failed = append(failed, h.Address)
+		default:
+			*fresh = append(*fresh, h)
+		}
+	}
+	for _, h := range r.knownServers {
+		classify(h, &listed)
+	}
+	for _, a := range r.bootstrapAddresses {
+		if !slices.ContainsFunc(r.knownServers, func(h wire.ServerHint) bool { return h.Address == a }) {
+			classify(wire.ServerHint{Address: a}, &bootstrap)
+		}
+	}
+	switch {
+	case len(listed) > 0:
+		return r.markTried(listed[chooseServer(rnd, listed)].Address), true
+	case len(bootstrap) > 0:
+		return r.markTried(bootstrap[chooseServer(rnd, bootstrap)].Address), true
+	case len(failed) > 0:
+		return r.markTried(slices.MinFunc(failed, func(a, b string) int {
+			return r.stateByAddress[a].failedAt.Compare(r.stateByAddress[b].failedAt)
+		})), true
+	case len(avoided) > 0 && !hasBusyServer:
+		return r.markTried(slices.MinFunc(avoided, func(a, b string) int {
+			return r.stateByAddress[a].avoidUntil.Compare(r.stateByAddress[b].avoidUntil)
+		})), true
+	}
+	return "", false
+}
+
+// nextRoundAt returns when the next round can start. That is now, unless all servers have asked the
+// client to wait, or are avoided.
+func (r *serverPicker) nextRoundAt(now time.Time) time.Time {
+	var at time.Time
+	isAvailable := func(a string) (open bool) {
+		rec := r.stateByAddress[a]
+		if r.isExcluded(a) {
+			return false
+		}
+		until := rec.retryNotBefore
+		if rec.avoidUntil.After(until) {
+			until = rec.avoidUntil
+		}
+		if !until.After(now) {
+			return true
+		}
+		if at.IsZero() || until.Before(at) {
+			at = until
+		}
+		return false
+	}
+	hasBusyServer := false
+	for a, rec := range r.stateByAddress {
+		hasBusyServer = hasBusyServer || rec.retryNotBefore.After(now) && !rec.avoidUntil.After(now) && !r.isExcluded(a)
+	}
+	for _, h := range r.knownServers {
+		if isAvailable(h.Address) {
+			return now
+		}
+	}
+	for _, a := range r.bootstrapAddresses {
+		if isAvailable(a) {
+			return now
+		}
+	}
+	if !hasBusyServer || at.IsZero() {
+		return now
+	}
+	return at
+}
+
+func (r *serverPicker) markTried(a string) string {
+	r.triedThisRound[a] = true
+	return a
+}
+
+func (r *serverPicker) canTry(a string) bool     { return !r.triedThisRound[a] && !r.isExcluded(a) }
+func (r *serverPicker) isExcluded(a string) bool { return r.exclude != nil && r.exclude(a) }

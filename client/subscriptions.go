@@ -1,0 +1,193 @@
+package client
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/eclipse/paho.golang/paho"
+
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// subscription is one MQTT subscription on the server. All calls of Watch with the same filter share it.
+type subscription struct {
+	filter   string
+	watchers map[*watcher]struct{}
+	cache    *watchCache
+	session  *session // last subscribed on; messages from other sessions are ignored
+}
+
+// watchRegistry tracks all running calls of Watch.
+type watchRegistry struct {
+	mu            sync.Mutex
+	subscriptions map[string]*subscription // by filter
+	changed       chan struct{}            // closed and replaced when subscriptions changes
+}
+
+func newWatchRegistry() watchRegistry {
+	return watchRegistry{subscriptions: map[string]*subscription{}, changed: make(chan struct{})}
+}
+
+func (w *watchRegistry) addWatcher(filter string) (*watcher, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	sub := w.subscriptions[filter]
+	if sub == nil {
+		if len(w.subscriptions) >= wire.MaxSubscriptions { // the server wouldn't accept another subscription
+			return nil, fmt.Errorf("the client has %d watches already, which is the maximum: watch all clients instead (pass an empty client ID)", wire.MaxSubscriptions)
+		}
+		sub = &subscription{filter: filter, watchers: map[*watcher]struct{}{}, cache: newWatchCache()}
+		w.subscriptions[filter] = sub
+		w.notifyChanged()
+	}
+	caller := &watcher{subscription: sub, refused: make(chan error, 1), hasChanges: make(chan struct{}, 1), queueIndex: map[string]int{}}
+	sub.watchers[caller] = struct{}{}
+	if sub.session != nil && sub.session.ctx.Err() != nil {
+		sub.cache.listRevision = 0 // not connected: the list may be incomplete now
+	}
+	caller.enqueue(sub.cache.initialChanges(!strings.HasSuffix(filter, "/+")))
+	return caller, nil
+}
+
+func (w *watchRegistry) removeWatcher(caller *watcher) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if delete(caller.subscription.watchers, caller); len(caller.subscription.watchers) == 0 {
+		w.dropSubscription(caller.subscription)
+	}
+}
+
+// dropSubscription ends a subscription. The caller holds w.mu.
+func (w *watchRegistry) dropSubscription(sub *subscription) {
+	if w.subscriptions[sub.filter] == sub {
+		delete(w.subscriptions, sub.filter)
+		w.notifyChanged()
+	}
+}
+
+func (w *watchRegistry) notifyChanged() {
+	close(w.changed)
+	w.changed = make(chan struct{})
+}
+
+func (w *watchRegistry) takeUnread(caller *watcher) []Change {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	q := caller.queue
+	caller.queue = nil
+	clear(caller.queueIndex)
+	return q
+}
+
+// snapshot returns the current subscriptions by filter, and a channel that is closed when they change.
+func (w *watchRegistry) snapshot() (subscriptions map[string]*subscription, changed <-chan struct{}) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return maps.Clone(w.subscriptions), w.changed
+}
+
+func (w *watchRegistry) hasSubscriptions() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return len(w.subscriptions) > 0
+}
+
+// beginList records that a server is about to send the list of online clients for a subscription.
+func (w *watchRegistry) beginList(sub *subscription, s *session) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if s.ctx.Err() != nil {
+		return // a newer session may have subscribed since
+	}
+	sub.session = s
+	sub.cache.beginList()
+}
+
+// failSubscription ends a subscription that the server refuses, and passes err to its watchers.
+func (w *watchRegistry) failSubscription(sub *subscription, err error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.dropSubscription(sub)
+	for caller := range sub.watchers {
+		caller.refused <- err
+	}
+}
+
+// handleMessage passes a message from a server to the watchers of all matching subscriptions.
+func (w *watchRegistry) handleMessage(s *session, p *paho.Publish) {
+	namespace, presence, client, ok := wire.ParsePresenceTopic(p.Topic)
+	var state wire.PresenceState
+	if !ok || client == allClientsWildcard || p.Properties != nil && p.Properties.User.Get(wire.PropWill) != "" || json.Unmarshal(p.Payload, &state) != nil {
+		return // a will, for example: the message about the client's state contains it, too
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, filter := range []string{p.Topic, wire.PresenceTopic(namespace, presence, allClientsWildcard)} {
+		if sub := w.subscriptions[filter]; sub != nil && sub.session == s {
+			changes := sub.cache.apply(client, state, p.Retain)
+			for caller := range sub.watchers {
+				caller.enqueue(changes)
+			}
+		}
+	}
+}
+
+// startSubscriptionSync starts syncSubscriptions, once per session.
+func (l *eventLoop) startSubscriptionSync(s *session) {
+	if !s.isSyncingSubscriptions {
+		s.isSyncingSubscriptions = true
+		l.wg.Go(func() { l.syncSubscriptions(s) })
+	}
+}
+
+// syncSubscriptions keeps the subscriptions on a server equal to the running watches until the connection
+// ends. Only this goroutine subscribes and unsubscribes. If the server has no capacity for another
+// watcher, it asks again later.
+func (c *Client) syncSubscriptions(s *session) {
+	subscribed := map[string]*subscription{}
+	rnd := rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64()))
+	for busyRetries := 0; ; {
+		wanted, changed := c.watches.snapshot()
+		for filter, sub := range subscribed {
+			if wanted[filter] != sub {
+				s.unsubscribe(filter)
+				delete(subscribed, filter)
+			}
+		}
+		var retry <-chan time.Time
+		stop := func() {}
+		for filter, sub := range wanted {
+			if subscribed[filter] != nil {
+				continue
+			}
+			c.watches.beginList(sub, s)
+			err := s.subscribe(s.ctx, filter)
+			switch refusal, refused := errors.AsType[*Refusal](err); {
+			case refused && refusal.isServerBusy():
+				c.cfg.Logger.Warn("The server has no capacity for another watcher, will ask again", "server", s.server, "filter", filter)
+				if retry == nil {
+					retry, stop = c.cfg.Clock.After(jitteredBackoff(rnd, c.cfg.MinBackoff, c.cfg.MaxBackoff, busyRetries))
+					busyRetries++
+				}
+			case refused, errors.Is(err, paho.ErrInvalidArguments):
+				c.watches.failSubscription(sub, err)
+			default: // accepted, or the connection is lost and the next server gets asked
+				subscribed[filter], busyRetries = sub, 0
+			}
+		}
+		select {
+		case <-changed:
+		case <-retry:
+		case <-s.paho.Done():
+			stop()
+			return
+		}
+		stop()
+	}
+}
