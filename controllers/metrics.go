@@ -55,7 +55,7 @@ func (m *metrics) observeJudgement(r *judge.Result, took time.Duration) {
 	frozen, unbalanced := map[string]int{}, map[string]int{}
 	for _, p := range r.Populations {
 		unbalanced[p.Decision.Balance.Reason]++
-		if b := p.Brake(r); p.Subject != v1alpha1.SubjectClients && p.Refused == "" && b.Frozen {
+		if b := p.Brake(r); p.Subject != v1alpha1.SubjectClients && p.RejectReason == "" && b.Frozen {
 			frozen[b.Reason]++
 		}
 	}

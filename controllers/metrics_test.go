@@ -20,7 +20,7 @@ func TestTheMetricSaysWhyFailoverIsStopped(t *testing.T) {
 		t.Fatal(err)
 	}
 	of := func(subject, reason string) *judge.Population {
-		return &judge.Population{Selection: cluster.Selection{Subject: subject}, Judgement: verdict.Judgement{Brake: verdict.Brake{Frozen: reason != "", Reason: reason}}}
+		return &judge.Population{PresenceSelection: cluster.PresenceSelection{Subject: subject}, Judgement: verdict.Judgement{Brake: verdict.Brake{Frozen: reason != "", Reason: reason}}}
 	}
 	told := func(want map[string]float64) {
 		t.Helper()

@@ -73,5 +73,5 @@ func (c *Controllers) Forgotten(server string) bool {
 		return false
 	}
 	_, hasDirective := r.Directives[server]
-	return r.World.WarmedUp && r.World.StoreUnavailableFor == 0 && r.Roster.Taken[server] == "" && !hasDirective
+	return r.World.WarmedUp && r.World.StoreUnavailableFor == 0 && r.Roster.PresenceByPod[server] == "" && !hasDirective
 }

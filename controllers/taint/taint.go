@@ -45,8 +45,8 @@ func (n Nodes) tryPatchTaint(ctx context.Context, op effect.TaintOp, name string
 	if err := n.Live.Get(ctx, types.NamespacedName{Name: name}, &node); err != nil {
 		return false, err
 	}
-	marks := cluster.MarksOf(&node)
-	isOwnTaint := marks.Ours(n.Installation)
+	marks := cluster.NodeMarkersOf(&node)
+	isOwnTaint := marks.IsTaintedBy(n.Installation)
 	taints := slices.Clone(node.Spec.Taints)
 	var taintedBy any // null removes the annotation
 	switch {
@@ -122,7 +122,7 @@ func (n Nodes) Unmark(ctx context.Context) error {
 	}
 	for i := range nodes.Items {
 		for _, c := range nodes.Items[i].Status.Conditions {
-			if c.Type != v1alpha1.NodeDead || !strings.HasPrefix(c.Message, cluster.SaidBy(n.Installation)) {
+			if c.Type != v1alpha1.NodeDead || !strings.HasPrefix(c.Message, cluster.ConditionMessagePrefix(n.Installation)) {
 				continue
 			}
 			err := n.patchCondition(ctx, nodes.Items[i].Name, map[string]any{"$patch": "delete", "type": c.Type})

@@ -184,7 +184,7 @@ func removeNodeTaints(ctx context.Context, api client.Client, cfg Config) error 
 	}
 	nodes := newNodeTainter(api, cfg)
 	return forEachParallel(all.Items, func(n *corev1.Node) error {
-		if cluster.MarksOf(n).TaintedBy != cfg.Installation.Namespace {
+		if cluster.NodeMarkersOf(n).TaintedBy != cfg.Installation.Namespace {
 			return nil
 		}
 		changed, err := nodes.Release(ctx, n.Name)

@@ -149,7 +149,7 @@ func TestUninstallRevertsOnlyOwnChanges(t *testing.T) {
 		t.Errorf("new pods still get readiness gates: %v", err)
 	}
 	restored := &discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{Namespace: slice.Namespace, Name: slice.Name}}
-	if c.read(restored); len(cluster.OutOfService(restored, home)) != 0 || len(cluster.OutOfService(restored, others)) != 1 {
+	if c.read(restored); len(cluster.OutOfServicePods(restored, home)) != 0 || len(cluster.OutOfServicePods(restored, others)) != 1 {
 		t.Errorf("the EndpointSlice has the annotations %v, want only that of the other installation", restored.Annotations)
 	}
 	if restored.Generation != slice.Generation+1 {
@@ -195,7 +195,7 @@ func TestUninstallRevertsOnlyOwnChanges(t *testing.T) {
 		node    *corev1.Node
 		tainted bool
 	}{{"a node that this installation tainted", ours, false}, {"a node that another installation tainted", notOurs, true}} {
-		is := cluster.MarksOf(n.node)
+		is := cluster.NodeMarkersOf(n.node)
 		if is.HasTaint != n.tainted || (is.TaintedBy != "") != n.tainted {
 			t.Errorf("%s: %+v, want tainted %t", n.what, is, n.tainted)
 		}

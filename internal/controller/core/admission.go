@@ -30,7 +30,7 @@ type admissionTest struct {
 }
 
 // run returns the effect that tests admission, if a test is due and a slice has an endpoint to spare.
-func (a *admissionTest) run(now time.Time, roster *cluster.Roster, endpoints *cluster.Endpoints) []effect.Effect {
+func (a *admissionTest) run(now time.Time, roster *cluster.Inventory, endpoints *cluster.EndpointSlices) []effect.Effect {
 	if now.Before(a.due) {
 		return nil
 	}
@@ -38,12 +38,12 @@ func (a *admissionTest) run(now time.Time, roster *cluster.Roster, endpoints *cl
 	for i := range roster.Presences {
 		p := &roster.Presences[i]
 		d, nodes := &p.Diversion, p.Presence.Spec.Nodes
-		allServices = allServices || nodes != nil && p.Refused == "" && nodes.FailoverMode() == v1alpha1.ModeAutomatic
-		if d.Mode != v1alpha1.DivertEndpointSlice || d.Forbidden {
+		allServices = allServices || nodes != nil && p.RejectReason == "" && nodes.FailoverMode() == v1alpha1.ModeAutomatic
+		if d.Mode != v1alpha1.DivertEndpointSlice || d.ModeUnavailable {
 			continue
 		}
-		for _, service := range d.Following {
-			if test := testOn(slices.Values(endpoints.Of(d.Namespace, service))); test != nil {
+		for _, service := range d.DivertableServices {
+			if test := testOn(slices.Values(endpoints.ForService(d.Namespace, service))); test != nil {
 				return test
 			}
 		}

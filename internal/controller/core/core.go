@@ -72,18 +72,18 @@ type Core struct {
 	decided time.Time `snapshot:"decided"` // when the last decision was made
 	due     time.Time `snapshot:"due"`     // see Due
 
-	book      *evidence.Cache     `snapshot:"book"`
-	objects   *cluster.Objects    `snapshot:"objects"`
-	endpoints *cluster.Endpoints  `snapshot:"endpoints"`
-	roster    *cluster.Roster     `snapshot:"roster"` // nil: objects have changed
-	failovers *failover.Failovers `snapshot:"failovers"`
-	judge     *judge.Judge        `snapshot:"judge"`
-	serving   serving.Keeper      `snapshot:"serving"`
-	nodes     nodes.Keeper        `snapshot:"nodes"`
-	outages   outage.Reconciler   `snapshot:"outages"`
-	kept      checkpoint.Keeper   `snapshot:"kept"`
-	orphans   orphans.Keeper      `snapshot:"orphans"`
-	presence  presence.Keeper     `snapshot:"presence"`
+	book      *evidence.Cache         `snapshot:"book"`
+	objects   *cluster.ObjectCache    `snapshot:"objects"`
+	endpoints *cluster.EndpointSlices `snapshot:"endpoints"`
+	roster    *cluster.Inventory      `snapshot:"roster"` // nil: objects have changed
+	failovers *failover.Failovers     `snapshot:"failovers"`
+	judge     *judge.Judge            `snapshot:"judge"`
+	serving   serving.Keeper          `snapshot:"serving"`
+	nodes     nodes.Keeper            `snapshot:"nodes"`
+	outages   outage.Reconciler       `snapshot:"outages"`
+	kept      checkpoint.Keeper       `snapshot:"kept"`
+	orphans   orphans.Keeper          `snapshot:"orphans"`
+	presence  presence.Keeper         `snapshot:"presence"`
 
 	term       int64           `snapshot:"term"`    // zero: this controller doesn't lead
 	rewound    time.Time       `snapshot:"rewound"` // when etcd last turned out to have lost data
@@ -98,7 +98,7 @@ type Core struct {
 
 // New makes the Core of a controller that starts now.
 func New(cfg Config, now time.Time) *Core {
-	book, objects, endpoints := evidence.New(), cluster.NewObjects(), cluster.NewEndpoints()
+	book, objects, endpoints := evidence.New(), cluster.NewObjectCache(), cluster.NewEndpointSlices()
 	failovers := failover.New(cfg.Installation, objects)
 	return &Core{
 		cfg: cfg, started: now, due: now, book: book, objects: objects, endpoints: endpoints, failovers: failovers,
@@ -136,7 +136,7 @@ func (c *Core) gap() time.Duration {
 // Decide judges everything and returns what to do. storeAway is how long etcd hasn't answered.
 func (c *Core) Decide(now time.Time, storeAway time.Duration) Decision {
 	if c.roster == nil {
-		c.roster = cluster.Read(c.objects, c.cfg.Installation, cluster.Admission{Slices: c.cfg.DivertsInSlices, Gates: c.cfg.GatesNewPods})
+		c.roster = cluster.BuildInventory(c.objects, c.cfg.Installation, cluster.AdmissionFeatures{DivertsInSlices: c.cfg.DivertsInSlices, GatesNewPods: c.cfg.GatesNewPods})
 	}
 	r := c.judge.Judge(judge.Situation{
 		Now: now, Leading: c.term != 0, StoreAway: storeAway, Roster: c.roster,
@@ -264,7 +264,7 @@ func baseline(r *judge.Result, m plan.Move) evidence.Baseline {
 func (c *Core) pod(server string) *cluster.Pod {
 	namespace, name, _ := strings.Cut(server, "/")
 	found := c.objects.Pod(namespace, name)
-	if found == nil || cluster.Finished(found) {
+	if found == nil || cluster.IsPodFinished(found) {
 		return nil
 	}
 	p := cluster.PodOf(found)
@@ -283,7 +283,7 @@ func (c *Core) succeed(r *judge.Result) (wanted []effect.Effect) {
 		if v.State != verdict.Dead || !v.Proven || r.World.Now.Sub(v.Since) > succeedWithin {
 			continue
 		}
-		if pods := c.objects.PodsOn(c.cfg.Installation.Namespace, name); len(pods) > 0 {
+		if pods := c.objects.PodNamesOnNode(c.cfg.Installation.Namespace, name); len(pods) > 0 {
 			wanted = append(wanted, effect.RevokeLeadership{Node: name, Pods: pods})
 		}
 	}

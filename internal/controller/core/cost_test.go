@@ -101,8 +101,8 @@ func decide(b *testing.B, c *Core, presences int) {
 		b.Fatalf("got %d Presences, want all", len(r.Populations))
 	}
 	last := r.Of("shops", fmt.Sprintf("shop-%d", presences-1))
-	if state := r.State("shops/shop-0-2"); state != verdict.Alive || len(last.Pods) != 3 || len(last.Diversion.Following) != 1 {
-		b.Fatalf("got a server that is %v, and a last Presence with %d pods and the Services %v; want Alive, 3 and 1", state, len(last.Pods), last.Diversion.Following)
+	if state := r.State("shops/shop-0-2"); state != verdict.Alive || len(last.Pods) != 3 || len(last.Diversion.DivertableServices) != 1 {
+		b.Fatalf("got a server that is %v, and a last Presence with %d pods and the Services %v; want Alive, 3 and 1", state, len(last.Pods), last.Diversion.DivertableServices)
 	}
 }
 

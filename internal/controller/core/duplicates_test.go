@@ -18,7 +18,7 @@ import (
 func TestEventsAboutSharedClientIDsAreRateLimited(t *testing.T) {
 	d := duplicates{}
 	result := &judge.Result{Populations: map[types.NamespacedName]*judge.Population{
-		{Namespace: "im", Name: "phone"}: {Selection: cluster.Selection{Presence: &v1alpha1.Presence{}}},
+		{Namespace: "im", Name: "phone"}: {PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{}}},
 	}}
 	one := record.DuplicateClientID{Presence: "im/phone", Client: "phone\n1", Addresses: []string{"10.0.0.1:1", "10.0.0.2:2"}}
 	now := time.Unix(1000, 0)

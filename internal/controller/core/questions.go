@@ -73,7 +73,7 @@ type workload struct {
 }
 
 // read returns the effects that read the selectors of workloads.
-func (w workloads) read(now time.Time, roster *cluster.Roster) (wanted []effect.Effect) {
+func (w workloads) read(now time.Time, roster *cluster.Inventory) (wanted []effect.Effect) {
 	maps.DeleteFunc(w, func(uid types.UID, _ workload) bool { _, exists := roster.Workloads[uid]; return !exists })
 	for uid, of := range roster.Workloads {
 		if is, known := w[uid]; !known || !is.until.IsZero() && !now.Before(is.until) {

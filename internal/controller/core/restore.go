@@ -27,7 +27,7 @@ var memory = snapshot.Codec{
 		reflect.TypeFor[corev1.Node](), reflect.TypeFor[corev1.Pod](), reflect.TypeFor[corev1.Service](), reflect.TypeFor[discoveryv1.EndpointSlice](),
 		reflect.TypeFor[v1alpha1.Presence](), reflect.TypeFor[v1alpha1.Failover](),
 		reflect.TypeFor[record.Server](), reflect.TypeFor[record.Observation](), reflect.TypeFor[record.Suspicion](),
-		reflect.TypeFor[cluster.Roster](), reflect.TypeFor[judge.Result](), reflect.TypeFor[verdict.ObserverPool](), reflect.TypeFor[verdict.Judgement](),
+		reflect.TypeFor[cluster.Inventory](), reflect.TypeFor[judge.Result](), reflect.TypeFor[verdict.ObserverPool](), reflect.TypeFor[verdict.Judgement](),
 		reflect.TypeFor[effect.Effect](), reflect.TypeFor[[]verdict.Observer](),
 	),
 	MapCloners: map[reflect.Type]func(any) any{

@@ -35,7 +35,7 @@ func (e endpoints) recorded(is core.Slice, beginning bool) core.Slice {
 		delete(e.out, key)
 		return is
 	}
-	named := cluster.OutOfService(is.Slice, e.installation)
+	named := cluster.OutOfServicePods(is.Slice, e.installation)
 	if beginning {
 		e.out[key] = named
 	}

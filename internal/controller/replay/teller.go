@@ -51,7 +51,7 @@ func (t *teller) decided(d core.Decision) (news bool) {
 	t.now.At = r.World.Now
 	t.tellNodes(r)
 	for key, pop := range r.Populations {
-		if pop.Refused != "" || pop.Subject == v1alpha1.SubjectClients {
+		if pop.RejectReason != "" || pop.Subject == v1alpha1.SubjectClients {
 			continue
 		}
 		t.tellPresence(r, key, pop)

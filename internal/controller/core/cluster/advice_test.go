@@ -59,12 +59,12 @@ func TestClientsStayIfWorkloadSelectsAcceptingLabel(t *testing.T) {
 		{"with readiness gates, the label isn't changed", v1alpha1.DivertReadinessGate, true, true, v1alpha1.ReasonNotGated},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			d := diversion(c.mode, pointers(fleet("StatefulSet")), pointers([]corev1.Service{routing("web", true)}), intstr.FromInt32(80))
-			d.Hold(map[types.UID]bool{"1": c.binds})
-			if moved := d.From(Pod{Name: "shop/web-0", Labelled: true, Gated: true}); moved != c.moved {
+			d := diversionForMode(c.mode, pointers(fleet("StatefulSet")), pointers([]corev1.Service{routing("web", true)}), intstr.FromInt32(80))
+			d.SetLabelPinnedPods(map[types.UID]bool{"1": c.binds})
+			if moved := d.CanDivertFrom(Pod{Name: "shop/web-0", HasAcceptingLabel: true, HasGate: true}); moved != c.moved {
 				t.Errorf("clients can be moved off the pod: got %v", moved)
 			}
-			if _, reason, message := d.Say(); reason != c.reason {
+			if _, reason, message := d.Condition(); reason != c.reason {
 				t.Errorf("%s: %s", reason, message)
 			}
 		})
@@ -76,9 +76,9 @@ func TestMessageNamesDeploymentOfReplicaSet(t *testing.T) {
 	for i := range pods {
 		pods[i].Labels["pod-template-hash"], pods[i].OwnerReferences[0].Name = "6c9bdf9978", "web-6c9bdf9978"
 	}
-	d := diversion("", pointers(pods), pointers([]corev1.Service{routing("web", true)}), intstr.FromInt32(80))
-	d.Hold(map[types.UID]bool{"1": true})
-	if _, _, message := d.Say(); !strings.HasPrefix(message, "Not moving clients off pods of Deployment web: ") || !strings.HasSuffix(message, "kubectl presence adopt web -n shop") {
+	d := diversionForMode("", pointers(pods), pointers([]corev1.Service{routing("web", true)}), intstr.FromInt32(80))
+	d.SetLabelPinnedPods(map[types.UID]bool{"1": true})
+	if _, _, message := d.Condition(); !strings.HasPrefix(message, "Not moving clients off pods of Deployment web: ") || !strings.HasSuffix(message, "kubectl presence adopt web -n shop") {
 		t.Error(message)
 	}
 }
@@ -110,7 +110,7 @@ func TestMessageNamesServiceProblemAndCommand(t *testing.T) {
 		{named, []corev1.Service{routing("web", true), headless}, "Service shop/web doesn't route to a pod that is out of service."},
 		{fleet(""), nil, "Not moving clients: no Service that selects rollcall.dev/accepting routes to servers.port of these pods. Run for the Service that clients use: kubectl presence adopt SERVICE -n shop"},
 	} {
-		_, reason, message := diversion("", pointers(c.pods), pointers(c.services), intstr.FromInt32(80)).Say()
+		_, reason, message := diversionForMode("", pointers(c.pods), pointers(c.services), intstr.FromInt32(80)).Condition()
 		if message != c.says {
 			t.Errorf("%s:\n%s\nwant:\n%s", reason, message, c.says)
 		}
@@ -139,12 +139,12 @@ func TestMessageHasCommandThatAddsReadinessGate(t *testing.T) {
 				pods[i].Labels[c.label] = "6c9bdf9978"
 			}
 		}
-		_, reason, message := divert(spec, Admission{Gates: true}, pointers(pods), pointers([]corev1.Service{routing("web", false)})).Say()
+		_, reason, message := chooseDiversion(spec, AdmissionFeatures{GatesNewPods: true}, pointers(pods), pointers([]corev1.Service{routing("web", false)})).Condition()
 		if reason != v1alpha1.ReasonNotGated || !strings.HasSuffix(message, c.says) {
 			t.Errorf("got %s: %s, want it to end with %s", reason, message, c.says)
 		}
 		pods[0].Spec.ReadinessGates = []corev1.PodReadinessGate{{ConditionType: v1alpha1.AcceptingGate}}
-		if d := divert(spec, Admission{Gates: true}, pointers(pods), pointers([]corev1.Service{routing("web", false)})); !d.From(Pod{Gated: true}) || d.From(Pod{}) {
+		if d := chooseDiversion(spec, AdmissionFeatures{GatesNewPods: true}, pointers(pods), pointers([]corev1.Service{routing("web", false)})); !d.CanDivertFrom(Pod{HasGate: true}) || d.CanDivertFrom(Pod{}) {
 			t.Error("during a rollout, want clients moved off pods with the gate, and not off others")
 		}
 	}
@@ -171,7 +171,7 @@ func TestDefaultDivertModeDependsOnServicesAndGates(t *testing.T) {
 		{"the Presence sets the mode", v1alpha1.DivertLabel, true, gated, []corev1.Service{routing("web", false)}, v1alpha1.DivertLabel},
 	} {
 		spec := &v1alpha1.ServersSpec{Port: intstr.FromInt32(80), Failover: v1alpha1.FailoverPolicy{Divert: c.mode}}
-		if d := divert(spec, Admission{Gates: c.gating}, pointers(c.pods), pointers(c.services)); d.Mode != c.want {
+		if d := chooseDiversion(spec, AdmissionFeatures{GatesNewPods: c.gating}, pointers(c.pods), pointers(c.services)); d.Mode != c.want {
 			t.Errorf("%s: got mode %s, want %s", c.name, d.Mode, c.want)
 		}
 	}

@@ -10,12 +10,12 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
-// maxAils limits how much of the reason why a pod doesn't run a message quotes, in bytes.
-const maxAils = 300
+// maxPodProblemBytes limits how much a message quotes of the reason why a pod doesn't run.
+const maxPodProblemBytes = 300
 
-// ails returns why a pod doesn't run, according to the kubelet or the scheduler. It returns "" if
+// notRunningReason returns why a pod doesn't run, according to the kubelet or the scheduler. It returns "" if
 // the pod runs, or if neither has given a reason.
-func ails(p *corev1.Pod) string {
+func notRunningReason(p *corev1.Pod) string {
 	for _, c := range p.Status.ContainerStatuses {
 		if w := c.State.Waiting; w != nil && w.Reason != "" && w.Reason != "ContainerCreating" && w.Reason != "PodInitializing" {
 			return strings.TrimSuffix(w.Reason+": "+w.Message, ": ")
@@ -46,31 +46,32 @@ func nodeOf(p *corev1.Pod) string {
 	return ""
 }
 
-// agentless says for each node without a working agent what is wrong, and how to find out more.
-func agentless(nodes map[string]Node, namespace string, all map[string]*corev1.Pod) map[string]string {
-	ailing, here := map[string]string{}, map[string]bool{}
+// agentProblems returns a message for each node without a working agent: what is wrong, and how to find out
+// more.
+func agentProblems(nodes map[string]Node, namespace string, all map[string]*corev1.Pod) map[string]string {
+	problems, hasAgentPod := map[string]string{}, map[string]bool{}
 	for _, p := range all {
 		if !pods.IsAgent(p) {
 			continue
 		}
-		on := nodeOf(p)
-		here[on] = true
-		if why := ails(p); why != "" {
-			if len(why) > maxAils {
-				why = strings.ToValidUTF8(why[:maxAils], "") + "…"
+		node := nodeOf(p)
+		hasAgentPod[node] = true
+		if why := notRunningReason(p); why != "" {
+			if len(why) > maxPodProblemBytes {
+				why = strings.ToValidUTF8(why[:maxPodProblemBytes], "") + "…"
 			}
-			ailing[on] = fmt.Sprintf("Its agent, pod %s/%s, doesn't run: %s. Run: kubectl describe pod %s -n %s", namespace, p.Name, strings.TrimSuffix(why, "."), p.Name, namespace)
+			problems[node] = fmt.Sprintf("Its agent, pod %s/%s, doesn't run: %s. Run: kubectl describe pod %s -n %s", namespace, p.Name, strings.TrimSuffix(why, "."), p.Name, namespace)
 		}
 	}
 	for name, n := range nodes {
-		if here[name] {
+		if hasAgentPod[name] {
 			continue
 		}
 		taints := ""
-		if len(n.repels) > 0 {
-			taints = fmt.Sprintf(" Does the agents' DaemonSet tolerate its taints (%s)?", strings.Join(n.repels, ", "))
+		if len(n.blockingTaints) > 0 {
+			taints = fmt.Sprintf(" Does the agents' DaemonSet tolerate its taints (%s)?", strings.Join(n.blockingTaints, ", "))
 		}
-		ailing[name] = fmt.Sprintf("It has no agent pod.%s Run: kubectl describe daemonset -n %s -l %s=%s", taints, namespace, pods.ComponentLabel, pods.AgentComponent)
+		problems[name] = fmt.Sprintf("It has no agent pod.%s Run: kubectl describe daemonset -n %s -l %s=%s", taints, namespace, pods.ComponentLabel, pods.AgentComponent)
 	}
-	return ailing
+	return problems
 }

@@ -27,7 +27,7 @@ func TestMessageExplainsMissingAgentOfNode(t *testing.T) {
 			{Key: "metadata.name", Operator: corev1.NodeSelectorOpIn, Values: []string{"n4"}},
 		}}},
 	}}}
-	nodes := map[string]Node{"n1": {}, "n2": {}, "n3": {repels: []string{"gpu=yes:NoSchedule"}}, "n4": {}, "n5": {}}
+	nodes := map[string]Node{"n1": {}, "n2": {}, "n3": {blockingTaints: []string{"gpu=yes:NoSchedule"}}, "n4": {}, "n5": {}}
 	all := map[string]*corev1.Pod{}
 	for _, p := range []*corev1.Pod{
 		pod("agent-1", "n1", corev1.PodStatus{Phase: corev1.PodRunning}),
@@ -36,7 +36,7 @@ func TestMessageExplainsMissingAgentOfNode(t *testing.T) {
 	} {
 		all[p.Name] = p
 	}
-	ailing := agentless(nodes, "rc", all)
+	ailing := agentProblems(nodes, "rc", all)
 	for name, want := range map[string]string{
 		"n1": "",
 		"n2": "Its agent, pod rc/agent-2, doesn't run: ImagePullBackOff: Back-off pulling image \"x\". Run: kubectl describe pod agent-2 -n rc",

@@ -52,7 +52,7 @@ func namesOf(pods []*corev1.Pod) []string {
 // A directory uses its index only after a few searches. The test makes enough to check both ways.
 func TestDirectoryFindsSameObjectsAsFullSearch(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		objects := NewObjects()
+		objects := NewObjectCache()
 		for i := range rapid.IntRange(0, 12).Draw(t, "pods") {
 			objects.Put(&corev1.Pod{
 				ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: fmt.Sprint("pod-", i), Labels: labelling(t, "pod", true)},
@@ -74,8 +74,8 @@ func TestDirectoryFindsSameObjectsAsFullSearch(t *testing.T) {
 			ObjectMeta: metav1.ObjectMeta{Namespace: "other", Name: "other"},
 			Spec:       corev1.ServiceSpec{Selector: map[string]string{"app": "a"}, Ports: []corev1.ServicePort{{Port: 80}}},
 		})
-		d := newDirectory(objects)
-		for ask := range few + 4 {
+		d := newLabelIndex(objects)
+		for ask := range maxUnindexedLookups + 4 {
 			selector := labels.SelectorFromSet(labelling(t, "selector", false))
 			switch rapid.IntRange(0, 4).Draw(t, "kind") {
 			case 0:
@@ -93,17 +93,17 @@ func TestDirectoryFindsSameObjectsAsFullSearch(t *testing.T) {
 					want = append(want, p)
 				}
 			}
-			got := d.pods("shop", selector)
+			got := d.matchingPods("shop", selector)
 			if !slices.Equal(namesOf(got), namesOf(want)) {
 				t.Fatalf("query %d: %s selects %v, want %v", ask, selector, namesOf(got), namesOf(want))
 			}
-			some, all := d.services("shop", got), slices.Collect(maps.Values(objects.services["shop"]))
+			some, all := d.candidateServices("shop", got), slices.Collect(maps.Values(objects.services["shop"]))
 			byName := func(a, b *corev1.Pod) int { return strings.Compare(a.Name, b.Name) }
 			slices.SortFunc(got, byName)
 			slices.SortFunc(want, byName)
 			port := intstr.FromString("web")
 			for _, mode := range []v1alpha1.DivertMode{v1alpha1.DivertLabel, v1alpha1.DivertReadinessGate} {
-				if got, want := diversion(mode, got, some, port), diversion(mode, want, all, port); !reflect.DeepEqual(got, want) {
+				if got, want := diversionForMode(mode, got, some, port), diversionForMode(mode, want, all, port); !reflect.DeepEqual(got, want) {
 					t.Fatalf("query %d: with mode %s, got %+v, want %+v", ask, mode, got, want)
 				}
 			}

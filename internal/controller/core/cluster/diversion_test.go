@@ -70,12 +70,12 @@ func TestLabelModeNeedsServicesThatSelectLabel(t *testing.T) {
 		{"a pod doesn't have the label", []corev1.Pod{pod("web-0", "true"), pod("web-1", "")}, []corev1.Service{service("web", true, web)}, true, v1alpha1.ReasonNotLabelled},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			d := diversion(v1alpha1.DivertLabel, pointers(c.pods), pointers(c.services), web)
-			if _, reason, message := d.Say(); d.Holds() != c.holds || reason != c.reason || message == "" {
-				t.Errorf("got possible %v with %s: %s; want %v with %s", d.Holds(), reason, message, c.holds, c.reason)
+			d := diversionForMode(v1alpha1.DivertLabel, pointers(c.pods), pointers(c.services), web)
+			if _, reason, message := d.Condition(); d.CanDivert() != c.holds || reason != c.reason || message == "" {
+				t.Errorf("got possible %v with %s: %s; want %v with %s", d.CanDivert(), reason, message, c.holds, c.reason)
 			}
-			if c.reason == v1alpha1.ReasonNotLabelled && !slices.Equal(d.Lacking, []string{"web-1"}) {
-				t.Errorf("got pods without the label %v, want web-1", d.Lacking)
+			if c.reason == v1alpha1.ReasonNotLabelled && !slices.Equal(d.UnpreparedPods, []string{"web-1"}) {
+				t.Errorf("got pods without the label %v, want web-1", d.UnpreparedPods)
 			}
 		})
 	}
@@ -94,8 +94,8 @@ func TestServicesWithSessionAffinityAreFound(t *testing.T) {
 		all = append(all, s)
 	}
 	for _, mode := range []v1alpha1.DivertMode{v1alpha1.DivertLabel, v1alpha1.DivertReadinessGate, v1alpha1.DivertNone} {
-		if d := diversion(mode, []*corev1.Pod{&pod}, pointers(all), intstr.FromInt32(8080)); !slices.Equal(d.Affine, []string{"web"}) {
-			t.Errorf("%s: %v", mode, d.Affine)
+		if d := diversionForMode(mode, []*corev1.Pod{&pod}, pointers(all), intstr.FromInt32(8080)); !slices.Equal(d.StickyServices, []string{"web"}) {
+			t.Errorf("%s: %v", mode, d.StickyServices)
 		}
 	}
 }
@@ -153,21 +153,21 @@ func TestReadinessGateModeNeedsGatesAndServices(t *testing.T) {
 		{"the mode is None, and a Service has no endpoints", v1alpha1.DivertNone, false, both, []corev1.Service{web, following}, false, v1alpha1.ReasonNoEndpoints},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			d := diversion(c.mode, pointers(c.pods), pointers(c.services), intstr.FromString("web"))
-			d.Forbidden = c.forbidden
-			diverted, reason, message := d.Say()
-			if d.Holds() != c.holds || reason != c.reason || message == "" || diverted != (reason == v1alpha1.ReasonDiverted || reason == v1alpha1.ReasonHeadlessService) {
-				t.Errorf("got possible %v with %s: %s; want %v with %s", d.Holds(), reason, message, c.holds, c.reason)
+			d := diversionForMode(c.mode, pointers(c.pods), pointers(c.services), intstr.FromString("web"))
+			d.ModeUnavailable = c.forbidden
+			diverted, reason, message := d.Condition()
+			if d.CanDivert() != c.holds || reason != c.reason || message == "" || diverted != (reason == v1alpha1.ReasonDiverted || reason == v1alpha1.ReasonHeadlessService) {
+				t.Errorf("got possible %v with %s: %s; want %v with %s", d.CanDivert(), reason, message, c.holds, c.reason)
 			}
-			if c.reason == v1alpha1.ReasonNotGated && !slices.Equal(d.Lacking, []string{"web-1"}) {
-				t.Errorf("got pods without the gate %v, want web-1", d.Lacking)
+			if c.reason == v1alpha1.ReasonNotGated && !slices.Equal(d.UnpreparedPods, []string{"web-1"}) {
+				t.Errorf("got pods without the gate %v, want web-1", d.UnpreparedPods)
 			}
 		})
 	}
-	d := diversion(v1alpha1.DivertReadinessGate, pointers(append(both, labelled)), pointers([]corev1.Service{web, metrics, blue, unready, following}), intstr.FromString("web"))
+	d := diversionForMode(v1alpha1.DivertReadinessGate, pointers(append(both, labelled)), pointers([]corev1.Service{web, metrics, blue, unready, following}), intstr.FromString("web"))
 	three := []string{"shop/web-0", "shop/web-1", "shop/web-3"}
 	want := map[string][]string{"web": three, "metrics": three, "blue": {"shop/web-0"}, "following": {"shop/web-3"}}
-	if diff := cmp.Diff(want, d.Ready); diff != "" {
+	if diff := cmp.Diff(want, d.PodsByService); diff != "" {
 		t.Errorf("wrong pods per Service while they are Ready: %s", diff)
 	}
 }
@@ -176,7 +176,7 @@ func TestMessageNamesPortThatNoPodHas(t *testing.T) {
 	named := corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Ports: []corev1.ContainerPort{{Name: "web", ContainerPort: 80}}}}}}
 	for _, mode := range []v1alpha1.DivertMode{"", v1alpha1.DivertLabel, v1alpha1.DivertReadinessGate} {
 		for port, said := range map[string]bool{"web": false, "wbe": true} {
-			_, reason, message := diversion(mode, []*corev1.Pod{&named, {}}, nil, intstr.FromString(port)).Say()
+			_, reason, message := diversionForMode(mode, []*corev1.Pod{&named, {}}, nil, intstr.FromString(port)).Condition()
 			if (reason == v1alpha1.ReasonNoPort) != said || strings.Contains(message, strconv.Quote(port)) != said {
 				t.Errorf("mode %s, port %s: got %s: %s", mode, port, reason, message)
 			}
@@ -185,15 +185,15 @@ func TestMessageNamesPortThatNoPodHas(t *testing.T) {
 }
 
 func TestPodsLeaveServiceByLabelOrReadinessGate(t *testing.T) {
-	label := Diversion{Mode: v1alpha1.DivertLabel, Following: []string{"web"}}
+	label := Diversion{Mode: v1alpha1.DivertLabel, DivertableServices: []string{"web"}}
 	gate, none, unsaid := label, label, label
 	gate.Mode, none.Mode, unsaid.Mode = v1alpha1.DivertReadinessGate, v1alpha1.DivertNone, ""
 	forbidden := gate
-	forbidden.Forbidden = true
-	in := Pod{Labelled: true, Accepting: "true", Gated: true, Gate: corev1.ConditionTrue}
+	forbidden.ModeUnavailable = true
+	in := Pod{HasAcceptingLabel: true, AcceptingValue: "true", HasGate: true, GateStatus: corev1.ConditionTrue}
 	byLabel, byGate, neither := in, in, in
-	byLabel.Accepting, byGate.Gate = "false", corev1.ConditionFalse
-	neither.Labelled, neither.Accepting, neither.Gated, neither.Gate = false, "", false, ""
+	byLabel.AcceptingValue, byGate.GateStatus = "false", corev1.ConditionFalse
+	neither.HasAcceptingLabel, neither.AcceptingValue, neither.HasGate, neither.GateStatus = false, "", false, ""
 	for _, c := range []struct {
 		name           string
 		d              Diversion
@@ -214,7 +214,7 @@ func TestPodsLeaveServiceByLabelOrReadinessGate(t *testing.T) {
 		{"mode None, without the label", none, neither, false, false, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if from, past, to := c.d.From(c.pod), c.d.Past(c.pod, NewEndpoints()), c.d.To(c.pod); from != c.from || past != c.past || to != c.to {
+			if from, past, to := c.d.CanDivertFrom(c.pod), c.d.IsOutOfService(c.pod, NewEndpointSlices()), c.d.IsRoutable(c.pod); from != c.from || past != c.past || to != c.to {
 				t.Errorf("got From %v, Past %v, To %v", from, past, to)
 			}
 		})

@@ -12,30 +12,30 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// sliceController is the value of the label managed-by on the EndpointSlices that Kubernetes makes from
+// endpointSliceManager is the value of the label managed-by on the EndpointSlices that Kubernetes makes from
 // the selector of a Service. Rollcall leaves other slices alone, because nothing would restore them.
-const sliceController = "endpointslice-controller.k8s.io"
+const endpointSliceManager = "endpointslice-controller.k8s.io"
 
-// Endpoints are the EndpointSlices that the controller has seen. They are shared with its cache: read
-// them only.
-type Endpoints struct {
+// EndpointSlices holds the slices that the controller has seen. They are shared with its informer cache, so
+// they must not be changed.
+type EndpointSlices struct {
 	byService map[types.NamespacedName]map[string]*discoveryv1.EndpointSlice `snapshot:"byService"`
 	// annotated are the slices in which any installation takes pods out of service.
 	annotated map[types.NamespacedName]*discoveryv1.EndpointSlice `snapshot:"annotated"`
 }
 
-// NewEndpoints makes an empty collection.
-func NewEndpoints() *Endpoints {
-	return &Endpoints{
+// NewEndpointSlices makes an empty collection.
+func NewEndpointSlices() *EndpointSlices {
+	return &EndpointSlices{
 		byService: map[types.NamespacedName]map[string]*discoveryv1.EndpointSlice{},
 		annotated: map[types.NamespacedName]*discoveryv1.EndpointSlice{},
 	}
 }
 
 // Put adds or replaces a slice.
-func (e *Endpoints) Put(s *discoveryv1.EndpointSlice) {
+func (e *EndpointSlices) Put(s *discoveryv1.EndpointSlice) {
 	e.Delete(s)
-	if s.Labels[discoveryv1.LabelManagedBy] != sliceController {
+	if s.Labels[discoveryv1.LabelManagedBy] != endpointSliceManager {
 		return
 	}
 	service := serviceOf(s)
@@ -51,7 +51,7 @@ func (e *Endpoints) Put(s *discoveryv1.EndpointSlice) {
 }
 
 // Delete removes a slice.
-func (e *Endpoints) Delete(s *discoveryv1.EndpointSlice) {
+func (e *EndpointSlices) Delete(s *discoveryv1.EndpointSlice) {
 	service := serviceOf(s)
 	if delete(e.byService[service], s.Name); len(e.byService[service]) == 0 {
 		delete(e.byService, service)
@@ -63,16 +63,16 @@ func serviceOf(s *discoveryv1.EndpointSlice) types.NamespacedName {
 	return types.NamespacedName{Namespace: s.Namespace, Name: s.Labels[discoveryv1.LabelServiceName]}
 }
 
-// Of returns the slices of a Service, by name.
-func (e *Endpoints) Of(namespace, service string) []*discoveryv1.EndpointSlice {
+// ForService returns the slices of a Service, by name.
+func (e *EndpointSlices) ForService(namespace, service string) []*discoveryv1.EndpointSlice {
 	return slices.SortedFunc(maps.Values(e.byService[types.NamespacedName{Namespace: namespace, Name: service}]),
 		func(a, b *discoveryv1.EndpointSlice) int { return cmp.Compare(a.Name, b.Name) })
 }
 
 // All iterates over all slices, in no order.
-func (e *Endpoints) All(yield func(*discoveryv1.EndpointSlice) bool) {
-	for _, some := range e.byService {
-		for _, s := range some {
+func (e *EndpointSlices) All(yield func(*discoveryv1.EndpointSlice) bool) {
+	for _, byName := range e.byService {
+		for _, s := range byName {
 			if !yield(s) {
 				return
 			}
@@ -82,12 +82,12 @@ func (e *Endpoints) All(yield func(*discoveryv1.EndpointSlice) bool) {
 
 // Annotated returns the slices in which any installation takes pods out of service. Callers must not
 // change the map.
-func (e *Endpoints) Annotated() map[types.NamespacedName]*discoveryv1.EndpointSlice {
+func (e *EndpointSlices) Annotated() map[types.NamespacedName]*discoveryv1.EndpointSlice {
 	return e.annotated
 }
 
-// OutOfService returns the pods that an installation has named in the annotation of a slice.
-func OutOfService(s *discoveryv1.EndpointSlice, installation string) (pods []types.UID) {
+// OutOfServicePods returns the pods that an installation has named in the annotation of a slice.
+func OutOfServicePods(s *discoveryv1.EndpointSlice, installation string) (pods []types.UID) {
 	for uid := range strings.SplitSeq(s.Annotations[v1alpha1.OutOfServiceAnnotation(installation)], ",") {
 		if uid != "" {
 			pods = append(pods, types.UID(uid))
@@ -96,8 +96,8 @@ func OutOfService(s *discoveryv1.EndpointSlice, installation string) (pods []typ
 	return pods
 }
 
-// Lists tells whether a slice has an endpoint for a pod, ready or not.
-func Lists(s *discoveryv1.EndpointSlice, pod types.UID) bool {
+// HasEndpoint tells whether a slice has an endpoint for a pod, ready or not.
+func HasEndpoint(s *discoveryv1.EndpointSlice, pod types.UID) bool {
 	return slices.ContainsFunc(s.Endpoints, func(e discoveryv1.Endpoint) bool { return e.TargetRef != nil && e.TargetRef.UID == pod })
 }
 
@@ -114,7 +114,7 @@ func ReadyPods(s *discoveryv1.EndpointSlice) (pods []types.UID) {
 	return pods
 }
 
-// routes tells whether a Service sends new clients to a pod.
-func (e *Endpoints) routes(namespace, service string, pod types.UID) bool {
-	return slices.ContainsFunc(e.Of(namespace, service), func(s *discoveryv1.EndpointSlice) bool { return slices.Contains(ReadyPods(s), pod) })
+// routesToPod tells whether a Service sends new clients to a pod.
+func (e *EndpointSlices) routesToPod(namespace, service string, pod types.UID) bool {
+	return slices.ContainsFunc(e.ForService(namespace, service), func(s *discoveryv1.EndpointSlice) bool { return slices.Contains(ReadyPods(s), pod) })
 }

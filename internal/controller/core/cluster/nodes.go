@@ -12,68 +12,70 @@ import (
 
 // Node is a node that can run an agent.
 type Node struct {
-	Name   string `snapshot:"Name"`
-	Zone   string `snapshot:"Zone"`
-	Marks  `snapshot:"Marks"`
-	labels labels.Set `snapshot:"labels"`
-	repels []string   `snapshot:"repels"` // the taints that keep new pods away
+	Name           string `snapshot:"Name"`
+	Zone           string `snapshot:"Zone"`
+	NodeMarkers    `snapshot:"Marks"`
+	labels         labels.Set `snapshot:"labels"`
+	blockingTaints []string   `snapshot:"repels"`
 }
 
-// Marks are what people and Rollcall have written on a Node object.
-type Marks struct {
-	// HasTaint tells that the node has the taint for dead nodes. Tainted is when it was added,
-	// and zero if that isn't known. TaintedBy is the installation in TaintedByAnnotation.
+// NodeMarkers are the taint, the condition and the annotations that users and Rollcall have set on a Node.
+type NodeMarkers struct {
+	// HasTaint is true if the node has the taint for dead nodes. TaintedAt is when the taint was added, and
+	// zero if that isn't known. TaintedBy is the installation in TaintedByAnnotation.
 	HasTaint  bool      `snapshot:"HasTaint"`
-	Tainted   time.Time `snapshot:"Tainted"`
+	TaintedAt time.Time `snapshot:"Tainted"`
 	TaintedBy string    `snapshot:"TaintedBy"`
-	// DeadBy is the installation that has set the condition v1alpha1.NodeDead to True. It is
+	// MarkedDeadBy is the installation that has set the condition v1alpha1.NodeDead to True. It is
 	// empty if none has.
-	DeadBy string `snapshot:"DeadBy"`
-	// Paused tells that a person's annotation excludes the node from all actions.
+	MarkedDeadBy string `snapshot:"DeadBy"`
+	// Paused is true if a user's annotation excludes the node from all actions.
 	Paused bool `snapshot:"Paused"`
 }
 
-// Ours tells whether an installation has added the taint. The annotation alone doesn't prove
-// it: somebody may have removed the taint by hand, left the annotation, and added a taint of
-// their own later. Rollcall always sets the time of a taint. Other tools don't.
-func (m Marks) Ours(installation string) bool {
-	return m.HasTaint && !m.Tainted.IsZero() && m.TaintedBy == installation
+// IsTaintedBy reports whether an installation has added the taint. The annotation alone doesn't prove it: a
+// user may have removed the taint by hand, left the annotation, and added another taint later. Rollcall
+// always sets the time of a taint. Other tools don't.
+func (m NodeMarkers) IsTaintedBy(installation string) bool {
+	return m.HasTaint && !m.TaintedAt.IsZero() && m.TaintedBy == installation
 }
 
-// SaidBy returns the beginning of the message of the condition v1alpha1.NodeDead. It names the
+// ConditionMessagePrefix returns the beginning of the message of the condition v1alpha1.NodeDead. It names the
 // installation that wrote the condition, because a condition has no other field for that.
-func SaidBy(installation string) string { return saidBy + installation + ": " }
+func ConditionMessagePrefix(installation string) string {
+	return installationPrefix + installation + ": "
+}
 
-const saidBy = "Rollcall in namespace "
+const installationPrefix = "Rollcall in namespace "
 
-// MarksOf reads the marks of a node.
-func MarksOf(n *corev1.Node) Marks {
-	m := Marks{TaintedBy: n.Annotations[v1alpha1.TaintedByAnnotation]}
+// NodeMarkersOf reads the markers of a node.
+func NodeMarkersOf(n *corev1.Node) NodeMarkers {
+	m := NodeMarkers{TaintedBy: n.Annotations[v1alpha1.TaintedByAnnotation]}
 	_, m.Paused = n.Annotations[v1alpha1.PausedAnnotation]
 	for _, t := range n.Spec.Taints {
 		if t.Key == v1alpha1.UnreachableTaint && t.Effect == corev1.TaintEffectNoExecute {
 			m.HasTaint = true
 			if t.TimeAdded != nil {
-				m.Tainted = t.TimeAdded.Time
+				m.TaintedAt = t.TimeAdded.Time
 			}
 		}
 	}
 	for _, c := range n.Status.Conditions {
 		if c.Type == v1alpha1.NodeDead && c.Status == corev1.ConditionTrue {
-			m.DeadBy, _, _ = strings.Cut(strings.TrimPrefix(c.Message, saidBy), ": ")
+			m.MarkedDeadBy, _, _ = strings.Cut(strings.TrimPrefix(c.Message, installationPrefix), ": ")
 		}
 	}
 	return m
 }
 
-// canRunAgent tells whether agents can run on a node. No pod of a DaemonSet can run on AWS
+// canRunAgent tells whether agents can run on a node. No pod of a DaemonSet can run on UsesAWSLoadBalancer
 // Fargate or on a virtual node, and the chart excludes both (rollcall.agentAffinity).
 func canRunAgent(n *corev1.Node) bool {
 	return n.Labels["eks.amazonaws.com/compute-type"] != "fargate" && n.Labels["type"] != "virtual-kubelet"
 }
 
-// repels are the taints of a node that keep new pods away.
-func repels(n *corev1.Node) (all []string) {
+// blockingTaints returns the taints of a node that keep new pods away.
+func blockingTaints(n *corev1.Node) (all []string) {
 	for _, t := range n.Spec.Taints {
 		if t.Effect != corev1.TaintEffectPreferNoSchedule {
 			all = append(all, strings.TrimPrefix(t.ToString(), "="))

@@ -16,77 +16,77 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
-// Objects are the Kubernetes objects that the controller has seen. They are shared with its
-// cache: read them only.
-type Objects struct {
-	presences map[types.NamespacedName]*v1alpha1.Presence `snapshot:"presences"`
-	nodes     map[string]*corev1.Node                     `snapshot:"nodes"`
-	pods      map[string]map[string]*corev1.Pod           `snapshot:"pods"` // by namespace and name
-	services  map[string]map[string]*corev1.Service       `snapshot:"services"`
-	optedOut  map[string]bool                             `snapshot:"optedOut"` // the namespaces whose label opts out of the failover of nodes
+// ObjectCache holds the Kubernetes objects that the controller has seen. They are shared with its informer
+// cache, so they must not be changed.
+type ObjectCache struct {
+	presences          map[types.NamespacedName]*v1alpha1.Presence `snapshot:"presences"`
+	nodes              map[string]*corev1.Node                     `snapshot:"nodes"`
+	pods               map[string]map[string]*corev1.Pod           `snapshot:"pods"` // by namespace and name
+	services           map[string]map[string]*corev1.Service       `snapshot:"services"`
+	optedOutNamespaces map[string]bool                             `snapshot:"optedOut"` // the namespaces whose label opts out of the failover of nodes
 }
 
-// NewObjects makes an empty collection.
-func NewObjects() *Objects {
-	return &Objects{
+// NewObjectCache makes an empty collection.
+func NewObjectCache() *ObjectCache {
+	return &ObjectCache{
 		presences: map[types.NamespacedName]*v1alpha1.Presence{}, nodes: map[string]*corev1.Node{},
 		pods: map[string]map[string]*corev1.Pod{}, services: map[string]map[string]*corev1.Service{},
 	}
 }
 
-// Put adds or replaces an object. It tells whether Read may give another result now.
-func (o *Objects) Put(object metav1.Object) bool {
-	switch now := object.(type) {
+// Put adds or replaces an object. It reports whether the result of BuildInventory may have changed.
+func (o *ObjectCache) Put(object metav1.Object) bool {
+	switch updated := object.(type) {
 	case *v1alpha1.Presence:
-		key := KeyOf(now)
-		was := o.presences[key]
-		o.presences[key] = now
-		return was == nil || was.UID != now.UID || was.Generation != now.Generation ||
-			!maps.Equal(was.Annotations, now.Annotations) || v1alpha1.InstallationOf(was) != v1alpha1.InstallationOf(now)
+		key := KeyOf(updated)
+		old := o.presences[key]
+		o.presences[key] = updated
+		return old == nil || old.UID != updated.UID || old.Generation != updated.Generation ||
+			!maps.Equal(old.Annotations, updated.Annotations) || v1alpha1.InstallationOf(old) != v1alpha1.InstallationOf(updated)
 	case *corev1.Node:
-		was := o.nodes[now.Name]
-		o.nodes[now.Name] = now
-		return was == nil || MarksOf(was) != MarksOf(now) || !maps.Equal(was.Labels, now.Labels) ||
-			!equality.Semantic.DeepEqual(was.Spec.Taints, now.Spec.Taints)
+		old := o.nodes[updated.Name]
+		o.nodes[updated.Name] = updated
+		return old == nil || NodeMarkersOf(old) != NodeMarkersOf(updated) || !maps.Equal(old.Labels, updated.Labels) ||
+			!equality.Semantic.DeepEqual(old.Spec.Taints, updated.Spec.Taints)
 	case *corev1.Pod:
-		was := put(o.pods, now.Namespace, now.Name, now)
-		return was == nil || PodOf(was) != PodOf(now) || was.Status.Phase != now.Status.Phase || !maps.Equal(was.Labels, now.Labels) ||
-			pods.IsAgent(now) && ails(was) != ails(now)
+		old := putNamespaced(o.pods, updated.Namespace, updated.Name, updated)
+		return old == nil || PodOf(old) != PodOf(updated) || old.Status.Phase != updated.Status.Phase || !maps.Equal(old.Labels, updated.Labels) ||
+			pods.IsAgent(updated) && notRunningReason(old) != notRunningReason(updated)
 	case *corev1.Namespace:
-		if delete(o.optedOut, now.Name); v1alpha1.OptsOut(now.Labels) {
-			o.optedOut = with(o.optedOut, now.Name, true)
+		if delete(o.optedOutNamespaces, updated.Name); v1alpha1.OptsOut(updated.Labels) {
+			o.optedOutNamespaces = setEntry(o.optedOutNamespaces, updated.Name, true)
 		}
 	case *corev1.Service:
-		was := put(o.services, now.Namespace, now.Name, now)
-		return was == nil || !equality.Semantic.DeepEqual(was.Spec, now.Spec) || !maps.Equal(was.Annotations, now.Annotations)
+		old := putNamespaced(o.services, updated.Namespace, updated.Name, updated)
+		return old == nil || !equality.Semantic.DeepEqual(old.Spec, updated.Spec) || !maps.Equal(old.Annotations, updated.Annotations)
 	}
 	return false
 }
 
 // Delete removes an object.
-func (o *Objects) Delete(object metav1.Object) {
-	switch gone := object.(type) {
+func (o *ObjectCache) Delete(object metav1.Object) {
+	switch deleted := object.(type) {
 	case *v1alpha1.Presence:
-		delete(o.presences, KeyOf(gone))
+		delete(o.presences, KeyOf(deleted))
 	case *corev1.Node:
-		delete(o.nodes, gone.Name)
+		delete(o.nodes, deleted.Name)
 	case *corev1.Pod:
-		delete(o.pods[gone.Namespace], gone.Name)
+		delete(o.pods[deleted.Namespace], deleted.Name)
 	case *corev1.Namespace:
-		delete(o.optedOut, gone.Name)
+		delete(o.optedOutNamespaces, deleted.Name)
 	case *corev1.Service:
-		delete(o.services[gone.Namespace], gone.Name)
+		delete(o.services[deleted.Namespace], deleted.Name)
 	}
 }
 
-func put[T any](all map[string]map[string]*T, namespace, name string, object *T) (was *T) {
-	was = all[namespace][name]
-	all[namespace] = with(all[namespace], name, object)
-	return was
+func putNamespaced[T any](all map[string]map[string]*T, namespace, name string, object *T) (old *T) {
+	old = all[namespace][name]
+	all[namespace] = setEntry(all[namespace], name, object)
+	return old
 }
 
-// with sets an entry of a map that may be nil.
-func with[V any](all map[string]V, key string, value V) map[string]V {
+// setEntry sets an entry of a map that may be nil.
+func setEntry[V any](all map[string]V, key string, value V) map[string]V {
 	if all == nil {
 		all = map[string]V{}
 	}
@@ -94,19 +94,19 @@ func with[V any](all map[string]V, key string, value V) map[string]V {
 	return all
 }
 
-// OptsOut tells whether a namespace has opted out of the failover of nodes.
-func (o *Objects) OptsOut(namespace string) bool { return o.optedOut[namespace] }
+// IsOptedOut tells whether a namespace has opted out of the failover of nodes.
+func (o *ObjectCache) IsOptedOut(namespace string) bool { return o.optedOutNamespaces[namespace] }
 
 // Services iterates over the Services of a namespace, in no order.
-func (o *Objects) Services(namespace string) iter.Seq[*corev1.Service] {
+func (o *ObjectCache) Services(namespace string) iter.Seq[*corev1.Service] {
 	return maps.Values(o.services[namespace])
 }
 
 // Presence returns a Presence, of this installation or another. It is nil if there is none.
-func (o *Objects) Presence(key types.NamespacedName) *v1alpha1.Presence { return o.presences[key] }
+func (o *ObjectCache) Presence(key types.NamespacedName) *v1alpha1.Presence { return o.presences[key] }
 
 // Presences iterates over all Presences, in no order.
-func (o *Objects) Presences(yield func(*v1alpha1.Presence) bool) {
+func (o *ObjectCache) Presences(yield func(*v1alpha1.Presence) bool) {
 	for _, p := range o.presences {
 		if !yield(p) {
 			return
@@ -115,10 +115,10 @@ func (o *Objects) Presences(yield func(*v1alpha1.Presence) bool) {
 }
 
 // Pod returns a pod, whether or not a Presence selects it. It is nil if there is none.
-func (o *Objects) Pod(namespace, name string) *corev1.Pod { return o.pods[namespace][name] }
+func (o *ObjectCache) Pod(namespace, name string) *corev1.Pod { return o.pods[namespace][name] }
 
 // Pods iterates over all pods, in no order.
-func (o *Objects) Pods(yield func(*corev1.Pod) bool) {
+func (o *ObjectCache) Pods(yield func(*corev1.Pod) bool) {
 	for _, pods := range o.pods {
 		for _, p := range pods {
 			if !yield(p) {
@@ -128,8 +128,8 @@ func (o *Objects) Pods(yield func(*corev1.Pod) bool) {
 	}
 }
 
-// PodsOn returns the names of a namespace's pods on a node, in order.
-func (o *Objects) PodsOn(namespace, node string) []string {
+// PodNamesOnNode returns the names of a namespace's pods on a node, in order.
+func (o *ObjectCache) PodNamesOnNode(namespace, node string) []string {
 	var names []string
 	for name, p := range o.pods[namespace] {
 		if p.Spec.NodeName == node {

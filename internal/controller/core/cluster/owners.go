@@ -3,13 +3,13 @@ package cluster
 // Workload is the owner of pods in a namespace.
 type Workload struct {
 	Namespace string `json:"namespace"`
-	Owner     `snapshot:"Owner"`
+	OwnerRef  `snapshot:"Owner"`
 }
 
-// labelled adds the workloads of the pods whose label AcceptingLabel Rollcall may change. If the
+// addLabelledWorkloads adds the workloads of the pods whose label AcceptingLabel Rollcall may change. If the
 // selector of such a workload requires the label, the workload would lose the pod.
-func (r *Roster) labelled(s *Selection) {
-	if !s.Diversion.ByLabel() {
+func (r *Inventory) addLabelledWorkloads(s *PresenceSelection) {
+	if !s.Diversion.UsesLabel() {
 		return
 	}
 	for _, p := range s.Pods {

@@ -13,9 +13,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
-// lingers is the longest grace period for which Rollcall lets the clients of a pod that is being
-// deleted wait for its end. If the grace period is longer and the pod hangs, Rollcall moves them.
-const lingers = time.Minute
+// longGracePeriod is the longest termination grace period that Rollcall lets the clients of a hung,
+// terminating pod wait for. With a longer grace period, Rollcall moves them.
+const longGracePeriod = time.Minute
 
 // Pod is a server, as Kubernetes knows it.
 type Pod struct {
@@ -26,52 +26,52 @@ type Pod struct {
 	// isn't known, or can't be reached.
 	IP      string `snapshot:"IP"`
 	Address string `snapshot:"Address"`
-	// Accepting is the value of AcceptingLabel, and Labelled tells whether the pod has the label.
-	Accepting string `snapshot:"Accepting"`
-	Labelled  bool   `snapshot:"Labelled"`
-	// Gate is the status of the condition AcceptingGate. It is empty if nobody has set it. Gated
-	// tells whether the pod has the readiness gate.
-	Gate  corev1.ConditionStatus `snapshot:"Gate"`
-	Gated bool                   `snapshot:"Gated"`
-	Ready bool                   `snapshot:"Ready"`
-	// Begun tells whether the pod was ready at least once since its containers started.
-	Begun bool `snapshot:"Begun"`
+	// AcceptingValue is the value of AcceptingLabel, and HasAcceptingLabel tells whether the pod has the label.
+	AcceptingValue    string `snapshot:"Accepting"`
+	HasAcceptingLabel bool   `snapshot:"Labelled"`
+	// GateStatus is the status of the condition AcceptingGate, and empty if the condition isn't set. HasGate
+	// is true if the pod has the readiness gate.
+	GateStatus corev1.ConditionStatus `snapshot:"Gate"`
+	HasGate    bool                   `snapshot:"Gated"`
+	Ready      bool                   `snapshot:"Ready"`
+	// WasReady tells whether the pod was ready at least once since its containers started.
+	WasReady bool `snapshot:"Begun"`
 	// Running tells whether all containers run. Restarts is how often they were restarted.
 	Running     bool  `snapshot:"Running"`
 	Restarts    int32 `snapshot:"Restarts"`
 	Terminating bool  `snapshot:"Terminating"`
 	Paused      bool  `snapshot:"Paused"`
-	// Lingers tells whether a pod that is being deleted can keep its clients for longer than
-	// lingers.
-	Lingers bool `snapshot:"Lingers"`
-	// Revision is the revision of the pod template. Created is in Unix seconds by the API
+	// HasLongGracePeriod is true if the pod is terminating and can keep its clients for longer than
+	// longGracePeriod.
+	HasLongGracePeriod bool `snapshot:"Lingers"`
+	// Revision is the revision of the pod template. CreatedUnix is in Unix seconds by the API
 	// server's clock, and only compared with other pods.
-	Revision string `snapshot:"Revision"`
-	Created  int64  `snapshot:"Created"`
+	Revision    string `snapshot:"Revision"`
+	CreatedUnix int64  `snapshot:"Created"`
 	// Owner is the workload that controls the pod. Its UID is empty if there is none.
-	Owner Owner `snapshot:"Owner"`
+	Owner OwnerRef `snapshot:"Owner"`
 }
 
-// Owner is a workload that controls pods, such as a ReplicaSet.
-type Owner struct {
+// OwnerRef is a workload that controls pods, such as a ReplicaSet.
+type OwnerRef struct {
 	APIVersion string    `json:"apiVersion"`
 	Kind       string    `json:"kind"`
 	Name       string    `json:"name"`
 	UID        types.UID `json:"uid"`
 }
 
-// PodOf reads a pod.
+// PodOf converts a Kubernetes pod.
 func PodOf(p *corev1.Pod) Pod {
 	s := Pod{
 		Name: p.Namespace + "/" + p.Name, UID: p.UID, Node: p.Spec.NodeName, IP: p.Status.PodIP,
-		Terminating: p.DeletionTimestamp != nil, Created: p.CreationTimestamp.Unix(),
+		Terminating: p.DeletionTimestamp != nil, CreatedUnix: p.CreationTimestamp.Unix(),
 	}
 	if grace := p.DeletionGracePeriodSeconds; s.Terminating && grace != nil {
-		s.Lingers = time.Duration(*grace)*time.Second > lingers
+		s.HasLongGracePeriod = time.Duration(*grace)*time.Second > longGracePeriod
 	}
-	s.Accepting, s.Labelled = p.Labels[v1alpha1.AcceptingLabel]
-	s.Gate, s.Gated = v1alpha1.GateOf(p), v1alpha1.Gated(p)
-	for _, label := range []string{appsv1.ControllerRevisionHashLabelKey, appsv1.DefaultDeploymentUniqueLabelKey, rolloutHash} {
+	s.AcceptingValue, s.HasAcceptingLabel = p.Labels[v1alpha1.AcceptingLabel]
+	s.GateStatus, s.HasGate = v1alpha1.GateOf(p), v1alpha1.Gated(p)
+	for _, label := range []string{appsv1.ControllerRevisionHashLabelKey, appsv1.DefaultDeploymentUniqueLabelKey, rolloutHashLabel} {
 		if r, ok := p.Labels[label]; ok {
 			s.Revision = r
 		}
@@ -80,7 +80,7 @@ func PodOf(p *corev1.Pod) Pod {
 	for _, c := range p.Status.Conditions {
 		if c.Type == corev1.PodReady {
 			s.Ready = c.Status == corev1.ConditionTrue
-			s.Begun = s.Ready || ran(p, c.LastTransitionTime)
+			s.WasReady = s.Ready || containersRunningBefore(p, c.LastTransitionTime)
 		}
 	}
 	s.Running = len(p.Status.ContainerStatuses) > 0
@@ -88,16 +88,16 @@ func PodOf(p *corev1.Pod) Pod {
 		c := &p.Status.ContainerStatuses[i]
 		s.Running, s.Restarts = s.Running && c.State.Running != nil, s.Restarts+c.RestartCount
 	}
-	if of := metav1.GetControllerOfNoCopy(p); of != nil {
-		s.Owner = Owner{of.APIVersion, of.Kind, of.Name, of.UID}
+	if owner := metav1.GetControllerOfNoCopy(p); owner != nil {
+		s.Owner = OwnerRef{owner.APIVersion, owner.Kind, owner.Name, owner.UID}
 	}
 	return s
 }
 
-// ran tells whether all containers of a pod were running before a time, and still are. If a pod
+// containersRunningBefore tells whether all containers of a pod were running before a time, and still are. If a pod
 // isn't ready, and its condition Ready is older than its running containers, it has never been
 // ready.
-func ran(p *corev1.Pod, at metav1.Time) bool {
+func containersRunningBefore(p *corev1.Pod, at metav1.Time) bool {
 	for _, c := range p.Status.ContainerStatuses {
 		if c.State.Running == nil || !c.State.Running.StartedAt.Before(&at) {
 			return false
@@ -106,18 +106,18 @@ func ran(p *corev1.Pod, at metav1.Time) bool {
 	return len(p.Status.ContainerStatuses) > 0
 }
 
-// Workload returns the kind and the name of a pod's workload. It leaves out the revision in the
+// WorkloadName returns the kind and the name of a pod's workload. It leaves out the revision in the
 // name of a ReplicaSet, so all ReplicaSets of a Deployment get the same name.
-func (p Pod) Workload() string {
+func (p Pod) WorkloadName() string {
 	return p.Owner.Kind + " " + strings.TrimSuffix(p.Owner.Name, "-"+p.Revision)
 }
 
-// Finished tells whether all containers of a pod have ended for good.
-func Finished(p *corev1.Pod) bool { return pods.IsFinished(p) }
+// IsPodFinished tells whether all containers of a pod have ended for good.
+func IsPodFinished(p *corev1.Pod) bool { return pods.IsFinished(p) }
 
-// Other tells whether an incarnation belongs to another pod with the same name. A heartbeat
+// IsForeignIncarnation tells whether an incarnation belongs to another pod with the same name. A heartbeat
 // server's incarnation begins with the UID of its pod.
-func (p Pod) Other(incarnation string) bool {
+func (p Pod) IsForeignIncarnation(incarnation string) bool {
 	uid, _, _ := strings.Cut(incarnation, ".")
 	return len(uid) == len(p.UID) && uid != string(p.UID)
 }

@@ -57,10 +57,10 @@ func TestEndpointSlicesAreTheDefaultWhereTheyWork(t *testing.T) {
 				}
 				pods = append(pods, slimPod(pod))
 			}
-			d := divert(&v1alpha1.ServersSpec{Port: intstr.FromInt32(80)}, Admission{Slices: true, Gates: true}, pods, []*corev1.Service{slimService(&service)})
-			holds, reason, message := d.Say()
-			if d.Mode != c.mode || reason != c.reason || !strings.Contains(message, c.says) || holds != d.Holds() {
-				t.Errorf("got %s, %s, %t: %s; want %s, %s, and %q", d.Mode, reason, holds, message, c.mode, c.reason, c.says)
+			d := chooseDiversion(&v1alpha1.ServersSpec{Port: intstr.FromInt32(80)}, AdmissionFeatures{DivertsInSlices: true, GatesNewPods: true}, pods, []*corev1.Service{slimService(&service)})
+			canDivert, reason, message := d.Condition()
+			if d.Mode != c.mode || reason != c.reason || !strings.Contains(message, c.says) || canDivert != d.CanDivert() {
+				t.Errorf("got %s, %s, %t: %s; want %s, %s, and %q", d.Mode, reason, canDivert, message, c.mode, c.reason, c.says)
 			}
 		})
 	}
@@ -68,8 +68,8 @@ func TestEndpointSlicesAreTheDefaultWhereTheyWork(t *testing.T) {
 
 func TestEndpointSlicesNeedAdmission(t *testing.T) {
 	spec := &v1alpha1.ServersSpec{Port: intstr.FromInt32(80), Failover: v1alpha1.FailoverPolicy{Divert: v1alpha1.DivertEndpointSlice}}
-	d := divert(spec, Admission{}, pointers(fleet("")), pointers([]corev1.Service{routing("web", false)}))
-	if _, reason, message := d.Say(); d.Holds() || reason != v1alpha1.ReasonNoAdmission || !strings.Contains(message, "endpointSlices.admission") {
+	d := chooseDiversion(spec, AdmissionFeatures{}, pointers(fleet("")), pointers([]corev1.Service{routing("web", false)}))
+	if _, reason, message := d.Condition(); d.CanDivert() || reason != v1alpha1.ReasonNoAdmission || !strings.Contains(message, "endpointSlices.admission") {
 		t.Errorf("got %s: %s", reason, message)
 	}
 }

@@ -16,7 +16,7 @@ func TestNodesThatCannotHaveAnAgentAreNotWatched(t *testing.T) {
 	node := func(name, label, value string) *corev1.Node {
 		return &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{label: value}}}
 	}
-	objects := NewObjects()
+	objects := NewObjectCache()
 	for _, o := range []metav1.Object{
 		node("ec2", "eks.amazonaws.com/compute-type", "ec2"), node("fargate", "eks.amazonaws.com/compute-type", "fargate"),
 		node("gpu", "type", "gpu"), node("virtual", "type", "virtual-kubelet"),
@@ -24,16 +24,16 @@ func TestNodesThatCannotHaveAnAgentAreNotWatched(t *testing.T) {
 	} {
 		objects.Put(o)
 	}
-	r := Read(objects, v1alpha1.Installation{Namespace: "rc"}, Admission{})
+	r := BuildInventory(objects, v1alpha1.Installation{Namespace: "rc"}, AdmissionFeatures{})
 	want := []string{"ec2", "gpu"}
 	if got := r.Presences[0].Nodes; !slices.Equal(got, want) {
 		t.Errorf("the Presence has the nodes %v, want %v", got, want)
 	}
-	if got := slices.Sorted(maps.Keys(r.Ailing)); !slices.Equal(got, want) {
+	if got := slices.Sorted(maps.Keys(r.AgentProblems)); !slices.Equal(got, want) {
 		t.Errorf("agents are missing on %v, want %v", got, want)
 	}
-	if len(r.Candidates) != len(want) {
-		t.Errorf("got possible observers %v, want 2", r.Candidates)
+	if len(r.ObserverCandidates) != len(want) {
+		t.Errorf("got possible observers %v, want 2", r.ObserverCandidates)
 	}
 }
 
@@ -64,8 +64,8 @@ func TestPodCountsAsStartedIfItWasReady(t *testing.T) {
 			Conditions:        []corev1.PodCondition{{Type: corev1.PodReady, Status: c.ready, LastTransitionTime: at(c.turned)}},
 			ContainerStatuses: c.containers,
 		}})
-		if p.Begun != c.want {
-			t.Errorf("%s: got Begun %v", c.name, p.Begun)
+		if p.WasReady != c.want {
+			t.Errorf("%s: got Begun %v", c.name, p.WasReady)
 		}
 	}
 }

@@ -12,10 +12,10 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
-// Slim is a transform for caches. It keeps only the fields that this package and the controllers
+// StripUnusedFields is a transform for caches. It keeps only the fields that this package and the controllers
 // read. This saves memory, because a cluster may have many thousands of objects. It also keeps
 // other programs' data out of recordings.
-func Slim(o any) (any, error) {
+func StripUnusedFields(o any) (any, error) {
 	switch o := o.(type) {
 	case *corev1.Pod:
 		return slimPod(o), nil
@@ -24,13 +24,13 @@ func Slim(o any) (any, error) {
 	case *corev1.Service:
 		return slimService(o), nil
 	case *corev1.Namespace:
-		meta := metav1.ObjectMeta{Name: o.Name, ResourceVersion: o.ResourceVersion, Labels: only(o.Labels, v1alpha1.FailoverLabel)}
+		meta := metav1.ObjectMeta{Name: o.Name, ResourceVersion: o.ResourceVersion, Labels: pickKeys(o.Labels, v1alpha1.FailoverLabel)}
 		return &corev1.Namespace{TypeMeta: o.TypeMeta, ObjectMeta: meta}, nil
 	case *discoveryv1.EndpointSlice:
 		return slimSlice(o), nil
 	case *v1alpha1.Presence:
 		slim := *o
-		slim.Annotations, slim.ManagedFields = only(o.Annotations, v1alpha1.PausedAnnotation), managers(o.ManagedFields)
+		slim.Annotations, slim.ManagedFields = pickKeys(o.Annotations, v1alpha1.PausedAnnotation), slimManagedFields(o.ManagedFields)
 		if o.Spec.Servers != nil {
 			servers := *o.Spec.Servers
 			servers.Probe = WithoutPasswords(servers.Probe)
@@ -45,40 +45,40 @@ func Slim(o any) (any, error) {
 	return o, nil
 }
 
-// hidden replaces what may be a password.
-const hidden = "(hidden)"
+// redactedValue replaces what may be a password.
+const redactedValue = "(hidden)"
 
-// WithoutPasswords hides what a probe may log in with. The controller doesn't need it, and people share
-// recordings.
+// WithoutPasswords redacts the fields of a probe that may contain credentials. The controller doesn't need
+// them, and users share recordings.
 func WithoutPasswords(probe v1alpha1.ProbeSpec) v1alpha1.ProbeSpec {
 	if probe.HTTP != nil && len(probe.HTTP.Headers) > 0 {
 		http := *probe.HTTP
 		http.Headers = slices.Clone(http.Headers)
 		for i := range http.Headers {
-			http.Headers[i].Value = hidden
+			http.Headers[i].Value = redactedValue
 		}
 		probe.HTTP = &http
 	}
 	if probe.TCP != nil && probe.TCP.Send != "" {
 		tcp := *probe.TCP
-		tcp.Send = hidden
+		tcp.Send = redactedValue
 		probe.TCP = &tcp
 	}
 	return probe
 }
 
-// managers keeps the name of each program that has changed an object, and when it did.
-func managers(all []metav1.ManagedFieldsEntry) []metav1.ManagedFieldsEntry {
-	some := make([]metav1.ManagedFieldsEntry, 0, len(all))
+// slimManagedFields keeps the name of each program that has changed an object, and when it did.
+func slimManagedFields(all []metav1.ManagedFieldsEntry) []metav1.ManagedFieldsEntry {
+	slim := make([]metav1.ManagedFieldsEntry, 0, len(all))
 	for _, f := range all {
-		some = append(some, metav1.ManagedFieldsEntry{Manager: f.Manager, Subresource: f.Subresource, Time: f.Time})
+		slim = append(slim, metav1.ManagedFieldsEntry{Manager: f.Manager, Subresource: f.Subresource, Time: f.Time})
 	}
-	return some
+	return slim
 }
 
 func slimService(s *corev1.Service) *corev1.Service {
 	slim := &corev1.Service{TypeMeta: s.TypeMeta, ObjectMeta: s.ObjectMeta}
-	slim.ManagedFields, slim.Annotations = nil, only(s.Annotations, nlbTargets, albTargets)
+	slim.ManagedFields, slim.Annotations = nil, pickKeys(s.Annotations, nlbTargetTypeAnnotation, albTargetTypeAnnotation)
 	slim.Spec.Selector, slim.Spec.Ports, slim.Spec.ClusterIP = s.Spec.Selector, s.Spec.Ports, s.Spec.ClusterIP
 	slim.Spec.PublishNotReadyAddresses, slim.Spec.SessionAffinity = s.Spec.PublishNotReadyAddresses, s.Spec.SessionAffinity
 	slim.Spec.InternalTrafficPolicy, slim.Spec.ClusterIPs = s.Spec.InternalTrafficPolicy, s.Spec.ClusterIPs
@@ -88,7 +88,7 @@ func slimService(s *corev1.Service) *corev1.Service {
 func slimSlice(s *discoveryv1.EndpointSlice) *discoveryv1.EndpointSlice {
 	slim := &discoveryv1.EndpointSlice{TypeMeta: s.TypeMeta, ObjectMeta: metav1.ObjectMeta{
 		Namespace: s.Namespace, Name: s.Name, ResourceVersion: s.ResourceVersion,
-		Labels: only(s.Labels, discoveryv1.LabelServiceName, discoveryv1.LabelManagedBy),
+		Labels: pickKeys(s.Labels, discoveryv1.LabelServiceName, discoveryv1.LabelManagedBy),
 	}}
 	for key, value := range s.Annotations {
 		if strings.HasPrefix(key, v1alpha1.OutOfServicePrefix) {
@@ -108,7 +108,7 @@ func slimSlice(s *discoveryv1.EndpointSlice) *discoveryv1.EndpointSlice {
 
 func slimNode(n *corev1.Node) *corev1.Node {
 	slim := &corev1.Node{TypeMeta: n.TypeMeta, ObjectMeta: n.ObjectMeta}
-	slim.ManagedFields, slim.Annotations = nil, only(n.Annotations, v1alpha1.PausedAnnotation, v1alpha1.TaintedByAnnotation)
+	slim.ManagedFields, slim.Annotations = nil, pickKeys(n.Annotations, v1alpha1.PausedAnnotation, v1alpha1.TaintedByAnnotation)
 	slim.Spec.Taints = n.Spec.Taints
 	for _, c := range n.Status.Conditions {
 		if c.Type == v1alpha1.NodeDead {
@@ -120,9 +120,9 @@ func slimNode(n *corev1.Node) *corev1.Node {
 
 func slimPod(p *corev1.Pod) *corev1.Pod {
 	slim := &corev1.Pod{TypeMeta: p.TypeMeta, ObjectMeta: p.ObjectMeta}
-	slim.ManagedFields, slim.Annotations = nil, only(p.Annotations, v1alpha1.PausedAnnotation, ambientAnnotation)
+	slim.ManagedFields, slim.Annotations = nil, pickKeys(p.Annotations, v1alpha1.PausedAnnotation, ambientAnnotation)
 	slim.Spec.NodeName, slim.Spec.Hostname, slim.Spec.Subdomain = p.Spec.NodeName, p.Spec.Hostname, p.Spec.Subdomain
-	slim.Spec.Containers, slim.Spec.InitContainers = ports(p.Spec.Containers), ports(p.Spec.InitContainers)
+	slim.Spec.Containers, slim.Spec.InitContainers = containersWithPorts(p.Spec.Containers), containersWithPorts(p.Spec.InitContainers)
 	for _, g := range p.Spec.ReadinessGates {
 		if g.ConditionType == v1alpha1.AcceptingGate || isAWSGate(g) {
 			slim.Spec.ReadinessGates = append(slim.Spec.ReadinessGates, g)
@@ -149,27 +149,27 @@ func slimPod(p *corev1.Pod) *corev1.Pod {
 	return slim
 }
 
-// only returns the entries with some keys. It is nil if there are none.
-func only(all map[string]string, keys ...string) map[string]string {
-	var some map[string]string
+// pickKeys returns the entries with the given keys, or nil if there are none.
+func pickKeys(all map[string]string, keys ...string) map[string]string {
+	var picked map[string]string
 	for _, key := range keys {
 		if v, ok := all[key]; ok {
-			if some == nil {
-				some = map[string]string{}
+			if picked == nil {
+				picked = map[string]string{}
 			}
-			some[key] = v
+			picked[key] = v
 		}
 	}
-	return some
+	return picked
 }
 
-// ports keeps the ports of those containers that have any.
-func ports(containers []corev1.Container) []corev1.Container {
-	var some []corev1.Container
+// containersWithPorts keeps the ports of those containers that have any.
+func containersWithPorts(containers []corev1.Container) []corev1.Container {
+	var slim []corev1.Container
 	for _, c := range containers {
 		if len(c.Ports) > 0 {
-			some = append(some, corev1.Container{Ports: c.Ports})
+			slim = append(slim, corev1.Container{Ports: c.Ports})
 		}
 	}
-	return some
+	return slim
 }

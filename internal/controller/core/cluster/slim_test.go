@@ -35,14 +35,14 @@ func TestCacheKeepsPodFieldsThatControllerReads(t *testing.T) {
 			ContainerStatuses: []corev1.ContainerStatus{{RestartCount: 2, State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: begun}}}},
 		},
 	}
-	if got, want := PodOf(slimPod(pod)), PodOf(pod); got != want || !want.Begun {
+	if got, want := PodOf(slimPod(pod)), PodOf(pod); got != want || !want.WasReady {
 		t.Errorf("got from the cache\n%+v, want\n%+v", got, want)
 	}
 }
 
 func TestCacheDropsUnusedFieldsOfPresence(t *testing.T) {
 	at := metav1.NewTime(time.Unix(1_000_000, 0))
-	got, err := Slim(&v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{
+	got, err := StripUnusedFields(&v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{
 		Name: "servers", Annotations: map[string]string{v1alpha1.PausedAnnotation: "why", corev1.LastAppliedConfigAnnotation: "secret"},
 		ManagedFields: []metav1.ManagedFieldsEntry{{Manager: "other", Subresource: "status", Time: &at, FieldsV1: metav1.NewFieldsV1("{}")}},
 	}})
@@ -65,7 +65,7 @@ func TestCacheHidesPasswordsOfProbes(t *testing.T) {
 		TCP:  &v1alpha1.TCPProbe{Send: `AUTH password\r\n`, Expect: "+OK"},
 	}}}}
 	before := p.DeepCopy()
-	slim, err := Slim(p)
+	slim, err := StripUnusedFields(p)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,12 +6,12 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// Time returns a time as a Kubernetes client reads it from the API server: in whole seconds, and in
+// APITime returns a time as a Kubernetes client reads it from the API server: in whole seconds, and in
 // the local zone. So an object that this controller has written equals the one that it reads back.
 // The zone matters in a replay, because a recording may have times of another zone.
-func Time(t time.Time) metav1.Time { return metav1.NewTime(t.Truncate(time.Second).Local()) }
+func APITime(t time.Time) metav1.Time { return metav1.NewTime(t.Truncate(time.Second).Local()) }
 
-// MicroTime is a time with microseconds, as the API server stores it.
-func MicroTime(t time.Time) metav1.MicroTime {
+// APIMicroTime is a time with microseconds, as the API server stores it.
+func APIMicroTime(t time.Time) metav1.MicroTime {
 	return metav1.NewMicroTime(t.Truncate(time.Microsecond).Local())
 }

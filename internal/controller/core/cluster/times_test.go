@@ -15,7 +15,7 @@ func TestTimesSurviveRoundTripThroughAPI(t *testing.T) {
 		Micro metav1.MicroTime
 	}
 	now := time.Date(2026, 3, 4, 5, 6, 7, 123456789, time.UTC)
-	written := times{Time(now), MicroTime(now)}
+	written := times{APITime(now), APIMicroTime(now)}
 	stored, err := json.Marshal(written)
 	if err != nil {
 		t.Fatal(err)

@@ -106,7 +106,7 @@ func failoverForMove(now time.Time, presence *v1alpha1.Presence, m plan.Move, ba
 		fo.Spec.Keep = &keep
 	}
 	if !m.Detected.IsZero() {
-		fo.Spec.DetectedAt = new(cluster.MicroTime(m.Detected))
+		fo.Spec.DetectedAt = new(cluster.APIMicroTime(m.Detected))
 	}
 	for _, t := range m.Targets {
 		_, receiver, _ := strings.Cut(t.Server, "/")

@@ -35,7 +35,7 @@ const (
 // Failovers are all Failovers that this controller knows.
 type Failovers struct {
 	ours    v1alpha1.Installation           `snapshot:"ours"`
-	objects *cluster.Objects                `snapshot:"objects"`
+	objects *cluster.ObjectCache            `snapshot:"objects"`
 	all     map[types.NamespacedName]*entry `snapshot:"all"`
 	// creations are the decisions whose Failover objects don't exist yet, by server.
 	creations map[string]*creation `snapshot:"creations"`
@@ -55,7 +55,7 @@ type entry struct {
 
 // New makes an empty collection for an installation. The Presences in objects say which
 // Failovers belong to it.
-func New(ours v1alpha1.Installation, objects *cluster.Objects) *Failovers {
+func New(ours v1alpha1.Installation, objects *cluster.ObjectCache) *Failovers {
 	return &Failovers{ours: ours, objects: objects, all: map[types.NamespacedName]*entry{}, creations: map[string]*creation{}}
 }
 

@@ -61,7 +61,7 @@ func (f *Failovers) OpenNode(now time.Time, presence *v1alpha1.Presence, node st
 		return
 	}
 	fo := newFailover(now, presence, node)
-	fo.Spec.Scope, fo.Spec.Reason, fo.Spec.DetectedAt = v1alpha1.ScopeNode, v1alpha1.FailoverDead, new(cluster.MicroTime(outage.Since))
+	fo.Spec.Scope, fo.Spec.Reason, fo.Spec.DetectedAt = v1alpha1.ScopeNode, v1alpha1.FailoverDead, new(cluster.APIMicroTime(outage.Since))
 	fo.Spec.Evidence = shorten(fmt.Sprintf("The node is %s: %s", outage.Cause, outage.Message), maxEvidence)
 	if outage.Cause == verdict.OutageFrozen {
 		fo.Spec.Reason = v1alpha1.FailoverOverloaded
@@ -103,7 +103,7 @@ func (s *nodeStep) holdsPods() bool {
 func (s *nodeStep) advance() {
 	status := &s.fo.Status
 	status.ObservedGeneration, status.DetectedAt = s.fo.Generation, s.fo.Spec.DetectedAt
-	status.DecidedAt = cmp.Or(status.DecidedAt, new(cluster.MicroTime(s.Now)))
+	status.DecidedAt = cmp.Or(status.DecidedAt, new(cluster.APIMicroTime(s.Now)))
 	status.Node = cmp.Or(status.Node, &v1alpha1.NodeFailoverStatus{})
 	if s.holdsPods() {
 		status.Node.EndpointsRemoved = max(status.Node.EndpointsRemoved, int32(s.EndpointsRemoved))
@@ -128,7 +128,7 @@ func (s *nodeStep) advance() {
 		s.move()
 	}
 	if (s.Forbidden != "" || s.Outage.Cause == "") && !Returned(s.fo) {
-		status.Node.ReturnedAt = new(cluster.MicroTime(s.Now))
+		status.Node.ReturnedAt = new(cluster.APIMicroTime(s.Now))
 	}
 }
 
@@ -198,7 +198,7 @@ func (s *nodeStep) say(reason, message string) {
 
 func (s *nodeStep) end(reason, message string) {
 	s.say(reason, message)
-	s.fo.Status.CompletedAt, s.fo.Status.Node.Sweep = new(cluster.MicroTime(s.Now)), nil
+	s.fo.Status.CompletedAt, s.fo.Status.Node.Sweep = new(cluster.APIMicroTime(s.Now)), nil
 }
 
 // count writes a number with its noun.

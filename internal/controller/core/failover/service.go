@@ -105,7 +105,7 @@ func (s Step) connections(fo *v1alpha1.Failover, f Facts) Step {
 	moved := max(int(s.Status.Moved), min(gone, f.Service.Elsewhere-c.Elsewhere))
 	if moved > int(s.Status.Moved) {
 		if s.Status.Moved == 0 {
-			s.Status.FirstMovedAt = new(cluster.MicroTime(f.Now))
+			s.Status.FirstMovedAt = new(cluster.APIMicroTime(f.Now))
 		}
 		s.Memory.Grown = f.Now
 	}

@@ -159,7 +159,7 @@ func (s Step) order(f Facts, order v1alpha1.SeverOrder) Step {
 	if last := s.Status.Sever; last != nil && f.Now.Sub(last.RenewedAt.Time) < renewSever && !last.RenewedAt.After(f.Now) {
 		order.RenewedAt = last.RenewedAt
 	} else {
-		order.RenewedAt = cluster.MicroTime(f.Now)
+		order.RenewedAt = cluster.APIMicroTime(f.Now)
 	}
 	s.Status.Sever = &order
 	s.After = min(s.After, order.RenewedAt.Add(renewSever).Sub(f.Now))

@@ -20,7 +20,7 @@ import (
 func stuck() (*v1alpha1.Failover, Memory, Facts) {
 	fo := &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "fo", Generation: 1}}
 	fo.Spec = v1alpha1.FailoverSpec{Presence: "servers", Server: "server-2", Reason: v1alpha1.FailoverOverloaded}
-	fo.Status.DecidedAt = new(cluster.MicroTime(start))
+	fo.Status.DecidedAt = new(cluster.APIMicroTime(start))
 	meta.SetStatusCondition(&fo.Status.Conditions, metav1.Condition{
 		Type: v1alpha1.ConditionProcessing, Status: metav1.ConditionTrue, Reason: v1alpha1.ReasonMoving,
 	})

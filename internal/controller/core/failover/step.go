@@ -166,7 +166,7 @@ func Advance(fo *v1alpha1.Failover, m Memory, f Facts) Step {
 		return s
 	}
 	if s.Status.DecidedAt == nil {
-		s.Status.DecidedAt = new(cluster.MicroTime(f.Now))
+		s.Status.DecidedAt = new(cluster.APIMicroTime(f.Now))
 	}
 	switch {
 	case Begun(fo):
@@ -287,7 +287,7 @@ func (s Step) count(fo *v1alpha1.Failover, f Facts) Step {
 	moved := max(grown.Total(), int(s.Status.Moved)) // a server whose record was lost may count less
 	if moved > int(s.Status.Moved) {
 		if s.Status.Moved == 0 {
-			s.Status.FirstMovedAt = new(cluster.MicroTime(f.Now))
+			s.Status.FirstMovedAt = new(cluster.APIMicroTime(f.Now))
 		}
 		s.Memory.Grown, s.Memory.Remaining = f.Now, -1
 	}
@@ -372,7 +372,7 @@ func (s Step) end(fo *v1alpha1.Failover, f Facts, reason, message string) Step {
 		message += fmt.Sprintf(" The server stays out of service. To put it back: kubectl delete failover %s -n %s", fo.Name, fo.Namespace)
 	}
 	s.state(fo, f, reason, message)
-	s.Status.CompletedAt = new(cluster.MicroTime(f.Now))
+	s.Status.CompletedAt = new(cluster.APIMicroTime(f.Now))
 	s.Status.Sever = nil
 	s.Withdraw = f.directs(fo) && (!Drains(fo) || reason == v1alpha1.ReasonCancelled)
 	s.After = 0
@@ -392,7 +392,7 @@ func setState(status *v1alpha1.FailoverStatus, generation int64, now time.Time, 
 	case v1alpha1.ReasonMoved, v1alpha1.ReasonRecovered:
 		succeeded = metav1.ConditionTrue
 	}
-	condition := metav1.Condition{Reason: reason, Message: message, ObservedGeneration: generation, LastTransitionTime: cluster.Time(now)}
+	condition := metav1.Condition{Reason: reason, Message: message, ObservedGeneration: generation, LastTransitionTime: cluster.APITime(now)}
 	condition.Type, condition.Status = v1alpha1.ConditionProcessing, processing
 	meta.SetStatusCondition(&status.Conditions, condition)
 	condition.Type, condition.Status = v1alpha1.ConditionSucceeded, succeeded

@@ -92,19 +92,19 @@ func TestAdvanceSetsFailoverOutcome(t *testing.T) {
 				taken(f, record.TakeoverCounts{Directed: 30, Late: 5})
 			},
 			outcome: v1alpha1.ReasonMoving, moved: 25, pending: 75, firsts: true},
-		{name: "the number of moved clients never decreases", was: v1alpha1.FailoverStatus{Moved: 40, FirstMovedAt: new(cluster.MicroTime(start))},
+		{name: "the number of moved clients never decreases", was: v1alpha1.FailoverStatus{Moved: 40, FirstMovedAt: new(cluster.APIMicroTime(start))},
 			outcome: v1alpha1.ReasonMoving, moved: 40, pending: 60, stalled: true},
 		{name: "no clients are pending if more have moved than expected",
 			change:  func(f *Facts, _ *Memory) { taken(f, record.TakeoverCounts{Directed: 120}) },
 			outcome: v1alpha1.ReasonMoved, moved: 120, firsts: true},
 		{name: "the failover ends when the server reports no clients",
 			change: func(f *Facts, _ *Memory) { live(f, 0); taken(f, record.TakeoverCounts{Directed: 90}) },
-			was:    v1alpha1.FailoverStatus{Moved: 90, FirstMovedAt: new(cluster.MicroTime(start))}, outcome: v1alpha1.ReasonMoved, moved: 90},
+			was:    v1alpha1.FailoverStatus{Moved: 90, FirstMovedAt: new(cluster.APIMicroTime(start))}, outcome: v1alpha1.ReasonMoved, moved: 90},
 		{name: "clients that went offline on the server count as lost", change: func(f *Facts, m *Memory) {
 			live(f, 0)
 			taken(f, record.TakeoverCounts{Directed: 90})
 			f.Server.Record.EndedSessions, m.Ended = 47, 40
-		}, was: v1alpha1.FailoverStatus{Moved: 90, FirstMovedAt: new(cluster.MicroTime(start))}, outcome: v1alpha1.ReasonMoved, moved: 90, lost: 7},
+		}, was: v1alpha1.FailoverStatus{Moved: 90, FirstMovedAt: new(cluster.APIMicroTime(start))}, outcome: v1alpha1.ReasonMoved, moved: 90, lost: 7},
 		{name: "no client counts as both lost and moved", change: func(f *Facts, _ *Memory) {
 			taken(f, record.TakeoverCounts{Directed: 98})
 			f.Server.Record.EndedSessions = 5
@@ -141,13 +141,13 @@ func TestAdvanceSetsFailoverOutcome(t *testing.T) {
 				f.Now, f.State, m.Slowest = start.Add(3000*time.Second), verdict.Alive, 10
 			},
 			outcome: v1alpha1.ReasonTimedOut, pending: 10000, withdrawn: true},
-		{name: "the last clients get a minute after the last progress", was: v1alpha1.FailoverStatus{Moved: 15990, FirstMovedAt: new(cluster.MicroTime(start))},
+		{name: "the last clients get a minute after the last progress", was: v1alpha1.FailoverStatus{Moved: 15990, FirstMovedAt: new(cluster.APIMicroTime(start))},
 			change: func(f *Facts, m *Memory) {
 				m.Clients, m.Slowest, m.Grown = 16000, 10, start.Add(time.Minute)
 				f.Now = m.Grown.Add(MinDeadline - 1)
 			},
 			outcome: v1alpha1.ReasonMoving, moved: 15990, pending: 10, stalled: true},
-		{name: "a failover ends a minute after the last progress", was: v1alpha1.FailoverStatus{Moved: 15990, FirstMovedAt: new(cluster.MicroTime(start))},
+		{name: "a failover ends a minute after the last progress", was: v1alpha1.FailoverStatus{Moved: 15990, FirstMovedAt: new(cluster.APIMicroTime(start))},
 			change: func(f *Facts, m *Memory) {
 				m.Clients, m.Slowest, m.Grown = 16000, 10, start.Add(time.Minute)
 				f.Now = m.Grown.Add(MinDeadline)
@@ -180,7 +180,7 @@ func TestAdvanceSetsFailoverOutcome(t *testing.T) {
 			},
 			outcome: v1alpha1.ReasonMoving, moved: 4, pending: 6, firsts: true},
 		{name: "a move of some clients ends when the server has asked all it can", reason: v1alpha1.FailoverReturned, count: 20,
-			was: v1alpha1.FailoverStatus{Moved: 15, FirstMovedAt: new(cluster.MicroTime(start))},
+			was: v1alpha1.FailoverStatus{Moved: 15, FirstMovedAt: new(cluster.APIMicroTime(start))},
 			change: func(f *Facts, _ *Memory) {
 				live(f, 80)
 				f.State = verdict.Alive
@@ -215,7 +215,7 @@ func (s scene) play(t *testing.T) {
 		meta.SetStatusCondition(&fo.Status.Conditions, metav1.Condition{
 			Type: v1alpha1.ConditionProcessing, Status: metav1.ConditionTrue, Reason: v1alpha1.ReasonMoving,
 		})
-		fo.Status.DecidedAt = new(cluster.MicroTime(start))
+		fo.Status.DecidedAt = new(cluster.APIMicroTime(start))
 		memory.Put, memory.Began = start, start
 		f.Directive = &record.Directive{Failover: "im/fo"}
 	}

@@ -88,7 +88,7 @@ func (s Step) trim(fo *v1alpha1.Failover, f Facts) Step {
 	keep := int(*fo.Spec.Keep)
 	if moved := min(closed, int(fo.Spec.Clients)-left); moved > int(s.Status.Moved) {
 		if s.Status.Moved == 0 {
-			s.Status.FirstMovedAt = new(cluster.MicroTime(f.Now))
+			s.Status.FirstMovedAt = new(cluster.APIMicroTime(f.Now))
 		}
 		s.Status.Moved, s.Status.MovedBy.Severed = int32(moved), int32(moved)
 	}

@@ -92,7 +92,7 @@ func (s *nodeStep) runSweep(pods []NodePod) bool {
 		silence := min(s.Now.Sub(s.Outage.Since), max(after, verdict.DefaultExpectedPause))
 		status.Sweep = &v1alpha1.SweepOrder{
 			Round: m.Round, Addresses: addresses, Except: except, Frozen: s.Outage.Cause == verdict.OutageFrozen,
-			SilentFor: metav1.Duration{Duration: silence.Truncate(time.Millisecond)}, RenewedAt: cluster.MicroTime(s.Now),
+			SilentFor: metav1.Duration{Duration: silence.Truncate(time.Millisecond)}, RenewedAt: cluster.APIMicroTime(s.Now),
 		}
 	}
 	s.next = timing.Earliest(s.next, status.Sweep.RenewedAt.Add(sweepEvery))
@@ -185,7 +185,7 @@ func (s *nodeStep) countSevered() {
 		return cmp.Or(cmp.Compare(b.Connections, a.Connections), cmp.Compare(a.Node, b.Node))
 	})
 	if connections > 0 && status.FirstMovedAt == nil {
-		status.FirstMovedAt = new(cluster.MicroTime(s.Now))
+		status.FirstMovedAt = new(cluster.APIMicroTime(s.Now))
 	}
 	status.Moved = max(status.Moved, connections)
 	status.MovedBy.Severed, status.Node.Severed = status.Moved, all[:min(len(all), v1alpha1.MaxSeveredNodes)]

@@ -23,10 +23,10 @@ func (p *Population) spread() plan.Spread {
 	}
 	s := plan.Spread{Mode: plan.Mode(spec.Rebalance.Mode), Rate: float64(spec.Rebalance.ClientsPerSecond), Busy: rollout(p.Pods)}
 	switch {
-	case len(p.Diversion.Affine) > 0:
+	case len(p.Diversion.StickyServices) > 0:
 		s.Barred = plan.Balance{Reason: v1alpha1.ReasonSessionAffinity, Message: fmt.Sprintf(
 			"Service %s has sessionAffinity, so clients would reconnect to the same pod. To have their connections rebalanced, remove it from the Service.",
-			p.Presence.Namespace+"/"+p.Diversion.Affine[0])}
+			p.Presence.Namespace+"/"+p.Diversion.StickyServices[0])}
 	case s.Busy.Reason == "": // a severer takes a moment to count the connections of a new pod
 		s.Barred = p.uncounted()
 	}
@@ -41,10 +41,10 @@ func rollout(pods []cluster.Pod) plan.Balance {
 		if p.Terminating {
 			continue
 		}
-		if !p.Ready && p.Gate != corev1.ConditionFalse {
+		if !p.Ready && p.GateStatus != corev1.ConditionFalse {
 			return plan.Balance{Reason: v1alpha1.ReasonRolloutInProgress, Message: p.Name + " isn't ready"}
 		}
-		of := p.Workload()
+		of := p.WorkloadName()
 		other, seen := first[of]
 		if seen && other.Revision != p.Revision {
 			return plan.Balance{Reason: v1alpha1.ReasonRolloutInProgress, Message: fmt.Sprintf("%s and %s have different revisions", other.Name, p.Name)}

@@ -22,7 +22,7 @@ func TestConditionsThatBlockRebalancing(t *testing.T) {
 		{name: "all pods are ready", change: func(*Population) {}},
 		{name: "rebalancing isn't set", change: func(p *Population) { p.Presence.Spec.Servers.Rebalance = nil }, off: true},
 		{name: "rebalancing is off", change: func(p *Population) { p.Presence.Spec.Servers.Rebalance.Mode = v1alpha1.ModeOff }, off: true},
-		{name: "the Service has affinity", change: func(p *Population) { p.Diversion.Affine = []string{"web"} }, barred: v1alpha1.ReasonSessionAffinity},
+		{name: "the Service has affinity", change: func(p *Population) { p.Diversion.StickyServices = []string{"web"} }, barred: v1alpha1.ReasonSessionAffinity},
 		{name: "no severer reports", change: func(p *Population) { delete(p.Evidence, "shop/web-1") }, barred: v1alpha1.ReasonConnectionsUnknown},
 		{name: "a kernel can't close connections", change: func(p *Population) {
 			p.Evidence["shop/web-1"] = verdict.ServerEvidence{Kernel: verdict.KernelObservation{Online: true, Result: string(wire.ProbeOK), CannotClose: true}}
@@ -31,7 +31,7 @@ func TestConditionsThatBlockRebalancing(t *testing.T) {
 			p.Pods[1].Ready = false
 			delete(p.Evidence, "shop/web-1")
 		}, busy: v1alpha1.ReasonRolloutInProgress},
-		{name: "a pod is out of service", change: func(p *Population) { p.Pods[1].Ready, p.Pods[1].Gate = false, corev1.ConditionFalse }},
+		{name: "a pod is out of service", change: func(p *Population) { p.Pods[1].Ready, p.Pods[1].GateStatus = false, corev1.ConditionFalse }},
 		{name: "a pod has another revision", change: func(p *Population) {
 			p.Pods[1].Revision, p.Pods[1].Owner.Name = "b", "web-b"
 		}, busy: v1alpha1.ReasonRolloutInProgress},
@@ -48,7 +48,7 @@ func TestConditionsThatBlockRebalancing(t *testing.T) {
 				Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}, Rebalance: &v1alpha1.RebalancePolicy{Mode: v1alpha1.ModeAutomatic, ClientsPerSecond: 50},
 			}}}
 			for _, name := range []string{"shop/web-0", "shop/web-1"} {
-				p.Pods = append(p.Pods, cluster.Pod{Name: name, Ready: true, Revision: "a", Owner: cluster.Owner{Kind: "ReplicaSet", Name: "web-a", UID: "1"}})
+				p.Pods = append(p.Pods, cluster.Pod{Name: name, Ready: true, Revision: "a", Owner: cluster.OwnerRef{Kind: "ReplicaSet", Name: "web-a", UID: "1"}})
 				p.Evidence[name] = verdict.ServerEvidence{Kernel: verdict.KernelObservation{Online: true, Result: string(wire.ProbeOK)}}
 			}
 			c.change(p)

@@ -27,7 +27,7 @@ func (j *Judge) Facts(r *Result, fo *v1alpha1.Failover) (f failover.Facts, known
 		f.Directive = &d
 	}
 	pop := r.Of(fo.Namespace, fo.Spec.Presence)
-	if pop == nil || pop.Subject != v1alpha1.SubjectServers || pop.Refused != "" {
+	if pop == nil || pop.Subject != v1alpha1.SubjectServers || pop.RejectReason != "" {
 		f.Forbidden = fmt.Sprintf("Namespace %s has no Presence %q for servers, or Rollcall doesn't apply it.", fo.Namespace, fo.Spec.Presence)
 		return f, true
 	}
@@ -44,12 +44,12 @@ func (j *Judge) Facts(r *Result, fo *v1alpha1.Failover) (f failover.Facts, known
 	}
 	f.Plan = failover.Plan{Policy: pop.plans, Brake: pop.Brake(r), Fleet: pop.Fleet, Active: pop.Active}
 	pod, exists := r.Pod(server)
-	diverted, out := true, pod.Accepting == "false"
+	diverted, out := true, pod.AcceptingValue == "false"
 	if !pop.Presence.Spec.Servers.Probe.Heartbeats() {
 		f.Service, f.NodeSweep = pop.service(server), j.cfg.Failovers.SweepOf(r.NodeFailovers, types.UID(fo.Spec.Incarnation))
-		diverted, out = pop.Diversion.From(pod), pop.Diversion.Past(pod, j.cfg.Endpoints)
+		diverted, out = pop.Diversion.CanDivertFrom(pod), pop.Diversion.IsOutOfService(pod, j.cfg.Endpoints)
 	}
-	if exists && (!pod.Terminating || pod.Lingers) {
+	if exists && (!pod.Terminating || pod.HasLongGracePeriod) {
 		f.Sever = failover.Severing{
 			Policy: policy.Sever, Installation: j.cfg.Installation.Namespace, Port: pop.Presence.Spec.Servers.Port,
 			Node: pod.Node, PodUID: pod.UID, Divert: pop.Diversion.Mode, Out: out,
@@ -73,7 +73,7 @@ func (j *Judge) Facts(r *Result, fo *v1alpha1.Failover) (f failover.Facts, known
 	case fo.Trims() && fo.Spec.Reason == v1alpha1.FailoverRebalance && (rebalance == nil || rebalance.Mode != v1alpha1.ModeAutomatic):
 		f.Forbidden = "The Presence no longer has servers.rebalance.mode Automatic."
 	case !diverted && !begun && !fo.Trims():
-		_, _, f.Forbidden = pop.Diversion.Say()
+		_, _, f.Forbidden = pop.Diversion.Condition()
 	case failover.Drains(fo) && !begun:
 		if o := older(r.Failovers, fo); o != "" {
 			f.Forbidden = "Failover " + o + " is moving the clients of this server already."

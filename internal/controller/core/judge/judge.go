@@ -27,10 +27,10 @@ const Warmup = 2 * time.Second
 
 // Config of a Judge. Evidence, Endpoints, Failovers and Installation are needed.
 type Config struct {
-	Evidence     *evidence.Cache       `snapshot:"Evidence"`
-	Endpoints    *cluster.Endpoints    `snapshot:"Endpoints"`
-	Failovers    *failover.Failovers   `snapshot:"Failovers"`
-	Installation v1alpha1.Installation `snapshot:"Installation"`
+	Evidence     *evidence.Cache         `snapshot:"Evidence"`
+	Endpoints    *cluster.EndpointSlices `snapshot:"Endpoints"`
+	Failovers    *failover.Failovers     `snapshot:"Failovers"`
+	Installation v1alpha1.Installation   `snapshot:"Installation"`
 	// Apart tells that agents gossip over the nodes' network and send heartbeats over the pod
 	// network.
 	Apart bool `snapshot:"Apart"`
@@ -43,7 +43,7 @@ type Judge struct {
 	cfg     Config    `snapshot:"cfg"`
 	started time.Time `snapshot:"started"`
 
-	roster    *cluster.Roster                                     `snapshot:"roster"`
+	roster    *cluster.Inventory                                  `snapshot:"roster"`
 	observers observers                                           `snapshot:"observers"`
 	nodes     verdict.Judgement                                   `snapshot:"nodes"`
 	servers   map[types.NamespacedName]verdict.Judgement          `snapshot:"servers"` // this and the next three by Presence
@@ -81,7 +81,7 @@ type Situation struct {
 	Leading bool
 	// StoreAway is how long etcd hasn't answered.
 	StoreAway time.Duration
-	Roster    *cluster.Roster
+	Roster    *cluster.Inventory
 	// GatesForbidden tells that the controller may not write the status of pods.
 	GatesForbidden bool
 	// AdmissionProblem says why EndpointSlices can't take pods out of service. Empty: none is known.
@@ -94,7 +94,7 @@ type Situation struct {
 func (j *Judge) Judge(s Situation) *Result {
 	if j.roster != s.Roster {
 		j.roster = s.Roster
-		j.cfg.Evidence.Prune(s.Now, func(server string) bool { return s.Roster.Selected[server] })
+		j.cfg.Evidence.Prune(s.Now, func(server string) bool { return s.Roster.SelectedPods[server] })
 	}
 	r := &Result{
 		World:       j.world(s),
@@ -122,10 +122,10 @@ func (j *Judge) Judge(s Situation) *Result {
 	of := byPresence(r.Failovers)
 	for i := range s.Roster.Presences {
 		selection := &s.Roster.Presences[i]
-		pop := &Population{Selection: *selection}
+		pop := &Population{PresenceSelection: *selection}
 		key := selection.Key()
 		r.Populations[key] = pop
-		if pop.Refused != "" {
+		if pop.RejectReason != "" {
 			continue
 		}
 		switch pop.Subject {
@@ -136,10 +136,10 @@ func (j *Judge) Judge(s Situation) *Result {
 			r.announceTaints(pop)
 		case v1alpha1.SubjectServers:
 			if pop.Diversion.Mode == v1alpha1.DivertReadinessGate {
-				pop.Diversion.Forbidden = s.GatesForbidden
+				pop.Diversion.ModeUnavailable = s.GatesForbidden
 			}
 			pop.Diversion.AdmissionProblem = s.AdmissionProblem
-			pop.Diversion.Hold(s.Binds)
+			pop.Diversion.SetLabelPinnedPods(s.Binds)
 			for _, pod := range pop.Pods {
 				pop.Members = append(pop.Members, pod.Name)
 				r.pods[pod.Name] = pod
@@ -220,7 +220,7 @@ func (j *Judge) hasBegun(p cluster.Pod, s evidence.ServerInfo) bool {
 	}
 	// Rollcall takes a pod out of service only if it has begun. Such a pod may not be ready any
 	// more.
-	if p.Begun || p.Gate == corev1.ConditionFalse || p.Accepting == "false" || s.Known && !p.Other(s.Record.Incarnation) {
+	if p.WasReady || p.GateStatus == corev1.ConditionFalse || p.AcceptingValue == "false" || s.Known && !p.IsForeignIncarnation(s.Record.Incarnation) {
 		j.begun[p.UID] = true
 	}
 	return j.begun[p.UID]

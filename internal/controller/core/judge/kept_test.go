@@ -28,7 +28,7 @@ func TestOnlyHealthyServersStandInAsObservers(t *testing.T) {
 		"im/leaving": server(func(s *evidence.ServerInfo) { s.Record.ShuttingDown = true }),
 		"im/hung":    server(nil),
 	}}
-	j := &Judge{roster: &cluster.Roster{}}
+	j := &Judge{roster: &cluster.Inventory{}}
 	j.last = &Result{verdicts: map[string]verdict.Verdict{"im/well": {State: verdict.Alive}, "im/hung": {State: verdict.Overloaded}}}
 	spec := &v1alpha1.ServersSpec{Overload: v1alpha1.OverloadSpec{Observers: 5}}
 	var got []string

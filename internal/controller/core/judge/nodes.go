@@ -71,7 +71,7 @@ func (j *Judge) witnesses(now time.Time, node string, servers []verdict.Observat
 	} else if answered == 0 && !unreachable.IsZero() {
 		add(verdict.ServersSource, verdict.SignalGone).FirstSeenAt = unreachable
 	}
-	if why := j.roster.Ailing[node]; why != "" {
+	if why := j.roster.AgentProblems[node]; why != "" {
 		add(verdict.AgentPodSource, verdict.SignalGone).Detail = why
 	}
 	return all
@@ -82,7 +82,7 @@ func (j *Judge) seenOn(now time.Time) map[string][]verdict.Observation {
 	on := map[string][]verdict.Observation{}
 	for i := range j.roster.Presences {
 		p := &j.roster.Presences[i]
-		if p.Refused != "" || p.Presence.Spec.Servers == nil || !p.Presence.Spec.Servers.Probe.Heartbeats() {
+		if p.RejectReason != "" || p.Presence.Spec.Servers == nil || !p.Presence.Spec.Servers.Probe.Heartbeats() {
 			continue
 		}
 		for _, pod := range p.Pods {

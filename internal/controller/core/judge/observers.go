@@ -17,7 +17,7 @@ import (
 type observers struct {
 	voters *verdict.ObserverPool `snapshot:"voters"`
 	// from and crew are what voters was made from.
-	from     *cluster.Roster                `snapshot:"from"`
+	from     *cluster.Inventory             `snapshot:"from"`
 	crew     int                            `snapshot:"crew"`
 	assigned map[subject][]verdict.Observer `snapshot:"assigned"`
 	// answered contains the observers that each server of a Service has answered. round counts
@@ -42,12 +42,12 @@ type answered struct {
 }
 
 // renew starts again if nodes or agents have come or gone.
-func (o *observers) renew(roster *cluster.Roster, book *evidence.Cache) {
+func (o *observers) renew(roster *cluster.Inventory, book *evidence.Cache) {
 	if o.voters != nil && o.from == roster && o.crew == book.AgentsGeneration() {
 		return
 	}
 	var all []verdict.ObserverCandidate
-	for _, c := range roster.Candidates {
+	for _, c := range roster.ObserverCandidates {
 		if book.HasAgent(c.Name) {
 			all = append(all, c)
 		}

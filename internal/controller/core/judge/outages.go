@@ -25,7 +25,7 @@ func (j *Judge) judgeOutages(r *Result) {
 		if servers == nil {
 			servers = r.serversByNode()
 		}
-		e := verdict.OutageEvidence{Node: v, Servers: servers[name], AgentProblemKnown: r.Roster.Ailing[name] != ""}
+		e := verdict.OutageEvidence{Node: v, Servers: servers[name], AgentProblemKnown: r.Roster.AgentProblems[name] != ""}
 		online, ended := j.severerSession(now, name)
 		e.SevererSilent, e.SevererEndedAt = !online && j.cfg.Evidence.HasAgent(wire.KernelObserver(name)), ended
 		e.KubeletRenewedAt, e.KubeletSilentFor = j.cfg.Evidence.KubeletRenewal(now, name)
@@ -76,8 +76,8 @@ func (j *Judge) hasFailed(r *Result, node string) bool {
 // Severers returns what the severers on all nodes without an outage report about a node, in the order of their
 // names. If about is empty, each reports about its own node.
 func (j *Judge) Severers(r *Result, about string) []failover.SevererReport {
-	all := make([]failover.SevererReport, 0, len(r.Roster.Candidates))
-	for _, c := range r.Roster.Candidates {
+	all := make([]failover.SevererReport, 0, len(r.Roster.ObserverCandidates))
+	for _, c := range r.Roster.ObserverCandidates {
 		if _, failed := r.Outages[c.Name]; failed {
 			continue
 		}
@@ -93,7 +93,7 @@ func (j *Judge) Severers(r *Result, about string) []failover.SevererReport {
 
 // HasSeverers tells whether any severer reports.
 func (j *Judge) HasSeverers(r *Result) bool {
-	return slices.ContainsFunc(r.Roster.Candidates, func(c verdict.ObserverCandidate) bool {
+	return slices.ContainsFunc(r.Roster.ObserverCandidates, func(c verdict.ObserverCandidate) bool {
 		_, reports := j.cfg.Evidence.SweepReport(r.World.Now, c.Name, c.Name)
 		return reports
 	})

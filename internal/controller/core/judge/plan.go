@@ -68,7 +68,7 @@ func policyOf(spec *v1alpha1.ServersSpec) plan.Policy {
 func newestRevision(pods []cluster.Pod) string {
 	var newest cluster.Pod
 	for _, p := range pods {
-		if p.Created > newest.Created || newest.Name == "" {
+		if p.CreatedUnix > newest.CreatedUnix || newest.Name == "" {
 			newest = p
 		}
 	}
@@ -82,13 +82,13 @@ func (j *Judge) planned(r *Result, pop *Population, p cluster.Pod, e verdict.Ser
 		Name: p.Name, Incarnation: s.Record.Incarnation,
 		Sessions: s.Record.TotalSessions(), Capacity: s.Record.Capacity,
 		Verdict: v, Exempt: e.Starting || e.Terminating && !v.State.IsFailed() || e.Exempt, Replacing: e.Starting || e.Terminating && !e.LongGracePeriod,
-		Astray:     e.IsService && !pop.Diversion.From(p),
+		Astray:     e.IsService && !pop.Diversion.CanDivertFrom(p),
 		QueueDelay: queueDelay(s), Answer: answer(e.Observations), Load: load(&e),
 	}
 	if e.NodeFailed {
 		one.FailedNode = e.Node
 	}
-	if s.AcceptsClients() && (!e.IsService || pop.Diversion.To(p)) {
+	if s.AcceptsClients() && (!e.IsService || pop.Diversion.IsRoutable(p)) {
 		one.Address = s.Record.Address
 	}
 	if !s.Live || v.State.IsFailed() {

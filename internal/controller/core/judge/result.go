@@ -21,7 +21,7 @@ import (
 // Result is one judgement of everything. It never changes, so any goroutine may read it.
 type Result struct {
 	World  verdict.ControllerState `snapshot:"World"`
-	Roster *cluster.Roster         `snapshot:"Roster"`
+	Roster *cluster.Inventory      `snapshot:"Roster"`
 	// Nodes is the judgement of all nodes, whether or not a Presence selects them.
 	Nodes       verdict.Judgement                    `snapshot:"Nodes"`
 	Populations map[types.NamespacedName]*Population `snapshot:"Populations"` // by Presence
@@ -49,7 +49,7 @@ type Result struct {
 
 // Population is a Presence, its members and their states.
 type Population struct {
-	cluster.Selection `snapshot:"Selection"`
+	cluster.PresenceSelection `snapshot:"Selection"`
 	// Members are the names of nodes, or of servers ("namespace/pod").
 	Members   []string          `snapshot:"Members"`
 	Judgement verdict.Judgement `snapshot:"Judgement"`
@@ -106,7 +106,7 @@ func (r *Result) Of(namespace, name string) *Population {
 
 // PopulationOf finds the population of a server. It is nil if no Presence of this installation selects it.
 func (r *Result) PopulationOf(server string) *Population {
-	namespace, name, _ := strings.Cut(r.Roster.Taken[server], "/")
+	namespace, name, _ := strings.Cut(r.Roster.PresenceByPod[server], "/")
 	return r.Of(namespace, name)
 }
 

@@ -79,7 +79,7 @@ func (j *Judge) gather(r *Result, s Situation, spec *v1alpha1.ServersSpec, p clu
 	e := verdict.ServerEvidence{
 		Name: p.Name, Incarnation: server.Record.Incarnation, RegisteredAt: server.RegisteredAt, Zone: zone, Node: node,
 		IsService: service,
-		Starting:  !j.hasBegun(p, server), Terminating: p.Terminating, LongGracePeriod: p.Lingers, Exempt: p.Paused,
+		Starting:  !j.hasBegun(p, server), Terminating: p.Terminating, LongGracePeriod: p.HasLongGracePeriod, Exempt: p.Paused,
 		AssignedObservers: assigned, Observations: j.discount(book.Observations(r.World.Now, p.Name, assigned, j.fails), s.Leading),
 		Lease: server.LeaseState(), NodeState: r.Nodes.Verdicts[node].StateForClients(), NodeFailed: j.hasFailed(r, node),
 		TimedOutClients: server.LeftAfterLateAnswer, DisconnectedClients: server.LeftAfterDisconnect, Sessions: server.LastHealthy.Clients,

@@ -27,7 +27,7 @@ func TestWatchedListsServersWithTooFewObservers(t *testing.T) {
 		{"four nodes, and nine observers per server set", 4, 4, 9, false, []string{"im/server-0", "im/server-1", "im/server-2", "im/server-3"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			r := &Result{Roster: &cluster.Roster{Nodes: map[string]cluster.Node{}}}
+			r := &Result{Roster: &cluster.Inventory{Nodes: map[string]cluster.Node{}}}
 			var candidates []verdict.ObserverCandidate
 			for i := range c.nodes {
 				node := fmt.Sprintf("node-%d", i)
@@ -37,7 +37,7 @@ func TestWatchedListsServersWithTooFewObservers(t *testing.T) {
 				}
 			}
 			p := &Population{
-				Selection: cluster.Selection{
+				PresenceSelection: cluster.PresenceSelection{
 					Presence: &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Overload: v1alpha1.OverloadSpec{Observers: int32(c.wanted)}}}},
 					Subject:  v1alpha1.SubjectServers,
 				},
@@ -79,7 +79,7 @@ func TestFailoverOfServiceNeedsTwoSources(t *testing.T) {
 		{"two nodes, the other without an agent, with the severer", 2, []string{"node-0"}, severer, false, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			r := &Result{Roster: &cluster.Roster{Nodes: map[string]cluster.Node{}}}
+			r := &Result{Roster: &cluster.Inventory{Nodes: map[string]cluster.Node{}}}
 			for i := range c.nodes {
 				r.Roster.Nodes[fmt.Sprintf("node-%d", i)] = cluster.Node{}
 			}
@@ -88,7 +88,7 @@ func TestFailoverOfServiceNeedsTwoSources(t *testing.T) {
 				e.AssignedObservers = append(e.AssignedObservers, verdict.Observer{Name: a})
 			}
 			p := &Population{
-				Selection: cluster.Selection{Subject: v1alpha1.SubjectServers, Presence: &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
+				PresenceSelection: cluster.PresenceSelection{Subject: v1alpha1.SubjectServers, Presence: &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 					Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}, Overload: v1alpha1.OverloadSpec{Observers: 3},
 				}}}},
 				Evidence: map[string]verdict.ServerEvidence{server: e},

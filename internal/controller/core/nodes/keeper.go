@@ -70,7 +70,7 @@ func isOn(m v1alpha1.OnDeadMode) bool    { return m != v1alpha1.OnDeadOff }
 func presences(r *judge.Result, mode func(v1alpha1.OnDeadMode) bool) map[string]*v1alpha1.Presence {
 	all := map[string]*v1alpha1.Presence{}
 	for _, pop := range r.Populations {
-		if pop.Subject != v1alpha1.SubjectNodes || pop.Refused != "" || !mode(pop.Presence.Spec.Nodes.OnDead.Mode) {
+		if pop.Subject != v1alpha1.SubjectNodes || pop.RejectReason != "" || !mode(pop.Presence.Spec.Nodes.OnDead.Mode) {
 			continue
 		}
 		for _, n := range pop.Members {
@@ -88,13 +88,13 @@ func (k *Keeper) Decide(s State) (effects []effect.Effect, next time.Time) {
 	wanted := presences(r, isTaint)
 	k.wants = map[types.NamespacedName]bool{}
 	for key, pop := range r.Populations {
-		k.wants[key] = pop.Subject == v1alpha1.SubjectNodes && pop.Refused == "" && isTaint(pop.Presence.Spec.Nodes.OnDead.Mode)
+		k.wants[key] = pop.Subject == v1alpha1.SubjectNodes && pop.RejectReason == "" && isTaint(pop.Presence.Spec.Nodes.OnDead.Mode)
 	}
 	nodes := make([]Node, 0, len(r.Roster.Nodes))
 	for name, n := range r.Roster.Nodes {
 		one := Node{
 			Name: name, Verdict: r.Nodes.Verdicts[name], Silent: r.Silent(name), Exempt: n.Paused,
-			Tainted: n.HasTaint, Ours: n.Ours(k.Installation), Claimed: n.TaintedBy == k.Installation,
+			Tainted: n.HasTaint, Ours: n.IsTaintedBy(k.Installation), Claimed: n.TaintedBy == k.Installation,
 		}
 		if p := wanted[name]; p != nil {
 			one.Wanted, one.After, one.Exempt = true, p.Spec.Nodes.OnDead.TaintAfter(), n.Paused || paused(p)
@@ -147,20 +147,20 @@ func (k *Keeper) marks(r *judge.Result) (effects []effect.Effect) {
 		nodes = append(nodes, Node{
 			Name: name, Verdict: r.Nodes.Verdicts[name], Wanted: p != nil,
 			Exempt:  n.Paused || p != nil && paused(p),
-			Tainted: n.DeadBy != "", Ours: n.DeadBy == k.Installation,
+			Tainted: n.MarkedDeadBy != "", Ours: n.MarkedDeadBy == k.Installation,
 		})
 	}
 	d := Decide(r.World.Now, nodes, r.Nodes.Brake)
 	for _, n := range d.Put {
 		v := r.Nodes.Verdicts[n]
-		effects = append(effects, effect.SetNodeCondition{Node: n, Dead: true, Reason: v.Reason, Message: cluster.SaidBy(k.Installation) + v.Message})
+		effects = append(effects, effect.SetNodeCondition{Node: n, Dead: true, Reason: v.Reason, Message: cluster.ConditionMessagePrefix(k.Installation) + v.Message})
 	}
 	for _, n := range d.Take {
 		v, message := r.Nodes.Verdicts[n], "The node answers again."
 		if v.State == verdict.Dead {
 			message = "No Presence selects the node any more."
 		}
-		effects = append(effects, effect.SetNodeCondition{Node: n, Reason: v.Reason, Message: cluster.SaidBy(k.Installation) + message})
+		effects = append(effects, effect.SetNodeCondition{Node: n, Reason: v.Reason, Message: cluster.ConditionMessagePrefix(k.Installation) + message})
 	}
 	return effects
 }
@@ -173,13 +173,13 @@ func (k *Keeper) count(s State, wanted map[string]*v1alpha1.Presence) (events []
 	for name, n := range s.Result.Roster.Nodes {
 		e, p := k.evacuations[name], wanted[name]
 		switch {
-		case !n.Ours(k.Installation):
+		case !n.IsTaintedBy(k.Installation):
 			delete(k.evacuations, name)
 			continue
 		case e == nil && p == nil:
 			continue
 		case e == nil:
-			e = &evacuation{Evacuation: NewEvacuation(name, n.Tainted)}
+			e = &evacuation{Evacuation: NewEvacuation(name, n.TaintedAt)}
 			k.evacuations[name] = e
 		}
 		if p != nil {
@@ -247,7 +247,7 @@ func (k *Keeper) Report(now time.Time, presence types.NamespacedName) (all []v1a
 			continue
 		}
 		said := v1alpha1.Evacuation{
-			Node: e.Node, TaintedAt: cluster.MicroTime(e.Since), Pods: int32(e.Pods()), Elsewhere: int32(e.Elsewhere()), Message: quote(e.Message()),
+			Node: e.Node, TaintedAt: cluster.APIMicroTime(e.Since), Pods: int32(e.Pods()), Elsewhere: int32(e.Elsewhere()), Message: quote(e.Message()),
 		}
 		if took, over := e.Took(now); over {
 			said.Took = &metav1.Duration{Duration: took.Round(time.Millisecond)}

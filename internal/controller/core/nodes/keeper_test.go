@@ -26,9 +26,9 @@ var start = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 func judged(now time.Time, state verdict.State, nodes map[string]cluster.Node, modes ...v1alpha1.OnDeadMode) *judge.Result {
 	r := &judge.Result{
 		World: verdict.ControllerState{Now: now, WarmedUp: true}, Nodes: verdict.Judgement{Verdicts: map[string]verdict.Verdict{}},
-		Roster: &cluster.Roster{Nodes: nodes}, Populations: map[types.NamespacedName]*judge.Population{},
+		Roster: &cluster.Inventory{Nodes: nodes}, Populations: map[types.NamespacedName]*judge.Population{},
 	}
-	pop := judge.Population{Selection: cluster.Selection{Subject: v1alpha1.SubjectNodes}}
+	pop := judge.Population{PresenceSelection: cluster.PresenceSelection{Subject: v1alpha1.SubjectNodes}}
 	for name := range nodes {
 		pop.Members = append(pop.Members, name)
 		r.Nodes.Verdicts[name] = verdict.Verdict{State: state, Proven: true}
@@ -87,7 +87,7 @@ func TestBlockedTaintIsReportedOnlyInTaintMode(t *testing.T) {
 // Pods of a tainted node are counted often while some don't run elsewhere.
 func TestPodsOfATaintedNodeAreCounted(t *testing.T) {
 	k := Keeper{Installation: installation}
-	a := map[string]cluster.Node{"a": {Marks: cluster.Marks{HasTaint: true, Tainted: start, TaintedBy: installation}}}
+	a := map[string]cluster.Node{"a": {NodeMarkers: cluster.NodeMarkers{HasTaint: true, TaintedAt: start, TaintedBy: installation}}}
 	pod := func(name, node string, ready, terminating bool) *corev1.Pod {
 		p := &corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{

@@ -164,7 +164,7 @@ func lost(l record.ServerInstance, noticed time.Time, s evidence.ServerInfo, pod
 	switch {
 	case latest && s.Live:
 		return time.Time{}, false // it has its clients, or a Failover moves them
-	case s.Known && !latest, pod == nil, pod.Other(l.Incarnation):
+	case s.Known && !latest, pod == nil, pod.IsForeignIncarnation(l.Incarnation):
 		return since, false
 	case !pod.Ready && !s.Known && v.State != verdict.Alive, !pod.Ready && pod.Terminating && v.State == verdict.Unknown:
 		return since, false // neither etcd, nor the kubelet, nor an observer says that it runs
@@ -215,7 +215,7 @@ func progress(failovers []*v1alpha1.Failover, server string) (moving bool, ended
 func brakeOf(r *judge.Result, server string) verdict.Brake {
 	brake := r.Nodes.Brake
 	for _, p := range r.Populations {
-		if p.Subject != v1alpha1.SubjectServers || p.Refused != "" {
+		if p.Subject != v1alpha1.SubjectServers || p.RejectReason != "" {
 			continue
 		}
 		if _, ok := p.Judgement.Verdicts[server]; ok {

@@ -65,7 +65,7 @@ func TestServerIsLostIfItsProcessIsGone(t *testing.T) {
 
 func TestClientsAreNotDeclaredOfflineWhileNodesAreFrozen(t *testing.T) {
 	r := &judge.Result{Populations: map[types.NamespacedName]*judge.Population{{Name: "servers"}: {
-		Selection: cluster.Selection{Subject: v1alpha1.SubjectServers}, Judgement: verdict.Judgement{Verdicts: map[string]verdict.Verdict{"im/a": {}}},
+		PresenceSelection: cluster.PresenceSelection{Subject: v1alpha1.SubjectServers}, Judgement: verdict.Judgement{Verdicts: map[string]verdict.Verdict{"im/a": {}}},
 	}}}
 	r.Nodes.Brake.Frozen = true
 	for _, server := range []string{"im/a", "im/unselected"} {

@@ -27,8 +27,8 @@ type State struct {
 	Result    *judge.Result
 	Judge     *judge.Judge
 	Term      int64
-	Objects   *cluster.Objects
-	Endpoints *cluster.Endpoints
+	Objects   *cluster.ObjectCache
+	Endpoints *cluster.EndpointSlices
 	Failovers *failover.Failovers
 	// Installation is the namespace of this installation.
 	Installation string

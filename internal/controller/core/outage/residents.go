@@ -13,7 +13,7 @@ import (
 // residents are the pods that a node had during its outage. Clients wait for a deleted pod as for any other.
 type residents struct {
 	// roster is the one for which the other fields are up to date.
-	roster *cluster.Roster `snapshot:"roster"`
+	roster *cluster.Inventory `snapshot:"roster"`
 	// presence is the last Presence that selected the node. None selects a deleted Node.
 	presence *v1alpha1.Presence      `snapshot:"presence"`
 	pods     map[types.UID]*resident `snapshot:"pods"`
@@ -59,7 +59,7 @@ func (k *Reconciler) Observe(s State) {
 		}
 	}
 	for pod := range s.Objects.Pods {
-		if all := k.residents[pod.Spec.NodeName]; all != nil && !cluster.Finished(pod) && pod.Status.PodIP != "" {
+		if all := k.residents[pod.Spec.NodeName]; all != nil && !cluster.IsPodFinished(pod) && pod.Status.PodIP != "" {
 			all.pods[pod.UID] = &resident{pod: pod, presence: serversPresence(s, pod)}
 		}
 	}
@@ -79,7 +79,7 @@ func (k *Reconciler) findReused(s State) {
 	for pod := range s.Objects.Pods {
 		for _, ip := range pod.Status.PodIPs {
 			for _, node := range nodes[ip.IP] {
-				if node != pod.Spec.NodeName && !cluster.Finished(pod) {
+				if node != pod.Spec.NodeName && !cluster.IsPodFinished(pod) {
 					k.residents[node].reused[ip.IP] = true
 				}
 			}

@@ -97,7 +97,7 @@ func modeOf(s State, one *resident, nodes *v1alpha1.Presence) v1alpha1.FailoverM
 	case one.watchedAutomatically() && (!one.presence.Spec.Servers.Probe.Heartbeats() || s.Judge.HasSeverers(s.Result)):
 		// Without severers, the Failover of a heartbeat server does all that can be done.
 		return v1alpha1.ModeAutomatic
-	case !s.DivertsInSlices || s.Objects.OptsOut(one.pod.Namespace):
+	case !s.DivertsInSlices || s.Objects.IsOptedOut(one.pod.Namespace):
 		return v1alpha1.ModeOff
 	}
 	return nodes.Spec.Nodes.FailoverMode()
@@ -109,7 +109,7 @@ func modeOf(s State, one *resident, nodes *v1alpha1.Presence) v1alpha1.FailoverM
 func (f *survey) addService(s State, service *corev1.Service, chosen map[types.UID]*resident, routed map[types.UID]routes) {
 	var members []types.UID
 	stillRoutes, hasOthers, headless := false, false, service.Spec.ClusterIP == corev1.ClusterIPNone
-	for _, slice := range s.Endpoints.Of(service.Namespace, service.Name) {
+	for _, slice := range s.Endpoints.ForService(service.Namespace, service.Name) {
 		for i := range slice.Endpoints {
 			e := &slice.Endpoints[i]
 			if e.TargetRef == nil {
@@ -144,7 +144,7 @@ func (f *survey) addService(s State, service *corev1.Service, chosen map[types.U
 
 // addEndpoint takes an endpoint out of service, unless it isn't ready for another reason.
 func (f *survey) addEndpoint(s State, slice *discoveryv1.EndpointSlice, pod types.UID, ready bool) {
-	named := slices.Contains(cluster.OutOfService(slice, s.Installation), pod)
+	named := slices.Contains(cluster.OutOfServicePods(slice, s.Installation), pod)
 	if ready || named {
 		f.endpoints[slice] = append(f.endpoints[slice], pod)
 	}
@@ -155,7 +155,7 @@ func (f *survey) addEndpoint(s State, slice *discoveryv1.EndpointSlice, pod type
 
 func (f *survey) addPod(s State, one *resident, routed routes, reused map[string]bool) {
 	p := failover.NodePod{UID: one.pod.UID, After: f.severAfter(one), Stuck: routed.stuck && !routed.moved, PartlyStuck: routed.stuck}
-	if pod := cluster.PodOf(one.pod); !s.DivertsInSlices && !one.gone && pod.Ready && pod.Accepting != "false" {
+	if pod := cluster.PodOf(one.pod); !s.DivertsInSlices && !one.gone && pod.Ready && pod.AcceptingValue != "false" {
 		p.Stuck = true // only the pod tells whether Services route to it
 		f.Stuck = append(f.Stuck, "pod "+pod.Name)
 	}

@@ -212,7 +212,7 @@ func (w *world) pod(namespace, app string, n int, node string, changes ...func(*
 }
 
 func slim[T any](o *T) *T {
-	less, _ := cluster.Slim(o)
+	less, _ := cluster.StripUnusedFields(o)
 	return less.(*T)
 }
 

@@ -12,7 +12,7 @@ import (
 )
 
 func TestStatusSortsAdvisedIntervalsByNetwork(t *testing.T) {
-	p := &judge.Population{Selection: cluster.Selection{Presence: &v1alpha1.Presence{}, Subject: v1alpha1.SubjectClients}, Advised: map[string]time.Duration{
+	p := &judge.Population{PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{}, Subject: v1alpha1.SubjectClients}, Advised: map[string]time.Duration{
 		"wifi": 10 * time.Minute, "cell": 270 * time.Second,
 	}}
 	s := Status(v1alpha1.PresenceStatus{}, judged(world()), p)

@@ -34,7 +34,7 @@ func (g *page) blind(key types.NamespacedName, object *v1alpha1.Presence, w verd
 // is false if the status says so already, or if Rollcall doesn't apply the Presence.
 func blind(last v1alpha1.PresenceStatus, w verdict.ControllerState, p *judge.Population) (s v1alpha1.PresenceStatus, say bool) {
 	ready := meta.FindStatusCondition(last.Conditions, v1alpha1.ConditionReady)
-	if w.StoreUnavailableFor < verdict.StoreOutageLimit || p.Refused != "" || ready == nil || ready.Reason == v1alpha1.ReasonStoreAway {
+	if w.StoreUnavailableFor < verdict.StoreOutageLimit || p.RejectReason != "" || ready == nil || ready.Reason == v1alpha1.ReasonStoreAway {
 		return v1alpha1.PresenceStatus{}, false
 	}
 	s = *last.DeepCopy()
@@ -42,7 +42,7 @@ func blind(last v1alpha1.PresenceStatus, w verdict.ControllerState, p *judge.Pop
 	set := func(kind string, status metav1.ConditionStatus) {
 		meta.SetStatusCondition(&s.Conditions, metav1.Condition{
 			Type: kind, Status: status, Reason: v1alpha1.ReasonStoreAway, Message: "Rollcall's etcd doesn't answer, so Rollcall moves no clients. The rest of this status is the last known.",
-			ObservedGeneration: p.Presence.Generation, LastTransitionTime: cluster.Time(w.Now),
+			ObservedGeneration: p.Presence.Generation, LastTransitionTime: cluster.APITime(w.Now),
 		})
 	}
 	set(v1alpha1.ConditionReady, metav1.ConditionFalse)

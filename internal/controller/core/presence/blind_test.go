@@ -35,7 +35,7 @@ func TestStatusReportsEtcdOutageOnce(t *testing.T) {
 		t.Error("an unchanged status is written again")
 	}
 	for name, spoil := range map[string]func(*judge.Population, *v1alpha1.PresenceStatus){
-		"a refused Presence":          func(p *judge.Population, _ *v1alpha1.PresenceStatus) { p.Refused = v1alpha1.ReasonForeign },
+		"a refused Presence":          func(p *judge.Population, _ *v1alpha1.PresenceStatus) { p.RejectReason = v1alpha1.ReasonForeign },
 		"a Presence without a status": func(_ *judge.Population, s *v1alpha1.PresenceStatus) { s.Conditions = nil },
 	} {
 		p, last := servers(verdict.Alive), *known.DeepCopy()

@@ -22,8 +22,8 @@ func evacuated(s *v1alpha1.PresenceStatus, last, now []v1alpha1.Evacuation, bloc
 		switch {
 		case i < 0:
 			m := r.Roster.Nodes[was.Node]
-			if stands := m.HasTaint && m.Tainted.Unix() == was.TaintedAt.Unix(); was.UntaintedAt == nil && !stands {
-				was.UntaintedAt = new(cluster.MicroTime(r.World.Now))
+			if stands := m.HasTaint && m.TaintedAt.Unix() == was.TaintedAt.Unix(); was.UntaintedAt == nil && !stands {
+				was.UntaintedAt = new(cluster.APIMicroTime(r.World.Now))
 				was.Message = ""
 			}
 			all = append(all, was)

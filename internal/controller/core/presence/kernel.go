@@ -73,7 +73,7 @@ func diverted(s *v1alpha1.PresenceStatus, p *judge.Population, set setter) {
 		return
 	}
 	probed(s, p.Abstentions(), p.Unmeasured(), len(p.Members), set)
-	holds, reason, message := p.Diversion.Say()
+	holds, reason, message := p.Diversion.Condition()
 	status := metav1.ConditionFalse
 	if holds {
 		status = metav1.ConditionTrue

@@ -31,7 +31,7 @@ func nodeFailover(s *v1alpha1.PresenceStatus, r *judge.Result, p *judge.Populati
 	switch {
 	case !movesClients(p.Presence):
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionDiverted)
-	case p.Diversion.Forbidden:
+	case p.Diversion.ModeUnavailable:
 		set(v1alpha1.ConditionDiverted, metav1.ConditionFalse, v1alpha1.ReasonNoAdmission,
 			"The pods of a failed node stay in their Services, because Rollcall may not change EndpointSlices. Set the Helm value endpointSlices.admission=auto.")
 	case p.Diversion.AdmissionProblem != "":

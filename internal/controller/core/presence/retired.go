@@ -41,7 +41,7 @@ func Retired(p *v1alpha1.Presence, now time.Time) v1alpha1.PresenceStatus {
 		meta.SetStatusCondition(&s.Conditions, metav1.Condition{
 			Type: kind, Status: status, Reason: v1alpha1.ReasonNotRunning,
 			Message:            "Rollcall was uninstalled and no longer watches anything here. The counts are the last known. To have it watch again, install Rollcall. Otherwise delete this Presence.",
-			ObservedGeneration: p.Generation, LastTransitionTime: cluster.Time(now),
+			ObservedGeneration: p.Generation, LastTransitionTime: cluster.APITime(now),
 		})
 	}
 	return s

@@ -31,7 +31,7 @@ func Status(last v1alpha1.PresenceStatus, r *judge.Result, p *judge.Population) 
 	set := func(kind string, status metav1.ConditionStatus, reason, message string) {
 		meta.SetStatusCondition(&s.Conditions, metav1.Condition{
 			Type: kind, Status: status, Reason: reason, Message: message,
-			ObservedGeneration: p.Presence.Generation, LastTransitionTime: cluster.Time(w.Now),
+			ObservedGeneration: p.Presence.Generation, LastTransitionTime: cluster.APITime(w.Now),
 		})
 	}
 	switch p.Subject {
@@ -40,13 +40,13 @@ func Status(last v1alpha1.PresenceStatus, r *judge.Result, p *judge.Population) 
 	case v1alpha1.SubjectNodes:
 		s.Mode = nodesMode(p.Presence)
 	}
-	if p.Refused != "" {
-		set(v1alpha1.ConditionAccepted, metav1.ConditionFalse, p.Refused, p.Why)
-		set(v1alpha1.ConditionReady, metav1.ConditionFalse, p.Refused, p.Why)
+	if p.RejectReason != "" {
+		set(v1alpha1.ConditionAccepted, metav1.ConditionFalse, p.RejectReason, p.RejectMessage)
+		set(v1alpha1.ConditionReady, metav1.ConditionFalse, p.RejectReason, p.RejectMessage)
 		s.Conditions = slices.DeleteFunc(s.Conditions, func(c metav1.Condition) bool {
 			return c.Type != v1alpha1.ConditionAccepted && c.Type != v1alpha1.ConditionReady // the others aren't known
 		})
-		s.Reason = p.Refused
+		s.Reason = p.RejectReason
 		return s
 	}
 	set(v1alpha1.ConditionAccepted, metav1.ConditionTrue, v1alpha1.ReasonHonoured, "Rollcall applies the spec.")
@@ -80,7 +80,7 @@ func Status(last v1alpha1.PresenceStatus, r *judge.Result, p *judge.Population) 
 		}
 		balanced(&s, p, set)
 	}
-	if why, message := p.Diversion.Outage(); why != "" { // the servers may be alive, but no client reaches them
+	if why, message := p.Diversion.NoEndpointsCondition(); why != "" { // the servers may be alive, but no client reaches them
 		set(v1alpha1.ConditionHealthy, metav1.ConditionFalse, why, shorten(message))
 	}
 	s.Reason = Reason(p.Presence, s.Conditions)
@@ -94,7 +94,7 @@ func severStatus(p *judge.Population) *v1alpha1.SeverStatus {
 	}
 	s := &v1alpha1.SeverStatus{After: metav1.Duration{Duration: p.SeverAfter(verdict.Verdict{})}}
 	if at := p.ExpectedPause.LearnedAt; !at.IsZero() {
-		s.LearnedAt = new(cluster.Time(at))
+		s.LearnedAt = new(cluster.APITime(at))
 	}
 	return s
 }
@@ -112,7 +112,7 @@ func allowed(p *judge.Population) string {
 	case movesClients(p.Presence):
 		return "Nothing stops Rollcall from moving the clients of a failed node."
 	case p.Subject == v1alpha1.SubjectServers && p.Presence.Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic:
-		if !p.Presence.Spec.Servers.Probe.Heartbeats() && !p.Diversion.Holds() {
+		if !p.Presence.Spec.Servers.Probe.Heartbeats() && !p.Diversion.CanDivert() {
 			return "Failover isn't stopped, but the condition Diverted says why clients can't be moved."
 		}
 		return "Nothing stops a failover."
@@ -207,7 +207,7 @@ func healthy(s *v1alpha1.PresenceStatus, p *judge.Population, set setter) {
 			name = name[i+1:]
 		}
 		s.NotAlive = append(s.NotAlive, v1alpha1.MemberStatus{
-			Name: name, State: string(v.State), Since: cluster.MicroTime(v.Since), Message: shorten(v.Message),
+			Name: name, State: string(v.State), Since: cluster.APIMicroTime(v.Since), Message: shorten(v.Message),
 		})
 	}
 	if p.Subject == v1alpha1.SubjectServers {

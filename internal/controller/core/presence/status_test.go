@@ -20,13 +20,13 @@ var now = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 func world() verdict.ControllerState { return verdict.ControllerState{Now: now, WarmedUp: true} }
 
 func judged(w verdict.ControllerState) *judge.Result {
-	return &judge.Result{World: w, Roster: &cluster.Roster{}}
+	return &judge.Result{World: w, Roster: &cluster.Inventory{}}
 }
 
 // servers is a population of servers in some states.
 func servers(states ...verdict.State) *judge.Population {
 	p := &judge.Population{
-		Selection: cluster.Selection{Subject: v1alpha1.SubjectServers, Presence: &v1alpha1.Presence{
+		PresenceSelection: cluster.PresenceSelection{Subject: v1alpha1.SubjectServers, Presence: &v1alpha1.Presence{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "servers", Generation: 3},
 			Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAdvise}}},
 		}},

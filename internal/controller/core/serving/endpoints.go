@@ -25,7 +25,7 @@ func (s State) endpoints(out, leaving map[string]bool) (effects []effect.Effect,
 	for key, a := range s.annotations(out, leaving) {
 		slices.Sort(a.pods)
 		a.pods = slices.Compact(a.pods)
-		named := cluster.OutOfService(a.slice, s.Installation)
+		named := cluster.OutOfServicePods(a.slice, s.Installation)
 		ready := cluster.ReadyPods(a.slice)
 		inService := slices.DeleteFunc(slices.Clone(a.pods), func(pod types.UID) bool { return !slices.Contains(ready, pod) })
 		spared := slices.ContainsFunc(ready, func(pod types.UID) bool { return !slices.Contains(a.pods, pod) })
@@ -51,7 +51,7 @@ func (s State) annotations(out, leaving map[string]bool) map[types.NamespacedNam
 		all[cluster.KeyOf(slice)] = annotation{slice, pods}
 	}
 	for _, pop := range s.Result.Populations {
-		if d := &pop.Diversion; d.Mode == v1alpha1.DivertEndpointSlice && !d.Forbidden {
+		if d := &pop.Diversion; d.Mode == v1alpha1.DivertEndpointSlice && !d.ModeUnavailable {
 			for _, pod := range pop.Pods {
 				if out[pod.Name] || leaving[pod.Name] {
 					s.annotate(all, d, pod)
@@ -69,11 +69,11 @@ func (s State) annotate(all map[types.NamespacedName]annotation, d *cluster.Dive
 	if !writing {
 		directive = s.Directives[pod.Name]
 	}
-	out := directive.Drain && !pod.Other(directive.Incarnation) // a new pod with the same name hasn't failed
-	for service := range d.Ready {
-		for _, slice := range s.Endpoints.Of(d.Namespace, service) {
-			named := slices.Contains(cluster.OutOfService(slice, s.Installation), pod.UID)
-			if cluster.Lists(slice, pod.UID) && (out || named) {
+	out := directive.Drain && !pod.IsForeignIncarnation(directive.Incarnation) // a new pod with the same name hasn't failed
+	for service := range d.PodsByService {
+		for _, slice := range s.Endpoints.ForService(d.Namespace, service) {
+			named := slices.Contains(cluster.OutOfServicePods(slice, s.Installation), pod.UID)
+			if cluster.HasEndpoint(slice, pod.UID) && (out || named) {
 				key := cluster.KeyOf(slice)
 				all[key] = annotation{slice, append(all[key].pods, pod.UID)}
 			}

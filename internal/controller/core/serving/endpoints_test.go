@@ -63,13 +63,13 @@ func TestAnnotationsNameThePodsThatAreOutOfService(t *testing.T) {
 		{name: "another controller manages the slice", out: map[string]string{"a": "a"}, slices: some{custom}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			pop := &judge.Population{Selection: cluster.Selection{Presence: &v1alpha1.Presence{}, Diversion: cluster.Diversion{
-				Namespace: "shop", Mode: v1alpha1.DivertEndpointSlice, Following: []string{"web"}, Ready: map[string][]string{"web": nil, "metrics": nil},
+			pop := &judge.Population{PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{}, Diversion: cluster.Diversion{
+				Namespace: "shop", Mode: v1alpha1.DivertEndpointSlice, DivertableServices: []string{"web"}, PodsByService: map[string][]string{"web": nil, "metrics": nil},
 			}}}
 			pop.Decision.Relief = c.relief
 			s := State{
 				Result:    &judge.Result{Populations: map[types.NamespacedName]*judge.Population{{}: pop}},
-				Endpoints: cluster.NewEndpoints(), Installation: "rc", Draining: map[string]record.Directive{},
+				Endpoints: cluster.NewEndpointSlices(), Installation: "rc", Draining: map[string]record.Directive{},
 			}
 			for _, name := range []string{"a", "b", "c"} {
 				pop.Pods = append(pop.Pods, cluster.Pod{Name: name, UID: types.UID(name)})

@@ -19,7 +19,7 @@ func (k known) Binds(uid types.UID) (binds, read bool) {
 
 func TestLabelStaysTrueIfWorkloadSelectsIt(t *testing.T) {
 	of := func(uid types.UID) cluster.Pod {
-		return cluster.Pod{Name: "shop/web", Labelled: true, Accepting: "true", Owner: cluster.Owner{UID: uid}}
+		return cluster.Pod{Name: "shop/web", HasAcceptingLabel: true, AcceptingValue: "true", Owner: cluster.OwnerRef{UID: uid}}
 	}
 	workloads := known{"other labels": false, "the label": true}
 	got := map[string]bool{}

@@ -33,7 +33,7 @@ type State struct {
 	Directives, Draining map[string]record.Directive
 	Creating             []plan.Active
 	Workloads            Workloads
-	Endpoints            *cluster.Endpoints
+	Endpoints            *cluster.EndpointSlices
 	// OnFailedNodes are more pods that each slice must name, whether or not a Presence selects them.
 	OnFailedNodes map[*discoveryv1.EndpointSlice][]types.UID
 	// Installation is the namespace of this installation.
@@ -53,7 +53,7 @@ type Keeper struct {
 // failover.divert says so, and keep it afterwards.
 func NeedsGates(r *judge.Result) bool {
 	for _, pop := range r.Populations {
-		if pop.Diversion.Mode == v1alpha1.DivertReadinessGate || slices.ContainsFunc(pop.Pods, func(p cluster.Pod) bool { return p.Gated }) {
+		if pop.Diversion.Mode == v1alpha1.DivertReadinessGate || slices.ContainsFunc(pop.Pods, func(p cluster.Pod) bool { return p.HasGate }) {
 			return true
 		}
 	}
@@ -81,7 +81,7 @@ func (k *Keeper) Decide(s State) (effects []effect.Effect) {
 		}
 		effects = append(effects, changes...)
 		for _, pod := range pop.Pods {
-			if last[pod.UID] && !pop.Diversion.Past(pod, s.Endpoints) {
+			if last[pod.UID] && !pop.Diversion.IsOutOfService(pod, s.Endpoints) {
 				kept = append(kept, pod.Name)
 			}
 		}
@@ -135,13 +135,13 @@ func (s State) leaving() map[string]bool {
 // labels sets the label of each pod to "false" while the pod is out of service, and otherwise to
 // "true". A pod that was created without the label never gets it.
 func labels(pop *judge.Population, out, leaving map[string]bool, workloads Workloads) (effects []effect.Effect) {
-	byLabel := pop.Diversion.ByLabel()
+	byLabel := pop.Diversion.UsesLabel()
 	for _, pod := range pop.Pods {
 		switch {
-		case !pod.Labelled || pod.Terminating && !pod.Lingers:
-		case out[pod.Name] && pod.Accepting != "false" && byLabel && detachable(pod, workloads):
+		case !pod.HasAcceptingLabel || pod.Terminating && !pod.HasLongGracePeriod:
+		case out[pod.Name] && pod.AcceptingValue != "false" && byLabel && detachable(pod, workloads):
 			effects = append(effects, effect.SetAcceptingLabel{Server: pod.Name, UID: pod.UID, Value: "false"})
-		case !out[pod.Name] && !leaving[pod.Name] && pod.Accepting == "false":
+		case !out[pod.Name] && !leaving[pod.Name] && pod.AcceptingValue == "false":
 			effects = append(effects, effect.SetAcceptingLabel{Server: pod.Name, UID: pod.UID, Value: "true"})
 		}
 	}
@@ -164,20 +164,20 @@ func detachable(pod cluster.Pod, workloads Workloads) bool {
 func gates(d cluster.Diversion, pods []cluster.Pod, out, leaving map[string]bool) (effects []effect.Effect, kept []string) {
 	in := map[string]bool{}
 	for _, p := range pods {
-		if p.Ready && !p.Terminating && p.Gate != corev1.ConditionFalse && !out[p.Name] {
+		if p.Ready && !p.Terminating && p.GateStatus != corev1.ConditionFalse && !out[p.Name] {
 			in[p.Name] = true
 		}
 	}
 	for _, p := range pods {
 		switch {
-		case !p.Gated || p.Terminating && !p.Lingers:
-		case out[p.Name] && d.Mode == v1alpha1.DivertReadinessGate && p.Gate != corev1.ConditionFalse:
-			if !spared(d.Ready, p.Name, in) {
+		case !p.HasGate || p.Terminating && !p.HasLongGracePeriod:
+		case out[p.Name] && d.Mode == v1alpha1.DivertReadinessGate && p.GateStatus != corev1.ConditionFalse:
+			if !spared(d.PodsByService, p.Name, in) {
 				kept = append(kept, p.Name)
 				continue
 			}
 			effects = append(effects, effect.SetReadinessGate{Server: p.Name, UID: p.UID, Status: corev1.ConditionFalse})
-		case !out[p.Name] && !leaving[p.Name] && p.Gate == corev1.ConditionFalse:
+		case !out[p.Name] && !leaving[p.Name] && p.GateStatus == corev1.ConditionFalse:
 			effects = append(effects, effect.SetReadinessGate{Server: p.Name, UID: p.UID, Status: corev1.ConditionTrue})
 		}
 	}
@@ -210,9 +210,9 @@ func (s State) evictable(d cluster.Diversion, pod cluster.Pod, out bool) bool {
 	case pod.Terminating:
 		return false
 	case out && d.Mode == v1alpha1.DivertEndpointSlice:
-		return d.Past(pod, s.Endpoints)
+		return d.IsOutOfService(pod, s.Endpoints)
 	case out && d.Mode == v1alpha1.DivertReadinessGate:
-		return pod.Gate == corev1.ConditionFalse
+		return pod.GateStatus == corev1.ConditionFalse
 	}
 	return true
 }
@@ -237,7 +237,7 @@ func (s State) ended() (effects []effect.Effect) {
 				Server: server, Failover: d.Failover, Reason: "its Failover was deleted",
 				VerifyFailoverGone: !s.Exists(types.NamespacedName{Namespace: namespace, Name: name}),
 			})
-		case failover.Finished(fo) && (!selected || pod.Other(d.Incarnation) && (pod.Gated || s.inSlices(fo))):
+		case failover.Finished(fo) && (!selected || pod.IsForeignIncarnation(d.Incarnation) && (pod.HasGate || s.inSlices(fo))):
 			// A new pod with the readiness gate can't become ready before the directive is gone. In
 			// EndpointSlices, a new pod is in service from the start.
 			effects = append(effects, effect.DeleteDirective{Server: server, Failover: d.Failover, Reason: "its pod is gone"})

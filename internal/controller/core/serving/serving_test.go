@@ -16,7 +16,7 @@ import (
 )
 
 func gated(name string, is corev1.ConditionStatus) cluster.Pod {
-	return cluster.Pod{Name: name, UID: types.UID("uid of " + name), Gated: true, Gate: is, Ready: is == corev1.ConditionTrue}
+	return cluster.Pod{Name: name, UID: types.UID("uid of " + name), HasGate: true, GateStatus: is, Ready: is == corev1.ConditionTrue}
 }
 
 // words returns effects as text, to compare them with a table.
@@ -51,9 +51,9 @@ func TestReadinessGatesTakePodsInAndOutOfService(t *testing.T) {
 		{"a pod stays out of service until its Failover has ended", v1alpha1.DivertReadinessGate, web, []cluster.Pod{gated("a", no), gated("b", yes)}, nil, []string{"a"}, nil, nil},
 		{"a new pod isn't changed here", v1alpha1.DivertReadinessGate, web, []cluster.Pod{gated("a", ""), gated("b", yes)}, nil, nil, nil, nil},
 		{"a new pod is taken out of service", v1alpha1.DivertReadinessGate, web, []cluster.Pod{gated("a", ""), gated("b", yes)}, []string{"a"}, nil, []string{"a False"}, nil},
-		{"a pod without the gate isn't changed", v1alpha1.DivertReadinessGate, web, []cluster.Pod{but(gated("a", ""), func(p *cluster.Pod) { p.Gated = false }), gated("b", yes)}, []string{"a"}, nil, nil, nil},
+		{"a pod without the gate isn't changed", v1alpha1.DivertReadinessGate, web, []cluster.Pod{but(gated("a", ""), func(p *cluster.Pod) { p.HasGate = false }), gated("b", yes)}, []string{"a"}, nil, nil, nil},
 		{"a pod that is being deleted isn't changed", v1alpha1.DivertReadinessGate, web, []cluster.Pod{but(gated("a", yes), func(p *cluster.Pod) { p.Terminating = true }), gated("b", yes)}, []string{"a"}, nil, nil, nil},
-		{"a pod that is being deleted for hours is taken out of service", v1alpha1.DivertReadinessGate, web, []cluster.Pod{but(gated("a", yes), func(p *cluster.Pod) { p.Terminating, p.Lingers = true, true }), gated("b", yes)}, []string{"a"}, nil, []string{"a False"}, nil},
+		{"a pod that is being deleted for hours is taken out of service", v1alpha1.DivertReadinessGate, web, []cluster.Pod{but(gated("a", yes), func(p *cluster.Pod) { p.Terminating, p.HasLongGracePeriod = true, true }), gated("b", yes)}, []string{"a"}, nil, []string{"a False"}, nil},
 		{"in mode Label, the gate isn't changed", v1alpha1.DivertLabel, nil, []cluster.Pod{gated("a", yes), gated("b", yes)}, []string{"a"}, nil, nil, nil},
 		{"after a change to mode Label, the gate is true again", v1alpha1.DivertLabel, nil, []cluster.Pod{gated("a", no), gated("b", yes)}, nil, nil, []string{"a True"}, nil},
 		{"after a change to mode None, the gate is true again", v1alpha1.DivertNone, nil, []cluster.Pod{gated("a", no), gated("b", yes)}, nil, nil, []string{"a True"}, nil},
@@ -74,7 +74,7 @@ func TestReadinessGatesTakePodsInAndOutOfService(t *testing.T) {
 			for _, p := range c.leaving {
 				leaving[p] = true
 			}
-			all, kept := gates(cluster.Diversion{Mode: c.mode, Ready: c.services}, c.pods, out, leaving)
+			all, kept := gates(cluster.Diversion{Mode: c.mode, PodsByService: c.services}, c.pods, out, leaving)
 			if d := cmp.Diff(c.turned, words(all)); d != "" {
 				t.Errorf("wrong changes of gates: %s", d)
 			}
@@ -117,7 +117,7 @@ type play struct {
 
 // decide replaces the changes in progress by those that are wanted now, as the controller does.
 func (c *play) decide() {
-	all, _ := gates(cluster.Diversion{Mode: v1alpha1.DivertReadinessGate, Ready: c.services}, c.pods, c.out, nil)
+	all, _ := gates(cluster.Diversion{Mode: v1alpha1.DivertReadinessGate, PodsByService: c.services}, c.pods, c.out, nil)
 	var wanted []effect.SetReadinessGate
 	for _, e := range all {
 		wanted = append(wanted, e.(effect.SetReadinessGate))
@@ -129,7 +129,7 @@ func (c *play) decide() {
 func (c *play) land(w effect.SetReadinessGate) {
 	for i := range c.pods {
 		if p := &c.pods[i]; p.Name == w.Server {
-			p.Gate, p.Ready = w.Status, c.well[i] && w.Status == corev1.ConditionTrue
+			p.GateStatus, p.Ready = w.Status, c.well[i] && w.Status == corev1.ConditionTrue
 		}
 	}
 }
@@ -170,7 +170,7 @@ func TestServicesAlwaysKeepAnEndpoint(t *testing.T) {
 					c.well[i], p.Ready = false, false
 				}
 			case "heal":
-				c.well[i], p.Ready = true, p.Gate == corev1.ConditionTrue
+				c.well[i], p.Ready = true, p.GateStatus == corev1.ConditionTrue
 			case "decide":
 				c.decide()
 			case "land":

@@ -1,0 +1,226 @@
+package cluster
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+)
+
+const acceptingLabel, acceptingGate = v1alpha1.AcceptingLabel, v1alpha1.AcceptingGate
+
+// maxListedNames is how many names a message lists at most.
+const maxListedNames = 3
+
+// NoEndpointsCondition returns a reason and a message about the Services that have no endpoints because the
+// pods lack the label. The message includes the fix. Both results are empty if there is no such Service.
+func (d Diversion) NoEndpointsCondition() (reason, message string) {
+	if len(d.EmptyServices) == 0 {
+		return "", ""
+	}
+	return v1alpha1.ReasonNoEndpoints, fmt.Sprintf(
+		"%s among these %d pods: %s the label %s, and the pods don't have it. Clients can't connect. %s",
+		d.describeServices(d.EmptyServices, "has no endpoints", "have no endpoints"), d.PodCount, pluralize(d.EmptyServices, "it selects", "they select"), acceptingLabel, d.adoptAdvice(d.EmptyServices))
+}
+
+// Condition returns the status, the reason and the message of the condition Diverted. If clients can't be
+// moved, the message includes the fix.
+func (d Diversion) Condition() (canDivert bool, reason, message string) {
+	if reason, message = d.NoEndpointsCondition(); reason != "" {
+		return false, reason, message
+	}
+	switch {
+	case d.Mode == v1alpha1.DivertNone:
+		return false, v1alpha1.ReasonNotAsked,
+			"Not moving clients: failover.divert is None. Remove this setting."
+	case d.UnknownPortName != "":
+		return false, v1alpha1.ReasonNoPort, fmt.Sprintf(
+			"Not probing these servers, and not moving clients: no container has a port named %q. Set servers.port to the port's name or number.", d.UnknownPortName)
+	case d.Mode == v1alpha1.DivertEndpointSlice:
+		return d.endpointSliceCondition()
+	case d.Mode == v1alpha1.DivertReadinessGate:
+		return d.readinessGateCondition()
+	case len(d.UndivertableServices) > 0:
+		return false, v1alpha1.ReasonNotFollowing, fmt.Sprintf(
+			"Not moving clients: %s %s, so clients would reconnect to the failed pod. %s",
+			d.describeServices(d.UndivertableServices, "doesn't select", "don't select"), acceptingLabel, d.adoptAdvice(d.UndivertableServices))
+	case len(d.DivertableServices) == 0 && len(d.HeadlessServices) > 0:
+		return false, v1alpha1.ReasonNoService, fmt.Sprintf(
+			"Not moving clients: headless %s %s, so clients would reconnect to the failed pod. %s",
+			d.describeServices(d.HeadlessServices, "doesn't select", "don't select"), acceptingLabel, d.adoptAdvice(d.HeadlessServices))
+	case len(d.DivertableServices) == 0:
+		return false, v1alpha1.ReasonNoService, fmt.Sprintf(
+			"Not moving clients: no Service that selects %s routes to servers.port of these pods. Run for the Service that clients use: kubectl presence adopt SERVICE%s", acceptingLabel, d.namespaceFlag())
+	}
+	if reason, message := d.labelInSelectorCondition(); reason != "" {
+		return false, reason, message
+	}
+	switch {
+	case len(d.UnpreparedPods) > 0:
+		return false, v1alpha1.ReasonNotLabelled, fmt.Sprintf(
+			"%d of %d pods don't have the label %s, for example %s. No client reaches them, and none are moved off them. %s",
+			len(d.UnpreparedPods), d.PodCount, acceptingLabel, abbreviateList(d.UnpreparedPods), d.adoptAdvice(d.DivertableServices[:1]))
+	case len(d.HeadlessServices) > 0:
+		return true, v1alpha1.ReasonHeadlessService, fmt.Sprintf(
+			"Moving clients of %s. But headless %s %s, so its clients reconnect to a failed pod, and wait longer. %s",
+			d.describeServices(d.DivertableServices, "", ""), d.describeServices(d.HeadlessServices, "doesn't select", "don't select"), acceptingLabel, d.adoptAdvice(d.HeadlessServices))
+	default:
+		return true, v1alpha1.ReasonDiverted, fmt.Sprintf("%s to a pod that is out of service.", d.describeServices(d.DivertableServices, "doesn't route", "don't route"))
+	}
+}
+
+// labelInSelectorCondition returns the reason and the message if there are pods whose label must not change.
+func (d Diversion) labelInSelectorCondition() (reason, message string) {
+	if len(d.LabelPinnedPods) == 0 {
+		return "", ""
+	}
+	return v1alpha1.ReasonLabelInSelector, fmt.Sprintf(
+		"Not moving clients off pods of %s: the label %s is in its spec.selector, so it would lose a pod whose label changes, and start another. "+
+			"Remove the label from spec.selector, or set failover.divert to ReadinessGate. The steps: kubectl presence adopt %s%s",
+		abbreviateList(slices.Compact(slices.Sorted(maps.Values(d.LabelPinnedPods)))), acceptingLabel, d.DivertableServices[0], d.namespaceFlag())
+}
+
+// useGatesAdvice is the advice for clusters in which the mode EndpointSlice doesn't work.
+const useGatesAdvice = "Set failover.divert to ReadinessGate, and restart the pods."
+
+// endpointSliceCondition is Condition for the mode EndpointSlice.
+func (d Diversion) endpointSliceCondition() (canDivert bool, reason, message string) {
+	switch {
+	case d.ModeUnavailable:
+		return false, v1alpha1.ReasonNoAdmission,
+			"Not moving clients: this installation doesn't take pods out of service in EndpointSlices. Set the Helm value endpointSlices.admission=auto."
+	case d.AdmissionProblem != "":
+		return false, v1alpha1.ReasonNoAdmission, "Not moving clients: " + d.AdmissionProblem +
+			". Check the Helm value endpointSlices.admission. With a webhook, the API server must reach the controller's pods."
+	case d.UsesIstioAmbient:
+		return false, v1alpha1.ReasonNotFollowing,
+			"Not moving clients: Istio's ambient mode ignores EndpointSlices, so clients would reconnect to the failed pod. " + useGatesAdvice
+	case len(d.NodeLocalServices) > 0:
+		return false, v1alpha1.ReasonNotFollowing, fmt.Sprintf(
+			"Not moving clients: %s internalTrafficPolicy Local, so clients may reconnect to the failed pod. %s",
+			d.describeServices(d.NodeLocalServices, "has", "have"), d.formatCommands(`kubectl patch service %s --type merge -p '{"spec":{"internalTrafficPolicy":"Cluster"}}'`, d.NodeLocalServices))
+	case len(d.DivertableServices) == 0 && len(d.UndivertableServices) == 0:
+		return false, v1alpha1.ReasonNoService,
+			"Not moving clients: no Service routes to servers.port of these pods. Clients must connect through a Service. A headless Service that gives the pods their DNS names doesn't count."
+	}
+	canDivert, reason, message = d.commonReadinessCondition("its endpoints aren't ready")
+	if canDivert && d.UsesAWSLoadBalancer {
+		message += " The AWS Load Balancer Controller follows this from v2.14, or with --enable-endpoint-slices. Otherwise it still routes to the pod. " + useGatesAdvice
+	}
+	return canDivert, reason, message
+}
+
+// readinessGateCondition is Condition for the mode ReadinessGate.
+func (d Diversion) readinessGateCondition() (canDivert bool, reason, message string) {
+	if d.ModeUnavailable {
+		return false, v1alpha1.ReasonMayNotSetGates, fmt.Sprintf(
+			"Not moving clients: the controller isn't allowed to write the status of pods. New pods with the readiness gate %s never become ready. Set the Helm value controller.readinessGates=true.", acceptingGate)
+	}
+	return d.commonReadinessCondition("the pod isn't ready")
+}
+
+// commonReadinessCondition handles the cases that the modes EndpointSlice and ReadinessGate share. The
+// parameter because explains why Services don't route to a pod that is out of service.
+func (d Diversion) commonReadinessCondition(because string) (canDivert bool, reason, message string) {
+	switch {
+	case len(d.UndivertableServices) > 0:
+		return false, v1alpha1.ReasonNotFollowing, fmt.Sprintf(
+			"Not moving clients: %s also to pods that aren't ready, so clients would reconnect to the failed pod. %s",
+			d.describeServices(d.UndivertableServices, "routes", "route"), d.patchAdvice(d.UndivertableServices))
+	case len(d.DivertableServices) == 0:
+		return false, v1alpha1.ReasonNoService,
+			"Not moving clients: no Service routes to servers.port of these pods. Clients must connect through a Service."
+	case len(d.UnpreparedPods) > 0 && d.GatesNewPods:
+		return false, v1alpha1.ReasonNotGated, fmt.Sprintf(
+			"%d of %d pods don't have the readiness gate %s, for example %s. No clients are moved off them. Pods get the gate when they are created. %s",
+			len(d.UnpreparedPods), d.PodCount, acceptingGate, abbreviateList(d.UnpreparedPods), d.restartAdvice())
+	case len(d.UnpreparedPods) > 0:
+		return false, v1alpha1.ReasonNotGated, fmt.Sprintf(
+			"Not moving clients off %d of %d pods, for example %s: they don't have the readiness gate %s. Add conditionType %s to spec.readinessGates in the pod template, which restarts the pods. Or set failover.divert to Label.",
+			len(d.UnpreparedPods), d.PodCount, abbreviateList(d.UnpreparedPods), acceptingGate, acceptingGate)
+	case len(d.HeadlessServices) > 0:
+		return true, v1alpha1.ReasonHeadlessService, fmt.Sprintf(
+			"Moving clients of %s. But headless %s also to pods that aren't ready, so its clients reconnect to a failed pod, and wait longer. %s",
+			d.describeServices(d.DivertableServices, "", ""), d.describeServices(d.HeadlessServices, "routes", "route"), d.patchAdvice(d.HeadlessServices))
+	default:
+		return true, v1alpha1.ReasonDiverted, fmt.Sprintf(
+			"%s to a pod that is out of service, because %s then.", d.describeServices(d.DivertableServices, "doesn't route", "don't route"), because)
+	}
+}
+
+// describeServices returns a phrase that lists Services, followed by the singular or the plural form of a
+// verb.
+func (d Diversion) describeServices(names []string, singular, plural string) string {
+	var qualified []string
+	for _, name := range names {
+		qualified = append(qualified, d.Namespace+"/"+name)
+	}
+	subject, verb := "Service "+qualified[0], singular
+	if len(qualified) > 1 {
+		subject, verb = "Services "+abbreviateList(qualified), plural
+	}
+	return strings.TrimSpace(subject + " " + verb)
+}
+
+func pluralize(names []string, singular, plural string) string {
+	if len(names) == 1 {
+		return singular
+	}
+	return plural
+}
+
+// adoptAdvice returns the commands that make Services select the label, for at most maxListedNames Services.
+func (d Diversion) adoptAdvice(names []string) string {
+	return d.formatCommands("kubectl presence adopt %s", names)
+}
+
+// restartAdvice returns the commands that recreate the pods without the readiness gate.
+func (d Diversion) restartAdvice() string {
+	var commands []string
+	for _, w := range d.workloads {
+		if !slices.ContainsFunc(d.UnpreparedPods, func(pod string) bool { return slices.Contains(w.pods, d.Namespace+"/"+pod) }) {
+			continue
+		}
+		switch w.kind {
+		case "Deployment", "StatefulSet", "DaemonSet":
+			commands = append(commands, fmt.Sprintf("kubectl rollout restart %s/%s", strings.ToLower(w.kind), w.name))
+		case "Rollout":
+			commands = append(commands, "kubectl argo rollouts restart "+w.name)
+		}
+	}
+	if len(commands) == 0 {
+		return "Recreate these pods."
+	}
+	slices.Sort(commands)
+	return d.formatCommands("%s", commands)
+}
+
+// patchAdvice returns the commands that keep Services from routing to pods that aren't ready.
+func (d Diversion) patchAdvice(names []string) string {
+	return d.formatCommands(`kubectl patch service %s --type merge -p '{"spec":{"publishNotReadyAddresses":false}}'`, names)
+}
+
+func (d Diversion) formatCommands(command string, names []string) string {
+	var all []string
+	for _, name := range names[:min(len(names), maxListedNames)] {
+		all = append(all, fmt.Sprintf(command, name)+d.namespaceFlag())
+	}
+	return "Run: " + strings.Join(all, "; ")
+}
+
+func (d Diversion) namespaceFlag() string {
+	if d.Namespace == "" { // there is no pod
+		return " -n NAMESPACE"
+	}
+	return " -n " + d.Namespace
+}
+
+// abbreviateList returns the first names of a list, and how many more there are.
+func abbreviateList(names []string) string {
+	if omitted := len(names) - maxListedNames; omitted > 0 {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxListedNames], ", "), omitted)
+	}
+	return strings.Join(names, ", ")
+}

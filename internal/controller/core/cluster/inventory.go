@@ -1,0 +1,167 @@
+package cluster
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/pods"
+)
+
+// +kubebuilder:rbac:groups=rollcall.dev,resources=presences,verbs=get;list;watch
+// +kubebuilder:rbac:groups="",resources=pods;nodes;services;namespaces,verbs=get;list;watch
+
+// Inventory lists the nodes of the cluster, and the members that each Presence selects. It is immutable.
+type Inventory struct {
+	Nodes map[string]Node `snapshot:"Nodes"`
+	// ObserverCandidates are the nodes that may observe servers and other nodes, by name.
+	ObserverCandidates []verdict.ObserverCandidate `snapshot:"Candidates"`
+	// Presences are the Presences of this installation, the oldest first.
+	Presences []PresenceSelection `snapshot:"Presences"`
+	// SelectedPods are the pods that these Presences select. PresenceByPod maps the pods that the Presences
+	// of all installations select to their Presence.
+	SelectedPods  map[string]bool   `snapshot:"Selected"`
+	PresenceByPod map[string]string `snapshot:"Taken"`
+	// Workloads own the pods whose label AcceptingLabel Rollcall may change, by UID.
+	Workloads map[types.UID]Workload `snapshot:"Workloads"`
+	// AgentProblems says why the agent of a node doesn't work, by node.
+	AgentProblems map[string]string `snapshot:"Ailing"`
+}
+
+// PresenceSelection is a Presence and its members.
+type PresenceSelection struct {
+	Presence *v1alpha1.Presence `snapshot:"Presence"`
+	Subject  string             `snapshot:"Subject"` // as status.subject names it
+	// RejectReason and RejectMessage are the reason and the message of Accepted=False. Both are empty if
+	// Rollcall applies the Presence.
+	RejectReason  string    `snapshot:"Refused"`
+	RejectMessage string    `snapshot:"Why"`
+	Pods          []Pod     `snapshot:"Pods"`  // of servers, by name
+	Nodes         []string  `snapshot:"Nodes"` // of nodes, by name
+	Diversion     Diversion `snapshot:"Diversion"`
+}
+
+// SubjectOf returns what a Presence is about, as status.subject names it.
+func SubjectOf(p *v1alpha1.Presence) string {
+	switch {
+	case p.Spec.Nodes != nil:
+		return v1alpha1.SubjectNodes
+	case p.Spec.Servers != nil:
+		return v1alpha1.SubjectServers
+	default:
+		return v1alpha1.SubjectClients
+	}
+}
+
+// BuildInventory computes the inventory of an installation from the cached objects.
+func BuildInventory(o *ObjectCache, installation v1alpha1.Installation, admission AdmissionFeatures) *Inventory {
+	r := &Inventory{Nodes: make(map[string]Node, len(o.nodes)), SelectedPods: map[string]bool{}, PresenceByPod: map[string]string{}, Workloads: map[types.UID]Workload{}}
+	for _, n := range o.nodes {
+		if !canRunAgent(n) {
+			continue
+		}
+		zone := n.Labels[corev1.LabelTopologyZone]
+		r.Nodes[n.Name] = Node{n.Name, zone, NodeMarkersOf(n), n.Labels, blockingTaints(n)}
+		r.ObserverCandidates = append(r.ObserverCandidates, verdict.ObserverCandidate{Observer: verdict.Observer{Name: n.Name, Zone: zone}})
+	}
+	slices.SortFunc(r.ObserverCandidates, func(a, b verdict.ObserverCandidate) int { return cmp.Compare(a.Name, b.Name) })
+	r.AgentProblems = agentProblems(r.Nodes, installation.Namespace, o.pods[installation.Namespace])
+
+	all := make([]*v1alpha1.Presence, 0, len(o.presences))
+	for _, p := range o.presences {
+		all = append(all, p)
+	}
+	slices.SortFunc(all, compareByAge)
+	index := newLabelIndex(o)
+	for _, p := range all {
+		s := r.selectMembers(index, p, installation, admission)
+		isOwned := installation.Owns(p)
+		for _, pod := range s.Pods {
+			r.PresenceByPod[pod.Name] = p.Namespace + "/" + p.Name
+			if isOwned {
+				r.SelectedPods[pod.Name] = true
+			}
+		}
+		if isOwned {
+			r.addLabelledWorkloads(&s)
+			r.Presences = append(r.Presences, s)
+		}
+	}
+	return r
+}
+
+// compareByAge orders Presences by age. If two select the same servers, the older one gets them.
+func compareByAge(a, b *v1alpha1.Presence) int {
+	return cmp.Or(
+		a.CreationTimestamp.Compare(b.CreationTimestamp.Time),
+		strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Name, b.Name))
+}
+
+// selectMembers finds the members of a Presence. r.PresenceByPod already contains the pods of older
+// Presences.
+func (r *Inventory) selectMembers(index *labelIndex, p *v1alpha1.Presence, installation v1alpha1.Installation, admission AdmissionFeatures) PresenceSelection {
+	s := PresenceSelection{Presence: p, Subject: SubjectOf(p)}
+	switch s.Subject {
+	case v1alpha1.SubjectNodes:
+		if p.Namespace != installation.Namespace {
+			s.RejectReason = v1alpha1.ReasonForeign
+			s.RejectMessage = fmt.Sprintf("spec.nodes works only in Rollcall's own namespace. Create this Presence in namespace %s.", installation.Namespace)
+			return s
+		}
+		selector := s.parseSelector(&p.Spec.Nodes.Selector)
+		for _, n := range r.Nodes {
+			if selector.Matches(n.labels) {
+				s.Nodes = append(s.Nodes, n.Name)
+			}
+		}
+		slices.Sort(s.Nodes)
+		s.Diversion.ModeUnavailable = !admission.DivertsInSlices
+	case v1alpha1.SubjectServers:
+		found := index.matchingPods(p.Namespace, s.parseSelector(&p.Spec.Servers.Selector))
+		slices.SortFunc(found, func(a, b *corev1.Pod) int { return strings.Compare(a.Name, b.Name) })
+		found = slices.DeleteFunc(found, pods.IsFinished)
+		for _, pod := range found {
+			server := PodOf(pod)
+			server.Address, _ = pods.AddressOf(pod, p.Spec.Servers.Port)
+			s.Pods = append(s.Pods, server)
+		}
+		for _, pod := range s.Pods {
+			if owner := r.PresenceByPod[pod.Name]; owner != "" {
+				s.RejectReason, s.Pods = v1alpha1.ReasonConflict, nil
+				s.RejectMessage = fmt.Sprintf("Presence %s is older and selects the same servers, for example %s. Change one of the selectors.", owner, pod.Name)
+				return s
+			}
+		}
+		if installation.Owns(p) && !p.Spec.Servers.Probe.Heartbeats() {
+			s.Diversion = chooseDiversion(p.Spec.Servers, admission, found, index.candidateServices(p.Namespace, found))
+		}
+	}
+	return s
+}
+
+// parseSelector parses a label selector. An invalid selector selects nothing, and rejects the Presence.
+func (s *PresenceSelection) parseSelector(spec *metav1.LabelSelector) labels.Selector {
+	selector, err := metav1.LabelSelectorAsSelector(spec)
+	if err != nil {
+		s.RejectReason, s.RejectMessage = v1alpha1.ReasonInvalidSelector, err.Error()
+		return labels.Nothing()
+	}
+	return selector
+}
+
+// SelectsNode tells whether Rollcall applies the Presence to a node.
+func (s *PresenceSelection) SelectsNode(name string) bool {
+	_, found := slices.BinarySearch(s.Nodes, name)
+	return found && s.RejectReason == ""
+}
+
+// Key returns the namespace and the name of the Presence.
+func (s *PresenceSelection) Key() types.NamespacedName { return KeyOf(s.Presence) }

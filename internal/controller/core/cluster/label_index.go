@@ -1,0 +1,142 @@
+package cluster
+
+import (
+	"cmp"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+)
+
+// maxUnindexedLookups is how many lookups in a namespace may scan all of its pods. For more lookups, an index
+// by label is faster.
+const maxUnindexedLookups = 8
+
+// labelIndex finds pods and Services by their labels. Each call of BuildInventory uses a new one.
+type labelIndex struct {
+	objects    *ObjectCache
+	namespaces map[string]*namespaceIndex
+}
+
+// namespaceIndex contains the pods and the Services of one namespace, by label.
+type namespaceIndex struct {
+	podLookups int
+	// podsByLabel contains each pod under each of its labels. It is nil until podLookups exceeds
+	// maxUnindexedLookups.
+	podsByLabel map[labelPair][]*corev1.Pod
+	// servicesByLabel contains each Service under one label of its selector. Services that select only
+	// AcceptingLabel are under the zero labelPair, because that label doesn't distinguish pods.
+	servicesByLabel map[labelPair][]*corev1.Service
+}
+
+type labelPair struct{ key, value string }
+
+func newLabelIndex(objects *ObjectCache) *labelIndex {
+	return &labelIndex{objects: objects, namespaces: map[string]*namespaceIndex{}}
+}
+
+func (d *labelIndex) forNamespace(namespace string) *namespaceIndex {
+	n := d.namespaces[namespace]
+	if n == nil {
+		n = &namespaceIndex{}
+		d.namespaces[namespace] = n
+	}
+	return n
+}
+
+// matchingPods returns the pods of a namespace that a selector matches, in no order.
+func (d *labelIndex) matchingPods(namespace string, selector labels.Selector) []*corev1.Pod {
+	n := d.forNamespace(namespace)
+	var selected []*corev1.Pod
+	if n.podLookups++; n.podLookups > maxUnindexedLookups {
+		if n.podsByLabel == nil {
+			n.podsByLabel = indexPods(d.objects.pods[namespace])
+		}
+		if candidates, found := n.candidatePods(selector); found {
+			for _, p := range candidates {
+				if selector.Matches(labels.Set(p.Labels)) {
+					selected = append(selected, p)
+				}
+			}
+			return selected
+		}
+	}
+	for _, p := range d.objects.pods[namespace] {
+		if selector.Matches(labels.Set(p.Labels)) {
+			selected = append(selected, p)
+		}
+	}
+	return selected
+}
+
+func indexPods(pods map[string]*corev1.Pod) map[labelPair][]*corev1.Pod {
+	labelled := map[labelPair][]*corev1.Pod{}
+	for _, p := range pods {
+		for key, value := range p.Labels {
+			labelled[labelPair{key, value}] = append(labelled[labelPair{key, value}], p)
+		}
+	}
+	return labelled
+}
+
+// candidatePods returns the pods that have the rarest of the labels that a selector requires.
+// found is false if the selector requires no label with one exact value.
+func (n *namespaceIndex) candidatePods(selector labels.Selector) (pods []*corev1.Pod, found bool) {
+	requirements, _ := selector.Requirements()
+	for _, r := range requirements {
+		value, exact := selector.RequiresExactMatch(r.Key())
+		if !exact {
+			continue
+		}
+		if labelled := n.podsByLabel[labelPair{r.Key(), value}]; !found || len(labelled) < len(pods) {
+			pods, found = labelled, true
+		}
+	}
+	return pods, found
+}
+
+// candidateServices returns the Services of a namespace that may select any of the given pods, in no
+// order.
+func (d *labelIndex) candidateServices(namespace string, pods []*corev1.Pod) []*corev1.Service {
+	n := d.forNamespace(namespace)
+	if n.servicesByLabel == nil {
+		n.servicesByLabel = indexServices(d.objects.services[namespace])
+	}
+	candidates := append([]*corev1.Service(nil), n.servicesByLabel[labelPair{}]...)
+	seen := map[labelPair]bool{}
+	for _, p := range pods {
+		for key, value := range p.Labels {
+			if label := (labelPair{key, value}); !seen[label] {
+				seen[label] = true
+				candidates = append(candidates, n.servicesByLabel[label]...)
+			}
+		}
+	}
+	return candidates
+}
+
+// indexServices puts each Service under that label of its selector which the fewest Services
+// select.
+func indexServices(services map[string]*corev1.Service) map[labelPair][]*corev1.Service {
+	usage := map[labelPair]int{}
+	for _, s := range services {
+		for key, value := range s.Spec.Selector {
+			usage[labelPair{key, value}]++
+		}
+	}
+	indexed := map[labelPair][]*corev1.Service{}
+	for _, s := range services {
+		var rarest labelPair
+		for key, value := range s.Spec.Selector {
+			p := labelPair{key, value}
+			if key != v1alpha1.AcceptingLabel && (rarest == labelPair{} || cmp.Or(cmp.Compare(usage[p], usage[rarest]), cmp.Compare(p.key, rarest.key)) < 0) {
+				rarest = p
+			}
+		}
+		if len(s.Spec.Selector) > 0 {
+			indexed[rarest] = append(indexed[rarest], s)
+		}
+	}
+	return indexed
+}
