@@ -15,8 +15,8 @@ import (
 	"time"
 )
 
-// writeSelfSigned writes a certificate and its key to tls.crt and tls.key in dir.
-func writeSelfSigned(dir string) error {
+// writeSelfSignedCert writes a certificate and its key to tls.crt and tls.key in dir.
+func writeSelfSignedCert(dir string) error {
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return err

@@ -15,31 +15,31 @@ import (
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 
-// calm is how long etcd must not have written before everything counts as written.
-const calm = 2 * time.Second
+// etcdQuietPeriod is how long etcd must not have written before everything counts as written.
+const etcdQuietPeriod = 2 * time.Second
 
-// look has some of etcd's metrics. Each write has a revision of its own, however many records it
+// etcdMetrics holds some of etcd's metrics. Each write has a revision of its own, however many records it
 // puts.
-type look struct{ revision, puts, keys, size, resident float64 }
+type etcdMetrics struct{ revision, puts, keys, dbSizeBytes, residentBytes float64 }
 
-func lookAt(ctx context.Context, etcd *controlplane.Etcd) (l look, err error) {
+func scrapeEtcdMetrics(ctx context.Context, etcd *controlplane.Etcd) (l etcdMetrics, err error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, etcd.Endpoint()+"/metrics", http.NoBody)
 	if err != nil {
 		return l, err
 	}
-	answer, err := http.DefaultClient.Do(r)
+	resp, err := http.DefaultClient.Do(r)
 	if err != nil {
 		return l, err
 	}
-	defer answer.Body.Close()
-	for lines := bufio.NewScanner(answer.Body); lines.Scan(); {
+	defer resp.Body.Close()
+	for lines := bufio.NewScanner(resp.Body); lines.Scan(); {
 		name, value, _ := strings.Cut(lines.Text(), " ")
-		into := map[string]*float64{
+		field := map[string]*float64{
 			"etcd_debugging_mvcc_current_revision": &l.revision, "etcd_mvcc_put_total": &l.puts, "etcd_debugging_mvcc_keys_total": &l.keys,
-			"etcd_mvcc_db_total_size_in_bytes": &l.size, "process_resident_memory_bytes": &l.resident,
+			"etcd_mvcc_db_total_size_in_bytes": &l.dbSizeBytes, "process_resident_memory_bytes": &l.residentBytes,
 		}[name]
-		if into != nil {
-			if *into, err = strconv.ParseFloat(value, 64); err != nil {
+		if field != nil {
+			if *field, err = strconv.ParseFloat(value, 64); err != nil {
 				return l, err
 			}
 		}
@@ -50,37 +50,38 @@ func lookAt(ctx context.Context, etcd *controlplane.Etcd) (l look, err error) {
 	return l, nil
 }
 
-// awaitKeys waits until etcd has n keys.
-func awaitKeys(ctx context.Context, etcd *controlplane.Etcd, n int) error {
-	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+// waitForEtcdKeys waits until etcd has n keys.
+func waitForEtcdKeys(ctx context.Context, etcd *controlplane.Etcd, n int) error {
+	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
 	for {
-		l, err := lookAt(ctx, etcd)
+		l, err := scrapeEtcdMetrics(ctx, etcd)
 		if err != nil || int(l.keys) >= n {
 			return err
 		}
-		if err := rest(ctx, 20*time.Millisecond); err != nil {
+		if err := sleep(ctx, 20*time.Millisecond); err != nil {
 			return fmt.Errorf("etcd has %.0f of %d keys: %w", l.keys, n, err)
 		}
 	}
 }
 
-// written waits until everything is written. It returns when that was.
-func written(ctx context.Context, etcd *controlplane.Etcd) (look, time.Time, error) {
-	last, since := look{}, time.Now()
+// waitForEtcdQuiet waits until etcd has had no write for etcdQuietPeriod. It returns the metrics and the time
+// of the last write.
+func waitForEtcdQuiet(ctx context.Context, etcd *controlplane.Etcd) (etcdMetrics, time.Time, error) {
+	last, lastWriteAt := etcdMetrics{}, time.Now()
 	for {
-		l, err := lookAt(ctx, etcd)
+		l, err := scrapeEtcdMetrics(ctx, etcd)
 		if err != nil {
-			return l, since, err
+			return l, lastWriteAt, err
 		}
 		if l.revision != last.revision {
-			last, since = l, time.Now()
+			last, lastWriteAt = l, time.Now()
 		}
-		if time.Since(since) >= calm {
-			return l, since, nil
+		if time.Since(lastWriteAt) >= etcdQuietPeriod {
+			return l, lastWriteAt, nil
 		}
-		if err := rest(ctx, 50*time.Millisecond); err != nil {
-			return l, since, err
+		if err := sleep(ctx, 50*time.Millisecond); err != nil {
+			return l, lastWriteAt, err
 		}
 	}
 }

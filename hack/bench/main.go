@@ -20,51 +20,51 @@ import (
 	"github.com/rollcall-dev/rollcall/hack/docs/section"
 )
 
-// plan has the settings of a run.
-type plan struct {
-	connections int
-	rate        int // PINGREQs per second
-	rounds      int
-	beating     time.Duration // how long clients ping
-	settle      time.Duration // how long to wait before memory is read
-	warm        int           // clients that connect and leave before the measurement
-	inFlight    int           // how many CONNECTs wait for their answer at the same time
-	loops       int
-	percent     int
-	sessions    int    // sessions without a connection, to measure only their cost for etcd
-	changers    int    // clients that change servers at once, to measure only that
-	size        size   // of an installation, to measure only that
-	rollcall    string // the program rollcall, for the controller
-	name        string
-	certificate string // directory with tls.crt and tls.key
-	mochi       string
-	file        string
+// benchConfig holds the settings of a run.
+type benchConfig struct {
+	connections        int
+	pingRate           int // PINGREQs per second
+	rounds             int
+	pingDuration       time.Duration
+	settleTime         time.Duration // how long to wait before memory is read
+	warmupClients      int           // clients that connect and leave before the measurement
+	maxPendingConnects int           // CONNECTs that wait for their answer at the same time
+	eventLoops         int
+	gcPercent          int
+	httpSessions       int         // if set, only the cost of so many sessions for etcd is measured
+	migratingClients   int         // if set, only the migration of so many clients is measured
+	clusterSize        clusterSize // if set, only an installation of this size is measured
+	rollcallBinary     string      // runs the controller
+	serverName         string
+	certDir            string // directory with tls.crt and tls.key
+	mochiBinary        string
+	outputPage         string
 }
 
 func main() {
-	var p plan
+	var p benchConfig
 	var serve, etcd, listen, only string
 	flag.IntVar(&p.connections, "connections", 18000, "idle clients")
-	flag.IntVar(&p.rate, "rate", 20000, "PINGREQs a second, of all clients together")
+	flag.IntVar(&p.pingRate, "rate", 20000, "PINGREQs a second, of all clients together")
 	flag.IntVar(&p.rounds, "rounds", 5, "how often every server is measured")
-	flag.DurationVar(&p.beating, "beating", 5*time.Second, "how long clients ping")
-	flag.DurationVar(&p.settle, "settle", 8*time.Second, "how long servers are left alone before their memory is read")
-	flag.IntVar(&p.warm, "warm", 200, "clients that come, ping and go before memory is read for the first time")
-	flag.IntVar(&p.inFlight, "in-flight", 256, "CONNECTs that await their answer at once")
-	flag.IntVar(&p.loops, "loops", 0, "Rollcall's event loops; 0: its default")
-	flag.IntVar(&p.percent, "gc-percent", 0, "Rollcall's; 0: its default")
-	flag.IntVar(&p.sessions, "sessions", 0, "measure what so many `sessions` cost etcd, and nothing else")
-	flag.IntVar(&p.changers, "change", 0, "measure how long it takes until so many `clients` have changed servers over TLS, and nothing else")
-	flag.IntVar(&p.size.nodes, "nodes", 0, "measure the controller and etcd of an installation with so many `nodes`, and nothing else")
-	flag.IntVar(&p.size.pods, "pods", 1000, "watched `pods` of that installation")
-	flag.StringVar(&p.rollcall, "rollcall", "bin/rollcall", "the `program` whose controller is measured with -nodes")
-	flag.StringVar(&p.file, "o", "", "Markdown `file` whose table is replaced")
-	flag.StringVar(&p.mochi, "mochi", "bin/bench-mochi", "the `program` of hack/bench/mochi")
+	flag.DurationVar(&p.pingDuration, "beating", 5*time.Second, "how long clients ping")
+	flag.DurationVar(&p.settleTime, "settle", 8*time.Second, "how long servers are left alone before their memory is read")
+	flag.IntVar(&p.warmupClients, "warm", 200, "clients that come, ping and go before memory is read for the first time")
+	flag.IntVar(&p.maxPendingConnects, "in-flight", 256, "CONNECTs that await their answer at once")
+	flag.IntVar(&p.eventLoops, "loops", 0, "Rollcall's event loops; 0: its default")
+	flag.IntVar(&p.gcPercent, "gc-percent", 0, "Rollcall's; 0: its default")
+	flag.IntVar(&p.httpSessions, "sessions", 0, "measure what so many `sessions` cost etcd, and nothing else")
+	flag.IntVar(&p.migratingClients, "change", 0, "measure how long it takes until so many `clients` have changed servers over TLS, and nothing else")
+	flag.IntVar(&p.clusterSize.nodes, "nodes", 0, "measure the controller and etcd of an installation with so many `nodes`, and nothing else")
+	flag.IntVar(&p.clusterSize.pods, "pods", 1000, "watched `pods` of that installation")
+	flag.StringVar(&p.rollcallBinary, "rollcall", "bin/rollcall", "the `program` whose controller is measured with -nodes")
+	flag.StringVar(&p.outputPage, "o", "", "Markdown `file` whose table is replaced")
+	flag.StringVar(&p.mochiBinary, "mochi", "bin/bench-mochi", "the `program` of hack/bench/mochi")
 	flag.StringVar(&only, "only", "", "the servers to measure, such as Rollcall,Mosquitto-TLS; empty: all")
 	flag.StringVar(&serve, "serve", "", "for itself: be this server")
 	flag.StringVar(&listen, "listen", "", "for itself: where")
-	flag.StringVar(&p.name, "name", "server-0", "for itself: the server's name")
-	flag.StringVar(&p.certificate, "certificate", "", "for itself: `directory` with tls.crt and tls.key")
+	flag.StringVar(&p.serverName, "name", "server-0", "for itself: the server's name")
+	flag.StringVar(&p.certDir, "certificate", "", "for itself: `directory` with tls.crt and tls.key")
 	flag.StringVar(&etcd, "etcd", "", "for itself: the store's endpoint")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
@@ -74,17 +74,17 @@ func main() {
 	case "rollcall", "rollcall-tls", "rollcall-udp", "rollcall-http":
 		err = serveRollcall(ctx, p, strings.TrimPrefix(serve, "rollcall"), listen, etcd)
 	case "residents":
-		err = serveResidents(listen)
+		err = runResidentProcess(listen)
 	case "":
 		switch {
-		case p.sessions > 0:
-			err = p.measureMillion(ctx, p.sessions)
-		case p.size.nodes > 0:
-			err = p.measureScale(ctx, p.size)
-		case p.changers > 0:
-			err = p.measureChange(ctx)
+		case p.httpSessions > 0:
+			err = p.measureSessions(ctx, p.httpSessions)
+		case p.clusterSize.nodes > 0:
+			err = p.measureScale(ctx, p.clusterSize)
+		case p.migratingClients > 0:
+			err = p.measureMigration(ctx)
 		default:
-			err = p.run(ctx, only)
+			err = p.compareServers(ctx, only)
 		}
 	default:
 		err = fmt.Errorf("there is no server %q", serve)
@@ -95,12 +95,12 @@ func main() {
 	}
 }
 
-// run measures every server in every round.
-func (p plan) run(ctx context.Context, only string) error {
-	var measured []*series
-	for _, s := range p.subjects(ctx) {
+// compareServers measures every server in every round.
+func (p benchConfig) compareServers(ctx context.Context, only string) error {
+	var measured []*resultSeries
+	for _, s := range p.serversToMeasure(ctx) {
 		if only == "" || slices.Contains(strings.Split(only, ","), s.name) {
-			measured = append(measured, &series{subject: s})
+			measured = append(measured, &resultSeries{server: s})
 		}
 	}
 	if len(measured) == 0 {
@@ -109,85 +109,85 @@ func (p plan) run(ctx context.Context, only string) error {
 	for round := range p.rounds {
 		for i := range measured {
 			s := measured[(i+round)%len(measured)] // the order changes with each round
-			f, err := p.measure(ctx, s.subject)
+			f, err := p.measureServer(ctx, s.server)
 			if err != nil {
-				return fmt.Errorf("%s: %w", s.subject.title(), err)
+				return fmt.Errorf("%s: %w", s.server.title(), err)
 			}
-			s.figures = append(s.figures, f)
-			fmt.Fprintf(os.Stderr, "round %d of %d  %-19s %s\n", round+1, p.rounds, s.subject.title(), f)
+			s.results = append(s.results, f)
+			fmt.Fprintf(os.Stderr, "round %d of %d  %-19s %s\n", round+1, p.rounds, s.server.title(), f)
 		}
 	}
-	fmt.Print(text(measured))
-	if p.file == "" {
+	fmt.Print(formatTextTable(measured))
+	if p.outputPage == "" {
 		return nil
 	}
-	return section.Write(p.file, "bench-server", p.markdown(measured))
+	return section.Write(p.outputPage, "bench-server", p.formatMarkdown(measured))
 }
 
-// measure starts a server, measures it and ends it.
-func (p plan) measure(ctx context.Context, s subject) (f figures, err error) {
+// measureServer starts a server, measures it and ends it.
+func (p benchConfig) measureServer(ctx context.Context, s serverUnderTest) (f serverResult, err error) {
 	server, err := s.start(ctx, p)
 	if err != nil {
 		return f, err
 	}
 	defer func() { err = errors.Join(err, server.stop()) }()
-	if s.udp {
+	if s.usesUDP {
 		return p.measureUDP(ctx, server)
 	}
-	if err := s.warm(server.address, p.warm); err != nil {
+	if err := s.warmUp(server.address, p.warmupClients); err != nil {
 		return f, err
 	}
-	if err := rest(ctx, p.settle); err != nil {
+	if err := sleep(ctx, p.settleTime); err != nil {
 		return f, err
 	}
-	before, err := resident(server.pid)
+	before, err := residentMemoryBytes(server.pid)
 	if err != nil {
 		return f, err
 	}
-	l, err := s.load(server.address)
+	l, err := s.newLoad(server.address)
 	if err != nil {
 		return f, err
 	}
 	defer l.close()
-	cpu := processorTime(server.pid)
-	took, err := l.connect(p.connections, p.inFlight)
+	cpu := processCPUTime(server.pid)
+	took, err := l.connect(p.connections, p.maxPendingConnects)
 	if err == nil && server.etcd != nil {
-		err = awaitKeys(ctx, server.etcd, p.connections) // Rollcall writes sessions after CONNACK, and that work counts
+		err = waitForEtcdKeys(ctx, server.etcd, p.connections) // Rollcall writes sessions after CONNACK, and that work counts
 	}
 	if err != nil {
 		return f, err
 	}
-	f.connects = float64(p.connections) / took.Seconds()
-	f.connectCPU = (processorTime(server.pid) - cpu) / time.Duration(p.connections)
-	if err := rest(ctx, p.settle); err != nil {
+	f.connectsPerSecond = float64(p.connections) / took.Seconds()
+	f.cpuPerConnect = (processCPUTime(server.pid) - cpu) / time.Duration(p.connections)
+	if err := sleep(ctx, p.settleTime); err != nil {
 		return f, err
 	}
-	after, err := resident(server.pid)
+	after, err := residentMemoryBytes(server.pid)
 	if err != nil {
 		return f, err
 	}
-	f.memory = float64(after-before) / float64(p.connections)
-	if _, err := l.ping(p.rate, time.Second); err != nil { // to warm up
+	f.bytesPerConnection = float64(after-before) / float64(p.connections)
+	if _, err := l.ping(p.pingRate, time.Second); err != nil { // to warm up
 		return f, err
 	}
-	cpu = processorTime(server.pid)
-	answers, err := l.ping(p.rate, p.beating)
+	cpu = processCPUTime(server.pid)
+	answers, err := l.ping(p.pingRate, p.pingDuration)
 	if err != nil {
 		return f, err
 	}
-	f.pingCPU = float64(processorTime(server.pid)-cpu) / float64(len(answers))
-	f.answered = float64(len(answers)) / p.beating.Seconds()
+	f.cpuNanosPerPing = float64(processCPUTime(server.pid)-cpu) / float64(len(answers))
+	f.answersPerSecond = float64(len(answers)) / p.pingDuration.Seconds()
 	f.p50, f.p99, f.p999 = quantile(answers, 0.5), quantile(answers, 0.99), quantile(answers, 0.999)
 	return f, nil
 }
 
-// warm has a few clients connect, ping and leave. What a server allocates only once doesn't
-// count for its clients then.
-func (s subject) warm(address string, n int) error {
+// warmUp lets a few clients connect, ping and leave, so that a server's one-time allocations don't count as
+// memory per client.
+func (s serverUnderTest) warmUp(address string, n int) error {
 	if n == 0 {
 		return nil
 	}
-	l, err := s.load(address)
+	l, err := s.newLoad(address)
 	if err != nil {
 		return err
 	}
@@ -199,7 +199,7 @@ func (s subject) warm(address string, n int) error {
 	return err
 }
 
-func rest(ctx context.Context, d time.Duration) error {
+func sleep(ctx context.Context, d time.Duration) error {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {

@@ -14,9 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// resident returns the resident memory of a process in bytes, without pages of files. Most of
+// residentMemoryBytes returns the resident memory of a process in bytes, without pages of files. Most of
 // these are its program, and the kernel drops and reads them at any time.
-func resident(pid int) (int64, error) {
+func residentMemoryBytes(pid int) (int64, error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
 		return 0, err
@@ -30,8 +30,8 @@ func resident(pid int) (int64, error) {
 	return 0, fmt.Errorf("process %d has no RssAnon", pid)
 }
 
-// processorTime returns the CPU time of all threads of a process.
-func processorTime(pid int) time.Duration {
+// processCPUTime returns the CPU time of all threads of a process.
+func processCPUTime(pid int) time.Duration {
 	var ts unix.Timespec
 	const schedClock = 2
 	if unix.ClockGettime(int32(^pid<<3|schedClock), &ts) != nil {
@@ -48,8 +48,8 @@ func epollPwait2(ep int, events []unix.EpollEvent, timeout *unix.Timespec) (int,
 	return int(n), nil
 }
 
-// machine describes the machine for the table.
-func machine() string {
+// describeMachine describes the machine for the table.
+func describeMachine() string {
 	var u unix.Utsname
 	_ = unix.Uname(&u)
 	model, cpus := "", 0

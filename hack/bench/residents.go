@@ -16,23 +16,23 @@ import (
 )
 
 const (
-	// residents are clients that are on the second server already. They ping all the time.
-	residents     = 1000
-	residentPings = 1000 // a second
-	// firstResident keeps their client IDs apart from the others.
-	firstResident = 500_000
+	// residentClients is how many clients are already on the second server. They ping all the time.
+	residentClients  = 1000
+	residentPingRate = 1000 // pings per second
+	// firstResidentID keeps the IDs of resident clients apart from those of migrating clients.
+	firstResidentID = 500_000
 )
 
-// bystanders are the residents, in a process of their own. Otherwise their answers would wait for the
-// handshakes that the other clients make.
-type bystanders struct {
-	cmd *exec.Cmd
-	in  io.WriteCloser
-	out *bufio.Reader
+// residentProcess runs the resident clients in a process of their own. Otherwise their answers would wait for
+// the handshakes of the migrating clients.
+type residentProcess struct {
+	cmd    *exec.Cmd
+	stdin  io.WriteCloser
+	stdout *bufio.Reader
 }
 
-func startResidents(ctx context.Context, server string) (*bystanders, error) {
-	cmd, err := itself("-serve", "residents", "-listen", server)
+func startResidents(ctx context.Context, server string) (*residentProcess, error) {
+	cmd, err := selfCommand("-serve", "residents", "-listen", server)
 	if err != nil {
 		return nil, err
 	}
@@ -49,34 +49,34 @@ func startResidents(ctx context.Context, server string) (*bystanders, error) {
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
-	b := &bystanders{cmd, in, bufio.NewReader(out)}
-	if _, err := b.out.ReadString('\n'); err != nil { // they are connected
+	b := &residentProcess{cmd, in, bufio.NewReader(out)}
+	if _, err := b.stdout.ReadString('\n'); err != nil { // the child prints a line once its clients are connected
 		return nil, errors.Join(fmt.Errorf("connecting the residents: %w", err), in.Close(), cmd.Wait())
 	}
 	return b, nil
 }
 
-// ping starts the measurement, and p99 ends it.
-func (b *bystanders) ping() error {
-	_, err := fmt.Fprintln(b.in)
+// startPinging starts the measurement, and stopAndReadP99 ends it.
+func (b *residentProcess) startPinging() error {
+	_, err := fmt.Fprintln(b.stdin)
 	return err
 }
 
-func (b *bystanders) p99() (time.Duration, error) {
-	err := b.in.Close()
-	line, reading := b.out.ReadString('\n')
-	if err = errors.Join(err, reading, b.cmd.Wait()); err != nil {
+func (b *residentProcess) stopAndReadP99() (time.Duration, error) {
+	err := b.stdin.Close()
+	line, readErr := b.stdout.ReadString('\n')
+	if err = errors.Join(err, readErr, b.cmd.Wait()); err != nil {
 		return 0, err
 	}
 	n, err := strconv.ParseInt(line[:len(line)-1], 10, 64)
 	return time.Duration(n), err
 }
 
-// serveResidents is the other side of bystanders.
-func serveResidents(server string) error {
-	l := &tlsLoad{address: server, first: firstResident, broken: make(chan error, 1)}
+// runResidentProcess is the main function of the child process that residentProcess controls.
+func runResidentProcess(server string) error {
+	l := &tlsLoad{address: server, firstClientID: firstResidentID, readErr: make(chan error, 1)}
 	defer l.close()
-	if _, err := l.connect(residents, 50); err != nil {
+	if _, err := l.connect(residentClients, 50); err != nil {
 		return err
 	}
 	fmt.Println("connected")
@@ -84,18 +84,18 @@ func serveResidents(server string) error {
 	if _, err := in.ReadString('\n'); err != nil {
 		return err
 	}
-	var over atomic.Bool
+	var stopped atomic.Bool
 	go func() {
 		_, _ = in.ReadString('\n') // it returns at the end of the input
-		over.Store(true)
+		stopped.Store(true)
 	}()
 	var answers []time.Duration
-	for !over.Load() {
-		more, err := l.ping(residentPings, 100*time.Millisecond)
+	for !stopped.Load() {
+		batch, err := l.ping(residentPingRate, 100*time.Millisecond)
 		if err != nil {
 			return err
 		}
-		answers = append(answers, more...)
+		answers = append(answers, batch...)
 	}
 	fmt.Println(int64(quantile(answers, 0.99)))
 	return nil

@@ -20,17 +20,17 @@ import (
 	"github.com/rollcall-dev/rollcall/server/presences"
 )
 
-// everyone is the only Presence.
-type everyone struct{}
+// singlePresenceLookup knows only the Presence bench/clients.
+type singlePresenceLookup struct{}
 
-func (everyone) Lookup(namespace, name string) (presences.Presence, bool) {
+func (singlePresenceLookup) Lookup(namespace, name string) (presences.Presence, bool) {
 	return presences.Presence{Kind: presences.Clients, MinInterval: time.Second, MaxInterval: time.Hour, Grace: 5 * time.Second},
 		namespace == "bench" && name == "clients"
 }
 
-// serveRollcall runs a heartbeat server without a Kubernetes API. how selects plain TCP, TLS
-// ("-tls"), TLS with datagrams ("-udp"), or HTTP ("-http").
-func serveRollcall(ctx context.Context, p plan, how, listen, etcd string) error {
+// serveRollcall runs a heartbeat server without a Kubernetes API. transport selects plain TCP, TLS ("-tls"),
+// TLS with datagrams ("-udp"), or HTTP ("-http").
+func serveRollcall(ctx context.Context, p benchConfig, transport, listen, etcd string) error {
 	runtime.MemProfileRate = 0 // as `rollcall` does
 	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	registry := prometheus.NewRegistry()
@@ -44,20 +44,20 @@ func serveRollcall(ctx context.Context, p plan, how, listen, etcd string) error 
 		return err
 	}
 	config := server.Config{
-		Name: p.name, Namespace: "bench", Incarnation: fmt.Sprintf("pid-%d.%d", os.Getpid(), time.Now().UnixNano()),
-		Listen: listen, Loops: p.loops, Capacity: 100_000, ConnectRate: 1e6, // the limits must not affect the measurement
-		Store: s, Presences: everyone{}, Authenticator: authenticator, Logger: log, Registerer: registry,
+		Name: p.serverName, Namespace: "bench", Incarnation: fmt.Sprintf("pid-%d.%d", os.Getpid(), time.Now().UnixNano()),
+		Listen: listen, Loops: p.eventLoops, Capacity: 100_000, ConnectRate: 1e6, // the limits must not affect the measurement
+		Store: s, Presences: singlePresenceLookup{}, Authenticator: authenticator, Logger: log, Registerer: registry,
 	}
-	switch how {
+	switch transport {
 	case "-http":
 		config.Listen, config.ListenBeats = "127.0.0.1:0", listen
-		config.Capacity = max(config.Capacity, p.sessions)
+		config.Capacity = max(config.Capacity, p.httpSessions)
 	case "-tls", "-udp":
 		config.Listen, config.ListenTLS = "", listen
-		if how == "-udp" {
+		if transport == "-udp" {
 			config.ListenUDP = listen
 		}
-		files, err := certificate.New(certificate.Config{Cert: p.certificate + "/tls.crt", Key: p.certificate + "/tls.key", Logger: log})
+		files, err := certificate.New(certificate.Config{Cert: p.certDir + "/tls.crt", Key: p.certDir + "/tls.key", Logger: log})
 		if err != nil {
 			return err
 		}
@@ -67,6 +67,6 @@ func serveRollcall(ctx context.Context, p plan, how, listen, etcd string) error 
 	if err != nil {
 		return err
 	}
-	go func() { _ = memtrim.Keep(ctx, memtrim.Config{Percent: p.percent}) }() // as `rollcall server` does
+	go func() { _ = memtrim.Keep(ctx, memtrim.Config{Percent: p.gcPercent}) }() // as `rollcall server` does
 	return srv.Run(ctx)
 }

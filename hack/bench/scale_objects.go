@@ -33,53 +33,55 @@ import (
 
 const (
 	rollcallNamespace = installation.Namespace
-	// zones are the failure domains. Nodes and servers are spread evenly.
-	zones = 3
-	// requests is how many requests to the API server are in flight.
-	requests = 32
-	// kubeletEvery is how often a kubelet updates its Node when nothing has changed.
-	kubeletEvery = 5 * time.Minute
-	// heartbeatServers is how many there are. They are spread over the zones.
-	heartbeatServers = 2 * zones
-	// shop is the namespace of the Service whose pods are watched, and web the name of its Presence.
-	shop, web = "shop", "web"
+	// zoneCount is the number of failure domains. Nodes and servers are spread evenly over them.
+	zoneCount = 3
+	// maxConcurrentAPIRequests is how many requests to the API server are in flight.
+	maxConcurrentAPIRequests = 32
+	// nodeStatusInterval is how often a kubelet updates its Node when nothing has changed.
+	nodeStatusInterval = 5 * time.Minute
+	// heartbeatServerCount is the number of heartbeat servers. They are spread over the zones.
+	heartbeatServerCount = 2 * zoneCount
+	// appNamespace is the namespace of the Service whose pods are watched, and web the name of its Presence.
+	appNamespace, appName = "shop", "web"
 )
 
-func zoneName(i int) string { return fmt.Sprintf("zone-%d", i%zones+1) }
+func zoneName(i int) string { return fmt.Sprintf("zone-%d", i%zoneCount+1) }
 func nodeName(i int) string { return fmt.Sprintf("node-%d", i) }
 
-// kind is a kind of pod. Each node has at most one of it.
-type kind struct {
+// podTemplate describes a kind of pod. Each node has at most one pod of each kind.
+type podTemplate struct {
 	namespace, name string
 	labels          map[string]string
 	port            corev1.ContainerPort
-	network         int // the second byte of the addresses
+	subnetOctet     int // the second byte of the addresses
 }
 
-func (k kind) address(on int) string { return fmt.Sprintf("10.%d.%d.%d", k.network, on>>8, on&255) }
+func (k podTemplate) podIP(nodeIndex int) string {
+	return fmt.Sprintf("10.%d.%d.%d", k.subnetOctet, nodeIndex>>8, nodeIndex&255)
+}
 
-func ofRollcall(component, port string, number int32, network int) kind {
-	return kind{
+func rollcallPodTemplate(component, port string, number int32, network int) podTemplate {
+	return podTemplate{
 		rollcallNamespace, component, map[string]string{"app.kubernetes.io/name": "rollcall", "app.kubernetes.io/component": component, v1alpha1.AcceptingLabel: "true"},
 		corev1.ContainerPort{Name: port, ContainerPort: number}, network,
 	}
 }
 
 var (
-	agentPod  = ofRollcall("agent", "gossip", 7946, 1)
-	serverPod = ofRollcall("server", "mqtt", 1883, 2)
-	webPod    = kind{shop, web, map[string]string{"app": web, v1alpha1.AcceptingLabel: "true"}, corev1.ContainerPort{Name: "http", ContainerPort: 8080}, 3}
+	agentPod  = rollcallPodTemplate("agent", "gossip", 7946, 1)
+	serverPod = rollcallPodTemplate("server", "mqtt", 1883, 2)
+	webPod    = podTemplate{appNamespace, appName, map[string]string{"app": appName, v1alpha1.AcceptingLabel: "true"}, corev1.ContainerPort{Name: "http", ContainerPort: 8080}, 3}
 )
 
-// objects are the nodes of an installation in the Kubernetes API, the pods of its agents and heartbeat
-// servers, and a Service's pods with their Presence. Node i has the ith pod of each kind.
-type objects struct {
-	size
+// clusterObjects are an installation's objects in the Kubernetes API: its nodes, the pods of its agents and
+// heartbeat servers, and a Service's pods with their Presence. Node i has the ith pod of each kind.
+type clusterObjects struct {
+	clusterSize
 	api     kube.Client
-	targets []target
+	targets []probeTarget
 }
 
-func newObjects(ctx context.Context, plane *controlplane.ControlPlane, s size) (*objects, error) {
+func createClusterObjects(ctx context.Context, plane *controlplane.ControlPlane, s clusterSize) (*clusterObjects, error) {
 	root, err := assets.Root()
 	if err != nil {
 		return nil, err
@@ -96,52 +98,52 @@ func newObjects(ctx context.Context, plane *controlplane.ControlPlane, s size) (
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range []string{rollcallNamespace, shop, corev1.NamespaceNodeLease} {
+	for _, name := range []string{rollcallNamespace, appNamespace, corev1.NamespaceNodeLease} {
 		err := api.Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}})
 		if err != nil && !apierrors.IsAlreadyExists(err) {
 			return nil, err
 		}
 	}
 	presence := &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: shop, Name: web},
+		ObjectMeta: metav1.ObjectMeta{Namespace: appNamespace, Name: appName},
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
-			Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": web}}, Port: intstr.FromString(webPod.port.Name),
+			Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": appName}}, Port: intstr.FromString(webPod.port.Name),
 			Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}, Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic},
 		}},
 	}
 	service := &corev1.Service{
-		ObjectMeta: metav1.ObjectMeta{Namespace: shop, Name: web},
+		ObjectMeta: metav1.ObjectMeta{Namespace: appNamespace, Name: appName},
 		Spec:       corev1.ServiceSpec{Selector: webPod.labels, Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromString(webPod.port.Name)}}},
 	}
 	if err := errors.Join(api.Create(ctx, presence), api.Create(ctx, service)); err != nil {
 		return nil, err
 	}
-	o := &objects{size: s, api: api, targets: make([]target, heartbeatServers+s.pods)}
+	o := &clusterObjects{clusterSize: s, api: api, targets: make([]probeTarget, heartbeatServerCount+s.pods)}
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(requests)
+	group.SetLimit(maxConcurrentAPIRequests)
 	for i := range s.nodes {
-		group.Go(func() error { return o.node(ctx, i) })
+		group.Go(func() error { return o.createNode(ctx, i) })
 		group.Go(func() error {
-			_, err := o.pod(ctx, agentPod, i)
+			_, err := o.createPod(ctx, agentPod, i)
 			return err
 		})
 	}
 	for i := range o.targets {
 		group.Go(func() (err error) {
-			if i < heartbeatServers {
-				o.targets[i], err = o.pod(ctx, serverPod, i)
+			if i < heartbeatServerCount {
+				o.targets[i], err = o.createPod(ctx, serverPod, i)
 				o.targets[i].incarnation += ".1" // the first process of the pod
 				return err
 			}
-			o.targets[i], err = o.pod(ctx, webPod, i-heartbeatServers)
-			o.targets[i].pod = true
+			o.targets[i], err = o.createPod(ctx, webPod, i-heartbeatServerCount)
+			o.targets[i].isServicePod = true
 			return err
 		})
 	}
 	return o, group.Wait()
 }
 
-func (o *objects) node(ctx context.Context, i int) error {
+func (o *clusterObjects) createNode(ctx context.Context, i int) error {
 	now := metav1.Now()
 	node := &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{Name: nodeName(i), Labels: map[string]string{corev1.LabelTopologyZone: zoneName(i), corev1.LabelHostname: nodeName(i)}},
@@ -160,25 +162,25 @@ func (o *objects) node(ctx context.Context, i int) error {
 	})
 }
 
-// pod creates a running pod on a node.
-func (o *objects) pod(ctx context.Context, k kind, on int) (target, error) {
+// createPod creates a running pod on a node.
+func (o *clusterObjects) createPod(ctx context.Context, k podTemplate, nodeIndex int) (probeTarget, error) {
 	pod := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: k.namespace, Name: fmt.Sprintf("%s-%d", k.name, on), Labels: k.labels},
+		ObjectMeta: metav1.ObjectMeta{Namespace: k.namespace, Name: fmt.Sprintf("%s-%d", k.name, nodeIndex), Labels: k.labels},
 		Spec: corev1.PodSpec{
-			NodeName:   nodeName(on),
+			NodeName:   nodeName(nodeIndex),
 			Containers: []corev1.Container{{Name: k.name, Image: k.name, Ports: []corev1.ContainerPort{k.port}}},
 		},
 	}
-	err := installation.Run(ctx, o.api, pod, k.address(on))
-	return target{
-		name: k.namespace + "/" + pod.Name, address: fmt.Sprintf("%s:%d", k.address(on), k.port.ContainerPort), incarnation: string(pod.UID), on: on,
+	err := installation.Run(ctx, o.api, pod, k.podIP(nodeIndex))
+	return probeTarget{
+		name: k.namespace + "/" + pod.Name, address: fmt.Sprintf("%s:%d", k.podIP(nodeIndex), k.port.ContainerPort), incarnation: string(pod.UID), nodeIndex: nodeIndex,
 	}, err
 }
 
-// heartbeats has the kubelets update their Nodes, one after the other, until ctx ends. Those of the
-// failed zone stop.
-func (o *objects) heartbeats(ctx context.Context, failed *atomic.Bool) error {
-	tick := time.NewTicker(kubeletEvery / time.Duration(o.nodes))
+// runKubeletHeartbeats updates the status of one Node after the other, as kubelets do, until ctx ends. It
+// skips the nodes of the failed zone.
+func (o *clusterObjects) runKubeletHeartbeats(ctx context.Context, failed *atomic.Bool) error {
+	tick := time.NewTicker(nodeStatusInterval / time.Duration(o.nodes))
 	defer tick.Stop()
 	for i := 0; ; i = (i + 1) % o.nodes {
 		select {
@@ -198,33 +200,33 @@ func (o *objects) heartbeats(ctx context.Context, failed *atomic.Bool) error {
 	}
 }
 
-// alive reports whether the controller counts all nodes, heartbeat servers and pods as alive.
-func (o *objects) alive(ctx context.Context) bool {
+// areAllAlive reports whether the controller counts all nodes, heartbeat servers and pods as alive.
+func (o *clusterObjects) areAllAlive(ctx context.Context) bool {
 	for _, of := range []struct {
 		namespace, name string
 		want            int
-	}{{rollcallNamespace, defaults.Nodes, o.nodes}, {rollcallNamespace, defaults.Servers, heartbeatServers}, {shop, web, o.pods}} {
-		if p, ok := o.presence(ctx, of.namespace, of.name); !ok || int(p.Status.Counts.Alive) != of.want {
+	}{{rollcallNamespace, defaults.Nodes, o.nodes}, {rollcallNamespace, defaults.Servers, heartbeatServerCount}, {appNamespace, appName, o.pods}} {
+		if p, ok := o.getPresence(ctx, of.namespace, of.name); !ok || int(p.Status.Counts.Alive) != of.want {
 			return false
 		}
 	}
 	return true
 }
 
-// frozen reports whether the Presence of the pods says that failover is stopped.
-func (o *objects) frozen(ctx context.Context) bool {
-	p, ok := o.presence(ctx, shop, web)
+// isFailoverStopped reports whether the Presence of the pods has the condition Frozen.
+func (o *clusterObjects) isFailoverStopped(ctx context.Context) bool {
+	p, ok := o.getPresence(ctx, appNamespace, appName)
 	return ok && meta.IsStatusConditionTrue(p.Status.Conditions, v1alpha1.ConditionFrozen)
 }
 
-// failovers returns how many Failovers the pods have.
-func (o *objects) failovers(ctx context.Context) (int, error) {
+// countFailovers returns how many Failovers the pods have.
+func (o *clusterObjects) countFailovers(ctx context.Context) (int, error) {
 	var all v1alpha1.FailoverList
-	err := o.api.List(ctx, &all, kube.InNamespace(shop))
+	err := o.api.List(ctx, &all, kube.InNamespace(appNamespace))
 	return len(all.Items), err
 }
 
-func (o *objects) presence(ctx context.Context, namespace, name string) (p v1alpha1.Presence, ok bool) {
+func (o *clusterObjects) getPresence(ctx context.Context, namespace, name string) (p v1alpha1.Presence, ok bool) {
 	err := o.api.Get(ctx, kube.ObjectKey{Namespace: namespace, Name: name}, &p)
 	return p, err == nil
 }

@@ -16,72 +16,73 @@ import (
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 
-// capacity is in the servers' records.
-const capacity = 10000
+// serverCapacity is the capacity that each fake server registers in etcd.
+const serverCapacity = 10000
 
-// host writes to etcd what a heartbeat server writes, with the same code. It has no listeners.
-type host struct {
-	target
-	store    *store.Store
-	recorder *recorder.Recorder
-	end      context.CancelFunc
-	ended    chan error
+// fakeServer writes to etcd what a heartbeat server writes, with the same code. It has no listeners.
+type fakeServer struct {
+	probeTarget
+	store        *store.Store
+	recorder     *recorder.Recorder
+	cancel       context.CancelFunc
+	recorderDone chan error
 
-	mu       sync.Mutex
-	attended map[record.SessionKey]bool // clients that must send a packet before they are recorded
+	mu             sync.Mutex
+	awaitingPacket map[record.SessionKey]bool // clients that must send a packet before they are recorded
 }
 
-func newHost(ctx context.Context, etcd *controlplane.Etcd, t target) (*host, error) {
-	s := &host{target: t, ended: make(chan error, 1), attended: map[record.SessionKey]bool{}}
+func newFakeServer(ctx context.Context, etcd *controlplane.Etcd, t probeTarget) (*fakeServer, error) {
+	s := &fakeServer{probeTarget: t, recorderDone: make(chan error, 1), awaitingPacket: map[record.SessionKey]bool{}}
 	var err error
 	if s.store, err = store.Open(ctx, store.Config{Endpoints: []string{etcd.Endpoint()}}); err != nil {
 		return nil, err
 	}
 	s.recorder, err = recorder.New(recorder.Config{
 		Server: t.name, Incarnation: t.incarnation, Store: s.store, Gaps: func() uint32 { return 0 },
-		Attend: s.attend, Lost: func(record.SessionKey, uint64, recorder.Loss) {}, Logger: slog.New(slog.DiscardHandler),
+		Attend: s.setAwaitingPacket, Lost: func(record.SessionKey, uint64, recorder.Loss) {}, Logger: slog.New(slog.DiscardHandler),
 	})
 	if err == nil {
 		_, err = s.store.Register(ctx, t.name, record.Server{
-			Incarnation: t.incarnation, Address: t.address, Zone: zoneName(t.on), Node: nodeName(t.on), Capacity: capacity,
+			Incarnation: t.incarnation, Address: t.address, Zone: zoneName(t.nodeIndex), Node: nodeName(t.nodeIndex), Capacity: serverCapacity,
 		})
 	}
 	if err != nil {
 		return nil, errors.Join(err, s.store.Close())
 	}
-	ctx, s.end = context.WithCancel(ctx)
-	go s.heartbeats(ctx)
-	go func() { s.ended <- s.recorder.Run(ctx) }()
+	ctx, s.cancel = context.WithCancel(ctx)
+	go s.runClientHeartbeats(ctx)
+	go func() { s.recorderDone <- s.recorder.Run(ctx) }()
 	select {
 	case <-s.recorder.Started():
 		return s, nil
-	case err := <-s.ended:
+	case err := <-s.recorderDone:
 		return nil, errors.Join(fmt.Errorf("%s: %w", t.name, err), s.store.Close())
 	}
 }
 
 // stop ends the server as a power failure would: its leases stay until they expire.
-func (s *host) stop() error {
-	s.end()
+func (s *fakeServer) stop() error {
+	s.cancel()
 	return s.store.Close()
 }
 
-func (s *host) attend(key record.SessionKey, on bool) {
+func (s *fakeServer) setAwaitingPacket(key record.SessionKey, awaiting bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if on {
-		s.attended[key] = true
+	if awaiting {
+		s.awaitingPacket[key] = true
 	} else {
-		delete(s.attended, key)
+		delete(s.awaitingPacket, key)
 	}
 }
 
-// heartbeats has the attended clients send their next packets.
-func (s *host) heartbeats(ctx context.Context) {
-	for rest(ctx, beatEvery) == nil {
+// runClientHeartbeats simulates the next packet of each client in awaitingPacket, at every heartbeat
+// interval.
+func (s *fakeServer) runClientHeartbeats(ctx context.Context) {
+	for sleep(ctx, agentHeartbeatInterval) == nil {
 		s.mu.Lock()
-		keys := make([]record.SessionKey, 0, len(s.attended))
-		for key := range s.attended {
+		keys := make([]record.SessionKey, 0, len(s.awaitingPacket))
+		for key := range s.awaitingPacket {
 			keys = append(keys, key)
 		}
 		s.mu.Unlock()
@@ -91,10 +92,10 @@ func (s *host) heartbeats(ctx context.Context) {
 	}
 }
 
-// online records that an agent has connected.
-func (s *host) online(key record.SessionKey, arrival uint64) {
+// recordOnline records that an agent has connected.
+func (s *fakeServer) recordOnline(key record.SessionKey, arrival uint64) {
 	s.recorder.Online(recorder.Arrival{
 		Key: key, Number: arrival, Proof: s.store.Revision(), Witness: true,
-		Session: record.Session{Principal: key.Client, Since: time.Now().UnixMilli(), Interval: beatEvery.Milliseconds()},
+		Session: record.Session{Principal: key.Client, Since: time.Now().UnixMilli(), Interval: agentHeartbeatInterval.Milliseconds()},
 	})
 }

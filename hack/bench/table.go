@@ -11,51 +11,50 @@ import (
 	"time"
 )
 
-// figures are the results of one measurement.
-type figures struct {
-	memory         float64 // resident memory for each idle connection, in bytes
-	connects       float64 // per second
-	connectCPU     time.Duration
-	pingCPU        float64 // CPU time of the server for each answered PINGREQ, in ns
-	answered       float64 // per second
-	p50, p99, p999 time.Duration
+// serverResult is the result of one measurement of one server.
+type serverResult struct {
+	bytesPerConnection float64 // resident memory, while the connections are idle
+	connectsPerSecond  float64
+	cpuPerConnect      time.Duration
+	cpuNanosPerPing    float64 // CPU time of the server for each answered PINGREQ
+	answersPerSecond   float64
+	p50, p99, p999     time.Duration
 }
 
-func (f figures) String() string {
+func (f serverResult) String() string {
 	return fmt.Sprintf("%.0f B, %.0f connects/s (%v each), %.2f µs a PINGREQ at %.0f/s, %v %v %v",
-		f.memory, f.connects, f.connectCPU.Round(100*time.Nanosecond), f.pingCPU/1000, f.answered, f.p50.Round(time.Microsecond), f.p99.Round(time.Microsecond), f.p999.Round(time.Microsecond))
+		f.bytesPerConnection, f.connectsPerSecond, f.cpuPerConnect.Round(100*time.Nanosecond), f.cpuNanosPerPing/1000, f.answersPerSecond, f.p50.Round(time.Microsecond), f.p99.Round(time.Microsecond), f.p999.Round(time.Microsecond))
 }
 
-// series has the results of all rounds for one server.
-type series struct {
-	subject subject
-	figures []figures
+// resultSeries has the results of all rounds for one server.
+type resultSeries struct {
+	server  serverUnderTest
+	results []serverResult
 }
 
-// column is a column of the table.
-type column struct {
-	name  string
-	value func(figures) float64
-	form  func(float64) string
+type tableColumn struct {
+	name   string
+	value  func(serverResult) float64
+	format func(float64) string
 }
 
-var columns = []column{
-	{"memory per idle connection", func(f figures) float64 { return f.memory }, func(v float64) string { return fmt.Sprintf("%.0f B", v) }},
-	{"connects per second", func(f figures) float64 { return f.connects }, func(v float64) string { return fmt.Sprintf("%.0f", v) }},
-	{"CPU per connect", func(f figures) float64 { return float64(f.connectCPU) }, microseconds},
-	{"CPU per PINGREQ", func(f figures) float64 { return f.pingCPU }, microseconds},
-	{"answered per second", func(f figures) float64 { return f.answered }, func(v float64) string { return fmt.Sprintf("%.0f", v) }},
-	{"p50", func(f figures) float64 { return float64(f.p50) }, microseconds},
-	{"p99", func(f figures) float64 { return float64(f.p99) }, microseconds},
-	{"p99.9", func(f figures) float64 { return float64(f.p999) }, microseconds},
+var resultColumns = []tableColumn{
+	{"memory per idle connection", func(f serverResult) float64 { return f.bytesPerConnection }, func(v float64) string { return fmt.Sprintf("%.0f B", v) }},
+	{"connects per second", func(f serverResult) float64 { return f.connectsPerSecond }, func(v float64) string { return fmt.Sprintf("%.0f", v) }},
+	{"CPU per connect", func(f serverResult) float64 { return float64(f.cpuPerConnect) }, formatMicroseconds},
+	{"CPU per PINGREQ", func(f serverResult) float64 { return f.cpuNanosPerPing }, formatMicroseconds},
+	{"answered per second", func(f serverResult) float64 { return f.answersPerSecond }, func(v float64) string { return fmt.Sprintf("%.0f", v) }},
+	{"p50", func(f serverResult) float64 { return float64(f.p50) }, formatMicroseconds},
+	{"p99", func(f serverResult) float64 { return float64(f.p99) }, formatMicroseconds},
+	{"p99.9", func(f serverResult) float64 { return float64(f.p999) }, formatMicroseconds},
 }
 
-func microseconds(ns float64) string { return fmt.Sprintf("%.1f µs", ns/1000) }
+func formatMicroseconds(ns float64) string { return fmt.Sprintf("%.1f µs", ns/1000) }
 
 // median returns the median, the minimum and the maximum of a column.
-func (s *series) median(c column) (mid, least, most float64) {
+func (s *resultSeries) median(c tableColumn) (mid, minimum, maximum float64) {
 	var v []float64
-	for _, f := range s.figures {
+	for _, f := range s.results {
 		v = append(v, c.value(f))
 	}
 	slices.Sort(v)
@@ -66,19 +65,19 @@ func (s *series) median(c column) (mid, least, most float64) {
 	return mid, v[0], v[len(v)-1]
 }
 
-func text(all []*series) string {
+func formatTextTable(all []*resultSeries) string {
 	var b bytes.Buffer
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprint(w, "\t")
 	for _, s := range all {
-		fmt.Fprintf(w, "%s\t", s.subject.title())
+		fmt.Fprintf(w, "%s\t", s.server.title())
 	}
 	fmt.Fprintln(w)
-	for _, c := range columns {
+	for _, c := range resultColumns {
 		fmt.Fprintf(w, "%s\t", c.name)
 		for _, s := range all {
 			mid, _, _ := s.median(c)
-			fmt.Fprintf(w, "%s\t", c.form(mid))
+			fmt.Fprintf(w, "%s\t", c.format(mid))
 		}
 		fmt.Fprintln(w)
 	}
@@ -86,19 +85,19 @@ func text(all []*series) string {
 	return b.String()
 }
 
-// markdown returns the table with the medians of all rounds.
-func (p plan) markdown(all []*series) string {
+// formatMarkdown returns the table with the medians of all rounds.
+func (p benchConfig) formatMarkdown(all []*resultSeries) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s, %s; medians of %d rounds.\n\n| |", machine(), time.Now().Format(time.DateOnly), p.rounds)
+	fmt.Fprintf(&b, "%s, %s; medians of %d rounds.\n\n| |", describeMachine(), time.Now().Format(time.DateOnly), p.rounds)
 	for _, s := range all {
-		fmt.Fprintf(&b, " %s |", s.subject.title())
+		fmt.Fprintf(&b, " %s |", s.server.title())
 	}
 	b.WriteString("\n|---|" + strings.Repeat("---|", len(all)) + "\n")
-	for _, c := range columns {
+	for _, c := range resultColumns {
 		fmt.Fprintf(&b, "| %s |", c.name)
 		for _, s := range all {
 			mid, _, _ := s.median(c)
-			fmt.Fprintf(&b, " %s |", c.form(mid))
+			fmt.Fprintf(&b, " %s |", c.format(mid))
 		}
 		b.WriteString("\n")
 	}

@@ -13,37 +13,37 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// clients connect to a server and send heartbeats.
-type clients interface {
-	// connect connects n clients, inFlight of them at a time. It returns the time from the
+// loadGenerator is a set of clients that connect to a server and send heartbeats.
+type loadGenerator interface {
+	// connect connects n clients, maxPendingConnects of them at a time. It returns the time from the
 	// first SYN to the last CONNACK.
 	connect(n, inFlight int) (time.Duration, error)
-	// ping sends rate PINGREQs per second, each from the next client, and returns how long the
-	// answers took. It doesn't wait for answers, and skips clients that still do.
+	// ping sends rate PINGREQs per second, each from the next client, and returns the latencies of the
+	// answers. It doesn't wait for answers, and skips clients whose answer is outstanding.
 	ping(rate int, d time.Duration) ([]time.Duration, error)
 	close()
 }
 
-// load has clients over plain TCP. It uses one thread with epoll.
-type load struct {
-	to      unix.SockaddrInet4
-	ep      int
-	clients []client
-	byFD    []int32 // index + 1 in clients
-	events  []unix.EpollEvent
-	buf     []byte
+// tcpLoad is a loadGenerator over plain TCP. It uses one thread with epoll.
+type tcpLoad struct {
+	serverAddr      unix.SockaddrInet4
+	epollFD         int
+	clients         []tcpClient
+	clientIndexByFD []int32 // index + 1 in clients
+	events          []unix.EpollEvent
+	buf             []byte
 }
 
-type client struct {
-	fd   int
-	have int   // how much of the answer has come, in bytes
-	sent int64 // when the PINGREQ was sent, in ns; 0: no answer is expected
+type tcpClient struct {
+	fd            int
+	receivedBytes int   // of the answer; -1 until the TCP connection is established
+	pingSentNanos int64 // when the PINGREQ was sent; 0: no answer is expected
 }
 
-// answerWithin is how long a client waits for an answer.
-const answerWithin = 20 * time.Second
+// responseTimeout is how long a client waits for an answer.
+const responseTimeout = 20 * time.Second
 
-func newLoad(address string) (clients, error) {
+func newTCPLoad(address string) (loadGenerator, error) {
 	to, err := netip.ParseAddrPort(address)
 	if err != nil {
 		return nil, err
@@ -52,23 +52,23 @@ func newLoad(address string) (clients, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &load{
-		to: unix.SockaddrInet4{Port: int(to.Port()), Addr: to.Addr().As4()}, ep: ep,
-		byFD: make([]int32, 1<<16), events: make([]unix.EpollEvent, 512), buf: make([]byte, 4096),
+	return &tcpLoad{
+		serverAddr: unix.SockaddrInet4{Port: int(to.Port()), Addr: to.Addr().As4()}, epollFD: ep,
+		clientIndexByFD: make([]int32, 1<<16), events: make([]unix.EpollEvent, 512), buf: make([]byte, 4096),
 	}, nil
 }
 
 // close resets all connections, so that none stays in TIME_WAIT.
-func (l *load) close() {
+func (l *tcpLoad) close() {
 	for _, c := range l.clients {
 		_ = unix.SetsockoptLinger(c.fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
 		unix.Close(c.fd)
 	}
-	unix.Close(l.ep)
+	unix.Close(l.epollFD)
 }
 
-func (l *load) connect(n, inFlight int) (time.Duration, error) {
-	l.clients = make([]client, 0, n)
+func (l *tcpLoad) connect(n, inFlight int) (time.Duration, error) {
+	l.clients = make([]tcpClient, 0, n)
 	start := time.Now()
 	connected, last := 0, start
 	for connected < n {
@@ -77,12 +77,12 @@ func (l *load) connect(n, inFlight int) (time.Duration, error) {
 				return 0, err
 			}
 		}
-		k, err := l.wait(100 * time.Millisecond)
+		k, err := l.epollWait(100 * time.Millisecond)
 		if err != nil {
 			return 0, err
 		}
 		for _, ev := range l.events[:k] {
-			ok, err := l.progress(ev)
+			ok, err := l.advanceHandshake(ev)
 			if err != nil {
 				return 0, err
 			}
@@ -91,21 +91,21 @@ func (l *load) connect(n, inFlight int) (time.Duration, error) {
 				last = time.Now()
 			}
 		}
-		if time.Since(last) > answerWithin {
+		if time.Since(last) > responseTimeout {
 			return 0, fmt.Errorf("%d of %d clients have not connected in time", n-connected, n)
 		}
 	}
 	return time.Since(start), nil
 }
 
-func (l *load) dial() error {
+func (l *tcpLoad) dial() error {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}
 	i := len(l.clients)
-	l.clients = append(l.clients, client{fd: fd, have: -1})
-	l.byFD[fd] = int32(i) + 1
+	l.clients = append(l.clients, tcpClient{fd: fd, receivedBytes: -1})
+	l.clientIndexByFD[fd] = int32(i) + 1
 	// A thousand clients share an address. With more, most of its ports would be in use, and
 	// the kernel would search long for a free one.
 	from := unix.SockaddrInet4{Addr: [4]byte{127, 0, 1, byte(1 + i/1000)}}
@@ -117,24 +117,24 @@ func (l *load) dial() error {
 	if err != nil {
 		return err
 	}
-	if err := unix.Connect(fd, &l.to); err != nil && !errors.Is(err, unix.EINPROGRESS) {
+	if err := unix.Connect(fd, &l.serverAddr); err != nil && !errors.Is(err, unix.EINPROGRESS) {
 		return fmt.Errorf("connect: %w", err)
 	}
-	return unix.EpollCtl(l.ep, unix.EPOLL_CTL_ADD, fd, &unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLOUT | unix.EPOLLET&0xffffffff, Fd: int32(fd)})
+	return unix.EpollCtl(l.epollFD, unix.EPOLL_CTL_ADD, fd, &unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLOUT | unix.EPOLLET&0xffffffff, Fd: int32(fd)})
 }
 
-// progress continues a client's connection. It returns true when CONNACK has come.
-func (l *load) progress(ev unix.EpollEvent) (ok bool, err error) {
-	i := l.byFD[ev.Fd] - 1
+// advanceHandshake handles an epoll event of a connecting client. It returns true when CONNACK has arrived.
+func (l *tcpLoad) advanceHandshake(ev unix.EpollEvent) (ok bool, err error) {
+	i := l.clientIndexByFD[ev.Fd] - 1
 	c := &l.clients[i]
-	if c.have < 0 && ev.Events&unix.EPOLLOUT != 0 {
+	if c.receivedBytes < 0 && ev.Events&unix.EPOLLOUT != 0 {
 		if e, err := unix.GetsockoptInt(c.fd, unix.SOL_SOCKET, unix.SO_ERROR); err != nil || e != 0 {
 			return false, fmt.Errorf("connect: %w", unix.Errno(e))
 		}
 		if _, err := unix.Write(c.fd, connectPacket(int(i))); err != nil {
 			return false, fmt.Errorf("send CONNECT: %w", err)
 		}
-		c.have = 0
+		c.receivedBytes = 0
 		return false, nil
 	}
 	if ev.Events&unix.EPOLLIN == 0 {
@@ -165,36 +165,36 @@ func connectPacket(i int) []byte {
 	return b
 }
 
-func (l *load) ping(rate int, d time.Duration) ([]time.Duration, error) {
-	every := time.Second / time.Duration(rate)
-	answers := make([]time.Duration, 0, int(d/every))
+func (l *tcpLoad) ping(rate int, d time.Duration) ([]time.Duration, error) {
+	interval := time.Second / time.Duration(rate)
+	latencies := make([]time.Duration, 0, int(d/interval))
 	start := time.Now()
 	next, waiting := 0, 0
-	for due := time.Duration(0); ; {
+	for nextSendAt := time.Duration(0); ; {
 		now := time.Since(start)
-		for ; due < d && due <= now; due += every {
+		for ; nextSendAt < d && nextSendAt <= now; nextSendAt += interval {
 			c := &l.clients[next%len(l.clients)]
 			next++
-			if c.sent != 0 {
+			if c.pingSentNanos != 0 {
 				continue
 			}
-			c.sent = int64(time.Since(start)) + 1
+			c.pingSentNanos = int64(time.Since(start)) + 1
 			if _, err := unix.Write(c.fd, []byte{0xc0, 0}); err != nil {
 				return nil, fmt.Errorf("send PINGREQ: %w", err)
 			}
 			waiting++
 		}
-		if due >= d && waiting == 0 {
-			return answers, nil
+		if nextSendAt >= d && waiting == 0 {
+			return latencies, nil
 		}
-		if now > d+answerWithin {
+		if now > d+responseTimeout {
 			return nil, fmt.Errorf("%d PINGREQs were not answered", waiting)
 		}
 		pause := 10 * time.Millisecond
-		if due < d {
-			pause = max(due-time.Since(start), 0)
+		if nextSendAt < d {
+			pause = max(nextSendAt-time.Since(start), 0)
 		}
-		k, err := l.wait(pause)
+		k, err := l.epollWait(pause)
 		if err != nil {
 			return nil, err
 		}
@@ -202,26 +202,26 @@ func (l *load) ping(rate int, d time.Duration) ([]time.Duration, error) {
 			if ev.Events&unix.EPOLLIN == 0 {
 				continue
 			}
-			c := &l.clients[l.byFD[ev.Fd]-1]
+			c := &l.clients[l.clientIndexByFD[ev.Fd]-1]
 			n, err := unix.Read(c.fd, l.buf)
 			if err != nil && !errors.Is(err, unix.EAGAIN) || n == 0 {
 				return nil, fmt.Errorf("await PINGRESP: connection lost: %w", err)
 			}
-			if n < 2 || c.sent == 0 {
+			if n < 2 || c.pingSentNanos == 0 {
 				continue
 			}
-			answers = append(answers, time.Since(start)-time.Duration(c.sent-1))
-			c.sent = 0
+			latencies = append(latencies, time.Since(start)-time.Duration(c.pingSentNanos-1))
+			c.pingSentNanos = 0
 			waiting--
 		}
 	}
 }
 
-// wait is epoll_wait with a time-out in nanoseconds.
-func (l *load) wait(d time.Duration) (int, error) {
+// epollWait is epoll_wait with a time-out in nanoseconds.
+func (l *tcpLoad) epollWait(d time.Duration) (int, error) {
 	ts := unix.NsecToTimespec(int64(d))
 	for {
-		n, err := epollPwait2(l.ep, l.events, &ts)
+		n, err := epollPwait2(l.epollFD, l.events, &ts)
 		if !errors.Is(err, unix.EINTR) {
 			return n, err
 		}

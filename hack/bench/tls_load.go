@@ -17,25 +17,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// tlsLoad has clients over TLS, with a goroutine for each. They take more CPU time than the
-// server, but only the server is measured.
+// tlsLoad is a loadGenerator over TLS, with a goroutine for each client. The clients take more CPU time than
+// the server, but only the server is measured.
 type tlsLoad struct {
-	address string
-	first   int // number of the first client
-	conns   []*tls.Conn
-	// sessions are what clients need to resume their TLS sessions, by client. nil: they can't.
-	sessions []tls.ClientSessionCache
-	tryAgain bool // when the server closes a connection because too many are waiting
-	// sent is when each client sent its last PINGREQ, in ns since start, plus 1; 0: no answer
-	// is expected.
-	sent    []atomic.Int64
-	start   time.Time
-	answers chan time.Duration
-	broken  chan error // has room for the first error
+	address       string
+	firstClientID int
+	conns         []*tls.Conn
+	// sessionCaches let the clients resume their TLS sessions, by client. If nil, no client resumes.
+	sessionCaches []tls.ClientSessionCache
+	retryConnect  bool // retry if the server closes a connection because too many are waiting
+	// pingSentNanos is when each client sent its last PINGREQ, in ns since startedAt, plus 1; 0: no answer is
+	// expected.
+	pingSentNanos []atomic.Int64
+	startedAt     time.Time
+	latencies     chan time.Duration
+	readErr       chan error // has room for the first error
 }
 
-func newTLSLoad(address string) (clients, error) {
-	return &tlsLoad{address: address, broken: make(chan error, 1)}, nil
+func newTLSLoad(address string) (loadGenerator, error) {
+	return &tlsLoad{address: address, readErr: make(chan error, 1)}, nil
 }
 
 func (l *tlsLoad) close() {
@@ -51,15 +51,15 @@ func (l *tlsLoad) close() {
 }
 
 func (l *tlsLoad) connect(n, inFlight int) (time.Duration, error) {
-	l.conns, l.sent = make([]*tls.Conn, n), make([]atomic.Int64, n)
-	l.answers = make(chan time.Duration, n)
-	l.start = time.Now()
+	l.conns, l.pingSentNanos = make([]*tls.Conn, n), make([]atomic.Int64, n)
+	l.latencies = make(chan time.Duration, n)
+	l.startedAt = time.Now()
 	group, ctx := errgroup.WithContext(context.Background())
 	group.SetLimit(inFlight)
 	for i := range n {
 		group.Go(func() (err error) {
 			l.conns[i], err = l.dial(ctx, i)
-			for l.tryAgain && err != nil && time.Since(l.start) < answerWithin {
+			for l.retryConnect && err != nil && time.Since(l.startedAt) < responseTimeout {
 				l.conns[i], err = l.dial(ctx, i)
 			}
 			return err
@@ -68,9 +68,9 @@ func (l *tlsLoad) connect(n, inFlight int) (time.Duration, error) {
 	if err := group.Wait(); err != nil {
 		return 0, err
 	}
-	took := time.Since(l.start)
+	took := time.Since(l.startedAt)
 	for i := range n {
-		go l.listen(i)
+		go l.readResponses(i)
 	}
 	return took, nil
 }
@@ -78,13 +78,13 @@ func (l *tlsLoad) connect(n, inFlight int) (time.Duration, error) {
 // dial connects a client and waits for CONNACK.
 func (l *tlsLoad) dial(ctx context.Context, i int) (*tls.Conn, error) {
 	config := &tls.Config{InsecureSkipVerify: true, ServerName: "bench", MinVersion: tls.VersionTLS13} //nolint:gosec // it is our own child, on loopback
-	if l.sessions != nil {
-		config.ClientSessionCache = l.sessions[i]
+	if l.sessionCaches != nil {
+		config.ClientSessionCache = l.sessionCaches[i]
 	}
-	i += l.first
+	i += l.firstClientID
 	d := tls.Dialer{
 		NetDialer: &net.Dialer{
-			// A thousand clients share an address, as in load.dial.
+			// A thousand clients share an address, as in tcpLoad.dial.
 			LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 1, byte(1+i/1000))},
 			Control: func(_, _ string, c syscall.RawConn) error {
 				var err error
@@ -99,7 +99,7 @@ func (l *tlsLoad) dial(ctx context.Context, i int) (*tls.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = c.SetDeadline(time.Now().Add(answerWithin))
+	err = c.SetDeadline(time.Now().Add(responseTimeout))
 	if err == nil {
 		_, err = c.Write(connectPacket(i))
 	}
@@ -116,8 +116,8 @@ func (l *tlsLoad) dial(ctx context.Context, i int) (*tls.Conn, error) {
 	return c.(*tls.Conn), c.SetDeadline(time.Time{})
 }
 
-// resumed returns how many clients have resumed a TLS session.
-func (l *tlsLoad) resumed() (n int) {
+// countResumed returns how many clients have resumed a TLS session.
+func (l *tlsLoad) countResumed() (n int) {
 	for _, c := range l.conns {
 		if c.ConnectionState().DidResume {
 			n++
@@ -126,60 +126,60 @@ func (l *tlsLoad) resumed() (n int) {
 	return n
 }
 
-// listen reads a client's answers until its connection ends.
-func (l *tlsLoad) listen(i int) {
+// readResponses reads a client's answers until its connection ends.
+func (l *tlsLoad) readResponses(i int) {
 	var pong [2]byte
 	for {
 		if _, err := io.ReadFull(l.conns[i], pong[:]); err != nil {
 			select {
-			case l.broken <- fmt.Errorf("await PINGRESP: %w", err):
+			case l.readErr <- fmt.Errorf("await PINGRESP: %w", err):
 			default:
 			}
 			return
 		}
-		if at := l.sent[i].Swap(0); at != 0 {
-			l.answers <- time.Since(l.start) - time.Duration(at-1)
+		if at := l.pingSentNanos[i].Swap(0); at != 0 {
+			l.latencies <- time.Since(l.startedAt) - time.Duration(at-1)
 		}
 	}
 }
 
 func (l *tlsLoad) ping(rate int, d time.Duration) ([]time.Duration, error) {
-	every := time.Second / time.Duration(rate)
-	answers := make([]time.Duration, 0, int(d/every))
+	interval := time.Second / time.Duration(rate)
+	latencies := make([]time.Duration, 0, int(d/interval))
 	start := time.Now()
 	next, waiting := 0, 0
-	for due := time.Duration(0); due < d || waiting > 0; {
-		for ; due < d && due <= time.Since(start); due += every {
+	for nextSendAt := time.Duration(0); nextSendAt < d || waiting > 0; {
+		for ; nextSendAt < d && nextSendAt <= time.Since(start); nextSendAt += interval {
 			i := next % len(l.conns)
 			next++
-			if l.sent[i].Load() != 0 {
+			if l.pingSentNanos[i].Load() != 0 {
 				continue
 			}
-			l.sent[i].Store(int64(time.Since(l.start)) + 1)
+			l.pingSentNanos[i].Store(int64(time.Since(l.startedAt)) + 1)
 			if _, err := l.conns[i].Write([]byte{0xc0, 0}); err != nil {
 				return nil, fmt.Errorf("send PINGREQ: %w", err)
 			}
 			waiting++
 		}
 		pause := 10 * time.Millisecond
-		if due < d {
-			pause = max(due-time.Since(start), 0)
+		if nextSendAt < d {
+			pause = max(nextSendAt-time.Since(start), 0)
 		}
 		timer := time.NewTimer(pause)
 		for more := true; more; {
 			select {
-			case took := <-l.answers:
-				answers = append(answers, took)
+			case took := <-l.latencies:
+				latencies = append(latencies, took)
 				waiting--
-			case err := <-l.broken:
+			case err := <-l.readErr:
 				return nil, err
 			case <-timer.C:
 				more = false
 			}
 		}
-		if time.Since(start) > d+answerWithin {
+		if time.Since(start) > d+responseTimeout {
 			return nil, fmt.Errorf("%d PINGREQs were not answered", waiting)
 		}
 	}
-	return answers, nil
+	return latencies, nil
 }

@@ -17,16 +17,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// peer is a kind of MQTT server that Rollcall is compared with.
-type peer struct {
+// mqttBroker is a kind of MQTT server that Rollcall is compared with.
+type mqttBroker struct {
 	name, program string
-	// ask is the option that makes the program print its version.
-	ask string
-	// configure returns a configuration for a listener on 127.0.0.1. With TLS, the certificate is in dir.
-	configure func(dir string, port int, secure bool) string
+	// versionFlag is the option that makes the program print its version.
+	versionFlag string
+	// renderConfig returns a configuration for a listener on 127.0.0.1. With TLS, the certificate is in dir.
+	renderConfig func(dir string, port int, secure bool) string
 }
 
-var peers = []peer{
+var comparedBrokers = []mqttBroker{
 	{"Mosquitto", "mosquitto", "-h", func(dir string, port int, secure bool) string {
 		config := fmt.Sprintf("listener %d 127.0.0.1\nallow_anonymous true\npersistence false\nlog_type none\nset_tcp_nodelay true\n", port)
 		if secure {
@@ -47,8 +47,8 @@ var peers = []peer{
 	}},
 }
 
-// found returns a plain and a TLS subject for each version of a peer that is installed.
-func (r peer) found(ctx context.Context) (plain, secure []subject) {
+// installedVersions returns a plain and a TLS server to measure for each installed version of the broker.
+func (r mqttBroker) installedVersions(ctx context.Context) (plain, secure []serverUnderTest) {
 	seen := map[string]bool{}
 	// Debian installs servers outside the PATH of ordinary users.
 	for _, dir := range append(filepath.SplitList(os.Getenv("PATH")), "/usr/sbin", "/usr/local/sbin") {
@@ -56,30 +56,30 @@ func (r peer) found(ctx context.Context) (plain, secure []subject) {
 		if err != nil {
 			continue
 		}
-		version := r.version(ctx, path)
+		version := r.queryVersion(ctx, path)
 		if seen[version] {
 			continue
 		}
 		seen[version] = true
-		plain = append(plain, subject{name: r.name, version: version, start: r.start(path, false), load: newLoad})
-		secure = append(secure, subject{name: r.name + "-TLS", version: version, start: r.start(path, true), load: newTLSLoad})
+		plain = append(plain, serverUnderTest{name: r.name, version: version, start: r.newStartFunc(path, false), newLoad: newTCPLoad})
+		secure = append(secure, serverUnderTest{name: r.name + "-TLS", version: version, start: r.newStartFunc(path, true), newLoad: newTLSLoad})
 	}
 	return plain, secure
 }
 
-var versionNumber = regexp.MustCompile(`[0-9]+(\.[0-9]+)+`)
+var versionPattern = regexp.MustCompile(`[0-9]+(\.[0-9]+)+`)
 
-// version asks a program for its version. Some end with an error after they have printed it.
-func (r peer) version(ctx context.Context, path string) string {
+// queryVersion asks a program for its version. Some end with an error after they have printed it.
+func (r mqttBroker) queryVersion(ctx context.Context, path string) string {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	said, _ := exec.CommandContext(ctx, path, r.ask).CombinedOutput()
-	return string(versionNumber.Find(said))
+	output, _ := exec.CommandContext(ctx, path, r.versionFlag).CombinedOutput()
+	return string(versionPattern.Find(output))
 }
 
-// start returns a function that starts the program at path with a configuration of its own.
-func (r peer) start(path string, secure bool) func(context.Context, plan) (*running, error) {
-	return func(ctx context.Context, _ plan) (*running, error) {
+// newStartFunc returns a function that starts the program at path with a configuration of its own.
+func (r mqttBroker) newStartFunc(path string, secure bool) func(context.Context, benchConfig) (*serverProcess, error) {
+	return func(ctx context.Context, _ benchConfig) (*serverProcess, error) {
 		dir, err := os.MkdirTemp("", "rollcall-bench-")
 		if err != nil {
 			return nil, err
@@ -89,19 +89,19 @@ func (r peer) start(path string, secure bool) func(context.Context, plan) (*runn
 		if err != nil {
 			return nil, errors.Join(err, remove())
 		}
-		if err := writeSelfSigned(dir); err != nil {
+		if err := writeSelfSignedCert(dir); err != nil {
 			return nil, errors.Join(err, remove())
 		}
 		file := filepath.Join(dir, r.program+".conf")
-		if err := os.WriteFile(file, []byte(r.configure(dir, port, secure)), 0o644); err != nil {
+		if err := os.WriteFile(file, []byte(r.renderConfig(dir, port, secure)), 0o644); err != nil {
 			return nil, errors.Join(err, remove())
 		}
-		return start(ctx, exec.Command(path, "-c", file), address, remove)
+		return startServerProcess(ctx, exec.Command(path, "-c", file), address, remove)
 	}
 }
 
-// mochi returns the server that is made with the mochi-mqtt library, if it was built.
-func mochi(path string) []subject {
+// mochiCandidates returns the server that is built on the mochi-mqtt library, or nil if it wasn't built.
+func mochiCandidates(path string) []serverUnderTest {
 	info, err := buildinfo.ReadFile(path)
 	if err != nil {
 		return nil
@@ -112,11 +112,11 @@ func mochi(path string) []subject {
 			version = strings.TrimPrefix(m.Version, "v")
 		}
 	}
-	return []subject{{name: "mochi-mqtt", version: version, load: newLoad, start: func(ctx context.Context, _ plan) (*running, error) {
+	return []serverUnderTest{{name: "mochi-mqtt", version: version, newLoad: newTCPLoad, start: func(ctx context.Context, _ benchConfig) (*serverProcess, error) {
 		address, _, err := freeAddress()
 		if err != nil {
 			return nil, err
 		}
-		return start(ctx, exec.Command(path, address), address, nil)
+		return startServerProcess(ctx, exec.Command(path, address), address, nil)
 	}}}
 }
