@@ -51,5 +51,5 @@ func (m Millis) Duration() time.Duration { return time.Duration(m) * time.Millis
 
 func (m Millis) String() string { return m.Duration().String() }
 
-// millis rounds d down to milliseconds.
-func millis(d time.Duration) Millis { return Millis(d / time.Millisecond) }
+// toMillis rounds d down to milliseconds.
+func toMillis(d time.Duration) Millis { return Millis(d / time.Millisecond) }

@@ -35,25 +35,25 @@ type Event struct {
 // point. It can have at most MaxNetworkName bytes. If it is empty, the strategy learns nothing.
 // Limit is MQTT's Server Keep Alive, or zero.
 func Connected(network string, limit time.Duration) Event {
-	return Event{Kind: KindConnected, Network: network, Limit: millis(limit)}
+	return Event{Kind: KindConnected, Network: network, Limit: toMillis(limit)}
 }
 
 // Answered reports that a heartbeat was answered in time. silence is how long the connection was
 // silent before that heartbeat.
 func Answered(silence time.Duration) Event {
-	return Event{Kind: KindAnswered, Silence: millis(silence)}
+	return Event{Kind: KindAnswered, Silence: toMillis(silence)}
 }
 
 // Failed reports that a heartbeat wasn't answered in time, but the connection is still open.
 func Failed(silence time.Duration) Event {
-	return Event{Kind: KindFailed, Silence: millis(silence)}
+	return Event{Kind: KindFailed, Silence: toMillis(silence)}
 }
 
 // Lost reports that the connection has ended. If it ended after an unanswered heartbeat, silence is
 // how long the connection was silent before. Otherwise silence is zero, and the strategy learns
 // nothing, because servers can close a connection for other reasons.
 func Lost(silence time.Duration) Event {
-	return Event{Kind: KindLost, Silence: millis(silence)}
+	return Event{Kind: KindLost, Silence: toMillis(silence)}
 }
 
 // Foreground reports that the program is in use. The interval is Min until Background.
@@ -68,8 +68,8 @@ func NetworkChanged() Event { return Event{Kind: KindNetworkChanged} }
 // Tick reports that time has passed.
 func Tick() Event { return Event{Kind: KindTick} }
 
-// sane returns e with values that fit into a State.
-func (e Event) sane() Event {
+// clamped returns e with values that fit into a State.
+func (e Event) clamped() Event {
 	e.Limit = min(max(e.Limit, 0), maxMillis)
 	e.Silence = min(max(e.Silence, 0), maxMillis)
 	return e

@@ -17,20 +17,20 @@ import (
 // Two properties are left out. On some phones, the original aligns heartbeats to alarms every five
 // minutes. It also has room for 21 networks, not 20.
 type Mars struct {
-	min, max, step, margin, again Millis
-	successes, failures, restart  int
-	warmup                        int
+	minInterval, maxInterval, intervalStep, safetyMargin, retestAfter Millis
+	successesToGrow, failuresToStabilize, failuresToRestart           int
+	warmupHeartbeats                                                  int
 }
 
 // NewMars returns a Mars. Its error lists everything that is wrong in the settings.
 func NewMars(c MarsSettings) (Mars, error) {
-	c = c.settle()
+	c = c.withDefaults()
 	if err := c.validate(); err != nil {
 		return Mars{}, fmt.Errorf("settings of mars: %w", err)
 	}
 	return Mars{
-		min: millis(c.Min), max: millis(c.Max), step: millis(c.Step), margin: millis(c.Margin), again: millis(c.Again),
-		successes: c.Successes, failures: c.Failures, restart: c.Restart, warmup: c.Warmup,
+		minInterval: toMillis(c.Min), maxInterval: toMillis(c.Max), intervalStep: toMillis(c.Step), safetyMargin: toMillis(c.Margin), retestAfter: toMillis(c.Again),
+		successesToGrow: c.Successes, failuresToStabilize: c.Failures, failuresToRestart: c.Restart, warmupHeartbeats: c.Warmup,
 	}, nil
 }
 
@@ -39,107 +39,109 @@ func (m Mars) Name() string { return "mars" }
 
 // Next implements Strategy.
 func (m Mars) Next(s State, e Event, now time.Time) (State, Decision) {
-	e = e.sane()
-	s = s.of(m.Name(), m.min)
+	e = e.clamped()
+	s = s.cloneFor(m.Name(), m.minInterval)
 	leave := false
 	switch e.Kind {
 	case KindConnected:
 		s.Limit = e.Limit
-		s.enter(e.Network, Network{Interval: m.min, Changed: now.UnixMilli()}, now)
+		s.switchNetwork(e.Network, Network{Interval: m.minInterval, Changed: now.UnixMilli()}, now)
 		s.Answers = 0
-		s.Interval = m.least(s)
+		s.Interval = m.effectiveMin(s)
 		s.Previous = s.Interval
 	case KindAnswered:
-		m.choose(&s)
-		m.answered(&s, now)
+		m.chooseInterval(&s)
+		m.recordAnswer(&s, now)
 		s.Previous = s.Interval
 	case KindFailed, KindLost:
 		if e.Kind == KindFailed || e.Silence > 0 {
-			m.choose(&s)
-			m.failed(&s, now)
+			m.chooseInterval(&s)
+			m.recordFailure(&s, now)
 		}
-		if n := s.network(); n != nil {
+		if n := s.currentNetwork(); n != nil {
 			n.Successes = 0
 		}
 		leave = true
 	case KindForeground, KindBackground:
 		s.Foreground = e.Kind == KindForeground
 		if s.Foreground {
-			s.Interval = m.least(s)
+			s.Interval = m.effectiveMin(s)
 		}
 	case KindNetworkChanged:
 		leave = true
 	}
-	s.Interval = min(max(s.Interval, m.least(s)), m.most(s))
+	s.Interval = min(max(s.Interval, m.effectiveMin(s)), m.effectiveMax(s))
 	return s, Decision{Interval: s.Interval, Leave: leave}
 }
 
-// least and most limit the interval. The server's limit takes precedence.
-func (m Mars) least(s State) Millis { return limited(m.min, s.Limit) }
-func (m Mars) most(s State) Millis  { return limited(m.max-m.margin, s.Limit) }
+// effectiveMin and effectiveMax limit the interval. The server's limit takes precedence.
+func (m Mars) effectiveMin(s State) Millis { return capToServerLimit(m.minInterval, s.Limit) }
+func (m Mars) effectiveMax(s State) Millis {
+	return capToServerLimit(m.maxInterval-m.safetyMargin, s.Limit)
+}
 
-// limited returns d, or the server's limit if that is shorter.
-func limited(d, limit Millis) Millis {
+// capToServerLimit returns d, or the server's limit if that is shorter.
+func capToServerLimit(d, limit Millis) Millis {
 	if limit > 0 {
 		return min(d, limit)
 	}
 	return d
 }
 
-// choose sets the interval that has begun with the last heartbeat.
-func (m Mars) choose(s *State) {
-	n := s.network()
-	if s.Foreground || n == nil || s.Answers < m.warmup {
-		s.Interval = m.least(*s)
+// chooseInterval sets the interval that has begun with the last heartbeat.
+func (m Mars) chooseInterval(s *State) {
+	n := s.currentNetwork()
+	if s.Foreground || n == nil || s.Answers < m.warmupHeartbeats {
+		s.Interval = m.effectiveMin(*s)
 		return
 	}
-	n.Interval = min(max(n.Interval, m.least(*s)), m.most(*s))
+	n.Interval = min(max(n.Interval, m.effectiveMin(*s)), m.effectiveMax(*s))
 	s.Interval = n.Interval
 }
 
-func (m Mars) answered(s *State, now time.Time) {
-	up(&s.Answers)
-	n := s.network()
-	if n == nil || s.Answers <= m.warmup || s.Interval != n.Interval {
+func (m Mars) recordAnswer(s *State, now time.Time) {
+	incrementCapped(&s.Answers)
+	n := s.currentNetwork()
+	if n == nil || s.Answers <= m.warmupHeartbeats || s.Interval != n.Interval {
 		return
 	}
 	if s.Interval == s.Previous {
-		up(&n.Successes)
+		incrementCapped(&n.Successes)
 		n.Failures = 0
 	}
-	top := n.Interval >= m.most(*s)
+	isAtMax := n.Interval >= m.effectiveMax(*s)
 	if n.Stable {
-		if !top && now.UnixMilli()-n.Changed >= int64(m.again) {
-			n.Interval = min(n.Interval+m.margin, m.most(*s))
+		if !isAtMax && now.UnixMilli()-n.Changed >= int64(m.retestAfter) {
+			n.Interval = min(n.Interval+m.safetyMargin, m.effectiveMax(*s))
 			n.Stable, n.Successes, n.Failures = false, 0, 0
 			n.Changed = now.UnixMilli()
 		}
 		return
 	}
-	if n.Successes >= m.successes {
+	if n.Successes >= m.successesToGrow {
 		n.Successes = 0
-		if top {
+		if isAtMax {
 			n.Stable = true
 		} else {
-			n.Interval = min(n.Interval+m.step, m.most(*s))
+			n.Interval = min(n.Interval+m.intervalStep, m.effectiveMax(*s))
 		}
 	}
 	n.Changed = now.UnixMilli()
 }
 
-func (m Mars) failed(s *State, now time.Time) {
-	n := s.network()
+func (m Mars) recordFailure(s *State, now time.Time) {
+	n := s.currentNetwork()
 	// At the shortest interval, a failure changes nothing.
-	if n == nil || s.Answers <= m.warmup || s.Interval != n.Interval || s.Interval == m.least(*s) {
+	if n == nil || s.Answers <= m.warmupHeartbeats || s.Interval != n.Interval || s.Interval == m.effectiveMin(*s) {
 		return
 	}
-	up(&n.Failures)
+	incrementCapped(&n.Failures)
 	n.Changed = now.UnixMilli()
 	switch {
-	case n.Stable && n.Failures >= m.restart:
-		n.Interval, n.Stable, n.Failures = m.least(*s), false, 0
-	case !n.Stable && n.Failures >= m.failures:
-		n.Interval = max(n.Interval-m.step-m.margin, m.least(*s))
+	case n.Stable && n.Failures >= m.failuresToRestart:
+		n.Interval, n.Stable, n.Failures = m.effectiveMin(*s), false, 0
+	case !n.Stable && n.Failures >= m.failuresToStabilize:
+		n.Interval = max(n.Interval-m.intervalStep-m.safetyMargin, m.effectiveMin(*s))
 		n.Stable, n.Failures = true, 0
 	}
 }

@@ -11,89 +11,89 @@ import (
 func TestMarsIntervals(t *testing.T) {
 	const week = 7 * 24 * time.Hour
 	for _, test := range []struct {
-		name string
-		live func(*life)
+		name     string
+		scenario func(*simClient)
 	}{
-		{"three beats at Min begin each connection", func(l *life) {
-			l.connect("home").next(210).answer(2).next(210)
+		{"three beats at Min begin each connection", func(l *simClient) {
+			l.connect("home").expectInterval(210).answerHeartbeats(2).expectInterval(210)
 			// The interval after the 4th heartbeat is the first one that counts.
-			l.answer(1).next(210)
+			l.answerHeartbeats(1).expectInterval(210)
 		}},
-		{"five successes raise the level, from the second one at it", func(l *life) {
-			l.connect("home").answer(2)
+		{"five successes raise the level, from the second one at it", func(l *simClient) {
+			l.connect("home").answerHeartbeats(2)
 			// Heartbeats 4 to 8 count for 210 s. The 9th ends an interval that had started before.
-			l.answer(5).next(210).answer(1).next(270)
-			l.answer(5).next(270).answer(1).next(330)
+			l.answerHeartbeats(5).expectInterval(210).answerHeartbeats(1).expectInterval(270)
+			l.answerHeartbeats(5).expectInterval(270).answerHeartbeats(1).expectInterval(330)
 		}},
-		{"the highest level is a margin below Max, and stable", func(l *life) {
-			l.connect("home").answer(100).next(580).settled(580)
+		{"the highest level is a margin below Max, and stable", func(l *simClient) {
+			l.connect("home").answerHeartbeats(100).expectInterval(580).expectSettled(580)
 		}},
-		{"two failures lower the level by a step and a margin, and settle it", func(l *life) {
-			l.connect("home").answer(2 + 6*2 + 1).next(330).settled(0)
-			l.die().settled(0).connect("home").next(210).answer(2).next(210)
-			l.answer(1).next(330).die().settled(250)
-			l.connect("home").answer(3).next(250)
+		{"two failures lower the level by a step and a margin, and settle it", func(l *simClient) {
+			l.connect("home").answerHeartbeats(2 + 6*2 + 1).expectInterval(330).expectSettled(0)
+			l.loseConnection().expectSettled(0).connect("home").expectInterval(210).answerHeartbeats(2).expectInterval(210)
+			l.answerHeartbeats(1).expectInterval(330).loseConnection().expectSettled(250)
+			l.connect("home").answerHeartbeats(3).expectInterval(250)
 		}},
-		{"after a success, an earlier failure no longer counts", func(l *life) {
-			l.connect("home").answer(2 + 6*2 + 1).next(330).die()
-			l.connect("home").answer(4).next(330).answer(1).die().settled(0)
+		{"after a success, an earlier failure no longer counts", func(l *simClient) {
+			l.connect("home").answerHeartbeats(2 + 6*2 + 1).expectInterval(330).loseConnection()
+			l.connect("home").answerHeartbeats(4).expectInterval(330).answerHeartbeats(1).loseConnection().expectSettled(0)
 		}},
-		{"it never goes below Min", func(l *life) {
-			l.connect("home").answer(2 + 6).next(270).die()
-			l.connect("home").answer(3).next(270).die().settled(210)
+		{"it never goes below Min", func(l *simClient) {
+			l.connect("home").answerHeartbeats(2 + 6).expectInterval(270).loseConnection()
+			l.connect("home").answerHeartbeats(3).expectInterval(270).loseConnection().expectSettled(210)
 		}},
-		{"failures at Min change nothing", func(l *life) {
-			l.connect("home").answer(4).next(210)
+		{"failures at Min change nothing", func(l *simClient) {
+			l.connect("home").answerHeartbeats(4).expectInterval(210)
 			for range 10 {
-				l.die().connect("home").answer(4).next(210).settled(0)
+				l.loseConnection().connect("home").answerHeartbeats(4).expectInterval(210).expectSettled(0)
 			}
 		}},
-		{"after a stable interval fails twice, the search starts again from Min", func(l *life) {
-			l.connect("home").answer(100).settled(580).die().settled(580)
-			l.connect("home").answer(3).next(580).die().settled(0)
-			l.connect("home").answer(3).next(210)
+		{"after a stable interval fails twice, the search starts again from Min", func(l *simClient) {
+			l.connect("home").answerHeartbeats(100).expectSettled(580).loseConnection().expectSettled(580)
+			l.connect("home").answerHeartbeats(3).expectInterval(580).loseConnection().expectSettled(0)
+			l.connect("home").answerHeartbeats(3).expectInterval(210)
 		}},
-		{"seven days after the interval settled, a longer one is tried", func(l *life) {
-			l.connect("home").answer(2 + 6*2 + 1).die().connect("home").answer(3).die().settled(250)
-			l.connect("home").answer(10).next(250)
-			l.pass(week).answer(1).next(250).settled(0).answer(1).next(270)
+		{"seven days after the interval settled, a longer one is tried", func(l *simClient) {
+			l.connect("home").answerHeartbeats(2 + 6*2 + 1).loseConnection().connect("home").answerHeartbeats(3).loseConnection().expectSettled(250)
+			l.connect("home").answerHeartbeats(10).expectInterval(250)
+			l.advance(week).answerHeartbeats(1).expectInterval(250).expectSettled(0).answerHeartbeats(1).expectInterval(270)
 		}},
-		{"the interval is Min in the foreground, and the earlier one again in the background", func(l *life) {
-			l.connect("home").answer(100).next(580).tell(adaptive.Foreground()).next(210).answer(20).next(210)
-			l.tell(adaptive.Background()).answer(1).next(580).settled(580)
+		{"the interval is Min in the foreground, and the earlier one again in the background", func(l *simClient) {
+			l.connect("home").answerHeartbeats(100).expectInterval(580).send(adaptive.Foreground()).expectInterval(210).answerHeartbeats(20).expectInterval(210)
+			l.send(adaptive.Background()).answerHeartbeats(1).expectInterval(580).expectSettled(580)
 		}},
-		{"each network has a state of its own", func(l *life) {
-			l.connect("home").answer(100).tell(adaptive.NetworkChanged())
-			if !l.last.Leave {
+		{"each network has a state of its own", func(l *simClient) {
+			l.connect("home").answerHeartbeats(100).send(adaptive.NetworkChanged())
+			if !l.lastDecision.Leave {
 				l.t.Error("the old connection is kept, want the client to leave it")
 			}
-			l.connect("train").answer(3).next(210).settled(0)
-			l.tell(adaptive.NetworkChanged()).connect("home").settled(580).answer(3).next(580)
+			l.connect("train").answerHeartbeats(3).expectInterval(210).expectSettled(0)
+			l.send(adaptive.NetworkChanged()).connect("home").expectSettled(580).answerHeartbeats(3).expectInterval(580)
 		}},
-		{"an unknown network is always at Min", func(l *life) {
-			l.connect("").answer(100).next(210).settled(0)
+		{"an unknown network is always at Min", func(l *simClient) {
+			l.connect("").answerHeartbeats(100).expectInterval(210).expectSettled(0)
 		}},
-		{"the server's limit wins, over Min too", func(l *life) {
-			l.tell(adaptive.Connected("home", 300*time.Second)).tell(adaptive.Answered(0)).answer(100).next(300)
-			l.tell(adaptive.Connected("home", 100*time.Second)).next(100).answer(100).next(100)
-			l.tell(adaptive.Connected("home", 0)).next(210)
+		{"the server's limit wins, over Min too", func(l *simClient) {
+			l.send(adaptive.Connected("home", 300*time.Second)).send(adaptive.Answered(0)).answerHeartbeats(100).expectInterval(300)
+			l.send(adaptive.Connected("home", 100*time.Second)).expectInterval(100).answerHeartbeats(100).expectInterval(100)
+			l.send(adaptive.Connected("home", 0)).expectInterval(210)
 		}},
-		{"a beat without an answer closes the connection at once", func(l *life) {
-			l.connect("home").tell(adaptive.Failed(210 * time.Second))
-			if !l.last.Leave || l.last.Probe {
-				l.t.Errorf("%+v", l.last)
+		{"a beat without an answer closes the connection at once", func(l *simClient) {
+			l.connect("home").send(adaptive.Failed(210 * time.Second))
+			if !l.lastDecision.Leave || l.lastDecision.Probe {
+				l.t.Errorf("%+v", l.lastDecision)
 			}
 		}},
 	} {
-		t.Run(test.name, func(t *testing.T) { test.live(begin(t, newMars(t, adaptive.MarsSettings{}))) })
+		t.Run(test.name, func(t *testing.T) { test.scenario(newSimClient(t, newMars(t, adaptive.MarsSettings{}))) })
 	}
 }
 
 func TestMarsIntervalsWithWeChatSettings(t *testing.T) {
-	l := begin(t, newMars(t, adaptive.WeChat()))
-	l.connect("home").answer(2 + 6*2 + 1).next(330)
+	l := newSimClient(t, newMars(t, adaptive.WeChat()))
+	l.connect("home").answerHeartbeats(2 + 6*2 + 1).expectInterval(330)
 	for range 4 {
-		l.die().settled(0).connect("home").answer(3).next(330)
+		l.loseConnection().expectSettled(0).connect("home").answerHeartbeats(3).expectInterval(330)
 	}
-	l.die().settled(260)
+	l.loseConnection().expectSettled(260)
 }

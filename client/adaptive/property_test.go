@@ -13,13 +13,13 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/client/nat"
 )
 
-// bounded is a strategy with its shortest and longest interval.
-type bounded struct {
+// boundedStrategy is a strategy with its shortest and longest interval.
+type boundedStrategy struct {
 	adaptive.Strategy
-	least, most time.Duration
+	minInterval, maxInterval time.Duration
 }
 
-func strategies(t *rapid.T) bounded {
+func drawStrategy(t *rapid.T) boundedStrategy {
 	least := rapid.Custom(func(t *rapid.T) time.Duration {
 		return time.Duration(rapid.IntRange(1000, 300_000).Draw(t, "ms")) * time.Millisecond
 	}).Draw(t, "min")
@@ -34,7 +34,7 @@ func strategies(t *rapid.T) bounded {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return bounded{m, least, most}
+		return boundedStrategy{m, least, most}
 	}
 	b, err := adaptive.NewBisect(adaptive.BisectSettings{
 		Min: least, Max: most,
@@ -44,10 +44,10 @@ func strategies(t *rapid.T) bounded {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return bounded{b, least, most}
+	return boundedStrategy{b, least, most}
 }
 
-var events = rapid.Custom(func(t *rapid.T) adaptive.Event {
+var eventGenerator = rapid.Custom(func(t *rapid.T) adaptive.Event {
 	return adaptive.Event{
 		Kind: rapid.SampledFrom([]adaptive.Kind{
 			adaptive.KindConnected, adaptive.KindAnswered, adaptive.KindAnswered, adaptive.KindAnswered, adaptive.KindFailed, adaptive.KindFailed,
@@ -61,17 +61,17 @@ var events = rapid.Custom(func(t *rapid.T) adaptive.Event {
 
 func TestIntervalAndStateStayWithinBounds(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		s := strategies(t)
+		s := drawStrategy(t)
 		var state adaptive.State
 		now := nat.Begin
 		last := adaptive.Decision{}
 		for range rapid.IntRange(1, 120).Draw(t, "events") {
-			e := events.Draw(t, "event")
+			e := eventGenerator.Draw(t, "event")
 			if e.Kind == adaptive.KindAnswered && rapid.Bool().Draw(t, "in time") {
 				e.Silence = last.Interval
 			}
 			now = now.Add(time.Duration(rapid.Int64Range(-int64(time.Hour), int64(200*time.Hour)).Draw(t, "later")))
-			before := encode(t, state)
+			before := encodeState(t, state)
 			next, d := s.Next(state, e, now)
 			checkPure(t, s, state, e, now, before, next, d)
 			checkDecision(t, s, next, d)
@@ -86,13 +86,13 @@ func checkPure(t *rapid.T, s adaptive.Strategy, state adaptive.State, e adaptive
 	if !reflect.DeepEqual(again, next) || d2 != d {
 		t.Fatalf("the same call returned %+v, %+v and then %+v, %+v", next, d, again, d2)
 	}
-	if after := encode(t, state); after != before {
+	if after := encodeState(t, state); after != before {
 		t.Fatalf("the given state was changed from\n%s\nto\n%s", before, after)
 	}
 }
 
-func checkDecision(t *rapid.T, s bounded, state adaptive.State, d adaptive.Decision) {
-	least, most := s.least, s.most
+func checkDecision(t *rapid.T, s boundedStrategy, state adaptive.State, d adaptive.Decision) {
+	least, most := s.minInterval, s.maxInterval
 	if l := state.Limit.Duration(); l > 0 {
 		least, most = min(least, l), min(most, l)
 	}
@@ -108,11 +108,11 @@ func checkDecision(t *rapid.T, s bounded, state adaptive.State, d adaptive.Decis
 }
 
 func checkState(t *rapid.T, state adaptive.State) {
-	decoded, err := adaptive.Decode([]byte(encode(t, state)))
+	decoded, err := adaptive.Decode([]byte(encodeState(t, state)))
 	if err != nil {
 		t.Fatalf("%v\n%+v", err, state)
 	}
-	if encode(t, decoded) != encode(t, state) {
+	if encodeState(t, decoded) != encodeState(t, state) {
 		t.Fatalf("%+v became %+v in JSON", state, decoded)
 	}
 	if n := len(state.Networks); n > adaptive.MaxNetworks {
@@ -120,7 +120,7 @@ func checkState(t *rapid.T, state adaptive.State) {
 	}
 }
 
-func encode(t interface{ Fatal(...any) }, s adaptive.State) string {
+func encodeState(t interface{ Fatal(...any) }, s adaptive.State) string {
 	b, err := json.Marshal(s)
 	if err != nil {
 		t.Fatal(err)
@@ -128,18 +128,18 @@ func encode(t interface{ Fatal(...any) }, s adaptive.State) string {
 	return string(b)
 }
 
-// enough returns how long to simulate: long enough for 200 intervals, but at most four days.
-func enough(limit time.Duration) time.Duration {
+// simulationLength returns how long to simulate: long enough for 200 intervals, but at most four days.
+func simulationLength(limit time.Duration) time.Duration {
 	return min(max(200*limit, 6*time.Hour), 4*24*time.Hour)
 }
 
 func TestSettledIntervalIsBelowNATTimeout(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		s := strategies(t)
+		s := drawStrategy(t)
 		over := rapid.IntRange(2000, 4_000_000).Draw(t, "over")
-		limit := s.least + time.Duration(over)*time.Millisecond
+		limit := s.minInterval + time.Duration(over)*time.Millisecond
 		found := false
-		nat.Run(s, nat.Still(limit, 0, enough(limit)), rapid.Uint64().Draw(t, "seed"), func(step nat.Step) {
+		nat.Run(s, nat.Still(limit, 0, simulationLength(limit)), rapid.Uint64().Draw(t, "seed"), func(step nat.Step) {
 			if settled, ok := step.State.Settled(); ok {
 				found = true
 				if settled >= limit {
@@ -148,7 +148,7 @@ func TestSettledIntervalIsBelowNATTimeout(t *testing.T) {
 			}
 		})
 		if !found && s.Name() == "bisect" {
-			t.Fatalf("no interval was settled within %v", enough(limit))
+			t.Fatalf("no interval was settled within %v", simulationLength(limit))
 		}
 	})
 }
@@ -161,7 +161,7 @@ func TestBisectSearchRespectsAllowedLosses(t *testing.T) {
 			t.Fatal(err)
 		}
 		limit := time.Duration(rapid.IntRange(22_000, 4_000_000).Draw(t, "limit")) * time.Millisecond
-		o := nat.Run(b, nat.Still(limit, 0, enough(limit)), rapid.Uint64().Draw(t, "seed"), nil)
+		o := nat.Run(b, nat.Still(limit, 0, simulationLength(limit)), rapid.Uint64().Draw(t, "seed"), nil)
 		if o.Lost > losses || o.Unfinished > 0 {
 			t.Fatalf("lost %d connections of %d, unfinished %d", o.Lost, losses, o.Unfinished)
 		}
@@ -171,7 +171,7 @@ func TestBisectSearchRespectsAllowedLosses(t *testing.T) {
 func TestLeastRecentlyUsedNetworkIsForgotten(t *testing.T) {
 	for _, s := range []adaptive.Strategy{newMars(t, adaptive.MarsSettings{}), newBisect(t, adaptive.BisectSettings{})} {
 		t.Run(s.Name(), func(t *testing.T) {
-			l := begin(t, s).connect("home").answer(100)
+			l := newSimClient(t, s).connect("home").answerHeartbeats(100)
 			want, _ := l.state.Settled()
 			for i := range 3 * adaptive.MaxNetworks {
 				l.connect(fmt.Sprint("elsewhere ", i))
@@ -179,8 +179,8 @@ func TestLeastRecentlyUsedNetworkIsForgotten(t *testing.T) {
 					l.connect("home")
 				}
 			}
-			if is, ok := l.connect("home").state.Settled(); !ok || is != want {
-				t.Errorf("the network in use has the interval %v (settled: %v), want %v", is, ok, want)
+			if got, ok := l.connect("home").state.Settled(); !ok || got != want {
+				t.Errorf("the network in use has the interval %v (settled: %v), want %v", got, ok, want)
 			}
 			for i := range adaptive.MaxNetworks {
 				l.connect(fmt.Sprint("far away ", i))

@@ -45,9 +45,9 @@ func WeChat() MarsSettings {
 const MarsAnswerTimeout = 8 * time.Second
 
 // Validate returns an error that lists everything that is wrong.
-func (c MarsSettings) Validate() error { return c.settle().validate() }
+func (c MarsSettings) Validate() error { return c.withDefaults().validate() }
 
-func (c MarsSettings) settle() MarsSettings {
+func (c MarsSettings) withDefaults() MarsSettings {
 	c.Min = cmp.Or(c.Min, 210*time.Second)
 	c.Max = cmp.Or(c.Max, max(600*time.Second, c.Min+time.Minute))
 	c.Step = cmp.Or(c.Step, time.Minute)
@@ -61,17 +61,17 @@ func (c MarsSettings) settle() MarsSettings {
 }
 
 func (c MarsSettings) validate() error {
-	var f faults
-	f.within("Min", c.Min, time.Second, MaxInterval)
-	f.within("Max", c.Max, c.Min+c.Margin, MaxInterval)
-	f.within("Step", c.Step, time.Second, MaxInterval)
-	f.within("Margin", c.Margin, 0, MaxInterval)
-	f.atLeastOne("Successes", c.Successes)
-	f.atLeastOne("Failures", c.Failures)
-	f.atLeastOne("Restart", c.Restart)
-	f.atLeastOne("Warmup", c.Warmup)
-	f.within("Again", c.Again, time.Second, 365*day)
-	return f.err()
+	var f fieldErrors
+	f.checkDuration("Min", c.Min, time.Second, MaxInterval)
+	f.checkDuration("Max", c.Max, c.Min+c.Margin, MaxInterval)
+	f.checkDuration("Step", c.Step, time.Second, MaxInterval)
+	f.checkDuration("Margin", c.Margin, 0, MaxInterval)
+	f.checkPositive("Successes", c.Successes)
+	f.checkPositive("Failures", c.Failures)
+	f.checkPositive("Restart", c.Restart)
+	f.checkPositive("Warmup", c.Warmup)
+	f.checkDuration("Again", c.Again, time.Second, 365*day)
+	return f.join()
 }
 
 // BisectSettings configure Bisect. Durations must be whole milliseconds.
@@ -105,9 +105,9 @@ type BisectSettings struct {
 }
 
 // Validate returns an error that lists everything that is wrong.
-func (c BisectSettings) Validate() error { return c.settle().validate() }
+func (c BisectSettings) Validate() error { return c.withDefaults().validate() }
 
-func (c BisectSettings) settle() BisectSettings {
+func (c BisectSettings) withDefaults() BisectSettings {
 	c.Min = cmp.Or(c.Min, 210*time.Second)
 	c.Max = cmp.Or(c.Max, max(580*time.Second, c.Min))
 	c.Margin = cmp.Or(c.Margin, 10*time.Second)
@@ -123,55 +123,55 @@ func (c BisectSettings) settle() BisectSettings {
 }
 
 func (c BisectSettings) validate() error {
-	var f faults
-	f.within("Min", c.Min, time.Second, MaxInterval)
-	f.within("Max", c.Max, c.Min, MaxInterval)
-	f.within("Margin", c.Margin, 0, MaxInterval)
-	f.within("Precision", c.Precision, time.Second, MaxInterval)
-	f.within("Step", c.Step, time.Second, MaxInterval)
-	f.atLeastOne("Losses", c.Losses)
-	f.atLeastOne("Verify", c.Verify)
-	f.atLeastOne("Repeats", c.Repeats)
-	f.atLeastOne("Forgive", c.Forgive)
-	f.atLeastOne("Confirm", c.Confirm)
-	f.within("Again", c.Again, time.Second, 365*day)
-	return f.err()
+	var f fieldErrors
+	f.checkDuration("Min", c.Min, time.Second, MaxInterval)
+	f.checkDuration("Max", c.Max, c.Min, MaxInterval)
+	f.checkDuration("Margin", c.Margin, 0, MaxInterval)
+	f.checkDuration("Precision", c.Precision, time.Second, MaxInterval)
+	f.checkDuration("Step", c.Step, time.Second, MaxInterval)
+	f.checkPositive("Losses", c.Losses)
+	f.checkPositive("Verify", c.Verify)
+	f.checkPositive("Repeats", c.Repeats)
+	f.checkPositive("Forgive", c.Forgive)
+	f.checkPositive("Confirm", c.Confirm)
+	f.checkDuration("Again", c.Again, time.Second, 365*day)
+	return f.join()
 }
 
 const day = 24 * time.Hour
 
-// faults collects errors, each with the name of its field.
-type faults []error
+// fieldErrors collects errors, each with the name of its field.
+type fieldErrors []error
 
-func (f *faults) add(field, format string, args ...any) {
+func (f *fieldErrors) add(field, format string, args ...any) {
 	*f = append(*f, fmt.Errorf(field+": "+format, args...))
 }
 
-func (f *faults) within(field string, is, least, most time.Duration) {
-	if is < least || is > most {
-		f.add(field, "%v is not between %v and %v", is, least, most)
+func (f *fieldErrors) checkDuration(field string, value, least, most time.Duration) {
+	if value < least || value > most {
+		f.add(field, "%v is not between %v and %v", value, least, most)
 	}
-	if is%time.Millisecond != 0 {
-		f.add(field, "%v is not in whole milliseconds", is)
-	}
-}
-
-func (f *faults) atLeastOne(field string, is int) {
-	if is < 1 || is > maxCount {
-		f.add(field, "%d is not between 1 and %d", is, maxCount)
+	if value%time.Millisecond != 0 {
+		f.add(field, "%v is not in whole milliseconds", value)
 	}
 }
 
-func (f *faults) span(field string, is Millis) {
-	if is < 0 || is > maxMillis {
-		f.add(field, "%d is not between 0 and %d", is, maxMillis)
+func (f *fieldErrors) checkPositive(field string, value int) {
+	if value < 1 || value > maxCount {
+		f.add(field, "%d is not between 1 and %d", value, maxCount)
 	}
 }
 
-func (f *faults) count(field string, is int) {
-	if is < 0 || is > maxCount {
-		f.add(field, "%d is not between 0 and %d", is, maxCount)
+func (f *fieldErrors) checkMillis(field string, value Millis) {
+	if value < 0 || value > maxMillis {
+		f.add(field, "%d is not between 0 and %d", value, maxMillis)
 	}
 }
 
-func (f *faults) err() error { return errors.Join(*f...) }
+func (f *fieldErrors) checkCount(field string, value int) {
+	if value < 0 || value > maxCount {
+		f.add(field, "%d is not between 0 and %d", value, maxCount)
+	}
+}
+
+func (f *fieldErrors) join() error { return errors.Join(*f...) }

@@ -10,9 +10,9 @@ import (
 
 func TestSettingsValidation(t *testing.T) {
 	for _, test := range []struct {
-		name   string
-		err    error
-		faults []string // empty: valid
+		name       string
+		err        error
+		wantErrors []string // empty: valid
 	}{
 		{"the zero settings of mars are valid", adaptive.MarsSettings{}.Validate(), nil},
 		{"the zero settings of bisect are valid", adaptive.BisectSettings{}.Validate(), nil},
@@ -47,7 +47,7 @@ func TestSettingsValidation(t *testing.T) {
 		},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			if len(test.faults) == 0 {
+			if len(test.wantErrors) == 0 {
 				if test.err != nil {
 					t.Fatal(test.err)
 				}
@@ -56,7 +56,7 @@ func TestSettingsValidation(t *testing.T) {
 			if test.err == nil {
 				t.Fatal("accepted")
 			}
-			for _, f := range test.faults {
+			for _, f := range test.wantErrors {
 				if !strings.Contains("\n"+test.err.Error(), "\n"+f) {
 					t.Errorf("%q is missing in:\n%v", f, test.err)
 				}

@@ -107,19 +107,19 @@ func Decode(data []byte) (State, error) {
 }
 
 func (s State) validate() error {
-	var f faults
-	f.span("limitMs", s.Limit)
-	f.span("intervalMs", s.Interval)
-	f.span("previousMs", s.Previous)
-	f.span("silenceMs", s.Silence)
-	f.count("answers", s.Answers)
-	f.count("unanswered", s.Unanswered)
+	var f fieldErrors
+	f.checkMillis("limitMs", s.Limit)
+	f.checkMillis("intervalMs", s.Interval)
+	f.checkMillis("previousMs", s.Previous)
+	f.checkMillis("silenceMs", s.Silence)
+	f.checkCount("answers", s.Answers)
+	f.checkCount("unanswered", s.Unanswered)
 	if len(s.Network) > MaxNetworkName {
 		f.add("network", "longer than %d bytes", MaxNetworkName)
 	}
 	if len(s.Networks) > MaxNetworks {
 		f.add("networks", "more than %d", MaxNetworks)
-		return f.err()
+		return f.join()
 	}
 	for i, n := range s.Networks {
 		at := func(field string) string { return fmt.Sprintf("networks[%d].%s", i, field) }
@@ -129,35 +129,35 @@ func (s State) validate() error {
 		if slices.ContainsFunc(s.Networks[:i], func(o Network) bool { return o.Name == n.Name }) {
 			f.add(at("name"), "%q is there twice", n.Name)
 		}
-		f.span(at("intervalMs"), n.Interval)
-		f.span(at("lowMs"), n.Low)
-		f.span(at("highMs"), n.High)
-		f.span(at("stepMs"), n.Step)
+		f.checkMillis(at("intervalMs"), n.Interval)
+		f.checkMillis(at("lowMs"), n.Low)
+		f.checkMillis(at("highMs"), n.High)
+		f.checkMillis(at("stepMs"), n.Step)
 		if n.Low > 0 && n.High > 0 && n.Low >= n.High {
 			f.add(at("highMs"), "not above lowMs")
 		}
 		if n.Changed < 0 {
 			f.add(at("changedUnixMs"), "%d is negative", n.Changed)
 		}
-		f.count(at("successes"), n.Successes)
-		f.count(at("failures"), n.Failures)
-		f.count(at("budget"), n.Budget)
-		f.count(at("backoff"), n.Backoff)
+		f.checkCount(at("successes"), n.Successes)
+		f.checkCount(at("failures"), n.Failures)
+		f.checkCount(at("budget"), n.Budget)
+		f.checkCount(at("backoff"), n.Backoff)
 	}
-	return f.err()
+	return f.join()
 }
 
-// of returns a copy of s for a strategy. If another strategy wrote s, it returns a new State.
-func (s State) of(name string, least Millis) State {
-	if s.Strategy != name {
-		return State{Strategy: name, Interval: least, Foreground: s.Foreground}
+// cloneFor returns a copy of s for a strategy. If another strategy wrote s, it returns a new State.
+func (s State) cloneFor(strategy string, minInterval Millis) State {
+	if s.Strategy != strategy {
+		return State{Strategy: strategy, Interval: minInterval, Foreground: s.Foreground}
 	}
 	s.Networks = slices.Clone(s.Networks)
 	return s
 }
 
-// network returns the current network, or nil if it is unknown.
-func (s *State) network() *Network {
+// currentNetwork returns the current network, or nil if it is unknown.
+func (s *State) currentNetwork() *Network {
 	if s.Network == "" {
 		return nil
 	}
@@ -169,9 +169,9 @@ func (s *State) network() *Network {
 	return nil
 }
 
-// enter makes name the current network. If the network is new, it starts with n. If there are too
+// switchNetwork makes name the current network. If the network is new, it starts with n. If there are too
 // many networks, enter removes the least recently used one.
-func (s *State) enter(name string, n Network, now time.Time) {
+func (s *State) switchNetwork(name string, n Network, now time.Time) {
 	if len(name) > MaxNetworkName {
 		name = ""
 	}
@@ -190,5 +190,5 @@ func (s *State) enter(name string, n Network, now time.Time) {
 	s.Networks = s.Networks[:min(len(s.Networks), MaxNetworks)]
 }
 
-// up adds one, up to the maximum that Decode accepts.
-func up(n *int) { *n = min(*n+1, maxCount) }
+// incrementCapped adds one, up to the maximum that Decode accepts.
+func incrementCapped(n *int) { *n = min(*n+1, maxCount) }

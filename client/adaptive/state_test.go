@@ -12,7 +12,7 @@ import (
 func TestDecodeRejectsInvalidState(t *testing.T) {
 	for _, test := range []struct {
 		name, state string
-		faults      []string // empty: accepted
+		wantErrors  []string // empty: accepted
 	}{
 		{"an empty state is valid", `{}`, nil},
 		{"a state with a network", `{"strategy":"mars","network":"a","intervalMs":210000,"networks":[{"name":"a","intervalMs":210000,"changedUnixMs":1}]}`, nil},
@@ -32,10 +32,10 @@ func TestDecodeRejectsInvalidState(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			_, err := adaptive.Decode([]byte(test.state))
-			if len(test.faults) == 0 && err != nil {
+			if len(test.wantErrors) == 0 && err != nil {
 				t.Fatal(err)
 			}
-			for _, f := range test.faults {
+			for _, f := range test.wantErrors {
 				if err == nil || !strings.Contains(err.Error(), f) {
 					t.Errorf("%q is missing in: %v", f, err)
 				}
@@ -46,9 +46,9 @@ func TestDecodeRejectsInvalidState(t *testing.T) {
 
 func TestStateOfAnotherStrategyIsReset(t *testing.T) {
 	mars, bisect := newMars(t, adaptive.MarsSettings{}), newBisect(t, adaptive.BisectSettings{})
-	l := begin(t, mars).connect("home").tell(adaptive.Foreground())
+	l := newSimClient(t, mars).connect("home").send(adaptive.Foreground())
 	l.strategy = bisect
-	l.tell(adaptive.Tick()).next(210)
+	l.send(adaptive.Tick()).expectInterval(210)
 	if l.state.Strategy != "bisect" || l.state.Network != "" || !l.state.Foreground {
 		t.Errorf("%+v", l.state)
 	}
@@ -79,10 +79,10 @@ func FuzzDecode(f *testing.F) {
 				if l := state.Limit.Duration(); l > 0 {
 					low, high = min(low, l), min(high, l)
 				}
-				if is := d.Interval.Duration(); is < low || is > high {
-					t.Fatalf("%s: %v after %+v: %+v", s.Name(), is, e, state)
+				if got := d.Interval.Duration(); got < low || got > high {
+					t.Fatalf("%s: %v after %+v: %+v", s.Name(), got, e, state)
 				}
-				if _, err := adaptive.Decode([]byte(encode(t, state))); err != nil {
+				if _, err := adaptive.Decode([]byte(encodeState(t, state))); err != nil {
 					t.Fatalf("%s: %v after %+v: %+v", s.Name(), err, e, state)
 				}
 			}

@@ -18,8 +18,8 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "renew the test vectors")
 
-// vector is a file in testdata: events, and the decisions and states of a strategy.
-type vector struct {
+// testVector is a file in testdata: events, and the decisions and states of a strategy.
+type testVector struct {
 	About    string         `json:"about"`
 	Strategy string         `json:"strategy"`
 	Settings map[string]any `json:"settings"`
@@ -33,42 +33,42 @@ type vectorStep struct {
 	State    adaptive.State    `json:"state"`
 }
 
-// lives are the simulations from which the vectors were recorded. Run the test with -rewrite to
+// vectorScenarios are the simulations from which the vectors were recorded. Run the test with -rewrite to
 // record them again.
-var lives = []struct {
+var vectorScenarios = []struct {
 	file, about string
 	settings    any
-	live        func(*recorder)
+	live        func(*vectorRecorder)
 }{
-	{"mars_finds", "a NAT that forgets after 5 min: the level rises, two failures settle it", adaptive.MarsSettings{}, (*recorder).find},
-	{"mars_loss", "every tenth beat is lost", adaptive.MarsSettings{}, func(r *recorder) {
+	{"mars_finds", "a NAT that forgets after 5 min: the level rises, two failures settle it", adaptive.MarsSettings{}, (*vectorRecorder).runSearch},
+	{"mars_loss", "every tenth beat is lost", adaptive.MarsSettings{}, func(r *vectorRecorder) {
 		r.run(nat.Still(8*time.Minute, .1, 6*time.Hour))
 	}},
-	{"mars_again", "after a time (7 days, but here 1 h) longer intervals are tried, and the limit has grown", adaptive.MarsSettings{Again: time.Hour}, func(r *recorder) {
-		r.run(changing(10*time.Hour, 250*time.Second, 400*time.Second))
+	{"mars_again", "after a time (7 days, but here 1 h) longer intervals are tried, and the limit has grown", adaptive.MarsSettings{Again: time.Hour}, func(r *vectorRecorder) {
+		r.run(worldWithTimeoutChange(10*time.Hour, 250*time.Second, 400*time.Second))
 	}},
-	{"mars_shrinks", "the stable interval fails twice, and all begins anew", adaptive.MarsSettings{}, func(r *recorder) {
-		r.run(changing(12*time.Hour, 450*time.Second, 260*time.Second))
+	{"mars_shrinks", "the stable interval fails twice, and all begins anew", adaptive.MarsSettings{}, func(r *vectorRecorder) {
+		r.run(worldWithTimeoutChange(12*time.Hour, 450*time.Second, 260*time.Second))
 	}},
-	{"mars_events", "foreground, networks, limits of the server, connections that end", adaptive.MarsSettings{}, (*recorder).events},
-	{"wechat_finds", "WeChat's figures: five failures settle a level, the margin is 10 s", adaptive.WeChat(), (*recorder).find},
-	{"bisect_finds", "a NAT that forgets after 5 min: the interval doubles, then climbs", adaptive.BisectSettings{Min: 25 * time.Second}, (*recorder).find},
-	{"bisect_loss", "every tenth beat is lost: second tries tell", adaptive.BisectSettings{}, func(r *recorder) {
+	{"mars_events", "foreground, networks, limits of the server, connections that end", adaptive.MarsSettings{}, (*vectorRecorder).runAllEventKinds},
+	{"wechat_finds", "WeChat's figures: five failures settle a level, the margin is 10 s", adaptive.WeChat(), (*vectorRecorder).runSearch},
+	{"bisect_finds", "a NAT that forgets after 5 min: the interval doubles, then climbs", adaptive.BisectSettings{Min: 25 * time.Second}, (*vectorRecorder).runSearch},
+	{"bisect_loss", "every tenth beat is lost: second tries tell", adaptive.BisectSettings{}, func(r *vectorRecorder) {
 		r.run(nat.Still(8*time.Minute, .1, 6*time.Hour))
 	}},
-	{"bisect_halves", "a search that may lose five connections halves", adaptive.BisectSettings{Min: 25 * time.Second, Max: 30 * time.Minute, Losses: 5}, func(r *recorder) {
+	{"bisect_halves", "a search that may lose five connections halves", adaptive.BisectSettings{Min: 25 * time.Second, Max: 30 * time.Minute, Losses: 5}, func(r *vectorRecorder) {
 		r.run(nat.Still(18*time.Minute, 0, 4*time.Hour))
 	}},
-	{"bisect_again", "after a time (7 days, but here 1 h) the limit is looked at more closely, then tried again, and it has grown", adaptive.BisectSettings{Again: time.Hour}, func(r *recorder) {
-		r.run(changing(14*time.Hour, 300*time.Second, 500*time.Second))
+	{"bisect_again", "after a time (7 days, but here 1 h) the limit is looked at more closely, then tried again, and it has grown", adaptive.BisectSettings{Again: time.Hour}, func(r *vectorRecorder) {
+		r.run(worldWithTimeoutChange(14*time.Hour, 300*time.Second, 500*time.Second))
 	}},
-	{"bisect_shrinks", "the stable interval loses two connections, and is dropped", adaptive.BisectSettings{Min: 25 * time.Second}, func(r *recorder) {
-		r.run(changing(6*time.Hour, 450*time.Second, 70*time.Second))
+	{"bisect_shrinks", "the stable interval loses two connections, and is dropped", adaptive.BisectSettings{Min: 25 * time.Second}, func(r *vectorRecorder) {
+		r.run(worldWithTimeoutChange(6*time.Hour, 450*time.Second, 70*time.Second))
 	}},
-	{"bisect_events", "foreground, networks, limits of the server, connections that end", adaptive.BisectSettings{}, (*recorder).events},
+	{"bisect_events", "foreground, networks, limits of the server, connections that end", adaptive.BisectSettings{}, (*vectorRecorder).runAllEventKinds},
 }
 
-func changing(length, first, then time.Duration) nat.World {
+func worldWithTimeoutChange(length, first, then time.Duration) nat.World {
 	return nat.World{
 		Networks: []nat.Network{{Name: "home", Timeouts: []nat.Timeout{{Longest: first}, {From: length / 2, Longest: then}}}},
 		Length:   length,
@@ -77,31 +77,31 @@ func changing(length, first, then time.Duration) nat.World {
 
 func TestIntervalsMatchPublishedVectors(t *testing.T) {
 	if *rewrite {
-		for _, l := range lives {
-			record(t, l.file, l.about, l.settings, l.live)
+		for _, l := range vectorScenarios {
+			writeVector(t, l.file, l.about, l.settings, l.live)
 		}
 	}
 	files, err := filepath.Glob("testdata/*.json")
-	if err != nil || len(files) != len(lives) {
-		t.Fatalf("%d files of vectors, want %d: %v", len(files), len(lives), err)
+	if err != nil || len(files) != len(vectorScenarios) {
+		t.Fatalf("%d files of vectors, want %d: %v", len(files), len(vectorScenarios), err)
 	}
 	for _, f := range files {
-		t.Run(strings.TrimSuffix(filepath.Base(f), ".json"), func(t *testing.T) { replay(t, f) })
+		t.Run(strings.TrimSuffix(filepath.Base(f), ".json"), func(t *testing.T) { replayVector(t, f) })
 	}
 }
 
-func replay(t *testing.T, file string) {
+func replayVector(t *testing.T, file string) {
 	data, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	var v vector
+	var v testVector
 	d := json.NewDecoder(bytes.NewReader(data))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&v); err != nil {
 		t.Fatal(err)
 	}
-	strategy := made(t, v.Strategy, v.Settings)
+	strategy := newStrategy(t, v.Strategy, v.Settings)
 	var state adaptive.State
 	for i, step := range v.Steps {
 		var decision adaptive.Decision
@@ -113,45 +113,45 @@ func replay(t *testing.T, file string) {
 	}
 }
 
-// made returns the strategy of a vector.
-func made(t *testing.T, name string, settings map[string]any) adaptive.Strategy {
+// newStrategy returns the strategy of a vector.
+func newStrategy(t *testing.T, name string, settings map[string]any) adaptive.Strategy {
 	t.Helper()
 	if name == "mars" {
 		var c adaptive.MarsSettings
-		unflatten(t, settings, &c)
+		unflattenSettings(t, settings, &c)
 		return newMars(t, c)
 	}
 	var c adaptive.BisectSettings
-	unflatten(t, settings, &c)
+	unflattenSettings(t, settings, &c)
 	return newBisect(t, c)
 }
 
-// flat returns settings in the format of the files. Durations are in milliseconds and have names
+// flattenSettings returns settings in the format of the files. Durations are in milliseconds and have names
 // that end in Ms. Zero values are left out.
-func flat(settings any) map[string]any {
+func flattenSettings(settings any) map[string]any {
 	all := map[string]any{}
 	v := reflect.ValueOf(settings)
 	for i := range v.NumField() {
 		switch f := v.Field(i).Interface().(type) {
 		case time.Duration:
 			if f != 0 {
-				all[lowered(v.Type().Field(i).Name)+"Ms"] = f.Milliseconds()
+				all[lowerFirst(v.Type().Field(i).Name)+"Ms"] = f.Milliseconds()
 			}
 		case int:
 			if f != 0 {
-				all[lowered(v.Type().Field(i).Name)] = f
+				all[lowerFirst(v.Type().Field(i).Name)] = f
 			}
 		}
 	}
 	return all
 }
 
-func unflatten(t *testing.T, from map[string]any, settings any) {
+func unflattenSettings(t *testing.T, from map[string]any, settings any) {
 	t.Helper()
 	v := reflect.ValueOf(settings).Elem()
 	used := 0
 	for i := range v.NumField() {
-		name := lowered(v.Type().Field(i).Name)
+		name := lowerFirst(v.Type().Field(i).Name)
 		scale := int64(1)
 		if v.Field(i).Type() == reflect.TypeFor[time.Duration]() {
 			name += "Ms"
@@ -167,92 +167,92 @@ func unflatten(t *testing.T, from map[string]any, settings any) {
 	}
 }
 
-func lowered(s string) string { return strings.ToLower(s[:1]) + s[1:] }
+func lowerFirst(s string) string { return strings.ToLower(s[:1]) + s[1:] }
 
-// recorder records the events and decisions of a life.
-type recorder struct {
+// vectorRecorder records the events and decisions of a scenario.
+type vectorRecorder struct {
 	strategy adaptive.Strategy
 	steps    []vectorStep
 	state    adaptive.State
 	now      time.Time
 }
 
-func (r *recorder) run(w nat.World) {
+func (r *vectorRecorder) run(w nat.World) {
 	nat.Run(r.strategy, w, 7, func(s nat.Step) {
 		r.steps = append(r.steps, vectorStep{Now: s.Now.UnixMilli(), Event: s.Event, Decision: s.Decision, State: s.State})
 	})
 }
 
-func (r *recorder) find() { r.run(nat.Still(5*time.Minute, 0, 4*time.Hour)) }
+func (r *vectorRecorder) runSearch() { r.run(nat.Still(5*time.Minute, 0, 4*time.Hour)) }
 
-func (r *recorder) tell(after time.Duration, e adaptive.Event) {
+func (r *vectorRecorder) send(after time.Duration, e adaptive.Event) {
 	r.now = r.now.Add(after)
 	var d adaptive.Decision
 	r.state, d = r.strategy.Next(r.state, e, r.now)
 	r.steps = append(r.steps, vectorStep{Now: r.now.UnixMilli(), Event: e, Decision: d, State: r.state})
 }
 
-func (r *recorder) events() {
+func (r *vectorRecorder) runAllEventKinds() {
 	r.now = nat.Begin
 	quiet := func(n int) {
 		for range n {
 			silence := r.state.Interval.Duration()
-			r.tell(silence, adaptive.Answered(silence))
+			r.send(silence, adaptive.Answered(silence))
 		}
 	}
-	r.tell(0, adaptive.Connected("home", 0))
-	r.tell(0, adaptive.Answered(0))
+	r.send(0, adaptive.Connected("home", 0))
+	r.send(0, adaptive.Answered(0))
 	quiet(9)
-	r.tell(time.Minute, adaptive.Foreground())
+	r.send(time.Minute, adaptive.Foreground())
 	quiet(2)
-	r.tell(time.Minute, adaptive.Background())
+	r.send(time.Minute, adaptive.Background())
 	quiet(2)
-	r.tell(time.Minute, adaptive.Tick())
-	r.tell(time.Minute, adaptive.NetworkChanged())
-	r.tell(time.Second, adaptive.Connected("train", 240*time.Second))
+	r.send(time.Minute, adaptive.Tick())
+	r.send(time.Minute, adaptive.NetworkChanged())
+	r.send(time.Second, adaptive.Connected("train", 240*time.Second))
 	quiet(9)
-	r.tell(time.Minute, adaptive.Lost(0))
-	r.tell(time.Second, adaptive.Connected("train", 100*time.Second))
+	r.send(time.Minute, adaptive.Lost(0))
+	r.send(time.Second, adaptive.Connected("train", 100*time.Second))
 	quiet(2)
-	r.tell(time.Minute, adaptive.NetworkChanged())
-	r.tell(time.Second, adaptive.Connected("", 0))
+	r.send(time.Minute, adaptive.NetworkChanged())
+	r.send(time.Second, adaptive.Connected("", 0))
 	quiet(2)
-	r.tell(time.Minute, adaptive.Failed(time.Minute))
-	r.tell(time.Second, adaptive.Connected("home", 0))
+	r.send(time.Minute, adaptive.Failed(time.Minute))
+	r.send(time.Second, adaptive.Connected("home", 0))
 	quiet(5)
-	r.tell(10*time.Minute, adaptive.Lost(10*time.Minute))
-	r.tell(time.Second, adaptive.Connected("home", 0))
+	r.send(10*time.Minute, adaptive.Lost(10*time.Minute))
+	r.send(time.Second, adaptive.Connected("home", 0))
 	quiet(5)
 }
 
-// record writes a vector with one line per step.
-func record(t *testing.T, file, about string, settings any, live func(*recorder)) {
+// writeVector writes a vector with one line per step.
+func writeVector(t *testing.T, file, about string, settings any, scenario func(*vectorRecorder)) {
 	t.Helper()
 	name := "bisect"
 	if _, ok := settings.(adaptive.MarsSettings); ok {
 		name = "mars"
 	}
 	numbers := map[string]any{}
-	if err := json.Unmarshal(line(t, flat(settings)), &numbers); err != nil {
+	if err := json.Unmarshal(marshalJSON(t, flattenSettings(settings)), &numbers); err != nil {
 		t.Fatal(err)
 	}
-	r := &recorder{strategy: made(t, name, numbers)}
-	live(r)
+	r := &vectorRecorder{strategy: newStrategy(t, name, numbers)}
+	scenario(r)
 	var b bytes.Buffer
-	fmt.Fprintf(&b, "{\n\"about\": %s,\n\"strategy\": %q,\n\"settings\": %s,\n\"steps\": [\n", line(t, about), name, line(t, numbers))
+	fmt.Fprintf(&b, "{\n\"about\": %s,\n\"strategy\": %q,\n\"settings\": %s,\n\"steps\": [\n", marshalJSON(t, about), name, marshalJSON(t, numbers))
 	for i, s := range r.steps {
 		end := ",\n"
 		if i == len(r.steps)-1 {
 			end = "\n]\n}\n"
 		}
-		fmt.Fprintf(&b, "%s%s", line(t, s), end)
+		fmt.Fprintf(&b, "%s%s", marshalJSON(t, s), end)
 	}
 	if err := os.WriteFile(filepath.Join("testdata", file+".json"), b.Bytes(), 0o644); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func line(t *testing.T, v any) []byte {
+func marshalJSON(t *testing.T, v any) []byte {
 	t.Helper()
 	b, err := json.Marshal(v)
 	if err != nil {

@@ -17,10 +17,10 @@ import (
 	"go.uber.org/goleak"
 )
 
-const beServer = "ROLLCALL_TEST_BE_SERVER"
+const serverModeEnv = "ROLLCALL_TEST_BE_SERVER"
 
 func TestMain(m *testing.M) {
-	if os.Getenv(beServer) != "" {
+	if os.Getenv(serverModeEnv) != "" {
 		serveUntilEOF()
 		return
 	}
@@ -41,13 +41,13 @@ func serveUntilEOF() {
 			if err != nil {
 				return
 			}
-			go answer(c)
+			go answerHeartbeats(c)
 		}
 	}()
 	_, _ = io.Copy(io.Discard, os.Stdin)
 }
 
-func answer(c net.Conn) {
+func answerHeartbeats(c net.Conn) {
 	defer c.Close()
 	buf := make([]byte, 512)
 	if _, err := c.Read(buf); err != nil { // a CONNECT comes in one or two packets
@@ -69,11 +69,11 @@ func answer(c net.Conn) {
 	}
 }
 
-// otherServer starts serveUntilEOF, and returns its address.
-func otherServer(b *testing.B) string {
+// startServerProcess starts serveUntilEOF, and returns its address.
+func startServerProcess(b *testing.B) string {
 	b.Helper()
 	cmd := exec.Command(os.Args[0])
-	cmd.Env = append(os.Environ(), beServer+"=1")
+	cmd.Env = append(os.Environ(), serverModeEnv+"=1")
 	in, err := cmd.StdinPipe()
 	if err != nil {
 		b.Fatal(err)
@@ -99,8 +99,8 @@ func otherServer(b *testing.B) string {
 func BenchmarkCrowd(b *testing.B) {
 	const count = 2000
 	for b.Loop() {
-		before := resident(b)
-		c, err := New(Config{Count: count, Servers: []string{otherServer(b)}, Presence: "im/android", StartRate: 2000})
+		before := residentBytes(b)
+		c, err := New(Config{Count: count, Servers: []string{startServerProcess(b)}, Presence: "im/android", StartRate: 2000})
 		if err != nil {
 			b.Fatal(err)
 		}
@@ -116,10 +116,10 @@ func BenchmarkCrowd(b *testing.B) {
 				break
 			}
 		}
-		used, begun := cpu(b), time.Now()
+		used, begun := cpuTime(b), time.Now()
 		<-time.After(20 * time.Second)
-		share := (cpu(b) - used).Seconds() / time.Since(begun).Seconds()
-		after := resident(b)
+		share := (cpuTime(b) - used).Seconds() / time.Since(begun).Seconds()
+		after := residentBytes(b)
 		goroutines := runtime.NumGoroutine()
 		stop()
 		if err := <-done; err != nil {
@@ -132,7 +132,7 @@ func BenchmarkCrowd(b *testing.B) {
 	}
 }
 
-func resident(b *testing.B) int64 {
+func residentBytes(b *testing.B) int64 {
 	b.Helper()
 	data, err := os.ReadFile("/proc/self/statm")
 	if err != nil {
@@ -145,7 +145,7 @@ func resident(b *testing.B) int64 {
 	return pages * int64(os.Getpagesize())
 }
 
-func cpu(b *testing.B) time.Duration {
+func cpuTime(b *testing.B) time.Duration {
 	b.Helper()
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {

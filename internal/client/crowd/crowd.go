@@ -32,10 +32,10 @@ const (
 )
 
 const (
-	// spareFiles is how many open files stay free for the rest of the process.
-	spareFiles = 64
-	// closing is how many clients are closed at the same time.
-	closing = 128
+	// reservedFileDescriptors is how many open files stay free for the rest of the process.
+	reservedFileDescriptors = 64
+	// maxParallelCloses is how many clients are closed at the same time.
+	maxParallelCloses = 128
 )
 
 // Config configures a Crowd. Count, Servers and Presence are required.
@@ -97,7 +97,7 @@ type Snapshot struct {
 	Late, Offline int
 }
 
-// Crowd is many clients.
+// Crowd is a group of simulated clients in one process.
 type Crowd struct {
 	cfg Config
 
@@ -105,8 +105,8 @@ type Crowd struct {
 	clients []*client.Client
 	counts  Snapshot
 
-	out  sync.Mutex // held while a line is written and OnLine runs
-	lost error      // the error that stopped writing to Events
+	outputMu sync.Mutex // held while a line is written and OnLine runs
+	writeErr error      // the error that stopped writing to Events
 }
 
 // New returns a Crowd. Call Run to start it. The error lists everything that is wrong in the
@@ -127,26 +127,26 @@ func New(cfg Config) (*Crowd, error) {
 }
 
 func (c Config) validate() error {
-	var faults []error
-	fault := func(field, format string, args ...any) {
-		faults = append(faults, fmt.Errorf(field+": "+format, args...))
+	var errs []error
+	addError := func(field, format string, args ...any) {
+		errs = append(errs, fmt.Errorf(field+": "+format, args...))
 	}
 	if c.Count < 1 {
-		fault("Count", "%d is less than 1", c.Count)
+		addError("Count", "%d is less than 1", c.Count)
 	}
 	if !(c.StartRate > 0) {
-		fault("StartRate", "%v is not above 0", c.StartRate)
+		addError("StartRate", "%v is not above 0", c.StartRate)
 	}
-	if limit, known := openFiles(); known && c.Count > 0 && uint64(c.Count)+spareFiles > limit {
-		fault("Count", "%d clients need %d open files, and this process may have %d (see ulimit -n)",
-			c.Count, uint64(c.Count)+spareFiles, limit)
+	if limit, known := openFileLimit(); known && c.Count > 0 && uint64(c.Count)+reservedFileDescriptors > limit {
+		addError("Count", "%d clients need %d open files, and this process may have %d (see ulimit -n)",
+			c.Count, uint64(c.Count)+reservedFileDescriptors, limit)
 	}
-	faults = append(faults, c.client(max(c.Count-1, 0)).Validate())
-	return errors.Join(faults...)
+	errs = append(errs, c.clientConfig(max(c.Count-1, 0)).Validate())
+	return errors.Join(errs...)
 }
 
-// client returns the Config of client n.
-func (c Config) client(n int) client.Config {
+// clientConfig returns the Config of client n.
+func (c Config) clientConfig(n int) client.Config {
 	return client.Config{
 		Servers: c.Servers, Presence: c.Presence, ClientID: fmt.Sprintf("%s-%d", c.Prefix, n),
 		Token: c.Token, Password: c.Password, Dialer: c.Dialer,
@@ -157,16 +157,16 @@ func (c Config) client(n int) client.Config {
 
 // Run starts the clients. When ctx ends, it closes all of them and returns. Call it only once.
 func (c *Crowd) Run(ctx context.Context) error {
-	pace := rate.NewLimiter(rate.Limit(c.cfg.StartRate), max(1, int(c.cfg.StartRate/20)))
+	limiter := rate.NewLimiter(rate.Limit(c.cfg.StartRate), max(1, int(c.cfg.StartRate/20)))
 	for n := range c.cfg.Count {
-		if pace.Wait(ctx) != nil {
+		if limiter.Wait(ctx) != nil {
 			break
 		}
-		cfg := c.cfg.client(n)
-		cfg.OnEvent = func(_ *client.Client, e client.Event) { c.take(cfg.ClientID, e) }
+		cfg := c.cfg.clientConfig(n)
+		cfg.OnEvent = func(_ *client.Client, e client.Event) { c.handleEvent(cfg.ClientID, e) }
 		cl, err := client.New(cfg)
 		if err != nil {
-			c.leave()
+			c.closeClients()
 			return err
 		}
 		c.mu.Lock()
@@ -177,19 +177,18 @@ func (c *Crowd) Run(ctx context.Context) error {
 		c.cfg.Logger.Info("Crowd started", "clients", c.cfg.Count)
 	}
 	<-ctx.Done()
-	c.leave()
-	c.out.Lock()
-	defer c.out.Unlock()
-	return c.lost
+	c.closeClients()
+	c.outputMu.Lock()
+	defer c.outputMu.Unlock()
+	return c.writeErr
 }
 
-// leave closes every client.
-func (c *Crowd) leave() {
+func (c *Crowd) closeClients() {
 	c.mu.Lock()
 	clients := c.clients
 	c.mu.Unlock()
 	var g errgroup.Group
-	g.SetLimit(closing)
+	g.SetLimit(maxParallelCloses)
 	for _, cl := range clients {
 		// If this fails, the server is gone.
 		g.Go(func() error { _ = cl.Close(); return nil })
@@ -197,19 +196,19 @@ func (c *Crowd) leave() {
 	_ = g.Wait()
 }
 
-// take counts and writes one event.
-func (c *Crowd) take(id string, e client.Event) {
+// handleEvent counts and writes one event.
+func (c *Crowd) handleEvent(id string, e client.Event) {
 	to := cmp.Or(e.Server, e.Address)
 	line := Line{At: e.At, Client: id, Kind: e.Kind, From: e.Previous, To: to, Reason: e.Reason}
 	if e.Err != nil {
 		line.Error = e.Err.Error()
 	}
-	c.count(e)
-	c.out.Lock()
-	defer c.out.Unlock()
-	if c.cfg.Events != nil && c.lost == nil {
+	c.countEvent(e)
+	c.outputMu.Lock()
+	defer c.outputMu.Unlock()
+	if c.cfg.Events != nil && c.writeErr == nil {
 		if err := json.NewEncoder(c.cfg.Events).Encode(line); err != nil {
-			c.lost = fmt.Errorf("write events: %w", err)
+			c.writeErr = fmt.Errorf("write events: %w", err)
 			c.cfg.Logger.Error("Events are lost from here on", "error", err)
 		}
 	}
@@ -218,7 +217,7 @@ func (c *Crowd) take(id string, e client.Event) {
 	}
 }
 
-func (c *Crowd) count(e client.Event) {
+func (c *Crowd) countEvent(e client.Event) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch e.Kind {

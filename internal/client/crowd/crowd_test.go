@@ -14,21 +14,21 @@ import (
 	"github.com/rollcall-dev/rollcall/client"
 )
 
-// served is a server that answers every heartbeat until it is stopped.
-type served struct {
+// fakeServer is a server that answers every heartbeat until it is stopped.
+type fakeServer struct {
 	net.Listener
 	mu    sync.Mutex
 	conns []net.Conn
 	done  sync.WaitGroup
 }
 
-func serve(t *testing.T) *served {
+func startFakeServer(t *testing.T) *fakeServer {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &served{Listener: l}
+	s := &fakeServer{Listener: l}
 	s.done.Go(func() {
 		for {
 			c, err := l.Accept()
@@ -38,14 +38,14 @@ func serve(t *testing.T) *served {
 			s.mu.Lock()
 			s.conns = append(s.conns, c)
 			s.mu.Unlock()
-			s.done.Go(func() { answer(c) })
+			s.done.Go(func() { answerHeartbeats(c) })
 		}
 	})
 	t.Cleanup(s.stop)
 	return s
 }
 
-func (s *served) stop() {
+func (s *fakeServer) stop() {
 	_ = s.Close()
 	s.mu.Lock()
 	for _, c := range s.conns {
@@ -57,7 +57,7 @@ func (s *served) stop() {
 
 func TestCrowdReconnectsWhenServerStops(t *testing.T) {
 	const count = 50
-	one, two := serve(t), serve(t)
+	one, two := startFakeServer(t), startFakeServer(t)
 	first, second := one.Addr().String(), two.Addr().String()
 	var events bytes.Buffer
 	kinds := make(chan client.Kind, 10*count)
@@ -124,14 +124,14 @@ func TestCrowdReconnectsWhenServerStops(t *testing.T) {
 	}
 }
 
-type full struct{}
+type failingWriter struct{}
 
-func (full) Write([]byte) (int, error) { return 0, errors.New("disk full") }
+func (failingWriter) Write([]byte) (int, error) { return 0, errors.New("disk full") }
 
 func TestRunReturnsErrorIfEventsCannotBeWritten(t *testing.T) {
-	s := serve(t)
+	s := startFakeServer(t)
 	kinds := make(chan client.Kind, 10)
-	c, err := New(Config{Count: 2, Presence: "im/android", Servers: []string{s.Addr().String()}, Events: full{}, OnLine: func(l Line) { kinds <- l.Kind }})
+	c, err := New(Config{Count: 2, Presence: "im/android", Servers: []string{s.Addr().String()}, Events: failingWriter{}, OnLine: func(l Line) { kinds <- l.Kind }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -147,7 +147,7 @@ func TestRunReturnsErrorIfEventsCannotBeWritten(t *testing.T) {
 }
 
 func TestNewReportsAllInvalidSettings(t *testing.T) {
-	limit, known := openFiles()
+	limit, known := openFileLimit()
 	if !known {
 		t.Skip("no limit of open files here")
 	}

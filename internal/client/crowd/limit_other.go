@@ -2,5 +2,5 @@
 
 package crowd
 
-// openFiles returns false, because this system has no such limit.
-func openFiles() (limit uint64, known bool) { return 0, false }
+// openFileLimit returns false, because this system has no such limit.
+func openFileLimit() (limit uint64, known bool) { return 0, false }

@@ -4,9 +4,9 @@ package crowd
 
 import "golang.org/x/sys/unix"
 
-// openFiles returns how many files this process can have open. Go raises the soft limit to the hard
+// openFileLimit returns how many files this process can have open. Go raises the soft limit to the hard
 // limit when it starts.
-func openFiles() (limit uint64, known bool) {
+func openFileLimit() (limit uint64, known bool) {
 	var r unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &r); err != nil {
 		return 0, false

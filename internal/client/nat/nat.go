@@ -18,7 +18,7 @@ import (
 type World struct {
 	// Networks are the networks that the client uses.
 	Networks []Network
-	// Stays say when the client is on which network, in order of time. Empty: always on the first.
+	// Stays list when the client is on which network, in order of time. Empty: always on the first.
 	Stays []Stay
 	// Loss is the share of heartbeats that aren't answered although the connection works.
 	Loss float64
@@ -41,13 +41,13 @@ type Timeout struct {
 	From, Longest time.Duration
 }
 
-// Stay is when the client comes to a network. Network is an index of World.Networks.
+// Stay is the arrival of the client on a network, at the time From. Network is an index of World.Networks.
 type Stay struct {
 	From    time.Duration
 	Network int
 }
 
-// Times in every World.
+// Durations that are the same in every World.
 const (
 	// Answer is how long a client waits for an answer.
 	Answer = adaptive.MarsAnswerTimeout
@@ -76,102 +76,102 @@ type Step struct {
 // Run simulates a client with a strategy. The seed determines which packets are lost and how late
 // heartbeats are. Run calls observe, unless it is nil, after every call of the strategy.
 func Run(s adaptive.Strategy, w World, seed uint64, observe func(Step)) Outcome {
-	c := &client{
+	c := &simClient{
 		strategy: s, world: w, observe: observe,
 		rnd:   rand.New(rand.NewPCG(seed, 0)),
 		stays: w.Stays,
-		count: newCount(w),
+		stats: newOutcomeRecorder(w),
 	}
 	if len(c.stays) == 0 {
 		c.stays = []Stay{{}}
 	}
 	for c.now < w.Length {
 		c.connect()
-		for c.beat() {
+		for c.runHeartbeat() {
 		}
 	}
-	return c.count.outcome(c.state)
+	return c.stats.finish(c.state)
 }
 
-// client is the simulated client.
-type client struct {
+// simClient is the simulated client.
+type simClient struct {
 	strategy adaptive.Strategy
 	world    World
 	observe  func(Step)
 	rnd      *rand.Rand
-	count    *count
+	stats    *outcomeRecorder
 
-	now   time.Duration // since Begin
-	stays []Stay        // the first one is the current one
-	state adaptive.State
-	next  adaptive.Decision
-	alive bool          // the NAT hasn't forgotten the connection
-	sent  time.Duration // when the last packet was sent
-	fresh bool          // nothing was sent on this connection yet
+	now           time.Duration // since Begin
+	stays         []Stay        // the first one is the current one
+	state         adaptive.State
+	decision      adaptive.Decision
+	hasNATMapping bool
+	lastSentAt    time.Duration
+	isNewConn     bool // nothing was sent on this connection yet
 }
 
-func (c *client) tell(e adaptive.Event) {
+func (c *simClient) notifyStrategy(e adaptive.Event) {
 	now := Begin.Add(c.now)
-	c.state, c.next = c.strategy.Next(c.state, e, now)
-	c.count.decided(c.state)
+	c.state, c.decision = c.strategy.Next(c.state, e, now)
+	c.stats.recordDecision(c.state)
 	if c.observe != nil {
-		c.observe(Step{Now: now, Event: e, Decision: c.next, State: c.state})
+		c.observe(Step{Now: now, Event: e, Decision: c.decision, State: c.state})
 	}
 }
 
-func (c *client) network() *Network { return &c.world.Networks[c.stays[0].Network] }
+func (c *simClient) currentNetwork() *Network { return &c.world.Networks[c.stays[0].Network] }
 
-func (c *client) connect() {
-	c.pass(Reconnect)
-	c.alive, c.fresh, c.sent = true, true, c.now
-	c.tell(adaptive.Connected(c.network().Name, 0))
+func (c *simClient) connect() {
+	c.advance(Reconnect)
+	c.hasNATMapping, c.isNewConn, c.lastSentAt = true, true, c.now
+	c.notifyStrategy(adaptive.Connected(c.currentNetwork().Name, 0))
 }
 
-// beat waits for the next heartbeat, sends it and handles the result. It returns false if the
+// runHeartbeat waits for the next heartbeat, sends it and handles the result. It returns false if the
 // client leaves the connection.
-func (c *client) beat() bool {
+func (c *simClient) runHeartbeat() bool {
 	if c.now >= c.world.Length {
 		return false
 	}
-	if !c.fresh && !c.next.Probe {
-		due := c.sent + c.next.Interval.Duration() + time.Duration(c.rnd.Int64N(int64(Late))).Truncate(time.Millisecond)
-		if len(c.stays) > 1 && due >= c.stays[1].From {
-			c.pass(max(c.stays[1].From-c.now, 0))
+	if !c.isNewConn && !c.decision.Probe {
+		sendAt := c.lastSentAt + c.decision.Interval.Duration() + time.Duration(c.rnd.Int64N(int64(Late))).Truncate(time.Millisecond)
+		if len(c.stays) > 1 && sendAt >= c.stays[1].From {
+			c.advance(max(c.stays[1].From-c.now, 0))
 			c.stays = c.stays[1:]
-			c.tell(adaptive.NetworkChanged())
+			c.notifyStrategy(adaptive.NetworkChanged())
 			return false
 		}
-		c.pass(due - c.now)
+		c.advance(sendAt - c.now)
 	}
-	wait := Answer
-	if c.next.Probe {
-		wait = Again
+	answerTimeout := Answer
+	if c.decision.Probe {
+		answerTimeout = Again
 	}
-	silence := c.now - c.sent
-	c.alive = c.alive && silence < c.network().at(c.now)
-	c.sent, c.fresh = c.now, false
-	c.count.beats(1)
-	if c.alive && c.rnd.Float64() >= c.world.Loss {
-		c.pass(RoundTrip)
-		c.tell(adaptive.Answered(silence))
+	silence := c.now - c.lastSentAt
+	c.hasNATMapping = c.hasNATMapping && silence < c.currentNetwork().timeoutAt(c.now)
+	c.lastSentAt, c.isNewConn = c.now, false
+	c.stats.recordHeartbeats(1)
+	if c.hasNATMapping && c.rnd.Float64() >= c.world.Loss {
+		c.advance(RoundTrip)
+		c.notifyStrategy(adaptive.Answered(silence))
 		return true
 	}
-	c.pass(wait)
-	searching := c.count.here.searching
-	c.tell(adaptive.Failed(silence))
-	if c.next.Leave {
-		c.count.lost(c.alive, searching)
+	c.advance(answerTimeout)
+	searching := c.stats.current.isSearching
+	c.notifyStrategy(adaptive.Failed(silence))
+	if c.decision.Leave {
+		c.stats.recordLostConn(c.hasNATMapping, searching)
 	}
-	return !c.next.Leave
+	return !c.decision.Leave
 }
 
-func (c *client) pass(d time.Duration) {
-	c.count.pass(c.now, d, c.stays[0].Network)
+func (c *simClient) advance(d time.Duration) {
+	c.stats.recordElapsed(c.now, d, c.stays[0].Network)
 	c.now += d
 }
 
-// at returns the timeout at a time.
-func (n *Network) at(t time.Duration) time.Duration {
+// timeoutAt returns the NAT's timeout at time t.
+func (n *Network) timeoutAt(t time.Duration) time.Duration {
 	longest := n.Timeouts[0].Longest
 	for _, c := range n.Timeouts {
 		if c.From <= t {
@@ -197,7 +197,7 @@ func Timeouts(n int, least, most time.Duration, seed uint64) []time.Duration {
 	rnd := rand.New(rand.NewPCG(seed, 1))
 	all := make([]time.Duration, n)
 	for i := range all {
-		all[i] = between(least, most, rnd.Float64())
+		all[i] = logInterpolate(least, most, rnd.Float64())
 	}
 	return all
 }

@@ -9,13 +9,13 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/client/nat"
 )
 
-// fixed is a strategy with one interval. It reports this interval as stable, and leaves a
+// fixedStrategy is a strategy with one interval. It reports this interval as stable, and leaves a
 // connection after the first unanswered heartbeat.
-type fixed time.Duration
+type fixedStrategy time.Duration
 
-func (fixed) Name() string { return "fixed" }
+func (fixedStrategy) Name() string { return "fixed" }
 
-func (f fixed) Next(s adaptive.State, e adaptive.Event, _ time.Time) (adaptive.State, adaptive.Decision) {
+func (f fixedStrategy) Next(s adaptive.State, e adaptive.Event, _ time.Time) (adaptive.State, adaptive.Decision) {
 	i := adaptive.Millis(time.Duration(f).Milliseconds())
 	if e.Kind == adaptive.KindConnected {
 		s.Network = e.Network
@@ -48,7 +48,7 @@ func TestASilenceLongerThanTheTimeoutCostsTheConnection(t *testing.T) {
 		}, 0, 0, 0},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			o := nat.Run(fixed(test.interval), test.world, 1, nil)
+			o := nat.Run(fixedStrategy(test.interval), test.world, 1, nil)
 			if o.Lost < test.least || o.Lost > test.most || o.Unfinished != test.unfinished {
 				t.Errorf("lost %d, want %d to %d; unfinished %d, want %d", o.Lost, test.least, test.most, o.Unfinished, test.unfinished)
 			}
@@ -57,7 +57,7 @@ func TestASilenceLongerThanTheTimeoutCostsTheConnection(t *testing.T) {
 }
 
 func TestRunMeasuresHeartbeatsPerDayAndDistance(t *testing.T) {
-	o := nat.Run(fixed(time.Minute), nat.Still(2*time.Minute, 0, 240*time.Hour), 1, nil)
+	o := nat.Run(fixedStrategy(time.Minute), nat.Still(2*time.Minute, 0, 240*time.Hour), 1, nil)
 	// A heartbeat is up to 1 s late, and its answer takes 0.1 s: 86400 / 60.5.
 	if b := o.BeatsPerDay(); b < 1420 || b > 1435 {
 		t.Errorf("%v beats a day", b)

@@ -37,120 +37,120 @@ func (o Outcome) BeatsPerDay() float64 {
 	return float64(o.StableBeats) / (o.Stable.Hours() / 24)
 }
 
-// count computes an Outcome.
-type count struct {
+// outcomeRecorder computes an Outcome.
+type outcomeRecorder struct {
 	Outcome
-	world   World
-	places  []place // by network
-	here    *place
-	longest time.Duration // the timeout of the current network
-	weight  float64       // the denominator of Distance
+	world         World
+	searches      []networkSearch // by network
+	current       *networkSearch
+	natTimeout    time.Duration // of the current network
+	stableSeconds float64       // the denominator of Distance
 }
 
-// place is the state of one network.
-type place struct {
-	visited   bool
-	searching bool          // there is no stable interval below the timeout yet
-	wanting   bool          // there is no useful interval yet
-	search    time.Duration // the time since the search started
-	settled   time.Duration
+// networkSearch is the state of the search on one network.
+type networkSearch struct {
+	wasVisited          bool
+	isSearching         bool // there is no stable interval below the timeout yet
+	lacksUsefulInterval bool
+	elapsed             time.Duration // since the search started
+	settledInterval     time.Duration
 }
 
-func newCount(w World) *count {
-	c := &count{world: w, places: make([]place, len(w.Networks))}
-	c.here = &c.places[0]
+func newOutcomeRecorder(w World) *outcomeRecorder {
+	c := &outcomeRecorder{world: w, searches: make([]networkSearch, len(w.Networks))}
+	c.current = &c.searches[0]
 	return c
 }
 
-// pass records time that was spent on a network.
-func (c *count) pass(now, d time.Duration, network int) {
-	c.here = &c.places[network]
-	c.longest = c.world.Networks[network].at(now + d)
-	if !c.here.visited {
-		c.here.visited, c.here.searching, c.here.wanting = true, true, true
+// recordElapsed records time that was spent on a network.
+func (c *outcomeRecorder) recordElapsed(now, d time.Duration, network int) {
+	c.current = &c.searches[network]
+	c.natTimeout = c.world.Networks[network].timeoutAt(now + d)
+	if !c.current.wasVisited {
+		c.current.wasVisited, c.current.isSearching, c.current.lacksUsefulInterval = true, true, true
 	}
-	if !c.here.searching && c.here.settled >= c.longest {
-		if c.here.wanting { // the last search didn't find a useful interval in time
-			c.giveUp(c.here)
+	if !c.current.isSearching && c.current.settledInterval >= c.natTimeout {
+		if c.current.lacksUsefulInterval { // the last search didn't find a useful interval in time
+			c.recordUselessSearch(c.current)
 		}
-		c.here.searching, c.here.wanting, c.here.search = true, true, 0
+		c.current.isSearching, c.current.lacksUsefulInterval, c.current.elapsed = true, true, 0
 	}
-	c.here.search += d
-	if c.here.searching {
+	c.current.elapsed += d
+	if c.current.isSearching {
 		return
 	}
 	c.Stable += d
-	c.Distance += d.Seconds() * float64(c.best()-c.here.settled) / float64(c.best())
-	c.weight += d.Seconds()
+	c.Distance += d.Seconds() * float64(c.bestInterval()-c.current.settledInterval) / float64(c.bestInterval())
+	c.stableSeconds += d.Seconds()
 }
 
-// decided records a decision of the strategy.
-func (c *count) decided(s adaptive.State) {
+// recordDecision records a decision of the strategy.
+func (c *outcomeRecorder) recordDecision(s adaptive.State) {
 	settled, ok := s.Settled()
 	if !ok {
 		return
 	}
-	c.here.settled = settled
-	if c.here.searching && settled < c.longest {
-		c.Searches = append(c.Searches, c.here.search)
-		c.here.searching = false
+	c.current.settledInterval = settled
+	if c.current.isSearching && settled < c.natTimeout {
+		c.Searches = append(c.Searches, c.current.elapsed)
+		c.current.isSearching = false
 	}
-	if c.here.wanting && settled < c.longest && 3*settled >= 2*c.best() {
-		c.Useful = append(c.Useful, c.here.search)
-		c.here.wanting = false
+	if c.current.lacksUsefulInterval && settled < c.natTimeout && 3*settled >= 2*c.bestInterval() {
+		c.Useful = append(c.Useful, c.current.elapsed)
+		c.current.lacksUsefulInterval = false
 	}
 }
 
-// best returns the longest interval that would work now.
-func (c *count) best() time.Duration {
+// bestInterval returns the longest interval that would work now.
+func (c *outcomeRecorder) bestInterval() time.Duration {
 	if c.world.Longest > 0 {
-		return min(c.longest, c.world.Longest)
+		return min(c.natTimeout, c.world.Longest)
 	}
-	return c.longest
+	return c.natTimeout
 }
 
-func (c *count) giveUp(p *place) {
-	c.Useful = append(c.Useful, p.search)
+func (c *outcomeRecorder) recordUselessSearch(p *networkSearch) {
+	c.Useful = append(c.Useful, p.elapsed)
 	c.Useless++
 }
 
-func (c *count) beats(n int) {
-	if !c.here.searching {
+func (c *outcomeRecorder) recordHeartbeats(n int) {
+	if !c.current.isSearching {
 		c.StableBeats += n
 	}
 }
 
-// lost records a lost connection. alive is true if the NAT hadn't forgotten it. searching is true
-// if a search was running.
-func (c *count) lost(alive, searching bool) {
+// recordLostConn records a lost connection. hadNATMapping is true if the NAT hadn't forgotten it. searching
+// is true if a search was running.
+func (c *outcomeRecorder) recordLostConn(hadNATMapping, searching bool) {
 	c.Lost++
 	if !searching {
 		c.StableLost++
 	}
-	if alive {
+	if hadNATMapping {
 		c.Needless++
 	}
 }
 
-func (c *count) outcome(s adaptive.State) Outcome {
-	for i := range c.places {
-		p := &c.places[i]
-		if p.searching {
-			c.Searches = append(c.Searches, p.search)
+func (c *outcomeRecorder) finish(s adaptive.State) Outcome {
+	for i := range c.searches {
+		p := &c.searches[i]
+		if p.isSearching {
+			c.Searches = append(c.Searches, p.elapsed)
 			c.Unfinished++
 		}
-		if p.wanting {
-			c.giveUp(p)
+		if p.lacksUsefulInterval {
+			c.recordUselessSearch(p)
 		}
 	}
 	o := c.Outcome
-	o.Distance /= c.weight
+	o.Distance /= c.stableSeconds
 	o.Settled, _ = s.Settled()
 	return o
 }
 
-// between returns a time between least (share 0) and most (share 1). The logarithm of the time
+// logInterpolate returns a time between least (share 0) and most (share 1). The logarithm of the time
 // grows evenly with the share.
-func between(least, most time.Duration, share float64) time.Duration {
+func logInterpolate(least, most time.Duration, share float64) time.Duration {
 	return time.Duration(float64(least) * math.Pow(float64(most)/float64(least), share)).Truncate(time.Millisecond)
 }
