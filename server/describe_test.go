@@ -11,22 +11,22 @@ func named(name string) record.SessionKey {
 	return record.SessionKey{Namespace: "im", Presence: "phone", Client: name}
 }
 
-func says(what string) said {
+func attributeUpdate(what string) said {
 	return said{principal: "alice", attributes: map[string]string{"says": what}}
 }
 
 func TestAttributeWritesAreRateLimited(t *testing.T) {
 	every := session.Ticks(describeEvery)
 	var d descriptions
-	if !d.take(named("a"), says("1"), 100) {
+	if !d.take(named("a"), attributeUpdate("1"), 100) {
 		t.Fatal("the first change isn't written at once")
 	}
 	for i, what := range []string{"2", "3"} {
-		if d.take(named("a"), says(what), 100+session.Tick(i)) {
+		if d.take(named("a"), attributeUpdate(what), 100+session.Tick(i)) {
 			t.Fatalf("change %s is written too soon", what)
 		}
 	}
-	if !d.take(named("b"), says("b"), 150) {
+	if !d.take(named("b"), attributeUpdate("b"), 150) {
 		t.Fatal("another client's change must wait for the first client")
 	}
 	if early := d.over(100 + every - 1); len(early) > 0 {
@@ -36,7 +36,7 @@ func TestAttributeWritesAreRateLimited(t *testing.T) {
 	if len(got) != 1 || got[0].key != named("a") || got[0].principal != "alice" || got[0].attributes["says"] != "3" {
 		t.Fatalf("10 s later: got %+v, want the last change of a", got)
 	}
-	if d.take(named("a"), says("4"), 101+every) {
+	if d.take(named("a"), attributeUpdate("4"), 101+every) {
 		t.Error("the next change is written less than 10 s after the last one")
 	}
 	if got := d.over(150 + every); len(got) != 0 {
@@ -49,7 +49,7 @@ func TestAttributeWritesAreRateLimited(t *testing.T) {
 	if len(d.all) != 0 || len(d.due) != 0 {
 		t.Errorf("%d clients and %d changes are remembered, want none", len(d.all), len(d.due))
 	}
-	if !d.take(named("a"), says("5"), 101+3*every) {
+	if !d.take(named("a"), attributeUpdate("5"), 101+3*every) {
 		t.Error("a change after a long time isn't written at once")
 	}
 }
@@ -57,10 +57,10 @@ func TestAttributeWritesAreRateLimited(t *testing.T) {
 func TestPendingAttributesAreWrittenAtSessionEnd(t *testing.T) {
 	var d descriptions
 	for _, name := range []string{"a", "b", "c"} {
-		d.take(named(name), says("1"), 1)
+		d.take(named(name), attributeUpdate("1"), 1)
 	}
-	d.take(named("a"), says("2"), 2)
-	d.take(named("b"), says("2"), 2)
+	d.take(named("a"), attributeUpdate("2"), 2)
+	d.take(named("b"), attributeUpdate("2"), 2)
 	if got := d.last(named("a")); len(got) != 1 || got[0].attributes["says"] != "2" {
 		t.Errorf("got %+v, want the last change of a", got)
 	}
@@ -84,7 +84,7 @@ func TestIntervalWritesAreRateLimited(t *testing.T) {
 			t.Fatalf("a second renewal is written %d ticks later", i)
 		}
 	}
-	d.take(named("a"), says("1"), 100)
+	d.take(named("a"), attributeUpdate("1"), 100)
 	if got := d.over(100 + every); len(got) != 1 || !got[0].renewed || got[0].attributes["says"] != "1" {
 		t.Errorf("after 10 more seconds: got %+v", got)
 	}

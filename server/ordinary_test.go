@@ -76,7 +76,7 @@ func TestHeartbeatWithoutClientIDIsRefused(t *testing.T) {
 
 func TestWatchOnlyClientTakesOverNoSession(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a", func(c *server.Config) { c.Authenticator = spectators{watchers{others: true}} })
+	a := start(t, storetest.StartEndpoints(t), "a", func(c *server.Config) { c.Authenticator = spectators{watchAuthenticator{others: true}} })
 	member := must(t, a.addr(), id("c"))
 	online(t, a, "phone", "c")
 	first := must(t, a.addr(), id("c"), password("viewer"))
@@ -173,13 +173,13 @@ func (o only) Authenticate(_ context.Context, c auth.Credentials) (auth.Principa
 }
 
 // spectators also accepts "viewer", who may watch but not connect.
-type spectators struct{ watchers }
+type spectators struct{ watchAuthenticator }
 
 func (s spectators) Authenticate(ctx context.Context, c auth.Credentials) (auth.Principal, error) {
 	if string(c.Password) == "viewer" {
 		return auth.Principal{Name: "viewer", Rights: auth.Watch}, nil
 	}
-	return s.watchers.Authenticate(ctx, c)
+	return s.watchAuthenticator.Authenticate(ctx, c)
 }
 
 // Thousands of connections from one address never send a CONNECT. Clients with another address

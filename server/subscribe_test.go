@@ -21,24 +21,24 @@ import (
 	"github.com/rollcall-dev/rollcall/server/auth"
 )
 
-// watchers also accepts "eve", who may watch her own Presence, and im/quick if others is set.
-type watchers struct {
+// watchAuthenticator also accepts "eve", who may watch her own Presence, and im/quick if others is set.
+type watchAuthenticator struct {
 	clients
 	others bool
 }
 
-func (w watchers) Authenticate(ctx context.Context, c auth.Credentials) (auth.Principal, error) {
+func (w watchAuthenticator) Authenticate(ctx context.Context, c auth.Credentials) (auth.Principal, error) {
 	if string(c.Password) == "eve" {
 		return auth.Principal{Name: "eve", Rights: auth.Connect | auth.Watch}, nil
 	}
 	return w.clients.Authenticate(ctx, c)
 }
 
-func (w watchers) MayWatch(namespace, presence, principal string) bool {
+func (w watchAuthenticator) MayWatch(namespace, presence, principal string) bool {
 	return w.others && namespace == "im" && presence == "quick" && principal == "eve"
 }
 
-func watched(c *server.Config) { c.Authenticator = watchers{others: true} }
+func watched(c *server.Config) { c.Authenticator = watchAuthenticator{others: true} }
 
 // told is a message about a client.
 type told struct {
