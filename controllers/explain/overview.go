@@ -124,11 +124,11 @@ func summarizeMember(name string, v verdict.Verdict) Member {
 	return m
 }
 
-func summarizeServer(presence string, s plan.Server, e verdict.ServerEvidence) Server {
+func summarizeServer(presence string, s plan.ServerState, e verdict.ServerEvidence) Server {
 	return Server{
 		Member: summarizeMember(s.Name, s.Verdict), Presence: presence, Node: e.Node, Zone: e.Zone,
-		Clients: s.Sessions, Capacity: s.Capacity, Answer: metav1.Duration{Duration: s.Answer},
-		Out: s.Out, Exempt: exemptionReason(&e, s.Verdict.State),
+		Clients: s.Sessions, Capacity: s.Capacity, Answer: metav1.Duration{Duration: s.AnswerTime},
+		Out: s.OutOfService, Exempt: exemptionReason(&e, s.Verdict.State),
 	}
 }
 

@@ -262,10 +262,10 @@ func (o *outcome) judged(r *judge.Result) {
 	}
 	o.plot.detected(len(o.tallies[own].standing) > 0)
 	d, stopped := &pop.Decision, pop.Brake(r).Frozen
-	o.plot.blocked(stopped, d.Blocked)
+	o.plot.blocked(stopped, d.BlockedMessage)
 	if stopped {
 		o.brakes++
-		if len(d.Moves)+len(d.Readmit) > 0 {
+		if len(d.Moves)+len(d.ReadmitServers) > 0 {
 			o.breach(BrakeHolds, "the controller moves clients")
 		}
 	}

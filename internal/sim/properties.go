@@ -52,7 +52,7 @@ func (o *outcome) settled() {
 	}
 	// The controller doesn't move clients for a smaller difference.
 	mean := float64(total) / float64(len(loads))
-	if over := float64(slices.Max(loads)) - max(plan.EvenOver*mean, mean+plan.RebalanceLeast); over > 0 {
+	if over := float64(slices.Max(loads)) - max(plan.MaxLoadRatioAfterFailure*mean, mean+plan.MinRebalanceExcess); over > 0 {
 		o.breach(LoadEven, fmt.Sprintf("one has %.0f clients too many", over))
 	}
 }
@@ -78,9 +78,9 @@ func (o *outcome) opened(r *judge.Result, fo *v1alpha1.Failover) {
 	out, old := 1, 0 // out includes the server of this Failover
 	for i, x := range pop.Fleet {
 		switch {
-		case x.Out && x.Verdict.IsOldFailure:
+		case x.OutOfService && x.Verdict.IsOldFailure:
 			old++
-		case x.Out || i != server && slices.ContainsFunc(o.w.failovers, func(f *failoverObject) bool { return f.server == i && !f.finished() && f.drains() }):
+		case x.OutOfService || i != server && slices.ContainsFunc(o.w.failovers, func(f *failoverObject) bool { return f.server == i && !f.finished() && f.drains() }):
 			out++
 		}
 	}
@@ -100,23 +100,23 @@ func (o *outcome) opened(r *judge.Result, fo *v1alpha1.Failover) {
 func (o *outcome) fits(pop *judge.Population, fo *v1alpha1.Failover) bool {
 	coming, leaving := map[string]float64{}, map[string]bool{fo.Namespace + "/" + fo.Spec.Server: true}
 	for _, a := range pop.Active {
-		leaving[a.Server] = leaving[a.Server] || a.Reason != plan.Returned && a.Reason != plan.Rebalance
+		leaving[a.Server] = leaving[a.Server] || a.Reason != plan.ReasonReturned && a.Reason != plan.ReasonRebalance
 		weights := 0
 		for _, t := range a.Targets {
 			weights += t.Weight
 		}
 		for _, t := range a.Targets {
-			coming[t.Server] += float64(a.Pending*t.Weight) / float64(max(weights, 1))
+			coming[t.Server] += float64(a.PendingClients*t.Weight) / float64(max(weights, 1))
 		}
 	}
-	byName := map[string]*plan.Server{}
+	byName := map[string]*plan.ServerState{}
 	for i := range pop.Fleet {
 		byName[pop.Fleet[i].Name] = &pop.Fleet[i]
 	}
 	clients := float64(byName[fo.Namespace+"/"+fo.Spec.Server].Sessions) // clients that haven't left yet
 	total, receivers := clients, 0.0
 	for _, x := range byName {
-		if x.Verdict.State == verdict.Alive && !x.Out && !x.Exempt && x.Address != "" && max(x.QueueDelay, x.Answer) < o.w.set.AnswerTime/2 && !leaving[x.Name] {
+		if x.Verdict.State == verdict.Alive && !x.OutOfService && !x.Exempt && x.Address != "" && max(x.QueueDelay, x.AnswerTime) < o.w.set.AnswerTime/2 && !leaving[x.Name] {
 			total += float64(x.Sessions) + coming[x.Name]
 			receivers++
 		}
@@ -129,7 +129,7 @@ func (o *outcome) fits(pop *judge.Population, fo *v1alpha1.Failover) bool {
 		x := byName[fo.Namespace+"/"+t.Server]
 		share := clients * float64(t.Weight) / float64(weights)
 		after := float64(x.Sessions) + share + coming[x.Name]
-		if receivers == 0 || after > plan.MaxOver*total/receivers+2 && share > 1 || after > float64(o.w.set.Capacity)+2 {
+		if receivers == 0 || after > plan.MaxLoadRatio*total/receivers+2 && share > 1 || after > float64(o.w.set.Capacity)+2 {
 			return false
 		}
 	}

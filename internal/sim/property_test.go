@@ -171,13 +171,13 @@ func TestPropertyChecksDetectViolations(t *testing.T) {
 		},
 		FewOut: func(w *world, c *controller) {
 			pop, fo := move(w, c)
-			pop.Fleet[1].Out, pop.Fleet[2].Out = true, true
+			pop.Fleet[1].OutOfService, pop.Fleet[2].OutOfService = true, true
 			fo.Spec.Targets = nil
 			w.out.opened(c.result, fo)
 		},
 		HalfServe: func(w *world, c *controller) {
 			pop, fo := move(w, c)
-			pop.Fleet[1].Out, pop.Fleet[1].Verdict.IsOldFailure = true, true
+			pop.Fleet[1].OutOfService, pop.Fleet[1].Verdict.IsOldFailure = true, true
 			fo.Spec.Targets = fo.Spec.Targets[1:]
 			w.out.opened(c.result, fo)
 		},

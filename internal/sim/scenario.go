@@ -99,7 +99,7 @@ func DefaultSetting() Setting {
 	return Setting{
 		Servers: 3, Nodes: 5, Zones: 3, Clients: 2000, Controllers: 1,
 		Interval: 5 * time.Second, Ack: time.Second, Misses: 1, Grace: 5 * time.Second,
-		AnswerTime: 500 * time.Millisecond, Mode: plan.Automatic, Rate: plan.DefaultRate,
+		AnswerTime: 500 * time.Millisecond, Mode: plan.ModeAutomatic, Rate: plan.DefaultMoveRate,
 	}
 }
 
@@ -124,7 +124,7 @@ func (s *Setting) validate() error {
 	if s.Grace < 0 {
 		return fmt.Errorf("grace=%v is negative", s.Grace)
 	}
-	if !slices.Contains([]plan.Mode{plan.Automatic, plan.Advise, plan.Off}, s.Mode) {
+	if !slices.Contains([]plan.Mode{plan.ModeAutomatic, plan.ModeAdvise, plan.ModeOff}, s.Mode) {
 		return fmt.Errorf("mode=%s is not Automatic, Advise or Off", s.Mode)
 	}
 	if s.Capacity == 0 {

@@ -252,9 +252,9 @@ func restarts(r *judge.Result) bool {
 // baseline returns the clients that a server has when a move begins. If all its clients move,
 // because the server has failed, it counts them from when the server was last healthy. Otherwise it
 // counts the current ones.
-func baseline(r *judge.Result, m plan.Move) evidence.Baseline {
+func baseline(r *judge.Result, m plan.ClientMove) evidence.Baseline {
 	s := r.Servers[m.Server]
-	if m.Count == 0 {
+	if m.MoveCount == 0 {
 		return s.LastHealthy
 	}
 	return evidence.Baseline{Clients: s.Record.TotalSessions(), TakenOver: s.TakenOver}

@@ -11,26 +11,26 @@ import (
 const (
 	// DefaultMaxLoad is the default of Policy.MaxLoad, in percent.
 	DefaultMaxLoad = 90
-	// loadLag is how long it takes until Server.Load includes the work that comes from a failed server.
-	loadLag = 30 * time.Second
+	// loadReportLag is how long it takes until Server.Load includes the work that comes from a failed server.
+	loadReportLag = 30 * time.Second
 )
 
-// Load is the load of the servers that are in service and haven't failed.
-type Load struct {
+// FleetLoad is the load of the servers that are in service and haven't failed.
+type FleetLoad struct {
 	Servers int `snapshot:"Servers"`
-	// Total is the sum of their loads, in percent.
-	Total int `snapshot:"Total"`
+	// TotalPercent is the sum of the servers' loads.
+	TotalPercent int `snapshot:"Total"`
 }
 
-// loadForecast tells how busy the working servers will be if failed ones go out of service. The load of
-// a failed server can't be measured. The forecast assumes that it is the mean of the working servers,
-// and that the Service divides it evenly among them.
+// loadForecast predicts how busy the working servers will be if failed ones go out of service. The load of a
+// failed server can't be measured. The forecast assumes that it is the mean of the working servers, and that
+// the Service divides it evenly among them.
 type loadForecast struct {
-	Load
-	// incoming is how many failed servers pass on work that Total doesn't include yet.
-	incoming int
-	// changes is when incoming next falls. Zero: never.
-	changes time.Time
+	FleetLoad
+	// unmeasuredServers is how many failed servers pass on work that TotalPercent doesn't include yet.
+	unmeasuredServers int
+	// nextChangeAt is when unmeasuredServers next falls. Zero: never.
+	nextChangeAt time.Time
 }
 
 // forecastLoad returns the forecast before any Overloaded server of this decision goes out of service.
@@ -39,54 +39,55 @@ func (f *fleet) forecastLoad(now time.Time, m Mode) loadForecast {
 	for _, s := range f.servers {
 		switch v := &s.Verdict; {
 		case !v.State.IsFailed():
-			if !s.Out && !s.Replacing && s.Address != "" {
+			if !s.OutOfService && !s.BeingReplaced && s.Address != "" {
 				l.Servers++
-				l.Total += s.Load
+				l.TotalPercent += s.Load
 			}
-		case s.Out || v.State == verdict.Dead:
-			if measured := v.Since.Add(loadLag); now.Before(measured) {
-				l.incoming++
-				l.changes = timing.Earliest(l.changes, measured)
+		case s.OutOfService || v.State == verdict.Dead:
+			if measured := v.Since.Add(loadReportLag); now.Before(measured) {
+				l.unmeasuredServers++
+				l.nextChangeAt = timing.Earliest(l.nextChangeAt, measured)
 			}
-		case f.leaving[s.Name] || m == Advise && s.Advised:
-			l.incoming++
+		case f.beingRemoved[s.Name] || m == ModeAdvise && s.AlreadyAdvised:
+			l.unmeasuredServers++
 		}
 	}
 	return l
 }
 
-// atLeast raises the forecast to an earlier load of as many servers, until loadLag after a failure. Clients that
-// wait for a hung server send no more requests, so the other servers soon look idle.
-func (l loadForecast) atLeast(earlier Load, failed, now time.Time) loadForecast {
-	if until := failed.Add(loadLag); now.Before(until) && earlier.Servers == l.Servers && earlier.Total > l.Total {
-		l.Total, l.changes = earlier.Total, timing.Earliest(l.changes, until)
+// raisedTo returns the forecast with at least an earlier load of the same number of servers, until
+// loadReportLag after a failure. Clients that wait for a hung server send no more requests, so the other
+// servers soon look idle.
+func (l loadForecast) raisedTo(earlier FleetLoad, failedAt, now time.Time) loadForecast {
+	if until := failedAt.Add(loadReportLag); now.Before(until) && earlier.Servers == l.Servers && earlier.TotalPercent > l.TotalPercent {
+		l.TotalPercent, l.nextChangeAt = earlier.TotalPercent, timing.Earliest(l.nextChangeAt, until)
 	}
 	return l
 }
 
-// exceeds explains why the working servers can't take the work of one more server. It returns "" if they
+// overloadMessage explains why the working servers can't take the work of one more server. It returns "" if they
 // can.
-func (l loadForecast) exceeds(maxLoad int) string {
+func (l loadForecast) overloadMessage(maxLoad int) string {
 	if l.Servers == 0 {
 		return ""
 	}
-	after := l.Total * (l.Servers + l.incoming + 1) / (l.Servers * l.Servers)
+	after := l.TotalPercent * (l.Servers + l.unmeasuredServers + 1) / (l.Servers * l.Servers)
 	if after <= maxLoad {
 		return ""
 	}
 	return fmt.Sprintf("the load of the other servers is %d %% and would rise to %d %%, above the limit of %d %%. "+
-		"Add pods, or raise servers.failover.maxLoad", l.Total/l.Servers, after, maxLoad)
+		"Add pods, or raise servers.failover.maxLoad", l.TotalPercent/l.Servers, after, maxLoad)
 }
 
-// relief corrects a forecast that was too low. If all servers in service have failed, they need the help of
-// those that are out of service and answer, even if late.
-func (f *fleet) relief() (names []string) {
+// reliefServers returns the servers that must get clients again because a forecast was too low. If all
+// servers in service have failed, those that are out of service and answer, even if late, have to help.
+func (f *fleet) reliefServers() (names []string) {
 	for _, s := range f.servers {
 		switch v := &s.Verdict; {
 		case s.Exempt || s.Drained:
-		case !s.Out && !f.leaving[s.Name] && !v.State.IsFailed():
+		case !s.OutOfService && !f.beingRemoved[s.Name] && !v.State.IsFailed():
 			return nil
-		case s.Out && v.State == verdict.Overloaded && (v.Reason == verdict.ReasonAnswersLate || v.Reason == verdict.ReasonRecovering):
+		case s.OutOfService && v.State == verdict.Overloaded && (v.Reason == verdict.ReasonAnswersLate || v.Reason == verdict.ReasonRecovering):
 			names = append(names, s.Name)
 		}
 	}

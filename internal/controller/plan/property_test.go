@@ -14,20 +14,20 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-func rarely(t *rapid.T, label string) bool { return rapid.IntRange(0, 9).Draw(t, label) == 0 }
+func drawRareBool(t *rapid.T, label string) bool { return rapid.IntRange(0, 9).Draw(t, label) == 0 }
 
-func drawFleet(t *rapid.T) []plan.Server {
-	var l []plan.Server
+func drawFleet(t *rapid.T) []plan.ServerState {
+	var l []plan.ServerState
 	for i := range rapid.IntRange(0, 12).Draw(t, "servers") {
-		s := plan.Server{
+		s := plan.ServerState{
 			Name: fmt.Sprint("s", i), Address: "10.0.0.1:1883", Sessions: rapid.IntRange(0, 2000).Draw(t, "sessions"),
 			Capacity: rapid.SampledFrom([]int{0, 0, 1500, 3000, 10000}).Draw(t, "capacity"),
-			Exempt:   rarely(t, "exempt"), Drained: rarely(t, "drained"), Returned: rarely(t, "returned"),
-			Newest: rapid.Bool().Draw(t, "newest"), Shedding: rarely(t, "shedding"),
-			Answer:     rapid.SampledFrom([]time.Duration{0, time.Millisecond, 200 * time.Millisecond}).Draw(t, "answer"),
+			Exempt:   drawRareBool(t, "exempt"), Drained: drawRareBool(t, "drained"), FailbackPending: drawRareBool(t, "returned"),
+			IsNewestRevision: rapid.Bool().Draw(t, "newest"), Shedding: drawRareBool(t, "shedding"),
+			AnswerTime: rapid.SampledFrom([]time.Duration{0, time.Millisecond, 200 * time.Millisecond}).Draw(t, "answer"),
 			QueueDelay: rapid.SampledFrom([]time.Duration{0, 0, 0, time.Second}).Draw(t, "queue"),
 		}
-		if rarely(t, "noAddress") {
+		if drawRareBool(t, "noAddress") {
 			s.Address = ""
 		}
 		l = append(l, s)
@@ -39,11 +39,11 @@ func drawVerdict(t *rapid.T, now time.Time) verdict.Verdict {
 	v := verdict.Verdict{Since: now.Add(-time.Minute), State: rapid.SampledFrom([]verdict.State{
 		verdict.Alive, verdict.Alive, verdict.Alive, verdict.Alive, verdict.Suspect, verdict.Unknown, verdict.Overloaded, verdict.Dead,
 	}).Draw(t, "state")}
-	if rarely(t, "suppressed") {
+	if drawRareBool(t, "suppressed") {
 		v.SuppressedUntil = now.Add(time.Hour)
 	}
 	if v.State.IsFailed() {
-		v.DetectedAt, v.Proven = now.Add(-time.Duration(rapid.IntRange(0, 5).Draw(t, "detected"))*time.Second), !rarely(t, "unproven")
+		v.DetectedAt, v.Proven = now.Add(-time.Duration(rapid.IntRange(0, 5).Draw(t, "detected"))*time.Second), !drawRareBool(t, "unproven")
 	}
 	return v
 }
@@ -56,45 +56,45 @@ func TestDecisionsUnderRandomLoad(t *testing.T) {
 		fleet := drawFleet(t)
 		most := rapid.IntRange(0, 4).Draw(t, "maxServers")
 		p := plan.Policy{
-			Mode:       rapid.SampledFrom([]plan.Mode{plan.Automatic, plan.Automatic, plan.Advise, plan.Off}).Draw(t, "mode"),
-			Rate:       float64(rapid.IntRange(1, 1000).Draw(t, "rate")),
-			MaxServers: func(int) int { return most },
+			Mode:            rapid.SampledFrom([]plan.Mode{plan.ModeAutomatic, plan.ModeAutomatic, plan.ModeAdvise, plan.ModeOff}).Draw(t, "mode"),
+			Rate:            float64(rapid.IntRange(1, 1000).Draw(t, "rate")),
+			MaxOutOfService: func(int) int { return most },
 		}
 		missed := map[string]bool{} // servers that were out of service, and haven't received clients since
 		for range rapid.IntRange(1, 8).Draw(t, "steps") {
 			now = now.Add(rapid.SampledFrom([]time.Duration{time.Second, time.Minute, 9 * time.Minute}).Draw(t, "later"))
-			if peace := rapid.Bool().Draw(t, "peace"); !peace {
+			if unchanged := rapid.Bool().Draw(t, "peace"); !unchanged {
 				for i := range fleet {
 					fleet[i].Verdict = drawVerdict(t, now)
 				}
 			}
-			brake := verdict.Brake{Frozen: rarely(t, "frozen"), Reason: "why"}
+			brake := verdict.Brake{Frozen: drawRareBool(t, "frozen"), Reason: "why"}
 			before := slices.Clone(fleet)
-			d := plan.Failovers(now, p, brake, fleet, nil)
+			d := plan.Decide(now, p, brake, fleet, nil)
 
 			if dd := cmp.Diff(before, fleet); dd != "" {
 				t.Fatalf("the plan changed its input:\n%s", dd)
 			}
 			slices.Reverse(fleet)
-			if dd := cmp.Diff(d, plan.Failovers(now, p, brake, fleet, nil)); dd != "" {
+			if dd := cmp.Diff(d, plan.Decide(now, p, brake, fleet, nil)); dd != "" {
 				t.Fatalf("the order of the servers matters:\n%s", dd)
 			}
 			slices.Reverse(fleet)
-			if brake.Frozen && (len(d.Moves) > 0 || len(d.Readmit) > 0) {
+			if brake.Frozen && (len(d.Moves) > 0 || len(d.ReadmitServers) > 0) {
 				t.Fatalf("failover is stopped, but the plan is %+v", d)
 			}
 			checkDecision(t, p, fleet, missed, d)
-			checkRest(t, now, p, fleet, brake, d)
-			p.Memory = d.Memory
+			checkShedsAndReadmits(t, now, p, fleet, brake, d)
+			p.History = d.History
 			for _, s := range fleet {
-				if s.Exempt || s.Out || s.Verdict.State.IsFailed() || s.Address == "" {
+				if s.Exempt || s.OutOfService || s.Verdict.State.IsFailed() || s.Address == "" {
 					missed[s.Name] = true
 				}
 			}
-			obey(fleet, d)
+			applyDecision(fleet, d)
 			out := 0
 			for _, s := range fleet {
-				if s.Out {
+				if s.OutOfService {
 					out++
 				}
 			}
@@ -109,8 +109,8 @@ func TestDecisionsUnderRandomLoad(t *testing.T) {
 func TestLoadOnlyKeepsOverloadedServersOfServices(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p := plan.Policy{
-			Mode: plan.Automatic, Stay: !rarely(t, "heartbeats"), MaxLoad: rapid.IntRange(10, 200).Draw(t, "maxLoad"),
-			MaxServers: func(n int) int { return n },
+			Mode: plan.ModeAutomatic, CannotRedirect: !drawRareBool(t, "heartbeats"), MaxLoad: rapid.IntRange(10, 200).Draw(t, "maxLoad"),
+			MaxOutOfService: func(n int) int { return n },
 		}
 		idle := drawFleet(t)
 		for i := range idle {
@@ -125,36 +125,36 @@ func TestLoadOnlyKeepsOverloadedServersOfServices(t *testing.T) {
 				working, total = working+1, total+float64(s.Load)
 			}
 		}
-		d, without := plan.Failovers(epoch, p, verdict.Brake{}, fleet, nil), plan.Failovers(epoch, p, verdict.Brake{}, idle, nil)
-		if dd := cmp.Diff(without, d); dd != "" && !p.Stay {
+		d, without := plan.Decide(epoch, p, verdict.Brake{}, fleet, nil), plan.Decide(epoch, p, verdict.Brake{}, idle, nil)
+		if dd := cmp.Diff(without, d); dd != "" && !p.CannotRedirect {
 			t.Fatalf("the load of heartbeat servers matters:\n%s", dd)
 		}
-		if dd := cmp.Diff(without.Shed, d.Shed); dd != "" {
+		if dd := cmp.Diff(without.ShedOrders, d.ShedOrders); dd != "" {
 			t.Fatalf("a server refuses new clients because of the load:\n%s", dd)
 		}
 		for _, m := range without.Moves {
-			moves := slices.ContainsFunc(d.Moves, func(o plan.Move) bool { return o.Server == m.Server })
-			if !moves && (m.Reason != plan.Overloaded || !d.NoHeadroom) {
+			moves := slices.ContainsFunc(d.Moves, func(o plan.ClientMove) bool { return o.Server == m.Server })
+			if !moves && (m.Reason != plan.ReasonOverloaded || !d.NoHeadroom) {
 				t.Fatalf("%s is %s and stays in service: %+v", m.Server, m.Reason, d)
 			}
 			after := total / working * (working + float64(len(d.Moves))) / working
-			if moves && p.Stay && m.Reason == plan.Overloaded && after > float64(p.MaxLoad+1) {
+			if moves && p.CannotRedirect && m.Reason == plan.ReasonOverloaded && after > float64(p.MaxLoad+1) {
 				t.Fatalf("the load rises to %v %%, want at most %d %%: %+v", after, p.MaxLoad, d)
 			}
 		}
 	})
 }
 
-func find(fleet []plan.Server, name string) *plan.Server {
-	i := slices.IndexFunc(fleet, func(s plan.Server) bool { return s.Name == name })
+func findServer(fleet []plan.ServerState, name string) *plan.ServerState {
+	i := slices.IndexFunc(fleet, func(s plan.ServerState) bool { return s.Name == name })
 	return &fleet[i]
 }
 
-// spread returns how many clients each target of a move gets, at most.
-func spread(m plan.Move) map[string]int {
-	n, weights := m.Count, 0
+// clientsPerTarget returns how many clients each target of a move gets, at most.
+func clientsPerTarget(m plan.ClientMove) map[string]int {
+	n, weights := m.MoveCount, 0
 	if n == 0 {
-		n = m.Clients
+		n = m.TotalClients
 	}
 	for _, t := range m.Targets {
 		weights += t.Weight
@@ -166,49 +166,49 @@ func spread(m plan.Move) map[string]int {
 	return parts
 }
 
-func checkDecision(t *rapid.T, p plan.Policy, fleet []plan.Server, missed map[string]bool, d plan.Decision) {
+func checkDecision(t *rapid.T, p plan.Policy, fleet []plan.ServerState, missed map[string]bool, d plan.Decision) {
 	coming, rates, moved := map[string]int{}, 0.0, 0
 	for _, m := range d.Moves {
-		s := find(fleet, m.Server)
+		s := findServer(fleet, m.Server)
 		switch {
-		case p.Mode == plan.Off, m.AdviseOnly != (p.Mode == plan.Advise):
+		case p.Mode == plan.ModeOff, m.AdviseOnly != (p.Mode == plan.ModeAdvise):
 			t.Fatalf("a move in mode %s: %+v", p.Mode, m)
-		case s.Exempt || s.Out:
+		case s.Exempt || s.OutOfService:
 			t.Fatalf("got a move from a server that is exempt or out of service: %+v", s)
-		case m.Count == 0 && (!s.Verdict.State.IsFailed() || !s.Verdict.Proven || m.Clients != s.Sessions):
+		case m.MoveCount == 0 && (!s.Verdict.State.IsFailed() || !s.Verdict.Proven || m.TotalClients != s.Sessions):
 			t.Fatalf("a move without a proof: %+v of %+v", m, s)
 		case len(m.Targets) == 0 || len(m.Targets) > plan.MaxTargets:
 			t.Fatalf("%d targets", len(m.Targets))
-		case m.Rate < 1 || m.FirstWave > max(1, m.Clients*plan.FirstWave/100) || m.FirstWave < min(1, m.Clients):
+		case m.Rate < 1 || m.FirstWaveSize > max(1, m.TotalClients*plan.FirstWavePercent/100) || m.FirstWaveSize < min(1, m.TotalClients):
 			t.Fatalf("pace: %+v", m)
 		}
 		rates += m.Rate
-		moved += m.Clients
-		for name, n := range spread(m) {
+		moved += m.TotalClients
+		for name, n := range clientsPerTarget(m) {
 			coming[name] += n
-			r := find(fleet, name)
-			if r.Verdict.State != verdict.Alive || r.Exempt || r.Out || r.Address == "" || r.QueueDelay > 0 || r.Name == m.Server {
+			r := findServer(fleet, name)
+			if r.Verdict.State != verdict.Alive || r.Exempt || r.OutOfService || r.Address == "" || r.QueueDelay > 0 || r.Name == m.Server {
 				t.Fatalf("%s is a target, but can't receive clients: %+v", name, r)
 			}
 		}
-		if m.Count > 0 {
-			checkLevel(t, fleet, missed, m)
+		if m.MoveCount > 0 {
+			checkEveningMove(t, fleet, missed, m)
 		}
 	}
 	if rates > max(p.Rate, float64(len(d.Moves))) {
 		t.Fatalf("got %v clients/s in all, want at most the policy's %v", rates, p.Rate)
 	}
-	if len(d.Moves) == 0 || d.Moves[0].Count > 0 {
+	if len(d.Moves) == 0 || d.Moves[0].MoveCount > 0 {
 		return
 	}
-	receivers, held, restless := 0, 0, false
+	receivers, held, flapping := 0, 0, false
 	for _, m := range d.Moves {
-		for name := range spread(m) {
-			restless = restless || !find(fleet, name).Verdict.SuppressedUntil.IsZero()
+		for name := range clientsPerTarget(m) {
+			flapping = flapping || !findServer(fleet, name).Verdict.SuppressedUntil.IsZero()
 		}
 	}
 	for _, s := range fleet {
-		if s.Verdict.State == verdict.Alive && !s.Exempt && !s.Out && s.Address != "" && s.QueueDelay == 0 && s.Verdict.SuppressedUntil.IsZero() != restless {
+		if s.Verdict.State == verdict.Alive && !s.Exempt && !s.OutOfService && s.Address != "" && s.QueueDelay == 0 && s.Verdict.SuppressedUntil.IsZero() != flapping {
 			receivers++
 			held += s.Sessions
 		}
@@ -218,9 +218,9 @@ func checkDecision(t *rapid.T, p plan.Policy, fleet []plan.Server, missed map[st
 		if n == 0 {
 			continue // these targets are only for new clients
 		}
-		s := find(fleet, name)
+		s := findServer(fleet, name)
 		// Because of rounding, each move can add one more client.
-		if load := s.Sessions + n - len(d.Moves); float64(load) > max(plan.MaxOver*mean, math.Ceil(mean)) {
+		if load := s.Sessions + n - len(d.Moves); float64(load) > max(plan.MaxLoadRatio*mean, math.Ceil(mean)) {
 			t.Fatalf("%s would have %d sessions, but the mean is %v", name, load, mean)
 		}
 		if s.Capacity > 0 && s.Sessions+n-len(d.Moves) > s.Capacity {
@@ -229,36 +229,36 @@ func checkDecision(t *rapid.T, p plan.Policy, fleet []plan.Server, missed map[st
 	}
 }
 
-// checkLevel checks a move that evens the load: no server gets below the mean by giving clients, or above
+// checkEveningMove checks a move that evens the load: no server gets below the mean by giving clients, or above
 // it by receiving them. With the reason Returned, clients only move to servers that were out of service.
-func checkLevel(t *rapid.T, fleet []plan.Server, missed map[string]bool, m plan.Move) {
+func checkEveningMove(t *rapid.T, fleet []plan.ServerState, missed map[string]bool, m plan.ClientMove) {
 	total, n := 0, 0
 	for _, s := range fleet {
-		if s.Verdict.State == verdict.Alive && !s.Exempt && !s.Out && s.Address != "" {
+		if s.Verdict.State == verdict.Alive && !s.Exempt && !s.OutOfService && s.Address != "" {
 			total += s.Sessions
 			n++
 		}
 	}
 	mean := float64(total) / float64(n)
-	if s := find(fleet, m.Server); float64(s.Sessions-m.Count) < mean || m.Count < 1 {
-		t.Fatalf("%s gives away %d of %d sessions, but the mean is %v", m.Server, m.Count, s.Sessions, mean)
+	if s := findServer(fleet, m.Server); float64(s.Sessions-m.MoveCount) < mean || m.MoveCount < 1 {
+		t.Fatalf("%s gives away %d of %d sessions, but the mean is %v", m.Server, m.MoveCount, s.Sessions, mean)
 	}
-	for name, part := range spread(m) {
-		if s := find(fleet, name); m.Reason == plan.Returned && !s.Returned && !missed[name] || float64(s.Sessions+part-1) > mean {
+	for name, part := range clientsPerTarget(m) {
+		if s := findServer(fleet, name); m.Reason == plan.ReasonReturned && !s.FailbackPending && !missed[name] || float64(s.Sessions+part-1) > mean {
 			t.Fatalf("%s gets %d clients more than its %d, but the mean is %v", name, part, s.Sessions, mean)
 		}
 	}
 }
 
-// checkRest checks the other parts of a decision.
-func checkRest(t *rapid.T, now time.Time, p plan.Policy, fleet []plan.Server, brake verdict.Brake, d plan.Decision) {
+// checkShedsAndReadmits checks the other parts of a decision.
+func checkShedsAndReadmits(t *rapid.T, now time.Time, p plan.Policy, fleet []plan.ServerState, brake verdict.Brake, d plan.Decision) {
 	rate, stuck, serving := 0.0, false, false
 	for _, m := range d.Moves {
-		if m.Reason == plan.Rebalance {
+		if m.Reason == plan.ReasonRebalance {
 			rate += m.Rate
-			since := now.Sub(p.Memory.Rebalanced)
-			if p.Mode != plan.Automatic || brake.Frozen || p.Memory.Uneven.IsZero() || now.Sub(p.Memory.Uneven) < time.Minute || since < 10*time.Minute {
-				t.Fatalf("the load is evened %v after the last time, uneven since %v: %+v", since, p.Memory.Uneven, m)
+			since := now.Sub(p.History.LastRebalanceAt)
+			if p.Mode != plan.ModeAutomatic || brake.Frozen || p.History.UnevenSince.IsZero() || now.Sub(p.History.UnevenSince) < time.Minute || since < 10*time.Minute {
+				t.Fatalf("the load is evened %v after the last time, uneven since %v: %+v", since, p.History.UnevenSince, m)
 			}
 		}
 	}
@@ -266,65 +266,65 @@ func checkRest(t *rapid.T, now time.Time, p plan.Policy, fleet []plan.Server, br
 		t.Fatalf("the load is evened at %v/s", rate)
 	}
 	for _, s := range fleet {
-		moves := slices.ContainsFunc(d.Moves, func(m plan.Move) bool { return m.Server == s.Name })
-		sheds := slices.ContainsFunc(d.Shed, func(shed plan.Shed) bool { return shed.Server == s.Name })
-		stuck = stuck || s.Verdict.State.IsFailed() && s.Verdict.Proven && !s.Exempt && !s.Out && !moves
-		serving = serving || s.Verdict.State == verdict.Alive && !s.Exempt && !s.Out || slices.Contains(d.Readmit, s.Name) && s.Verdict.SuppressedUntil.IsZero()
-		if sheds && (p.Mode != plan.Automatic || s.Verdict.State != verdict.Overloaded || s.Exempt || s.Out || moves || brake.Frozen && !s.Shedding) {
+		moves := slices.ContainsFunc(d.Moves, func(m plan.ClientMove) bool { return m.Server == s.Name })
+		sheds := slices.ContainsFunc(d.ShedOrders, func(shed plan.ShedOrder) bool { return shed.Server == s.Name })
+		stuck = stuck || s.Verdict.State.IsFailed() && s.Verdict.Proven && !s.Exempt && !s.OutOfService && !moves
+		serving = serving || s.Verdict.State == verdict.Alive && !s.Exempt && !s.OutOfService || slices.Contains(d.ReadmitServers, s.Name) && s.Verdict.SuppressedUntil.IsZero()
+		if sheds && (p.Mode != plan.ModeAutomatic || s.Verdict.State != verdict.Overloaded || s.Exempt || s.OutOfService || moves || brake.Frozen && !s.Shedding) {
 			t.Fatalf("%+v refuses new clients", s)
 		}
 	}
-	for _, name := range d.Readmit {
-		if s := find(fleet, name); p.Mode == plan.Automatic && !s.Verdict.SuppressedUntil.IsZero() && !stuck && serving {
+	for _, name := range d.ReadmitServers {
+		if s := findServer(fleet, name); p.Mode == plan.ModeAutomatic && !s.Verdict.SuppressedUntil.IsZero() && !stuck && serving {
 			t.Fatalf("%s is suppressed, but put back in service without need", name)
 		}
 	}
-	if p.Mode == plan.Automatic && !brake.Frozen && !serving && len(d.Readmit) == 0 {
+	if p.Mode == plan.ModeAutomatic && !brake.Frozen && !serving && len(d.ReadmitServers) == 0 {
 		for _, s := range fleet {
-			if s.Out && s.Verdict.State == verdict.Alive && !s.Exempt && !s.Drained {
+			if s.OutOfService && s.Verdict.State == verdict.Alive && !s.Exempt && !s.Drained {
 				t.Fatalf("no server is in service, but %s isn't put back", s.Name)
 			}
 		}
 	}
 }
 
-// obey carries out a decision at once.
-func obey(fleet []plan.Server, d plan.Decision) {
-	for _, name := range d.Readmit {
-		s := find(fleet, name)
-		s.Out, s.Returned = false, true
+// applyDecision carries out a decision at once.
+func applyDecision(fleet []plan.ServerState, d plan.Decision) {
+	for _, name := range d.ReadmitServers {
+		s := findServer(fleet, name)
+		s.OutOfService, s.FailbackPending = false, true
 	}
 	for _, m := range d.Moves {
 		if m.AdviseOnly {
-			find(fleet, m.Server).Advised = true
+			findServer(fleet, m.Server).AlreadyAdvised = true
 			continue
 		}
 		left := 0
-		for name, n := range spread(m) {
-			find(fleet, name).Sessions += n
+		for name, n := range clientsPerTarget(m) {
+			findServer(fleet, name).Sessions += n
 			left += n
 		}
-		s := find(fleet, m.Server)
+		s := findServer(fleet, m.Server)
 		s.Sessions = max(0, s.Sessions-left)
-		s.Out = m.Count == 0
+		s.OutOfService = m.MoveCount == 0
 	}
 }
 
 // BenchmarkFailovers plans for 1,000 servers, ten of which have failed.
 func BenchmarkFailovers(b *testing.B) {
-	var fleet []plan.Server
+	var fleet []plan.ServerState
 	for i := range 1000 {
-		s := plan.Server{Name: fmt.Sprint("im/server-", i), Address: "10.0.0.1:1883", Sessions: 1900 + i%200, Capacity: 10000, Verdict: verdict.Verdict{State: verdict.Alive}}
+		s := plan.ServerState{Name: fmt.Sprint("im/server-", i), Address: "10.0.0.1:1883", Sessions: 1900 + i%200, Capacity: 10000, Verdict: verdict.Verdict{State: verdict.Alive}}
 		if i%100 == 0 {
 			s.Verdict = verdict.Verdict{State: verdict.Overloaded, Proven: true}
 		}
 		fleet = append(fleet, s)
 	}
-	p := plan.Policy{Mode: plan.Automatic, MaxServers: func(n int) int { return n / 10 }}
+	p := plan.Policy{Mode: plan.ModeAutomatic, MaxOutOfService: func(n int) int { return n / 10 }}
 	b.ReportAllocs()
 	for b.Loop() {
-		if d := plan.Failovers(epoch, p, verdict.Brake{}, fleet, nil); len(d.Moves) != 10 {
-			b.Fatalf("%d moves: %s", len(d.Moves), d.Blocked)
+		if d := plan.Decide(epoch, p, verdict.Brake{}, fleet, nil); len(d.Moves) != 10 {
+			b.Fatalf("%d moves: %s", len(d.Moves), d.BlockedMessage)
 		}
 	}
 }

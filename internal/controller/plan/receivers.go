@@ -9,87 +9,90 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// receivers are the servers that can take clients, sorted by name.
-type receivers []receiver
+// receiverList holds the servers that can take clients, sorted by name.
+type receiverList []receiver
 
 type receiver struct {
-	*Server
-	load int // its clients, and those on their way to it
+	*ServerState
+	projectedClients int // its clients, and those on their way to it
 }
 
 // receivers returns the servers that can take clients. They are Alive, in service and not slow. Suspect
 // servers receive none, because they may fail next. Servers that fail too often receive clients only if
 // there are no others.
-func (f *fleet) receivers() receivers {
-	var r, restless receivers
+func (f *fleet) receivers() receiverList {
+	var r, flapping receiverList
 	for _, s := range f.servers {
-		switch one := (receiver{s, s.Sessions + f.coming[s.Name]}); {
-		case !f.fit(s) || f.late(s):
-		case suppressed(s):
-			restless = append(restless, one)
+		switch one := (receiver{s, s.Sessions + f.incomingClients[s.Name]}); {
+		case !f.isAvailable(s) || f.isSlow(s):
+		case isFlapping(s):
+			flapping = append(flapping, one)
 		default:
 			r = append(r, one)
 		}
 	}
 	if len(r) == 0 {
-		return restless
+		return flapping
 	}
 	return r
 }
 
-// fit returns true if a server is healthy and in service. It can still be too slow to receive clients.
-func (f *fleet) fit(s *Server) bool {
-	return s.Verdict.State == verdict.Alive && !s.Exempt && !s.Out && !f.leaving[s.Name] && s.Address != ""
+// isAvailable reports whether a server is healthy and in service. It can still be too slow to receive
+// clients.
+func (f *fleet) isAvailable(s *ServerState) bool {
+	return s.Verdict.State == verdict.Alive && !s.Exempt && !s.OutOfService && !f.beingRemoved[s.Name] && s.Address != ""
 }
 
-// late returns true if a server is too slow to receive clients.
-func (f *fleet) late(s *Server) bool { return max(s.QueueDelay, s.Answer) >= f.slow }
+// isSlow returns true if a server is too slow to receive clients.
+func (f *fleet) isSlow(s *ServerState) bool {
+	return max(s.QueueDelay, s.AnswerTime) >= f.slowThreshold
+}
 
-// share divides clients among the receivers, so that their loads are as even as possible afterwards. The
+// distribute divides clients among the receivers, so that their loads are as even as possible afterwards. The
 // weight of a target is the number of clients that it gets.
 //
 // All receivers are filled up to the same load, or up to their capacity. If some of them have little
-// capacity, the others get more than the mean, but at most MaxOver times as much.
+// capacity, the others get more than the mean, but at most MaxLoadRatio times as much.
 //
 // If the clients can't be divided in this way, blocked explains it. full is true if the reason is that
 // the receivers don't have enough free capacity.
-func (r receivers) share(clients int) (targets []Target, blocked string, full bool) {
+func (r receiverList) distribute(clients int) (targets []MoveTarget, blocked string, full bool) {
 	if len(r) == 0 {
 		return nil, "no other server can receive clients now", false
 	}
 	used, free, known := 0, 0, 0
 	for _, s := range r {
-		used += s.load
+		used += s.projectedClients
 		if s.Capacity > 0 {
 			known += s.Capacity
-			free += max(0, s.Capacity-s.load)
+			free += max(0, s.Capacity-s.projectedClients)
 		}
 	}
-	if known > 0 && free*100 < MinHeadroom*known {
-		return nil, fmt.Sprintf("the other servers have %d %% of their capacity free, and need %d %%", free*100/known, MinHeadroom), true
+	if known > 0 && free*100 < MinHeadroomPercent*known {
+		return nil, fmt.Sprintf("the other servers have %d %% of their capacity free, and need %d %%", free*100/known, MinHeadroomPercent), true
 	}
 
 	mean := float64(used+clients) / float64(len(r))
-	r = r.roomiest(MaxOver * mean)
-	most := max(math.Floor(MaxOver*mean), math.Ceil(mean))
+	r = r.withMostRoom(MaxLoadRatio * mean)
+	maxLevel := max(math.Floor(MaxLoadRatio*mean), math.Ceil(mean))
 	newest, others := r.byRevision()
-	first := newest.level(min(clients, newest.rooms(most)))
-	rest := others.level(max(0, clients-newest.rooms(first)))
-	if rest > most {
-		return nil, fmt.Sprintf("the other servers can't take %d clients without exceeding their capacity or %v times their mean load", clients, MaxOver), true
+	first := newest.fillLevel(min(clients, newest.totalRoomUpTo(maxLevel)))
+	rest := others.fillLevel(max(0, clients-newest.totalRoomUpTo(first)))
+	if rest > maxLevel {
+		return nil, fmt.Sprintf("the other servers can't take %d clients without exceeding their capacity or %v times their mean load", clients, MaxLoadRatio), true
 	}
 	for _, s := range r {
 		level := rest
-		if s.Newest {
+		if s.IsNewestRevision {
 			level = first
 		}
-		if room := s.room(level); room > 0 {
-			targets = append(targets, Target{Server: s.Name, Address: s.Address, Weight: room})
+		if room := s.roomUpTo(level); room > 0 {
+			targets = append(targets, MoveTarget{Server: s.Name, Address: s.Address, Weight: room})
 		}
 	}
 	if len(targets) == 0 { // there are no clients to move, but new clients still need a target
 		for _, s := range r {
-			targets = append(targets, Target{Server: s.Name, Address: s.Address, Weight: 1})
+			targets = append(targets, MoveTarget{Server: s.Name, Address: s.Address, Weight: 1})
 		}
 	}
 	return targets, "", false
@@ -97,9 +100,9 @@ func (r receivers) share(clients int) (targets []Target, blocked string, full bo
 
 // byRevision separates the pods of the newest revision from the others. During a rollout, the newest pods
 // receive clients first. If there is no rollout, newest is empty.
-func (r receivers) byRevision() (newest, others receivers) {
+func (r receiverList) byRevision() (newest, others receiverList) {
 	for _, s := range r {
-		if s.Newest {
+		if s.IsNewestRevision {
 			newest = append(newest, s)
 		} else {
 			others = append(others, s)
@@ -108,23 +111,23 @@ func (r receivers) byRevision() (newest, others receivers) {
 	return newest, others
 }
 
-// roomiest returns the MaxTargets receivers that can take the most clients up to a load, sorted by name.
-func (r receivers) roomiest(level float64) receivers {
+// withMostRoom returns the MaxTargets receivers that can take the most clients up to a load, sorted by name.
+func (r receiverList) withMostRoom(level float64) receiverList {
 	if len(r) <= MaxTargets {
 		return r
 	}
 	rooms := make([]int, len(r))
 	for i, s := range r {
-		rooms[i] = s.room(level)
+		rooms[i] = s.roomUpTo(level)
 	}
 	slices.Sort(rooms)
 	least := rooms[len(rooms)-MaxTargets]
 	// Several receivers can have exactly the room "least". The result has space for only some of them.
 	above, _ := slices.BinarySearch(rooms, least+1)
 	last := MaxTargets - (len(rooms) - above)
-	var chosen receivers
+	var chosen receiverList
 	for _, s := range r {
-		switch room := s.room(level); {
+		switch room := s.roomUpTo(level); {
 		case room > least:
 			chosen = append(chosen, s)
 		case room == least && last > 0:
@@ -135,30 +138,29 @@ func (r receivers) roomiest(level float64) receivers {
 	return chosen
 }
 
-// room returns how many more clients a receiver can take until it has the given load or is full.
-func (s receiver) room(level float64) int {
+// roomUpTo returns how many more clients a receiver can take until it has the given load or is full.
+func (s receiver) roomUpTo(level float64) int {
 	if s.Capacity > 0 {
 		level = min(level, float64(s.Capacity))
 	}
-	return max(0, int(level)-s.load)
+	return max(0, int(level)-s.projectedClients)
 }
 
-// rooms returns the sum of room for all receivers.
-func (r receivers) rooms(level float64) int {
+func (r receiverList) totalRoomUpTo(level float64) int {
 	n := 0
 	for _, s := range r {
-		n += s.room(level)
+		n += s.roomUpTo(level)
 	}
 	return n
 }
 
-// level returns the lowest load up to which the receivers must be filled to take all the clients. It is
+// fillLevel returns the lowest load up to which the receivers must be filled to take all the clients. It is
 // infinite if they can't.
-func (r receivers) level(clients int) float64 {
-	fits := func(level int) bool { return r.rooms(float64(level)) >= clients }
+func (r receiverList) fillLevel(clients int) float64 {
+	fits := func(level int) bool { return r.totalRoomUpTo(float64(level)) >= clients }
 	high := 0
 	for _, s := range r {
-		high = max(high, s.load)
+		high = max(high, s.projectedClients)
 	}
 	high += clients
 	if !fits(high) {
@@ -175,28 +177,28 @@ func (r receivers) level(clients int) float64 {
 	return float64(low)
 }
 
-// take adds the clients of a planned move to the loads of its targets.
-func (r receivers) take(targets []Target) {
+// reserveCapacity adds the clients of a planned move to the loads of its targets.
+func (r receiverList) reserveCapacity(targets []MoveTarget) {
 	for _, t := range targets {
-		r.find(t.Server).load += t.Weight
+		r.find(t.Server).projectedClients += t.Weight
 	}
 }
 
-// pace limits a rate, so that clients don't fill the targets in less than FillTime.
-func (r receivers) pace(rate float64, targets []Target) float64 {
+// limitRate limits a rate, so that clients don't fill the targets in less than MinFillTime.
+func (r receiverList) limitRate(rate float64, targets []MoveTarget) float64 {
 	room := 0
 	for _, t := range targets {
 		s := r.find(t.Server)
 		if s.Capacity == 0 {
 			return rate
 		}
-		room += max(0, s.Capacity-s.load)
+		room += max(0, s.Capacity-s.projectedClients)
 	}
-	return atLeastOne(min(rate, float64(room)/FillTime.Seconds()))
+	return floorRate(min(rate, float64(room)/MinFillTime.Seconds()))
 }
 
 // find returns the receiver with this name. There must be one.
-func (r receivers) find(name string) *receiver {
+func (r receiverList) find(name string) *receiver {
 	i, _ := slices.BinarySearchFunc(r, name, func(s receiver, name string) int { return strings.Compare(s.Name, name) })
 	return &r[i]
 }

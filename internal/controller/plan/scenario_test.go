@@ -31,104 +31,104 @@ import (
 // next lines.
 func TestScenarios(t *testing.T) {
 	scenario.RunAll(t, "testdata/*.txt", func() scenario.Judge {
-		return &bench{policy: plan.Policy{Mode: plan.Automatic}, servers: map[string]*plan.Server{}, active: map[string]*plan.Active{}, paces: map[string]plan.Pace{}}
+		return &scenarioJudge{policy: plan.Policy{Mode: plan.ModeAutomatic}, servers: map[string]*plan.ServerState{}, active: map[string]*plan.ActiveFailover{}, paces: map[string]plan.MovePace{}}
 	})
 }
 
 var epoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
-type bench struct {
-	policy  plan.Policy
-	brake   verdict.Brake
-	servers map[string]*plan.Server
-	active  map[string]*plan.Active
-	paces   map[string]plan.Pace
-	drain   string
-	balance plan.Balance
+type scenarioJudge struct {
+	policy        plan.Policy
+	brake         verdict.Brake
+	servers       map[string]*plan.ServerState
+	active        map[string]*plan.ActiveFailover
+	paces         map[string]plan.MovePace
+	serverToDrain string
+	lastBalance   plan.BalanceStatus
 }
 
-func (b *bench) Judge(at time.Duration) (news []string, next time.Duration) {
-	var servers []plan.Server
+func (b *scenarioJudge) Judge(at time.Duration) (lines []string, next time.Duration) {
+	var servers []plan.ServerState
 	for _, s := range b.servers {
 		servers = append(servers, *s)
 	}
-	var active []plan.Active
+	var active []plan.ActiveFailover
 	for _, name := range slices.Sorted(maps.Keys(b.active)) {
 		active = append(active, *b.active[name])
 	}
-	d := plan.Failovers(epoch.Add(at), b.policy, b.brake, servers, active)
-	b.policy.Memory = d.Memory
+	d := plan.Decide(epoch.Add(at), b.policy, b.brake, servers, active)
+	b.policy.History = d.History
 	for _, m := range d.Moves {
-		news = append(news, line(m))
+		lines = append(lines, formatMove(m))
 	}
-	if d.Balance != b.balance {
-		b.balance = d.Balance
-		news = append(news, fmt.Sprintf("%s: %s", d.Balance.Reason, d.Balance.Message))
+	if d.Balance != b.lastBalance {
+		b.lastBalance = d.Balance
+		lines = append(lines, fmt.Sprintf("%s: %s", d.Balance.Reason, d.Balance.Message))
 	}
-	for _, shed := range d.Shed {
-		news = append(news, fmt.Sprintf("shed %s, for %v: %s", shed.Server, shed.RetryAfter, shed.Why))
+	for _, shed := range d.ShedOrders {
+		lines = append(lines, fmt.Sprintf("shed %s, for %v: %s", shed.Server, shed.RetryAfter, shed.Reason))
 	}
 	for _, name := range slices.Sorted(maps.Keys(b.paces)) {
 		last := b.paces[name]
 		m := *b.active[name]
 		m.Pace = last
-		now := plan.Adjust(epoch.Add(at), b.policy, b.brake, m, servers, active)
+		now := plan.AdjustPace(epoch.Add(at), b.policy, b.brake, m, servers, active)
 		b.paces[name] = now
-		if now.Rate != last.Rate || now.Held != last.Held || !slices.Equal(now.Targets, last.Targets) {
-			news = append(news, fmt.Sprintf("%s goes on at %v/s to %s %s", name, now.Rate, receivers(now.Targets), now.Held))
+		if now.Rate != last.Rate || now.PauseReason != last.PauseReason || !slices.Equal(now.Targets, last.Targets) {
+			lines = append(lines, fmt.Sprintf("%s goes on at %v/s to %s %s", name, now.Rate, receiverList(now.Targets), now.PauseReason))
 		}
-		d.Next = timing.Earliest(d.Next, now.Next)
+		d.NextDecisionAt = timing.Earliest(d.NextDecisionAt, now.NextAdjustAt)
 	}
-	if b.drain != "" {
-		m, blocked := plan.Drain(b.policy, b.drain, servers, active)
+	if b.serverToDrain != "" {
+		m, blocked := plan.DrainMove(b.policy, b.serverToDrain, servers, active)
 		if blocked == "" {
-			blocked = line(m)
+			blocked = formatMove(m)
 		}
-		news, b.drain = append(news, blocked), ""
+		lines, b.serverToDrain = append(lines, blocked), ""
 	}
-	if len(d.Readmit) > 0 {
-		news = append(news, "readmit "+strings.Join(d.Readmit, " "))
+	if len(d.ReadmitServers) > 0 {
+		lines = append(lines, "readmit "+strings.Join(d.ReadmitServers, " "))
 	}
-	if len(d.Relief) > 0 {
-		news = append(news, "relief by "+strings.Join(d.Relief, " "))
+	if len(d.ReliefServers) > 0 {
+		lines = append(lines, "relief by "+strings.Join(d.ReliefServers, " "))
 	}
-	if d.Restart != "" {
-		news = append(news, "restart "+d.Restart)
+	if d.RestartServer != "" {
+		lines = append(lines, "restart "+d.RestartServer)
 	}
 	if d.NoHeadroom {
-		news = append(news, "no headroom")
+		lines = append(lines, "no headroom")
 	}
-	if d.Blocked != "" {
-		news = append(news, "blocked: "+d.Blocked)
+	if d.BlockedMessage != "" {
+		lines = append(lines, "blocked: "+d.BlockedMessage)
 	}
-	if len(news) == 0 && !d.Next.IsZero() {
-		news = append(news, "nothing yet")
+	if len(lines) == 0 && !d.NextDecisionAt.IsZero() {
+		lines = append(lines, "nothing yet")
 	}
-	if len(news) == 0 {
-		news = append(news, "nothing")
+	if len(lines) == 0 {
+		lines = append(lines, "nothing")
 	}
-	if d.Next.IsZero() {
-		return news, 0
+	if d.NextDecisionAt.IsZero() {
+		return lines, 0
 	}
-	return news, d.Next.Sub(epoch)
+	return lines, d.NextDecisionAt.Sub(epoch)
 }
 
-func line(m plan.Move) string {
+func formatMove(m plan.ClientMove) string {
 	what, verb := "all", "move"
-	if m.Count > 0 {
-		what = strconv.Itoa(m.Count)
+	if m.MoveCount > 0 {
+		what = strconv.Itoa(m.MoveCount)
 	}
 	if m.AdviseOnly {
 		verb = "advise to move"
 	}
-	if m.Keep > 0 {
-		what += fmt.Sprintf(", until %d are left,", m.Keep)
+	if m.KeepConnections > 0 {
+		what += fmt.Sprintf(", until %d are left,", m.KeepConnections)
 	}
 	return fmt.Sprintf("%s %s of %d from %s (%s) to %s, %d at once, then %v/s: %s",
-		verb, what, m.Clients, m.Server, m.Reason, receivers(m.Targets), m.FirstWave, m.Rate, m.Evidence)
+		verb, what, m.TotalClients, m.Server, m.Reason, receiverList(m.Targets), m.FirstWaveSize, m.Rate, m.Evidence)
 }
 
-func receivers(l []plan.Target) string {
+func receiverList(l []plan.MoveTarget) string {
 	var to []string
 	for _, t := range l {
 		to = append(to, fmt.Sprintf("%s:%d", t.Server, t.Weight))
@@ -136,7 +136,7 @@ func receivers(l []plan.Target) string {
 	return strings.Join(to, " ")
 }
 
-func (b *bench) Apply(l scenario.EvidenceLine) error {
+func (b *scenarioJudge) Apply(l scenario.EvidenceLine) error {
 	now := epoch.Add(l.At)
 	switch l.Verb {
 	case "frozen":
@@ -150,29 +150,29 @@ func (b *bench) Apply(l scenario.EvidenceLine) error {
 		b.brake.HoldUntil = now.Add(d)
 		return err
 	case "drain":
-		b.drain = l.Subject
+		b.serverToDrain = l.Subject
 		return nil
 	}
 	s := b.servers[l.Subject]
 	if l.Verb == "server" && s == nil {
-		s = &plan.Server{Name: l.Subject, Incarnation: "1", Address: l.Subject + ":1883",
+		s = &plan.ServerState{Name: l.Subject, Incarnation: "1", Address: l.Subject + ":1883",
 			Verdict: verdict.Verdict{State: verdict.Alive, Since: now.Add(-time.Hour), Message: "answers"}}
 		b.servers[l.Subject] = s
 	}
 	a := b.active[l.Subject]
 	if l.Verb == "active" && a == nil {
-		a = &plan.Active{Name: l.Subject, Started: now}
+		a = &plan.ActiveFailover{Name: l.Subject, StartedAt: now}
 		b.active[l.Subject] = a
 	}
 	for _, arg := range l.Args {
 		var err error
 		switch l.Verb {
 		case "policy":
-			err = b.policyArg(arg)
+			err = b.applyPolicyArg(arg)
 		case "server":
-			err = serverArg(now, s, arg)
+			err = applyServerArg(now, s, arg)
 		case "active":
-			err = b.activeArg(now, a, arg)
+			err = b.applyActiveArg(now, a, arg)
 		default:
 			return fmt.Errorf("unknown verb %q", l.Verb)
 		}
@@ -183,49 +183,49 @@ func (b *bench) Apply(l scenario.EvidenceLine) error {
 	return nil
 }
 
-var errUnknown = fmt.Errorf("unknown key")
+var errUnknownKey = fmt.Errorf("unknown key")
 
-func (b *bench) policyArg(a scenario.Arg) (err error) {
+func (b *scenarioJudge) applyPolicyArg(a scenario.Arg) (err error) {
 	switch a.Key {
 	case "mode":
 		b.policy.Mode = plan.Mode(a.Value)
 	case "maxServers":
 		var n int
 		n, err = strconv.Atoi(a.Value)
-		b.policy.MaxServers = func(int) int { return n }
+		b.policy.MaxOutOfService = func(int) int { return n }
 	case "restart":
 		b.policy.RestartAfter, err = time.ParseDuration(a.Value)
 	case "maxLoad":
 		b.policy.MaxLoad, err = strconv.Atoi(a.Value)
 	case "stay":
-		b.policy.Stay = a.Value == "true"
+		b.policy.CannotRedirect = a.Value == "true"
 	case "spread":
-		b.policy.Spread.Mode = plan.Mode(a.Value)
+		b.policy.SurplusClosing.Mode = plan.Mode(a.Value)
 	case "spreadRate":
-		b.policy.Spread.Rate, err = strconv.ParseFloat(a.Value, 64)
+		b.policy.SurplusClosing.Rate, err = strconv.ParseFloat(a.Value, 64)
 	case "barred":
-		b.policy.Spread.Barred = hold(a.Value)
+		b.policy.SurplusClosing.PermanentBlocker = parseBlocker(a.Value)
 	case "busy":
-		b.policy.Spread.Busy = hold(a.Value)
+		b.policy.SurplusClosing.TemporaryBlocker = parseBlocker(a.Value)
 	case "answer":
 		b.policy.AnswerTime, err = time.ParseDuration(a.Value)
 	case "rate":
 		b.policy.Rate, err = strconv.ParseFloat(a.Value, 64)
 	default:
-		return errUnknown
+		return errUnknownKey
 	}
 	return err
 }
 
-// hold is the Balance for a reason. "none" removes it.
-func hold(reason string) plan.Balance {
+// parseBlocker is the Balance for a reason. "none" removes it.
+func parseBlocker(reason string) plan.BalanceStatus {
 	if reason == "none" {
-		return plan.Balance{}
+		return plan.BalanceStatus{}
 	}
-	return plan.Balance{Reason: reason, Message: "the cluster's words"}
+	return plan.BalanceStatus{Reason: reason, Message: "the cluster's words"}
 }
 
-func serverArg(now time.Time, s *plan.Server, a scenario.Arg) (err error) {
+func applyServerArg(now time.Time, s *plan.ServerState, a scenario.Arg) (err error) {
 	on := a.Value == "true"
 	switch a.Key {
 	case "state":
@@ -250,7 +250,7 @@ func serverArg(now time.Time, s *plan.Server, a scenario.Arg) (err error) {
 	case "queueDelay":
 		s.QueueDelay, err = time.ParseDuration(a.Value)
 	case "answer":
-		s.Answer, err = time.ParseDuration(a.Value)
+		s.AnswerTime, err = time.ParseDuration(a.Value)
 	case "suppressed":
 		var d time.Duration
 		if d, err = time.ParseDuration(a.Value); d > 0 {
@@ -261,39 +261,39 @@ func serverArg(now time.Time, s *plan.Server, a scenario.Arg) (err error) {
 	case "shedding":
 		s.Shedding = on
 	case "deaf":
-		s.Runs, s.Verdict.Reason = on, verdict.ReasonRefused
+		s.SameProcessRunning, s.Verdict.Reason = on, verdict.ReasonRefused
 	case "replacing":
-		s.Replacing = on
+		s.BeingReplaced = on
 	case "newest":
-		s.Newest = on
+		s.IsNewestRevision = on
 	case "noAddress":
 		s.Address = ""
 	case "astray":
-		s.Astray = on
+		s.ServiceIgnoresLabel = on
 	case "exempt":
 		s.Exempt = on
 	case "out":
-		s.Out = on
+		s.OutOfService = on
 	case "drained":
 		s.Drained = on
 	case "returned":
-		s.Returned = on
+		s.FailbackPending = on
 	case "advised":
-		s.Advised = on
+		s.AlreadyAdvised = on
 	default:
-		return errUnknown
+		return errUnknownKey
 	}
 	return err
 }
 
-func (b *bench) activeArg(now time.Time, f *plan.Active, a scenario.Arg) (err error) {
+func (b *scenarioJudge) applyActiveArg(now time.Time, f *plan.ActiveFailover, a scenario.Arg) (err error) {
 	switch a.Key {
 	case "server":
 		f.Server = a.Value
 	case "reason":
 		f.Reason = a.Value
 	case "pending":
-		f.Pending, err = strconv.Atoi(a.Value)
+		f.PendingClients, err = strconv.Atoi(a.Value)
 	case "targets":
 		for t := range strings.SplitSeq(a.Value, ",") {
 			name, weight, _ := strings.Cut(t, ":")
@@ -301,19 +301,19 @@ func (b *bench) activeArg(now time.Time, f *plan.Active, a scenario.Arg) (err er
 			if err != nil {
 				return err
 			}
-			f.Targets = append(f.Targets, plan.Target{Server: name, Address: name + ":1883", Weight: n})
+			f.Targets = append(f.Targets, plan.MoveTarget{Server: name, Address: name + ":1883", Weight: n})
 		}
 	case "rate":
 		var rate float64
 		rate, err = strconv.ParseFloat(a.Value, 64)
-		b.paces[f.Name] = plan.Pace{Rate: rate, Targets: f.Targets, Want: rate, At: now}
+		b.paces[f.Name] = plan.MovePace{Rate: rate, Targets: f.Targets, DesiredRate: rate, AdjustedAt: now}
 	case "waits":
-		f.Waits = a.Value == "true"
+		f.Waiting = a.Value == "true"
 	case "done":
 		delete(b.active, f.Name)
 		delete(b.paces, f.Name)
 	default:
-		return errUnknown
+		return errUnknownKey
 	}
 	return err
 }

@@ -118,7 +118,7 @@ func (t *teller) end(at time.Time, missing string) *Story {
 }
 
 func (t *teller) tellPresence(r *judge.Result, key types.NamespacedName, pop *judge.Population) {
-	p := Presence{Name: key.String(), Blocked: pop.Decision.Blocked}
+	p := Presence{Name: key.String(), Blocked: pop.Decision.BlockedMessage}
 	if pop.Subject == v1alpha1.SubjectNodes {
 		p.Mode = string(pop.Presence.Spec.Nodes.OnDead.Mode)
 	} else {

@@ -30,25 +30,25 @@ const (
 
 // creation is a decision whose Failover object doesn't exist yet.
 type creation struct {
-	object *v1alpha1.Failover `snapshot:"object"`
-	choice Choice             `snapshot:"choice"`
-	active plan.Active        `snapshot:"active"` // the move, as package plan counts it
-	until  time.Time          `snapshot:"until"`  // when it is given up
-	failed bool               `snapshot:"failed"`
-	advise bool               `snapshot:"advise"`
+	object *v1alpha1.Failover  `snapshot:"object"`
+	choice Choice              `snapshot:"choice"`
+	active plan.ActiveFailover `snapshot:"active"` // the move, as package plan counts it
+	until  time.Time           `snapshot:"until"`  // when it is given up
+	failed bool                `snapshot:"failed"`
+	advise bool                `snapshot:"advise"`
 }
 
 // Open records a decision to move clients of a server. base is what the server held when the
 // move was decided. If an earlier decision about the server is still being recorded, Open does
 // nothing.
-func (f *Failovers) Open(now time.Time, presence *v1alpha1.Presence, m plan.Move, base evidence.Baseline) {
+func (f *Failovers) Open(now time.Time, presence *v1alpha1.Presence, m plan.ClientMove, base evidence.Baseline) {
 	if c := f.creations[m.Server]; c != nil && now.Before(c.until) {
 		return
 	}
 	f.creations[m.Server] = &creation{
 		object: failoverForMove(now, presence, m, base),
-		choice: Choice{Targets: m.Targets, Rate: m.Rate, FirstWave: m.FirstWave},
-		active: plan.Active{Server: m.Server, Reason: m.Reason, Started: now, Pending: m.Clients, Targets: m.Targets},
+		choice: Choice{Targets: m.Targets, Rate: m.Rate, FirstWave: m.FirstWaveSize},
+		active: plan.ActiveFailover{Server: m.Server, Reason: m.Reason, StartedAt: now, PendingClients: m.TotalClients, Targets: m.Targets},
 		until:  now.Add(stale), advise: m.AdviseOnly,
 	}
 }
@@ -92,21 +92,21 @@ func (f *Failovers) Created(now time.Time, r effect.Result, of effect.CreateFail
 }
 
 // failoverForMove makes the object for a decision.
-func failoverForMove(now time.Time, presence *v1alpha1.Presence, m plan.Move, base evidence.Baseline) *v1alpha1.Failover {
+func failoverForMove(now time.Time, presence *v1alpha1.Presence, m plan.ClientMove, base evidence.Baseline) *v1alpha1.Failover {
 	_, pod, _ := strings.Cut(m.Server, "/")
 	fo := newFailover(now, presence, pod)
 	fo.Spec.Incarnation, fo.Spec.Reason, fo.Spec.Evidence = m.Incarnation, v1alpha1.FailoverReason(m.Reason), shorten(m.Evidence, maxEvidence)
 	fo.Spec.Clients, fo.Spec.TakenOver = int32(base.Clients), int32(base.TakenOver.Total())
-	if m.Count > 0 {
-		count := int32(m.Count)
+	if m.MoveCount > 0 {
+		count := int32(m.MoveCount)
 		fo.Spec.Count = &count
 	}
-	if m.Keep > 0 {
-		keep := int32(m.Keep)
+	if m.KeepConnections > 0 {
+		keep := int32(m.KeepConnections)
 		fo.Spec.Keep = &keep
 	}
-	if !m.Detected.IsZero() {
-		fo.Spec.DetectedAt = new(cluster.APIMicroTime(m.Detected))
+	if !m.DetectedAt.IsZero() {
+		fo.Spec.DetectedAt = new(cluster.APIMicroTime(m.DetectedAt))
 	}
 	for _, t := range m.Targets {
 		_, receiver, _ := strings.Cut(t.Server, "/")

@@ -132,8 +132,8 @@ func (f *Failovers) Seen(fo *v1alpha1.Failover) time.Time {
 }
 
 // Creating are the Failovers of pods that are being created, in the order of their servers.
-func (f *Failovers) Creating() []plan.Active {
-	all := make([]plan.Active, 0, len(f.creations))
+func (f *Failovers) Creating() []plan.ActiveFailover {
+	all := make([]plan.ActiveFailover, 0, len(f.creations))
 	for _, server := range slices.Sorted(maps.Keys(f.creations)) {
 		if c := f.creations[server]; !c.object.OfNode() {
 			all = append(all, c.active)

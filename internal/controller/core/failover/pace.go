@@ -15,24 +15,24 @@ func (s Step) pace(fo *v1alpha1.Failover, f Facts) Step {
 		return s
 	}
 	last := s.Memory.Pace
-	if last.At.IsZero() { // another leader wrote the directive
+	if last.AdjustedAt.IsZero() { // another leader wrote the directive
 		last = paceOf(f.Directive, f.Now)
 	}
-	move := plan.Active{
+	move := plan.ActiveFailover{
 		Name: fo.Name, Server: fo.Namespace + "/" + fo.Spec.Server, Reason: string(fo.Spec.Reason),
-		Pending: int(s.Status.Pending), Targets: last.Targets, Pace: last,
+		PendingClients: int(s.Status.Pending), Targets: last.Targets, Pace: last,
 	}
-	now := plan.Adjust(f.Now, f.Plan.Policy, f.Plan.Brake, move, f.Plan.Fleet, f.Plan.Active)
-	if last.Held != "" && f.obeyed(fo) { // if the server doesn't obey, its clients leave on their own during a pause, too
-		s.Memory.Stood += now.At.Sub(last.At)
+	now := plan.AdjustPace(f.Now, f.Plan.Policy, f.Plan.Brake, move, f.Plan.Fleet, f.Plan.Active)
+	if last.PauseReason != "" && f.obeyed(fo) { // if the server doesn't obey, its clients leave on their own during a pause, too
+		s.Memory.Stood += now.AdjustedAt.Sub(last.AdjustedAt)
 	}
 	s.Memory.Pace = now
 	s.Memory.slow(now.Rate)
-	s.After = min(s.After, now.Next.Sub(f.Now))
-	if now.Held != last.Held {
+	s.After = min(s.After, now.NextAdjustAt.Sub(f.Now))
+	if now.PauseReason != last.PauseReason {
 		message := movingMessage
-		if now.Held != "" {
-			message = "Paused: " + now.Held + "."
+		if now.PauseReason != "" {
+			message = "Paused: " + now.PauseReason + "."
 		}
 		s.state(fo, f, v1alpha1.ReasonMoving, message)
 	}
@@ -50,13 +50,13 @@ func (s Step) pace(fo *v1alpha1.Failover, f Facts) Step {
 }
 
 // paceOf reads the rate and the receivers of a directive.
-func paceOf(d *record.Directive, at time.Time) plan.Pace {
-	p := plan.Pace{Rate: d.Rate, Want: d.Rate, At: at}
+func paceOf(d *record.Directive, at time.Time) plan.MovePace {
+	p := plan.MovePace{Rate: d.Rate, DesiredRate: d.Rate, AdjustedAt: at}
 	if p.Rate == 0 {
-		p.Held = "the previous controller paused it"
+		p.PauseReason = "the previous controller paused it"
 	}
 	for _, t := range d.Targets {
-		p.Targets = append(p.Targets, plan.Target{Server: t.Server, Address: t.Address, Weight: t.Weight})
+		p.Targets = append(p.Targets, plan.MoveTarget{Server: t.Server, Address: t.Address, Weight: t.Weight})
 	}
 	return p
 }

@@ -19,20 +19,20 @@ func TestFailoverPaceFollowsStateOfReceivers(t *testing.T) {
 		ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "fo"},
 		Spec:       v1alpha1.FailoverSpec{Presence: "servers", Server: "a", Incarnation: "now", Clients: 1000, Reason: v1alpha1.FailoverOverloaded},
 	}
-	receiver := func(name string) plan.Server {
-		return plan.Server{Name: name, Address: name + ":1", Sessions: 100, Answer: time.Millisecond, Verdict: verdict.Verdict{State: verdict.Alive}}
+	receiver := func(name string) plan.ServerState {
+		return plan.ServerState{Name: name, Address: name + ":1", Sessions: 100, AnswerTime: time.Millisecond, Verdict: verdict.Verdict{State: verdict.Alive}}
 	}
-	fleet := []plan.Server{{Name: "im/a", Sessions: 1000, Out: true, Verdict: verdict.Verdict{State: verdict.Overloaded}}, receiver("im/b"), receiver("im/c")}
+	fleet := []plan.ServerState{{Name: "im/a", Sessions: 1000, OutOfService: true, Verdict: verdict.Verdict{State: verdict.Overloaded}}, receiver("im/b"), receiver("im/c")}
 	f := Facts{
 		Now: start, Mode: v1alpha1.ModeAutomatic, Rate: 400, State: verdict.Overloaded,
 		Server: evidence.ServerInfo{Known: true, Live: true, Record: record.Server{
 			Incarnation: "now", Sessions: map[string]int{"im/apps": 1000}, Drain: &record.DrainProgress{Failover: "im/fo"},
 		}},
 		TakenOver: func(string) record.TakeoverCounts { return record.TakeoverCounts{} },
-		Choice: Choice{Rate: 400, FirstWave: 50, Targets: []plan.Target{
+		Choice: Choice{Rate: 400, FirstWave: 50, Targets: []plan.MoveTarget{
 			{Server: "im/b", Address: "im/b:1", Weight: 500}, {Server: "im/c", Address: "im/c:1", Weight: 500},
 		}},
-		Plan: Plan{Policy: plan.Policy{Rate: 400}, Fleet: fleet, Active: []plan.Active{{Server: "im/a", Reason: plan.Overloaded}}},
+		Plan: Plan{Policy: plan.Policy{Rate: 400}, Fleet: fleet, Active: []plan.ActiveFailover{{Server: "im/a", Reason: plan.ReasonOverloaded}}},
 	}
 	memory := Memory{Incarnation: "now", Clients: 1000, Remaining: -1}
 	step := func(after time.Duration) Step {

@@ -85,7 +85,7 @@ func (s Step) connections(fo *v1alpha1.Failover, f Facts) Step {
 	}
 	// While the API server is down, the severer gets no orders.
 	unheard := s.Status.Sever != nil && f.Now.Sub(s.Status.Sever.RenewedAt.Time) > v1alpha1.SeverOrderGood
-	if unheard || s.Memory.Pace.Held != "" || s.spares(f) {
+	if unheard || s.Memory.Pace.PauseReason != "" || s.spares(f) {
 		c.Progress = f.Now
 	}
 	c.Known = true

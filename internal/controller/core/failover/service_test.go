@@ -152,7 +152,7 @@ func TestFailoverStatusFollowsConnectionCounts(t *testing.T) {
 					l.change(&facts)
 				}
 				if l.held {
-					memory.Pace.Held = "a receiver is slow"
+					memory.Pace.PauseReason = "a receiver is slow"
 				}
 				step := Advance(fo, memory, facts)
 				memory, fo.Status = step.Memory, step.Status

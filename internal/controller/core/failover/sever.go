@@ -99,7 +99,7 @@ func (s Step) sever(fo *v1alpha1.Failover, f Facts) Step {
 	}
 	own := f.directs(fo)
 	rate := s.Memory.Pace.Rate
-	if s.Memory.Pace.At.IsZero() && own {
+	if s.Memory.Pace.AdjustedAt.IsZero() && own {
 		rate = f.Directive.Rate // another leader wrote it
 	}
 	may := f.Sever.Policy.Severs() && f.Sever.Node != "" && f.Sever.PodUID != "" && f.Sever.Out && !f.Sever.NodeFailed &&

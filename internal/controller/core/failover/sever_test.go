@@ -49,9 +49,11 @@ func TestSeverOrderNeedsAllConditions(t *testing.T) {
 		{"a hung server", func(*v1alpha1.Failover, *Memory, *Facts) {}, 400},
 		{"a dead server", func(_ *v1alpha1.Failover, _ *Memory, f *Facts) { f.State = verdict.Dead }, 400},
 		{"at the rate set for severing", func(_ *v1alpha1.Failover, _ *Memory, f *Facts) { f.Sever.Policy.ClientsPerSecond = &slower }, 50},
-		{"at the last adjusted rate", func(_ *v1alpha1.Failover, m *Memory, _ *Facts) { m.Pace = plan.Pace{Rate: 123.4, At: start} }, 123},
+		{"at the last adjusted rate", func(_ *v1alpha1.Failover, m *Memory, _ *Facts) {
+			m.Pace = plan.MovePace{Rate: 123.4, AdjustedAt: start}
+		}, 123},
 		{"not while receivers are slow", func(_ *v1alpha1.Failover, m *Memory, _ *Facts) {
-			m.Pace = plan.Pace{Held: "a receiver is slow", At: start}
+			m.Pace = plan.MovePace{PauseReason: "a receiver is slow", AdjustedAt: start}
 		}, 0},
 		{"not with mode Off", func(_ *v1alpha1.Failover, _ *Memory, f *Facts) { f.Sever.Policy.Mode = v1alpha1.SeverOff }, 0},
 		{"not without a severing policy", func(_ *v1alpha1.Failover, _ *Memory, f *Facts) { f.Sever = Severing{} }, 0},

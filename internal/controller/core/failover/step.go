@@ -72,15 +72,15 @@ type Facts struct {
 type Plan struct {
 	Policy plan.Policy
 	Brake  verdict.Brake
-	Fleet  []plan.Server
-	Active []plan.Active
+	Fleet  []plan.ServerState
+	Active []plan.ActiveFailover
 }
 
 // Choice contains the servers that receive the clients, and how fast.
 type Choice struct {
-	Targets   []plan.Target `snapshot:"Targets"`
-	Rate      float64       `snapshot:"Rate"`
-	FirstWave int           `snapshot:"FirstWave"`
+	Targets   []plan.MoveTarget `snapshot:"Targets"`
+	Rate      float64           `snapshot:"Rate"`
+	FirstWave int               `snapshot:"FirstWave"`
 	// Blocked says why no server can receive clients. It is empty if there are Targets.
 	Blocked string `snapshot:"Blocked"`
 }
@@ -101,7 +101,7 @@ type Memory struct {
 	Began time.Time `snapshot:"Began"`
 	// Pace is the last rate and its receivers. Slowest is the lowest rate so far, in clients per
 	// second, and 0 before the first. Stood is how long the Failover was paused in total.
-	Pace    plan.Pace     `snapshot:"Pace"`
+	Pace    plan.MovePace `snapshot:"Pace"`
 	Slowest float64       `snapshot:"Slowest"`
 	Stood   time.Duration `snapshot:"Stood"`
 	// Ended is how many sessions the server had declared offline when this leader began, and -1

@@ -209,7 +209,7 @@ func (s scene) play(t *testing.T) {
 		Now: start.Add(10 * time.Second), Mode: v1alpha1.ModeAutomatic, Rate: 500, State: verdict.Overloaded,
 		Server:    evidence.ServerInfo{Known: true, Record: record.Server{Incarnation: "now", Sessions: map[string]int{"im/apps": 100}}},
 		TakenOver: func(string) record.TakeoverCounts { return record.TakeoverCounts{} },
-		Choice:    Choice{Targets: []plan.Target{{Server: "im/server-0", Address: "a:1", Weight: 1}}, Rate: 400},
+		Choice:    Choice{Targets: []plan.MoveTarget{{Server: "im/server-0", Address: "a:1", Weight: 1}}, Rate: 400},
 	}
 	if !s.fresh {
 		meta.SetStatusCondition(&fo.Status.Conditions, metav1.Condition{

@@ -100,7 +100,7 @@ func (s Step) trim(fo *v1alpha1.Failover, f Facts) Step {
 		s.Memory.Grown = f.Now
 	}
 	deadline := s.Memory.Acted.Add(MinDeadline)
-	switch held := s.Memory.Pace.Held; {
+	switch held := s.Memory.Pace.PauseReason; {
 	case f.Surplus.Chosen && !f.Surplus.Over && f.Now.Sub(s.Memory.Grown) >= evenFor:
 		return s.end(fo, f, v1alpha1.ReasonMoved, fmt.Sprintf("The severer closed %d connections, and the server has %d left.", closed, left))
 	case f.Surplus.Vain:
@@ -127,7 +127,7 @@ func (s Step) closeSurplus(fo *v1alpha1.Failover, f Facts) Step {
 		return s
 	}
 	rate := 0.0
-	if s.Memory.Pace.Held == "" && f.Surplus.Chosen {
+	if s.Memory.Pace.PauseReason == "" && f.Surplus.Chosen {
 		rate = max(1, min(s.Memory.Pace.Rate, f.Rate))
 	}
 	return s.order(f, v1alpha1.SeverOrder{ClientsPerSecond: int32(math.Floor(rate))})

@@ -114,9 +114,9 @@ func TestSurplusConnectionsAreClosedStepByStep(t *testing.T) {
 			fo.Status = begun.Status
 			fo.Namespace, fo.Name = "im", "trim-1"
 			facts.Directive.Failover, facts.State, facts.Proven, facts.Rate = "im/trim-1", verdict.Alive, false, 50
-			memory.Pace.Rate, memory.Pace.At = 16, facts.Now
+			memory.Pace.Rate, memory.Pace.AdjustedAt = 16, facts.Now
 			for i, l := range looks {
-				facts.Now, facts.Surplus, memory.Pace.Held = facts.Now.Add(l.after), l.surplus, l.held
+				facts.Now, facts.Surplus, memory.Pace.PauseReason = facts.Now.Add(l.after), l.surplus, l.held
 				facts.Surplus.Closed = int(l.closed)
 				facts.Service, facts.Severed = &Service{}, trimmed(l.severing, l.closed, l.left).Status.Severed
 				step := Advance(fo, memory, facts)

@@ -16,46 +16,46 @@ import (
 
 // spread returns how the plan may balance the connections of a Presence. It is empty for heartbeat
 // servers, and without servers.rebalance.
-func (p *Population) spread() plan.Spread {
+func (p *Population) spread() plan.SurplusPolicy {
 	spec := p.Presence.Spec.Servers
 	if spec.Rebalance == nil || spec.Probe.Heartbeats() || spec.Rebalance.Mode == v1alpha1.ModeOff {
-		return plan.Spread{}
+		return plan.SurplusPolicy{}
 	}
-	s := plan.Spread{Mode: plan.Mode(spec.Rebalance.Mode), Rate: float64(spec.Rebalance.ClientsPerSecond), Busy: rollout(p.Pods)}
+	s := plan.SurplusPolicy{Mode: plan.Mode(spec.Rebalance.Mode), Rate: float64(spec.Rebalance.ClientsPerSecond), TemporaryBlocker: rollout(p.Pods)}
 	switch {
 	case len(p.Diversion.StickyServices) > 0:
-		s.Barred = plan.Balance{Reason: v1alpha1.ReasonSessionAffinity, Message: fmt.Sprintf(
+		s.PermanentBlocker = plan.BalanceStatus{Reason: v1alpha1.ReasonSessionAffinity, Message: fmt.Sprintf(
 			"Service %s has sessionAffinity, so clients would reconnect to the same pod. To have their connections rebalanced, remove it from the Service.",
 			p.Presence.Namespace+"/"+p.Diversion.StickyServices[0])}
-	case s.Busy.Reason == "": // a severer takes a moment to count the connections of a new pod
-		s.Barred = p.uncounted()
+	case s.TemporaryBlocker.Reason == "": // a severer takes a moment to count the connections of a new pod
+		s.PermanentBlocker = p.uncounted()
 	}
 	return s
 }
 
 // rollout says why the pods aren't settled yet. It ignores pods that are being deleted, because that can
 // take hours.
-func rollout(pods []cluster.Pod) plan.Balance {
+func rollout(pods []cluster.Pod) plan.BalanceStatus {
 	first := map[string]cluster.Pod{} // by workload
 	for _, p := range pods {
 		if p.Terminating {
 			continue
 		}
 		if !p.Ready && p.GateStatus != corev1.ConditionFalse {
-			return plan.Balance{Reason: v1alpha1.ReasonRolloutInProgress, Message: p.Name + " isn't ready"}
+			return plan.BalanceStatus{Reason: v1alpha1.ReasonRolloutInProgress, Message: p.Name + " isn't ready"}
 		}
 		of := p.WorkloadName()
 		other, seen := first[of]
 		if seen && other.Revision != p.Revision {
-			return plan.Balance{Reason: v1alpha1.ReasonRolloutInProgress, Message: fmt.Sprintf("%s and %s have different revisions", other.Name, p.Name)}
+			return plan.BalanceStatus{Reason: v1alpha1.ReasonRolloutInProgress, Message: fmt.Sprintf("%s and %s have different revisions", other.Name, p.Name)}
 		}
 		first[of] = p
 	}
-	return plan.Balance{}
+	return plan.BalanceStatus{}
 }
 
 // uncounted says which server's connections can't be counted or closed. It is empty if all can.
-func (p *Population) uncounted() plan.Balance {
+func (p *Population) uncounted() plan.BalanceStatus {
 	for _, pod := range p.Pods {
 		k := p.Evidence[pod.Name].Kernel
 		why := ""
@@ -69,14 +69,14 @@ func (p *Population) uncounted() plan.Balance {
 			why = "The kernel of the node of %s can't close connections, so Rollcall can't rebalance them."
 		}
 		if why != "" {
-			return plan.Balance{Reason: v1alpha1.ReasonConnectionsUnknown, Message: fmt.Sprintf(why, pod.Name)}
+			return plan.BalanceStatus{Reason: v1alpha1.ReasonConnectionsUnknown, Message: fmt.Sprintf(why, pod.Name)}
 		}
 	}
-	return plan.Balance{}
+	return plan.BalanceStatus{}
 }
 
 // surplus is the progress of all Failovers that close surplus connections of the Presence.
-func (p *Population) surplus(r *Result, creating []plan.Active) failover.Surplus {
+func (p *Population) surplus(r *Result, creating []plan.ActiveFailover) failover.Surplus {
 	var mine []*v1alpha1.Failover
 	for _, fo := range r.Failovers {
 		if fo.Namespace == p.Presence.Namespace && fo.Spec.Presence == p.Presence.Name {
@@ -90,7 +90,7 @@ func (p *Population) surplus(r *Result, creating []plan.Active) failover.Surplus
 			connections[short] = max(0, e.Kernel.Connections)
 		}
 	}
-	return failover.SurplusOf(r.World.Now, mine, slices.ContainsFunc(creating, func(a plan.Active) bool {
-		return a.Reason == plan.Rebalance && slices.Contains(p.Members, a.Server)
+	return failover.SurplusOf(r.World.Now, mine, slices.ContainsFunc(creating, func(a plan.ActiveFailover) bool {
+		return a.Reason == plan.ReasonRebalance && slices.Contains(p.Members, a.Server)
 	}), connections)
 }

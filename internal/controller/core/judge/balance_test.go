@@ -53,7 +53,7 @@ func TestConditionsThatBlockRebalancing(t *testing.T) {
 			}
 			c.change(p)
 			got := p.spread()
-			if (got == plan.Spread{}) != c.off || got.Barred.Reason != c.barred || got.Busy.Reason != c.busy {
+			if (got == plan.SurplusPolicy{}) != c.off || got.PermanentBlocker.Reason != c.barred || got.TemporaryBlocker.Reason != c.busy {
 				t.Errorf("got %+v, want off %v, barred %q, busy %q", got, c.off, c.barred, c.busy)
 			}
 		})

@@ -114,13 +114,13 @@ func choose(r *Result, pop *Population, fo *v1alpha1.Failover) failover.Choice {
 		clients = int(*fo.Spec.Count)
 	}
 	named := failover.Choice{
-		Rate:      pop.plans.FirstRate(string(fo.Spec.Reason)),
-		FirstWave: max(1, clients*plan.FirstWave/100),
+		Rate:      pop.plans.InitialRate(string(fo.Spec.Reason)),
+		FirstWave: max(1, clients*plan.FirstWavePercent/100),
 	}
 	for _, t := range fo.Spec.Targets {
 		name := fo.Namespace + "/" + t.Server
 		if s := r.Servers[name]; s.AcceptsClients() && t.Weight > 0 {
-			named.Targets = append(named.Targets, plan.Target{Server: name, Address: s.Record.Address, Weight: int(t.Weight)})
+			named.Targets = append(named.Targets, plan.MoveTarget{Server: name, Address: s.Record.Address, Weight: int(t.Weight)})
 		}
 	}
 	if len(named.Targets) > 0 {
@@ -132,8 +132,8 @@ func choose(r *Result, pop *Population, fo *v1alpha1.Failover) failover.Choice {
 			fleet[i].Sessions = clients
 		}
 	}
-	m, blocked := plan.Drain(pop.plans, server, fleet, pop.Active)
-	return failover.Choice{Targets: m.Targets, Rate: m.Rate, FirstWave: m.FirstWave, Blocked: blocked}
+	m, blocked := plan.DrainMove(pop.plans, server, fleet, pop.Active)
+	return failover.Choice{Targets: m.Targets, Rate: m.Rate, FirstWave: m.FirstWaveSize, Blocked: blocked}
 }
 
 // service counts the connections of a server and of the others of its Presence.

@@ -48,7 +48,7 @@ type Judge struct {
 	nodes     verdict.Judgement                                   `snapshot:"nodes"`
 	servers   map[types.NamespacedName]verdict.Judgement          `snapshot:"servers"` // this and the next three by Presence
 	usual     map[types.NamespacedName]verdict.AnswerTimeBaseline `snapshot:"usual"`
-	memory    map[types.NamespacedName]plan.Memory                `snapshot:"memory"`
+	memory    map[types.NamespacedName]plan.DecisionHistory       `snapshot:"memory"`
 	pauses    map[types.NamespacedName]verdict.ExpectedPause      `snapshot:"pauses"`
 	last      *Result                                             `snapshot:"last"`
 
@@ -66,7 +66,7 @@ func New(cfg Config, now time.Time) *Judge {
 	return &Judge{
 		cfg: cfg, started: now,
 		servers: map[types.NamespacedName]verdict.Judgement{},
-		memory:  map[types.NamespacedName]plan.Memory{},
+		memory:  map[types.NamespacedName]plan.DecisionHistory{},
 		usual:   map[types.NamespacedName]verdict.AnswerTimeBaseline{},
 		pauses:  map[types.NamespacedName]verdict.ExpectedPause{},
 		begun:   map[types.UID]bool{},
@@ -174,7 +174,7 @@ func (j *Judge) forget(r *Result) {
 	maps.DeleteFunc(j.runs, func(server string, _ int32) bool { _, ok := r.pods[server]; return !ok })
 	maps.DeleteFunc(j.servers, func(key types.NamespacedName, _ verdict.Judgement) bool { return r.Populations[key] == nil })
 	maps.DeleteFunc(j.usual, func(key types.NamespacedName, _ verdict.AnswerTimeBaseline) bool { return r.Populations[key] == nil })
-	maps.DeleteFunc(j.memory, func(key types.NamespacedName, _ plan.Memory) bool { return r.Populations[key] == nil })
+	maps.DeleteFunc(j.memory, func(key types.NamespacedName, _ plan.DecisionHistory) bool { return r.Populations[key] == nil })
 	maps.DeleteFunc(j.pauses, func(key types.NamespacedName, _ verdict.ExpectedPause) bool { return r.Populations[key] == nil })
 }
 

@@ -20,7 +20,7 @@ func (j *Judge) plan(r *Result, pop *Population, all []verdict.ServerEvidence, m
 	newest := newestRevision(pop.Pods)
 	for i, p := range pop.Pods {
 		server := j.planned(r, pop, p, all[i], mine)
-		server.Newest = p.Revision == newest
+		server.IsNewestRevision = p.Revision == newest
 		pop.Fleet = append(pop.Fleet, server)
 	}
 	for _, a := range j.cfg.Failovers.Creating() {
@@ -29,18 +29,18 @@ func (j *Judge) plan(r *Result, pop *Population, all []verdict.ServerEvidence, m
 		}
 	}
 	pop.plans = policyOf(pop.Presence.Spec.Servers)
-	pop.plans.Spread, pop.plans.Memory = pop.spread(), j.memory[pop.Key()]
+	pop.plans.SurplusClosing, pop.plans.History = pop.spread(), j.memory[pop.Key()]
 	for _, fo := range mine {
 		seen := j.cfg.Failovers.Seen(fo)
 		if !failover.Finished(fo) {
 			pop.Active = append(pop.Active, inProgress(r, fo, seen))
 		}
-		if (fo.Spec.Reason == v1alpha1.FailoverRebalance || pop.plans.Spread.Mode != "" && severed(fo)) && pop.plans.Memory.Rebalanced.Before(seen) {
-			pop.plans.Memory.Rebalanced = seen
+		if (fo.Spec.Reason == v1alpha1.FailoverRebalance || pop.plans.SurplusClosing.Mode != "" && severed(fo)) && pop.plans.History.LastRebalanceAt.Before(seen) {
+			pop.plans.History.LastRebalanceAt = seen
 		}
 	}
-	pop.Decision = plan.Failovers(r.World.Now, pop.plans, pop.Brake(r), pop.Fleet, pop.Active)
-	j.memory[pop.Key()] = pop.Decision.Memory
+	pop.Decision = plan.Decide(r.World.Now, pop.plans, pop.Brake(r), pop.Fleet, pop.Active)
+	j.memory[pop.Key()] = pop.Decision.History
 }
 
 // severed tells whether a Failover has closed connections.
@@ -51,12 +51,12 @@ func severed(fo *v1alpha1.Failover) bool {
 // policyOf reads the policy of a Presence.
 func policyOf(spec *v1alpha1.ServersSpec) plan.Policy {
 	p := plan.Policy{
-		Mode:       plan.Mode(spec.Failover.Mode),
-		MaxServers: func(total int) int { return scaled(spec.Failover.MaxServers, total, false) },
-		Rate:       float64(spec.Failover.ClientsPerSecond),
-		AnswerTime: spec.Overload.AnswerTime.Duration,
-		MaxLoad:    int(spec.Failover.MaxLoad),
-		Stay:       !spec.Probe.Heartbeats(),
+		Mode:            plan.Mode(spec.Failover.Mode),
+		MaxOutOfService: func(total int) int { return scaled(spec.Failover.MaxServers, total, false) },
+		Rate:            float64(spec.Failover.ClientsPerSecond),
+		AnswerTime:      spec.Overload.AnswerTime.Duration,
+		MaxLoad:         int(spec.Failover.MaxLoad),
+		CannotRedirect:  !spec.Probe.Heartbeats(),
 	}
 	if r := spec.Failover.Restart; r != nil {
 		p.RestartAfter = r.After.Duration
@@ -76,14 +76,14 @@ func newestRevision(pods []cluster.Pod) string {
 }
 
 // planned describes one server for package plan.
-func (j *Judge) planned(r *Result, pop *Population, p cluster.Pod, e verdict.ServerEvidence, mine []*v1alpha1.Failover) plan.Server {
+func (j *Judge) planned(r *Result, pop *Population, p cluster.Pod, e verdict.ServerEvidence, mine []*v1alpha1.Failover) plan.ServerState {
 	s, v := r.Servers[p.Name], pop.Judgement.Verdicts[p.Name]
-	one := plan.Server{
+	one := plan.ServerState{
 		Name: p.Name, Incarnation: s.Record.Incarnation,
 		Sessions: s.Record.TotalSessions(), Capacity: s.Record.Capacity,
-		Verdict: v, Exempt: e.Starting || e.Terminating && !v.State.IsFailed() || e.Exempt, Replacing: e.Starting || e.Terminating && !e.LongGracePeriod,
-		Astray:     e.IsService && !pop.Diversion.CanDivertFrom(p),
-		QueueDelay: queueDelay(s), Answer: answer(e.Observations), Load: load(&e),
+		Verdict: v, Exempt: e.Starting || e.Terminating && !v.State.IsFailed() || e.Exempt, BeingReplaced: e.Starting || e.Terminating && !e.LongGracePeriod,
+		ServiceIgnoresLabel: e.IsService && !pop.Diversion.CanDivertFrom(p),
+		QueueDelay:          queueDelay(s), AnswerTime: answer(e.Observations), Load: load(&e),
 	}
 	if e.NodeFailed {
 		one.FailedNode = e.Node
@@ -97,17 +97,17 @@ func (j *Judge) planned(r *Result, pop *Population, p cluster.Pod, e verdict.Ser
 	d := j.cfg.Evidence.Directives()[p.Name]
 	one.Shedding = d.RefuseNewClients
 	before, known := j.runs[p.Name]
-	one.Runs = p.Running && known && p.Restarts == before
+	one.SameProcessRunning = p.Running && known && p.Restarts == before
 	if d.Drain {
-		one.Out = true
+		one.OutOfService = true
 		one.Drained = d.Incarnation == s.Record.Incarnation && drained(mine, d.Failover)
 	}
 	if due, ok := j.cfg.Evidence.PendingFailbacks()[p.Name]; ok {
-		if one.Returned = !e.IsService && j.returned(mine, p.Name, due.RecoveredAt, r.World.Now); !one.Returned {
+		if one.FailbackPending = !e.IsService && j.returned(mine, p.Name, due.RecoveredAt, r.World.Now); !one.FailbackPending {
 			pop.Paid = append(pop.Paid, p.Name)
 		}
 	}
-	one.Advised = j.advisedOnly(mine, p.Name, s.Record.Incarnation)
+	one.AlreadyAdvised = j.advisedOnly(mine, p.Name, s.Record.Incarnation)
 	return one
 }
 
@@ -161,21 +161,21 @@ func (j *Judge) advisedOnly(mine []*v1alpha1.Failover, server, incarnation strin
 }
 
 // inProgress describes a Failover for package plan.
-func inProgress(r *Result, fo *v1alpha1.Failover, seen time.Time) plan.Active {
-	a := plan.Active{
+func inProgress(r *Result, fo *v1alpha1.Failover, seen time.Time) plan.ActiveFailover {
+	a := plan.ActiveFailover{
 		Name: fo.Name, Server: fo.Namespace + "/" + fo.Spec.Server,
-		Reason: string(fo.Spec.Reason), Started: seen,
-		Pending: int(fo.Status.Pending),
+		Reason: string(fo.Spec.Reason), StartedAt: seen,
+		PendingClients: int(fo.Status.Pending),
 	}
 	switch failover.Outcome(fo) {
 	case "":
-		a.Pending = int(fo.Spec.Clients)
+		a.PendingClients = int(fo.Spec.Clients)
 	case v1alpha1.ReasonPending, v1alpha1.ReasonNoHeadroom:
-		a.Waits = true
+		a.Waiting = true
 	}
 	for _, t := range fo.Spec.Targets {
 		name := fo.Namespace + "/" + t.Server
-		a.Targets = append(a.Targets, plan.Target{Server: name, Address: r.Servers[name].Record.Address, Weight: int(t.Weight)})
+		a.Targets = append(a.Targets, plan.MoveTarget{Server: name, Address: r.Servers[name].Record.Address, Weight: int(t.Weight)})
 	}
 	return a
 }

@@ -66,9 +66,9 @@ type Population struct {
 	// Paid are the servers that were due to get clients back, but no longer are.
 	Paid []string `snapshot:"Paid"`
 	// plans, Fleet and Active are the input of the plan.
-	plans  plan.Policy   `snapshot:"plans"`
-	Fleet  []plan.Server `snapshot:"Fleet"`
-	Active []plan.Active `snapshot:"Active"`
+	plans  plan.Policy           `snapshot:"plans"`
+	Fleet  []plan.ServerState    `snapshot:"Fleet"`
+	Active []plan.ActiveFailover `snapshot:"Active"`
 
 	// UnableSeverers is set for Presences of nodes. These severers couldn't close the connections to a failed node.
 	UnableSeverers []failover.SevererReport `snapshot:"UnableSeverers"`
@@ -94,7 +94,7 @@ type ClientCounts struct {
 func (r *Result) Next() time.Time {
 	next := r.Nodes.RecheckAt
 	for _, p := range r.Populations {
-		next = timing.Earliest(timing.Earliest(next, p.Judgement.RecheckAt), p.Decision.Next)
+		next = timing.Earliest(timing.Earliest(next, p.Judgement.RecheckAt), p.Decision.NextDecisionAt)
 	}
 	return next
 }

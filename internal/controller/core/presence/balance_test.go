@@ -17,26 +17,26 @@ func TestBalancedConditionHasReasonOfPlan(t *testing.T) {
 		status string
 		column string // status.reason
 	}{
-		plan.Balanced:                     {v1alpha1.ReasonBalanced, "True", v1alpha1.ReasonModeAdvise},
-		plan.Uneven:                       {v1alpha1.ReasonUneven, "False", v1alpha1.ReasonModeAdvise},
-		plan.Rebalancing:                  {v1alpha1.ReasonRebalancing, "False", v1alpha1.ReasonModeAdvise},
-		plan.RebalanceAdvised:             {v1alpha1.ReasonRebalanceAdvised, "False", v1alpha1.ReasonModeAdvise},
-		plan.MovedRecently:                {v1alpha1.ReasonMovedRecently, "False", v1alpha1.ReasonModeAdvise},
-		plan.ClientsReturn:                {v1alpha1.ReasonClientsReturn, "False", v1alpha1.ReasonClientsReturn},
-		plan.FailoverStopped:              {v1alpha1.ReasonFailoverStopped, "False", v1alpha1.ReasonModeAdvise},
-		plan.FailoverRuns:                 {v1alpha1.ReasonFailoverInProgress, "False", v1alpha1.ReasonModeAdvise},
-		plan.ServerNotAlive:               {v1alpha1.ReasonServerNotAlive, "False", v1alpha1.ReasonModeAdvise},
+		plan.ReasonBalanced:               {v1alpha1.ReasonBalanced, "True", v1alpha1.ReasonModeAdvise},
+		plan.ReasonUneven:                 {v1alpha1.ReasonUneven, "False", v1alpha1.ReasonModeAdvise},
+		plan.ReasonRebalancing:            {v1alpha1.ReasonRebalancing, "False", v1alpha1.ReasonModeAdvise},
+		plan.ReasonRebalanceAdvised:       {v1alpha1.ReasonRebalanceAdvised, "False", v1alpha1.ReasonModeAdvise},
+		plan.ReasonMovedRecently:          {v1alpha1.ReasonMovedRecently, "False", v1alpha1.ReasonModeAdvise},
+		plan.ReasonClientsReturn:          {v1alpha1.ReasonClientsReturn, "False", v1alpha1.ReasonClientsReturn},
+		plan.ReasonFailoverStopped:        {v1alpha1.ReasonFailoverStopped, "False", v1alpha1.ReasonModeAdvise},
+		plan.ReasonFailoverInProgress:     {v1alpha1.ReasonFailoverInProgress, "False", v1alpha1.ReasonModeAdvise},
+		plan.ReasonServerNotAlive:         {v1alpha1.ReasonServerNotAlive, "False", v1alpha1.ReasonModeAdvise},
 		v1alpha1.ReasonSessionAffinity:    {v1alpha1.ReasonSessionAffinity, "False", v1alpha1.ReasonSessionAffinity},
 		v1alpha1.ReasonConnectionsUnknown: {v1alpha1.ReasonConnectionsUnknown, "False", v1alpha1.ReasonConnectionsUnknown},
 	} {
 		p := servers(verdict.Alive, verdict.Alive)
-		p.Decision.Balance = plan.Balance{Reason: reason, Message: "why"}
+		p.Decision.Balance = plan.BalanceStatus{Reason: reason, Message: "why"}
 		s := Status(v1alpha1.PresenceStatus{}, judged(world()), p)
 		c := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionBalanced)
 		if c == nil || c.Reason != want.api || string(c.Status) != want.status || c.Message != "why" || s.Reason != want.column {
 			t.Errorf("%s: got condition %+v and reason %s", reason, c, s.Reason)
 		}
-		p.Decision.Balance = plan.Balance{}
+		p.Decision.Balance = plan.BalanceStatus{}
 		if s = Status(s, judged(world()), p); meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionBalanced) != nil {
 			t.Error("the condition Balanced stays after rebalancing was turned off")
 		}

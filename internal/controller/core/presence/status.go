@@ -128,11 +128,11 @@ func frozen(p *judge.Population, brake verdict.Brake, set setter) {
 	case brake.Frozen:
 		set(v1alpha1.ConditionFrozen, metav1.ConditionTrue, brake.Reason, "Failover is stopped. "+brake.Message)
 	case p.Decision.NoHeadroom:
-		set(v1alpha1.ConditionFrozen, metav1.ConditionTrue, v1alpha1.ReasonNoHeadroom, p.Decision.Blocked)
+		set(v1alpha1.ConditionFrozen, metav1.ConditionTrue, v1alpha1.ReasonNoHeadroom, p.Decision.BlockedMessage)
 	default:
 		message := allowed(p)
-		if p.Decision.Blocked != "" {
-			message += " Not now: " + p.Decision.Blocked
+		if p.Decision.BlockedMessage != "" {
+			message += " Not now: " + p.Decision.BlockedMessage
 		}
 		set(v1alpha1.ConditionFrozen, metav1.ConditionFalse, v1alpha1.ReasonNotFrozen, message)
 	}

@@ -65,7 +65,7 @@ func TestStatusHasConditionsAndCountsOfAllStates(t *testing.T) {
 			word: v1alpha1.ReasonNoMembers},
 		{name: "failover is stopped without free capacity", population: servers(verdict.Overloaded),
 			change: func(p *judge.Population, _ *verdict.ControllerState) {
-				p.Decision = plan.Decision{NoHeadroom: true, Blocked: "full"}
+				p.Decision = plan.Decision{NoHeadroom: true, BlockedMessage: "full"}
 			},
 			healthy: "False", reason: v1alpha1.ReasonOverloaded, ready: v1alpha1.ReasonJudging, frozen: v1alpha1.ReasonNoHeadroom,
 			word: v1alpha1.ReasonOverloaded, overloaded: 1},

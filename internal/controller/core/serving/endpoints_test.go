@@ -66,7 +66,7 @@ func TestAnnotationsNameThePodsThatAreOutOfService(t *testing.T) {
 			pop := &judge.Population{PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{}, Diversion: cluster.Diversion{
 				Namespace: "shop", Mode: v1alpha1.DivertEndpointSlice, DivertableServices: []string{"web"}, PodsByService: map[string][]string{"web": nil, "metrics": nil},
 			}}}
-			pop.Decision.Relief = c.relief
+			pop.Decision.ReliefServers = c.relief
 			s := State{
 				Result:    &judge.Result{Populations: map[types.NamespacedName]*judge.Population{{}: pop}},
 				Endpoints: cluster.NewEndpointSlices(), Installation: "rc", Draining: map[string]record.Directive{},

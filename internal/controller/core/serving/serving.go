@@ -31,7 +31,7 @@ type State struct {
 	Result *judge.Result
 	// Directives are the directives in etcd. Draining are those that are being written there.
 	Directives, Draining map[string]record.Directive
-	Creating             []plan.Active
+	Creating             []plan.ActiveFailover
 	Workloads            Workloads
 	Endpoints            *cluster.EndpointSlices
 	// OnFailedNodes are more pods that each slice must name, whether or not a Presence selects them.
@@ -65,7 +65,7 @@ func (k *Keeper) Decide(s State) (effects []effect.Effect) {
 	r := s.Result
 	out, leaving := s.out(), s.leaving()
 	for _, pop := range r.Populations {
-		for _, server := range pop.Decision.Relief {
+		for _, server := range pop.Decision.ReliefServers {
 			delete(out, server)
 			delete(leaving, server)
 		}
@@ -90,12 +90,12 @@ func (k *Keeper) Decide(s State) (effects []effect.Effect) {
 				effects = append(effects, stays(pop.Presence, kept))
 			}
 		}
-		for _, server := range pop.Decision.Readmit {
+		for _, server := range pop.Decision.ReadmitServers {
 			if d, ok := s.Directives[server]; ok {
 				effects = append(effects, effect.DeleteDirective{Server: server, Failover: d.Failover, Reason: "the server may serve again"})
 			}
 		}
-		if pod, ok := r.Pod(pop.Decision.Restart); ok && s.evictable(pop.Diversion, pod, out[pod.Name]) {
+		if pod, ok := r.Pod(pop.Decision.RestartServer); ok && s.evictable(pop.Diversion, pod, out[pod.Name]) {
 			effects = append(effects, effect.EvictPod{Server: pod.Name, UID: pod.UID, Presence: effect.RefOf("Presence", pop.Presence)})
 		}
 	}
@@ -258,7 +258,7 @@ func (s State) inSlices(fo *v1alpha1.Failover) bool {
 func (s State) shed() (effects []effect.Effect) {
 	wanted := map[string]bool{}
 	for _, pop := range s.Result.Populations {
-		for _, shed := range pop.Decision.Shed {
+		for _, shed := range pop.Decision.ShedOrders {
 			wanted[shed.Server] = true
 			d, exists := s.Directives[shed.Server]
 			want := record.Directive{Incarnation: shed.Incarnation, RefuseNewClients: true, RetryAfter: int(shed.RetryAfter.Milliseconds())}

@@ -24,16 +24,16 @@ func TestRebalancingEvensOutConnections(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			for seed := range uint64(50) {
-				servers := connected(loads)
-				p := plan.Policy{Stay: true, Spread: plan.Spread{Mode: plan.Automatic, Rate: 50}}
-				p.Memory = plan.Failovers(epoch, p, verdict.Brake{}, servers, nil).Memory
-				d := plan.Failovers(epoch.Add(time.Minute), p, verdict.Brake{}, servers, nil)
+				servers := serversWithConnections(loads)
+				p := plan.Policy{CannotRedirect: true, SurplusClosing: plan.SurplusPolicy{Mode: plan.ModeAutomatic, Rate: 50}}
+				p.History = plan.Decide(epoch, p, verdict.Brake{}, servers, nil).History
+				d := plan.Decide(epoch.Add(time.Minute), p, verdict.Brake{}, servers, nil)
 				if len(d.Moves) == 0 {
 					t.Fatalf("nothing is closed: %+v", d.Balance)
 				}
 				closeSurplus(servers, d.Moves, rand.New(rand.NewPCG(seed, 0)))
-				again := plan.Failovers(epoch.Add(time.Hour), plan.Policy{Stay: true, Spread: p.Spread}, verdict.Brake{}, servers, nil)
-				if again.Balance.Reason != plan.Balanced {
+				again := plan.Decide(epoch.Add(time.Hour), plan.Policy{CannotRedirect: true, SurplusClosing: p.SurplusClosing}, verdict.Brake{}, servers, nil)
+				if again.Balance.Reason != plan.ReasonBalanced {
 					t.Errorf("seed %d: %+v", seed, again.Balance)
 				}
 			}
@@ -41,24 +41,24 @@ func TestRebalancingEvensOutConnections(t *testing.T) {
 	}
 }
 
-// connected returns healthy servers with these numbers of connections.
-func connected(loads []int) (servers []plan.Server) {
+// serversWithConnections returns healthy servers with these numbers of connections.
+func serversWithConnections(loads []int) (servers []plan.ServerState) {
 	for i, n := range loads {
 		name := fmt.Sprint("s", i)
-		servers = append(servers, plan.Server{Name: name, Address: name, Sessions: n, Verdict: verdict.Verdict{State: verdict.Alive}})
+		servers = append(servers, plan.ServerState{Name: name, Address: name, Sessions: n, Verdict: verdict.Verdict{State: verdict.Alive}})
 	}
 	return servers
 }
 
 // closeSurplus closes connections as the severers do, until no server has a surplus.
-func closeSurplus(servers []plan.Server, moves []plan.Move, random *rand.Rand) {
+func closeSurplus(servers []plan.ServerState, moves []plan.ClientMove, random *rand.Rand) {
 	for closed := true; closed; {
 		closed = false
 		for i := range moves {
 			m := &moves[i]
-			from := slices.IndexFunc(servers, func(s plan.Server) bool { return s.Name == m.Server })
-			if m.Count > 0 && servers[from].Sessions > m.Keep {
-				m.Count--
+			from := slices.IndexFunc(servers, func(s plan.ServerState) bool { return s.Name == m.Server })
+			if m.MoveCount > 0 && servers[from].Sessions > m.KeepConnections {
+				m.MoveCount--
 				servers[from].Sessions--
 				servers[random.IntN(len(servers))].Sessions++
 				closed = true

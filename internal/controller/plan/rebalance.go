@@ -1,0 +1,234 @@
+package plan
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+// nextHistory returns the history for the next decision. It leaves EvenSince and UnevenSince to
+// planRebalance.
+func (f *fleet) nextHistory(now time.Time, m DecisionHistory, brake verdict.Brake, active []ActiveFailover) DecisionHistory {
+	failbackStartedAt := map[string]time.Time{} // by server: when the last move started that gives it its share of clients
+	lastFailbackAt := m.LastFailbackAt
+	for _, a := range active {
+		if a.Reason != ReasonReturned {
+			continue
+		}
+		lastFailbackAt = now
+		for _, t := range a.Targets {
+			if a.StartedAt.After(failbackStartedAt[t.Server]) {
+				failbackStartedAt[t.Server] = a.StartedAt
+			}
+		}
+	}
+	returnTimes := map[string]time.Time{}
+	afterFailure := m.UnevenAfterFailure || brake.Frozen
+	for _, s := range f.servers {
+		at, known := m.ReturnTimes[s.Name]
+		switch {
+		case f.isFailedOrRemoved(s):
+			returnTimes[s.Name], afterFailure = time.Time{}, true
+		case known && !f.isAvailable(s): // the server may not be back in service yet
+			returnTimes[s.Name] = time.Time{}
+		case known && at.IsZero():
+			returnTimes[s.Name] = now
+		case known && at.After(failbackStartedAt[s.Name]):
+			returnTimes[s.Name] = at
+		}
+	}
+	rebalanced := m.LastRebalanceAt
+	if f.closesSurplus && len(active) > 0 {
+		rebalanced = now
+	}
+	return DecisionHistory{LastRebalanceAt: rebalanced, RebalanceAttempts: m.RebalanceAttempts, LastImbalance: m.LastImbalance, LastFailbackAt: lastFailbackAt, UnevenAfterFailure: afterFailure, ReturnTimes: returnTimes}
+}
+
+// isFailedOrRemoved reports whether a server is known to be out of service or to have failed. An Unknown
+// server doesn't count: all servers are Unknown when the controller starts, and a server that loses its
+// connection to etcd keeps its clients.
+func (f *fleet) isFailedOrRemoved(s *ServerState) bool {
+	return s.Exempt || s.OutOfService || f.beingRemoved[s.Name] || s.Verdict.State.IsFailed()
+}
+
+// planFailback plans the moves that give their share of clients to servers that are back in service. The
+// clients come from all servers above the mean load.
+func (d *Decision) planFailback(now time.Time, p Policy, f *fleet) {
+	available, mean := f.availableServers()
+	var cooldownEnd time.Time // when the clients of the last such move may move again
+	if !d.History.LastFailbackAt.IsZero() {
+		cooldownEnd = d.History.LastFailbackAt.Add(MinFailbackInterval)
+	}
+	var returned []*ServerState
+	for _, s := range available {
+		returnedAt, recent := d.History.ReturnTimes[s.Name]
+		if !s.FailbackPending && !recent || isFlapping(s) || f.isSlow(s) {
+			continue
+		}
+		ready := timing.Latest(s.Verdict.Since, returnedAt).Add(FailbackDelay)
+		if ready = timing.Latest(ready, cooldownEnd); now.Before(ready) {
+			d.recheckAt(ready)
+			continue
+		}
+		returned = append(returned, s)
+	}
+	if d.Moves = movesTowardMean(available, returned, mean); len(d.Moves) == 0 {
+		for _, s := range returned {
+			delete(d.History.ReturnTimes, s.Name) // the server has its share of clients
+		}
+	}
+	for i := range d.Moves {
+		m := &d.Moves[i]
+		m.Reason = ReasonReturned
+		m.Evidence = fmt.Sprintf("%s is back in service, and gets its share: this server holds %d, the mean is %d",
+			strings.Join(serverNames(m.Targets), ", "), m.TotalClients, int(math.Round(mean)))
+		// All moves share one pace, because they have the same receivers.
+		begin, _ := rateRange(p, ReasonReturned)
+		m.Rate = floorRate(begin / float64(len(d.Moves)))
+	}
+}
+
+// planRebalance plans moves that even the load, if it has been uneven for RebalanceDelay.
+func (d *Decision) planRebalance(now time.Time, p Policy, f *fleet) {
+	available, mean := f.availableServers()
+	most, least := 0, math.MaxInt
+	var to []*ServerState
+	for _, s := range available {
+		most, least = max(most, s.Sessions), min(least, s.Sessions)
+		if !f.isSlow(s) && !isFlapping(s) {
+			to = append(to, s)
+		}
+	}
+	limit := MaxLoadRatio
+	if d.History.UnevenAfterFailure {
+		limit = MaxLoadRatioAfterFailure
+	}
+	if float64(most) <= limit*mean || float64(most)-mean < MinRebalanceExcess {
+		d.History.EvenSince = timeOrNow(p.History.EvenSince, now)
+		if !now.Before(d.History.EvenSince.Add(RebalanceDelay)) {
+			d.History.UnevenAfterFailure = false
+		}
+		return
+	}
+	if _, isReady := d.trackImbalance(now, p, MinRebalanceInterval); !isReady {
+		return
+	}
+	d.Moves = movesTowardMean(available, to, mean)
+	rate := min(RebalanceRate, p.Rate)
+	d.divideRate(rate, int(floorRate(rate)))
+	if len(d.Moves) > 0 {
+		d.History.UnevenSince, d.History.LastRebalanceAt, d.History.UnevenAfterFailure = time.Time{}, now, false
+	}
+	for i := range d.Moves {
+		m := &d.Moves[i]
+		m.Reason = ReasonRebalance
+		m.Evidence = fmt.Sprintf("The load has been uneven for %v, from %d to %d clients: this server holds %d, the mean is %d",
+			RebalanceDelay, least, most, m.TotalClients, int(math.Round(mean)))
+	}
+}
+
+// trackImbalance records that the load is uneven. readyAt is when clients may move to even it: after
+// RebalanceDelay, and at least minInterval after the last time. isReady is true if this time has come.
+func (d *Decision) trackImbalance(now time.Time, p Policy, minInterval time.Duration) (readyAt time.Time, isReady bool) {
+	d.History.UnevenSince = timeOrNow(p.History.UnevenSince, now)
+	readyAt = d.History.UnevenSince.Add(RebalanceDelay)
+	if last := d.History.LastRebalanceAt; !last.IsZero() {
+		readyAt = timing.Latest(readyAt, last.Add(minInterval))
+	}
+	if now.Before(readyAt) {
+		d.recheckAt(readyAt)
+		return readyAt, false
+	}
+	return readyAt, true
+}
+
+// divideRate divides a rate among the moves. Each move gets at least one client per second. If there are more
+// than maxMoves, the smallest ones are removed, and have to wait.
+func (d *Decision) divideRate(rate float64, maxMoves int) {
+	if len(d.Moves) > maxMoves {
+		slices.SortStableFunc(d.Moves, func(a, b ClientMove) int { return b.MoveCount - a.MoveCount })
+		d.Moves = d.Moves[:maxMoves]
+	}
+	for i := range d.Moves {
+		d.Moves[i].Rate = floorRate(rate / float64(len(d.Moves)))
+	}
+}
+
+func timeOrNow(at, now time.Time) time.Time {
+	if at.IsZero() {
+		return now
+	}
+	return at
+}
+
+// availableServers returns the healthy servers in service, and their mean load.
+func (f *fleet) availableServers() (available []*ServerState, mean float64) {
+	total := 0
+	for _, s := range f.servers {
+		if f.isAvailable(s) {
+			available = append(available, s)
+			total += s.Sessions
+		}
+	}
+	return available, float64(total) / float64(max(1, len(available)))
+}
+
+// hasUnhealthyServer reports whether a server in service isn't Alive. Then the load can change soon, and
+// evening it would be too early.
+func (f *fleet) hasUnhealthyServer() bool {
+	return slices.ContainsFunc(f.servers, func(s *ServerState) bool {
+		return s.Verdict.State != verdict.Alive && !s.Exempt && !s.OutOfService
+	})
+}
+
+// movesTowardMean plans moves that even the load. Clients leave the available servers that have more than the
+// mean, and go to at most MaxTargets candidates that have less. No server gets to the other side of the mean.
+// The caller sets Reason, Evidence and Rate.
+func movesTowardMean(available, candidates []*ServerState, mean float64) (moves []ClientMove) {
+	var targets []MoveTarget
+	lacking := 0
+	for _, s := range candidates {
+		up := mean
+		if s.Capacity > 0 {
+			up = min(up, float64(s.Capacity))
+		}
+		if room := int(up) - s.Sessions; room > 0 && len(targets) < MaxTargets {
+			targets = append(targets, MoveTarget{Server: s.Name, Address: s.Address, Weight: room})
+			lacking += room
+		}
+	}
+	var from []*ServerState
+	excess := 0.0
+	for _, s := range available {
+		if over := float64(s.Sessions) - mean; over >= 1 && over*100 >= MinExcessPercent*mean {
+			from = append(from, s)
+			excess += over
+		}
+	}
+	if lacking == 0 || len(from) == 0 {
+		return nil
+	}
+	part := min(1, float64(lacking)/excess)
+	for _, s := range from {
+		if count := int((float64(s.Sessions) - mean) * part); count > 0 {
+			moves = append(moves, ClientMove{
+				Server: s.Name, Incarnation: s.Incarnation, TotalClients: s.Sessions, MoveCount: count,
+				Targets: slices.Clone(targets), FirstWaveSize: firstWaveSize(count),
+			})
+		}
+	}
+	return moves
+}
+
+func serverNames(l []MoveTarget) []string {
+	var n []string
+	for _, t := range l {
+		n = append(n, t.Server)
+	}
+	return n
+}
