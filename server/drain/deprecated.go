@@ -19,7 +19,7 @@ func (d *Drain) Stands(number uint16) bool { return d.IsDirectiveActive(number) 
 // Refuge calls RedirectTarget.
 //
 // Deprecated: use RedirectTarget.
-func (d *Drain) Refuge() (record.Target, bool) { return d.RedirectTarget() }
+func (d *Drain) Refuge() (record.MoveTarget, bool) { return d.RedirectTarget() }
 
 // Heard calls MarkRedirected.
 //
