@@ -22,14 +22,14 @@ import (
 // delay of a watch, a client without the right is disconnected within 60 s.
 const DefaultRevalidateEvery = 30 * time.Second
 
-// MinWebSocketPing is the shortest Config.WebSocketPing.
+// MinWebSocketPing is the smallest allowed value of Config.WebSocketPing, other than 0.
 const MinWebSocketPing = time.Second
 
-// extraConnections is how many connections are allowed by default in addition to the
-// sessions: for clients that haven't connected yet.
-const extraConnections = 8192
+// connectionHeadroom is how many connections are allowed by default in addition to the sessions. They are for
+// clients that haven't sent CONNECT yet.
+const connectionHeadroom = 8192
 
-// Config describes a heartbeat server. All addresses are host:port.
+// Config configures a heartbeat server. All addresses are host:port.
 type Config struct {
 	// Name and Namespace identify the server's pod. Incarnation identifies this process, and
 	// has no slash.
@@ -57,9 +57,9 @@ type Config struct {
 	// Advertise is the address at which clients reach exactly this server; empty: ListenTLS, or
 	// else Listen.
 	Advertise string
-	// AdvertiseWebSocket, AdvertiseBeats and AdvertiseUDP are the same for other protocols. If
-	// AdvertiseWebSocket is empty, it is Advertise. If one of the others is empty, it is the
-	// host of Advertise with the port of its own listener.
+	// AdvertiseWebSocket, AdvertiseBeats and AdvertiseUDP are like Advertise, for WebSocket, HTTP and
+	// datagrams. AdvertiseWebSocket defaults to Advertise. The other two default to the host of Advertise
+	// with the port of their own listener.
 	AdvertiseWebSocket, AdvertiseBeats, AdvertiseUDP string
 
 	// AllowedOrigins are the origins whose web pages may use WebSocket and HTTP, such as
@@ -71,7 +71,7 @@ type Config struct {
 	// its page hangs; 0: no pings.
 	WebSocketPing time.Duration
 
-	// Listeners are options of single listeners.
+	// Listeners holds the options of individual listeners.
 	Listeners map[transport.Listener]transport.Options
 	// ConnectionsPerAddress limits the connections of one client address, over all listeners;
 	// 0: no limit. For IPv6 it applies to a /64 network. Clients behind NAT share an address.
@@ -86,42 +86,43 @@ type Config struct {
 	// Capacity is how many sessions the server is meant to have. Beyond 1.25 times as many it
 	// refuses new clients.
 	Capacity int
-	// ConnectRate is how many clients may connect per second; 0: 2000. ConnectBurst is how many
-	// may connect at once; 0: as many as in a second. Others are told when to try again.
+	// ConnectRate is how many clients may connect per second; 0: 2000. ConnectBurst is how many may connect
+	// at once; 0: as many as in a second. Further clients are refused with a retry time.
 	ConnectRate  float64
 	ConnectBurst int
 
 	// DrainFor is how long the server may take to send its clients to other servers when it
 	// shuts down; 0: it disconnects them at once.
 	DrainFor time.Duration
-	// DrainRate is how many clients per second the server sends away when it shuts down; 0: 500.
-	// It sends away more if DrainFor would be too short, and fewer if all would be told within
-	// ten seconds.
+	// DrainRate is how many clients per second the server redirects when it shuts down; 0: 500. The server
+	// raises the rate if DrainFor would be too short, and lowers it if the drain would take less than ten
+	// seconds.
 	DrainRate float64
 
-	// Store, Presences and Authenticator are needed. Authenticate may block.
+	// Store, Presences and Authenticator are required. Authenticate may block.
 	Store         *store.Store
 	Presences     Presences
 	Authenticator auth.Authenticator
 	// RevalidateEvery is how often the rights of connected clients are checked, if
 	// Authenticator is a Revalidator; 0: DefaultRevalidateEvery.
 	RevalidateEvery time.Duration
-	// Observes is the Boot of the witness.Witness beside the server; 0: there is none.
+	// Observes is the boot ID (Boot) of the fallback observer that runs beside the server; 0: there is none.
 	Observes int64
 
-	// GapAfter is how long this process may stand still before it counts as suspended; 0:
-	// session.GapAfter. Tests on a busy machine need more.
+	// GapAfter is how long this process may be paused before the pause counts as a gap, after which earlier
+	// packets no longer prove that their clients are connected; 0: session.GapAfter. Tests on a busy machine
+	// need more.
 	GapAfter time.Duration
-	// Faults make the server slow, for demonstrations and tests; nil: never.
+	// Faults injects delays, for demonstrations and tests; nil: none.
 	Faults *transport.Faults
-	// Logger is needed.
+	// Logger is required.
 	Logger *slog.Logger
-	// Registerer may be nil.
+	// Registerer registers the server's metrics. It may be nil.
 	Registerer prometheus.Registerer
 }
 
-// Presences finds the rules of a Presence. If it has a method Synced() bool, clients of unknown
-// Presences are told to try again until Synced returns true.
+// Presences looks up the rules of a Presence. If it has a method Synced() bool, the server asks clients to
+// try again until Synced returns true.
 type Presences interface {
 	Lookup(namespace, name string) (presences.Presence, bool)
 }
@@ -168,16 +169,16 @@ func (c *Config) validate() error {
 	case c.Store == nil, c.Presences == nil, c.Authenticator == nil, c.Logger == nil:
 		return errors.New("server: Store, Presences, Authenticator and Logger are needed")
 	}
-	c.MaxConnections = cmp.Or(c.MaxConnections, c.Capacity+c.Capacity/4+extraConnections)
+	c.MaxConnections = cmp.Or(c.MaxConnections, c.Capacity+c.Capacity/4+connectionHeadroom)
 	c.RevalidateEvery = cmp.Or(c.RevalidateEvery, DefaultRevalidateEvery)
 	c.ConnectRate = cmp.Or(c.ConnectRate, 2000)
 	c.DrainRate = cmp.Or(c.DrainRate, 500)
 	c.ConnectBurst = cmp.Or(c.ConnectBurst, int(max(c.ConnectRate, 1)))
-	return transport.Validate(c.Listeners, c.address)
+	return transport.Validate(c.Listeners, c.listenAddress)
 }
 
-// address returns where a listener listens; empty: nowhere.
-func (c *Config) address(name transport.Listener) string {
+// listenAddress returns the configured address of a listener; empty: the listener is off.
+func (c *Config) listenAddress(name transport.Listener) string {
 	return map[transport.Listener]string{
 		transport.Plain: c.Listen, transport.TLS: c.ListenTLS, transport.Balanced: c.ListenBalanced,
 		transport.WebSocket: c.ListenWebSocket, transport.WebSocketTLS: c.ListenWebSocketTLS, transport.BalancedWebSocket: c.ListenBalancedWebSocket,

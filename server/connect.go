@@ -23,81 +23,81 @@ import (
 )
 
 const (
-	// authenticateWithin limits the time for checking a credential.
-	authenticateWithin = 5 * time.Second
+	// authenticationTimeout limits the time for checking a credential.
+	authenticationTimeout = 5 * time.Second
 	// receiveMaximum is how many PUBLISH packets of a client may wait for their PUBACK.
 	receiveMaximum = 8
 )
 
-// connect handles CONNECT, a client's first packet:
+// handleConnect handles CONNECT, a client's first packet, in three steps:
 //
-//  1. admit checks what needs no I/O.
-//  2. identify checks the credential, which may take a while.
-//  3. enter checks whether the server has room, begins the session and answers.
-func (p *peer) connect(frame []byte, m transport.Moment) {
+//  1. precheckConnect runs the checks that need no I/O.
+//  2. authenticateOrRefund checks the credential, which may take a while.
+//  3. finishConnect checks whether the server has room, starts the session and answers.
+func (p *clientPeer) handleConnect(frame []byte, m transport.Moment) {
 	c, err := mqtt.ParseConnect(frame)
-	p.version, p.limit, p.quiet = c.Version, c.MaximumPacket, c.NoProblemInfo
+	p.version, p.maxOutgoingBytes, p.omitProblemInfo = c.Version, c.MaximumPacket, c.NoProblemInfo
 	if err != nil {
-		p.unreadable(err)
+		p.refuseInvalidConnect(err)
 		return
 	}
-	p.extra().entering = entering{key: record.SessionKey{Client: c.ClientID}, mayView: true}
-	if r := p.admit(c); r != nil {
+	p.ensureExtras().connecting = pendingConnect{key: record.SessionKey{Client: c.ClientID}, canBeViewer: true}
+	if r := p.precheckConnect(c); r != nil {
 		p.refuse(*r)
 		return
 	}
-	if p.s.instant {
-		p.enter(c, m, p.identify(c))
+	if p.server.authenticatesInline {
+		p.finishConnect(c, m, p.authenticateOrRefund(c))
 		return
 	}
-	p.identifyAside(c, m)
+	p.authenticateAsync(c, m)
 }
 
-// identifyAside checks a credential without holding up other clients.
-func (p *peer) identifyAside(c mqtt.Connect, m transport.Moment) {
-	c.Password = bytes.Clone(c.Password) // its memory is reused for the next read
-	p.waiting = true
+// authenticateAsync checks a credential in the background, so that other clients needn't wait.
+func (p *clientPeer) authenticateAsync(c mqtt.Connect, m transport.Moment) {
+	c.Password = bytes.Clone(c.Password) // the read buffer is reused for the next read
+	p.isAuthenticating = true
 	var r *refusal
-	p.link.Aside(func() { r = p.identify(c) }, func() {
-		p.waiting = false
-		if p.leaving.Load() {
+	p.link.Aside(func() { r = p.authenticateOrRefund(c) }, func() {
+		p.isAuthenticating = false
+		if p.isClosing.Load() {
 			return
 		}
-		own := p.out == nil // otherwise Feed is still running, and sends the answers
-		if own {
-			p.out = outs.Get().(*[]byte)
+		ownsBuffer := p.outBuffer == nil // otherwise Feed is still running, and sends the answers
+		if ownsBuffer {
+			p.outBuffer = outBufferPool.Get().(*[]byte)
 		}
-		p.enter(c, m, r)
-		if own {
-			p.answer()
+		p.finishConnect(c, m, r)
+		if ownsBuffer {
+			p.flushAndReleaseBuffer()
 		}
 	})
 }
 
-func (p *peer) unreadable(err error) {
+func (p *clientPeer) refuseInvalidConnect(err error) {
 	var e *mqtt.Error
 	if errors.As(err, &e) && e.Reason == mqtt.UnsupportedVersion {
-		p.refuse(refusal{why: refusals.Version, reason: e.Reason, detail: e.Detail})
+		p.refuse(refusal{cause: refusals.Version, reasonCode: e.Reason, detail: e.Detail})
 		return
 	}
-	p.broken(nil, err)
+	p.refuseInvalidPacket(nil, err)
 }
 
-// admit runs the checks that need no I/O. Their results don't tell unknown clients whether
-// another client has a session.
-func (p *peer) admit(c mqtt.Connect) *refusal {
-	if r := p.exceeding(); r != nil {
+// precheckConnect runs the checks that need no I/O. Their results don't reveal to an unauthenticated client
+// whether another client has a session.
+func (p *clientPeer) precheckConnect(c mqtt.Connect) *refusal {
+	if r := p.checkConnectionLimit(); r != nil {
 		return r
 	}
-	if r := p.acceptable(c); r != nil {
+	if r := p.validateConnect(c); r != nil {
 		return r
 	}
-	p.probe = property(c.User, wire.PropProbe) == "1"
-	return p.paced(p.probe)
+	p.isProbeOrViewer = userProperty(c.User, wire.PropProbe) == "1"
+	return p.checkConnectRate(p.isProbeOrViewer)
 }
 
-// exceeding refuses a connection that exceeds a limit.
-func (p *peer) exceeding() *refusal {
+// checkConnectionLimit refuses a connection that exceeds the limit of its address or its listener.
+func (p *clientPeer) checkConnectionLimit() *refusal {
 	limit := p.link.Exceeded()
 	if limit == "" {
 		return nil
@@ -106,103 +106,103 @@ func (p *peer) exceeding() *refusal {
 	if limit == refusals.Listener {
 		detail = "this listener has too many connections: try another server"
 	}
-	return &refusal{why: limit, reason: mqtt.QuotaExceeded, detail: detail, retryAfter: 5 * time.Second, servers: p.s.directory.hints()}
+	return &refusal{cause: limit, reasonCode: mqtt.QuotaExceeded, detail: detail, retryAfter: 5 * time.Second, serverHints: p.server.directory.hints()}
 }
 
-// paced refuses a client if too many connect at once.
-func (p *peer) paced(probe bool) *refusal {
-	wait, ok := p.s.admission.admit(time.Now(), probe)
+// checkConnectRate refuses a client if too many connect at once.
+func (p *clientPeer) checkConnectRate(probe bool) *refusal {
+	wait, ok := p.server.connectLimiter.admit(time.Now(), probe)
 	if ok {
 		return nil
 	}
-	return &refusal{why: refusals.Busy, reason: mqtt.ServerBusy, detail: "too many clients connect at once: wait, and try again", retryAfter: wait, servers: p.s.directory.hints()}
+	return &refusal{cause: refusals.Busy, reasonCode: mqtt.ServerBusy, detail: "too many clients connect at once: wait, and try again", retryAfter: wait, serverHints: p.server.directory.hints()}
 }
 
-// acceptable checks the client's ID, Presence, place and will.
-func (p *peer) acceptable(c mqtt.Connect) *refusal {
-	if r := p.named(c); r != nil {
+// validateConnect checks the client's ID, Presence, network, region and will.
+func (p *clientPeer) validateConnect(c mqtt.Connect) *refusal {
+	if r := p.checkClientID(c); r != nil {
 		return r
 	}
 	if c.AuthMethod != "" {
-		return &refusal{why: refusals.Credentials, reason: mqtt.BadAuthMethod, detail: "the server has no extended authentication: send the token as the password"}
+		return &refusal{cause: refusals.Credentials, reasonCode: mqtt.BadAuthMethod, detail: "the server has no extended authentication: send the token as the password"}
 	}
 	namespace, presence, err := wire.ParseUserName(c.UserName)
 	if err != nil {
-		return &refusal{why: refusals.UserName, reason: mqtt.BadUserNameOrPassword, detail: err.Error()}
+		return &refusal{cause: refusals.UserName, reasonCode: mqtt.BadUserNameOrPassword, detail: err.Error()}
 	}
-	p.more.entering.key.Namespace, p.more.entering.key.Presence = namespace, presence
-	if !p.s.knowsPresences() {
-		return &refusal{why: refusals.Starting, reason: mqtt.ServerUnavailable, detail: "the server has just started: try again in a second", retryAfter: time.Second}
+	p.extras.connecting.key.Namespace, p.extras.connecting.key.Presence = namespace, presence
+	if !p.server.hasSyncedPresences() {
+		return &refusal{cause: refusals.Starting, reasonCode: mqtt.ServerUnavailable, detail: "the server has just started: try again in a second", retryAfter: time.Second}
 	}
-	found, known := p.s.cfg.Presences.Lookup(namespace, presence)
+	found, known := p.server.cfg.Presences.Lookup(namespace, presence)
 	if !known {
-		return &refusal{why: refusals.Presence, reason: mqtt.BadUserNameOrPassword, detail: fmt.Sprintf(
+		return &refusal{cause: refusals.Presence, reasonCode: mqtt.BadUserNameOrPassword, detail: fmt.Sprintf(
 			"there is no Presence %s/%s: create it, or correct the user name, which is NAMESPACE/NAME of a Presence", namespace, presence)}
 	}
 	if found.Foreign {
-		return &refusal{why: refusals.Presence, reason: mqtt.BadUserNameOrPassword, detail: fmt.Sprintf(
-			"Presence %s/%s belongs to %s: connect to its servers", namespace, presence, installation(found))}
+		return &refusal{cause: refusals.Presence, reasonCode: mqtt.BadUserNameOrPassword, detail: fmt.Sprintf(
+			"Presence %s/%s belongs to %s: connect to its servers", namespace, presence, describeInstallation(found))}
 	}
-	network, region := property(c.User, wire.PropNetwork), property(c.User, wire.PropRegion)
+	network, region := userProperty(c.User, wire.PropNetwork), userProperty(c.User, wire.PropRegion)
 	if !wire.ValidLocation(network) || !wire.ValidLocation(region) {
-		return badPlace
+		return invalidLocationRefusal
 	}
-	p.presence = p.s.shared.Of(found.At(network, region))
+	p.presence = p.server.internedRules.Of(found.At(network, region))
 	if c.Will != nil && c.ClientID != "" {
-		return p.willing(c)
+		return p.validateWill(c)
 	}
 	return nil
 }
 
-// willing checks a will. The server publishes it on the client's own presence topic and doesn't
-// retain it. It drops a will for another topic.
-func (p *peer) willing(c mqtt.Connect) *refusal {
-	e := &p.more.entering
+// validateWill checks a client's will. The server publishes a will on the client's own presence topic and
+// doesn't retain it. It drops a will for another topic.
+func (p *clientPeer) validateWill(c mqtt.Connect) *refusal {
+	e := &p.extras.connecting
 	topic := wire.PresenceTopic(e.key.Namespace, e.key.Presence, e.key.Client)
-	plain := wire.TopicPresence + e.key.Namespace + "/" + e.key.Presence + "/" + e.key.Client
+	unescapedTopic := wire.TopicPresence + e.key.Namespace + "/" + e.key.Presence + "/" + e.key.Client
 	switch {
-	case c.Will.Topic != topic && c.Will.Topic != plain:
-		e.foreignWill = true
+	case c.Will.Topic != topic && c.Will.Topic != unescapedTopic:
+		e.hasForeignWillTopic = true
 		return nil
 	case len(c.Will.Payload) > wire.MaxWillBytes:
-		return &refusal{why: refusals.Will, reason: mqtt.ImplementationSpecific, detail: fmt.Sprintf("the will has %d bytes, and %d are allowed: shorten it", len(c.Will.Payload), wire.MaxWillBytes)}
+		return &refusal{cause: refusals.Will, reasonCode: mqtt.ImplementationSpecific, detail: fmt.Sprintf("the will has %d bytes, and %d are allowed: shorten it", len(c.Will.Payload), wire.MaxWillBytes)}
 	case c.Will.Described:
-		return &refusal{why: refusals.Will, reason: mqtt.ImplementationSpecific, detail: "the will has properties that the server can't publish: leave out all but the delay"}
+		return &refusal{cause: refusals.Will, reasonCode: mqtt.ImplementationSpecific, detail: "the will has properties that the server can't publish: leave out all but the delay"}
 	}
-	e.will = append([]byte{}, c.Will.Payload...) // not nil, and its memory isn't reused
+	e.will = append([]byte{}, c.Will.Payload...) // a copy that is never nil, because the read buffer is reused
 	return nil
 }
 
-// installation describes the installation that serves a foreign Presence.
-func installation(p presences.Presence) string {
+// describeInstallation describes the installation that serves a foreign Presence.
+func describeInstallation(p presences.Presence) string {
 	if p.Installation == "" {
 		return "the cluster's default installation of Rollcall"
 	}
 	return "the installation of Rollcall in namespace " + p.Installation
 }
 
-// identify authenticates a client that admit has counted for the connect rate. If its
-// credentials are refused, it no longer counts.
-func (p *peer) identify(c mqtt.Connect) *refusal {
+// authenticateOrRefund authenticates a client that has used a token of the connect rate. If the client is
+// refused, the token is refunded.
+func (p *clientPeer) authenticateOrRefund(c mqtt.Connect) *refusal {
 	r := p.authenticate(c)
-	if r != nil && r.why != refusals.Starting {
-		p.s.admission.forgo(p.probe)
+	if r != nil && r.cause != refusals.Starting {
+		p.server.connectLimiter.refundToken(p.isProbeOrViewer)
 	}
 	return r
 }
 
 // authenticate checks the client's credential and its right to connect.
-func (p *peer) authenticate(c mqtt.Connect) *refusal {
-	ctx := p.s.ctx()
-	if !p.s.instant {
+func (p *clientPeer) authenticate(c mqtt.Connect) *refusal {
+	ctx := p.server.ctx()
+	if !p.server.authenticatesInline {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, authenticateWithin)
+		ctx, cancel = context.WithTimeout(ctx, authenticationTimeout)
 		defer cancel()
 	}
-	e := &p.more.entering
-	principal, err := p.s.cfg.Authenticator.Authenticate(ctx, auth.Credentials{
+	e := &p.extras.connecting
+	principal, err := p.server.cfg.Authenticator.Authenticate(ctx, auth.Credentials{
 		Namespace: e.key.Namespace, Presence: e.key.Presence, ClientID: c.ClientID, Kind: p.presence.Kind,
-		Password: c.Password, Remote: p.link.Remote, Certificate: certificate.OfClient(p.s.cfg.TLS, p.link.TLS()),
+		Password: c.Password, Remote: p.link.Remote, Certificate: certificate.OfClient(p.server.cfg.TLS, p.link.TLS()),
 	})
 	switch {
 	case errors.Is(err, auth.ErrCredentials):
@@ -210,196 +210,198 @@ func (p *peer) authenticate(c mqtt.Connect) *refusal {
 		if len(c.Password) == 0 {
 			detail = "bad credentials: there are none, send a token as the password"
 		}
-		return &refusal{why: refusals.Credentials, reason: mqtt.BadUserNameOrPassword, detail: detail}
+		return &refusal{cause: refusals.Credentials, reasonCode: mqtt.BadUserNameOrPassword, detail: detail}
 	case err != nil:
-		if log := p.s.refusals.Warner(refusals.Starting, ""); log != nil {
+		if log := p.server.refusals.Warner(refusals.Starting, ""); log != nil {
 			log.Warn("Clients can't be authenticated now", "error", err)
 		}
-		return &refusal{why: refusals.Starting, reason: mqtt.ServerUnavailable, detail: "the server can't check credentials now: try again in a second", retryAfter: time.Second}
+		return &refusal{cause: refusals.Starting, reasonCode: mqtt.ServerUnavailable, detail: "the server can't check credentials now: try again in a second", retryAfter: time.Second}
 	}
 	e.principal = principal
-	if p.presence.Kind == presences.Servers && !p.probe {
-		return &refusal{why: refusals.Unauthorized, reason: mqtt.NotAuthorized, detail: fmt.Sprintf(
+	if p.presence.Kind == presences.Servers && !p.isProbeOrViewer {
+		return &refusal{cause: refusals.Unauthorized, reasonCode: mqtt.NotAuthorized, detail: fmt.Sprintf(
 			"the members of Presence %s are servers, which don't connect: use a Presence of clients", p.presenceName())}
 	}
-	if views, r := p.viewing(c); views || r != nil {
+	if isViewer, r := p.tryBecomeViewer(c); isViewer || r != nil {
 		return r
 	}
 	needed := auth.Connect
-	if p.probe {
+	if p.isProbeOrViewer {
 		needed |= auth.Report
 	}
 	if !principal.Rights.Has(needed) {
-		return &refusal{why: refusals.Unauthorized, reason: mqtt.NotAuthorized, detail: fmt.Sprintf(
+		return &refusal{cause: refusals.Unauthorized, reasonCode: mqtt.NotAuthorized, detail: fmt.Sprintf(
 			"this credential may not connect to %s with the client ID %q: use the ID that it proves, or have the permission granted", p.presenceName(), c.ClientID)}
 	}
 	if p.presence.MaxSkew > 0 && c.Version != mqtt.V5 && p.presence.Kind == presences.Clients {
-		return &refusal{why: refusals.Signature, reason: mqtt.NotAuthorized, detail: "this Presence counts signed heartbeats only, and gives the key in MQTT 5: use version 5"}
+		return &refusal{cause: refusals.Signature, reasonCode: mqtt.NotAuthorized, detail: "this Presence counts signed heartbeats only, and gives the key in MQTT 5: use version 5"}
 	}
 	return nil
 }
 
-// enter lets a client in and answers CONNECT. r is the refusal if authentication has failed,
-// and otherwise nil.
-func (p *peer) enter(c mqtt.Connect, m transport.Moment, r *refusal) {
-	switch asked := time.Duration(c.KeepAlive) * time.Second; {
-	case r != nil || p.probe:
-	case p.viewer:
-		r = p.s.closedToViewer(p, asked)
+// finishConnect admits or refuses a client, and answers CONNECT. r is the refusal if authentication has
+// failed, and otherwise nil.
+func (p *clientPeer) finishConnect(c mqtt.Connect, m transport.Moment, r *refusal) {
+	switch requested := time.Duration(c.KeepAlive) * time.Second; {
+	case r != nil || p.isProbeOrViewer:
+	case p.isViewer:
+		r = p.server.checkViewerAdmission(p, requested)
 	default:
-		if r = p.s.closing(p, asked); r == nil {
-			r = p.s.full(p)
+		if r = p.server.checkNotDraining(p, requested); r == nil {
+			r = p.server.checkCapacity(p)
 		}
 	}
 	if r == nil {
-		r = p.begin(c, m)
+		r = p.startSession(c, m)
 	}
 	if r != nil {
 		p.refuse(*r)
 	}
-	p.greet()
-	if p.s.ending.Load() {
-		p.bye(nil) // the others were disconnected before this session began
+	p.flushConnack()
+	if p.server.isDisconnectingAll.Load() {
+		p.sendAndClose(nil) // disconnectAll ran before this session began
 	}
 }
 
-// closing refuses a client if all clients have to use other servers.
-func (s *Server) closing(p *peer, asked time.Duration) *refusal {
-	if r := s.refuseNew(); r != nil {
+// checkNotDraining refuses a client if the server is shutting down or is being drained. It admits a stranded
+// client during a drain.
+func (s *Server) checkNotDraining(p *clientPeer, requested time.Duration) *refusal {
+	if r := s.checkNotShuttingDown(); r != nil {
 		return r
 	}
 	t, ok := s.drain.RedirectTarget()
 	if !ok {
 		return nil
 	}
-	if s.drain.Stranded(time.Now(), p.more.entering.key, p.presence.Lease(p.presence.Interval(asked, false))) {
-		s.metrics.stranded.Inc()
-		p.log("Client is accepted during a drain, because no other server has accepted it")
+	if s.drain.Stranded(time.Now(), p.extras.connecting.key, p.presence.Lease(p.presence.Interval(requested, false))) {
+		s.metrics.strandedClients.Inc()
+		p.logDebug("Client is accepted during a drain, because no other server has accepted it")
 		return nil
 	}
-	r := &refusal{why: refusals.Draining, reason: mqtt.UseAnotherServer, detail: "this server is being drained: use another one", servers: s.directory.hints()}
+	r := &refusal{cause: refusals.Draining, reasonCode: mqtt.UseAnotherServer, detail: "this server is being drained: use another one", serverHints: s.directory.hints()}
 	if t.Address != "" {
-		r.reference, r.servers = t.Address, first(t.Address, r.servers)
-	} else if len(r.servers) > 0 {
-		r.reference = r.servers[0].Address
+		r.serverReference, r.serverHints = t.Address, withAddressFirst(t.Address, r.serverHints)
+	} else if len(r.serverHints) > 0 {
+		r.serverReference = r.serverHints[0].Address
 	}
 	return r
 }
 
-// full refuses a client if the server has no room for it.
-func (s *Server) full(p *peer) *refusal {
-	key := p.more.entering.key
-	// Agents always count as known: there are few of them, and the controller needs them.
-	if p.presence.Kind == presences.Clients && !s.table.Has(s.classOf(key), key.Client) {
+// checkCapacity refuses a client if the server has no room for it.
+func (s *Server) checkCapacity(p *clientPeer) *refusal {
+	key := p.extras.connecting.key
+	// Only new clients are limited here. Agents are exempt: there are few of them, and the controller needs
+	// them.
+	if p.presence.Kind == presences.Clients && !s.sessions.Has(s.sessionClassOf(key), key.Client) {
 		if wait := s.drain.RetryAfter(rand.Float64()); wait > 0 {
-			return &refusal{why: refusals.Shedding, reason: mqtt.QuotaExceeded, detail: "all servers are overloaded: wait, and try again", retryAfter: wait}
+			return &refusal{cause: refusals.Shedding, reasonCode: mqtt.QuotaExceeded, detail: "all servers are overloaded: wait, and try again", retryAfter: wait}
 		}
-		if most := s.cfg.SessionsPerPresence; most > 0 && s.classOf(key).Live() >= most {
+		if limit := s.cfg.SessionsPerPresence; limit > 0 && s.sessionClassOf(key).Live() >= limit {
 			return &refusal{
-				why: refusals.PresenceFull, reason: mqtt.QuotaExceeded, detail: "the Presence has reached its limit of sessions on this server: try another one",
-				retryAfter: 5 * time.Second, servers: s.directory.hints(),
+				cause: refusals.PresenceFull, reasonCode: mqtt.QuotaExceeded, detail: "the Presence has reached its limit of sessions on this server: try another one",
+				retryAfter: 5 * time.Second, serverHints: s.directory.hints(),
 			}
 		}
 	}
 	if s.recorder.Full() {
-		return &refusal{why: refusals.Busy, reason: mqtt.ServerBusy, detail: "the server is behind with writing to etcd: try another one", retryAfter: time.Second, servers: s.directory.hints()}
+		return &refusal{cause: refusals.Busy, reasonCode: mqtt.ServerBusy, detail: "the server is behind with writing to etcd: try another one", retryAfter: time.Second, serverHints: s.directory.hints()}
 	}
-	return s.beyondCapacity(s.table.Live())
+	return s.checkSessionLimit(s.sessions.Live())
 }
 
-func (s *Server) beyondCapacity(sessions int) *refusal {
+func (s *Server) checkSessionLimit(sessions int) *refusal {
 	if sessions < s.cfg.Capacity+s.cfg.Capacity/4 {
 		return nil
 	}
-	return &refusal{why: refusals.Full, reason: mqtt.QuotaExceeded, detail: "the server is full: try another one", retryAfter: 5 * time.Second, servers: s.directory.hints()}
+	return &refusal{cause: refusals.Full, reasonCode: mqtt.QuotaExceeded, detail: "the server is full: try another one", retryAfter: 5 * time.Second, serverHints: s.directory.hints()}
 }
 
-// begin begins the session, or continues it on this connection, and answers CONNECT.
-func (p *peer) begin(c mqtt.Connect, m transport.Moment) *refusal {
-	s, e := p.s, p.more.entering
-	asked, tick, now := time.Duration(c.KeepAlive)*time.Second, s.clock.Stamp().Tick, time.Now()
-	interval, lease, line := p.lives(asked, tick)
-	class := s.table.Class(e.key.Namespace, e.key.Presence, p.probe)
-	if p.viewer {
-		p.probe, class = true, s.table.Viewers(e.key.Namespace, e.key.Presence)
+// startSession starts the session, or continues it on this connection, and appends CONNACK to the output.
+func (p *clientPeer) startSession(c mqtt.Connect, m transport.Moment) *refusal {
+	s, e := p.server, p.extras.connecting
+	requested, tick, now := time.Duration(c.KeepAlive)*time.Second, s.clock.Stamp().Tick, time.Now()
+	interval, lease, tcpKeepAlive := p.negotiateLease(requested, tick)
+	class := s.sessions.Class(e.key.Namespace, e.key.Presence, p.isProbeOrViewer)
+	if p.isViewer {
+		p.isProbeOrViewer, class = true, s.sessions.Viewers(e.key.Namespace, e.key.Presence)
 	}
 	p.rights = e.principal.Rights
-	p.mu.Lock()
-	p.parting = func() {}
-	p.mu.Unlock()
-	byDatagram := p.mayDatagram(c)
-	attached, err := s.table.Attach(session.Arrival[peer]{
+	p.writeMu.Lock()
+	p.deferredSend = func() {}
+	p.writeMu.Unlock()
+	byDatagram := p.canUseDatagrams(c)
+	attached, err := s.sessions.Attach(session.Arrival[clientPeer]{
 		Class: class, Client: e.key.Client, Principal: e.principal.Name, Lease: lease, Rights: uint8(p.rights),
 		Link: p, Now: tick, WallClock: now.UnixMilli(), Datagrams: byDatagram,
 	})
 	if err != nil {
-		p.greet() // nobody else knows this peer
-		return otherPrincipal
+		p.flushConnack() // no other goroutine knows this peer yet
+		return otherPrincipalRefusal
 	}
-	p.doubtful = attached.New && !m.Trusted
-	p.session, p.arrival = attached.Session, attached.Arrival
-	p.forget()
-	if n := c.ReceiveMaximum; n > 0 && n < maxInFlight {
-		p.extra().takes = n
+	p.isUnproven = attached.New && !m.Trusted
+	p.session, p.arrivalNumber = attached.Session, attached.Arrival
+	p.releaseExtras()
+	if n := c.ReceiveMaximum; n > 0 && n < maxInFlightMessages {
+		p.ensureExtras().receiveMaximum = n
 	}
-	if line != nil {
-		p.extra().lifeline = line
-		s.hold(line)
+	if tcpKeepAlive != nil {
+		p.ensureExtras().tcpKeepAlive = tcpKeepAlive
+		s.startTCPKeepAlive(tcpKeepAlive)
 	}
 	if attached.Before != nil {
-		s.takenHere(attached.Before, p)
-		attached.Before.goodbye(mqtt.Goodbye{Reason: mqtt.SessionTakenOver})
+		s.noteLocalTakeover(attached.Before, p)
+		attached.Before.sendDisconnect(mqtt.Goodbye{Reason: mqtt.SessionTakenOver})
 	}
-	if !p.probe {
+	if !p.isProbeOrViewer {
 		s.recorder.Online(recorder.Arrival{
-			Key: e.key, Number: attached.Arrival, Proof: m.Proof(), Gaps: m.Stamp.Gaps, Left: reasonLeft(c.User), Witness: p.rights.Has(auth.Report),
+			Key: e.key, Number: attached.Arrival, Proof: m.Proof(), Gaps: m.Stamp.Gaps, Left: leaveReason(c.User), Witness: p.rights.Has(auth.Report),
 			Session: record.Session{Principal: e.principal.Name, Since: attached.Began, Interval: interval.Milliseconds(), Will: e.will},
 		})
-		s.checkHeld(e.key, attached, now)
+		s.recordOfflineIfEnded(e.key, attached, now)
 	}
-	p.log("Client connected", "presence", class, "probe", p.probe, "viewer", p.viewer, "resumed", !attached.New)
-	if e.foreignWill {
-		p.dropped(c.Will.Topic, refusal{why: refusals.Will, detail: "a will is published on its client's own topic only, which is " +
+	p.logDebug("Client connected", "presence", class, "probe", p.isProbeOrViewer, "viewer", p.isViewer, "resumed", !attached.New)
+	if e.hasForeignWillTopic {
+		p.noteDroppedMessage(c.Will.Topic, refusal{cause: refusals.Will, detail: "a will is published on its client's own topic only, which is " +
 			wire.PresenceTopic(e.key.Namespace, e.key.Presence, e.key.Client)})
 	}
-	answer := mqtt.Connack{
+	connack := mqtt.Connack{
 		Version: p.version, Reason: mqtt.Success,
-		KeepAlive: uint16(interval / time.Second), HasKeepAlive: interval != asked,
-		NoSessionExpiry: c.SessionExpiry > 0, MaximumPacket: uint32(p.longest()), ReceiveMaximum: receiveMaximum,
+		KeepAlive: uint16(interval / time.Second), HasKeepAlive: interval != requested,
+		NoSessionExpiry: c.SessionExpiry > 0, MaximumPacket: uint32(p.maxIncomingBytes()), ReceiveMaximum: receiveMaximum,
 	}
-	if p.version == mqtt.V5 { // others can't be told
-		answer.User = append([]mqtt.User{
+	if p.version == mqtt.V5 { // older versions have no user properties
+		connack.User = append([]mqtt.User{
 			{Name: wire.PropServer, Value: s.name}, {Name: wire.PropIncarnation, Value: s.cfg.Incarnation},
-		}, refusal{servers: p.reaches(s.directory.hints())}.users()...)
+		}, refusal{serverHints: p.reachableServers(s.directory.hints())}.userProperties()...)
 	}
 	if c.ClientID == "" {
-		answer.AssignedClientID = e.key.Client
+		connack.AssignedClientID = e.key.Client
 	}
-	if p.presence.MaxSkew > 0 && p.presence.Kind == presences.Clients && !p.probe {
+	if p.presence.MaxSkew > 0 && p.presence.Kind == presences.Clients && !p.isProbeOrViewer {
 		var secret string
-		p.extra().signature, secret = newSignature()
-		answer.User = append(answer.User, mqtt.User{Name: wire.PropHeartbeatKey, Value: secret})
+		p.ensureExtras().verifier, secret = newSignatureVerifier()
+		connack.User = append(connack.User, mqtt.User{Name: wire.PropHeartbeatKey, Value: secret})
 	}
 	if byDatagram {
-		answer.User = append(answer.User, s.datagrams.grant(attached.Place, attached.Arrival, tick))
+		connack.User = append(connack.User, s.datagrams.keyGrantProperty(attached.Place, attached.Arrival, tick))
 	}
-	*p.out = answer.Append(*p.out, p.limit)
+	*p.outBuffer = connack.Append(*p.outBuffer, p.maxOutgoingBytes)
 	return nil
 }
 
-// checkHeld records a client as offline if its session has ended before it was recorded.
-func (s *Server) checkHeld(key record.SessionKey, a session.Attached[peer], now time.Time) {
-	if !s.table.Holds(a.Session, a.Arrival) {
+// recordOfflineIfEnded records a client as offline if its session ended before it was recorded as online.
+func (s *Server) recordOfflineIfEnded(key record.SessionKey, a session.Attached[clientPeer], now time.Time) {
+	if !s.sessions.Holds(a.Session, a.Arrival) {
 		s.recorder.Offline(key, a.Arrival, now, now)
 	}
 }
 
-// otherPrincipal refuses a client whose ID has a session of another credential.
-var otherPrincipal = &refusal{
-	why: refusals.Principal, reason: mqtt.NotAuthorized, detail: "another credential is connected with this client ID: give each client its own ID",
+// otherPrincipalRefusal refuses a client whose ID has a session of another credential.
+var otherPrincipalRefusal = &refusal{
+	cause: refusals.Principal, reasonCode: mqtt.NotAuthorized, detail: "another credential is connected with this client ID: give each client its own ID",
 }
 
-func property(users []mqtt.User, name string) string {
+func userProperty(users []mqtt.User, name string) string {
 	for _, u := range users {
 		if u.Name == name {
 			return u.Value
@@ -408,14 +410,14 @@ func property(users []mqtt.User, name string) string {
 	return ""
 }
 
-// reasonLeft returns why a client left its last server, if it says so.
-func reasonLeft(users []mqtt.User) string {
-	_, reason, _ := strings.Cut(property(users, wire.PropLeftServer), " ")
+// leaveReason returns the client's reason for leaving its last server, or an empty string.
+func leaveReason(users []mqtt.User) string {
+	_, reason, _ := strings.Cut(userProperty(users, wire.PropLeftServer), " ")
 	return reason
 }
 
-// first returns the server list with an address moved or added to its front.
-func first(address string, l []wire.ServerHint) []wire.ServerHint {
+// withAddressFirst returns the server list with an address moved or added to its front.
+func withAddressFirst(address string, l []wire.ServerHint) []wire.ServerHint {
 	out := []wire.ServerHint{{Address: address}}
 	for _, h := range l {
 		if h.Address == address {
@@ -424,7 +426,7 @@ func first(address string, l []wire.ServerHint) []wire.ServerHint {
 			out = append(out, h)
 		}
 	}
-	return out[:min(len(out), maxHints)]
+	return out[:min(len(out), maxServerHints)]
 }
 
-func milliseconds(d time.Duration) string { return strconv.FormatInt(max(d.Milliseconds(), 1), 10) }
+func formatMillis(d time.Duration) string { return strconv.FormatInt(max(d.Milliseconds(), 1), 10) }

@@ -7,8 +7,8 @@ import (
 )
 
 func TestServerHintsListOnlyAvailableServers(t *testing.T) {
-	d := &directory{self: "im/self"}
-	d.update(record.WatchUpdate[string, record.Server]{Reset: true, Put: map[string]record.Server{
+	d := &serverDirectory{ownName: "im/self"}
+	d.updateServers(record.WatchUpdate[string, record.Server]{Reset: true, Put: map[string]record.Server{
 		"im/self":    {Incarnation: "self.1", Address: "self:8883"},
 		"im/well":    {Incarnation: "well.1", Address: "well:8883", Capacity: 100, Sessions: map[string]int{"im/app": 50}},
 		"im/empty":   {Incarnation: "empty.1", Address: "empty:8883", Capacity: 100},
@@ -17,7 +17,7 @@ func TestServerHintsListOnlyAvailableServers(t *testing.T) {
 		"im/behind":  {Incarnation: "behind.1", Address: "behind:8883", CatchingUp: true},
 		"im/drained": {Incarnation: "drained.1", Address: "drained:8883"},
 	}})
-	d.direct(record.WatchUpdate[string, record.Directive]{Put: map[string]record.Directive{"im/drained": {Drain: true, Incarnation: "drained.1"}}})
+	d.updateDirectives(record.WatchUpdate[string, record.Directive]{Put: map[string]record.Directive{"im/drained": {Drain: true, Incarnation: "drained.1"}}})
 	got := d.hints()
 	if len(got) != 2 || got[0].Address != "empty:8883" || got[1].Address != "well:8883" {
 		t.Errorf("got servers %v, want empty:8883 and then well:8883", got)

@@ -15,127 +15,127 @@ import (
 )
 
 const (
-	// A client ID counts as shared when its session was taken from an open connection
-	// duplicateAfter times, each within duplicateGap of the last time. A device that changes its
-	// network takes over its own session once. Two devices with the same ID take the session from
+	// A client ID counts as a duplicate when its session was taken over from an open connection
+	// duplicateTakeoverThreshold times, each within maxTakeoverGap of the previous time. A device that
+	// changes its network takes over its own session once. Two devices with the same ID take the session from
 	// each other again and again, because common libraries reconnect within 30 s.
-	duplicateAfter = 6
-	duplicateGap   = 30 * time.Second
-	// duplicateRenew is how often the addresses in the server's record are updated.
-	duplicateRenew = time.Minute
-	// maxContests limits the client IDs that are remembered. maxDuplicates limits those in the
-	// server's record.
-	maxContests, maxDuplicates = 1024, 16
+	duplicateTakeoverThreshold = 6
+	maxTakeoverGap             = 30 * time.Second
+	// duplicateRefreshInterval is how often the addresses in the server's record are updated.
+	duplicateRefreshInterval = time.Minute
+	// maxTrackedClientIDs limits the client IDs whose takeovers are tracked. maxReportedDuplicates limits the
+	// duplicates in the server's record.
+	maxTrackedClientIDs, maxReportedDuplicates = 1024, 16
 )
 
-// duplicates finds client IDs that several devices share.
-type duplicates struct {
-	mu       sync.Mutex
-	contests map[record.SessionKey]*contest
-	swept    time.Time
+// duplicateIDDetector finds client IDs that several devices share.
+type duplicateIDDetector struct {
+	mu           sync.Mutex
+	takeovers    map[record.SessionKey]*takeoverSeries
+	lastPrunedAt time.Time
 }
 
-// contest is a client ID whose session was taken from an open connection.
-type contest struct {
-	times       int
-	began, last time.Time
-	addresses   []string // of both connections when the session was last taken
-	told        record.DuplicateClientID
-	toldAt      time.Time // zero: the ID doesn't count as shared
+// takeoverSeries counts how often the session of one client ID was taken over from an open connection.
+type takeoverSeries struct {
+	count           int
+	firstAt, lastAt time.Time
+	addresses       []string // of both connections in the last takeover
+	reported        record.DuplicateClientID
+	reportedAt      time.Time // zero: the ID doesn't count as a duplicate
 }
 
-func newDuplicates(r prometheus.Registerer) *duplicates {
-	d := &duplicates{contests: map[record.SessionKey]*contest{}}
+func newDuplicateIDDetector(r prometheus.Registerer) *duplicateIDDetector {
+	d := &duplicateIDDetector{takeovers: map[record.SessionKey]*takeoverSeries{}}
 	if r == nil {
 		return d
 	}
 	r.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "rollcall_server_duplicate_client_ids",
 		Help: "Client IDs that several devices share. `kubectl presence who` prints their addresses.",
-	}, func() float64 { return float64(len(d.says(time.Now()))) }))
+	}, func() float64 { return float64(len(d.currentDuplicates(time.Now()))) }))
 	return d
 }
 
-// taken notes that another connection has taken the session from an open one. by is the
-// address of the other connection. It is empty if that is on another server. taken returns
-// true when the client ID begins to count as shared.
-func (d *duplicates) taken(key record.SessionKey, from, by string, now time.Time) bool {
+// noteTakeover counts that a new connection has taken over the session of an open connection. newAddress is
+// empty if the new connection is on another server. noteTakeover returns true when the client ID begins to
+// count as a duplicate.
+func (d *duplicateIDDetector) noteTakeover(key record.SessionKey, oldAddress, newAddress string, now time.Time) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	c := d.contests[key]
-	if c == nil && len(d.contests) >= maxContests {
-		d.sweep(now)
-		if len(d.contests) >= maxContests {
+	c := d.takeovers[key]
+	if c == nil && len(d.takeovers) >= maxTrackedClientIDs {
+		d.prune(now)
+		if len(d.takeovers) >= maxTrackedClientIDs {
 			return false
 		}
 	}
-	if c == nil || now.Sub(c.last) > duplicateGap {
-		c = &contest{began: now}
-		d.contests[key] = c
+	if c == nil || now.Sub(c.lastAt) > maxTakeoverGap {
+		c = &takeoverSeries{firstAt: now}
+		d.takeovers[key] = c
 	}
-	c.times++
-	c.last = now
-	c.addresses = []string{from}
-	if by != "" {
-		c.addresses = append(c.addresses, by)
+	c.count++
+	c.lastAt = now
+	c.addresses = []string{oldAddress}
+	if newAddress != "" {
+		c.addresses = append(c.addresses, newAddress)
 	}
 	slices.Sort(c.addresses)
-	if c.times < duplicateAfter || !c.toldAt.IsZero() && now.Sub(c.toldAt) < duplicateRenew {
+	if c.count < duplicateTakeoverThreshold || !c.reportedAt.IsZero() && now.Sub(c.reportedAt) < duplicateRefreshInterval {
 		return false
 	}
-	first := c.toldAt.IsZero()
-	c.told = record.DuplicateClientID{Presence: key.Namespace + "/" + key.Presence, Client: key.Client, Addresses: c.addresses, Since: c.began.UTC().Truncate(time.Second)}
-	c.toldAt = now
+	first := c.reportedAt.IsZero()
+	c.reported = record.DuplicateClientID{Presence: key.Namespace + "/" + key.Presence, Client: key.Client, Addresses: c.addresses, Since: c.firstAt.UTC().Truncate(time.Second)}
+	c.reportedAt = now
 	return first
 }
 
-// sweep forgets old contests, at most once a second. The caller holds mu.
-func (d *duplicates) sweep(now time.Time) {
-	if now.Sub(d.swept) < time.Second {
+// prune removes the series without a recent takeover, at most once a second. The caller holds mu.
+func (d *duplicateIDDetector) prune(now time.Time) {
+	if now.Sub(d.lastPrunedAt) < time.Second {
 		return
 	}
-	d.swept = now
-	maps.DeleteFunc(d.contests, func(_ record.SessionKey, c *contest) bool { return now.Sub(c.last) > duplicateGap })
+	d.lastPrunedAt = now
+	maps.DeleteFunc(d.takeovers, func(_ record.SessionKey, c *takeoverSeries) bool { return now.Sub(c.lastAt) > maxTakeoverGap })
 }
 
-// says returns the shared client IDs for the server's record, the oldest first.
-func (d *duplicates) says(now time.Time) []record.DuplicateClientID {
+// currentDuplicates returns the duplicate client IDs for the server's record, the oldest first.
+func (d *duplicateIDDetector) currentDuplicates(now time.Time) []record.DuplicateClientID {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.sweep(now)
+	d.prune(now)
 	var all []record.DuplicateClientID
-	for _, c := range d.contests {
-		if !c.toldAt.IsZero() && now.Sub(c.last) <= duplicateGap {
-			all = append(all, c.told)
+	for _, c := range d.takeovers {
+		if !c.reportedAt.IsZero() && now.Sub(c.lastAt) <= maxTakeoverGap {
+			all = append(all, c.reported)
 		}
 	}
 	slices.SortFunc(all, func(a, b record.DuplicateClientID) int {
 		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Presence, b.Presence), cmp.Compare(a.Client, b.Client))
 	})
-	return all[:min(len(all), maxDuplicates)]
+	return all[:min(len(all), maxReportedDuplicates)]
 }
 
-// takenHere notes that one connection to this server took the session from another one.
-func (s *Server) takenHere(before, by *peer) {
-	if !by.probe {
-		s.taken(by.key(), before.link.Remote(), by.link.Remote())
+// noteLocalTakeover notes that one connection to this server took the session from another one.
+func (s *Server) noteLocalTakeover(oldPeer, newPeer *clientPeer) {
+	if !newPeer.isProbeOrViewer {
+		s.noteTakeover(newPeer.sessionKey(), oldPeer.link.Remote(), newPeer.link.Remote())
 	}
 }
 
-// takenElsewhere notes that another server took the session of an open connection.
-func (s *Server) takenElsewhere(key record.SessionKey, from *peer, why recorder.Loss) {
+// noteRemoteTakeover notes that another server took the session of an open connection.
+func (s *Server) noteRemoteTakeover(key record.SessionKey, from *clientPeer, why recorder.Loss) {
 	if why == recorder.Taken {
-		s.taken(key, from.link.Remote(), "")
+		s.noteTakeover(key, from.link.Remote(), "")
 	}
 }
 
-func (s *Server) taken(key record.SessionKey, from, by string) {
-	if !s.duplicates.taken(key, from, by, time.Now()) {
+func (s *Server) noteTakeover(key record.SessionKey, oldAddress, newAddress string) {
+	if !s.duplicateIDs.noteTakeover(key, oldAddress, newAddress, time.Now()) {
 		return
 	}
 	presence := key.Namespace + "/" + key.Presence
 	if log := s.refusals.Warner(refusals.Principal, presence+"/"+key.Client); log != nil {
 		log.Warn("Several devices use the same client ID and disconnect each other. Give each device an ID of its own",
-			"presence", presence, "client", key.Client, "remote", by, "other", from)
+			"presence", presence, "client", key.Client, "remote", newAddress, "other", oldAddress)
 	}
 }

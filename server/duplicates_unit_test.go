@@ -26,14 +26,14 @@ func TestRepeatedTakeoversCountAsDuplicateClientID(t *testing.T) {
 		{"a device whose network forgets idle connections", 90 * time.Second, 100, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			d, now, began := newDuplicates(prometheus.NewRegistry()), time.Unix(1000, 0), 0
+			d, now, began := newDuplicateIDDetector(prometheus.NewRegistry()), time.Unix(1000, 0), 0
 			for range c.times {
 				now = now.Add(c.every)
-				if d.taken(key, "10.0.0.2:2", "10.0.0.1:1", now) {
+				if d.noteTakeover(key, "10.0.0.2:2", "10.0.0.1:1", now) {
 					began++
 				}
 			}
-			all := d.says(now)
+			all := d.currentDuplicates(now)
 			if !c.want {
 				if len(all) > 0 || began > 0 {
 					t.Errorf("told: %v", all)
@@ -43,7 +43,7 @@ func TestRepeatedTakeoversCountAsDuplicateClientID(t *testing.T) {
 			if began != 1 || len(all) != 1 || all[0].Presence != "im/phone" || all[0].Client != "c" || !slices.Equal(all[0].Addresses, []string{"10.0.0.1:1", "10.0.0.2:2"}) {
 				t.Errorf("reported %d times: %+v, want client c once, with both addresses", began, all)
 			}
-			if all := d.says(now.Add(duplicateGap + time.Second)); len(all) > 0 {
+			if all := d.currentDuplicates(now.Add(maxTakeoverGap + time.Second)); len(all) > 0 {
 				t.Errorf("after the last takeover: got %v, want none", all)
 			}
 		})
@@ -51,13 +51,13 @@ func TestRepeatedTakeoversCountAsDuplicateClientID(t *testing.T) {
 }
 
 func TestDuplicateClientIDsUseBoundedMemory(t *testing.T) {
-	d, now := newDuplicates(prometheus.NewRegistry()), time.Unix(1000, 0)
-	for i := range 3 * maxContests {
-		for range duplicateAfter {
-			d.taken(record.SessionKey{Namespace: "im", Presence: "phone", Client: fmt.Sprint(i)}, "a", "b", now)
+	d, now := newDuplicateIDDetector(prometheus.NewRegistry()), time.Unix(1000, 0)
+	for i := range 3 * maxTrackedClientIDs {
+		for range duplicateTakeoverThreshold {
+			d.noteTakeover(record.SessionKey{Namespace: "im", Presence: "phone", Client: fmt.Sprint(i)}, "a", "b", now)
 		}
 	}
-	if n, told := len(d.contests), len(d.says(now)); n != maxContests || told != maxDuplicates {
-		t.Errorf("%d clients are remembered and %d are reported, want %d and %d", n, told, maxContests, maxDuplicates)
+	if n, told := len(d.takeovers), len(d.currentDuplicates(now)); n != maxTrackedClientIDs || told != maxReportedDuplicates {
+		t.Errorf("%d clients are remembered and %d are reported, want %d and %d", n, told, maxTrackedClientIDs, maxReportedDuplicates)
 	}
 }

@@ -42,30 +42,30 @@ func BenchmarkMemory(b *testing.B) {
 	const n = 100_000
 	for b.Loop() {
 		empty := live()
-		s := &Server{table: session.NewTable[peer]()}
-		class := s.table.Class("im", "phone", false)
+		s := &Server{sessions: session.NewTable[clientPeer]()}
+		class := s.sessions.Class("im", "phone", false)
 		for i := range n {
-			got, err := s.table.Attach(session.Arrival[peer]{
+			got, err := s.sessions.Attach(session.Arrival[clientPeer]{
 				Class: class, Client: fmt.Sprintf("client-%06d", i), Principal: "alice", Now: 1, WallClock: 1, Datagrams: true,
 				Lease: session.Lease{Interval: time.Minute, Late: 75 * time.Second, Offline: 95 * time.Second},
 			})
 			if err != nil {
 				b.Fatal(err)
 			}
-			s.table.Release(got.Session, nil)
+			s.sessions.Release(got.Session, nil)
 		}
 		sessions := live()
 		var err error
 		s.recorder, err = recorder.New(recorder.Config{
 			Server: "im/server-0", Incarnation: "server-0.1", Store: &obliging{}, Gaps: func() uint32 { return 0 },
-			Attend: s.attend, Lost: s.lost, Logger: slog.New(slog.DiscardHandler),
+			Attend: s.setPacketForwarding, Lost: s.dropLostSession, Logger: slog.New(slog.DiscardHandler),
 		})
 		if err != nil {
 			b.Fatal(err)
 		}
-		s.table.Each(func(v session.View[peer]) bool {
+		s.sessions.Each(func(v session.View[clientPeer]) bool {
 			s.recorder.Online(recorder.Arrival{
-				Key: keyOf(v.Class, v.Client), Number: v.Arrival, Proof: 1,
+				Key: sessionKeyOf(v.Class, v.Client), Number: v.Arrival, Proof: 1,
 				Session: record.Session{Principal: v.Principal, Since: v.Began, Interval: v.Interval.Milliseconds()},
 			})
 			if s.recorder.Waiting() == store.MaxBatchSize {

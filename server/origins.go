@@ -11,26 +11,26 @@ import (
 	"github.com/rollcall-dev/rollcall/server/refusals"
 )
 
-// origins are the web pages that may use the server, by the Origin header of their browser.
-// Other programs send no such header and are always allowed.
-type origins struct {
-	set    bool     // by the operator
-	all    bool     // "*"
-	listed []string // as browsers write them
+// originPolicy decides which web pages may use the server, by the Origin header of their browser. Other
+// programs send no such header and are always allowed.
+type originPolicy struct {
+	isConfigured bool     // Config.AllowedOrigins isn't nil
+	allowsAll    bool     // the list contains "*"
+	allowed      []string // normalized by ParseOrigin
 }
 
-func newOrigins(allowed []string) (origins, error) {
-	o := origins{set: allowed != nil}
+func newOriginPolicy(allowed []string) (originPolicy, error) {
+	o := originPolicy{isConfigured: allowed != nil}
 	for _, a := range allowed {
 		if a == "*" {
-			o.all = true
+			o.allowsAll = true
 			continue
 		}
 		origin, err := ParseOrigin(a)
 		if err != nil {
 			return o, fmt.Errorf("server: AllowedOrigins: %w", err)
 		}
-		o.listed = append(o.listed, origin)
+		o.allowed = append(o.allowed, origin)
 	}
 	return o, nil
 }
@@ -48,35 +48,36 @@ func ParseOrigin(text string) (string, error) {
 	return u.String(), nil
 }
 
-// refuses says why a web page may not send a request. An empty text means that it may. A
-// browser sends a client certificate for any page, so "*" doesn't allow pages to use one.
-func (o *origins) refuses(r *http.Request, certificate bool) string {
+// refusalDetail returns why a web page may not send a request, or an empty string if it may. A browser sends
+// a client certificate for any page, so "*" doesn't allow pages to use a certificate.
+func (o *originPolicy) refusalDetail(r *http.Request, usesCertificate bool) string {
 	origin := r.Header.Get("Origin")
 	page, err := url.Parse(origin)
 	switch {
-	case origin == "", slices.Contains(o.listed, origin), err == nil && strings.EqualFold(page.Host, r.Host):
+	case origin == "", slices.Contains(o.allowed, origin), err == nil && strings.EqualFold(page.Host, r.Host):
 		return ""
-	case certificate:
+	case usesCertificate:
 		return fmt.Sprintf("web pages of %s may not use client certificates here: add this origin to --allowed-origins (Helm value server.allowedOrigins)", origin)
-	case o.all, !o.set:
+	case o.allowsAll, !o.isConfigured:
 		return ""
 	}
-	return notAllowed(origin)
+	return originNotAllowedDetail(origin)
 }
 
-func notAllowed(origin string) string {
+func originNotAllowedDetail(origin string) string {
 	return fmt.Sprintf("web pages of %s may not use this server: add this origin to --allowed-origins (Helm value server.allowedOrigins)", origin)
 }
 
-// share lets pages of other origins read the answer. It returns false if they may not.
-func (o *origins) share(h http.Header, origin string) bool {
-	if len(o.listed) > 0 {
+// setCORSHeaders lets a page of another origin read the response. It returns false if the origin isn't
+// allowed.
+func (o *originPolicy) setCORSHeaders(h http.Header, origin string) bool {
+	if len(o.allowed) > 0 {
 		h.Add("Vary", "Origin")
 	}
 	switch {
-	case slices.Contains(o.listed, origin):
+	case slices.Contains(o.allowed, origin):
 		h.Set("Access-Control-Allow-Origin", origin)
-	case o.all:
+	case o.allowsAll:
 		h.Set("Access-Control-Allow-Origin", "*")
 	default:
 		return false
@@ -85,30 +86,30 @@ func (o *origins) share(h http.Header, origin string) bool {
 	return true
 }
 
-// allowPage reports whether a web page may open a WebSocket, and answers the request if not.
-func (s *Server) allowPage(w http.ResponseWriter, r *http.Request) bool {
-	return s.checkPage(w, r, certificate.OfClient(s.cfg.TLS, r.TLS) != nil)
+// allowWebSocketOrigin reports whether a web page may open a WebSocket, and answers the request if not.
+func (s *Server) allowWebSocketOrigin(w http.ResponseWriter, r *http.Request) bool {
+	return s.checkOrigin(w, r, certificate.OfClient(s.cfg.TLS, r.TLS) != nil)
 }
 
-func (s *Server) checkPage(w http.ResponseWriter, r *http.Request, certificate bool) bool {
-	detail := s.origins.refuses(r, certificate)
+func (s *Server) checkOrigin(w http.ResponseWriter, r *http.Request, usesCertificate bool) bool {
+	detail := s.originPolicy.refusalDetail(r, usesCertificate)
 	if detail != "" {
-		s.refusePage(w, r, detail)
+		s.refuseOrigin(w, r, detail)
 	}
 	return detail == ""
 }
 
-// fromPage applies the CORS protocol (https://fetch.spec.whatwg.org/#http-cors-protocol). It
+// handleCORS applies the CORS protocol (https://fetch.spec.whatwg.org/#http-cors-protocol). It
 // returns false if it has answered the request. Pages put credentials into the Authorization
 // header, so Access-Control-Allow-Credentials isn't needed.
-func (s *Server) fromPage(w http.ResponseWriter, r *http.Request) bool {
+func (s *Server) handleCORS(w http.ResponseWriter, r *http.Request) bool {
 	origin := r.Header.Get("Origin")
-	shared := s.origins.share(w.Header(), origin)
+	isAllowed := s.originPolicy.setCORSHeaders(w.Header(), origin)
 	if r.Method != http.MethodOptions || origin == "" || r.Header.Get("Access-Control-Request-Method") == "" {
-		return s.checkPage(w, r, r.Header.Get("Authorization") == "" && certificate.OfClient(s.cfg.TLS, r.TLS) != nil)
+		return s.checkOrigin(w, r, r.Header.Get("Authorization") == "" && certificate.OfClient(s.cfg.TLS, r.TLS) != nil)
 	}
-	if !shared {
-		s.refusePage(w, r, notAllowed(origin))
+	if !isAllowed {
+		s.refuseOrigin(w, r, originNotAllowedDetail(origin))
 		return false
 	}
 	h := w.Header()
@@ -119,12 +120,12 @@ func (s *Server) fromPage(w http.ResponseWriter, r *http.Request) bool {
 	return false
 }
 
-// refusePage answers a request of a web page that may not send it.
-func (s *Server) refusePage(w http.ResponseWriter, r *http.Request, detail string) {
+// refuseOrigin counts and logs a request from an origin that isn't allowed, and responds with status 403.
+func (s *Server) refuseOrigin(w http.ResponseWriter, r *http.Request, detail string) {
 	s.refusals.Count(refusals.Origin)
 	if log := s.refusals.Warner(refusals.Origin, r.Header.Get("Origin")); log != nil {
 		log.Warn("Web page was refused", "origin", r.Header.Get("Origin"), "remote", r.RemoteAddr, "detail", detail)
 	}
 	w.Header().Set("Connection", "close")
-	writeJSON(w, http.StatusForbidden, turnedDown{Error: detail, Reason: refusals.Origin})
+	writeJSON(w, http.StatusForbidden, errorResponse{Error: detail, Reason: refusals.Origin})
 }

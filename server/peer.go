@@ -17,286 +17,286 @@ import (
 	"github.com/rollcall-dev/rollcall/server/transport"
 )
 
-// Limits of what a client may send, in bytes.
+// Limits for the packets that a client sends.
 const (
-	maxPacket = 4 << 10
-	maxReport = 256 << 10 // for agents: some 500 observations
+	maxPacketBytes = 4 << 10
+	maxReportBytes = 256 << 10 // for agents: about 500 observations
 )
 
-// peer is the server's side of one connection. After CONNECT (connect.go) it has a session,
-// and handles the client's packets (packets.go). There is one for every client, so it is
-// kept small: 96 bytes.
+// clientPeer is the server's side of one client connection. After CONNECT (connect.go) it has a session, and
+// handles the client's packets (packets.go). There is one for every client, so it is kept small: 96 bytes.
 //
-// Its fields belong to the goroutine that calls Feed, if their comment doesn't say otherwise.
-type peer struct {
-	s    *Server
-	link transport.Link
+// Only the goroutine that calls Feed may use its fields, unless a field's comment allows more.
+type clientPeer struct {
+	server *Server
+	link   transport.Link
 
-	mu sync.Mutex // serialises writes to link
-	// parting is set from the beginning of the session until CONNACK is sent, because no other
-	// packet may be sent first [MQTT-3.14.0-1]. It sends the packet that had to wait. Guarded
-	// by mu.
-	parting func()
+	writeMu sync.Mutex // serialises writes to link
+	// deferredSend is set from the start of the session until CONNACK is sent, because no other packet may be
+	// sent first [MQTT-3.14.0-1]. It sends the packet that had to wait. Guarded by writeMu.
+	deferredSend func()
 
-	// CONNECT sets these fields before others can see the peer. They don't change.
+	// CONNECT sets these fields before other goroutines can see the peer. They don't change.
 
-	session  *session.Session[peer]
-	arrival  uint64
-	presence *presences.Presence // shared by all clients with the same rules
+	session       *session.Session[clientPeer]
+	arrivalNumber uint64
+	presence      *presences.Presence // shared by all clients with the same rules
 
-	// out collects the answers while packets are being handled; nil otherwise.
-	out *[]byte
-	// more has the fields that few clients need; nil: none of them is set.
-	more *more
+	// outBuffer collects the answers while packets are being handled; nil otherwise.
+	outBuffer *[]byte
+	// extras has the fields that few clients need; nil: none of them is set.
+	extras *peerExtras
 
-	// leaving: the connection is about to be closed, and what the client sends is ignored.
-	leaving atomic.Bool
+	// isClosing reports whether the connection is about to be closed. Further packets are then ignored.
+	isClosing atomic.Bool
 
 	// CONNECT sets these fields, too.
 
-	limit   uint32 // the longest packet that the client accepts, in bytes; 0: any
-	version mqtt.Version
-	rights  auth.Rights
-	probe   bool // an agent's probe or a viewer, and not a member
-	viewer  bool // it only subscribes (viewer.go)
-	quiet   bool // it wants no reason strings and user properties in PUBACK
+	maxOutgoingBytes uint32 // the longest packet that the client accepts; 0: no limit
+	version          mqtt.Version
+	rights           auth.Rights
+	isProbeOrViewer  bool // such a client isn't a member of the Presence
+	isViewer         bool // the client only subscribes (viewer.go)
+	omitProblemInfo  bool // the client wants no reason strings and user properties in PUBACK
 
-	waiting bool // CONNECT is being checked
-	// doubtful: the client may have sent CONNECT before this process was last suspended, and
+	isAuthenticating bool // authenticateAsync hasn't finished yet
+	// isUnproven reports whether the client may have sent CONNECT before the last pause of this process, and
 	// has sent nothing since.
-	doubtful bool
-	closed   bool // nothing more may be written; guarded by mu
+	isUnproven    bool
+	isWriteClosed bool // guarded by writeMu
 }
 
-// outs are buffers for answers.
-var outs = sync.Pool{New: func() any { b := make([]byte, 0, 512); return &b }}
+// outBufferPool holds the buffers for clientPeer.outBuffer.
+var outBufferPool = sync.Pool{New: func() any { b := make([]byte, 0, 512); return &b }}
 
-// entering has what the server knows about a client before it has a session.
-type entering struct {
+// pendingConnect holds what the server knows about a client before it has a session.
+type pendingConnect struct {
 	key       record.SessionKey
 	principal auth.Principal
 	will      []byte // nil: none
-	// foreignWill: the will is for another topic than the client's own.
-	foreignWill bool
-	// mayView: the client may become a viewer, because it uses MQTT.
-	mayView bool
+	// hasForeignWillTopic reports whether the will is for another topic than the client's own.
+	hasForeignWillTopic bool
+	// canBeViewer is true for MQTT clients. An HTTP client can't subscribe.
+	canBeViewer bool
 }
 
-// more has the fields that few clients need, or that a client needs only while it connects.
-type more struct {
-	entering entering
-	// lifeline is set if the client may be silent for longer than its interval.
-	lifeline *lifeline
-	// signature is set if heartbeats must be signed.
-	signature *signature
-	// moved has the rules for the client's new network and region; nil: they are as in CONNECT.
-	moved *presences.Presence
-	// reported is when the client last reported outcomes; 0: never.
-	reported session.Tick
-	reports  reports
-	// subscriptions; nil: none. takes is how many unacknowledged messages the client
-	// accepts; 0: any number.
-	subscriptions *subscriptions
-	takes         uint16
-	aliases       map[uint16]string // topics by alias
-	passing       *passing
+// peerExtras has the fields that few clients need, or that a client needs only while it connects.
+type peerExtras struct {
+	connecting pendingConnect
+	// tcpKeepAlive is set if the client may be silent for longer than its interval.
+	tcpKeepAlive *tcpKeepAliveTracker
+	// verifier is set if heartbeats must be signed.
+	verifier *signatureVerifier
+	// relocatedRules has the rules for the client's new network and region; nil: unchanged since CONNECT.
+	relocatedRules *presences.Presence
+	// outcomesReportedAt is when the client last reported outcomes; 0: never.
+	outcomesReportedAt session.Tick
+	reports            reportQueue
+	// subscriptions is nil until the client subscribes. receiveMaximum is how many unacknowledged messages
+	// the client accepts; 0: any number.
+	subscriptions  *clientSubscriptions
+	receiveMaximum uint16
+	topicsByAlias  map[uint16]string
+	oversized      *oversizedPublish
 }
 
-// mores are used again, because every client needs one while it connects.
-var mores = sync.Pool{New: func() any { return &more{} }}
+// peerExtrasPool avoids an allocation for each CONNECT, because every client needs peerExtras while it
+// connects.
+var peerExtrasPool = sync.Pool{New: func() any { return &peerExtras{} }}
 
-// extra returns more, which it creates if needed.
-func (p *peer) extra() *more {
-	if p.more == nil {
-		p.more = mores.Get().(*more)
+// ensureExtras returns p.extras, which it takes from the pool if it is nil.
+func (p *clientPeer) ensureExtras() *peerExtras {
+	if p.extras == nil {
+		p.extras = peerExtrasPool.Get().(*peerExtras)
 	}
-	return p.more
+	return p.extras
 }
 
-// forget empties more. Nothing may refer to it any longer.
-func (p *peer) forget() {
-	*p.more = more{}
-	mores.Put(p.more)
-	p.more = nil
+// releaseExtras returns p.extras to the pool. Nothing may refer to it afterwards.
+func (p *clientPeer) releaseExtras() {
+	*p.extras = peerExtras{}
+	peerExtrasPool.Put(p.extras)
+	p.extras = nil
 }
 
-// key identifies the client. Parts that aren't known yet are empty.
-func (p *peer) key() record.SessionKey {
+// sessionKey identifies the client. Parts that aren't known yet are empty.
+func (p *clientPeer) sessionKey() record.SessionKey {
 	switch {
 	case p.session != nil:
-		return keyOf(p.session.Key())
-	case p.more != nil:
-		return p.more.entering.key
+		return sessionKeyOf(p.session.Key())
+	case p.extras != nil:
+		return p.extras.connecting.key
 	}
 	return record.SessionKey{}
 }
 
-func keyOf(c *session.Class, client string) record.SessionKey {
+func sessionKeyOf(c *session.Class, client string) record.SessionKey {
 	return record.SessionKey{Namespace: c.Namespace, Presence: c.Presence, Client: client}
 }
 
 // Connected implements transport.Peer.
-func (p *peer) Connected() bool { return p.session != nil }
+func (p *clientPeer) Connected() bool { return p.session != nil }
 
 // Gone implements transport.Peer. The session lasts until its lease ends, so that the client
 // can reconnect.
-func (p *peer) Gone() {
-	left := !p.leaving.Swap(true)
-	p.unwatch()
+func (p *clientPeer) Gone() {
+	closedByClient := !p.isClosing.Swap(true)
+	p.endSubscriptions()
 	if p.session == nil {
 		return
 	}
-	if p.more != nil {
-		p.more.lifeline.end()
+	if p.extras != nil {
+		p.extras.tcpKeepAlive.stop()
 	}
-	if p.viewer {
-		p.s.table.Leave(p.session, p)
+	if p.isViewer {
+		p.server.sessions.Leave(p.session, p)
 	}
-	if p.doubtful && left { // the client had given up before its CONNECT was read
-		if v, ok := p.s.table.Abandon(p.session, p); ok && !p.probe {
-			p.s.recorder.Left(p.key(), v.Arrival, time.Now())
+	if p.isUnproven && closedByClient { // the client had given up before its CONNECT was read
+		if v, ok := p.server.sessions.Abandon(p.session, p); ok && !p.isProbeOrViewer {
+			p.server.recorder.Left(p.sessionKey(), v.Arrival, time.Now())
 		}
 	}
-	p.s.table.Release(p.session, p)
+	p.server.sessions.Release(p.session, p)
 }
 
 // Feed implements transport.Peer.
-func (p *peer) Feed(b []byte, m transport.Moment) (used int, ok bool) {
-	if p.session != nil && mqtt.IsPing(b) && !p.leaving.Load() && (p.more == nil || p.more.passing == nil) {
-		p.beat(m, true) // the hot path
-		p.deliver(mqtt.Pong, false)
+func (p *clientPeer) Feed(b []byte, m transport.Moment) (used int, ok bool) {
+	if p.session != nil && mqtt.IsPing(b) && !p.isClosing.Load() && (p.extras == nil || p.extras.oversized == nil) {
+		p.countHeartbeat(m, true) // the hot path
+		p.write(mqtt.Pong, false)
 		return len(b), true
 	}
-	p.out = outs.Get().(*[]byte)
-	for !p.leaving.Load() && !p.waiting {
-		n := p.next(b[used:], m)
+	p.outBuffer = outBufferPool.Get().(*[]byte)
+	for !p.isClosing.Load() && !p.isAuthenticating {
+		n := p.handleNextPacket(b[used:], m)
 		if n == 0 {
 			break
 		}
 		used += n
 	}
-	p.answer()
-	return used, !p.leaving.Load()
+	p.flushAndReleaseBuffer()
+	return used, !p.isClosing.Load()
 }
 
-// next handles the packet at the beginning of b, and returns its length; 0: it is incomplete.
-func (p *peer) next(b []byte, m transport.Moment) int {
+// handleNextPacket handles the packet at the beginning of b, and returns its length, or 0 if it is
+// incomplete.
+func (p *clientPeer) handleNextPacket(b []byte, m transport.Moment) int {
 	if p.session == nil && len(b) > 0 && mqtt.TypeOf(b[0]) != mqtt.CONNECT {
-		p.refuse(refusal{why: refusals.NotConnect, reason: mqtt.ProtocolError, detail: "the first packet is not CONNECT"})
+		p.refuse(refusal{cause: refusals.NotConnect, reasonCode: mqtt.ProtocolError, detail: "the first packet is not CONNECT"})
 		return 0
 	}
-	if p.more != nil && p.more.passing != nil {
-		n, _ := p.pass(b, m)
+	if p.extras != nil && p.extras.oversized != nil {
+		n, _ := p.discardOversizedPublish(b, m)
 		return n
 	}
-	n, err := mqtt.Frame(b, p.longestNow(b))
-	if tooLarge(err) {
-		if n, ok := p.pass(b, m); ok {
+	n, err := mqtt.Frame(b, p.maxIncomingBytesFor(b))
+	if isTooLarge(err) {
+		if n, ok := p.discardOversizedPublish(b, m); ok {
 			return n
 		}
 	}
 	switch {
 	case err != nil:
-		p.broken(b, err)
+		p.refuseInvalidPacket(b, err)
 	case n == 0:
 	case p.session == nil && m.Last && n == len(b):
-		p.abandoned()
+		p.dropStaleConnect()
 	case p.session == nil:
-		p.connect(b[:n], m)
+		p.handleConnect(b[:n], m)
 	default:
-		p.packet(b[:n], m)
+		p.handlePacket(b[:n], m)
 	}
 	return n
 }
 
-// abandoned ignores the CONNECT of a client that has hung up since. It has probably connected to
-// another server, and would lose its session there.
-func (p *peer) abandoned() {
-	p.leaving.Store(true)
-	p.log("Client hung up before it was served")
+// dropStaleConnect ignores the CONNECT of a client that has hung up since. The client has probably connected
+// to another server, and would lose its session there.
+func (p *clientPeer) dropStaleConnect() {
+	p.isClosing.Store(true)
+	p.logDebug("Client hung up before it was served")
 	p.link.Abort()
 }
 
-// answer sends the collected answers and releases their buffer.
-func (p *peer) answer() {
+// flushAndReleaseBuffer sends the collected answers and releases their buffer.
+func (p *clientPeer) flushAndReleaseBuffer() {
 	p.flush()
-	if cap(*p.out) <= maxPacket {
-		outs.Put(p.out)
+	if cap(*p.outBuffer) <= maxPacketBytes {
+		outBufferPool.Put(p.outBuffer)
 	}
-	p.out = nil
+	p.outBuffer = nil
 }
 
 // flush sends the answers collected so far.
-func (p *peer) flush() {
-	if p.out != nil && len(*p.out) > 0 {
-		p.deliver(*p.out, false)
-		*p.out = (*p.out)[:0]
+func (p *clientPeer) flush() {
+	if p.outBuffer != nil && len(*p.outBuffer) > 0 {
+		p.write(*p.outBuffer, false)
+		*p.outBuffer = (*p.outBuffer)[:0]
 	}
 }
 
-// longest returns the longest packet that the client may send, in bytes.
-func (p *peer) longest() int {
+// maxIncomingBytes returns the size of the largest packet that the client may send.
+func (p *clientPeer) maxIncomingBytes() int {
 	switch {
 	case p.session == nil:
 		return transport.MaxFirstPacket
 	case p.rights.Has(auth.Report):
-		return maxReport
+		return maxReportBytes
 	}
-	return maxPacket
+	return maxPacketBytes
 }
 
-// longestNow returns the longest packet that may begin with b. SUBSCRIBE may be longer than
-// CONNACK says, because clients of version 3.1.1 don't learn the limit.
-func (p *peer) longestNow(b []byte) int {
+// maxIncomingBytesFor returns the size limit for the packet that begins with b. SUBSCRIBE may exceed the
+// limit in CONNACK, because clients of version 3.1.1 don't learn that limit.
+func (p *clientPeer) maxIncomingBytesFor(b []byte) int {
 	if p.session != nil && len(b) > 0 {
 		if t := mqtt.TypeOf(b[0]); t == mqtt.SUBSCRIBE || t == mqtt.UNSUBSCRIBE {
-			return max(p.longest(), maxSubscribe)
+			return max(p.maxIncomingBytes(), maxSubscribeBytes)
 		}
 	}
-	return p.longest()
+	return p.maxIncomingBytes()
 }
 
-// beat counts a packet as a heartbeat, unless heartbeats must be signed.
-func (p *peer) beat(m transport.Moment, ping bool) {
-	p.s.metrics.beats.Inc()
-	if p.more != nil {
-		if p.more.lifeline != nil {
-			p.kept(m.Stamp.Tick, ping)
+// countHeartbeat counts a packet as a heartbeat, and renews the lease unless heartbeats must be signed.
+func (p *clientPeer) countHeartbeat(m transport.Moment, isPing bool) {
+	p.server.metrics.heartbeats.Inc()
+	if p.extras != nil {
+		if p.extras.tcpKeepAlive != nil {
+			p.updateTCPKeepAlive(m.Stamp.Tick, isPing)
 		}
-		if p.more.signature != nil {
+		if p.extras.verifier != nil {
 			return
 		}
 	}
-	p.alive(m)
+	p.renewLease(m)
 }
 
-// alive records a heartbeat. The first one after this process was suspended doesn't prove that
-// the client is still there. But it renews the lease, because a client with a long interval
-// would otherwise count as offline.
-func (p *peer) alive(m transport.Moment) {
-	attended := p.session.Beat(m.Stamp.Tick)
+// renewLease renews the session's lease after a heartbeat. The first heartbeat after a pause of this process
+// doesn't prove that the client is still connected. But it renews the lease, because a client with a long
+// interval would otherwise count as offline.
+func (p *clientPeer) renewLease(m transport.Moment) {
+	recorderNeedsPacket := p.session.Beat(m.Stamp.Tick)
 	if !m.Trusted {
 		return
 	}
-	p.doubtful = false
-	if attended && !p.probe {
-		p.s.recorder.Packet(p.key(), m.Revision, m.Stamp.Gaps)
+	p.isUnproven = false
+	if recorderNeedsPacket && !p.isProbeOrViewer {
+		p.server.recorder.Packet(p.sessionKey(), m.Revision, m.Stamp.Gaps)
 	}
 }
 
-// broken refuses a client that has sent an invalid packet.
-func (p *peer) broken(b []byte, err error) {
-	r := refusal{why: refusals.Malformed, reason: mqtt.Malformed, detail: err.Error()}
+// refuseInvalidPacket refuses a client that has sent an invalid packet.
+func (p *clientPeer) refuseInvalidPacket(b []byte, err error) {
+	r := refusal{cause: refusals.Malformed, reasonCode: mqtt.Malformed, detail: err.Error()}
 	var e *mqtt.Error
 	if errors.As(err, &e) {
-		r.reason, r.detail = e.Reason, e.Detail
+		r.reasonCode, r.detail = e.Reason, e.Detail
 		switch e.Reason {
 		case mqtt.TooLarge:
-			r.why = refusals.TooLarge
+			r.cause = refusals.TooLarge
 		case mqtt.ProtocolError:
-			r.why = refusals.Protocol
+			r.cause = refusals.Protocol
 		case mqtt.TopicAliasInvalid:
-			r.why = refusals.Alias
+			r.cause = refusals.Alias
 		}
 	}
 	if p.version == 0 {
@@ -305,142 +305,142 @@ func (p *peer) broken(b []byte, err error) {
 	p.refuse(r)
 }
 
-func tooLarge(err error) bool {
+func isTooLarge(err error) bool {
 	e, ok := errors.AsType[*mqtt.Error](err)
 	return ok && e.Reason == mqtt.TooLarge
 }
 
-// refusal says why a client or one of its packets is refused.
+// refusal describes why a client or one of its packets is refused.
 type refusal struct {
-	why    refusals.Reason // for the counter
-	reason mqtt.Reason
-	detail string
-	// reference and servers are other servers to use. retryAfter is when to try again. Zero
-	// values aren't sent.
-	reference  string
-	servers    []wire.ServerHint
-	retryAfter time.Duration
-	// tolerated: the client stays connected, even if it can't be told.
-	tolerated bool
+	cause      refusals.Reason // the label of the metric
+	reasonCode mqtt.Reason
+	detail     string
+	// serverReference and serverHints name other servers to use. retryAfter is when to try again. Zero values
+	// aren't sent.
+	serverReference string
+	serverHints     []wire.ServerHint
+	retryAfter      time.Duration
+	// keepsConnection leaves the client connected, even if no acknowledgement can carry the refusal.
+	keepsConnection bool
 }
 
-func (r refusal) users() []mqtt.User {
+func (r refusal) userProperties() []mqtt.User {
 	var users []mqtt.User
-	if len(r.servers) > 0 {
-		users = append(users, mqtt.User{Name: wire.PropServers, Value: wire.FormatServers(r.servers)})
+	if len(r.serverHints) > 0 {
+		users = append(users, mqtt.User{Name: wire.PropServers, Value: wire.FormatServers(r.serverHints)})
 	}
 	if r.retryAfter > 0 {
-		users = append(users, mqtt.User{Name: wire.PropRetryAfter, Value: milliseconds(r.retryAfter)})
+		users = append(users, mqtt.User{Name: wire.PropRetryAfter, Value: formatMillis(r.retryAfter)})
 	}
 	return users
 }
 
-// reaches returns the servers that the client can reach, with the addresses for its protocol.
-func (p *peer) reaches(servers []wire.ServerHint) []wire.ServerHint {
-	if !p.link.WebSocket() || p.s.cfg.AdvertiseWebSocket == "" {
+// reachableServers returns the servers that the client can reach, with the addresses for its protocol.
+func (p *clientPeer) reachableServers(servers []wire.ServerHint) []wire.ServerHint {
+	if !p.link.WebSocket() || p.server.cfg.AdvertiseWebSocket == "" {
 		return servers
 	}
-	return p.s.directory.byWebSocket(servers)
+	return p.server.directory.toWebSocketHints(servers)
 }
 
-// reachesOne is reaches for one address. It returns an empty text if the client can't reach
-// that server.
-func (p *peer) reachesOne(address string) string {
-	if l := p.reaches([]wire.ServerHint{{Address: address}}); len(l) > 0 {
+// reachableAddress is like reachableServers for one address. It returns an empty string if the client can't
+// reach that server.
+func (p *clientPeer) reachableAddress(address string) string {
+	if l := p.reachableServers([]wire.ServerHint{{Address: address}}); len(l) > 0 {
 		return l[0].Address
 	}
 	return ""
 }
 
-// refuse tells the client why it is refused, as its MQTT version allows, and disconnects it.
-func (p *peer) refuse(r refusal) {
-	r.servers, r.reference = p.reaches(r.servers), p.reachesOne(r.reference)
+// refuse sends the client the reason for its refusal, as far as its MQTT version allows, and disconnects it.
+func (p *clientPeer) refuse(r refusal) {
+	r.serverHints, r.serverReference = p.reachableServers(r.serverHints), p.reachableAddress(r.serverReference)
 	p.flush()
-	p.s.refusals.Count(r.why)
-	p.log("Client was refused", "reason", r.why, "code", r.reason.String(), "detail", r.detail)
-	p.notify(r)
+	p.server.refusals.Count(r.cause)
+	p.logDebug("Client was refused", "reason", r.cause, "code", r.reasonCode.String(), "detail", r.detail)
+	p.warnRefusedConnect(r)
 	switch {
-	case p.session == nil && (p.version.Known() || r.reason == mqtt.UnsupportedVersion):
-		c := mqtt.Connack{Version: p.version, Reason: r.reason, Reference: r.reference, Text: r.detail, User: r.users()}
-		p.bye(c.Append(nil, p.limit))
+	case p.session == nil && (p.version.Known() || r.reasonCode == mqtt.UnsupportedVersion):
+		c := mqtt.Connack{Version: p.version, Reason: r.reasonCode, Reference: r.serverReference, Text: r.detail, User: r.userProperties()}
+		p.sendAndClose(c.Append(nil, p.maxOutgoingBytes))
 	case p.session != nil:
-		p.goodbye(mqtt.Goodbye{Reason: r.reason, Reference: r.reference, Text: r.detail, User: r.users()})
+		p.sendDisconnect(mqtt.Goodbye{Reason: r.reasonCode, Reference: r.serverReference, Text: r.detail, User: r.userProperties()})
 	default:
-		p.bye(nil)
+		p.sendAndClose(nil)
 	}
 }
 
-// goodbye disconnects a client that has a session, and says why if its version is 5. It is
-// safe for concurrent use.
-func (p *peer) goodbye(g mqtt.Goodbye) {
+// sendDisconnect disconnects a client that has a session. Only MQTT 5 clients get the DISCONNECT packet with
+// the reason. It is safe for concurrent use.
+func (p *clientPeer) sendDisconnect(g mqtt.Goodbye) {
 	if p.version != mqtt.V5 {
-		p.bye(nil)
+		p.sendAndClose(nil)
 		return
 	}
-	p.bye(g.Append(nil, p.limit))
+	p.sendAndClose(g.Append(nil, p.maxOutgoingBytes))
 }
 
-// bye sends a last packet after the other answers, and disconnects the client. It is safe for
+// sendAndClose sends a last packet after the other answers, and disconnects the client. It is safe for
 // concurrent use.
-func (p *peer) bye(last []byte) {
-	if p.leaving.Swap(true) {
+func (p *clientPeer) sendAndClose(lastPacket []byte) {
+	if p.isClosing.Swap(true) {
 		return
 	}
-	send := func() { p.deliver(last, true) }
-	p.mu.Lock()
-	if p.parting != nil {
-		p.parting, send = send, func() {}
+	send := func() { p.write(lastPacket, true) }
+	p.writeMu.Lock()
+	if p.deferredSend != nil {
+		p.deferredSend, send = send, func() {}
 	}
-	p.mu.Unlock()
+	p.writeMu.Unlock()
 	send()
 }
 
-// greet sends CONNACK, and what had to wait for it.
-func (p *peer) greet() {
+// flushConnack sends CONNACK, and then the packet that had to wait for it, if there is one.
+func (p *clientPeer) flushConnack() {
 	p.flush()
-	p.mu.Lock()
-	parting := p.parting
-	p.parting = nil
-	p.mu.Unlock()
-	if parting != nil {
-		parting()
+	p.writeMu.Lock()
+	deferred := p.deferredSend
+	p.deferredSend = nil
+	p.writeMu.Unlock()
+	if deferred != nil {
+		deferred()
 	}
 }
 
-// deliver writes to the client, and disconnects it after the last packet. It is safe for
-// concurrent use.
-func (p *peer) deliver(b []byte, last bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.closed {
+// write writes to the client, and then closes the connection if closeAfter is true. It is safe for concurrent
+// use.
+func (p *clientPeer) write(b []byte, closeAfter bool) {
+	p.writeMu.Lock()
+	defer p.writeMu.Unlock()
+	if p.isWriteClosed {
 		return
 	}
 	if len(b) > 0 {
 		if err := p.link.Write(b); err != nil {
-			p.closed = true
-			p.leaving.Store(true)
+			p.isWriteClosed = true
+			p.isClosing.Store(true)
 			p.link.Abort()
 			return
 		}
 	}
-	if last {
-		p.closed = true
+	if closeAfter {
+		p.isWriteClosed = true
 		p.link.Finish()
 	}
 }
 
-// log logs a debug message about the client.
-func (p *peer) log(message string, args ...any) {
-	if p.s.log.Enabled(p.s.ctx(), slog.LevelDebug) {
-		p.logAbout(p.key().Client, message, args...)
+// logDebug logs a debug message about the client.
+func (p *clientPeer) logDebug(message string, args ...any) {
+	if p.server.log.Enabled(p.server.ctx(), slog.LevelDebug) {
+		p.logDebugForClient(p.sessionKey().Client, message, args...)
 	}
 }
 
-// logAbout does the same as log. Other goroutines use it, because only the goroutine that calls
-// Feed may read the client's ID from the peer.
-func (p *peer) logAbout(client, message string, args ...any) {
-	if p.s.log.Enabled(p.s.ctx(), slog.LevelDebug) {
-		p.s.log.Debug(message, append( //nolint:sloglint // constant at every caller
+// logDebugForClient is like logDebug, but takes the client ID as an argument. Other goroutines use it,
+// because only the goroutine that calls Feed may read the ID from the peer.
+func (p *clientPeer) logDebugForClient(client, message string, args ...any) {
+	if p.server.log.Enabled(p.server.ctx(), slog.LevelDebug) {
+		p.server.log.Debug(message, append( //nolint:sloglint // constant at every caller
 			args, "remote", p.link.Remote(), "client", client)...)
 	}
 }

@@ -20,14 +20,14 @@ type counted struct {
 func (c *counted) Write(b []byte) error { c.bytes += len(b); return nil }
 
 // connected returns a client with a session.
-func connected(t testing.TB) (*peer, *counted) {
+func connected(t testing.TB) (*clientPeer, *counted) {
 	t.Helper()
-	s := &Server{clock: session.NewClock(nil), table: session.NewTable[peer]()}
+	s := &Server{clock: session.NewClock(nil), sessions: session.NewTable[clientPeer]()}
 	s.metrics = newMetrics(s, nil)
 	l := &counted{}
-	p := &peer{s: s, link: l, version: mqtt.V5}
-	got, err := s.table.Attach(session.Arrival[peer]{
-		Class: s.table.Class("im", "phone", false), Client: "c", Link: p, Now: s.clock.Stamp().Tick, Lease: session.Lease{Offline: time.Minute},
+	p := &clientPeer{server: s, link: l, version: mqtt.V5}
+	got, err := s.sessions.Attach(session.Arrival[clientPeer]{
+		Class: s.sessions.Class("im", "phone", false), Client: "c", Link: p, Now: s.clock.Stamp().Tick, Lease: session.Lease{Offline: time.Minute},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -38,18 +38,18 @@ func connected(t testing.TB) (*peer, *counted) {
 
 func TestPingNeedsNoAllocation(t *testing.T) { // AllocsPerRun doesn't allow t.Parallel
 	p, l := connected(t)
-	m := transport.Moment{Stamp: p.s.clock.Stamp(), Trusted: true}
+	m := transport.Moment{Stamp: p.server.clock.Stamp(), Trusted: true}
 	if n := testing.AllocsPerRun(1000, func() { p.Feed(mqtt.Ping, m) }); n != 0 {
 		t.Errorf("a ping needs %v allocations, want none", n)
 	}
-	if want := 1001 * len(mqtt.Pong); l.bytes != want || p.out != nil || p.more != nil {
+	if want := 1001 * len(mqtt.Pong); l.bytes != want || p.outBuffer != nil || p.extras != nil {
 		t.Errorf("%d bytes were written, want %d; the idle peer is %+v", l.bytes, want, p)
 	}
 }
 
 func TestPeerUsesLittleMemory(t *testing.T) {
 	t.Parallel()
-	if n := unsafe.Sizeof(peer{}); n > 96 {
+	if n := unsafe.Sizeof(clientPeer{}); n > 96 {
 		t.Errorf("a peer has %d bytes, want at most 96, because every client has one", n)
 	}
 }
@@ -58,7 +58,7 @@ func TestPeerUsesLittleMemory(t *testing.T) {
 func TestConnectOfClientThatHungUpIsIgnored(t *testing.T) {
 	t.Parallel()
 	l := &abortable{}
-	p := &peer{s: &Server{log: slog.New(slog.DiscardHandler)}, link: l}
+	p := &clientPeer{server: &Server{log: slog.New(slog.DiscardHandler)}, link: l}
 	connect := []byte{0x10, 13, 0, 4, 'M', 'Q', 'T', 'T', 4, 2, 0, 60, 0, 1, 'c'}
 	if _, ok := p.Feed(connect, transport.Moment{Last: true}); ok || !l.aborted || p.Connected() {
 		t.Errorf("the connection goes on: %t, was aborted: %t, has a session: %t; want only that it was aborted", ok, l.aborted, p.Connected())
@@ -76,7 +76,7 @@ func (a *abortable) Abort() { a.aborted = true }
 // BenchmarkFeed measures what a server does for a PINGREQ, without the transport.
 func BenchmarkFeed(b *testing.B) {
 	p, _ := connected(b)
-	m := transport.Moment{Stamp: p.s.clock.Stamp(), Trusted: true}
+	m := transport.Moment{Stamp: p.server.clock.Stamp(), Trusted: true}
 	b.ReportAllocs()
 	for b.Loop() {
 		p.Feed(mqtt.Ping, m)

@@ -7,9 +7,9 @@ import (
 	"github.com/rollcall-dev/rollcall/server/refusals"
 )
 
-// entryRemedies say how to fix the refusals of clients that last until the cause is removed.
+// connectRemedies has a fix for each refusal of a connecting client that lasts until its cause is removed.
 // Only these refusals are logged at the default level.
-var entryRemedies = map[refusals.Reason]string{
+var connectRemedies = map[refusals.Reason]string{
 	refusals.Address:      "raise --connections-per-address (Helm value server.limits.connectionsPerAddress) if many clients share this address",
 	refusals.ClientID:     "change the client ID in the client's configuration",
 	refusals.Credentials:  "give the client a valid token, see docs/reference/access.md",
@@ -26,7 +26,7 @@ var entryRemedies = map[refusals.Reason]string{
 	refusals.Will:         "correct the client's will: see docs/reference/mqtt.md",
 }
 
-// messageRemedies say what to do about dropped messages.
+// messageRemedies has a fix for each reason to drop a message.
 var messageRemedies = map[refusals.Reason]string{
 	refusals.Topic: "Rollcall passes no messages on: let the client publish to your MQTT broker",
 	refusals.Filter: "Rollcall passes no messages on: let the client subscribe at your MQTT broker, or to " +
@@ -37,36 +37,36 @@ var messageRemedies = map[refusals.Reason]string{
 	refusals.Will:          "correct the topic of the will, or send the will to your MQTT broker",
 }
 
-// notify logs why a client is refused, if entryRemedies has a fix.
-func (p *peer) notify(r refusal) {
-	remedy := entryRemedies[r.why]
+// warnRefusedConnect logs why a client is refused, if connectRemedies has a fix.
+func (p *clientPeer) warnRefusedConnect(r refusal) {
+	remedy := connectRemedies[r.cause]
 	if p.session != nil || remedy == "" {
 		return
 	}
-	if log := p.warner(r); log != nil {
+	if log := p.warningLogger(r); log != nil {
 		log.Warn("Client was refused, and will be until the cause is removed", "remedy", remedy)
 	}
 }
 
-// dropped counts and logs a message that the server doesn't use. The client stays connected.
-func (p *peer) dropped(topic string, r refusal) {
-	p.s.refusals.Count(r.why)
-	log := p.warner(r)
+// noteDroppedMessage counts and logs a message that the server doesn't use. The client stays connected.
+func (p *clientPeer) noteDroppedMessage(topic string, r refusal) {
+	p.server.refusals.Count(r.cause)
+	log := p.warningLogger(r)
 	if log == nil {
 		return
 	}
-	if remedy := messageRemedies[r.why]; remedy != "" {
+	if remedy := messageRemedies[r.cause]; remedy != "" {
 		log = log.With("remedy", remedy)
 	}
-	log.Warn("Message was dropped, its client stays connected", "topic", shortened(topic))
+	log.Warn("Message was dropped, its client stays connected", "topic", truncateTopic(topic))
 }
 
-// warner returns a logger for a refusal, or nil if it isn't to be logged now.
-func (p *peer) warner(r refusal) *slog.Logger {
-	key := p.key()
-	log := p.s.refusals.Warner(r.why, key.Namespace+"/"+key.Presence+"/"+key.Client)
+// warningLogger returns a logger with the details of a refusal, or nil if the warning is rate-limited.
+func (p *clientPeer) warningLogger(r refusal) *slog.Logger {
+	key := p.sessionKey()
+	log := p.server.refusals.Warner(r.cause, key.Namespace+"/"+key.Presence+"/"+key.Client)
 	if log == nil {
 		return nil
 	}
-	return log.With("client", key.Client, "remote", p.link.Remote(), "presence", p.presenceName(), "reason", r.why, "detail", r.detail)
+	return log.With("client", key.Client, "remote", p.link.Remote(), "presence", p.presenceName(), "reason", r.cause, "detail", r.detail)
 }

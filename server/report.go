@@ -14,95 +14,95 @@ import (
 )
 
 const (
-	// reportWithin limits the time for writing a report to the store.
-	reportWithin = 5 * time.Second
-	// maxReporters is how many agents may have reports written at the same time.
-	maxReporters = 256
+	// reportWriteTimeout limits the time for writing a report to the store.
+	reportWriteTimeout = 5 * time.Second
+	// maxReportWriters is how many agents may have reports written at the same time.
+	maxReportWriters = 256
 )
 
-// reports are an agent's reports that wait to be written, one after the other.
-type reports struct {
-	mu      sync.Mutex
-	waiting []reported
-	running bool
+// reportQueue holds the reports of one agent that wait to be written, in order.
+type reportQueue struct {
+	mu        sync.Mutex
+	pending   []pendingReport
+	hasWriter bool
 }
 
-type reported struct {
+type pendingReport struct {
 	publish mqtt.Publish
 	report  wire.AgentReport
 }
 
-// report handles an agent's report. It is acknowledged once it is in the store.
-func (p *peer) report(pub mqtt.Publish) {
+// handleReport handles an agent's report. It is acknowledged once it is in the store.
+func (p *clientPeer) handleReport(pub mqtt.Publish) {
 	if !p.rights.Has(auth.Report) {
-		p.acknowledge(pub, &refusal{why: refusals.Unauthorized, reason: mqtt.NotAuthorized, detail: "no right to report"})
+		p.answerPublish(pub, &refusal{cause: refusals.Unauthorized, reasonCode: mqtt.NotAuthorized, detail: "no right to report"})
 		return
 	}
 	var r wire.AgentReport
 	if err := json.Unmarshal(pub.Payload, &r); err != nil || r.Node == "" {
-		p.acknowledge(pub, &refusal{why: refusals.Payload, reason: mqtt.PayloadFormatInvalid, detail: "not a report"})
+		p.answerPublish(pub, &refusal{cause: refusals.Payload, reasonCode: mqtt.PayloadFormatInvalid, detail: "not a report"})
 		return
 	}
-	if node := p.key().Client; node != r.Node && !strings.HasPrefix(node, r.Node+":") {
-		p.acknowledge(pub, &refusal{why: refusals.Unauthorized, reason: mqtt.NotAuthorized, detail: "a report on behalf of another node"})
+	if node := p.sessionKey().Client; node != r.Node && !strings.HasPrefix(node, r.Node+":") {
+		p.answerPublish(pub, &refusal{cause: refusals.Unauthorized, reasonCode: mqtt.NotAuthorized, detail: "a report on behalf of another node"})
 		return
 	}
-	pub.Payload = nil // its memory is reused for the next read
-	q := &p.extra().reports
+	pub.Payload = nil // the read buffer is reused for the next read
+	q := &p.ensureExtras().reports
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	start := !q.running
-	if len(q.waiting) >= receiveMaximum || start && p.s.reporters.Add(1) > maxReporters {
+	start := !q.hasWriter
+	if len(q.pending) >= receiveMaximum || start && p.server.reportWriters.Add(1) > maxReportWriters {
 		if start {
-			p.s.reporters.Add(-1)
+			p.server.reportWriters.Add(-1)
 		}
-		p.acknowledge(pub, &refusal{why: refusals.Busy, reason: mqtt.QuotaExceeded, detail: "too many reports are being written: send it again"})
+		p.answerPublish(pub, &refusal{cause: refusals.Busy, reasonCode: mqtt.QuotaExceeded, detail: "too many reports are being written: send it again"})
 		return
 	}
-	q.waiting = append(q.waiting, reported{pub, r})
+	q.pending = append(q.pending, pendingReport{pub, r})
 	if start {
-		q.running = true
-		p.s.background.Go(func() { p.writeReports(q) })
+		q.hasWriter = true
+		p.server.backgroundTasks.Go(func() { p.writeReports(q) })
 	}
 }
 
 // writeReports writes reports until none is left.
-func (p *peer) writeReports(q *reports) {
-	defer p.s.reporters.Add(-1)
+func (p *clientPeer) writeReports(q *reportQueue) {
+	defer p.server.reportWriters.Add(-1)
 	for {
 		q.mu.Lock()
-		if len(q.waiting) == 0 || p.leaving.Load() {
-			q.running, q.waiting = false, nil
+		if len(q.pending) == 0 || p.isClosing.Load() {
+			q.hasWriter, q.pending = false, nil
 			q.mu.Unlock()
 			return
 		}
-		next := q.waiting[0]
-		q.waiting = q.waiting[1:]
+		next := q.pending[0]
+		q.pending = q.pending[1:]
 		q.mu.Unlock()
 
-		ctx, cancel := context.WithTimeout(p.s.ctx(), reportWithin)
-		err := p.s.cfg.Store.PutReport(ctx, next.report)
+		ctx, cancel := context.WithTimeout(p.server.ctx(), reportWriteTimeout)
+		err := p.server.cfg.Store.PutReport(ctx, next.report)
 		cancel()
 		if err != nil {
-			p.s.log.Warn("Report could not be written", "node", next.report.Node, "error", err)
+			p.server.log.Warn("Report could not be written", "node", next.report.Node, "error", err)
 		}
-		p.written(next.publish, err)
+		p.acknowledgeReport(next.publish, err)
 	}
 }
 
-// written acknowledges a report. If it couldn't be written, a client of version 3.1.1 is
+// acknowledgeReport acknowledges a report. If it couldn't be written, a client of version 3.1.1 is
 // disconnected instead, and sends it again after it has reconnected.
-func (p *peer) written(pub mqtt.Publish, err error) {
+func (p *clientPeer) acknowledgeReport(pub mqtt.Publish, err error) {
 	a := mqtt.Puback{PacketID: pub.PacketID}
 	if err != nil {
-		p.s.refusals.Count(refusals.Store)
+		p.server.refusals.Count(refusals.Store)
 		if p.version != mqtt.V5 {
-			p.bye(nil)
+			p.sendAndClose(nil)
 			return
 		}
 		a.Reason = mqtt.UnspecifiedError
 	}
 	if pub.QoS > 0 {
-		p.deliver(a.Append(nil, p.version, p.limit), false)
+		p.write(a.Append(nil, p.version, p.maxOutgoingBytes), false)
 	}
 }

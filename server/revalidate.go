@@ -9,9 +9,9 @@ import (
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 
-// revalidate regularly ends the sessions whose principals have lost a right, until the context
+// runRevalidation regularly ends the sessions whose principals have lost a right, until the context
 // ends.
-func (s *Server) revalidate(ctx context.Context) error {
+func (s *Server) runRevalidation(ctx context.Context) error {
 	r, ok := s.cfg.Authenticator.(auth.Revalidator)
 	if !ok {
 		return nil
@@ -23,69 +23,69 @@ func (s *Server) revalidate(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-tick.C:
-			s.checkSessions(r)
-			s.checkSubscriptions()
+			s.revalidateSessions(r)
+			s.revalidateSubscriptions()
 		}
 	}
 }
 
-// checkSessions asks once for each principal of each Presence. It skips most sessions without a
-// connection, because their clients authenticate again when they return. Clients that send
-// datagrams don't, so it checks their sessions too.
-func (s *Server) checkSessions(r auth.Revalidator) {
-	type held struct {
+// revalidateSessions ends the sessions that have lost a right. It looks up each principal once for each
+// Presence. It skips most sessions without a connection, because their clients authenticate again when they
+// return. Clients that send datagrams don't, so it checks their sessions too.
+func (s *Server) revalidateSessions(r auth.Revalidator) {
+	type principalKey struct {
 		class     *session.Class
 		principal string
 	}
-	now := map[held]auth.Rights{}
-	s.table.Each(func(v session.View[peer]) bool {
-		given := auth.Rights(v.Rights)
+	currentRights := map[principalKey]auth.Rights{}
+	s.sessions.Each(func(v session.View[clientPeer]) bool {
+		granted := auth.Rights(v.Rights)
 		if v.Link == nil {
 			if !v.Datagrams {
 				return true
 			}
-			given &= auth.Connect | auth.Impersonate // datagrams need no others
+			granted &= auth.Connect | auth.Impersonate // datagrams need no other rights
 		}
-		h := held{v.Class, v.Principal}
-		rights, asked := now[h]
-		if !asked {
+		h := principalKey{v.Class, v.Principal}
+		rights, cached := currentRights[h]
+		if !cached {
 			rights = r.Revalidate(v.Class.Namespace, v.Class.Presence, v.Principal)
-			now[h] = rights
+			currentRights[h] = rights
 		}
-		if !rights.Has(given) {
-			s.revoke(v)
+		if !rights.Has(granted) {
+			s.revokeSession(v)
 		}
 		return true
 	})
 }
 
-// revoke ends a session. Its client is offline at once.
-func (s *Server) revoke(held session.View[peer]) {
-	v, ok := s.table.Drop(held.Class, held.Client, held.Arrival)
+// revokeSession ends a session. Its client is offline at once.
+func (s *Server) revokeSession(view session.View[clientPeer]) {
+	v, ok := s.sessions.Drop(view.Class, view.Client, view.Arrival)
 	if !ok {
-		return // it has ended, or continued on another connection
+		return // the session has ended, or continued on another connection
 	}
-	s.metrics.revoked.Inc()
+	s.metrics.revokedSessions.Inc()
 	s.log.Debug("Session was ended, because a right was revoked", "presence", v.Class.Name(), "client", v.Client)
 	if !v.Class.Probe {
 		now := time.Now()
-		s.recorder.Offline(keyOf(v.Class, v.Client), v.Arrival, now, now)
+		s.recorder.Offline(sessionKeyOf(v.Class, v.Client), v.Arrival, now, now)
 	}
 	if v.Link != nil {
-		v.Link.goodbye(mqtt.Goodbye{Reason: mqtt.NotAuthorized, Text: "the right to connect was revoked"})
+		v.Link.sendDisconnect(mqtt.Goodbye{Reason: mqtt.NotAuthorized, Text: "the right to connect was revoked"})
 	}
 }
 
-// checkSubscriptions disconnects clients that may no longer watch another Presence than their
-// own. checkSessions checks the right to watch their own Presence.
-func (s *Server) checkSubscriptions() {
+// revalidateSubscriptions disconnects clients that may no longer watch another Presence than their
+// own. revalidateSessions checks the right to watch their own Presence.
+func (s *Server) revalidateSubscriptions() {
 	w, ok := s.cfg.Authenticator.(auth.Watchers)
-	for _, sub := range s.watchers.list() {
-		if sub.own || ok && w.MayWatch(sub.topic.Namespace, sub.topic.Presence, sub.principal) {
+	for _, sub := range s.subscriptions.list() {
+		if sub.watchesOwnPresence || ok && w.MayWatch(sub.topic.Namespace, sub.topic.Presence, sub.principal) {
 			continue
 		}
-		s.metrics.revoked.Inc()
-		sub.p.logAbout(sub.client, "Subscriber was disconnected, because a right was revoked")
-		sub.p.goodbye(mqtt.Goodbye{Reason: mqtt.NotAuthorized, Text: "the right to watch was revoked"})
+		s.metrics.revokedSessions.Inc()
+		sub.peer.logDebugForClient(sub.client, "Subscriber was disconnected, because a right was revoked")
+		sub.peer.sendDisconnect(mqtt.Goodbye{Reason: mqtt.NotAuthorized, Text: "the right to watch was revoked"})
 	}
 }

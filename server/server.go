@@ -1,6 +1,6 @@
-// Package server is Rollcall's heartbeat server. It has the sessions of clients, answers their
-// heartbeats, records in the store which clients are online, and sends clients to other servers
-// when the controller asks for it. It never decides that a server has failed.
+// Package server is Rollcall's heartbeat server. It holds the sessions of clients, answers their heartbeats,
+// records in the store which clients are online, and redirects clients to other servers when the controller
+// asks for it. It never decides that a server has failed.
 //
 // These packages do most of the work. None of them imports this one:
 //
@@ -8,15 +8,14 @@
 //   - auth and access verify credentials.
 //   - presences has the rules of Presence objects.
 //   - session is the table of sessions, which finds silent clients.
-//   - record writes sessions to the store.
-//   - watch tells subscribers about clients.
-//   - drain decides which clients to send elsewhere.
+//   - recorder writes sessions to the store.
+//   - watch sends the state of clients to subscribers.
+//   - drain decides which clients to redirect.
 //   - refusals counts and logs refused clients, and vitals measures delays.
 //
-// This package connects them. A client's connection is a peer (peer.go). Its first packet
-// begins a session (connect.go), all others are heartbeats, and some carry more (packets.go).
-// Clients without MQTT use HTTP (http.go), and clients that save power may send datagrams
-// (datagrams.go).
+// This package connects them. A client's connection is a clientPeer (peer.go). Its first packet starts a
+// session (connect.go). All other packets are heartbeats, and some carry data too (packets.go). Clients
+// without MQTT use HTTP (http.go), and clients that save power may send datagrams (datagrams.go).
 package server
 
 import (
@@ -47,45 +46,45 @@ import (
 
 // Server is one heartbeat server.
 type Server struct {
-	cfg      Config
-	name     string // "namespace/name"
-	log      *slog.Logger
-	metrics  *metrics
-	refusals *refusals.Log
-	origins  origins
-	// instant: the Authenticator never blocks.
-	instant bool
+	cfg          Config
+	name         string // "namespace/name"
+	log          *slog.Logger
+	metrics      *metrics
+	refusals     *refusals.Log
+	originPolicy originPolicy
+	// authenticatesInline is true if the Authenticator never blocks, so that event loops call it directly.
+	authenticatesInline bool
 
 	listeners *transport.Listeners
-	datagrams *datagrams // nil: ListenUDP isn't set
+	datagrams *datagramHandler // nil: ListenUDP isn't set
 	clock     *session.Clock
-	table     *session.Table[peer]
+	sessions  *session.Table[clientPeer]
 	recorder  *recorder.Recorder
-	hub       *watch.Hub
+	watchHub  *watch.Hub
 	drain     *drain.Drain
 
-	answers   vitals.Answers
-	scheduler *vitals.Scheduler
-	queueBand vitals.Band // belongs to announce
+	answerDelays     vitals.Answers
+	schedulerMonitor *vitals.Scheduler
+	queueDelayBucket vitals.Band // only maintainRegistration uses it
 
-	admission *admission
-	directory directory
-	shared    presences.Shared
+	connectLimiter *connectLimiter
+	directory      serverDirectory
+	internedRules  presences.Shared
 
-	watchers     watchers
-	lifelines    lifelines
-	descriptions descriptions
-	outcomes     *outcomes
-	duplicates   *duplicates
+	subscriptions   subscriptionSet
+	tcpKeepAlives   tcpKeepAliveSet
+	updateThrottle  updateThrottle
+	intervalAdvisor *intervalAdvisor
+	duplicateIDs    *duplicateIDDetector
 
-	left       atomic.Int64 // sessions of clients that went offline here
-	reporters  atomic.Int64
-	background sync.WaitGroup // reports and subscriptions
+	endedSessions   atomic.Int64 // how many clients went offline at this server
+	reportWriters   atomic.Int64
+	backgroundTasks sync.WaitGroup // goroutines that write reports or serve subscriptions
 
-	running atomic.Pointer[context.Context]
-	ready   atomic.Bool
-	leaving atomic.Bool // the server is about to end, and accepts no clients
-	ending  atomic.Bool // the server disconnects all clients
+	runContext         atomic.Pointer[context.Context]
+	isReady            atomic.Bool
+	isShuttingDown     atomic.Bool // the server is draining before its shutdown, and accepts no clients
+	isDisconnectingAll atomic.Bool // the last step of the shutdown has begun
 }
 
 // New creates a server and opens its listeners. Run starts it.
@@ -95,32 +94,32 @@ func New(cfg Config) (*Server, error) {
 	}
 	s := &Server{
 		cfg: cfg, name: cfg.Namespace + "/" + cfg.Name,
-		log:       cfg.Logger.With("server", cfg.Namespace+"/"+cfg.Name),
-		clock:     session.NewClock(nil),
-		table:     session.NewTable[peer](),
-		drain:     drain.New(),
-		admission: newAdmission(cfg.ConnectRate, cfg.ConnectBurst),
-		scheduler: vitals.NewScheduler(),
+		log:              cfg.Logger.With("server", cfg.Namespace+"/"+cfg.Name),
+		clock:            session.NewClock(nil),
+		sessions:         session.NewTable[clientPeer](),
+		drain:            drain.New(),
+		connectLimiter:   newConnectLimiter(cfg.ConnectRate, cfg.ConnectBurst),
+		schedulerMonitor: vitals.NewScheduler(),
 	}
 	if cfg.GapAfter > 0 {
 		s.clock.Tolerate(cfg.GapAfter)
 	}
-	s.directory.self = s.name
+	s.directory.ownName = s.name
 	if a, ok := cfg.Authenticator.(auth.Instant); ok {
-		s.instant = a.Instant()
+		s.authenticatesInline = a.Instant()
 	}
 	s.refusals = refusals.New(s.log, cfg.Registerer)
-	s.outcomes = newOutcomes(cfg.Registerer)
-	s.duplicates = newDuplicates(cfg.Registerer)
-	s.answers.Advance(s.clock.Stamp().Tick)
+	s.intervalAdvisor = newIntervalAdvisor(cfg.Registerer)
+	s.duplicateIDs = newDuplicateIDDetector(cfg.Registerer)
+	s.answerDelays.Advance(s.clock.Stamp().Tick)
 	var err error
-	if s.origins, err = newOrigins(cfg.AllowedOrigins); err != nil {
+	if s.originPolicy, err = newOriginPolicy(cfg.AllowedOrigins); err != nil {
 		return nil, err
 	}
 	s.recorder, err = recorder.New(recorder.Config{
 		Server: s.name, Incarnation: cfg.Incarnation, Store: cfg.Store,
 		Gaps:   func() uint32 { return s.clock.Stamp().Gaps }, // Stamp also notices a new gap
-		Attend: s.attend, Lost: s.lost, Limit: 2 * cfg.Capacity,
+		Attend: s.setPacketForwarding, Lost: s.dropLostSession, Limit: 2 * cfg.Capacity,
 		Retention: func(k record.SessionKey) time.Duration {
 			p, _ := cfg.Presences.Lookup(k.Namespace, k.Presence)
 			return p.Retention
@@ -130,29 +129,29 @@ func New(cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	if s.hub, err = watch.New(watch.Config{Store: cfg.Store, Logger: cfg.Logger}); err != nil {
+	if s.watchHub, err = watch.New(watch.Config{Store: cfg.Store, Logger: cfg.Logger}); err != nil {
 		return nil, err
 	}
 	cfg.Store.OnDataLoss(s.clock.Distrust) // after a restore, older packets don't prove that a client is still here
-	if err := s.listen(); err != nil {
+	if err := s.openListeners(); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
 	s.metrics = newMetrics(s, cfg.Registerer)
 	return s, nil
 }
 
-// listen opens the listeners.
-func (s *Server) listen() error {
+// openListeners opens all listeners that have an address in the Config.
+func (s *Server) openListeners() error {
 	s.listeners = transport.New(transport.Config{
-		Clock: s.clock, Revision: s.cfg.Store.Revision, Refusals: s.refusals, Observe: s.answers.Observe, TLS: s.cfg.TLS, Loops: s.cfg.Loops,
+		Clock: s.clock, Revision: s.cfg.Store.Revision, Refusals: s.refusals, Observe: s.answerDelays.Observe, TLS: s.cfg.TLS, Loops: s.cfg.Loops,
 		MaxConnections: s.cfg.MaxConnections, PerAddress: s.cfg.ConnectionsPerAddress,
-		WebSocketPing: s.cfg.WebSocketPing, AllowPage: s.allowPage, Faults: s.cfg.Faults,
+		WebSocketPing: s.cfg.WebSocketPing, AllowPage: s.allowWebSocketOrigin, Faults: s.cfg.Faults,
 	})
-	beats, balancedTLS := s.beatsHandler(), s.cfg.ListenTLS != ""
+	httpHandler, balancedTLS := s.heartbeatHandler(), s.cfg.ListenTLS != ""
 	for _, l := range []struct {
 		name   transport.Listener
 		secure bool
-		over   func(name transport.Listener, address string, o transport.Options, secure bool) error
+		listen func(name transport.Listener, address string, o transport.Options, secure bool) error
 	}{
 		{transport.Plain, false, s.listeners.Listen},
 		{transport.TLS, true, s.listeners.Listen},
@@ -160,12 +159,12 @@ func (s *Server) listen() error {
 		{transport.WebSocket, false, s.listeners.ListenWebSocket},
 		{transport.WebSocketTLS, true, s.listeners.ListenWebSocket},
 		{transport.BalancedWebSocket, balancedTLS, s.listeners.ListenWebSocket},
-		{transport.HTTP, false, s.listenBeats(beats)},
-		{transport.HTTPS, true, s.listenBeats(beats)},
-		{transport.BalancedHTTP, balancedTLS, s.listenBeats(beats)},
+		{transport.HTTP, false, s.httpListenFunc(httpHandler)},
+		{transport.HTTPS, true, s.httpListenFunc(httpHandler)},
+		{transport.BalancedHTTP, balancedTLS, s.httpListenFunc(httpHandler)},
 	} {
-		if address := s.cfg.address(l.name); address != "" {
-			if err := l.over(l.name, address, s.cfg.Listeners[l.name], l.secure); err != nil {
+		if address := s.cfg.listenAddress(l.name); address != "" {
+			if err := l.listen(l.name, address, s.cfg.Listeners[l.name], l.secure); err != nil {
 				return err
 			}
 		}
@@ -174,11 +173,11 @@ func (s *Server) listen() error {
 		return nil
 	}
 	var err error
-	s.datagrams, err = newDatagrams(s)
+	s.datagrams, err = newDatagramHandler(s)
 	return err
 }
 
-func (s *Server) listenBeats(h http.Handler) func(transport.Listener, string, transport.Options, bool) error {
+func (s *Server) httpListenFunc(h http.Handler) func(transport.Listener, string, transport.Options, bool) error {
 	return func(name transport.Listener, address string, o transport.Options, secure bool) error {
 		return s.listeners.ListenHTTP(name, address, o, secure, h)
 	}
@@ -218,58 +217,57 @@ func (s *Server) Close() error {
 // Ready returns nil once clients can connect, and otherwise the reason why they can't. It stays
 // nil if the store fails later, because heartbeats are still answered.
 func (s *Server) Ready() error {
-	if !s.ready.Load() {
+	if !s.isReady.Load() {
 		return errors.New("the server is not registered yet")
 	}
-	if !s.knowsPresences() {
+	if !s.hasSyncedPresences() {
 		return errors.New("Presences are not known yet")
 	}
 	return nil
 }
 
-func (s *Server) knowsPresences() bool {
+func (s *Server) hasSyncedPresences() bool {
 	y, ok := s.cfg.Presences.(interface{ Synced() bool })
 	return !ok || y.Synced()
 }
 
-// Run serves clients until the context ends. Then it tells them to use other servers (reason
-// code 0x9C), at the rate Config.DrainRate and for at most Config.DrainFor. After that, it
-// disconnects the remaining clients (0x8B). Finally it removes its record, so that other
-// servers can take over the sessions.
+// Run serves clients until the context ends. Then it redirects them to other servers (reason code 0x9C), at
+// the rate Config.DrainRate and for at most Config.DrainFor. After that, it disconnects the remaining clients
+// (0x8B). Finally it removes its record, so that other servers can take over the sessions.
 func (s *Server) Run(ctx context.Context) error {
 	defer func() { _ = s.Close() }()
 	work, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
 	group, work := errgroup.WithContext(work)
-	s.running.Store(&work)
+	s.runContext.Store(&work)
 	accepting, stopAccepting := context.WithCancel(work)
 	defer stopAccepting()
 
 	registered := make(chan struct{})
 	for _, part := range []func(context.Context) error{
-		s.recorder.Run, s.watchServers, s.watchDirectives, s.patrol, s.watchLifelines, s.move, s.revalidate,
-		func(ctx context.Context) error { return s.announce(ctx, registered) },
+		s.recorder.Run, s.watchServers, s.watchDirectives, s.runSessionExpiry, s.runTCPKeepAliveChecks, s.runDrain, s.runRevalidation,
+		func(ctx context.Context) error { return s.maintainRegistration(ctx, registered) },
 		func(context.Context) error { return s.serve(accepting, registered) },
 	} {
-		group.Go(func() error { return ignoreEnd(work, part(work)) })
+		group.Go(func() error { return ignoreContextError(work, part(work)) })
 	}
 	group.Go(func() error {
 		select {
-		case <-work.Done(): // a part has failed
-			s.ready.Store(false)
+		case <-work.Done(): // another goroutine of the group has failed
+			s.isReady.Store(false)
 			s.disconnectAll(mqtt.Goodbye{Reason: mqtt.ServerShuttingDown})
 			return nil
 		case <-ctx.Done():
 		}
-		s.ready.Store(false)
-		s.sendAway(work)
+		s.isReady.Store(false)
+		s.drainBeforeShutdown(work)
 		stopAccepting()
-		s.end()
+		s.disconnectAndFlush()
 		stop()
 		return nil
 	})
 	err := group.Wait()
-	s.background.Wait()
+	s.backgroundTasks.Wait()
 	return err
 }
 
@@ -282,26 +280,26 @@ func (s *Server) serve(ctx context.Context, registered <-chan struct{}) error {
 		case <-ready:
 		}
 	}
-	s.ready.Store(true)
+	s.isReady.Store(true)
 	s.log.Info("Clients can connect", "address", s.Addr().String(), "incarnation", s.cfg.Incarnation)
 	group, ctx := errgroup.WithContext(ctx)
-	group.Go(func() error { return s.listeners.Run(ctx, s.accept) })
+	group.Go(func() error { return s.listeners.Run(ctx, s.newPeer) })
 	if s.datagrams != nil {
 		group.Go(func() error { return s.datagrams.socket.Run(ctx, s.datagrams.handle) })
 	}
 	return group.Wait()
 }
 
-func (s *Server) accept(l transport.Link) transport.Peer { return &peer{s: s, link: l} }
+func (s *Server) newPeer(l transport.Link) transport.Peer { return &clientPeer{server: s, link: l} }
 
-// endWithin limits how long a server may write its last changes when it shuts down.
-const endWithin = transport.EndWithin
+// shutdownWriteTimeout limits how long a server may write its last changes when it shuts down.
+const shutdownWriteTimeout = transport.EndWithin
 
-// end disconnects all clients and writes what isn't written yet.
-func (s *Server) end() {
+// disconnectAndFlush disconnects all clients and writes the pending changes to the store.
+func (s *Server) disconnectAndFlush() {
 	s.disconnectAll(mqtt.Goodbye{Reason: mqtt.ServerShuttingDown})
-	s.recordDescriptions(s.descriptions.rest())
-	ctx, cancel := context.WithTimeout(context.Background(), endWithin)
+	s.recordUpdates(s.updateThrottle.takeAll())
+	ctx, cancel := context.WithTimeout(context.Background(), shutdownWriteTimeout)
 	defer cancel()
 	if err := s.recorder.Flush(ctx); err != nil {
 		s.log.Warn("Some sessions weren't written before the end", "error", err, "waiting", s.recorder.Waiting())
@@ -310,19 +308,19 @@ func (s *Server) end() {
 
 // disconnectAll disconnects all clients with a session, and those that get a session later.
 func (s *Server) disconnectAll(g mqtt.Goodbye) {
-	s.ending.Store(true)
+	s.isDisconnectingAll.Store(true)
 	hints := s.directory.hints()
-	s.table.Each(func(v session.View[peer]) bool {
+	s.sessions.Each(func(v session.View[clientPeer]) bool {
 		if v.Link != nil {
-			g.User = refusal{servers: v.Link.reaches(hints)}.users()
-			v.Link.goodbye(g)
+			g.User = refusal{serverHints: v.Link.reachableServers(hints)}.userProperties()
+			v.Link.sendDisconnect(g)
 		}
 		return true
 	})
 }
 
-// ignoreEnd returns err unless it only says that the context has ended.
-func ignoreEnd(ctx context.Context, err error) error {
+// ignoreContextError returns nil if err is the error of the ended context, and otherwise err.
+func ignoreContextError(ctx context.Context, err error) error {
 	if ctx.Err() != nil && errors.Is(err, ctx.Err()) {
 		return nil
 	}
@@ -331,47 +329,48 @@ func ignoreEnd(ctx context.Context, err error) error {
 
 // ctx returns a context for everything that ends with the server.
 func (s *Server) ctx() context.Context {
-	if c := s.running.Load(); c != nil {
+	if c := s.runContext.Load(); c != nil {
 		return *c
 	}
 	return context.Background()
 }
 
-// attend makes the server tell the recorder about a client's next packets. If on is false, it
-// ends that.
-func (s *Server) attend(key record.SessionKey, on bool) {
-	s.table.Attend(s.classOf(key), key.Client, on)
+// setPacketForwarding starts or stops passing a client's packets to the recorder, as proof that the client is
+// connected.
+func (s *Server) setPacketForwarding(key record.SessionKey, on bool) {
+	s.sessions.Attend(s.sessionClassOf(key), key.Client, on)
 }
 
-func (s *Server) classOf(key record.SessionKey) *session.Class {
-	return s.table.Class(key.Namespace, key.Presence, false)
+func (s *Server) sessionClassOf(key record.SessionKey) *session.Class {
+	return s.sessions.Class(key.Namespace, key.Presence, false)
 }
 
-// lost ends a session that the recorder couldn't keep.
-func (s *Server) lost(key record.SessionKey, arrival uint64, why recorder.Loss) {
-	v, ok := s.table.Drop(s.classOf(key), key.Client, arrival)
+// dropLostSession ends a session that the recorder has reported as lost, and disconnects its client.
+func (s *Server) dropLostSession(key record.SessionKey, arrival uint64, why recorder.Loss) {
+	v, ok := s.sessions.Drop(s.sessionClassOf(key), key.Client, arrival)
 	if !ok || v.Link == nil {
 		return
 	}
-	v.Link.logAbout(v.Client, "Session was lost", "why", why.String())
-	s.takenElsewhere(key, v.Link, why)
+	v.Link.logDebugForClient(v.Client, "Session was lost", "why", why.String())
+	s.noteRemoteTakeover(key, v.Link, why)
 	switch why {
 	case recorder.Unproven:
-		v.Link.bye(nil) // like a broken connection, so that the client reconnects at once
+		v.Link.sendAndClose(nil) // like a broken connection, so that the client reconnects at once
 	case recorder.Foreign:
 		s.refusals.Count(refusals.Principal)
-		v.Link.goodbye(mqtt.Goodbye{Reason: mqtt.NotAuthorized, Text: otherPrincipal.detail})
+		v.Link.sendDisconnect(mqtt.Goodbye{Reason: mqtt.NotAuthorized, Text: otherPrincipalRefusal.detail})
 	default:
-		v.Link.goodbye(mqtt.Goodbye{Reason: mqtt.SessionTakenOver})
+		v.Link.sendDisconnect(mqtt.Goodbye{Reason: mqtt.SessionTakenOver})
 	}
 }
 
-// patrol ends the sessions of clients that were silent for too long, every tick.
-func (s *Server) patrol(ctx context.Context) error {
+// runSessionExpiry ends the sessions of clients that were silent for too long. It checks once per tick, until
+// the context ends.
+func (s *Server) runSessionExpiry(ctx context.Context) error {
 	tick := time.NewTicker(session.TickLength)
 	defer tick.Stop()
-	var silent []session.View[peer]
-	gaps, looked := s.clock.Gaps(), s.clock.Stamp().Tick
+	var silent []session.View[clientPeer]
+	gaps, sampledAt := s.clock.Gaps(), s.clock.Stamp().Tick
 	for {
 		select {
 		case <-ctx.Done():
@@ -383,44 +382,44 @@ func (s *Server) patrol(ctx context.Context) error {
 			gaps = now.Gaps
 			s.log.Warn("This process was suspended, or cut off from etcd. Its clients have their whole time again to send a heartbeat")
 		}
-		s.answers.Advance(now.Tick)
-		if now.Tick-looked >= vitals.Second {
-			looked = now.Tick
-			s.scheduler.Look()
+		s.answerDelays.Advance(now.Tick)
+		if now.Tick-sampledAt >= vitals.Second {
+			sampledAt = now.Tick
+			s.schedulerMonitor.Look()
 		}
-		silent = s.table.Patrol(now.Tick, s.clock.Woke(), silent)
+		silent = s.sessions.Patrol(now.Tick, s.clock.Woke(), silent)
 		at := time.Now()
 		for _, v := range silent {
-			s.expire(v, at, now.Tick)
+			s.expireSession(v, at, now.Tick)
 		}
-		s.recordDescriptions(s.descriptions.over(now.Tick))
+		s.recordUpdates(s.updateThrottle.takeDue(now.Tick))
 	}
 }
 
-// expire ends the session of a client that was silent for too long.
-func (s *Server) expire(v session.View[peer], now time.Time, tick session.Tick) {
-	s.metrics.expired.Inc()
-	bye := mqtt.Goodbye{Reason: mqtt.KeepAliveTimeout}
+// expireSession ends the session of a client that was silent for too long.
+func (s *Server) expireSession(v session.View[clientPeer], now time.Time, tick session.Tick) {
+	s.metrics.expiredSessions.Inc()
+	disconnect := mqtt.Goodbye{Reason: mqtt.KeepAliveTimeout}
 	if !v.Class.Probe {
-		key := keyOf(v.Class, v.Client)
-		s.recordDescriptions(s.descriptions.last(key))
+		key := sessionKeyOf(v.Class, v.Client)
+		s.recordUpdates(s.updateThrottle.takeForClient(key))
 		s.recorder.Offline(key, v.Arrival, now, now.Add(-time.Duration(tick-v.LastBeat)*session.TickLength))
 		if found, known := s.cfg.Presences.Lookup(v.Class.Namespace, v.Class.Presence); known && found.Kind == presences.Clients {
-			s.left.Add(1)
+			s.endedSessions.Add(1)
 			if found.MaxSkew > 0 {
-				bye.Text = fmt.Sprintf("no heartbeat with a signature from within %v of the server's time: if the client sent some, set its clock", found.MaxSkew)
+				disconnect.Text = fmt.Sprintf("no heartbeat with a signature from within %v of the server's time: if the client sent some, set its clock", found.MaxSkew)
 			}
 		}
 	}
 	if v.Link != nil {
-		v.Link.logAbout(v.Client, "Client was silent for too long")
-		v.Link.goodbye(bye)
+		v.Link.logDebugForClient(v.Client, "Client was silent for too long")
+		v.Link.sendDisconnect(disconnect)
 	}
 }
 
 func (s *Server) watchServers(ctx context.Context) error {
 	for u := range s.cfg.Store.WatchServers(ctx) {
-		s.directory.update(u)
+		s.directory.updateServers(u)
 	}
 	return nil
 }

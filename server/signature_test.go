@@ -67,22 +67,22 @@ func TestInvalidSignaturesAreRefused(t *testing.T) {
 		}, refusals.Signature},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s, text := newSignature()
+			s, text := newSignatureVerifier()
 			key, err := base64.RawURLEncoding.DecodeString(text)
 			if err != nil || len(key) != wire.HeartbeatKeySize {
 				t.Fatalf("key %q: %v", text, err)
 			}
 			pub := c.pub(key)
-			r := s.check(pub, now, skew)
+			r := s.verify(pub, now, skew)
 			switch {
 			case c.want == "" && r != nil:
 				t.Errorf("refused: %+v", *r)
-			case c.want != "" && (r == nil || r.why != c.want):
+			case c.want != "" && (r == nil || r.cause != c.want):
 				t.Errorf("got %+v, want it refused with %q", r, c.want)
-			case c.want == refusals.Skew && (r.reason == mqtt.NotAuthorized || r.tolerated == strings.Contains(r.detail, "ahead")):
+			case c.want == refusals.Skew && (r.reasonCode == mqtt.NotAuthorized || r.keepsConnection == strings.Contains(r.detail, "ahead")):
 				t.Errorf("got %+v; a wrong clock must not count as a wrong credential, and only late heartbeats are tolerated", r)
 			case c.want == "":
-				if r := s.check(pub, now, skew); r == nil || r.why != refusals.Replay {
+				if r := s.verify(pub, now, skew); r == nil || r.cause != refusals.Replay {
 					t.Errorf("the same signature again: got %+v, want a replay", r)
 				}
 			}
@@ -91,14 +91,14 @@ func TestInvalidSignaturesAreRefused(t *testing.T) {
 }
 
 func TestSignatureTimesMustIncrease(t *testing.T) {
-	s, text := newSignature()
+	s, text := newSignatureVerifier()
 	key, _ := base64.RawURLEncoding.DecodeString(text)
 	now := time.UnixMilli(1_750_000_000_000)
 	for _, c := range []struct {
 		offset time.Duration
 		taken  bool
 	}{{0, true}, {time.Millisecond, true}, {time.Millisecond, false}, {-time.Second, false}, {2 * time.Millisecond, true}} {
-		if r := s.check(by(key, now.Add(c.offset), wire.TopicHeartbeat, ""), now, time.Minute); (r == nil) != c.taken {
+		if r := s.verify(by(key, now.Add(c.offset), wire.TopicHeartbeat, ""), now, time.Minute); (r == nil) != c.taken {
 			t.Errorf("signed at %v: got %+v, want accepted %v", c.offset, r, c.taken)
 		}
 	}
@@ -123,22 +123,22 @@ func TestPublishedSignatureExamplesAreValid(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s := &signature{mac: hmac.New(sha256.New, key)}
+		s := &signatureVerifier{mac: hmac.New(sha256.New, key)}
 		pub := &mqtt.Publish{Topic: v.Topic, Payload: []byte(v.Payload), User: []mqtt.User{{Name: wire.PropSignature, Value: v.Signed}}}
-		if r := s.check(pub, time.UnixMilli(ms), time.Second); r != nil {
+		if r := s.verify(pub, time.UnixMilli(ms), time.Second); r != nil {
 			t.Errorf("%+v: %+v", v, *r)
 		}
 	}
 }
 
 func TestSignatureCheckNeedsNoAllocation(t *testing.T) {
-	s, text := newSignature()
+	s, text := newSignatureVerifier()
 	key, _ := base64.RawURLEncoding.DecodeString(text)
 	now := time.UnixMilli(1_750_000_000_000)
 	pub := by(key, now, wire.TopicHeartbeat, `{"interval":10000}`)
 	if n := testing.AllocsPerRun(100, func() {
-		s.last = 0
-		if s.check(pub, now, time.Second) != nil {
+		s.lastSignedAtMillis = 0
+		if s.verify(pub, now, time.Second) != nil {
 			t.Error("refused")
 		}
 	}); n > 0 {
@@ -151,22 +151,22 @@ func FuzzSignature(f *testing.F) {
 	f.Add(" ", []byte(nil))
 	f.Add("-9223372036854775808 "+strings.Repeat("A", 43), []byte("x"))
 	f.Fuzz(func(t *testing.T, signed string, payload []byte) {
-		s, _ := newSignature()
+		s, _ := newSignatureVerifier()
 		pub := &mqtt.Publish{Topic: wire.TopicHeartbeat, Payload: payload, User: []mqtt.User{{Name: wire.PropSignature, Value: signed}}}
-		if s.check(pub, time.UnixMilli(1_750_000_000_000), time.Minute) == nil {
+		if s.verify(pub, time.UnixMilli(1_750_000_000_000), time.Minute) == nil {
 			t.Error("a random signature was accepted")
 		}
 	})
 }
 
 func BenchmarkSignature(b *testing.B) {
-	s, text := newSignature()
+	s, text := newSignatureVerifier()
 	key, _ := base64.RawURLEncoding.DecodeString(text)
 	now := time.UnixMilli(1_750_000_000_000)
 	pub := by(key, now, wire.TopicHeartbeat, "")
 	b.ReportAllocs()
 	for b.Loop() {
-		s.last = 0
-		s.check(pub, now, time.Second)
+		s.lastSignedAtMillis = 0
+		s.verify(pub, now, time.Second)
 	}
 }

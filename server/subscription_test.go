@@ -24,7 +24,7 @@ func TestEndedSubscriptionFreesItsWindow(t *testing.T) {
 	l := &full{waits: 1}
 	ctx, cancel := context.WithCancel(t.Context())
 	s := &subscription{
-		p: &peer{s: &Server{}, link: l}, subs: &subscriptions{window: newWindow(4)}, topic: watch.Topic{Namespace: "im", Presence: "phone"},
+		peer: &clientPeer{server: &Server{}, link: l}, clientSubs: &clientSubscriptions{window: newSendWindow(4)}, topic: watch.Topic{Namespace: "im", Presence: "phone"},
 		stop: cancel, qos: 1,
 	}
 	message := watch.Message{Client: "c", Payload: []byte(wire.StateOnline)}
@@ -39,9 +39,9 @@ func TestEndedSubscriptionFreesItsWindow(t *testing.T) {
 	if !errors.Is(err, context.Canceled) || l.written > 0 {
 		t.Errorf("after its end, the subscription wrote %d bytes with error %v, want none and context.Canceled", l.written, err)
 	}
-	s.over(ctx, err)
+	s.finish(ctx, err)
 	for i := range 4 {
-		if _, ok := s.subs.window.try(); !ok {
+		if _, ok := s.clientSubs.window.tryAcquire(); !ok {
 			t.Fatalf("after the subscription ended, only %d of 4 messages may be in flight", i)
 		}
 	}

@@ -103,13 +103,13 @@ func TestDatagramWithWrongTimeGetsServerTime(t *testing.T) {
 		{"a heartbeat with the current time", datagram.Beat, 0, datagram.OK},
 	} {
 		beats, skewed := a.metric("rollcall_server_beats_total", "", ""), a.refused("datagram-skew")
-		var asked uint64
+		var requested uint64
 		m := p.ask(c.kind, func(m *datagram.Message) {
-			asked = m.Time
+			requested = m.Time
 			m.Time += uint64(c.by.Milliseconds())
 		})
-		if m.Kind != c.want || m.Time+10_000 < asked || m.Time > asked+60_000 {
-			t.Errorf("%s: sent at %d, got answer %+v", c.name, asked, m)
+		if m.Kind != c.want || m.Time+10_000 < requested || m.Time > requested+60_000 {
+			t.Errorf("%s: sent at %d, got answer %+v", c.name, requested, m)
 		}
 		if counted := a.metric("rollcall_server_beats_total", "", "") > beats; counted != (c.want == datagram.OK) {
 			t.Errorf("%s: counted as a heartbeat: %v", c.name, counted)

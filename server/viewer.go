@@ -17,18 +17,18 @@ import (
 // connect with the one that it names. It isn't a member of the Presence: it is neither counted
 // nor recorded.
 
-// viewerLease is for viewers without a keep-alive. If a viewer vanishes, the kernel closes its
-// connection.
-const viewerLease = 30 * 24 * time.Hour
+// defaultViewerLease is the lease of a viewer without a keep-alive. If such a viewer vanishes, the kernel
+// closes its connection.
+const defaultViewerLease = 30 * 24 * time.Hour
 
-// assignedID is the beginning of the IDs that the server assigns. Clients that reconnect with
+// assignedIDPrefix is the beginning of the IDs that the server assigns. Clients that reconnect with
 // such an ID, as MQTT 5 libraries do, are viewers again.
-const assignedID = "viewer~"
+const assignedIDPrefix = "viewer~"
 
-// named checks the client ID, and assigns one if it is empty.
-func (p *peer) named(c mqtt.Connect) *refusal {
+// checkClientID checks the client ID, and assigns one if it is empty.
+func (p *clientPeer) checkClientID(c mqtt.Connect) *refusal {
 	bad := func(detail string) *refusal {
-		return &refusal{why: refusals.ClientID, reason: mqtt.InvalidClientID, detail: detail}
+		return &refusal{cause: refusals.ClientID, reasonCode: mqtt.InvalidClientID, detail: detail}
 	}
 	switch n := len(c.ClientID); {
 	case n > wire.MaxClientIDBytes:
@@ -40,62 +40,63 @@ func (p *peer) named(c mqtt.Connect) *refusal {
 	case c.Version == mqtt.V311 && !c.Clean: // [3.1.1: MQTT-3.1.3-8]
 		return bad("the client ID is empty: set one, or set clean session")
 	}
-	p.more.entering.key.Client = assignedID + unique()
+	p.extras.connecting.key.Client = assignedIDPrefix + randomIDSuffix()
 	return nil
 }
 
-// unique makes the IDs of viewers differ, so that they don't take over each other's session.
-func unique() string { return strings.ToLower(rand.Text()[:13]) }
+// randomIDSuffix makes the IDs of viewers differ, so that they don't take over each other's session.
+func randomIDSuffix() string { return strings.ToLower(rand.Text()[:13]) }
 
-// viewing reports whether an authenticated client becomes a viewer, or refuses it.
-func (p *peer) viewing(c mqtt.Connect) (bool, *refusal) {
-	e := &p.more.entering
-	named := c.ClientID != "" && !strings.HasPrefix(c.ClientID, assignedID)
-	if p.probe || !e.mayView || named && (e.principal.Rights.Has(auth.Connect) || !e.principal.Rights.Has(auth.Watch)) {
+// tryBecomeViewer makes an authenticated client a viewer if it has no ID of its own, or may only watch. It
+// reports whether it did so, or returns a refusal.
+func (p *clientPeer) tryBecomeViewer(c mqtt.Connect) (bool, *refusal) {
+	e := &p.extras.connecting
+	hasOwnID := c.ClientID != "" && !strings.HasPrefix(c.ClientID, assignedIDPrefix)
+	if p.isProbeOrViewer || !e.canBeViewer || hasOwnID && (e.principal.Rights.Has(auth.Connect) || !e.principal.Rights.Has(auth.Watch)) {
 		return false, nil
 	}
 	if e.principal.Rights&(auth.Connect|auth.Watch) == 0 {
-		return false, &refusal{why: refusals.ClientID, reason: mqtt.InvalidClientID, detail: fmt.Sprintf(
+		return false, &refusal{cause: refusals.ClientID, reasonCode: mqtt.InvalidClientID, detail: fmt.Sprintf(
 			"a client without a client ID can only watch, and this credential may not watch %s: set a client ID", p.presenceName())}
 	}
-	if named {
-		e.key.Client = c.ClientID + "~" + unique()
+	if hasOwnID {
+		e.key.Client = c.ClientID + "~" + randomIDSuffix()
 	}
 	e.principal.Rights &= auth.Watch
 	e.will = nil
-	p.viewer = true
+	p.isViewer = true
 	return true, nil
 }
 
-func (p *peer) presenceName() string {
-	key := p.key()
+func (p *clientPeer) presenceName() string {
+	key := p.sessionKey()
 	return key.Namespace + "/" + key.Presence
 }
 
-// closedToViewer refuses a viewer if the server drains or is full.
-func (s *Server) closedToViewer(p *peer, asked time.Duration) *refusal {
-	if r := s.closing(p, asked); r != nil {
+// checkViewerAdmission refuses a viewer if the server drains or is full.
+func (s *Server) checkViewerAdmission(p *clientPeer, requested time.Duration) *refusal {
+	if r := s.checkNotDraining(p, requested); r != nil {
 		return r
 	}
-	n := s.table.Live()
-	for _, c := range s.table.Classes() {
+	n := s.sessions.Live()
+	for _, c := range s.sessions.Classes() {
 		if c.Viewer {
 			n += c.Live()
 		}
 	}
-	return s.beyondCapacity(n)
+	return s.checkSessionLimit(n)
 }
 
-// leaseOfViewer returns 1.5 times the keep-alive [MQTT-3.1.2-22].
-func leaseOfViewer(asked time.Duration) session.Lease {
-	lasts := viewerLease
-	if asked > 0 {
-		lasts = asked * 3 / 2
+// viewerLease returns 1.5 times the keep-alive [MQTT-3.1.2-22].
+func viewerLease(requested time.Duration) session.Lease {
+	duration := defaultViewerLease
+	if requested > 0 {
+		duration = requested * 3 / 2
 	}
-	return session.Lease{Interval: asked, Late: lasts, Offline: lasts}
+	return session.Lease{Interval: requested, Late: duration, Offline: duration}
 }
 
-// notMember refuses a viewer's heartbeat.
-var notMember = &refusal{
-	why: refusals.ClientID, reason: mqtt.NotAuthorized, detail: "this client is no member: connect with a client ID, and a credential that may connect with it",
+// notMemberRefusal refuses a viewer's heartbeat.
+var notMemberRefusal = &refusal{
+	cause: refusals.ClientID, reasonCode: mqtt.NotAuthorized, detail: "this client is no member: connect with a client ID, and a credential that may connect with it",
 }

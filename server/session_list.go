@@ -14,13 +14,11 @@ import (
 )
 
 const (
-	// defaultPage and maxPage are how many sessions a page has by default and at most.
-	defaultPage, maxPage = 100, 1000
-	// maxLooks is how many sessions are looked at for one page. If few of them match, a page may
-	// be short or empty although others follow.
-	maxLooks = 1 << 16
-	// maxListings is how many requests are handled at the same time.
-	maxListings = 8
+	defaultPageSize, maxPageSize = 100, 1000
+	// maxScannedPerPage limits how many sessions are examined for one page. If few of them match, a page may
+	// be short or empty although more pages follow.
+	maxScannedPerPage     = 1 << 16
+	maxConcurrentListings = 8
 )
 
 // sessionPage is a page of a server's sessions.
@@ -28,7 +26,7 @@ type sessionPage struct {
 	Server      string        `json:"server"`
 	Incarnation string        `json:"incarnation"`
 	Sessions    []sessionItem `json:"sessions"`
-	// Continue asks for the next page; empty: this is the last one.
+	// Continue is the token for requesting the next page; empty: this is the last page.
 	Continue string `json:"continue,omitempty"`
 }
 
@@ -40,7 +38,8 @@ type sessionItem struct {
 	Since     int64  `json:"since"`
 	LastBeat  int64  `json:"lastBeat"`
 	Interval  int64  `json:"interval"`
-	// Connected: the client has a connection. Otherwise the session lasts until its lease ends.
+	// Connected reports whether the client has a connection. Without one, the session lasts until its lease
+	// ends.
 	Connected bool `json:"connected"`
 }
 
@@ -53,11 +52,11 @@ type sessionItem struct {
 //	limit                 sessions per page, at most 1000
 //	continue              from the previous page
 func (s *Server) SessionsHandler() http.Handler {
-	turns := make(chan struct{}, maxListings)
+	semaphore := make(chan struct{}, maxConcurrentListings)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		select {
-		case turns <- struct{}{}:
-			defer func() { <-turns }()
+		case semaphore <- struct{}{}:
+			defer func() { <-semaphore }()
 		default:
 			w.Header().Set("Retry-After", "1")
 			http.Error(w, "too many listings at once", http.StatusServiceUnavailable)
@@ -69,11 +68,11 @@ func (s *Server) SessionsHandler() http.Handler {
 
 func (s *Server) listSessions(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
-	limit, at := defaultPage, session.Position(0)
+	limit, position := defaultPageSize, session.Position(0)
 	if v := q.Get("limit"); v != "" {
 		n, err := strconv.Atoi(v)
-		if err != nil || n < 1 || n > maxPage {
-			http.Error(w, "limit is a number from 1 to "+strconv.Itoa(maxPage), http.StatusBadRequest)
+		if err != nil || n < 1 || n > maxPageSize {
+			http.Error(w, "limit is a number from 1 to "+strconv.Itoa(maxPageSize), http.StatusBadRequest)
 			return
 		}
 		limit = n
@@ -84,10 +83,10 @@ func (s *Server) listSessions(w http.ResponseWriter, r *http.Request) {
 			http.Error(w, "continue must be the value from the previous page", http.StatusBadRequest)
 			return
 		}
-		at = session.Position(n)
+		position = session.Position(n)
 	}
-	caller := caller{s: s, r: r, known: map[*session.Class]bool{}}
-	if status := caller.check(); status != 0 {
+	caller := listCaller{server: s, request: r, mayWatchByClass: map[*session.Class]bool{}}
+	if status := caller.checkCredential(); status != 0 {
 		s.refusals.Count(refusals.Credentials)
 		if status == http.StatusUnauthorized {
 			w.Header().Set("WWW-Authenticate", `Bearer realm="rollcall"`)
@@ -98,7 +97,7 @@ func (s *Server) listSessions(w http.ResponseWriter, r *http.Request) {
 	namespace, presence, client := q.Get("namespace"), q.Get("presence"), q.Get("client")
 	page := sessionPage{Server: s.name, Incarnation: s.cfg.Incarnation, Sessions: []sessionItem{}}
 	now, tick := time.Now(), s.clock.Stamp().Tick
-	next := s.table.Walk(at, maxLooks, func(v session.View[peer]) bool {
+	next := s.sessions.Walk(position, maxScannedPerPage, func(v session.View[clientPeer]) bool {
 		c := v.Class
 		if c.Probe || namespace != "" && c.Namespace != namespace || presence != "" && c.Presence != presence ||
 			!strings.HasPrefix(v.Client, client) || !caller.mayWatch(c) {
@@ -116,15 +115,15 @@ func (s *Server) listSessions(w http.ResponseWriter, r *http.Request) {
 	writeJSON(w, http.StatusOK, page)
 }
 
-// caller is the sender of a request. known caches which Presences it may watch.
-type caller struct {
-	s     *Server
-	r     *http.Request
-	known map[*session.Class]bool
+// listCaller is the sender of a request to list sessions. It caches which Presences the sender may watch.
+type listCaller struct {
+	server          *Server
+	request         *http.Request
+	mayWatchByClass map[*session.Class]bool
 }
 
-// check returns 0 if the credential is valid, and otherwise the status to answer with.
-func (c *caller) check() int {
+// checkCredential returns 0 if the credential is valid, and otherwise the status to answer with.
+func (c *listCaller) checkCredential() int {
 	_, err := c.authenticate("", "")
 	switch {
 	case errors.Is(err, auth.ErrCredentials):
@@ -135,20 +134,20 @@ func (c *caller) check() int {
 	return 0
 }
 
-func (c *caller) mayWatch(class *session.Class) bool {
-	may, ok := c.known[class]
+func (c *listCaller) mayWatch(class *session.Class) bool {
+	may, ok := c.mayWatchByClass[class]
 	if !ok {
 		p, err := c.authenticate(class.Namespace, class.Presence)
 		may = err == nil && p.Rights.Has(auth.Watch)
-		c.known[class] = may
+		c.mayWatchByClass[class] = may
 	}
 	return may
 }
 
 // authenticate leaves out the client ID and the kind, so that only the right to watch is
 // checked.
-func (c *caller) authenticate(namespace, presence string) (auth.Principal, error) {
-	return c.s.cfg.Authenticator.Authenticate(c.r.Context(), auth.Credentials{
-		Namespace: namespace, Presence: presence, Password: []byte(bearer(c.r)), Remote: func() string { return c.r.RemoteAddr }, Certificate: certificate.OfClient(c.s.cfg.TLS, c.r.TLS),
+func (c *listCaller) authenticate(namespace, presence string) (auth.Principal, error) {
+	return c.server.cfg.Authenticator.Authenticate(c.request.Context(), auth.Credentials{
+		Namespace: namespace, Presence: presence, Password: []byte(requestToken(c.request)), Remote: func() string { return c.request.RemoteAddr }, Certificate: certificate.OfClient(c.server.cfg.TLS, c.request.TLS),
 	})
 }

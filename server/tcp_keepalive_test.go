@@ -19,10 +19,10 @@ func TestLifelineEndsIfClientFollowsServerKeepAlive(t *testing.T) {
 		{"at its own interval first, then at the server's", []int{60, 70}, true},
 		{"never", nil, false},
 	} {
-		l := lifeline{told: 100, pinged: 5, ping: 5}
+		l := tcpKeepAliveTracker{grantedTicks: 100, pingingSince: 5, lastPingAt: 5}
 		follows := false
 		for _, at := range c.pings {
-			follows = l.heard(5+session.Tick(10*at), true)
+			follows = l.notePacket(5+session.Tick(10*at), true)
 		}
 		if follows != c.follows {
 			t.Errorf("%s: follows the server's interval %v, want %v", c.name, follows, c.follows)
@@ -42,7 +42,7 @@ func TestConnectionKeepsSessionForClientsOwnKeepAlive(t *testing.T) {
 		{"a longer keep-alive, and the lease hasn't ended", 10 * second, 60 * second, 76 * second, false},
 		{"a keep-alive that is shorter than connections are probed", 3 * second, 2 * second, second, false},
 	} {
-		if got := (&lifeline{told: c.told, own: c.own}).vouches(c.silent); got != c.want {
+		if got := (&tcpKeepAliveTracker{grantedTicks: c.told, clientKeepAlive: c.own}).mayExtendLease(c.silent); got != c.want {
 			t.Errorf("%s: %v", c.name, got)
 		}
 	}

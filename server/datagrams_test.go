@@ -10,27 +10,27 @@ import (
 
 // Many forged datagrams take little time, whether they come from one address or from many.
 func TestForgedDatagramsAreRateLimited(t *testing.T) {
-	g := guard{seed: maphash.MakeSeed()}
+	g := forgeryLimiter{seed: maphash.MakeSeed()}
 	opened := 0
 	for i := range 2_000_000 {
-		if b := g.bucket(uint64(i), 100); *b < maxForged {
+		if b := g.counterFor(uint64(i), 100); *b < maxForgedPerSecond {
 			*b++
 			opened++
 		}
 	}
-	if opened > maxForged*forgeryLog {
-		t.Errorf("%d forged datagrams were decrypted in a second, want at most %d", opened, maxForged*forgeryLog)
+	if opened > maxForgedPerSecond*forgeryCounterCount {
+		t.Errorf("%d forged datagrams were decrypted in a second, want at most %d", opened, maxForgedPerSecond*forgeryCounterCount)
 	}
-	if b := g.bucket(1, 100+vitals.Second-1); *b != maxForged {
+	if b := g.counterFor(1, 100+vitals.Second-1); *b != maxForgedPerSecond {
 		t.Errorf("in the same second, %d forged datagrams are counted, want all", *b)
 	}
-	if b := g.bucket(1, 100+vitals.Second); *b != 0 {
+	if b := g.counterFor(1, 100+vitals.Second); *b != 0 {
 		t.Errorf("a second later, %d forged datagrams are still counted, want none", *b)
 	}
 }
 
 func TestIPv6NetworkCountsAsOneSource(t *testing.T) {
-	of := func(s string) uint64 { return sourceOf(netip.MustParseAddr(s)) }
+	of := func(s string) uint64 { return sourceKey(netip.MustParseAddr(s)) }
 	if of("10.0.0.1") != of("::ffff:10.0.0.1") || of("10.0.0.1") == of("10.0.0.2") {
 		t.Error("each IPv4 address must be one source, also as an IPv4-mapped address")
 	}

@@ -7,7 +7,7 @@ import (
 
 func TestRefusedClientsGetIncreasingRetryTimes(t *testing.T) {
 	now := time.Unix(1000, 0)
-	a := newAdmission(10, 2)
+	a := newConnectLimiter(10, 2)
 	var waits []time.Duration
 	for range 6 {
 		wait, ok := a.admit(now, false)
@@ -23,8 +23,8 @@ func TestRefusedClientsGetIncreasingRetryTimes(t *testing.T) {
 		t.Error("a client is refused after there is room again")
 	}
 	for range 1000 {
-		if wait, _ := a.admit(now, false); wait > longestWait {
-			t.Fatalf("a client must wait %v, want at most %v", wait, longestWait)
+		if wait, _ := a.admit(now, false); wait > maxRetryAfter {
+			t.Fatalf("a client must wait %v, want at most %v", wait, maxRetryAfter)
 		}
 	}
 	if _, ok := a.admit(now, true); !ok {
@@ -34,19 +34,19 @@ func TestRefusedClientsGetIncreasingRetryTimes(t *testing.T) {
 
 func TestFailedLoginsDontUseConnectRate(t *testing.T) {
 	now := time.Unix(1000, 0)
-	a := newAdmission(10, 2)
+	a := newConnectLimiter(10, 2)
 	for _, probe := range []bool{false, true} {
-		for range 10 * probeBurst {
+		for range 10 * probeConnectBurst {
 			if _, ok := a.admit(now, probe); !ok {
 				t.Fatalf("probe %v: refused after clients with bad credentials", probe)
 			}
-			a.forgo(probe)
+			a.refundToken(probe)
 		}
 	}
 	for range 5 {
-		a.forgo(false)
+		a.refundToken(false)
 	}
-	if a.clients.level > a.clients.burst {
-		t.Errorf("%v clients may connect at once, want at most %v", a.clients.level, a.clients.burst)
+	if a.clientBucket.tokens > a.clientBucket.burst {
+		t.Errorf("%v clients may connect at once, want at most %v", a.clientBucket.tokens, a.clientBucket.burst)
 	}
 }

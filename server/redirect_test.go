@@ -33,7 +33,7 @@ func TestWithdrawnDirectiveIsIgnored(t *testing.T) {
 	old := record.Directive{Failover: "im/old", Incarnation: "a.1", Term: leader.Term(), Drain: true, Rate: 100}
 	hear := func() (failover string) {
 		t.Helper()
-		if err := s.heed(t.Context(), record.WatchUpdate[string, record.Directive]{Put: map[string]record.Directive{"ns/a": old}}); err != nil {
+		if err := s.applyOwnDirective(t.Context(), record.WatchUpdate[string, record.Directive]{Put: map[string]record.Directive{"ns/a": old}}); err != nil {
 			t.Fatal(err)
 		}
 		if p := s.drain.Progress(); p != nil {

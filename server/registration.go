@@ -1,0 +1,137 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"reflect"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/record"
+	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/server/presences"
+	"github.com/rollcall-dev/rollcall/server/transport"
+)
+
+// recordUpdateInterval is the shortest time between two writes of the server's record. The record is written
+// only when it changes.
+const recordUpdateInterval = 100 * time.Millisecond
+
+// ErrReplaced means that another process has registered under the server's name.
+var ErrReplaced = errors.New("another process has registered under this name")
+
+// maintainRegistration keeps the server's record in the store until the context ends, and removes it then.
+// It closes registered when the record exists.
+func (s *Server) maintainRegistration(ctx context.Context, registered chan<- struct{}) error {
+	for first := true; ; first = false {
+		written, restoreCount := s.currentRecord(), s.cfg.Store.Rewinds()
+		r, err := s.cfg.Store.Register(ctx, s.name, written)
+		if err != nil {
+			return err
+		}
+		if first {
+			close(registered)
+		} else {
+			s.log.Info("The server is registered again")
+		}
+		if !s.updateRecordUntilLost(ctx, r, written) {
+			s.unregister(r)
+			return nil
+		}
+		s.clock.Distrust() // without the record, other servers may have taken over sessions
+		s.log.Warn("The server's registration in etcd has expired")
+		// If etcd was restored from a backup, the other process may be an earlier one, which has ended.
+		if other := s.registeredIncarnation(ctx); other != "" && other != s.cfg.Incarnation && s.cfg.Store.Rewinds() == restoreCount {
+			return fmt.Errorf("server: %s: %w: %s", s.name, ErrReplaced, other)
+		}
+	}
+}
+
+// registeredIncarnation returns the incarnation in the server's record, or an empty string. It reads the
+// store, because the watch of the serverDirectory may not have seen the last change yet.
+func (s *Server) registeredIncarnation(ctx context.Context) string {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	return (<-s.cfg.Store.WatchServers(ctx)).Put[s.name].Incarnation
+}
+
+// updateRecordUntilLost writes the server's record whenever it changes. It returns true when the registration
+// is lost, and false when the context ends.
+func (s *Server) updateRecordUntilLost(ctx context.Context, r *store.Registration, written record.Server) (lost bool) {
+	tick := time.NewTicker(recordUpdateInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-r.Lost():
+			return true
+		case <-tick.C:
+		}
+		if current := s.currentRecord(); !reflect.DeepEqual(current, written) && r.Update(ctx, current) == nil {
+			written = current
+		}
+	}
+}
+
+func (s *Server) unregister(r *store.Registration) {
+	ctx, cancel := context.WithTimeout(context.Background(), shutdownWriteTimeout)
+	defer cancel()
+	if err := r.Close(ctx); err != nil {
+		s.log.Warn("The server's record couldn't be removed. It expires by itself", "error", err)
+	}
+}
+
+// currentRecord returns the server's record for the store.
+func (s *Server) currentRecord() record.Server {
+	tick := s.clock.Stamp().Tick
+	r := record.Server{
+		Incarnation: s.cfg.Incarnation, Address: s.cfg.Advertise, Zone: s.cfg.Zone, Node: s.cfg.Node, Capacity: s.cfg.Capacity,
+		QueueDelay: s.queueDelayBucket.Of(s.queueDelay(), tick),
+		Takeovers:  s.recorder.Takeovers(), Drain: s.drain.Progress(), ShuttingDown: s.isShuttingDown.Load(), CatchingUp: s.recorder.Behind(),
+		EndedSessions: int(s.endedSessions.Load()), ObserverBootTime: s.cfg.Observes, AdvisedIntervals: s.intervalAdvisor.currentAdvice(), Duplicates: s.duplicateIDs.currentDuplicates(time.Now()),
+	}
+	if r.Address == "" {
+		r.Address = s.AddrTLS().String()
+	}
+	r.HTTPAddress, r.WebSocketAddress = s.advertisedHTTPAddress(r.Address), s.cfg.AdvertiseWebSocket
+	for _, c := range s.sessions.Classes() {
+		if presence, _ := s.cfg.Presences.Lookup(c.Namespace, c.Presence); c.Probe || presence.Kind == presences.Nodes {
+			continue // probes and agents don't count as clients
+		}
+		r.Sessions = putNonZero(r.Sessions, c.Name(), c.Live())
+		r.LateSessions = putNonZero(r.LateSessions, c.Name(), c.Late())
+	}
+	return r
+}
+
+// advertisedHTTPAddress returns the address at which clients reach exactly this server by HTTP. By default,
+// it has the host that is advertised for MQTT. It is empty if there is no such address.
+func (s *Server) advertisedHTTPAddress(advertised string) string {
+	addr := s.AddrOf(transport.HTTPS)
+	if addr == nil {
+		addr = s.AddrOf(transport.HTTP)
+	}
+	if addr == nil || s.cfg.AdvertiseBeats != "" {
+		return s.cfg.AdvertiseBeats
+	}
+	host, _, err := net.SplitHostPort(advertised)
+	_, port, errPort := net.SplitHostPort(addr.String())
+	if err != nil || errPort != nil {
+		return ""
+	}
+	return net.JoinHostPort(host, port)
+}
+
+// putNonZero sets m[name] to n unless n is 0, and returns m. It allocates m if m is nil.
+func putNonZero(m map[string]int, name string, n int) map[string]int {
+	if n == 0 {
+		return m
+	}
+	if m == nil {
+		m = map[string]int{}
+	}
+	m[name] = n
+	return m
+}

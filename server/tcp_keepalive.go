@@ -1,0 +1,190 @@
+package server
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/mqtt"
+	"github.com/rollcall-dev/rollcall/server/presences"
+	"github.com/rollcall-dev/rollcall/server/session"
+	"github.com/rollcall-dev/rollcall/server/transport"
+)
+
+const (
+	// tcpKeepAliveCheckInterval is the time between two passes over the trackers.
+	tcpKeepAliveCheckInterval = 500 * time.Millisecond
+	// minTCPKeepAliveInterval is the shortest interval for a client that relies on TCP keepalive, because the
+	// kernel probes a connection once a second at most.
+	minTCPKeepAliveInterval = 3 * time.Second
+)
+
+// tcpKeepAliveTracker keeps a client online that may ping less often than its Presence requires. Such a
+// client has asked for a longer MQTT keep-alive or for none, and may ignore the keep-alive in the server's
+// CONNACK. Until it pings often enough, its kernel's answers to TCP keepalive probes count as heartbeats. If
+// the client's machine fails, the server finds out as soon as for other clients. If the client hangs, the
+// server finds out after 1.5 times the client's own keep-alive.
+type tcpKeepAliveTracker struct {
+	peer *clientPeer
+	// grantedInterval is the keep-alive in CONNACK. grantedTicks is the same in ticks, but at least
+	// minTCPKeepAliveInterval. clientKeepAlive is the keep-alive in CONNECT; 0: none.
+	grantedInterval               time.Duration
+	grantedTicks, clientKeepAlive session.Tick
+	// recordedInterval is the interval that the table of sessions should have. Another value there means that
+	// the client has requested a new interval, and no longer needs the tracker.
+	recordedInterval time.Duration
+
+	lastPacketAt atomic.Uint32 // a session.Tick
+
+	// pingingSince is the time since which the client has pinged in every interval. Only the goroutine that
+	// calls clientPeer.Feed uses pingingSince and lastPingAt.
+	pingingSince, lastPingAt session.Tick
+
+	mu        sync.Mutex // held while the session is extended
+	isStopped bool       // the session may belong to another client now; guarded by mu
+
+	// Only runTCPKeepAliveChecks uses the fields below.
+
+	nextCheckAt            session.Tick
+	ignoresGrantedInterval bool // the client was once silent for longer than the granted interval
+}
+
+// negotiateLease returns the interval and the lease for a client's requested keep-alive. It also returns a
+// tracker if the client needs TCP keepalive, and otherwise nil.
+func (p *clientPeer) negotiateLease(requested time.Duration, now session.Tick) (time.Duration, session.Lease, *tcpKeepAliveTracker) {
+	if p.isViewer {
+		return requested, viewerLease(requested), nil
+	}
+	interval := p.presence.Interval(requested, p.isProbeOrViewer)
+	if p.version != mqtt.V5 { // older versions have no way to shorten the client's keep-alive
+		interval = max(interval, requested)
+	}
+	lease := p.presence.Lease(interval)
+	if p.isProbeOrViewer || p.presence.Kind != presences.Clients || p.presence.MaxSkew > 0 || requested != 0 && requested <= interval {
+		return interval, lease, nil
+	}
+	granted := max(interval, minTCPKeepAliveInterval)
+	lease = p.presence.Lease(granted)
+	lease.Interval = interval
+	l := &tcpKeepAliveTracker{peer: p, grantedInterval: interval, grantedTicks: session.Ticks(granted), clientKeepAlive: session.Ticks(requested), recordedInterval: interval, pingingSince: now, lastPingAt: now}
+	l.lastPacketAt.Store(uint32(now))
+	return interval, lease, l
+}
+
+// tcpKeepAliveSet holds the trackers of all clients.
+type tcpKeepAliveSet struct {
+	mu       sync.Mutex
+	trackers []*tcpKeepAliveTracker
+}
+
+// startTCPKeepAlive enables TCP keepalive on a client's connection, and extends its session while the probes
+// are answered.
+func (s *Server) startTCPKeepAlive(l *tcpKeepAliveTracker) {
+	transport.KeepAlive(l.peer.link, time.Duration(l.grantedTicks)*session.TickLength/2)
+	s.tcpKeepAlives.mu.Lock()
+	defer s.tcpKeepAlives.mu.Unlock()
+	s.tcpKeepAlives.trackers = append(s.tcpKeepAlives.trackers, l)
+}
+
+// notePacket records the time of a packet. It returns true once the client has pinged often enough for a
+// whole interval. Then the client no longer needs the tracker.
+func (l *tcpKeepAliveTracker) notePacket(now session.Tick, isPing bool) (pingsOftenEnough bool) {
+	l.lastPacketAt.Store(uint32(now))
+	if !isPing {
+		return false
+	}
+	if now-l.lastPingAt > l.grantedTicks+l.grantedTicks/4 {
+		l.pingingSince = now
+	}
+	l.lastPingAt = now
+	return now-l.pingingSince >= l.grantedTicks*3/4
+}
+
+// updateTCPKeepAlive passes a packet to the client's tracker, and stops the tracker if the client no longer
+// needs it.
+func (p *clientPeer) updateTCPKeepAlive(now session.Tick, isPing bool) {
+	l := p.extras.tcpKeepAlive
+	if !l.notePacket(now, isPing) {
+		return
+	}
+	l.stop()
+	p.extras.tcpKeepAlive = nil
+	if p.server.sessions.Interval(p.session) == l.recordedInterval && p.server.sessions.Renew(p.session, p.presence.Lease(l.grantedInterval)) {
+		p.server.recorder.Renew(p.sessionKey(), p.arrivalNumber, l.grantedInterval)
+	}
+}
+
+// stop keeps the tracker from extending the session any further. It does nothing if l is nil.
+func (l *tcpKeepAliveTracker) stop() {
+	if l != nil {
+		l.mu.Lock()
+		l.isStopped = true
+		l.mu.Unlock()
+	}
+}
+
+// runTCPKeepAliveChecks extends the sessions of all tracked clients until the context ends.
+func (s *Server) runTCPKeepAliveChecks(ctx context.Context) error {
+	tick := time.NewTicker(tcpKeepAliveCheckInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick.C:
+		}
+		now := s.clock.Stamp().Tick
+		s.tcpKeepAlives.mu.Lock()
+		all := s.tcpKeepAlives.trackers
+		s.tcpKeepAlives.trackers = nil
+		s.tcpKeepAlives.mu.Unlock()
+		active := all[:0]
+		for _, l := range all {
+			if int32(now-l.nextCheckAt) < 0 || s.extendLease(l, now) {
+				active = append(active, l)
+			}
+		}
+		clear(all[len(active):])
+		s.tcpKeepAlives.mu.Lock()
+		s.tcpKeepAlives.trackers = append(active, s.tcpKeepAlives.trackers...)
+		s.tcpKeepAlives.mu.Unlock()
+	}
+}
+
+// mayExtendLease reports whether the kernel's answers still count for a client that was silent for
+// this long. They stop counting early enough for the lease to end 1.5 times the client's
+// keep-alive after its last packet.
+func (l *tcpKeepAliveTracker) mayExtendLease(silentFor session.Tick) bool {
+	return l.clientKeepAlive == 0 || silentFor+l.grantedTicks*3/2 <= l.clientKeepAlive*3/2
+}
+
+// extendLease extends a client's session if its kernel has recently answered a probe. It returns false once
+// the tracker is no longer needed.
+func (s *Server) extendLease(l *tcpKeepAliveTracker, now session.Tick) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.isStopped || l.peer.isClosing.Load() || s.sessions.Interval(l.peer.session) != l.recordedInterval {
+		return false
+	}
+	l.nextCheckAt = now + l.grantedTicks/4
+	silentFor := now - session.Tick(l.lastPacketAt.Load())
+	if int32(silentFor) < 0 || !l.mayExtendLease(silentFor) {
+		return true
+	}
+	if l.clientKeepAlive > 0 && !l.ignoresGrantedInterval && silentFor > l.grantedTicks+l.grantedTicks/4 {
+		// The client uses its own keep-alive. Record it, because if this server fails, the other
+		// servers must wait that long for the client.
+		clientInterval := time.Duration(l.clientKeepAlive) * session.TickLength
+		l.ignoresGrantedInterval, l.recordedInterval = true, clientInterval
+		lease := l.peer.presence.Lease(time.Duration(l.grantedTicks) * session.TickLength)
+		lease.Interval = clientInterval
+		if s.sessions.Renew(l.peer.session, lease) {
+			s.recorder.Renew(l.peer.sessionKey(), l.peer.arrivalNumber, clientInterval)
+		}
+	}
+	if ago, ok := transport.LastAnswer(l.peer.link); ok && ago < time.Duration(l.grantedTicks)*session.TickLength {
+		l.peer.session.Extend(now - session.Ticks(ago))
+	}
+	return true
+}
