@@ -1,9 +1,9 @@
-// Package agent runs on each node and observes the others. It gossips with the agents of other
-// nodes, probes the servers and pings the agents that are assigned to it, and reports what it sees
-// to the heartbeat servers. The controller decides what follows from the reports.
+// Package agent runs on each node and observes the other nodes. It gossips with their agents, probes the
+// servers and pings the agents that are assigned to it, and reports the results to the heartbeat servers. The
+// controller makes the decisions.
 //
-// verdict.AssignObservers works out from the Kubernetes API which agent observes what. Agents and the
-// controller call it with the same data, so they agree without messages.
+// Package verdict computes from the Kubernetes API which agent observes which server or node. Agents and the
+// controller use the same data, so they agree without messages.
 package agent
 
 import (
@@ -42,8 +42,8 @@ type Cluster interface {
 	Nodes() []Node
 	Agents() []Peer
 	Servers() []Target
-	// Changed receives an element after the results of the methods above have changed. Several
-	// changes may cause one element. Only one goroutine may read it.
+	// Changed returns a channel that signals when the nodes, agents or servers have changed. Several changes
+	// may cause one signal. Only one goroutine may read the channel.
 	Changed() <-chan struct{}
 }
 
@@ -68,7 +68,7 @@ type Peer struct {
 // Target is a server that agents probe.
 type Target struct {
 	prober.Target
-	Node     string // where it runs
+	Node     string // the node on which the server runs
 	Presence string // "namespace/name"
 }
 
@@ -94,12 +94,12 @@ type Config struct {
 	// TLS returns the settings for each connection to a server, so that renewed certificates are
 	// used. Nil means plain TCP.
 	TLS func() *tls.Config
-	// Gossip says how to gossip. The agent sets Node, Logger and Registerer.
+	// Gossip configures gossip. The agent sets its fields Node, Logger and Registerer.
 	Gossip gossip.Config
 	// Secret reads a Secret with headers for probes. Without it, such probes don't work.
 	Secret GetSecret
-	// KubeletPort helps to tell a dead node from a dead agent, if agents can reach it. Its default
-	// is DefaultKubeletPort.
+	// KubeletPort helps to distinguish a dead node from a dead agent, if agents can reach the port. Its
+	// default is DefaultKubeletPort.
 	KubeletPort int
 
 	Logger     *slog.Logger
@@ -112,8 +112,8 @@ func (c *Config) validate() error {
 		return errors.New("agent: Cluster, Logger and Registerer are needed")
 	case c.KubeletPort < 0 || c.KubeletPort > 65535:
 		return fmt.Errorf("agent: kubelet port %d is not between 1 and 65535", c.KubeletPort)
-	case !wire.ValidClientID(probeID(c.Node, 0)):
-		return fmt.Errorf("agent: node name %q is too long or invalid for the client ID %q", c.Node, probeID(c.Node, 0))
+	case !wire.ValidClientID(probeClientID(c.Node, 0)):
+		return fmt.Errorf("agent: node name %q is too long or invalid for the client ID %q", c.Node, probeClientID(c.Node, 0))
 	}
 	if _, _, err := wire.ParseUserName(c.Presence); err != nil {
 		return fmt.Errorf("agent: Presence: %w", err)
@@ -137,56 +137,60 @@ func (c *Config) validate() error {
 
 // Agent is the agent of one node.
 type Agent struct {
-	cfg       Config
-	stall     pausedetector.Detector
-	board     *report.Collector
-	gossip    *gossip.Gossip
-	suspicion *peers.Reporter
-	reporter  *reporter.Reporter
+	cfg           Config
+	pauseDetector pausedetector.Detector
+	collector     *report.Collector
+	gossip        *gossip.Gossip
+	nodeObserver  *peers.Reporter
+	reporter      *reporter.Reporter
 
-	// phase is the moment within each probe.Interval at which the agent probes servers and checks
-	// itself.
-	phase   time.Duration
-	places  atomic.Pointer[[]report.ServerEndpoint]
-	turns   atomic.Pointer[map[string]turn] // by server
-	probers *prober.Group                   // only follow uses it
-	secrets *secrets
+	// probePhase is the offset within each probe interval at which the agent probes servers and checks its
+	// own health.
+	probePhase      time.Duration
+	reportEndpoints atomic.Pointer[[]report.ServerEndpoint]
+	scrapeSlots     atomic.Pointer[map[string]scrapeSlot] // by server
+	probers         *prober.Group                         // only applyAssignments uses it
+	secrets         *secretCache
 }
 
-// New checks cfg. It binds and connects to nothing before Run.
+// New validates cfg and returns an Agent. It opens no port or connection before Run.
 func New(cfg Config) (*Agent, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	a := &Agent{cfg: cfg, board: report.NewCollector(), phase: rand.N(probe.Interval)}
-	a.places.Store(&[]report.ServerEndpoint{})
-	a.turns.Store(&map[string]turn{})
+	a := &Agent{cfg: cfg, collector: report.NewCollector(), probePhase: rand.N(probe.Interval)}
+	a.reportEndpoints.Store(&[]report.ServerEndpoint{})
+	a.scrapeSlots.Store(&map[string]scrapeSlot{})
 	metrics, err := prober.NewMetrics(cfg.Registerer)
 	if err != nil {
 		return nil, fmt.Errorf("agent: %w", err)
 	}
-	if a.secrets, err = newSecrets(cfg.Secret, cfg.Registerer, cfg.Logger); err != nil {
+	if a.secrets, err = newSecretCache(cfg.Secret, cfg.Registerer, cfg.Logger); err != nil {
 		return nil, fmt.Errorf("agent: %w", err)
 	}
 	a.probers = prober.NewGroup(prober.GroupConfig{
 		BaseConfig: prober.Config{
-			ClientID: func(n int) string { return probeID(cfg.Node, n) },
+			ClientID: func(n int) string { return probeClientID(cfg.Node, n) },
 			User:     cfg.Presence, Token: cfg.Token, TLS: cfg.TLS,
-			Phase: a.phase, PauseDetector: &a.stall, Logger: cfg.Logger, Metrics: metrics,
+			Phase: a.probePhase, PauseDetector: &a.pauseDetector, Logger: cfg.Logger, Metrics: metrics,
 		},
-		Observe:     func(t prober.Target, o wire.Observation) { a.board.SetObservation(t.Server, t.Limits.AnswerTime, o) },
-		Forget:      a.board.RemoveServer,
-		ProtocolFor: func(t prober.Target) prober.Protocol { return way(t, a.secrets) },
-		PhaseFor:    func(server string, every time.Duration) time.Duration { return phaseOf(cfg.Node, server, every) },
-		ScraperFor: func(t prober.Target, tell func(progress.WorkStatus)) (prober.Protocol, time.Duration) {
-			return scrape(t, a.secrets, tell)
+		Observe: func(t prober.Target, o wire.Observation) {
+			a.collector.SetObservation(t.Server, t.Limits.AnswerTime, o)
 		},
-		ObserverIndex: func(server string) (n, of int) { t := (*a.turns.Load())[server]; return t.n, t.of },
+		Forget:      a.collector.RemoveServer,
+		ProtocolFor: func(t prober.Target) prober.Protocol { return protocolFor(t, a.secrets) },
+		PhaseFor: func(server string, interval time.Duration) time.Duration {
+			return probePhaseFor(cfg.Node, server, interval)
+		},
+		ScraperFor: func(t prober.Target, onProgress func(progress.WorkStatus)) (prober.Protocol, time.Duration) {
+			return progressProbeFor(t, a.secrets, onProgress)
+		},
+		ObserverIndex: func(server string) (n, of int) { t := (*a.scrapeSlots.Load())[server]; return t.index, t.observerCount },
 	})
 	err = cfg.Registerer.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "rollcall_agent_stalls_total",
 		Help: "How often this agent was held up. Its observations then don't count for a moment.",
-	}, func() float64 { return float64(a.stall.PauseCount()) }))
+	}, func() float64 { return float64(a.pauseDetector.PauseCount()) }))
 	if err != nil {
 		return nil, fmt.Errorf("agent: %w", err)
 	}
@@ -195,15 +199,15 @@ func New(cfg Config) (*Agent, error) {
 	if err != nil {
 		return nil, fmt.Errorf("agent: %w", err)
 	}
-	a.suspicion = peers.New(peers.Config{
+	a.nodeObserver = peers.New(peers.Config{
 		Gossip: a.gossip, Port: cfg.KubeletPort,
-		Observe: a.board.SetSuspicion, Forget: a.board.RemoveNode,
-		Stall: &a.stall, Logger: cfg.Logger,
+		Observe: a.collector.SetSuspicion, Forget: a.collector.RemoveNode,
+		Stall: &a.pauseDetector, Logger: cfg.Logger,
 	})
 	a.reporter, err = reporter.New(reporter.Config{
-		Node: cfg.Node, Zone: a.zone, Boot: cfg.Boot,
+		Node: cfg.Node, Zone: a.zone, BootTime: cfg.Boot,
 		Presence: cfg.Presence, Servers: cfg.Servers, Token: cfg.Token, TLS: cfg.TLS,
-		Board: a.board, Places: func() []report.ServerEndpoint { return *a.places.Load() },
+		Collector: a.collector, Endpoints: func() []report.ServerEndpoint { return *a.reportEndpoints.Load() },
 		Logger: cfg.Logger, Registerer: cfg.Registerer,
 	})
 	if err != nil {
@@ -212,14 +216,14 @@ func New(cfg Config) (*Agent, error) {
 	return a, nil
 }
 
-// Run runs the agent until ctx ends. Then it says goodbye to other agents and servers.
+// Run runs the agent until ctx ends. Then it leaves gossip and disconnects from the servers gracefully.
 func (a *Agent) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return a.gossip.Run(ctx) })
-	group.Go(func() error { return a.suspicion.Run(ctx) })
+	group.Go(func() error { return a.nodeObserver.Run(ctx) })
 	group.Go(func() error { return a.reporter.Run(ctx) })
 	group.Go(func() error { return a.watchHealth(ctx) })
-	group.Go(func() error { return a.follow(ctx) })
+	group.Go(func() error { return a.applyAssignments(ctx) })
 	group.Go(func() error { return a.secrets.run(ctx) })
 	return group.Wait()
 }
@@ -234,7 +238,7 @@ func (a *Agent) Ready() error {
 	if len(a.cfg.Cluster.Nodes()) == 0 {
 		return errors.New("no nodes are known yet: check the connection to the Kubernetes API")
 	}
-	if a.reporter.Connected() == 0 {
+	if a.reporter.ConnectedSessions() == 0 {
 		return errors.New("not connected to a heartbeat server yet")
 	}
 	return nil
@@ -253,6 +257,6 @@ func (a *Agent) zone() string {
 	return ""
 }
 
-// probeID returns the client ID of probe session n. Two sessions that exist at the same time have
+// probeClientID returns the client ID of probe session n. Two sessions that exist at the same time have
 // different IDs.
-func probeID(node string, n int) string { return fmt.Sprintf("probe:%s:%d", node, n%10) }
+func probeClientID(node string, n int) string { return fmt.Sprintf("probe:%s:%d", node, n%10) }

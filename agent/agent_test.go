@@ -31,39 +31,39 @@ import (
 	"github.com/rollcall-dev/rollcall/server/presences"
 )
 
-const password = "agent"
+const agentPassword = "agent"
 
 func TestMain(m *testing.M) {
 	_ = flag.Set("test.parallel", "8") // tests mostly wait
 	m.Run()
 }
 
-type rules struct{}
+type fakePresences struct{}
 
-func (rules) Lookup(namespace, name string) (presences.Presence, bool) {
+func (fakePresences) Lookup(namespace, name string) (presences.Presence, bool) {
 	return presences.Presence{
 		Kind: presences.Nodes, MinInterval: time.Second, MaxInterval: time.Second, Grace: 5 * time.Second,
 	}, namespace == "rc" && name == "nodes"
 }
 
-type agents struct{}
+type fakeAuthenticator struct{}
 
-func (agents) Authenticate(_ context.Context, c auth.Credentials) (auth.Principal, error) {
-	if string(c.Password) != password {
+func (fakeAuthenticator) Authenticate(_ context.Context, c auth.Credentials) (auth.Principal, error) {
+	if string(c.Password) != agentPassword {
 		return auth.Principal{}, auth.ErrCredentials
 	}
 	return auth.Principal{Name: "agent", Rights: auth.Connect | auth.Report}, nil
 }
 
-func logger() *slog.Logger {
+func testLogger() *slog.Logger {
 	if os.Getenv("ROLLCALL_TEST_LOG") != "" {
 		return slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	}
 	return slog.New(slog.DiscardHandler)
 }
 
-// begin starts run. It stops run and waits for it when the test ends or end is called.
-func begin(t *testing.T, what string, run func(context.Context) error) (end func()) {
+// runInBackground starts run. It stops run and waits for it when the test ends or end is called.
+func runInBackground(t *testing.T, what string, run func(context.Context) error) (end func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- run(ctx) }()
@@ -77,9 +77,9 @@ func begin(t *testing.T, what string, run func(context.Context) error) (end func
 	return end
 }
 
-func open(t *testing.T, endpoints []string) *store.Store {
+func openStore(t *testing.T, endpoints []string) *store.Store {
 	t.Helper()
-	s, err := store.Open(t.Context(), store.Config{Endpoints: endpoints, Logger: logger()})
+	s, err := store.Open(t.Context(), store.Config{Endpoints: endpoints, Logger: testLogger()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,14 +90,14 @@ func open(t *testing.T, endpoints []string) *store.Store {
 // storeView tracks the observations and suspicions in the store.
 type storeView struct {
 	t            *testing.T
-	news         chan struct{}
+	changed      chan struct{}
 	mu           sync.Mutex
 	observations map[record.ObservationKey]record.Observation
 	suspicions   map[record.SuspicionKey]record.Suspicion
-	writes       int
+	writeCount   int
 }
 
-func follow[K comparable, V any](r *storeView, updates <-chan record.WatchUpdate[K, V], all map[K]V) {
+func applyUpdates[K comparable, V any](r *storeView, updates <-chan record.WatchUpdate[K, V], all map[K]V) {
 	for u := range updates {
 		r.mu.Lock()
 		if u.Reset {
@@ -107,31 +107,31 @@ func follow[K comparable, V any](r *storeView, updates <-chan record.WatchUpdate
 		for _, k := range u.Deleted {
 			delete(all, k)
 		}
-		r.writes += len(u.Put) + len(u.Deleted)
+		r.writeCount += len(u.Put) + len(u.Deleted)
 		r.mu.Unlock()
-		timing.Wake(r.news)
+		timing.Wake(r.changed)
 	}
 }
 
 func newStoreView(t *testing.T, s *store.Store) *storeView {
 	r := &storeView{
-		t: t, news: make(chan struct{}, 1),
+		t: t, changed: make(chan struct{}, 1),
 		observations: map[record.ObservationKey]record.Observation{}, suspicions: map[record.SuspicionKey]record.Suspicion{},
 	}
-	begin(t, "record", func(ctx context.Context) error {
+	runInBackground(t, "record", func(ctx context.Context) error {
 		var watches sync.WaitGroup
-		watches.Go(func() { follow(r, s.WatchObservations(ctx), r.observations) })
-		watches.Go(func() { follow(r, s.WatchSuspicions(ctx), r.suspicions) })
+		watches.Go(func() { applyUpdates(r, s.WatchObservations(ctx), r.observations) })
+		watches.Go(func() { applyUpdates(r, s.WatchSuspicions(ctx), r.suspicions) })
 		watches.Wait()
 		return nil
 	})
 	return r
 }
 
-// until waits for a condition, and returns how long that took.
-func (r *storeView) until(what string, ok func() bool) time.Duration {
+// waitUntil waits for a condition, and returns how long that took.
+func (r *storeView) waitUntil(what string, ok func() bool) time.Duration {
 	r.t.Helper()
-	at, timeout := time.Now(), time.After(patience)
+	at, timeout := time.Now(), time.After(waitTimeout)
 	for {
 		r.mu.Lock()
 		done := ok()
@@ -140,7 +140,7 @@ func (r *storeView) until(what string, ok func() bool) time.Duration {
 			return time.Since(at)
 		}
 		select {
-		case <-r.news:
+		case <-r.changed:
 		case <-timeout:
 			r.mu.Lock()
 			defer r.mu.Unlock()
@@ -149,28 +149,28 @@ func (r *storeView) until(what string, ok func() bool) time.Duration {
 	}
 }
 
-// says counts the observers that report a band for a server.
-func (r *storeView) says(server string, b wire.ProbeResult) (n int) {
+// countObservations counts the observers that report a probe result for a server.
+func (r *storeView) countObservations(server string, result wire.ProbeResult) (n int) {
 	for k, o := range r.observations {
-		if k.Server == server && o.Result == b {
+		if k.Server == server && o.Result == result {
 			n++
 		}
 	}
 	return n
 }
 
-// tells counts the agents that report a state for a node.
-func (r *storeView) tells(node string, w wire.NodeState) (n int) {
+// countSuspicions counts the agents that report a state for a node.
+func (r *storeView) countSuspicions(node string, state wire.NodeState) (n int) {
 	for k, s := range r.suspicions {
-		if k.Node == node && s.State == w {
+		if k.Node == node && s.State == state {
 			n++
 		}
 	}
 	return n
 }
 
-// blackhole returns a port that doesn't answer, because its accept queue is full.
-func blackhole(t *testing.T, ip [4]byte) (port int) {
+// unresponsivePort returns a port that doesn't answer, because its accept queue is full.
+func unresponsivePort(t *testing.T, ip [4]byte) (port int) {
 	t.Helper()
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -201,24 +201,24 @@ func blackhole(t *testing.T, ip [4]byte) (port int) {
 	return port
 }
 
-// This runs five agents, two heartbeat servers and etcd. There are also a third server that hangs,
-// and two nodes that don't exist.
+// This test runs five agents, two heartbeat servers and etcd. There are also a third server that hangs, and
+// two nodes that don't exist.
 func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 	t.Parallel()
 	limits := probe.Limits{AnswerTime: 500 * time.Millisecond, Window: time.Second}
 	etcd := storetest.StartEndpoints(t)
-	rec := newStoreView(t, open(t, etcd))
+	rec := newStoreView(t, openStore(t, etcd))
 	c := &fakeCluster{}
 	for i := range 2 {
 		name := fmt.Sprintf("s-%d", i)
 		s, err := server.New(server.Config{
 			Name: name, Namespace: "rc", Incarnation: name + ".1", Listen: "127.0.0.1:0", Capacity: 1000,
-			Store: open(t, etcd), Presences: rules{}, Authenticator: agents{}, Logger: logger(), Registerer: prometheus.NewRegistry(),
+			Store: openStore(t, etcd), Presences: fakePresences{}, Authenticator: fakeAuthenticator{}, Logger: testLogger(), Registerer: prometheus.NewRegistry(),
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
-		begin(t, name, s.Run)
+		runInBackground(t, name, s.Run)
 		c.servers = append(c.servers, Target{
 			Target: prober.Target{Server: "rc/" + name, Address: s.Addr().String(), Limits: limits, ObserverCount: 3},
 			Node:   fmt.Sprintf("n%d", i), Presence: "rc/servers",
@@ -230,11 +230,11 @@ func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 		Node:   "n2", Presence: "im/chat",
 	})
 	// n5 and n6 never answer, so the agents can't know whether they are dead.
-	kubelet := blackhole(t, [4]byte{127, 0, 0, 7})
+	kubelet := unresponsivePort(t, [4]byte{127, 0, 0, 7})
 	for i := range 7 {
 		n := fmt.Sprintf("n%d", i)
 		c.nodes = append(c.nodes, Node{Name: n, Zone: fmt.Sprintf("z%d", i%3), Address: fmt.Sprintf("127.0.0.%d", i+1)})
-		c.agents = append(c.agents, Peer{Node: n, GossipAddress: fmt.Sprintf("127.0.0.%d:%d", i+1, gossipPort(t, fmt.Sprintf("127.0.0.%d", i+1)))})
+		c.agents = append(c.agents, Peer{Node: n, GossipAddress: fmt.Sprintf("127.0.0.%d:%d", i+1, freePort(t, fmt.Sprintf("127.0.0.%d", i+1)))})
 	}
 	c.servers[0].ObserverCount = 6 // all agents but the one on its node; those of n5 and n6 don't run
 	var end []func()
@@ -247,12 +247,12 @@ func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 		if _, err := fmt.Sscan(port, &gossip.BindPort); err != nil {
 			t.Fatal(err)
 		}
-		mine := &fakeCluster{snapshot: c.snapshot, changed: make(chan struct{})}
+		mine := &fakeCluster{clusterSnapshot: c.clusterSnapshot, changed: make(chan struct{})}
 		a, err := New(Config{
 			Node: c.nodes[i].Name, Cluster: mine, Servers: []string{c.servers[0].Address, c.servers[1].Address},
-			Presence: "rc/nodes", Token: func(context.Context) (string, error) { return password, nil },
+			Presence: "rc/nodes", Token: func(context.Context) (string, error) { return agentPassword, nil },
 			Gossip: gossip, KubeletPort: kubelet,
-			Logger: logger().With("self", c.nodes[i].Name), Registerer: prometheus.NewRegistry(),
+			Logger: testLogger().With("self", c.nodes[i].Name), Registerer: prometheus.NewRegistry(),
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -260,12 +260,12 @@ func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 		if err := a.Ready(); err == nil {
 			t.Errorf("%s is ready before it runs", c.nodes[i].Name)
 		}
-		end = append(end, begin(t, c.nodes[i].Name, a.Run))
+		end = append(end, runInBackground(t, c.nodes[i].Name, a.Run))
 	}
 	// Find out which of the running agents observes what.
 	watchers := map[string]int{}
 	for i := range 5 {
-		a := assign(c.nodes[i].Name, "rc", c, func(string) bool { return false })
+		a := computeAssignment(c.nodes[i].Name, "rc", c, func(string) bool { return false })
 		for _, s := range a.servers {
 			watchers[s.Server]++
 		}
@@ -275,13 +275,13 @@ func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 	}
 	t.Logf("watchers: %v", watchers)
 
-	took := rec.until("all reports are recorded", func() bool {
-		ok := rec.tells("n5", wire.NodeSilent) == watchers["n5"] && rec.tells("n6", wire.NodeSilent) == watchers["n6"]
+	took := rec.waitUntil("all reports are recorded", func() bool {
+		ok := rec.countSuspicions("n5", wire.NodeSilent) == watchers["n5"] && rec.countSuspicions("n6", wire.NodeSilent) == watchers["n6"]
 		for _, s := range c.servers {
-			ok = ok && rec.says(s.Server, wire.ProbeOK) == watchers[s.Server]
+			ok = ok && rec.countObservations(s.Server, wire.ProbeOK) == watchers[s.Server]
 		}
 		for _, n := range c.nodes[:5] {
-			ok = ok && rec.tells(n.Name, wire.NodeAlive) == watchers[n.Name]
+			ok = ok && rec.countSuspicions(n.Name, wire.NodeAlive) == watchers[n.Name]
 		}
 		return ok
 	})
@@ -296,11 +296,11 @@ func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 	writes := func() int {
 		rec.mu.Lock()
 		defer rec.mu.Unlock()
-		return rec.writes
+		return rec.writeCount
 	}
 	// A busy machine causes changes too, so wait for a quiet time.
 	const quiet = 3 * time.Second
-	for end := time.Now().Add(patience); ; {
+	for end := time.Now().Add(waitTimeout); ; {
 		before := writes()
 		<-time.After(quiet)
 		n := writes() - before
@@ -309,42 +309,42 @@ func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 		}
 		t.Logf("%d keys were written within %v", n, quiet)
 		if time.Now().After(end) {
-			t.Errorf("etcd was written to in every period of %v for %v, though nothing changed", quiet, patience)
+			t.Errorf("etcd was written to in every period of %v for %v, though nothing changed", quiet, waitTimeout)
 			break
 		}
 	}
 
 	t.Log("chat-0 hangs")
 	chat.Hang()
-	took = rec.until("all observers of chat-0 report it as hung", func() bool { return rec.says("im/chat-0", wire.ProbeHung) == watchers["im/chat-0"] })
+	took = rec.waitUntil("all observers of chat-0 report it as hung", func() bool { return rec.countObservations("im/chat-0", wire.ProbeHung) == watchers["im/chat-0"] })
 	t.Logf("this took %v", took)
 	chat.Resume()
-	rec.until("all observers of chat-0 report it as OK", func() bool { return rec.says("im/chat-0", wire.ProbeOK) == watchers["im/chat-0"] })
+	rec.waitUntil("all observers of chat-0 report it as OK", func() bool { return rec.countObservations("im/chat-0", wire.ProbeOK) == watchers["im/chat-0"] })
 
 	t.Log("the agent of n4 stops in order")
 	end[4]()
-	took = rec.until("all reporters report that n4 has left", func() bool { return rec.tells("n4", wire.NodeLeft) == watchers["n4"] })
+	took = rec.waitUntil("all reporters report that n4 has left", func() bool { return rec.countSuspicions("n4", wire.NodeLeft) == watchers["n4"] })
 	t.Logf("recorded after %v", took)
 	for _, e := range end {
 		e()
 	}
-	noneLeft(t)
+	expectNoAgentGoroutines(t)
 }
 
-// noneLeft checks that the agents have left no goroutines. Servers and etcd still run in this
+// expectNoAgentGoroutines checks that the agents have left no goroutines. Servers and etcd still run in this
 // process.
-func noneLeft(t *testing.T) {
+func expectNoAgentGoroutines(t *testing.T) {
 	t.Helper()
-	timeout := time.After(patience)
+	timeout := time.After(waitTimeout)
 	again := time.NewTicker(20 * time.Millisecond)
 	defer again.Stop()
 	for {
 		buf := make([]byte, 4<<20)
 		var left []string
 		for g := range strings.SplitSeq(string(buf[:runtime.Stack(buf, true)]), "\n\n") {
-			calls := functions(g)
-			for _, of := range []string{"rollcall/agent/gossip", "rollcall/agent/peers", "rollcall/agent.(*Agent)", "rollcall/internal/probe/prober", "rollcall/internal/agent/report", "rollcall/client.", "hashicorp/memberlist"} {
-				if strings.Contains(calls, of) && !strings.Contains(calls, "agenttest") {
+			calls := stackFunctions(g)
+			for _, pkg := range []string{"rollcall/agent/gossip", "rollcall/agent/peers", "rollcall/agent.(*Agent)", "rollcall/internal/probe/prober", "rollcall/internal/agent/report", "rollcall/client.", "hashicorp/memberlist"} {
+				if strings.Contains(calls, pkg) && !strings.Contains(calls, "agenttest") {
 					left = append(left, g)
 					break
 				}
@@ -361,8 +361,8 @@ func noneLeft(t *testing.T) {
 	}
 }
 
-// functions returns only the functions in a stack trace. The paths of files could contain anything.
-func functions(trace string) string {
+// stackFunctions returns only the functions in a stack trace. The paths of files could contain anything.
+func stackFunctions(trace string) string {
 	var names strings.Builder
 	for line := range strings.Lines(trace) {
 		if !strings.HasPrefix(line, "\t") {
@@ -372,8 +372,8 @@ func functions(trace string) string {
 	return names.String()
 }
 
-// gossipPort returns a free port.
-func gossipPort(t *testing.T, address string) int {
+// freePort returns a free port.
+func freePort(t *testing.T, address string) int {
 	t.Helper()
 	l, err := net.Listen("tcp", net.JoinHostPort(address, "0"))
 	if err != nil {
@@ -387,7 +387,7 @@ func TestConfigIsChecked(t *testing.T) {
 	good := func() Config {
 		return Config{
 			Node: "n1", Cluster: &fakeCluster{}, Presence: "rc/nodes",
-			Logger: logger(), Registerer: prometheus.NewRegistry(),
+			Logger: testLogger(), Registerer: prometheus.NewRegistry(),
 		}
 	}
 	if _, err := New(good()); err != nil {

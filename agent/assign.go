@@ -13,91 +13,93 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// reporters is the number of agents that ping each node.
-const reporters = 3
+// observersPerNode is the number of agents that ping each node.
+const observersPerNode = 3
 
-// assignment is what one agent observes.
-type assignment struct {
-	servers []Target
-	nodes   []peers.Target
-	places  []report.ServerEndpoint
-	peers   []gossip.Peer
-	turns   map[string]turn // when this agent reads the metrics of a server
+// observerAssignment lists the servers and nodes that one agent observes, and the peers and servers that it
+// talks to.
+type observerAssignment struct {
+	servers         []Target
+	nodes           []peers.Target
+	reportEndpoints []report.ServerEndpoint
+	gossipPeers     []gossip.Peer
+	scrapeSlots     map[string]scrapeSlot // by server; when this agent reads the server's metrics
 }
 
-// assign returns what the agent on node me observes. Nodes count if they have an agent, or had one
-// recently, so that the restart of an agent doesn't change assignments. known reports whether
-// gossip remembers a node's agent. Instead of gossip, the controller uses the agents' sessions,
-// which it remembers for the same time.
-func assign(me, namespace string, c Cluster, known func(node string) bool) assignment {
-	a := assignment{turns: map[string]turn{}}
+// computeAssignment returns what the agent on localNode observes. Nodes count if they have an agent, or had
+// one recently, so that the restart of an agent doesn't change assignments. isKnownToGossip reports whether
+// gossip remembers a node's agent. Instead of gossip, the controller uses the agents' sessions, which it
+// remembers for the same time.
+func computeAssignment(localNode, namespace string, c Cluster, isKnownToGossip func(node string) bool) observerAssignment {
+	a := observerAssignment{scrapeSlots: map[string]scrapeSlot{}}
 	agents := map[string]Peer{}
 	for _, p := range c.Agents() {
 		if _, other := agents[p.Node]; !other || !p.Ending {
 			agents[p.Node] = p
 		}
-		a.peers = append(a.peers, gossip.Peer{Node: p.Node, Address: p.GossipAddress})
+		a.gossipPeers = append(a.gossipPeers, gossip.Peer{Node: p.Node, Address: p.GossipAddress})
 	}
-	var manned []Node
+	var agentNodes []Node
 	var candidates []verdict.ObserverCandidate
 	for _, n := range c.Nodes() {
-		if _, listed := agents[n.Name]; listed || known(n.Name) {
-			manned = append(manned, n)
+		if _, listed := agents[n.Name]; listed || isKnownToGossip(n.Name) {
+			agentNodes = append(agentNodes, n)
 			candidates = append(candidates, verdict.ObserverCandidate{Observer: verdict.Observer{Name: n.Name, Zone: n.Zone}})
 		}
 	}
-	electorate := verdict.NewObserverPool(candidates)
-	place := func(assigned []verdict.Observer) int {
-		return slices.IndexFunc(assigned, func(o verdict.Observer) bool { return o.Name == me })
+	pool := verdict.NewObserverPool(candidates)
+	ownIndex := func(assigned []verdict.Observer) int {
+		return slices.IndexFunc(assigned, func(o verdict.Observer) bool { return o.Name == localNode })
 	}
-	for _, n := range manned {
-		if n.Name != me && place(electorate.Assign(n.Name, n.Name, reporters)) >= 0 {
+	for _, n := range agentNodes {
+		if n.Name != localNode && ownIndex(pool.Assign(n.Name, n.Name, observersPerNode)) >= 0 {
 			a.nodes = append(a.nodes, peers.Target{
 				Node: n.Name, Agent: agents[n.Name].GossipAddress, Ending: agents[n.Name].Ending, Address: n.Address,
 			})
 		}
 	}
 	for _, s := range c.Servers() {
-		ours := strings.HasPrefix(s.Presence, namespace+"/")
-		if ours && s.ProbeSpec == "" {
-			a.places = append(a.places, report.ServerEndpoint{Server: s.Server, Address: s.Address, IsOnLocalNode: s.Node == me})
+		isOwnInstallation := strings.HasPrefix(s.Presence, namespace+"/")
+		if isOwnInstallation && s.ProbeSpec == "" {
+			a.reportEndpoints = append(a.reportEndpoints, report.ServerEndpoint{Server: s.Server, Address: s.Address, IsOnLocalNode: s.Node == localNode})
 		}
-		assign := electorate.Assign
+		assign := pool.Assign
 		if s.ProbeSpec != "" {
-			assign = electorate.AssignService
+			assign = pool.AssignService
 		}
 		observers := assign(s.Server, s.Node, s.ObserverCount)
-		n := place(observers)
+		n := ownIndex(observers)
 		if n < 0 {
 			continue
 		}
-		s.InForeignNamespace = !ours
+		s.InForeignNamespace = !isOwnInstallation
 		a.servers = append(a.servers, s)
 		if s.MetricsAddress != "" {
-			a.turns[s.Server] = turn{n, len(observers)}
+			a.scrapeSlots[s.Server] = scrapeSlot{n, len(observers)}
 		}
 	}
 	return a
 }
 
-// follow carries out the assignment, and updates it when the cluster changes.
-func (a *Agent) follow(ctx context.Context) error {
+// applyAssignments starts the probes and pings that are assigned to this agent, and updates them when the
+// cluster changes.
+func (a *Agent) applyAssignments(ctx context.Context) error {
 	defer a.probers.Close()
 	namespace, _, err := wire.ParseUserName(a.cfg.Presence)
 	if err != nil {
 		return err
 	}
 	for {
-		now := assign(a.cfg.Node, namespace, a.cfg.Cluster, func(node string) bool {
+		current := computeAssignment(a.cfg.Node, namespace, a.cfg.Cluster, func(node string) bool {
 			_, ok := a.gossip.Member(node)
 			return ok
 		})
-		a.places.Store(&now.places)
-		a.turns.Store(&now.turns)
-		a.gossip.SetPeers(now.peers)
-		a.suspicion.SetTargets(now.nodes)
-		targets := make([]prober.Target, len(now.servers))
-		for i, s := range now.servers {
+		a.reportEndpoints.Store(&current.reportEndpoints)
+		a.scrapeSlots.Store(&current.scrapeSlots)
+		a.gossip.SetPeers(current.gossipPeers)
+		a.nodeObserver.SetTargets(current.nodes)
+		targets := make([]prober.Target, len(current.servers))
+		for i, s := range current.servers {
 			targets[i] = s.Target
 		}
 		a.probers.SetTargets(ctx, targets)

@@ -10,7 +10,7 @@ import (
 
 // fakeCluster has the state that a test sets.
 type fakeCluster struct {
-	snapshot
+	clusterSnapshot
 	changed chan struct{}
 }
 
@@ -41,7 +41,7 @@ func TestAssign(t *testing.T) {
 	observers, reporting := map[string][]string{}, map[string][]string{}
 	zones := map[string]map[string]bool{}
 	for i, n := range c.nodes {
-		a := assign(n.Name, "rc", c, func(string) bool { return false })
+		a := computeAssignment(n.Name, "rc", c, func(string) bool { return false })
 		for _, s := range a.servers {
 			if s.Node == n.Name {
 				t.Errorf("the agent of %s probes %s on its own node", n.Name, s.Server)
@@ -61,16 +61,16 @@ func TestAssign(t *testing.T) {
 			}
 			zones[s.Node][n.Zone] = true
 		}
-		if len(a.peers) != 8 {
-			t.Errorf("%s has %d peers, want 8", n.Name, len(a.peers))
+		if len(a.gossipPeers) != 8 {
+			t.Errorf("%s has %d peers, want 8", n.Name, len(a.gossipPeers))
 		}
 		if i == 8 && len(a.servers)+len(a.nodes) > 0 {
 			t.Errorf("a node without an agent got the servers %v and the nodes %v to observe", a.servers, a.nodes)
 		}
-		if len(a.places) != 4 {
-			t.Errorf("%s can report to %d servers, want the installation's 4", n.Name, len(a.places))
+		if len(a.reportEndpoints) != 4 {
+			t.Errorf("%s can report to %d servers, want the installation's 4", n.Name, len(a.reportEndpoints))
 		}
-		for _, p := range a.places {
+		for _, p := range a.reportEndpoints {
 			if p.IsOnLocalNode != (p.Server == fmt.Sprintf("rc/s-%d", i)) {
 				t.Errorf("%s: got %+v, want Own only for the server on this node", n.Name, p)
 			}
@@ -82,7 +82,7 @@ func TestAssign(t *testing.T) {
 		}
 	}
 	for _, n := range c.nodes[:8] {
-		if len(reporting[n.Name]) != reporters || len(zones[n.Name]) != 3 {
+		if len(reporting[n.Name]) != observersPerNode || len(zones[n.Name]) != 3 {
 			t.Errorf("%s is reported on by %v, want reporters in 3 zones", n.Name, reporting[n.Name])
 		}
 	}
@@ -99,7 +99,7 @@ func TestAssignmentsOutliveTheRestartOfAnAgent(t *testing.T) {
 	known := func(node string) bool { _, ok := members[node]; return ok }
 	all := func() (s string) {
 		for _, n := range c.nodes[:4] {
-			for _, x := range assign(n.Name, "rc", c, known).nodes {
+			for _, x := range computeAssignment(n.Name, "rc", c, known).nodes {
 				s += n.Name + ">" + x.Node + " "
 			}
 		}
@@ -121,7 +121,7 @@ func TestAssignOnASingleNode(t *testing.T) {
 		{Target: prober.Target{Server: "rc/s-0", Address: "10.2.0.1:1883", ObserverCount: 3}, Node: "n0", Presence: "rc/servers"},
 		{Target: prober.Target{Server: "shop/web-0", Address: "10.2.0.2:80", ObserverCount: 3, ProbeSpec: "{}"}, Node: "n0", Presence: "shop/web"},
 	}
-	a := assign("n0", "rc", c, func(string) bool { return false })
+	a := computeAssignment("n0", "rc", c, func(string) bool { return false })
 	if len(a.servers) != 1 || a.servers[0].Server != "shop/web-0" || len(a.nodes) != 0 {
 		t.Errorf("the only agent observes servers %+v and nodes %+v, want shop/web-0 and no node", a.servers, a.nodes)
 	}

@@ -29,68 +29,68 @@ import (
 // GossipPort is the name of the container port on which agents gossip.
 const GossipPort = "gossip"
 
-// KubeCluster is the Cluster of a Kubernetes API. It watches nodes, Presences and the pods of
-// agents. For each Presence of servers, it watches only the pods that match its selector:
-// every agent has these watches, so they must not cover all pods.
+// KubeCluster implements Cluster with the Kubernetes API. It watches nodes, Presences and the pods of agents.
+// For each Presence of servers, it watches only the pods that match its selector: every agent has these
+// watches, so they must not cover all pods.
 type KubeCluster struct {
-	ours v1alpha1.Installation
-	log  *slog.Logger
-	api  *kube.API
+	installation v1alpha1.Installation
+	log          *slog.Logger
+	api          *kube.API
 
-	base  cache.Cache // everything but the servers' pods
-	pods  map[selection]*podCache
-	dirty kube.Changes // of all caches
+	baseCache    cache.Cache // everything but the servers' pods
+	podCaches    map[podSelection]*podCache
+	cacheChanges kube.Changes // signals changes of any cache
 
-	now     atomic.Pointer[snapshot]
-	changed chan struct{} // has room for one element
+	currentSnapshot atomic.Pointer[clusterSnapshot]
+	changed         chan struct{} // buffered, with capacity 1
 }
 
 var _ Cluster = (*KubeCluster)(nil)
 
-// selection is the pods of a namespace that match a selector.
-type selection struct{ namespace, selector string }
+// podSelection identifies the pods of a namespace that match a selector.
+type podSelection struct{ namespace, selector string }
 
 type podCache struct {
-	cache  cache.Cache
-	synced atomic.Bool
-	stop   context.CancelFunc
-	done   chan struct{}
+	cache     cache.Cache
+	hasSynced atomic.Bool
+	stop      context.CancelFunc
+	done      chan struct{}
 }
 
-// NewCluster prepares to watch the API of config, for the agents and Presences of one
-// installation. It sends nothing before Run.
-func NewCluster(config *rest.Config, ours v1alpha1.Installation, log *slog.Logger) (*KubeCluster, error) {
+// NewCluster returns a KubeCluster for the agents and Presences of one installation. It sends no request
+// before Run.
+func NewCluster(config *rest.Config, installation v1alpha1.Installation, log *slog.Logger) (*KubeCluster, error) {
 	api, err := kube.New(config)
 	if err != nil {
 		return nil, err
 	}
 	k := &KubeCluster{
-		ours: ours, log: log, api: api, pods: map[selection]*podCache{},
-		dirty: make(kube.Changes, 1), changed: make(chan struct{}, 1),
+		installation: installation, log: log, api: api, podCaches: map[podSelection]*podCache{},
+		cacheChanges: make(kube.Changes, 1), changed: make(chan struct{}, 1),
 	}
-	k.now.Store(&snapshot{})
-	k.base, err = api.Cache(map[client.Object]cache.ByObject{
+	k.currentSnapshot.Store(&clusterSnapshot{})
+	k.baseCache, err = api.Cache(map[client.Object]cache.ByObject{
 		&corev1.Node{}:       {Transform: stripNode},
 		&v1alpha1.Presence{}: {},
 		&corev1.Pod{}: {
-			Namespaces: map[string]cache.Config{ours.Namespace: {}},
+			Namespaces: map[string]cache.Config{installation.Namespace: {}},
 			Label:      labels.SelectorFromSet(labels.Set{pods.ComponentLabel: pods.AgentComponent}),
-			Transform:  stripAgent,
+			Transform:  stripAgentPod,
 		},
 	})
 	return k, err
 }
 
 // Nodes returns all nodes.
-func (k *KubeCluster) Nodes() []Node { return k.now.Load().nodes }
+func (k *KubeCluster) Nodes() []Node { return k.currentSnapshot.Load().nodes }
 
 // Agents returns the agents of all nodes.
-func (k *KubeCluster) Agents() []Peer { return k.now.Load().agents }
+func (k *KubeCluster) Agents() []Peer { return k.currentSnapshot.Load().agents }
 
 // Servers returns the servers of all Presences.
-func (k *KubeCluster) Servers() []Target { return k.now.Load().servers }
+func (k *KubeCluster) Servers() []Target { return k.currentSnapshot.Load().servers }
 
-// Changed receives an element after one of the above has changed.
+// Changed returns a channel that signals when the nodes, agents or servers have changed.
 func (k *KubeCluster) Changed() <-chan struct{} { return k.changed }
 
 // Secret reads a Secret from the API. It isn't cached, so the agent only needs the permission to
@@ -108,20 +108,20 @@ func (k *KubeCluster) Secret(ctx context.Context, name types.NamespacedName) (ma
 func (k *KubeCluster) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if err := k.dirty.Add(ctx, k.base, nil, &corev1.Node{}, &v1alpha1.Presence{}, &corev1.Pod{}); err != nil {
+	if err := k.cacheChanges.Add(ctx, k.baseCache, nil, &corev1.Node{}, &v1alpha1.Presence{}, &corev1.Pod{}); err != nil {
 		return err
 	}
 	done := make(chan error, 1)
-	go func() { done <- k.base.Start(ctx) }()
+	go func() { done <- k.baseCache.Start(ctx) }()
 	defer func() {
-		for _, p := range k.pods {
+		for _, p := range k.podCaches {
 			p.stop()
 			<-p.done
 		}
 	}()
-	if k.base.WaitForCacheSync(ctx) {
+	if k.baseCache.WaitForCacheSync(ctx) {
 		k.log.Info("Read the state of the cluster")
-		if err := k.dirty.Follow(ctx, k.read); err != nil {
+		if err := k.cacheChanges.Follow(ctx, k.refreshSnapshot); err != nil {
 			cancel()
 			return errors.Join(err, <-done)
 		}
@@ -133,71 +133,72 @@ func (k *KubeCluster) Run(ctx context.Context) error {
 	return nil
 }
 
-// read brings the snapshot up to date.
-func (k *KubeCluster) read(ctx context.Context) error {
-	next, err := k.look(ctx)
+// refreshSnapshot rebuilds the snapshot, and signals Changed if it differs.
+func (k *KubeCluster) refreshSnapshot(ctx context.Context) error {
+	next, err := k.snapshotFromCaches(ctx)
 	if err != nil {
 		return err
 	}
-	if !next.equal(k.now.Load()) {
-		k.now.Store(next)
+	if !next.equal(k.currentSnapshot.Load()) {
+		k.currentSnapshot.Store(next)
 		timing.Wake(k.changed)
 	}
 	return nil
 }
 
-// look reads the caches. It starts and stops watches of pods when the Presences have changed.
-func (k *KubeCluster) look(ctx context.Context) (*snapshot, error) {
+// snapshotFromCaches builds a snapshot from the caches. It also starts and stops pod watches when the
+// Presences have changed.
+func (k *KubeCluster) snapshotFromCaches(ctx context.Context) (*clusterSnapshot, error) {
 	var nodes corev1.NodeList
 	var agents corev1.PodList
 	var presences v1alpha1.PresenceList
 	for _, list := range []client.ObjectList{&nodes, &agents, &presences} {
-		if err := k.base.List(ctx, list, client.UnsafeDisableDeepCopy); err != nil {
+		if err := k.baseCache.List(ctx, list, client.UnsafeDisableDeepCopy); err != nil {
 			return nil, fmt.Errorf("list %T: %w", list, err)
 		}
 	}
 	slices.SortFunc(presences.Items, kube.Older)
-	var populations []population
-	wanted := map[selection]bool{}
+	var groups []serverGroup
+	wanted := map[podSelection]bool{}
 	for i := range presences.Items {
 		p := &presences.Items[i]
-		if p.Spec.Servers == nil || !k.ours.Owns(p) {
-			continue // the agents of its own installation probe its servers
+		if p.Spec.Servers == nil || !k.installation.Owns(p) {
+			continue // the Presence has no servers, or another installation probes them
 		}
 		selector, err := metav1.LabelSelectorAsSelector(&p.Spec.Servers.Selector)
 		if err != nil {
 			k.log.Warn("Ignoring a Presence with an invalid selector", "presence", p.Namespace+"/"+p.Name, "error", err)
 			continue
 		}
-		s := selection{p.Namespace, selector.String()}
+		s := podSelection{p.Namespace, selector.String()}
 		wanted[s] = true
-		pods, err := k.podsOf(ctx, s, selector)
+		pods, err := k.listSelectedPods(ctx, s, selector)
 		if err != nil {
 			return nil, err
 		}
-		populations = append(populations, population{p, pods})
+		groups = append(groups, serverGroup{p, pods})
 	}
-	for s, p := range k.pods {
+	for s, p := range k.podCaches {
 		if !wanted[s] {
 			p.stop()
 			<-p.done
-			delete(k.pods, s)
+			delete(k.podCaches, s)
 		}
 	}
-	return compose(nodes.Items, agents.Items, populations), nil
+	return buildSnapshot(nodes.Items, agents.Items, groups), nil
 }
 
-// podsOf returns the pods of a selection. It returns none until their cache is filled.
-func (k *KubeCluster) podsOf(ctx context.Context, s selection, selector labels.Selector) ([]corev1.Pod, error) {
-	p, ok := k.pods[s]
+// listSelectedPods returns the pods of a selection. It returns none until their cache has synced.
+func (k *KubeCluster) listSelectedPods(ctx context.Context, s podSelection, selector labels.Selector) ([]corev1.Pod, error) {
+	p, ok := k.podCaches[s]
 	if !ok {
 		var err error
 		if p, err = k.watchPods(ctx, s, selector); err != nil {
 			return nil, err
 		}
-		k.pods[s] = p
+		k.podCaches[s] = p
 	}
-	if !p.synced.Load() {
+	if !p.hasSynced.Load() {
 		return nil, nil
 	}
 	var pods corev1.PodList
@@ -207,7 +208,7 @@ func (k *KubeCluster) podsOf(ctx context.Context, s selection, selector labels.S
 	return pods.Items, nil
 }
 
-func (k *KubeCluster) watchPods(ctx context.Context, s selection, selector labels.Selector) (*podCache, error) {
+func (k *KubeCluster) watchPods(ctx context.Context, s podSelection, selector labels.Selector) (*podCache, error) {
 	c, err := k.api.Cache(map[client.Object]cache.ByObject{&corev1.Pod{}: {
 		Namespaces: map[string]cache.Config{s.namespace: {}},
 		Label:      selector,
@@ -218,7 +219,7 @@ func (k *KubeCluster) watchPods(ctx context.Context, s selection, selector label
 	}
 	ctx, stop := context.WithCancel(ctx)
 	p := &podCache{cache: c, stop: stop, done: make(chan struct{})}
-	if err := k.dirty.Add(ctx, c, nil, &corev1.Pod{}); err != nil {
+	if err := k.cacheChanges.Add(ctx, c, nil, &corev1.Pod{}); err != nil {
 		stop()
 		return nil, err
 	}
@@ -230,8 +231,8 @@ func (k *KubeCluster) watchPods(ctx context.Context, s selection, selector label
 	})
 	watches.Go(func() {
 		if c.WaitForCacheSync(ctx) {
-			p.synced.Store(true)
-			timing.Wake(k.dirty)
+			p.hasSynced.Store(true)
+			timing.Wake(k.cacheChanges)
 		}
 	})
 	go func() {

@@ -32,10 +32,10 @@ import (
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 
-// patience limits each wait.
-const patience = 30 * time.Second
+// waitTimeout limits each wait.
+const waitTimeout = 30 * time.Second
 
-// This uses a real API server.
+// This test uses a real API server.
 func TestClusterFollowsNodesPodsAndPresences(t *testing.T) {
 	t.Parallel()
 	cp := controlplane.ForTest(t)
@@ -65,7 +65,7 @@ func TestClusterFollowsNodesPodsAndPresences(t *testing.T) {
 	})
 	until := func(what string, ok func() bool) {
 		t.Helper()
-		timeout := time.After(patience)
+		timeout := time.After(waitTimeout)
 		for !ok() {
 			select {
 			case <-k.Changed():
@@ -151,14 +151,14 @@ func TestClusterFollowsNodesPodsAndPresences(t *testing.T) {
 	until("no servers", func() bool { return len(k.Servers()) == 0 })
 }
 
-// guarded is a Secret in a real API server, and an agent that can't read it yet.
-type guarded struct {
-	api    client.Client // with all permissions
-	agent  *KubeCluster
-	secret *corev1.Secret
+// secretFixture is a Secret in a real API server, and an agent that can't read it yet.
+type secretFixture struct {
+	adminClient  client.Client // with all permissions
+	agentCluster *KubeCluster
+	secret       *corev1.Secret
 }
 
-func givenSecret(t *testing.T) *guarded {
+func newSecretFixture(t *testing.T) *secretFixture {
 	t.Helper()
 	cp := controlplane.ForTest(t)
 	namespace := cp.Namespace(t, "secrets")
@@ -166,7 +166,7 @@ func givenSecret(t *testing.T) *guarded {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g := &guarded{api: api, secret: &corev1.Secret{
+	g := &secretFixture{adminClient: api, secret: &corev1.Secret{
 		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "web-probe"}, Data: map[string][]byte{"Authorization": []byte("Bearer one")},
 	}}
 	if err := api.Create(t.Context(), g.secret); err != nil {
@@ -174,15 +174,15 @@ func givenSecret(t *testing.T) *guarded {
 	}
 	config := rest.CopyConfig(cp.AdminConfig())
 	config.Impersonate = rest.ImpersonationConfig{UserName: namespace + "-agent"}
-	if g.agent, err = NewCluster(config, v1alpha1.Installation{Namespace: namespace}, slog.New(slog.DiscardHandler)); err != nil {
+	if g.agentCluster, err = NewCluster(config, v1alpha1.Installation{Namespace: namespace}, slog.New(slog.DiscardHandler)); err != nil {
 		t.Fatal(err)
 	}
 	return g
 }
 
-// allow gives the agent the permission that docs/reference/presence.md shows, for Secrets of these
+// grantAccess gives the agent the permission that docs/reference/presence.md shows, for Secrets of these
 // names.
-func (g *guarded) allow(t *testing.T, names ...string) {
+func (g *secretFixture) grantAccess(t *testing.T, names ...string) {
 	t.Helper()
 	meta := metav1.ObjectMeta{Namespace: g.secret.Namespace, Name: "web-probe"}
 	for _, o := range []client.Object{
@@ -194,7 +194,7 @@ func (g *guarded) allow(t *testing.T, names ...string) {
 			Subjects: []rbacv1.Subject{{Kind: rbacv1.UserKind, APIGroup: rbacv1.GroupName, Name: meta.Namespace + "-agent"}},
 		},
 	} {
-		if err := g.api.Create(t.Context(), o); err != nil {
+		if err := g.adminClient.Create(t.Context(), o); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -202,18 +202,18 @@ func (g *guarded) allow(t *testing.T, names ...string) {
 
 func TestAgentReadsSecretsOnlyWithPermission(t *testing.T) {
 	t.Parallel()
-	g := givenSecret(t)
+	g := newSecretFixture(t)
 	get := func(name string) (map[string][]byte, error) {
-		return g.agent.Secret(t.Context(), types.NamespacedName{Namespace: g.secret.Namespace, Name: name})
+		return g.agentCluster.Secret(t.Context(), types.NamespacedName{Namespace: g.secret.Namespace, Name: name})
 	}
 	if _, err := get("web-probe"); !apierrors.IsForbidden(err) {
 		t.Errorf("before the permission: got error %v, want Forbidden", err)
 	}
-	g.allow(t, "web-probe", "gone")
+	g.grantAccess(t, "web-probe", "gone")
 	// The new permission takes effect after a moment.
 	var data map[string][]byte
 	var err error
-	for ctx, cancel := context.WithTimeout(t.Context(), patience); ; {
+	for ctx, cancel := context.WithTimeout(t.Context(), waitTimeout); ; {
 		if data, err = get("web-probe"); !apierrors.IsForbidden(err) || ctx.Err() != nil {
 			cancel()
 			break
@@ -234,7 +234,7 @@ func TestAgentReadsSecretsOnlyWithPermission(t *testing.T) {
 // sends the new one.
 func TestHTTPProbeSendsTokenFromSecret(t *testing.T) {
 	t.Parallel()
-	g := givenSecret(t)
+	g := newSecretFixture(t)
 	var token atomic.Pointer[string]
 	token.Store(new("Bearer one"))
 	web := httptest.NewTLSServer(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
@@ -243,24 +243,24 @@ func TestHTTPProbeSendsTokenFromSecret(t *testing.T) {
 		}
 	}))
 	t.Cleanup(web.Close)
-	secrets := keep(t, g.agent.Secret)
+	secrets := startSecretCache(t, g.agentCluster.Secret)
 	metrics, err := prober.NewMetrics(prometheus.NewRegistry())
 	if err != nil {
 		t.Fatal(err)
 	}
-	said := make(chan wire.Observation, 100)
+	observed := make(chan wire.Observation, 100)
 	group := prober.NewGroup(prober.GroupConfig{
 		BaseConfig:  prober.Config{PauseDetector: &pausedetector.Detector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
-		Observe:     func(_ prober.Target, o wire.Observation) { said <- o },
+		Observe:     func(_ prober.Target, o wire.Observation) { observed <- o },
 		Forget:      func(string) {},
-		ProtocolFor: func(t prober.Target) prober.Protocol { return way(t, secrets) },
+		ProtocolFor: func(t prober.Target) prober.Protocol { return protocolFor(t, secrets) },
 		PhaseFor:    func(string, time.Duration) time.Duration { return 0 },
 	})
 	t.Cleanup(group.Close)
 	group.SetTargets(t.Context(), []prober.Target{{
 		Server: g.secret.Namespace + "/web-0", Address: web.Listener.Addr().String(), ObserverCount: 1,
-		Limits: probe.Limits{AnswerTime: patience, Window: time.Second},
-		ProbeSpec: question(v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{
+		Limits: probe.Limits{AnswerTime: waitTimeout, Window: time.Second},
+		ProbeSpec: encodeProbeSpec(v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{
 			HeadersFrom: &v1alpha1.HTTPHeadersFrom{SecretRef: v1alpha1.HTTPSecretRef{Name: g.secret.Name}},
 			TLS: &v1alpha1.ProbeTLS{
 				ServerName: "example.com", // a name in the certificate of httptest
@@ -268,15 +268,15 @@ func TestHTTPProbeSendsTokenFromSecret(t *testing.T) {
 			},
 		}}),
 	}})
-	until := func(band wire.ProbeResult, detail string) {
+	until := func(result wire.ProbeResult, detail string) {
 		t.Helper()
-		timeout := time.After(patience)
+		timeout := time.After(waitTimeout)
 		var last wire.Observation
-		for last.Result != band || !strings.Contains(last.Detail, detail) {
+		for last.Result != result || !strings.Contains(last.Detail, detail) {
 			select {
-			case last = <-said:
+			case last = <-observed:
 			case <-timeout:
-				t.Fatalf("got band %q with %q, want %q with %q", last.Result, last.Detail, band, detail)
+				t.Fatalf("got band %q with %q, want %q with %q", last.Result, last.Detail, result, detail)
 			}
 			if last.Result != wire.ProbeOK && last.Result != wire.ProbeNotSent {
 				t.Fatalf("the server was reported as failed: %+v", last)
@@ -284,12 +284,12 @@ func TestHTTPProbeSendsTokenFromSecret(t *testing.T) {
 		}
 	}
 	until(wire.ProbeNotSent, "no permission to read")
-	g.allow(t, g.secret.Name)
+	g.grantAccess(t, g.secret.Name)
 	until(wire.ProbeOK, "")
 	token.Store(new("Bearer two"))
 	until(wire.ProbeNotSent, "it answers 401 to the headers of Secret "+g.secret.Namespace+"/web-probe")
 	g.secret.Data["Authorization"] = []byte("Bearer two\n")
-	if err := g.api.Update(t.Context(), g.secret); err != nil {
+	if err := g.adminClient.Update(t.Context(), g.secret); err != nil {
 		t.Fatal(err)
 	}
 	until(wire.ProbeOK, "")

@@ -9,22 +9,22 @@ import (
 )
 
 const (
-	// healthEvery is how often the agent checks itself. The process already wakes up at these
+	// healthCheckInterval is how often the agent checks its own health. The process already wakes up at these
 	// times, to probe.
-	healthEvery = 2 * probe.Interval
-	// tolerated is the highest health score of memberlist that still counts as healthy. One lost
+	healthCheckInterval = 2 * probe.Interval
+	// maxHealthyGossipScore is the highest memberlist health score that still counts as healthy. One lost
 	// packet can cause this score.
-	tolerated = 1
+	maxHealthyGossipScore = 1
 )
 
-// watchHealth reports whether this agent's observations count. They don't while the agent is ill,
-// and for stall.Memory after that.
+// watchHealth keeps the health scores in this agent's reports up to date. The agent's observations don't
+// count while it is unhealthy, and for a short time after that.
 func (a *Agent) watchHealth(ctx context.Context) error {
-	var was illness
-	due := probe.NextTick(time.Now().Add(healthEvery), a.phase)
-	timer := time.NewTimer(time.Until(due))
+	var network networkHealth
+	nextCheckAt := probe.NextTick(time.Now().Add(healthCheckInterval), a.probePhase)
+	timer := time.NewTimer(time.Until(nextCheckAt))
 	defer timer.Stop()
-	ill := false
+	isUnhealthy := false
 	for {
 		select {
 		case <-ctx.Done():
@@ -32,42 +32,42 @@ func (a *Agent) watchHealth(ctx context.Context) error {
 		case <-timer.C:
 		}
 		now := time.Now()
-		a.stall.CheckForPause(due, now)
-		due = probe.NextTick(now.Add(healthEvery-probe.Interval/2), a.phase)
-		timer.Reset(time.Until(due))
-		stalled, score, alone := a.stall.HealthPenalty(now), a.gossip.Health(), a.isolation()
-		deaf := was.look(now, max(score-tolerated, alone))
-		health := max(deaf, stalled)
-		if ill != (health > 0) {
-			ill = !ill
-			a.cfg.Logger.Debug("Health of this agent changed", "healthy", !ill, "stalled", stalled > 0, "gossipScore", score, "isolated", alone > 0)
+		a.pauseDetector.CheckForPause(nextCheckAt, now)
+		nextCheckAt = probe.NextTick(now.Add(healthCheckInterval-probe.Interval/2), a.probePhase)
+		timer.Reset(time.Until(nextCheckAt))
+		pauseScore, score, isolationScore := a.pauseDetector.HealthPenalty(now), a.gossip.Health(), a.isolationScore()
+		networkScore := network.recordScore(now, max(score-maxHealthyGossipScore, isolationScore))
+		health := max(networkScore, pauseScore)
+		if isUnhealthy != (health > 0) {
+			isUnhealthy = !isUnhealthy
+			a.cfg.Logger.Debug("Health of this agent changed", "healthy", !isUnhealthy, "stalled", pauseScore > 0, "gossipScore", score, "isolated", isolationScore > 0)
 		}
-		a.board.SetHealth(health)
-		a.board.SetGossipHealth(deaf)
+		a.collector.SetHealth(health)
+		a.collector.SetGossipHealth(networkScore)
 	}
 }
 
-// illness remembers how bad the network of this agent was.
-type illness struct {
-	last  time.Time // when the network was last bad
-	worst int       // score since it was last good
+// networkHealth remembers recent trouble with this agent's network.
+type networkHealth struct {
+	lastBadAt  time.Time
+	worstScore int // since the network was last good
 }
 
-// look returns the worst score since the network was last good. The network is good again after
-// stall.Memory without a bad score. sign is the score that was just measured.
-func (i *illness) look(now time.Time, sign int) int {
+// recordScore adds a measured score, and returns the worst score since the network was last good. The network
+// is good again after pausedetector.Memory without a bad score.
+func (h *networkHealth) recordScore(now time.Time, score int) int {
 	switch {
-	case sign > 0:
-		i.last, i.worst = now, max(i.worst, sign)
-	case now.Sub(i.last) >= pausedetector.DistrustPeriod:
-		i.worst = 0
+	case score > 0:
+		h.lastBadAt, h.worstScore = now, max(h.worstScore, score)
+	case now.Sub(h.lastBadAt) >= pausedetector.DistrustPeriod:
+		h.worstScore = 0
 	}
-	return i.worst
+	return h.worstScore
 }
 
-// isolation returns 1 if gossip knows no other agent although there are some. Then this node's own
+// isolationScore returns 1 if gossip knows no other agent although there are some. Then this node's own
 // network is probably broken.
-func (a *Agent) isolation() int {
+func (a *Agent) isolationScore() int {
 	others := 0
 	for _, p := range a.cfg.Cluster.Agents() {
 		if p.Node != a.cfg.Node {

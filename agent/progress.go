@@ -17,12 +17,13 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/probe/progress"
 )
 
-// turn is the position of this agent among the observers of a server, from 0, and their number.
-type turn struct{ n, of int }
+// scrapeSlot is this agent's index among the observers of a server, from 0, and their number. The observers
+// take turns to read the server's metrics.
+type scrapeSlot struct{ index, observerCount int }
 
-// metricsOf returns the address of a pod's metrics. It is empty if there is no progress probe, or if
+// metricsAddress returns the address of a pod's metrics. It is empty if there is no progress probe, or if
 // the pod has no such port.
-func metricsOf(spec *v1alpha1.ServersSpec, pod *corev1.Pod) string {
+func metricsAddress(spec *v1alpha1.ServersSpec, pod *corev1.Pod) string {
 	if spec.Probe.Progress == nil {
 		return ""
 	}
@@ -37,25 +38,26 @@ func metricsOf(spec *v1alpha1.ServersSpec, pod *corev1.Pod) string {
 	return address
 }
 
-// scrape returns how to read a server's metrics, and how long it may make no progress. The Way is
-// nil without a progress probe. If the Presence has invalid settings, it reports why.
-func scrape(t prober.Target, secrets *secrets, tell func(progress.WorkStatus)) (prober.Protocol, time.Duration) {
+// progressProbeFor returns the probe that reads a server's metrics, and how long the server may make no
+// progress. The probe is nil if the Presence has no progress probe. If the Presence has invalid settings, the
+// returned probe reports why.
+func progressProbeFor(t prober.Target, secrets *secretCache, onProgress func(progress.WorkStatus)) (prober.Protocol, time.Duration) {
 	var spec v1alpha1.ProbeSpec
 	if err := json.Unmarshal([]byte(t.ProbeSpec), &spec); err != nil || spec.Progress == nil {
-		return nil, 0 // way reports the error
+		return nil, 0 // protocolFor reports the error
 	}
 	stalledAfter := cmp.Or(spec.Progress.StalledAfter.Duration, progress.Presets[string(spec.Progress.Preset)].StalledAfter, progress.DefaultStalledAfter)
 	// With many observers, each reads the metrics so seldom that it needs more time to see progress.
 	stalledAfter = max(stalledAfter, 2*time.Second*time.Duration(t.ObserverCount)/prober.ScrapesPerSecond)
-	s, err := scrapeOf(spec.Progress, t, secrets)
+	s, err := buildScrapeProbe(spec.Progress, t, secrets)
 	if err != nil {
 		return prober.InvalidProbe{Reason: err.Error()}, stalledAfter
 	}
-	s.OnWorkStatus, s.StallDetector.StalledAfter = tell, stalledAfter
+	s.OnWorkStatus, s.StallDetector.StalledAfter = onProgress, stalledAfter
 	return s, stalledAfter
 }
 
-func scrapeOf(spec *v1alpha1.ProgressProbe, t prober.Target, secrets *secrets) (*prober.MetricsScraper, error) {
+func buildScrapeProbe(spec *v1alpha1.ProgressProbe, t prober.Target, secrets *secretCache) (*prober.MetricsScraper, error) {
 	const field = "servers.probe.progress"
 	if t.MetricsAddress == "" {
 		return nil, fmt.Errorf("no container of the pod has a port called %s: correct %s.port", spec.Port, field)
@@ -84,7 +86,7 @@ func scrapeOf(spec *v1alpha1.ProgressProbe, t prober.Target, secrets *secrets) (
 			*l.to = append(*l.to, selector)
 		}
 	}
-	config, err := tlsOf(spec.TLS)
+	config, err := probeTLSConfig(spec.TLS)
 	if err != nil {
 		return nil, err
 	}
@@ -94,7 +96,7 @@ func scrapeOf(spec *v1alpha1.ProgressProbe, t prober.Target, secrets *secrets) (
 			return nil, fmt.Errorf("%s.headersFrom needs tls.serverName: without it, the agent doesn't check the server's certificate, and the Secret could leak", field)
 		}
 		namespace, _, _ := strings.Cut(t.Server, "/")
-		s.Credentials = secrets.of(types.NamespacedName{Namespace: namespace, Name: from.SecretRef.Name})
+		s.Credentials = secrets.credentialsFor(types.NamespacedName{Namespace: namespace, Name: from.SecretRef.Name})
 	}
 	return s, nil
 }

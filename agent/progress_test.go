@@ -17,7 +17,7 @@ import (
 )
 
 func TestProgressProbeUsesPresetAndOverrides(t *testing.T) {
-	secrets, err := newSecrets(nil, prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
+	secrets, err := newSecretCache(nil, prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,10 +27,10 @@ func TestProgressProbeUsesPresetAndOverrides(t *testing.T) {
 	}
 	port := func(p intstr.IntOrString) *intstr.IntOrString { return &p }
 	for name, c := range map[string]struct {
-		spec  v1alpha1.ProgressProbe
-		at    string
-		after time.Duration
-		wrong string
+		spec        v1alpha1.ProgressProbe
+		wantAddress string
+		after       time.Duration
+		wantError   string
 	}{
 		"a preset":                        {v1alpha1.ProgressProbe{Preset: "vllm"}, "10.0.0.1:80/metrics", time.Minute, ""},
 		"a preset with a port and a path": {v1alpha1.ProgressProbe{Preset: "envoy"}, "10.0.0.1:9901/stats/prometheus", 30 * time.Second, ""},
@@ -45,25 +45,25 @@ func TestProgressProbeUsesPresetAndOverrides(t *testing.T) {
 			v1alpha1.ProgressProbe{Preset: "vllm", TLS: &v1alpha1.ProbeTLS{}, HeadersFrom: &v1alpha1.HTTPHeadersFrom{}}, "", time.Minute, "needs tls.serverName"},
 	} {
 		servers := &v1alpha1.ServersSpec{Port: intstr.FromString("http"), Probe: v1alpha1.ProbeSpec{Progress: &c.spec}}
-		target := prober.Target{Server: "ns/a", ProbeSpec: question(servers.Probe), MetricsAddress: metricsOf(servers, pod), ObserverCount: 3}
-		way, after := scrape(target, secrets, func(progress.WorkStatus) {})
+		target := prober.Target{Server: "ns/a", ProbeSpec: encodeProbeSpec(servers.Probe), MetricsAddress: metricsAddress(servers, pod), ObserverCount: 3}
+		protocol, after := progressProbeFor(target, secrets, func(progress.WorkStatus) {})
 		if after != c.after {
 			t.Errorf("%s: stalled after %v, want %v", name, after, c.after)
 		}
-		switch w := way.(type) {
+		switch w := protocol.(type) {
 		case *prober.MetricsScraper:
-			if w.Address+w.Path != c.at {
-				t.Errorf("%s: read at %s%s, want %s", name, w.Address, w.Path, c.at)
+			if w.Address+w.Path != c.wantAddress {
+				t.Errorf("%s: read at %s%s, want %s", name, w.Address, w.Path, c.wantAddress)
 			}
 		case prober.InvalidProbe:
-			if c.wrong == "" || !strings.Contains(w.Reason, c.wrong) {
-				t.Errorf("%s: got %q, want %q", name, w.Reason, c.wrong)
+			if c.wantError == "" || !strings.Contains(w.Reason, c.wantError) {
+				t.Errorf("%s: got %q, want %q", name, w.Reason, c.wantError)
 			}
 		default:
-			t.Errorf("%s: %T", name, way)
+			t.Errorf("%s: %T", name, protocol)
 		}
 	}
-	if way, _ := scrape(prober.Target{ProbeSpec: question(v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}})}, secrets, nil); way != nil {
-		t.Errorf("without a progress probe: got %T", way)
+	if protocol, _ := progressProbeFor(prober.Target{ProbeSpec: encodeProbeSpec(v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}})}, secrets, nil); protocol != nil {
+		t.Errorf("without a progress probe: got %T", protocol)
 	}
 }

@@ -20,37 +20,37 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/probe/prober"
 )
 
-// vault has the Secrets that a GetSecret returns.
-type vault struct {
-	mu    sync.Mutex
-	data  map[string][]byte
-	err   error
-	asked int
+// fakeSecretAPI answers GetSecret calls with fixed data or a fixed error.
+type fakeSecretAPI struct {
+	mu       sync.Mutex
+	data     map[string][]byte
+	err      error
+	getCalls int
 }
 
-func (v *vault) get(context.Context, types.NamespacedName) (map[string][]byte, error) {
+func (v *fakeSecretAPI) get(context.Context, types.NamespacedName) (map[string][]byte, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.asked++
+	v.getCalls++
 	return v.data, v.err
 }
 
-func (v *vault) set(data map[string][]byte, err error) {
+func (v *fakeSecretAPI) setResponse(data map[string][]byte, err error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.data, v.err = data, err
 }
 
-func (v *vault) reads() int {
+func (v *fakeSecretAPI) readCount() int {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.asked
+	return v.getCalls
 }
 
-// keep runs a secrets until the test ends.
-func keep(t *testing.T, get GetSecret) *secrets {
+// startSecretCache runs a secretCache until the test ends.
+func startSecretCache(t *testing.T, get GetSecret) *secretCache {
 	t.Helper()
-	s, err := newSecrets(get, prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
+	s, err := newSecretCache(get, prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,19 +66,23 @@ func keep(t *testing.T, get GetSecret) *secrets {
 	return s
 }
 
-var webProbe = types.NamespacedName{Namespace: "im", Name: "web-probe"}
+var probeSecretName = types.NamespacedName{Namespace: "im", Name: "web-probe"}
 
-func notFound() error  { return apierrors.NewNotFound(corev1.Resource("secrets"), webProbe.Name) }
-func forbidden() error { return apierrors.NewForbidden(corev1.Resource("secrets"), webProbe.Name, nil) }
+func notFoundError() error {
+	return apierrors.NewNotFound(corev1.Resource("secrets"), probeSecretName.Name)
+}
+func forbiddenError() error {
+	return apierrors.NewForbidden(corev1.Resource("secrets"), probeSecretName.Name, nil)
+}
 
-// expect checks the header Authorization, and why there are no headers. If both are empty, the
+// expectHeaders checks the header Authorization, and why there are no headers. If both are empty, the
 // Secret must not have been read yet.
-func expect(t *testing.T, c prober.Credentials, authorization, none string) {
+func expectHeaders(t *testing.T, c prober.Credentials, authorization, wantReason string) {
 	t.Helper()
 	h, why := c.Headers()
 	switch {
-	case why == nil && none != "", why != nil && (none == "" || !strings.Contains(why.Reason, none)):
-		t.Errorf("got the reason %v, want %q", why, none)
+	case why == nil && wantReason != "", why != nil && (wantReason == "" || !strings.Contains(why.Reason, wantReason)):
+		t.Errorf("got the reason %v, want %q", why, wantReason)
 	case h.Get("Authorization") != authorization:
 		t.Errorf("got headers %v, want %q", h, authorization)
 	}
@@ -86,28 +90,28 @@ func expect(t *testing.T, c prober.Credentials, authorization, none string) {
 
 func TestSecretsAreReadOnUseAndEveryMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		v := &vault{data: map[string][]byte{"authorization": []byte("Bearer one\n")}}
-		s := keep(t, v.get)
-		c := s.of(webProbe)
+		v := &fakeSecretAPI{data: map[string][]byte{"authorization": []byte("Bearer one\n")}}
+		s := startSecretCache(t, v.get)
+		c := s.credentialsFor(probeSecretName)
 		time.Sleep(time.Hour)
-		if v.reads() != 0 {
-			t.Errorf("the Secret was read %d times before its first use", v.reads())
+		if v.readCount() != 0 {
+			t.Errorf("the Secret was read %d times before its first use", v.readCount())
 		}
-		expect(t, c, "", "") // not read yet
+		expectHeaders(t, c, "", "") // not read yet
 		synctest.Wait()
-		expect(t, c, "Bearer one", "")
-		expect(t, s.of(webProbe), "Bearer one", "") // another pod with the same Secret
-		v.set(map[string][]byte{"Authorization": []byte("Bearer two")}, nil)
-		time.Sleep(secretEvery * 11 / 10)
-		expect(t, c, "Bearer two", "")
-		if v.reads() != 2 {
-			t.Errorf("the Secret was read %d times, want 2", v.reads())
+		expectHeaders(t, c, "Bearer one", "")
+		expectHeaders(t, s.credentialsFor(probeSecretName), "Bearer one", "") // another pod with the same Secret
+		v.setResponse(map[string][]byte{"Authorization": []byte("Bearer two")}, nil)
+		time.Sleep(secretRefreshInterval * 11 / 10)
+		expectHeaders(t, c, "Bearer two", "")
+		if v.readCount() != 2 {
+			t.Errorf("the Secret was read %d times, want 2", v.readCount())
 		}
 		time.Sleep(time.Hour)
-		if n := v.reads(); n > 5 {
+		if n := v.readCount(); n > 5 {
 			t.Errorf("the unused Secret was read %d times in an hour, want at most 5", n)
 		}
-		if _, at := s.next(time.Now()); !at.IsZero() {
+		if _, at := s.nextToRead(time.Now()); !at.IsZero() {
 			t.Error("the unused Secret is still kept")
 		}
 	})
@@ -115,51 +119,51 @@ func TestSecretsAreReadOnUseAndEveryMinute(t *testing.T) {
 
 func TestUnreadableSecretErrorGivesReason(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		v := &vault{err: errors.New("connection refused")}
-		c := keep(t, v.get).of(webProbe)
-		next := func() { time.Sleep(secretRetry * 3 / 2) }
-		expect(t, c, "", "")
+		v := &fakeSecretAPI{err: errors.New("connection refused")}
+		c := startSecretCache(t, v.get).credentialsFor(probeSecretName)
+		next := func() { time.Sleep(secretRetryDelay * 3 / 2) }
+		expectHeaders(t, c, "", "")
 		synctest.Wait()
-		expect(t, c, "", "Secret im/web-probe can't be read yet")
-		v.set(nil, notFound())
+		expectHeaders(t, c, "", "Secret im/web-probe can't be read yet")
+		v.setResponse(nil, notFoundError())
 		next()
-		expect(t, c, "", "Secret im/web-probe does not exist")
-		v.set(nil, forbidden())
+		expectHeaders(t, c, "", "Secret im/web-probe does not exist")
+		v.setResponse(nil, forbiddenError())
 		next()
-		expect(t, c, "", "with a Role in namespace im")
-		v.set(map[string][]byte{"ca.crt": []byte("a")}, nil)
+		expectHeaders(t, c, "", "with a Role in namespace im")
+		v.setResponse(map[string][]byte{"ca.crt": []byte("a")}, nil)
 		next()
-		expect(t, c, "", `key "ca.crt" must be the name of a header`)
-		v.set(map[string][]byte{"Authorization": []byte("Bearer one")}, nil)
+		expectHeaders(t, c, "", `key "ca.crt" must be the name of a header`)
+		v.setResponse(map[string][]byte{"Authorization": []byte("Bearer one")}, nil)
 		next()
-		expect(t, c, "Bearer one", "")
+		expectHeaders(t, c, "Bearer one", "")
 
-		v.set(nil, errors.New("connection refused"))
-		time.Sleep(secretEvery * 11 / 10)
-		expect(t, c, "Bearer one", "") // the last known headers
-		v.set(nil, notFound())
+		v.setResponse(nil, errors.New("connection refused"))
+		time.Sleep(secretRefreshInterval * 11 / 10)
+		expectHeaders(t, c, "Bearer one", "") // the last known headers
+		v.setResponse(nil, notFoundError())
 		next()
-		expect(t, c, "", "does not exist") // the Secret was deleted
+		expectHeaders(t, c, "", "does not exist") // the Secret was deleted
 	})
 }
 
 func TestSecretIsReadAgainAfterServerRefusesIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		v := &vault{data: map[string][]byte{"Authorization": []byte("Bearer one")}}
-		c := keep(t, v.get).of(webProbe)
-		expect(t, c, "", "")
+		v := &fakeSecretAPI{data: map[string][]byte{"Authorization": []byte("Bearer one")}}
+		c := startSecretCache(t, v.get).credentialsFor(probeSecretName)
+		expectHeaders(t, c, "", "")
 		synctest.Wait()
-		v.set(map[string][]byte{"Authorization": []byte("Bearer two")}, nil)
+		v.setResponse(map[string][]byte{"Authorization": []byte("Bearer two")}, nil)
 		for range 100 {
 			if why := c.RecordRejection(http.StatusForbidden).Reason; why != "it answers 403 to the headers of Secret im/web-probe: put a valid credential there" {
 				t.Fatalf("got the reason %q", why)
 			}
 		}
-		time.Sleep(secretRetry)
+		time.Sleep(secretRetryDelay)
 		synctest.Wait()
-		expect(t, c, "Bearer two", "")
-		if v.reads() != 2 {
-			t.Errorf("the Secret was read %d times, want 2", v.reads())
+		expectHeaders(t, c, "Bearer two", "")
+		if v.readCount() != 2 {
+			t.Errorf("the Secret was read %d times, want 2", v.readCount())
 		}
 	})
 }
@@ -177,12 +181,12 @@ func TestInvalidSecretKeysAreRefused(t *testing.T) {
 		`key "A" must hold printable ASCII`:  {"A": []byte("1\nB: 2")},
 		`key "A": the header has 4097 bytes`: {"A": []byte(strings.Repeat("a", 4097))},
 	} {
-		h, err := headersOf(data)
+		h, err := headersFromSecretData(data)
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, %v; want an error with %q", h, err, want)
 		}
 	}
-	h, err := headersOf(map[string][]byte{"x-token": []byte("\ufeffa b\r\n"), "Cookie": []byte("c=d")})
+	h, err := headersFromSecretData(map[string][]byte{"x-token": []byte("\ufeffa b\r\n"), "Cookie": []byte("c=d")})
 	if err != nil || h.Get("X-Token") != "a b" || h.Get("Cookie") != "c=d" || len(h) != 2 {
 		t.Errorf("%v, %v", h, err)
 	}
@@ -191,15 +195,15 @@ func TestInvalidSecretKeysAreRefused(t *testing.T) {
 func TestSecretHeadersNeedTLSServerName(t *testing.T) {
 	from := &v1alpha1.HTTPHeadersFrom{SecretRef: v1alpha1.HTTPSecretRef{Name: "web-probe"}}
 	for _, spec := range []*v1alpha1.ProbeTLS{nil, {}} {
-		if _, err := ask(t, v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{HeadersFrom: from, TLS: spec}}); err == nil || !strings.Contains(err.Error(), "tls.serverName") {
+		if _, err := protocolForSpec(t, v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{HeadersFrom: from, TLS: spec}}); err == nil || !strings.Contains(err.Error(), "tls.serverName") {
 			t.Errorf("TLS %+v: %v", spec, err)
 		}
 	}
-	w, err := ask(t, v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{HeadersFrom: from, TLS: &v1alpha1.ProbeTLS{ServerName: "web.example"}}})
+	w, err := protocolForSpec(t, v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{HeadersFrom: from, TLS: &v1alpha1.ProbeTLS{ServerName: "web.example"}}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if c := w.(*prober.HTTPProbe).Credentials.(*credentials); c.name != webProbe {
+	if c := w.(*prober.HTTPProbe).Credentials.(*secretCredentials); c.name != probeSecretName {
 		t.Errorf("the probe uses the headers of Secret %s", c.name)
 	}
 }

@@ -17,9 +17,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/probe/prober"
 )
 
-// question encodes how a Presence wants its servers probed, so that it can be compared. It is empty
-// for heartbeat servers.
-func question(spec v1alpha1.ProbeSpec) string {
+// encodeProbeSpec encodes the probe settings of a Presence as JSON, so that targets can be compared. It
+// returns "" for heartbeat servers.
+func encodeProbeSpec(spec v1alpha1.ProbeSpec) string {
 	if spec.Heartbeats() {
 		return ""
 	}
@@ -30,37 +30,38 @@ func question(spec v1alpha1.ProbeSpec) string {
 	return string(b)
 }
 
-// way returns how to probe a server. If its Presence has invalid settings, the probe reports why,
-// and the server's status shows this. It returns nil if the server has no health check.
-func way(t prober.Target, secrets *secrets) prober.Protocol {
-	w, err := wayOf(t, secrets)
+// protocolFor returns the protocol with which to probe a server. If its Presence has invalid settings, the
+// probe reports why, and the server's status shows the reason. protocolFor returns nil if the server has no
+// health check.
+func protocolFor(t prober.Target, secrets *secretCache) prober.Protocol {
+	w, err := buildProtocol(t, secrets)
 	if err != nil {
 		return prober.InvalidProbe{Reason: err.Error()}
 	}
-	return w // nil, or one of the types below
+	return w // nil if the server has only a progress probe
 }
 
-func wayOf(t prober.Target, secrets *secrets) (prober.Protocol, error) {
+func buildProtocol(t prober.Target, secrets *secretCache) (prober.Protocol, error) {
 	var spec v1alpha1.ProbeSpec
 	if err := json.Unmarshal([]byte(t.ProbeSpec), &spec); err != nil {
 		return nil, fmt.Errorf("servers.probe: %w", err)
 	}
 	switch {
 	case spec.HTTP != nil:
-		return httpWay(spec.HTTP, t, secrets)
+		return buildHTTPProtocol(spec.HTTP, t, secrets)
 	case spec.GRPC != nil:
-		config, err := tlsOf(spec.GRPC.TLS)
+		config, err := probeTLSConfig(spec.GRPC.TLS)
 		return &prober.GRPCProbe{Address: t.Address, Service: spec.GRPC.Service, TLS: config}, err
 	case spec.TCP != nil:
-		return tcpWay(spec.TCP)
+		return buildTCPProtocol(spec.TCP)
 	case spec.Progress != nil:
 		return nil, nil //nolint:nilnil // its metrics are all that it is asked for
 	}
 	return nil, errors.New("servers.probe: this agent doesn't support this kind of probe")
 }
 
-func httpWay(spec *v1alpha1.HTTPProbe, t prober.Target, secrets *secrets) (prober.Protocol, error) {
-	config, err := tlsOf(spec.TLS)
+func buildHTTPProtocol(spec *v1alpha1.HTTPProbe, t prober.Target, secrets *secretCache) (prober.Protocol, error) {
+	config, err := probeTLSConfig(spec.TLS)
 	if err != nil {
 		return nil, err
 	}
@@ -84,13 +85,13 @@ func httpWay(spec *v1alpha1.HTTPProbe, t prober.Target, secrets *secrets) (probe
 			return nil, errors.New("servers.probe.http.headersFrom needs tls.serverName: without it, the agent doesn't check the server's certificate, and the Secret could leak")
 		}
 		namespace, _, _ := strings.Cut(t.Server, "/")
-		w.Credentials = secrets.of(types.NamespacedName{Namespace: namespace, Name: from.SecretRef.Name})
+		w.Credentials = secrets.credentialsFor(types.NamespacedName{Namespace: namespace, Name: from.SecretRef.Name})
 	}
 	return w, nil
 }
 
-func tcpWay(spec *v1alpha1.TCPProbe) (prober.Protocol, error) {
-	config, err := tlsOf(spec.TLS)
+func buildTCPProtocol(spec *v1alpha1.TCPProbe) (prober.Protocol, error) {
+	config, err := probeTLSConfig(spec.TLS)
 	if err != nil {
 		return nil, err
 	}
@@ -116,9 +117,9 @@ func tcpWay(spec *v1alpha1.TCPProbe) (prober.Protocol, error) {
 	return &prober.TCPProbe{Send: send, Expect: expect, TLS: config}, nil
 }
 
-// tlsOf returns the TLS settings of a probe, or nil for plain TCP. Sessions are resumed, so that
-// the server doesn't compute a signature for each question.
-func tlsOf(spec *v1alpha1.ProbeTLS) (*tls.Config, error) {
+// probeTLSConfig returns the TLS settings of a probe, or nil for plain TCP. Sessions are resumed, so that the
+// server doesn't compute a signature for each probe request.
+func probeTLSConfig(spec *v1alpha1.ProbeTLS) (*tls.Config, error) {
 	if spec == nil {
 		return nil, nil //nolint:nilnil // nil means plain TCP
 	}
@@ -126,7 +127,8 @@ func tlsOf(spec *v1alpha1.ProbeTLS) (*tls.Config, error) {
 	case spec.ServerName == "" && spec.CABundle != "":
 		return nil, errors.New("servers.probe tls.caBundle needs tls.serverName: without it, the agent doesn't check the server's certificate")
 	case spec.ServerName == "":
-		// This is safe: the probe only measures answer times and sends no secret (see httpWay).
+		// Skipping verification is safe: the probe only measures response times and sends no secret (see
+		// buildHTTPProtocol).
 		return &tls.Config{InsecureSkipVerify: true, ClientSessionCache: tls.NewLRUClientSessionCache(1)}, nil //nolint:gosec // the kubelet's probes don't check certificates either
 	}
 	config := &tls.Config{ServerName: spec.ServerName, MinVersion: tls.VersionTLS12, ClientSessionCache: tls.NewLRUClientSessionCache(1)}
@@ -139,10 +141,10 @@ func tlsOf(spec *v1alpha1.ProbeTLS) (*tls.Config, error) {
 	return config, nil
 }
 
-// phaseOf returns when in each interval this agent asks a server. It depends on both names, so that
-// the observers of a server ask at different times.
-func phaseOf(node, server string, every time.Duration) time.Duration {
+// probePhaseFor returns the offset within each interval at which this agent probes a server. It depends on
+// both names, so that the observers of a server probe at different times.
+func probePhaseFor(node, server string, interval time.Duration) time.Duration {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(node + " " + server)) // Write of a hash never fails
-	return time.Duration(h.Sum64() % uint64(every))
+	return time.Duration(h.Sum64() % uint64(interval))
 }

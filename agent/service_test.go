@@ -8,25 +8,25 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/probe/prober"
 )
 
-func ask(t *testing.T, spec v1alpha1.ProbeSpec) (prober.Protocol, error) {
+func protocolForSpec(t *testing.T, spec v1alpha1.ProbeSpec) (prober.Protocol, error) {
 	t.Helper()
-	q := question(spec)
+	q := encodeProbeSpec(spec)
 	if q == "" {
 		t.Fatalf("%+v uses heartbeats, want a probe of a service", spec)
 	}
-	return wayOf(prober.Target{Server: "im/web-0", Address: "10.0.0.1:8080", ProbeSpec: q}, &secrets{})
+	return buildProtocol(prober.Target{Server: "im/web-0", Address: "10.0.0.1:8080", ProbeSpec: q}, &secretCache{})
 }
 
 func TestDefaultAndMQTTProbesUseHeartbeats(t *testing.T) {
 	for _, spec := range []v1alpha1.ProbeSpec{{}, {MQTT: &v1alpha1.MQTTProbe{}}} {
-		if q := question(spec); q != "" {
+		if q := encodeProbeSpec(spec); q != "" {
 			t.Errorf("%+v: got the question %q, want none", spec, q)
 		}
 	}
 }
 
 func TestHTTPProbeSettings(t *testing.T) {
-	w, err := ask(t, v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{
+	w, err := protocolForSpec(t, v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{
 		Host: "web.example", Headers: []v1alpha1.HTTPHeader{{Name: "x-use", Value: "probe"}}, TLS: &v1alpha1.ProbeTLS{ServerName: "web.example"},
 	}})
 	if err != nil {
@@ -42,7 +42,7 @@ func TestHTTPProbeSettings(t *testing.T) {
 }
 
 func TestGRPCProbeSettings(t *testing.T) {
-	w, err := ask(t, v1alpha1.ProbeSpec{GRPC: &v1alpha1.GRPCProbe{Service: "chat", TLS: &v1alpha1.ProbeTLS{}}})
+	w, err := protocolForSpec(t, v1alpha1.ProbeSpec{GRPC: &v1alpha1.GRPCProbe{Service: "chat", TLS: &v1alpha1.ProbeTLS{}}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,7 +52,7 @@ func TestGRPCProbeSettings(t *testing.T) {
 }
 
 func TestTCPProbeSettings(t *testing.T) {
-	w, err := ask(t, v1alpha1.ProbeSpec{TCP: &v1alpha1.TCPProbe{Send: `PING\r\n`, Expect: "+PONG", Once: true}})
+	w, err := protocolForSpec(t, v1alpha1.ProbeSpec{TCP: &v1alpha1.TCPProbe{Send: `PING\r\n`, Expect: "+PONG", Once: true}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -68,7 +68,7 @@ func TestPresetsOfTCPProbe(t *testing.T) {
 		v1alpha1.TCPMySQL:      func(w prober.Protocol) string { return w.(*prober.MySQLProbe).TLS.ServerName },
 		v1alpha1.TCPRedis:      func(w prober.Protocol) string { return w.(*prober.TCPProbe).TLS.ServerName },
 	} {
-		w, err := ask(t, v1alpha1.ProbeSpec{TCP: &v1alpha1.TCPProbe{Preset: preset, TLS: secure}})
+		w, err := protocolForSpec(t, v1alpha1.ProbeSpec{TCP: &v1alpha1.TCPProbe{Preset: preset, TLS: secure}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -78,8 +78,8 @@ func TestPresetsOfTCPProbe(t *testing.T) {
 	}
 }
 
-// Admission may miss a mistake, and a newer API may have other kinds of probes. The agent must then
-// say what is wrong.
+// Admission may miss a mistake, and a newer API may have other kinds of probes. The agent must then report
+// what is wrong.
 func TestInvalidProbeErrorNamesField(t *testing.T) {
 	for want, spec := range map[string]v1alpha1.ProbeSpec{
 		"probe.tcp.send":   {TCP: &v1alpha1.TCPProbe{Send: `\q`, Expect: "a"}},
@@ -89,16 +89,16 @@ func TestInvalidProbeErrorNamesField(t *testing.T) {
 		"tls.caBundle":     {HTTP: &v1alpha1.HTTPProbe{TLS: &v1alpha1.ProbeTLS{ServerName: "a", CABundle: "no PEM"}}},
 		"tls.serverName":   {TCP: &v1alpha1.TCPProbe{Send: "a", Expect: "a", TLS: &v1alpha1.ProbeTLS{CABundle: "PEM"}}},
 	} {
-		_, err := ask(t, spec)
+		_, err := protocolForSpec(t, spec)
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: %v, want an error that names %s", spec, err, want)
 			continue
 		}
-		if said := way(prober.Target{ProbeSpec: question(spec)}, &secrets{}); said != (prober.InvalidProbe{Reason: err.Error()}) {
-			t.Errorf("%+v: got %+v, want the reason %v", spec, said, err)
+		if observed := protocolFor(prober.Target{ProbeSpec: encodeProbeSpec(spec)}, &secretCache{}); observed != (prober.InvalidProbe{Reason: err.Error()}) {
+			t.Errorf("%+v: got %+v, want the reason %v", spec, observed, err)
 		}
 	}
-	if _, err := wayOf(prober.Target{ProbeSpec: `{"smtp":{}}`}, &secrets{}); err == nil || !strings.Contains(err.Error(), "doesn't support this kind of probe") {
+	if _, err := buildProtocol(prober.Target{ProbeSpec: `{"smtp":{}}`}, &secretCache{}); err == nil || !strings.Contains(err.Error(), "doesn't support this kind of probe") {
 		t.Errorf("an unknown kind of probe: got error %v", err)
 	}
 }
@@ -107,7 +107,7 @@ func TestObserversProbeServerAtDifferentTimes(t *testing.T) {
 	every := prober.ServiceInterval(3)
 	seen := map[int64]bool{}
 	for _, node := range []string{"a", "b", "c"} {
-		phase := phaseOf(node, "im/web-0", every)
+		phase := probePhaseFor(node, "im/web-0", every)
 		if phase < 0 || phase >= every {
 			t.Errorf("phase %v is not within %v", phase, every)
 		}

@@ -17,29 +17,29 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/probe/prober"
 )
 
-// snapshot is the state of the API at one moment, sorted by name. It never changes.
-type snapshot struct {
+// clusterSnapshot is the state of the Kubernetes API at one moment, sorted by name. It is immutable.
+type clusterSnapshot struct {
 	nodes   []Node
 	agents  []Peer
 	servers []Target
 }
 
-func (s *snapshot) equal(o *snapshot) bool {
+func (s *clusterSnapshot) equal(o *clusterSnapshot) bool {
 	return slices.Equal(s.nodes, o.nodes) && slices.Equal(s.agents, o.agents) && slices.Equal(s.servers, o.servers)
 }
 
-// population is a Presence of servers with the pods that it selects.
-type population struct {
+// serverGroup is a Presence of servers with the pods that it selects.
+type serverGroup struct {
 	presence *v1alpha1.Presence
 	pods     []corev1.Pod
 }
 
-// compose builds a snapshot. populations are sorted by the age of their Presences. A Presence is
+// buildSnapshot builds a clusterSnapshot. groups must be sorted by the age of their Presences. A Presence is
 // ignored if it selects a pod that an older one also selects.
-func compose(nodes []corev1.Node, agents []corev1.Pod, populations []population) *snapshot {
-	s := &snapshot{}
+func buildSnapshot(nodes []corev1.Node, agents []corev1.Pod, groups []serverGroup) *clusterSnapshot {
+	s := &clusterSnapshot{}
 	for i := range nodes {
-		s.nodes = append(s.nodes, Node{Name: nodes[i].Name, Zone: nodes[i].Labels[corev1.LabelTopologyZone], Address: addressOf(&nodes[i])})
+		s.nodes = append(s.nodes, Node{Name: nodes[i].Name, Zone: nodes[i].Labels[corev1.LabelTopologyZone], Address: nodeAddress(&nodes[i])})
 	}
 	for i := range agents {
 		p := &agents[i]
@@ -47,15 +47,15 @@ func compose(nodes []corev1.Node, agents []corev1.Pod, populations []population)
 			s.agents = append(s.agents, Peer{Node: p.Spec.NodeName, GossipAddress: address, Ending: p.DeletionTimestamp != nil})
 		}
 	}
-	taken := map[string]bool{}
-	for _, pop := range populations {
-		here := slices.DeleteFunc(slices.Clone(pop.pods), func(p corev1.Pod) bool { return pods.IsFinished(&p) })
-		if slices.ContainsFunc(here, func(p corev1.Pod) bool { return taken[pods.NamespacedName(&p)] }) {
+	claimedPods := map[string]bool{}
+	for _, group := range groups {
+		active := slices.DeleteFunc(slices.Clone(group.pods), func(p corev1.Pod) bool { return pods.IsFinished(&p) })
+		if slices.ContainsFunc(active, func(p corev1.Pod) bool { return claimedPods[pods.NamespacedName(&p)] }) {
 			continue
 		}
-		for i := range here {
-			taken[pods.NamespacedName(&here[i])] = true
-			if t, ok := target(pop.presence, &here[i]); ok {
+		for i := range active {
+			claimedPods[pods.NamespacedName(&active[i])] = true
+			if t, ok := targetForPod(group.presence, &active[i]); ok {
 				s.servers = append(s.servers, t)
 			}
 		}
@@ -68,8 +68,8 @@ func compose(nodes []corev1.Node, agents []corev1.Pod, populations []population)
 	return s
 }
 
-// target returns the Target for a pod. It returns false if the pod can't be reached.
-func target(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
+// targetForPod returns the Target for a pod. It returns false if the pod can't be reached.
+func targetForPod(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 	address, ok := pods.AddressOf(pod, p.Spec.Servers.Port)
 	if !ok {
 		return Target{}, false
@@ -77,8 +77,8 @@ func target(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 	o := p.Spec.Servers.Overload
 	return Target{
 		Target: prober.Target{
-			Server: pods.NamespacedName(pod), Address: address, ProbeSpec: question(p.Spec.Servers.Probe),
-			MetricsAddress: metricsOf(p.Spec.Servers, pod),
+			Server: pods.NamespacedName(pod), Address: address, ProbeSpec: encodeProbeSpec(p.Spec.Servers.Probe),
+			MetricsAddress: metricsAddress(p.Spec.Servers, pod),
 			Limits: probe.Limits{
 				AnswerTime: cmp.Or(o.AnswerTime.Duration, verdict.DefaultAnswerTime),
 				Window:     cmp.Or(o.Window.Duration, kube.DefaultWindow),
@@ -89,8 +89,8 @@ func target(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 	}, true
 }
 
-// addressOf returns the IP address of a node, preferably the internal one.
-func addressOf(n *corev1.Node) string {
+// nodeAddress returns the IP address of a node, preferably the internal one.
+func nodeAddress(n *corev1.Node) string {
 	for _, kind := range []corev1.NodeAddressType{corev1.NodeInternalIP, corev1.NodeExternalIP} {
 		for _, a := range n.Status.Addresses {
 			if a.Type == kind {
@@ -101,18 +101,18 @@ func addressOf(n *corev1.Node) string {
 	return ""
 }
 
-// stripAgent is pods.StripUnusedFields for the pods of agents. It also keeps whether the pod is being deleted.
-func stripAgent(o any) (any, error) {
-	kept, err := pods.StripUnusedFields(o)
-	was, ok := o.(*corev1.Pod)
-	if pod, stripped := kept.(*corev1.Pod); ok && stripped {
-		pod.DeletionTimestamp = was.DeletionTimestamp
+// stripAgentPod is pods.StripUnusedFields for the pods of agents. It also keeps whether the pod is being deleted.
+func stripAgentPod(o any) (any, error) {
+	result, err := pods.StripUnusedFields(o)
+	original, ok := o.(*corev1.Pod)
+	if pod, stripped := result.(*corev1.Pod); ok && stripped {
+		pod.DeletionTimestamp = original.DeletionTimestamp
 	}
-	return kept, err
+	return result, err
 }
 
-// stripNode keeps only what compose needs of a node. Every agent holds all nodes, and there may be
-// thousands.
+// stripNode keeps only the fields of a node that buildSnapshot needs. Every agent caches all nodes, and there
+// may be thousands.
 func stripNode(o any) (any, error) {
 	n, ok := o.(*corev1.Node)
 	if !ok {

@@ -30,7 +30,7 @@ func testPod(namespace, name, node, ip string, ports ...corev1.ContainerPort) co
 	}
 }
 
-func servers(namespace, name string, port intstr.IntOrString) *v1alpha1.Presence {
+func serverPresence(namespace, name string, port intstr.IntOrString) *v1alpha1.Presence {
 	return &v1alpha1.Presence{
 		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name},
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Port: port, Overload: v1alpha1.OverloadSpec{
@@ -48,9 +48,9 @@ func TestSnapshotListsNodesAgentsAndServers(t *testing.T) {
 	failed := testPod("rc", "s-3", "n1", "10.2.0.3", mqtt)
 	failed.Status.Phase = corev1.PodFailed
 
-	young := servers("im", "chat", intstr.FromInt32(9000))
+	young := serverPresence("im", "chat", intstr.FromInt32(9000))
 	young.Spec.Servers.Overload = v1alpha1.OverloadSpec{}
-	got := compose(
+	got := buildSnapshot(
 		[]corev1.Node{
 			testNode("n2", "z2", corev1.NodeAddress{Type: corev1.NodeHostName, Address: "n2"}, corev1.NodeAddress{Type: corev1.NodeExternalIP, Address: "1.2.3.4"}),
 			testNode("n1", "z1", corev1.NodeAddress{Type: corev1.NodeExternalIP, Address: "4.3.2.1"}, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: "10.0.0.1"}),
@@ -60,18 +60,18 @@ func TestSnapshotListsNodesAgentsAndServers(t *testing.T) {
 			testPod("rc", "agent-2", "n2", "10.1.0.2", gossip), testPod("rc", "agent-1", "n1", "fd00::1", gossip),
 			pending, testPod("rc", "agent-4", "n4", "", gossip), testPod("rc", "agent-5", "n5", "10.1.0.5"),
 		},
-		[]population{
-			{servers("rc", "servers", intstr.FromString("mqtt")), []corev1.Pod{
+		[]serverGroup{
+			{serverPresence("rc", "servers", intstr.FromString("mqtt")), []corev1.Pod{
 				testPod("rc", "s-1", "n2", "10.2.0.1", mqtt), testPod("rc", "s-0", "n1", "10.2.0.0", mqtt),
 				testPod("rc", "s-2", "", "10.2.0.2", corev1.ContainerPort{Name: "other", ContainerPort: 1}), failed,
 			}},
-			{servers("rc", "again", intstr.FromString("mqtt")), []corev1.Pod{
+			{serverPresence("rc", "again", intstr.FromString("mqtt")), []corev1.Pod{
 				testPod("rc", "s-1", "n2", "10.2.0.1", mqtt), testPod("rc", "x-0", "n2", "10.2.0.9", mqtt),
 			}},
 			{young, []corev1.Pod{testPod("im", "chat-0", "n3", "10.2.0.7"), failed}},
 		},
 	)
-	want := &snapshot{
+	want := &clusterSnapshot{
 		nodes:  []Node{{"n1", "z1", "10.0.0.1"}, {"n2", "z2", "1.2.3.4"}, {"n3", "", ""}},
 		agents: []Peer{{Node: "n1", GossipAddress: "[fd00::1]:7946"}, {Node: "n2", GossipAddress: "10.1.0.2:7946"}},
 		servers: []Target{
@@ -90,10 +90,10 @@ func TestSnapshotIsSameForStrippedObjects(t *testing.T) {
 	pod := testPod("rc", "s-0", "n1", "10.2.0.0", corev1.ContainerPort{Name: "mqtt", ContainerPort: 1883})
 	sidecar := testPod("rc", "s-1", "n1", "10.2.0.1")
 	sidecar.Spec.InitContainers = []corev1.Container{{Ports: []corev1.ContainerPort{{Name: "mqtt", ContainerPort: 1884}}}}
-	populations := func(pods ...corev1.Pod) []population {
-		return []population{{servers("rc", "servers", intstr.FromString("mqtt")), pods}}
+	groups := func(pods ...corev1.Pod) []serverGroup {
+		return []serverGroup{{serverPresence("rc", "servers", intstr.FromString("mqtt")), pods}}
 	}
-	want := compose([]corev1.Node{node}, nil, populations(pod, sidecar))
+	want := buildSnapshot([]corev1.Node{node}, nil, groups(pod, sidecar))
 	if len(want.servers) != 2 {
 		t.Fatalf("servers %v", want.servers)
 	}
@@ -108,7 +108,7 @@ func TestSnapshotIsSameForStrippedObjects(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := compose([]corev1.Node{*n.(*corev1.Node)}, nil, populations(strip(&pod), strip(&sidecar)))
+	got := buildSnapshot([]corev1.Node{*n.(*corev1.Node)}, nil, groups(strip(&pod), strip(&sidecar)))
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("\n got %+v\nwant %+v", got, want)
 	}

@@ -1,5 +1,5 @@
-// Package gossip tells which agents are alive. It uses hashicorp/memberlist, and exchanges nothing
-// but this. The controller uses it as one source among several to find dead nodes.
+// Package gossip tracks which agents are alive. It uses hashicorp/memberlist, and exchanges only membership.
+// The controller uses the result as one of several sources to find dead nodes.
 package gossip
 
 import (
@@ -30,22 +30,22 @@ const (
 	// members. In tests with 3 to 40 members this took 1.6 s in the median, and at most 2.5 s.
 	DefaultInterval = 400 * time.Millisecond
 	suspicionMult   = 2
-	// retransmitMult sets how often memberlist sends a message: this many times log10 of the number
-	// of members. It picks the receivers at random, even among members that just died. With its
-	// default of 4, one of five agents missed a goodbye in 3 % of tests, and took the agent for
-	// dead.
+	// retransmitMult sets how often memberlist sends a message: this many times log10 of the number of
+	// members. Memberlist picks the receivers at random, even among members that just died. With its default
+	// of 4, one of five agents missed a leave message in 3 % of tests, and took the agent for dead.
 	retransmitMult = 10
 
-	// streamTimeout limits an attempt to join, and so how long Run takes to end.
-	streamTimeout = time.Second
-	// rejoinEvery is the average time between attempts to join lost agents.
-	rejoinEvery = 5 * time.Second
-	// aloneEvery replaces rejoinEvery while this agent knows no other.
-	aloneEvery = 500 * time.Millisecond
-	// rejoinMost limits the agents to try at a time. An agent that answers also reports the others.
-	rejoinMost = 3
-	// goodbyeTime limits how long the agent waits until others know that it leaves.
-	goodbyeTime = time.Second
+	// joinTimeout limits an attempt to join, and so how long Run takes to end.
+	joinTimeout = time.Second
+	// rejoinInterval is the average time between attempts to join lost agents.
+	rejoinInterval = 5 * time.Second
+	// isolatedRejoinInterval replaces rejoinInterval while this agent knows no other live agent.
+	isolatedRejoinInterval = 500 * time.Millisecond
+	// maxJoinAttempts limits the agents to try in one round. One answer is enough, because it lists the other
+	// members.
+	maxJoinAttempts = 3
+	// leaveTimeout limits the wait until other agents know that this agent leaves.
+	leaveTimeout = time.Second
 )
 
 // Config configures Gossip.
@@ -60,8 +60,8 @@ type Config struct {
 	// BindAddr or an address of a private interface. AdvertisePort defaults to BindPort.
 	AdvertiseAddr string
 	AdvertisePort int
-	// Key encrypts messages with AES-GCM. It has 16, 24 or 32 bytes, and all agents need the same.
-	// Without a key, messages aren't encrypted. OlderKeys also decrypt: see Keys.
+	// Key encrypts messages with AES-GCM. It has 16, 24 or 32 bytes, and must be the same for all agents.
+	// Without a key, messages aren't encrypted. OlderKeys only decrypt: see Keys.
 	Key       []byte
 	OlderKeys [][]byte
 	// Interval is the time between two probes of memberlist. Its default is DefaultInterval.
@@ -78,7 +78,7 @@ func (c *Config) validate() error {
 	if c.Key == nil && len(c.OlderKeys) > 0 {
 		return errors.New("gossip: OlderKeys without a Key")
 	}
-	if err := c.keys().validate(); err != nil {
+	if err := c.allKeys().validate(); err != nil {
 		return fmt.Errorf("gossip: %w", err)
 	}
 	for what, a := range map[string]string{"bind": c.BindAddr, "advertised": c.AdvertiseAddr} {
@@ -109,7 +109,7 @@ func (c *Config) validate() error {
 	return nil
 }
 
-func (c *Config) keys() Keys {
+func (c *Config) allKeys() Keys {
 	if c.Key == nil {
 		return nil
 	}
@@ -124,27 +124,27 @@ type Peer struct {
 
 // Gossip is this agent's view of all agents.
 type Gossip struct {
-	cfg     Config
-	members *members
-	metrics *metrics
-	ring    *memberlist.Keyring // nil means no encryption
-	list    atomic.Pointer[memberlist.Memberlist]
+	cfg        Config
+	members    *memberTable
+	metrics    *gossipMetrics
+	keyring    *memberlist.Keyring // nil means no encryption
+	memberlist atomic.Pointer[memberlist.Memberlist]
 
-	mu    sync.Mutex
-	peers []Peer
-	fresh chan struct{} // peers have changed; has room for one element
+	mu           sync.Mutex
+	peers        []Peer
+	peersChanged chan struct{} // buffered, with capacity 1
 
-	silent bool // tests set it, so that Run ends without a goodbye
+	skipGracefulLeave bool // set by tests to simulate a crash
 }
 
-// New checks cfg. It binds no port before Run.
+// New validates cfg and returns a Gossip. It binds no port before Run.
 func New(cfg Config) (*Gossip, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	g := &Gossip{cfg: cfg, members: newMembers(), fresh: make(chan struct{}, 1)}
+	g := &Gossip{cfg: cfg, members: newMemberTable(), peersChanged: make(chan struct{}, 1)}
 	var err error
-	if g.ring, err = cfg.keys().keyring(); err != nil {
+	if g.keyring, err = cfg.allKeys().newKeyring(); err != nil {
 		return nil, fmt.Errorf("gossip: %w", err)
 	}
 	if g.metrics, err = newMetrics(cfg.Registerer, g); err != nil {
@@ -153,7 +153,7 @@ func New(cfg Config) (*Gossip, error) {
 	return g, nil
 }
 
-// Run takes part in gossip until ctx ends. Then it says goodbye. It fails if the port is in use.
+// Run takes part in gossip until ctx ends, and then leaves gracefully. It fails if the port is in use.
 func (g *Gossip) Run(ctx context.Context) error {
 	if len(g.cfg.Key) == 0 {
 		g.cfg.Logger.Warn("Gossip isn't encrypted: anyone who can reach the port can send false messages", "port", g.cfg.BindPort)
@@ -162,21 +162,21 @@ func (g *Gossip) Run(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("listen for gossip on %s: %w", net.JoinHostPort(g.cfg.BindAddr, strconv.Itoa(g.cfg.BindPort)), err)
 	}
-	g.list.Store(list)
-	defer g.leave(list)
+	g.memberlist.Store(list)
+	defer g.leaveAndShutdown(list)
 
 	// Memberlist forgets dead members. After a long network partition, the two sides would never
 	// find each other again. So Run keeps joining the agents that the Kubernetes API knows.
 	for {
-		g.join(ctx, list)
-		wait := rejoinEvery
+		g.joinMissingPeers(ctx, list)
+		wait := rejoinInterval
 		if g.Alive() == 0 {
-			wait = aloneEvery
+			wait = isolatedRejoinInterval
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-g.fresh:
+		case <-g.peersChanged:
 		case <-time.After(timing.Jitter(wait, 0.5)):
 		}
 	}
@@ -187,7 +187,7 @@ func (g *Gossip) memberlistConfig() *memberlist.Config {
 	c.Name = g.cfg.Node
 	c.BindAddr, c.BindPort = g.cfg.BindAddr, g.cfg.BindPort
 	c.AdvertiseAddr, c.AdvertisePort = g.cfg.AdvertiseAddr, g.cfg.AdvertisePort
-	c.Keyring = g.ring
+	c.Keyring = g.keyring
 	c.ProbeInterval = g.cfg.Interval
 	// If this agent gets no answer, it asks others to probe in its place. They also wait for
 	// ProbeTimeout before they answer "no". If their answer takes longer than ProbeInterval,
@@ -196,12 +196,12 @@ func (g *Gossip) memberlistConfig() *memberlist.Config {
 	c.ProbeTimeout = g.cfg.Interval * 3 / 8
 	c.SuspicionMult = suspicionMult
 	c.RetransmitMult = retransmitMult
-	c.TCPTimeout = streamTimeout
+	c.TCPTimeout = joinTimeout
 	// By default, memberlist refuses an agent that returns with a new address.
 	c.DeadNodeReclaimTime = time.Second
 	c.EnableCompression = false // messages are only tens of bytes long
 	c.Events, c.Delegate, c.Ping = g.members, g.members, g.members
-	c.Logger = log.New(&logWriter{g.cfg.Logger}, "", 0)
+	c.Logger = log.New(&memberlistLogWriter{g.cfg.Logger}, "", 0)
 	return c
 }
 
@@ -214,12 +214,12 @@ func (g *Gossip) SetPeers(peers []Peer) {
 	if !changed {
 		return
 	}
-	g.members.retain(peers)
-	timing.Wake(g.fresh)
+	g.members.pruneDeadMembers(peers)
+	timing.Wake(g.peersChanged)
 }
 
-// join tries to reach some of the agents that aren't members.
-func (g *Gossip) join(ctx context.Context, list *memberlist.Memberlist) {
+// joinMissingPeers tries to reach some of the agents that aren't members.
+func (g *Gossip) joinMissingPeers(ctx context.Context, list *memberlist.Memberlist) {
 	g.mu.Lock()
 	missing := slices.DeleteFunc(slices.Clone(g.peers), func(p Peer) bool {
 		m, ok := g.members.get(p.Node)
@@ -227,28 +227,28 @@ func (g *Gossip) join(ctx context.Context, list *memberlist.Memberlist) {
 	})
 	g.mu.Unlock()
 	rand.Shuffle(len(missing), func(i, j int) { missing[i], missing[j] = missing[j], missing[i] })
-	for _, p := range missing[:min(len(missing), rejoinMost)] {
+	for _, p := range missing[:min(len(missing), maxJoinAttempts)] {
 		if ctx.Err() != nil {
 			return
 		}
 		if _, err := list.Join([]string{p.Address}); err != nil {
-			g.metrics.joins.WithLabelValues("failed").Inc()
+			g.metrics.joinsTotal.WithLabelValues("failed").Inc()
 			g.cfg.Logger.Debug("Can't reach an agent", "node", p.Node, "address", p.Address, "error", err)
 			continue
 		}
-		g.metrics.joins.WithLabelValues("joined").Inc()
-		return // this agent also reports the others
+		g.metrics.joinsTotal.WithLabelValues("joined").Inc()
+		return // one join is enough, because the peer lists the other members
 	}
 }
 
-// leave says goodbye and stops. The goodbye is a change of this agent's metadata. leave doesn't call
-// memberlist's own Leave, because receivers can't distinguish that from a death. If it arrived
-// before the metadata, they would also ignore the metadata.
-func (g *Gossip) leave(list *memberlist.Memberlist) {
-	g.list.Store(nil)
-	if !g.silent {
-		g.members.leaving.Store(true)
-		if err := list.UpdateNode(goodbyeTime); err != nil {
+// leaveAndShutdown announces that this agent leaves, by a change of its metadata, and stops memberlist. It
+// doesn't call memberlist's own Leave, because receivers can't distinguish that from a death. If that message
+// arrived before the metadata, they would also ignore the metadata.
+func (g *Gossip) leaveAndShutdown(list *memberlist.Memberlist) {
+	g.memberlist.Store(nil)
+	if !g.skipGracefulLeave {
+		g.members.isLeaving.Store(true)
+		if err := list.UpdateNode(leaveTimeout); err != nil {
 			g.cfg.Logger.Debug("Not all agents received the goodbye", "error", err)
 		}
 	}
@@ -260,10 +260,11 @@ func (g *Gossip) leave(list *memberlist.Memberlist) {
 // ErrNotRunning is the error of Ping before and after Run.
 var ErrNotRunning = errors.New("gossip is not running")
 
-// Ping asks an agent directly whether it runs. It waits for an answer for 3/8 of Config.Interval.
-// With an empty address, it uses the one that gossip knows. It may be called concurrently.
+// Ping sends a direct ping to a node's agent, and returns the round-trip time. It waits for 3/8 of
+// Config.Interval. With an empty address, it uses the address that gossip knows. It may be called
+// concurrently.
 func (g *Gossip) Ping(node, address string) (time.Duration, error) {
-	list := g.list.Load()
+	list := g.memberlist.Load()
 	if list == nil {
 		return 0, ErrNotRunning
 	}
@@ -276,10 +277,10 @@ func (g *Gossip) Ping(node, address string) (time.Duration, error) {
 	}
 	took, err := list.Ping(node, addr)
 	if err != nil {
-		g.metrics.pings.WithLabelValues("unanswered").Inc()
+		g.metrics.pingsTotal.WithLabelValues("unanswered").Inc()
 		return 0, fmt.Errorf("ping %s at %s: %w", node, address, err)
 	}
-	g.metrics.pings.WithLabelValues("answered").Inc()
+	g.metrics.pingsTotal.WithLabelValues("answered").Inc()
 	return took, nil
 }
 
@@ -287,15 +288,15 @@ func (g *Gossip) Ping(node, address string) (time.Duration, error) {
 func (g *Gossip) Member(node string) (Member, bool) { return g.members.get(node) }
 
 // Alive returns the number of other agents that are alive.
-func (g *Gossip) Alive() int { return g.members.alive(g.cfg.Node) }
+func (g *Gossip) Alive() int { return g.members.countAlive(g.cfg.Node) }
 
-// Changed receives an element after a member came, left or died, or answered a probe of memberlist.
-// Several changes may cause one element. Only one goroutine may read it.
+// Changed returns a channel that signals when a member has joined, left, died or answered a memberlist probe.
+// Several changes may cause one signal. Only one goroutine may read the channel.
 func (g *Gossip) Changed() <-chan struct{} { return g.members.changed }
 
 // Health returns the health score of memberlist for this agent. 0 is healthy.
 func (g *Gossip) Health() int {
-	if list := g.list.Load(); list != nil {
+	if list := g.memberlist.Load(); list != nil {
 		return list.GetHealthScore()
 	}
 	return 0

@@ -24,29 +24,28 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probe"))
 }
 
-// patience limits each wait. It is long because the machine may be busy.
-const patience = time.Minute
+// waitTimeout limits each wait. It is long because the machine may be busy.
+const waitTimeout = time.Minute
 
-type agent struct {
+type testAgent struct {
 	*Gossip
-	t    *testing.T
-	stop context.CancelFunc
-	done chan error
+	t      *testing.T
+	cancel context.CancelFunc
+	done   chan error
 }
 
-func start(t *testing.T, node string, key []byte) *agent {
+func startAgent(t *testing.T, node string, key []byte) *testAgent {
 	t.Helper()
 	address := "127.0.0.1"
-	if runtime.GOOS == "linux" { // an address of its own, so that no other test takes its port
-		address = fmt.Sprintf("127.0.77.%d", started.Add(1))
+	if runtime.GOOS == "linux" { // a separate address for each agent, so that no other test takes its port
+		address = fmt.Sprintf("127.0.77.%d", startedAgents.Add(1))
 	}
-	return startAt(t, address, node, key)
+	return startAgentAt(t, address, node, key)
 }
 
-// started is the number of agents so far.
-var started atomic.Int32
+var startedAgents atomic.Int32
 
-func startAt(t *testing.T, address, node string, key []byte) *agent {
+func startAgentAt(t *testing.T, address, node string, key []byte) *testAgent {
 	t.Helper()
 	g, err := New(Config{
 		Node: node, BindAddr: address, AdvertiseAddr: address, BindPort: freePort(t), Key: key,
@@ -56,28 +55,28 @@ func startAt(t *testing.T, address, node string, key []byte) *agent {
 		t.Fatal(err)
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	a := &agent{Gossip: g, t: t, stop: stop, done: make(chan error, 1)}
+	a := &testAgent{Gossip: g, t: t, cancel: stop, done: make(chan error, 1)}
 	go func() { a.done <- g.Run(ctx) }()
-	t.Cleanup(a.end)
+	t.Cleanup(a.stopAndWait)
 	return a
 }
 
-func (a *agent) end() {
-	a.stop()
+func (a *testAgent) stopAndWait() {
+	a.cancel()
 	if err := <-a.done; err != nil {
 		a.t.Errorf("%s: %v", a.cfg.Node, err)
 	}
 	a.done <- nil
 }
 
-func (a *agent) peer() Peer {
+func (a *testAgent) asPeer() Peer {
 	return Peer{Node: a.cfg.Node, Address: net.JoinHostPort(a.cfg.BindAddr, fmt.Sprint(a.cfg.BindPort))}
 }
 
-// await waits until a member is in a state.
-func (a *agent) await(node string, want State) Member {
+// waitForState waits until a member is in a state.
+func (a *testAgent) waitForState(node string, want State) Member {
 	a.t.Helper()
-	timeout := time.After(patience)
+	timeout := time.After(waitTimeout)
 	for {
 		m, ok := a.Member(node)
 		if ok && m.State == want {
@@ -110,19 +109,19 @@ func freePort(t *testing.T) int {
 func TestAgentsDetectLostAndReturnedMembers(t *testing.T) {
 	t.Parallel()
 	key := []byte("0123456789abcdef")
-	var agents []*agent
+	var agents []*testAgent
 	var peers []Peer
 	for i := range 5 {
-		a := start(t, fmt.Sprintf("node-%d", i), key)
+		a := startAgent(t, fmt.Sprintf("node-%d", i), key)
 		agents = append(agents, a)
-		peers = append(peers, a.peer())
+		peers = append(peers, a.asPeer())
 	}
 	for _, a := range agents {
 		a.SetPeers(peers)
 	}
 	for _, a := range agents {
 		for _, b := range agents {
-			a.await(b.cfg.Node, Alive)
+			a.waitForState(b.cfg.Node, Alive)
 		}
 		harness.Eventually(t, fmt.Sprintf("%s knows 4 live members", a.cfg.Node), func() bool { return a.Alive() == 4 })
 	}
@@ -148,10 +147,10 @@ func TestAgentsDetectLostAndReturnedMembers(t *testing.T) {
 
 	t.Log("node-4 fails")
 	at := time.Now()
-	agents[4].silent = true
-	agents[4].end()
+	agents[4].skipGracefulLeave = true
+	agents[4].stopAndWait()
 	for _, a := range agents[:4] {
-		a.await("node-4", Lost)
+		a.waitForState("node-4", Lost)
 	}
 	t.Logf("all agents detected this after %v", time.Since(at))
 	if _, err := agents[0].Ping("node-4", peers[4].Address); err == nil {
@@ -159,22 +158,22 @@ func TestAgentsDetectLostAndReturnedMembers(t *testing.T) {
 	}
 
 	t.Log("node-3 leaves")
-	agents[3].end()
+	agents[3].stopAndWait()
 	for _, a := range agents[:3] {
-		a.await("node-3", Left)
+		a.waitForState("node-3", Left)
 	}
 
 	t.Log("node-3 and node-4 come back with other addresses")
 	for _, i := range []int{3, 4} {
-		a := start(t, fmt.Sprintf("node-%d", i), key)
-		peers[i] = a.peer()
+		a := startAgent(t, fmt.Sprintf("node-%d", i), key)
+		peers[i] = a.asPeer()
 	}
 	for _, a := range agents[:3] {
 		a.SetPeers(peers)
 	}
 	for _, a := range agents[:3] {
 		for _, p := range peers[3:] {
-			if m := a.await(p.Node, Alive); m.Address != p.Address {
+			if m := a.waitForState(p.Node, Alive); m.Address != p.Address {
 				t.Errorf("%s has the address %s, want %s", p.Node, m.Address, p.Address)
 			}
 		}
@@ -183,10 +182,10 @@ func TestAgentsDetectLostAndReturnedMembers(t *testing.T) {
 
 func TestAgentWithWrongKeyIsNotMember(t *testing.T) {
 	t.Parallel()
-	a := start(t, "a", []byte("0123456789abcdef"))
-	b := start(t, "b", []byte("fedcba9876543210"))
-	a.SetPeers([]Peer{b.peer()})
-	if _, err := a.Ping("b", b.peer().Address); err == nil {
+	a := startAgent(t, "a", []byte("0123456789abcdef"))
+	b := startAgent(t, "b", []byte("fedcba9876543210"))
+	a.SetPeers([]Peer{b.asPeer()})
+	if _, err := a.Ping("b", b.asPeer().Address); err == nil {
 		t.Error("an agent with another key answered")
 	}
 	if _, ok := a.Member("b"); ok {
@@ -216,12 +215,12 @@ func TestConfigIsChecked(t *testing.T) {
 
 func TestAgentsGossipByIPv6(t *testing.T) {
 	t.Parallel()
-	a, b := startAt(t, "::1", "a", nil), startAt(t, "::1", "b", nil)
-	a.SetPeers([]Peer{b.peer()})
-	a.await("b", Alive)
-	b.await("a", Alive)
-	b.end()
-	a.await("b", Left)
+	a, b := startAgentAt(t, "::1", "a", nil), startAgentAt(t, "::1", "b", nil)
+	a.SetPeers([]Peer{b.asPeer()})
+	a.waitForState("b", Alive)
+	b.waitForState("a", Alive)
+	b.stopAndWait()
+	a.waitForState("b", Left)
 }
 
 func TestTakenPortIsAnError(t *testing.T) {
@@ -246,7 +245,7 @@ func TestTakenPortIsAnError(t *testing.T) {
 func TestMemberlistMessagesAreLogged(t *testing.T) {
 	t.Parallel()
 	var b strings.Builder
-	w := logWriter{slog.New(slog.NewTextHandler(&b, &slog.HandlerOptions{
+	w := memberlistLogWriter{slog.New(slog.NewTextHandler(&b, &slog.HandlerOptions{
 		ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
 			if a.Key == slog.TimeKey {
 				return slog.Attr{}

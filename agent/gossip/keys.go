@@ -14,9 +14,9 @@ import (
 // maxKeys limits the number of keys, because memberlist tries all of them on each message.
 const maxKeys = 8
 
-// Keys are the keys of gossip. The first one encrypts, and all of them decrypt. To replace a key
-// without losing an agent, change all agents in three steps: add the new key at the end, move it to
-// the front, remove the old key.
+// Keys are the encryption keys for gossip. The first one encrypts, and all of them decrypt. To replace a key
+// without losing an agent, change all agents in three steps: add the new key at the end, move it to the
+// front, remove the old key.
 type Keys [][]byte
 
 func (k Keys) validate() error {
@@ -53,7 +53,7 @@ func ParseKeys(text string) (Keys, error) {
 	return k, k.validate()
 }
 
-// Format writes keys as ParseKeys reads them.
+// Format returns the keys in the format of ParseKeys.
 func (k Keys) Format() string {
 	var b strings.Builder
 	for _, key := range k {
@@ -62,15 +62,15 @@ func (k Keys) Format() string {
 	return b.String()
 }
 
-// within reports whether others contain all of the keys.
-func (k Keys) within(others Keys) bool {
+// isSubsetOf reports whether others contain all of the keys.
+func (k Keys) isSubsetOf(others Keys) bool {
 	return !slices.ContainsFunc(k, func(key []byte) bool {
 		return !slices.ContainsFunc(others, func(o []byte) bool { return bytes.Equal(o, key) })
 	})
 }
 
-// keyring returns the keys for memberlist. It returns nil if there are none.
-func (k Keys) keyring() (*memberlist.Keyring, error) {
+// newKeyring returns the keys for memberlist. It returns nil if there are none.
+func (k Keys) newKeyring() (*memberlist.Keyring, error) {
 	if len(k) == 0 {
 		return nil, nil
 	}
@@ -83,31 +83,31 @@ func (g *Gossip) SetKeys(keys Keys) (changed bool, err error) {
 	switch err := keys.validate(); {
 	case err != nil:
 		return false, fmt.Errorf("gossip: %w", err)
-	case g.ring == nil:
+	case g.keyring == nil:
 		return false, errors.New("gossip: encryption was off when the agent started: restart the agent")
 	case len(keys) == 0:
 		return false, errors.New("gossip: at least one key is needed")
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	before := Keys(g.ring.GetKeys()) // the first key encrypts
-	if bytes.Equal(before[0], keys[0]) && before.within(keys) && keys.within(before) {
+	before := Keys(g.keyring.GetKeys()) // the first key encrypts
+	if bytes.Equal(before[0], keys[0]) && before.isSubsetOf(keys) && keys.isSubsetOf(before) {
 		return false, nil
 	}
 	// Add the new keys first, so that messages from all agents can always be decrypted.
 	for _, key := range keys {
-		if err := g.ring.AddKey(key); err != nil {
+		if err := g.keyring.AddKey(key); err != nil {
 			return false, fmt.Errorf("gossip: add a key: %w", err)
 		}
 	}
-	if err := g.ring.UseKey(keys[0]); err != nil {
+	if err := g.keyring.UseKey(keys[0]); err != nil {
 		return true, fmt.Errorf("gossip: use a key: %w", err)
 	}
 	for _, old := range before {
-		if (Keys{old}).within(keys) {
+		if (Keys{old}).isSubsetOf(keys) {
 			continue
 		}
-		if err := g.ring.RemoveKey(old); err != nil {
+		if err := g.keyring.RemoveKey(old); err != nil {
 			return true, fmt.Errorf("gossip: remove a key: %w", err)
 		}
 	}

@@ -17,8 +17,8 @@ type State string
 // The states of a member.
 const (
 	Alive State = "alive"
-	Lost  State = "lost" // it stopped answering
-	Left  State = "left" // it said goodbye
+	Lost  State = "lost" // the member stopped answering
+	Left  State = "left" // the member left gracefully
 )
 
 // Member is what gossip knows about an agent.
@@ -27,109 +27,109 @@ type Member struct {
 	Address string // "ip:port"
 	State   State
 	Since   time.Time
-	// Answered is when memberlist last sent a probe that the agent answered in time. It is zero if
-	// there was none. Shortly after it, callers don't have to ping the agent themselves.
+	// Answered is when memberlist last sent a probe that the agent answered in time, or zero if never. A
+	// recent answer saves callers a ping of their own.
 	Answered time.Time
 }
 
-// forgetAfter is how long the agent remembers a dead member that the Kubernetes API doesn't know.
-const forgetAfter = 10 * time.Minute
+// deadMemberTTL is how long the agent remembers a dead member that the Kubernetes API doesn't know.
+const deadMemberTTL = 10 * time.Minute
 
-// The metadata of a member begins with one of these. Later versions may append more bytes.
+// The metadata of a member begins with one of these markers. Later versions may append more bytes.
 var (
-	metaHere    = []byte{1}
+	metaRunning = []byte{1}
 	metaLeaving = []byte{2}
 )
 
-// members stores what memberlist reports. Memberlist holds locks while it calls the methods of
-// members, so they must not block or call memberlist.
-type members struct {
-	leaving atomic.Bool
-	changed chan struct{} // has room for one element
+// memberTable stores the member states that memberlist reports. Memberlist holds locks while it calls these
+// methods, so they must not block or call memberlist.
+type memberTable struct {
+	isLeaving atomic.Bool
+	changed   chan struct{} // buffered, with capacity 1
 
 	mu     sync.Mutex
 	byNode map[string]Member
 }
 
 var (
-	_ memberlist.EventDelegate = (*members)(nil)
-	_ memberlist.Delegate      = (*members)(nil)
-	_ memberlist.PingDelegate  = (*members)(nil)
+	_ memberlist.EventDelegate = (*memberTable)(nil)
+	_ memberlist.Delegate      = (*memberTable)(nil)
+	_ memberlist.PingDelegate  = (*memberTable)(nil)
 )
 
-func newMembers() *members {
-	return &members{changed: make(chan struct{}, 1), byNode: map[string]Member{}}
+func newMemberTable() *memberTable {
+	return &memberTable{changed: make(chan struct{}, 1), byNode: map[string]Member{}}
 }
 
-func (m *members) get(node string) (Member, bool) {
+func (m *memberTable) get(node string) (Member, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	x, ok := m.byNode[node]
-	return x, ok
+	member, ok := m.byNode[node]
+	return member, ok
 }
 
-func (m *members) alive(except string) int {
+func (m *memberTable) countAlive(except string) int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	n := 0
-	for node, x := range m.byNode {
-		if x.State == Alive && node != except {
+	for node, member := range m.byNode {
+		if member.State == Alive && node != except {
 			n++
 		}
 	}
 	return n
 }
 
-// retain forgets members that have been dead for long and aren't among peers.
-func (m *members) retain(peers []Peer) {
+// pruneDeadMembers forgets members that have been dead for long and aren't among peers.
+func (m *memberTable) pruneDeadMembers(peers []Peer) {
 	wanted := make(map[string]bool, len(peers))
 	for _, p := range peers {
 		wanted[p.Node] = true
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for node, x := range m.byNode {
-		if x.State != Alive && !wanted[node] && time.Since(x.Since) > forgetAfter {
+	for node, member := range m.byNode {
+		if member.State != Alive && !wanted[node] && time.Since(member.Since) > deadMemberTTL {
 			delete(m.byNode, node)
 		}
 	}
 }
 
-func (m *members) set(n *memberlist.Node, s State) {
-	x := Member{Node: n.Name, Address: n.Address(), State: s, Since: time.Now()}
+func (m *memberTable) setState(n *memberlist.Node, s State) {
+	member := Member{Node: n.Name, Address: n.Address(), State: s, Since: time.Now()}
 	m.mu.Lock()
 	old, known := m.byNode[n.Name]
-	x.Answered = old.Answered
+	member.Answered = old.Answered
 	if known && old.State == Left && s == Lost {
-		x.State, x.Since = old.State, old.Since // it said goodbye before it stopped
+		member.State, member.Since = old.State, old.Since // the member left gracefully before it stopped answering
 	}
-	m.byNode[n.Name] = x
+	m.byNode[n.Name] = member
 	m.mu.Unlock()
-	if !known || old.State != x.State || old.Address != x.Address {
-		m.tell()
+	if !known || old.State != member.State || old.Address != member.Address {
+		m.signalChange()
 	}
 }
 
-func (m *members) tell() {
+func (m *memberTable) signalChange() {
 	timing.Wake(m.changed)
 }
 
 // NotifyJoin is called when a member is new or alive again.
-func (m *members) NotifyJoin(n *memberlist.Node) { m.set(n, stateOf(n)) }
+func (m *memberTable) NotifyJoin(n *memberlist.Node) { m.setState(n, stateFromMeta(n)) }
 
 // NotifyUpdate is called when the metadata of a member has changed.
-func (m *members) NotifyUpdate(n *memberlist.Node) { m.set(n, stateOf(n)) }
+func (m *memberTable) NotifyUpdate(n *memberlist.Node) { m.setState(n, stateFromMeta(n)) }
 
 // NotifyLeave is called when a member has left or died.
-func (m *members) NotifyLeave(n *memberlist.Node) {
+func (m *memberTable) NotifyLeave(n *memberlist.Node) {
 	s := Lost
-	if stateOf(n) == Left {
+	if stateFromMeta(n) == Left {
 		s = Left
 	}
-	m.set(n, s)
+	m.setState(n, s)
 }
 
-func stateOf(n *memberlist.Node) State {
+func stateFromMeta(n *memberlist.Node) State {
 	if bytes.HasPrefix(n.Meta, metaLeaving) {
 		return Left
 	}
@@ -137,39 +137,39 @@ func stateOf(n *memberlist.Node) State {
 }
 
 // NotifyPingComplete is called when a member has answered a probe.
-func (m *members) NotifyPingComplete(n *memberlist.Node, took time.Duration, _ []byte) {
+func (m *memberTable) NotifyPingComplete(n *memberlist.Node, took time.Duration, _ []byte) {
 	sent := time.Now().Add(-took)
 	m.mu.Lock()
-	x, known := m.byNode[n.Name]
+	member, known := m.byNode[n.Name]
 	if known {
-		x.Answered = sent
-		m.byNode[n.Name] = x
+		member.Answered = sent
+		m.byNode[n.Name] = member
 	}
 	m.mu.Unlock()
 	if known {
-		m.tell()
+		m.signalChange()
 	}
 }
 
 // AckPayload returns nil: answers carry no data.
-func (m *members) AckPayload() []byte { return nil }
+func (m *memberTable) AckPayload() []byte { return nil }
 
 // NodeMeta returns the metadata of this agent.
-func (m *members) NodeMeta(int) []byte {
-	if m.leaving.Load() {
+func (m *memberTable) NodeMeta(int) []byte {
+	if m.isLeaving.Load() {
 		return metaLeaving
 	}
-	return metaHere
+	return metaRunning
 }
 
 // NotifyMsg is never called, because agents send no messages of their own.
-func (m *members) NotifyMsg([]byte) {}
+func (m *memberTable) NotifyMsg([]byte) {}
 
-// GetBroadcasts returns none, for the same reason.
-func (m *members) GetBroadcasts(int, int) [][]byte { return nil }
+// GetBroadcasts returns nil, because agents send no messages of their own.
+func (m *memberTable) GetBroadcasts(int, int) [][]byte { return nil }
 
 // LocalState returns nil: agents exchange only the state of the members, which memberlist adds.
-func (m *members) LocalState(bool) []byte { return nil }
+func (m *memberTable) LocalState(bool) []byte { return nil }
 
 // MergeRemoteState has nothing to merge.
-func (m *members) MergeRemoteState([]byte, bool) {}
+func (m *memberTable) MergeRemoteState([]byte, bool) {}

@@ -2,27 +2,27 @@ package gossip
 
 import "github.com/prometheus/client_golang/prometheus"
 
-type metrics struct {
-	pings, joins *prometheus.CounterVec
+type gossipMetrics struct {
+	pingsTotal, joinsTotal *prometheus.CounterVec
 }
 
-func newMetrics(r prometheus.Registerer, g *Gossip) (*metrics, error) {
-	m := &metrics{
-		pings: prometheus.NewCounterVec(prometheus.CounterOpts{
+func newMetrics(r prometheus.Registerer, g *Gossip) (*gossipMetrics, error) {
+	m := &gossipMetrics{
+		pingsTotal: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "rollcall_gossip_pings_total",
 			Help: "Direct pings of other agents, by outcome.",
 		}, []string{"outcome"}),
-		joins: prometheus.NewCounterVec(prometheus.CounterOpts{
+		joinsTotal: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "rollcall_gossip_joins_total",
 			Help: "Attempts to reach agents that weren't members, by outcome.",
 		}, []string{"outcome"}),
 	}
-	m.pings.WithLabelValues("answered")
-	m.pings.WithLabelValues("unanswered")
-	m.joins.WithLabelValues("joined")
-	m.joins.WithLabelValues("failed")
+	m.pingsTotal.WithLabelValues("answered")
+	m.pingsTotal.WithLabelValues("unanswered")
+	m.joinsTotal.WithLabelValues("joined")
+	m.joinsTotal.WithLabelValues("failed")
 	for _, c := range []prometheus.Collector{
-		m.pings, m.joins,
+		m.pingsTotal, m.joinsTotal,
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "rollcall_gossip_members",
 			Help: "Other agents that are alive according to gossip.",

@@ -1,5 +1,5 @@
-// Package kube connects the parts that run on each node to the Kubernetes API. They keep
-// caches of what they need, and go on with the last known state while the API is down.
+// Package kube connects the agent and the severer to the Kubernetes API. Both cache the objects that they
+// need, and continue with the last known state while the API is down.
 package kube
 
 import (
@@ -22,8 +22,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// settle is how long Changes.Follow collects changes before it reads the caches.
-const settle = 50 * time.Millisecond
+// debounceDelay is how long Changes.Follow collects changes before it reads the caches.
+const debounceDelay = 50 * time.Millisecond
 
 // API is a connection to one Kubernetes API.
 type API struct {
@@ -31,19 +31,19 @@ type API struct {
 	client.Client
 	Config *rest.Config
 
-	http *http.Client
+	httpClient *http.Client
 }
 
-// New prepares a connection. It sends nothing.
+// New returns a client for the API server in config. It sends no request.
 func New(config *rest.Config) (*API, error) {
 	scheme := runtime.NewScheme()
 	if err := errors.Join(corev1.AddToScheme(scheme), discoveryv1.AddToScheme(scheme), v1alpha1.AddToScheme(scheme)); err != nil {
 		return nil, fmt.Errorf("build a scheme: %w", err)
 	}
-	// With a fixed mapper, no discovery is needed, and a part can start while the API is down.
+	// With a fixed mapper, no discovery is needed, so the process can start while the API is down.
 	mapper := meta.NewDefaultRESTMapper(nil)
 	mapper.Add(corev1.SchemeGroupVersion.WithKind("Secret"), meta.RESTScopeNamespace)
-	for _, list := range []string{"", "List"} { // caches ask for the kinds of lists too
+	for _, list := range []string{"", "List"} { // caches also look up the list kinds
 		mapper.Add(corev1.SchemeGroupVersion.WithKind("Node"+list), meta.RESTScopeRoot)
 		mapper.Add(corev1.SchemeGroupVersion.WithKind("Pod"+list), meta.RESTScopeNamespace)
 		mapper.Add(corev1.SchemeGroupVersion.WithKind("Service"+list), meta.RESTScopeNamespace)
@@ -56,19 +56,19 @@ func New(config *rest.Config) (*API, error) {
 		a.Config.QPS = -1 // the API server limits requests itself
 	}
 	var err error
-	if a.http, err = rest.HTTPClientFor(a.Config); err != nil {
+	if a.httpClient, err = rest.HTTPClientFor(a.Config); err != nil {
 		return nil, fmt.Errorf("client of the Kubernetes API: %w", err)
 	}
-	if a.Client, err = client.New(a.Config, client.Options{HTTPClient: a.http, Scheme: scheme, Mapper: mapper}); err != nil {
+	if a.Client, err = client.New(a.Config, client.Options{HTTPClient: a.httpClient, Scheme: scheme, Mapper: mapper}); err != nil {
 		return nil, fmt.Errorf("client of the Kubernetes API: %w", err)
 	}
 	return a, nil
 }
 
-// Cache prepares a cache of these objects. It watches them once it is started.
+// Cache returns an informer cache for these kinds of objects. The caller must start it.
 func (a *API) Cache(objects map[client.Object]cache.ByObject) (cache.Cache, error) {
 	c, err := cache.New(a.Config, cache.Options{
-		HTTPClient: a.http, Scheme: a.Scheme(), Mapper: a.RESTMapper(), ByObject: objects,
+		HTTPClient: a.httpClient, Scheme: a.Scheme(), Mapper: a.RESTMapper(), ByObject: objects,
 		ReaderFailOnMissingInformer: true,
 	})
 	if err != nil {
@@ -89,16 +89,16 @@ func Handle(ctx context.Context, c cache.Cache, kind client.Object, handler tool
 	return nil
 }
 
-// Changes wakes Follow when a cache has changed. It has room for one element.
+// Changes is a channel that signals changes of informer caches to Follow. Create it with a buffer of one.
 type Changes chan struct{}
 
-// Add makes changes of these kinds of objects in a cache wake Follow. It ignores updates for
-// which same returns true. same may be nil.
-func (d Changes) Add(ctx context.Context, c cache.Cache, same func(before, after any) bool, kinds ...client.Object) error {
+// Add subscribes d to changes of these kinds of objects in the cache c. It ignores updates for which
+// isUnchanged returns true. isUnchanged may be nil.
+func (d Changes) Add(ctx context.Context, c cache.Cache, isUnchanged func(before, after any) bool, kinds ...client.Object) error {
 	handler := toolscache.ResourceEventHandlerFuncs{
 		AddFunc: func(any) { timing.Wake(d) }, DeleteFunc: func(any) { timing.Wake(d) },
 		UpdateFunc: func(before, after any) {
-			if same == nil || !same(before, after) {
+			if isUnchanged == nil || !isUnchanged(before, after) {
 				timing.Wake(d)
 			}
 		},
@@ -111,8 +111,8 @@ func (d Changes) Add(ctx context.Context, c cache.Cache, same func(before, after
 	return nil
 }
 
-// Follow calls read now and after each change, until ctx ends or read fails. Changes that
-// come together cause one call.
+// Follow calls read now and after each change, until ctx ends or read fails. Changes in quick succession
+// cause one call.
 func (d Changes) Follow(ctx context.Context, read func(context.Context) error) error {
 	for ctx.Err() == nil {
 		if err := read(ctx); err != nil && ctx.Err() == nil {
@@ -121,7 +121,7 @@ func (d Changes) Follow(ctx context.Context, read func(context.Context) error) e
 		select {
 		case <-ctx.Done():
 		case <-d:
-			_ = timing.Sleep(ctx, settle) // if ctx has ended, so does the loop
+			_ = timing.Sleep(ctx, debounceDelay) // if ctx has ended, so does the loop
 		}
 	}
 	return nil

@@ -12,8 +12,8 @@ import (
 // before the API had this field.
 const DefaultWindow = time.Second
 
-// Older sorts Presences by age. If several select a pod, the oldest one counts, as in the
-// controller.
+// Older compares Presences by age, for sorting the oldest first. If several Presences select a pod, the
+// oldest one counts, as in the controller.
 func Older(a, b v1alpha1.Presence) int {
 	return cmp.Or(
 		a.CreationTimestamp.Compare(b.CreationTimestamp.Time),

@@ -1,5 +1,5 @@
-// Package peers observes the nodes that are assigned to this agent. It pings their agents, and
-// reports what internal/agent/suspicion concludes.
+// Package peers observes the nodes that are assigned to this agent. It pings their agents, dials their ports,
+// and reports the node states that internal/agent/suspicion derives.
 package peers
 
 import (
@@ -25,7 +25,7 @@ import (
 
 // Gossip is what a Reporter needs from *gossip.Gossip.
 type Gossip interface {
-	// Ping waits for an answer. It returns an error if there is none in time.
+	// Ping waits for an answer from a node's agent. It returns an error if none arrives in time.
 	Ping(node, address string) (time.Duration, error)
 	Member(node string) (gossip.Member, bool)
 	Changed() <-chan struct{}
@@ -44,13 +44,13 @@ type Target struct {
 	Address string
 }
 
-// at returns the address to connect to. It is empty if this way can't be used.
-func (t *Target) at(w suspicion.DialPort, kubelet int) string {
+// dialAddress returns the address of a port on the target. It is empty if that port can't be dialed.
+func (t *Target) dialAddress(port suspicion.DialPort, kubeletPort int) string {
 	switch {
-	case w == suspicion.GossipPort && !t.Ending:
+	case port == suspicion.GossipPort && !t.Ending:
 		return t.Agent
-	case w == suspicion.KubeletPort && t.Address != "":
-		return net.JoinHostPort(t.Address, strconv.Itoa(kubelet))
+	case port == suspicion.KubeletPort && t.Address != "":
+		return net.JoinHostPort(t.Address, strconv.Itoa(kubeletPort))
 	}
 	return ""
 }
@@ -68,52 +68,52 @@ type Config struct {
 	Observe func(node string, s wire.Suspicion)
 	Forget  func(node string)
 
-	// Stall is shared by all loops of the process.
+	// Stall detects pauses of this process. All loops of the process share it.
 	Stall  *pausedetector.Detector
 	Logger *slog.Logger
 }
 
 // Reporter observes a set of nodes.
 type Reporter struct {
-	cfg    Config
-	events chan event
-	done   chan struct{}
-	wg     sync.WaitGroup
+	cfg     Config
+	results chan checkResult
+	done    chan struct{}
+	wg      sync.WaitGroup
 
-	mu      sync.Mutex
-	targets map[string]Target
-	fresh   chan struct{} // targets have changed; has room for one element
+	mu             sync.Mutex
+	targets        map[string]Target
+	targetsChanged chan struct{} // buffered, with capacity 1
 
-	subjects map[string]*subject // only Run uses them
+	trackedNodes map[string]*trackedNode // by node name; only Run uses it
 }
 
-type subject struct {
+type trackedNode struct {
 	*suspicion.NodeTracker
-	target Target
-	told   wire.NodeState
+	target        Target
+	reportedState wire.NodeState
 }
 
-// event is the end of a ping, or of an attempt to connect.
-type event struct {
-	subject  *subject
-	ping     bool
-	answered bool
-	way      suspicion.DialPort
-	contact  suspicion.DialResult
-	sent     time.Time
+// checkResult is the outcome of a ping or a TCP dial.
+type checkResult struct {
+	node        *trackedNode
+	isPing      bool
+	wasAnswered bool
+	port        suspicion.DialPort
+	dialResult  suspicion.DialResult
+	sentAt      time.Time
 }
 
 // New returns a Reporter without targets.
 func New(cfg Config) *Reporter {
 	if cfg.Dial == nil {
-		cfg.Dial = dial
+		cfg.Dial = dialTCP
 	}
 	return &Reporter{
-		cfg:      cfg,
-		events:   make(chan event, 16),
-		done:     make(chan struct{}),
-		fresh:    make(chan struct{}, 1),
-		subjects: map[string]*subject{},
+		cfg:            cfg,
+		results:        make(chan checkResult, 16),
+		done:           make(chan struct{}),
+		targetsChanged: make(chan struct{}, 1),
+		trackedNodes:   map[string]*trackedNode{},
 	}
 }
 
@@ -130,7 +130,7 @@ func (r *Reporter) SetTargets(targets []Target) {
 	if same {
 		return
 	}
-	timing.Wake(r.fresh)
+	timing.Wake(r.targetsChanged)
 }
 
 // Run observes the targets until ctx ends.
@@ -140,130 +140,130 @@ func (r *Reporter) Run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
-		due := r.due()
-		if due.IsZero() {
+		wakeAt := r.nextActionAt()
+		if wakeAt.IsZero() {
 			timer.Stop()
 		} else {
-			timer.Reset(time.Until(due))
+			timer.Reset(time.Until(wakeAt))
 		}
-		var ev *event
+		var ev *checkResult
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-timer.C:
-		case <-r.fresh:
-			r.adopt(time.Now())
+		case <-r.targetsChanged:
+			r.syncTargets(time.Now())
 		case <-r.cfg.Gossip.Changed():
-		case e := <-r.events:
+		case e := <-r.results:
 			ev = &e
 		}
 		now := time.Now()
-		if r.cfg.Stall.CheckForPause(due, now) {
-			r.cfg.Logger.Debug("Reporter loop was stalled", "late", now.Sub(due))
-			for _, s := range r.subjects {
+		if r.cfg.Stall.CheckForPause(wakeAt, now) {
+			r.cfg.Logger.Debug("Reporter loop was stalled", "late", now.Sub(wakeAt))
+			for _, s := range r.trackedNodes {
 				s.RecordPause(now)
 			}
 		}
 		if ev != nil {
-			r.take(*ev, now)
+			r.recordResult(*ev, now)
 		}
-		for _, s := range r.subjects {
-			r.step(ctx, s, now)
+		for _, s := range r.trackedNodes {
+			r.checkNode(ctx, s, now)
 		}
 	}
 }
 
-// due returns when Run must act next. Zero means that it only waits for events.
-func (r *Reporter) due() time.Time {
-	var due time.Time
-	for _, s := range r.subjects {
+// nextActionAt returns when Run must act next. Zero means that it only waits for events.
+func (r *Reporter) nextActionAt() time.Time {
+	var next time.Time
+	for _, s := range r.trackedNodes {
 		ping, dial := s.NextPingAndDial()
-		due = timing.Earliest(due, ping, dial)
+		next = timing.Earliest(next, ping, dial)
 	}
-	return due
+	return next
 }
 
-// adopt adds and removes subjects, so that there is one for each target.
-func (r *Reporter) adopt(now time.Time) {
+// syncTargets adds and removes tracked nodes, so that there is one for each target.
+func (r *Reporter) syncTargets(now time.Time) {
 	r.mu.Lock()
 	targets := maps.Clone(r.targets)
 	r.mu.Unlock()
-	for node, s := range r.subjects {
+	for node, s := range r.trackedNodes {
 		if _, ok := targets[node]; !ok {
-			delete(r.subjects, node)
-			if s.told != "" {
+			delete(r.trackedNodes, node)
+			if s.reportedState != "" {
 				r.cfg.Forget(node)
 			}
 		}
 	}
 	for _, node := range slices.Sorted(maps.Keys(targets)) {
-		if s, ok := r.subjects[node]; ok {
-			was := s.target
+		if s, ok := r.trackedNodes[node]; ok {
+			previous := s.target
 			s.target = targets[node]
-			for w := range suspicion.NumPorts {
-				if was.at(w, r.cfg.Port) != s.target.at(w, r.cfg.Port) {
-					s.ResetPort(w)
+			for port := range suspicion.NumPorts {
+				if previous.dialAddress(port, r.cfg.Port) != s.target.dialAddress(port, r.cfg.Port) {
+					s.ResetPort(port)
 				}
 			}
 			continue
 		}
-		r.subjects[node] = &subject{NodeTracker: suspicion.NewNodeTracker(now, rand.N(suspicion.PortCheckInterval/4)), target: targets[node]}
+		r.trackedNodes[node] = &trackedNode{NodeTracker: suspicion.NewNodeTracker(now, rand.N(suspicion.PortCheckInterval/4)), target: targets[node]}
 	}
 }
 
-func (r *Reporter) take(e event, now time.Time) {
-	if r.subjects[e.subject.target.Node] != e.subject {
-		return // it is no longer a target
+func (r *Reporter) recordResult(e checkResult, now time.Time) {
+	if r.trackedNodes[e.node.target.Node] != e.node {
+		return // the node is no longer a target
 	}
-	if e.ping {
-		e.subject.RecordPingResult(e.answered, e.sent, now)
+	if e.isPing {
+		e.node.RecordPingResult(e.wasAnswered, e.sentAt, now)
 	} else {
-		e.subject.RecordDialResult(e.way, e.contact, e.sent, now)
+		e.node.RecordDialResult(e.port, e.dialResult, e.sentAt, now)
 	}
 }
 
-// step does what is due for one node, and reports changes.
-func (r *Reporter) step(ctx context.Context, s *subject, now time.Time) {
+// checkNode starts the ping and dials that are due for one node, and reports a change of its state.
+func (r *Reporter) checkNode(ctx context.Context, s *trackedNode, now time.Time) {
 	if m, ok := r.cfg.Gossip.Member(s.target.Node); ok {
-		s.RecordGossipAck(m.Answered, now) // must come first: the agent may have said goodbye after this answer
+		s.RecordGossipAck(m.Answered, now) // must come first: the agent may have left gossip after this answer
 		s.RecordGossipState(m.State == gossip.Lost, m.State == gossip.Left, now)
 	}
 	ping, dial := s.NextPingAndDial()
 	if !ping.After(now) {
 		s.RecordPingSent(now)
-		r.ping(s, now)
+		r.startPing(s, now)
 	}
 	if !dial.IsZero() && !dial.After(now) {
 		s.RecordDialStarted(now)
-		r.dial(ctx, s, now)
+		r.startDials(ctx, s, now)
 	}
-	if w, ok := s.Suspicion(); ok && w.State != s.told {
-		if s.told != "" || w.State != wire.NodeAlive {
-			r.cfg.Logger.Info("State of a node changed", "node", s.target.Node, "from", s.told, "to", w.State, "detail", w.Detail)
+	if current, ok := s.Suspicion(); ok && current.State != s.reportedState {
+		if s.reportedState != "" || current.State != wire.NodeAlive {
+			r.cfg.Logger.Info("State of a node changed", "node", s.target.Node, "from", s.reportedState, "to", current.State, "detail", current.Detail)
 		}
-		s.told = w.State
-		if _, port, err := net.SplitHostPort(s.target.Agent); w.State == wire.NodeNoUDP && err == nil {
-			w.Detail = "UDP port " + port
+		s.reportedState = current.State
+		if _, port, err := net.SplitHostPort(s.target.Agent); current.State == wire.NodeNoUDP && err == nil {
+			current.Detail = "UDP port " + port
 		}
-		r.cfg.Observe(s.target.Node, w)
+		r.cfg.Observe(s.target.Node, current)
 	}
 }
 
-func (r *Reporter) ping(s *subject, now time.Time) {
+func (r *Reporter) startPing(s *trackedNode, now time.Time) {
 	node, address := s.target.Node, s.target.Agent
 	r.wg.Go(func() {
 		_, err := r.cfg.Gossip.Ping(node, address)
 		if errors.Is(err, gossip.ErrNotRunning) {
 			return // no ping was sent
 		}
-		r.send(event{subject: s, ping: true, answered: err == nil, sent: now})
+		r.sendResult(checkResult{node: s, isPing: true, wasAnswered: err == nil, sentAt: now})
 	})
 }
 
-// dial tries to connect to the node in every way at once.
-func (r *Reporter) dial(ctx context.Context, s *subject, now time.Time) {
-	for w := range suspicion.NumPorts {
-		address := s.target.at(w, r.cfg.Port)
+// startDials dials all ports of the node concurrently.
+func (r *Reporter) startDials(ctx context.Context, s *trackedNode, now time.Time) {
+	for port := range suspicion.NumPorts {
+		address := s.target.dialAddress(port, r.cfg.Port)
 		if address == "" {
 			continue
 		}
@@ -274,19 +274,19 @@ func (r *Reporter) dial(ctx context.Context, s *subject, now time.Time) {
 			if errors.Is(ctx.Err(), context.Canceled) {
 				return
 			}
-			r.send(event{subject: s, way: w, contact: contact(err), sent: now})
+			r.sendResult(checkResult{node: s, port: port, dialResult: classifyDialError(err), sentAt: now})
 		})
 	}
 }
 
-func (r *Reporter) send(e event) {
+func (r *Reporter) sendResult(e checkResult) {
 	select {
-	case r.events <- e:
+	case r.results <- e:
 	case <-r.done:
 	}
 }
 
-func dial(ctx context.Context, address string) error {
+func dialTCP(ctx context.Context, address string) error {
 	d := net.Dialer{KeepAlive: -1}
 	c, err := d.DialContext(ctx, "tcp", address)
 	if err != nil {
@@ -295,8 +295,8 @@ func dial(ctx context.Context, address string) error {
 	return c.Close()
 }
 
-// contact turns the result of an attempt to connect into a sign of life, or the lack of one.
-func contact(err error) suspicion.DialResult {
+// classifyDialError returns what the result of a dial shows about the remote node.
+func classifyDialError(err error) suspicion.DialResult {
 	var ne net.Error
 	switch {
 	case err == nil:

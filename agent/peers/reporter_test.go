@@ -25,16 +25,16 @@ import (
 type fakeGossip struct {
 	changed chan struct{}
 
-	mu      sync.Mutex
-	silent  map[string]bool
-	members map[string]gossip.Member
-	pings   int
+	mu          sync.Mutex
+	silentNodes map[string]bool
+	members     map[string]gossip.Member
+	pingCount   int
 }
 
 func (f *fakeGossip) Ping(node, _ string) (time.Duration, error) {
 	f.mu.Lock()
-	silent := f.silent[node]
-	f.pings++
+	silent := f.silentNodes[node]
+	f.pingCount++
 	f.mu.Unlock()
 	if silent {
 		<-time.After(150 * time.Millisecond)
@@ -53,7 +53,7 @@ func (f *fakeGossip) Member(node string) (gossip.Member, bool) {
 
 func (f *fakeGossip) Changed() <-chan struct{} { return f.changed }
 
-func (f *fakeGossip) set(change func()) {
+func (f *fakeGossip) updateAndNotify(change func()) {
 	f.mu.Lock()
 	change()
 	f.mu.Unlock()
@@ -65,19 +65,19 @@ func TestReporterReportsNodeAndAgentStates(t *testing.T) {
 		start := time.Now()
 		var mu sync.Mutex
 		var log []string
-		tell := func(format string, a ...any) {
+		record := func(format string, a ...any) {
 			mu.Lock()
 			defer mu.Unlock()
 			log = append(log, fmt.Sprintf(format, a...)+fmt.Sprintf("@%d", time.Since(start).Milliseconds()))
 		}
-		g := &fakeGossip{changed: make(chan struct{}, 1), silent: map[string]bool{}, members: map[string]gossip.Member{}}
+		g := &fakeGossip{changed: make(chan struct{}, 1), silentNodes: map[string]bool{}, members: map[string]gossip.Member{}}
 		r := New(Config{
 			Gossip: g, Port: 10250,
 			// The kubelets' ports are closed. Node a dies, while only the agent of node b ends.
 			Dial: func(ctx context.Context, address string) error {
 				host, port, _ := net.SplitHostPort(address)
 				g.mu.Lock()
-				silent := g.silent["a"]
+				silent := g.silentNodes["a"]
 				g.mu.Unlock()
 				switch {
 				case port == "7946" && !silent:
@@ -88,8 +88,8 @@ func TestReporterReportsNodeAndAgentStates(t *testing.T) {
 				<-ctx.Done()
 				return ctx.Err()
 			},
-			Observe: func(node string, s wire.Suspicion) { tell("%s %s", node, s.State) },
-			Forget:  func(node string) { tell("%s forgotten", node) },
+			Observe: func(node string, s wire.Suspicion) { record("%s %s", node, s.State) },
+			Forget:  func(node string) { record("%s forgotten", node) },
 			Stall:   &pausedetector.Detector{}, Logger: slog.New(slog.DiscardHandler),
 		})
 		ctx, stop := context.WithCancel(t.Context())
@@ -99,11 +99,11 @@ func TestReporterReportsNodeAndAgentStates(t *testing.T) {
 		a, b := Target{Node: "a", Agent: "10.1.0.1:7946", Address: "10.0.0.1"}, Target{Node: "b", Agent: "10.1.0.2:7946", Address: "10.0.0.2"}
 		r.SetTargets([]Target{a, b})
 		<-time.After(time.Second)
-		g.set(func() { g.silent["a"], g.silent["b"] = true, true })
+		g.updateAndNotify(func() { g.silentNodes["a"], g.silentNodes["b"] = true, true })
 		<-time.After(4 * time.Second)
-		g.set(func() { clear(g.silent) })
+		g.updateAndNotify(func() { clear(g.silentNodes) })
 		<-time.After(2 * time.Second)
-		g.set(func() { g.members["a"] = gossip.Member{Node: "a", State: gossip.Left}; g.silent["a"] = true })
+		g.updateAndNotify(func() { g.members["a"] = gossip.Member{Node: "a", State: gossip.Left}; g.silentNodes["a"] = true })
 		<-time.After(time.Second)
 		r.SetTargets([]Target{b})
 		<-time.After(time.Second)
@@ -113,8 +113,8 @@ func TestReporterReportsNodeAndAgentStates(t *testing.T) {
 		}
 		counts := map[string]int{}
 		for _, l := range log {
-			word, _, _ := strings.Cut(l, "@")
-			counts[word]++
+			entry, _, _ := strings.Cut(l, "@")
+			counts[entry]++
 		}
 		for _, want := range []string{"a suspect", "a dead", "b suspect", "b agentDown", "a left", "a forgotten"} {
 			if counts[want] != 1 {
@@ -134,13 +134,13 @@ func TestReporterReportsNodeAndAgentStates(t *testing.T) {
 // quickly.
 func TestAgentsAnsweringGossipAreNotPinged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := &fakeGossip{changed: make(chan struct{}, 1), silent: map[string]bool{}, members: map[string]gossip.Member{}}
-		words := make(chan wire.Suspicion, 10)
+		g := &fakeGossip{changed: make(chan struct{}, 1), silentNodes: map[string]bool{}, members: map[string]gossip.Member{}}
+		suspicions := make(chan wire.Suspicion, 10)
 		r := New(Config{
 			Gossip: g, Port: 10250,
 			Dial: func(ctx context.Context, _ string) error {
 				g.mu.Lock()
-				silent := g.silent["a"]
+				silent := g.silentNodes["a"]
 				g.mu.Unlock()
 				if !silent {
 					return nil
@@ -148,7 +148,7 @@ func TestAgentsAnsweringGossipAreNotPinged(t *testing.T) {
 				<-ctx.Done()
 				return ctx.Err()
 			},
-			Observe: func(_ string, s wire.Suspicion) { words <- s },
+			Observe: func(_ string, s wire.Suspicion) { suspicions <- s },
 			Forget:  func(string) {},
 			Stall:   &pausedetector.Detector{}, Logger: slog.New(slog.DiscardHandler),
 		})
@@ -160,17 +160,17 @@ func TestAgentsAnsweringGossipAreNotPinged(t *testing.T) {
 		for range 100 {
 			<-time.After(400 * time.Millisecond)
 			last = time.Now()
-			g.set(func() { g.members["a"] = gossip.Member{State: gossip.Alive, Answered: last} })
+			g.updateAndNotify(func() { g.members["a"] = gossip.Member{State: gossip.Alive, Answered: last} })
 		}
 		g.mu.Lock()
-		pings := g.pings
-		g.silent["a"] = true
+		pings := g.pingCount
+		g.silentNodes["a"] = true
 		g.mu.Unlock()
 		if pings != 1 { // from before memberlist's first probe
 			t.Errorf("the node was pinged %d times in 40 s, want once", pings)
 		}
 		for _, want := range []wire.NodeState{wire.NodeAlive, wire.NodeSuspect, wire.NodeDead} {
-			if s := <-words; s.State != want {
+			if s := <-suspicions; s.State != want {
 				t.Fatalf("got the report %s, want %s", s.State, want)
 			}
 		}
@@ -189,11 +189,11 @@ func TestDialErrorsShowNodeContact(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := contact(dial(t.Context(), l.Addr().String())); got != suspicion.DialAccepted {
+	if got := classifyDialError(dialTCP(t.Context(), l.Addr().String())); got != suspicion.DialAccepted {
 		t.Errorf("a port that accepts: got %v", got)
 	}
 	l.Close()
-	if got := contact(dial(t.Context(), l.Addr().String())); got != suspicion.DialRefused {
+	if got := classifyDialError(dialTCP(t.Context(), l.Addr().String())); got != suspicion.DialRefused {
 		t.Errorf("a port that resets: got %v", got)
 	}
 	for err, want := range map[error]suspicion.DialResult{
@@ -202,7 +202,7 @@ func TestDialErrorsShowNodeContact(t *testing.T) {
 		syscall.ENETUNREACH:      suspicion.DialUnknown,
 		syscall.EMFILE:           suspicion.DialUnknown,
 	} {
-		if got := contact(fmt.Errorf("connect: %w", err)); got != want {
+		if got := classifyDialError(fmt.Errorf("connect: %w", err)); got != want {
 			t.Errorf("%v: got %v, want %v", err, got, want)
 		}
 	}

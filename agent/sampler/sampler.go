@@ -160,9 +160,9 @@ func New(cfg Config) (*Sampler, error) {
 	}
 	var err error
 	s.reporter, err = reporter.New(reporter.Config{
-		Node: wire.KernelObserver(cfg.Node), Zone: func() string { return cfg.Zone }, Boot: time.Now().UnixNano(),
+		Node: wire.KernelObserver(cfg.Node), Zone: func() string { return cfg.Zone }, BootTime: time.Now().UnixNano(),
 		Presence: cfg.Presence, Servers: cfg.Servers, Token: cfg.Token, TLS: cfg.TLS,
-		Board: s.board, Places: func() []report.ServerEndpoint { return nil },
+		Collector: s.board, Endpoints: func() []report.ServerEndpoint { return nil },
 		Logger: cfg.Logger, Registerer: cfg.Registerer,
 	})
 	if err != nil {

@@ -2,30 +2,30 @@ package reporter
 
 import "github.com/rollcall-dev/rollcall/internal/agent/report"
 
-// excluded reports whether a session should avoid an address, because there is a better place.
-// Unknown addresses are never excluded.
-func excluded(address string, places []report.ServerEndpoint, other string, ill func(string) bool) bool {
-	best, mine, known := 4, 0, false
-	for _, p := range places {
-		r := report.RankEndpoint(p, other, ill)
+// shouldAvoidAddress reports whether a session should avoid an address, because another endpoint ranks
+// better. Unknown addresses are never avoided.
+func shouldAvoidAddress(address string, endpoints []report.ServerEndpoint, otherSessionServer string, isUnhealthy func(string) bool) bool {
+	best, rank, known := 4, 0, false
+	for _, p := range endpoints {
+		r := report.RankEndpoint(p, otherSessionServer, isUnhealthy)
 		best = min(best, r)
 		if p.Address == address {
-			mine, known = r, true
+			rank, known = r, true
 		}
 	}
-	return known && mine > best
+	return known && rank > best
 }
 
-// misplaced reports whether a session should leave its server for a better place. It ignores
-// whether the current server is ill: the session notices that itself.
-func misplaced(server string, places []report.ServerEndpoint, other string, ill func(string) bool) bool {
-	best, mine, known := 4, 0, false
-	for _, p := range places {
+// hasBetterEndpoint reports whether a session should leave its server for a better one. It ignores whether
+// the current server is unhealthy, because the session detects that itself.
+func hasBetterEndpoint(server string, endpoints []report.ServerEndpoint, otherSessionServer string, isUnhealthy func(string) bool) bool {
+	best, currentRank, known := 4, 0, false
+	for _, p := range endpoints {
 		if p.Server == server {
-			mine, known = report.RankEndpoint(p, other, func(string) bool { return false }), true
+			currentRank, known = report.RankEndpoint(p, otherSessionServer, func(string) bool { return false }), true
 			continue
 		}
-		best = min(best, report.RankEndpoint(p, other, ill))
+		best = min(best, report.RankEndpoint(p, otherSessionServer, isUnhealthy))
 	}
-	return known && best < mine
+	return known && best < currentRank
 }

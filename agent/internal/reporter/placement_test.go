@@ -30,21 +30,21 @@ func TestSessionsPreferServersOnOtherNodes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var got []string
 			for _, p := range c.places {
-				if !excluded(p.Address, c.places, c.other, c.ill) {
+				if !shouldAvoidAddress(p.Address, c.places, c.other, c.ill) {
 					got = append(got, p.Address)
 				}
 			}
 			if !slices.Equal(got, c.want) {
 				t.Errorf("allowed %v, want %v", got, c.want)
 			}
-			if excluded("service:1883", c.places, c.other, c.ill) {
+			if shouldAvoidAddress("service:1883", c.places, c.other, c.ill) {
 				t.Error("an unknown address is excluded")
 			}
 		})
 	}
 }
 
-func TestMisplacedFindsSessionsThatShouldMove(t *testing.T) {
+func TestHasBetterEndpointFindsSessionsThatShouldMove(t *testing.T) {
 	a, b := report.ServerEndpoint{Server: "a"}, report.ServerEndpoint{Server: "b"}
 	own := report.ServerEndpoint{Server: "own", IsOnLocalNode: true}
 	ill := func(servers ...string) func(string) bool {
@@ -52,7 +52,7 @@ func TestMisplacedFindsSessionsThatShouldMove(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		server, other string
-		places        []report.ServerEndpoint
+		endpoints     []report.ServerEndpoint
 		ill           func(string) bool
 		want          bool
 	}{
@@ -66,7 +66,7 @@ func TestMisplacedFindsSessionsThatShouldMove(t *testing.T) {
 		"a session on an unknown server stays":                  {"x", "b", []report.ServerEndpoint{a, b}, ill(), false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if got := misplaced(c.server, c.places, c.other, c.ill); got != c.want {
+			if got := hasBetterEndpoint(c.server, c.endpoints, c.other, c.ill); got != c.want {
 				t.Errorf("got %v, want %v", got, c.want)
 			}
 		})

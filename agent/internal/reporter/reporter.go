@@ -22,27 +22,27 @@ import (
 )
 
 const (
-	// placesEvery is the average time between checks whether a session should move.
-	placesEvery = 5 * time.Second
+	// placementCheckInterval is the average time between checks whether a session should move.
+	placementCheckInterval = 5 * time.Second
 )
 
 // Config configures a Reporter.
 type Config struct {
-	// Node and Zone say where the observer runs. Boot is when it started, in Unix nanoseconds.
-	Node string
-	Zone func() string
-	Boot int64
-	// Presence is the Presence of nodes, "namespace/name". Servers are addresses to connect to
-	// first. Without them, the first known Places are used.
+	// Node and Zone are where the observer runs. BootTime is when it started, in Unix nanoseconds.
+	Node     string
+	Zone     func() string
+	BootTime int64
+	// Presence is the Presence of nodes, "namespace/name". Servers are addresses to connect to first. Without
+	// them, the first known Endpoints are used.
 	Presence string
 	Servers  []string
 	Token    func(context.Context) (string, error)
 	// TLS returns the settings for each connection. Nil means plain TCP.
 	TLS func() *tls.Config
-	// Board holds what to report.
-	Board *report.Collector
-	// Places returns the heartbeat servers that are known now. It must not block.
-	Places func() []report.ServerEndpoint
+	// Collector holds the observations to report.
+	Collector *report.Collector
+	// Endpoints returns the heartbeat servers that are known now. It must not block.
+	Endpoints func() []report.ServerEndpoint
 
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
@@ -50,23 +50,23 @@ type Config struct {
 
 // Reporter sends reports through two sessions.
 type Reporter struct {
-	cfg     Config
-	reports *prometheus.CounterVec
+	cfg          Config
+	reportsTotal *prometheus.CounterVec
 
-	mu       sync.Mutex
-	sessions []*session // two after Run has connected them
-	latest   sealed
-	acked    int64         // number of the newest report that a server has acknowledged
-	changed  chan struct{} // closed and replaced when one of the above changes
+	mu           sync.Mutex
+	sessions     []*reportSession // two after Run has connected them
+	latestReport encodedReport
+	ackedSeq     int64         // sequence number of the newest report that a server has acknowledged
+	stateChanged chan struct{} // closed and replaced when latestReport or ackedSeq changes
 }
 
-// sealed is an encoded report.
-type sealed struct {
-	seq     int64
-	at      time.Time
-	payload []byte
-	// about are the servers about which the report has news.
-	about map[string]bool
+// encodedReport is a report that is ready to send.
+type encodedReport struct {
+	seq       int64
+	encodedAt time.Time
+	payload   []byte
+	// changedServers are the servers whose observations changed in this report.
+	changedServers map[string]bool
 }
 
 // New checks cfg. It connects to nothing before Run.
@@ -74,17 +74,17 @@ func New(cfg Config) (*Reporter, error) {
 	if id := cfg.Node + ":0"; !wire.ValidClientID(id) {
 		return nil, fmt.Errorf("node name %q is invalid for the client ID %q, which must be at most %d bytes of UTF-8", cfg.Node, id, wire.MaxClientIDBytes)
 	}
-	r := &Reporter{cfg: cfg, changed: make(chan struct{}), reports: prometheus.NewCounterVec(prometheus.CounterOpts{
+	r := &Reporter{cfg: cfg, stateChanged: make(chan struct{}), reportsTotal: prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "rollcall_agent_reports_total",
 		Help: "Attempts to send a report, by outcome.",
 	}, []string{"outcome"})}
 	for _, outcome := range []string{"acknowledged", "failed"} {
-		r.reports.WithLabelValues(outcome)
+		r.reportsTotal.WithLabelValues(outcome)
 	}
-	for _, c := range []prometheus.Collector{r.reports, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	for _, c := range []prometheus.Collector{r.reportsTotal, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "rollcall_agent_report_sessions",
 		Help: "How many of the agent's two sessions for reports are connected.",
-	}, func() float64 { return float64(r.Connected()) })} {
+	}, func() float64 { return float64(r.ConnectedSessions()) })} {
 		if err := cfg.Registerer.Register(c); err != nil {
 			return nil, err
 		}
@@ -92,8 +92,8 @@ func New(cfg Config) (*Reporter, error) {
 	return r, nil
 }
 
-// Connected returns how many of the two sessions are connected.
-func (r *Reporter) Connected() int {
+// ConnectedSessions returns how many of the two sessions are connected.
+func (r *Reporter) ConnectedSessions() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	n := 0
@@ -105,55 +105,54 @@ func (r *Reporter) Connected() int {
 	return n
 }
 
-// Run sends reports until ctx ends. Then it says goodbye on both sessions.
+// Run sends reports until ctx ends. Then it disconnects both sessions gracefully.
 func (r *Reporter) Run(ctx context.Context) error {
-	if !r.findServers(ctx) {
+	if !r.waitForServers(ctx) {
 		return nil
 	}
 	group, ctx := errgroup.WithContext(ctx)
-	defer r.goodbye()
+	defer r.closeSessions()
 	for n := range 2 {
-		s, err := newSession(r.cfg, n, func(address string) bool { return r.excluded(n, address) })
+		s, err := newReportSession(r.cfg, n, func(address string) bool { return r.sessionShouldAvoid(n, address) })
 		if err != nil {
 			return errors.Join(fmt.Errorf("report session: %w", err), group.Wait())
 		}
 		r.mu.Lock()
 		r.sessions = append(r.sessions, s)
 		r.mu.Unlock()
-		group.Go(func() error { r.send(ctx, s); return nil })
+		group.Go(func() error { r.runSender(ctx, s); return nil })
 		if n == 0 {
-			// The second session avoids the server of the first, so it must know that one.
+			// The second session avoids the server of the first, so wait until the first has connected.
 			select {
-			case <-s.changed:
-			case <-time.After(homelessFor):
+			case <-s.stateChanged:
+			case <-time.After(preferredServerTimeout):
 			case <-ctx.Done():
 			}
-			s.poke()
+			s.wakeSender()
 		}
 	}
-	group.Go(func() error { return r.seal(ctx) })
-	group.Go(func() error { r.settle(ctx); return nil })
+	group.Go(func() error { return r.encodeReports(ctx) })
+	group.Go(func() error { r.rebalanceSessions(ctx); return nil })
 	return group.Wait()
 }
 
-// findServers waits until servers are known. It returns false if ctx ends first.
-func (r *Reporter) findServers(ctx context.Context) bool {
+// waitForServers waits until servers are known. It returns false if ctx ends first.
+func (r *Reporter) waitForServers(ctx context.Context) bool {
 	for len(r.cfg.Servers) == 0 {
-		for _, p := range r.cfg.Places() {
+		for _, p := range r.cfg.Endpoints() {
 			r.cfg.Servers = append(r.cfg.Servers, p.Address)
 		}
 		if len(r.cfg.Servers) > 0 {
 			break
 		}
-		if timing.Sleep(ctx, homelessFor/4) != nil {
+		if timing.Sleep(ctx, preferredServerTimeout/4) != nil {
 			return false
 		}
 	}
 	return true
 }
 
-// goodbye closes both sessions.
-func (r *Reporter) goodbye() {
+func (r *Reporter) closeSessions() {
 	r.mu.Lock()
 	sessions := r.sessions
 	r.mu.Unlock()
@@ -168,67 +167,66 @@ func (r *Reporter) goodbye() {
 	wg.Wait()
 }
 
-// seal encodes a report for each change.
-func (r *Reporter) seal(ctx context.Context) error {
+// encodeReports encodes a report for each change.
+func (r *Reporter) encodeReports(ctx context.Context) error {
 	for r.awaitChange(ctx) {
-		next := wire.AgentReport{Node: r.cfg.Node, Zone: r.cfg.Zone(), BootTime: r.cfg.Boot}
-		about, ok := r.cfg.Board.TakeReport(&next)
+		next := wire.AgentReport{Node: r.cfg.Node, Zone: r.cfg.Zone(), BootTime: r.cfg.BootTime}
+		changedServers, ok := r.cfg.Collector.TakeReport(&next)
 		if !ok {
 			continue
 		}
 		r.mu.Lock()
-		next.Seq = r.latest.seq + 1
+		next.Seq = r.latestReport.seq + 1
 		payload, err := json.Marshal(next)
 		if err != nil {
 			r.mu.Unlock()
 			return fmt.Errorf("encode report: %w", err)
 		}
-		if r.acked < r.latest.seq { // news that no server has received yet remains news
-			for server := range r.latest.about {
-				about[server] = true
+		if r.ackedSeq < r.latestReport.seq { // keep the changes that no server has received yet
+			for server := range r.latestReport.changedServers {
+				changedServers[server] = true
 			}
 		}
-		r.latest = sealed{seq: next.Seq, at: time.Now(), payload: payload, about: about}
-		r.tell()
+		r.latestReport = encodedReport{seq: next.Seq, encodedAt: time.Now(), payload: payload, changedServers: changedServers}
+		r.wakeSendersLocked()
 		r.mu.Unlock()
 	}
 	return nil
 }
 
-// awaitChange waits for a change, and then for others that go into the same report. It returns
-// false if ctx ends first.
+// awaitChange waits for a change, and then briefly for more changes that can go into the same report. It
+// returns false if ctx ends first.
 func (r *Reporter) awaitChange(ctx context.Context) bool {
 	select {
 	case <-ctx.Done():
 		return false
-	case <-r.cfg.Board.Changed():
+	case <-r.cfg.Collector.Changed():
 		return timing.Sleep(ctx, report.CoalesceDelay) == nil
 	}
 }
 
-// tell wakes up the goroutines that send. The caller holds r.mu.
-func (r *Reporter) tell() {
-	close(r.changed)
-	r.changed = make(chan struct{})
+// wakeSendersLocked wakes up the goroutines that send. The caller holds r.mu.
+func (r *Reporter) wakeSendersLocked() {
+	close(r.stateChanged)
+	r.stateChanged = make(chan struct{})
 }
 
-// send publishes reports through one session, unless a server has already acknowledged them. Both
-// sessions try at the same time. A server that has just accepted the session receives the whole
-// report again.
-func (r *Reporter) send(ctx context.Context, s *session) {
-	again := false
+// runSender publishes reports through one session, unless a server has already acknowledged them. Both
+// sessions try at the same time. After a reconnect, the session sends the whole report again.
+func (r *Reporter) runSender(ctx context.Context, s *reportSession) {
+	resend := false
 	for {
 		r.mu.Lock()
-		latest, acked, changed := r.latest, r.acked, r.changed
+		latest, acked, changed := r.latestReport, r.ackedSeq, r.stateChanged
 		r.mu.Unlock()
-		again = s.takeFresh() || again
+		resend = s.takeNeedsResend() || resend
 		if latest.seq == 0 {
-			again = false // there is no report yet
+			resend = false // there is no report yet
 		}
-		needed := again || latest.seq > acked
+		needed := resend || latest.seq > acked
 		var wait <-chan time.Time
 		if needed {
-			if d := r.yields(s, latest); d > 0 {
+			if d := r.sendDelay(s, latest); d > 0 {
 				needed, wait = false, time.After(d)
 			}
 		}
@@ -237,13 +235,13 @@ func (r *Reporter) send(ctx context.Context, s *session) {
 			case <-ctx.Done():
 				return
 			case <-changed:
-			case <-s.changed:
+			case <-s.stateChanged:
 			case <-wait:
 			}
 			continue
 		}
-		if r.publish(ctx, s, latest) {
-			again = false
+		if r.publishReport(ctx, s, latest) {
+			resend = false
 			continue
 		}
 		if timing.Sleep(ctx, rand.N(report.MaxRetryBackoff)) != nil {
@@ -252,43 +250,43 @@ func (r *Reporter) send(ctx context.Context, s *session) {
 	}
 }
 
-// publish sends a report once. It returns whether the server has acknowledged it.
-func (r *Reporter) publish(ctx context.Context, s *session, encoded sealed) bool {
+// publishReport makes one attempt to send a report, and reports whether the server has acknowledged it.
+func (r *Reporter) publishReport(ctx context.Context, s *reportSession, encoded encodedReport) bool {
 	ctx, cancel := context.WithTimeout(ctx, report.SendTimeout)
 	defer cancel()
 	if err := s.client.Report(ctx, encoded.payload); err != nil {
-		r.reports.WithLabelValues("failed").Inc()
+		r.reportsTotal.WithLabelValues("failed").Inc()
 		r.cfg.Logger.Debug("Report was not acknowledged", "seq", encoded.seq, "error", err)
 		return false
 	}
-	r.reports.WithLabelValues("acknowledged").Inc()
+	r.reportsTotal.WithLabelValues("acknowledged").Inc()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.acked < encoded.seq {
-		r.acked = encoded.seq
-		r.tell()
+	if r.ackedSeq < encoded.seq {
+		r.ackedSeq = encoded.seq
+		r.wakeSendersLocked()
 	}
 	return true
 }
 
-// yields returns how long a session waits before it sends a report about its own server. The other
+// sendDelay returns how long a session waits before it sends a report about its own server. The other
 // session sends it at once.
-func (r *Reporter) yields(s *session, latest sealed) time.Duration {
-	_, mine := s.client.Server()
-	if !latest.about[mine] {
+func (r *Reporter) sendDelay(s *reportSession, latest encodedReport) time.Duration {
+	_, ownServer := s.client.Server()
+	if !latest.changedServers[ownServer] {
 		return 0
 	}
-	other := r.other(s)
+	other := r.otherSession(s)
 	if other == nil {
 		return 0
 	}
-	if _, theirs := other.client.Server(); theirs == "" || theirs == mine {
+	if _, otherServer := other.client.Server(); otherServer == "" || otherServer == ownServer {
 		return 0
 	}
-	return report.SameServerDelay - time.Since(latest.at)
+	return report.SameServerDelay - time.Since(latest.encodedAt)
 }
 
-func (r *Reporter) other(s *session) *session {
+func (r *Reporter) otherSession(s *reportSession) *reportSession {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, o := range r.sessions {
@@ -299,52 +297,52 @@ func (r *Reporter) other(s *session) *session {
 	return nil
 }
 
-// excluded reports whether session n should avoid an address.
-func (r *Reporter) excluded(n int, address string) bool {
-	places := r.cfg.Places()
+// sessionShouldAvoid reports whether session n should avoid an address.
+func (r *Reporter) sessionShouldAvoid(n int, address string) bool {
+	endpoints := r.cfg.Endpoints()
 	r.mu.Lock()
-	var other *session
+	var other *reportSession
 	if 1-n < len(r.sessions) {
 		other = r.sessions[1-n]
 	}
 	r.mu.Unlock()
 	name := ""
 	if other != nil {
-		name = other.server(places)
+		name = other.serverName(endpoints)
 	}
-	return excluded(address, places, name, r.cfg.Board.IsUnhealthy)
+	return shouldAvoidAddress(address, endpoints, name, r.cfg.Collector.IsUnhealthy)
 }
 
-// settle moves a session if both are on the same server, or if one is on this node, and there is a
-// better place. It moves one at a time, and only while both are connected.
-func (r *Reporter) settle(ctx context.Context) {
-	wrong := 0 // number of checks in a row with this result
-	for timing.Sleep(ctx, timing.Jitter(placesEvery, 0.5)) == nil {
-		s := r.misplaced()
+// rebalanceSessions moves a session to a better server if both sessions share a server, or if one uses a
+// server on this node. It moves one session at a time, and only while both are connected.
+func (r *Reporter) rebalanceSessions(ctx context.Context) {
+	misplacedChecks := 0 // checks in a row that found a session to move
+	for timing.Sleep(ctx, timing.Jitter(placementCheckInterval, 0.5)) == nil {
+		s := r.sessionToMove()
 		if s == nil {
-			wrong = 0
+			misplacedChecks = 0
 			continue
 		}
-		if wrong++; wrong >= 2 {
-			wrong = 0
+		if misplacedChecks++; misplacedChecks >= 2 {
+			misplacedChecks = 0
 			r.cfg.Logger.Info("Moving a report session to a better server")
-			s.move()
+			s.moveToOtherServer()
 		}
 	}
 }
 
-func (r *Reporter) misplaced() *session {
-	places := r.cfg.Places()
+func (r *Reporter) sessionToMove() *reportSession {
+	endpoints := r.cfg.Endpoints()
 	r.mu.Lock()
 	sessions := r.sessions
 	r.mu.Unlock()
-	if len(sessions) < 2 || r.Connected() < 2 {
+	if len(sessions) < 2 || r.ConnectedSessions() < 2 {
 		return nil
 	}
 	for n, s := range sessions {
-		_, mine := s.client.Server()
+		_, server := s.client.Server()
 		_, other := sessions[1-n].client.Server()
-		if misplaced(mine, places, other, r.cfg.Board.IsUnhealthy) {
+		if hasBetterEndpoint(server, endpoints, other, r.cfg.Collector.IsUnhealthy) {
 			return s
 		}
 	}

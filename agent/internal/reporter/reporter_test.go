@@ -25,28 +25,28 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// patience limits each wait.
-const patience = time.Minute
+// waitTimeout limits each wait.
+const waitTimeout = time.Minute
 
-const limit = 500 * time.Millisecond
+const latencyLimit = 500 * time.Millisecond
 
-type fixture struct {
+type reporterFixture struct {
 	*Reporter
-	t      *testing.T
-	board  *report.Collector
-	places atomic.Pointer[[]report.ServerEndpoint]
-	stop   func()
+	t         *testing.T
+	collector *report.Collector
+	endpoints atomic.Pointer[[]report.ServerEndpoint]
+	stop      func()
 }
 
-func startReporter(t *testing.T, places []report.ServerEndpoint, servers ...string) *fixture {
+func startReporter(t *testing.T, endpoints []report.ServerEndpoint, servers ...string) *reporterFixture {
 	t.Helper()
-	f := &fixture{t: t, board: report.NewCollector()}
-	f.places.Store(&places)
+	f := &reporterFixture{t: t, collector: report.NewCollector()}
+	f.endpoints.Store(&endpoints)
 	var err error
 	f.Reporter, err = New(Config{
-		Node: "node-1", Zone: func() string { return "z1" }, Boot: 7,
+		Node: "node-1", Zone: func() string { return "z1" }, BootTime: 7,
 		Presence: "rollcall-system/nodes", Servers: servers,
-		Board: f.board, Places: func() []report.ServerEndpoint { return *f.places.Load() },
+		Collector: f.collector, Endpoints: func() []report.ServerEndpoint { return *f.endpoints.Load() },
 		Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
 	})
 	if err != nil {
@@ -66,15 +66,15 @@ func startReporter(t *testing.T, places []report.ServerEndpoint, servers ...stri
 	return f
 }
 
-// apart waits until each server has one session, and all reports are sent.
-func (f *fixture) apart(a, b *agenttest.Server) {
+// waitForSeparateSessions waits until each server has one session, and all reports are sent.
+func (f *reporterFixture) waitForSeparateSessions(a, b *agenttest.Server) {
 	f.t.Helper()
 	harness.Eventually(f.t, "a session on each server", func() bool {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		for _, s := range f.sessions {
 			s.mu.Lock()
-			fresh := s.fresh || !s.seeking.IsZero()
+			fresh := s.needsResend || !s.searchingSince.IsZero()
 			s.mu.Unlock()
 			if fresh {
 				return false
@@ -84,11 +84,11 @@ func (f *fixture) apart(a, b *agenttest.Server) {
 	})
 }
 
-func place(s *agenttest.Server) report.ServerEndpoint {
+func endpointOf(s *agenttest.Server) report.ServerEndpoint {
 	return report.ServerEndpoint{Server: s.Name, Address: s.Address}
 }
 
-func receive(t *testing.T, s *agenttest.Server) (wire.AgentReport, string) {
+func receiveReport(t *testing.T, s *agenttest.Server) (wire.AgentReport, string) {
 	t.Helper()
 	select {
 	case got := <-s.Reports():
@@ -97,20 +97,20 @@ func receive(t *testing.T, s *agenttest.Server) (wire.AgentReport, string) {
 			t.Fatal(err)
 		}
 		return r, got.ClientID
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		t.Fatalf("%s got no report", s.Name)
 		return wire.AgentReport{}, ""
 	}
 }
 
-// either returns the next report from one of two servers.
-func either(t *testing.T, a, b *agenttest.Server) wire.AgentReport {
+// receiveFromEither returns the next report from one of two servers.
+func receiveFromEither(t *testing.T, a, b *agenttest.Server) wire.AgentReport {
 	t.Helper()
 	var got agenttest.Report
 	select {
 	case got = <-a.Reports():
 	case got = <-b.Reports():
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		t.Fatal("there was no report")
 	}
 	var r wire.AgentReport
@@ -120,7 +120,7 @@ func either(t *testing.T, a, b *agenttest.Server) wire.AgentReport {
 	return r
 }
 
-func quiet(t *testing.T, servers ...*agenttest.Server) {
+func expectNoReports(t *testing.T, servers ...*agenttest.Server) {
 	t.Helper()
 	for _, s := range servers {
 		select {
@@ -134,28 +134,28 @@ func quiet(t *testing.T, servers ...*agenttest.Server) {
 func TestReporterSendsFullReportOnlyAfterChanges(t *testing.T) {
 	t.Parallel()
 	a, b := agenttest.NewServer(t, "ns/a"), agenttest.NewServer(t, "ns/b")
-	f := startReporter(t, []report.ServerEndpoint{place(a), place(b)}, a.Address, b.Address)
-	f.apart(a, b)
+	f := startReporter(t, []report.ServerEndpoint{endpointOf(a), endpointOf(b)}, a.Address, b.Address)
+	f.waitForSeparateSessions(a, b)
 	if ids := slices.Sorted(slices.Values(append(a.ClientIDs(), b.ClientIDs()...))); !slices.Equal(ids, []string{"node-1:0", "node-1:1"}) {
 		t.Errorf("clients %v", ids)
 	}
-	quiet(t, a, b)
+	expectNoReports(t, a, b)
 
-	f.board.SetObservation("ns/c", limit, wire.Observation{Result: wire.ProbeHung, AnswerMicros: 5})
-	f.board.SetSuspicion("node-2", wire.Suspicion{State: wire.NodeDead})
-	first := either(t, a, b)
+	f.collector.SetObservation("ns/c", latencyLimit, wire.Observation{Result: wire.ProbeHung, AnswerMicros: 5})
+	f.collector.SetSuspicion("node-2", wire.Suspicion{State: wire.NodeDead})
+	first := receiveFromEither(t, a, b)
 	for len(first.Suspicions) == 0 { // on a busy machine, the two changes may be reported separately
-		first = either(t, a, b)
+		first = receiveFromEither(t, a, b)
 	}
 	if first.Node != "node-1" || first.Zone != "z1" || first.BootTime != 7 ||
 		first.Observations["ns/c"].Result != wire.ProbeHung || first.Suspicions["node-2"].State != wire.NodeDead {
 		t.Errorf("report %+v", first)
 	}
-	harness.Eventually(t, "an acknowledgement", func() bool { return f.acknowledged() == first.Seq })
-	f.board.SetObservation("ns/c", limit, wire.Observation{Result: wire.ProbeHung, AnswerMicros: 6})
-	f.board.RemoveServer("ns/c")
+	harness.Eventually(t, "an acknowledgement", func() bool { return f.lastAckedSeq() == first.Seq })
+	f.collector.SetObservation("ns/c", latencyLimit, wire.Observation{Result: wire.ProbeHung, AnswerMicros: 6})
+	f.collector.RemoveServer("ns/c")
 	for {
-		r := either(t, a, b)
+		r := receiveFromEither(t, a, b)
 		if r.Seq <= first.Seq {
 			continue // the other session has sent an earlier report too
 		}
@@ -166,41 +166,41 @@ func TestReporterSendsFullReportOnlyAfterChanges(t *testing.T) {
 	}
 }
 
-func (r *Reporter) acknowledged() int64 {
+func (r *Reporter) lastAckedSeq() int64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.acked
+	return r.ackedSeq
 }
 
 func TestReportAboutServerGoesThroughAnotherServer(t *testing.T) {
 	t.Parallel()
 	a, b := agenttest.NewServer(t, "ns/a"), agenttest.NewServer(t, "ns/b")
-	f := startReporter(t, []report.ServerEndpoint{place(a), place(b)}, a.Address, b.Address)
-	f.apart(a, b)
+	f := startReporter(t, []report.ServerEndpoint{endpointOf(a), endpointOf(b)}, a.Address, b.Address)
+	f.waitForSeparateSessions(a, b)
 	begun := time.Now()
-	f.board.SetObservation("ns/a", limit, wire.Observation{Result: wire.ProbeSlow})
-	if r, _ := receive(t, b); r.Observations["ns/a"].Result != wire.ProbeSlow {
+	f.collector.SetObservation("ns/a", latencyLimit, wire.Observation{Result: wire.ProbeSlow})
+	if r, _ := receiveReport(t, b); r.Observations["ns/a"].Result != wire.ProbeSlow {
 		t.Errorf("report %+v", r)
 	}
-	harness.Eventually(t, "an acknowledgement", func() bool { return f.acknowledged() == 1 })
+	harness.Eventually(t, "an acknowledgement", func() bool { return f.lastAckedSeq() == 1 })
 	if time.Since(begun) < report.SameServerDelay { // after that, a report may go through its own server
-		quiet(t, a)
+		expectNoReports(t, a)
 	}
 }
 
 func TestReportIsSentWhileOneServerHangs(t *testing.T) {
 	t.Parallel()
 	a, b := agenttest.NewServer(t, "ns/a"), agenttest.NewServer(t, "ns/b")
-	f := startReporter(t, []report.ServerEndpoint{place(a), place(b)}, a.Address, b.Address)
-	f.apart(a, b)
+	f := startReporter(t, []report.ServerEndpoint{endpointOf(a), endpointOf(b)}, a.Address, b.Address)
+	f.waitForSeparateSessions(a, b)
 	a.Hang()
 	at := time.Now()
-	f.board.SetObservation("ns/a", limit, wire.Observation{Result: wire.ProbeHung})
-	receive(t, b)
+	f.collector.SetObservation("ns/a", latencyLimit, wire.Observation{Result: wire.ProbeHung})
+	receiveReport(t, b)
 	t.Logf("reported after %v", time.Since(at))
 	// The session moves to the only other server, and sends its report there again.
 	harness.Eventually(t, "both sessions on the server that answers", func() bool { return len(b.ClientIDs()) == 2 })
-	if _, client := receive(t, b); client == "" {
+	if _, client := receiveReport(t, b); client == "" {
 		t.Error("no client")
 	}
 }
@@ -208,30 +208,30 @@ func TestReportIsSentWhileOneServerHangs(t *testing.T) {
 func TestFullReportIsSentAgainAfterReconnect(t *testing.T) {
 	t.Parallel()
 	a := agenttest.NewServer(t, "ns/a")
-	f := startReporter(t, []report.ServerEndpoint{place(a)}, a.Address)
-	f.board.SetSuspicion("node-2", wire.Suspicion{State: wire.NodeAlive})
-	receive(t, a) // the other session sends it too, unless the server has acknowledged it already
+	f := startReporter(t, []report.ServerEndpoint{endpointOf(a)}, a.Address)
+	f.collector.SetSuspicion("node-2", wire.Suspicion{State: wire.NodeAlive})
+	receiveReport(t, a) // the other session sends it too, unless the server has acknowledged it already
 	harness.Eventually(t, "both sessions are connected", func() bool { return len(a.ClientIDs()) == 2 })
 	a.ResetConnections()
 	for range 2 {
-		if r, _ := receive(t, a); r.Seq != 1 || len(r.Suspicions) != 1 {
+		if r, _ := receiveReport(t, a); r.Seq != 1 || len(r.Suspicions) != 1 {
 			t.Errorf("report %+v", r)
 		}
 	}
 }
 
-// Places have IP addresses, and clients usually get DNS names.
+// Endpoints have IP addresses, while clients are usually configured with DNS names.
 func TestSessionsAvoidServerOnSameNode(t *testing.T) {
 	for host, name := range map[string]string{"127.0.0.1": "by IP address", "localhost": "by DNS name"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			a, b, own := agenttest.NewServer(t, "ns/a"), agenttest.NewServer(t, "ns/b"), agenttest.NewServer(t, "ns/own")
-			places := []report.ServerEndpoint{place(a), place(b), {Server: own.Name, Address: own.Address, IsOnLocalNode: true}}
+			endpoints := []report.ServerEndpoint{endpointOf(a), endpointOf(b), {Server: own.Name, Address: own.Address, IsOnLocalNode: true}}
 			var servers []string
-			for _, p := range places {
+			for _, p := range endpoints {
 				servers = append(servers, strings.Replace(p.Address, "127.0.0.1", host, 1))
 			}
-			startReporter(t, places, servers...)
+			startReporter(t, endpoints, servers...)
 			harness.Eventually(t, "a session on each of the others", func() bool { return len(a.ClientIDs()) == 1 && len(b.ClientIDs()) == 1 })
 			if len(own.ConnectPackets()) > 0 {
 				t.Error("there was a session on this node's own server")
@@ -244,10 +244,10 @@ func TestSessionsSpreadWhenSecondServerStarts(t *testing.T) {
 	t.Parallel()
 	a, b := agenttest.NewServer(t, "ns/a"), agenttest.NewServer(t, "ns/b")
 	b.Kill()
-	f := startReporter(t, []report.ServerEndpoint{place(a)}, a.Address, b.Address)
+	f := startReporter(t, []report.ServerEndpoint{endpointOf(a)}, a.Address, b.Address)
 	harness.Eventually(t, "both sessions on the only server", func() bool { return len(a.ClientIDs()) == 2 })
 	b.Restart()
-	f.places.Store(&[]report.ServerEndpoint{place(a), place(b)})
+	f.endpoints.Store(&[]report.ServerEndpoint{endpointOf(a), endpointOf(b)})
 	harness.Eventually(t, "a session on each server", func() bool { return len(a.ClientIDs()) == 1 && len(b.ClientIDs()) == 1 })
 }
 
@@ -255,7 +255,7 @@ func TestReporterFindsServersWithoutConfiguredAddress(t *testing.T) {
 	t.Parallel()
 	a := agenttest.NewServer(t, "ns/a")
 	f := startReporter(t, nil)
-	f.places.Store(&[]report.ServerEndpoint{place(a)})
+	f.endpoints.Store(&[]report.ServerEndpoint{endpointOf(a)})
 	harness.Eventually(t, "both sessions on the server that is found", func() bool { return len(a.ClientIDs()) == 2 })
 	f.stop()
 	harness.Eventually(t, "a goodbye", func() bool { return len(a.ClientIDs()) == 0 })

@@ -15,66 +15,68 @@ import (
 )
 
 const (
-	// How often the sessions send heartbeats. Presences of nodes have a grace of half a second, so
+	// These are the heartbeat settings of both sessions. Presences of nodes have a grace of half a second, so
 	// a server ends the session 2 s after the last heartbeat.
-	beatInterval = 500 * time.Millisecond
-	ackTimeout   = 500 * time.Millisecond
-	misses       = 2
+	heartbeatInterval = 500 * time.Millisecond
+	ackTimeout        = 500 * time.Millisecond
+	maxMissedAcks     = 2
 
-	// homelessFor is how long a session without a server looks for a good place. After that, it
-	// takes any.
-	homelessFor = time.Second
+	// preferredServerTimeout is how long a disconnected session looks for a well-placed server. After that,
+	// it accepts any server.
+	preferredServerTimeout = time.Second
 )
 
-// errBetterPlace ends an attempt to connect to a server that the session should avoid.
-var errBetterPlace = errors.New("another server is a better place")
+// errServerAvoided ends an attempt to connect to a server that the session should avoid.
+var errServerAvoided = errors.New("another server is a better place")
 
-// session is one of the two MQTT sessions.
-type session struct {
-	client  *client.Client
-	changed chan struct{} // the state has changed; has room for one element
+// reportSession is one of the two MQTT sessions.
+type reportSession struct {
+	client       *client.Client
+	stateChanged chan struct{} // buffered, with capacity 1
 
-	mu sync.Mutex
-	// aim is the address that the last attempt tried.
-	aim string
-	// reached has the IP address and port that each address led to most recently. The address is often a
-	// DNS name, but those in Config.Places aren't.
-	reached map[string]string
-	// seeking is when the session began to look for a server. It is zero while the session is
+	mu                sync.Mutex
+	lastDialedAddress string
+	// resolvedAddresses maps each dialed address to the "ip:port" that it last connected to. Dialed addresses
+	// are often DNS names, while Config.Endpoints has IP addresses.
+	resolvedAddresses map[string]string
+	// searchingSince is when the session began to look for a server. It is zero while the session is
 	// connected.
-	seeking time.Time
-	// fresh means that a server has accepted the session, and that no report was sent through it since.
-	fresh bool
+	searchingSince time.Time
+	// needsResend is true if a server has accepted the session, and no report was sent through the session
+	// since.
+	needsResend bool
 }
 
-// newSession starts to connect. exclude reports whether to avoid an address.
-func newSession(cfg Config, n int, exclude func(address string) bool) (*session, error) {
-	s := &session{changed: make(chan struct{}, 1), seeking: time.Now(), reached: map[string]string{}}
+// newReportSession starts to connect. exclude reports whether to avoid an address.
+func newReportSession(cfg Config, n int, exclude func(address string) bool) (*reportSession, error) {
+	s := &reportSession{stateChanged: make(chan struct{}, 1), searchingSince: time.Now(), resolvedAddresses: map[string]string{}}
 	dialer := net.Dialer{}
-	avoid := func(address string) bool { return !s.desperate(time.Now()) && exclude(s.place(address)) }
+	avoid := func(address string) bool {
+		return !s.acceptsAnyServer(time.Now()) && exclude(s.resolvedAddress(address))
+	}
 	c, err := client.New(client.Config{
 		Servers:    cfg.Servers,
 		Presence:   cfg.Presence,
 		ClientID:   fmt.Sprintf("%s:%d", cfg.Node, n),
 		Token:      cfg.Token,
-		Interval:   beatInterval,
+		Interval:   heartbeatInterval,
 		AckTimeout: ackTimeout,
-		Misses:     misses,
+		Misses:     maxMissedAcks,
 		Exclude:    avoid,
-		OnEvent:    s.event,
+		OnEvent:    s.handleEvent,
 		Dialer: func(ctx context.Context, network, address string) (net.Conn, error) {
 			s.mu.Lock()
-			s.aim = address
+			s.lastDialedAddress = address
 			s.mu.Unlock()
 			conn, err := dialer.DialContext(ctx, network, address)
 			if err != nil {
 				return nil, err
 			}
 			s.mu.Lock()
-			s.reached[address] = conn.RemoteAddr().String()
+			s.resolvedAddresses[address] = conn.RemoteAddr().String()
 			s.mu.Unlock()
 			if avoid(address) {
-				return nil, errors.Join(errBetterPlace, conn.Close())
+				return nil, errors.Join(errServerAvoided, conn.Close())
 			}
 			if cfg.TLS == nil {
 				return conn, nil
@@ -90,55 +92,56 @@ func newSession(cfg Config, n int, exclude func(address string) bool) (*session,
 	return s, nil
 }
 
-func (s *session) event(_ *client.Client, e client.Event) {
+func (s *reportSession) handleEvent(_ *client.Client, e client.Event) {
 	s.mu.Lock()
 	switch e.Kind {
 	case client.Connected, client.Moved:
-		s.seeking, s.fresh = time.Time{}, true
+		s.searchingSince, s.needsResend = time.Time{}, true
 	}
 	s.mu.Unlock()
-	s.poke()
+	s.wakeSender()
 }
 
-// place returns what an address is called in Config.Places, if that is known.
-func (s *session) place(address string) string {
+// resolvedAddress returns the "ip:port" that a dialed address last connected to, or else the address itself.
+func (s *reportSession) resolvedAddress(address string) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if reached, ok := s.reached[address]; ok {
-		return reached
+	if resolved, ok := s.resolvedAddresses[address]; ok {
+		return resolved
 	}
 	return address
 }
 
-// poke wakes up the goroutine that sends through the session.
-func (s *session) poke() {
-	timing.Wake(s.changed)
+// wakeSender wakes up the goroutine that sends through the session.
+func (s *reportSession) wakeSender() {
+	timing.Wake(s.stateChanged)
 }
 
-// desperate reports whether the session has looked for a server for so long that it takes any.
-func (s *session) desperate(now time.Time) bool {
+// acceptsAnyServer reports whether the session has searched for longer than preferredServerTimeout. It starts
+// that timer if no search is running.
+func (s *reportSession) acceptsAnyServer(now time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.seeking.IsZero() {
-		s.seeking = now
+	if s.searchingSince.IsZero() {
+		s.searchingSince = now
 	}
-	return now.Sub(s.seeking) >= homelessFor
+	return now.Sub(s.searchingSince) >= preferredServerTimeout
 }
 
-// server returns the name of the session's server. While the session connects, this is the server
+// serverName returns the name of the session's server. While the session connects, this is the server
 // that it tries. The name is empty if it isn't known.
-func (s *session) server(places []report.ServerEndpoint) string {
+func (s *reportSession) serverName(endpoints []report.ServerEndpoint) string {
 	address, name := s.client.Server()
 	if name != "" {
 		return name
 	}
 	if address == "" {
 		s.mu.Lock()
-		address = s.aim
+		address = s.lastDialedAddress
 		s.mu.Unlock()
 	}
-	address = s.place(address)
-	for _, p := range places {
+	address = s.resolvedAddress(address)
+	for _, p := range endpoints {
 		if p.Address == address {
 			return p.Server
 		}
@@ -146,15 +149,15 @@ func (s *session) server(places []report.ServerEndpoint) string {
 	return ""
 }
 
-// takeFresh returns fresh and resets it.
-func (s *session) takeFresh() bool {
+// takeNeedsResend returns needsResend and clears it.
+func (s *reportSession) takeNeedsResend() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	fresh := s.fresh
-	s.fresh = false
-	return fresh
+	needsResend := s.needsResend
+	s.needsResend = false
+	return needsResend
 }
 
-// move makes the session look for another server. It doesn't say goodbye to the old one, which
-// would set the agent offline.
-func (s *session) move() { s.client.Move() }
+// moveToOtherServer makes the session look for another server. It sends no DISCONNECT to the old server,
+// because that would set the agent offline.
+func (s *reportSession) moveToOtherServer() { s.client.Move() }
