@@ -10,7 +10,7 @@ import (
 	"github.com/eclipse/paho.golang/packets"
 )
 
-// chunkedConn is a connection that returns the given bytes, at most step at a time.
+// chunkedConn is a connection that returns the given bytes, at most chunkSize at a time.
 type chunkedConn struct {
 	net.Conn
 	data      *bytes.Reader

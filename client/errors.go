@@ -61,7 +61,7 @@ func (r *Refusal) Error() string {
 	return fmt.Sprintf("%s with reason code 0x%02X: %s", r.Packet, r.Code, r.Reason)
 }
 
-// Is reports that the refusals for a wrong credential match ErrCredentials.
+// Is makes a refusal of the credentials match ErrCredentials in errors.Is.
 func (r *Refusal) Is(target error) bool {
 	if target != ErrCredentials {
 		return false

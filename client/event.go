@@ -46,7 +46,7 @@ type Event struct {
 	// Previous is the name of the previous server, or its address if the name is unknown. Empty for
 	// the first connection. Set for Connected, Moved and Offline.
 	Previous string
-	// Reason says in one word why the client left the previous server: "late", "broken",
+	// Reason is a keyword for why the client left the previous server: "late", "broken",
 	// "directed" (the server asked it to), ReasonNetwork, ReasonNeeded or ReasonRefused. It is
 	// "broken", not "late", if the server's kernel didn't acknowledge the heartbeats, because the
 	// network may be at fault. For Late, it is "late". Empty for the first connection.

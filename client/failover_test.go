@@ -165,9 +165,9 @@ func TestClientPrefersServerListToBootstrapServers(t *testing.T) {
 		one, two, three := newFakeServer(addrA, serverHint(addrB, 50)), newFakeServer(addrB, serverHint(addrA, 50)), newFakeServer(addrC)
 		w := newFakeNetwork(one, two, three)
 		s := w.startClient(t, func(cfg *Config) { cfg.Exclude = func(x string) bool { return x == addrC } }, addrA, addrC)
-		s.expectEvent(Connected, addrA) // c is excluded
+		s.expectEvent(Connected, addrA) // addrC is excluded
 		one.closeConns()
-		s.expectEvent(Moved, addrB) // the client knows b only from the list
+		s.expectEvent(Moved, addrB) // the client knows addrB only from the list
 		s.mustClose()
 		for _, at := range w.dialAttempts() {
 			if at.address == addrC {
@@ -180,7 +180,7 @@ func TestClientPrefersServerListToBootstrapServers(t *testing.T) {
 func TestClientTriesBootstrapServersLast(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		one, three := newFakeServer(addrA, serverHint(addrB, 0)), newFakeServer(addrC)
-		w := newFakeNetwork(one, three) // b doesn't exist
+		w := newFakeNetwork(one, three) // addrB doesn't exist
 		s := w.startClient(t, func(cfg *Config) { cfg.Exclude = func(x string) bool { return x == addrC && one.connectCount() == 0 } }, addrA, addrC)
 		s.expectEvent(Connected, addrA)
 		s.expectNoEventFor(time.Minute)
@@ -282,7 +282,7 @@ func TestClientWaitsForBusyServerInsteadOfReturning(t *testing.T) {
 
 func TestClientReconnectsToOnlyReachableServer(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
-		one := newFakeServer(addrA, serverHint(addrB, 0)) // b doesn't exist
+		one := newFakeServer(addrA, serverHint(addrB, 0)) // addrB doesn't exist
 		s := newFakeNetwork(one).startClient(t, nil, addrA)
 		s.expectEvent(Connected, addrA)
 		s.expectNoEventFor(10 * time.Second)

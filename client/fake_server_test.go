@@ -76,7 +76,7 @@ type fakeServer struct {
 	ignoreConnect      bool              // don't answer CONNECT
 	ignorePackets      bool              // don't answer anything else
 	answerDelay        time.Duration     // of every answer after CONNACK
-	nextAnswerDelays   []time.Duration   // of the next answers; replaces delay
+	nextAnswerDelays   []time.Duration   // of the next answers; replaces answerDelay
 	pubackCode         byte              // reason code
 	subackCode         byte              // reason code; 0x80 and more refuse each filter
 	serverKeepAlive    uint16            // Server Keep Alive; 0: none

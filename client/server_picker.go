@@ -119,7 +119,7 @@ func (r *serverPicker) clearFailures() {
 func (r *serverPicker) markConnected(now time.Time, address, name string) {
 	r.preferredAddresses = nil
 	delete(r.stateByAddress, address)
-	for a, rec := range r.stateByAddress { // remove records without effect
+	for a, rec := range r.stateByAddress { // remove expired entries
 		if !rec.avoidUntil.After(now) && !rec.deprioritizedUntil.After(now) && !rec.retryNotBefore.After(now) {
 			delete(r.stateByAddress, a)
 		}

@@ -13,7 +13,7 @@ type connPhase int
 
 const (
 	phaseNotStarted connPhase = iota
-	phaseBackoff              // phaseBackoff for the next round, until retryAt
+	phaseBackoff              // waiting for the next round, until retryAt
 	phaseDialing
 	phaseOnline
 )
@@ -51,7 +51,7 @@ type stateMachine struct {
 	redials          int       // in this round
 	ownTakeoverUntil time.Time // end of the ownTakeoverWindow
 
-	failedRounds int // failedRounds without a lasting connection
+	failedRounds int // rounds without a lasting connection
 	// timedOutRounds counts the failed rounds in which a server accepted a TCP connection, but then didn't
 	// answer in time.
 	timedOutRounds  int

@@ -93,7 +93,7 @@ type watcher struct {
 	refused      chan error    // capacity 1
 	hasChanges   chan struct{} // capacity 1
 
-	// watches.mu guards the fields below.
+	// watchRegistry.mu guards the fields below.
 
 	// queue holds the changes that the caller hasn't read: the latest one of each client.
 	queue      []Change

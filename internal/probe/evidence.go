@@ -21,7 +21,7 @@ const (
 	// missing answers.
 	PacketLossWindow = 3 * time.Second
 
-	// maxPendingRequests limits the unanswered questions per connection. More of them would only fill the
+	// maxPendingRequests limits the unanswered requests per connection. More of them would only fill the
 	// server's receive buffer.
 	maxPendingRequests = 64
 	// maxAnswerSamples limits the answers that are kept for the median.
@@ -31,12 +31,12 @@ const (
 // RequestKind is the type of a probe request.
 type RequestKind uint8
 
-// The kinds of questions, with their answers.
+// The kinds of requests, with their answers.
 const (
 	KindConnect   RequestKind = iota // CONNECT, answered by CONNACK
 	KindPing                         // PINGREQ, answered by PINGRESP
 	KindHeartbeat                    // PUBLISH of a heartbeat with QoS 1, answered by PUBACK
-	KindService                      // a question to a server that isn't a heartbeat server
+	KindService                      // a request to a server that isn't a heartbeat server
 )
 
 // TCPStats holds the kernel's counters for one TCP connection.
@@ -56,7 +56,7 @@ const (
 	DialConnected  DialResult = iota
 	DialRefused               // reset: the machine is alive, but no process listens
 	DialFailed                // no answer, or an error message from a router
-	DialLocalError            // it failed on this machine, and says nothing about the server
+	DialLocalError            // a failure on this machine: no evidence about the server
 )
 
 type pendingRequest struct {
@@ -173,9 +173,9 @@ func (e *Evidence) RecordBytesWritten(id int, total uint64) {
 	}
 }
 
-// RecordAnswer records the answer to the oldest question with this kind and packet identifier. limit is
+// RecordAnswer records the answer to the oldest request with this kind and packet identifier. limit is
 // the longest time that counts as in time. RecordAnswer returns how long the answer took, or false if
-// there was no such question.
+// there was no such request.
 func (e *Evidence) RecordAnswer(id int, kind RequestKind, packetID uint16, limit time.Duration, now time.Time) (time.Duration, bool) {
 	conn := e.connByID(id)
 	if conn == nil {
@@ -278,7 +278,7 @@ func (e *Evidence) IsAckOverdue(id int, timeout time.Duration, now time.Time) bo
 // TimeSinceContact returns how long ago the server's machine last sent anything.
 func (e *Evidence) TimeSinceContact(now time.Time) time.Duration { return now.Sub(e.lastContactAt) }
 
-// OldestRequestAge returns the age of the oldest unanswered question of a connection. It returns 0 if there
+// OldestRequestAge returns the age of the oldest unanswered request of a connection. It returns 0 if there
 // is none.
 func (e *Evidence) OldestRequestAge(id int, now time.Time) time.Duration {
 	conn := e.connByID(id)

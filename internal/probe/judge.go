@@ -8,7 +8,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// Limits say when a server is overloaded. They come from its Presence.
+// Limits define when a server is overloaded. They come from its Presence.
 type Limits struct {
 	// AnswerTime is the longest time in which a healthy server answers.
 	AnswerTime time.Duration
@@ -96,7 +96,7 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 		}
 		if e.lastServerError != "" {
 			if wire.AnsweredError(prev.Result, prev.Detail) == "" {
-				prev.Result = "" // report the errors, although the band stays the same
+				prev.Result = "" // report the errors, although the result stays the same
 			}
 			return enter(wire.ProbeSlow, "%s%s", wire.ErrorAnswerPrefix, e.lastServerError)
 		}
@@ -104,7 +104,7 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 	}
 	if e.abstainReason != "" {
 		if prev.Detail != e.abstainReason {
-			prev.Result = "" // report the new reason, although the band stays the same
+			prev.Result = "" // report the new reason, although the result stays the same
 		}
 		return enter(wire.ProbeNotSent, "%s", e.abstainReason)
 	}

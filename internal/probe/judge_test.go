@@ -36,7 +36,7 @@ type simPhase struct {
 	proberPaused bool
 }
 
-// probeSim simulates phases with one question every Interval.
+// probeSim simulates phases with one request every Interval.
 type probeSim struct {
 	now          time.Time
 	evidence     *Evidence
@@ -279,7 +279,7 @@ func TestEvidenceMemoryIsLimited(t *testing.T) {
 	}
 }
 
-// TestResultProperties simulates random phases, and compares the bands with simple definitions.
+// TestResultProperties simulates random phases, and compares the results with simple definitions.
 func TestResultProperties(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		phases := rapid.SliceOfN(rapid.Custom(func(t *rapid.T) simPhase {
@@ -320,7 +320,7 @@ func TestResultProperties(t *testing.T) {
 			if !j.RecheckAt.IsZero() && !j.RecheckAt.After(s.now) {
 				t.Fatalf("%v: told to look again %v ago", s.now.Sub(s.start), s.now.Sub(j.RecheckAt))
 			}
-			// Without events, the band must not change before RecheckAt.
+			// Without events, the result must not change before RecheckAt.
 			horizon := s.now.Add(10 * time.Second)
 			if !j.RecheckAt.IsZero() {
 				horizon = j.RecheckAt
@@ -360,7 +360,7 @@ func TestNewReasonForSkippedProbeIsReported(t *testing.T) {
 	var j Judgement
 	for i, c := range []struct {
 		why   string
-		since int // the second in which the band was entered
+		since int // the second in which the result was entered
 	}{{"no Secret", 0}, {"no Secret", 0}, {"no right", 2}, {"no right", 2}} {
 		e.RecordInconclusive(&InconclusiveError{Reason: c.why}, begun.Add(time.Duration(i)*time.Second))
 		j = e.Judge(testLimits, j, begun.Add(time.Duration(i)*time.Second))

@@ -3,7 +3,7 @@ package probe
 import "time"
 
 const (
-	// Interval is the time between two questions on one session.
+	// Interval is the time between two requests on one session.
 	Interval = 200 * time.Millisecond
 	// SessionLifetime is how long a session with a heartbeat server lasts before a new one replaces it.
 	SessionLifetime = 30 * time.Second

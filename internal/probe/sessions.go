@@ -66,7 +66,7 @@ type sessionState struct {
 	lastRequestAt time.Time
 }
 
-// Start schedules the first dial for now, and the first request for nextTickAt.
+// Start schedules the first dial for now, and the first request for tickAt.
 func (s *SessionManager) Start(now, tickAt time.Time) {
 	s.nextTickAt, s.retryAt = tickAt, now
 	s.scheduleRotation(now)

@@ -1,5 +1,5 @@
 // Package fallbackprober lets heartbeat servers and the leading controller probe servers when there are too
-// few agents. The leader assigns the servers (record.Assignment). An Observer writes its observations to the
+// few agents. The leader assigns the servers (record.FallbackAssignment). An Observer writes its observations to the
 // store.
 package fallbackprober
 

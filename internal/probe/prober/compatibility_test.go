@@ -43,7 +43,7 @@ func startTCPServer(t *testing.T, serve func(net.Conn)) string {
 	return l.Addr().String()
 }
 
-// respondWith returns a handler that answers one HTTPProbe request with text.
+// respondWith returns a handler that answers one HTTP request with text.
 func respondWith(text string) func(net.Conn) {
 	return func(conn net.Conn) {
 		if _, err := http.ReadRequest(bufio.NewReader(conn)); err == nil {
@@ -120,7 +120,7 @@ func TestHTTPProbeChoosesGETOrHEAD(t *testing.T) {
 		name          string
 		get, head     int
 		large         bool
-		first, second string // methods of the first and the second question
+		first, second string // methods of the first and the second request
 	}{
 		{"a server that supports only HEAD", http.StatusMethodNotAllowed, http.StatusOK, false, "", http.MethodHead},
 		{"a server with long answers", http.StatusOK, http.StatusOK, true, http.MethodGet, http.MethodHead},

@@ -8,7 +8,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/probe"
 )
 
-// countingConn is a TCPProbe connection that counts the bytes written to it, TLS included. The probe compares the
+// countingConn is a TCP connection that counts the bytes written to it, TLS included. The probe compares the
 // count with the bytes that the peer has acknowledged.
 type countingConn struct {
 	net.Conn
@@ -29,7 +29,7 @@ func (c *countingConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// recordStats records the connection's written bytes and TCPProbe statistics in the Evidence.
+// recordStats records the connection's written bytes and TCP statistics in the Evidence.
 func (c *countingConn) recordStats(e *probe.Evidence, id int, now time.Time) {
 	e.RecordBytesWritten(id, c.bytesWritten.Load())
 	if k, ok := c.statsReader.readStats(); ok {

@@ -16,7 +16,7 @@ import (
 const databaseUser = "rollcall"
 
 // NewPostgreSQLProbe returns a probe that begins a login. The server then starts a backend, which reads
-// pg_hba.conf and the catalogue, and asks for a password. The user doesn't have to exist. NewPostgreSQLProbe logs
+// pg_hba.conf and the catalogue, and asks for a password. The user doesn't have to exist. PostgreSQL logs
 // nothing if a client disconnects at this point.
 func NewPostgreSQLProbe(tlsConfig *tls.Config) *TCPProbe {
 	return &TCPProbe{
@@ -51,7 +51,7 @@ func NewRedisProbe(tlsConfig *tls.Config) *TCPProbe {
 	}
 }
 
-// MySQLProbe logs in to MySQLProbe or MariaDB as a user without a password, and then quits. It completes the login
+// MySQLProbe logs in to MySQL or MariaDB as a user without a password, and then quits. It completes the login
 // because these servers block a client's address after 100 connections that end earlier (max_connect_errors).
 type MySQLProbe struct{ TLS *tls.Config }
 
@@ -67,7 +67,7 @@ func (m *MySQLProbe) Open(_ context.Context, conn net.Conn) (ProbeFunc, error) {
 	}, nil
 }
 
-// mysqlSession reads and writes packets of MySQLProbe's protocol. Each packet has a length and a sequence ID,
+// mysqlSession reads and writes packets of MySQL's protocol. Each packet has a length and a sequence ID,
 // which both sides increment during a login.
 type mysqlSession struct {
 	conn       net.Conn

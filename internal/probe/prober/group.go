@@ -49,10 +49,10 @@ type GroupConfig struct {
 	// ScraperFor returns the Protocol that scrapes the metrics of a Target with a ProbeSpec, and how long the
 	// server may make no progress. The Protocol passes its results to onWork. It is nil if the metrics aren't
 	// read.
-	ScraperFor func(t Target, tell func(progress.WorkStatus)) (protocol Protocol, stalledAfter time.Duration)
+	ScraperFor func(t Target, onWork func(progress.WorkStatus)) (protocol Protocol, stalledAfter time.Duration)
 	// ObserverIndex returns this observer's zero-based position among the server's observers, and their
 	// number.
-	ObserverIndex func(server string) (n, total int)
+	ObserverIndex func(server string) (index, total int)
 }
 
 // Group runs one Prober per server. One goroutine may use it.

@@ -25,10 +25,10 @@ type GRPCProbe struct {
 	TLS              *tls.Config
 }
 
-// Multiplexes returns true, because HTTPProbe/2 carries many requests on one connection.
+// Multiplexes returns true, because HTTP/2 carries many requests on one connection.
 func (g *GRPCProbe) Multiplexes() bool { return true }
 
-// Open starts HTTPProbe/2 on a connection.
+// Open starts HTTP/2 on a connection.
 func (g *GRPCProbe) Open(ctx context.Context, conn net.Conn) (ProbeFunc, error) {
 	conn, err := startTLS(ctx, conn, g.TLS, "h2")
 	if err != nil {
@@ -74,7 +74,7 @@ func (g *GRPCProbe) Open(ctx context.Context, conn net.Conn) (ProbeFunc, error) 
 	}, nil
 }
 
-// coalescingConn sends the HEADERS and the DATA frame of a request in one packet. The HTTPProbe/2 transport writes
+// coalescingConn sends the HEADERS and the DATA frame of a request in one packet. The HTTP/2 transport writes
 // them separately. If the server then hangs, two small packets in flight look like packet loss, which would
 // hide the hang (see minRequestSpacing in package probe). The transport makes one write at a time.
 type coalescingConn struct {
@@ -83,7 +83,7 @@ type coalescingConn struct {
 }
 
 func (c *coalescingConn) Write(b []byte) (int, error) {
-	const typeOffset, flagsOffset = 3, 4 // positions in an HTTPProbe/2 frame
+	const typeOffset, flagsOffset = 3, 4 // positions in an HTTP/2 frame
 	awaitsData := len(b) > flagsOffset && http2.FrameType(b[typeOffset]) == http2.FrameHeaders && !http2.Flags(b[flagsOffset]).Has(http2.FlagHeadersEndStream)
 	c.pendingHeaders = append(c.pendingHeaders, b...)
 	if awaitsData {

@@ -21,7 +21,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/probe"
 )
 
-// HTTPProbe sends a GET request with HTTPProbe/1.1 on a new connection. It switches to HEAD if the server
+// HTTPProbe sends a GET request with HTTP/1.1 on a new connection. It switches to HEAD if the server
 // only accepts that, or if its answers are long.
 type HTTPProbe struct {
 	// Address is where to connect to. Host is the Host header, and Address its default.
@@ -57,7 +57,7 @@ func (h *HTTPProbe) Open(ctx context.Context, conn net.Conn) (ProbeFunc, error) 
 		if err != nil {
 			return err
 		}
-		var request bytes.Buffer // one write sends the question in one packet
+		var request bytes.Buffer // one write sends the request in one packet
 		if err := req.Write(&request); err != nil {
 			return err
 		}

@@ -56,7 +56,7 @@ func TestParseReadsAnswersOfServer(t *testing.T) {
 	}
 }
 
-// FuzzParse checks that parse accepts any bytes without a panic.
+// FuzzParse checks that parseAnswerPacket accepts any bytes without a panic.
 func FuzzParse(f *testing.F) {
 	for _, b := range [][]byte{
 		mqtt.Pong, {0x20, 0x03, 0, 0, 0}, {0x40, 0x02, 0, 1}, {0x40, 0x04, 0, 1, 0, 0}, {0xe0, 0x00}, {0x20, 0x00}, {0x40, 0x80, 0x00},

@@ -17,12 +17,12 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// tcpKeepAlive makes TCPProbe check idle connections. A probe stops sending when too many requests are unanswered.
+// tcpKeepAlive makes TCP check idle connections. A probe stops sending when too many requests are unanswered.
 // If the server's machine then reboots, it forgets the connection. Without the check, the server would seem
 // to hang forever.
 var tcpKeepAlive = net.KeepAliveConfig{Enable: true, Idle: probe.TCPKeepAliveIdle, Interval: probe.TCPKeepAliveIdle, Count: 3}
 
-// Config says which server to probe, and how. A server is a heartbeat server unless Way is set.
+// Config configures a Prober. The server is a heartbeat server unless Protocol is set.
 type Config struct {
 	// Server is the name, "namespace/pod", and Address where it listens, "host:port".
 	Server, Address string
@@ -41,7 +41,7 @@ type Config struct {
 	// isn't sent.
 	User  string
 	Token func(context.Context) (string, error)
-	// TLS returns the settings for each connection to a heartbeat server. Nil means plain TCPProbe.
+	// TLS returns the settings for each connection to a heartbeat server. Nil means plain TCP.
 	TLS func() *tls.Config
 	// SessionLifetime defaults to probe.SessionLifetime. Only tests set it.
 	SessionLifetime time.Duration

@@ -127,7 +127,7 @@ func assertNotTooEarly(t *testing.T, o wire.Observation, faultAt time.Time, expe
 	}
 }
 
-// assertResultSequence checks the bands in their order. It ignores slow and lossy, because a busy machine may cause
+// assertResultSequence checks the results in their order. It ignores slow and lossy, because a busy machine may cause
 // both.
 func (w *observationRecorder) assertResultSequence(want string) {
 	w.t.Helper()

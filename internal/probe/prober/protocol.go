@@ -22,14 +22,14 @@ const (
 	userAgent      = "rollcall-probe"
 )
 
-// Protocol probes servers of one kind, such as HTTPProbe or gRPC.
+// Protocol probes servers of one kind, such as HTTP or gRPC.
 type Protocol interface {
 	// Open prepares a new connection for requests. A TLS handshake, and anything else that Open sends, counts
 	// as part of the first request.
 	Open(ctx context.Context, conn net.Conn) (ProbeFunc, error)
-	// Multiplexes reports whether one connection can carry many questions at a time. An open
+	// Multiplexes reports whether one connection can carry many requests at a time. An open
 	// connection then occupies no worker of the server, and the probe keeps one. Otherwise each
-	// question gets a new connection.
+	// request gets a new connection.
 	Multiplexes() bool
 }
 
@@ -49,7 +49,7 @@ type InvalidProbe struct{ Reason string }
 // Multiplexes returns false.
 func (n InvalidProbe) Multiplexes() bool { return false }
 
-// Open returns the reason as an Unaskable.
+// Open returns the reason as an InconclusiveError.
 func (n InvalidProbe) Open(context.Context, net.Conn) (ProbeFunc, error) {
 	return nil, &probe.InconclusiveError{Reason: n.Reason}
 }
@@ -81,7 +81,7 @@ func startTLS(ctx context.Context, conn net.Conn, config *tls.Config, protocols 
 	s := &tlsConn{}
 	config = config.Clone()
 	config.NextProtos = protocols
-	config.DynamicRecordSizingDisabled = true // keeps a long question in one packet
+	config.DynamicRecordSizingDisabled = true // keeps a long request in one packet
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		s.clientCertRequested.Store(true)
 		return &tls.Certificate{}, nil
@@ -107,7 +107,7 @@ func classifyConnError(conn net.Conn, err error) error {
 	switch {
 	case untrusted:
 		// The server's clients may trust another authority, so the server may be fine. The current
-		// time is removed, or the message would change with each question.
+		// time is removed, or the message would change with each request.
 		reason, _, _ := strings.Cut(certErr.Err.Error(), ": current time")
 		return &probe.InconclusiveError{ServerAnswered: true, Reason: "its certificate is not trusted (" + reason + "): change caBundle or serverName in tls of servers.probe"}
 	case isTLS && s.clientCertRequested.Load() && (alert || isConnClosed(err)):

@@ -56,7 +56,7 @@ func (s *MetricsScraper) Open(ctx context.Context, conn net.Conn) (ProbeFunc, er
 		if err := addCredentials(req, s.Credentials); err != nil {
 			return err
 		}
-		var request bytes.Buffer // one write sends the question in one packet
+		var request bytes.Buffer // one write sends the request in one packet
 		if err := req.Write(&request); err != nil {
 			return err
 		}

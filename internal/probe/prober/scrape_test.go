@@ -25,7 +25,7 @@ const stalledAfter = 3 * time.Second
 type fakeMetricsServer struct {
 	*httptest.Server
 	waitingRequests, doneRequests atomic.Int64
-	makesProgress                 atomic.Bool // done increases with each reading
+	makesProgress                 atomic.Bool // doneRequests increases with each reading
 	healthDelay                   atomic.Int64
 	metricsStatusCode             atomic.Int32
 	gaugeName                     atomic.Value
@@ -151,7 +151,7 @@ func TestLateAnswersOfWorkingServerAreIgnored(t *testing.T) {
 	if o.Result != wire.ProbeOK || o.AnswerMicros != 0 {
 		t.Errorf("got %+v", o)
 	}
-	// No request waits any more, so only the health check tells whether the server works.
+	// No request waits any more, so only the health check shows whether the server works.
 	e.waitingRequests.Store(0)
 	w.waitForResult(wire.ProbeSlow)
 }

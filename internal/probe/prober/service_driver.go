@@ -27,7 +27,7 @@ const (
 	// earlyCloseThreshold is how many connections in a row the server must close without an answer before the
 	// probe counts that as a rejection.
 	earlyCloseThreshold = 2
-	// maxJitter is the longest random delay of a question on a new connection. Without it, the probe
+	// maxJitter is the longest random delay of a request on a new connection. Without it, the probe
 	// could always come at the same moment of a regular load, and see the server always busy or never.
 	maxJitter = 200 * time.Millisecond
 )
@@ -104,7 +104,7 @@ func (r *serviceDriver) nextWakeup() time.Time {
 }
 
 func (r *serviceDriver) tick(ctx context.Context, now time.Time) bool {
-	for _, sc := range r.allConns() { // Judge needs current TCPProbe statistics
+	for _, sc := range r.allConns() { // Judge needs current TCP statistics
 		if sc.conn != nil {
 			sc.conn.recordStats(r.evidence, sc.id, now)
 		}
@@ -304,7 +304,7 @@ func (r *serviceDriver) handleResult(sc *serviceConn, err error, endedAt, now ti
 	if !serverAnswered || sc == r.persistentConn {
 		return
 	}
-	// The server has answered a later question, so it has lost the earlier ones.
+	// The server has answered a later request, so it has lost the earlier ones.
 	for _, old := range slices.Clone(r.oneShotConns) {
 		if old.dialedAt.Before(sc.dialedAt) {
 			r.dropConn(old, now)

@@ -24,7 +24,7 @@ import (
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
 
-// startServiceProber runs a prober with a Way until the test ends.
+// startServiceProber runs a prober with a Protocol until the test ends.
 func startServiceProber(t *testing.T, address string, protocol Protocol, observers int) *observationRecorder {
 	t.Helper()
 	w := &observationRecorder{t: t, changed: make(chan struct{}, 1)}
@@ -43,7 +43,7 @@ func startServiceProber(t *testing.T, address string, protocol Protocol, observe
 	return w
 }
 
-// fakeWebServer is an HTTPProbe server that can hang, and answer with any status code.
+// fakeWebServer is an HTTP server that can hang, and answer with any status code.
 type fakeWebServer struct {
 	*httptest.Server
 	statusCode              atomic.Int32
@@ -339,7 +339,7 @@ func TestGRPCServiceReportsHealthStatus(t *testing.T) {
 }
 
 // However many observers there are, and whether the server answers or hangs, it must receive at
-// most six questions per second, on at most six new connections.
+// most six requests per second, on at most six new connections.
 func TestServicesAreAskedSixTimesASecondAtMost(t *testing.T) {
 	t.Parallel()
 	for _, observers := range []int{1, 3, 9} {
@@ -361,7 +361,7 @@ func TestServicesAreAskedSixTimesASecondAtMost(t *testing.T) {
 				}
 				requests, opened := s.requests.Load(), s.connsOpened.Load()
 				took := time.Since(began).Seconds()
-				limit := int32(took*MaxRequestsPerSecond) + int32(2*observers) // all observers ask their first questions at once
+				limit := int32(took*MaxRequestsPerSecond) + int32(2*observers) // all observers ask their first requests at once
 				t.Logf("%d requests on %d connections in %.1f s", requests, opened, took)
 				if requests > limit || opened > limit || requests == 0 {
 					t.Errorf("%d requests on %d connections in %.1f s, want at most %d", requests, opened, took, limit)
@@ -380,7 +380,7 @@ func TestLostRequestIsDroppedAfterLaterAnswers(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name          string
-		answeredAfter time.Duration // how long after the lost question another one is answered
+		answeredAfter time.Duration // how long after the lost request another one is answered
 		wantDropped   bool
 	}{
 		{"not while it may still be answered", minRequestTimeout - 1, false},

@@ -9,7 +9,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/probe"
 )
 
-// tcpStatsReader reads the kernel's counters for a TCPProbe connection.
+// tcpStatsReader reads the kernel's counters for a TCP connection.
 type tcpStatsReader struct {
 	raw syscall.RawConn
 	// initialBytesAcked is the kernel's count before the first payload byte. It includes the SYN.
@@ -28,7 +28,7 @@ func newTCPStatsReader(c net.Conn) (tcpStatsReader, probe.TCPStats) {
 
 // readStats reads tcp_info, which exists since Linux 4.2. Duplicates are counted since 4.18, and
 // packets in the wrong order since 5.4. It returns false if the connection is closed, or isn't a
-// TCPProbe connection of this kernel.
+// TCP connection of this kernel.
 func (s tcpStatsReader) readStats() (probe.TCPStats, bool) {
 	if s.raw == nil {
 		return probe.TCPStats{}, false

@@ -17,15 +17,15 @@ func ObserveMetricsOnly(metrics wire.Observation) wire.Observation {
 	return o
 }
 
-// Merge adds what metrics say to what the health check says. metrics is how the server answers the
-// requests for its metrics.
+// Merge combines the health check's observation with the progress that the metrics show. metrics is
+// the observation of the scrapes themselves.
 //
-//   - A stalled server hangs, whatever the health check says.
+//   - A stalled server counts as hung, whatever the result of the health check.
 //   - If a server is busy, late or missing answers to the health check aren't evidence of a failure.
-//   - If the metrics can't tell, the health check decides alone.
+//   - If the metrics are inconclusive, the health check decides alone.
 //
-// The Band is empty if nothing can be said yet. An observer that has just started can't tell a server
-// that has stalled from a busy one, and must not say that a failed server has recovered.
+// The Result is empty until the progress is known. An observer that has just started can't distinguish a
+// stalled server from a busy one, and must not report that a failed server has recovered.
 func Merge(health, metrics wire.Observation, work WorkStatus, now time.Time) wire.Observation {
 	o := health
 	late := o.Result == wire.ProbeHung || o.Result == wire.ProbeSlow && wire.AnsweredError(o.Result, o.Detail) == ""

@@ -55,7 +55,7 @@ type StallDetector struct {
 	hasReading         bool
 	hasSeenHealthy     bool // there was a time without waiting requests, or with progress
 	lastReading        MetricsReading
-	noProgressSince    time.Time // when last.Mark was first read while requests waited, within the tolerance
+	noProgressSince    time.Time // only while requests wait; within the tolerance
 	counterResets      int
 	readingsSinceReset int
 }
