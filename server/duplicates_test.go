@@ -18,11 +18,11 @@ import (
 func TestDuplicateClientIDIsReported(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
-	a, b := start(t, etcd.Endpoints(), "a"), start(t, etcd.Endpoints(), "b")
+	a, b := startServer(t, etcd.Endpoints(), "a"), startServer(t, etcd.Endpoints(), "b")
 	for _, c := range []struct {
 		client string
-		at     [2]*running
-	}{{"here", [2]*running{a, a}}, {"apart", [2]*running{a, b}}} {
+		at     [2]*testServer
+	}{{"here", [2]*testServer{a, a}}, {"apart", [2]*testServer{a, b}}} {
 		t.Run(c.client, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			var devices []*autopaho.ConnectionManager
@@ -43,13 +43,13 @@ func TestDuplicateClientIDIsReported(t *testing.T) {
 				}
 				devices = append(devices, d)
 			}
-			told := func(at *running) bool {
-				return slices.ContainsFunc(entry(t, at.store, at.name).Duplicates, func(d record.DuplicateClientID) bool {
+			isReported := func(at *testServer) bool {
+				return slices.ContainsFunc(readServerRecord(t, at.store, at.name).Duplicates, func(d record.DuplicateClientID) bool {
 					return d.Presence == "im/phone" && d.Client == c.client && len(d.Addresses) > 0
 				})
 			}
-			eventually(t, "each server reports the duplicate in its record", func() bool { return told(c.at[0]) && told(c.at[1]) })
-			if n := a.metric("rollcall_server_duplicate_client_ids", "", ""); n < 1 {
+			eventually(t, "each server reports the duplicate in its record", func() bool { return isReported(c.at[0]) && isReported(c.at[1]) })
+			if n := a.metricValue("rollcall_server_duplicate_client_ids", "", ""); n < 1 {
 				t.Errorf("the metric is %v", n)
 			}
 		})

@@ -25,15 +25,15 @@ import (
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
 
-// rules are the Presences of the tests.
-type rules map[string]presences.Presence
+// staticPresences implements server.Presences with a map by "namespace/name".
+type staticPresences map[string]presences.Presence
 
-func (p rules) Lookup(namespace, name string) (presences.Presence, bool) {
+func (p staticPresences) Lookup(namespace, name string) (presences.Presence, bool) {
 	found, ok := p[namespace+"/"+name]
 	return found, ok
 }
 
-var known = rules{
+var testPresences = staticPresences{
 	"im/quick": {Kind: presences.Clients, MinInterval: time.Second, MaxInterval: 10 * time.Second, Grace: 500 * time.Millisecond},
 	"im/late":  {Kind: presences.Clients, MinInterval: time.Second, MaxInterval: 10 * time.Second, Grace: 5 * time.Second},
 	"im/phone": {Kind: presences.Clients, MinInterval: 5 * time.Second, MaxInterval: time.Minute, Grace: 5 * time.Second},
@@ -43,11 +43,11 @@ var known = rules{
 	"rollcall-system/servers": {Kind: presences.Servers, MinInterval: time.Second, MaxInterval: time.Minute},
 }
 
-// clients accepts the passwords "agent", "alice", "bob" and "nobody". The last one has no
+// passwordAuthenticator accepts the passwords "agent", "alice", "bob" and "nobody". The last one has no
 // rights.
-type clients struct{}
+type passwordAuthenticator struct{}
 
-func (clients) Authenticate(_ context.Context, c auth.Credentials) (auth.Principal, error) {
+func (passwordAuthenticator) Authenticate(_ context.Context, c auth.Credentials) (auth.Principal, error) {
 	switch name := string(c.Password); name {
 	case "agent":
 		return auth.Principal{Name: name, Rights: auth.Connect | auth.Report}, nil
@@ -59,26 +59,26 @@ func (clients) Authenticate(_ context.Context, c auth.Credentials) (auth.Princip
 	return auth.Principal{}, auth.ErrCredentials
 }
 
-// instant are clients that are authenticated on the event loop.
-type instant struct{ clients }
+// instantAuthenticator is a passwordAuthenticator that the server calls on the event loop.
+type instantAuthenticator struct{ passwordAuthenticator }
 
-func (instant) Instant() bool { return true }
+func (instantAuthenticator) Instant() bool { return true }
 
-func logger(t testing.TB) *slog.Logger {
+func testLogger(t testing.TB) *slog.Logger {
 	if os.Getenv("ROLLCALL_TEST_LOG") != "" {
 		return slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	}
 	return slog.New(slog.DiscardHandler)
 }
 
-// patience is how long anything may take on a busy machine.
-const patience = harness.Patience
+// testTimeout is how long any step of a test may take on a busy machine.
+const testTimeout = harness.Patience
 
-func open(t testing.TB, endpoints []string) *store.Store {
+func openStore(t testing.TB, endpoints []string) *store.Store {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
-	s, err := store.Open(ctx, store.Config{Endpoints: endpoints, Logger: logger(t), Registerer: prometheus.NewRegistry()})
+	s, err := store.Open(ctx, store.Config{Endpoints: endpoints, Logger: testLogger(t), Registerer: prometheus.NewRegistry()})
 	if err != nil {
 		t.Fatalf("open the store: %v", err)
 	}
@@ -86,35 +86,35 @@ func open(t testing.TB, endpoints []string) *store.Store {
 	return s
 }
 
-// running is a server that runs until the test ends.
-type running struct {
+// testServer is a server that runs until the test ends.
+type testServer struct {
 	*server.Server
 	t        testing.TB
 	name     string // "rollcall-system/…"
 	config   server.Config
 	store    *store.Store
 	registry *prometheus.Registry
-	stop     func() // also waits for the end
+	stop     func() // also waits until Run has returned
 }
 
-func (r *running) addr() string { return r.Addr().String() }
+func (r *testServer) addr() string { return r.Addr().String() }
 
-// loops returns Config.Loops for all tests. With ROLLCALL_TEST_LOOPS=-1 they use a goroutine
+// configuredLoops returns Config.Loops for all tests. With ROLLCALL_TEST_LOOPS=-1 they use a goroutine
 // for each connection.
-func loops() int {
+func configuredLoops() int {
 	n, _ := strconv.Atoi(os.Getenv("ROLLCALL_TEST_LOOPS"))
 	return n
 }
 
-// start starts a server that runs until the test ends.
-func start(t testing.TB, endpoints []string, name string, change ...func(*server.Config)) *running {
+// startServer starts a server that runs until the test ends.
+func startServer(t testing.TB, endpoints []string, name string, change ...func(*server.Config)) *testServer {
 	t.Helper()
 	registry := prometheus.NewRegistry()
-	r := &running{t: t, name: "rollcall-system/" + name, store: open(t, endpoints), registry: registry}
+	r := &testServer{t: t, name: "rollcall-system/" + name, store: openStore(t, endpoints), registry: registry}
 	r.config = server.Config{
 		Name: name, Namespace: "rollcall-system", Incarnation: fmt.Sprintf("%s.%d", name, time.Now().UnixNano()),
-		Listen: "127.0.0.1:0", Capacity: 1000, Store: r.store, Presences: known, Authenticator: instant{},
-		Logger: logger(t), Registerer: registry, Loops: loops(), GapAfter: patience,
+		Listen: "127.0.0.1:0", Capacity: 1000, Store: r.store, Presences: testPresences, Authenticator: instantAuthenticator{},
+		Logger: testLogger(t), Registerer: registry, Loops: configuredLoops(), GapAfter: testTimeout,
 	}
 	for _, c := range change {
 		c(&r.config)
@@ -129,13 +129,13 @@ func start(t testing.TB, endpoints []string, name string, change ...func(*server
 	return r
 }
 
-// eventually waits until something is true.
+// eventually waits until a condition is true, or fails the test.
 var eventually = harness.Eventually
 
 // readSession reads a client's record.
 func readSession(t testing.TB, s *store.Store, presence, client string) (record.Session, int64) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	got, err := s.ReadSessions(ctx, []record.SessionKey{{Namespace: "im", Presence: presence, Client: client}})
 	if err != nil {
@@ -147,8 +147,8 @@ func readSession(t testing.TB, s *store.Store, presence, client string) (record.
 	return *got[0].Current, got[0].Revision
 }
 
-// online waits until a client is recorded online at a server, and returns the revision.
-func online(t testing.TB, at *running, presence, client string) int64 {
+// awaitOnline waits until a client is recorded online at a server, and returns the revision.
+func awaitOnline(t testing.TB, at *testServer, presence, client string) int64 {
 	t.Helper()
 	var revision int64
 	eventually(t, client+" is online at "+at.name, func() bool {
@@ -159,22 +159,22 @@ func online(t testing.TB, at *running, presence, client string) int64 {
 	return revision
 }
 
-// onlineBeating does the same while the client sends heartbeats. A server that didn't know the
+// pingUntilOnline is like awaitOnline, but sends heartbeats while it waits. A server that didn't know the
 // client's last record needs more than the CONNECT.
-func onlineBeating(t testing.TB, at *running, presence, client string, conn net.Conn) int64 {
+func pingUntilOnline(t testing.TB, at *testServer, presence, client string, conn net.Conn) int64 {
 	t.Helper()
 	eventually(t, client+" is online at "+at.name, func() bool {
-		ping(t, conn)
+		sendPing(t, conn)
 		s, _ := readSession(t, at.store, presence, client)
 		return s.Incarnation == at.config.Incarnation && !s.Offline
 	})
-	return online(t, at, presence, client)
+	return awaitOnline(t, at, presence, client)
 }
 
-// history returns all versions of a client's record, the oldest first.
-func history(t testing.TB, c *clientv3.Client, presence, client string) []record.Session {
+// sessionHistory returns all versions of a client's record, the oldest first.
+func sessionHistory(t testing.TB, c *clientv3.Client, presence, client string) []record.Session {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	path := "/rollcall/v1/sessions/im/" + presence + "/" + client
 	var all []record.Session
@@ -195,36 +195,36 @@ func history(t testing.TB, c *clientv3.Client, presence, client string) []record
 	}
 }
 
-// entry returns a server's own record.
-func entry(t testing.TB, s *store.Store, name string) record.Server {
+// readServerRecord returns a server's own record.
+func readServerRecord(t testing.TB, s *store.Store, name string) record.Server {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	return (<-s.WatchServers(ctx)).Put[name]
 }
 
-// v5 is a client of version 5, from the paho library.
-type v5 struct {
+// mqtt5Client is a client of version 5, from the paho library.
+type mqtt5Client struct {
 	*paho.Client
-	conn net.Conn
-	ack  *paho.Connack
-	err  error
-	gone chan *paho.Disconnect // receives nil if the connection just ended
+	conn        net.Conn
+	connack     *paho.Connack
+	connectErr  error
+	disconnects chan *paho.Disconnect // receives nil if the connection just ended
 }
 
-// connect5 connects a client. err and ack say whether that has worked.
-func connect5(t testing.TB, addr string, change ...func(*paho.Connect)) *v5 {
+// connectMQTT5 connects a client. The result's fields connectErr and connack show whether that has worked.
+func connectMQTT5(t testing.TB, addr string, change ...func(*paho.Connect)) *mqtt5Client {
 	t.Helper()
-	conn, err := net.DialTimeout("tcp", addr, patience)
+	conn, err := net.DialTimeout("tcp", addr, testTimeout)
 	if err != nil {
 		t.Fatalf("dial: %v", err)
 	}
-	c := &v5{conn: conn, gone: make(chan *paho.Disconnect, 8)}
+	c := &mqtt5Client{conn: conn, disconnects: make(chan *paho.Disconnect, 8)}
 	c.Client = paho.NewClient(paho.ClientConfig{
 		Conn:               packets.NewThreadSafeConn(conn),
-		PacketTimeout:      patience,
-		OnServerDisconnect: func(d *paho.Disconnect) { c.gone <- d },
-		OnClientError:      func(error) { c.gone <- nil },
+		PacketTimeout:      testTimeout,
+		OnServerDisconnect: func(d *paho.Disconnect) { c.disconnects <- d },
+		OnClientError:      func(error) { c.disconnects <- nil },
 	})
 	cp := &paho.Connect{
 		ClientID: "c", KeepAlive: 5, CleanStart: true, UsernameFlag: true, Username: "im/phone",
@@ -233,53 +233,57 @@ func connect5(t testing.TB, addr string, change ...func(*paho.Connect)) *v5 {
 	for _, f := range change {
 		f(cp)
 	}
-	c.ack, c.err = c.Client.Connect(t.Context(), cp) // the context also ends the client
+	c.connack, c.connectErr = c.Client.Connect(t.Context(), cp) // the context also ends the client
 	t.Cleanup(func() { conn.Close() })
 	return c
 }
 
-func id(name string) func(*paho.Connect)    { return func(c *paho.Connect) { c.ClientID = name } }
-func user(name string) func(*paho.Connect)  { return func(c *paho.Connect) { c.Username = name } }
-func password(p string) func(*paho.Connect) { return func(c *paho.Connect) { c.Password = []byte(p) } }
-func every(seconds uint16) func(*paho.Connect) {
+func withClientID(name string) func(*paho.Connect) {
+	return func(c *paho.Connect) { c.ClientID = name }
+}
+func withUserName(name string) func(*paho.Connect) {
+	return func(c *paho.Connect) { c.Username = name }
+}
+func withToken(p string) func(*paho.Connect) { return func(c *paho.Connect) { c.Password = []byte(p) } }
+func withKeepAlive(seconds uint16) func(*paho.Connect) {
 	return func(c *paho.Connect) { c.KeepAlive = seconds }
 }
-func says(key, value string) func(*paho.Connect) {
+func withUserProperty(key, value string) func(*paho.Connect) {
 	return func(c *paho.Connect) { c.Properties.User.Add(key, value) }
 }
 
-// must connects a client, and fails if it is refused.
-func must(t testing.TB, addr string, change ...func(*paho.Connect)) *v5 {
+// mustConnect connects a client, and fails if it is refused.
+func mustConnect(t testing.TB, addr string, change ...func(*paho.Connect)) *mqtt5Client {
 	t.Helper()
-	c := connect5(t, addr, change...)
-	if c.err != nil {
-		t.Fatalf("connect: %v", c.err)
+	c := connectMQTT5(t, addr, change...)
+	if c.connectErr != nil {
+		t.Fatalf("connect: %v", c.connectErr)
 	}
 	return c
 }
 
-// ends waits until the server ends the connection, and returns its DISCONNECT. That is empty if
+// awaitDisconnect waits until the server ends the connection, and returns its DISCONNECT. That is empty if
 // there was none.
-func (c *v5) ends(t testing.TB) *paho.Disconnect {
+func (c *mqtt5Client) awaitDisconnect(t testing.TB) *paho.Disconnect {
 	t.Helper()
 	select {
-	case d := <-c.gone:
+	case d := <-c.disconnects:
 		if d == nil {
 			return &paho.Disconnect{Properties: &paho.DisconnectProperties{}}
 		}
 		return d
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Fatal("the server does not end the connection")
 		return nil
 	}
 }
 
-// refused returns how often the server has refused something for this reason.
-func (r *running) refused(reason string) float64 {
-	return r.metric("rollcall_server_refusals_total", "reason", reason)
+// refusalCount returns how often the server has refused something for this reason.
+func (r *testServer) refusalCount(reason string) float64 {
+	return r.metricValue("rollcall_server_refusals_total", "reason", reason)
 }
 
-func (r *running) metric(name, label, value string) float64 {
+func (r *testServer) metricValue(name, label, value string) float64 {
 	r.t.Helper()
 	families, err := r.registry.Gather()
 	if err != nil {

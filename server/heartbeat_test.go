@@ -14,7 +14,7 @@ import (
 // BenchmarkHeartbeats has 64 clients send a PINGREQ each and read the answer, over loopback.
 func BenchmarkHeartbeats(b *testing.B) {
 	files := newPKI(b)
-	a := start(b, storetest.Start(b).Endpoints(), "a", func(c *server.Config) {
+	a := startServer(b, storetest.Start(b).Endpoints(), "a", func(c *server.Config) {
 		c.ListenTLS, c.TLS = "127.0.0.1:0", files.server.Server(false)
 	})
 	for name, dial := range map[string]func() (net.Conn, error){
@@ -31,19 +31,19 @@ func BenchmarkHeartbeats(b *testing.B) {
 					b.Fatal(err)
 				}
 				defer c.Close()
-				if _, err := c.Write(connect3bytes(4, fmt.Sprint("c", i), "im/phone", "alice")); err != nil {
+				if _, err := c.Write(connect311Packet(4, fmt.Sprint("c", i), "im/phone", "alice")); err != nil {
 					b.Fatal(err)
 				}
-				if _, err := io.ReadFull(c, make([]byte, len(accepted3))); err != nil {
+				if _, err := io.ReadFull(c, make([]byte, len(connack311Packet))); err != nil {
 					b.Fatal(err)
 				}
 				clients[i] = c
 			}
-			answer := make([]byte, len(pingresp))
+			answer := make([]byte, len(pingrespPacket))
 			b.ReportAllocs()
 			for b.Loop() {
 				for _, c := range clients {
-					if _, err := c.Write(pingreq); err != nil {
+					if _, err := c.Write(pingreqPacket); err != nil {
 						b.Fatal(err)
 					}
 				}

@@ -8,20 +8,20 @@ import (
 )
 
 func init() {
-	known["im/theirs"] = presences.Presence{Kind: presences.Clients, Foreign: true, Installation: "rollcall-b"}
-	known["im/default"] = presences.Presence{Kind: presences.Clients, Foreign: true}
+	testPresences["im/theirs"] = presences.Presence{Kind: presences.Clients, Foreign: true, Installation: "rollcall-b"}
+	testPresences["im/default"] = presences.Presence{Kind: presences.Clients, Foreign: true}
 }
 
 func TestRefusalNamesInstallationOfPresence(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEndpoints(t), "a")
 	for presence, want := range map[string]string{
 		"im/theirs":  "Presence im/theirs belongs to the installation of Rollcall in namespace rollcall-b: connect to its servers",
 		"im/default": "Presence im/default belongs to the cluster's default installation of Rollcall: connect to its servers",
 	} {
-		r := dial(t, a.addr())
-		r.send(connect5bytes("c", presence, "alice", 20))
-		if ack := r.connack(0x86); ack.Properties.ReasonString != want {
+		r := dialRaw(t, a.addr())
+		r.send(connect5Packet("c", presence, "alice", 20))
+		if ack := r.expectConnack(0x86); ack.Properties.ReasonString != want {
 			t.Errorf("%s: %q", presence, ack.Properties.ReasonString)
 		}
 	}

@@ -15,18 +15,18 @@ func TestAdvisedIntervalNeedsSeveralClients(t *testing.T) {
 	for range 10 { // one client alone isn't enough, however often it reports
 		o.addReport(networkKey{"im/phone", "cell"}, "c", []wire.IdleOutcomes{{Interval: 60_000, Survived: 156, Lost: 100}})
 	}
-	if said := o.currentAdvice(); said != nil {
-		t.Errorf("got advice %v from the reports of one client, want none", said)
+	if advice := o.currentAdvice(); advice != nil {
+		t.Errorf("got advice %v from the reports of one client, want none", advice)
 	}
 	for i := range 40 { // outcomes may count different clients as one
 		o.addReport(networkKey{"im/phone", "cell"}, fmt.Sprint("c", i), []wire.IdleOutcomes{{Interval: 300_000, Survived: 30}, {Interval: 600_000, Survived: 20, Lost: 5}})
 	}
-	said := o.currentAdvice()
-	if len(said) != 1 || said["im/phone"]["cell"] != 300_000 {
-		t.Errorf("got advice %v, want 300000 ms for cell", said)
+	advice := o.currentAdvice()
+	if len(advice) != 1 || advice["im/phone"]["cell"] != 300_000 {
+		t.Errorf("got advice %v, want 300000 ms for cell", advice)
 	}
 	o.addReport(networkKey{"im/phone", "cell"}, "c", []wire.IdleOutcomes{{Interval: 300_000, Survived: 1}})
-	if now := o.currentAdvice(); len(now) != 1 || &now == &said || now["im/phone"]["cell"] != 300_000 {
+	if now := o.currentAdvice(); len(now) != 1 || &now == &advice || now["im/phone"]["cell"] != 300_000 {
 		t.Errorf("after another report: got advice %v, want 300000 ms for cell", now)
 	}
 	for i := range 2 * maxTrackedNetworks {

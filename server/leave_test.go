@@ -17,8 +17,8 @@ import (
 func TestClientLeavingDuringMoveGoesOffline(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
-	a, b := start(t, etcd.Endpoints(), "a"), start(t, etcd.Endpoints(), "b")
-	l := lead(t, b.store)
+	a, b := startServer(t, etcd.Endpoints(), "a"), startServer(t, etcd.Endpoints(), "b")
+	l := becomeLeader(t, b.store)
 	ctx, cancel := context.WithCancel(context.Background())
 	var everybody sync.WaitGroup
 	const people = 40
@@ -46,9 +46,9 @@ func TestClientLeavingDuringMoveGoesOffline(t *testing.T) {
 			from, to = b, a
 		}
 		failover := fmt.Sprint("im/f", n)
-		direct(t, l, from, record.Directive{Failover: failover, MoveCount: 10, Rate: 1000, Targets: []record.MoveTarget{{Server: to.name, Address: to.addr(), Weight: 1}}})
+		putDirective(t, l, from, record.Directive{Failover: failover, MoveCount: 10, Rate: 1000, Targets: []record.MoveTarget{{Server: to.name, Address: to.addr(), Weight: 1}}})
 		eventually(t, "some clients have moved", func() bool {
-			d := entry(t, b.store, from.name).Drain
+			d := readServerRecord(t, b.store, from.name).Drain
 			return d != nil && d.Failover == failover && d.Done
 		})
 	}

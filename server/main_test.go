@@ -24,12 +24,12 @@ import (
 	"github.com/rollcall-dev/rollcall/test/process"
 )
 
-// If childOf is set, this binary runs a server on the etcd that it names, so that a test can
-// suspend a whole process.
-const childOf = "ROLLCALL_TEST_CHILD_OF"
+// childEtcdEnv names an environment variable. If it is set, this binary runs a server on that etcd endpoint,
+// so that a test can pause a whole process.
+const childEtcdEnv = "ROLLCALL_TEST_CHILD_OF"
 
 func TestMain(m *testing.M) {
-	if endpoint := os.Getenv(childOf); endpoint != "" {
+	if endpoint := os.Getenv(childEtcdEnv); endpoint != "" {
 		if err := serveAsChild(endpoint); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
@@ -46,9 +46,9 @@ func TestMain(m *testing.M) {
 	)
 }
 
-// If childTLS is set, the child also listens for TLS and datagrams. The variable contains the
-// files of its certificate and key, one per line.
-const childTLS = "ROLLCALL_TEST_CHILD_TLS"
+// childTLSEnv names an environment variable. If it is set, the child also listens for TLS and datagrams. The
+// variable contains the files of its certificate and key, one per line.
+const childTLSEnv = "ROLLCALL_TEST_CHILD_TLS"
 
 // serveAsChild runs a server until the parent process ends.
 func serveAsChild(endpoint string) error {
@@ -69,9 +69,9 @@ func serveAsChild(endpoint string) error {
 	defer st.Close()
 	config := server.Config{
 		Name: "child", Namespace: "rollcall-system", Incarnation: "child.1", Listen: "127.0.0.1:0", Capacity: 1000,
-		Store: st, Presences: known, Authenticator: clients{}, Logger: log, Registerer: prometheus.NewRegistry(), Loops: loops(),
+		Store: st, Presences: testPresences, Authenticator: passwordAuthenticator{}, Logger: log, Registerer: prometheus.NewRegistry(), Loops: configuredLoops(),
 	}
-	if cert, key, ok := strings.Cut(os.Getenv(childTLS), "\n"); ok {
+	if cert, key, ok := strings.Cut(os.Getenv(childTLSEnv), "\n"); ok {
 		shown, err := tls.LoadX509KeyPair(cert, key)
 		if err != nil {
 			return err
@@ -86,18 +86,18 @@ func serveAsChild(endpoint string) error {
 	return s.Run(ctx)
 }
 
-// child is a server in another process.
-type child struct {
+// childServer is a server in another process.
+type childServer struct {
 	t       testing.TB
 	addr    string
-	tls     string // equal to addr without TLS
+	tlsAddr string // equal to addr without TLS
 	process *os.Process
 }
 
-func startChild(t testing.TB, endpoint string, env ...string) *child {
+func startChild(t testing.TB, endpoint string, env ...string) *childServer {
 	t.Helper()
 	cmd := exec.Command(os.Args[0])
-	cmd.Env = append(append(os.Environ(), childOf+"="+endpoint), env...)
+	cmd.Env = append(append(os.Environ(), childEtcdEnv+"="+endpoint), env...)
 	cmd.Stderr = os.Stderr
 	in, err := cmd.StdinPipe()
 	if err != nil {
@@ -110,11 +110,11 @@ func startChild(t testing.TB, endpoint string, env ...string) *child {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	c := &child{t: t, process: cmd.Process}
+	c := &childServer{t: t, process: cmd.Process}
 	t.Cleanup(func() {
 		c.signal(syscall.SIGCONT)
 		in.Close()
-		kill := time.AfterFunc(patience, func() { cmd.Process.Kill() })
+		kill := time.AfterFunc(testTimeout, func() { cmd.Process.Kill() })
 		defer kill.Stop()
 		if err := cmd.Wait(); err != nil {
 			t.Errorf("child: %v", err)
@@ -124,11 +124,11 @@ func startChild(t testing.TB, endpoint string, env ...string) *child {
 	if err != nil {
 		t.Fatalf("no output from the child process: %v", err)
 	}
-	c.addr, c.tls, _ = strings.Cut(strings.TrimSpace(line), " ")
+	c.addr, c.tlsAddr, _ = strings.Cut(strings.TrimSpace(line), " ")
 	return c
 }
 
-func (c *child) signal(s syscall.Signal) {
+func (c *childServer) signal(s syscall.Signal) {
 	c.t.Helper()
 	err := c.process.Signal(s)
 	if err == nil && s == syscall.SIGSTOP {

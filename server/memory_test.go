@@ -14,20 +14,20 @@ import (
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 
-// obliging is a store that accepts all writes.
-type obliging struct {
+// acceptingStore is a store that accepts all writes.
+type acceptingStore struct {
 	recorder.Store // other methods aren't called
 	revision       int64
 }
 
-func (*obliging) Rewinds() uint32              { return 0 }
-func (*obliging) Away(time.Time) time.Duration { return 0 }
-func (s *obliging) NewBucket(context.Context, string, string) (store.Bucket, error) {
+func (*acceptingStore) Rewinds() uint32              { return 0 }
+func (*acceptingStore) Away(time.Time) time.Duration { return 0 }
+func (s *acceptingStore) NewBucket(context.Context, string, string) (store.Bucket, error) {
 	s.revision++
 	return store.Bucket{ID: store.BucketID(s.revision)}, nil
 }
 
-func (s *obliging) WriteSessions(_ context.Context, writes []store.SessionWrite) ([]store.SessionResult, error) {
+func (s *acceptingStore) WriteSessions(_ context.Context, writes []store.SessionWrite) ([]store.SessionResult, error) {
 	results := make([]store.SessionResult, len(writes))
 	s.revision++
 	for i := range results {
@@ -41,7 +41,7 @@ func (s *obliging) WriteSessions(_ context.Context, writes []store.SessionWrite)
 func BenchmarkMemory(b *testing.B) {
 	const n = 100_000
 	for b.Loop() {
-		empty := live()
+		empty := liveHeapBytes()
 		s := &Server{sessions: session.NewTable[clientPeer]()}
 		class := s.sessions.Class("im", "phone", false)
 		for i := range n {
@@ -54,10 +54,10 @@ func BenchmarkMemory(b *testing.B) {
 			}
 			s.sessions.Release(got.Session, nil)
 		}
-		sessions := live()
+		sessions := liveHeapBytes()
 		var err error
 		s.recorder, err = recorder.New(recorder.Config{
-			Server: "im/server-0", Incarnation: "server-0.1", Store: &obliging{}, Gaps: func() uint32 { return 0 },
+			Server: "im/server-0", Incarnation: "server-0.1", Store: &acceptingStore{}, Gaps: func() uint32 { return 0 },
 			Attend: s.setPacketForwarding, Lost: s.dropLostSession, Logger: slog.New(slog.DiscardHandler),
 		})
 		if err != nil {
@@ -76,7 +76,7 @@ func BenchmarkMemory(b *testing.B) {
 		if err := s.recorder.Flush(b.Context()); err != nil || s.recorder.Waiting() > 0 {
 			b.Fatal(err, s.recorder.Waiting())
 		}
-		all := live()
+		all := liveHeapBytes()
 		b.ReportMetric(float64(sessions-empty)/n, "B/session")
 		b.ReportMetric(float64(all-sessions)/n, "B/record")
 		b.ReportMetric(float64(all-empty)/n, "B/client")
@@ -84,8 +84,8 @@ func BenchmarkMemory(b *testing.B) {
 	}
 }
 
-// live returns the size of the heap without garbage.
-func live() uint64 {
+// liveHeapBytes returns the size of the heap without garbage.
+func liveHeapBytes() uint64 {
 	runtime.GC()
 	runtime.GC() // sync.Pools only drop their memory in the second of two collections
 	var m runtime.MemStats

@@ -13,8 +13,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// spawn runs a Mosquitto client until it or the test ends, and returns its output.
-func spawn(t *testing.T, addr, program string, args ...string) (lines <-chan string) {
+// runClientProgram runs a Mosquitto client until it or the test ends, and returns its output.
+func runClientProgram(t *testing.T, addr, program string, args ...string) (lines <-chan string) {
 	t.Helper()
 	path, err := exec.LookPath(program)
 	if err != nil {
@@ -44,11 +44,11 @@ func spawn(t *testing.T, addr, program string, args ...string) (lines <-chan str
 // Mosquitto's own clients can subscribe in both versions with QoS 0 and 1.
 func TestMosquittoSubGetsPresenceChanges(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a", watched)
+	a := startServer(t, storetest.StartEndpoints(t), "a", withWatchAuthenticator)
 	for _, version := range []string{"311", "5"} {
 		for _, qos := range []string{"0", "1", "2"} {
 			t.Run(version+" with QoS "+qos, func(t *testing.T) {
-				lines := spawn(t, a.addr(), "mosquitto_sub", "-V", version, "-q", qos, "-i", "sub", "-u", "im/phone", "-P", "eve",
+				lines := runClientProgram(t, a.addr(), "mosquitto_sub", "-V", version, "-q", qos, "-i", "sub", "-u", "im/phone", "-P", "eve",
 					"-t", wire.PresenceTopic("im", "phone", wire.AllClients), "-F", "%r %t %p")
 				heard := func(what string, of func(retained, client string, s wire.PresenceState) bool) {
 					t.Helper()
@@ -70,7 +70,7 @@ func TestMosquittoSubGetsPresenceChanges(t *testing.T) {
 					return retained == "1" && client == wire.EndOfClientList
 				})
 				name := "c" + version + qos
-				c := must(t, a.addr(), id(name))
+				c := mustConnect(t, a.addr(), withClientID(name))
 				heard("the online client", func(retained, client string, s wire.PresenceState) bool {
 					return retained == "0" && client == name && s.State == wire.StateOnline
 				})

@@ -15,14 +15,14 @@ import (
 	"github.com/rollcall-dev/rollcall/server/transport"
 )
 
-const page = "https://app.example.com"
+const pageOrigin = "https://app.example.com"
 
-func allowing(origins ...string) func(*server.Config) {
+func withAllowedOrigins(origins ...string) func(*server.Config) {
 	return func(c *server.Config) { c.AllowedOrigins = append([]string{}, origins...) }
 }
 
-// fetched is what a web page learns about an answer.
-type fetched struct {
+// fetchResult is what a web page learns about an answer.
+type fetchResult struct {
 	Request string
 	Status  int
 	Headers map[string]string
@@ -30,13 +30,13 @@ type fetched struct {
 	Failed  string
 }
 
-// fetch runs a web page that sends requests with fetch().
-func fetch(t *testing.T, origin string, to *running) []fetched {
+// fetchFromPage runs a web page that sends requests with fetch().
+func fetchFromPage(t *testing.T, origin string, to *testServer) []fetchResult {
 	t.Helper()
 	if _, err := exec.LookPath("node"); err != nil {
 		t.Skipf("SKIPPED: %v", err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "node", "testdata/browser.js", origin, "http://"+to.AddrOf(transport.HTTP).String(), "alice")
 	var stderr strings.Builder
@@ -45,9 +45,9 @@ func fetch(t *testing.T, origin string, to *running) []fetched {
 	if err != nil {
 		t.Fatalf("node: %v: %s", err, stderr.String())
 	}
-	var all []fetched
+	var all []fetchResult
 	for d := json.NewDecoder(strings.NewReader(string(out))); d.More(); {
-		var f fetched
+		var f fetchResult
 		if err := d.Decode(&f); err != nil {
 			t.Fatal(err)
 		}
@@ -58,11 +58,11 @@ func fetch(t *testing.T, origin string, to *running) []fetched {
 
 func TestAllowedOriginCanSendHeartbeats(t *testing.T) {
 	t.Parallel()
-	for name, allowed := range map[string]string{"by its name": page, "like all": "*"} {
+	for name, allowed := range map[string]string{"by its name": pageOrigin, "like all": "*"} {
 		t.Run(name, func(t *testing.T) {
-			a := start(t, storetest.StartEndpoints(t), "a", onHTTP, allowing("https://other.example.com", allowed), func(c *server.Config) { c.SessionsPerPresence = 1 })
-			byHTTP(t, a, "alice").ask(http.MethodPut, "/v1/beats/im/late/first", "")
-			got := fetch(t, page, a)
+			a := startServer(t, storetest.StartEndpoints(t), "a", withHTTPListener, withAllowedOrigins("https://other.example.com", allowed), func(c *server.Config) { c.SessionsPerPresence = 1 })
+			httpClientFor(t, a, "alice").request(http.MethodPut, "/v1/beats/im/late/first", "")
+			got := fetchFromPage(t, pageOrigin, a)
 			for i, status := range []int{200, 200, 204, 401, 503} {
 				if i >= len(got) || got[i].Status != status {
 					t.Fatalf("got %+v, want status %d for request %d", got, status, i)
@@ -80,21 +80,21 @@ func TestAllowedOriginCanSendHeartbeats(t *testing.T) {
 
 func TestRefusedOriginGetsSettingToChange(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a", onHTTP, onWeb, allowing("https://other.example.com"))
-	for _, f := range fetch(t, page, a) {
+	a := startServer(t, storetest.StartEndpoints(t), "a", withHTTPListener, withWebSocketListener, withAllowedOrigins("https://other.example.com"))
+	for _, f := range fetchFromPage(t, pageOrigin, a) {
 		if f.Failed == "" {
 			t.Errorf("%s: the browser let the page read %+v", f.Request, f)
 		}
 	}
-	const want = page + " may not use this server: add this origin to --allowed-origins (Helm value server.allowedOrigins)"
-	got := preflight(t, a, page)
+	const want = pageOrigin + " may not use this server: add this origin to --allowed-origins (Helm value server.allowedOrigins)"
+	got := sendPreflight(t, a, pageOrigin)
 	if got.status != http.StatusForbidden || got.Reason != "origin" || !strings.Contains(got.Error, want) {
 		t.Errorf("the preflight request is answered with %+v", got)
 	}
-	if status, text := openFrom(t, a, page); status != http.StatusForbidden || !strings.Contains(text, want) {
+	if status, text := openWebSocketFrom(t, a, pageOrigin); status != http.StatusForbidden || !strings.Contains(text, want) {
 		t.Errorf("the WebSocket is answered with %d %s", status, text)
 	}
-	if a.refused("origin") == 0 {
+	if a.refusalCount("origin") == 0 {
 		t.Error("the refusals aren't counted")
 	}
 }
@@ -110,30 +110,30 @@ func TestAllowedOriginsApplyToHTTPAndWebSocket(t *testing.T) {
 		origin          string
 		http, webSocket bool
 	}{
-		{"without the setting", func(*server.Config) {}, page, false, true},
-		{"no origin is allowed", allowing(), page, false, false},
-		{"another port", allowing(page + ":8443"), page, false, false},
-		{"another scheme", allowing("http://app.example.com"), page, false, false},
-		{"a subdomain", allowing("https://example.com"), page, false, false},
-		{"with capitals, the default port and a slash", allowing("https://App.example.com:443/"), page, true, true},
-		{"an app's own scheme", allowing("capacitor://localhost"), "capacitor://localhost", true, true},
-		{"a local file, with all origins allowed", allowing("*"), "null", true, true},
+		{"without the setting", func(*server.Config) {}, pageOrigin, false, true},
+		{"no origin is allowed", withAllowedOrigins(), pageOrigin, false, false},
+		{"another port", withAllowedOrigins(pageOrigin + ":8443"), pageOrigin, false, false},
+		{"another scheme", withAllowedOrigins("http://app.example.com"), pageOrigin, false, false},
+		{"a subdomain", withAllowedOrigins("https://example.com"), pageOrigin, false, false},
+		{"with capitals, the default port and a slash", withAllowedOrigins("https://App.example.com:443/"), pageOrigin, true, true},
+		{"an app's own scheme", withAllowedOrigins("capacitor://localhost"), "capacitor://localhost", true, true},
+		{"a local file, with all origins allowed", withAllowedOrigins("*"), "null", true, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			a := start(t, etcd, "a", onHTTP, onWeb, c.set)
-			got := preflight(t, a, c.origin)
+			a := startServer(t, etcd, "a", withHTTPListener, withWebSocketListener, c.set)
+			got := sendPreflight(t, a, c.origin)
 			if allowed := got.header.Get("Access-Control-Allow-Origin"); (got.status == http.StatusNoContent && allowed != "") != c.http {
 				t.Errorf("by HTTP: %d, %q is allowed", got.status, allowed)
 			}
 			if got.header.Get("Access-Control-Allow-Credentials") != "" {
 				t.Error("the page may use credentials of the browser")
 			}
-			if status, _ := openFrom(t, a, c.origin); (status == http.StatusSwitchingProtocols) != c.webSocket {
+			if status, _ := openWebSocketFrom(t, a, c.origin); (status == http.StatusSwitchingProtocols) != c.webSocket {
 				t.Errorf("by WebSocket: %d", status)
 			}
 			// Behind an Ingress, web pages may have the same host as the server.
 			own := "http://" + a.AddrOf(transport.WebSocket).String()
-			if status, _ := openFrom(t, a, own); status != http.StatusSwitchingProtocols {
+			if status, _ := openWebSocketFrom(t, a, own); status != http.StatusSwitchingProtocols {
 				t.Errorf("a page from the server's own host: %d", status)
 			}
 		})
@@ -144,13 +144,13 @@ func TestAllowedOriginsApplyToHTTPAndWebSocket(t *testing.T) {
 func TestWildcardOriginCantUseClientCertificate(t *testing.T) {
 	t.Parallel()
 	p := newPKI(t)
-	for allowed, want := range map[string]int{"*": http.StatusForbidden, page: http.StatusOK} {
-		a := start(t, storetest.StartEndpoints(t), "a", allowing(allowed), func(c *server.Config) {
-			c.Authenticator, c.ListenBeatsTLS, c.TLS = &doorman{}, "127.0.0.1:0", p.server.Server(false)
+	for allowed, want := range map[string]int{"*": http.StatusForbidden, pageOrigin: http.StatusOK} {
+		a := startServer(t, storetest.StartEndpoints(t), "a", withAllowedOrigins(allowed), func(c *server.Config) {
+			c.Authenticator, c.ListenBeatsTLS, c.TLS = &revokingAuthenticator{}, "127.0.0.1:0", p.server.Server(false)
 		})
-		r := requests(t, "https://"+a.AddrOf(transport.HTTPS).String(), "", p.client.Client("rollcall"))
-		r.origin = page
-		if got := r.ask(http.MethodPost, "/v1/beats/im/phone/car-1", ""); got.status != want {
+		r := newHTTPClient(t, "https://"+a.AddrOf(transport.HTTPS).String(), "", p.client.Client("rollcall"))
+		r.origin = pageOrigin
+		if got := r.request(http.MethodPost, "/v1/beats/im/phone/car-1", ""); got.status != want {
 			t.Errorf("with origin %s allowed: got %+v", allowed, got)
 		}
 	}
@@ -165,18 +165,18 @@ func TestParseOriginRefusesInvalidOrigins(t *testing.T) {
 	}
 }
 
-// preflight sends the request with which a browser asks whether a page may send heartbeats.
-func preflight(t *testing.T, a *running, origin string) beaten {
+// sendPreflight sends the request with which a browser asks whether a page may send heartbeats.
+func sendPreflight(t *testing.T, a *testServer, origin string) httpResult {
 	t.Helper()
-	r := byHTTP(t, a, "")
-	r.origin, r.preflight = origin, http.MethodPut
-	return r.ask(http.MethodOptions, "/v1/beats/im/phone/c", "")
+	r := httpClientFor(t, a, "")
+	r.origin, r.preflightMethod = origin, http.MethodPut
+	return r.request(http.MethodOptions, "/v1/beats/im/phone/c", "")
 }
 
-// openFrom opens a WebSocket like a web page.
-func openFrom(t *testing.T, a *running, origin string) (status int, body string) {
+// openWebSocketFrom opens a WebSocket like a web page.
+func openWebSocketFrom(t *testing.T, a *testServer, origin string) (status int, body string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	c, resp, err := websocket.Dial(ctx, "ws://"+a.AddrOf(transport.WebSocket).String(), //nolint:bodyclose // Dial replaces it
 		&websocket.DialOptions{Subprotocols: []string{"mqtt"}, HTTPHeader: http.Header{"Origin": {origin}}})

@@ -15,62 +15,62 @@ import (
 
 func TestInvalidPacketsInSessionAreRefused(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEndpoints(t), "a")
 	publish := func(flags byte, topic, rest string) []byte {
 		body := append([]byte{0, byte(len(topic))}, topic+rest...)
 		return append([]byte{0x30 | flags, byte(len(body))}, body...)
 	}
 	for _, c := range []struct {
-		name   string
-		send   []byte
-		reason string
-		ack    byte // PUBACK or SUBACK; 0: the server disconnects
-		bye    byte
+		name               string
+		send               []byte
+		reason             string
+		wantAckCode        byte // in PUBACK or SUBACK; 0: the server disconnects
+		wantDisconnectCode byte
 	}{
-		{name: "an unknown topic", send: publish(2, "elsewhere", "\x00\x01\x00x"), reason: "topic", ack: 0x90},
-		{name: "a report without the right", send: publish(2, wire.TopicReport, "\x00\x01\x00{}"), reason: "unauthorized", ack: 0x87},
-		{name: "a heartbeat that isn't JSON", send: publish(2, wire.TopicHeartbeat, "\x00\x01\x00{"), reason: "payload", ack: 0x99},
-		{name: "a keep-alive that isn't a number", send: publish(2, "$SETOPTS/mqtt/keepalive", "\x00\x01\x00soon"), reason: "payload", ack: 0x99},
-		{name: "a keep-alive that is too long", send: publish(2, "$SETOPTS/mqtt/keepalive", "\x00\x01\x00600"), reason: "payload", ack: 0x99},
-		{name: "a subscription", send: []byte("\x82\x07\x00\x01\x00\x00\x01t\x01"), reason: "filter", ack: 0x8f},
-		{name: "a shared subscription", send: []byte("\x82\x10\x00\x01\x00\x00\x0a$share/g/t\x01"), reason: "filter", ack: 0x9e},
-		{name: "a second CONNECT", send: connect5bytes("c", "im/phone", "alice", 20), reason: "protocol", bye: 0x82},
-		{name: "an unexpected PUBACK", send: []byte{0x40, 2, 0, 1}, reason: "protocol", bye: 0x82},
-		{name: "a malformed packet", send: []byte{0x36, 0}, reason: "malformed", bye: 0x81},
-		{name: "a packet that is too large", send: []byte{0xe0, 0xff, 0x7f}, reason: "too-large", bye: 0x95},
-		{name: "a publication of 2 MiB", send: []byte{0x30, 0x80, 0x80, 0x80, 0x01, 0, 1, 't'}, reason: "too-large", bye: 0x95},
-		{name: "an unknown topic alias", send: publish(0, "", "\x03\x23\x00\x01"), reason: "alias", bye: 0x94},
+		{name: "an unknown topic", send: publish(2, "elsewhere", "\x00\x01\x00x"), reason: "topic", wantAckCode: 0x90},
+		{name: "a report without the right", send: publish(2, wire.TopicReport, "\x00\x01\x00{}"), reason: "unauthorized", wantAckCode: 0x87},
+		{name: "a heartbeat that isn't JSON", send: publish(2, wire.TopicHeartbeat, "\x00\x01\x00{"), reason: "payload", wantAckCode: 0x99},
+		{name: "a keep-alive that isn't a number", send: publish(2, "$SETOPTS/mqtt/keepalive", "\x00\x01\x00soon"), reason: "payload", wantAckCode: 0x99},
+		{name: "a keep-alive that is too long", send: publish(2, "$SETOPTS/mqtt/keepalive", "\x00\x01\x00600"), reason: "payload", wantAckCode: 0x99},
+		{name: "a subscription", send: []byte("\x82\x07\x00\x01\x00\x00\x01t\x01"), reason: "filter", wantAckCode: 0x8f},
+		{name: "a shared subscription", send: []byte("\x82\x10\x00\x01\x00\x00\x0a$share/g/t\x01"), reason: "filter", wantAckCode: 0x9e},
+		{name: "a second CONNECT", send: connect5Packet("c", "im/phone", "alice", 20), reason: "protocol", wantDisconnectCode: 0x82},
+		{name: "an unexpected PUBACK", send: []byte{0x40, 2, 0, 1}, reason: "protocol", wantDisconnectCode: 0x82},
+		{name: "a malformed packet", send: []byte{0x36, 0}, reason: "malformed", wantDisconnectCode: 0x81},
+		{name: "a packet that is too large", send: []byte{0xe0, 0xff, 0x7f}, reason: "too-large", wantDisconnectCode: 0x95},
+		{name: "a publication of 2 MiB", send: []byte{0x30, 0x80, 0x80, 0x80, 0x01, 0, 1, 't'}, reason: "too-large", wantDisconnectCode: 0x95},
+		{name: "an unknown topic alias", send: publish(0, "", "\x03\x23\x00\x01"), reason: "alias", wantDisconnectCode: 0x94},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			before := a.refused(c.reason)
-			r := dial(t, a.addr())
-			r.send(connect5bytes("c", "im/phone", "alice", 20))
-			r.connack(0)
+			before := a.refusalCount(c.reason)
+			r := dialRaw(t, a.addr())
+			r.send(connect5Packet("c", "im/phone", "alice", 20))
+			r.expectConnack(0)
 			r.send(append([]byte{0xc0, 0}, c.send...))
-			if p := r.packet(); p.Type != packets.PINGRESP {
+			if p := r.readPacket(); p.Type != packets.PINGRESP {
 				t.Fatalf("the answer to the PINGREQ before is %v, want PINGRESP", p.PacketType())
 			}
-			switch p := r.packet().Content.(type) {
+			switch p := r.readPacket().Content.(type) {
 			case *packets.Puback:
-				if p.ReasonCode != c.ack || p.PacketID != 1 {
-					t.Errorf("%v, want %#x", p, c.ack)
+				if p.ReasonCode != c.wantAckCode || p.PacketID != 1 {
+					t.Errorf("%v, want %#x", p, c.wantAckCode)
 				}
 			case *packets.Suback:
-				if !bytes.Equal(p.Reasons, []byte{c.ack}) || p.PacketID != 1 {
-					t.Errorf("%v, want %#x", p, c.ack)
+				if !bytes.Equal(p.Reasons, []byte{c.wantAckCode}) || p.PacketID != 1 {
+					t.Errorf("%v, want %#x", p, c.wantAckCode)
 				}
 			case *packets.Disconnect:
-				if p.ReasonCode != c.bye {
-					t.Errorf("%#x, want %#x", p.ReasonCode, c.bye)
+				if p.ReasonCode != c.wantDisconnectCode {
+					t.Errorf("%#x, want %#x", p.ReasonCode, c.wantDisconnectCode)
 				}
-				r.rest()
+				r.readUntilClosed()
 			}
-			if got := a.refused(c.reason); got != before+1 {
+			if got := a.refusalCount(c.reason); got != before+1 {
 				t.Errorf("%v counted as %s, want 1", got-before, c.reason)
 			}
-			if c.ack != 0 { // the client is still connected
+			if c.wantAckCode != 0 { // the client is still connected
 				r.send([]byte{0xc0, 0})
-				if p := r.packet(); p.Type != packets.PINGRESP {
+				if p := r.readPacket(); p.Type != packets.PINGRESP {
 					t.Errorf("%v, want PINGRESP", p.PacketType())
 				}
 			}
@@ -78,8 +78,8 @@ func TestInvalidPacketsInSessionAreRefused(t *testing.T) {
 	}
 }
 
-// publication returns a PUBLISH with n bytes of payload. The properties are for version 5.
-func publication(version byte, flags byte, topic, properties string, payload int) []byte {
+// publishPacket returns a PUBLISH with n bytes of payload. The properties are for version 5.
+func publishPacket(version byte, flags byte, topic, properties string, payload int) []byte {
 	body := append([]byte{0, byte(len(topic))}, topic...)
 	if flags&6 != 0 {
 		body = append(body, 0, 1)
@@ -103,7 +103,7 @@ func publication(version byte, flags byte, topic, properties string, payload int
 // client stays connected.
 func TestUnsupportedMessagesKeepConnection(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a", watched)
+	a := startServer(t, storetest.StartEndpoints(t), "a", withWatchAuthenticator)
 	const plug, beat = "home/plug-1/status", wire.TopicHeartbeat
 	mine := wire.PresenceTopic("im", "phone", "c")
 	subscribe := func(version byte, filter, properties string, options byte) []byte {
@@ -115,79 +115,79 @@ func TestUnsupportedMessagesKeepConnection(t *testing.T) {
 		return append([]byte{0x82, byte(len(body) + 1)}, append(body, options)...)
 	}
 	for _, c := range []struct {
-		name   string
-		send   func(version byte) []byte
-		reason string // for the metric; empty: nothing is dropped
-		five   []byte // the beginning of the answer in version 5, without its length
-		three  []byte // the answer in version 3.1.1
-		only5  bool
+		name        string
+		send        func(version byte) []byte
+		reason      string // for the metric; empty: nothing is dropped
+		wantMQTT5   []byte // the beginning of the answer in version 5, without its length
+		wantMQTT311 []byte // the answer in version 3.1.1
+		onlyMQTT5   bool
 	}{
-		{name: "QoS 0", reason: "topic", send: func(v byte) []byte { return publication(v, 0, plug, "", 2) }},
-		{name: "QoS 1", reason: "topic", send: func(v byte) []byte { return publication(v, 2, plug, "", 2) },
-			five: []byte{0x40, 0, 1, 0x90}, three: []byte{0x40, 2, 0, 1}},
-		{name: "QoS 2", reason: "topic", send: func(v byte) []byte { return publication(v, 4, plug, "", 2) },
-			five: []byte{0x50, 0, 1, 0x90}, three: []byte{0x50, 2, 0, 1}},
+		{name: "QoS 0", reason: "topic", send: func(v byte) []byte { return publishPacket(v, 0, plug, "", 2) }},
+		{name: "QoS 1", reason: "topic", send: func(v byte) []byte { return publishPacket(v, 2, plug, "", 2) },
+			wantMQTT5: []byte{0x40, 0, 1, 0x90}, wantMQTT311: []byte{0x40, 2, 0, 1}},
+		{name: "QoS 2", reason: "topic", send: func(v byte) []byte { return publishPacket(v, 4, plug, "", 2) },
+			wantMQTT5: []byte{0x50, 0, 1, 0x90}, wantMQTT311: []byte{0x50, 2, 0, 1}},
 		{name: "a PUBREL", send: func(byte) []byte { return []byte{0x62, 2, 0, 1} },
-			five: []byte{0x70, 0, 1}, three: []byte{0x70, 2, 0, 1}},
-		{name: "a retained message", reason: "topic", send: func(v byte) []byte { return publication(v, 3, plug, "", 2) },
-			five: []byte{0x40, 0, 1, 0x90}, three: []byte{0x40, 2, 0, 1}},
-		{name: "a long message", reason: "topic", send: func(v byte) []byte { return publication(v, 2, plug, "", 200_000) },
-			five: []byte{0x40, 0, 1, 0x90}, three: []byte{0x40, 2, 0, 1}},
-		{name: "a long heartbeat", reason: "too-large", send: func(v byte) []byte { return publication(v, 2, beat, "", 5000) },
-			five: []byte{0x40, 0, 1, 0x97}, three: []byte{0x40, 2, 0, 1}},
-		{name: "a heartbeat that isn't JSON", reason: "payload", send: func(v byte) []byte { return publication(v, 2, beat, "", 5) },
-			five: []byte{0x40, 0, 1, 0x99}, three: []byte{0x40, 2, 0, 1}},
-		{name: "a heartbeat with QoS 0 that isn't JSON", reason: "payload", send: func(v byte) []byte { return publication(v, 0, beat, "", 5) }},
-		{name: "a retained heartbeat of QoS 2", send: func(v byte) []byte { return publication(v, 5, beat, "", 0) },
-			five: []byte{0x50, 0, 1, 0}, three: []byte{0x50, 2, 0, 1}},
-		{name: "a topic alias", only5: true, send: func(byte) []byte { return publication(5, 2, beat, "\x23\x00\x07", 0) }, five: []byte{0x40, 0, 1, 0}},
+			wantMQTT5: []byte{0x70, 0, 1}, wantMQTT311: []byte{0x70, 2, 0, 1}},
+		{name: "a retained message", reason: "topic", send: func(v byte) []byte { return publishPacket(v, 3, plug, "", 2) },
+			wantMQTT5: []byte{0x40, 0, 1, 0x90}, wantMQTT311: []byte{0x40, 2, 0, 1}},
+		{name: "a long message", reason: "topic", send: func(v byte) []byte { return publishPacket(v, 2, plug, "", 200_000) },
+			wantMQTT5: []byte{0x40, 0, 1, 0x90}, wantMQTT311: []byte{0x40, 2, 0, 1}},
+		{name: "a long heartbeat", reason: "too-large", send: func(v byte) []byte { return publishPacket(v, 2, beat, "", 5000) },
+			wantMQTT5: []byte{0x40, 0, 1, 0x97}, wantMQTT311: []byte{0x40, 2, 0, 1}},
+		{name: "a heartbeat that isn't JSON", reason: "payload", send: func(v byte) []byte { return publishPacket(v, 2, beat, "", 5) },
+			wantMQTT5: []byte{0x40, 0, 1, 0x99}, wantMQTT311: []byte{0x40, 2, 0, 1}},
+		{name: "a heartbeat with QoS 0 that isn't JSON", reason: "payload", send: func(v byte) []byte { return publishPacket(v, 0, beat, "", 5) }},
+		{name: "a retained heartbeat of QoS 2", send: func(v byte) []byte { return publishPacket(v, 5, beat, "", 0) },
+			wantMQTT5: []byte{0x50, 0, 1, 0}, wantMQTT311: []byte{0x50, 2, 0, 1}},
+		{name: "a topic alias", onlyMQTT5: true, send: func(byte) []byte { return publishPacket(5, 2, beat, "\x23\x00\x07", 0) }, wantMQTT5: []byte{0x40, 0, 1, 0}},
 		{name: "a subscription", reason: "filter", send: func(v byte) []byte { return subscribe(v, "home/#", "", 1) },
-			five: []byte{0x90, 0, 1}, three: []byte{0x90, 3, 0, 1, 0x80}},
+			wantMQTT5: []byte{0x90, 0, 1}, wantMQTT311: []byte{0x90, 3, 0, 1, 0x80}},
 		{name: "a shared subscription", reason: "filter", send: func(v byte) []byte { return subscribe(v, "$share/g/home", "", 1) },
-			five: []byte{0x90, 0, 1}, three: []byte{0x90, 3, 0, 1, 0x80}},
-		{name: "a subscription with an identifier and options", only5: true, reason: "filter",
-			send: func(byte) []byte { return subscribe(5, "home/+", "\x0b\x07", 0x1d) }, five: []byte{0x90, 0, 1}},
+			wantMQTT5: []byte{0x90, 0, 1}, wantMQTT311: []byte{0x90, 3, 0, 1, 0x80}},
+		{name: "a subscription with an identifier and options", onlyMQTT5: true, reason: "filter",
+			send: func(byte) []byte { return subscribe(5, "home/+", "\x0b\x07", 0x1d) }, wantMQTT5: []byte{0x90, 0, 1}},
 		{name: "a subscription without the right", reason: "unauthorized", send: func(v byte) []byte { return subscribe(v, mine, "", 1) },
-			five: []byte{0x90, 0, 1}, three: []byte{0x90, 3, 0, 1, 0x80}},
+			wantMQTT5: []byte{0x90, 0, 1}, wantMQTT311: []byte{0x90, 3, 0, 1, 0x80}},
 	} {
 		for _, version := range []byte{5, 4} {
-			if c.only5 && version != 5 {
+			if c.onlyMQTT5 && version != 5 {
 				continue
 			}
 			t.Run(c.name+map[byte]string{4: ", 3.1.1", 5: ", 5"}[version], func(t *testing.T) {
 				before := 0.0
 				if c.reason != "" {
-					before = a.refused(c.reason)
+					before = a.refusalCount(c.reason)
 				}
-				r := dial(t, a.addr())
+				r := dialRaw(t, a.addr())
 				if version == 5 {
-					r.send(connect5bytes("c", "im/phone", "alice", 20))
-					r.connack(0)
+					r.send(connect5Packet("c", "im/phone", "alice", 20))
+					r.expectConnack(0)
 				} else {
-					r.send(connect3bytes(4, "c", "im/phone", "alice"))
-					hears(t, r.conn, accepted3, "CONNACK")
+					r.send(connect311Packet(4, "c", "im/phone", "alice"))
+					expectBytes(t, r.conn, connack311Packet, "CONNACK")
 				}
 				r.send(append(c.send(version), 0xc0, 0))
 				if version == 4 {
-					hears(t, r.conn, append(slices.Clone(c.three), 0xd0, 0), "the answer, and a PINGRESP")
+					expectBytes(t, r.conn, append(slices.Clone(c.wantMQTT311), 0xd0, 0), "the answer, and a PINGRESP")
 				} else {
-					if c.five != nil {
+					if c.wantMQTT5 != nil {
 						var got bytes.Buffer
-						if _, err := r.packet().WriteTo(&got); err != nil {
+						if _, err := r.readPacket().WriteTo(&got); err != nil {
 							t.Fatal(err)
 						}
 						b := got.Bytes()
 						n := 2 + slices.IndexFunc(b[1:], func(b byte) bool { return b < 0x80 }) // the length
-						if !bytes.HasPrefix(append(b[:1:1], b[n:]...), c.five) {
-							t.Errorf("answer % x, want % x", b, c.five)
+						if !bytes.HasPrefix(append(b[:1:1], b[n:]...), c.wantMQTT5) {
+							t.Errorf("answer % x, want % x", b, c.wantMQTT5)
 						}
 					}
-					if p := r.packet(); p.Type != packets.PINGRESP {
+					if p := r.readPacket(); p.Type != packets.PINGRESP {
 						t.Errorf("%v, want PINGRESP", p.PacketType())
 					}
 				}
-				if c.reason != "" && a.refused(c.reason) != before+1 {
-					t.Errorf("%v counted as %s, want 1", a.refused(c.reason)-before, c.reason)
+				if c.reason != "" && a.refusalCount(c.reason) != before+1 {
+					t.Errorf("%v counted as %s, want 1", a.refusalCount(c.reason)-before, c.reason)
 				}
 			})
 		}
@@ -196,35 +196,35 @@ func TestUnsupportedMessagesKeepConnection(t *testing.T) {
 
 func TestLongMessageMayArriveInPieces(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a")
-	r := dial(t, a.addr())
-	r.send(connect3bytes(4, "c", "im/phone", "alice"))
-	hears(t, r.conn, accepted3, "CONNACK")
-	b := publication(4, 2, "home/camera", "", 9000)
+	a := startServer(t, storetest.StartEndpoints(t), "a")
+	r := dialRaw(t, a.addr())
+	r.send(connect311Packet(4, "c", "im/phone", "alice"))
+	expectBytes(t, r.conn, connack311Packet, "CONNACK")
+	b := publishPacket(4, 2, "home/camera", "", 9000)
 	copy(b[5000:], "\xc0\x00") // these bytes alone would be a PINGREQ
 	r.send(b[:5])
 	for _, piece := range [][]byte{b[5:5000], b[5000:5002], b[5002:8999], b[8999:]} {
-		before := a.metric("rollcall_server_beats_total", "", "")
+		before := a.metricValue("rollcall_server_beats_total", "", "")
 		r.send(piece)
-		eventually(t, "the server has read the piece", func() bool { return a.metric("rollcall_server_beats_total", "", "") > before })
+		eventually(t, "the server has read the piece", func() bool { return a.metricValue("rollcall_server_beats_total", "", "") > before })
 	}
 	r.send([]byte{0xc0, 0})
-	hears(t, r.conn, []byte{0x40, 2, 0, 1, 0xd0, 0}, "a PUBACK, then a PINGRESP")
+	expectBytes(t, r.conn, []byte{0x40, 2, 0, 1, 0xd0, 0}, "a PUBACK, then a PINGRESP")
 }
 
 func TestMessagesContainSubscriptionIdentifier(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a", watched)
+	a := startServer(t, storetest.StartEndpoints(t), "a", withWatchAuthenticator)
 	got := make(chan int, 16)
-	r := dial(t, a.addr())
-	r.send(connect5bytes("c", "im/phone", "eve", 20))
-	r.connack(0)
+	r := dialRaw(t, a.addr())
+	r.send(connect5Packet("c", "im/phone", "eve", 20))
+	r.expectConnack(0)
 	filter := "$rollcall/presence/im/phone/#" // the same as +
 	r.send(append([]byte{0x82, byte(len(filter) + 9), 0, 1, 3, 0x0b, 0xc8, 0x01, 0, byte(len(filter))}, append([]byte(filter), 0)...))
-	if s, ok := r.packet().Content.(*packets.Suback); !ok || !bytes.Equal(s.Reasons, []byte{0}) {
+	if s, ok := r.readPacket().Content.(*packets.Suback); !ok || !bytes.Equal(s.Reasons, []byte{0}) {
 		t.Fatalf("got SUBACK %+v, want QoS 0", s)
 	}
-	p, ok := r.packet().Content.(*packets.Publish)
+	p, ok := r.readPacket().Content.(*packets.Publish)
 	if !ok || p.Properties.SubscriptionIdentifier == nil {
 		t.Fatalf("got %+v, want a PUBLISH with a subscription identifier", p)
 	}
@@ -236,8 +236,8 @@ func TestMessagesContainSubscriptionIdentifier(t *testing.T) {
 
 func TestNumericAndBooleanAttributesBecomeText(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a")
-	c := must(t, a.addr(), id("c"))
+	a := startServer(t, storetest.StartEndpoints(t), "a")
+	c := mustConnect(t, a.addr(), withClientID("c"))
 	if _, err := c.Publish(t.Context(), &paho.Publish{Topic: wire.TopicHeartbeat, QoS: 1, Payload: []byte("\ufeff" + `{"attributes":{"battery":80,"mains":true,"room":null}}`)}); err != nil {
 		t.Fatal(err)
 	}

@@ -11,20 +11,20 @@ import (
 	"github.com/rollcall-dev/rollcall/server/transport"
 )
 
-// counted is a Link that counts the written bytes.
-type counted struct {
+// countingLink is a Link that counts the written bytes.
+type countingLink struct {
 	transport.Link
-	bytes int
+	writtenBytes int
 }
 
-func (c *counted) Write(b []byte) error { c.bytes += len(b); return nil }
+func (c *countingLink) Write(b []byte) error { c.writtenBytes += len(b); return nil }
 
-// connected returns a client with a session.
-func connected(t testing.TB) (*clientPeer, *counted) {
+// newConnectedPeer returns a client with a session.
+func newConnectedPeer(t testing.TB) (*clientPeer, *countingLink) {
 	t.Helper()
 	s := &Server{clock: session.NewClock(nil), sessions: session.NewTable[clientPeer]()}
 	s.metrics = newMetrics(s, nil)
-	l := &counted{}
+	l := &countingLink{}
 	p := &clientPeer{server: s, link: l, version: mqtt.V5}
 	got, err := s.sessions.Attach(session.Arrival[clientPeer]{
 		Class: s.sessions.Class("im", "phone", false), Client: "c", Link: p, Now: s.clock.Stamp().Tick, Lease: session.Lease{Offline: time.Minute},
@@ -37,13 +37,13 @@ func connected(t testing.TB) (*clientPeer, *counted) {
 }
 
 func TestPingNeedsNoAllocation(t *testing.T) { // AllocsPerRun doesn't allow t.Parallel
-	p, l := connected(t)
+	p, l := newConnectedPeer(t)
 	m := transport.Moment{Stamp: p.server.clock.Stamp(), Trusted: true}
 	if n := testing.AllocsPerRun(1000, func() { p.Feed(mqtt.Ping, m) }); n != 0 {
 		t.Errorf("a ping needs %v allocations, want none", n)
 	}
-	if want := 1001 * len(mqtt.Pong); l.bytes != want || p.outBuffer != nil || p.extras != nil {
-		t.Errorf("%d bytes were written, want %d; the idle peer is %+v", l.bytes, want, p)
+	if want := 1001 * len(mqtt.Pong); l.writtenBytes != want || p.outBuffer != nil || p.extras != nil {
+		t.Errorf("%d bytes were written, want %d; the idle peer is %+v", l.writtenBytes, want, p)
 	}
 }
 
@@ -57,7 +57,7 @@ func TestPeerUsesLittleMemory(t *testing.T) {
 // A client of a busy server gives up and connects to another one. It must keep its session there.
 func TestConnectOfClientThatHungUpIsIgnored(t *testing.T) {
 	t.Parallel()
-	l := &abortable{}
+	l := &abortRecordingLink{}
 	p := &clientPeer{server: &Server{log: slog.New(slog.DiscardHandler)}, link: l}
 	connect := []byte{0x10, 13, 0, 4, 'M', 'Q', 'T', 'T', 4, 2, 0, 60, 0, 1, 'c'}
 	if _, ok := p.Feed(connect, transport.Moment{Last: true}); ok || !l.aborted || p.Connected() {
@@ -65,17 +65,17 @@ func TestConnectOfClientThatHungUpIsIgnored(t *testing.T) {
 	}
 }
 
-// abortable is a Link that only notes its end.
-type abortable struct {
+// abortRecordingLink is a Link that only records whether Abort was called.
+type abortRecordingLink struct {
 	transport.Link
 	aborted bool
 }
 
-func (a *abortable) Abort() { a.aborted = true }
+func (a *abortRecordingLink) Abort() { a.aborted = true }
 
 // BenchmarkFeed measures what a server does for a PINGREQ, without the transport.
 func BenchmarkFeed(b *testing.B) {
-	p, _ := connected(b)
+	p, _ := newConnectedPeer(b)
 	m := transport.Moment{Stamp: p.server.clock.Stamp(), Trusted: true}
 	b.ReportAllocs()
 	for b.Loop() {

@@ -15,10 +15,10 @@ import (
 
 func TestAgentReportIsStoredBeforeAcknowledgement(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a")
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	a := startServer(t, storetest.StartEndpoints(t), "a")
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
-	agent := must(t, a.addr(), id("n1:0"), user("rollcall-system/nodes"), password("agent"), every(1))
+	agent := mustConnect(t, a.addr(), withClientID("n1:0"), withUserName("rollcall-system/nodes"), withToken("agent"), withKeepAlive(1))
 	report := func(node string, seq int64, band wire.ProbeResult) (byte, error) {
 		payload, err := json.Marshal(wire.AgentReport{
 			Node: node, Zone: "z1", BootTime: 1, Seq: seq,

@@ -17,24 +17,24 @@ import (
 func TestClientConnectsSendsHeartbeatAndLeaves(t *testing.T) {
 	t.Parallel()
 	endpoints := storetest.StartEndpoints(t)
-	a := start(t, endpoints, "a", func(c *server.Config) { c.Zone, c.Node = "z1", "n1" })
-	c := must(t, a.addr(), id("c1"), every(20))
-	first := online(t, a, "phone", "c1")
-	p := c.ack.Properties
-	if c.ack.SessionPresent || p.ServerKeepAlive != nil || p.User.Get(wire.PropServer) != a.name || p.User.Get(wire.PropIncarnation) != a.config.Incarnation {
-		t.Errorf("CONNACK: %v", c.ack)
+	a := startServer(t, endpoints, "a", func(c *server.Config) { c.Zone, c.Node = "z1", "n1" })
+	c := mustConnect(t, a.addr(), withClientID("c1"), withKeepAlive(20))
+	first := awaitOnline(t, a, "phone", "c1")
+	p := c.connack.Properties
+	if c.connack.SessionPresent || p.ServerKeepAlive != nil || p.User.Get(wire.PropServer) != a.name || p.User.Get(wire.PropIncarnation) != a.config.Incarnation {
+		t.Errorf("CONNACK: %v", c.connack)
 	}
 	got, _ := readSession(t, a.store, "phone", "c1")
 	if got.Server != a.name || got.Principal != "alice" || got.Interval != 20000 || got.Since == 0 {
 		t.Errorf("record: %+v", got)
 	}
 	eventually(t, "the server's record counts it", func() bool {
-		e := entry(t, a.store, a.name)
+		e := readServerRecord(t, a.store, a.name)
 		return e.Sessions["im/phone"] == 1 && e.Zone == "z1" && e.Node == "n1" && e.Address == a.addr() && e.Capacity == 1000
 	})
-	beats := a.metric("rollcall_server_beats_total", "", "")
-	ping(t, c.conn)
-	eventually(t, "the heartbeat is counted", func() bool { return a.metric("rollcall_server_beats_total", "", "") == beats+1 })
+	beats := a.metricValue("rollcall_server_beats_total", "", "")
+	sendPing(t, c.conn)
+	eventually(t, "the heartbeat is counted", func() bool { return a.metricValue("rollcall_server_beats_total", "", "") == beats+1 })
 	if _, again := readSession(t, a.store, "phone", "c1"); again != first {
 		t.Error("a heartbeat was written to the store")
 	}
@@ -45,11 +45,11 @@ func TestClientConnectsSendsHeartbeatAndLeaves(t *testing.T) {
 		got, _ := readSession(t, a.store, "phone", "c1")
 		return got.Offline && got.LastSeen > 0
 	})
-	eventually(t, "the server's record doesn't count the client", func() bool { return len(entry(t, a.store, a.name).Sessions) == 0 })
+	eventually(t, "the server's record doesn't count the client", func() bool { return len(readServerRecord(t, a.store, a.name).Sessions) == 0 })
 }
 
-// ping sends a PINGREQ for a paho client, which ignores the answer.
-func ping(t testing.TB, conn net.Conn) {
+// sendPing sends a PINGREQ for a paho client, which ignores the answer.
+func sendPing(t testing.TB, conn net.Conn) {
 	t.Helper()
 	if _, err := conn.Write([]byte{0xc0, 0}); err != nil {
 		t.Fatal(err)
@@ -59,19 +59,19 @@ func ping(t testing.TB, conn net.Conn) {
 func TestMQTT311ClientWithoutKeepAliveGetsMaxInterval(t *testing.T) {
 	t.Parallel()
 	endpoints := storetest.StartEndpoints(t)
-	a := start(t, endpoints, "a")
+	a := startServer(t, endpoints, "a")
 	lost := make(chan error, 1)
 	options := mqtt3.NewClientOptions().AddBroker("tcp://" + a.addr()).SetClientID("old").SetUsername("im/phone").SetPassword("alice").
 		SetKeepAlive(0).SetAutoReconnect(false).SetProtocolVersion(4).SetConnectionLostHandler(func(_ mqtt3.Client, err error) { lost <- err })
 	c := mqtt3.NewClient(options)
-	if token := c.Connect(); !token.WaitTimeout(patience) || token.Error() != nil {
+	if token := c.Connect(); !token.WaitTimeout(testTimeout) || token.Error() != nil {
 		t.Fatalf("connect: %v", token.Error())
 	}
-	online(t, a, "phone", "old")
+	awaitOnline(t, a, "phone", "old")
 	if got, _ := readSession(t, a.store, "phone", "old"); got.Interval != 60000 {
 		t.Errorf("interval %d ms, want the Presence's maximum", got.Interval)
 	}
-	if token := c.Publish(wire.TopicHeartbeat, 1, false, `{"attributes":{"app":"chat"}}`); !token.WaitTimeout(patience) || token.Error() != nil {
+	if token := c.Publish(wire.TopicHeartbeat, 1, false, `{"attributes":{"app":"chat"}}`); !token.WaitTimeout(testTimeout) || token.Error() != nil {
 		t.Fatalf("beat: %v", token.Error())
 	}
 	eventually(t, "the attributes are recorded", func() bool {
@@ -79,7 +79,7 @@ func TestMQTT311ClientWithoutKeepAliveGetsMaxInterval(t *testing.T) {
 		return got.Attributes["app"] == "chat"
 	})
 	// Rollcall acknowledges a message for another broker, and the client stays connected.
-	if token := c.Publish("elsewhere", 1, false, "x"); !token.WaitTimeout(patience) || token.Error() != nil {
+	if token := c.Publish("elsewhere", 1, false, "x"); !token.WaitTimeout(testTimeout) || token.Error() != nil {
 		t.Errorf("a message to an unknown topic: %v", token.Error())
 	}
 	select {
@@ -87,22 +87,22 @@ func TestMQTT311ClientWithoutKeepAliveGetsMaxInterval(t *testing.T) {
 		t.Errorf("the connection was lost: %v", err)
 	default:
 	}
-	if a.refused("topic") != 1 {
+	if a.refusalCount("topic") != 1 {
 		t.Error("the refusal was not counted")
 	}
 }
 
 func TestServerKeepAliveIsWithinPresenceBounds(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEndpoints(t), "a")
 	for _, c := range []struct {
-		name string
-		asks uint16
-		want uint16 // 0: its own keep-alive
+		name      string
+		requested uint16
+		want      uint16 // 0: its own keep-alive
 	}{
 		{"none", 0, 60}, {"too-short", 2, 5}, {"too-long", 3600, 60}, {"within", 30, 0},
 	} {
-		got := must(t, a.addr(), id(c.name), every(c.asks)).ack.Properties.ServerKeepAlive
+		got := mustConnect(t, a.addr(), withClientID(c.name), withKeepAlive(c.requested)).connack.Properties.ServerKeepAlive
 		switch {
 		case c.want == 0 && got != nil:
 			t.Errorf("%s: got a keepalive of %d s, want none", c.name, *got)
@@ -114,17 +114,17 @@ func TestServerKeepAliveIsWithinPresenceBounds(t *testing.T) {
 
 func TestSilentClientGoesOfflineAfterLease(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a")
-	c := dial(t, a.addr())
+	a := startServer(t, storetest.StartEndpoints(t), "a")
+	c := dialRaw(t, a.addr())
 	from := time.Now()
-	c.send(connect5bytes("silent", "im/late", "alice", 1))
-	c.connack(0)
+	c.send(connect5Packet("silent", "im/late", "alice", 1))
+	c.expectConnack(0)
 	to := time.Now()
-	online(t, a, "late", "silent")
+	awaitOnline(t, a, "late", "silent")
 	eventually(t, "the server's record says that it is late", func() bool {
-		return entry(t, a.store, a.name).LateSessions["im/late"] == 1
+		return readServerRecord(t, a.store, a.name).LateSessions["im/late"] == 1
 	})
-	if got := c.disconnect(); got.ReasonCode != 0x8d {
+	if got := c.expectDisconnect(); got.ReasonCode != 0x8d {
 		t.Errorf("reason %#x, want keep alive timeout", got.ReasonCode)
 	}
 	took := time.Since(from)
@@ -140,13 +140,13 @@ func TestSilentClientGoesOfflineAfterLease(t *testing.T) {
 
 func TestAnyPacketRenewsLease(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a")
-	c := must(t, a.addr(), user("im/quick"), every(3)) // a lease of 5 s
+	a := startServer(t, storetest.StartEndpoints(t), "a")
+	c := mustConnect(t, a.addr(), withUserName("im/quick"), withKeepAlive(3)) // a lease of 5 s
 	beat := time.NewTicker(500 * time.Millisecond)
 	defer beat.Stop()
 	for range 14 { // 7 s
 		select {
-		case d := <-c.gone:
+		case d := <-c.disconnects:
 			t.Fatalf("the client was disconnected: %+v", d)
 		case <-beat.C:
 			if _, err := c.Publish(t.Context(), &paho.Publish{Topic: wire.TopicHeartbeat, QoS: 0}); err != nil {
@@ -159,24 +159,24 @@ func TestAnyPacketRenewsLease(t *testing.T) {
 func TestSecondConnectionTakesOverSession(t *testing.T) {
 	t.Parallel()
 	endpoints := storetest.Start(t)
-	a := start(t, endpoints.Endpoints(), "a")
-	first := must(t, a.addr(), id("c"))
-	epoch := online(t, a, "phone", "c")
-	second := must(t, a.addr(), id("c"))
-	if d := first.ends(t); d.ReasonCode != 0x8e {
+	a := startServer(t, endpoints.Endpoints(), "a")
+	first := mustConnect(t, a.addr(), withClientID("c"))
+	epoch := awaitOnline(t, a, "phone", "c")
+	second := mustConnect(t, a.addr(), withClientID("c"))
+	if d := first.awaitDisconnect(t); d.ReasonCode != 0x8e {
 		t.Errorf("the first connection got DISCONNECT %#x, want session taken over", d.ReasonCode)
 	}
-	if other := connect5(t, a.addr(), id("c"), password("bob")); other.err == nil || other.ack.ReasonCode != 0x87 {
-		t.Errorf("another principal got %v, want not authorized", other.ack)
+	if other := connectMQTT5(t, a.addr(), withClientID("c"), withToken("bob")); other.connectErr == nil || other.connack.ReasonCode != 0x87 {
+		t.Errorf("another principal got %v, want not authorized", other.connack)
 	}
-	if a.refused("principal") != 1 {
+	if a.refusalCount("principal") != 1 {
 		t.Error("the refusal was not counted")
 	}
 	if _, again := readSession(t, a.store, "phone", "c"); again != epoch {
 		t.Error("a takeover on the same server was written")
 	}
 	select {
-	case d := <-second.gone:
+	case d := <-second.disconnects:
 		t.Errorf("the second connection was closed: %+v", d)
 	default:
 	}
@@ -185,31 +185,31 @@ func TestSecondConnectionTakesOverSession(t *testing.T) {
 func TestSessionMovesToAnotherServer(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
-	a, b := start(t, etcd.Endpoints(), "a"), start(t, etcd.Endpoints(), "b")
-	first := must(t, a.addr(), id("c"))
-	epoch := online(t, a, "phone", "c")
-	knows(t, a, b)
-	second := must(t, b.addr(), id("c"), says(wire.PropLeftServer, a.addr()+" "+wire.LeaveReasonLate))
-	if later := onlineBeating(t, b, "phone", "c", second.conn); later <= epoch {
+	a, b := startServer(t, etcd.Endpoints(), "a"), startServer(t, etcd.Endpoints(), "b")
+	first := mustConnect(t, a.addr(), withClientID("c"))
+	epoch := awaitOnline(t, a, "phone", "c")
+	awaitServerHint(t, a, b)
+	second := mustConnect(t, b.addr(), withClientID("c"), withUserProperty(wire.PropLeftServer, a.addr()+" "+wire.LeaveReasonLate))
+	if later := pingUntilOnline(t, b, "phone", "c", second.conn); later <= epoch {
 		t.Errorf("got epoch %d, want more than %d", later, epoch)
 	}
-	if d := first.ends(t); d.ReasonCode != 0x8e {
+	if d := first.awaitDisconnect(t); d.ReasonCode != 0x8e {
 		t.Errorf("the first connection got DISCONNECT %#x, want session taken over", d.ReasonCode)
 	}
 	eventually(t, "the takeover is counted for the first server", func() bool {
-		got := entry(t, b.store, b.name).Takeovers[a.config.Incarnation]
+		got := readServerRecord(t, b.store, b.name).Takeovers[a.config.Incarnation]
 		return got.ClientInitiated() == 1 && got.Total() == 1
 	})
-	eventually(t, "the first server has no session left", func() bool { return entry(t, a.store, a.name).TotalSessions() == 0 })
-	for _, s := range history(t, etcd.Client(), "phone", "c") {
+	eventually(t, "the first server has no session left", func() bool { return readServerRecord(t, a.store, a.name).TotalSessions() == 0 })
+	for _, s := range sessionHistory(t, etcd.Client(), "phone", "c") {
 		if s.Offline {
 			t.Error("the client was recorded offline while it moved")
 		}
 	}
 	// The other server finds out only when it records the client that its ID has a session of
 	// another credential.
-	other := must(t, a.addr(), id("c"), password("bob"))
-	if d := other.ends(t); d.ReasonCode != 0x87 {
+	other := mustConnect(t, a.addr(), withClientID("c"), withToken("bob"))
+	if d := other.awaitDisconnect(t); d.ReasonCode != 0x87 {
 		t.Errorf("another principal got %#x, want not authorized", d.ReasonCode)
 	}
 }
@@ -217,35 +217,35 @@ func TestSessionMovesToAnotherServer(t *testing.T) {
 func TestAgentsAreNotCountedAsClients(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
-	a, b := start(t, etcd.Endpoints(), "a"), start(t, etcd.Endpoints(), "b")
-	knows(t, a, b)
+	a, b := startServer(t, etcd.Endpoints(), "a"), startServer(t, etcd.Endpoints(), "b")
+	awaitServerHint(t, a, b)
 	agent := record.SessionKey{Namespace: "rollcall-system", Presence: "nodes", Client: "n1:0"}
-	for _, at := range []*running{a, b} {
-		c := must(t, at.addr(), id(agent.Client), user("rollcall-system/nodes"), password("agent"), every(1), says(wire.PropLeftServer, a.addr()+" "+wire.LeaveReasonBroken))
+	for _, at := range []*testServer{a, b} {
+		c := mustConnect(t, at.addr(), withClientID(agent.Client), withUserName("rollcall-system/nodes"), withToken("agent"), withKeepAlive(1), withUserProperty(wire.PropLeftServer, a.addr()+" "+wire.LeaveReasonBroken))
 		eventually(t, "the agent is recorded at "+at.name, func() bool {
-			ping(t, c.conn)
+			sendPing(t, c.conn)
 			got, err := at.store.ReadSessions(t.Context(), []record.SessionKey{agent})
 			return err == nil && got[0].Current != nil && got[0].Current.Incarnation == at.config.Incarnation
 		})
-		c = must(t, at.addr(), id("c"), says(wire.PropLeftServer, a.addr()+" "+wire.LeaveReasonBroken))
-		onlineBeating(t, at, "phone", "c", c.conn)
+		c = mustConnect(t, at.addr(), withClientID("c"), withUserProperty(wire.PropLeftServer, a.addr()+" "+wire.LeaveReasonBroken))
+		pingUntilOnline(t, at, "phone", "c", c.conn)
 	}
 	eventually(t, "the client is counted", func() bool {
-		e := entry(t, b.store, b.name)
+		e := readServerRecord(t, b.store, b.name)
 		return e.Sessions["im/phone"] == 1 && e.Takeovers[a.config.Incarnation].Total() > 0
 	})
-	if e := entry(t, b.store, b.name); e.TotalSessions() != 1 || e.Takeovers[a.config.Incarnation].Total() != 1 {
+	if e := readServerRecord(t, b.store, b.name); e.TotalSessions() != 1 || e.Takeovers[a.config.Incarnation].Total() != 1 {
 		t.Errorf("after a client and an agent came from the other server: got record %+v, want only the client counted", e)
 	}
 }
 
-// knows waits until a sends its clients to b, and to no other server.
-func knows(t testing.TB, a, b *running) {
+// awaitServerHint waits until server a suggests b, and no other server, to its clients.
+func awaitServerHint(t testing.TB, a, b *testServer) {
 	t.Helper()
 	eventually(t, a.name+" knows "+b.name, func() bool {
-		c := must(t, a.addr(), id("looks"))
+		c := mustConnect(t, a.addr(), withClientID("looks"))
 		defer c.Disconnect(&paho.Disconnect{})
-		l := wire.ParseServers(c.ack.Properties.User.Get(wire.PropServers))
+		l := wire.ParseServers(c.connack.Properties.User.Get(wire.PropServers))
 		return len(l) == 1 && l[0].Address == b.addr()
 	})
 }
@@ -253,14 +253,14 @@ func knows(t testing.TB, a, b *running) {
 func TestReconnectToAnotherServerIsNeverOffline(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
-	a, b := start(t, etcd.Endpoints(), "a"), start(t, etcd.Endpoints(), "b")
-	c := must(t, a.addr(), id("c"), user("im/quick"), every(5))
-	online(t, a, "quick", "c")
+	a, b := startServer(t, etcd.Endpoints(), "a"), startServer(t, etcd.Endpoints(), "b")
+	c := mustConnect(t, a.addr(), withClientID("c"), withUserName("im/quick"), withKeepAlive(5))
+	awaitOnline(t, a, "quick", "c")
 	c.conn.Close()
-	again := must(t, b.addr(), id("c"), user("im/quick"), every(5), says(wire.PropLeftServer, a.addr()+" "+wire.LeaveReasonBroken))
-	onlineBeating(t, b, "quick", "c", again.conn)
-	eventually(t, "the first server has no session left", func() bool { return entry(t, a.store, a.name).TotalSessions() == 0 })
-	got := history(t, etcd.Client(), "quick", "c")
+	again := mustConnect(t, b.addr(), withClientID("c"), withUserName("im/quick"), withKeepAlive(5), withUserProperty(wire.PropLeftServer, a.addr()+" "+wire.LeaveReasonBroken))
+	pingUntilOnline(t, b, "quick", "c", again.conn)
+	eventually(t, "the first server has no session left", func() bool { return readServerRecord(t, a.store, a.name).TotalSessions() == 0 })
+	got := sessionHistory(t, etcd.Client(), "quick", "c")
 	if len(got) != 2 || got[0].Offline || got[1].Offline {
 		t.Errorf("written: %+v, want online at a, then online at b", got)
 	}
@@ -269,16 +269,16 @@ func TestReconnectToAnotherServerIsNeverOffline(t *testing.T) {
 func TestShutdownSendsClientsToOtherServers(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
-	a, b := start(t, etcd.Endpoints(), "a"), start(t, etcd.Endpoints(), "b")
-	knows(t, a, b)
-	c := must(t, a.addr(), id("c"))
-	online(t, a, "phone", "c")
+	a, b := startServer(t, etcd.Endpoints(), "a"), startServer(t, etcd.Endpoints(), "b")
+	awaitServerHint(t, a, b)
+	c := mustConnect(t, a.addr(), withClientID("c"))
+	awaitOnline(t, a, "phone", "c")
 	a.stop()
-	d := c.ends(t)
+	d := c.awaitDisconnect(t)
 	if d.ReasonCode != 0x8b || d.Properties.User.Get(wire.PropServers) == "" {
 		t.Errorf("got DISCONNECT %+v, want server shutting down, with other servers", d)
 	}
-	if e := entry(t, b.store, a.name); e.Address != "" {
+	if e := readServerRecord(t, b.store, a.name); e.Address != "" {
 		t.Error("the stopped server's record still exists")
 	}
 	if got, _ := readSession(t, b.store, "phone", "c"); got.Offline {

@@ -15,7 +15,7 @@ import (
 	"github.com/rollcall-dev/rollcall/server/transport"
 )
 
-type listed struct {
+type sessionListPage struct {
 	Server   string
 	Sessions []struct {
 		Namespace, Presence, Client string
@@ -25,8 +25,8 @@ type listed struct {
 	Continue string
 }
 
-// list requests a page of sessions.
-func list(t *testing.T, s *server.Server, token, query string) (listed, int) {
+// getSessionPage requests a page of sessions.
+func getSessionPage(t *testing.T, s *server.Server, token, query string) (sessionListPage, int) {
 	t.Helper()
 	r := httptest.NewRequest(http.MethodGet, "/sessions?"+query, nil)
 	if token != "" {
@@ -34,7 +34,7 @@ func list(t *testing.T, s *server.Server, token, query string) (listed, int) {
 	}
 	w := httptest.NewRecorder()
 	s.SessionsHandler().ServeHTTP(w, r)
-	var l listed
+	var l sessionListPage
 	if w.Code == 200 {
 		if err := json.Unmarshal(w.Body.Bytes(), &l); err != nil {
 			t.Fatal(err)
@@ -45,18 +45,18 @@ func list(t *testing.T, s *server.Server, token, query string) (listed, int) {
 
 func TestSessionListNeedsWatchPermission(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a", onHTTP, watched)
+	a := startServer(t, storetest.StartEndpoints(t), "a", withHTTPListener, withWatchAuthenticator)
 	want := map[string]bool{}
 	for i := range 25 {
 		name := fmt.Sprintf("c-%d", i)
-		must(t, a.addr(), id(name))
+		mustConnect(t, a.addr(), withClientID(name))
 		want[name] = true
 	}
-	if got := byHTTP(t, a, "eve").beat("web-1", ""); got.status != 200 {
+	if got := httpClientFor(t, a, "eve").sendHeartbeat("web-1", ""); got.status != 200 {
 		t.Fatalf("answered with %+v", got)
 	}
-	must(t, a.addr(), id("q"), user("im/quick"), every(5))
-	must(t, a.addr(), id("probe"), user("rollcall-system/nodes"), password("agent"), says("rollcall-probe", "1"))
+	mustConnect(t, a.addr(), withClientID("q"), withUserName("im/quick"), withKeepAlive(5))
+	mustConnect(t, a.addr(), withClientID("probe"), withUserName("rollcall-system/nodes"), withToken("agent"), withUserProperty("rollcall-probe", "1"))
 
 	for _, c := range []struct {
 		name, token, query string
@@ -77,7 +77,7 @@ func TestSessionListNeedsWatchPermission(t *testing.T) {
 	} {
 		got := map[string]bool{}
 		for query, pages := c.query, 0; ; pages++ {
-			page, status := list(t, a.Server, c.token, query)
+			page, status := getSessionPage(t, a.Server, c.token, query)
 			if status != c.status {
 				t.Fatalf("%s: got status %d, want %d", c.name, status, c.status)
 			}
@@ -112,7 +112,7 @@ func TestSessionListNeedsWatchPermission(t *testing.T) {
 			t.Errorf("%s: got %v, want %v", c.name, slices.Sorted(maps.Keys(got)), slices.Sorted(maps.Keys(expected)))
 		}
 	}
-	if got := requests(t, "http://"+a.AddrOf(transport.HTTP).String(), "eve", nil).ask(http.MethodGet, "/v1/sessions?limit=1", ""); got.status != 200 || got.Server != a.name {
+	if got := newHTTPClient(t, "http://"+a.AddrOf(transport.HTTP).String(), "eve", nil).request(http.MethodGet, "/v1/sessions?limit=1", ""); got.status != 200 || got.Server != a.name {
 		t.Errorf("on the listener for heartbeats: got %+v, want 200", got)
 	}
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/rollcall-dev/rollcall/server/refusals"
 )
 
-// by signs as the documentation says, independently of the code.
-func by(key []byte, at time.Time, topic, payload string) *mqtt.Publish {
+// signedPublish signs a PUBLISH as the documentation describes, independently of the server's code.
+func signedPublish(key []byte, at time.Time, topic, payload string) *mqtt.Publish {
 	stamp := strconv.FormatInt(at.UnixMilli(), 10)
 	mac := hmac.New(sha256.New, key)
 	mac.Write([]byte(topic + "\n" + stamp + "\n" + payload))
@@ -36,34 +36,42 @@ func TestInvalidSignaturesAreRefused(t *testing.T) {
 		pub  func(key []byte) *mqtt.Publish
 		want refusals.Reason // empty: the signature is valid
 	}{
-		{"with the current time", func(k []byte) *mqtt.Publish { return by(k, now, wire.TopicHeartbeat, `{"interval":10000}`) }, ""},
-		{"without a payload", func(k []byte) *mqtt.Publish { return by(k, now, wire.TopicHeartbeat, "") }, ""},
-		{"of a change of the interval", func(k []byte) *mqtt.Publish { return by(k, now, wire.TopicKeepAlive, "30") }, ""},
-		{"as late as allowed", func(k []byte) *mqtt.Publish { return by(k, now.Add(-skew), wire.TopicHeartbeat, "") }, ""},
-		{"as early as allowed", func(k []byte) *mqtt.Publish { return by(k, now.Add(skew), wire.TopicHeartbeat, "") }, ""},
-		{"too late", func(k []byte) *mqtt.Publish { return by(k, now.Add(-skew-time.Millisecond), wire.TopicHeartbeat, "") }, refusals.Skew},
-		{"too early", func(k []byte) *mqtt.Publish { return by(k, now.Add(skew+time.Millisecond), wire.TopicHeartbeat, "") }, refusals.Skew},
-		{"with the highest time", func(k []byte) *mqtt.Publish { return by(k, time.UnixMilli(1<<63-1), wire.TopicHeartbeat, "") }, refusals.Skew},
-		{"with the lowest time", func(k []byte) *mqtt.Publish { return by(k, time.UnixMilli(-1<<63), wire.TopicHeartbeat, "") }, refusals.Skew},
+		{"with the current time", func(k []byte) *mqtt.Publish { return signedPublish(k, now, wire.TopicHeartbeat, `{"interval":10000}`) }, ""},
+		{"without a payload", func(k []byte) *mqtt.Publish { return signedPublish(k, now, wire.TopicHeartbeat, "") }, ""},
+		{"of a change of the interval", func(k []byte) *mqtt.Publish { return signedPublish(k, now, wire.TopicKeepAlive, "30") }, ""},
+		{"as late as allowed", func(k []byte) *mqtt.Publish { return signedPublish(k, now.Add(-skew), wire.TopicHeartbeat, "") }, ""},
+		{"as early as allowed", func(k []byte) *mqtt.Publish { return signedPublish(k, now.Add(skew), wire.TopicHeartbeat, "") }, ""},
+		{"too late", func(k []byte) *mqtt.Publish {
+			return signedPublish(k, now.Add(-skew-time.Millisecond), wire.TopicHeartbeat, "")
+		}, refusals.Skew},
+		{"too early", func(k []byte) *mqtt.Publish {
+			return signedPublish(k, now.Add(skew+time.Millisecond), wire.TopicHeartbeat, "")
+		}, refusals.Skew},
+		{"with the highest time", func(k []byte) *mqtt.Publish {
+			return signedPublish(k, time.UnixMilli(1<<63-1), wire.TopicHeartbeat, "")
+		}, refusals.Skew},
+		{"with the lowest time", func(k []byte) *mqtt.Publish { return signedPublish(k, time.UnixMilli(-1<<63), wire.TopicHeartbeat, "") }, refusals.Skew},
 		{"none", func([]byte) *mqtt.Publish { return &mqtt.Publish{Topic: wire.TopicHeartbeat} }, refusals.Signature},
-		{"with another key", func([]byte) *mqtt.Publish { return by(make([]byte, 32), now, wire.TopicHeartbeat, "") }, refusals.Signature},
+		{"with another key", func([]byte) *mqtt.Publish { return signedPublish(make([]byte, 32), now, wire.TopicHeartbeat, "") }, refusals.Signature},
 		{"for another topic", func(k []byte) *mqtt.Publish {
-			return change(by(k, now, wire.TopicHeartbeat, "30"), func(p *mqtt.Publish) { p.Topic = wire.TopicKeepAlive })
+			return change(signedPublish(k, now, wire.TopicHeartbeat, "30"), func(p *mqtt.Publish) { p.Topic = wire.TopicKeepAlive })
 		}, refusals.Signature},
 		{"for another payload", func(k []byte) *mqtt.Publish {
-			return change(by(k, now, wire.TopicKeepAlive, "30"), func(p *mqtt.Publish) { p.Payload = []byte("3000") })
+			return change(signedPublish(k, now, wire.TopicKeepAlive, "30"), func(p *mqtt.Publish) { p.Payload = []byte("3000") })
 		}, refusals.Signature},
 		{"for another time", func(k []byte) *mqtt.Publish {
-			return change(by(k, now, wire.TopicHeartbeat, ""), func(p *mqtt.Publish) {
+			return change(signedPublish(k, now, wire.TopicHeartbeat, ""), func(p *mqtt.Publish) {
 				p.User[0].Value = strings.Replace(p.User[0].Value, "1750000000000 ", "1750000000001 ", 1)
 			})
 		}, refusals.Signature},
-		{"without a time", func(k []byte) *mqtt.Publish { return change(by(k, now, wire.TopicHeartbeat, ""), value("now AAAA")) }, refusals.Signature},
+		{"without a time", func(k []byte) *mqtt.Publish {
+			return change(signedPublish(k, now, wire.TopicHeartbeat, ""), value("now AAAA"))
+		}, refusals.Signature},
 		{"without a MAC", func(k []byte) *mqtt.Publish {
-			return change(by(k, now, wire.TopicHeartbeat, ""), value(strconv.FormatInt(now.UnixMilli(), 10)))
+			return change(signedPublish(k, now, wire.TopicHeartbeat, ""), value(strconv.FormatInt(now.UnixMilli(), 10)))
 		}, refusals.Signature},
 		{"too long", func(k []byte) *mqtt.Publish {
-			return change(by(k, now, wire.TopicHeartbeat, ""), value("0000000000000000000000000001 "+strings.Repeat("A", 43)))
+			return change(signedPublish(k, now, wire.TopicHeartbeat, ""), value("0000000000000000000000000001 "+strings.Repeat("A", 43)))
 		}, refusals.Signature},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -95,11 +103,11 @@ func TestSignatureTimesMustIncrease(t *testing.T) {
 	key, _ := base64.RawURLEncoding.DecodeString(text)
 	now := time.UnixMilli(1_750_000_000_000)
 	for _, c := range []struct {
-		offset time.Duration
-		taken  bool
+		offset   time.Duration
+		accepted bool
 	}{{0, true}, {time.Millisecond, true}, {time.Millisecond, false}, {-time.Second, false}, {2 * time.Millisecond, true}} {
-		if r := s.verify(by(key, now.Add(c.offset), wire.TopicHeartbeat, ""), now, time.Minute); (r == nil) != c.taken {
-			t.Errorf("signed at %v: got %+v, want accepted %v", c.offset, r, c.taken)
+		if r := s.verify(signedPublish(key, now.Add(c.offset), wire.TopicHeartbeat, ""), now, time.Minute); (r == nil) != c.accepted {
+			t.Errorf("signed at %v: got %+v, want accepted %v", c.offset, r, c.accepted)
 		}
 	}
 }
@@ -135,7 +143,7 @@ func TestSignatureCheckNeedsNoAllocation(t *testing.T) {
 	s, text := newSignatureVerifier()
 	key, _ := base64.RawURLEncoding.DecodeString(text)
 	now := time.UnixMilli(1_750_000_000_000)
-	pub := by(key, now, wire.TopicHeartbeat, `{"interval":10000}`)
+	pub := signedPublish(key, now, wire.TopicHeartbeat, `{"interval":10000}`)
 	if n := testing.AllocsPerRun(100, func() {
 		s.lastSignedAtMillis = 0
 		if s.verify(pub, now, time.Second) != nil {
@@ -163,7 +171,7 @@ func BenchmarkSignature(b *testing.B) {
 	s, text := newSignatureVerifier()
 	key, _ := base64.RawURLEncoding.DecodeString(text)
 	now := time.UnixMilli(1_750_000_000_000)
-	pub := by(key, now, wire.TopicHeartbeat, "")
+	pub := signedPublish(key, now, wire.TopicHeartbeat, "")
 	b.ReportAllocs()
 	for b.Loop() {
 		s.lastSignedAtMillis = 0

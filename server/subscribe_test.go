@@ -21,64 +21,67 @@ import (
 	"github.com/rollcall-dev/rollcall/server/auth"
 )
 
-// watchAuthenticator also accepts "eve", who may watch her own Presence, and im/quick if others is set.
+// watchAuthenticator also accepts the password "eve", which may watch its own Presence, and im/quick if
+// mayWatchOthers is set.
 type watchAuthenticator struct {
-	clients
-	others bool
+	passwordAuthenticator
+	mayWatchOthers bool
 }
 
 func (w watchAuthenticator) Authenticate(ctx context.Context, c auth.Credentials) (auth.Principal, error) {
 	if string(c.Password) == "eve" {
 		return auth.Principal{Name: "eve", Rights: auth.Connect | auth.Watch}, nil
 	}
-	return w.clients.Authenticate(ctx, c)
+	return w.passwordAuthenticator.Authenticate(ctx, c)
 }
 
 func (w watchAuthenticator) MayWatch(namespace, presence, principal string) bool {
-	return w.others && namespace == "im" && presence == "quick" && principal == "eve"
+	return w.mayWatchOthers && namespace == "im" && presence == "quick" && principal == "eve"
 }
 
-func watched(c *server.Config) { c.Authenticator = watchAuthenticator{others: true} }
+func withWatchAuthenticator(c *server.Config) {
+	c.Authenticator = watchAuthenticator{mayWatchOthers: true}
+}
 
-// told is a message about a client.
-type told struct {
+// presenceMessage is a message about a client.
+type presenceMessage struct {
 	client   string
 	retained bool
 	will     string // the payload of a will
 	wire.PresenceState
 }
 
-// listener collects the messages to a subscriber.
-type listener struct {
-	t   testing.TB
-	mu  sync.Mutex
-	all []told
+// messageCollector collects the messages to a subscriber.
+type messageCollector struct {
+	t        testing.TB
+	mu       sync.Mutex
+	messages []presenceMessage
 }
 
-func (l *listener) take(topic string, payload []byte, retained bool, will string) {
+func (l *messageCollector) addMessage(topic string, payload []byte, retained bool, will string) {
 	_, _, client, ok := wire.ParsePresenceTopic(topic)
-	one := told{client: client, retained: retained}
+	message := presenceMessage{client: client, retained: retained}
 	switch {
 	case !ok:
 		l.t.Errorf("got a message on the invalid topic %q", topic)
 	case will != "":
-		one.will = string(payload)
+		message.will = string(payload)
 	default:
-		if err := json.Unmarshal(payload, &one.PresenceState); err != nil {
+		if err := json.Unmarshal(payload, &message.PresenceState); err != nil {
 			l.t.Errorf("got the invalid payload %q on %s", payload, topic)
 		}
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.all = append(l.all, one)
+	l.messages = append(l.messages, message)
 }
 
-// of returns the messages about one client.
-func (l *listener) of(client string) []told {
+// messagesAbout returns the messages about one client.
+func (l *messageCollector) messagesAbout(client string) []presenceMessage {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	var got []told
-	for _, m := range l.all {
+	var got []presenceMessage
+	for _, m := range l.messages {
 		if m.client == client {
 			got = append(got, m)
 		}
@@ -86,21 +89,21 @@ func (l *listener) of(client string) []told {
 	return got
 }
 
-// becomes waits until the last message about a client has this state.
-func (l *listener) becomes(client string, state wire.ClientState, server string) {
+// awaitState waits until the last message about a client has this state.
+func (l *messageCollector) awaitState(client string, state wire.ClientState, server string) {
 	l.t.Helper()
 	eventually(l.t, fmt.Sprintf("%s is published as %s at %q", client, state, server), func() bool {
-		got := l.of(client)
+		got := l.messagesAbout(client)
 		return len(got) > 0 && got[len(got)-1].State == state && got[len(got)-1].Server == server
 	})
 }
 
 // subscribe subscribes a client of version 5.
-func subscribe(t testing.TB, c *v5, options ...paho.SubscribeOptions) *listener {
+func subscribe(t testing.TB, c *mqtt5Client, options ...paho.SubscribeOptions) *messageCollector {
 	t.Helper()
-	l := &listener{t: t}
+	l := &messageCollector{t: t}
 	c.AddOnPublishReceived(func(r paho.PublishReceived) (bool, error) {
-		l.take(r.Packet.Topic, r.Packet.Payload, r.Packet.Retain, r.Packet.Properties.User.Get(wire.PropWill))
+		l.addMessage(r.Packet.Topic, r.Packet.Payload, r.Packet.Retain, r.Packet.Properties.User.Get(wire.PropWill))
 		return true, nil
 	})
 	ack, err := c.Subscribe(t.Context(), &paho.Subscribe{Subscriptions: options})
@@ -115,43 +118,43 @@ func subscribe(t testing.TB, c *v5, options ...paho.SubscribeOptions) *listener 
 	return l
 }
 
-func everyone(qos byte) paho.SubscribeOptions {
+func allClientsFilter(qos byte) paho.SubscribeOptions {
 	return paho.SubscribeOptions{Topic: wire.PresenceTopic("im", "phone", wire.AllClients), QoS: qos}
 }
 
 func TestSubscriberGetsCurrentStateThenChanges(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
-	a, b := start(t, etcd.Endpoints(), "a", watched), start(t, etcd.Endpoints(), "b", watched)
-	c1 := must(t, a.addr(), id("c1"))
-	online(t, a, "phone", "c1")
-	w := must(t, b.addr(), id("w"), user("im/quick"), password("eve"))
-	refused, err := w.Subscribe(t.Context(), &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{everyone(1)}})
+	a, b := startServer(t, etcd.Endpoints(), "a", withWatchAuthenticator), startServer(t, etcd.Endpoints(), "b", withWatchAuthenticator)
+	c1 := mustConnect(t, a.addr(), withClientID("c1"))
+	awaitOnline(t, a, "phone", "c1")
+	w := mustConnect(t, b.addr(), withClientID("w"), withUserName("im/quick"), withToken("eve"))
+	refused, err := w.Subscribe(t.Context(), &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{allClientsFilter(1)}})
 	if err == nil || refused.Reasons[0] != 0x87 {
 		t.Errorf("a client without the right to watch got SUBACK %v, want not authorized", refused)
 	}
-	w = must(t, b.addr(), id("w"), password("eve"))
-	online(t, b, "phone", "w")
-	l := subscribe(t, w, everyone(2))
-	l.becomes(wire.EndOfClientList, wire.StateCurrent, "")
-	first, current := l.of("c1"), l.of(wire.EndOfClientList)
+	w = mustConnect(t, b.addr(), withClientID("w"), withToken("eve"))
+	awaitOnline(t, b, "phone", "w")
+	l := subscribe(t, w, allClientsFilter(2))
+	l.awaitState(wire.EndOfClientList, wire.StateCurrent, "")
+	first, current := l.messagesAbout("c1"), l.messagesAbout(wire.EndOfClientList)
 	if len(first) != 1 || !first[0].retained || first[0].State != wire.StateOnline || first[0].Server != a.name || first[0].Interval != 5000 || first[0].Since == 0 {
 		t.Errorf("got messages %+v about c1, want one, retained and online", first)
 	}
 	if len(current) != 1 || !current[0].retained || current[0].OnlineClients != 2 || current[0].Revision < first[0].Revision {
 		t.Errorf("got messages %+v for the end of the list, want one, retained, with 2 online clients", current)
 	}
-	must(t, a.addr(), id("c2"))
-	l.becomes("c2", wire.StateOnline, a.name)
-	moved := must(t, b.addr(), id("c1"))
-	onlineBeating(t, b, "phone", "c1", moved.conn)
-	l.becomes("c1", wire.StateOnline, b.name)
+	mustConnect(t, a.addr(), withClientID("c2"))
+	l.awaitState("c2", wire.StateOnline, a.name)
+	moved := mustConnect(t, b.addr(), withClientID("c1"))
+	pingUntilOnline(t, b, "phone", "c1", moved.conn)
+	l.awaitState("c1", wire.StateOnline, b.name)
 	_ = c1.conn.Close()
 	if err := moved.Disconnect(&paho.Disconnect{}); err != nil {
 		t.Fatal(err)
 	}
-	l.becomes("c1", wire.StateOffline, b.name)
-	got := l.of("c1")
+	l.awaitState("c1", wire.StateOffline, b.name)
+	got := l.messagesAbout("c1")
 	for i, m := range got[1:] {
 		if m.retained || m.Revision <= got[i].Revision {
 			t.Errorf("got %+v after %+v, want a higher revision, not retained", m, got[i])
@@ -160,62 +163,62 @@ func TestSubscriberGetsCurrentStateThenChanges(t *testing.T) {
 	if last := got[len(got)-1]; len(got) != 3 || last.LastSeen == 0 {
 		t.Errorf("got %+v, want online, moved, offline", got)
 	}
-	if n := b.metric("rollcall_server_subscriptions", "", ""); n != 1 {
+	if n := b.metricValue("rollcall_server_subscriptions", "", ""); n != 1 {
 		t.Errorf("%v subscriptions are counted, want 1", n)
 	}
-	if _, err := w.Unsubscribe(t.Context(), &paho.Unsubscribe{Topics: []string{everyone(0).Topic}}); err != nil {
+	if _, err := w.Unsubscribe(t.Context(), &paho.Unsubscribe{Topics: []string{allClientsFilter(0).Topic}}); err != nil {
 		t.Errorf("unsubscribe: %v", err)
 	}
-	eventually(t, "the subscription has ended", func() bool { return b.metric("rollcall_server_subscriptions", "", "") == 0 })
+	eventually(t, "the subscription has ended", func() bool { return b.metricValue("rollcall_server_subscriptions", "", "") == 0 })
 }
 
 func TestOfflineClientCanBeWatched(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
-	a := start(t, etcd.Endpoints(), "a", watched)
-	w := must(t, a.addr(), id("w"), password("eve"))
-	topic := wire.PresenceTopic("im", "quick", "late") // it isn't her own Presence
+	a := startServer(t, etcd.Endpoints(), "a", withWatchAuthenticator)
+	w := mustConnect(t, a.addr(), withClientID("w"), withToken("eve"))
+	topic := wire.PresenceTopic("im", "quick", "late") // not the subscriber's own Presence
 	l := subscribe(t, w, paho.SubscribeOptions{Topic: topic, QoS: 0, RetainAsPublished: true})
-	l.becomes("late", wire.StateOffline, "")
-	must(t, a.addr(), id("late"), user("im/quick"))
-	l.becomes("late", wire.StateOnline, a.name)
-	if got := l.of("late"); len(got) != 2 || !got[0].retained || !got[1].retained {
+	l.awaitState("late", wire.StateOffline, "")
+	mustConnect(t, a.addr(), withClientID("late"), withUserName("im/quick"))
+	l.awaitState("late", wire.StateOnline, a.name)
+	if got := l.messagesAbout("late"); len(got) != 2 || !got[0].retained || !got[1].retained {
 		t.Errorf("got %+v, want both messages retained", got)
 	}
 	// Subscribing again sends the current state again, or not, as the client asks.
 	for _, c := range []struct {
-		handling byte
-		more     int
+		handling      byte
+		extraMessages int
 	}{{0, 1}, {1, 0}, {2, 0}} {
-		before := len(l.of("late"))
+		before := len(l.messagesAbout("late"))
 		if _, err := w.Subscribe(t.Context(), &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{{Topic: topic, RetainHandling: c.handling}}}); err != nil {
 			t.Fatal(err)
 		}
-		if c.more > 0 { // before the change, which would otherwise be part of the current state
-			eventually(t, "the current state is sent again", func() bool { return len(l.of("late")) == before+c.more })
+		if c.extraMessages > 0 { // before the change, which would otherwise be part of the current state
+			eventually(t, "the current state is sent again", func() bool { return len(l.messagesAbout("late")) == before+c.extraMessages })
 		}
-		must(t, a.addr(), id("late"), user("im/quick"), every(uint16(3+c.handling))) // its interval changes
+		mustConnect(t, a.addr(), withClientID("late"), withUserName("im/quick"), withKeepAlive(uint16(3+c.handling))) // its interval changes
 		eventually(t, "the change is published", func() bool {
-			got := l.of("late")
+			got := l.messagesAbout("late")
 			return got[len(got)-1].Interval == int64(3+c.handling)*1000
 		})
-		if got := l.of("late"); len(got) != before+c.more+1 {
-			t.Errorf("retain handling %d: got %d messages, want %d", c.handling, len(got)-before, c.more+1)
+		if got := l.messagesAbout("late"); len(got) != before+c.extraMessages+1 {
+			t.Errorf("retain handling %d: got %d messages, want %d", c.handling, len(got)-before, c.extraMessages+1)
 		}
 	}
 }
 
 func TestSubscriptionsPerClientAreLimited(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a", watched)
-	w := must(t, a.addr(), id("w"), password("eve"))
+	a := startServer(t, storetest.StartEndpoints(t), "a", withWatchAuthenticator)
+	w := mustConnect(t, a.addr(), withClientID("w"), withToken("eve"))
 	for i := range 17 {
 		ack, _ := w.Subscribe(t.Context(), &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{{Topic: wire.PresenceTopic("im", "phone", fmt.Sprint("c", i))}}})
 		if want := byte(0x97); (i == 16) != (ack.Reasons[0] == want) {
 			t.Errorf("subscription %d: got code %#x, want only the 17th refused", i+1, ack.Reasons[0])
 		}
 	}
-	if a.refused("subscriptions") != 1 {
+	if a.refusalCount("subscriptions") != 1 {
 		t.Error("the refusal was not counted")
 	}
 	for _, topic := range []string{"$rollcall/presence/#", "$rollcall/presence/im/+/+", "$rollcall/presence/im/phone/$current", "#"} {
@@ -225,8 +228,8 @@ func TestSubscriptionsPerClientAreLimited(t *testing.T) {
 	}
 }
 
-// revisions returns the revisions of all records of im/phone between from and to, by client.
-func revisions(t testing.TB, c *clientv3.Client, from, to int64) map[string][]int64 {
+// revisionsByClient returns the revisions of all records of im/phone between from and to, by client.
+func revisionsByClient(t testing.TB, c *clientv3.Client, from, to int64) map[string][]int64 {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -249,32 +252,32 @@ func revisions(t testing.TB, c *clientv3.Client, from, to int64) map[string][]in
 // reconnect.
 func TestSubscribersGetEachChangeOnceDuringMoves(t *testing.T) {
 	etcd := storetest.Start(t)
-	a, b := start(t, etcd.Endpoints(), "a", watched), start(t, etcd.Endpoints(), "b", watched)
+	a, b := startServer(t, etcd.Endpoints(), "a", withWatchAuthenticator), startServer(t, etcd.Endpoints(), "b", withWatchAuthenticator)
 	child := startChild(t, etcd.Endpoints()[0])
-	ones := make([]*listener, 2)
-	for i, at := range []*running{a, b} { // only the second one acknowledges messages
-		w := must(t, at.addr(), id(fmt.Sprint("w", i)), password("eve"), user("im/phone"))
-		ones[i] = subscribe(t, w, everyone(byte(i)))
-		ones[i].becomes(wire.EndOfClientList, wire.StateCurrent, "")
+	subscribers := make([]*messageCollector, 2)
+	for i, at := range []*testServer{a, b} { // only the second one acknowledges messages
+		w := mustConnect(t, at.addr(), withClientID(fmt.Sprint("w", i)), withToken("eve"), withUserName("im/phone"))
+		subscribers[i] = subscribe(t, w, allClientsFilter(byte(i)))
+		subscribers[i].awaitState(wire.EndOfClientList, wire.StateCurrent, "")
 	}
 	const n = 20
 	addresses := []string{a.addr(), b.addr(), child.addr}
 	random := rand.New(rand.NewPCG(1, 2))
-	conns := make([]*v5, n)
+	conns := make([]*mqtt5Client, n)
 	for range 6 * n {
 		i := random.IntN(n)
-		conns[i] = must(t, addresses[random.IntN(len(addresses))], id(fmt.Sprint("c", i)))
-		ping(t, conns[i].conn)
+		conns[i] = mustConnect(t, addresses[random.IntN(len(addresses))], withClientID(fmt.Sprint("c", i)))
+		sendPing(t, conns[i].conn)
 	}
 	// The third server is suspended, and its clients move to the others.
 	child.signal(syscall.SIGSTOP)
 	for i := range n {
-		conns[i] = must(t, addresses[i%2], id(fmt.Sprint("c", i)))
-		onlineBeating(t, []*running{a, b}[i%2], "phone", fmt.Sprint("c", i), conns[i].conn)
+		conns[i] = mustConnect(t, addresses[i%2], withClientID(fmt.Sprint("c", i)))
+		pingUntilOnline(t, []*testServer{a, b}[i%2], "phone", fmt.Sprint("c", i), conns[i].conn)
 	}
 	for i := range n / 2 {
 		// etcd may have applied a last write of the suspended server since.
-		onlineBeating(t, []*running{a, b}[i%2], "phone", fmt.Sprint("c", i), conns[i].conn)
+		pingUntilOnline(t, []*testServer{a, b}[i%2], "phone", fmt.Sprint("c", i), conns[i].conn)
 		if err := conns[i].Disconnect(&paho.Disconnect{}); err != nil {
 			t.Fatal(err)
 		}
@@ -287,16 +290,16 @@ func TestSubscribersGetEachChangeOnceDuringMoves(t *testing.T) {
 			return s.Offline
 		})
 	}
-	truth := revisions(t, etcd.Client(), 0, last)
-	for i, l := range ones {
-		from := l.of(wire.EndOfClientList)[0].Revision
+	truth := revisionsByClient(t, etcd.Client(), 0, last)
+	for i, l := range subscribers {
+		from := l.messagesAbout(wire.EndOfClientList)[0].Revision
 		for c := range n {
 			name := fmt.Sprint("c", c)
 			want := slices.DeleteFunc(slices.Clone(truth[name]), func(r int64) bool { return r <= from })
 			var got []int64
 			eventually(t, "all changes have arrived of "+name, func() bool {
 				got = nil
-				for _, m := range l.of(name) {
+				for _, m := range l.messagesAbout(name) {
 					got = append(got, m.Revision)
 				}
 				return len(got) >= len(want)
@@ -311,40 +314,40 @@ func TestSubscribersGetEachChangeOnceDuringMoves(t *testing.T) {
 func TestMQTT311SubscriberGetsPresenceChanges(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
-	a := start(t, etcd.Endpoints(), "a", watched)
-	must(t, a.addr(), id("c1"))
-	online(t, a, "phone", "c1")
-	l := &listener{t: t}
+	a := startServer(t, etcd.Endpoints(), "a", withWatchAuthenticator)
+	mustConnect(t, a.addr(), withClientID("c1"))
+	awaitOnline(t, a, "phone", "c1")
+	l := &messageCollector{t: t}
 	w := mqtt3.NewClient(mqtt3.NewClientOptions().AddBroker("tcp://" + a.addr()).SetClientID("w").SetUsername("im/phone").SetPassword("eve").
 		SetProtocolVersion(4).SetAutoReconnect(false).SetOrderMatters(true))
-	if token := w.Connect(); !token.WaitTimeout(patience) || token.Error() != nil {
+	if token := w.Connect(); !token.WaitTimeout(testTimeout) || token.Error() != nil {
 		t.Fatalf("connect: %v", token.Error())
 	}
 	defer w.Disconnect(0)
-	token := w.Subscribe(everyone(1).Topic, 1, func(_ mqtt3.Client, m mqtt3.Message) { l.take(m.Topic(), m.Payload(), m.Retained(), "") })
-	if !token.WaitTimeout(patience) || token.Error() != nil {
+	token := w.Subscribe(allClientsFilter(1).Topic, 1, func(_ mqtt3.Client, m mqtt3.Message) { l.addMessage(m.Topic(), m.Payload(), m.Retained(), "") })
+	if !token.WaitTimeout(testTimeout) || token.Error() != nil {
 		t.Fatalf("subscribe: %v", token.Error())
 	}
-	l.becomes("c1", wire.StateOnline, a.name)
-	must(t, a.addr(), id("c2"))
-	l.becomes("c2", wire.StateOnline, a.name)
+	l.awaitState("c1", wire.StateOnline, a.name)
+	mustConnect(t, a.addr(), withClientID("c2"))
+	l.awaitState("c2", wire.StateOnline, a.name)
 }
 
 func TestSubscriptionsSurviveEtcdRestart(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
-	a := start(t, etcd.Endpoints(), "a", watched)
-	c := must(t, a.addr(), id("c1"))
-	online(t, a, "phone", "c1")
-	w := must(t, a.addr(), id("w"), password("eve"))
-	l := subscribe(t, w, everyone(1))
-	l.becomes("c1", wire.StateOnline, a.name)
+	a := startServer(t, etcd.Endpoints(), "a", withWatchAuthenticator)
+	c := mustConnect(t, a.addr(), withClientID("c1"))
+	awaitOnline(t, a, "phone", "c1")
+	w := mustConnect(t, a.addr(), withClientID("w"), withToken("eve"))
+	l := subscribe(t, w, allClientsFilter(1))
+	l.awaitState("c1", wire.StateOnline, a.name)
 	etcd.Stop()
 	etcd.Restart()
-	ping(t, c.conn)
-	must(t, a.addr(), id("c2"))
-	l.becomes("c2", wire.StateOnline, a.name)
-	for _, m := range l.of("c1") {
+	sendPing(t, c.conn)
+	mustConnect(t, a.addr(), withClientID("c2"))
+	l.awaitState("c2", wire.StateOnline, a.name)
+	for _, m := range l.messagesAbout("c1") {
 		if m.State != wire.StateOnline {
 			t.Errorf("got %+v about a client that was online all the time", m)
 		}

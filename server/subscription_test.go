@@ -10,18 +10,18 @@ import (
 	"github.com/rollcall-dev/rollcall/server/watch"
 )
 
-// full is a Link whose client reads nothing or everything.
-type full struct {
+// backloggedLink is a Link with a configurable number of unsent bytes.
+type backloggedLink struct {
 	transport.Link
-	waits   int // bytes that the client hasn't read
-	written int
+	unsentBytes  int
+	writtenBytes int
 }
 
-func (f *full) Unsent() int          { return f.waits }
-func (f *full) Write(b []byte) error { f.written += len(b); return nil }
+func (f *backloggedLink) Unsent() int          { return f.unsentBytes }
+func (f *backloggedLink) Write(b []byte) error { f.writtenBytes += len(b); return nil }
 
 func TestEndedSubscriptionFreesItsWindow(t *testing.T) {
-	l := &full{waits: 1}
+	l := &backloggedLink{unsentBytes: 1}
 	ctx, cancel := context.WithCancel(t.Context())
 	s := &subscription{
 		peer: &clientPeer{server: &Server{}, link: l}, clientSubs: &clientSubscriptions{window: newSendWindow(4)}, topic: watch.Topic{Namespace: "im", Presence: "phone"},
@@ -34,10 +34,10 @@ func TestEndedSubscriptionFreesItsWindow(t *testing.T) {
 		}
 	}
 	s.end()
-	l.waits = 0 // this is too late for the subscription
+	l.unsentBytes = 0 // this is too late for the subscription
 	err := s.Flush(ctx)
-	if !errors.Is(err, context.Canceled) || l.written > 0 {
-		t.Errorf("after its end, the subscription wrote %d bytes with error %v, want none and context.Canceled", l.written, err)
+	if !errors.Is(err, context.Canceled) || l.writtenBytes > 0 {
+		t.Errorf("after its end, the subscription wrote %d bytes with error %v, want none and context.Canceled", l.writtenBytes, err)
 	}
 	s.finish(ctx, err)
 	for i := range 4 {

@@ -16,7 +16,7 @@ func TestLostClientWithoutKeepAliveGoesOffline(t *testing.T) {
 	if !namespacetest.RerunInIsolatedNetwork(t) {
 		return
 	}
-	a := start(t, storetest.Start(t).Endpoints(), "a", short)
+	a := startServer(t, storetest.Start(t).Endpoints(), "a", withShortInterval)
 	names := map[string]string{"lost": "127.0.1.1", "here": "127.0.1.2"}
 	for name, from := range names {
 		d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(from)}}
@@ -25,10 +25,10 @@ func TestLostClientWithoutKeepAliveGoesOffline(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer conn.Close()
-		if _, err := conn.Write(connect5bytes(name, "im/phone", "alice", 0)); err != nil {
+		if _, err := conn.Write(connect5Packet(name, "im/phone", "alice", 0)); err != nil {
 			t.Fatal(err)
 		}
-		online(t, a, "phone", name)
+		awaitOnline(t, a, "phone", name)
 	}
 	begun := time.Now()
 	namespacetest.DropPacketsTo(t, names["lost"])

@@ -33,16 +33,16 @@ func TestLifelineEndsIfClientFollowsServerKeepAlive(t *testing.T) {
 func TestConnectionKeepsSessionForClientsOwnKeepAlive(t *testing.T) {
 	second := session.Ticks(time.Second)
 	for _, c := range []struct {
-		name              string
-		told, own, silent session.Tick
-		want              bool
+		name                             string
+		granted, clientKeepAlive, silent session.Tick
+		want                             bool
 	}{
 		{"a client without a keep-alive", 10 * second, 0, 1000 * second, true},
 		{"a longer keep-alive, and half of it has passed", 10 * second, 60 * second, 30 * second, true},
 		{"a longer keep-alive, and the lease hasn't ended", 10 * second, 60 * second, 76 * second, false},
 		{"a keep-alive that is shorter than connections are probed", 3 * second, 2 * second, second, false},
 	} {
-		if got := (&tcpKeepAliveTracker{grantedTicks: c.told, clientKeepAlive: c.own}).mayExtendLease(c.silent); got != c.want {
+		if got := (&tcpKeepAliveTracker{grantedTicks: c.granted, clientKeepAlive: c.clientKeepAlive}).mayExtendLease(c.silent); got != c.want {
 			t.Errorf("%s: %v", c.name, got)
 		}
 	}

@@ -21,46 +21,47 @@ import (
 	"github.com/rollcall-dev/rollcall/server/auth"
 )
 
-// doorman knows clients by their certificates and passwords, and can revoke their rights.
-type doorman struct {
-	clients
-	refused atomic.Pointer[string] // the principal whose rights were revoked
-	asked   atomic.Int64
+// revokingAuthenticator authenticates clients by their certificates and passwords, and can revoke their
+// rights.
+type revokingAuthenticator struct {
+	passwordAuthenticator
+	revokedPrincipal atomic.Pointer[string]
+	revalidations    atomic.Int64
 }
 
-func (d *doorman) Authenticate(ctx context.Context, c auth.Credentials) (auth.Principal, error) {
+func (d *revokingAuthenticator) Authenticate(ctx context.Context, c auth.Credentials) (auth.Principal, error) {
 	if c.Certificate != nil && len(c.Password) == 0 {
 		return auth.Principal{Name: c.Certificate.Subject.CommonName, Rights: auth.Connect}, nil
 	}
-	return d.clients.Authenticate(ctx, c)
+	return d.passwordAuthenticator.Authenticate(ctx, c)
 }
 
-func (d *doorman) Revalidate(_, _, principal string) auth.Rights {
-	d.asked.Add(1)
-	if r := d.refused.Load(); r != nil && *r == principal {
+func (d *revokingAuthenticator) Revalidate(_, _, principal string) auth.Rights {
+	d.revalidations.Add(1)
+	if r := d.revokedPrincipal.Load(); r != nil && *r == principal {
 		return 0
 	}
 	return auth.AllRights
 }
 
-// pki has the certificates of a server and a client.
-type pki struct {
-	authority        *certificatetest.Authority
-	cert, key, ca    string
-	server, client   *certificate.Files
-	clientCert, ckey string
+// testPKI has the certificates of a server and a client.
+type testPKI struct {
+	authority             *certificatetest.Authority
+	cert, key, ca         string
+	server, client        *certificate.Files
+	clientCert, clientKey string
 }
 
-func newPKI(t testing.TB) *pki {
+func newPKI(t testing.TB) *testPKI {
 	t.Helper()
 	dir := t.TempDir()
 	in := func(name string) string { return filepath.Join(dir, name) }
-	p := &pki{authority: certificatetest.New(t, "test"), cert: in("tls.crt"), key: in("tls.key"), ca: in("ca.crt"), clientCert: in("client.crt"), ckey: in("client.key")}
+	p := &testPKI{authority: certificatetest.New(t, "test"), cert: in("tls.crt"), key: in("tls.key"), ca: in("ca.crt"), clientCert: in("client.crt"), clientKey: in("client.key")}
 	p.authority.Write(p.ca)
 	p.authority.Issue("rollcall", p.cert, p.key)
-	p.authority.Issue("car-1", p.clientCert, p.ckey)
+	p.authority.Issue("car-1", p.clientCert, p.clientKey)
 	files := func(c certificate.Config) *certificate.Files {
-		c.Logger = logger(t)
+		c.Logger = testLogger(t)
 		f, err := certificate.New(c)
 		if err != nil {
 			t.Fatal(err)
@@ -68,14 +69,14 @@ func newPKI(t testing.TB) *pki {
 		return f
 	}
 	p.server = files(certificate.Config{Cert: p.cert, Key: p.key, CA: p.ca})
-	p.client = files(certificate.Config{Cert: p.clientCert, Key: p.ckey, CA: p.ca})
+	p.client = files(certificate.Config{Cert: p.clientCert, Key: p.clientKey, CA: p.ca})
 	return p
 }
 
 // dialTLS is connect5 over TLS.
-func dialTLS(t *testing.T, addr string, config *tls.Config, change ...func(*paho.Connect)) *v5 {
+func dialTLS(t *testing.T, addr string, config *tls.Config, change ...func(*paho.Connect)) *mqtt5Client {
 	t.Helper()
-	conn, err := net.DialTimeout("tcp", addr, patience)
+	conn, err := net.DialTimeout("tcp", addr, testTimeout)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,18 +84,18 @@ func dialTLS(t *testing.T, addr string, config *tls.Config, change ...func(*paho
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := &v5{conn: secure, gone: make(chan *paho.Disconnect, 8)}
+	c := &mqtt5Client{conn: secure, disconnects: make(chan *paho.Disconnect, 8)}
 	c.Client = paho.NewClient(paho.ClientConfig{
 		Conn:               packets.NewThreadSafeConn(secure),
-		PacketTimeout:      patience,
-		OnServerDisconnect: func(d *paho.Disconnect) { c.gone <- d },
-		OnClientError:      func(error) { c.gone <- nil },
+		PacketTimeout:      testTimeout,
+		OnServerDisconnect: func(d *paho.Disconnect) { c.disconnects <- d },
+		OnClientError:      func(error) { c.disconnects <- nil },
 	})
 	cp := &paho.Connect{ClientID: "c", KeepAlive: 5, CleanStart: true, UsernameFlag: true, Username: "im/phone", Properties: &paho.ConnectProperties{}}
 	for _, f := range change {
 		f(cp)
 	}
-	c.ack, c.err = c.Client.Connect(t.Context(), cp)
+	c.connack, c.connectErr = c.Client.Connect(t.Context(), cp)
 	t.Cleanup(func() { secure.Close() })
 	return c
 }
@@ -107,18 +108,18 @@ func TestClientsConnectOverTLS(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
 	files := newPKI(t)
-	a := start(t, etcd.Endpoints(), "a", func(c *server.Config) {
-		c.Authenticator, c.ListenTLS, c.TLS = &doorman{}, "127.0.0.1:0", files.server.Server(false)
+	a := startServer(t, etcd.Endpoints(), "a", func(c *server.Config) {
+		c.Authenticator, c.ListenTLS, c.TLS = &revokingAuthenticator{}, "127.0.0.1:0", files.server.Server(false)
 	})
 	addr := a.AddrTLS().String()
-	plain, err := certificate.New(certificate.Config{CA: files.ca, Logger: logger(t)})
+	plain, err := certificate.New(certificate.Config{CA: files.ca, Logger: testLogger(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	c := dialTLS(t, addr, plain.Client(""), id("c"), withPassword("alice"))
-	if c.err != nil {
-		t.Fatal(c.err)
+	c := dialTLS(t, addr, plain.Client(""), withClientID("c"), withPassword("alice"))
+	if c.connectErr != nil {
+		t.Fatal(c.connectErr)
 	}
 	for i := range 20 { // some packets are longer than what a server reads at once
 		payload := fmt.Appendf(nil, `{"attributes":{"text":%q}}`, strings.Repeat("x", 40*i))
@@ -126,24 +127,24 @@ func TestClientsConnectOverTLS(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	online(t, a, "phone", "c")
-	second := dialTLS(t, addr, plain.Client(""), id("c"), withPassword("alice"))
-	if d := c.ends(t); d.ReasonCode != 0x8E {
+	awaitOnline(t, a, "phone", "c")
+	second := dialTLS(t, addr, plain.Client(""), withClientID("c"), withPassword("alice"))
+	if d := c.awaitDisconnect(t); d.ReasonCode != 0x8E {
 		t.Errorf("the first connection got DISCONNECT %#x, want session taken over", d.ReasonCode)
 	}
 	if err := second.Disconnect(&paho.Disconnect{}); err != nil {
 		t.Fatal(err)
 	}
 
-	car := dialTLS(t, addr, files.client.Client(""), id("car-1"))
-	if car.err != nil {
-		t.Fatalf("with a certificate: %v", car.err)
+	car := dialTLS(t, addr, files.client.Client(""), withClientID("car-1"))
+	if car.connectErr != nil {
+		t.Fatalf("with a certificate: %v", car.connectErr)
 	}
-	online(t, a, "phone", "car-1")
+	awaitOnline(t, a, "phone", "car-1")
 	if s, _ := readSession(t, a.store, "phone", "car-1"); s.Principal != "car-1" {
 		t.Errorf("the principal is %q, want the certificate's name, car-1", s.Principal)
 	}
-	if nobody := dialTLS(t, addr, plain.Client(""), id("car-1")); nobody.err == nil {
+	if nobody := dialTLS(t, addr, plain.Client(""), withClientID("car-1")); nobody.connectErr == nil {
 		t.Error("a client without a certificate and a token was accepted")
 	}
 
@@ -152,11 +153,11 @@ func TestClientsConnectOverTLS(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer stranger.Close()
-	if _, err := stranger.Write(connect5bytes("c", "im/phone", "alice", 5)); err != nil {
+	if _, err := stranger.Write(connect5Packet("c", "im/phone", "alice", 5)); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "plain MQTT on the port for TLS is refused", func() bool { return a.refused("tls") == 1 })
-	must(t, a.addr(), id("plain"))
+	eventually(t, "plain MQTT on the port for TLS is refused", func() bool { return a.refusalCount("tls") == 1 })
+	mustConnect(t, a.addr(), withClientID("plain"))
 
 	other := certificatetest.New(t, "another")
 	other.Issue("rollcall", files.cert, files.key)
@@ -170,7 +171,7 @@ func TestClientsConnectOverTLS(t *testing.T) {
 		return err != nil
 	})
 	a.stop()
-	if d := car.ends(t); d.ReasonCode != 0x8B {
+	if d := car.awaitDisconnect(t); d.ReasonCode != 0x8B {
 		t.Errorf("when the server stopped, the client got DISCONNECT %#x, want server shutting down", d.ReasonCode)
 	}
 }
@@ -178,27 +179,27 @@ func TestClientsConnectOverTLS(t *testing.T) {
 func TestRevokedPermissionEndsSessions(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
-	d := &doorman{}
-	a := start(t, etcd.Endpoints(), "a", func(c *server.Config) { c.Authenticator, c.RevalidateEvery = d, 20*time.Millisecond })
-	alice := must(t, a.addr(), id("a1"), password("alice"))
-	second := must(t, a.addr(), id("a2"), password("alice"))
-	must(t, a.addr(), id("b"), password("bob"))
-	online(t, a, "phone", "a1")
-	before := d.asked.Load()
-	eventually(t, "the server has checked the rights again", func() bool { return d.asked.Load() > before })
+	d := &revokingAuthenticator{}
+	a := startServer(t, etcd.Endpoints(), "a", func(c *server.Config) { c.Authenticator, c.RevalidateEvery = d, 20*time.Millisecond })
+	alice := mustConnect(t, a.addr(), withClientID("a1"), withToken("alice"))
+	second := mustConnect(t, a.addr(), withClientID("a2"), withToken("alice"))
+	mustConnect(t, a.addr(), withClientID("b"), withToken("bob"))
+	awaitOnline(t, a, "phone", "a1")
+	before := d.revalidations.Load()
+	eventually(t, "the server has checked the rights again", func() bool { return d.revalidations.Load() > before })
 
 	who := "alice"
-	d.refused.Store(&who)
-	for _, c := range []*v5{alice, second} {
-		if got := c.ends(t); got.ReasonCode != 0x87 {
+	d.revokedPrincipal.Store(&who)
+	for _, c := range []*mqtt5Client{alice, second} {
+		if got := c.awaitDisconnect(t); got.ReasonCode != 0x87 {
 			t.Errorf("got DISCONNECT %#x, want not authorized", got.ReasonCode)
 		}
 	}
 	eventually(t, "alice's client is offline", func() bool { s, _ := readSession(t, a.store, "phone", "a1"); return s.Offline })
-	if n := a.metric("rollcall_server_revoked_total", "", ""); n != 2 {
+	if n := a.metricValue("rollcall_server_revoked_total", "", ""); n != 2 {
 		t.Errorf("%v sessions were ended, want 2", n)
 	}
-	if n := a.metric("rollcall_server_sessions", "kind", "client"); n != 1 {
+	if n := a.metricValue("rollcall_server_sessions", "kind", "client"); n != 1 {
 		t.Errorf("%v sessions are left, want bob's", n)
 	}
 }

@@ -17,67 +17,67 @@ import (
 func TestDatagramKeyIsSentOnlyOverTLS(t *testing.T) {
 	t.Parallel()
 	etcd, files := storetest.Start(t), newPKI(t)
-	a := start(t, etcd.Endpoints(), "a", byDatagram(files))
-	asks := says(wire.PropUDP, "1")
-	if got := must(t, a.addr(), asks).ack.Properties.User.Get(wire.PropUDP); got != "" {
+	a := startServer(t, etcd.Endpoints(), "a", withDatagrams(files))
+	asks := withUserProperty(wire.PropUDP, "1")
+	if got := mustConnect(t, a.addr(), asks).connack.Properties.User.Get(wire.PropUDP); got != "" {
 		t.Error("a client got a key over plain TCP")
 	}
 	secure := func(change ...func(*paho.Connect)) string {
 		c := dialTLS(t, a.AddrTLS().String(), files.client.Client(""), append(change, withPassword("alice"))...)
-		if c.err != nil {
-			t.Fatal(c.err)
+		if c.connectErr != nil {
+			t.Fatal(c.connectErr)
 		}
-		return c.ack.Properties.User.Get(wire.PropUDP)
+		return c.connack.Properties.User.Get(wire.PropUDP)
 	}
 	if secure() != "" {
 		t.Error("a client that didn't request it got a key")
 	}
-	if secure(asks, user("rollcall-system/nodes"), withPassword("agent")) != "" {
+	if secure(asks, withUserName("rollcall-system/nodes"), withPassword("agent")) != "" {
 		t.Error("an agent got a key")
 	}
 	if secure(asks) == "" {
 		t.Error("a client that requested it over TLS got no key")
 	}
-	b := start(t, etcd.Endpoints(), "b", byDatagram(files), func(c *server.Config) { c.ListenUDP = "" })
+	b := startServer(t, etcd.Endpoints(), "b", withDatagrams(files), func(c *server.Config) { c.ListenUDP = "" })
 	c := dialTLS(t, b.AddrTLS().String(), files.client.Client(""), asks, withPassword("alice"))
-	if c.err != nil || c.ack.Properties.User.Get(wire.PropUDP) != "" {
-		t.Errorf("a server without a UDP listener: got error %v and properties %v, want no key", c.err, c.ack.Properties.User)
+	if c.connectErr != nil || c.connack.Properties.User.Get(wire.PropUDP) != "" {
+		t.Errorf("a server without a UDP listener: got error %v and properties %v, want no key", c.connectErr, c.connack.Properties.User)
 	}
 }
 
 func TestInvalidDatagramsGetNoAnswer(t *testing.T) {
 	t.Parallel()
 	etcd, files := storetest.Start(t), newPKI(t)
-	a := start(t, etcd.Endpoints(), "a", byDatagram(files))
-	p := pocketed(t, files, a.AddrTLS().String())
-	other := pocketed(t, files, a.AddrTLS().String(), id("other"))
-	used := p.says(datagram.Beat)
+	a := startServer(t, etcd.Endpoints(), "a", withDatagrams(files))
+	p := connectForDatagrams(t, files, a.AddrTLS().String())
+	other := connectForDatagrams(t, files, a.AddrTLS().String(), withClientID("other"))
+	used := p.nextDatagram(datagram.Beat)
 	p.send(used)
-	p.hears()
-	forged := p.says(datagram.Beat)
+	p.receive()
+	forged := p.nextDatagram(datagram.Beat)
 	forged[40] ^= 1
-	stolen := p.says(datagram.Beat) // a datagram of another client, for this session
-	copy(stolen[20:], other.says(datagram.Beat)[20:])
+	stolen := p.nextDatagram(datagram.Beat) // a datagram of another client, for this session
+	copy(stolen[20:], other.nextDatagram(datagram.Beat)[20:])
 	for _, c := range []struct {
 		name   string
 		b      []byte
 		reason string
 	}{
 		{"an empty datagram", nil, "datagram"},
-		{"a datagram without its first byte", p.says(datagram.Beat)[1:], "datagram"},
-		{"a datagram with one more byte", append(p.says(datagram.Beat), 0), "datagram"},
+		{"a datagram without its first byte", p.nextDatagram(datagram.Beat)[1:], "datagram"},
+		{"a datagram with one more byte", append(p.nextDatagram(datagram.Beat), 0), "datagram"},
 		{"a datagram of 1400 bytes", make([]byte, 1400), "datagram"},
 		{"a forged datagram", forged, "datagram-forged"},
 		{"a datagram with another client's session", stolen, "datagram-forged"},
 		{"a replayed datagram", used, "datagram-replayed"},
 	} {
-		before := a.refused(c.reason)
+		before := a.refusalCount(c.reason)
 		p.send(c.b)
 		// The next datagram is answered again.
-		if m := p.ask(datagram.Beat); m.Kind != datagram.OK {
+		if m := p.roundTrip(datagram.Beat); m.Kind != datagram.OK {
 			t.Errorf("the next datagram after %s: got %+v, want OK", c.name, m)
 		}
-		if n := a.refused(c.reason) - before; n != 1 {
+		if n := a.refusalCount(c.reason) - before; n != 1 {
 			t.Errorf("%s: %v datagrams were refused as %q, want 1", c.name, n, c.reason)
 		}
 	}
@@ -86,15 +86,15 @@ func TestInvalidDatagramsGetNoAnswer(t *testing.T) {
 func TestDatagramWithWrongTimeGetsServerTime(t *testing.T) {
 	t.Parallel()
 	etcd, files := storetest.Start(t), newPKI(t)
-	a := start(t, etcd.Endpoints(), "a", byDatagram(files))
-	c, p := bothWays(t, files, a.AddrTLS().String())
-	eventually(t, "the PINGREQ that paho begins with is counted", func() bool { return a.metric("rollcall_server_beats_total", "", "") > 0 })
+	a := startServer(t, etcd.Endpoints(), "a", withDatagrams(files))
+	c, p := connectWithDatagramKey(t, files, a.AddrTLS().String())
+	eventually(t, "the PINGREQ that paho begins with is counted", func() bool { return a.metricValue("rollcall_server_beats_total", "", "") > 0 })
 	c.conn.Close()
 	for _, c := range []struct {
-		name string
-		kind datagram.Kind
-		by   time.Duration
-		want datagram.Kind
+		name       string
+		kind       datagram.Kind
+		timeOffset time.Duration
+		want       datagram.Kind
 	}{
 		{"old", datagram.Beat, -31 * time.Second, datagram.Skewed},
 		{"a heartbeat from the future", datagram.Beat, 32 * time.Second, datagram.Skewed},
@@ -102,19 +102,19 @@ func TestDatagramWithWrongTimeGetsServerTime(t *testing.T) {
 		{"a late heartbeat within the limit", datagram.Beat, -25 * time.Second, datagram.OK},
 		{"a heartbeat with the current time", datagram.Beat, 0, datagram.OK},
 	} {
-		beats, skewed := a.metric("rollcall_server_beats_total", "", ""), a.refused("datagram-skew")
+		beats, skewed := a.metricValue("rollcall_server_beats_total", "", ""), a.refusalCount("datagram-skew")
 		var requested uint64
-		m := p.ask(c.kind, func(m *datagram.Message) {
+		m := p.roundTrip(c.kind, func(m *datagram.Message) {
 			requested = m.Time
-			m.Time += uint64(c.by.Milliseconds())
+			m.Time += uint64(c.timeOffset.Milliseconds())
 		})
 		if m.Kind != c.want || m.Time+10_000 < requested || m.Time > requested+60_000 {
 			t.Errorf("%s: sent at %d, got answer %+v", c.name, requested, m)
 		}
-		if counted := a.metric("rollcall_server_beats_total", "", "") > beats; counted != (c.want == datagram.OK) {
+		if counted := a.metricValue("rollcall_server_beats_total", "", "") > beats; counted != (c.want == datagram.OK) {
 			t.Errorf("%s: counted as a heartbeat: %v", c.name, counted)
 		}
-		if refused := a.refused("datagram-skew") > skewed; refused != (c.want == datagram.Skewed) {
+		if refused := a.refusalCount("datagram-skew") > skewed; refused != (c.want == datagram.Skewed) {
 			t.Errorf("%s: counted as refused: %v", c.name, refused)
 		}
 	}
@@ -123,21 +123,21 @@ func TestDatagramWithWrongTimeGetsServerTime(t *testing.T) {
 func TestForgedDatagramsDontBlockClient(t *testing.T) {
 	t.Parallel()
 	etcd, files := storetest.Start(t), newPKI(t)
-	a := start(t, etcd.Endpoints(), "a", byDatagram(files))
-	p := pocketed(t, files, a.AddrTLS().String())
+	a := startServer(t, etcd.Endpoints(), "a", withDatagrams(files))
+	p := connectForDatagrams(t, files, a.AddrTLS().String())
 	var key [datagram.KeySize]byte // that of an earlier process
 	forger, err := datagram.NewClient(datagram.Session{Place: p.grant.Session.Place, Arrival: 7}, key)
 	if err != nil {
 		t.Fatal(err)
 	}
 	b := make([]byte, datagram.Size)
-	for n := uint32(1); n <= 10_000 || a.refused("datagram-flood") == 0; n++ {
+	for n := uint32(1); n <= 10_000 || a.refusalCount("datagram-flood") == 0; n++ {
 		forger.Seal(b, datagram.Message{Kind: datagram.Beat, Counter: n})
 		p.send(b)
 		if n%100 != 0 { // wait now and then, because the socket's buffer would be full
 			continue
 		}
-		if m := p.ask(datagram.Beat); m.Kind != datagram.OK {
+		if m := p.roundTrip(datagram.Beat); m.Kind != datagram.OK {
 			t.Fatalf("after %d forged datagrams: got %+v, want OK", n, m)
 		}
 	}
@@ -146,20 +146,20 @@ func TestForgedDatagramsDontBlockClient(t *testing.T) {
 func TestNoDatagramKeyIfMaxSkewIsTooShort(t *testing.T) {
 	t.Parallel()
 	etcd, files := storetest.Start(t), newPKI(t)
-	a := start(t, etcd.Endpoints(), "a", byDatagram(files), func(c *server.Config) {
+	a := startServer(t, etcd.Endpoints(), "a", withDatagrams(files), func(c *server.Config) {
 		signed := func(skew time.Duration) presences.Presence {
-			p := known["im/phone"]
+			p := testPresences["im/phone"]
 			p.MaxSkew = skew
 			return p
 		}
-		c.Presences = rules{"im/strict": signed(29 * time.Second), "im/lax": signed(30 * time.Second)}
+		c.Presences = staticPresences{"im/strict": signed(29 * time.Second), "im/lax": signed(30 * time.Second)}
 	})
 	for presence, want := range map[string]bool{"im/strict": false, "im/lax": true} {
-		c := dialTLS(t, a.AddrTLS().String(), files.client.Client(""), says(wire.PropUDP, "1"), withPassword("alice"), user(presence))
-		if c.err != nil {
-			t.Fatal(c.err)
+		c := dialTLS(t, a.AddrTLS().String(), files.client.Client(""), withUserProperty(wire.PropUDP, "1"), withPassword("alice"), withUserName(presence))
+		if c.connectErr != nil {
+			t.Fatal(c.connectErr)
 		}
-		if given := c.ack.Properties.User.Get(wire.PropUDP) != ""; given != want {
+		if given := c.connack.Properties.User.Get(wire.PropUDP) != ""; given != want {
 			t.Errorf("%s: got a key: %v", presence, given)
 		}
 	}
@@ -168,19 +168,19 @@ func TestNoDatagramKeyIfMaxSkewIsTooShort(t *testing.T) {
 func TestRestartedServerIgnoresOldDatagramKeys(t *testing.T) {
 	t.Parallel()
 	etcd, files := storetest.Start(t), newPKI(t)
-	a := start(t, etcd.Endpoints(), "a", byDatagram(files))
-	p := pocketed(t, files, a.AddrTLS().String())
-	if m := p.ask(datagram.Beat); m.Kind != datagram.OK {
+	a := startServer(t, etcd.Endpoints(), "a", withDatagrams(files))
+	p := connectForDatagrams(t, files, a.AddrTLS().String())
+	if m := p.roundTrip(datagram.Beat); m.Kind != datagram.OK {
 		t.Fatalf("got answer %+v, want OK", m)
 	}
 	at := a.AddrUDP().String()
 	a.stop()
-	again := start(t, etcd.Endpoints(), "a", byDatagram(files), func(c *server.Config) { c.ListenUDP = at })
-	p.send(p.says(datagram.Beat))
-	eventually(t, "the old datagram is refused", func() bool { return again.refused("datagram-forged") == 1 })
-	fresh := pocketed(t, files, again.AddrTLS().String(), id("fresh"))
+	again := startServer(t, etcd.Endpoints(), "a", withDatagrams(files), func(c *server.Config) { c.ListenUDP = at })
+	p.send(p.nextDatagram(datagram.Beat))
+	eventually(t, "the old datagram is refused", func() bool { return again.refusalCount("datagram-forged") == 1 })
+	fresh := connectForDatagrams(t, files, again.AddrTLS().String(), withClientID("fresh"))
 	fresh.conn = p.conn // otherwise it would read an answer to an old question first
-	if m := fresh.ask(datagram.Beat); m.Kind != datagram.OK {
+	if m := fresh.roundTrip(datagram.Beat); m.Kind != datagram.OK {
 		t.Errorf("got answer %+v, want OK", m)
 	}
 }
@@ -190,7 +190,7 @@ func TestInvalidDatagramConfigIsRefused(t *testing.T) {
 	files := newPKI(t)
 	good := server.Config{
 		Name: "a", Namespace: "n", Incarnation: "i", Capacity: 1, ListenTLS: "127.0.0.1:0", TLS: files.server.Server(false),
-		Store: &store.Store{}, Presences: known, Authenticator: clients{}, Logger: logger(t),
+		Store: &store.Store{}, Presences: testPresences, Authenticator: passwordAuthenticator{}, Logger: testLogger(t),
 	}
 	for _, c := range []struct {
 		name   string

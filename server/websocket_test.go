@@ -20,12 +20,12 @@ import (
 	"github.com/rollcall-dev/rollcall/server/transport"
 )
 
-func onWeb(c *server.Config) { c.ListenWebSocket = "127.0.0.1:0" }
+func withWebSocketListener(c *server.Config) { c.ListenWebSocket = "127.0.0.1:0" }
 
-// dialWeb is a WebSocket to a server.
-func dialWeb(t *testing.T, url string, client *http.Client, protocols ...string) *websocket.Conn {
+// dialWebSocket opens a WebSocket to a server.
+func dialWebSocket(t *testing.T, url string, client *http.Client, protocols ...string) *websocket.Conn {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	c, _, err := websocket.Dial(ctx, url, //nolint:bodyclose // there is none after an upgrade
 		&websocket.DialOptions{HTTPClient: client, Subprotocols: protocols})
@@ -36,20 +36,20 @@ func dialWeb(t *testing.T, url string, client *http.Client, protocols ...string)
 	return c
 }
 
-// overWeb is a client of version 5 on a WebSocket.
-func overWeb(t *testing.T, conn *websocket.Conn, name string) *v5 {
+// connectOverWebSocket connects an MQTT 5 client over a WebSocket.
+func connectOverWebSocket(t *testing.T, conn *websocket.Conn, name string) *mqtt5Client {
 	t.Helper()
-	c := &v5{conn: websocket.NetConn(t.Context(), conn, websocket.MessageBinary), gone: make(chan *paho.Disconnect, 8)}
+	c := &mqtt5Client{conn: websocket.NetConn(t.Context(), conn, websocket.MessageBinary), disconnects: make(chan *paho.Disconnect, 8)}
 	c.Client = paho.NewClient(paho.ClientConfig{
 		Conn:               packets.NewThreadSafeConn(c.conn),
-		OnServerDisconnect: func(d *paho.Disconnect) { c.gone <- d },
-		OnClientError:      func(error) { c.gone <- nil },
+		OnServerDisconnect: func(d *paho.Disconnect) { c.disconnects <- d },
+		OnClientError:      func(error) { c.disconnects <- nil },
 	})
-	c.ack, c.err = c.Client.Connect(t.Context(), &paho.Connect{
+	c.connack, c.connectErr = c.Client.Connect(t.Context(), &paho.Connect{
 		ClientID: name, KeepAlive: 5, CleanStart: true, UsernameFlag: true, Username: "im/phone", PasswordFlag: true, Password: []byte("alice"),
 	})
-	if c.err != nil {
-		t.Fatalf("connect %s: %v", name, c.err)
+	if c.connectErr != nil {
+		t.Fatalf("connect %s: %v", name, c.connectErr)
 	}
 	return c
 }
@@ -57,19 +57,19 @@ func overWeb(t *testing.T, conn *websocket.Conn, name string) *v5 {
 func TestClientsConnectOverWebSocket(t *testing.T) {
 	t.Parallel()
 	p := newPKI(t)
-	a := start(t, storetest.StartEndpoints(t), "a", onWeb, func(c *server.Config) { c.ListenWebSocketTLS, c.TLS = "127.0.0.1:0", p.server.Server(false) })
+	a := startServer(t, storetest.StartEndpoints(t), "a", withWebSocketListener, func(c *server.Config) { c.ListenWebSocketTLS, c.TLS = "127.0.0.1:0", p.server.Server(false) })
 	over := &http.Client{Transport: &http.Transport{TLSClientConfig: p.client.Client("rollcall")}}
 	t.Cleanup(over.CloseIdleConnections)
 	for name, dial := range map[string]func() *websocket.Conn{
 		"plain": func() *websocket.Conn {
-			return dialWeb(t, "ws://"+a.AddrOf(transport.WebSocket).String()+"/mqtt", nil, "mqtt")
+			return dialWebSocket(t, "ws://"+a.AddrOf(transport.WebSocket).String()+"/mqtt", nil, "mqtt")
 		},
 		"secure": func() *websocket.Conn {
-			return dialWeb(t, "wss://"+a.AddrOf(transport.WebSocketTLS).String()+"/any/path", over, "other", "mqtt")
+			return dialWebSocket(t, "wss://"+a.AddrOf(transport.WebSocketTLS).String()+"/any/path", over, "other", "mqtt")
 		},
 	} {
-		c := overWeb(t, dial(), name)
-		online(t, a, "phone", name)
+		c := connectOverWebSocket(t, dial(), name)
+		awaitOnline(t, a, "phone", name)
 		if _, err := c.Publish(t.Context(), &paho.Publish{Topic: wire.TopicHeartbeat, QoS: 1, Payload: []byte(`{"attributes":{"over":"web"}}`)}); err != nil {
 			t.Errorf("%s: beat: %v", name, err)
 		}
@@ -77,41 +77,41 @@ func TestClientsConnectOverWebSocket(t *testing.T) {
 			s, _ := readSession(t, a.store, "phone", name)
 			return s.Attributes["over"] == "web"
 		})
-		must(t, a.addr(), id(name)) // on another connection, which takes over the session
-		if d := c.ends(t); d.ReasonCode != 0x8e {
+		mustConnect(t, a.addr(), withClientID(name)) // on another connection, which takes over the session
+		if d := c.awaitDisconnect(t); d.ReasonCode != 0x8e {
 			t.Errorf("%s: got DISCONNECT %#x, want session taken over", name, d.ReasonCode)
 		}
 	}
 	// A client of version 3.1.1, from the paho library.
 	three := mqtt3.NewClient(mqtt3.NewClientOptions().AddBroker("ws://" + a.AddrOf(transport.WebSocket).String() + "/mqtt").SetClientID("three").
 		SetUsername("im/phone").SetPassword("bob").SetProtocolVersion(4).SetAutoReconnect(false))
-	if token := three.Connect(); !token.WaitTimeout(patience) || token.Error() != nil {
+	if token := three.Connect(); !token.WaitTimeout(testTimeout) || token.Error() != nil {
 		t.Fatalf("paho.mqtt.golang: %v", token.Error())
 	}
-	online(t, a, "phone", "three")
+	awaitOnline(t, a, "phone", "three")
 	three.Disconnect(1000) // with 0 it would close the connection before DISCONNECT is sent
 	eventually(t, "the client is recorded offline", func() bool { s, _ := readSession(t, a.store, "phone", "three"); return s.Offline })
 }
 
 func TestMQTTPacketsMaySpanWebSocketFrames(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a", onWeb)
-	conn := dialWeb(t, "ws://"+a.AddrOf(transport.WebSocket).String(), nil, "mqtt")
-	r := &raw{t, websocket.NetConn(t.Context(), conn, websocket.MessageBinary)}
-	all := append(connect3bytes(4, "c", "im/phone", "alice"), pingreq...)
+	a := startServer(t, storetest.StartEndpoints(t), "a", withWebSocketListener)
+	conn := dialWebSocket(t, "ws://"+a.AddrOf(transport.WebSocket).String(), nil, "mqtt")
+	r := &rawClient{t, websocket.NetConn(t.Context(), conn, websocket.MessageBinary)}
+	all := append(connect311Packet(4, "c", "im/phone", "alice"), pingreqPacket...)
 	for _, b := range all { // a frame for each byte
 		r.send([]byte{b})
 	}
-	hears(t, r.conn, accepted3, "packets in pieces")
-	hears(t, r.conn, pingresp, "packets in pieces")
-	r.send(append(append([]byte{}, pingreq...), pingreq...)) // two packets in a frame
-	hears(t, r.conn, pingresp, "together")
-	hears(t, r.conn, pingresp, "together")
+	expectBytes(t, r.conn, connack311Packet, "packets in pieces")
+	expectBytes(t, r.conn, pingrespPacket, "packets in pieces")
+	r.send(append(append([]byte{}, pingreqPacket...), pingreqPacket...)) // two packets in a frame
+	expectBytes(t, r.conn, pingrespPacket, "together")
+	expectBytes(t, r.conn, pingrespPacket, "together")
 }
 
 func TestWebSocketWithoutMQTTIsRefused(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a", onWeb)
+	a := startServer(t, storetest.StartEndpoints(t), "a", withWebSocketListener)
 	url := "ws://" + a.AddrOf(transport.WebSocket).String()
 	ends := func(c *websocket.Conn) {
 		t.Helper()
@@ -119,13 +119,13 @@ func TestWebSocketWithoutMQTTIsRefused(t *testing.T) {
 			t.Error("the connection wasn't closed")
 		}
 	}
-	ends(dialWeb(t, url, nil))
-	ends(dialWeb(t, url, nil, "graphql"))
-	if a.refused("subprotocol") != 2 {
-		t.Errorf("%v refusals of the subprotocol were counted, want 2", a.refused("subprotocol"))
+	ends(dialWebSocket(t, url, nil))
+	ends(dialWebSocket(t, url, nil, "graphql"))
+	if a.refusalCount("subprotocol") != 2 {
+		t.Errorf("%v refusals of the subprotocol were counted, want 2", a.refusalCount("subprotocol"))
 	}
-	text := dialWeb(t, url, nil, "mqtt")
-	if err := text.Write(t.Context(), websocket.MessageText, connect3bytes(4, "c", "im/phone", "alice")); err != nil {
+	text := dialWebSocket(t, url, nil, "mqtt")
+	if err := text.Write(t.Context(), websocket.MessageText, connect311Packet(4, "c", "im/phone", "alice")); err != nil {
 		t.Fatal(err)
 	}
 	ends(text)
@@ -139,9 +139,9 @@ func TestWebSocketWithoutMQTTIsRefused(t *testing.T) {
 	}
 	http.DefaultClient.CloseIdleConnections()
 	// A client that sends nothing is disconnected.
-	ends(dialWeb(t, url, nil, "mqtt"))
-	if a.refused("timeout") != 1 {
-		t.Errorf("%v timeouts were counted, want 1", a.refused("timeout"))
+	ends(dialWebSocket(t, url, nil, "mqtt"))
+	if a.refusalCount("timeout") != 1 {
+		t.Errorf("%v timeouts were counted, want 1", a.refusalCount("timeout"))
 	}
 }
 
@@ -152,7 +152,7 @@ func TestMQTTJSConnectsOverWebSocket(t *testing.T) {
 		reason, _, _ := strings.Cut(string(out), "\n")
 		t.Skipf("SKIPPED: node has no MQTT.js (npm install -g mqtt, NODE_PATH=$(npm root -g)): %v %s", err, reason)
 	}
-	a := start(t, storetest.StartEndpoints(t), "a", onWeb, watched)
+	a := startServer(t, storetest.StartEndpoints(t), "a", withWebSocketListener, withWatchAuthenticator)
 	host, port, _ := net.SplitHostPort(a.AddrOf(transport.WebSocket).String())
 	for _, version := range []int{4, 5} {
 		script := fmt.Sprintf(`
@@ -163,7 +163,7 @@ func TestMQTTJSConnectsOverWebSocket(t *testing.T) {
 				if (!topic.endsWith('$current')) return;
 				c.publish('$rollcall/beat', '{"attributes":{"by":"js"}}', {qos: 1}, e => { console.log(e || 'ok'); c.end(); });
 			});`, host, port, version, version)
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		out, err := exec.CommandContext(ctx, "node", "-e", script).CombinedOutput()
 		cancel()
 		if err != nil || strings.TrimSpace(string(out)) != "ok" {

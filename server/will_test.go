@@ -11,8 +11,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// wills sets a will and the Presence im/quick.
-func wills(client, payload string) func(*paho.Connect) {
+// withWill sets the client ID, a will and the Presence im/quick.
+func withWill(client, payload string) func(*paho.Connect) {
 	return func(c *paho.Connect) {
 		c.ClientID, c.Username, c.KeepAlive = client, "im/quick", 3 // a lease of 5 s
 		c.WillMessage = &paho.WillMessage{Topic: wire.PresenceTopic("im", "quick", client), Payload: []byte(payload), QoS: 1}
@@ -22,13 +22,13 @@ func wills(client, payload string) func(*paho.Connect) {
 func TestWillIsPublishedOnlyWhenClientGoesOffline(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
-	a, b := start(t, etcd.Endpoints(), "a", watched), start(t, etcd.Endpoints(), "b", watched)
-	l := subscribe(t, must(t, b.addr(), id("w"), password("eve")),
+	a, b := startServer(t, etcd.Endpoints(), "a", withWatchAuthenticator), startServer(t, etcd.Endpoints(), "b", withWatchAuthenticator)
+	l := subscribe(t, mustConnect(t, b.addr(), withClientID("w"), withToken("eve")),
 		paho.SubscribeOptions{Topic: wire.PresenceTopic("im", "quick", wire.AllClients), QoS: 1})
-	l.becomes(wire.EndOfClientList, wire.StateCurrent, "")
+	l.awaitState(wire.EndOfClientList, wire.StateCurrent, "")
 	published := func(client string) []string {
 		var got []string
-		for _, m := range l.of(client) {
+		for _, m := range l.messagesAbout(client) {
 			if m.will != "" {
 				got = append(got, m.will)
 			}
@@ -37,33 +37,33 @@ func TestWillIsPublishedOnlyWhenClientGoesOffline(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name string
-		end  func(*v5)
+		end  func(*mqtt5Client)
 		want []string
 	}{
-		{"silent", func(c *v5) { c.conn.Close() }, []string{"farewell"}},
-		{"leaves", func(c *v5) { _ = c.Disconnect(&paho.Disconnect{}) }, nil},
-		{"leaves-with-will", func(c *v5) { _ = c.Disconnect(&paho.Disconnect{ReasonCode: 4}) }, []string{"farewell"}},
-		{"moves", func(*v5) { // it connects again with another will, which is published
-			c := must(t, b.addr(), wills("moves", "adieu"))
-			onlineBeating(t, b, "quick", "moves", c.conn)
+		{"silent", func(c *mqtt5Client) { c.conn.Close() }, []string{"farewell"}},
+		{"leaves", func(c *mqtt5Client) { _ = c.Disconnect(&paho.Disconnect{}) }, nil},
+		{"leaves-with-will", func(c *mqtt5Client) { _ = c.Disconnect(&paho.Disconnect{ReasonCode: 4}) }, []string{"farewell"}},
+		{"moves", func(*mqtt5Client) { // it connects again with another will, which is published
+			c := mustConnect(t, b.addr(), withWill("moves", "adieu"))
+			pingUntilOnline(t, b, "quick", "moves", c.conn)
 			c.conn.Close()
 		}, []string{"adieu"}},
-		{"moves-without", func(*v5) {
-			c := must(t, b.addr(), id("moves-without"), user("im/quick"), every(3))
-			onlineBeating(t, b, "quick", "moves-without", c.conn)
+		{"moves-without", func(*mqtt5Client) {
+			c := mustConnect(t, b.addr(), withClientID("moves-without"), withUserName("im/quick"), withKeepAlive(3))
+			pingUntilOnline(t, b, "quick", "moves-without", c.conn)
 			c.conn.Close()
 		}, nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			client := must(t, a.addr(), wills(c.name, "farewell"))
-			online(t, a, "quick", c.name)
+			client := mustConnect(t, a.addr(), withWill(c.name, "farewell"))
+			awaitOnline(t, a, "quick", c.name)
 			c.end(client)
 			eventually(t, "the client is published as offline", func() bool {
-				return slices.ContainsFunc(l.of(c.name), func(m told) bool { return m.State == wire.StateOffline })
+				return slices.ContainsFunc(l.messagesAbout(c.name), func(m presenceMessage) bool { return m.State == wire.StateOffline })
 			})
 			// A change of another client comes after the will.
-			must(t, a.addr(), id("behind-"+c.name), user("im/quick"))
-			l.becomes("behind-"+c.name, wire.StateOnline, a.name)
+			mustConnect(t, a.addr(), withClientID("behind-"+c.name), withUserName("im/quick"))
+			l.awaitState("behind-"+c.name, wire.StateOnline, a.name)
 			if got := published(c.name); !slices.Equal(got, c.want) {
 				t.Errorf("published %q, want %q", got, c.want)
 			}
@@ -76,7 +76,7 @@ func TestWillIsPublishedOnlyWhenClientGoesOffline(t *testing.T) {
 
 func TestOnlyInvalidPresenceWillPreventsConnect(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEndpoints(t), "a")
 	for _, c := range []struct {
 		name   string
 		change func(*paho.WillMessage, *paho.WillProperties)
@@ -91,15 +91,15 @@ func TestOnlyInvalidPresenceWillPreventsConnect(t *testing.T) {
 		{"as long as allowed", func(w *paho.WillMessage, _ *paho.WillProperties) { w.Payload = []byte(strings.Repeat("x", 256)) }, 0},
 		{"delayed", func(_ *paho.WillMessage, p *paho.WillProperties) { p.WillDelayInterval = paho.Uint32(10) }, 0},
 	} {
-		got := connect5(t, a.addr(), wills("c", "farewell"), func(cp *paho.Connect) {
+		got := connectMQTT5(t, a.addr(), withWill("c", "farewell"), func(cp *paho.Connect) {
 			cp.WillProperties = &paho.WillProperties{}
 			c.change(cp.WillMessage, cp.WillProperties)
 		})
-		if got.ack.ReasonCode != c.want {
-			t.Errorf("%s: got code %#x, want %#x", c.name, got.ack.ReasonCode, c.want)
+		if got.connack.ReasonCode != c.want {
+			t.Errorf("%s: got code %#x, want %#x", c.name, got.connack.ReasonCode, c.want)
 		}
 	}
-	if a.refused("will") != 4 {
-		t.Errorf("%v wills were counted as dropped or refused, want 4", a.refused("will"))
+	if a.refusalCount("will") != 4 {
+		t.Errorf("%v wills were counted as dropped or refused, want 4", a.refusalCount("will"))
 	}
 }

@@ -13,15 +13,15 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// raw is a client that sends exactly what a test wants.
-type raw struct {
+// rawClient is a client that sends exactly what a test wants.
+type rawClient struct {
 	t    testing.TB
 	conn net.Conn
 }
 
-func dial(t testing.TB, addr string, change ...func(*net.Dialer)) *raw {
+func dialRaw(t testing.TB, addr string, change ...func(*net.Dialer)) *rawClient {
 	t.Helper()
-	d := &net.Dialer{Timeout: patience}
+	d := &net.Dialer{Timeout: testTimeout}
 	for _, f := range change {
 		f(d)
 	}
@@ -30,19 +30,19 @@ func dial(t testing.TB, addr string, change ...func(*net.Dialer)) *raw {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	conn.SetDeadline(time.Now().Add(2 * patience))
-	return &raw{t, conn}
+	conn.SetDeadline(time.Now().Add(2 * testTimeout))
+	return &rawClient{t, conn}
 }
 
-func (r *raw) send(b []byte) {
+func (r *rawClient) send(b []byte) {
 	r.t.Helper()
 	if _, err := r.conn.Write(b); err != nil {
 		r.t.Fatalf("send: %v", err)
 	}
 }
 
-// packet reads a packet of version 5.
-func (r *raw) packet() *packets.ControlPacket {
+// readPacket reads a packet of version 5.
+func (r *rawClient) readPacket() *packets.ControlPacket {
 	r.t.Helper()
 	p, err := packets.ReadPacket(r.conn)
 	if err != nil {
@@ -51,26 +51,26 @@ func (r *raw) packet() *packets.ControlPacket {
 	return p
 }
 
-func (r *raw) connack(want byte) *packets.Connack {
+func (r *rawClient) expectConnack(want byte) *packets.Connack {
 	r.t.Helper()
-	c, ok := r.packet().Content.(*packets.Connack)
+	c, ok := r.readPacket().Content.(*packets.Connack)
 	if !ok || c.ReasonCode != want {
 		r.t.Fatalf("answer %+v, want CONNACK with %#x", c, want)
 	}
 	return c
 }
 
-func (r *raw) disconnect() *packets.Disconnect {
+func (r *rawClient) expectDisconnect() *packets.Disconnect {
 	r.t.Helper()
-	d, ok := r.packet().Content.(*packets.Disconnect)
+	d, ok := r.readPacket().Content.(*packets.Disconnect)
 	if !ok {
 		r.t.Fatalf("answer is not DISCONNECT")
 	}
 	return d
 }
 
-// rest reads until the server closes the connection, and fails if it is reset.
-func (r *raw) rest() []byte {
+// readUntilClosed reads until the server closes the connection, and fails if it is reset.
+func (r *rawClient) readUntilClosed() []byte {
 	r.t.Helper()
 	b, err := io.ReadAll(r.conn)
 	if err != nil {
@@ -79,7 +79,7 @@ func (r *raw) rest() []byte {
 	return b
 }
 
-func connect5bytes(client, user, password string, keepAlive uint16) []byte {
+func connect5Packet(client, user, password string, keepAlive uint16) []byte {
 	c := packets.NewControlPacket(packets.CONNECT)
 	p := c.Content.(*packets.Connect)
 	p.ProtocolName, p.ProtocolVersion, p.CleanStart, p.KeepAlive = "MQTT", 5, true, keepAlive
@@ -91,8 +91,8 @@ func connect5bytes(client, user, password string, keepAlive uint16) []byte {
 	return b.Bytes()
 }
 
-// connect3bytes returns a CONNECT of version 3.1.1, or of another version with the same format.
-func connect3bytes(level byte, client, user, password string) []byte {
+// connect311Packet returns a CONNECT of version 3.1.1, or of another version with the same format.
+func connect311Packet(level byte, client, user, password string) []byte {
 	var body []byte
 	add := func(s string) { body = append(append(body, byte(len(s)>>8), byte(len(s))), s...) }
 	add("MQTT")
@@ -107,25 +107,25 @@ func connect3bytes(level byte, client, user, password string) []byte {
 // stay online if they ping as they said.
 func TestMQTT311KeepAliveMayExceedMaxInterval(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEndpoints(t), "a")
 	for _, c := range []struct {
 		name     string
 		seconds  byte
 		interval int64
 	}{{"long", 120, 120_000}, {"none", 0, 60_000}, {"short", 1, 5000}, {"within", 20, 20_000}} {
 		t.Run(c.name, func(t *testing.T) {
-			r := dial(t, a.addr())
-			connect := connect3bytes(4, c.name, "im/phone", "alice")
+			r := dialRaw(t, a.addr())
+			connect := connect311Packet(4, c.name, "im/phone", "alice")
 			connect[11] = c.seconds
 			r.send(connect)
-			hears(t, r.conn, accepted3, c.name)
-			online(t, a, "phone", c.name)
+			expectBytes(t, r.conn, connack311Packet, c.name)
+			awaitOnline(t, a, "phone", c.name)
 			if s, _ := readSession(t, a.store, "phone", c.name); s.Interval != c.interval {
 				t.Errorf("the interval is %d ms, want %d", s.Interval, c.interval)
 			}
 			beat := "\x00" + string(rune(len(wire.TopicHeartbeat))) + wire.TopicHeartbeat + "\x00\x01" + `{"network":"cell"}`
 			r.send(append([]byte{0x32, byte(len(beat))}, beat...))
-			hears(t, r.conn, []byte{0x40, 2, 0, 1}, "the answer to a heartbeat with a network")
+			expectBytes(t, r.conn, []byte{0x40, 2, 0, 1}, "the answer to a heartbeat with a network")
 		})
 	}
 }

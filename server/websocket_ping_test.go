@@ -15,9 +15,9 @@ import (
 
 func TestWebSocketWithoutPongIsDisconnected(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a", onWeb, func(c *server.Config) { c.WebSocketPing = time.Second })
+	a := startServer(t, storetest.StartEndpoints(t), "a", withWebSocketListener, func(c *server.Config) { c.WebSocketPing = time.Second })
 	pinged := func(answers bool) (*websocket.Conn, *atomic.Int64) {
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		defer cancel()
 		pings := new(atomic.Int64)
 		c, _, err := websocket.Dial(ctx, "ws://"+a.AddrOf(transport.WebSocket).String(), //nolint:bodyclose // there is none after an upgrade
@@ -32,19 +32,19 @@ func TestWebSocketWithoutPongIsDisconnected(t *testing.T) {
 		return c, pings
 	}
 	answering, pings := pinged(true)
-	alive := overWeb(t, answering, "alive")
+	alive := connectOverWebSocket(t, answering, "alive")
 	silent, ignored := pinged(false)
-	deaf := overWeb(t, silent, "deaf")
-	online(t, a, "phone", "deaf")
-	deaf.ends(t)
-	if got := a.refused("pong"); got != 1 {
+	deaf := connectOverWebSocket(t, silent, "deaf")
+	awaitOnline(t, a, "phone", "deaf")
+	deaf.awaitDisconnect(t)
+	if got := a.refusalCount("pong"); got != 1 {
 		t.Errorf("%v clients without a pong were counted, want 1", got)
 	}
 	if ignored.Load() == 0 {
 		t.Error("the client that doesn't answer was never pinged")
 	}
 	eventually(t, "the client that answers is pinged again", func() bool { return pings.Load() >= 3 })
-	ping(t, alive.conn)
+	sendPing(t, alive.conn)
 	if s, _ := readSession(t, a.store, "phone", "deaf"); s.Offline {
 		t.Error("the session ended with its connection")
 	}
@@ -53,10 +53,10 @@ func TestWebSocketWithoutPongIsDisconnected(t *testing.T) {
 // A browser answers pings even if the program on its page hangs.
 func TestWebSocketPongDoesntRenewLease(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a", onWeb, func(c *server.Config) { c.WebSocketPing = time.Second })
-	conn := dialWeb(t, "ws://"+a.AddrOf(transport.WebSocket).String(), nil, "mqtt")
+	a := startServer(t, storetest.StartEndpoints(t), "a", withWebSocketListener, func(c *server.Config) { c.WebSocketPing = time.Second })
+	conn := dialWebSocket(t, "ws://"+a.AddrOf(transport.WebSocket).String(), nil, "mqtt")
 	over := websocket.NetConn(t.Context(), conn, websocket.MessageBinary)
-	if _, err := over.Write(connect5bytes("hung", "im/quick", "alice", 5)); err != nil {
+	if _, err := over.Write(connect5Packet("hung", "im/quick", "alice", 5)); err != nil {
 		t.Fatal(err)
 	}
 	go func() { // reading also answers pings
@@ -66,6 +66,6 @@ func TestWebSocketPongDoesntRenewLease(t *testing.T) {
 			}
 		}
 	}()
-	online(t, a, "quick", "hung")
+	awaitOnline(t, a, "quick", "hung")
 	eventually(t, "the client is offline", func() bool { s, _ := readSession(t, a.store, "quick", "hung"); return s.Offline })
 }

@@ -19,17 +19,17 @@ import (
 )
 
 var (
-	pingreq   = []byte{0xc0, 0}
-	pingresp  = []byte{0xd0, 0}
-	accepted3 = []byte{0x20, 2, 0, 0} // CONNACK of version 3.1.1
+	pingreqPacket    = []byte{0xc0, 0}
+	pingrespPacket   = []byte{0xd0, 0}
+	connack311Packet = []byte{0x20, 2, 0, 0} // a successful CONNACK of version 3.1.1
 )
 
-// hears reads the next answer, which must be the expected one.
-func hears(t *testing.T, c net.Conn, want []byte, who string) {
+// expectBytes reads the next bytes from c, and fails the test unless they equal want.
+func expectBytes(t *testing.T, c net.Conn, want []byte, label string) {
 	t.Helper()
 	got := make([]byte, len(want))
 	if _, err := io.ReadFull(c, got); err != nil || !bytes.Equal(got, want) {
-		t.Fatalf("%s: got answer % x, error %v", who, got, err)
+		t.Fatalf("%s: got answer % x, error %v", label, got, err)
 	}
 }
 
@@ -39,7 +39,7 @@ func TestIdleClientsNeedNoGoroutine(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it takes a while")
 	}
-	a := start(t, storetest.StartEndpoints(t), "a", func(c *server.Config) { c.Capacity, c.ConnectRate = 10000, 1e6 })
+	a := startServer(t, storetest.StartEndpoints(t), "a", func(c *server.Config) { c.Capacity, c.ConnectRate = 10000, 1e6 })
 	before := runtime.NumGoroutine()
 	idle := make([]net.Conn, 2000)
 	for i := range idle {
@@ -49,37 +49,37 @@ func TestIdleClientsNeedNoGoroutine(t *testing.T) {
 		}
 		defer c.Close()
 		c.SetDeadline(time.Now().Add(5 * time.Minute))
-		connect := connect3bytes(4, fmt.Sprintf("idle-%d", i), "im/phone", "alice")
+		connect := connect311Packet(4, fmt.Sprintf("idle-%d", i), "im/phone", "alice")
 		connect[10], connect[11] = 0, 0 // no keep-alive: the longest that the Presence allows
 		if _, err := c.Write(connect); err != nil {
 			t.Fatalf("client %d: %v", i, err)
 		}
-		hears(t, c, accepted3, fmt.Sprint("client ", i))
+		expectBytes(t, c, connack311Packet, fmt.Sprint("client ", i))
 		idle[i] = c
 	}
-	if loops() >= 0 && runtime.GOOS == "linux" {
+	if configuredLoops() >= 0 && runtime.GOOS == "linux" {
 		eventually(t, "idle clients need no goroutines", func() bool { return runtime.NumGoroutine() < before+1000 }) // other tests run as well
 	}
-	must(t, a.addr(), id("paho5"))
+	mustConnect(t, a.addr(), withClientID("paho5"))
 	three := mqtt3.NewClient(mqtt3.NewClientOptions().AddBroker("tcp://" + a.addr()).SetClientID("paho3").
 		SetUsername("im/phone").SetPassword("bob").SetProtocolVersion(4))
-	if token := three.Connect(); !token.WaitTimeout(patience) || token.Error() != nil {
+	if token := three.Connect(); !token.WaitTimeout(testTimeout) || token.Error() != nil {
 		t.Fatalf("paho.mqtt.golang: %v", token.Error())
 	}
 	three.Disconnect(0)
-	mosquitto(t, a.addr())
+	publishWithMosquitto(t, a.addr())
 	for i, c := range idle {
-		if _, err := c.Write(pingreq); err != nil {
+		if _, err := c.Write(pingreqPacket); err != nil {
 			t.Fatalf("client %d: %v", i, err)
 		}
 	}
 	for i, c := range idle {
-		hears(t, c, pingresp, fmt.Sprint("client ", i))
+		expectBytes(t, c, pingrespPacket, fmt.Sprint("client ", i))
 	}
 }
 
-// mosquitto publishes a heartbeat with Debian's mosquitto_pub, if it is installed.
-func mosquitto(t *testing.T, addr string) {
+// publishWithMosquitto publishes a heartbeat with Debian's mosquitto_pub, if it is installed.
+func publishWithMosquitto(t *testing.T, addr string) {
 	t.Helper()
 	pub, err := exec.LookPath("mosquitto_pub")
 	if err != nil {
@@ -87,7 +87,7 @@ func mosquitto(t *testing.T, addr string) {
 		return
 	}
 	host, port, _ := net.SplitHostPort(addr)
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	for _, version := range []string{"mqttv311", "mqttv5"} {
 		out, err := exec.CommandContext(ctx, pub, "-h", host, "-p", port, "-V", version, "-i", "mosquitto", "-u", "im/phone", "-P", "alice",
@@ -98,43 +98,43 @@ func mosquitto(t *testing.T, addr string) {
 	}
 }
 
-// slow is an Authenticator that waits for a value before it accepts the client "slow".
-type slow struct {
-	clients
-	word chan struct{}
+// blockingAuthenticator waits for its channel before it accepts the client "slow".
+type blockingAuthenticator struct {
+	passwordAuthenticator
+	release chan struct{}
 }
 
-func (s slow) Authenticate(ctx context.Context, c auth.Credentials) (auth.Principal, error) {
+func (s blockingAuthenticator) Authenticate(ctx context.Context, c auth.Credentials) (auth.Principal, error) {
 	if c.ClientID == "slow" {
 		select {
-		case <-s.word:
+		case <-s.release:
 		case <-ctx.Done():
 			return auth.Principal{}, ctx.Err()
 		}
 	}
-	return s.clients.Authenticate(ctx, c)
+	return s.passwordAuthenticator.Authenticate(ctx, c)
 }
 
 func TestSlowAuthenticatorDoesntBlockOtherClients(t *testing.T) {
 	t.Parallel()
-	release := slow{word: make(chan struct{})}
-	a := start(t, storetest.StartEndpoints(t), "a", func(c *server.Config) {
-		c.Authenticator = release
+	authenticator := blockingAuthenticator{release: make(chan struct{})}
+	a := startServer(t, storetest.StartEndpoints(t), "a", func(c *server.Config) {
+		c.Authenticator = authenticator
 		if c.Loops == 0 {
 			c.Loops = 1 // so that one loop has both connections
 		}
 	})
-	waiting, other := dial(t, a.addr()), dial(t, a.addr())
+	waiting, other := dialRaw(t, a.addr()), dialRaw(t, a.addr())
 	// The server handles what a client sends after its CONNECT only when it has checked the
 	// CONNECT.
-	waiting.send(append(connect3bytes(4, "slow", "im/phone", "alice"), pingreq...))
-	other.send(connect3bytes(4, "quick", "im/phone", "alice"))
-	hears(t, other.conn, accepted3, "the other client")
+	waiting.send(append(connect311Packet(4, "slow", "im/phone", "alice"), pingreqPacket...))
+	other.send(connect311Packet(4, "quick", "im/phone", "alice"))
+	expectBytes(t, other.conn, connack311Packet, "the other client")
 	for range 5 { // all of them must fit into the time that the server gives the authenticator
-		other.send(pingreq)
-		hears(t, other.conn, pingresp, "the other client")
+		other.send(pingreqPacket)
+		expectBytes(t, other.conn, pingrespPacket, "the other client")
 	}
-	close(release.word)
-	hears(t, waiting.conn, accepted3, "the waiting client")
-	hears(t, waiting.conn, pingresp, "the packet after the waiting client's CONNECT")
+	close(authenticator.release)
+	expectBytes(t, waiting.conn, connack311Packet, "the waiting client")
+	expectBytes(t, waiting.conn, pingrespPacket, "the packet after the waiting client's CONNECT")
 }

@@ -19,10 +19,10 @@ import (
 	"github.com/rollcall-dev/rollcall/server/transport"
 )
 
-func onHTTP(c *server.Config) { c.ListenBeats = "127.0.0.1:0" }
+func withHTTPListener(c *server.Config) { c.ListenBeats = "127.0.0.1:0" }
 
-// beaten is the answer to a heartbeat by HTTP.
-type beaten struct {
+// httpResult is the response to a heartbeat by HTTP.
+type httpResult struct {
 	status     int
 	header     http.Header
 	Server     string
@@ -35,43 +35,43 @@ type beaten struct {
 	Warning    string
 }
 
-// requester sends heartbeats by HTTP.
-type requester struct {
-	t      *testing.T
-	client *http.Client
-	url    string // of the server
-	token  string
-	// origin is the origin of a web page. preflight is the method for which the browser first asks for
+// httpTestClient sends heartbeats by HTTP.
+type httpTestClient struct {
+	t       *testing.T
+	client  *http.Client
+	baseURL string
+	token   string
+	// origin is the origin of a web page. preflightMethod is the method for which the browser first asks for
 	// permission.
-	origin, preflight string
+	origin, preflightMethod string
 }
 
-func requests(t *testing.T, url, token string, config *tls.Config) *requester {
+func newHTTPClient(t *testing.T, url, token string, config *tls.Config) *httpTestClient {
 	t.Helper()
 	transport := &http.Transport{TLSClientConfig: config}
 	t.Cleanup(transport.CloseIdleConnections)
-	return &requester{t: t, client: &http.Client{Transport: transport, Timeout: patience}, url: url, token: token}
+	return &httpTestClient{t: t, client: &http.Client{Transport: transport, Timeout: testTimeout}, baseURL: url, token: token}
 }
 
-func byHTTP(t *testing.T, at *running, token string) *requester {
+func httpClientFor(t *testing.T, at *testServer, token string) *httpTestClient {
 	t.Helper()
-	return requests(t, "http://"+at.AddrOf(transport.HTTP).String(), token, nil)
+	return newHTTPClient(t, "http://"+at.AddrOf(transport.HTTP).String(), token, nil)
 }
 
-// ask sends a request, and repeats it if the server asks for that: a busy machine may have suspended
+// request sends a request, and repeats it if the server asks for that: a busy machine may have suspended
 // the server for a moment.
-func (r *requester) ask(method, path, body string) (b beaten) {
+func (r *httpTestClient) request(method, path, body string) (b httpResult) {
 	r.t.Helper()
 	eventually(r.t, "an answer", func() bool {
-		b = r.askOnce(method, path, body)
+		b = r.requestOnce(method, path, body)
 		return b.Reason != "starting"
 	})
 	return b
 }
 
-func (r *requester) askOnce(method, path, body string) beaten {
+func (r *httpTestClient) requestOnce(method, path, body string) httpResult {
 	r.t.Helper()
-	req, err := http.NewRequestWithContext(r.t.Context(), method, r.url+path, strings.NewReader(body))
+	req, err := http.NewRequestWithContext(r.t.Context(), method, r.baseURL+path, strings.NewReader(body))
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -81,15 +81,15 @@ func (r *requester) askOnce(method, path, body string) beaten {
 	if r.origin != "" {
 		req.Header.Set("Origin", r.origin)
 	}
-	if r.preflight != "" {
-		req.Header.Set("Access-Control-Request-Method", r.preflight)
+	if r.preflightMethod != "" {
+		req.Header.Set("Access-Control-Request-Method", r.preflightMethod)
 	}
 	resp, err := r.client.Do(req)
 	if err != nil {
 		r.t.Fatalf("%s %s: %v", method, path, err)
 	}
 	defer resp.Body.Close()
-	b := beaten{status: resp.StatusCode, header: resp.Header}
+	b := httpResult{status: resp.StatusCode, header: resp.Header}
 	raw, err := io.ReadAll(resp.Body)
 	if err != nil {
 		r.t.Fatal(err)
@@ -102,86 +102,86 @@ func (r *requester) askOnce(method, path, body string) beaten {
 	return b
 }
 
-func (r *requester) beat(client, body string) beaten {
+func (r *httpTestClient) sendHeartbeat(client, body string) httpResult {
 	r.t.Helper()
-	return r.ask(http.MethodPut, "/v1/beats/im/phone/"+client, body)
+	return r.request(http.MethodPut, "/v1/beats/im/phone/"+client, body)
 }
 
 func TestHTTPHeartbeatsKeepSession(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
-	a := start(t, etcd.Endpoints(), "a", onHTTP)
-	alice := byHTTP(t, a, "alice")
-	if got := alice.beat("c", `{"interval":30000,"attributes":{"by":"curl"},"more":1}`); got.status != 200 || got.Server != a.name ||
+	a := startServer(t, etcd.Endpoints(), "a", withHTTPListener)
+	alice := httpClientFor(t, a, "alice")
+	if got := alice.sendHeartbeat("c", `{"interval":30000,"attributes":{"by":"curl"},"more":1}`); got.status != 200 || got.Server != a.name ||
 		got.Interval != 30000 || got.Lease != 50000 || got.header.Get("Content-Type") != "application/json" {
 		t.Fatalf("got the answer %+v", got)
 	}
-	online(t, a, "phone", "c")
+	awaitOnline(t, a, "phone", "c")
 	s, revision := readSession(t, a.store, "phone", "c")
 	if s.Principal != "alice" || s.Interval != 30000 || s.Attributes["by"] != "curl" {
 		t.Errorf("got record %+v, want that of alice's heartbeat", s)
 	}
 	for range 20 { // a heartbeat changes nothing in the store
-		if got := alice.beat("c", `{"interval":30000}`); got.status != 200 {
+		if got := alice.sendHeartbeat("c", `{"interval":30000}`); got.status != 200 {
 			t.Fatalf("got the answer %+v", got)
 		}
 	}
-	if got := alice.ask(http.MethodPut, "/v1/beats/im/phone/c?interval=1s", ""); got.status != 200 || got.Interval != 5000 {
+	if got := alice.request(http.MethodPut, "/v1/beats/im/phone/c?interval=1s", ""); got.status != 200 || got.Interval != 5000 {
 		t.Errorf("an interval below the minimum: got %+v, want 5000 ms", got)
 	}
 	eventually(t, "another interval is recorded", func() bool { s, _ := readSession(t, a.store, "phone", "c"); return s.Interval == 5000 })
 	if _, now := readSession(t, a.store, "phone", "c"); now <= revision {
 		t.Errorf("the new interval wasn't written: the record was at revision %d, and is at %d", revision, now)
 	}
-	if all := history(t, etcd.Client(), "phone", "c"); len(all) != 2 {
+	if all := sessionHistory(t, etcd.Client(), "phone", "c"); len(all) != 2 {
 		t.Errorf("%d records were written, want 2: %+v", len(all), all)
 	}
-	if got := alice.beat("c", ""); got.Interval != 60000 {
+	if got := alice.sendHeartbeat("c", ""); got.Interval != 60000 {
 		t.Errorf("without an interval: got %+v, want the maximum of 60000 ms", got)
 	}
-	alice.beat("c", `{"attributes":{"by":"another"}}`)
+	alice.sendHeartbeat("c", `{"attributes":{"by":"another"}}`)
 	eventually(t, "other attributes are recorded", func() bool {
-		alice.beat("c", "") // if the server was suspended, it waits for a heartbeat
+		alice.sendHeartbeat("c", "") // if the server was suspended, it waits for a heartbeat
 		s, _ := readSession(t, a.store, "phone", "c")
 		return s.Attributes["by"] == "another"
 	})
 
 	// MQTT and HTTP can take over each other's session.
-	c := must(t, a.addr(), id("c"))
-	if got := alice.ask(http.MethodDelete, "/v1/beats/im/phone/c", ""); got.status != http.StatusConflict {
+	c := mustConnect(t, a.addr(), withClientID("c"))
+	if got := alice.request(http.MethodDelete, "/v1/beats/im/phone/c", ""); got.status != http.StatusConflict {
 		t.Errorf("DELETE of a connected client: got %+v, want 409", got)
 	}
-	if got := alice.beat("c", ""); got.status != 200 {
+	if got := alice.sendHeartbeat("c", ""); got.status != 200 {
 		t.Errorf("got the answer %+v", got)
 	}
-	if d := c.ends(t); d.ReasonCode != 0x8e {
+	if d := c.awaitDisconnect(t); d.ReasonCode != 0x8e {
 		t.Errorf("got DISCONNECT %#x, want session taken over", d.ReasonCode)
 	}
-	bob := byHTTP(t, a, "bob")
-	if got := bob.beat("c", ""); got.status != http.StatusForbidden || got.Reason != "principal" {
+	bob := httpClientFor(t, a, "bob")
+	if got := bob.sendHeartbeat("c", ""); got.status != http.StatusForbidden || got.Reason != "principal" {
 		t.Errorf("a heartbeat by another principal: got %+v, want 403", got)
 	}
-	if got := bob.ask(http.MethodDelete, "/v1/beats/im/phone/c", ""); got.status != http.StatusForbidden {
+	if got := bob.request(http.MethodDelete, "/v1/beats/im/phone/c", ""); got.status != http.StatusForbidden {
 		t.Errorf("DELETE by another principal: got %+v, want 403", got)
 	}
 
-	if got := alice.ask(http.MethodDelete, "/v1/beats/im/phone/c", ""); got.status != http.StatusNoContent {
+	if got := alice.request(http.MethodDelete, "/v1/beats/im/phone/c", ""); got.status != http.StatusNoContent {
 		t.Errorf("DELETE: %+v", got)
 	}
 	eventually(t, "the client is recorded as left", func() bool { s, _ := readSession(t, a.store, "phone", "c"); return s.Offline && s.LastSeen == s.Since })
-	if got := alice.ask(http.MethodDelete, "/v1/beats/im/phone/c", ""); got.status != http.StatusNotFound {
+	if got := alice.request(http.MethodDelete, "/v1/beats/im/phone/c", ""); got.status != http.StatusNotFound {
 		t.Errorf("DELETE of an offline client: got %+v, want 404", got)
 	}
 }
 
 func TestHTTPClientGoesOfflineAfterLease(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a", onHTTP)
-	r := byHTTP(t, a, "alice")
-	if got := r.ask(http.MethodPut, "/v1/beats/im/quick/once", `{"interval":1000}`); got.status != 200 || got.Lease != 2000 {
+	a := startServer(t, storetest.StartEndpoints(t), "a", withHTTPListener)
+	r := httpClientFor(t, a, "alice")
+	if got := r.request(http.MethodPut, "/v1/beats/im/quick/once", `{"interval":1000}`); got.status != 200 || got.Lease != 2000 {
 		t.Fatalf("got the answer %+v", got)
 	}
-	online(t, a, "quick", "once")
+	awaitOnline(t, a, "quick", "once")
 	r.client.CloseIdleConnections() // the session doesn't depend on the connection
 	eventually(t, "the client is offline", func() bool {
 		s, _ := readSession(t, a.store, "quick", "once")
@@ -192,21 +192,21 @@ func TestHTTPClientGoesOfflineAfterLease(t *testing.T) {
 func TestHTTPClientMovesToAnotherServer(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
-	a, b := start(t, etcd.Endpoints(), "a", onHTTP), start(t, etcd.Endpoints(), "b", onHTTP)
-	toA, toB := byHTTP(t, a, "alice"), byHTTP(t, b, "alice")
+	a, b := startServer(t, etcd.Endpoints(), "a", withHTTPListener), startServer(t, etcd.Endpoints(), "b", withHTTPListener)
+	toA, toB := httpClientFor(t, a, "alice"), httpClientFor(t, b, "alice")
 	for range 2 {
 		for _, to := range []struct {
-			*requester
-			at, from *running
+			*httpTestClient
+			at, from *testServer
 		}{{toA, a, b}, {toB, b, a}} {
 			eventually(t, "the client is online at "+to.at.name, func() bool { // a server that didn't know the last record needs another heartbeat
-				if got := to.beat("c", ""); got.status != 200 {
+				if got := to.sendHeartbeat("c", ""); got.status != 200 {
 					t.Fatalf("got the answer %+v", got)
 				}
 				s, _ := readSession(t, to.at.store, "phone", "c")
 				return s.Incarnation == to.at.config.Incarnation && !s.Offline
 			})
-			eventually(t, to.from.name+" has no session left", func() bool { return to.from.metric("rollcall_server_sessions", "kind", "client") == 0 })
+			eventually(t, to.from.name+" has no session left", func() bool { return to.from.metricValue("rollcall_server_sessions", "kind", "client") == 0 })
 		}
 	}
 	if s, _ := readSession(t, b.store, "phone", "c"); s.Offline {
@@ -216,8 +216,8 @@ func TestHTTPClientMovesToAnotherServer(t *testing.T) {
 
 func TestInvalidHTTPHeartbeatsAreRefused(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a", onHTTP, func(c *server.Config) { c.SessionsPerPresence = 1 })
-	if got := byHTTP(t, a, "alice").ask(http.MethodPut, "/v1/beats/im/late/first", ""); got.status != 200 {
+	a := startServer(t, storetest.StartEndpoints(t), "a", withHTTPListener, func(c *server.Config) { c.SessionsPerPresence = 1 })
+	if got := httpClientFor(t, a, "alice").request(http.MethodPut, "/v1/beats/im/late/first", ""); got.status != 200 {
 		t.Fatalf("got the answer %+v", got)
 	}
 	for _, c := range []struct {
@@ -240,40 +240,40 @@ func TestInvalidHTTPHeartbeatsAreRefused(t *testing.T) {
 		{"an interval without a unit", "alice", "im/phone/c?interval=30", "", 400, "payload"},
 		{"one session more than a Presence may have", "alice", "im/late/second", "", 503, "presence-full"},
 	} {
-		before := a.refused(c.reason)
-		got := byHTTP(t, a, c.token).ask(http.MethodPut, "/v1/beats/"+c.path, c.body)
-		if got.status != c.status || got.Reason != c.reason || a.refused(c.reason) != before+1 {
+		before := a.refusalCount(c.reason)
+		got := httpClientFor(t, a, c.token).request(http.MethodPut, "/v1/beats/"+c.path, c.body)
+		if got.status != c.status || got.Reason != c.reason || a.refusalCount(c.reason) != before+1 {
 			t.Errorf("%s: got %d for %q, want %d for %q, counted once", c.name, got.status, got.Reason, c.status, c.reason)
 		}
 		if wait := got.header.Get("Retry-After"); (wait != "") != (c.status == 503) {
 			t.Errorf("%s: Retry-After is %q", c.name, wait)
 		}
 	}
-	if got := a.metric("rollcall_server_sessions", "kind", "client"); got != 1 {
+	if got := a.metricValue("rollcall_server_sessions", "kind", "client"); got != 1 {
 		t.Errorf("got %v sessions, want 1", got)
 	}
-	if c := connect5(t, a.addr(), user("im/late"), id("second")); c.err == nil || c.ack.ReasonCode != 0x97 {
-		t.Errorf("one session more by MQTT: got %+v, want quota exceeded", c.ack)
+	if c := connectMQTT5(t, a.addr(), withUserName("im/late"), withClientID("second")); c.connectErr == nil || c.connack.ReasonCode != 0x97 {
+		t.Errorf("one session more by MQTT: got %+v, want quota exceeded", c.connack)
 	}
-	must(t, a.addr(), user("im/late"), id("first")) // it has a session already
+	mustConnect(t, a.addr(), withUserName("im/late"), withClientID("first")) // it has a session already
 }
 
 func TestDrainingServerRedirectsHTTPHeartbeats(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
-	a, b := start(t, etcd.Endpoints(), "a", onHTTP), start(t, etcd.Endpoints(), "b", onHTTP)
-	alice := byHTTP(t, a, "alice")
+	a, b := startServer(t, etcd.Endpoints(), "a", withHTTPListener), startServer(t, etcd.Endpoints(), "b", withHTTPListener)
+	alice := httpClientFor(t, a, "alice")
 	want := b.AddrOf(transport.HTTP).String()
 	eventually(t, "the servers know of each other", func() bool {
-		got := alice.beat("c", "")
+		got := alice.sendHeartbeat("c", "")
 		return len(got.Servers) == 1 && got.Servers[0].Address == want
 	})
-	direct(t, lead(t, b.store), a, record.Directive{
+	putDirective(t, becomeLeader(t, b.store), a, record.Directive{
 		Failover: "im/f1", Drain: true, Targets: []record.MoveTarget{{Server: b.name, Address: b.addr(), Weight: 1}}, Rate: 100,
 	})
-	var got beaten
+	var got httpResult
 	eventually(t, "heartbeats are refused", func() bool {
-		got = alice.beat("c", "")
+		got = alice.sendHeartbeat("c", "")
 		return got.status == http.StatusServiceUnavailable
 	})
 	seconds, err := strconv.Atoi(got.header.Get("Retry-After"))
@@ -281,7 +281,7 @@ func TestDrainingServerRedirectsHTTPHeartbeats(t *testing.T) {
 		t.Errorf("got the answer %+v", got)
 	}
 	eventually(t, "the other server accepts the client", func() bool {
-		if got := byHTTP(t, b, "alice").beat("c", ""); got.status != 200 {
+		if got := httpClientFor(t, b, "alice").sendHeartbeat("c", ""); got.status != 200 {
 			t.Fatalf("got the answer %+v", got)
 		}
 		s, _ := readSession(t, b.store, "phone", "c")
@@ -292,10 +292,10 @@ func TestDrainingServerRedirectsHTTPHeartbeats(t *testing.T) {
 func TestClientCertificateAllowsHTTPSHeartbeats(t *testing.T) {
 	t.Parallel()
 	p := newPKI(t)
-	a := start(t, storetest.StartEndpoints(t), "a", func(c *server.Config) {
-		c.Authenticator, c.ListenBeatsTLS, c.TLS = &doorman{}, "127.0.0.1:0", p.server.Server(false)
+	a := startServer(t, storetest.StartEndpoints(t), "a", func(c *server.Config) {
+		c.Authenticator, c.ListenBeatsTLS, c.TLS = &revokingAuthenticator{}, "127.0.0.1:0", p.server.Server(false)
 	})
-	r := requests(t, "https://"+a.AddrOf(transport.HTTPS).String(), "", p.client.Client("rollcall"))
+	r := newHTTPClient(t, "https://"+a.AddrOf(transport.HTTPS).String(), "", p.client.Client("rollcall"))
 	reused := 0
 	for range 5 {
 		ctx := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{GotConn: func(i httptrace.GotConnInfo) {
@@ -303,7 +303,7 @@ func TestClientCertificateAllowsHTTPSHeartbeats(t *testing.T) {
 				reused++
 			}
 		}})
-		req, err := http.NewRequestWithContext(ctx, http.MethodPut, r.url+"/v1/beats/im/phone/car-1", nil)
+		req, err := http.NewRequestWithContext(ctx, http.MethodPut, r.baseURL+"/v1/beats/im/phone/car-1", nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -320,50 +320,50 @@ func TestClientCertificateAllowsHTTPSHeartbeats(t *testing.T) {
 	if reused != 4 {
 		t.Errorf("%d of 5 requests reused a connection, want 4", reused)
 	}
-	online(t, a, "phone", "car-1")
-	if got := a.metric("rollcall_server_connections", "", ""); got != 1 {
+	awaitOnline(t, a, "phone", "car-1")
+	if got := a.metricValue("rollcall_server_connections", "", ""); got != 1 {
 		t.Errorf("got %v connections, want 1", got)
 	}
 	r.client.CloseIdleConnections()
-	eventually(t, "no connection is counted", func() bool { return a.metric("rollcall_server_connections", "", "") == 0 })
+	eventually(t, "no connection is counted", func() bool { return a.metricValue("rollcall_server_connections", "", "") == 0 })
 }
 
 func TestHTTPListenerReadsProxyHeader(t *testing.T) {
 	t.Parallel()
-	who := &addressed{}
-	a := start(t, storetest.StartEndpoints(t), "a", onHTTP, func(c *server.Config) {
-		c.Authenticator, c.Listeners = who, map[transport.Listener]transport.Options{transport.HTTP: {Proxied: loopback}}
+	addresses := &addressRecorder{}
+	a := startServer(t, storetest.StartEndpoints(t), "a", withHTTPListener, func(c *server.Config) {
+		c.Authenticator, c.Listeners = addresses, map[transport.Listener]transport.Options{transport.HTTP: {Proxied: loopbackNetworks}}
 	})
 	ask := func(beginning []byte) string {
-		conn, err := net.DialTimeout("tcp", a.AddrOf(transport.HTTP).String(), patience)
+		conn, err := net.DialTimeout("tcp", a.AddrOf(transport.HTTP).String(), testTimeout)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer conn.Close()
-		conn.SetDeadline(time.Now().Add(patience))
+		conn.SetDeadline(time.Now().Add(testTimeout))
 		conn.Write(append(beginning, "PUT /v1/beats/im/phone/c HTTP/1.1\r\nHost: rollcall\r\nContent-Length: 0\r\n\r\n"...))
 		b := make([]byte, 12)
 		n, _ := io.ReadFull(conn, b)
 		return string(b[:n])
 	}
-	if got := ask(heading("203.0.113.7:54321")); got != "HTTP/1.1 200" || who.of("c") != "203.0.113.7:54321" {
-		t.Errorf("got %q for a client at %q, want 200 for 203.0.113.7:54321", got, who.of("c"))
+	if got := ask(proxyHeaderFor("203.0.113.7:54321")); got != "HTTP/1.1 200" || addresses.addressOf("c") != "203.0.113.7:54321" {
+		t.Errorf("got %q for a client at %q, want 200 for 203.0.113.7:54321", got, addresses.addressOf("c"))
 	}
 	if got := ask(nil); got != "" {
 		t.Errorf("without a PROXY header: got %q, want no answer", got)
 	}
-	eventually(t, "the refusal is counted", func() bool { return a.refused("proxy") == 1 })
+	eventually(t, "the refusal is counted", func() bool { return a.refusalCount("proxy") == 1 })
 }
 
 // Ordinary HTTP clients send bodies and headers of their own. These must not prevent
 // heartbeats.
 func TestOrdinaryHTTPClientsCanSendHeartbeats(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a", onHTTP)
+	a := startServer(t, storetest.StartEndpoints(t), "a", withHTTPListener)
 	for _, c := range []struct {
 		name, method, authorization, body string
 		status                            int
-		says                              string // the error or the warning
+		message                           string // the error or the warning
 	}{
 		{"PUT", "PUT", "Bearer alice", "", 200, ""},
 		{"POST", "POST", "Bearer alice", "{}", 200, ""},
@@ -379,8 +379,8 @@ func TestOrdinaryHTTPClientsCanSendHeartbeats(t *testing.T) {
 		{"no credential", "POST", "", "", 401, "token"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			r := byHTTP(t, a, "")
-			req, err := http.NewRequestWithContext(t.Context(), c.method, r.url+"/v1/beats/im/phone/c", io.NopCloser(strings.NewReader(c.body))) // chunked
+			r := httpClientFor(t, a, "")
+			req, err := http.NewRequestWithContext(t.Context(), c.method, r.baseURL+"/v1/beats/im/phone/c", io.NopCloser(strings.NewReader(c.body))) // chunked
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -394,23 +394,23 @@ func TestOrdinaryHTTPClientsCanSendHeartbeats(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer resp.Body.Close()
-			var got beaten
+			var got httpResult
 			if err := json.NewDecoder(resp.Body).Decode(&got); err != nil {
 				t.Fatal(err)
 			}
-			if says := got.Error + got.Warning; resp.StatusCode != c.status || !strings.Contains(says, c.says) || (says != "") != (c.says != "") {
-				t.Errorf("got %s with %+v, want %d with %q", resp.Status, got, c.status, c.says)
+			if message := got.Error + got.Warning; resp.StatusCode != c.status || !strings.Contains(message, c.message) || (message != "") != (c.message != "") {
+				t.Errorf("got %s with %+v, want %d with %q", resp.Status, got, c.status, c.message)
 			}
 			if c.status == 401 && len(resp.Header.Values("WWW-Authenticate")) != 2 {
 				t.Errorf("WWW-Authenticate offers %q, want two schemes", resp.Header.Values("WWW-Authenticate"))
 			}
 		})
 	}
-	online(t, a, "phone", "c")
-	if got := byHTTP(t, a, "alice").beat("c", `{"attributes":{"at":{}},"interval":7000}`); got.Interval != 7000 || got.Warning == "" {
+	awaitOnline(t, a, "phone", "c")
+	if got := httpClientFor(t, a, "alice").sendHeartbeat("c", `{"attributes":{"at":{}},"interval":7000}`); got.Interval != 7000 || got.Warning == "" {
 		t.Errorf("an interval after invalid attributes: got %+v, want 7000 ms and a warning", got)
 	}
-	if got := byHTTP(t, a, "alice").ask(http.MethodPost, "/v1/beats/im/phone", ""); got.status != 404 || !strings.Contains(got.Error, "NAMESPACE/PRESENCE/CLIENT") {
+	if got := httpClientFor(t, a, "alice").request(http.MethodPost, "/v1/beats/im/phone", ""); got.status != 404 || !strings.Contains(got.Error, "NAMESPACE/PRESENCE/CLIENT") {
 		t.Errorf("a path without a client: got %+v, want 404 with the path's format", got)
 	}
 }

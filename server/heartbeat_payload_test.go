@@ -24,20 +24,20 @@ import (
 )
 
 func init() {
-	known["im/signed"] = presences.Presence{
+	testPresences["im/signed"] = presences.Presence{
 		Kind: presences.Clients, MinInterval: time.Second, MaxInterval: 10 * time.Second, Grace: 500 * time.Millisecond, MaxSkew: time.Minute,
 	}
-	known["im/punctual"] = presences.Presence{
+	testPresences["im/punctual"] = presences.Presence{
 		Kind: presences.Clients, MinInterval: time.Second, MaxInterval: 10 * time.Minute, Grace: 5 * time.Second, MaxSkew: time.Second,
 	}
-	known["im/roaming"] = presences.Presence{
+	testPresences["im/roaming"] = presences.Presence{
 		Kind: presences.Clients, MinInterval: 5 * time.Second, MaxInterval: time.Minute, Grace: 5 * time.Second,
 		Overrides: &presences.Overrides{Min: 5 * time.Second, Max: time.Minute, All: []presences.Override{{Network: "cell", Region: "cn", Max: 20 * time.Second}}},
 	}
 }
 
 // publish publishes a message and returns the reason code of the answer.
-func (c *v5) publish(t *testing.T, topic, payload string, users ...paho.UserProperty) byte {
+func (c *mqtt5Client) publish(t *testing.T, topic, payload string, users ...paho.UserProperty) byte {
 	t.Helper()
 	answer, err := c.Publish(t.Context(), &paho.Publish{Topic: topic, QoS: 1, Payload: []byte(payload), Properties: &paho.PublishProperties{User: users}})
 	if answer == nil {
@@ -47,9 +47,9 @@ func (c *v5) publish(t *testing.T, topic, payload string, users ...paho.UserProp
 }
 
 // sign signs a heartbeat as a client in any language would.
-func (c *v5) sign(t *testing.T, at time.Time, topic, payload string) paho.UserProperty {
+func (c *mqtt5Client) sign(t *testing.T, at time.Time, topic, payload string) paho.UserProperty {
 	t.Helper()
-	key, err := base64.RawURLEncoding.DecodeString(c.ack.Properties.User.Get(wire.PropHeartbeatKey))
+	key, err := base64.RawURLEncoding.DecodeString(c.connack.Properties.User.Get(wire.PropHeartbeatKey))
 	if err != nil || len(key) != 32 {
 		t.Fatalf("the key in CONNACK: %d bytes, %v", len(key), err)
 	}
@@ -61,15 +61,15 @@ func (c *v5) sign(t *testing.T, at time.Time, topic, payload string) paho.UserPr
 
 func TestUnsignedHeartbeatsAreRefusedIfRequired(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a")
-	c := must(t, a.addr(), id("c"), user("im/signed"), every(10))
+	a := startServer(t, storetest.StartEndpoints(t), "a")
+	c := mustConnect(t, a.addr(), withClientID("c"), withUserName("im/signed"), withKeepAlive(10))
 	now := time.Now()
 	signed := c.sign(t, now, wire.TopicHeartbeat, `{"attributes":{"a":"b"}}`)
 	for _, x := range []struct {
 		name, topic, payload string
-		by                   []paho.UserProperty
+		properties           []paho.UserProperty
 		code                 byte
-		counted              string
+		refusalReason        string
 	}{
 		{"a signed heartbeat", wire.TopicHeartbeat, `{"attributes":{"a":"b"}}`, []paho.UserProperty{signed}, 0, ""},
 		{"the same heartbeat again", wire.TopicHeartbeat, `{"attributes":{"a":"b"}}`, []paho.UserProperty{signed}, 0x87, "replay"},
@@ -80,17 +80,17 @@ func TestUnsignedHeartbeatsAreRefusedIfRequired(t *testing.T) {
 		{"a signed change of the interval", wire.TopicKeepAlive, "9", []paho.UserProperty{c.sign(t, now.Add(time.Millisecond), wire.TopicKeepAlive, "9")}, 0, ""},
 	} {
 		before := 0.0
-		if x.counted != "" {
-			before = a.refused(x.counted)
+		if x.refusalReason != "" {
+			before = a.refusalCount(x.refusalReason)
 		}
-		if code := c.publish(t, x.topic, x.payload, x.by...); code != x.code {
+		if code := c.publish(t, x.topic, x.payload, x.properties...); code != x.code {
 			t.Errorf("%s: got code %#x, want %#x", x.name, code, x.code)
 		}
-		if x.counted != "" && a.refused(x.counted) != before+1 {
+		if x.refusalReason != "" && a.refusalCount(x.refusalReason) != before+1 {
 			t.Errorf("%s wasn't counted as refused", x.name)
 		}
 	}
-	other := must(t, a.addr(), id("other"), user("im/signed"))
+	other := mustConnect(t, a.addr(), withClientID("other"), withUserName("im/signed"))
 	if code := other.publish(t, wire.TopicHeartbeat, "", c.sign(t, now.Add(time.Second), wire.TopicHeartbeat, "")); code != 0x87 {
 		t.Errorf("a signature of another connection: got code %#x, want not authorized", code)
 	}
@@ -100,9 +100,9 @@ func TestUnsignedHeartbeatsAreRefusedIfRequired(t *testing.T) {
 	})
 }
 
-// unanswered sends a heartbeat with QoS 0. The server may close the connection for it before
+// publishQoS0 sends a heartbeat with QoS 0. The server may close the connection for it before
 // paho has written the last piece, which is empty.
-func (c *v5) unanswered(t *testing.T, signed paho.UserProperty) {
+func (c *mqtt5Client) publishQoS0(t *testing.T, signed paho.UserProperty) {
 	t.Helper()
 	if _, err := c.Publish(t.Context(), &paho.Publish{Topic: wire.TopicHeartbeat, Properties: &paho.PublishProperties{User: []paho.UserProperty{signed}}}); err != nil && !errors.Is(err, net.ErrClosed) {
 		t.Fatal(err)
@@ -111,18 +111,18 @@ func (c *v5) unanswered(t *testing.T, signed paho.UserProperty) {
 
 func TestLateSignedHeartbeatKeepsConnection(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a")
-	c := must(t, a.addr(), id("c"), user("im/signed"), every(10))
+	a := startServer(t, storetest.StartEndpoints(t), "a")
+	c := mustConnect(t, a.addr(), withClientID("c"), withUserName("im/signed"), withKeepAlive(10))
 	now := time.Now()
-	c.unanswered(t, c.sign(t, now.Add(-2*time.Minute), wire.TopicHeartbeat, ""))
+	c.publishQoS0(t, c.sign(t, now.Add(-2*time.Minute), wire.TopicHeartbeat, ""))
 	if code := c.publish(t, wire.TopicHeartbeat, "", c.sign(t, now, wire.TopicHeartbeat, "")); code != 0 {
 		t.Errorf("a punctual heartbeat after a late one: got code %#x, want success", code)
 	}
-	if n := a.refused("skew"); n != 1 {
+	if n := a.refusalCount("skew"); n != 1 {
 		t.Errorf("%v late heartbeats were counted, want 1", n)
 	}
-	c.unanswered(t, c.sign(t, now.Add(2*time.Minute), wire.TopicHeartbeat, ""))
-	if d := c.ends(t); d.ReasonCode != 0x83 || !strings.Contains(d.Properties.ReasonString, "ahead") {
+	c.publishQoS0(t, c.sign(t, now.Add(2*time.Minute), wire.TopicHeartbeat, ""))
+	if d := c.awaitDisconnect(t); d.ReasonCode != 0x83 || !strings.Contains(d.Properties.ReasonString, "ahead") {
 		t.Errorf("a heartbeat with a time in the future: got code %#x and reason %q, want 0x83 and a reason with \"ahead\"", d.ReasonCode, d.Properties.ReasonString)
 	}
 }
@@ -132,7 +132,7 @@ func TestLateSignedHeartbeatKeepsConnection(t *testing.T) {
 func TestResumedServerKeepsClientsWithSignedHeartbeats(t *testing.T) {
 	t.Parallel()
 	a := startChild(t, storetest.Start(t).Endpoints()[0])
-	c := must(t, a.addr, id("c"), user("im/punctual"), every(60))
+	c := mustConnect(t, a.addr, withClientID("c"), withUserName("im/punctual"), withKeepAlive(60))
 	counts := func() bool { // a heartbeat that was delayed doesn't count
 		code := c.publish(t, wire.TopicHeartbeat, "", c.sign(t, time.Now(), wire.TopicHeartbeat, ""))
 		if code != 0 && code != 0x83 {
@@ -143,7 +143,7 @@ func TestResumedServerKeepsClientsWithSignedHeartbeats(t *testing.T) {
 	eventually(t, "a heartbeat counts", counts)
 	a.signal(syscall.SIGSTOP)
 	sent := time.Now()
-	c.unanswered(t, c.sign(t, sent, wire.TopicHeartbeat, ""))
+	c.publishQoS0(t, c.sign(t, sent, wire.TopicHeartbeat, ""))
 	eventually(t, "the heartbeat is too old", func() bool { return time.Since(sent) > 3*time.Second })
 	a.signal(syscall.SIGCONT)
 	eventually(t, "a heartbeat counts over the same connection", counts)
@@ -151,14 +151,14 @@ func TestResumedServerKeepsClientsWithSignedHeartbeats(t *testing.T) {
 
 func TestPingsDontRenewLeaseIfSignaturesAreRequired(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a")
-	c := dial(t, a.addr())
-	c.send(connect5bytes("pings", "im/signed", "alice", 1))
-	c.packet()
+	a := startServer(t, storetest.StartEndpoints(t), "a")
+	c := dialRaw(t, a.addr())
+	c.send(connect5Packet("pings", "im/signed", "alice", 1))
+	c.readPacket()
 	from := time.Now()
 	for pings := 0; ; pings++ {
 		c.send([]byte{0xc0, 0})
-		if p := c.packet(); p.Type == 14 { // DISCONNECT
+		if p := c.readPacket(); p.Type == 14 { // DISCONNECT
 			if d := p.Content.(*packets.Disconnect); d.ReasonCode != 0x8d || !strings.Contains(d.Properties.ReasonString, "signature from within 1m0s") {
 				t.Errorf("got DISCONNECT %v, want keep alive timeout with the reason", d)
 			}
@@ -172,7 +172,7 @@ func TestPingsDontRenewLeaseIfSignaturesAreRequired(t *testing.T) {
 		case <-t.Context().Done():
 			return
 		}
-		if time.Since(from) > patience {
+		if time.Since(from) > testTimeout {
 			t.Fatal("unsigned pings renew the lease")
 		}
 	}
@@ -180,26 +180,26 @@ func TestPingsDontRenewLeaseIfSignaturesAreRequired(t *testing.T) {
 
 func TestMQTT311IsRefusedIfSignaturesAreRequired(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a")
-	c := dial(t, a.addr())
-	c.send(connect3bytes(4, "old", "im/signed", "alice"))
-	if got := c.rest(); string(got) != "\x20\x02\x00\x05" {
+	a := startServer(t, storetest.StartEndpoints(t), "a")
+	c := dialRaw(t, a.addr())
+	c.send(connect311Packet(4, "old", "im/signed", "alice"))
+	if got := c.readUntilClosed(); string(got) != "\x20\x02\x00\x05" {
 		t.Errorf("got % x, want a CONNACK with return code 5", got)
 	}
-	if a.refused("signature") != 1 {
+	if a.refusalCount("signature") != 1 {
 		t.Error("the refusal was not counted")
 	}
 }
 
 func TestIntervalBoundsDependOnNetworkAndRegion(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a")
-	home := must(t, a.addr(), id("home"), user("im/roaming"), every(60))
-	if k := home.ack.Properties.ServerKeepAlive; k != nil {
+	a := startServer(t, storetest.StartEndpoints(t), "a")
+	home := mustConnect(t, a.addr(), withClientID("home"), withUserName("im/roaming"), withKeepAlive(60))
+	if k := home.connack.Properties.ServerKeepAlive; k != nil {
 		t.Errorf("without a network: got a keepalive of %d s, want none", *k)
 	}
-	away := must(t, a.addr(), id("away"), user("im/roaming"), every(60), says(wire.PropNetwork, "cell"), says(wire.PropRegion, "cn"))
-	if k := away.ack.Properties.ServerKeepAlive; k == nil || *k != 20 {
+	away := mustConnect(t, a.addr(), withClientID("away"), withUserName("im/roaming"), withKeepAlive(60), withUserProperty(wire.PropNetwork, "cell"), withUserProperty(wire.PropRegion, "cn"))
+	if k := away.connack.Properties.ServerKeepAlive; k == nil || *k != 20 {
 		t.Errorf("in a mobile network with a limit: got a keepalive of %v, want 20 s", k)
 	}
 	if code := away.publish(t, wire.TopicKeepAlive, "21"); code != 0x99 {
@@ -220,16 +220,16 @@ func TestIntervalBoundsDependOnNetworkAndRegion(t *testing.T) {
 	if code := home.publish(t, wire.TopicHeartbeat, `{"network":"no spaces"}`); code != 0x99 {
 		t.Errorf("an invalid network: got code %#x, want it refused", code)
 	}
-	if c := connect5(t, a.addr(), id("odd"), user("im/roaming"), says(wire.PropRegion, "a/b")); c.err == nil || c.ack.ReasonCode != 0x99 {
-		t.Errorf("an invalid region: got %+v, want it refused", c.ack)
+	if c := connectMQTT5(t, a.addr(), withClientID("odd"), withUserName("im/roaming"), withUserProperty(wire.PropRegion, "a/b")); c.connectErr == nil || c.connack.ReasonCode != 0x99 {
+		t.Errorf("an invalid region: got %+v, want it refused", c.connack)
 	}
 }
 
 func TestClientOutcomesSetAdvisedInterval(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEndpoints(t), "a")
 	for i := range 24 { // outcomes may count different clients as one
-		c := must(t, a.addr(), id(fmt.Sprintf("c%d", i)), user("im/roaming"), says(wire.PropNetwork, "cell"))
+		c := mustConnect(t, a.addr(), withClientID(fmt.Sprintf("c%d", i)), withUserName("im/roaming"), withUserProperty(wire.PropNetwork, "cell"))
 		if code := c.publish(t, wire.TopicHeartbeat, `{"outcomes":[{"interval":60000,"answered":120},{"interval":300000,"answered":110,"lost":10}]}`); code != 0 {
 			t.Errorf("the first report: got code %#x, want success", code)
 		}
@@ -241,15 +241,15 @@ func TestClientOutcomesSetAdvisedInterval(t *testing.T) {
 		}
 	}
 	eventually(t, "its record has the advice", func() bool {
-		return entry(t, a.store, a.name).AdvisedIntervals["im/roaming"]["cell"] == 60_000
+		return readServerRecord(t, a.store, a.name).AdvisedIntervals["im/roaming"]["cell"] == 60_000
 	})
 }
 
 func TestLastAttributesAreRecorded(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a")
-	c := must(t, a.addr(), id("c"), every(60))
-	onlineBeating(t, a, "phone", "c", c.conn)
+	a := startServer(t, storetest.StartEndpoints(t), "a")
+	c := mustConnect(t, a.addr(), withClientID("c"), withKeepAlive(60))
+	pingUntilOnline(t, a, "phone", "c", c.conn)
 	for i := range 5 {
 		if code := c.publish(t, wire.TopicHeartbeat, fmt.Sprintf(`{"attributes":{"says":"%d"}}`, i)); code != 0 {
 			t.Fatalf("%d: %#x", i, code)
@@ -264,9 +264,9 @@ func TestLastAttributesAreRecorded(t *testing.T) {
 
 func TestLastAttributesAreRecordedOnDisconnect(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a")
-	c := must(t, a.addr(), id("c"), every(60))
-	online(t, a, "phone", "c") // otherwise there is nothing to revoke
+	a := startServer(t, storetest.StartEndpoints(t), "a")
+	c := mustConnect(t, a.addr(), withClientID("c"), withKeepAlive(60))
+	awaitOnline(t, a, "phone", "c") // otherwise there is nothing to revoke
 	for _, says := range []string{"one", "two"} {
 		c.publish(t, wire.TopicHeartbeat, `{"attributes":{"says":"`+says+`"}}`)
 	}
@@ -281,21 +281,21 @@ func TestLastAttributesAreRecordedOnDisconnect(t *testing.T) {
 
 func TestSDKSignsHeartbeatsIfRequired(t *testing.T) {
 	t.Parallel()
-	a := start(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEndpoints(t), "a")
 	registry := prometheus.NewRegistry()
 	events := make(chan client.Event, 100)
 	c, err := client.Dial(t.Context(), client.Config{
 		Servers: []string{a.addr()}, Presence: "im/signed", ClientID: "sdk", Password: "alice", Interval: time.Second,
-		AckTimeout: patience, Misses: 100, Attributes: map[string]string{"by": "sdk"}, Registerer: registry, OnEvent: func(_ *client.Client, e client.Event) { events <- e },
+		AckTimeout: testTimeout, Misses: 100, Attributes: map[string]string{"by": "sdk"}, Registerer: registry, OnEvent: func(_ *client.Client, e client.Event) { events <- e },
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	sdk := &running{t: t, registry: registry}
-	eventually(t, "the client has sent heartbeats for longer than its lease", func() bool { return sdk.metric("rollcall_client_beats_total", "", "") >= 5 })
+	sdk := &testServer{t: t, registry: registry}
+	eventually(t, "the client has sent heartbeats for longer than its lease", func() bool { return sdk.metricValue("rollcall_client_beats_total", "", "") >= 5 })
 	for _, reason := range []string{"signature", "skew", "replay"} {
-		if n := a.refused(reason); n != 0 {
+		if n := a.refusalCount(reason); n != 0 {
 			t.Errorf("%v heartbeats were refused: %s", n, reason)
 		}
 	}

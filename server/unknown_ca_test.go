@@ -19,8 +19,8 @@ func TestCertificateOfUnknownAuthorityIsIgnored(t *testing.T) {
 	etcd, files := storetest.Start(t), newPKI(t)
 	for name, loops := range map[string]int{"event loops": 1, "goroutines": -1} {
 		t.Run(name, func(t *testing.T) {
-			a := start(t, etcd.Endpoints(), "a", func(c *server.Config) {
-				c.Authenticator, c.ListenTLS, c.TLS, c.Loops = &doorman{}, "127.0.0.1:0", files.server.Server(false), loops
+			a := startServer(t, etcd.Endpoints(), "a", func(c *server.Config) {
+				c.Authenticator, c.ListenTLS, c.TLS, c.Loops = &revokingAuthenticator{}, "127.0.0.1:0", files.server.Server(false), loops
 				c.ListenBeatsTLS = "127.0.0.1:0"
 			})
 			dir := t.TempDir()
@@ -38,14 +38,14 @@ func TestCertificateOfUnknownAuthorityIsIgnored(t *testing.T) {
 			}
 			known, unknown := shows(files.authority), shows(certificatetest.New(t, "manufacturer"))
 			addr := a.AddrTLS().String()
-			if c := dialTLS(t, addr, unknown, id("c"), withPassword("alice")); c.err != nil {
-				t.Errorf("with an unknown certificate and a valid token: %v", c.err)
+			if c := dialTLS(t, addr, unknown, withClientID("c"), withPassword("alice")); c.connectErr != nil {
+				t.Errorf("with an unknown certificate and a valid token: %v", c.connectErr)
 			}
-			if c := dialTLS(t, addr, unknown, id("car-1")); c.err == nil {
+			if c := dialTLS(t, addr, unknown, withClientID("car-1")); c.connectErr == nil {
 				t.Error("a certificate of an unknown authority is accepted without a token")
 			}
-			if c := dialTLS(t, addr, known, id("car-1")); c.err != nil {
-				t.Errorf("with a certificate of the trusted authority: %v", c.err)
+			if c := dialTLS(t, addr, known, withClientID("car-1")); c.connectErr != nil {
+				t.Errorf("with a certificate of the trusted authority: %v", c.connectErr)
 			}
 
 			beat := func(config *tls.Config, token string) int {

@@ -15,8 +15,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// recordedBy waits until a server process has recorded a client as online.
-func recordedBy(t *testing.T, s *store.Store, incarnation, client string) {
+// awaitRecordedBy waits until a server process has recorded a client as online.
+func awaitRecordedBy(t *testing.T, s *store.Store, incarnation, client string) {
 	t.Helper()
 	eventually(t, client+" is online at "+incarnation, func() bool {
 		got, _ := readSession(t, s, "quick", client)
@@ -28,49 +28,49 @@ func recordedBy(t *testing.T, s *store.Store, incarnation, client string) {
 // reconnect.
 func TestResumedServerDoesntOverwriteMovedSessions(t *testing.T) {
 	etcd := storetest.Start(t)
-	b := start(t, etcd.Endpoints(), "b")
+	b := startServer(t, etcd.Endpoints(), "b")
 	a := startChild(t, etcd.Endpoints()[0])
 	c := etcd.Client()
 
 	const moved = 20
-	var old []*raw
+	var old []*rawClient
 	for i := range moved {
-		r := dial(t, a.addr)
+		r := dialRaw(t, a.addr)
 		r.conn.SetDeadline(time.Now().Add(5 * time.Minute))
-		r.send(connect5bytes(fmt.Sprint("moved-", i), "im/quick", "alice", 3)) // a lease of 5 s
-		r.connack(0)
+		r.send(connect5Packet(fmt.Sprint("moved-", i), "im/quick", "alice", 3)) // a lease of 5 s
+		r.expectConnack(0)
 		old = append(old, r)
 	}
-	stays := dial(t, a.addr)
+	stays := dialRaw(t, a.addr)
 	stays.conn.SetDeadline(time.Now().Add(5 * time.Minute))
-	stays.send(connect5bytes("stays", "im/quick", "alice", 10))
-	stays.connack(0)
+	stays.send(connect5Packet("stays", "im/quick", "alice", 10))
+	stays.expectConnack(0)
 	beat := func() {
 		for _, r := range old {
-			r.send(pingreq)
+			r.send(pingreqPacket)
 		}
 	}
 	for i := range moved {
 		beat()
-		recordedBy(t, b.store, "child.1", fmt.Sprint("moved-", i))
+		awaitRecordedBy(t, b.store, "child.1", fmt.Sprint("moved-", i))
 	}
-	recordedBy(t, b.store, "child.1", "stays")
+	awaitRecordedBy(t, b.store, "child.1", "stays")
 	beat()
-	stays.send(pingreq)
-	hears(t, stays.conn, pingresp, "the client that stays")
+	stays.send(pingreqPacket)
+	expectBytes(t, stays.conn, pingrespPacket, "the client that stays")
 
 	a.signal(syscall.SIGSTOP)
 	stopped := time.Now()
 	// While the server is suspended, its sockets receive heartbeats of clients that have left
 	// since, and a CONNECT.
 	beat()
-	ghost := dial(t, a.addr)
-	ghost.send(connect5bytes("ghost", "im/quick", "alice", 1))
+	ghost := dialRaw(t, a.addr)
+	ghost.send(connect5Packet("ghost", "im/quick", "alice", 1))
 	// Most of these clients have given up when the server resumes. The last one still waits.
-	waits := func(i int) *raw {
-		r := dial(t, a.addr)
+	waits := func(i int) *rawClient {
+		r := dialRaw(t, a.addr)
 		r.conn.SetDeadline(time.Now().Add(5 * time.Minute))
-		r.send(connect5bytes(fmt.Sprint("waits-", i), "im/phone", "alice", 60)) // a lease of 95 s
+		r.send(connect5Packet(fmt.Sprint("waits-", i), "im/phone", "alice", 60)) // a lease of 95 s
 		return r
 	}
 	for i := range 4 {
@@ -78,23 +78,23 @@ func TestResumedServerDoesntOverwriteMovedSessions(t *testing.T) {
 	}
 	last := waits(4)
 	for i := range moved {
-		ping(t, must(t, b.addr(), id(fmt.Sprint("moved-", i)), user("im/quick"), every(5), says(wire.PropLeftServer, a.addr+" "+wire.LeaveReasonLate)).conn)
+		sendPing(t, mustConnect(t, b.addr(), withClientID(fmt.Sprint("moved-", i)), withUserName("im/quick"), withKeepAlive(5), withUserProperty(wire.PropLeftServer, a.addr+" "+wire.LeaveReasonLate)).conn)
 	}
-	must(t, b.addr(), id("ghost"), user("im/quick"), every(5))
+	mustConnect(t, b.addr(), withClientID("ghost"), withUserName("im/quick"), withKeepAlive(5))
 	for i := range moved {
-		online(t, b, "quick", fmt.Sprint("moved-", i))
+		awaitOnline(t, b, "quick", fmt.Sprint("moved-", i))
 	}
-	online(t, b, "quick", "ghost")
+	awaitOnline(t, b, "quick", "ghost")
 	eventually(t, "all moved clients are counted as takeovers", func() bool {
-		return entry(t, b.store, b.name).Takeovers["child.1"].ClientInitiated() == moved
+		return readServerRecord(t, b.store, b.name).Takeovers["child.1"].ClientInitiated() == moved
 	})
-	eventually(t, "the stopped server's lease has ended", func() bool { return entry(t, b.store, "rollcall-system/child").Address == "" })
+	eventually(t, "the stopped server's lease has ended", func() bool { return readServerRecord(t, b.store, "rollcall-system/child").Address == "" })
 	eventually(t, "the server is stopped for longer than the leases of its clients", func() bool { return time.Since(stopped) > 6*time.Second })
 
 	a.signal(syscall.SIGCONT)
 	for i, r := range old {
 		for {
-			p := r.packet()
+			p := r.readPacket()
 			if p.Type == packets.PINGRESP {
 				continue // it may answer until it knows that the session was taken over
 			}
@@ -105,45 +105,45 @@ func TestResumedServerDoesntOverwriteMovedSessions(t *testing.T) {
 		}
 	}
 	eventually(t, "the server is registered again, with its sessions", func() bool {
-		return entry(t, b.store, "rollcall-system/child").Sessions["im/quick"] >= 1
+		return readServerRecord(t, b.store, "rollcall-system/child").Sessions["im/quick"] >= 1
 	})
 	// The client that stayed doesn't count as silent for the time of the suspension.
 	stays.send([]byte{0xc0, 0})
-	if p := stays.packet(); p.Type != packets.PINGRESP {
+	if p := stays.readPacket(); p.Type != packets.PINGRESP {
 		t.Errorf("the client that stayed got %v, want PINGRESP", p)
 	}
 	eventually(t, "the resumed server has dropped the session of the ghost", func() bool {
-		return entry(t, b.store, "rollcall-system/child").Sessions["im/quick"] == 1
+		return readServerRecord(t, b.store, "rollcall-system/child").Sessions["im/quick"] == 1
 	})
 	if _, err := io.Copy(io.Discard, last.conn); err != nil {
 		t.Errorf("a client that connected during the stop, with a long interval, was disconnected: %v", err)
 	}
 	again := waits(4)
-	again.connack(0)
+	again.expectConnack(0)
 	eventually(t, "the client that connected during the stop is recorded", func() bool {
-		again.send(pingreq) // on a busy machine, the server may have been suspended once more
+		again.send(pingreqPacket) // on a busy machine, the server may have been suspended once more
 		got, _ := readSession(t, b.store, "phone", "waits-4")
 		return got.Incarnation == "child.1" && !got.Offline
 	})
 	eventually(t, "clients that gave up during the stop aren't counted", func() bool {
-		return entry(t, b.store, "rollcall-system/child").Sessions["im/phone"] == 1
+		return readServerRecord(t, b.store, "rollcall-system/child").Sessions["im/phone"] == 1
 	})
 	for i := range moved {
 		checkMovedOnce(t, c, fmt.Sprint("moved-", i), b)
 	}
-	if got := history(t, c, "quick", "ghost"); len(got) != 1 || got[0].Incarnation != b.config.Incarnation {
+	if got := sessionHistory(t, c, "quick", "ghost"); len(got) != 1 || got[0].Incarnation != b.config.Incarnation {
 		t.Errorf("the ghost has the records %+v, want one, of server b", got)
 	}
-	if got := history(t, c, "quick", "stays"); len(got) != 1 || got[0].Incarnation != "child.1" {
+	if got := sessionHistory(t, c, "quick", "stays"); len(got) != 1 || got[0].Incarnation != "child.1" {
 		t.Errorf("the client that stayed has the records %+v, want one, of the stopped server", got)
 	}
 }
 
 // checkMovedOnce checks that a client was recorded online at the child, then at b, and nothing
 // else.
-func checkMovedOnce(t *testing.T, c *clientv3.Client, client string, b *running) {
+func checkMovedOnce(t *testing.T, c *clientv3.Client, client string, b *testServer) {
 	t.Helper()
-	got := history(t, c, "quick", client)
+	got := sessionHistory(t, c, "quick", client)
 	if len(got) != 2 || got[0].Incarnation != "child.1" || got[1].Incarnation != b.config.Incarnation || got[0].Offline || got[1].Offline {
 		t.Errorf("%s: %+v", client, got)
 	}
