@@ -29,14 +29,14 @@ func TestBusyServerWithOneWorkerIsReportedAsWorking(t *testing.T) {
 	defer worker.Close()
 	go func() { _, _ = io.Copy(io.Discard, worker) }() // until the connection is closed
 
-	said := make(chan wire.Observation, 100)
-	w := &watch{
-		target: Target{Server: "shop/web-0", Port: 8080, Window: time.Second, Addresses: []netip.Addr{netip.MustParseAddr("10.9.0.1")}},
-		enter:  func(ctx context.Context, a []netip.Addr) (namespace, error) { return sever.Enter(ctx, dir, a) },
-		spared: func() map[netip.Addr]bool { return map[netip.Addr]bool{netip.MustParseAddr("10.9.0.99"): true} },
-		moving: func() bool { return false }, doubted: func() bool { return false }, awaited: func() bool { return false },
-		tell: func(o wire.Observation) { said <- o },
-		log:  slog.New(slog.DiscardHandler), looks: func() {}, woke: func(time.Time, time.Time) {},
+	reported := make(chan wire.Observation, 100)
+	w := &serverWatcher{
+		target:            Target{Server: "shop/web-0", Port: 8080, Window: time.Second, Addresses: []netip.Addr{netip.MustParseAddr("10.9.0.1")}},
+		openNamespace:     func(ctx context.Context, a []netip.Addr) (podSockets, error) { return sever.Enter(ctx, dir, a) },
+		observerAddresses: func() map[netip.Addr]bool { return map[netip.Addr]bool{netip.MustParseAddr("10.9.0.99"): true} },
+		isMovingClients:   func() bool { return false }, isSuspect: func() bool { return false }, isEvidenceNeeded: func() bool { return false },
+		publish: func(o wire.Observation) { reported <- o },
+		log:     slog.New(slog.DiscardHandler), onFullScan: func() {}, onWakeup: func(time.Time, time.Time) {},
 	}
 	ctx, stop := context.WithCancel(t.Context())
 	done := make(chan struct{})
@@ -48,22 +48,22 @@ func TestBusyServerWithOneWorkerIsReportedAsWorking(t *testing.T) {
 		stop()
 		<-done
 	}()
-	asks := time.NewTicker(100 * time.Millisecond)
-	defer asks.Stop()
-	until := func(band wire.ProbeResult) {
+	requestTicker := time.NewTicker(100 * time.Millisecond)
+	defer requestTicker.Stop()
+	until := func(result wire.ProbeResult) {
 		t.Helper()
-		for deadline := time.After(patience); ; {
+		for deadline := time.After(waitTimeout); ; {
 			select {
-			case <-asks.C:
+			case <-requestTicker.C:
 				if _, err := client.Write([]byte("?")); err != nil {
 					t.Fatal(err)
 				}
-			case o := <-said:
-				if o.Result == band {
+			case o := <-reported:
+				if o.Result == result {
 					return
 				}
 			case <-deadline:
-				t.Fatalf("got no report of band %s within %v", band, patience)
+				t.Fatalf("got no report of band %s within %v", result, waitTimeout)
 			}
 		}
 	}

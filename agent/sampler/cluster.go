@@ -29,33 +29,33 @@ import (
 // +kubebuilder:rbac:groups=rollcall.dev,resources=presences;failovers,verbs=list;watch
 // +kubebuilder:rbac:groups="",resources=pods,verbs=list;watch
 
-// KubeCluster is the Cluster of a Kubernetes API. It watches Presences and Failovers, the pods of
+// KubeCluster implements Cluster with the Kubernetes API. It watches Presences and Failovers, the pods of
 // this node, and the pods that probe servers.
 type KubeCluster struct {
-	ours v1alpha1.Installation
-	node string
-	// here holds Presences, Failovers and the pods of this node. observers holds the pods that
+	installation v1alpha1.Installation
+	node         string
+	// localCache holds Presences, Failovers and the pods of this node. observerCache holds the pods that
 	// probe servers.
-	here, observers cache.Cache
-	dirty           kube.Changes
-	changed         chan struct{} // has room for one element
+	localCache, observerCache cache.Cache
+	cacheChanges              kube.Changes
+	changed                   chan struct{} // buffered, with capacity 1
 
-	targets   atomic.Pointer[[]Target]
-	addresses atomic.Pointer[map[netip.Addr]bool]
-	moving    atomic.Pointer[map[types.NamespacedName]bool]
-	doubted   atomic.Pointer[map[string]bool]
-	alone     atomic.Bool // no other node has an agent
+	targets           atomic.Pointer[[]Target]
+	observerAddresses atomic.Pointer[map[netip.Addr]bool]
+	movingPresences   atomic.Pointer[map[types.NamespacedName]bool]
+	suspectServers    atomic.Pointer[map[string]bool]
+	isOnlyAgentNode   atomic.Bool // no other node has an agent
 }
 
 var _ Cluster = (*KubeCluster)(nil)
 
-// NewCluster prepares to watch the API of config. It sends nothing before Run.
-func NewCluster(config *rest.Config, ours v1alpha1.Installation, node string) (*KubeCluster, error) {
-	k := &KubeCluster{ours: ours, node: node, dirty: make(kube.Changes, 1), changed: make(chan struct{}, 1)}
+// NewCluster returns a KubeCluster for one node of an installation. It sends no request before Run.
+func NewCluster(config *rest.Config, installation v1alpha1.Installation, node string) (*KubeCluster, error) {
+	k := &KubeCluster{installation: installation, node: node, cacheChanges: make(kube.Changes, 1), changed: make(chan struct{}, 1)}
 	k.targets.Store(&[]Target{})
-	k.addresses.Store(&map[netip.Addr]bool{})
-	k.moving.Store(&map[types.NamespacedName]bool{})
-	k.doubted.Store(&map[string]bool{})
+	k.observerAddresses.Store(&map[netip.Addr]bool{})
+	k.movingPresences.Store(&map[types.NamespacedName]bool{})
+	k.suspectServers.Store(&map[string]bool{})
 	observers, err := labels.Parse(pods.ObserverSelector)
 	if err != nil {
 		return nil, fmt.Errorf("sampler: %w", err)
@@ -64,7 +64,7 @@ func NewCluster(config *rest.Config, ours v1alpha1.Installation, node string) (*
 	if err != nil {
 		return nil, fmt.Errorf("sampler: %w", err)
 	}
-	k.here, err = api.Cache(map[client.Object]cache.ByObject{
+	k.localCache, err = api.Cache(map[client.Object]cache.ByObject{
 		&v1alpha1.Presence{}: {},
 		&v1alpha1.Failover{}: {Transform: stripFailover},
 		&corev1.Pod{}:        {Field: fields.OneTermEqualSelector("spec.nodeName", node), Transform: pods.StripUnusedFields},
@@ -72,8 +72,8 @@ func NewCluster(config *rest.Config, ours v1alpha1.Installation, node string) (*
 	if err != nil {
 		return nil, err
 	}
-	k.observers, err = api.Cache(map[client.Object]cache.ByObject{
-		&corev1.Pod{}: {Namespaces: map[string]cache.Config{ours.Namespace: {}}, Label: observers, Transform: pods.StripUnusedFields},
+	k.observerCache, err = api.Cache(map[client.Object]cache.ByObject{
+		&corev1.Pod{}: {Namespaces: map[string]cache.Config{installation.Namespace: {}}, Label: observers, Transform: pods.StripUnusedFields},
 	})
 	return k, err
 }
@@ -82,79 +82,83 @@ func NewCluster(config *rest.Config, ours v1alpha1.Installation, node string) (*
 func (k *KubeCluster) Targets() []Target { return *k.targets.Load() }
 
 // Observers returns the addresses of the pods that probe servers.
-func (k *KubeCluster) Observers() map[netip.Addr]bool { return *k.addresses.Load() }
+func (k *KubeCluster) Observers() map[netip.Addr]bool { return *k.observerAddresses.Load() }
 
 // Moving reports whether clients of a Presence are being moved.
-func (k *KubeCluster) Moving(presence types.NamespacedName) bool { return (*k.moving.Load())[presence] }
+func (k *KubeCluster) Moving(presence types.NamespacedName) bool {
+	return (*k.movingPresences.Load())[presence]
+}
 
-// Doubted reports whether the controller doubts that a server is healthy.
-func (k *KubeCluster) Doubted(server string) bool { return (*k.doubted.Load())[server] }
+// Doubted reports whether the status of a server is Suspect or worse.
+func (k *KubeCluster) Doubted(server string) bool { return (*k.suspectServers.Load())[server] }
 
 // Awaited reports whether the controller needs this sampler to judge a server.
-func (k *KubeCluster) Awaited(server string) bool { return k.alone.Load() && k.Doubted(server) }
+func (k *KubeCluster) Awaited(server string) bool {
+	return k.isOnlyAgentNode.Load() && k.Doubted(server)
+}
 
-// Changed receives an element after Targets or Awaited have changed.
+// Changed returns a channel that signals when the results of Targets or Awaited have changed.
 func (k *KubeCluster) Changed() <-chan struct{} { return k.changed }
 
 // Run watches the API until ctx ends.
 func (k *KubeCluster) Run(ctx context.Context) error {
 	err := errors.Join(
-		k.dirty.Add(ctx, k.here, sameMove, &v1alpha1.Presence{}, &v1alpha1.Failover{}, &corev1.Pod{}),
-		k.dirty.Add(ctx, k.observers, nil, &corev1.Pod{}))
+		k.cacheChanges.Add(ctx, k.localCache, hasSameConditions, &v1alpha1.Presence{}, &v1alpha1.Failover{}, &corev1.Pod{}),
+		k.cacheChanges.Add(ctx, k.observerCache, nil, &corev1.Pod{}))
 	if err != nil {
 		return fmt.Errorf("sampler: %w", err)
 	}
 	group, ctx := errgroup.WithContext(ctx)
-	group.Go(func() error { return k.here.Start(ctx) })
-	group.Go(func() error { return k.observers.Start(ctx) })
-	group.Go(func() error { return k.follow(ctx) })
+	group.Go(func() error { return k.localCache.Start(ctx) })
+	group.Go(func() error { return k.observerCache.Start(ctx) })
+	group.Go(func() error { return k.followCaches(ctx) })
 	if err := group.Wait(); err != nil {
 		return fmt.Errorf("sampler: watch the Kubernetes API: %w", err)
 	}
 	return nil
 }
 
-// follow reads the caches once both are filled. If it didn't know all observers, it would count
-// their connections as those of clients.
-func (k *KubeCluster) follow(ctx context.Context) error {
-	if !k.here.WaitForCacheSync(ctx) || !k.observers.WaitForCacheSync(ctx) {
+// followCaches reads the caches after both have synced, and after each change. With an incomplete list of
+// observers, the sampler would count their connections as clients.
+func (k *KubeCluster) followCaches(ctx context.Context) error {
+	if !k.localCache.WaitForCacheSync(ctx) || !k.observerCache.WaitForCacheSync(ctx) {
 		return nil
 	}
-	return k.dirty.Follow(ctx, k.look)
+	return k.cacheChanges.Follow(ctx, k.refreshFromCaches)
 }
 
-func (k *KubeCluster) look(ctx context.Context) error {
+func (k *KubeCluster) refreshFromCaches(ctx context.Context) error {
 	var presences v1alpha1.PresenceList
 	var failovers v1alpha1.FailoverList
-	var here, observers corev1.PodList
+	var localPods, observers corev1.PodList
 	for _, read := range []struct {
 		from cache.Cache
 		list client.ObjectList
-	}{{k.here, &presences}, {k.here, &failovers}, {k.here, &here}, {k.observers, &observers}} {
+	}{{k.localCache, &presences}, {k.localCache, &failovers}, {k.localCache, &localPods}, {k.observerCache, &observers}} {
 		if err := read.from.List(ctx, read.list, client.UnsafeDisableDeepCopy); err != nil {
 			return fmt.Errorf("list %T: %w", read.list, err)
 		}
 	}
-	now := moving(failovers.Items)
-	k.moving.Store(&now)
-	worse := doubted(presences.Items)
-	news := !maps.Equal(worse, *k.doubted.Load())
-	k.doubted.Store(&worse)
-	addresses, alone := map[netip.Addr]bool{}, true
+	moving := movingPresences(failovers.Items)
+	k.movingPresences.Store(&moving)
+	suspects := suspectServers(presences.Items)
+	suspectsChanged := !maps.Equal(suspects, *k.suspectServers.Load())
+	k.suspectServers.Store(&suspects)
+	addresses, isOnlyAgentNode := map[netip.Addr]bool{}, true
 	for i := range observers.Items {
 		o := &observers.Items[i]
-		alone = alone && (!pods.IsAgent(o) || o.Spec.NodeName == k.node || pods.IsFinished(o))
+		isOnlyAgentNode = isOnlyAgentNode && (!pods.IsAgent(o) || o.Spec.NodeName == k.node || pods.IsFinished(o))
 		for _, a := range pods.AddressesOf(&observers.Items[i]) {
 			addresses[a] = true
 		}
 	}
-	if k.alone.Store(alone); alone && news {
+	if k.isOnlyAgentNode.Store(isOnlyAgentNode); isOnlyAgentNode && suspectsChanged {
 		timing.Wake(k.changed)
 	}
-	if !maps.Equal(addresses, *k.addresses.Load()) {
-		k.addresses.Store(&addresses)
+	if !maps.Equal(addresses, *k.observerAddresses.Load()) {
+		k.observerAddresses.Store(&addresses)
 	}
-	if targets := compose(presences.Items, here.Items, k.ours, k.node); !slices.EqualFunc(targets, *k.targets.Load(), Target.equal) {
+	if targets := findTargets(presences.Items, localPods.Items, k.installation, k.node); !slices.EqualFunc(targets, *k.targets.Load(), Target.equal) {
 		k.targets.Store(&targets)
 		timing.Wake(k.changed)
 	}
@@ -167,17 +171,17 @@ func stripFailover(o any) (any, error) {
 	if !ok {
 		return o, nil
 	}
-	slim := &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: fo.Namespace, Name: fo.Name, UID: fo.UID, ResourceVersion: fo.ResourceVersion}}
-	slim.Spec.Presence = fo.Spec.Presence
+	stripped := &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: fo.Namespace, Name: fo.Name, UID: fo.UID, ResourceVersion: fo.ResourceVersion}}
+	stripped.Spec.Presence = fo.Spec.Presence
 	if c := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing); c != nil {
-		slim.Status.Conditions = []metav1.Condition{{Type: c.Type, Status: c.Status, Reason: c.Reason}}
+		stripped.Status.Conditions = []metav1.Condition{{Type: c.Type, Status: c.Status, Reason: c.Reason}}
 	}
-	return slim, nil
+	return stripped, nil
 }
 
-// sameMove reports whether an update of a Failover can be ignored. The numbers in its status change
+// hasSameConditions reports whether an update of a Failover can be ignored. The numbers in its status change
 // all the time, and don't matter here.
-func sameMove(before, after any) bool {
+func hasSameConditions(before, after any) bool {
 	a, ok := before.(*v1alpha1.Failover)
 	if !ok {
 		return false

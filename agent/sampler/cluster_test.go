@@ -50,7 +50,7 @@ func TestClusterFindsServersOnNodeAndObservers(t *testing.T) {
 		}
 		return &pod
 	}
-	here, there, agent := aPod("web-0"), aPod("web-1"), aPod("agent-0")
+	here, there, agent := newTestPod("web-0"), newTestPod("web-1"), newTestPod("agent-0")
 	here.Spec.NodeName, there.Spec.NodeName, agent.Spec.NodeName = "sampler-here", "sampler-there", "sampler-there"
 	agent.Labels = map[string]string{"app.kubernetes.io/name": "rollcall", "app.kubernetes.io/component": "agent"}
 	pod := create(here, shop, "10.7.0.1")
@@ -71,15 +71,15 @@ func TestClusterFindsServersOnNodeAndObservers(t *testing.T) {
 	}()
 	until := func(what string, ok func() bool) {
 		t.Helper()
-		for deadline := time.After(patience); !ok(); {
+		for deadline := time.After(waitTimeout); !ok(); {
 			select {
 			case <-k.Changed():
 			case <-deadline:
-				t.Fatalf("timed out after %v waiting until %s; targets are %+v", patience, what, k.Targets())
+				t.Fatalf("timed out after %v waiting until %s; targets are %+v", waitTimeout, what, k.Targets())
 			}
 		}
 	}
-	p := aPresence("web", 0)
+	p := newTestPresence("web", 0)
 	p.Namespace, p.CreationTimestamp, p.Labels = shop, metav1.Time{}, map[string]string{v1alpha1.InstallationLabel: installation}
 	if err := api.Create(t.Context(), &p); err != nil {
 		t.Fatal(err)
@@ -105,7 +105,7 @@ func TestClusterFindsServersOnNodeAndObservers(t *testing.T) {
 		t.Fatal(err)
 	}
 	web := types.NamespacedName{Namespace: shop, Name: "web"}
-	for deadline := time.After(patience); !k.Moving(web); {
+	for deadline := time.After(waitTimeout); !k.Moving(web); {
 		select {
 		case <-time.After(50 * time.Millisecond):
 		case <-deadline:

@@ -1,12 +1,11 @@
-// Package sampler reads what the kernel of this node knows about the servers on it, except
-// heartbeat servers. It counts their connections, and finds out whether the servers accept and read
-// them (internal/severer/sockethealth). For that it enters the network namespaces of their pods. From the pods'
-// cgroups it learns what keeps them from running, such as a CPU limit, and how much of that limit
-// they use (internal/severer/cgroup).
+// Package sampler reads what the kernel of this node knows about the servers on it, except heartbeat servers.
+// It enters the network namespaces of their pods, counts their connections, and checks whether the servers
+// accept and read them (internal/severer/sockethealth). The pods' cgroups show what keeps them from running,
+// such as a CPU limit, and how much of that limit they use (internal/severer/cgroup).
 //
-// It reports changes to the heartbeat servers, as agents do, under the name that
-// wire.KernelObserver returns. It changes nothing in any pod. It runs in the process of the
-// severer, because that has the privileges.
+// The sampler reports changes to the heartbeat servers, as agents do, under a separate observer name for the
+// node's kernel. It changes nothing in any pod. It runs in the process of the severer, which has the
+// privileges.
 package sampler
 
 import (
@@ -43,8 +42,8 @@ type Config struct {
 	// Namespaces is the directory where the container runtime mounts the network namespaces of
 	// pods. Its default is /run/netns.
 	Namespaces string
-	// Cgroups is the directory where the node's cgroups are mounted, of version 1 or 2. Without it,
-	// the sampler doesn't look at cgroups.
+	// Cgroups is the directory where the node's cgroups (v1 or v2) are mounted. If it is empty, the sampler
+	// doesn't read cgroups.
 	Cgroups string
 	// CannotClose means that the kernel of this node can't close connections.
 	CannotClose bool
@@ -92,68 +91,68 @@ type Cluster interface {
 	Moving(presence types.NamespacedName) bool
 	// Doubted reports whether the status of a server is Suspect or worse.
 	Doubted(server string) bool
-	// Awaited reports whether the controller needs this sampler to judge a server, because it is
-	// doubted and no agent on another node can probe it.
+	// Awaited reports whether the controller needs this sampler's evidence to judge a server: the server is
+	// Suspect or worse, and no agent on another node can probe it.
 	Awaited(server string) bool
-	// Changed receives an element after Targets or Awaited have changed. Several changes may cause
-	// one element. Only one goroutine may read it.
+	// Changed returns a channel that signals when the results of Targets or Awaited have changed. Several
+	// changes may cause one signal. Only one goroutine may read the channel.
 	Changed() <-chan struct{}
 }
 
 // Sampler observes the servers on one node.
 type Sampler struct {
-	cfg      Config
-	board    *report.Collector
-	reporter *reporter.Reporter
-	enter    func(ctx context.Context, addresses []netip.Addr) (namespace, error)
-	cgroups  fs.FS // nil if they can't be read
-	stall    pausedetector.Detector
-	looks    prometheus.Counter
-	servers  *prometheus.GaugeVec
-	strained *prometheus.GaugeVec
+	cfg               Config
+	collector         *report.Collector
+	reporter          *reporter.Reporter
+	openNamespace     func(ctx context.Context, addresses []netip.Addr) (podSockets, error)
+	cgroupFS          fs.FS // nil if the cgroups can't be read
+	pauseDetector     pausedetector.Detector
+	fullScansTotal    prometheus.Counter
+	serversByResult   *prometheus.GaugeVec
+	serversByPressure *prometheus.GaugeVec
 
-	mu   sync.Mutex
-	said map[string]wire.Observation // the last observation of each watched server
+	mu               sync.Mutex
+	lastObservations map[string]wire.Observation // by server
 }
 
-// words are the values of the label word in the metrics.
-var words = []wire.ProbeResult{wire.ProbeOK, wire.ProbeWorkersBusy, wire.ProbeAcceptQueueFull, wire.ProbeInputUnread, wire.ProbeUnanswered, wire.ProbePortClosed, wire.ProbeSocketsUnreadable}
+// metricResults are the values of the label "word" of the metric rollcall_kernel_servers.
+var metricResults = []wire.ProbeResult{wire.ProbeOK, wire.ProbeWorkersBusy, wire.ProbeAcceptQueueFull, wire.ProbeInputUnread, wire.ProbeUnanswered, wire.ProbePortClosed, wire.ProbeSocketsUnreadable}
 
-// New checks cfg. It does nothing else before Run.
+// New validates cfg and returns a Sampler. It starts nothing before Run.
 func New(cfg Config) (*Sampler, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
 	s := &Sampler{
-		cfg: cfg, board: report.NewCollector(), said: map[string]wire.Observation{},
-		enter: func(ctx context.Context, addresses []netip.Addr) (namespace, error) {
+		cfg: cfg, collector: report.NewCollector(), lastObservations: map[string]wire.Observation{},
+		openNamespace: func(ctx context.Context, addresses []netip.Addr) (podSockets, error) {
 			conn, err := sever.Enter(ctx, cfg.Namespaces, addresses)
 			if err != nil {
 				return nil, err
 			}
 			return conn, nil
 		},
-		looks: prometheus.NewCounter(prometheus.CounterOpts{
+		fullScansTotal: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "rollcall_kernel_looks_total", Help: "How often the severer has looked at the connections of servers on its node.",
 		}),
-		servers: prometheus.NewGaugeVec(prometheus.GaugeOpts{
+		serversByResult: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "rollcall_kernel_servers", Help: "Servers on this node, by what the kernel reports.",
 		}, []string{"word"}),
-		strained: prometheus.NewGaugeVec(prometheus.GaugeOpts{
+		serversByPressure: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "rollcall_kernel_strained_servers", Help: "Servers on this node that are kept from running, by cause.",
 		}, []string{"kind"}),
 	}
-	for _, word := range words {
-		s.servers.WithLabelValues(string(word))
+	for _, result := range metricResults {
+		s.serversByResult.WithLabelValues(string(result))
 	}
 	for _, kind := range cgroup.PressureKinds {
-		s.strained.WithLabelValues(string(kind))
+		s.serversByPressure.WithLabelValues(string(kind))
 	}
-	stalls := prometheus.NewCounterFunc(prometheus.CounterOpts{
+	pausesTotal := prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "rollcall_kernel_stalls_total",
 		Help: "How often the severer was held up. Its reports then don't count for 3 s.",
-	}, func() float64 { return float64(s.stall.PauseCount()) })
-	for _, c := range []prometheus.Collector{s.looks, s.servers, s.strained, stalls} {
+	}, func() float64 { return float64(s.pauseDetector.PauseCount()) })
+	for _, c := range []prometheus.Collector{s.fullScansTotal, s.serversByResult, s.serversByPressure, pausesTotal} {
 		if err := cfg.Registerer.Register(c); err != nil {
 			return nil, fmt.Errorf("sampler: %w", err)
 		}
@@ -162,7 +161,7 @@ func New(cfg Config) (*Sampler, error) {
 	s.reporter, err = reporter.New(reporter.Config{
 		Node: wire.KernelObserver(cfg.Node), Zone: func() string { return cfg.Zone }, BootTime: time.Now().UnixNano(),
 		Presence: cfg.Presence, Servers: cfg.Servers, Token: cfg.Token, TLS: cfg.TLS,
-		Collector: s.board, Endpoints: func() []report.ServerEndpoint { return nil },
+		Collector: s.collector, Endpoints: func() []report.ServerEndpoint { return nil },
 		Logger: cfg.Logger, Registerer: cfg.Registerer,
 	})
 	if err != nil {
@@ -171,14 +170,14 @@ func New(cfg Config) (*Sampler, error) {
 	return s, nil
 }
 
-// ReportSweep reports what this node's severer has done about another node. About this node, it reports
-// whether the severer could do that.
+// ReportSweep reports the result of this severer's sweep for a failed node. If node is the severer's own
+// node, the report shows whether sweeps would work.
 func (s *Sampler) ReportSweep(node string, sweep wire.SweepReport) {
-	s.board.SetSuspicion(node, wire.Suspicion{State: wire.NodeSweep, Sweep: sweep})
+	s.collector.SetSuspicion(node, wire.Suspicion{State: wire.NodeSweep, Sweep: sweep})
 }
 
-// ForgetSweep takes the report about a node back.
-func (s *Sampler) ForgetSweep(node string) { s.board.RemoveNode(node) }
+// ForgetSweep withdraws the sweep report for a node.
+func (s *Sampler) ForgetSweep(node string) { s.collector.RemoveNode(node) }
 
 // Run observes and reports until ctx ends.
 func (s *Sampler) Run(ctx context.Context) error {
@@ -187,65 +186,65 @@ func (s *Sampler) Run(ctx context.Context) error {
 			"directory", s.cfg.Namespaces, "error", err)
 	}
 	if s.cfg.Cgroups != "" {
-		s.cgroups = os.DirFS(s.cfg.Cgroups)
-		if err := cgroup.CheckMounted(s.cgroups); err != nil {
-			s.cgroups = nil
+		s.cgroupFS = os.DirFS(s.cfg.Cgroups)
+		if err := cgroup.CheckMounted(s.cgroupFS); err != nil {
+			s.cgroupFS = nil
 			s.cfg.Logger.Warn("Can't read the cgroups of pods, so Rollcall doesn't notice what keeps servers on this node from running",
 				"directory", s.cfg.Cgroups, "error", err)
 		}
 	}
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return s.reporter.Run(ctx) })
-	group.Go(func() error { return s.follow(ctx) })
+	group.Go(func() error { return s.syncWatchers(ctx) })
 	return group.Wait()
 }
 
-// follow runs one watch per server.
-func (s *Sampler) follow(ctx context.Context) error {
-	type running struct {
+// syncWatchers keeps one serverWatcher running for each target, until ctx ends.
+func (s *Sampler) syncWatchers(ctx context.Context) error {
+	type runningWatcher struct {
 		target Target
 		stop   context.CancelFunc
 		done   chan struct{}
 		wake   chan<- struct{}
 	}
-	now := map[string]running{}
-	end := func(server string) {
-		r := now[server]
+	watchers := map[string]runningWatcher{}
+	stopWatcher := func(server string) {
+		r := watchers[server]
 		r.stop()
 		<-r.done
-		delete(now, server)
+		delete(watchers, server)
 	}
 	defer func() {
-		for server := range now {
-			end(server)
+		for server := range watchers {
+			stopWatcher(server)
 		}
 	}()
 	for {
 		wanted := map[string]bool{}
 		for _, t := range s.cfg.Cluster.Targets() {
 			wanted[t.Server] = true
-			if r, there := now[t.Server]; there {
+			if r, ok := watchers[t.Server]; ok {
 				if r.target.equal(t) {
 					if s.cfg.Cluster.Awaited(t.Server) {
 						timing.Wake(r.wake)
 					}
 					continue
 				}
-				end(t.Server)
+				stopWatcher(t.Server)
 			}
-			watching, stop := context.WithCancel(ctx)
-			w := s.watch(t)
-			r := running{target: t, stop: stop, done: make(chan struct{}), wake: w.wake}
-			now[t.Server] = r
+			watchCtx, stop := context.WithCancel(ctx)
+			w := s.newWatcher(t)
+			r := runningWatcher{target: t, stop: stop, done: make(chan struct{}), wake: w.wake}
+			watchers[t.Server] = r
 			go func() {
 				defer close(r.done)
-				w.run(watching)
+				w.run(watchCtx)
 			}()
 		}
-		for server := range now {
+		for server := range watchers {
 			if !wanted[server] {
-				end(server)
-				s.forget(server)
+				stopWatcher(server)
+				s.removeServer(server)
 			}
 		}
 		select {
@@ -256,18 +255,18 @@ func (s *Sampler) follow(ctx context.Context) error {
 	}
 }
 
-func (s *Sampler) watch(t Target) *watch {
-	w := &watch{
-		target: t, enter: s.enter, spared: s.cfg.Cluster.Observers,
-		moving:  func() bool { return s.cfg.Cluster.Moving(t.Presence) },
-		doubted: func() bool { return s.cfg.Cluster.Doubted(t.Server) },
-		awaited: func() bool { return s.cfg.Cluster.Awaited(t.Server) }, wake: make(chan struct{}, 1),
-		log: s.cfg.Logger, looks: s.looks.Inc, woke: s.woke,
-		tell: func(o wire.Observation) { s.tell(t.Server, o) },
+func (s *Sampler) newWatcher(t Target) *serverWatcher {
+	w := &serverWatcher{
+		target: t, openNamespace: s.openNamespace, observerAddresses: s.cfg.Cluster.Observers,
+		isMovingClients:  func() bool { return s.cfg.Cluster.Moving(t.Presence) },
+		isSuspect:        func() bool { return s.cfg.Cluster.Doubted(t.Server) },
+		isEvidenceNeeded: func() bool { return s.cfg.Cluster.Awaited(t.Server) }, wake: make(chan struct{}, 1),
+		log: s.cfg.Logger, onFullScan: s.fullScansTotal.Inc, onWakeup: s.recordWakeup,
+		publish: func(o wire.Observation) { s.publishObservation(t.Server, o) },
 	}
-	if s.cgroups != nil {
-		w.open = func(t Target) (cgroups, error) {
-			pod, err := cgroup.Open(s.cgroups, string(t.UID), t.Containers)
+	if s.cgroupFS != nil {
+		w.openCgroups = func(t Target) (cgroupReader, error) {
+			pod, err := cgroup.Open(s.cgroupFS, string(t.UID), t.Containers)
 			if err != nil {
 				return nil, err
 			}
@@ -277,41 +276,42 @@ func (s *Sampler) watch(t Target) *watch {
 	return w
 }
 
-// woke updates whether the reports of this process count. They don't for a while after a stall.
-// Each watch calls it before it looks at anything, and often enough to notice the end of that time.
-func (s *Sampler) woke(due, now time.Time) {
+// recordWakeup checks for a pause of this process, and updates the health score in the reports. Reports don't
+// count for a while after a pause. Each watcher calls recordWakeup before it scans, and often enough to
+// notice the end of that time.
+func (s *Sampler) recordWakeup(due, now time.Time) {
 	s.mu.Lock() // otherwise an older result could replace a newer one
 	defer s.mu.Unlock()
-	s.stall.CheckForPause(due, now)
-	s.board.SetHealth(s.stall.HealthPenalty(now))
+	s.pauseDetector.CheckForPause(due, now)
+	s.collector.SetHealth(s.pauseDetector.HealthPenalty(now))
 }
 
-func (s *Sampler) tell(server string, o wire.Observation) {
+func (s *Sampler) publishObservation(server string, o wire.Observation) {
 	o.CannotClose = s.cfg.CannotClose
-	s.board.SetObservation(server, 0, o)
+	s.collector.SetObservation(server, 0, o)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if was, known := s.said[server]; known {
-		s.count(was, -1)
+	if previous, known := s.lastObservations[server]; known {
+		s.addToGauges(previous, -1)
 	}
-	s.count(o, 1)
-	s.said[server] = o
+	s.addToGauges(o, 1)
+	s.lastObservations[server] = o
 }
 
-func (s *Sampler) forget(server string) {
-	s.board.RemoveServer(server)
+func (s *Sampler) removeServer(server string) {
+	s.collector.RemoveServer(server)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if was, known := s.said[server]; known {
-		s.count(was, -1)
-		delete(s.said, server)
+	if previous, known := s.lastObservations[server]; known {
+		s.addToGauges(previous, -1)
+		delete(s.lastObservations, server)
 	}
 }
 
-// count adds by to the metrics for an observation.
-func (s *Sampler) count(o wire.Observation, by float64) {
-	s.servers.WithLabelValues(string(o.Result)).Add(by)
+// addToGauges adds delta to the gauges that count servers with this observation.
+func (s *Sampler) addToGauges(o wire.Observation, delta float64) {
+	s.serversByResult.WithLabelValues(string(o.Result)).Add(delta)
 	if o.Pressure.Kind != "" {
-		s.strained.WithLabelValues(o.Pressure.Kind).Add(by)
+		s.serversByPressure.WithLabelValues(o.Pressure.Kind).Add(delta)
 	}
 }

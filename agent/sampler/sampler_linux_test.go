@@ -29,50 +29,50 @@ import (
 
 func TestMain(m *testing.M) { namespacetest.Main(m) }
 
-// patience limits each wait.
-const patience = time.Minute
+// waitTimeout limits each wait.
+const waitTimeout = time.Minute
 
-// fixed is a Cluster with servers that the test sets.
-type fixed struct {
+// fakeCluster is a Cluster with servers that the test sets.
+type fakeCluster struct {
 	mu      sync.Mutex
 	targets []Target
 	changed chan struct{}
 }
 
-func (f *fixed) Targets() []Target {
+func (f *fakeCluster) Targets() []Target {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.targets
 }
-func (f *fixed) Observers() map[netip.Addr]bool {
+func (f *fakeCluster) Observers() map[netip.Addr]bool {
 	return map[netip.Addr]bool{netip.MustParseAddr("10.9.0.99"): true}
 }
-func (f *fixed) Moving(types.NamespacedName) bool { return false }
-func (f *fixed) Doubted(string) bool              { return false }
-func (f *fixed) Awaited(string) bool              { return false }
-func (f *fixed) Changed() <-chan struct{}         { return f.changed }
-func (f *fixed) set(targets ...Target) {
+func (f *fakeCluster) Moving(types.NamespacedName) bool { return false }
+func (f *fakeCluster) Doubted(string) bool              { return false }
+func (f *fakeCluster) Awaited(string) bool              { return false }
+func (f *fakeCluster) Changed() <-chan struct{}         { return f.changed }
+func (f *fakeCluster) setTargets(targets ...Target) {
 	f.mu.Lock()
 	f.targets = targets
 	f.mu.Unlock()
 	timing.Wake(f.changed)
 }
 
-// reader is a server that reads from its connections unless hold stops it.
-type reader struct {
-	mu      sync.Mutex
-	changed *sync.Cond
-	held    bool
+// pausableServer reads from its connections unless it is paused.
+type pausableServer struct {
+	mu       sync.Mutex
+	changed  *sync.Cond
+	isPaused bool
 }
 
-func (r *reader) hold(held bool) {
+func (r *pausableServer) setPaused(held bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.held = held
+	r.isPaused = held
 	r.changed.Broadcast()
 }
 
-func (r *reader) serve(l net.Listener) {
+func (r *pausableServer) serve(l net.Listener) {
 	for {
 		c, err := l.Accept()
 		if err != nil {
@@ -93,7 +93,7 @@ func (r *reader) serve(l net.Listener) {
 					return
 				}
 				r.mu.Lock()
-				for r.held {
+				for r.isPaused {
 					r.changed.Wait()
 				}
 				r.mu.Unlock()
@@ -112,22 +112,22 @@ func TestServerThatStopsReadingIsReported(t *testing.T) {
 	pod := namespacetest.New(t, "10.9.0.1/32", "10.9.0.2/32", "10.9.0.99/32")
 	dir := t.TempDir()
 	namespacetest.BindMount(t, pod, dir, "cni-pod")
-	r := &reader{}
+	r := &pausableServer{}
 	r.changed = sync.NewCond(&r.mu)
 	go r.serve(namespacetest.Listen(t, pod, "tcp", "[::]:8080"))
-	defer r.hold(false)
+	defer r.setPaused(false)
 	var clients []*net.TCPConn
 	for range 3 {
 		clients = append(clients, namespacetest.Dial(t, pod, "10.9.0.2", "10.9.0.1:8080"))
 	}
 	observer := namespacetest.Dial(t, pod, "10.9.0.99", "10.9.0.1:8080")
-	asks := time.NewTicker(50 * time.Millisecond)
-	defer asks.Stop()
+	requestTicker := time.NewTicker(50 * time.Millisecond)
+	defer requestTicker.Stop()
 
 	server := agenttest.NewServer(t, "rollcall/server-0")
 	target := Target{Server: "shop/web-0", UID: "u", Port: 8080, Window: 200 * time.Millisecond, Addresses: []netip.Addr{netip.MustParseAddr("10.9.0.1")}}
-	cluster := &fixed{changed: make(chan struct{}, 1)}
-	cluster.set(target)
+	cluster := &fakeCluster{changed: make(chan struct{}, 1)}
+	cluster.setTargets(target)
 	s, err := New(Config{
 		Node: "n1", Cluster: cluster, Namespaces: dir, Presence: "rollcall/nodes", Servers: []string{server.Address},
 		Token:  func(context.Context) (string, error) { return "secret", nil },
@@ -155,9 +155,9 @@ func TestServerThatStopsReadingIsReported(t *testing.T) {
 	var last wire.AgentReport
 	until := func(what string, ok func(o wire.Observation, known bool) bool) {
 		t.Helper()
-		for deadline := time.After(patience); ; {
+		for deadline := time.After(waitTimeout); ; {
 			select {
-			case <-asks.C:
+			case <-requestTicker.C:
 				ask()
 			case got := <-server.Reports():
 				last = wire.AgentReport{}
@@ -171,7 +171,7 @@ func TestServerThatStopsReadingIsReported(t *testing.T) {
 					return
 				}
 			case <-deadline:
-				t.Fatalf("timed out after %v waiting until %s; the last report is %+v", patience, what, last)
+				t.Fatalf("timed out after %v waiting until %s; the last report is %+v", waitTimeout, what, last)
 			}
 		}
 	}
@@ -179,21 +179,21 @@ func TestServerThatStopsReadingIsReported(t *testing.T) {
 		return o.Result == wire.ProbeOK && o.Connections != nil && *o.Connections == 3 && o.Incarnation == "u"
 	})
 	// The sampler must have seen the server read before it can notice that the server stops.
-	for seen := testutil.ToFloat64(s.looks) + 3; testutil.ToFloat64(s.looks) < seen; {
-		<-asks.C
+	for seen := testutil.ToFloat64(s.fullScansTotal) + 3; testutil.ToFloat64(s.fullScansTotal) < seen; {
+		<-requestTicker.C
 		ask()
 	}
-	r.hold(true)
+	r.setPaused(true)
 	until("bytes are unread", func(o wire.Observation, _ bool) bool { return o.Result == wire.ProbeInputUnread && o.Detail != "" })
-	r.hold(false)
+	r.setPaused(false)
 	until("the server reads again", func(o wire.Observation, _ bool) bool { return o.Result == wire.ProbeOK })
 	elsewhere := target
 	elsewhere.Addresses = []netip.Addr{netip.MustParseAddr("10.9.0.77")}
-	cluster.set(elsewhere)
+	cluster.setTargets(elsewhere)
 	until("the pod's network namespace isn't found", func(o wire.Observation, _ bool) bool {
 		return o.Result == wire.ProbeSocketsUnreadable && o.Connections == nil
 	})
-	cluster.set()
+	cluster.setTargets()
 	until("the removed target isn't reported", func(_ wire.Observation, known bool) bool { return !known })
 }
 
@@ -216,11 +216,11 @@ func TestKernelReportsUnreadConnectionClose(t *testing.T) {
 		var all []sockethealth.Socket
 		again := time.NewTicker(20 * time.Millisecond)
 		defer again.Stop()
-		for end := time.Now().Add(patience); time.Now().Before(end); <-again.C {
+		for end := time.Now().Add(waitTimeout); time.Now().Before(end); <-again.C {
 			all = nil
 			q := sockets.Query{LocalPort: 8080, States: []sockets.State{sockets.Established, sockets.CloseWait}, WithTCPInfo: true}
 			if err := ns.List(t.Context(), q, func(s sockets.Socket) error {
-				o := seen(s, true)
+				o := toHealthSocket(s, true)
 				o.ID, o.SinceReceived = 0, 0
 				all = append(all, o)
 				return nil
@@ -258,7 +258,7 @@ func TestKernelReportsUnreadConnectionClose(t *testing.T) {
 func BenchmarkNode(b *testing.B) {
 	const pods, connections = 100, 90 // needs nearly 20,000 open files
 	dir := b.TempDir()
-	var watches []*watch
+	var watches []*serverWatcher
 	for n := range pods {
 		pod := namespacetest.New(b, "10.9.0.1/32", "10.9.0.2/32")
 		l := namespacetest.Listen(b, pod, "tcp", "[::]:8080")
@@ -275,14 +275,14 @@ func BenchmarkNode(b *testing.B) {
 			b.Fatal(err)
 		}
 		namespacetest.BindMount(b, pod, sub, "cni")
-		w := &watch{
-			target: Target{Server: "shop/web", Port: 8080, Window: time.Second, Addresses: []netip.Addr{netip.MustParseAddr("10.9.0.1")}},
-			enter:  func(ctx context.Context, a []netip.Addr) (namespace, error) { return sever.Enter(ctx, sub, a) },
-			spared: func() map[netip.Addr]bool { return nil }, moving: func() bool { return false }, doubted: func() bool { return false }, awaited: func() bool { return false }, tell: func(wire.Observation) {},
-			log: slog.New(slog.DiscardHandler), looks: func() {}, woke: func(time.Time, time.Time) {},
+		w := &serverWatcher{
+			target:            Target{Server: "shop/web", Port: 8080, Window: time.Second, Addresses: []netip.Addr{netip.MustParseAddr("10.9.0.1")}},
+			openNamespace:     func(ctx context.Context, a []netip.Addr) (podSockets, error) { return sever.Enter(ctx, sub, a) },
+			observerAddresses: func() map[netip.Addr]bool { return nil }, isMovingClients: func() bool { return false }, isSuspect: func() bool { return false }, isEvidenceNeeded: func() bool { return false }, publish: func(wire.Observation) {},
+			log: slog.New(slog.DiscardHandler), onFullScan: func() {}, onWakeup: func(time.Time, time.Time) {},
 		}
-		w.begin()
-		defer w.leave()
+		w.resetHealthTracker()
+		defer w.closeNamespace()
 		watches = append(watches, w)
 	}
 	cpu := func() time.Duration {
@@ -293,22 +293,22 @@ func BenchmarkNode(b *testing.B) {
 		return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 	}
 	now := time.Unix(1, 0)
-	look := func() {
+	scan := func() {
 		for _, w := range watches {
-			if wait := w.look(b.Context(), now); wait != calm || *w.said.Connections != connections {
-				b.Fatalf("the next check is in %v, and the report is %+v", wait, w.said)
+			if wait := w.runDueScans(b.Context(), now); wait != quickScanInterval || *w.lastReported.Connections != connections {
+				b.Fatalf("the next check is in %v, and the report is %+v", wait, w.lastReported)
 			}
 		}
-		now = now.Add(calm)
+		now = now.Add(quickScanInterval)
 	}
-	for watches[0].countIn < countLate {
-		look()
+	for watches[0].recountInterval < maxRecountInterval {
+		scan()
 	}
 	began := cpu()
 	for b.Loop() {
-		for range countLate / calm {
-			look()
+		for range maxRecountInterval / quickScanInterval {
+			scan()
 		}
 	}
-	b.ReportMetric(100*float64(cpu()-began)/float64(b.N)/float64(countLate), "%-of-a-core")
+	b.ReportMetric(100*float64(cpu()-began)/float64(b.N)/float64(maxRecountInterval), "%-of-a-core")
 }

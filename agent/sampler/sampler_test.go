@@ -22,7 +22,7 @@ func TestDelayedSamplerReportsItselfUnhealthy(t *testing.T) {
 		t.Fatal(err)
 	}
 	now := time.Unix(1, 0)
-	var said wire.AgentReport
+	var reported wire.AgentReport
 	for _, wakes := range []struct {
 		what  string
 		after time.Duration // since the last one
@@ -35,10 +35,10 @@ func TestDelayedSamplerReportsItselfUnhealthy(t *testing.T) {
 		{"in time, after the late one no longer counts", pausedetector.DistrustPeriod - time.Second, 0, 0},
 	} {
 		now = now.Add(wakes.after)
-		s.woke(now.Add(-wakes.late), now)
-		s.board.TakeReport(&said)
-		if said.HealthPenalty != wakes.want {
-			t.Errorf("woken %s: got health %d, want %d", wakes.what, said.HealthPenalty, wakes.want)
+		s.recordWakeup(now.Add(-wakes.late), now)
+		s.collector.TakeReport(&reported)
+		if reported.HealthPenalty != wakes.want {
+			t.Errorf("woken %s: got health %d, want %d", wakes.what, reported.HealthPenalty, wakes.want)
 		}
 	}
 }

@@ -23,8 +23,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/probe/prober"
 )
 
-// margin is how late a question of an observer may be.
-const margin = 200 * time.Millisecond
+// probeDelayMargin is how late a probe request of an observer may arrive.
+const probeDelayMargin = 200 * time.Millisecond
 
 // Target is a server on this node.
 type Target struct {
@@ -37,11 +37,10 @@ type Target struct {
 	Containers []string
 	// Window is the overload window of the Presence.
 	Window time.Duration
-	// Silence is how long a question of an observer must be unanswered before the sampler reports
-	// it.
+	// Silence is how long an observer's probe request must stay unanswered before the sampler reports it.
 	Silence time.Duration
-	// Refused says why the kernel can't tell anything about this server, and how to change that. It
-	// is empty if the kernel can.
+	// Refused explains why the sampler can't read this server's sockets, and how to fix that. It is empty if
+	// the sampler can read them.
 	Refused string
 }
 
@@ -50,30 +49,30 @@ func (t Target) equal(o Target) bool {
 		slices.Equal(t.Addresses, o.Addresses) && slices.Equal(t.Containers, o.Containers)
 }
 
-// compose finds the servers among the pods of a node. If several Presences select a pod, the oldest
+// findTargets finds the servers among the pods of a node. If several Presences select a pod, the oldest
 // counts. Heartbeat servers are left out, because they report their connections and their load
 // themselves.
-func compose(presences []v1alpha1.Presence, here []corev1.Pod, ours v1alpha1.Installation, node string) []Target {
+func findTargets(presences []v1alpha1.Presence, localPods []corev1.Pod, installation v1alpha1.Installation, node string) []Target {
 	presences = slices.Clone(presences)
 	slices.SortFunc(presences, kube.Older)
 	var all []Target
-	taken := map[types.UID]bool{}
+	claimedPods := map[types.UID]bool{}
 	for i := range presences {
 		p := &presences[i]
-		if p.Spec.Servers == nil || !ours.Owns(p) {
+		if p.Spec.Servers == nil || !installation.Owns(p) {
 			continue
 		}
 		selector, err := metav1.LabelSelectorAsSelector(&p.Spec.Servers.Selector)
 		if err != nil {
 			continue // the controller reports this in the Presence's status
 		}
-		for j := range here {
-			pod := &here[j]
-			if pod.Namespace != p.Namespace || pod.Spec.NodeName != node || taken[pod.UID] || !selector.Matches(labels.Set(pod.Labels)) {
+		for j := range localPods {
+			pod := &localPods[j]
+			if pod.Namespace != p.Namespace || pod.Spec.NodeName != node || claimedPods[pod.UID] || !selector.Matches(labels.Set(pod.Labels)) {
 				continue
 			}
-			taken[pod.UID] = true
-			if t, ok := targetOf(p, pod); ok && !p.Spec.Servers.Probe.Heartbeats() {
+			claimedPods[pod.UID] = true
+			if t, ok := targetForPod(p, pod); ok && !p.Spec.Servers.Probe.Heartbeats() {
 				all = append(all, t)
 			}
 		}
@@ -82,14 +81,14 @@ func compose(presences []v1alpha1.Presence, here []corev1.Pod, ours v1alpha1.Ins
 	return all
 }
 
-// targetOf returns the Target for a pod, or false if the pod can't be reached now.
-func targetOf(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
+// targetForPod returns the Target for a pod, or false if the pod can't be reached now.
+func targetForPod(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 	t := Target{
 		Server: pods.NamespacedName(pod), Presence: client.ObjectKeyFromObject(p), UID: pod.UID, Addresses: pods.AddressesOf(pod),
 		Window: cmp.Or(p.Spec.Servers.Overload.Window.Duration, kube.DefaultWindow),
-		// This is at least as long as an observer waits for an answer. It is also longer than the
-		// time between two questions on a connection that stays open.
-		Silence: max(probe.MinHangTimeout, p.Spec.Servers.Overload.AnswerTime.Duration, prober.ServiceInterval(int(p.Spec.Servers.Overload.Observers))+margin),
+		// Silence is at least as long as an observer waits for a response. It is also longer than the time
+		// between two probe requests on a connection that stays open.
+		Silence: max(probe.MinHangTimeout, p.Spec.Servers.Overload.AnswerTime.Duration, prober.ServiceInterval(int(p.Spec.Servers.Overload.Observers))+probeDelayMargin),
 	}
 	if pod.Status.Phase != corev1.PodRunning || len(t.Addresses) == 0 {
 		return t, false
@@ -106,9 +105,9 @@ func targetOf(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 	return t, true
 }
 
-// doubted returns the servers whose status is Suspect or worse. The status of a Presence lists only
+// suspectServers returns the servers whose status is Suspect or worse. The status of a Presence lists only
 // some of them. For others, the sampler counts connections a little later.
-func doubted(presences []v1alpha1.Presence) map[string]bool {
+func suspectServers(presences []v1alpha1.Presence) map[string]bool {
 	all := map[string]bool{}
 	for i := range presences {
 		p := &presences[i]
@@ -124,9 +123,9 @@ func doubted(presences []v1alpha1.Presence) map[string]bool {
 	return all
 }
 
-// moving returns the Presences whose clients are currently being moved. The sampler counts their
+// movingPresences returns the Presences whose clients are currently being moved. The sampler counts their
 // connections more often.
-func moving(failovers []v1alpha1.Failover) map[types.NamespacedName]bool {
+func movingPresences(failovers []v1alpha1.Failover) map[types.NamespacedName]bool {
 	all := map[types.NamespacedName]bool{}
 	for i := range failovers {
 		c := meta.FindStatusCondition(failovers[i].Status.Conditions, v1alpha1.ConditionProcessing)

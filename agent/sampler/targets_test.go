@@ -15,7 +15,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-func aPresence(name string, created int64) v1alpha1.Presence {
+func newTestPresence(name string, created int64) v1alpha1.Presence {
 	p := v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, CreationTimestamp: metav1.Unix(created, 0)}}
 	p.Spec.Servers = &v1alpha1.ServersSpec{
 		Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}}, Port: intstr.FromString("http"),
@@ -24,7 +24,7 @@ func aPresence(name string, created int64) v1alpha1.Presence {
 	return p
 }
 
-func aPod(name string) corev1.Pod {
+func newTestPod(name string) corev1.Pod {
 	return corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, UID: types.UID("uid-" + name), Labels: map[string]string{"app": "web"}},
 		Spec: corev1.PodSpec{NodeName: "here", Containers: []corev1.Container{{
@@ -35,13 +35,13 @@ func aPod(name string) corev1.Pod {
 }
 
 func TestSamplerSelectsPodsOfPresencesOnNode(t *testing.T) {
-	ours := v1alpha1.Installation{Namespace: "rollcall"}
+	installation := v1alpha1.Installation{Namespace: "rollcall"}
 	for _, tt := range []struct {
 		name   string
 		change func(*v1alpha1.Presence, *corev1.Pod)
-		// there says whether the pod is a target. refused is a part of Target.Refused.
-		there   bool
-		refused string
+		// refused is a part of Target.Refused.
+		wantTarget bool
+		refused    string
 	}{
 		{"a pod of a service", func(*v1alpha1.Presence, *corev1.Pod) {}, true, ""},
 		{"by the port's number", func(p *v1alpha1.Presence, _ *corev1.Pod) { p.Spec.Servers.Port = intstr.FromInt32(8080) }, true, ""},
@@ -62,13 +62,13 @@ func TestSamplerSelectsPodsOfPresencesOnNode(t *testing.T) {
 			`called "grpc": set spec.servers.port of Presence web`},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			p, pod := aPresence("web", 1), aPod("web-0")
+			p, pod := newTestPresence("web", 1), newTestPod("web-0")
 			tt.change(&p, &pod)
-			all := compose([]v1alpha1.Presence{p}, []corev1.Pod{pod}, ours, "here")
-			if len(all) != 0 != tt.there {
-				t.Fatalf("got targets %+v, want one: %v", all, tt.there)
+			all := findTargets([]v1alpha1.Presence{p}, []corev1.Pod{pod}, installation, "here")
+			if len(all) != 0 != tt.wantTarget {
+				t.Fatalf("got targets %+v, want one: %v", all, tt.wantTarget)
 			}
-			if !tt.there {
+			if !tt.wantTarget {
 				return
 			}
 			if got := all[0].Refused; (got == "") != (tt.refused == "") || !strings.Contains(got, tt.refused) {
@@ -89,29 +89,29 @@ func TestSamplerSelectsPodsOfPresencesOnNode(t *testing.T) {
 }
 
 func TestDoubtedServersAreSuspectOrOverloaded(t *testing.T) {
-	web, servers := aPresence("web", 1), aPresence("servers", 2)
+	web, servers := newTestPresence("web", 1), newTestPresence("servers", 2)
 	servers.Spec.Servers.Probe = v1alpha1.ProbeSpec{}
 	for _, p := range []*v1alpha1.Presence{&web, &servers} {
 		p.Status.NotAlive = []v1alpha1.MemberStatus{{Name: p.Name + "-0", State: "Suspect"}, {Name: p.Name + "-1", State: "Overloaded"}, {Name: p.Name + "-2", State: "Unknown"}}
 	}
-	got := doubted([]v1alpha1.Presence{web, servers, {}})
+	got := suspectServers([]v1alpha1.Presence{web, servers, {}})
 	if len(got) != 2 || !got["shop/web-0"] || !got["shop/web-1"] {
 		t.Errorf("got %v, want the Suspect and the Overloaded pod of web", got)
 	}
 }
 
 func TestOldestPresenceGetsSharedPods(t *testing.T) {
-	young, old := aPresence("young", 2), aPresence("old", 1)
+	young, old := newTestPresence("young", 2), newTestPresence("old", 1)
 	young.Spec.Servers.Port = intstr.FromInt32(1)
 	old.Spec.Servers.Overload.Window = metav1.Duration{Duration: 3 * time.Second}
-	pods := []corev1.Pod{aPod("web-1"), aPod("web-0")}
-	all := compose([]v1alpha1.Presence{young, old}, pods, v1alpha1.Installation{}, "here")
+	pods := []corev1.Pod{newTestPod("web-1"), newTestPod("web-0")}
+	all := findTargets([]v1alpha1.Presence{young, old}, pods, v1alpha1.Installation{}, "here")
 	if len(all) != 2 || all[0].Server != "shop/web-0" || all[1].Server != "shop/web-1" || all[0].Port != 8080 || all[0].Window != 3*time.Second {
 		t.Errorf("got targets %+v", all)
 	}
 	// An older Presence of heartbeat servers takes the pod away from the younger one.
 	old.Spec.Servers.Probe = v1alpha1.ProbeSpec{}
-	if all := compose([]v1alpha1.Presence{young, old}, pods, v1alpha1.Installation{}, "here"); len(all) != 0 {
+	if all := findTargets([]v1alpha1.Presence{young, old}, pods, v1alpha1.Installation{}, "here"); len(all) != 0 {
 		t.Errorf("got targets %+v", all)
 	}
 	if slices.EqualFunc(all, all[:1], Target.equal) {

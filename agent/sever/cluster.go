@@ -38,25 +38,25 @@ import (
 // fieldOwner is the field manager for what the severer writes in a Failover.
 const fieldOwner = client.FieldOwner("rollcall-sever")
 
-// kubeCluster is the cluster of a Kubernetes API. It only watches Failovers, because there are few.
-// It reads everything else when it closes connections.
+// kubeCluster implements clusterAPI with the Kubernetes API. It watches only Failovers, because there are
+// few. It reads all other objects on demand, when it closes connections.
 type kubeCluster struct {
-	namespace, node string
-	cache           cache.Cache
-	api             *kube.API
-	broadcaster     events.EventBroadcaster
-	recorder        events.EventRecorder
-	observers       labels.Selector
-	synced          atomic.Bool
+	namespace, node  string
+	cache            cache.Cache
+	api              *kube.API
+	broadcaster      events.EventBroadcaster
+	recorder         events.EventRecorder
+	observerSelector labels.Selector
+	hasSynced        atomic.Bool
 }
 
-func newKube(cfg Config) (*kubeCluster, error) {
+func newKubeCluster(cfg Config) (*kubeCluster, error) {
 	api, err := kube.New(cfg.RestConfig)
 	if err != nil {
 		return nil, fmt.Errorf("sever: %w", err)
 	}
 	k := &kubeCluster{namespace: cfg.Namespace, node: cfg.Node, api: api}
-	if k.observers, err = labels.Parse(pods.ObserverSelector); err != nil {
+	if k.observerSelector, err = labels.Parse(pods.ObserverSelector); err != nil {
 		return nil, fmt.Errorf("sever: %w", err)
 	}
 	if k.cache, err = api.Cache(map[client.Object]cache.ByObject{&v1alpha1.Failover{}: {}}); err != nil {
@@ -71,8 +71,8 @@ func newKube(cfg Config) (*kubeCluster, error) {
 	return k, nil
 }
 
-func (k *kubeCluster) ready() error {
-	if !k.synced.Load() {
+func (k *kubeCluster) checkSynced() error {
+	if !k.hasSynced.Load() {
 		return errors.New("still waiting for the Failovers from the Kubernetes API")
 	}
 	return nil
@@ -88,83 +88,83 @@ func (k *kubeCluster) run(ctx context.Context, handler toolscache.ResourceEventH
 	}
 	done := make(chan error, 1)
 	go func() { done <- k.cache.Start(ctx) }()
-	k.synced.Store(k.cache.WaitForCacheSync(ctx))
+	k.hasSynced.Store(k.cache.WaitForCacheSync(ctx))
 	if err := <-done; err != nil {
 		return fmt.Errorf("sever: watch the Kubernetes API: %w", err)
 	}
 	return nil
 }
 
-func (k *kubeCluster) target(ctx context.Context, fo *v1alpha1.Failover, order *v1alpha1.SeverOrder) (target, error) {
+func (k *kubeCluster) resolveTarget(ctx context.Context, fo *v1alpha1.Failover, order *v1alpha1.SeverOrder) (severTarget, error) {
 	var pod corev1.Pod
 	err := k.api.Get(ctx, client.ObjectKey{Namespace: fo.Namespace, Name: fo.Spec.Server}, &pod)
 	if client.IgnoreNotFound(err) != nil {
-		return target{}, fmt.Errorf("read the pod: %w", err)
+		return severTarget{}, fmt.Errorf("read the pod: %w", err)
 	}
-	t, err := targetOf(&pod, err == nil, order, k.node)
+	t, err := targetForPod(&pod, err == nil, order, k.node)
 	if err != nil {
 		return t, err
 	}
 	if !fo.Trims() {
-		if err := outOfService(&pod, order); err != nil {
+		if err := checkOutOfService(&pod, order); err != nil {
 			return t, err
 		}
-		if err := k.diverted(ctx, &pod, order); err != nil {
+		if err := k.checkDiverted(ctx, &pod, order); err != nil {
 			return t, err
 		}
 	}
 	var list corev1.PodList
-	if err := k.api.List(ctx, &list, client.InNamespace(k.namespace), client.MatchingLabelsSelector{Selector: k.observers}); err != nil {
+	if err := k.api.List(ctx, &list, client.InNamespace(k.namespace), client.MatchingLabelsSelector{Selector: k.observerSelector}); err != nil {
 		return t, fmt.Errorf("list the observers: %w", err)
 	}
 	for i := range list.Items {
 		for _, a := range pods.AddressesOf(&list.Items[i]) {
-			t.spared[a] = true
+			t.observerAddresses[a] = true
 		}
 	}
 	return t, nil
 }
 
-// targetOf checks whether connections of a pod may be closed, and returns which.
-func targetOf(pod *corev1.Pod, exists bool, order *v1alpha1.SeverOrder, node string) (target, error) {
-	t := target{spared: map[netip.Addr]bool{}}
+// targetForPod checks whether connections of a pod may be closed, and returns its addresses and port.
+func targetForPod(pod *corev1.Pod, exists bool, order *v1alpha1.SeverOrder, node string) (severTarget, error) {
+	t := severTarget{observerAddresses: map[netip.Addr]bool{}}
 	if !exists || pod.UID != order.PodUID || pod.Spec.NodeName != node {
-		return t, refusal{v1alpha1.ReasonNoSuchPod, "The pod is no longer on this node."}
+		return t, refusalError{v1alpha1.ReasonNoSuchPod, "The pod is no longer on this node."}
 	}
 	if pod.Spec.HostNetwork {
-		return t, refusal{v1alpha1.ReasonHostNetwork,
+		return t, refusalError{v1alpha1.ReasonHostNetwork,
 			"The pod uses its node's network, so the severer can't tell its connections from others. Remove hostNetwork from the pod, or set failover.sever.mode to Off."}
 	}
 	port, ok := pods.PortOf(pod, order.Port)
 	if !ok {
-		return t, refusal{v1alpha1.ReasonNoSuchPort, fmt.Sprintf("No container of the pod has a port called %q.", order.Port.String())}
+		return t, refusalError{v1alpha1.ReasonNoSuchPort, fmt.Sprintf("No container of the pod has a port called %q.", order.Port.String())}
 	}
 	t.port, t.addresses = port, pods.AddressesOf(pod)
 	if len(t.addresses) == 0 {
-		return t, refusal{v1alpha1.ReasonNoSuchPod, "The pod has no address."}
+		return t, refusalError{v1alpha1.ReasonNoSuchPod, "The pod has no address."}
 	}
 	return t, nil
 }
 
-// outOfService checks that Rollcall has taken a pod out of service.
-func outOfService(pod *corev1.Pod, order *v1alpha1.SeverOrder) error {
+// checkOutOfService checks that Rollcall has taken a pod out of service.
+func checkOutOfService(pod *corev1.Pod, order *v1alpha1.SeverOrder) error {
 	switch order.Divert {
 	case v1alpha1.DivertEndpointSlice: // the pod itself doesn't change
 	case v1alpha1.DivertReadinessGate:
 		if v1alpha1.GateOf(pod) != corev1.ConditionFalse {
-			return refusal{v1alpha1.ReasonNotDiverted, "The pod's condition " + v1alpha1.AcceptingGate + " isn't False yet, so clients would reconnect to the pod."}
+			return refusalError{v1alpha1.ReasonNotDiverted, "The pod's condition " + v1alpha1.AcceptingGate + " isn't False yet, so clients would reconnect to the pod."}
 		}
 	default:
 		if pod.Labels[v1alpha1.AcceptingLabel] != "false" {
-			return refusal{v1alpha1.ReasonNotDiverted, "The pod's label " + v1alpha1.AcceptingLabel + ` isn't "false" yet, so clients would reconnect to the pod.`}
+			return refusalError{v1alpha1.ReasonNotDiverted, "The pod's label " + v1alpha1.AcceptingLabel + ` isn't "false" yet, so clients would reconnect to the pod.`}
 		}
 	}
 	return nil
 }
 
-// diverted checks that clients would reconnect to other pods: at least one Service stops routing to
+// checkDiverted checks that clients would reconnect to other pods: at least one Service stops routing to
 // the pod while it is out of service, and no such Service routes to it now.
-func (k *kubeCluster) diverted(ctx context.Context, pod *corev1.Pod, order *v1alpha1.SeverOrder) error {
+func (k *kubeCluster) checkDiverted(ctx context.Context, pod *corev1.Pod, order *v1alpha1.SeverOrder) error {
 	mode := order.Divert
 	var services corev1.ServiceList
 	if err := k.api.List(ctx, &services, client.InNamespace(pod.Namespace)); err != nil {
@@ -175,61 +175,62 @@ func (k *kubeCluster) diverted(ctx context.Context, pod *corev1.Pod, order *v1al
 			return !pods.ServiceRoutesTo(&s, pod, order.Port) || pods.ServiceGivesDNSName(&s, pod)
 		})
 	}
-	following := followers(pod, services.Items, mode)
-	if len(following) == 0 {
-		if byConditions(mode) {
-			return refusal{v1alpha1.ReasonNotDiverted, "No Service stops routing to the pod while it isn't ready, so clients would reconnect to it."}
+	serviceNames := divertingServices(pod, services.Items, mode)
+	if len(serviceNames) == 0 {
+		if usesReadyCondition(mode) {
+			return refusalError{v1alpha1.ReasonNotDiverted, "No Service stops routing to the pod while it isn't ready, so clients would reconnect to it."}
 		}
-		return refusal{v1alpha1.ReasonNotDiverted, "No Service of the pod selects " + v1alpha1.AcceptingLabel +
+		return refusalError{v1alpha1.ReasonNotDiverted, "No Service of the pod selects " + v1alpha1.AcceptingLabel +
 			", so clients would reconnect to the pod. Run for the Service that they use: kubectl presence adopt SERVICE -n " + pod.Namespace}
 	}
-	for _, name := range following {
+	for _, name := range serviceNames {
 		var endpoints discoveryv1.EndpointSliceList
 		err := k.api.List(ctx, &endpoints, client.InNamespace(pod.Namespace), client.MatchingLabels{discoveryv1.LabelServiceName: name})
 		if err != nil {
 			return fmt.Errorf("list the endpoints of Service %s: %w", name, err)
 		}
-		if leads(endpoints.Items, pod, mode) {
-			return refusal{v1alpha1.ReasonNotDiverted, "Service " + pod.Namespace + "/" + name + " still routes to the pod."}
+		if endpointsRouteTo(endpoints.Items, pod, mode) {
+			return refusalError{v1alpha1.ReasonNotDiverted, "Service " + pod.Namespace + "/" + name + " still routes to the pod."}
 		}
 	}
 	return nil
 }
 
-// byConditions tells whether a pod that is out of service stays in its EndpointSlices, and isn't ready there.
-func byConditions(mode v1alpha1.DivertMode) bool {
+// usesReadyCondition reports whether a divert mode keeps the pod in its EndpointSlices, and only marks it as
+// not ready.
+func usesReadyCondition(mode v1alpha1.DivertMode) bool {
 	return mode == v1alpha1.DivertEndpointSlice || mode == v1alpha1.DivertReadinessGate
 }
 
-// followers returns the Services that stop routing to a pod while it is out of service. Depending
+// divertingServices returns the Services that stop routing to a pod while it is out of service. Depending
 // on mode, they do so because of its label or its endpoints' conditions.
-func followers(pod *corev1.Pod, services []corev1.Service, mode v1alpha1.DivertMode) []string {
-	follows := func(s *corev1.Service) bool { return s.Spec.Selector[v1alpha1.AcceptingLabel] == "true" }
+func divertingServices(pod *corev1.Pod, services []corev1.Service, mode v1alpha1.DivertMode) []string {
+	diverts := func(s *corev1.Service) bool { return s.Spec.Selector[v1alpha1.AcceptingLabel] == "true" }
 	accepting := maps.Clone(pod.Labels)
-	if byConditions(mode) {
-		follows = func(s *corev1.Service) bool { return len(s.Spec.Selector) > 0 && !s.Spec.PublishNotReadyAddresses }
+	if usesReadyCondition(mode) {
+		diverts = func(s *corev1.Service) bool { return len(s.Spec.Selector) > 0 && !s.Spec.PublishNotReadyAddresses }
 	} else {
 		accepting[v1alpha1.AcceptingLabel] = "true"
 	}
 	var names []string
 	for i := range services {
 		s := &services[i]
-		if follows(s) && labels.SelectorFromSet(s.Spec.Selector).Matches(labels.Set(accepting)) {
+		if diverts(s) && labels.SelectorFromSet(s.Spec.Selector).Matches(labels.Set(accepting)) {
 			names = append(names, s.Name)
 		}
 	}
 	return names
 }
 
-// leads reports whether any endpoint routes to a pod. With byConditions, endpoints that aren't ready
+// endpointsRouteTo reports whether any endpoint routes to a pod. With usesReadyCondition, endpoints that aren't ready
 // don't count. An endpoint without this condition is ready.
-func leads(all []discoveryv1.EndpointSlice, pod *corev1.Pod, mode v1alpha1.DivertMode) bool {
+func endpointsRouteTo(all []discoveryv1.EndpointSlice, pod *corev1.Pod, mode v1alpha1.DivertMode) bool {
 	for _, s := range all {
 		for _, e := range s.Endpoints {
 			if e.TargetRef == nil || e.TargetRef.UID != pod.UID {
 				continue
 			}
-			if !byConditions(mode) || e.Conditions.Ready == nil || *e.Conditions.Ready {
+			if !usesReadyCondition(mode) || e.Conditions.Ready == nil || *e.Conditions.Ready {
 				return true
 			}
 		}
@@ -237,17 +238,17 @@ func leads(all []discoveryv1.EndpointSlice, pod *corev1.Pod, mode v1alpha1.Diver
 	return false
 }
 
-func (k *kubeCluster) report(ctx context.Context, fo *v1alpha1.Failover, s v1alpha1.Severed, c saying) error {
+func (k *kubeCluster) updateStatus(ctx context.Context, fo *v1alpha1.Failover, s v1alpha1.Severed, c severCondition) error {
 	since := metav1.Now()
-	var now v1alpha1.Failover
-	if err := k.api.Get(ctx, client.ObjectKeyFromObject(fo), &now); err != nil {
+	var current v1alpha1.Failover
+	if err := k.api.Get(ctx, client.ObjectKeyFromObject(fo), &current); err != nil {
 		return err
 	}
-	if now.UID != fo.UID {
+	if current.UID != fo.UID {
 		return apierrors.NewNotFound(v1alpha1.GroupVersion.WithResource("failovers").GroupResource(), fo.Name)
 	}
-	if was := meta.FindStatusCondition(now.Status.Conditions, v1alpha1.ConditionSevering); was != nil && was.Status == c.status {
-		since = was.LastTransitionTime
+	if previous := meta.FindStatusCondition(current.Status.Conditions, v1alpha1.ConditionSevering); previous != nil && previous.Status == c.status {
+		since = previous.LastTransitionTime
 	}
 	severed := ac.Severed().WithNode(s.Node).WithPort(s.Port).WithConnections(s.Connections).WithRemaining(s.Remaining)
 	severed.FirstAt, severed.LastAt = s.FirstAt, s.LastAt
@@ -256,11 +257,11 @@ func (k *kubeCluster) report(ctx context.Context, fo *v1alpha1.Failover, s v1alp
 		WithSevered(severed).
 		WithConditions(acmeta.Condition().
 			WithType(v1alpha1.ConditionSevering).WithStatus(c.status).WithReason(c.reason).WithMessage(c.message).
-			WithObservedGeneration(now.Generation).WithLastTransitionTime(since)))
+			WithObservedGeneration(current.Generation).WithLastTransitionTime(since)))
 	return k.api.Status().Apply(ctx, config, fieldOwner, client.ForceOwnership)
 }
 
-func (k *kubeCluster) ended(fo *v1alpha1.Failover, connections int) {
+func (k *kubeCluster) emitSeveredEvent(fo *v1alpha1.Failover, connections int) {
 	k.recorder.Eventf(fo, nil, corev1.EventTypeNormal, "ClientsSevered", "Sever",
 		"Closed %d client connections of %s on node %s", connections, fo.Spec.Server, k.node)
 }

@@ -23,7 +23,7 @@ import (
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
 
-func aPod() *corev1.Pod {
+func newTestPod() *corev1.Pod {
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: "server-2", UID: "pod-1", Labels: map[string]string{"app": "broker", v1alpha1.AcceptingLabel: "false"}},
 		Spec: corev1.PodSpec{NodeName: "here", Containers: []corev1.Container{{
@@ -64,13 +64,13 @@ func TestOnlyPodsOutOfServiceAreSevered(t *testing.T) {
 		{"a pod without the label", func(p *corev1.Pod, _ *v1alpha1.SeverOrder) { p.Labels = nil }, v1alpha1.ReasonNotDiverted, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			pod, order := aPod(), &v1alpha1.SeverOrder{PodUID: "pod-1", Port: intstr.FromString("mqtt")}
+			pod, order := newTestPod(), &v1alpha1.SeverOrder{PodUID: "pod-1", Port: intstr.FromString("mqtt")}
 			c.change(pod, order)
-			got, err := targetOf(pod, true, order, "here")
+			got, err := targetForPod(pod, true, order, "here")
 			if err == nil {
-				err = outOfService(pod, order)
+				err = checkOutOfService(pod, order)
 			}
-			var r refusal
+			var r refusalError
 			if errors.As(err, &r); r.reason != c.reason || c.reason != "" && r.message == "" {
 				t.Fatalf("got the refusal %q (%v), want %q", r.reason, err, c.reason)
 			}
@@ -79,13 +79,13 @@ func TestOnlyPodsOutOfServiceAreSevered(t *testing.T) {
 			}
 		})
 	}
-	if _, err := targetOf(&corev1.Pod{}, false, &v1alpha1.SeverOrder{}, ""); err == nil {
+	if _, err := targetForPod(&corev1.Pod{}, false, &v1alpha1.SeverOrder{}, ""); err == nil {
 		t.Error("a deleted pod isn't refused")
 	}
 }
 
-// With a real API server, the severer must wait until no Service routes to the pod. It spares
-// observers. Its status must not overwrite that of the controller.
+// With a real API server, the severer must wait until no Service routes to the pod. It must leave the
+// connections of observers open, and must not overwrite the controller's part of the status.
 func TestSeveringWaitsUntilNoServiceRoutesToPod(t *testing.T) {
 	t.Parallel()
 	cp := controlplane.ForTest(t)
@@ -94,7 +94,7 @@ func TestSeveringWaitsUntilNoServiceRoutesToPod(t *testing.T) {
 	if err := cfg.validate(); err != nil {
 		t.Fatal(err)
 	}
-	k, err := newKube(cfg)
+	k, err := newKubeCluster(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -114,7 +114,7 @@ func TestSeveringWaitsUntilNoServiceRoutesToPod(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	pod := aPod()
+	pod := newTestPod()
 	running(pod, "10.0.0.1")
 	running(&corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: "agent", Labels: map[string]string{"app.kubernetes.io/name": "rollcall", "app.kubernetes.io/component": "agent"}},
@@ -125,27 +125,27 @@ func TestSeveringWaitsUntilNoServiceRoutesToPod(t *testing.T) {
 	}
 	create(fo)
 
-	kernel := &scene{t: t, fo: fo}
+	kernel := &severFixture{t: t, failover: fo}
 	for _, remote := range []string{"10.1.0.1:1", "10.1.0.2:1", "10.1.0.3:1", "10.0.0.99:1"} {
 		kernel.clients = append(kernel.clients, sockets.Socket{
 			State: sockets.Established, Local: netip.MustParseAddrPort("10.0.0.1:1883"), Remote: netip.MustParseAddrPort(remote),
 		})
 	}
-	s, err := newSeverer(cfg, k, func(_ context.Context, addresses []netip.Addr) (namespace, error) {
+	s, err := newSeverer(cfg, k, func(_ context.Context, addresses []netip.Addr) (podSockets, error) {
 		if len(addresses) != 1 || addresses[0].String() != "10.0.0.1" {
 			t.Errorf("the severer entered the network namespace of %v, want 10.0.0.1", addresses)
 		}
-		return playedNamespace{kernel}, nil
+		return fakePodSockets{kernel}, nil
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	stop := s.begin(ctx)
+	stop := s.enableJobs(ctx)
 	done := make(chan error, 1)
 	go func() {
 		done <- k.run(ctx, toolscache.ResourceEventHandlerFuncs{
-			AddFunc: func(o any) { s.see(o) }, UpdateFunc: func(_, o any) { s.see(o) }, DeleteFunc: func(o any) { s.gone(o) },
+			AddFunc: func(o any) { s.onFailoverChanged(o) }, UpdateFunc: func(_, o any) { s.onFailoverChanged(o) }, DeleteFunc: func(o any) { s.onFailoverDeleted(o) },
 		})
 	}()
 	t.Cleanup(func() {
@@ -155,7 +155,7 @@ func TestSeveringWaitsUntilNoServiceRoutesToPod(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	harness.Eventually(t, "the severer knows the Failovers", func() bool { return k.ready() == nil })
+	harness.Eventually(t, "the severer knows the Failovers", func() bool { return k.checkSynced() == nil })
 
 	// order renews the order, as the controller does.
 	order := func() {
@@ -175,7 +175,7 @@ func TestSeveringWaitsUntilNoServiceRoutesToPod(t *testing.T) {
 		}
 	}
 	// says waits until the condition Severing has a reason. It keeps renewing the order.
-	says := func(reason string) {
+	waitForReason := func(reason string) {
 		t.Helper()
 		renewed := time.Time{}
 		harness.Eventually(t, "the condition Severing has the reason "+reason, func() bool {
@@ -195,7 +195,7 @@ func TestSeveringWaitsUntilNoServiceRoutesToPod(t *testing.T) {
 		defer s.mu.Unlock()
 		return len(s.jobs) == 1
 	})
-	says(v1alpha1.ReasonNotDiverted) // there is no Service
+	waitForReason(v1alpha1.ReasonNotDiverted) // there is no Service
 	slice := &discoveryv1.EndpointSlice{
 		ObjectMeta:  metav1.ObjectMeta{Name: "all-1", Labels: map[string]string{discoveryv1.LabelServiceName: "all"}},
 		AddressType: discoveryv1.AddressTypeIPv4,
@@ -213,14 +213,14 @@ func TestSeveringWaitsUntilNoServiceRoutesToPod(t *testing.T) {
 		c := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionSevering)
 		return c != nil && c.Message == "Service "+pod.Namespace+"/all still routes to the pod."
 	})
-	if n := kernel.count(); n != 0 {
+	if n := kernel.closedCount(); n != 0 {
 		t.Fatalf("%d connections were closed too early", n)
 	}
 	slice.Endpoints = nil
 	if err := k.api.Update(t.Context(), slice); err != nil {
 		t.Fatal(err)
 	}
-	says(v1alpha1.ReasonNoneLeft)
+	waitForReason(v1alpha1.ReasonNoneLeft)
 	if d := fo.Status.Severed; d == nil || d.Connections != 3 || d.Node != "here" || d.Port != 1883 || fo.Status.Moved != 7 {
 		t.Errorf("got status %+v, want 3 closed connections on node here", fo.Status)
 	}

@@ -28,15 +28,15 @@ func TestFindsServicesThatMustStopRoutingToPod(t *testing.T) {
 		labels map[string]string
 		want   []string
 	}{
-		{"", aPod().Labels, []string{"following"}},
-		{v1alpha1.DivertLabel, aPod().Labels, []string{"following"}},
+		{"", newTestPod().Labels, []string{"following"}},
+		{v1alpha1.DivertLabel, newTestPod().Labels, []string{"following"}},
 		{v1alpha1.DivertReadinessGate, app, []string{"plain"}},
 		{v1alpha1.DivertReadinessGate, map[string]string{"app": "broker", v1alpha1.AcceptingLabel: "true"}, []string{"plain", "following"}},
 		{v1alpha1.DivertReadinessGate, nil, nil},
 	} {
-		pod := aPod()
+		pod := newTestPod()
 		pod.Labels = c.labels
-		if got := followers(pod, all, c.mode); !slices.Equal(got, c.want) {
+		if got := divertingServices(pod, all, c.mode); !slices.Equal(got, c.want) {
 			t.Errorf("mode %q, pod with labels %v: got Services %v, want %v", c.mode, c.labels, got, c.want)
 		}
 	}
@@ -61,7 +61,7 @@ func TestEndpointSlicesRoutingToPodAreDetected(t *testing.T) {
 		{"an endpoint that isn't ready", slice("pod-1", new(false)), true, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if leads(c.slices, aPod(), "") != c.byLabel || leads(c.slices, aPod(), v1alpha1.DivertReadinessGate) != c.byGate {
+			if endpointsRouteTo(c.slices, newTestPod(), "") != c.byLabel || endpointsRouteTo(c.slices, newTestPod(), v1alpha1.DivertReadinessGate) != c.byGate {
 				t.Errorf("want routed by label %v, by readiness gate %v; at least one of them is wrong", c.byLabel, c.byGate)
 			}
 		})

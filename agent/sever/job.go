@@ -19,118 +19,118 @@ import (
 )
 
 const (
-	// The severer closes a few connections at a time. tick is the shortest time in between, and up
-	// to jitter is added.
-	tick, jitter = 50 * time.Millisecond, 100 * time.Millisecond
-	// listEvery is the shortest time between two lists of connections. After listAnew, a new list
+	// The severer closes connections in small batches. They are at least minBatchInterval apart, plus a
+	// jitter of up to maxBatchJitter.
+	minBatchInterval, maxBatchJitter = 50 * time.Millisecond, 100 * time.Millisecond
+	// minListInterval is the shortest time between two lists of connections. After maxListAge, a new list
 	// replaces the old one even if that has connections left.
-	listEvery, listAnew = 100 * time.Millisecond, time.Second
-	// If the order asks for a check of the server's progress, each wave has a list of its own. The
-	// severer then rests restFactor times as long as the list took. While it closes no waves, it lists
-	// the connections every watchEvery.
-	restFactor, watchEvery = 2, 200 * time.Millisecond
-	// lookAgain is how often the severer checks that the pod is still the right one, and that no
-	// Service routes to it. While a Service still does, waitAgain is the time between checks.
-	lookAgain, waitAgain = time.Second, 200 * time.Millisecond
-	// lookedGood is how long the result of a check stays valid while the API server doesn't answer. An
+	minListInterval, maxListAge = 100 * time.Millisecond, time.Second
+	// If the order requests a check of the server's progress, each wave has its own list. The severer then
+	// rests listRestFactor times as long as the list took. While it closes no waves, it lists the connections
+	// every progressCheckInterval.
+	listRestFactor, progressCheckInterval = 2, 200 * time.Millisecond
+	// targetCheckInterval is how often the severer checks that the pod is still the right one, and that no
+	// Service routes to it. While a Service still does, divertCheckInterval applies.
+	targetCheckInterval, divertCheckInterval = time.Second, 200 * time.Millisecond
+	// targetCheckTTL is how long the result of a check stays valid while the API server doesn't answer. An
 	// order that isn't renewed stays valid for the same time.
-	lookedGood = v1alpha1.SeverOrderGood
-	// refusedAgain is the wait after the kernel has refused a request.
-	refusedAgain = 10 * time.Second
-	// sampleMost limits the connections that are kept between two lists.
-	sampleMost = 20000
-	// within limits the first check. Later checks are limited by lookAgain, because clients wait
-	// for them.
-	within = 5 * time.Second
+	targetCheckTTL = v1alpha1.SeverOrderGood
+	// kernelRefusalRetryDelay is the wait after the kernel has refused a request.
+	kernelRefusalRetryDelay = 10 * time.Second
+	// maxSampledConns limits the connections that are kept between two lists.
+	maxSampledConns = 20000
+	// firstCheckTimeout limits the first check of the target. Later checks are limited by
+	// targetCheckInterval, because clients wait for them.
+	firstCheckTimeout = 5 * time.Second
 )
 
-// errOver ends a job because its Failover is over. If the severer itself stops, the next one
-// continues the job.
-var errOver = errors.New("the Failover is over")
+// errFailoverEnded is the cause when a job ends because its Failover is over. If the severer itself stops,
+// the next severer continues the job.
+var errFailoverEnded = errors.New("the Failover is over")
 
-// refusal says why no connections may be closed. reason is a reason of the condition Severing.
-type refusal struct{ reason, message string }
+// refusalError explains why no connections may be closed. reason is a reason of the condition Severing.
+type refusalError struct{ reason, message string }
 
-func (r refusal) Error() string { return r.message }
+func (r refusalError) Error() string { return r.message }
 
-// saying is the content of the condition Severing.
-type saying struct {
+// severCondition is the content of the condition Severing.
+type severCondition struct {
 	status          metav1.ConditionStatus
 	reason, message string
 }
 
-// job closes connections for one Failover.
-type job struct {
-	s    *Severer
-	log  *slog.Logger
-	uid  types.UID
-	stop func()
-	wake chan struct{} // has room for one element
+// severJob closes connections for one Failover.
+type severJob struct {
+	severer     *Severer
+	log         *slog.Logger
+	failoverUID types.UID
+	stop        func()
+	wake        chan struct{} // buffered, with capacity 1
 
-	mu    sync.Mutex
-	fo    *v1alpha1.Failover
-	order *v1alpha1.SeverOrder
-	lease lease
+	mu       sync.Mutex
+	failover *v1alpha1.Failover
+	order    *v1alpha1.SeverOrder
+	lease    orderLease
 
 	// Only the goroutine of run uses the fields below.
 
-	asked    bool // an order has arrived for this Failover, perhaps before this process started
-	pace     pace
-	target   target
-	lookedAt time.Time // last successful check
-	triedAt  time.Time // last attempt to check
-	ns       namespace
-	found    sample[sockets.Socket]
-	strayed  []sockets.Socket // from clients that came back by chance (see stray); not in found
-	stray    stray
-	listedAt time.Time
-	surplus  surplus
-	progress progressTracker
-	gentle   gentleMove
-	hold     time.Time // do nothing before this time
-	reporter reporter
+	hasReceivedOrder   bool // perhaps before this process started
+	limiter            tokenBucket
+	target             severTarget
+	targetCheckedAt    time.Time // last successful check
+	lastCheckAttemptAt time.Time
+	ns                 podSockets
+	clientSample       reservoirSample[sockets.Socket]
+	reconnectedConns   []sockets.Socket // from addresses in recentlyClosed; not in clientSample
+	recentlyClosed     closedAddressSet
+	listedAt           time.Time
+	surplus            surplusState
+	progress           progressTracker
+	gentle             gentleDrain
+	retryAt            time.Time // do nothing before this time
+	reporter           statusReporter
 }
 
 // newJob starts the job for a Failover. The caller holds s.mu.
-func (s *Severer) newJob(fo *v1alpha1.Failover) *job {
+func (s *Severer) newJob(fo *v1alpha1.Failover) *severJob {
 	ctx, cancel := context.WithCancelCause(s.ctx)
-	j := &job{
-		s: s, uid: fo.UID, stop: func() { cancel(errOver) }, wake: make(chan struct{}, 1), fo: fo, asked: s.unfinished(fo),
+	j := &severJob{
+		severer: s, failoverUID: fo.UID, stop: func() { cancel(errFailoverEnded) }, wake: make(chan struct{}, 1), failover: fo, hasReceivedOrder: s.hasUnfinishedSevering(fo),
 		log:      s.cfg.Logger.With("failover", fo.Namespace+"/"+fo.Name, "server", fo.Namespace+"/"+fo.Spec.Server),
-		reporter: newReporter(s.cluster, s.cfg.Node, fo),
+		reporter: newStatusReporter(s.cluster, s.cfg.Node, fo),
 	}
 	if d := fo.Status.Severed; d != nil && d.Node == s.cfg.Node {
-		j.reporter.now.Severed = *d.DeepCopy()
-		j.pace.begun = d.Connections > 0 // an earlier severer has closed the first wave
-		j.surplus.fixed = d.Port != 0    // an earlier severer has chosen connections, and this one doesn't know which
+		j.reporter.desired.Severed = *d.DeepCopy()
+		j.limiter.hasStarted = d.Connections > 0 // an earlier severer has closed the first wave
+		j.surplus.isSelectionFinal = d.Port != 0 // an earlier severer has chosen connections, and this one doesn't know which
 	}
-	s.metrics.active.Inc()
+	s.metrics.activeJobs.Inc()
 	s.wg.Go(func() {
-		defer s.metrics.active.Dec()
+		defer s.metrics.activeJobs.Dec()
 		j.run(ctx)
 	})
 	return j
 }
 
-// follow takes the current state of the Failover.
-func (j *job) follow(fo *v1alpha1.Failover, order *v1alpha1.SeverOrder, now time.Time) {
+// setFailover updates the job with the current Failover and its order.
+func (j *severJob) setFailover(fo *v1alpha1.Failover, order *v1alpha1.SeverOrder, now time.Time) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.fo, j.order = fo, order
+	j.failover, j.order = fo, order
 	if order == nil {
-		j.lease.saw(nil, now)
+		j.lease.observeRenewal(nil, now)
 	} else {
-		j.lease.saw(&order.RenewedAt, now)
+		j.lease.observeRenewal(&order.RenewedAt, now)
 	}
 	timing.Wake(j.wake)
 }
 
 // run works until ctx ends. If the Failover is over, it then reports the end.
-func (j *job) run(ctx context.Context) {
+func (j *severJob) run(ctx context.Context) {
 	var reports sync.WaitGroup
 	reports.Go(func() { j.reporter.run(ctx, j.log) })
 	for ctx.Err() == nil {
-		timer := time.NewTimer(j.step(ctx, time.Now()))
+		timer := time.NewTimer(j.runStep(ctx, time.Now()))
 		select {
 		case <-ctx.Done():
 		case <-j.wake:
@@ -138,140 +138,140 @@ func (j *job) run(ctx context.Context) {
 		}
 		timer.Stop()
 	}
-	j.leave()
+	j.closeNamespace()
 	reports.Wait()
 	j.mu.Lock()
-	fo := j.fo
+	fo := j.failover
 	j.mu.Unlock()
-	over := errors.Is(context.Cause(ctx), errOver)
-	if n := int(j.reporter.finish(context.WithoutCancel(ctx), j.asked, over, j.log)); n > 0 && over {
+	isFailoverOver := errors.Is(context.Cause(ctx), errFailoverEnded)
+	if n := int(j.reporter.writeFinalStatus(context.WithoutCancel(ctx), j.hasReceivedOrder, isFailoverOver, j.log)); n > 0 && isFailoverOver {
 		j.log.Info("Finished closing connections", "connections", n)
-		j.s.cluster.ended(fo, n)
+		j.severer.cluster.emitSeveredEvent(fo, n)
 	}
 }
 
-// leave closes the pod's network namespace, so that the namespace can end with the pod.
-func (j *job) leave() {
+// closeNamespace closes the pod's network namespace, so that the namespace can end with the pod.
+func (j *severJob) closeNamespace() {
 	if j.ns != nil {
 		_ = j.ns.Close() // nothing was written
 	}
-	j.progress = progressTracker{last: j.progress.last}
-	j.ns, j.found, j.lookedAt, j.triedAt, j.listedAt = nil, sample[sockets.Socket]{}, time.Time{}, time.Time{}, time.Time{}
+	j.progress = progressTracker{lastProgressAt: j.progress.lastProgressAt}
+	j.ns, j.clientSample, j.targetCheckedAt, j.lastCheckAttemptAt, j.listedAt = nil, reservoirSample[sockets.Socket]{}, time.Time{}, time.Time{}, time.Time{}
 }
 
-// step does what is due, and returns when to do the next step.
-func (j *job) step(ctx context.Context, now time.Time) time.Duration {
+// runStep does the work that is due, and returns the wait until the next step.
+func (j *severJob) runStep(ctx context.Context, now time.Time) time.Duration {
 	j.mu.Lock()
-	fo, order, good := j.fo, j.order, j.lease.good(now)
+	fo, order, isOrderValid := j.failover, j.order, j.lease.isValid(now)
 	j.mu.Unlock()
-	if order == nil || !good {
-		if j.asked {
-			j.reporter.say(saying{metav1.ConditionFalse, v1alpha1.ReasonSeveringEnded, "The controller no longer asks for it."})
+	if order == nil || !isOrderValid {
+		if j.hasReceivedOrder {
+			j.reporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonSeveringEnded, "The controller no longer asks for it."})
 		}
-		j.leave()
-		return lookAgain
+		j.closeNamespace()
+		return targetCheckInterval
 	}
-	if !j.asked {
+	if !j.hasReceivedOrder {
 		j.log.Info("Received an order to close connections", "pod", order.PodUID, "port", order.Port.String(),
 			"clientsPerSecond", order.ClientsPerSecond, "firstWave", order.FirstWave)
 	}
-	j.asked = true
-	if wait := j.hold.Sub(now); wait > 0 {
+	j.hasReceivedOrder = true
+	if wait := j.retryAt.Sub(now); wait > 0 {
 		return wait
 	}
-	switch looked, err := j.look(ctx, fo, order, now); {
+	switch checked, err := j.refreshTarget(ctx, fo, order, now); {
 	case err != nil:
-		return j.refused(ctx, err, now)
-	case looked: // the check may have taken long, so see first whether the order still stands
+		return j.handleError(ctx, err, now)
+	case checked: // the check may have taken long, so first verify that the order is still valid
 		return 0
 	}
 	if fo.Trims() {
-		if err := j.trim(ctx, fo, order, now); err != nil {
-			return j.refused(ctx, err, now)
+		if err := j.closeSurplus(ctx, fo, order, now); err != nil {
+			return j.handleError(ctx, err, now)
 		}
-		return tick + rand.N(jitter)
+		return minBatchInterval + rand.N(maxBatchJitter)
 	}
-	if err := j.list(ctx, order, now); err != nil {
-		return j.refused(ctx, err, now)
+	if err := j.listClients(ctx, order, now); err != nil {
+		return j.handleError(ctx, err, now)
 	}
-	rest := restFactor * time.Since(now)
-	act, pause := j.end, tick
-	if !j.mayCloseAll(order, now) {
-		act, pause = j.spare, watchEvery
+	rest := listRestFactor * time.Since(now)
+	closeConns, pause := j.closeWave, minBatchInterval
+	if !j.canCloseActiveConns(order, now) {
+		closeConns, pause = j.closeGently, progressCheckInterval
 	}
-	if err := act(ctx, order, now); err != nil {
-		return j.refused(ctx, err, now)
+	if err := closeConns(ctx, order, now); err != nil {
+		return j.handleError(ctx, err, now)
 	}
 	if order.After != nil {
 		pause = max(pause, rest)
 	}
-	return pause + rand.N(jitter)
+	return pause + rand.N(maxBatchJitter)
 }
 
-// look checks the pod and opens its network namespace, unless the last check is recent. It returns
-// true if it has checked.
-func (j *job) look(ctx context.Context, fo *v1alpha1.Failover, order *v1alpha1.SeverOrder, now time.Time) (bool, error) {
-	if !j.triedAt.IsZero() && now.Sub(j.triedAt) < lookAgain {
+// refreshTarget checks the pod and opens its network namespace, unless the last check is recent. It reports
+// whether it ran a check.
+func (j *severJob) refreshTarget(ctx context.Context, fo *v1alpha1.Failover, order *v1alpha1.SeverOrder, now time.Time) (bool, error) {
+	if !j.lastCheckAttemptAt.IsZero() && now.Sub(j.lastCheckAttemptAt) < targetCheckInterval {
 		return false, nil
 	}
-	limit, known := within, !j.lookedAt.IsZero() && now.Sub(j.lookedAt) < lookedGood
-	if known {
-		limit = lookAgain
+	timeout, hasValidResult := firstCheckTimeout, !j.targetCheckedAt.IsZero() && now.Sub(j.targetCheckedAt) < targetCheckTTL
+	if hasValidResult {
+		timeout = targetCheckInterval
 	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	t, err := j.s.cluster.target(ctx, fo, order)
-	j.triedAt = time.Now() // not now, or a slow check would be repeated without a pause
-	var r refusal
+	t, err := j.severer.cluster.resolveTarget(ctx, fo, order)
+	j.lastCheckAttemptAt = time.Now() // the end of the check, or a slow check would be repeated without a pause
+	var r refusalError
 	switch {
-	case err != nil && known && !errors.As(err, &r):
+	case err != nil && hasValidResult && !errors.As(err, &r):
 		return true, nil // the last result is still valid
 	case err != nil:
 		return false, err
 	}
 	if j.ns != nil && !slices.Equal(t.addresses, j.target.addresses) {
-		j.leave() // the pod has a new network namespace
+		j.closeNamespace() // the pod has a new network namespace
 	}
 	if j.ns == nil {
-		ns, err := j.s.enter(ctx, t.addresses)
+		ns, err := j.severer.openNamespace(ctx, t.addresses)
 		if err != nil {
 			return false, err
 		}
 		j.ns = ns
 	}
-	j.target, j.lookedAt = t, j.triedAt
+	j.target, j.targetCheckedAt = t, j.lastCheckAttemptAt
 	return true, nil
 }
 
-// list finds the connections of clients. Unless it must check the server's progress, it does so only
+// listClients finds the connections of clients. Unless it must check the server's progress, it does so only
 // if the last list is used up or old.
-func (j *job) list(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time) error {
-	checks := order.After != nil
-	if age := now.Sub(j.listedAt); !checks && !j.listedAt.IsZero() && (age < listEvery || age < listAnew && len(j.found.kept) > 0) {
+func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time) error {
+	checksProgress := order.After != nil
+	if age := now.Sub(j.listedAt); !checksProgress && !j.listedAt.IsZero() && (age < minListInterval || age < maxListAge && len(j.clientSample.items) > 0) {
 		return nil
 	}
 	size := int(order.ClientsPerSecond) + 1
-	if !j.pace.begun {
+	if !j.limiter.hasStarted {
 		size += int(order.FirstWave)
 	}
-	j.found, j.strayed = sample[sockets.Socket]{size: min(size, sampleMost)}, nil
+	j.clientSample, j.reconnectedConns = reservoirSample[sockets.Socket]{capacity: min(size, maxSampledConns)}, nil
 	j.progress.beginScan(now)
 	j.gentle.beginScan(order, now)
-	spared := 0
-	err := j.ns.List(ctx, sockets.Query{LocalPort: j.target.port, WithTCPInfo: checks}, func(s sockets.Socket) error {
-		if !j.target.client(s) {
+	observerConns := 0
+	err := j.ns.List(ctx, sockets.Query{LocalPort: j.target.port, WithTCPInfo: checksProgress}, func(s sockets.Socket) error {
+		if !j.target.isExternalClient(s) {
 			return nil
 		}
-		observer := j.target.spared[s.Remote.Addr().WithZone("")]
+		observer := j.target.observerAddresses[s.Remote.Addr().WithZone("")]
 		reused := j.progress.observe(s, !observer, now)
 		switch {
 		case observer:
-			spared++
-		case j.stray.has(s.Remote):
-			j.strayed = append(j.strayed, s)
+			observerConns++
+		case j.recentlyClosed.contains(s.Remote):
+			j.reconnectedConns = append(j.reconnectedConns, s)
 		default:
-			j.found.show(s)
-			j.gentle.consider(s, reused, now)
+			j.clientSample.offer(s)
+			j.gentle.addCandidate(s, reused, now)
 		}
 		return nil
 	})
@@ -280,23 +280,23 @@ func (j *job) list(ctx context.Context, order *v1alpha1.SeverOrder, now time.Tim
 	}
 	j.listedAt = now
 	// The message is set only once, because the number of connected observers changes all the time.
-	if j.found.seen == 0 && !j.reporter.says(v1alpha1.ReasonNoneLeft) {
-		j.reporter.say(saying{metav1.ConditionFalse, v1alpha1.ReasonNoneLeft, noneLeft(j.target.port, spared)})
+	if j.clientSample.offered == 0 && !j.reporter.hasReason(v1alpha1.ReasonNoneLeft) {
+		j.reporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonNoneLeft, noClientsLeftMessage(j.target.port, observerConns)})
 	}
 	return nil
 }
 
-// noneLeft returns the message when no clients are left. It mentions connections from the addresses
+// noClientsLeftMessage returns the message when no clients are left. It mentions connections from the addresses
 // of observers: clients with such an address, for example that of a node, stay connected.
-func noneLeft(port uint16, spared int) string {
-	if spared == 0 {
+func noClientsLeftMessage(port uint16, observerConns int) string {
+	if observerConns == 0 {
 		return fmt.Sprintf("No clients are connected to port %d.", port)
 	}
-	return fmt.Sprintf("No clients are connected to port %d. Open connections from addresses of observers: %d.", port, spared)
+	return fmt.Sprintf("No clients are connected to port %d. Open connections from addresses of observers: %d.", port, observerConns)
 }
 
-// client reports whether a connection is from outside the pod.
-func (t *target) client(s sockets.Socket) bool {
+// isExternalClient reports whether a connection is from outside the pod.
+func (t *severTarget) isExternalClient(s sockets.Socket) bool {
 	remote := s.Remote.Addr().WithZone("")
 	if s.State != sockets.Established || s.Local.Port() != t.port ||
 		remote.IsLoopback() || s.Local.Addr().IsLoopback() || remote == s.Local.Addr().WithZone("") {
@@ -310,75 +310,75 @@ func (t *target) client(s sockets.Socket) bool {
 	return true
 }
 
-// end closes as many connections as the pace allows, and reports how many are left. Some
-// connections are very short, such as probes of the kubelet. If one ends by itself, it is no longer
-// counted as left. Clients that came back by chance don't count against the pace.
-func (j *job) end(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time) error {
-	ended, gone := 0, 0
-	for _, s := range j.strayed {
+// closeWave closes as many connections as the rate limit allows, and reports how many remain. Some
+// connections are very short, such as probes of the kubelet. If one ends by itself, it no longer counts as
+// remaining. Connections in reconnectedConns don't count against the rate limit.
+func (j *severJob) closeWave(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time) error {
+	closed, gone := 0, 0
+	for _, s := range j.reconnectedConns {
 		switch err := j.ns.Destroy(ctx, s); {
 		case err == nil:
-			ended++
+			closed++
 		case !errors.Is(err, sockets.ErrGone):
 			return err
 		}
 	}
-	again := ended
-	j.strayed = nil
+	reconnected := closed
+	j.reconnectedConns = nil
 	defer func() {
-		j.found.seen -= ended - again + gone
-		j.pace.take(ended - again)
-		j.account(ended, j.found.seen, now)
+		j.clientSample.offered -= closed - reconnected + gone
+		j.limiter.consume(closed - reconnected)
+		j.recordWave(closed, j.clientSample.offered, now)
 	}()
-	if len(j.found.kept) == 0 {
+	if len(j.clientSample.items) == 0 {
 		return nil // keep the first wave for when there are clients
 	}
-	due := j.pace.due(now, float64(order.ClientsPerSecond), int(order.FirstWave))
-	more, gone, err := j.destroy(ctx, &j.found.kept, due, now)
-	ended += more
+	allowed := j.limiter.refill(now, float64(order.ClientsPerSecond), int(order.FirstWave))
+	closedNow, gone, err := j.closeConnections(ctx, &j.clientSample.items, allowed, now)
+	closed += closedNow
 	return err
 }
 
-// destroy closes up to most of the connections, and removes them from the list. gone is how many had ended
+// closeConnections closes up to limit connections, and removes them from the list. gone is how many had ended
 // by themselves.
-func (j *job) destroy(ctx context.Context, list *[]sockets.Socket, most int, now time.Time) (ended, gone int, err error) {
-	for ended < most && len(*list) > 0 {
+func (j *severJob) closeConnections(ctx context.Context, list *[]sockets.Socket, limit int, now time.Time) (closed, gone int, err error) {
+	for closed < limit && len(*list) > 0 {
 		last := len(*list) - 1
 		s := (*list)[last]
 		*list = (*list)[:last]
 		err := j.ns.Destroy(ctx, s)
 		switch {
 		case err == nil:
-			ended++
-			j.stray.ended(s.Remote, now)
+			closed++
+			j.recentlyClosed.add(s.Remote, now)
 		case errors.Is(err, sockets.ErrGone):
 			gone++
 		default:
-			return ended, gone, err
+			return closed, gone, err
 		}
 	}
-	return ended, gone, nil
+	return closed, gone, nil
 }
 
-// account is like count. If connections were closed, it also says so in the condition.
-func (j *job) account(ended, left int, now time.Time) {
-	j.count(ended, left, now)
-	if ended > 0 {
-		j.reporter.say(saying{metav1.ConditionTrue, v1alpha1.ReasonSevering,
+// recordWave calls recordCounts. If connections were closed, it also sets the condition Severing to True.
+func (j *severJob) recordWave(closed, remaining int, now time.Time) {
+	j.recordCounts(closed, remaining, now)
+	if closed > 0 {
+		j.reporter.setCondition(severCondition{metav1.ConditionTrue, v1alpha1.ReasonSevering,
 			fmt.Sprintf("Closing client connections to port %d.", j.target.port)})
 	}
 }
 
-// count reports how many connections were closed now, and how many are left.
-func (j *job) count(ended, left int, now time.Time) {
-	j.s.metrics.connections.Add(float64(ended))
+// recordCounts adds the closed connections to the metrics and the status, and sets how many remain.
+func (j *severJob) recordCounts(closed, remaining int, now time.Time) {
+	j.severer.metrics.closedTotal.Add(float64(closed))
 	at := metav1.NewMicroTime(now)
-	j.reporter.count(func(d *v1alpha1.Severed) {
-		d.Port, d.Remaining = int32(j.target.port), int32(left)
-		if ended == 0 {
+	j.reporter.updateCounts(func(d *v1alpha1.Severed) {
+		d.Port, d.Remaining = int32(j.target.port), int32(remaining)
+		if closed == 0 {
 			return
 		}
-		d.Connections += int32(ended)
+		d.Connections += int32(closed)
 		d.LastAt = &at
 		if d.FirstAt == nil {
 			d.FirstAt = &at
@@ -386,32 +386,33 @@ func (j *job) count(ended, left int, now time.Time) {
 	})
 }
 
-// refused reports why no connections are closed, and returns when to try again.
-func (j *job) refused(ctx context.Context, err error, now time.Time) time.Duration {
+// handleError reports in the condition why no connections are closed, and returns the wait until the next
+// attempt.
+func (j *severJob) handleError(ctx context.Context, err error, now time.Time) time.Duration {
 	if ctx.Err() != nil {
 		return 0
 	}
-	var r refusal
-	wait := lookAgain
+	var r refusalError
+	wait := targetCheckInterval
 	switch {
 	case errors.As(err, &r):
 		if r.reason == v1alpha1.ReasonNotDiverted {
-			wait = waitAgain
+			wait = divertCheckInterval
 		}
 	case errors.Is(err, sockets.ErrNoNamespace), errors.Is(err, sockets.ErrAmbiguousNamespace):
-		r = refusal{v1alpha1.ReasonNoNamespace, err.Error()}
+		r = refusalError{v1alpha1.ReasonNoNamespace, err.Error()}
 	case errors.Is(err, sockets.ErrNotPermitted):
-		r, wait = refusal{v1alpha1.ReasonNotPermitted, err.Error()}, refusedAgain
+		r, wait = refusalError{v1alpha1.ReasonNotPermitted, err.Error()}, kernelRefusalRetryDelay
 	case errors.Is(err, sockets.ErrUnsupported):
-		r, wait = refusal{v1alpha1.ReasonNotSupported, err.Error()}, refusedAgain
+		r, wait = refusalError{v1alpha1.ReasonNotSupported, err.Error()}, kernelRefusalRetryDelay
 	default:
-		r = refusal{v1alpha1.ReasonSeveringFailed, err.Error()}
+		r = refusalError{v1alpha1.ReasonSeveringFailed, err.Error()}
 	}
-	if j.reporter.say(saying{metav1.ConditionFalse, r.reason, r.message}) {
-		j.s.metrics.refused(r.reason)
+	if j.reporter.setCondition(severCondition{metav1.ConditionFalse, r.reason, r.message}) {
+		j.severer.metrics.countRefusal(r.reason)
 		j.log.Warn("Not closing connections", "reason", r.reason, "error", err)
 	}
-	j.leave()
-	j.hold = now.Add(wait)
+	j.closeNamespace()
+	j.retryAt = now.Add(wait)
 	return wait
 }

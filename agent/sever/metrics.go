@@ -6,21 +6,21 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-type metrics struct {
-	connections prometheus.Counter
-	refusals    *prometheus.CounterVec
-	active      prometheus.Gauge
+type severMetrics struct {
+	closedTotal   prometheus.Counter
+	refusalsTotal *prometheus.CounterVec
+	activeJobs    prometheus.Gauge
 }
 
-func newMetrics(r prometheus.Registerer) (*metrics, error) {
-	m := &metrics{
-		connections: prometheus.NewCounter(prometheus.CounterOpts{
+func newMetrics(r prometheus.Registerer) (*severMetrics, error) {
+	m := &severMetrics{
+		closedTotal: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "rollcall_sever_connections_total", Help: "Client connections that this severer has closed.",
 		}),
-		refusals: prometheus.NewCounterVec(prometheus.CounterOpts{
+		refusalsTotal: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "rollcall_sever_refusals_total", Help: "How often severing couldn't begin or continue, by reason.",
 		}, []string{"reason"}),
-		active: prometheus.NewGauge(prometheus.GaugeOpts{
+		activeJobs: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "rollcall_sever_followed_failovers", Help: "Failovers in progress that this severer follows.",
 		}),
 	}
@@ -28,9 +28,9 @@ func newMetrics(r prometheus.Registerer) (*metrics, error) {
 		v1alpha1.ReasonNotDiverted, v1alpha1.ReasonHostNetwork, v1alpha1.ReasonNoSuchPod, v1alpha1.ReasonNoSuchPort,
 		v1alpha1.ReasonNoNamespace, v1alpha1.ReasonNotPermitted, v1alpha1.ReasonNotSupported, v1alpha1.ReasonSeveringFailed,
 	} {
-		m.refusals.WithLabelValues(reason)
+		m.refusalsTotal.WithLabelValues(reason)
 	}
-	for _, c := range []prometheus.Collector{m.connections, m.refusals, m.active} {
+	for _, c := range []prometheus.Collector{m.closedTotal, m.refusalsTotal, m.activeJobs} {
 		if err := r.Register(c); err != nil {
 			return nil, err
 		}
@@ -38,4 +38,4 @@ func newMetrics(r prometheus.Registerer) (*metrics, error) {
 	return m, nil
 }
 
-func (m *metrics) refused(reason string) { m.refusals.WithLabelValues(reason).Inc() }
+func (m *severMetrics) countRefusal(reason string) { m.refusalsTotal.WithLabelValues(reason).Inc() }

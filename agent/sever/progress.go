@@ -7,15 +7,15 @@ import (
 )
 
 const (
-	// controlFrame is the largest size of what a server's runtime sends while the program hangs, in
-	// bytes per TCP segment: a WebSocket ping, or a window update and a ping of HTTP/2, in a TLS record.
-	controlFrame = 64
-	// keepaliveApart is the shortest usual time between two keepalive pings of a client. Questions that follow
-	// each other sooner are requests.
-	keepaliveApart = 5 * time.Second
-	// settled is how long data must be unread before it counts as waiting, and how long a connection
+	// maxControlFrameSize is the most that a server's runtime sends while the program hangs, in bytes per TCP
+	// segment: a WebSocket ping, or an HTTP/2 window update and ping, in a TLS record.
+	maxControlFrameSize = 64
+	// minKeepaliveInterval is the shortest usual time between two keepalive pings of a client. Messages that
+	// follow each other sooner are requests.
+	minKeepaliveInterval = 5 * time.Second
+	// settleTime is how long data must be unread before it counts as waiting, and how long a connection
 	// must be quiet before it counts as idle.
-	settled = 200 * time.Millisecond
+	settleTime = 200 * time.Millisecond
 )
 
 // progressTracker tells from the connections of a server whether it finishes requests. The signs are:
@@ -28,96 +28,95 @@ const (
 //
 // The zero value is ready to use.
 type progressTracker struct {
-	// began is the time of the first scan. last is when the server last made progress, and zero if it
-	// hasn't.
-	began, last time.Time
-	// before and current are the connections of the last two scans, by cookie. New connections are
-	// left out while there are more than sampleMost.
-	before, current map[uint64]connectionState
+	// lastProgressAt is zero if the server hasn't made progress yet.
+	firstScanAt, lastProgressAt time.Time
+	// previousScan and currentScan hold the connections of the last two scans, by socket cookie. New
+	// connections are left out while there are more than maxSampledConns.
+	previousScan, currentScan map[uint64]connectionState
 }
 
 // connectionState is what one scan has found on a connection.
 type connectionState struct {
-	unread   uint32
-	queued   bool      // the server hasn't accepted the connection
-	waiting  time.Time // since when the connection is queued or has unread data; zero if neither
-	overdue  bool      // it has been waiting for the time settled
-	received uint64    // bytes that have arrived
-	written  uint64    // bytes that the server has written
-	segments uint32    // segments with data that the kernel has sent
-	asked    bool      // the client has sent data since the first scan
-	// questions is the number of segments with data that have arrived. unanswered is by how many they have grown
-	// more than segments since the first scan. caughtUp is when an answer last left none unanswered.
-	questions  uint32
-	unanswered int32
-	caughtUp   time.Time
+	unreadBytes     uint32
+	isInAcceptQueue bool
+	waitingSince    time.Time // since when the connection is queued or has unread data; zero if neither
+	isOverdue       bool      // the connection has been waiting for settleTime
+	bytesReceived   uint64
+	bytesWritten    uint64 // by the server
+	segmentsSent    uint32 // only segments with data
+	hasClientSent   bool   // the client has sent data since the first scan
+	// segmentsReceived counts only segments with data. unansweredSegments is how many more were received than
+	// sent since the first scan. caughtUpAt is when a response last left none unanswered.
+	segmentsReceived   uint32
+	unansweredSegments int32
+	caughtUpAt         time.Time
 }
 
 // beginScan starts a scan. Call observe for each connection then.
 func (p *progressTracker) beginScan(now time.Time) {
-	if p.began.IsZero() {
-		p.began = now
+	if p.firstScanAt.IsZero() {
+		p.firstScanAt = now
 	}
-	p.before, p.current = p.current, p.before
-	if p.current == nil {
-		p.current = map[uint64]connectionState{}
+	p.previousScan, p.currentScan = p.currentScan, p.previousScan
+	if p.currentScan == nil {
+		p.currentScan = map[uint64]connectionState{}
 	}
-	clear(p.current)
+	clear(p.currentScan)
 }
 
-// observe compares a connection with the last scan. client is false for a probe: an answer to it isn't
-// work for a client. reused tells that the connection carries one request after the other, and that the
+// observe compares a connection with the last scan. isClient is false for a probe, because answering a probe
+// isn't work for a client. reused is true if the connection carries one request after the other, and the
 // server has just answered on it.
-func (p *progressTracker) observe(s sockets.Socket, client bool, now time.Time) (reused bool) {
-	was, known := p.before[s.Cookie]
-	if s.Info == nil || !known && max(len(p.before), len(p.current)) >= sampleMost {
+func (p *progressTracker) observe(s sockets.Socket, isClient bool, now time.Time) (reused bool) {
+	previous, known := p.previousScan[s.Cookie]
+	if s.Info == nil || !known && max(len(p.previousScan), len(p.currentScan)) >= maxSampledConns {
 		return false
 	}
-	is := connectionState{
-		unread: s.ReadQueue, queued: s.Inode == 0, received: s.Info.BytesReceived,
-		written: s.Info.BytesAcked + uint64(s.WriteQueue), segments: s.Info.DataSegmentsSent, questions: s.Info.DataSegmentsReceived,
+	current := connectionState{
+		unreadBytes: s.ReadQueue, isInAcceptQueue: s.Inode == 0, bytesReceived: s.Info.BytesReceived,
+		bytesWritten: s.Info.BytesAcked + uint64(s.WriteQueue), segmentsSent: s.Info.DataSegmentsSent, segmentsReceived: s.Info.DataSegmentsReceived,
 	}
 	// The kernel doesn't read its counters at one moment. So only a shorter queue proves a read.
-	taken := known && (is.unread < was.unread || was.queued && !is.queued)
+	consumed := known && (current.unreadBytes < previous.unreadBytes || previous.isInAcceptQueue && !current.isInAcceptQueue)
 	switch {
-	case is.unread == 0 && !is.queued:
-	case known && !taken && !was.waiting.IsZero():
-		is.waiting = was.waiting
+	case current.unreadBytes == 0 && !current.isInAcceptQueue:
+	case known && !consumed && !previous.waitingSince.IsZero():
+		current.waitingSince = previous.waitingSince
 	default:
-		is.waiting = now.Add(-s.Info.SinceReceived)
+		current.waitingSince = now.Add(-s.Info.SinceReceived)
 	}
-	is.overdue = !is.waiting.IsZero() && now.Sub(is.waiting) >= settled
+	current.isOverdue = !current.waitingSince.IsZero() && now.Sub(current.waitingSince) >= settleTime
 	if known {
-		wrote := is.written > was.written+controlFrame*uint64(max(1, is.segments-was.segments))
-		if conversing := is.converse(was, now); taken && was.overdue || client && (wrote || conversing) {
-			p.last = now
+		wrote := current.bytesWritten > previous.bytesWritten+maxControlFrameSize*uint64(max(1, current.segmentsSent-previous.segmentsSent))
+		if isAnswering := current.trackExchanges(previous, now); consumed && previous.isOverdue || isClient && (wrote || isAnswering) {
+			p.lastProgressAt = now
 		}
-		is.asked = was.asked || is.received > was.received
+		current.hasClientSent = previous.hasClientSent || current.bytesReceived > previous.bytesReceived
 	}
-	p.current[s.Cookie] = is
-	return is.asked && is.written > was.written
+	p.currentScan[s.Cookie] = current
+	return current.hasClientSent && current.bytesWritten > previous.bytesWritten
 }
 
-// converse updates unanswered and caughtUp. It tells whether the server has now answered the second question in a
-// short time.
-func (is *connectionState) converse(was connectionState, now time.Time) bool {
-	asked, answered := int32(is.questions-was.questions), int32(is.segments-was.segments)
-	is.unanswered, is.caughtUp = max(0, was.unanswered+asked-answered), was.caughtUp
-	if answered == 0 || was.unanswered+asked == 0 || is.unanswered > 0 {
+// trackExchanges updates unansweredSegments and caughtUpAt. It reports whether the server has just answered a
+// second request within minKeepaliveInterval.
+func (c *connectionState) trackExchanges(previous connectionState, now time.Time) bool {
+	requests, responses := int32(c.segmentsReceived-previous.segmentsReceived), int32(c.segmentsSent-previous.segmentsSent)
+	c.unansweredSegments, c.caughtUpAt = max(0, previous.unansweredSegments+requests-responses), previous.caughtUpAt
+	if responses == 0 || previous.unansweredSegments+requests == 0 || c.unansweredSegments > 0 {
 		return false
 	}
-	is.caughtUp = now
-	return now.Sub(was.caughtUp) < keepaliveApart
+	c.caughtUpAt = now
+	return now.Sub(previous.caughtUpAt) < minKeepaliveInterval
 }
 
-// within tells whether the server has made progress in the last period.
-func (p *progressTracker) within(period time.Duration, now time.Time) bool {
-	return !p.last.IsZero() && now.Sub(p.last) < period
+// hasProgressWithin reports whether the server has made progress in the last period.
+func (p *progressTracker) hasProgressWithin(period time.Duration, now time.Time) bool {
+	return !p.lastProgressAt.IsZero() && now.Sub(p.lastProgressAt) < period
 }
 
-// idle tells whether a connection is between two requests: the server has sent last, and nothing has
+// isIdle reports whether a connection is between two requests: the server has sent last, and nothing has
 // happened since. If both sides sent within the same tick of the kernel's clock, the order is unknown.
-func idle(s sockets.Socket) bool {
+func isIdle(s sockets.Socket) bool {
 	return s.Info != nil && s.ReadQueue == 0 && s.WriteQueue == 0 && s.Info.BytesAcked > 0 &&
-		s.Info.SinceSent >= settled && s.Info.SinceSent < s.Info.SinceReceived
+		s.Info.SinceSent >= settleTime && s.Info.SinceSent < s.Info.SinceReceived
 }

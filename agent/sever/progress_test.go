@@ -48,7 +48,7 @@ func TestProgressIsWorkThatGetsDone(t *testing.T) {
 			p.beginScan(now)
 			p.observe(s, !c.probe, now)
 		}
-		if got := p.within(time.Second, now); got != c.want {
+		if got := p.hasProgressWithin(time.Second, now); got != c.want {
 			t.Errorf("%s: progress is %t, want %t", c.name, got, c.want)
 		}
 	}
@@ -57,10 +57,10 @@ func TestProgressIsWorkThatGetsDone(t *testing.T) {
 func TestShortAnswersAreProgressAndControlFramesAreNot(t *testing.T) {
 	type exchange struct{ in, out uint32 } // segments with data between two scans
 	for _, c := range []struct {
-		name      string
-		apart     time.Duration
-		exchanges []exchange
-		want      bool
+		name         string
+		scanInterval time.Duration
+		exchanges    []exchange
+		want         bool
 	}{
 		{"a server answers each question", time.Second, []exchange{{1, 1}, {1, 1}}, true},
 		{"its answers come after the next scan", 200 * time.Millisecond, []exchange{{1, 0}, {0, 1}, {1, 0}, {0, 1}}, true},
@@ -75,30 +75,31 @@ func TestShortAnswersAreProgressAndControlFramesAreNot(t *testing.T) {
 		for _, e := range append([]exchange{{}}, c.exchanges...) {
 			info.DataSegmentsReceived, info.BytesReceived = info.DataSegmentsReceived+e.in, info.BytesReceived+20*uint64(e.in)
 			info.DataSegmentsSent, info.BytesAcked = info.DataSegmentsSent+e.out, info.BytesAcked+30*uint64(e.out)
-			now = now.Add(c.apart)
+			now = now.Add(c.scanInterval)
 			p.beginScan(now)
 			p.observe(sockets.Socket{Cookie: 1, Inode: 7, Info: &info}, true, now)
 		}
-		if got := p.within(time.Minute, now); got != c.want {
+		if got := p.hasProgressWithin(time.Minute, now); got != c.want {
 			t.Errorf("%s: progress is %t, want %t", c.name, got, c.want)
 		}
 	}
 }
 
-// patientScene returns a scene in which the server has read each client's request, and answered none.
-func patientScene(t *testing.T, clients int) *scene {
+// newUnansweredFixture returns a fixture in which the server has read each client's request, and answered
+// none.
+func newUnansweredFixture(t *testing.T, clients int) *severFixture {
 	t.Helper()
-	s := newScene(t, clients)
-	s.change(func(i int, c *sockets.Socket) {
+	s := newSeverFixture(t, clients)
+	s.updateConns(func(i int, c *sockets.Socket) {
 		c.Cookie, c.Inode = uint64(i+1), 1
 		c.Info = &sockets.TCPInfo{BytesReceived: 100, BytesAcked: 100, SinceSent: 2 * time.Second, SinceReceived: time.Second}
 	})
-	s.shows()
+	s.deliverFailover()
 	return s
 }
 
-// change changes each connection. The severer's copies stay as they are.
-func (s *scene) change(do func(i int, c *sockets.Socket)) {
+// updateConns changes each connection. The severer's copies stay as they are.
+func (s *severFixture) updateConns(do func(i int, c *sockets.Socket)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i := range s.clients {
@@ -109,41 +110,42 @@ func (s *scene) change(do func(i int, c *sockets.Socket)) {
 	}
 }
 
-// orders keeps an order up for some seconds of synctest's clock. Each second, it changes the connections.
-func (s *scene) orders(rate, gentle int32, seconds int, each func(i int, c *sockets.Socket)) {
+// renewWatchingOrder renews an order with a progress check for some seconds of synctest's clock. Each second,
+// it changes the connections.
+func (s *severFixture) renewWatchingOrder(rate, gentle int32, seconds int, visit func(i int, c *sockets.Socket)) {
 	for range seconds {
-		s.asks(0, 0)
-		order := s.fo.Status.Sever
+		s.renewOrder(0, 0)
+		order := s.failover.Status.Sever
 		order.ClientsPerSecond, order.GentlePerSecond, order.After = rate, gentle, &metav1.Duration{Duration: 4 * time.Second}
-		s.shows()
-		if each != nil {
-			s.change(each)
+		s.deliverFailover()
+		if visit != nil {
+			s.updateConns(visit)
 		}
 		time.Sleep(time.Second)
 	}
 	synctest.Wait()
 }
 
-func answers(_ int, c *sockets.Socket) { c.Info.BytesAcked += 300 }
+func answerRequest(_ int, c *sockets.Socket) { c.Info.BytesAcked += 300 }
 
 func TestWavesStopAsSoonAsTheServerWorksAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := patientScene(t, 1000)
-		if s.orders(0, 0, 2, nil); s.count() != 0 || s.last().reason != v1alpha1.ReasonWaiting {
-			t.Fatalf("while it only watches, the severer has closed %d connections, and says %+v", s.count(), s.last())
+		s := newUnansweredFixture(t, 1000)
+		if s.renewWatchingOrder(0, 0, 2, nil); s.closedCount() != 0 || s.lastCondition().reason != v1alpha1.ReasonWaiting {
+			t.Fatalf("while it only watches, the severer has closed %d connections, and says %+v", s.closedCount(), s.lastCondition())
 		}
-		s.orders(100, 0, 2, nil)
-		closed := s.count()
+		s.renewWatchingOrder(100, 0, 2, nil)
+		closed := s.closedCount()
 		if closed < 150 {
 			t.Fatalf("the severer has closed %d connections of a hung server, want about 200", closed)
 		}
-		if s.orders(100, 0, 10, answers); s.count() != closed || s.last().reason != v1alpha1.ReasonServerProgresses {
-			t.Fatalf("the severer has closed %d connections of a server that answers, and says %+v", s.count()-closed, s.last())
+		if s.renewWatchingOrder(100, 0, 10, answerRequest); s.closedCount() != closed || s.lastCondition().reason != v1alpha1.ReasonServerProgresses {
+			t.Fatalf("the severer has closed %d connections of a server that answers, and says %+v", s.closedCount()-closed, s.lastCondition())
 		}
-		if s.orders(100, 0, 2, nil); s.count() != closed {
-			t.Fatalf("the severer has closed %d connections 3 s after an answer", s.count()-closed)
+		if s.renewWatchingOrder(100, 0, 2, nil); s.closedCount() != closed {
+			t.Fatalf("the severer has closed %d connections 3 s after an answer", s.closedCount()-closed)
 		}
-		if s.orders(100, 0, 3, nil); s.count() == closed {
+		if s.renewWatchingOrder(100, 0, 3, nil); s.closedCount() == closed {
 			t.Error("the severer closes no connections, although the server hangs again")
 		}
 	})
@@ -151,39 +153,39 @@ func TestWavesStopAsSoonAsTheServerWorksAgain(t *testing.T) {
 
 func TestASevererThatStartsLateWatchesBeforeItCloses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := patientScene(t, 100)
-		if s.orders(100, 0, 1, nil); s.count() != 0 {
-			t.Errorf("the severer has closed %d connections in its first second", s.count())
+		s := newUnansweredFixture(t, 100)
+		if s.renewWatchingOrder(100, 0, 1, nil); s.closedCount() != 0 {
+			t.Errorf("the severer has closed %d connections in its first second", s.closedCount())
 		}
-		if s.orders(100, 0, 2, nil); s.count() != 100 {
-			t.Errorf("the severer has closed %d connections of a hung server, want all", s.count())
+		if s.renewWatchingOrder(100, 0, 2, nil); s.closedCount() != 100 {
+			t.Errorf("the severer has closed %d connections of a hung server, want all", s.closedCount())
 		}
 	})
 }
 
 func TestASlowServerLosesOnlyLongLivedConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const each = 10
-		s := patientScene(t, 4*each)
+		const visit = 10
+		s := newUnansweredFixture(t, 4*visit)
 		kinds := []func(*sockets.TCPInfo){
 			func(i *sockets.TCPInfo) { i.SinceSent, i.SinceReceived = time.Second, 2*time.Second }, // idle
 			func(i *sockets.TCPInfo) { i.BytesReceived += 100; i.BytesAcked += 300 },               // one request after the other
 			func(*sockets.TCPInfo) {}, // one long request
 			func(i *sockets.TCPInfo) { i.BytesAcked, i.SinceSent = i.BytesAcked+5000, 0 }, // a download
 		}
-		use := func(_ int, c *sockets.Socket) { kinds[(c.Cookie-1)/each](c.Info) }
-		left := func() (n [4]int) {
-			s.change(func(_ int, c *sockets.Socket) { n[(c.Cookie-1)/each]++ })
+		use := func(_ int, c *sockets.Socket) { kinds[(c.Cookie-1)/visit](c.Info) }
+		remaining := func() (n [4]int) {
+			s.updateConns(func(_ int, c *sockets.Socket) { n[(c.Cookie-1)/visit]++ })
 			return n
 		}
-		if s.orders(0, 2, 3, use); s.count() < 4 || s.count() > 6 {
-			t.Errorf("after 3 s at 2 per second, %d connections are closed", s.count())
+		if s.renewWatchingOrder(0, 2, 3, use); s.closedCount() < 4 || s.closedCount() > 6 {
+			t.Errorf("after 3 s at 2 per second, %d connections are closed", s.closedCount())
 		}
-		if s.orders(0, 2, 15, use); left() != [4]int{0, each, each, each} {
-			t.Errorf("left are %v, want all but the idle ones", left())
+		if s.renewWatchingOrder(0, 2, 15, use); remaining() != [4]int{0, visit, visit, visit} {
+			t.Errorf("left are %v, want all but the idle ones", remaining())
 		}
-		if s.orders(0, 2, 60, use); left() != [4]int{0, 0, each, each} {
-			t.Errorf("left are %v, want the long requests and the downloads", left())
+		if s.renewWatchingOrder(0, 2, 60, use); remaining() != [4]int{0, 0, visit, visit} {
+			t.Errorf("left are %v, want the long requests and the downloads", remaining())
 		}
 	})
 }

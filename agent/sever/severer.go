@@ -1,12 +1,11 @@
-// Package sever closes client connections of servers that hang, so that the clients reconnect
-// elsewhere. The controller asks for it in the status of a Failover, and keeps renewing this order
-// for as long as it stands. The severer acts on pods of its own node only. It enters the pod's
-// network namespace and has the kernel reset connections to the given port, at the given pace. This
-// works whatever the server's process does. Before each wave, it checks that the server still makes
-// no progress, if the order says so.
+// Package sever closes client connections of servers that hang, so that the clients reconnect elsewhere. The
+// controller writes an order into the status of a Failover, and renews it for as long as it applies. The
+// severer acts only on pods of its own node. It enters the pod's network namespace and makes the kernel reset
+// connections to the given port, at the given rate. This works whatever the server's process does. If the
+// order requests it, the severer checks before each wave that the server still makes no progress.
 //
-// It doesn't end MQTT sessions: these last until their lease expires. It runs in a process of its
-// own, because it needs privileges that an agent must not have.
+// The severer doesn't end MQTT sessions: these last until their lease expires. It runs in a separate process,
+// because it needs privileges that an agent must not have.
 package sever
 
 import (
@@ -41,7 +40,7 @@ type Config struct {
 	// Namespaces is the directory where the container runtime mounts the network namespaces of
 	// pods. Its default is /run/netns.
 	Namespaces string
-	// Sweeper gets the Failovers of nodes. Nil: the severer ignores them.
+	// Sweeper receives the Failovers of nodes. If it is nil, the severer ignores them.
 	Sweeper    Sweeper
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
@@ -50,7 +49,7 @@ type Config struct {
 // Sweeper closes the connections of this node's clients to the pods of a failed node. Its methods must not
 // block.
 type Sweeper interface {
-	// Follow takes the current state of a Failover, and Forget one that was deleted.
+	// Follow receives the current state of a Failover. Forget receives a deleted Failover.
 	Follow(*v1alpha1.Failover)
 	Forget(*v1alpha1.Failover)
 }
@@ -72,54 +71,55 @@ func (c *Config) validate() error {
 	return nil
 }
 
-// namespace is the network namespace of a pod.
-type namespace interface {
-	List(ctx context.Context, q sockets.Query, each func(sockets.Socket) error) error
+// podSockets gives access to the sockets in the network namespace of a pod.
+type podSockets interface {
+	List(ctx context.Context, q sockets.Query, visit func(sockets.Socket) error) error
 	Destroy(ctx context.Context, s sockets.Socket) error
 	Close() error
 }
 
-// cluster is what the severer needs from Kubernetes.
-type cluster interface {
-	// target checks a pod as it is now. It returns a refusal if no connections may be closed.
-	target(ctx context.Context, fo *v1alpha1.Failover, order *v1alpha1.SeverOrder) (target, error)
-	report(ctx context.Context, fo *v1alpha1.Failover, s v1alpha1.Severed, c saying) error
-	// ended creates an Event with the result.
-	ended(fo *v1alpha1.Failover, connections int)
+// clusterAPI is what the severer needs from Kubernetes.
+type clusterAPI interface {
+	// resolveTarget checks the current state of a pod. It returns a refusalError if no connections may be
+	// closed.
+	resolveTarget(ctx context.Context, fo *v1alpha1.Failover, order *v1alpha1.SeverOrder) (severTarget, error)
+	updateStatus(ctx context.Context, fo *v1alpha1.Failover, s v1alpha1.Severed, c severCondition) error
+	// emitSeveredEvent creates an Event with the result.
+	emitSeveredEvent(fo *v1alpha1.Failover, connections int)
 }
 
-// target is a pod whose connections may be closed.
-type target struct {
+// severTarget is a pod whose connections may be closed.
+type severTarget struct {
 	addresses []netip.Addr
 	port      uint16
-	// spared are the addresses of the pods that probe servers. Their connections stay.
-	spared map[netip.Addr]bool
+	// observerAddresses belong to the pods that probe servers. Their connections stay open.
+	observerAddresses map[netip.Addr]bool
 }
 
-// Severer closes connections as Failovers ask for it.
+// Severer closes client connections on one node, as the orders in Failovers request.
 type Severer struct {
-	cfg     Config
-	kube    *kubeCluster // nil in tests
-	cluster cluster
-	enter   func(ctx context.Context, addresses []netip.Addr) (namespace, error)
-	metrics *metrics
+	cfg           Config
+	kube          *kubeCluster // nil in tests
+	cluster       clusterAPI
+	openNamespace func(ctx context.Context, addresses []netip.Addr) (podSockets, error)
+	metrics       *severMetrics
 
 	mu   sync.Mutex
 	ctx  context.Context // the context of Run; nil before and after it
-	jobs map[types.NamespacedName]*job
+	jobs map[types.NamespacedName]*severJob
 	wg   sync.WaitGroup
 }
 
-// New checks cfg and prepares a Severer. It sends nothing before Run.
+// New validates cfg and returns a Severer. It sends no request before Run.
 func New(cfg Config) (*Severer, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	k, err := newKube(cfg)
+	k, err := newKubeCluster(cfg)
 	if err != nil {
 		return nil, err
 	}
-	s, err := newSeverer(cfg, k, func(ctx context.Context, addresses []netip.Addr) (namespace, error) {
+	s, err := newSeverer(cfg, k, func(ctx context.Context, addresses []netip.Addr) (podSockets, error) {
 		conn, err := Enter(ctx, cfg.Namespaces, addresses)
 		if err != nil {
 			return nil, err
@@ -133,15 +133,16 @@ func New(cfg Config) (*Severer, error) {
 	return s, nil
 }
 
-func newSeverer(cfg Config, c cluster, enter func(context.Context, []netip.Addr) (namespace, error)) (*Severer, error) {
+func newSeverer(cfg Config, c clusterAPI, openNamespace func(context.Context, []netip.Addr) (podSockets, error)) (*Severer, error) {
 	m, err := newMetrics(cfg.Registerer)
 	if err != nil {
 		return nil, fmt.Errorf("sever: %w", err)
 	}
-	return &Severer{cfg: cfg, cluster: c, enter: enter, metrics: m, jobs: map[types.NamespacedName]*job{}}, nil
+	return &Severer{cfg: cfg, cluster: c, openNamespace: openNamespace, metrics: m, jobs: map[types.NamespacedName]*severJob{}}, nil
 }
 
-// Enter opens the network namespace on this node that has all addresses of a pod.
+// Enter finds the network namespace in dir that has all addresses of a pod, and returns a connection for
+// listing and closing its sockets.
 func Enter(ctx context.Context, dir string, addresses []netip.Addr) (*sockets.DiagConn, error) {
 	ns, err := sockets.FindNamespace(ctx, dir, addresses)
 	if err != nil {
@@ -154,8 +155,8 @@ func Enter(ctx context.Context, dir string, addresses []netip.Addr) (*sockets.Di
 	return conn, nil
 }
 
-// Ready returns nil if the severer follows Failovers, or an error that says why it doesn't.
-func (s *Severer) Ready() error { return s.kube.ready() }
+// Ready returns nil once the severer watches Failovers, and otherwise an error with the reason.
+func (s *Severer) Ready() error { return s.kube.checkSynced() }
 
 // Run follows Failovers until ctx ends. While the API is down, it closes no connections.
 func (s *Severer) Run(ctx context.Context) error {
@@ -163,17 +164,17 @@ func (s *Severer) Run(ctx context.Context) error {
 		s.cfg.Logger.Warn("Can't read the network namespaces of pods, so no connections can be closed on this node",
 			"directory", s.cfg.Namespaces, "error", err)
 	}
-	stop := s.begin(ctx)
+	stop := s.enableJobs(ctx)
 	defer stop()
 	return s.kube.run(ctx, toolscache.ResourceEventHandlerFuncs{
-		AddFunc:    func(o any) { s.see(o) },
-		UpdateFunc: func(_, o any) { s.see(o) },
-		DeleteFunc: func(o any) { s.gone(o) },
+		AddFunc:    func(o any) { s.onFailoverChanged(o) },
+		UpdateFunc: func(_, o any) { s.onFailoverChanged(o) },
+		DeleteFunc: func(o any) { s.onFailoverDeleted(o) },
 	})
 }
 
-// begin allows jobs to run. stop ends all jobs and waits for them.
-func (s *Severer) begin(ctx context.Context) (stop func()) {
+// enableJobs allows jobs to run. stop ends all jobs and waits for them.
+func (s *Severer) enableJobs(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	s.mu.Lock()
 	s.ctx = ctx
@@ -187,8 +188,8 @@ func (s *Severer) begin(ctx context.Context) (stop func()) {
 	}
 }
 
-// see takes the current state of a Failover.
-func (s *Severer) see(o any) {
+// onFailoverChanged starts, updates or stops the job for a Failover.
+func (s *Severer) onFailoverChanged(o any) {
 	fo, ok := o.(*v1alpha1.Failover)
 	if !ok {
 		return
@@ -199,16 +200,16 @@ func (s *Severer) see(o any) {
 		}
 		return
 	}
-	key, order := client.ObjectKeyFromObject(fo), s.asked(fo)
+	key, order := client.ObjectKeyFromObject(fo), s.orderForThisNode(fo)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	j := s.jobs[key]
-	if j != nil && j.uid != fo.UID {
+	if j != nil && j.failoverUID != fo.UID {
 		j.stop()
 		j = nil
 	}
 	if j == nil {
-		if s.ctx == nil || finished(fo) && !s.unfinished(fo) {
+		if s.ctx == nil || isFailoverFinished(fo) && !s.hasUnfinishedSevering(fo) {
 			delete(s.jobs, key)
 			return
 		}
@@ -217,14 +218,14 @@ func (s *Severer) see(o any) {
 		j = s.newJob(fo)
 		s.jobs[key] = j
 	}
-	j.follow(fo, order, time.Now())
-	if finished(fo) {
+	j.setFailover(fo, order, time.Now())
+	if isFailoverFinished(fo) {
 		j.stop()
 		delete(s.jobs, key)
 	}
 }
 
-func (s *Severer) gone(o any) {
+func (s *Severer) onFailoverDeleted(o any) {
 	if last, ok := o.(toolscache.DeletedFinalStateUnknown); ok {
 		o = last.Obj
 	}
@@ -244,23 +245,23 @@ func (s *Severer) gone(o any) {
 	}
 }
 
-// asked returns the order in a Failover for this node's severer, or nil.
-func (s *Severer) asked(fo *v1alpha1.Failover) *v1alpha1.SeverOrder {
+// orderForThisNode returns the order in a Failover for this node's severer, or nil.
+func (s *Severer) orderForThisNode(fo *v1alpha1.Failover) *v1alpha1.SeverOrder {
 	o := fo.Status.Sever
-	if o == nil || o.Node != s.cfg.Node || o.Installation != s.cfg.Namespace || finished(fo) ||
+	if o == nil || o.Node != s.cfg.Node || o.Installation != s.cfg.Namespace || isFailoverFinished(fo) ||
 		!meta.IsStatusConditionTrue(fo.Status.Conditions, v1alpha1.ConditionProcessing) {
 		return nil
 	}
 	return o
 }
 
-// unfinished reports whether the status says that the severer of this node is closing connections.
-// An earlier process has written that.
-func (s *Severer) unfinished(fo *v1alpha1.Failover) bool {
+// hasUnfinishedSevering reports whether the status shows that this node's severer is closing connections. An
+// earlier process has written that status.
+func (s *Severer) hasUnfinishedSevering(fo *v1alpha1.Failover) bool {
 	d := fo.Status.Severed
 	return d != nil && d.Node == s.cfg.Node && meta.IsStatusConditionTrue(fo.Status.Conditions, v1alpha1.ConditionSevering)
 }
 
-func finished(fo *v1alpha1.Failover) bool {
+func isFailoverFinished(fo *v1alpha1.Failover) bool {
 	return meta.IsStatusConditionFalse(fo.Status.Conditions, v1alpha1.ConditionProcessing)
 }

@@ -24,21 +24,21 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets/namespacetest"
 )
 
-// serve is an environment variable that makes this test binary a server that never answers.
-const serve = "ROLLCALL_TEST_SERVE"
+// silentServerEnv is an environment variable that makes this test binary a server that never answers.
+const silentServerEnv = "ROLLCALL_TEST_SERVE"
 
-// patience limits each wait.
-const patience = time.Minute
+// waitTimeout limits each wait.
+const waitTimeout = time.Minute
 
 func TestMain(m *testing.M) {
-	if addresses := os.Getenv(serve); addresses != "" {
-		listen()
+	if addresses := os.Getenv(silentServerEnv); addresses != "" {
+		runSilentServer()
 	}
 	namespacetest.Main(m)
 }
 
-// listen accepts connections on two ports until the process is killed.
-func listen() {
+// runSilentServer accepts connections on two ports until the process is killed.
+func runSilentServer() {
 	for _, address := range []string{"[::]:1883", "[::]:1884"} {
 		l, err := net.Listen("tcp", address)
 		if err != nil {
@@ -59,11 +59,11 @@ func listen() {
 	select {}
 }
 
-// server starts a process that runs listen in a network namespace.
-func server(t *testing.T, ns *os.File) *os.Process {
+// startSilentServer starts a process that runs runSilentServer in a network namespace.
+func startSilentServer(t *testing.T, ns *os.File) *os.Process {
 	t.Helper()
 	cmd := exec.Command("/proc/self/exe", "-test.run=^$")
-	cmd.Env = append(os.Environ(), serve+"=1")
+	cmd.Env = append(os.Environ(), silentServerEnv+"=1")
 	cmd.Stderr = os.Stderr
 	out, err := cmd.StdoutPipe()
 	if err != nil {
@@ -82,28 +82,28 @@ func server(t *testing.T, ns *os.File) *os.Process {
 	return cmd.Process
 }
 
-// realCluster returns a fixed target, and keeps the last report.
-type realCluster struct {
-	target_ target
-	mu      sync.Mutex
-	severed v1alpha1.Severed
-	saying  saying
+// fixedTargetCluster returns a fixed target, and keeps the last report.
+type fixedTargetCluster struct {
+	target    severTarget
+	mu        sync.Mutex
+	severed   v1alpha1.Severed
+	condition severCondition
 }
 
-func (c *realCluster) target(context.Context, *v1alpha1.Failover, *v1alpha1.SeverOrder) (target, error) {
-	return c.target_, nil
+func (c *fixedTargetCluster) resolveTarget(context.Context, *v1alpha1.Failover, *v1alpha1.SeverOrder) (severTarget, error) {
+	return c.target, nil
 }
 
-func (c *realCluster) report(_ context.Context, _ *v1alpha1.Failover, s v1alpha1.Severed, said saying) error {
+func (c *fixedTargetCluster) updateStatus(_ context.Context, _ *v1alpha1.Failover, s v1alpha1.Severed, condition severCondition) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.severed, c.saying = s, said
+	c.severed, c.condition = s, condition
 	return nil
 }
 
-func (c *realCluster) ended(*v1alpha1.Failover, int) {}
+func (c *fixedTargetCluster) emitSeveredEvent(*v1alpha1.Failover, int) {}
 
-func (c *realCluster) count() int {
+func (c *fixedTargetCluster) closedCount() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return int(c.severed.Connections)
@@ -120,8 +120,8 @@ func TestClientsOfStoppedServerReconnectElsewhere(t *testing.T) {
 	dir := t.TempDir()
 	namespacetest.BindMount(t, stopped, dir, "cni-stopped")
 	namespacetest.BindMount(t, other, dir, "cni-other-network")
-	process := server(t, stopped)
-	server(t, other)
+	process := startSilentServer(t, stopped)
+	startSilentServer(t, other)
 	addresses := []netip.Addr{netip.MustParseAddr("10.9.0.1"), netip.MustParseAddr("fd00::1")}
 
 	var elsewhere atomic.Int32
@@ -133,7 +133,7 @@ func TestClientsOfStoppedServerReconnectElsewhere(t *testing.T) {
 		}
 		c := namespacetest.Dial(t, stopped, from, to)
 		all.Go(func() {
-			if err := c.SetReadDeadline(time.Now().Add(patience)); err != nil {
+			if err := c.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
 				t.Error(err)
 				return
 			}
@@ -158,23 +158,23 @@ func TestClientsOfStoppedServerReconnectElsewhere(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	cluster := &realCluster{target_: target{addresses: addresses, port: 1883, spared: map[netip.Addr]bool{netip.MustParseAddr("10.9.0.99"): true}}}
+	cluster := &fixedTargetCluster{target: severTarget{addresses: addresses, port: 1883, observerAddresses: map[netip.Addr]bool{netip.MustParseAddr("10.9.0.99"): true}}}
 	s, err := newSeverer(Config{Node: "here", Namespace: "rollcall", Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry()},
-		cluster, func(ctx context.Context, a []netip.Addr) (namespace, error) { return Enter(ctx, dir, a) })
+		cluster, func(ctx context.Context, a []netip.Addr) (podSockets, error) { return Enter(ctx, dir, a) })
 	if err != nil {
 		t.Fatal(err)
 	}
-	stop := s.begin(t.Context())
+	stop := s.enableJobs(t.Context())
 	defer stop()
-	play := &scene{t: t, severer: s, fo: &v1alpha1.Failover{}}
-	play.fo.Namespace, play.fo.Name, play.fo.UID, play.fo.Spec.Server = "im", "fo", "fo-1", "server-2"
-	play.process("True")
-	play.shows()
+	fixture := &severFixture{t: t, severer: s, failover: &v1alpha1.Failover{}}
+	fixture.failover.Namespace, fixture.failover.Name, fixture.failover.UID, fixture.failover.Spec.Server = "im", "fo", "fo-1", "server-2"
+	fixture.setProcessing("True")
+	fixture.deliverFailover()
 	began := time.Now()
 	done := make(chan struct{})
 	go func() { all.Wait(); close(done) }()
 	for renew := time.NewTicker(time.Second); ; {
-		play.asks(rate, wave)
+		fixture.renewOrder(rate, wave)
 		select {
 		case <-renew.C:
 			continue
@@ -191,12 +191,12 @@ func TestClientsOfStoppedServerReconnectElsewhere(t *testing.T) {
 	if least := time.Duration(float64(clients-wave) / rate * float64(time.Second)); took < least-100*time.Millisecond {
 		t.Errorf("closing the connections took %v, want at least %v at this rate", took, least)
 	}
-	deadline := time.After(patience)
-	for tick := time.NewTicker(10 * time.Millisecond); cluster.count() != clients; {
+	deadline := time.After(waitTimeout)
+	for tick := time.NewTicker(10 * time.Millisecond); cluster.closedCount() != clients; {
 		select {
 		case <-tick.C:
 		case <-deadline:
-			t.Fatalf("the severer reports %d closed connections, want all", cluster.count())
+			t.Fatalf("the severer reports %d closed connections, want all", cluster.closedCount())
 		}
 	}
 	if err := process.Signal(syscall.SIGCONT); err != nil {

@@ -9,25 +9,27 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// trims makes the Failover close the surplus of a healthy server.
-func (s *scene) trims(keep, count int32) { s.fo.Spec.Keep, s.fo.Spec.Count = &keep, &count }
+// setSurplusLimits makes the Failover close the surplus of a healthy server.
+func (s *severFixture) setSurplusLimits(keep, count int32) {
+	s.failover.Spec.Keep, s.failover.Spec.Count = &keep, &count
+}
 
 func TestOnlySurplusConnectionsAreClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newScene(t, 500)
-		s.trims(300, 400)
-		s.shows()
-		s.goes(0, 0, 3*time.Second)
-		if n := s.count(); n != 0 || s.severed.Port == 0 || s.severed.Remaining != 500 || s.last().reason != v1alpha1.ReasonWaiting {
-			t.Errorf("before the controller allows it: %d connections closed, status %+v, condition %+v; want none and Waiting", n, s.severed, s.last())
+		s := newSeverFixture(t, 500)
+		s.setSurplusLimits(300, 400)
+		s.deliverFailover()
+		s.renewOrderFor(0, 0, 3*time.Second)
+		if n := s.closedCount(); n != 0 || s.severed.Port == 0 || s.severed.Remaining != 500 || s.lastCondition().reason != v1alpha1.ReasonWaiting {
+			t.Errorf("before the controller allows it: %d connections closed, status %+v, condition %+v; want none and Waiting", n, s.severed, s.lastCondition())
 		}
-		s.goes(50, 0, 2*time.Second)
-		if n := s.count(); n < 50 || n > 110 {
+		s.renewOrderFor(50, 0, 2*time.Second)
+		if n := s.closedCount(); n < 50 || n > 110 {
 			t.Errorf("%d connections were closed in 2 s, want 50 to 110", n)
 		}
-		s.goes(50, 0, 10*time.Second)
-		if n := s.count(); n != 200 || s.severed.Remaining != 300 || s.last().reason != v1alpha1.ReasonNoSurplus {
-			t.Errorf("%d connections were closed with status %+v and condition %+v, want 200 and NoSurplus", n, s.severed, s.last())
+		s.renewOrderFor(50, 0, 10*time.Second)
+		if n := s.closedCount(); n != 200 || s.severed.Remaining != 300 || s.lastCondition().reason != v1alpha1.ReasonNoSurplus {
+			t.Errorf("%d connections were closed with status %+v and condition %+v, want 200 and NoSurplus", n, s.severed, s.lastCondition())
 		}
 	})
 }
@@ -35,16 +37,16 @@ func TestOnlySurplusConnectionsAreClosed(t *testing.T) {
 // A client that was disconnected may reconnect to the same server, or come from another one.
 func TestNewConnectionsAreNotClosedAsSurplus(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newScene(t, 100)
-		s.trims(50, 80)
-		s.shows()
-		s.goes(0, 0, time.Second)
+		s := newSeverFixture(t, 100)
+		s.setSurplusLimits(50, 80)
+		s.deliverFailover()
+		s.renewOrderFor(0, 0, time.Second)
 		s.mu.Lock()
 		for i := range 200 {
-			s.connect("10.0.0.1:1883", fmt.Sprintf("10.2.0.%d:50000", i))
+			s.addClient("10.0.0.1:1883", fmt.Sprintf("10.2.0.%d:50000", i))
 		}
 		s.mu.Unlock()
-		s.goes(1000, 0, 10*time.Second)
+		s.renewOrderFor(1000, 0, 10*time.Second)
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		later := 0
@@ -53,8 +55,8 @@ func TestNewConnectionsAreNotClosedAsSurplus(t *testing.T) {
 				later++
 			}
 		}
-		if len(s.ended) != 80 || later != 200 || s.said[len(s.said)-1].reason != v1alpha1.ReasonNoSurplus {
-			t.Errorf("%d connections were closed, and %d of 200 later ones are left, condition %+v; want 80 and 200", len(s.ended), later, s.said[len(s.said)-1])
+		if len(s.closeTimes) != 80 || later != 200 || s.conditions[len(s.conditions)-1].reason != v1alpha1.ReasonNoSurplus {
+			t.Errorf("%d connections were closed, and %d of 200 later ones are left, condition %+v; want 80 and 200", len(s.closeTimes), later, s.conditions[len(s.conditions)-1])
 		}
 	})
 }
@@ -62,13 +64,13 @@ func TestNewConnectionsAreNotClosedAsSurplus(t *testing.T) {
 // A restarted severer doesn't know which connections were there at the beginning.
 func TestRestartedSevererClosesNoSurplus(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newScene(t, 100)
-		s.trims(50, 80)
-		s.fo.Status.Severed = &v1alpha1.Severed{Node: "here", Port: 1883, Connections: 7, Remaining: 100}
-		s.shows()
-		s.goes(1000, 0, 5*time.Second)
-		if s.count() != 0 || s.severed.Connections != 7 || s.severed.Remaining != 100 || s.last().reason != v1alpha1.ReasonNoSurplus {
-			t.Errorf("%d connections were closed with status %+v and condition %+v, want none and NoSurplus", s.count(), s.severed, s.last())
+		s := newSeverFixture(t, 100)
+		s.setSurplusLimits(50, 80)
+		s.failover.Status.Severed = &v1alpha1.Severed{Node: "here", Port: 1883, Connections: 7, Remaining: 100}
+		s.deliverFailover()
+		s.renewOrderFor(1000, 0, 5*time.Second)
+		if s.closedCount() != 0 || s.severed.Connections != 7 || s.severed.Remaining != 100 || s.lastCondition().reason != v1alpha1.ReasonNoSurplus {
+			t.Errorf("%d connections were closed with status %+v and condition %+v, want none and NoSurplus", s.closedCount(), s.severed, s.lastCondition())
 		}
 	})
 }

@@ -12,32 +12,32 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// errNodeNetwork wraps every reason why the node's conntrack table can't be read.
-var errNodeNetwork = errors.New("connections through Services can't be found")
+// errNoNodeConntrack wraps every reason why the node's conntrack table can't be read.
+var errNoNodeConntrack = errors.New("connections through Services can't be found")
 
-// openNode opens the node's own network namespace and its conntrack table. The caller closes both.
-func (s *Sweeper) openNode() (*os.File, *sockets.Conntrack, error) {
-	if s.cfg.NodeNamespace == "" {
-		return nil, nil, fmt.Errorf("%w: set the Helm value agent.sever.nodeNamespaces to /proc/1/ns", errNodeNetwork)
+// openNodeNetwork opens the node's own network namespace and its conntrack table. The caller closes both.
+func (s *Sweeper) openNodeNetwork() (*os.File, *sockets.Conntrack, error) {
+	if s.cfg.NodeNetnsPath == "" {
+		return nil, nil, fmt.Errorf("%w: set the Helm value agent.sever.nodeNamespaces to /proc/1/ns", errNoNodeConntrack)
 	}
-	node, err := sockets.OpenNamespace(s.cfg.NodeNamespace)
+	node, err := sockets.OpenNamespace(s.cfg.NodeNetnsPath)
 	if errors.Is(err, sockets.ErrNotPermitted) {
-		return nil, nil, fmt.Errorf("%w: opening the node's network namespace needs CAP_SYS_PTRACE, and SELinux or AppArmor must allow it", errNodeNetwork)
+		return nil, nil, fmt.Errorf("%w: opening the node's network namespace needs CAP_SYS_PTRACE, and SELinux or AppArmor must allow it", errNoNodeConntrack)
 	}
 	if err != nil {
-		return nil, nil, fmt.Errorf("%w: %w", errNodeNetwork, err)
+		return nil, nil, fmt.Errorf("%w: %w", errNoNodeConntrack, err)
 	}
 	table, err := sockets.OpenConntrack(node)
 	if err != nil {
-		_ = node.Close() // it was only read
-		return nil, nil, fmt.Errorf("%w: %w", errNodeNetwork, err)
+		_ = node.Close() // the file was only read
+		return nil, nil, fmt.Errorf("%w: %w", errNoNodeConntrack, err)
 	}
 	return node, table, nil
 }
 
-// check returns nil if a sweep would work. It lists no connections.
-func (s *Sweeper) check(ctx context.Context) error {
-	node, table, nodeErr := s.openNode()
+// checkPrerequisites returns nil if a sweep would work. It lists no connections.
+func (s *Sweeper) checkPrerequisites(ctx context.Context) error {
+	node, table, nodeErr := s.openNodeNetwork()
 	if nodeErr == nil {
 		nodeErr = errors.Join(node.Close(), table.Close())
 	}
@@ -64,7 +64,7 @@ func withProblem(s wire.SweepReport, err error) wire.SweepReport {
 	switch {
 	case err == nil:
 		return s
-	case errors.Is(err, errNodeNetwork):
+	case errors.Is(err, errNoNodeConntrack):
 		s.Problem = v1alpha1.ReasonNoConntrack
 	case errors.Is(err, sockets.ErrDestroyUnsupported):
 		s.Problem = v1alpha1.ReasonCannotClose

@@ -24,16 +24,16 @@ func TestMain(m *testing.M) { namespacetest.Main(m) }
 
 // The addresses of the network. Host n has 10.0.n.2 and fd00:n::2, and the node is its gateway.
 const (
-	hostClient, hostFailing, hostLiving, hostOutside = 1, 2, 3, 4
+	hostClient, hostFailing, hostHealthy, hostOutside = 1, 2, 3, 4
 
-	// The Services: toFailing and toSpared route to the pod that fails, and toLiving to the other one.
-	toFailing, toFailing6, toSpared, toLiving = "10.96.0.2:80", "[fd96::2]:80", "10.96.0.9:80", "10.96.0.3:80"
+	// The Services: failingService and exemptService route to the pod that fails, and healthyService to the other one.
+	failingService, failingServiceIPv6, exemptService, healthyService = "10.96.0.2:80", "[fd96::2]:80", "10.96.0.9:80", "10.96.0.3:80"
 	// nodePort routes to the pod that fails.
 	nodePort = "10.0.4.1:30080"
 )
 
-// services are the rules of a proxy that sends some of its Services to the host BACKEND.
-const services = `
+// serviceNATRules are the rules of a proxy that sends some of its Services to the host BACKEND.
+const serviceNATRules = `
 add table inet proxy
 delete table inet proxy
 table inet proxy {
@@ -47,34 +47,34 @@ table inet proxy {
 	chain output { type nat hook output priority -100; jump services; }
 }`
 
-// network is a node with a client's pod, and three hosts elsewhere: two pods with servers, and a client outside
+// testNetwork is a node with a client's pod, and three hosts elsewhere: two pods with servers, and a client outside
 // the cluster. All are network namespaces, and the node translates the addresses of Services.
-type network struct {
+type testNetwork struct {
 	t       testing.TB
 	node    *os.File
 	hosts   map[int]*os.File
 	sweeper *Sweeper
 }
 
-func newNetwork(t testing.TB) *network {
+func newTestNetwork(t testing.TB) *testNetwork {
 	t.Helper()
 	if _, err := exec.LookPath("nft"); err != nil {
 		t.Skip("SKIPPED: install nftables, which routes the Services of this test")
 	}
-	n := &network{t: t, node: namespacetest.New(t), hosts: map[int]*os.File{}}
-	n.in(n.node, func() error {
+	n := &testNetwork{t: t, node: namespacetest.New(t), hosts: map[int]*os.File{}}
+	n.runIn(n.node, func() error {
 		return errors.Join(sysctl("ipv4/ip_forward", "1"), sysctl("ipv6/conf/all/forwarding", "1"), sysctl("ipv6/conf/default/accept_dad", "0"))
 	})
-	for _, host := range []int{hostClient, hostFailing, hostLiving, hostOutside} {
-		n.connect(host)
+	for _, host := range []int{hostClient, hostFailing, hostHealthy, hostOutside} {
+		n.addHost(host)
 	}
-	n.in(n.node, func() error { return addRoutes(hostLiving, 2) }) // for clients on the node itself
-	n.routeTo(hostFailing)
+	n.runIn(n.node, func() error { return addRoutes(hostHealthy, 2) }) // for clients on the node itself
+	n.routeServicesTo(hostFailing)
 	pods := t.TempDir()
 	namespacetest.BindMount(t, n.hosts[hostClient], pods, "client")
 	var err error
 	n.sweeper, err = New(Config{
-		Node: "node-1", Namespace: "rollcall-system", Namespaces: pods, NodeNamespace: namespacetest.BindMount(t, n.node, t.TempDir(), "net"),
+		Node: "node-1", Namespace: "rollcall-system", Namespaces: pods, NodeNetnsPath: namespacetest.BindMount(t, n.node, t.TempDir(), "net"),
 		Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
 	})
 	if err != nil {
@@ -83,7 +83,7 @@ func newNetwork(t testing.TB) *network {
 	return n
 }
 
-func (n *network) in(ns *os.File, f func() error) {
+func (n *testNetwork) runIn(ns *os.File, f func() error) {
 	n.t.Helper()
 	if err := sockets.RunInNamespace(ns, f); err != nil {
 		n.t.Fatal(err)
@@ -92,17 +92,17 @@ func (n *network) in(ns *os.File, f func() error) {
 
 func sysctl(name, value string) error { return os.WriteFile("/proc/sys/net/"+name, []byte(value), 0) }
 
-// connect adds a host with a link to the node.
-func (n *network) connect(host int) {
+// addHost adds a host with a link to the node.
+func (n *testNetwork) addHost(host int) {
 	ns, name := namespacetest.New(n.t), fmt.Sprint("veth", host)
 	n.hosts[host] = ns
-	n.in(ns, func() error { return sysctl("ipv6/conf/default/accept_dad", "0") })
-	n.in(n.node, func() error {
+	n.runIn(ns, func() error { return sysctl("ipv6/conf/default/accept_dad", "0") })
+	n.runIn(n.node, func() error {
 		link := netlink.NewVeth(netlink.NewLinkAttrs())
 		link.Name, link.PeerName, link.PeerNamespace = name, "eth0", netlink.NsFd(ns.Fd())
 		return errors.Join(netlink.LinkAdd(link), addAddresses(name, host, 1))
 	})
-	n.in(ns, func() error { return errors.Join(addAddresses("eth0", host, 2), addRoutes(host, 1)) })
+	n.runIn(ns, func() error { return errors.Join(addAddresses("eth0", host, 2), addRoutes(host, 1)) })
 }
 
 func addAddresses(name string, host, last int) error {
@@ -125,9 +125,9 @@ func addRoutes(host, last int) error {
 		netlink.RouteAdd(&netlink.Route{Gw: net.ParseIP(fmt.Sprintf("fd00:%d::%d", host, last))}))
 }
 
-func (n *network) nft(ns *os.File, rules string) {
+func (n *testNetwork) applyNftRules(ns *os.File, rules string) {
 	n.t.Helper()
-	n.in(ns, func() error {
+	n.runIn(ns, func() error {
 		cmd := exec.Command("nft", "-f", "-") // a child begins in the namespace of its thread
 		cmd.Stdin = strings.NewReader(rules)
 		if out, err := cmd.CombinedOutput(); err != nil {
@@ -137,21 +137,21 @@ func (n *network) nft(ns *os.File, rules string) {
 	})
 }
 
-// routeTo has the Services send new clients to a host.
-func (n *network) routeTo(host int) {
-	n.nft(n.node, strings.ReplaceAll(services, "BACKEND", fmt.Sprint(host)))
+// routeServicesTo has the Services send new clients to a host.
+func (n *testNetwork) routeServicesTo(host int) {
+	n.applyNftRules(n.node, strings.ReplaceAll(serviceNATRules, "BACKEND", fmt.Sprint(host)))
 }
 
-// powerOff makes the failing pod silent.
-func (n *network) powerOff() {
-	n.nft(n.hosts[hostFailing], `table inet off {
+// powerOffFailingPod makes the failing pod silent.
+func (n *testNetwork) powerOffFailingPod() {
+	n.applyNftRules(n.hosts[hostFailing], `table inet off {
 		chain input { type filter hook input priority 0; meta l4proto { tcp, udp } drop; }
 		chain output { type filter hook output priority 0; meta l4proto { tcp, udp } drop; }
 	}`)
 }
 
-// serve runs an echo server on port 8080 of a host. Over UDP, it answers with the number of the host.
-func (n *network) serve(host int) {
+// startEchoServer runs an echo server on port 8080 of a host. Over UDP, it answers with the number of the host.
+func (n *testNetwork) startEchoServer(host int) {
 	var servers sync.WaitGroup
 	n.t.Cleanup(servers.Wait)
 	tcp := namespacetest.Listen(n.t, n.hosts[host], "tcp", ":8080")
@@ -166,7 +166,7 @@ func (n *network) serve(host int) {
 		}
 	})
 	var udp net.PacketConn
-	n.in(n.hosts[host], func() (err error) {
+	n.runIn(n.hosts[host], func() (err error) {
 		udp, err = net.ListenPacket("udp", ":8080")
 		return err
 	})
@@ -183,9 +183,9 @@ func (n *network) serve(host int) {
 }
 
 // dial connects from a namespace, for the length of the test.
-func (n *network) dial(from *os.File, protocol, to string) (c net.Conn) {
+func (n *testNetwork) dial(from *os.File, protocol, to string) (c net.Conn) {
 	n.t.Helper()
-	n.in(from, func() (err error) {
+	n.runIn(from, func() (err error) {
 		c, err = (&net.Dialer{KeepAlive: -1}).Dial(protocol, to)
 		return err
 	})
@@ -193,8 +193,8 @@ func (n *network) dial(from *os.File, protocol, to string) (c net.Conn) {
 	return c
 }
 
-// ask sends a byte, and returns the answer.
-func ask(c net.Conn) (byte, error) {
+// roundTripByte sends a byte, and returns the answer.
+func roundTripByte(c net.Conn) (byte, error) {
 	b := []byte{0}
 	if _, err := c.Write(b); err != nil {
 		return 0, err
@@ -203,8 +203,8 @@ func ask(c net.Conn) (byte, error) {
 	return b[0], err
 }
 
-// sockets lists the client pod's sockets in a state.
-func (n *network) sockets(state sockets.State) (all []sockets.Socket) {
+// clientSockets lists the client pod's sockets in a state.
+func (n *testNetwork) clientSockets(state sockets.State) (all []sockets.Socket) {
 	n.t.Helper()
 	conn, err := sockets.Open(n.hosts[hostClient])
 	if err != nil {
@@ -221,9 +221,9 @@ func (n *network) sockets(state sockets.State) (all []sockets.Socket) {
 	return all
 }
 
-// established tells whether a connection of the client's pod is still open.
-func (n *network) established(c net.Conn) bool {
-	for _, s := range n.sockets(sockets.Established) {
+// isEstablished reports whether a connection of the client's pod is still open.
+func (n *testNetwork) isEstablished(c net.Conn) bool {
+	for _, s := range n.clientSockets(sockets.Established) {
 		if s.Local == netip.MustParseAddrPort(c.LocalAddr().String()) && s.Remote == netip.MustParseAddrPort(c.RemoteAddr().String()) {
 			return true
 		}

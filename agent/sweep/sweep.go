@@ -14,87 +14,87 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// answerWithin is how long a pod has to answer the sweeper's own attempt to connect. Every client waits
-// that much longer.
-const answerWithin = 100 * time.Millisecond
+// podDialTimeout is how long a pod has to answer the sweeper's own dial. Every client waits that much longer.
+const podDialTimeout = 100 * time.Millisecond
 
-// waiting lists the states in which a client can wait for a pod. It also lists listening sockets, because
-// their ports tell accepted connections from those of clients.
-var waiting = sockets.Query{
+// waitingClientsQuery selects the states in which a client can wait for a pod. It also selects listening
+// sockets, because their ports distinguish accepted connections from outgoing ones.
+var waitingClientsQuery = sockets.Query{
 	States: []sockets.State{sockets.Listen, sockets.SynSent, sockets.Established, sockets.FinWait1, sockets.FinWait2}, WithTCPInfo: true,
 }
 
-// connection identifies a TCP connection by the addresses that its client uses.
-type connection struct{ client, server netip.AddrPort }
+// connectionKey identifies a TCP connection by the addresses that its client uses.
+type connectionKey struct{ client, server netip.AddrPort }
 
 // stuckSocket is a client's connection to a silent pod.
 type stuckSocket struct {
 	sockets.Socket
-	pod       netip.Addr
-	namespace *sockets.DiagConn
+	podAddress netip.Addr
+	diagConn   *sockets.DiagConn
 }
 
-// findings are the flows and sockets that lead to the targets. Nothing else is kept in memory.
-type findings struct {
-	targets
+// sweepState has the flows and sockets that one sweep has found to lead to the targets. Nothing else is kept
+// in memory.
+type sweepState struct {
+	sweepTargets
 	flows []sockets.ConntrackEntry
 	// backends are the pods to which Services have sent TCP connections.
-	backends map[connection]netip.AddrPort
-	stuck    []stuckSocket
-	// undecided are the connections that a later sweep has to judge.
-	undecided map[connection]bool
-	// ports has a port in use for each pod that was found. alive are the pods that gave a sign of life.
-	ports map[netip.Addr]netip.AddrPort
-	alive map[netip.Addr]bool
-	// opened are the namespaces with stuck sockets.
-	opened []*sockets.DiagConn
+	backends     map[connectionKey]netip.AddrPort
+	stuckSockets []stuckSocket
+	// undecidedConns are the connections that a later sweep has to judge.
+	undecidedConns map[connectionKey]bool
+	// dialAddressByPod has a port in use for each pod that was found. alivePods gave a sign of life.
+	dialAddressByPod map[netip.Addr]netip.AddrPort
+	alivePods        map[netip.Addr]bool
+	// openDiagConns belong to the namespaces with stuck sockets.
+	openDiagConns []*sockets.DiagConn
 }
 
-// sweep closes all connections to the targets that give no sign of life. After an error it does as much as it
+// sweepOnce closes all connections to the targets that give no sign of life. After an error it does as much as it
 // can, and returns the first error.
-func (s *Sweeper) sweep(ctx context.Context, t targets) (wire.SweepReport, error) {
-	f := &findings{
-		targets: t, backends: map[connection]netip.AddrPort{}, undecided: map[connection]bool{},
-		ports: map[netip.Addr]netip.AddrPort{}, alive: map[netip.Addr]bool{},
+func (s *Sweeper) sweepOnce(ctx context.Context, t sweepTargets) (wire.SweepReport, error) {
+	f := &sweepState{
+		sweepTargets: t, backends: map[connectionKey]netip.AddrPort{}, undecidedConns: map[connectionKey]bool{},
+		dialAddressByPod: map[netip.Addr]netip.AddrPort{}, alivePods: map[netip.Addr]bool{},
 	}
-	defer f.release()
-	node, table, nodeErr := s.openNode()
+	defer f.closeDiagConns()
+	node, table, nodeErr := s.openNodeNetwork()
 	if nodeErr == nil {
 		defer func() { _, _ = node.Close(), table.Close() }() // all requests were answered
 		nodeErr = cmp.Or(table.List(f.addFlow), f.addSockets(ctx, node, nil))
 	}
-	observers := s.cfg.Observers()
+	observers := s.cfg.ObserverAddresses()
 	podsErr := sockets.ForEachNamespace(ctx, s.cfg.Namespaces, func(ns *os.File) error { return f.addSockets(ctx, ns, observers) })
-	if err := f.probe(node); err != nil {
+	if err := f.dialPods(node); err != nil {
 		return wire.SweepReport{}, err
 	}
-	done, closeErr := f.close(ctx, table)
-	return done, cmp.Or(closeErr, podsErr, nodeErr)
+	result, closeErr := f.closeConnections(ctx, table)
+	return result, cmp.Or(closeErr, podsErr, nodeErr)
 }
 
-func (f *findings) addFlow(flow sockets.ConntrackEntry) {
-	if !f.routes(flow) {
+func (f *sweepState) addFlow(flow sockets.ConntrackEntry) {
+	if !f.isServiceFlowToTarget(flow) {
 		return
 	}
 	f.flows = append(f.flows, flow)
-	f.ports[flow.Backend.Addr()] = flow.Backend
+	f.dialAddressByPod[flow.Backend.Addr()] = flow.Backend
 	if flow.IsTCP() {
-		f.backends[connection{flow.Source, flow.Destination}] = flow.Backend
+		f.backends[connectionKey{flow.Source, flow.Destination}] = flow.Backend
 	}
 }
 
 // addSockets lists the sockets of one network namespace. Connections that a server there has accepted stay
 // open: closing them could release a lock that a pod on a cut-off node still relies on.
-func (f *findings) addSockets(ctx context.Context, ns *os.File, observers map[netip.Addr]bool) error {
+func (f *sweepState) addSockets(ctx context.Context, ns *os.File, observers map[netip.Addr]bool) error {
 	conn, err := sockets.Open(ns)
 	if err != nil {
 		return err
 	}
-	query := waiting
+	query := waitingClientsQuery
 	if query.Families = conn.FamiliesInUse(); len(query.Families) == 0 {
 		return conn.Close()
 	}
-	listening, before := map[uint16]bool{}, len(f.stuck)
+	listening, before := map[uint16]bool{}, len(f.stuckSockets)
 	err = conn.List(ctx, query, func(s sockets.Socket) error {
 		if s.State == sockets.Listen {
 			listening[s.Local.Port()] = true
@@ -104,82 +104,84 @@ func (f *findings) addSockets(ctx context.Context, ns *os.File, observers map[ne
 		return nil
 	})
 	if err != nil {
-		f.stuck = f.stuck[:before] // listening sockets may be missing
+		f.stuckSockets = f.stuckSockets[:before] // listening sockets may be missing
 	}
-	clients := slices.DeleteFunc(f.stuck[before:], func(s stuckSocket) bool { return listening[s.Local.Port()] })
-	if f.stuck = f.stuck[:before+len(clients)]; len(clients) == 0 {
+	clients := slices.DeleteFunc(f.stuckSockets[before:], func(s stuckSocket) bool { return listening[s.Local.Port()] })
+	if f.stuckSockets = f.stuckSockets[:before+len(clients)]; len(clients) == 0 {
 		return cmp.Or(err, conn.Close())
 	}
-	f.opened = append(f.opened, conn)
+	f.openDiagConns = append(f.openDiagConns, conn)
 	for _, s := range clients {
-		if !f.ports[s.pod].IsValid() {
-			f.ports[s.pod] = s.Remote
+		if !f.dialAddressByPod[s.podAddress].IsValid() {
+			f.dialAddressByPod[s.podAddress] = s.Remote
 		}
 	}
 	return nil
 }
 
-func (f *findings) addSocket(namespace *sockets.DiagConn, s sockets.Socket) {
-	pod, routed := f.backends[connection{s.Local, s.Remote}]
+func (f *sweepState) addSocket(diagConn *sockets.DiagConn, s sockets.Socket) {
+	pod, routed := f.backends[connectionKey{s.Local, s.Remote}]
 	if !routed {
 		if pod = s.Remote; !f.contains(pod) {
 			return
 		}
 	}
-	switch f.peerOf(s) {
+	switch f.peerStateOf(s) {
 	case peerAlive:
-		f.alive[pod.Addr()] = true
+		f.alivePods[pod.Addr()] = true
 	case peerSilent:
-		s.Info = nil // it needs more memory than the rest
-		f.stuck = append(f.stuck, stuckSocket{s, pod.Addr(), namespace})
+		s.Info = nil // Info needs more memory than the rest of the socket
+		f.stuckSockets = append(f.stuckSockets, stuckSocket{s, pod.Addr(), diagConn})
 	case peerUndecided:
-		f.undecided[connection{s.Local, s.Remote}] = true
+		f.undecidedConns[connectionKey{s.Local, s.Remote}] = true
 	case peerUnknown:
 	}
 }
 
-// probe tries to connect to the pods that were found. Idle connections don't show that the node is back, that
-// only other nodes can't reach it, or that a new pod has the address. The kernel of a frozen node always answers.
-func (f *findings) probe(node *os.File) error {
-	if f.frozen {
+// dialPods dials the pods that were found, and marks those that answer as alive. Idle connections can't show
+// that the node is back, that only other nodes can't reach it, or that a new pod has the address. A frozen
+// node is skipped, because its kernel always answers.
+func (f *sweepState) dialPods(node *os.File) error {
+	if f.isNodeFrozen {
 		return nil
 	}
-	answering, err := sockets.ReachableAddresses(node, slices.Collect(maps.Values(f.ports)), answerWithin)
+	answering, err := sockets.ReachableAddresses(node, slices.Collect(maps.Values(f.dialAddressByPod)), podDialTimeout)
 	for _, a := range answering {
-		f.alive[a.Addr()] = true
+		f.alivePods[a.Addr()] = true
 	}
 	return err
 }
 
-// close closes the sockets first, so that their resets still find their way. If table is nil, there are no flows.
-func (f *findings) close(ctx context.Context, table *sockets.Conntrack) (done wire.SweepReport, first error) {
+// closeConnections closes the stuck sockets and then deletes the flows, in this order so that the resets are
+// still routed. If table is nil, there are no flows.
+func (f *sweepState) closeConnections(ctx context.Context, table *sockets.Conntrack) (result wire.SweepReport, firstErr error) {
 	succeeded := func(err error) bool {
 		if !errors.Is(err, sockets.ErrGone) {
-			first = cmp.Or(first, err)
+			firstErr = cmp.Or(firstErr, err)
 		}
 		return err == nil
 	}
-	for _, s := range f.stuck {
-		if !f.alive[s.pod] && succeeded(s.namespace.Destroy(ctx, s.Socket)) {
-			done.ClosedConnections++
-			delete(f.backends, connection{s.Local, s.Remote})
+	for _, s := range f.stuckSockets {
+		if !f.alivePods[s.podAddress] && succeeded(s.diagConn.Destroy(ctx, s.Socket)) {
+			result.ClosedConnections++
+			delete(f.backends, connectionKey{s.Local, s.Remote})
 		}
 	}
 	for _, flow := range f.flows {
-		c := connection{flow.Source, flow.Destination}
-		if f.alive[flow.Backend.Addr()] || f.undecided[c] {
+		c := connectionKey{flow.Source, flow.Destination}
+		if f.alivePods[flow.Backend.Addr()] || f.undecidedConns[c] {
 			continue
 		}
 		if _, uncounted := f.backends[c]; succeeded(table.Delete(flow)) && (uncounted || !flow.IsTCP()) {
-			done.DeletedFlows++
+			result.DeletedFlows++
 		}
 	}
-	done.AnsweringAddresses = int32(len(f.alive))
-	return done, first
+	result.AnsweringAddresses = int32(len(f.alivePods))
+	return result, firstErr
 }
 
-func (f *findings) release() {
-	for _, conn := range f.opened {
+func (f *sweepState) closeDiagConns() {
+	for _, conn := range f.openDiagConns {
 		_ = conn.Close() // all requests were answered
 	}
 }

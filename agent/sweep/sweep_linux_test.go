@@ -22,19 +22,19 @@ import (
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
 
-// failingPod orders a sweep of the pod that fails, however short its silence is.
-func failingPod() *v1alpha1.SweepOrder {
+// failingPodOrder orders a sweep of the pod that fails, however short its silence is.
+func failingPodOrder() *v1alpha1.SweepOrder {
 	return &v1alpha1.SweepOrder{Round: 1, Addresses: []string{"10.0.2.2", "fd00:2::2"}, Except: []string{"10.96.0.9"}}
 }
 
-func (n *network) wantSweep(order *v1alpha1.SweepOrder, want wire.SweepReport) {
+func (n *testNetwork) expectSweep(order *v1alpha1.SweepOrder, want wire.SweepReport) {
 	n.t.Helper()
-	if got, err := n.sweeper.sweep(n.t.Context(), newTargets(order)); err != nil || got != want {
+	if got, err := n.sweeper.sweepOnce(n.t.Context(), newSweepTargets(order)); err != nil || got != want {
 		n.t.Fatalf("The sweep has done %+v (%v), want %+v", got, err, want)
 	}
 }
 
-func wantAborted(t *testing.T, what string, err error) {
+func expectAborted(t *testing.T, what string, err error) {
 	t.Helper()
 	if !errors.Is(err, syscall.ECONNABORTED) {
 		t.Errorf("The client %s got %v, want ECONNABORTED", what, err)
@@ -42,22 +42,22 @@ func wantAborted(t *testing.T, what string, err error) {
 }
 
 func TestEveryKindOfClientOfADeadPodIsFreedAndNoOther(t *testing.T) {
-	n := newNetwork(t)
-	n.serve(hostFailing)
-	n.serve(hostLiving)
+	n := newTestNetwork(t)
+	n.startEchoServer(hostFailing)
+	n.startEchoServer(hostHealthy)
 	pod := n.hosts[hostClient]
 	idle := map[string]net.Conn{
-		"of a Service":                n.dial(pod, "tcp", toFailing),
-		"of an IPv6 Service":          n.dial(pod, "tcp", toFailing6),
+		"of a Service":                n.dial(pod, "tcp", failingService),
+		"of an IPv6 Service":          n.dial(pod, "tcp", failingServiceIPv6),
 		"of the pod's address":        n.dial(pod, "tcp", "10.0.2.2:8080"),
 		"of the pod's IPv6 address":   n.dial(pod, "tcp", "[fd00:2::2]:8080"),
-		"on the node, of a Service":   n.dial(n.node, "tcp", toFailing),
+		"on the node, of a Service":   n.dial(n.node, "tcp", failingService),
 		"on the node, of the address": n.dial(n.node, "tcp", "10.0.2.2:8080"),
 	}
-	busy, halfClosed := n.dial(pod, "tcp", toFailing), n.dial(pod, "tcp", toFailing).(*net.TCPConn)
-	living := []net.Conn{n.dial(pod, "tcp", toLiving), n.dial(pod, "tcp", "10.0.3.2:8080")}
-	spared, outside, udp := n.dial(pod, "tcp", toSpared), n.dial(n.hosts[hostOutside], "tcp", nodePort), n.dial(pod, "udp", toFailing)
-	if host, err := ask(udp); err != nil || host != hostFailing {
+	busy, halfClosed := n.dial(pod, "tcp", failingService), n.dial(pod, "tcp", failingService).(*net.TCPConn)
+	living := []net.Conn{n.dial(pod, "tcp", healthyService), n.dial(pod, "tcp", "10.0.3.2:8080")}
+	spared, outside, udp := n.dial(pod, "tcp", exemptService), n.dial(n.hosts[hostOutside], "tcp", nodePort), n.dial(pod, "udp", failingService)
+	if host, err := roundTripByte(udp); err != nil || host != hostFailing {
 		t.Fatalf("Host %d has answered over UDP (%v)", host, err)
 	}
 	listener := namespacetest.Listen(t, pod, "tcp", ":5432")
@@ -68,78 +68,84 @@ func TestEveryKindOfClientOfADeadPodIsFreedAndNoOther(t *testing.T) {
 	}
 	defer accepted.Close()
 
-	n.powerOff()
+	n.powerOffFailingPod()
 	if _, err := busy.Write([]byte("question")); errors.Join(err, halfClosed.CloseWrite()) != nil {
 		t.Fatal(err)
 	}
 	idle["that has sent a question"], idle["that has closed its half"] = busy, halfClosed
 	connecting := make(chan error, 1)
 	go func() {
-		_, err := namespacetest.TryDial(t, pod, "10.0.1.2", toFailing)
+		_, err := namespacetest.TryDial(t, pod, "10.0.1.2", failingService)
 		connecting <- err
 	}()
 	harness.Eventually(t, "the client has sent its SYN again", func() bool {
-		return slices.ContainsFunc(n.sockets(sockets.SynSent), func(s sockets.Socket) bool { return s.RetransmitTimeouts > 0 })
+		return slices.ContainsFunc(n.clientSockets(sockets.SynSent), func(s sockets.Socket) bool { return s.RetransmitTimeouts > 0 })
 	})
-	n.routeTo(hostLiving)
-	n.wantSweep(failingPod(), wire.SweepReport{ClosedConnections: int32(len(idle)) + 1, DeletedFlows: 2})
+	n.routeServicesTo(hostHealthy)
+	n.expectSweep(failingPodOrder(), wire.SweepReport{ClosedConnections: int32(len(idle)) + 1, DeletedFlows: 2})
 
 	for what, c := range idle {
 		_, err := c.Read(make([]byte, 1))
-		wantAborted(t, what, err)
+		expectAborted(t, what, err)
 	}
-	wantAborted(t, "in SYN_SENT", <-connecting)
-	if _, err := ask(outside); !errors.Is(err, syscall.ECONNRESET) {
+	expectAborted(t, "in SYN_SENT", <-connecting)
+	if _, err := roundTripByte(outside); !errors.Is(err, syscall.ECONNRESET) {
 		t.Errorf("The client of the NodePort got %v, want a reset from the living pod", err)
 	}
-	if host, err := ask(udp); err != nil || host != hostLiving {
+	if host, err := roundTripByte(udp); err != nil || host != hostHealthy {
 		t.Errorf("Host %d has answered over UDP (%v), want the living pod", host, err)
 	}
 	for _, c := range living {
-		if _, err := ask(c); err != nil {
+		if _, err := roundTripByte(c); err != nil {
 			t.Errorf("The client of the living pod at %v got %v", c.RemoteAddr(), err)
 		}
 	}
-	if !n.established(spared) || !n.established(accepted) {
-		t.Errorf("Still open: through the excepted Service %t, from the dead pod %t; want both", n.established(spared), n.established(accepted))
+	if !n.isEstablished(spared) || !n.isEstablished(accepted) {
+		t.Errorf("Still open: through the excepted Service %t, from the dead pod %t; want both", n.isEstablished(spared), n.isEstablished(accepted))
 	}
-	n.wantSweep(failingPod(), wire.SweepReport{})
+	n.expectSweep(failingPodOrder(), wire.SweepReport{})
 }
 
 func TestWhichConnectionsStayOpen(t *testing.T) {
 	aMinute := metav1.Duration{Duration: time.Minute}
 	for name, c := range map[string]struct {
-		prepare func(*network, *v1alpha1.SweepOrder, net.Conn)
+		prepare func(*testNetwork, *v1alpha1.SweepOrder, net.Conn)
 		want    wire.SweepReport
 	}{
 		"a pod answers, because its node is back or another pod has its address": {
-			func(*network, *v1alpha1.SweepOrder, net.Conn) {}, wire.SweepReport{AnsweringAddresses: 1},
+			func(*testNetwork, *v1alpha1.SweepOrder, net.Conn) {}, wire.SweepReport{AnsweringAddresses: 1},
 		},
 		"a pod has acknowledged something, though a firewall stops the severer": {
-			func(n *network, o *v1alpha1.SweepOrder, _ net.Conn) { n.powerOff(); o.SilentFor = aMinute }, wire.SweepReport{AnsweringAddresses: 1},
+			func(n *testNetwork, o *v1alpha1.SweepOrder, _ net.Conn) {
+				n.powerOffFailingPod()
+				o.SilentFor = aMinute
+			}, wire.SweepReport{AnsweringAddresses: 1},
 		},
 		"a pod of a frozen node has sent data": {
-			func(n *network, o *v1alpha1.SweepOrder, c net.Conn) { ask(c); o.Frozen, o.SilentFor = true, aMinute }, wire.SweepReport{AnsweringAddresses: 1},
+			func(n *testNetwork, o *v1alpha1.SweepOrder, c net.Conn) {
+				roundTripByte(c)
+				o.Frozen, o.SilentFor = true, aMinute
+			}, wire.SweepReport{AnsweringAddresses: 1},
 		},
 		"a pod with hostNetwork has another port": {
-			func(n *network, o *v1alpha1.SweepOrder, _ net.Conn) {
-				n.powerOff()
+			func(n *testNetwork, o *v1alpha1.SweepOrder, _ net.Conn) {
+				n.powerOffFailingPod()
 				o.Addresses = []string{"10.0.2.2:9090"}
 			}, wire.SweepReport{},
 		},
 		"the client is an observer": {
-			func(n *network, _ *v1alpha1.SweepOrder, _ net.Conn) {
-				n.powerOff()
-				n.sweeper.cfg.Observers = func() map[netip.Addr]bool { return map[netip.Addr]bool{netip.MustParseAddr("10.0.1.2"): true} }
+			func(n *testNetwork, _ *v1alpha1.SweepOrder, _ net.Conn) {
+				n.powerOffFailingPod()
+				n.sweeper.cfg.ObserverAddresses = func() map[netip.Addr]bool { return map[netip.Addr]bool{netip.MustParseAddr("10.0.1.2"): true} }
 			}, wire.SweepReport{},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			n, order := newNetwork(t), failingPod()
-			n.serve(hostFailing)
+			n, order := newTestNetwork(t), failingPodOrder()
+			n.startEchoServer(hostFailing)
 			client := n.dial(n.hosts[hostClient], "tcp", "10.0.2.2:8080")
 			c.prepare(n, order, client)
-			if n.wantSweep(order, c.want); !n.established(client) {
+			if n.expectSweep(order, c.want); !n.isEstablished(client) {
 				t.Error("The connection is closed")
 			}
 		})
@@ -147,64 +153,64 @@ func TestWhichConnectionsStayOpen(t *testing.T) {
 }
 
 func TestAcknowledgementsOfAFrozenNodeAreNoSignOfLife(t *testing.T) {
-	n, order := newNetwork(t), failingPod()
+	n, order := newTestNetwork(t), failingPodOrder()
 	namespacetest.Listen(t, n.hosts[hostFailing], "tcp", ":8080") // only its kernel works
-	client := n.dial(n.hosts[hostClient], "tcp", toFailing)
+	client := n.dial(n.hosts[hostClient], "tcp", failingService)
 	order.Frozen, order.SilentFor, order.Addresses = true, metav1.Duration{Duration: time.Minute}, []string{"10.0.2.2:8080"}
 	harness.Eventually(t, "the connection is old enough to be closed", func() bool {
-		done, err := n.sweeper.sweep(t.Context(), newTargets(order))
+		done, err := n.sweeper.sweepOnce(t.Context(), newSweepTargets(order))
 		return err == nil && done.ClosedConnections == 1
 	})
-	_, err := ask(client)
-	wantAborted(t, "of the frozen node", err)
+	_, err := roundTripByte(client)
+	expectAborted(t, "of the frozen node", err)
 }
 
 func TestWithoutTheNodesNamespaceOnlyDirectConnectionsAreClosed(t *testing.T) {
-	n := newNetwork(t)
-	if err := n.sweeper.check(t.Context()); err != nil {
+	n := newTestNetwork(t)
+	if err := n.sweeper.checkPrerequisites(t.Context()); err != nil {
 		t.Fatalf("With all privileges, the check says: %v", err)
 	}
-	n.sweeper.cfg.NodeNamespace = ""
-	if got := withProblem(wire.SweepReport{}, n.sweeper.check(t.Context())); got.Problem != v1alpha1.ReasonNoConntrack || !strings.Contains(got.Detail, "agent.sever.nodeNamespaces") {
+	n.sweeper.cfg.NodeNetnsPath = ""
+	if got := withProblem(wire.SweepReport{}, n.sweeper.checkPrerequisites(t.Context())); got.Problem != v1alpha1.ReasonNoConntrack || !strings.Contains(got.Detail, "agent.sever.nodeNamespaces") {
 		t.Errorf("The check says %+v, want NoConntrack and the Helm value", got)
 	}
-	n.serve(hostFailing)
-	direct, routed := n.dial(n.hosts[hostClient], "tcp", "10.0.2.2:8080"), n.dial(n.hosts[hostClient], "tcp", toFailing)
-	n.powerOff()
-	n.in(n.node, func() error { // the probe must not leave the test's network
-		done, err := n.sweeper.sweep(t.Context(), newTargets(failingPod()))
+	n.startEchoServer(hostFailing)
+	direct, routed := n.dial(n.hosts[hostClient], "tcp", "10.0.2.2:8080"), n.dial(n.hosts[hostClient], "tcp", failingService)
+	n.powerOffFailingPod()
+	n.runIn(n.node, func() error { // the probe must not leave the test's network
+		done, err := n.sweeper.sweepOnce(t.Context(), newSweepTargets(failingPodOrder()))
 		if got := withProblem(done, err); got.ClosedConnections != 1 || got.Problem != v1alpha1.ReasonNoConntrack {
 			t.Errorf("The sweep reports %+v, want 1 connection and NoConntrack", got)
 		}
 		return nil
 	})
-	if n.established(direct) || !n.established(routed) {
-		t.Errorf("Still open: direct %t, through the Service %t; want only the second", n.established(direct), n.established(routed))
+	if n.isEstablished(direct) || !n.isEstablished(routed) {
+		t.Errorf("Still open: direct %t, through the Service %t; want only the second", n.isEstablished(direct), n.isEstablished(routed))
 	}
 }
 
 func TestCheckNamesAWrongDirectory(t *testing.T) {
-	n := newNetwork(t)
+	n := newTestNetwork(t)
 	n.sweeper.cfg.Namespaces = t.TempDir()
-	if got := withProblem(wire.SweepReport{}, n.sweeper.check(t.Context())); got.Problem != v1alpha1.ReasonKernelBlind || !strings.Contains(got.Detail, "agent.sever.networkNamespaces") {
+	if got := withProblem(wire.SweepReport{}, n.sweeper.checkPrerequisites(t.Context())); got.Problem != v1alpha1.ReasonKernelBlind || !strings.Contains(got.Detail, "agent.sever.networkNamespaces") {
 		t.Errorf("The check says %+v, want KernelBlind and the Helm value", got)
 	}
 }
 
-// reports is a Reporter that keeps the last report about each node.
-type reports struct{ sync.Map }
+// fakeReporter is a Reporter that keeps the last report about each node.
+type fakeReporter struct{ sync.Map }
 
-func (r *reports) ReportSweep(node string, s wire.SweepReport) { r.Store(node, s) }
-func (r *reports) ForgetSweep(node string)                     { r.Delete(node) }
+func (r *fakeReporter) ReportSweep(node string, s wire.SweepReport) { r.Store(node, s) }
+func (r *fakeReporter) ForgetSweep(node string)                     { r.Delete(node) }
 
 func TestOnlyRenewedOrdersOfTheInstallationAreFollowed(t *testing.T) {
-	n, said := newNetwork(t), &reports{}
-	n.sweeper.cfg.Reporter = said
-	n.serve(hostFailing)
-	client := n.dial(n.hosts[hostClient], "tcp", toFailing)
-	n.powerOff()
+	n, reporter := newTestNetwork(t), &fakeReporter{}
+	n.sweeper.cfg.Reporter = reporter
+	n.startEchoServer(hostFailing)
+	client := n.dial(n.hosts[hostClient], "tcp", failingService)
+	n.powerOffFailingPod()
 	ordered := func(namespace, node string, renewal int64) *v1alpha1.Failover {
-		order := failingPod()
+		order := failingPodOrder()
 		order.RenewedAt = metav1.NewMicroTime(time.Unix(renewal, 0))
 		return &v1alpha1.Failover{
 			ObjectMeta: metav1.ObjectMeta{Namespace: namespace, UID: "uid"},
@@ -217,7 +223,7 @@ func TestOnlyRenewedOrdersOfTheInstallationAreFollowed(t *testing.T) {
 		ordered("rollcall-system", "node-1", 1), ordered("rollcall-system", "node-1", 2), // about the severer's own node
 		ordered("rollcall-system", "node-2", 1), ordered("rollcall-system", "node-2", 1), // from before the severer started
 	} {
-		if n.sweeper.Follow(fo); len(n.sweeper.takeDue()) > 0 {
+		if n.sweeper.Follow(fo); len(n.sweeper.takeDueJobs()) > 0 {
 			t.Fatalf("The sweeper follows the order in namespace %s about %s", fo.Namespace, fo.Spec.Server)
 		}
 	}
@@ -225,24 +231,24 @@ func TestOnlyRenewedOrdersOfTheInstallationAreFollowed(t *testing.T) {
 	renewed := ordered("rollcall-system", "node-2", 2)
 	n.sweeper.Follow(renewed)
 	harness.Eventually(t, "the sweeper reports the sweep, and that it has no problem", func() bool {
-		other, _ := said.Load("node-2")
-		own, _ := said.Load("node-1")
+		other, _ := reporter.Load("node-2")
+		own, _ := reporter.Load("node-1")
 		return other == wire.SweepReport{FailoverUID: "uid", Round: 1, ClosedConnections: 1} && own == wire.SweepReport{}
 	})
-	_, err := ask(client)
-	wantAborted(t, "of the Service", err)
+	_, err := roundTripByte(client)
+	expectAborted(t, "of the Service", err)
 	n.sweeper.Forget(renewed)
-	if last, stays := said.Load("node-2"); stays {
+	if last, stays := reporter.Load("node-2"); stays {
 		t.Errorf("The report %+v stays after the Failover", last)
 	}
 }
 
 // BenchmarkSweep closes connections through a Service, on a node with 100 pods. It includes the time
-// answerWithin, in which the dead pod could answer.
+// podDialTimeout, in which the dead pod could answer.
 func BenchmarkSweep(b *testing.B) {
 	for _, connections := range []int{1000, 10000} {
 		b.Run(fmt.Sprint(connections), func(b *testing.B) {
-			n := newNetwork(b)
+			n := newTestNetwork(b)
 			for i := range 99 {
 				pod := namespacetest.New(b)
 				namespacetest.Listen(b, pod, "tcp4", ":80")
@@ -252,12 +258,12 @@ func BenchmarkSweep(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
 				b.StopTimer()
-				n.nft(n.hosts[hostFailing], "flush ruleset")
-				clients := n.crowd(listener, connections)
-				n.powerOff()
+				n.applyNftRules(n.hosts[hostFailing], "flush ruleset")
+				clients := n.openManyClients(listener, connections)
+				n.powerOffFailingPod()
 				runtime.GC()
 				b.StartTimer()
-				n.wantSweep(failingPod(), wire.SweepReport{ClosedConnections: int32(connections)})
+				n.expectSweep(failingPodOrder(), wire.SweepReport{ClosedConnections: int32(connections)})
 				b.StopTimer()
 				for _, c := range clients {
 					c.Close()
@@ -268,13 +274,13 @@ func BenchmarkSweep(b *testing.B) {
 	}
 }
 
-// crowd opens many connections through the Service. The server forgets each without a packet, so that they need
+// openManyClients opens many connections through the Service. The server forgets each without a packet, so that they need
 // half as many files.
-func (n *network) crowd(listener *net.TCPListener, size int) (clients []net.Conn) {
+func (n *testNetwork) openManyClients(listener *net.TCPListener, size int) (clients []net.Conn) {
 	const tcpRepair = 19
-	n.in(n.hosts[hostClient], func() error {
+	n.runIn(n.hosts[hostClient], func() error {
 		for range size {
-			client, err := (&net.Dialer{KeepAlive: -1}).Dial("tcp", toFailing)
+			client, err := (&net.Dialer{KeepAlive: -1}).Dial("tcp", failingService)
 			if err != nil {
 				return err
 			}

@@ -1,11 +1,12 @@
-// Package sweep closes the connections of this node's clients to the pods of a failed node. The failed
-// node can't send a reset, so the clients would wait until TCP gives up, after about 15 minutes.
+// Package sweep closes the connections of this node's clients to the pods of a failed node. The failed node
+// can't send a reset, so the clients would wait until TCP gives up, after about 15 minutes.
 //
-// The controller asks for it in the status of the node's Failover. Each time it renews the order, the
-// sweeper goes through this node's conntrack table and the sockets of all its pods once. At other times it
-// lists nothing. It leaves every pod alone that gives a sign of life, whatever the order says.
+// The controller writes an order into the status of the node's Failover. On each renewal of the order, the
+// sweeper goes once through this node's conntrack table and the sockets of all its pods. At other times it
+// lists nothing. It never closes connections to a pod that gives a sign of life, even if the order lists that
+// pod.
 //
-// It runs in the process of the severer, because that has the privileges.
+// The sweeper runs in the process of the severer, which has the privileges.
 package sweep
 
 import (
@@ -26,8 +27,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// checkEvery is how often the sweeper checks that it could sweep.
-const checkEvery = time.Minute
+// selfCheckInterval is how often the sweeper checks that it could sweep.
+const selfCheckInterval = time.Minute
 
 // Config configures a Sweeper. Node, Namespace, Namespaces, Logger and Registerer are needed.
 type Config struct {
@@ -35,85 +36,85 @@ type Config struct {
 	Node, Namespace string
 	// Namespaces is the directory where the container runtime mounts the network namespaces of pods.
 	Namespaces string
-	// NodeNamespace is the file of the node's own network namespace. Without it, the sweeper only finds
+	// NodeNetnsPath is the file of the node's own network namespace. Without it, the sweeper only finds
 	// connections straight from a pod to a pod.
-	NodeNamespace string
-	// Observers returns the addresses of the pods that probe servers. Their connections stay open.
-	Observers func() map[netip.Addr]bool
+	NodeNetnsPath string
+	// ObserverAddresses returns the addresses of the pods that probe servers. Their connections stay open.
+	ObserverAddresses func() map[netip.Addr]bool
 	// Reporter gets the results.
 	Reporter   Reporter
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
 }
 
-// Reporter tells the controller about sweeps. Its methods must not block.
+// Reporter passes the results of sweeps to the controller. Its methods must not block.
 type Reporter interface {
 	ReportSweep(node string, s wire.SweepReport)
 	ForgetSweep(node string)
 }
 
-// noReporter is the Reporter of a severer that doesn't connect to heartbeat servers.
-type noReporter struct{}
+// noopReporter is the Reporter of a severer that doesn't connect to heartbeat servers.
+type noopReporter struct{}
 
-func (noReporter) ReportSweep(string, wire.SweepReport) {}
-func (noReporter) ForgetSweep(string)                   {}
+func (noopReporter) ReportSweep(string, wire.SweepReport) {}
+func (noopReporter) ForgetSweep(string)                   {}
 
 func (c *Config) validate() error {
 	if c.Node == "" || c.Namespace == "" || c.Namespaces == "" || c.Logger == nil || c.Registerer == nil {
 		return errors.New("sweep: Node, Namespace, Namespaces, Logger and Registerer are needed")
 	}
 	if c.Reporter == nil {
-		c.Reporter = noReporter{}
+		c.Reporter = noopReporter{}
 	}
-	if c.Observers == nil {
-		c.Observers = func() map[netip.Addr]bool { return nil }
+	if c.ObserverAddresses == nil {
+		c.ObserverAddresses = func() map[netip.Addr]bool { return nil }
 	}
 	return nil
 }
 
 // Sweeper follows the orders in the Failovers of other nodes.
 type Sweeper struct {
-	cfg                Config
-	connections, flows prometheus.Counter
-	wake               chan struct{} // has room for one element
+	cfg                                 Config
+	closedConnsTotal, deletedFlowsTotal prometheus.Counter
+	wake                                chan struct{} // buffered, with capacity 1
 
 	mu   sync.Mutex
-	jobs map[types.UID]*job // by Failover
+	jobs map[types.UID]*sweepJob // by Failover
 }
 
-// job is the Failover of one node.
-type job struct {
-	node string
-	// order is the latest one. due tells that no sweep has begun since it arrived.
-	order *v1alpha1.SweepOrder
-	due   bool
-	total wire.SweepReport
+// sweepJob tracks the sweeps for the Failover of one node.
+type sweepJob struct {
+	failedNode string
+	// order is the latest order. isDue is true if no sweep has begun since it arrived.
+	order       *v1alpha1.SweepOrder
+	isDue       bool
+	totalReport wire.SweepReport
 }
 
-// New checks cfg. It does nothing else before Run.
+// New validates cfg and returns a Sweeper. It starts nothing before Run.
 func New(cfg Config) (*Sweeper, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
 	s := &Sweeper{
-		cfg: cfg, wake: make(chan struct{}, 1), jobs: map[types.UID]*job{},
-		connections: prometheus.NewCounter(prometheus.CounterOpts{
+		cfg: cfg, wake: make(chan struct{}, 1), jobs: map[types.UID]*sweepJob{},
+		closedConnsTotal: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "rollcall_sweep_connections_total", Help: "Connections to pods of failed nodes that this severer has closed.",
 		}),
-		flows: prometheus.NewCounter(prometheus.CounterOpts{
+		deletedFlowsTotal: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "rollcall_sweep_flows_total", Help: "Other conntrack entries for pods of failed nodes that this severer has removed.",
 		}),
 	}
-	if err := errors.Join(cfg.Registerer.Register(s.connections), cfg.Registerer.Register(s.flows)); err != nil {
+	if err := errors.Join(cfg.Registerer.Register(s.closedConnsTotal), cfg.Registerer.Register(s.deletedFlowsTotal)); err != nil {
 		return nil, fmt.Errorf("sweep: %w", err)
 	}
 	return s, nil
 }
 
-// Follow takes the current state of a node's Failover. An order that is there at the first call may be old,
-// so only its next renewal counts.
+// Follow receives the current state of a node's Failover. An order that is present at the first call may be
+// old, so only its next renewal counts.
 func (s *Sweeper) Follow(fo *v1alpha1.Failover) {
-	// Users may write Failovers in their own namespaces.
+	// Users may write Failovers in their own namespaces, so only those of the installation count.
 	if fo.Namespace != s.cfg.Namespace || fo.Spec.Server == s.cfg.Node {
 		return
 	}
@@ -129,11 +130,11 @@ func (s *Sweeper) Follow(fo *v1alpha1.Failover) {
 	defer s.mu.Unlock()
 	switch j := s.jobs[fo.UID]; {
 	case j == nil:
-		s.jobs[fo.UID] = &job{node: fo.Spec.Server, order: order, total: wire.SweepReport{FailoverUID: string(fo.UID)}}
+		s.jobs[fo.UID] = &sweepJob{failedNode: fo.Spec.Server, order: order, totalReport: wire.SweepReport{FailoverUID: string(fo.UID)}}
 	case order == nil:
-		j.order, j.due = nil, false
+		j.order, j.isDue = nil, false
 	case j.order == nil || !order.RenewedAt.Equal(&j.order.RenewedAt):
-		j.order, j.due = order, true
+		j.order, j.isDue = order, true
 		timing.Wake(s.wake)
 	}
 }
@@ -144,7 +145,7 @@ func (s *Sweeper) Forget(fo *v1alpha1.Failover) {
 	defer s.mu.Unlock()
 	if j := s.jobs[fo.UID]; j != nil {
 		delete(s.jobs, fo.UID)
-		s.cfg.Reporter.ForgetSweep(j.node)
+		s.cfg.Reporter.ForgetSweep(j.failedNode)
 	}
 }
 
@@ -158,47 +159,47 @@ func (s *Sweeper) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-check.C:
-			now := withProblem(wire.SweepReport{}, s.check(ctx))
-			if now != last && now.Problem != "" {
-				s.cfg.Logger.Warn("If another node dies, the severer can't close all connections to its pods", "error", now.Detail)
+			current := withProblem(wire.SweepReport{}, s.checkPrerequisites(ctx))
+			if current != last && current.Problem != "" {
+				s.cfg.Logger.Warn("If another node dies, the severer can't close all connections to its pods", "error", current.Detail)
 			}
-			last = now
-			s.cfg.Reporter.ReportSweep(s.cfg.Node, now)
-			check.Reset(checkEvery)
+			last = current
+			s.cfg.Reporter.ReportSweep(s.cfg.Node, current)
+			check.Reset(selfCheckInterval)
 		case <-s.wake:
-			for uid, j := range s.takeDue() {
-				s.run(ctx, uid, j)
+			for uid, j := range s.takeDueJobs() {
+				s.runJob(ctx, uid, j)
 			}
 		}
 	}
 }
 
-// takeDue returns copies of the jobs that need a sweep.
-func (s *Sweeper) takeDue() map[types.UID]job {
+// takeDueJobs returns copies of the jobs that need a sweep.
+func (s *Sweeper) takeDueJobs() map[types.UID]sweepJob {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	due := map[types.UID]job{}
+	due := map[types.UID]sweepJob{}
 	for uid, j := range s.jobs {
-		if j.due {
-			due[uid], j.due = *j, false
+		if j.isDue {
+			due[uid], j.isDue = *j, false
 		}
 	}
 	return due
 }
 
-// run sweeps once for a job, and reports the result.
-func (s *Sweeper) run(ctx context.Context, uid types.UID, j job) {
+// runJob sweeps once for a job, and reports the result.
+func (s *Sweeper) runJob(ctx context.Context, uid types.UID, j sweepJob) {
 	began := time.Now()
-	done, err := s.sweep(ctx, newTargets(j.order))
-	s.connections.Add(float64(done.ClosedConnections))
-	s.flows.Add(float64(done.DeletedFlows))
+	result, err := s.sweepOnce(ctx, newSweepTargets(j.order))
+	s.closedConnsTotal.Add(float64(result.ClosedConnections))
+	s.deletedFlowsTotal.Add(float64(result.DeletedFlows))
 	total := withProblem(wire.SweepReport{
-		FailoverUID: j.total.FailoverUID, Round: j.order.Round, AnsweringAddresses: done.AnsweringAddresses,
-		ClosedConnections: j.total.ClosedConnections + done.ClosedConnections, DeletedFlows: j.total.DeletedFlows + done.DeletedFlows,
+		FailoverUID: j.totalReport.FailoverUID, Round: j.order.Round, AnsweringAddresses: result.AnsweringAddresses,
+		ClosedConnections: j.totalReport.ClosedConnections + result.ClosedConnections, DeletedFlows: j.totalReport.DeletedFlows + result.DeletedFlows,
 	}, err)
-	log := s.cfg.Logger.With("node", j.node, "connections", done.ClosedConnections, "flows", done.DeletedFlows, "answering", done.AnsweringAddresses, "took", time.Since(began))
+	log := s.cfg.Logger.With("node", j.failedNode, "connections", result.ClosedConnections, "flows", result.DeletedFlows, "answering", result.AnsweringAddresses, "took", time.Since(began))
 	switch {
-	case total == j.total:
+	case total == j.totalReport:
 	case err != nil:
 		log.Warn("Not all connections to the pods of a failed node could be closed", "error", err)
 	default:
@@ -207,7 +208,7 @@ func (s *Sweeper) run(ctx context.Context, uid types.UID, j job) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if current := s.jobs[uid]; current != nil {
-		current.total = total
-		s.cfg.Reporter.ReportSweep(j.node, total)
+		current.totalReport = total
+		s.cfg.Reporter.ReportSweep(j.failedNode, total)
 	}
 }

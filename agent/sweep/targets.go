@@ -8,49 +8,49 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
-// firstAnswer is how long a new connection to a frozen node may wait for its first data.
-const firstAnswer = time.Second
+// firstResponseTimeout is how long a new connection to a frozen node may wait for its first data.
+const firstResponseTimeout = time.Second
 
-// targets decides which flows and sockets an order is about.
-type targets struct {
-	// pods have port 0, unless they use their node's address.
-	pods map[netip.AddrPort]bool
-	// except are cluster IPs. Connections through them stay open.
-	except map[netip.Addr]bool
-	// silence is how long a pod must have given no sign of life.
-	silence time.Duration
-	frozen  bool
+// sweepTargets selects the flows and sockets that an order covers.
+type sweepTargets struct {
+	// podAddresses have port 0, unless the pod uses its node's address.
+	podAddresses map[netip.AddrPort]bool
+	// Connections through exemptClusterIPs stay open.
+	exemptClusterIPs map[netip.Addr]bool
+	// minSilence is how long a pod must have given no sign of life.
+	minSilence   time.Duration
+	isNodeFrozen bool
 }
 
-// newTargets reads an order. It ignores addresses that it can't parse.
-func newTargets(order *v1alpha1.SweepOrder) targets {
-	t := targets{
-		pods: map[netip.AddrPort]bool{}, except: map[netip.Addr]bool{},
-		silence: order.SilentFor.Duration, frozen: order.Frozen,
+// newSweepTargets reads an order. It ignores addresses that it can't parse.
+func newSweepTargets(order *v1alpha1.SweepOrder) sweepTargets {
+	t := sweepTargets{
+		podAddresses: map[netip.AddrPort]bool{}, exemptClusterIPs: map[netip.Addr]bool{},
+		minSilence: order.SilentFor.Duration, isNodeFrozen: order.Frozen,
 	}
 	for _, text := range order.Addresses {
 		if a, err := netip.ParseAddr(text); err == nil {
-			t.pods[netip.AddrPortFrom(a, 0)] = true
+			t.podAddresses[netip.AddrPortFrom(a, 0)] = true
 		} else if a, err := netip.ParseAddrPort(text); err == nil {
-			t.pods[a] = true
+			t.podAddresses[a] = true
 		}
 	}
 	for _, text := range order.Except {
 		if a, err := netip.ParseAddr(text); err == nil {
-			t.except[a] = true
+			t.exemptClusterIPs[a] = true
 		}
 	}
 	return t
 }
 
-func (t targets) contains(a netip.AddrPort) bool {
-	return t.pods[netip.AddrPortFrom(a.Addr(), 0)] || t.pods[a]
+func (t sweepTargets) contains(a netip.AddrPort) bool {
+	return t.podAddresses[netip.AddrPortFrom(a.Addr(), 0)] || t.podAddresses[a]
 }
 
-// routes tells whether a Service sends a flow to one of the pods. Deleting other flows wouldn't change where
-// their packets go.
-func (t targets) routes(f sockets.ConntrackEntry) bool {
-	return !f.IsClosed && f.Backend != f.Destination && f.Backend.Port() != 0 && t.contains(f.Backend) && !t.except[f.Destination.Addr()]
+// isServiceFlowToTarget reports whether a Service sends a flow to one of the pods. Deleting other flows
+// wouldn't change where their packets go.
+func (t sweepTargets) isServiceFlowToTarget(f sockets.ConntrackEntry) bool {
+	return !f.IsClosed && f.Backend != f.Destination && f.Backend.Port() != 0 && t.contains(f.Backend) && !t.exemptClusterIPs[f.Destination.Addr()]
 }
 
 // peerState is what a client's socket shows about the pod at its other end.
@@ -66,7 +66,7 @@ const (
 	peerAlive
 )
 
-func (t targets) peerOf(s sockets.Socket) peerState {
+func (t sweepTargets) peerStateOf(s sockets.Socket) peerState {
 	switch {
 	case s.Inode == 0 || s.Info == nil:
 		return peerUnknown
@@ -74,11 +74,11 @@ func (t targets) peerOf(s sockets.Socket) peerState {
 		return peerUnknown
 	case s.State == sockets.SynSent:
 		return peerSilent
-	case !t.frozen && s.Info.SinceLastAck < t.silence:
+	case !t.isNodeFrozen && s.Info.SinceLastAck < t.minSilence:
 		return peerAlive
-	case s.Info.BytesReceived > 0 && s.Info.SinceReceived < t.silence:
+	case s.Info.BytesReceived > 0 && s.Info.SinceReceived < t.minSilence:
 		return peerAlive
-	case t.frozen && s.Info.SinceReceived < firstAnswer: // without data, this is the connection's age
+	case t.isNodeFrozen && s.Info.SinceReceived < firstResponseTimeout: // without data, this is the connection's age
 		return peerUndecided
 	}
 	return peerSilent

@@ -72,7 +72,7 @@ func severCommand() *cobra.Command {
 			return runComponent(cmd.Context(), func(ctx context.Context, group *errgroup.Group) error {
 				httpServer := o.startStatusServer(ctx, group, metrics)
 				sweepConfig := sweep.Config{
-					Node: o.node, Namespace: o.namespace, Namespaces: o.netnsDir, NodeNamespace: o.nodeNetnsFile, Logger: log, Registerer: metrics,
+					Node: o.node, Namespace: o.namespace, Namespaces: o.netnsDir, NodeNetnsPath: o.nodeNetnsFile, Logger: log, Registerer: metrics,
 				}
 				if len(o.servers) > 0 {
 					cluster, err := sampler.NewCluster(config, o.installation(), o.node)
@@ -89,7 +89,7 @@ func severCommand() *cobra.Command {
 					}
 					group.Go(func() error { return cluster.Run(ctx) })
 					group.Go(func() error { return kernel.Run(ctx) })
-					sweepConfig.Reporter, sweepConfig.Observers = kernel, cluster.Observers
+					sweepConfig.Reporter, sweepConfig.ObserverAddresses = kernel, cluster.Observers
 				}
 				sweeper, err := sweep.New(sweepConfig)
 				if err != nil {

@@ -10,21 +10,22 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-var start = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
+var testStartTime = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 
-// However irregular the calls are, pace must never allow more than the first wave and rate × time.
+// However irregular the calls are, the tokenBucket must never allow more than the first wave plus rate ×
+// time.
 func TestThePaceIsNeverExceeded(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		rate, wave := rapid.Float64Range(1, 5000).Draw(t, "rate"), rapid.IntRange(0, 1000).Draw(t, "firstWave")
-		var p pace
-		now, taken := start, 0
+		var p tokenBucket
+		now, taken := testStartTime, 0
 		for range rapid.IntRange(1, 50).Draw(t, "steps") {
-			due := p.due(now, rate, wave)
+			due := p.refill(now, rate, wave)
 			n := min(due, rapid.IntRange(0, 2000).Draw(t, "there are"))
-			p.take(n)
+			p.consume(n)
 			taken += n
-			if most := float64(wave) + rate*now.Sub(start).Seconds(); float64(taken) > most+1e-6 {
-				t.Fatalf("%d connections may be closed after %v, want at most %.1f", taken, now.Sub(start), most)
+			if most := float64(wave) + rate*now.Sub(testStartTime).Seconds(); float64(taken) > most+1e-6 {
+				t.Fatalf("%d connections may be closed after %v, want at most %.1f", taken, now.Sub(testStartTime), most)
 			}
 			now = now.Add(time.Duration(rapid.IntRange(0, 3000).Draw(t, "wait")) * time.Millisecond)
 		}
@@ -32,11 +33,11 @@ func TestThePaceIsNeverExceeded(t *testing.T) {
 }
 
 func TestFrequentCallsGetFullPace(t *testing.T) {
-	var p pace
-	taken, now := 0, start
-	for ; now.Sub(start) <= 10*time.Second; now = now.Add(70 * time.Millisecond) {
-		n := p.due(now, 33, 10)
-		p.take(n)
+	var p tokenBucket
+	taken, now := 0, testStartTime
+	for ; now.Sub(testStartTime) <= 10*time.Second; now = now.Add(70 * time.Millisecond) {
+		n := p.refill(now, 33, 10)
+		p.consume(n)
 		taken += n
 	}
 	if taken < 10+33*9 || taken > 10+33*10 {
@@ -45,41 +46,41 @@ func TestFrequentCallsGetFullPace(t *testing.T) {
 }
 
 func TestPaceDoesNotCatchUpAfterPause(t *testing.T) {
-	var p pace
-	p.take(p.due(start, 100, 10))
-	if n := p.due(start.Add(time.Hour), 100, 10); n > 50 {
+	var p tokenBucket
+	p.consume(p.refill(testStartTime, 100, 10))
+	if n := p.refill(testStartTime.Add(time.Hour), 100, 10); n > 50 {
 		t.Errorf("after an hour's pause, %d connections may be closed at once, want at most 50", n)
 	}
 }
 
 func TestOrderIsValidOnlyWhileRenewed(t *testing.T) {
 	at := func(s int) *metav1.MicroTime {
-		m := metav1.NewMicroTime(start.Add(time.Duration(s) * time.Second))
+		m := metav1.NewMicroTime(testStartTime.Add(time.Duration(s) * time.Second))
 		return &m
 	}
-	good := v1alpha1.SeverOrderGood
+	validFor := v1alpha1.SeverOrderGood
 	for _, c := range []struct {
-		name string
-		saw  []*metav1.MicroTime // one second apart
-		wait time.Duration       // after the last one
-		want bool
+		name     string
+		renewals []*metav1.MicroTime // one second apart
+		wait     time.Duration       // after the last one
+		want     bool
 	}{
 		{"a new order", []*metav1.MicroTime{nil, at(0)}, 0, true},
 		{"an order from before the start", []*metav1.MicroTime{at(0)}, 0, false},
 		{"an order from before the start, unchanged", []*metav1.MicroTime{at(0), at(0), at(0)}, 0, false},
 		{"an order from before the start, renewed", []*metav1.MicroTime{at(0), at(1)}, 0, true},
 		{"a withdrawn order", []*metav1.MicroTime{nil, at(0), nil}, 0, false},
-		{"an order just before it expires", []*metav1.MicroTime{nil, at(0)}, good - 1, true},
-		{"an expired order", []*metav1.MicroTime{nil, at(0)}, good, false},
-		{"an order renewed after the clock was set back", []*metav1.MicroTime{nil, at(9), at(3)}, good - 1, true},
+		{"an order just before it expires", []*metav1.MicroTime{nil, at(0)}, validFor - 1, true},
+		{"an expired order", []*metav1.MicroTime{nil, at(0)}, validFor, false},
+		{"an order renewed after the clock was set back", []*metav1.MicroTime{nil, at(9), at(3)}, validFor - 1, true},
 	} {
-		var l lease
-		now := start
-		for _, renewed := range c.saw {
-			l.saw(renewed, now)
+		var l orderLease
+		now := testStartTime
+		for _, renewed := range c.renewals {
+			l.observeRenewal(renewed, now)
 			now = now.Add(time.Second)
 		}
-		if got := l.good(now.Add(-time.Second + c.wait)); got != c.want {
+		if got := l.isValid(now.Add(-time.Second + c.wait)); got != c.want {
 			t.Errorf("%s: got valid %v, want %v", c.name, got, c.want)
 		}
 	}
@@ -89,14 +90,14 @@ func TestSampleKeepsItemsWithEqualProbability(t *testing.T) {
 	const size, shown, rounds = 10, 100, 2000
 	times := map[int]int{}
 	for range rounds {
-		s := sample[int]{size: size}
+		s := reservoirSample[int]{capacity: size}
 		for i := range shown {
-			s.show(i)
+			s.offer(i)
 		}
-		if len(s.kept) != size || s.seen != shown {
-			t.Fatalf("the sample keeps %d of %d items", len(s.kept), s.seen)
+		if len(s.items) != size || s.offered != shown {
+			t.Fatalf("the sample keeps %d of %d items", len(s.items), s.offered)
 		}
-		for _, v := range s.kept {
+		for _, v := range s.items {
 			times[v]++
 		}
 	}

@@ -1,0 +1,196 @@
+package sever
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+)
+
+// severFixture is a severer with a cluster and connections that the test sets.
+type severFixture struct {
+	t        *testing.T
+	severer  *Severer
+	stop     func()
+	failover *v1alpha1.Failover
+
+	checkDelay time.Duration // how long a check of the pod takes
+	podAddress netip.Addr
+
+	mu               sync.Mutex
+	targetErr        error
+	destroyErr       error
+	clients          []sockets.Socket
+	closeTimes       []time.Time
+	conditions       []severCondition
+	severed          v1alpha1.Severed
+	maxRemaining     int32 // highest number of remaining clients that was reported after a 0
+	eventConnections int   // number of connections in the Event
+	enteredAddresses []netip.Addr
+	namespacesOpened int
+	namespacesClosed int
+}
+
+func (s *severFixture) resolveTarget(context.Context, *v1alpha1.Failover, *v1alpha1.SeverOrder) (severTarget, error) {
+	time.Sleep(s.checkDelay)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return severTarget{
+		addresses: []netip.Addr{s.podAddress}, port: 1883,
+		observerAddresses: map[netip.Addr]bool{netip.MustParseAddr("10.0.0.99"): true},
+	}, s.targetErr
+}
+
+func (s *severFixture) updateStatus(_ context.Context, _ *v1alpha1.Failover, severed v1alpha1.Severed, c severCondition) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.severed.Port != 0 && s.severed.Remaining == 0 {
+		s.maxRemaining = max(s.maxRemaining, severed.Remaining)
+	}
+	s.severed = severed
+	if len(s.conditions) == 0 || s.conditions[len(s.conditions)-1] != c {
+		s.conditions = append(s.conditions, c)
+	}
+	return nil
+}
+
+type fakeCluster struct{ *severFixture }
+
+func (p fakeCluster) emitSeveredEvent(_ *v1alpha1.Failover, n int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.eventConnections = n
+}
+
+type fakePodSockets struct{ *severFixture }
+
+func (p fakePodSockets) List(_ context.Context, q sockets.Query, visit func(sockets.Socket) error) error {
+	p.mu.Lock()
+	all := append([]sockets.Socket(nil), p.clients...)
+	p.mu.Unlock()
+	if q.LocalPort != 1883 {
+		p.t.Errorf("listed connections to port %d, want 1883", q.LocalPort)
+	}
+	for _, s := range all {
+		if err := visit(s); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (p fakePodSockets) Destroy(_ context.Context, s sockets.Socket) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.destroyErr != nil {
+		return p.destroyErr
+	}
+	for i, c := range p.clients {
+		if c.Remote == s.Remote && c.Local == s.Local {
+			p.clients = append(p.clients[:i], p.clients[i+1:]...)
+			p.closeTimes = append(p.closeTimes, time.Now())
+			return nil
+		}
+	}
+	return sockets.ErrGone
+}
+
+func (p fakePodSockets) Close() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.namespacesClosed++
+	return nil
+}
+
+// newSeverFixture returns a fixture with clients that are connected to server-2.
+func newSeverFixture(t *testing.T, clients int) *severFixture {
+	t.Helper()
+	s := &severFixture{t: t, podAddress: netip.MustParseAddr("10.0.0.1"), failover: &v1alpha1.Failover{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "fo", UID: "fo-1"},
+		Spec:       v1alpha1.FailoverSpec{Presence: "servers", Server: "server-2"},
+	}}
+	s.setProcessing(metav1.ConditionTrue)
+	for i := range clients {
+		s.addClient("10.0.0.1:1883", fmt.Sprintf("10.1.%d.%d:40000", i/250, i%250))
+	}
+	s.startSeverer()
+	return s
+}
+
+func (s *severFixture) startSeverer() {
+	s.t.Helper()
+	var err error
+	s.severer, err = newSeverer(Config{Node: "here", Namespace: "rollcall", Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry()},
+		fakeCluster{s}, func(_ context.Context, addresses []netip.Addr) (podSockets, error) {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			s.namespacesOpened++
+			s.enteredAddresses = addresses
+			return fakePodSockets{s}, nil
+		})
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	s.stop = s.severer.enableJobs(s.t.Context())
+	s.t.Cleanup(s.stop)
+}
+
+func (s *severFixture) addClient(local, remote string) {
+	s.clients = append(s.clients, sockets.Socket{
+		State: sockets.Established, Local: netip.MustParseAddrPort(local), Remote: netip.MustParseAddrPort(remote),
+	})
+}
+
+func (s *severFixture) setProcessing(status metav1.ConditionStatus) {
+	meta.SetStatusCondition(&s.failover.Status.Conditions, metav1.Condition{
+		Type: v1alpha1.ConditionProcessing, Status: status, Reason: v1alpha1.ReasonMoving,
+	})
+}
+
+// deliverFailover sends the current Failover to the severer.
+func (s *severFixture) deliverFailover() { s.severer.onFailoverChanged(s.failover.DeepCopy()) }
+
+// renewOrder renews the order, as the controller does.
+func (s *severFixture) renewOrder(rate, firstWave int32) {
+	s.failover.Status.Sever = &v1alpha1.SeverOrder{
+		Installation: "rollcall", Node: "here", PodUID: "pod-1", Port: intstr.FromString("mqtt"),
+		ClientsPerSecond: rate, FirstWave: firstWave, RenewedAt: metav1.NowMicro(),
+	}
+	s.deliverFailover()
+}
+
+// renewOrderFor keeps renewing the order for a time.
+func (s *severFixture) renewOrderFor(rate, firstWave int32, d time.Duration) {
+	for end := time.Now().Add(d); time.Now().Before(end); {
+		s.renewOrder(rate, firstWave)
+		time.Sleep(min(time.Second, time.Until(end)))
+	}
+	synctest.Wait()
+}
+
+func (s *severFixture) closedCount() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.closeTimes)
+}
+
+func (s *severFixture) lastCondition() severCondition {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.conditions) == 0 {
+		return severCondition{}
+	}
+	return s.conditions[len(s.conditions)-1]
+}
