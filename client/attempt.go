@@ -82,7 +82,7 @@ func (c *Client) attemptConnect(ctx context.Context, action dialAction) (*sessio
 
 // newSession returns a session on a new connection.
 func (c *Client) newSession(nc net.Conn, action dialAction) *session {
-	s := &session{socket: unwrapTCPSocket(nc), address: action.address, adopted: make(chan struct{}), postEvent: c.postSessionEvent, now: c.cfg.Clock.Now, messageHandled: make(chan struct{}, 1)}
+	s := &session{socket: unwrapTCPSocket(nc), address: action.address, adopted: make(chan struct{}), postEvent: c.postSessionEvent, clockNow: c.cfg.Clock.Now, messageHandled: make(chan struct{}, 1)}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.socket.setTimeouts(time.Duration(action.keepAlive)*time.Second, action.timeout)
 	s.conn = newValidatingConn(nc, c.cfg.AckTimeout, func(kind byte) {
@@ -96,7 +96,7 @@ func (c *Client) newSession(nc net.Conn, action dialAction) *session {
 		// This timeout is meant to never expire: attempts and messages have their own time limits.
 		PacketTimeout: 24 * time.Hour,
 		OnPublishReceived: []func(paho.PublishReceived) (bool, error){func(p paho.PublishReceived) (bool, error) {
-			c.watches.handleMessage(s, p.Packet)
+			c.watchRegistry.handleMessage(s, p.Packet)
 			select {
 			case s.messageHandled <- struct{}{}:
 			case <-s.ctx.Done():

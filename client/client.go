@@ -13,13 +13,13 @@ import (
 // Client is a connection to Rollcall that moves between servers. Its methods allow concurrent
 // calls.
 type Client struct {
-	cfg          Config // with defaults
-	events       eventDispatcher
-	metrics      clientMetrics
-	tcpUsers     atomic.Int64 // callers that need the TCP connection in UDP mode
-	inbox        chan loopMessage
-	watches      watchRegistry
-	resendBuffer resendBuffer
+	cfg           Config // with defaults
+	events        eventDispatcher
+	metrics       clientMetrics
+	tcpUsers      atomic.Int64 // callers that need the TCP connection in UDP mode
+	inbox         chan loopMessage
+	watchRegistry watchRegistry
+	resendBuffer  resendBuffer
 
 	ctx      context.Context // ends when Close is called
 	cancel   context.CancelFunc
@@ -50,7 +50,7 @@ func New(cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("client config: Registerer: %w", err)
 	}
-	c := &Client{cfg: cfg, metrics: m, inbox: make(chan loopMessage), watches: newWatchRegistry(), loopDone: make(chan struct{}), stateChanged: make(chan struct{}), attributes: cfg.Attributes, attributesVersion: 1, place: cfg.Place}
+	c := &Client{cfg: cfg, metrics: m, inbox: make(chan loopMessage), watchRegistry: newWatchRegistry(), loopDone: make(chan struct{}), stateChanged: make(chan struct{}), attributes: cfg.Attributes, attributesVersion: 1, place: cfg.Place}
 	c.resendBuffer.retention = cfg.Resend
 	if cfg.OnEvent != nil {
 		c.events.handler = func(e Event) { cfg.OnEvent(c, e) }

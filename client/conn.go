@@ -113,42 +113,42 @@ type packetValidator struct {
 
 // consumeByte takes the next byte. done is true for the last byte of a packet, and kind is the packet's
 // type.
-func (f *packetValidator) consumeByte(b byte) (kind byte, done bool, err error) {
-	switch f.position {
+func (v *packetValidator) consumeByte(b byte) (kind byte, done bool, err error) {
+	switch v.position {
 	case 0:
-		if !f.isAllowedHeader(b) {
+		if !v.isAllowedHeader(b) {
 			return 0, false, fmt.Errorf("%w: a packet begins with 0x%02X", ErrProtocol, b)
 		}
-		f.packetType, f.position, f.remainingBytes = b>>4, 1, 0
+		v.packetType, v.position, v.remainingBytes = b>>4, 1, 0
 		return 0, false, nil
 	case 5:
-		f.remainingBytes--
+		v.remainingBytes--
 	default:
-		f.remainingBytes |= int(b&0x7F) << (7 * (f.position - 1))
+		v.remainingBytes |= int(b&0x7F) << (7 * (v.position - 1))
 		if b&0x80 != 0 {
-			if f.position == 4 {
+			if v.position == 4 {
 				return 0, false, fmt.Errorf("%w: the length of a packet has more than 4 bytes", ErrProtocol)
 			}
-			f.position++
+			v.position++
 			return 0, false, nil
 		}
-		if f.remainingBytes > maxPacketBytes {
-			return 0, false, fmt.Errorf("%w: a packet has %d bytes, and the maximum is %d", ErrProtocol, f.remainingBytes, maxPacketBytes)
+		if v.remainingBytes > maxPacketBytes {
+			return 0, false, fmt.Errorf("%w: a packet has %d bytes, and the maximum is %d", ErrProtocol, v.remainingBytes, maxPacketBytes)
 		}
-		if !f.hasReadConnack && f.remainingBytes < 3 {
+		if !v.hasReadConnack && v.remainingBytes < 3 {
 			return 0, false, fmt.Errorf("%w: the CONNACK is from an older MQTT version", ErrProtocol)
 		}
-		f.position = 5
+		v.position = 5
 	}
-	if f.remainingBytes > 0 {
+	if v.remainingBytes > 0 {
 		return 0, false, nil
 	}
-	f.position, f.hasReadConnack = 0, true
-	return f.packetType, true, nil
+	v.position, v.hasReadConnack = 0, true
+	return v.packetType, true, nil
 }
 
-func (f *packetValidator) isAllowedHeader(b byte) bool {
-	if !f.hasReadConnack {
+func (v *packetValidator) isAllowedHeader(b byte) bool {
+	if !v.hasReadConnack {
 		return b == packets.CONNACK<<4
 	}
 	switch b >> 4 {

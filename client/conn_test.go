@@ -21,8 +21,8 @@ func (s *chunkedConn) Read(p []byte) (int, error)      { return s.data.Read(p[:m
 func (s *chunkedConn) Close() error                    { return nil }
 func (s *chunkedConn) SetReadDeadline(time.Time) error { return nil }
 
-// Whatever a server sends, paho must not panic or reserve more memory than declared. conn must
-// report every packet that paho reads, and pass on none that frames refuses.
+// Whatever a server sends, paho must not panic or reserve more memory than declared. validatingConn must
+// report every packet that paho reads, and pass on none that the packetValidator rejects.
 func FuzzConn(f *testing.F) {
 	f.Add([]byte{0x20, 3, 0, 0, 0, 0xD0, 0}, 1)
 	f.Add([]byte{0x20, 3, 0, 0, 0, 0xE0, 2, 0x9C, 0}, 3)

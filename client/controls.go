@@ -103,7 +103,7 @@ func encodeAttributes(attributes map[string]string) []byte {
 // restoreSessionState sends the client's subscriptions and attributes to a new server, and repeats the data
 // of Config.Resend.
 func (l *eventLoop) restoreSessionState(s *session) {
-	if l.watches.hasSubscriptions() {
+	if l.watchRegistry.hasSubscriptions() {
 		l.startSubscriptionSync(s)
 	}
 	toResend := l.resendBuffer.takeAll(l.connLostAt)

@@ -237,14 +237,14 @@ func TestClientsShareMetricsOfOneRegistry(t *testing.T) {
 		first.expectEvent(Connected, addrA)
 		second.expectEvent(Connected, addrB)
 		first.expectNoEventFor(12 * time.Second)
-		if n := testutil.ToFloat64(first.metrics.connected); n != 2 {
+		if n := testutil.ToFloat64(first.metrics.connectedClients); n != 2 {
 			t.Errorf("the metric shows %v connected clients, want 2", n)
 		}
 		if n := testutil.ToFloat64(second.metrics.heartbeatsSent); n != 6 {
 			t.Errorf("the metric shows %v beats, want 6", n)
 		}
 		first.mustClose()
-		if n := testutil.ToFloat64(second.metrics.connected); n != 1 {
+		if n := testutil.ToFloat64(second.metrics.connectedClients); n != 1 {
 			t.Errorf("the metric shows %v connected clients, want 1", n)
 		}
 		second.mustClose()

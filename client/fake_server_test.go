@@ -77,12 +77,12 @@ type fakeServer struct {
 	ignorePackets      bool              // don't answer anything else
 	answerDelay        time.Duration     // of every answer after CONNACK
 	nextAnswerDelays   []time.Duration   // of the next answers; replaces answerDelay
-	pubackCode         byte              // reason code
-	subackCode         byte              // reason code; 0x80 and more refuse each filter
-	serverKeepAlive    uint16            // Server Keep Alive; 0: none
-	maxPacketSize      uint32            // Maximum Packet Size; 0: none
-	signingKey         string            // for signed heartbeats; empty: no signatures
-	signatures         []string          // the signatures that have arrived
+	pubackCode         byte
+	subackCode         byte   // reason code; 0x80 and more refuse each filter
+	serverKeepAlive    uint16 // Server Keep Alive; 0: none
+	maxPacketSize      uint32 // Maximum Packet Size; 0: none
+	signingKey         string // for signed heartbeats; empty: no signatures
+	signatures         []string
 	conns              map[net.Conn]*sync.Mutex
 	connects           []*packets.Connect
 	pingTimes          []time.Time

@@ -68,10 +68,10 @@ const (
 
 // start records the first heartbeat, which the client sends at once. It proves that the client is
 // alive, even if the server accepted the connection late.
-func (b *heartbeatTracker) start(now time.Time, rnd *rand.Rand) {
-	b.lastTrafficAt = now
-	b.recordPing(now, rnd)
-	b.nextSendAt = b.intervals.secondHeartbeatAt(now, rnd)
+func (t *heartbeatTracker) start(now time.Time, rnd *rand.Rand) {
+	t.lastTrafficAt = now
+	t.recordPing(now, rnd)
+	t.nextSendAt = t.intervals.secondHeartbeatAt(now, rnd)
 }
 
 // confirmHeartbeatDelay is how soon a client that has changed servers sends its second heartbeat.
@@ -80,141 +80,141 @@ const confirmHeartbeatDelay = 2 * time.Second
 // scheduleConfirmation brings the second heartbeat forward, for a client that was on another server before.
 // The new server needs a packet that is newer than the other server's record of the client. The first packets
 // may come before that record, and without a newer one the server disconnects the client after 5 s.
-func (b *heartbeatTracker) scheduleConfirmation(now time.Time) {
-	if at := now.Add(confirmHeartbeatDelay); !b.intervals.isAdaptive() && b.nextSendAt.After(at) {
-		b.nextSendAt, b.isConfirmPending = at, true
+func (t *heartbeatTracker) scheduleConfirmation(now time.Time) {
+	if at := now.Add(confirmHeartbeatDelay); !t.intervals.isAdaptive() && t.nextSendAt.After(at) {
+		t.nextSendAt, t.isConfirmPending = at, true
 	}
 }
 
 // recordPing records a PINGREQ that is sent now.
-func (b *heartbeatTracker) recordPing(now time.Time, rnd *rand.Rand) { b.recordSend(now, rnd, true) }
+func (t *heartbeatTracker) recordPing(now time.Time, rnd *rand.Rand) { t.recordSend(now, rnd, true) }
 
 // recordSend records a packet that is sent now, and that the server will answer.
-func (b *heartbeatTracker) recordSend(now time.Time, rnd *rand.Rand, isPing bool) {
-	b.unanswered = append(b.unanswered, sentHeartbeat{sentAt: now, idleBefore: now.Sub(b.lastTrafficAt), isPing: isPing})
-	b.lastSentAt, b.lastTrafficAt = now, now
-	if b.answerDeadline.IsZero() {
-		b.answerDeadline = now.Add(b.rtt.timeout())
+func (t *heartbeatTracker) recordSend(now time.Time, rnd *rand.Rand, isPing bool) {
+	t.unanswered = append(t.unanswered, sentHeartbeat{sentAt: now, idleBefore: now.Sub(t.lastTrafficAt), isPing: isPing})
+	t.lastSentAt, t.lastTrafficAt = now, now
+	if t.answerDeadline.IsZero() {
+		t.answerDeadline = now.Add(t.rtt.timeout())
 	}
-	b.nextSendAt = b.intervals.nextHeartbeatAt(now, rnd)
+	t.nextSendAt = t.intervals.nextHeartbeatAt(now, rnd)
 }
 
 // dropSentBefore removes the heartbeats that were sent before at, because they or their answers are lost. It
 // reports whether a heartbeat sent exactly at that time is still unanswered.
-func (b *heartbeatTracker) dropSentBefore(at time.Time) bool {
-	for len(b.unanswered) > 0 && b.unanswered[0].sentAt.Before(at) {
-		b.unanswered = b.unanswered[1:]
+func (t *heartbeatTracker) dropSentBefore(at time.Time) bool {
+	for len(t.unanswered) > 0 && t.unanswered[0].sentAt.Before(at) {
+		t.unanswered = t.unanswered[1:]
 	}
-	return len(b.unanswered) > 0 && b.unanswered[0].sentAt.Equal(at)
+	return len(t.unanswered) > 0 && t.unanswered[0].sentAt.Equal(at)
 }
 
 // recordReceive records a packet from the server. A PINGRESP answers the oldest PINGREQ. If it is late, the
 // misses stay, because the client must leave a server that is always late. Any other packet answers
 // all heartbeats.
-func (b *heartbeatTracker) recordReceive(now time.Time, isPingResp bool, rnd *rand.Rand) {
-	timely, wasWaiting := true, len(b.unanswered) > 0
+func (t *heartbeatTracker) recordReceive(now time.Time, isPingResp bool, rnd *rand.Rand) {
+	timely, wasWaiting := true, len(t.unanswered) > 0
 	var answered sentHeartbeat
 	if wasWaiting {
-		answered = b.unanswered[0]
+		answered = t.unanswered[0]
 	}
 	if isPingResp && wasWaiting {
 		took := now.Sub(answered.sentAt)
-		timely = took <= b.rtt.timeout()
-		b.rtt.observe(took)
-		b.unanswered = b.unanswered[1:]
+		timely = took <= t.rtt.timeout()
+		t.rtt.observe(took)
+		t.unanswered = t.unanswered[1:]
 	} else {
-		b.unanswered = nil
+		t.unanswered = nil
 	}
 	if timely {
-		b.consecutiveMisses, b.hasExcusedPause = 0, false
+		t.consecutiveMisses, t.hasExcusedPause = 0, false
 	}
-	b.answerDeadline = time.Time{}
-	if len(b.unanswered) > 0 {
-		b.answerDeadline = b.unanswered[0].sentAt.Add(b.rtt.timeout())
+	t.answerDeadline = time.Time{}
+	if len(t.unanswered) > 0 {
+		t.answerDeadline = t.unanswered[0].sentAt.Add(t.rtt.timeout())
 	}
-	b.lastTrafficAt = now
+	t.lastTrafficAt = now
 	if wasWaiting && answered.isPing {
-		b.idleStats.record(answered.idleBefore, true)
+		t.idleStats.record(answered.idleBefore, true)
 	}
-	if wasWaiting && b.intervals.isAdaptive() {
+	if wasWaiting && t.intervals.isAdaptive() {
 		if answered.isPing {
-			b.intervals.onAnswered(now, answered.idleBefore)
+			t.intervals.onAnswered(now, answered.idleBefore)
 		}
 		// Count the next silence from the answer. Its acknowledgement was the last packet that a
 		// NAT saw, so the silence is as long as the strategy decided.
-		b.nextSendAt = b.intervals.nextHeartbeatAt(now, rnd)
+		t.nextSendAt = t.intervals.nextHeartbeatAt(now, rnd)
 	}
 }
 
 // tick returns what to do now. If that includes a PINGREQ, tick records it as sent. ackState matters only if
 // an answer is late.
-func (b *heartbeatTracker) tick(now time.Time, rnd *rand.Rand, ackState tcpAckState) heartbeatDecision {
-	if !b.answerDeadline.IsZero() && !now.Before(b.answerDeadline) {
-		return b.handleOverdue(now, rnd, ackState)
+func (t *heartbeatTracker) tick(now time.Time, rnd *rand.Rand, ackState tcpAckState) heartbeatDecision {
+	if !t.answerDeadline.IsZero() && !now.Before(t.answerDeadline) {
+		return t.handleOverdue(now, rnd, ackState)
 	}
-	if !now.Before(b.nextSendAt) {
-		b.recordPing(now, rnd)
-		if b.isConfirmPending {
-			b.nextSendAt, b.isConfirmPending = b.intervals.secondHeartbeatAt(now, rnd), false
+	if !now.Before(t.nextSendAt) {
+		t.recordPing(now, rnd)
+		if t.isConfirmPending {
+			t.nextSendAt, t.isConfirmPending = t.intervals.secondHeartbeatAt(now, rnd), false
 		}
 		return decisionPing
 	}
 	return decisionWait
 }
 
-func (b *heartbeatTracker) handleOverdue(now time.Time, rnd *rand.Rand, ackState tcpAckState) heartbeatDecision {
+func (t *heartbeatTracker) handleOverdue(now time.Time, rnd *rand.Rand, ackState tcpAckState) heartbeatDecision {
 	// If the timer fired much too late, this process was suspended, and the answers may be waiting
 	// unread.
-	if now.Sub(b.answerDeadline) > b.rtt.timeout()/2 && !b.hasExcusedPause {
-		b.hasExcusedPause = true
-		b.answerDeadline = time.Time{}
-		b.recordPing(now, rnd)
+	if now.Sub(t.answerDeadline) > t.rtt.timeout()/2 && !t.hasExcusedPause {
+		t.hasExcusedPause = true
+		t.answerDeadline = time.Time{}
+		t.recordPing(now, rnd)
 		return decisionPing
 	}
-	b.answerDeadline = time.Time{}
-	b.consecutiveMisses++
-	shouldLeave := b.consecutiveMisses >= b.maxMisses
-	if n := len(b.unanswered); b.intervals.isAdaptive() && ackState != ackComplete && n > 0 && b.unanswered[n-1].isPing {
-		shouldLeave = b.intervals.onUnanswered(now, b.unanswered[n-1].idleBefore)
+	t.answerDeadline = time.Time{}
+	t.consecutiveMisses++
+	shouldLeave := t.consecutiveMisses >= t.maxMisses
+	if n := len(t.unanswered); t.intervals.isAdaptive() && ackState != ackComplete && n > 0 && t.unanswered[n-1].isPing {
+		shouldLeave = t.intervals.onUnanswered(now, t.unanswered[n-1].idleBefore)
 	} else if shouldLeave {
-		b.intervals.onConnLost(now, 0) // the network isn't at fault, so the strategy learns nothing
+		t.intervals.onConnLost(now, 0) // the network isn't at fault, so the strategy learns nothing
 	}
 	if shouldLeave {
-		if n := len(b.unanswered); n > 0 && b.unanswered[0].isPing && (ackState == ackPending || ackState == ackUnknown && b.intervals.isAdaptive()) {
-			b.idleStats.record(b.unanswered[0].idleBefore, false)
+		if n := len(t.unanswered); n > 0 && t.unanswered[0].isPing && (ackState == ackPending || ackState == ackUnknown && t.intervals.isAdaptive()) {
+			t.idleStats.record(t.unanswered[0].idleBefore, false)
 		}
 		return decisionLeave
 	}
-	b.recordPing(now, rnd)
+	t.recordPing(now, rnd)
 	return decisionLate
 }
 
 // recordConnEnd records that the connection has ended. onPurpose is true if the server or the client closed
 // it deliberately.
-func (b *heartbeatTracker) recordConnEnd(now time.Time, onPurpose bool) {
+func (t *heartbeatTracker) recordConnEnd(now time.Time, onPurpose bool) {
 	silence := time.Duration(0)
-	if n := len(b.unanswered); !onPurpose && n > 0 && b.unanswered[n-1].isPing {
-		silence = b.unanswered[n-1].idleBefore
-		b.idleStats.record(b.unanswered[0].idleBefore, false)
+	if n := len(t.unanswered); !onPurpose && n > 0 && t.unanswered[n-1].isPing {
+		silence = t.unanswered[n-1].idleBefore
+		t.idleStats.record(t.unanswered[0].idleBefore, false)
 	}
-	b.intervals.onConnLost(now, silence)
+	t.intervals.onConnLost(now, silence)
 }
 
 // restartWithPing records an immediate PINGREQ, and restarts the answer deadline from now.
-func (b *heartbeatTracker) restartWithPing(now time.Time, rnd *rand.Rand) {
-	b.answerDeadline = time.Time{}
-	b.recordPing(now, rnd)
+func (t *heartbeatTracker) restartWithPing(now time.Time, rnd *rand.Rand) {
+	t.answerDeadline = time.Time{}
+	t.recordPing(now, rnd)
 }
 
 // reschedule recomputes the time of the next heartbeat after the interval has changed.
-func (b *heartbeatTracker) reschedule(rnd *rand.Rand) {
-	b.nextSendAt = b.intervals.nextHeartbeatAt(b.lastSentAt, rnd)
+func (t *heartbeatTracker) reschedule(rnd *rand.Rand) {
+	t.nextSendAt = t.intervals.nextHeartbeatAt(t.lastSentAt, rnd)
 }
 
 // nextWakeup returns when to call tick next.
-func (b *heartbeatTracker) nextWakeup() time.Time {
-	if !b.answerDeadline.IsZero() && b.answerDeadline.Before(b.nextSendAt) {
-		return b.answerDeadline
+func (t *heartbeatTracker) nextWakeup() time.Time {
+	if !t.answerDeadline.IsZero() && t.answerDeadline.Before(t.nextSendAt) {
+		return t.answerDeadline
 	}
-	return b.nextSendAt
+	return t.nextSendAt
 }

@@ -43,116 +43,116 @@ func newIntervalPolicy(c Config) intervalPolicy {
 	return r
 }
 
-func (r *intervalPolicy) isAdaptive() bool { return r.strategy != nil }
+func (p *intervalPolicy) isAdaptive() bool { return p.strategy != nil }
 
 // currentInterval returns how long the connection may be idle now.
-func (r *intervalPolicy) currentInterval() time.Duration {
-	d := r.foregroundInterval
+func (p *intervalPolicy) currentInterval() time.Duration {
+	d := p.foregroundInterval
 	switch {
-	case r.isAdaptive():
-		return r.strategyInterval // the strategy knows the server's limit
-	case r.isBackground:
-		d = r.backgroundInterval
+	case p.isAdaptive():
+		return p.strategyInterval // the strategy knows the server's limit
+	case p.isBackground:
+		d = p.backgroundInterval
 	}
-	if r.serverMaxInterval > 0 {
-		d = min(d, r.serverMaxInterval)
+	if p.serverMaxInterval > 0 {
+		d = min(d, p.serverMaxInterval)
 	}
-	return max(d, r.serverMinInterval)
+	return max(d, p.serverMinInterval)
 }
 
 // secondHeartbeatAt returns when to send the second heartbeat of a connection.
-func (r *intervalPolicy) secondHeartbeatAt(now time.Time, rnd *rand.Rand) time.Time {
-	if r.isAdaptive() || r.jitter == 0 {
-		return r.nextHeartbeatAt(now, rnd)
+func (p *intervalPolicy) secondHeartbeatAt(now time.Time, rnd *rand.Rand) time.Time {
+	if p.isAdaptive() || p.jitter == 0 {
+		return p.nextHeartbeatAt(now, rnd)
 	}
-	return now.Add(time.Duration((1 - rnd.Float64()) * float64(r.currentInterval())))
+	return now.Add(time.Duration((1 - rnd.Float64()) * float64(p.currentInterval())))
 }
 
 // nextHeartbeatAt returns when to send the next heartbeat, with jitter.
-func (r *intervalPolicy) nextHeartbeatAt(lastSentAt time.Time, rnd *rand.Rand) time.Time {
-	return lastSentAt.Add(time.Duration((1 - r.jitter*rnd.Float64()) * float64(r.currentInterval())))
+func (p *intervalPolicy) nextHeartbeatAt(lastSentAt time.Time, rnd *rand.Rand) time.Time {
+	return lastSentAt.Add(time.Duration((1 - p.jitter*rnd.Float64()) * float64(p.currentInterval())))
 }
 
 // requestKeepAlive chooses and records the interval for CONNECT, in seconds. While a strategy still learns,
 // it requests the maximum, because the server then answers with its limit.
-func (r *intervalPolicy) requestKeepAlive() uint16 {
-	if _, settled := r.strategyState.Settled(); r.isAdaptive() && (!settled || r.strategyInterval == 0) {
-		r.requestedSeconds = math.MaxUint16
+func (p *intervalPolicy) requestKeepAlive() uint16 {
+	if _, settled := p.strategyState.Settled(); p.isAdaptive() && (!settled || p.strategyInterval == 0) {
+		p.requestedSeconds = math.MaxUint16
 	} else {
-		r.requestedSeconds = keepAliveSeconds(r.currentInterval())
+		p.requestedSeconds = keepAliveSeconds(p.currentInterval())
 	}
-	return r.requestedSeconds
+	return p.requestedSeconds
 }
 
 // onConnected records the interval that the server imposes, in seconds. 0 means that it accepts the requested
 // one.
-func (r *intervalPolicy) onConnected(now time.Time, imposed uint16) {
-	r.declaredSeconds = r.requestedSeconds
-	r.serverMinInterval = 0
+func (p *intervalPolicy) onConnected(now time.Time, imposed uint16) {
+	p.declaredSeconds = p.requestedSeconds
+	p.serverMinInterval = 0
 	switch k := time.Duration(imposed) * time.Second; {
-	case imposed == 0 || imposed == r.requestedSeconds:
-		if requested := time.Duration(r.requestedSeconds) * time.Second; r.requestedSeconds == math.MaxUint16 || r.serverMaxInterval < requested {
-			r.serverMaxInterval = 0
+	case imposed == 0 || imposed == p.requestedSeconds:
+		if requested := time.Duration(p.requestedSeconds) * time.Second; p.requestedSeconds == math.MaxUint16 || p.serverMaxInterval < requested {
+			p.serverMaxInterval = 0
 		}
-	case imposed < r.requestedSeconds:
-		r.serverMaxInterval, r.declaredSeconds = k, imposed
+	case imposed < p.requestedSeconds:
+		p.serverMaxInterval, p.declaredSeconds = k, imposed
 	default:
-		r.serverMinInterval, r.declaredSeconds = k, imposed
-		r.serverMaxInterval = 0
+		p.serverMinInterval, p.declaredSeconds = k, imposed
+		p.serverMaxInterval = 0
 	}
-	r.notifyStrategy(now, adaptive.Connected(r.network, r.serverMaxInterval))
+	p.notifyStrategy(now, adaptive.Connected(p.network, p.serverMaxInterval))
 }
 
 // onIntervalRefused records that the server has refused a longer interval. The server stays at keptSeconds,
 // which is therefore its maximum.
-func (r *intervalPolicy) onIntervalRefused(now time.Time, keptSeconds uint16) {
-	r.declaredSeconds = keptSeconds
-	r.serverMaxInterval = time.Duration(keptSeconds) * time.Second
-	r.notifyStrategy(now, adaptive.Connected(r.network, r.serverMaxInterval))
+func (p *intervalPolicy) onIntervalRefused(now time.Time, keptSeconds uint16) {
+	p.declaredSeconds = keptSeconds
+	p.serverMaxInterval = time.Duration(keptSeconds) * time.Second
+	p.notifyStrategy(now, adaptive.Connected(p.network, p.serverMaxInterval))
 }
 
 // intervalToDeclare returns the interval in seconds, and whether it differs from the declared one.
-func (r *intervalPolicy) intervalToDeclare() (uint16, bool) {
-	s := keepAliveSeconds(max(r.currentInterval(), r.serverMinInterval))
-	return s, s != r.declaredSeconds
+func (p *intervalPolicy) intervalToDeclare() (uint16, bool) {
+	s := keepAliveSeconds(max(p.currentInterval(), p.serverMinInterval))
+	return s, s != p.declaredSeconds
 }
 
-func (r *intervalPolicy) onAnswered(now time.Time, silence time.Duration) {
-	r.notifyStrategy(now, adaptive.Answered(silence))
+func (p *intervalPolicy) onAnswered(now time.Time, silence time.Duration) {
+	p.notifyStrategy(now, adaptive.Answered(silence))
 }
 
 // onUnanswered reports an unanswered heartbeat to the strategy. It returns whether to leave the server.
-func (r *intervalPolicy) onUnanswered(now time.Time, silence time.Duration) (leave bool) {
-	return r.notifyStrategy(now, adaptive.Failed(silence)).Leave
+func (p *intervalPolicy) onUnanswered(now time.Time, silence time.Duration) (leave bool) {
+	return p.notifyStrategy(now, adaptive.Failed(silence)).Leave
 }
 
-func (r *intervalPolicy) onConnLost(now time.Time, silence time.Duration) {
-	r.notifyStrategy(now, adaptive.Lost(silence))
+func (p *intervalPolicy) onConnLost(now time.Time, silence time.Duration) {
+	p.notifyStrategy(now, adaptive.Lost(silence))
 }
 
-func (r *intervalPolicy) onNetworkChanged(now time.Time, network string) {
-	r.network = network
-	r.notifyStrategy(now, adaptive.NetworkChanged())
+func (p *intervalPolicy) onNetworkChanged(now time.Time, network string) {
+	p.network = network
+	p.notifyStrategy(now, adaptive.NetworkChanged())
 }
 
 // setForeground records a call of Foreground or Background.
-func (r *intervalPolicy) setForeground(now time.Time, foreground bool) {
-	r.isBackground = !foreground
+func (p *intervalPolicy) setForeground(now time.Time, foreground bool) {
+	p.isBackground = !foreground
 	if foreground {
-		r.notifyStrategy(now, adaptive.Foreground())
+		p.notifyStrategy(now, adaptive.Foreground())
 	} else {
-		r.notifyStrategy(now, adaptive.Background())
+		p.notifyStrategy(now, adaptive.Background())
 	}
 }
 
-func (r *intervalPolicy) notifyStrategy(now time.Time, e adaptive.Event) adaptive.Decision {
-	if !r.isAdaptive() {
+func (p *intervalPolicy) notifyStrategy(now time.Time, e adaptive.Event) adaptive.Decision {
+	if !p.isAdaptive() {
 		return adaptive.Decision{}
 	}
 	var d adaptive.Decision
-	r.strategyState, d = r.strategy.Next(r.strategyState, e, now)
+	p.strategyState, d = p.strategy.Next(p.strategyState, e, now)
 	if d.Interval > 0 {
-		r.strategyInterval = d.Interval.Duration()
+		p.strategyInterval = d.Interval.Duration()
 	}
 	return d
 }

@@ -47,7 +47,7 @@ func (c *Client) runLoop() {
 	l.cancelAttempts()
 	if l.activeSession != nil {
 		c.disconnect(l.activeSession)
-		c.metrics.connected.Dec()
+		c.metrics.connectedClients.Dec()
 	}
 }
 
@@ -160,7 +160,7 @@ func (l *eventLoop) perform(action any) {
 		l.cancelAttempts()
 	case adoptSessionAction:
 		l.activeSession, l.pendingSession = l.pendingSession, nil
-		l.metrics.connected.Inc()
+		l.metrics.connectedClients.Inc()
 		l.setConnState(l.activeSession, nil)
 		l.setCloseErr(nil)
 		if s := l.activeSession; s.udp != nil {
@@ -195,7 +195,7 @@ func (l *eventLoop) perform(action any) {
 		l.connLostAt = l.cfg.Clock.Now()
 		l.setConnState(nil, nil)
 		l.setCloseErr(errNotConnected)
-		l.metrics.connected.Dec()
+		l.metrics.connectedClients.Dec()
 		l.wg.Go(l.activeSession.close)
 		l.activeSession = nil
 	case notifyAction:

@@ -19,18 +19,18 @@ const (
 
 // clientMetrics are shared by all clients with the same Registerer.
 type clientMetrics struct {
-	connected       prometheus.Gauge
-	events          *prometheus.CounterVec
-	connectAttempts *prometheus.CounterVec
-	heartbeatsSent  prometheus.Counter
-	answerSeconds   prometheus.Histogram
-	intervalChanges prometheus.Counter
-	messagesResent  prometheus.Counter
+	connectedClients prometheus.Gauge
+	events           *prometheus.CounterVec
+	connectAttempts  *prometheus.CounterVec
+	heartbeatsSent   prometheus.Counter
+	answerSeconds    prometheus.Histogram
+	intervalChanges  prometheus.Counter
+	messagesResent   prometheus.Counter
 }
 
 func newMetrics(r prometheus.Registerer) (clientMetrics, error) {
 	m := clientMetrics{
-		connected: prometheus.NewGauge(prometheus.GaugeOpts{
+		connectedClients: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "rollcall_client_connected", Help: "Clients connected to a server."}),
 		events: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "rollcall_client_events_total", Help: "Events, by kind."}, []string{"kind"}),
@@ -56,7 +56,7 @@ func newMetrics(r prometheus.Registerer) (clientMetrics, error) {
 		return m, nil
 	}
 	return m, errors.Join(
-		registerOrReuse(r, &m.connected), registerOrReuse(r, &m.events), registerOrReuse(r, &m.connectAttempts), registerOrReuse(r, &m.heartbeatsSent),
+		registerOrReuse(r, &m.connectedClients), registerOrReuse(r, &m.events), registerOrReuse(r, &m.connectAttempts), registerOrReuse(r, &m.heartbeatsSent),
 		registerOrReuse(r, &m.answerSeconds), registerOrReuse(r, &m.intervalChanges), registerOrReuse(r, &m.messagesResent),
 	)
 }

@@ -78,33 +78,33 @@ type idleStats struct {
 	lastReportAt time.Time
 }
 
-func (t *idleStats) record(silence time.Duration, answered bool) {
+func (s *idleStats) record(silence time.Duration, answered bool) {
 	step := advice.Step(silence).Milliseconds()
-	if t == nil || !t.isEnabled || step == 0 || t.total >= wire.MaxReportedIdlePeriods {
+	if s == nil || !s.isEnabled || step == 0 || s.total >= wire.MaxReportedIdlePeriods {
 		return
 	}
-	i := slices.IndexFunc(t.outcomes, func(o wire.IdleOutcomes) bool { return o.Interval == step })
+	i := slices.IndexFunc(s.outcomes, func(o wire.IdleOutcomes) bool { return o.Interval == step })
 	if i < 0 {
-		i = len(t.outcomes)
-		t.outcomes = append(t.outcomes, wire.IdleOutcomes{Interval: step})
+		i = len(s.outcomes)
+		s.outcomes = append(s.outcomes, wire.IdleOutcomes{Interval: step})
 	}
-	t.total++
+	s.total++
 	if answered {
-		t.outcomes[i].Survived++
+		s.outcomes[i].Survived++
 	} else {
-		t.outcomes[i].Lost++
-		t.hasLostConn = true
+		s.outcomes[i].Lost++
+		s.hasLostConn = true
 	}
 }
 
-func (t *idleStats) isReportDue(now time.Time) bool {
-	return (t.hasLostConn || t.total >= idleReportBatchSize) && now.Sub(t.lastReportAt) >= minIdleReportInterval
+func (s *idleStats) isReportDue(now time.Time) bool {
+	return (s.hasLostConn || s.total >= idleReportBatchSize) && now.Sub(s.lastReportAt) >= minIdleReportInterval
 }
 
 // takeOutcomes returns the counts to report, and starts again from zero.
-func (t *idleStats) takeOutcomes(now time.Time) []wire.IdleOutcomes {
-	all := t.outcomes
-	t.outcomes, t.total, t.hasLostConn, t.lastReportAt = nil, 0, false, now
+func (s *idleStats) takeOutcomes(now time.Time) []wire.IdleOutcomes {
+	all := s.outcomes
+	s.outcomes, s.total, s.hasLostConn, s.lastReportAt = nil, 0, false, now
 	return all
 }
 

@@ -62,163 +62,163 @@ func newServerPicker(bootstrap []string, avoidFor time.Duration, exclude func(st
 }
 
 // applyHints records the routing hints from the server at address.
-func (r *serverPicker) applyHints(now time.Time, address string, hints routingHints) {
+func (p *serverPicker) applyHints(now time.Time, address string, hints routingHints) {
 	if hints.hasServerList {
-		r.knownServers = nil
+		p.knownServers = nil
 		for _, h := range hints.servers {
-			known := slices.ContainsFunc(r.knownServers, func(k wire.ServerHint) bool { return k.Address == h.Address })
-			if !known && len(r.knownServers) < maxServerHints && checkAddress(h.Address) == nil {
-				r.knownServers = append(r.knownServers, h)
+			known := slices.ContainsFunc(p.knownServers, func(k wire.ServerHint) bool { return k.Address == h.Address })
+			if !known && len(p.knownServers) < maxServerHints && checkAddress(h.Address) == nil {
+				p.knownServers = append(p.knownServers, h)
 			}
 		}
 	}
 	for _, a := range hints.references {
-		if len(r.preferredAddresses) < maxServerHints && checkAddress(a) == nil {
-			r.preferredAddresses = append(r.preferredAddresses, a)
+		if len(p.preferredAddresses) < maxServerHints && checkAddress(a) == nil {
+			p.preferredAddresses = append(p.preferredAddresses, a)
 		}
 	}
 	if hints.retryAfter > 0 {
-		rec := r.stateByAddress[address]
+		rec := p.stateByAddress[address]
 		rec.retryNotBefore = now.Add(min(hints.retryAfter, maxRetryAfter))
-		r.stateByAddress[address] = rec
+		p.stateByAddress[address] = rec
 	}
 }
 
 // stopAvoiding makes addresses usable again that another server recommends. That server knows that they have
 // recovered.
-func (r *serverPicker) stopAvoiding(addresses []string) {
+func (p *serverPicker) stopAvoiding(addresses []string) {
 	for _, a := range addresses {
-		if rec, ok := r.stateByAddress[a]; ok {
+		if rec, ok := p.stateByAddress[a]; ok {
 			rec.avoidUntil = time.Time{}
-			r.stateByAddress[a] = rec
+			p.stateByAddress[a] = rec
 		}
-		delete(r.avoidUntilByName, r.namesByAddress[a])
+		delete(p.avoidUntilByName, p.namesByAddress[a])
 	}
 }
 
 // shouldAvoid reports whether the client left this server recently and knows the address of another one. The
 // client then closes the connection. If address belongs to a Service, the next connection may reach another
 // server.
-func (r *serverPicker) shouldAvoid(now time.Time, address, name string) bool {
-	return name != "" && r.avoidUntilByName[name].After(now) &&
-		slices.ContainsFunc(r.knownServers, func(h wire.ServerHint) bool { return h.Address != address && !r.isExcluded(h.Address) })
+func (p *serverPicker) shouldAvoid(now time.Time, address, name string) bool {
+	return name != "" && p.avoidUntilByName[name].After(now) &&
+		slices.ContainsFunc(p.knownServers, func(h wire.ServerHint) bool { return h.Address != address && !p.isExcluded(h.Address) })
 }
 
 // allowRetry allows another attempt at an address in this round.
-func (r *serverPicker) allowRetry(address string) { delete(r.triedThisRound, address) }
+func (p *serverPicker) allowRetry(address string) { delete(p.triedThisRound, address) }
 
 // clearFailures forgets failed attempts, because the network was at fault.
-func (r *serverPicker) clearFailures() {
-	for a, rec := range r.stateByAddress {
+func (p *serverPicker) clearFailures() {
+	for a, rec := range p.stateByAddress {
 		rec.deprioritizedUntil = time.Time{}
-		r.stateByAddress[a] = rec
+		p.stateByAddress[a] = rec
 	}
 }
 
 // markConnected records that a server has accepted the client.
-func (r *serverPicker) markConnected(now time.Time, address, name string) {
-	r.preferredAddresses = nil
-	delete(r.stateByAddress, address)
-	for a, rec := range r.stateByAddress { // remove expired entries
+func (p *serverPicker) markConnected(now time.Time, address, name string) {
+	p.preferredAddresses = nil
+	delete(p.stateByAddress, address)
+	for a, rec := range p.stateByAddress { // remove expired entries
 		if !rec.avoidUntil.After(now) && !rec.deprioritizedUntil.After(now) && !rec.retryNotBefore.After(now) {
-			delete(r.stateByAddress, a)
+			delete(p.stateByAddress, a)
 		}
 	}
-	for n, until := range r.avoidUntilByName {
+	for n, until := range p.avoidUntilByName {
 		if n == name || !until.After(now) {
-			delete(r.avoidUntilByName, n)
+			delete(p.avoidUntilByName, n)
 		}
 	}
-	if len(r.namesByAddress) >= maxServerHints {
-		clear(r.namesByAddress)
+	if len(p.namesByAddress) >= maxServerHints {
+		clear(p.namesByAddress)
 	}
-	r.namesByAddress[address] = name
+	p.namesByAddress[address] = name
 }
 
 // markLeft records that the client has left a server. It adds the server to the list, because the list
 // that a server sends has only the other servers.
-func (r *serverPicker) markLeft(now time.Time, address, name string) {
-	until := now.Add(r.avoidFor)
+func (p *serverPicker) markLeft(now time.Time, address, name string) {
+	until := now.Add(p.avoidFor)
 	if name != "" {
-		r.avoidUntilByName[name] = until
+		p.avoidUntilByName[name] = until
 	}
-	rec := r.stateByAddress[address]
+	rec := p.stateByAddress[address]
 	rec.avoidUntil = until
-	r.stateByAddress[address] = rec
-	if !slices.ContainsFunc(r.knownServers, func(h wire.ServerHint) bool { return h.Address == address }) {
-		r.knownServers = append(r.knownServers, wire.ServerHint{Address: address, Load: 100})
+	p.stateByAddress[address] = rec
+	if !slices.ContainsFunc(p.knownServers, func(h wire.ServerHint) bool { return h.Address == address }) {
+		p.knownServers = append(p.knownServers, wire.ServerHint{Address: address, Load: 100})
 	}
 }
 
-func (r *serverPicker) markFailed(now time.Time, address string) {
-	rec := r.stateByAddress[address]
-	rec.failedAt, rec.deprioritizedUntil = now, now.Add(r.avoidFor)
-	r.stateByAddress[address] = rec
+func (p *serverPicker) markFailed(now time.Time, address string) {
+	rec := p.stateByAddress[address]
+	rec.failedAt, rec.deprioritizedUntil = now, now.Add(p.avoidFor)
+	p.stateByAddress[address] = rec
 }
 
 // markBusy records that a server has no capacity for the client now.
-func (r *serverPicker) markBusy(now time.Time, address string) {
-	rec := r.stateByAddress[address]
+func (p *serverPicker) markBusy(now time.Time, address string) {
+	rec := p.stateByAddress[address]
 	if !rec.retryNotBefore.After(now) {
 		rec.retryNotBefore = now.Add(defaultRetryAfter)
 	}
-	r.stateByAddress[address] = rec
+	p.stateByAddress[address] = rec
 }
 
-func (r *serverPicker) startRound() { clear(r.triedThisRound) }
+func (p *serverPicker) startRound() { clear(p.triedThisRound) }
 
 // pickNext returns the next address to try, in this order: references, the list of servers,
 // Config.Servers, and addresses that failed recently, the oldest failure first. It returns servers
 // that the client has left only if all others have failed, and none of them asked the client to
 // wait. False: the round is over.
-func (r *serverPicker) pickNext(now time.Time, rnd *rand.Rand) (string, bool) {
-	for len(r.preferredAddresses) > 0 {
-		a := r.preferredAddresses[0]
-		r.preferredAddresses = r.preferredAddresses[1:]
-		rec := r.stateByAddress[a]
-		if r.canTry(a) && !rec.avoidUntil.After(now) && !rec.retryNotBefore.After(now) {
-			return r.markTried(a), true
+func (p *serverPicker) pickNext(now time.Time, rnd *rand.Rand) (string, bool) {
+	for len(p.preferredAddresses) > 0 {
+		a := p.preferredAddresses[0]
+		p.preferredAddresses = p.preferredAddresses[1:]
+		rec := p.stateByAddress[a]
+		if p.canTry(a) && !rec.avoidUntil.After(now) && !rec.retryNotBefore.After(now) {
+			return p.markTried(a), true
 		}
 	}
 	var listed, bootstrap []wire.ServerHint
 	var failed, avoided []string
 	hasBusyServer := false
 	classify := func(h wire.ServerHint, fresh *[]wire.ServerHint) {
-		switch rec := r.stateByAddress[h.Address]; {
-		case r.isExcluded(h.Address):
+		switch rec := p.stateByAddress[h.Address]; {
+		case p.isExcluded(h.Address):
 		case rec.avoidUntil.After(now):
-			if !r.triedThisRound[h.Address] && !rec.retryNotBefore.After(now) {
+			if !p.triedThisRound[h.Address] && !rec.retryNotBefore.After(now) {
 				avoided = append(avoided, h.Address)
 			}
 		case rec.retryNotBefore.After(now):
 			hasBusyServer = true
-		case r.triedThisRound[h.Address]:
+		case p.triedThisRound[h.Address]:
 		case rec.deprioritizedUntil.After(now):
 			failed = append(failed, h.Address)
 		default:
 			*fresh = append(*fresh, h)
 		}
 	}
-	for _, h := range r.knownServers {
+	for _, h := range p.knownServers {
 		classify(h, &listed)
 	}
-	for _, a := range r.bootstrapAddresses {
-		if !slices.ContainsFunc(r.knownServers, func(h wire.ServerHint) bool { return h.Address == a }) {
+	for _, a := range p.bootstrapAddresses {
+		if !slices.ContainsFunc(p.knownServers, func(h wire.ServerHint) bool { return h.Address == a }) {
 			classify(wire.ServerHint{Address: a}, &bootstrap)
 		}
 	}
 	switch {
 	case len(listed) > 0:
-		return r.markTried(listed[chooseServer(rnd, listed)].Address), true
+		return p.markTried(listed[chooseServer(rnd, listed)].Address), true
 	case len(bootstrap) > 0:
-		return r.markTried(bootstrap[chooseServer(rnd, bootstrap)].Address), true
+		return p.markTried(bootstrap[chooseServer(rnd, bootstrap)].Address), true
 	case len(failed) > 0:
-		return r.markTried(slices.MinFunc(failed, func(a, b string) int {
-			return r.stateByAddress[a].failedAt.Compare(r.stateByAddress[b].failedAt)
+		return p.markTried(slices.MinFunc(failed, func(a, b string) int {
+			return p.stateByAddress[a].failedAt.Compare(p.stateByAddress[b].failedAt)
 		})), true
 	case len(avoided) > 0 && !hasBusyServer:
-		return r.markTried(slices.MinFunc(avoided, func(a, b string) int {
-			return r.stateByAddress[a].avoidUntil.Compare(r.stateByAddress[b].avoidUntil)
+		return p.markTried(slices.MinFunc(avoided, func(a, b string) int {
+			return p.stateByAddress[a].avoidUntil.Compare(p.stateByAddress[b].avoidUntil)
 		})), true
 	}
 	return "", false
@@ -226,11 +226,11 @@ func (r *serverPicker) pickNext(now time.Time, rnd *rand.Rand) (string, bool) {
 
 // nextRoundAt returns when the next round can start. That is now, unless all servers have asked the
 // client to wait, or are avoided.
-func (r *serverPicker) nextRoundAt(now time.Time) time.Time {
+func (p *serverPicker) nextRoundAt(now time.Time) time.Time {
 	var at time.Time
 	isAvailable := func(a string) (open bool) {
-		rec := r.stateByAddress[a]
-		if r.isExcluded(a) {
+		rec := p.stateByAddress[a]
+		if p.isExcluded(a) {
 			return false
 		}
 		until := rec.retryNotBefore
@@ -246,15 +246,15 @@ func (r *serverPicker) nextRoundAt(now time.Time) time.Time {
 		return false
 	}
 	hasBusyServer := false
-	for a, rec := range r.stateByAddress {
-		hasBusyServer = hasBusyServer || rec.retryNotBefore.After(now) && !rec.avoidUntil.After(now) && !r.isExcluded(a)
+	for a, rec := range p.stateByAddress {
+		hasBusyServer = hasBusyServer || rec.retryNotBefore.After(now) && !rec.avoidUntil.After(now) && !p.isExcluded(a)
 	}
-	for _, h := range r.knownServers {
+	for _, h := range p.knownServers {
 		if isAvailable(h.Address) {
 			return now
 		}
 	}
-	for _, a := range r.bootstrapAddresses {
+	for _, a := range p.bootstrapAddresses {
 		if isAvailable(a) {
 			return now
 		}
@@ -265,10 +265,10 @@ func (r *serverPicker) nextRoundAt(now time.Time) time.Time {
 	return at
 }
 
-func (r *serverPicker) markTried(a string) string {
-	r.triedThisRound[a] = true
+func (p *serverPicker) markTried(a string) string {
+	p.triedThisRound[a] = true
 	return a
 }
 
-func (r *serverPicker) canTry(a string) bool     { return !r.triedThisRound[a] && !r.isExcluded(a) }
-func (r *serverPicker) isExcluded(a string) bool { return r.exclude != nil && r.exclude(a) }
+func (p *serverPicker) canTry(a string) bool     { return !p.triedThisRound[a] && !p.isExcluded(a) }
+func (p *serverPicker) isExcluded(a string) bool { return p.exclude != nil && p.exclude(a) }

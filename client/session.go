@@ -32,8 +32,8 @@ type session struct {
 	closedOnPurpose atomic.Bool
 
 	// signer signs heartbeats. Nil: the server doesn't ask for signatures.
-	signer *heartbeatSigner
-	now    func() time.Time
+	signer   *heartbeatSigner
+	clockNow func() time.Time
 
 	// isSyncingSubscriptions is set after the first Watch. Only the eventLoop uses it.
 	isSyncingSubscriptions bool
@@ -135,7 +135,6 @@ func (s *session) disconnect(timeout time.Duration) error {
 	return err
 }
 
-// unsubscribe ends a subscription.
 func (s *session) unsubscribe(filter string) {
 	_, _ = s.paho.Unsubscribe(s.ctx, &paho.Unsubscribe{Topics: []string{filter}}) // an error means that the session has ended
 }

@@ -88,6 +88,6 @@ func (s *session) signMessage(ctx context.Context, p *paho.Publish) (done func()
 		return nil, ctx.Err()
 	}
 	p.Properties = &paho.PublishProperties{}
-	p.Properties.User.Add(wire.PropSignature, s.signer.sign(s.now(), p.Topic, p.Payload))
+	p.Properties.User.Add(wire.PropSignature, s.signer.sign(s.clockNow(), p.Topic, p.Payload))
 	return func() { <-s.signer.sendLock }, nil
 }

@@ -40,7 +40,7 @@ type stateMachine struct {
 	cfg        Config // with defaults
 	rnd        *rand.Rand
 	phase      connPhase
-	servers    serverPicker
+	picker     serverPicker
 	intervals  intervalPolicy
 	heartbeats heartbeatTracker
 	idleStats  idleStats
@@ -79,199 +79,199 @@ type stateMachine struct {
 
 func newStateMachine(cfg Config, rnd *rand.Rand) *stateMachine {
 	return &stateMachine{
-		cfg: cfg, rnd: rnd, servers: newServerPicker(cfg.Servers, cfg.AvoidFor, cfg.Exclude),
+		cfg: cfg, rnd: rnd, picker: newServerPicker(cfg.Servers, cfg.AvoidFor, cfg.Exclude),
 		intervals: newIntervalPolicy(cfg), idleStats: idleStats{isEnabled: cfg.Place.Network != ""}, attemptAddresses: map[int]string{},
 	}
 }
 
 // step handles an event. It ignores events that come too late for the current phase.
-func (c *stateMachine) step(now time.Time, event any) []any {
+func (m *stateMachine) step(now time.Time, event any) []any {
 	switch e := event.(type) {
 	case startEvent:
-		if c.phase == phaseNotStarted {
-			return c.dialNextServer(now)
+		if m.phase == phaseNotStarted {
+			return m.dialNextServer(now)
 		}
 	case tickEvent:
-		return c.tick(now, e.ackState)
+		return m.tick(now, e.ackState)
 	case acceptedEvent:
-		return c.handleAccepted(now, e)
+		return m.handleAccepted(now, e)
 	case connectFailedEvent:
-		return c.handleConnectFailed(now, e)
+		return m.handleConnectFailed(now, e)
 	case networkChangedEvent:
-		return c.handleNetworkChange(now, e.network)
+		return m.handleNetworkChange(now, e.network)
 	case placeChangedEvent:
-		c.idleStats = idleStats{isEnabled: e.Network != ""}
+		m.idleStats = idleStats{isEnabled: e.Network != ""}
 	}
-	if c.phase == phaseOnline {
-		return c.stepOnline(now, event)
+	if m.phase == phaseOnline {
+		return m.stepOnline(now, event)
 	}
 	switch e := event.(type) {
 	case foregroundEvent:
-		c.intervals.setForeground(now, e.isForeground)
+		m.intervals.setForeground(now, e.isForeground)
 	case wakeEvent:
-		if c.phase == phaseBackoff {
-			c.resetRound()
-			return c.dialNextServer(now)
+		if m.phase == phaseBackoff {
+			m.resetRound()
+			return m.dialNextServer(now)
 		}
 	}
 	return nil
 }
 
 // stepOnline handles an event while the client is connected.
-func (c *stateMachine) stepOnline(now time.Time, event any) []any {
+func (m *stateMachine) stepOnline(now time.Time, event any) []any {
 	switch e := event.(type) {
 	case packetEvent:
-		if !e.heartbeatSentAt.IsZero() && !c.heartbeats.dropSentBefore(e.heartbeatSentAt) {
+		if !e.heartbeatSentAt.IsZero() && !m.heartbeats.dropSentBefore(e.heartbeatSentAt) {
 			return nil
 		}
-		c.heartbeats.recordReceive(now, e.isPingResp, c.rnd)
-		return c.declareIntervalIfChanged(now)
+		m.heartbeats.recordReceive(now, e.isPingResp, m.rnd)
+		return m.declareIntervalIfChanged(now)
 	case heartbeatPublishedEvent:
-		c.heartbeats.recordSend(now, c.rnd, false)
+		m.heartbeats.recordSend(now, m.rnd, false)
 	case intervalRefusedEvent:
-		c.intervals.onIntervalRefused(now, e.keptSeconds)
-		c.heartbeats.reschedule(c.rnd)
-		return c.declareIntervalIfChanged(now)
+		m.intervals.onIntervalRefused(now, e.keptSeconds)
+		m.heartbeats.reschedule(m.rnd)
+		return m.declareIntervalIfChanged(now)
 	case connFailedEvent:
-		c.heartbeats.recordConnEnd(now, false)
-		return c.leaveServer(now, wire.LeaveReasonBroken, e.err)
+		m.heartbeats.recordConnEnd(now, false)
+		return m.leaveServer(now, wire.LeaveReasonBroken, e.err)
 	case disconnectEvent:
-		c.heartbeats.recordConnEnd(now, true)
-		return c.handleDisconnect(now, e)
+		m.heartbeats.recordConnEnd(now, true)
+		return m.handleDisconnect(now, e)
 	case moveRequestedEvent:
-		c.heartbeats.recordConnEnd(now, true)
-		return c.leaveServer(now, wire.LeaveReasonBroken, ErrMoved)
+		m.heartbeats.recordConnEnd(now, true)
+		return m.leaveServer(now, wire.LeaveReasonBroken, ErrMoved)
 	case sessionLostEvent:
-		c.heartbeats.recordConnEnd(now, true)
-		return c.handleSessionLost(now)
+		m.heartbeats.recordConnEnd(now, true)
+		return m.handleSessionLost(now)
 	case tcpNeededEvent:
-		c.heartbeats.recordConnEnd(now, true)
-		return c.reconnectToSameServer(now, ReasonNeeded, nil)
+		m.heartbeats.recordConnEnd(now, true)
+		return m.reconnectToSameServer(now, ReasonNeeded, nil)
 	case wakeEvent:
-		c.heartbeats.restartWithPing(now, c.rnd)
+		m.heartbeats.restartWithPing(now, m.rnd)
 		return []any{pingAction{}}
 	case foregroundEvent:
-		c.intervals.setForeground(now, e.isForeground)
+		m.intervals.setForeground(now, e.isForeground)
 		if e.isForeground {
-			c.heartbeats.restartWithPing(now, c.rnd)
-			return append([]any{pingAction{}}, c.declareIntervalIfChanged(now)...)
+			m.heartbeats.restartWithPing(now, m.rnd)
+			return append([]any{pingAction{}}, m.declareIntervalIfChanged(now)...)
 		}
-		c.heartbeats.reschedule(c.rnd)
-		return c.declareIntervalIfChanged(now)
+		m.heartbeats.reschedule(m.rnd)
+		return m.declareIntervalIfChanged(now)
 	}
 	return nil
 }
 
 // declareIntervalIfChanged returns the actions that send a changed interval to the server.
-func (c *stateMachine) declareIntervalIfChanged(now time.Time) []any {
-	s, ok := c.intervals.intervalToDeclare()
+func (m *stateMachine) declareIntervalIfChanged(now time.Time) []any {
+	s, ok := m.intervals.intervalToDeclare()
 	if !ok {
 		return nil
 	}
-	previous := c.intervals.declaredSeconds
-	c.intervals.declaredSeconds = s
-	c.keepAlive = time.Duration(s) * time.Second
-	c.heartbeats.recordSend(now, c.rnd, false)
-	return []any{declareIntervalAction{s, previous}, setTCPTimeoutsAction{c.keepAlive}}
+	previous := m.intervals.declaredSeconds
+	m.intervals.declaredSeconds = s
+	m.keepAlive = time.Duration(s) * time.Second
+	m.heartbeats.recordSend(now, m.rnd, false)
+	return []any{declareIntervalAction{s, previous}, setTCPTimeoutsAction{m.keepAlive}}
 }
 
 // nextWakeup returns when step must be called next. Zero: only after another event.
-func (c *stateMachine) nextWakeup() time.Time {
+func (m *stateMachine) nextWakeup() time.Time {
 	var at time.Time
-	switch c.phase {
+	switch m.phase {
 	case phaseOnline:
-		return c.heartbeats.nextWakeup()
+		return m.heartbeats.nextWakeup()
 	case phaseBackoff:
-		at = c.retryAt
+		at = m.retryAt
 	case phaseDialing:
-		at = c.nextAttemptAt
+		at = m.nextAttemptAt
 	}
-	if !c.reportOfflineAt.IsZero() && (at.IsZero() || c.reportOfflineAt.Before(at)) {
-		at = c.reportOfflineAt
+	if !m.reportOfflineAt.IsZero() && (at.IsZero() || m.reportOfflineAt.Before(at)) {
+		at = m.reportOfflineAt
 	}
 	return at
 }
 
 // isAnswerOverdue reports whether the answer deadline has passed. The next tickEvent then needs the
 // tcpAckState.
-func (c *stateMachine) isAnswerOverdue(now time.Time) bool {
-	return c.phase == phaseOnline && !c.heartbeats.answerDeadline.IsZero() && !now.Before(c.heartbeats.answerDeadline)
+func (m *stateMachine) isAnswerOverdue(now time.Time) bool {
+	return m.phase == phaseOnline && !m.heartbeats.answerDeadline.IsZero() && !now.Before(m.heartbeats.answerDeadline)
 }
 
-func (c *stateMachine) tick(now time.Time, ackState tcpAckState) []any {
-	if c.phase == phaseOnline {
-		if now.Sub(c.connectedAt) >= c.cfg.AvoidFor { // the server was fast for long enough: if it is late now, it is at fault
-			c.consecutiveLateServers, c.heartbeats.maxMisses = 0, c.cfg.Misses
+func (m *stateMachine) tick(now time.Time, ackState tcpAckState) []any {
+	if m.phase == phaseOnline {
+		if now.Sub(m.connectedAt) >= m.cfg.AvoidFor { // the server was fast for long enough: if it is late now, it is at fault
+			m.consecutiveLateServers, m.heartbeats.maxMisses = 0, m.cfg.Misses
 		}
-		switch c.heartbeats.tick(now, c.rnd, ackState) {
+		switch m.heartbeats.tick(now, m.rnd, ackState) {
 		case decisionPing:
 			out := []any{pingAction{}}
-			if c.idleStats.isReportDue(now) {
-				out = append(out, idleReportAction{c.idleStats.takeOutcomes(now)})
+			if m.idleStats.isReportDue(now) {
+				out = append(out, idleReportAction{m.idleStats.takeOutcomes(now)})
 			}
 			return out
 		case decisionLate:
-			return []any{c.newNotifyAction(now, Late, wire.LeaveReasonLate, ErrLate), pingAction{}}
+			return []any{m.newNotifyAction(now, Late, wire.LeaveReasonLate, ErrLate), pingAction{}}
 		case decisionLeave:
-			notify := c.newNotifyAction(now, Late, wire.LeaveReasonLate, ErrLate)
-			if now.Sub(c.connectedAt) < c.cfg.AvoidFor {
-				c.consecutiveLateServers = min(c.consecutiveLateServers+1, maxSlowdownDoublings)
+			notify := m.newNotifyAction(now, Late, wire.LeaveReasonLate, ErrLate)
+			if now.Sub(m.connectedAt) < m.cfg.AvoidFor {
+				m.consecutiveLateServers = min(m.consecutiveLateServers+1, maxSlowdownDoublings)
 			}
 			if ackState == ackPending {
 				// The network or the client may be at fault. The next server must not report
 				// that this one was late.
-				return append([]any{notify}, c.leaveServer(now, wire.LeaveReasonBroken, fmt.Errorf("%w, and its kernel hasn't acknowledged the heartbeats", ErrLate))...)
+				return append([]any{notify}, m.leaveServer(now, wire.LeaveReasonBroken, fmt.Errorf("%w, and its kernel hasn't acknowledged the heartbeats", ErrLate))...)
 			}
-			return append([]any{notify}, c.leaveServer(now, wire.LeaveReasonLate, ErrLate)...)
+			return append([]any{notify}, m.leaveServer(now, wire.LeaveReasonLate, ErrLate)...)
 		}
 		return nil
 	}
 	var out []any
-	if !c.reportOfflineAt.IsZero() && !now.Before(c.reportOfflineAt) {
-		out = c.reportOffline(now)
+	if !m.reportOfflineAt.IsZero() && !now.Before(m.reportOfflineAt) {
+		out = m.reportOffline(now)
 	}
 	switch {
-	case c.phase == phaseBackoff && !now.Before(c.retryAt):
-		c.resetRound()
-		out = append(out, c.dialNextServer(now)...)
-	case c.phase == phaseDialing && !c.nextAttemptAt.IsZero() && !now.Before(c.nextAttemptAt):
-		out = append(out, c.dialNextServer(now)...)
+	case m.phase == phaseBackoff && !now.Before(m.retryAt):
+		m.resetRound()
+		out = append(out, m.dialNextServer(now)...)
+	case m.phase == phaseDialing && !m.nextAttemptAt.IsZero() && !now.Before(m.nextAttemptAt):
+		out = append(out, m.dialNextServer(now)...)
 	}
 	return out
 }
 
-func (c *stateMachine) resetRound() {
-	c.servers.startRound()
-	c.redials, c.roundHadTimeout = 0, false
+func (m *stateMachine) resetRound() {
+	m.picker.startRound()
+	m.redials, m.roundHadTimeout = 0, false
 }
 
 // dialNextServer starts an attempt to connect to the next address of this round. If there is none and no
 // attempt is running, the round is over.
-func (c *stateMachine) dialNextServer(now time.Time) []any {
-	c.nextAttemptAt = time.Time{}
-	if len(c.attemptAddresses) >= maxParallelAttempts {
+func (m *stateMachine) dialNextServer(now time.Time) []any {
+	m.nextAttemptAt = time.Time{}
+	if len(m.attemptAddresses) >= maxParallelAttempts {
 		return nil
 	}
-	address, ok := c.servers.pickNext(now, c.rnd)
+	address, ok := m.picker.pickNext(now, m.rnd)
 	if !ok {
-		if len(c.attemptAddresses) > 0 {
+		if len(m.attemptAddresses) > 0 {
 			return nil
 		}
-		return c.endRound(now)
+		return m.endRound(now)
 	}
-	stagger := min(attemptStagger, max(2*c.cfg.AckTimeout, time.Second))
+	stagger := min(attemptStagger, max(2*m.cfg.AckTimeout, time.Second))
 	// If servers accept connections but don't answer in time, or the last ones were late, all of them are
 	// probably busy. More parallel attempts would keep them busy.
-	stagger <<= min(max(c.timedOutRounds, c.consecutiveLateServers), maxSlowdownDoublings)
-	c.phase = phaseDialing
-	c.lastAttemptID++
-	c.attemptAddresses[c.lastAttemptID] = address
-	if len(c.attemptAddresses) < maxParallelAttempts {
-		c.nextAttemptAt = now.Add(stagger)
+	stagger <<= min(max(m.timedOutRounds, m.consecutiveLateServers), maxSlowdownDoublings)
+	m.phase = phaseDialing
+	m.lastAttemptID++
+	m.attemptAddresses[m.lastAttemptID] = address
+	if len(m.attemptAddresses) < maxParallelAttempts {
+		m.nextAttemptAt = now.Add(stagger)
 	}
-	d := dialAction{attemptID: c.lastAttemptID, address: address, timeout: maxParallelAttempts * stagger, keepAlive: c.intervals.requestKeepAlive()}
-	if shouldReportLeaveReason(c.leaveReason) {
-		d.leftServer = c.address + " " + c.leaveReason
+	d := dialAction{attemptID: m.lastAttemptID, address: address, timeout: maxParallelAttempts * stagger, keepAlive: m.intervals.requestKeepAlive()}
+	if shouldReportLeaveReason(m.leaveReason) {
+		d.leftServer = m.address + " " + m.leaveReason
 	}
 	return []any{d}
 }
@@ -281,126 +281,126 @@ func shouldReportLeaveReason(reason string) bool {
 	return reason != "" && reason != ReasonNetwork && reason != ReasonNeeded && reason != ReasonRefused
 }
 
-func (c *stateMachine) endRound(now time.Time) []any {
-	c.scheduleNextRound(now, jitteredBackoff(c.rnd, c.cfg.MinBackoff, c.cfg.MaxBackoff, c.failedRounds))
-	if c.address == "" {
-		return c.reportOffline(now)
+func (m *stateMachine) endRound(now time.Time) []any {
+	m.scheduleNextRound(now, jitteredBackoff(m.rnd, m.cfg.MinBackoff, m.cfg.MaxBackoff, m.failedRounds))
+	if m.address == "" {
+		return m.reportOffline(now)
 	}
 	return nil
 }
 
 // scheduleNextRound counts the current round as failed. The next one starts d after a server becomes
 // available.
-func (c *stateMachine) scheduleNextRound(now time.Time, d time.Duration) {
-	c.failedRounds++
-	if c.roundHadTimeout {
-		c.timedOutRounds++
+func (m *stateMachine) scheduleNextRound(now time.Time, d time.Duration) {
+	m.failedRounds++
+	if m.roundHadTimeout {
+		m.timedOutRounds++
 	}
-	c.phase = phaseBackoff
-	c.retryAt = c.servers.nextRoundAt(now).Add(d)
+	m.phase = phaseBackoff
+	m.retryAt = m.picker.nextRoundAt(now).Add(d)
 }
 
 // cancelAttempts cancels all running attempts.
-func (c *stateMachine) cancelAttempts() []any {
-	if len(c.attemptAddresses) == 0 {
+func (m *stateMachine) cancelAttempts() []any {
+	if len(m.attemptAddresses) == 0 {
 		return nil
 	}
-	clear(c.attemptAddresses)
+	clear(m.attemptAddresses)
 	return []any{cancelAttemptsAction{}}
 }
 
-func (c *stateMachine) handleAccepted(now time.Time, e acceptedEvent) []any {
-	if _, ok := c.attemptAddresses[e.attemptID]; !ok {
+func (m *stateMachine) handleAccepted(now time.Time, e acceptedEvent) []any {
+	if _, ok := m.attemptAddresses[e.attemptID]; !ok {
 		return []any{discardSessionAction{}}
 	}
-	delete(c.attemptAddresses, e.attemptID)
-	if c.redials < maxRedials && c.servers.shouldAvoid(now, e.address, e.server) {
+	delete(m.attemptAddresses, e.attemptID)
+	if m.redials < maxRedials && m.picker.shouldAvoid(now, e.address, e.server) {
 		// The shared address has led back to the server that the client has left.
-		c.redials++
-		c.servers.applyHints(now, e.address, e.hints)
-		c.servers.allowRetry(e.address)
-		return append([]any{discardSessionAction{}}, c.dialNextServer(now)...)
+		m.redials++
+		m.picker.applyHints(now, e.address, e.hints)
+		m.picker.allowRetry(e.address)
+		return append([]any{discardSessionAction{}}, m.dialNextServer(now)...)
 	}
 	out := []any{adoptSessionAction{}}
-	if cancelled := c.cancelAttempts(); cancelled != nil {
-		c.ownTakeoverUntil = now.Add(ownTakeoverWindow)
+	if cancelled := m.cancelAttempts(); cancelled != nil {
+		m.ownTakeoverUntil = now.Add(ownTakeoverWindow)
 		out = append(out, cancelled...)
 	}
 
-	kind, previous, reason, cause := Connected, c.serverNameOrAddress(), c.leaveReason, c.leaveCause
-	if c.address != "" && !c.isSameServer(e) {
+	kind, previous, reason, cause := Connected, m.serverNameOrAddress(), m.leaveReason, m.leaveCause
+	if m.address != "" && !m.isSameServer(e) {
 		kind = Moved
 	}
-	c.phase, c.address, c.server, c.connectedAt = phaseOnline, e.address, e.server, now
-	c.leaveReason, c.leaveCause, c.lastErr, c.reportOfflineAt, c.hasReportedOffline = "", nil, nil, time.Time{}, false
-	c.servers.markConnected(now, e.address, e.server)
-	c.servers.applyHints(now, e.address, e.hints)
+	m.phase, m.address, m.server, m.connectedAt = phaseOnline, e.address, e.server, now
+	m.leaveReason, m.leaveCause, m.lastErr, m.reportOfflineAt, m.hasReportedOffline = "", nil, nil, time.Time{}, false
+	m.picker.markConnected(now, e.address, e.server)
+	m.picker.applyHints(now, e.address, e.hints)
 
-	c.intervals.onConnected(now, e.keepAlive)
-	c.heartbeats = heartbeatTracker{
-		intervals: &c.intervals, idleStats: &c.idleStats, maxMisses: c.cfg.Misses << c.consecutiveLateServers,
-		rtt: rttEstimator{minTimeout: c.cfg.MinAckTimeout, maxTimeout: c.cfg.AckTimeout},
+	m.intervals.onConnected(now, e.keepAlive)
+	m.heartbeats = heartbeatTracker{
+		intervals: &m.intervals, idleStats: &m.idleStats, maxMisses: m.cfg.Misses << m.consecutiveLateServers,
+		rtt: rttEstimator{minTimeout: m.cfg.MinAckTimeout, maxTimeout: m.cfg.AckTimeout},
 	}
-	c.heartbeats.start(now, c.rnd)
+	m.heartbeats.start(now, m.rnd)
 	if previous != "" {
-		c.heartbeats.scheduleConfirmation(now)
+		m.heartbeats.scheduleConfirmation(now)
 	}
-	c.keepAlive = time.Duration(c.intervals.declaredSeconds) * time.Second
+	m.keepAlive = time.Duration(m.intervals.declaredSeconds) * time.Second
 
-	notify := c.newNotifyAction(now, kind, reason, cause)
+	notify := m.newNotifyAction(now, kind, reason, cause)
 	notify.event.Previous = previous
-	out = append(out, notify, pingAction{}, setTCPTimeoutsAction{c.keepAlive})
-	return append(out, c.declareIntervalIfChanged(now)...)
+	out = append(out, notify, pingAction{}, setTCPTimeoutsAction{m.keepAlive})
+	return append(out, m.declareIntervalIfChanged(now)...)
 }
 
 // isSameServer reports whether e is from the previous server. It compares names if both are known, and
 // addresses otherwise.
-func (c *stateMachine) isSameServer(e acceptedEvent) bool {
-	if c.server != "" && e.server != "" {
-		return c.server == e.server
+func (m *stateMachine) isSameServer(e acceptedEvent) bool {
+	if m.server != "" && e.server != "" {
+		return m.server == e.server
 	}
-	return c.address == e.address
+	return m.address == e.address
 }
 
-func (c *stateMachine) handleConnectFailed(now time.Time, e connectFailedEvent) []any {
-	if _, ok := c.attemptAddresses[e.attemptID]; !ok {
+func (m *stateMachine) handleConnectFailed(now time.Time, e connectFailedEvent) []any {
+	if _, ok := m.attemptAddresses[e.attemptID]; !ok {
 		return nil
 	}
-	delete(c.attemptAddresses, e.attemptID)
-	c.lastErr = e.err
-	c.roundHadTimeout = c.roundHadTimeout || e.connackTimedOut
+	delete(m.attemptAddresses, e.attemptID)
+	m.lastErr = e.err
+	m.roundHadTimeout = m.roundHadTimeout || e.connackTimedOut
 	if e.isLocalError {
-		return append(c.cancelAttempts(), c.endRound(now)...)
+		return append(m.cancelAttempts(), m.endRound(now)...)
 	}
-	c.servers.applyHints(now, e.address, e.hints)
+	m.picker.applyHints(now, e.address, e.hints)
 	var refusal *Refusal
 	switch isRefusal := errors.As(e.err, &refusal); {
 	case isRefusal && refusal.appliesToAllServers():
 		// Wait for about MaxBackoff, at random, so that not all clients return at once.
-		c.servers.markFailed(now, e.address)
-		out := c.cancelAttempts()
-		c.scheduleNextRound(now, c.cfg.MaxBackoff-jitteredBackoff(c.rnd, c.cfg.MaxBackoff/2, c.cfg.MaxBackoff/2, 0))
-		if c.address == "" {
-			out = append(out, c.reportOffline(now)...)
+		m.picker.markFailed(now, e.address)
+		out := m.cancelAttempts()
+		m.scheduleNextRound(now, m.cfg.MaxBackoff-jitteredBackoff(m.rnd, m.cfg.MaxBackoff/2, m.cfg.MaxBackoff/2, 0))
+		if m.address == "" {
+			out = append(out, m.reportOffline(now)...)
 		}
 		return out
 	case isRefusal && refusal.isServerBusy():
-		c.servers.markBusy(now, e.address)
+		m.picker.markBusy(now, e.address)
 	default:
-		c.servers.markFailed(now, e.address)
+		m.picker.markFailed(now, e.address)
 	}
-	return c.dialNextServer(now)
+	return m.dialNextServer(now)
 }
 
 // newNotifyAction returns the action that reports an Event about the current or last server.
-func (c *stateMachine) newNotifyAction(now time.Time, k Kind, reason string, err error) notifyAction {
-	return notifyAction{Event{Kind: k, At: now, Address: c.address, Server: c.server, Reason: reason, Err: err}}
+func (m *stateMachine) newNotifyAction(now time.Time, k Kind, reason string, err error) notifyAction {
+	return notifyAction{Event{Kind: k, At: now, Address: m.address, Server: m.server, Reason: reason, Err: err}}
 }
 
 // serverNameOrAddress identifies the current or last server.
-func (c *stateMachine) serverNameOrAddress() string {
-	if c.server != "" {
-		return c.server
+func (m *stateMachine) serverNameOrAddress() string {
+	if m.server != "" {
+		return m.server
 	}
-	return c.address
+	return m.address
 }

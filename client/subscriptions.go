@@ -46,7 +46,7 @@ func (w *watchRegistry) addWatcher(filter string) (*watcher, error) {
 		w.subscriptions[filter] = sub
 		w.notifyChanged()
 	}
-	caller := &watcher{subscription: sub, refused: make(chan error, 1), hasChanges: make(chan struct{}, 1), queueIndex: map[string]int{}}
+	caller := &watcher{subscription: sub, refusalErr: make(chan error, 1), hasChanges: make(chan struct{}, 1), queueIndex: map[string]int{}}
 	sub.watchers[caller] = struct{}{}
 	if sub.session != nil && sub.session.ctx.Err() != nil {
 		sub.cache.listRevision = 0 // not connected: the list may be incomplete now
@@ -115,7 +115,7 @@ func (w *watchRegistry) failSubscription(sub *subscription, err error) {
 	defer w.mu.Unlock()
 	w.dropSubscription(sub)
 	for caller := range sub.watchers {
-		caller.refused <- err
+		caller.refusalErr <- err
 	}
 }
 
@@ -153,7 +153,7 @@ func (c *Client) syncSubscriptions(s *session) {
 	subscribed := map[string]*subscription{}
 	rnd := rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64()))
 	for busyRetries := 0; ; {
-		wanted, changed := c.watches.snapshot()
+		wanted, changed := c.watchRegistry.snapshot()
 		for filter, sub := range subscribed {
 			if wanted[filter] != sub {
 				s.unsubscribe(filter)
@@ -166,7 +166,7 @@ func (c *Client) syncSubscriptions(s *session) {
 			if subscribed[filter] != nil {
 				continue
 			}
-			c.watches.beginList(sub, s)
+			c.watchRegistry.beginList(sub, s)
 			err := s.subscribe(s.ctx, filter)
 			switch refusal, refused := errors.AsType[*Refusal](err); {
 			case refused && refusal.isServerBusy():
@@ -176,7 +176,7 @@ func (c *Client) syncSubscriptions(s *session) {
 					busyRetries++
 				}
 			case refused, errors.Is(err, paho.ErrInvalidArguments):
-				c.watches.failSubscription(sub, err)
+				c.watchRegistry.failSubscription(sub, err)
 			default: // accepted, or the connection is lost and the next server gets asked
 				subscribed[filter], busyRetries = sub, 0
 			}

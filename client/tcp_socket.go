@@ -38,12 +38,12 @@ const maxTCPKeepAliveIdle = 32767 * time.Second
 // setTimeouts sets the TCP keepalive and the user timeout. They are a fallback for the heartbeat. Keepalive
 // probes start only when heartbeats are overdue, so they don't wake a phone's radio. The kernel closes the
 // connection if sent data stays unacknowledged for longer than userTimeout.
-func (k tcpSocket) setTimeouts(interval, userTimeout time.Duration) {
-	if k.tcp == nil {
+func (s tcpSocket) setTimeouts(interval, userTimeout time.Duration) {
+	if s.tcp == nil {
 		return
 	}
-	_ = k.tcp.SetKeepAliveConfig(net.KeepAliveConfig{
+	_ = s.tcp.SetKeepAliveConfig(net.KeepAliveConfig{
 		Enable: true, Idle: min(interval+interval/2, maxTCPKeepAliveIdle), Interval: min(max(interval/2, time.Second), time.Minute), Count: 3,
 	})
-	k.setUserTimeout(userTimeout)
+	s.setUserTimeout(userTimeout)
 }

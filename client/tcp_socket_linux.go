@@ -7,13 +7,13 @@ import (
 )
 
 // ackState reports whether the server's kernel has acknowledged everything (TCP_INFO).
-func (k tcpSocket) ackState() tcpAckState {
-	if k.raw == nil {
+func (s tcpSocket) ackState() tcpAckState {
+	if s.raw == nil {
 		return ackUnknown
 	}
 	var info *unix.TCPInfo
 	var err error
-	if e := k.raw.Control(func(fd uintptr) {
+	if e := s.raw.Control(func(fd uintptr) {
 		info, err = unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
 	}); e != nil || err != nil {
 		return ackUnknown
@@ -25,8 +25,8 @@ func (k tcpSocket) ackState() tcpAckState {
 }
 
 // setUserTimeout sets how long data can stay unacknowledged (TCP_USER_TIMEOUT, RFC 5482).
-func (k tcpSocket) setUserTimeout(d time.Duration) {
-	_ = k.raw.Control(func(fd uintptr) {
+func (s tcpSocket) setUserTimeout(d time.Duration) {
+	_ = s.raw.Control(func(fd uintptr) {
 		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(d.Milliseconds()))
 	})
 }

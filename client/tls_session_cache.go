@@ -12,10 +12,10 @@ type singleSessionCache struct {
 }
 
 // Get implements tls.ClientSessionCache.
-func (t *singleSessionCache) Get(string) (*tls.ClientSessionState, bool) {
-	s := t.Load()
+func (c *singleSessionCache) Get(string) (*tls.ClientSessionState, bool) {
+	s := c.Load()
 	return s, s != nil
 }
 
 // Put implements tls.ClientSessionCache.
-func (t *singleSessionCache) Put(_ string, s *tls.ClientSessionState) { t.Store(s) }
+func (c *singleSessionCache) Put(_ string, s *tls.ClientSessionState) { c.Store(s) }

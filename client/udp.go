@@ -235,7 +235,7 @@ func (l *eventLoop) handleDatagramReply(s *session, r datagramReplyEvent) {
 // maybeSwitchToUDP closes the TCP connection if the server answers datagrams and nothing else needs the
 // connection.
 func (l *eventLoop) maybeSwitchToUDP(s *session) {
-	if s == nil || s.udp == nil || !s.udp.hasAnswered || s.udp.isTCPClosed || l.tcpUsers.Load() > 0 || l.watches.hasSubscriptions() {
+	if s == nil || s.udp == nil || !s.udp.hasAnswered || s.udp.isTCPClosed || l.tcpUsers.Load() > 0 || l.watchRegistry.hasSubscriptions() {
 		return
 	}
 	s.udp.isTCPClosed = true

@@ -32,7 +32,7 @@ func (c *Client) Watch(ctx context.Context, presence, client string) iter.Seq2[C
 			fail(err)
 			return
 		}
-		w, err := c.watches.addWatcher(filter)
+		w, err := c.watchRegistry.addWatcher(filter)
 		if err != nil {
 			fail(err)
 			return
@@ -42,12 +42,12 @@ func (c *Client) Watch(ctx context.Context, presence, client string) iter.Seq2[C
 		for {
 			select {
 			case <-w.hasChanges:
-				for _, change := range c.watches.takeUnread(w) {
+				for _, change := range c.watchRegistry.takeUnread(w) {
 					if !yield(change, nil) {
 						return
 					}
 				}
-			case err := <-w.refused:
+			case err := <-w.refusalErr:
 				fail(err)
 				return
 			case <-ctx.Done():
@@ -60,7 +60,6 @@ func (c *Client) Watch(ctx context.Context, presence, client string) iter.Seq2[C
 	}
 }
 
-// allClientsWildcard is the wildcard for all clients in an MQTT filter.
 const allClientsWildcard = wire.AllClients
 
 // watchFilter returns the MQTT filter to subscribe to.
@@ -81,7 +80,7 @@ func watchFilter(presence, client string) (string, error) {
 type watchStartedEvent struct{}
 
 func (c *Client) stopWatcher(w *watcher) {
-	c.watches.removeWatcher(w)
+	c.watchRegistry.removeWatcher(w)
 	if c.cfg.UDP {
 		c.postEvent(tcpReleasedEvent{}) // the connection may not be needed any more
 	}
@@ -90,7 +89,7 @@ func (c *Client) stopWatcher(w *watcher) {
 // watcher is one running call of Watch.
 type watcher struct {
 	subscription *subscription
-	refused      chan error    // capacity 1
+	refusalErr   chan error    // capacity 1
 	hasChanges   chan struct{} // capacity 1
 
 	// watchRegistry.mu guards the fields below.

@@ -47,82 +47,82 @@ type watchCache struct {
 func newWatchCache() *watchCache { return &watchCache{lastChanges: map[string]Change{}} }
 
 // beginList prepares for a new list from a server.
-func (r *watchCache) beginList() { r.listedClients, r.listRevision = map[string]bool{}, 0 }
+func (w *watchCache) beginList() { w.listedClients, w.listRevision = map[string]bool{}, 0 }
 
 // initialChanges returns the Changes for a new watcher: one for each online client, and one without a Client
 // if the list is complete. For a single client it returns the client's state, even if that is
 // offline.
-func (r *watchCache) initialChanges(isSingleClient bool) []Change {
+func (w *watchCache) initialChanges(isSingleClient bool) []Change {
 	var out []Change
-	for _, k := range r.lastChanges {
+	for _, k := range w.lastChanges {
 		if k.Online || isSingleClient {
 			out = append(out, k)
 		}
 	}
-	if r.listRevision != 0 {
-		out = append(out, Change{Revision: r.listRevision})
+	if w.listRevision != 0 {
+		out = append(out, Change{Revision: w.listRevision})
 	}
 	return out
 }
 
 // apply records a message about a client and returns what is new. A retained message is part of a
 // list. Its revision can be lower than the known one if the store was restored from a backup.
-func (r *watchCache) apply(client string, s wire.PresenceState, retained bool) []Change {
+func (w *watchCache) apply(client string, s wire.PresenceState, retained bool) []Change {
 	if s.State == wire.StateCurrent {
-		return r.finishList(s)
+		return w.finishList(s)
 	}
 	if s.State != wire.StateOnline && s.State != wire.StateOffline {
 		return nil // from a newer version of Rollcall
 	}
 	if retained {
-		if r.listedClients == nil { // servers also repeat the list after they missed something, and for another watcher
-			r.listedClients = map[string]bool{}
+		if w.listedClients == nil { // servers also repeat the list after they missed something, and for another watcher
+			w.listedClients = map[string]bool{}
 		}
-		r.listedClients[client] = true
+		w.listedClients[client] = true
 	}
 	c := newChange(client, s)
-	if k, ok := r.lastChanges[client]; ok {
+	if k, ok := w.lastChanges[client]; ok {
 		same := c.Online == k.Online && (c.Revision == k.Revision || !c.Online && retained)
 		if same || !retained && c.Revision <= k.Revision {
 			return nil
 		}
 	}
-	if !retained && r.listRevision != 0 {
-		r.listRevision = max(r.listRevision, c.Revision)
+	if !retained && w.listRevision != 0 {
+		w.listRevision = max(w.listRevision, c.Revision)
 	}
-	r.store(c)
+	w.store(c)
 	return []Change{c}
 }
 
 // finishList ends a list. Known clients that weren't in the list have gone offline.
-func (r *watchCache) finishList(s wire.PresenceState) []Change {
+func (w *watchCache) finishList(s wire.PresenceState) []Change {
 	var out []Change
-	for client, k := range r.lastChanges {
-		if k.Online && !r.listedClients[client] {
+	for client, k := range w.lastChanges {
+		if k.Online && !w.listedClients[client] {
 			gone := Change{Client: client, Revision: s.Revision}
 			out = append(out, gone)
-			r.store(gone)
+			w.store(gone)
 		}
 	}
-	r.listedClients, r.listRevision = nil, s.Revision
+	w.listedClients, w.listRevision = nil, s.Revision
 	return append(out, Change{Revision: s.Revision})
 }
 
-func (r *watchCache) store(c Change) {
-	if previous, ok := r.lastChanges[c.Client]; ok && !previous.Online {
-		r.offlineCount--
+func (w *watchCache) store(c Change) {
+	if previous, ok := w.lastChanges[c.Client]; ok && !previous.Online {
+		w.offlineCount--
 	}
 	if !c.Online {
-		if r.offlineCount++; r.offlineCount > maxOfflineEntries {
-			for client, other := range r.lastChanges {
+		if w.offlineCount++; w.offlineCount > maxOfflineEntries {
+			for client, other := range w.lastChanges {
 				if !other.Online {
-					delete(r.lastChanges, client)
+					delete(w.lastChanges, client)
 				}
 			}
-			r.offlineCount = 1
+			w.offlineCount = 1
 		}
 	}
-	r.lastChanges[c.Client] = c
+	w.lastChanges[c.Client] = c
 }
 
 func newChange(client string, s wire.PresenceState) Change {

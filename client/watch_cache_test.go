@@ -30,9 +30,9 @@ func TestMissingClientsGoOfflineWhenListIsComplete(t *testing.T) {
 	}
 }
 
-// Clients come, move and go. Servers report this late, twice, or from the beginning. A watcher must
-// know who is online whenever a server's list is complete, and must never get the same change
-// twice.
+// Clients connect, move and disconnect. Servers report the changes late, twice, or from the beginning. A
+// watcher must know the online clients whenever a server's list is complete, and must never get the same
+// change twice.
 func TestWatchCacheMatchesStoreWithoutDuplicateChanges(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		names := []string{"ann", "bob", "cid"}

@@ -39,7 +39,7 @@ type Judgement struct {
 // look like a slow server.
 func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 	j := Judgement{}
-	enter := func(result wire.ProbeResult, format string, a ...any) Judgement {
+	withResult := func(result wire.ProbeResult, format string, a ...any) Judgement {
 		j.Result = result
 		if result == prev.Result {
 			j.Since, j.Detail = prev.Since, prev.Detail
@@ -53,9 +53,9 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 			j.RecheckAt = t
 		}
 	}
-	keep := func() Judgement { return enter(prev.Result, "") }
+	unchanged := func() Judgement { return withResult(prev.Result, "") }
 
-	s := e.longestUnanswered(l.HangTimeout(), now, recheckAt)
+	wait := e.longestUnanswered(l.HangTimeout(), now, recheckAt)
 	suspectSince := e.unreachableSince()
 	isUnreachable := !suspectSince.IsZero() && now.Sub(timing.Latest(suspectSince, e.lastContactAt, e.pauseEndedAt)) >= MinHangTimeout
 	if !suspectSince.IsZero() {
@@ -69,69 +69,69 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 	recheckAt(e.lastLateAnswerAt.Add(l.Window))
 
 	switch {
-	case s.hungFor > 0:
-		return enter(wire.ProbeHung, "the oldest %s has been unanswered for %.2fs, although the kernel acknowledged it", s.requestName, s.hungFor.Seconds())
+	case wait.hungFor > 0:
+		return withResult(wire.ProbeHung, "the oldest %s has been unanswered for %.2fs, although the kernel acknowledged it", wait.requestName, wait.hungFor.Seconds())
 	case e.consecutiveBlockedDials >= blockedDialThreshold && !hasLoss:
 		// The server's accept queue may be full, or a new firewall rule may block connections. The kernel of
 		// the server's node knows which (see internal/severer/sockethealth).
-		return enter(wire.ProbeUnreachable, "new connections get no answer, although an existing one still works")
+		return withResult(wire.ProbeUnreachable, "new connections get no answer, although an existing one still works")
 	case e.isRefusingConns && len(e.conns) == 0:
 		if e.consecutiveEarlyCloses >= 2 {
-			return enter(wire.ProbeRefused, "it closes connections before it answers")
+			return withResult(wire.ProbeRefused, "it closes connections before it answers")
 		}
-		return enter(wire.ProbeRefused, "connection refused")
+		return withResult(wire.ProbeRefused, "connection refused")
 	case isUnreachable:
-		return enter(wire.ProbeUnreachable, "nothing has come from it for %.2fs", now.Sub(timing.Latest(suspectSince, e.lastContactAt)).Seconds())
-	case s.lossyFor > 0:
-		return enter(wire.ProbeLossy, "unanswered for %.2fs, but the network loses packets", s.lossyFor.Seconds())
+		return withResult(wire.ProbeUnreachable, "nothing has come from it for %.2fs", now.Sub(timing.Latest(suspectSince, e.lastContactAt)).Seconds())
+	case wait.lossyFor > 0:
+		return withResult(wire.ProbeLossy, "unanswered for %.2fs, but the network loses packets", wait.lossyFor.Seconds())
 	case e.hasLocalDialError:
-		return enter(wire.ProbeLossy, "this node can't open connections")
+		return withResult(wire.ProbeLossy, "this node can't open connections")
 	}
 
 	lateFor := now.Sub(timing.Latest(e.lastTimelyAnswerAt, e.startedAt, e.pauseEndedAt))
 	wasLateRecently := !e.lastLateAnswerAt.IsZero() && now.Sub(e.lastLateAnswerAt) < l.Window
 	if e.consecutiveLateAnswers >= lateAnswerThreshold && wasLateRecently && lateFor >= l.Window {
 		if hasLoss {
-			return enter(wire.ProbeLossy, "answers have been late for %.2fs, but the network loses packets", lateFor.Seconds())
+			return withResult(wire.ProbeLossy, "answers have been late for %.2fs, but the network loses packets", lateFor.Seconds())
 		}
 		if e.lastServerError != "" {
 			if wire.AnsweredError(prev.Result, prev.Detail) == "" {
 				prev.Result = "" // report the errors, although the result stays the same
 			}
-			return enter(wire.ProbeSlow, "%s%s", wire.ErrorAnswerPrefix, e.lastServerError)
+			return withResult(wire.ProbeSlow, "%s%s", wire.ErrorAnswerPrefix, e.lastServerError)
 		}
-		return enter(wire.ProbeSlow, "every answer for %.2fs took longer than %v", lateFor.Seconds(), l.AnswerTime)
+		return withResult(wire.ProbeSlow, "every answer for %.2fs took longer than %v", lateFor.Seconds(), l.AnswerTime)
 	}
 	if e.abstainReason != "" {
 		if prev.Detail != e.abstainReason {
 			prev.Result = "" // report the new reason, although the result stays the same
 		}
-		return enter(wire.ProbeNotSent, "%s", e.abstainReason)
+		return withResult(wire.ProbeNotSent, "%s", e.abstainReason)
 	}
 
 	lastAnswerAt := timing.Latest(e.lastTimelyAnswerAt, e.lastLateAnswerAt)
 	if prev.Result != "" && prev.Result != wire.ProbeOK && !lastAnswerAt.After(prev.Since) {
-		return keep()
+		return unchanged()
 	}
 	switch prev.Result {
 	case wire.ProbeHung, wire.ProbeSlow:
 		if (wasLateRecently || e.consecutiveLateAnswers > 0) && e.lastServerError != "" {
-			return enter(wire.ProbeSlow, "%s%s", wire.ErrorAnswerPrefix, e.lastServerError)
+			return withResult(wire.ProbeSlow, "%s%s", wire.ErrorAnswerPrefix, e.lastServerError)
 		}
 		if wasLateRecently || e.consecutiveLateAnswers > 0 {
-			return enter(wire.ProbeSlow, "answers come again, but take longer than %v", l.AnswerTime)
+			return withResult(wire.ProbeSlow, "answers come again, but take longer than %v", l.AnswerTime)
 		}
 	case wire.ProbeLossy:
 		if hasLoss {
-			return keep()
+			return unchanged()
 		}
 	case wire.ProbeOK:
-		return keep()
+		return unchanged()
 	}
 	if e.lastTimelyAnswerAt.IsZero() || e.consecutiveLateAnswers > 0 {
-		return keep()
+		return unchanged()
 	}
-	return enter(wire.ProbeOK, "")
+	return withResult(wire.ProbeOK, "")
 }
 
 // lateAnswerThreshold is how many late answers in a row make a server slow. Fewer could come from a short

@@ -138,32 +138,32 @@ func logLikelihood(k, n int) float64 {
 
 // estimateLoad returns the share of answers that have waited, in percent.
 func (m *LoadMeter) estimateLoad(fast, margin time.Duration) int {
-	var prompt, nearby, unclear, short, long int
+	var fastCount, nearFastCount, ambiguousCount, shortWaits, longWaits int
 	for _, s := range m.samples {
 		switch wait := s.answerTime - fast; {
 		case wait < -margin/8:
 		case wait <= margin/8:
-			prompt++
+			fastCount++
 		case wait <= margin/2:
-			nearby++
+			nearFastCount++
 		case wait <= margin:
-			unclear++
+			ambiguousCount++
 		case wait <= 2*margin:
-			short++
+			shortWaits++
 		default:
-			long++
+			longWaits++
 		}
 	}
 	// A server that is sometimes idle answers all probes during idle times with nearly the same latency.
 	// Without such a cluster, the variation comes from the health check itself. A first estimate needs an
 	// especially clear cluster.
-	needed := float64(nearby)
+	needed := float64(nearFastCount)
 	if m.loadPercent == 0 {
-		needed += fastClusterStdDevs * math.Sqrt(float64(prompt+nearby))
+		needed += fastClusterStdDevs * math.Sqrt(float64(fastCount+nearFastCount))
 	}
-	if short+long < minQueuedSamples || float64(prompt) <= needed {
+	if shortWaits+longWaits < minQueuedSamples || float64(fastCount) <= needed {
 		return 0
 	}
 	// Waits below the margin are about as frequent as those just above it.
-	return 100 * (min(nearby+unclear, short) + short + long) / len(m.samples)
+	return 100 * (min(nearFastCount+ambiguousCount, shortWaits) + shortWaits + longWaits) / len(m.samples)
 }

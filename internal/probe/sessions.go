@@ -44,8 +44,8 @@ type SessionManager struct {
 	Transport SessionTransport
 	// SessionLifetime is how long a session lasts on average.
 	SessionLifetime time.Duration
-	// Random returns numbers in [0, 1).
-	Random func() float64
+	// RandFloat returns numbers in [0, 1).
+	RandFloat func() float64
 
 	// replacement replaces current as soon as the server has answered on it. Each may be nil. While both
 	// exist, both carry requests.
@@ -272,9 +272,9 @@ func (s *SessionManager) CloseAll() {
 func (s *SessionManager) scheduleRetry(maxBackoff time.Duration, now time.Time) {
 	bound := min(minDialBackoff<<min(s.consecutiveFailures, 10), maxBackoff)
 	s.consecutiveFailures++
-	s.retryAt = now.Add(time.Duration(s.Random()*float64(bound)) + 1)
+	s.retryAt = now.Add(time.Duration(s.RandFloat()*float64(bound)) + 1)
 }
 
 func (s *SessionManager) scheduleRotation(now time.Time) {
-	s.rotateAt = now.Add(time.Duration(float64(s.SessionLifetime) * (1 + lifetimeJitter*(2*s.Random()-1))))
+	s.rotateAt = now.Add(time.Duration(float64(s.SessionLifetime) * (1 + lifetimeJitter*(2*s.RandFloat()-1))))
 }

@@ -15,7 +15,7 @@ type fakeTransport struct {
 
 func newFakeTransport(now time.Time) *fakeTransport {
 	a := &fakeTransport{sentDisconnect: map[int]bool{}}
-	a.SessionManager = &SessionManager{Evidence: NewEvidence(now), Limits: testLimits, Transport: a, SessionLifetime: SessionLifetime, Random: func() float64 { return 0.5 }}
+	a.SessionManager = &SessionManager{Evidence: NewEvidence(now), Limits: testLimits, Transport: a, SessionLifetime: SessionLifetime, RandFloat: func() float64 { return 0.5 }}
 	a.Start(now, now)
 	return a
 }

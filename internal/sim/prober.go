@@ -31,7 +31,7 @@ func (p *prober) begin() {
 	p.evidence, p.judgement = probe.NewEvidence(now), probe.Judgement{}
 	p.conns, p.life, p.delay = nil, 0, 0
 	p.sessions = &probe.SessionManager{
-		Evidence: p.evidence, Limits: p.limits, Transport: p, SessionLifetime: probe.SessionLifetime, Random: random.Float64,
+		Evidence: p.evidence, Limits: p.limits, Transport: p, SessionLifetime: probe.SessionLifetime, RandFloat: random.Float64,
 	}
 	p.sessions.Start(now, now.Add(time.Duration(random.Int64N(int64(probe.Interval)))))
 	p.posted = time.Time{}

@@ -63,88 +63,88 @@ func newOutcomeRecorder(w World) *outcomeRecorder {
 }
 
 // recordElapsed records time that was spent on a network.
-func (c *outcomeRecorder) recordElapsed(now, d time.Duration, network int) {
-	c.current = &c.searches[network]
-	c.natTimeout = c.world.Networks[network].timeoutAt(now + d)
-	if !c.current.wasVisited {
-		c.current.wasVisited, c.current.isSearching, c.current.lacksUsefulInterval = true, true, true
+func (r *outcomeRecorder) recordElapsed(now, d time.Duration, network int) {
+	r.current = &r.searches[network]
+	r.natTimeout = r.world.Networks[network].timeoutAt(now + d)
+	if !r.current.wasVisited {
+		r.current.wasVisited, r.current.isSearching, r.current.lacksUsefulInterval = true, true, true
 	}
-	if !c.current.isSearching && c.current.settledInterval >= c.natTimeout {
-		if c.current.lacksUsefulInterval { // the last search didn't find a useful interval in time
-			c.recordUselessSearch(c.current)
+	if !r.current.isSearching && r.current.settledInterval >= r.natTimeout {
+		if r.current.lacksUsefulInterval { // the last search didn't find a useful interval in time
+			r.recordUselessSearch(r.current)
 		}
-		c.current.isSearching, c.current.lacksUsefulInterval, c.current.elapsed = true, true, 0
+		r.current.isSearching, r.current.lacksUsefulInterval, r.current.elapsed = true, true, 0
 	}
-	c.current.elapsed += d
-	if c.current.isSearching {
+	r.current.elapsed += d
+	if r.current.isSearching {
 		return
 	}
-	c.Stable += d
-	c.Distance += d.Seconds() * float64(c.bestInterval()-c.current.settledInterval) / float64(c.bestInterval())
-	c.stableSeconds += d.Seconds()
+	r.Stable += d
+	r.Distance += d.Seconds() * float64(r.bestInterval()-r.current.settledInterval) / float64(r.bestInterval())
+	r.stableSeconds += d.Seconds()
 }
 
 // recordDecision records a decision of the strategy.
-func (c *outcomeRecorder) recordDecision(s adaptive.State) {
+func (r *outcomeRecorder) recordDecision(s adaptive.State) {
 	settled, ok := s.Settled()
 	if !ok {
 		return
 	}
-	c.current.settledInterval = settled
-	if c.current.isSearching && settled < c.natTimeout {
-		c.Searches = append(c.Searches, c.current.elapsed)
-		c.current.isSearching = false
+	r.current.settledInterval = settled
+	if r.current.isSearching && settled < r.natTimeout {
+		r.Searches = append(r.Searches, r.current.elapsed)
+		r.current.isSearching = false
 	}
-	if c.current.lacksUsefulInterval && settled < c.natTimeout && 3*settled >= 2*c.bestInterval() {
-		c.Useful = append(c.Useful, c.current.elapsed)
-		c.current.lacksUsefulInterval = false
+	if r.current.lacksUsefulInterval && settled < r.natTimeout && 3*settled >= 2*r.bestInterval() {
+		r.Useful = append(r.Useful, r.current.elapsed)
+		r.current.lacksUsefulInterval = false
 	}
 }
 
 // bestInterval returns the longest interval that would work now.
-func (c *outcomeRecorder) bestInterval() time.Duration {
-	if c.world.Longest > 0 {
-		return min(c.natTimeout, c.world.Longest)
+func (r *outcomeRecorder) bestInterval() time.Duration {
+	if r.world.Longest > 0 {
+		return min(r.natTimeout, r.world.Longest)
 	}
-	return c.natTimeout
+	return r.natTimeout
 }
 
-func (c *outcomeRecorder) recordUselessSearch(p *networkSearch) {
-	c.Useful = append(c.Useful, p.elapsed)
-	c.Useless++
+func (r *outcomeRecorder) recordUselessSearch(p *networkSearch) {
+	r.Useful = append(r.Useful, p.elapsed)
+	r.Useless++
 }
 
-func (c *outcomeRecorder) recordHeartbeats(n int) {
-	if !c.current.isSearching {
-		c.StableBeats += n
+func (r *outcomeRecorder) recordHeartbeats(n int) {
+	if !r.current.isSearching {
+		r.StableBeats += n
 	}
 }
 
 // recordLostConn records a lost connection. hadNATMapping is true if the NAT hadn't forgotten it. searching
 // is true if a search was running.
-func (c *outcomeRecorder) recordLostConn(hadNATMapping, searching bool) {
-	c.Lost++
+func (r *outcomeRecorder) recordLostConn(hadNATMapping, searching bool) {
+	r.Lost++
 	if !searching {
-		c.StableLost++
+		r.StableLost++
 	}
 	if hadNATMapping {
-		c.Needless++
+		r.Needless++
 	}
 }
 
-func (c *outcomeRecorder) finish(s adaptive.State) Outcome {
-	for i := range c.searches {
-		p := &c.searches[i]
+func (r *outcomeRecorder) finish(s adaptive.State) Outcome {
+	for i := range r.searches {
+		p := &r.searches[i]
 		if p.isSearching {
-			c.Searches = append(c.Searches, p.elapsed)
-			c.Unfinished++
+			r.Searches = append(r.Searches, p.elapsed)
+			r.Unfinished++
 		}
 		if p.lacksUsefulInterval {
-			c.recordUselessSearch(p)
+			r.recordUselessSearch(p)
 		}
 	}
-	o := c.Outcome
-	o.Distance /= c.stableSeconds
+	o := r.Outcome
+	o.Distance /= r.stableSeconds
 	o.Settled, _ = s.Settled()
 	return o
 }

@@ -37,9 +37,9 @@ type Config struct {
 	Name string
 	// Node is the node on which the process runs, and Zone its failure domain.
 	Node, Zone string
-	// Boot is when the process started, in Unix nanoseconds. It distinguishes reports after a restart from
+	// BootTime is when the process started, in Unix nanoseconds. It distinguishes reports after a restart from
 	// older ones.
-	Boot int64
+	BootTime int64
 	// Presence is the Presence of nodes, "namespace/name". Probes log in with it.
 	Presence string
 	// Token returns the credential for each connection. It must belong to a part of Rollcall that
@@ -57,7 +57,7 @@ func (c *Config) validate() error {
 	switch {
 	case c.Name == "" || c.Node == "":
 		return errors.New("witness: Name and Node are needed")
-	case c.Boot == 0:
+	case c.BootTime == 0:
 		return errors.New("witness: Boot is needed")
 	case c.Token == nil, c.Store == nil, c.Logger == nil, c.Registerer == nil:
 		return errors.New("witness: Token, Store, Logger and Registerer are needed")
@@ -82,9 +82,9 @@ func (c *Config) probeClientID(n int) string {
 type Observer struct {
 	cfg           Config
 	pauseDetector pausedetector.Detector
-	board         *report.Collector
+	collector     *report.Collector
 	metrics       *prober.Metrics
-	phase         time.Duration
+	probePhase    time.Duration
 	lastReportSeq int64
 }
 
@@ -97,48 +97,50 @@ func New(cfg Config) (*Observer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("witness: %w", err)
 	}
-	return &Observer{cfg: cfg, board: report.NewCollector(), metrics: metrics, phase: rand.N(probe.Interval)}, nil
+	return &Observer{cfg: cfg, collector: report.NewCollector(), metrics: metrics, probePhase: rand.N(probe.Interval)}, nil
 }
 
 // Identity returns how assignments refer to this process.
-func (w *Observer) Identity() record.FallbackObserver {
-	return record.FallbackObserver{Name: w.cfg.Name, Node: w.cfg.Node, Zone: w.cfg.Zone, BootTime: w.cfg.Boot}
+func (f *Observer) Identity() record.FallbackObserver {
+	return record.FallbackObserver{Name: f.cfg.Name, Node: f.cfg.Node, Zone: f.cfg.Zone, BootTime: f.cfg.BootTime}
 }
 
 // Run probes the assigned servers until ctx ends. Then it withdraws its reports. It may be called
 // again after that.
-func (w *Observer) Run(ctx context.Context) error {
+func (f *Observer) Run(ctx context.Context) error {
 	group, groupCtx := errgroup.WithContext(ctx)
-	group.Go(func() error { return w.probeAssignedServers(groupCtx) })
-	group.Go(func() error { return w.watchForPauses(groupCtx) })
-	group.Go(func() error { return w.writeReportsOnChange(groupCtx) })
+	group.Go(func() error { return f.probeAssignedServers(groupCtx) })
+	group.Go(func() error { return f.watchForPauses(groupCtx) })
+	group.Go(func() error { return f.writeReportsOnChange(groupCtx) })
 	err := group.Wait()
-	w.reportChanges(context.WithoutCancel(ctx))
+	f.reportChanges(context.WithoutCancel(ctx))
 	return err
 }
 
 // probeAssignedServers probes the servers of the current assignments.
-func (w *Observer) probeAssignedServers(ctx context.Context) error {
+func (f *Observer) probeAssignedServers(ctx context.Context) error {
 	probers := prober.NewGroup(prober.GroupConfig{
 		BaseConfig: prober.Config{
-			ClientID: w.cfg.probeClientID, User: w.cfg.Presence, Token: w.cfg.Token, TLS: w.cfg.TLS,
-			Phase: w.phase, PauseDetector: &w.pauseDetector, Logger: w.cfg.Logger, Metrics: w.metrics,
+			ClientID: f.cfg.probeClientID, User: f.cfg.Presence, Token: f.cfg.Token, TLS: f.cfg.TLS,
+			Phase: f.probePhase, PauseDetector: &f.pauseDetector, Logger: f.cfg.Logger, Metrics: f.metrics,
 		},
-		Observe: func(t prober.Target, o wire.Observation) { w.board.SetObservation(t.Server, t.Limits.AnswerTime, o) },
-		Forget:  w.board.RemoveServer,
+		Observe: func(t prober.Target, o wire.Observation) {
+			f.collector.SetObservation(t.Server, t.Limits.AnswerTime, o)
+		},
+		Forget: f.collector.RemoveServer,
 	})
 	defer func() {
 		probers.SetTargets(ctx, nil) // withdraws what was reported about them
 		probers.Close()
 	}()
 	targetsByServer := map[string]prober.Target{}
-	for u := range w.cfg.Store.WatchAssignments(ctx) {
+	for u := range f.cfg.Store.WatchAssignments(ctx) {
 		if u.Reset {
 			clear(targetsByServer)
 		}
 		for server, a := range u.Put {
 			delete(targetsByServer, server)
-			if w.isAssigned(a) {
+			if f.isAssigned(a) {
 				targetsByServer[server] = prober.Target{Server: server, Address: a.Address, Limits: probe.Limits{
 					AnswerTime: time.Duration(a.AnswerTime) * time.Millisecond, Window: time.Duration(a.Window) * time.Millisecond,
 				}}
@@ -156,9 +158,9 @@ func (w *Observer) probeAssignedServers(ctx context.Context) error {
 	return nil
 }
 
-func (w *Observer) isAssigned(a record.FallbackAssignment) bool {
+func (f *Observer) isAssigned(a record.FallbackAssignment) bool {
 	for _, s := range a.Observers {
-		if s.Name == w.cfg.Name {
+		if s.Name == f.cfg.Name {
 			return true
 		}
 	}
@@ -166,7 +168,7 @@ func (w *Observer) isAssigned(a record.FallbackAssignment) bool {
 }
 
 // watchForPauses records whether a recent pause of this process makes the observations unreliable.
-func (w *Observer) watchForPauses(ctx context.Context) error {
+func (f *Observer) watchForPauses(ctx context.Context) error {
 	tick := time.NewTimer(pauseCheckInterval)
 	defer tick.Stop()
 	scheduledAt := time.Now().Add(pauseCheckInterval)
@@ -177,42 +179,42 @@ func (w *Observer) watchForPauses(ctx context.Context) error {
 		case <-tick.C:
 		}
 		now := time.Now()
-		w.pauseDetector.CheckForPause(scheduledAt, now)
-		w.board.SetHealth(w.pauseDetector.HealthPenalty(now))
+		f.pauseDetector.CheckForPause(scheduledAt, now)
+		f.collector.SetHealth(f.pauseDetector.HealthPenalty(now))
 		scheduledAt = now.Add(pauseCheckInterval)
 		tick.Reset(pauseCheckInterval)
 	}
 }
 
 // writeReportsOnChange writes a report to the store whenever the observations change.
-func (w *Observer) writeReportsOnChange(ctx context.Context) error {
+func (f *Observer) writeReportsOnChange(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-w.board.Changed():
+		case <-f.collector.Changed():
 		}
-		w.reportChanges(ctx)
+		f.reportChanges(ctx)
 	}
 }
 
 // reportChanges writes the observations that have changed since the last report.
-func (w *Observer) reportChanges(ctx context.Context) {
-	r := wire.AgentReport{Node: w.cfg.Name, Zone: w.cfg.Zone, BootTime: w.cfg.Boot}
-	if _, ok := w.board.TakeReport(&r); !ok || len(r.Observations) == 0 && w.lastReportSeq == 0 {
+func (f *Observer) reportChanges(ctx context.Context) {
+	r := wire.AgentReport{Node: f.cfg.Name, Zone: f.cfg.Zone, BootTime: f.cfg.BootTime}
+	if _, ok := f.collector.TakeReport(&r); !ok || len(r.Observations) == 0 && f.lastReportSeq == 0 {
 		return
 	}
-	w.lastReportSeq++
-	r.Seq = w.lastReportSeq
-	w.putReport(ctx, r)
+	f.lastReportSeq++
+	r.Seq = f.lastReportSeq
+	f.putReport(ctx, r)
 }
 
 // putReport writes one report. If this takes too long, the store keeps trying until a newer report
 // replaces it.
-func (w *Observer) putReport(ctx context.Context, r wire.AgentReport) {
+func (f *Observer) putReport(ctx context.Context, r wire.AgentReport) {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
-	if err := w.cfg.Store.PutReport(ctx, r); err != nil {
-		w.cfg.Logger.Warn("Observations aren't in the store yet", "observer", w.cfg.Name, "error", err)
+	if err := f.cfg.Store.PutReport(ctx, r); err != nil {
+		f.cfg.Logger.Warn("Observations aren't in the store yet", "observer", f.cfg.Name, "error", err)
 	}
 }

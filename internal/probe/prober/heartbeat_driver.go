@@ -29,7 +29,7 @@ type heartbeatDriver struct {
 
 func (h *heartbeatDriver) start(ctx context.Context, now time.Time) {
 	h.sessions = probe.SessionManager{
-		Evidence: h.evidence, Limits: h.cfg.Limits, Transport: mqttTransport{ctx, h}, SessionLifetime: h.cfg.SessionLifetime, Random: rand.Float64,
+		Evidence: h.evidence, Limits: h.cfg.Limits, Transport: mqttTransport{ctx, h}, SessionLifetime: h.cfg.SessionLifetime, RandFloat: rand.Float64,
 	}
 	h.sessions.Start(now, probe.NextTick(now, h.cfg.Phase))
 }
@@ -55,7 +55,7 @@ func (c mqttTransport) Dial(id int, now time.Time) {
 		a.conn, a.result, a.err = c.connect(c.ctx, id)
 		a.endedAt = time.Now()
 		if !c.runInLoop(func(now time.Time) { c.handleDial(a, now) }) && a.conn != nil {
-			a.conn.raw.Close()
+			a.conn.tcpConn.Close()
 		}
 	})
 }
@@ -74,20 +74,20 @@ func (c mqttTransport) SendRequest(id int, kind probe.RequestKind, packetID uint
 			return
 		}
 	}
-	s.raw.SetWriteDeadline(now.Add(writeTimeout))
+	s.tcpConn.SetWriteDeadline(now.Add(writeTimeout))
 	_, err := s.conn.Write(b)
-	c.evidence.RecordBytesWritten(id, s.raw.bytesWritten.Load())
+	c.evidence.RecordBytesWritten(id, s.tcpConn.bytesWritten.Load())
 	switch {
 	case err == nil:
 		c.cfg.Metrics.requestsSent.Inc()
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		s.raw.Close() // the send buffer is full. After other errors, the reader ends and reports it.
+		s.tcpConn.Close() // the send buffer is full. After other errors, the reader ends and reports it.
 	}
 }
 
 // SampleTCPStats implements probe.SessionTransport.
 func (c mqttTransport) SampleTCPStats(id int, now time.Time) {
-	c.connsByID[id].raw.recordStats(c.evidence, id, now)
+	c.connsByID[id].tcpConn.recordStats(c.evidence, id, now)
 }
 
 // Close implements probe.SessionTransport.
@@ -95,10 +95,10 @@ func (c mqttTransport) Close(id int, sendDisconnect bool) {
 	s := c.connsByID[id]
 	delete(c.connsByID, id)
 	if sendDisconnect {
-		s.raw.SetWriteDeadline(time.Now().Add(writeTimeout))
+		s.tcpConn.SetWriteDeadline(time.Now().Add(writeTimeout))
 		_, _ = s.conn.Write(disconnectPacket) // if it fails, the server still sees the connection end
 	}
-	s.raw.Close()
+	s.tcpConn.Close()
 }
 
 // connect opens a connection with the current credentials.
@@ -117,8 +117,8 @@ func (h *heartbeatDriver) connect(ctx context.Context, id int) (*mqttConn, probe
 	if err != nil {
 		return nil, classifyDialError(err), err
 	}
-	s := &mqttConn{id: id, raw: newCountingConn(conn), connectPacket: connect}
-	s.conn = s.raw
+	s := &mqttConn{id: id, tcpConn: newCountingConn(conn), connectPacket: connect}
+	s.conn = s.tcpConn
 	if h.cfg.TLS != nil {
 		if err := s.enableTLS(h.cfg.Address, h.cfg.TLS()); err != nil {
 			conn.Close()
@@ -139,7 +139,7 @@ type dialAttempt struct {
 func (c mqttTransport) handleDial(a dialAttempt, now time.Time) {
 	if c.ctx.Err() != nil {
 		if a.conn != nil {
-			a.conn.raw.Close()
+			a.conn.tcpConn.Close()
 		}
 		return
 	}
@@ -149,7 +149,7 @@ func (c mqttTransport) handleDial(a dialAttempt, now time.Time) {
 	}
 	var initialStats probe.TCPStats
 	if a.conn != nil {
-		c.connsByID[a.id], initialStats = a.conn, a.conn.raw.initialStats
+		c.connsByID[a.id], initialStats = a.conn, a.conn.tcpConn.initialStats
 	}
 	c.sessions.HandleDial(a.id, a.startedAt, a.endedAt, now, a.result, initialStats)
 }

@@ -44,7 +44,7 @@ type answerPacket struct {
 type mqttConn struct {
 	id            int
 	conn          net.Conn // carries MQTT: raw, or TLS over it
-	raw           *countingConn
+	tcpConn       *countingConn
 	connectPacket []byte // sent first
 }
 
@@ -54,7 +54,7 @@ func (c *mqttConn) enableTLS(address string, config *tls.Config) error {
 	if err != nil {
 		return err
 	}
-	c.conn = tls.Client(c.raw, config)
+	c.conn = tls.Client(c.tcpConn, config)
 	return nil
 }
 

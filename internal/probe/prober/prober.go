@@ -86,10 +86,10 @@ func (c *Config) validate() error {
 
 // Prober probes one server.
 type Prober struct {
-	cfg    Config
-	events chan func(now time.Time) // callbacks that connections queue for the loop
-	done   chan struct{}            // closed when the loop ends
-	wg     sync.WaitGroup
+	cfg           Config
+	loopCallbacks chan func(now time.Time) // callbacks that connections queue for the loop
+	loopDone      chan struct{}            // closed when the loop ends
+	wg            sync.WaitGroup
 
 	// The loop owns everything below.
 
@@ -117,7 +117,7 @@ func New(cfg Config) (*Prober, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	p := &Prober{cfg: cfg, events: make(chan func(time.Time), 16), done: make(chan struct{})}
+	p := &Prober{cfg: cfg, loopCallbacks: make(chan func(time.Time), 16), loopDone: make(chan struct{})}
 	if cfg.Protocol == nil {
 		p.driver = &heartbeatDriver{Prober: p, connsByID: map[int]*mqttConn{}}
 	} else {
@@ -135,10 +135,10 @@ func (p *Prober) Run(ctx context.Context) error {
 	defer func() {
 		cancel()
 		p.driver.closeAll()
-		close(p.done)
+		close(p.loopDone)
 		p.wg.Wait()
-		for len(p.events) > 0 { // closes connections whose dial ended after the loop
-			(<-p.events)(time.Now())
+		for len(p.loopCallbacks) > 0 { // closes connections whose dial ended after the loop
+			(<-p.loopCallbacks)(time.Now())
 		}
 	}()
 	timer := time.NewTimer(0)
@@ -150,7 +150,7 @@ func (p *Prober) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case event = <-p.events:
+		case event = <-p.loopCallbacks:
 		case <-timer.C:
 		}
 		now := time.Now()
@@ -168,9 +168,9 @@ func (p *Prober) Run(ctx context.Context) error {
 // runInLoop runs event in the loop. It returns false if the loop has ended.
 func (p *Prober) runInLoop(event func(now time.Time)) bool {
 	select {
-	case p.events <- event:
+	case p.loopCallbacks <- event:
 		return true
-	case <-p.done:
+	case <-p.loopDone:
 		return false
 	}
 }

@@ -47,11 +47,11 @@ func (e *ServerError) Error() string { return "it answers " + e.Status }
 type InvalidProbe struct{ Reason string }
 
 // Multiplexes returns false.
-func (n InvalidProbe) Multiplexes() bool { return false }
+func (p InvalidProbe) Multiplexes() bool { return false }
 
 // Open returns the reason as an InconclusiveError.
-func (n InvalidProbe) Open(context.Context, net.Conn) (ProbeFunc, error) {
-	return nil, &probe.InconclusiveError{Reason: n.Reason}
+func (p InvalidProbe) Open(context.Context, net.Conn) (ProbeFunc, error) {
+	return nil, &probe.InconclusiveError{Reason: p.Reason}
 }
 
 // Credentials are headers from a source that may change or be missing. The methods don't block and

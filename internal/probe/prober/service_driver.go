@@ -74,60 +74,60 @@ type serviceConn struct {
 	isHalfClosed  bool
 }
 
-func (r *serviceDriver) start(_ context.Context, now time.Time) {
-	r.requestTimeout = r.baseRequestTimeout()
-	if r.nextOneShotAt = now.Add(r.cfg.Phase % r.dialInterval()); r.cfg.NextRequestAt != nil {
-		r.nextOneShotAt = r.cfg.NextRequestAt(now)
+func (d *serviceDriver) start(_ context.Context, now time.Time) {
+	d.requestTimeout = d.baseRequestTimeout()
+	if d.nextOneShotAt = now.Add(d.cfg.Phase % d.dialInterval()); d.cfg.NextRequestAt != nil {
+		d.nextOneShotAt = d.cfg.NextRequestAt(now)
 	}
-	if r.cfg.Protocol.Multiplexes() {
-		r.nextPersistentAt = now.Add((r.cfg.Phase + r.cfg.Interval/2) % r.cfg.Interval)
+	if d.cfg.Protocol.Multiplexes() {
+		d.nextPersistentAt = now.Add((d.cfg.Phase + d.cfg.Interval/2) % d.cfg.Interval)
 	}
 }
 
-func (r *serviceDriver) closeAll() { r.persistentConn, r.oneShotConns = nil, nil } // the context closes the connections
+func (d *serviceDriver) closeAll() { d.persistentConn, d.oneShotConns = nil, nil } // the context closes the connections
 
 // dialInterval returns the time between two new connections.
-func (r *serviceDriver) dialInterval() time.Duration {
-	if r.cfg.Protocol.Multiplexes() {
-		return r.cfg.Interval
+func (d *serviceDriver) dialInterval() time.Duration {
+	if d.cfg.Protocol.Multiplexes() {
+		return d.cfg.Interval
 	}
-	return r.cfg.Interval / 2
+	return d.cfg.Interval / 2
 }
 
 // baseRequestTimeout returns the value of requestTimeout before any doubling.
-func (r *serviceDriver) baseRequestTimeout() time.Duration {
-	return max(minRequestTimeout, 2*r.cfg.Limits.HangTimeout())
+func (d *serviceDriver) baseRequestTimeout() time.Duration {
+	return max(minRequestTimeout, 2*d.cfg.Limits.HangTimeout())
 }
 
-func (r *serviceDriver) nextWakeup() time.Time {
-	return timing.Earliest(r.nextOneShotAt, r.nextPersistentAt)
+func (d *serviceDriver) nextWakeup() time.Time {
+	return timing.Earliest(d.nextOneShotAt, d.nextPersistentAt)
 }
 
-func (r *serviceDriver) tick(ctx context.Context, now time.Time) bool {
-	for _, sc := range r.allConns() { // Judge needs current TCP statistics
+func (d *serviceDriver) tick(ctx context.Context, now time.Time) bool {
+	for _, sc := range d.allConns() { // Judge needs current TCP statistics
 		if sc.conn != nil {
-			sc.conn.recordStats(r.evidence, sc.id, now)
+			sc.conn.recordStats(d.evidence, sc.id, now)
 		}
 	}
 	isRequestDue := false
-	if !r.nextPersistentAt.IsZero() && !now.Before(r.nextPersistentAt) {
-		isRequestDue, r.nextPersistentAt = true, nextTickAfter(r.nextPersistentAt, now, r.cfg.Interval)
+	if !d.nextPersistentAt.IsZero() && !now.Before(d.nextPersistentAt) {
+		isRequestDue, d.nextPersistentAt = true, nextTickAfter(d.nextPersistentAt, now, d.cfg.Interval)
 		switch {
-		case r.persistentConn == nil:
-			r.persistentConn = r.dial(ctx, now)
-		case !r.persistentConn.isBusy:
-			r.sendOnPersistent(r.persistentConn, now)
+		case d.persistentConn == nil:
+			d.persistentConn = d.dial(ctx, now)
+		case !d.persistentConn.isBusy:
+			d.sendOnPersistent(d.persistentConn, now)
 		}
 	}
-	if !now.Before(r.nextOneShotAt) {
+	if !now.Before(d.nextOneShotAt) {
 		isRequestDue = true
-		r.scheduleOneShot(now)
-		if r.isOneShotOverdue = !r.makeRoomForOneShot(now); !r.isOneShotOverdue {
-			r.oneShotConns = append(r.oneShotConns, r.dial(ctx, now))
+		d.scheduleOneShot(now)
+		if d.isOneShotOverdue = !d.makeRoomForOneShot(now); !d.isOneShotOverdue {
+			d.oneShotConns = append(d.oneShotConns, d.dial(ctx, now))
 		}
 	}
-	for _, sc := range r.oneShotConns {
-		if sc.conn != nil && !sc.isHalfClosed && now.Sub(sc.dialedAt) >= max(halfCloseAfter, r.cfg.Limits.HangTimeout()) {
+	for _, sc := range d.oneShotConns {
+		if sc.conn != nil && !sc.isHalfClosed && now.Sub(sc.dialedAt) >= max(halfCloseAfter, d.cfg.Limits.HangTimeout()) {
 			sc.isHalfClosed = true
 			sc.conn.closeWrite()
 		}
@@ -136,84 +136,84 @@ func (r *serviceDriver) tick(ctx context.Context, now time.Time) bool {
 }
 
 // scheduleOneShot sets the time of the next request on a new connection.
-func (r *serviceDriver) scheduleOneShot(now time.Time) {
-	if r.cfg.NextRequestAt != nil {
-		r.nextOneShotAt = r.cfg.NextRequestAt(now)
+func (d *serviceDriver) scheduleOneShot(now time.Time) {
+	if d.cfg.NextRequestAt != nil {
+		d.nextOneShotAt = d.cfg.NextRequestAt(now)
 		return
 	}
-	tick := nextTickAfter(r.nextOneShotAt.Add(-r.jitter), now, r.dialInterval())
-	r.jitter = rand.N(maxJitter)
-	r.nextOneShotAt = tick.Add(r.jitter)
+	tick := nextTickAfter(d.nextOneShotAt.Add(-d.jitter), now, d.dialInterval())
+	d.jitter = rand.N(maxJitter)
+	d.nextOneShotAt = tick.Add(d.jitter)
 }
 
 // makeRoomForOneShot reports whether the probe may open another one-shot connection. If the newest pending
 // request has timed out, it doubles the timeout, and drops the older of two waiting connections.
-func (r *serviceDriver) makeRoomForOneShot(now time.Time) bool {
-	n := len(r.oneShotConns)
+func (d *serviceDriver) makeRoomForOneShot(now time.Time) bool {
+	n := len(d.oneShotConns)
 	if n == 0 {
 		return true
 	}
-	if now.Sub(r.oneShotConns[n-1].dialedAt) < r.requestTimeout {
+	if now.Sub(d.oneShotConns[n-1].dialedAt) < d.requestTimeout {
 		return false
 	}
-	if r.requestTimeout *= 2; n > 1 {
-		r.dropConn(r.oneShotConns[0], now)
+	if d.requestTimeout *= 2; n > 1 {
+		d.dropConn(d.oneShotConns[0], now)
 	}
 	return true
 }
 
-func (r *serviceDriver) allConns() []*serviceConn {
-	if r.persistentConn == nil {
-		return r.oneShotConns
+func (d *serviceDriver) allConns() []*serviceConn {
+	if d.persistentConn == nil {
+		return d.oneShotConns
 	}
-	return append(slices.Clone(r.oneShotConns), r.persistentConn)
+	return append(slices.Clone(d.oneShotConns), d.persistentConn)
 }
 
-func (r *serviceDriver) sendOnPersistent(sc *serviceConn, now time.Time) {
-	if r.recordRequest(sc, now) {
+func (d *serviceDriver) sendOnPersistent(sc *serviceConn, now time.Time) {
+	if d.recordRequest(sc, now) {
 		sc.sendNext <- struct{}{}
 	}
 }
 
 // recordRequest records a request that is about to be sent. It returns false if too many are unanswered.
-func (r *serviceDriver) recordRequest(sc *serviceConn, now time.Time) bool {
-	if !r.evidence.RecordRequest(sc.id, probe.KindService, 0, now) {
+func (d *serviceDriver) recordRequest(sc *serviceConn, now time.Time) bool {
+	if !d.evidence.RecordRequest(sc.id, probe.KindService, 0, now) {
 		return false
 	}
 	sc.isBusy, sc.lastRequestAt = true, now
-	r.cfg.Metrics.requestsSent.Inc()
+	d.cfg.Metrics.requestsSent.Inc()
 	return true
 }
 
 // dial starts a goroutine that opens a connection and sends a request on it.
-func (r *serviceDriver) dial(ctx context.Context, now time.Time) *serviceConn {
-	r.dialCount++
+func (d *serviceDriver) dial(ctx context.Context, now time.Time) *serviceConn {
+	d.dialCount++
 	ctx, stop := context.WithCancel(ctx)
-	sc := &serviceConn{id: r.dialCount, dialedAt: now, cancel: stop, sendNext: make(chan struct{}, 1), isBusy: true}
-	r.wg.Go(func() { r.runConn(ctx, sc) })
+	sc := &serviceConn{id: d.dialCount, dialedAt: now, cancel: stop, sendNext: make(chan struct{}, 1), isBusy: true}
+	d.wg.Go(func() { d.runConn(ctx, sc) })
 	return sc
 }
 
 // runConn connects and sends the first request at once, because the connection may already occupy a worker.
 // On the persistent connection, it sends another request for each signal on sc.sendNext.
-func (r *serviceDriver) runConn(ctx context.Context, sc *serviceConn) {
-	conn, err := serviceDialer.DialContext(ctx, "tcp", r.cfg.Address)
+func (d *serviceDriver) runConn(ctx context.Context, sc *serviceConn) {
+	conn, err := serviceDialer.DialContext(ctx, "tcp", d.cfg.Address)
 	if err != nil {
-		r.runInLoop(func(now time.Time) { r.handleDialError(sc, err, now) })
+		d.runInLoop(func(now time.Time) { d.handleDialError(sc, err, now) })
 		return
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	c, at := newCountingConn(conn), time.Now()
-	r.runInLoop(func(time.Time) { r.handleConnected(sc, c, at) }) // events is buffered, so this doesn't delay the request
-	probeOnce, err := r.cfg.Protocol.Open(ctx, c)
+	d.runInLoop(func(time.Time) { d.handleConnected(sc, c, at) }) // the channel is buffered, so this doesn't delay the request
+	probeOnce, err := d.cfg.Protocol.Open(ctx, c)
 	for {
 		if err == nil {
 			err = probeOnce(ctx)
 		}
 		at, result := time.Now(), err
-		r.runInLoop(func(now time.Time) { r.handleResult(sc, result, at, now) })
-		if _, isServerErr := errors.AsType[*ServerError](err); err != nil && !isServerErr || !r.cfg.Protocol.Multiplexes() {
+		d.runInLoop(func(now time.Time) { d.handleResult(sc, result, at, now) })
+		if _, isServerErr := errors.AsType[*ServerError](err); err != nil && !isServerErr || !d.cfg.Protocol.Multiplexes() {
 			return
 		}
 		select {
@@ -227,45 +227,45 @@ func (r *serviceDriver) runConn(ctx context.Context, sc *serviceConn) {
 
 // isTracked reports whether the driver still uses a connection. Late events can come from connections that it
 // has dropped.
-func (r *serviceDriver) isTracked(sc *serviceConn) bool {
-	return sc == r.persistentConn || slices.Contains(r.oneShotConns, sc)
+func (d *serviceDriver) isTracked(sc *serviceConn) bool {
+	return sc == d.persistentConn || slices.Contains(d.oneShotConns, sc)
 }
 
-func (r *serviceDriver) handleConnected(sc *serviceConn, c *countingConn, at time.Time) {
-	if !r.isTracked(sc) {
+func (d *serviceDriver) handleConnected(sc *serviceConn, c *countingConn, at time.Time) {
+	if !d.isTracked(sc) {
 		return
 	}
 	sc.conn = c
-	r.evidence.RecordDial(sc.id, sc.dialedAt, at, probe.DialConnected, c.initialStats)
-	r.cfg.Metrics.sessionAttempts.WithLabelValues(dialOutcomeLabel(probe.DialConnected)).Inc()
-	r.recordRequest(sc, at)
+	d.evidence.RecordDial(sc.id, sc.dialedAt, at, probe.DialConnected, c.initialStats)
+	d.cfg.Metrics.sessionAttempts.WithLabelValues(dialOutcomeLabel(probe.DialConnected)).Inc()
+	d.recordRequest(sc, at)
 }
 
-func (r *serviceDriver) handleDialError(sc *serviceConn, err error, now time.Time) {
-	if !r.isTracked(sc) {
+func (d *serviceDriver) handleDialError(sc *serviceConn, err error, now time.Time) {
+	if !d.isTracked(sc) {
 		return
 	}
 	result := classifyDialError(err)
-	r.cfg.Metrics.sessionAttempts.WithLabelValues(dialOutcomeLabel(result)).Inc()
-	r.cfg.Logger.Debug("Probe can't connect", "server", r.cfg.Server, "error", err)
-	if result == probe.DialFailed && r.isPersistentConnAlive(now) {
-		r.evidence.RecordBlockedDial()
+	d.cfg.Metrics.sessionAttempts.WithLabelValues(dialOutcomeLabel(result)).Inc()
+	d.cfg.Logger.Debug("Probe can't connect", "server", d.cfg.Server, "error", err)
+	if result == probe.DialFailed && d.isPersistentConnAlive(now) {
+		d.evidence.RecordBlockedDial()
 	} else {
-		r.evidence.RecordDial(0, sc.dialedAt, now, result, probe.TCPStats{})
+		d.evidence.RecordDial(0, sc.dialedAt, now, result, probe.TCPStats{})
 	}
-	r.untrackConn(sc)
+	d.untrackConn(sc)
 }
 
 // isPersistentConnAlive reports whether the server's kernel still acknowledges packets on the persistent
 // connection.
-func (r *serviceDriver) isPersistentConnAlive(now time.Time) bool {
-	return r.persistentConn != nil && r.persistentConn.conn != nil && !r.evidence.IsAckOverdue(r.persistentConn.id, probe.AckTimeout, now) &&
-		r.evidence.TimeSinceContact(now) < r.cfg.Interval+probe.DialTimeout
+func (d *serviceDriver) isPersistentConnAlive(now time.Time) bool {
+	return d.persistentConn != nil && d.persistentConn.conn != nil && !d.evidence.IsAckOverdue(d.persistentConn.id, probe.AckTimeout, now) &&
+		d.evidence.TimeSinceContact(now) < d.cfg.Interval+probe.DialTimeout
 }
 
 // handleResult processes the outcome of a request. err is what the ProbeFunc returned.
-func (r *serviceDriver) handleResult(sc *serviceConn, err error, endedAt, now time.Time) {
-	if !r.isTracked(sc) {
+func (d *serviceDriver) handleResult(sc *serviceConn, err error, endedAt, now time.Time) {
+	if !d.isTracked(sc) {
 		return
 	}
 	sc.isBusy = false
@@ -274,86 +274,86 @@ func (r *serviceDriver) handleResult(sc *serviceConn, err error, endedAt, now ti
 	serverAnswered := err == nil || isServerErr || isInconclusive && inconclusive.ServerAnswered
 	switch {
 	case err == nil:
-		if took, ok := r.evidence.RecordAnswer(sc.id, probe.KindService, 0, r.cfg.Limits.AnswerTime, endedAt); ok {
-			r.cfg.Metrics.answerSeconds.Observe(took.Seconds())
-			r.updateLoad(sc, took, endedAt)
+		if took, ok := d.evidence.RecordAnswer(sc.id, probe.KindService, 0, d.cfg.Limits.AnswerTime, endedAt); ok {
+			d.cfg.Metrics.answerSeconds.Observe(took.Seconds())
+			d.updateLoad(sc, took, endedAt)
 		}
 	case isServerErr:
-		r.evidence.RecordServerError(sc.id, probe.KindService, serverErr.Status, endedAt)
+		d.evidence.RecordServerError(sc.id, probe.KindService, serverErr.Status, endedAt)
 	case isInconclusive && inconclusive.ConnClosed:
-		r.cfg.Logger.Debug("Server ended a probe's connection", "server", r.cfg.Server, "error", err)
-		r.handleUnansweredClose(sc, inconclusive, endedAt, now)
+		d.cfg.Logger.Debug("Server ended a probe's connection", "server", d.cfg.Server, "error", err)
+		d.handleUnansweredClose(sc, inconclusive, endedAt, now)
 	case isInconclusive && inconclusive.ServerAnswered:
-		r.evidence.RecordRejection(sc.id, inconclusive, r.cfg.Limits.AnswerTime, endedAt)
+		d.evidence.RecordRejection(sc.id, inconclusive, d.cfg.Limits.AnswerTime, endedAt)
 	case isInconclusive:
-		r.evidence.RecordInconclusive(inconclusive, endedAt)
+		d.evidence.RecordInconclusive(inconclusive, endedAt)
 	case errors.Is(err, errRetryLater):
 	default:
-		r.cfg.Logger.Debug("Probe failed", "server", r.cfg.Server, "error", err)
+		d.cfg.Logger.Debug("Probe failed", "server", d.cfg.Server, "error", err)
 	}
 	if serverAnswered {
-		sc.hasAnswered, r.consecutiveEarlyCloses = true, 0
+		sc.hasAnswered, d.consecutiveEarlyCloses = true, 0
 	}
-	if sc != r.persistentConn || err != nil && !isServerErr {
-		r.dropConn(sc, now)
+	if sc != d.persistentConn || err != nil && !isServerErr {
+		d.dropConn(sc, now)
 	}
-	r.requestTimeout = r.baseRequestTimeout()
-	if r.isOneShotOverdue && len(r.oneShotConns) == 0 && r.cfg.NextRequestAt == nil {
-		r.isOneShotOverdue, r.nextOneShotAt, r.jitter = false, now, 0
+	d.requestTimeout = d.baseRequestTimeout()
+	if d.isOneShotOverdue && len(d.oneShotConns) == 0 && d.cfg.NextRequestAt == nil {
+		d.isOneShotOverdue, d.nextOneShotAt, d.jitter = false, now, 0
 	}
-	if !serverAnswered || sc == r.persistentConn {
+	if !serverAnswered || sc == d.persistentConn {
 		return
 	}
 	// The server has answered a later request, so it has lost the earlier ones.
-	for _, old := range slices.Clone(r.oneShotConns) {
+	for _, old := range slices.Clone(d.oneShotConns) {
 		if old.dialedAt.Before(sc.dialedAt) {
-			r.dropConn(old, now)
+			d.dropConn(old, now)
 		}
 	}
-	if k := r.persistentConn; k != nil && k.isBusy && k.lastRequestAt.Before(sc.lastRequestAt) && now.Sub(k.lastRequestAt) >= r.baseRequestTimeout() {
-		r.dropConn(k, now)
+	if persistent := d.persistentConn; persistent != nil && persistent.isBusy && persistent.lastRequestAt.Before(sc.lastRequestAt) && now.Sub(persistent.lastRequestAt) >= d.baseRequestTimeout() {
+		d.dropConn(persistent, now)
 	}
 }
 
 // updateLoad adds a good answer to the load estimate. Only similar requests can be compared, so those on the
 // persistent connection don't count. Neither do metrics scrapes, whose duration varies.
-func (r *serviceDriver) updateLoad(sc *serviceConn, took time.Duration, at time.Time) {
-	if sc == r.persistentConn || r.cfg.NextRequestAt != nil || sc.dialedAt.Before(r.cfg.PauseDetector.LastPauseEnd()) {
+func (d *serviceDriver) updateLoad(sc *serviceConn, took time.Duration, at time.Time) {
+	if sc == d.persistentConn || d.cfg.NextRequestAt != nil || sc.dialedAt.Before(d.cfg.PauseDetector.LastPauseEnd()) {
 		return
 	}
-	r.loadMeter.Add(at, sc.lastRequestAt.Sub(sc.dialedAt), took)
-	r.observation.Load = r.loadMeter.Load()
+	d.loadMeter.Add(at, sc.lastRequestAt.Sub(sc.dialedAt), took)
+	d.observation.Load = d.loadMeter.Load()
 }
 
 // handleUnansweredClose handles the end of a connection with a pending request. A long silence before the
 // close counts against the server. An immediate close counts as a rejection.
-func (r *serviceDriver) handleUnansweredClose(sc *serviceConn, cause *probe.InconclusiveError, at, now time.Time) {
+func (d *serviceDriver) handleUnansweredClose(sc *serviceConn, cause *probe.InconclusiveError, at, now time.Time) {
 	took := now.Sub(sc.lastRequestAt)
-	switch limits := r.cfg.Limits; {
+	switch limits := d.cfg.Limits; {
 	case sc.hasAnswered: // a persistent connection may end between two requests
-		r.nextPersistentAt = now
+		d.nextPersistentAt = now
 	case took >= limits.HangTimeout(): // the server counts as hung until it answers
 	case took > limits.AnswerTime:
-		r.evidence.RecordAnswer(sc.id, probe.KindService, 0, limits.AnswerTime, at)
+		d.evidence.RecordAnswer(sc.id, probe.KindService, 0, limits.AnswerTime, at)
 	default:
-		if r.consecutiveEarlyCloses++; r.consecutiveEarlyCloses >= earlyCloseThreshold {
-			r.evidence.RecordInconclusive(cause, now)
+		if d.consecutiveEarlyCloses++; d.consecutiveEarlyCloses >= earlyCloseThreshold {
+			d.evidence.RecordInconclusive(cause, now)
 		}
 	}
 }
 
 // dropConn closes a connection and forgets it.
-func (r *serviceDriver) dropConn(sc *serviceConn, now time.Time) {
-	r.evidence.RecordClose(sc.id, false, now)
-	r.untrackConn(sc)
+func (d *serviceDriver) dropConn(sc *serviceConn, now time.Time) {
+	d.evidence.RecordClose(sc.id, false, now)
+	d.untrackConn(sc)
 }
 
-func (r *serviceDriver) untrackConn(sc *serviceConn) {
+func (d *serviceDriver) untrackConn(sc *serviceConn) {
 	sc.cancel()
-	if sc == r.persistentConn {
-		r.persistentConn = nil
+	if sc == d.persistentConn {
+		d.persistentConn = nil
 	}
-	r.oneShotConns = slices.DeleteFunc(r.oneShotConns, func(x *serviceConn) bool { return x == sc })
+	d.oneShotConns = slices.DeleteFunc(d.oneShotConns, func(x *serviceConn) bool { return x == sc })
 }
 
 // nextTickAfter returns t plus interval. If that time has passed, it returns now plus interval.

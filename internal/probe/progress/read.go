@@ -22,7 +22,7 @@ const (
 // text continues a sentence about the server, such as "its metrics have no …".
 type MetricsError string
 
-func (p MetricsError) Error() string { return string(p) }
+func (e MetricsError) Error() string { return string(e) }
 
 // Query selects the series to read.
 type Query struct{ WaitingGauges, DoneCounters []Selector }
@@ -76,8 +76,8 @@ type selectedMetric struct {
 	hasTypeLine, hasSeries, hasMatchingSeries bool
 }
 
-func (f *selectedMetric) specField() string {
-	if f.isGauge {
+func (m *selectedMetric) specField() string {
+	if m.isGauge {
 		return "servers.probe.progress.waiting"
 	}
 	return "servers.probe.progress.done"

@@ -62,33 +62,33 @@ type StallDetector struct {
 
 // Judge processes the next reading. startedAt and endedAt are the start and the end of the scrape: the values
 // are from a moment in between. The error is a MetricsError.
-func (r *StallDetector) Judge(reading MetricsReading, startedAt, endedAt time.Time) (WorkStatus, error) {
-	last, first := r.lastReading, !r.hasReading
-	r.lastReading, r.hasReading = reading, true
+func (d *StallDetector) Judge(reading MetricsReading, startedAt, endedAt time.Time) (WorkStatus, error) {
+	last, first := d.lastReading, !d.hasReading
+	d.lastReading, d.hasReading = reading, true
 	if first || reading.DoneFingerprint != last.DoneFingerprint || last.WaitingSum == 0 {
-		r.noProgressSince = timing.Latest(startedAt, endedAt.Add(-r.StalledAfter/toleranceDivisor))
+		d.noProgressSince = timing.Latest(startedAt, endedAt.Add(-d.StalledAfter/toleranceDivisor))
 	}
-	if r.readingsSinceReset++; !first && reading.DoneSum < last.DoneSum {
-		if r.readingsSinceReset > unrelatedResetGap {
-			r.counterResets = 0
+	if d.readingsSinceReset++; !first && reading.DoneSum < last.DoneSum {
+		if d.readingsSinceReset > unrelatedResetGap {
+			d.counterResets = 0
 		}
-		r.counterResets++
-		r.readingsSinceReset = 0
+		d.counterResets++
+		d.readingsSinceReset = 0
 	}
-	r.hasSeenHealthy = r.hasSeenHealthy || reading.WaitingSum == 0 || !first && reading.DoneFingerprint != last.DoneFingerprint
-	stalled := startedAt.Sub(r.noProgressSince) >= r.StalledAfter-r.StalledAfter/toleranceDivisor
+	d.hasSeenHealthy = d.hasSeenHealthy || reading.WaitingSum == 0 || !first && reading.DoneFingerprint != last.DoneFingerprint
+	stalled := startedAt.Sub(d.noProgressSince) >= d.StalledAfter-d.StalledAfter/toleranceDivisor
 	switch {
-	case r.counterResets >= maxCounterResets && r.readingsSinceReset <= maxCounterResets*unrelatedResetGap:
+	case d.counterResets >= maxCounterResets && d.readingsSinceReset <= maxCounterResets*unrelatedResetGap:
 		return WorkStatus{}, MetricsError("the counters of servers.probe.progress.done rise and fall, as if several processes answered in turn: let the server combine their metrics, or set servers.probe.progress.port to that of one process")
 	case reading.WaitingSum == 0:
 		return WorkStatus{State: WorkIdle}, nil
-	case !stalled && !r.hasSeenHealthy:
+	case !stalled && !d.hasSeenHealthy:
 		return WorkStatus{}, nil
 	case !stalled:
-		return WorkStatus{State: WorkBusy, BusyUntil: r.noProgressSince.Add(r.StalledAfter)}, nil
+		return WorkStatus{State: WorkBusy, BusyUntil: d.noProgressSince.Add(d.StalledAfter)}, nil
 	case reading.DoneSum == 0:
 		// The counters have never moved, so they may be the wrong ones.
 		return WorkStatus{}, MetricsError("requests wait, but the counters of servers.probe.progress.done have always been 0: set it to counters that increase while the server works")
 	}
-	return WorkStatus{State: WorkStalled, Detail: fmt.Sprintf("requests wait, and its metrics show no work done for %v", r.StalledAfter)}, nil
+	return WorkStatus{State: WorkStalled, Detail: fmt.Sprintf("requests wait, and its metrics show no work done for %v", d.StalledAfter)}, nil
 }
