@@ -22,9 +22,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// gated creates a pod of an ordinary service with Rollcall's readiness gate. The condition for the
+// createGatedPod creates a pod of an ordinary service with Rollcall's readiness gate. The condition for the
 // gate isn't set yet, so the pod isn't Ready.
-func (w *world) gated(name, node string, labels map[string]string) *server {
+func (w *testEnv) createGatedPod(name, node string, labels map[string]string) *fakeServer {
 	w.t.Helper()
 	pod := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: name, Labels: labels},
@@ -39,11 +39,11 @@ func (w *world) gated(name, node string, labels map[string]string) *server {
 	if err := w.api.Status().Patch(w.t.Context(), pod, client.MergeFrom(before)); err != nil {
 		w.t.Fatal(err)
 	}
-	return &server{w: w, pod: pod, record: record.Server{Address: name + ".example:8080"}}
+	return &fakeServer{env: w, pod: pod, record: record.Server{Address: name + ".example:8080"}}
 }
 
-// gate returns the status of a pod's readiness gate.
-func (w *world) gate(pod string) corev1.ConditionStatus {
+// gateStatus returns the status of a pod's readiness gate.
+func (w *testEnv) gateStatus(pod string) corev1.ConditionStatus {
 	w.t.Helper()
 	var p corev1.Pod
 	if err := w.api.Get(w.t.Context(), client.ObjectKey{Namespace: w.namespace, Name: pod}, &p); err != nil {
@@ -52,36 +52,36 @@ func (w *world) gate(pod string) corev1.ConditionStatus {
 	return v1alpha1.GateOf(&p)
 }
 
-// leading creates a Service that selects pods by the given labels.
-func (w *world) leading(name string, labels map[string]string) *corev1.Service {
+// createServiceSelecting creates a Service that selects pods by the given labels.
+func (w *testEnv) createServiceSelecting(name string, labels map[string]string) *corev1.Service {
 	w.t.Helper()
 	s := &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: name},
-		Spec:       corev1.ServiceSpec{Selector: labels, Ports: []corev1.ServicePort{{Port: 80, TargetPort: port("web")}}},
+		Spec:       corev1.ServiceSpec{Selector: labels, Ports: []corev1.ServicePort{{Port: 80, TargetPort: namedPort("web")}}},
 	}
 	w.create(s)
 	return s
 }
 
-// kubelet replaces the kubelets of all nodes. A pod with the gate becomes Ready when the gate is true.
-type kubelet struct {
-	mu    sync.Mutex
-	ready map[string]bool
-	// watched are groups of pods. At least one pod of each group must be Ready at any moment.
-	watched [][]string
-	emptied []string // groups without a Ready pod, at some moment
+// fakeKubelet replaces the kubelets of all nodes. A pod with the gate becomes Ready when the gate is true.
+type fakeKubelet struct {
+	mu         sync.Mutex
+	readyByPod map[string]bool
+	// watchedGroups are groups of pods. At least one pod of each group must be Ready at any moment.
+	watchedGroups [][]string
+	emptiedGroups []string // groups without a Ready pod, at some moment
 }
 
-func (w *world) kubelet() *kubelet {
+func (w *testEnv) startFakeKubelet() *fakeKubelet {
 	w.t.Helper()
 	ctx := w.t.Context()
-	k := &kubelet{ready: map[string]bool{}}
+	k := &fakeKubelet{readyByPod: map[string]bool{}}
 	events, err := w.api.Watch(ctx, &corev1.PodList{}, client.InNamespace(w.namespace))
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	done := make(chan error, 1)
-	go func() { done <- k.follow(ctx, w.api, events) }()
+	go func() { done <- k.syncReadyConditions(ctx, w.api, events) }()
 	w.t.Cleanup(func() {
 		events.Stop()
 		if err := <-done; err != nil {
@@ -91,20 +91,20 @@ func (w *world) kubelet() *kubelet {
 	return k
 }
 
-func (k *kubelet) follow(ctx context.Context, api client.Client, events watch.Interface) error {
+func (k *fakeKubelet) syncReadyConditions(ctx context.Context, api client.Client, events watch.Interface) error {
 	for e := range events.ResultChan() {
 		pod, ok := e.Object.(*corev1.Pod)
 		if !ok || e.Type == watch.Deleted || !v1alpha1.Gated(pod) {
 			continue
 		}
-		want, is := v1alpha1.GateOf(pod), corev1.ConditionStatus("")
+		want, current := v1alpha1.GateOf(pod), corev1.ConditionStatus("")
 		for _, c := range pod.Status.Conditions {
 			if c.Type == corev1.PodReady {
-				is = c.Status
+				current = c.Status
 			}
 		}
-		if want == is {
-			k.saw(pod.Name, is == corev1.ConditionTrue)
+		if want == current {
+			k.recordReadiness(pod.Name, current == corev1.ConditionTrue)
 			continue
 		}
 		before := pod.DeepCopy()
@@ -123,157 +123,157 @@ func (k *kubelet) follow(ctx context.Context, api client.Client, events watch.In
 	return nil
 }
 
-func (k *kubelet) saw(pod string, ready bool) {
+func (k *fakeKubelet) recordReadiness(pod string, ready bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.ready[pod] = ready
-	for _, group := range k.watched {
-		some := false
+	k.readyByPod[pod] = ready
+	for _, group := range k.watchedGroups {
+		anyReady := false
 		for _, p := range group {
-			some = some || k.ready[p]
+			anyReady = anyReady || k.readyByPod[p]
 		}
-		if !some {
-			k.emptied = append(k.emptied, fmt.Sprint(group))
+		if !anyReady {
+			k.emptiedGroups = append(k.emptiedGroups, fmt.Sprint(group))
 		}
 	}
 }
 
-// watch adds a group of pods. One of them must be Ready now.
-func (k *kubelet) watch(pods ...string) {
+// watchGroup adds a group of pods. One of them must be Ready now.
+func (k *fakeKubelet) watchGroup(pods ...string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.watched = append(k.watched, pods)
+	k.watchedGroups = append(k.watchedGroups, pods)
 }
 
-func (k *kubelet) all(pods ...string) bool {
+func (k *fakeKubelet) areAllReady(pods ...string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, p := range pods {
-		if !k.ready[p] {
+		if !k.readyByPod[p] {
 			return false
 		}
 	}
 	return true
 }
 
-func byGates(p *v1alpha1.FailoverPolicy) { p.Divert = v1alpha1.DivertReadinessGate }
+func divertByReadinessGate(p *v1alpha1.FailoverPolicy) { p.Divert = v1alpha1.DivertReadinessGate }
 
 func TestAReadinessGateTakesAHungPodOutOfService(t *testing.T) {
-	w := newWorld(t, 0)
-	k := w.kubelet()
+	w := newTestEnv(t, 0)
+	k := w.startFakeKubelet()
 	app := map[string]string{"app": "web"}
-	var pods []*server
+	var pods []*fakeServer
 	for i := range 3 {
-		pods = append(pods, w.gated(fmt.Sprintf("web-%d", i), fmt.Sprintf("far-%d", i), app))
-		w.hear(pods[i], wire.ProbeOK, zones...)
-		w.severer(fmt.Sprintf("far-%d", i), 1, pods[i], wire.ProbeOK, 100)
+		pods = append(pods, w.createGatedPod(fmt.Sprintf("web-%d", i), fmt.Sprintf("far-%d", i), app))
+		w.reportFromZones(pods[i], wire.ProbeOK, agentZones...)
+		w.reportFromSeverer(fmt.Sprintf("far-%d", i), 1, pods[i], wire.ProbeOK, 100)
 	}
-	w.leading("web", app)
-	w.watchWeb(byGates)
-	c, _ := w.controller("one")
-	w.ready(c)
+	w.createServiceSelecting("web", app)
+	w.createWebPresence(divertByReadinessGate)
+	c, _ := w.startController("one")
+	w.waitUntilReady(c)
 	w.eventually("all pods are Ready, and the Presence can take pods out of service", func() bool {
-		p := w.presence("web")
-		return k.all("web-0", "web-1", "web-2") && says(p, v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive) &&
-			says(p, v1alpha1.ConditionDiverted, "True", v1alpha1.ReasonDiverted)
+		p := w.getPresence("web")
+		return k.areAllReady("web-0", "web-1", "web-2") && hasCondition(p, v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive) &&
+			hasCondition(p, v1alpha1.ConditionDiverted, "True", v1alpha1.ReasonDiverted)
 	})
-	k.watch("web-0", "web-1", "web-2")
+	k.watchGroup("web-0", "web-1", "web-2")
 
-	w.severer("far-1", 2, pods[1], wire.ProbeInputUnread, 100)
-	w.hear(pods[1], wire.ProbeHung, "a", "b")
-	w.eventually("the hung pod isn't Ready any more", func() bool { return w.gate("web-1") == corev1.ConditionFalse && !k.all("web-1") })
+	w.reportFromSeverer("far-1", 2, pods[1], wire.ProbeInputUnread, 100)
+	w.reportFromZones(pods[1], wire.ProbeHung, "a", "b")
+	w.eventually("the hung pod isn't Ready any more", func() bool { return w.gateStatus("web-1") == corev1.ConditionFalse && !k.areAllReady("web-1") })
 	w.eventually("the severer is asked to close its connections", func() bool {
-		all := w.failovers()
+		all := w.listFailovers()
 		return len(all) == 1 && all[0].Status.Sever != nil && all[0].Status.Sever.Divert == v1alpha1.DivertReadinessGate
 	})
-	if label := w.accepting("web-1"); label != "" {
+	if label := w.acceptingLabel("web-1"); label != "" {
 		t.Errorf("the pod has the label %q, want none", label)
 	}
-	w.severer("far-1", 3, pods[1], wire.ProbeOK, 0)
-	w.hear(pods[1], wire.ProbeOK, "a", "b")
-	w.eventually("the pod is back in service", func() bool { return w.gate("web-1") == corev1.ConditionTrue && k.all("web-1") })
+	w.reportFromSeverer("far-1", 3, pods[1], wire.ProbeOK, 0)
+	w.reportFromZones(pods[1], wire.ProbeOK, "a", "b")
+	w.eventually("the pod is back in service", func() bool { return w.gateStatus("web-1") == corev1.ConditionTrue && k.areAllReady("web-1") })
 
-	w.hear(w.gated("web-3", "far-0", app), wire.ProbeOK, zones...)
-	w.eventually("a new pod becomes Ready", func() bool { return k.all("web-3") })
-	ungated := w.service("web-4", "far-0")
+	w.reportFromZones(w.createGatedPod("web-3", "far-0", app), wire.ProbeOK, agentZones...)
+	w.eventually("a new pod becomes Ready", func() bool { return k.areAllReady("web-3") })
+	ungated := w.createServicePod("web-4", "far-0")
 	w.eventually("the Presence says that a pod has no readiness gate", func() bool {
-		return says(w.presence("web"), v1alpha1.ConditionDiverted, "False", v1alpha1.ReasonNotGated)
+		return hasCondition(w.getPresence("web"), v1alpha1.ConditionDiverted, "False", v1alpha1.ReasonNotGated)
 	})
-	w.hear(ungated, wire.ProbeHung, zones...)
+	w.reportFromZones(ungated, wire.ProbeHung, agentZones...)
 	w.eventually("the pod without a gate is watched, too", func() bool {
-		return slices.ContainsFunc(w.presence("web").Status.NotAlive, func(m v1alpha1.MemberStatus) bool { return m.Name == "web-4" })
+		return slices.ContainsFunc(w.getPresence("web").Status.NotAlive, func(m v1alpha1.MemberStatus) bool { return m.Name == "web-4" })
 	})
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if len(k.emptied) > 0 {
-		t.Errorf("at some moment, none of these pods was Ready: %v", k.emptied)
+	if len(k.emptiedGroups) > 0 {
+		t.Errorf("at some moment, none of these pods was Ready: %v", k.emptiedGroups)
 	}
 }
 
 func TestNoServiceIsLeftWithoutAPodThatIsReady(t *testing.T) {
-	w := newWorld(t, 0)
-	k := w.kubelet()
+	w := newTestEnv(t, 0)
+	k := w.startFakeKubelet()
 	for i := range 3 {
 		kind := "later"
 		if i == 0 {
 			kind = "first"
 		}
-		s := w.gated(fmt.Sprintf("web-%d", i), fmt.Sprintf("far-%d", i), map[string]string{"app": "web", "kind": kind})
-		w.hear(s, wire.ProbeOK, zones...)
-		w.severer(fmt.Sprintf("far-%d", i), 1, s, wire.ProbeOK, 10)
+		s := w.createGatedPod(fmt.Sprintf("web-%d", i), fmt.Sprintf("far-%d", i), map[string]string{"app": "web", "kind": kind})
+		w.reportFromZones(s, wire.ProbeOK, agentZones...)
+		w.reportFromSeverer(fmt.Sprintf("far-%d", i), 1, s, wire.ProbeOK, 10)
 	}
-	w.leading("web", map[string]string{"app": "web"})
-	first := w.leading("first", map[string]string{"kind": "first"})
-	w.watchWeb(byGates)
-	c, _ := w.controller("one")
-	w.ready(c)
+	w.createServiceSelecting("web", map[string]string{"app": "web"})
+	first := w.createServiceSelecting("first", map[string]string{"kind": "first"})
+	w.createWebPresence(divertByReadinessGate)
+	c, _ := w.startController("one")
+	w.waitUntilReady(c)
 	w.eventually("all pods are Ready and Alive", func() bool {
-		return k.all("web-0", "web-1", "web-2") && says(w.presence("web"), v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive)
+		return k.areAllReady("web-0", "web-1", "web-2") && hasCondition(w.getPresence("web"), v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive)
 	})
-	k.watch("web-0", "web-1", "web-2")
-	k.watch("web-0")
+	k.watchGroup("web-0", "web-1", "web-2")
+	k.watchGroup("web-0")
 	w.create(&v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: "by-hand"}, Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-0"}})
-	w.directed("web-0")
-	w.always("the pod stays in service, because it is the only one of a Service", time.Second, func() bool { return w.gate("web-0") == corev1.ConditionTrue })
+	w.waitForDirective("web-0")
+	w.consistently("the pod stays in service, because it is the only one of a Service", time.Second, func() bool { return w.gateStatus("web-0") == corev1.ConditionTrue })
 	k.mu.Lock()
-	k.watched = k.watched[:1]
-	if len(k.emptied) > 0 {
-		t.Errorf("at some moment, none of these pods was Ready: %v", k.emptied)
+	k.watchedGroups = k.watchedGroups[:1]
+	if len(k.emptiedGroups) > 0 {
+		t.Errorf("at some moment, none of these pods was Ready: %v", k.emptiedGroups)
 	}
 	k.mu.Unlock()
 	if err := w.api.Delete(t.Context(), first); err != nil {
 		t.Fatal(err)
 	}
-	w.eventually("the pod is out of service after that Service is deleted", func() bool { return w.gate("web-0") == corev1.ConditionFalse })
+	w.eventually("the pod is out of service after that Service is deleted", func() bool { return w.gateStatus("web-0") == corev1.ConditionFalse })
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if len(k.emptied) > 0 {
-		t.Errorf("at some moment, none of these pods was Ready: %v", k.emptied)
+	if len(k.emptiedGroups) > 0 {
+		t.Errorf("at some moment, none of these pods was Ready: %v", k.emptiedGroups)
 	}
 }
 
 // If a pod needed a leader to become Ready, it could wait forever.
 func TestNewPodsBecomeReadyWithoutALeader(t *testing.T) {
-	w := newWorld(t, 0)
-	w.occupy()
-	k := w.kubelet()
-	w.gated("web-0", "far", map[string]string{"app": "web"})
-	w.watchWeb(byGates)
-	c, _ := w.controller("one")
-	w.eventually("a pod becomes Ready without a leader", func() bool { return k.all("web-0") })
+	w := newTestEnv(t, 0)
+	w.blockElection()
+	k := w.startFakeKubelet()
+	w.createGatedPod("web-0", "far", map[string]string{"app": "web"})
+	w.createWebPresence(divertByReadinessGate)
+	c, _ := w.startController("one")
+	w.eventually("a pod becomes Ready without a leader", func() bool { return k.areAllReady("web-0") })
 	if c.Leading() {
 		t.Error("the controller leads, but must not in this test")
 	}
 	w.etcd.Stop()
-	w.gated("web-1", "far", map[string]string{"app": "web"})
-	w.eventually("a pod becomes Ready while etcd is down", func() bool { return k.all("web-1") })
+	w.createGatedPod("web-1", "far", map[string]string{"app": "web"})
+	w.eventually("a pod becomes Ready while etcd is down", func() bool { return k.areAllReady("web-1") })
 	w.etcd.Restart()
 }
 
 // Only Rollcall sets the readiness gate, so it must do this for every new pod: whatever the settings
 // of the pod's Presence are, and even if no Presence selects the pod.
 func TestEveryNewPodWithTheGateBecomesReady(t *testing.T) {
-	w := newWorld(t, 0)
+	w := newTestEnv(t, 0)
 	if err := w.store.SetPause(t.Context(), record.FailoverPause{PausedBy: "ada", Reason: "a test", Since: time.Now()}); err != nil {
 		t.Fatal(err)
 	}
@@ -281,7 +281,7 @@ func TestEveryNewPodWithTheGateBecomesReady(t *testing.T) {
 		p := &v1alpha1.Presence{
 			ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: name},
 			Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
-				Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": name}}, Port: port("web"), Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}},
+				Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": name}}, Port: namedPort("web"), Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}},
 			}},
 		}
 		if change != nil {
@@ -303,15 +303,15 @@ func TestEveryNewPodWithTheGateBecomesReady(t *testing.T) {
 	watched("invalid", func(p *v1alpha1.Presence) { p.Spec.Servers.Selector.MatchLabels["not a key"] = "x" })
 	names := []string{"advise", "off", "automatic", "label", "none", "paused", "theirs", "refused", "invalid", "unwatched"}
 	for _, name := range names {
-		w.gated(name, "far", map[string]string{"app": name})
+		w.createGatedPod(name, "far", map[string]string{"app": name})
 	}
-	c, _ := w.controller("one")
+	c, _ := w.startController("one")
 	w.eventually("all pods accept clients", func() bool {
-		return !slices.ContainsFunc(names, func(name string) bool { return w.gate(name) != corev1.ConditionTrue })
+		return !slices.ContainsFunc(names, func(name string) bool { return w.gateStatus(name) != corev1.ConditionTrue })
 	})
 
 	// A pod is out of service, but etcd has lost the reason.
-	w.ready(c)
+	w.waitUntilReady(c)
 	var forgotten corev1.Pod
 	if err := w.api.Get(t.Context(), client.ObjectKey{Namespace: w.namespace, Name: "unwatched"}, &forgotten); err != nil {
 		t.Fatal(err)
@@ -320,16 +320,16 @@ func TestEveryNewPodWithTheGateBecomesReady(t *testing.T) {
 	if err := w.api.Status().Update(t.Context(), &forgotten); err != nil {
 		t.Fatal(err)
 	}
-	w.eventually("the pod is back in service", func() bool { return w.gate("unwatched") == corev1.ConditionTrue })
+	w.eventually("the pod is back in service", func() bool { return w.gateStatus("unwatched") == corev1.ConditionTrue })
 }
 
 func TestNewPodsBecomeReadyBeforeTheStoreIsOpen(t *testing.T) {
-	w := newWorld(t, 0)
-	w.gated("web-0", "far", map[string]string{"app": "web"})
+	w := newTestEnv(t, 0)
+	w.createGatedPod("web-0", "far", map[string]string{"app": "web"})
 	ctx, opened := context.WithCancel(t.Context())
 	done := make(chan error, 1)
-	go func() { done <- StartPods(ctx, 0, w.cp.AdminConfig(), slog.New(slog.DiscardHandler)) }()
-	w.eventually("the gate of the new pod is true", func() bool { return w.gate("web-0") == corev1.ConditionTrue })
+	go func() { done <- StartPods(ctx, 0, w.controlPlane.AdminConfig(), slog.New(slog.DiscardHandler)) }()
+	w.eventually("the gate of the new pod is true", func() bool { return w.gateStatus("web-0") == corev1.ConditionTrue })
 	opened()
 	if err := <-done; err != nil {
 		t.Error(err)
@@ -338,65 +338,65 @@ func TestNewPodsBecomeReadyBeforeTheStoreIsOpen(t *testing.T) {
 
 // After Rollcall is uninstalled, no controller is left to set the readiness gates.
 func TestReleasedPodsBecomeReady(t *testing.T) {
-	w := newWorld(t, 0)
+	w := newTestEnv(t, 0)
 	for i := range 3 {
-		w.gated(fmt.Sprintf("web-%d", i), "far", nil)
+		w.createGatedPod(fmt.Sprintf("web-%d", i), "far", nil)
 	}
 	if err := readiness.Release(t.Context(), w.api, slog.New(slog.DiscardHandler)); err != nil {
 		t.Fatal(err)
 	}
 	for i := range 3 {
-		if is := w.gate(fmt.Sprintf("web-%d", i)); is != corev1.ConditionTrue {
-			t.Errorf("the readiness gate of web-%d is %q, want True", i, is)
+		if got := w.gateStatus(fmt.Sprintf("web-%d", i)); got != corev1.ConditionTrue {
+			t.Errorf("the readiness gate of web-%d is %q, want True", i, got)
 		}
 	}
 }
 
 func TestMissingReadinessGatePermissionIsReported(t *testing.T) {
-	w := newWorld(t, 0)
+	w := newTestEnv(t, 0)
 	app := map[string]string{"app": "web"}
-	w.gated("web-0", "far", app)
-	w.leading("web", app)
-	w.watchWeb(byGates)
+	w.createGatedPod("web-0", "far", app)
+	w.createServiceSelecting("web", app)
+	w.createWebPresence(divertByReadinessGate)
 	user := "controller-of-" + w.namespace
-	for _, o := range least(t, user) {
+	for _, o := range controllerRBACObjects(t, user) {
 		w.create(o)
 		t.Cleanup(func() { _ = w.api.Delete(context.Background(), o) })
 	}
-	config := rest.CopyConfig(w.cp.AdminConfig())
+	config := rest.CopyConfig(w.controlPlane.AdminConfig())
 	config.Impersonate = rest.ImpersonationConfig{UserName: user, Groups: []string{"system:authenticated"}}
-	c, _ := w.controllerAs("one", config)
-	w.ready(c)
+	c, _ := w.startControllerAs("one", config)
+	w.waitUntilReady(c)
 	w.eventually("the Presence says that a permission is missing", func() bool {
-		return says(w.presence("web"), v1alpha1.ConditionDiverted, "False", v1alpha1.ReasonMayNotSetGates)
+		return hasCondition(w.getPresence("web"), v1alpha1.ConditionDiverted, "False", v1alpha1.ReasonMayNotSetGates)
 	})
-	if is := w.gate("web-0"); is != "" {
-		t.Errorf("the readiness gate is %s, although the controller has no permission to set it", is)
+	if got := w.gateStatus("web-0"); got != "" {
+		t.Errorf("the readiness gate is %s, although the controller has no permission to set it", got)
 	}
 }
 
 func TestNoClientsAreMovedWithDivertNone(t *testing.T) {
-	w := newWorld(t, 0)
-	var pods []*server
+	w := newTestEnv(t, 0)
+	var pods []*fakeServer
 	for i := range 3 {
-		pods = append(pods, w.service(fmt.Sprintf("web-%d", i), fmt.Sprintf("far-%d", i)))
-		w.hear(pods[i], wire.ProbeOK, zones...)
-		w.severer(fmt.Sprintf("far-%d", i), 1, pods[i], wire.ProbeOK, 100)
+		pods = append(pods, w.createServicePod(fmt.Sprintf("web-%d", i), fmt.Sprintf("far-%d", i)))
+		w.reportFromZones(pods[i], wire.ProbeOK, agentZones...)
+		w.reportFromSeverer(fmt.Sprintf("far-%d", i), 1, pods[i], wire.ProbeOK, 100)
 	}
-	w.following()
-	w.watchWeb(func(p *v1alpha1.FailoverPolicy) { p.Divert = v1alpha1.DivertNone })
-	c, _ := w.controller("one")
-	w.ready(c)
+	w.createServiceWithAcceptingLabel()
+	w.createWebPresence(func(p *v1alpha1.FailoverPolicy) { p.Divert = v1alpha1.DivertNone })
+	c, _ := w.startController("one")
+	w.waitUntilReady(c)
 	w.eventually("all pods are Alive, and Diverted is False", func() bool {
-		p := w.presence("web")
-		return says(p, v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive) && says(p, v1alpha1.ConditionDiverted, "False", v1alpha1.ReasonNotAsked)
+		p := w.getPresence("web")
+		return hasCondition(p, v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive) && hasCondition(p, v1alpha1.ConditionDiverted, "False", v1alpha1.ReasonNotAsked)
 	})
-	w.hear(pods[1], wire.ProbeHung, "a", "b")
-	w.eventually("the hung pod is Overloaded", func() bool { return *w.presence("web").Status.Counts.Overloaded == 1 })
-	w.always("no clients are moved", time.Second, func() bool { return len(w.failovers()) == 0 && w.accepting("web-1") == "true" })
+	w.reportFromZones(pods[1], wire.ProbeHung, "a", "b")
+	w.eventually("the hung pod is Overloaded", func() bool { return *w.getPresence("web").Status.Counts.Overloaded == 1 })
+	w.consistently("no clients are moved", time.Second, func() bool { return len(w.listFailovers()) == 0 && w.acceptingLabel("web-1") == "true" })
 	w.create(&v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: "by-hand"}, Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-1"}})
 	w.eventually("a Failover that a user creates is cancelled, too", func() bool {
-		all := w.failovers()
+		all := w.listFailovers()
 		return len(all) == 1 && failover.Outcome(&all[0]) == v1alpha1.ReasonCancelled
 	})
 }

@@ -18,9 +18,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// second starts another installation in the same cluster, with its own etcd and controller. It
+// startSecondInstallation starts another installation in the same cluster, with its own etcd and controller. It
 // uses only Presences whose label assigns them to it.
-func (w *world) second(namespace string) *Controllers {
+func (w *testEnv) startSecondInstallation(namespace string) *Controllers {
 	w.t.Helper()
 	etcd := storetest.Start(w.t)
 	s, err := store.Open(w.t.Context(), store.Config{Endpoints: etcd.Endpoints(), Registerer: prometheus.NewRegistry()})
@@ -29,7 +29,7 @@ func (w *world) second(namespace string) *Controllers {
 	}
 	w.t.Cleanup(func() { _ = s.Close() })
 	c, err := New(Config{
-		Store: s, RestConfig: w.cp.AdminConfig(), Namespace: namespace, LabelledOnly: true, ID: "second",
+		Store: s, RestConfig: w.controlPlane.AdminConfig(), Namespace: namespace, LabelledOnly: true, ID: "second",
 		Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
 	})
 	if err != nil {
@@ -47,10 +47,10 @@ func (w *world) second(namespace string) *Controllers {
 }
 
 func TestTwoInstallationsDoNotDisturbEachOther(t *testing.T) {
-	w := newWorld(t, 3)
-	ours := w.watchServers(v1alpha1.ModeAutomatic) // It has no label, so it belongs to the default installation.
-	other := w.cp.Namespace(t, "rollcall-b")
-	tenant := w.cp.Namespace(t, "tenant")
+	w := newTestEnv(t, 3)
+	ours := w.createServersPresence(v1alpha1.ModeAutomatic) // It has no label, so it belongs to the default installation.
+	other := w.controlPlane.Namespace(t, "rollcall-b")
+	tenant := w.controlPlane.Namespace(t, "tenant")
 	t.Cleanup(func() {
 		for _, namespace := range []string{other, tenant} {
 			for _, o := range []client.Object{&v1alpha1.Presence{}, &v1alpha1.Failover{}} {
@@ -67,18 +67,18 @@ func TestTwoInstallationsDoNotDisturbEachOther(t *testing.T) {
 	rival.ObjectMeta = metav1.ObjectMeta{Namespace: w.namespace, Name: "theirs", Labels: theirs.Labels}
 	w.create(rival)
 
-	c, _ := w.controller("one")
-	b := w.second(other)
-	w.ready(c)
-	w.ready(b)
+	c, _ := w.startController("one")
+	b := w.startSecondInstallation(other)
+	w.waitUntilReady(c)
+	w.waitUntilReady(b)
 	w.eventually("each installation has updated its own Presences", func() bool {
-		return says(w.presence("servers"), v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive) &&
-			says(w.get(tenant, "apps"), v1alpha1.ConditionAccepted, "True", v1alpha1.ReasonHonoured) &&
-			says(w.get(other, "nodes"), v1alpha1.ConditionAccepted, "True", v1alpha1.ReasonHonoured) &&
-			says(w.get(w.namespace, "nodes"), v1alpha1.ConditionAccepted, "True", v1alpha1.ReasonHonoured)
+		return hasCondition(w.getPresence("servers"), v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive) &&
+			hasCondition(w.getPresenceIn(tenant, "apps"), v1alpha1.ConditionAccepted, "True", v1alpha1.ReasonHonoured) &&
+			hasCondition(w.getPresenceIn(other, "nodes"), v1alpha1.ConditionAccepted, "True", v1alpha1.ReasonHonoured) &&
+			hasCondition(w.getPresenceIn(w.namespace, "nodes"), v1alpha1.ConditionAccepted, "True", v1alpha1.ReasonHonoured)
 	})
 	w.eventually("the newer of two Presences for the same servers is refused", func() bool {
-		return says(w.presence("theirs"), v1alpha1.ConditionAccepted, "False", v1alpha1.ReasonConflict)
+		return hasCondition(w.getPresence("theirs"), v1alpha1.ConditionAccepted, "False", v1alpha1.ReasonConflict)
 	})
 	if r := c.loop.lastResult(); r.Of(tenant, "apps") != nil || r.Of(w.namespace, "theirs") != nil || r.Of(other, "nodes") != nil {
 		t.Error("the first installation uses a Presence of the second")
@@ -87,20 +87,20 @@ func TestTwoInstallationsDoNotDisturbEachOther(t *testing.T) {
 		t.Errorf("the second installation uses %d Presences, want only its own four", len(r.Populations))
 	}
 	versions := func() (all []string) {
-		for _, p := range []*v1alpha1.Presence{w.presence("servers"), w.get(tenant, "apps"), w.get(other, "nodes")} {
+		for _, p := range []*v1alpha1.Presence{w.getPresence("servers"), w.getPresenceIn(tenant, "apps"), w.getPresenceIn(other, "nodes")} {
 			all = append(all, p.ResourceVersion)
 		}
 		return all
 	}
 	before := versions()
-	w.always("no installation changes a status of the other", 2*time.Second, func() bool {
+	w.consistently("no installation changes a status of the other", 2*time.Second, func() bool {
 		now := versions()
 		return now[0] == before[0] && now[1] == before[1] && now[2] == before[2]
 	})
 
 	// The installations ignore each other's Failovers.
-	w.hear(w.servers["server-2"], wire.ProbeHung, "a", "b", "c")
-	fo := w.outcome("server-2", v1alpha1.FailoverOverloaded, v1alpha1.ReasonMoving)
+	w.reportFromZones(w.serversByPod["server-2"], wire.ProbeHung, "a", "b", "c")
+	fo := w.waitForOutcome("server-2", v1alpha1.FailoverOverloaded, v1alpha1.ReasonMoving)
 	drain := &v1alpha1.Failover{
 		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: "theirs-1"},
 		Spec:       v1alpha1.FailoverSpec{Presence: "theirs", Server: "server-0"},
@@ -110,10 +110,10 @@ func TestTwoInstallationsDoNotDisturbEachOther(t *testing.T) {
 		var now v1alpha1.Failover
 		return w.api.Get(t.Context(), client.ObjectKeyFromObject(drain), &now) == nil && failover.Outcome(&now) == v1alpha1.ReasonCancelled
 	})
-	if w.accepting("server-0") != "true" || w.directive("server-0") != nil {
+	if w.acceptingLabel("server-0") != "true" || w.currentDirective("server-0") != nil {
 		t.Error("a Failover of the second installation moves clients of the first")
 	}
-	w.always("the first installation continues its Failover", 500*time.Millisecond, func() bool {
+	w.consistently("the first installation continues its Failover", 500*time.Millisecond, func() bool {
 		var now v1alpha1.Failover
 		return w.api.Get(t.Context(), client.ObjectKeyFromObject(fo), &now) == nil && failover.Outcome(&now) == v1alpha1.ReasonMoving
 	})
@@ -125,7 +125,7 @@ func TestTwoInstallationsDoNotDisturbEachOther(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.eventually("the server is back in service", func() bool {
-		return w.directive("server-2") == nil && w.accepting("server-2") == "true"
+		return w.currentDirective("server-2") == nil && w.acceptingLabel("server-2") == "true"
 	})
 	w.eventually("the second installation uses the Presence", func() bool { return b.loop.lastResult().Of(w.namespace, "servers") != nil })
 }

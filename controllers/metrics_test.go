@@ -19,10 +19,10 @@ func TestTheMetricSaysWhyFailoverIsStopped(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	of := func(subject, reason string) *judge.Population {
+	newGroup := func(subject, reason string) *judge.Population {
 		return &judge.Population{PresenceSelection: cluster.PresenceSelection{Subject: subject}, Judgement: verdict.Judgement{Brake: verdict.Brake{Frozen: reason != "", Reason: reason}}}
 	}
-	told := func(want map[string]float64) {
+	expectGauges := func(want map[string]float64) {
 		t.Helper()
 		for _, reason := range brakeReasons {
 			if got := testutil.ToFloat64(m.frozenPresences.WithLabelValues(reason)); got != want[reason] {
@@ -31,13 +31,13 @@ func TestTheMetricSaysWhyFailoverIsStopped(t *testing.T) {
 		}
 	}
 	r := &judge.Result{Populations: map[types.NamespacedName]*judge.Population{
-		{Name: "a"}: of(v1alpha1.SubjectServers, verdict.BrakeTooFewHealthy),
-		{Name: "b"}: of(v1alpha1.SubjectServers, ""),
-		{Name: "c"}: of(v1alpha1.SubjectClients, verdict.BrakeTooFewHealthy),
+		{Name: "a"}: newGroup(v1alpha1.SubjectServers, verdict.BrakeTooFewHealthy),
+		{Name: "b"}: newGroup(v1alpha1.SubjectServers, ""),
+		{Name: "c"}: newGroup(v1alpha1.SubjectClients, verdict.BrakeTooFewHealthy),
 	}}
 	m.observeJudgement(r, time.Millisecond)
-	told(map[string]float64{verdict.BrakeTooFewHealthy: 1})
-	r.Populations[types.NamespacedName{Name: "a"}] = of(v1alpha1.SubjectServers, "")
+	expectGauges(map[string]float64{verdict.BrakeTooFewHealthy: 1})
+	r.Populations[types.NamespacedName{Name: "a"}] = newGroup(v1alpha1.SubjectServers, "")
 	m.observeJudgement(r, time.Millisecond)
-	told(nil)
+	expectGauges(nil)
 }

@@ -13,15 +13,15 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// note reads the copy of the pause in Kubernetes.
-func (w *world) note() pause.Note {
+// readPauseCheckpoint reads the copy of the pause in Kubernetes.
+func (w *testEnv) readPauseCheckpoint() pause.Note {
 	w.t.Helper()
-	var held corev1.ConfigMap
-	if err := w.api.Get(w.t.Context(), client.ObjectKey{Namespace: w.namespace, Name: pause.ConfigMap}, &held); err != nil {
+	var configMap corev1.ConfigMap
+	if err := w.api.Get(w.t.Context(), client.ObjectKey{Namespace: w.namespace, Name: pause.ConfigMap}, &configMap); err != nil {
 		w.t.Fatal(err)
 	}
 	var n pause.Note
-	if text := held.Annotations[pause.Annotation]; text != "" {
+	if text := configMap.Annotations[pause.Annotation]; text != "" {
 		if err := json.Unmarshal([]byte(text), &n); err != nil {
 			w.t.Fatal(err)
 		}
@@ -30,9 +30,9 @@ func (w *world) note() pause.Note {
 }
 
 func TestPauseSurvivesEtcdDataLoss(t *testing.T) {
-	w := newWorld(t, 0)
+	w := newTestEnv(t, 0)
 	w.create(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: pause.ConfigMap}})
-	c, _ := w.controller("a")
+	c, _ := w.startController("a")
 	w.eventually("the controller leads", c.Leading)
 	// after changes etcd's data, and waits until the controller leads again.
 	after := func(change func()) {
@@ -50,7 +50,7 @@ func TestPauseSurvivesEtcdDataLoss(t *testing.T) {
 	if err := w.store.SetPause(t.Context(), p); err != nil {
 		t.Fatal(err)
 	}
-	w.eventually("the pause is copied to Kubernetes", func() bool { n := w.note(); return n.Pause != nil && *n.Pause == p })
+	w.eventually("the pause is copied to Kubernetes", func() bool { n := w.readPauseCheckpoint(); return n.Pause != nil && *n.Pause == p })
 	paused := w.etcd.TakeBackup()
 
 	for _, loss := range []struct {
@@ -75,7 +75,7 @@ func TestPauseSurvivesEtcdDataLoss(t *testing.T) {
 	if err := w.store.ClearPause(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	w.eventually("the copy in Kubernetes says that the pause has ended", func() bool { return w.note().Pause == nil })
+	w.eventually("the copy in Kubernetes says that the pause has ended", func() bool { return w.readPauseCheckpoint().Pause == nil })
 	after(func() { w.etcd.Restore(paused) })
 	w.eventually("the pause that had ended doesn't apply again", func() bool { return c.Paused() == nil })
 }

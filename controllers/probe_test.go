@@ -12,17 +12,17 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// abstains makes the agents of some zones report why they can't probe a server.
-func (w *world) abstains(s *server, why string, from ...string) {
+// reportProbeNotSent makes the agents of some zones report why they can't probe a server.
+func (w *testEnv) reportProbeNotSent(s *fakeServer, reason string, zones ...string) {
 	w.t.Helper()
-	for _, zone := range from {
+	for _, zone := range zones {
 		node := w.namespace + "-" + zone
-		r := w.said[node]
+		r := w.reportsByNode[node]
 		r.Observations = maps.Clone(r.Observations)
-		r.Observations[s.name()] = wire.Observation{Result: wire.ProbeNotSent, Address: s.record.Address, HasAnswered: true, Detail: why}
-		w.seq++
-		r.Seq = w.seq
-		w.said[node] = r
+		r.Observations[s.name()] = wire.Observation{Result: wire.ProbeNotSent, Address: s.record.Address, HasAnswered: true, Detail: reason}
+		w.reportSeq++
+		r.Seq = w.reportSeq
+		w.reportsByNode[node] = r
 		if err := w.store.PutReport(w.t.Context(), r); err != nil {
 			w.t.Fatal(err)
 		}
@@ -30,30 +30,30 @@ func (w *world) abstains(s *server, why string, from ...string) {
 }
 
 func TestServerRefusingProbeIsReportedButNotFailed(t *testing.T) {
-	w := newWorld(t, 3)
-	var pods []*server
+	w := newTestEnv(t, 3)
+	var pods []*fakeServer
 	for i := range 3 {
-		pods = append(pods, w.service(fmt.Sprintf("web-%d", i), "far"))
-		w.hear(pods[i], wire.ProbeOK, zones...)
+		pods = append(pods, w.createServicePod(fmt.Sprintf("web-%d", i), "far"))
+		w.reportFromZones(pods[i], wire.ProbeOK, agentZones...)
 	}
-	w.watchWeb()
-	c, _ := w.controller("one")
-	w.ready(c)
+	w.createWebPresence()
+	c, _ := w.startController("one")
+	w.waitUntilReady(c)
 	w.eventually("every server accepts the probe", func() bool {
-		return says(w.presence("web"), v1alpha1.ConditionProbeAccepted, "True", v1alpha1.ReasonProbeAccepted)
+		return hasCondition(w.getPresence("web"), v1alpha1.ConditionProbeAccepted, "True", v1alpha1.ReasonProbeAccepted)
 	})
 
 	const why = "it answers 429 Too Many Requests: it limits the rate of requests"
-	w.abstains(pods[1], why, zones...)
+	w.reportProbeNotSent(pods[1], why, agentZones...)
 	w.eventually("the condition ProbeAccepted names the server and its answer", func() bool {
-		p := w.presence("web")
+		p := w.getPresence("web")
 		c := meta.FindStatusCondition(p.Status.Conditions, v1alpha1.ConditionProbeAccepted)
 		return c != nil && c.Reason == v1alpha1.ReasonProbeRefused && strings.Contains(c.Message, pods[1].name()+": "+why)
 	})
-	if counts := w.presence("web").Status.Counts; *counts.Overloaded+counts.Dead != 0 {
+	if counts := w.getPresence("web").Status.Counts; *counts.Overloaded+counts.Dead != 0 {
 		t.Errorf("the server counts as failed: %+v", counts)
 	}
 
-	w.hear(pods[1], wire.ProbeHung, "a", "b")
-	w.eventually("the server is Overloaded when it stops answering", func() bool { return *w.presence("web").Status.Counts.Overloaded == 1 })
+	w.reportFromZones(pods[1], wire.ProbeHung, "a", "b")
+	w.eventually("the server is Overloaded when it stops answering", func() bool { return *w.getPresence("web").Status.Counts.Overloaded == 1 })
 }

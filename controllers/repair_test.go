@@ -13,20 +13,20 @@ import (
 )
 
 func TestOverwrittenPresenceStatusIsRepaired(t *testing.T) {
-	w := newWorld(t, 3)
-	w.watchServers(v1alpha1.ModeAdvise)
-	c, _ := w.controller("one")
-	w.ready(c)
-	wellIs := func(p *v1alpha1.Presence) bool {
-		return says(p, v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive) && p.Status.Counts.Alive == 3
+	w := newTestEnv(t, 3)
+	w.createServersPresence(v1alpha1.ModeAdvise)
+	c, _ := w.startController("one")
+	w.waitUntilReady(c)
+	isHealthy := func(p *v1alpha1.Presence) bool {
+		return hasCondition(p, v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive) && p.Status.Counts.Alive == 3
 	}
-	well := func() bool { return wellIs(w.presence("servers")) }
-	w.eventually("all servers are Alive", well)
-	// spoil overwrites the status, as another program would. No server changes its state, so only a
-	// repair can correct the status.
-	spoil := func() (written bool) {
+	serversHealthy := func() bool { return isHealthy(w.getPresence("servers")) }
+	w.eventually("all servers are Alive", serversHealthy)
+	// corrupt overwrites the status, as another program would. No server changes its state, so only a repair
+	// can correct the status.
+	corrupt := func() (written bool) {
 		t.Helper()
-		p := w.presence("servers").DeepCopy()
+		p := w.getPresence("servers").DeepCopy()
 		p.Status = v1alpha1.PresenceStatus{Subject: v1alpha1.SubjectServers, Counts: v1alpha1.PresenceCounts{Members: 9, Dead: 9},
 			Conditions: []metav1.Condition{{Type: v1alpha1.ConditionHealthy, Status: metav1.ConditionFalse, Reason: "Rival", LastTransitionTime: metav1.Now()}}}
 		err := w.api.Status().Update(t.Context(), p, client.FieldOwner("rival"))
@@ -35,27 +35,27 @@ func TestOverwrittenPresenceStatusIsRepaired(t *testing.T) {
 			return false // The controller has just written the status.
 		case err != nil:
 			t.Fatal(err)
-		case wellIs(p):
+		case isHealthy(p):
 			t.Fatalf("the status was not overwritten: %+v", p.Status)
 		}
 		return true
 	}
-	readStartedAt := time.Now()
+	startedAt := time.Now()
 	const rounds = 3 // The other program overwrites every repair.
-	repairs := func() float64 { return count(t, c, "rollcall_controller_retries_total", "presenceRepair") }
+	repairs := func() float64 { return counterValue(t, c, "rollcall_controller_retries_total", "presenceRepair") }
 	for repairs() < rounds { // An ordinary write of the controller can also correct the status.
-		w.eventually("the status is overwritten", spoil)
-		w.eventually("the status is repaired", well)
+		w.eventually("the status is overwritten", corrupt)
+		w.eventually("the status is repaired", serversHealthy)
 	}
 	// The repairs come at once, after one second, and after two more. So the two programs can't keep
 	// each other busy.
-	if took := time.Since(readStartedAt); took < 2500*time.Millisecond {
+	if took := time.Since(startedAt); took < 2500*time.Millisecond {
 		t.Errorf("the controller made %d repairs in %v, want at least 2.5s", rounds, took)
 	}
 }
 
-// count returns the value of a counter for the given value of its only label.
-func count(t *testing.T, c *Controllers, name, label string) float64 {
+// counterValue returns the value of a counter for the given value of its only label.
+func counterValue(t *testing.T, c *Controllers, name, label string) float64 {
 	t.Helper()
 	families, err := c.cfg.Registerer.(*prometheus.Registry).Gather()
 	if err != nil {

@@ -19,24 +19,24 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// severer makes the severer of a node report what the kernel knows about a server's connections.
-func (w *world) severer(node string, seq int64, s *server, band wire.ProbeResult, connections int) {
+// reportFromSeverer makes the severer of a node report what the kernel knows about a server's connections.
+func (w *testEnv) reportFromSeverer(node string, seq int64, s *fakeServer, result wire.ProbeResult, connections int) {
 	w.t.Helper()
 	name := wire.KernelObserver(node)
 	if seq == 1 {
-		w.sessions(w.namespace+"/elsewhere", "elsewhere.1", "nodes", name+":0", name+":1")
+		w.writeSessions(w.namespace+"/elsewhere", "elsewhere.1", "nodes", name+":0", name+":1")
 	}
-	err := w.store.PutReport(w.t.Context(), wire.AgentReport{Node: name, BootTime: w.boot, Seq: seq, Observations: map[string]wire.Observation{
-		w.namespace + "/" + s.pod.Name: {Result: band, Incarnation: string(s.pod.UID), Connections: &connections, Detail: "9 bytes are unread"},
+	err := w.store.PutReport(w.t.Context(), wire.AgentReport{Node: name, BootTime: w.agentBootTime, Seq: seq, Observations: map[string]wire.Observation{
+		w.namespace + "/" + s.pod.Name: {Result: result, Incarnation: string(s.pod.UID), Connections: &connections, Detail: "9 bytes are unread"},
 	}})
 	if err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-// service creates a Ready pod of an ordinary service. Unlike a heartbeat server, it has no record in
+// createServicePod creates a Ready pod of an ordinary service. Unlike a heartbeat server, it has no record in
 // etcd.
-func (w *world) service(name, node string) *server {
+func (w *testEnv) createServicePod(name, node string) *fakeServer {
 	w.t.Helper()
 	pod := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: name, Labels: map[string]string{"app": "web", v1alpha1.AcceptingLabel: "true"}},
@@ -49,16 +49,16 @@ func (w *world) service(name, node string) *server {
 	if err := w.api.Status().Update(w.t.Context(), pod); err != nil {
 		w.t.Fatal(err)
 	}
-	return &server{w: w, pod: pod, record: record.Server{Address: name + ".example:8080"}}
+	return &fakeServer{env: w, pod: pod, record: record.Server{Address: name + ".example:8080"}}
 }
 
-// watchWeb creates the Presence for these pods.
-func (w *world) watchWeb(change ...func(*v1alpha1.FailoverPolicy)) {
+// createWebPresence creates the Presence for these pods.
+func (w *testEnv) createWebPresence(change ...func(*v1alpha1.FailoverPolicy)) {
 	w.t.Helper()
 	p := &v1alpha1.Presence{
 		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: "web"},
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
-			Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}}, Port: port("web"),
+			Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}}, Port: namedPort("web"),
 			Probe:    v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{Path: "/healthz"}},
 			Overload: v1alpha1.OverloadSpec{Recovery: metav1.Duration{Duration: time.Second}},
 			Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic, Sever: v1alpha1.SeverPolicy{Mode: v1alpha1.SeverPaced}},
@@ -70,14 +70,14 @@ func (w *world) watchWeb(change ...func(*v1alpha1.FailoverPolicy)) {
 	w.create(p)
 }
 
-// following creates a Service that selects the label rollcall.dev/accepting.
-func (w *world) following() *corev1.Service {
+// createServiceWithAcceptingLabel creates a Service that selects the label rollcall.dev/accepting.
+func (w *testEnv) createServiceWithAcceptingLabel() *corev1.Service {
 	w.t.Helper()
 	s := &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: "web"},
 		Spec: corev1.ServiceSpec{
 			Selector: map[string]string{"app": "web", v1alpha1.AcceptingLabel: "true"},
-			Ports:    []corev1.ServicePort{{Port: 80, TargetPort: port("web")}},
+			Ports:    []corev1.ServicePort{{Port: 80, TargetPort: namedPort("web")}},
 		},
 	}
 	w.create(s)
@@ -86,60 +86,60 @@ func (w *world) following() *corev1.Service {
 
 // A pod that is being deleted keeps its clients until its grace period ends.
 func TestTheClientsOfADeletedPodAreMovedIfItHangs(t *testing.T) {
-	w := newWorld(t, 0)
-	var pods []*server
+	w := newTestEnv(t, 0)
+	var pods []*fakeServer
 	for i := range 4 {
 		node := fmt.Sprintf("far-%d", i)
-		pods = append(pods, w.service(fmt.Sprintf("web-%d", i), node))
-		w.hear(pods[i], wire.ProbeOK, zones...)
-		w.severer(node, 1, pods[i], wire.ProbeOK, 100)
+		pods = append(pods, w.createServicePod(fmt.Sprintf("web-%d", i), node))
+		w.reportFromZones(pods[i], wire.ProbeOK, agentZones...)
+		w.reportFromSeverer(node, 1, pods[i], wire.ProbeOK, 100)
 	}
-	w.following()
-	w.watchWeb()
-	c, _ := w.controller("one")
-	w.ready(c)
+	w.createServiceWithAcceptingLabel()
+	w.createWebPresence()
+	c, _ := w.startController("one")
+	w.waitUntilReady(c)
 	w.eventually("all pods are Alive", func() bool {
-		return says(w.presence("web"), v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive)
+		return hasCondition(w.getPresence("web"), v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive)
 	})
 	if err := w.api.Delete(t.Context(), pods[1].pod, client.GracePeriodSeconds(3600)); err != nil {
 		t.Fatal(err)
 	}
-	w.hear(pods[1], wire.ProbeHung, "a", "b")
+	w.reportFromZones(pods[1], wire.ProbeHung, "a", "b")
 	w.eventually("a Failover asks the severer to close its connections", func() bool {
-		all := w.failovers()
-		return len(all) == 1 && all[0].Spec.Server == "web-1" && all[0].Status.Sever != nil && w.accepting("web-1") == "false"
+		all := w.listFailovers()
+		return len(all) == 1 && all[0].Spec.Server == "web-1" && all[0].Status.Sever != nil && w.acceptingLabel("web-1") == "false"
 	})
 }
 
 func TestTheClientsOfAServiceAreMoved(t *testing.T) {
-	w := newWorld(t, 0)
-	var pods []*server
+	w := newTestEnv(t, 0)
+	var pods []*fakeServer
 	for i := range 3 {
-		pods = append(pods, w.service(fmt.Sprintf("web-%d", i), fmt.Sprintf("far-%d", i)))
-		w.hear(pods[i], wire.ProbeOK, zones...)
+		pods = append(pods, w.createServicePod(fmt.Sprintf("web-%d", i), fmt.Sprintf("far-%d", i)))
+		w.reportFromZones(pods[i], wire.ProbeOK, agentZones...)
 	}
 	seq := make([]int64, len(pods))
-	holds := func(i int, band wire.ProbeResult, connections int) {
+	reportConnections := func(i int, result wire.ProbeResult, connections int) {
 		seq[i]++
-		w.severer(fmt.Sprintf("far-%d", i), seq[i], pods[i], band, connections)
+		w.reportFromSeverer(fmt.Sprintf("far-%d", i), seq[i], pods[i], result, connections)
 	}
 	for i := range pods {
-		holds(i, wire.ProbeOK, 100)
+		reportConnections(i, wire.ProbeOK, 100)
 	}
-	service := w.following()
-	w.watchWeb()
-	c, _ := w.controller("one")
-	w.ready(c)
+	service := w.createServiceWithAcceptingLabel()
+	w.createWebPresence()
+	c, _ := w.startController("one")
+	w.waitUntilReady(c)
 	w.eventually("all pods are Alive, and the Presence can take pods out of service", func() bool {
-		p := w.presence("web")
-		return says(p, v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive) && p.Status.Counts.Connections != nil && *p.Status.Counts.Connections == 300 &&
-			says(p, v1alpha1.ConditionDiverted, "True", v1alpha1.ReasonDiverted)
+		p := w.getPresence("web")
+		return hasCondition(p, v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive) && p.Status.Counts.Connections != nil && *p.Status.Counts.Connections == 300 &&
+			hasCondition(p, v1alpha1.ConditionDiverted, "True", v1alpha1.ReasonDiverted)
 	})
 
-	holds(1, wire.ProbeInputUnread, 100)
-	w.hear(pods[1], wire.ProbeHung, "a", "b")
+	reportConnections(1, wire.ProbeInputUnread, 100)
+	w.reportFromZones(pods[1], wire.ProbeHung, "a", "b")
 	only := func() *v1alpha1.Failover {
-		if all := w.failovers(); len(all) == 1 {
+		if all := w.listFailovers(); len(all) == 1 {
 			return &all[0]
 		}
 		return nil
@@ -150,10 +150,10 @@ func TestTheClientsOfAServiceAreMoved(t *testing.T) {
 	})
 	fo := only()
 	if o := fo.Status.Sever; fo.Spec.Server != "web-1" || fo.Spec.Incarnation != string(pods[1].pod.UID) || fo.Spec.Clients != 100 ||
-		o.PodUID != pods[1].pod.UID || o.Node != "far-1" || o.Port != port("web") {
+		o.PodUID != pods[1].pod.UID || o.Node != "far-1" || o.Port != namedPort("web") {
 		t.Fatalf("the Failover is %+v", fo)
 	}
-	w.eventually("the pod is out of service", func() bool { return w.accepting("web-1") == "false" })
+	w.eventually("the pod is out of service", func() bool { return w.acceptingLabel("web-1") == "false" })
 
 	severed := func(connections, remaining int32) {
 		t.Helper()
@@ -166,26 +166,26 @@ func TestTheClientsOfAServiceAreMoved(t *testing.T) {
 	severed(60, 40)
 	// Only connections that appear elsewhere after this report count as moved.
 	w.eventually("40 clients are left", func() bool { return only().Status.Pending == 40 })
-	holds(0, wire.ProbeOK, 135)
-	holds(2, wire.ProbeOK, 125)
+	reportConnections(0, wire.ProbeOK, 135)
+	reportConnections(2, wire.ProbeOK, 125)
 	w.eventually("clients that connected to other pods count as moved", func() bool {
 		s := only().Status
 		return s.Moved == 60 && s.Pending == 40 && s.MovedBy.Severed == 60
 	})
 	severed(100, 0)
-	holds(0, wire.ProbeOK, 150)
-	holds(2, wire.ProbeOK, 150)
-	holds(1, wire.ProbeInputUnread, 0)
+	reportConnections(0, wire.ProbeOK, 150)
+	reportConnections(2, wire.ProbeOK, 150)
+	reportConnections(1, wire.ProbeInputUnread, 0)
 	w.eventually("all clients are moved", func() bool {
 		fo := only()
 		c := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing)
 		return c.Reason == v1alpha1.ReasonMoved && fo.Status.Moved == 100 && fo.Status.Sever == nil
 	})
 
-	holds(1, wire.ProbeOK, 0)
-	w.hear(pods[1], wire.ProbeOK, "a", "b")
-	w.eventually("the pod is back in service", func() bool { return w.accepting("web-1") == "true" && w.directive("web-1") == nil })
-	w.always("no clients are moved back, because the other pods are healthy", 4*time.Second, func() bool { return len(w.failovers()) == 1 })
+	reportConnections(1, wire.ProbeOK, 0)
+	w.reportFromZones(pods[1], wire.ProbeOK, "a", "b")
+	w.eventually("the pod is back in service", func() bool { return w.acceptingLabel("web-1") == "true" && w.currentDirective("web-1") == nil })
+	w.consistently("no clients are moved back, because the other pods are healthy", 4*time.Second, func() bool { return len(w.listFailovers()) == 1 })
 	drain := &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: "by-hand"}, Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-0"}}
 
 	service.Spec.Selector = map[string]string{"app": "web"}
@@ -193,7 +193,7 @@ func TestTheClientsOfAServiceAreMoved(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.eventually("the Presence says that a Service doesn't select the label", func() bool {
-		return says(w.presence("web"), v1alpha1.ConditionDiverted, "False", v1alpha1.ReasonNotFollowing)
+		return hasCondition(w.getPresence("web"), v1alpha1.ConditionDiverted, "False", v1alpha1.ReasonNotFollowing)
 	})
 	w.create(drain)
 	w.eventually("a Failover that a user creates is cancelled for the same reason", func() bool {
@@ -203,54 +203,54 @@ func TestTheClientsOfAServiceAreMoved(t *testing.T) {
 		c := meta.FindStatusCondition(drain.Status.Conditions, v1alpha1.ConditionProcessing)
 		return c != nil && c.Reason == v1alpha1.ReasonCancelled && strings.Contains(c.Message, "doesn't select rollcall.dev/accepting")
 	})
-	w.hear(pods[0], wire.ProbeHung, "a", "b")
-	w.eventually("the pod is Overloaded", func() bool { return *w.presence("web").Status.Counts.Overloaded == 1 })
-	w.always("there is no new Failover, because the clients would reconnect to the same pod", time.Second, func() bool { return len(w.failovers()) == 2 })
+	w.reportFromZones(pods[0], wire.ProbeHung, "a", "b")
+	w.eventually("the pod is Overloaded", func() bool { return *w.getPresence("web").Status.Counts.Overloaded == 1 })
+	w.consistently("there is no new Failover, because the clients would reconnect to the same pod", time.Second, func() bool { return len(w.listFailovers()) == 2 })
 }
 
 // If something that all pods need is down, they hang together, but aren't detected together.
 func TestNoClientsAreMovedWhileAllPodsHang(t *testing.T) {
-	w := newWorld(t, 0)
-	var pods []*server
+	w := newTestEnv(t, 0)
+	var pods []*fakeServer
 	for i := range 6 {
 		node := fmt.Sprintf("far-%d", i)
-		pods = append(pods, w.service(fmt.Sprintf("web-%d", i), node))
-		w.hear(pods[i], wire.ProbeOK, zones...)
-		w.severer(node, 1, pods[i], wire.ProbeOK, 100)
+		pods = append(pods, w.createServicePod(fmt.Sprintf("web-%d", i), node))
+		w.reportFromZones(pods[i], wire.ProbeOK, agentZones...)
+		w.reportFromSeverer(node, 1, pods[i], wire.ProbeOK, 100)
 	}
-	w.following()
-	w.watchWeb(func(p *v1alpha1.FailoverPolicy) {
+	w.createServiceWithAcceptingLabel()
+	w.createWebPresence(func(p *v1alpha1.FailoverPolicy) {
 		p.Restart = &v1alpha1.RestartPolicy{After: metav1.Duration{Duration: 10 * time.Second}}
 	})
-	c, _ := w.controller("one")
-	w.ready(c)
+	c, _ := w.startController("one")
+	w.waitUntilReady(c)
 	w.eventually("all pods are Alive", func() bool {
-		return says(w.presence("web"), v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive)
+		return hasCondition(w.getPresence("web"), v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive)
 	})
 	for _, observer := range []string{"a", "b"} {
 		for _, pod := range pods {
-			w.hear(pod, wire.ProbeHung, observer)
+			w.reportFromZones(pod, wire.ProbeHung, observer)
 		}
 	}
 	w.eventually("failover is stopped", func() bool {
-		return says(w.presence("web"), v1alpha1.ConditionFrozen, "True", v1alpha1.ReasonTooManyLost)
+		return hasCondition(w.getPresence("web"), v1alpha1.ConditionFrozen, "True", v1alpha1.ReasonTooManyLost)
 	})
-	if all := w.failovers(); len(all) > 0 {
+	if all := w.listFailovers(); len(all) > 0 {
 		t.Errorf("there are Failovers: %+v", all)
 	}
 }
 
 // Eviction is the last resort. A PodDisruptionBudget can prevent it for a while.
 func TestAServerThatStaysOverloadedIsEvicted(t *testing.T) {
-	w := newWorld(t, 0)
-	var pods []*server
+	w := newTestEnv(t, 0)
+	var pods []*fakeServer
 	for i := range 3 {
-		pods = append(pods, w.service(fmt.Sprintf("web-%d", i), fmt.Sprintf("far-%d", i)))
-		w.hear(pods[i], wire.ProbeOK, zones...)
-		w.severer(fmt.Sprintf("far-%d", i), 1, pods[i], wire.ProbeOK, 0)
+		pods = append(pods, w.createServicePod(fmt.Sprintf("web-%d", i), fmt.Sprintf("far-%d", i)))
+		w.reportFromZones(pods[i], wire.ProbeOK, agentZones...)
+		w.reportFromSeverer(fmt.Sprintf("far-%d", i), 1, pods[i], wire.ProbeOK, 0)
 	}
-	w.following()
-	w.watchWeb(func(p *v1alpha1.FailoverPolicy) {
+	w.createServiceWithAcceptingLabel()
+	w.createWebPresence(func(p *v1alpha1.FailoverPolicy) {
 		p.Restart = &v1alpha1.RestartPolicy{After: metav1.Duration{Duration: 10 * time.Second}}
 	})
 	budget := &policyv1.PodDisruptionBudget{
@@ -258,11 +258,11 @@ func TestAServerThatStaysOverloadedIsEvicted(t *testing.T) {
 		Spec:       policyv1.PodDisruptionBudgetSpec{Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}}},
 	}
 	w.create(budget) // Without a controller for budgets, it allows no eviction.
-	c, _ := w.controller("one")
-	w.ready(c)
-	w.hear(pods[1], wire.ProbeHung, "a", "b")
+	c, _ := w.startController("one")
+	w.waitUntilReady(c)
+	w.reportFromZones(pods[1], wire.ProbeHung, "a", "b")
 	w.eventually("the pod is out of service and has no connections", func() bool {
-		all := w.failovers()
+		all := w.listFailovers()
 		return len(all) == 1 && failover.Outcome(&all[0]) == v1alpha1.ReasonMoved
 	})
 	evicted := func(i int) bool {
@@ -272,7 +272,7 @@ func TestAServerThatStaysOverloadedIsEvicted(t *testing.T) {
 		}
 		return pod.DeletionTimestamp != nil
 	}
-	w.always("the budget prevents the eviction", 12*time.Second, func() bool { return !evicted(1) })
+	w.consistently("the budget prevents the eviction", 12*time.Second, func() bool { return !evicted(1) })
 	if err := w.api.Delete(t.Context(), budget); err != nil {
 		t.Fatal(err)
 	}
@@ -287,51 +287,51 @@ func TestAServerThatStaysOverloadedIsEvicted(t *testing.T) {
 }
 
 func TestNoClientsAreMovedWithoutAServiceThatSelectsTheLabel(t *testing.T) {
-	w := newWorld(t, 3)
-	var pods []*server
+	w := newTestEnv(t, 3)
+	var pods []*fakeServer
 	for i := range 3 {
-		pods = append(pods, w.service(fmt.Sprintf("web-%d", i), "far"))
+		pods = append(pods, w.createServicePod(fmt.Sprintf("web-%d", i), "far"))
 	}
 	for _, s := range pods {
-		w.hear(s, wire.ProbeOK, zones...)
+		w.reportFromZones(s, wire.ProbeOK, agentZones...)
 	}
-	w.watchWeb()
-	c, _ := w.controller("one")
-	w.ready(c)
+	w.createWebPresence()
+	c, _ := w.startController("one")
+	w.waitUntilReady(c)
 	w.eventually("all pods are Alive", func() bool {
-		p := w.presence("web")
-		return says(p, v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive) && p.Status.Counts.Alive == 3
+		p := w.getPresence("web")
+		return hasCondition(p, v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive) && p.Status.Counts.Alive == 3
 	})
-	w.hear(pods[1], wire.ProbeHung, "a", "b")
+	w.reportFromZones(pods[1], wire.ProbeHung, "a", "b")
 	w.eventually("the hung pod is Overloaded", func() bool {
-		p := w.presence("web")
-		return says(p, v1alpha1.ConditionHealthy, "False", v1alpha1.ReasonOverloaded) && *p.Status.Counts.Overloaded == 1 &&
+		p := w.getPresence("web")
+		return hasCondition(p, v1alpha1.ConditionHealthy, "False", v1alpha1.ReasonOverloaded) && *p.Status.Counts.Overloaded == 1 &&
 			len(p.Status.NotAlive) == 1 && p.Status.NotAlive[0].Name == "web-1"
 	})
-	w.always("no clients are moved, because they would reconnect to the same pod", time.Second, func() bool { return len(w.failovers()) == 0 })
-	w.hear(pods[1], wire.ProbeOK, "a", "b")
+	w.consistently("no clients are moved, because they would reconnect to the same pod", time.Second, func() bool { return len(w.listFailovers()) == 0 })
+	w.reportFromZones(pods[1], wire.ProbeOK, "a", "b")
 	w.eventually("all pods are Alive again", func() bool {
-		return says(w.presence("web"), v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive)
+		return hasCondition(w.getPresence("web"), v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive)
 	})
 
 	// From here on, one severer reports, and only for the third pod.
-	if p := w.presence("web"); !says(p, v1alpha1.ConditionKernelAsked, "False", v1alpha1.ReasonNoSeverer) || p.Status.Counts.Connections != nil {
+	if p := w.getPresence("web"); !hasCondition(p, v1alpha1.ConditionKernelAsked, "False", v1alpha1.ReasonNoSeverer) || p.Status.Counts.Connections != nil {
 		t.Errorf("without a severer, the status is %+v", p.Status)
 	}
-	w.severer("far", 1, pods[2], wire.ProbeOK, 7)
+	w.reportFromSeverer("far", 1, pods[2], wire.ProbeOK, 7)
 	w.eventually("the connections of the third pod are counted", func() bool {
-		n := w.presence("web").Status.Counts.Connections
+		n := w.getPresence("web").Status.Counts.Connections
 		return n != nil && *n == 7
 	})
-	w.hear(pods[2], wire.ProbeHung, "a")
-	w.hear(pods[2], wire.ProbeLossy, "b") // If most observers got answers, the severer's report would not count.
+	w.reportFromZones(pods[2], wire.ProbeHung, "a")
+	w.reportFromZones(pods[2], wire.ProbeLossy, "b") // If most observers got answers, the severer's report would not count.
 	w.eventually("the report of one observer makes the pod only Suspect", func() bool {
-		p := w.presence("web")
+		p := w.getPresence("web")
 		return p.Status.Counts.Suspect == 1 && len(p.Status.NotAlive) == 1 && p.Status.NotAlive[0].State == "Suspect"
 	})
-	w.severer("far", 2, pods[2], wire.ProbeInputUnread, 7)
+	w.reportFromSeverer("far", 2, pods[2], wire.ProbeInputUnread, 7)
 	w.eventually("together with the severer's report, the pod is Overloaded", func() bool {
-		p := w.presence("web")
+		p := w.getPresence("web")
 		return *p.Status.Counts.Overloaded == 1 && strings.Contains(p.Status.NotAlive[0].Message, "its kernel says that 9 bytes are unread")
 	})
 }

@@ -17,27 +17,27 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-var noon = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
+var testNow = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 
-// observers are three agents in three zones.
-var observers = []verdict.Observer{{Name: "node-4", Zone: "a"}, {Name: "node-5", Zone: "b"}, {Name: "node-6", Zone: "c"}}
+// testObservers are three agents in three zones.
+var testObservers = []verdict.Observer{{Name: "node-4", Zone: "a"}, {Name: "node-5", Zone: "b"}, {Name: "node-6", Zone: "c"}}
 
-// fleet returns the status of one server after two decisions. At the first, all observers get
-// answers. At the second, they report the given bands, and change has changed the evidence.
-func fleet(change func(*verdict.ServerEvidence), bands ...string) Explanation {
+// explainAfterReports returns the status of one server after two decisions. At the first, all observers get
+// answers. At the second, they report the given probe results, and change has modified the evidence.
+func explainAfterReports(change func(*verdict.ServerEvidence), results ...string) Explanation {
 	e := verdict.ServerEvidence{
-		Name: "im/server-2", Incarnation: "u.1", Node: "node-2", Zone: "a", AssignedObservers: observers,
+		Name: "im/server-2", Incarnation: "u.1", Node: "node-2", Zone: "a", AssignedObservers: testObservers,
 		Lease: verdict.LeaseLive, NodeState: verdict.Alive, Sessions: 1000,
 	}
-	well := e
-	for _, o := range observers {
-		well.Observations = append(well.Observations, verdict.Observation{
-			Observer: o, Result: "ok", FirstSeenAt: noon.Add(-time.Hour), Healthy: true, Online: true, AnswerTime: 3 * time.Millisecond,
+	healthy := e
+	for _, o := range testObservers {
+		healthy.Observations = append(healthy.Observations, verdict.Observation{
+			Observer: o, Result: "ok", FirstSeenAt: testNow.Add(-time.Hour), Healthy: true, Online: true, AnswerTime: 3 * time.Millisecond,
 		})
 	}
-	for i, band := range bands {
+	for i, result := range results {
 		e.Observations = append(e.Observations, verdict.Observation{
-			Observer: observers[i], Result: band, FirstSeenAt: noon.Add(-2 * time.Second), Healthy: true, Online: true,
+			Observer: testObservers[i], Result: result, FirstSeenAt: testNow.Add(-2 * time.Second), Healthy: true, Online: true,
 		})
 	}
 	if change != nil {
@@ -45,12 +45,12 @@ func fleet(change func(*verdict.ServerEvidence), bands ...string) Explanation {
 	}
 	x := Explanation{
 		Presence: "im/servers", Mode: "Automatic", Evidence: e,
-		World:  verdict.ControllerState{Now: noon, LeaderSince: noon.Add(-time.Hour), WarmedUp: true},
+		World:  verdict.ControllerState{Now: testNow, LeaderSince: testNow.Add(-time.Hour), WarmedUp: true},
 		Policy: verdict.ServerPolicy{AnswerTime: 500 * time.Millisecond, RecoveryPeriod: 5 * time.Second, Observers: 3},
 	}
 	before := x.World
-	before.Now, before.WarmedUp = noon.Add(-10*time.Second), false // so the first decision accepts the evidence at once
-	j := verdict.JudgeServers(before, x.Policy, []verdict.ServerEvidence{well}, nil, verdict.Brake{})
+	before.Now, before.WarmedUp = testNow.Add(-10*time.Second), false // so the first decision accepts the evidence at once
+	j := verdict.JudgeServers(before, x.Policy, []verdict.ServerEvidence{healthy}, nil, verdict.Brake{})
 	j = verdict.JudgeServers(x.World, x.Policy, []verdict.ServerEvidence{e}, j.Verdicts, j.Brake)
 	x.Verdict, x.Brake = j.Verdicts[e.Name], j.Brake
 	return x
@@ -58,54 +58,54 @@ func fleet(change func(*verdict.ServerEvidence), bands ...string) Explanation {
 
 func TestExplanationListsPossibleStateChanges(t *testing.T) {
 	tests := []struct {
-		name   string
-		x      Explanation
-		state  verdict.State
-		expect []string
+		name        string
+		x           Explanation
+		state       verdict.State
+		wantChanges []string
 	}{
 		{
-			name: "two observers can change the status of a healthy server", x: fleet(nil, "ok", "ok", "ok"), state: verdict.Alive,
-			expect: []string{
+			name: "two observers can change the status of a healthy server", x: explainAfterReports(nil, "ok", "ok", "ok"), state: verdict.Alive,
+			wantChanges: []string{
 				"It would be Overloaded if, for instance, node-4 and node-5 got no answer for 1.4s.",
 				"It would be Dead if, for instance, node-4 and node-5 were refused a connection.",
 			},
 		},
 		{
-			name: "one observer gets no answer, and any other evidence is enough", x: fleet(nil, "hung", "ok", "ok"), state: verdict.Suspect,
-			expect: []string{
+			name: "one observer gets no answer, and any other evidence is enough", x: explainAfterReports(nil, "hung", "ok", "ok"), state: verdict.Suspect,
+			wantChanges: []string{
 				"It would be Overloaded if node-5 or node-6 got no answer for 1.4s, if requests waited longer than 500ms in its queue, or if 10 clients left it within seconds because of late answers.",
 				"It would be Dead if, for instance, node-4 and node-5 were refused a connection.",
 				"It will be Alive once node-4 gets answers in time.",
 			},
 		},
 		{
-			name: "two observers get no answer", x: fleet(nil, "hung", "hung", "ok"), state: verdict.Overloaded,
-			expect: []string{
+			name: "two observers get no answer", x: explainAfterReports(nil, "hung", "hung", "ok"), state: verdict.Overloaded,
+			wantChanges: []string{
 				"It would be Dead if, for instance, node-4 and node-5 were refused a connection.",
 				"It will be Alive once node-4 and node-5 get answers in time, for 5s without a break.",
 			},
 		},
 		{
-			name: "all observers are refused", x: fleet(nil, "refused", "refused", "refused"), state: verdict.Dead,
-			expect: []string{"It will be Alive once node-4, node-5 and node-6 get answers in time, for 5s without a break."},
+			name: "all observers are refused", x: explainAfterReports(nil, "refused", "refused", "refused"), state: verdict.Dead,
+			wantChanges: []string{"It will be Alive once node-4, node-5 and node-6 get answers in time, for 5s without a break."},
 		},
 		{
-			name: "no observer has reported", x: fleet(nil), state: verdict.Unknown,
-			expect: []string{
+			name: "no observer has reported", x: explainAfterReports(nil), state: verdict.Unknown,
+			wantChanges: []string{
 				"It would be Overloaded if, for instance, node-4 and node-5 got no answer for 1.4s.",
 				"It would be Dead if, for instance, node-4 and node-5 were refused a connection.",
 				"It will be Alive once node-4 gets answers in time.",
 			},
 		},
 		{
-			name: "no agents at all", x: fleet(func(e *verdict.ServerEvidence) { e.AssignedObservers = nil }), state: verdict.Unknown,
-			expect: []string{"No agent can observe it. Run an agent on at least one other node."},
+			name: "no agents at all", x: explainAfterReports(func(e *verdict.ServerEvidence) { e.AssignedObservers = nil }), state: verdict.Unknown,
+			wantChanges: []string{"No agent can observe it. Run an agent on at least one other node."},
 		},
 		{
 			name:  "a restarted process that has never answered",
-			x:     fleet(func(e *verdict.ServerEvidence) { e.Incarnation = "u.2" }, "hung", "hung", "hung"),
+			x:     explainAfterReports(func(e *verdict.ServerEvidence) { e.Incarnation = "u.2" }, "hung", "hung", "hung"),
 			state: verdict.Suspect,
-			expect: []string{
+			wantChanges: []string{
 				"It would be Dead if, for instance, node-4 and node-5 were refused a connection.",
 				"It will be Alive once node-4, node-5 and node-6 get answers in time.",
 				"It can't be Overloaded until this process has answered at least one observer.",
@@ -113,17 +113,17 @@ func TestExplanationListsPossibleStateChanges(t *testing.T) {
 		},
 		{
 			name:  "exempt by annotation",
-			x:     fleet(func(e *verdict.ServerEvidence) { e.Exempt = true }, "hung", "hung", "ok"),
+			x:     explainAfterReports(func(e *verdict.ServerEvidence) { e.Exempt = true }, "hung", "hung", "ok"),
 			state: verdict.Suspect,
-			expect: []string{
+			wantChanges: []string{
 				"It will be Alive once node-4 and node-5 get answers in time, for 5s without a break.",
 			},
 		},
 		{
 			name:  "only its record has expired",
-			x:     fleet(func(e *verdict.ServerEvidence) { e.Lease = verdict.LeaseGone }, "ok", "ok", "ok"),
+			x:     explainAfterReports(func(e *verdict.ServerEvidence) { e.Lease = verdict.LeaseGone }, "ok", "ok", "ok"),
 			state: verdict.Suspect,
-			expect: []string{
+			wantChanges: []string{
 				"It would be Overloaded if, for instance, node-4 and node-5 got no answer for 1.4s.",
 				"It would be Dead if, for instance, node-4 and node-5 were refused a connection.",
 				"It will be Alive once its record in etcd is renewed.",
@@ -136,7 +136,7 @@ func TestExplanationListsPossibleStateChanges(t *testing.T) {
 			if j.State != string(tt.state) {
 				t.Fatalf("%s (%s), want %s", j.State, j.Message, tt.state)
 			}
-			if d := cmp.Diff(tt.expect, j.Changes); d != "" {
+			if d := cmp.Diff(tt.wantChanges, j.Changes); d != "" {
 				t.Error(d)
 			}
 		})
@@ -144,12 +144,12 @@ func TestExplanationListsPossibleStateChanges(t *testing.T) {
 }
 
 func TestARecoveringServerShowsWhenItWillBeAlive(t *testing.T) {
-	x := fleet(nil, "hung", "hung", "ok")
+	x := explainAfterReports(nil, "hung", "hung", "ok")
 	for i := range x.Evidence.Observations {
-		x.Evidence.Observations[i].Result, x.Evidence.Observations[i].FirstSeenAt = "ok", noon
+		x.Evidence.Observations[i].Result, x.Evidence.Observations[i].FirstSeenAt = "ok", testNow
 	}
-	x.Verdict = x.verdictFor(x.Evidence, noon, x.Verdict)
-	x.World.Now = noon.Add(2 * time.Second)
+	x.Verdict = x.verdictFor(x.Evidence, testNow, x.Verdict)
+	x.World.Now = testNow.Add(2 * time.Second)
 	x.Verdict = x.verdictFor(x.Evidence, x.World.Now, x.Verdict)
 	if want := "It will be Alive in 3s if the reports of its observers stay the same."; !slices.Contains(Of(x).Changes, want) {
 		t.Errorf("%q lacks %q", Of(x).Changes, want)
@@ -157,11 +157,11 @@ func TestARecoveringServerShowsWhenItWillBeAlive(t *testing.T) {
 }
 
 func TestIgnoredReportsSayWhy(t *testing.T) {
-	x := fleet(func(e *verdict.ServerEvidence) {
+	x := explainAfterReports(func(e *verdict.ServerEvidence) {
 		e.Observations[0].Healthy = false
 		e.Observations[1].Incarnation = "u.0"
 	}, "hung", "hung", "lossy")
-	x.Evidence.AssignedObservers = append(slices.Clone(observers), verdict.Observer{Name: "node-7"}, verdict.Observer{Name: "node-8"})
+	x.Evidence.AssignedObservers = append(slices.Clone(testObservers), verdict.Observer{Name: "node-7"}, verdict.Observer{Name: "node-8"})
 	x.Evidence.Observations = append(x.Evidence.Observations, verdict.Observation{
 		Observer: verdict.Observer{Name: "node-8"}, Result: "unasked", Healthy: true, Online: true, Detail: "Secret im/web does not exist",
 	})
@@ -180,7 +180,7 @@ func TestIgnoredReportsSayWhy(t *testing.T) {
 }
 
 func TestReportsExplainUnknownProgress(t *testing.T) {
-	x := fleet(func(e *verdict.ServerEvidence) {
+	x := explainAfterReports(func(e *verdict.ServerEvidence) {
 		e.Observations[0].Progress = wire.WorkProgress{State: wire.ProgressUnknown, Detail: "its metrics have no queue"}
 		e.Observations[1].Progress, e.Observations[1].Detail = e.Observations[0].Progress, "every answer took longer than 500ms"
 	}, "ok", "slow", "ok")
@@ -193,57 +193,57 @@ func TestReportsExplainUnknownProgress(t *testing.T) {
 // A server with a limited number of workers may let an observer wait. That is no evidence against
 // it while all its workers are busy, or if it has never answered this observer.
 func TestReportsExplainWhyObserversWait(t *testing.T) {
-	x := fleet(func(e *verdict.ServerEvidence) {
+	x := explainAfterReports(func(e *verdict.ServerEvidence) {
 		e.IsService = true
 		e.Observations[0].HasAnswered = true
 	}, "hung", "hung", "ok")
-	said := func() string {
+	ignoreReasons := func() string {
 		o := Of(x).Evidence.Observers
 		return o[0].Ignored + "|" + o[1].Ignored + "|" + o[2].Ignored
 	}
-	if got, want := said(), "|the server has never answered this observer in time|"; got != want {
+	if got, want := ignoreReasons(), "|the server has never answered this observer in time|"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 	x.Evidence.Kernel = verdict.KernelObservation{Result: "busy", Online: true, Healthy: true}
 	const waits = "the server's workers are all busy, so it has to wait"
-	if got, want := said(), waits+"|"+waits+"|"; got != want {
+	if got, want := ignoreReasons(), waits+"|"+waits+"|"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 }
 
-type oracle struct {
-	known map[string]Explanation
-	found []Session
-	err   error
-	asked []string
+type fakeController struct {
+	explanations       map[string]Explanation
+	sessions           []Session
+	findErr            error
+	requestedPresences []string
 }
 
-func (o *oracle) Explain(server string) (Explanation, bool) {
-	x, ok := o.known[server]
+func (o *fakeController) Explain(server string) (Explanation, bool) {
+	x, ok := o.explanations[server]
 	return x, ok
 }
 
-func (o *oracle) Overview() (Overview, bool) {
-	return Overview{Servers: []Server{{Member: Member{Name: "im/server-2"}}}}, len(o.known) > 0
+func (o *fakeController) Overview() (Overview, bool) {
+	return Overview{Servers: []Server{{Member: Member{Name: "im/server-2"}}}}, len(o.explanations) > 0
 }
 
-func (o *oracle) Leading() bool { return true }
+func (o *fakeController) Leading() bool { return true }
 
-func (o *oracle) Find(_ context.Context, _ string, presences []string) ([]Session, error) {
-	o.asked = presences
-	return slices.Clone(o.found), o.err
+func (o *fakeController) Find(_ context.Context, _ string, presences []string) ([]Session, error) {
+	o.requestedPresences = presences
+	return slices.Clone(o.sessions), o.findErr
 }
 
 func TestExplainHTTPEndpoints(t *testing.T) {
-	o := &oracle{
-		known: map[string]Explanation{"im/server-2": fleet(nil, "hung", "hung", "ok")},
-		found: []Session{{Presence: "im/android", Server: "im/server-2", Online: true}, {Presence: "im/ios", Server: "im/gone"}},
+	o := &fakeController{
+		explanations: map[string]Explanation{"im/server-2": explainAfterReports(nil, "hung", "hung", "ok")},
+		sessions:     []Session{{Presence: "im/android", Server: "im/server-2", Online: true}, {Presence: "im/ios", Server: "im/gone"}},
 	}
 	tests := []struct {
 		name, target string
 		err          error
 		status       int
-		says         []string
+		wantInBody   []string
 	}{
 		{"a judgement", "/judgement?server=im/server-2", nil, 200, []string{`"state":"Overloaded"`, `"leading":true`, `"controller":"c-0"`, `"queueDelay":"0s"`}},
 		{"no server in the request", "/judgement", nil, 400, []string{"NAMESPACE/POD"}},
@@ -258,7 +258,7 @@ func TestExplainHTTPEndpoints(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			o.err = tt.err
+			o.findErr = tt.err
 			h, err := New(Config{Judge: o, Sessions: o, ID: "c-0"})
 			if err != nil {
 				t.Fatal(err)
@@ -270,7 +270,7 @@ func TestExplainHTTPEndpoints(t *testing.T) {
 			if rec.Code != tt.status || !json.Valid(rec.Body.Bytes()) {
 				t.Errorf("%d %s, want %d and JSON", rec.Code, rec.Body, tt.status)
 			}
-			for _, s := range tt.says {
+			for _, s := range tt.wantInBody {
 				if !strings.Contains(rec.Body.String(), s) {
 					t.Errorf("%s lacks %s", rec.Body, s)
 				}
@@ -280,7 +280,7 @@ func TestExplainHTTPEndpoints(t *testing.T) {
 }
 
 func TestAJudgementSurvivesJSON(t *testing.T) {
-	j := Of(fleet(nil, "hung", "slow", "ok"))
+	j := Of(explainAfterReports(nil, "hung", "slow", "ok"))
 	raw, err := json.Marshal(j)
 	if err != nil {
 		t.Fatal(err)

@@ -17,12 +17,12 @@ import (
 )
 
 const (
-	both     = `{app: a, rollcall.dev/accepting: "true"}`
-	template = `{metadata: {labels: ` + both + `}, spec: {containers: [{name: a, image: none}]}}`
+	appAndAcceptingLabels = `{app: a, rollcall.dev/accepting: "true"}`
+	podTemplate           = `{metadata: {labels: ` + appAndAcceptingLabels + `}, spec: {containers: [{name: a, image: none}]}}`
 )
 
-// owner creates a workload, and returns the owner reference that its pods would have.
-func owner(t *testing.T, api dynamic.Interface, namespace, resource, manifest string) metav1.OwnerReference {
+// createWorkload creates a workload, and returns the owner reference that its pods would have.
+func createWorkload(t *testing.T, api dynamic.Interface, namespace, resource, manifest string) metav1.OwnerReference {
 	t.Helper()
 	o := &unstructured.Unstructured{}
 	if err := yaml.Unmarshal([]byte(manifest), &o.Object); err != nil {
@@ -33,11 +33,11 @@ func owner(t *testing.T, api dynamic.Interface, namespace, resource, manifest st
 		t.Fatal(err)
 	}
 	o.SetGenerateName("a-")
-	made, err := api.Resource(gv.WithResource(resource)).Namespace(namespace).Create(t.Context(), o, metav1.CreateOptions{})
+	created, err := api.Resource(gv.WithResource(resource)).Namespace(namespace).Create(t.Context(), o, metav1.CreateOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return *metav1.NewControllerRef(made, gv.WithKind(o.GetKind()))
+	return *metav1.NewControllerRef(created, gv.WithKind(o.GetKind()))
 }
 
 func TestSelectorsOfAllWorkloadKindsAreRead(t *testing.T) {
@@ -50,43 +50,43 @@ func TestSelectorsOfAllWorkloadKindsAreRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	namespace := cp.Namespace(t, "owners")
-	least := controller(t, cp)
+	restricted := newRestrictedReader(t, cp)
 	admin, err := NewReader(cp.AdminConfig())
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range []struct {
 		name, resource, manifest string
-		binds                    bool // the selector contains rollcall.dev/accepting
-		refused                  bool // the controller's default permissions aren't enough
+		selectsLabel             bool // the selector contains rollcall.dev/accepting
+		forbidden                bool // the controller's default permissions aren't enough
 	}{
-		{"ReplicaSet", "replicasets", `{apiVersion: apps/v1, kind: ReplicaSet, spec: {selector: {matchLabels: ` + both + `}, template: ` + template + `}}`, true, false},
-		{"StatefulSet", "statefulsets", `{apiVersion: apps/v1, kind: StatefulSet, spec: {serviceName: a, selector: {matchLabels: ` + both + `}, template: ` + template + `}}`, true, false},
-		{"DaemonSet", "daemonsets", `{apiVersion: apps/v1, kind: DaemonSet, spec: {selector: {matchLabels: ` + both + `}, template: ` + template + `}}`, true, false},
-		{"ReplicationController", "replicationcontrollers", `{apiVersion: v1, kind: ReplicationController, spec: {selector: ` + both + `, template: ` + template + `}}`, true, false},
-		{"Job", "jobs", `{apiVersion: batch/v1, kind: Job, spec: {manualSelector: true, selector: {matchLabels: ` + both + `}, template: {metadata: {labels: ` + both + `}, spec: {restartPolicy: Never, containers: [{name: a, image: none}]}}}}`, true, false},
-		{"Deployment", "deployments", `{apiVersion: apps/v1, kind: Deployment, spec: {selector: {matchLabels: {app: a}}, template: ` + template + `}}`, false, false},
+		{"ReplicaSet", "replicasets", `{apiVersion: apps/v1, kind: ReplicaSet, spec: {selector: {matchLabels: ` + appAndAcceptingLabels + `}, template: ` + podTemplate + `}}`, true, false},
+		{"StatefulSet", "statefulsets", `{apiVersion: apps/v1, kind: StatefulSet, spec: {serviceName: a, selector: {matchLabels: ` + appAndAcceptingLabels + `}, template: ` + podTemplate + `}}`, true, false},
+		{"DaemonSet", "daemonsets", `{apiVersion: apps/v1, kind: DaemonSet, spec: {selector: {matchLabels: ` + appAndAcceptingLabels + `}, template: ` + podTemplate + `}}`, true, false},
+		{"ReplicationController", "replicationcontrollers", `{apiVersion: v1, kind: ReplicationController, spec: {selector: ` + appAndAcceptingLabels + `, template: ` + podTemplate + `}}`, true, false},
+		{"Job", "jobs", `{apiVersion: batch/v1, kind: Job, spec: {manualSelector: true, selector: {matchLabels: ` + appAndAcceptingLabels + `}, template: {metadata: {labels: ` + appAndAcceptingLabels + `}, spec: {restartPolicy: Never, containers: [{name: a, image: none}]}}}}`, true, false},
+		{"Deployment", "deployments", `{apiVersion: apps/v1, kind: Deployment, spec: {selector: {matchLabels: {app: a}}, template: ` + podTemplate + `}}`, false, false},
 		{"custom kind that can be scaled", "clonesets", `{apiVersion: owners.test/v1, kind: CloneSet, spec: {replicas: 1}, status: {selector: "app=a,rollcall.dev/accepting=true"}}`, true, false},
 		{"custom kind with a selector", "podsetz", `{apiVersion: owners.test/v1, kind: PodSet, spec: {selector: {matchExpressions: [{key: rollcall.dev/accepting, operator: In, values: ["true"]}]}}}`, true, true},
-		{"custom kind with plain labels", "podsetz", `{apiVersion: owners.test/v1, kind: PodSet, spec: {selector: ` + both + `}}`, true, true},
+		{"custom kind with plain labels", "podsetz", `{apiVersion: owners.test/v1, kind: PodSet, spec: {selector: ` + appAndAcceptingLabels + `}}`, true, true},
 		{"custom kind without a selector", "clusters", `{apiVersion: owners.test/v1, kind: Cluster, spec: {instances: 3}}`, false, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			of := owner(t, api, namespace, c.resource, c.manifest)
-			s, _, err := admin.Selector(t.Context(), namespace, of)
-			if err != nil || (s != nil && adoption.DependsOnLabel(s)) != c.binds {
-				t.Errorf("the selector is %v (error %v), want the label rollcall.dev/accepting in it: %t", s, err, c.binds)
+			owner := createWorkload(t, api, namespace, c.resource, c.manifest)
+			s, _, err := admin.Selector(t.Context(), namespace, owner)
+			if err != nil || (s != nil && adoption.DependsOnLabel(s)) != c.selectsLabel {
+				t.Errorf("the selector is %v (error %v), want the label rollcall.dev/accepting in it: %t", s, err, c.selectsLabel)
 			}
-			if s, _, err := least.Selector(t.Context(), namespace, of); apierrors.IsForbidden(err) != c.refused || !c.refused && (s != nil && adoption.DependsOnLabel(s)) != c.binds {
+			if s, _, err := restricted.Selector(t.Context(), namespace, owner); apierrors.IsForbidden(err) != c.forbidden || !c.forbidden && (s != nil && adoption.DependsOnLabel(s)) != c.selectsLabel {
 				t.Errorf("with the controller's permissions, the selector is %v (error %v)", s, err)
 			}
-			of.UID = "another"
-			if s, _, err := admin.Selector(t.Context(), namespace, of); err == nil {
+			owner.UID = "another"
+			if s, _, err := admin.Selector(t.Context(), namespace, owner); err == nil {
 				t.Errorf("got the selector %v of another object with the same name", s)
 			}
 		})
 	}
-	if s, fixed, err := least.Selector(t.Context(), namespace, metav1.OwnerReference{APIVersion: "v1", Kind: "Node", Name: "node-1"}); s != nil || !fixed || err != nil {
+	if s, fixed, err := restricted.Selector(t.Context(), namespace, metav1.OwnerReference{APIVersion: "v1", Kind: "Node", Name: "node-1"}); s != nil || !fixed || err != nil {
 		t.Errorf("the selector of a Node is %v (fixed %t, error %v), want none", s, fixed, err)
 	}
 	if _, _, err := admin.Selector(t.Context(), namespace, metav1.OwnerReference{APIVersion: "owners.test/v1", Kind: "Unknown", Name: "a"}); err == nil {
@@ -94,8 +94,8 @@ func TestSelectorsOfAllWorkloadKindsAreRead(t *testing.T) {
 	}
 }
 
-// controller returns a Reader with the permissions that the kubebuilder markers in reader.go list.
-func controller(t *testing.T, cp *controlplane.ControlPlane) *Reader {
+// newRestrictedReader returns a Reader with the permissions that the kubebuilder markers in reader.go list.
+func newRestrictedReader(t *testing.T, cp *controlplane.ControlPlane) *Reader {
 	t.Helper()
 	kube, err := kubernetes.NewForConfig(cp.AdminConfig())
 	if err != nil {

@@ -21,40 +21,40 @@ import (
 )
 
 const (
-	benchNodes     = 5000
-	benchPresences = 200
-	benchServers   = 1000
-	benchPods      = 30000 // including the pods of the agents and the servers
-	installation   = "rollcall-system"
+	benchNodes            = 5000
+	benchPresences        = 200
+	benchServers          = 1000
+	benchPods             = 30000 // including the pods of the agents and the servers
+	installationNamespace = "rollcall-system"
 )
 
-func uid() types.UID { return types.UID(rand.Text() + rand.Text()[:10]) }
+func randomUID() types.UID { return types.UID(rand.Text() + rand.Text()[:10]) }
 
 func nodeName(n int) string { return fmt.Sprintf("node-%d", n%benchNodes) }
-func zoneOf(n int) string   { return fmt.Sprintf("zone-%d", n%benchNodes%3) }
-func serverOf(n int) string {
+func zoneName(n int) string { return fmt.Sprintf("zone-%d", n%benchNodes%3) }
+func serverName(n int) string {
 	return fmt.Sprintf("shops/shop-%d-%d", n%benchPresences, n/benchPresences)
 }
 
-// kubelet returns the input that the core gets when a kubelet updates its Node object. Each kubelet does so every five
+// nodeUpdateInput returns the input that the core gets when a kubelet updates its Node object. Each kubelet does so every five
 // minutes.
-func kubelet(n, version int) core.Input {
+func nodeUpdateInput(n, version int) core.Input {
 	return core.Object{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{
 		Name: nodeName(n), UID: types.UID(nodeName(n)), ResourceVersion: fmt.Sprint(version),
-		Labels: map[string]string{corev1.LabelTopologyZone: zoneOf(n), corev1.LabelHostname: nodeName(n), corev1.LabelOSStable: "linux", corev1.LabelInstanceTypeStable: "m7.large"},
+		Labels: map[string]string{corev1.LabelTopologyZone: zoneName(n), corev1.LabelHostname: nodeName(n), corev1.LabelOSStable: "linux", corev1.LabelInstanceTypeStable: "m7.large"},
 	}}}
 }
 
-// big drives the core of a leader in a large cluster. All servers answer three agents in time.
-func big(cfg Config) *loop {
-	l := newLoop(cfg, start)
+// newLargeClusterLoop drives the core of a leader in a large cluster. All servers answer three agents in time.
+func newLargeClusterLoop(cfg Config) *fakeLoop {
+	l := newFakeLoop(cfg, testStartTime)
 	take := func(in core.Input) {
 		l.Input(l.now, in)
 		l.core.Take(l.now, in)
 	}
 	pod := func(namespace, name string, node int, labels map[string]string) {
 		take(core.Object{Pod: &corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, UID: uid(), Labels: labels, OwnerReferences: []metav1.OwnerReference{{
+			ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, UID: randomUID(), Labels: labels, OwnerReferences: []metav1.OwnerReference{{
 				APIVersion: "apps/v1", Kind: "ReplicaSet", Name: name[:len(name)-2], UID: types.UID(namespace + name[:len(name)-2]), Controller: new(true),
 			}}},
 			Spec: corev1.PodSpec{NodeName: nodeName(node), Containers: []corev1.Container{{Ports: []corev1.ContainerPort{{Name: "web", ContainerPort: 8080}}}}},
@@ -64,12 +64,12 @@ func big(cfg Config) *loop {
 			},
 		}})
 	}
-	beats, observations := map[record.SessionKey]record.Session{}, map[record.ObservationKey]record.Observation{}
+	agentSessions, observations := map[record.SessionKey]record.Session{}, map[record.ObservationKey]record.Observation{}
 	for n := range benchNodes {
-		take(kubelet(n, 1))
-		pod(installation, fmt.Sprintf("agent-%d", n), n, map[string]string{"app.kubernetes.io/name": "rollcall", "app.kubernetes.io/component": "agent"})
+		take(nodeUpdateInput(n, 1))
+		pod(installationNamespace, fmt.Sprintf("agent-%d", n), n, map[string]string{"app.kubernetes.io/name": "rollcall", "app.kubernetes.io/component": "agent"})
 		for session := range 2 {
-			beats[record.SessionKey{Namespace: installation, Presence: "nodes", Client: fmt.Sprintf("%s:%d", nodeName(n), session)}] = record.Session{Server: installation + "/server-0"}
+			agentSessions[record.SessionKey{Namespace: installationNamespace, Presence: "nodes", Client: fmt.Sprintf("%s:%d", nodeName(n), session)}] = record.Session{Server: installationNamespace + "/server-0"}
 		}
 	}
 	for n := range benchPresences {
@@ -91,8 +91,8 @@ func big(cfg Config) *loop {
 		}})
 	}
 	for n := range benchServers {
-		pod("shops", serverOf(n)[len("shops/"):], n, map[string]string{"app": fmt.Sprintf("shop-%d", n%benchPresences), v1alpha1.AcceptingLabel: "true"})
-		for key, o := range reports(n, wire.ProbeOK) {
+		pod("shops", serverName(n)[len("shops/"):], n, map[string]string{"app": fmt.Sprintf("shop-%d", n%benchPresences), v1alpha1.AcceptingLabel: "true"})
+		for key, o := range serverObservations(n, wire.ProbeOK) {
 			observations[key] = o
 		}
 	}
@@ -103,7 +103,7 @@ func big(cfg Config) *loop {
 		core.Servers{Reset: true},
 		core.Observations{Reset: true, Put: observations},
 		core.Suspicions{Reset: true},
-		core.Beats{Reset: true, Put: beats},
+		core.Beats{Reset: true, Put: agentSessions},
 		core.Directives{Reset: true},
 		core.Pause{Reset: true},
 		core.Assignments{Reset: true},
@@ -117,37 +117,37 @@ func big(cfg Config) *loop {
 	return l
 }
 
-// reports returns the reports of a server's three observers.
-func reports(server int, band wire.ProbeResult) map[record.ObservationKey]record.Observation {
+// serverObservations returns the reports of a server's three observers.
+func serverObservations(server int, result wire.ProbeResult) map[record.ObservationKey]record.Observation {
 	all := map[record.ObservationKey]record.Observation{}
 	for o := range 3 {
-		by := nodeName(server + 1 + o)
-		all[record.ObservationKey{Server: serverOf(server), Observer: by}] = record.Observation{
-			Observation: wire.Observation{Result: band, HasAnswered: true, AnswerMicros: 900}, Node: by, Zone: zoneOf(server + 1 + o), BootTime: 1, Seq: 1,
+		observer := nodeName(server + 1 + o)
+		all[record.ObservationKey{Server: serverName(server), Observer: observer}] = record.Observation{
+			Observation: wire.Observation{Result: result, HasAnswered: true, AnswerMicros: 900}, Node: observer, Zone: zoneName(server + 1 + o), BootTime: 1, Seq: 1,
 		}
 	}
 	return all
 }
 
-// second simulates one second without failures: one decision, and the updates of 16 kubelets.
-func (l *loop) second() {
-	l.updates()
+// simulateIdleSecond simulates one second without failures: one decision, and the updates of 16 kubelets.
+func (l *fakeLoop) simulateIdleSecond() {
+	l.sendNodeUpdates()
 	l.decide()
 	l.now = l.now.Add(time.Second)
 }
 
-// updates gives the core the updates that kubelets send in one second.
-func (l *loop) updates() {
+// sendNodeUpdates gives the core the updates that kubelets send in one second.
+func (l *fakeLoop) sendNodeUpdates() {
 	for range benchNodes / 300 {
-		l.n++
-		in := kubelet(l.n, l.n)
+		l.updateCount++
+		in := nodeUpdateInput(l.updateCount, l.updateCount)
 		l.Input(l.now, in)
 		l.core.Take(l.now, in)
 	}
 }
 
-// written writes the waiting entries into segments, as Run does.
-func (l *loop) written() {
+// flushEntries writes the waiting entries into segments, as Run does.
+func (l *fakeLoop) flushEntries() {
 	if l.Recording != nil {
 		l.segmentsMu.Lock()
 		defer l.segmentsMu.Unlock()
@@ -155,13 +155,13 @@ func (l *loop) written() {
 	}
 }
 
-// zoneFails simulates one second in which a third of the servers and nodes stop answering. The core makes 50 decisions.
-func (l *loop) zoneFails() {
+// simulateZoneFailure simulates one second in which a third of the servers and nodes stop answering. The core makes 50 decisions.
+func (l *fakeLoop) simulateZoneFailure() {
 	const steps = 50
 	for step := range steps {
 		observations, suspicions := map[record.ObservationKey]record.Observation{}, map[record.SuspicionKey]record.Suspicion{}
 		for n := step * 3; n < benchServers; n += steps * 3 {
-			for key, o := range reports(n, wire.ProbeHung) {
+			for key, o := range serverObservations(n, wire.ProbeHung) {
 				observations[key] = o
 			}
 		}
@@ -169,7 +169,7 @@ func (l *loop) zoneFails() {
 			for r := range 5 {
 				by := nodeName(n + 1 + r*3)
 				suspicions[record.SuspicionKey{Node: nodeName(n), Reporter: by}] = record.Suspicion{
-					Suspicion: wire.Suspicion{State: wire.NodeSilent, Detail: "no answer for 1.2s"}, Zone: zoneOf(n + 1), BootTime: 1, Seq: int64(l.n),
+					Suspicion: wire.Suspicion{State: wire.NodeSilent, Detail: "no answer for 1.2s"}, Zone: zoneName(n + 1), BootTime: 1, Seq: int64(l.updateCount),
 				}
 			}
 		}
@@ -185,8 +185,8 @@ func (l *loop) zoneFails() {
 	}
 }
 
-// processor is how much processor time this process has used.
-func processor(b *testing.B) time.Duration {
+// processCPUTime is how much processor time this process has used.
+func processCPUTime(b *testing.B) time.Duration {
 	var used syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &used); err != nil {
 		b.Fatal(err)
@@ -194,28 +194,29 @@ func processor(b *testing.B) time.Duration {
 	return time.Duration(used.Utime.Nano() + used.Stime.Nano())
 }
 
-// BenchmarkRecording shows what a recording costs the leader of a cluster with 1,000 servers and 5,000 nodes. Each
-// operation is a second of the cluster's life. It includes the work that the controller does in another goroutine.
+// BenchmarkRecording shows what a recording costs the leader of a cluster with 1,000 servers and 5,000 nodes.
+// Each operation simulates one second in the cluster. It includes the work that the controller does in
+// another goroutine.
 func BenchmarkRecording(b *testing.B) {
-	for _, life := range []struct {
-		name string
-		pass func(*loop)
-	}{{"rest", (*loop).second}, {"zoneFails", (*loop).zoneFails}} {
+	for _, scenario := range []struct {
+		name           string
+		simulateSecond func(*fakeLoop)
+	}{{"rest", (*fakeLoop).simulateIdleSecond}, {"zoneFails", (*fakeLoop).simulateZoneFailure}} {
 		for _, recorded := range []struct {
 			name string
 			Config
 		}{{"off", Config{}}, {"on", Config{Time: time.Hour, Memory: 64 << 20}}} {
-			b.Run(life.name+"/recording="+recorded.name, func(b *testing.B) {
-				l := big(recorded.Config)
-				l.written()
-				inLoop, before := time.Duration(0), processor(b)
+			b.Run(scenario.name+"/recording="+recorded.name, func(b *testing.B) {
+				l := newLargeClusterLoop(recorded.Config)
+				l.flushEntries()
+				inLoop, before := time.Duration(0), processCPUTime(b)
 				for b.Loop() {
-					began := processor(b)
-					life.pass(l)
-					inLoop += processor(b) - began
-					l.written()
+					began := processCPUTime(b)
+					scenario.simulateSecond(l)
+					inLoop += processCPUTime(b) - began
+					l.flushEntries()
 				}
-				b.ReportMetric((processor(b)-before).Seconds()*1000/float64(b.N), "cpu-ms/op")
+				b.ReportMetric((processCPUTime(b)-before).Seconds()*1000/float64(b.N), "cpu-ms/op")
 				b.ReportMetric(inLoop.Seconds()*1000/float64(b.N), "loop-cpu-ms/op")
 				runtime.GC()
 				var memory runtime.MemStats
@@ -232,23 +233,23 @@ func BenchmarkRecording(b *testing.B) {
 // BenchmarkSnapshot shows how long a snapshot holds up the controller's loop, and how long it takes to write it in another
 // goroutine, in a cluster of that size.
 func BenchmarkSnapshot(b *testing.B) {
-	l := big(Config{})
-	l.second()
+	l := newLargeClusterLoop(Config{})
+	l.simulateIdleSecond()
 	b.Run("copy", func(b *testing.B) {
-		before := processor(b)
+		before := processCPUTime(b)
 		for b.Loop() {
 			l.core.Snapshot()
 		}
-		b.ReportMetric((processor(b)-before).Seconds()*1000/float64(b.N), "cpu-ms/op")
+		b.ReportMetric((processCPUTime(b)-before).Seconds()*1000/float64(b.N), "cpu-ms/op")
 	})
 	b.Run("write", func(b *testing.B) {
-		s, before := l.core.Snapshot(), processor(b)
+		s, before := l.core.Snapshot(), processCPUTime(b)
 		for b.Loop() {
 			if err := core.NewRecorder(io.Discard).Begin(l.now, s); err != nil {
 				b.Fatal(err)
 			}
 		}
-		b.ReportMetric((processor(b)-before).Seconds()*1000/float64(b.N), "cpu-ms/op")
+		b.ReportMetric((processCPUTime(b)-before).Seconds()*1000/float64(b.N), "cpu-ms/op")
 	})
 	b.Run("segment", func(b *testing.B) {
 		var s *segment

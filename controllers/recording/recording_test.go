@@ -20,27 +20,27 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core"
 )
 
-// loop drives a core and a recording as the controller's loop does.
-type loop struct {
+// fakeLoop drives a core and a recording as the controller's loop does.
+type fakeLoop struct {
 	*Recording
-	core *core.Core
-	now  time.Time
-	n    int
+	core        *core.Core
+	now         time.Time
+	updateCount int
 }
 
-func newLoop(cfg Config, now time.Time) *loop {
+func newFakeLoop(cfg Config, now time.Time) *fakeLoop {
 	cfg.Logger = slog.New(slog.DiscardHandler)
-	l := &loop{Recording: New(cfg), now: now, core: core.New(core.Config{Installation: v1alpha1.Installation{Namespace: "rollcall-system"}}, now)}
+	l := &fakeLoop{Recording: New(cfg), now: now, core: core.New(core.Config{Installation: v1alpha1.Installation{Namespace: "rollcall-system"}}, now)}
 	l.Begin(now, l.core.Snapshot())
 	return l
 }
 
-// pass lets time go by. Every ten seconds, a node changes.
-func (l *loop) pass(d time.Duration) {
+// advanceTime lets time go by. Every ten seconds, a node changes.
+func (l *fakeLoop) advanceTime(d time.Duration) {
 	for end := l.now.Add(d); l.now.Before(end); l.now = l.now.Add(10 * time.Second) {
-		l.n++
+		l.updateCount++
 		in := core.Object{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{
-			Name: fmt.Sprintf("node-%d", l.n%20), Labels: map[string]string{"n": rand.Text()},
+			Name: fmt.Sprintf("node-%d", l.updateCount%20), Labels: map[string]string{"n": rand.Text()},
 		}}}
 		l.Input(l.now, in)
 		l.core.Take(l.now, in)
@@ -48,16 +48,16 @@ func (l *loop) pass(d time.Duration) {
 	}
 }
 
-func (l *loop) decide() {
+func (l *fakeLoop) decide() {
 	l.Decision(l.now, 0, l.core.Decide(l.now, 0))
 	if l.Due(l.now) {
 		l.Begin(l.now, l.core.Snapshot())
 	}
 }
 
-// replayed replays an excerpt and returns how many decisions it has. The replay must make
+// replayExcerpt replays an excerpt and returns how many decisions it has. The replay must make
 // the same decisions.
-func replayed(t *testing.T, x Excerpt) (decisions int) {
+func replayExcerpt(t *testing.T, x Excerpt) (decisions int) {
 	t.Helper()
 	var lines bytes.Buffer
 	if err := x.Write(&lines); err != nil {
@@ -76,36 +76,36 @@ func replayed(t *testing.T, x Excerpt) (decisions int) {
 	return decisions
 }
 
-var start = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
+var testStartTime = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 
 func TestARecordingKeepsTheLastHour(t *testing.T) {
-	l := newLoop(Config{Time: time.Hour, Memory: 64 << 20}, start)
-	l.pass(150 * time.Minute)
+	l := newFakeLoop(Config{Time: time.Hour, Memory: 64 << 20}, testStartTime)
+	l.advanceTime(150 * time.Minute)
 	all, err := l.Since(time.Time{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if kept := l.now.Sub(all.From); kept < time.Hour || kept > 70*time.Minute {
-		t.Errorf("the recording covers %v, want 60 to 70 minutes", kept)
+	if covered := l.now.Sub(all.From); covered < time.Hour || covered > 70*time.Minute {
+		t.Errorf("the recording covers %v, want 60 to 70 minutes", covered)
 	}
-	if n, want := replayed(t, all), int(l.now.Sub(all.From)/(10*time.Second)); n < want-1 || n > want {
+	if n, want := replayExcerpt(t, all), int(l.now.Sub(all.From)/(10*time.Second)); n < want-1 || n > want {
 		t.Errorf("%d decisions were replayed, want %d", n, want)
 	}
 	half, err := l.Since(l.now.Add(-30 * time.Minute))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if kept := l.now.Sub(half.From); kept < 30*time.Minute || kept > 40*time.Minute {
-		t.Errorf("requested the last 30 minutes, got %v", kept)
+	if covered := l.now.Sub(half.From); covered < 30*time.Minute || covered > 40*time.Minute {
+		t.Errorf("requested the last 30 minutes, got %v", covered)
 	}
-	replayed(t, half)
+	replayExcerpt(t, half)
 }
 
 func TestRecordingStaysWithinMemoryLimit(t *testing.T) {
 	const limit = 64 << 10
-	l := newLoop(Config{Time: 1000 * time.Hour, Memory: limit}, start)
+	l := newFakeLoop(Config{Time: 1000 * time.Hour, Memory: limit}, testStartTime)
 	for range 20 {
-		l.pass(30 * time.Minute)
+		l.advanceTime(30 * time.Minute)
 		if _, err := l.Since(time.Time{}); err != nil {
 			t.Fatal(err)
 		}
@@ -113,23 +113,23 @@ func TestRecordingStaysWithinMemoryLimit(t *testing.T) {
 		for _, s := range l.segments {
 			size += s.memoryBytes()
 		}
-		if size > limit || l.now.Sub(start) > 5*time.Hour && size < limit/2 {
-			t.Fatalf("after %v, the recording takes %d bytes, want at most the limit, and later at least half of it", l.now.Sub(start), size)
+		if size > limit || l.now.Sub(testStartTime) > 5*time.Hour && size < limit/2 {
+			t.Fatalf("after %v, the recording takes %d bytes, want at most the limit, and later at least half of it", l.now.Sub(testStartTime), size)
 		}
 	}
 	x, err := l.Since(time.Time{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !x.From.After(start) {
+	if !x.From.After(testStartTime) {
 		t.Error("the recording still goes back to the start")
 	}
-	replayed(t, x)
+	replayExcerpt(t, x)
 }
 
 func TestRecordingRestartsWhenQueueIsFull(t *testing.T) {
-	l := newLoop(Config{Time: time.Hour, Memory: 64 << 20}, start)
-	l.pass(time.Minute)
+	l := newFakeLoop(Config{Time: time.Hour, Memory: 64 << 20}, testStartTime)
+	l.advanceTime(time.Minute)
 	if _, err := l.Since(time.Time{}); err != nil { // Since writes the entries that wait
 		t.Fatal(err)
 	}
@@ -139,23 +139,23 @@ func TestRecordingRestartsWhenQueueIsFull(t *testing.T) {
 	if n := len(l.pendingEntries); n > maxPendingEntries {
 		t.Errorf("%d entries wait to be written, want at most maxWaiting", n)
 	}
-	if x, err := l.Since(time.Time{}); err != nil || replayed(t, x) != 6 {
+	if x, err := l.Since(time.Time{}); err != nil || replayExcerpt(t, x) != 6 {
 		t.Errorf("earlier entries were lost: %v", err)
 	}
-	anew := l.now
-	l.pass(time.Minute)
+	restartedAt := l.now
+	l.advanceTime(time.Minute)
 	x, err := l.Since(time.Time{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n := replayed(t, x); !x.From.Equal(anew) || n != 5 {
-		t.Errorf("%d decisions since %v were replayed, want 5 since %v", n, x.From, anew)
+	if n := replayExcerpt(t, x); !x.From.Equal(restartedAt) || n != 5 {
+		t.Errorf("%d decisions since %v were replayed, want 5 since %v", n, x.From, restartedAt)
 	}
 }
 
 func TestWithoutRoomForASnapshotNothingIsRecorded(t *testing.T) {
-	l := newLoop(Config{Time: time.Hour, Memory: 1000}, start)
-	l.pass(time.Minute)
+	l := newFakeLoop(Config{Time: time.Hour, Memory: 1000}, testStartTime)
+	l.advanceTime(time.Minute)
 	if _, err := l.Since(time.Time{}); err == nil || !strings.Contains(err.Error(), "--recording-memory") {
 		t.Errorf("got error %v, want one that names --recording-memory", err)
 	}
@@ -165,8 +165,8 @@ func TestWithoutRoomForASnapshotNothingIsRecorded(t *testing.T) {
 }
 
 func TestRecordingHTTPEndpoints(t *testing.T) {
-	l := newLoop(Config{Time: time.Hour, Memory: 64 << 20}, time.Now().Add(-20*time.Minute))
-	l.pass(20 * time.Minute)
+	l := newFakeLoop(Config{Time: time.Hour, Memory: 64 << 20}, time.Now().Add(-20*time.Minute))
+	l.advanceTime(20 * time.Minute)
 	get := func(r *Recording, path string, header ...string) *httptest.ResponseRecorder {
 		mux := http.NewServeMux()
 		(&Handler{Recording: r, ID: "controller-0", Leading: func() bool { return true }}).Register(mux)

@@ -11,13 +11,13 @@ import (
 
 // BenchmarkReplay shows what it costs to replay an hour of a cluster with 1,000 servers and 5,000 nodes.
 func BenchmarkReplay(b *testing.B) {
-	l := big(Config{Time: 2 * time.Hour, Memory: 256 << 20})
+	l := newLargeClusterLoop(Config{Time: 2 * time.Hour, Memory: 256 << 20})
 	for range 3600 {
-		l.updates()
-		l.written()
+		l.sendNodeUpdates()
+		l.flushEntries()
 		l.now = l.now.Add(time.Second)
 	}
-	x, err := l.Since(start)
+	x, err := l.Since(testStartTime)
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -31,7 +31,7 @@ func BenchmarkReplay(b *testing.B) {
 		}
 		return nil
 	}
-	began := processor(b)
+	began := processCPUTime(b)
 	for b.Loop() {
 		r, err := replay.Read(bytes.NewReader(recording.Bytes()))
 		if err == nil {
@@ -41,5 +41,5 @@ func BenchmarkReplay(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
-	b.ReportMetric((processor(b)-began).Seconds()/float64(b.N), "cpu-s/op")
+	b.ReportMetric((processCPUTime(b)-began).Seconds()/float64(b.N), "cpu-s/op")
 }

@@ -40,7 +40,7 @@ func TestAClientIsFoundUnderEveryPresenceThatKnowsIt(t *testing.T) {
 		t.Fatalf("%v, %v", results, err)
 	}
 
-	f := Finder{Store: s, Known: known{}}
+	f := Finder{Store: s, Known: fakeController{}}
 	here := explain.Session{Presence: "im/android", Server: "im/server-1", Online: true, Since: since, Interval: metav1.Duration{Duration: 30 * time.Second}}
 	gone := explain.Session{Presence: "im/ios", Server: "im/server-2", Since: since, LastSeen: since.Add(-time.Minute)}
 	for _, tt := range []struct {
@@ -65,8 +65,8 @@ func TestAClientIsFoundUnderEveryPresenceThatKnowsIt(t *testing.T) {
 	}
 }
 
-// known is a controller that has three Presences of clients.
-type known struct{}
+// fakeController is a controller that has three Presences of clients.
+type fakeController struct{}
 
-func (known) Clients() []string                      { return []string{"im/android", "im/ios", "im/web"} }
-func (known) Duplicates() []record.DuplicateClientID { return nil }
+func (fakeController) Clients() []string                      { return []string{"im/android", "im/ios", "im/web"} }
+func (fakeController) Duplicates() []record.DuplicateClientID { return nil }

@@ -14,35 +14,35 @@ import (
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 
-// controllers runs Around with fake controllers, which do nothing until they are stopped.
-type controllers struct {
-	world
-	home       string
-	ended      chan struct{}      // closed when the fake controllers have stopped
-	result     chan error         // the result of Around
-	terminated context.CancelFunc // terminates the controllers' pod
-	out        *corev1.Pod        // a pod that is out of service
+// fakeControllers runs Around with fake controllers, which do nothing until they are stopped.
+type fakeControllers struct {
+	testCluster
+	namespace       string
+	stopped         chan struct{} // closed when the fake controllers have stopped
+	result          chan error    // the result of Around
+	terminatePod    context.CancelFunc
+	outOfServicePod *corev1.Pod
 }
 
-func start(t *testing.T, home string, before ...string) *controllers {
+func startFakeControllers(t *testing.T, home string, existingConfigMaps ...string) *fakeControllers {
 	t.Helper()
-	c := &controllers{world: newCluster(t), home: controlplane.ForTest(t).Namespace(t, home), ended: make(chan struct{}), result: make(chan error, 1)}
-	for _, name := range before {
-		c.make(configMap(c.home, name))
+	c := &fakeControllers{testCluster: newTestCluster(t), namespace: controlplane.ForTest(t).Namespace(t, home), stopped: make(chan struct{}), result: make(chan error, 1)}
+	for _, name := range existingConfigMaps {
+		c.mustCreate(newConfigMap(c.namespace, name))
 	}
-	c.presence(c.home, c.home)
-	c.out = c.pod(c.home, "chat-0", "chat")
+	c.createPresence(c.namespace, c.namespace)
+	c.outOfServicePod = c.createOutOfServicePod(c.namespace, "chat-0", "chat")
 	ctx, cancel := context.WithCancel(t.Context())
-	c.terminated = cancel
+	c.terminatePod = cancel
 	t.Cleanup(cancel)
 	begun := make(chan struct{})
 	go func() {
 		c.result <- Around(ctx, Config{
-			RestConfig: controlplane.ForTest(t).AdminConfig(), Installation: v1alpha1.Installation{Namespace: c.home, LabelledOnly: true}, Logger: slog.New(slog.DiscardHandler),
+			RestConfig: controlplane.ForTest(t).AdminConfig(), Installation: v1alpha1.Installation{Namespace: c.namespace, LabelledOnly: true}, Logger: slog.New(slog.DiscardHandler),
 		}, func(ctx context.Context) error {
 			close(begun)
 			<-ctx.Done()
-			close(c.ended)
+			close(c.stopped)
 			return nil
 		})
 	}()
@@ -50,16 +50,16 @@ func start(t *testing.T, home string, before ...string) *controllers {
 	return c
 }
 
-func configMap(namespace, name string) *corev1.ConfigMap {
+func newConfigMap(namespace, name string) *corev1.ConfigMap {
 	return &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name}}
 }
 
-func (c *controllers) inService() bool {
-	c.read(c.out)
-	return c.out.Labels[v1alpha1.AcceptingLabel] == "true"
+func (c *fakeControllers) isPodInService() bool {
+	c.mustGet(c.outOfServicePod)
+	return c.outOfServicePod.Labels[v1alpha1.AcceptingLabel] == "true"
 }
 
-func (c *controllers) eventually(what string, done func() bool) {
+func (c *fakeControllers) eventually(what string, done func() bool) {
 	c.t.Helper()
 	err := wait.PollUntilContextTimeout(c.t.Context(), 20*time.Millisecond, time.Minute, true, func(context.Context) (bool, error) { return done(), nil })
 	if err != nil {
@@ -68,16 +68,16 @@ func (c *controllers) eventually(what string, done func() bool) {
 }
 
 func TestUninstallPutsPodsBackInService(t *testing.T) {
-	c := start(t, "asked")
+	c := startFakeControllers(t, "asked")
 	// Like Helm, delete it again at once.
-	request := configMap(c.home, Request)
-	c.make(request)
+	request := newConfigMap(c.namespace, Request)
+	c.mustCreate(request)
 	if err := c.Delete(t.Context(), request); err != nil {
 		t.Fatal(err)
 	}
-	<-c.ended
-	c.eventually("the pod to be in service", c.inService)
-	c.terminated()
+	<-c.stopped
+	c.eventually("the pod to be in service", c.isPodInService)
+	c.terminatePod()
 	if err := <-c.result; err != nil {
 		t.Error(err)
 	}
@@ -85,27 +85,27 @@ func TestUninstallPutsPodsBackInService(t *testing.T) {
 
 // `helm template | kubectl apply` creates the Request together with everything else.
 func TestOldUninstallRequestIsIgnored(t *testing.T) {
-	c := start(t, "applied", Request, installationConfigMap)
-	c.terminated()
+	c := startFakeControllers(t, "applied", Request, installationConfigMap)
+	c.terminatePod()
 	if err := <-c.result; err != nil {
 		t.Error(err)
 	}
-	if c.inService() {
+	if c.isPodInService() {
 		t.Error("the pod is back in service, although Rollcall is not being uninstalled")
 	}
 }
 
 // Argo CD creates no Request, but it deletes the controllers before their permissions.
 func TestDeletedInstallationPutsPodsBackInService(t *testing.T) {
-	c := start(t, "deleted", installationConfigMap)
-	if err := c.Delete(t.Context(), configMap(c.home, installationConfigMap)); err != nil {
+	c := startFakeControllers(t, "deleted", installationConfigMap)
+	if err := c.Delete(t.Context(), newConfigMap(c.namespace, installationConfigMap)); err != nil {
 		t.Fatal(err)
 	}
-	c.terminated()
+	c.terminatePod()
 	if err := <-c.result; err != nil {
 		t.Error(err)
 	}
-	if !c.inService() {
+	if !c.isPodInService() {
 		t.Error("the pod is still out of service")
 	}
 }

@@ -23,17 +23,17 @@ import (
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 
-// others is the namespace of another installation.
-const others = "rollcall-b"
+// otherInstallation is the namespace of another installation.
+const otherInstallation = "rollcall-b"
 
-type world struct {
+type testCluster struct {
 	t *testing.T
 	client.Client
 }
 
-// make creates an object. If status functions are given, each changes the status, which is then
+// mustCreate creates an object. If status functions are given, each changes the status, which is then
 // written.
-func (c world) make(o client.Object, status ...func()) {
+func (c testCluster) mustCreate(o client.Object, status ...func()) {
 	c.t.Helper()
 	if err := c.Create(c.t.Context(), o); err != nil {
 		c.t.Fatal(err)
@@ -46,16 +46,16 @@ func (c world) make(o client.Object, status ...func()) {
 	}
 }
 
-// read updates o from the API server.
-func (c world) read(o client.Object) {
+// mustGet updates o from the API server.
+func (c testCluster) mustGet(o client.Object) {
 	c.t.Helper()
 	if err := c.Get(c.t.Context(), client.ObjectKeyFromObject(o), o); err != nil {
 		c.t.Fatal(err)
 	}
 }
 
-func (c world) presence(namespace, installation string) {
-	c.make(&v1alpha1.Presence{
+func (c testCluster) createPresence(namespace, installation string) {
+	c.mustCreate(&v1alpha1.Presence{
 		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "chat", Labels: map[string]string{v1alpha1.InstallationLabel: installation}},
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 			Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": "chat"}}, Port: intstr.FromInt32(1883), Probe: v1alpha1.ProbeSpec{MQTT: &v1alpha1.MQTTProbe{}},
@@ -63,8 +63,8 @@ func (c world) presence(namespace, installation string) {
 	})
 }
 
-// pod creates a pod that is out of service, both by its label and by its readiness gate.
-func (c world) pod(namespace, name, app string) *corev1.Pod {
+// createOutOfServicePod creates a pod that is out of service, both by its label and by its readiness gate.
+func (c testCluster) createOutOfServicePod(namespace, name, app string) *corev1.Pod {
 	p := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, Labels: map[string]string{"app": app, v1alpha1.AcceptingLabel: "false"}},
 		Spec: corev1.PodSpec{
@@ -72,27 +72,27 @@ func (c world) pod(namespace, name, app string) *corev1.Pod {
 			ReadinessGates: []corev1.PodReadinessGate{{ConditionType: v1alpha1.AcceptingGate}},
 		},
 	}
-	c.make(p, func() {
+	c.mustCreate(p, func() {
 		p.Status.Conditions = []corev1.PodCondition{{Type: v1alpha1.AcceptingGate, Status: corev1.ConditionFalse}}
 	})
 	return p
 }
 
-func (c world) node(name, by string) *corev1.Node {
+func (c testCluster) createTaintedNode(name, taintedBy string) *corev1.Node {
 	n := &corev1.Node{
-		ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{v1alpha1.TaintedByAnnotation: by}},
+		ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{v1alpha1.TaintedByAnnotation: taintedBy}},
 		Spec: corev1.NodeSpec{Taints: []corev1.Taint{
 			{Key: "someone.example/else", Effect: corev1.TaintEffectNoSchedule},
 			{Key: v1alpha1.UnreachableTaint, Effect: corev1.TaintEffectNoExecute, TimeAdded: new(metav1.NewTime(time.Now()))},
 		}},
 	}
-	c.make(n)
+	c.mustCreate(n)
 	c.t.Cleanup(func() { _ = c.Delete(c.t.Context(), n) })
 	return n
 }
 
-// newCluster returns a client of a real API server.
-func newCluster(t *testing.T) world {
+// newTestCluster returns a client of a real API server.
+func newTestCluster(t *testing.T) testCluster {
 	t.Helper()
 	scheme := runtime.NewScheme()
 	if err := clientgoscheme.AddToScheme(scheme); err != nil {
@@ -105,11 +105,11 @@ func newCluster(t *testing.T) world {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return world{t, api}
+	return testCluster{t, api}
 }
 
 func TestUninstallRevertsOnlyOwnChanges(t *testing.T) {
-	c, config := newCluster(t), controlplane.ForTest(t).AdminConfig()
+	c, config := newTestCluster(t), controlplane.ForTest(t).AdminConfig()
 	home, tenant, foreign := controlplane.ForTest(t).Namespace(t, "home"), controlplane.ForTest(t).Namespace(t, "tenant"), controlplane.ForTest(t).Namespace(t, "foreign")
 	controllers := &appsv1.Deployment{
 		ObjectMeta: metav1.ObjectMeta{Namespace: home, Name: "controllers"},
@@ -121,21 +121,21 @@ func TestUninstallRevertsOnlyOwnChanges(t *testing.T) {
 			},
 		},
 	}
-	c.make(controllers)
-	c.presence(tenant, home)
-	c.presence(foreign, others)
-	out, unselected, theirs := c.pod(tenant, "chat-0", "chat"), c.pod(tenant, "web-0", "web"), c.pod(foreign, "chat-0", "chat")
-	ours, notOurs := c.node(home+"-1", home), c.node(home+"-2", others)
+	c.mustCreate(controllers)
+	c.createPresence(tenant, home)
+	c.createPresence(foreign, otherInstallation)
+	out, unselected, theirs := c.createOutOfServicePod(tenant, "chat-0", "chat"), c.createOutOfServicePod(tenant, "web-0", "web"), c.createOutOfServicePod(foreign, "chat-0", "chat")
+	ours, notOurs := c.createTaintedNode(home+"-1", home), c.createTaintedNode(home+"-2", otherInstallation)
 
 	gating := &rbacv1.RoleBinding{ObjectMeta: metav1.ObjectMeta{Namespace: home, Name: gatesRoleBinding}, RoleRef: rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: gatesRoleBinding}}
-	c.make(gating)
+	c.mustCreate(gating)
 	waiting := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: foreign, Name: "new"}, Spec: *out.Spec.DeepCopy()}
-	c.make(waiting)
+	c.mustCreate(waiting)
 	slice := &discoveryv1.EndpointSlice{AddressType: discoveryv1.AddressTypeIPv4, ObjectMeta: metav1.ObjectMeta{
 		Namespace: foreign, Name: "chat-abc", // no Presence of this installation selects its pods any more
-		Annotations: map[string]string{v1alpha1.OutOfServiceAnnotation(home): "a", v1alpha1.OutOfServiceAnnotation(others): "b"},
+		Annotations: map[string]string{v1alpha1.OutOfServiceAnnotation(home): "a", v1alpha1.OutOfServiceAnnotation(otherInstallation): "b"},
 	}}
-	c.make(slice)
+	c.mustCreate(slice)
 
 	for range 2 { // Run can be repeated.
 		err := Run(t.Context(), Config{
@@ -149,45 +149,45 @@ func TestUninstallRevertsOnlyOwnChanges(t *testing.T) {
 		t.Errorf("new pods still get readiness gates: %v", err)
 	}
 	restored := &discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{Namespace: slice.Namespace, Name: slice.Name}}
-	if c.read(restored); len(cluster.OutOfServicePods(restored, home)) != 0 || len(cluster.OutOfServicePods(restored, others)) != 1 {
+	if c.mustGet(restored); len(cluster.OutOfServicePods(restored, home)) != 0 || len(cluster.OutOfServicePods(restored, otherInstallation)) != 1 {
 		t.Errorf("the EndpointSlice has the annotations %v, want only that of the other installation", restored.Annotations)
 	}
 	if restored.Generation != slice.Generation+1 {
 		t.Errorf("the EndpointSlice has generation %d, want %d: otherwise Kubernetes doesn't restore its endpoints", restored.Generation, slice.Generation+1)
 	}
-	if c.read(waiting); v1alpha1.GateOf(waiting) != corev1.ConditionTrue {
+	if c.mustGet(waiting); v1alpha1.GateOf(waiting) != corev1.ConditionTrue {
 		t.Error("a new pod still waits for its readiness gate")
 	}
 	for _, o := range []client.Object{controllers, out, unselected, theirs, ours, notOurs} {
-		c.read(o)
+		c.mustGet(o)
 	}
 	if *controllers.Spec.Replicas != 0 {
 		t.Errorf("the Deployment of the controllers has %d replicas, want 0", *controllers.Spec.Replicas)
 	}
 	for _, p := range []struct {
-		what string
-		pod  *corev1.Pod
-		in   bool
+		what      string
+		pod       *corev1.Pod
+		inService bool
 	}{{"a pod of this installation", out, true}, {"a pod that no Presence selects", unselected, false}, {"a pod of another installation", theirs, false}} {
-		if in := p.pod.Labels[v1alpha1.AcceptingLabel] == "true"; in != p.in {
-			t.Errorf("%s: in service by its label: %t, want %t", p.what, in, p.in)
+		if inService := p.pod.Labels[v1alpha1.AcceptingLabel] == "true"; inService != p.inService {
+			t.Errorf("%s: in service by its label: %t, want %t", p.what, inService, p.inService)
 		}
-		if in := v1alpha1.GateOf(p.pod) == corev1.ConditionTrue; in != p.in {
-			t.Errorf("%s: in service by its readiness gate: %t, want %t", p.what, in, p.in)
+		if inService := v1alpha1.GateOf(p.pod) == corev1.ConditionTrue; inService != p.inService {
+			t.Errorf("%s: in service by its readiness gate: %t, want %t", p.what, inService, p.inService)
 		}
 	}
-	for namespace, said := range map[string]bool{tenant: true, foreign: false} {
+	for namespace, wantNotRunning := range map[string]bool{tenant: true, foreign: false} {
 		p := &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "chat"}}
-		c.read(p)
+		c.mustGet(p)
 		for kind, status := range map[string]metav1.ConditionStatus{
 			v1alpha1.ConditionReady: metav1.ConditionFalse, v1alpha1.ConditionHealthy: metav1.ConditionUnknown, v1alpha1.ConditionFrozen: metav1.ConditionTrue,
 		} {
-			if got := meta.FindStatusCondition(p.Status.Conditions, kind); (got != nil) != said || said && (got.Status != status || got.Reason != v1alpha1.ReasonNotRunning) {
-				t.Errorf("the Presence in %s: %s is %+v, want the reason NotRunning: %t", namespace, kind, got, said)
+			if got := meta.FindStatusCondition(p.Status.Conditions, kind); (got != nil) != wantNotRunning || wantNotRunning && (got.Status != status || got.Reason != v1alpha1.ReasonNotRunning) {
+				t.Errorf("the Presence in %s: %s is %+v, want the reason NotRunning: %t", namespace, kind, got, wantNotRunning)
 			}
 		}
-		if (p.Status.Reason == v1alpha1.ReasonNotRunning) != said {
-			t.Errorf("the Presence in %s has the reason %q, want NotRunning: %t", namespace, p.Status.Reason, said)
+		if (p.Status.Reason == v1alpha1.ReasonNotRunning) != wantNotRunning {
+			t.Errorf("the Presence in %s has the reason %q, want NotRunning: %t", namespace, p.Status.Reason, wantNotRunning)
 		}
 	}
 	for _, n := range []struct {
@@ -195,9 +195,9 @@ func TestUninstallRevertsOnlyOwnChanges(t *testing.T) {
 		node    *corev1.Node
 		tainted bool
 	}{{"a node that this installation tainted", ours, false}, {"a node that another installation tainted", notOurs, true}} {
-		is := cluster.NodeMarkersOf(n.node)
-		if is.HasTaint != n.tainted || (is.TaintedBy != "") != n.tainted {
-			t.Errorf("%s: %+v, want tainted %t", n.what, is, n.tainted)
+		markers := cluster.NodeMarkersOf(n.node)
+		if markers.HasTaint != n.tainted || (markers.TaintedBy != "") != n.tainted {
+			t.Errorf("%s: %+v, want tainted %t", n.what, markers, n.tainted)
 		}
 		if !slices.ContainsFunc(n.node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == "someone.example/else" }) {
 			t.Errorf("%s has lost a taint that isn't Rollcall's: %v", n.what, n.node.Spec.Taints)

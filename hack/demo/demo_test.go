@@ -38,12 +38,12 @@ func TestDemoRunsAtSmallScale(t *testing.T) {
 			if err := runScenario(ctx, w, w.options); err != nil {
 				t.Fatalf("%v\nLogs:\n%s", err, w.LogTails())
 			}
-			check(t, w, w.options)
+			checkResults(t, w, w.options)
 		})
 	}
 }
 
-func check(t *testing.T, w *demoCluster, o options) {
+func checkResults(t *testing.T, w *demoCluster, o options) {
 	t.Helper()
 	f := w.results
 	if f.VerdictSeconds < 0 {

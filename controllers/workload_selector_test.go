@@ -14,15 +14,15 @@ import (
 
 // With commonLabels, kustomize writes the label rollcall.dev/accepting into the selectors of workloads.
 func TestPodKeepsLabelThatItsWorkloadSelects(t *testing.T) {
-	w := newWorld(t, 0)
+	w := newTestEnv(t, 0)
 	both := map[string]string{"app": "web", v1alpha1.AcceptingLabel: "true"}
 	set := &appsv1.ReplicaSet{
 		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: "web"},
 		Spec:       appsv1.ReplicaSetSpec{Replicas: new(int32(3)), Selector: &metav1.LabelSelector{MatchLabels: both}},
 	}
-	var pods []*server
+	var pods []*fakeServer
 	for i := range 3 {
-		s := w.service(fmt.Sprintf("web-%d", i), fmt.Sprintf("far-%d", i))
+		s := w.createServicePod(fmt.Sprintf("web-%d", i), fmt.Sprintf("far-%d", i))
 		if i == 0 {
 			set.Spec.Template.Labels, set.Spec.Template.Spec = both, *s.pod.Spec.DeepCopy()
 			w.create(set)
@@ -31,22 +31,22 @@ func TestPodKeepsLabelThatItsWorkloadSelects(t *testing.T) {
 		if err := w.api.Update(t.Context(), s.pod); err != nil {
 			t.Fatal(err)
 		}
-		w.hear(s, wire.ProbeOK, zones...)
-		w.severer(fmt.Sprintf("far-%d", i), 1, s, wire.ProbeOK, 100)
+		w.reportFromZones(s, wire.ProbeOK, agentZones...)
+		w.reportFromSeverer(fmt.Sprintf("far-%d", i), 1, s, wire.ProbeOK, 100)
 		pods = append(pods, s)
 	}
-	w.following()
-	w.watchWeb()
-	c, _ := w.controller("one")
-	w.ready(c)
+	w.createServiceWithAcceptingLabel()
+	w.createWebPresence()
+	c, _ := w.startController("one")
+	w.waitUntilReady(c)
 	w.eventually("the condition Diverted says that a workload selects the label", func() bool {
-		return says(w.presence("web"), v1alpha1.ConditionDiverted, "False", v1alpha1.ReasonLabelInSelector)
+		return hasCondition(w.getPresence("web"), v1alpha1.ConditionDiverted, "False", v1alpha1.ReasonLabelInSelector)
 	})
-	w.hear(pods[1], wire.ProbeHung, "a", "b")
-	w.severer("far-1", 2, pods[1], wire.ProbeInputUnread, 100)
+	w.reportFromZones(pods[1], wire.ProbeHung, "a", "b")
+	w.reportFromSeverer("far-1", 2, pods[1], wire.ProbeInputUnread, 100)
 	w.eventually("the pod is Overloaded", func() bool {
-		n := w.presence("web").Status.Counts.Overloaded
+		n := w.getPresence("web").Status.Counts.Overloaded
 		return n != nil && *n == 1
 	})
-	w.always("its label is unchanged, and no clients are moved", 3*time.Second, func() bool { return w.accepting("web-1") == "true" && len(w.failovers()) == 0 })
+	w.consistently("its label is unchanged, and no clients are moved", 3*time.Second, func() bool { return w.acceptingLabel("web-1") == "true" && len(w.listFailovers()) == 0 })
 }

@@ -13,17 +13,17 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// A server that fails often is back in service, and should get clients back. Then all controllers are
-// lost. The next one finds both facts in etcd: the server's penalty, and the clients that are due.
+// A server that fails often is back in service, and should get clients back. Then all controllers are lost.
+// The next one finds both facts in etcd: the server's penalty, and its pending failback.
 func TestNewControllerRestoresPenaltiesAndReturningClients(t *testing.T) {
-	w := newWorld(t, 3)
-	w.watchServers(v1alpha1.ModeAutomatic)
-	back := w.servers["server-2"]
-	back.holds(0)
-	w.servers["server-0"].holds(150)
-	w.servers["server-1"].holds(150)
+	w := newTestEnv(t, 3)
+	w.createServersPresence(v1alpha1.ModeAutomatic)
+	back := w.serversByPod["server-2"]
+	back.setClientCount(0)
+	w.serversByPod["server-0"].setClientCount(150)
+	w.serversByPod["server-1"].setClientCount(150)
 
-	earlier := w.open()
+	earlier := w.openStore()
 	term, err := earlier.Campaign(t.Context(), "earlier")
 	if err != nil {
 		t.Fatal(err)
@@ -48,8 +48,8 @@ func TestNewControllerRestoresPenaltiesAndReturningClients(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	c, _ := w.controller("later")
-	w.ready(c)
+	c, _ := w.startController("later")
+	w.waitUntilReady(c)
 	judged := func() verdict.Verdict {
 		p := c.loop.lastResult().Populations[types.NamespacedName{Namespace: w.namespace, Name: "servers"}]
 		if p == nil {
@@ -59,25 +59,25 @@ func TestNewControllerRestoresPenaltiesAndReturningClients(t *testing.T) {
 	}
 	w.eventually("the new controller knows the server's penalty", func() bool { v := judged(); return v.Penalty == 5500 && v.PenaltyAt.Equal(failed) })
 	w.eventually("the server gets clients back", func() bool {
-		for _, fo := range w.failovers() {
+		for _, fo := range w.listFailovers() {
 			if fo.Spec.Reason == v1alpha1.FailoverReturned && fo.Spec.Targets[0].Server == "server-2" {
 				return true
 			}
 		}
 		return false
 	})
-	w.eventually("no clients are due any more", func() bool { return len(snapshot(t, w.store.WatchPendingFailbacks)) == 0 })
+	w.eventually("no clients are due any more", func() bool { return len(firstWatchSnapshot(t, w.store.WatchPendingFailbacks)) == 0 })
 
 	// The next failure adds to the old penalty. The new penalty is stored in etcd, too.
-	w.hear(back, wire.ProbeHung, "a", "b", "c")
+	w.reportFromZones(back, wire.ProbeHung, "a", "b", "c")
 	w.eventually("the server is kept out of service because of its penalty", func() bool {
-		p := snapshot(t, w.store.WatchPenalties)[back.name()]
+		p := firstWatchSnapshot(t, w.store.WatchPenalties)[back.name()]
 		return p.Value > 6000 && p.Value < 6500 && p.SuppressedUntil.After(p.FailedAt) && !judged().SuppressedUntil.IsZero()
 	})
 }
 
-// snapshot returns the current content of a watch.
-func snapshot[V any](t *testing.T, watch func(context.Context) <-chan record.WatchUpdate[string, V]) map[string]V {
+// firstWatchSnapshot returns the current content of a watch.
+func firstWatchSnapshot[V any](t *testing.T, watch func(context.Context) <-chan record.WatchUpdate[string, V]) map[string]V {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

@@ -23,86 +23,86 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// mortal is a node that can die and return. Its agent sends heartbeats to server-0, and the agents
-// of the three zones observe it.
-type mortal struct {
-	w        *world
-	name     string
-	revision int64 // of the agent's session in etcd
+// failableNode is a node that can fail and recover. Its agent sends heartbeats to server-0, and the agents of
+// the three zones observe it.
+type failableNode struct {
+	env             *testEnv
+	name            string
+	sessionRevision int64 // of the agent's session in etcd
 }
 
-func (w *world) mortal() *mortal {
+func (w *testEnv) addFailableNode() *failableNode {
 	w.t.Helper()
-	m := &mortal{w: w, name: w.namespace + "-mortal"}
+	m := &failableNode{env: w, name: w.namespace + "-mortal"}
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: m.name, Labels: map[string]string{corev1.LabelTopologyZone: "d"}},
 		Spec: corev1.NodeSpec{Taints: []corev1.Taint{{Key: "someone.example/else", Effect: corev1.TaintEffectNoSchedule}}}}
 	w.create(node)
 	w.t.Cleanup(func() { _ = w.api.Delete(context.Background(), node) })
-	m.beats(true)
+	m.writeAgentSession(true)
 	return m
 }
 
-// beats writes the agent's session into etcd, as server-0 would.
-func (m *mortal) beats(online bool) {
-	m.w.t.Helper()
-	s := m.w.servers["server-0"]
+// writeAgentSession writes the agent's session into etcd, as server-0 would.
+func (m *failableNode) writeAgentSession(online bool) {
+	m.env.t.Helper()
+	s := m.env.serversByPod["server-0"]
 	write := store.SessionWrite{
-		Key:     record.SessionKey{Namespace: m.w.namespace, Presence: "nodes", Client: m.name + ":0"},
+		Key:     record.SessionKey{Namespace: m.env.namespace, Presence: "nodes", Client: m.name + ":0"},
 		Session: record.Session{Server: s.name(), Incarnation: s.record.Incarnation, Since: time.Now().UnixMilli(), Interval: 1000, Offline: !online},
 	}
-	write.Revision = m.revision
+	write.Revision = m.sessionRevision
 	if online {
-		bucket, err := m.w.store.NewBucket(m.w.t.Context(), s.name(), s.record.Incarnation)
+		bucket, err := m.env.store.NewBucket(m.env.t.Context(), s.name(), s.record.Incarnation)
 		if err != nil {
-			m.w.t.Fatal(err)
+			m.env.t.Fatal(err)
 		}
 		write.Bucket = bucket.ID
 	}
-	done, err := m.w.store.WriteSessions(m.w.t.Context(), []store.SessionWrite{write})
+	done, err := m.env.store.WriteSessions(m.env.t.Context(), []store.SessionWrite{write})
 	if err != nil || !done[0].Written {
-		m.w.t.Fatalf("%v: %+v", err, done)
+		m.env.t.Fatalf("%v: %+v", err, done)
 	}
-	m.revision = done[0].Revision
+	m.sessionRevision = done[0].Revision
 }
 
-// reporters makes the agents of the three zones report the state of this node.
-func (m *mortal) reporters(word wire.NodeState) {
-	m.w.t.Helper()
-	for _, zone := range zones {
-		r := m.w.said[m.w.namespace+"-"+zone]
-		m.w.seq++
-		r.Seq, r.Suspicions = m.w.seq, map[string]wire.Suspicion{m.name: {State: word, Since: time.Now()}}
-		m.w.said[r.Node] = r
-		if err := m.w.store.PutReport(m.w.t.Context(), r); err != nil {
-			m.w.t.Fatal(err)
+// reportNodeState makes the agents of the three zones report the state of this node.
+func (m *failableNode) reportNodeState(state wire.NodeState) {
+	m.env.t.Helper()
+	for _, zone := range agentZones {
+		r := m.env.reportsByNode[m.env.namespace+"-"+zone]
+		m.env.reportSeq++
+		r.Seq, r.Suspicions = m.env.reportSeq, map[string]wire.Suspicion{m.name: {State: state, Since: time.Now()}}
+		m.env.reportsByNode[r.Node] = r
+		if err := m.env.store.PutReport(m.env.t.Context(), r); err != nil {
+			m.env.t.Fatal(err)
 		}
 	}
 }
 
-func (m *mortal) dies()    { m.reporters(wire.NodeDead); m.beats(false) }
-func (m *mortal) returns() { m.reporters(wire.NodeAlive); m.beats(true) }
+func (m *failableNode) fail()   { m.reportNodeState(wire.NodeDead); m.writeAgentSession(false) }
+func (m *failableNode) revive() { m.reportNodeState(wire.NodeAlive); m.writeAgentSession(true) }
 
-func (m *mortal) node() *corev1.Node {
-	m.w.t.Helper()
+func (m *failableNode) getNode() *corev1.Node {
+	m.env.t.Helper()
 	n := &corev1.Node{}
-	if err := m.w.api.Get(m.w.t.Context(), types.NamespacedName{Name: m.name}, n); err != nil {
-		m.w.t.Fatal(err)
+	if err := m.env.api.Get(m.env.t.Context(), types.NamespacedName{Name: m.name}, n); err != nil {
+		m.env.t.Fatal(err)
 	}
 	return n
 }
 
-// elses matches a taint that isn't Rollcall's, and must stay.
-func elses(t corev1.Taint) bool { return t.Key == "someone.example/else" }
+// isForeignTaint matches a taint that isn't Rollcall's, and must stay.
+func isForeignTaint(t corev1.Taint) bool { return t.Key == "someone.example/else" }
 
-func (m *mortal) tainted() bool {
-	return slices.ContainsFunc(m.node().Spec.Taints, func(t corev1.Taint) bool {
+func (m *failableNode) isTainted() bool {
+	return slices.ContainsFunc(m.getNode().Spec.Taints, func(t corev1.Taint) bool {
 		return t.Key == v1alpha1.UnreachableTaint && t.Effect == corev1.TaintEffectNoExecute && t.Value == ""
 	})
 }
 
-// watchNodes creates the Presence of nodes. With the given mode, the controller acts as soon as a
+// createNodesPresence creates the Presence of nodes. With the given mode, the controller acts as soon as a
 // node is Dead.
-func (w *world) watchNodes(mode v1alpha1.OnDeadMode) *v1alpha1.Presence {
+func (w *testEnv) createNodesPresence(mode v1alpha1.OnDeadMode) *v1alpha1.Presence {
 	w.t.Helper()
 	p := &v1alpha1.Presence{
 		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: "nodes"},
@@ -112,8 +112,8 @@ func (w *world) watchNodes(mode v1alpha1.OnDeadMode) *v1alpha1.Presence {
 	return p
 }
 
-// kept creates a pod that belongs to a ReplicaSet, optionally in the state Ready.
-func (w *world) kept(name, node string, ready bool) *corev1.Pod {
+// createReplicaSetPod creates a pod that belongs to a ReplicaSet, optionally in the state Ready.
+func (w *testEnv) createReplicaSetPod(name, node string, ready bool) *corev1.Pod {
 	w.t.Helper()
 	p := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: name, OwnerReferences: []metav1.OwnerReference{
@@ -132,23 +132,23 @@ func (w *world) kept(name, node string, ready bool) *corev1.Pod {
 }
 
 func TestADeadNodeIsTaintedUntilItIsBack(t *testing.T) {
-	w := newWorld(t, 3)
-	w.watchServers(v1alpha1.ModeAdvise)
-	w.watchNodes(v1alpha1.OnDeadTaint)
-	m := w.mortal()
-	old := w.kept("web-1", m.name, true)
-	one, stop := w.controller("one")
-	w.ready(one)
+	w := newTestEnv(t, 3)
+	w.createServersPresence(v1alpha1.ModeAdvise)
+	w.createNodesPresence(v1alpha1.OnDeadTaint)
+	m := w.addFailableNode()
+	old := w.createReplicaSetPod("web-1", m.name, true)
+	one, stop := w.startController("one")
+	w.waitUntilReady(one)
 	w.eventually("the node is Alive", func() bool { return one.loop.lastResult().Nodes.Verdicts[m.name].State == "Alive" })
 
-	m.dies()
-	w.eventually("the node is tainted", m.tainted)
-	n := m.node()
-	if !slices.ContainsFunc(n.Spec.Taints, elses) || n.Annotations[v1alpha1.TaintedByAnnotation] != w.namespace {
+	m.fail()
+	w.eventually("the node is tainted", m.isTainted)
+	n := m.getNode()
+	if !slices.ContainsFunc(n.Spec.Taints, isForeignTaint) || n.Annotations[v1alpha1.TaintedByAnnotation] != w.namespace {
 		t.Errorf("the node has the taints %+v and the annotations %v", n.Spec.Taints, n.Annotations)
 	}
 	evacuation := func() *v1alpha1.Evacuation {
-		for _, e := range w.presence("nodes").Status.Evacuations {
+		for _, e := range w.getPresence("nodes").Status.Evacuations {
 			if e.Node == m.name {
 				return &e
 			}
@@ -157,7 +157,7 @@ func TestADeadNodeIsTaintedUntilItIsBack(t *testing.T) {
 	}
 	w.eventually("the status has the evacuation of the node", func() bool {
 		e := evacuation()
-		return e != nil && e.Pods == 0 && e.UntaintedAt == nil && w.presence("nodes").Status.Mode == "Taint"
+		return e != nil && e.Pods == 0 && e.UntaintedAt == nil && w.getPresence("nodes").Status.Mode == "Taint"
 	})
 	// Delete and recreate the pod, as Kubernetes would because of the taint.
 	if err := w.api.Delete(t.Context(), old); err != nil {
@@ -167,7 +167,7 @@ func TestADeadNodeIsTaintedUntilItIsBack(t *testing.T) {
 		e := evacuation()
 		return e != nil && e.Pods == 1 && e.Elsewhere == 0 && e.Took == nil && strings.Contains(e.Message, w.namespace+"/web-1 (ReplicaSet)")
 	})
-	w.kept("web-2", w.namespace+"-a", true)
+	w.createReplicaSetPod("web-2", w.namespace+"-a", true)
 	w.eventually("the status says how long the replacement took", func() bool {
 		e := evacuation()
 		return e != nil && e.Elsewhere == 1 && e.Took != nil && e.Took.Duration > 0 && e.Message == ""
@@ -177,14 +177,14 @@ func TestADeadNodeIsTaintedUntilItIsBack(t *testing.T) {
 
 	// A new leader continues from the status of the Presence.
 	stop()
-	two, _ := w.controller("two")
-	w.ready(two)
+	two, _ := w.startController("two")
+	w.waitUntilReady(two)
 	w.eventually("the new controller leads", two.Leading)
-	w.always("the taint stays while the node is dead", time.Second, m.tainted)
-	m.returns()
-	w.eventually("the taint is removed", func() bool { return !m.tainted() })
-	n = m.node()
-	if _, ours := n.Annotations[v1alpha1.TaintedByAnnotation]; ours || !slices.ContainsFunc(n.Spec.Taints, elses) {
+	w.consistently("the taint stays while the node is dead", time.Second, m.isTainted)
+	m.revive()
+	w.eventually("the taint is removed", func() bool { return !m.isTainted() })
+	n = m.getNode()
+	if _, ours := n.Annotations[v1alpha1.TaintedByAnnotation]; ours || !slices.ContainsFunc(n.Spec.Taints, isForeignTaint) {
 		t.Errorf("the node still has the taints %+v and the annotations %v", n.Spec.Taints, n.Annotations)
 	}
 	w.eventually("the status keeps the evacuation", func() bool {
@@ -194,69 +194,69 @@ func TestADeadNodeIsTaintedUntilItIsBack(t *testing.T) {
 }
 
 func TestATaintThatAUserSetStays(t *testing.T) {
-	w := newWorld(t, 3)
-	w.watchServers(v1alpha1.ModeAdvise)
-	p := w.watchNodes(v1alpha1.OnDeadTaint)
-	m := w.mortal()
-	n := m.node()
+	w := newTestEnv(t, 3)
+	w.createServersPresence(v1alpha1.ModeAdvise)
+	p := w.createNodesPresence(v1alpha1.OnDeadTaint)
+	m := w.addFailableNode()
+	n := m.getNode()
 	n.Spec.Taints = append(n.Spec.Taints, corev1.Taint{Key: v1alpha1.UnreachableTaint, Effect: corev1.TaintEffectNoExecute})
 	// The annotation of an earlier taint remains, because a user removed only the taint.
 	n.Annotations = map[string]string{v1alpha1.TaintedByAnnotation: w.namespace}
 	if err := w.api.Update(t.Context(), n); err != nil {
 		t.Fatal(err)
 	}
-	c, _ := w.controller("one")
-	w.ready(c)
+	c, _ := w.startController("one")
+	w.waitUntilReady(c)
 	w.eventually("the node is Alive", func() bool { return c.loop.lastResult().Nodes.Verdicts[m.name].State == "Alive" })
-	w.eventually("the annotation is removed", func() bool { return m.node().Annotations[v1alpha1.TaintedByAnnotation] == "" })
-	w.always("the taint stays", time.Second, m.tainted)
+	w.eventually("the annotation is removed", func() bool { return m.getNode().Annotations[v1alpha1.TaintedByAnnotation] == "" })
+	w.consistently("the taint stays", time.Second, m.isTainted)
 	// Replace the user's taint by one of Rollcall. It is removed when the mode changes to Advise.
-	n = m.node()
+	n = m.getNode()
 	n.Spec.Taints = slices.DeleteFunc(n.Spec.Taints, func(t corev1.Taint) bool { return t.Key == v1alpha1.UnreachableTaint })
 	if err := w.api.Update(t.Context(), n); err != nil {
 		t.Fatal(err)
 	}
-	m.dies()
-	w.eventually("the node is tainted", m.tainted)
+	m.fail()
+	w.eventually("the node is tainted", m.isTainted)
 	change := client.MergeFrom(p.DeepCopy())
 	p.Spec.Nodes.OnDead.Mode = v1alpha1.OnDeadAdvise
 	if err := w.api.Patch(t.Context(), p, change); err != nil {
 		t.Fatal(err)
 	}
-	w.eventually("the taint is removed, although the node is Dead", func() bool { return !m.tainted() })
+	w.eventually("the taint is removed, although the node is Dead", func() bool { return !m.isTainted() })
 }
 
 func TestMissingTaintPermissionIsReported(t *testing.T) {
-	w := newWorld(t, 3)
-	w.watchServers(v1alpha1.ModeAdvise)
-	w.watchNodes(v1alpha1.OnDeadTaint)
-	m := w.mortal()
+	w := newTestEnv(t, 3)
+	w.createServersPresence(v1alpha1.ModeAdvise)
+	w.createNodesPresence(v1alpha1.OnDeadTaint)
+	m := w.addFailableNode()
 	user := "controller-of-" + w.namespace
-	for _, o := range least(t, user) {
+	for _, o := range controllerRBACObjects(t, user) {
 		w.create(o)
 		t.Cleanup(func() { _ = w.api.Delete(context.Background(), o) })
 	}
-	config := rest.CopyConfig(w.cp.AdminConfig())
+	config := rest.CopyConfig(w.controlPlane.AdminConfig())
 	config.Impersonate = rest.ImpersonationConfig{UserName: user, Groups: []string{"system:authenticated"}}
-	c, _ := w.controllerAs("one", config)
-	w.ready(c)
-	m.dies()
-	w.eventually("the node is Dead", func() bool { return w.presence("nodes").Status.Counts.Dead == 1 })
+	c, _ := w.startControllerAs("one", config)
+	w.waitUntilReady(c)
+	m.fail()
+	w.eventually("the node is Dead", func() bool { return w.getPresence("nodes").Status.Counts.Dead == 1 })
 	w.eventually("the Presence says which Helm value to set", func() bool {
-		for _, c := range w.presence("nodes").Status.Conditions {
+		for _, c := range w.getPresence("nodes").Status.Conditions {
 			if c.Type == v1alpha1.ConditionFrozen && strings.Contains(c.Message, "Set the Helm value controller.taintNodes=true") {
 				return true
 			}
 		}
 		return false
 	})
-	if m.tainted() {
+	if m.isTainted() {
 		t.Error("the node is tainted, although the controller has no permission for it")
 	}
 }
 
-// least returns the objects that give a user the permissions of a controller, as in config/rbac.
-func least(t *testing.T, user string) []client.Object {
+// controllerRBACObjects returns the objects that give a user the permissions of a controller, as in config/rbac.
+func controllerRBACObjects(t *testing.T, user string) []client.Object {
 	t.Helper()
 	raw, err := os.ReadFile("../config/rbac/roles.yaml")
 	if err != nil {

@@ -17,21 +17,21 @@ import (
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
 
-// eventually waits until holds returns true. The text what describes this in the error message.
-func (w *world) eventually(what string, holds func() bool) {
+// eventually waits until condition returns true. what describes the condition in the error message.
+func (w *testEnv) eventually(what string, condition func() bool) {
 	w.t.Helper()
-	harness.Eventually(w.t, what, holds)
+	harness.Eventually(w.t, what, condition)
 }
 
-// always checks that holds keeps returning true for the given time.
-func (w *world) always(what string, for_ time.Duration, holds func() bool) {
+// consistently checks that condition keeps returning true for the given duration.
+func (w *testEnv) consistently(what string, duration time.Duration, condition func() bool) {
 	w.t.Helper()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
-	end := time.After(for_)
+	end := time.After(duration)
 	for {
-		if !holds() {
-			w.t.Fatalf("this must stay true for %v, but is not: %s", for_, what)
+		if !condition() {
+			w.t.Fatalf("this must stay true for %v, but is not: %s", duration, what)
 		}
 		select {
 		case <-tick.C:
@@ -41,12 +41,14 @@ func (w *world) always(what string, for_ time.Duration, holds func() bool) {
 	}
 }
 
-func port(name string) intstr.IntOrString { return intstr.FromString(name) }
+func namedPort(name string) intstr.IntOrString { return intstr.FromString(name) }
 
-// presence reads a Presence. If there is none, all its fields are empty.
-func (w *world) presence(name string) *v1alpha1.Presence { return w.get(w.namespace, name) }
+// getPresence reads a Presence. If there is none, all its fields are empty.
+func (w *testEnv) getPresence(name string) *v1alpha1.Presence {
+	return w.getPresenceIn(w.namespace, name)
+}
 
-func (w *world) get(namespace, name string) *v1alpha1.Presence {
+func (w *testEnv) getPresenceIn(namespace, name string) *v1alpha1.Presence {
 	w.t.Helper()
 	var p v1alpha1.Presence
 	err := w.api.Get(w.t.Context(), client.ObjectKey{Namespace: namespace, Name: name}, &p)
@@ -56,14 +58,14 @@ func (w *world) get(namespace, name string) *v1alpha1.Presence {
 	return &p
 }
 
-// says tells whether a Presence has a condition with this status and reason.
-func says(p *v1alpha1.Presence, kind, status, reason string) bool {
-	c := meta.FindStatusCondition(p.Status.Conditions, kind)
+// hasCondition reports whether a Presence has an up-to-date condition with this status and reason.
+func hasCondition(p *v1alpha1.Presence, conditionType, status, reason string) bool {
+	c := meta.FindStatusCondition(p.Status.Conditions, conditionType)
 	return c != nil && string(c.Status) == status && c.Reason == reason && c.ObservedGeneration == p.Generation
 }
 
-// failovers lists all Failovers of this test, the oldest first.
-func (w *world) failovers() []v1alpha1.Failover {
+// listFailovers lists all Failovers of this test, the oldest first.
+func (w *testEnv) listFailovers() []v1alpha1.Failover {
 	w.t.Helper()
 	var list v1alpha1.FailoverList
 	if err := w.api.List(w.t.Context(), &list, client.InNamespace(w.namespace)); err != nil {
@@ -75,10 +77,10 @@ func (w *world) failovers() []v1alpha1.Failover {
 	return list.Items
 }
 
-// failover returns the Failover for a server and a reason, or nil.
-func (w *world) failover(pod string, reason v1alpha1.FailoverReason) *v1alpha1.Failover {
+// findFailover returns the Failover for a server and a reason, or nil.
+func (w *testEnv) findFailover(pod string, reason v1alpha1.FailoverReason) *v1alpha1.Failover {
 	w.t.Helper()
-	for _, fo := range w.failovers() {
+	for _, fo := range w.listFailovers() {
 		if fo.Spec.Server == pod && fo.Spec.Reason == reason {
 			return &fo
 		}
@@ -86,19 +88,19 @@ func (w *world) failover(pod string, reason v1alpha1.FailoverReason) *v1alpha1.F
 	return nil
 }
 
-// outcome waits until the Failover for a server and a reason has reached a state.
-func (w *world) outcome(pod string, reason v1alpha1.FailoverReason, state string) *v1alpha1.Failover {
+// waitForOutcome waits until the Failover for a server and a reason has reached a state.
+func (w *testEnv) waitForOutcome(pod string, reason v1alpha1.FailoverReason, state string) *v1alpha1.Failover {
 	w.t.Helper()
 	var fo *v1alpha1.Failover
 	w.eventually(pod+"'s Failover is "+state, func() bool {
-		fo = w.failover(pod, reason)
+		fo = w.findFailover(pod, reason)
 		return fo != nil && failover.Outcome(fo) == state
 	})
 	return fo
 }
 
-// accepting returns the value of a pod's label rollcall.dev/accepting.
-func (w *world) accepting(pod string) string {
+// acceptingLabel returns the value of a pod's label rollcall.dev/accepting.
+func (w *testEnv) acceptingLabel(pod string) string {
 	w.t.Helper()
 	var p corev1.Pod
 	if err := w.api.Get(w.t.Context(), client.ObjectKey{Namespace: w.namespace, Name: pod}, &p); err != nil {
@@ -107,9 +109,9 @@ func (w *world) accepting(pod string) string {
 	return p.Labels[v1alpha1.AcceptingLabel]
 }
 
-// occupy prevents any controller from becoming the leader until release is called. It adds a
+// blockElection prevents any controller from becoming the leader until release is called. It adds a
 // candidate to the election in etcd. Its key has no lease, so it doesn't expire in a slow test.
-func (w *world) occupy() (release func()) {
+func (w *testEnv) blockElection() (release func()) {
 	w.t.Helper()
 	ctx := w.t.Context()
 	leader, err := w.store.Campaign(ctx, "the test")
@@ -123,12 +125,12 @@ func (w *world) occupy() (release func()) {
 	}
 	for _, kv := range all.Kvs {
 		if string(kv.Value) == "the test" {
-			mine := path.Dir(string(kv.Key)) + "/occupied"
-			if _, err := etcd.Put(ctx, mine, "the test"); err != nil {
+			blockerKey := path.Dir(string(kv.Key)) + "/occupied"
+			if _, err := etcd.Put(ctx, blockerKey, "the test"); err != nil {
 				w.t.Fatal(err)
 			}
 			release = func() {
-				if _, err := etcd.Delete(ctx, mine); err != nil {
+				if _, err := etcd.Delete(ctx, blockerKey); err != nil {
 					w.t.Fatal(err)
 				}
 			}

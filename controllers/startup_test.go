@@ -49,7 +49,7 @@ func TestConfigIsChecked(t *testing.T) {
 		Store: &store.Store{}, RestConfig: &rest.Config{}, Namespace: "rollcall-system", ID: "one",
 		Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
 	}
-	for name, spoil := range map[string]func(*Config){
+	for name, corrupt := range map[string]func(*Config){
 		"no store":      func(c *Config) { c.Store = nil },
 		"no API server": func(c *Config) { c.RestConfig = nil },
 		"no namespace":  func(c *Config) { c.Namespace = "" },
@@ -58,7 +58,7 @@ func TestConfigIsChecked(t *testing.T) {
 	} {
 		t.Run(name+" is refused", func(t *testing.T) {
 			bad := good
-			spoil(&bad)
+			corrupt(&bad)
 			if _, err := New(bad); err == nil {
 				t.Error("New accepted this Config")
 			}
