@@ -55,7 +55,7 @@ func buildProtocol(t prober.Target, secrets *secretCache) (prober.Protocol, erro
 	case spec.TCP != nil:
 		return buildTCPProtocol(spec.TCP)
 	case spec.Progress != nil:
-		return nil, nil //nolint:nilnil // its metrics are all that it is asked for
+		return nil, nil //nolint:nilnil // only the metrics are probed
 	}
 	return nil, errors.New("servers.probe: this agent doesn't support this kind of probe")
 }

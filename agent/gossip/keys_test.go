@@ -41,7 +41,7 @@ func TestKeyRotationKeepsAllMembers(t *testing.T) {
 	}
 	harness.Eventually(t, "all agents know each other", allAlive)
 	since := time.Now()
-	// traffic checks that all agents answer one another's pings.
+	// expectPingsAnswered checks that all agents answer one another's pings.
 	expectPingsAnswered := func(step string) {
 		t.Helper()
 		for _, a := range agents {

@@ -174,7 +174,7 @@ func TestSeveringWaitsUntilNoServiceRoutesToPod(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// says waits until the condition Severing has a reason. It keeps renewing the order.
+	// waitForReason waits until the condition Severing has a reason. It keeps renewing the order.
 	waitForReason := func(reason string) {
 		t.Helper()
 		renewed := time.Time{}

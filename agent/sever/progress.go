@@ -18,12 +18,12 @@ const (
 	settleTime = 200 * time.Millisecond
 )
 
-// progressTracker tells from the connections of a server whether it finishes requests. The signs are:
+// progressTracker detects from a server's connections whether it finishes requests. The signs are:
 //
 //   - The server accepts a connection or reads data that had to wait. Prompt reads are no sign, because
 //     a runtime such as Go's also reads while all handlers are deadlocked.
 //   - The server writes more than control frames to a client.
-//   - The server answers a client's questions one by one, however short the answers are. Control frames look
+//   - The server answers a client's requests one by one, however short the answers are. Control frames look
 //     different: a client acknowledges a ping and so sends more segments than it gets, and its own pings are rare.
 //
 // The zero value is ready to use.

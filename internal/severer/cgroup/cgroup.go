@@ -2,7 +2,7 @@
 // limit, a lack of processors, or a lack of memory. It reads cgroups of version 1 and 2. It doesn't
 // judge whether this is a problem: a batch job may be throttled all the time.
 //
-// A Pressure is how long the pod was kept from running, and not how busy it is:
+// Pressure measures how long the pod was kept from running, and not how busy it is:
 //
 //   - CPU limit (cpu.stat): the throttled time, as a share of the time that has passed, or of the
 //     time that the pod wanted to run. The smaller share counts, because the kernel adds up the
@@ -15,7 +15,7 @@
 // The number of times that the pod hit its memory limit isn't used. It also grows for pods that
 // just read many files.
 //
-// Pod.CPULoadPercent tells how busy the pod is, if it has a CPU limit.
+// PodReader.CPULoadPercent returns how busy the pod is, if it has a CPU limit.
 package cgroup
 
 import (

@@ -112,7 +112,7 @@ func (n fakeCgroupFS) writeToDisk(t *testing.T, dir string) {
 	}
 }
 
-// hidingFS is a file system without the files whose names end in suffix.
+// hidingFS is a file system without the files whose names end in hiddenSuffix.
 type hidingFS struct {
 	fs.FS
 	hiddenSuffix string

@@ -1,6 +1,6 @@
 // Package sockethealth decides from the TCP sockets of a server whether it hangs: whether it accepts
-// waiting connections, and reads data that has arrived. Callers look at the sockets again and
-// again. The package has no I/O.
+// waiting connections, and reads data that has arrived. Callers scan the sockets
+// repeatedly. The package has no I/O.
 //
 // The kernel accepts connections and acknowledges data even for a process that is stopped. So it
 // can show that a server does nothing, but not that it works. These rules avoid false alarms:

@@ -50,7 +50,7 @@ func (c *DiagConn) Close() error {
 	return c.close()
 }
 
-// CountInUse returns the number of IsTCP sockets in the namespace, except those in the state TIME_WAIT.
+// CountInUse returns the number of TCP sockets in the namespace, except those in the state TIME_WAIT.
 // This is cheap, because the kernel keeps this number.
 func (c *DiagConn) CountInUse() (int, error) {
 	c.lock()
@@ -69,7 +69,7 @@ func (c *DiagConn) CountInUse() (int, error) {
 	return sum, nil
 }
 
-// FamiliesInUse returns the IP versions that may have IsTCP sockets in the namespace. To list the sockets of
+// FamiliesInUse returns the IP versions that may have TCP sockets in the namespace. To list the sockets of
 // one version, the kernel scans those of the whole machine, so skipping an unused version saves time.
 func (c *DiagConn) FamiliesInUse() (used []Family) {
 	c.lock()
@@ -86,7 +86,7 @@ func (c *DiagConn) FamiliesInUse() (used []Family) {
 	return used
 }
 
-// readSockstat returns the number of IsTCP sockets from one of sockstatFiles. The caller holds the lock.
+// readSockstat returns the number of TCP sockets from one of sockstatFiles. The caller holds the lock.
 func (c *DiagConn) readSockstat(f *os.File) (int, error) {
 	n, err := f.ReadAt(c.buf[:], 0)
 	if err != nil && !errors.Is(err, io.EOF) {

@@ -26,7 +26,7 @@ func TestKernelErrorsAreClassified(t *testing.T) {
 	}
 }
 
-// The kernel gives the same answer for IsTCP sockets if the module tcp_diag can't be loaded.
+// The kernel gives the same answer for TCP sockets if the module tcp_diag can't be loaded.
 func TestListReturnsErrUnsupportedWithoutKernelModule(t *testing.T) {
 	c, err := Open(nil)
 	if err != nil {

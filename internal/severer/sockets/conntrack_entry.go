@@ -36,7 +36,7 @@ type ConntrackEntry struct {
 	// Source and Destination are the addresses that the client uses. Backend is where the kernel sends
 	// the packets. It differs from Destination for a Service.
 	Source, Destination, Backend netip.AddrPort
-	// IsClosed is true for a IsTCP connection that was closed or reset. A new connection may replace the entry
+	// IsClosed is true for a TCP connection that was closed or reset. A new connection may replace the entry
 	// at any time.
 	IsClosed bool
 
@@ -46,7 +46,7 @@ type ConntrackEntry struct {
 	zone, originalZone [2]byte
 }
 
-// IsTCP reports whether the flow is a IsTCP connection.
+// IsTCP reports whether the flow is a TCP connection.
 func (f ConntrackEntry) IsTCP() bool { return f.protocol == protocolTCP }
 
 // netlinkAttributes are the values of the attributes in one message or nested attribute, by type.

@@ -195,7 +195,7 @@ func parseTCPInfo(b []byte) *TCPInfo {
 	return info
 }
 
-// parseInUse reads the number of IsTCP sockets from /proc/net/sockstat ("IsTCP: inuse 21 orphan 0 …")
+// parseInUse reads the number of TCP sockets from /proc/net/sockstat ("TCP: inuse 21 orphan 0 …")
 // or sockstat6 ("TCP6: inuse 3").
 func parseInUse(b []byte) (int, error) {
 	for line := range bytes.Lines(b) {

@@ -1,4 +1,4 @@
-// Package sockets lists the IsTCP sockets in a network namespace, and closes connections. It uses the kernel's
+// Package sockets lists the TCP sockets in a network namespace, and closes connections. It uses the kernel's
 // sock_diag interface, so it also works if the process with the sockets is stopped: the kernel itself sends
 // the reset (SOCK_DESTROY). The conntrack table shows to which pod a Service has sent a connection.
 //
@@ -43,7 +43,7 @@ func (destroyUnsupportedError) Error() string {
 
 func (destroyUnsupportedError) Is(target error) bool { return target == ErrUnsupported }
 
-// State is the state of a IsTCP socket. The numbers are those of the kernel
+// State is the state of a TCP socket. The numbers are those of the kernel
 // (include/net/tcp_states.h).
 type State uint8
 
@@ -97,7 +97,7 @@ type Query struct {
 	WithTCPInfo bool
 }
 
-// Socket is a snapshot of a IsTCP socket.
+// Socket is a snapshot of a TCP socket.
 type Socket struct {
 	State State
 	// Local and Remote are the addresses of the two ends. IPv4 clients always have an IPv4 address
