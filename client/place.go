@@ -36,9 +36,9 @@ func (p Place) validate() error {
 }
 
 // userProperties returns the place as MQTT user properties of CONNECT.
-func (p Place) userProperties() []mqtt.User {
-	return slices.DeleteFunc([]mqtt.User{{Name: wire.PropNetwork, Value: p.Network}, {Name: wire.PropRegion, Value: p.Region}},
-		func(u mqtt.User) bool { return u.Value == "" })
+func (p Place) userProperties() []mqtt.UserProperty {
+	return slices.DeleteFunc([]mqtt.UserProperty{{Name: wire.PropNetwork, Value: p.Network}, {Name: wire.PropRegion, Value: p.Region}},
+		func(u mqtt.UserProperty) bool { return u.Value == "" })
 }
 
 // SetPlace changes the client's place. Servers see it from the next connection on, so call SetPlace

@@ -36,7 +36,7 @@ const (
 //  3. finishConnect checks whether the server has room, starts the session and answers.
 func (p *clientPeer) handleConnect(frame []byte, m transport.Moment) {
 	c, err := mqtt.ParseConnect(frame)
-	p.version, p.maxOutgoingBytes, p.omitProblemInfo = c.Version, c.MaximumPacket, c.NoProblemInfo
+	p.version, p.maxOutgoingBytes, p.omitProblemInfo = c.Version, c.MaximumPacketSize, c.NoProblemInfo
 	if err != nil {
 		p.refuseInvalidConnect(err)
 		return
@@ -75,7 +75,7 @@ func (p *clientPeer) authenticateAsync(c mqtt.Connect, m transport.Moment) {
 }
 
 func (p *clientPeer) refuseInvalidConnect(err error) {
-	var e *mqtt.Error
+	var e *mqtt.PacketError
 	if errors.As(err, &e) && e.Reason == mqtt.UnsupportedVersion {
 		p.refuse(refusal{cause: refusals.Version, reasonCode: e.Reason, detail: e.Detail})
 		return
@@ -92,7 +92,7 @@ func (p *clientPeer) precheckConnect(c mqtt.Connect) *refusal {
 	if r := p.validateConnect(c); r != nil {
 		return r
 	}
-	p.isProbeOrViewer = userProperty(c.User, wire.PropProbe) == "1"
+	p.isProbeOrViewer = userProperty(c.UserProperties, wire.PropProbe) == "1"
 	return p.checkConnectRate(p.isProbeOrViewer)
 }
 
@@ -143,7 +143,7 @@ func (p *clientPeer) validateConnect(c mqtt.Connect) *refusal {
 		return &refusal{cause: refusals.Presence, reasonCode: mqtt.BadUserNameOrPassword, detail: fmt.Sprintf(
 			"Presence %s/%s belongs to %s: connect to its servers", namespace, presence, describeInstallation(found))}
 	}
-	network, region := userProperty(c.User, wire.PropNetwork), userProperty(c.User, wire.PropRegion)
+	network, region := userProperty(c.UserProperties, wire.PropNetwork), userProperty(c.UserProperties, wire.PropRegion)
 	if !wire.ValidLocation(network) || !wire.ValidLocation(region) {
 		return invalidLocationRefusal
 	}
@@ -166,7 +166,7 @@ func (p *clientPeer) validateWill(c mqtt.Connect) *refusal {
 		return nil
 	case len(c.Will.Payload) > wire.MaxWillBytes:
 		return &refusal{cause: refusals.Will, reasonCode: mqtt.ImplementationSpecific, detail: fmt.Sprintf("the will has %d bytes, and %d are allowed: shorten it", len(c.Will.Payload), wire.MaxWillBytes)}
-	case c.Will.Described:
+	case c.Will.HasMessageProperties:
 		return &refusal{cause: refusals.Will, reasonCode: mqtt.ImplementationSpecific, detail: "the will has properties that the server can't publish: leave out all but the delay"}
 	}
 	e.will = append([]byte{}, c.Will.Payload...) // a copy that is never nil, because the read buffer is reused
@@ -350,11 +350,11 @@ func (p *clientPeer) startSession(c mqtt.Connect, m transport.Moment) *refusal {
 	}
 	if attached.Before != nil {
 		s.noteLocalTakeover(attached.Before, p)
-		attached.Before.sendDisconnect(mqtt.Goodbye{Reason: mqtt.SessionTakenOver})
+		attached.Before.sendDisconnect(mqtt.ServerDisconnect{Reason: mqtt.SessionTakenOver})
 	}
 	if !p.isProbeOrViewer {
 		s.recorder.Online(recorder.Arrival{
-			Key: e.key, Number: attached.Arrival, Proof: m.Proof(), Gaps: m.Stamp.Gaps, Left: leaveReason(c.User), Witness: p.rights.Has(auth.Report),
+			Key: e.key, Number: attached.Arrival, Proof: m.Proof(), Gaps: m.Stamp.Gaps, Left: leaveReason(c.UserProperties), Witness: p.rights.Has(auth.Report),
 			Session: record.Session{Principal: e.principal.Name, Since: attached.Began, Interval: interval.Milliseconds(), Will: e.will},
 		})
 		s.recordOfflineIfEnded(e.key, attached, now)
@@ -367,10 +367,10 @@ func (p *clientPeer) startSession(c mqtt.Connect, m transport.Moment) *refusal {
 	connack := mqtt.Connack{
 		Version: p.version, Reason: mqtt.Success,
 		KeepAlive: uint16(interval / time.Second), HasKeepAlive: interval != requested,
-		NoSessionExpiry: c.SessionExpiry > 0, MaximumPacket: uint32(p.maxIncomingBytes()), ReceiveMaximum: receiveMaximum,
+		NoSessionExpiry: c.SessionExpiry > 0, MaximumPacketSize: uint32(p.maxIncomingBytes()), ReceiveMaximum: receiveMaximum,
 	}
 	if p.version == mqtt.V5 { // older versions have no user properties
-		connack.User = append([]mqtt.User{
+		connack.UserProperties = append([]mqtt.UserProperty{
 			{Name: wire.PropServer, Value: s.name}, {Name: wire.PropIncarnation, Value: s.cfg.Incarnation},
 		}, refusal{serverHints: p.reachableServers(s.directory.hints())}.userProperties()...)
 	}
@@ -380,10 +380,10 @@ func (p *clientPeer) startSession(c mqtt.Connect, m transport.Moment) *refusal {
 	if p.presence.MaxSkew > 0 && p.presence.Kind == presences.Clients && !p.isProbeOrViewer {
 		var secret string
 		p.ensureExtras().verifier, secret = newSignatureVerifier()
-		connack.User = append(connack.User, mqtt.User{Name: wire.PropHeartbeatKey, Value: secret})
+		connack.UserProperties = append(connack.UserProperties, mqtt.UserProperty{Name: wire.PropHeartbeatKey, Value: secret})
 	}
 	if byDatagram {
-		connack.User = append(connack.User, s.datagrams.keyGrantProperty(attached.Place, attached.Arrival, tick))
+		connack.UserProperties = append(connack.UserProperties, s.datagrams.keyGrantProperty(attached.Place, attached.Arrival, tick))
 	}
 	*p.outBuffer = connack.Append(*p.outBuffer, p.maxOutgoingBytes)
 	return nil
@@ -401,7 +401,7 @@ var otherPrincipalRefusal = &refusal{
 	cause: refusals.Principal, reasonCode: mqtt.NotAuthorized, detail: "another credential is connected with this client ID: give each client its own ID",
 }
 
-func userProperty(users []mqtt.User, name string) string {
+func userProperty(users []mqtt.UserProperty, name string) string {
 	for _, u := range users {
 		if u.Name == name {
 			return u.Value
@@ -411,7 +411,7 @@ func userProperty(users []mqtt.User, name string) string {
 }
 
 // leaveReason returns the client's reason for leaving its last server, or an empty string.
-func leaveReason(users []mqtt.User) string {
+func leaveReason(users []mqtt.UserProperty) string {
 	_, reason, _ := strings.Cut(userProperty(users, wire.PropLeftServer), " ")
 	return reason
 }

@@ -72,13 +72,13 @@ func (s *Server) advertisedUDPAddress(listenAddr netip.AddrPort) (string, error)
 // use TLS, which protects the key. If its Presence has a MaxSkew, that must be at least maxDatagramSkew.
 func (p *clientPeer) canUseDatagrams(c mqtt.Connect) bool {
 	return p.server.datagrams != nil && p.link.TLS() != nil && !p.isProbeOrViewer && p.presence.Kind == presences.Clients && p.version == mqtt.V5 &&
-		(p.presence.MaxSkew == 0 || p.presence.MaxSkew >= maxDatagramSkew) && userProperty(c.User, wire.PropUDP) == "1"
+		(p.presence.MaxSkew == 0 || p.presence.MaxSkew >= maxDatagramSkew) && userProperty(c.UserProperties, wire.PropUDP) == "1"
 }
 
 // keyGrantProperty returns the user property of CONNACK with the key for datagrams.
-func (d *datagramHandler) keyGrantProperty(place session.Place, arrival uint64, now session.Tick) mqtt.User {
+func (d *datagramHandler) keyGrantProperty(place session.Place, arrival uint64, now session.Tick) mqtt.UserProperty {
 	sessionID := datagram.Session{Place: uint32(place), Arrival: arrival}
-	return mqtt.User{Name: wire.PropUDP, Value: datagram.Grant{
+	return mqtt.UserProperty{Name: wire.PropUDP, Value: datagram.Grant{
 		Address: d.advertisedAddress, Session: sessionID, Key: d.sealer.Key(sessionID), Time: tickToMillis(now),
 	}.Format()}
 }

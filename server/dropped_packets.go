@@ -40,7 +40,7 @@ func (p *clientPeer) resolveTopicAlias(pub *mqtt.Publish) error {
 	topic, known := x.topicsByAlias[pub.TopicAlias]
 	switch {
 	case pub.TopicAlias == 0, pub.Topic == "" && !known, !known && len(x.topicsByAlias) >= maxTopicAliases:
-		return &mqtt.Error{Reason: mqtt.TopicAliasInvalid, Detail: "a topic alias that stands for nothing"}
+		return &mqtt.PacketError{Reason: mqtt.TopicAliasInvalid, Detail: "a topic alias that stands for nothing"}
 	case pub.Topic == "":
 		pub.Topic = topic
 		return nil
@@ -67,7 +67,7 @@ func (p *clientPeer) discardOversizedPublish(b []byte, m transport.Moment) (used
 		if p.session == nil || mqtt.TypeOf(b[0]) != mqtt.PUBLISH {
 			return 0, false
 		}
-		pub, n, err := mqtt.Beginning(b)
+		pub, n, err := mqtt.ParsePublishHeader(b)
 		if err != nil || n > maxDroppedPublishBytes {
 			return 0, false
 		}

@@ -34,7 +34,7 @@ func (s *Server) newHTTPPeer(r *http.Request) (*httpPeer, *refusal) {
 	v := &httpPeer{clientPeer: &clientPeer{server: s, link: request}, request: request, connect: mqtt.Connect{
 		Version: mqtt.V311, ClientID: r.PathValue("client"), UserName: r.PathValue("namespace") + "/" + r.PathValue("presence"),
 		Password: []byte(requestToken(r)),
-		User: []mqtt.User{
+		UserProperties: []mqtt.UserProperty{
 			{Name: wire.PropNetwork, Value: r.URL.Query().Get("network")}, {Name: wire.PropRegion, Value: r.URL.Query().Get("region")},
 		},
 	}}
@@ -146,7 +146,7 @@ func (v *httpPeer) startHTTPSession(class *session.Class, attributes map[string]
 	defer s.sessions.Release(attached.Session, nil)
 	s.metrics.heartbeats.Inc()
 	if attached.Before != nil {
-		attached.Before.sendDisconnect(mqtt.Goodbye{Reason: mqtt.SessionTakenOver})
+		attached.Before.sendDisconnect(mqtt.ServerDisconnect{Reason: mqtt.SessionTakenOver})
 	}
 	s.recorder.Online(recorder.Arrival{
 		Key: key, Number: attached.Arrival, Proof: m.Proof(), Gaps: m.Stamp.Gaps,

@@ -36,7 +36,7 @@ func (p *clientPeer) handlePacket(frame []byte, m transport.Moment) {
 	switch t := mqtt.TypeOf(frame[0]); t {
 	case mqtt.PINGREQ:
 		p.countHeartbeat(m, true)
-		*p.outBuffer = append(*p.outBuffer, mqtt.Pong...)
+		*p.outBuffer = append(*p.outBuffer, mqtt.PingResp...)
 	case mqtt.PUBLISH:
 		err = p.handlePublish(frame, m)
 	case mqtt.SUBSCRIBE:
@@ -49,7 +49,7 @@ func (p *clientPeer) handlePacket(frame []byte, m transport.Moment) {
 		var id uint16
 		if id, err = mqtt.ParseAck(frame, p.version); err == nil {
 			p.countHeartbeat(m, false)
-			*p.outBuffer = mqtt.AppendComplete(*p.outBuffer, id)
+			*p.outBuffer = mqtt.AppendPubcomp(*p.outBuffer, id)
 		}
 	case mqtt.DISCONNECT:
 		var d mqtt.Disconnect
@@ -57,9 +57,9 @@ func (p *clientPeer) handlePacket(frame []byte, m transport.Moment) {
 			p.handleDisconnect(m, d.Reason)
 		}
 	case mqtt.CONNECT:
-		err = &mqtt.Error{Reason: mqtt.ProtocolError, Detail: "a second CONNECT"} // [MQTT-3.1.0-2]
+		err = &mqtt.PacketError{Reason: mqtt.ProtocolError, Detail: "a second CONNECT"} // [MQTT-3.1.0-2]
 	default: // the server has sent nothing that the other packet types could answer
-		err = &mqtt.Error{Reason: mqtt.ProtocolError, Detail: t.String() + " from a client, unasked"}
+		err = &mqtt.PacketError{Reason: mqtt.ProtocolError, Detail: t.String() + " from a client, unasked"}
 	}
 	if err != nil {
 		p.refuseInvalidPacket(nil, err)
@@ -68,7 +68,7 @@ func (p *clientPeer) handlePacket(frame []byte, m transport.Moment) {
 
 // handleDisconnect ends the session of a client that disconnects on purpose. Its will is published
 // unless the reason is success [MQTT-3.14.4-3].
-func (p *clientPeer) handleDisconnect(m transport.Moment, why mqtt.Reason) {
+func (p *clientPeer) handleDisconnect(m transport.Moment, why mqtt.ReasonCode) {
 	p.flush()
 	if v, ok := p.server.sessions.Leave(p.session, p); ok && !p.isProbeOrViewer {
 		p.server.recordUpdates(p.server.updateThrottle.takeForClient(p.sessionKey()))
@@ -151,19 +151,19 @@ func (r *refusal) mustReachClient() bool {
 
 // appendPuback appends a PUBACK, or a PUBREC for QoS 2. For a heartbeat, the packet includes the server's
 // queue delay and number of sessions.
-func (p *clientPeer) appendPuback(pub mqtt.Publish, reason mqtt.Reason, text string) {
+func (p *clientPeer) appendPuback(pub mqtt.Publish, reason mqtt.ReasonCode, text string) {
 	a := mqtt.Puback{PacketID: pub.PacketID, Reason: reason}
 	if !p.omitProblemInfo {
-		a.Text = text
+		a.ReasonString = text
 		if pub.Topic == wire.TopicHeartbeat {
-			a.User = []mqtt.User{
+			a.UserProperties = []mqtt.UserProperty{
 				{Name: wire.PropQueueDelay, Value: strconv.FormatInt(p.server.queueDelay().Microseconds(), 10)},
 				{Name: wire.PropSessions, Value: strconv.Itoa(p.server.sessions.Live())},
 			}
 		}
 	}
 	if pub.QoS == 2 {
-		*p.outBuffer = a.AppendReceived(*p.outBuffer, p.version, p.maxOutgoingBytes)
+		*p.outBuffer = a.AppendPubrec(*p.outBuffer, p.version, p.maxOutgoingBytes)
 		return
 	}
 	*p.outBuffer = a.Append(*p.outBuffer, p.version, p.maxOutgoingBytes)

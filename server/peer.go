@@ -161,9 +161,9 @@ func (p *clientPeer) Gone() {
 
 // Feed implements transport.Peer.
 func (p *clientPeer) Feed(b []byte, m transport.Moment) (used int, ok bool) {
-	if p.session != nil && mqtt.IsPing(b) && !p.isClosing.Load() && (p.extras == nil || p.extras.oversized == nil) {
+	if p.session != nil && mqtt.IsPingReq(b) && !p.isClosing.Load() && (p.extras == nil || p.extras.oversized == nil) {
 		p.countHeartbeat(m, true) // the hot path
-		p.write(mqtt.Pong, false)
+		p.write(mqtt.PingResp, false)
 		return len(b), true
 	}
 	p.outBuffer = outBufferPool.Get().(*[]byte)
@@ -189,7 +189,7 @@ func (p *clientPeer) handleNextPacket(b []byte, m transport.Moment) int {
 		n, _ := p.discardOversizedPublish(b, m)
 		return n
 	}
-	n, err := mqtt.Frame(b, p.maxIncomingBytesFor(b))
+	n, err := mqtt.PacketLength(b, p.maxIncomingBytesFor(b))
 	if isTooLarge(err) {
 		if n, ok := p.discardOversizedPublish(b, m); ok {
 			return n
@@ -286,12 +286,12 @@ func (p *clientPeer) renewLease(m transport.Moment) {
 
 // refuseInvalidPacket refuses a client that has sent an invalid packet.
 func (p *clientPeer) refuseInvalidPacket(b []byte, err error) {
-	r := refusal{cause: refusals.Malformed, reasonCode: mqtt.Malformed, detail: err.Error()}
-	var e *mqtt.Error
+	r := refusal{cause: refusals.Malformed, reasonCode: mqtt.MalformedPacket, detail: err.Error()}
+	var e *mqtt.PacketError
 	if errors.As(err, &e) {
 		r.reasonCode, r.detail = e.Reason, e.Detail
 		switch e.Reason {
-		case mqtt.TooLarge:
+		case mqtt.PacketTooLarge:
 			r.cause = refusals.TooLarge
 		case mqtt.ProtocolError:
 			r.cause = refusals.Protocol
@@ -306,14 +306,14 @@ func (p *clientPeer) refuseInvalidPacket(b []byte, err error) {
 }
 
 func isTooLarge(err error) bool {
-	e, ok := errors.AsType[*mqtt.Error](err)
-	return ok && e.Reason == mqtt.TooLarge
+	e, ok := errors.AsType[*mqtt.PacketError](err)
+	return ok && e.Reason == mqtt.PacketTooLarge
 }
 
 // refusal describes why a client or one of its packets is refused.
 type refusal struct {
 	cause      refusals.Reason // the label of the metric
-	reasonCode mqtt.Reason
+	reasonCode mqtt.ReasonCode
 	detail     string
 	// serverReference and serverHints name other servers to use. retryAfter is when to try again. Zero values
 	// aren't sent.
@@ -324,13 +324,13 @@ type refusal struct {
 	keepsConnection bool
 }
 
-func (r refusal) userProperties() []mqtt.User {
-	var users []mqtt.User
+func (r refusal) userProperties() []mqtt.UserProperty {
+	var users []mqtt.UserProperty
 	if len(r.serverHints) > 0 {
-		users = append(users, mqtt.User{Name: wire.PropServers, Value: wire.FormatServers(r.serverHints)})
+		users = append(users, mqtt.UserProperty{Name: wire.PropServers, Value: wire.FormatServers(r.serverHints)})
 	}
 	if r.retryAfter > 0 {
-		users = append(users, mqtt.User{Name: wire.PropRetryAfter, Value: formatMillis(r.retryAfter)})
+		users = append(users, mqtt.UserProperty{Name: wire.PropRetryAfter, Value: formatMillis(r.retryAfter)})
 	}
 	return users
 }
@@ -360,11 +360,11 @@ func (p *clientPeer) refuse(r refusal) {
 	p.logDebug("Client was refused", "reason", r.cause, "code", r.reasonCode.String(), "detail", r.detail)
 	p.warnRefusedConnect(r)
 	switch {
-	case p.session == nil && (p.version.Known() || r.reasonCode == mqtt.UnsupportedVersion):
-		c := mqtt.Connack{Version: p.version, Reason: r.reasonCode, Reference: r.serverReference, Text: r.detail, User: r.userProperties()}
+	case p.session == nil && (p.version.IsSupported() || r.reasonCode == mqtt.UnsupportedVersion):
+		c := mqtt.Connack{Version: p.version, Reason: r.reasonCode, ServerReference: r.serverReference, ReasonString: r.detail, UserProperties: r.userProperties()}
 		p.sendAndClose(c.Append(nil, p.maxOutgoingBytes))
 	case p.session != nil:
-		p.sendDisconnect(mqtt.Goodbye{Reason: r.reasonCode, Reference: r.serverReference, Text: r.detail, User: r.userProperties()})
+		p.sendDisconnect(mqtt.ServerDisconnect{Reason: r.reasonCode, ServerReference: r.serverReference, ReasonString: r.detail, UserProperties: r.userProperties()})
 	default:
 		p.sendAndClose(nil)
 	}
@@ -372,7 +372,7 @@ func (p *clientPeer) refuse(r refusal) {
 
 // sendDisconnect disconnects a client that has a session. Only MQTT 5 clients get the DISCONNECT packet with
 // the reason. It is safe for concurrent use.
-func (p *clientPeer) sendDisconnect(g mqtt.Goodbye) {
+func (p *clientPeer) sendDisconnect(g mqtt.ServerDisconnect) {
 	if p.version != mqtt.V5 {
 		p.sendAndClose(nil)
 		return

@@ -39,10 +39,10 @@ func newConnectedPeer(t testing.TB) (*clientPeer, *countingLink) {
 func TestPingNeedsNoAllocation(t *testing.T) { // AllocsPerRun doesn't allow t.Parallel
 	p, l := newConnectedPeer(t)
 	m := transport.Moment{Stamp: p.server.clock.Stamp(), Trusted: true}
-	if n := testing.AllocsPerRun(1000, func() { p.Feed(mqtt.Ping, m) }); n != 0 {
+	if n := testing.AllocsPerRun(1000, func() { p.Feed(mqtt.PingReq, m) }); n != 0 {
 		t.Errorf("a ping needs %v allocations, want none", n)
 	}
-	if want := 1001 * len(mqtt.Pong); l.writtenBytes != want || p.outBuffer != nil || p.extras != nil {
+	if want := 1001 * len(mqtt.PingResp); l.writtenBytes != want || p.outBuffer != nil || p.extras != nil {
 		t.Errorf("%d bytes were written, want %d; the idle peer is %+v", l.writtenBytes, want, p)
 	}
 }
@@ -79,6 +79,6 @@ func BenchmarkFeed(b *testing.B) {
 	m := transport.Moment{Stamp: p.server.clock.Stamp(), Trusted: true}
 	b.ReportAllocs()
 	for b.Loop() {
-		p.Feed(mqtt.Ping, m)
+		p.Feed(mqtt.PingReq, m)
 	}
 }

@@ -81,9 +81,9 @@ func (s *Server) redirectClients(moves []drain.Move) {
 			}
 			continue
 		}
-		p.sendDisconnect(mqtt.Goodbye{
-			Reason: mqtt.UseAnotherServer, Reference: p.reachableAddress(m.Target.Address),
-			User: refusal{serverHints: p.reachableServers(s.targetHints(m))}.userProperties(),
+		p.sendDisconnect(mqtt.ServerDisconnect{
+			Reason: mqtt.UseAnotherServer, ServerReference: p.reachableAddress(m.Target.Address),
+			UserProperties: refusal{serverHints: p.reachableServers(s.targetHints(m))}.userProperties(),
 		})
 		s.metrics.redirectedClients.Inc()
 	}

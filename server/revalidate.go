@@ -72,7 +72,7 @@ func (s *Server) revokeSession(view session.View[clientPeer]) {
 		s.recorder.Offline(sessionKeyOf(v.Class, v.Client), v.Arrival, now, now)
 	}
 	if v.Link != nil {
-		v.Link.sendDisconnect(mqtt.Goodbye{Reason: mqtt.NotAuthorized, Text: "the right to connect was revoked"})
+		v.Link.sendDisconnect(mqtt.ServerDisconnect{Reason: mqtt.NotAuthorized, ReasonString: "the right to connect was revoked"})
 	}
 }
 
@@ -86,6 +86,6 @@ func (s *Server) revalidateSubscriptions() {
 		}
 		s.metrics.revokedSessions.Inc()
 		sub.peer.logDebugForClient(sub.client, "Subscriber was disconnected, because a right was revoked")
-		sub.peer.sendDisconnect(mqtt.Goodbye{Reason: mqtt.NotAuthorized, Text: "the right to watch was revoked"})
+		sub.peer.sendDisconnect(mqtt.ServerDisconnect{Reason: mqtt.NotAuthorized, ReasonString: "the right to watch was revoked"})
 	}
 }

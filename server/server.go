@@ -255,7 +255,7 @@ func (s *Server) Run(ctx context.Context) error {
 		select {
 		case <-work.Done(): // another goroutine of the group has failed
 			s.isReady.Store(false)
-			s.disconnectAll(mqtt.Goodbye{Reason: mqtt.ServerShuttingDown})
+			s.disconnectAll(mqtt.ServerDisconnect{Reason: mqtt.ServerShuttingDown})
 			return nil
 		case <-ctx.Done():
 		}
@@ -297,7 +297,7 @@ const shutdownWriteTimeout = transport.EndWithin
 
 // disconnectAndFlush disconnects all clients and writes the pending changes to the store.
 func (s *Server) disconnectAndFlush() {
-	s.disconnectAll(mqtt.Goodbye{Reason: mqtt.ServerShuttingDown})
+	s.disconnectAll(mqtt.ServerDisconnect{Reason: mqtt.ServerShuttingDown})
 	s.recordUpdates(s.updateThrottle.takeAll())
 	ctx, cancel := context.WithTimeout(context.Background(), shutdownWriteTimeout)
 	defer cancel()
@@ -307,12 +307,12 @@ func (s *Server) disconnectAndFlush() {
 }
 
 // disconnectAll disconnects all clients with a session, and those that get a session later.
-func (s *Server) disconnectAll(g mqtt.Goodbye) {
+func (s *Server) disconnectAll(g mqtt.ServerDisconnect) {
 	s.isDisconnectingAll.Store(true)
 	hints := s.directory.hints()
 	s.sessions.Each(func(v session.View[clientPeer]) bool {
 		if v.Link != nil {
-			g.User = refusal{serverHints: v.Link.reachableServers(hints)}.userProperties()
+			g.UserProperties = refusal{serverHints: v.Link.reachableServers(hints)}.userProperties()
 			v.Link.sendDisconnect(g)
 		}
 		return true
@@ -358,9 +358,9 @@ func (s *Server) dropLostSession(key record.SessionKey, arrival uint64, why reco
 		v.Link.sendAndClose(nil) // like a broken connection, so that the client reconnects at once
 	case recorder.Foreign:
 		s.refusals.Count(refusals.Principal)
-		v.Link.sendDisconnect(mqtt.Goodbye{Reason: mqtt.NotAuthorized, Text: otherPrincipalRefusal.detail})
+		v.Link.sendDisconnect(mqtt.ServerDisconnect{Reason: mqtt.NotAuthorized, ReasonString: otherPrincipalRefusal.detail})
 	default:
-		v.Link.sendDisconnect(mqtt.Goodbye{Reason: mqtt.SessionTakenOver})
+		v.Link.sendDisconnect(mqtt.ServerDisconnect{Reason: mqtt.SessionTakenOver})
 	}
 }
 
@@ -399,7 +399,7 @@ func (s *Server) runSessionExpiry(ctx context.Context) error {
 // expireSession ends the session of a client that was silent for too long.
 func (s *Server) expireSession(v session.View[clientPeer], now time.Time, tick session.Tick) {
 	s.metrics.expiredSessions.Inc()
-	disconnect := mqtt.Goodbye{Reason: mqtt.KeepAliveTimeout}
+	disconnect := mqtt.ServerDisconnect{Reason: mqtt.KeepAliveTimeout}
 	if !v.Class.Probe {
 		key := sessionKeyOf(v.Class, v.Client)
 		s.recordUpdates(s.updateThrottle.takeForClient(key))
@@ -407,7 +407,7 @@ func (s *Server) expireSession(v session.View[clientPeer], now time.Time, tick s
 		if found, known := s.cfg.Presences.Lookup(v.Class.Namespace, v.Class.Presence); known && found.Kind == presences.Clients {
 			s.endedSessions.Add(1)
 			if found.MaxSkew > 0 {
-				disconnect.Text = fmt.Sprintf("no heartbeat with a signature from within %v of the server's time: if the client sent some, set its clock", found.MaxSkew)
+				disconnect.ReasonString = fmt.Sprintf("no heartbeat with a signature from within %v of the server's time: if the client sent some, set its clock", found.MaxSkew)
 			}
 		}
 	}

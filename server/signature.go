@@ -37,7 +37,7 @@ func newSignatureVerifier() (s *signatureVerifier, key string) {
 
 // verify refuses a PUBLISH whose signature is wrong, was used before, or has a wrong time.
 func (s *signatureVerifier) verify(pub *mqtt.Publish, now time.Time, maxSkew time.Duration) *refusal {
-	signed := userProperty(pub.User, wire.PropSignature)
+	signed := userProperty(pub.UserProperties, wire.PropSignature)
 	if signed == "" {
 		return &refusal{cause: refusals.Signature, reasonCode: mqtt.NotAuthorized, detail: "only signed heartbeats count here: sign with the key from CONNACK (" + wire.PropHeartbeatKey + ")"}
 	}

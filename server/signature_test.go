@@ -21,7 +21,7 @@ func signedPublish(key []byte, at time.Time, topic, payload string) *mqtt.Publis
 	stamp := strconv.FormatInt(at.UnixMilli(), 10)
 	mac := hmac.New(sha256.New, key)
 	mac.Write([]byte(topic + "\n" + stamp + "\n" + payload))
-	return &mqtt.Publish{Topic: topic, Payload: []byte(payload), User: []mqtt.User{
+	return &mqtt.Publish{Topic: topic, Payload: []byte(payload), UserProperties: []mqtt.UserProperty{
 		{Name: wire.PropSignature, Value: stamp + " " + base64.RawURLEncoding.EncodeToString(mac.Sum(nil))},
 	}}
 }
@@ -30,7 +30,7 @@ func TestInvalidSignaturesAreRefused(t *testing.T) {
 	now := time.UnixMilli(1_750_000_000_000)
 	const skew = 30 * time.Second
 	change := func(p *mqtt.Publish, f func(*mqtt.Publish)) *mqtt.Publish { f(p); return p }
-	value := func(v string) func(*mqtt.Publish) { return func(p *mqtt.Publish) { p.User[0].Value = v } }
+	value := func(v string) func(*mqtt.Publish) { return func(p *mqtt.Publish) { p.UserProperties[0].Value = v } }
 	for _, c := range []struct {
 		name string
 		pub  func(key []byte) *mqtt.Publish
@@ -61,7 +61,7 @@ func TestInvalidSignaturesAreRefused(t *testing.T) {
 		}, refusals.Signature},
 		{"for another time", func(k []byte) *mqtt.Publish {
 			return change(signedPublish(k, now, wire.TopicHeartbeat, ""), func(p *mqtt.Publish) {
-				p.User[0].Value = strings.Replace(p.User[0].Value, "1750000000000 ", "1750000000001 ", 1)
+				p.UserProperties[0].Value = strings.Replace(p.UserProperties[0].Value, "1750000000000 ", "1750000000001 ", 1)
 			})
 		}, refusals.Signature},
 		{"without a time", func(k []byte) *mqtt.Publish {
@@ -132,7 +132,7 @@ func TestPublishedSignatureExamplesAreValid(t *testing.T) {
 			t.Fatal(err)
 		}
 		s := &signatureVerifier{mac: hmac.New(sha256.New, key)}
-		pub := &mqtt.Publish{Topic: v.Topic, Payload: []byte(v.Payload), User: []mqtt.User{{Name: wire.PropSignature, Value: v.Signed}}}
+		pub := &mqtt.Publish{Topic: v.Topic, Payload: []byte(v.Payload), UserProperties: []mqtt.UserProperty{{Name: wire.PropSignature, Value: v.Signed}}}
 		if r := s.verify(pub, time.UnixMilli(ms), time.Second); r != nil {
 			t.Errorf("%+v: %+v", v, *r)
 		}
@@ -160,7 +160,7 @@ func FuzzSignature(f *testing.F) {
 	f.Add("-9223372036854775808 "+strings.Repeat("A", 43), []byte("x"))
 	f.Fuzz(func(t *testing.T, signed string, payload []byte) {
 		s, _ := newSignatureVerifier()
-		pub := &mqtt.Publish{Topic: wire.TopicHeartbeat, Payload: payload, User: []mqtt.User{{Name: wire.PropSignature, Value: signed}}}
+		pub := &mqtt.Publish{Topic: wire.TopicHeartbeat, Payload: payload, UserProperties: []mqtt.UserProperty{{Name: wire.PropSignature, Value: signed}}}
 		if s.verify(pub, time.UnixMilli(1_750_000_000_000), time.Minute) == nil {
 			t.Error("a random signature was accepted")
 		}

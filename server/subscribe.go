@@ -31,14 +31,14 @@ func (p *clientPeer) handleSubscribe(frame []byte, m transport.Moment) error {
 		return err
 	}
 	p.countHeartbeat(m, false)
-	reasons, text := make([]mqtt.Reason, len(sub.Filters)), ""
+	reasons, text := make([]mqtt.ReasonCode, len(sub.Filters)), ""
 	var starts []func()
 	for i, f := range sub.Filters {
 		var start func()
 		var why refusals.Reason
 		reasons[i], why, start = p.addSubscription(f, sub.SubscriptionID)
 		switch {
-		case !reasons[i].Failed():
+		case !reasons[i].IsError():
 		case text == "": // only the first refusal is explained, because a packet may have thousands of filters
 			text = subscribeRefusalDetail(f, reasons[i])
 			p.noteDroppedMessage(f.Topic, refusal{cause: why, reasonCode: reasons[i], detail: text})
@@ -61,7 +61,7 @@ func (p *clientPeer) handleSubscribe(frame []byte, m transport.Moment) error {
 }
 
 // subscribeRefusalDetail explains why a subscription is refused.
-func subscribeRefusalDetail(f mqtt.Filter, reason mqtt.Reason) string {
+func subscribeRefusalDetail(f mqtt.TopicFilter, reason mqtt.ReasonCode) string {
 	switch reason {
 	case mqtt.SharedNotSupported:
 		return "shared subscriptions are not supported: subscribe to " + wire.TopicPresence + "NAMESPACE/PRESENCE/+"
@@ -77,7 +77,7 @@ func subscribeRefusalDetail(f mqtt.Filter, reason mqtt.Reason) string {
 
 // addSubscription creates a subscription, or refuses it. If start isn't nil, the caller must call it to begin
 // sending messages.
-func (p *clientPeer) addSubscription(f mqtt.Filter, identifier int) (reason mqtt.Reason, why refusals.Reason, start func()) {
+func (p *clientPeer) addSubscription(f mqtt.TopicFilter, identifier int) (reason mqtt.ReasonCode, why refusals.Reason, start func()) {
 	if strings.HasPrefix(f.Topic, "$share/") {
 		return mqtt.SharedNotSupported, refusals.Filter, nil
 	}
@@ -92,11 +92,11 @@ func (p *clientPeer) addSubscription(f mqtt.Filter, identifier int) (reason mqtt
 	if !p.mayWatch(namespace, presence) {
 		return mqtt.NotAuthorized, refusals.Unauthorized, nil
 	}
-	granted := mqtt.Reason(min(f.QoS, 1))
+	granted := mqtt.ReasonCode(min(f.QoS, 1))
 	subs := p.ensureSubscriptions()
 	if existing := subs.byFilter[f.Topic]; existing != nil {
 		existing.setOptions(f, identifier)
-		if f.Current != mqtt.RetainSend {
+		if f.RetainHandling != mqtt.RetainSend {
 			return granted, "", nil
 		}
 		existing.end() // a new subscription sends the current state again
@@ -123,7 +123,7 @@ func (p *clientPeer) addSubscription(f mqtt.Filter, identifier int) (reason mqtt
 	subs.byFilter[f.Topic] = s
 	p.server.subscriptions.add(s)
 	return granted, "", func() {
-		p.server.backgroundTasks.Go(func() { s.run(ctx, f.Current != mqtt.RetainDoNotSend) })
+		p.server.backgroundTasks.Go(func() { s.run(ctx, f.RetainHandling != mqtt.RetainDoNotSend) })
 	}
 }
 
@@ -160,7 +160,7 @@ func (p *clientPeer) handleUnsubscribe(frame []byte, m transport.Moment) error {
 		return err
 	}
 	p.countHeartbeat(m, false)
-	reasons := make([]mqtt.Reason, len(u.Filters))
+	reasons := make([]mqtt.ReasonCode, len(u.Filters))
 	for i, f := range u.Filters {
 		reasons[i] = mqtt.NoSubscriptionExisted
 		if p.extras == nil || p.extras.subscriptions == nil {
@@ -184,7 +184,7 @@ func (p *clientPeer) handlePuback(frame []byte, m transport.Moment) error {
 	}
 	p.countHeartbeat(m, false)
 	if p.extras == nil || p.extras.subscriptions == nil || !p.extras.subscriptions.window.release(id) {
-		return &mqtt.Error{Reason: mqtt.ProtocolError, Detail: "a PUBACK of nothing that was sent"}
+		return &mqtt.PacketError{Reason: mqtt.ProtocolError, Detail: "a PUBACK of nothing that was sent"}
 	}
 	return nil
 }

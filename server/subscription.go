@@ -46,10 +46,10 @@ type subscription struct {
 	bufferedPacketIDs []uint16 // of the messages in buf
 }
 
-func (s *subscription) setOptions(f mqtt.Filter, identifier int) {
+func (s *subscription) setOptions(f mqtt.TopicFilter, identifier int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.qos, s.retainAsPublished, s.identifier = min(f.QoS, 1), f.AsPublished, identifier
+	s.qos, s.retainAsPublished, s.identifier = min(f.QoS, 1), f.RetainAsPublished, identifier
 }
 
 // end ends the subscription. It writes nothing from then on.
@@ -83,7 +83,7 @@ func (s *subscription) finish(ctx context.Context, err error) {
 	}
 	s.peer.server.refusals.Count(why)
 	s.peer.logDebugForClient(s.client, "Subscriber was disconnected", "reason", why, "error", err)
-	s.peer.sendDisconnect(mqtt.Goodbye{Reason: mqtt.QuotaExceeded, Text: text})
+	s.peer.sendDisconnect(mqtt.ServerDisconnect{Reason: mqtt.QuotaExceeded, ReasonString: text})
 }
 
 // Send implements watch.Sink. Messages that follow each other closely are written together.
@@ -91,12 +91,12 @@ func (s *subscription) Send(ctx context.Context, m watch.Message) error {
 	s.mu.Lock()
 	qos, asPublished, identifier := s.qos, s.retainAsPublished, s.identifier
 	s.mu.Unlock()
-	out := mqtt.Message{
+	out := mqtt.ServerPublish{
 		Topic:   wire.PresenceTopic(s.topic.Namespace, s.topic.Presence, m.Client),
 		Payload: m.Payload, Retain: m.Current || asPublished && m.Will == 0, SubscriptionID: identifier,
 	}
 	if m.Will != 0 {
-		out.User = []mqtt.User{{Name: wire.PropWill, Value: strconv.FormatInt(m.Will, 10)}}
+		out.UserProperties = []mqtt.UserProperty{{Name: wire.PropWill, Value: strconv.FormatInt(m.Will, 10)}}
 	}
 	if qos > 0 {
 		id, ok := s.clientSubs.window.tryAcquire()

@@ -37,7 +37,7 @@ func (p *clientPeer) checkClientID(c mqtt.Connect) *refusal {
 		return nil
 	case n > 0: // only by HTTP: the MQTT parser refuses such an ID
 		return bad("the client ID is not UTF-8, or contains U+0000: percent-encode its UTF-8 bytes in the path")
-	case c.Version == mqtt.V311 && !c.Clean: // [3.1.1: MQTT-3.1.3-8]
+	case c.Version == mqtt.V311 && !c.CleanStart: // [3.1.1: MQTT-3.1.3-8]
 		return bad("the client ID is empty: set one, or set clean session")
 	}
 	p.extras.connecting.key.Client = assignedIDPrefix + randomIDSuffix()

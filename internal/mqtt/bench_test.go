@@ -5,7 +5,7 @@ import "testing"
 func BenchmarkFramePing(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
-		if n, err := Frame(Ping, 4096); n != 2 || err != nil || !IsPing(Ping) {
+		if n, err := PacketLength(PingReq, 4096); n != 2 || err != nil || !IsPingReq(PingReq) {
 			b.Fatal(n, err)
 		}
 	}
@@ -22,7 +22,7 @@ func BenchmarkParseConnect(b *testing.B) {
 }
 
 func BenchmarkParsePublish(b *testing.B) {
-	frame := frame(nil, PUBLISH, []byte("\x00\x0e$rollcall/beat\x00"), []byte(`{"interval":5000}`))
+	frame := appendFrame(nil, PUBLISH, []byte("\x00\x0e$rollcall/beat\x00"), []byte(`{"interval":5000}`))
 	b.ReportAllocs()
 	for b.Loop() {
 		if _, err := ParsePublish(frame, V5); err != nil {
@@ -33,7 +33,7 @@ func BenchmarkParsePublish(b *testing.B) {
 
 func BenchmarkAppendPuback(b *testing.B) {
 	buf := make([]byte, 0, 256)
-	ack := Puback{PacketID: 1, User: []User{{"rollcall-queue-delay", "120"}, {"rollcall-sessions", "4711"}}}
+	ack := Puback{PacketID: 1, UserProperties: []UserProperty{{"rollcall-queue-delay", "120"}, {"rollcall-sessions", "4711"}}}
 	b.ReportAllocs()
 	for b.Loop() {
 		buf = ack.Append(buf[:0], V5, 0)

@@ -7,8 +7,8 @@ import (
 	mochi "github.com/mochi-mqtt/server/v2/packets"
 )
 
-// seed adds the test cases of another implementation.
-func seed(f *testing.F) {
+// addSeedCorpus adds the test cases of mochi, another MQTT implementation.
+func addSeedCorpus(f *testing.F) {
 	for _, cases := range mochi.TPacketData {
 		for _, c := range cases {
 			f.Add(c.RawBytes, true)
@@ -23,14 +23,14 @@ const fuzzLimit = 4096
 
 // However the bytes are split, the packets are the same. None is longer than the limit.
 func FuzzFrame(f *testing.F) {
-	seed(f)
+	addSeedCorpus(f)
 	f.Fuzz(func(t *testing.T, b []byte, _ bool) {
-		n, err := Frame(b, fuzzLimit)
+		n, err := PacketLength(b, fuzzLimit)
 		if n < 0 || n > len(b) || n > fuzzLimit || err != nil && n != 0 {
 			t.Fatalf("Frame of %d bytes = %d, %v", len(b), n, err)
 		}
 		for cut := range b {
-			m, e := Frame(b[:cut], fuzzLimit)
+			m, e := PacketLength(b[:cut], fuzzLimit)
 			switch {
 			case m != 0 && m != n:
 				t.Fatalf("the first %d bytes give the length %d, all bytes %d", cut, m, n)
@@ -43,22 +43,22 @@ func FuzzFrame(f *testing.F) {
 
 // Reading a packet never panics, and the result isn't larger than the packet.
 func FuzzPackets(f *testing.F) {
-	seed(f)
-	f.Fuzz(func(t *testing.T, b []byte, five bool) {
-		n, err := Frame(b, fuzzLimit)
+	addSeedCorpus(f)
+	f.Fuzz(func(t *testing.T, b []byte, isV5 bool) {
+		n, err := PacketLength(b, fuzzLimit)
 		if err != nil || n == 0 {
 			return
 		}
 		frame, v := b[:n], V311
-		if five {
+		if isV5 {
 			v = V5
 		}
 		size := 0
-		users := func(l []User) {
+		users := func(l []UserProperty) {
 			for _, u := range l {
 				size += len(u.Name) + len(u.Value)
 			}
-			if len(l) > MaxUsers {
+			if len(l) > MaxUserProperties {
 				t.Fatalf("%d user properties", len(l))
 			}
 		}
@@ -72,17 +72,17 @@ func FuzzPackets(f *testing.F) {
 				t.Fatalf("version %d, seen as %d", c.Version, PeekVersion(frame))
 			}
 			size = len(c.ClientID) + len(c.UserName) + len(c.Password) + len(c.AuthMethod)
-			users(c.User)
-			compare(t, frame, c)
+			users(c.UserProperties)
+			compareWithMochi(t, frame, c)
 		case PUBLISH:
 			p, _ := ParsePublish(frame, v)
 			size = len(p.Topic) + len(p.Payload)
-			users(p.User)
+			users(p.UserProperties)
 		case SUBSCRIBE:
 			s, _ := ParseSubscribe(frame, v)
 			size = 3 * len(s.Filters)
 			for _, f := range s.Filters {
-				if f.QoS > 2 || f.Current > RetainDoNotSend {
+				if f.QoS > 2 || f.RetainHandling > RetainDoNotSend {
 					t.Fatalf("%+v", f)
 				}
 			}
@@ -100,16 +100,16 @@ func FuzzPackets(f *testing.F) {
 	})
 }
 
-// compare checks that another implementation accepts the same packets, and reads the same.
-func compare(t *testing.T, frame []byte, c Connect) {
-	_, used, _ := varint(frame[1:])
+// compareWithMochi checks that another implementation accepts the same packets, and reads the same.
+func compareWithMochi(t *testing.T, frame []byte, c Connect) {
+	_, varintSize, _ := decodeVarint(frame[1:])
 	other := mochi.Packet{FixedHeader: mochi.FixedHeader{Type: mochi.Connect}}
-	if err := other.ConnectDecode(bytes.Clone(frame[1+used:])); err != nil {
+	if err := other.ConnectDecode(bytes.Clone(frame[1+varintSize:])); err != nil {
 		t.Fatalf("mochi refuses % x: %v", frame, err)
 	}
 	o := other.Connect
 	if o.ClientIdentifier != c.ClientID || string(o.Username) != c.UserName || !bytes.Equal(o.Password, c.Password) ||
-		o.Keepalive != c.KeepAlive || o.WillFlag != (c.Will != nil) || o.Clean != c.Clean || len(other.Properties.User) != len(c.User) {
+		o.Keepalive != c.KeepAlive || o.WillFlag != (c.Will != nil) || o.Clean != c.CleanStart || len(other.Properties.User) != len(c.UserProperties) {
 		t.Fatalf("mochi reads % x as %+v, this package as %+v", frame, o, c)
 	}
 }

@@ -12,67 +12,66 @@ type Publish struct {
 	Payload   []byte
 
 	// TopicAlias replaces the topic if HasTopicAlias is set. It exists in version 5.
-	TopicAlias    uint16
-	HasTopicAlias bool
-	User          []User
+	TopicAlias     uint16
+	HasTopicAlias  bool
+	UserProperties []UserProperty
 }
 
 // ParsePublish reads a PUBLISH.
 func ParsePublish(frame []byte, v Version) (Publish, error) {
 	var p Publish
-	r, err := open(frame, PUBLISH)
+	r, err := bodyReaderFor(frame, PUBLISH)
 	if err != nil {
 		return p, err
 	}
 	p.QoS, p.Duplicate, p.Retain = frame[0]>>1&3, frame[0]&8 != 0, frame[0]&1 != 0
-	p.Topic = r.string("topic name")
+	p.Topic = r.readString("topic name")
 	if p.QoS > 0 {
-		p.PacketID = r.packetID()
+		p.PacketID = r.readPacketID()
 	}
 	if v == V5 {
-		props := r.properties(inPublish)
-		p.TopicAlias, p.HasTopicAlias, p.User = props.topicAlias, props.hasTopicAlias, props.user
+		props := r.readProperties(inPublish)
+		p.TopicAlias, p.HasTopicAlias, p.UserProperties = props.topicAlias, props.hasTopicAlias, props.userProperties
 	}
 	if r.err == nil && strings.ContainsAny(p.Topic, "+#") {
-		r.fail("wildcards in a topic name") // [MQTT-3.3.2-2]
+		r.failMalformed("wildcards in a topic name") // [MQTT-3.3.2-2]
 	}
 	if r.err == nil && p.Topic == "" && !p.HasTopicAlias {
 		if v == V5 {
-			r.violate("neither a topic nor an alias") // section 3.3.2.1
+			r.failProtocolError("neither a topic nor an alias") // section 3.3.2.1
 		} else {
-			r.fail("an empty topic name") // [3.1.1: 4.7.3-1]
+			r.failMalformed("an empty topic name") // [3.1.1: 4.7.3-1]
 		}
 	}
 	if r.err != nil {
 		return Publish{}, r.err
 	}
-	p.Payload = r.b
+	p.Payload = r.rest
 	return p, nil
 }
 
 // Subscribe is a SUBSCRIBE or UNSUBSCRIBE packet.
 type Subscribe struct {
 	PacketID uint16
-	Filters  []Filter
-	// SubscriptionID; 0: there is none.
+	Filters  []TopicFilter
+	// SubscriptionID is the client's subscription identifier, or 0 if there is none.
 	SubscriptionID int
 }
 
-// Filter is a topic filter with its options.
-type Filter struct {
+// TopicFilter is a topic filter with its options.
+type TopicFilter struct {
 	Topic string
-	// QoS is the highest that the client asks for.
+	// QoS is the maximum QoS that the client requests.
 	QoS byte
 
 	// The other fields exist in version 5 (section 3.8.3.1), and only for SUBSCRIBE.
 
-	// AsPublished: the RETAIN flag is sent as it was published.
-	AsPublished bool
-	// Current says when retained messages are sent.
-	Current RetainHandling
+	// RetainAsPublished means that messages keep the RETAIN flag with which they were published.
+	RetainAsPublished bool
+	RetainHandling    RetainHandling
 }
 
-// RetainHandling says when a new subscriber gets retained messages.
+// RetainHandling sets when a new subscriber gets retained messages.
 type RetainHandling byte
 
 const (
@@ -83,17 +82,17 @@ const (
 
 // ParseSubscribe reads a SUBSCRIBE.
 func ParseSubscribe(frame []byte, v Version) (Subscribe, error) {
-	r, err := open(frame, SUBSCRIBE)
+	r, err := bodyReaderFor(frame, SUBSCRIBE)
 	if err != nil {
 		return Subscribe{}, err
 	}
-	s := Subscribe{PacketID: r.packetID()}
+	s := Subscribe{PacketID: r.readPacketID()}
 	if v == V5 {
-		s.SubscriptionID = r.properties(inSubscribe).subscriptionID
+		s.SubscriptionID = r.readProperties(inSubscribe).subscriptionID
 	}
-	return s.filters(&r, func(filter *Filter) {
-		o := r.byte("subscription options")
-		filter.QoS, filter.AsPublished, filter.Current = o&3, o&8 != 0, RetainHandling(o>>4&3)
+	return s.readFilters(&r, func(filter *TopicFilter) {
+		o := r.readByte("subscription options")
+		filter.QoS, filter.RetainAsPublished, filter.RetainHandling = o&3, o&8 != 0, RetainHandling(o>>4&3)
 		reserved := o & 0xfc // [3.1.1: 3.8.3-4]
 		if v == V5 {
 			reserved = o & 0xc0 // [MQTT-3.8.3-5]
@@ -101,39 +100,39 @@ func ParseSubscribe(frame []byte, v Version) (Subscribe, error) {
 		switch {
 		case r.err != nil:
 		case reserved != 0 || o&3 == 3:
-			r.fail("subscription options %#02x", o)
+			r.failMalformed("subscription options %#02x", o)
 		case o&0x30 == 0x30:
-			r.violate("retain handling 3") // section 3.8.3.1
+			r.failProtocolError("retain handling 3") // section 3.8.3.1
 		case o&4 != 0 && strings.HasPrefix(filter.Topic, "$share/"):
-			r.violate("no local on a shared subscription") // [MQTT-3.8.3-4]
+			r.failProtocolError("no local on a shared subscription") // [MQTT-3.8.3-4]
 		}
 	})
 }
 
 // ParseUnsubscribe reads an UNSUBSCRIBE.
 func ParseUnsubscribe(frame []byte, v Version) (Subscribe, error) {
-	r, err := open(frame, UNSUBSCRIBE)
+	r, err := bodyReaderFor(frame, UNSUBSCRIBE)
 	if err != nil {
 		return Subscribe{}, err
 	}
-	s := Subscribe{PacketID: r.packetID()}
+	s := Subscribe{PacketID: r.readPacketID()}
 	if v == V5 {
-		r.properties(inUnsubscribe)
+		r.readProperties(inUnsubscribe)
 	}
-	return s.filters(&r, func(*Filter) {})
+	return s.readFilters(&r, func(*TopicFilter) {})
 }
 
-func (s Subscribe) filters(r *reader, options func(*Filter)) (Subscribe, error) {
-	for len(r.b) > 0 {
-		filter := Filter{Topic: r.string("topic filter")}
+func (s Subscribe) readFilters(r *packetReader, readOptions func(*TopicFilter)) (Subscribe, error) {
+	for len(r.rest) > 0 {
+		filter := TopicFilter{Topic: r.readString("topic filter")}
 		if r.err == nil && filter.Topic == "" {
-			r.fail("an empty topic filter") // [MQTT-4.7.3-1]
+			r.failMalformed("an empty topic filter") // [MQTT-4.7.3-1]
 		}
-		options(&filter)
+		readOptions(&filter)
 		s.Filters = append(s.Filters, filter)
 	}
 	if r.err == nil && len(s.Filters) == 0 {
-		r.violate("no topic filter") // [MQTT-3.8.3-2] [MQTT-3.10.3-2]
+		r.failProtocolError("no topic filter") // [MQTT-3.8.3-2] [MQTT-3.10.3-2]
 	}
 	if r.err != nil {
 		return Subscribe{}, r.err
@@ -143,56 +142,56 @@ func (s Subscribe) filters(r *reader, options func(*Filter)) (Subscribe, error) 
 
 // Disconnect is a DISCONNECT packet from a client.
 type Disconnect struct {
-	Reason Reason // always Success in version 3.1.1
+	Reason ReasonCode // always Success in version 3.1.1
 	// SessionExpiry is in seconds, if the client changes it (version 5).
 	SessionExpiry uint32
 }
 
 // ParseDisconnect reads a DISCONNECT.
 func ParseDisconnect(frame []byte, v Version) (Disconnect, error) {
-	r, err := open(frame, DISCONNECT)
+	r, err := bodyReaderFor(frame, DISCONNECT)
 	if err != nil {
 		return Disconnect{}, err
 	}
 	var d Disconnect
-	if v == V5 && len(r.b) > 0 {
-		d.Reason = Reason(r.byte("reason code"))
-		if len(r.b) > 0 {
-			d.SessionExpiry = r.properties(inDisconnect).sessionExpiry
+	if v == V5 && len(r.rest) > 0 {
+		d.Reason = ReasonCode(r.readByte("reason code"))
+		if len(r.rest) > 0 {
+			d.SessionExpiry = r.readProperties(inDisconnect).sessionExpiry
 		}
 	}
-	return d, r.end()
+	return d, r.expectEnd()
 }
 
 // ParseAck reads the packet identifier of a PUBACK, PUBREC, PUBREL or PUBCOMP.
 func ParseAck(frame []byte, v Version) (uint16, error) {
-	r, err := body(frame)
+	r, err := bodyReader(frame)
 	if err != nil {
 		return 0, err
 	}
-	id := r.packetID()
-	if v == V5 && len(r.b) > 0 {
-		r.byte("reason code")
-		if len(r.b) > 0 {
-			r.properties(inAck)
+	id := r.readPacketID()
+	if v == V5 && len(r.rest) > 0 {
+		r.readByte("reason code")
+		if len(r.rest) > 0 {
+			r.readProperties(inAck)
 		}
 	}
-	return id, r.end()
+	return id, r.expectEnd()
 }
 
-func open(frame []byte, t Type) (reader, error) {
-	r, err := body(frame)
+func bodyReaderFor(frame []byte, t PacketType) (packetReader, error) {
+	r, err := bodyReader(frame)
 	if err == nil && TypeOf(frame[0]) != t {
-		err = malformed("%v is not %v", TypeOf(frame[0]), t)
+		err = malformedError("%v is not %v", TypeOf(frame[0]), t)
 	}
 	return r, err
 }
 
-// packetID reads a packet identifier, which is never 0 [MQTT-2.2.1-3].
-func (r *reader) packetID() uint16 {
-	id := r.uint16("packet identifier")
+// readPacketID reads a packet identifier, which is never 0 [MQTT-2.2.1-3].
+func (r *packetReader) readPacketID() uint16 {
+	id := r.readUint16("packet identifier")
 	if id == 0 && r.err == nil {
-		r.violate("packet identifier 0")
+		r.failProtocolError("packet identifier 0")
 	}
 	return id
 }

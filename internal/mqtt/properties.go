@@ -21,23 +21,22 @@ const (
 	propReceiveMaximum    = 0x21
 	propTopicAliasMaximum = 0x22
 	propTopicAlias        = 0x23
-	propUser              = 0x26
+	propUserProperty      = 0x26
 	propMaximumPacketSize = 0x27
 	propSharedAvailable   = 0x2A
 )
 
-// User is a user property. Several may have the same name.
-type User struct{ Name, Value string }
+// UserProperty is a name and value pair of MQTT 5. Several may have the same name.
+type UserProperty struct{ Name, Value string }
 
-// MaxUsers is how many user properties a packet may have, so that a small packet doesn't need
-// much memory.
-const MaxUsers = 64
+// MaxUserProperties limits the user properties of a packet, so that a small packet can't take much memory.
+const MaxUserProperties = 64
 
-// where is a set of packets that a property may be in.
-type where uint16
+// packetTypeSet is a bit set of the packet types that may contain a property.
+type packetTypeSet uint16
 
 const (
-	inConnect where = 1 << iota
+	inConnect packetTypeSet = 1 << iota
 	inWill
 	inPublish
 	inAck // PUBACK, PUBREC, PUBREL, PUBCOMP
@@ -47,8 +46,8 @@ const (
 	inAuth
 )
 
-// allowed says which packets of a client may have which property (table 2-4).
-var allowed = map[int]where{
+// allowedPacketsByProperty lists the client packets that may contain each property (table 2-4).
+var allowedPacketsByProperty = map[int]packetTypeSet{
 	propPayloadFormat:     inWill | inPublish,
 	propMessageExpiry:     inWill | inPublish,
 	propContentType:       inWill | inPublish,
@@ -65,116 +64,116 @@ var allowed = map[int]where{
 	propReceiveMaximum:    inConnect,
 	propTopicAliasMaximum: inConnect,
 	propTopicAlias:        inPublish,
-	propUser:              inConnect | inWill | inPublish | inAck | inSubscribe | inUnsubscribe | inDisconnect | inAuth,
+	propUserProperty:      inConnect | inWill | inPublish | inAck | inSubscribe | inUnsubscribe | inDisconnect | inAuth,
 	propMaximumPacketSize: inConnect,
 }
 
 // properties has the properties that a heartbeat server uses. Other properties are checked and
 // ignored.
 type properties struct {
-	sessionExpiry  uint32
-	noProblemInfo  bool
-	receiveMaximum uint16 // 0: there is none
-	maximumPacket  uint32 // 0: there is none
-	topicAlias     uint16
-	hasTopicAlias  bool
-	subscriptionID int
-	authMethod     string
-	hasAuthMethod  bool
-	hasAuthData    bool
-	described      bool // the will has a property other than its delay
-	user           []User
+	sessionExpiry        uint32
+	noProblemInfo        bool
+	receiveMaximum       uint16 // 0: there is none
+	maximumPacketSize    uint32 // 0: there is none
+	topicAlias           uint16
+	hasTopicAlias        bool
+	subscriptionID       int
+	authMethod           string
+	hasAuthMethod        bool
+	hasAuthData          bool
+	hasMessageProperties bool // the will has a property other than its delay
+	userProperties       []UserProperty
 }
 
-// properties reads the properties of a packet. Only user properties may appear more than once.
+// readProperties reads the properties of a packet. Only user properties may appear more than once.
 // A property in the wrong packet makes the packet malformed, and a repeated property is a
 // protocol error (section 2.2.2.2).
-func (r *reader) properties(in where) (p properties) {
-	p2 := reader{b: r.take(r.varint("properties"), "properties")}
+func (r *packetReader) readProperties(in packetTypeSet) (p properties) {
+	propsReader := packetReader{rest: r.readBytes(r.readVarint("properties"), "properties")}
 	if r.err != nil {
 		return properties{}
 	}
 	var seen uint64
-	for len(p2.b) > 0 && r.err == nil {
-		id := p2.varint("property identifier")
-		if p2.err == nil && allowed[id]&in == 0 {
-			p2.fail("property %#02x does not belong here", id)
+	for len(propsReader.rest) > 0 && r.err == nil {
+		id := propsReader.readVarint("property identifier")
+		if propsReader.err == nil && allowedPacketsByProperty[id]&in == 0 {
+			propsReader.failMalformed("property %#02x does not belong here", id)
 		}
-		if p2.err == nil && id != propUser {
+		if propsReader.err == nil && id != propUserProperty {
 			if seen&(1<<id) != 0 {
-				p2.violate("property %#02x is given twice", id)
+				propsReader.failProtocolError("property %#02x is given twice", id)
 				break
 			}
 			seen |= 1 << id
 		}
-		p.described = p.described || id != propWillDelay
-		p2.property(id, &p)
-		if p2.err != nil {
+		p.hasMessageProperties = p.hasMessageProperties || id != propWillDelay
+		propsReader.readProperty(id, &p)
+		if propsReader.err != nil {
 			break
 		}
 	}
-	if p2.err != nil {
-		r.stop(p2.err)
+	if propsReader.err != nil {
+		r.setError(propsReader.err)
 		return properties{}
 	}
 	if p.hasAuthData && !p.hasAuthMethod && in&inConnect != 0 {
-		r.violate("authentication data without a method") // section 3.1.2.11.10
+		r.failProtocolError("authentication data without a method") // section 3.1.2.11.10
 	}
 	return p
 }
 
-func (r *reader) property(id int, p *properties) {
+func (r *packetReader) readProperty(id int, p *properties) {
 	switch id {
 	case propPayloadFormat:
-		r.bool("payload format indicator")
+		r.readBool("payload format indicator")
 	case propRequestResponse:
-		r.bool("request response information")
+		r.readBool("request response information")
 	case propRequestProblem:
-		p.noProblemInfo = !r.bool("request problem information")
+		p.noProblemInfo = !r.readBool("request problem information")
 	case propMessageExpiry, propWillDelay:
-		r.uint32("an interval")
+		r.readUint32("an interval")
 	case propSessionExpiry:
-		p.sessionExpiry = r.uint32("session expiry interval")
+		p.sessionExpiry = r.readUint32("session expiry interval")
 	case propContentType, propResponseTopic, propReasonString:
-		r.string("a string property")
+		r.readString("a string property")
 	case propCorrelationData:
-		r.binary("correlation data")
+		r.readBinary("correlation data")
 	case propAuthData:
-		r.binary("authentication data")
+		r.readBinary("authentication data")
 		p.hasAuthData = true
 	case propAuthMethod:
-		p.authMethod, p.hasAuthMethod = r.string("authentication method"), true
+		p.authMethod, p.hasAuthMethod = r.readString("authentication method"), true
 	case propSubscriptionID:
-		if p.subscriptionID = r.varint("subscription identifier"); p.subscriptionID == 0 && r.err == nil {
-			r.violate("subscription identifier 0") // section 3.8.2.1.2
+		if p.subscriptionID = r.readVarint("subscription identifier"); p.subscriptionID == 0 && r.err == nil {
+			r.failProtocolError("subscription identifier 0") // section 3.8.2.1.2
 		}
 	case propReceiveMaximum:
-		if p.receiveMaximum = r.uint16("receive maximum"); p.receiveMaximum == 0 && r.err == nil {
-			r.violate("receive maximum 0") // section 3.1.2.11.3
+		if p.receiveMaximum = r.readUint16("receive maximum"); p.receiveMaximum == 0 && r.err == nil {
+			r.failProtocolError("receive maximum 0") // section 3.1.2.11.3
 		}
 	case propMaximumPacketSize:
-		if p.maximumPacket = r.uint32("maximum packet size"); p.maximumPacket == 0 && r.err == nil {
-			r.violate("maximum packet size 0") // section 3.1.2.11.4
+		if p.maximumPacketSize = r.readUint32("maximum packet size"); p.maximumPacketSize == 0 && r.err == nil {
+			r.failProtocolError("maximum packet size 0") // section 3.1.2.11.4
 		}
 	case propTopicAliasMaximum:
-		r.uint16("topic alias maximum")
+		r.readUint16("topic alias maximum")
 	case propTopicAlias:
-		p.topicAlias, p.hasTopicAlias = r.uint16("topic alias"), true
-	case propUser:
-		u := User{r.string("user property name"), r.string("user property value")}
-		if len(p.user) == MaxUsers {
-			r.fail("more than %d user properties", MaxUsers)
+		p.topicAlias, p.hasTopicAlias = r.readUint16("topic alias"), true
+	case propUserProperty:
+		u := UserProperty{r.readString("user property name"), r.readString("user property value")}
+		if len(p.userProperties) == MaxUserProperties {
+			r.failMalformed("more than %d user properties", MaxUserProperties)
 			return
 		}
-		p.user = append(p.user, u)
+		p.userProperties = append(p.userProperties, u)
 	}
 }
 
-// bool reads a byte that must be 0 or 1.
-func (r *reader) bool(what string) bool {
-	b := r.byte(what)
+// readBool reads a byte that must be 0 or 1.
+func (r *packetReader) readBool(field string) bool {
+	b := r.readByte(field)
 	if b > 1 && r.err == nil {
-		r.violate("%s is %d", what, b)
+		r.failProtocolError("%s is %d", field, b)
 	}
 	return b == 1
 }

@@ -5,7 +5,7 @@ import "encoding/binary"
 // Connack is the answer to CONNECT. Session Present is always 0.
 type Connack struct {
 	Version Version
-	Reason  Reason
+	Reason  ReasonCode
 
 	// The other fields exist in version 5.
 
@@ -14,74 +14,74 @@ type Connack struct {
 	HasKeepAlive bool
 	// NoSessionExpiry tells the client that its session expiry isn't granted.
 	NoSessionExpiry bool
-	// MaximumPacket is the longest packet that the server accepts, in bytes; 0: it isn't sent.
-	MaximumPacket uint32
+	// MaximumPacketSize is the longest packet that the server accepts, in bytes; 0: it isn't sent.
+	MaximumPacketSize uint32
 	// AssignedClientID is the ID of a client that has sent none.
 	AssignedClientID string
 	// ReceiveMaximum limits the client's unacknowledged PUBLISH packets; 0: it isn't sent.
 	ReceiveMaximum uint16
-	// Reference is the server to use, if the reason is UseAnotherServer.
-	Reference string
-	Text      string // reason string
-	User      []User
+	// ServerReference is the server to use, if the reason is UseAnotherServer.
+	ServerReference string
+	ReasonString    string
+	UserProperties  []UserProperty
 }
 
-// Append appends the packet. It leaves out Text and User if the packet would be longer than
-// limit bytes [MQTT-3.2.2-19] [MQTT-3.2.2-20]; 0: no limit. It appends nothing for a refusal
-// that version 3.1.1 has no code for.
+// Append appends the encoded packet to b. It omits ReasonString and UserProperties if the packet would be
+// longer than limit bytes [MQTT-3.2.2-19] [MQTT-3.2.2-20]; 0: no limit. It appends nothing for a refusal that
+// version 3.1.1 has no code for.
 func (c Connack) Append(b []byte, limit uint32) []byte {
 	if c.Version != V5 {
-		code, ok := c.Reason.ReturnCode()
+		code, ok := c.Reason.V311ReturnCode()
 		if !ok {
 			return b
 		}
 		return append(b, byte(CONNACK)<<4, 2, 0, code)
 	}
-	p := props{text: c.Text, users: c.User}
+	p := propertyWriter{reasonString: c.ReasonString, userProperties: c.UserProperties}
 	if c.Reason == Success {
-		// These say what the server doesn't support (section 3.2.2.3). It doesn't use QoS 2 and
-		// RETAIN either, but accepts them: otherwise libraries would refuse to send such
+		// Announce the features that the server doesn't support (section 3.2.2.3). The server doesn't use QoS
+		// 2 and RETAIN either, but accepts them: otherwise client libraries would refuse to send such
 		// messages, and their programs would fail.
-		p.byte(propSharedAvailable, 0)
+		p.addByte(propSharedAvailable, 0)
 	}
 	if c.HasKeepAlive {
-		p.uint16(propServerKeepAlive, c.KeepAlive)
+		p.addUint16(propServerKeepAlive, c.KeepAlive)
 	}
 	if c.NoSessionExpiry {
-		p.uint32(propSessionExpiry, 0)
+		p.addUint32(propSessionExpiry, 0)
 	}
-	if c.MaximumPacket > 0 {
-		p.uint32(propMaximumPacketSize, c.MaximumPacket)
+	if c.MaximumPacketSize > 0 {
+		p.addUint32(propMaximumPacketSize, c.MaximumPacketSize)
 	}
 	if c.AssignedClientID != "" {
-		p.string(propAssignedClientID, c.AssignedClientID)
+		p.addString(propAssignedClientID, c.AssignedClientID)
 	}
 	if c.ReceiveMaximum > 0 {
-		p.uint16(propReceiveMaximum, c.ReceiveMaximum)
+		p.addUint16(propReceiveMaximum, c.ReceiveMaximum)
 	}
-	if c.Reference != "" {
-		p.string(propServerReference, c.Reference)
+	if c.ServerReference != "" {
+		p.addString(propServerReference, c.ServerReference)
 	}
-	return p.finish(b, CONNACK, []byte{0, byte(c.Reason.In(CONNACK))}, nil, limit)
+	return p.appendPacket(b, CONNACK, []byte{0, byte(c.Reason.ForPacket(CONNACK))}, nil, limit)
 }
 
-// Goodbye is a DISCONNECT from the server. It exists in version 5 only.
-type Goodbye struct {
-	Reason Reason
-	// Reference is the server to use, if the reason is UseAnotherServer.
-	Reference string
-	Text      string // reason string
-	User      []User
+// ServerDisconnect is a DISCONNECT from the server. It exists in version 5 only.
+type ServerDisconnect struct {
+	Reason ReasonCode
+	// ServerReference is the server to use, if the reason is UseAnotherServer.
+	ServerReference string
+	ReasonString    string
+	UserProperties  []UserProperty
 }
 
-// Append appends the packet. It leaves out Text and User if the packet would be longer than
-// limit bytes; 0: no limit.
-func (g Goodbye) Append(b []byte, limit uint32) []byte {
-	p := props{text: g.Text, users: g.User}
-	if g.Reference != "" {
-		p.string(propServerReference, g.Reference)
+// Append appends the encoded packet to b. It omits ReasonString and UserProperties if the packet would be
+// longer than limit bytes; 0: no limit.
+func (d ServerDisconnect) Append(b []byte, limit uint32) []byte {
+	p := propertyWriter{reasonString: d.ReasonString, userProperties: d.UserProperties}
+	if d.ServerReference != "" {
+		p.addString(propServerReference, d.ServerReference)
 	}
-	return p.finish(b, DISCONNECT, []byte{byte(g.Reason.In(DISCONNECT))}, nil, limit)
+	return p.appendPacket(b, DISCONNECT, []byte{byte(d.Reason.ForPacket(DISCONNECT))}, nil, limit)
 }
 
 // Puback acknowledges a PUBLISH of QoS 1.
@@ -90,61 +90,63 @@ type Puback struct {
 
 	// The other fields exist in version 5.
 
-	Reason Reason
-	Text   string // reason string
-	User   []User
+	Reason         ReasonCode
+	ReasonString   string
+	UserProperties []UserProperty
 }
 
-// Append appends the packet. It leaves out Text and User if the packet would be longer than
-// limit bytes; 0: no limit.
+// Append appends the encoded packet to b. It omits ReasonString and UserProperties if the packet would be
+// longer than limit bytes; 0: no limit.
 func (a Puback) Append(b []byte, v Version, limit uint32) []byte {
-	if v != V5 || a.Reason == Success && a.Text == "" && len(a.User) == 0 {
+	if v != V5 || a.Reason == Success && a.ReasonString == "" && len(a.UserProperties) == 0 {
 		return append(b, byte(PUBACK)<<4, 2, byte(a.PacketID>>8), byte(a.PacketID))
 	}
-	p := props{text: a.Text, users: a.User}
-	head := []byte{byte(a.PacketID >> 8), byte(a.PacketID), byte(a.Reason.In(PUBACK))}
-	return p.finish(b, PUBACK, head, nil, limit)
+	p := propertyWriter{reasonString: a.ReasonString, userProperties: a.UserProperties}
+	head := []byte{byte(a.PacketID >> 8), byte(a.PacketID), byte(a.Reason.ForPacket(PUBACK))}
+	return p.appendPacket(b, PUBACK, head, nil, limit)
 }
 
-// props are the encoded properties of a packet. The reason string and the user properties are
-// separate, because they may be left out.
-type props struct {
-	b     []byte
-	text  string
-	users []User
+// propertyWriter encodes the properties of a packet. It keeps the reason string and the user properties
+// apart, because they may have to be omitted.
+type propertyWriter struct {
+	encoded        []byte
+	reasonString   string
+	userProperties []UserProperty
 }
 
-func (p *props) byte(id, v byte) { p.b = append(p.b, id, v) }
-func (p *props) uint16(id byte, v uint16) {
-	p.b = binary.BigEndian.AppendUint16(append(p.b, id), v)
+func (p *propertyWriter) addByte(id, v byte) { p.encoded = append(p.encoded, id, v) }
+func (p *propertyWriter) addUint16(id byte, v uint16) {
+	p.encoded = binary.BigEndian.AppendUint16(append(p.encoded, id), v)
 }
-func (p *props) uint32(id byte, v uint32) {
-	p.b = binary.BigEndian.AppendUint32(append(p.b, id), v)
+func (p *propertyWriter) addUint32(id byte, v uint32) {
+	p.encoded = binary.BigEndian.AppendUint32(append(p.encoded, id), v)
 }
-func (p *props) string(id byte, s string) { p.b = appendString(append(p.b, id), s) }
+func (p *propertyWriter) addString(id byte, s string) {
+	p.encoded = appendString(append(p.encoded, id), s)
+}
 
-// finish appends a packet of head, properties and tail. It includes text and users only as far
-// as limit allows.
-func (p *props) finish(b []byte, t Type, head, tail []byte, limit uint32) []byte {
-	size := func(n int) int { return 1 + 4 + len(head) + 4 + n + len(tail) } // at most
-	fits := func(n int) bool { return limit == 0 || size(len(p.b)+n) <= int(limit) }
-	if p.text != "" && fits(3+len(p.text)) {
-		p.string(propReasonString, p.text)
+// appendPacket appends a packet that consists of head, the properties and tail. It includes the reason string
+// and the user properties only as far as limit allows.
+func (p *propertyWriter) appendPacket(b []byte, t PacketType, head, tail []byte, limit uint32) []byte {
+	size := func(n int) int { return 1 + 4 + len(head) + 4 + n + len(tail) } // an upper bound
+	fits := func(n int) bool { return limit == 0 || size(len(p.encoded)+n) <= int(limit) }
+	if p.reasonString != "" && fits(3+len(p.reasonString)) {
+		p.addString(propReasonString, p.reasonString)
 	}
 	n := 0
-	for _, u := range p.users {
+	for _, u := range p.userProperties {
 		n += 5 + len(u.Name) + len(u.Value)
 	}
 	if fits(n) {
-		for _, u := range p.users {
-			p.b = appendString(appendString(append(p.b, propUser), u.Name), u.Value)
+		for _, u := range p.userProperties {
+			p.encoded = appendString(appendString(append(p.encoded, propUserProperty), u.Name), u.Value)
 		}
 	}
-	head = appendVarint(head, len(p.b))
-	return frame(b, t, append(head, p.b...), tail)
+	head = appendVarint(head, len(p.encoded))
+	return appendFrame(b, t, append(head, p.encoded...), tail)
 }
 
-func frame(b []byte, t Type, head, tail []byte) []byte {
+func appendFrame(b []byte, t PacketType, head, tail []byte) []byte {
 	b = appendVarint(append(b, byte(t)<<4), len(head)+len(tail))
 	return append(append(b, head...), tail...)
 }

@@ -28,13 +28,13 @@ func (p *ponger) Gone()           {}
 
 func (p *ponger) Feed(b []byte, m Moment) (used int, ok bool) {
 	p.m, p.out = m, p.out[:0]
-	for !p.waiting && !p.ended && len(b)-used >= len(mqtt.Ping) {
-		if !mqtt.IsPing(b[used : used+len(mqtt.Ping)]) {
+	for !p.waiting && !p.ended && len(b)-used >= len(mqtt.PingReq) {
+		if !mqtt.IsPingReq(b[used : used+len(mqtt.PingReq)]) {
 			p.ended = true
 			break
 		}
-		used += len(mqtt.Ping)
-		p.out = append(p.out, mqtt.Pong...)
+		used += len(mqtt.PingReq)
+		p.out = append(p.out, mqtt.PingResp...)
 	}
 	if len(p.out) > 0 && p.link.Write(p.out) != nil {
 		p.ended = true
@@ -89,9 +89,9 @@ func TestLoopAnswersPingWithoutAllocation(t *testing.T) {
 	l, c, client := looped(t, session.NewClock(nil))
 	answer := make([]byte, 16)
 	if n := testing.AllocsPerRun(1000, func() {
-		unix.Write(client, mqtt.Ping)
+		unix.Write(client, mqtt.PingReq)
 		l.read(c)
-		if n, err := unix.Read(client, answer); err != nil || !bytes.Equal(answer[:n], mqtt.Pong) {
+		if n, err := unix.Read(client, answer); err != nil || !bytes.Equal(answer[:n], mqtt.PingResp) {
 			t.Fatalf("got answer % x, error %v, want PINGRESP", answer[:max(n, 0)], err)
 		}
 	}); n != 0 {
@@ -104,14 +104,14 @@ func TestLoopAnswersPingWithoutAllocation(t *testing.T) {
 
 func TestSplitPacketsAreAnsweredAndFreed(t *testing.T) {
 	l, c, client := looped(t, session.NewClock(nil))
-	three := bytes.Repeat(mqtt.Ping, 3)
+	three := bytes.Repeat(mqtt.PingReq, 3)
 	for cut := range len(three) + 1 {
 		unix.Write(client, three[:cut])
 		l.read(c)
 		unix.Write(client, three[cut:])
 		l.read(c)
 		got := make([]byte, 16)
-		if n, _ := unix.Read(client, got); !bytes.Equal(got[:max(n, 0)], bytes.Repeat(mqtt.Pong, 3)) {
+		if n, _ := unix.Read(client, got); !bytes.Equal(got[:max(n, 0)], bytes.Repeat(mqtt.PingResp, 3)) {
 			t.Errorf("cut after %d bytes: got answer % x, want three PINGRESP", cut, got[:max(n, 0)])
 		}
 		if c.held != nil {
@@ -139,7 +139,7 @@ func TestFirstReadAfterSuspensionIsNotTrusted(t *testing.T) {
 	for _, step := range gapSteps {
 		now += step.passes
 		l.begin()
-		unix.Write(client, mqtt.Ping)
+		unix.Write(client, mqtt.PingReq)
 		l.read(c)
 		m := c.peer.(*ponger).m
 		if m.Trusted != step.want {
@@ -157,7 +157,7 @@ func TestDataBehindUncheckedConnectIsLimited(t *testing.T) {
 	p := c.peer.(*ponger)
 	c.connected, p.unknown, p.waiting = false, true, true
 	const n = 20 << 10
-	if _, err := unix.Write(client, bytes.Repeat(mqtt.Ping, n)); err != nil {
+	if _, err := unix.Write(client, bytes.Repeat(mqtt.PingReq, n)); err != nil {
 		t.Fatal(err)
 	}
 	l.read(c)
@@ -170,7 +170,7 @@ func TestDataBehindUncheckedConnectIsLimited(t *testing.T) {
 		l.read(c)
 	}
 	got := make([]byte, 4*n)
-	if all, _ := unix.Read(client, got); !bytes.Equal(got[:max(all, 0)], bytes.Repeat(mqtt.Pong, n)) {
+	if all, _ := unix.Read(client, got); !bytes.Equal(got[:max(all, 0)], bytes.Repeat(mqtt.PingResp, n)) {
 		t.Errorf("got %d more bytes of answers, want %d", all, 2*n)
 	}
 }
@@ -192,7 +192,7 @@ func TestEventOfClosedConnectionIsIgnored(t *testing.T) {
 
 func TestClientThatDoesntReadIsDisconnected(t *testing.T) {
 	l, c, client := looped(t, session.NewClock(nil))
-	pings := bytes.Repeat(mqtt.Ping, 1024)
+	pings := bytes.Repeat(mqtt.PingReq, 1024)
 	for sent := 0; !c.gone; sent += len(pings) {
 		if sent > 64<<20 {
 			t.Fatal("a client that doesn't read is still connected after 64 MB")
@@ -211,7 +211,7 @@ func TestSlowReaderGetsAllAnswersInOrder(t *testing.T) {
 	l, c, client := looped(t, session.NewClock(nil))
 	want := 0
 	for c.rest.Load() == nil {
-		pings := bytes.Repeat(mqtt.Ping, 256)
+		pings := bytes.Repeat(mqtt.PingReq, 256)
 		unix.Write(client, pings)
 		l.begin()
 		l.read(c)
@@ -224,7 +224,7 @@ func TestSlowReaderGetsAllAnswersInOrder(t *testing.T) {
 			t.Fatalf("got %d of %d bytes, error %v", got, want, err)
 		}
 		for i := 0; i < n; i++ {
-			if buf[i] != mqtt.Pong[(got+i)%2] {
+			if buf[i] != mqtt.PingResp[(got+i)%2] {
 				t.Fatalf("byte %d is %#x", got+i, buf[i])
 			}
 		}
@@ -286,7 +286,7 @@ func BenchmarkPing(b *testing.B) {
 	answer := make([]byte, 16)
 	b.ReportAllocs()
 	for b.Loop() {
-		unix.Write(client, mqtt.Ping)
+		unix.Write(client, mqtt.PingReq)
 		l.read(c)
 		unix.Read(client, answer)
 	}

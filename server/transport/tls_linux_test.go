@@ -103,7 +103,7 @@ func TestTLSHandshakeSizeIsLimited(t *testing.T) {
 func pings(t testing.TB, client *tls.Conn, n int) {
 	t.Helper()
 	for range n {
-		if _, err := client.Write(mqtt.Ping); err != nil {
+		if _, err := client.Write(mqtt.PingReq); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -111,11 +111,11 @@ func pings(t testing.TB, client *tls.Conn, n int) {
 
 func pongs(t testing.TB, client *tls.Conn, n int) {
 	t.Helper()
-	got := make([]byte, n*len(mqtt.Pong))
+	got := make([]byte, n*len(mqtt.PingResp))
 	if err := client.SetReadDeadline(time.Now().Add(time.Minute)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := io.ReadFull(client, got); err != nil || !bytes.Equal(got, bytes.Repeat(mqtt.Pong, n)) {
+	if _, err := io.ReadFull(client, got); err != nil || !bytes.Equal(got, bytes.Repeat(mqtt.PingResp, n)) {
 		t.Fatalf("got answer % x, error %v, want %d PINGRESP", got, err, n)
 	}
 }
@@ -323,7 +323,7 @@ func TestPeerGetsEverythingFromClientThatHungUp(t *testing.T) {
 	for name, prepare := range map[string]func(*testing.T) (*loop, *conn){
 		"TCP": func(t *testing.T) (*loop, *conn) {
 			l, c, client := looped(t, session.NewClock(nil))
-			unix.Write(client, bytes.Repeat(mqtt.Ping, 2))
+			unix.Write(client, bytes.Repeat(mqtt.PingReq, 2))
 			unix.Shutdown(client, unix.SHUT_WR)
 			return l, c
 		},
@@ -344,8 +344,8 @@ func TestPeerGetsEverythingFromClientThatHungUp(t *testing.T) {
 				runtime.Gosched()
 			}
 			l.handle(&unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLRDHUP, Fd: c.slot, Pad: int32(c.generation)})
-			if len(p.out) != 2*len(mqtt.Pong) || !p.m.Last {
-				t.Errorf("the last call had %d answers and Last %t, want 2 and true", len(p.out)/len(mqtt.Pong), p.m.Last)
+			if len(p.out) != 2*len(mqtt.PingResp) || !p.m.Last {
+				t.Errorf("the last call had %d answers and Last %t, want 2 and true", len(p.out)/len(mqtt.PingResp), p.m.Last)
 			}
 		})
 	}

@@ -35,7 +35,7 @@ type Server struct {
 	tlsConfig      *tls.Config // nil means plain TCP
 	responseDelay  time.Duration
 	queueDelay     time.Duration
-	connackReason  mqtt.Reason
+	connackReason  mqtt.ReasonCode
 	connectPackets []mqtt.Connect
 	reports        chan Report
 }
@@ -93,7 +93,7 @@ func (s *Server) SetResponseDelay(d time.Duration) { s.updateState(func() { s.re
 func (s *Server) SetQueueDelay(d time.Duration) { s.updateState(func() { s.queueDelay = d }) }
 
 // RefuseClients makes the server refuse new clients with a reason. mqtt.Success accepts them again.
-func (s *Server) RefuseClients(r mqtt.Reason) { s.updateState(func() { s.connackReason = r }) }
+func (s *Server) RefuseClients(r mqtt.ReasonCode) { s.updateState(func() { s.connackReason = r }) }
 
 // ResetConnections resets all connections. The server accepts new ones.
 func (s *Server) ResetConnections() {
@@ -146,7 +146,7 @@ func (s *Server) ConnectPackets() []mqtt.Connect {
 func (s *Server) Reports() <-chan Report { return s.reports }
 
 // waitWhileHung blocks until the server doesn't hang. It returns the settings for the next response.
-func (s *Server) waitWhileHung() (delay, queue time.Duration, refusal mqtt.Reason) {
+func (s *Server) waitWhileHung() (delay, queue time.Duration, refusal mqtt.ReasonCode) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for s.isHung {
@@ -222,7 +222,7 @@ func (s *Server) serveConn(c net.Conn) {
 	}
 }
 
-func (s *Server) handlePacket(frame []byte, client *string, queue time.Duration, refusal mqtt.Reason) (b []byte, shouldClose bool) {
+func (s *Server) handlePacket(frame []byte, client *string, queue time.Duration, refusal mqtt.ReasonCode) (b []byte, shouldClose bool) {
 	switch mqtt.TypeOf(frame[0]) {
 	case mqtt.CONNECT:
 		c, err := mqtt.ParseConnect(frame)
@@ -235,12 +235,12 @@ func (s *Server) handlePacket(frame []byte, client *string, queue time.Duration,
 		if refusal == mqtt.Success {
 			*client = c.ClientID
 		}
-		return mqtt.Connack{Version: mqtt.V5, Reason: refusal, User: []mqtt.User{
+		return mqtt.Connack{Version: mqtt.V5, Reason: refusal, UserProperties: []mqtt.UserProperty{
 			{Name: wire.PropServer, Value: s.Name},
 			{Name: wire.PropIncarnation, Value: s.Name + ".1"},
 		}}.Append(nil, 0), false
 	case mqtt.PINGREQ:
-		return mqtt.Pong, false
+		return mqtt.PingResp, false
 	case mqtt.PUBLISH:
 		p, err := mqtt.ParsePublish(frame, mqtt.V5)
 		if err != nil {
@@ -250,7 +250,7 @@ func (s *Server) handlePacket(frame []byte, client *string, queue time.Duration,
 		if p.Topic == wire.TopicReport {
 			s.reports <- Report{*client, append([]byte(nil), p.Payload...)}
 		}
-		return mqtt.Puback{PacketID: p.PacketID, User: []mqtt.User{
+		return mqtt.Puback{PacketID: p.PacketID, UserProperties: []mqtt.UserProperty{
 			{Name: wire.PropQueueDelay, Value: strconv.FormatInt(queue.Microseconds(), 10)},
 		}}.Append(nil, mqtt.V5, 0), false
 	}

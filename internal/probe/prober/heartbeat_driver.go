@@ -62,7 +62,7 @@ func (c mqttTransport) Dial(id int, now time.Time) {
 
 // SendRequest implements probe.SessionTransport.
 func (c mqttTransport) SendRequest(id int, kind probe.RequestKind, packetID uint16, now time.Time) {
-	s, b := c.connsByID[id], mqtt.Ping
+	s, b := c.connsByID[id], mqtt.PingReq
 	switch kind {
 	case probe.KindConnect:
 		c.wg.Go(func() { c.readAnswers(s) })

@@ -83,7 +83,7 @@ func (c *mqttConn) connectAndRead(handle func(*answerPacket) bool) error {
 			return err
 		}
 		for {
-			size, err := mqtt.Frame(buf, maxMQTTPacketBytes)
+			size, err := mqtt.PacketLength(buf, maxMQTTPacketBytes)
 			if err != nil {
 				return fmt.Errorf("malformed answer: %w", err)
 			}

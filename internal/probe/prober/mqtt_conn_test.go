@@ -22,31 +22,31 @@ func TestParseReadsAnswersOfServer(t *testing.T) {
 		want  answerPacket
 	}{
 		"CONNACK": {
-			mqtt.Connack{Version: mqtt.V5, User: []mqtt.User{{Name: wire.PropIncarnation, Value: "uid.1"}}}.Append(nil, 0),
+			mqtt.Connack{Version: mqtt.V5, UserProperties: []mqtt.UserProperty{{Name: wire.PropIncarnation, Value: "uid.1"}}}.Append(nil, 0),
 			answerPacket{kind: probe.KindConnect, incarnation: "uid.1", queueDelay: -1},
 		},
 		"CONNACK that refuses": {
-			mqtt.Connack{Version: mqtt.V5, Reason: mqtt.ServerBusy, User: []mqtt.User{{Name: wire.PropRetryAfter, Value: "1500"}}}.Append(nil, 0),
+			mqtt.Connack{Version: mqtt.V5, Reason: mqtt.ServerBusy, UserProperties: []mqtt.UserProperty{{Name: wire.PropRetryAfter, Value: "1500"}}}.Append(nil, 0),
 			answerPacket{kind: probe.KindConnect, reasonCode: byte(mqtt.ServerBusy), retryAfter: 1500 * time.Millisecond, queueDelay: -1},
 		},
-		"PINGRESP": {mqtt.Pong, answerPacket{kind: probe.KindPing, queueDelay: -1}},
+		"PINGRESP": {mqtt.PingResp, answerPacket{kind: probe.KindPing, queueDelay: -1}},
 		"PUBACK":   {mqtt.Puback{PacketID: 7}.Append(nil, mqtt.V5, 0), answerPacket{kind: probe.KindHeartbeat, packetID: 7, queueDelay: -1}},
 		"PUBACK with vitals": {
-			mqtt.Puback{PacketID: 8, User: []mqtt.User{{Name: wire.PropQueueDelay, Value: "2500"}}}.Append(nil, mqtt.V5, 0),
+			mqtt.Puback{PacketID: 8, UserProperties: []mqtt.UserProperty{{Name: wire.PropQueueDelay, Value: "2500"}}}.Append(nil, mqtt.V5, 0),
 			answerPacket{kind: probe.KindHeartbeat, packetID: 8, queueDelay: 2500 * time.Microsecond},
 		},
 		"PUBACK with invalid vitals": {
-			mqtt.Puback{PacketID: 9, User: []mqtt.User{{Name: wire.PropQueueDelay, Value: "-1"}}}.Append(nil, mqtt.V5, 0),
+			mqtt.Puback{PacketID: 9, UserProperties: []mqtt.UserProperty{{Name: wire.PropQueueDelay, Value: "-1"}}}.Append(nil, mqtt.V5, 0),
 			answerPacket{kind: probe.KindHeartbeat, packetID: 9, queueDelay: -1},
 		},
-		"DISCONNECT": {mqtt.Goodbye{Reason: mqtt.ServerShuttingDown}.Append(nil, 0), answerPacket{isDisconnect: true, reasonCode: byte(mqtt.ServerShuttingDown), queueDelay: -1}},
+		"DISCONNECT": {mqtt.ServerDisconnect{Reason: mqtt.ServerShuttingDown}.Append(nil, 0), answerPacket{isDisconnect: true, reasonCode: byte(mqtt.ServerShuttingDown), queueDelay: -1}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, err := parseAnswerPacket(c.frame)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if string(c.frame) != string(mqtt.Pong) {
+			if string(c.frame) != string(mqtt.PingResp) {
 				clear(c.frame) // the next read reuses the frame, so the packet must not share its memory
 			}
 			if *got != c.want {
@@ -59,13 +59,13 @@ func TestParseReadsAnswersOfServer(t *testing.T) {
 // FuzzParse checks that parseAnswerPacket accepts any bytes without a panic.
 func FuzzParse(f *testing.F) {
 	for _, b := range [][]byte{
-		mqtt.Pong, {0x20, 0x03, 0, 0, 0}, {0x40, 0x02, 0, 1}, {0x40, 0x04, 0, 1, 0, 0}, {0xe0, 0x00}, {0x20, 0x00}, {0x40, 0x80, 0x00},
-		mqtt.Connack{Version: mqtt.V5, User: []mqtt.User{{Name: wire.PropIncarnation, Value: "uid.1"}}}.Append(nil, 0),
+		mqtt.PingResp, {0x20, 0x03, 0, 0, 0}, {0x40, 0x02, 0, 1}, {0x40, 0x04, 0, 1, 0, 0}, {0xe0, 0x00}, {0x20, 0x00}, {0x40, 0x80, 0x00},
+		mqtt.Connack{Version: mqtt.V5, UserProperties: []mqtt.UserProperty{{Name: wire.PropIncarnation, Value: "uid.1"}}}.Append(nil, 0),
 	} {
 		f.Add(b)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		n, err := mqtt.Frame(b, maxMQTTPacketBytes)
+		n, err := mqtt.PacketLength(b, maxMQTTPacketBytes)
 		if err != nil || n == 0 {
 			return
 		}

@@ -153,7 +153,7 @@ func TestProbeOfAServerThatAnswers(t *testing.T) {
 	}
 	c := s.ConnectPackets()[0]
 	if c.ClientID != "probe:node-1:1" || c.UserName != "rollcall-system/nodes" || string(c.Password) != "secret" ||
-		len(c.User) != 1 || c.User[0] != (mqtt.User{Name: wire.PropProbe, Value: "1"}) {
+		len(c.UserProperties) != 1 || c.UserProperties[0] != (mqtt.UserProperty{Name: wire.PropProbe, Value: "1"}) {
 		t.Errorf("CONNECT %+v", c)
 	}
 }

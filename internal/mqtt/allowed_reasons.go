@@ -2,12 +2,12 @@ package mqtt
 
 import "slices"
 
-// sendable are the reason codes that a server may send, by packet type of version 5 (tables
-// 3-1, 3-4, 3-5, 3-8, 3-9 and 3-10).
-var sendable = map[Type][]Reason{
+// allowedReasonsByPacket lists the reason codes that a server may send in each packet type of version 5
+// (tables 3-1, 3-4, 3-5, 3-8, 3-9 and 3-10).
+var allowedReasonsByPacket = map[PacketType][]ReasonCode{
 	CONNACK: {
-		Success, UnspecifiedError, Malformed, ProtocolError, ImplementationSpecific, UnsupportedVersion, InvalidClientID,
-		BadUserNameOrPassword, NotAuthorized, ServerUnavailable, ServerBusy, BadAuthMethod, TopicNameInvalid, TooLarge,
+		Success, UnspecifiedError, MalformedPacket, ProtocolError, ImplementationSpecific, UnsupportedVersion, InvalidClientID,
+		BadUserNameOrPassword, NotAuthorized, ServerUnavailable, ServerBusy, BadAuthMethod, TopicNameInvalid, PacketTooLarge,
 		QuotaExceeded, PayloadFormatInvalid, RetainNotSupported, QoSNotSupported, UseAnotherServer,
 	},
 	PUBACK: {
@@ -22,17 +22,17 @@ var sendable = map[Type][]Reason{
 	},
 	UNSUBACK: {Success, NoSubscriptionExisted, UnspecifiedError, ImplementationSpecific, NotAuthorized, TopicFilterInvalid},
 	DISCONNECT: {
-		Success, UnspecifiedError, Malformed, ProtocolError, ImplementationSpecific, NotAuthorized, ServerBusy, ServerShuttingDown,
+		Success, UnspecifiedError, MalformedPacket, ProtocolError, ImplementationSpecific, NotAuthorized, ServerBusy, ServerShuttingDown,
 		KeepAliveTimeout, SessionTakenOver, TopicFilterInvalid, TopicNameInvalid, ReceiveMaximumExceeded, TopicAliasInvalid,
-		TooLarge, MessageRateTooHigh, QuotaExceeded, PayloadFormatInvalid, RetainNotSupported, QoSNotSupported, UseAnotherServer,
+		PacketTooLarge, MessageRateTooHigh, QuotaExceeded, PayloadFormatInvalid, RetainNotSupported, QoSNotSupported, UseAnotherServer,
 		SharedNotSupported, SubIDNotSupported,
 	},
 }
 
-// In returns the reason to send in a packet of this type: r itself, or the nearest reason that
+// ForPacket returns the reason to send in a packet of this type: r itself, or the nearest reason that
 // the standard allows there.
-func (r Reason) In(t Type) Reason {
-	if slices.Contains(sendable[t], r) {
+func (r ReasonCode) ForPacket(t PacketType) ReasonCode {
+	if slices.Contains(allowedReasonsByPacket[t], r) {
 		return r
 	}
 	switch {
@@ -42,7 +42,7 @@ func (r Reason) In(t Type) Reason {
 		return ServerBusy
 	case t == DISCONNECT && (r == BadUserNameOrPassword || r == BadAuthMethod):
 		return NotAuthorized
-	case !r.Failed():
+	case !r.IsError():
 		return Success
 	}
 	return ImplementationSpecific
