@@ -124,7 +124,7 @@ type Controllers struct {
 	manager          manager.Manager
 	loop             *controlLoop
 	elector          *lead.Elector
-	pauseReconciler  *pause.Keeper
+	pauseReconciler  *pause.Reconciler
 	retrier          *retry.Retrier
 	explainHandler   *explain.Handler
 	termsForDefaults chan *lead.Term // receives each term of this replica as it begins, for ensureDefaultPresences
@@ -165,7 +165,7 @@ func (c *Controllers) initComponents() (err error) {
 		return err
 	}
 	api, apiReader := c.manager.GetClient(), c.manager.GetAPIReader()
-	c.pauseReconciler = &pause.Keeper{API: api, Live: apiReader, Namespace: cfg.Namespace, Switch: c, Retry: c.retrier, Logger: cfg.Logger}
+	c.pauseReconciler = &pause.Reconciler{API: api, Live: apiReader, Namespace: cfg.Namespace, Switch: c, Retry: c.retrier, Logger: cfg.Logger}
 	if c.elector, err = lead.New(lead.Config{Store: cfg.Store, ID: cfg.ID, Logger: cfg.Logger, Registerer: cfg.Registerer, Callbacks: c}); err != nil {
 		return err
 	}

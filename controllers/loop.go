@@ -24,7 +24,7 @@ type controlLoop struct {
 	core            *core.Core
 	store           *store.Store
 	elector         *lead.Elector
-	pauseReconciler *pause.Keeper
+	pauseReconciler *pause.Reconciler
 	executor        *execute.Executor
 	metrics         *metrics
 	logger          *slog.Logger
@@ -100,7 +100,7 @@ func (l *controlLoop) decideAndExecute(ctx context.Context, now time.Time) {
 	storeUnavailableFor := l.store.Away(now)
 	d := l.core.Decide(now, storeUnavailableFor)
 	l.recording.Decision(now, storeUnavailableFor, d)
-	if l.recording.Due(now) {
+	if l.recording.NeedsNewSegment(now) {
 		l.recording.Begin(now, l.core.Snapshot())
 	}
 	l.metrics.observeJudgement(d.Result, time.Since(now))
@@ -108,6 +108,6 @@ func (l *controlLoop) decideAndExecute(ctx context.Context, now time.Time) {
 	t := l.elector.CurrentTerm()
 	l.executor.Dispatch(ctx, t, d.Start, d.Stop)
 	if t != nil {
-		l.pauseReconciler.Keep(t, d.Result.Pause)
+		l.pauseReconciler.CopyIfChanged(t, d.Result.Pause)
 	}
 }

@@ -14,13 +14,13 @@ import (
 )
 
 // readPauseCheckpoint reads the copy of the pause in Kubernetes.
-func (w *testEnv) readPauseCheckpoint() pause.Note {
+func (w *testEnv) readPauseCheckpoint() pause.Checkpoint {
 	w.t.Helper()
 	var configMap corev1.ConfigMap
 	if err := w.api.Get(w.t.Context(), client.ObjectKey{Namespace: w.namespace, Name: pause.ConfigMap}, &configMap); err != nil {
 		w.t.Fatal(err)
 	}
-	var n pause.Note
+	var n pause.Checkpoint
 	if text := configMap.Annotations[pause.Annotation]; text != "" {
 		if err := json.Unmarshal([]byte(text), &n); err != nil {
 			w.t.Fatal(err)

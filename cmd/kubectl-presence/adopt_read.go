@@ -137,7 +137,7 @@ func (a *adoptionReader) readDependents(ctx context.Context, s *adoption.State) 
 		selector, _, err := a.selectorReader.Selector(ctx, a.namespace, *owner)
 		b := adoption.WorkloadSelector{Selector: selector}
 		if err != nil {
-			b.ReadError = owners.Why(*owner, err)
+			b.ReadError = owners.DescribeError(*owner, err)
 		}
 		s.OtherWorkloads[owner.UID] = b
 	}

@@ -34,7 +34,7 @@ func newRecordingController(id string, leading bool) *http.ServeMux {
 		r.Input(now, in)
 		decider.Take(now, in)
 		r.Decision(now, 0, decider.Decide(now, 0))
-		if r.Due(now) {
+		if r.NeedsNewSegment(now) {
 			r.Begin(now, decider.Snapshot())
 		}
 		now = now.Add(time.Minute)

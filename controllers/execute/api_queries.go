@@ -42,7 +42,7 @@ func (x *Executor) readWorkload(ctx context.Context, e effect.ReadWorkloadSelect
 	switch {
 	case err == nil:
 		return effect.Result{Confirmed: selector != nil && adoption.DependsOnLabel(selector), SelectorImmutable: immutable}, nil
-	case owners.Passing(err):
+	case owners.IsTransient(err):
 		return r, err
 	}
 	if apierrors.IsForbidden(err) && x.isFirstWarning("selector "+e.Kind) {

@@ -42,7 +42,7 @@ const (
 )
 
 // Checkpoint is the copy of the pause in the annotation.
-type Note struct {
+type Checkpoint struct {
 	// Data identifies the etcd data that the pause was copied from. Etcd stores the same ID next to the
 	// pause.
 	Data string `json:"data"`
@@ -52,8 +52,8 @@ type Note struct {
 	Pause *record.FailoverPause `json:"pause,omitempty"`
 }
 
-// Keeper copies the pause to Kubernetes, and restores it. Every exported field is required.
-type Keeper struct {
+// Reconciler copies the pause to Kubernetes, and restores it. Every exported field is required.
+type Reconciler struct {
 	// API writes the ConfigMap. Live reads it from the API server, without a cache.
 	API  client.Client
 	Live client.Reader
@@ -68,7 +68,7 @@ type Keeper struct {
 
 	mu sync.Mutex
 	// lastCheckpoint is the annotation as this process last read or wrote it.
-	lastCheckpoint Note
+	lastCheckpoint Checkpoint
 	state          syncState
 }
 
@@ -86,7 +86,7 @@ const (
 
 // Begin compares the pause in etcd with the annotation, and corrects etcd if its data was lost. A
 // new leader calls it before it moves any clients.
-func (r *Keeper) Begin(ctx context.Context, l *store.Leadership) {
+func (r *Reconciler) Begin(ctx context.Context, l *store.Leadership) {
 	last, _ := r.syncStatus()
 	r.setSyncStatus(last, syncPending)
 	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
@@ -102,7 +102,7 @@ func (r *Keeper) Begin(ctx context.Context, l *store.Leadership) {
 	}
 }
 
-func (r *Keeper) compareAndRestore(ctx context.Context, l *store.Leadership) error {
+func (r *Reconciler) compareAndRestore(ctx context.Context, l *store.Leadership) error {
 	found, err := l.UpdatePauseState(ctx, leaveUnchanged)
 	if err != nil {
 		return err
@@ -129,7 +129,7 @@ func (r *Keeper) compareAndRestore(ctx context.Context, l *store.Leadership) err
 
 // restorePause corrects the pause in etcd after etcd's data was lost or replaced by a backup. It returns when
 // this process applies the right pause.
-func (r *Keeper) restorePause(ctx context.Context, l *store.Leadership, checkpoint Note) error {
+func (r *Reconciler) restorePause(ctx context.Context, l *store.Leadership, checkpoint Checkpoint) error {
 	var previous *record.FailoverPause
 	found, err := l.UpdatePauseState(ctx, func(s store.PauseState) store.PauseState {
 		previous = s.Pause
@@ -159,7 +159,7 @@ func leaveUnchanged(s store.PauseState) store.PauseState { return s }
 // choosePause decides which pause applies after etcd's data was lost or replaced by a backup. A pause in etcd
 // applies only if it isn't older than the checkpoint. If both are from the same second, etcd's pause applies,
 // because moving no clients is the safe choice.
-func choosePause(inEtcd *record.FailoverPause, checkpoint Note) *record.FailoverPause {
+func choosePause(inEtcd *record.FailoverPause, checkpoint Checkpoint) *record.FailoverPause {
 	if inEtcd != nil && !inEtcd.Since.Before(checkpoint.Changed) {
 		return inEtcd
 	}
@@ -167,7 +167,7 @@ func choosePause(inEtcd *record.FailoverPause, checkpoint Note) *record.Failover
 }
 
 // waitUntilApplied waits until this process applies the wanted pause.
-func (r *Keeper) waitUntilApplied(ctx context.Context, wanted *record.FailoverPause) error {
+func (r *Reconciler) waitUntilApplied(ctx context.Context, wanted *record.FailoverPause) error {
 	ticker := time.NewTicker(restorePollInterval)
 	defer ticker.Stop()
 	for !equalPauses(r.Switch.Paused(), wanted) {
@@ -180,9 +180,9 @@ func (r *Keeper) waitUntilApplied(ctx context.Context, wanted *record.FailoverPa
 	return nil
 }
 
-// Keep copies the current pause to Kubernetes in the background if it has changed. Only the leader
+// CopyIfChanged copies the current pause to Kubernetes in the background if it has changed. Only the leader
 // may call it.
-func (r *Keeper) Keep(t *lead.Term, paused *record.FailoverPause) {
+func (r *Reconciler) CopyIfChanged(t *lead.Term, paused *record.FailoverPause) {
 	last, state := r.syncStatus()
 	if state == syncDisabled || state == syncDone && equalPauses(paused, last.Pause) {
 		return
@@ -208,17 +208,17 @@ func (r *Keeper) Keep(t *lead.Term, paused *record.FailoverPause) {
 }
 
 // Wait waits for a running copy to finish.
-func (r *Keeper) Wait() { r.wg.Wait() }
+func (r *Reconciler) Wait() { r.wg.Wait() }
 
 // copyToConfigMap writes the pause from etcd into the annotation. It reads etcd again, because the pause that
 // this process has may be from before etcd's data was lost. Then it stores the annotation's new random ID in
 // etcd, too. A backup from before this change has another ID.
-func (r *Keeper) copyToConfigMap(ctx context.Context, l *store.Leadership) error {
+func (r *Reconciler) copyToConfigMap(ctx context.Context, l *store.Leadership) error {
 	found, err := l.UpdatePauseState(ctx, leaveUnchanged)
 	if err != nil {
 		return err
 	}
-	checkpoint := Note{Data: rand.Text(), Changed: time.Now().UTC().Truncate(time.Second), Pause: found.Pause}
+	checkpoint := Checkpoint{Data: rand.Text(), Changed: time.Now().UTC().Truncate(time.Second), Pause: found.Pause}
 	text, err := json.Marshal(checkpoint)
 	if err != nil {
 		return err
@@ -246,7 +246,7 @@ func (r *Keeper) copyToConfigMap(ctx context.Context, l *store.Leadership) error
 // LoadCheckpoint reads the annotation before this process takes part in the election. Then the process
 // usually doesn't need the API server when it becomes the leader. Errors are ignored, because SyncOnElection
 // reads again.
-func (r *Keeper) Read(ctx context.Context) {
+func (r *Reconciler) Read(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
 	defer cancel()
 	if checkpoint, err := r.readCheckpoint(ctx); err == nil {
@@ -254,27 +254,27 @@ func (r *Keeper) Read(ctx context.Context) {
 	}
 }
 
-func (r *Keeper) readCheckpoint(ctx context.Context) (Note, error) {
+func (r *Reconciler) readCheckpoint(ctx context.Context) (Checkpoint, error) {
 	var configMap corev1.ConfigMap
 	if err := r.Live.Get(ctx, types.NamespacedName{Namespace: r.Namespace, Name: ConfigMap}, &configMap); err != nil {
-		return Note{}, err
+		return Checkpoint{}, err
 	}
-	var checkpoint Note
+	var checkpoint Checkpoint
 	if text := configMap.Annotations[Annotation]; text != "" {
 		if err := json.Unmarshal([]byte(text), &checkpoint); err != nil {
-			return Note{}, fmt.Errorf("the annotation %s of ConfigMap %s/%s is invalid. Remove it: %w", Annotation, r.Namespace, ConfigMap, err)
+			return Checkpoint{}, fmt.Errorf("the annotation %s of ConfigMap %s/%s is invalid. Remove it: %w", Annotation, r.Namespace, ConfigMap, err)
 		}
 	}
 	return checkpoint, nil
 }
 
-func (r *Keeper) syncStatus() (Note, syncState) {
+func (r *Reconciler) syncStatus() (Checkpoint, syncState) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.lastCheckpoint, r.state
 }
 
-func (r *Keeper) setSyncStatus(n Note, state syncState) {
+func (r *Reconciler) setSyncStatus(n Checkpoint, state syncState) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.lastCheckpoint, r.state = n, state

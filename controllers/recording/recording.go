@@ -76,7 +76,7 @@ func New(cfg Config) *Recording {
 }
 
 // NeedsNewSegment reports whether StartSegment should be called now. Only the controller's loop may call it.
-func (r *Recording) Due(now time.Time) bool {
+func (r *Recording) NeedsNewSegment(now time.Time) bool {
 	return r != nil && !r.hasFailed.Load() && (r.hasDroppedEntries || !now.Before(r.nextSegmentAt) || r.lastFullSegment.Load() == r.segmentsStarted)
 }
 

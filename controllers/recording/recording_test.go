@@ -50,7 +50,7 @@ func (l *fakeLoop) advanceTime(d time.Duration) {
 
 func (l *fakeLoop) decide() {
 	l.Decision(l.now, 0, l.core.Decide(l.now, 0))
-	if l.Due(l.now) {
+	if l.NeedsNewSegment(l.now) {
 		l.Begin(l.now, l.core.Snapshot())
 	}
 }
@@ -159,7 +159,7 @@ func TestWithoutRoomForASnapshotNothingIsRecorded(t *testing.T) {
 	if _, err := l.Since(time.Time{}); err == nil || !strings.Contains(err.Error(), "--recording-memory") {
 		t.Errorf("got error %v, want one that names --recording-memory", err)
 	}
-	if l.Due(l.now.Add(time.Hour)) {
+	if l.NeedsNewSegment(l.now.Add(time.Hour)) {
 		t.Error("another snapshot is due, though there is no room for it")
 	}
 }
