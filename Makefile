@@ -81,6 +81,10 @@ lint: $(TOOLS)/golangci-lint $(TOOLS)/actionlint ## Run golangci-lint, and actio
 	$(TOOLS)/golangci-lint run
 	$(TOOLS)/actionlint
 
+.PHONY: vulncheck
+vulncheck: ## List known vulnerabilities in the code that the programs and the SDK call. Needs vuln.go.dev.
+	go run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./cmd/... ./client
+
 .PHONY: fmt
 fmt: $(TOOLS)/golangci-lint ## Format all Go files.
 	$(TOOLS)/golangci-lint fmt
@@ -188,7 +192,7 @@ sim: ## Run the simulator's scenarios, and 1,000 random ones.
 .PHONY: image
 image: ## Build the container image with docker (or ENGINE), or with ko, or else into bin/rollcall-image.tar.
 	@if $(ENGINE) info >/dev/null 2>&1; then set -x; \
-		$(ENGINE) build -t $(IMAGE) --build-arg VERSION="$$(go run ./hack/release -version)" $(if $(BASE_BUILD),--build-arg BASE_BUILD=$(BASE_BUILD)) \
+		$(ENGINE) build -t $(IMAGE) --build-arg VERSION="v$$(go run ./hack/version)" $(if $(BASE_BUILD),--build-arg BASE_BUILD=$(BASE_BUILD)) \
 			$(if $(BASE_RUN),--build-arg BASE_RUN=$(BASE_RUN)) . && \
 		$(ENGINE) image inspect --format '$(IMAGE): {{.Size}} bytes' $(IMAGE); \
 	elif command -v ko >/dev/null; then image='$(IMAGE)'; set -x; \
@@ -199,9 +203,8 @@ image: ## Build the container image with docker (or ENGINE), or with ko, or else
 	fi
 
 .PHONY: release
-release: $(TOOLS)/helm ## Build all files of a release into dist/. PLATFORMS=linux/amd64 is quick.
-	rm -rf dist
-	HELM=$(TOOLS)/helm go run ./hack/release $(if $(PLATFORMS),-platforms $(PLATFORMS))
+release: $(TOOLS)/helm $(TOOLS)/goreleaser $(TOOLS)/cyclonedx-gomod ## Build all files of a release into dist/. PLATFORMS=linux/amd64 is quick.
+	hack/release/build $(PLATFORMS)
 
 .PHONY: verify-release
 verify-release: $(TOOLS)/helm $(TOOLS)/crane $(TOOLS)/krew ## Install and run the files in dist/ as users do, and check that a second build gives the same.
@@ -272,3 +275,10 @@ $(TOOLS)/crane: hack/release/tools/go.mod hack/release/tools/go.sum
 
 $(TOOLS)/krew: hack/release/tools/go.mod hack/release/tools/go.sum
 	@$(BUILD) -what krew -C hack/release/tools -o $@ -ldflags '-s -w' sigs.k8s.io/krew/cmd/krew
+
+# The tool writes its own checksum into each SBOM, so its build must be reproducible.
+$(TOOLS)/cyclonedx-gomod: hack/release/tools/go.mod hack/release/tools/go.sum
+	@GOFLAGS='-trimpath -buildvcs=false' $(BUILD) -what cyclonedx-gomod -C hack/release/tools -o $@ -ldflags '-s -w' github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod
+
+$(TOOLS)/goreleaser:
+	GOBIN=$(CURDIR)/$(TOOLS) go install -ldflags '-s -w' github.com/goreleaser/goreleaser/v2@v2.17.0

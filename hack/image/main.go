@@ -5,59 +5,76 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
 	"runtime"
+	"strings"
+
+	"github.com/google/go-containerregistry/pkg/name"
+	v1 "github.com/google/go-containerregistry/pkg/v1"
 
 	"github.com/rollcall-dev/rollcall/hack/checkout"
-	"github.com/rollcall-dev/rollcall/hack/oci"
 )
 
 func main() {
 	out := flag.String("o", "bin/rollcall-image.tar", "`file` to write")
-	name := flag.String("t", "", "`name` of the image. Default: the image that the chart installs")
-	arch := flag.String("arch", runtime.GOARCH, "processor `architecture` that it is for")
+	imageName := flag.String("t", "", "`name` of the image. Default: the image that the chart installs")
+	archs := flag.String("arch", runtime.GOARCH, "processor `architectures`, separated by commas")
 	flag.Parse()
-	if err := run(context.Background(), *out, *name, *arch); err != nil {
+	if err := run(context.Background(), *out, *imageName, strings.Split(*archs, ",")); err != nil {
 		fmt.Fprintf(os.Stderr, "image: %v\n", err)
 		os.Exit(1)
 	}
 }
 
-func run(ctx context.Context, out, name, arch string) error {
+func run(ctx context.Context, out, imageName string, archs []string) error {
 	c, err := checkout.Find(ctx)
 	if err != nil {
 		return err
 	}
-	if name == "" {
-		name = c.Repository + ":" + c.Tag
-	}
-	program, err := filepath.Abs(filepath.Join(filepath.Dir(out), "rollcall-linux-"+arch))
+	tag, err := name.NewTag(cmp.Or(imageName, c.Repository+":"+c.Tag))
 	if err != nil {
-		return err
+		return fmt.Errorf("-t: %w", err)
 	}
-	if err := c.Build(ctx, "rollcall", "linux/"+arch, program); err != nil {
-		return err
-	}
-	binary, err := os.ReadFile(program)
-	if err != nil {
-		return err
+	images := make([]v1.Image, len(archs))
+	for i, arch := range archs {
+		if images[i], err = buildImage(ctx, c, arch); err != nil {
+			return err
+		}
 	}
 	f, err := os.Create(out)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	if err := oci.Write(f, oci.Image{Name: name, Created: c.Time, Programs: []oci.Program{{Arch: arch, Binary: binary}}}); err != nil {
+	if err := writeArchive(f, tag, images); err != nil {
 		return err
 	}
 	info, err := f.Stat()
 	if err != nil {
 		return err
 	}
-	fmt.Printf("%s: %s, linux/%s, %.1f MB, %.1f MB to pull\n", out, name, arch, float64(len(binary))/1e6, float64(info.Size())/1e6)
+	fmt.Printf("%s: %s for %s, %.1f MB\n", out, fullName(tag), strings.Join(archs, " and "), float64(info.Size())/1e6)
 	return f.Close()
+}
+
+func buildImage(ctx context.Context, c checkout.Checkout, arch string) (v1.Image, error) {
+	path := filepath.Join(c.Root, "bin", "rollcall-linux-"+arch)
+	if err := c.Build(ctx, "rollcall", "linux/"+arch, path); err != nil {
+		return nil, err
+	}
+	binary, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	return newImage(binary, arch, c.Time, map[string]string{
+		"org.opencontainers.image.source":   "https://github.com/rollcall-dev/rollcall",
+		"org.opencontainers.image.version":  c.Version,
+		"org.opencontainers.image.revision": c.Commit,
+		"org.opencontainers.image.licenses": "Apache-2.0",
+	})
 }

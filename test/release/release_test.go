@@ -146,7 +146,9 @@ func TestReleaseBuildIsReproducible(t *testing.T) {
 	clone := filepath.Join(t.TempDir(), "elsewhere")
 	run(t, r.Root, nil, "git", "clone", "--quiet", r.Root, clone)
 	run(t, clone, nil, "git", "checkout", "--quiet", r.Commit)
-	run(t, clone, nil, "go", "run", "./hack/release", "-platforms", strings.Join(r.platforms, ","))
+	run(t, clone, nil, "mkdir", "bin")
+	run(t, clone, nil, "ln", "-s", r.tool(""), "bin/tools")
+	run(t, clone, nil, "hack/release/build", strings.Join(r.platforms, ","))
 	first, err := os.ReadFile(filepath.Join(r.dist, "SHA256SUMS"))
 	if err != nil {
 		t.Fatal(err)

@@ -1,0 +1,114 @@
+package main
+
+import (
+	"archive/tar"
+	"bytes"
+	"encoding/json"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/google/go-containerregistry/pkg/name"
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/empty"
+	"github.com/google/go-containerregistry/pkg/v1/layout"
+	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
+	"github.com/google/go-containerregistry/pkg/v1/types"
+)
+
+// newImage returns the same image as the Dockerfile: the binary, and /tmp.
+func newImage(binary []byte, arch string, created time.Time, labels map[string]string) (v1.Image, error) {
+	var files bytes.Buffer
+	w := tar.NewWriter(&files)
+	if err := errors.Join(addFile(w, "tmp/", nil, 0o1777), addFile(w, "rollcall", binary, 0o755), w.Close()); err != nil {
+		return nil, err
+	}
+	open := func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(files.Bytes())), nil }
+	layer, err := tarball.LayerFromOpener(open, tarball.WithMediaType(types.OCILayer), tarball.WithCompressionLevel(6), tarball.WithCompressedCaching)
+	if err != nil {
+		return nil, err
+	}
+	base, err := mutate.ConfigFile(mutate.ConfigMediaType(mutate.MediaType(empty.Image, types.OCIManifestSchema1), types.OCIConfigJSON), &v1.ConfigFile{
+		OS: "linux", Architecture: arch, Created: v1.Time{Time: created}, RootFS: v1.RootFS{Type: "layers"},
+		Config: v1.Config{Entrypoint: []string{"/rollcall"}, User: "65532:65532", Env: []string{"PATH=/"}, Labels: labels},
+	})
+	if err != nil {
+		return nil, err
+	}
+	return mutate.AppendLayers(base, layer)
+}
+
+// writeArchive writes the images, one per architecture, as a tar file with an OCI image layout. The same
+// images always give the same bytes.
+func writeArchive(to io.Writer, tag name.Tag, images []v1.Image) error {
+	dir, err := os.MkdirTemp("", "rollcall-image-")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = os.RemoveAll(dir) }()
+	var index v1.ImageIndex = empty.Index
+	for _, image := range images {
+		config, err := image.ConfigFile()
+		if err != nil {
+			return err
+		}
+		index = mutate.AppendManifests(index, mutate.IndexAddendum{Add: image, Descriptor: v1.Descriptor{Platform: config.Platform()}})
+	}
+	annotations := map[string]string{"io.containerd.image.name": fullName(tag), "org.opencontainers.image.ref.name": tag.TagStr()}
+	path, err := layout.Write(dir, mutate.AppendManifests(empty.Index, mutate.IndexAddendum{Add: index, Descriptor: v1.Descriptor{Annotations: annotations}}))
+	if err != nil {
+		return err
+	}
+	if err := writeDockerManifest(path, tag, images[0]); err != nil {
+		return err
+	}
+	return pack(to, os.DirFS(dir))
+}
+
+// fullName returns the name under which a kubelet looks for the image.
+func fullName(tag name.Tag) string {
+	return strings.Replace(tag.Name(), name.DefaultRegistry+"/", "docker.io/", 1)
+}
+
+// writeDockerManifest adds the file that Docker needs if it doesn't use containerd. That file allows only
+// one architecture.
+func writeDockerManifest(to layout.Path, tag name.Tag, image v1.Image) error {
+	manifest, err := image.Manifest()
+	if err != nil {
+		return err
+	}
+	const blobs = "blobs/sha256/"
+	text, err := json.Marshal(tarball.Manifest{{
+		Config: blobs + manifest.Config.Digest.Hex, Layers: []string{blobs + manifest.Layers[0].Digest.Hex}, RepoTags: []string{fullName(tag)},
+	}})
+	if err != nil {
+		return err
+	}
+	return to.WriteFile("manifest.json", text, 0o644)
+}
+
+// pack writes files as a tar file. Unlike tar.Writer.AddFS, it leaves out their times and owners.
+func pack(to io.Writer, files fs.FS) error {
+	w := tar.NewWriter(to)
+	err := fs.WalkDir(files, ".", func(path string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		content, err := fs.ReadFile(files, path)
+		return errors.Join(err, addFile(w, path, content, 0o644))
+	})
+	return errors.Join(err, w.Close())
+}
+
+// addFile adds a file, or a directory if the path ends in a slash.
+func addFile(w *tar.Writer, path string, content []byte, mode int64) error {
+	if err := w.WriteHeader(&tar.Header{Name: path, Mode: mode, Size: int64(len(content))}); err != nil {
+		return err
+	}
+	_, err := w.Write(content)
+	return err
+}
