@@ -1,0 +1,25 @@
+version: 2
+updates:
+  - package-ecosystem: gomod
+    # Not hack/kube: test/controlplane/assets must name the same version of Kubernetes.
+    directories: [/, /hack/tools, /hack/helm, /hack/release/tools, /hack/bench/mochi]
+    schedule: {interval: weekly}
+    groups:
+      kubernetes:
+        patterns: [k8s.io/*, sigs.k8s.io/*]
+      etcd:
+        patterns: [go.etcd.io/*]
+      others:
+        update-types: [minor, patch]
+  - package-ecosystem: npm
+    directories: [/cmd/kubectl-presence/page, /test/clients, /test/e2e/programs]
+    schedule: {interval: monthly}
+    groups:
+      npm:
+        patterns: ["*"]
+  - package-ecosystem: github-actions
+    directory: /
+    schedule: {interval: monthly}
+    groups:
+      actions:
+        patterns: ["*"]
