@@ -68,7 +68,7 @@ controller:
   evictServers: false
   # -- Allow the controllers to write the status of pods. `failover: {divert: ReadinessGate}` of a Presence of servers needs it, and so do all pods with the readiness gate. `auto`: true with `profile: small`, and after an upgrade from it; otherwise false.
   readinessGates: auto
-  # -- Requests and limits. The limit suffices for 5,000 nodes and 1,000 watched pods. In such a cluster, request 150m and 256Mi.
+  # -- Requests and limits. The limit suffices for 5,000 nodes and 1,000 watched pods. In such a cluster, request 200m and 256Mi.
   resources:
     requests: {cpu: 50m, memory: 96Mi}
     limits: {memory: 512Mi}
@@ -171,7 +171,7 @@ server:
     loadBalancerClass: ""
     # -- For LoadBalancer: networks that may connect, as CIDRs, also for `server.perPod`.
     loadBalancerSourceRanges: []
-  # -- Requests and limits. A server needs about 1 KiB per client. If it has to wait for the processor, it answers all clients late.
+  # -- Requests and limits. A server needs about 10 kB per client with TLS, and 1 kB without. For more than 50,000 clients with TLS on one server, raise the limit. If it has to wait for the processor, it answers all clients late.
   resources:
     requests: {cpu: 250m, memory: 256Mi}
     limits: {memory: 1Gi}
@@ -216,7 +216,7 @@ agent:
   # -- An existing PriorityClass; empty: the one of `priorityClass`.
   priorityClassName: ""
   sever:
-    # -- Run the severer on all watched nodes. This privileged DaemonSet closes the connections of hung servers. `failover.sever.mode: Paced` in a Presence needs it. See docs/operations.md for its privileges and the reasons. `auto`: true with `profile: small`, and after an upgrade from it; otherwise false.
+    # -- Run the severer on all watched nodes. This privileged DaemonSet closes the connections of hung servers. `failover.sever.mode: Paced` in a Presence needs it. SECURITY.md lists its privileges. `auto`: true with `profile: small`, and after an upgrade from it; otherwise false.
     enabled: auto
     # -- Also read from the node's kernel whether servers accept and read their connections, and how many they have. This applies to servers that aren't heartbeat servers. The severer reports it to a heartbeat server.
     askKernel: true
