@@ -129,7 +129,7 @@ func (w *world) serving(t *testing.T, from time.Time, services ...*served) []tim
 			if err != nil {
 				return false, err
 			}
-			if answered, ok := service.AnsweredWithin(all, 1, from, time.Now()); ok {
+			if answered, ok := service.TimeToAnswer(all, 1, from, time.Now()); ok {
 				took[i] = max(ready[i], answered)
 			}
 		}

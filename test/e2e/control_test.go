@@ -100,10 +100,10 @@ func (s *scene) scaleEtcd(t *testing.T, members int) {
 func apiStopped(t *testing.T, s *scene) {
 	s.needFaults(t)
 	s.begin()
-	resume := s.fault(func() { s.must(s.faults.StopAPI(t.Context())) }, func() {
+	resume := s.fault(func() { s.must(s.faults.PauseAPIServer(t.Context())) }, func() {
 		ctx, cancel := lasting(t)
 		defer cancel()
-		if err := s.faults.ResumeAPI(ctx); err != nil {
+		if err := s.faults.ResumeAPIServer(ctx); err != nil {
 			t.Error(err)
 		}
 	})

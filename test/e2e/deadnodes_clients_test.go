@@ -106,7 +106,7 @@ func (s *stack) startOutside(t *testing.T) (stop func()) {
 	}
 	defer log.Close()
 	ctx, cancel := context.WithCancel(t.Context())
-	cmd := s.faults.Outside(ctx, s.serviceProgram(), "ask", "http", s.address(t, "web-outside"), fmt.Sprint(clientsPerLibrary))
+	cmd := s.faults.CommandOutsideNodes(ctx, s.serviceProgram(), "ask", "http", s.address(t, "web-outside"), fmt.Sprint(clientsPerLibrary))
 	cmd.Stdout, cmd.Stderr = log, os.Stderr
 	stop = func() {
 		cancel()
@@ -146,7 +146,7 @@ func (s *stack) awaitClients(t *testing.T, node string) (onNode bool) {
 			if len(answered) < clientsPerLibrary || len(recent.Failed()) > 0 {
 				return false, errors.Join(err, fmt.Errorf("%d clients of %s get answers. Failures:\n%s", len(answered), l.name, listed(recent.Failed())))
 			}
-			onNode = onNode && len(recent.ConnectedTo(pods[l.server].Name, time.Now())) > 0
+			onNode = onNode && len(recent.ClientsConnectedTo(pods[l.server].Name, time.Now())) > 0
 		}
 		return true, nil
 	}); err != nil {

@@ -76,11 +76,11 @@ func effectOn(l library, all service.Requests, victim string, began time.Time) e
 	e := effect{library: l, failed: all.Since(began).Failed()}
 	var served bool
 	if l.route == byNewSocket {
-		e.served, served = all.PromptAfter(began, time.Now())
+		e.served, served = all.LastDelayedRequestAfter(began, time.Now())
 	} else {
-		e.served, served = all.NotFrom(victim).AnsweredWithin(all.ConnectedTo(victim, began), answeredShare, began)
-		ended := all.Disconnected(began)
-		e.others = ended.NotFrom(victim)
+		e.served, served = all.ExcludePod(victim).TimeToAnswer(all.ClientsConnectedTo(victim, began), answeredShare, began)
+		ended := all.LostConnections(began)
+		e.others = ended.ExcludePod(victim)
 		e.lost = slices.DeleteFunc(ended, func(r service.Request) bool { return r.Pod != victim })
 	}
 	if !served {

@@ -56,8 +56,8 @@ func TestDeadNodes(t *testing.T) {
 		report.addBlips(t, all)
 	})
 	t.Run("split", func(t *testing.T) {
-		join := func(ctx context.Context, _ string) error { return d.faults.Join(ctx) }
-		report.add(t, "cut off from the other nodes", d.unreachable(t, d.faults.Split, join, splitServedWithin))
+		join := func(ctx context.Context, _ string) error { return d.faults.HealPartitions(ctx) }
+		report.add(t, "cut off from the other nodes", d.unreachable(t, d.faults.Partition, join, splitServedWithin))
 	})
 	t.Run("frozen", func(t *testing.T) {
 		report.add(t, "all processes stopped", d.unreachable(t, d.faults.Freeze, d.faults.Thaw, frozenServedWithin))

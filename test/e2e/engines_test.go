@@ -73,8 +73,8 @@ func (w *world) engines(t *testing.T) {
 	}
 	s.allBusy(t)
 
-	s.all(t, service.Slow)
-	plain.all(t, service.Slow)
+	s.all(t, service.ModeSlow)
+	plain.all(t, service.ModeSlow)
 	accused := s.watched(t, *busyFor)
 	restarts, err := plain.restarts(t.Context())
 	if err != nil {
@@ -83,12 +83,12 @@ func (w *world) engines(t *testing.T) {
 	if len(accused) > 0 {
 		t.Errorf("busy engines got verdicts: %v", accused)
 	}
-	s.all(t, service.Well)
-	plain.all(t, service.Well)
+	s.all(t, service.ModeHealthy)
+	plain.all(t, service.ModeHealthy)
 	s.allBusy(t)
 
 	found := s.hangAll(t)
-	plain.all(t, service.Deadlocked)
+	plain.all(t, service.ModeDeadlocked)
 	if err := pause(t.Context(), 2*time.Minute); err != nil {
 		t.Fatal(err)
 	}
@@ -217,7 +217,7 @@ func (s *served) hangAll(t *testing.T) []time.Duration {
 	}
 	for i := range pods {
 		hung[pods[i].Name] = time.Now()
-		s.behave(t, &pods[i], service.Deadlocked)
+		s.behave(t, &pods[i], service.ModeDeadlocked)
 		look()
 		if pause(ctx, 370*time.Millisecond) != nil { // so that each engine hangs at another moment between two readings of its metrics
 			break

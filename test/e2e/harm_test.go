@@ -236,15 +236,15 @@ func (h *harmPair) compare(t *testing.T, started time.Time) []string {
 		t.Errorf("%s had %d failures with Rollcall, and %d without. Its faults: %q\nwith Rollcall:\n%swithout:\n%s",
 			h.Name, len(watched.Failed()), len(twin.Failed()), h.happened, listed(watched.Failed()), listed(twin.Failed()))
 	}
-	if twin.Longest() < h.noticed {
-		t.Errorf("the faults of %s were too mild to test anything: no client of the twin waited longer than %s, want %s", h.Name, seconds(twin.Longest()), h.noticed)
+	if twin.LongestWait() < h.noticed {
+		t.Errorf("the faults of %s were too mild to test anything: no client of the twin waited longer than %s, want %s", h.Name, seconds(twin.LongestWait()), h.noticed)
 	}
 	moves, reasons := h.reactions(started)
 	share := func(all service.Requests) string {
 		return fmt.Sprintf("%d of %d", len(all.Failed()), len(all.Failed())+len(all.Answered()))
 	}
 	return []string{
-		h.what, joined(h.happened), share(watched), share(twin), seconds(watched.Longest()), seconds(twin.Longest()), fmt.Sprint(len(moves)), joined(reasons),
+		h.what, joined(h.happened), share(watched), share(twin), seconds(watched.LongestWait()), seconds(twin.LongestWait()), fmt.Sprint(len(moves)), joined(reasons),
 	}
 }
 

@@ -80,7 +80,7 @@ func unplugged(t *testing.T, s *scene) {
 func splitOff(t *testing.T, s *scene) {
 	s.needFaults(t)
 	victim := s.victim(t)
-	s.dark(victim.Spec.NodeName, victim.Name, splitFor, s.faults.Split, func(ctx context.Context, _ string) error { return s.faults.Join(ctx) })
+	s.dark(victim.Spec.NodeName, victim.Name, splitFor, s.faults.Partition, func(ctx context.Context, _ string) error { return s.faults.HealPartitions(ctx) })
 }
 
 // sayWhoLeads records whether a leader runs on the node. If it does, detection can take twice as long.
@@ -148,10 +148,10 @@ func lossy(t *testing.T, s *scene) {
 	victim := s.victim(t)
 	node := victim.Spec.NodeName
 	s.begin()
-	heal := s.fault(func() { s.must(s.faults.Lose(t.Context(), node, 30)) }, func() {
+	heal := s.fault(func() { s.must(s.faults.SetPacketLoss(t.Context(), node, 30)) }, func() {
 		ctx, cancel := lasting(t)
 		defer cancel()
-		if err := s.faults.Lose(ctx, node, 0); err != nil {
+		if err := s.faults.SetPacketLoss(ctx, node, 0); err != nil {
 			t.Error(err)
 		}
 	})

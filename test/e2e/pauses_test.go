@@ -193,12 +193,12 @@ func (c *contender) pause(t *testing.T, length time.Duration) (outcome, error) {
 			c.counted = r.End.Add(time.Nanosecond)
 		}
 	}
-	on := all.ConnectedTo(c.victim, fault.Began)
+	on := all.ClientsConnectedTo(c.victim, fault.Began)
 	if len(on) == 0 {
 		return outcome{}, fmt.Errorf("%s had no kept-alive connections before its fault at %s. Failures:\n%s", c.victim, timeOfDay(fault.Began), listed(all.Failed()))
 	}
 	o := outcome{failed: all.Failed()}
-	o.took, o.recovered = all.AnsweredWithin(on, answeredShare, fault.Began)
+	o.took, o.recovered = all.TimeToAnswer(on, answeredShare, fault.Began)
 	t.Logf("%s %s paused with %d kept-alive connections: %s", timeOfDay(fault.Began), c.victim, len(on), o)
 	return o, nil
 }

@@ -38,7 +38,7 @@ func (w *world) closePortFrom(ctx context.Context, protocol string, port int, on
 		return err
 	}
 	for i := range list.Items {
-		if err := fault.OpenPorts(ctx, w.faults, list.Items[i].Name); err != nil || port == 0 {
+		if err := fault.UnblockPorts(ctx, w.faults, list.Items[i].Name); err != nil || port == 0 {
 			if err != nil {
 				return err
 			}
@@ -59,7 +59,7 @@ func (w *world) closePortFrom(ctx context.Context, protocol string, port int, on
 		if len(from) == 0 {
 			continue
 		}
-		if err := fault.ClosePort(ctx, w.faults, list.Items[i].Name, protocol, port, from...); err != nil {
+		if err := fault.BlockPort(ctx, w.faults, list.Items[i].Name, protocol, port, from...); err != nil {
 			return err
 		}
 	}

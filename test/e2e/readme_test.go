@@ -246,7 +246,7 @@ func (s *served) answered(t *testing.T, victim *corev1.Pod, on []int, hung time.
 			return false, err
 		}
 		var ok bool
-		took, ok = service.RecoveredWithin(of(all, on), victim.Name, answeredShare, hung, time.Now())
+		took, ok = service.TimeToRecover(of(all, on), victim.Name, answeredShare, hung, time.Now())
 		return ok, nil
 	}); err != nil {
 		t.Fatal(err)

@@ -93,7 +93,7 @@ spec:
 	for i, n := range s.disconnected(t) {
 		closed += n - before[i]
 		most = max(most, n-before[i])
-		longest = max(longest, all[i].Longest(settled, time.Now()))
+		longest = max(longest, all[i].LongestOutage(settled, time.Now()))
 	}
 	if closed == 0 || most > 1 || longest > reconnectWithin {
 		t.Errorf("%d connections were closed, up to %d of one client, and a client had none for %s", closed, most, longest)
@@ -143,7 +143,7 @@ func (s *served) disconnected(t *testing.T) []int {
 	}
 	often := make([]int, len(all))
 	for i := range all {
-		for _, n := range all[i].Broken {
+		for _, n := range all[i].BrokenConnsByPod {
 			often[i] += n
 		}
 	}

@@ -48,7 +48,7 @@ func severed(t *testing.T, s *scene) {
 	s.must(s.upgrade("agent.sever.enabled=true", "--wait"))
 	s.must(s.policy(t.Context(), func(f *v1alpha1.FailoverPolicy) { f.Sever.Mode = v1alpha1.SeverPaced }))
 	// All clients have the same IP address here, as behind a gateway. docs/operations.md describes this.
-	_, err := s.faults.On(t.Context(), s.home(t), "sh", "-c", "echo 1 >/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close")
+	_, err := s.faults.RunOnNode(t.Context(), s.home(t), "sh", "-c", "echo 1 >/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close")
 	s.must(err)
 	victim := s.victim(t)
 	all := s.leadOnlyTo(t, victim)
@@ -147,11 +147,11 @@ func starved(t *testing.T, s *scene) {
 	id := container(t, victim)
 	s.begin()
 	feed := s.fault(func() {
-		s.must(fault.Quota(t.Context(), s.faults, victim.Spec.NodeName, id, 1000))
+		s.must(fault.SetCPUQuota(t.Context(), s.faults, victim.Spec.NodeName, id, 1000))
 	}, func() {
 		ctx, cancel := lasting(t)
 		defer cancel()
-		s.must(fault.Quota(ctx, s.faults, victim.Spec.NodeName, id, 0))
+		s.must(fault.SetCPUQuota(ctx, s.faults, victim.Spec.NodeName, id, 0))
 	})
 	s.line.say("OVERLOADED 1 after %s", seconds(s.said(presences, servers, 2*time.Minute, row{"Overloaded": "1"})))
 	s.movedAway(victim.Name, 2*time.Minute)

@@ -176,7 +176,7 @@ func accused(changes []change, presence string) []string {
 
 // broken lists closed connections and restarts of the current pods. Only a rolling update may end a
 // pod and its connections.
-func broken(all []service.Client, pods []corev1.Pod) []string {
+func broken(all []service.ClientRecord, pods []corev1.Pod) []string {
 	var said []string
 	for i := range pods {
 		if n := brokenOf(all, pods[i].Name); n > 0 {
@@ -190,16 +190,16 @@ func broken(all []service.Client, pods []corev1.Pod) []string {
 }
 
 // brokenOf counts the connections to a pod that were closed, but not by the clients.
-func brokenOf(all []service.Client, pod string) int {
+func brokenOf(all []service.ClientRecord, pod string) int {
 	n := 0
 	for _, c := range all {
-		n += c.Broken[pod]
+		n += c.BrokenConnsByPod[pod]
 	}
 	return n
 }
 
 // fared summarizes what the clients experienced.
-func fared(all []service.Client, pods []corev1.Pod) string {
+func fared(all []service.ClientRecord, pods []corev1.Pod) string {
 	unknown, stayed, total := brokenOf(all, ""), 0, sum(all)
 	for i := range pods {
 		stayed += brokenOf(all, pods[i].Name)

@@ -21,18 +21,18 @@ const (
 type toll struct{ Restarts, Ended, Failed, Answered int }
 
 // tollOf compares the clients before and after a flood.
-func tollOf(before, after []service.Client) toll {
+func tollOf(before, after []service.ClientRecord) toll {
 	a, b := sum(before), sum(after)
 	return toll{Ended: b.Ended - a.Ended, Failed: b.Failed - a.Failed, Answered: b.Answered - a.Answered}
 }
 
-func sum(all []service.Client) (t toll) {
+func sum(all []service.ClientRecord) (t toll) {
 	for _, c := range all {
 		t.Failed += c.Failures
-		for _, n := range c.Broken {
+		for _, n := range c.BrokenConnsByPod {
 			t.Ended += n
 		}
-		for _, n := range c.Answers {
+		for _, n := range c.AnswersByPod {
 			t.Answered += n
 		}
 	}

@@ -128,7 +128,7 @@ func (p *plain) said(ctx context.Context) (string, error) {
 		return "", err
 	}
 	answers := "not within " + seconds(plainWatched)
-	if took, ok := service.RecoveredWithin(of(clients, p.on), p.victim.Name, answeredShare, p.began, time.Now()); ok {
+	if took, ok := service.TimeToRecover(of(clients, p.on), p.victim.Name, answeredShare, p.began, time.Now()); ok {
 		answers = "after " + seconds(took)
 	}
 	return did + "; answers " + answers, nil

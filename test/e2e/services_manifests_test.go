@@ -16,7 +16,7 @@ type workload struct {
 	Namespace, Name string
 	// Pods is the number of pods. The default is 3.
 	Pods   int
-	Speech service.Speech
+	Speech service.Protocol
 	// Program is a shell command that the pods run on their node's file system, instead of the test's own server.
 	Program string
 	// Node is the name of the node for all pods. If it is empty, they spread over all nodes.

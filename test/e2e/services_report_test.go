@@ -71,7 +71,7 @@ func (r *servicesReport) add(l serviceLine) {
 	r.lines = append(r.lines, l)
 	// The sort is stable, so the lines of one service stay in order.
 	slices.SortStableFunc(r.lines, func(a, b serviceLine) int {
-		return cmp.Compare(slices.Index(speeches, service.Speech(a.Service)), slices.Index(speeches, service.Speech(b.Service)))
+		return cmp.Compare(slices.Index(speeches, service.Protocol(a.Service)), slices.Index(speeches, service.Protocol(b.Service)))
 	})
 }
 

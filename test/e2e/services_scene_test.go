@@ -78,7 +78,7 @@ func (s *serviceScene) come() (over func()) {
 }
 
 // clients asks all clients for their current state.
-func (s *serviceScene) clients() []service.Client {
+func (s *serviceScene) clients() []service.ClientRecord {
 	s.t.Helper()
 	all, err := s.svc.ask(s.t.Context(), s.svc.crowd())
 	s.must(err)
@@ -86,10 +86,10 @@ func (s *serviceScene) clients() []service.Client {
 }
 
 // closings returns how many connections to each pod have ended, if their client didn't close them.
-func closings(all []service.Client) map[string]int {
+func closings(all []service.ClientRecord) map[string]int {
 	of := map[string]int{}
 	for _, c := range all {
-		for pod, n := range c.Broken {
+		for pod, n := range c.BrokenConnsByPod {
 			of[pod] += n
 		}
 	}
@@ -111,8 +111,8 @@ func (s *serviceScene) answered(limit time.Duration) {
 
 // noteRecovery records when most of the victim's clients had answers again, if they have. Otherwise it keeps what an
 // earlier snapshot has shown.
-func (s *serviceScene) noteRecovery(all []service.Client, now time.Time) {
-	if took, ok := service.RecoveredWithin(of(all, s.on), s.victim.Name, answeredShare, s.began, now); ok {
+func (s *serviceScene) noteRecovery(all []service.ClientRecord, now time.Time) {
+	if took, ok := service.TimeToRecover(of(all, s.on), s.victim.Name, answeredShare, s.began, now); ok {
 		s.recovered = &took
 	}
 }

@@ -35,7 +35,7 @@ const (
 )
 
 // speeches are the protocols of the services, in the order of the table.
-var speeches = []service.Speech{service.HTTP, service.GRPC, service.WebSocket}
+var speeches = []service.Protocol{service.HTTP, service.GRPC, service.WebSocket}
 
 // TestServices tests how Rollcall protects ordinary services, one for each protocol. In each service, one of
 // three pods hangs in different ways. The services are prepared in parallel, but only one has a fault at a
@@ -64,7 +64,7 @@ func TestServices(t *testing.T) {
 }
 
 // lookedAfter makes all faults in one service that Rollcall protects.
-func (w *world) lookedAfter(t *testing.T, r *servicesReport, speech service.Speech) {
+func (w *world) lookedAfter(t *testing.T, r *servicesReport, speech service.Protocol) {
 	s := w.serve(t, speech, v1alpha1.DivertEndpointSlice)
 	for _, c := range serviceFaults {
 		s.scene(t, r, c.name, func(s *serviceScene) { s.hang(c) })
@@ -99,10 +99,10 @@ var serviceFaults = []serviceFault{
 	{name: "stopped", hang: func(t *testing.T, s *served, pod *corev1.Pod) (do, mend func()) {
 		return func() { s.signal(t, pod, "STOP") }, func() { s.signal(t, pod, "CONT") }
 	}},
-	{name: "deadlocked", hang: mode(service.Deadlocked)},
+	{name: "deadlocked", hang: mode(service.ModeDeadlocked)},
 	// This pod finishes nothing in the first 5 s, which is longer than sever.after.
-	{name: "answers in 5 s", hang: mode(service.Slow), busy: true},
-	{name: "accepts no more", hang: mode(service.NotAccepting), progresses: true},
+	{name: "answers in 5 s", hang: mode(service.ModeSlow), busy: true},
+	{name: "accepts no more", hang: mode(service.ModeNotAccepting), progresses: true},
 	{name: "has 2 % of a CPU", progresses: true, busy: true, hang: func(t *testing.T, s *served, pod *corev1.Pod) (do, mend func()) {
 		return func() { s.work(t, pod, starvedWork); s.quota(t, pod, 20_000) }, func() { s.quota(t, pod, 0); s.work(t, pod, 1) }
 	}},
@@ -110,7 +110,7 @@ var serviceFaults = []serviceFault{
 
 func mode(m service.Mode) hang {
 	return func(t *testing.T, s *served, pod *corev1.Pod) (do, mend func()) {
-		return func() { s.behave(t, pod, m) }, func() { s.behave(t, pod, service.Well) }
+		return func() { s.behave(t, pod, m) }, func() { s.behave(t, pod, service.ModeHealthy) }
 	}
 }
 
@@ -133,7 +133,7 @@ func (s *served) quota(t *testing.T, pod *corev1.Pod, microseconds int) {
 	t.Helper()
 	ctx, cancel := lasting(t)
 	defer cancel()
-	if err := fault.Quota(ctx, s.faults, pod.Spec.NodeName, container(t, pod), microseconds); err != nil {
+	if err := fault.SetCPUQuota(ctx, s.faults, pod.Spec.NodeName, container(t, pod), microseconds); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -15,22 +15,22 @@ import (
 
 func TestClientsAreCalmWithoutRecentFailures(t *testing.T) {
 	now := time.Unix(1000, 0)
-	ago := func(d time.Duration) []service.Turn {
-		return []service.Turn{{At: now.Add(-time.Hour)}, {At: now.Add(-d), Pod: "a"}}
+	ago := func(d time.Duration) []service.ClientEvent {
+		return []service.ClientEvent{{At: now.Add(-time.Hour)}, {At: now.Add(-d), Pod: "a"}}
 	}
 	for _, c := range []struct {
 		name   string
-		client service.Client
+		client service.ClientRecord
 		calm   bool
 	}{
-		{"has answers, and never had a failure", service.Client{Pod: "a"}, true},
-		{"has no answer yet", service.Client{}, false},
-		{"had a failure long ago", service.Client{Pod: "a", Turns: ago(time.Minute)}, true},
-		{"had a failure just now", service.Client{Pod: "a", Turns: ago(time.Second)}, false},
-		{"waits too long for an answer", service.Client{Pod: "a", Asking: now.Add(-2 * time.Second)}, false},
-		{"has just sent a request", service.Client{Pod: "a", Asking: now.Add(-time.Millisecond)}, true},
+		{"has answers, and never had a failure", service.ClientRecord{Pod: "a"}, true},
+		{"has no answer yet", service.ClientRecord{}, false},
+		{"had a failure long ago", service.ClientRecord{Pod: "a", Events: ago(time.Minute)}, true},
+		{"had a failure just now", service.ClientRecord{Pod: "a", Events: ago(time.Second)}, false},
+		{"waits too long for an answer", service.ClientRecord{Pod: "a", WaitingSince: now.Add(-2 * time.Second)}, false},
+		{"has just sent a request", service.ClientRecord{Pod: "a", WaitingSince: now.Add(-time.Millisecond)}, true},
 	} {
-		if got := calmFor([]service.Client{{Pod: "b"}, c.client}, 30*time.Second, now); got != 1 && !c.calm || got != 2 && c.calm {
+		if got := calmFor([]service.ClientRecord{{Pod: "b"}, c.client}, 30*time.Second, now); got != 1 && !c.calm || got != 2 && c.calm {
 			t.Errorf("a client that %s: calm is %t, want %t", c.name, got == 2, c.calm)
 		}
 	}
@@ -63,9 +63,9 @@ func TestWrongDecisionsAboutTheBystanderAreListed(t *testing.T) {
 }
 
 func TestClosedConnectionsOfHealthyPodsAreListed(t *testing.T) {
-	all := []service.Client{
-		{Failures: 2, Answers: map[string]int{"gone": 10, "here": 5}, Broken: map[string]int{"gone": 1, "": 1}},
-		{Answers: map[string]int{"here": 7}, Broken: map[string]int{"here": 3}},
+	all := []service.ClientRecord{
+		{Failures: 2, AnswersByPod: map[string]int{"gone": 10, "here": 5}, BrokenConnsByPod: map[string]int{"gone": 1, "": 1}},
+		{AnswersByPod: map[string]int{"here": 7}, BrokenConnsByPod: map[string]int{"here": 3}},
 	}
 	here := corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "here"}}
 	if got := strings.Join(broken(all, []corev1.Pod{here}), "; "); got != "3 connections of here were closed" {
@@ -82,8 +82,8 @@ func TestClosedConnectionsOfHealthyPodsAreListed(t *testing.T) {
 }
 
 func TestTollCountsOnlyNewEvents(t *testing.T) {
-	before := []service.Client{{Failures: 2, Answers: map[string]int{"a": 10}, Broken: map[string]int{"a": 1}}, {}}
-	after := []service.Client{{Failures: 3, Answers: map[string]int{"a": 11, "b": 4}, Broken: map[string]int{"a": 1}}, {Broken: map[string]int{"b": 2}}}
+	before := []service.ClientRecord{{Failures: 2, AnswersByPod: map[string]int{"a": 10}, BrokenConnsByPod: map[string]int{"a": 1}}, {}}
+	after := []service.ClientRecord{{Failures: 3, AnswersByPod: map[string]int{"a": 11, "b": 4}, BrokenConnsByPod: map[string]int{"a": 1}}, {BrokenConnsByPod: map[string]int{"b": 2}}}
 	if got, want := tollOf(before, after), (toll{Ended: 2, Failed: 1, Answered: 5}); got != want {
 		t.Errorf("the toll is %+v, want %+v", got, want)
 	}

@@ -53,7 +53,7 @@ func (w *world) space(t *testing.T, name string) {
 }
 
 // serve creates a service in a new namespace, and its Presence. divert is how Rollcall takes its pods out of service.
-func (w *world) serve(t *testing.T, speech service.Speech, divert v1alpha1.DivertMode) *served {
+func (w *world) serve(t *testing.T, speech service.Protocol, divert v1alpha1.DivertMode) *served {
 	t.Helper()
 	l := workload{Name: string(speech), Speech: speech, Probes: soonNotReady}
 	switch divert {
@@ -133,11 +133,11 @@ func (s *served) calm(t *testing.T, count int, length time.Duration) {
 }
 
 // calmFor counts the clients that have had answers without failures for the given time.
-func calmFor(all []service.Client, length time.Duration, now time.Time) int {
+func calmFor(all []service.ClientRecord, length time.Duration, now time.Time) int {
 	calm := 0
 	for i := range all {
 		c := &all[i]
-		if _, ok := c.Answered(now, now); ok && c.Pod != "" && (len(c.Turns) == 0 || now.Sub(c.Turns[len(c.Turns)-1].At) > length) {
+		if _, ok := c.AnsweredAgainAt(now, now); ok && c.Pod != "" && (len(c.Events) == 0 || now.Sub(c.Events[len(c.Events)-1].At) > length) {
 			calm++
 		}
 	}
@@ -157,7 +157,7 @@ func (s *served) choose(t *testing.T) (victim *corev1.Pod, on []int) {
 		t.Fatal(err)
 	}
 	i := slices.IndexFunc(pods, func(p corev1.Pod) bool {
-		return p.Spec.NodeName != s.node && slices.ContainsFunc(all, func(c service.Client) bool { return c.Pod == p.Name })
+		return p.Spec.NodeName != s.node && slices.ContainsFunc(all, func(c service.ClientRecord) bool { return c.Pod == p.Name })
 	})
 	if i < 0 {
 		t.Fatalf("no pod of %s has clients, except on %s", s.Name, s.node)
@@ -172,8 +172,8 @@ func (s *served) choose(t *testing.T) (victim *corev1.Pod, on []int) {
 }
 
 // of returns the clients with the given IDs.
-func of(all []service.Client, ids []int) []service.Client {
-	var of []service.Client
+func of(all []service.ClientRecord, ids []int) []service.ClientRecord {
+	var of []service.ClientRecord
 	for _, c := range all {
 		if slices.Contains(ids, c.ID) {
 			of = append(of, c)
@@ -189,12 +189,12 @@ func (s *served) delete(ctx context.Context, pods ...string) error {
 }
 
 // ask reads what the clients in a pod have recorded.
-func (s *served) ask(ctx context.Context, pod string) ([]service.Client, error) {
+func (s *served) ask(ctx context.Context, pod string) ([]service.ClientRecord, error) {
 	raw, err := s.kube.CoreV1().RESTClient().Get().Namespace(s.Namespace).Resource("pods").Name(pod + ":8081").SubResource("proxy").Suffix("clients").DoRaw(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("reading the clients' records: %w", err)
 	}
-	var all []service.Client
+	var all []service.ClientRecord
 	if err := json.Unmarshal(raw, &all); err != nil {
 		return nil, fmt.Errorf("reading the clients' records: %w", err)
 	}

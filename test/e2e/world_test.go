@@ -46,7 +46,7 @@ type world struct {
 	small bool
 
 	// faults is nil if the tests can't break nodes in this cluster. Then noFaults says why.
-	faults   fault.Faults
+	faults   fault.Injector
 	noFaults error
 
 	// turn is locked while a test makes a fault, or creates or deletes pods. The tests of several
@@ -92,7 +92,7 @@ func newWorld(ctx context.Context) (*world, error) {
 		}
 	}
 	// Assign only a Lab that isn't nil. Otherwise w.faults == nil would be false.
-	if lab, err := fault.Find(ctx, w.root, kubeconfig); err != nil {
+	if lab, err := fault.FindLab(ctx, w.root, kubeconfig); err != nil {
 		w.noFaults = err
 	} else {
 		w.faults = lab

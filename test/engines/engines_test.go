@@ -100,7 +100,7 @@ func TestEngines(t *testing.T) {
 	})
 
 	for _, e := range engines {
-		e.become(t, service.Slow)
+		e.become(t, service.ModeSlow)
 	}
 	until := time.Now().Add(*busyFor)
 	wait("the busy time to end", func() bool {
@@ -112,7 +112,7 @@ func TestEngines(t *testing.T) {
 		return time.Now().After(until)
 	})
 	for _, e := range engines {
-		e.become(t, service.Well)
+		e.become(t, service.ModeHealthy)
 	}
 	wait("all engines to be alive", func() bool { return int(look().Status.Counts.Alive) == *count })
 
@@ -140,7 +140,7 @@ func TestEngines(t *testing.T) {
 	wait("all hangs to be found", func() bool {
 		if i := len(hung); i < len(engines) {
 			hung[engines[i].name] = time.Now()
-			engines[i].become(t, service.Deadlocked)
+			engines[i].become(t, service.ModeDeadlocked)
 		}
 		for _, m := range look().Status.NotAlive {
 			if began, ok := hung[m.Name]; ok && found[m.Name] == 0 && verdict.State(m.State).IsFailed() {
@@ -181,10 +181,10 @@ func start(t *testing.T, api client.Client, i int) *engine {
 	address := fmt.Sprintf("%s:%d", ip, port)
 	control := listen("127.0.0.1:0")
 	ended := make(chan error, 2)
-	server := service.ServerConfig{Name: name, Speech: service.Engine, Listener: listen(address), Control: control, Slow: time.Second}
-	clients := service.ClientsConfig{Speech: service.Engine, Address: address, Count: 3, PerSecond: 100, Every: 10 * time.Millisecond, Control: listen("127.0.0.1:0")}
+	server := service.ServerConfig{Name: name, Protocol: service.Engine, Listener: listen(address), ControlListener: control, SlowAnswerDelay: time.Second}
+	clients := service.ClientsConfig{Protocol: service.Engine, Address: address, Count: 3, StartRate: 100, RequestInterval: 10 * time.Millisecond, ControlListener: listen("127.0.0.1:0")}
 	go func() { ended <- service.Serve(ctx, server) }()
-	go func() { ended <- service.Use(ctx, clients) }()
+	go func() { ended <- service.RunClients(ctx, clients) }()
 	t.Cleanup(func() {
 		stop()
 		for range 2 {

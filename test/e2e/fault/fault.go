@@ -10,13 +10,13 @@ import (
 	"time"
 )
 
-// Faults makes faults and repairs them. Every method returns when the change is complete.
-type Faults interface {
-	// On runs a command as root on a node, and returns its output. The command sees the processes of
+// Injector injects faults and repairs them. Every method returns when the change is complete.
+type Injector interface {
+	// RunOnNode runs a command as root on a node, and returns its output. The command sees the processes of
 	// all containers.
-	On(ctx context.Context, node string, command ...string) (string, error)
-	// Outside returns a command that will run in the nodes' network, but on none of the nodes.
-	Outside(ctx context.Context, command ...string) *exec.Cmd
+	RunOnNode(ctx context.Context, node string, command ...string) (string, error)
+	// CommandOutsideNodes returns a command that will run in the nodes' network, but on none of the nodes.
+	CommandOutsideNodes(ctx context.Context, command ...string) *exec.Cmd
 	// Freeze suspends all processes of a node. Its kernel still answers. Thaw lets them continue.
 	Freeze(ctx context.Context, node string) error
 	Thaw(ctx context.Context, node string) error
@@ -26,24 +26,24 @@ type Faults interface {
 	// Unplug disconnects a node's network. Plug connects it again. The node keeps running.
 	Unplug(ctx context.Context, node string) error
 	Plug(ctx context.Context, node string) error
-	// Split blocks traffic between a node and the other nodes, but not the control plane. Join undoes
-	// every Split.
-	Split(ctx context.Context, node string) error
-	Join(ctx context.Context) error
-	// Lose drops the given percentage of the packets to a node. 0 repairs this.
-	Lose(ctx context.Context, node string, percent int) error
-	// StopAPI suspends the process of the Kubernetes API server. Its connections stay open. ResumeAPI
+	// Partition blocks traffic between a node and the other nodes, but not the control plane. HealPartitions
+	// undoes every Partition.
+	Partition(ctx context.Context, node string) error
+	HealPartitions(ctx context.Context) error
+	// SetPacketLoss drops the given percentage of the packets to a node. 0 ends the loss.
+	SetPacketLoss(ctx context.Context, node string, percent int) error
+	// PauseAPIServer suspends the process of the Kubernetes API server. Its connections stay open. ResumeAPIServer
 	// lets it continue.
-	StopAPI(ctx context.Context) error
-	ResumeAPI(ctx context.Context) error
+	PauseAPIServer(ctx context.Context) error
+	ResumeAPIServer(ctx context.Context) error
 }
 
-// processes is a shell command that prints the process IDs of the container $1.
-const processes = `grep -ls "$1" /proc/[0-9]*/cgroup | cut -d/ -f3`
+// listPIDsScript is a shell command that prints the process IDs of the container $1.
+const listPIDsScript = `grep -ls "$1" /proc/[0-9]*/cgroup | cut -d/ -f3`
 
 // Signal sends a signal, such as STOP or KILL, to all processes of a container.
-func Signal(ctx context.Context, f Faults, node, container, signal string) error {
-	out, err := f.On(ctx, node, "sh", "-c", `p=$(`+processes+`); [ -n "$p" ] && kill -"$2" $p`, "sh", container, signal)
+func Signal(ctx context.Context, f Injector, node, container, signal string) error {
+	out, err := f.RunOnNode(ctx, node, "sh", "-c", `p=$(`+listPIDsScript+`); [ -n "$p" ] && kill -"$2" $p`, "sh", container, signal)
 	if err != nil {
 		return fmt.Errorf("signal %s to container %s on %s: %w: %s", signal, container, node, err, out)
 	}
@@ -52,18 +52,18 @@ func Signal(ctx context.Context, f Faults, node, container, signal string) error
 
 // Pause suspends all processes of a container for the given time, like a long pause of a garbage
 // collector. The processes resume even if ctx ends before that.
-func Pause(ctx context.Context, f Faults, node, container string, length time.Duration) error {
-	out, err := f.On(context.WithoutCancel(ctx), node, "sh", "-c", `p=$(`+processes+`); [ -n "$p" ] || exit 1
-kill -STOP $p; sleep "$2"; kill -CONT $p`, "sh", container, fmt.Sprint(length.Seconds()))
+func Pause(ctx context.Context, f Injector, node, container string, duration time.Duration) error {
+	out, err := f.RunOnNode(context.WithoutCancel(ctx), node, "sh", "-c", `p=$(`+listPIDsScript+`); [ -n "$p" ] || exit 1
+kill -STOP $p; sleep "$2"; kill -CONT $p`, "sh", container, fmt.Sprint(duration.Seconds()))
 	if err != nil {
 		return fmt.Errorf("pausing container %s on %s: %w: %s", container, node, err, strings.TrimSpace(out))
 	}
 	return nil
 }
 
-// quota is a shell script that limits the container $1 to $2 microseconds of CPU time per second. 0
+// cpuQuotaScript is a shell script that limits the container $1 to $2 microseconds of CPU time per second. 0
 // removes the limit. It supports cgroups v1 and v2.
-const quota = `p=$(` + processes + ` | head -1); [ -n "$p" ] || exit 1
+const cpuQuotaScript = `p=$(` + listPIDsScript + ` | head -1); [ -n "$p" ] || exit 1
 g=$(sed -n 's/^0:://p' "/proc/$p/cgroup")
 if [ -w "/sys/fs/cgroup$g/cpu.max" ]; then
 	[ "$2" = 0 ] && echo "max 100000" >"/sys/fs/cgroup$g/cpu.max" || echo "$2 1000000" >"/sys/fs/cgroup$g/cpu.max"
@@ -76,9 +76,9 @@ else
 	echo 1000000 >"$g/cpu.cfs_period_us" && echo "$2" >"$g/cpu.cfs_quota_us"
 fi`
 
-// Quota limits the CPU time of a container, in microseconds per second. 0 removes the limit.
-func Quota(ctx context.Context, f Faults, node, container string, microseconds int) error {
-	out, err := f.On(ctx, node, "sh", "-c", quota, "sh", container, fmt.Sprint(microseconds))
+// SetCPUQuota limits the CPU time of a container, in microseconds per second. 0 removes the limit.
+func SetCPUQuota(ctx context.Context, f Injector, node, container string, microseconds int) error {
+	out, err := f.RunOnNode(ctx, node, "sh", "-c", cpuQuotaScript, "sh", container, fmt.Sprint(microseconds))
 	if err != nil {
 		return fmt.Errorf("quota of container %s on %s: %w: %s", container, node, err, strings.TrimSpace(out))
 	}

@@ -10,18 +10,18 @@ import (
 	"strings"
 )
 
-// Freeze implements Faults.
+// Freeze implements Injector.
 func (l *Lab) Freeze(_ context.Context, node string) error {
 	// A process can start a child between the first search and its signal.
 	return errors.Join(l.signalNode(node, stop), l.signalNode(node, stop))
 }
 
-// Thaw implements Faults.
+// Thaw implements Injector.
 func (l *Lab) Thaw(_ context.Context, node string) error { return l.signalNode(node, resume) }
 
 // signalNode sends a signal to all descendants of a node's first process, which itself only reaps them.
 func (l *Lab) signalNode(node string, signal func(*os.Process) error) error {
-	first, err := l.firstProcess(node)
+	first, err := l.nodeInitPID(node)
 	if err != nil {
 		return fmt.Errorf("finding the processes of %s: %w", node, err)
 	}
@@ -39,9 +39,9 @@ func (l *Lab) signalNode(node string, signal func(*os.Process) error) error {
 	return errors.Join(errs...)
 }
 
-// firstProcess returns the ID of the process that owns a node's PID namespace.
-func (l *Lab) firstProcess(node string) (int, error) {
-	text, err := os.ReadFile(filepath.Join(l.state, "nodes", node, "init.pid"))
+// nodeInitPID returns the ID of the process that owns a node's PID namespace.
+func (l *Lab) nodeInitPID(node string) (int, error) {
+	text, err := os.ReadFile(filepath.Join(l.stateDir, "nodes", node, "init.pid"))
 	if err != nil {
 		return 0, err
 	}
@@ -54,7 +54,7 @@ func (l *Lab) firstProcess(node string) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	if !strings.Contains(string(command), "\x00"+node+"\x00") || same(fmt.Sprintf("/proc/%d/ns/pid", pid), "/proc/self/ns/pid") {
+	if !strings.Contains(string(command), "\x00"+node+"\x00") || isSameFile(fmt.Sprintf("/proc/%d/ns/pid", pid), "/proc/self/ns/pid") {
 		return 0, fmt.Errorf("process %d isn't the node's first process", pid)
 	}
 	return pid, nil

@@ -13,51 +13,50 @@ import (
 	"time"
 )
 
-// Env is the environment variable with the path of the lab's program. The default is
+// LabEnvVar is the environment variable with the path of the lab's program. The default is
 // ../shared/lab/lab, relative to the repository. With "none", the tests make no faults.
-const Env = "ROLLCALL_LAB"
+const LabEnvVar = "ROLLCALL_LAB"
 
-// ErrNone means that no program is available to make faults in this cluster.
-var ErrNone = errors.New("can't make faults")
+// ErrNoLab means that no program is available to make faults in this cluster.
+var ErrNoLab = errors.New("can't make faults")
 
-// within is the timeout for a command of the lab.
-const within = 2 * time.Minute
+const labCommandTimeout = 2 * time.Minute
 
-// Lab implements Faults with a program that runs a test cluster. The documentation of package e2e
+// Lab implements Injector with a program that runs a test cluster. The documentation of package e2e
 // describes the program's commands.
 type Lab struct {
-	program string
-	state   string // the directory in which the program keeps its files
+	program  string
+	stateDir string // the directory in which the program keeps its files
 }
 
-// Find returns the lab that runs the cluster of the given kubeconfig. root is the repository's directory.
-// If there is none, the error wraps ErrNone.
-func Find(ctx context.Context, root, kubeconfig string) (*Lab, error) {
-	program := os.Getenv(Env)
+// FindLab returns the lab that runs the cluster of the given kubeconfig. root is the repository's directory.
+// If there is none, the error wraps ErrNoLab.
+func FindLab(ctx context.Context, root, kubeconfig string) (*Lab, error) {
+	program := os.Getenv(LabEnvVar)
 	switch program {
 	case "none":
-		return nil, fmt.Errorf("%w: %s is none", ErrNone, Env)
+		return nil, fmt.Errorf("%w: %s is none", ErrNoLab, LabEnvVar)
 	case "":
 		program = filepath.Join(root, "..", "shared", "lab", "lab")
 	}
 	l := &Lab{program: program}
-	out, err := l.run(ctx, "env")
+	out, err := l.output(ctx, "env")
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrNone, err)
+		return nil, fmt.Errorf("%w: %w", ErrNoLab, err)
 	}
 	for _, word := range strings.Fields(out) {
 		if config, ok := strings.CutPrefix(word, "KUBECONFIG="); ok {
-			if !same(config, kubeconfig) {
-				return nil, fmt.Errorf("%w: the lab runs the cluster of %s, but KUBECONFIG is %s", ErrNone, config, kubeconfig)
+			if !isSameFile(config, kubeconfig) {
+				return nil, fmt.Errorf("%w: the lab runs the cluster of %s, but KUBECONFIG is %s", ErrNoLab, config, kubeconfig)
 			}
-			l.state = filepath.Dir(config)
+			l.stateDir = filepath.Dir(config)
 			return l, nil
 		}
 	}
-	return nil, fmt.Errorf("%w: the output of `%s env` has no KUBECONFIG", ErrNone, program)
+	return nil, fmt.Errorf("%w: the output of `%s env` has no KUBECONFIG", ErrNoLab, program)
 }
 
-func same(a, b string) bool {
+func isSameFile(a, b string) bool {
 	x, err := os.Stat(a)
 	if err != nil {
 		return false
@@ -66,8 +65,8 @@ func same(a, b string) bool {
 	return err == nil && os.SameFile(x, y)
 }
 
-func (l *Lab) run(ctx context.Context, args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, within)
+func (l *Lab) output(ctx context.Context, args ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, labCommandTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, l.program, args...)
 	// The program can leave processes in the background that keep its output open. So wait only until
@@ -82,53 +81,59 @@ func (l *Lab) run(ctx context.Context, args ...string) (string, error) {
 	return out.String(), nil
 }
 
-func (l *Lab) do(ctx context.Context, args ...string) error {
-	_, err := l.run(ctx, args...)
+func (l *Lab) runCommand(ctx context.Context, args ...string) error {
+	_, err := l.output(ctx, args...)
 	return err
 }
 
-// On implements Faults.
-func (l *Lab) On(ctx context.Context, node string, command ...string) (string, error) {
-	return l.run(ctx, append([]string{"on", node}, command...)...)
+// RunOnNode implements Injector.
+func (l *Lab) RunOnNode(ctx context.Context, node string, command ...string) (string, error) {
+	return l.output(ctx, append([]string{"on", node}, command...)...)
 }
 
-// Outside implements Faults.
-func (l *Lab) Outside(ctx context.Context, command ...string) *exec.Cmd {
+// CommandOutsideNodes implements Injector.
+func (l *Lab) CommandOutsideNodes(ctx context.Context, command ...string) *exec.Cmd {
 	return exec.CommandContext(ctx, l.program, append([]string{"run"}, command...)...)
 }
 
-// PowerOff implements Faults.
-func (l *Lab) PowerOff(ctx context.Context, node string) error { return l.do(ctx, "kill", node) }
-
-// PowerOn implements Faults.
-func (l *Lab) PowerOn(ctx context.Context, node string) error { return l.do(ctx, "start", node) }
-
-// Unplug implements Faults.
-func (l *Lab) Unplug(ctx context.Context, node string) error { return l.do(ctx, "cut", node) }
-
-// Plug implements Faults.
-func (l *Lab) Plug(ctx context.Context, node string) error { return l.do(ctx, "heal", node) }
-
-// Split implements Faults.
-func (l *Lab) Split(ctx context.Context, node string) error { return l.do(ctx, "split", node) }
-
-// Join implements Faults.
-func (l *Lab) Join(ctx context.Context) error { return l.do(ctx, "join") }
-
-// Lose implements Faults.
-func (l *Lab) Lose(ctx context.Context, node string, percent int) error {
-	return l.do(ctx, "lose", node, strconv.Itoa(percent))
+// PowerOff implements Injector.
+func (l *Lab) PowerOff(ctx context.Context, node string) error {
+	return l.runCommand(ctx, "kill", node)
 }
 
-// StopAPI implements Faults.
-func (l *Lab) StopAPI(context.Context) error { return l.apiServer(stop) }
+// PowerOn implements Injector.
+func (l *Lab) PowerOn(ctx context.Context, node string) error {
+	return l.runCommand(ctx, "start", node)
+}
 
-// ResumeAPI implements Faults.
-func (l *Lab) ResumeAPI(context.Context) error { return l.apiServer(resume) }
+// Unplug implements Injector.
+func (l *Lab) Unplug(ctx context.Context, node string) error { return l.runCommand(ctx, "cut", node) }
 
-// apiServer sends a signal to the API server. The lab stores its process ID in a file.
-func (l *Lab) apiServer(signal func(*os.Process) error) error {
-	text, err := os.ReadFile(filepath.Join(l.state, "run", "apiserver.pid"))
+// Plug implements Injector.
+func (l *Lab) Plug(ctx context.Context, node string) error { return l.runCommand(ctx, "heal", node) }
+
+// Partition implements Injector.
+func (l *Lab) Partition(ctx context.Context, node string) error {
+	return l.runCommand(ctx, "split", node)
+}
+
+// HealPartitions implements Injector.
+func (l *Lab) HealPartitions(ctx context.Context) error { return l.runCommand(ctx, "join") }
+
+// SetPacketLoss implements Injector.
+func (l *Lab) SetPacketLoss(ctx context.Context, node string, percent int) error {
+	return l.runCommand(ctx, "lose", node, strconv.Itoa(percent))
+}
+
+// PauseAPIServer implements Injector.
+func (l *Lab) PauseAPIServer(context.Context) error { return l.signalAPIServer(stop) }
+
+// ResumeAPIServer implements Injector.
+func (l *Lab) ResumeAPIServer(context.Context) error { return l.signalAPIServer(resume) }
+
+// signalAPIServer sends a signal to the API server. The lab stores its process ID in a file.
+func (l *Lab) signalAPIServer(signal func(*os.Process) error) error {
+	text, err := os.ReadFile(filepath.Join(l.stateDir, "run", "apiserver.pid"))
 	if err != nil {
 		return fmt.Errorf("finding the API server: %w", err)
 	}

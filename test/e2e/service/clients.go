@@ -13,102 +13,102 @@ import (
 )
 
 const (
-	// maxJitter limits the random time that a client waits before it reconnects.
-	maxJitter = time.Second
-	// dialWithin is the connect timeout, the same as the default of net/http.
-	dialWithin = 30 * time.Second
+	// maxReconnectJitter limits the random time that a client waits before it reconnects.
+	maxReconnectJitter = time.Second
+	// dialTimeout is the same as the default of net/http.
+	dialTimeout = 30 * time.Second
 )
 
 // ClientsConfig configures the clients of a service.
 type ClientsConfig struct {
-	Speech Speech
+	Protocol Protocol
 	// Address is the host:port of the service.
 	Address string
-	// Count is the number of clients. PerSecond of them start each second.
-	Count, PerSecond int
-	// Every is the time between two requests of a client. It is longer if an answer takes longer.
-	Every time.Duration
-	// Units is the work that the server does for each answer over HTTP. 0 is the default.
-	Units int
-	// Control is a listener for HTTP. The path /clients returns what the clients have recorded.
-	Control net.Listener
+	// Count is the number of clients. StartRate is how many of them start each second.
+	Count, StartRate int
+	// RequestInterval is the time between two requests of a client. It is longer if an answer takes longer.
+	RequestInterval time.Duration
+	// WorkUnits is the work that the server does for each answer over HTTP. 0 is the default.
+	WorkUnits int
+	// ControlListener is a listener for HTTP. The path /clients returns what the clients have recorded.
+	ControlListener net.Listener
 }
 
 func (c *ClientsConfig) validate() error {
 	switch {
-	case c.Address == "" || c.Control == nil:
+	case c.Address == "" || c.ControlListener == nil:
 		return errors.New("address and control are required")
-	case c.Count <= 0 || c.PerSecond <= 0 || c.Every <= 0:
-		return fmt.Errorf("count is %d, perSecond %d and every %s: all must be above 0", c.Count, c.PerSecond, c.Every)
-	case c.Units < 0 || c.Units > 0 && c.Speech != HTTP:
-		return fmt.Errorf("units is %d: it must not be negative, and only %s supports it", c.Units, HTTP)
+	case c.Count <= 0 || c.StartRate <= 0 || c.RequestInterval <= 0:
+		return fmt.Errorf("count is %d, perSecond %d and every %s: all must be above 0", c.Count, c.StartRate, c.RequestInterval)
+	case c.WorkUnits < 0 || c.WorkUnits > 0 && c.Protocol != HTTP:
+		return fmt.Errorf("units is %d: it must not be negative, and only %s supports it", c.WorkUnits, HTTP)
 	}
-	return c.Speech.validate()
+	return c.Protocol.validate()
 }
 
-// speaker is a client for one of the protocols.
-type speaker interface {
-	open(ctx context.Context) (conversation, error)
+// protocolClient is a client for one of the protocols.
+type protocolClient interface {
+	openSession(ctx context.Context) (clientSession, error)
 	close()
 }
 
-// conversation is a series of requests. For gRPC and WebSocket, it is one stream to one server.
-type conversation interface {
-	// ask sends a request, and returns the name of the pod that answered.
-	ask(ctx context.Context) (pod string, err error)
-	// over is closed when the server has ended the conversation. It is nil if the client only notices that
-	// with its next request.
-	over() <-chan struct{}
+// clientSession is a series of requests. For gRPC and WebSocket, it is one stream to one server.
+type clientSession interface {
+	// sendRequest sends a request, and returns the name of the pod that answered.
+	sendRequest(ctx context.Context) (pod string, err error)
+	// done returns a channel that is closed when the server has ended the session. It is nil if the client
+	// only notices that with its next request.
+	done() <-chan struct{}
 	end()
 }
 
-// Use runs the clients until ctx ends. Then it closes the control listener.
-func Use(ctx context.Context, c ClientsConfig) error {
+// RunClients runs the clients until ctx ends. Then it closes the control listener.
+func RunClients(ctx context.Context, c ClientsConfig) error {
 	if err := c.validate(); err != nil {
 		return err
 	}
-	if c.Units == 0 {
-		c.Units = usual
+	if c.WorkUnits == 0 {
+		c.WorkUnits = defaultWorkUnits
 	}
-	records, speakers := make([]*record, c.Count), make([]speaker, c.Count)
-	for i := range records {
-		records[i] = newRecord(i)
+	recorders, clients := make([]*clientRecorder, c.Count), make([]protocolClient, c.Count)
+	for i := range recorders {
+		recorders[i] = newClientRecorder(i)
 		var err error
-		if speakers[i], err = c.speaker(&lines{dialer: net.Dialer{Timeout: dialWithin}, record: records[i]}); err != nil {
+		if clients[i], err = c.newClient(&trackingDialer{dialer: net.Dialer{Timeout: dialTimeout}, recorder: recorders[i]}); err != nil {
 			return err
 		}
 	}
-	return together(ctx, func(ctx context.Context) error { return serveHTTP(ctx, c.Control, told(records)) }, func(ctx context.Context) error {
-		var all sync.WaitGroup
-		for i, r := range records {
-			all.Go(func() {
-				if pause(ctx, time.Duration(i)*time.Second/time.Duration(c.PerSecond)) == nil {
-					r.use(ctx, speakers[i], c.Every)
+	return runTogether(ctx, func(ctx context.Context) error { return serveHTTP(ctx, c.ControlListener, clientsHandler(recorders)) }, func(ctx context.Context) error {
+		var wg sync.WaitGroup
+		for i, r := range recorders {
+			wg.Go(func() {
+				if sleep(ctx, time.Duration(i)*time.Second/time.Duration(c.StartRate)) == nil {
+					r.runClient(ctx, clients[i], c.RequestInterval)
 				}
 			})
 		}
-		all.Wait()
+		wg.Wait()
 		return nil
 	})
 }
 
-func (c *ClientsConfig) speaker(l *lines) (speaker, error) {
-	switch c.Speech {
+func (c *ClientsConfig) newClient(dialer *trackingDialer) (protocolClient, error) {
+	switch c.Protocol {
 	case GRPC:
-		return newTalker(l, c.Address)
+		return newGRPCStreamClient(dialer, c.Address)
 	case WebSocket:
-		return newChatter(l, c.Address), nil
+		return newWebSocketClient(dialer, c.Address), nil
 	default:
-		return newGetter(l, c.Address, c.Units), nil
+		return newHTTPGetClient(dialer, c.Address, c.WorkUnits), nil
 	}
 }
 
-// told serves the clients' records at /clients.
-func told(records []*record) http.Handler {
+// clientsHandler serves the clients' records at /clients.
+func clientsHandler(recorders []*clientRecorder) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /clients", func(rw http.ResponseWriter, _ *http.Request) {
-		all := make([]Client, len(records))
-		for i, r := range records {
+		all := make([]ClientRecord, len(recorders))
+		for i, r := range recorders {
 			all[i] = r.snapshot()
 		}
 		rw.Header().Set("Content-Type", "application/json")
@@ -117,41 +117,41 @@ func told(records []*record) http.Handler {
 	return mux
 }
 
-// use runs one client until ctx ends. After a failure, the client starts a new conversation.
-func (r *record) use(ctx context.Context, s speaker, every time.Duration) {
+// runClient runs one client until ctx ends. After a failure, the client starts a new session.
+func (r *clientRecorder) runClient(ctx context.Context, s protocolClient, interval time.Duration) {
 	defer s.close()
 	for {
-		err := r.converse(ctx, s, every)
+		err := r.runSession(ctx, s, interval)
 		if ctx.Err() != nil {
 			return
 		}
-		r.fails(time.Now(), err)
-		if pause(ctx, rand.N(maxJitter)) != nil {
+		r.recordFailure(time.Now(), err)
+		if sleep(ctx, rand.N(maxReconnectJitter)) != nil {
 			return
 		}
 	}
 }
 
-// converse sends requests until one fails.
-func (r *record) converse(ctx context.Context, s speaker, every time.Duration) error {
-	r.asks(time.Now())
-	c, err := s.open(ctx)
+// runSession sends requests until one fails.
+func (r *clientRecorder) runSession(ctx context.Context, s protocolClient, interval time.Duration) error {
+	r.recordRequest(time.Now())
+	c, err := s.openSession(ctx)
 	if err != nil {
 		return err
 	}
 	defer c.end()
 	for {
 		began := time.Now()
-		r.asks(began)
-		pod, err := c.ask(ctx)
+		r.recordRequest(began)
+		pod, err := c.sendRequest(ctx)
 		if err != nil {
 			return err
 		}
-		r.answered(time.Now(), pod)
-		next := time.NewTimer(every - time.Since(began))
+		r.recordAnswer(time.Now(), pod)
+		next := time.NewTimer(interval - time.Since(began))
 		select {
 		case <-ctx.Done():
-		case <-c.over():
+		case <-c.done():
 		case <-next.C:
 		}
 		next.Stop()
@@ -161,7 +161,7 @@ func (r *record) converse(ctx context.Context, s speaker, every time.Duration) e
 	}
 }
 
-func pause(ctx context.Context, d time.Duration) error {
+func sleep(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {

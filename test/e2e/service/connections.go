@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// released is the Connection of an answer after which the client closed the connection itself.
-const released = "released"
+// releasedConnection is the Connection of an answer after which the client closed the connection itself.
+const releasedConnection = "released"
 
-// ParseRequests reads the log of Ask, or of the clients in test/e2e/programs. Each line is one of these, with
+// ParseRequests reads the log of RunLibraryClients, or of the clients in test/e2e/programs. Each line is one of these, with
 // times in Unix milliseconds:
 //
 //	CLIENT START END POD [CONNECTION]
@@ -19,7 +19,7 @@ const released = "released"
 func ParseRequests(log string) (Requests, error) {
 	var all Requests
 	for line := range strings.Lines(log[:strings.LastIndexByte(log, '\n')+1]) {
-		r := Request{Kind: KeptAlive}
+		r := Request{Kind: KeepAliveClient}
 		var start, end int64
 		if _, err := fmt.Sscan(line, &r.Client, &start, &end, &r.Pod); err != nil {
 			return nil, fmt.Errorf("reading the line %q: %w", line, err)
@@ -36,14 +36,14 @@ func ParseRequests(log string) (Requests, error) {
 	return all, nil
 }
 
-// NotFrom omits the answers of a pod.
-func (all Requests) NotFrom(pod string) Requests {
-	return all.where(func(r Request) bool { return r.Pod != pod })
+// ExcludePod omits the answers of a pod.
+func (all Requests) ExcludePod(pod string) Requests {
+	return all.filter(func(r Request) bool { return r.Pod != pod })
 }
 
-// Disconnected returns a request for each client that lost the connection that it had at the given time. The
+// LostConnections returns a request for each client that lost the connection that it had at the given time. The
 // request is the client's first error, or its first answer on another connection. Its Pod is that of the lost connection.
-func (all Requests) Disconnected(at time.Time) Requests {
+func (all Requests) LostConnections(at time.Time) Requests {
 	var lost Requests
 	connected := map[int]Request{}
 	for _, r := range all {
@@ -51,8 +51,8 @@ func (all Requests) Disconnected(at time.Time) Requests {
 		switch {
 		case !r.End.After(at):
 			connected[r.Client] = r
-		case !ok || !before.answered() || before.Connection == released:
-		case r.Connection == released:
+		case !ok || !before.isAnswered() || before.Connection == releasedConnection:
+		case r.Connection == releasedConnection:
 			delete(connected, r.Client)
 		case r.Pod != before.Pod || r.Connection != before.Connection:
 			r.Pod = before.Pod
@@ -63,23 +63,24 @@ func (all Requests) Disconnected(at time.Time) Requests {
 	return lost
 }
 
-// PromptAfter returns how long after a fault the last request began that failed or timed out once. It suits clients that
-// reach another pod with each request. It returns false if such a request ended just before now, or if a client waits.
-func (all Requests) PromptAfter(began, now time.Time) (time.Duration, bool) {
-	// A resolver repeats a lookup after 5 s. A busy machine delays requests by less than timedOut.
-	const timedOut = 2 * time.Second
-	const silence = askEvery + timedOut
-	latest, prompt := began, true
-	heard := map[int]time.Time{}
+// LastDelayedRequestAfter returns how long after a fault the last request began that failed or timed out
+// once. It suits clients that reach another pod with each request. It returns false if such a request ended
+// just before now, or if a client is still waiting.
+func (all Requests) LastDelayedRequestAfter(began, now time.Time) (time.Duration, bool) {
+	// A resolver repeats a lookup after 5 s. A busy machine delays requests by less than timeoutThreshold.
+	const timeoutThreshold = 2 * time.Second
+	const maxRequestGap = libraryRequestInterval + timeoutThreshold
+	latest, recovered := began, true
+	lastEndByClient := map[int]time.Time{}
 	for _, r := range all {
-		heard[r.Client] = r.End
-		if (r.Error != "" || r.End.Sub(r.Start) > timedOut) && r.Start.After(latest) {
+		lastEndByClient[r.Client] = r.End
+		if (r.Error != "" || r.End.Sub(r.Start) > timeoutThreshold) && r.Start.After(latest) {
 			latest = r.Start
-			prompt = prompt && now.Sub(r.End) > silence
+			recovered = recovered && now.Sub(r.End) > maxRequestGap
 		}
 	}
-	for _, at := range heard {
-		prompt = prompt && now.Sub(at) <= silence
+	for _, at := range lastEndByClient {
+		recovered = recovered && now.Sub(at) <= maxRequestGap
 	}
-	return latest.Sub(began), prompt
+	return latest.Sub(began), recovered
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func parsed(t *testing.T, log string) Requests {
+func mustParseRequests(t *testing.T, log string) Requests {
 	t.Helper()
 	all, err := ParseRequests(log)
 	if err != nil {
@@ -30,7 +30,7 @@ func TestDisconnected(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var got []string
-			for _, r := range parsed(t, "0 0 1 a 1\n"+c.after).Disconnected(time.UnixMilli(1000)) {
+			for _, r := range mustParseRequests(t, "0 0 1 a 1\n"+c.after).LostConnections(time.UnixMilli(1000)) {
 				got = append(got, fmt.Sprintf("%s:%s", r.Pod, r.Error))
 			}
 			if !slices.Equal(got, c.want) {
@@ -51,7 +51,7 @@ func TestPromptAfter(t *testing.T) {
 		{"a silent client still waits", "0 500 501 a\n1 19000 19001 a\n", 0, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if got, prompt := parsed(t, c.log).PromptAfter(time.UnixMilli(1000), time.UnixMilli(20000)); got != c.want || prompt != c.prompt {
+			if got, prompt := mustParseRequests(t, c.log).LastDelayedRequestAfter(time.UnixMilli(1000), time.UnixMilli(20000)); got != c.want || prompt != c.prompt {
 				t.Errorf("got %s and %t, want %s and %t", got, prompt, c.want, c.prompt)
 			}
 		})

@@ -13,22 +13,22 @@ type dependency struct {
 	url    string
 }
 
-// needOne returns the dependency with this address. Its requests have a timeout and are repeated, as in most
+// newDependency returns the dependency with this address. Its requests have a timeout and are repeated, as in most
 // clients of databases.
-func needOne(address string) *dependency {
+func newDependency(address string) *dependency {
 	return &dependency{
 		client: http.Client{Timeout: time.Second, Transport: &http.Transport{MaxIdleConnsPerHost: 64}},
 		url:    "http://" + address + "/?units=0",
 	}
 }
 
-// await waits until the dependency has answered.
-func (d *dependency) await(ctx context.Context) error {
+// waitForAnswer waits until the dependency has answered.
+func (d *dependency) waitForAnswer(ctx context.Context) error {
 	if d == nil {
 		return nil
 	}
-	again := time.NewTicker(100 * time.Millisecond)
-	defer again.Stop()
+	retry := time.NewTicker(100 * time.Millisecond)
+	defer retry.Stop()
 	for {
 		r, err := http.NewRequestWithContext(ctx, http.MethodGet, d.url, http.NoBody)
 		if err != nil {
@@ -44,7 +44,7 @@ func (d *dependency) await(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-again.C:
+		case <-retry.C:
 		}
 	}
 }

@@ -11,21 +11,21 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// talk is a stream. The server answers each message with its name.
-var talk = grpc.StreamDesc{StreamName: "Talk", ServerStreams: true, ClientStreams: true}
+// talkStreamDesc describes a bidirectional stream. The server answers each message with its name.
+var talkStreamDesc = grpc.StreamDesc{StreamName: "Talk", ServerStreams: true, ClientStreams: true}
 
-const echo = "rollcall.e2e.Echo"
+const echoServiceName = "rollcall.e2e.Echo"
 
 // serveGRPC serves the stream and the health service. Both use the worker, so both hang together.
 func serveGRPC(ctx context.Context, l net.Listener, name string, w *worker) error {
 	s := grpc.NewServer()
-	stream := talk
+	stream := talkStreamDesc
 	stream.Handler = func(_ any, stream grpc.ServerStream) error {
 		for {
 			if err := stream.RecvMsg(&emptypb.Empty{}); err != nil {
 				return err
 			}
-			if err := w.do(stream.Context(), usual); err != nil {
+			if err := w.doWork(stream.Context(), defaultWorkUnits); err != nil {
 				return err
 			}
 			if err := stream.SendMsg(wrapperspb.String(name)); err != nil {
@@ -33,56 +33,56 @@ func serveGRPC(ctx context.Context, l net.Listener, name string, w *worker) erro
 			}
 		}
 	}
-	s.RegisterService(&grpc.ServiceDesc{ServiceName: echo, HandlerType: (*any)(nil), Streams: []grpc.StreamDesc{stream}}, nil)
-	healthpb.RegisterHealthServer(s, &health{worker: w})
+	s.RegisterService(&grpc.ServiceDesc{ServiceName: echoServiceName, HandlerType: (*any)(nil), Streams: []grpc.StreamDesc{stream}}, nil)
+	healthpb.RegisterHealthServer(s, &healthServer{worker: w})
 	defer context.AfterFunc(ctx, s.Stop)()
 	return s.Serve(l)
 }
 
-type health struct {
+type healthServer struct {
 	healthpb.UnimplementedHealthServer
 	worker *worker
 }
 
 // Check implements healthpb.HealthServer.
-func (h *health) Check(ctx context.Context, _ *healthpb.HealthCheckRequest) (*healthpb.HealthCheckResponse, error) {
-	if err := h.worker.do(ctx, usual); err != nil {
+func (h *healthServer) Check(ctx context.Context, _ *healthpb.HealthCheckRequest) (*healthpb.HealthCheckResponse, error) {
+	if err := h.worker.doWork(ctx, defaultWorkUnits); err != nil {
 		return nil, err
 	}
 	return &healthpb.HealthCheckResponse{Status: healthpb.HealthCheckResponse_SERVING}, nil
 }
 
-// talker is a gRPC client. grpc-go reconnects automatically.
-type talker struct{ client *grpc.ClientConn }
+// grpcStreamClient sends its requests on one gRPC stream. grpc-go reconnects automatically.
+type grpcStreamClient struct{ client *grpc.ClientConn }
 
-func newTalker(lines *lines, address string) (*talker, error) {
+func newGRPCStreamClient(dialer *trackingDialer, address string) (*grpcStreamClient, error) {
 	// With "passthrough", the dialer resolves the address, as for the other protocols.
 	client, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) { return lines.dial(ctx, "tcp", address) }))
+		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) { return dialer.dial(ctx, "tcp", address) }))
 	if err != nil {
 		return nil, err
 	}
-	return &talker{client}, nil
+	return &grpcStreamClient{client}, nil
 }
 
-func (t *talker) close() { _ = t.client.Close() }
+func (t *grpcStreamClient) close() { _ = t.client.Close() }
 
-func (t *talker) open(ctx context.Context) (conversation, error) {
+func (t *grpcStreamClient) openSession(ctx context.Context) (clientSession, error) {
 	ctx, cancel := context.WithCancel(ctx)
-	stream, err := t.client.NewStream(ctx, &talk, "/"+echo+"/"+talk.StreamName)
+	stream, err := t.client.NewStream(ctx, &talkStreamDesc, "/"+echoServiceName+"/"+talkStreamDesc.StreamName)
 	if err != nil {
 		cancel()
 		return nil, err
 	}
-	return &conversing{stream, cancel}, nil
+	return &grpcSession{stream, cancel}, nil
 }
 
-type conversing struct {
+type grpcSession struct {
 	stream grpc.ClientStream
 	cancel context.CancelFunc
 }
 
-func (c *conversing) ask(context.Context) (string, error) {
+func (c *grpcSession) sendRequest(context.Context) (string, error) {
 	if err := c.stream.SendMsg(&emptypb.Empty{}); err != nil {
 		return "", err
 	}
@@ -91,5 +91,5 @@ func (c *conversing) ask(context.Context) (string, error) {
 	return pod.GetValue(), err
 }
 
-func (*conversing) over() <-chan struct{} { return nil }
-func (c *conversing) end()                { c.cancel() }
+func (*grpcSession) done() <-chan struct{} { return nil }
+func (c *grpcSession) end()                { c.cancel() }

@@ -12,14 +12,14 @@ import (
 	"github.com/coder/websocket"
 )
 
-// answerWithin is the timeout for a request, a typical value for HTTP clients.
-const answerWithin = 5 * time.Second
+// requestTimeout has a typical value for HTTP clients.
+const requestTimeout = 5 * time.Second
 
-// pages serves HTTP and WebSocket. Each answer is the server's name, after some work.
-func pages(name string, w *worker) http.Handler {
+// serviceHandler serves HTTP and WebSocket. Each answer is the server's name, after some work.
+func serviceHandler(name string, w *worker) http.Handler {
 	mux := http.NewServeMux()
 	answer := func(rw http.ResponseWriter, r *http.Request) {
-		units := usual
+		units := defaultWorkUnits
 		if q := r.URL.Query().Get("units"); q != "" {
 			var err error
 			if units, err = strconv.Atoi(q); err != nil || units < 0 {
@@ -27,7 +27,7 @@ func pages(name string, w *worker) http.Handler {
 				return
 			}
 		}
-		if w.do(r.Context(), units) != nil {
+		if w.doWork(r.Context(), units) != nil {
 			panic(http.ErrAbortHandler) // With return, the client would get an empty answer with the status 200.
 		}
 		_, _ = io.WriteString(rw, name)
@@ -44,7 +44,7 @@ func pages(name string, w *worker) http.Handler {
 			if _, _, err := conn.Read(r.Context()); err != nil {
 				return
 			}
-			if w.do(r.Context(), usual) != nil || conn.Write(r.Context(), websocket.MessageText, []byte(name)) != nil {
+			if w.doWork(r.Context(), defaultWorkUnits) != nil || conn.Write(r.Context(), websocket.MessageText, []byte(name)) != nil {
 				return
 			}
 		}
@@ -52,28 +52,28 @@ func pages(name string, w *worker) http.Handler {
 	return mux
 }
 
-// getter is an HTTP client that sends GET requests over a persistent connection.
-type getter struct {
+// httpGetClient is an HTTP client that sends GET requests over a persistent connection.
+type httpGetClient struct {
 	client http.Client
 	url    string
-	lines  *lines
+	dialer *trackingDialer
 }
 
-func newGetter(lines *lines, address string, units int) *getter {
-	return &getter{
-		client: http.Client{Timeout: answerWithin, Transport: &http.Transport{DialContext: lines.dial}},
-		url:    fmt.Sprintf("http://%s/?units=%d", address, units), lines: lines,
+func newHTTPGetClient(dialer *trackingDialer, address string, units int) *httpGetClient {
+	return &httpGetClient{
+		client: http.Client{Timeout: requestTimeout, Transport: &http.Transport{DialContext: dialer.dial}},
+		url:    fmt.Sprintf("http://%s/?units=%d", address, units), dialer: dialer,
 	}
 }
 
-func (g *getter) open(context.Context) (conversation, error) { return g, nil }
-func (*getter) over() <-chan struct{}                        { return nil }
-func (*getter) end()                                         {}
-func (g *getter) close()                                     { g.client.CloseIdleConnections() }
+func (g *httpGetClient) openSession(context.Context) (clientSession, error) { return g, nil }
+func (*httpGetClient) done() <-chan struct{}                                { return nil }
+func (*httpGetClient) end()                                                 {}
+func (g *httpGetClient) close()                                             { g.client.CloseIdleConnections() }
 
-func (g *getter) ask(ctx context.Context) (string, error) {
+func (g *httpGetClient) sendRequest(ctx context.Context) (string, error) {
 	// net/http can use any of its connections for this request, so record which one it is.
-	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(i httptrace.GotConnInfo) { g.lines.uses(i.Conn) }})
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(i httptrace.GotConnInfo) { g.dialer.markInUse(i.Conn) }})
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, g.url, http.NoBody)
 	if err != nil {
 		return "", err
@@ -83,50 +83,49 @@ func (g *getter) ask(ctx context.Context) (string, error) {
 		return "", err
 	}
 	defer answer.Body.Close()
-	pod, err := io.ReadAll(io.LimitReader(answer.Body, maxName))
+	pod, err := io.ReadAll(io.LimitReader(answer.Body, maxPodNameLength))
 	if err == nil && answer.StatusCode != http.StatusOK {
 		err = fmt.Errorf("the server answers %s", answer.Status)
 	}
 	return string(pod), err
 }
 
-// chatter is a WebSocket client.
-type chatter struct {
+type webSocketClient struct {
 	client http.Client
 	url    string
 }
 
-func newChatter(lines *lines, address string) *chatter {
-	return &chatter{client: http.Client{Transport: &http.Transport{DialContext: lines.dial}}, url: "ws://" + address + "/chat"}
+func newWebSocketClient(dialer *trackingDialer, address string) *webSocketClient {
+	return &webSocketClient{client: http.Client{Transport: &http.Transport{DialContext: dialer.dial}}, url: "ws://" + address + "/chat"}
 }
 
-// openWithin is the timeout for opening a WebSocket. An open one has no timeout.
-const openWithin = 10 * time.Second
+// webSocketOpenTimeout limits the opening handshake. An open WebSocket has no timeout.
+const webSocketOpenTimeout = 10 * time.Second
 
-func (c *chatter) open(ctx context.Context) (conversation, error) {
-	opening, cancel := context.WithTimeout(ctx, openWithin)
+func (c *webSocketClient) openSession(ctx context.Context) (clientSession, error) {
+	dialCtx, cancel := context.WithTimeout(ctx, webSocketOpenTimeout)
 	defer cancel()
-	conn, _, err := websocket.Dial(opening, c.url, &websocket.DialOptions{HTTPClient: &c.client}) //nolint:bodyclose // The connection closes it.
+	conn, _, err := websocket.Dial(dialCtx, c.url, &websocket.DialOptions{HTTPClient: &c.client}) //nolint:bodyclose // The connection closes it.
 	if err != nil {
 		return nil, err
 	}
-	chat := &chat{conn: conn, answers: make(chan string), ended: make(chan struct{})}
-	go chat.listen(ctx)
-	return chat, nil
+	session := &webSocketSession{conn: conn, answers: make(chan string), ended: make(chan struct{})}
+	go session.readLoop(ctx)
+	return session, nil
 }
 
-func (c *chatter) close() { c.client.CloseIdleConnections() }
+func (c *webSocketClient) close() { c.client.CloseIdleConnections() }
 
-// chat is an open WebSocket. Like a browser, it notices at once if the connection ends.
-type chat struct {
+// webSocketSession is an open WebSocket. Like a browser, it notices at once if the connection ends.
+type webSocketSession struct {
 	conn    *websocket.Conn
 	answers chan string
 	ended   chan struct{}
-	err     error // why it has ended
+	err     error // why the connection has ended
 }
 
-// listen receives messages until the connection ends.
-func (c *chat) listen(ctx context.Context) {
+// readLoop receives messages until the connection ends.
+func (c *webSocketSession) readLoop(ctx context.Context) {
 	defer close(c.ended)
 	for {
 		_, pod, err := c.conn.Read(ctx)
@@ -138,7 +137,7 @@ func (c *chat) listen(ctx context.Context) {
 	}
 }
 
-func (c *chat) ask(ctx context.Context) (string, error) {
+func (c *webSocketSession) sendRequest(ctx context.Context) (string, error) {
 	if err := c.conn.Write(ctx, websocket.MessageText, []byte("who?")); err != nil {
 		return "", err
 	}
@@ -150,9 +149,9 @@ func (c *chat) ask(ctx context.Context) (string, error) {
 	}
 }
 
-func (c *chat) over() <-chan struct{} { return c.ended }
+func (c *webSocketSession) done() <-chan struct{} { return c.ended }
 
-func (c *chat) end() {
+func (c *webSocketSession) end() {
 	_ = c.conn.CloseNow()
 	<-c.ended
 }

@@ -21,56 +21,56 @@ import (
 )
 
 const (
-	// askEvery is the time between two requests of a client, and askAgainAfter how long it waits after an error.
-	askEvery, askAgainAfter = time.Second, 100 * time.Millisecond
-	// podRecord is a TXT record with the name of the DNS server's pod.
-	podRecord = "pod.e2e.test."
+	// libraryRequestInterval is the time between two requests of a client, and libraryRetryDelay how long it waits after an error.
+	libraryRequestInterval, libraryRetryDelay = time.Second, 100 * time.Millisecond
+	// podTXTRecord is a TXT record with the name of the DNS server's pod.
+	podTXTRecord = "pod.e2e.test."
 )
 
-// question sends one request. The answer is the name of a pod, and a word that identifies the connection.
-type question func(ctx context.Context) (answer string, err error)
+// requestFunc sends one request. The answer is the name of a pod, followed by an ID of the connection.
+type requestFunc func(ctx context.Context) (answer string, err error)
 
-// Ask runs clients of a Go library at its default settings until ctx ends. The library is http, grpc, dns or
-// dns-socket. address is the ip:port of the service. Ask writes the lines that ParseRequests reads.
-func Ask(ctx context.Context, out io.Writer, library, address string, count int) error {
-	newClient, ok := map[string]func(address string, id int) (question, error){
-		"http": httpClient, "grpc": grpcClient, "dns": dnsClient, "dns-socket": dnsSocketClient,
+// RunLibraryClients runs clients of a Go library at its default settings until ctx ends. The library is http, grpc, dns or
+// dns-socket. address is the ip:port of the service. RunLibraryClients writes the lines that ParseRequests reads.
+func RunLibraryClients(ctx context.Context, out io.Writer, library, address string, count int) error {
+	newClient, ok := map[string]func(address string, id int) (requestFunc, error){
+		"http": newHTTPRequestFunc, "grpc": newGRPCRequestFunc, "dns": newDNSRequestFunc, "dns-socket": newDNSOneSocketRequestFunc,
 	}[library]
 	if !ok {
 		return fmt.Errorf("the library %q is unknown: use http, grpc, dns or dns-socket", library)
 	}
-	questions := make([]question, count)
-	for id := range questions {
+	clients := make([]requestFunc, count)
+	for id := range clients {
 		var err error
-		if questions[id], err = newClient(address, id); err != nil {
+		if clients[id], err = newClient(address, id); err != nil {
 			return err
 		}
 	}
-	lines := log.New(out, "", 0)
-	var all sync.WaitGroup
-	for id, ask := range questions {
-		all.Go(func() {
-			for next := rand.N(askEvery); pause(ctx, next) == nil; {
+	logger := log.New(out, "", 0)
+	var wg sync.WaitGroup
+	for id, send := range clients {
+		wg.Go(func() {
+			for next := rand.N(libraryRequestInterval); sleep(ctx, next) == nil; {
 				start := time.Now()
-				answer, err := ask(ctx)
-				if next = askEvery; err != nil {
-					answer, next = "!"+err.Error(), askAgainAfter
+				answer, err := send(ctx)
+				if next = libraryRequestInterval; err != nil {
+					answer, next = "!"+err.Error(), libraryRetryDelay
 				}
-				lines.Println(id, start.UnixMilli(), time.Now().UnixMilli(), answer)
+				logger.Println(id, start.UnixMilli(), time.Now().UnixMilli(), answer)
 			}
 		})
 	}
-	all.Wait()
+	wg.Wait()
 	return nil
 }
 
-func httpClient(address string, id int) (question, error) {
+func newHTTPRequestFunc(address string, id int) (requestFunc, error) {
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.Proxy = nil // A client outside the nodes inherits the environment of the test.
 	client := http.Client{Transport: transport}
 	return func(ctx context.Context) (string, error) {
-		var kept atomic.Bool
-		ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{PutIdleConn: func(err error) { kept.Store(err == nil) }})
+		var reusable atomic.Bool
+		ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{PutIdleConn: func(err error) { reusable.Store(err == nil) }})
 		request, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprintf("http://%s/connection/%d", address, id), http.NoBody)
 		if err != nil {
 			return "", err
@@ -85,15 +85,15 @@ func httpClient(address string, id int) (question, error) {
 			err = errors.New(response.Status)
 		}
 		// On a busy machine, net/http drops a connection if it can't tell within 50 ms that the request was written.
-		if pod, _, _ := strings.Cut(string(body), " "); !kept.Load() {
-			return pod + " " + released, err
+		if pod, _, _ := strings.Cut(string(body), " "); !reusable.Load() {
+			return pod + " " + releasedConnection, err
 		}
 		return string(body), err
 	}, nil
 }
 
-// grpcClient starts a call for each request.
-func grpcClient(address string, _ int) (question, error) {
+// newGRPCRequestFunc returns a client that starts a gRPC call for each request.
+func newGRPCRequestFunc(address string, _ int) (requestFunc, error) {
 	client, err := grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		return nil, err
@@ -101,11 +101,11 @@ func grpcClient(address string, _ int) (question, error) {
 	return func(ctx context.Context) (string, error) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		stream, err := client.NewStream(ctx, &talk, "/"+echo+"/"+talk.StreamName)
+		stream, err := client.NewStream(ctx, &talkStreamDesc, "/"+echoServiceName+"/"+talkStreamDesc.StreamName)
 		if err != nil {
 			return "", err
 		}
-		pod, err := (&conversing{stream: stream}).ask(ctx)
+		pod, err := (&grpcSession{stream: stream}).sendRequest(ctx)
 		if err != nil {
 			return "", err
 		}
@@ -114,40 +114,42 @@ func grpcClient(address string, _ int) (question, error) {
 	}, nil
 }
 
-// dnsClient opens a socket for each lookup, as resolvers do.
-func dnsClient(address string, _ int) (question, error) {
-	return lookup(func() (net.Conn, error) { return net.Dial("udp", address) }), nil
+// newDNSRequestFunc returns a client that opens a socket for each lookup, as resolvers do.
+func newDNSRequestFunc(address string, _ int) (requestFunc, error) {
+	return newLookupFunc(func() (net.Conn, error) { return net.Dial("udp", address) }), nil
 }
 
-// dnsSocketClient sends all lookups through one socket, as DNS caches and proxies do. It repeats a lookup after a second.
-func dnsSocketClient(address string, _ int) (question, error) {
+// newDNSOneSocketRequestFunc returns a client that sends all lookups through one socket, as DNS caches and
+// proxies do. It repeats a lookup after a second.
+func newDNSOneSocketRequestFunc(address string, _ int) (requestFunc, error) {
 	socket, err := net.Dial("udp", address)
 	if err != nil {
 		return nil, err
 	}
-	ask := lookup(func() (net.Conn, error) { return keptOpen{socket.(*net.UDPConn)}, nil })
+	ask := newLookupFunc(func() (net.Conn, error) { return noCloseUDPConn{socket.(*net.UDPConn)}, nil })
 	return func(ctx context.Context) (string, error) {
 		start := time.Now()
-		ctx, cancel := context.WithTimeout(ctx, askEvery)
+		ctx, cancel := context.WithTimeout(ctx, libraryRequestInterval)
 		defer cancel()
 		answer, err := ask(ctx)
-		if err != nil && time.Since(start) >= askEvery {
+		if err != nil && time.Since(start) >= libraryRequestInterval {
 			err = errors.New("no answer for 1 s") // The resolver reports its second attempt, which had no time left.
 		}
 		return answer, err
 	}, nil
 }
 
-type keptOpen struct{ *net.UDPConn }
+type noCloseUDPConn struct{ *net.UDPConn }
 
 // Close does nothing.
-func (keptOpen) Close() error { return nil }
+func (noCloseUDPConn) Close() error { return nil }
 
-// lookup uses Go's resolver with the given sockets, instead of the name servers of this machine.
-func lookup(socket func() (net.Conn, error)) question {
+// newLookupFunc returns a client that uses Go's resolver with the given sockets, instead of the name servers
+// of this machine.
+func newLookupFunc(socket func() (net.Conn, error)) requestFunc {
 	resolver := net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) { return socket() }}
 	return func(ctx context.Context) (string, error) {
-		records, err := resolver.LookupTXT(ctx, podRecord)
+		records, err := resolver.LookupTXT(ctx, podTXTRecord)
 		if failure, ok := errors.AsType[*net.DNSError](err); ok {
 			err = errors.New(failure.Err) // The whole error names a server that wasn't asked.
 		}

@@ -17,8 +17,8 @@ import (
 	"time"
 )
 
-// slowEvery is the mean time between two requests of a client of the kind SlowRequests.
-const slowEvery = 12 * time.Second
+// slowRequestInterval is the mean time between two requests of a client of the kind SlowRequestClient.
+const slowRequestInterval = 12 * time.Second
 
 // PostConfig configures clients that send POSTs. They have no timeout for answers, and never repeat a request.
 type PostConfig struct {
@@ -26,28 +26,28 @@ type PostConfig struct {
 	Address string
 	// Clients is the number of clients of each kind.
 	Clients map[ClientKind]int
-	// Every is the mean time between two requests of a client. It is longer if an answer takes longer.
-	Every time.Duration
+	// RequestInterval is the mean time between two requests of a client. It is longer if an answer takes longer.
+	RequestInterval time.Duration
 	// Backoff is the shortest time that a client waits after a failure.
 	Backoff time.Duration
-	// Control is a listener for HTTP. GET /requests returns the clients' Requests, and its parameter since
+	// ControlListener is a listener for HTTP. GET /requests returns the clients' Requests, and its parameter since
 	// (RFC 3339) omits those that ended earlier. After PUT /reconnect, each client opens a new connection for
 	// its next request.
-	Control net.Listener
+	ControlListener net.Listener
 }
 
 func (c *PostConfig) validate() error {
 	switch {
-	case c.Address == "" || c.Control == nil:
+	case c.Address == "" || c.ControlListener == nil:
 		return errors.New("address and control are required")
-	case c.Every <= 0 || c.Backoff < 0:
-		return fmt.Errorf("every is %s and backoff %s: every must be above 0, and backoff must not be negative", c.Every, c.Backoff)
+	case c.RequestInterval <= 0 || c.Backoff < 0:
+		return fmt.Errorf("every is %s and backoff %s: every must be above 0, and backoff must not be negative", c.RequestInterval, c.Backoff)
 	}
 	return nil
 }
 
-// Post runs the clients until ctx ends. Then it closes the control listener.
-func Post(ctx context.Context, c PostConfig) error {
+// RunPostClients runs the clients until ctx ends. Then it closes the control listener.
+func RunPostClients(ctx context.Context, c PostConfig) error {
 	if err := c.validate(); err != nil {
 		return err
 	}
@@ -56,38 +56,38 @@ func Post(ctx context.Context, c PostConfig) error {
 	mux := http.NewServeMux()
 	mux.Handle("GET /requests", log)
 	mux.HandleFunc("PUT /reconnect", func(http.ResponseWriter, *http.Request) { generation.Add(1) })
-	return together(ctx, func(ctx context.Context) error { return serveHTTP(ctx, c.Control, mux) }, func(ctx context.Context) error {
-		var all sync.WaitGroup
+	return runTogether(ctx, func(ctx context.Context) error { return serveHTTP(ctx, c.ControlListener, mux) }, func(ctx context.Context) error {
+		var wg sync.WaitGroup
 		id := 0
 		for kind, count := range c.Clients {
 			for range count {
-				p := &poster{config: &c, id: id, kind: kind, path: "/", every: c.Every, log: log, generation: &generation}
-				if kind == SlowRequests {
-					p.path, p.every = "/slow", slowEvery
+				p := &postClient{config: &c, id: id, kind: kind, path: "/", requestInterval: c.RequestInterval, log: log, reconnectGeneration: &generation}
+				if kind == SlowRequestClient {
+					p.path, p.requestInterval = "/slow", slowRequestInterval
 				}
-				all.Go(func() { p.run(ctx) })
+				wg.Go(func() { p.run(ctx) })
 				id++
 			}
 		}
-		all.Wait()
+		wg.Wait()
 		return nil
 	})
 }
 
-// poster is one client. It doesn't use http.Transport, which hides connections that end while they are idle.
-type poster struct {
-	config *PostConfig
-	id     int
-	kind   ClientKind
-	path   string
-	every  time.Duration
-	log    *requestLog
-	// generation grows when all clients must reconnect.
-	generation *atomic.Int64
+// postClient is one client. It doesn't use http.Transport, which hides connections that end while they are idle.
+type postClient struct {
+	config          *PostConfig
+	id              int
+	kind            ClientKind
+	path            string
+	requestInterval time.Duration
+	log             *requestLog
+	// reconnectGeneration increases when all clients must reconnect.
+	reconnectGeneration *atomic.Int64
 }
 
-func (p *poster) run(ctx context.Context) {
-	for next := time.Now().Add(rand.N(p.every)); pause(ctx, time.Until(next)) == nil; {
+func (p *postClient) run(ctx context.Context) {
+	for next := time.Now().Add(rand.N(p.requestInterval)); sleep(ctx, time.Until(next)) == nil; {
 		var failed bool
 		if next, failed = p.useConnection(ctx); failed && time.Until(next) < p.config.Backoff {
 			next = time.Now().Add(p.config.Backoff)
@@ -96,12 +96,12 @@ func (p *poster) run(ctx context.Context) {
 }
 
 // useConnection opens a connection, and sends requests until it ends. It returns when the next request is due.
-func (p *poster) useConnection(ctx context.Context) (next time.Time, failed bool) {
-	generation := p.generation.Load()
-	request, next := p.begin()
-	conn, err := (&net.Dialer{Timeout: dialWithin}).DialContext(ctx, "tcp", p.config.Address)
+func (p *postClient) useConnection(ctx context.Context) (next time.Time, failed bool) {
+	generation := p.reconnectGeneration.Load()
+	request, next := p.beginRequest()
+	conn, err := (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, "tcp", p.config.Address)
 	if err != nil {
-		p.log.end(request, err)
+		p.log.recordEnd(request, err)
 		return next, true
 	}
 	defer conn.Close()
@@ -110,36 +110,36 @@ func (p *poster) useConnection(ctx context.Context) (next time.Time, failed bool
 	for {
 		var last bool
 		request.Pod, last, err = p.post(conn, reader)
-		p.log.end(request, err)
+		p.log.recordEnd(request, err)
 		if err != nil || last {
 			return next, err != nil
 		}
-		if err := stayIdle(conn, reader, next); err != nil {
-			p.log.end(Request{Client: p.id, Kind: p.kind, Start: time.Now(), Pod: request.Pod, Idle: true}, err)
+		if err := waitWhileIdle(conn, reader, next); err != nil {
+			p.log.recordEnd(Request{Client: p.id, Kind: p.kind, Start: time.Now(), Pod: request.Pod, Idle: true}, err)
 			return next, true
 		}
-		if generation != p.generation.Load() {
+		if generation != p.reconnectGeneration.Load() {
 			return next, false
 		}
-		request, next = p.begin()
+		request, next = p.beginRequest()
 	}
 }
 
-// begin records that a request begins now, and returns when the next one is due.
-func (p *poster) begin() (Request, time.Time) {
+// beginRequest records that a request begins now, and returns when the next one is due.
+func (p *postClient) beginRequest() (Request, time.Time) {
 	r := Request{Client: p.id, Kind: p.kind, Start: time.Now()}
-	p.log.begin(r)
-	return r, r.Start.Add(p.every/2 + rand.N(p.every))
+	p.log.recordStart(r)
+	return r, r.Start.Add(p.requestInterval/2 + rand.N(p.requestInterval))
 }
 
 // post sends a request, and returns the pod that answered. last is true if either side has announced that it
 // closes the connection.
-func (p *poster) post(conn net.Conn, reader *bufio.Reader) (pod string, last bool, err error) {
+func (p *postClient) post(conn net.Conn, reader *bufio.Reader) (pod string, last bool, err error) {
 	request, err := http.NewRequest(http.MethodPost, "http://"+p.config.Address+p.path, strings.NewReader("order"))
 	if err != nil {
 		return "", true, err
 	}
-	request.Close = p.kind != KeptAlive
+	request.Close = p.kind != KeepAliveClient
 	if err := request.Write(conn); err != nil {
 		return "", true, err
 	}
@@ -148,7 +148,7 @@ func (p *poster) post(conn net.Conn, reader *bufio.Reader) (pod string, last boo
 		return "", true, err
 	}
 	defer response.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(response.Body, maxName))
+	body, err := io.ReadAll(io.LimitReader(response.Body, maxPodNameLength))
 	if err != nil {
 		return "", true, err
 	}
@@ -158,8 +158,8 @@ func (p *poster) post(conn net.Conn, reader *bufio.Reader) (pod string, last boo
 	return string(body), request.Close || response.Close, nil
 }
 
-// stayIdle waits until the given time. It returns an error as soon as the connection ends.
-func stayIdle(conn net.Conn, reader *bufio.Reader, until time.Time) error {
+// waitWhileIdle waits until the given time. It returns an error as soon as the connection ends.
+func waitWhileIdle(conn net.Conn, reader *bufio.Reader, until time.Time) error {
 	conn.SetReadDeadline(until)
 	defer conn.SetReadDeadline(time.Time{})
 	switch _, err := reader.Peek(1); {
@@ -179,13 +179,13 @@ type requestLog struct {
 	waiting map[int]Request // by client
 }
 
-func (l *requestLog) begin(r Request) {
+func (l *requestLog) recordStart(r Request) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.waiting[r.Client] = r
 }
 
-func (l *requestLog) end(r Request, err error) {
+func (l *requestLog) recordEnd(r Request, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	r.End = time.Now()

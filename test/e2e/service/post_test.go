@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// posting runs one client against a server. It returns a function that waits until the client's log satisfies enough.
-func posting(t *testing.T, server *httptest.Server, every time.Duration) func(enough func(Requests) bool) Requests {
+// startPostClient runs one client against a server. It returns a function that waits until the client's log satisfies enough.
+func startPostClient(t *testing.T, server *httptest.Server, every time.Duration) func(enough func(Requests) bool) Requests {
 	t.Helper()
 	t.Cleanup(server.Close)
 	control, err := net.Listen("tcp", "127.0.0.1:0")
@@ -22,7 +22,7 @@ func posting(t *testing.T, server *httptest.Server, every time.Duration) func(en
 	}
 	ended := make(chan error)
 	go func() {
-		ended <- Post(t.Context(), PostConfig{Address: server.Listener.Addr().String(), Clients: map[ClientKind]int{KeptAlive: 1}, Every: every, Control: control})
+		ended <- RunPostClients(t.Context(), PostConfig{Address: server.Listener.Addr().String(), Clients: map[ClientKind]int{KeepAliveClient: 1}, RequestInterval: every, ControlListener: control})
 	}()
 	t.Cleanup(func() {
 		if err := <-ended; err != nil {
@@ -34,7 +34,7 @@ func posting(t *testing.T, server *httptest.Server, every time.Duration) func(en
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
 		for !enough(all) {
-			if pause(ctx, 10*time.Millisecond) != nil {
+			if sleep(ctx, 10*time.Millisecond) != nil {
 				t.Fatalf("the log is still %v", all)
 			}
 			response, err := http.Get("http://" + control.Addr().String() + "/requests")
@@ -56,14 +56,14 @@ func TestPostCountsAnIdleConnectionThatEnds(t *testing.T) {
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(rw http.ResponseWriter, _ *http.Request) { io.WriteString(rw, "a") }))
 	server.Config.IdleTimeout = time.Millisecond
 	server.Start()
-	posting(t, server, 200*time.Millisecond)(func(all Requests) bool {
+	startPostClient(t, server, 200*time.Millisecond)(func(all Requests) bool {
 		return slices.ContainsFunc(all.Failed(), func(r Request) bool { return r.Idle && r.Pod == "a" })
 	})
 }
 
 func TestPostDoesNotCountAnAnnouncedClose(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, _ *http.Request) { rw.Header().Set("Connection", "close") }))
-	all := posting(t, server, 10*time.Millisecond)(func(all Requests) bool { return len(all.Answered()) >= 3 })
+	all := startPostClient(t, server, 10*time.Millisecond)(func(all Requests) bool { return len(all.Answered()) >= 3 })
 	if failed := all.Failed(); len(failed) > 0 {
 		t.Errorf("these requests failed: %v", failed)
 	}
@@ -71,7 +71,7 @@ func TestPostDoesNotCountAnAnnouncedClose(t *testing.T) {
 
 func TestPostCountsEachRequestThatIsCutOff(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
-	all := posting(t, server, 10*time.Millisecond)(func(all Requests) bool { return len(all.Failed()) >= 3 })
+	all := startPostClient(t, server, 10*time.Millisecond)(func(all Requests) bool { return len(all.Failed()) >= 3 })
 	if answered := all.Answered(); len(answered) > 0 {
 		t.Errorf("these requests succeeded: %v", answered)
 	}
@@ -81,24 +81,24 @@ func TestRequestsShowWhenTheVictimsClientsHadAnswersAgain(t *testing.T) {
 	began := time.Unix(1000, 0)
 	at := func(ms int) time.Time { return began.Add(time.Duration(ms) * time.Millisecond) }
 	all := Requests{
-		{Client: 0, Kind: KeptAlive, Start: at(-900), End: at(-900), Pod: "victim"},
-		{Client: 1, Kind: KeptAlive, Start: at(-800), End: at(-800), Pod: "victim"},
-		{Client: 2, Kind: KeptAlive, Start: at(-700), End: at(-700), Pod: "other"},
-		{Client: 3, Kind: Fresh, Start: at(-600), End: at(-600), Pod: "victim"},
-		{Client: 0, Kind: KeptAlive, Start: at(-1), End: at(1), Pod: "victim"},
-		{Client: 0, Kind: KeptAlive, Start: at(900), End: at(5000), Error: "reset"},
-		{Client: 0, Kind: KeptAlive, Start: at(5100), End: at(5200), Pod: "other"},
-		{Client: 1, Kind: KeptAlive, Start: at(100), End: at(30000), Waiting: true},
-		{Client: 2, Kind: KeptAlive, Start: at(29990), End: at(30000), Waiting: true},
+		{Client: 0, Kind: KeepAliveClient, Start: at(-900), End: at(-900), Pod: "victim"},
+		{Client: 1, Kind: KeepAliveClient, Start: at(-800), End: at(-800), Pod: "victim"},
+		{Client: 2, Kind: KeepAliveClient, Start: at(-700), End: at(-700), Pod: "other"},
+		{Client: 3, Kind: NewConnectionClient, Start: at(-600), End: at(-600), Pod: "victim"},
+		{Client: 0, Kind: KeepAliveClient, Start: at(-1), End: at(1), Pod: "victim"},
+		{Client: 0, Kind: KeepAliveClient, Start: at(900), End: at(5000), Error: "reset"},
+		{Client: 0, Kind: KeepAliveClient, Start: at(5100), End: at(5200), Pod: "other"},
+		{Client: 1, Kind: KeepAliveClient, Start: at(100), End: at(30000), Waiting: true},
+		{Client: 2, Kind: KeepAliveClient, Start: at(29990), End: at(30000), Waiting: true},
 	}
-	on := all.ConnectedTo("victim", began)
+	on := all.ClientsConnectedTo("victim", began)
 	if !slices.Equal(on, []int{0, 1}) {
 		t.Errorf("the victim's clients are %v, want 0 and 1", on)
 	}
-	if took, ok := all.AnsweredWithin(on, 0.5, began); !ok || took != 5200*time.Millisecond {
+	if took, ok := all.TimeToAnswer(on, 0.5, began); !ok || took != 5200*time.Millisecond {
 		t.Errorf("half of them had answers after %s (%t), want 5.2s", took, ok)
 	}
-	if took, ok := all.AnsweredWithin(on, 0.9, began); ok {
+	if took, ok := all.TimeToAnswer(on, 0.9, began); ok {
 		t.Errorf("all had answers after %s, but one still waits", took)
 	}
 	if failed := all.Failed(); len(failed) != 2 {

@@ -8,65 +8,64 @@ import (
 )
 
 const (
-	// Late is the time after which an answer counts as late.
-	Late = time.Second
-	// maxTurns limits the number of stored Turns.
-	maxTurns = 64
-	// maxName is the maximum length of a pod's name.
-	maxName = 253
+	// LateThreshold is the time after which an answer counts as late.
+	LateThreshold = time.Second
+	// maxClientEvents limits the number of events that a ClientRecord keeps.
+	maxClientEvents  = 64
+	maxPodNameLength = 253
 )
 
-// Client is the record of one client.
-type Client struct {
+// ClientRecord holds the answers and failures that one client has seen.
+type ClientRecord struct {
 	ID int `json:"id"`
 	// Pod is the pod that answered last. It is empty before the first answer.
 	Pod string `json:"pod"`
-	// Asking is since when the client has been waiting for a connection or an answer. It is zero if the
+	// WaitingSince is since when the client has been waiting for a connection or an answer. It is zero if the
 	// client isn't waiting.
-	Asking time.Time `json:"asking,omitzero"`
-	// Answers counts the answers of each pod.
-	Answers map[string]int `json:"answers,omitempty"`
-	// Broken counts the connections to each pod that the client didn't close itself. The key is empty for
+	WaitingSince time.Time `json:"asking,omitzero"`
+	// AnswersByPod counts the answers of each pod.
+	AnswersByPod map[string]int `json:"answers,omitempty"`
+	// BrokenConnsByPod counts the connections to each pod that the client didn't close itself. The key is empty for
 	// connections without any answer.
-	Broken map[string]int `json:"broken,omitempty"`
+	BrokenConnsByPod map[string]int `json:"broken,omitempty"`
 	// Failures counts failed requests and connections. It doesn't count those that the client's library
 	// repeated successfully.
 	Failures int `json:"failures,omitempty"`
-	// Turns are the latest events.
-	Turns []Turn `json:"turns,omitempty"`
+	// Events are the latest events.
+	Events []ClientEvent `json:"turns,omitempty"`
 }
 
-// Turn is an event in the record of a client. With an Error, it is a failure. Otherwise it is a remarkable
-// answer: a late one, the first one after a failure or a late one, or the first one from another pod.
-type Turn struct {
-	At    time.Time     `json:"at"`
-	Pod   string        `json:"pod,omitempty"`
-	Took  time.Duration `json:"took,omitempty"`
-	Error string        `json:"error,omitempty"`
+// ClientEvent is a failure, if it has an Error, or else a notable answer. An answer is notable if it is late,
+// the first after a failure or a late answer, or the first from another pod.
+type ClientEvent struct {
+	At      time.Time     `json:"at"`
+	Pod     string        `json:"pod,omitempty"`
+	Latency time.Duration `json:"took,omitempty"`
+	Error   string        `json:"error,omitempty"`
 }
 
-// Answered returns when the client last had answers again after a failure or a late answer. It ignores
+// AnsweredAgainAt returns when the client last had answers again after a failure or a late answer. It ignores
 // everything before the time from, and returns from if there was no failure since then. It returns false if
 // the client still has no answer.
-func (c *Client) Answered(from, now time.Time) (time.Time, bool) {
+func (c *ClientRecord) AnsweredAgainAt(from, now time.Time) (time.Time, bool) {
 	at, failed := from, false
-	for _, t := range c.Turns {
+	for _, t := range c.Events {
 		switch {
 		case t.At.Before(from):
 		case t.Error != "":
 			failed = true
-		case failed || t.Took > Late:
+		case failed || t.Latency > LateThreshold:
 			at, failed = t.At, false
 		}
 	}
-	return at, !failed && !c.waits(now)
+	return at, !failed && !c.isWaitingTooLong(now)
 }
 
-// Longest returns the longest time without answers after a failure. It ignores everything before the time
+// LongestOutage returns the longest time without answers after a failure. It ignores everything before the time
 // from. A failure that isn't over counts until now.
-func (c *Client) Longest(from, now time.Time) (longest time.Duration) {
+func (c *ClientRecord) LongestOutage(from, now time.Time) (longest time.Duration) {
 	var failed time.Time
-	for _, t := range c.Turns {
+	for _, t := range c.Events {
 		switch {
 		case t.At.Before(from):
 		case t.Error != "" && failed.IsZero():
@@ -81,120 +80,123 @@ func (c *Client) Longest(from, now time.Time) (longest time.Duration) {
 	return longest
 }
 
-// AnsweredWithin returns how long after a fault the given share of the clients had answers again. The fault
+// TimeToAnswer returns how long after a fault the given share of the clients had answers again. The fault
 // began at from. It returns false if they still have no answers, or if there are no clients.
-func AnsweredWithin(clients []Client, share float64, from, now time.Time) (time.Duration, bool) {
+func TimeToAnswer(clients []ClientRecord, share float64, from, now time.Time) (time.Duration, bool) {
 	var times []time.Duration
 	for i := range clients {
-		if at, ok := clients[i].Answered(from, now); ok {
+		if at, ok := clients[i].AnsweredAgainAt(from, now); ok {
 			times = append(times, at.Sub(from))
 		}
 	}
 	return quantile(times, share, len(clients))
 }
 
-// Recovered returns when a client of the pod victim had answers again after that pod's fault, which began at from.
-// The first answer of another pod is final: later delays have other causes. While the client stays with the victim,
-// only answers in time count. Recovered returns from if the client noticed nothing, and false if it still suffers.
-func (c *Client) Recovered(victim string, from, now time.Time) (time.Time, bool) {
-	at, well := from, true
-	for _, t := range c.Turns {
-		switch late := t.Took > Late; {
+// RecoveredAt returns when a client of the pod victim had answers again after that pod's fault, which began
+// at from. The first answer of another pod is final: later delays have other causes. While the client stays
+// with the victim, only answers in time count. RecoveredAt returns from if the client noticed nothing, and
+// false if it hasn't recovered yet.
+func (c *ClientRecord) RecoveredAt(victim string, from, now time.Time) (time.Time, bool) {
+	at, healthy := from, true
+	for _, t := range c.Events {
+		switch late := t.Latency > LateThreshold; {
 		case t.At.Before(from):
 		case t.Error != "", late && t.Pod == victim:
-			well = false
-		case t.Pod != victim && well && !late:
+			healthy = false
+		case t.Pod != victim && healthy && !late:
 			return at, true
 		case t.Pod != victim:
 			return t.At, true
-		case !well:
-			at, well = t.At, true
+		case !healthy:
+			at, healthy = t.At, true
 		}
 	}
-	return at, well && !c.waits(now)
+	return at, healthy && !c.isWaitingTooLong(now)
 }
 
-func (c *Client) waits(now time.Time) bool { return !c.Asking.IsZero() && now.Sub(c.Asking) > Late }
+func (c *ClientRecord) isWaitingTooLong(now time.Time) bool {
+	return !c.WaitingSince.IsZero() && now.Sub(c.WaitingSince) > LateThreshold
+}
 
-// RecoveredWithin is like AnsweredWithin, for the clients of the pod victim. It uses Client.Recovered.
-func RecoveredWithin(clients []Client, victim string, share float64, from, now time.Time) (time.Duration, bool) {
+// TimeToRecover is like TimeToAnswer, for the clients of the pod victim. It uses Client.RecoveredAt.
+func TimeToRecover(clients []ClientRecord, victim string, share float64, from, now time.Time) (time.Duration, bool) {
 	var times []time.Duration
 	for i := range clients {
-		if at, ok := clients[i].Recovered(victim, from, now); ok {
+		if at, ok := clients[i].RecoveredAt(victim, from, now); ok {
 			times = append(times, at.Sub(from))
 		}
 	}
 	return quantile(times, share, len(clients))
 }
 
-// record collects the events of one client. Its methods can be called concurrently.
-type record struct {
-	mu       sync.Mutex
-	client   Client
-	troubled bool  // the latest request failed, or its answer was late
-	line     *line // the connection that requests use
+// clientRecorder collects the events of one client. Its methods can be called concurrently.
+type clientRecorder struct {
+	mu               sync.Mutex
+	client           ClientRecord
+	lastFailedOrLate bool         // the latest request failed, or its answer was late
+	currentConn      *trackedConn // the connection that requests use
 }
 
-func newRecord(id int) *record {
-	return &record{client: Client{ID: id, Answers: map[string]int{}, Broken: map[string]int{}}}
+func newClientRecorder(id int) *clientRecorder {
+	return &clientRecorder{client: ClientRecord{ID: id, AnswersByPod: map[string]int{}, BrokenConnsByPod: map[string]int{}}}
 }
 
-// asks records that the client waits for an answer. If it is already waiting, the old time remains.
-func (r *record) asks(now time.Time) {
+// recordRequest records that the client waits for an answer. If it is already waiting, the old time remains.
+func (r *clientRecorder) recordRequest(now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.client.Asking.IsZero() {
-		r.client.Asking = now
+	if r.client.WaitingSince.IsZero() {
+		r.client.WaitingSince = now
 	}
 }
 
-func (r *record) answered(now time.Time, pod string) {
+func (r *clientRecorder) recordAnswer(now time.Time, pod string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	c := &r.client
-	took := now.Sub(c.Asking)
-	if r.troubled || took > Late || pod != c.Pod {
-		r.turn(Turn{At: now, Pod: pod, Took: took})
+	took := now.Sub(c.WaitingSince)
+	if r.lastFailedOrLate || took > LateThreshold || pod != c.Pod {
+		r.appendEvent(ClientEvent{At: now, Pod: pod, Latency: took})
 	}
-	c.Pod, c.Asking, r.troubled = pod, time.Time{}, took > Late
-	c.Answers[pod]++
-	if r.line != nil {
-		r.line.pod = pod
+	c.Pod, c.WaitingSince, r.lastFailedOrLate = pod, time.Time{}, took > LateThreshold
+	c.AnswersByPod[pod]++
+	if r.currentConn != nil {
+		r.currentConn.pod = pod
 	}
 }
 
-func (r *record) fails(now time.Time, err error) {
+func (r *clientRecorder) recordFailure(now time.Time, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.client.Asking, r.troubled = time.Time{}, true
+	r.client.WaitingSince, r.lastFailedOrLate = time.Time{}, true
 	r.client.Failures++
-	r.turn(Turn{At: now, Error: err.Error()})
+	r.appendEvent(ClientEvent{At: now, Error: err.Error()})
 }
 
-func (r *record) turn(t Turn) {
+func (r *clientRecorder) appendEvent(event ClientEvent) {
 	c := &r.client
-	if len(c.Turns) == maxTurns {
-		c.Turns = slices.Delete(c.Turns, 0, 1)
+	if len(c.Events) == maxClientEvents {
+		c.Events = slices.Delete(c.Events, 0, 1)
 	}
-	c.Turns = append(c.Turns, t)
+	c.Events = append(c.Events, event)
 }
 
-func (r *record) leads(l *line) {
+func (r *clientRecorder) setCurrentConn(conn *trackedConn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.line = l
+	r.currentConn = conn
 }
 
-func (r *record) broke(l *line) {
+func (r *clientRecorder) recordBrokenConn(conn *trackedConn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.client.Broken[l.pod]++
+	r.client.BrokenConnsByPod[conn.pod]++
 }
 
-func (r *record) snapshot() Client {
+func (r *clientRecorder) snapshot() ClientRecord {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	c := r.client
-	c.Answers, c.Broken, c.Turns = maps.Clone(c.Answers), maps.Clone(c.Broken), slices.Clone(c.Turns)
+	c.AnswersByPod, c.BrokenConnsByPod, c.Events = maps.Clone(c.AnswersByPod), maps.Clone(c.BrokenConnsByPod), slices.Clone(c.Events)
 	return c
 }

@@ -13,49 +13,49 @@ import (
 	"time"
 )
 
-// Speech is the protocol that a service and its clients speak.
-type Speech string
+// Protocol is the protocol that a service and its clients speak.
+type Protocol string
 
 // The protocols.
 const (
-	HTTP      Speech = "http"
-	GRPC      Speech = "grpc"
-	WebSocket Speech = "websocket"
+	HTTP      Protocol = "http"
+	GRPC      Protocol = "grpc"
+	WebSocket Protocol = "websocket"
 	// Engine is HTTP with an inference engine behind it.
-	Engine Speech = "engine"
+	Engine Protocol = "engine"
 )
 
-// usual is the default number of units of work for an answer.
-const usual = 4
+// defaultWorkUnits is the default number of units of work for an answer.
+const defaultWorkUnits = 4
 
 // ServerConfig configures a server.
 type ServerConfig struct {
 	// Name is the name of the pod. The server sends it in every answer.
 	Name string
-	// Speech is the protocol for clients. HTTP and WebSocket use the same server.
-	Speech Speech
-	// Listener is for clients and probes. Control is for the tests, which make the server hang.
-	Listener, Control net.Listener
-	// Slow is how long an answer takes in the mode Slow.
-	Slow time.Duration
-	// Needs is the address of another HTTP server, host:port. The server asks it before each answer. If it
-	// doesn't answer, the clients get no answers. Empty: none.
-	Needs string
+	// Protocol is the protocol for clients. HTTP and WebSocket use the same server.
+	Protocol Protocol
+	// Listener is for clients and probes. ControlListener is for the tests, which make the server hang.
+	Listener, ControlListener net.Listener
+	// SlowAnswerDelay is how long an answer takes in the mode SlowAnswerDelay.
+	SlowAnswerDelay time.Duration
+	// DependencyAddress is the host:port of another HTTP server that must answer before each answer of this
+	// server. If it doesn't, the clients get no answers. Empty: no dependency.
+	DependencyAddress string
 }
 
 func (c *ServerConfig) validate() error {
 	switch {
 	case c.Name == "":
 		return errors.New("name is required")
-	case c.Listener == nil || c.Control == nil:
+	case c.Listener == nil || c.ControlListener == nil:
 		return errors.New("listener and control are required")
-	case c.Slow <= 0:
-		return fmt.Errorf("slow is %s: it must be more than 0s", c.Slow)
+	case c.SlowAnswerDelay <= 0:
+		return fmt.Errorf("slow is %s: it must be more than 0s", c.SlowAnswerDelay)
 	}
-	return c.Speech.validate()
+	return c.Protocol.validate()
 }
 
-func (s Speech) validate() error {
+func (s Protocol) validate() error {
 	switch s {
 	case HTTP, GRPC, WebSocket, Engine:
 		return nil
@@ -68,27 +68,27 @@ func Serve(ctx context.Context, c ServerConfig) error {
 	if err := c.validate(); err != nil {
 		return err
 	}
-	w := newWorker(c.Slow)
-	if c.Needs != "" {
-		w.needs = needOne(c.Needs)
-		defer w.needs.client.CloseIdleConnections()
+	w := newWorker(c.SlowAnswerDelay)
+	if c.DependencyAddress != "" {
+		w.dependency = newDependency(c.DependencyAddress)
+		defer w.dependency.client.CloseIdleConnections()
 	}
-	listener := &gate{Listener: c.Listener, worker: w, closed: make(chan struct{})}
-	serve := func(ctx context.Context) error { return serveHTTP(ctx, listener, pages(c.Name, w)) }
-	switch c.Speech {
+	listener := &gatedListener{Listener: c.Listener, worker: w, closed: make(chan struct{})}
+	serve := func(ctx context.Context) error { return serveHTTP(ctx, listener, serviceHandler(c.Name, w)) }
+	switch c.Protocol {
 	case GRPC:
 		serve = func(ctx context.Context) error { return serveGRPC(ctx, listener, c.Name, w) }
 	case Engine:
-		e := &engine{name: c.Name, worker: w}
+		e := &inferenceEngine{name: c.Name, worker: w}
 		serve = func(ctx context.Context) error {
-			return together(ctx, e.run, func(ctx context.Context) error { return serveHTTP(ctx, listener, e.pages()) })
+			return runTogether(ctx, e.run, func(ctx context.Context) error { return serveHTTP(ctx, listener, e.handler()) })
 		}
 	}
-	return together(ctx, serve, func(ctx context.Context) error { return serveHTTP(ctx, c.Control, controls(w)) })
+	return runTogether(ctx, serve, func(ctx context.Context) error { return serveHTTP(ctx, c.ControlListener, controlHandler(w)) })
 }
 
-// together runs all functions in parallel. If ctx or one of them ends, it stops all others.
-func together(ctx context.Context, run ...func(context.Context) error) error {
+// runTogether runs all functions in parallel. If ctx or one of them ends, it stops all others.
+func runTogether(ctx context.Context, run ...func(context.Context) error) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	ended := make(chan error)
@@ -114,15 +114,15 @@ func serveHTTP(ctx context.Context, l net.Listener, h http.Handler) error {
 	return nil
 }
 
-// controls serves the commands of the tests. The response to a burst of CPU load comes after the burst.
-func controls(w *worker) http.Handler {
+// controlHandler serves the commands of the tests. The response to a burst of CPU load comes after the burst.
+func controlHandler(w *worker) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /mode", func(rw http.ResponseWriter, _ *http.Request) {
-		mode, _ := w.now()
+		mode, _ := w.currentMode()
 		fmt.Fprintln(rw, mode)
 	})
 	mux.HandleFunc("PUT /mode/{mode}", func(rw http.ResponseWriter, r *http.Request) {
-		if err := w.set(Mode(r.PathValue("mode"))); err != nil {
+		if err := w.setMode(Mode(r.PathValue("mode"))); err != nil {
 			http.Error(rw, err.Error(), http.StatusBadRequest)
 			return
 		}
@@ -131,7 +131,7 @@ func controls(w *worker) http.Handler {
 	mux.HandleFunc("PUT /work/{times}", func(rw http.ResponseWriter, r *http.Request) {
 		times, err := strconv.Atoi(r.PathValue("times"))
 		if err == nil {
-			err = w.multiply(times)
+			err = w.setWorkFactor(times)
 		}
 		if err != nil {
 			http.Error(rw, err.Error(), http.StatusBadRequest)
@@ -141,11 +141,11 @@ func controls(w *worker) http.Handler {
 	})
 	mux.HandleFunc("PUT /burst/{length}", func(rw http.ResponseWriter, r *http.Request) {
 		length, err := time.ParseDuration(r.PathValue("length"))
-		if err != nil || length <= 0 || length > maxBurst {
-			http.Error(rw, fmt.Sprintf("length is %q: it must be more than 0s, and at most %s", r.PathValue("length"), maxBurst), http.StatusBadRequest)
+		if err != nil || length <= 0 || length > maxBurstDuration {
+			http.Error(rw, fmt.Sprintf("length is %q: it must be more than 0s, and at most %s", r.PathValue("length"), maxBurstDuration), http.StatusBadRequest)
 			return
 		}
-		w.burn(r.Context(), length)
+		w.burnCPU(r.Context(), length)
 		rw.WriteHeader(http.StatusNoContent)
 	})
 	return mux

@@ -19,8 +19,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// within limits how long a test waits for a condition.
-const within = 30 * time.Second
+// waitTimeout limits how long a test waits for a condition.
+const waitTimeout = 30 * time.Second
 
 func listen(t *testing.T) net.Listener {
 	t.Helper()
@@ -31,8 +31,8 @@ func listen(t *testing.T) net.Listener {
 	return l
 }
 
-// running runs f until the test ends, or end is called.
-func running(t *testing.T, f func(context.Context) error) (end func()) {
+// runInBackground runs f until the test ends, or end is called.
+func runInBackground(t *testing.T, f func(context.Context) error) (end func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
@@ -52,27 +52,27 @@ func running(t *testing.T, f func(context.Context) error) (end func()) {
 	return end
 }
 
-// pair is a server and its clients.
-type pair struct {
-	t                         *testing.T
-	address, control, clients string
-	endServer                 func()
+// serviceFixture is a server and its clients.
+type serviceFixture struct {
+	t                                       *testing.T
+	address, controlAddress, clientsAddress string
+	stopServer                              func()
 }
 
-func begin(t *testing.T, speech Speech, count int) *pair {
+func startService(t *testing.T, protocol Protocol, count int) *serviceFixture {
 	t.Helper()
-	listener, control, told := listen(t), listen(t), listen(t)
-	p := &pair{t: t, address: listener.Addr().String(), control: control.Addr().String(), clients: told.Addr().String()}
-	p.endServer = running(t, func(ctx context.Context) error {
-		return Serve(ctx, ServerConfig{Name: "chat-0", Speech: speech, Listener: listener, Control: control, Slow: Late + 100*time.Millisecond})
+	listener, control, clientsListener := listen(t), listen(t), listen(t)
+	p := &serviceFixture{t: t, address: listener.Addr().String(), controlAddress: control.Addr().String(), clientsAddress: clientsListener.Addr().String()}
+	p.stopServer = runInBackground(t, func(ctx context.Context) error {
+		return Serve(ctx, ServerConfig{Name: "chat-0", Protocol: protocol, Listener: listener, ControlListener: control, SlowAnswerDelay: LateThreshold + 100*time.Millisecond})
 	})
-	running(t, func(ctx context.Context) error {
-		return Use(ctx, ClientsConfig{Speech: speech, Address: listener.Addr().String(), Count: count, PerSecond: 1000, Every: 10 * time.Millisecond, Control: told})
+	runInBackground(t, func(ctx context.Context) error {
+		return RunClients(ctx, ClientsConfig{Protocol: protocol, Address: listener.Addr().String(), Count: count, StartRate: 1000, RequestInterval: 10 * time.Millisecond, ControlListener: clientsListener})
 	})
 	return p
 }
 
-func (p *pair) mode(m Mode) {
+func (p *serviceFixture) setMode(m Mode) {
 	p.t.Helper()
 	if status, text := p.put("mode/" + string(m)); status != http.StatusNoContent {
 		p.t.Fatalf("mode %s: %d %s", m, status, text)
@@ -80,9 +80,9 @@ func (p *pair) mode(m Mode) {
 }
 
 // put sends a command to the control port of the server, and returns the response.
-func (p *pair) put(path string) (status int, text string) {
+func (p *serviceFixture) put(path string) (status int, text string) {
 	p.t.Helper()
-	r, err := http.NewRequestWithContext(p.t.Context(), http.MethodPut, fmt.Sprintf("http://%s/%s", p.control, path), http.NoBody)
+	r, err := http.NewRequestWithContext(p.t.Context(), http.MethodPut, fmt.Sprintf("http://%s/%s", p.controlAddress, path), http.NoBody)
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -91,16 +91,16 @@ func (p *pair) put(path string) (status int, text string) {
 		p.t.Fatal(err)
 	}
 	defer answer.Body.Close()
-	said, err := io.ReadAll(answer.Body)
+	body, err := io.ReadAll(answer.Body)
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	return answer.StatusCode, string(said)
+	return answer.StatusCode, string(body)
 }
 
-func (p *pair) tell() []Client {
+func (p *serviceFixture) clientRecords() []ClientRecord {
 	p.t.Helper()
-	r, err := http.NewRequestWithContext(p.t.Context(), http.MethodGet, "http://"+p.clients+"/clients", http.NoBody)
+	r, err := http.NewRequestWithContext(p.t.Context(), http.MethodGet, "http://"+p.clientsAddress+"/clients", http.NoBody)
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -109,108 +109,108 @@ func (p *pair) tell() []Client {
 		p.t.Fatal(err)
 	}
 	defer answer.Body.Close()
-	var all []Client
+	var all []ClientRecord
 	if err := json.NewDecoder(answer.Body).Decode(&all); err != nil {
 		p.t.Fatal(err)
 	}
 	return all
 }
 
-// every waits until so returns true for every client.
-func (p *pair) every(what string, so func(Client) bool) {
+// waitForAllClients waits until condition is true for every client.
+func (p *serviceFixture) waitForAllClients(what string, condition func(ClientRecord) bool) {
 	p.t.Helper()
-	ctx, cancel := context.WithTimeout(p.t.Context(), within)
+	ctx, cancel := context.WithTimeout(p.t.Context(), waitTimeout)
 	defer cancel()
 	for {
-		all := p.tell()
+		all := p.clientRecords()
 		n := 0
 		for _, c := range all {
-			if so(c) {
+			if condition(c) {
 				n++
 			}
 		}
 		if n == len(all) {
 			return
 		}
-		if pause(ctx, 20*time.Millisecond) != nil {
+		if sleep(ctx, 20*time.Millisecond) != nil {
 			p.t.Fatalf("%d of %d clients %s: %+v", n, len(all), what, all)
 		}
 	}
 }
 
-func speeches(t *testing.T, f func(t *testing.T, s Speech)) {
-	for _, s := range []Speech{HTTP, GRPC, WebSocket} {
+func forEachProtocol(t *testing.T, f func(t *testing.T, s Protocol)) {
+	for _, s := range []Protocol{HTTP, GRPC, WebSocket} {
 		t.Run(string(s), func(t *testing.T) { f(t, s) })
 	}
 	http.DefaultClient.CloseIdleConnections()
 }
 
 func TestClientsKeepConnectionsToDeadlockedServer(t *testing.T) {
-	speeches(t, func(t *testing.T, s Speech) {
-		p := begin(t, s, 5)
-		p.every("were answered", func(c Client) bool { return c.Pod == "chat-0" })
-		p.mode(Deadlocked)
+	forEachProtocol(t, func(t *testing.T, s Protocol) {
+		p := startService(t, s, 5)
+		p.waitForAllClients("were answered", func(c ClientRecord) bool { return c.Pod == "chat-0" })
+		p.setMode(ModeDeadlocked)
 		from := time.Now()
-		p.every("wait", func(c Client) bool { _, ok := c.Answered(from, time.Now()); return !ok })
-		p.mode(Well)
-		p.every("were answered again", func(c Client) bool {
-			at, ok := c.Answered(from, time.Now())
+		p.waitForAllClients("wait", func(c ClientRecord) bool { _, ok := c.AnsweredAgainAt(from, time.Now()); return !ok })
+		p.setMode(ModeHealthy)
+		p.waitForAllClients("were answered again", func(c ClientRecord) bool {
+			at, ok := c.AnsweredAgainAt(from, time.Now())
 			return ok && at.After(from)
 		})
-		for _, c := range p.tell() {
-			if len(c.Broken) > 0 {
-				t.Errorf("client %d lost connections: %v", c.ID, c.Broken)
+		for _, c := range p.clientRecords() {
+			if len(c.BrokenConnsByPod) > 0 {
+				t.Errorf("client %d lost connections: %v", c.ID, c.BrokenConnsByPod)
 			}
 		}
 	})
 }
 
 func TestSlowServerAnswersLate(t *testing.T) {
-	speeches(t, func(t *testing.T, s Speech) {
-		p := begin(t, s, 3)
-		p.every("were answered", func(c Client) bool { return c.Pod == "chat-0" })
-		p.mode(Slow)
-		p.every("were answered late", func(c Client) bool {
-			last := c.Turns[len(c.Turns)-1]
-			return last.Error == "" && last.Took > Late
+	forEachProtocol(t, func(t *testing.T, s Protocol) {
+		p := startService(t, s, 3)
+		p.waitForAllClients("were answered", func(c ClientRecord) bool { return c.Pod == "chat-0" })
+		p.setMode(ModeSlow)
+		p.waitForAllClients("were answered late", func(c ClientRecord) bool {
+			last := c.Events[len(c.Events)-1]
+			return last.Error == "" && last.Latency > LateThreshold
 		})
 	})
 }
 
 func TestServerNotAcceptingKeepsExistingConnections(t *testing.T) {
-	speeches(t, func(t *testing.T, s Speech) {
-		p := begin(t, s, 3)
-		p.every("were answered", func(c Client) bool { return c.Pod == "chat-0" })
-		p.mode(NotAccepting)
+	forEachProtocol(t, func(t *testing.T, s Protocol) {
+		p := startService(t, s, 3)
+		p.waitForAllClients("were answered", func(c ClientRecord) bool { return c.Pod == "chat-0" })
+		p.setMode(ModeNotAccepting)
 		late := listen(t)
-		running(t, func(ctx context.Context) error {
-			return Use(ctx, ClientsConfig{Speech: s, Address: p.address, Count: 2, PerSecond: 1000, Every: 10 * time.Millisecond, Control: late})
+		runInBackground(t, func(ctx context.Context) error {
+			return RunClients(ctx, ClientsConfig{Protocol: s, Address: p.address, Count: 2, StartRate: 1000, RequestInterval: 10 * time.Millisecond, ControlListener: late})
 		})
 		first := *p
-		p.clients = late.Addr().String()
-		p.every("wait", func(c Client) bool { return !c.Asking.IsZero() })
-		before := first.tell()
-		first.every("were answered 20 times more, on the connection that they had", func(c Client) bool {
-			return c.Answers["chat-0"] >= before[c.ID].Answers["chat-0"]+20 && len(c.Broken) == 0
+		p.clientsAddress = late.Addr().String()
+		p.waitForAllClients("wait", func(c ClientRecord) bool { return !c.WaitingSince.IsZero() })
+		before := first.clientRecords()
+		first.waitForAllClients("were answered 20 times more, on the connection that they had", func(c ClientRecord) bool {
+			return c.AnswersByPod["chat-0"] >= before[c.ID].AnswersByPod["chat-0"]+20 && len(c.BrokenConnsByPod) == 0
 		})
 		// The server was already waiting in Accept, so it got one of these connections. It must not answer.
-		p.every("have no answer", func(c Client) bool { return len(c.Answers) == 0 })
-		p.mode(Well)
-		p.every("were answered", func(c Client) bool { return c.Answers["chat-0"] > 0 })
+		p.waitForAllClients("have no answer", func(c ClientRecord) bool { return len(c.AnswersByPod) == 0 })
+		p.setMode(ModeHealthy)
+		p.waitForAllClients("were answered", func(c ClientRecord) bool { return c.AnswersByPod["chat-0"] > 0 })
 	})
 }
 
 func TestCPUBurstKeepsConnections(t *testing.T) {
-	p := begin(t, HTTP, 3)
+	p := startService(t, HTTP, 3)
 	defer http.DefaultClient.CloseIdleConnections()
-	p.every("were answered", func(c Client) bool { return c.Pod == "chat-0" })
+	p.waitForAllClients("were answered", func(c ClientRecord) bool { return c.Pod == "chat-0" })
 	began := time.Now()
 	if status, text := p.put("burst/100ms"); status != http.StatusNoContent || time.Since(began) < 100*time.Millisecond {
 		t.Errorf("a burst of 100 ms was answered by %d %s after %s", status, text, time.Since(began))
 	}
-	before := p.tell()
-	p.every("were answered after it, on the connection that they had", func(c Client) bool {
-		return c.Answers["chat-0"] > before[c.ID].Answers["chat-0"] && len(c.Broken) == 0
+	before := p.clientRecords()
+	p.waitForAllClients("were answered after it, on the connection that they had", func(c ClientRecord) bool {
+		return c.AnswersByPod["chat-0"] > before[c.ID].AnswersByPod["chat-0"] && len(c.BrokenConnsByPod) == 0
 	})
 	for _, length := range []string{"long", "0s", "-1s", "1h"} {
 		if status, text := p.put("burst/" + length); status != http.StatusBadRequest || !strings.Contains(text, "at most 10s") {
@@ -220,11 +220,11 @@ func TestCPUBurstKeepsConnections(t *testing.T) {
 }
 
 func TestClientsCountConnectionsClosedByServer(t *testing.T) {
-	speeches(t, func(t *testing.T, s Speech) {
-		p := begin(t, s, 5)
-		p.every("were answered", func(c Client) bool { return c.Pod == "chat-0" })
-		p.endServer()
-		p.every("noticed", func(c Client) bool { return c.Broken["chat-0"] == 1 })
+	forEachProtocol(t, func(t *testing.T, s Protocol) {
+		p := startService(t, s, 5)
+		p.waitForAllClients("were answered", func(c ClientRecord) bool { return c.Pod == "chat-0" })
+		p.stopServer()
+		p.waitForAllClients("noticed", func(c ClientRecord) bool { return c.BrokenConnsByPod["chat-0"] == 1 })
 	})
 }
 
@@ -236,11 +236,11 @@ func TestErrorsSayWhatToChange(t *testing.T) {
 		err  error
 		want string
 	}{
-		{"a server without a name", Serve(t.Context(), ServerConfig{Listener: l, Control: l, Speech: HTTP, Slow: 1}), "name is required"},
-		{"an unknown protocol", Serve(t.Context(), ServerConfig{Name: "x", Listener: l, Control: l, Speech: "french", Slow: 1}), "use http, grpc, websocket or engine"},
-		{"no clients", Use(t.Context(), ClientsConfig{Address: "x", Control: l, Speech: HTTP, Every: 1, PerSecond: 1}), "must be above 0"},
-		{"units with gRPC", Use(t.Context(), ClientsConfig{Address: "x", Control: l, Speech: GRPC, Every: 1, PerSecond: 1, Count: 1, Units: 5}), "only http supports it"},
-		{"an unknown mode", newWorker(1).set("sleepy"), "use well, deadlocked"},
+		{"a server without a name", Serve(t.Context(), ServerConfig{Listener: l, ControlListener: l, Protocol: HTTP, SlowAnswerDelay: 1}), "name is required"},
+		{"an unknown protocol", Serve(t.Context(), ServerConfig{Name: "x", Listener: l, ControlListener: l, Protocol: "french", SlowAnswerDelay: 1}), "use http, grpc, websocket or engine"},
+		{"no clients", RunClients(t.Context(), ClientsConfig{Address: "x", ControlListener: l, Protocol: HTTP, RequestInterval: 1, StartRate: 1}), "must be above 0"},
+		{"units with gRPC", RunClients(t.Context(), ClientsConfig{Address: "x", ControlListener: l, Protocol: GRPC, RequestInterval: 1, StartRate: 1, Count: 1, WorkUnits: 5}), "only http supports it"},
+		{"an unknown mode", newWorker(1).setMode("sleepy"), "use well, deadlocked"},
 	} {
 		if c.err == nil || !strings.Contains(c.err.Error(), c.want) {
 			t.Errorf("%s: %v, want %q", c.name, c.err, c.want)
@@ -258,21 +258,21 @@ func TestServerWaitsForItsDependency(t *testing.T) {
 	}))
 	defer store.Close()
 	w := newWorker(time.Second)
-	w.needs = needOne(strings.TrimPrefix(store.URL, "http://"))
-	defer w.needs.client.CloseIdleConnections()
+	w.dependency = newDependency(strings.TrimPrefix(store.URL, "http://"))
+	defer w.dependency.client.CloseIdleConnections()
 	brief, cancel := context.WithTimeout(t.Context(), 150*time.Millisecond)
 	defer cancel()
-	if err := w.do(brief, 1); !errors.Is(err, context.DeadlineExceeded) {
+	if err := w.doWork(brief, 1); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("while the other server is down, the answer is %v", err)
 	}
 	down.Store(false)
-	if err := w.do(t.Context(), 1); err != nil {
+	if err := w.doWork(t.Context(), 1); err != nil {
 		t.Errorf("then it is %v", err)
 	}
 }
 
 func TestWorkPerAnswerCanBeMultiplied(t *testing.T) {
-	p := begin(t, HTTP, 1)
+	p := startService(t, HTTP, 1)
 	defer http.DefaultClient.CloseIdleConnections()
 	for path, want := range map[string]int{"work/8": http.StatusNoContent, "work/0": http.StatusBadRequest, "work/1001": http.StatusBadRequest, "work/much": http.StatusBadRequest} {
 		if status, text := p.put(path); status != want {
@@ -280,10 +280,10 @@ func TestWorkPerAnswerCanBeMultiplied(t *testing.T) {
 		}
 	}
 	w := newWorker(time.Second)
-	if w.multiplied() != 1 {
-		t.Errorf("by default, work is multiplied by %d, want 1", w.multiplied())
+	if w.currentWorkFactor() != 1 {
+		t.Errorf("by default, work is multiplied by %d, want 1", w.currentWorkFactor())
 	}
-	if err := w.multiply(8); err != nil || w.multiplied() != 8 {
-		t.Errorf("work is multiplied by %d (error %v), want 8", w.multiplied(), err)
+	if err := w.setWorkFactor(8); err != nil || w.currentWorkFactor() != 8 {
+		t.Errorf("work is multiplied by %d (error %v), want 8", w.currentWorkFactor(), err)
 	}
 }

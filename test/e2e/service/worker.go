@@ -15,142 +15,141 @@ type Mode string
 
 // The modes of a server.
 const (
-	// Well answers everything.
-	Well Mode = "well"
-	// Deadlocked accepts connections and requests, but never answers.
-	Deadlocked Mode = "deadlocked"
-	// NotAccepting accepts no new connections. The existing ones still work.
-	NotAccepting Mode = "not-accepting"
-	// Slow answers everything late.
-	Slow Mode = "slow"
+	// ModeHealthy answers everything.
+	ModeHealthy Mode = "well"
+	// ModeDeadlocked accepts connections and requests, but never answers.
+	ModeDeadlocked Mode = "deadlocked"
+	// ModeNotAccepting accepts no new connections. The existing ones still work.
+	ModeNotAccepting Mode = "not-accepting"
+	// ModeSlow answers everything late.
+	ModeSlow Mode = "slow"
 )
 
 // worker does the work for every answer, including answers to probes. It also makes the server hang.
 type worker struct {
-	slow time.Duration
-	unit []byte // One unit of work computes the hash of this data.
-	// needs must answer before each answer. Nil: nothing.
-	needs *dependency
+	slowAnswerDelay time.Duration
+	hashInput       []byte // One unit of work computes the hash of this data.
+	// dependency must answer before each answer. It is nil if there is none.
+	dependency *dependency
 
-	mu      sync.Mutex
-	mode    Mode
-	changed chan struct{} // closed when mode changes
-	times   int           // multiplies the work for each answer
+	mu          sync.Mutex
+	mode        Mode
+	modeChanged chan struct{} // closed when mode changes
+	workFactor  int           // multiplies the work for each answer
 }
 
 func newWorker(slow time.Duration) *worker {
-	return &worker{slow: slow, unit: make([]byte, 64<<10), mode: Well, changed: make(chan struct{}), times: 1}
+	return &worker{slowAnswerDelay: slow, hashInput: make([]byte, 64<<10), mode: ModeHealthy, modeChanged: make(chan struct{}), workFactor: 1}
 }
 
-func (w *worker) now() (Mode, <-chan struct{}) {
+func (w *worker) currentMode() (Mode, <-chan struct{}) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.mode, w.changed
+	return w.mode, w.modeChanged
 }
 
-func (w *worker) set(m Mode) error {
+func (w *worker) setMode(m Mode) error {
 	switch m {
-	case Well, Deadlocked, NotAccepting, Slow:
+	case ModeHealthy, ModeDeadlocked, ModeNotAccepting, ModeSlow:
 	default:
-		return fmt.Errorf("the mode %q is unknown: use %s, %s, %s or %s", m, Well, Deadlocked, NotAccepting, Slow)
+		return fmt.Errorf("the mode %q is unknown: use %s, %s, %s or %s", m, ModeHealthy, ModeDeadlocked, ModeNotAccepting, ModeSlow)
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.mode = m
-	close(w.changed)
-	w.changed = make(chan struct{})
+	close(w.modeChanged)
+	w.modeChanged = make(chan struct{})
 	return nil
 }
 
-// maxTimes is the highest value for multiply.
-const maxTimes = 1000
+const maxWorkFactor = 1000
 
-// multiply multiplies the work for each answer.
-func (w *worker) multiply(times int) error {
-	if times < 1 || times > maxTimes {
-		return fmt.Errorf("times is %d: it must be from 1 to %d", times, maxTimes)
+// setWorkFactor sets the factor by which the work for each answer is multiplied.
+func (w *worker) setWorkFactor(times int) error {
+	if times < 1 || times > maxWorkFactor {
+		return fmt.Errorf("times is %d: it must be from 1 to %d", times, maxWorkFactor)
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.times = times
+	w.workFactor = times
 	return nil
 }
 
-func (w *worker) multiplied() int {
+func (w *worker) currentWorkFactor() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.times
+	return w.workFactor
 }
 
-// do works, and returns when the server may send the answer. This depends on the mode.
-func (w *worker) do(ctx context.Context, units int) error {
-	late := time.NewTimer(w.slow)
+// doWork does the given units of work, and returns when the mode allows the server to send the answer.
+func (w *worker) doWork(ctx context.Context, units int) error {
+	late := time.NewTimer(w.slowAnswerDelay)
 	defer late.Stop()
-	for range units * w.multiplied() {
+	for range units * w.currentWorkFactor() {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		_ = sha256.Sum256(w.unit)
+		_ = sha256.Sum256(w.hashInput)
 	}
-	if err := w.needs.await(ctx); err != nil {
+	if err := w.dependency.waitForAnswer(ctx); err != nil {
 		return err
 	}
 	for {
-		mode, changed := w.now()
-		var due <-chan time.Time
+		mode, changed := w.currentMode()
+		var delayed <-chan time.Time
 		switch mode {
-		case Deadlocked:
-		case Slow:
-			due = late.C
+		case ModeDeadlocked:
+		case ModeSlow:
+			delayed = late.C
 		default:
 			return nil
 		}
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-due:
+		case <-delayed:
 			return nil
 		case <-changed:
 		}
 	}
 }
 
-// maxBurst is the longest burst of CPU load.
-const maxBurst = 10 * time.Second
+// maxBurstDuration is the longest burst of CPU load.
+const maxBurstDuration = 10 * time.Second
 
-// burn uses all CPUs of the process for the given time, so answers become slower.
-func (w *worker) burn(ctx context.Context, length time.Duration) {
-	ctx, cancel := context.WithTimeout(ctx, length)
+// burnCPU uses all CPUs of the process for the given time, so answers become slower.
+func (w *worker) burnCPU(ctx context.Context, duration time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, duration)
 	defer cancel()
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for range runtime.GOMAXPROCS(0) {
-		all.Go(func() {
+		wg.Go(func() {
 			for ctx.Err() == nil {
-				_ = sha256.Sum256(w.unit)
+				_ = sha256.Sum256(w.hashInput)
 			}
 		})
 	}
-	all.Wait()
+	wg.Wait()
 }
 
-// gate is a listener that returns no connections in the mode NotAccepting.
-type gate struct {
+// gatedListener is a listener that returns no connections in the mode ModeNotAccepting.
+type gatedListener struct {
 	net.Listener
-	worker *worker
-	once   sync.Once
-	closed chan struct{}
+	worker    *worker
+	closeOnce sync.Once
+	closed    chan struct{}
 }
 
-// Accept waits for a connection. If the mode is NotAccepting when one arrives, Accept keeps it until the mode
+// Accept waits for a connection. If the mode is ModeNotAccepting when one arrives, Accept keeps it until the mode
 // changes.
-func (g *gate) Accept() (net.Conn, error) {
+func (g *gatedListener) Accept() (net.Conn, error) {
 	conn, err := g.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
 	for {
-		mode, changed := g.worker.now()
-		if mode != NotAccepting {
+		mode, changed := g.worker.currentMode()
+		if mode != ModeNotAccepting {
 			return conn, nil
 		}
 		select {
@@ -163,7 +162,7 @@ func (g *gate) Accept() (net.Conn, error) {
 }
 
 // Close closes the listener and ends a waiting Accept.
-func (g *gate) Close() error {
-	g.once.Do(func() { close(g.closed) })
+func (g *gatedListener) Close() error {
+	g.closeOnce.Do(func() { close(g.closed) })
 	return g.Listener.Close()
 }

@@ -33,22 +33,22 @@ func main() {
 
 func run(ctx context.Context, args []string) error {
 	if len(args) > 0 && args[0] == "wait" {
-		return wait(ctx, args[1:])
+		return runSubscribers(ctx, args[1:])
 	}
 	if len(args) > 0 && args[0] == "ask" {
-		return ask(ctx, args[1:])
+		return runLibraryClients(ctx, args[1:])
 	}
 	flags := flag.NewFlagSet("service", flag.ContinueOnError)
-	speech := flags.String("speech", string(service.HTTP), "`protocol`: http, grpc, websocket or engine")
+	protocol := flags.String("speech", string(service.HTTP), "`protocol`: http, grpc, websocket or engine")
 	control := flags.String("control", ":8081", "`address` for commands of the tests")
-	var do func(context.Context, service.Speech, net.Listener) error
+	var command func(context.Context, service.Protocol, net.Listener) error
 	switch {
 	case len(args) > 0 && args[0] == "serve":
-		do = serve(flags)
+		command = newServeCommand(flags)
 	case len(args) > 0 && args[0] == "use":
-		do = use(flags)
+		command = newUseCommand(flags)
 	case len(args) > 0 && args[0] == "post":
-		do = post(flags)
+		command = newPostCommand(flags)
 	default:
 		return errors.New("the first argument must be serve, use, post, ask or wait")
 	}
@@ -59,11 +59,11 @@ func run(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	return do(ctx, service.Speech(*speech), l)
+	return command(ctx, service.Protocol(*protocol), l)
 }
 
-// ask runs clients of a library at its default settings.
-func ask(ctx context.Context, args []string) error {
+// runLibraryClients runs clients of a library at its default settings.
+func runLibraryClients(ctx context.Context, args []string) error {
 	if len(args) != 3 {
 		return errors.New("ask needs a library, an address and the number of clients")
 	}
@@ -71,30 +71,30 @@ func ask(ctx context.Context, args []string) error {
 	if err != nil {
 		return fmt.Errorf("reading the number of clients: %w", err)
 	}
-	return service.Ask(ctx, os.Stdout, args[0], args[1], int(count))
+	return service.RunLibraryClients(ctx, os.Stdout, args[0], args[1], int(count))
 }
 
-// wait runs clients of heartbeat servers, which only subscribe and wait.
-func wait(ctx context.Context, args []string) error {
-	c := service.PatientConfig{Authority: "/etc/rollcall/tls/ca.crt", Token: "/var/run/rollcall/token", PerSecond: 50}
+// runSubscribers runs clients of heartbeat servers, which only subscribe and wait.
+func runSubscribers(ctx context.Context, args []string) error {
+	c := service.SubscriberConfig{CAFile: "/etc/rollcall/tls/ca.crt", TokenFile: "/var/run/rollcall/token", StartRate: 50}
 	flags := flag.NewFlagSet("wait", flag.ContinueOnError)
 	flags.StringVar(&c.Address, "address", "", "`host:port` of the heartbeat servers")
-	flags.StringVar(&c.Name, "name", "patient", "prefix of the client IDs")
+	flags.StringVar(&c.ClientIDPrefix, "name", "patient", "prefix of the client IDs")
 	flags.StringVar(&c.User, "user", "", "`namespace/name` of their Presence")
 	flags.IntVar(&c.Count, "count", 500, "number of clients")
 	flags.IntVar(&c.KeepAlive, "keepalive", 60, "keepalive in `seconds`")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
-	return service.Wait(ctx, c)
+	return service.RunSubscribers(ctx, c)
 }
 
-func serve(flags *flag.FlagSet) func(context.Context, service.Speech, net.Listener) error {
+func newServeCommand(flags *flag.FlagSet) func(context.Context, service.Protocol, net.Listener) error {
 	address := flags.String("listen", ":8080", "`address` for clients and probes")
 	queue := flags.Int("queue", 16, "how many connections can wait until the server accepts them")
 	slow := flags.Duration("slow", 5*time.Second, "how long an answer takes in the mode slow")
 	needs := flags.String("needs", "", "`host:port` of an HTTP server that must answer before each answer")
-	return func(ctx context.Context, speech service.Speech, control net.Listener) error {
+	return func(ctx context.Context, protocol service.Protocol, control net.Listener) error {
 		name, err := os.Hostname()
 		if err != nil {
 			return err
@@ -106,34 +106,34 @@ func serve(flags *flag.FlagSet) func(context.Context, service.Speech, net.Listen
 		if err := service.Shorten(l.(*net.TCPListener), *queue); err != nil {
 			return err
 		}
-		return service.Serve(ctx, service.ServerConfig{Name: name, Speech: speech, Listener: l, Control: control, Slow: *slow, Needs: *needs})
+		return service.Serve(ctx, service.ServerConfig{Name: name, Protocol: protocol, Listener: l, ControlListener: control, SlowAnswerDelay: *slow, DependencyAddress: *needs})
 	}
 }
 
-func use(flags *flag.FlagSet) func(context.Context, service.Speech, net.Listener) error {
+func newUseCommand(flags *flag.FlagSet) func(context.Context, service.Protocol, net.Listener) error {
 	c := service.ClientsConfig{}
 	flags.StringVar(&c.Address, "address", "", "`host:port` of the service")
 	flags.IntVar(&c.Count, "count", 300, "number of clients")
-	flags.IntVar(&c.PerSecond, "per-second", 100, "how many clients start each second")
-	flags.DurationVar(&c.Every, "every", time.Second, "time between two requests of a client")
-	flags.IntVar(&c.Units, "units", 0, "work for each answer over HTTP (default: the server's usual amount)")
-	return func(ctx context.Context, speech service.Speech, control net.Listener) error {
-		c.Speech, c.Control = speech, control
-		return service.Use(ctx, c)
+	flags.IntVar(&c.StartRate, "per-second", 100, "how many clients start each second")
+	flags.DurationVar(&c.RequestInterval, "every", time.Second, "time between two requests of a client")
+	flags.IntVar(&c.WorkUnits, "units", 0, "work for each answer over HTTP (default: the server's usual amount)")
+	return func(ctx context.Context, protocol service.Protocol, control net.Listener) error {
+		c.Protocol, c.ControlListener = protocol, control
+		return service.RunClients(ctx, c)
 	}
 }
 
-func post(flags *flag.FlagSet) func(context.Context, service.Speech, net.Listener) error {
+func newPostCommand(flags *flag.FlagSet) func(context.Context, service.Protocol, net.Listener) error {
 	c := service.PostConfig{}
 	flags.StringVar(&c.Address, "address", "", "`host:port` of the service")
 	keptAlive := flags.Int("kept-alive", 0, "number of clients that keep their connection")
 	fresh := flags.Int("fresh", 0, "number of clients that open a connection for each request")
 	slow := flags.Int("slow", 0, "number of clients that ask for /slow now and then")
-	flags.DurationVar(&c.Every, "every", time.Second, "mean time between two requests of a client")
+	flags.DurationVar(&c.RequestInterval, "every", time.Second, "mean time between two requests of a client")
 	flags.DurationVar(&c.Backoff, "backoff", 100*time.Millisecond, "shortest time that a client waits after a failure")
-	return func(ctx context.Context, _ service.Speech, control net.Listener) error {
-		c.Control = control
-		c.Clients = map[service.ClientKind]int{service.KeptAlive: *keptAlive, service.Fresh: *fresh, service.SlowRequests: *slow}
-		return service.Post(ctx, c)
+	return func(ctx context.Context, _ service.Protocol, control net.Listener) error {
+		c.ControlListener = control
+		c.Clients = map[service.ClientKind]int{service.KeepAliveClient: *keptAlive, service.NewConnectionClient: *fresh, service.SlowRequestClient: *slow}
+		return service.RunPostClients(ctx, c)
 	}
 }
