@@ -12,10 +12,10 @@ import (
 // then the timeline.
 func formatComparison(c *replay.Comparison, settings string) string {
 	var b strings.Builder
-	s := c.Story
-	fmt.Fprintln(&b, escapeLine(c.Answer))
-	fmt.Fprintf(&b, "\nNew settings: %s\nRecorded from %s to %s UTC.\n", escapeLine(settings), s.Began.UTC().Format(time.DateTime), s.Ended.UTC().Format(time.DateTime))
-	for _, caveat := range append([]string{s.Missing}, s.Unsure...) {
+	s := c.Timeline
+	fmt.Fprintln(&b, escapeLine(c.Conclusion))
+	fmt.Fprintf(&b, "\nNew settings: %s\nRecorded from %s to %s UTC.\n", escapeLine(settings), s.StartedAt.UTC().Format(time.DateTime), s.EndedAt.UTC().Format(time.DateTime))
+	for _, caveat := range append([]string{s.TruncationNote}, s.Caveats...) {
 		if caveat != "" {
 			fmt.Fprintln(&b, asSentence(caveat))
 		}
@@ -30,9 +30,9 @@ func formatComparison(c *replay.Comparison, settings string) string {
 		row("failures found", recorded.Faults, changed.Faults),
 		row("false alarms", recorded.FalseAlarms, changed.FalseAlarms),
 		row("found after (median)", formatMedianDetection(recorded), formatMedianDetection(changed)),
-		row("clients on failed servers", recorded.Clients, changed.Clients),
-		row("clients moved", recorded.Moved, changed.Moved),
-		row("needlessly, because of false alarms", recorded.Needless, changed.Needless),
+		row("clients on failed servers", recorded.AffectedClients, changed.AffectedClients),
+		row("clients moved", recorded.MovedClients, changed.MovedClients),
+		row("needlessly, because of false alarms", recorded.NeedlesslyMoved, changed.NeedlesslyMoved),
 	))
 	if len(c.Faults) > 0 {
 		writeHeading(&b, "Failures")
@@ -46,19 +46,19 @@ func formatComparison(c *replay.Comparison, settings string) string {
 	return b.String()
 }
 
-func formatMedianDetection(s replay.Summary) string {
+func formatMedianDetection(s replay.FaultSummary) string {
 	if s.Faults == s.FalseAlarms {
 		return "-"
 	}
-	return fmt.Sprintf("%.1fs", s.FoundAfterSeconds)
+	return fmt.Sprintf("%.1fs", s.MedianDetectionSeconds)
 }
 
-func faultDifferenceRow(d replay.Difference) []string {
+func faultDifferenceRow(d replay.FaultPair) []string {
 	cells := func(f *replay.Fault) (after, moved string) {
 		if f == nil {
 			return "not found", "-"
 		}
-		return formatSeconds(f.FoundAfter()), fmt.Sprint(f.Moved)
+		return formatSeconds(f.DetectionTime()), fmt.Sprint(f.MovedClients)
 	}
 	recordedAfter, recordedMoved := cells(d.Recorded)
 	changedAfter, changedMoved := cells(d.Changed)
@@ -66,8 +66,8 @@ func faultDifferenceRow(d replay.Difference) []string {
 	if f == nil {
 		f = d.Recorded
 	}
-	if f.FalseAlarm != "" {
-		falseAlarm = "yes: " + f.FalseAlarm
+	if f.FalseAlarmReason != "" {
+		falseAlarm = "yes: " + f.FalseAlarmReason
 	}
-	return []string{d.About, f.Began.UTC().Format(timeOfDayLayout), recordedAfter, changedAfter, recordedMoved, changedMoved, falseAlarm}
+	return []string{d.Subject, f.BeganAt.UTC().Format(timeOfDayLayout), recordedAfter, changedAfter, recordedMoved, changedMoved, falseAlarm}
 }

@@ -78,9 +78,9 @@ func (p *plugin) printReplay(r *replay.Recording, overrides *settingsOverrides, 
 	case c != nil:
 		fmt.Fprint(p.stdout, formatComparison(c, overrides.String()))
 	case o.format != "":
-		return o.print(p.stdout, r.Story())
+		return o.print(p.stdout, r.Timeline())
 	default:
-		fmt.Fprint(p.stdout, formatStory(r.Story()))
+		fmt.Fprint(p.stdout, formatStory(r.Timeline()))
 	}
 	return nil
 }

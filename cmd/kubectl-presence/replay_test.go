@@ -75,7 +75,7 @@ func TestReplayNeedsNoCluster(t *testing.T) {
 		t.Errorf("the standard input leads to\n%s", piped)
 	}
 	_, text, _ = runWithoutCluster(t, "", "replay", name, "-o", "json")
-	var s replay.Story
+	var s replay.Timeline
 	if err := json.Unmarshal([]byte(text), &s); err != nil || len(s.Faults) != 1 {
 		t.Errorf("as JSON, it has %d faults: %v", len(s.Faults), err)
 	}
@@ -118,7 +118,7 @@ func TestReplayComparesOtherSettings(t *testing.T) {
 	}
 	_, text, _ := runWithoutCluster(t, "", "replay", name, "-o", "json", "--set", "servers.overload.answerTime=2s")
 	var c replay.Comparison
-	if err := json.Unmarshal([]byte(text), &c); err != nil || len(c.Faults) != 1 || c.Faults[0].Changed.FoundAfter() <= c.Faults[0].Recorded.FoundAfter() {
+	if err := json.Unmarshal([]byte(text), &c); err != nil || len(c.Faults) != 1 || c.Faults[0].Changed.DetectionTime() <= c.Faults[0].Recorded.DetectionTime() {
 		t.Errorf("as JSON: %+v, %v", c.Faults, err)
 	}
 	for settings, want := range map[string]string{

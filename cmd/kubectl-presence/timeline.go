@@ -12,25 +12,25 @@ import (
 const timeOfDayLayout = "15:04:05.000"
 
 // formatStory formats a replayed recording: the faults first, then all events in chronological order.
-func formatStory(s *replay.Story) string {
+func formatStory(s *replay.Timeline) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "Recorded from %s to %s UTC.\n", s.Began.UTC().Format(time.DateTime), s.Ended.UTC().Format(time.DateTime))
-	if s.Missing != "" {
-		fmt.Fprintln(&b, asSentence(s.Missing))
+	fmt.Fprintf(&b, "Recorded from %s to %s UTC.\n", s.StartedAt.UTC().Format(time.DateTime), s.EndedAt.UTC().Format(time.DateTime))
+	if s.TruncationNote != "" {
+		fmt.Fprintln(&b, asSentence(s.TruncationNote))
 	}
 	writeFaults(&b, s)
 	writeTimeline(&b, "What happened", s)
 	return b.String()
 }
 
-func writeTimeline(b *strings.Builder, title string, s *replay.Story) {
+func writeTimeline(b *strings.Builder, title string, s *replay.Timeline) {
 	if lines := timelineRows(s); len(lines) > 0 {
 		writeHeading(b, title)
 		b.WriteString(formatTable(sectionIndent, lines...))
 	}
 }
 
-func writeFaults(b *strings.Builder, s *replay.Story) {
+func writeFaults(b *strings.Builder, s *replay.Timeline) {
 	if len(s.Faults) == 0 {
 		fmt.Fprintln(b, "No server and no node failed.")
 		return
@@ -39,13 +39,13 @@ func writeFaults(b *strings.Builder, s *replay.Story) {
 	rows := [][]string{{"NAME", "BEGAN", "FOUND AFTER", "STATE", "CLIENTS", "ENDED", "FALSE ALARM"}}
 	for _, f := range s.Faults {
 		ended, falseAlarm := "-", "no"
-		if !f.Ended.IsZero() {
-			ended = f.Ended.UTC().Format(timeOfDayLayout)
+		if !f.EndedAt.IsZero() {
+			ended = f.EndedAt.UTC().Format(timeOfDayLayout)
 		}
-		if f.FalseAlarm != "" {
-			falseAlarm = "yes: " + f.FalseAlarm
+		if f.FalseAlarmReason != "" {
+			falseAlarm = "yes: " + f.FalseAlarmReason
 		}
-		rows = append(rows, []string{f.About, f.Began.UTC().Format(timeOfDayLayout), formatSeconds(f.FoundAfter()), f.State, fmt.Sprint(f.Clients), ended, falseAlarm})
+		rows = append(rows, []string{f.Subject, f.BeganAt.UTC().Format(timeOfDayLayout), formatSeconds(f.DetectionTime()), f.State, fmt.Sprint(f.Clients), ended, falseAlarm})
 	}
 	b.WriteString(formatTable(sectionIndent, rows...))
 }
@@ -54,7 +54,7 @@ func formatSeconds(d time.Duration) string { return fmt.Sprintf("%.1fs", d.Secon
 
 // timelineRows returns a row for each significant event. It leaves out minor changes, such as an observer's
 // first healthy report.
-func timelineRows(s *replay.Story) [][]string {
+func timelineRows(s *replay.Timeline) [][]string {
 	var rows [][]string
 	lastState := map[string]string{} // by name of server, node, observer or Failover
 	at := ""
@@ -66,11 +66,11 @@ func timelineRows(s *replay.Story) [][]string {
 		lastState[name] = state
 		return from, from != state
 	}
-	for _, m := range s.Moments {
+	for _, m := range s.Entries {
 		at = m.At.UTC().Format(timeOfDayLayout)
 		for _, r := range m.Reports {
-			if from, ok := changed(r.Server+" "+r.Observer, r.Says); ok && (from != "" || r.Says != "ok") {
-				addRow(r.Server, r.Observer+" reports "+r.Says, r.Detail)
+			if from, ok := changed(r.Server+" "+r.Observer, r.Result); ok && (from != "" || r.Result != "ok") {
+				addRow(r.Server, r.Observer+" reports "+r.Result, r.Detail)
 			}
 		}
 		for _, n := range m.Nodes {
@@ -84,26 +84,26 @@ func timelineRows(s *replay.Story) [][]string {
 			}
 		}
 		for _, p := range m.Presences {
-			if _, ok := changed("stopped "+p.Name, p.Stopped); ok && p.Stopped != "" {
-				addRow(p.Name, "failover is stopped", p.Stopped)
+			if _, ok := changed("stopped "+p.Name, p.StoppedMessage); ok && p.StoppedMessage != "" {
+				addRow(p.Name, "failover is stopped", p.StoppedMessage)
 			} else if ok {
 				addRow(p.Name, "failover isn't stopped any more", "")
 			}
-			if _, ok := changed("blocked "+p.Name, p.Blocked); ok && p.Blocked != "" {
-				addRow(p.Name, "not done", p.Blocked)
+			if _, ok := changed("blocked "+p.Name, p.BlockedMessage); ok && p.BlockedMessage != "" {
+				addRow(p.Name, "not done", p.BlockedMessage)
 			}
 		}
-		for _, e := range m.Effects {
+		for _, e := range m.Actions {
 			if e.Error != "" {
-				addRow(e.About, "Rollcall "+e.Does+", which failed", e.Error)
+				addRow(e.Subject, "Rollcall "+e.Description+", which failed", e.Error)
 				continue
 			}
-			addRow(e.About, "Rollcall "+e.Does, e.Why)
+			addRow(e.Subject, "Rollcall "+e.Description, e.Reason)
 		}
 		for _, f := range m.Failovers {
 			if _, ok := changed("failover "+f.Name, f.State); ok && f.Finished {
 				_, name, _ := strings.Cut(f.Name, "/")
-				addRow(f.Server, fmt.Sprintf("Failover %s has ended (%s), %d of %d clients moved", name, f.State, f.Arrived, f.Clients), f.Message)
+				addRow(f.Server, fmt.Sprintf("Failover %s has ended (%s), %d of %d clients moved", name, f.State, f.ArrivedClients, f.Clients), f.Message)
 			}
 		}
 	}

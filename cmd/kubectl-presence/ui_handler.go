@@ -38,12 +38,12 @@ func (d *uiHandler) newMux() http.Handler {
 		s, err := d.readSnapshot(r.Context())
 		writeJSONResponse(w, s, err)
 	})
-	mux.HandleFunc("GET /story", d.recordingHandler(func(r *replay.Recording, _ url.Values) (any, error) { return r.Story(), nil }))
+	mux.HandleFunc("GET /story", d.recordingHandler(func(r *replay.Recording, _ url.Values) (any, error) { return r.Timeline(), nil }))
 	mux.HandleFunc("GET /comparison", d.recordingHandler(func(r *replay.Recording, q url.Values) (any, error) {
 		return (&settingsOverrides{assignments: q["set"], presenceName: q.Get("presence")}).compare(r)
 	}))
 	mux.HandleFunc("GET /answers", d.recordingHandler(func(r *replay.Recording, q url.Values) (any, error) {
-		return serverLatencies(r.Story(), q.Get("server")), nil
+		return serverLatencies(r.Timeline(), q.Get("server")), nil
 	}))
 	if d.cluster == nil {
 		return mux

@@ -46,13 +46,13 @@ type latencySeries struct {
 	SamplesByObserver map[string][][2]float64 `json:"observers"`
 }
 
-func serverLatencies(s *replay.Story, server string) latencySeries {
-	a := latencySeries{Began: s.Began, Ended: s.Ended, SamplesByObserver: map[string][][2]float64{}}
-	for i := range s.Moments {
-		m := &s.Moments[i]
+func serverLatencies(s *replay.Timeline, server string) latencySeries {
+	a := latencySeries{Began: s.StartedAt, Ended: s.EndedAt, SamplesByObserver: map[string][][2]float64{}}
+	for i := range s.Entries {
+		m := &s.Entries[i]
 		for _, r := range m.Reports {
 			latencyMillis := r.AnswerMillis
-			switch wire.ProbeResult(r.Says) {
+			switch wire.ProbeResult(r.Result) {
 			case wire.ProbeHung, wire.ProbeRefused, wire.ProbeUnreachable:
 				latencyMillis = 0
 			default:

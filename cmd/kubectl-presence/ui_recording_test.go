@@ -32,13 +32,13 @@ func TestARecordingIsShownWithoutACluster(t *testing.T) {
 	if ask("/now", &s); s.RecordingFile != "incident.jsonl" {
 		t.Errorf("%+v", s)
 	}
-	var story replay.Story
+	var story replay.Timeline
 	if ask("/story", &story); len(story.Faults) == 0 {
 		t.Error("the story has no faults")
 	}
 	var c replay.Comparison
-	if ask("/comparison?set="+url.QueryEscape("servers.failover.mode=Off"), &c); c.Answer == "" || c.Changed.Moved > 0 || c.Recorded.Moved == 0 {
-		t.Errorf("with the mode Off: %s %+v", c.Answer, c.Changed)
+	if ask("/comparison?set="+url.QueryEscape("servers.failover.mode=Off"), &c); c.Conclusion == "" || c.Changed.MovedClients > 0 || c.Recorded.MovedClients == 0 {
+		t.Errorf("with the mode Off: %s %+v", c.Conclusion, c.Changed)
 	}
 	var refused struct{ Error string }
 	if status := ask("/comparison?set=servers.overload.answerTime=x", &refused); status == http.StatusOK || !strings.Contains(refused.Error, "answerTime") {

@@ -35,7 +35,7 @@ func BenchmarkReplay(b *testing.B) {
 	for b.Loop() {
 		r, err := replay.Read(bytes.NewReader(recording.Bytes()))
 		if err == nil {
-			_, err = r.Play(longer)
+			_, err = r.ReplayWith(longer)
 		}
 		if err != nil {
 			b.Fatal(err)

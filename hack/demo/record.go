@@ -34,7 +34,7 @@ func (w *demoCluster) saveAndReplayRecording(ctx context.Context, name string) e
 	printHeading("With other answer times (from %s):", name)
 	fmt.Println("| `answerTime` | found after | clients moved | false alarms |\n|---|---|---|---|")
 	for _, t := range replayAnswerTimes {
-		s, err := r.Play(func(p *v1alpha1.Presence) error {
+		s, err := r.ReplayWith(func(p *v1alpha1.Presence) error {
 			if p.Spec.Servers != nil {
 				p.Spec.Servers.Overload.AnswerTime.Duration = t
 			}
@@ -45,9 +45,9 @@ func (w *demoCluster) saveAndReplayRecording(ctx context.Context, name string) e
 		}
 		c, found := s.Summary(), "not found"
 		if c.Faults > c.FalseAlarms {
-			found = fmt.Sprintf("%.1f s", c.FoundAfterSeconds)
+			found = fmt.Sprintf("%.1f s", c.MedianDetectionSeconds)
 		}
-		fmt.Printf("| %v | %s | %d | %d |\n", t, found, c.Moved, c.FalseAlarms)
+		fmt.Printf("| %v | %s | %d | %d |\n", t, found, c.MovedClients, c.FalseAlarms)
 	}
 	return nil
 }

@@ -10,145 +10,145 @@ import (
 
 // Comparison shows what other settings would have done, next to what happened.
 type Comparison struct {
-	// Answer says in a sentence whether the other settings are better.
-	Answer string `json:"answer"`
+	// Conclusion states in a sentence whether the other settings are better.
+	Conclusion string `json:"answer"`
 	// Recorded is the summary of what happened, and Changed of what would have happened with the other
 	// settings.
-	Recorded Summary `json:"recorded"`
-	Changed  Summary `json:"changed"`
+	Recorded FaultSummary `json:"recorded"`
+	Changed  FaultSummary `json:"changed"`
 	// Faults has each failure that was found with either settings.
-	Faults []Difference `json:"faults"`
-	// Story is what would have happened with the other settings.
-	Story *Story `json:"story"`
+	Faults []FaultPair `json:"faults"`
+	// Timeline is what would have happened with the other settings.
+	Timeline *Timeline `json:"story"`
 }
 
-// Summary counts what Rollcall found and did.
-type Summary struct {
+// FaultSummary counts what Rollcall found and did.
+type FaultSummary struct {
 	Faults      int `json:"faults"`
 	FalseAlarms int `json:"falseAlarms"`
-	// Clients is how many clients the failed servers had.
-	Clients int `json:"clients"`
-	// Moved is how many clients were moved off failed servers. Needless is how many of them were moved
+	// AffectedClients is how many clients the failed servers had.
+	AffectedClients int `json:"clients"`
+	// MovedClients is how many clients were moved off failed servers. NeedlesslyMoved is how many of them were moved
 	// because of false alarms.
-	Moved    int `json:"moved"`
-	Needless int `json:"needless"`
-	// FoundAfterSeconds is the median time from the beginning of a real failure until it was found.
-	FoundAfterSeconds float64 `json:"foundAfterSeconds"`
+	MovedClients    int `json:"moved"`
+	NeedlesslyMoved int `json:"needless"`
+	// MedianDetectionSeconds is the median time from the beginning of a real failure until it was found.
+	MedianDetectionSeconds float64 `json:"foundAfterSeconds"`
 }
 
-// Difference is one failure with both settings. One of the two can be nil.
-type Difference struct {
-	About    string `json:"about"`
+// FaultPair is one failure, with the recorded and with the changed settings. One of the two can be nil.
+type FaultPair struct {
+	Subject  string `json:"about"`
 	Recorded *Fault `json:"recorded"`
 	Changed  *Fault `json:"changed"`
 }
 
-// FoundAfter is how long it took to find a failure.
-func (f *Fault) FoundAfter() time.Duration { return f.Found.Sub(f.Began) }
+// DetectionTime returns how long it took to detect the failure.
+func (f *Fault) DetectionTime() time.Duration { return f.DetectedAt.Sub(f.BeganAt) }
 
-// Compare shows what other settings would have changed. See Play.
+// Compare shows what other settings would have changed. See ReplayWith.
 func (r *Recording) Compare(change func(*v1alpha1.Presence) error) (*Comparison, error) {
-	would, err := r.Play(change)
+	changed, err := r.ReplayWith(change)
 	if err != nil {
 		return nil, err
 	}
-	return compare(r.Story(), would), nil
+	return compareTimelines(r.Timeline(), changed), nil
 }
 
-func compare(was, would *Story) *Comparison {
-	c := &Comparison{Recorded: was.Summary(), Changed: would.Summary(), Story: would}
+func compareTimelines(recorded, changed *Timeline) *Comparison {
+	c := &Comparison{Recorded: recorded.Summary(), Changed: changed.Summary(), Timeline: changed}
 	matched := map[int]bool{}
-	for i := range was.Faults {
-		d := Difference{About: was.Faults[i].About, Recorded: &was.Faults[i]}
-		for j := range would.Faults {
-			if !matched[j] && overlap(&was.Faults[i], &would.Faults[j]) {
-				matched[j], d.Changed = true, &would.Faults[j]
+	for i := range recorded.Faults {
+		d := FaultPair{Subject: recorded.Faults[i].Subject, Recorded: &recorded.Faults[i]}
+		for j := range changed.Faults {
+			if !matched[j] && isSameFault(&recorded.Faults[i], &changed.Faults[j]) {
+				matched[j], d.Changed = true, &changed.Faults[j]
 				break
 			}
 		}
 		c.Faults = append(c.Faults, d)
 	}
-	for j := range would.Faults {
+	for j := range changed.Faults {
 		if !matched[j] {
-			c.Faults = append(c.Faults, Difference{About: would.Faults[j].About, Changed: &would.Faults[j]})
+			c.Faults = append(c.Faults, FaultPair{Subject: changed.Faults[j].Subject, Changed: &changed.Faults[j]})
 		}
 	}
-	slices.SortStableFunc(c.Faults, func(a, b Difference) int { return a.began().Compare(b.began()) })
-	c.Answer = c.answer(would.Ended.Sub(would.Began))
+	slices.SortStableFunc(c.Faults, func(a, b FaultPair) int { return a.beganAt().Compare(b.beganAt()) })
+	c.Conclusion = c.conclusion(changed.EndedAt.Sub(changed.StartedAt))
 	return c
 }
 
-func (d Difference) began() time.Time {
+func (d FaultPair) beganAt() time.Time {
 	if d.Recorded != nil {
-		return d.Recorded.Began
+		return d.Recorded.BeganAt
 	}
-	return d.Changed.Began
+	return d.Changed.BeganAt
 }
 
-// overlap tells whether two faults are the same one.
-func overlap(a, b *Fault) bool {
-	return a.About == b.About && a.Node == b.Node && (a.Ended.IsZero() || b.Began.Before(a.Ended)) && (b.Ended.IsZero() || a.Began.Before(b.Ended))
+// isSameFault reports whether two faults have the same subject and overlap in time.
+func isSameFault(a, b *Fault) bool {
+	return a.Subject == b.Subject && a.IsNode == b.IsNode && (a.EndedAt.IsZero() || b.BeganAt.Before(a.EndedAt)) && (b.EndedAt.IsZero() || a.BeganAt.Before(b.EndedAt))
 }
 
-// Summary counts the faults of a story.
-func (s *Story) Summary() Summary {
-	var all Summary
+// Summary counts the faults of a timeline.
+func (s *Timeline) Summary() FaultSummary {
+	var summary FaultSummary
 	var took []time.Duration
 	for i := range s.Faults {
 		f := &s.Faults[i]
-		all.Faults++
-		all.Clients += f.Clients
-		all.Moved += f.Moved
-		if f.FalseAlarm != "" {
-			all.FalseAlarms++
-			all.Needless += f.Moved
+		summary.Faults++
+		summary.AffectedClients += f.Clients
+		summary.MovedClients += f.MovedClients
+		if f.FalseAlarmReason != "" {
+			summary.FalseAlarms++
+			summary.NeedlesslyMoved += f.MovedClients
 			continue
 		}
-		took = append(took, f.FoundAfter())
+		took = append(took, f.DetectionTime())
 	}
 	if len(took) > 0 {
 		slices.Sort(took)
-		all.FoundAfterSeconds = took[len(took)/2].Seconds()
+		summary.MedianDetectionSeconds = took[len(took)/2].Seconds()
 	}
-	return all
+	return summary
 }
 
-// answer says what the new settings would have changed.
-func (c *Comparison) answer(lasted time.Duration) string {
-	was, now := c.Recorded, c.Changed
-	found, finds := was.Faults-was.FalseAlarms, now.Faults-now.FalseAlarms
-	moved, moves := was.Moved-was.Needless, now.Moved-now.Needless
+// conclusion describes in a sentence what the new settings would have changed.
+func (c *Comparison) conclusion(lasted time.Duration) string {
+	before, after := c.Recorded, c.Changed
+	foundBefore, foundAfter := before.Faults-before.FalseAlarms, after.Faults-after.FalseAlarms
+	movedBefore, movedAfter := before.MovedClients-before.NeedlesslyMoved, after.MovedClients-after.NeedlesslyMoved
 	period := fmt.Sprintf("in %.0f minutes", lasted.Minutes())
 	if lasted < 2*time.Minute {
 		period = fmt.Sprintf("in %.0f seconds", lasted.Seconds())
 	}
 	switch {
-	case was.Faults+now.Faults == 0:
+	case before.Faults+after.Faults == 0:
 		return fmt.Sprintf("Yes, as far as the recording shows: nothing failed %s, and the new settings would have led to no false alarm.", period)
-	case now.FalseAlarms > was.FalseAlarms:
-		return fmt.Sprintf("No: the new settings would have led to %s %s instead of %d, and moved %s needlessly.", count(now.FalseAlarms, "false alarm"), period, was.FalseAlarms, count(now.Needless, "client"))
-	case finds < found:
-		return fmt.Sprintf("No: the new settings would have found %d of %s %s.", finds, count(found, "failure"), period)
-	case now.Needless > was.Needless:
-		return fmt.Sprintf("No: the new settings would have moved %s because of false alarms %s.", count(now.Needless, "client"), period)
-	case now.FalseAlarms < was.FalseAlarms:
-		return fmt.Sprintf("Yes: the new settings would have led to %s %s instead of %d, and missed no failure.", count(now.FalseAlarms, "false alarm"), period, was.FalseAlarms)
-	case finds > 0 && now.Moved+was.Moved == 0 && obstacle(c.Story) != "":
-		return fmt.Sprintf("No: the new settings wouldn't have moved any clients off failed servers %s. %s", period, obstacle(c.Story))
-	case moves > moved:
+	case after.FalseAlarms > before.FalseAlarms:
+		return fmt.Sprintf("No: the new settings would have led to %s %s instead of %d, and moved %s needlessly.", pluralize(after.FalseAlarms, "false alarm"), period, before.FalseAlarms, pluralize(after.NeedlesslyMoved, "client"))
+	case foundAfter < foundBefore:
+		return fmt.Sprintf("No: the new settings would have found %d of %s %s.", foundAfter, pluralize(foundBefore, "failure"), period)
+	case after.NeedlesslyMoved > before.NeedlesslyMoved:
+		return fmt.Sprintf("No: the new settings would have moved %s because of false alarms %s.", pluralize(after.NeedlesslyMoved, "client"), period)
+	case after.FalseAlarms < before.FalseAlarms:
+		return fmt.Sprintf("Yes: the new settings would have led to %s %s instead of %d, and missed no failure.", pluralize(after.FalseAlarms, "false alarm"), period, before.FalseAlarms)
+	case foundAfter > 0 && after.MovedClients+before.MovedClients == 0 && whyNotMoved(c.Timeline) != "":
+		return fmt.Sprintf("No: the new settings wouldn't have moved any clients off failed servers %s. %s", period, whyNotMoved(c.Timeline))
+	case movedAfter > movedBefore:
 		needlessly := "none"
-		if now.Needless > 0 {
+		if after.NeedlesslyMoved > 0 {
 			needlessly = "no more"
 		}
-		return fmt.Sprintf("Yes: the new settings would have moved %s off failed servers %s instead of %d, and %s needlessly.", count(moves, "client"), period, moved, needlessly)
-	case moves < moved:
-		return fmt.Sprintf("No: the new settings would have moved %s off failed servers %s instead of %d.", count(moves, "client"), period, moved)
-	case now.Needless < was.Needless:
-		return fmt.Sprintf("Yes: the new settings would have moved %s needlessly %s instead of %d.", count(now.Needless, "client"), period, was.Needless)
-	case finds > found:
-		return fmt.Sprintf("Yes: the new settings would have found %s %s instead of %d, without more false alarms.", count(finds, "failure"), period, found)
+		return fmt.Sprintf("Yes: the new settings would have moved %s off failed servers %s instead of %d, and %s needlessly.", pluralize(movedAfter, "client"), period, movedBefore, needlessly)
+	case movedAfter < movedBefore:
+		return fmt.Sprintf("No: the new settings would have moved %s off failed servers %s instead of %d.", pluralize(movedAfter, "client"), period, movedBefore)
+	case after.NeedlesslyMoved < before.NeedlesslyMoved:
+		return fmt.Sprintf("Yes: the new settings would have moved %s needlessly %s instead of %d.", pluralize(after.NeedlesslyMoved, "client"), period, before.NeedlesslyMoved)
+	case foundAfter > foundBefore:
+		return fmt.Sprintf("Yes: the new settings would have found %s %s instead of %d, without more false alarms.", pluralize(foundAfter, "failure"), period, foundBefore)
 	}
-	switch d := now.FoundAfterSeconds - was.FoundAfterSeconds; {
+	switch d := after.MedianDetectionSeconds - before.MedianDetectionSeconds; {
 	case d <= -0.1:
 		return fmt.Sprintf("Yes: the new settings would have found failures %.1f s earlier, without more false alarms.", -d)
 	case d >= 0.1:
@@ -157,21 +157,22 @@ func (c *Comparison) answer(lasted time.Duration) string {
 	return fmt.Sprintf("The new settings would have changed nothing %s.", period)
 }
 
-// obstacle says what kept Rollcall from moving the clients of a failed server. It is empty if nothing did.
-func obstacle(s *Story) string {
+// whyNotMoved returns what kept Rollcall from moving the clients of a failed server. It is empty if nothing
+// did.
+func whyNotMoved(s *Timeline) string {
 	stopped, failed := map[string]string{}, 0
-	for _, m := range s.Moments {
+	for _, m := range s.Entries {
 		for _, p := range m.Presences {
-			stopped[p.Name] = p.Stopped + p.Blocked
+			stopped[p.Name] = p.StoppedMessage + p.BlockedMessage
 		}
 		for _, f := range m.Failovers {
-			if f.Finished && f.Arrived == 0 && f.State != v1alpha1.ReasonAdvised {
+			if f.Finished && f.ArrivedClients == 0 && f.State != v1alpha1.ReasonAdvised {
 				return f.Message
 			}
 		}
-		for ; failed < len(s.Faults) && !s.Faults[failed].Found.After(m.At); failed++ {
+		for ; failed < len(s.Faults) && !s.Faults[failed].DetectedAt.After(m.At); failed++ {
 			for _, v := range m.Servers {
-				if v.Name == s.Faults[failed].About && stopped[v.Presence] != "" {
+				if v.Name == s.Faults[failed].Subject && stopped[v.Presence] != "" {
 					return stopped[v.Presence]
 				}
 			}
@@ -180,9 +181,9 @@ func obstacle(s *Story) string {
 	return ""
 }
 
-func count(n int, what string) string {
+func pluralize(n int, noun string) string {
 	if n == 1 {
-		return "1 " + what
+		return "1 " + noun
 	}
-	return fmt.Sprintf("%d %ss", n, what)
+	return fmt.Sprintf("%d %ss", n, noun)
 }

@@ -15,47 +15,47 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 )
 
-// endpoints are the EndpointSlices of the recording. Their pods are out of service as the controller of this
-// run wants it, and not as the recorded one did.
-type endpoints struct {
-	installation string
-	plain        map[types.NamespacedName]*discoveryv1.EndpointSlice // with all pods in service
-	out          map[types.NamespacedName][]types.UID
+// endpointSliceModel holds the EndpointSlices of the recording. The controller of this run decides which of
+// their pods are out of service, not the recorded controller.
+type endpointSliceModel struct {
+	installation     string
+	baseSlices       map[types.NamespacedName]*discoveryv1.EndpointSlice // with all pods in service
+	outOfServicePods map[types.NamespacedName][]types.UID
 }
 
-func newEndpoints(installation string) endpoints {
-	return endpoints{installation, map[types.NamespacedName]*discoveryv1.EndpointSlice{}, map[types.NamespacedName][]types.UID{}}
+func newEndpointSliceModel(installation string) endpointSliceModel {
+	return endpointSliceModel{installation, map[types.NamespacedName]*discoveryv1.EndpointSlice{}, map[types.NamespacedName][]types.UID{}}
 }
 
-// recorded adapts a recorded slice to this run. Pods that are out of service at the beginning stay out.
-func (e endpoints) recorded(is core.Slice, beginning bool) core.Slice {
-	key := cluster.KeyOf(is.Slice)
-	if is.Deleted {
-		delete(e.plain, key)
-		delete(e.out, key)
-		return is
+// adaptRecorded adapts a recorded slice to this run. Pods that are out of service at the beginning stay out.
+func (e endpointSliceModel) adaptRecorded(input core.Slice, beginning bool) core.Slice {
+	key := cluster.KeyOf(input.Slice)
+	if input.Deleted {
+		delete(e.baseSlices, key)
+		delete(e.outOfServicePods, key)
+		return input
 	}
-	named := cluster.OutOfServicePods(is.Slice, e.installation)
+	named := cluster.OutOfServicePods(input.Slice, e.installation)
 	if beginning {
-		e.out[key] = named
+		e.outOfServicePods[key] = named
 	}
-	e.plain[key] = withReady(is.Slice, named, true)
-	delete(e.plain[key].Annotations, v1alpha1.OutOfServiceAnnotation(e.installation))
-	return e.admitted(key)
+	e.baseSlices[key] = withReady(input.Slice, named, true)
+	delete(e.baseSlices[key].Annotations, v1alpha1.OutOfServiceAnnotation(e.installation))
+	return e.afterAdmission(key)
 }
 
-// do carries out an effect, and returns the changed slice.
-func (e endpoints) do(of effect.SetOutOfService) []core.Input {
-	if e.plain[of.Slice] == nil {
+// applyEffect carries out an effect, and returns the changed slice.
+func (e endpointSliceModel) applyEffect(eff effect.SetOutOfService) []core.Input {
+	if e.baseSlices[eff.Slice] == nil {
 		return nil
 	}
-	e.out[of.Slice] = of.Pods
-	return []core.Input{e.admitted(of.Slice)}
+	e.outOfServicePods[eff.Slice] = eff.Pods
+	return []core.Input{e.afterAdmission(eff.Slice)}
 }
 
-// admitted returns a slice as admission leaves it in this run.
-func (e endpoints) admitted(key types.NamespacedName) core.Slice {
-	slice, out := e.plain[key], e.out[key]
+// afterAdmission returns a slice as admission leaves it in this run.
+func (e endpointSliceModel) afterAdmission(key types.NamespacedName) core.Slice {
+	slice, out := e.baseSlices[key], e.outOfServicePods[key]
 	if len(out) == 0 {
 		return core.Slice{Slice: slice}
 	}
@@ -83,18 +83,19 @@ func withReady(slice *discoveryv1.EndpointSlice, pods []types.UID, ready bool) *
 	return slice
 }
 
-// tellEndpoints tells which pods leave their Services or return. It follows one slice of each pod.
-func (t *teller) tellEndpoints(r *judge.Result, e effect.SetOutOfService) {
+// addEndpointActions adds an action for each pod that leaves its Services or returns. It follows one slice of
+// each pod.
+func (t *timelineBuilder) addEndpointActions(r *judge.Result, e effect.SetOutOfService) {
 	for i := range r.Roster.Presences {
 		for _, pod := range r.Roster.Presences[i].Pods {
 			slice, wasOut := t.outOfService[pod.UID]
 			switch out := slices.Contains(e.Pods, pod.UID); {
 			case out && !wasOut:
 				t.outOfService[pod.UID] = e.Slice
-				t.now.Effects = append(t.now.Effects, service(pod.Name, false))
+				t.current.Actions = append(t.current.Actions, serviceMembershipAction(pod.Name, false))
 			case !out && wasOut && slice == e.Slice:
 				delete(t.outOfService, pod.UID)
-				t.now.Effects = append(t.now.Effects, service(pod.Name, true))
+				t.current.Actions = append(t.current.Actions, serviceMembershipAction(pod.Name, true))
 			}
 		}
 	}

@@ -16,100 +16,100 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 )
 
-// objects are the Kubernetes objects of the recording. They have the changes that the controller makes in
-// this run, and not those that the recorded controller made.
-type objects struct {
-	presences map[types.NamespacedName]*v1alpha1.Presence
-	pods      map[string]*corev1.Pod // by "namespace/name"
-	marks     map[types.UID]*mark    // by the UID of the pod
-	writes    int
+// objectModel holds the Kubernetes objects of the recording. They have the changes that the controller makes
+// in this run, and not those that the recorded controller made.
+type objectModel struct {
+	presences    map[types.NamespacedName]*v1alpha1.Presence
+	pods         map[string]*corev1.Pod     // by "namespace/name"
+	podOverrides map[types.UID]*podOverride // by the UID of the pod
+	statusWrites int
 }
 
-// mark is what controllers change in a pod.
-type mark struct {
-	accepting string // the label
-	gate      corev1.ConditionStatus
-	evicted   *metav1.Time
+// podOverride is what controllers change in a pod.
+type podOverride struct {
+	acceptingLabel string
+	readinessGate  corev1.ConditionStatus
+	evictedAt      *metav1.Time
 }
 
-func newObjects() objects {
-	return objects{presences: map[types.NamespacedName]*v1alpha1.Presence{}, pods: map[string]*corev1.Pod{}, marks: map[types.UID]*mark{}}
+func newObjectModel() objectModel {
+	return objectModel{presences: map[types.NamespacedName]*v1alpha1.Presence{}, pods: map[string]*corev1.Pod{}, podOverrides: map[types.UID]*podOverride{}}
 }
 
-// recorded adapts a recorded object to this run.
-func (o *objects) recorded(is core.Object) core.Object {
+// adaptRecorded adapts a recorded object to this run.
+func (o *objectModel) adaptRecorded(input core.Object) core.Object {
 	switch {
-	case is.Presence != nil && is.Deleted:
-		delete(o.presences, cluster.KeyOf(is.Presence))
-	case is.Presence != nil:
-		key := cluster.KeyOf(is.Presence)
-		if old := o.presences[key]; old != nil && old.UID == is.Presence.UID {
-			is.Presence.Status, is.Presence.ResourceVersion = old.Status, old.ResourceVersion
+	case input.Presence != nil && input.Deleted:
+		delete(o.presences, cluster.KeyOf(input.Presence))
+	case input.Presence != nil:
+		key := cluster.KeyOf(input.Presence)
+		if old := o.presences[key]; old != nil && old.UID == input.Presence.UID {
+			input.Presence.Status, input.Presence.ResourceVersion = old.Status, old.ResourceVersion
 		}
-		o.presences[key] = is.Presence
-	case is.Pod != nil && is.Deleted:
-		delete(o.pods, is.Pod.Namespace+"/"+is.Pod.Name)
-		delete(o.marks, is.Pod.UID)
-	case is.Pod != nil:
-		o.pods[is.Pod.Namespace+"/"+is.Pod.Name] = is.Pod
-		m := o.marks[is.Pod.UID]
+		o.presences[key] = input.Presence
+	case input.Pod != nil && input.Deleted:
+		delete(o.pods, input.Pod.Namespace+"/"+input.Pod.Name)
+		delete(o.podOverrides, input.Pod.UID)
+	case input.Pod != nil:
+		o.pods[input.Pod.Namespace+"/"+input.Pod.Name] = input.Pod
+		m := o.podOverrides[input.Pod.UID]
 		if m == nil {
-			m = &mark{accepting: is.Pod.Labels[v1alpha1.AcceptingLabel], gate: v1alpha1.GateOf(is.Pod)}
-			o.marks[is.Pod.UID] = m
+			m = &podOverride{acceptingLabel: input.Pod.Labels[v1alpha1.AcceptingLabel], readinessGate: v1alpha1.GateOf(input.Pod)}
+			o.podOverrides[input.Pod.UID] = m
 		}
-		is.Pod = m.on(is.Pod)
+		input.Pod = m.applyTo(input.Pod)
 	}
-	return is
+	return input
 }
 
-// on returns the pod with this mark instead of its own.
-func (m *mark) on(pod *corev1.Pod) *corev1.Pod {
-	if pod.Labels[v1alpha1.AcceptingLabel] == m.accepting && v1alpha1.GateOf(pod) == m.gate && m.evicted == nil {
+// applyTo returns the pod with the overridden values.
+func (m *podOverride) applyTo(pod *corev1.Pod) *corev1.Pod {
+	if pod.Labels[v1alpha1.AcceptingLabel] == m.acceptingLabel && v1alpha1.GateOf(pod) == m.readinessGate && m.evictedAt == nil {
 		return pod
 	}
-	made := *pod
+	updated := *pod
 	if _, labelled := pod.Labels[v1alpha1.AcceptingLabel]; labelled {
-		made.Labels = maps.Clone(pod.Labels)
-		made.Labels[v1alpha1.AcceptingLabel] = m.accepting
+		updated.Labels = maps.Clone(pod.Labels)
+		updated.Labels[v1alpha1.AcceptingLabel] = m.acceptingLabel
 	}
-	if m.evicted != nil {
-		made.DeletionTimestamp = m.evicted
+	if m.evictedAt != nil {
+		updated.DeletionTimestamp = m.evictedAt
 	}
-	if m.gate != "" && v1alpha1.GateOf(pod) != m.gate {
-		made.Status.Conditions = slices.Clone(pod.Status.Conditions)
-		for i := range made.Status.Conditions {
-			switch c := &made.Status.Conditions[i]; c.Type {
+	if m.readinessGate != "" && v1alpha1.GateOf(pod) != m.readinessGate {
+		updated.Status.Conditions = slices.Clone(pod.Status.Conditions)
+		for i := range updated.Status.Conditions {
+			switch c := &updated.Status.Conditions[i]; c.Type {
 			case v1alpha1.AcceptingGate, corev1.PodReady: // without the gate, the pod would be ready
-				c.Status = m.gate
+				c.Status = m.readinessGate
 			}
 		}
 	}
-	return &made
+	return &updated
 }
 
-// do carries out an effect, and tells the core with take. It returns the new version of a Presence, and whether
-// the object was changed.
-func (o *objects) do(now time.Time, of effect.Effect, take func([]core.Input)) (version string, done bool) {
+// applyEffect carries out an effect, and passes the changes to deliver. It returns the new version of a
+// Presence, and whether the object was changed.
+func (o *objectModel) applyEffect(now time.Time, eff effect.Effect, deliver func([]core.Input)) (version string, done bool) {
 	var server string
-	var set func(*mark)
-	switch of := of.(type) {
+	var set func(*podOverride)
+	switch eff := eff.(type) {
 	case effect.WritePresenceStatus:
-		p := o.presences[of.Presence]
+		p := o.presences[eff.Presence]
 		if p == nil {
 			return "", false
 		}
-		o.writes++
-		made := *p
-		made.Status, made.ResourceVersion = of.Status, "replay-"+strconv.Itoa(o.writes)
-		o.presences[of.Presence] = &made
-		take([]core.Input{core.Object{Presence: &made}})
-		return made.ResourceVersion, true
+		o.statusWrites++
+		updated := *p
+		updated.Status, updated.ResourceVersion = eff.Status, "replay-"+strconv.Itoa(o.statusWrites)
+		o.presences[eff.Presence] = &updated
+		deliver([]core.Input{core.Object{Presence: &updated}})
+		return updated.ResourceVersion, true
 	case effect.SetAcceptingLabel:
-		server, set = of.Server, func(m *mark) { m.accepting = of.Value }
+		server, set = eff.Server, func(m *podOverride) { m.acceptingLabel = eff.Value }
 	case effect.SetReadinessGate:
-		server, set = of.Server, func(m *mark) { m.gate = of.Status }
+		server, set = eff.Server, func(m *podOverride) { m.readinessGate = eff.Status }
 	case effect.EvictPod:
-		server, set = of.Server, func(m *mark) { m.evicted = &metav1.Time{Time: now} }
+		server, set = eff.Server, func(m *podOverride) { m.evictedAt = &metav1.Time{Time: now} }
 	default:
 		return "", true
 	}
@@ -117,8 +117,8 @@ func (o *objects) do(now time.Time, of effect.Effect, take func([]core.Input)) (
 	if pod == nil {
 		return "", false
 	}
-	m := o.marks[pod.UID]
+	m := o.podOverrides[pod.UID]
 	set(m)
-	take([]core.Input{core.Object{Pod: m.on(pod)}})
+	deliver([]core.Input{core.Object{Pod: m.applyTo(pod)}})
 	return "", true
 }

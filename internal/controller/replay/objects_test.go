@@ -13,12 +13,12 @@ import (
 )
 
 func TestStatusWriteDoesNotRestoreDeletedPresence(t *testing.T) {
-	o := newObjects()
-	is := core.Object{Presence: &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"}}}
-	o.recorded(is)
-	is.Deleted = true
-	o.recorded(is)
-	_, done := o.do(time.Time{}, effect.WritePresenceStatus{Presence: types.NamespacedName{Namespace: "shop", Name: "web"}}, func(all []core.Input) {
+	o := newObjectModel()
+	input := core.Object{Presence: &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"}}}
+	o.adaptRecorded(input)
+	input.Deleted = true
+	o.adaptRecorded(input)
+	_, done := o.applyEffect(time.Time{}, effect.WritePresenceStatus{Presence: types.NamespacedName{Namespace: "shop", Name: "web"}}, func(all []core.Input) {
 		t.Errorf("the core gets %+v", all)
 	})
 	if done {

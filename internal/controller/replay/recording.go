@@ -25,18 +25,18 @@ import (
 
 // Recording is what a controller has recorded. It never changes, so it can be played several times, also at once.
 type Recording struct {
-	// core is as it was when the recording began. Each replay copies it.
-	core    *core.Core
-	began   time.Time
-	entries []core.Entry
-	// missing says what couldn't be read. It is empty if everything could.
-	missing string
-	// story is what happened. It is made when somebody first asks for it.
-	story func() *Story
+	// initialCore is the core at the beginning of the recording. Each replay copies it.
+	initialCore *core.Core
+	startedAt   time.Time
+	entries     []core.Entry
+	// truncationNote describes what couldn't be read. It is empty if everything could.
+	truncationNote string
+	// timelineOnce builds the timeline on first use.
+	timelineOnce func() *Timeline
 }
 
-// Read reads a recording, which may be compressed with gzip. If only its beginning can be read, the Story says so
-// in Missing.
+// Read reads a recording, which may be compressed with gzip. If only its beginning can be read, the Timeline
+// has a TruncationNote.
 func Read(from io.Reader) (*Recording, error) {
 	b := bufio.NewReaderSize(from, 1<<16)
 	if magic, _ := b.Peek(2); bytes.Equal(magic, []byte{0x1f, 0x8b}) {
@@ -50,25 +50,25 @@ func Read(from io.Reader) (*Recording, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &Recording{core: lines.Core, began: lines.At}
-	r.story = sync.OnceValue(r.tell)
+	r := &Recording{initialCore: lines.Core, startedAt: lines.At}
+	r.timelineOnce = sync.OnceValue(r.buildTimeline)
 	for e, err := range lines.Entries() {
 		switch {
 		case err == nil:
 			r.entries = append(r.entries, e)
 		case errors.Is(err, io.ErrUnexpectedEOF):
-			r.missing = fmt.Sprintf("The recording is cut off after %s.", r.end().UTC().Format(time.DateTime))
+			r.truncationNote = fmt.Sprintf("The recording is cut off after %s.", r.endTime().UTC().Format(time.DateTime))
 		default:
-			r.missing = fmt.Sprintf("The recording can only be read until %s: %v.", r.end().UTC().Format(time.DateTime), err)
+			r.truncationNote = fmt.Sprintf("The recording can only be read until %s: %v.", r.endTime().UTC().Format(time.DateTime), err)
 		}
 	}
 	return r, nil
 }
 
-// end is the time of the last entry.
-func (r *Recording) end() time.Time {
+// endTime is the time of the last entry.
+func (r *Recording) endTime() time.Time {
 	if len(r.entries) == 0 {
-		return r.began
+		return r.startedAt
 	}
 	return r.entries[len(r.entries)-1].At
 }
@@ -81,7 +81,7 @@ func (r *Recording) Presences() []*v1alpha1.Presence {
 			newest[cluster.KeyOf(o.Presence)] = o.Presence
 		}
 	}
-	for _, in := range r.core.Known() {
+	for _, in := range r.initialCore.Known() {
 		see(in)
 	}
 	for _, e := range r.entries {
@@ -92,45 +92,45 @@ func (r *Recording) Presences() []*v1alpha1.Presence {
 	})
 }
 
-// Story returns what happened. Callers must not change it: others may have it, too.
-func (r *Recording) Story() *Story { return r.story() }
+// Timeline returns what happened. The result is shared, so callers must not change it.
+func (r *Recording) Timeline() *Timeline { return r.timelineOnce() }
 
-// tell runs the recorded controller again, with the recorded settings.
-func (r *Recording) tell() *Story {
-	decider, t, p, away := r.core.Copy(), newTeller(r.began), newPace(r.began), absence{}
+// buildTimeline runs the recorded controller again, with the recorded settings.
+func (r *Recording) buildTimeline() *Timeline {
+	decider, t, p, outage := r.initialCore.Copy(), newTimelineBuilder(r.startedAt), newDecisionThrottle(r.startedAt), storeOutage{}
 	decide := func(at time.Time) {
-		d := decider.Decide(at, away.at(at))
-		p.did(at, d, t.decided(d))
+		d := decider.Decide(at, outage.durationAt(at))
+		p.noteDecision(at, d, t.addDecision(d))
 	}
 	for _, e := range r.entries {
 		if e.Input == nil {
-			away = absence{e.StoreAway, e.At}
-			if e.StoreAway > 0 || !p.next(e.At).After(e.At) {
+			outage = storeOutage{e.StoreAway, e.At}
+			if e.StoreAway > 0 || !p.nextDecisionAt(e.At).After(e.At) {
 				decide(e.At)
 			}
 			continue
 		}
-		if p.take(e.At, e.Input) {
+		if p.noteInput(e.At, e.Input) {
 			decide(e.At)
 		}
 		decider.Take(e.At, e.Input)
 		if done, ok := e.Input.(core.Done); ok {
-			t.result(e.At, done.Result)
+			t.addEffectResult(e.At, done.Result)
 		}
 	}
-	return t.end(r.end(), r.missing)
+	return t.finish(r.endTime(), r.truncationNote)
 }
 
-// absence is how long etcd hadn't answered when the recorded controller last decided.
-type absence struct {
-	lasted  time.Duration // 0: etcd answered
-	decided time.Time
+// storeOutage is how long etcd hadn't answered when the recorded controller last decided.
+type storeOutage struct {
+	duration   time.Duration // 0: etcd answered
+	measuredAt time.Time
 }
 
-// at returns how long etcd hasn't answered at a later time.
-func (a absence) at(now time.Time) time.Duration {
-	if a.lasted == 0 {
+// durationAt returns how long etcd hasn't answered at a later time.
+func (a storeOutage) durationAt(now time.Time) time.Duration {
+	if a.duration == 0 {
 		return 0
 	}
-	return a.lasted + now.Sub(a.decided)
+	return a.duration + now.Sub(a.measuredAt)
 }

@@ -32,40 +32,40 @@ func recordScenario(t testing.TB, scenario string) []byte {
 	return b.Bytes()
 }
 
-const hung = `
+const hungServerScenario = `
 world servers=3 nodes=5 zones=3 clients=300
 20s stop server-1 for=30s
 end 90s
 `
 
-func play(t testing.TB, recording []byte) *Story {
+func readTimeline(t testing.TB, recording []byte) *Timeline {
 	t.Helper()
 	r, err := Read(bytes.NewReader(recording))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return r.Story()
+	return r.Timeline()
 }
 
-func TestStoryShowsHungServerAndItsFailover(t *testing.T) {
-	s := play(t, recordScenario(t, hung))
-	if len(s.Faults) != 1 || s.Missing != "" {
-		t.Fatalf("%d faults, missing: %q", len(s.Faults), s.Missing)
+func TestTimelineShowsHungServerAndItsFailover(t *testing.T) {
+	s := readTimeline(t, recordScenario(t, hungServerScenario))
+	if len(s.Faults) != 1 || s.TruncationNote != "" {
+		t.Fatalf("%d faults, missing: %q", len(s.Faults), s.TruncationNote)
 	}
 	f := s.Faults[0]
-	if took := f.Found.Sub(s.Began.Add(20 * time.Second)); f.About != "ns/server-1" || f.Clients != 100 || took <= 0 || took > 2*time.Second || f.Ended.IsZero() || f.FalseAlarm != "" {
+	if took := f.DetectedAt.Sub(s.StartedAt.Add(20 * time.Second)); f.Subject != "ns/server-1" || f.Clients != 100 || took <= 0 || took > 2*time.Second || f.EndedAt.IsZero() || f.FalseAlarmReason != "" {
 		t.Errorf("found after %v: %+v", took, f)
 	}
 	var did []string
-	last := Failover{}
-	for _, m := range s.Moments {
-		for _, e := range m.Effects {
-			if e.About == f.About && e.Error == "" {
-				did = append(did, strings.SplitAfter(e.Does, " ")[0])
+	last := FailoverProgress{}
+	for _, m := range s.Entries {
+		for _, e := range m.Actions {
+			if e.Subject == f.Subject && e.Error == "" {
+				did = append(did, strings.SplitAfter(e.Description, " ")[0])
 			}
 		}
 		for _, fo := range m.Failovers {
-			if fo.Server == f.About {
+			if fo.Server == f.Subject {
 				last = fo
 			}
 		}
@@ -73,24 +73,24 @@ func TestStoryShowsHungServerAndItsFailover(t *testing.T) {
 	if got := strings.Join(did, ""); !strings.HasPrefix(got, "creates moves takes ") || !strings.Contains(got, "ends puts ") {
 		t.Errorf("the controller %s", got)
 	}
-	if last.Left != 100 || last.Arrived != 100 || !last.Finished {
+	if last.LeftClients != 100 || last.ArrivedClients != 100 || !last.Finished {
 		t.Errorf("the Failover ended as %+v", last)
 	}
 }
 
 func TestCompressedAndTruncatedRecordingsArePlayed(t *testing.T) {
-	whole := recordScenario(t, hung)
+	whole := recordScenario(t, hungServerScenario)
 	var zipped bytes.Buffer
 	z := gzip.NewWriter(&zipped)
 	if _, err := z.Write(whole); err != nil || z.Close() != nil {
 		t.Fatal(err)
 	}
-	if s := play(t, zipped.Bytes()); len(s.Faults) != 1 || s.Missing != "" {
-		t.Errorf("compressed: %d faults, missing: %q", len(s.Faults), s.Missing)
+	if s := readTimeline(t, zipped.Bytes()); len(s.Faults) != 1 || s.TruncationNote != "" {
+		t.Errorf("compressed: %d faults, missing: %q", len(s.Faults), s.TruncationNote)
 	}
 	for name, part := range map[string][]byte{"truncated": whole[:len(whole)/2], "truncated and compressed": zipped.Bytes()[:zipped.Len()/2]} {
-		if s := play(t, part); len(s.Faults) != 1 || s.Missing == "" {
-			t.Errorf("%s: %d faults, missing: %q", name, len(s.Faults), s.Missing)
+		if s := readTimeline(t, part); len(s.Faults) != 1 || s.TruncationNote == "" {
+			t.Errorf("%s: %d faults, missing: %q", name, len(s.Faults), s.TruncationNote)
 		}
 	}
 }
@@ -101,9 +101,9 @@ func TestTheFirstRecordingsStayReadable(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, s := range map[string]*Story{"as recorded": play(t, first), "with another answer time": with(t, first, answerTime(time.Second))} {
-		if len(s.Faults) != 1 || s.Faults[0].Moved == 0 || s.Missing != "" {
-			t.Errorf("%s: %+v, missing: %q", name, s.Faults, s.Missing)
+	for name, s := range map[string]*Timeline{"as recorded": readTimeline(t, first), "with another answer time": replayWith(t, first, setAnswerTime(time.Second))} {
+		if len(s.Faults) != 1 || s.Faults[0].MovedClients == 0 || s.TruncationNote != "" {
+			t.Errorf("%s: %+v, missing: %q", name, s.Faults, s.TruncationNote)
 		}
 	}
 }
@@ -128,16 +128,16 @@ func TestReadExplainsInvalidFiles(t *testing.T) {
 	}
 }
 
-func TestStoryShowsDeadNodes(t *testing.T) {
-	s := play(t, recordScenario(t, "world servers=3 nodes=6 zones=3 clients=60\n20s kill node-5 for=20s\nend 60s\n"))
-	if len(s.Faults) != 1 || !s.Faults[0].Node || s.Faults[0].About != "node-5" || s.Faults[0].FoundAfter() > 5*time.Second || s.Faults[0].Ended.IsZero() {
+func TestTimelineShowsDeadNodes(t *testing.T) {
+	s := readTimeline(t, recordScenario(t, "world servers=3 nodes=6 zones=3 clients=60\n20s kill node-5 for=20s\nend 60s\n"))
+	if len(s.Faults) != 1 || !s.Faults[0].IsNode || s.Faults[0].Subject != "node-5" || s.Faults[0].DetectionTime() > 5*time.Second || s.Faults[0].EndedAt.IsZero() {
 		t.Errorf("%+v", s.Faults)
 	}
 }
 
-func TestStoryShowsEachActionOncePerPod(t *testing.T) {
+func TestTimelineShowsEachActionOncePerPod(t *testing.T) {
 	now := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
-	decider, told := core.New(core.Config{}, now), newTeller(now)
+	decider, builder := core.New(core.Config{}, now), newTimelineBuilder(now)
 	move := record.Directive{Failover: "shop/a", Drain: true, Rate: 10}
 	faster := move
 	faster.Rate = 20
@@ -148,28 +148,28 @@ func TestStoryShowsEachActionOncePerPod(t *testing.T) {
 	} {
 		d := decider.Decide(now, 0)
 		d.Start = []effect.Effect{e}
-		told.decided(d)
+		builder.addDecision(d)
 	}
-	if n := len(told.end(now, "").Moments); n != 3 {
+	if n := len(builder.finish(now, "").Entries); n != 3 {
 		t.Errorf("got %d actions, want 3: two pods are taken out of service, and clients are moved", n)
 	}
 }
 
 func TestFaultsThatAreFoundTogetherAreSorted(t *testing.T) {
 	now := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
-	told := newTeller(now)
+	builder := newTimelineBuilder(now)
 	for _, name := range []string{"node-2", "node-1", "node-3"} {
-		told.faults.judged(subject{name, true}, now, verdict.Verdict{State: verdict.Dead, Since: now})
+		builder.faults.observeVerdict(faultSubject{name, true}, now, verdict.Verdict{State: verdict.Dead, Since: now})
 	}
-	for i, f := range told.end(now, "").Faults {
-		if want := fmt.Sprint("node-", i+1); f.About != want {
-			t.Errorf("number %d is %s, want %s", i, f.About, want)
+	for i, f := range builder.finish(now, "").Faults {
+		if want := fmt.Sprint("node-", i+1); f.Subject != want {
+			t.Errorf("number %d is %s, want %s", i, f.Subject, want)
 		}
 	}
 }
 
 func TestObjectChangeDoesNotEndEtcdOutage(t *testing.T) {
-	b := bytes.NewBuffer(ofService(t, time.Minute))
+	b := bytes.NewBuffer(recordHungService(t, time.Minute))
 	to, now := core.NewRecorder(b), time.Date(2030, 1, 1, 12, 10, 0, 0, time.UTC)
 	for away := 10 * time.Second; away < 30*time.Second; away += time.Second {
 		if err := to.Decision(now.Add(away), away, core.Decision{}); err != nil {
@@ -184,9 +184,9 @@ func TestObjectChangeDoesNotEndEtcdOutage(t *testing.T) {
 		t.Fatal(err)
 	}
 	stopped := 0
-	for _, m := range play(t, b.Bytes()).Moments {
+	for _, m := range readTimeline(t, b.Bytes()).Entries {
 		for _, p := range m.Presences {
-			if p.Stopped != "" && m.At.After(now) {
+			if p.StoppedMessage != "" && m.At.After(now) {
 				stopped++
 			}
 		}

@@ -12,89 +12,89 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// settings has the settings of a run, and what the recording can't tell about their effects.
-type settings struct {
-	changed func(*v1alpha1.Presence) error // by the caller
-	limits  map[string]limits              // by server, if they differ from the recorded ones
-	unsure  []string
+// changedSettings has the settings of a what-if run, and caveats about what the recording can't show.
+type changedSettings struct {
+	changeFunc   func(*v1alpha1.Presence) error
+	limitChanges map[string]limitChange // by server, if they differ from the recorded ones
+	caveats      []string
 }
 
-func (r *Recording) settings(change func(*v1alpha1.Presence) error) (*settings, error) {
-	s := &settings{changed: change, limits: map[string]limits{}}
-	by, services := map[string]limits{}, map[string]bool{}
+func (r *Recording) prepareSettings(change func(*v1alpha1.Presence) error) (*changedSettings, error) {
+	s := &changedSettings{changeFunc: change, limitChanges: map[string]limitChange{}}
+	byPresence, services := map[string]limitChange{}, map[string]bool{}
 	for _, p := range r.Presences() {
 		if p.Spec.Servers == nil {
 			continue
 		}
-		now := p.DeepCopy()
-		if err := s.change(now); err != nil {
+		changed := p.DeepCopy()
+		if err := s.applyTo(changed); err != nil {
 			return nil, err
 		}
-		if l := (limits{limitsOf(p.Spec.Servers.Overload), limitsOf(now.Spec.Servers.Overload)}); l.was != l.now {
-			by[p.Namespace+"/"+p.Name] = l
+		if l := (limitChange{probeLimits(p.Spec.Servers.Overload), probeLimits(changed.Spec.Servers.Overload)}); l.recorded != l.changed {
+			byPresence[p.Namespace+"/"+p.Name] = l
 		}
 		services[p.Namespace+"/"+p.Name] = !p.Spec.Servers.Probe.Heartbeats()
 	}
 	for _, e := range r.entries {
 		if o, ok := e.Input.(core.Object); ok && o.Failover != nil {
-			s.severed(o.Failover, services)
+			s.noteSeveredConnections(o.Failover, services)
 		}
 	}
-	if len(by) == 0 {
+	if len(byPresence) == 0 {
 		return s, nil
 	}
-	for _, m := range r.Story().Moments {
+	for _, m := range r.Timeline().Entries {
 		for _, server := range m.Servers {
-			if l, other := by[server.Presence]; other {
-				s.limits[server.Name] = l
+			if l, other := byPresence[server.Presence]; other {
+				s.limitChanges[server.Name] = l
 			}
 		}
 	}
 	return s, nil
 }
 
-// change changes a Presence, except for settings that only work if servers are really probed that way.
-func (s *settings) change(p *v1alpha1.Presence) error {
-	was := p.Spec.DeepCopy()
-	if err := s.changed(p); err != nil || was.Servers == nil {
+// applyTo changes a Presence, except for settings that only work if servers are really probed that way.
+func (s *changedSettings) applyTo(p *v1alpha1.Presence) error {
+	original := p.Spec.DeepCopy()
+	if err := s.changeFunc(p); err != nil || original.Servers == nil {
 		return err
 	}
 	if p.Spec.Servers == nil {
 		return fmt.Errorf("presence %s/%s selects servers, and a replay can't change that", p.Namespace, p.Name)
 	}
-	now, key := p.Spec.Servers, p.Namespace+"/"+p.Name
+	changed, key := p.Spec.Servers, p.Namespace+"/"+p.Name
 	keep := func(field string, same bool) {
 		if !same {
-			s.say(fmt.Sprintf("The replay keeps servers.%s of Presence %s, because the recording doesn't have what other probes would have seen.", field, key))
+			s.addCaveat(fmt.Sprintf("The replay keeps servers.%s of Presence %s, because the recording doesn't have what other probes would have seen.", field, key))
 		}
 	}
-	keep("selector", equality.Semantic.DeepEqual(now.Selector, was.Servers.Selector))
-	keep("port", now.Port == was.Servers.Port)
-	keep("probe", equality.Semantic.DeepEqual(cluster.WithoutPasswords(now.Probe), cluster.WithoutPasswords(was.Servers.Probe)))
-	keep("overload.observers", now.Overload.Observers <= was.Servers.Overload.Observers)
-	now.Selector, now.Port, now.Probe = was.Servers.Selector, was.Servers.Port, was.Servers.Probe
-	now.Overload.Observers = min(now.Overload.Observers, was.Servers.Overload.Observers)
+	keep("selector", equality.Semantic.DeepEqual(changed.Selector, original.Servers.Selector))
+	keep("port", changed.Port == original.Servers.Port)
+	keep("probe", equality.Semantic.DeepEqual(cluster.WithoutPasswords(changed.Probe), cluster.WithoutPasswords(original.Servers.Probe)))
+	keep("overload.observers", changed.Overload.Observers <= original.Servers.Overload.Observers)
+	changed.Selector, changed.Port, changed.Probe = original.Servers.Selector, original.Servers.Port, original.Servers.Probe
+	changed.Overload.Observers = min(changed.Overload.Observers, original.Servers.Overload.Observers)
 	return nil
 }
 
-func (s *settings) say(sentence string) {
-	if !slices.Contains(s.unsure, sentence) {
-		s.unsure = append(s.unsure, sentence)
+func (s *changedSettings) addCaveat(sentence string) {
+	if !slices.Contains(s.caveats, sentence) {
+		s.caveats = append(s.caveats, sentence)
 	}
 }
 
-// severed notes that severers closed connections for a recorded Failover. The recorded numbers of connections
+// noteSeveredConnections notes that severers closed connections for a recorded Failover. The recorded numbers of connections
 // lack these connections, even if the Failover begins later in this run, or never.
-func (s *settings) severed(fo *v1alpha1.Failover, services map[string]bool) {
+func (s *changedSettings) noteSeveredConnections(fo *v1alpha1.Failover, services map[string]bool) {
 	if presence := fo.Namespace + "/" + fo.Spec.Presence; services[presence] && fo.Status.Severed != nil && fo.Status.Severed.Connections > 0 {
-		s.say(fmt.Sprintf("The replay may show too few moved clients of Presence %s, because the recording lacks the connections that Rollcall closed.", presence))
+		s.addCaveat(fmt.Sprintf("The replay may show too few moved clients of Presence %s, because the recording lacks the connections that Rollcall closed.", presence))
 	}
 }
 
-// measured notes that answer times of some servers aren't recorded exactly enough.
-func (s *settings) measured(servers map[string]bool) {
+// noteCoarseAnswerTimes notes that answer times of some servers aren't recorded exactly enough.
+func (s *changedSettings) noteCoarseAnswerTimes(servers map[string]bool) {
 	if len(servers) > 0 {
-		s.say(fmt.Sprintf("The recording can't tell whether answers of %d servers were late, because observers report only whether an answer time from %v on has doubled. They count as in time.",
+		s.addCaveat(fmt.Sprintf("The recording can't tell whether answers of %d servers were late, because observers report only whether an answer time from %v on has doubled. They count as in time.",
 			len(servers), wire.MinReportedAnswerTime))
 	}
 }

@@ -17,56 +17,56 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// severers count the connections of servers that aren't heartbeat servers, and close them as Failovers order. The
-// clients reconnect to the other servers at once.
-type severers struct {
-	counts map[string]counted // the newest in the recording, by server
-	// more is how many more connections a server has in this run than in the recording. It is below 0 for fewer.
-	more   map[string]int
-	orders map[types.UID]*order // by Failover
-	next   time.Time            // when to close connections. Zero: there are no orders
+// severerModel counts the connections of servers that aren't heartbeat servers, and closes them as Failovers
+// order. The clients reconnect to the other servers at once.
+type severerModel struct {
+	lastReports map[string]connectionReport // the newest in the recording, by server
+	// connectionDelta is how many more connections a server has in this run than in the recording. It is below 0 for fewer.
+	connectionDelta map[string]int
+	orders          map[types.UID]*severProgress // by Failover
+	nextCloseAt     time.Time                    // when to close connections. Zero: there are no orders
 }
 
-// counted is a severer's report with the connections of a server.
-type counted struct {
-	by record.ObservationKey
+// connectionReport is a severer's report with the connections of a server.
+type connectionReport struct {
+	key record.ObservationKey
 	record.Observation
 }
 
-// order is a SeverOrder that a severer is carrying out.
-type order struct {
+// severProgress is a SeverOrder that a severer is carrying out.
+type severProgress struct {
 	*v1alpha1.SeverOrder
-	closed  int
-	allowed float64 // how many connections may be closed at the time since
-	since   time.Time
+	closedConnections int
+	closeBudget       float64 // how many connections may have been closed by updatedAt
+	updatedAt         time.Time
 }
 
-func newSeverers() *severers {
-	return &severers{counts: map[string]counted{}, more: map[string]int{}, orders: map[types.UID]*order{}}
+func newSevererModel() *severerModel {
+	return &severerModel{lastReports: map[string]connectionReport{}, connectionDelta: map[string]int{}, orders: map[types.UID]*severProgress{}}
 }
 
-// recorded adapts recorded reports to this run.
-func (s *severers) recorded(put map[record.ObservationKey]record.Observation) map[record.ObservationKey]record.Observation {
+// adaptRecorded adapts recorded reports to this run.
+func (s *severerModel) adaptRecorded(put map[record.ObservationKey]record.Observation) map[record.ObservationKey]record.Observation {
 	changed := map[record.ObservationKey]record.Observation{}
 	for key, o := range put {
 		if o.Connections == nil {
 			continue
 		}
-		old, more := s.counts[key.Server], 0
+		old, delta := s.lastReports[key.Server], 0
 		if old.Connections != nil && old.Incarnation == o.Incarnation {
 			// A client that moves in this run and in the recording counts once.
 			grown := *o.Connections - *old.Connections
-			more = s.more[key.Server]
+			delta = s.connectionDelta[key.Server]
 			switch {
-			case more > 0 && grown > 0:
-				more = max(0, more-grown)
-			case more < 0 && grown < 0:
-				more = min(0, more-grown)
+			case delta > 0 && grown > 0:
+				delta = max(0, delta-grown)
+			case delta < 0 && grown < 0:
+				delta = min(0, delta-grown)
 			}
 		}
-		s.counts[key.Server], s.more[key.Server] = counted{key, o}, more
-		if more != 0 {
-			changed[key] = s.report(key.Server).Observation
+		s.lastReports[key.Server], s.connectionDelta[key.Server] = connectionReport{key, o}, delta
+		if delta != 0 {
+			changed[key] = s.adaptedReport(key.Server).Observation
 		}
 	}
 	if len(changed) == 0 {
@@ -77,18 +77,18 @@ func (s *severers) recorded(put map[record.ObservationKey]record.Observation) ma
 	return all
 }
 
-// report is the newest report about a server, with its connections in this run.
-func (s *severers) report(server string) counted {
-	c := s.counts[server]
+// adaptedReport is the newest report about a server, with its connections in this run.
+func (s *severerModel) adaptedReport(server string) connectionReport {
+	c := s.lastReports[server]
 	if c.Connections != nil {
-		c.Connections = new(max(0, *c.Connections+s.more[server]))
+		c.Connections = new(max(0, *c.Connections+s.connectionDelta[server]))
 	}
 	return c
 }
 
-// follow starts to carry out the order in a Failover, changes the pace, or stops. before is the version of
+// applyOrder starts to carry out the order in a Failover, changes the pace, or stops. before is the version of
 // the Failover with the severer's last report, which the controller doesn't write.
-func (s *severers) follow(now time.Time, fo, before *v1alpha1.Failover) {
+func (s *severerModel) applyOrder(now time.Time, fo, before *v1alpha1.Failover) {
 	fo.Status.Severed = before.Status.Severed
 	if c := meta.FindStatusCondition(before.Status.Conditions, v1alpha1.ConditionSevering); c != nil {
 		meta.SetStatusCondition(&fo.Status.Conditions, *c)
@@ -99,61 +99,61 @@ func (s *severers) follow(now time.Time, fo, before *v1alpha1.Failover) {
 	}
 	o := s.orders[fo.UID]
 	if o == nil {
-		o = &order{allowed: float64(fo.Status.Sever.FirstWave), since: now}
+		o = &severProgress{closeBudget: float64(fo.Status.Sever.FirstWave), updatedAt: now}
 		s.orders[fo.UID] = o
 	}
 	o.SeverOrder = fo.Status.Sever
-	s.next = timing.Earliest(s.next, now.Add(moveEvery))
+	s.nextCloseAt = timing.Earliest(s.nextCloseAt, now.Add(clientMoveInterval))
 }
 
-// close closes the next connections, and returns what the severers report.
-func (s *severers) close(now time.Time, api *fake.APIServer, directives map[string]record.Directive) (reports []core.Input) {
-	s.next = time.Time{}
+// closeConnections closes the next connections, and returns what the severers report.
+func (s *severerModel) closeConnections(now time.Time, api *fake.APIServer, directives map[string]record.Directive) (reports []core.Input) {
+	s.nextCloseAt = time.Time{}
 	for uid, o := range s.orders {
 		fo := api.Failovers[uid]
 		if fo == nil {
 			delete(s.orders, uid)
 			continue
 		}
-		s.next = now.Add(moveEvery)
-		o.allowed += float64(cmp.Or(o.ClientsPerSecond, o.GentlePerSecond)) * now.Sub(o.since).Seconds()
-		o.since = now
+		s.nextCloseAt = now.Add(clientMoveInterval)
+		o.closeBudget += float64(cmp.Or(o.ClientsPerSecond, o.GentlePerSecond)) * now.Sub(o.updatedAt).Seconds()
+		o.updatedAt = now
 		server, keep := fo.Namespace+"/"+fo.Spec.Server, 0
 		if fo.Spec.Keep != nil {
 			keep = int(*fo.Spec.Keep)
 		}
-		c := s.report(server)
+		c := s.adaptedReport(server)
 		if c.Connections == nil {
 			continue
 		}
 		surplus := max(0, *c.Connections-keep)
-		n := min(int(o.allowed)-o.closed, surplus)
+		n := min(int(o.closeBudget)-o.closedConnections, surplus)
 		if n <= 0 && fo.Status.Severed != nil {
 			continue
 		}
-		o.closed += n
+		o.closedConnections += n
 		put := map[record.ObservationKey]record.Observation{}
-		move := func(to string, some int) {
-			s.more[to] += some
-			if c := s.report(to); c.Connections != nil {
-				put[c.by] = c.Observation
+		move := func(to string, count int) {
+			s.connectionDelta[to] += count
+			if c := s.adaptedReport(to); c.Connections != nil {
+				put[c.key] = c.Observation
 			}
 		}
 		move(server, -n)
-		share(n, directives[server].Targets, move)
+		splitByWeight(n, directives[server].Targets, move)
 
-		made := fo.DeepCopy()
-		made.Status.Severed = &v1alpha1.Severed{
+		updated := fo.DeepCopy()
+		updated.Status.Severed = &v1alpha1.Severed{
 			Node: o.Node, Port: max(1, int32(o.Port.IntValue())), // 0 would mean that the severer doesn't know the port yet
-			Connections: int32(o.closed), Remaining: int32(*c.Connections - n),
+			Connections: int32(o.closedConnections), Remaining: int32(*c.Connections - n),
 		}
-		says := metav1.Condition{Type: v1alpha1.ConditionSevering, Status: metav1.ConditionTrue, Reason: v1alpha1.ReasonSevering}
+		condition := metav1.Condition{Type: v1alpha1.ConditionSevering, Status: metav1.ConditionTrue, Reason: v1alpha1.ReasonSevering}
 		if n == surplus {
-			says.Status, says.Reason = metav1.ConditionFalse, v1alpha1.ReasonNoSurplus
+			condition.Status, condition.Reason = metav1.ConditionFalse, v1alpha1.ReasonNoSurplus
 		}
-		meta.SetStatusCondition(&made.Status.Conditions, says)
+		meta.SetStatusCondition(&updated.Status.Conditions, condition)
 		reports = append(reports, core.Observations{Put: put},
-			core.Object{Failover: api.Update(made)})
+			core.Object{Failover: api.Update(updated)})
 	}
 	return reports
 }

@@ -22,12 +22,12 @@ import (
 )
 
 const (
-	shops       = 3   // pods of the Service shop/web
-	connections = 100 // connections of each pod
+	podCount          = 3   // pods of the Service shop/web
+	connectionsPerPod = 100 // connectionsPerPod of each pod
 )
 
-// ofService records a Service in the mode Advise. The second of its pods hangs for a while.
-func ofService(t *testing.T, hangs time.Duration) []byte {
+// recordHungService records a Service in the mode Advise. The second of its pods hangs for a while.
+func recordHungService(t *testing.T, hangFor time.Duration) []byte {
 	t.Helper()
 	installation := v1alpha1.Installation{Namespace: "rollcall-system"}
 	now := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
@@ -47,7 +47,7 @@ func ofService(t *testing.T, hangs time.Duration) []byte {
 	slice := &discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web-abc", Labels: map[string]string{
 		discoveryv1.LabelServiceName: "web", discoveryv1.LabelManagedBy: "endpointslice-controller.k8s.io",
 	}}}
-	for n := range shops {
+	for n := range podCount {
 		slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{TargetRef: &corev1.ObjectReference{UID: types.UID(fmt.Sprint("web-", n))}})
 	}
 	take(core.Slice{Slice: slice})
@@ -64,13 +64,13 @@ func ofService(t *testing.T, hangs time.Duration) []byte {
 		Spec:       corev1.ServiceSpec{ClusterIP: "10.96.0.7", Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromInt32(8080)}}, Selector: labels},
 	}})
 	sessions := map[record.SessionKey]record.Session{}
-	for n := range shops + 2 {
+	for n := range podCount + 2 {
 		node, pod := fmt.Sprint("node-", n), fmt.Sprint("web-", n)
 		take(core.Object{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node, Labels: map[string]string{corev1.LabelTopologyZone: node}}}})
 		for _, client := range []string{node, wire.KernelObserver(node)} {
 			sessions[record.SessionKey{Namespace: installation.Namespace, Presence: evidence.NodesPresence, Client: client + ":0"}] = record.Session{Server: "rollcall-system/server-0", Incarnation: "1"}
 		}
-		if n < shops {
+		if n < podCount {
 			take(core.Object{Pod: &corev1.Pod{
 				ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: pod, UID: types.UID(pod), Labels: labels}, Spec: corev1.PodSpec{NodeName: node},
 				Status: corev1.PodStatus{Phase: corev1.PodRunning, PodIP: "10.0.0.1", Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}},
@@ -79,17 +79,17 @@ func ofService(t *testing.T, hangs time.Duration) []byte {
 	}
 	observe := func(first bool, second wire.ProbeResult) {
 		put := map[record.ObservationKey]record.Observation{}
-		for n := range shops {
+		for n := range podCount {
 			server, by := fmt.Sprint("shop/web-", n), wire.KernelObserver(fmt.Sprint("node-", n))
 			put[record.ObservationKey{Server: server, Observer: by}] = record.Observation{
-				Observation: wire.Observation{Result: wire.ProbeOK, Incarnation: fmt.Sprint("web-", n), Connections: new(connections)}, Node: by, BootTime: 1,
+				Observation: wire.Observation{Result: wire.ProbeOK, Incarnation: fmt.Sprint("web-", n), Connections: new(connectionsPerPod)}, Node: by, BootTime: 1,
 			}
-			for o := range shops + 2 {
-				node, band := fmt.Sprint("node-", o), wire.ProbeOK
+			for o := range podCount + 2 {
+				node, result := fmt.Sprint("node-", o), wire.ProbeOK
 				if n == 1 {
-					band = second
+					result = second
 				}
-				put[record.ObservationKey{Server: server, Observer: node}] = record.Observation{Observation: wire.Observation{Result: band, HasAnswered: true}, Node: node, Zone: node, BootTime: 1}
+				put[record.ObservationKey{Server: server, Observer: node}] = record.Observation{Observation: wire.Observation{Result: result, HasAnswered: true}, Node: node, Zone: node, BootTime: 1}
 			}
 		}
 		take(core.Observations{Reset: first, Put: put})
@@ -108,7 +108,7 @@ func ofService(t *testing.T, hangs time.Duration) []byte {
 	)
 	now = now.Add(20 * time.Second)
 	observe(false, wire.ProbeHung)
-	now = now.Add(hangs)
+	now = now.Add(hangFor)
 	observe(false, wire.ProbeOK)
 	now = now.Add(time.Minute)
 	observe(false, wire.ProbeOK)
@@ -124,23 +124,23 @@ func TestSeverersMoveTheClientsOfAService(t *testing.T) {
 		{3 * time.Second, "No: the new settings would have moved 100 clients because of false alarms"},
 	} {
 		t.Run(c.hangs.String(), func(t *testing.T) {
-			recording := ofService(t, c.hangs)
-			would := with(t, recording, func(s *v1alpha1.ServersSpec) {
+			recording := recordHungService(t, c.hangs)
+			changed := replayWith(t, recording, func(s *v1alpha1.ServersSpec) {
 				s.Failover.Mode, s.Failover.Sever.After = v1alpha1.ModeAutomatic, &metav1.Duration{}
 			})
-			if got := compare(with(t, recording, func(*v1alpha1.ServersSpec) {}), would).Answer; !strings.HasPrefix(got, c.want) {
+			if got := compareTimelines(replayWith(t, recording, func(*v1alpha1.ServersSpec) {}), changed).Conclusion; !strings.HasPrefix(got, c.want) {
 				t.Error(got)
 			}
-			if all := failoversOf(would, "shop/web-1"); len(all) != 1 || all[0].State != v1alpha1.ReasonMoved || all[0].Arrived != connections {
+			if all := failoversOf(changed, "shop/web-1"); len(all) != 1 || all[0].State != v1alpha1.ReasonMoved || all[0].ArrivedClients != connectionsPerPod {
 				t.Errorf("%+v", all)
 			}
 			last := map[string]int{}
-			for _, m := range would.Moments {
+			for _, m := range changed.Entries {
 				for _, s := range m.Servers {
 					last[s.Name] = s.Clients
 				}
 			}
-			if last["shop/web-1"] != 0 || last["shop/web-0"]+last["shop/web-2"] != shops*connections {
+			if last["shop/web-1"] != 0 || last["shop/web-0"]+last["shop/web-2"] != podCount*connectionsPerPod {
 				t.Errorf("at the end, the servers have %v", last)
 			}
 		})
@@ -148,15 +148,15 @@ func TestSeverersMoveTheClientsOfAService(t *testing.T) {
 }
 
 func TestAPauseTakesAPodOutOfServiceAndClosesNothing(t *testing.T) {
-	would := with(t, ofService(t, 2*time.Second), func(s *v1alpha1.ServersSpec) { s.Failover.Mode = v1alpha1.ModeAutomatic })
-	if all := failoversOf(would, "shop/web-1"); len(all) != 1 || all[0].State != v1alpha1.ReasonRecovered || all[0].Left != 0 {
+	changed := replayWith(t, recordHungService(t, 2*time.Second), func(s *v1alpha1.ServersSpec) { s.Failover.Mode = v1alpha1.ModeAutomatic })
+	if all := failoversOf(changed, "shop/web-1"); len(all) != 1 || all[0].State != v1alpha1.ReasonRecovered || all[0].LeftClients != 0 {
 		t.Errorf("%+v", all)
 	}
 	var did []string
-	for _, m := range would.Moments {
-		for _, e := range m.Effects {
-			if e.About == "shop/web-1" && strings.HasSuffix(e.Does, "its Services") {
-				did = append(did, e.Does)
+	for _, m := range changed.Entries {
+		for _, e := range m.Actions {
+			if e.Subject == "shop/web-1" && strings.HasSuffix(e.Description, "its Services") {
+				did = append(did, e.Description)
 			}
 		}
 	}
@@ -170,25 +170,25 @@ func TestReplayWithOtherSettingsIsAlwaysLeader(t *testing.T) {
 	if err := core.NewRecorder(&lost).Input(time.Date(2030, 1, 1, 12, 0, 10, 0, time.UTC), core.Lead{}); err != nil {
 		t.Fatal(err)
 	}
-	before, hangs, found := bytes.Cut(ofService(t, time.Minute), []byte(`{"at":"2030-01-01T12:00:20Z"`))
+	before, hangs, found := bytes.Cut(recordHungService(t, time.Minute), []byte(`{"at":"2030-01-01T12:00:20Z"`))
 	if !found {
 		t.Fatal("the recording has no line for the time at which the server hangs")
 	}
 	recording := slices.Concat(before, lost.Bytes(), []byte(`{"at":"2030-01-01T12:00:20Z"`), hangs)
-	would := with(t, recording, func(s *v1alpha1.ServersSpec) { s.Failover.Mode = v1alpha1.ModeAutomatic })
-	if all := failoversOf(would, "shop/web-1"); len(all) != 1 || all[0].Arrived != connections {
+	changed := replayWith(t, recording, func(s *v1alpha1.ServersSpec) { s.Failover.Mode = v1alpha1.ModeAutomatic })
+	if all := failoversOf(changed, "shop/web-1"); len(all) != 1 || all[0].ArrivedClients != connectionsPerPod {
 		t.Errorf("after another controller leads: %+v", all)
 	}
 }
 
 func TestReplayIsUnsureIfConnectionsWereClosed(t *testing.T) {
-	b := bytes.NewBuffer(ofService(t, time.Minute))
+	b := bytes.NewBuffer(recordHungService(t, time.Minute))
 	fo := &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web-1-x"}, Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-1"}}
 	fo.Status.Severed = &v1alpha1.Severed{Connections: 7}
 	if err := core.NewRecorder(b).Input(time.Date(2030, 1, 1, 13, 0, 0, 0, time.UTC), core.Object{Failover: fo}); err != nil {
 		t.Fatal(err)
 	}
-	if s := with(t, b.Bytes(), func(*v1alpha1.ServersSpec) {}); len(s.Unsure) != 1 || !strings.Contains(s.Unsure[0], "shop/web") {
-		t.Errorf("the replay is unsure about %q", s.Unsure)
+	if s := replayWith(t, b.Bytes(), func(*v1alpha1.ServersSpec) {}); len(s.Caveats) != 1 || !strings.Contains(s.Caveats[0], "shop/web") {
+		t.Errorf("the replay is unsure about %q", s.Caveats)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-func answerTime(d time.Duration) func(*v1alpha1.ServersSpec) {
+func setAnswerTime(d time.Duration) func(*v1alpha1.ServersSpec) {
 	return func(s *v1alpha1.ServersSpec) { s.Overload.AnswerTime.Duration = d }
 }
 
@@ -20,18 +20,18 @@ func TestReplayWithOtherAnswerTimeMatchesRealRun(t *testing.T) {
 	for name, fault := range map[string]string{"hung": "stop server-1 for=40s", "slow": "slow server-1 by=300ms for=40s"} {
 		recordings := map[time.Duration][]byte{}
 		for _, limit := range limits {
-			recordings[limit] = recordScenario(t, scenario(limit.String(), fault))
+			recordings[limit] = recordScenario(t, scenarioWithFault(limit.String(), fault))
 		}
 		for _, was := range limits {
 			for _, now := range limits {
 				t.Run(fmt.Sprint(name, " ", was, " to ", now), func(t *testing.T) {
-					got, truth := with(t, recordings[was], answerTime(now)).Faults, play(t, recordings[now]).Faults
+					got, truth := replayWith(t, recordings[was], setAnswerTime(now)).Faults, readTimeline(t, recordings[now]).Faults
 					if len(got) != len(truth) {
 						t.Fatalf("got %d faults, want %d", len(got), len(truth))
 					}
 					for i, f := range got {
-						if r := truth[i]; f.About != r.About || f.Found.Sub(r.Found).Abs() > time.Second {
-							t.Errorf("got %s at %v, want %s at %v", f.About, f.Found, r.About, r.Found)
+						if r := truth[i]; f.Subject != r.Subject || f.DetectedAt.Sub(r.DetectedAt).Abs() > time.Second {
+							t.Errorf("got %s at %v, want %s at %v", f.Subject, f.DetectedAt, r.Subject, r.DetectedAt)
 						}
 					}
 				})
@@ -40,17 +40,17 @@ func TestReplayWithOtherAnswerTimeMatchesRealRun(t *testing.T) {
 	}
 }
 
-func scenario(answerTime, fault string) string {
+func scenarioWithFault(answerTime, fault string) string {
 	return "world servers=3 nodes=5 zones=3 clients=300 answerTime=" + answerTime + "\n20s " + fault + "\nend 80s\n"
 }
 
 func TestReplayNamesSettingsItCannotSimulate(t *testing.T) {
-	recording := recordScenario(t, hung)
-	s := with(t, recording, func(s *v1alpha1.ServersSpec) { s.Port.IntVal, s.Overload.Observers = 99, 5 })
-	if len(s.Unsure) != 2 || !strings.Contains(s.Unsure[0], "servers.port of Presence ns/servers") {
-		t.Errorf("%q", s.Unsure)
+	recording := recordScenario(t, hungServerScenario)
+	s := replayWith(t, recording, func(s *v1alpha1.ServersSpec) { s.Port.IntVal, s.Overload.Observers = 99, 5 })
+	if len(s.Caveats) != 2 || !strings.Contains(s.Caveats[0], "servers.port of Presence ns/servers") {
+		t.Errorf("%q", s.Caveats)
 	}
-	if s := with(t, recording, answerTime(20*time.Millisecond)); len(s.Unsure) != 1 || !strings.Contains(s.Unsure[0], "3 servers") {
-		t.Errorf("%q", s.Unsure)
+	if s := replayWith(t, recording, setAnswerTime(20*time.Millisecond)); len(s.Caveats) != 1 || !strings.Contains(s.Caveats[0], "3 servers") {
+		t.Errorf("%q", s.Caveats)
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core"
 )
 
-// rest is the part of a recording after some time. It begins with a snapshot, as the recordings of controllers do.
-func rest(t *testing.T, recording []byte, after time.Duration) []byte {
+// recordingAfter is the part of a recording after some time. It begins with a snapshot, as the recordings of controllers do.
+func recordingAfter(t *testing.T, recording []byte, after time.Duration) []byte {
 	t.Helper()
 	r, err := core.NewReader(bytes.NewReader(recording))
 	if err != nil {
@@ -42,17 +42,17 @@ func TestARecordingCanBeginAtAnyTime(t *testing.T) {
 	whole := recordScenario(t, "world servers=3 nodes=5 zones=3 clients=300\n20s stop server-1 for=30s\nend 100s\n")
 	for _, after := range []time.Duration{10 * time.Second, 22 * time.Second, 40 * time.Second} {
 		t.Run(after.String(), func(t *testing.T) {
-			recording := rest(t, whole, after)
-			was := play(t, recording)
-			now := with(t, recording, func(s *v1alpha1.ServersSpec) { s.Overload.Recovery.Duration = 10 * time.Second })
+			recording := recordingAfter(t, whole, after)
+			was := readTimeline(t, recording)
+			now := replayWith(t, recording, func(s *v1alpha1.ServersSpec) { s.Overload.Recovery.Duration = 10 * time.Second })
 			if len(was.Faults) != 1 || len(now.Faults) != 1 {
 				t.Fatalf("%d and %d faults", len(was.Faults), len(now.Faults))
 			}
-			if a, b := was.Faults[0], now.Faults[0]; a.FoundAfter().Round(time.Second) != time.Second || b.Ended.Sub(a.Ended).Round(time.Second) != 5*time.Second {
+			if a, b := was.Faults[0], now.Faults[0]; a.DetectionTime().Round(time.Second) != time.Second || b.EndedAt.Sub(a.EndedAt).Round(time.Second) != 5*time.Second {
 				t.Errorf("%+v\n%+v", a, b)
 			}
 			for _, f := range failoversOf(now, "ns/server-1") {
-				if !f.Finished || f.Arrived < 90 {
+				if !f.Finished || f.ArrivedClients < 90 {
 					t.Errorf("%+v", f)
 				}
 			}

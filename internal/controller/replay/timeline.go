@@ -1,0 +1,135 @@
+package replay
+
+import "time"
+
+// Timeline is what a controller has seen, decided and done. All times are from the clock of the controller.
+type Timeline struct {
+	StartedAt time.Time `json:"began"`
+	EndedAt   time.Time `json:"ended"`
+	// TruncationNote names in a sentence the part of the recording that can't be replayed. It is empty if all
+	// can.
+	TruncationNote string `json:"missing,omitempty"`
+	// Caveats are sentences about what the recording can't show for other settings.
+	Caveats []string `json:"unsure,omitempty"`
+	// Entries are the times at which something changed, oldest first. The first one shows everything as it was
+	// at the beginning.
+	Entries []TimelineEntry `json:"moments"`
+	// Faults are the servers and nodes that failed, in the order in which they were found.
+	Faults []Fault `json:"faults"`
+}
+
+// TimelineEntry is what changed at one time. Everything else stayed as it was.
+type TimelineEntry struct {
+	At        time.Time          `json:"at"`
+	Presences []PresenceState    `json:"presences,omitempty"`
+	Servers   []ServerState      `json:"servers,omitempty"`
+	Nodes     []NodeState        `json:"nodes,omitempty"`
+	Reports   []ObserverReport   `json:"reports,omitempty"`
+	Failovers []FailoverProgress `json:"failovers,omitempty"`
+	Actions   []ControllerAction `json:"effects,omitempty"`
+}
+
+// PresenceState is the state of one Presence of servers or nodes.
+type PresenceState struct {
+	Name string `json:"name"` // "namespace/name"
+	Mode string `json:"mode"`
+	// StoppedMessage explains why failover is stopped. It is empty if it isn't.
+	StoppedMessage string `json:"stopped,omitempty"`
+	// BlockedMessage explains what isn't done now, and why. It is empty if everything is done.
+	BlockedMessage string `json:"blocked,omitempty"`
+}
+
+// ServerState is the state of one server.
+type ServerState struct {
+	Name     string `json:"name"` // "namespace/pod"
+	Presence string `json:"presence"`
+	Node     string `json:"node,omitempty"`
+	Zone     string `json:"zone,omitempty"`
+	State    string `json:"state"`
+	Reason   string `json:"reason,omitempty"`
+	Message  string `json:"message,omitempty"`
+	// Clients is how many clients the server has. A small change alone isn't shown.
+	Clients int `json:"clients"`
+	// Gone is true if its pod is gone, or if no Presence selects it any more.
+	Gone bool `json:"gone,omitempty"`
+}
+
+// NodeState is the state of one node.
+type NodeState struct {
+	Name    string `json:"name"`
+	Zone    string `json:"zone,omitempty"`
+	State   string `json:"state"`
+	Reason  string `json:"reason,omitempty"`
+	Message string `json:"message,omitempty"`
+	Gone    bool   `json:"gone,omitempty"`
+}
+
+// ObserverReport is what one observer sees of a server.
+type ObserverReport struct {
+	Server   string `json:"server"`
+	Observer string `json:"observer"`
+	// Result is a wire.ProbeResult, such as ok, slow or hung. Detail explains it.
+	Result string `json:"says"`
+	Detail string `json:"detail,omitempty"`
+	// AnswerMillis is the median answer time in milliseconds. 0: unknown.
+	AnswerMillis float64 `json:"answerMillis,omitempty"`
+}
+
+// FailoverProgress is the progress of a Failover.
+type FailoverProgress struct {
+	Name     string `json:"name"` // "namespace/name"
+	Presence string `json:"presence"`
+	Server   string `json:"server"`
+	Reason   string `json:"reason"`
+	Evidence string `json:"evidence,omitempty"`
+	// State is what the column STATE of kubectl shows, and Message explains it.
+	State   string `json:"state,omitempty"`
+	Message string `json:"message,omitempty"`
+	// Clients is how many clients should move. LeftClients is how many have left the server, ArrivedClients how many have
+	// reached another one, and LostClients how many went offline instead.
+	Clients        int `json:"clients"`
+	LeftClients    int `json:"left"`
+	ArrivedClients int `json:"arrived"`
+	LostClients    int `json:"lost,omitempty"`
+	// Targets are the servers that receive the clients.
+	Targets []string `json:"targets,omitempty"`
+	// Finished is true if the Failover has ended, and Deleted if the object was deleted.
+	Finished bool `json:"finished,omitempty"`
+	Deleted  bool `json:"gone,omitempty"`
+}
+
+// ControllerAction is one thing that the controller did.
+type ControllerAction struct {
+	// Subject is the server ("namespace/pod") or the node.
+	Subject string `json:"about"`
+	// Description is what the controller did, and Reason explains it.
+	Description string `json:"does"`
+	Reason      string `json:"why,omitempty"`
+	// Error is set if the action failed. It is empty for an action that begins.
+	Error string `json:"error,omitempty"`
+}
+
+// Fault is one failure of a server or a node.
+type Fault struct {
+	// Subject is the server ("namespace/pod") or the node.
+	Subject string `json:"about"`
+	IsNode  bool   `json:"node,omitempty"`
+	// BeganAt is when the failure began, as far as the evidence shows, and DetectedAt when the controller was
+	// sure. EndedAt is when the subject had recovered or was gone. It is zero if that wasn't recorded.
+	BeganAt    time.Time `json:"began"`
+	DetectedAt time.Time `json:"found"`
+	EndedAt    time.Time `json:"ended,omitzero"`
+	State      string    `json:"state"`
+	Reason     string    `json:"reason"`
+	// Message is the evidence at DetectedAt.
+	Message string `json:"message"`
+	// Clients is how many clients Failovers moved because of it, or would have moved in the mode Advise.
+	Clients int `json:"clients"`
+	// MovedClients is how many of them have reached another server.
+	MovedClients int `json:"moved"`
+	// FalseAlarmReason is empty for a real fault.
+	FalseAlarmReason string `json:"falseAlarm,omitempty"`
+
+	incarnation string
+	clientsLeft bool // a Failover has made clients leave it
+}

@@ -1,0 +1,319 @@
+package replay
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/controller/fake"
+	"github.com/rollcall-dev/rollcall/internal/record"
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+const (
+	// effectLatency is how long etcd and the Kubernetes API take to carry out an effect.
+	effectLatency = 10 * time.Millisecond
+	// minDecisionInterval is longer than that of a real controller, because hundreds of failures at once
+	// would take long to replay.
+	minDecisionInterval = 50 * time.Millisecond
+	// clockJumpThreshold is the shortest gap in the recording that means that the controller's clock was set.
+	// Controllers decide at least every second.
+	clockJumpThreshold = time.Hour
+	// defaultTerm is the term of a recorded controller that didn't lead at the beginning.
+	defaultTerm = 1
+)
+
+// whatIfRun runs a controller with other settings. This controller decides differently from the recorded one,
+// so the recorded results don't fit. The run takes only the evidence from the recording, and fakes carry out
+// the effects.
+type whatIfRun struct {
+	core           *core.Core
+	timeline       *timelineBuilder
+	throttle       *decisionThrottle
+	changeSettings func(*v1alpha1.Presence) error
+	now            time.Time
+
+	etcd                 *fake.Etcd
+	api                  *fake.APIServer
+	objects              objectModel
+	endpointSlices       endpointSliceModel
+	sweeps               recordedSweeps
+	clients              *clientModel
+	severers             *severerModel
+	pendingObservations  []timedObservation       // what observers would have reported about the servers in limitChanges
+	limitChanges         map[string]limitChange   // for servers whose observers would have reported something else
+	recordedQueryResults map[string]effect.Result // by the key of the effect
+	lastResult           *judge.Result
+	recordingHasDecided  bool
+	storeOutage          storeOutage
+	pendingEffects       []*pendingEffect // in progress, in the order in which they end
+}
+
+// pendingEffect is an effect that hasn't ended yet.
+type pendingEffect struct {
+	effect      effect.Effect
+	completesAt time.Time
+	// canceled is true if the effect isn't needed any more. Then it changes nothing.
+	canceled bool
+}
+
+// ReplayWith runs the recorded controller with other settings, and returns what would have happened. Before
+// that, it calls change to change the settings of each Presence. An error of change ends the replay.
+//
+// With other settings, the controller decides differently, so clients move at other times. The timeline has
+// estimates of these times.
+func (r *Recording) ReplayWith(change func(*v1alpha1.Presence) error) (*Timeline, error) {
+	decider := r.initialCore.Copy()
+	s, err := r.prepareSettings(change)
+	if err != nil {
+		return nil, err
+	}
+	reports, unsure := r.rejudgeObservations(s.limitChanges)
+	s.noteCoarseAnswerTimes(unsure)
+	x := &whatIfRun{
+		core: decider, timeline: newTimelineBuilder(r.startedAt), throttle: newDecisionThrottle(r.startedAt), changeSettings: s.applyTo, now: r.startedAt, pendingObservations: reports, limitChanges: s.limitChanges,
+		etcd: fake.NewEtcd(), api: fake.NewAPIServer(), objects: newObjectModel(), clients: newClientModel(), severers: newSevererModel(), recordedQueryResults: r.queryResults(),
+		endpointSlices: newEndpointSliceModel(decider.Installation()), sweeps: r.lastSweepReports(),
+	}
+	decider.Abandon()
+	for _, in := range decider.Known() {
+		if o, ok := in.(core.Observations); ok {
+			x.severers.adaptRecorded(o.Put)
+			continue
+		}
+		in, err := x.adaptInput(in)
+		if err != nil {
+			return nil, err
+		}
+		if o, ok := in.(core.Object); ok && o.Presence != nil { // the core knows everything else
+			decider.Take(x.now, in)
+		}
+	}
+	if !decider.Leads() { // with other settings, it leads all the time
+		decider.Take(x.now, core.Lead{Term: defaultTerm})
+	}
+	for _, e := range r.entries {
+		if e.At.Sub(x.now) < clockJumpThreshold {
+			x.advanceTo(e.At)
+		}
+		x.now = e.At
+		if e.Input == nil {
+			x.storeOutage, x.recordingHasDecided = storeOutage{e.StoreAway, e.At}, true
+			continue
+		}
+		in, err := x.adaptInput(e.Input)
+		if err != nil {
+			return nil, err
+		}
+		if in != nil {
+			if x.throttle.noteInput(e.At, in) {
+				x.decide()
+			}
+			decider.Take(e.At, in)
+		}
+	}
+	x.advanceTo(r.endTime())
+	story := x.timeline.finish(r.endTime(), r.truncationNote)
+	story.Caveats = s.caveats
+	return story, nil
+}
+
+// queryResults returns the recorded results of effects that only read from the cluster. They don't depend on
+// settings.
+func (r *Recording) queryResults() map[string]effect.Result {
+	all := map[string]effect.Result{}
+	for _, e := range r.entries {
+		done, ok := e.Input.(core.Done)
+		if !ok {
+			continue
+		}
+		switch done.Effect.Effect.(type) {
+		case effect.CheckPermission, effect.TestAdmission, effect.ReadWorkloadSelector:
+			all[done.Effect.Key()] = done.Result
+		}
+	}
+	return all
+}
+
+// advanceTo lets time pass: effects end, clients move, and the core decides whenever it wants to.
+func (x *whatIfRun) advanceTo(end time.Time) {
+	for {
+		next := timing.Earliest(timing.Latest(x.throttle.nextDecisionAt(x.core.Due()), x.throttle.lastDecisionAt.Add(minDecisionInterval)), x.clients.nextMoveAt, x.severers.nextCloseAt)
+		if len(x.pendingEffects) > 0 {
+			next = timing.Earliest(next, x.pendingEffects[0].completesAt)
+		}
+		if len(x.pendingObservations) > 0 {
+			next = timing.Earliest(next, x.pendingObservations[0].receivedAt)
+		}
+		next = timing.Latest(next, x.now) // next is earlier if the clock was set
+		if !next.Before(end) {
+			return
+		}
+		x.now = next
+		switch {
+		case len(x.pendingObservations) > 0 && !x.pendingObservations[0].receivedAt.After(next):
+			r := x.pendingObservations[0]
+			x.pendingObservations = x.pendingObservations[1:]
+			in := core.Observations{
+				Put: x.severers.adaptRecorded(map[record.ObservationKey]record.Observation{r.key: r.Observation}),
+			}
+			if x.throttle.noteInput(next, in) {
+				x.decide()
+			}
+			x.core.Take(next, in)
+		case len(x.pendingEffects) > 0 && !x.pendingEffects[0].completesAt.After(next):
+			e := x.pendingEffects[0]
+			x.pendingEffects = x.pendingEffects[1:]
+			x.completeEffect(e)
+		case !x.clients.nextMoveAt.IsZero() && !x.clients.nextMoveAt.After(next):
+			x.deliverInputs(x.clients.moveClients(next, x.lastResult))
+		case !x.severers.nextCloseAt.IsZero() && !x.severers.nextCloseAt.After(next):
+			x.deliverInputs(x.severers.closeConnections(next, x.api, x.etcd.Directives))
+		default:
+			x.decide()
+		}
+	}
+}
+
+func (x *whatIfRun) deliverInputs(all []core.Input) {
+	for _, in := range all {
+		x.core.Take(x.now, in)
+	}
+}
+
+func (x *whatIfRun) decide() {
+	d := x.core.Decide(x.now, x.storeOutage.durationAt(x.now))
+	x.lastResult = d.Result
+	x.throttle.noteDecision(x.now, d, x.timeline.addDecision(d))
+	if len(d.Stop) > 0 {
+		for _, e := range x.pendingEffects {
+			e.canceled = e.canceled || slices.Contains(d.Stop, e.effect.Key())
+		}
+	}
+	for _, eff := range d.Start {
+		switch eff.(type) {
+		case effect.Event, effect.StateChanged:
+			continue // these effects only inform people
+		}
+		x.pendingEffects = append(x.pendingEffects, &pendingEffect{effect: eff, completesAt: x.now.Add(effectLatency)})
+	}
+}
+
+// completeEffect carries out an effect, and passes the result to the core.
+func (x *whatIfRun) completeEffect(e *pendingEffect) {
+	r := effect.Result{Error: "it isn't needed any more"}
+	if !e.canceled {
+		r = x.applyEffect(e.effect)
+	}
+	r.Effect = effect.Envelope{Effect: e.effect}
+	x.core.Take(x.now, core.Done{Result: r})
+}
+
+func (x *whatIfRun) applyEffect(eff effect.Effect) (r effect.Result) {
+	x.deliverInputs(x.etcd.Apply(x.now, eff))
+	switch eff := eff.(type) {
+	case effect.CreateFailover:
+		r.Failover = x.api.Create(x.now, eff.Failover)
+		x.deliverInputs([]core.Input{core.Object{Failover: r.Failover}})
+	case effect.WriteFailoverStatus:
+		before := x.api.Failovers[eff.Failover.UID]
+		if r.Failover = x.api.Update(eff.Failover); r.Failover == nil {
+			return effect.Result{Error: "the Failover doesn't exist", Permanent: true}
+		}
+		if x.isService(r.Failover.Namespace + "/" + r.Failover.Spec.Server) {
+			x.severers.applyOrder(x.now, r.Failover, before)
+		}
+		x.deliverInputs([]core.Input{core.Object{Failover: r.Failover}})
+		x.deliverInputs(x.sweeps.reportsFor(r.Failover, x.lastResult))
+	case effect.DeleteFailover:
+		if fo := x.api.Delete(eff.UID); fo != nil {
+			x.deliverInputs([]core.Input{core.Object{Failover: fo, Deleted: true}})
+		}
+	case effect.PutDirective:
+		if !x.isService(eff.Server) {
+			x.clients.applyDirective(x.now, eff, x.lastResult)
+		}
+	case effect.DeleteDirective:
+		x.clients.stopDirective(eff.Server)
+	case effect.CountSessions:
+		r.SessionCount = x.clients.clientCount(eff.Server, eff.Incarnation)
+	case effect.SetOutOfService:
+		x.deliverInputs(x.endpointSlices.applyEffect(eff))
+	case effect.CheckPermission, effect.TestAdmission:
+		if answer, known := x.recordedQueryResults[eff.Key()]; known {
+			return answer
+		}
+		r.Confirmed = true
+	case effect.ReadWorkloadSelector:
+		return x.recordedQueryResults[eff.Key()]
+	default:
+		r.ResourceVersion, r.Confirmed = x.objects.applyEffect(x.now, eff, x.deliverInputs)
+	}
+	return r
+}
+
+// isService reports whether a server isn't a heartbeat server, so that only severers can move its clients.
+func (x *whatIfRun) isService(server string) bool { return x.lastResult.Servers[server].IsService }
+
+// adaptInput returns an input from the recording as the core should see it. It returns nil for what is different in this
+// run, such as the results of effects.
+func (x *whatIfRun) adaptInput(in core.Input) (core.Input, error) {
+	switch input := in.(type) {
+	case core.Done, core.Lead:
+		return nil, nil
+	case core.Observations:
+		if len(x.limitChanges) > 0 { // pendingObservations replaces the observations of these servers
+			input.Put = maps.Clone(input.Put)
+			maps.DeleteFunc(input.Put, func(key record.ObservationKey, _ record.Observation) bool {
+				_, other := x.limitChanges[key.Server]
+				return other
+			})
+		}
+		input.Put = x.severers.adaptRecorded(input.Put)
+		return input, nil
+	case core.Suspicions:
+		return withoutSweeps(input), nil
+	case core.Servers:
+		return x.clients.adaptRecorded(input), nil
+	case core.Directives, core.Due, core.Penalties, core.Assignments:
+		if x.recordingHasDecided {
+			return nil, nil
+		}
+		x.etcd.AddExisting(in)
+	case core.Slice:
+		return x.endpointSlices.adaptRecorded(input, !x.recordingHasDecided), nil
+	case core.Object:
+		switch {
+		case input.Failover != nil:
+			return x.adaptFailover(input), nil
+		case input.Presence != nil && !input.Deleted:
+			input.Presence = input.Presence.DeepCopy()
+			if err := x.changeSettings(input.Presence); err != nil {
+				return nil, err
+			}
+			input.Presence.Generation++ // otherwise the core doesn't look at the spec again
+		}
+		return x.objects.adaptRecorded(input), nil
+	}
+	return in, nil
+}
+
+// adaptFailover takes over the Failovers that existed at the beginning, and those that people create and delete.
+func (x *whatIfRun) adaptFailover(input core.Object) core.Input {
+	fo, known := input.Failover, x.api.Failovers[input.Failover.UID] != nil
+	switch {
+	case input.Deleted && known:
+		return core.Object{Failover: x.api.Delete(fo.UID), Deleted: true}
+	case input.Deleted, known, x.recordingHasDecided && fo.Spec.Reason != v1alpha1.FailoverDrain:
+		return nil
+	case x.recordingHasDecided:
+		fo = fo.DeepCopy()
+		fo.Status = v1alpha1.FailoverStatus{}
+	}
+	x.api.AddExisting(fo)
+	return core.Object{Failover: fo}
+}
