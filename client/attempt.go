@@ -46,7 +46,7 @@ func (c *Client) attemptConnect(ctx context.Context, action dialAction) (*sessio
 	}
 	nc, err := c.cfg.Dialer(ctx, "tcp", action.address)
 	if err == nil && c.cfg.TLS != nil {
-		nc, err = certificate.Handshake(ctx, nc, action.address, c.cfg.TLS)
+		nc, err = certificate.ClientHandshake(ctx, nc, action.address, c.cfg.TLS)
 	}
 	if err != nil {
 		return fail(err, routingHints{})

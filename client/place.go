@@ -79,7 +79,7 @@ type idleStats struct {
 }
 
 func (s *idleStats) record(silence time.Duration, answered bool) {
-	step := advice.Step(silence).Milliseconds()
+	step := advice.IdleBucket(silence).Milliseconds()
 	if s == nil || !s.isEnabled || step == 0 || s.total >= wire.MaxReportedIdlePeriods {
 		return
 	}

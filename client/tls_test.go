@@ -16,14 +16,14 @@ import (
 )
 
 // issueCertificate returns a certificate, and the authority that has signed it.
-func issueCertificate(t *testing.T) *certificate.Files {
+func issueCertificate(t *testing.T) *certificate.Reloader {
 	t.Helper()
 	dir := t.TempDir()
 	cert, key, ca := filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.key"), filepath.Join(dir, "ca.crt")
 	a := certificatetest.New(t, "test")
 	a.Issue("rollcall", cert, key)
-	a.Write(ca)
-	files, err := certificate.New(certificate.Config{Cert: cert, Key: key, CA: ca, Logger: slog.New(slog.DiscardHandler)})
+	a.WriteCACert(ca)
+	files, err := certificate.NewReloader(certificate.Config{CertFile: cert, KeyFile: key, CAFile: ca, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,10 +34,10 @@ func TestTLSSessionResumesOnAnotherServer(t *testing.T) {
 	files := issueCertificate(t)
 	servers := []*agenttest.Server{agenttest.NewServer(t, "ns/server-0"), agenttest.NewServer(t, "ns/server-1")}
 	for _, s := range servers {
-		s.EnableTLS(files.Server(false))
+		s.EnableTLS(files.ServerConfig(false))
 	}
 	resumed := make(chan bool, 10)
-	settings := files.Client("")
+	settings := files.ClientConfig("")
 	settings.Certificates = nil
 	settings.VerifyConnection = func(s tls.ConnectionState) error {
 		resumed <- s.DidResume
@@ -66,10 +66,10 @@ func TestTLSSessionResumesOnAnotherServer(t *testing.T) {
 func TestClientConnectsOverTLS(t *testing.T) {
 	s := agenttest.NewServer(t, "ns/server-0")
 	files := issueCertificate(t)
-	s.EnableTLS(files.Server(false))
+	s.EnableTLS(files.ServerConfig(false))
 	config := client.Config{
 		Servers: []string{s.Address}, Presence: "im/android", ClientID: "c", Interval: time.Second, AckTimeout: faultAckTimeout,
-		TLS: files.Client(""),
+		TLS: files.ClientConfig(""),
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

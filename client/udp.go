@@ -27,10 +27,10 @@ const maxUDPTrials = 3
 type udpChannel struct {
 	conn         net.Conn
 	now          func() time.Time
-	receiveCodec *datagram.Client // only for the reading goroutine
+	receiveCodec *datagram.ClientCipher // only for the reading goroutine
 
 	mu             sync.Mutex
-	sendCodec      *datagram.Client
+	sendCodec      *datagram.ClientCipher
 	counter        uint32
 	unanswered     []sentDatagram // the latest ones, oldest first
 	intervalMillis uint32         // sent to the server; 0: as in CONNECT
@@ -78,11 +78,11 @@ func (c *Client) openUDPChannel(ctx context.Context, user paho.UserProperties) *
 		if err != nil {
 			return nil, err
 		}
-		ch := &udpChannel{now: c.cfg.Clock.Now, serverTimeMillis: grant.Time, serverTimeReceivedAt: at, readerDone: make(chan struct{})}
-		if ch.sendCodec, err = datagram.NewClient(grant.Session, grant.Key); err != nil {
+		ch := &udpChannel{now: c.cfg.Clock.Now, serverTimeMillis: grant.TimeMillis, serverTimeReceivedAt: at, readerDone: make(chan struct{})}
+		if ch.sendCodec, err = datagram.NewClientCipher(grant.Session, grant.Key); err != nil {
 			return nil, err
 		}
-		if ch.receiveCodec, err = datagram.NewClient(grant.Session, grant.Key); err != nil {
+		if ch.receiveCodec, err = datagram.NewClientCipher(grant.Session, grant.Key); err != nil {
 			return nil, err
 		}
 		ch.conn, err = c.cfg.Dialer(ctx, "udp", grant.Address)
@@ -106,7 +106,7 @@ func (u *udpChannel) send(k datagram.Kind, at time.Time) uint32 {
 	}
 	var b [datagram.Size]byte
 	u.sendCodec.Seal(b[:], datagram.Message{
-		Kind: k, Counter: u.counter, Time: u.serverTimeMillis + uint64(max(u.now().Sub(u.serverTimeReceivedAt), 0).Milliseconds()), Interval: u.intervalMillis,
+		Kind: k, Counter: u.counter, TimeMillis: u.serverTimeMillis + uint64(max(u.now().Sub(u.serverTimeReceivedAt), 0).Milliseconds()), IntervalMillis: u.intervalMillis,
 	})
 	_, _ = u.conn.Write(b[:]) // if this fails, Read returns the error
 	return u.counter
@@ -130,8 +130,8 @@ func (u *udpChannel) recordReply(m datagram.Message) (r datagramReplyEvent) {
 		}
 		u.unanswered = u.unanswered[1:]
 	}
-	if m.Kind != datagram.Gone && (m.Time > u.serverTimeMillis || m.Kind == datagram.Skewed && !r.sentAt.IsZero()) {
-		u.serverTimeMillis, u.serverTimeReceivedAt = m.Time, u.now()
+	if m.Kind != datagram.KindSessionGone && (m.TimeMillis > u.serverTimeMillis || m.Kind == datagram.KindClockSkew && !r.sentAt.IsZero()) {
+		u.serverTimeMillis, u.serverTimeReceivedAt = m.TimeMillis, u.now()
 	}
 	return r
 }
@@ -164,7 +164,7 @@ func (u *udpChannel) sendLeave(timeout time.Duration) error {
 	<-u.readerDone
 	b, first := make([]byte, datagram.Size+1), uint32(0)
 	for range maxLeaveAttempts {
-		counter := u.send(datagram.Leave, u.now())
+		counter := u.send(datagram.KindLeave, u.now())
 		first = cmp.Or(first, counter)
 		_ = u.conn.SetReadDeadline(time.Now().Add(timeout / maxLeaveAttempts))
 		for {
@@ -173,11 +173,11 @@ func (u *udpChannel) sendLeave(timeout time.Duration) error {
 				break
 			}
 			m, err := u.receiveCodec.Open(b[:n])
-			if err == nil && m.Kind == datagram.Skewed {
+			if err == nil && m.Kind == datagram.KindClockSkew {
 				u.recordReply(m)
 				break // repeat it with the server's time
 			}
-			if err == nil && (m.Kind == datagram.Gone || m.Kind == datagram.OK && m.Counter >= first) {
+			if err == nil && (m.Kind == datagram.KindSessionGone || m.Kind == datagram.KindOK && m.Counter >= first) {
 				return nil
 			}
 		}
@@ -195,7 +195,7 @@ func (l *eventLoop) sendUDPHeartbeat(s *session) bool {
 	}
 	if s.udp.isTCPClosed || !s.udp.hasAnswered && s.udp.trialsSent < maxUDPTrials {
 		s.udp.trialsSent++
-		s.udp.send(datagram.Beat, l.lastStepAt)
+		s.udp.send(datagram.KindHeartbeat, l.lastStepAt)
 	}
 	return s.udp.isTCPClosed
 }
@@ -206,13 +206,13 @@ func (l *eventLoop) handleDatagramReply(s *session, r datagramReplyEvent) {
 	switch k := r.message.Kind; {
 	case r.sentAt.IsZero():
 		return
-	case k == datagram.Gone && s.udp.isTCPClosed:
+	case k == datagram.KindSessionGone && s.udp.isTCPClosed:
 		l.step(sessionLostEvent{})
 		return
-	case k == datagram.Gone:
+	case k == datagram.KindSessionGone:
 		return // the server also ends the connection
-	case k == datagram.Skewed: // the clocks differ: send it again with the server's time
-		s.udp.send(datagram.Beat, r.sentAt)
+	case k == datagram.KindClockSkew: // the clocks differ: send it again with the server's time
+		s.udp.send(datagram.KindHeartbeat, r.sentAt)
 		return
 	case !s.udp.hasAnswered:
 		s.udp.hasAnswered = true
@@ -224,8 +224,8 @@ func (l *eventLoop) handleDatagramReply(s *session, r datagramReplyEvent) {
 	if l.activeSession != s || !s.udp.isTCPClosed {
 		return
 	}
-	switch serverInterval := r.message.Interval; {
-	case r.message.Kind == datagram.Draining:
+	switch serverInterval := r.message.IntervalMillis; {
+	case r.message.Kind == datagram.KindDraining:
 		l.step(disconnectEvent{refusal: &Refusal{"datagram", packets.DisconnectUseAnotherServer, "clients are moved away from here"}})
 	case serverInterval < r.sentIntervalMillis && r.sentIntervalMillis == 1000*uint32(l.machine.intervals.declaredSeconds): // the server refuses an interval that is this long
 		l.step(intervalRefusedEvent{uint16(serverInterval / 1000)})

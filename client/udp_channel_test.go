@@ -21,12 +21,12 @@ func TestDatagramIsResentWithServerTimeAfterClockStop(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	sessionID := datagram.Session{Place: 65, Arrival: 7}
-	server, err := datagram.NewServer([datagram.KeySize]byte{1})
+	sessionID := datagram.SessionID{Slot: 65, Arrival: 7}
+	server, err := datagram.NewServerCipher([datagram.KeySize]byte{1})
 	if err != nil {
 		t.Fatal(err)
 	}
-	codec, err := datagram.NewClient(sessionID, server.Key(sessionID))
+	codec, err := datagram.NewClientCipher(sessionID, server.SessionKey(sessionID))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,24 +49,24 @@ func TestDatagramIsResentWithServerTimeAfterClockStop(t *testing.T) {
 	}
 	now = now.Add(time.Second)
 	decided := now
-	l.send(datagram.Beat, decided)
-	if m := readDatagram(); m.Counter != 1 || m.Time != 6000 {
+	l.send(datagram.KindHeartbeat, decided)
+	if m := readDatagram(); m.Counter != 1 || m.TimeMillis != 6000 {
 		t.Fatalf("the first datagram is %+v, want counter 1 and time 6000", m)
 	}
 	now = now.Add(100 * time.Millisecond)
-	skewed := datagram.Message{Kind: datagram.Skewed, Session: sessionID, Counter: 1, Time: 66_000}
+	skewed := datagram.Message{Kind: datagram.KindClockSkew, Session: sessionID, Counter: 1, TimeMillis: 66_000}
 	r := l.recordReply(skewed)
 	new(eventLoop).handleDatagramReply(&session{udp: l}, r)
 	now = now.Add(time.Hour)
 	new(eventLoop).handleDatagramReply(&session{udp: l}, l.recordReply(skewed)) // the network has repeated the answer
-	if m := readDatagram(); m.Counter != 2 || m.Time != 66_000 || !r.sentAt.Equal(decided) {
+	if m := readDatagram(); m.Counter != 2 || m.TimeMillis != 66_000 || !r.sentAt.Equal(decided) {
 		t.Errorf("the repeated datagram is %+v, decided at %v; want counter 2, time 66000, decided at %v", m, r.sentAt, decided)
 	}
-	l.send(datagram.Beat, now)
-	if m := readDatagram(); m.Counter != 3 || m.Time != 66_000+uint64(time.Hour.Milliseconds()) {
+	l.send(datagram.KindHeartbeat, now)
+	if m := readDatagram(); m.Counter != 3 || m.TimeMillis != 66_000+uint64(time.Hour.Milliseconds()) {
 		t.Errorf("the next datagram is %+v, want counter 3, and a time one hour later", m)
 	}
-	if r := l.recordReply(datagram.Message{Kind: datagram.OK, Counter: 2, Time: 66_100}); !r.sentAt.Equal(decided) {
+	if r := l.recordReply(datagram.Message{Kind: datagram.KindOK, Counter: 2, TimeMillis: 66_100}); !r.sentAt.Equal(decided) {
 		t.Errorf("the repeated heartbeat has the time %v, want the time of the first attempt", r.sentAt)
 	}
 }

@@ -28,12 +28,12 @@ func startTLSServers(t *testing.T, count int) (*servers.Site, *tls.Config) {
 	cert, key, ca := filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.key"), filepath.Join(dir, "ca.crt")
 	a := certificatetest.New(t, "test")
 	a.Issue("rollcall", cert, key)
-	a.Write(ca)
-	files, err := certificate.New(certificate.Config{CA: ca, Logger: slog.New(slog.DiscardHandler)})
+	a.WriteCACert(ca)
+	files, err := certificate.NewReloader(certificate.Config{CAFile: ca, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return servers.Start(t, servers.Config{Servers: count, Cert: cert, Key: key}), files.Client("")
+	return servers.Start(t, servers.Config{Servers: count, Cert: cert, Key: key}), files.ClientConfig("")
 }
 
 // trackingDialer counts the connections of a client. It can drop the client's datagrams.

@@ -48,7 +48,7 @@ func TestServerWorksWithIPv6Only(t *testing.T) {
 	p := newPKI(t)
 	a := startServer(t, storetest.StartEndpoints(t), "a", func(c *server.Config) {
 		c.Listen, c.ListenBeats, c.ListenWebSocket, c.ListenTLS, c.ListenUDP = "[::1]:0", "[::1]:0", "[::1]:0", "[::1]:0", "[::1]:0"
-		c.TLS, c.ConnectionsPerAddress = p.server.Server(false), 1
+		c.TLS, c.ConnectionsPerAddress = p.server.ServerConfig(false), 1
 	})
 	if got := readServerRecord(t, a.store, a.name); !strings.HasPrefix(got.Address, "[::1]:") || !strings.HasPrefix(got.HTTPAddress, "[::1]:") {
 		t.Errorf("the server's record has the addresses %q and %q, want [::1]", got.Address, got.HTTPAddress)

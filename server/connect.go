@@ -202,7 +202,7 @@ func (p *clientPeer) authenticate(c mqtt.Connect) *refusal {
 	e := &p.extras.connecting
 	principal, err := p.server.cfg.Authenticator.Authenticate(ctx, auth.Credentials{
 		Namespace: e.key.Namespace, Presence: e.key.Presence, ClientID: c.ClientID, Kind: p.presence.Kind,
-		Password: c.Password, Remote: p.link.Remote, Certificate: certificate.OfClient(p.server.cfg.TLS, p.link.TLS()),
+		Password: c.Password, Remote: p.link.Remote, Certificate: certificate.VerifiedClientCert(p.server.cfg.TLS, p.link.TLS()),
 	})
 	switch {
 	case errors.Is(err, auth.ErrCredentials):

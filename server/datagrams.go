@@ -30,7 +30,7 @@ type datagramHandler struct {
 	server            *Server
 	socket            *transport.UDP
 	advertisedAddress string
-	sealer            *datagram.Server
+	sealer            *datagram.ServerCipher
 	forgeries         forgeryLimiter
 	// intervalChanges limits how often intervals change, because each change is written to the store.
 	intervalChanges tokenBucket
@@ -44,7 +44,7 @@ func newDatagramHandler(s *Server) (*datagramHandler, error) {
 	d := &datagramHandler{server: s, socket: socket, forgeries: forgeryLimiter{seed: maphash.MakeSeed()}, intervalChanges: tokenBucket{rate: s.cfg.ConnectRate, burst: float64(s.cfg.ConnectBurst)}}
 	var key [datagram.KeySize]byte
 	_, _ = rand.Read(key[:]) // never fails
-	if d.sealer, err = datagram.NewServer(key); err == nil {
+	if d.sealer, err = datagram.NewServerCipher(key); err == nil {
 		d.advertisedAddress, err = s.advertisedUDPAddress(socket.Addr())
 	}
 	if err != nil {
@@ -77,9 +77,9 @@ func (p *clientPeer) canUseDatagrams(c mqtt.Connect) bool {
 
 // keyGrantProperty returns the user property of CONNACK with the key for datagrams.
 func (d *datagramHandler) keyGrantProperty(place session.Place, arrival uint64, now session.Tick) mqtt.UserProperty {
-	sessionID := datagram.Session{Place: uint32(place), Arrival: arrival}
+	sessionID := datagram.SessionID{Slot: uint32(place), Arrival: arrival}
 	return mqtt.UserProperty{Name: wire.PropUDP, Value: datagram.Grant{
-		Address: d.advertisedAddress, Session: sessionID, Key: d.sealer.Key(sessionID), Time: tickToMillis(now),
+		Address: d.advertisedAddress, Session: sessionID, Key: d.sealer.SessionKey(sessionID), TimeMillis: tickToMillis(now),
 	}.Format()}
 }
 
@@ -105,26 +105,26 @@ func (d *datagramHandler) handle(b []byte, from netip.AddrPort, m transport.Mome
 	}
 	now := tickToMillis(m.Stamp.Tick)
 	// Trust a datagram only if the client sent it a moment ago, and after the last pause of this process.
-	m.Trusted = request.Time > tickToMillis(d.server.clock.Woke()) && int64(now-request.Time) <= session.GapAfter.Milliseconds()
-	answer := datagram.Message{Session: request.Session, Counter: request.Counter, Time: now}
+	m.Trusted = request.TimeMillis > tickToMillis(d.server.clock.Woke()) && int64(now-request.TimeMillis) <= session.GapAfter.Milliseconds()
+	answer := datagram.Message{Session: request.Session, Counter: request.Counter, TimeMillis: now}
 	var outcome session.Outcome
-	switch skew := int64(now - request.Time); {
+	switch skew := int64(now - request.TimeMillis); {
 	case skew > maxDatagramSkew.Milliseconds() || skew < -maxDatagramSkew.Milliseconds():
-		answer.Kind = datagram.Skewed
-		outcome = d.server.sessions.Spend(session.Place(request.Session.Place), request.Session.Arrival, request.Counter)
-	case request.Kind == datagram.Leave:
-		answer.Kind = datagram.OK
+		answer.Kind = datagram.KindClockSkew
+		outcome = d.server.sessions.Spend(session.Place(request.Session.Slot), request.Session.Arrival, request.Counter)
+	case request.Kind == datagram.KindLeave:
+		answer.Kind = datagram.KindOK
 		outcome = d.handleLeave(request)
 	default:
-		answer.Kind, answer.Interval, outcome = d.handleHeartbeat(request, m)
+		answer.Kind, answer.IntervalMillis, outcome = d.handleHeartbeat(request, m)
 	}
 	switch {
 	case outcome == session.Replayed:
 		return d.drop(from, refusals.DatagramReplayed)
-	case outcome == session.Accepted && answer.Kind == datagram.Skewed:
+	case outcome == session.Accepted && answer.Kind == datagram.KindClockSkew:
 		d.drop(from, refusals.DatagramSkew) // the answer has the right time, and the client tries again
 	case outcome == session.Ended:
-		answer = datagram.Message{Kind: datagram.Gone, Session: request.Session, Counter: request.Counter}
+		answer = datagram.Message{Kind: datagram.KindSessionGone, Session: request.Session, Counter: request.Counter}
 	}
 	d.server.metrics.datagramsByAnswer[answer.Kind].Inc()
 	d.sealer.Seal(b, answer)
@@ -135,12 +135,12 @@ func (d *datagramHandler) handle(b []byte, from netip.AddrPort, m transport.Mome
 // decrypts such a datagram even if many forged datagrams came from its address. An attacker can forge any
 // address, but knows the session only after seeing the client's datagrams.
 func (d *datagramHandler) namesLiveSession(b []byte) bool {
-	sessionID, counter, ok := datagram.Peek(b)
-	return ok && d.server.sessions.Expects(session.Place(sessionID.Place), sessionID.Arrival, counter)
+	sessionID, counter, ok := datagram.PeekRequest(b)
+	return ok && d.server.sessions.Expects(session.Place(sessionID.Slot), sessionID.Arrival, counter)
 }
 
 func (d *datagramHandler) handleHeartbeat(request datagram.Message, m transport.Moment) (answer datagram.Kind, interval uint32, o session.Outcome) {
-	s, place := d.server, session.Place(request.Session.Place)
+	s, place := d.server, session.Place(request.Session.Slot)
 	h, o := s.sessions.Datagram(place, request.Session.Arrival, request.Counter, m.Stamp.Tick, m.Trusted)
 	if o != session.Accepted {
 		return 0, 0, o
@@ -149,12 +149,12 @@ func (d *datagramHandler) handleHeartbeat(request datagram.Message, m transport.
 	if h.Attend && m.Trusted {
 		s.recorder.Packet(sessionKeyOf(h.Class, h.Client), m.Revision, m.Stamp.Gaps)
 	}
-	if requested := time.Duration(request.Interval) * time.Millisecond; request.Interval != 0 && requested != h.Interval {
+	if requested := time.Duration(request.IntervalMillis) * time.Millisecond; request.IntervalMillis != 0 && requested != h.Interval {
 		h.Interval = d.changeInterval(request, h, requested)
 	}
-	answer = datagram.OK
+	answer = datagram.KindOK
 	if s.isRedirectActive(h.Told) {
-		answer = datagram.Draining
+		answer = datagram.KindDraining
 		if s.sessions.HasHeard(place, request.Session.Arrival) {
 			s.drain.MarkRedirected(time.Now(), sessionKeyOf(h.Class, h.Client))
 		}
@@ -170,7 +170,7 @@ func (d *datagramHandler) changeInterval(request datagram.Message, h session.Hea
 	presence, known := d.server.cfg.Presences.Lookup(h.Class.Namespace, h.Class.Presence)
 	interval := presence.Anywhere().Interval(requested, false)
 	if !known || requested > interval || interval == h.Interval || !d.intervalChanges.take(time.Now()) ||
-		!d.server.sessions.RenewAt(session.Place(request.Session.Place), request.Session.Arrival, presence.Lease(interval)) {
+		!d.server.sessions.RenewAt(session.Place(request.Session.Slot), request.Session.Arrival, presence.Lease(interval)) {
 		return h.Interval
 	}
 	d.server.recorder.Renew(sessionKeyOf(h.Class, h.Client), request.Session.Arrival, interval)
@@ -179,7 +179,7 @@ func (d *datagramHandler) changeInterval(request datagram.Message, h session.Hea
 
 // handleLeave ends the session of a client that leaves on purpose.
 func (d *datagramHandler) handleLeave(request datagram.Message) session.Outcome {
-	v, o := d.server.sessions.Depart(session.Place(request.Session.Place), request.Session.Arrival, request.Counter)
+	v, o := d.server.sessions.Depart(session.Place(request.Session.Slot), request.Session.Arrival, request.Counter)
 	if o != session.Accepted {
 		return o
 	}

@@ -15,12 +15,12 @@ import (
 func BenchmarkHeartbeats(b *testing.B) {
 	files := newPKI(b)
 	a := startServer(b, storetest.Start(b).Endpoints(), "a", func(c *server.Config) {
-		c.ListenTLS, c.TLS = "127.0.0.1:0", files.server.Server(false)
+		c.ListenTLS, c.TLS = "127.0.0.1:0", files.server.ServerConfig(false)
 	})
 	for name, dial := range map[string]func() (net.Conn, error){
 		"plain": func() (net.Conn, error) { return net.Dial("tcp", a.addr()) },
 		"TLS": func() (net.Conn, error) {
-			return tls.Dial("tcp", a.AddrTLS().String(), files.client.Client("rollcall"))
+			return tls.Dial("tcp", a.AddrTLS().String(), files.client.ClientConfig("rollcall"))
 		},
 	} {
 		b.Run(name, func(b *testing.B) {

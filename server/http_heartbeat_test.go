@@ -293,9 +293,9 @@ func TestClientCertificateAllowsHTTPSHeartbeats(t *testing.T) {
 	t.Parallel()
 	p := newPKI(t)
 	a := startServer(t, storetest.StartEndpoints(t), "a", func(c *server.Config) {
-		c.Authenticator, c.ListenBeatsTLS, c.TLS = &revokingAuthenticator{}, "127.0.0.1:0", p.server.Server(false)
+		c.Authenticator, c.ListenBeatsTLS, c.TLS = &revokingAuthenticator{}, "127.0.0.1:0", p.server.ServerConfig(false)
 	})
-	r := newHTTPClient(t, "https://"+a.AddrOf(transport.HTTPS).String(), "", p.client.Client("rollcall"))
+	r := newHTTPClient(t, "https://"+a.AddrOf(transport.HTTPS).String(), "", p.client.ClientConfig("rollcall"))
 	reused := 0
 	for range 5 {
 		ctx := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{GotConn: func(i httptrace.GotConnInfo) {

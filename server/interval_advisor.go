@@ -37,7 +37,7 @@ type intervalAdvisor struct {
 type networkKey struct{ presence, network string }
 
 type networkStats struct {
-	advice.Tally
+	advice.IdleStats
 	advisedInterval time.Duration
 }
 
@@ -71,13 +71,13 @@ func (o *intervalAdvisor) addReport(key networkKey, client string, reported []wi
 		answered.Add(float64(r.Survived))
 		lost.Add(float64(r.Lost))
 		if t != nil {
-			t.Add(clientHash, time.Duration(r.Interval)*time.Millisecond, r.Survived, r.Lost)
+			t.AddReport(clientHash, time.Duration(r.Interval)*time.Millisecond, r.Survived, r.Lost)
 		}
 	}
 	if t == nil {
 		return
 	}
-	if best := t.Max(t.advisedInterval); best != t.advisedInterval {
+	if best := t.MaxSafeInterval(t.advisedInterval); best != t.advisedInterval {
 		t.advisedInterval = best
 		o.rebuildAdvice()
 	}

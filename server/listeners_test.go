@@ -29,11 +29,11 @@ func TestAllListenersBehaveTheSame(t *testing.T) {
 			a := &tcpOrTLSServer{testServer: startServer(t, storetest.StartEndpoints(t), "a", func(cfg *server.Config) {
 				cfg.Loops = c.loops
 				if c.tls {
-					cfg.ListenTLS, cfg.TLS = "127.0.0.1:0", files.server.Server(false)
+					cfg.ListenTLS, cfg.TLS = "127.0.0.1:0", files.server.ServerConfig(false)
 				}
 			})}
 			if c.tls {
-				a.clientTLS = files.client.Client("rollcall")
+				a.clientTLS = files.client.ClientConfig("rollcall")
 			}
 			for _, c := range listenerTestCases {
 				t.Run(c.name, func(t *testing.T) { c.run(t, a) })

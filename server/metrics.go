@@ -35,8 +35,8 @@ func newMetrics(s *Server, reg prometheus.Registerer) *metrics {
 	}, []string{"answer"})
 	reg.MustRegister(answers)
 	m.datagramsByAnswer = map[datagram.Kind]prometheus.Counter{
-		datagram.OK: answers.WithLabelValues("ok"), datagram.Draining: answers.WithLabelValues("draining"),
-		datagram.Gone: answers.WithLabelValues("gone"), datagram.Skewed: answers.WithLabelValues("skewed"),
+		datagram.KindOK: answers.WithLabelValues("ok"), datagram.KindDraining: answers.WithLabelValues("draining"),
+		datagram.KindSessionGone: answers.WithLabelValues("gone"), datagram.KindClockSkew: answers.WithLabelValues("skewed"),
 	}
 
 	gauge := func(name, help string, labels prometheus.Labels, f func() float64) {

@@ -88,7 +88,7 @@ func (o *originPolicy) setCORSHeaders(h http.Header, origin string) bool {
 
 // allowWebSocketOrigin reports whether a web page may open a WebSocket, and answers the request if not.
 func (s *Server) allowWebSocketOrigin(w http.ResponseWriter, r *http.Request) bool {
-	return s.checkOrigin(w, r, certificate.OfClient(s.cfg.TLS, r.TLS) != nil)
+	return s.checkOrigin(w, r, certificate.VerifiedClientCert(s.cfg.TLS, r.TLS) != nil)
 }
 
 func (s *Server) checkOrigin(w http.ResponseWriter, r *http.Request, usesCertificate bool) bool {
@@ -106,7 +106,7 @@ func (s *Server) handleCORS(w http.ResponseWriter, r *http.Request) bool {
 	origin := r.Header.Get("Origin")
 	isAllowed := s.originPolicy.setCORSHeaders(w.Header(), origin)
 	if r.Method != http.MethodOptions || origin == "" || r.Header.Get("Access-Control-Request-Method") == "" {
-		return s.checkOrigin(w, r, r.Header.Get("Authorization") == "" && certificate.OfClient(s.cfg.TLS, r.TLS) != nil)
+		return s.checkOrigin(w, r, r.Header.Get("Authorization") == "" && certificate.VerifiedClientCert(s.cfg.TLS, r.TLS) != nil)
 	}
 	if !isAllowed {
 		s.refuseOrigin(w, r, originNotAllowedDetail(origin))

@@ -146,9 +146,9 @@ func TestWildcardOriginCantUseClientCertificate(t *testing.T) {
 	p := newPKI(t)
 	for allowed, want := range map[string]int{"*": http.StatusForbidden, pageOrigin: http.StatusOK} {
 		a := startServer(t, storetest.StartEndpoints(t), "a", withAllowedOrigins(allowed), func(c *server.Config) {
-			c.Authenticator, c.ListenBeatsTLS, c.TLS = &revokingAuthenticator{}, "127.0.0.1:0", p.server.Server(false)
+			c.Authenticator, c.ListenBeatsTLS, c.TLS = &revokingAuthenticator{}, "127.0.0.1:0", p.server.ServerConfig(false)
 		})
-		r := newHTTPClient(t, "https://"+a.AddrOf(transport.HTTPS).String(), "", p.client.Client("rollcall"))
+		r := newHTTPClient(t, "https://"+a.AddrOf(transport.HTTPS).String(), "", p.client.ClientConfig("rollcall"))
 		r.origin = pageOrigin
 		if got := r.request(http.MethodPost, "/v1/beats/im/phone/car-1", ""); got.status != want {
 			t.Errorf("with origin %s allowed: got %+v", allowed, got)

@@ -74,12 +74,12 @@ func startBehindProxy(t *testing.T, authenticator auth.Authenticator, loops int)
 	}
 	a := startServer(t, storetest.StartEndpoints(t), "a", func(c *server.Config) {
 		const any = "127.0.0.1:0"
-		c.Authenticator, c.TLS, c.Listeners, c.Loops = authenticator, files.server.Server(false), options, loops
+		c.Authenticator, c.TLS, c.Listeners, c.Loops = authenticator, files.server.ServerConfig(false), options, loops
 		c.ListenTLS, c.ListenBalanced, c.ListenWebSocket, c.ListenWebSocketTLS = any, any, any, any
 	})
 	plain := func(_ *testing.T, c net.Conn) (net.Conn, error) { return c, nil }
 	secure := func(t *testing.T, c net.Conn) (net.Conn, error) {
-		s := tls.Client(c, files.client.Client("rollcall"))
+		s := tls.Client(c, files.client.ClientConfig("rollcall"))
 		return s, s.HandshakeContext(t.Context())
 	}
 	web := func(over func(*testing.T, net.Conn) (net.Conn, error)) func(*testing.T, net.Conn) (net.Conn, error) {

@@ -148,6 +148,6 @@ func (c *listCaller) mayWatch(class *session.Class) bool {
 // checked.
 func (c *listCaller) authenticate(namespace, presence string) (auth.Principal, error) {
 	return c.server.cfg.Authenticator.Authenticate(c.request.Context(), auth.Credentials{
-		Namespace: namespace, Presence: presence, Password: []byte(requestToken(c.request)), Remote: func() string { return c.request.RemoteAddr }, Certificate: certificate.OfClient(c.server.cfg.TLS, c.request.TLS),
+		Namespace: namespace, Presence: presence, Password: []byte(requestToken(c.request)), Remote: func() string { return c.request.RemoteAddr }, Certificate: certificate.VerifiedClientCert(c.server.cfg.TLS, c.request.TLS),
 	})
 }

@@ -68,7 +68,7 @@ func TestReplacedServerDisconnectsItsClients(t *testing.T) {
 	twin := func(incarnation string) (*server.Server, <-chan error) {
 		s, err := server.New(server.Config{
 			Name: "twin", Namespace: "rollcall-system", Incarnation: incarnation, Listen: "127.0.0.1:0", ListenTLS: "127.0.0.1:0",
-			ListenWebSocket: "127.0.0.1:0", TLS: p.server.Server(false), Capacity: 10, Store: openStore(t, endpoints), Presences: testPresences,
+			ListenWebSocket: "127.0.0.1:0", TLS: p.server.ServerConfig(false), Capacity: 10, Store: openStore(t, endpoints), Presences: testPresences,
 			Authenticator: passwordAuthenticator{}, Logger: testLogger(t), Registerer: prometheus.NewRegistry(), Loops: configuredLoops(),
 		})
 		if err != nil {
@@ -84,7 +84,7 @@ func TestReplacedServerDisconnectsItsClients(t *testing.T) {
 	first, ended := twin("twin.1")
 	connectOverWebSocket(t, dialWebSocket(t, "ws://"+first.AddrOf(transport.WebSocket).String(), nil, "mqtt"), "web")
 	mustConnect(t, first.Addr().String(), withClientID("plain"))
-	conn, err := tls.Dial("tcp", first.AddrTLS().String(), p.client.Client("rollcall"))
+	conn, err := tls.Dial("tcp", first.AddrTLS().String(), p.client.ClientConfig("rollcall"))
 	if err != nil {
 		t.Fatal(err)
 	}

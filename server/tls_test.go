@@ -48,7 +48,7 @@ func (d *revokingAuthenticator) Revalidate(_, _, principal string) auth.Rights {
 type testPKI struct {
 	authority             *certificatetest.Authority
 	cert, key, ca         string
-	server, client        *certificate.Files
+	server, client        *certificate.Reloader
 	clientCert, clientKey string
 }
 
@@ -57,19 +57,19 @@ func newPKI(t testing.TB) *testPKI {
 	dir := t.TempDir()
 	in := func(name string) string { return filepath.Join(dir, name) }
 	p := &testPKI{authority: certificatetest.New(t, "test"), cert: in("tls.crt"), key: in("tls.key"), ca: in("ca.crt"), clientCert: in("client.crt"), clientKey: in("client.key")}
-	p.authority.Write(p.ca)
+	p.authority.WriteCACert(p.ca)
 	p.authority.Issue("rollcall", p.cert, p.key)
 	p.authority.Issue("car-1", p.clientCert, p.clientKey)
-	files := func(c certificate.Config) *certificate.Files {
+	files := func(c certificate.Config) *certificate.Reloader {
 		c.Logger = testLogger(t)
-		f, err := certificate.New(c)
+		f, err := certificate.NewReloader(c)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return f
 	}
-	p.server = files(certificate.Config{Cert: p.cert, Key: p.key, CA: p.ca})
-	p.client = files(certificate.Config{Cert: p.clientCert, Key: p.clientKey, CA: p.ca})
+	p.server = files(certificate.Config{CertFile: p.cert, KeyFile: p.key, CAFile: p.ca})
+	p.client = files(certificate.Config{CertFile: p.clientCert, KeyFile: p.clientKey, CAFile: p.ca})
 	return p
 }
 
@@ -80,7 +80,7 @@ func dialTLS(t *testing.T, addr string, config *tls.Config, change ...func(*paho
 	if err != nil {
 		t.Fatal(err)
 	}
-	secure, err := certificate.Handshake(t.Context(), conn, addr, config)
+	secure, err := certificate.ClientHandshake(t.Context(), conn, addr, config)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -109,15 +109,15 @@ func TestClientsConnectOverTLS(t *testing.T) {
 	etcd := storetest.Start(t)
 	files := newPKI(t)
 	a := startServer(t, etcd.Endpoints(), "a", func(c *server.Config) {
-		c.Authenticator, c.ListenTLS, c.TLS = &revokingAuthenticator{}, "127.0.0.1:0", files.server.Server(false)
+		c.Authenticator, c.ListenTLS, c.TLS = &revokingAuthenticator{}, "127.0.0.1:0", files.server.ServerConfig(false)
 	})
 	addr := a.AddrTLS().String()
-	plain, err := certificate.New(certificate.Config{CA: files.ca, Logger: testLogger(t)})
+	plain, err := certificate.NewReloader(certificate.Config{CAFile: files.ca, Logger: testLogger(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	c := dialTLS(t, addr, plain.Client(""), withClientID("c"), withPassword("alice"))
+	c := dialTLS(t, addr, plain.ClientConfig(""), withClientID("c"), withPassword("alice"))
 	if c.connectErr != nil {
 		t.Fatal(c.connectErr)
 	}
@@ -128,7 +128,7 @@ func TestClientsConnectOverTLS(t *testing.T) {
 		}
 	}
 	awaitOnline(t, a, "phone", "c")
-	second := dialTLS(t, addr, plain.Client(""), withClientID("c"), withPassword("alice"))
+	second := dialTLS(t, addr, plain.ClientConfig(""), withClientID("c"), withPassword("alice"))
 	if d := c.awaitDisconnect(t); d.ReasonCode != 0x8E {
 		t.Errorf("the first connection got DISCONNECT %#x, want session taken over", d.ReasonCode)
 	}
@@ -136,7 +136,7 @@ func TestClientsConnectOverTLS(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	car := dialTLS(t, addr, files.client.Client(""), withClientID("car-1"))
+	car := dialTLS(t, addr, files.client.ClientConfig(""), withClientID("car-1"))
 	if car.connectErr != nil {
 		t.Fatalf("with a certificate: %v", car.connectErr)
 	}
@@ -144,7 +144,7 @@ func TestClientsConnectOverTLS(t *testing.T) {
 	if s, _ := readSession(t, a.store, "phone", "car-1"); s.Principal != "car-1" {
 		t.Errorf("the principal is %q, want the certificate's name, car-1", s.Principal)
 	}
-	if nobody := dialTLS(t, addr, plain.Client(""), withClientID("car-1")); nobody.connectErr == nil {
+	if nobody := dialTLS(t, addr, plain.ClientConfig(""), withClientID("car-1")); nobody.connectErr == nil {
 		t.Error("a client without a certificate and a token was accepted")
 	}
 
@@ -167,7 +167,7 @@ func TestClientsConnectOverTLS(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer conn.Close()
-		_, err = certificate.Handshake(t.Context(), conn, addr, plain.Client(""))
+		_, err = certificate.ClientHandshake(t.Context(), conn, addr, plain.ClientConfig(""))
 		return err != nil
 	})
 	a.stop()

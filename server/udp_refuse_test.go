@@ -23,7 +23,7 @@ func TestDatagramKeyIsSentOnlyOverTLS(t *testing.T) {
 		t.Error("a client got a key over plain TCP")
 	}
 	secure := func(change ...func(*paho.Connect)) string {
-		c := dialTLS(t, a.AddrTLS().String(), files.client.Client(""), append(change, withPassword("alice"))...)
+		c := dialTLS(t, a.AddrTLS().String(), files.client.ClientConfig(""), append(change, withPassword("alice"))...)
 		if c.connectErr != nil {
 			t.Fatal(c.connectErr)
 		}
@@ -39,7 +39,7 @@ func TestDatagramKeyIsSentOnlyOverTLS(t *testing.T) {
 		t.Error("a client that requested it over TLS got no key")
 	}
 	b := startServer(t, etcd.Endpoints(), "b", withDatagrams(files), func(c *server.Config) { c.ListenUDP = "" })
-	c := dialTLS(t, b.AddrTLS().String(), files.client.Client(""), asks, withPassword("alice"))
+	c := dialTLS(t, b.AddrTLS().String(), files.client.ClientConfig(""), asks, withPassword("alice"))
 	if c.connectErr != nil || c.connack.Properties.User.Get(wire.PropUDP) != "" {
 		t.Errorf("a server without a UDP listener: got error %v and properties %v, want no key", c.connectErr, c.connack.Properties.User)
 	}
@@ -51,21 +51,21 @@ func TestInvalidDatagramsGetNoAnswer(t *testing.T) {
 	a := startServer(t, etcd.Endpoints(), "a", withDatagrams(files))
 	p := connectForDatagrams(t, files, a.AddrTLS().String())
 	other := connectForDatagrams(t, files, a.AddrTLS().String(), withClientID("other"))
-	used := p.nextDatagram(datagram.Beat)
+	used := p.nextDatagram(datagram.KindHeartbeat)
 	p.send(used)
 	p.receive()
-	forged := p.nextDatagram(datagram.Beat)
+	forged := p.nextDatagram(datagram.KindHeartbeat)
 	forged[40] ^= 1
-	stolen := p.nextDatagram(datagram.Beat) // a datagram of another client, for this session
-	copy(stolen[20:], other.nextDatagram(datagram.Beat)[20:])
+	stolen := p.nextDatagram(datagram.KindHeartbeat) // a datagram of another client, for this session
+	copy(stolen[20:], other.nextDatagram(datagram.KindHeartbeat)[20:])
 	for _, c := range []struct {
 		name   string
 		b      []byte
 		reason string
 	}{
 		{"an empty datagram", nil, "datagram"},
-		{"a datagram without its first byte", p.nextDatagram(datagram.Beat)[1:], "datagram"},
-		{"a datagram with one more byte", append(p.nextDatagram(datagram.Beat), 0), "datagram"},
+		{"a datagram without its first byte", p.nextDatagram(datagram.KindHeartbeat)[1:], "datagram"},
+		{"a datagram with one more byte", append(p.nextDatagram(datagram.KindHeartbeat), 0), "datagram"},
 		{"a datagram of 1400 bytes", make([]byte, 1400), "datagram"},
 		{"a forged datagram", forged, "datagram-forged"},
 		{"a datagram with another client's session", stolen, "datagram-forged"},
@@ -74,7 +74,7 @@ func TestInvalidDatagramsGetNoAnswer(t *testing.T) {
 		before := a.refusalCount(c.reason)
 		p.send(c.b)
 		// The next datagram is answered again.
-		if m := p.roundTrip(datagram.Beat); m.Kind != datagram.OK {
+		if m := p.roundTrip(datagram.KindHeartbeat); m.Kind != datagram.KindOK {
 			t.Errorf("the next datagram after %s: got %+v, want OK", c.name, m)
 		}
 		if n := a.refusalCount(c.reason) - before; n != 1 {
@@ -96,25 +96,25 @@ func TestDatagramWithWrongTimeGetsServerTime(t *testing.T) {
 		timeOffset time.Duration
 		want       datagram.Kind
 	}{
-		{"old", datagram.Beat, -31 * time.Second, datagram.Skewed},
-		{"a heartbeat from the future", datagram.Beat, 32 * time.Second, datagram.Skewed},
-		{"an old goodbye", datagram.Leave, -31 * time.Second, datagram.Skewed},
-		{"a late heartbeat within the limit", datagram.Beat, -25 * time.Second, datagram.OK},
-		{"a heartbeat with the current time", datagram.Beat, 0, datagram.OK},
+		{"old", datagram.KindHeartbeat, -31 * time.Second, datagram.KindClockSkew},
+		{"a heartbeat from the future", datagram.KindHeartbeat, 32 * time.Second, datagram.KindClockSkew},
+		{"an old goodbye", datagram.KindLeave, -31 * time.Second, datagram.KindClockSkew},
+		{"a late heartbeat within the limit", datagram.KindHeartbeat, -25 * time.Second, datagram.KindOK},
+		{"a heartbeat with the current time", datagram.KindHeartbeat, 0, datagram.KindOK},
 	} {
 		beats, skewed := a.metricValue("rollcall_server_beats_total", "", ""), a.refusalCount("datagram-skew")
 		var requested uint64
 		m := p.roundTrip(c.kind, func(m *datagram.Message) {
-			requested = m.Time
-			m.Time += uint64(c.timeOffset.Milliseconds())
+			requested = m.TimeMillis
+			m.TimeMillis += uint64(c.timeOffset.Milliseconds())
 		})
-		if m.Kind != c.want || m.Time+10_000 < requested || m.Time > requested+60_000 {
+		if m.Kind != c.want || m.TimeMillis+10_000 < requested || m.TimeMillis > requested+60_000 {
 			t.Errorf("%s: sent at %d, got answer %+v", c.name, requested, m)
 		}
-		if counted := a.metricValue("rollcall_server_beats_total", "", "") > beats; counted != (c.want == datagram.OK) {
+		if counted := a.metricValue("rollcall_server_beats_total", "", "") > beats; counted != (c.want == datagram.KindOK) {
 			t.Errorf("%s: counted as a heartbeat: %v", c.name, counted)
 		}
-		if refused := a.refusalCount("datagram-skew") > skewed; refused != (c.want == datagram.Skewed) {
+		if refused := a.refusalCount("datagram-skew") > skewed; refused != (c.want == datagram.KindClockSkew) {
 			t.Errorf("%s: counted as refused: %v", c.name, refused)
 		}
 	}
@@ -126,18 +126,18 @@ func TestForgedDatagramsDontBlockClient(t *testing.T) {
 	a := startServer(t, etcd.Endpoints(), "a", withDatagrams(files))
 	p := connectForDatagrams(t, files, a.AddrTLS().String())
 	var key [datagram.KeySize]byte // that of an earlier process
-	forger, err := datagram.NewClient(datagram.Session{Place: p.grant.Session.Place, Arrival: 7}, key)
+	forger, err := datagram.NewClientCipher(datagram.SessionID{Slot: p.grant.Session.Slot, Arrival: 7}, key)
 	if err != nil {
 		t.Fatal(err)
 	}
 	b := make([]byte, datagram.Size)
 	for n := uint32(1); n <= 10_000 || a.refusalCount("datagram-flood") == 0; n++ {
-		forger.Seal(b, datagram.Message{Kind: datagram.Beat, Counter: n})
+		forger.Seal(b, datagram.Message{Kind: datagram.KindHeartbeat, Counter: n})
 		p.send(b)
 		if n%100 != 0 { // wait now and then, because the socket's buffer would be full
 			continue
 		}
-		if m := p.roundTrip(datagram.Beat); m.Kind != datagram.OK {
+		if m := p.roundTrip(datagram.KindHeartbeat); m.Kind != datagram.KindOK {
 			t.Fatalf("after %d forged datagrams: got %+v, want OK", n, m)
 		}
 	}
@@ -155,7 +155,7 @@ func TestNoDatagramKeyIfMaxSkewIsTooShort(t *testing.T) {
 		c.Presences = staticPresences{"im/strict": signed(29 * time.Second), "im/lax": signed(30 * time.Second)}
 	})
 	for presence, want := range map[string]bool{"im/strict": false, "im/lax": true} {
-		c := dialTLS(t, a.AddrTLS().String(), files.client.Client(""), withUserProperty(wire.PropUDP, "1"), withPassword("alice"), withUserName(presence))
+		c := dialTLS(t, a.AddrTLS().String(), files.client.ClientConfig(""), withUserProperty(wire.PropUDP, "1"), withPassword("alice"), withUserName(presence))
 		if c.connectErr != nil {
 			t.Fatal(c.connectErr)
 		}
@@ -170,17 +170,17 @@ func TestRestartedServerIgnoresOldDatagramKeys(t *testing.T) {
 	etcd, files := storetest.Start(t), newPKI(t)
 	a := startServer(t, etcd.Endpoints(), "a", withDatagrams(files))
 	p := connectForDatagrams(t, files, a.AddrTLS().String())
-	if m := p.roundTrip(datagram.Beat); m.Kind != datagram.OK {
+	if m := p.roundTrip(datagram.KindHeartbeat); m.Kind != datagram.KindOK {
 		t.Fatalf("got answer %+v, want OK", m)
 	}
 	at := a.AddrUDP().String()
 	a.stop()
 	again := startServer(t, etcd.Endpoints(), "a", withDatagrams(files), func(c *server.Config) { c.ListenUDP = at })
-	p.send(p.nextDatagram(datagram.Beat))
+	p.send(p.nextDatagram(datagram.KindHeartbeat))
 	eventually(t, "the old datagram is refused", func() bool { return again.refusalCount("datagram-forged") == 1 })
 	fresh := connectForDatagrams(t, files, again.AddrTLS().String(), withClientID("fresh"))
 	fresh.conn = p.conn // otherwise it would read an answer to an old question first
-	if m := fresh.roundTrip(datagram.Beat); m.Kind != datagram.OK {
+	if m := fresh.roundTrip(datagram.KindHeartbeat); m.Kind != datagram.KindOK {
 		t.Errorf("got answer %+v, want OK", m)
 	}
 }
@@ -189,7 +189,7 @@ func TestInvalidDatagramConfigIsRefused(t *testing.T) {
 	t.Parallel()
 	files := newPKI(t)
 	good := server.Config{
-		Name: "a", Namespace: "n", Incarnation: "i", Capacity: 1, ListenTLS: "127.0.0.1:0", TLS: files.server.Server(false),
+		Name: "a", Namespace: "n", Incarnation: "i", Capacity: 1, ListenTLS: "127.0.0.1:0", TLS: files.server.ServerConfig(false),
 		Store: &store.Store{}, Presences: testPresences, Authenticator: passwordAuthenticator{}, Logger: testLogger(t),
 	}
 	for _, c := range []struct {

@@ -22,7 +22,7 @@ import (
 // withDatagrams enables the listeners for TLS and datagrams.
 func withDatagrams(files *testPKI) func(*server.Config) {
 	return func(c *server.Config) {
-		c.ListenTLS, c.ListenUDP, c.TLS = "127.0.0.1:0", "127.0.0.1:0", files.server.Server(false)
+		c.ListenTLS, c.ListenUDP, c.TLS = "127.0.0.1:0", "127.0.0.1:0", files.server.ServerConfig(false)
 	}
 }
 
@@ -30,7 +30,7 @@ func withDatagrams(files *testPKI) func(*server.Config) {
 type datagramClient struct {
 	t         *testing.T
 	grant     datagram.Grant
-	sealer    *datagram.Client
+	sealer    *datagram.ClientCipher
 	conn      net.Conn
 	counter   uint32
 	grantedAt time.Time
@@ -47,7 +47,7 @@ func connectForDatagrams(t *testing.T, files *testPKI, addr string, change ...fu
 // connectWithDatagramKey connects a client over TLS and gets a key. It keeps the connection.
 func connectWithDatagramKey(t *testing.T, files *testPKI, addr string, change ...func(*paho.Connect)) (*mqtt5Client, *datagramClient) {
 	t.Helper()
-	c := dialTLS(t, addr, files.client.Client(""), append([]func(*paho.Connect){withPassword("alice"), withUserProperty(wire.PropUDP, "1")}, change...)...)
+	c := dialTLS(t, addr, files.client.ClientConfig(""), append([]func(*paho.Connect){withPassword("alice"), withUserProperty(wire.PropUDP, "1")}, change...)...)
 	if c.connectErr != nil {
 		t.Fatal(c.connectErr)
 	}
@@ -56,7 +56,7 @@ func connectWithDatagramKey(t *testing.T, files *testPKI, addr string, change ..
 	if p.grant, err = datagram.ParseGrant(c.connack.Properties.User.Get(wire.PropUDP)); err != nil {
 		t.Fatal(err)
 	}
-	if p.sealer, err = datagram.NewClient(p.grant.Session, p.grant.Key); err != nil {
+	if p.sealer, err = datagram.NewClientCipher(p.grant.Session, p.grant.Key); err != nil {
 		t.Fatal(err)
 	}
 	if p.conn, err = net.Dial("udp", p.grant.Address); err != nil {
@@ -69,7 +69,7 @@ func connectWithDatagramKey(t *testing.T, files *testPKI, addr string, change ..
 // nextDatagram returns the client's next datagram.
 func (p *datagramClient) nextDatagram(k datagram.Kind, change ...func(*datagram.Message)) []byte {
 	p.counter++
-	m := datagram.Message{Kind: k, Counter: p.counter, Time: p.grant.Time + uint64(time.Since(p.grantedAt).Milliseconds())}
+	m := datagram.Message{Kind: k, Counter: p.counter, TimeMillis: p.grant.TimeMillis + uint64(time.Since(p.grantedAt).Milliseconds())}
 	for _, f := range change {
 		f(&m)
 	}
@@ -128,7 +128,7 @@ func (p *datagramClient) roundTripSkippingStale(k datagram.Kind) datagram.Messag
 // heartbeatUntil sends heartbeats until the answer has this kind.
 func (p *datagramClient) heartbeatUntil(k datagram.Kind) {
 	p.t.Helper()
-	eventually(p.t, fmt.Sprintf("a heartbeat gets an answer of kind %d", k), func() bool { return p.roundTrip(datagram.Beat).Kind == k })
+	eventually(p.t, fmt.Sprintf("a heartbeat gets an answer of kind %d", k), func() bool { return p.roundTrip(datagram.KindHeartbeat).Kind == k })
 }
 
 func TestDatagramHeartbeatsKeepClientOnline(t *testing.T) {
@@ -141,7 +141,7 @@ func TestDatagramHeartbeatsKeepClientOnline(t *testing.T) {
 		t.Errorf("the client must send datagrams to %s, want %v", p.grant.Address, a.AddrUDP())
 	}
 	eventually(t, "the session outlives its first lease", func() bool {
-		if m := p.roundTrip(datagram.Beat); m.Kind != datagram.OK || m.Interval != 1000 {
+		if m := p.roundTrip(datagram.KindHeartbeat); m.Kind != datagram.KindOK || m.IntervalMillis != 1000 {
 			t.Fatalf("got answer %+v", m)
 		}
 		return time.Since(begun) > 9*time.Second
@@ -152,20 +152,20 @@ func TestDatagramHeartbeatsKeepClientOnline(t *testing.T) {
 	}
 	defer elsewhere.Close()
 	p.conn = elsewhere
-	if m := p.roundTrip(datagram.Beat); m.Kind != datagram.OK {
+	if m := p.roundTrip(datagram.KindHeartbeat); m.Kind != datagram.KindOK {
 		t.Errorf("a heartbeat from another address: got %+v, want OK", m)
 	}
 	if got := sessionHistory(t, etcd.Client(), "late", "c"); len(got) != 1 || got[0].Offline {
 		t.Errorf("got records %+v, want one, online", got)
 	}
-	if m := p.roundTrip(datagram.Leave); m.Kind != datagram.OK {
+	if m := p.roundTrip(datagram.KindLeave); m.Kind != datagram.KindOK {
 		t.Errorf("a goodbye: got answer %+v, want OK", m)
 	}
 	eventually(t, "the client is offline", func() bool { s, _ := readSession(t, a.store, "late", "c"); return s.Offline })
 	if s, _ := readSession(t, a.store, "late", "c"); s.LastSeen != s.Since {
 		t.Errorf("got record %+v, want that the client left on purpose", s)
 	}
-	if m := p.roundTrip(datagram.Leave); m.Kind != datagram.Gone {
+	if m := p.roundTrip(datagram.KindLeave); m.Kind != datagram.KindSessionGone {
 		t.Errorf("a second goodbye: got answer %+v, want Gone", m)
 	}
 	if n := a.metricValue("rollcall_server_datagrams_total", "answer", "gone"); n != 1 {
@@ -183,23 +183,23 @@ func TestDatagramAfterSessionEndIsAnsweredGone(t *testing.T) {
 	// A server that was held up may forget clients that it hasn't recorded yet. They connect again.
 	var silent *datagramClient
 	eventually(t, "the client is recorded", func() bool {
-		if silent == nil || silent.roundTrip(datagram.Beat).Kind != datagram.OK {
+		if silent == nil || silent.roundTrip(datagram.KindHeartbeat).Kind != datagram.KindOK {
 			silent = connectForDatagrams(t, files, a.AddrTLS().String(), withClientID("silent"), withUserName("im/quick"), withKeepAlive(1))
 		}
 		s, _ := readSession(t, a.store, "quick", "silent")
 		return s.Incarnation == a.config.Incarnation
 	})
 	eventually(t, "the client's lease has ended", func() bool { s, _ := readSession(t, a.store, "quick", "silent"); return s.Offline })
-	if m := silent.roundTrip(datagram.Beat); m.Kind != datagram.Gone || m.Time != 0 || m.Interval != 0 {
+	if m := silent.roundTrip(datagram.KindHeartbeat); m.Kind != datagram.KindSessionGone || m.TimeMillis != 0 || m.IntervalMillis != 0 {
 		t.Errorf("after the lease ended: got %+v, want Gone", m)
 	}
 
 	first := connectForDatagrams(t, files, a.AddrTLS().String(), withClientID("twice"))
 	second := connectForDatagrams(t, files, a.AddrTLS().String(), withClientID("twice"))
-	if m := first.roundTrip(datagram.Beat); m.Kind != datagram.Gone {
+	if m := first.roundTrip(datagram.KindHeartbeat); m.Kind != datagram.KindSessionGone {
 		t.Errorf("with the key of an earlier connection: got %+v, want Gone", m)
 	}
-	if m := second.roundTrip(datagram.Beat); m.Kind != datagram.OK {
+	if m := second.roundTrip(datagram.KindHeartbeat); m.Kind != datagram.KindOK {
 		t.Errorf("with the key of the last connection: got %+v, want OK", m)
 	}
 
@@ -208,9 +208,9 @@ func TestDatagramAfterSessionEndIsAnsweredGone(t *testing.T) {
 	moved := connectForDatagrams(t, files, b.AddrTLS().String(), withClientID("moves"))
 	eventually(t, "server b has taken over the client", func() bool {
 		s, _ := readSession(t, b.store, "phone", "moves")
-		return moved.roundTrip(datagram.Beat).Kind == datagram.OK && s.Incarnation == b.config.Incarnation
+		return moved.roundTrip(datagram.KindHeartbeat).Kind == datagram.KindOK && s.Incarnation == b.config.Incarnation
 	})
-	moves.heartbeatUntil(datagram.Gone)
+	moves.heartbeatUntil(datagram.KindSessionGone)
 	if s, _ := readSession(t, b.store, "phone", "moves"); s.Incarnation != b.config.Incarnation || s.Offline {
 		t.Errorf("got record %+v, want it online at server b", s)
 	}
@@ -218,7 +218,7 @@ func TestDatagramAfterSessionEndIsAnsweredGone(t *testing.T) {
 	awaitOnline(t, a, "phone", "twice")
 	who := "alice"
 	d.revokedPrincipal.Store(&who)
-	second.heartbeatUntil(datagram.Gone)
+	second.heartbeatUntil(datagram.KindSessionGone)
 	eventually(t, "a client that lost its right is offline", func() bool { s, _ := readSession(t, a.store, "phone", "twice"); return s.Offline })
 }
 
@@ -249,15 +249,15 @@ func TestRevokedImpersonationEndsDatagramSession(t *testing.T) {
 	a := startServer(t, etcd.Endpoints(), "a", withDatagrams(files), func(c *server.Config) { c.Authenticator, c.RevalidateEvery = l, 20*time.Millisecond })
 	lent, own := connectForDatagrams(t, files, a.AddrTLS().String(), withClientID("lent")), connectForDatagrams(t, files, a.AddrTLS().String(), withClientID("own"))
 	for _, p := range []*datagramClient{lent, own} {
-		if m := p.roundTrip(datagram.Beat); m.Kind != datagram.OK {
+		if m := p.roundTrip(datagram.KindHeartbeat); m.Kind != datagram.KindOK {
 			t.Fatalf("got answer %+v", m)
 		}
 	}
 	awaitOnline(t, a, "phone", "lent")
 	l.isRevoked.Store(true)
-	lent.heartbeatUntil(datagram.Gone)
+	lent.heartbeatUntil(datagram.KindSessionGone)
 	eventually(t, "the client is offline", func() bool { s, _ := readSession(t, a.store, "phone", "lent"); return s.Offline })
-	if m := own.roundTrip(datagram.Beat); m.Kind != datagram.OK {
+	if m := own.roundTrip(datagram.KindHeartbeat); m.Kind != datagram.KindOK {
 		t.Errorf("a client with its own right: got %+v, want OK", m)
 	}
 }
@@ -278,7 +278,7 @@ func TestDatagramChangesInterval(t *testing.T) {
 		{"shorter than the minimum", 1_000, 5_000},
 		{"the maximum", 60_000, 60_000},
 	} {
-		if m := p.roundTrip(datagram.Beat, func(m *datagram.Message) { m.Interval = c.asked }); m.Kind != datagram.OK || m.Interval != c.want {
+		if m := p.roundTrip(datagram.KindHeartbeat, func(m *datagram.Message) { m.IntervalMillis = c.asked }); m.Kind != datagram.KindOK || m.IntervalMillis != c.want {
 			t.Errorf("%s: requested %d ms, got %+v", c.name, c.asked, m)
 		}
 		eventually(t, c.name+" is recorded", func() bool { s, _ := readSession(t, a.store, "phone", "c"); return s.Interval == int64(c.want) })
@@ -291,7 +291,7 @@ func TestMQTTAndDatagramsShareInterval(t *testing.T) {
 	a := startServer(t, etcd.Endpoints(), "a", withDatagrams(files))
 	c, p := connectWithDatagramKey(t, files, a.AddrTLS().String(), withKeepAlive(10))
 	awaitOnline(t, a, "phone", "c")
-	if m := p.roundTrip(datagram.Beat, func(m *datagram.Message) { m.Interval = 20_000 }); m.Interval != 20_000 {
+	if m := p.roundTrip(datagram.KindHeartbeat, func(m *datagram.Message) { m.IntervalMillis = 20_000 }); m.IntervalMillis != 20_000 {
 		t.Fatalf("got answer %+v", m)
 	}
 	for _, step := range []struct {
@@ -305,7 +305,7 @@ func TestMQTTAndDatagramsShareInterval(t *testing.T) {
 		if _, err := c.Publish(t.Context(), &paho.Publish{Topic: wire.TopicHeartbeat, QoS: 1, Payload: []byte(step.payload)}); err != nil {
 			t.Fatal(err)
 		}
-		if m := p.roundTrip(datagram.Beat); m.Interval != step.want {
+		if m := p.roundTrip(datagram.KindHeartbeat); m.IntervalMillis != step.want {
 			t.Errorf("after %s over the connection: got %+v, want %d ms", step.name, m, step.want)
 		}
 		eventually(t, "the interval is recorded", func() bool { s, _ := readSession(t, a.store, "phone", "c"); return s.Interval == int64(step.want) })
@@ -318,7 +318,7 @@ func TestDatagramIntervalChangesAreRateLimited(t *testing.T) {
 	a := startServer(t, etcd.Endpoints(), "a", withDatagrams(files), func(c *server.Config) { c.ConnectRate, c.ConnectBurst = 1e-6, 1 })
 	p := connectForDatagrams(t, files, a.AddrTLS().String(), withKeepAlive(10))
 	for i, c := range []struct{ asked, want uint32 }{{20_000, 20_000}, {20_000, 20_000}, {10_000, 20_000}, {30_000, 20_000}} {
-		if m := p.roundTrip(datagram.Beat, func(m *datagram.Message) { m.Interval = c.asked }); m.Kind != datagram.OK || m.Interval != c.want {
+		if m := p.roundTrip(datagram.KindHeartbeat, func(m *datagram.Message) { m.IntervalMillis = c.asked }); m.Kind != datagram.KindOK || m.IntervalMillis != c.want {
 			t.Errorf("heartbeat %d: requested %d ms, got %+v, want %d ms", i, c.asked, m, c.want)
 		}
 	}
@@ -337,10 +337,10 @@ func TestDrainMovesDatagramClients(t *testing.T) {
 	}
 	draining := func() (n int) {
 		for _, p := range clients {
-			switch m := p.roundTrip(datagram.Beat); m.Kind {
-			case datagram.Draining:
+			switch m := p.roundTrip(datagram.KindHeartbeat); m.Kind {
+			case datagram.KindDraining:
 				n++
-			case datagram.OK:
+			case datagram.KindOK:
 			default:
 				t.Fatalf("got answer %+v", m)
 			}
@@ -386,11 +386,11 @@ func TestDrainMovesDatagramClients(t *testing.T) {
 	stopped := make(chan struct{})
 	go func() { defer close(stopped); a.stop() }()
 	for i, p := range clients {
-		p.heartbeatUntil(datagram.Draining)
+		p.heartbeatUntil(datagram.KindDraining)
 		to := connectForDatagrams(t, files, b.AddrTLS().String(), withClientID(fmt.Sprint("c", i)))
 		eventually(t, "server b has taken over the client", func() bool {
 			s, _ := readSession(t, b.store, "phone", fmt.Sprint("c", i))
-			return to.roundTrip(datagram.Beat).Kind == datagram.OK && s.Incarnation == b.config.Incarnation
+			return to.roundTrip(datagram.KindHeartbeat).Kind == datagram.KindOK && s.Incarnation == b.config.Incarnation
 		})
 	}
 	select {
@@ -415,7 +415,7 @@ func TestResumedServerDropsMovedDatagramClients(t *testing.T) {
 	moves := connectForDatagrams(t, files, a.tlsAddr, withClientID("moves"), withUserName("im/quick"), withKeepAlive(3)) // a lease of 5 s
 	stays := connectForDatagrams(t, files, a.tlsAddr, withClientID("stays"), withUserName("im/quick"), withKeepAlive(10))
 	for _, p := range []*datagramClient{moves, stays} {
-		if m := p.roundTrip(datagram.Beat); m.Kind != datagram.OK {
+		if m := p.roundTrip(datagram.KindHeartbeat); m.Kind != datagram.KindOK {
 			t.Fatalf("got answer %+v", m)
 		}
 	}
@@ -425,17 +425,17 @@ func TestResumedServerDropsMovedDatagramClients(t *testing.T) {
 	a.signal(syscall.SIGSTOP)
 	stopped := time.Now()
 	unread := func() { // the datagrams wait in the socket until the server resumes
-		moves.send(moves.nextDatagram(datagram.Beat))
-		stays.send(stays.nextDatagram(datagram.Beat))
+		moves.send(moves.nextDatagram(datagram.KindHeartbeat))
+		stays.send(stays.nextDatagram(datagram.KindHeartbeat))
 	}
 	unread()
 	moved := connectForDatagrams(t, files, b.AddrTLS().String(), withClientID("moves"), withUserName("im/quick"), withKeepAlive(10))
 	eventually(t, "server b has taken over the client", func() bool {
 		s, _ := readSession(t, b.store, "quick", "moves")
-		return moved.roundTrip(datagram.Beat).Kind == datagram.OK && s.Incarnation == b.config.Incarnation
+		return moved.roundTrip(datagram.KindHeartbeat).Kind == datagram.KindOK && s.Incarnation == b.config.Incarnation
 	})
 	eventually(t, "the server is stopped for longer than a lease", func() bool {
-		moved.roundTrip(datagram.Beat)
+		moved.roundTrip(datagram.KindHeartbeat)
 		return time.Since(stopped) > 6*time.Second
 	})
 	unread()
@@ -443,12 +443,12 @@ func TestResumedServerDropsMovedDatagramClients(t *testing.T) {
 	// Datagrams from before the suspension don't prove that the client is still here. Later ones
 	// would.
 	eventually(t, "the resumed server doesn't count the client that moved", func() bool {
-		if m := stays.roundTripSkippingStale(datagram.Beat); m.Kind != datagram.OK {
+		if m := stays.roundTripSkippingStale(datagram.KindHeartbeat); m.Kind != datagram.KindOK {
 			t.Fatalf("the client that stayed: got %+v, want OK", m)
 		}
 		return readServerRecord(t, b.store, "rollcall-system/child").Sessions["im/quick"] == 1
 	})
-	if m := moves.roundTripSkippingStale(datagram.Beat); m.Kind != datagram.Gone {
+	if m := moves.roundTripSkippingStale(datagram.KindHeartbeat); m.Kind != datagram.KindSessionGone {
 		t.Errorf("the client that moved: got %+v, want Gone", m)
 	}
 	checkMovedOnce(t, etcd.Client(), "moves", b)

@@ -20,7 +20,7 @@ func TestCertificateOfUnknownAuthorityIsIgnored(t *testing.T) {
 	for name, loops := range map[string]int{"event loops": 1, "goroutines": -1} {
 		t.Run(name, func(t *testing.T) {
 			a := startServer(t, etcd.Endpoints(), "a", func(c *server.Config) {
-				c.Authenticator, c.ListenTLS, c.TLS, c.Loops = &revokingAuthenticator{}, "127.0.0.1:0", files.server.Server(false), loops
+				c.Authenticator, c.ListenTLS, c.TLS, c.Loops = &revokingAuthenticator{}, "127.0.0.1:0", files.server.ServerConfig(false), loops
 				c.ListenBeatsTLS = "127.0.0.1:0"
 			})
 			dir := t.TempDir()
@@ -31,7 +31,7 @@ func TestCertificateOfUnknownAuthorityIsIgnored(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				config := files.client.Client("")
+				config := files.client.ClientConfig("")
 				config.Certificates = nil
 				config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }
 				return config

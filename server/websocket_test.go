@@ -57,8 +57,8 @@ func connectOverWebSocket(t *testing.T, conn *websocket.Conn, name string) *mqtt
 func TestClientsConnectOverWebSocket(t *testing.T) {
 	t.Parallel()
 	p := newPKI(t)
-	a := startServer(t, storetest.StartEndpoints(t), "a", withWebSocketListener, func(c *server.Config) { c.ListenWebSocketTLS, c.TLS = "127.0.0.1:0", p.server.Server(false) })
-	over := &http.Client{Transport: &http.Transport{TLSClientConfig: p.client.Client("rollcall")}}
+	a := startServer(t, storetest.StartEndpoints(t), "a", withWebSocketListener, func(c *server.Config) { c.ListenWebSocketTLS, c.TLS = "127.0.0.1:0", p.server.ServerConfig(false) })
+	over := &http.Client{Transport: &http.Transport{TLSClientConfig: p.client.ClientConfig("rollcall")}}
 	t.Cleanup(over.CloseIdleConnections)
 	for name, dial := range map[string]func() *websocket.Conn{
 		"plain": func() *websocket.Conn {

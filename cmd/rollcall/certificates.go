@@ -153,21 +153,21 @@ func (m *secretIssuer) ensureAllSecrets(ctx context.Context, serverNames, etcdNa
 	if err := m.ensureGossipKeys(ctx); err != nil || gossipOnly {
 		return err
 	}
-	server := pki.Leaf{Name: "rollcall-server", Names: serverNames}
-	leaves := map[string]pki.Leaf{serverSecretSuffix: server, agentSecretSuffix: {Name: "rollcall-agent"}}
+	server := pki.LeafSpec{CommonName: "rollcall-server", AltNames: serverNames}
+	leaves := map[string]pki.LeafSpec{serverSecretSuffix: server, agentSecretSuffix: {CommonName: "rollcall-agent"}}
 	if len(m.webhookNames) > 0 {
-		leaves[webhookSecretSuffix] = pki.Leaf{Name: "rollcall-webhook", Names: m.webhookNames}
+		leaves[webhookSecretSuffix] = pki.LeafSpec{CommonName: "rollcall-webhook", AltNames: m.webhookNames}
 	}
 	err := m.ensureCAAndCerts(ctx, caSecretSuffix, pki.ECDSA, leaves)
 	if err == nil && m.issueRSA {
-		err = m.ensureCAAndCerts(ctx, rsaCASecretSuffix, pki.RSA, map[string]pki.Leaf{serverRSASecretSuffix: server})
+		err = m.ensureCAAndCerts(ctx, rsaCASecretSuffix, pki.RSA, map[string]pki.LeafSpec{serverRSASecretSuffix: server})
 	}
 	if err != nil || len(etcdNames) == 0 {
 		return err
 	}
-	return m.ensureCAAndCerts(ctx, etcdCASecretSuffix, pki.ECDSA, map[string]pki.Leaf{
-		etcdSecretSuffix:       {Name: "rollcall-etcd", Names: etcdNames},
-		etcdClientSecretSuffix: {Name: "rollcall"},
+	return m.ensureCAAndCerts(ctx, etcdCASecretSuffix, pki.ECDSA, map[string]pki.LeafSpec{
+		etcdSecretSuffix:       {CommonName: "rollcall-etcd", AltNames: etcdNames},
+		etcdClientSecretSuffix: {CommonName: "rollcall"},
 	})
 }
 
@@ -187,20 +187,20 @@ func (m *secretIssuer) deleteAllSecrets(ctx context.Context) error {
 }
 
 // ensureCAAndCerts creates or renews a CA and the certificates that it signs.
-func (m *secretIssuer) ensureCAAndCerts(ctx context.Context, suffix string, algorithm pki.Algorithm, leaves map[string]pki.Leaf) error {
+func (m *secretIssuer) ensureCAAndCerts(ctx context.Context, suffix string, algorithm pki.KeyAlgorithm, leaves map[string]pki.LeafSpec) error {
 	var authority *pki.Authority
 	err := m.createOrUpdateSecret(ctx, suffix, corev1.SecretTypeTLS, func(secret *corev1.Secret) (err error) {
 		if len(secret.Data) == 0 {
 			authority, err = pki.NewAuthority(m.namePrefix+suffix, algorithm, m.now)
 		} else if authority, err = pki.ParseAuthority(keyPairFromSecret(secret)); err == nil {
-			authority, err = authority.Renewed(m.now)
+			authority, err = authority.RenewIfNeeded(m.now)
 		} else {
 			// With a new CA, the running components wouldn't trust each other. An administrator must make
 			// that decision.
 			err = fmt.Errorf("it contains no valid authority. To create a new one, delete the Secret and restart all parts of Rollcall: %w", err)
 		}
 		if err == nil {
-			secret.Data = keyPairToSecretData(authority.Pair)
+			secret.Data = keyPairToSecretData(authority.KeyPair)
 		}
 		return err
 	})
@@ -209,7 +209,7 @@ func (m *secretIssuer) ensureCAAndCerts(ctx context.Context, suffix string, algo
 	}
 	for suffix, leaf := range leaves {
 		err := m.createOrUpdateSecret(ctx, suffix, corev1.SecretTypeTLS, func(secret *corev1.Secret) error {
-			pair, err := authority.Leaf(keyPairFromSecret(secret), leaf, m.now)
+			pair, err := authority.EnsureLeaf(keyPairFromSecret(secret), leaf, m.now)
 			if err != nil {
 				return err
 			}
@@ -224,11 +224,11 @@ func (m *secretIssuer) ensureCAAndCerts(ctx context.Context, suffix string, algo
 	return nil
 }
 
-func keyPairFromSecret(secret *corev1.Secret) pki.Pair {
-	return pki.Pair{Cert: secret.Data[corev1.TLSCertKey], Key: secret.Data[corev1.TLSPrivateKeyKey]}
+func keyPairFromSecret(secret *corev1.Secret) pki.KeyPair {
+	return pki.KeyPair{Cert: secret.Data[corev1.TLSCertKey], Key: secret.Data[corev1.TLSPrivateKeyKey]}
 }
 
-func keyPairToSecretData(p pki.Pair) map[string][]byte {
+func keyPairToSecretData(p pki.KeyPair) map[string][]byte {
 	return map[string][]byte{corev1.TLSCertKey: p.Cert, corev1.TLSPrivateKeyKey: p.Key}
 }
 

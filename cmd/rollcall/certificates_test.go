@@ -87,7 +87,7 @@ func TestCertificatesAreMadeOnce(t *testing.T) {
 func TestCertificatesAreRenewedAndTheGossipKeyIsKept(t *testing.T) {
 	m := newTestIssuer(t, "renewed")
 	first := m.ensureAndList(t)
-	m.now = m.now.Add(pki.LeafLife - 24*time.Hour)
+	m.now = m.now.Add(pki.LeafValidity - 24*time.Hour)
 	second := m.ensureAndList(t)
 	for suffix, keep := range map[string]bool{
 		caSecretSuffix: true, rsaCASecretSuffix: true, etcdCASecretSuffix: true, gossipSecretSuffix: true,

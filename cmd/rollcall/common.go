@@ -115,11 +115,11 @@ func (o *etcdOptions) etcdTLSConfig(log *slog.Logger) (func() *tls.Config, error
 	if o.caFile == "" && o.certFile == "" || slices.ContainsFunc(o.endpoints, isPlainHTTP) {
 		return nil, nil
 	}
-	files, err := certificate.New(certificate.Config{Cert: o.certFile, Key: o.keyFile, CA: o.caFile, Logger: log})
+	files, err := certificate.NewReloader(certificate.Config{CertFile: o.certFile, KeyFile: o.keyFile, CAFile: o.caFile, Logger: log})
 	if err != nil {
 		return nil, fmt.Errorf("--etcd-ca, --etcd-cert and --etcd-key: %w", err)
 	}
-	return func() *tls.Config { return files.Client("") }, nil
+	return func() *tls.Config { return files.ClientConfig("") }, nil
 }
 
 func (o *etcdOptions) openStore(ctx context.Context, log *slog.Logger, r prometheus.Registerer) (*store.Store, error) {

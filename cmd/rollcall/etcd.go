@@ -88,9 +88,9 @@ func etcdMemberTLSConfig(s *etcdbootstrap.Settings, log *slog.Logger) (*tls.Conf
 	if s.CertFile == "" && s.CAFile == "" {
 		return nil, nil
 	}
-	files, err := certificate.New(certificate.Config{Cert: s.CertFile, Key: s.KeyFile, CA: s.CAFile, Logger: log})
+	files, err := certificate.NewReloader(certificate.Config{CertFile: s.CertFile, KeyFile: s.KeyFile, CAFile: s.CAFile, Logger: log})
 	if err != nil {
 		return nil, err
 	}
-	return files.Client(""), nil
+	return files.ClientConfig(""), nil
 }

@@ -75,7 +75,7 @@ func newFakeStatefulSet(t *testing.T) *fakeStatefulSet {
 	}
 	authority := certificatetest.New(t, "etcd")
 	authority.Issue("etcd", f.tempPath("tls.crt"), f.tempPath("tls.key"))
-	authority.Write(f.tempPath("ca.crt"))
+	authority.WriteCACert(f.tempPath("ca.crt"))
 	for i := range etcdbootstrap.MaxMembers {
 		f.ports[podName(i)] = [2]int{freePort(t), freePort(t)}
 	}

@@ -79,11 +79,11 @@ func TestFilesInWindowsEncodingsAreRead(t *testing.T) {
 			return sc.Title, nil
 		}, "A quiet day"},
 		{"a certificate", pem(cert), func(path string) (string, error) {
-			_, err := certificate.New(certificate.Config{Cert: path, Key: private, CA: path})
+			_, err := certificate.NewReloader(certificate.Config{CertFile: path, KeyFile: private, CAFile: path})
 			return "", err
 		}, ""},
 		{"a key", pem(private), func(path string) (string, error) {
-			_, err := certificate.New(certificate.Config{Cert: cert, Key: path})
+			_, err := certificate.NewReloader(certificate.Config{CertFile: cert, KeyFile: path})
 			return "", err
 		}, ""},
 		{"a kubeconfig", "apiVersion: v1\nkind: Config\nclusters:\n- {name: c, cluster: {server: 'https://127.0.0.1:1'}}\ncontexts:\n- {name: c, context: {cluster: c}}\ncurrent-context: c\n", func(path string) (string, error) {

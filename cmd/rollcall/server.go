@@ -184,7 +184,9 @@ func (o *serverOptions) run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		group.Go(func() error { return memtrim.Keep(ctx, memtrim.Config{Percent: o.gcPercent, Limit: o.memoryLimit}) })
+		group.Go(func() error {
+			return memtrim.Run(ctx, memtrim.Config{GCPercent: o.gcPercent, MemoryLimit: o.memoryLimit})
+		})
 		group.Go(func() error { return presences.Run(ctx) })
 		ready := s.Ready
 		if rbac != nil {

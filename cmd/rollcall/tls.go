@@ -43,11 +43,11 @@ func (o *tlsClientOptions) clientTLSConfig(log *slog.Logger) (func() *tls.Config
 	if !o.tlsEnabled {
 		return nil, nil
 	}
-	files, err := certificate.New(certificate.Config{Cert: o.certFile, Key: o.keyFile, CA: o.caFile, Logger: log})
+	files, err := certificate.NewReloader(certificate.Config{CertFile: o.certFile, KeyFile: o.keyFile, CAFile: o.caFile, Logger: log})
 	if err != nil {
 		return nil, fmt.Errorf("--tls-cert, --tls-ca: %w", err)
 	}
-	return func() *tls.Config { return files.Client(o.serverName) }, nil
+	return func() *tls.Config { return files.ClientConfig(o.serverName) }, nil
 }
 
 // tlsDialer returns a function that opens TLS connections, or nil for connections without TLS.
@@ -61,7 +61,7 @@ func (o *tlsClientOptions) tlsDialer(log *slog.Logger) (func(ctx context.Context
 		if err != nil {
 			return nil, err
 		}
-		return certificate.Handshake(ctx, conn, address, config())
+		return certificate.ClientHandshake(ctx, conn, address, config())
 	}, nil
 }
 
@@ -116,25 +116,25 @@ func (o *tlsServerOptions) serverTLSConfig(log *slog.Logger) (*tls.Config, error
 	if o.tlsAddress == "" {
 		return nil, nil
 	}
-	served := certificate.Served{Internal: o.internalServerName}
+	served := certificate.ServerCerts{InternalServerName: o.internalServerName}
 	for _, x := range []struct {
 		flags string
 		files certificate.Config
-		into  **certificate.Files
+		into  **certificate.Reloader
 	}{
-		{"--tls-cert, --tls-client-ca", certificate.Config{Cert: o.certFile, Key: o.keyFile, CA: o.clientCAFile}, &served.Own},
-		{"--tls-public-cert", certificate.Config{Cert: o.publicKeyPair.certFile, Key: o.publicKeyPair.keyFile}, &served.Public},
-		{"--tls-rsa-cert", certificate.Config{Cert: o.rsaKeyPair.certFile, Key: o.rsaKeyPair.keyFile}, &served.RSA},
+		{"--tls-cert, --tls-client-ca", certificate.Config{CertFile: o.certFile, KeyFile: o.keyFile, CAFile: o.clientCAFile}, &served.Primary},
+		{"--tls-public-cert", certificate.Config{CertFile: o.publicKeyPair.certFile, KeyFile: o.publicKeyPair.keyFile}, &served.Public},
+		{"--tls-rsa-cert", certificate.Config{CertFile: o.rsaKeyPair.certFile, KeyFile: o.rsaKeyPair.keyFile}, &served.RSA},
 	} {
-		if x.files.Cert == "" {
+		if x.files.CertFile == "" {
 			continue
 		}
 		x.files.Logger = log
-		files, err := certificate.New(x.files)
+		files, err := certificate.NewReloader(x.files)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", x.flags, err)
 		}
 		*x.into = files
 	}
-	return served.Config(o.requireClientCert), nil
+	return served.TLSConfig(o.requireClientCert), nil
 }

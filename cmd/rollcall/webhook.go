@@ -42,7 +42,7 @@ func (o *webhookOptions) serveWebhook(ctx context.Context, installation string, 
 	if o.webhookAddress == "" {
 		return nil
 	}
-	files, err := certificate.New(certificate.Config{Cert: o.certFile, Key: o.keyFile, Logger: log})
+	files, err := certificate.NewReloader(certificate.Config{CertFile: o.certFile, KeyFile: o.keyFile, Logger: log})
 	if err != nil {
 		return fmt.Errorf("--webhook-cert, --webhook-key: %w", err)
 	}
@@ -59,7 +59,7 @@ func (o *webhookOptions) serveWebhook(ctx context.Context, installation string, 
 	}
 	done := context.AfterFunc(ctx, func() { _ = server.Close() })
 	defer done()
-	if err := server.Serve(tls.NewListener(listener, files.Server(false))); !errors.Is(err, http.ErrServerClosed) {
+	if err := server.Serve(tls.NewListener(listener, files.ServerConfig(false))); !errors.Is(err, http.ErrServerClosed) {
 		return fmt.Errorf("serving --webhook-listen: %w", err)
 	}
 	return nil

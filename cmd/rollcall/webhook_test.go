@@ -49,8 +49,8 @@ func TestCABundleFollowsTheAuthority(t *testing.T) {
 		writes bool
 	}{
 		{"the first run", func() {}, true},
-		{"the renewal of the certificate", func() { m.now = m.now.Add(pki.LeafLife) }, false},
-		{"the renewal of the authority", func() { m.now = m.now.Add(pki.AuthorityLife * 3 / 4) }, true},
+		{"the renewal of the certificate", func() { m.now = m.now.Add(pki.LeafValidity) }, false},
+		{"the renewal of the authority", func() { m.now = m.now.Add(pki.CAValidity * 3 / 4) }, true},
 		{"a new authority", func() { m.secrets.Delete(t.Context(), m.namePrefix+caSecretSuffix, metav1.DeleteOptions{}) }, true},
 	} {
 		step.before()
@@ -83,7 +83,7 @@ func TestControllerWithoutEtcdServesTheWebhook(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	pair, err := authority.Leaf(pki.Pair{}, pki.Leaf{Name: "webhook", Names: []string{webhookName}}, time.Now())
+	pair, err := authority.EnsureLeaf(pki.KeyPair{}, pki.LeafSpec{CommonName: "webhook", AltNames: []string{webhookName}}, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}

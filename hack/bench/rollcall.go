@@ -57,16 +57,16 @@ func serveRollcall(ctx context.Context, p benchConfig, transport, listen, etcd s
 		if transport == "-udp" {
 			config.ListenUDP = listen
 		}
-		files, err := certificate.New(certificate.Config{Cert: p.certDir + "/tls.crt", Key: p.certDir + "/tls.key", Logger: log})
+		files, err := certificate.NewReloader(certificate.Config{CertFile: p.certDir + "/tls.crt", KeyFile: p.certDir + "/tls.key", Logger: log})
 		if err != nil {
 			return err
 		}
-		config.TLS = files.Server(false)
+		config.TLS = files.ServerConfig(false)
 	}
 	srv, err := server.New(config)
 	if err != nil {
 		return err
 	}
-	go func() { _ = memtrim.Keep(ctx, memtrim.Config{Percent: p.gcPercent}) }() // as `rollcall server` does
+	go func() { _ = memtrim.Run(ctx, memtrim.Config{GCPercent: p.gcPercent}) }() // as `rollcall server` does
 	return srv.Run(ctx)
 }

@@ -28,7 +28,7 @@ type udpLoad struct {
 }
 
 type udpClient struct {
-	codec      *datagram.Client
+	codec      *datagram.ClientCipher
 	serverTime uint64 // the server's time at grantedAt
 	grantedAt  time.Time
 	counter    uint32
@@ -48,7 +48,7 @@ func newUDPLoad(ctx context.Context, address string, n, inFlight int) (*udpLoad,
 			var err error
 			grants[i], err = requestDatagramGrant(ctx, address, i)
 			if err == nil {
-				p.clients[i].serverTime, p.clients[i].grantedAt = grants[i].Time, time.Now()
+				p.clients[i].serverTime, p.clients[i].grantedAt = grants[i].TimeMillis, time.Now()
 			}
 			return err
 		})
@@ -58,12 +58,12 @@ func newUDPLoad(ctx context.Context, address string, n, inFlight int) (*udpLoad,
 	}
 	took := time.Since(start)
 	for i, g := range grants {
-		codec, err := datagram.NewClient(g.Session, g.Key)
+		codec, err := datagram.NewClientCipher(g.Session, g.Key)
 		if err != nil {
 			return nil, 0, err
 		}
 		p.clients[i].codec = codec
-		p.clientIndexBySlot[g.Session.Place] = int32(i)
+		p.clientIndexBySlot[g.Session.Slot] = int32(i)
 	}
 	to, err := net.ResolveUDPAddr("udp", grants[0].Address)
 	if err != nil {
@@ -135,7 +135,7 @@ func (p *udpLoad) sendHeartbeats(rate int, d time.Duration) ([]time.Duration, er
 			}
 			c.counter++
 			c.sentOffset = time.Since(start) + 1
-			c.codec.Seal(p.buf, datagram.Message{Kind: datagram.Beat, Counter: c.counter, Time: c.serverTime + uint64(time.Since(c.grantedAt).Milliseconds())})
+			c.codec.Seal(p.buf, datagram.Message{Kind: datagram.KindHeartbeat, Counter: c.counter, TimeMillis: c.serverTime + uint64(time.Since(c.grantedAt).Milliseconds())})
 			if _, err := unix.Write(p.fd, p.buf[:datagram.Size]); err != nil && !errors.Is(err, unix.EAGAIN) {
 				return nil, fmt.Errorf("send a beat: %w", err)
 			}
@@ -173,7 +173,7 @@ func (p *udpLoad) handleResponse(b []byte, now time.Duration) (took time.Duratio
 	}
 	c := &p.clients[i]
 	m, err := c.codec.Open(b)
-	if err != nil || m.Kind != datagram.OK || m.Counter != c.counter || c.sentOffset == 0 {
+	if err != nil || m.Kind != datagram.KindOK || m.Counter != c.counter || c.sentOffset == 0 {
 		return 0, false
 	}
 	took = now - (c.sentOffset - 1)

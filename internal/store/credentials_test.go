@@ -15,13 +15,13 @@ func TestNewCAOfEtcdIsTrustedWithoutRestart(t *testing.T) {
 	dir := t.TempDir()
 	authority := func(name string) string {
 		a, path := certificatetest.New(t, name), filepath.Join(dir, name)
-		a.Write(path)
+		a.WriteCACert(path)
 		a.Issue(name, path+".crt", path+".key")
 		return path
 	}
 	before, after := authority("before"), authority("after")
 	trusted := before
-	creds := newReloadingCredentials(func() *tls.Config { return loadCertificates(t, certificate.Config{CA: trusted}).Client("") }).Clone()
+	creds := newReloadingCredentials(func() *tls.Config { return loadCertificates(t, certificate.Config{CAFile: trusted}).ClientConfig("") }).Clone()
 
 	pair, err := tls.LoadX509KeyPair(after+".crt", after+".key")
 	if err != nil {
@@ -61,9 +61,9 @@ func TestNewCAOfEtcdIsTrustedWithoutRestart(t *testing.T) {
 	}
 }
 
-func loadCertificates(t *testing.T, cfg certificate.Config) *certificate.Files {
+func loadCertificates(t *testing.T, cfg certificate.Config) *certificate.Reloader {
 	t.Helper()
-	f, err := certificate.New(cfg)
+	f, err := certificate.NewReloader(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -371,7 +371,7 @@ func (r *Recorder) addQueuedCount(delta int) {
 	r.metrics.queuedClients.Set(float64(r.queuedCount))
 }
 
-// Full reports whether more clients than Config.Limit wait to be written.
+// Full reports whether more clients than Config.MemoryLimit wait to be written.
 func (r *Recorder) Full() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

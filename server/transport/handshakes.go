@@ -17,14 +17,14 @@ const turnWithin = 15 * time.Second
 // newHandshakes limits the TLS handshakes that use the processors at the same time, so that many new
 // clients don't delay the answers to others. It leaves one processor for everything else if there are
 // several. hack/bench/change.go measures how long the answers take.
-func newHandshakes() *handshakelimit.Turns {
+func newHandshakes() *handshakelimit.Limiter {
 	return handshakelimit.New(max(1, runtime.GOMAXPROCS(0)-1))
 }
 
 // handshake is one connection's TLS handshake. It needs a turn from reading the client's
 // first message until the answer is written: that is when the keys are made.
 type handshake struct {
-	all *handshakelimit.Turns
+	all *handshakelimit.Limiter
 	// due is when the client must have connected. Waiting for a turn postpones it, because
 	// that isn't the client's fault. giveUp is when the connection stops waiting.
 	due, giveUp time.Time
@@ -32,7 +32,7 @@ type handshake struct {
 	done        bool        // it needs none any more
 }
 
-func newHandshake(all *handshakelimit.Turns) handshake {
+func newHandshake(all *handshakelimit.Limiter) handshake {
 	now := time.Now()
 	return handshake{all: all, due: now.Add(ConnectWithin), giveUp: now.Add(turnWithin)}
 }
@@ -45,7 +45,7 @@ func (h *handshake) work() (postponed bool, err error) {
 	asked := time.Now()
 	ctx, cancel := context.WithDeadlineCause(context.Background(), h.giveUp, os.ErrDeadlineExceeded)
 	defer cancel()
-	if err := h.all.Take(ctx); err != nil {
+	if err := h.all.Acquire(ctx); err != nil {
 		return false, err
 	}
 	h.working.Store(true)
@@ -57,7 +57,7 @@ func (h *handshake) work() (postponed bool, err error) {
 // rest gives the turn back. It is safe for concurrent use.
 func (h *handshake) rest() {
 	if h.working.Swap(false) {
-		h.all.Pass()
+		h.all.Release()
 	}
 }
 

@@ -16,7 +16,7 @@ func TestHandshakeWaitExtendsConnectTimeout(t *testing.T) {
 		all := handshakelimit.New(0)
 		h := newHandshake(all)
 		due := h.due
-		time.AfterFunc(2*ConnectWithin, all.Pass)
+		time.AfterFunc(2*ConnectWithin, all.Release)
 		postponed, err := h.work()
 		if err != nil || !postponed || !h.due.Equal(due.Add(2*ConnectWithin)) {
 			t.Errorf("the deadline moved by %v (postponed %t, error %v), want by %v", h.due.Sub(due), postponed, err, 2*ConnectWithin)

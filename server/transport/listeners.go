@@ -117,7 +117,7 @@ type Config struct {
 type Listeners struct {
 	cfg        Config
 	limits     limits
-	handshakes *handshakelimit.Turns
+	handshakes *handshakelimit.Limiter
 	carriers   map[Listener]carrier
 	order      []carrier
 	// busy return how long an event loop has been busy with what it read last.

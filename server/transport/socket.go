@@ -83,7 +83,7 @@ func (s *socket) read(b []byte) (int, Moment, error) {
 func (s *socket) header(e *entry) error {
 	for e.awaitsHeader && e.err == nil {
 		have := len(s.preface)
-		s.preface = append(s.preface, make([]byte, proxyproto.Missing(s.preface))...)
+		s.preface = append(s.preface, make([]byte, proxyproto.BytesNeeded(s.preface))...)
 		n, _, err := s.receive(s.preface[have:])
 		s.preface = s.preface[:have+n]
 		if err != nil {

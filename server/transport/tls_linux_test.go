@@ -262,13 +262,13 @@ func waitsForItsTurn(t *testing.T, waits bool) {
 			t.Fatalf("the handshake continued without a turn: %v", err)
 		default:
 		}
-		_, waiting = all.Count()
+		_, waiting = all.Stats()
 	}
-	all.Pass()
+	all.Release()
 	if err := <-read; err != nil {
 		t.Fatal(err)
 	}
-	if free, _ := all.Count(); free != 0 {
+	if free, _ := all.Stats(); free != 0 {
 		t.Error("the turn was returned before the end of the handshake")
 	}
 	if _, err := c.Write([]byte("hello")); err != nil {
@@ -281,7 +281,7 @@ func waitsForItsTurn(t *testing.T, waits bool) {
 		if _, err := c.Read(make([]byte, 5)); err != nil {
 			t.Fatal(err)
 		}
-		if free, _ := all.Count(); free != 1 {
+		if free, _ := all.Stats(); free != 1 {
 			t.Fatalf("%d turns are free after the answer, want 1", free)
 		}
 	}

@@ -81,25 +81,25 @@ func newCluster(t *testing.T, issuer *access.Issuer) *cluster {
 		t.Fatal(err)
 	}
 	c.authority = authority.Cert
-	pair, err := authority.Leaf(pki.Pair{}, pki.Leaf{Name: "rollcall", Names: names}, time.Now())
+	pair, err := authority.EnsureLeaf(pki.KeyPair{}, pki.LeafSpec{CommonName: "rollcall", AltNames: names}, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	files := certificate.Config{Cert: filepath.Join(dir, "tls.crt"), Key: filepath.Join(dir, "tls.key"), CA: filepath.Join(dir, "ca.crt"), Logger: slog.New(slog.DiscardHandler)}
-	for name, text := range map[string][]byte{files.Cert: pair.Cert, files.Key: pair.Key, files.CA: authority.Cert} {
+	files := certificate.Config{CertFile: filepath.Join(dir, "tls.crt"), KeyFile: filepath.Join(dir, "tls.key"), CAFile: filepath.Join(dir, "ca.crt"), Logger: slog.New(slog.DiscardHandler)}
+	for name, text := range map[string][]byte{files.CertFile: pair.Cert, files.KeyFile: pair.Key, files.CAFile: authority.Cert} {
 		if err := os.WriteFile(name, text, 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	shown, err := certificate.New(files)
+	shown, err := certificate.NewReloader(files)
 	if err != nil {
 		t.Fatal(err)
 	}
 	members := ofClients(time.Second, time.Minute)
 	c.rollcall = serve(t, func(config *server.Config) {
 		config.ListenTLS, config.ListenBeatsTLS = c.address+":8883", c.address+":8443"
-		config.TLS = shown.Server(false)
+		config.TLS = shown.ServerConfig(false)
 		config.Authenticator, config.Presences = c.access, rules{"im/workers": members, "im/android": members}
 	})
 	return c

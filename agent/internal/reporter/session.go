@@ -81,7 +81,7 @@ func newReportSession(cfg Config, n int, exclude func(address string) bool) (*re
 			if cfg.TLS == nil {
 				return conn, nil
 			}
-			return certificate.Handshake(ctx, conn, address, cfg.TLS())
+			return certificate.ClientHandshake(ctx, conn, address, cfg.TLS())
 		},
 		Logger: cfg.Logger,
 	})

@@ -50,7 +50,7 @@ type mqttConn struct {
 
 // enableTLS wraps the connection in a TLS client. The handshake happens later.
 func (c *mqttConn) enableTLS(address string, config *tls.Config) error {
-	config, err := certificate.ForAddress(config, address)
+	config, err := certificate.ClientConfigForAddress(config, address)
 	if err != nil {
 		return err
 	}

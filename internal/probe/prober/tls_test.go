@@ -21,13 +21,13 @@ func enableServerTLS(t *testing.T, s *agenttest.Server) func() *tls.Config {
 	cert, key, ca := filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.key"), filepath.Join(dir, "ca.crt")
 	a := certificatetest.New(t, "test")
 	a.Issue("rollcall", cert, key)
-	a.Write(ca)
-	files, err := certificate.New(certificate.Config{Cert: cert, Key: key, CA: ca, Logger: slog.New(slog.DiscardHandler)})
+	a.WriteCACert(ca)
+	files, err := certificate.NewReloader(certificate.Config{CertFile: cert, KeyFile: key, CAFile: ca, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.EnableTLS(files.Server(false))
-	return func() *tls.Config { return files.Client("rollcall") }
+	s.EnableTLS(files.ServerConfig(false))
+	return func() *tls.Config { return files.ClientConfig("rollcall") }
 }
 
 func TestProbeOverTLSOfAServerThatHangs(t *testing.T) {

@@ -1,5 +1,5 @@
-// Package advice suggests a heartbeat interval for a network. Clients report for how long their
-// connections were silent, and whether they survived. The package only computes.
+// Package advice suggests a heartbeat interval for a network. Clients report for how long their connections
+// were idle, and whether the connections survived. The package does no I/O.
 package advice
 
 import (
@@ -7,106 +7,106 @@ import (
 	"time"
 )
 
-// steps group silences by their length. A silence counts for the longest step that isn't longer.
-var steps = [...]time.Duration{
+// idleBuckets are the lower bounds of the buckets that group idle times by their length.
+var idleBuckets = [...]time.Duration{
 	30 * time.Second, time.Minute, 90 * time.Second, 2 * time.Minute, 3 * time.Minute, 4 * time.Minute, 270 * time.Second,
 	5 * time.Minute, 6 * time.Minute, 8 * time.Minute, 10 * time.Minute, 15 * time.Minute, 20 * time.Minute, 30 * time.Minute,
 	time.Hour, 2 * time.Hour, 4 * time.Hour, 8 * time.Hour,
 }
 
 const (
-	// shares is the number of groups of clients. Clients are assigned to them by a hash. This needs
-	// less memory than counting each client.
-	shares = 64
-	// weight is how many silences of one share count for a step. If there are more, the counts are
+	// clientGroups is the number of groups that clients are hashed into. Counting by group needs less memory
+	// than counting each client.
+	clientGroups = 64
+	// maxSamplesPerGroup is how many samples of one client group count in a bucket. Beyond it, the counts are
 	// scaled down, so that old reports lose weight.
-	weight = 32
-	// enough is how many silences must be reported for a step. Those of the share that the function
-	// others leaves out don't count. Therefore at least eight clients must report. If 1 % of the
-	// connections are lost, two of these silences are losses.
-	enough = 200
-	// A step is good if at most one in 100 connections was lost (raise). If it was good before, one
-	// in 50 is enough (keep), so that the advice doesn't change by chance.
-	raise, keep = 100, 50
+	maxSamplesPerGroup = 32
+	// minSamples is how many samples a bucket needs, not counting the group that sumWithoutOutlier leaves
+	// out. So at least eight clients must report. If 1 % of the connections are lost, two of these samples
+	// are losses.
+	minSamples = 200
+	// An idle time is safe if at most one in 100 connections was lost. If it was safe before, one in 50 is
+	// enough, so that the advice doesn't change by chance.
+	samplesPerLossToRaise, samplesPerLossToKeep = 100, 50
 )
 
-// Tally counts the reports for one network. It has 9 KiB, and its zero value is empty.
-type Tally struct {
-	steps [len(steps)][shares]count
+// IdleStats counts, for one network, how many connections survived each idle time. It takes 9 KiB, and its
+// zero value is empty.
+type IdleStats struct {
+	counts [len(idleBuckets)][clientGroups]survivalCount
 }
 
-// count has fractions, because counts are scaled down.
-type count struct{ survived, lost float32 }
+// survivalCount counts connections. It has fractions, because counts are scaled down.
+type survivalCount struct{ survived, lost float32 }
 
-func (c count) total() float32 { return c.survived + c.lost }
+func (c survivalCount) total() float32 { return c.survived + c.lost }
 
-// others sums up all shares except one, so that no single client decides. It leaves out the share
-// that lost the most connections, or else the one with the most reports.
-func others(step *[shares]count) count {
-	var sum, worst count
-	for _, c := range step {
+// sumWithoutOutlier sums all client groups except one, so that no single client decides. It leaves out the
+// group that lost the most connections, or else the group with the most reports.
+func sumWithoutOutlier(groups *[clientGroups]survivalCount) survivalCount {
+	var sum, outlier survivalCount
+	for _, c := range groups {
 		sum.survived += c.survived
 		sum.lost += c.lost
-		if c.lost > worst.lost || c.lost == worst.lost && c.survived > worst.survived {
-			worst = c
+		if c.lost > outlier.lost || c.lost == outlier.lost && c.survived > outlier.survived {
+			outlier = c
 		}
 	}
-	return count{sum.survived - worst.survived, sum.lost - worst.lost}
+	return survivalCount{sum.survived - outlier.survived, sum.lost - outlier.lost}
 }
 
-// stepOf returns the index of the step for a silence, or -1 if it is shorter than all steps.
-func stepOf(silence time.Duration) int {
-	i, exact := slices.BinarySearch(steps[:], silence)
+// bucketIndex returns the index of the bucket for an idle time, or -1 if the time is below all buckets.
+func bucketIndex(idle time.Duration) int {
+	i, exact := slices.BinarySearch(idleBuckets[:], idle)
 	if !exact {
 		i--
 	}
 	return i
 }
 
-// Step returns the step for a silence, or 0 if it is shorter than all steps.
-func Step(silence time.Duration) time.Duration {
-	if i := stepOf(silence); i >= 0 {
-		return steps[i]
+// IdleBucket returns the lower bound of the bucket for an idle time, or 0 if the time is below all buckets.
+func IdleBucket(idle time.Duration) time.Duration {
+	if i := bucketIndex(idle); i >= 0 {
+		return idleBuckets[i]
 	}
 	return 0
 }
 
-// Add counts a client's report: how many connections survived a silence of about this length, and
-// how many didn't. The client is given as a hash. Add ignores silences that are shorter than all
-// steps.
-func (t *Tally) Add(client uint64, silence time.Duration, survived, lost int) {
-	at := stepOf(silence)
-	if at < 0 || survived < 0 || lost < 0 {
+// AddReport counts a client's report: how many connections survived an idle time of about this length, and
+// how many were lost. It ignores idle times below all buckets.
+func (t *IdleStats) AddReport(clientHash uint64, idle time.Duration, survived, lost int) {
+	bucket := bucketIndex(idle)
+	if bucket < 0 || survived < 0 || lost < 0 {
 		return
 	}
-	c := &t.steps[at][client%shares]
+	c := &t.counts[bucket][clientHash%clientGroups]
 	c.survived += float32(survived)
 	c.lost += float32(lost)
-	if total := c.total(); total > weight {
-		c.survived *= weight / total
-		c.lost *= weight / total
+	if total := c.total(); total > maxSamplesPerGroup {
+		c.survived *= maxSamplesPerGroup / total
+		c.lost *= maxSamplesPerGroup / total
 	}
 }
 
-// Max returns the longest interval that nearly all connections survive, or 0 if there aren't enough
-// reports. last is the previous result.
+// MaxSafeInterval returns the longest idle time that nearly all connections survive, or 0 if there aren't
+// enough reports. previous is its last result.
 //
-// The search goes up and ends at the first step that isn't good, because longer silences can't be
-// better. If no shorter step has enough reports, the result is the step before it.
-func (t *Tally) Max(last time.Duration) time.Duration {
+// The search goes up and ends at the first bucket that isn't safe, because longer idle times can't be better.
+// If no shorter bucket has enough reports, the result is the bucket before the unsafe one.
+func (t *IdleStats) MaxSafeInterval(previous time.Duration) time.Duration {
 	best := time.Duration(0)
-	for i, s := range steps {
-		c := others(&t.steps[i])
-		if c.total() < enough {
+	for i, s := range idleBuckets {
+		c := sumWithoutOutlier(&t.counts[i])
+		if c.total() < minSamples {
 			continue
 		}
-		limit := float32(raise)
-		if s <= last {
-			limit = keep
+		samplesPerLoss := float32(samplesPerLossToRaise)
+		if s <= previous {
+			samplesPerLoss = samplesPerLossToKeep
 		}
-		if c.lost*limit > c.total() {
+		if c.lost*samplesPerLoss > c.total() {
 			if best == 0 {
-				best = steps[max(i-1, 0)]
+				best = idleBuckets[max(i-1, 0)]
 			}
 			return best
 		}

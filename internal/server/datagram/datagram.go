@@ -21,7 +21,7 @@
 //
 // A client sends the last time that the server told it, plus what has passed since on a
 // monotonic clock. If that differs by more than 30 s from the server's, the heartbeat has
-// no effect, and the answer Skewed has the right time. The interval 0 leaves the interval as
+// no effect, and the answer KindClockSkew has the right time. The interval 0 leaves the interval as
 // it is, as does one out of bounds. The answer has the one that counts. Gone has neither.
 // The server answers a question at most once: repeat it with the next counter.
 //
@@ -51,52 +51,52 @@ const Size = 48
 const KeySize = chacha20poly1305.KeySize
 
 const (
-	version    = 1
-	headerSize = 20
-	sealedSize = 12
+	formatVersion = 1
+	headerSize    = 20
+	encryptedSize = 12
 )
 
-// Kind is the kind of a datagram.
+// Kind is the message type of a datagram.
 type Kind uint8
 
 const (
-	// Beat and Leave are questions: a heartbeat, and a client that leaves on purpose.
-	Beat Kind = 1 + iota
-	Leave
-	// OK answers a Beat or a Leave. Draining answers a Beat if the client must use another
-	// server. Their Time is the server's.
-	OK
-	Draining
-	// Gone is the answer if the session has ended. Its Time and Interval are zero, so that
-	// repeated answers are identical.
-	Gone
-	// Skewed answers a question whose time was too far from the server's. It has no effect. Its
-	// Time is the server's, with which the client can try again.
-	Skewed
+	// KindHeartbeat and KindLeave are requests. A client sends KindLeave when it leaves on purpose.
+	KindHeartbeat Kind = 1 + iota
+	KindLeave
+	// KindOK answers either request. KindDraining answers a heartbeat if the client must use another server.
+	// Both carry the server's time.
+	KindOK
+	KindDraining
+	// KindSessionGone is the response if the session has ended. Its time and interval are zero, so that
+	// repeated responses are identical.
+	KindSessionGone
+	// KindClockSkew answers a request whose time was too far from the server's. The request had no effect.
+	// The response carries the server's time, with which the client can try again.
+	KindClockSkew
 )
 
-// Question reports whether datagrams of this kind come from clients.
-func (k Kind) Question() bool { return k == Beat || k == Leave }
+// IsRequest reports whether datagrams of this kind come from clients.
+func (k Kind) IsRequest() bool { return k == KindHeartbeat || k == KindLeave }
 
-func (k Kind) known() bool { return k >= Beat && k <= Skewed }
+func (k Kind) isKnown() bool { return k >= KindHeartbeat && k <= KindClockSkew }
 
-// Session identifies a session of one server process.
-type Session struct {
-	Place   uint32
+// SessionID identifies a session of one server process, by its slot in the session table and the number of
+// the client's arrival.
+type SessionID struct {
+	Slot    uint32
 	Arrival uint64
 }
 
 // Message is the content of a datagram.
 type Message struct {
 	Kind    Kind
-	Session Session
+	Session SessionID
 	Counter uint32
-	// Time is the server's clock in milliseconds. A client counts from the last one that it was
-	// told.
-	Time uint64
-	// Interval is the time until the next heartbeat in milliseconds; 0: as before. In an answer
-	// it is the one that counts.
-	Interval uint32
+	// TimeMillis is the server's clock. A client extrapolates it from the last value that it received.
+	TimeMillis uint64
+	// IntervalMillis is the time until the next heartbeat; 0: unchanged. A response has the interval that is
+	// in effect.
+	IntervalMillis uint32
 }
 
 var (
@@ -106,27 +106,27 @@ var (
 	ErrForged = errors.New("datagram: encrypted with another key")
 )
 
-// Server encrypts and decrypts for all sessions of a server process. Only Key is safe for
-// concurrent use.
-type Server struct {
-	box
-	key [KeySize]byte
+// ServerCipher encrypts and decrypts datagrams for all sessions of a server process. Only SessionKey is safe
+// for concurrent use.
+type ServerCipher struct {
+	cipherState
+	masterKey [KeySize]byte
 }
 
-// NewServer makes a Server. Its key must be random and secret.
-func NewServer(key [KeySize]byte) (*Server, error) {
+// NewServerCipher returns a ServerCipher. The key must be random and secret.
+func NewServerCipher(key [KeySize]byte) (*ServerCipher, error) {
 	aead, err := chacha20poly1305.NewX(key[:])
 	if err != nil {
 		return nil, err
 	}
-	return &Server{box{aead: aead}, key}, nil
+	return &ServerCipher{cipherState{aead: aead}, key}, nil
 }
 
-// Key returns the key of a session, for its client.
-func (s *Server) Key(of Session) (key [KeySize]byte) {
-	var b box
-	b.address(of)
-	derived, err := chacha20.HChaCha20(s.key[:], b.nonce[:16])
+// SessionKey derives the key that a session's client uses.
+func (s *ServerCipher) SessionKey(id SessionID) (key [KeySize]byte) {
+	var b cipherState
+	b.setNonceSession(id)
+	derived, err := chacha20.HChaCha20(s.masterKey[:], b.nonce[:16])
 	if err != nil {
 		panic(err) // the lengths are constant
 	}
@@ -134,110 +134,110 @@ func (s *Server) Key(of Session) (key [KeySize]byte) {
 	return key
 }
 
-// Open decrypts a question. It fails with ErrMalformed or ErrForged.
-func (s *Server) Open(b []byte) (Message, error) {
-	m, err := header(b)
-	if err != nil || !m.Kind.Question() {
+// Open decrypts a request. It fails with ErrMalformed or ErrForged.
+func (s *ServerCipher) Open(b []byte) (Message, error) {
+	m, err := parseHeader(b)
+	if err != nil || !m.Kind.IsRequest() {
 		return Message{}, ErrMalformed
 	}
-	s.address(m.Session)
+	s.setNonceSession(m.Session)
 	return s.open(m, b, s.nonce[:])
 }
 
-// Seal encrypts an answer into the first Size bytes of b.
-func (s *Server) Seal(b []byte, m Message) {
-	s.address(m.Session)
+// Seal encrypts a response into the first Size bytes of b.
+func (s *ServerCipher) Seal(b []byte, m Message) {
+	s.setNonceSession(m.Session)
 	s.seal(m, b, s.nonce[:])
 }
 
-// Client encrypts and decrypts for one session. It isn't safe for concurrent use.
-type Client struct {
-	box
-	session Session
+// ClientCipher encrypts and decrypts for one session. It isn't safe for concurrent use.
+type ClientCipher struct {
+	cipherState
+	session SessionID
 }
 
-// NewClient makes a Client with the key from the server.
-func NewClient(session Session, key [KeySize]byte) (*Client, error) {
+// NewClientCipher returns a ClientCipher for the session key that the server has granted.
+func NewClientCipher(session SessionID, key [KeySize]byte) (*ClientCipher, error) {
 	aead, err := chacha20poly1305.New(key[:])
 	if err != nil {
 		return nil, err
 	}
-	return &Client{box{aead: aead}, session}, nil
+	return &ClientCipher{cipherState{aead: aead}, session}, nil
 }
 
-// Open decrypts an answer. It fails with ErrMalformed or ErrForged.
-func (c *Client) Open(b []byte) (Message, error) {
-	m, err := header(b)
-	if err != nil || m.Kind.Question() || m.Session != c.session {
+// Open decrypts a response. It fails with ErrMalformed or ErrForged.
+func (c *ClientCipher) Open(b []byte) (Message, error) {
+	m, err := parseHeader(b)
+	if err != nil || m.Kind.IsRequest() || m.Session != c.session {
 		return Message{}, ErrMalformed
 	}
-	return c.open(m, b, c.nonce[nonceAt:])
+	return c.open(m, b, c.nonce[sessionNonceOffset:])
 }
 
-// Seal encrypts a question into the first Size bytes of b.
-func (c *Client) Seal(b []byte, m Message) {
+// Seal encrypts a request into the first Size bytes of b.
+func (c *ClientCipher) Seal(b []byte, m Message) {
 	m.Session = c.session
-	c.seal(m, b, c.nonce[nonceAt:])
+	c.seal(m, b, c.nonce[sessionNonceOffset:])
 }
 
-// nonceAt is where the nonce for a session's key begins in the longer one for the server's key.
-// Both end with the same 12 bytes.
-const nonceAt = chacha20poly1305.NonceSizeX - chacha20poly1305.NonceSize
+// sessionNonceOffset is where the client's 12-byte nonce begins within the server's longer nonce. Both end
+// with the same 12 bytes.
+const sessionNonceOffset = chacha20poly1305.NonceSizeX - chacha20poly1305.NonceSize
 
-// box has the memory for encrypting and decrypting. If it was a local variable, every call
-// would allocate it.
-type box struct {
-	aead  cipher.AEAD
-	nonce [chacha20poly1305.NonceSizeX]byte
-	plain [sealedSize]byte
+// cipherState holds the cipher and its scratch buffers. As local variables, the buffers would be allocated in
+// every call.
+type cipherState struct {
+	aead      cipher.AEAD
+	nonce     [chacha20poly1305.NonceSizeX]byte
+	plaintext [encryptedSize]byte
 }
 
-// address sets the part of the nonce that depends on the session.
-func (b *box) address(s Session) {
-	binary.BigEndian.PutUint32(b.nonce[0:], s.Place)
+// setNonceSession sets the part of the nonce that depends on the session.
+func (b *cipherState) setNonceSession(s SessionID) {
+	binary.BigEndian.PutUint32(b.nonce[0:], s.Slot)
 	binary.BigEndian.PutUint64(b.nonce[4:], s.Arrival)
 }
 
-// number sets the part of the nonce that depends on the message.
-func (b *box) number(m Message) {
+// setNonceMessage sets the part of the nonce that depends on the message.
+func (b *cipherState) setNonceMessage(m Message) {
 	b.nonce[16] = byte(m.Kind)
 	binary.BigEndian.PutUint32(b.nonce[20:], m.Counter)
 }
 
-// Peek reads the unencrypted part of a question, which anybody can forge. It returns false if b
-// isn't a question.
-func Peek(b []byte) (of Session, counter uint32, ok bool) {
-	m, err := header(b)
-	return m.Session, m.Counter, err == nil && m.Kind.Question()
+// PeekRequest reads the unencrypted header of a request, which isn't authenticated. ok is false if b isn't a
+// request.
+func PeekRequest(b []byte) (id SessionID, counter uint32, ok bool) {
+	m, err := parseHeader(b)
+	return m.Session, m.Counter, err == nil && m.Kind.IsRequest()
 }
 
-func header(b []byte) (Message, error) {
-	if len(b) != Size || b[0] != version || b[2] != 0 || b[3] != 0 || !Kind(b[1]).known() {
+func parseHeader(b []byte) (Message, error) {
+	if len(b) != Size || b[0] != formatVersion || b[2] != 0 || b[3] != 0 || !Kind(b[1]).isKnown() {
 		return Message{}, ErrMalformed
 	}
 	return Message{
 		Kind: Kind(b[1]), Counter: binary.BigEndian.Uint32(b[16:]),
-		Session: Session{Place: binary.BigEndian.Uint32(b[4:]), Arrival: binary.BigEndian.Uint64(b[8:])},
+		Session: SessionID{Slot: binary.BigEndian.Uint32(b[4:]), Arrival: binary.BigEndian.Uint64(b[8:])},
 	}, nil
 }
 
-func (b *box) open(m Message, d, nonce []byte) (Message, error) {
-	b.number(m)
-	if _, err := b.aead.Open(b.plain[:0], nonce, d[headerSize:], d[:headerSize]); err != nil {
+func (b *cipherState) open(m Message, d, nonce []byte) (Message, error) {
+	b.setNonceMessage(m)
+	if _, err := b.aead.Open(b.plaintext[:0], nonce, d[headerSize:], d[:headerSize]); err != nil {
 		return Message{}, ErrForged
 	}
-	m.Time, m.Interval = binary.BigEndian.Uint64(b.plain[0:]), binary.BigEndian.Uint32(b.plain[8:])
+	m.TimeMillis, m.IntervalMillis = binary.BigEndian.Uint64(b.plaintext[0:]), binary.BigEndian.Uint32(b.plaintext[8:])
 	return m, nil
 }
 
-func (b *box) seal(m Message, d, nonce []byte) {
+func (b *cipherState) seal(m Message, d, nonce []byte) {
 	d = d[:Size]
-	d[0], d[1], d[2], d[3] = version, byte(m.Kind), 0, 0
-	binary.BigEndian.PutUint32(d[4:], m.Session.Place)
+	d[0], d[1], d[2], d[3] = formatVersion, byte(m.Kind), 0, 0
+	binary.BigEndian.PutUint32(d[4:], m.Session.Slot)
 	binary.BigEndian.PutUint64(d[8:], m.Session.Arrival)
 	binary.BigEndian.PutUint32(d[16:], m.Counter)
-	binary.BigEndian.PutUint64(b.plain[0:], m.Time)
-	binary.BigEndian.PutUint32(b.plain[8:], m.Interval)
-	b.number(m)
-	b.aead.Seal(d[headerSize:headerSize], nonce, b.plain[:], d[:headerSize])
+	binary.BigEndian.PutUint64(b.plaintext[0:], m.TimeMillis)
+	binary.BigEndian.PutUint32(b.plaintext[8:], m.IntervalMillis)
+	b.setNonceMessage(m)
+	b.aead.Seal(d[headerSize:headerSize], nonce, b.plaintext[:], d[:headerSize])
 }

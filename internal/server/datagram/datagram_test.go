@@ -8,20 +8,20 @@ import (
 	"testing"
 )
 
-var phone = Session{Place: 42, Arrival: 7}
+var testSession = SessionID{Slot: 42, Arrival: 7}
 
-// pair returns a server, and a client with a key from it.
-func pair(t testing.TB, of Session) (*Server, *Client) {
+// newCipherPair returns a server, and a client with a key from it.
+func newCipherPair(t testing.TB, id SessionID) (*ServerCipher, *ClientCipher) {
 	t.Helper()
 	var key [KeySize]byte
 	for i := range key {
 		key[i] = byte(i)
 	}
-	s, err := NewServer(key)
+	s, err := NewServerCipher(key)
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := NewClient(of, s.Key(of))
+	c, err := NewClientCipher(id, s.SessionKey(id))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -29,16 +29,16 @@ func pair(t testing.TB, of Session) (*Server, *Client) {
 }
 
 func TestServerAndClientDecryptEachOther(t *testing.T) {
-	s, c := pair(t, phone)
+	s, c := newCipherPair(t, testSession)
 	var b [Size]byte
 	for _, m := range []Message{
-		{Kind: Beat, Session: phone, Counter: 1, Time: 1},
-		{Kind: Beat, Session: phone, Counter: 1<<32 - 1, Time: 1<<64 - 1, Interval: 1<<32 - 1},
-		{Kind: Leave, Session: phone, Counter: 2},
+		{Kind: KindHeartbeat, Session: testSession, Counter: 1, TimeMillis: 1},
+		{Kind: KindHeartbeat, Session: testSession, Counter: 1<<32 - 1, TimeMillis: 1<<64 - 1, IntervalMillis: 1<<32 - 1},
+		{Kind: KindLeave, Session: testSession, Counter: 2},
 	} {
 		c.Seal(b[:], m)
-		if of, counter, ok := Peek(b[:]); !ok || of != m.Session || counter != m.Counter {
-			t.Errorf("unencrypted, got session %v and counter %d, want those of %+v", of, counter, m)
+		if id, counter, ok := PeekRequest(b[:]); !ok || id != m.Session || counter != m.Counter {
+			t.Errorf("unencrypted, got session %v and counter %d, want those of %+v", id, counter, m)
 		}
 		if got, err := s.Open(b[:]); err != nil || got != m {
 			t.Errorf("the server reads %+v (%v), want %+v", got, err, m)
@@ -46,14 +46,14 @@ func TestServerAndClientDecryptEachOther(t *testing.T) {
 		if _, err := c.Open(b[:]); !errors.Is(err, ErrMalformed) {
 			t.Errorf("the client accepted its own datagram as an answer: %v", err)
 		}
-		for _, k := range []Kind{OK, Draining, Gone, Skewed} {
+		for _, k := range []Kind{KindOK, KindDraining, KindSessionGone, KindClockSkew} {
 			m := m
 			m.Kind = k
 			s.Seal(b[:], m)
 			if got, err := c.Open(b[:]); err != nil || got != m {
 				t.Errorf("the client reads %+v (%v), want %+v", got, err, m)
 			}
-			if _, _, ok := Peek(b[:]); ok {
+			if _, _, ok := PeekRequest(b[:]); ok {
 				t.Error("an answer looks like a question")
 			}
 			if _, err := s.Open(b[:]); !errors.Is(err, ErrMalformed) {
@@ -65,18 +65,18 @@ func TestServerAndClientDecryptEachOther(t *testing.T) {
 
 // Implementations in other languages and other versions depend on these bytes.
 func TestWireFormatNeverChanges(t *testing.T) {
-	s, c := pair(t, phone)
-	key := s.Key(phone)
-	var question, answer [Size]byte
-	c.Seal(question[:], Message{Kind: Beat, Counter: 3, Time: 1000, Interval: 30_000})
-	s.Seal(answer[:], Message{Kind: OK, Session: phone, Counter: 3, Time: 1001, Interval: 30_000})
+	s, c := newCipherPair(t, testSession)
+	key := s.SessionKey(testSession)
+	var request, response [Size]byte
+	c.Seal(request[:], Message{Kind: KindHeartbeat, Counter: 3, TimeMillis: 1000, IntervalMillis: 30_000})
+	s.Seal(response[:], Message{Kind: KindOK, Session: testSession, Counter: 3, TimeMillis: 1001, IntervalMillis: 30_000})
 	for _, v := range []struct {
 		name, want string
 		got        []byte
 	}{
 		{"key", "17f24100f5e4906a326f95f3200623eb8de3c4a877c4b5453ef1e7518c8752dc", key[:]},
-		{"question", "010100000000002a000000000000000700000003d05f2b6df295caf06a68c80b1a09f3f8610668d0dba3ffa53ede2310", question[:]},
-		{"answer", "010300000000002a0000000000000007000000035fa7d1f5200fd8b63894a99f017ab282922a99c48d97fb0e811e2355", answer[:]},
+		{"question", "010100000000002a000000000000000700000003d05f2b6df295caf06a68c80b1a09f3f8610668d0dba3ffa53ede2310", request[:]},
+		{"answer", "010300000000002a0000000000000007000000035fa7d1f5200fd8b63894a99f017ab282922a99c48d97fb0e811e2355", response[:]},
 	} {
 		if got := hex.EncodeToString(v.got); got != v.want {
 			t.Errorf("%s is %s, want %s", v.name, got, v.want)
@@ -85,9 +85,9 @@ func TestWireFormatNeverChanges(t *testing.T) {
 }
 
 func TestChangedAndForgedDatagramsAreRefused(t *testing.T) {
-	s, c := pair(t, phone)
+	s, c := newCipherPair(t, testSession)
 	var b [Size]byte
-	c.Seal(b[:], Message{Kind: Beat, Counter: 5, Time: 9, Interval: 1})
+	c.Seal(b[:], Message{Kind: KindHeartbeat, Counter: 5, TimeMillis: 9, IntervalMillis: 1})
 	for i := range b {
 		for bit := range 8 {
 			x := b
@@ -104,15 +104,15 @@ func TestChangedAndForgedDatagramsAreRefused(t *testing.T) {
 		t.Errorf("a datagram with one more byte: got error %v", err)
 	}
 	x := b // a client can't forge datagrams of another session
-	other, err := NewClient(phone, s.Key(Session{Place: 42, Arrival: 8}))
+	other, err := NewClientCipher(testSession, s.SessionKey(SessionID{Slot: 42, Arrival: 8}))
 	if err != nil {
 		t.Fatal(err)
 	}
-	other.Seal(x[:], Message{Kind: Beat, Counter: 6})
+	other.Seal(x[:], Message{Kind: KindHeartbeat, Counter: 6})
 	if _, err := s.Open(x[:]); !errors.Is(err, ErrForged) {
 		t.Errorf("with the key of an earlier arrival: %v", err)
 	}
-	restarted, err := NewServer([KeySize]byte{1})
+	restarted, err := NewServerCipher([KeySize]byte{1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -122,15 +122,15 @@ func TestChangedAndForgedDatagramsAreRefused(t *testing.T) {
 }
 
 func TestSealAndOpenDoNotAllocate(t *testing.T) {
-	s, c := pair(t, phone)
+	s, c := newCipherPair(t, testSession)
 	b := make([]byte, Size)
 	n := testing.AllocsPerRun(100, func() {
-		c.Seal(b, Message{Kind: Beat, Counter: 5, Time: 9})
+		c.Seal(b, Message{Kind: KindHeartbeat, Counter: 5, TimeMillis: 9})
 		m, err := s.Open(b)
 		if err != nil {
 			t.Fatal(err)
 		}
-		m.Kind = OK
+		m.Kind = KindOK
 		s.Seal(b, m)
 		if _, err := c.Open(b); err != nil {
 			t.Fatal(err)
@@ -146,7 +146,7 @@ func TestSealAndOpenDoNotAllocate(t *testing.T) {
 }
 
 func TestParseGrantReadsFormattedGrant(t *testing.T) {
-	g := Grant{Address: "[fd00::1]:1884", Session: phone, Key: [KeySize]byte{1, 2, 0xff}, Time: 12345}
+	g := Grant{Address: "[fd00::1]:1884", Session: testSession, Key: [KeySize]byte{1, 2, 0xff}, TimeMillis: 12345}
 	got, err := ParseGrant(g.Format())
 	if err != nil || got != g {
 		t.Errorf("%+v (%v), want %+v", got, err, g)
@@ -165,13 +165,13 @@ func TestParseGrantReadsFormattedGrant(t *testing.T) {
 
 // Opening never panics, and succeeds only if the datagram was encrypted with the key.
 func FuzzOpen(f *testing.F) {
-	s, c := pair(f, phone)
+	s, c := newCipherPair(f, testSession)
 	var b [Size]byte
-	for _, m := range []Message{{Kind: Beat, Counter: 1, Time: 9, Interval: 1000}, {Kind: Leave, Counter: 2}} {
+	for _, m := range []Message{{Kind: KindHeartbeat, Counter: 1, TimeMillis: 9, IntervalMillis: 1000}, {Kind: KindLeave, Counter: 2}} {
 		c.Seal(b[:], m)
 		f.Add(bytes.Clone(b[:]))
 	}
-	s.Seal(b[:], Message{Kind: Gone, Session: phone, Counter: 1})
+	s.Seal(b[:], Message{Kind: KindSessionGone, Session: testSession, Counter: 1})
 	f.Add(bytes.Clone(b[:]))
 	f.Add([]byte{})
 	f.Add(make([]byte, 64))
@@ -194,9 +194,9 @@ func FuzzSealed(f *testing.F) {
 	f.Add(uint32(42), uint64(7), uint32(1), uint64(9), uint32(1000), uint16(3))
 	f.Add(uint32(0), uint64(0), uint32(0), uint64(0), uint32(0), uint16(Size*8-1))
 	f.Fuzz(func(t *testing.T, place uint32, arrival uint64, counter uint32, time uint64, interval uint32, flip uint16) {
-		of := Session{place, arrival}
-		s, c := pair(t, of)
-		want := Message{Beat, of, counter, time, interval}
+		id := SessionID{place, arrival}
+		s, c := newCipherPair(t, id)
+		want := Message{KindHeartbeat, id, counter, time, interval}
 		var b [Size]byte
 		c.Seal(b[:], want)
 		if got, err := s.Open(b[:]); err != nil || got != want {
@@ -211,7 +211,7 @@ func FuzzSealed(f *testing.F) {
 }
 
 func FuzzParseGrant(f *testing.F) {
-	f.Add(Grant{Address: "10.0.0.1:1884", Session: phone, Time: 1}.Format())
+	f.Add(Grant{Address: "10.0.0.1:1884", Session: testSession, TimeMillis: 1}.Format())
 	f.Add("a:1 1 2 AAAA 3")
 	f.Fuzz(func(t *testing.T, s string) {
 		g, err := ParseGrant(s)
@@ -227,16 +227,16 @@ func FuzzParseGrant(f *testing.F) {
 // BenchmarkAnswer measures decrypting a heartbeat and encrypting its answer, each for another
 // session.
 func BenchmarkAnswer(b *testing.B) {
-	s, _ := pair(b, phone)
+	s, _ := newCipherPair(b, testSession)
 	d := make([][]byte, 1024)
 	for i := range d {
-		of := Session{Place: uint32(i), Arrival: 1}
-		c, err := NewClient(of, s.Key(of))
+		id := SessionID{Slot: uint32(i), Arrival: 1}
+		c, err := NewClientCipher(id, s.SessionKey(id))
 		if err != nil {
 			b.Fatal(err)
 		}
 		d[i] = make([]byte, Size)
-		c.Seal(d[i], Message{Kind: Beat, Counter: 1, Time: 9})
+		c.Seal(d[i], Message{Kind: KindHeartbeat, Counter: 1, TimeMillis: 9})
 	}
 	answer := make([]byte, Size)
 	b.ReportAllocs()
@@ -245,16 +245,16 @@ func BenchmarkAnswer(b *testing.B) {
 		if err != nil {
 			b.Fatal(err)
 		}
-		m.Kind = OK
+		m.Kind = KindOK
 		s.Seal(answer, m)
 	}
 }
 
 // BenchmarkForged measures refusing a forged datagram.
 func BenchmarkForged(b *testing.B) {
-	s, c := pair(b, phone)
+	s, c := newCipherPair(b, testSession)
 	d := make([]byte, Size)
-	c.Seal(d, Message{Kind: Beat, Counter: 1})
+	c.Seal(d, Message{Kind: KindHeartbeat, Counter: 1})
 	binary.BigEndian.PutUint32(d[16:], 2)
 	b.ReportAllocs()
 	for b.Loop() {

@@ -14,108 +14,108 @@ import (
 	"time"
 )
 
-// DefaultPercent is the default of Config.Percent, and Go's own. Memory is returned anyway when the
+// DefaultGCPercent is the default of Config.GCPercent, and Go's own. Memory is returned anyway when the
 // process is idle, so 50 or 200 % made no measurable difference.
-const DefaultPercent = 100
+const DefaultGCPercent = 100
 
 // Config sets how much memory a process may use.
 type Config struct {
-	// Percent is what Go calls GOGC: how much the heap may grow before a garbage collection. 0: GOGC
-	// from the environment, or else DefaultPercent.
-	Percent int
-	// Limit is what Go calls GOMEMLIMIT: the garbage collector runs more often to keep the process below so
+	// GCPercent is what Go calls GOGC: how much the heap may grow before a garbage collection. 0: GOGC
+	// from the environment, or else DefaultGCPercent.
+	GCPercent int
+	// MemoryLimit is what Go calls GOMEMLIMIT: the garbage collector runs more often to keep the process below so
 	// many bytes. 0: GOMEMLIMIT from the environment, or else no limit.
-	Limit int64
+	MemoryLimit int64
 }
 
 func (c *Config) validate() error {
-	if c.Percent < 0 || c.Limit < 0 {
+	if c.GCPercent < 0 || c.MemoryLimit < 0 {
 		return errors.New("heap: Percent or Limit is negative")
 	}
 	return nil
 }
 
 const (
-	// lookEvery is how often Keep checks. If the process has allocated less than 1/quietShare of
+	// checkInterval is how often Run checks. If the process has allocated less than 1/idleAllocDivisor of
 	// its live heap since the last check, it counts as idle.
-	lookEvery  = time.Second
-	quietShare = 16
-	// returnEvery is the shortest time between two returns, because each costs a garbage
-	// collection.
-	returnEvery = 5 * time.Second
-	// Memory is only returned if there is enough of it: at least 1/worthShare of the live heap, and
-	// at least worthBytes.
-	worthShare = 8
-	worthBytes = 1 << 20
+	checkInterval    = time.Second
+	idleAllocDivisor = 16
+	// minTrimInterval is the shortest time between two trims, because each costs a garbage collection.
+	minTrimInterval = 5 * time.Second
+	// Memory is only returned if there is enough of it: at least 1/minTrimDivisor of the live heap, and
+	// at least minTrimBytes.
+	minTrimDivisor = 8
+	minTrimBytes   = 1 << 20
 )
 
-// Keep returns unused memory until ctx ends. Call it once per process.
-func Keep(ctx context.Context, c Config) error {
+// Run configures the garbage collector, and returns unused memory to the system until ctx ends. Call it once
+// per process.
+func Run(ctx context.Context, c Config) error {
 	if err := c.validate(); err != nil {
 		return err
 	}
-	if c.Percent > 0 || os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(cmp.Or(c.Percent, DefaultPercent))
+	if c.GCPercent > 0 || os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(cmp.Or(c.GCPercent, DefaultGCPercent))
 	}
-	if c.Limit > 0 {
-		debug.SetMemoryLimit(c.Limit)
+	if c.MemoryLimit > 0 {
+		debug.SetMemoryLimit(c.MemoryLimit)
 	}
-	tick := time.NewTicker(lookEvery)
+	tick := time.NewTicker(checkInterval)
 	defer tick.Stop()
-	k := newKeeper()
+	k := newTrimmer()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case now := <-tick.C:
-			if k.look(now) {
+			if k.shouldTrim(now) {
 				runtime.GC() // sync.Pools only drop their memory in the second of two collections
 				debug.FreeOSMemory()
-				k.returned(now)
+				k.recordTrim(now)
 			}
 		}
 	}
 }
 
-// sample has values from runtime/metrics, in bytes.
-type sample struct{ allocated, live, held uint64 }
+// heapStats has values from runtime/metrics, in bytes.
+type heapStats struct{ totalAllocated, live, retained uint64 }
 
-// keeper decides when to return memory.
-type keeper struct {
-	samples []metrics.Sample
-	last    sample
-	at      time.Time // when memory was last returned
-	kept    uint64    // unused memory that couldn't be returned then
+// trimmer decides when to return memory.
+type trimmer struct {
+	samples           []metrics.Sample
+	lastStats         heapStats
+	lastTrimAt        time.Time
+	unreleasableBytes uint64 // unused memory that the last trim couldn't return
 }
 
-func newKeeper() *keeper {
-	k := &keeper{samples: []metrics.Sample{
+func newTrimmer() *trimmer {
+	k := &trimmer{samples: []metrics.Sample{
 		{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"},
 		{Name: "/memory/classes/heap/objects:bytes"}, {Name: "/memory/classes/heap/unused:bytes"}, {Name: "/memory/classes/heap/free:bytes"},
 	}}
-	k.last = k.read()
+	k.lastStats = k.readStats()
 	return k
 }
 
-func (k *keeper) read() sample {
+func (k *trimmer) readStats() heapStats {
 	metrics.Read(k.samples)
 	v := func(i int) uint64 { return k.samples[i].Value.Uint64() }
-	return sample{allocated: v(0), live: v(1), held: v(2) + v(3) + v(4)}
+	return heapStats{totalAllocated: v(0), live: v(1), retained: v(2) + v(3) + v(4)}
 }
 
-func (k *keeper) look(now time.Time) bool { return k.decide(k.read(), now) }
+func (k *trimmer) shouldTrim(now time.Time) bool { return k.shouldTrimFor(k.readStats(), now) }
 
-// decide reports whether to return memory now.
-func (k *keeper) decide(s sample, now time.Time) bool {
-	quiet := s.allocated-k.last.allocated < s.live/quietShare
-	k.last = s
-	return quiet && now.Sub(k.at) >= returnEvery && s.beyond() > k.kept+max(s.live/worthShare, worthBytes)
+// shouldTrimFor reports whether to return memory now, given the current heap statistics.
+func (k *trimmer) shouldTrimFor(s heapStats, now time.Time) bool {
+	isIdle := s.totalAllocated-k.lastStats.totalAllocated < s.live/idleAllocDivisor
+	k.lastStats = s
+	return isIdle && now.Sub(k.lastTrimAt) >= minTrimInterval && s.unusedBytes() > k.unreleasableBytes+max(s.live/minTrimDivisor, minTrimBytes)
 }
 
-func (k *keeper) returned(now time.Time) {
-	k.last, k.at = k.read(), now
-	k.kept = k.last.beyond()
+func (k *trimmer) recordTrim(now time.Time) {
+	k.lastStats, k.lastTrimAt = k.readStats(), now
+	k.unreleasableBytes = k.lastStats.unusedBytes()
 }
 
-// beyond returns how much memory is held but not live.
-func (s sample) beyond() uint64 { return s.held - min(s.live, s.held) }
+// unusedBytes returns how much memory is held but not live.
+func (s heapStats) unusedBytes() uint64 { return s.retained - min(s.live, s.retained) }

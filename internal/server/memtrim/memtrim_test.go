@@ -13,15 +13,15 @@ import (
 func TestFreedMemoryIsReturnedToSystem(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
-	go func() { ended <- Keep(ctx, Config{Percent: 400}) }()
-	rush := make([][]byte, 64)
-	for i := range rush {
-		rush[i] = make([]byte, 1<<20)
-		for j := 0; j < len(rush[i]); j += 4096 {
-			rush[i][j] = 1
+	go func() { ended <- Run(ctx, Config{GCPercent: 400}) }()
+	garbage := make([][]byte, 64)
+	for i := range garbage {
+		garbage[i] = make([]byte, 1<<20)
+		for j := 0; j < len(garbage[i]); j += 4096 {
+			garbage[i][j] = 1
 		}
 	}
-	runtime.KeepAlive(rush) // it can be freed from here on
+	runtime.KeepAlive(garbage) // it can be freed from here on
 	held := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}, {Name: "/memory/classes/heap/free:bytes"}}
 	deadline := time.NewTimer(time.Minute)
 	defer deadline.Stop()
@@ -44,23 +44,23 @@ func TestFreedMemoryIsReturnedToSystem(t *testing.T) {
 	}
 }
 
-func TestKeeperReturnsMemoryOnlyAtRest(t *testing.T) {
+func TestTrimmerReturnsMemoryOnlyAtRest(t *testing.T) {
 	const mb = 1 << 20
 	now := time.Unix(1000, 0)
 	for _, test := range []struct {
 		name string
-		k    keeper
-		s    sample
+		k    trimmer
+		s    heapStats
 		want bool
 	}{
-		{"at rest with garbage", keeper{}, sample{allocated: 0, live: 20 * mb, held: 30 * mb}, true},
-		{"in a rush", keeper{}, sample{allocated: 10 * mb, live: 20 * mb, held: 30 * mb}, false},
-		{"at rest and tidy", keeper{}, sample{live: 20 * mb, held: 22 * mb}, false},
-		{"memory that can't be released is left", keeper{kept: 9 * mb}, sample{live: 20 * mb, held: 30 * mb}, false},
-		{"memory isn't released again too soon", keeper{at: now.Add(-time.Second)}, sample{live: 20 * mb, held: 30 * mb}, false},
+		{"at rest with garbage", trimmer{}, heapStats{totalAllocated: 0, live: 20 * mb, retained: 30 * mb}, true},
+		{"in a rush", trimmer{}, heapStats{totalAllocated: 10 * mb, live: 20 * mb, retained: 30 * mb}, false},
+		{"at rest and tidy", trimmer{}, heapStats{live: 20 * mb, retained: 22 * mb}, false},
+		{"memory that can't be released is left", trimmer{unreleasableBytes: 9 * mb}, heapStats{live: 20 * mb, retained: 30 * mb}, false},
+		{"memory isn't released again too soon", trimmer{lastTrimAt: now.Add(-time.Second)}, heapStats{live: 20 * mb, retained: 30 * mb}, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			if got := test.k.decide(test.s, now); got != test.want {
+			if got := test.k.shouldTrimFor(test.s, now); got != test.want {
 				t.Errorf("got %v", got)
 			}
 		})

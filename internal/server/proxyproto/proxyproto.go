@@ -15,24 +15,24 @@ import (
 const (
 	// signature is the beginning of every header (section 2.2).
 	signature = "\r\n\r\n\x00\r\nQUIT\n"
-	// fixed is the length of the part before the addresses, in bytes. It contains the length of
+	// fixedHeaderLength is the length of the part before the addresses, in bytes. It contains the length of
 	// the rest.
-	fixed = 16
-	// MaxLength is the longest header that Parse accepts, in bytes. The addresses have at most
-	// 52. What follows them, such as a client's certificate, is ignored.
-	MaxLength = 4 << 10
+	fixedHeaderLength = 16
+	// MaxHeaderLength is the longest header that Parse accepts, in bytes. The addresses end within the first
+	// 52 bytes. The data after them, such as a client's certificate, is ignored.
+	MaxHeaderLength = 4 << 10
 )
 
 // The values of byte 13: address family and protocol (section 2.2).
 const (
-	unspecified = 0x00
-	tcp4        = 0x11
-	tcp6        = 0x21
+	familyUnspecified = 0x00
+	familyTCP4        = 0x11
+	familyTCP6        = 0x21
 )
 
 var (
-	errSignature = errors.New("no PROXY protocol v2 header: let the load balancer send one, version 2")
-	errVersion1  = errors.New("a PROXY protocol v1 header: let the load balancer send version 2")
+	errBadSignature = errors.New("no PROXY protocol v2 header: let the load balancer send one, version 2")
+	errVersion1     = errors.New("a PROXY protocol v1 header: let the load balancer send version 2")
 )
 
 // Parse reads a header at the beginning of b. client isn't valid if the load balancer connects
@@ -43,7 +43,7 @@ func Parse(b []byte) (client netip.AddrPort, n int, err error) {
 		if len(b) >= 5 && string(b[:5]) == "PROXY" {
 			return client, 0, errVersion1
 		}
-		return client, 0, errSignature
+		return client, 0, errBadSignature
 	}
 	var local bool
 	if len(b) > 12 {
@@ -58,41 +58,41 @@ func Parse(b []byte) (client netip.AddrPort, n int, err error) {
 	size := 0 // the length of the addresses
 	if len(b) > 13 && !local {
 		switch b[13] {
-		case unspecified:
-		case tcp4:
+		case familyUnspecified:
+		case familyTCP4:
 			size = 2*4 + 2*2
-		case tcp6:
+		case familyTCP6:
 			size = 2*16 + 2*2
 		default:
 			return client, 0, fmt.Errorf("PROXY protocol: family and protocol %#02x are not those of TCP over IPv4 or IPv6", b[13])
 		}
 	}
-	if len(b) < fixed {
+	if len(b) < fixedHeaderLength {
 		return client, 0, nil
 	}
 	length := int(binary.BigEndian.Uint16(b[14:]))
-	switch n = fixed + length; {
-	case n > MaxLength:
-		return client, 0, fmt.Errorf("PROXY protocol: a header of %d bytes, more than %d", n, MaxLength)
+	switch n = fixedHeaderLength + length; {
+	case n > MaxHeaderLength:
+		return client, 0, fmt.Errorf("PROXY protocol: a header of %d bytes, more than %d", n, MaxHeaderLength)
 	case length < size:
 		return client, 0, fmt.Errorf("PROXY protocol: %d bytes are too few for the addresses, which take %d", length, size)
 	case len(b) < n:
 		return client, 0, nil
 	}
 	if size > 0 {
-		if err := vectors(b[fixed+size : n]); err != nil {
+		if err := validateTLVs(b[fixedHeaderLength+size : n]); err != nil {
 			return client, 0, err
 		}
 		half := (size - 4) / 2
-		source, _ := netip.AddrFromSlice(b[fixed : fixed+half])
-		client = netip.AddrPortFrom(source.Unmap(), binary.BigEndian.Uint16(b[fixed+2*half:]))
+		source, _ := netip.AddrFromSlice(b[fixedHeaderLength : fixedHeaderLength+half])
+		client = netip.AddrPortFrom(source.Unmap(), binary.BigEndian.Uint16(b[fixedHeaderLength+2*half:]))
 	}
 	return client, n, nil
 }
 
-// vectors checks what follows the addresses: a sequence of type, length and value (section
+// validateTLVs checks what follows the addresses: a sequence of type, length and value (section
 // 2.2). The content is ignored.
-func vectors(b []byte) error {
+func validateTLVs(b []byte) error {
 	for len(b) > 0 {
 		if len(b) < 3 || len(b)-3 < int(binary.BigEndian.Uint16(b[1:])) {
 			return errors.New("PROXY protocol: the part after the addresses is incomplete")
@@ -102,11 +102,11 @@ func vectors(b []byte) error {
 	return nil
 }
 
-// Missing returns how many bytes may be read after b without reading beyond the header; 0: the
-// header is complete. b must be a beginning that Parse accepts.
-func Missing(b []byte) int {
-	if len(b) < fixed {
-		return fixed - len(b)
+// BytesNeeded returns how many more bytes may be read after b without reading beyond the header; 0: the
+// header is complete. b must be a prefix that Parse accepts.
+func BytesNeeded(b []byte) int {
+	if len(b) < fixedHeaderLength {
+		return fixedHeaderLength - len(b)
 	}
-	return max(0, fixed+int(binary.BigEndian.Uint16(b[14:]))-len(b))
+	return max(0, fixedHeaderLength+int(binary.BigEndian.Uint16(b[14:]))-len(b))
 }

@@ -16,147 +16,148 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/plaintext"
 )
 
-// checkEvery is the shortest time between two checks whether the files have changed.
-const checkEvery = time.Second
+// reloadCheckInterval is the shortest time between two checks whether the files have changed.
+const reloadCheckInterval = time.Second
 
-// Config names the files. Logger is required.
+// Config names the certificate files. Logger is required.
 type Config struct {
-	// Cert and Key are PEM files with our own certificate and its key. Set both or none.
-	Cert, Key string
-	// CA is a PEM file with the authorities that sign the other side's certificates. Empty: clients
-	// use the system's authorities, and servers accept no client certificates.
-	CA     string
+	// CertFile and KeyFile are PEM files with this process's certificate and its key. Set both or neither.
+	CertFile, KeyFile string
+	// CAFile is a PEM file with the CAs that sign the peer's certificates. Empty: clients use the system's
+	// CAs, and servers accept no client certificates.
+	CAFile string
 	Logger *slog.Logger
 	// Now is a clock for tests. nil: time.Now.
 	Now func() time.Time
 }
 
-// Files holds the current content of certificate files. It is safe for concurrent use.
-type Files struct {
+// Reloader holds the content of certificate files, and reloads them when they change. It is safe for
+// concurrent use.
+type Reloader struct {
 	cfg Config
 
-	mu      sync.Mutex
-	checked time.Time
-	seen    [3]os.FileInfo // Cert, Key and CA when they were last read
-	pair    *tls.Certificate
-	pool    *x509.CertPool // nil: there is no CA file
+	mu          sync.Mutex
+	lastCheckAt time.Time
+	fileInfos   [3]os.FileInfo // of CertFile, KeyFile and CAFile when they were last loaded
+	keyPair     *tls.Certificate
+	caPool      *x509.CertPool // nil: there is no CAFile file
 }
 
-// New reads the files.
-func New(cfg Config) (*Files, error) {
-	if (cfg.Cert == "") != (cfg.Key == "") {
+// NewReloader loads the files that cfg names.
+func NewReloader(cfg Config) (*Reloader, error) {
+	if (cfg.CertFile == "") != (cfg.KeyFile == "") {
 		return nil, errors.New("set both a certificate and its key, or none of them")
 	}
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}
-	f := &Files{cfg: cfg, checked: cfg.Now()}
-	seen, err := f.stat()
+	f := &Reloader{cfg: cfg, lastCheckAt: cfg.Now()}
+	infos, err := f.statFiles()
 	if err != nil {
 		return nil, err
 	}
-	return f, f.read(seen)
+	return f, f.loadFiles(infos)
 }
 
-// current returns our certificate and the authorities, after it has looked for changes.
-func (f *Files) current() (*tls.Certificate, *x509.CertPool) {
+// currentCerts returns this process's certificate and the CAFile pool, reloaded if the files have changed.
+func (f *Reloader) currentCerts() (*tls.Certificate, *x509.CertPool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.refresh()
-	return f.pair, f.pool
+	f.reloadIfChanged()
+	return f.keyPair, f.caPool
 }
 
-// Client returns the TLS settings for a client's next connection. The server's certificate must
-// contain name. If name is empty, it must contain the host of the address.
-func (f *Files) Client(name string) *tls.Config {
-	pair, authorities := f.current()
-	c := &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: authorities, ServerName: name}
+// ClientConfig returns the TLS settings for a client's next connection. The server's certificate must be
+// valid for serverName or, if that is empty, for the host of the address.
+func (f *Reloader) ClientConfig(serverName string) *tls.Config {
+	pair, authorities := f.currentCerts()
+	c := &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: authorities, ServerName: serverName}
 	if pair != nil {
 		c.Certificates = []tls.Certificate{*pair}
 	}
 	return c
 }
 
-// refresh reads the files again if they have changed. If it can't, the old certificates stay in
+// reloadIfChanged reads the files again if they have changed. If it can't, the old certificates stay in
 // use. The caller holds mu.
-func (f *Files) refresh() {
+func (f *Reloader) reloadIfChanged() {
 	now := f.cfg.Now()
-	if now.Sub(f.checked) < checkEvery {
+	if now.Sub(f.lastCheckAt) < reloadCheckInterval {
 		return
 	}
-	f.checked = now
-	seen, err := f.stat()
+	f.lastCheckAt = now
+	infos, err := f.statFiles()
 	if err == nil {
 		same := true
-		for i := range seen {
-			same = same && unchanged(seen[i], f.seen[i])
+		for i := range infos {
+			same = same && isUnchanged(infos[i], f.fileInfos[i])
 		}
 		if same {
 			return
 		}
-		err = f.read(seen)
+		err = f.loadFiles(infos)
 	}
 	if err != nil {
 		f.cfg.Logger.Warn("Could not read the changed certificates; still using the old ones", "error", err)
 		return
 	}
-	f.cfg.Logger.Info("Now using the changed certificates", "cert", f.cfg.Cert, "ca", f.cfg.CA)
+	f.cfg.Logger.Info("Now using the changed certificates", "cert", f.cfg.CertFile, "ca", f.cfg.CAFile)
 }
 
-func unchanged(a, b os.FileInfo) bool {
+func isUnchanged(a, b os.FileInfo) bool {
 	if a == nil || b == nil {
 		return a == b
 	}
 	return os.SameFile(a, b) && a.ModTime().Equal(b.ModTime()) && a.Size() == b.Size()
 }
 
-func (f *Files) stat() (seen [3]os.FileInfo, err error) {
-	for i, path := range []string{f.cfg.Cert, f.cfg.Key, f.cfg.CA} {
+func (f *Reloader) statFiles() (infos [3]os.FileInfo, err error) {
+	for i, path := range []string{f.cfg.CertFile, f.cfg.KeyFile, f.cfg.CAFile} {
 		if path == "" {
 			continue
 		}
-		if seen[i], err = os.Stat(path); err != nil {
-			return seen, err
+		if infos[i], err = os.Stat(path); err != nil {
+			return infos, err
 		}
 	}
-	return seen, nil
+	return infos, nil
 }
 
-func (f *Files) read(seen [3]os.FileInfo) error {
+func (f *Reloader) loadFiles(infos [3]os.FileInfo) error {
 	var pair *tls.Certificate
 	var pool *x509.CertPool
-	if f.cfg.Cert != "" {
-		cert, err := plaintext.ReadFile(f.cfg.Cert)
+	if f.cfg.CertFile != "" {
+		cert, err := plaintext.ReadFile(f.cfg.CertFile)
 		if err != nil {
 			return err
 		}
-		key, err := plaintext.ReadFile(f.cfg.Key)
+		key, err := plaintext.ReadFile(f.cfg.KeyFile)
 		if err != nil {
 			return err
 		}
 		p, err := tls.X509KeyPair(cert, key)
 		if err != nil {
-			return fmt.Errorf("%s and %s: %w", f.cfg.Cert, f.cfg.Key, err)
+			return fmt.Errorf("%s and %s: %w", f.cfg.CertFile, f.cfg.KeyFile, err)
 		}
 		pair = &p
 	}
-	if f.cfg.CA != "" {
-		pem, err := plaintext.ReadFile(f.cfg.CA)
+	if f.cfg.CAFile != "" {
+		pem, err := plaintext.ReadFile(f.cfg.CAFile)
 		if err != nil {
 			return err
 		}
 		pool = x509.NewCertPool()
 		if !pool.AppendCertsFromPEM(pem) {
-			return fmt.Errorf("%s contains no certificate", f.cfg.CA)
+			return fmt.Errorf("%s contains no certificate", f.cfg.CAFile)
 		}
 	}
-	f.seen, f.pair, f.pool = seen, pair, pool
+	f.fileInfos, f.keyPair, f.caPool = infos, pair, pool
 	return nil
 }
 
-// ForAddress completes a client's TLS settings for one address. If they name no server, the
+// ClientConfigForAddress completes a client's TLS settings for one address. If they name no server, the
 // certificate must have the host of the address.
-func ForAddress(config *tls.Config, address string) (*tls.Config, error) {
+func ClientConfigForAddress(config *tls.Config, address string) (*tls.Config, error) {
 	if config.ServerName != "" {
 		return config, nil
 	}

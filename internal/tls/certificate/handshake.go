@@ -10,79 +10,80 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/tls/handshakelimit"
 )
 
-// handshakes limits the handshakes of this process, because one program may have thousands of clients.
-var handshakes = handshakelimit.New(runtime.GOMAXPROCS(0))
+// handshakeLimiter limits the concurrent client handshakes of this process, because one program may have
+// thousands of clients.
+var handshakeLimiter = handshakelimit.New(runtime.GOMAXPROCS(0))
 
-// Handshake starts TLS on a connection to address, with the settings from ForAddress. It closes
+// ClientHandshake starts TLS on a connection to address, with the settings from ClientConfigForAddress. It closes
 // the connection if that fails.
-func Handshake(ctx context.Context, conn net.Conn, address string, config *tls.Config) (*tls.Conn, error) {
-	below := &handshakeConn{Conn: conn, shaking: ctx}
-	secure, err := below.secure(address, config)
-	below.rest()
-	below.shaking = nil
+func ClientHandshake(ctx context.Context, conn net.Conn, address string, config *tls.Config) (*tls.Conn, error) {
+	limited := &limitedHandshakeConn{Conn: conn, handshakeCtx: ctx}
+	tlsConn, err := limited.runHandshake(address, config)
+	limited.releaseSlot()
+	limited.handshakeCtx = nil
 	if err != nil {
 		conn.Close()
 		return nil, err
 	}
-	return secure, nil
+	return tlsConn, nil
 }
 
-// handshakeConn is the connection below a handshake. The handshake has a turn while it computes, and
-// passes it on while it waits for the server.
-type handshakeConn struct {
+// limitedHandshakeConn is the connection underlying a TLS handshake. It holds a slot of handshakeLimiter
+// while the handshake computes, and releases the slot while it waits for the server.
+type limitedHandshakeConn struct {
 	net.Conn
-	shaking context.Context // of the handshake; nil after it
-	working bool            // the handshake has a turn
+	handshakeCtx context.Context // nil after the handshake
+	holdsSlot    bool
 }
 
-func (c *handshakeConn) secure(address string, config *tls.Config) (*tls.Conn, error) {
-	config, err := ForAddress(config, address)
+func (c *limitedHandshakeConn) runHandshake(address string, config *tls.Config) (*tls.Conn, error) {
+	config, err := ClientConfigForAddress(config, address)
 	if err != nil {
 		return nil, err
 	}
-	secure := tls.Client(c, config)
-	if err = c.work(); err == nil {
-		err = secure.HandshakeContext(c.shaking)
+	tlsConn := tls.Client(c, config)
+	if err = c.acquireSlot(); err == nil {
+		err = tlsConn.HandshakeContext(c.handshakeCtx)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("TLS: %w", err)
 	}
-	return secure, nil
+	return tlsConn, nil
 }
 
-func (c *handshakeConn) work() error {
-	err := handshakes.Take(c.shaking)
-	c.working = err == nil
+func (c *limitedHandshakeConn) acquireSlot() error {
+	err := handshakeLimiter.Acquire(c.handshakeCtx)
+	c.holdsSlot = err == nil
 	return err
 }
 
-func (c *handshakeConn) rest() {
-	if c.working {
-		c.working = false
-		handshakes.Pass()
+func (c *limitedHandshakeConn) releaseSlot() {
+	if c.holdsSlot {
+		c.holdsSlot = false
+		handshakeLimiter.Release()
 	}
 }
 
 // Read implements net.Conn.
-func (c *handshakeConn) Read(b []byte) (int, error) {
-	if c.shaking == nil {
+func (c *limitedHandshakeConn) Read(b []byte) (int, error) {
+	if c.handshakeCtx == nil {
 		return c.Conn.Read(b)
 	}
-	c.rest()
+	c.releaseSlot()
 	n, err := c.Conn.Read(b)
 	if err == nil {
-		err = c.work()
+		err = c.acquireSlot()
 	}
 	return n, err
 }
 
 // Write implements net.Conn. A handshake has little to compute between its writes and the next read.
-func (c *handshakeConn) Write(b []byte) (int, error) {
-	if c.shaking != nil {
-		c.rest()
+func (c *limitedHandshakeConn) Write(b []byte) (int, error) {
+	if c.handshakeCtx != nil {
+		c.releaseSlot()
 	}
 	return c.Conn.Write(b)
 }
 
-// NetConn returns the connection below.
-func (c *handshakeConn) NetConn() net.Conn { return c.Conn }
+// NetConn returns the underlying connection.
+func (c *limitedHandshakeConn) NetConn() net.Conn { return c.Conn }

@@ -21,7 +21,7 @@ func TestHungServersDontHoldUpOtherHandshakes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	trusting := &tls.Config{InsecureSkipVerify: true} //nolint:gosec // it is the test's own server
+	insecure := &tls.Config{InsecureSkipVerify: true} //nolint:gosec // it is the test's own server
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	hung, giveUp := context.WithCancel(ctx)
@@ -29,7 +29,7 @@ func TestHungServersDontHoldUpOtherHandshakes(t *testing.T) {
 	for range 4 * runtime.GOMAXPROCS(0) {
 		ours, theirs := net.Pipe()
 		waiting.Go(func() {
-			if _, err := Handshake(hung, ours, "hung:1", trusting); err == nil {
+			if _, err := ClientHandshake(hung, ours, "hung:1", insecure); err == nil {
 				t.Error("a server that says nothing completed a handshake")
 			}
 		})
@@ -40,14 +40,14 @@ func TestHungServersDontHoldUpOtherHandshakes(t *testing.T) {
 	ours, theirs := net.Pipe()
 	server := tls.Server(theirs, &tls.Config{Certificates: []tls.Certificate{pair}}) //nolint:gosec // the defaults are fine
 	go func() { _ = server.HandshakeContext(ctx) }()
-	client, err := Handshake(ctx, ours, "other:1", trusting)
+	client, err := ClientHandshake(ctx, ours, "other:1", insecure)
 	if err != nil {
 		t.Fatalf("the handshake with another server failed: %v", err)
 	}
 	client.NetConn().Close()
 	giveUp()
 	waiting.Wait()
-	if free, waiting := handshakes.Count(); free != runtime.GOMAXPROCS(0) || waiting != 0 {
+	if free, waiting := handshakeLimiter.Stats(); free != runtime.GOMAXPROCS(0) || waiting != 0 {
 		t.Errorf("at the end, %d turns are free and %d handshakes wait, want %d and 0", free, waiting, runtime.GOMAXPROCS(0))
 	}
 }

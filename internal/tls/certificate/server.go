@@ -5,82 +5,85 @@ import (
 	"slices"
 )
 
-// Served has the certificates of a server. A client gets the first certificate that has the
-// requested name and that the client supports. The order is Public, Own, RSA.
-type Served struct {
-	// Own has the server's main certificate, and the CA that signs client certificates.
-	Own *Files
-	// Public has a certificate for clients that don't know the authority of Own. Clients that
-	// request the name in Internal know that authority, and never get Public. nil: there is no
-	// such certificate.
-	Public   *Files
-	Internal string
+// ServerCerts has the certificates of a server. A client gets the first certificate that is valid for the
+// requested name and that the client supports. The order is Public, Primary, RSA.
+type ServerCerts struct {
+	// Primary has the server's main certificate, and the CAFile that signs client certificates.
+	Primary *Reloader
+	// Public has a certificate for clients that don't trust the CAFile of Primary. Clients that request
+	// InternalServerName trust that CAFile, and never get Public. nil: there is no such certificate.
+	Public             *Reloader
+	InternalServerName string
 	// RSA has a certificate for clients that don't support elliptic curves. With it, the server also
 	// accepts RSA key exchange from clients that offer nothing better. nil: there is none.
-	RSA *Files
+	RSA *Reloader
 }
 
-// Server returns the TLS settings of a server with only one certificate.
-func (f *Files) Server(required bool) *tls.Config { return Served{Own: f}.Config(required) }
+// ServerConfig returns the TLS settings of a server with only one certificate.
+func (f *Reloader) ServerConfig(requireClientCert bool) *tls.Config {
+	return ServerCerts{Primary: f}.TLSConfig(requireClientCert)
+}
 
-// Config returns the TLS settings of the server. If Own has a CA, the server requests a
-// certificate from clients but doesn't verify it here. A client with a certificate of another
-// authority may still have a valid token. OfClient verifies the certificate. If required is true,
-// TLS rejects all clients without a certificate of that CA.
-func (s Served) Config(required bool) *tls.Config {
+// TLSConfig returns the TLS settings of the server. If Primary has a CAFile, the server requests a certificate
+// from clients but doesn't verify it in the handshake, because a client with a certificate of another CAFile may
+// still have a valid token. VerifiedClientCert verifies the certificate. If requireClientCert is true, the
+// handshake rejects all clients without a certificate of that CAFile.
+func (s ServerCerts) TLSConfig(requireClientCert bool) *tls.Config {
 	auth := tls.NoClientCert
-	if s.Own.cfg.CA != "" {
+	if s.Primary.cfg.CAFile != "" {
 		auth = tls.RequestClientCert
 	}
-	if required {
+	if requireClientCert {
 		auth = tls.RequireAndVerifyClientCert
 	}
 	var suites []uint16 // nil: Go's default
 	if s.RSA != nil {
-		suites = withRSAKeyExchange()
+		suites = suitesWithRSAKeyExchange()
 	}
-	var tickets tickets
+	var tickets sessionTicketKeys
 	return &tls.Config{
 		MinVersion: tls.VersionTLS12,
 		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-			own, authorities := s.Own.current()
-			shown := []*tls.Certificate{own}
-			if s.Public != nil && hello.ServerName != s.Internal {
-				public, _ := s.Public.current()
-				shown = slices.Insert(shown, 0, public)
+			primary, authorities := s.Primary.currentCerts()
+			candidates := []*tls.Certificate{primary}
+			if s.Public != nil && hello.ServerName != s.InternalServerName {
+				public, _ := s.Public.currentCerts()
+				candidates = slices.Insert(candidates, 0, public)
 			}
 			if s.RSA != nil {
-				rsa, _ := s.RSA.current()
-				shown = append(shown, rsa)
+				rsa, _ := s.RSA.currentCerts()
+				candidates = append(candidates, rsa)
 			}
 			c := &tls.Config{
 				MinVersion: tls.VersionTLS12, ClientAuth: auth, ClientCAs: authorities, CipherSuites: suites,
-				GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) { return choose(hello, shown), nil },
+				GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+					return chooseCertificate(hello, candidates), nil
+				},
 			}
-			tickets.issue(c, own, s.Own.cfg.Now())
+			tickets.enableResumption(c, primary, s.Primary.cfg.Now())
 			return c, nil
 		},
 	}
 }
 
-// choose returns the first certificate that has the requested name and that the client supports.
+// chooseCertificate returns the first certificate that has the requested name and that the client supports.
 // If none has the name, it returns the first supported one, because some clients don't check it.
-func choose(hello *tls.ClientHelloInfo, from []*tls.Certificate) *tls.Certificate {
-	nameless := *hello
-	nameless.ServerName = ""
-	for _, h := range []*tls.ClientHelloInfo{hello, &nameless} {
-		for _, c := range from {
+func chooseCertificate(hello *tls.ClientHelloInfo, candidates []*tls.Certificate) *tls.Certificate {
+	withoutName := *hello
+	withoutName.ServerName = ""
+	for _, h := range []*tls.ClientHelloInfo{hello, &withoutName} {
+		for _, c := range candidates {
 			if h.SupportsCertificate(c) == nil {
 				return c
 			}
 		}
 	}
-	return from[0]
+	return candidates[0]
 }
 
-// withRSAKeyExchange returns Go's default cipher suites, and suites for clients that don't
+// suitesWithRSAKeyExchange returns Go's default cipher suites, and suites for clients that don't
 // support elliptic curves. Go prefers its defaults, whatever their position in the list.
-func withRSAKeyExchange() []uint16 {
+func suitesWithRSAKeyExchange() []uint16 {
 	suites := []uint16{
 		tls.TLS_RSA_WITH_AES_128_GCM_SHA256, tls.TLS_RSA_WITH_AES_256_GCM_SHA384,
 		tls.TLS_RSA_WITH_AES_128_CBC_SHA, tls.TLS_RSA_WITH_AES_256_CBC_SHA,

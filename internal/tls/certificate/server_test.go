@@ -14,22 +14,22 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/tls/pki"
 )
 
-// files creates an authority and a certificate, and returns the certificate's path. The authority's path ends in .ca
+// writeCertFiles creates an authority and a certificate, and returns the certificate's path. The authority's path ends in .ca
 // and the key's in .key.
-func files(t *testing.T, algorithm pki.Algorithm, names ...string) string {
+func writeCertFiles(t *testing.T, algorithm pki.KeyAlgorithm, names ...string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "tls")
 	authority, err := pki.NewAuthority(fmt.Sprint("authority of ", names), algorithm, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
-	renew(t, authority, path, names...)
+	issueCertFiles(t, authority, path, names...)
 	return path
 }
 
-func renew(t *testing.T, a *pki.Authority, path string, names ...string) {
+func issueCertFiles(t *testing.T, a *pki.Authority, path string, names ...string) {
 	t.Helper()
-	pair, err := a.Leaf(pki.Pair{}, pki.Leaf{Name: names[0], Names: names}, time.Now())
+	pair, err := a.EnsureLeaf(pki.KeyPair{}, pki.LeafSpec{CommonName: names[0], AltNames: names}, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,17 +40,17 @@ func renew(t *testing.T, a *pki.Authority, path string, names ...string) {
 	}
 }
 
-func read(t *testing.T, path, ca string, now func() time.Time) *Files {
+func newTestReloader(t *testing.T, path, ca string, now func() time.Time) *Reloader {
 	t.Helper()
-	f, err := New(Config{Cert: path, Key: path + ".key", CA: ca, Logger: slog.New(slog.DiscardHandler), Now: now})
+	f, err := NewReloader(Config{CertFile: path, KeyFile: path + ".key", CAFile: ca, Logger: slog.New(slog.DiscardHandler), Now: now})
 	if err != nil {
 		t.Fatal(err)
 	}
 	return f
 }
 
-// serve accepts TLS connections, and returns the address.
-func serve(t *testing.T, config *tls.Config) string {
+// startTLSServer accepts TLS connections, and returns the address.
+func startTLSServer(t *testing.T, config *tls.Config) string {
 	t.Helper()
 	l, err := tls.Listen("tcp", "127.0.0.1:0", config)
 	if err != nil {
@@ -73,8 +73,8 @@ func serve(t *testing.T, config *tls.Config) string {
 	return l.Addr().String()
 }
 
-// shown returns the issuer of the certificate that a client gets for a server name.
-func shown(t *testing.T, address, name string) string {
+// servedCommonName returns the common name of the certificate that a client gets for a server name.
+func servedCommonName(t *testing.T, address, name string) string {
 	t.Helper()
 	c, err := tls.Dial("tcp", address, &tls.Config{ServerName: name, InsecureSkipVerify: true}) //nolint:gosec // the test looks at it
 	if err != nil {
@@ -84,25 +84,25 @@ func shown(t *testing.T, address, name string) string {
 	return c.ConnectionState().PeerCertificates[0].Subject.CommonName
 }
 
-const parts = "parts.rollcall-server.im.svc"
+const internalServerName = "parts.rollcall-server.im.svc"
 
 func TestServerNameSelectsOwnOrPublicCertificate(t *testing.T) {
-	own := files(t, pki.ECDSA, "own", "*.rollcall-server.im.svc", "rollcall.im.svc", "localhost")
+	own := writeCertFiles(t, pki.ECDSA, "own", "*.rollcall-server.im.svc", "rollcall.im.svc", "localhost")
 	// The certificate may also have the names of Services, so that clients in the cluster can use it.
-	public := files(t, pki.RSA, "public", "mqtt.example.com", "rollcall.im.svc", "*.rollcall-server.im.svc")
+	public := writeCertFiles(t, pki.RSA, "public", "mqtt.example.com", "rollcall.im.svc", "*.rollcall-server.im.svc")
 	now := time.Now()
 	clock := func() time.Time { return now }
-	at := serve(t, Served{Own: read(t, own, own+".ca", clock), Public: read(t, public, "", clock), Internal: parts}.Config(false))
+	at := startTLSServer(t, ServerCerts{Primary: newTestReloader(t, own, own+".ca", clock), Public: newTestReloader(t, public, "", clock), InternalServerName: internalServerName}.TLSConfig(false))
 	check := func(when string, want map[string]string) {
 		t.Helper()
 		for name, want := range want {
-			if got := shown(t, at, name); got != want {
+			if got := servedCommonName(t, at, name); got != want {
 				t.Errorf("%s: a client that connects to %q gets certificate %s, want %s", when, name, got, want)
 			}
 		}
 	}
 	check("at first", map[string]string{
-		parts: "own", "localhost": "own", "mqtt.example.com": "public", "rollcall.im.svc": "public", "rollcall-server-0.rollcall-server.im.svc": "public",
+		internalServerName: "own", "localhost": "own", "mqtt.example.com": "public", "rollcall.im.svc": "public", "rollcall-server-0.rollcall-server.im.svc": "public",
 		"": "public", "another.example.com": "public",
 	})
 
@@ -114,12 +114,12 @@ func TestServerNameSelectsOwnOrPublicCertificate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	renew(t, authority, own, "renewed", "*.rollcall-server.im.svc")
-	now = now.Add(checkEvery)
-	check("in the middle of a rotation", map[string]string{parts: "renewed", "mqtt.example.com": "public"})
-	renew(t, authority, public, "renewed-public", "mqtt.example.com")
-	now = now.Add(checkEvery)
-	check("after it", map[string]string{parts: "renewed", "mqtt.example.com": "renewed-public"})
+	issueCertFiles(t, authority, own, "renewed", "*.rollcall-server.im.svc")
+	now = now.Add(reloadCheckInterval)
+	check("in the middle of a rotation", map[string]string{internalServerName: "renewed", "mqtt.example.com": "public"})
+	issueCertFiles(t, authority, public, "renewed-public", "mqtt.example.com")
+	now = now.Add(reloadCheckInterval)
+	check("after it", map[string]string{internalServerName: "renewed", "mqtt.example.com": "renewed-public"})
 }
 
 // Old devices don't support elliptic curves. openssl behaves like one with these settings.
@@ -128,7 +128,7 @@ func TestClientsThatSupportOnlyRSACanConnect(t *testing.T) {
 	if err != nil {
 		t.Skipf("SKIPPED: %v", err)
 	}
-	own, rsa := files(t, pki.ECDSA, "own", "localhost"), files(t, pki.RSA, "rsa", "localhost")
+	own, rsa := writeCertFiles(t, pki.ECDSA, "own", "localhost"), writeCertFiles(t, pki.RSA, "rsa", "localhost")
 	ask := func(at, ca string, args ...string) string {
 		args = append([]string{"s_client", "-connect", at, "-servername", "localhost", "-verify_hostname", "localhost", "-CAfile", ca, "-verify_return_error"}, args...)
 		cmd := exec.CommandContext(t.Context(), openssl, args...)
@@ -136,8 +136,8 @@ func TestClientsThatSupportOnlyRSACanConnect(t *testing.T) {
 		out, _ := cmd.CombinedOutput()
 		return string(out)
 	}
-	without := serve(t, read(t, own, "", nil).Server(false))
-	with := serve(t, Served{Own: read(t, own, "", nil), RSA: read(t, rsa, "", nil)}.Config(false))
+	without := startTLSServer(t, newTestReloader(t, own, "", nil).ServerConfig(false))
+	with := startTLSServer(t, ServerCerts{Primary: newTestReloader(t, own, "", nil), RSA: newTestReloader(t, rsa, "", nil)}.TLSConfig(false))
 	old := []string{"-tls1_2", "-sigalgs", "RSA+SHA256"}
 	for _, c := range []struct{ name, cipher, got string }{
 		{"RSA key exchange", "kRSA", "Cipher is AES128-GCM-SHA256"},

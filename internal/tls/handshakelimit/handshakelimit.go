@@ -10,59 +10,59 @@ import (
 	"sync"
 )
 
-// Turns are taken and passed on. The one that came last is next: one that has waited for long may have
-// been given up by the other side.
-type Turns struct {
-	mu      sync.Mutex
-	free    int
-	waiting []chan struct{}
+// Limiter is a semaphore that serves its waiters last in, first out, because the peer of a handshake that has
+// waited long may already have given up.
+type Limiter struct {
+	mu        sync.Mutex
+	freeSlots int
+	waiters   []chan struct{}
 }
 
-// New returns n turns.
-func New(n int) *Turns { return &Turns{free: n} }
+// New returns a Limiter with n slots.
+func New(n int) *Limiter { return &Limiter{freeSlots: n} }
 
-// Take waits for a turn until ctx ends.
-func (t *Turns) Take(ctx context.Context) error {
-	t.mu.Lock()
-	if t.free > 0 {
-		t.free--
-		t.mu.Unlock()
+// Acquire waits for a slot until ctx ends.
+func (l *Limiter) Acquire(ctx context.Context) error {
+	l.mu.Lock()
+	if l.freeSlots > 0 {
+		l.freeSlots--
+		l.mu.Unlock()
 		return nil
 	}
-	next := make(chan struct{})
-	t.waiting = append(t.waiting, next)
-	t.mu.Unlock()
+	granted := make(chan struct{})
+	l.waiters = append(l.waiters, granted)
+	l.mu.Unlock()
 	select {
-	case <-next:
+	case <-granted:
 		return nil
 	case <-ctx.Done():
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	i := slices.Index(t.waiting, next)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	i := slices.Index(l.waiters, granted)
 	if i < 0 {
-		return nil // the turn came at the same moment
+		return nil // the slot was granted at the same moment
 	}
-	t.waiting = slices.Delete(t.waiting, i, i+1)
+	l.waiters = slices.Delete(l.waiters, i, i+1)
 	return context.Cause(ctx)
 }
 
-// Pass ends a turn, and gives it to the one that came last.
-func (t *Turns) Pass() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	last := len(t.waiting) - 1
+// Release frees a slot, and gives it to the newest waiter.
+func (l *Limiter) Release() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	last := len(l.waiters) - 1
 	if last < 0 {
-		t.free++
+		l.freeSlots++
 		return
 	}
-	close(t.waiting[last])
-	t.waiting = t.waiting[:last]
+	close(l.waiters[last])
+	l.waiters = l.waiters[:last]
 }
 
-// Count returns how many turns are free, and how many callers of Take wait.
-func (t *Turns) Count() (free, waiting int) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.free, len(t.waiting)
+// Stats returns how many slots are free, and how many callers of Acquire are waiting.
+func (l *Limiter) Stats() (free, waiting int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.freeSlots, len(l.waiters)
 }

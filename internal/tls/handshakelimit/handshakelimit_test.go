@@ -9,44 +9,44 @@ import (
 	"time"
 )
 
-func TestLastToComeIsServedFirst(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		all := New(1)
-		if err := all.Take(t.Context()); err != nil {
-			t.Fatalf("got no turn, though one is free: %v", err)
+func TestLastToComeIsServedFirst(l *testing.T) {
+	synctest.Test(l, func(l *testing.T) {
+		limiter := New(1)
+		if err := limiter.Acquire(l.Context()); err != nil {
+			l.Fatalf("got no turn, though one is free: %v", err)
 		}
 		got := make(chan int, 4)
-		var crowd sync.WaitGroup
+		var callers sync.WaitGroup
 		for i := range 4 {
-			crowd.Go(func() {
-				patience := time.Minute
+			callers.Go(func() {
+				timeout := time.Minute
 				if i == 2 {
-					patience = time.Second
+					timeout = time.Second
 				}
-				ctx, cancel := context.WithTimeout(t.Context(), patience)
+				ctx, cancel := context.WithTimeout(l.Context(), timeout)
 				defer cancel()
-				if err := all.Take(ctx); err != nil {
+				if err := limiter.Acquire(ctx); err != nil {
 					if !errors.Is(err, context.DeadlineExceeded) {
-						t.Errorf("error %v, want that of the context", err)
+						l.Errorf("error %v, want that of the context", err)
 					}
 					got <- -i
 					return
 				}
 				got <- i
-				all.Pass()
+				limiter.Release()
 			})
 			synctest.Wait()
 		}
 		time.Sleep(2 * time.Second)
-		all.Pass()
-		crowd.Wait()
+		limiter.Release()
+		callers.Wait()
 		for _, want := range []int{-2, 3, 1, 0} {
 			if i := <-got; i != want {
-				t.Errorf("caller %d got the next turn, want %d", i, want)
+				l.Errorf("caller %d got the next turn, want %d", i, want)
 			}
 		}
-		if free, waiting := all.Count(); free != 1 || waiting != 0 {
-			t.Errorf("at the end, %d turns are free and %d callers wait, want 1 and 0", free, waiting)
+		if free, waiting := limiter.Stats(); free != 1 || waiting != 0 {
+			l.Errorf("at the end, %d turns are free and %d callers wait, want 1 and 0", free, waiting)
 		}
 	})
 }

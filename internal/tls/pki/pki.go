@@ -1,6 +1,6 @@
-// Package pki creates the certificates that the parts of an installation use among themselves: an
-// authority, and certificates that it signs. It decides when they must be renewed. It stores
-// nothing.
+// Package pki creates the certificates that the components of an installation use among themselves: a
+// certificate authority (CA), and the certificates that it signs. It decides when they must be renewed. It
+// stores nothing.
 package pki
 
 import (
@@ -27,43 +27,43 @@ import (
 // Lifetimes of certificates. They are renewed in the last third of their lifetime. That leaves
 // a month to load a new certificate, and three years for a new authority.
 const (
-	AuthorityLife = 10 * 365 * 24 * time.Hour
-	LeafLife      = 90 * 24 * time.Hour
+	CAValidity   = 10 * 365 * 24 * time.Hour
+	LeafValidity = 90 * 24 * time.Hour
 )
 
-// backdate allows for clocks that are behind.
-const backdate = 5 * time.Minute
+// clockSkewAllowance is how far new certificates are backdated, for clocks that are behind.
+const clockSkewAllowance = 5 * time.Minute
 
-// Pair is a certificate and its key, both in PEM.
-type Pair struct{ Cert, Key []byte }
+// KeyPair is a certificate and its key, both in PEM.
+type KeyPair struct{ Cert, Key []byte }
 
 // Authority signs certificates.
 type Authority struct {
-	Pair
+	KeyPair
 	cert *x509.Certificate
 	key  crypto.Signer
 }
 
-// Algorithm of an authority's key, and of the keys of the certificates that it signs.
-type Algorithm int
+// KeyAlgorithm is the algorithm of a CA's key, and of the keys of the certificates that the CA signs.
+type KeyAlgorithm int
 
 // Use RSA only for clients that don't support ECDSA.
 const (
-	ECDSA Algorithm = iota
+	ECDSA KeyAlgorithm = iota
 	RSA
 )
 
-// rsaBits is the shortest length that clients accept.
-const rsaBits = 2048
+// rsaKeyBits is the shortest length that clients accept.
+const rsaKeyBits = 2048
 
-func (a Algorithm) newKey() (crypto.Signer, error) {
+func (a KeyAlgorithm) newKey() (crypto.Signer, error) {
 	if a == RSA {
-		return rsa.GenerateKey(rand.Reader, rsaBits)
+		return rsa.GenerateKey(rand.Reader, rsaKeyBits)
 	}
 	return ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 }
 
-func algorithmOf(key crypto.Signer) Algorithm {
+func algorithmOf(key crypto.Signer) KeyAlgorithm {
 	if _, ok := key.(*rsa.PrivateKey); ok {
 		return RSA
 	}
@@ -71,7 +71,7 @@ func algorithmOf(key crypto.Signer) Algorithm {
 }
 
 // NewAuthority creates an authority.
-func NewAuthority(name string, algorithm Algorithm, now time.Time) (*Authority, error) {
+func NewAuthority(name string, algorithm KeyAlgorithm, now time.Time) (*Authority, error) {
 	key, err := algorithm.newKey()
 	if err != nil {
 		return nil, fmt.Errorf("creating the key of %s: %w", name, err)
@@ -80,7 +80,7 @@ func NewAuthority(name string, algorithm Algorithm, now time.Time) (*Authority, 
 }
 
 // ParseAuthority reads an authority that NewAuthority created.
-func ParseAuthority(p Pair) (*Authority, error) {
+func ParseAuthority(p KeyPair) (*Authority, error) {
 	cert, key, err := p.parse()
 	if err != nil {
 		return nil, err
@@ -88,67 +88,66 @@ func ParseAuthority(p Pair) (*Authority, error) {
 	if !cert.IsCA {
 		return nil, errors.New("the certificate can't sign others")
 	}
-	return &Authority{Pair: p, cert: cert, key: key}, nil
+	return &Authority{KeyPair: p, cert: cert, key: key}, nil
 }
 
-// Renewed returns the authority with a new certificate if the old one is in its last third, and
-// otherwise unchanged. Name and key stay the same. So old certificates are valid under the new
-// authority and new ones under the old authority, and the parts can switch at different times.
-func (a *Authority) Renewed(now time.Time) (*Authority, error) {
-	if !due(a.cert, now) {
+// RenewIfNeeded returns the authority with a new certificate if the old one is in the last third of its
+// lifetime, and otherwise a itself. Name and key stay the same. So old certificates are valid under the new
+// authority and new ones under the old authority, and the components can switch at different times.
+func (a *Authority) RenewIfNeeded(now time.Time) (*Authority, error) {
+	if !needsRenewal(a.cert, now) {
 		return a, nil
 	}
 	return selfSign(a.cert.Subject.CommonName, a.key, now)
 }
 
-// Leaf describes a certificate that an authority signs.
-type Leaf struct {
-	// Name is the common name.
-	Name string
-	// Names are the DNS names and IP addresses.
-	Names []string
+// LeafSpec describes a certificate that an authority signs.
+type LeafSpec struct {
+	CommonName string
+	// AltNames are the subject alternative names: DNS names and IP addresses.
+	AltNames []string
 }
 
-// Leaf returns p if it is a valid certificate for leaf, signed by a, and not in its last third.
-// Otherwise it creates a new one.
-func (a *Authority) Leaf(p Pair, leaf Leaf, now time.Time) (Pair, error) {
-	if cert, _, err := p.parse(); err == nil && a.signed(cert) && leaf.matches(cert) && !due(cert, now) {
+// EnsureLeaf returns p if it matches leaf, is signed by a, and isn't in the last third of its lifetime.
+// Otherwise it issues a new certificate.
+func (a *Authority) EnsureLeaf(p KeyPair, leaf LeafSpec, now time.Time) (KeyPair, error) {
+	if cert, _, err := p.parse(); err == nil && a.hasSigned(cert) && leaf.matches(cert) && !needsRenewal(cert, now) {
 		return p, nil
 	}
 	algorithm := algorithmOf(a.key)
 	key, err := algorithm.newKey()
 	if err != nil {
-		return Pair{}, fmt.Errorf("creating the key of %s: %w", leaf.Name, err)
+		return KeyPair{}, fmt.Errorf("creating the key of %s: %w", leaf.CommonName, err)
 	}
 	template := &x509.Certificate{
-		Subject:   pkix.Name{CommonName: leaf.Name},
-		NotBefore: now.Add(-backdate), NotAfter: now.Add(LeafLife),
-		KeyUsage:              algorithm.usage(),
+		Subject:   pkix.Name{CommonName: leaf.CommonName},
+		NotBefore: now.Add(-clockSkewAllowance), NotAfter: now.Add(LeafValidity),
+		KeyUsage:              algorithm.keyUsage(),
 		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 		BasicConstraintsValid: true,
 	}
-	template.DNSNames, template.IPAddresses = leaf.split()
-	if p, err = sign(template, a.cert, key, a.key); err != nil {
-		return Pair{}, fmt.Errorf("signing %s: %w", leaf.Name, err)
+	template.DNSNames, template.IPAddresses = leaf.splitAltNames()
+	if p, err = signCertificate(template, a.cert, key, a.key); err != nil {
+		return KeyPair{}, fmt.Errorf("signing %s: %w", leaf.CommonName, err)
 	}
 	return p, nil
 }
 
-// usage returns what the key of a certificate may do. For RSA key exchange, it must encrypt.
-func (a Algorithm) usage() x509.KeyUsage {
+// keyUsage returns what the key of a leaf certificate may do. For RSA key exchange, it must encrypt.
+func (a KeyAlgorithm) keyUsage() x509.KeyUsage {
 	if a == RSA {
 		return x509.KeyUsageDigitalSignature | x509.KeyUsageKeyEncipherment
 	}
 	return x509.KeyUsageDigitalSignature
 }
 
-func (a *Authority) signed(cert *x509.Certificate) bool {
+func (a *Authority) hasSigned(cert *x509.Certificate) bool {
 	return bytes.Equal(cert.RawIssuer, a.cert.RawSubject) && cert.CheckSignatureFrom(a.cert) == nil
 }
 
-// split separates DNS names and IP addresses.
-func (l Leaf) split() (names []string, addresses []net.IP) {
-	for _, n := range l.Names {
+// splitAltNames separates DNS names and IP addresses.
+func (l LeafSpec) splitAltNames() (names []string, addresses []net.IP) {
+	for _, n := range l.AltNames {
 		if ip := net.ParseIP(n); ip != nil {
 			addresses = append(addresses, ip)
 		} else {
@@ -158,51 +157,51 @@ func (l Leaf) split() (names []string, addresses []net.IP) {
 	return names, addresses
 }
 
-func (l Leaf) matches(cert *x509.Certificate) bool {
-	names, addresses := l.split()
-	return cert.Subject.CommonName == l.Name && slices.Equal(cert.DNSNames, names) &&
+func (l LeafSpec) matches(cert *x509.Certificate) bool {
+	names, addresses := l.splitAltNames()
+	return cert.Subject.CommonName == l.CommonName && slices.Equal(cert.DNSNames, names) &&
 		slices.EqualFunc(cert.IPAddresses, addresses, net.IP.Equal)
 }
 
 func selfSign(name string, key crypto.Signer, now time.Time) (*Authority, error) {
 	template := &x509.Certificate{
 		Subject:   pkix.Name{CommonName: name},
-		NotBefore: now.Add(-backdate), NotAfter: now.Add(AuthorityLife),
+		NotBefore: now.Add(-clockSkewAllowance), NotAfter: now.Add(CAValidity),
 		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true,
 		KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}
-	p, err := sign(template, template, key, key)
+	p, err := signCertificate(template, template, key, key)
 	if err != nil {
 		return nil, fmt.Errorf("signing %s: %w", name, err)
 	}
 	return ParseAuthority(p)
 }
 
-func sign(template, parent *x509.Certificate, key, parentKey crypto.Signer) (Pair, error) {
+func signCertificate(template, parent *x509.Certificate, key, parentKey crypto.Signer) (KeyPair, error) {
 	var err error
 	if template.SerialNumber, err = rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127)); err != nil {
-		return Pair{}, err
+		return KeyPair{}, err
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, parent, key.Public(), parentKey)
 	if err != nil {
-		return Pair{}, err
+		return KeyPair{}, err
 	}
 	rawKey, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
-		return Pair{}, err
+		return KeyPair{}, err
 	}
-	return Pair{
+	return KeyPair{
 		Cert: pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}),
 		Key:  pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: rawKey}),
 	}, nil
 }
 
-// due reports whether a certificate is in the last third of its lifetime, or not valid yet.
-func due(cert *x509.Certificate, now time.Time) bool {
+// needsRenewal reports whether a certificate is in the last third of its lifetime, or not valid yet.
+func needsRenewal(cert *x509.Certificate, now time.Time) bool {
 	return now.Before(cert.NotBefore) || now.After(cert.NotAfter.Add(-cert.NotAfter.Sub(cert.NotBefore)/3))
 }
 
-func (p Pair) parse() (*x509.Certificate, crypto.Signer, error) {
+func (p KeyPair) parse() (*x509.Certificate, crypto.Signer, error) {
 	cert, err := plaintext.Decode(p.Cert)
 	if err != nil {
 		return nil, nil, fmt.Errorf("the certificate: %w", err)

@@ -8,8 +8,8 @@ import (
 )
 
 var (
-	start = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	leaf  = Leaf{Name: "server", Names: []string{"rollcall.im.svc", "*.rollcall-server.im.svc", "127.0.0.1", "::1"}}
+	testStart = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	testLeaf  = LeafSpec{CommonName: "server", AltNames: []string{"rollcall.im.svc", "*.rollcall-server.im.svc", "127.0.0.1", "::1"}}
 )
 
 func newAuthority(t *testing.T, now time.Time) *Authority {
@@ -21,17 +21,17 @@ func newAuthority(t *testing.T, now time.Time) *Authority {
 	return a
 }
 
-func signed(t *testing.T, a *Authority, p Pair, l Leaf, now time.Time) Pair {
+func mustEnsureLeaf(t *testing.T, a *Authority, p KeyPair, l LeafSpec, now time.Time) KeyPair {
 	t.Helper()
-	p, err := a.Leaf(p, l, now)
+	p, err := a.EnsureLeaf(p, l, now)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return p
 }
 
-// trusted reports whether a client that trusts an authority accepts a certificate for a name.
-func trusted(t *testing.T, a *Authority, p Pair, name string, now time.Time) bool {
+// isTrusted reports whether a client that trusts an authority accepts a certificate for a name.
+func isTrusted(t *testing.T, a *Authority, p KeyPair, name string, now time.Time) bool {
 	t.Helper()
 	cert, _, err := p.parse()
 	if err != nil {
@@ -44,54 +44,54 @@ func trusted(t *testing.T, a *Authority, p Pair, name string, now time.Time) boo
 }
 
 func TestLeafCertificateIsValidOnlyForItsNames(t *testing.T) {
-	a := newAuthority(t, start)
-	p := signed(t, a, Pair{}, leaf, start)
+	a := newAuthority(t, testStart)
+	p := mustEnsureLeaf(t, a, KeyPair{}, testLeaf, testStart)
 	for name, want := range map[string]bool{
 		"rollcall.im.svc": true, "server-0.rollcall-server.im.svc": true, "127.0.0.1": true, "::1": true,
 		"rollcall.hr.svc": false, "rollcall-server.im.svc": false,
 	} {
-		if got := trusted(t, a, p, name, start); got != want {
+		if got := isTrusted(t, a, p, name, testStart); got != want {
 			t.Errorf("valid for %s: got %v", name, got)
 		}
 	}
-	if trusted(t, newAuthority(t, start), p, "rollcall.im.svc", start) {
+	if isTrusted(t, newAuthority(t, testStart), p, "rollcall.im.svc", testStart) {
 		t.Error("the certificate is valid with another authority of the same name")
 	}
-	if trusted(t, a, p, "rollcall.im.svc", start.Add(LeafLife+time.Second)) {
+	if isTrusted(t, a, p, "rollcall.im.svc", testStart.Add(LeafValidity+time.Second)) {
 		t.Error("the certificate is valid after its expiry")
 	}
 }
 
 func TestLeafCertificateIsRenewedOnlyIfNeeded(t *testing.T) {
-	a := newAuthority(t, start.Add(-48*time.Hour)) // valid by the clocks of all machines
-	other := newAuthority(t, start.Add(-48*time.Hour))
-	old := signed(t, a, Pair{}, leaf, start)
+	a := newAuthority(t, testStart.Add(-48*time.Hour)) // valid by the clocks of all machines
+	other := newAuthority(t, testStart.Add(-48*time.Hour))
+	old := mustEnsureLeaf(t, a, KeyPair{}, testLeaf, testStart)
 	for _, c := range []struct {
-		name  string
-		a     *Authority
-		p     Pair
-		leaf  Leaf
-		after time.Duration
-		anew  bool
+		name     string
+		a        *Authority
+		p        KeyPair
+		leaf     LeafSpec
+		after    time.Duration
+		reissued bool
 	}{
-		{"young", a, old, leaf, 24 * time.Hour, false},
-		{"with more than a third left", a, old, leaf, LeafLife/3*2 - time.Hour, false},
-		{"with less than a third left", a, old, leaf, LeafLife/3*2 + time.Hour, true},
-		{"ended", a, old, leaf, LeafLife + time.Hour, true},
-		{"of a clock that was ahead", a, old, leaf, -24 * time.Hour, true},
-		{"with another name asked for", a, old, Leaf{Name: "server", Names: append([]string{"mqtt.example.com"}, leaf.Names...)}, 0, true},
-		{"with another address asked for", a, old, Leaf{Name: "server", Names: append(leaf.Names[:3:3], "10.0.0.1")}, 0, true},
-		{"signed by another authority", other, old, leaf, 0, true},
-		{"without its key", a, Pair{Cert: old.Cert}, leaf, 0, true},
-		{"unreadable", a, Pair{Cert: []byte("x"), Key: []byte("y")}, leaf, 0, true},
+		{"young", a, old, testLeaf, 24 * time.Hour, false},
+		{"with more than a third left", a, old, testLeaf, LeafValidity/3*2 - time.Hour, false},
+		{"with less than a third left", a, old, testLeaf, LeafValidity/3*2 + time.Hour, true},
+		{"ended", a, old, testLeaf, LeafValidity + time.Hour, true},
+		{"of a clock that was ahead", a, old, testLeaf, -24 * time.Hour, true},
+		{"with another name asked for", a, old, LeafSpec{CommonName: "server", AltNames: append([]string{"mqtt.example.com"}, testLeaf.AltNames...)}, 0, true},
+		{"with another address asked for", a, old, LeafSpec{CommonName: "server", AltNames: append(testLeaf.AltNames[:3:3], "10.0.0.1")}, 0, true},
+		{"signed by another authority", other, old, testLeaf, 0, true},
+		{"without its key", a, KeyPair{Cert: old.Cert}, testLeaf, 0, true},
+		{"unreadable", a, KeyPair{Cert: []byte("x"), Key: []byte("y")}, testLeaf, 0, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			now := start.Add(c.after)
-			p := signed(t, c.a, c.p, c.leaf, now)
-			if anew := !bytes.Equal(p.Cert, c.p.Cert); anew != c.anew {
-				t.Errorf("recreated: got %v", anew)
+			now := testStart.Add(c.after)
+			p := mustEnsureLeaf(t, c.a, c.p, c.leaf, now)
+			if reissued := !bytes.Equal(p.Cert, c.p.Cert); reissued != c.reissued {
+				t.Errorf("recreated: got %v", reissued)
 			}
-			if !trusted(t, c.a, p, "rollcall.im.svc", now) {
+			if !isTrusted(t, c.a, p, "rollcall.im.svc", now) {
 				t.Error("the result is not good")
 			}
 		})
@@ -99,38 +99,38 @@ func TestLeafCertificateIsRenewedOnlyIfNeeded(t *testing.T) {
 }
 
 func TestCertificatesStayValidAfterCARenewal(t *testing.T) {
-	old := newAuthority(t, start)
-	if same, err := old.Renewed(start.Add(AuthorityLife / 2)); err != nil || same != old {
+	old := newAuthority(t, testStart)
+	if same, err := old.RenewIfNeeded(testStart.Add(CAValidity / 2)); err != nil || same != old {
 		t.Errorf("a new authority was renewed: %v", err)
 	}
-	now := start.Add(AuthorityLife - 365*24*time.Hour)
-	before := signed(t, old, Pair{}, leaf, now)
-	fresh, err := old.Renewed(now)
+	now := testStart.Add(CAValidity - 365*24*time.Hour)
+	before := mustEnsureLeaf(t, old, KeyPair{}, testLeaf, now)
+	fresh, err := old.RenewIfNeeded(now)
 	if err != nil || fresh == old {
 		t.Fatalf("an old authority wasn't renewed: %v", err)
 	}
-	if after := signed(t, fresh, before, leaf, now); !bytes.Equal(after.Cert, before.Cert) {
+	if after := mustEnsureLeaf(t, fresh, before, testLeaf, now); !bytes.Equal(after.Cert, before.Cert) {
 		t.Error("a certificate of the old authority was recreated")
 	}
-	after := signed(t, fresh, Pair{}, leaf, now)
-	if !trusted(t, fresh, before, "rollcall.im.svc", now) {
+	after := mustEnsureLeaf(t, fresh, KeyPair{}, testLeaf, now)
+	if !isTrusted(t, fresh, before, "rollcall.im.svc", now) {
 		t.Error("a certificate of the old authority isn't trusted with the new bundle")
 	}
-	if !trusted(t, old, after, "rollcall.im.svc", now) {
+	if !isTrusted(t, old, after, "rollcall.im.svc", now) {
 		t.Error("a certificate of the new authority isn't trusted with the old bundle")
 	}
 }
 
 func TestParseAuthorityReadsStoredCA(t *testing.T) {
-	a := newAuthority(t, start)
-	again, err := ParseAuthority(a.Pair)
+	a := newAuthority(t, testStart)
+	again, err := ParseAuthority(a.KeyPair)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if p := signed(t, again, Pair{}, leaf, start); !trusted(t, a, p, "rollcall.im.svc", start) {
+	if p := mustEnsureLeaf(t, again, KeyPair{}, testLeaf, testStart); !isTrusted(t, a, p, "rollcall.im.svc", testStart) {
 		t.Error("a certificate of the restored authority isn't trusted")
 	}
-	if _, err := ParseAuthority(signed(t, a, Pair{}, leaf, start)); err == nil {
+	if _, err := ParseAuthority(mustEnsureLeaf(t, a, KeyPair{}, testLeaf, testStart)); err == nil {
 		t.Error("a leaf certificate is accepted as an authority")
 	}
 }

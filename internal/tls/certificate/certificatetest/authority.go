@@ -35,8 +35,8 @@ func New(t testing.TB, name string) *Authority {
 	return a
 }
 
-// Write writes the authority's own certificate.
-func (a *Authority) Write(path string) { write(a.t, path, "CERTIFICATE", a.der) }
+// WriteCACert writes the authority's own certificate to a PEM file.
+func (a *Authority) WriteCACert(path string) { writePEMFile(a.t, path, "CERTIFICATE", a.der) }
 
 // Issue writes a certificate and its key, for use as a client and as a server at localhost,
 // 127.0.0.1 and name.
@@ -53,8 +53,8 @@ func (a *Authority) Issue(name, certPath, keyPath string, organizations ...strin
 	if err != nil {
 		a.t.Fatal(err)
 	}
-	write(a.t, certPath, "CERTIFICATE", der)
-	write(a.t, keyPath, "EC PRIVATE KEY", private)
+	writePEMFile(a.t, certPath, "CERTIFICATE", der)
+	writePEMFile(a.t, keyPath, "EC PRIVATE KEY", private)
 }
 
 func (a *Authority) sign(c *x509.Certificate, key *ecdsa.PrivateKey) []byte {
@@ -81,8 +81,8 @@ func newKey(t testing.TB) *ecdsa.PrivateKey {
 	return key
 }
 
-// write replaces a file in one step, as cert-manager and kubelets do.
-func write(t testing.TB, path, kind string, der []byte) {
+// writePEMFile replaces a file in one step, as cert-manager and kubelets do.
+func writePEMFile(t testing.TB, path, kind string, der []byte) {
 	t.Helper()
 	next := filepath.Join(filepath.Dir(path), ".next")
 	if err := os.WriteFile(next, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}), 0o600); err != nil {
