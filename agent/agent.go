@@ -170,7 +170,7 @@ func New(cfg Config) (*Agent, error) {
 	}
 	a.probers = prober.NewGroup(prober.GroupConfig{
 		BaseConfig: prober.Config{
-			ClientID: func(n int) string { return probeClientID(cfg.Node, n) },
+			ClientID: func(index int) string { return probeClientID(cfg.Node, index) },
 			User:     cfg.Presence, Token: cfg.Token, TLS: cfg.TLS,
 			Phase: a.probePhase, PauseDetector: &a.pauseDetector, Logger: cfg.Logger, Metrics: metrics,
 		},
@@ -185,7 +185,10 @@ func New(cfg Config) (*Agent, error) {
 		ScraperFor: func(t prober.Target, onProgress func(progress.WorkStatus)) (prober.Protocol, time.Duration) {
 			return progressProbeFor(t, a.secrets, onProgress)
 		},
-		ObserverIndex: func(server string) (n, of int) { t := (*a.scrapeSlots.Load())[server]; return t.index, t.observerCount },
+		ObserverIndex: func(server string) (index, observerCount int) {
+			t := (*a.scrapeSlots.Load())[server]
+			return t.index, t.observerCount
+		},
 	})
 	err = cfg.Registerer.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "rollcall_agent_stalls_total",

@@ -247,9 +247,9 @@ func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 		if _, err := fmt.Sscan(port, &gossip.BindPort); err != nil {
 			t.Fatal(err)
 		}
-		mine := &fakeCluster{clusterSnapshot: c.clusterSnapshot, changed: make(chan struct{})}
+		agentCluster := &fakeCluster{clusterSnapshot: c.clusterSnapshot, changed: make(chan struct{})}
 		a, err := New(Config{
-			Node: c.nodes[i].Name, Cluster: mine, Servers: []string{c.servers[0].Address, c.servers[1].Address},
+			Node: c.nodes[i].Name, Cluster: agentCluster, Servers: []string{c.servers[0].Address, c.servers[1].Address},
 			Presence: "rc/nodes", Token: func(context.Context) (string, error) { return agentPassword, nil },
 			Gossip: gossip, KubeletPort: kubelet,
 			Logger: testLogger().With("self", c.nodes[i].Name), Registerer: prometheus.NewRegistry(),

@@ -63,7 +63,7 @@ func TestClusterFollowsNodesPodsAndPresences(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	until := func(what string, ok func() bool) {
+	waitUntil := func(what string, ok func() bool) {
 		t.Helper()
 		timeout := time.After(waitTimeout)
 		for !ok() {
@@ -105,7 +105,7 @@ func TestClusterFollowsNodesPodsAndPresences(t *testing.T) {
 	t.Cleanup(func() { _ = api.Delete(context.Background(), &node) })
 	pod("agent-1", "agent", "10.1.0.1", corev1.ContainerPort{Name: "gossip", ContainerPort: 7946})
 	s0 := pod("s-0", "server", "10.2.0.0", corev1.ContainerPort{Name: "mqtt", ContainerPort: 1883})
-	until("node and agent", func() bool { return len(k.Nodes()) == 1 && len(k.Agents()) == 1 })
+	waitUntil("node and agent", func() bool { return len(k.Nodes()) == 1 && len(k.Agents()) == 1 })
 	if got, want := k.Nodes()[0], (Node{node.Name, "z1", "10.0.0.1"}); got != want {
 		t.Errorf("node %+v, want %+v", got, want)
 	}
@@ -121,7 +121,7 @@ func TestClusterFollowsNodesPodsAndPresences(t *testing.T) {
 		}},
 	}
 	create(presence, nil)
-	until("a server", func() bool { return len(k.Servers()) == 1 })
+	waitUntil("a server", func() bool { return len(k.Servers()) == 1 })
 	want := Target{
 		Target: prober.Target{
 			Server: namespace + "/s-0", Address: "10.2.0.0:1883", ObserverCount: 3,
@@ -134,21 +134,21 @@ func TestClusterFollowsNodesPodsAndPresences(t *testing.T) {
 	}
 
 	s1 := pod("s-1", "server", "10.2.0.1", corev1.ContainerPort{Name: "mqtt", ContainerPort: 1883})
-	until("two servers", func() bool { return len(k.Servers()) == 2 })
+	waitUntil("two servers", func() bool { return len(k.Servers()) == 2 })
 	s1.Status.PodIP = "10.2.0.99"
 	s1.Status.PodIPs = nil
 	if err := api.Status().Update(ctx, s1); err != nil {
 		t.Fatal(err)
 	}
-	until("its new address", func() bool { return len(k.Servers()) == 2 && k.Servers()[1].Address == "10.2.0.99:1883" })
+	waitUntil("its new address", func() bool { return len(k.Servers()) == 2 && k.Servers()[1].Address == "10.2.0.99:1883" })
 	if err := api.Delete(ctx, s0, client.GracePeriodSeconds(0)); err != nil {
 		t.Fatal(err)
 	}
-	until("only s-1", func() bool { return len(k.Servers()) == 1 && k.Servers()[0].Server == namespace+"/s-1" })
+	waitUntil("only s-1", func() bool { return len(k.Servers()) == 1 && k.Servers()[0].Server == namespace+"/s-1" })
 	if err := api.Delete(ctx, presence); err != nil {
 		t.Fatal(err)
 	}
-	until("no servers", func() bool { return len(k.Servers()) == 0 })
+	waitUntil("no servers", func() bool { return len(k.Servers()) == 0 })
 }
 
 // secretFixture is a Secret in a real API server, and an agent that can't read it yet.
@@ -268,7 +268,7 @@ func TestHTTPProbeSendsTokenFromSecret(t *testing.T) {
 			},
 		}}),
 	}})
-	until := func(result wire.ProbeResult, detail string) {
+	waitUntil := func(result wire.ProbeResult, detail string) {
 		t.Helper()
 		timeout := time.After(waitTimeout)
 		var last wire.Observation
@@ -283,14 +283,14 @@ func TestHTTPProbeSendsTokenFromSecret(t *testing.T) {
 			}
 		}
 	}
-	until(wire.ProbeNotSent, "no permission to read")
+	waitUntil(wire.ProbeNotSent, "no permission to read")
 	g.grantAccess(t, g.secret.Name)
-	until(wire.ProbeOK, "")
+	waitUntil(wire.ProbeOK, "")
 	token.Store(new("Bearer two"))
-	until(wire.ProbeNotSent, "it answers 401 to the headers of Secret "+g.secret.Namespace+"/web-probe")
+	waitUntil(wire.ProbeNotSent, "it answers 401 to the headers of Secret "+g.secret.Namespace+"/web-probe")
 	g.secret.Data["Authorization"] = []byte("Bearer two\n")
 	if err := g.adminClient.Update(t.Context(), g.secret); err != nil {
 		t.Fatal(err)
 	}
-	until(wire.ProbeOK, "")
+	waitUntil(wire.ProbeOK, "")
 }

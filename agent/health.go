@@ -50,11 +50,11 @@ func (a *Agent) watchHealth(ctx context.Context) error {
 // networkHealth remembers recent trouble with this agent's network.
 type networkHealth struct {
 	lastBadAt  time.Time
-	worstScore int // since the network was last good
+	worstScore int // the highest score since the network was last good
 }
 
 // recordScore adds a measured score, and returns the worst score since the network was last good. The network
-// is good again after pausedetector.Memory without a bad score.
+// is good again after pausedetector.DistrustPeriod without a bad score.
 func (h *networkHealth) recordScore(now time.Time, score int) int {
 	switch {
 	case score > 0:

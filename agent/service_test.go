@@ -104,12 +104,12 @@ func TestInvalidProbeErrorNamesField(t *testing.T) {
 }
 
 func TestObserversProbeServerAtDifferentTimes(t *testing.T) {
-	every := prober.ServiceInterval(3)
+	interval := prober.ServiceInterval(3)
 	seen := map[int64]bool{}
 	for _, node := range []string{"a", "b", "c"} {
-		phase := probePhaseFor(node, "im/web-0", every)
-		if phase < 0 || phase >= every {
-			t.Errorf("phase %v is not within %v", phase, every)
+		phase := probePhaseFor(node, "im/web-0", interval)
+		if phase < 0 || phase >= interval {
+			t.Errorf("phase %v is not within %v", phase, interval)
 		}
 		seen[phase.Milliseconds()] = true
 	}

@@ -58,7 +58,7 @@ func (t *Target) dialAddress(port suspicion.DialPort, kubeletPort int) string {
 // Config configures a Reporter.
 type Config struct {
 	Gossip Gossip
-	// Port is the port of the kubelet: see suspicion.DialPort.
+	// Port is the kubelet's port, which the Reporter dials to check whether a node is alive.
 	Port int
 	// Dial connects to an address. Its default uses TCP.
 	Dial func(ctx context.Context, address string) error

@@ -50,7 +50,7 @@ func TestBusyServerWithOneWorkerIsReportedAsWorking(t *testing.T) {
 	}()
 	requestTicker := time.NewTicker(100 * time.Millisecond)
 	defer requestTicker.Stop()
-	until := func(result wire.ProbeResult) {
+	waitUntil := func(result wire.ProbeResult) {
 		t.Helper()
 		for deadline := time.After(waitTimeout); ; {
 			select {
@@ -67,13 +67,13 @@ func TestBusyServerWithOneWorkerIsReportedAsWorking(t *testing.T) {
 			}
 		}
 	}
-	until(wire.ProbeOK)
+	waitUntil(wire.ProbeOK)
 	observer := namespacetest.Dial(t, pod, "10.9.0.99", "10.9.0.1:8080")
 	if _, err := observer.Write([]byte("?")); err != nil {
 		t.Fatal(err)
 	}
 	began := time.Now()
-	until(wire.ProbeWorkersBusy)
+	waitUntil(wire.ProbeWorkersBusy)
 	t.Logf("reported after %v", time.Since(began))
 	next, err := l.Accept()
 	if err != nil {
@@ -81,5 +81,5 @@ func TestBusyServerWithOneWorkerIsReportedAsWorking(t *testing.T) {
 	}
 	defer next.Close()
 	go func() { _, _ = io.Copy(io.Discard, next) }()
-	until(wire.ProbeOK)
+	waitUntil(wire.ProbeOK)
 }

@@ -50,15 +50,15 @@ func TestClusterFindsServersOnNodeAndObservers(t *testing.T) {
 		}
 		return &pod
 	}
-	here, there, agent := newTestPod("web-0"), newTestPod("web-1"), newTestPod("agent-0")
-	here.Spec.NodeName, there.Spec.NodeName, agent.Spec.NodeName = "sampler-here", "sampler-there", "sampler-there"
+	localPod, remotePod, agent := newTestPod("web-0"), newTestPod("web-1"), newTestPod("agent-0")
+	localPod.Spec.NodeName, remotePod.Spec.NodeName, agent.Spec.NodeName = "sampler-here", "sampler-there", "sampler-there"
 	agent.Labels = map[string]string{"app.kubernetes.io/name": "rollcall", "app.kubernetes.io/component": "agent"}
-	pod := create(here, shop, "10.7.0.1")
-	create(there, shop, "10.7.0.2")
+	pod := create(localPod, shop, "10.7.0.1")
+	create(remotePod, shop, "10.7.0.2")
 	create(agent, installation, "10.7.0.99")
-	stray := agent // belongs to another installation
-	stray.Name = "agent-1"
-	create(stray, shop, "10.7.0.98")
+	foreignAgent := agent // belongs to another installation
+	foreignAgent.Name = "agent-1"
+	create(foreignAgent, shop, "10.7.0.98")
 
 	ctx, stop := context.WithCancel(t.Context())
 	done := make(chan error, 1)
@@ -69,7 +69,7 @@ func TestClusterFindsServersOnNodeAndObservers(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	until := func(what string, ok func() bool) {
+	waitUntil := func(what string, ok func() bool) {
 		t.Helper()
 		for deadline := time.After(waitTimeout); !ok(); {
 			select {
@@ -85,7 +85,7 @@ func TestClusterFindsServersOnNodeAndObservers(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = api.Delete(context.Background(), &p) })
-	until("the pod of this node is a target", func() bool {
+	waitUntil("the pod of this node is a target", func() bool {
 		all := k.Targets()
 		return len(all) == 1 && all[0].Server == shop+"/web-0" && all[0].UID == pod.UID && all[0].Port == 8080 && all[0].Window == time.Second
 	})
@@ -115,5 +115,5 @@ func TestClusterFindsServersOnNodeAndObservers(t *testing.T) {
 	if err := api.Delete(t.Context(), pod, client.GracePeriodSeconds(0)); err != nil {
 		t.Fatal(err)
 	}
-	until("the deleted pod is no target", func() bool { return len(k.Targets()) == 0 })
+	waitUntil("the deleted pod is no target", func() bool { return len(k.Targets()) == 0 })
 }

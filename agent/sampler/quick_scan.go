@@ -24,7 +24,7 @@ type quickScan struct {
 type sampledConn struct {
 	socket        sockets.Socket
 	isObserver    bool
-	bytesRead     uint64 // by the server
+	bytesRead     uint64 // bytes that the server has read
 	hasUnreadData bool
 }
 

@@ -145,7 +145,7 @@ func TestServerThatStopsReadingIsReported(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	ask := func() {
+	sendRequests := func() {
 		for _, c := range append(clients, observer) {
 			if _, err := c.Write([]byte("?")); err != nil {
 				t.Fatal(err)
@@ -153,12 +153,12 @@ func TestServerThatStopsReadingIsReported(t *testing.T) {
 		}
 	}
 	var last wire.AgentReport
-	until := func(what string, ok func(o wire.Observation, known bool) bool) {
+	waitUntil := func(what string, ok func(o wire.Observation, known bool) bool) {
 		t.Helper()
 		for deadline := time.After(waitTimeout); ; {
 			select {
 			case <-requestTicker.C:
-				ask()
+				sendRequests()
 			case got := <-server.Reports():
 				last = wire.AgentReport{}
 				if err := json.Unmarshal(got.Payload, &last); err != nil {
@@ -175,26 +175,26 @@ func TestServerThatStopsReadingIsReported(t *testing.T) {
 			}
 		}
 	}
-	until("the server is OK with three clients", func(o wire.Observation, _ bool) bool {
+	waitUntil("the server is OK with three clients", func(o wire.Observation, _ bool) bool {
 		return o.Result == wire.ProbeOK && o.Connections != nil && *o.Connections == 3 && o.Incarnation == "u"
 	})
 	// The sampler must have seen the server read before it can notice that the server stops.
 	for seen := testutil.ToFloat64(s.fullScansTotal) + 3; testutil.ToFloat64(s.fullScansTotal) < seen; {
 		<-requestTicker.C
-		ask()
+		sendRequests()
 	}
 	r.setPaused(true)
-	until("bytes are unread", func(o wire.Observation, _ bool) bool { return o.Result == wire.ProbeInputUnread && o.Detail != "" })
+	waitUntil("bytes are unread", func(o wire.Observation, _ bool) bool { return o.Result == wire.ProbeInputUnread && o.Detail != "" })
 	r.setPaused(false)
-	until("the server reads again", func(o wire.Observation, _ bool) bool { return o.Result == wire.ProbeOK })
+	waitUntil("the server reads again", func(o wire.Observation, _ bool) bool { return o.Result == wire.ProbeOK })
 	elsewhere := target
 	elsewhere.Addresses = []netip.Addr{netip.MustParseAddr("10.9.0.77")}
 	cluster.setTargets(elsewhere)
-	until("the pod's network namespace isn't found", func(o wire.Observation, _ bool) bool {
+	waitUntil("the pod's network namespace isn't found", func(o wire.Observation, _ bool) bool {
 		return o.Result == wire.ProbeSocketsUnreadable && o.Connections == nil
 	})
 	cluster.setTargets()
-	until("the removed target isn't reported", func(_ wire.Observation, known bool) bool { return !known })
+	waitUntil("the removed target isn't reported", func(_ wire.Observation, known bool) bool { return !known })
 }
 
 // The kernel counts the end of a connection as an unread byte.
@@ -211,7 +211,7 @@ func TestKernelReportsUnreadConnectionClose(t *testing.T) {
 	}
 	defer ns.Close()
 	// SinceReceived and ID differ in each run.
-	until := func(what string, want sockethealth.Socket) {
+	waitUntil := func(what string, want sockethealth.Socket) {
 		t.Helper()
 		var all []sockethealth.Socket
 		again := time.NewTicker(20 * time.Millisecond)
@@ -236,21 +236,21 @@ func TestKernelReportsUnreadConnectionClose(t *testing.T) {
 	if _, err := client.Write([]byte("abc")); err != nil {
 		t.Fatal(err)
 	}
-	until("the connection waits to be accepted", sockethealth.Socket{BytesReceived: 3, BytesUnread: 3, IsFromClient: true})
+	waitUntil("the connection waits to be accepted", sockethealth.Socket{BytesReceived: 3, BytesUnread: 3, IsFromClient: true})
 	if err := client.CloseWrite(); err != nil {
 		t.Fatal(err)
 	}
-	until("the client has closed its side", sockethealth.Socket{BytesReceived: 3, BytesUnread: 3})
+	waitUntil("the client has closed its side", sockethealth.Socket{BytesReceived: 3, BytesUnread: 3})
 	c, err := l.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	until("the connection is accepted", sockethealth.Socket{BytesReceived: 3, BytesUnread: 3, IsAccepted: true})
+	waitUntil("the connection is accepted", sockethealth.Socket{BytesReceived: 3, BytesUnread: 3, IsAccepted: true})
 	if _, err := io.ReadAll(c); err != nil {
 		t.Fatal(err)
 	}
-	until("everything was read, up to the end", sockethealth.Socket{BytesReceived: 4, IsAccepted: true})
+	waitUntil("everything was read, up to the end", sockethealth.Socket{BytesReceived: 4, IsAccepted: true})
 }
 
 // BenchmarkNode measures the CPU time for half a minute on a node with 100 healthy pods of 90

@@ -23,7 +23,7 @@ func TestDelayedSamplerReportsItselfUnhealthy(t *testing.T) {
 	}
 	now := time.Unix(1, 0)
 	var reported wire.AgentReport
-	for _, wakes := range []struct {
+	for _, wakeup := range []struct {
 		what  string
 		after time.Duration // since the last one
 		late  time.Duration
@@ -34,11 +34,11 @@ func TestDelayedSamplerReportsItselfUnhealthy(t *testing.T) {
 		{"in time, soon after a late one", time.Second, 0, 1},
 		{"in time, after the late one no longer counts", pausedetector.DistrustPeriod - time.Second, 0, 0},
 	} {
-		now = now.Add(wakes.after)
-		s.recordWakeup(now.Add(-wakes.late), now)
+		now = now.Add(wakeup.after)
+		s.recordWakeup(now.Add(-wakeup.late), now)
 		s.collector.TakeReport(&reported)
-		if reported.HealthPenalty != wakes.want {
-			t.Errorf("woken %s: got health %d, want %d", wakes.what, reported.HealthPenalty, wakes.want)
+		if reported.HealthPenalty != wakeup.want {
+			t.Errorf("woken %s: got health %d, want %d", wakeup.what, reported.HealthPenalty, wakeup.want)
 		}
 	}
 }

@@ -87,7 +87,7 @@ type serverWatcher struct {
 	onWakeup func(due, now time.Time)
 
 	cgroups           cgroupState
-	atRiskSince       time.Time // since when clients may have to be moved; zero if they don't
+	atRiskSince       time.Time // when it first seemed that clients may have to be moved; zero if there is no such risk
 	nextSocketScanAt  time.Time
 	ns                podSockets // nil if the namespace isn't open
 	namespaceOpenedAt time.Time
@@ -100,7 +100,7 @@ type serverWatcher struct {
 	nextCountAt      time.Time
 	recountInterval  time.Duration
 	lastFullScanAt   time.Time
-	lastSocketCount  int // in the namespace, at the last full scan; negative if unknown
+	lastSocketCount  int // sockets in the namespace at the last full scan; negative if unknown
 	quickScan        quickScan
 	// probeUnansweredFor is how long an observer's probe request had waited at the last full scan, or zero if
 	// none was waiting.
@@ -241,7 +241,7 @@ func (w *serverWatcher) handleScanError(ctx context.Context, err error, now time
 
 func (w *serverWatcher) closeNamespace() {
 	if w.ns != nil {
-		_ = w.ns.Close() // nothing was written
+		_ = w.ns.Close() // the error doesn't matter, because nothing was written
 	}
 	w.ns = nil
 	w.resetHealthTracker() // the next namespace may belong to another process
@@ -299,7 +299,7 @@ func (w *serverWatcher) runFullScan(ctx context.Context, now time.Time) (socketh
 // toHealthSocket converts a connection to the input of package sockethealth.
 func toHealthSocket(s sockets.Socket, isClient bool) sockethealth.Socket {
 	o := sockethealth.Socket{ID: s.Cookie, IsAccepted: s.Inode != 0, IsFromClient: isClient && s.State == sockets.Established}
-	if s.Info == nil { // it isn't known what the server has read
+	if s.Info == nil { // without counters, the bytes that the server has read are unknown
 		return o
 	}
 	o.BytesReceived, o.BytesUnread, o.SinceReceived = s.Info.BytesReceived, s.ReadQueue, s.Info.SinceReceived

@@ -74,7 +74,7 @@ type severJob struct {
 
 	// Only the goroutine of run uses the fields below.
 
-	hasReceivedOrder   bool // perhaps before this process started
+	hasReceivedOrder   bool // true even if the order arrived before this process started
 	limiter            tokenBucket
 	target             severTarget
 	targetCheckedAt    time.Time // last successful check
@@ -153,7 +153,7 @@ func (j *severJob) run(ctx context.Context) {
 // closeNamespace closes the pod's network namespace, so that the namespace can end with the pod.
 func (j *severJob) closeNamespace() {
 	if j.ns != nil {
-		_ = j.ns.Close() // nothing was written
+		_ = j.ns.Close() // the error doesn't matter, because nothing was written
 	}
 	j.progress = progressTracker{lastProgressAt: j.progress.lastProgressAt}
 	j.ns, j.clientSample, j.targetCheckedAt, j.lastCheckAttemptAt, j.listedAt = nil, reservoirSample[sockets.Socket]{}, time.Time{}, time.Time{}, time.Time{}
@@ -221,7 +221,7 @@ func (j *severJob) refreshTarget(ctx context.Context, fo *v1alpha1.Failover, ord
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	t, err := j.severer.cluster.resolveTarget(ctx, fo, order)
-	j.lastCheckAttemptAt = time.Now() // the end of the check, or a slow check would be repeated without a pause
+	j.lastCheckAttemptAt = time.Now() // use the end of the check, or a slow check would be repeated without a pause
 	var r refusalError
 	switch {
 	case err != nil && hasValidResult && !errors.As(err, &r):

@@ -25,7 +25,7 @@ func TestSeveringKeepsOrderedRate(t *testing.T) {
 		began := time.Now()
 		s.renewOrderFor(100, 25, 3*time.Second)
 		for i, at := range s.closeTimes {
-			if most := 25 + 100*at.Sub(began).Seconds(); float64(i+1) > most+1 {
+			if maxAllowed := 25 + 100*at.Sub(began).Seconds(); float64(i+1) > maxAllowed+1 {
 				t.Fatalf("%d connections were closed after %v, which is too fast", i+1, at.Sub(began))
 			}
 		}
@@ -187,9 +187,9 @@ func TestSeveringStopsSoonAfterAPIServerFails(t *testing.T) {
 		s.targetErr = errors.New("no answer")
 		s.mu.Unlock()
 		s.renewOrderFor(100, 0, time.Minute)
-		most := 100*int(targetCheckTTL.Seconds()) + 20
-		if n := s.closedCount() - before; n < most/2 || n > most {
-			t.Errorf("%d connections were closed after the API server failed, want at most %d", n, most)
+		maxAllowed := 100*int(targetCheckTTL.Seconds()) + 20
+		if n := s.closedCount() - before; n < maxAllowed/2 || n > maxAllowed {
+			t.Errorf("%d connections were closed after the API server failed, want at most %d", n, maxAllowed)
 		}
 		if s.lastCondition().reason != v1alpha1.ReasonSeveringFailed {
 			t.Errorf("in the end: got condition %+v, want SeveringFailed", s.lastCondition())

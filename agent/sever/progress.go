@@ -42,8 +42,8 @@ type connectionState struct {
 	waitingSince    time.Time // since when the connection is queued or has unread data; zero if neither
 	isOverdue       bool      // the connection has been waiting for settleTime
 	bytesReceived   uint64
-	bytesWritten    uint64 // by the server
-	segmentsSent    uint32 // only segments with data
+	bytesWritten    uint64 // bytes that the server has written
+	segmentsSent    uint32 // counts only segments with data
 	hasClientSent   bool   // the client has sent data since the first scan
 	// segmentsReceived counts only segments with data. unansweredSegments is how many more were received than
 	// sent since the first scan. caughtUpAt is when a response last left none unanswered.

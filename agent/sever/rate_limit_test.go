@@ -24,8 +24,8 @@ func TestThePaceIsNeverExceeded(t *testing.T) {
 			n := min(due, rapid.IntRange(0, 2000).Draw(t, "there are"))
 			p.consume(n)
 			taken += n
-			if most := float64(wave) + rate*now.Sub(testStartTime).Seconds(); float64(taken) > most+1e-6 {
-				t.Fatalf("%d connections may be closed after %v, want at most %.1f", taken, now.Sub(testStartTime), most)
+			if maxAllowed := float64(wave) + rate*now.Sub(testStartTime).Seconds(); float64(taken) > maxAllowed+1e-6 {
+				t.Fatalf("%d connections may be closed after %v, want at most %.1f", taken, now.Sub(testStartTime), maxAllowed)
 			}
 			now = now.Add(time.Duration(rapid.IntRange(0, 3000).Draw(t, "wait")) * time.Millisecond)
 		}

@@ -36,7 +36,7 @@ type severStatus struct {
 type statusReporter struct {
 	cluster     clusterAPI
 	failover    *v1alpha1.Failover
-	minInterval time.Duration // between two updates
+	minInterval time.Duration // the shortest time between two updates
 	changed     chan struct{} // buffered, with capacity 1
 
 	mu      *sync.Mutex

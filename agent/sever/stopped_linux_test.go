@@ -188,8 +188,8 @@ func TestClientsOfStoppedServerReconnectElsewhere(t *testing.T) {
 	if n := elsewhere.Load(); n != clients {
 		t.Errorf("%d of %d clients reconnected to the other server", n, clients)
 	}
-	if least := time.Duration(float64(clients-wave) / rate * float64(time.Second)); took < least-100*time.Millisecond {
-		t.Errorf("closing the connections took %v, want at least %v at this rate", took, least)
+	if minDuration := time.Duration(float64(clients-wave) / rate * float64(time.Second)); took < minDuration-100*time.Millisecond {
+		t.Errorf("closing the connections took %v, want at least %v at this rate", took, minDuration)
 	}
 	deadline := time.After(waitTimeout)
 	for tick := time.NewTicker(10 * time.Millisecond); cluster.closedCount() != clients; {

@@ -41,7 +41,7 @@ type Config struct {
 	NodeNetnsPath string
 	// ObserverAddresses returns the addresses of the pods that probe servers. Their connections stay open.
 	ObserverAddresses func() map[netip.Addr]bool
-	// Reporter gets the results.
+	// Reporter receives the results of sweeps. It may be nil.
 	Reporter   Reporter
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer

@@ -57,10 +57,10 @@ func (t sweepTargets) isServiceFlowToTarget(f sockets.ConntrackEntry) bool {
 type peerState int
 
 const (
-	// peerUnknown: the socket's process has closed it, or its first SYN is on the way. Without its conntrack
-	// entry, the next SYN reaches another pod.
+	// peerUnknown means that the socket's process has closed it, or that its first SYN is on the way. Without
+	// its conntrack entry, the next SYN reaches another pod.
 	peerUnknown peerState = iota
-	// peerUndecided: the connection is too new to tell. The next sweep needs its conntrack entry.
+	// peerUndecided means that the connection is too new to judge. The next sweep needs its conntrack entry.
 	peerUndecided
 	peerSilent
 	peerAlive

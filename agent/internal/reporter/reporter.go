@@ -69,7 +69,7 @@ type encodedReport struct {
 	changedServers map[string]bool
 }
 
-// New checks cfg. It connects to nothing before Run.
+// New validates cfg and returns a Reporter. It opens no connection before Run.
 func New(cfg Config) (*Reporter, error) {
 	if id := cfg.Node + ":0"; !wire.ValidClientID(id) {
 		return nil, fmt.Errorf("node name %q is invalid for the client ID %q, which must be at most %d bytes of UTF-8", cfg.Node, id, wire.MaxClientIDBytes)

@@ -20,7 +20,7 @@ import (
 type Server struct {
 	// Name is the name that the server reports, "namespace/pod".
 	Name string
-	// Address is where it listens. It stays the same after Kill and Restart.
+	// Address is the "ip:port" on which the server listens. It stays the same after Kill and Restart.
 	Address string
 
 	t  testing.TB

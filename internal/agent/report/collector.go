@@ -40,70 +40,70 @@ func NewCollector() *Collector {
 
 // SetObservation records the observation of a server. latencyLimit is the response time that the server's
 // Presence allows.
-func (b *Collector) SetObservation(server string, latencyLimit time.Duration, o wire.Observation) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if old, known := b.observations[server]; known && !hasSignificantChange(old, o, latencyLimit) {
+func (c *Collector) SetObservation(server string, latencyLimit time.Duration, o wire.Observation) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if old, known := c.observations[server]; known && !hasSignificantChange(old, o, latencyLimit) {
 		return
 	}
-	b.observations[server] = o
-	b.changedServers[server] = true
-	b.markChanged()
+	c.observations[server] = o
+	c.changedServers[server] = true
+	c.markChanged()
 }
 
 // RemoveServer removes a server that is no longer observed.
-func (b *Collector) RemoveServer(server string) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if _, known := b.observations[server]; known {
-		delete(b.observations, server)
-		b.markChanged()
+func (c *Collector) RemoveServer(server string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if _, known := c.observations[server]; known {
+		delete(c.observations, server)
+		c.markChanged()
 	}
 }
 
 // SetSuspicion records the state of a node.
-func (b *Collector) SetSuspicion(node string, s wire.Suspicion) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	old := b.suspicions[node]
-	b.suspicions[node] = s
+func (c *Collector) SetSuspicion(node string, s wire.Suspicion) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	old := c.suspicions[node]
+	c.suspicions[node] = s
 	if old.State != s.State || old.Sweep != s.Sweep {
-		b.markChanged()
+		c.markChanged()
 	}
 }
 
 // RemoveNode removes a node that is no longer observed.
-func (b *Collector) RemoveNode(node string) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if _, known := b.suspicions[node]; known {
-		delete(b.suspicions, node)
-		b.markChanged()
+func (c *Collector) RemoveNode(node string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if _, known := c.suspicions[node]; known {
+		delete(c.suspicions, node)
+		c.markChanged()
 	}
 }
 
 // SetHealth sets the health score of the observer. 0 is healthy. Only a change between healthy and unhealthy
 // causes a report.
-func (b *Collector) SetHealth(n int) { b.setHealth(&b.healthScore, n) }
+func (c *Collector) SetHealth(n int) { c.setHealth(&c.healthScore, n) }
 
 // SetGossipHealth sets the health score for observations of nodes.
-func (b *Collector) SetGossipHealth(n int) { b.setHealth(&b.gossipHealthScore, n) }
+func (c *Collector) SetGossipHealth(n int) { c.setHealth(&c.gossipHealthScore, n) }
 
-func (b *Collector) setHealth(score *int, n int) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+func (c *Collector) setHealth(score *int, n int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	previous := *score
 	*score = n
 	if (previous > 0) != (n > 0) {
-		b.markChanged()
+		c.markChanged()
 	}
 }
 
 // IsUnhealthy reports whether a server fails its probes, so that the agent's sessions should avoid it.
-func (b *Collector) IsUnhealthy(server string) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	switch b.observations[server].Result {
+func (c *Collector) IsUnhealthy(server string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch c.observations[server].Result {
 	case wire.ProbeSlow, wire.ProbeHung, wire.ProbeRefused, wire.ProbeUnreachable:
 		return true
 	}
@@ -111,25 +111,25 @@ func (b *Collector) IsUnhealthy(server string) bool {
 }
 
 // Changed returns a channel that signals when TakeReport may have changes to return.
-func (b *Collector) Changed() <-chan struct{} { return b.changed }
+func (c *Collector) Changed() <-chan struct{} { return c.changed }
 
-func (b *Collector) markChanged() {
-	b.hasChanges = true
-	timing.Wake(b.changed)
+func (c *Collector) markChanged() {
+	c.hasChanges = true
+	timing.Wake(c.changed)
 }
 
 // TakeReport copies the whole state into r. It returns the servers whose observations have changed since the
 // last call. ok is false if nothing has changed at all.
-func (b *Collector) TakeReport(r *wire.AgentReport) (changedServers map[string]bool, ok bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if !b.hasChanges {
+func (c *Collector) TakeReport(r *wire.AgentReport) (changedServers map[string]bool, ok bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.hasChanges {
 		return nil, false
 	}
-	r.HealthPenalty, r.GossipHealthPenalty = b.healthScore, b.gossipHealthScore
-	r.Observations = maps.Clone(b.observations)
-	r.Suspicions = maps.Clone(b.suspicions)
-	changedServers, b.changedServers, b.hasChanges = b.changedServers, map[string]bool{}, false
+	r.HealthPenalty, r.GossipHealthPenalty = c.healthScore, c.gossipHealthScore
+	r.Observations = maps.Clone(c.observations)
+	r.Suspicions = maps.Clone(c.suspicions)
+	changedServers, c.changedServers, c.hasChanges = c.changedServers, map[string]bool{}, false
 	return changedServers, true
 }
 

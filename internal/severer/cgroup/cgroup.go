@@ -52,7 +52,7 @@ type cgroupReader struct {
 // counterFile is an open cgroup file and the parser for its content.
 type counterFile struct {
 	fs.File
-	readerAt io.ReaderAt // the same as File
+	readerAt io.ReaderAt // File as an io.ReaderAt
 	parse    func(*Counters, []byte)
 }
 

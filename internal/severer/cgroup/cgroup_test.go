@@ -14,14 +14,14 @@ func TestCgroupsOfPodsAreFound(t *testing.T) {
 	for _, l := range cgroupLayouts {
 		t.Run(l.name, func(t *testing.T) {
 			n := newFakeCgroupFS(l.v1, l.pod, l.container)
-			mine := fmt.Sprintf(l.container, webContainerID)
+			webDir := fmt.Sprintf(l.container, webContainerID)
 			for _, tt := range []struct {
 				what       string
 				containers []string
 				want       []string
 			}{
-				{"with a container", []string{webContainerID}, []string{l.pod, l.pod + "/" + mine}},
-				{"with a container that is gone", []string{webContainerID, "gone"}, []string{l.pod, l.pod + "/" + mine}},
+				{"with a container", []string{webContainerID}, []string{l.pod, l.pod + "/" + webDir}},
+				{"with a container that is gone", []string{webContainerID, "gone"}, []string{l.pod, l.pod + "/" + webDir}},
 				{"alone", nil, []string{l.pod}},
 			} {
 				got, err := findPodPaths(n, podUID, tt.containers)

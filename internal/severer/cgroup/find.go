@@ -70,8 +70,8 @@ func findPodPaths(fsys fs.FS, uid string, containers []string) (podPaths, error)
 		return podPaths{}, fmt.Errorf("look for the containers of %s: %w", pod, err)
 	}
 	for _, e := range entries {
-		// The name is the ID, or one such as cri-containerd-ID.scope, crio-ID.scope and
-		// docker-ID.scope.
+		// A container's directory is named after its ID, alone or as in cri-containerd-ID.scope,
+		// crio-ID.scope and docker-ID.scope.
 		if e.IsDir() && slices.ContainsFunc(containers, func(id string) bool { return id != "" && strings.Contains(e.Name(), id) }) {
 			p.dirs = append(p.dirs, relativePath(root, path.Join(pod, e.Name())))
 		}

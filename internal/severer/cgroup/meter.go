@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// PressureKind is what keeps a pod from running.
+// PressureKind is the cause that keeps a pod from running.
 type PressureKind string
 
 // The kinds of pressure. If several apply, the first one is reported.
@@ -31,7 +31,7 @@ const (
 	maxReadings = 20
 )
 
-// Pressure is the reason why a pod couldn't run. The zero value means that the pod could run, or
+// Pressure describes why and for how long a pod couldn't run. The zero value means that the pod could run, or
 // couldn't for a short time only.
 type Pressure struct {
 	Kind PressureKind

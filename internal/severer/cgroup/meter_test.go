@@ -77,9 +77,9 @@ func TestMeterReportsThrottledAndStarvedPods(t *testing.T) {
 		{"starved by its CPU limit, then throttled half of the time", append(repeatSeconds(3, secondUsage{run: 20 * ms, throttled: 980 * ms}), repeatSeconds(3, secondUsage{run: 400 * ms, throttled: 600 * ms})...),
 			"[ throttled throttled throttled throttled throttled]"},
 	} {
-		for _, every := range []time.Duration{time.Second, 500 * ms} {
-			if got, _ := simulate(every, tt.seconds...); fmt.Sprint(got) != tt.want {
-				t.Errorf("%s, read every %v: got %q, want %q", tt.name, every, fmt.Sprint(got), tt.want)
+		for _, interval := range []time.Duration{time.Second, 500 * ms} {
+			if got, _ := simulate(interval, tt.seconds...); fmt.Sprint(got) != tt.want {
+				t.Errorf("%s, read every %v: got %q, want %q", tt.name, interval, fmt.Sprint(got), tt.want)
 			}
 		}
 	}
@@ -89,9 +89,9 @@ func TestMeterReportsThrottledAndStarvedPods(t *testing.T) {
 // pressure at the first reading after three quarters of this window have passed.
 func TestMeterReportsThrottlingWithinTwoSeconds(t *testing.T) {
 	starved := append(repeatSeconds(3, secondUsage{run: 5 * ms}), repeatSeconds(4, secondUsage{run: 20 * ms, throttled: 980 * ms})...)
-	for every, want := range map[time.Duration]time.Duration{200 * ms: 4800 * ms, 500 * ms: 5 * time.Second, time.Second: 5 * time.Second} {
-		if _, first := simulate(every, starved...); first != want {
-			t.Errorf("read every %v: reported after %v, want %v", every, first, want)
+	for interval, want := range map[time.Duration]time.Duration{200 * ms: 4800 * ms, 500 * ms: 5 * time.Second, time.Second: 5 * time.Second} {
+		if _, first := simulate(interval, starved...); first != want {
+			t.Errorf("read every %v: reported after %v, want %v", interval, first, want)
 		}
 	}
 }

@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// A server that reads something in time must never count as hung because of unread data. One that
-// stops reading must count as hung as soon as the time is over, if two connections wait. The memory
-// must stay limited.
+// A server that reads something in time must never count as hung because of unread data. A server that stops
+// reading must count as hung as soon as the timeout is over, if two connections wait. Memory use must stay
+// limited.
 func TestHungDetectionWithRandomUnreadData(t *testing.T) {
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 1))

@@ -128,7 +128,7 @@ type Tracker struct {
 
 // connState is the state of a connection at the last scan.
 type connState struct {
-	bytesRead uint64 // by the server
+	bytesRead uint64 // bytes that the server has read
 	// stuckFor is how long the connection has had unread data while the server read none of it.
 	hasUnreadData bool
 	stuckFor      time.Duration
@@ -159,7 +159,7 @@ type Scan struct {
 	clientConns     int
 	totalConns      int
 	unreadBytes     uint64
-	unreadConns     int // connections with unread data
+	unreadConns     int
 	hasRead         bool
 	// newestReadAge is the age of the newest data that the server has read on an accepted connection.
 	// longestQueueWait is the age of the oldest unread data on connections in the accept queue.

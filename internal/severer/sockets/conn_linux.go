@@ -273,7 +273,7 @@ func (c *DiagConn) CheckDestroySupport() error {
 	return nil
 }
 
-// translateError translates errors of the kernel into the errors of this package.
+// translateError maps kernel errors to the errors of this package.
 func translateError(err error) error {
 	switch {
 	case errors.Is(err, unix.EPERM), errors.Is(err, unix.EACCES):

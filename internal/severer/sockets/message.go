@@ -76,7 +76,7 @@ func appendHeader(b []byte, size uint32, kind, flags uint16, seq uint32) []byte 
 	b = binary.NativeEndian.AppendUint16(b, kind)
 	b = binary.NativeEndian.AppendUint16(b, flags)
 	b = binary.NativeEndian.AppendUint32(b, seq)
-	return binary.NativeEndian.AppendUint32(b, 0) // sender; the kernel knows it
+	return binary.NativeEndian.AppendUint32(b, 0) // the sender's port ID, which the kernel fills in
 }
 
 // wildcardID returns the socketID that selects all sockets with a local port in a list request.
@@ -86,7 +86,6 @@ func wildcardID(family uint8, port uint16) socketID {
 	return i
 }
 
-// netlinkMessage is a netlink message.
 type netlinkMessage struct {
 	messageType uint16
 	seq         uint32

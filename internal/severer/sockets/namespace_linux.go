@@ -66,8 +66,8 @@ func FindNamespace(ctx context.Context, dir string, addresses []netip.Addr) (ns 
 	if len(addresses) == 0 {
 		return nil, fmt.Errorf("%w: none are given", ErrNoNamespace)
 	}
-	// One thread checks all namespaces. There may be a hundred, and a severer that starts does this
-	// for each of its pods.
+	// One thread checks all namespaces, to save time: there may be a hundred, and a starting severer searches
+	// them for each of its pods.
 	err = runOnDisposableThread(func() (err error) {
 		ns, err = findNamespaceOnThread(ctx, dir, addresses)
 		return err

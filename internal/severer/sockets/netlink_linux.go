@@ -111,7 +111,7 @@ func (c *netlinkSocket) receiveAll(visit func(netlinkMessage) error) error {
 // discardMessage ignores a message. It serves requests whose response is only success or failure.
 func discardMessage(netlinkMessage) error { return nil }
 
-// readDatagram reads one datagram.
+// readDatagram reads one datagram, and calls visit for each message in it.
 func (c *netlinkSocket) readDatagram(visit func(netlinkMessage) error) error {
 	var n int
 	err := retryOnEINTR(func() (err error) {
