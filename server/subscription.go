@@ -28,7 +28,7 @@ type subscription struct {
 	peer       *clientPeer
 	clientSubs *clientSubscriptions // all subscriptions of the same client
 	topic      watch.Topic
-	membership *watch.Place
+	membership *watch.Subscription
 	stop       context.CancelFunc
 	// principal and client identify the subscriber. watchesOwnPresence reports whether the topic is about the
 	// subscriber's own Presence.

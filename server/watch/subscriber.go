@@ -37,7 +37,7 @@ var errGap = errors.New("changes may have been missed")
 
 // Follow sends the current state, unless current is false, and then every change, until the
 // context ends or the sink fails. After a gap it starts again.
-func (p *Place) Follow(ctx context.Context, current bool, sink Sink) error {
+func (p *Subscription) Follow(ctx context.Context, current bool, sink Sink) error {
 	at, err := p.feed.now(ctx)
 	if err != nil {
 		return err
@@ -67,14 +67,14 @@ func (p *Place) Follow(ctx context.Context, current bool, sink Sink) error {
 }
 
 // settle waits until the servers have written their sessions to a restored store.
-func (p *Place) settle(ctx context.Context) error {
+func (p *Subscription) settle(ctx context.Context) error {
 	p.hub.cfg.Logger.Warn("The store was restored from a backup, subscribers get the current state again soon",
 		"presence", p.topic.Namespace+"/"+p.topic.Presence, "after", p.hub.cfg.Settle)
 	return timing.Sleep(ctx, p.hub.cfg.Settle)
 }
 
 // changes sends the changes from a position on, without those up to the revision known.
-func (p *Place) changes(ctx context.Context, at position, known int64, sink Sink) error {
+func (p *Subscription) changes(ctx context.Context, at position, known int64, sink Sink) error {
 	for {
 		changes, next, err := p.feed.after(at)
 		if err != nil {
@@ -107,7 +107,7 @@ func (p *Place) changes(ctx context.Context, at position, known int64, sink Sink
 }
 
 // tell sends the current state and returns its revision.
-func (p *Place) tell(ctx context.Context, sink Sink) (int64, error) {
+func (p *Subscription) tell(ctx context.Context, sink Sink) (int64, error) {
 	if p.topic.Client != "" {
 		return p.tellOne(ctx, sink)
 	}
@@ -131,7 +131,7 @@ func (p *Place) tell(ctx context.Context, sink Sink) (int64, error) {
 // sinkError marks an error of the sink, and not of the store.
 type sinkError struct{ error }
 
-func (p *Place) tellAll(ctx context.Context, sink Sink) (int64, error) {
+func (p *Subscription) tellAll(ctx context.Context, sink Sink) (int64, error) {
 	select {
 	case p.hub.listing <- struct{}{}:
 		defer func() { <-p.hub.listing }()
@@ -164,7 +164,7 @@ func (p *Place) tellAll(ctx context.Context, sink Sink) (int64, error) {
 	return revision, nil
 }
 
-func (p *Place) tellOne(ctx context.Context, sink Sink) (int64, error) {
+func (p *Subscription) tellOne(ctx context.Context, sink Sink) (int64, error) {
 	key := record.SessionKey{Namespace: p.topic.Namespace, Presence: p.topic.Presence, Client: p.topic.Client}
 	r, err := p.feed.reader.read(ctx, key)
 	if err != nil {

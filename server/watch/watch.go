@@ -95,8 +95,8 @@ func New(cfg Config) (*Hub, error) {
 // Topic is one client of a Presence, or all clients if Client is empty.
 type Topic struct{ Namespace, Presence, Client string }
 
-// Place is one subscription. The subscriber must call Leave at the end.
-type Place struct {
+// Subscription is one subscription. The subscriber must call Leave at the end.
+type Subscription struct {
 	hub   *Hub
 	feed  *feed
 	topic Topic
@@ -104,7 +104,7 @@ type Place struct {
 }
 
 // Join adds a subscription, or fails with ErrFull.
-func (h *Hub) Join(t Topic) (*Place, error) {
+func (h *Hub) Join(t Topic) (*Subscription, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	of := presence{t.Namespace, t.Presence}
@@ -126,11 +126,11 @@ func (h *Hub) Join(t Topic) (*Place, error) {
 		f.done.Go(func() { h.cfg.Store.FollowPresence(ctx, of.namespace, of.name, f.take) })
 		f.done.Go(func() { f.reader.run(ctx) })
 	}
-	return &Place{hub: h, feed: f, topic: t}, nil
+	return &Subscription{hub: h, feed: f, topic: t}, nil
 }
 
 // Leave ends a subscription. After the last one for a Presence, its watch ends.
-func (p *Place) Leave() {
+func (p *Subscription) Leave() {
 	p.once.Do(func() {
 		h, f := p.hub, p.feed
 		h.mu.Lock()

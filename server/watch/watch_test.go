@@ -324,7 +324,7 @@ func TestSubscribersAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHub(t, newFake(), func(c *watch.Config) { c.Subscribers, c.Listeners = 3, 1 })
 		all, one := watch.Topic{Namespace: "im", Presence: "phone"}, watch.Topic{Namespace: "im", Presence: "phone", Client: "a"}
-		var places []*watch.Place
+		var places []*watch.Subscription
 		for i, c := range []struct {
 			topic watch.Topic
 			want  error
