@@ -51,7 +51,7 @@ func TestNewControllerRestoresPenaltiesAndReturningClients(t *testing.T) {
 	c, _ := w.startController("later")
 	w.waitUntilReady(c)
 	judged := func() verdict.Verdict {
-		p := c.loop.lastResult().Populations[types.NamespacedName{Namespace: w.namespace, Name: "servers"}]
+		p := c.loop.lastResult().Groups[types.NamespacedName{Namespace: w.namespace, Name: "servers"}]
 		if p == nil {
 			return verdict.Verdict{}
 		}

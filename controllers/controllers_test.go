@@ -176,7 +176,7 @@ func TestAReplicaThatDoesNotLeadWritesNothing(t *testing.T) {
 	w.waitUntilReady(c)
 	w.reportFromZones(w.serversByPod["server-2"], wire.ProbeHung, "a", "b", "c")
 	w.eventually("the standby detects the failed server", func() bool {
-		return c.loop.lastResult().State(w.serversByPod["server-2"].name()).IsFailed()
+		return c.loop.lastResult().ServerState(w.serversByPod["server-2"].name()).IsFailed()
 	})
 	w.consistently("the standby writes nothing", 500*time.Millisecond, func() bool {
 		return len(w.listFailovers()) == 0 && w.currentDirective("server-2") == nil && w.acceptingLabel("server-2") == "true" &&

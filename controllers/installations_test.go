@@ -80,11 +80,11 @@ func TestTwoInstallationsDoNotDisturbEachOther(t *testing.T) {
 	w.eventually("the newer of two Presences for the same servers is refused", func() bool {
 		return hasCondition(w.getPresence("theirs"), v1alpha1.ConditionAccepted, "False", v1alpha1.ReasonConflict)
 	})
-	if r := c.loop.lastResult(); r.Of(tenant, "apps") != nil || r.Of(w.namespace, "theirs") != nil || r.Of(other, "nodes") != nil {
+	if r := c.loop.lastResult(); r.Group(tenant, "apps") != nil || r.Group(w.namespace, "theirs") != nil || r.Group(other, "nodes") != nil {
 		t.Error("the first installation uses a Presence of the second")
 	}
-	if r := b.loop.lastResult(); r.Of(w.namespace, "servers") != nil || r.Of(w.namespace, "nodes") != nil || len(r.Populations) != 4 {
-		t.Errorf("the second installation uses %d Presences, want only its own four", len(r.Populations))
+	if r := b.loop.lastResult(); r.Group(w.namespace, "servers") != nil || r.Group(w.namespace, "nodes") != nil || len(r.Groups) != 4 {
+		t.Errorf("the second installation uses %d Presences, want only its own four", len(r.Groups))
 	}
 	versions := func() (all []string) {
 		for _, p := range []*v1alpha1.Presence{w.getPresence("servers"), w.getPresenceIn(tenant, "apps"), w.getPresenceIn(other, "nodes")} {
@@ -127,5 +127,5 @@ func TestTwoInstallationsDoNotDisturbEachOther(t *testing.T) {
 	w.eventually("the server is back in service", func() bool {
 		return w.currentDirective("server-2") == nil && w.acceptingLabel("server-2") == "true"
 	})
-	w.eventually("the second installation uses the Presence", func() bool { return b.loop.lastResult().Of(w.namespace, "servers") != nil })
+	w.eventually("the second installation uses the Presence", func() bool { return b.loop.lastResult().Group(w.namespace, "servers") != nil })
 }

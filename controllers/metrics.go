@@ -53,7 +53,7 @@ func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
 func (m *metrics) observeJudgement(r *judge.Result, took time.Duration) {
 	m.judgementDuration.Observe(took.Seconds())
 	frozen, unbalanced := map[string]int{}, map[string]int{}
-	for _, p := range r.Populations {
+	for _, p := range r.Groups {
 		unbalanced[p.Decision.Balance.Reason]++
 		if b := p.Brake(r); p.Subject != v1alpha1.SubjectClients && p.RejectReason == "" && b.Frozen {
 			frozen[b.Reason]++

@@ -19,8 +19,8 @@ func TestTheMetricSaysWhyFailoverIsStopped(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	newGroup := func(subject, reason string) *judge.Population {
-		return &judge.Population{PresenceSelection: cluster.PresenceSelection{Subject: subject}, Judgement: verdict.Judgement{Brake: verdict.Brake{Frozen: reason != "", Reason: reason}}}
+	newGroup := func(subject, reason string) *judge.MemberGroup {
+		return &judge.MemberGroup{PresenceSelection: cluster.PresenceSelection{Subject: subject}, Judgement: verdict.Judgement{Brake: verdict.Brake{Frozen: reason != "", Reason: reason}}}
 	}
 	expectGauges := func(want map[string]float64) {
 		t.Helper()
@@ -30,14 +30,14 @@ func TestTheMetricSaysWhyFailoverIsStopped(t *testing.T) {
 			}
 		}
 	}
-	r := &judge.Result{Populations: map[types.NamespacedName]*judge.Population{
+	r := &judge.Result{Groups: map[types.NamespacedName]*judge.MemberGroup{
 		{Name: "a"}: newGroup(v1alpha1.SubjectServers, verdict.BrakeTooFewHealthy),
 		{Name: "b"}: newGroup(v1alpha1.SubjectServers, ""),
 		{Name: "c"}: newGroup(v1alpha1.SubjectClients, verdict.BrakeTooFewHealthy),
 	}}
 	m.observeJudgement(r, time.Millisecond)
 	expectGauges(map[string]float64{verdict.BrakeTooFewHealthy: 1})
-	r.Populations[types.NamespacedName{Name: "a"}] = newGroup(v1alpha1.SubjectServers, "")
+	r.Groups[types.NamespacedName{Name: "a"}] = newGroup(v1alpha1.SubjectServers, "")
 	m.observeJudgement(r, time.Millisecond)
 	expectGauges(nil)
 }

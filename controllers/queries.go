@@ -21,7 +21,7 @@ func (c *Controllers) Explain(server string) (explain.Explanation, bool) {
 	if r == nil {
 		return explain.Explanation{}, false
 	}
-	for key, p := range r.Populations {
+	for key, p := range r.Groups {
 		if e, ok := p.Evidence[server]; ok {
 			return explain.Explanation{
 				Presence: key.String(), Mode: string(p.Presence.Spec.Servers.Failover.Mode),
@@ -45,7 +45,7 @@ func (c *Controllers) Overview() (explain.Overview, bool) {
 // Clients returns the names of all Presences for clients, as "namespace/name".
 func (c *Controllers) Clients() []string {
 	if r := c.loop.lastResult(); r != nil {
-		return r.Clients()
+		return r.ClientPresences()
 	}
 	return nil
 }
@@ -53,7 +53,7 @@ func (c *Controllers) Clients() []string {
 // Duplicates returns the client IDs that several devices use at the same time.
 func (c *Controllers) Duplicates() []record.DuplicateClientID {
 	if r := c.loop.lastResult(); r != nil {
-		return r.Duplicates
+		return r.DuplicateClients
 	}
 	return nil
 }
@@ -73,5 +73,5 @@ func (c *Controllers) Forgotten(server string) bool {
 		return false
 	}
 	_, hasDirective := r.Directives[server]
-	return r.World.WarmedUp && r.World.StoreUnavailableFor == 0 && r.Roster.PresenceByPod[server] == "" && !hasDirective
+	return r.World.WarmedUp && r.World.StoreUnavailableFor == 0 && r.Inventory.PresenceByPod[server] == "" && !hasDirective
 }

@@ -149,7 +149,7 @@ type leaseReader interface {
 func watchLeases(ctx context.Context, leases leaseReader, l *controlLoop, log *slog.Logger) error {
 	warned := false
 	for {
-		nodes, wait := l.lastResult().Doubted(), core.LeasesEvery
+		nodes, wait := l.lastResult().NodesNotAlive(), core.LeasesEvery
 		if len(nodes) > maxSingleLeaseReads {
 			wait = leaseListInterval
 		}

@@ -79,8 +79,8 @@ type Receiver struct {
 // OverviewOf summarizes a judgement.
 func OverviewOf(r *judge.Result) Overview {
 	o := Overview{At: r.World.Now, Zones: summarizeZones(r), Servers: []Server{}, Moves: []Move{}}
-	for key, group := range r.Populations {
-		for _, s := range group.Fleet {
+	for key, group := range r.Groups {
+		for _, s := range group.PlanServers {
 			o.Servers = append(o.Servers, summarizeServer(key.String(), s, group.Evidence[s.Name]))
 		}
 	}
@@ -96,7 +96,7 @@ func OverviewOf(r *judge.Result) Overview {
 
 func summarizeZones(r *judge.Result) []Zone {
 	all := map[string]*Zone{}
-	for name, n := range r.Roster.Nodes {
+	for name, n := range r.Inventory.Nodes {
 		z := all[n.Zone]
 		if z == nil {
 			z = &Zone{Name: n.Zone}

@@ -158,7 +158,7 @@ func (c *controller) decide() {
 
 // readLeases reads the Leases of the kubelets on nodes that may be dead.
 func (c *controller) readLeases() {
-	doubted := c.result.Doubted()
+	doubted := c.result.NodesNotAlive()
 	if len(doubted) == 0 || c.w.now-c.leases < core.LeasesEvery {
 		return
 	}

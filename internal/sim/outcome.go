@@ -242,7 +242,7 @@ func (o *outcome) verdict(detector string, kind kindOf, subject int, failed bool
 
 // judged records the verdicts in a decision of the controller that leads.
 func (o *outcome) judged(r *judge.Result) {
-	pop := r.Of(installation.Namespace, serversName)
+	pop := r.Group(installation.Namespace, serversName)
 	take := func(k key, v verdict.Verdict, failed bool) {
 		if v.State == "" {
 			return

@@ -62,7 +62,7 @@ func (o *outcome) opened(r *judge.Result, fo *v1alpha1.Failover) {
 	server := o.w.byName[fo.Namespace+"/"+fo.Spec.Server]
 	word := map[v1alpha1.FailoverReason]string{v1alpha1.FailoverReturned: "clients return", v1alpha1.FailoverRebalance: "load balanced"}[fo.Spec.Reason]
 	o.plot.note(word, "Failover of %s begins: %s", serverName(server), fo.Spec.Reason)
-	pop := r.Of(installation.Namespace, serversName)
+	pop := r.Group(installation.Namespace, serversName)
 	if pop.Brake(r).Frozen {
 		o.breach(BrakeHolds, "the controller creates a Failover")
 	}
@@ -76,7 +76,7 @@ func (o *outcome) opened(r *judge.Result, fo *v1alpha1.Failover) {
 		o.breach(TwoWitnesses, fmt.Sprintf("only %v do", v.EvidenceSources))
 	}
 	out, old := 1, 0 // out includes the server of this Failover
-	for i, x := range pop.Fleet {
+	for i, x := range pop.PlanServers {
 		switch {
 		case x.OutOfService && x.Verdict.IsOldFailure:
 			old++
@@ -97,9 +97,9 @@ func (o *outcome) opened(r *judge.Result, fo *v1alpha1.Failover) {
 
 // fits reports whether the targets of a Failover can take its clients, together with those of Failovers in
 // progress. They must stay below their capacity and below MaxOver times the mean.
-func (o *outcome) fits(pop *judge.Population, fo *v1alpha1.Failover) bool {
+func (o *outcome) fits(pop *judge.MemberGroup, fo *v1alpha1.Failover) bool {
 	coming, leaving := map[string]float64{}, map[string]bool{fo.Namespace + "/" + fo.Spec.Server: true}
-	for _, a := range pop.Active {
+	for _, a := range pop.ActiveMoves {
 		leaving[a.Server] = leaving[a.Server] || a.Reason != plan.ReasonReturned && a.Reason != plan.ReasonRebalance
 		weights := 0
 		for _, t := range a.Targets {
@@ -110,8 +110,8 @@ func (o *outcome) fits(pop *judge.Population, fo *v1alpha1.Failover) bool {
 		}
 	}
 	byName := map[string]*plan.ServerState{}
-	for i := range pop.Fleet {
-		byName[pop.Fleet[i].Name] = &pop.Fleet[i]
+	for i := range pop.PlanServers {
+		byName[pop.PlanServers[i].Name] = &pop.PlanServers[i]
 	}
 	clients := float64(byName[fo.Namespace+"/"+fo.Spec.Server].Sessions) // clients that haven't left yet
 	total, receivers := clients, 0.0

@@ -147,9 +147,9 @@ func TestPropertyChecksDetectViolations(t *testing.T) {
 		return w, w.controllers[0]
 	}
 	// move returns a Failover that violates nothing.
-	move := func(w *world, c *controller) (*judge.Population, *v1alpha1.Failover) {
+	move := func(w *world, c *controller) (*judge.MemberGroup, *v1alpha1.Failover) {
 		w.out.fault(kindServer, 0, true)
-		by, pop := w.observers[0], c.result.Of(installation.Namespace, serversName)
+		by, pop := w.observers[0], c.result.Group(installation.Namespace, serversName)
 		pop.Judgement.Verdicts[serverName(0)] = verdict.Verdict{State: verdict.Overloaded, Proven: true, EvidenceSources: []string{by[0].Name, by[1].Name}}
 		return pop, &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: installation.Namespace}, Spec: v1alpha1.FailoverSpec{
 			Server: "server-0", Reason: v1alpha1.FailoverOverloaded, Clients: 20,
@@ -171,13 +171,13 @@ func TestPropertyChecksDetectViolations(t *testing.T) {
 		},
 		FewOut: func(w *world, c *controller) {
 			pop, fo := move(w, c)
-			pop.Fleet[1].OutOfService, pop.Fleet[2].OutOfService = true, true
+			pop.PlanServers[1].OutOfService, pop.PlanServers[2].OutOfService = true, true
 			fo.Spec.Targets = nil
 			w.out.opened(c.result, fo)
 		},
 		HalfServe: func(w *world, c *controller) {
 			pop, fo := move(w, c)
-			pop.Fleet[1].OutOfService, pop.Fleet[1].Verdict.IsOldFailure = true, true
+			pop.PlanServers[1].OutOfService, pop.PlanServers[1].Verdict.IsOldFailure = true, true
 			fo.Spec.Targets = fo.Spec.Targets[1:]
 			w.out.opened(c.result, fo)
 		},

@@ -21,7 +21,7 @@ func strainedWorld(t *testing.T, lines string, each func(at time.Duration, k ver
 	for at := time.Duration(0); at <= sc.End; at += 100 * time.Millisecond {
 		w.run(at)
 		c := w.controllers[0]
-		pop := c.result.Of(installation.Namespace, serversName)
+		pop := c.result.Group(installation.Namespace, serversName)
 		each(at, pop.Evidence[w.servers[0].name].Kernel, pop.Judgement.Verdicts[w.servers[0].name])
 	}
 	return w

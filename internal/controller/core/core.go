@@ -103,7 +103,7 @@ func New(cfg Config, now time.Time) *Core {
 	return &Core{
 		cfg: cfg, started: now, due: now, book: book, objects: objects, endpoints: endpoints, failovers: failovers,
 		judge: judge.New(judge.Config{
-			Evidence: book, Endpoints: endpoints, Failovers: failovers, Installation: cfg.Installation, Apart: cfg.Apart, StandIn: cfg.StandIn,
+			Evidence: book, Endpoints: endpoints, Failovers: failovers, Installation: cfg.Installation, GossipOnHostNetwork: cfg.Apart, FallbackObserver: cfg.StandIn,
 		}, now),
 		nodes:  nodes.Keeper{Installation: cfg.Installation.Namespace},
 		rights: rights{}, workloads: workloads{}, duplicates: duplicates{}, agenda: agenda{},
@@ -138,14 +138,14 @@ func (c *Core) Decide(now time.Time, storeAway time.Duration) Decision {
 	if c.roster == nil {
 		c.roster = cluster.BuildInventory(c.objects, c.cfg.Installation, cluster.AdmissionFeatures{DivertsInSlices: c.cfg.DivertsInSlices, GatesNewPods: c.cfg.GatesNewPods})
 	}
-	r := c.judge.Judge(judge.Situation{
-		Now: now, Leading: c.term != 0, StoreAway: storeAway, Roster: c.roster,
-		GatesForbidden: c.rights.refused(gatePods), AdmissionProblem: c.admission.problem(), Binds: c.workloads.binding(),
+	r := c.judge.Evaluate(judge.Input{
+		Now: now, IsLeader: c.term != 0, StoreUnavailableFor: storeAway, Inventory: c.roster,
+		GatesForbidden: c.rights.refused(gatePods), AdmissionProblem: c.admission.problem(), SelectorRequiresLabel: c.workloads.binding(),
 	})
 	c.last = r
 	wanted, next := c.act(r)
 	start, stop, held := c.agenda.plan(now, wanted)
-	next = timing.Earliest(next, r.Next(), held, now.Add(lookAgain))
+	next = timing.Earliest(next, r.RequeueAt(), held, now.Add(lookAgain))
 	if filled := c.book.SyncedAt(); !r.World.WarmedUp && !filled.IsZero() {
 		next = timing.Earliest(next, filled.Add(judge.Warmup))
 	}
@@ -170,7 +170,7 @@ func (c *Core) act(r *judge.Result) (wanted []effect.Effect, next time.Time) {
 	add := func(effects []effect.Effect, again time.Time) {
 		wanted, next = append(wanted, effects...), timing.Earliest(next, again)
 	}
-	for _, pop := range r.Populations {
+	for _, pop := range r.Groups {
 		for _, m := range pop.Decision.Moves {
 			c.failovers.Open(now, pop.Presence, m, baseline(r, m))
 		}
@@ -185,7 +185,7 @@ func (c *Core) act(r *judge.Result) (wanted []effect.Effect, next time.Time) {
 		if failover.Finished(fo) {
 			continue
 		}
-		if facts, known := c.judge.Facts(r, fo); known {
+		if facts, known := c.judge.StepInput(r, fo); known {
 			add(c.failovers.Step(fo, c.term, facts))
 		}
 	}
@@ -193,7 +193,7 @@ func (c *Core) act(r *judge.Result) (wanted []effect.Effect, next time.Time) {
 		add(c.warm(r, outages))
 	}
 	add(c.duplicates.due(r), time.Time{})
-	add(c.workloads.read(now, r.Roster), time.Time{})
+	add(c.workloads.read(now, r.Inventory), time.Time{})
 	add(c.presence.Decide(statuses))
 	for i, e := range wanted {
 		if w, ok := e.(effect.DeleteDirective); ok { // if a Presence selects the pod, package serving puts it back
@@ -220,7 +220,7 @@ func (c *Core) warm(r *judge.Result, outages outage.Decision) (wanted []effect.E
 		Workloads: c.workloads, MayGate: mayGate, Exists: c.failovers.Exists,
 		Endpoints: c.endpoints, OnFailedNodes: outages.OutOfService, Installation: c.cfg.Installation.Namespace,
 	})...)
-	wanted = append(wanted, c.admission.run(now, r.Roster, c.endpoints)...)
+	wanted = append(wanted, c.admission.run(now, r.Inventory, c.endpoints)...)
 	wanted = append(wanted, c.kept.Decide(r, c.term, c.book)...)
 	wanted = append(wanted, c.failovers.Prune(r.Failovers, func(fo *v1alpha1.Failover) bool {
 		return c.book.Directives()[fo.Namespace+"/"+fo.Spec.Server].Failover == fo.Namespace+"/"+fo.Name
@@ -241,7 +241,7 @@ func (c *Core) warm(r *judge.Result, outages outage.Decision) (wanted []effect.E
 
 // restarts tells whether any Presence wants pods to be evicted.
 func restarts(r *judge.Result) bool {
-	for _, pop := range r.Populations {
+	for _, pop := range r.Groups {
 		if pop.Subject == v1alpha1.SubjectServers && pop.Presence.Spec.Servers.Failover.Restart != nil {
 			return true
 		}

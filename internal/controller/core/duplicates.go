@@ -37,21 +37,21 @@ type duplicate struct {
 func (d duplicates) due(r *judge.Result) (events []effect.Effect) {
 	now := r.World.Now
 	maps.DeleteFunc(d, func(_ duplicate, at time.Time) bool { return now.Sub(at) >= duplicateEvery })
-	if len(r.Duplicates) == 0 {
+	if len(r.DuplicateClients) == 0 {
 		return nil
 	}
 	lately := map[string]int{} // by Presence
 	for k := range d {
 		lately[k.presence]++
 	}
-	for _, one := range r.Duplicates {
+	for _, one := range r.DuplicateClients {
 		k := duplicate{one.Presence, one.Client}
 		if _, told := d[k]; told || lately[one.Presence] >= duplicatesAtOnce {
 			continue
 		}
 		d[k] = now
 		lately[one.Presence]++
-		if p := r.Populations[key(one.Presence)]; p != nil {
+		if p := r.Groups[key(one.Presence)]; p != nil {
 			events = append(events, clientIDShared(effect.RefOf("Presence", p.Presence), one))
 		}
 	}

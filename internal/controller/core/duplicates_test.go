@@ -17,13 +17,13 @@ import (
 
 func TestEventsAboutSharedClientIDsAreRateLimited(t *testing.T) {
 	d := duplicates{}
-	result := &judge.Result{Populations: map[types.NamespacedName]*judge.Population{
+	result := &judge.Result{Groups: map[types.NamespacedName]*judge.MemberGroup{
 		{Namespace: "im", Name: "phone"}: {PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{}}},
 	}}
 	one := record.DuplicateClientID{Presence: "im/phone", Client: "phone\n1", Addresses: []string{"10.0.0.1:1", "10.0.0.2:2"}}
 	now := time.Unix(1000, 0)
 	said := func(all ...record.DuplicateClientID) []string {
-		result.World.Now, result.Duplicates = now, all
+		result.World.Now, result.DuplicateClients = now, all
 		var said []string
 		for _, e := range d.due(result) {
 			said = append(said, e.(effect.Event).Note)

@@ -156,7 +156,7 @@ func (c *clientModel) applyDirective(now time.Time, e effect.PutDirective, last 
 	m := &directiveProgress{Directive: d, toMove: d.MoveCount, updatedAt: now, moveBudget: float64(d.FirstWaveSize)}
 	if d.Drain {
 		m.toMove = c.clientCount(e.Server, d.Incarnation)
-		if !last.Verdict(e.Server).MayHaveClients() { // its record still counts clients that have left
+		if !last.ServerVerdict(e.Server).MayHaveClients() { // its record still counts clients that have left
 			m.toMove -= max(c.leftSinceRecord[d.Incarnation], last.Servers[e.Server].TakenOverSinceWrite)
 		}
 	}
@@ -189,7 +189,7 @@ func (c *clientModel) moveClients(now time.Time, last *judge.Result) []core.Inpu
 			c.addTakeovers(to, m.Incarnation, c.serverRecords[to].Takeovers[m.Incarnation], record.TakeoverCounts{Directed: count})
 			put[to] = c.adaptedRecord(to)
 		})
-		if last.Verdict(server).MayHaveClients() { // otherwise it can't write its record
+		if last.ServerVerdict(server).MayHaveClients() { // otherwise it can't write its record
 			put[server] = c.adaptedRecord(server)
 		}
 	}

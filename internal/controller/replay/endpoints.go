@@ -86,8 +86,8 @@ func withReady(slice *discoveryv1.EndpointSlice, pods []types.UID, ready bool) *
 // addEndpointActions adds an action for each pod that leaves its Services or returns. It follows one slice of
 // each pod.
 func (t *timelineBuilder) addEndpointActions(r *judge.Result, e effect.SetOutOfService) {
-	for i := range r.Roster.Presences {
-		for _, pod := range r.Roster.Presences[i].Pods {
+	for i := range r.Inventory.Presences {
+		for _, pod := range r.Inventory.Presences[i].Pods {
 			slice, wasOut := t.outOfService[pod.UID]
 			switch out := slices.Contains(e.Pods, pod.UID); {
 			case out && !wasOut:

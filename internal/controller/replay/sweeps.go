@@ -43,7 +43,7 @@ func (s recordedSweeps) reportsFor(fo *v1alpha1.Failover, r *judge.Result) []cor
 		return nil
 	}
 	put := map[record.SuspicionKey]record.Suspicion{}
-	for node := range r.Roster.Nodes {
+	for node := range r.Inventory.Nodes {
 		key := record.SuspicionKey{Node: fo.Spec.Server, Reporter: wire.KernelObserver(node)}
 		report := s[key]
 		report.State, report.Sweep.FailoverUID, report.Sweep.Round = wire.NodeSweep, string(fo.UID), fo.Status.Node.Sweep.Round

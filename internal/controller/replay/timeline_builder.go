@@ -51,7 +51,7 @@ func (t *timelineBuilder) addDecision(d core.Decision) (changed bool) {
 	t.serverStateChanges = 0
 	t.current.At = r.World.Now
 	t.addNodeChanges(r)
-	for key, pop := range r.Populations {
+	for key, pop := range r.Groups {
 		if pop.RejectReason != "" || pop.Subject == v1alpha1.SubjectClients {
 			continue
 		}
@@ -60,7 +60,7 @@ func (t *timelineBuilder) addDecision(d core.Decision) (changed bool) {
 			t.addServerChanges(r, key, pop)
 		}
 	}
-	pruneMissing(t.presences, func(key types.NamespacedName, _ PresenceState) bool { return r.Populations[key] != nil }, nil)
+	pruneMissing(t.presences, func(key types.NamespacedName, _ PresenceState) bool { return r.Groups[key] != nil }, nil)
 	pruneMissing(t.servers, func(name string, _ ServerState) bool { _, ok := r.Pod(name); return ok }, func(s ServerState) {
 		delete(t.reports, s.Name)
 		t.current.Servers = append(t.current.Servers, ServerState{Name: s.Name, Presence: s.Presence, Gone: true})
@@ -120,7 +120,7 @@ func (t *timelineBuilder) finish(at time.Time, truncationNote string) *Timeline 
 	return &t.timeline
 }
 
-func (t *timelineBuilder) addPresenceChange(r *judge.Result, key types.NamespacedName, pop *judge.Population) {
+func (t *timelineBuilder) addPresenceChange(r *judge.Result, key types.NamespacedName, pop *judge.MemberGroup) {
 	p := PresenceState{Name: key.String(), BlockedMessage: pop.Decision.BlockedMessage}
 	if pop.Subject == v1alpha1.SubjectNodes {
 		p.Mode = string(pop.Presence.Spec.Nodes.OnDead.Mode)
@@ -138,7 +138,7 @@ func (t *timelineBuilder) addPresenceChange(r *judge.Result, key types.Namespace
 
 func (t *timelineBuilder) addNodeChanges(r *judge.Result) {
 	for name, v := range r.Nodes.Verdicts {
-		n := NodeState{Name: name, Zone: r.Roster.Nodes[name].Zone, State: string(v.State), Reason: v.Reason, Message: v.Message}
+		n := NodeState{Name: name, Zone: r.Inventory.Nodes[name].Zone, State: string(v.State), Reason: v.Reason, Message: v.Message}
 		if t.nodes[name] != n {
 			t.nodes[name] = n
 			t.current.Nodes = append(t.current.Nodes, n)
@@ -151,7 +151,7 @@ func (t *timelineBuilder) addNodeChanges(r *judge.Result) {
 	})
 }
 
-func (t *timelineBuilder) addServerChanges(r *judge.Result, key types.NamespacedName, pop *judge.Population) {
+func (t *timelineBuilder) addServerChanges(r *judge.Result, key types.NamespacedName, pop *judge.MemberGroup) {
 	presence := key.String()
 	for _, name := range pop.Members {
 		v, e := pop.Judgement.Verdicts[name], pop.Evidence[name]

@@ -62,8 +62,8 @@ func same(a, b record.FallbackAssignment) bool {
 // due deletes the records of servers that have got their clients back, or won't get any.
 func due(r *judge.Result, now map[string]record.PendingFailback) (effects []effect.Effect) {
 	paid := map[string]bool{}
-	for _, p := range r.Populations {
-		for _, server := range p.Paid {
+	for _, p := range r.Groups {
+		for _, server := range p.FailbackCleared {
 			paid[server] = true
 		}
 	}
@@ -79,7 +79,7 @@ func due(r *judge.Result, now map[string]record.PendingFailback) (effects []effe
 // when no Presence selects the server.
 func penalties(r *judge.Result, now map[string]record.FlapPenalty) (effects []effect.Effect) {
 	spent := maps.Clone(now)
-	for _, p := range r.Populations {
+	for _, p := range r.Groups {
 		if p.Subject != v1alpha1.SubjectServers {
 			continue
 		}

@@ -30,7 +30,7 @@ func TestShortestIntervalOfLiveServersIsAdvised(t *testing.T) {
 		}, map[string]time.Duration{"cell": 5 * time.Minute}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if got := advised(&Result{Servers: c.servers}, "im/phone"); !maps.Equal(got, c.want) {
+			if got := advisedIntervals(&Result{Servers: c.servers}, "im/phone"); !maps.Equal(got, c.want) {
 				t.Errorf("got advice %v, want %v", got, c.want)
 			}
 		})

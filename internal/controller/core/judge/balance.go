@@ -14,29 +14,29 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// spread returns how the plan may balance the connections of a Presence. It is empty for heartbeat
+// spreadPolicy returns how the plan may balance the connections of a Presence. It is empty for heartbeat
 // servers, and without servers.rebalance.
-func (p *Population) spread() plan.SurplusPolicy {
+func (p *MemberGroup) spreadPolicy() plan.SurplusPolicy {
 	spec := p.Presence.Spec.Servers
 	if spec.Rebalance == nil || spec.Probe.Heartbeats() || spec.Rebalance.Mode == v1alpha1.ModeOff {
 		return plan.SurplusPolicy{}
 	}
-	s := plan.SurplusPolicy{Mode: plan.Mode(spec.Rebalance.Mode), Rate: float64(spec.Rebalance.ClientsPerSecond), TemporaryBlocker: rollout(p.Pods)}
+	s := plan.SurplusPolicy{Mode: plan.Mode(spec.Rebalance.Mode), Rate: float64(spec.Rebalance.ClientsPerSecond), TemporaryBlocker: rolloutBlocker(p.Pods)}
 	switch {
 	case len(p.Diversion.StickyServices) > 0:
 		s.PermanentBlocker = plan.BalanceStatus{Reason: v1alpha1.ReasonSessionAffinity, Message: fmt.Sprintf(
 			"Service %s has sessionAffinity, so clients would reconnect to the same pod. To have their connections rebalanced, remove it from the Service.",
 			p.Presence.Namespace+"/"+p.Diversion.StickyServices[0])}
 	case s.TemporaryBlocker.Reason == "": // a severer takes a moment to count the connections of a new pod
-		s.PermanentBlocker = p.uncounted()
+		s.PermanentBlocker = p.uncountedBlocker()
 	}
 	return s
 }
 
-// rollout says why the pods aren't settled yet. It ignores pods that are being deleted, because that can
-// take hours.
-func rollout(pods []cluster.Pod) plan.BalanceStatus {
-	first := map[string]cluster.Pod{} // by workload
+// rolloutBlocker returns the reason not to rebalance while a rollout is in progress. It ignores terminating
+// pods, because termination can take hours.
+func rolloutBlocker(pods []cluster.Pod) plan.BalanceStatus {
+	podByWorkload := map[string]cluster.Pod{} // by workload
 	for _, p := range pods {
 		if p.Terminating {
 			continue
@@ -44,18 +44,19 @@ func rollout(pods []cluster.Pod) plan.BalanceStatus {
 		if !p.Ready && p.GateStatus != corev1.ConditionFalse {
 			return plan.BalanceStatus{Reason: v1alpha1.ReasonRolloutInProgress, Message: p.Name + " isn't ready"}
 		}
-		of := p.WorkloadName()
-		other, seen := first[of]
+		workload := p.WorkloadName()
+		other, seen := podByWorkload[workload]
 		if seen && other.Revision != p.Revision {
 			return plan.BalanceStatus{Reason: v1alpha1.ReasonRolloutInProgress, Message: fmt.Sprintf("%s and %s have different revisions", other.Name, p.Name)}
 		}
-		first[of] = p
+		podByWorkload[workload] = p
 	}
 	return plan.BalanceStatus{}
 }
 
-// uncounted says which server's connections can't be counted or closed. It is empty if all can.
-func (p *Population) uncounted() plan.BalanceStatus {
+// uncountedBlocker returns the reason not to rebalance if the connections of a server can't be counted or
+// closed. Otherwise the result is empty.
+func (p *MemberGroup) uncountedBlocker() plan.BalanceStatus {
 	for _, pod := range p.Pods {
 		k := p.Evidence[pod.Name].Kernel
 		why := ""
@@ -75,12 +76,12 @@ func (p *Population) uncounted() plan.BalanceStatus {
 	return plan.BalanceStatus{}
 }
 
-// surplus is the progress of all Failovers that close surplus connections of the Presence.
-func (p *Population) surplus(r *Result, creating []plan.ActiveFailover) failover.Surplus {
-	var mine []*v1alpha1.Failover
+// surplusProgress returns the progress of all Failovers that close surplus connections of the Presence.
+func (p *MemberGroup) surplusProgress(r *Result, creating []plan.ActiveFailover) failover.Surplus {
+	var failovers []*v1alpha1.Failover
 	for _, fo := range r.Failovers {
 		if fo.Namespace == p.Presence.Namespace && fo.Spec.Presence == p.Presence.Name {
-			mine = append(mine, fo)
+			failovers = append(failovers, fo)
 		}
 	}
 	connections := map[string]int{}
@@ -90,7 +91,7 @@ func (p *Population) surplus(r *Result, creating []plan.ActiveFailover) failover
 			connections[short] = max(0, e.Kernel.Connections)
 		}
 	}
-	return failover.SurplusOf(r.World.Now, mine, slices.ContainsFunc(creating, func(a plan.ActiveFailover) bool {
+	return failover.SurplusOf(r.World.Now, failovers, slices.ContainsFunc(creating, func(a plan.ActiveFailover) bool {
 		return a.Reason == plan.ReasonRebalance && slices.Contains(p.Members, a.Server)
 	}), connections)
 }

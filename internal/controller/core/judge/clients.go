@@ -6,9 +6,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// advised are the shortest intervals that any server recommends to the clients of a Presence, by
-// kind of network. An interval that is too long loses connections.
-func advised(r *Result, presence string) map[string]time.Duration {
+// advisedIntervals returns the shortest heartbeat interval that any server recommends to the clients of a
+// Presence, by kind of network. An interval that is too long loses connections.
+func advisedIntervals(r *Result, presence string) map[string]time.Duration {
 	var all map[string]time.Duration
 	for _, s := range r.Servers {
 		if !s.Live {
@@ -34,8 +34,8 @@ func advised(r *Result, presence string) map[string]time.Duration {
 func countClients(r *Result, presence string) ClientCounts {
 	var c ClientCounts
 	for name, s := range r.Servers {
-		c.Moved += s.RecentlyMoved
-		n, state := s.Record.Sessions[presence], r.State(name)
+		c.RecentlyMoved += s.RecentlyMoved
+		n, state := s.Record.Sessions[presence], r.ServerState(name)
 		lost := !s.Live || state.IsFailed()
 		if n > 0 && (lost || state == verdict.Suspect) {
 			total := s.Record.TotalSessions()

@@ -1,6 +1,5 @@
-// Package judge turns evidence into the states of nodes and servers, and plans which clients to
-// move. The rules are in packages verdict and plan. This package gathers what they need, and
-// remembers what they said last.
+// Package judge turns evidence into the states of nodes and servers, and plans which clients to move. The
+// rules are in packages verdict and plan. This package gathers their input, and remembers their last results.
 package judge
 
 import (
@@ -21,97 +20,97 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// Warmup is how long the controller must have received all evidence before it acts. Only then
-// can it tell a silent server from one that it hasn't heard of yet.
+// Warmup is how long the evidence cache must have been synced before the controller acts. Only then can the
+// controller distinguish a silent server from a server whose reports haven't arrived yet.
 const Warmup = 2 * time.Second
 
-// Config of a Judge. Evidence, Endpoints, Failovers and Installation are needed.
+// Config configures a Judge. Evidence, Endpoints, Failovers and Installation are required.
 type Config struct {
 	Evidence     *evidence.Cache         `snapshot:"Evidence"`
 	Endpoints    *cluster.EndpointSlices `snapshot:"Endpoints"`
 	Failovers    *failover.Failovers     `snapshot:"Failovers"`
 	Installation v1alpha1.Installation   `snapshot:"Installation"`
-	// Apart tells that agents gossip over the nodes' network and send heartbeats over the pod
+	// GossipOnHostNetwork tells that agents gossip over the nodes' network and send heartbeats over the pod
 	// network.
-	Apart bool `snapshot:"Apart"`
-	// StandIn is this controller as an observer of servers. It is nil if it can't observe any.
-	StandIn *record.FallbackObserver `snapshot:"StandIn"`
+	GossipOnHostNetwork bool `snapshot:"Apart"`
+	// FallbackObserver is this controller as an observer of servers. It is nil if it can't observe any.
+	FallbackObserver *record.FallbackObserver `snapshot:"StandIn"`
 }
 
-// Judge remembers the last judgement.
+// Judge computes the states of nodes and servers, and remembers the last result.
 type Judge struct {
-	cfg     Config    `snapshot:"cfg"`
-	started time.Time `snapshot:"started"`
+	cfg       Config    `snapshot:"cfg"`
+	startedAt time.Time `snapshot:"started"`
 
-	roster    *cluster.Inventory                                  `snapshot:"roster"`
-	observers observers                                           `snapshot:"observers"`
-	nodes     verdict.Judgement                                   `snapshot:"nodes"`
-	servers   map[types.NamespacedName]verdict.Judgement          `snapshot:"servers"` // this and the next three by Presence
-	usual     map[types.NamespacedName]verdict.AnswerTimeBaseline `snapshot:"usual"`
-	memory    map[types.NamespacedName]plan.DecisionHistory       `snapshot:"memory"`
-	pauses    map[types.NamespacedName]verdict.ExpectedPause      `snapshot:"pauses"`
-	last      *Result                                             `snapshot:"last"`
+	inventory        *cluster.Inventory                                  `snapshot:"roster"`
+	observers        observerAssigner                                    `snapshot:"observers"`
+	nodeJudgement    verdict.Judgement                                   `snapshot:"nodes"`
+	serverJudgements map[types.NamespacedName]verdict.Judgement          `snapshot:"servers"` // this and the next three by Presence
+	calibrations     map[types.NamespacedName]verdict.AnswerTimeBaseline `snapshot:"usual"`
+	planStates       map[types.NamespacedName]plan.DecisionHistory       `snapshot:"memory"`
+	expectedPauses   map[types.NamespacedName]verdict.ExpectedPause      `snapshot:"pauses"`
+	lastResult       *Result                                             `snapshot:"last"`
 
-	begun map[types.UID]bool   `snapshot:"begun"` // pods that were ready or had a record at least once
-	alive map[string]time.Time `snapshot:"alive"` // when each server was last Alive
-	runs  map[string]int32     `snapshot:"runs"`  // cluster.Pod.Restarts at that time
-	// away tells whether etcd didn't answer at the last judgement, and back is when it last
-	// answered again.
-	away bool      `snapshot:"away"`
-	back time.Time `snapshot:"back"`
+	startedPods       map[types.UID]bool   `snapshot:"begun"` // pods that were ready or had a record at least once
+	lastAliveAt       map[string]time.Time `snapshot:"alive"` // by server
+	restartsWhenAlive map[string]int32     `snapshot:"runs"`  // cluster.Pod.Restarts at lastAliveAt
+	// storeUnavailable is true if etcd didn't answer at the last judgement. storeRecoveredAt is when it last
+	// began to answer again.
+	storeUnavailable bool      `snapshot:"away"`
+	storeRecoveredAt time.Time `snapshot:"back"`
 }
 
 // New makes a Judge for a controller that starts now.
 func New(cfg Config, now time.Time) *Judge {
 	return &Judge{
-		cfg: cfg, started: now,
-		servers: map[types.NamespacedName]verdict.Judgement{},
-		memory:  map[types.NamespacedName]plan.DecisionHistory{},
-		usual:   map[types.NamespacedName]verdict.AnswerTimeBaseline{},
-		pauses:  map[types.NamespacedName]verdict.ExpectedPause{},
-		begun:   map[types.UID]bool{},
-		alive:   map[string]time.Time{},
-		runs:    map[string]int32{},
+		cfg: cfg, startedAt: now,
+		serverJudgements:  map[types.NamespacedName]verdict.Judgement{},
+		planStates:        map[types.NamespacedName]plan.DecisionHistory{},
+		calibrations:      map[types.NamespacedName]verdict.AnswerTimeBaseline{},
+		expectedPauses:    map[types.NamespacedName]verdict.ExpectedPause{},
+		startedPods:       map[types.UID]bool{},
+		lastAliveAt:       map[string]time.Time{},
+		restartsWhenAlive: map[string]int32{},
 	}
 }
 
-// Situation is what a judgement depends on, besides the evidence.
-type Situation struct {
-	Now     time.Time
-	Leading bool
-	// StoreAway is how long etcd hasn't answered.
-	StoreAway time.Duration
-	Roster    *cluster.Inventory
+// Input is what a judgement depends on, besides the evidence.
+type Input struct {
+	Now      time.Time
+	IsLeader bool
+	// StoreUnavailableFor is how long etcd hasn't answered.
+	StoreUnavailableFor time.Duration
+	Inventory           *cluster.Inventory
 	// GatesForbidden tells that the controller may not write the status of pods.
 	GatesForbidden bool
 	// AdmissionProblem says why EndpointSlices can't take pods out of service. Empty: none is known.
 	AdmissionProblem string
-	// Binds has the workloads whose selector requires the label AcceptingLabel, by UID.
-	Binds map[types.UID]bool
+	// SelectorRequiresLabel has the workloads whose selector requires the label AcceptingLabel, by UID.
+	SelectorRequiresLabel map[types.UID]bool
 }
 
-// Judge judges everything once.
-func (j *Judge) Judge(s Situation) *Result {
-	if j.roster != s.Roster {
-		j.roster = s.Roster
-		j.cfg.Evidence.Prune(s.Now, func(server string) bool { return s.Roster.SelectedPods[server] })
+// Evaluate judges all nodes and servers once, and plans which clients to move.
+func (j *Judge) Evaluate(s Input) *Result {
+	if j.inventory != s.Inventory {
+		j.inventory = s.Inventory
+		j.cfg.Evidence.Prune(s.Now, func(server string) bool { return s.Inventory.SelectedPods[server] })
 	}
 	r := &Result{
-		World:       j.world(s),
-		Roster:      s.Roster,
-		Populations: make(map[types.NamespacedName]*Population, len(s.Roster.Presences)),
-		Servers:     j.cfg.Evidence.Servers(s.Now),
-		Assignments: map[string]record.FallbackAssignment{},
-		Pause:       j.cfg.Evidence.Paused(),
-		Duplicates:  j.cfg.Evidence.DuplicateClients(),
-		Directives:  maps.Clone(j.cfg.Evidence.Directives()),
-		pods:        map[string]cluster.Pod{},
-		verdicts:    map[string]verdict.Verdict{},
-		stalls:      map[string][]stall{},
+		World:            j.controllerState(s),
+		Inventory:        s.Inventory,
+		Groups:           make(map[types.NamespacedName]*MemberGroup, len(s.Inventory.Presences)),
+		Servers:          j.cfg.Evidence.Servers(s.Now),
+		Assignments:      map[string]record.FallbackAssignment{},
+		Pause:            j.cfg.Evidence.Paused(),
+		DuplicateClients: j.cfg.Evidence.DuplicateClients(),
+		Directives:       maps.Clone(j.cfg.Evidence.Directives()),
+		pods:             map[string]cluster.Pod{},
+		verdicts:         map[string]verdict.Verdict{},
+		stalledByNode:    map[string][]stalledServer{},
 	}
-	j.observers.renew(s.Roster, j.cfg.Evidence)
-	j.nodes = j.judgeNodes(r.World)
-	r.Nodes = j.nodes
+	j.observers.refreshPool(s.Inventory, j.cfg.Evidence)
+	j.nodeJudgement = j.judgeNodes(r.World)
+	r.Nodes = j.nodeJudgement
 	for _, fo := range j.cfg.Failovers.Ours(s.Now) {
 		if fo.OfNode() {
 			r.NodeFailovers = append(r.NodeFailovers, fo)
@@ -119,131 +118,130 @@ func (j *Judge) Judge(s Situation) *Result {
 			r.Failovers = append(r.Failovers, fo)
 		}
 	}
-	of := byPresence(r.Failovers)
-	for i := range s.Roster.Presences {
-		selection := &s.Roster.Presences[i]
-		pop := &Population{PresenceSelection: *selection}
+	failoversByPresence := groupByPresence(r.Failovers)
+	for i := range s.Inventory.Presences {
+		selection := &s.Inventory.Presences[i]
+		group := &MemberGroup{PresenceSelection: *selection}
 		key := selection.Key()
-		r.Populations[key] = pop
-		if pop.RejectReason != "" {
+		r.Groups[key] = group
+		if group.RejectReason != "" {
 			continue
 		}
-		switch pop.Subject {
+		switch group.Subject {
 		case v1alpha1.SubjectNodes:
-			pop.Members = pop.Nodes
-			pop.Judgement = only(r.Nodes, pop.Nodes)
-			pop.Diversion.AdmissionProblem = s.AdmissionProblem
-			r.announceTaints(pop)
+			group.Members = group.Nodes
+			group.Judgement = filterJudgement(r.Nodes, group.Nodes)
+			group.Diversion.AdmissionProblem = s.AdmissionProblem
+			r.appendTaintNotices(group)
 		case v1alpha1.SubjectServers:
-			if pop.Diversion.Mode == v1alpha1.DivertReadinessGate {
-				pop.Diversion.ModeUnavailable = s.GatesForbidden
+			if group.Diversion.Mode == v1alpha1.DivertReadinessGate {
+				group.Diversion.ModeUnavailable = s.GatesForbidden
 			}
-			pop.Diversion.AdmissionProblem = s.AdmissionProblem
-			pop.Diversion.SetLabelPinnedPods(s.Binds)
-			for _, pod := range pop.Pods {
-				pop.Members = append(pop.Members, pod.Name)
+			group.Diversion.AdmissionProblem = s.AdmissionProblem
+			group.Diversion.SetLabelPinnedPods(s.SelectorRequiresLabel)
+			for _, pod := range group.Pods {
+				group.Members = append(group.Members, pod.Name)
 				r.pods[pod.Name] = pod
 			}
-			j.judgeServers(r, s, pop, of[key])
-			j.servers[key] = pop.Judgement
-			maps.Copy(r.verdicts, pop.Judgement.Verdicts)
+			j.judgeServers(r, s, group, failoversByPresence[key])
+			j.serverJudgements[key] = group.Judgement
+			maps.Copy(r.verdicts, group.Judgement.Verdicts)
 		}
 	}
 	j.judgeOutages(r)
-	for key, pop := range r.Populations {
-		switch pop.Subject {
+	for key, group := range r.Groups {
+		switch group.Subject {
 		case v1alpha1.SubjectClients:
-			pop.Counts, pop.Advised = countClients(r, key.String()), advised(r, key.String())
+			group.ClientCounts, group.AdvisedIntervals = countClients(r, key.String()), advisedIntervals(r, key.String())
 		case v1alpha1.SubjectNodes:
-			pop.UnableSeverers = j.unableSeverers(r)
+			group.ImpairedSeverers = j.impairedSeverers(r)
 		}
 	}
-	j.forget(r)
-	j.last = r
+	j.pruneDeleted(r)
+	j.lastResult = r
 	return r
 }
 
-// forget drops what is remembered of Presences and pods that are gone.
-func (j *Judge) forget(r *Result) {
-	here := make(map[types.UID]bool, len(r.pods))
+// pruneDeleted drops what is remembered of Presences and pods that are gone.
+func (j *Judge) pruneDeleted(r *Result) {
+	present := make(map[types.UID]bool, len(r.pods))
 	for _, p := range r.pods {
-		here[p.UID] = true
+		present[p.UID] = true
 	}
-	maps.DeleteFunc(j.begun, func(uid types.UID, _ bool) bool { return !here[uid] })
-	maps.DeleteFunc(j.alive, func(server string, _ time.Time) bool { _, ok := r.pods[server]; return !ok })
-	maps.DeleteFunc(j.runs, func(server string, _ int32) bool { _, ok := r.pods[server]; return !ok })
-	maps.DeleteFunc(j.servers, func(key types.NamespacedName, _ verdict.Judgement) bool { return r.Populations[key] == nil })
-	maps.DeleteFunc(j.usual, func(key types.NamespacedName, _ verdict.AnswerTimeBaseline) bool { return r.Populations[key] == nil })
-	maps.DeleteFunc(j.memory, func(key types.NamespacedName, _ plan.DecisionHistory) bool { return r.Populations[key] == nil })
-	maps.DeleteFunc(j.pauses, func(key types.NamespacedName, _ verdict.ExpectedPause) bool { return r.Populations[key] == nil })
+	maps.DeleteFunc(j.startedPods, func(uid types.UID, _ bool) bool { return !present[uid] })
+	maps.DeleteFunc(j.lastAliveAt, func(server string, _ time.Time) bool { _, ok := r.pods[server]; return !ok })
+	maps.DeleteFunc(j.restartsWhenAlive, func(server string, _ int32) bool { _, ok := r.pods[server]; return !ok })
+	maps.DeleteFunc(j.serverJudgements, func(key types.NamespacedName, _ verdict.Judgement) bool { return r.Groups[key] == nil })
+	maps.DeleteFunc(j.calibrations, func(key types.NamespacedName, _ verdict.AnswerTimeBaseline) bool { return r.Groups[key] == nil })
+	maps.DeleteFunc(j.planStates, func(key types.NamespacedName, _ plan.DecisionHistory) bool { return r.Groups[key] == nil })
+	maps.DeleteFunc(j.expectedPauses, func(key types.NamespacedName, _ verdict.ExpectedPause) bool { return r.Groups[key] == nil })
 }
 
-// world returns the controller's own situation, for example whether etcd answers.
-func (j *Judge) world(s Situation) verdict.ControllerState {
-	if away := s.StoreAway >= verdict.StoreOutageLimit; away != j.away {
-		if j.away {
-			j.back = s.Now
+// controllerState returns the controller's own situation, for example whether etcd answers.
+func (j *Judge) controllerState(s Input) verdict.ControllerState {
+	if unavailable := s.StoreUnavailableFor >= verdict.StoreOutageLimit; unavailable != j.storeUnavailable {
+		if j.storeUnavailable {
+			j.storeRecoveredAt = s.Now
 		}
-		j.away = away
+		j.storeUnavailable = unavailable
 	}
-	filled := j.cfg.Evidence.SyncedAt()
+	syncedAt := j.cfg.Evidence.SyncedAt()
 	return verdict.ControllerState{
-		Now: s.Now, LeaderSince: j.started,
-		WarmedUp:            !filled.IsZero() && !s.Now.Before(timing.Latest(filled, j.started).Add(Warmup)),
-		StoreUnavailableFor: s.StoreAway, StoreRecoveredAt: j.back,
-		Paused: j.cfg.Evidence.Paused() != nil, GossipOnHostNetwork: j.cfg.Apart,
+		Now: s.Now, LeaderSince: j.startedAt,
+		WarmedUp:            !syncedAt.IsZero() && !s.Now.Before(timing.Latest(syncedAt, j.startedAt).Add(Warmup)),
+		StoreUnavailableFor: s.StoreUnavailableFor, StoreRecoveredAt: j.storeRecoveredAt,
+		Paused: j.cfg.Evidence.Paused() != nil, GossipOnHostNetwork: j.cfg.GossipOnHostNetwork,
 	}
 }
 
 // lastState returns the state of a server in the last judgement. If the server has failed, but
-// Rollcall takes no action for it, lastState returns the failed state from Verdict.ExemptedState.
+// Rollcall takes no action for it, lastState returns the failed state from ServerVerdict.ExemptedState.
 func (j *Judge) lastState(server string) verdict.State {
-	if j.last == nil {
+	if j.lastResult == nil {
 		return verdict.Unknown
 	}
-	if v := j.last.verdicts[server]; v.ExemptedState.IsFailed() {
+	if v := j.lastResult.verdicts[server]; v.ExemptedState.IsFailed() {
 		return v.ExemptedState
 	}
-	return j.last.State(server)
+	return j.lastResult.ServerState(server)
 }
 
-// fails is an evidence.ServerFailingFunc. It uses the last judgement.
-func (j *Judge) fails(server, agent string) bool {
+// isServerFailing is an evidence.ServerFailingFunc. It uses the last judgement.
+func (j *Judge) isServerFailing(server, agent string) bool {
 	state := j.lastState(server)
-	return (state == verdict.Suspect || state.IsFailed()) && !slices.Contains(j.last.verdicts[server].EvidenceSources, agent)
+	return (state == verdict.Suspect || state.IsFailed()) && !slices.Contains(j.lastResult.verdicts[server].EvidenceSources, agent)
 }
 
-// hasBegun tells whether a pod was ready, or had a record, at least once.
-func (j *Judge) hasBegun(p cluster.Pod, s evidence.ServerInfo) bool {
-	if j.begun[p.UID] {
+// hasPodStarted tells whether a pod was ready, or had a record, at least once.
+func (j *Judge) hasPodStarted(p cluster.Pod, s evidence.ServerInfo) bool {
+	if j.startedPods[p.UID] {
 		return true
 	}
-	// Rollcall takes a pod out of service only if it has begun. Such a pod may not be ready any
-	// more.
+	// Rollcall only takes started pods out of service. Such a pod may not be ready any more.
 	if p.WasReady || p.GateStatus == corev1.ConditionFalse || p.AcceptingValue == "false" || s.Known && !p.IsForeignIncarnation(s.Record.Incarnation) {
-		j.begun[p.UID] = true
+		j.startedPods[p.UID] = true
 	}
-	return j.begun[p.UID]
+	return j.startedPods[p.UID]
 }
 
-// byPresence groups Failovers by the Presence of their servers.
-func byPresence(failovers []*v1alpha1.Failover) map[types.NamespacedName][]*v1alpha1.Failover {
-	of := map[types.NamespacedName][]*v1alpha1.Failover{}
+// groupByPresence groups Failovers by the Presence of their servers.
+func groupByPresence(failovers []*v1alpha1.Failover) map[types.NamespacedName][]*v1alpha1.Failover {
+	groups := map[types.NamespacedName][]*v1alpha1.Failover{}
 	for _, fo := range failovers {
 		key := types.NamespacedName{Namespace: fo.Namespace, Name: fo.Spec.Presence}
-		of[key] = append(of[key], fo)
+		groups[key] = append(groups[key], fo)
 	}
-	return of
+	return groups
 }
 
-// only returns the part of a judgement that is about some members.
-func only(j verdict.Judgement, members []string) verdict.Judgement {
-	some := make(map[string]verdict.Verdict, len(members))
+// filterJudgement returns the part of a judgement that is about the given members.
+func filterJudgement(j verdict.Judgement, members []string) verdict.Judgement {
+	filtered := make(map[string]verdict.Verdict, len(members))
 	for _, m := range members {
 		if v, ok := j.Verdicts[m]; ok {
-			some[m] = v
+			filtered[m] = v
 		}
 	}
-	j.Verdicts = some
+	j.Verdicts = filtered
 	return j
 }

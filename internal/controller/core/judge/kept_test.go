@@ -28,11 +28,11 @@ func TestOnlyHealthyServersStandInAsObservers(t *testing.T) {
 		"im/leaving": server(func(s *evidence.ServerInfo) { s.Record.ShuttingDown = true }),
 		"im/hung":    server(nil),
 	}}
-	j := &Judge{roster: &cluster.Inventory{}}
-	j.last = &Result{verdicts: map[string]verdict.Verdict{"im/well": {State: verdict.Alive}, "im/hung": {State: verdict.Overloaded}}}
+	j := &Judge{inventory: &cluster.Inventory{}}
+	j.lastResult = &Result{verdicts: map[string]verdict.Verdict{"im/well": {State: verdict.Alive}, "im/hung": {State: verdict.Overloaded}}}
 	spec := &v1alpha1.ServersSpec{Overload: v1alpha1.OverloadSpec{Observers: 5}}
 	var got []string
-	for _, s := range j.standIns(r, cluster.Pod{Name: "im/subject"}, spec, nil).Observers {
+	for _, s := range j.chooseFallbackObservers(r, cluster.Pod{Name: "im/subject"}, spec, nil).Observers {
 		name, _ := record.ParseServerObserver(s.Name)
 		got = append(got, name)
 	}
@@ -42,7 +42,7 @@ func TestOnlyHealthyServersStandInAsObservers(t *testing.T) {
 	}
 
 	spec.Probe.HTTP = &v1alpha1.HTTPProbe{}
-	if got := j.standIns(r, cluster.Pod{Name: "im/subject"}, spec, nil).Observers; len(got) > 0 {
+	if got := j.chooseFallbackObservers(r, cluster.Pod{Name: "im/subject"}, spec, nil).Observers; len(got) > 0 {
 		t.Errorf("got stand-ins %v for a service with an HTTP probe, want none", got)
 	}
 }

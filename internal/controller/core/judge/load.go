@@ -7,10 +7,10 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// load returns how busy a server is, in percent. Zero means that its load is low, or not known. It is
+// loadPercent returns how busy a server is, in percent. Zero means that its load is low, or not known. It is
 // the higher of two estimates, because each misses some servers: the kernel those without a CPU limit,
 // and the observers those with many workers.
-func load(e *verdict.ServerEvidence) int {
+func loadPercent(e *verdict.ServerEvidence) int {
 	percent := observedLoad(e.Observations)
 	if k := &e.Kernel; k.Online && k.Healthy {
 		percent = max(percent, k.Load)

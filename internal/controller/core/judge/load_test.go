@@ -39,7 +39,7 @@ func TestLoadIsTheHigherOfKernelAndObservers(t *testing.T) {
 			{Result: string(wire.ProbeLossy), Online: true, Healthy: true, Load: 70},
 		}},
 	} {
-		if got := load(&verdict.ServerEvidence{Observations: tt.observers, Kernel: tt.kernel}); got != tt.want {
+		if got := loadPercent(&verdict.ServerEvidence{Observations: tt.observers, Kernel: tt.kernel}); got != tt.want {
 			t.Errorf("%s: got %d %%, want %d %%", tt.name, got, tt.want)
 		}
 	}

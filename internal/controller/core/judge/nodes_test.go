@@ -29,14 +29,14 @@ func TestMessageTellsWhenDeadNodeWillBeTainted(t *testing.T) {
 				c.mode = v1alpha1.OnDeadTaint
 			}
 			v := map[string]verdict.Verdict{"n1": {State: verdict.Dead, Since: now.Add(-c.dead)}}
-			r := &Result{World: verdict.ControllerState{Now: now}, Nodes: verdict.Judgement{Verdicts: v}, Roster: &cluster.Inventory{Nodes: map[string]cluster.Node{"n1": {}}}}
+			r := &Result{World: verdict.ControllerState{Now: now}, Nodes: verdict.Judgement{Verdicts: v}, Inventory: &cluster.Inventory{Nodes: map[string]cluster.Node{"n1": {}}}}
 			if c.storeFor > 0 {
 				r.World.StoreRecoveredAt = now.Add(-c.storeFor)
 			}
-			p := &Population{Members: []string{"n1"}, Judgement: only(r.Nodes, []string{"n1"}), PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{
+			p := &MemberGroup{Members: []string{"n1"}, Judgement: filterJudgement(r.Nodes, []string{"n1"}), PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{
 				Spec: v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{OnDead: v1alpha1.OnDeadPolicy{Mode: c.mode}}},
 			}}}
-			r.announceTaints(p)
+			r.appendTaintNotices(p)
 			if got := p.Judgement.Verdicts["n1"].Message; !strings.Contains(got, c.want) || (c.want == "") != (got == "") {
 				t.Errorf("got message %q, want %q", got, c.want)
 			}

@@ -12,105 +12,104 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// observers assigns agents to servers and nodes. It remembers the assignments, because one takes
+// observerAssigner assigns agents to servers and nodes. It remembers the assignments, because one takes
 // 40 µs in a large cluster, and each judgement needs one for every server and node.
-type observers struct {
-	voters *verdict.ObserverPool `snapshot:"voters"`
-	// from and crew are what voters was made from.
-	from     *cluster.Inventory             `snapshot:"from"`
-	crew     int                            `snapshot:"crew"`
-	assigned map[subject][]verdict.Observer `snapshot:"assigned"`
-	// answered contains the observers that each server of a Service has answered. round counts
-	// how often voters was made. An entry that hasn't been used for more than two rounds is
+type observerAssigner struct {
+	pool *verdict.ObserverPool `snapshot:"voters"`
+	// inventory and agentsGeneration are the inputs from which pool was built.
+	inventory        *cluster.Inventory                   `snapshot:"from"`
+	agentsGeneration int                                  `snapshot:"crew"`
+	assignments      map[assignmentKey][]verdict.Observer `snapshot:"assigned"`
+	// answeredByServer contains the observers that each server of a Service has answered. poolGeneration
+	// counts how often pool was built. An entry that hasn't been used for more than two generations is
 	// removed.
-	answered map[string]*answered `snapshot:"answered"`
-	round    int                  `snapshot:"round"`
+	answeredByServer map[string]*answeredObservers `snapshot:"answered"`
+	poolGeneration   int                           `snapshot:"round"`
 }
 
-type subject struct {
-	name      string `snapshot:"name"`
-	node      string `snapshot:"node"`
-	observers int    `snapshot:"observers"`
-	service   bool   `snapshot:"service"`
+type assignmentKey struct {
+	name          string `snapshot:"name"`
+	node          string `snapshot:"node"`
+	observerCount int    `snapshot:"observers"`
+	isService     bool   `snapshot:"service"`
 }
 
-// answered are the observers that one process has answered.
-type answered struct {
-	incarnation string          `snapshot:"incarnation"`
-	by          map[string]bool `snapshot:"by"`
-	round       int             `snapshot:"round"`
+// answeredObservers are the observers whose probes one server instance has answered.
+type answeredObservers struct {
+	incarnation        string          `snapshot:"incarnation"`
+	observers          map[string]bool `snapshot:"by"`
+	lastUsedGeneration int             `snapshot:"round"`
 }
 
-// renew starts again if nodes or agents have come or gone.
-func (o *observers) renew(roster *cluster.Inventory, book *evidence.Cache) {
-	if o.voters != nil && o.from == roster && o.crew == book.AgentsGeneration() {
+// refreshPool rebuilds the pool and drops all assignments if nodes or agents have come or gone.
+func (o *observerAssigner) refreshPool(inventory *cluster.Inventory, cache *evidence.Cache) {
+	if o.pool != nil && o.inventory == inventory && o.agentsGeneration == cache.AgentsGeneration() {
 		return
 	}
 	var all []verdict.ObserverCandidate
-	for _, c := range roster.ObserverCandidates {
-		if book.HasAgent(c.Name) {
+	for _, c := range inventory.ObserverCandidates {
+		if cache.HasAgent(c.Name) {
 			all = append(all, c)
 		}
 	}
-	o.voters, o.from, o.crew, o.assigned = verdict.NewObserverPool(all), roster, book.AgentsGeneration(), map[subject][]verdict.Observer{}
-	o.round++
-	maps.DeleteFunc(o.answered, func(_ string, a *answered) bool { return a.round < o.round-2 })
+	o.pool, o.inventory, o.agentsGeneration, o.assignments = verdict.NewObserverPool(all), inventory, cache.AgentsGeneration(), map[assignmentKey][]verdict.Observer{}
+	o.poolGeneration++
+	maps.DeleteFunc(o.answeredByServer, func(_ string, a *answeredObservers) bool { return a.lastUsedGeneration < o.poolGeneration-2 })
 }
 
-// ofNode are the agents that report on a node.
-func (o *observers) ofNode(name string) []verdict.Observer {
-	return o.ofServer(name, name, reporters, false)
+// forNode returns the agents that report on a node.
+func (o *observerAssigner) forNode(name string) []verdict.Observer {
+	return o.forServer(name, name, reportersPerNode, false)
 }
 
-// ofServer are the agents that observe a server. Callers must not change the result.
-func (o *observers) ofServer(name, node string, count int, service bool) []verdict.Observer {
-	s := subject{name, node, count, service}
-	by, known := o.assigned[s]
+// forServer returns the agents that observe a server. Callers must not change the result.
+func (o *observerAssigner) forServer(name, node string, count int, service bool) []verdict.Observer {
+	s := assignmentKey{name, node, count, service}
+	assigned, known := o.assignments[s]
 	if !known {
-		assign := o.voters.Assign
+		assign := o.pool.Assign
 		if service {
-			assign = o.voters.AssignService
+			assign = o.pool.AssignService
 		}
-		by = assign(name, node, count)
-		o.assigned[s] = by
+		assigned = assign(name, node, count)
+		o.assignments[s] = assigned
 	}
-	return by
+	return assigned
 }
 
-// remember marks the reports of observers that the server has answered at least once. An agent
+// markAnswered marks the reports of observers that the server has answered at least once. An agent
 // forgets this when it restarts. Without the mark, its report that the server doesn't answer
 // wouldn't count.
-func (o *observers) remember(server, incarnation string, all []verdict.Observation) []verdict.Observation {
-	a := o.answered[server]
+func (o *observerAssigner) markAnswered(server, incarnation string, all []verdict.Observation) []verdict.Observation {
+	a := o.answeredByServer[server]
 	if a == nil || a.incarnation != incarnation {
-		if o.answered == nil {
-			o.answered = map[string]*answered{}
+		if o.answeredByServer == nil {
+			o.answeredByServer = map[string]*answeredObservers{}
 		}
-		a = &answered{incarnation: incarnation, by: map[string]bool{}}
-		o.answered[server] = a
+		a = &answeredObservers{incarnation: incarnation, observers: map[string]bool{}}
+		o.answeredByServer[server] = a
 	}
-	a.round = o.round
+	a.lastUsedGeneration = o.poolGeneration
 	for i := range all {
-		said := &all[i]
-		if said.HasAnswered || said.Result == string(wire.ProbeOK) && said.Progress.State != wire.ProgressBusy {
-			a.by[said.Observer.Name] = true
+		report := &all[i]
+		if report.HasAnswered || report.Result == string(wire.ProbeOK) && report.Progress.State != wire.ProgressBusy {
+			a.observers[report.Observer.Name] = true
 		}
-		said.HasAnswered = a.by[said.Observer.Name]
+		report.HasAnswered = a.observers[report.Observer.Name]
 	}
 	return all
 }
 
-// standIns chooses the observers that stand in for missing agents of a heartbeat server: other
-// heartbeat servers and this controller. They only speak MQTT, so they can't observe other
-// servers.
-func (j *Judge) standIns(r *Result, p cluster.Pod, spec *v1alpha1.ServersSpec, agents []verdict.Observer) record.FallbackAssignment {
+// chooseFallbackObservers chooses observers to replace the missing agents of a heartbeat server: other
+// heartbeat servers and this controller. They only speak MQTT, so they can't observe other servers.
+func (j *Judge) chooseFallbackObservers(r *Result, p cluster.Pod, spec *v1alpha1.ServersSpec, agents []verdict.Observer) record.FallbackAssignment {
 	if !spec.Probe.Heartbeats() {
 		return record.FallbackAssignment{}
 	}
 	var candidates []verdict.ObserverCandidate
 	boots := map[string]int64{}
 	add := func(name, node, zone string, boot int64) {
-		if known := j.roster.Nodes[node].Zone; known != "" {
+		if known := j.inventory.Nodes[node].Zone; known != "" {
 			zone = known
 		}
 		boots[name] = boot
@@ -122,7 +121,7 @@ func (j *Judge) standIns(r *Result, p cluster.Pod, spec *v1alpha1.ServersSpec, a
 			add(record.ServerObserver(name), s.Record.Node, s.Record.Zone, s.Record.ObserverBootTime)
 		}
 	}
-	if self := j.cfg.StandIn; self != nil {
+	if self := j.cfg.FallbackObserver; self != nil {
 		add(self.Name, self.Node, self.Zone, self.BootTime)
 	}
 	a := record.FallbackAssignment{
@@ -138,9 +137,9 @@ func (j *Judge) standIns(r *Result, p cluster.Pod, spec *v1alpha1.ServersSpec, a
 	return a
 }
 
-// standing returns the agents that observe a server. If there are fewer than count, it adds
-// stand-ins from etcd. All controllers read the same list.
-func (j *Judge) standing(server string, agents []verdict.Observer, count int) []verdict.Observer {
+// withFallbackObservers returns the agents that observe a server. If there are fewer than count, it adds
+// fallback observers from etcd. All controllers read the same list.
+func (j *Judge) withFallbackObservers(server string, agents []verdict.Observer, count int) []verdict.Observer {
 	all := slices.Clone(agents)
 	for _, s := range j.cfg.Evidence.Assignments()[server].Observers {
 		if len(all) < count {
@@ -150,9 +149,9 @@ func (j *Judge) standing(server string, agents []verdict.Observer, count int) []
 	return all
 }
 
-// discount ignores stand-ins that can't observe well: controllers that don't lead, and servers
-// that have failed themselves.
-func (j *Judge) discount(all []verdict.Observation, leading bool) []verdict.Observation {
+// discountFallbackObservers marks the reports of unreliable fallback observers, so that they don't count:
+// controllers that don't lead, and servers that have failed themselves.
+func (j *Judge) discountFallbackObservers(all []verdict.Observation, leading bool) []verdict.Observation {
 	for i := range all {
 		o := &all[i]
 		if o.Observer.IsAgent() {
@@ -162,8 +161,8 @@ func (j *Judge) discount(all []verdict.Observation, leading bool) []verdict.Obse
 			o.Healthy = o.Healthy && !j.lastState(server).IsFailed()
 			continue
 		}
-		own := j.cfg.StandIn != nil && j.cfg.StandIn.Name == o.Observer.Name
-		o.Online = o.Online && own == leading
+		isSelf := j.cfg.FallbackObserver != nil && j.cfg.FallbackObserver.Name == o.Observer.Name
+		o.Online = o.Online && isSelf == leading
 	}
 	return all
 }

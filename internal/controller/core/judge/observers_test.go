@@ -8,10 +8,10 @@ import (
 )
 
 func TestRestartedObserverKeepsAnsweredState(t *testing.T) {
-	var e observers
+	var e observerAssigner
 	says := func(incarnation string, band wire.ProbeResult) bool {
 		o := verdict.Observation{Observer: verdict.Observer{Name: "node-1"}, Result: string(band)}
-		return e.remember("shop/web-0", incarnation, []verdict.Observation{o})[0].HasAnswered
+		return e.markAnswered("shop/web-0", incarnation, []verdict.Observation{o})[0].HasAnswered
 	}
 	for _, c := range []struct {
 		name, incarnation string

@@ -9,23 +9,23 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// severerStartsWithin is how much later than its agent the severer of a node may begin to report.
-const severerStartsWithin = 10 * time.Second
+// severerStartupGrace is how much later than its agent the severer of a node may begin to report.
+const severerStartupGrace = 10 * time.Second
 
 // judgeOutages finds the nodes whose pods don't serve their clients. It needs the verdicts on nodes and servers.
 func (j *Judge) judgeOutages(r *Result) {
-	now, before := r.World.Now, j.outagesBefore(r)
+	now, before := r.World.Now, j.previousOutages(r)
 	r.Outages = map[string]verdict.Outage{}
 	var servers map[string][]verdict.Verdict // by node; most judgements don't need it
 	for name, v := range r.Nodes.Verdicts {
 		last, known := before[name]
-		if _, exists := r.Roster.Nodes[name]; !exists || v.State == verdict.Alive && !known {
+		if _, exists := r.Inventory.Nodes[name]; !exists || v.State == verdict.Alive && !known {
 			continue
 		}
 		if servers == nil {
-			servers = r.serversByNode()
+			servers = r.verdictsByNode()
 		}
-		e := verdict.OutageEvidence{Node: v, Servers: servers[name], AgentProblemKnown: r.Roster.AgentProblems[name] != ""}
+		e := verdict.OutageEvidence{Node: v, Servers: servers[name], AgentProblemKnown: r.Inventory.AgentProblems[name] != ""}
 		online, ended := j.severerSession(now, name)
 		e.SevererSilent, e.SevererEndedAt = !online && j.cfg.Evidence.HasAgent(wire.KernelObserver(name)), ended
 		e.KubeletRenewedAt, e.KubeletSilentFor = j.cfg.Evidence.KubeletRenewal(now, name)
@@ -33,23 +33,23 @@ func (j *Judge) judgeOutages(r *Result) {
 			r.Outages[name] = o
 		}
 	}
-	r.OutageBrake = verdict.OutageBrake(now, r.Nodes.Brake, r.Outages, len(r.Roster.Nodes))
-	// Clouds soon delete the Node of a dead machine. Its clients still wait. Kubernetes itself drops the endpoints
-	// of pods without a Node, so the outage can end with the Failover.
+	r.OutageBrake = verdict.OutageBrake(now, r.Nodes.Brake, r.Outages, len(r.Inventory.Nodes))
+	// Cloud providers soon delete the Node of a dead machine, while its clients still wait. Kubernetes itself
+	// drops the endpoints of pods without a Node, so the outage can end with the Failover.
 	for _, fo := range r.NodeFailovers {
 		o, known := before[fo.Spec.Server]
-		if _, exists := r.Roster.Nodes[fo.Spec.Server]; known && !exists && !failover.Finished(fo) {
+		if _, exists := r.Inventory.Nodes[fo.Spec.Server]; known && !exists && !failover.Finished(fo) {
 			o.Cause, o.Proven = verdict.OutageDead, true
 			r.Outages[fo.Spec.Server] = o
 		}
 	}
 }
 
-// outagesBefore returns the outages of the last judgement. A controller that has just started takes them from the
+// previousOutages returns the outages of the last judgement. A controller that has just started takes them from the
 // Failovers, so that pods stay out of service until it sees their node work.
-func (j *Judge) outagesBefore(r *Result) map[string]verdict.Outage {
-	if r.World.WarmedUp && j.last != nil {
-		return j.last.Outages
+func (j *Judge) previousOutages(r *Result) map[string]verdict.Outage {
+	if r.World.WarmedUp && j.lastResult != nil {
+		return j.lastResult.Outages
 	}
 	known := map[string]verdict.Outage{}
 	for _, fo := range r.NodeFailovers {
@@ -60,29 +60,29 @@ func (j *Judge) outagesBefore(r *Result) map[string]verdict.Outage {
 	return known
 }
 
-func (r *Result) serversByNode() map[string][]verdict.Verdict {
-	on := map[string][]verdict.Verdict{}
+func (r *Result) verdictsByNode() map[string][]verdict.Verdict {
+	byNode := map[string][]verdict.Verdict{}
 	for name, pod := range r.pods {
-		on[pod.Node] = append(on[pod.Node], r.verdicts[name])
+		byNode[pod.Node] = append(byNode[pod.Node], r.verdicts[name])
 	}
-	return on
+	return byNode
 }
 
-// hasFailed tells whether a node is dead, cut off or frozen. Only the last judgement knows frozen nodes.
-func (j *Judge) hasFailed(r *Result, node string) bool {
-	return r.Nodes.Verdicts[node].StateForClients() == verdict.Dead || j.last != nil && j.last.Outages[node].Cause != ""
+// hasNodeFailed tells whether a node is dead, cut off or frozen. Only the last judgement knows frozen nodes.
+func (j *Judge) hasNodeFailed(r *Result, node string) bool {
+	return r.Nodes.Verdicts[node].StateForClients() == verdict.Dead || j.lastResult != nil && j.lastResult.Outages[node].Cause != ""
 }
 
-// Severers returns what the severers on all nodes without an outage report about a node, in the order of their
-// names. If about is empty, each reports about its own node.
-func (j *Judge) Severers(r *Result, about string) []failover.SevererReport {
-	all := make([]failover.SevererReport, 0, len(r.Roster.ObserverCandidates))
-	for _, c := range r.Roster.ObserverCandidates {
+// SevererReports returns what the severers on all nodes without an outage report about subjectNode, sorted by
+// the severer's node. If subjectNode is empty, each reports about its own node.
+func (j *Judge) SevererReports(r *Result, subjectNode string) []failover.SevererReport {
+	all := make([]failover.SevererReport, 0, len(r.Inventory.ObserverCandidates))
+	for _, c := range r.Inventory.ObserverCandidates {
 		if _, failed := r.Outages[c.Name]; failed {
 			continue
 		}
-		s, node := failover.SevererReport{Node: c.Name}, about
-		if about == "" {
+		s, node := failover.SevererReport{Node: c.Name}, subjectNode
+		if subjectNode == "" {
 			node = c.Name
 		}
 		s.SweepReport, s.Reports = j.cfg.Evidence.SweepReport(r.World.Now, node, c.Name)
@@ -93,28 +93,28 @@ func (j *Judge) Severers(r *Result, about string) []failover.SevererReport {
 
 // HasSeverers tells whether any severer reports.
 func (j *Judge) HasSeverers(r *Result) bool {
-	return slices.ContainsFunc(r.Roster.ObserverCandidates, func(c verdict.ObserverCandidate) bool {
+	return slices.ContainsFunc(r.Inventory.ObserverCandidates, func(c verdict.ObserverCandidate) bool {
 		_, reports := j.cfg.Evidence.SweepReport(r.World.Now, c.Name, c.Name)
 		return reports
 	})
 }
 
-// unableSeverers returns the severers that couldn't close all connections to a dead node. A node that isn't Alive
-// has a greater problem, and isn't listed. Nor is one that has just returned.
-func (j *Judge) unableSeverers(r *Result) []failover.SevererReport {
-	return slices.DeleteFunc(j.Severers(r, ""), func(s failover.SevererReport) bool {
+// impairedSeverers returns the severers that would be unable to close all connections to a dead node. It
+// leaves out nodes that aren't Alive, which have a greater problem, and nodes that have just returned.
+func (j *Judge) impairedSeverers(r *Result) []failover.SevererReport {
+	return slices.DeleteFunc(j.SevererReports(r, ""), func(s failover.SevererReport) bool {
 		node := r.Nodes.Verdicts[s.Node]
-		starting := !s.Reports && r.World.Now.Sub(node.Since) < severerStartsWithin
+		starting := !s.Reports && r.World.Now.Sub(node.Since) < severerStartupGrace
 		return s.Reports && s.Problem == "" || node.State != verdict.Alive || starting
 	})
 }
 
-// severerSession tells whether a node's severer is connected to a healthy server. If it isn't, ended is when its
-// last session ended, and zero if no server can tell.
+// severerSession reports whether a node's severer is connected to a healthy server. If it isn't, ended is
+// when its last session ended, and zero if no healthy server knows that.
 func (j *Judge) severerSession(now time.Time, node string) (online bool, ended time.Time) {
 	for _, b := range j.cfg.Evidence.AgentSessions(now, wire.KernelObserver(node), j.lastState) {
 		switch {
-		case b.Abandoned || b.ServerState != verdict.Alive: // the server can't tell
+		case b.Abandoned || b.ServerState != verdict.Alive: // the server's record isn't reliable
 		case b.Online:
 			online = true
 		case b.FirstSeenAt.After(ended):

@@ -22,7 +22,7 @@ func TestServerBehindEtcdGetsNoClients(t *testing.T) {
 		{"a server that is gone", evidence.ServerInfo{Record: record.Server{Address: "a:8883"}}, ""},
 	} {
 		r := &Result{Servers: map[string]evidence.ServerInfo{"im/a": tt.s}}
-		if got := j.planned(r, &Population{}, cluster.Pod{Name: "im/a"}, verdict.ServerEvidence{}, nil).Address; got != tt.want {
+		if got := j.toPlanServer(r, &MemberGroup{}, cluster.Pod{Name: "im/a"}, verdict.ServerEvidence{}, nil).Address; got != tt.want {
 			t.Errorf("%s: got address %q for clients, want %q", tt.name, got, tt.want)
 		}
 	}
@@ -41,12 +41,12 @@ func TestServerFailsAccordingToOthersThanTheAgent(t *testing.T) {
 		{"both say so, so the agent works", verdict.Verdict{State: verdict.Dead, EvidenceSources: []string{"n1", "n2"}}, false},
 		{"the server answers", verdict.Verdict{State: verdict.Alive}, false},
 	} {
-		j := &Judge{last: &Result{verdicts: map[string]verdict.Verdict{"im/a": c.v}}}
-		if got := j.fails("im/a", "n1"); got != c.fails {
+		j := &Judge{lastResult: &Result{verdicts: map[string]verdict.Verdict{"im/a": c.v}}}
+		if got := j.isServerFailing("im/a", "n1"); got != c.fails {
 			t.Errorf("%s: got %v, want %v", c.what, got, c.fails)
 		}
 	}
-	if new(Judge).fails("im/a", "n1") {
+	if new(Judge).isServerFailing("im/a", "n1") {
 		t.Error("a server counts as failing before the first judgement")
 	}
 }

@@ -27,16 +27,16 @@ func TestWatchedListsServersWithTooFewObservers(t *testing.T) {
 		{"four nodes, and nine observers per server set", 4, 4, 9, false, []string{"im/server-0", "im/server-1", "im/server-2", "im/server-3"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			r := &Result{Roster: &cluster.Inventory{Nodes: map[string]cluster.Node{}}}
+			r := &Result{Inventory: &cluster.Inventory{Nodes: map[string]cluster.Node{}}}
 			var candidates []verdict.ObserverCandidate
 			for i := range c.nodes {
 				node := fmt.Sprintf("node-%d", i)
-				r.Roster.Nodes[node] = cluster.Node{}
+				r.Inventory.Nodes[node] = cluster.Node{}
 				if i < c.agents {
 					candidates = append(candidates, verdict.ObserverCandidate{Observer: verdict.Observer{Name: node}})
 				}
 			}
-			p := &Population{
+			p := &MemberGroup{
 				PresenceSelection: cluster.PresenceSelection{
 					Presence: &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Overload: v1alpha1.OverloadSpec{Observers: int32(c.wanted)}}}},
 					Subject:  v1alpha1.SubjectServers,
@@ -51,7 +51,7 @@ func TestWatchedListsServersWithTooFewObservers(t *testing.T) {
 					p.Judgement.UnderObserved = append(p.Judgement.UnderObserved, name)
 				}
 			}
-			if w := p.Watched(r); w.Small != c.small || !slices.Equal(w.Short, c.short) {
+			if w := p.ObserverCoverage(r); w.LimitedByClusterSize != c.small || !slices.Equal(w.UnderobservedServers, c.short) {
 				t.Errorf("got %+v, want small %t and short %v", w, c.small, c.short)
 			}
 		})
@@ -79,22 +79,22 @@ func TestFailoverOfServiceNeedsTwoSources(t *testing.T) {
 		{"two nodes, the other without an agent, with the severer", 2, []string{"node-0"}, severer, false, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			r := &Result{Roster: &cluster.Inventory{Nodes: map[string]cluster.Node{}}}
+			r := &Result{Inventory: &cluster.Inventory{Nodes: map[string]cluster.Node{}}}
 			for i := range c.nodes {
-				r.Roster.Nodes[fmt.Sprintf("node-%d", i)] = cluster.Node{}
+				r.Inventory.Nodes[fmt.Sprintf("node-%d", i)] = cluster.Node{}
 			}
 			e := verdict.ServerEvidence{Name: server, Kernel: c.kernel, IsService: true}
 			for _, a := range c.agents {
 				e.AssignedObservers = append(e.AssignedObservers, verdict.Observer{Name: a})
 			}
-			p := &Population{
+			p := &MemberGroup{
 				PresenceSelection: cluster.PresenceSelection{Subject: v1alpha1.SubjectServers, Presence: &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 					Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}, Overload: v1alpha1.OverloadSpec{Observers: 3},
 				}}}},
 				Evidence: map[string]verdict.ServerEvidence{server: e},
 			}
 			p.Judgement.UnderObserved = []string{server}
-			if w := p.Watched(r); w.Small != c.small || len(w.Blocked) == 1 != c.blocked || len(w.Short) == 1 == (c.small || c.blocked) {
+			if w := p.ObserverCoverage(r); w.LimitedByClusterSize != c.small || len(w.UndecidableServers) == 1 != c.blocked || len(w.UnderobservedServers) == 1 == (c.small || c.blocked) {
 				t.Errorf("got %+v, want small %t and blocked %t", w, c.small, c.blocked)
 			}
 		})

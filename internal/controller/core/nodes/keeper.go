@@ -69,7 +69,7 @@ func isOn(m v1alpha1.OnDeadMode) bool    { return m != v1alpha1.OnDeadOff }
 // the function mode rejects. If several are left, it returns the first by name.
 func presences(r *judge.Result, mode func(v1alpha1.OnDeadMode) bool) map[string]*v1alpha1.Presence {
 	all := map[string]*v1alpha1.Presence{}
-	for _, pop := range r.Populations {
+	for _, pop := range r.Groups {
 		if pop.Subject != v1alpha1.SubjectNodes || pop.RejectReason != "" || !mode(pop.Presence.Spec.Nodes.OnDead.Mode) {
 			continue
 		}
@@ -87,13 +87,13 @@ func (k *Keeper) Decide(s State) (effects []effect.Effect, next time.Time) {
 	r := s.Result
 	wanted := presences(r, isTaint)
 	k.wants = map[types.NamespacedName]bool{}
-	for key, pop := range r.Populations {
+	for key, pop := range r.Groups {
 		k.wants[key] = pop.Subject == v1alpha1.SubjectNodes && pop.RejectReason == "" && isTaint(pop.Presence.Spec.Nodes.OnDead.Mode)
 	}
-	nodes := make([]Node, 0, len(r.Roster.Nodes))
-	for name, n := range r.Roster.Nodes {
+	nodes := make([]Node, 0, len(r.Inventory.Nodes))
+	for name, n := range r.Inventory.Nodes {
 		one := Node{
-			Name: name, Verdict: r.Nodes.Verdicts[name], Silent: r.Silent(name), Exempt: n.Paused,
+			Name: name, Verdict: r.Nodes.Verdicts[name], Silent: r.NodeDeadFor(name), Exempt: n.Paused,
 			Tainted: n.HasTaint, Ours: n.IsTaintedBy(k.Installation), Claimed: n.TaintedBy == k.Installation,
 		}
 		if p := wanted[name]; p != nil {
@@ -141,8 +141,8 @@ func (k *Keeper) NeedsMarks(r *judge.Result) bool { return len(k.marks(r)) > 0 }
 // from its first death on. It is False once the node is back.
 func (k *Keeper) marks(r *judge.Result) (effects []effect.Effect) {
 	watched := presences(r, isOn)
-	nodes := make([]Node, 0, len(r.Roster.Nodes))
-	for name, n := range r.Roster.Nodes {
+	nodes := make([]Node, 0, len(r.Inventory.Nodes))
+	for name, n := range r.Inventory.Nodes {
 		p := watched[name]
 		nodes = append(nodes, Node{
 			Name: name, Verdict: r.Nodes.Verdicts[name], Wanted: p != nil,
@@ -170,7 +170,7 @@ func (k *Keeper) count(s State, wanted map[string]*v1alpha1.Presence) (events []
 	if k.term != s.Term || k.evacuations == nil {
 		k.term, k.evacuations = s.Term, map[string]*evacuation{}
 	}
-	for name, n := range s.Result.Roster.Nodes {
+	for name, n := range s.Result.Inventory.Nodes {
 		e, p := k.evacuations[name], wanted[name]
 		switch {
 		case !n.IsTaintedBy(k.Installation):
@@ -187,7 +187,7 @@ func (k *Keeper) count(s State, wanted map[string]*v1alpha1.Presence) (events []
 		}
 	}
 	for name := range k.evacuations {
-		if _, exists := s.Result.Roster.Nodes[name]; !exists {
+		if _, exists := s.Result.Inventory.Nodes[name]; !exists {
 			delete(k.evacuations, name)
 		}
 	}

@@ -26,9 +26,9 @@ var start = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 func judged(now time.Time, state verdict.State, nodes map[string]cluster.Node, modes ...v1alpha1.OnDeadMode) *judge.Result {
 	r := &judge.Result{
 		World: verdict.ControllerState{Now: now, WarmedUp: true}, Nodes: verdict.Judgement{Verdicts: map[string]verdict.Verdict{}},
-		Roster: &cluster.Inventory{Nodes: nodes}, Populations: map[types.NamespacedName]*judge.Population{},
+		Inventory: &cluster.Inventory{Nodes: nodes}, Groups: map[types.NamespacedName]*judge.MemberGroup{},
 	}
-	pop := judge.Population{PresenceSelection: cluster.PresenceSelection{Subject: v1alpha1.SubjectNodes}}
+	pop := judge.MemberGroup{PresenceSelection: cluster.PresenceSelection{Subject: v1alpha1.SubjectNodes}}
 	for name := range nodes {
 		pop.Members = append(pop.Members, name)
 		r.Nodes.Verdicts[name] = verdict.Verdict{State: state, Proven: true}
@@ -39,7 +39,7 @@ func judged(now time.Time, state verdict.State, nodes map[string]cluster.Node, m
 			ObjectMeta: metav1.ObjectMeta{Namespace: installation, Name: string(mode)},
 			Spec:       v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{OnDead: v1alpha1.OnDeadPolicy{Mode: mode, After: &metav1.Duration{}}}},
 		}
-		r.Populations[of.Key()] = &of
+		r.Groups[of.Key()] = &of
 	}
 	return r
 }

@@ -84,7 +84,7 @@ func (k *Keeper) Decide(s State) ([]effect.Effect, time.Time) {
 		}
 	}
 	for l, f := range k.lives {
-		since, mute := lost(l, f.noticed, s.Result.Servers[l.Server], s.Pod(l.Server), s.Result.Verdict(l.Server))
+		since, mute := lost(l, f.noticed, s.Result.Servers[l.Server], s.Pod(l.Server), s.Result.ServerVerdict(l.Server))
 		if mute {
 			k.mute = now
 		}
@@ -179,7 +179,7 @@ func lost(l record.ServerInstance, noticed time.Time, s evidence.ServerInfo, pod
 // policiesOf returns the policies of the Presences for clients.
 func policiesOf(r *judge.Result) map[string]effect.ClientPolicy {
 	all := map[string]effect.ClientPolicy{}
-	for key, p := range r.Populations {
+	for key, p := range r.Groups {
 		spec := p.Presence.Spec.Clients
 		if spec == nil {
 			continue
@@ -214,7 +214,7 @@ func progress(failovers []*v1alpha1.Failover, server string) (moving bool, ended
 // counts.
 func brakeOf(r *judge.Result, server string) verdict.Brake {
 	brake := r.Nodes.Brake
-	for _, p := range r.Populations {
+	for _, p := range r.Groups {
 		if p.Subject != v1alpha1.SubjectServers || p.RejectReason != "" {
 			continue
 		}

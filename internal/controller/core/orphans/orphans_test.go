@@ -64,7 +64,7 @@ func TestServerIsLostIfItsProcessIsGone(t *testing.T) {
 }
 
 func TestClientsAreNotDeclaredOfflineWhileNodesAreFrozen(t *testing.T) {
-	r := &judge.Result{Populations: map[types.NamespacedName]*judge.Population{{Name: "servers"}: {
+	r := &judge.Result{Groups: map[types.NamespacedName]*judge.MemberGroup{{Name: "servers"}: {
 		PresenceSelection: cluster.PresenceSelection{Subject: v1alpha1.SubjectServers}, Judgement: verdict.Judgement{Verdicts: map[string]verdict.Verdict{"im/a": {}}},
 	}}}
 	r.Nodes.Brake.Frozen = true

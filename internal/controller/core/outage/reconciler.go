@@ -84,7 +84,7 @@ func (d *Decision) step(s State, fo *v1alpha1.Failover, found survey) {
 	case fo.Namespace != s.Installation:
 		facts.Forbidden = "spec.scope Node works only in Rollcall's own namespace, " + s.Installation + "."
 	case !failover.Finished(fo):
-		facts.Severers = s.Judge.Severers(s.Result, fo.Spec.Server)
+		facts.Severers = s.Judge.SevererReports(s.Result, fo.Spec.Server)
 	}
 	effects, out, next := s.Failovers.StepNode(fo, s.Term, facts)
 	d.Effects, d.Next = append(d.Effects, effects...), timing.Earliest(d.Next, next)
@@ -129,8 +129,8 @@ func covers(fo *v1alpha1.Failover, found survey) bool {
 // Without one, only the pods of other Presences are moved, and the result has mode Off.
 func presenceOf(s State, node string) *v1alpha1.Presence {
 	var found *v1alpha1.Presence
-	for i := range s.Result.Roster.Presences {
-		p := &s.Result.Roster.Presences[i]
+	for i := range s.Result.Inventory.Presences {
+		p := &s.Result.Inventory.Presences[i]
 		if p.SelectsNode(node) && (found == nil || !automatic(found) && automatic(p.Presence)) {
 			found = p.Presence
 		}

@@ -44,16 +44,16 @@ func (k *Reconciler) Observe(s State) {
 		if k.residents[node] == nil {
 			k.residents[node] = &residents{pods: map[types.UID]*resident{}}
 		}
-		stale = stale || k.residents[node].roster != r.Roster
+		stale = stale || k.residents[node].roster != r.Inventory
 	}
 	if !stale {
 		return
 	}
 	for node, all := range k.residents {
-		if _, exists := r.Roster.Nodes[node]; exists || all.presence == nil {
+		if _, exists := r.Inventory.Nodes[node]; exists || all.presence == nil {
 			all.presence = presenceOf(s, node)
 		}
-		all.roster, all.reused = r.Roster, map[string]bool{}
+		all.roster, all.reused = r.Inventory, map[string]bool{}
 		for _, one := range all.pods {
 			one.gone = true
 		}
@@ -89,7 +89,7 @@ func (k *Reconciler) findReused(s State) {
 
 // serversPresence returns the Presence of this installation that selects a pod, or nil.
 func serversPresence(s State, pod *corev1.Pod) *v1alpha1.Presence {
-	if pop := s.Result.PopulationOf(pod.Namespace + "/" + pod.Name); pop != nil {
+	if pop := s.Result.GroupOfServer(pod.Namespace + "/" + pod.Name); pop != nil {
 		return pop.Presence
 	}
 	return nil

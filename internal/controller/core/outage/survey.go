@@ -47,7 +47,7 @@ func (k *Reconciler) survey(s State, node string) survey {
 		found.Forbidden = "Rollcall is paused by " + r.Pause.PausedBy + "."
 	case paused(all.presence):
 		found.Forbidden = "The Presence is paused. To end this, run: kubectl presence resume " + all.presence.Name + " -n " + all.presence.Namespace
-	case r.Roster.Nodes[node].Paused:
+	case r.Inventory.Nodes[node].Paused:
 		found.Forbidden = "The node is paused. To end this, run: kubectl annotate node " + node + " " + v1alpha1.PausedAnnotation + "-"
 	}
 	chosen, namespaces := map[types.UID]*resident{}, map[string]bool{}

@@ -12,7 +12,7 @@ import (
 )
 
 func TestStatusSortsAdvisedIntervalsByNetwork(t *testing.T) {
-	p := &judge.Population{PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{}, Subject: v1alpha1.SubjectClients}, Advised: map[string]time.Duration{
+	p := &judge.MemberGroup{PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{}, Subject: v1alpha1.SubjectClients}, AdvisedIntervals: map[string]time.Duration{
 		"wifi": 10 * time.Minute, "cell": 270 * time.Second,
 	}}
 	s := Status(v1alpha1.PresenceStatus{}, judged(world()), p)
@@ -24,13 +24,13 @@ func TestStatusSortsAdvisedIntervalsByNetwork(t *testing.T) {
 	}
 	away := world()
 	away.StoreUnavailableFor = verdict.StoreOutageLimit
-	p.Advised = nil
+	p.AdvisedIntervals = nil
 	if blind := Status(s, judged(away), p); len(blind.AdvisedIntervals) != 2 {
 		t.Errorf("while etcd is away: got advised intervals %v, want the last ones", blind.AdvisedIntervals)
 	}
-	p.Advised = map[string]time.Duration{}
+	p.AdvisedIntervals = map[string]time.Duration{}
 	for i := range 2 * v1alpha1.MaxAdvised {
-		p.Advised[fmt.Sprintf("n%03d", i)] = time.Minute
+		p.AdvisedIntervals[fmt.Sprintf("n%03d", i)] = time.Minute
 	}
 	if s := Status(s, judged(world()), p); len(s.AdvisedIntervals) != v1alpha1.MaxAdvised {
 		t.Errorf("got %d advised intervals, want MaxAdvised", len(s.AdvisedIntervals))

@@ -9,7 +9,7 @@ import (
 )
 
 // balanced sets the condition Balanced. Without servers.rebalance, there is none.
-func balanced(s *v1alpha1.PresenceStatus, p *judge.Population, set setter) {
+func balanced(s *v1alpha1.PresenceStatus, p *judge.MemberGroup, set setter) {
 	switch b := p.Decision.Balance; b.Reason {
 	case "":
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionBalanced)

@@ -15,7 +15,7 @@ import (
 // blind lets the last leader write that no state is known, because etcd is down and no controller
 // can lead. If only this controller can't reach etcd, another one leads by now, and corrects the
 // status.
-func (g *page) blind(key types.NamespacedName, object *v1alpha1.Presence, w verdict.ControllerState, p *judge.Population) []effect.Effect {
+func (g *page) blind(key types.NamespacedName, object *v1alpha1.Presence, w verdict.ControllerState, p *judge.MemberGroup) []effect.Effect {
 	if w.StoreUnavailableFor < verdict.StoreOutageLimit {
 		return nil
 	}
@@ -32,7 +32,7 @@ func (g *page) blind(key types.NamespacedName, object *v1alpha1.Presence, w verd
 
 // blind returns a status that says that etcd is down. Everything else in it is the last known. say
 // is false if the status says so already, or if Rollcall doesn't apply the Presence.
-func blind(last v1alpha1.PresenceStatus, w verdict.ControllerState, p *judge.Population) (s v1alpha1.PresenceStatus, say bool) {
+func blind(last v1alpha1.PresenceStatus, w verdict.ControllerState, p *judge.MemberGroup) (s v1alpha1.PresenceStatus, say bool) {
 	ready := meta.FindStatusCondition(last.Conditions, v1alpha1.ConditionReady)
 	if w.StoreUnavailableFor < verdict.StoreOutageLimit || p.RejectReason != "" || ready == nil || ready.Reason == v1alpha1.ReasonStoreAway {
 		return v1alpha1.PresenceStatus{}, false

@@ -34,9 +34,9 @@ func TestStatusReportsEtcdOutageOnce(t *testing.T) {
 	if _, say := blind(s, w, p); say {
 		t.Error("an unchanged status is written again")
 	}
-	for name, spoil := range map[string]func(*judge.Population, *v1alpha1.PresenceStatus){
-		"a refused Presence":          func(p *judge.Population, _ *v1alpha1.PresenceStatus) { p.RejectReason = v1alpha1.ReasonForeign },
-		"a Presence without a status": func(_ *judge.Population, s *v1alpha1.PresenceStatus) { s.Conditions = nil },
+	for name, spoil := range map[string]func(*judge.MemberGroup, *v1alpha1.PresenceStatus){
+		"a refused Presence":          func(p *judge.MemberGroup, _ *v1alpha1.PresenceStatus) { p.RejectReason = v1alpha1.ReasonForeign },
+		"a Presence without a status": func(_ *judge.MemberGroup, s *v1alpha1.PresenceStatus) { s.Conditions = nil },
 	} {
 		p, last := servers(verdict.Alive), *known.DeepCopy()
 		spoil(p, &last)

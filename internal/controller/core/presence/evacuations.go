@@ -21,7 +21,7 @@ func evacuated(s *v1alpha1.PresenceStatus, last, now []v1alpha1.Evacuation, bloc
 		i := slices.IndexFunc(all, func(e v1alpha1.Evacuation) bool { return e.Node == was.Node })
 		switch {
 		case i < 0:
-			m := r.Roster.Nodes[was.Node]
+			m := r.Inventory.Nodes[was.Node]
 			if stands := m.HasTaint && m.TaintedAt.Unix() == was.TaintedAt.Unix(); was.UntaintedAt == nil && !stands {
 				was.UntaintedAt = new(cluster.APIMicroTime(r.World.Now))
 				was.Message = ""

@@ -16,11 +16,11 @@ import (
 const maxQuote = 900
 
 // changes are the servers of a Presence whose state has changed since the last result.
-func changes(last, now *judge.Result, p *judge.Population) (effects []effect.Effect) {
+func changes(last, now *judge.Result, p *judge.MemberGroup) (effects []effect.Effect) {
 	if p.Subject != v1alpha1.SubjectServers {
 		return nil
 	}
-	before := last.Populations[p.Key()]
+	before := last.Groups[p.Key()]
 	if before == nil {
 		return nil
 	}

@@ -68,11 +68,11 @@ func (k *Keeper) Decide(s State) (effects []effect.Effect, next time.Time) {
 		k.all = map[types.NamespacedName]*page{}
 	}
 	for key := range k.all {
-		if s.Result.Populations[key] == nil {
+		if s.Result.Groups[key] == nil {
 			delete(k.all, key)
 		}
 	}
-	for key, pop := range s.Result.Populations {
+	for key, pop := range s.Result.Groups {
 		object := s.Objects.Presence(key)
 		if object == nil {
 			continue
@@ -105,7 +105,7 @@ func (k *Keeper) Decide(s State) (effects []effect.Effect, next time.Time) {
 }
 
 // decide tells whether to write the status in g.writing now, or else when to decide again.
-func (g *page) decide(s State, key types.NamespacedName, object *v1alpha1.Presence, pop *judge.Population) (write bool, next time.Time) {
+func (g *page) decide(s State, key types.NamespacedName, object *v1alpha1.Presence, pop *judge.MemberGroup) (write bool, next time.Time) {
 	now, known := s.Result.World.Now, g.uid == object.UID && g.term == s.Term
 	if !known {
 		g.written = written{}
@@ -127,7 +127,7 @@ func (g *page) decide(s State, key types.NamespacedName, object *v1alpha1.Presen
 		return true, time.Time{}
 	}
 	if known {
-		if g.moving && pop.Counts.Moved == 0 {
+		if g.moving && pop.ClientCounts.RecentlyMoved == 0 {
 			after = min(after, promptly) // now the counts are exact
 		}
 		wait := after - now.Sub(g.at)
@@ -148,12 +148,12 @@ func (g *page) decide(s State, key types.NamespacedName, object *v1alpha1.Presen
 			return false, now.Add(wait)
 		}
 	}
-	g.writing, g.leading, g.at, g.moving = &status, s.Term, now, pop.Counts.Moved > 0
+	g.writing, g.leading, g.at, g.moving = &status, s.Term, now, pop.ClientCounts.RecentlyMoved > 0
 	return true, time.Time{}
 }
 
 // say returns the new status. last is the previous one.
-func (g *page) say(s State, key types.NamespacedName, last v1alpha1.PresenceStatus, pop *judge.Population) v1alpha1.PresenceStatus {
+func (g *page) say(s State, key types.NamespacedName, last v1alpha1.PresenceStatus, pop *judge.MemberGroup) v1alpha1.PresenceStatus {
 	status := Status(last, s.Result, pop)
 	if pop.Subject == v1alpha1.SubjectNodes && pop.RejectReason == "" {
 		all, reason, blocked := s.Nodes.Report(s.Result.World.Now, key)
@@ -166,7 +166,7 @@ func (g *page) say(s State, key types.NamespacedName, last v1alpha1.PresenceStat
 		status.Reason = v1alpha1.ReasonMayNotEvict
 	}
 	if pop.Subject == v1alpha1.SubjectClients && g.settled > 0 {
-		status.Counts = once(status.Counts, g.settled, pop.Counts.Moved)
+		status.Counts = once(status.Counts, g.settled, pop.ClientCounts.RecentlyMoved)
 	}
 	return status
 }

@@ -66,13 +66,13 @@ func kernels(s *v1alpha1.PresenceStatus, all map[string]verdict.KernelObservatio
 }
 
 // diverted sets the conditions Diverted and ProbeAccepted. Heartbeat servers have neither.
-func diverted(s *v1alpha1.PresenceStatus, p *judge.Population, set setter) {
+func diverted(s *v1alpha1.PresenceStatus, p *judge.MemberGroup, set setter) {
 	if p.Subject != v1alpha1.SubjectServers || p.Presence.Spec.Servers.Probe.Heartbeats() {
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionDiverted)
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionProbeAccepted)
 		return
 	}
-	probed(s, p.Abstentions(), p.Unmeasured(), len(p.Members), set)
+	probed(s, p.ProbeRefusals(), p.ProgressProblems(), len(p.Members), set)
 	holds, reason, message := p.Diversion.Condition()
 	status := metav1.ConditionFalse
 	if holds {

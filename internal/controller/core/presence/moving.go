@@ -29,11 +29,11 @@ type crowd struct {
 }
 
 // remember notes the counts of a Presence. differ tells whether they differ from the written ones.
-func (c *crowd) remember(now time.Time, p *judge.Population, counts v1alpha1.PresenceCounts, differ bool) {
+func (c *crowd) remember(now time.Time, p *judge.MemberGroup, counts v1alpha1.PresenceCounts, differ bool) {
 	if p.Subject != v1alpha1.SubjectClients {
 		return
 	}
-	if p.Counts.Moved == 0 {
+	if p.ClientCounts.RecentlyMoved == 0 {
 		c.settled = counts.Members
 	}
 	switch {

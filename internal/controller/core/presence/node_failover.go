@@ -27,7 +27,7 @@ func nodesMode(p *v1alpha1.Presence) string {
 
 // nodeFailover sets the conditions Diverted and KernelAsked of a Presence of nodes. They say before an incident
 // whether the clients of a failed node could be moved.
-func nodeFailover(s *v1alpha1.PresenceStatus, r *judge.Result, p *judge.Population, set setter) {
+func nodeFailover(s *v1alpha1.PresenceStatus, r *judge.Result, p *judge.MemberGroup, set setter) {
 	switch {
 	case !movesClients(p.Presence):
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionDiverted)
@@ -42,7 +42,7 @@ func nodeFailover(s *v1alpha1.PresenceStatus, r *judge.Result, p *judge.Populati
 	}
 
 	const wait = "If another node fails, clients there wait for their own timeout."
-	unable, nodes := p.UnableSeverers, len(r.Roster.Nodes)
+	unable, nodes := p.ImpairedSeverers, len(r.Inventory.Nodes)
 	switch reporting := slices.IndexFunc(unable, func(s failover.SevererReport) bool { return s.Reports }); {
 	case reporting >= 0:
 		first := unable[reporting]

@@ -92,48 +92,48 @@ func automatic(p *v1alpha1.Presence) bool {
 const agentsRun = "Check that an agent runs on every node: kubectl get pods -A -o wide -l app.kubernetes.io/name=rollcall,app.kubernetes.io/component=agent"
 
 // observers sets the condition FewObservers.
-func observers(p *judge.Population, w judge.Watched, set setter) {
+func observers(p *judge.MemberGroup, w judge.ObserverCoverage, set setter) {
 	if p.Subject != v1alpha1.SubjectServers {
 		return
 	}
 	switch {
-	case len(w.Blocked) > 0 && w.Has == 0:
+	case len(w.UndecidableServers) > 0 && w.ExampleAgentCount == 0:
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonOneSource, fmt.Sprintf(
-			"No agent observes %d of %d servers, for example %s, so Rollcall can't tell whether they hang. %s", len(w.Blocked), len(p.Members), w.Blocked[0], agentsRun))
-	case len(w.Blocked) > 0:
+			"No agent observes %d of %d servers, for example %s, so Rollcall can't tell whether they hang. %s", len(w.UndecidableServers), len(p.Members), w.UndecidableServers[0], agentsRun))
+	case len(w.UndecidableServers) > 0:
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonOneSource, fmt.Sprintf(
 			"Only one agent observes %d of %d servers, for example %s. Rollcall needs a second source of evidence before it moves clients. Run the severer (Helm value agent.sever.enabled=true), or agents on more nodes.",
-			len(w.Blocked), len(p.Members), w.Blocked[0]))
-	case len(w.Short) > 0 && w.Wanted > w.Nodes && w.Has >= w.Nodes-1:
+			len(w.UndecidableServers), len(p.Members), w.UndecidableServers[0]))
+	case len(w.UnderobservedServers) > 0 && w.WantedObservers > w.NodeCount && w.ExampleAgentCount >= w.NodeCount-1:
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonFewNodes, fmt.Sprintf(
 			"%d of %d wanted agents can observe %s: the cluster has %d nodes. That is enough for failover. Set servers.overload.observers to %d, or add nodes.",
-			w.Has, w.Wanted, w.Short[0], w.Nodes, w.Nodes))
-	case len(w.Short) > 0:
+			w.ExampleAgentCount, w.WantedObservers, w.UnderobservedServers[0], w.NodeCount, w.NodeCount))
+	case len(w.UnderobservedServers) > 0:
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonFewNodes, fmt.Sprintf(
 			"%d of %d wanted agents can observe %s, though the cluster has %d nodes. This affects %d of %d servers. %s",
-			w.Has, w.Wanted, w.Short[0], w.Nodes, len(w.Short), len(p.Members), agentsRun))
-	case w.Small && w.Nodes == 1 && p.Presence.Spec.Servers.Probe.Heartbeats():
+			w.ExampleAgentCount, w.WantedObservers, w.UnderobservedServers[0], w.NodeCount, len(w.UnderobservedServers), len(p.Members), agentsRun))
+	case w.LimitedByClusterSize && w.NodeCount == 1 && p.Presence.Spec.Servers.Probe.Heartbeats():
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough,
 			"The cluster has one node, so the heartbeat servers and the controller observe each server. With its record in etcd, that is enough for failover.")
-	case w.Small && w.Nodes == 1:
+	case w.LimitedByClusterSize && w.NodeCount == 1:
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough,
 			"The cluster has one node, so its agent and its severer observe each server. That is enough for failover.")
-	case w.Small && w.Nodes == 2 && !p.Presence.Spec.Servers.Probe.Heartbeats():
+	case w.LimitedByClusterSize && w.NodeCount == 2 && !p.Presence.Spec.Servers.Probe.Heartbeats():
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough,
 			"The agents on both nodes observe each server. That is enough for failover.")
-	case w.Small && w.StoodIn:
+	case w.LimitedByClusterSize && w.FilledByFallback:
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough, fmt.Sprintf(
-			"Agents on all other nodes observe each server, and heartbeat servers or the controller fill the places up to %d. With more than %d nodes, agents could fill them all.", w.Wanted, w.Wanted))
-	case w.Small:
+			"Agents on all other nodes observe each server, and heartbeat servers or the controller fill the places up to %d. With more than %d nodes, agents could fill them all.", w.WantedObservers, w.WantedObservers))
+	case w.LimitedByClusterSize:
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough, fmt.Sprintf(
-			"Agents on all other nodes observe each server. That is enough for failover. With more than %d nodes, each server would have %d observers, and failover would also work while an agent is down.", w.Wanted, w.Wanted))
+			"Agents on all other nodes observe each server. That is enough for failover. With more than %d nodes, each server would have %d observers, and failover would also work while an agent is down.", w.WantedObservers, w.WantedObservers))
 	default:
-		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough, fmt.Sprintf("%d agents observe each server.", w.Wanted))
+		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough, fmt.Sprintf("%d agents observe each server.", w.WantedObservers))
 	}
 }
 
 // nothing says why a Presence has no members.
-func nothing(p *judge.Population) string {
+func nothing(p *judge.MemberGroup) string {
 	if p.Subject == v1alpha1.SubjectNodes {
 		return "No node has the labels of nodes.selector, so Rollcall watches none. List the labels: kubectl get nodes --show-labels"
 	}

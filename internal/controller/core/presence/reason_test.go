@@ -65,17 +65,17 @@ func TestReasonShowsWhyClientsWillNotBeMoved(t *testing.T) {
 func TestFewObserversConditionAllowsSmallClusters(t *testing.T) {
 	for _, c := range []struct {
 		name    string
-		watched judge.Watched
+		watched judge.ObserverCoverage
 		few     metav1.ConditionStatus
 	}{
-		{"every server has all observers", judge.Watched{Wanted: 3, Nodes: 9}, metav1.ConditionFalse},
-		{"three nodes, with two observers per server", judge.Watched{Wanted: 3, Nodes: 3, Small: true}, metav1.ConditionFalse},
-		{"an agent is missing", judge.Watched{Wanted: 3, Nodes: 5, Short: []string{"im/server-1"}, Has: 2}, metav1.ConditionTrue},
-		{"more observers are set than there are nodes", judge.Watched{Wanted: 9, Nodes: 4, Short: []string{"im/server-1"}, Has: 3}, metav1.ConditionTrue},
-		{"two nodes, with a stand-in", judge.Watched{Wanted: 3, Nodes: 2, Small: true, StoodIn: true}, metav1.ConditionFalse},
-		{"one node, with a second source", judge.Watched{Wanted: 3, Nodes: 1, Small: true}, metav1.ConditionFalse},
-		{"one node, with one source", judge.Watched{Wanted: 3, Nodes: 1, Blocked: []string{"im/server-1"}, Has: 1}, metav1.ConditionTrue},
-		{"one node without an agent", judge.Watched{Wanted: 3, Nodes: 1, Blocked: []string{"im/server-1"}}, metav1.ConditionTrue},
+		{"every server has all observers", judge.ObserverCoverage{WantedObservers: 3, NodeCount: 9}, metav1.ConditionFalse},
+		{"three nodes, with two observers per server", judge.ObserverCoverage{WantedObservers: 3, NodeCount: 3, LimitedByClusterSize: true}, metav1.ConditionFalse},
+		{"an agent is missing", judge.ObserverCoverage{WantedObservers: 3, NodeCount: 5, UnderobservedServers: []string{"im/server-1"}, ExampleAgentCount: 2}, metav1.ConditionTrue},
+		{"more observers are set than there are nodes", judge.ObserverCoverage{WantedObservers: 9, NodeCount: 4, UnderobservedServers: []string{"im/server-1"}, ExampleAgentCount: 3}, metav1.ConditionTrue},
+		{"two nodes, with a stand-in", judge.ObserverCoverage{WantedObservers: 3, NodeCount: 2, LimitedByClusterSize: true, FilledByFallback: true}, metav1.ConditionFalse},
+		{"one node, with a second source", judge.ObserverCoverage{WantedObservers: 3, NodeCount: 1, LimitedByClusterSize: true}, metav1.ConditionFalse},
+		{"one node, with one source", judge.ObserverCoverage{WantedObservers: 3, NodeCount: 1, UndecidableServers: []string{"im/server-1"}, ExampleAgentCount: 1}, metav1.ConditionTrue},
+		{"one node without an agent", judge.ObserverCoverage{WantedObservers: 3, NodeCount: 1, UndecidableServers: []string{"im/server-1"}}, metav1.ConditionTrue},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			observers(servers(), c.watched, func(kind string, status metav1.ConditionStatus, _, message string) {

@@ -21,7 +21,7 @@ import (
 const maxMessage = 1024
 
 // Status returns the current status of a Presence. last is the previous one.
-func Status(last v1alpha1.PresenceStatus, r *judge.Result, p *judge.Population) v1alpha1.PresenceStatus {
+func Status(last v1alpha1.PresenceStatus, r *judge.Result, p *judge.MemberGroup) v1alpha1.PresenceStatus {
 	w := r.World
 	s := v1alpha1.PresenceStatus{
 		ObservedGeneration: p.Presence.Generation,
@@ -62,7 +62,7 @@ func Status(last v1alpha1.PresenceStatus, r *judge.Result, p *judge.Population) 
 		set(v1alpha1.ConditionReady, metav1.ConditionTrue, v1alpha1.ReasonJudging, "The controller receives reports and detects failures.")
 	}
 	frozen(p, p.Brake(r), set)
-	observers(p, p.Watched(r), set)
+	observers(p, p.ObserverCoverage(r), set)
 	calibration(&s, p, set)
 	if p.Subject != v1alpha1.SubjectNodes {
 		diverted(&s, p, set)
@@ -76,7 +76,7 @@ func Status(last v1alpha1.PresenceStatus, r *judge.Result, p *judge.Population) 
 		if p.Subject == v1alpha1.SubjectNodes {
 			nodeFailover(&s, r, p, set)
 		} else {
-			kernels(&s, p.Kernels(), set)
+			kernels(&s, p.KernelReports(), set)
 		}
 		balanced(&s, p, set)
 	}
@@ -88,7 +88,7 @@ func Status(last v1alpha1.PresenceStatus, r *judge.Result, p *judge.Population) 
 }
 
 // severStatus shows how long servers may pause. It is nil if Rollcall doesn't wait for them.
-func severStatus(p *judge.Population) *v1alpha1.SeverStatus {
+func severStatus(p *judge.MemberGroup) *v1alpha1.SeverStatus {
 	if spec := p.Presence.Spec.Servers; spec == nil || spec.Probe.Heartbeats() || !spec.Failover.Sever.Severs() {
 		return nil
 	}
@@ -103,7 +103,7 @@ func severStatus(p *judge.Population) *v1alpha1.SeverStatus {
 type setter = func(kind string, status metav1.ConditionStatus, reason, message string)
 
 // allowed is the message of Frozen while failover isn't stopped. The mode may still forbid it.
-func allowed(p *judge.Population) string {
+func allowed(p *judge.MemberGroup) string {
 	switch {
 	case !acts(p.Presence):
 		return "Failover isn't stopped, but the mode is Off: Rollcall takes no action."
@@ -121,7 +121,7 @@ func allowed(p *judge.Population) string {
 }
 
 // frozen sets the condition Frozen.
-func frozen(p *judge.Population, brake verdict.Brake, set setter) {
+func frozen(p *judge.MemberGroup, brake verdict.Brake, set setter) {
 	switch {
 	case p.Subject == v1alpha1.SubjectClients:
 		set(v1alpha1.ConditionFrozen, metav1.ConditionFalse, v1alpha1.ReasonNotFrozen, "Rollcall takes no action on a Presence of clients. The Presence of their servers says whether clients are moved.")
@@ -139,7 +139,7 @@ func frozen(p *judge.Population, brake verdict.Brake, set setter) {
 }
 
 // calibration sets the condition Calibrating. Servers without a health check don't have it.
-func calibration(s *v1alpha1.PresenceStatus, p *judge.Population, set setter) {
+func calibration(s *v1alpha1.PresenceStatus, p *judge.MemberGroup, set setter) {
 	if p.Subject != v1alpha1.SubjectServers || p.Presence.Spec.Servers.Probe.OnlyProgress() {
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionCalibrating)
 		return
@@ -167,10 +167,10 @@ var order = []verdict.State{
 }
 
 // healthy sets the counts, the list NotAlive and the condition Healthy.
-func healthy(s *v1alpha1.PresenceStatus, p *judge.Population, set setter) {
+func healthy(s *v1alpha1.PresenceStatus, p *judge.MemberGroup, set setter) {
 	if p.Subject == v1alpha1.SubjectClients {
-		c := p.Counts
-		s.AdvisedIntervals = advisedIntervals(p.Advised)
+		c := p.ClientCounts
+		s.AdvisedIntervals = advisedIntervals(p.AdvisedIntervals)
 		s.Counts = v1alpha1.PresenceCounts{
 			Members: clamp(c.Online + c.Late + c.Orphaned), Alive: clamp(c.Online), Suspect: clamp(c.Late + c.Orphaned),
 		}

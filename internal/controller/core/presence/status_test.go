@@ -20,12 +20,12 @@ var now = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 func world() verdict.ControllerState { return verdict.ControllerState{Now: now, WarmedUp: true} }
 
 func judged(w verdict.ControllerState) *judge.Result {
-	return &judge.Result{World: w, Roster: &cluster.Inventory{}}
+	return &judge.Result{World: w, Inventory: &cluster.Inventory{}}
 }
 
 // servers is a population of servers in some states.
-func servers(states ...verdict.State) *judge.Population {
-	p := &judge.Population{
+func servers(states ...verdict.State) *judge.MemberGroup {
+	p := &judge.MemberGroup{
 		PresenceSelection: cluster.PresenceSelection{Subject: v1alpha1.SubjectServers, Presence: &v1alpha1.Presence{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "servers", Generation: 3},
 			Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAdvise}}},
@@ -43,8 +43,8 @@ func servers(states ...verdict.State) *judge.Population {
 func TestStatusHasConditionsAndCountsOfAllStates(t *testing.T) {
 	for _, c := range []struct {
 		name                string
-		population          *judge.Population
-		change              func(*judge.Population, *verdict.ControllerState)
+		population          *judge.MemberGroup
+		change              func(*judge.MemberGroup, *verdict.ControllerState)
 		healthy, reason     string
 		ready, frozen, word string // reasons of Ready and Frozen; status.reason
 		dead, overloaded    int32
@@ -64,13 +64,13 @@ func TestStatusHasConditionsAndCountsOfAllStates(t *testing.T) {
 			healthy: "Unknown", reason: v1alpha1.ReasonNoMembers, ready: v1alpha1.ReasonJudging, frozen: v1alpha1.ReasonNotFrozen,
 			word: v1alpha1.ReasonNoMembers},
 		{name: "failover is stopped without free capacity", population: servers(verdict.Overloaded),
-			change: func(p *judge.Population, _ *verdict.ControllerState) {
+			change: func(p *judge.MemberGroup, _ *verdict.ControllerState) {
 				p.Decision = plan.Decision{NoHeadroom: true, BlockedMessage: "full"}
 			},
 			healthy: "False", reason: v1alpha1.ReasonOverloaded, ready: v1alpha1.ReasonJudging, frozen: v1alpha1.ReasonNoHeadroom,
 			word: v1alpha1.ReasonOverloaded, overloaded: 1},
 		{name: "etcd is away", population: servers(verdict.Alive),
-			change: func(p *judge.Population, w *verdict.ControllerState) {
+			change: func(p *judge.MemberGroup, w *verdict.ControllerState) {
 				w.StoreUnavailableFor = verdict.StoreOutageLimit
 				p.Judgement.Brake = verdict.Brake{Frozen: true, Reason: v1alpha1.ReasonStoreAway}
 			},

@@ -50,7 +50,7 @@ func (s State) annotations(out, leaving map[string]bool) map[types.NamespacedNam
 	for slice, pods := range s.OnFailedNodes {
 		all[cluster.KeyOf(slice)] = annotation{slice, pods}
 	}
-	for _, pop := range s.Result.Populations {
+	for _, pop := range s.Result.Groups {
 		if d := &pop.Diversion; d.Mode == v1alpha1.DivertEndpointSlice && !d.ModeUnavailable {
 			for _, pod := range pop.Pods {
 				if out[pod.Name] || leaving[pod.Name] {

@@ -63,12 +63,12 @@ func TestAnnotationsNameThePodsThatAreOutOfService(t *testing.T) {
 		{name: "another controller manages the slice", out: map[string]string{"a": "a"}, slices: some{custom}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			pop := &judge.Population{PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{}, Diversion: cluster.Diversion{
+			pop := &judge.MemberGroup{PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{}, Diversion: cluster.Diversion{
 				Namespace: "shop", Mode: v1alpha1.DivertEndpointSlice, DivertableServices: []string{"web"}, PodsByService: map[string][]string{"web": nil, "metrics": nil},
 			}}}
 			pop.Decision.ReliefServers = c.relief
 			s := State{
-				Result:    &judge.Result{Populations: map[types.NamespacedName]*judge.Population{{}: pop}},
+				Result:    &judge.Result{Groups: map[types.NamespacedName]*judge.MemberGroup{{}: pop}},
 				Endpoints: cluster.NewEndpointSlices(), Installation: "rc", Draining: map[string]record.Directive{},
 			}
 			for _, name := range []string{"a", "b", "c"} {

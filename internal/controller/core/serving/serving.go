@@ -52,7 +52,7 @@ type Keeper struct {
 // NeedsGates tells whether any Presence uses readiness gates. Pods can have the gate before
 // failover.divert says so, and keep it afterwards.
 func NeedsGates(r *judge.Result) bool {
-	for _, pop := range r.Populations {
+	for _, pop := range r.Groups {
 		if pop.Diversion.Mode == v1alpha1.DivertReadinessGate || slices.ContainsFunc(pop.Pods, func(p cluster.Pod) bool { return p.HasGate }) {
 			return true
 		}
@@ -64,7 +64,7 @@ func NeedsGates(r *judge.Result) bool {
 func (k *Keeper) Decide(s State) (effects []effect.Effect) {
 	r := s.Result
 	out, leaving := s.out(), s.leaving()
-	for _, pop := range r.Populations {
+	for _, pop := range r.Groups {
 		for _, server := range pop.Decision.ReliefServers {
 			delete(out, server)
 			delete(leaving, server)
@@ -72,7 +72,7 @@ func (k *Keeper) Decide(s State) (effects []effect.Effect) {
 	}
 	stay := map[types.NamespacedName][]string{}
 	effects, last := s.endpoints(out, leaving)
-	for key, pop := range r.Populations {
+	for key, pop := range r.Groups {
 		effects = append(effects, labels(pop, out, leaving, s.Workloads)...)
 		var changes []effect.Effect
 		var kept []string
@@ -134,7 +134,7 @@ func (s State) leaving() map[string]bool {
 
 // labels sets the label of each pod to "false" while the pod is out of service, and otherwise to
 // "true". A pod that was created without the label never gets it.
-func labels(pop *judge.Population, out, leaving map[string]bool, workloads Workloads) (effects []effect.Effect) {
+func labels(pop *judge.MemberGroup, out, leaving map[string]bool, workloads Workloads) (effects []effect.Effect) {
 	byLabel := pop.Diversion.UsesLabel()
 	for _, pod := range pop.Pods {
 		switch {
@@ -248,7 +248,7 @@ func (s State) ended() (effects []effect.Effect) {
 
 // inSlices tells whether the server of a Failover is taken out of service in its EndpointSlices.
 func (s State) inSlices(fo *v1alpha1.Failover) bool {
-	pop := s.Result.Of(fo.Namespace, fo.Spec.Presence)
+	pop := s.Result.Group(fo.Namespace, fo.Spec.Presence)
 	return pop != nil && pop.Diversion.Mode == v1alpha1.DivertEndpointSlice
 }
 
@@ -257,7 +257,7 @@ func (s State) inSlices(fo *v1alpha1.Failover) bool {
 // Frozen has the reason NoHeadroom.
 func (s State) shed() (effects []effect.Effect) {
 	wanted := map[string]bool{}
-	for _, pop := range s.Result.Populations {
+	for _, pop := range s.Result.Groups {
 		for _, shed := range pop.Decision.ShedOrders {
 			wanted[shed.Server] = true
 			d, exists := s.Directives[shed.Server]

@@ -13,9 +13,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// Facts are what the next step of a Failover depends on. There are none while the controller
-// warms up or etcd doesn't answer.
-func (j *Judge) Facts(r *Result, fo *v1alpha1.Failover) (f failover.Facts, known bool) {
+// StepInput returns what the next step of a Failover depends on. known is false while the controller warms up
+// or etcd doesn't answer.
+func (j *Judge) StepInput(r *Result, fo *v1alpha1.Failover) (f failover.Facts, known bool) {
 	if !r.World.WarmedUp || r.World.StoreUnavailableFor >= verdict.StoreOutageLimit {
 		return f, false
 	}
@@ -26,70 +26,70 @@ func (j *Judge) Facts(r *Result, fo *v1alpha1.Failover) (f failover.Facts, known
 	if d, ok := j.cfg.Evidence.Directives()[server]; ok && !d.RefuseNewClients {
 		f.Directive = &d
 	}
-	pop := r.Of(fo.Namespace, fo.Spec.Presence)
-	if pop == nil || pop.Subject != v1alpha1.SubjectServers || pop.RejectReason != "" {
+	group := r.Group(fo.Namespace, fo.Spec.Presence)
+	if group == nil || group.Subject != v1alpha1.SubjectServers || group.RejectReason != "" {
 		f.Forbidden = fmt.Sprintf("Namespace %s has no Presence %q for servers, or Rollcall doesn't apply it.", fo.Namespace, fo.Spec.Presence)
 		return f, true
 	}
-	policy := pop.Presence.Spec.Servers.Failover
+	policy := group.Presence.Spec.Servers.Failover
 	f.Mode, f.Rate = policy.Mode, float64(policy.ClientsPerSecond)
-	v := pop.Judgement.Verdicts[server]
+	v := group.Judgement.Verdicts[server]
 	f.State, f.Proven = v.State, v.Proven
-	rebalance := pop.Presence.Spec.Servers.Rebalance
+	rebalance := group.Presence.Spec.Servers.Rebalance
 	if fo.Trims() {
-		f.Mode, f.Surplus = v1alpha1.ModeAutomatic, pop.surplus(r, j.cfg.Failovers.Creating())
+		f.Mode, f.Surplus = v1alpha1.ModeAutomatic, group.surplusProgress(r, j.cfg.Failovers.Creating())
 		if rebalance != nil {
 			f.Rate = float64(rebalance.ClientsPerSecond)
 		}
 	}
-	f.Plan = failover.Plan{Policy: pop.plans, Brake: pop.Brake(r), Fleet: pop.Fleet, Active: pop.Active}
+	f.Plan = failover.Plan{Policy: group.planPolicy, Brake: group.Brake(r), Fleet: group.PlanServers, Active: group.ActiveMoves}
 	pod, exists := r.Pod(server)
-	diverted, out := true, pod.AcceptingValue == "false"
-	if !pop.Presence.Spec.Servers.Probe.Heartbeats() {
-		f.Service, f.NodeSweep = pop.service(server), j.cfg.Failovers.SweepOf(r.NodeFailovers, types.UID(fo.Spec.Incarnation))
-		diverted, out = pop.Diversion.CanDivertFrom(pod), pop.Diversion.IsOutOfService(pod, j.cfg.Endpoints)
+	canDivert, outOfService := true, pod.AcceptingValue == "false"
+	if !group.Presence.Spec.Servers.Probe.Heartbeats() {
+		f.Service, f.NodeSweep = group.connectionCounts(server), j.cfg.Failovers.SweepOf(r.NodeFailovers, types.UID(fo.Spec.Incarnation))
+		canDivert, outOfService = group.Diversion.CanDivertFrom(pod), group.Diversion.IsOutOfService(pod, j.cfg.Endpoints)
 	}
 	if exists && (!pod.Terminating || pod.HasLongGracePeriod) {
 		f.Sever = failover.Severing{
-			Policy: policy.Sever, Installation: j.cfg.Installation.Namespace, Port: pop.Presence.Spec.Servers.Port,
-			Node: pod.Node, PodUID: pod.UID, Divert: pop.Diversion.Mode, Out: out,
-			After: pop.SeverAfter(v), Stalled: v.StalledSince, ByMetrics: v.Reason == verdict.ReasonStalled, Restarts: policy.Restart != nil,
+			Policy: policy.Sever, Installation: j.cfg.Installation.Namespace, Port: group.Presence.Spec.Servers.Port,
+			Node: pod.Node, PodUID: pod.UID, Divert: group.Diversion.Mode, Out: outOfService,
+			After: group.SeverAfter(v), Stalled: v.StalledSince, ByMetrics: v.Reason == verdict.ReasonStalled, Restarts: policy.Restart != nil,
 			Progresses: failover.Progresses(fo), NodeFailed: r.Outages[pod.Node].Cause != "",
 		}
 	}
-	_, paused := pop.Presence.Annotations[v1alpha1.PausedAnnotation]
-	begun := failover.Begun(fo)
+	_, paused := group.Presence.Annotations[v1alpha1.PausedAnnotation]
+	isMoving := failover.Begun(fo)
 	switch {
 	case r.Pause != nil:
 		f.Forbidden = strings.TrimSuffix(fmt.Sprintf("Rollcall is paused by %s: %s", r.Pause.PausedBy, r.Pause.Reason), ": ") + "."
 	case paused:
-		f.Forbidden = "The Presence is paused. To end this, run: kubectl presence resume " + pop.Presence.Name + " -n " + pop.Presence.Namespace
+		f.Forbidden = "The Presence is paused. To end this, run: kubectl presence resume " + group.Presence.Name + " -n " + group.Presence.Namespace
 	case exists && pod.Paused:
 		f.Forbidden = "The server is paused. To end this, run: kubectl presence resume pod/" + fo.Spec.Server + " -n " + fo.Namespace
-	case !exists && !begun:
+	case !exists && !isMoving:
 		f.Forbidden = "The Presence selects no pod of this name."
 	case fo.Trims() && f.Service == nil:
 		f.Forbidden = "spec.keep doesn't work for heartbeat servers. Remove it."
 	case fo.Trims() && fo.Spec.Reason == v1alpha1.FailoverRebalance && (rebalance == nil || rebalance.Mode != v1alpha1.ModeAutomatic):
 		f.Forbidden = "The Presence no longer has servers.rebalance.mode Automatic."
-	case !diverted && !begun && !fo.Trims():
-		_, _, f.Forbidden = pop.Diversion.Condition()
-	case failover.Drains(fo) && !begun:
-		if o := older(r.Failovers, fo); o != "" {
+	case !canDivert && !isMoving && !fo.Trims():
+		_, _, f.Forbidden = group.Diversion.Condition()
+	case failover.Drains(fo) && !isMoving:
+		if o := earlierDrainName(r.Failovers, fo); o != "" {
 			f.Forbidden = "Failover " + o + " is moving the clients of this server already."
 		}
 	}
 	// Before a Failover has begun, the directive may belong to an earlier Failover with the same
 	// name.
-	if f.Forbidden == "" && (f.Directive == nil || f.Directive.Failover != fo.Namespace+"/"+fo.Name || !begun) {
-		f.Choice = choose(r, pop, fo)
+	if f.Forbidden == "" && (f.Directive == nil || f.Directive.Failover != fo.Namespace+"/"+fo.Name || !isMoving) {
+		f.Choice = chooseReceivers(r, group, fo)
 	}
 	return f, true
 }
 
-// older returns the name of an earlier Failover that is taking the same server out of service, or
+// earlierDrainName returns the name of an earlier Failover that is taking the same server out of service, or
 // "".
-func older(all []*v1alpha1.Failover, fo *v1alpha1.Failover) string {
+func earlierDrainName(all []*v1alpha1.Failover, fo *v1alpha1.Failover) string {
 	for _, o := range all {
 		if o.Namespace != fo.Namespace || o.Spec.Server != fo.Spec.Server || o.UID == fo.UID || failover.Finished(o) || !failover.Drains(o) {
 			continue
@@ -102,9 +102,9 @@ func older(all []*v1alpha1.Failover, fo *v1alpha1.Failover) string {
 	return ""
 }
 
-// choose returns the servers that receive the clients of a Failover now. These are the targets in
+// chooseReceivers returns the servers that receive the clients of a Failover now. These are the targets in
 // its spec or, if none of them can receive any, the servers that the plan finds.
-func choose(r *Result, pop *Population, fo *v1alpha1.Failover) failover.Choice {
+func chooseReceivers(r *Result, group *MemberGroup, fo *v1alpha1.Failover) failover.Choice {
 	server := fo.Namespace + "/" + fo.Spec.Server
 	clients := int(fo.Spec.Clients)
 	if clients == 0 {
@@ -113,31 +113,31 @@ func choose(r *Result, pop *Population, fo *v1alpha1.Failover) failover.Choice {
 	if fo.Spec.Count != nil {
 		clients = int(*fo.Spec.Count)
 	}
-	named := failover.Choice{
-		Rate:      pop.plans.InitialRate(string(fo.Spec.Reason)),
+	fromSpec := failover.Choice{
+		Rate:      group.planPolicy.InitialRate(string(fo.Spec.Reason)),
 		FirstWave: max(1, clients*plan.FirstWavePercent/100),
 	}
 	for _, t := range fo.Spec.Targets {
 		name := fo.Namespace + "/" + t.Server
 		if s := r.Servers[name]; s.AcceptsClients() && t.Weight > 0 {
-			named.Targets = append(named.Targets, plan.MoveTarget{Server: name, Address: s.Record.Address, Weight: int(t.Weight)})
+			fromSpec.Targets = append(fromSpec.Targets, plan.MoveTarget{Server: name, Address: s.Record.Address, Weight: int(t.Weight)})
 		}
 	}
-	if len(named.Targets) > 0 {
-		return named
+	if len(fromSpec.Targets) > 0 {
+		return fromSpec
 	}
-	fleet := slices.Clone(pop.Fleet)
-	for i := range fleet {
-		if fleet[i].Name == server {
-			fleet[i].Sessions = clients
+	servers := slices.Clone(group.PlanServers)
+	for i := range servers {
+		if servers[i].Name == server {
+			servers[i].Sessions = clients
 		}
 	}
-	m, blocked := plan.DrainMove(pop.plans, server, fleet, pop.Active)
+	m, blocked := plan.DrainMove(group.planPolicy, server, servers, group.ActiveMoves)
 	return failover.Choice{Targets: m.Targets, Rate: m.Rate, FirstWave: m.FirstWaveSize, Blocked: blocked}
 }
 
-// service counts the connections of a server and of the others of its Presence.
-func (p *Population) service(server string) *failover.Service {
+// connectionCounts counts the connections of a server and of the others of its Presence.
+func (p *MemberGroup) connectionCounts(server string) *failover.Service {
 	s := &failover.Service{Left: -1}
 	for name, e := range p.Evidence {
 		switch {

@@ -1,0 +1,76 @@
+package judge
+
+import (
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// minEvidenceSources is how many sources of evidence Rollcall needs before it acts.
+const minEvidenceSources = 2
+
+// ObserverCoverage describes whether enough agents observe the servers of a Presence.
+type ObserverCoverage struct {
+	// WantedObservers is servers.overload.observers. NodeCount is how many nodes can have an agent.
+	WantedObservers, NodeCount int
+	// UndecidableServers have fewer than two sources of evidence, so Rollcall can't act on them.
+	UndecidableServers []string
+	// UnderobservedServers have enough evidence, but more agents should observe them.
+	UnderobservedServers []string
+	// ExampleAgentCount is how many agents observe the first of UndecidableServers, or else the first of
+	// UnderobservedServers.
+	ExampleAgentCount int
+	// LimitedByClusterSize tells that some servers have fewer agents than wanted only because the cluster has no
+	// more nodes. Rollcall can act on them.
+	LimitedByClusterSize bool
+	// FilledByFallback tells that heartbeat servers and the controller observe in place of missing agents.
+	FilledByFallback bool
+}
+
+// ObserverCoverage counts the agents that observe the servers of a Presence.
+func (p *MemberGroup) ObserverCoverage(r *Result) ObserverCoverage {
+	if p.Subject != v1alpha1.SubjectServers {
+		return ObserverCoverage{}
+	}
+	spec := p.Presence.Spec.Servers
+	w := ObserverCoverage{WantedObservers: int(spec.Overload.Observers), NodeCount: len(r.Inventory.Nodes), FilledByFallback: true}
+	possible := w.NodeCount - 1
+	if !spec.Probe.Heartbeats() { // without two other agents, the agent on the server's own node observes it, too
+		possible = max(possible, min(w.NodeCount, minEvidenceSources))
+	}
+	agentCounts := map[string]int{}
+	for _, server := range p.Judgement.UnderObserved {
+		e := p.Evidence[server]
+		agents := 0
+		for _, o := range e.AssignedObservers {
+			if o.IsAgent() {
+				agents++
+			}
+		}
+		agentCounts[server] = agents
+		w.FilledByFallback = w.FilledByFallback && len(e.AssignedObservers) >= w.WantedObservers
+		sources := len(e.AssignedObservers)
+		if spec.Probe.Heartbeats() || hasKernelReport(e.Kernel) { // the second source is its record in etcd, or its severer
+			sources++
+		}
+		switch {
+		case sources < minEvidenceSources:
+			w.UndecidableServers = append(w.UndecidableServers, server)
+		case agents >= possible && (agents >= w.WantedObservers-1 || w.NodeCount <= minEvidenceSources):
+			w.LimitedByClusterSize = true
+		default:
+			w.UnderobservedServers = append(w.UnderobservedServers, server)
+		}
+	}
+	for _, servers := range [][]string{w.UnderobservedServers, w.UndecidableServers} {
+		if len(servers) > 0 {
+			w.ExampleAgentCount = agentCounts[servers[0]]
+		}
+	}
+	return w
+}
+
+// hasKernelReport tells whether the severer reports on a server.
+func hasKernelReport(k verdict.KernelObservation) bool {
+	return k.Online && k.Result != "" && k.Result != string(wire.ProbeSocketsUnreadable)
+}
