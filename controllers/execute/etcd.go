@@ -113,7 +113,7 @@ func (x *Executor) expireOrphans(ctx context.Context, t *lead.Term, e effect.Exp
 		if err != nil {
 			return nextCheckAt, err
 		}
-		offline, retention, recheckAt := orphans.Session(now, e, x.cfg.Installation.Namespace, s.Key, time.Duration(s.Session.Interval)*time.Millisecond)
+		offline, retention, recheckAt := orphans.DecideSession(now, e, x.cfg.Installation.Namespace, s.Key, time.Duration(s.Session.Interval)*time.Millisecond)
 		if !offline {
 			if nextCheckAt.IsZero() || recheckAt.Before(nextCheckAt) {
 				nextCheckAt = recheckAt

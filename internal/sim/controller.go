@@ -322,7 +322,7 @@ func (c *controller) sweep(e effect.ExpireOrphans) (next time.Time) {
 		if x.agent {
 			key = agentKey(int(x.node), int(x.half))
 		}
-		offline, _, again := orphans.Session(now, e, installation.Namespace, key, x.cfg.interval)
+		offline, _, again := orphans.DecideSession(now, e, installation.Namespace, key, x.cfg.interval)
 		switch {
 		case offline:
 			x.declareOffline()

@@ -78,11 +78,11 @@ type Core struct {
 	roster    *cluster.Inventory      `snapshot:"roster"` // nil: objects have changed
 	failovers *failover.Failovers     `snapshot:"failovers"`
 	judge     *judge.Judge            `snapshot:"judge"`
-	serving   serving.Keeper          `snapshot:"serving"`
-	nodes     nodes.Keeper            `snapshot:"nodes"`
+	serving   serving.Reconciler      `snapshot:"serving"`
+	nodes     nodes.Reconciler        `snapshot:"nodes"`
 	outages   outage.Reconciler       `snapshot:"outages"`
-	kept      checkpoint.Keeper       `snapshot:"kept"`
-	orphans   orphans.Keeper          `snapshot:"orphans"`
+	kept      checkpoint.Reconciler   `snapshot:"kept"`
+	orphans   orphans.Reconciler      `snapshot:"orphans"`
 	presence  presence.Keeper         `snapshot:"presence"`
 
 	term       int64           `snapshot:"term"`    // zero: this controller doesn't lead
@@ -105,7 +105,7 @@ func New(cfg Config, now time.Time) *Core {
 		judge: judge.New(judge.Config{
 			Evidence: book, Endpoints: endpoints, Failovers: failovers, Installation: cfg.Installation, GossipOnHostNetwork: cfg.Apart, FallbackObserver: cfg.StandIn,
 		}, now),
-		nodes:  nodes.Keeper{Installation: cfg.Installation.Namespace},
+		nodes:  nodes.Reconciler{Installation: cfg.Installation.Namespace},
 		rights: rights{}, workloads: workloads{}, duplicates: duplicates{}, agenda: agenda{},
 	}
 }
@@ -157,12 +157,12 @@ func (c *Core) Decide(now time.Time, storeAway time.Duration) Decision {
 func (c *Core) act(r *judge.Result) (wanted []effect.Effect, next time.Time) {
 	now := r.World.Now
 	statuses := presence.State{Result: r, Term: c.term, Objects: c.objects, Nodes: &c.nodes, MayNotEvict: c.rights.refused(evictPods)}
-	failedNodes := outage.State{
+	failedNodes := outage.Input{
 		Result: r, Judge: c.judge, Term: c.term, Objects: c.objects, Endpoints: c.endpoints, Failovers: c.failovers,
 		Installation: c.cfg.Installation.Namespace, DivertsInSlices: c.cfg.DivertsInSlices,
 	}
 	if c.term == 0 {
-		c.outages.Observe(failedNodes)
+		c.outages.TrackPods(failedNodes)
 		wanted, next = c.presence.Decide(statuses)
 		return append(wanted, c.succeed(r)...), next
 	}
@@ -178,7 +178,7 @@ func (c *Core) act(r *judge.Result) (wanted []effect.Effect, next time.Time) {
 	var outages outage.Decision
 	if r.World.WarmedUp {
 		outages = c.outages.Decide(failedNodes)
-		add(outages.Effects, outages.Next)
+		add(outages.Effects, outages.RequeueAt)
 	}
 	add(c.failovers.Create(now), time.Time{})
 	for _, fo := range r.Failovers {
@@ -215,10 +215,10 @@ func (c *Core) warm(r *judge.Result, outages outage.Decision) (wanted []effect.E
 	if serving.NeedsGates(r) {
 		mayGate = c.rights.may(now, gatePods, &wanted)
 	}
-	wanted = append(wanted, c.serving.Decide(serving.State{
-		Result: r, Directives: c.book.Directives(), Draining: c.failovers.Draining(), Creating: c.failovers.Creating(),
-		Workloads: c.workloads, MayGate: mayGate, Exists: c.failovers.Exists,
-		Endpoints: c.endpoints, OnFailedNodes: outages.OutOfService, Installation: c.cfg.Installation.Namespace,
+	wanted = append(wanted, c.serving.Decide(serving.Input{
+		Result: r, Directives: c.book.Directives(), PendingDrains: c.failovers.Draining(), PendingCreations: c.failovers.Creating(),
+		Workloads: c.workloads, CanSetGates: mayGate, FailoverExists: c.failovers.Exists,
+		Endpoints: c.endpoints, PodsOnFailedNodes: outages.OutOfService, Installation: c.cfg.Installation.Namespace,
 	})...)
 	wanted = append(wanted, c.admission.run(now, r.Inventory, c.endpoints)...)
 	wanted = append(wanted, c.kept.Decide(r, c.term, c.book)...)
@@ -226,16 +226,16 @@ func (c *Core) warm(r *judge.Result, outages outage.Decision) (wanted []effect.E
 		return c.book.Directives()[fo.Namespace+"/"+fo.Spec.Server].Failover == fo.Namespace+"/"+fo.Name
 	})...)
 	wanted = append(wanted, c.failovers.Prune(r.NodeFailovers, func(fo *v1alpha1.Failover) bool { return !failover.Returned(fo) })...)
-	s := nodes.State{Result: r, Term: c.term, Pods: c.objects.Pods}
+	s := nodes.Input{Result: r, Term: c.term, Pods: c.objects.Pods}
 	if nodes.WantsTaints(r) {
-		s.MayTaint = c.rights.may(now, taintNodes, &wanted)
-		s.Refused = c.rights.refused(taintNodes)
+		s.CanTaint = c.rights.may(now, taintNodes, &wanted)
+		s.TaintDenied = c.rights.refused(taintNodes)
 	}
-	if c.nodes.NeedsMarks(r) {
-		s.MayMark = c.rights.may(now, markNodes, &wanted)
+	if c.nodes.NeedsConditionUpdates(r) {
+		s.CanSetCondition = c.rights.may(now, markNodes, &wanted)
 	}
 	effects, next := c.nodes.Decide(s)
-	lost, again := c.orphans.Decide(orphans.State{Result: r, Term: c.term, Rewound: c.rewound, Pod: c.pod})
+	lost, again := c.orphans.Decide(orphans.Input{Result: r, Term: c.term, DataLostAt: c.rewound, LookupPod: c.pod})
 	return slices.Concat(wanted, effects, lost), timing.Earliest(next, again)
 }
 
@@ -310,9 +310,9 @@ func (c *Core) done(now time.Time, r effect.Result) wake {
 		c.presence.Wrote(of, r)
 		return later
 	case effect.ListServerInstances:
-		c.orphans.Read(now, r, func(name string) evidence.ServerInfo { return c.book.Server(now, name) })
+		c.orphans.HandleListResult(now, r, func(name string) evidence.ServerInfo { return c.book.Server(now, name) })
 	case effect.ExpireOrphans:
-		if c.orphans.Swept(now, of, r) {
+		if c.orphans.HandleExpireResult(now, of, r) {
 			c.book.ClearSessions(of.Server, of.Incarnation)
 		}
 	case effect.CheckPermission:
@@ -328,12 +328,12 @@ func (c *Core) done(now time.Time, r effect.Result) wake {
 	case effect.UpdateTaint:
 		c.rights.doubt(taintNodes, r)
 		if r.Confirmed {
-			c.events = append(c.events, nodes.Tainted(of)...)
+			c.events = append(c.events, nodes.TaintEvents(of)...)
 		}
 	case effect.EvictPod:
 		c.rights.doubt(evictPods, r)
 		if r.Confirmed {
-			c.events = append(c.events, serving.Evicted(of))
+			c.events = append(c.events, serving.EvictedEvent(of))
 		}
 	}
 	return soon

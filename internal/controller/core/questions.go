@@ -98,9 +98,9 @@ func (w workloads) answered(now time.Time, of effect.ReadWorkloadSelector, a eff
 	}
 }
 
-// Binds tells whether a workload would lose a pod whose label changes. read is false while its
+// RequiresLabel tells whether a workload would lose a pod whose label changes. read is false while its
 // selector isn't known.
-func (w workloads) Binds(uid types.UID) (binds, read bool) {
+func (w workloads) RequiresLabel(uid types.UID) (binds, read bool) {
 	is, known := w[uid]
 	return is.binds, known
 }

@@ -1,5 +1,5 @@
-// Package checkpoint decides what a leader writes into etcd for its successors: which observers stand
-// in for missing agents, which servers should get clients back, and how often servers fail.
+// Package checkpoint decides what a leader writes into etcd for the next leader: which fallback observers
+// replace missing agents, which servers should get clients back, and how often servers fail.
 package checkpoint
 
 import (
@@ -14,71 +14,74 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// patience is how long agents may be missing before other observers stand in for them. After an
+// fallbackDelay is how long agents may be missing before fallback observers replace them. After an
 // installation or a restart of a node, the agents usually start soon.
-const patience = 5 * time.Second
+const fallbackDelay = 5 * time.Second
 
-// Keeper remembers how long agents have been missing.
-type Keeper struct {
-	few  map[string]time.Time `snapshot:"few"` // by server
-	term int64                `snapshot:"term"`
+// Reconciler keeps the checkpoint records in etcd up to date. It remembers how long agents have been missing.
+type Reconciler struct {
+	underobservedSince map[string]time.Time `snapshot:"few"` // by server
+	term               int64                `snapshot:"term"`
 }
 
 // Decide returns what to change in etcd now.
-func (k *Keeper) Decide(r *judge.Result, term int64, book *evidence.Cache) []effect.Effect {
-	if k.few == nil || k.term != term {
-		k.few, k.term = map[string]time.Time{}, term
+func (k *Reconciler) Decide(r *judge.Result, term int64, cache *evidence.Cache) []effect.Effect {
+	if k.underobservedSince == nil || k.term != term {
+		k.underobservedSince, k.term = map[string]time.Time{}, term
 	}
-	return slices.Concat(k.assignments(r, book.Assignments()), due(r, book.PendingFailbacks()), penalties(r, book.Penalties()))
+	return slices.Concat(k.syncAssignments(r, cache.Assignments()), clearFailbacks(r, cache.PendingFailbacks()), syncPenalties(r, cache.Penalties()))
 }
 
-// assignments assigns stand-ins to the servers that too few agents can observe.
-func (k *Keeper) assignments(r *judge.Result, now map[string]record.FallbackAssignment) (effects []effect.Effect) {
-	maps.DeleteFunc(k.few, func(server string, _ time.Time) bool { _, few := r.Assignments[server]; return !few })
+// syncAssignments assigns fallback observers to the servers that too few agents can observe.
+func (k *Reconciler) syncAssignments(r *judge.Result, stored map[string]record.FallbackAssignment) (effects []effect.Effect) {
+	maps.DeleteFunc(k.underobservedSince, func(server string, _ time.Time) bool {
+		_, underobserved := r.Assignments[server]
+		return !underobserved
+	})
 	for server, wanted := range r.Assignments {
-		if _, waits := k.few[server]; !waits {
-			k.few[server] = r.World.Now
+		if _, tracked := k.underobservedSince[server]; !tracked {
+			k.underobservedSince[server] = r.World.Now
 		}
-		is, exists := now[server]
+		current, exists := stored[server]
 		switch {
-		case exists && is.Term == k.term && same(is, wanted):
-		case !exists && (len(wanted.Observers) == 0 || r.World.Now.Sub(k.few[server]) < patience):
+		case exists && current.Term == k.term && equalAssignments(current, wanted):
+		case !exists && (len(wanted.Observers) == 0 || r.World.Now.Sub(k.underobservedSince[server]) < fallbackDelay):
 		default:
 			effects = append(effects, effect.PutCheckpoint{Server: server, Assignment: &wanted})
 		}
 	}
-	for server := range now {
-		if _, few := r.Assignments[server]; !few {
+	for server := range stored {
+		if _, underobserved := r.Assignments[server]; !underobserved {
 			effects = append(effects, effect.DeleteCheckpoint{Server: server, Kind: effect.CheckpointAssignment})
 		}
 	}
 	return effects
 }
 
-func same(a, b record.FallbackAssignment) bool {
+func equalAssignments(a, b record.FallbackAssignment) bool {
 	return a.Address == b.Address && a.AnswerTime == b.AnswerTime && a.Window == b.Window && slices.Equal(a.Observers, b.Observers)
 }
 
-// due deletes the records of servers that have got their clients back, or won't get any.
-func due(r *judge.Result, now map[string]record.PendingFailback) (effects []effect.Effect) {
-	paid := map[string]bool{}
+// clearFailbacks deletes the records of servers that have got their clients back, or won't get any.
+func clearFailbacks(r *judge.Result, stored map[string]record.PendingFailback) (effects []effect.Effect) {
+	cleared := map[string]bool{}
 	for _, p := range r.Groups {
 		for _, server := range p.FailbackCleared {
-			paid[server] = true
+			cleared[server] = true
 		}
 	}
-	for server := range now {
-		if _, exists := r.Pod(server); !exists || paid[server] {
+	for server := range stored {
+		if _, exists := r.Pod(server); !exists || cleared[server] {
 			effects = append(effects, effect.DeleteCheckpoint{Server: server, Kind: effect.CheckpointPendingFailback})
 		}
 	}
 	return effects
 }
 
-// penalties stores how often servers have failed. It deletes a penalty when it has expired, or
+// syncPenalties stores how often servers have failed. It deletes a penalty when it has expired, or
 // when no Presence selects the server.
-func penalties(r *judge.Result, now map[string]record.FlapPenalty) (effects []effect.Effect) {
-	spent := maps.Clone(now)
+func syncPenalties(r *judge.Result, stored map[string]record.FlapPenalty) (effects []effect.Effect) {
+	expired := maps.Clone(stored)
 	for _, p := range r.Groups {
 		if p.Subject != v1alpha1.SubjectServers {
 			continue
@@ -87,8 +90,8 @@ func penalties(r *judge.Result, now map[string]record.FlapPenalty) (effects []ef
 			if v.PenaltyExpired(r.World.Now) {
 				continue
 			}
-			delete(spent, server)
-			if is, exists := now[server]; exists && is.Value == v.Penalty && is.FailedAt.Equal(v.PenaltyAt) && is.SuppressedUntil.Equal(v.SuppressedUntil) {
+			delete(expired, server)
+			if current, exists := stored[server]; exists && current.Value == v.Penalty && current.FailedAt.Equal(v.PenaltyAt) && current.SuppressedUntil.Equal(v.SuppressedUntil) {
 				continue
 			}
 			effects = append(effects, effect.PutCheckpoint{Server: server, Penalty: &record.FlapPenalty{
@@ -96,7 +99,7 @@ func penalties(r *judge.Result, now map[string]record.FlapPenalty) (effects []ef
 			}})
 		}
 	}
-	for server := range spent {
+	for server := range expired {
 		effects = append(effects, effect.DeleteCheckpoint{Server: server, Kind: effect.CheckpointPenalty})
 	}
 	return effects

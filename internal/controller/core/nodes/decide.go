@@ -22,72 +22,72 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// Node is what a decision about one node depends on.
-type Node struct {
+// TaintInput is what the decision about the taint of one node depends on.
+type TaintInput struct {
 	Name    string
 	Verdict verdict.Verdict
-	// Wanted tells that a Presence wants the node tainted once it was Dead for the time After.
-	// Silent is how long it has been Dead without a break.
-	Wanted        bool
-	After, Silent time.Duration
-	// Exempt tells that a person's annotation excludes the node.
+	// TaintEnabled is true if a Presence wants the node tainted once it has been Dead for TaintAfter. DeadFor
+	// is how long it has been Dead without a break.
+	TaintEnabled        bool
+	TaintAfter, DeadFor time.Duration
+	// Exempt is true if a user's annotation excludes the node.
 	Exempt bool
-	// Tainted tells that the node has the taint, and Ours that this installation has added it.
-	// Claimed tells that the node's annotation says so, whether or not there is a taint.
-	Tainted, Ours, Claimed bool
+	// Tainted is true if the node has the taint, and TaintedByUs if this installation has added it.
+	// AnnotatedByUs is true if the node's annotation names this installation, whether or not there is a
+	// taint.
+	Tainted, TaintedByUs, AnnotatedByUs bool
 }
 
-// Decision is what to do now.
-type Decision struct {
-	// Put are the nodes to taint. Take are the nodes that lose their taint.
-	Put, Take []string
-	// Disown are the nodes whose annotation wrongly names this installation. Rollcall removes the
-	// annotation. Otherwise the next taint that somebody else adds would count as ours.
-	Disown []string
-	// Held are dead nodes that aren't tainted, because too many are already.
-	Held []string
+// TaintDecision lists the nodes to change now.
+type TaintDecision struct {
+	AddTaint, RemoveTaint []string
+	// RemoveAnnotation are the nodes whose annotation wrongly names this installation. If it stayed, the next
+	// taint that a user or another tool adds would count as ours.
+	RemoveAnnotation []string
+	// OverLimit are dead nodes that aren't tainted, because too many nodes are tainted already.
+	OverLimit []string
 }
 
-// Limit is how many nodes of a cluster may be tainted at once: as many as may fail before failover
+// MaxTaintedNodes is how many nodes of a cluster may be tainted at once: as many as may fail before failover
 // stops.
-func Limit(nodes int) int { return max(1, verdict.MaxFailedPercent*nodes/100) }
+func MaxTaintedNodes(nodes int) int { return max(1, verdict.MaxFailedPercent*nodes/100) }
 
-// Decide decides about all nodes of the cluster.
-func Decide(now time.Time, nodes []Node, brake verdict.Brake) Decision {
-	var d Decision
+// DecideTaints decides which nodes of the cluster get or lose the taint.
+func DecideTaints(now time.Time, nodes []TaintInput, brake verdict.Brake) TaintDecision {
+	var d TaintDecision
 	if brake.Frozen || now.Before(brake.HoldUntil) {
 		return d
 	}
 	nodes = slices.Clone(nodes)
-	slices.SortFunc(nodes, func(a, b Node) int { return strings.Compare(a.Name, b.Name) })
-	out := 0
+	slices.SortFunc(nodes, func(a, b TaintInput) int { return strings.Compare(a.Name, b.Name) })
+	tainted := 0
 	for _, n := range nodes {
 		switch {
 		case !n.Tainted:
-		case n.Ours && !n.Exempt && (!n.Wanted || lives(n.Verdict.State)):
-			d.Take = append(d.Take, n.Name)
+		case n.TaintedByUs && !n.Exempt && (!n.TaintEnabled || isRunningOrLeft(n.Verdict.State)):
+			d.RemoveTaint = append(d.RemoveTaint, n.Name)
 		default:
-			out++
+			tainted++
 		}
 	}
 	for _, n := range nodes {
 		switch {
-		case n.Tainted || n.Exempt || !n.Wanted || n.Verdict.State != verdict.Dead || !n.Verdict.Proven || n.Silent < n.After:
-		case out >= Limit(len(nodes)):
-			d.Held = append(d.Held, n.Name)
+		case n.Tainted || n.Exempt || !n.TaintEnabled || n.Verdict.State != verdict.Dead || !n.Verdict.Proven || n.DeadFor < n.TaintAfter:
+		case tainted >= MaxTaintedNodes(len(nodes)):
+			d.OverLimit = append(d.OverLimit, n.Name)
 		default:
-			out++
-			d.Put = append(d.Put, n.Name)
+			tainted++
+			d.AddTaint = append(d.AddTaint, n.Name)
 			continue // the new taint makes the annotation right
 		}
-		if n.Claimed && !n.Ours && !n.Exempt {
-			d.Disown = append(d.Disown, n.Name)
+		if n.AnnotatedByUs && !n.TaintedByUs && !n.Exempt {
+			d.RemoveAnnotation = append(d.RemoveAnnotation, n.Name)
 		}
 	}
 	return d
 }
 
-// lives tells whether a node runs, or has left on purpose.
-func lives(s verdict.State) bool {
+// isRunningOrLeft tells whether a node runs, or has left on purpose.
+func isRunningOrLeft(s verdict.State) bool {
 	return s == verdict.Alive || s == verdict.Isolated || s == verdict.AgentDown || s == verdict.Left
 }

@@ -10,125 +10,127 @@ import (
 )
 
 const (
-	// settle is how long after the taint more pods may still be evicted.
-	settle = 2 * time.Second
-	// named is how many pods a message names.
-	named = 3
+	// evictionPeriod is how long after the taint more pods may still be evicted.
+	evictionPeriod = 2 * time.Second
+	// maxListedPods is how many pods a message names.
+	maxListedPods = 3
 )
 
-// Pod is a pod that its workload recreates elsewhere. Pods of a DaemonSet and pods without a
-// workload aren't recreated elsewhere.
-type Pod struct {
+// ManagedPod is a pod that its workload recreates on another node. That excludes pods of a DaemonSet and pods
+// without a workload.
+type ManagedPod struct {
 	UID  string `snapshot:"UID"`
 	Name string `snapshot:"Name"` // "namespace/name"
-	// Owner is the UID of its workload, and OwnerKind the kind.
-	Owner     string `snapshot:"Owner"`
-	OwnerKind string `snapshot:"OwnerKind"`
-	Node      string `snapshot:"Node"`
-	Ready     bool   `snapshot:"Ready"`
-	// Terminating tells that the pod is being deleted.
-	Terminating bool `snapshot:"Terminating"`
-	// Created is in whole seconds, by the API server's clock.
-	Created time.Time `snapshot:"Created"`
+	// OwnerUID and OwnerKind identify the pod's workload.
+	OwnerUID    string `snapshot:"Owner"`
+	OwnerKind   string `snapshot:"OwnerKind"`
+	Node        string `snapshot:"Node"`
+	Ready       bool   `snapshot:"Ready"`
+	Terminating bool   `snapshot:"Terminating"`
+	// CreatedAt is in whole seconds, by the API server's clock.
+	CreatedAt time.Time `snapshot:"Created"`
 }
 
 // Evacuation counts the pods of one tainted node that run elsewhere by now.
 type Evacuation struct {
-	Node string `snapshot:"Node"`
-	// Since is when the node was tainted.
-	Since time.Time `snapshot:"Since"`
+	Node      string    `snapshot:"Node"`
+	TaintedAt time.Time `snapshot:"Since"`
 
-	// evicted are the pods that were deleted because of the taint.
-	evicted   map[string]Pod `snapshot:"evicted"`
-	elsewhere int            `snapshot:"elsewhere"`
-	waiting   []string       `snapshot:"waiting"`
-	// reached is when elsewhere last changed.
-	reached time.Time `snapshot:"reached"`
+	// evictedPods are the pods that were deleted because of the taint.
+	evictedPods    map[string]ManagedPod `snapshot:"evicted"`
+	replacedCount  int                   `snapshot:"elsewhere"`
+	unreplacedPods []string              `snapshot:"waiting"`
+	// lastReplacedAt is when replacedCount last changed.
+	lastReplacedAt time.Time `snapshot:"reached"`
 }
 
-// NewEvacuation begins to count the pods of a node that was tainted at a time.
-func NewEvacuation(node string, since time.Time) *Evacuation {
-	return &Evacuation{Node: node, Since: since, evicted: map[string]Pod{}}
+// NewEvacuation begins to count the pods of a tainted node.
+func NewEvacuation(node string, taintedAt time.Time) *Evacuation {
+	return &Evacuation{Node: node, TaintedAt: taintedAt, evictedPods: map[string]ManagedPod{}}
 }
 
-// Observe updates all evacuations. A deleted pod runs elsewhere if its workload has created
+// UpdateEvacuations updates all evacuations. A deleted pod runs elsewhere if its workload has created
 // another pod since, which is ready on another node. Each new pod replaces one deleted pod.
 // Pods of the node that was tainted first are replaced first. If a new pod is deleted later,
 // the old pod still counts as replaced, and the new one needs a replacement itself.
-func Observe(now time.Time, all []*Evacuation, pods []Pod) {
-	instead := map[string][]Pod{} // by owner
+func UpdateEvacuations(now time.Time, all []*Evacuation, pods []ManagedPod) {
+	replacements := map[string][]ManagedPod{} // by owner
 	for _, p := range pods {
 		if p.Ready && !p.Terminating {
-			instead[p.Owner] = append(instead[p.Owner], p)
+			replacements[p.OwnerUID] = append(replacements[p.OwnerUID], p)
 		}
 	}
 	for _, e := range all {
 		for _, p := range pods {
 			if p.Node == e.Node && p.Terminating {
-				e.evicted[p.UID] = p
+				e.evictedPods[p.UID] = p
 			}
 		}
-		for _, p := range e.evicted {
-			instead[p.Owner] = append(instead[p.Owner], p)
+		for _, p := range e.evictedPods {
+			replacements[p.OwnerUID] = append(replacements[p.OwnerUID], p)
 		}
 	}
-	for _, made := range instead {
-		slices.SortFunc(made, func(a, b Pod) int { return cmp.Or(a.Created.Compare(b.Created), strings.Compare(a.UID, b.UID)) })
+	for _, candidates := range replacements {
+		slices.SortFunc(candidates, func(a, b ManagedPod) int {
+			return cmp.Or(a.CreatedAt.Compare(b.CreatedAt), strings.Compare(a.UID, b.UID))
+		})
 	}
-	oldest := func(a, b *Evacuation) int { return cmp.Or(a.Since.Compare(b.Since), strings.Compare(a.Node, b.Node)) }
+	oldest := func(a, b *Evacuation) int {
+		return cmp.Or(a.TaintedAt.Compare(b.TaintedAt), strings.Compare(a.Node, b.Node))
+	}
 	for _, e := range slices.SortedFunc(slices.Values(all), oldest) {
-		e.tally(now, instead)
+		e.matchReplacements(now, replacements)
 	}
 }
 
-// tally finds the pods that replace those of this node.
-func (e *Evacuation) tally(now time.Time, instead map[string][]Pod) {
-	left := slices.SortedFunc(maps.Values(e.evicted), func(a, b Pod) int { return strings.Compare(a.Name, b.Name) })
-	elsewhere := 0
-	e.waiting = e.waiting[:0]
-	for _, p := range left {
-		i := slices.IndexFunc(instead[p.Owner], func(other Pod) bool {
-			return other.Node != e.Node && !other.Created.Before(e.Since.Truncate(time.Second))
+// matchReplacements finds the pods that replace those of this node.
+func (e *Evacuation) matchReplacements(now time.Time, replacements map[string][]ManagedPod) {
+	evicted := slices.SortedFunc(maps.Values(e.evictedPods), func(a, b ManagedPod) int { return strings.Compare(a.Name, b.Name) })
+	replaced := 0
+	e.unreplacedPods = e.unreplacedPods[:0]
+	for _, p := range evicted {
+		i := slices.IndexFunc(replacements[p.OwnerUID], func(other ManagedPod) bool {
+			return other.Node != e.Node && !other.CreatedAt.Before(e.TaintedAt.Truncate(time.Second))
 		})
 		if i >= 0 {
-			instead[p.Owner] = slices.Delete(instead[p.Owner], i, i+1)
-			elsewhere++
+			replacements[p.OwnerUID] = slices.Delete(replacements[p.OwnerUID], i, i+1)
+			replaced++
 			continue
 		}
-		e.waiting = append(e.waiting, fmt.Sprintf("%s (%s)", p.Name, p.OwnerKind))
+		e.unreplacedPods = append(e.unreplacedPods, fmt.Sprintf("%s (%s)", p.Name, p.OwnerKind))
 	}
-	if elsewhere != e.elsewhere {
-		e.elsewhere, e.reached = elsewhere, now
+	if replaced != e.replacedCount {
+		e.replacedCount, e.lastReplacedAt = replaced, now
 	}
 }
 
-// Pods is how many pods were deleted.
-func (e *Evacuation) Pods() int { return len(e.evicted) }
+// EvictedCount returns how many pods were deleted because of the taint.
+func (e *Evacuation) EvictedCount() int { return len(e.evictedPods) }
 
-// Elsewhere is how many of them have been replaced.
-func (e *Evacuation) Elsewhere() int { return e.elsewhere }
+// ReplacedCount returns how many evicted pods have been replaced.
+func (e *Evacuation) ReplacedCount() int { return e.replacedCount }
 
-// Took is how long it took until all pods ran elsewhere. It is false while some don't, or while
-// more may be deleted.
-func (e *Evacuation) Took(now time.Time) (time.Duration, bool) {
-	if len(e.evicted) == 0 || e.elsewhere < len(e.evicted) || now.Sub(e.Since) < settle {
+// Duration returns how long it took until all pods ran elsewhere. It returns false while some don't, or while
+// more may be evicted.
+func (e *Evacuation) Duration(now time.Time) (time.Duration, bool) {
+	if len(e.evictedPods) == 0 || e.replacedCount < len(e.evictedPods) || now.Sub(e.TaintedAt) < evictionPeriod {
 		return 0, false
 	}
-	return e.reached.Sub(e.Since), true
+	return e.lastReplacedAt.Sub(e.TaintedAt), true
 }
 
 // Message names the pods that don't run elsewhere yet. It is empty if all do.
 func (e *Evacuation) Message() string {
-	if len(e.waiting) == 0 {
+	if len(e.unreplacedPods) == 0 {
 		return ""
 	}
-	first := e.waiting[:min(len(e.waiting), named)]
+	first := e.unreplacedPods[:min(len(e.unreplacedPods), maxListedPods)]
 	more := ""
-	if n := len(e.waiting) - len(first); n > 0 {
+	if n := len(e.unreplacedPods) - len(first); n > 0 {
 		more = fmt.Sprintf(" and %d more", n)
 	}
 	text := "Not running elsewhere yet: " + strings.Join(first, ", ") + more + "."
-	if slices.ContainsFunc(e.waiting, func(s string) bool { return strings.HasSuffix(s, "(StatefulSet)") }) {
+	if slices.ContainsFunc(e.unreplacedPods, func(s string) bool { return strings.HasSuffix(s, "(StatefulSet)") }) {
 		text += " A StatefulSet recreates a pod only when the old one is gone. Turn the node off, then taint it node.kubernetes.io/out-of-service."
 	}
 	return text

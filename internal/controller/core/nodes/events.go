@@ -10,26 +10,27 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 )
 
-// Tainted returns the Event that announces a changed taint. There is none if no Presence wants it.
-func Tainted(e effect.UpdateTaint) []effect.Effect {
+// TaintEvents returns the Event that announces a changed taint. There is none if no Presence requests the
+// taint.
+func TaintEvents(e effect.UpdateTaint) []effect.Effect {
 	event := effect.Event{Regarding: e.Presence, Related: effect.ObjectRef{Kind: "Node", Name: e.Node}}
 	switch {
 	case e.Presence.Name == "":
 		return nil
 	case e.Op == effect.TaintAdd:
 		event.Type, event.Reason, event.Action = corev1.EventTypeWarning, "NodeTainted", "Taint"
-		event.Note = fmt.Sprintf("%s is dead and was tainted %s:NoExecute: %s", e.Node, v1alpha1.UnreachableTaint, quote(e.Verdict.Message))
+		event.Note = fmt.Sprintf("%s is dead and was tainted %s:NoExecute: %s", e.Node, v1alpha1.UnreachableTaint, truncate(e.Verdict.Message))
 	case e.Op == effect.TaintRemove:
 		event.Type, event.Reason, event.Action = corev1.EventTypeNormal, "NodeUntainted", "Untaint"
-		event.Note = fmt.Sprintf("%s is %s again, and its taint was removed: %s", e.Node, e.Verdict.State, quote(e.Verdict.Message))
+		event.Note = fmt.Sprintf("%s is %s again, and its taint was removed: %s", e.Node, e.Verdict.State, truncate(e.Verdict.Message))
 	default:
 		return nil
 	}
 	return []effect.Effect{event}
 }
 
-// podsElsewhere announces that all pods of a tainted node run elsewhere.
-func podsElsewhere(presence effect.ObjectRef, node string, pods int, took time.Duration) effect.Event {
+// podsElsewhereEvent announces that all pods of a tainted node run elsewhere.
+func podsElsewhereEvent(presence effect.ObjectRef, node string, pods int, took time.Duration) effect.Event {
 	text := fmt.Sprintf("%d pods", pods)
 	if pods == 1 {
 		text = "1 pod"

@@ -21,145 +21,146 @@ import (
 )
 
 const (
-	// Every is how often the controller looks for lost servers.
-	Every = time.Second
-	// again is the longest time between two checks of a server's clients. It is also the time
+	// CheckInterval is how often the controller looks for lost servers.
+	CheckInterval = time.Second
+	// resyncInterval is the longest time between two checks of a server's clients. It is also the time
 	// between two requests to etcd for the servers that have clients on record.
-	again = 30 * time.Second
+	resyncInterval = 30 * time.Second
 	// AgentGrace is ClientPolicy.GracePeriod for agents. They reconnect faster than clients.
 	AgentGrace = 500 * time.Millisecond
 	// defaultGrace is ClientPolicy.GracePeriod for clients whose Presence is gone.
 	defaultGrace = 5 * time.Second
 )
 
-// State is what a decision depends on.
-type State struct {
+// Input is what a decision depends on.
+type Input struct {
 	Result *judge.Result
 	Term   int64
-	// Rewound is when etcd last turned out to have lost data. It is zero if it never has.
-	Rewound time.Time
-	// Pod finds a server's pod, whether or not a Presence selects it. It is nil if the pod is gone.
-	Pod func(server string) *cluster.Pod
+	// DataLostAt is when etcd last turned out to have lost data. It is zero if it never has.
+	DataLostAt time.Time
+	// LookupPod finds a server's pod, whether or not a Presence selects it. It is nil if the pod is gone.
+	LookupPod func(server string) *cluster.Pod
 }
 
-// Keeper remembers the server processes that may still have clients on record in etcd.
-type Keeper struct {
-	lives  map[record.ServerInstance]*finding `snapshot:"lives"`
-	looked time.Time                          `snapshot:"looked"` // when Decide last looked for lost servers
-	// read is when lives was last read from etcd. In a new term, and after etcd has lost data,
-	// the Keeper starts again.
-	read    time.Time `snapshot:"read"`
-	term    int64     `snapshot:"term"`
-	rewound time.Time `snapshot:"rewound"`
-	// mute is the last time at which a server without a record may still have served clients.
-	mute    time.Time       `snapshot:"mute"`
-	effects []effect.Effect `snapshot:"effects"`
+// Reconciler decides when to expire the clients of lost servers. It remembers the server instances that may
+// still have client sessions in etcd.
+type Reconciler struct {
+	instances   map[record.ServerInstance]*instanceState `snapshot:"lives"`
+	lastCheckAt time.Time                                `snapshot:"looked"` // when Decide last looked for lost servers
+	// lastListAt is when the instances were last listed from etcd. The Reconciler starts again in a new term,
+	// and after etcd has lost data.
+	lastListAt time.Time `snapshot:"read"`
+	term       int64     `snapshot:"term"`
+	dataLostAt time.Time `snapshot:"rewound"`
+	// lastUnregisteredAt is the last time at which a server without a record may still have served clients.
+	lastUnregisteredAt time.Time       `snapshot:"mute"`
+	effects            []effect.Effect `snapshot:"effects"`
 }
 
-// finding is what is known of one process of a server.
-type finding struct {
-	noticed time.Time `snapshot:"noticed"` // when this controller first heard of it
-	lost    time.Time `snapshot:"lost"`    // zero: it isn't
-	next    time.Time `snapshot:"next"`    // when to look at its clients; zero: never
-	// frozen tells that failover was stopped when the controller last looked at its clients.
-	frozen bool `snapshot:"frozen"`
+// instanceState is what is known of one server instance.
+type instanceState struct {
+	firstSeenAt time.Time `snapshot:"noticed"`
+	lostAt      time.Time `snapshot:"lost"` // zero while the instance isn't lost
+	nextCheckAt time.Time `snapshot:"next"` // when to check its clients; zero means never
+	// wasFrozen is true if failover was stopped when the controller last checked the instance's clients.
+	wasFrozen bool `snapshot:"frozen"`
 }
 
 // Decide returns what to do, and when to decide again.
-func (k *Keeper) Decide(s State) ([]effect.Effect, time.Time) {
+func (k *Reconciler) Decide(s Input) ([]effect.Effect, time.Time) {
 	now := s.Result.World.Now
-	if k.lives == nil || k.term != s.Term || !k.rewound.Equal(s.Rewound) {
-		*k = Keeper{lives: map[record.ServerInstance]*finding{}, term: s.Term, rewound: s.Rewound}
+	if k.instances == nil || k.term != s.Term || !k.dataLostAt.Equal(s.DataLostAt) {
+		*k = Reconciler{instances: map[record.ServerInstance]*instanceState{}, term: s.Term, dataLostAt: s.DataLostAt}
 	}
-	if now.Sub(k.looked) < Every {
-		return k.effects, k.looked.Add(Every)
+	if now.Sub(k.lastCheckAt) < CheckInterval {
+		return k.effects, k.lastCheckAt.Add(CheckInterval)
 	}
-	k.looked, k.effects = now, nil
-	if now.Sub(k.read) >= again {
+	k.lastCheckAt, k.effects = now, nil
+	if now.Sub(k.lastListAt) >= resyncInterval {
 		k.effects = append(k.effects, effect.ListServerInstances{})
 	}
 	for name, server := range s.Result.Servers {
 		if server.Known && !server.IsService {
-			k.notice(record.ServerInstance{Server: name, Incarnation: server.Record.Incarnation}, now)
+			k.trackInstance(record.ServerInstance{Server: name, Incarnation: server.Record.Incarnation}, now)
 		}
 	}
-	for l, f := range k.lives {
-		since, mute := lost(l, f.noticed, s.Result.Servers[l.Server], s.Pod(l.Server), s.Result.ServerVerdict(l.Server))
-		if mute {
-			k.mute = now
+	for l, f := range k.instances {
+		since, unregistered := instanceLostAt(l, f.firstSeenAt, s.Result.Servers[l.Server], s.LookupPod(l.Server), s.Result.ServerVerdict(l.Server))
+		if unregistered {
+			k.lastUnregisteredAt = now
 		}
-		if since.IsZero() != f.lost.IsZero() {
-			f.lost, f.next = since, since
+		if since.IsZero() != f.lostAt.IsZero() {
+			f.lostAt, f.nextCheckAt = since, since
 		}
 	}
-	// A client may have reached another server that couldn't tell etcd yet: while etcd was down,
-	// after it lost data, or while that server had no connection to it. Give it more time.
-	from := timing.Latest(timing.Latest(s.Result.World.StoreRecoveredAt, k.rewound), k.mute)
+	// A client may have reached another server that couldn't write to etcd yet: while etcd was down, after it
+	// lost data, or while that server had no connection to it. Give the client more time.
+	graceStart := timing.Latest(timing.Latest(s.Result.World.StoreRecoveredAt, k.dataLostAt), k.lastUnregisteredAt)
 	var policies map[string]effect.ClientPolicy
-	for l, f := range k.lives {
-		if f.next.IsZero() {
+	for l, f := range k.instances {
+		if f.nextCheckAt.IsZero() {
 			continue
 		}
 		brake := brakeOf(s.Result, l.Server)
-		if resumed := f.frozen && !brake.Frozen; now.Before(f.next) && !resumed {
+		if resumed := f.wasFrozen && !brake.Frozen; now.Before(f.nextCheckAt) && !resumed {
 			continue
 		}
 		if policies == nil {
-			policies = policiesOf(s.Result)
+			policies = clientPolicies(s.Result)
 		}
-		moving, moved := progress(s.Result.Failovers, l.Server)
+		moving, failoverEndedAt := failoverActivity(s.Result.Failovers, l.Server)
 		k.effects = append(k.effects, effect.ExpireOrphans{
-			Server: l.Server, Incarnation: l.Incarnation, ServerLostAt: f.lost, GraceStart: timing.Latest(f.lost, from),
-			FailoverActive: moving, FailoverEndedAt: moved, Brake: brake, Policies: policies,
+			Server: l.Server, Incarnation: l.Incarnation, ServerLostAt: f.lostAt, GraceStart: timing.Latest(f.lostAt, graceStart),
+			FailoverActive: moving, FailoverEndedAt: failoverEndedAt, Brake: brake, Policies: policies,
 		})
 	}
-	return k.effects, now.Add(Every)
+	return k.effects, now.Add(CheckInterval)
 }
 
-func (k *Keeper) notice(l record.ServerInstance, now time.Time) {
-	if k.lives[l] == nil {
-		k.lives[l] = &finding{noticed: now}
+func (k *Reconciler) trackInstance(l record.ServerInstance, now time.Time) {
+	if k.instances[l] == nil {
+		k.instances[l] = &instanceState{firstSeenAt: now}
 	}
 }
 
-// Read applies the result of ReadLives.
-func (k *Keeper) Read(now time.Time, r effect.Result, servers func(name string) evidence.ServerInfo) {
-	if r.Failed() || k.lives == nil {
+// HandleListResult applies the result of ListServerInstances.
+func (k *Reconciler) HandleListResult(now time.Time, r effect.Result, servers func(name string) evidence.ServerInfo) {
+	if r.Failed() || k.instances == nil {
 		return
 	}
-	k.read, k.looked = now, time.Time{}
+	k.lastListAt, k.lastCheckAt = now, time.Time{}
 	found := map[record.ServerInstance]bool{}
 	for _, l := range r.ServerInstances {
 		found[l] = true
-		k.notice(l, now)
+		k.trackInstance(l, now)
 	}
-	maps.DeleteFunc(k.lives, func(l record.ServerInstance, _ *finding) bool {
+	maps.DeleteFunc(k.instances, func(l record.ServerInstance, _ *instanceState) bool {
 		return !found[l] && servers(l.Server).Record.Incarnation != l.Incarnation
 	})
 }
 
-// Swept applies the result of Sweep. It tells whether no client is left.
-func (k *Keeper) Swept(now time.Time, of effect.ExpireOrphans, r effect.Result) (empty bool) {
-	// Otherwise the next decision would repeat it at once. Decide has returned the old slice, so that must stay
-	// as it is.
-	k.effects = slices.DeleteFunc(slices.Clone(k.effects), func(e effect.Effect) bool { return e.Key() == of.Key() })
-	f := k.lives[record.ServerInstance{Server: of.Server, Incarnation: of.Incarnation}]
+// HandleExpireResult applies the result of ExpireOrphans. It reports whether no client is left.
+func (k *Reconciler) HandleExpireResult(now time.Time, request effect.ExpireOrphans, r effect.Result) (empty bool) {
+	// Remove the effect, or the next decision would repeat it at once. Decide has returned the old slice, so
+	// that must stay unchanged.
+	k.effects = slices.DeleteFunc(slices.Clone(k.effects), func(e effect.Effect) bool { return e.Key() == request.Key() })
+	f := k.instances[record.ServerInstance{Server: request.Server, Incarnation: request.Incarnation}]
 	if f == nil {
 		return false
 	}
-	if f.next, f.frozen = r.NextExpiryCheck, of.Brake.Frozen; r.Failed() {
-		f.next = now.Add(Every)
+	if f.nextCheckAt, f.wasFrozen = r.NextExpiryCheck, request.Brake.Frozen; r.Failed() {
+		f.nextCheckAt = now.Add(CheckInterval)
 	}
-	return f.next.IsZero()
+	return f.nextCheckAt.IsZero()
 }
 
-// lost returns when a server process was lost. It returns zero if the process may still serve
-// clients. An expired record doesn't prove the loss, because the server may still answer. mute
-// tells that this seems to be so.
-func lost(l record.ServerInstance, noticed time.Time, s evidence.ServerInfo, pod *cluster.Pod, v verdict.Verdict) (since time.Time, mute bool) {
+// instanceLostAt returns when a server instance was lost, and zero if it may still serve clients. An expired
+// record doesn't prove the loss, because the server may still answer. unregistered is true if the server
+// seems to serve without a record.
+func instanceLostAt(l record.ServerInstance, firstSeenAt time.Time, s evidence.ServerInfo, pod *cluster.Pod, v verdict.Verdict) (since time.Time, unregistered bool) {
 	latest := s.Record.Incarnation == l.Incarnation
 	if since = s.LiveChangedAt; !latest {
-		since = timing.Latest(noticed, s.RegisteredAt)
+		since = timing.Latest(firstSeenAt, s.RegisteredAt)
 	}
 	switch {
 	case latest && s.Live:
@@ -167,7 +168,7 @@ func lost(l record.ServerInstance, noticed time.Time, s evidence.ServerInfo, pod
 	case s.Known && !latest, pod == nil, pod.IsForeignIncarnation(l.Incarnation):
 		return since, false
 	case !pod.Ready && !s.Known && v.State != verdict.Alive, !pod.Ready && pod.Terminating && v.State == verdict.Unknown:
-		return since, false // neither etcd, nor the kubelet, nor an observer says that it runs
+		return since, false // neither etcd, nor the kubelet, nor an observer reports that it runs
 	case !pod.Terminating && v.MayHaveClients():
 		return time.Time{}, true
 	case v.State.IsFailed(), pod.Terminating && v.ExemptedState == verdict.Dead:
@@ -176,8 +177,8 @@ func lost(l record.ServerInstance, noticed time.Time, s evidence.ServerInfo, pod
 	return time.Time{}, false
 }
 
-// policiesOf returns the policies of the Presences for clients.
-func policiesOf(r *judge.Result) map[string]effect.ClientPolicy {
+// clientPolicies returns the policies of the Presences for clients.
+func clientPolicies(r *judge.Result) map[string]effect.ClientPolicy {
 	all := map[string]effect.ClientPolicy{}
 	for key, p := range r.Groups {
 		spec := p.Presence.Spec.Clients
@@ -195,8 +196,8 @@ func policiesOf(r *judge.Result) map[string]effect.ClientPolicy {
 	return all
 }
 
-// progress tells whether a Failover moves the clients of a server, and when the last one ended.
-func progress(failovers []*v1alpha1.Failover, server string) (moving bool, ended time.Time) {
+// failoverActivity tells whether a Failover moves the clients of a server, and when the last one ended.
+func failoverActivity(failovers []*v1alpha1.Failover, server string) (moving bool, ended time.Time) {
 	for _, fo := range failovers {
 		if fo.Namespace+"/"+fo.Spec.Server != server || !failover.Drains(fo) {
 			continue
@@ -210,8 +211,8 @@ func progress(failovers []*v1alpha1.Failover, server string) (moving bool, ended
 	return moving, ended
 }
 
-// brakeOf is the brake on a server. If no Presence selects the server, the brake of any Presence
-// counts.
+// brakeOf returns the brake that applies to a server. If no Presence selects the server, the brake of any
+// Presence counts.
 func brakeOf(r *judge.Result, server string) verdict.Brake {
 	brake := r.Nodes.Brake
 	for _, p := range r.Groups {

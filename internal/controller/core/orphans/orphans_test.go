@@ -55,7 +55,7 @@ func TestServerIsLostIfItsProcessIsGone(t *testing.T) {
 		{"a server that no Presence selects isn't lost", of(process, false), pod("uid-1", false), is(verdict.Unknown, ""), time.Time{}, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			since, mute := lost(record.ServerInstance{Server: "im/a", Incarnation: process}, noticed, c.server, c.pod, c.v)
+			since, mute := instanceLostAt(record.ServerInstance{Server: "im/a", Incarnation: process}, noticed, c.server, c.pod, c.v)
 			if !since.Equal(c.since) || mute != c.mute {
 				t.Errorf("got lost since %v, mute %v; want %v, %v", since, mute, c.since, c.mute)
 			}
@@ -80,8 +80,8 @@ func TestClientsOfALostServerAreReadSeldomWhileFailoverIsStopped(t *testing.T) {
 	start := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 	r := &judge.Result{Servers: map[string]evidence.ServerInfo{server: {Known: true, LiveChangedAt: start, Record: record.Server{Incarnation: incarnation}}}}
 	r.Nodes.Brake.Frozen = true
-	s := State{Result: r, Term: 1, Pod: func(string) *cluster.Pod { return nil }}
-	var k Keeper
+	s := Input{Result: r, Term: 1, LookupPod: func(string) *cluster.Pod { return nil }}
+	var k Reconciler
 	// sweeps makes decisions for a while, as often as a controller may, and returns the number of sweeps. Each ends
 	// at once, and one client is left.
 	sweeps := func(during time.Duration) (n int) {
@@ -93,11 +93,11 @@ func TestClientsOfALostServerAreReadSeldomWhileFailoverIsStopped(t *testing.T) {
 					continue
 				}
 				n++
-				offline, _, next := Session(r.World.Now, of, "rollcall-system", record.SessionKey{Namespace: "im", Presence: "phones", Client: "1"}, time.Hour)
+				offline, _, next := DecideSession(r.World.Now, of, "rollcall-system", record.SessionKey{Namespace: "im", Presence: "phones", Client: "1"}, time.Hour)
 				if offline {
 					t.Fatalf("the client is offline at %v", r.World.Now)
 				}
-				k.Swept(r.World.Now, of, effect.Result{NextExpiryCheck: next})
+				k.HandleExpireResult(r.World.Now, of, effect.Result{NextExpiryCheck: next})
 			}
 		}
 		return n

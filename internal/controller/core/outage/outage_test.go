@@ -23,9 +23,9 @@ const (
 )
 
 var (
-	automatic = v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic}
-	optOut    = map[string]string{v1alpha1.FailoverLabel: "off"}
-	pause     = map[string]string{v1alpha1.PausedAnnotation: ""}
+	isAutomatic = v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic}
+	optOut      = map[string]string{v1alpha1.FailoverLabel: "off"}
+	pause       = map[string]string{v1alpha1.PausedAnnotation: ""}
 )
 
 // shop has the app web on all nodes, in a cluster that works.
@@ -76,7 +76,7 @@ func TestADeadNodeLosesItsEndpointsThenItsConnectionsAndGetsTheEndpointsBack(t *
 
 func TestABlipClosesNothing(t *testing.T) {
 	w := newWorld(t, v1alpha1.ModeAutomatic)
-	w.watch("web", automatic)
+	w.watch("web", isAutomatic)
 	w.deploy("web", nodeNames...)
 	w.pass(settle)
 	w.powerOff()
@@ -143,7 +143,7 @@ func TestAdviseMovesOnlyThePodsOfAutomaticPresences(t *testing.T) {
 	w.wantOut()
 	w.wantSwept()
 	w.powerOn()
-	w.watch("chat", automatic)
+	w.watch("chat", isAutomatic)
 	w.deploy("chat", nodeNames...)
 	w.pass(settle)
 	w.powerOff()
@@ -161,7 +161,7 @@ func TestAdviseMovesOnlyThePodsOfAutomaticPresences(t *testing.T) {
 
 func TestAnInstallationWithoutSeverersOnlyAdvises(t *testing.T) {
 	w := shop(t, "")
-	w.presence(system, "server", v1alpha1.ProbeSpec{MQTT: &v1alpha1.MQTTProbe{}}, automatic)
+	w.presence(system, "server", v1alpha1.ProbeSpec{MQTT: &v1alpha1.MQTTProbe{}}, isAutomatic)
 	w.pod(system, "server", 2, victim)
 	for _, node := range nodeNames {
 		w.session(wire.KernelObserver(node), false)
@@ -187,11 +187,11 @@ func TestWhichPodsAreMoved(t *testing.T) {
 		}},
 		"a label doesn't override a Presence": {out: []string{"web/web-2"}, swept: []string{"web-2"}, prepare: func(w *world) {
 			w.take(core.Object{Namespace: &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop", Labels: optOut}}})
-			w.watch("web", automatic)
+			w.watch("web", isAutomatic)
 		}},
 		"a Presence needs none for the nodes": {out: []string{"web/web-2"}, swept: []string{"web-2"}, prepare: func(w *world) {
 			w.take(core.Object{Presence: w.nodes, Deleted: true})
-			w.watch("web", automatic)
+			w.watch("web", isAutomatic)
 		}},
 		"a Presence is Off": {prepare: func(w *world) { w.watch("web", v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeOff}) }},
 		"a Presence leaves connections open": {out: []string{"web/web-2"}, prepare: func(w *world) {
@@ -231,7 +231,7 @@ func TestClientsOfAnOnlyPodKeepTheirConnectionsUntilAnotherTakesOver(t *testing.
 	w.deploy("db", victim)
 	w.service("primary", map[string]string{"pod": "web-2"})
 	w.service("any-db", map[string]string{"app": "db"}, func(s *corev1.Service) { s.Spec.PublishNotReadyAddresses = true })
-	w.watch("web", automatic)
+	w.watch("web", isAutomatic)
 	w.pass(settle)
 	w.powerOff()
 	w.pass(time.Minute)
@@ -273,7 +273,7 @@ func TestClientsAreFreedAfterTheNodeAndItsPodsWereDeleted(t *testing.T) {
 
 func TestPodsOfOneNodeAreOneFailureAndTheirFailoversFollowIts(t *testing.T) {
 	w := newWorld(t, v1alpha1.ModeAdvise)
-	w.watch("web", automatic)
+	w.watch("web", isAutomatic)
 	w.deploy("web", slices.Concat(nodeNames, nodeNames)...)
 	w.pass(settle)
 	w.powerOff()

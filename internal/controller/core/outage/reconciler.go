@@ -22,8 +22,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// State is what a decision depends on.
-type State struct {
+// Input is what a decision depends on.
+type Input struct {
 	Result    *judge.Result
 	Judge     *judge.Judge
 	Term      int64
@@ -42,19 +42,19 @@ type Decision struct {
 	Effects []effect.Effect
 	// OutOfService are the pods that the annotation of each EndpointSlice must name.
 	OutOfService map[*discoveryv1.EndpointSlice][]types.UID
-	// Next is when to decide again, even if nothing changes.
-	Next time.Time
+	// RequeueAt is when to decide again, even if nothing changes.
+	RequeueAt time.Time
 }
 
-// Reconciler remembers the pods of failed nodes.
+// Reconciler opens and advances the Failovers of failed nodes. It remembers the pods of those nodes.
 type Reconciler struct {
-	residents map[string]*residents `snapshot:"residents"` // by node
+	podsByNode map[string]*failedNodePods `snapshot:"residents"` // by node
 }
 
 // Decide opens Failovers for nodes that have failed, and takes the next step of all others.
-func (k *Reconciler) Decide(s State) Decision {
+func (k *Reconciler) Decide(s Input) Decision {
 	r := s.Result
-	k.Observe(s)
+	k.TrackPods(s)
 	d := Decision{OutOfService: map[*discoveryv1.EndpointSlice][]types.UID{}}
 	open := map[string][]*v1alpha1.Failover{} // by node
 	for node := range r.Outages {
@@ -66,77 +66,77 @@ func (k *Reconciler) Decide(s State) Decision {
 		}
 	}
 	for node, failovers := range open {
-		found := k.survey(s, node)
+		survey := k.surveyNode(s, node)
 		for _, fo := range failovers {
-			d.step(s, fo, found)
+			d.stepFailover(s, fo, survey)
 		}
-		if d.mayOpen(s, node) {
-			openFailover(s, found, failovers)
+		if d.canOpenFailover(s, node) {
+			openFailover(s, survey, failovers)
 		}
 	}
 	return d
 }
 
-// step takes the next step of one Failover.
-func (d *Decision) step(s State, fo *v1alpha1.Failover, found survey) {
-	facts := found.NodeFacts
+// stepFailover takes the next step of one Failover.
+func (d *Decision) stepFailover(s Input, fo *v1alpha1.Failover, survey nodeSurvey) {
+	input := survey.NodeFacts
 	switch {
 	case fo.Namespace != s.Installation:
-		facts.Forbidden = "spec.scope Node works only in Rollcall's own namespace, " + s.Installation + "."
+		input.Forbidden = "spec.scope Node works only in Rollcall's own namespace, " + s.Installation + "."
 	case !failover.Finished(fo):
-		facts.Severers = s.Judge.SevererReports(s.Result, fo.Spec.Server)
+		input.Severers = s.Judge.SevererReports(s.Result, fo.Spec.Server)
 	}
-	effects, out, next := s.Failovers.StepNode(fo, s.Term, facts)
-	d.Effects, d.Next = append(d.Effects, effects...), timing.Earliest(d.Next, next)
+	effects, out, next := s.Failovers.StepNode(fo, s.Term, input)
+	d.Effects, d.RequeueAt = append(d.Effects, effects...), timing.Earliest(d.RequeueAt, next)
 	if out {
-		for slice, pods := range found.endpoints {
+		for slice, pods := range survey.podsBySlice {
 			d.OutOfService[slice] = append(d.OutOfService[slice], pods...)
 		}
 	}
 }
 
-// mayOpen tells whether the evidence and the brake allow a new Failover for a node.
-func (d *Decision) mayOpen(s State, node string) bool {
+// canOpenFailover tells whether the evidence and the brake allow a new Failover for a node.
+func (d *Decision) canOpenFailover(s Input, node string) bool {
 	brake := s.Result.OutageBrake
 	if s.Result.World.Now.Before(brake.HoldUntil) {
-		d.Next = timing.Earliest(d.Next, brake.HoldUntil)
+		d.RequeueAt = timing.Earliest(d.RequeueAt, brake.HoldUntil)
 		return false
 	}
 	return s.Result.Outages[node].Proven && !brake.Frozen
 }
 
 // openFailover opens a Failover for a node, unless one of the existing ones is enough.
-func openFailover(s State, found survey, existing []*v1alpha1.Failover) {
-	if slices.ContainsFunc(existing, func(fo *v1alpha1.Failover) bool { return fo.Namespace == s.Installation && covers(fo, found) }) {
+func openFailover(s Input, survey nodeSurvey, existing []*v1alpha1.Failover) {
+	if slices.ContainsFunc(existing, func(fo *v1alpha1.Failover) bool { return fo.Namespace == s.Installation && coversOutage(fo, survey) }) {
 		return
 	}
-	if found.Forbidden == "" && len(found.Pods)+found.Advised > 0 {
-		s.Failovers.OpenNode(found.Now, found.presence, found.node, found.Outage, len(found.Pods) == 0)
+	if survey.Forbidden == "" && len(survey.Pods)+survey.Advised > 0 {
+		s.Failovers.OpenNode(survey.Now, survey.presence, survey.node, survey.Outage, len(survey.Pods) == 0)
 	}
 }
 
-// covers tells whether a Failover does all that a node needs. One that has ended doesn't if the node has failed
-// again, or if more pods are to be moved now.
-func covers(fo *v1alpha1.Failover, found survey) bool {
+// coversOutage reports whether an existing Failover is enough for a node. A finished Failover isn't if the
+// node has failed again, or if more pods are to be moved now.
+func coversOutage(fo *v1alpha1.Failover, survey nodeSurvey) bool {
 	status := fo.Status
 	if !failover.Finished(fo) || status.Node == nil || status.CompletedAt == nil {
 		return true
 	}
-	return len(found.Pods) <= int(status.Node.Pods) && !found.Outage.Since.After(status.CompletedAt.Time)
+	return len(survey.Pods) <= int(status.Node.Pods) && !survey.Outage.Since.After(status.CompletedAt.Time)
 }
 
-// presenceOf returns the Presence that selects a node. Of several, it prefers mode Automatic, and then the oldest.
+// nodePresence returns the Presence that selects a node. Of several, it prefers mode Automatic, and then the oldest.
 // Without one, only the pods of other Presences are moved, and the result has mode Off.
-func presenceOf(s State, node string) *v1alpha1.Presence {
-	var found *v1alpha1.Presence
+func nodePresence(s Input, node string) *v1alpha1.Presence {
+	var best *v1alpha1.Presence
 	for i := range s.Result.Inventory.Presences {
 		p := &s.Result.Inventory.Presences[i]
-		if p.SelectsNode(node) && (found == nil || !automatic(found) && automatic(p.Presence)) {
-			found = p.Presence
+		if p.SelectsNode(node) && (best == nil || !isAutomatic(best) && isAutomatic(p.Presence)) {
+			best = p.Presence
 		}
 	}
-	if found != nil {
-		return found
+	if best != nil {
+		return best
 	}
 	return &v1alpha1.Presence{
 		ObjectMeta: metav1.ObjectMeta{
@@ -146,6 +146,6 @@ func presenceOf(s State, node string) *v1alpha1.Presence {
 	}
 }
 
-func automatic(p *v1alpha1.Presence) bool {
+func isAutomatic(p *v1alpha1.Presence) bool {
 	return p.Spec.Nodes.FailoverMode() == v1alpha1.ModeAutomatic
 }

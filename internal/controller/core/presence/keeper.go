@@ -26,7 +26,7 @@ type State struct {
 	Result  *judge.Result
 	Term    int64 // zero: this controller doesn't lead
 	Objects *cluster.ObjectCache
-	Nodes   *nodes.Keeper
+	Nodes   *nodes.Reconciler
 	// MayNotEvict tells that the controller isn't allowed to evict pods.
 	MayNotEvict bool
 }
@@ -156,7 +156,7 @@ func (g *page) decide(s State, key types.NamespacedName, object *v1alpha1.Presen
 func (g *page) say(s State, key types.NamespacedName, last v1alpha1.PresenceStatus, pop *judge.MemberGroup) v1alpha1.PresenceStatus {
 	status := Status(last, s.Result, pop)
 	if pop.Subject == v1alpha1.SubjectNodes && pop.RejectReason == "" {
-		all, reason, blocked := s.Nodes.Report(s.Result.World.Now, key)
+		all, reason, blocked := s.Nodes.EvacuationStatus(s.Result.World.Now, key)
 		evacuated(&status, last.Evacuations, all, blocked, s.Result)
 		if reason != "" && meta.IsStatusConditionTrue(status.Conditions, v1alpha1.ConditionReady) {
 			status.Reason = reason

@@ -19,13 +19,13 @@ import (
 )
 
 // slice returns an EndpointSlice of a Service. Each letter in pods is an endpoint, which is ready if it is
-// a capital. named is the annotation of the installation "rc".
-func slice(service, name, pods, named string) *discoveryv1.EndpointSlice {
+// a capital. annotated is the annotation of the installation "rc".
+func slice(service, name, pods, annotated string) *discoveryv1.EndpointSlice {
 	s := &discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, Labels: map[string]string{
 		discoveryv1.LabelServiceName: service, discoveryv1.LabelManagedBy: "endpointslice-controller.k8s.io",
 	}}}
-	if named != "" {
-		s.Annotations = map[string]string{v1alpha1.OutOfServiceAnnotation("rc"): named}
+	if annotated != "" {
+		s.Annotations = map[string]string{v1alpha1.OutOfServiceAnnotation("rc"): annotated}
 	}
 	for pod := range strings.SplitSeq(pods, "") {
 		s.Endpoints = append(s.Endpoints, discoveryv1.Endpoint{
@@ -63,25 +63,25 @@ func TestAnnotationsNameThePodsThatAreOutOfService(t *testing.T) {
 		{name: "another controller manages the slice", out: map[string]string{"a": "a"}, slices: some{custom}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			pop := &judge.MemberGroup{PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{}, Diversion: cluster.Diversion{
+			group := &judge.MemberGroup{PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{}, Diversion: cluster.Diversion{
 				Namespace: "shop", Mode: v1alpha1.DivertEndpointSlice, DivertableServices: []string{"web"}, PodsByService: map[string][]string{"web": nil, "metrics": nil},
 			}}}
-			pop.Decision.ReliefServers = c.relief
-			s := State{
-				Result:    &judge.Result{Groups: map[types.NamespacedName]*judge.MemberGroup{{}: pop}},
-				Endpoints: cluster.NewEndpointSlices(), Installation: "rc", Draining: map[string]record.Directive{},
+			group.Decision.ReliefServers = c.relief
+			s := Input{
+				Result:    &judge.Result{Groups: map[types.NamespacedName]*judge.MemberGroup{{}: group}},
+				Endpoints: cluster.NewEndpointSlices(), Installation: "rc", PendingDrains: map[string]record.Directive{},
 			}
 			for _, name := range []string{"a", "b", "c"} {
-				pop.Pods = append(pop.Pods, cluster.Pod{Name: name, UID: types.UID(name)})
+				group.Pods = append(group.Pods, cluster.Pod{Name: name, UID: types.UID(name)})
 			}
 			for pod, incarnation := range c.out {
-				s.Draining[pod] = record.Directive{Drain: true, Incarnation: incarnation}
+				s.PendingDrains[pod] = record.Directive{Drain: true, Incarnation: incarnation}
 			}
 			for _, one := range c.slices {
 				s.Endpoints.Put(one)
 			}
 			var got, events []string
-			for _, e := range new(Keeper).Decide(s) {
+			for _, e := range new(Reconciler).Decide(s) {
 				switch e := e.(type) {
 				case effect.SetOutOfService:
 					got = append(got, fmt.Sprint(e.Slice.Name, " ", e.Pods)+map[bool]string{true: " resync"}[e.Resync])

@@ -12,7 +12,7 @@ import (
 // known are workloads, each with whether its selector requires the label.
 type known map[types.UID]bool
 
-func (k known) Binds(uid types.UID) (binds, read bool) {
+func (k known) RequiresLabel(uid types.UID) (binds, read bool) {
 	binds, read = k[uid]
 	return binds, read
 }
@@ -24,7 +24,7 @@ func TestLabelStaysTrueIfWorkloadSelectsIt(t *testing.T) {
 	workloads := known{"other labels": false, "the label": true}
 	got := map[string]bool{}
 	for _, uid := range []types.UID{"", "other labels", "the label", "not read yet"} {
-		got[string(uid)] = detachable(of(uid), workloads)
+		got[string(uid)] = canChangeLabel(of(uid), workloads)
 	}
 	if d := cmp.Diff(map[string]bool{"": true, "other labels": true, "the label": false, "not read yet": false}, got); d != "" {
 		t.Error(d)

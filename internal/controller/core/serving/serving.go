@@ -20,40 +20,42 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// Workloads say whether a workload's selector requires the label AcceptingLabel. read is false
-// while that isn't known.
-type Workloads interface {
-	Binds(uid types.UID) (binds, read bool)
+// WorkloadSelectors reports whether a workload's selector requires the label AcceptingLabel. The second
+// result is false while that isn't known.
+type WorkloadSelectors interface {
+	RequiresLabel(uid types.UID) (binds, read bool)
 }
 
-// State is what a decision depends on.
-type State struct {
+// Input is what a decision depends on.
+type Input struct {
 	Result *judge.Result
-	// Directives are the directives in etcd. Draining are those that are being written there.
-	Directives, Draining map[string]record.Directive
-	Creating             []plan.ActiveFailover
-	Workloads            Workloads
-	Endpoints            *cluster.EndpointSlices
-	// OnFailedNodes are more pods that each slice must name, whether or not a Presence selects them.
-	OnFailedNodes map[*discoveryv1.EndpointSlice][]types.UID
+	// Directives are the directives in etcd. PendingDrains are those that are being written there.
+	Directives, PendingDrains map[string]record.Directive
+	PendingCreations          []plan.ActiveFailover
+	Workloads                 WorkloadSelectors
+	Endpoints                 *cluster.EndpointSlices
+	// PodsOnFailedNodes are further pods that the annotation of each slice must name, whether or not a
+	// Presence selects them.
+	PodsOnFailedNodes map[*discoveryv1.EndpointSlice][]types.UID
 	// Installation is the namespace of this installation.
 	Installation string
-	// MayGate tells that the controller may write the status of pods.
-	MayGate bool
-	// Exists tells whether there is a Failover, of this installation or another.
-	Exists func(types.NamespacedName) bool
+	// CanSetGates tells that the controller may write the status of pods.
+	CanSetGates bool
+	// FailoverExists tells whether there is a Failover, of this installation or another.
+	FailoverExists func(types.NamespacedName) bool
 }
 
-// Keeper remembers which pods stay in service because their Service has no others.
-type Keeper struct {
-	stay map[types.NamespacedName][]string `snapshot:"stay"` // by Presence
+// Reconciler takes servers out of service and puts them back. It remembers which failed pods stay in service
+// because their Service has no others.
+type Reconciler struct {
+	retainedPods map[types.NamespacedName][]string `snapshot:"stay"` // by Presence
 }
 
 // NeedsGates tells whether any Presence uses readiness gates. Pods can have the gate before
 // failover.divert says so, and keep it afterwards.
 func NeedsGates(r *judge.Result) bool {
-	for _, pop := range r.Groups {
-		if pop.Diversion.Mode == v1alpha1.DivertReadinessGate || slices.ContainsFunc(pop.Pods, func(p cluster.Pod) bool { return p.HasGate }) {
+	for _, group := range r.Groups {
+		if group.Diversion.Mode == v1alpha1.DivertReadinessGate || slices.ContainsFunc(group.Pods, func(p cluster.Pod) bool { return p.HasGate }) {
 			return true
 		}
 	}
@@ -61,85 +63,85 @@ func NeedsGates(r *judge.Result) bool {
 }
 
 // Decide returns what to change now.
-func (k *Keeper) Decide(s State) (effects []effect.Effect) {
+func (k *Reconciler) Decide(s Input) (effects []effect.Effect) {
 	r := s.Result
-	out, leaving := s.out(), s.leaving()
-	for _, pop := range r.Groups {
-		for _, server := range pop.Decision.ReliefServers {
+	out, leaving := s.drainedServers(), s.serversAboutToDrain()
+	for _, group := range r.Groups {
+		for _, server := range group.Decision.ReliefServers {
 			delete(out, server)
 			delete(leaving, server)
 		}
 	}
-	stay := map[types.NamespacedName][]string{}
-	effects, last := s.endpoints(out, leaving)
-	for key, pop := range r.Groups {
-		effects = append(effects, labels(pop, out, leaving, s.Workloads)...)
+	retainedByPresence := map[types.NamespacedName][]string{}
+	effects, lastEndpoints := s.syncEndpointSlices(out, leaving)
+	for key, group := range r.Groups {
+		effects = append(effects, syncLabels(group, out, leaving, s.Workloads)...)
 		var changes []effect.Effect
-		var kept []string
-		if s.MayGate {
-			changes, kept = gates(pop.Diversion, pop.Pods, out, leaving)
+		var retained []string
+		if s.CanSetGates {
+			changes, retained = syncReadinessGates(group.Diversion, group.Pods, out, leaving)
 		}
 		effects = append(effects, changes...)
-		for _, pod := range pop.Pods {
-			if last[pod.UID] && !pop.Diversion.IsOutOfService(pod, s.Endpoints) {
-				kept = append(kept, pod.Name)
+		for _, pod := range group.Pods {
+			if lastEndpoints[pod.UID] && !group.Diversion.IsOutOfService(pod, s.Endpoints) {
+				retained = append(retained, pod.Name)
 			}
 		}
-		if len(kept) > 0 {
-			if stay[key] = kept; !slices.Equal(kept, k.stay[key]) {
-				effects = append(effects, stays(pop.Presence, kept))
+		if len(retained) > 0 {
+			if retainedByPresence[key] = retained; !slices.Equal(retained, k.retainedPods[key]) {
+				effects = append(effects, serverStaysEvent(group.Presence, retained))
 			}
 		}
-		for _, server := range pop.Decision.ReadmitServers {
+		for _, server := range group.Decision.ReadmitServers {
 			if d, ok := s.Directives[server]; ok {
 				effects = append(effects, effect.DeleteDirective{Server: server, Failover: d.Failover, Reason: "the server may serve again"})
 			}
 		}
-		if pod, ok := r.Pod(pop.Decision.RestartServer); ok && s.evictable(pop.Diversion, pod, out[pod.Name]) {
-			effects = append(effects, effect.EvictPod{Server: pod.Name, UID: pod.UID, Presence: effect.RefOf("Presence", pop.Presence)})
+		if pod, ok := r.Pod(group.Decision.RestartServer); ok && s.canEvict(group.Diversion, pod, out[pod.Name]) {
+			effects = append(effects, effect.EvictPod{Server: pod.Name, UID: pod.UID, Presence: effect.RefOf("Presence", group.Presence)})
 		}
 	}
-	k.stay = stay
-	effects = append(effects, s.ended()...)
-	return append(effects, s.shed()...)
+	k.retainedPods = retainedByPresence
+	effects = append(effects, s.deleteStaleDirectives()...)
+	return append(effects, s.syncLoadShedding()...)
 }
 
-// out are the servers that a directive takes out of service.
-func (s State) out() map[string]bool {
+// drainedServers returns the servers that a directive takes out of service.
+func (s Input) drainedServers() map[string]bool {
 	out := map[string]bool{}
 	for server, d := range s.Directives {
 		if d.Drain {
 			out[server] = true
 		}
 	}
-	for server := range s.Draining {
+	for server := range s.PendingDrains {
 		out[server] = true
 	}
 	return out
 }
 
-// leaving are the servers that a Failover is about to take out of service.
-func (s State) leaving() map[string]bool {
+// serversAboutToDrain returns the servers that a Failover is about to take out of service.
+func (s Input) serversAboutToDrain() map[string]bool {
 	leaving := map[string]bool{}
 	for _, fo := range s.Result.Failovers {
 		if failover.Drains(fo) && !failover.Finished(fo) {
 			leaving[fo.Namespace+"/"+fo.Spec.Server] = true
 		}
 	}
-	for _, a := range s.Creating {
+	for _, a := range s.PendingCreations {
 		leaving[a.Server] = true
 	}
 	return leaving
 }
 
-// labels sets the label of each pod to "false" while the pod is out of service, and otherwise to
+// syncLabels sets the label of each pod to "false" while the pod is out of service, and otherwise to
 // "true". A pod that was created without the label never gets it.
-func labels(pop *judge.MemberGroup, out, leaving map[string]bool, workloads Workloads) (effects []effect.Effect) {
-	byLabel := pop.Diversion.UsesLabel()
-	for _, pod := range pop.Pods {
+func syncLabels(group *judge.MemberGroup, out, leaving map[string]bool, workloads WorkloadSelectors) (effects []effect.Effect) {
+	byLabel := group.Diversion.UsesLabel()
+	for _, pod := range group.Pods {
 		switch {
 		case !pod.HasAcceptingLabel || pod.Terminating && !pod.HasLongGracePeriod:
-		case out[pod.Name] && pod.AcceptingValue != "false" && byLabel && detachable(pod, workloads):
+		case out[pod.Name] && pod.AcceptingValue != "false" && byLabel && canChangeLabel(pod, workloads):
 			effects = append(effects, effect.SetAcceptingLabel{Server: pod.Name, UID: pod.UID, Value: "false"})
 		case !out[pod.Name] && !leaving[pod.Name] && pod.AcceptingValue == "false":
 			effects = append(effects, effect.SetAcceptingLabel{Server: pod.Name, UID: pod.UID, Value: "true"})
@@ -148,32 +150,32 @@ func labels(pop *judge.MemberGroup, out, leaving map[string]bool, workloads Work
 	return effects
 }
 
-// detachable tells whether the workload of a pod keeps the pod when the label becomes "false".
+// canChangeLabel tells whether the workload of a pod keeps the pod when the label becomes "false".
 // Otherwise the workload would start another pod, and delete a healthy one later.
-func detachable(pod cluster.Pod, workloads Workloads) bool {
+func canChangeLabel(pod cluster.Pod, workloads WorkloadSelectors) bool {
 	if pod.Owner.UID == "" {
 		return true
 	}
-	binds, read := workloads.Binds(pod.Owner.UID)
-	return read && !binds
+	requiresLabel, known := workloads.RequiresLabel(pod.Owner.UID)
+	return known && !requiresLabel
 }
 
-// gates sets the condition of each pod with the readiness gate. It is False while the pod is out
-// of service. kept are the pods that stay in service, because one of their Services would have no
-// other pod. New pods get the condition from the controller's Starter.
-func gates(d cluster.Diversion, pods []cluster.Pod, out, leaving map[string]bool) (effects []effect.Effect, kept []string) {
-	in := map[string]bool{}
+// syncReadinessGates sets the condition of each pod with the readiness gate. It is False while the pod is out
+// of service. retained are the pods that stay in service, because one of their Services would have no other
+// pod. New pods get the condition from package controllers.
+func syncReadinessGates(d cluster.Diversion, pods []cluster.Pod, out, leaving map[string]bool) (effects []effect.Effect, retained []string) {
+	inService := map[string]bool{}
 	for _, p := range pods {
 		if p.Ready && !p.Terminating && p.GateStatus != corev1.ConditionFalse && !out[p.Name] {
-			in[p.Name] = true
+			inService[p.Name] = true
 		}
 	}
 	for _, p := range pods {
 		switch {
 		case !p.HasGate || p.Terminating && !p.HasLongGracePeriod:
 		case out[p.Name] && d.Mode == v1alpha1.DivertReadinessGate && p.GateStatus != corev1.ConditionFalse:
-			if !spared(d.PodsByService, p.Name, in) {
-				kept = append(kept, p.Name)
+			if !hasOtherEndpoints(d.PodsByService, p.Name, inService) {
+				retained = append(retained, p.Name)
 				continue
 			}
 			effects = append(effects, effect.SetReadinessGate{Server: p.Name, UID: p.UID, Status: corev1.ConditionFalse})
@@ -181,31 +183,30 @@ func gates(d cluster.Diversion, pods []cluster.Pod, out, leaving map[string]bool
 			effects = append(effects, effect.SetReadinessGate{Server: p.Name, UID: p.UID, Status: corev1.ConditionTrue})
 		}
 	}
-	return effects, kept
+	return effects, retained
 }
 
-// spared tells whether a pod can be taken out of service: every Service that routes to it has
-// another pod in service.
-func spared(services map[string][]string, pod string, in map[string]bool) bool {
+// hasOtherEndpoints reports whether every Service that routes to a pod has another pod in service.
+func hasOtherEndpoints(services map[string][]string, pod string, inService map[string]bool) bool {
 	for _, pods := range services {
-		if slices.Contains(pods, pod) && !slices.ContainsFunc(pods, func(p string) bool { return p != pod && in[p] }) {
+		if slices.Contains(pods, pod) && !slices.ContainsFunc(pods, func(p string) bool { return p != pod && inService[p] }) {
 			return false
 		}
 	}
 	return true
 }
 
-// stays announces that pods stay in service.
-func stays(presence *v1alpha1.Presence, kept []string) effect.Event {
+// serverStaysEvent returns the Event that announces that failed pods stay in service.
+func serverStaysEvent(presence *v1alpha1.Presence, retained []string) effect.Event {
 	return effect.Event{
 		Regarding: effect.RefOf("Presence", presence), Type: corev1.EventTypeWarning, Reason: "ServerStays", Action: "Divert",
-		Note: "Failed, but still in service, because one of their Services or EndpointSlices has no other ready pod: " + strings.Join(kept[:min(len(kept), 5)], ", "),
+		Note: "Failed, but still in service, because one of their Services or EndpointSlices has no other ready pod: " + strings.Join(retained[:min(len(retained), 5)], ", "),
 	}
 }
 
-// evictable tells whether a pod may be evicted. A pod that should be out of service may not while it is
-// the last endpoint of a Service.
-func (s State) evictable(d cluster.Diversion, pod cluster.Pod, out bool) bool {
+// canEvict reports whether a pod may be evicted. A pod that should be out of service isn't evicted while it
+// is the last endpoint of a Service.
+func (s Input) canEvict(d cluster.Diversion, pod cluster.Pod, out bool) bool {
 	switch {
 	case pod.Terminating:
 		return false
@@ -217,27 +218,27 @@ func (s State) evictable(d cluster.Diversion, pod cluster.Pod, out bool) bool {
 	return true
 }
 
-// ended withdraws directives whose Failover was deleted, which cancels it, and directives whose
-// pod is gone.
-func (s State) ended() (effects []effect.Effect) {
-	ours := map[string]*v1alpha1.Failover{}
+// deleteStaleDirectives deletes directives whose pod is gone, and directives whose Failover was deleted,
+// which cancels the Failover.
+func (s Input) deleteStaleDirectives() (effects []effect.Effect) {
+	failoversByName := map[string]*v1alpha1.Failover{}
 	for _, fo := range s.Result.Failovers {
-		ours[fo.Namespace+"/"+fo.Name] = fo
+		failoversByName[fo.Namespace+"/"+fo.Name] = fo
 	}
 	for server, d := range s.Directives {
 		if d.RefuseNewClients {
-			continue // no Failover belongs to it
+			continue // a directive that sheds load has no Failover
 		}
-		fo := ours[d.Failover]
+		fo := failoversByName[d.Failover]
 		pod, selected := s.Result.Pod(server)
 		switch {
 		case fo == nil:
 			namespace, name, _ := strings.Cut(d.Failover, "/")
 			effects = append(effects, effect.DeleteDirective{
 				Server: server, Failover: d.Failover, Reason: "its Failover was deleted",
-				VerifyFailoverGone: !s.Exists(types.NamespacedName{Namespace: namespace, Name: name}),
+				VerifyFailoverGone: !s.FailoverExists(types.NamespacedName{Namespace: namespace, Name: name}),
 			})
-		case failover.Finished(fo) && (!selected || pod.IsForeignIncarnation(d.Incarnation) && (pod.HasGate || s.inSlices(fo))):
+		case failover.Finished(fo) && (!selected || pod.IsForeignIncarnation(d.Incarnation) && (pod.HasGate || s.divertsInSlices(fo))):
 			// A new pod with the readiness gate can't become ready before the directive is gone. In
 			// EndpointSlices, a new pod is in service from the start.
 			effects = append(effects, effect.DeleteDirective{Server: server, Failover: d.Failover, Reason: "its pod is gone"})
@@ -246,19 +247,19 @@ func (s State) ended() (effects []effect.Effect) {
 	return effects
 }
 
-// inSlices tells whether the server of a Failover is taken out of service in its EndpointSlices.
-func (s State) inSlices(fo *v1alpha1.Failover) bool {
-	pop := s.Result.Group(fo.Namespace, fo.Spec.Presence)
-	return pop != nil && pop.Diversion.Mode == v1alpha1.DivertEndpointSlice
+// divertsInSlices tells whether the server of a Failover is taken out of service in its EndpointSlices.
+func (s Input) divertsInSlices(fo *v1alpha1.Failover) bool {
+	group := s.Result.Group(fo.Namespace, fo.Spec.Presence)
+	return group != nil && group.Diversion.Mode == v1alpha1.DivertEndpointSlice
 }
 
-// shed makes overloaded servers refuse new clients while no other server has room for the
-// clients that they have. No client is moved, so there is no Failover. Meanwhile, the condition
-// Frozen has the reason NoHeadroom.
-func (s State) shed() (effects []effect.Effect) {
+// syncLoadShedding makes overloaded servers refuse new clients while no other server has room for the clients
+// that they have. No client is moved, so there is no Failover. Meanwhile, the condition Frozen has the reason
+// NoHeadroom.
+func (s Input) syncLoadShedding() (effects []effect.Effect) {
 	wanted := map[string]bool{}
-	for _, pop := range s.Result.Groups {
-		for _, shed := range pop.Decision.ShedOrders {
+	for _, group := range s.Result.Groups {
+		for _, shed := range group.Decision.ShedOrders {
 			wanted[shed.Server] = true
 			d, exists := s.Directives[shed.Server]
 			want := record.Directive{Incarnation: shed.Incarnation, RefuseNewClients: true, RetryAfter: int(shed.RetryAfter.Milliseconds())}
@@ -276,8 +277,8 @@ func (s State) shed() (effects []effect.Effect) {
 	return effects
 }
 
-// Evicted returns the Event that announces an eviction.
-func Evicted(e effect.EvictPod) effect.Event {
+// EvictedEvent returns the Event that announces an eviction.
+func EvictedEvent(e effect.EvictPod) effect.Event {
 	namespace, name, _ := strings.Cut(e.Server, "/")
 	return effect.Event{
 		Regarding: e.Presence, Related: effect.ObjectRef{Kind: "Pod", Namespace: namespace, Name: name, UID: e.UID},

@@ -74,7 +74,7 @@ func TestReadinessGatesTakePodsInAndOutOfService(t *testing.T) {
 			for _, p := range c.leaving {
 				leaving[p] = true
 			}
-			all, kept := gates(cluster.Diversion{Mode: c.mode, PodsByService: c.services}, c.pods, out, leaving)
+			all, kept := syncReadinessGates(cluster.Diversion{Mode: c.mode, PodsByService: c.services}, c.pods, out, leaving)
 			if d := cmp.Diff(c.turned, words(all)); d != "" {
 				t.Errorf("wrong changes of gates: %s", d)
 			}
@@ -100,7 +100,7 @@ func TestOnlyPodsOutOfServiceMayBeEvicted(t *testing.T) {
 		{"a pod kept in service", v1alpha1.DivertReadinessGate, gated("a", corev1.ConditionTrue), false},
 		{"a pod that is being deleted", v1alpha1.DivertReadinessGate, ending, false},
 	} {
-		if may := (State{}).evictable(cluster.Diversion{Mode: c.mode}, c.pod, true); may != c.may {
+		if may := (Input{}).canEvict(cluster.Diversion{Mode: c.mode}, c.pod, true); may != c.may {
 			t.Errorf("%s: got %v, want %v", c.name, may, c.may)
 		}
 	}
@@ -117,7 +117,7 @@ type play struct {
 
 // decide replaces the changes in progress by those that are wanted now, as the controller does.
 func (c *play) decide() {
-	all, _ := gates(cluster.Diversion{Mode: v1alpha1.DivertReadinessGate, PodsByService: c.services}, c.pods, c.out, nil)
+	all, _ := syncReadinessGates(cluster.Diversion{Mode: v1alpha1.DivertReadinessGate, PodsByService: c.services}, c.pods, c.out, nil)
 	var wanted []effect.SetReadinessGate
 	for _, e := range all {
 		wanted = append(wanted, e.(effect.SetReadinessGate))

@@ -28,13 +28,13 @@ func judged(now time.Time, state verdict.State, nodes map[string]cluster.Node, m
 		World: verdict.ControllerState{Now: now, WarmedUp: true}, Nodes: verdict.Judgement{Verdicts: map[string]verdict.Verdict{}},
 		Inventory: &cluster.Inventory{Nodes: nodes}, Groups: map[types.NamespacedName]*judge.MemberGroup{},
 	}
-	pop := judge.MemberGroup{PresenceSelection: cluster.PresenceSelection{Subject: v1alpha1.SubjectNodes}}
+	group := judge.MemberGroup{PresenceSelection: cluster.PresenceSelection{Subject: v1alpha1.SubjectNodes}}
 	for name := range nodes {
-		pop.Members = append(pop.Members, name)
+		group.Members = append(group.Members, name)
 		r.Nodes.Verdicts[name] = verdict.Verdict{State: state, Proven: true}
 	}
 	for _, mode := range modes {
-		of := pop
+		of := group
 		of.Presence = &v1alpha1.Presence{
 			ObjectMeta: metav1.ObjectMeta{Namespace: installation, Name: string(mode)},
 			Spec:       v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{OnDead: v1alpha1.OnDeadPolicy{Mode: mode, After: &metav1.Duration{}}}},
@@ -55,7 +55,7 @@ func taintsOf(effects []effect.Effect) (all []effect.TaintOp) {
 
 func TestBlockedTaintIsReportedOnlyInTaintMode(t *testing.T) {
 	const taint, advise = v1alpha1.OnDeadTaint, v1alpha1.OnDeadAdvise
-	k := Keeper{Installation: installation}
+	k := Reconciler{Installation: installation}
 	two := map[string]cluster.Node{"a": {}, "b": {}}
 	for _, c := range []struct {
 		what    string
@@ -72,12 +72,12 @@ func TestBlockedTaintIsReportedOnlyInTaintMode(t *testing.T) {
 		{"no Presence has the mode Taint any more", true, verdict.Dead, []v1alpha1.OnDeadMode{advise}, nil, false},
 	} {
 		r := judged(start, c.state, two, c.modes...)
-		effects, _ := k.Decide(State{Result: r, Term: 1, Pods: func(func(*corev1.Pod) bool) {}, MayTaint: !c.refused, Refused: c.refused})
+		effects, _ := k.Decide(Input{Result: r, Term: 1, Pods: func(func(*corev1.Pod) bool) {}, CanTaint: !c.refused, TaintDenied: c.refused})
 		if got := taintsOf(effects); !slices.Equal(got, c.deeds) {
 			t.Errorf("%s: got taint changes %v, want %v", c.what, got, c.deeds)
 		}
 		for mode, want := range map[v1alpha1.OnDeadMode]bool{taint: c.blocked, advise: false} {
-			if _, _, blocked := k.Report(start, types.NamespacedName{Namespace: installation, Name: string(mode)}); (blocked != "") != want {
+			if _, _, blocked := k.EvacuationStatus(start, types.NamespacedName{Namespace: installation, Name: string(mode)}); (blocked != "") != want {
 				t.Errorf("%s: the Presence with mode %s got the message %q", c.what, mode, blocked)
 			}
 		}
@@ -86,7 +86,7 @@ func TestBlockedTaintIsReportedOnlyInTaintMode(t *testing.T) {
 
 // Pods of a tainted node are counted often while some don't run elsewhere.
 func TestPodsOfATaintedNodeAreCounted(t *testing.T) {
-	k := Keeper{Installation: installation}
+	k := Reconciler{Installation: installation}
 	a := map[string]cluster.Node{"a": {NodeMarkers: cluster.NodeMarkers{HasTaint: true, TaintedAt: start, TaintedBy: installation}}}
 	pod := func(name, node string, ready, terminating bool) *corev1.Pod {
 		p := &corev1.Pod{
@@ -107,7 +107,7 @@ func TestPodsOfATaintedNodeAreCounted(t *testing.T) {
 	counted := 0
 	pods := []*corev1.Pod{pod(strings.Repeat("b", 253), "a", false, true)}
 	decide := func(after time.Duration) (events []effect.Effect, next time.Duration) {
-		effects, at := k.Decide(State{Result: judged(start.Add(after), verdict.Dead, a, v1alpha1.OnDeadTaint), Term: 1, MayTaint: true, Pods: func(yield func(*corev1.Pod) bool) {
+		effects, at := k.Decide(Input{Result: judged(start.Add(after), verdict.Dead, a, v1alpha1.OnDeadTaint), Term: 1, CanTaint: true, Pods: func(yield func(*corev1.Pod) bool) {
 			counted++
 			for _, p := range pods {
 				if !yield(p) {
@@ -117,13 +117,13 @@ func TestPodsOfATaintedNodeAreCounted(t *testing.T) {
 		}})
 		return effects, at.Sub(start)
 	}
-	if _, next := decide(time.Second); next != time.Second+countEvery || counted != 1 {
+	if _, next := decide(time.Second); next != time.Second+activeCountInterval || counted != 1 {
 		t.Errorf("the first time: pods were counted %d times, next after %v", counted, next)
 	}
-	if _, next := decide(time.Second + countEvery/2); next != time.Second+countEvery || counted != 1 {
+	if _, next := decide(time.Second + activeCountInterval/2); next != time.Second+activeCountInterval || counted != 1 {
 		t.Errorf("between two counts: pods were counted %d times, next after %v", counted, next)
 	}
-	all, _, _ := k.Report(start, types.NamespacedName{Namespace: installation, Name: string(v1alpha1.OnDeadTaint)})
+	all, _, _ := k.EvacuationStatus(start, types.NamespacedName{Namespace: installation, Name: string(v1alpha1.OnDeadTaint)})
 	if len(all) != 1 || all[0].Pods != 1 || all[0].Message == "" || len(all[0].Message) > 1024 { // the API's limit
 		t.Errorf("got evacuations %+v, want one of 1 pod, with a message of at most 1024 bytes", all)
 	}
@@ -132,7 +132,7 @@ func TestPodsOfATaintedNodeAreCounted(t *testing.T) {
 	if len(events) != 1 || events[0].(effect.Event).Reason != "PodsElsewhere" {
 		t.Errorf("all pods run elsewhere: got %v, want the Event PodsElsewhere", events)
 	}
-	if _, next = decide(next); next < countSeldom {
+	if _, next = decide(next); next < idleCountInterval {
 		t.Errorf("after all pods run elsewhere, they are counted again after %v, want at least countSeldom", next)
 	}
 }

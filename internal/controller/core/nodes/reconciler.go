@@ -1,0 +1,277 @@
+package nodes
+
+import (
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+const (
+	// activeCountInterval is how often pods are counted while some pods of a tainted node aren't replaced
+	// yet. idleCountInterval applies after that.
+	activeCountInterval = 200 * time.Millisecond
+	idleCountInterval   = 10 * time.Second
+	// maxEvidenceBytes is how much of a verdict's message a status or an Event quotes, in bytes.
+	maxEvidenceBytes = 800
+)
+
+// Input is what a decision depends on.
+type Input struct {
+	Result *judge.Result
+	Term   int64
+	Pods   iter.Seq[*corev1.Pod]
+	// CanTaint and CanSetCondition are true if the controller has the permission to change nodes and their
+	// status. TaintDenied is true if it is known to lack the permission to taint.
+	CanTaint, CanSetCondition, TaintDenied bool
+}
+
+// Reconciler taints dead nodes and sets their condition. It remembers the pods of tainted nodes.
+type Reconciler struct {
+	// Installation is the namespace of this installation.
+	Installation string `snapshot:"Installation"`
+
+	term           int64                         `snapshot:"term"`
+	evacuations    map[string]*trackedEvacuation `snapshot:"evacuations"` // by node
+	lastCountAt    time.Time                     `snapshot:"counted"`
+	nodesOverLimit []string                      `snapshot:"held"`
+	taintDenied    bool                          `snapshot:"refused"`
+	taintEnabled   map[types.NamespacedName]bool `snapshot:"wants"` // by Presence
+}
+
+// trackedEvacuation is the Evacuation of one node, with its Presence and the state of its Event.
+type trackedEvacuation struct {
+	*Evacuation `snapshot:"Evacuation"`
+	presence    effect.ObjectRef `snapshot:"presence"`
+	wasCounted  bool             `snapshot:"counted"` // pods were counted at least once
+	eventSent   bool             `snapshot:"told"`    // the Event about the duration was sent
+}
+
+// WantsTaints tells whether a Presence wants dead nodes tainted.
+func WantsTaints(r *judge.Result) bool { return len(presenceByNode(r, isTaintMode)) > 0 }
+
+func isTaintMode(m v1alpha1.OnDeadMode) bool   { return m == v1alpha1.OnDeadTaint }
+func isEnabledMode(m v1alpha1.OnDeadMode) bool { return m != v1alpha1.OnDeadOff }
+
+// presenceByNode returns the Presence that selects each node. It ignores Presences whose onDead.mode
+// acceptMode rejects. If several are left, it returns the first by name.
+func presenceByNode(r *judge.Result, acceptMode func(v1alpha1.OnDeadMode) bool) map[string]*v1alpha1.Presence {
+	all := map[string]*v1alpha1.Presence{}
+	for _, group := range r.Groups {
+		if group.Subject != v1alpha1.SubjectNodes || group.RejectReason != "" || !acceptMode(group.Presence.Spec.Nodes.OnDead.Mode) {
+			continue
+		}
+		for _, n := range group.Members {
+			if other := all[n]; other == nil || group.Presence.Name < other.Name {
+				all[n] = group.Presence
+			}
+		}
+	}
+	return all
+}
+
+// Decide returns what to change, and when to count pods again.
+func (k *Reconciler) Decide(s Input) (effects []effect.Effect, next time.Time) {
+	r := s.Result
+	wanted := presenceByNode(r, isTaintMode)
+	k.taintEnabled = map[types.NamespacedName]bool{}
+	for key, group := range r.Groups {
+		k.taintEnabled[key] = group.Subject == v1alpha1.SubjectNodes && group.RejectReason == "" && isTaintMode(group.Presence.Spec.Nodes.OnDead.Mode)
+	}
+	nodes := make([]TaintInput, 0, len(r.Inventory.Nodes))
+	for name, n := range r.Inventory.Nodes {
+		input := TaintInput{
+			Name: name, Verdict: r.Nodes.Verdicts[name], DeadFor: r.NodeDeadFor(name), Exempt: n.Paused,
+			Tainted: n.HasTaint, TaintedByUs: n.IsTaintedBy(k.Installation), AnnotatedByUs: n.TaintedBy == k.Installation,
+		}
+		if p := wanted[name]; p != nil {
+			input.TaintEnabled, input.TaintAfter, input.Exempt = true, p.Spec.Nodes.OnDead.TaintAfter(), n.Paused || isPaused(p)
+		}
+		nodes = append(nodes, input)
+	}
+	d := DecideTaints(r.World.Now, nodes, r.Nodes.Brake)
+	if len(wanted) > 0 && !s.CanTaint {
+		d = TaintDecision{}
+	}
+	k.nodesOverLimit, k.taintDenied = d.OverLimit, s.TaintDenied
+	for _, change := range []struct {
+		op    effect.TaintOp
+		nodes []string
+	}{{effect.TaintAdd, d.AddTaint}, {effect.TaintRemove, d.RemoveTaint}, {effect.TaintRemoveAnnotation, d.RemoveAnnotation}} {
+		for _, n := range change.nodes {
+			e := effect.UpdateTaint{Node: n, Op: change.op, Verdict: r.Nodes.Verdicts[n]}
+			if p := wanted[n]; p != nil {
+				e.Presence = effect.RefOf("Presence", p)
+			}
+			effects = append(effects, e)
+		}
+	}
+	if s.CanSetCondition {
+		effects = append(effects, k.syncDeadConditions(r)...)
+	}
+	events, next := k.countReplacedPods(s, wanted)
+	if doubt := r.Nodes.Brake.HoldUntil; r.World.Now.Before(doubt) {
+		next = timing.Earliest(next, doubt)
+	}
+	return append(effects, events...), next
+}
+
+func isPaused(p *v1alpha1.Presence) bool {
+	_, paused := p.Annotations[v1alpha1.PausedAnnotation]
+	return paused
+}
+
+// NeedsConditionUpdates tells whether the condition v1alpha1.NodeDead of any node has to change.
+func (k *Reconciler) NeedsConditionUpdates(r *judge.Result) bool {
+	return len(k.syncDeadConditions(r)) > 0
+}
+
+// syncDeadConditions sets the condition v1alpha1.NodeDead, which other tools read to turn a node off. The
+// rules are those of the taint, but without a delay: such tools have their own. A node has the condition from
+// its first death on. It is False once the node is back.
+func (k *Reconciler) syncDeadConditions(r *judge.Result) (effects []effect.Effect) {
+	watched := presenceByNode(r, isEnabledMode)
+	nodes := make([]TaintInput, 0, len(r.Inventory.Nodes))
+	for name, n := range r.Inventory.Nodes {
+		p := watched[name]
+		nodes = append(nodes, TaintInput{
+			Name: name, Verdict: r.Nodes.Verdicts[name], TaintEnabled: p != nil,
+			Exempt:  n.Paused || p != nil && isPaused(p),
+			Tainted: n.MarkedDeadBy != "", TaintedByUs: n.MarkedDeadBy == k.Installation,
+		})
+	}
+	d := DecideTaints(r.World.Now, nodes, r.Nodes.Brake)
+	for _, n := range d.AddTaint {
+		v := r.Nodes.Verdicts[n]
+		effects = append(effects, effect.SetNodeCondition{Node: n, Dead: true, Reason: v.Reason, Message: cluster.ConditionMessagePrefix(k.Installation) + v.Message})
+	}
+	for _, n := range d.RemoveTaint {
+		v, message := r.Nodes.Verdicts[n], "The node answers again."
+		if v.State == verdict.Dead {
+			message = "No Presence selects the node any more."
+		}
+		effects = append(effects, effect.SetNodeCondition{Node: n, Reason: v.Reason, Message: cluster.ConditionMessagePrefix(k.Installation) + message})
+	}
+	return effects
+}
+
+// countReplacedPods counts the pods of tainted nodes that run elsewhere.
+func (k *Reconciler) countReplacedPods(s Input, wanted map[string]*v1alpha1.Presence) (events []effect.Effect, next time.Time) {
+	if k.term != s.Term || k.evacuations == nil {
+		k.term, k.evacuations = s.Term, map[string]*trackedEvacuation{}
+	}
+	for name, n := range s.Result.Inventory.Nodes {
+		e, p := k.evacuations[name], wanted[name]
+		switch {
+		case !n.IsTaintedBy(k.Installation):
+			delete(k.evacuations, name)
+			continue
+		case e == nil && p == nil:
+			continue
+		case e == nil:
+			e = &trackedEvacuation{Evacuation: NewEvacuation(name, n.TaintedAt)}
+			k.evacuations[name] = e
+		}
+		if p != nil {
+			e.presence = effect.RefOf("Presence", p)
+		}
+	}
+	for name := range k.evacuations {
+		if _, exists := s.Result.Inventory.Nodes[name]; !exists {
+			delete(k.evacuations, name)
+		}
+	}
+	if len(k.evacuations) == 0 {
+		return nil, time.Time{}
+	}
+	now, interval := s.Result.World.Now, idleCountInterval
+	all := make([]*Evacuation, 0, len(k.evacuations))
+	for _, e := range k.evacuations {
+		all = append(all, e.Evacuation)
+		if !e.eventSent {
+			interval = activeCountInterval
+		}
+	}
+	if now.Sub(k.lastCountAt) < interval {
+		return nil, k.lastCountAt.Add(interval)
+	}
+	k.lastCountAt = now
+	UpdateEvacuations(now, all, managedPods(s.Pods))
+	for _, e := range k.evacuations {
+		first := !e.wasCounted
+		e.wasCounted = true
+		took, done := e.Duration(now)
+		if !done || e.eventSent {
+			continue
+		}
+		e.eventSent = true
+		if !first { // otherwise an earlier leader has sent the Event
+			events = append(events, podsElsewhereEvent(e.presence, e.Node, e.EvictedCount(), took))
+		}
+	}
+	return events, now.Add(interval)
+}
+
+// managedPods returns the pods that their workload would recreate on another node.
+func managedPods(pods iter.Seq[*corev1.Pod]) []ManagedPod {
+	var all []ManagedPod
+	for p := range pods {
+		owner := metav1.GetControllerOfNoCopy(p)
+		if owner == nil || owner.Kind == "DaemonSet" || owner.Kind == "Node" || p.Spec.NodeName == "" {
+			continue
+		}
+		s := cluster.PodOf(p)
+		all = append(all, ManagedPod{
+			UID: string(p.UID), Name: s.Name, OwnerUID: string(owner.UID), OwnerKind: owner.Kind,
+			Node: s.Node, Ready: s.Ready, Terminating: s.Terminating, CreatedAt: p.CreationTimestamp.Time,
+		})
+	}
+	return all
+}
+
+// EvacuationStatus returns the status of a Presence's tainted nodes. reason and blocked explain why dead
+// nodes aren't tainted. They are empty if nothing prevents it.
+func (k *Reconciler) EvacuationStatus(now time.Time, presence types.NamespacedName) (all []v1alpha1.Evacuation, reason, blocked string) {
+	for _, e := range k.evacuations {
+		if e.presence.Namespace != presence.Namespace || e.presence.Name != presence.Name {
+			continue
+		}
+		status := v1alpha1.Evacuation{
+			Node: e.Node, TaintedAt: cluster.APIMicroTime(e.TaintedAt), Pods: int32(e.EvictedCount()), Elsewhere: int32(e.ReplacedCount()), Message: truncate(e.Message()),
+		}
+		if took, done := e.Duration(now); done {
+			status.Took = &metav1.Duration{Duration: took.Round(time.Millisecond)}
+		}
+		all = append(all, status)
+	}
+	slices.SortFunc(all, func(a, b v1alpha1.Evacuation) int { return strings.Compare(a.Node, b.Node) })
+	switch {
+	case !k.taintEnabled[presence]:
+		return all, "", ""
+	case k.taintDenied:
+		return all, v1alpha1.ReasonMayNotTaint, "Dead nodes aren't tainted, because the controller isn't allowed to patch nodes. Set the Helm value controller.taintNodes=true."
+	case len(k.nodesOverLimit) > 0:
+		return all, verdict.BrakeTooManyLost, fmt.Sprintf("%s isn't tainted, because too many nodes are tainted already.", strings.Join(k.nodesOverLimit[:min(len(k.nodesOverLimit), 5)], ", "))
+	}
+	return all, "", ""
+}
+
+// truncate cuts a text so that it fits into a status or an Event.
+func truncate(s string) string {
+	if len(s) > maxEvidenceBytes {
+		return strings.ToValidUTF8(s[:maxEvidenceBytes], "")
+	}
+	return s
+}

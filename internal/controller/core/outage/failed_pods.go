@@ -1,0 +1,98 @@
+package outage
+
+import (
+	"maps"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+)
+
+// failedNodePods are the pods that a node had during its outage. Deleted pods are included, because their
+// clients still wait.
+type failedNodePods struct {
+	// inventory is the inventory from which the other fields were computed.
+	inventory *cluster.Inventory `snapshot:"roster"`
+	// presence is the last Presence that selected the node. It is remembered because no Presence selects a
+	// deleted Node.
+	presence *v1alpha1.Presence       `snapshot:"presence"`
+	pods     map[types.UID]*failedPod `snapshot:"pods"`
+	// reusedIPs are the addresses of these pods that a pod on another node has now.
+	reusedIPs map[string]bool `snapshot:"reused"`
+}
+
+// failedPod is one pod of a failed node.
+type failedPod struct {
+	pod     *corev1.Pod `snapshot:"pod"`
+	deleted bool        `snapshot:"gone"`
+	// presence is the last Presence of servers that selected the pod, or nil.
+	presence *v1alpha1.Presence `snapshot:"presence"`
+	// optedOut is true if one of the pod's Services had the opt-out label when the pod last existed.
+	optedOut bool `snapshot:"optedOut"`
+}
+
+// TrackPods records the pods of failed nodes. A standby calls it too, so that it knows deleted pods when it
+// takes over. It goes through all pods of the cluster, but only during an outage and after pods have changed.
+func (k *Reconciler) TrackPods(s Input) {
+	r := s.Result
+	maps.DeleteFunc(k.podsByNode, func(node string, _ *failedNodePods) bool { return r.Outages[node].Cause == "" })
+	stale := false
+	for node := range r.Outages {
+		if k.podsByNode == nil {
+			k.podsByNode = map[string]*failedNodePods{}
+		}
+		if k.podsByNode[node] == nil {
+			k.podsByNode[node] = &failedNodePods{pods: map[types.UID]*failedPod{}}
+		}
+		stale = stale || k.podsByNode[node].inventory != r.Inventory
+	}
+	if !stale {
+		return
+	}
+	for node, all := range k.podsByNode {
+		if _, exists := r.Inventory.Nodes[node]; exists || all.presence == nil {
+			all.presence = nodePresence(s, node)
+		}
+		all.inventory, all.reusedIPs = r.Inventory, map[string]bool{}
+		for _, entry := range all.pods {
+			entry.deleted = true
+		}
+	}
+	for pod := range s.Objects.Pods {
+		if all := k.podsByNode[pod.Spec.NodeName]; all != nil && !cluster.IsPodFinished(pod) && pod.Status.PodIP != "" {
+			all.pods[pod.UID] = &failedPod{pod: pod, presence: podPresence(s, pod)}
+		}
+	}
+	k.findReusedIPs(s)
+}
+
+// findReusedIPs records which addresses of the failed nodes' pods now belong to pods on other nodes.
+func (k *Reconciler) findReusedIPs(s Input) {
+	nodes := map[string][]string{} // by address
+	for node, all := range k.podsByNode {
+		for _, entry := range all.pods {
+			for _, ip := range entry.pod.Status.PodIPs {
+				nodes[ip.IP] = append(nodes[ip.IP], node)
+			}
+		}
+	}
+	for pod := range s.Objects.Pods {
+		for _, ip := range pod.Status.PodIPs {
+			for _, node := range nodes[ip.IP] {
+				if node != pod.Spec.NodeName && !cluster.IsPodFinished(pod) {
+					k.podsByNode[node].reusedIPs[ip.IP] = true
+				}
+			}
+		}
+	}
+}
+
+// podPresence returns the Presence of this installation that selects a pod, or nil.
+func podPresence(s Input, pod *corev1.Pod) *v1alpha1.Presence {
+	if pop := s.Result.GroupOfServer(pod.Namespace + "/" + pod.Name); pop != nil {
+		return pop.Presence
+	}
+	return nil
+}
