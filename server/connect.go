@@ -147,7 +147,7 @@ func (p *clientPeer) validateConnect(c mqtt.Connect) *refusal {
 	if !wire.ValidLocation(network) || !wire.ValidLocation(region) {
 		return invalidLocationRefusal
 	}
-	p.presence = p.server.internedRules.Of(found.At(network, region))
+	p.presenceRules = p.server.internedRules.Of(found.At(network, region))
 	if c.Will != nil && c.ClientID != "" {
 		return p.validateWill(c)
 	}
@@ -169,7 +169,7 @@ func (p *clientPeer) validateWill(c mqtt.Connect) *refusal {
 	case c.Will.HasMessageProperties:
 		return &refusal{cause: refusals.Will, reasonCode: mqtt.ImplementationSpecific, detail: "the will has properties that the server can't publish: leave out all but the delay"}
 	}
-	e.will = append([]byte{}, c.Will.Payload...) // a copy that is never nil, because the read buffer is reused
+	e.will = append([]byte{}, c.Will.Payload...) // copied because the read buffer is reused; never nil, because nil means no will
 	return nil
 }
 
@@ -181,8 +181,8 @@ func describeInstallation(p presences.Presence) string {
 	return "the installation of Rollcall in namespace " + p.Installation
 }
 
-// authenticateOrRefund authenticates a client that has used a token of the connect rate. If the client is
-// refused, the token is refunded.
+// authenticateOrRefund authenticates a client that the connectLimiter has counted. If the client's credential
+// or rights are refused, the client no longer counts toward the connect rate.
 func (p *clientPeer) authenticateOrRefund(c mqtt.Connect) *refusal {
 	r := p.authenticate(c)
 	if r != nil && r.cause != refusals.Starting {
@@ -193,7 +193,7 @@ func (p *clientPeer) authenticateOrRefund(c mqtt.Connect) *refusal {
 
 // authenticate checks the client's credential and its right to connect.
 func (p *clientPeer) authenticate(c mqtt.Connect) *refusal {
-	ctx := p.server.ctx()
+	ctx := p.server.serverContext()
 	if !p.server.authenticatesInline {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, authenticationTimeout)
@@ -201,7 +201,7 @@ func (p *clientPeer) authenticate(c mqtt.Connect) *refusal {
 	}
 	e := &p.extras.connecting
 	principal, err := p.server.cfg.Authenticator.Authenticate(ctx, auth.Credentials{
-		Namespace: e.key.Namespace, Presence: e.key.Presence, ClientID: c.ClientID, Kind: p.presence.Kind,
+		Namespace: e.key.Namespace, Presence: e.key.Presence, ClientID: c.ClientID, Kind: p.presenceRules.Kind,
 		Password: c.Password, Remote: p.link.Remote, Certificate: certificate.VerifiedClientCert(p.server.cfg.TLS, p.link.TLS()),
 	})
 	switch {
@@ -218,7 +218,7 @@ func (p *clientPeer) authenticate(c mqtt.Connect) *refusal {
 		return &refusal{cause: refusals.Starting, reasonCode: mqtt.ServerUnavailable, detail: "the server can't check credentials now: try again in a second", retryAfter: time.Second}
 	}
 	e.principal = principal
-	if p.presence.Kind == presences.Servers && !p.isProbeOrViewer {
+	if p.presenceRules.Kind == presences.Servers && !p.isProbeOrViewer {
 		return &refusal{cause: refusals.Unauthorized, reasonCode: mqtt.NotAuthorized, detail: fmt.Sprintf(
 			"the members of Presence %s are servers, which don't connect: use a Presence of clients", p.presenceName())}
 	}
@@ -233,7 +233,7 @@ func (p *clientPeer) authenticate(c mqtt.Connect) *refusal {
 		return &refusal{cause: refusals.Unauthorized, reasonCode: mqtt.NotAuthorized, detail: fmt.Sprintf(
 			"this credential may not connect to %s with the client ID %q: use the ID that it proves, or have the permission granted", p.presenceName(), c.ClientID)}
 	}
-	if p.presence.MaxSkew > 0 && c.Version != mqtt.V5 && p.presence.Kind == presences.Clients {
+	if p.presenceRules.MaxSkew > 0 && c.Version != mqtt.V5 && p.presenceRules.Kind == presences.Clients {
 		return &refusal{cause: refusals.Signature, reasonCode: mqtt.NotAuthorized, detail: "this Presence counts signed heartbeats only, and gives the key in MQTT 5: use version 5"}
 	}
 	return nil
@@ -273,7 +273,7 @@ func (s *Server) checkNotDraining(p *clientPeer, requested time.Duration) *refus
 	if !ok {
 		return nil
 	}
-	if s.drain.Stranded(time.Now(), p.extras.connecting.key, p.presence.Lease(p.presence.Interval(requested, false))) {
+	if s.drain.Stranded(time.Now(), p.extras.connecting.key, p.presenceRules.Lease(p.presenceRules.Interval(requested, false))) {
 		s.metrics.strandedClients.Inc()
 		p.logDebug("Client is accepted during a drain, because no other server has accepted it")
 		return nil
@@ -292,7 +292,7 @@ func (s *Server) checkCapacity(p *clientPeer) *refusal {
 	key := p.extras.connecting.key
 	// Only new clients are limited here. Agents are exempt: there are few of them, and the controller needs
 	// them.
-	if p.presence.Kind == presences.Clients && !s.sessions.Has(s.sessionClassOf(key), key.Client) {
+	if p.presenceRules.Kind == presences.Clients && !s.sessions.Has(s.sessionClassOf(key), key.Client) {
 		if wait := s.drain.RetryAfter(rand.Float64()); wait > 0 {
 			return &refusal{cause: refusals.Shedding, reasonCode: mqtt.QuotaExceeded, detail: "all servers are overloaded: wait, and try again", retryAfter: wait}
 		}
@@ -377,7 +377,7 @@ func (p *clientPeer) startSession(c mqtt.Connect, m transport.Moment) *refusal {
 	if c.ClientID == "" {
 		connack.AssignedClientID = e.key.Client
 	}
-	if p.presence.MaxSkew > 0 && p.presence.Kind == presences.Clients && !p.isProbeOrViewer {
+	if p.presenceRules.MaxSkew > 0 && p.presenceRules.Kind == presences.Clients && !p.isProbeOrViewer {
 		var secret string
 		p.ensureExtras().verifier, secret = newSignatureVerifier()
 		connack.UserProperties = append(connack.UserProperties, mqtt.UserProperty{Name: wire.PropHeartbeatKey, Value: secret})

@@ -71,8 +71,8 @@ func (s *Server) advertisedUDPAddress(listenAddr netip.AddrPort) (string, error)
 // canUseDatagrams reports whether a connecting client may send datagrams. The client must request that and
 // use TLS, which protects the key. If its Presence has a MaxSkew, that must be at least maxDatagramSkew.
 func (p *clientPeer) canUseDatagrams(c mqtt.Connect) bool {
-	return p.server.datagrams != nil && p.link.TLS() != nil && !p.isProbeOrViewer && p.presence.Kind == presences.Clients && p.version == mqtt.V5 &&
-		(p.presence.MaxSkew == 0 || p.presence.MaxSkew >= maxDatagramSkew) && userProperty(c.UserProperties, wire.PropUDP) == "1"
+	return p.server.datagrams != nil && p.link.TLS() != nil && !p.isProbeOrViewer && p.presenceRules.Kind == presences.Clients && p.version == mqtt.V5 &&
+		(p.presenceRules.MaxSkew == 0 || p.presenceRules.MaxSkew >= maxDatagramSkew) && userProperty(c.UserProperties, wire.PropUDP) == "1"
 }
 
 // keyGrantProperty returns the user property of CONNACK with the key for datagrams.
@@ -194,10 +194,10 @@ func (d *datagramHandler) handleLeave(request datagram.Message) session.Outcome 
 }
 
 // drop counts and logs a refused datagram. It always returns false, which handle returns for "no answer".
-func (d *datagramHandler) drop(from netip.AddrPort, why refusals.Reason) bool {
-	d.server.refusals.Count(why)
-	if d.server.log.Enabled(d.server.ctx(), slog.LevelDebug) {
-		d.server.log.Debug("Datagram was refused", "reason", why, "remote", from.String())
+func (d *datagramHandler) drop(from netip.AddrPort, cause refusals.Reason) bool {
+	d.server.refusals.Count(cause)
+	if d.server.log.Enabled(d.server.serverContext(), slog.LevelDebug) {
+		d.server.log.Debug("Datagram was refused", "reason", cause, "remote", from.String())
 	}
 	return false
 }

@@ -123,9 +123,9 @@ func (s *Server) noteLocalTakeover(oldPeer, newPeer *clientPeer) {
 }
 
 // noteRemoteTakeover notes that another server took the session of an open connection.
-func (s *Server) noteRemoteTakeover(key record.SessionKey, from *clientPeer, why recorder.Loss) {
-	if why == recorder.Taken {
-		s.noteTakeover(key, from.link.Remote(), "")
+func (s *Server) noteRemoteTakeover(key record.SessionKey, oldPeer *clientPeer, loss recorder.Loss) {
+	if loss == recorder.Taken {
+		s.noteTakeover(key, oldPeer.link.Remote(), "")
 	}
 }
 

@@ -228,7 +228,7 @@ func TestIntervalBoundsDependOnNetworkAndRegion(t *testing.T) {
 func TestClientOutcomesSetAdvisedInterval(t *testing.T) {
 	t.Parallel()
 	a := startServer(t, storetest.StartEndpoints(t), "a")
-	for i := range 24 { // outcomes may count different clients as one
+	for i := range 24 { // the intervalAdvisor may count different clients as one, if their hashes collide
 		c := mustConnect(t, a.addr(), withClientID(fmt.Sprintf("c%d", i)), withUserName("im/roaming"), withUserProperty(wire.PropNetwork, "cell"))
 		if code := c.publish(t, wire.TopicHeartbeat, `{"outcomes":[{"interval":60000,"answered":120},{"interval":300000,"answered":110,"lost":10}]}`); code != 0 {
 			t.Errorf("the first report: got code %#x, want success", code)
@@ -266,7 +266,7 @@ func TestLastAttributesAreRecordedOnDisconnect(t *testing.T) {
 	t.Parallel()
 	a := startServer(t, storetest.StartEndpoints(t), "a")
 	c := mustConnect(t, a.addr(), withClientID("c"), withKeepAlive(60))
-	awaitOnline(t, a, "phone", "c") // otherwise there is nothing to revoke
+	awaitOnline(t, a, "phone", "c") // the client must be recorded as online before it can be recorded as offline
 	for _, says := range []string{"one", "two"} {
 		c.publish(t, wire.TopicHeartbeat, `{"attributes":{"says":"`+says+`"}}`)
 	}

@@ -83,52 +83,52 @@ func (s *Server) heartbeatHandler() http.Handler {
 
 // servePutHeartbeat handles a heartbeat, which may be a PUT or a POST.
 func (s *Server) servePutHeartbeat(w http.ResponseWriter, r *http.Request) {
-	v, refused := s.newHTTPPeer(r)
+	peer, refused := s.newHTTPPeer(r)
 	if refused == nil {
-		refused = v.handleHeartbeat(r)
+		refused = peer.handleHeartbeat(r)
 	}
 	if refused == nil {
-		v.request.Keep()
-		if v.warning != "" {
-			v.noteDroppedMessage(r.URL.Path, refusal{cause: refusals.Payload, detail: v.warning})
+		peer.request.Keep()
+		if peer.warning != "" {
+			peer.noteDroppedMessage(r.URL.Path, refusal{cause: refusals.Payload, detail: peer.warning})
 		}
 	} else {
 		w.Header().Set("Connection", "close")
 	}
-	s.writeResponse(w, v, refused)
+	s.writeResponse(w, peer, refused)
 }
 
 // serveDeleteSession handles a client that leaves on purpose.
 func (s *Server) serveDeleteSession(w http.ResponseWriter, r *http.Request) {
-	v, refused := s.newHTTPPeer(r)
+	peer, refused := s.newHTTPPeer(r)
 	if refused == nil {
-		refused = v.endSession()
+		refused = peer.endSession()
 	}
 	w.Header().Set("Connection", "close")
 	if refused != nil {
-		s.writeResponse(w, v, refused)
+		s.writeResponse(w, peer, refused)
 		return
 	}
 	w.WriteHeader(http.StatusNoContent)
 }
 
-// writeResponse writes the response to a heartbeat, or the reason for its refusal. v may be nil if the
+// writeResponse writes the response to a heartbeat, or the reason for its refusal. peer may be nil if the
 // request is refused.
-func (s *Server) writeResponse(w http.ResponseWriter, v *httpPeer, refused *refusal) {
+func (s *Server) writeResponse(w http.ResponseWriter, peer *httpPeer, refused *refusal) {
 	servers := []alternativeServer{}
 	for _, h := range s.directory.hintsForHTTP() {
 		servers = append(servers, alternativeServer(h))
 	}
 	if refused == nil {
 		writeJSON(w, http.StatusOK, heartbeatResponse{
-			Server: s.name, Incarnation: s.cfg.Incarnation, Interval: v.interval.Milliseconds(), Lease: v.lease.Offline.Milliseconds(), Servers: servers, Warning: v.warning,
+			Server: s.name, Incarnation: s.cfg.Incarnation, Interval: peer.interval.Milliseconds(), Lease: peer.lease.Offline.Milliseconds(), Servers: servers, Warning: peer.warning,
 		})
 		return
 	}
 	s.refusals.Count(refused.cause)
-	if v != nil {
-		v.logDebug("Request was refused", "reason", refused.cause, "code", refused.reasonCode.String(), "detail", refused.detail)
-		v.warnRefusedConnect(*refused)
+	if peer != nil {
+		peer.logDebug("Request was refused", "reason", refused.cause, "code", refused.reasonCode.String(), "detail", refused.detail)
+		peer.warnRefusedConnect(*refused)
 	}
 	status := httpStatusOf(refused)
 	response := errorResponse{Error: refused.detail, Reason: refused.cause}

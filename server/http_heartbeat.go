@@ -21,31 +21,31 @@ import (
 // as a CONNECT.
 type httpPeer struct {
 	*clientPeer
-	request  *transport.Request
-	connect  mqtt.Connect
-	interval time.Duration
-	lease    session.Lease
-	warning  string
+	request       *transport.Request
+	connectPacket mqtt.Connect
+	interval      time.Duration
+	lease         session.Lease
+	warning       string
 }
 
 // newHTTPPeer builds the httpPeer for a request, and runs the checks that need no I/O.
 func (s *Server) newHTTPPeer(r *http.Request) (*httpPeer, *refusal) {
 	request := transport.RequestOf(r)
-	v := &httpPeer{clientPeer: &clientPeer{server: s, link: request}, request: request, connect: mqtt.Connect{
+	peer := &httpPeer{clientPeer: &clientPeer{server: s, link: request}, request: request, connectPacket: mqtt.Connect{
 		Version: mqtt.V311, ClientID: r.PathValue("client"), UserName: r.PathValue("namespace") + "/" + r.PathValue("presence"),
 		Password: []byte(requestToken(r)),
 		UserProperties: []mqtt.UserProperty{
 			{Name: wire.PropNetwork, Value: r.URL.Query().Get("network")}, {Name: wire.PropRegion, Value: r.URL.Query().Get("region")},
 		},
 	}}
-	v.ensureExtras().connecting = pendingConnect{key: record.SessionKey{Client: v.connect.ClientID}}
-	if refused := v.checkConnectionLimit(); refused != nil {
-		return v, refused
+	peer.ensureExtras().connecting = pendingConnect{key: record.SessionKey{Client: peer.connectPacket.ClientID}}
+	if refused := peer.checkConnectionLimit(); refused != nil {
+		return peer, refused
 	}
 	if s.isDisconnectingAll.Load() {
-		return v, &refusal{cause: refusals.Draining, reasonCode: mqtt.ServerShuttingDown, detail: "the server ends", retryAfter: time.Second}
+		return peer, &refusal{cause: refusals.Draining, reasonCode: mqtt.ServerShuttingDown, detail: "the server ends", retryAfter: time.Second}
 	}
-	return v, v.validateConnect(v.connect)
+	return peer, peer.validateConnect(peer.connectPacket)
 }
 
 // parseHeartbeatRequest reads a request's body and query. Invalid attributes are ignored, because the
@@ -85,31 +85,31 @@ func parseHeartbeatRequest(r *http.Request) (heartbeatRequest, time.Duration, *r
 }
 
 // handleHeartbeat renews the client's session, or starts one.
-func (v *httpPeer) handleHeartbeat(r *http.Request) *refusal {
+func (p *httpPeer) handleHeartbeat(r *http.Request) *refusal {
 	h, requested, refused := parseHeartbeatRequest(r)
 	if refused != nil {
 		return refused
 	}
-	v.warning = h.warning
-	s, key, m := v.server, v.extras.connecting.key, v.request.Moment()
+	p.warning = h.warning
+	s, key, m := p.server, p.extras.connecting.key, p.request.Moment()
 	class := s.sessionClassOf(key)
-	v.interval = v.presence.Interval(requested, false)
-	v.lease = v.presence.Lease(v.interval)
-	authenticate := v.authenticate
+	p.interval = p.presenceRules.Interval(requested, false)
+	p.lease = p.presenceRules.Lease(p.interval)
+	authenticate := p.authenticate
 	if !s.sessions.Has(class, key.Client) {
-		if refused := v.checkConnectRate(false); refused != nil {
+		if refused := p.checkConnectRate(false); refused != nil {
 			return refused
 		}
-		authenticate = v.authenticateOrRefund
+		authenticate = p.authenticateOrRefund
 	}
-	if refused := authenticate(v.connect); refused != nil {
+	if refused := authenticate(p.connectPacket); refused != nil {
 		return refused
 	}
-	if refused := s.checkNotDraining(v.clientPeer, requested); refused != nil {
+	if refused := s.checkNotDraining(p.clientPeer, requested); refused != nil {
 		return refused
 	}
-	principal := v.extras.connecting.principal.Name
-	if recorderNeedsPacket, ok := s.sessions.BeatAlone(class, key.Client, principal, v.interval, s.clock.Stamp().Tick); ok {
+	principal := p.extras.connecting.principal.Name
+	if recorderNeedsPacket, ok := s.sessions.BeatAlone(class, key.Client, principal, p.interval, s.clock.Stamp().Tick); ok {
 		s.metrics.heartbeats.Inc()
 		if recorderNeedsPacket && m.Trusted {
 			s.recorder.Packet(key, m.Revision, m.Stamp.Gaps)
@@ -117,27 +117,27 @@ func (v *httpPeer) handleHeartbeat(r *http.Request) *refusal {
 		s.recordUpdateThrottled(key, sessionUpdate{principal: principal, attributes: h.Attributes}, m.Stamp.Tick)
 		return nil
 	}
-	return v.startHTTPSession(class, h.Attributes)
+	return p.startHTTPSession(class, h.Attributes)
 }
 
 // startHTTPSession starts a session. It also continues a session if the client was connected by MQTT, or asks
 // for another interval.
-func (v *httpPeer) startHTTPSession(class *session.Class, attributes map[string]string) *refusal {
-	s, key, m, principal := v.server, v.extras.connecting.key, v.request.Moment(), v.extras.connecting.principal
+func (p *httpPeer) startHTTPSession(class *session.Class, attributes map[string]string) *refusal {
+	s, key, m, principal := p.server, p.extras.connecting.key, p.request.Moment(), p.extras.connecting.principal
 	if !m.Trusted {
 		return &refusal{cause: refusals.Starting, reasonCode: mqtt.ServerUnavailable, detail: "this server was suspended, and the request may be from before: send it again", retryAfter: time.Second}
 	}
 	if s.sessions.Has(class, key.Client) {
-		if refused := v.checkConnectRate(false); refused != nil { // a change causes a write to the store, so it counts as a connect
+		if refused := p.checkConnectRate(false); refused != nil { // a change causes a write to the store, so it counts as a connect
 			return refused
 		}
 	}
-	if refused := s.checkCapacity(v.clientPeer); refused != nil {
+	if refused := s.checkCapacity(p.clientPeer); refused != nil {
 		return refused
 	}
 	now := time.Now()
 	attached, err := s.sessions.Attach(session.Arrival[clientPeer]{
-		Class: class, Client: key.Client, Principal: principal.Name, Lease: v.lease,
+		Class: class, Client: key.Client, Principal: principal.Name, Lease: p.lease,
 		Now: s.clock.Stamp().Tick, WallClock: now.UnixMilli(), Rights: uint8(principal.Rights),
 	})
 	if err != nil {
@@ -150,25 +150,25 @@ func (v *httpPeer) startHTTPSession(class *session.Class, attributes map[string]
 	}
 	s.recorder.Online(recorder.Arrival{
 		Key: key, Number: attached.Arrival, Proof: m.Proof(), Gaps: m.Stamp.Gaps,
-		Session: record.Session{Principal: principal.Name, Since: attached.Began, Interval: v.interval.Milliseconds(), Attributes: attributes},
+		Session: record.Session{Principal: principal.Name, Since: attached.Began, Interval: p.interval.Milliseconds(), Attributes: attributes},
 	})
 	s.recordOfflineIfEnded(key, attached, now)
-	v.logDebug("Client connected", "presence", class, "by", "HTTP", "resumed", !attached.New)
+	p.logDebug("Client connected", "presence", class, "by", "HTTP", "resumed", !attached.New)
 	return nil
 }
 
 // endSession ends the client's session, unless it has a connection.
-func (v *httpPeer) endSession() *refusal {
-	if refused := v.authenticate(v.connect); refused != nil {
+func (p *httpPeer) endSession() *refusal {
+	if refused := p.authenticate(p.connectPacket); refused != nil {
 		return refused
 	}
-	s, key := v.server, v.extras.connecting.key
+	s, key := p.server, p.extras.connecting.key
 	class := s.sessionClassOf(key)
 	found, ok := s.sessions.Find(class, key.Client)
 	switch {
 	case !ok:
 		return noSessionRefusal
-	case found.Principal != v.extras.connecting.principal.Name:
+	case found.Principal != p.extras.connecting.principal.Name:
 		return otherPrincipalRefusal
 	case found.Link != nil:
 		return &refusal{cause: refusals.Connected, detail: "the client is connected by MQTT: let it DISCONNECT"}
@@ -177,10 +177,10 @@ func (v *httpPeer) endSession() *refusal {
 		return noSessionRefusal
 	}
 	s.recorder.Left(key, found.Arrival, time.Now())
-	if v.presence.Kind == presences.Clients {
+	if p.presenceRules.Kind == presences.Clients {
 		s.endedSessions.Add(1)
 	}
-	v.logDebug("Client left", "by", "HTTP")
+	p.logDebug("Client left", "by", "HTTP")
 	return nil
 }
 

@@ -37,10 +37,10 @@ type httpResult struct {
 
 // httpTestClient sends heartbeats by HTTP.
 type httpTestClient struct {
-	t       *testing.T
-	client  *http.Client
-	baseURL string
-	token   string
+	t          *testing.T
+	httpClient *http.Client
+	baseURL    string
+	token      string
 	// origin is the origin of a web page. preflightMethod is the method for which the browser first asks for
 	// permission.
 	origin, preflightMethod string
@@ -50,7 +50,7 @@ func newHTTPClient(t *testing.T, url, token string, config *tls.Config) *httpTes
 	t.Helper()
 	transport := &http.Transport{TLSClientConfig: config}
 	t.Cleanup(transport.CloseIdleConnections)
-	return &httpTestClient{t: t, client: &http.Client{Transport: transport, Timeout: testTimeout}, baseURL: url, token: token}
+	return &httpTestClient{t: t, httpClient: &http.Client{Transport: transport, Timeout: testTimeout}, baseURL: url, token: token}
 }
 
 func httpClientFor(t *testing.T, at *testServer, token string) *httpTestClient {
@@ -84,7 +84,7 @@ func (r *httpTestClient) requestOnce(method, path, body string) httpResult {
 	if r.preflightMethod != "" {
 		req.Header.Set("Access-Control-Request-Method", r.preflightMethod)
 	}
-	resp, err := r.client.Do(req)
+	resp, err := r.httpClient.Do(req)
 	if err != nil {
 		r.t.Fatalf("%s %s: %v", method, path, err)
 	}
@@ -182,7 +182,7 @@ func TestHTTPClientGoesOfflineAfterLease(t *testing.T) {
 		t.Fatalf("got the answer %+v", got)
 	}
 	awaitOnline(t, a, "quick", "once")
-	r.client.CloseIdleConnections() // the session doesn't depend on the connection
+	r.httpClient.CloseIdleConnections() // the session doesn't depend on the connection
 	eventually(t, "the client is offline", func() bool {
 		s, _ := readSession(t, a.store, "quick", "once")
 		return s.Offline && s.LastSeen < s.Since
@@ -255,7 +255,7 @@ func TestInvalidHTTPHeartbeatsAreRefused(t *testing.T) {
 	if c := connectMQTT5(t, a.addr(), withUserName("im/late"), withClientID("second")); c.connectErr == nil || c.connack.ReasonCode != 0x97 {
 		t.Errorf("one session more by MQTT: got %+v, want quota exceeded", c.connack)
 	}
-	mustConnect(t, a.addr(), withUserName("im/late"), withClientID("first")) // it has a session already
+	mustConnect(t, a.addr(), withUserName("im/late"), withClientID("first")) // this client has a session already
 }
 
 func TestDrainingServerRedirectsHTTPHeartbeats(t *testing.T) {
@@ -307,7 +307,7 @@ func TestClientCertificateAllowsHTTPSHeartbeats(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		resp, err := r.client.Do(req)
+		resp, err := r.httpClient.Do(req)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -324,7 +324,7 @@ func TestClientCertificateAllowsHTTPSHeartbeats(t *testing.T) {
 	if got := a.metricValue("rollcall_server_connections", "", ""); got != 1 {
 		t.Errorf("got %v connections, want 1", got)
 	}
-	r.client.CloseIdleConnections()
+	r.httpClient.CloseIdleConnections()
 	eventually(t, "no connection is counted", func() bool { return a.metricValue("rollcall_server_connections", "", "") == 0 })
 }
 
@@ -389,7 +389,7 @@ func TestOrdinaryHTTPClientsCanSendHeartbeats(t *testing.T) {
 			}
 			req.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 			req.Header.Set("Expect", "100-continue")
-			resp, err := r.client.Do(req)
+			resp, err := r.httpClient.Do(req)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -18,7 +18,7 @@ func TestAdvisedIntervalNeedsSeveralClients(t *testing.T) {
 	if advice := o.currentAdvice(); advice != nil {
 		t.Errorf("got advice %v from the reports of one client, want none", advice)
 	}
-	for i := range 40 { // outcomes may count different clients as one
+	for i := range 40 { // the intervalAdvisor may count different clients as one, if their hashes collide
 		o.addReport(networkKey{"im/phone", "cell"}, fmt.Sprint("c", i), []wire.IdleOutcomes{{Interval: 300_000, Survived: 30}, {Interval: 600_000, Survived: 20, Lost: 5}})
 	}
 	advice := o.currentAdvice()

@@ -16,7 +16,7 @@ type metrics struct {
 
 func newMetrics(s *Server, reg prometheus.Registerer) *metrics {
 	if reg == nil {
-		reg = prometheus.NewRegistry() // a private registry, which isn't exported
+		reg = prometheus.NewRegistry() // the metrics are then registered, but never scraped
 	}
 	counter := func(name, help string) prometheus.Counter {
 		c := prometheus.NewCounter(prometheus.CounterOpts{Name: name, Help: help})

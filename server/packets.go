@@ -68,24 +68,24 @@ func (p *clientPeer) handlePacket(frame []byte, m transport.Moment) {
 
 // handleDisconnect ends the session of a client that disconnects on purpose. Its will is published
 // unless the reason is success [MQTT-3.14.4-3].
-func (p *clientPeer) handleDisconnect(m transport.Moment, why mqtt.ReasonCode) {
+func (p *clientPeer) handleDisconnect(m transport.Moment, reasonCode mqtt.ReasonCode) {
 	p.flush()
 	if v, ok := p.server.sessions.Leave(p.session, p); ok && !p.isProbeOrViewer {
 		p.server.recordUpdates(p.server.updateThrottle.takeForClient(p.sessionKey()))
-		if why == mqtt.Success {
+		if reasonCode == mqtt.Success {
 			p.server.recorder.Left(p.sessionKey(), v.Arrival, m.Read)
 		} else {
 			p.server.recorder.Offline(p.sessionKey(), v.Arrival, m.Read, m.Read)
 		}
-		if p.presence.Kind == presences.Clients {
+		if p.presenceRules.Kind == presences.Clients {
 			p.server.endedSessions.Add(1)
 		}
-		p.logDebug("Client left", "code", why.String())
+		p.logDebug("Client left", "code", reasonCode.String())
 	}
 	p.sendAndClose(nil)
 }
 
-// handlePublish handles a PUBLISH. Every PUBLISH counts as a heartbeat, whatever its topic.
+// handlePublish dispatches a PUBLISH by its topic. Every PUBLISH counts as a heartbeat, whatever its topic.
 func (p *clientPeer) handlePublish(frame []byte, m transport.Moment) error {
 	pub, err := mqtt.ParsePublish(frame, p.version)
 	if err != nil {
@@ -175,7 +175,7 @@ func (p *clientPeer) checkSignature(pub *mqtt.Publish, m transport.Moment) *refu
 	if p.extras == nil || p.extras.verifier == nil {
 		return nil
 	}
-	r := p.extras.verifier.verify(pub, time.Now(), p.presence.MaxSkew)
+	r := p.extras.verifier.verify(pub, time.Now(), p.presenceRules.MaxSkew)
 	if r == nil {
 		p.renewLease(m)
 	}
@@ -206,7 +206,7 @@ func (p *clientPeer) applyHeartbeatPayload(payload []byte, m transport.Moment) *
 		if !wire.ValidLocation(network) || !wire.ValidLocation(region) {
 			return invalidLocationRefusal
 		}
-		rules = p.server.internedRules.Of(p.presence.At(network, region))
+		rules = p.server.internedRules.Of(p.presenceRules.At(network, region))
 	}
 	// The client's interval may be too long for its new network or region. Then the server refuses this
 	// heartbeat's data. Only clients of version 5 can learn that from the PUBACK.
@@ -236,7 +236,7 @@ func (p *clientPeer) currentRules() *presences.Presence {
 	if p.extras != nil && p.extras.relocatedRules != nil {
 		return p.extras.relocatedRules
 	}
-	return p.presence
+	return p.presenceRules
 }
 
 // applyOutcomeReport validates a client's report about its idle periods, and passes it to the
@@ -250,7 +250,7 @@ func (p *clientPeer) applyOutcomeReport(rules *presences.Presence, all []wire.Id
 		return &refusal{cause: refusals.Payload, reasonCode: mqtt.QuotaExceeded, detail: fmt.Sprintf("outcomes may be reported every %v", minOutcomeReportInterval)}
 	}
 	x.outcomesReportedAt = now
-	if p.presence.Kind == presences.Clients && !p.isProbeOrViewer {
+	if p.presenceRules.Kind == presences.Clients && !p.isProbeOrViewer {
 		class, client := p.session.Key()
 		p.server.intervalAdvisor.addReport(networkKey{class.Name(), rules.Network}, client, all)
 	}
@@ -284,7 +284,7 @@ func (p *clientPeer) checkInterval(rules *presences.Presence, requested time.Dur
 // applies at once.
 func (p *clientPeer) updateSession(attributes map[string]string, interval time.Duration, m transport.Moment) {
 	before := p.server.sessions.Interval(p.session)
-	renewed := interval != 0 && p.server.sessions.Renew(p.session, p.presence.Lease(interval))
+	renewed := interval != 0 && p.server.sessions.Renew(p.session, p.presenceRules.Lease(interval))
 	if p.isProbeOrViewer {
 		return
 	}

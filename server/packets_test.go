@@ -78,7 +78,7 @@ func TestInvalidPacketsInSessionAreRefused(t *testing.T) {
 	}
 }
 
-// publishPacket returns a PUBLISH with n bytes of payload. The properties are for version 5.
+// publishPacket returns a PUBLISH with a payload of the given size. The properties are for version 5.
 func publishPacket(version byte, flags byte, topic, properties string, payload int) []byte {
 	body := append([]byte{0, byte(len(topic))}, topic...)
 	if flags&6 != 0 {
@@ -177,7 +177,7 @@ func TestUnsupportedMessagesKeepConnection(t *testing.T) {
 							t.Fatal(err)
 						}
 						b := got.Bytes()
-						n := 2 + slices.IndexFunc(b[1:], func(b byte) bool { return b < 0x80 }) // the length
+						n := 2 + slices.IndexFunc(b[1:], func(b byte) bool { return b < 0x80 }) // skip the bytes of the remaining length
 						if !bytes.HasPrefix(append(b[:1:1], b[n:]...), c.wantMQTT5) {
 							t.Errorf("answer % x, want % x", b, c.wantMQTT5)
 						}
@@ -219,7 +219,7 @@ func TestMessagesContainSubscriptionIdentifier(t *testing.T) {
 	r := dialRaw(t, a.addr())
 	r.send(connect5Packet("c", "im/phone", "eve", 20))
 	r.expectConnack(0)
-	filter := "$rollcall/presence/im/phone/#" // the same as +
+	filter := "$rollcall/presence/im/phone/#" // # matches the same topics as + here
 	r.send(append([]byte{0x82, byte(len(filter) + 9), 0, 1, 3, 0x0b, 0xc8, 0x01, 0, byte(len(filter))}, append([]byte(filter), 0)...))
 	if s, ok := r.readPacket().Content.(*packets.Suback); !ok || !bytes.Equal(s.Reasons, []byte{0}) {
 		t.Fatalf("got SUBACK %+v, want QoS 0", s)

@@ -40,7 +40,7 @@ type clientPeer struct {
 
 	session       *session.Session[clientPeer]
 	arrivalNumber uint64
-	presence      *presences.Presence // shared by all clients with the same rules
+	presenceRules *presences.Presence // shared by all clients with the same rules
 
 	// outBuffer collects the answers while packets are being handled; nil otherwise.
 	outBuffer *[]byte
@@ -73,7 +73,7 @@ var outBufferPool = sync.Pool{New: func() any { b := make([]byte, 0, 512); retur
 type pendingConnect struct {
 	key       record.SessionKey
 	principal auth.Principal
-	will      []byte // nil: none
+	will      []byte // nil: the client has no will
 	// hasForeignWillTopic reports whether the will is for another topic than the client's own.
 	hasForeignWillTopic bool
 	// canBeViewer is true for MQTT clients. An HTTP client can't subscribe.
@@ -284,7 +284,6 @@ func (p *clientPeer) renewLease(m transport.Moment) {
 	}
 }
 
-// refuseInvalidPacket refuses a client that has sent an invalid packet.
 func (p *clientPeer) refuseInvalidPacket(b []byte, err error) {
 	r := refusal{cause: refusals.Malformed, reasonCode: mqtt.MalformedPacket, detail: err.Error()}
 	var e *mqtt.PacketError
@@ -429,9 +428,9 @@ func (p *clientPeer) write(b []byte, closeAfter bool) {
 	}
 }
 
-// logDebug logs a debug message about the client.
+// logDebug logs a debug message with the client's ID and address.
 func (p *clientPeer) logDebug(message string, args ...any) {
-	if p.server.log.Enabled(p.server.ctx(), slog.LevelDebug) {
+	if p.server.log.Enabled(p.server.serverContext(), slog.LevelDebug) {
 		p.logDebugForClient(p.sessionKey().Client, message, args...)
 	}
 }
@@ -439,7 +438,7 @@ func (p *clientPeer) logDebug(message string, args ...any) {
 // logDebugForClient is like logDebug, but takes the client ID as an argument. Other goroutines use it,
 // because only the goroutine that calls Feed may read the ID from the peer.
 func (p *clientPeer) logDebugForClient(client, message string, args ...any) {
-	if p.server.log.Enabled(p.server.ctx(), slog.LevelDebug) {
+	if p.server.log.Enabled(p.server.serverContext(), slog.LevelDebug) {
 		p.server.log.Debug(message, append( //nolint:sloglint // constant at every caller
 			args, "remote", p.link.Remote(), "client", client)...)
 	}

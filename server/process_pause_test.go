@@ -96,7 +96,7 @@ func TestResumedServerDoesntOverwriteMovedSessions(t *testing.T) {
 		for {
 			p := r.readPacket()
 			if p.Type == packets.PINGRESP {
-				continue // it may answer until it knows that the session was taken over
+				continue // the server may answer until it learns that the session was taken over
 			}
 			if d, ok := p.Content.(*packets.Disconnect); !ok || d.ReasonCode != 0x8e {
 				t.Errorf("moved-%d got %v, want session taken over", i, p)

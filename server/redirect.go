@@ -115,7 +115,7 @@ func (s *Server) movableClients(includeAll bool) []drain.Client {
 		}
 		c := drain.Client{Class: v.Class, ID: v.Client, Arrival: v.Arrival}
 		if v.Link != nil {
-			if !includeAll && (v.Link.presence.Kind != presences.Clients || v.Class.Viewer) {
+			if !includeAll && (v.Link.presenceRules.Kind != presences.Clients || v.Class.Viewer) {
 				return true
 			}
 			c.Connection = v.Link

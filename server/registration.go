@@ -83,7 +83,7 @@ func (s *Server) unregister(r *store.Registration) {
 	}
 }
 
-// currentRecord returns the server's record for the store.
+// currentRecord builds the record that describes this server in the store.
 func (s *Server) currentRecord() record.Server {
 	tick := s.clock.Stamp().Tick
 	r := record.Server{

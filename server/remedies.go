@@ -26,7 +26,7 @@ var connectRemedies = map[refusals.Reason]string{
 	refusals.Will:         "correct the client's will: see docs/reference/mqtt.md",
 }
 
-// messageRemedies has a fix for each reason to drop a message.
+// messageRemedies has fixes for the causes of dropped messages.
 var messageRemedies = map[refusals.Reason]string{
 	refusals.Topic: "Rollcall passes no messages on: let the client publish to your MQTT broker",
 	refusals.Filter: "Rollcall passes no messages on: let the client subscribe at your MQTT broker, or to " +

@@ -66,7 +66,8 @@ func (p *clientPeer) handleReport(pub mqtt.Publish) {
 	}
 }
 
-// writeReports writes reports until none is left.
+// writeReports writes an agent's queued reports to the store, until the queue is empty or the connection
+// closes.
 func (p *clientPeer) writeReports(q *reportQueue) {
 	defer p.server.reportWriters.Add(-1)
 	for {
@@ -80,7 +81,7 @@ func (p *clientPeer) writeReports(q *reportQueue) {
 		q.pending = q.pending[1:]
 		q.mu.Unlock()
 
-		ctx, cancel := context.WithTimeout(p.server.ctx(), reportWriteTimeout)
+		ctx, cancel := context.WithTimeout(p.server.serverContext(), reportWriteTimeout)
 		err := p.server.cfg.Store.PutReport(ctx, next.report)
 		cancel()
 		if err != nil {

@@ -85,7 +85,7 @@ func (s *Server) revalidateSubscriptions() {
 			continue
 		}
 		s.metrics.revokedSessions.Inc()
-		sub.peer.logDebugForClient(sub.client, "Subscriber was disconnected, because a right was revoked")
+		sub.peer.logDebugForClient(sub.subscriberID, "Subscriber was disconnected, because a right was revoked")
 		sub.peer.sendDisconnect(mqtt.ServerDisconnect{Reason: mqtt.NotAuthorized, ReasonString: "the right to watch was revoked"})
 	}
 }

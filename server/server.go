@@ -327,8 +327,8 @@ func ignoreContextError(ctx context.Context, err error) error {
 	return err
 }
 
-// ctx returns a context for everything that ends with the server.
-func (s *Server) ctx() context.Context {
+// serverContext returns a context that ends when Run ends, or the background context before Run.
+func (s *Server) serverContext() context.Context {
 	if c := s.runContext.Load(); c != nil {
 		return *c
 	}
@@ -346,14 +346,14 @@ func (s *Server) sessionClassOf(key record.SessionKey) *session.Class {
 }
 
 // dropLostSession ends a session that the recorder has reported as lost, and disconnects its client.
-func (s *Server) dropLostSession(key record.SessionKey, arrival uint64, why recorder.Loss) {
+func (s *Server) dropLostSession(key record.SessionKey, arrival uint64, loss recorder.Loss) {
 	v, ok := s.sessions.Drop(s.sessionClassOf(key), key.Client, arrival)
 	if !ok || v.Link == nil {
 		return
 	}
-	v.Link.logDebugForClient(v.Client, "Session was lost", "why", why.String())
-	s.noteRemoteTakeover(key, v.Link, why)
-	switch why {
+	v.Link.logDebugForClient(v.Client, "Session was lost", "why", loss.String())
+	s.noteRemoteTakeover(key, v.Link, loss)
+	switch loss {
 	case recorder.Unproven:
 		v.Link.sendAndClose(nil) // like a broken connection, so that the client reconnects at once
 	case recorder.Foreign:

@@ -98,7 +98,7 @@ func TestServerKeepAliveIsWithinPresenceBounds(t *testing.T) {
 	for _, c := range []struct {
 		name      string
 		requested uint16
-		want      uint16 // 0: its own keep-alive
+		want      uint16 // 0: the client's own keep-alive applies
 	}{
 		{"none", 0, 60}, {"too-short", 2, 5}, {"too-long", 3600, 60}, {"within", 30, 0},
 	} {
@@ -206,8 +206,8 @@ func TestSessionMovesToAnotherServer(t *testing.T) {
 			t.Error("the client was recorded offline while it moved")
 		}
 	}
-	// The other server finds out only when it records the client that its ID has a session of
-	// another credential.
+	// A server finds out that a client ID has a session of another credential elsewhere only when it records
+	// the client.
 	other := mustConnect(t, a.addr(), withClientID("c"), withToken("bob"))
 	if d := other.awaitDisconnect(t); d.ReasonCode != 0x87 {
 		t.Errorf("another principal got %#x, want not authorized", d.ReasonCode)

@@ -32,12 +32,12 @@ type sessionPage struct {
 
 // sessionItem is one session. Times are Unix milliseconds, durations milliseconds.
 type sessionItem struct {
-	Namespace string `json:"namespace"`
-	Presence  string `json:"presence"`
-	Client    string `json:"client"`
-	Since     int64  `json:"since"`
-	LastBeat  int64  `json:"lastBeat"`
-	Interval  int64  `json:"interval"`
+	Namespace     string `json:"namespace"`
+	Presence      string `json:"presence"`
+	Client        string `json:"client"`
+	Since         int64  `json:"since"`
+	LastHeartbeat int64  `json:"lastBeat"`
+	Interval      int64  `json:"interval"`
 	// Connected reports whether the client has a connection. Without one, the session lasts until its lease
 	// ends.
 	Connected bool `json:"connected"`
@@ -105,7 +105,7 @@ func (s *Server) listSessions(w http.ResponseWriter, r *http.Request) {
 		}
 		page.Sessions = append(page.Sessions, sessionItem{
 			Namespace: c.Namespace, Presence: c.Presence, Client: v.Client, Since: v.Began, Interval: v.Interval.Milliseconds(),
-			LastBeat: now.Add(-time.Duration(int32(tick-v.LastBeat)) * session.TickLength).UnixMilli(), Connected: v.Link != nil,
+			LastHeartbeat: now.Add(-time.Duration(int32(tick-v.LastBeat)) * session.TickLength).UnixMilli(), Connected: v.Link != nil,
 		})
 		return len(page.Sessions) < limit
 	})
@@ -144,8 +144,8 @@ func (c *listCaller) mayWatch(class *session.Class) bool {
 	return may
 }
 
-// authenticate leaves out the client ID and the kind, so that only the right to watch is
-// checked.
+// authenticate returns the caller's rights on a Presence. It passes no client ID and no kind, because only
+// the right to watch matters here.
 func (c *listCaller) authenticate(namespace, presence string) (auth.Principal, error) {
 	return c.server.cfg.Authenticator.Authenticate(c.request.Context(), auth.Credentials{
 		Namespace: namespace, Presence: presence, Password: []byte(requestToken(c.request)), Remote: func() string { return c.request.RemoteAddr }, Certificate: certificate.VerifiedClientCert(c.server.cfg.TLS, c.request.TLS),

@@ -61,7 +61,7 @@ func TestSessionListNeedsWatchPermission(t *testing.T) {
 	for _, c := range []struct {
 		name, token, query string
 		status             int
-		want               func(key string) bool // gets "presence/client"
+		want               func(key string) bool // the key is "presence/client"
 	}{
 		{"all clients", "eve", "", 200, func(string) bool { return true }},
 		{"clients of one Presence", "eve", "namespace=im&presence=phone", 200, func(k string) bool { return strings.HasPrefix(k, "phone/") }},

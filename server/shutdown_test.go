@@ -42,7 +42,7 @@ func TestStoppingServerMovesItsClientsFirst(t *testing.T) {
 		clients[i] = mustConnect(t, b.addr(), withClientID(fmt.Sprint("c", i)))
 	}
 	select {
-	case <-stopped: // it doesn't wait until the end of DrainFor
+	case <-stopped: // the server doesn't wait until the end of DrainFor
 	case <-time.After(testTimeout):
 		t.Fatal("the server doesn't stop after its last client has left")
 	}

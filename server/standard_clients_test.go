@@ -71,7 +71,7 @@ func TestHeartbeatWithoutClientIDIsRefused(t *testing.T) {
 	if err == nil || a.refusalCount("client-id") != 1 {
 		t.Errorf("a heartbeat without a client ID: got error %v and %v counted refusals, want an error and 1", err, a.refusalCount("client-id"))
 	}
-	sendPing(t, c.conn) // it is still connected
+	sendPing(t, c.conn) // the client is still connected
 }
 
 func TestWatchOnlyClientTakesOverNoSession(t *testing.T) {

@@ -35,15 +35,15 @@ func (p *clientPeer) handleSubscribe(frame []byte, m transport.Moment) error {
 	var starts []func()
 	for i, f := range sub.Filters {
 		var start func()
-		var why refusals.Reason
-		reasons[i], why, start = p.addSubscription(f, sub.SubscriptionID)
+		var cause refusals.Reason
+		reasons[i], cause, start = p.addSubscription(f, sub.SubscriptionID)
 		switch {
 		case !reasons[i].IsError():
 		case text == "": // only the first refusal is explained, because a packet may have thousands of filters
 			text = subscribeRefusalDetail(f, reasons[i])
-			p.noteDroppedMessage(f.Topic, refusal{cause: why, reasonCode: reasons[i], detail: text})
+			p.noteDroppedMessage(f.Topic, refusal{cause: cause, reasonCode: reasons[i], detail: text})
 		default:
-			p.server.refusals.Count(why)
+			p.server.refusals.Count(cause)
 		}
 		if start != nil {
 			starts = append(starts, start)
@@ -77,7 +77,7 @@ func subscribeRefusalDetail(f mqtt.TopicFilter, reason mqtt.ReasonCode) string {
 
 // addSubscription creates a subscription, or refuses it. If start isn't nil, the caller must call it to begin
 // sending messages.
-func (p *clientPeer) addSubscription(f mqtt.TopicFilter, identifier int) (reason mqtt.ReasonCode, why refusals.Reason, start func()) {
+func (p *clientPeer) addSubscription(f mqtt.TopicFilter, subscriptionID int) (reason mqtt.ReasonCode, cause refusals.Reason, start func()) {
 	if strings.HasPrefix(f.Topic, "$share/") {
 		return mqtt.SharedNotSupported, refusals.Filter, nil
 	}
@@ -95,7 +95,7 @@ func (p *clientPeer) addSubscription(f mqtt.TopicFilter, identifier int) (reason
 	granted := mqtt.ReasonCode(min(f.QoS, 1))
 	subs := p.ensureSubscriptions()
 	if existing := subs.byFilter[f.Topic]; existing != nil {
-		existing.setOptions(f, identifier)
+		existing.setOptions(f, subscriptionID)
 		if f.RetainHandling != mqtt.RetainSend {
 			return granted, "", nil
 		}
@@ -111,14 +111,14 @@ func (p *clientPeer) addSubscription(f mqtt.TopicFilter, identifier int) (reason
 	key := p.sessionKey()
 	s := &subscription{
 		peer: p, clientSubs: subs, topic: watch.Topic{Namespace: namespace, Presence: presence, Client: client},
-		principal: p.session.Principal(), client: key.Client, watchesOwnPresence: key.Namespace == namespace && key.Presence == presence,
+		principal: p.session.Principal(), subscriberID: key.Client, watchesOwnPresence: key.Namespace == namespace && key.Presence == presence,
 	}
 	var err error
 	if s.membership, err = p.server.watchHub.Join(s.topic); err != nil {
 		return mqtt.QuotaExceeded, refusals.Subscriptions, nil
 	}
-	s.setOptions(f, identifier)
-	ctx, cancel := context.WithCancel(p.server.ctx())
+	s.setOptions(f, subscriptionID)
+	ctx, cancel := context.WithCancel(p.server.serverContext())
 	s.stop = cancel
 	subs.byFilter[f.Topic] = s
 	p.server.subscriptions.add(s)
@@ -201,30 +201,30 @@ func (p *clientPeer) endSubscriptions() {
 
 // subscriptionSet holds all subscriptions of a server.
 type subscriptionSet struct {
-	mu  sync.Mutex
-	all map[*subscription]struct{}
+	mu      sync.Mutex
+	members map[*subscription]struct{}
 }
 
 func (w *subscriptionSet) add(s *subscription) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.all == nil {
-		w.all = map[*subscription]struct{}{}
+	if w.members == nil {
+		w.members = map[*subscription]struct{}{}
 	}
-	w.all[s] = struct{}{}
+	w.members[s] = struct{}{}
 }
 
 func (w *subscriptionSet) remove(s *subscription) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	delete(w.all, s)
+	delete(w.members, s)
 }
 
 func (w *subscriptionSet) list() []*subscription {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	l := make([]*subscription, 0, len(w.all))
-	for s := range w.all {
+	l := make([]*subscription, 0, len(w.members))
+	for s := range w.members {
 		l = append(l, s)
 	}
 	return l

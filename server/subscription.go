@@ -30,15 +30,15 @@ type subscription struct {
 	topic      watch.Topic
 	membership *watch.Subscription
 	stop       context.CancelFunc
-	// principal and client identify the subscriber. watchesOwnPresence reports whether the topic is about the
-	// subscriber's own Presence.
-	principal, client  string
-	watchesOwnPresence bool
+	// principal and subscriberID identify the subscriber. watchesOwnPresence reports whether the topic is
+	// about the subscriber's own Presence.
+	principal, subscriberID string
+	watchesOwnPresence      bool
 
 	mu                sync.Mutex // guards what follows
 	qos               byte
 	retainAsPublished bool
-	identifier        int // 0: none
+	subscriptionID    int // the MQTT subscription identifier; 0: none
 
 	// Only the goroutine that sends uses the fields below.
 
@@ -46,13 +46,13 @@ type subscription struct {
 	bufferedPacketIDs []uint16 // of the messages in buf
 }
 
-func (s *subscription) setOptions(f mqtt.TopicFilter, identifier int) {
+func (s *subscription) setOptions(f mqtt.TopicFilter, subscriptionID int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.qos, s.retainAsPublished, s.identifier = min(f.QoS, 1), f.RetainAsPublished, identifier
+	s.qos, s.retainAsPublished, s.subscriptionID = min(f.QoS, 1), f.RetainAsPublished, subscriptionID
 }
 
-// end ends the subscription. It writes nothing from then on.
+// end cancels the subscription. Once end has returned, the subscription writes nothing more.
 func (s *subscription) end() {
 	s.clientSubs.writeMu.Lock()
 	s.stop()
@@ -77,23 +77,23 @@ func (s *subscription) finish(ctx context.Context, err error) {
 	if ctx.Err() != nil || errors.Is(err, errClientGone) {
 		return
 	}
-	why, text := refusals.Store, "the store can't be read now: subscribe again"
+	cause, text := refusals.Store, "the store can't be read now: subscribe again"
 	if errors.Is(err, watch.ErrBehind) {
-		why, text = refusals.Slow, "the client reads its messages too slowly"
+		cause, text = refusals.Slow, "the client reads its messages too slowly"
 	}
-	s.peer.server.refusals.Count(why)
-	s.peer.logDebugForClient(s.client, "Subscriber was disconnected", "reason", why, "error", err)
+	s.peer.server.refusals.Count(cause)
+	s.peer.logDebugForClient(s.subscriberID, "Subscriber was disconnected", "reason", cause, "error", err)
 	s.peer.sendDisconnect(mqtt.ServerDisconnect{Reason: mqtt.QuotaExceeded, ReasonString: text})
 }
 
 // Send implements watch.Sink. Messages that follow each other closely are written together.
 func (s *subscription) Send(ctx context.Context, m watch.Message) error {
 	s.mu.Lock()
-	qos, asPublished, identifier := s.qos, s.retainAsPublished, s.identifier
+	qos, asPublished, subscriptionID := s.qos, s.retainAsPublished, s.subscriptionID
 	s.mu.Unlock()
 	out := mqtt.ServerPublish{
 		Topic:   wire.PresenceTopic(s.topic.Namespace, s.topic.Presence, m.Client),
-		Payload: m.Payload, Retain: m.Current || asPublished && m.Will == 0, SubscriptionID: identifier,
+		Payload: m.Payload, Retain: m.Current || asPublished && m.Will == 0, SubscriptionID: subscriptionID,
 	}
 	if m.Will != 0 {
 		out.UserProperties = []mqtt.UserProperty{{Name: wire.PropWill, Value: strconv.FormatInt(m.Will, 10)}}

@@ -56,20 +56,20 @@ func (p *clientPeer) negotiateLease(requested time.Duration, now session.Tick) (
 	if p.isViewer {
 		return requested, viewerLease(requested), nil
 	}
-	interval := p.presence.Interval(requested, p.isProbeOrViewer)
+	interval := p.presenceRules.Interval(requested, p.isProbeOrViewer)
 	if p.version != mqtt.V5 { // older versions have no way to shorten the client's keep-alive
 		interval = max(interval, requested)
 	}
-	lease := p.presence.Lease(interval)
-	if p.isProbeOrViewer || p.presence.Kind != presences.Clients || p.presence.MaxSkew > 0 || requested != 0 && requested <= interval {
+	lease := p.presenceRules.Lease(interval)
+	if p.isProbeOrViewer || p.presenceRules.Kind != presences.Clients || p.presenceRules.MaxSkew > 0 || requested != 0 && requested <= interval {
 		return interval, lease, nil
 	}
 	granted := max(interval, minTCPKeepAliveInterval)
-	lease = p.presence.Lease(granted)
+	lease = p.presenceRules.Lease(granted)
 	lease.Interval = interval
-	l := &tcpKeepAliveTracker{peer: p, grantedInterval: interval, grantedTicks: session.Ticks(granted), clientKeepAlive: session.Ticks(requested), recordedInterval: interval, pingingSince: now, lastPingAt: now}
-	l.lastPacketAt.Store(uint32(now))
-	return interval, lease, l
+	tracker := &tcpKeepAliveTracker{peer: p, grantedInterval: interval, grantedTicks: session.Ticks(granted), clientKeepAlive: session.Ticks(requested), recordedInterval: interval, pingingSince: now, lastPingAt: now}
+	tracker.lastPacketAt.Store(uint32(now))
+	return interval, lease, tracker
 }
 
 // tcpKeepAliveSet holds the trackers of all clients.
@@ -80,47 +80,47 @@ type tcpKeepAliveSet struct {
 
 // startTCPKeepAlive enables TCP keepalive on a client's connection, and extends its session while the probes
 // are answered.
-func (s *Server) startTCPKeepAlive(l *tcpKeepAliveTracker) {
-	transport.KeepAlive(l.peer.link, time.Duration(l.grantedTicks)*session.TickLength/2)
+func (s *Server) startTCPKeepAlive(tracker *tcpKeepAliveTracker) {
+	transport.KeepAlive(tracker.peer.link, time.Duration(tracker.grantedTicks)*session.TickLength/2)
 	s.tcpKeepAlives.mu.Lock()
 	defer s.tcpKeepAlives.mu.Unlock()
-	s.tcpKeepAlives.trackers = append(s.tcpKeepAlives.trackers, l)
+	s.tcpKeepAlives.trackers = append(s.tcpKeepAlives.trackers, tracker)
 }
 
 // notePacket records the time of a packet. It returns true once the client has pinged often enough for a
 // whole interval. Then the client no longer needs the tracker.
-func (l *tcpKeepAliveTracker) notePacket(now session.Tick, isPing bool) (pingsOftenEnough bool) {
-	l.lastPacketAt.Store(uint32(now))
+func (t *tcpKeepAliveTracker) notePacket(now session.Tick, isPing bool) (pingsOftenEnough bool) {
+	t.lastPacketAt.Store(uint32(now))
 	if !isPing {
 		return false
 	}
-	if now-l.lastPingAt > l.grantedTicks+l.grantedTicks/4 {
-		l.pingingSince = now
+	if now-t.lastPingAt > t.grantedTicks+t.grantedTicks/4 {
+		t.pingingSince = now
 	}
-	l.lastPingAt = now
-	return now-l.pingingSince >= l.grantedTicks*3/4
+	t.lastPingAt = now
+	return now-t.pingingSince >= t.grantedTicks*3/4
 }
 
 // updateTCPKeepAlive passes a packet to the client's tracker, and stops the tracker if the client no longer
 // needs it.
 func (p *clientPeer) updateTCPKeepAlive(now session.Tick, isPing bool) {
-	l := p.extras.tcpKeepAlive
-	if !l.notePacket(now, isPing) {
+	tracker := p.extras.tcpKeepAlive
+	if !tracker.notePacket(now, isPing) {
 		return
 	}
-	l.stop()
+	tracker.stop()
 	p.extras.tcpKeepAlive = nil
-	if p.server.sessions.Interval(p.session) == l.recordedInterval && p.server.sessions.Renew(p.session, p.presence.Lease(l.grantedInterval)) {
-		p.server.recorder.Renew(p.sessionKey(), p.arrivalNumber, l.grantedInterval)
+	if p.server.sessions.Interval(p.session) == tracker.recordedInterval && p.server.sessions.Renew(p.session, p.presenceRules.Lease(tracker.grantedInterval)) {
+		p.server.recorder.Renew(p.sessionKey(), p.arrivalNumber, tracker.grantedInterval)
 	}
 }
 
-// stop keeps the tracker from extending the session any further. It does nothing if l is nil.
-func (l *tcpKeepAliveTracker) stop() {
-	if l != nil {
-		l.mu.Lock()
-		l.isStopped = true
-		l.mu.Unlock()
+// stop keeps the tracker from extending the session any further. It does nothing if t is nil.
+func (t *tcpKeepAliveTracker) stop() {
+	if t != nil {
+		t.mu.Lock()
+		t.isStopped = true
+		t.mu.Unlock()
 	}
 }
 
@@ -140,9 +140,9 @@ func (s *Server) runTCPKeepAliveChecks(ctx context.Context) error {
 		s.tcpKeepAlives.trackers = nil
 		s.tcpKeepAlives.mu.Unlock()
 		active := all[:0]
-		for _, l := range all {
-			if int32(now-l.nextCheckAt) < 0 || s.extendLease(l, now) {
-				active = append(active, l)
+		for _, tracker := range all {
+			if int32(now-tracker.nextCheckAt) < 0 || s.extendLease(tracker, now) {
+				active = append(active, tracker)
 			}
 		}
 		clear(all[len(active):])
@@ -155,36 +155,36 @@ func (s *Server) runTCPKeepAliveChecks(ctx context.Context) error {
 // mayExtendLease reports whether the kernel's answers still count for a client that was silent for
 // this long. They stop counting early enough for the lease to end 1.5 times the client's
 // keep-alive after its last packet.
-func (l *tcpKeepAliveTracker) mayExtendLease(silentFor session.Tick) bool {
-	return l.clientKeepAlive == 0 || silentFor+l.grantedTicks*3/2 <= l.clientKeepAlive*3/2
+func (t *tcpKeepAliveTracker) mayExtendLease(silentFor session.Tick) bool {
+	return t.clientKeepAlive == 0 || silentFor+t.grantedTicks*3/2 <= t.clientKeepAlive*3/2
 }
 
 // extendLease extends a client's session if its kernel has recently answered a probe. It returns false once
 // the tracker is no longer needed.
-func (s *Server) extendLease(l *tcpKeepAliveTracker, now session.Tick) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.isStopped || l.peer.isClosing.Load() || s.sessions.Interval(l.peer.session) != l.recordedInterval {
+func (s *Server) extendLease(tracker *tcpKeepAliveTracker, now session.Tick) bool {
+	tracker.mu.Lock()
+	defer tracker.mu.Unlock()
+	if tracker.isStopped || tracker.peer.isClosing.Load() || s.sessions.Interval(tracker.peer.session) != tracker.recordedInterval {
 		return false
 	}
-	l.nextCheckAt = now + l.grantedTicks/4
-	silentFor := now - session.Tick(l.lastPacketAt.Load())
-	if int32(silentFor) < 0 || !l.mayExtendLease(silentFor) {
+	tracker.nextCheckAt = now + tracker.grantedTicks/4
+	silentFor := now - session.Tick(tracker.lastPacketAt.Load())
+	if int32(silentFor) < 0 || !tracker.mayExtendLease(silentFor) {
 		return true
 	}
-	if l.clientKeepAlive > 0 && !l.ignoresGrantedInterval && silentFor > l.grantedTicks+l.grantedTicks/4 {
+	if tracker.clientKeepAlive > 0 && !tracker.ignoresGrantedInterval && silentFor > tracker.grantedTicks+tracker.grantedTicks/4 {
 		// The client uses its own keep-alive. Record it, because if this server fails, the other
 		// servers must wait that long for the client.
-		clientInterval := time.Duration(l.clientKeepAlive) * session.TickLength
-		l.ignoresGrantedInterval, l.recordedInterval = true, clientInterval
-		lease := l.peer.presence.Lease(time.Duration(l.grantedTicks) * session.TickLength)
+		clientInterval := time.Duration(tracker.clientKeepAlive) * session.TickLength
+		tracker.ignoresGrantedInterval, tracker.recordedInterval = true, clientInterval
+		lease := tracker.peer.presenceRules.Lease(time.Duration(tracker.grantedTicks) * session.TickLength)
 		lease.Interval = clientInterval
-		if s.sessions.Renew(l.peer.session, lease) {
-			s.recorder.Renew(l.peer.sessionKey(), l.peer.arrivalNumber, clientInterval)
+		if s.sessions.Renew(tracker.peer.session, lease) {
+			s.recorder.Renew(tracker.peer.sessionKey(), tracker.peer.arrivalNumber, clientInterval)
 		}
 	}
-	if ago, ok := transport.LastAnswer(l.peer.link); ok && ago < time.Duration(l.grantedTicks)*session.TickLength {
-		l.peer.session.Extend(now - session.Ticks(ago))
+	if ago, ok := transport.LastAnswer(tracker.peer.link); ok && ago < time.Duration(tracker.grantedTicks)*session.TickLength {
+		tracker.peer.session.Extend(now - session.Ticks(ago))
 	}
 	return true
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 
-func TestLifelineEndsIfClientFollowsServerKeepAlive(t *testing.T) {
+func TestTCPKeepAliveEndsIfClientFollowsServerKeepAlive(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		pings   []int // seconds after CONNECT

@@ -73,7 +73,7 @@ func newPKI(t testing.TB) *testPKI {
 	return p
 }
 
-// dialTLS is connect5 over TLS.
+// dialTLS is like connectMQTT5, but over TLS.
 func dialTLS(t *testing.T, addr string, config *tls.Config, change ...func(*paho.Connect)) *mqtt5Client {
 	t.Helper()
 	conn, err := net.DialTimeout("tcp", addr, testTimeout)

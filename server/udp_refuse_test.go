@@ -125,7 +125,7 @@ func TestForgedDatagramsDontBlockClient(t *testing.T) {
 	etcd, files := storetest.Start(t), newPKI(t)
 	a := startServer(t, etcd.Endpoints(), "a", withDatagrams(files))
 	p := connectForDatagrams(t, files, a.AddrTLS().String())
-	var key [datagram.KeySize]byte // that of an earlier process
+	var key [datagram.KeySize]byte // stands for the key of an earlier process
 	forger, err := datagram.NewClientCipher(datagram.SessionID{Slot: p.grant.Session.Slot, Arrival: 7}, key)
 	if err != nil {
 		t.Fatal(err)
@@ -179,7 +179,7 @@ func TestRestartedServerIgnoresOldDatagramKeys(t *testing.T) {
 	p.send(p.nextDatagram(datagram.KindHeartbeat))
 	eventually(t, "the old datagram is refused", func() bool { return again.refusalCount("datagram-forged") == 1 })
 	fresh := connectForDatagrams(t, files, again.AddrTLS().String(), withClientID("fresh"))
-	fresh.conn = p.conn // otherwise it would read an answer to an old question first
+	fresh.conn = p.conn // same socket, so an answer to the old datagram would be read first
 	if m := fresh.roundTrip(datagram.KindHeartbeat); m.Kind != datagram.KindOK {
 		t.Errorf("got answer %+v, want OK", m)
 	}

@@ -394,7 +394,7 @@ func TestDrainMovesDatagramClients(t *testing.T) {
 		})
 	}
 	select {
-	case <-stopped: // it doesn't wait for other clients
+	case <-stopped: // the server doesn't wait for other clients
 	case <-time.After(testTimeout):
 		t.Fatal("the server doesn't stop")
 	}

@@ -43,7 +43,7 @@ func TestWillIsPublishedOnlyWhenClientGoesOffline(t *testing.T) {
 		{"silent", func(c *mqtt5Client) { c.conn.Close() }, []string{"farewell"}},
 		{"leaves", func(c *mqtt5Client) { _ = c.Disconnect(&paho.Disconnect{}) }, nil},
 		{"leaves-with-will", func(c *mqtt5Client) { _ = c.Disconnect(&paho.Disconnect{ReasonCode: 4}) }, []string{"farewell"}},
-		{"moves", func(*mqtt5Client) { // it connects again with another will, which is published
+		{"moves", func(*mqtt5Client) { // the client connects again with another will, which is published
 			c := mustConnect(t, b.addr(), withWill("moves", "adieu"))
 			pingUntilOnline(t, b, "quick", "moves", c.conn)
 			c.conn.Close()

@@ -36,7 +36,8 @@ type Config struct {
 	Kubernetes *rest.Config
 	// Namespace is the namespace of the installation, which contains the Presence of the nodes.
 	Namespace string
-	// ServiceAccounts accepts ServiceAccount tokens for Audience; empty: DefaultAudience.
+	// ServiceAccounts enables ServiceAccount tokens. Audience is the audience that they must have; empty:
+	// DefaultAudience.
 	ServiceAccounts bool
 	Audience        string
 	// Outside is an external issuer of tokens; nil: there is none.

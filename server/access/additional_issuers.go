@@ -80,7 +80,7 @@ func (f *additionalIssuers) checkIssuer(ctx context.Context, issuer, token strin
 
 // identifyByAdditionalIssuer identifies a service account by a token of an issuer that the
 // cluster doesn't publish.
-func (a *Access) identifyByAdditionalIssuer(ctx context.Context, token *jwt.JSONWebToken, raw, issuer string) (identity, error) {
+func (a *Access) identifyByAdditionalIssuer(ctx context.Context, token *jwt.JSONWebToken, raw, issuer string) (clientIdentity, error) {
 	for _, i := range a.issuers {
 		if i.additionalIssuers == nil {
 			continue
@@ -91,11 +91,11 @@ func (a *Access) identifyByAdditionalIssuer(ctx context.Context, token *jwt.JSON
 		case errors.As(err, &r) && r.reason == reasonBadSignature:
 			continue // the token isn't for this cluster
 		case err != nil:
-			return identity{}, err
+			return clientIdentity{}, err
 		}
 		return id, i.additionalIssuers.checkIssuer(ctx, issuer, raw)
 	}
-	return identity{}, errUnknownIssuer
+	return clientIdentity{}, errUnknownIssuer
 }
 
 // newTokenReviewFunc returns a function that asks the API server whether it accepts a token for an

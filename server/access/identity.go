@@ -15,47 +15,47 @@ import (
 // outside the cluster, or a ServiceAccount.
 const (
 	certificatePrefix    = "certificate:"
-	tokenPrefix          = "jwt:"
+	jwtPrefix            = "jwt:"
 	serviceAccountPrefix = "system:serviceaccount:"
 	// All clients with a certificate are in certificateGroup. All clients with an external token are in
-	// tokenGroup.
+	// jwtGroup.
 	certificateGroup = "rollcall:certificates"
-	tokenGroup       = "rollcall:jwts"
+	jwtGroup         = "rollcall:jwts"
 )
 
 // hasReservedPrefix reports whether a user name begins with the prefix for certificates, external tokens or
 // ServiceAccounts.
 func hasReservedPrefix(name string) bool {
-	return strings.HasPrefix(name, certificatePrefix) || strings.HasPrefix(name, tokenPrefix) || strings.HasPrefix(name, serviceAccountPrefix)
+	return strings.HasPrefix(name, certificatePrefix) || strings.HasPrefix(name, jwtPrefix) || strings.HasPrefix(name, serviceAccountPrefix)
 }
 
-// subject is a user with its groups, for RBAC.
-type subject struct {
+// rbacSubject is a user with its groups, for RBAC.
+type rbacSubject struct {
 	user string
 	// groups has the sorted group names, each followed by a newline. A string keeps the struct comparable.
 	groups string
 }
 
 // subjectHandle is an interned subject: equal subjects have equal handles and share their memory.
-type subjectHandle = unique.Handle[subject]
+type subjectHandle = unique.Handle[rbacSubject]
 
 func newSubject(user string, groups []string) subjectHandle {
 	groups = slices.Clone(groups)
 	groups = slices.DeleteFunc(groups, func(g string) bool { return strings.Contains(g, "\n") })
 	slices.Sort(groups)
-	s := subject{user: user}
+	s := rbacSubject{user: user}
 	for _, g := range slices.Compact(groups) {
 		s.groups += g + "\n"
 	}
 	return unique.Make(s)
 }
 
-func (s subject) groupList() []string {
+func (s rbacSubject) groupList() []string {
 	return strings.Split(strings.TrimSuffix(s.groups, "\n"), "\n")
 }
 
-// identity is the result of verifying a credential.
-type identity struct {
+// clientIdentity is the result of verifying a credential.
+type clientIdentity struct {
 	subject subjectHandle
 	// clientIDs are the client IDs that the credential allows.
 	clientIDs []string
@@ -66,8 +66,8 @@ type identity struct {
 	nodeName string
 }
 
-func serviceAccountIdentity(namespace, name, pod, node string) identity {
-	i := identity{
+func serviceAccountIdentity(namespace, name, pod, node string) clientIdentity {
+	i := clientIdentity{
 		subject: newSubject(serviceAccountPrefix+namespace+":"+name,
 			[]string{"system:serviceaccounts", "system:serviceaccounts:" + namespace, "system:authenticated"}),
 		clientIDs: []string{name}, nodeName: node,
@@ -79,21 +79,21 @@ func serviceAccountIdentity(namespace, name, pod, node string) identity {
 }
 
 // certificateIdentity returns the identity in a client certificate that TLS has already verified.
-func certificateIdentity(c *x509.Certificate) (identity, error) {
+func certificateIdentity(c *x509.Certificate) (clientIdentity, error) {
 	name := c.Subject.CommonName
 	if name == "" {
-		return identity{}, &credentialError{reasonInvalidName}
+		return clientIdentity{}, &credentialError{reasonInvalidName}
 	}
 	groups := []string{certificateGroup}
 	for _, o := range c.Subject.Organization {
 		groups = append(groups, certificatePrefix+o)
 	}
-	return identity{subject: newSubject(certificatePrefix+name, groups), clientIDs: []string{name}, requiresExactID: true}, nil
+	return clientIdentity{subject: newSubject(certificatePrefix+name, groups), clientIDs: []string{name}, requiresExactID: true}, nil
 }
 
 // provesClientID reports whether the credential allows a client ID. The ID must be one of clientIDs. Unless
 // requiresExactID is set, it may also have a suffix that begins with '-', '.' or ':'.
-func (i identity) provesClientID(client string) bool {
+func (i clientIdentity) provesClientID(client string) bool {
 	return slices.ContainsFunc(i.clientIDs, func(name string) bool {
 		return name != "" && (client == name || !i.requiresExactID && isNameWithSuffix(client, name))
 	})
@@ -106,7 +106,7 @@ func isNameWithSuffix(client, name string) bool {
 }
 
 // isOwnNodeAgent reports whether a client ID belongs to the agent or the severer on the identity's node.
-func (i identity) isOwnNodeAgent(client string) bool {
+func (i clientIdentity) isOwnNodeAgent(client string) bool {
 	if i.nodeName == "" {
 		return false
 	}
@@ -117,7 +117,7 @@ func (i identity) isOwnNodeAgent(client string) bool {
 
 // rightsForClientID reduces the rights that RBAC has granted to those that apply to one client ID. Only
 // agents may report, and only about their own node, even if they may impersonate clients.
-func (i identity) rightsForClientID(c auth.Credentials, granted auth.Rights, installNamespace string) auth.Rights {
+func (i clientIdentity) rightsForClientID(c auth.Credentials, granted auth.Rights, installNamespace string) auth.Rights {
 	if c.Kind == presences.Nodes {
 		const needed = auth.Connect | auth.Report
 		if c.Namespace == installNamespace && i.isOwnNodeAgent(c.ClientID) && granted.Has(needed) {

@@ -24,7 +24,7 @@ func TestCredentialLimitsClientIDs(t *testing.T) {
 	foreign := auth.Credentials{Namespace: "im", Presence: "nodes", Kind: presences.Nodes}
 	for _, tt := range []struct {
 		name   string
-		who    identity
+		who    clientIdentity
 		where  auth.Credentials
 		client string
 		has    auth.Rights

@@ -71,7 +71,7 @@ func (a *Access) newIssuerKeyCache(label string, fetch func(context.Context) (is
 
 // identifyServiceAccount returns the identity in a ServiceAccount token, including the pod and the node that
 // the token is bound to.
-func identifyServiceAccount(p verifiedClaims) (identity, error) {
+func identifyServiceAccount(p verifiedClaims) (clientIdentity, error) {
 	claimAt := func(path ...string) string {
 		value := p.raw["kubernetes.io"]
 		for _, name := range path {
@@ -83,7 +83,7 @@ func identifyServiceAccount(p verifiedClaims) (identity, error) {
 	}
 	namespace, name := claimAt("namespace"), claimAt("serviceaccount", "name")
 	if namespace == "" || name == "" || p.Subject != "system:serviceaccount:"+namespace+":"+name {
-		return identity{}, &credentialError{reasonInvalidName}
+		return clientIdentity{}, &credentialError{reasonInvalidName}
 	}
 	return serviceAccountIdentity(namespace, name, claimAt("pod", "name"), claimAt("node", "name")), nil
 }
@@ -182,12 +182,12 @@ func (i *Issuer) httpGet(ctx context.Context, address string) ([]byte, error) {
 	return raw, err
 }
 
-func (i *Issuer) identify(p verifiedClaims) (identity, error) {
+func (i *Issuer) identify(p verifiedClaims) (clientIdentity, error) {
 	name, _ := lookUpClaim(p.raw, i.Claim).(string)
 	if name == "" {
-		return identity{}, &credentialError{reasonInvalidName}
+		return clientIdentity{}, &credentialError{reasonInvalidName}
 	}
-	groups := []string{tokenGroup}
+	groups := []string{jwtGroup}
 	if i.Groups != "" {
 		claim := lookUpClaim(p.raw, i.Groups)
 		listed, _ := claim.([]any)
@@ -196,11 +196,11 @@ func (i *Issuer) identify(p verifiedClaims) (identity, error) {
 		}
 		for _, g := range listed {
 			if s, ok := g.(string); ok {
-				groups = append(groups, tokenPrefix+s)
+				groups = append(groups, jwtPrefix+s)
 			}
 		}
 	}
-	return identity{subject: newSubject(tokenPrefix+name, groups), clientIDs: []string{name}, requiresExactID: true}, nil
+	return clientIdentity{subject: newSubject(jwtPrefix+name, groups), clientIDs: []string{name}, requiresExactID: true}, nil
 }
 
 // lookUpClaim returns the claim with exactly this name, or else treats the name as a dot-separated path into

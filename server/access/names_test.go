@@ -51,7 +51,7 @@ func TestExternalCredentialAllowsOnlyItsOwnClientID(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for kind, id := range map[string]identity{"token": token, "certificate": shown} {
+	for kind, id := range map[string]clientIdentity{"token": token, "certificate": shown} {
 		if !id.provesClientID("alice") {
 			t.Errorf("a %s doesn't prove its own name", kind)
 		}

@@ -29,7 +29,7 @@ type tokenIssuer struct {
 	keys        *keyCache
 	audience    string
 	// identify returns the identity in the claims of a verified token.
-	identify func(verifiedClaims) (identity, error)
+	identify func(verifiedClaims) (clientIdentity, error)
 	// aliases are other names (iss) of the same issuer.
 	aliases []string
 	// additionalIssuers is set only for the cluster's own issuer.
@@ -54,23 +54,23 @@ var errUnknownIssuer = &credentialError{reasonUnknownIssuer}
 
 // identify verifies a client's credential and returns its identity. If the client has both a password and a
 // certificate, the password is used, because the certificate may only be needed for TLS.
-func (a *Access) identify(ctx context.Context, c auth.Credentials) (identity, error) {
+func (a *Access) identify(ctx context.Context, c auth.Credentials) (clientIdentity, error) {
 	if len(c.Password) == 0 {
 		if c.Certificate == nil {
-			return identity{}, errUnknownIssuer
+			return clientIdentity{}, errUnknownIssuer
 		}
 		return certificateIdentity(c.Certificate)
 	}
 	if strings.Count(string(c.Password), ".") != 2 {
-		return identity{}, errUnknownIssuer
+		return clientIdentity{}, errUnknownIssuer
 	}
 	token, err := jwt.ParseSigned(string(c.Password), allowedAlgorithms)
 	if err != nil || len(token.Headers) != 1 {
-		return identity{}, errUnknownIssuer
+		return clientIdentity{}, errUnknownIssuer
 	}
 	var claimed jwt.Claims
 	if err := token.UnsafeClaimsWithoutVerification(&claimed); err != nil {
-		return identity{}, &credentialError{reasonMalformed}
+		return clientIdentity{}, &credentialError{reasonMalformed}
 	}
 	var keysErr error
 	for _, i := range a.issuers {
@@ -84,33 +84,33 @@ func (a *Access) identify(ctx context.Context, c auth.Credentials) (identity, er
 		}
 	}
 	if keysErr != nil {
-		return identity{}, keysErr
+		return clientIdentity{}, keysErr
 	}
 	return a.identifyByAdditionalIssuer(ctx, token, string(c.Password), claimed.Issuer)
 }
 
 // verifyToken verifies a token that names this issuer, and fetches the keys again if necessary.
-func (i *tokenIssuer) verifyToken(ctx context.Context, token *jwt.JSONWebToken, name string, now time.Time) (identity, error) {
+func (i *tokenIssuer) verifyToken(ctx context.Context, token *jwt.JSONWebToken, name string, now time.Time) (clientIdentity, error) {
 	candidates, err := i.keys.keysByID(ctx, token.Headers[0].KeyID)
 	if err != nil {
-		return identity{}, err
+		return clientIdentity{}, err
 	}
 	return i.verifyWithKeys(token, candidates, name, now)
 }
 
 // verifyWithKeys returns the identity in a token if one of the candidate keys verifies its signature.
-func (i *tokenIssuer) verifyWithKeys(token *jwt.JSONWebToken, candidates []jose.JSONWebKey, name string, now time.Time) (identity, error) {
+func (i *tokenIssuer) verifyWithKeys(token *jwt.JSONWebToken, candidates []jose.JSONWebKey, name string, now time.Time) (clientIdentity, error) {
 	for _, key := range candidates {
 		var p verifiedClaims
 		if token.Claims(key.Key, &p.Claims, &p.raw) != nil {
 			continue
 		}
 		if err := i.validateClaims(p.Claims, name, now); err != nil {
-			return identity{}, err
+			return clientIdentity{}, err
 		}
 		return i.identify(p)
 	}
-	return identity{}, &credentialError{reasonBadSignature}
+	return clientIdentity{}, &credentialError{reasonBadSignature}
 }
 
 func (i *tokenIssuer) validateClaims(c jwt.Claims, name string, now time.Time) error {

@@ -121,7 +121,7 @@ type entryTable struct {
 	byPosition    []*clientEntry // the index is the position minus 1; nil: the position is free
 	freePositions []uint32
 	compacted     compactTable
-	presences     map[record.SessionKey]*presenceRef // the field Client of the keys is empty
+	presences     map[record.SessionKey]*presenceRef // keyed by namespace and Presence, with an empty client ID
 }
 
 // maxIdleFreePositions is the most free positions that the table keeps when it has no clientEntry.

@@ -219,13 +219,14 @@ func (r *Recorder) buildWrite(e *clientEntry) (store.SessionWrite, bool) {
 	return w, e.bucket != 0
 }
 
-// handleWriteResults handles the results of a batch of writes.
+// handleWriteResults passes the outcome of each write to its entry's state machine, and forgets expired
+// buckets.
 func (r *Recorder) handleWriteResults(b *storeBatch, results []store.SessionResult, err error) {
 	var gone *store.BucketExpiredError
 	errors.As(err, &gone)
 	r.updateEntries(b.writeEntries, func(i int, e *clientEntry) {
 		switch {
-		case b.restoreCount != r.restoreCount: // the store was restored from a backup since
+		case b.restoreCount != r.restoreCount: // the store was restored from a backup while the batch was in flight
 			e.onRequestFailed()
 		case gone != nil:
 			if slices.Contains(gone.Buckets, e.bucket) {
@@ -264,8 +265,8 @@ func (r *Recorder) requeueReads(b *storeBatch) {
 }
 
 // applyStoredRecord updates an entry with the record that a read or a failed compare has returned.
-func (r *Recorder) applyStoredRecord(e *clientEntry, got store.SessionResult) {
-	e.stateMachine.onRecordRead(r.observeRecord(e, got.AsOfRevision, got.Revision, got.Current))
+func (r *Recorder) applyStoredRecord(e *clientEntry, result store.SessionResult) {
+	e.stateMachine.onRecordRead(r.observeRecord(e, result.AsOfRevision, result.Revision, result.Current))
 }
 
 // updateEntries calls f for every entry and reconciles it. Then it reports the lost sessions to Config.Lost.

@@ -85,8 +85,8 @@ func (r *Recorder) countTakeover(e *clientEntry) {
 	r.metrics.takeovers.WithLabelValues(cause).Inc()
 }
 
-// observeRecord compares the stored record, as of the revision asOfRevision, with an entry. It also notes in the
-// entry which server process the client came from.
+// observeRecord compares the stored record, as of a given revision, with an entry. It also notes in the entry
+// which server process the client came from.
 func (r *Recorder) observeRecord(e *clientEntry, asOf, revision int64, current *record.Session) observedRecord {
 	if asOf > e.knownRevision && (current == nil || current.Offline) {
 		e.setTakeover(takeoverInfo{leaveReason: e.takeoverOrZero().leaveReason})

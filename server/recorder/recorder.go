@@ -163,13 +163,13 @@ func (r *Recorder) Run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// Started is closed when the watch has begun. Clients must not connect before that.
+// Started returns a channel that is closed when the watch has begun. Clients must not connect before that.
 func (r *Recorder) Started() <-chan struct{} { return r.watchStarted }
 
 // Arrival is a client that has connected, or reconnected.
 type Arrival struct {
 	Key record.SessionKey
-	// Number grows with every arrival of a client.
+	// Number increases each time a client connects, and so identifies one connection.
 	Number uint64
 	// Session is the record to write. The Recorder fills in Server and Incarnation.
 	Session record.Session
@@ -256,8 +256,8 @@ func (r *Recorder) validProof(proof int64, gaps uint32) int64 {
 	return proof
 }
 
-// Offline records that the session of an arrival has ended. lastSeenMillis is when the client sent
-// its last heartbeat.
+// Offline records that the session of an arrival has ended, and that the client was last seen at the given
+// time.
 func (r *Recorder) Offline(key record.SessionKey, arrival uint64, now, lastSeen time.Time) {
 	r.markOffline(key, arrival, now, lastSeen, false)
 }

@@ -79,8 +79,8 @@ type entryAction int
 const (
 	actionNone entryAction = iota
 	actionAwaitPacket
-	actionWrite       // actionWrite the client's state
-	actionRead        // actionRead the record, which may have changed
+	actionWrite
+	actionRead        // the record may have changed
 	actionDropSession // end the session, because lossReason is set
 	actionForget      // remove the client's entry
 )
@@ -115,7 +115,7 @@ func (m *stateMachine) onConnect(proof int64, changed bool) {
 	m.onPacket(proof)
 }
 
-// markChanged is called when the desired record has changed.
+// markChanged notes that the desired record has changed, so that the stored record is out of date.
 func (m *stateMachine) markChanged() {
 	m.contentGeneration++
 	m.isSynced = false
@@ -142,7 +142,7 @@ func (m *stateMachine) isUnproven() bool {
 // onGap discards the client's proof, so that changes that aren't written yet need a new packet.
 func (m *stateMachine) onGap() { m.provenRevision = 0 }
 
-// requireRead is called when the watch may have missed changes of the record.
+// requireRead makes the record be read again, because the watch may have missed changes of it.
 func (m *stateMachine) requireRead() { m.needsRead, m.isResponseStale = true, m.inFlight }
 
 // onStoreRestored is called after the store was restored from a backup. All known revisions are
@@ -153,13 +153,14 @@ func (m *stateMachine) onStoreRestored() {
 	m.needsRead = true
 }
 
-// beginRequest is called when a write or a read begins.
+// beginRequest marks a write or a read as in flight, and returns a snapshot of the client's state.
 func (m *stateMachine) beginRequest() writeSnapshot {
 	m.inFlight, m.isResponseStale = true, false
 	return writeSnapshot{m.isOnline, m.contentGeneration, m.connectCount}
 }
 
-// onWriteSucceeded is called when a write has succeeded.
+// onWriteSucceeded takes over the revision of a successful write. The record is in sync unless the client's
+// state has changed since the snapshot t.
 func (m *stateMachine) onWriteSucceeded(t writeSnapshot, revision int64) {
 	m.inFlight = false
 	m.knownRevision, m.baseRevision = max(m.knownRevision, revision), revision
