@@ -69,7 +69,7 @@ func inactiveIssue(p *v1alpha1.Presence) *presenceIssue {
 	others := slices.DeleteFunc(slices.Clone(p.Status.Conditions), func(c metav1.Condition) bool {
 		return c.Type == v1alpha1.ConditionHealthy && c.Status == metav1.ConditionFalse
 	})
-	reason := presence.Reason(p, others)
+	reason := presence.SummaryReason(p, others)
 	if len(others) == 0 {
 		c.Problem, c.NextStep = "Rollcall doesn't watch it yet.", checkControllerHint
 		return c

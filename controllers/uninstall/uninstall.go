@@ -220,7 +220,7 @@ func listOwnedPresences(ctx context.Context, api client.Client, cfg Config) ([]v
 // markPresencesNotRunning writes into the status of the Presences that Rollcall is no longer running.
 func markPresencesNotRunning(ctx context.Context, api client.Client, presences []v1alpha1.Presence) error {
 	return forEachParallel(presences, func(p *v1alpha1.Presence) error {
-		_, err := execute.WritePresence(ctx, api, effect.WritePresenceStatus{Presence: client.ObjectKeyFromObject(p), UID: p.UID, Status: presence.Retired(p, time.Now())})
+		_, err := execute.WritePresence(ctx, api, effect.WritePresenceStatus{Presence: client.ObjectKeyFromObject(p), UID: p.UID, Status: presence.UninstalledStatus(p, time.Now())})
 		if client.IgnoreNotFound(err) != nil {
 			return fmt.Errorf("writing the status of Presence %s/%s: %w", p.Namespace, p.Name, err)
 		}

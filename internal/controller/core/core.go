@@ -83,7 +83,7 @@ type Core struct {
 	outages   outage.Reconciler       `snapshot:"outages"`
 	kept      checkpoint.Reconciler   `snapshot:"kept"`
 	orphans   orphans.Reconciler      `snapshot:"orphans"`
-	presence  presence.Keeper         `snapshot:"presence"`
+	presence  presence.Reconciler     `snapshot:"presence"`
 
 	term       int64           `snapshot:"term"`    // zero: this controller doesn't lead
 	rewound    time.Time       `snapshot:"rewound"` // when etcd last turned out to have lost data
@@ -156,7 +156,7 @@ func (c *Core) Decide(now time.Time, storeAway time.Duration) Decision {
 // act collects everything that should be done now. If two effects have the same key, the first counts.
 func (c *Core) act(r *judge.Result) (wanted []effect.Effect, next time.Time) {
 	now := r.World.Now
-	statuses := presence.State{Result: r, Term: c.term, Objects: c.objects, Nodes: &c.nodes, MayNotEvict: c.rights.refused(evictPods)}
+	statuses := presence.Input{Result: r, Term: c.term, Objects: c.objects, Nodes: &c.nodes, EvictionDenied: c.rights.refused(evictPods)}
 	failedNodes := outage.Input{
 		Result: r, Judge: c.judge, Term: c.term, Objects: c.objects, Endpoints: c.endpoints, Failovers: c.failovers,
 		Installation: c.cfg.Installation.Namespace, DivertsInSlices: c.cfg.DivertsInSlices,
@@ -307,7 +307,7 @@ func (c *Core) done(now time.Time, r effect.Result) wake {
 	case effect.CountSessions:
 		c.failovers.Counted(of, r)
 	case effect.WritePresenceStatus:
-		c.presence.Wrote(of, r)
+		c.presence.HandleWriteResult(of, r)
 		return later
 	case effect.ListServerInstances:
 		c.orphans.HandleListResult(now, r, func(name string) evidence.ServerInfo { return c.book.Server(now, name) })

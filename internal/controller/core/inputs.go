@@ -153,7 +153,7 @@ func (in Object) apply(c *Core, now time.Time) wake {
 		c.roster = nil
 		return soon
 	}
-	if in.Presence != nil && !c.presence.Own(in.Presence) { // somebody may have overwritten the status
+	if in.Presence != nil && !c.presence.IsOwnWrite(in.Presence) { // somebody may have overwritten the status
 		return soon
 	}
 	return later

@@ -15,24 +15,24 @@ func TestStatusSortsAdvisedIntervalsByNetwork(t *testing.T) {
 	p := &judge.MemberGroup{PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{}, Subject: v1alpha1.SubjectClients}, AdvisedIntervals: map[string]time.Duration{
 		"wifi": 10 * time.Minute, "cell": 270 * time.Second,
 	}}
-	s := Status(v1alpha1.PresenceStatus{}, judged(world()), p)
+	s := BuildStatus(v1alpha1.PresenceStatus{}, judged(world()), p)
 	if fmt.Sprint(s.AdvisedIntervals) != "[{cell {4m30s}} {wifi {10m0s}}]" {
 		t.Errorf("got advised intervals %v", s.AdvisedIntervals)
 	}
-	if again := Status(s, judged(world()), p); fmt.Sprint(again.AdvisedIntervals) != fmt.Sprint(s.AdvisedIntervals) {
+	if again := BuildStatus(s, judged(world()), p); fmt.Sprint(again.AdvisedIntervals) != fmt.Sprint(s.AdvisedIntervals) {
 		t.Errorf("the second time: got advised intervals %v, want the same", again.AdvisedIntervals)
 	}
 	away := world()
 	away.StoreUnavailableFor = verdict.StoreOutageLimit
 	p.AdvisedIntervals = nil
-	if blind := Status(s, judged(away), p); len(blind.AdvisedIntervals) != 2 {
+	if blind := BuildStatus(s, judged(away), p); len(blind.AdvisedIntervals) != 2 {
 		t.Errorf("while etcd is away: got advised intervals %v, want the last ones", blind.AdvisedIntervals)
 	}
 	p.AdvisedIntervals = map[string]time.Duration{}
 	for i := range 2 * v1alpha1.MaxAdvised {
 		p.AdvisedIntervals[fmt.Sprintf("n%03d", i)] = time.Minute
 	}
-	if s := Status(s, judged(world()), p); len(s.AdvisedIntervals) != v1alpha1.MaxAdvised {
+	if s := BuildStatus(s, judged(world()), p); len(s.AdvisedIntervals) != v1alpha1.MaxAdvised {
 		t.Errorf("got %d advised intervals, want MaxAdvised", len(s.AdvisedIntervals))
 	}
 }
@@ -41,10 +41,10 @@ func TestChangedAdviceIsWrittenWithDelay(t *testing.T) {
 	old := v1alpha1.PresenceStatus{Subject: v1alpha1.SubjectClients}
 	now := old
 	now.AdvisedIntervals = advisedIntervals(map[string]time.Duration{"cell": time.Minute})
-	if after, never := due(old, now); never || after != lazily {
-		t.Errorf("got due after %v, never %v; want lazily", after, never)
+	if after, unchanged := writeDelay(old, now); unchanged || after != slowWriteInterval {
+		t.Errorf("got due after %v, never %v; want lazily", after, unchanged)
 	}
-	if _, never := due(now, now); !never {
+	if _, unchanged := writeDelay(now, now); !unchanged {
 		t.Error("an unchanged status is written")
 	}
 }

@@ -11,24 +11,24 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 )
 
-// evacuated adds to a status where the pods of tainted nodes run. It keeps the newest entries of
+// mergeEvacuations adds to a status where the pods of tainted nodes run. It keeps the newest entries of
 // nodes that aren't tainted any more. It also keeps how long it took until all pods ran elsewhere,
 // because a new leader can't measure that. blocked is why dead nodes aren't tainted, if something
 // prevents it.
-func evacuated(s *v1alpha1.PresenceStatus, last, now []v1alpha1.Evacuation, blocked string, r *judge.Result) {
-	all := slices.Clone(now)
-	for _, was := range last {
-		i := slices.IndexFunc(all, func(e v1alpha1.Evacuation) bool { return e.Node == was.Node })
+func mergeEvacuations(s *v1alpha1.PresenceStatus, last, current []v1alpha1.Evacuation, blocked string, r *judge.Result) {
+	all := slices.Clone(current)
+	for _, previous := range last {
+		i := slices.IndexFunc(all, func(e v1alpha1.Evacuation) bool { return e.Node == previous.Node })
 		switch {
 		case i < 0:
-			m := r.Inventory.Nodes[was.Node]
-			if stands := m.HasTaint && m.TaintedAt.Unix() == was.TaintedAt.Unix(); was.UntaintedAt == nil && !stands {
-				was.UntaintedAt = new(cluster.APIMicroTime(r.World.Now))
-				was.Message = ""
+			m := r.Inventory.Nodes[previous.Node]
+			if stillTainted := m.HasTaint && m.TaintedAt.Unix() == previous.TaintedAt.Unix(); previous.UntaintedAt == nil && !stillTainted {
+				previous.UntaintedAt = new(cluster.APIMicroTime(r.World.Now))
+				previous.Message = ""
 			}
-			all = append(all, was)
-		case was.Took != nil && was.UntaintedAt == nil && was.TaintedAt.Unix() == all[i].TaintedAt.Unix():
-			all[i] = was
+			all = append(all, previous)
+		case previous.Took != nil && previous.UntaintedAt == nil && previous.TaintedAt.Unix() == all[i].TaintedAt.Unix():
+			all[i] = previous
 		}
 	}
 	slices.SortStableFunc(all, func(a, b v1alpha1.Evacuation) int {

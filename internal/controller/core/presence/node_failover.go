@@ -12,47 +12,47 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 )
 
-// movesClients tells whether a Presence of nodes has the clients of failed nodes moved.
-func movesClients(p *v1alpha1.Presence) bool {
+// movesNodeClients tells whether a Presence of nodes has the clients of failed nodes moved.
+func movesNodeClients(p *v1alpha1.Presence) bool {
 	return p.Spec.Nodes != nil && p.Spec.Nodes.FailoverMode() == v1alpha1.ModeAutomatic
 }
 
 // nodesMode is the column MODE of a Presence of nodes: the strongest thing that Rollcall does.
 func nodesMode(p *v1alpha1.Presence) string {
-	if movesClients(p) && p.Spec.Nodes.OnDead.Mode != v1alpha1.OnDeadTaint {
+	if movesNodeClients(p) && p.Spec.Nodes.OnDead.Mode != v1alpha1.OnDeadTaint {
 		return string(v1alpha1.ModeAutomatic)
 	}
 	return string(p.Spec.Nodes.OnDead.Mode)
 }
 
-// nodeFailover sets the conditions Diverted and KernelAsked of a Presence of nodes. They say before an incident
-// whether the clients of a failed node could be moved.
-func nodeFailover(s *v1alpha1.PresenceStatus, r *judge.Result, p *judge.MemberGroup, set setter) {
+// setNodeFailoverConditions sets the conditions Diverted and KernelAsked of a Presence of nodes. They show
+// before an incident whether the clients of a failed node could be moved.
+func setNodeFailoverConditions(s *v1alpha1.PresenceStatus, r *judge.Result, p *judge.MemberGroup, set conditionSetter) {
 	switch {
-	case !movesClients(p.Presence):
+	case !movesNodeClients(p.Presence):
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionDiverted)
 	case p.Diversion.ModeUnavailable:
 		set(v1alpha1.ConditionDiverted, metav1.ConditionFalse, v1alpha1.ReasonNoAdmission,
 			"The pods of a failed node stay in their Services, because Rollcall may not change EndpointSlices. Set the Helm value endpointSlices.admission=auto.")
 	case p.Diversion.AdmissionProblem != "":
 		set(v1alpha1.ConditionDiverted, metav1.ConditionFalse, v1alpha1.ReasonNoAdmission,
-			shorten("The pods of a failed node would stay in their Services: "+p.Diversion.AdmissionProblem+". Check the Helm value endpointSlices.admission."))
+			truncateMessage("The pods of a failed node would stay in their Services: "+p.Diversion.AdmissionProblem+". Check the Helm value endpointSlices.admission."))
 	default:
 		set(v1alpha1.ConditionDiverted, metav1.ConditionTrue, v1alpha1.ReasonDiverted, "Services stop routing to the pods of a failed node.")
 	}
 
-	const wait = "If another node fails, clients there wait for their own timeout."
-	unable, nodes := p.ImpairedSeverers, len(r.Inventory.Nodes)
-	switch reporting := slices.IndexFunc(unable, func(s failover.SevererReport) bool { return s.Reports }); {
+	const consequence = "If another node fails, clients there wait for their own timeout."
+	impaired, nodes := p.ImpairedSeverers, len(r.Inventory.Nodes)
+	switch reporting := slices.IndexFunc(impaired, func(s failover.SevererReport) bool { return s.Reports }); {
 	case reporting >= 0:
-		first := unable[reporting]
+		first := impaired[reporting]
 		set(v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, problemReason(first.Problem),
-			shorten(fmt.Sprintf("Severers can't close all connections on %d of %d nodes. %s For example %s: %s.", len(unable), nodes, wait, first.Node, first.Detail)))
-	case !movesClients(p.Presence): // the severer is optional
+			truncateMessage(fmt.Sprintf("Severers can't close all connections on %d of %d nodes. %s For example %s: %s.", len(impaired), nodes, consequence, first.Node, first.Detail)))
+	case !movesNodeClients(p.Presence): // the severer is optional
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionKernelAsked)
-	case len(unable) > 0:
+	case len(impaired) > 0:
 		set(v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, v1alpha1.ReasonNoSeverer,
-			fmt.Sprintf("No severer is reporting from %d of %d nodes, for example %s. %s Set the Helm values agent.sever.enabled=true and agent.sever.askKernel=true.", len(unable), nodes, unable[0].Node, wait))
+			fmt.Sprintf("No severer is reporting from %d of %d nodes, for example %s. %s Set the Helm values agent.sever.enabled=true and agent.sever.askKernel=true.", len(impaired), nodes, impaired[0].Node, consequence))
 	default:
 		set(v1alpha1.ConditionKernelAsked, metav1.ConditionTrue, v1alpha1.ReasonKernelAsked, "The severer on every node can close the connections to a failed node.")
 	}

@@ -27,7 +27,7 @@ func TestProbeAcceptedConditionExplainsRefusedProbe(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			s := v1alpha1.PresenceStatus{Conditions: []metav1.Condition{{Type: v1alpha1.ConditionReady, Status: metav1.ConditionTrue}}}
 			said := 0
-			probed(&s, tt.refusals, tt.unmeasured, 3, func(kind string, status metav1.ConditionStatus, _, message string) {
+			setProbeCondition(&s, tt.refusals, tt.unmeasured, 3, func(kind string, status metav1.ConditionStatus, _, message string) {
 				said++
 				if kind != v1alpha1.ConditionProbeAccepted || status != tt.status || !strings.HasSuffix(message, tt.message) {
 					t.Errorf("%s=%s: %s", kind, status, message)

@@ -10,10 +10,10 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 )
 
-// Reason is the column REASON of kubectl get presence: the first problem that a person should solve,
-// or else why Rollcall wouldn't act. Other columns count the failed members. So a problem that keeps
+// SummaryReason returns the column REASON of kubectl get presence: the first problem that a user should
+// solve, or else why Rollcall wouldn't act. Other columns count the failed members. So a problem that keeps
 // Rollcall from moving their clients comes before their state.
-func Reason(p *v1alpha1.Presence, conditions []metav1.Condition) string {
+func SummaryReason(p *v1alpha1.Presence, conditions []metav1.Condition) string {
 	find := func(kind string) *metav1.Condition { return meta.FindStatusCondition(conditions, kind) }
 	for _, kind := range []string{v1alpha1.ConditionAccepted, v1alpha1.ConditionReady} {
 		if c := find(kind); c != nil && c.Status != metav1.ConditionTrue {
@@ -22,54 +22,54 @@ func Reason(p *v1alpha1.Presence, conditions []metav1.Condition) string {
 	}
 	diverted := find(v1alpha1.ConditionDiverted)
 	stuck := diverted != nil && diverted.Status != metav1.ConditionTrue
-	if stuck && automatic(p) && !partial(diverted.Reason) {
+	if stuck && isAutomatic(p) && !affectsSomeServers(diverted.Reason) {
 		return diverted.Reason
 	}
-	if c := find(v1alpha1.ConditionFewObservers); c != nil && c.Reason == v1alpha1.ReasonOneSource && acts(p) {
+	if c := find(v1alpha1.ConditionFewObservers); c != nil && c.Reason == v1alpha1.ReasonOneSource && isEnabled(p) {
 		return c.Reason
 	}
 	healthy, probe := find(v1alpha1.ConditionHealthy), find(v1alpha1.ConditionProbeAccepted)
 	if healthy != nil && healthy.Status == metav1.ConditionFalse {
 		return healthy.Reason
 	}
-	if probe != nil && probe.Status != metav1.ConditionTrue && acts(p) {
+	if probe != nil && probe.Status != metav1.ConditionTrue && isEnabled(p) {
 		return probe.Reason // it may be why the servers' state isn't known
 	}
 	if healthy != nil && healthy.Status != metav1.ConditionTrue {
 		return healthy.Reason
 	}
-	if c := find(v1alpha1.ConditionFrozen); c != nil && c.Status == metav1.ConditionTrue && acts(p) {
+	if c := find(v1alpha1.ConditionFrozen); c != nil && c.Status == metav1.ConditionTrue && isEnabled(p) {
 		return c.Reason
 	}
-	// In mode Advise, say what would go wrong in mode Automatic.
-	if stuck && acts(p) && diverted.Reason != v1alpha1.ReasonNotAsked {
+	// In mode Advise, show what would go wrong in mode Automatic.
+	if stuck && isEnabled(p) && diverted.Reason != v1alpha1.ReasonNotAsked {
 		return diverted.Reason
 	}
-	if c := find(v1alpha1.ConditionKernelAsked); c != nil && c.Status != metav1.ConditionTrue && acts(p) &&
-		(movesClients(p) || p.Spec.Servers != nil && p.Spec.Servers.Failover.Sever.Severs()) {
+	if c := find(v1alpha1.ConditionKernelAsked); c != nil && c.Status != metav1.ConditionTrue && isEnabled(p) &&
+		(movesNodeClients(p) || p.Spec.Servers != nil && p.Spec.Servers.Failover.Sever.Severs()) {
 		return c.Reason // the severer should close connections, and can't
 	}
-	if c := find(v1alpha1.ConditionBalanced); c != nil && hopeless(c.Reason) {
+	if c := find(v1alpha1.ConditionBalanced); c != nil && needsUserAction(c.Reason) {
 		return c.Reason
 	}
-	return idle(p)
+	return inactiveModeReason(p)
 }
 
-// idle returns the reason if the mode forbids all actions, and otherwise "".
-func idle(p *v1alpha1.Presence) string {
+// inactiveModeReason returns the reason if the mode forbids all actions, and otherwise "".
+func inactiveModeReason(p *v1alpha1.Presence) string {
 	switch {
 	case p.Spec.Clients != nil:
 		return ""
-	case !acts(p):
+	case !isEnabled(p):
 		return v1alpha1.ReasonModeOff
-	case automatic(p), p.Spec.Nodes != nil && p.Spec.Nodes.OnDead.Mode == v1alpha1.OnDeadTaint:
+	case isAutomatic(p), p.Spec.Nodes != nil && p.Spec.Nodes.OnDead.Mode == v1alpha1.OnDeadTaint:
 		return ""
 	}
 	return v1alpha1.ReasonModeAdvise
 }
 
-// partial tells whether a reason of Diverted concerns only some of the servers.
-func partial(reason string) bool {
+// affectsSomeServers tells whether a reason of Diverted concerns only some of the servers.
+func affectsSomeServers(reason string) bool {
 	switch reason {
 	case v1alpha1.ReasonNotLabelled, v1alpha1.ReasonNotGated, v1alpha1.ReasonLabelInSelector:
 		return true
@@ -77,29 +77,29 @@ func partial(reason string) bool {
 	return false
 }
 
-// acts tells whether the mode isn't Off.
-func acts(p *v1alpha1.Presence) bool {
+// isEnabled tells whether the mode isn't Off.
+func isEnabled(p *v1alpha1.Presence) bool {
 	return p.Spec.Servers != nil && p.Spec.Servers.Failover.Mode != v1alpha1.ModeOff ||
-		p.Spec.Nodes != nil && p.Spec.Nodes.OnDead.Mode != v1alpha1.OnDeadOff || movesClients(p)
+		p.Spec.Nodes != nil && p.Spec.Nodes.OnDead.Mode != v1alpha1.OnDeadOff || movesNodeClients(p)
 }
 
-// automatic tells whether Rollcall moves clients.
-func automatic(p *v1alpha1.Presence) bool {
-	return p.Spec.Servers != nil && p.Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic || movesClients(p)
+// isAutomatic tells whether Rollcall moves clients.
+func isAutomatic(p *v1alpha1.Presence) bool {
+	return p.Spec.Servers != nil && p.Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic || movesNodeClients(p)
 }
 
-// agentsRun is what to check where agents are missing.
-const agentsRun = "Check that an agent runs on every node: kubectl get pods -A -o wide -l app.kubernetes.io/name=rollcall,app.kubernetes.io/component=agent"
+// checkAgentsAdvice ends the messages about missing agents.
+const checkAgentsAdvice = "Check that an agent runs on every node: kubectl get pods -A -o wide -l app.kubernetes.io/name=rollcall,app.kubernetes.io/component=agent"
 
-// observers sets the condition FewObservers.
-func observers(p *judge.MemberGroup, w judge.ObserverCoverage, set setter) {
+// setObserversCondition sets the condition FewObservers.
+func setObserversCondition(p *judge.MemberGroup, w judge.ObserverCoverage, set conditionSetter) {
 	if p.Subject != v1alpha1.SubjectServers {
 		return
 	}
 	switch {
 	case len(w.UndecidableServers) > 0 && w.ExampleAgentCount == 0:
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonOneSource, fmt.Sprintf(
-			"No agent observes %d of %d servers, for example %s, so Rollcall can't tell whether they hang. %s", len(w.UndecidableServers), len(p.Members), w.UndecidableServers[0], agentsRun))
+			"No agent observes %d of %d servers, for example %s, so Rollcall can't tell whether they hang. %s", len(w.UndecidableServers), len(p.Members), w.UndecidableServers[0], checkAgentsAdvice))
 	case len(w.UndecidableServers) > 0:
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonOneSource, fmt.Sprintf(
 			"Only one agent observes %d of %d servers, for example %s. Rollcall needs a second source of evidence before it moves clients. Run the severer (Helm value agent.sever.enabled=true), or agents on more nodes.",
@@ -111,7 +111,7 @@ func observers(p *judge.MemberGroup, w judge.ObserverCoverage, set setter) {
 	case len(w.UnderobservedServers) > 0:
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonFewNodes, fmt.Sprintf(
 			"%d of %d wanted agents can observe %s, though the cluster has %d nodes. This affects %d of %d servers. %s",
-			w.ExampleAgentCount, w.WantedObservers, w.UnderobservedServers[0], w.NodeCount, len(w.UnderobservedServers), len(p.Members), agentsRun))
+			w.ExampleAgentCount, w.WantedObservers, w.UnderobservedServers[0], w.NodeCount, len(w.UnderobservedServers), len(p.Members), checkAgentsAdvice))
 	case w.LimitedByClusterSize && w.NodeCount == 1 && p.Presence.Spec.Servers.Probe.Heartbeats():
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough,
 			"The cluster has one node, so the heartbeat servers and the controller observe each server. With its record in etcd, that is enough for failover.")
@@ -132,8 +132,8 @@ func observers(p *judge.MemberGroup, w judge.ObserverCoverage, set setter) {
 	}
 }
 
-// nothing says why a Presence has no members.
-func nothing(p *judge.MemberGroup) string {
+// noMembersMessage explains why a Presence has no members.
+func noMembersMessage(p *judge.MemberGroup) string {
 	if p.Subject == v1alpha1.SubjectNodes {
 		return "No node has the labels of nodes.selector, so Rollcall watches none. List the labels: kubectl get nodes --show-labels"
 	}

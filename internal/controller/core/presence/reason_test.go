@@ -55,7 +55,7 @@ func TestReasonShowsWhyClientsWillNotBeMoved(t *testing.T) {
 			p := &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 				Failover: v1alpha1.FailoverPolicy{Mode: c.mode, Sever: v1alpha1.SeverPolicy{Mode: c.sever}},
 			}}}
-			if got := Reason(p, c.conditions); got != c.want {
+			if got := SummaryReason(p, c.conditions); got != c.want {
 				t.Errorf("got reason %q, want %q", got, c.want)
 			}
 		})
@@ -78,7 +78,7 @@ func TestFewObserversConditionAllowsSmallClusters(t *testing.T) {
 		{"one node without an agent", judge.ObserverCoverage{WantedObservers: 3, NodeCount: 1, UndecidableServers: []string{"im/server-1"}}, metav1.ConditionTrue},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			observers(servers(), c.watched, func(kind string, status metav1.ConditionStatus, _, message string) {
+			setObserversCondition(servers(), c.watched, func(kind string, status metav1.ConditionStatus, _, message string) {
 				if kind != v1alpha1.ConditionFewObservers || status != c.few || message == "" {
 					t.Errorf("got condition %s %s: %q, want %s", kind, status, message, c.few)
 				}

@@ -14,76 +14,75 @@ import (
 )
 
 const (
-	// If somebody overwrites a status again and again, each repair waits twice as long as the one
-	// before, from rivalMin to rivalMax. Otherwise the two would keep each other busy.
-	rivalMin = time.Second
-	rivalMax = 5 * time.Minute
-	// rivalCalm is the time after which the next repair is made at once again, if nobody has
-	// overwritten the status until then.
-	rivalCalm = 2 * rivalMax
+	// If another program keeps overwriting a status, each repair waits twice as long as the one before, from
+	// minRepairBackoff to maxRepairBackoff. Otherwise the two programs would keep each other busy.
+	minRepairBackoff = time.Second
+	maxRepairBackoff = 5 * time.Minute
+	// repairBackoffReset is the time without a repair after which the next repair is made at once again.
+	repairBackoffReset = 2 * maxRepairBackoff
 )
 
-// repairs counts the repairs of one status.
-type repairs struct {
-	times int       `snapshot:"times"`
-	last  time.Time `snapshot:"last"`
+// repairBackoff delays repeated repairs of one overwritten status.
+type repairBackoff struct {
+	count        int       `snapshot:"times"`
+	lastRepairAt time.Time `snapshot:"last"`
 }
 
-// wait returns how long the next repair has to wait. The repair is due if the result is 0 or less.
-func (r repairs) wait(now time.Time) time.Duration {
-	if r.times == 0 || now.Sub(r.last) >= rivalCalm {
+// remainingDelay returns how long the next repair has to wait. The repair is due if the result is 0 or less.
+func (r repairBackoff) remainingDelay(now time.Time) time.Duration {
+	if r.count == 0 || now.Sub(r.lastRepairAt) >= repairBackoffReset {
 		return 0
 	}
-	pause := rivalMax
-	if shift := r.times - 1; shift < 9 { // 1 s doubled nine times is more than rivalMax
-		pause = min(rivalMin<<shift, rivalMax)
+	backoff := maxRepairBackoff
+	if shift := r.count - 1; shift < 9 { // 1 s doubled nine times is more than maxRepairBackoff
+		backoff = min(minRepairBackoff<<shift, maxRepairBackoff)
 	}
-	return r.last.Add(pause).Sub(now)
+	return r.lastRepairAt.Add(backoff).Sub(now)
 }
 
-// made counts a repair.
-func (r repairs) made(now time.Time) repairs {
-	if now.Sub(r.last) >= rivalCalm {
-		r.times = 0
+// afterRepair returns the backoff after a repair at the time now.
+func (r repairBackoff) afterRepair(now time.Time) repairBackoff {
+	if now.Sub(r.lastRepairAt) >= repairBackoffReset {
+		r.count = 0
 	}
-	return repairs{times: r.times + 1, last: now}
+	return repairBackoff{count: r.count + 1, lastRepairAt: now}
 }
 
-// spoilt tells whether somebody has overwritten the status. by is the program that did it,
+// wasOverwritten reports whether another program has overwritten the status. manager is that program,
 // according to the managed fields.
-func (w written) spoilt(p *v1alpha1.Presence) (by string, yes bool) {
-	if p.UID != w.uid || w.version == "" {
+func (w lastWrite) wasOverwritten(p *v1alpha1.Presence) (manager string, overwritten bool) {
+	if p.UID != w.uid || w.resourceVersion == "" {
 		return "", false
 	}
-	if order, err := resourceversion.CompareResourceVersion(p.ResourceVersion, w.version); err != nil || order <= 0 {
+	if order, err := resourceversion.CompareResourceVersion(p.ResourceVersion, w.resourceVersion); err != nil || order <= 0 {
 		return "", false
 	}
-	if holds(p.Status, w.status) {
+	if containsStatus(p.Status, w.status) {
 		return "", false
 	}
 	var last time.Time
-	by = "somebody"
+	manager = "somebody"
 	for _, f := range p.ManagedFields {
 		if f.Subresource == "status" && f.Manager != effect.FieldManager && f.Time != nil && f.Time.After(last) {
-			by, last = f.Manager, f.Time.Time
+			manager, last = f.Manager, f.Time.Time
 		}
 	}
-	return by, true
+	return manager, true
 }
 
-// holds tells whether a status still says everything that was written. Others may have added
-// conditions of their own.
-func holds(now, ours v1alpha1.PresenceStatus) bool {
-	return now.ObservedGeneration == ours.ObservedGeneration && now.Subject == ours.Subject &&
-		now.Mode == ours.Mode && now.Reason == ours.Reason && equality.Semantic.DeepEqual(now.Counts, ours.Counts) &&
-		equality.Semantic.DeepEqual(now.Evacuations, ours.Evacuations) && equality.Semantic.DeepEqual(now.Sever, ours.Sever) &&
-		!slices.ContainsFunc(ours.Conditions, func(c metav1.Condition) bool {
-			n := meta.FindStatusCondition(now.Conditions, c.Type)
+// containsStatus reports whether a status still contains everything that was written. Other programs may have
+// added conditions of their own.
+func containsStatus(actual, written v1alpha1.PresenceStatus) bool {
+	return actual.ObservedGeneration == written.ObservedGeneration && actual.Subject == written.Subject &&
+		actual.Mode == written.Mode && actual.Reason == written.Reason && equality.Semantic.DeepEqual(actual.Counts, written.Counts) &&
+		equality.Semantic.DeepEqual(actual.Evacuations, written.Evacuations) && equality.Semantic.DeepEqual(actual.Sever, written.Sever) &&
+		!slices.ContainsFunc(written.Conditions, func(c metav1.Condition) bool {
+			n := meta.FindStatusCondition(actual.Conditions, c.Type)
 			return n == nil || n.Status != c.Status || n.Reason != c.Reason || n.Message != c.Message ||
 				n.ObservedGeneration != c.ObservedGeneration || n.LastTransitionTime.Unix() != c.LastTransitionTime.Unix()
 		}) &&
-		!slices.ContainsFunc(ours.NotAlive, func(m v1alpha1.MemberStatus) bool {
-			return !slices.ContainsFunc(now.NotAlive, func(n v1alpha1.MemberStatus) bool {
+		!slices.ContainsFunc(written.NotAlive, func(m v1alpha1.MemberStatus) bool {
+			return !slices.ContainsFunc(actual.NotAlive, func(n v1alpha1.MemberStatus) bool {
 				return n.Name == m.Name && n.State == m.State && n.Message == m.Message &&
 					n.Since.UnixMicro() == m.Since.UnixMicro() // the API's precision
 			})

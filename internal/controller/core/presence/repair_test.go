@@ -13,31 +13,31 @@ import (
 )
 
 func TestStatusRepairsSlowDownIfOverwrittenRepeatedly(t *testing.T) {
-	var r repairs
+	var r repairBackoff
 	at, made := now, 0
 	for at.Before(now.Add(time.Hour)) { // another program overwrites every repair at once
-		if wait := r.wait(at); wait > 0 {
+		if wait := r.remainingDelay(at); wait > 0 {
 			at = at.Add(wait)
 			continue
 		}
-		r = r.made(at)
+		r = r.afterRepair(at)
 		made++
 	}
 	if made < 10 || made > 30 {
 		t.Errorf("got %d repairs in an hour, want 10 to 30", made)
 	}
-	if r.wait(at.Add(rivalCalm)) > 0 || (repairs{}).wait(now) > 0 {
+	if r.remainingDelay(at.Add(repairBackoffReset)) > 0 || (repairBackoff{}).remainingDelay(now) > 0 {
 		t.Error("after a time without conflicts, the first repair must wait")
 	}
-	if r = r.made(at.Add(rivalCalm)); r.times != 1 {
+	if r = r.afterRepair(at.Add(repairBackoffReset)); r.count != 1 {
 		t.Errorf("after a time without conflicts: got %+v, want the number of repairs to start at 1", r)
 	}
 }
 
 func TestOverwrittenStatusIsDetected(t *testing.T) {
-	ours := Status(v1alpha1.PresenceStatus{}, judged(world()), servers(verdict.Alive, verdict.Overloaded))
+	ours := BuildStatus(v1alpha1.PresenceStatus{}, judged(world()), servers(verdict.Alive, verdict.Overloaded))
 	ours.NotAlive[0].Since = metav1.NewMicroTime(now.Add(123456789)) // finer than the API's times
-	w := written{uid: "u", version: "100", status: ours}
+	w := lastWrite{uid: "u", resourceVersion: "100", status: ours}
 	for _, c := range []struct {
 		name    string
 		version string
@@ -64,7 +64,7 @@ func TestOverwrittenStatusIsDetected(t *testing.T) {
 				{Manager: effect.FieldManager, Subresource: "status", Time: &late}, {Manager: "person", Time: &late},
 			}
 			c.change(&p.Status)
-			by, yes := w.spoilt(p)
+			by, yes := w.wasOverwritten(p)
 			if yes != c.spoilt || yes && by != "rival" {
 				t.Errorf("got overwritten %v by %q", yes, by)
 			}

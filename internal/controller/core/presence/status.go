@@ -17,11 +17,11 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// maxMessage is the API's bound on a member's message, in characters.
-const maxMessage = 1024
+// maxMessageLength is the API's bound on a member's message, in characters.
+const maxMessageLength = 1024
 
-// Status returns the current status of a Presence. last is the previous one.
-func Status(last v1alpha1.PresenceStatus, r *judge.Result, p *judge.MemberGroup) v1alpha1.PresenceStatus {
+// BuildStatus returns the current status of a Presence. last is the previous one.
+func BuildStatus(last v1alpha1.PresenceStatus, r *judge.Result, p *judge.MemberGroup) v1alpha1.PresenceStatus {
 	w := r.World
 	s := v1alpha1.PresenceStatus{
 		ObservedGeneration: p.Presence.Generation,
@@ -61,29 +61,29 @@ func Status(last v1alpha1.PresenceStatus, r *judge.Result, p *judge.MemberGroup)
 	default:
 		set(v1alpha1.ConditionReady, metav1.ConditionTrue, v1alpha1.ReasonJudging, "The controller receives reports and detects failures.")
 	}
-	frozen(p, p.Brake(r), set)
-	observers(p, p.ObserverCoverage(r), set)
-	calibration(&s, p, set)
+	setFrozenCondition(p, p.Brake(r), set)
+	setObserversCondition(p, p.ObserverCoverage(r), set)
+	setCalibratingCondition(&s, p, set)
 	if p.Subject != v1alpha1.SubjectNodes {
-		diverted(&s, p, set)
+		setDivertedCondition(&s, p, set)
 	}
 	s.Sever = severStatus(p)
 	if !ready && meta.FindStatusCondition(last.Conditions, v1alpha1.ConditionHealthy) != nil {
 		// Keep the last known state.
 		s.Counts, s.NotAlive, s.AdvisedIntervals = last.Counts, last.NotAlive, last.AdvisedIntervals
 	} else {
-		healthy(&s, p, set)
+		setHealthStatus(&s, p, set)
 		if p.Subject == v1alpha1.SubjectNodes {
-			nodeFailover(&s, r, p, set)
+			setNodeFailoverConditions(&s, r, p, set)
 		} else {
-			kernels(&s, p.KernelReports(), set)
+			setKernelCondition(&s, p.KernelReports(), set)
 		}
-		balanced(&s, p, set)
+		setBalancedCondition(&s, p, set)
 	}
 	if why, message := p.Diversion.NoEndpointsCondition(); why != "" { // the servers may be alive, but no client reaches them
-		set(v1alpha1.ConditionHealthy, metav1.ConditionFalse, why, shorten(message))
+		set(v1alpha1.ConditionHealthy, metav1.ConditionFalse, why, truncateMessage(message))
 	}
-	s.Reason = Reason(p.Presence, s.Conditions)
+	s.Reason = SummaryReason(p.Presence, s.Conditions)
 	return s
 }
 
@@ -99,17 +99,16 @@ func severStatus(p *judge.MemberGroup) *v1alpha1.SeverStatus {
 	return s
 }
 
-// setter sets a condition.
-type setter = func(kind string, status metav1.ConditionStatus, reason, message string)
+type conditionSetter = func(kind string, status metav1.ConditionStatus, reason, message string)
 
-// allowed is the message of Frozen while failover isn't stopped. The mode may still forbid it.
-func allowed(p *judge.MemberGroup) string {
+// notFrozenMessage is the message of Frozen while failover isn't stopped. The mode may still forbid it.
+func notFrozenMessage(p *judge.MemberGroup) string {
 	switch {
-	case !acts(p.Presence):
+	case !isEnabled(p.Presence):
 		return "Failover isn't stopped, but the mode is Off: Rollcall takes no action."
 	case p.Subject == v1alpha1.SubjectNodes && p.Presence.Spec.Nodes.OnDead.Mode == v1alpha1.OnDeadTaint:
 		return "Nothing stops Rollcall from tainting a dead node."
-	case movesClients(p.Presence):
+	case movesNodeClients(p.Presence):
 		return "Nothing stops Rollcall from moving the clients of a failed node."
 	case p.Subject == v1alpha1.SubjectServers && p.Presence.Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic:
 		if !p.Presence.Spec.Servers.Probe.Heartbeats() && !p.Diversion.CanDivert() {
@@ -120,8 +119,8 @@ func allowed(p *judge.MemberGroup) string {
 	return "Failover isn't stopped, but the mode is Advise: Rollcall only says what it would do."
 }
 
-// frozen sets the condition Frozen.
-func frozen(p *judge.MemberGroup, brake verdict.Brake, set setter) {
+// setFrozenCondition sets the condition Frozen.
+func setFrozenCondition(p *judge.MemberGroup, brake verdict.Brake, set conditionSetter) {
 	switch {
 	case p.Subject == v1alpha1.SubjectClients:
 		set(v1alpha1.ConditionFrozen, metav1.ConditionFalse, v1alpha1.ReasonNotFrozen, "Rollcall takes no action on a Presence of clients. The Presence of their servers says whether clients are moved.")
@@ -130,7 +129,7 @@ func frozen(p *judge.MemberGroup, brake verdict.Brake, set setter) {
 	case p.Decision.NoHeadroom:
 		set(v1alpha1.ConditionFrozen, metav1.ConditionTrue, v1alpha1.ReasonNoHeadroom, p.Decision.BlockedMessage)
 	default:
-		message := allowed(p)
+		message := notFrozenMessage(p)
 		if p.Decision.BlockedMessage != "" {
 			message += " Not now: " + p.Decision.BlockedMessage
 		}
@@ -138,8 +137,8 @@ func frozen(p *judge.MemberGroup, brake verdict.Brake, set setter) {
 	}
 }
 
-// calibration sets the condition Calibrating. Servers without a health check don't have it.
-func calibration(s *v1alpha1.PresenceStatus, p *judge.MemberGroup, set setter) {
+// setCalibratingCondition sets the condition Calibrating. Servers without a health check don't have it.
+func setCalibratingCondition(s *v1alpha1.PresenceStatus, p *judge.MemberGroup, set conditionSetter) {
 	if p.Subject != v1alpha1.SubjectServers || p.Presence.Spec.Servers.Probe.OnlyProgress() {
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionCalibrating)
 		return
@@ -159,20 +158,20 @@ func calibration(s *v1alpha1.PresenceStatus, p *judge.MemberGroup, set setter) {
 	}
 }
 
-// order sorts NotAlive, the worst state first. The first of these states that a member has is the
-// reason of the condition Healthy.
-var order = []verdict.State{
+// statesBySeverity is the order of status.notAlive, the worst state first. The first of these states that a
+// member has is the reason of the condition Healthy.
+var statesBySeverity = []verdict.State{
 	verdict.Dead, verdict.Overloaded, verdict.Orphaned, verdict.Suspect,
 	verdict.AgentDown, verdict.Isolated, verdict.Silent, verdict.Unknown,
 }
 
-// healthy sets the counts, the list NotAlive and the condition Healthy.
-func healthy(s *v1alpha1.PresenceStatus, p *judge.MemberGroup, set setter) {
+// setHealthStatus sets the counts, the list NotAlive and the condition Healthy.
+func setHealthStatus(s *v1alpha1.PresenceStatus, p *judge.MemberGroup, set conditionSetter) {
 	if p.Subject == v1alpha1.SubjectClients {
 		c := p.ClientCounts
 		s.AdvisedIntervals = advisedIntervals(p.AdvisedIntervals)
 		s.Counts = v1alpha1.PresenceCounts{
-			Members: clamp(c.Online + c.Late + c.Orphaned), Alive: clamp(c.Online), Suspect: clamp(c.Late + c.Orphaned),
+			Members: clampInt32(c.Online + c.Late + c.Orphaned), Alive: clampInt32(c.Online), Suspect: clampInt32(c.Late + c.Orphaned),
 		}
 		if c.Orphaned > 0 {
 			set(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonOrphaned,
@@ -182,7 +181,7 @@ func healthy(s *v1alpha1.PresenceStatus, p *judge.MemberGroup, set setter) {
 		set(v1alpha1.ConditionHealthy, metav1.ConditionTrue, v1alpha1.ReasonAllAlive, "Every client is connected to a server that answers.")
 		return
 	}
-	in := map[verdict.State]int{}
+	countByState := map[verdict.State]int{}
 	for _, name := range p.Members {
 		v := p.Judgement.Verdicts[name]
 		if v.State == "" {
@@ -191,7 +190,7 @@ func healthy(s *v1alpha1.PresenceStatus, p *judge.MemberGroup, set setter) {
 		if v.State == verdict.Left {
 			continue // not a member any more
 		}
-		in[v.State]++
+		countByState[v.State]++
 		s.Counts.Members++
 		switch v.State {
 		case verdict.Alive:
@@ -207,24 +206,24 @@ func healthy(s *v1alpha1.PresenceStatus, p *judge.MemberGroup, set setter) {
 			name = name[i+1:]
 		}
 		s.NotAlive = append(s.NotAlive, v1alpha1.MemberStatus{
-			Name: name, State: string(v.State), Since: cluster.APIMicroTime(v.Since), Message: shorten(v.Message),
+			Name: name, State: string(v.State), Since: cluster.APIMicroTime(v.Since), Message: truncateMessage(v.Message),
 		})
 	}
 	if p.Subject == v1alpha1.SubjectServers {
-		overloaded := int32(in[verdict.Overloaded])
+		overloaded := int32(countByState[verdict.Overloaded])
 		s.Counts.Overloaded = &overloaded
 	}
 	// The worst come first, because the list may be too long.
 	slices.SortStableFunc(s.NotAlive, func(a, b v1alpha1.MemberStatus) int {
-		return slices.Index(order, verdict.State(a.State)) - slices.Index(order, verdict.State(b.State))
+		return slices.Index(statesBySeverity, verdict.State(a.State)) - slices.Index(statesBySeverity, verdict.State(b.State))
 	})
 	s.NotAlive = s.NotAlive[:min(len(s.NotAlive), v1alpha1.MaxNotAlive)]
 	if s.Counts.Members == 0 {
-		set(v1alpha1.ConditionHealthy, metav1.ConditionUnknown, v1alpha1.ReasonNoMembers, nothing(p))
+		set(v1alpha1.ConditionHealthy, metav1.ConditionUnknown, v1alpha1.ReasonNoMembers, noMembersMessage(p))
 		return
 	}
-	for _, state := range order {
-		if in[state] == 0 {
+	for _, state := range statesBySeverity {
+		if countByState[state] == 0 {
 			continue
 		}
 		status := metav1.ConditionFalse
@@ -232,13 +231,13 @@ func healthy(s *v1alpha1.PresenceStatus, p *judge.MemberGroup, set setter) {
 			status = metav1.ConditionUnknown
 		}
 		set(v1alpha1.ConditionHealthy, status, string(state),
-			fmt.Sprintf("%d of %d %s are %s, for example %s. status.notAlive says why.", in[state], s.Counts.Members, strings.ToLower(p.Subject), state, s.NotAlive[0].Name))
+			fmt.Sprintf("%d of %d %s are %s, for example %s. status.notAlive says why.", countByState[state], s.Counts.Members, strings.ToLower(p.Subject), state, s.NotAlive[0].Name))
 		return
 	}
 	set(v1alpha1.ConditionHealthy, metav1.ConditionTrue, v1alpha1.ReasonAllAlive, "All "+strings.ToLower(p.Subject)+" are alive.")
 }
 
-// advisedIntervals are sorted by network.
+// advisedIntervals converts the intervals for the status, sorted by network.
 func advisedIntervals(advised map[string]time.Duration) []v1alpha1.AdvisedInterval {
 	var all []v1alpha1.AdvisedInterval
 	for _, network := range slices.Sorted(maps.Keys(advised)) {
@@ -249,11 +248,11 @@ func advisedIntervals(advised map[string]time.Duration) []v1alpha1.AdvisedInterv
 	return all
 }
 
-func clamp(n int) int32 { return int32(min(max(n, 0), math.MaxInt32)) }
+func clampInt32(n int) int32 { return int32(min(max(n, 0), math.MaxInt32)) }
 
-func shorten(s string) string {
-	if r := []rune(s); len(r) > maxMessage {
-		return string(r[:maxMessage-1]) + "…"
+func truncateMessage(s string) string {
+	if r := []rune(s); len(r) > maxMessageLength {
+		return string(r[:maxMessageLength-1]) + "…"
 	}
 	return s
 }

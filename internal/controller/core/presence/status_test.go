@@ -82,7 +82,7 @@ func TestStatusHasConditionsAndCountsOfAllStates(t *testing.T) {
 			if c.change != nil {
 				c.change(c.population, &w)
 			}
-			s := Status(v1alpha1.PresenceStatus{}, judged(w), c.population)
+			s := BuildStatus(v1alpha1.PresenceStatus{}, judged(w), c.population)
 			for kind, want := range map[string]string{
 				v1alpha1.ConditionHealthy: c.reason, v1alpha1.ConditionReady: c.ready, v1alpha1.ConditionFrozen: c.frozen,
 			} {
@@ -108,17 +108,17 @@ func TestStatusHasConditionsAndCountsOfAllStates(t *testing.T) {
 func TestServersAreFrozenIfNodesAreFrozen(t *testing.T) {
 	r := judged(world())
 	r.Nodes.Brake = verdict.Brake{Frozen: true, Reason: v1alpha1.ReasonTooManyLost}
-	s := Status(v1alpha1.PresenceStatus{}, r, servers(verdict.Alive, verdict.Dead))
+	s := BuildStatus(v1alpha1.PresenceStatus{}, r, servers(verdict.Alive, verdict.Dead))
 	if c := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionFrozen); c.Reason != v1alpha1.ReasonTooManyLost {
 		t.Errorf("got condition Frozen %+v, want the reason TooManyLost", c)
 	}
 }
 
 func TestStatusKeepsLastStatesDuringWarmUp(t *testing.T) {
-	known := Status(v1alpha1.PresenceStatus{}, judged(world()), servers(verdict.Alive, verdict.Dead))
+	known := BuildStatus(v1alpha1.PresenceStatus{}, judged(world()), servers(verdict.Alive, verdict.Dead))
 	w := world()
 	w.WarmedUp = false
-	s := Status(known, judged(w), servers(verdict.Unknown, verdict.Unknown))
+	s := BuildStatus(known, judged(w), servers(verdict.Unknown, verdict.Unknown))
 	if s.Counts.Dead != 1 || s.NotAlive[0].State != string(verdict.Dead) || s.Reason != v1alpha1.ReasonWarmingUp {
 		t.Errorf("after the start: got %+v, want the last counts", s)
 	}
@@ -130,7 +130,7 @@ func TestNotAliveListIsLimitedAndStartsWithWorst(t *testing.T) {
 		states[i] = verdict.Suspect
 	}
 	states[49] = verdict.Dead
-	s := Status(v1alpha1.PresenceStatus{}, judged(world()), servers(states...))
+	s := BuildStatus(v1alpha1.PresenceStatus{}, judged(world()), servers(states...))
 	if len(s.NotAlive) != v1alpha1.MaxNotAlive || s.NotAlive[0].Name != "server-49" || s.Counts.Suspect != 49 {
 		t.Errorf("%d members are listed, the first is %s; want MaxNotAlive, and the dead one first", len(s.NotAlive), s.NotAlive[0].Name)
 	}
@@ -153,14 +153,14 @@ func TestStatusWriteDelayDependsOnChange(t *testing.T) {
 		{"at once, if a condition differs", func(s *v1alpha1.PresenceStatus) { s.Conditions[0].Status = metav1.ConditionFalse }, 0, false},
 		{"at once, if a member's state differs",
 			func(s *v1alpha1.PresenceStatus) { s.NotAlive = []v1alpha1.MemberStatus{{Name: "a"}} }, 0, false},
-		{"promptly, if a count differs by 1 % or more", func(s *v1alpha1.PresenceStatus) { s.Counts.Alive = 990 }, promptly, false},
-		{"lazily, if a count differs by less than 1 %", func(s *v1alpha1.PresenceStatus) { s.Counts.Alive = 991 }, lazily, false},
-		{"lazily, if only a message differs", func(s *v1alpha1.PresenceStatus) { s.Conditions[0].Message = "other" }, lazily, false},
+		{"promptly, if a count differs by 1 % or more", func(s *v1alpha1.PresenceStatus) { s.Counts.Alive = 990 }, fastWriteInterval, false},
+		{"lazily, if a count differs by less than 1 %", func(s *v1alpha1.PresenceStatus) { s.Counts.Alive = 991 }, slowWriteInterval, false},
+		{"lazily, if only a message differs", func(s *v1alpha1.PresenceStatus) { s.Conditions[0].Message = "other" }, slowWriteInterval, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := base()
 			c.change(&s)
-			if after, never := due(base(), s); after != c.after || never != c.never {
+			if after, never := writeDelay(base(), s); after != c.after || never != c.never {
 				t.Errorf("got due after %v, never %v", after, never)
 			}
 		})
@@ -179,7 +179,7 @@ func TestCalibratingConditionComparesAnswerTime(t *testing.T) {
 		p := servers(verdict.Alive)
 		p.Presence.Spec.Servers.Overload.AnswerTime.Duration = 500 * time.Millisecond
 		p.Calibration.UsualAnswerTime = c.usual
-		s := Status(v1alpha1.PresenceStatus{}, judged(world()), p)
+		s := BuildStatus(v1alpha1.PresenceStatus{}, judged(world()), p)
 		got := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionCalibrating)
 		if got == nil || string(got.Status) != c.status || got.Reason != c.reason {
 			t.Errorf("usual answer time %v: got condition %+v", c.usual, got)

@@ -11,18 +11,18 @@ import (
 
 func TestNewInstallationReplacesStatusOfOldOne(t *testing.T) {
 	p := servers(verdict.Alive, verdict.Alive)
-	p.Presence.Status = Status(v1alpha1.PresenceStatus{}, judged(world()), p)
-	left := Retired(p.Presence, now)
+	p.Presence.Status = BuildStatus(v1alpha1.PresenceStatus{}, judged(world()), p)
+	left := UninstalledStatus(p.Presence, now)
 	if left.Reason != v1alpha1.ReasonNotRunning || left.Counts.Members != 2 || meta.IsStatusConditionTrue(left.Conditions, v1alpha1.ConditionHealthy) {
 		t.Errorf("after the uninstallation: got status %+v, want NotRunning and the last counts", left)
 	}
 	warming := world()
 	warming.WarmedUp = false
-	first := Status(left, judged(warming), p)
+	first := BuildStatus(left, judged(warming), p)
 	if first.Reason != v1alpha1.ReasonWarmingUp {
 		t.Errorf("a new controller starts with the reason %s, want WarmingUp", first.Reason)
 	}
-	then := Status(first, judged(world()), p)
+	then := BuildStatus(first, judged(world()), p)
 	for _, c := range then.Conditions {
 		if c.Reason == v1alpha1.ReasonNotRunning {
 			t.Errorf("the condition %s still has the reason NotRunning", c.Type)

@@ -12,27 +12,27 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// blind lets the last leader write that no state is known, because etcd is down and no controller
-// can lead. If only this controller can't reach etcd, another one leads by now, and corrects the
+// writeStoreUnavailable lets the last leader write that no state is known, because etcd is down and no
+// controller can lead. If only this controller can't reach etcd, another one leads by now, and corrects the
 // status.
-func (g *page) blind(key types.NamespacedName, object *v1alpha1.Presence, w verdict.ControllerState, p *judge.MemberGroup) []effect.Effect {
+func (g *statusWriter) writeStoreUnavailable(key types.NamespacedName, object *v1alpha1.Presence, w verdict.ControllerState, p *judge.MemberGroup) []effect.Effect {
 	if w.StoreUnavailableFor < verdict.StoreOutageLimit {
 		return nil
 	}
-	if g.writing == nil || g.writing.Reason != v1alpha1.ReasonStoreAway {
-		status, say := blind(object.Status, w, p)
-		if !say {
+	if g.inflightStatus == nil || g.inflightStatus.Reason != v1alpha1.ReasonStoreAway {
+		status, changed := storeUnavailableStatus(object.Status, w, p)
+		if !changed {
 			g.term = 0
 			return nil
 		}
-		g.writing = &status
+		g.inflightStatus = &status
 	}
-	return []effect.Effect{effect.WritePresenceStatus{Presence: key, UID: object.UID, Status: *g.writing}}
+	return []effect.Effect{effect.WritePresenceStatus{Presence: key, UID: object.UID, Status: *g.inflightStatus}}
 }
 
-// blind returns a status that says that etcd is down. Everything else in it is the last known. say
-// is false if the status says so already, or if Rollcall doesn't apply the Presence.
-func blind(last v1alpha1.PresenceStatus, w verdict.ControllerState, p *judge.MemberGroup) (s v1alpha1.PresenceStatus, say bool) {
+// storeUnavailableStatus returns the last known status, changed to show that etcd is down. changed is false
+// if the status shows that already, or if Rollcall doesn't apply the Presence.
+func storeUnavailableStatus(last v1alpha1.PresenceStatus, w verdict.ControllerState, p *judge.MemberGroup) (s v1alpha1.PresenceStatus, changed bool) {
 	ready := meta.FindStatusCondition(last.Conditions, v1alpha1.ConditionReady)
 	if w.StoreUnavailableFor < verdict.StoreOutageLimit || p.RejectReason != "" || ready == nil || ready.Reason == v1alpha1.ReasonStoreAway {
 		return v1alpha1.PresenceStatus{}, false

@@ -10,9 +10,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 )
 
-// Retired is the status of a Presence whose installation is gone. The counts are the last known. A
-// later installation overwrites it.
-func Retired(p *v1alpha1.Presence, now time.Time) v1alpha1.PresenceStatus {
+// UninstalledStatus returns the status of a Presence whose installation is gone. The counts are the last
+// known. A later installation overwrites it.
+func UninstalledStatus(p *v1alpha1.Presence, now time.Time) v1alpha1.PresenceStatus {
 	s := *p.Status.DeepCopy()
 	s.Reason = v1alpha1.ReasonNotRunning
 	switch {
@@ -23,20 +23,20 @@ func Retired(p *v1alpha1.Presence, now time.Time) v1alpha1.PresenceStatus {
 	default:
 		s.Subject = v1alpha1.SubjectClients
 	}
-	ours := map[string]metav1.ConditionStatus{
+	conditions := map[string]metav1.ConditionStatus{
 		v1alpha1.ConditionReady: metav1.ConditionFalse, v1alpha1.ConditionHealthy: metav1.ConditionUnknown,
 	}
 	if p.Spec.Clients == nil {
-		ours[v1alpha1.ConditionFrozen] = metav1.ConditionTrue
+		conditions[v1alpha1.ConditionFrozen] = metav1.ConditionTrue
 	}
 	s.Conditions = nil
 	for _, kind := range []string{v1alpha1.ConditionReady, v1alpha1.ConditionHealthy, v1alpha1.ConditionFrozen} {
-		status, said := ours[kind]
-		if !said {
+		status, ok := conditions[kind]
+		if !ok {
 			continue
 		}
-		if was := meta.FindStatusCondition(p.Status.Conditions, kind); was != nil {
-			s.Conditions = append(s.Conditions, *was)
+		if previous := meta.FindStatusCondition(p.Status.Conditions, kind); previous != nil {
+			s.Conditions = append(s.Conditions, *previous)
 		}
 		meta.SetStatusCondition(&s.Conditions, metav1.Condition{
 			Type: kind, Status: status, Reason: v1alpha1.ReasonNotRunning,

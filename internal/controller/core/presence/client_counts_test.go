@@ -21,7 +21,7 @@ func TestMovingClientCountsAsOneMember(t *testing.T) {
 		{"some clients haven't reconnected yet", 600, 520, 90, 100, 600, 510},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			got := once(v1alpha1.PresenceCounts{Members: c.online + c.lost, Alive: c.online, Suspect: c.lost}, c.before, c.moved)
+			got := subtractDoubleCounted(v1alpha1.PresenceCounts{Members: c.online + c.lost, Alive: c.online, Suspect: c.lost}, c.before, c.moved)
 			if got.Members != c.members || got.Alive != c.alive || got.Suspect != c.lost {
 				t.Errorf("got counts %+v, want %d members, %d of them alive", got, c.members, c.alive)
 			}

@@ -14,15 +14,15 @@ import (
 
 func TestStatusReportsEtcdOutageOnce(t *testing.T) {
 	p := servers(verdict.Alive, verdict.Dead)
-	known := Status(v1alpha1.PresenceStatus{}, judged(world()), p)
+	known := BuildStatus(v1alpha1.PresenceStatus{}, judged(world()), p)
 	w := world()
-	if _, say := blind(known, w, p); say {
+	if _, changed := storeUnavailableStatus(known, w, p); changed {
 		t.Error("the status is written while etcd answers")
 	}
 	w.StoreUnavailableFor = verdict.StoreOutageLimit
-	s, say := blind(known, w, p)
-	if !say || s.Reason != v1alpha1.ReasonStoreAway || !reflect.DeepEqual(s.Counts, known.Counts) || !reflect.DeepEqual(s.NotAlive, known.NotAlive) {
-		t.Errorf("etcd is away: got write %v with status %+v, want StoreAway and the last counts", say, s)
+	s, changed := storeUnavailableStatus(known, w, p)
+	if !changed || s.Reason != v1alpha1.ReasonStoreAway || !reflect.DeepEqual(s.Counts, known.Counts) || !reflect.DeepEqual(s.NotAlive, known.NotAlive) {
+		t.Errorf("etcd is away: got write %v with status %+v, want StoreAway and the last counts", changed, s)
 	}
 	for kind, want := range map[string]metav1.ConditionStatus{
 		v1alpha1.ConditionReady: metav1.ConditionFalse, v1alpha1.ConditionFrozen: metav1.ConditionTrue, v1alpha1.ConditionHealthy: metav1.ConditionFalse,
@@ -31,7 +31,7 @@ func TestStatusReportsEtcdOutageOnce(t *testing.T) {
 			t.Errorf("got condition %s %+v, want %s", kind, c, want)
 		}
 	}
-	if _, say := blind(s, w, p); say {
+	if _, changed := storeUnavailableStatus(s, w, p); changed {
 		t.Error("an unchanged status is written again")
 	}
 	for name, spoil := range map[string]func(*judge.MemberGroup, *v1alpha1.PresenceStatus){
@@ -40,7 +40,7 @@ func TestStatusReportsEtcdOutageOnce(t *testing.T) {
 	} {
 		p, last := servers(verdict.Alive), *known.DeepCopy()
 		spoil(p, &last)
-		if _, say := blind(last, w, p); say {
+		if _, changed := storeUnavailableStatus(last, w, p); changed {
 			t.Error("the status is written for " + name)
 		}
 	}

@@ -1,0 +1,45 @@
+package presence
+
+import (
+	"time"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+)
+
+// countDebounce is how long counts of clients must differ from the written ones before they are written.
+// While a client moves, two servers may count it, but not for that long.
+const countDebounce = 500 * time.Millisecond
+
+// subtractDoubleCounted corrects the counts while clients move, because the new server counts a client a
+// moment before the old one stops. before is the number of clients before the move. It subtracts the clients
+// beyond that number, but no more than have moved recently.
+func subtractDoubleCounted(c v1alpha1.PresenceCounts, before int32, moved int) v1alpha1.PresenceCounts {
+	doubleCounted := max(0, min(c.Members-before, clampInt32(moved), c.Alive))
+	c.Members, c.Alive = c.Members-doubleCounted, c.Alive-doubleCounted
+	return c
+}
+
+// clientCountState is what is remembered of the client counts of one Presence.
+type clientCountState struct {
+	// settledCount is how many clients there were when none had moved recently.
+	settledCount int32 `snapshot:"settled"`
+	// differsSince is since when the counts differ from the written ones. It is zero if they don't.
+	differsSince time.Time `snapshot:"differs"`
+}
+
+// observeCounts notes the counts of a Presence. differ tells whether they differ from the written ones.
+func (c *clientCountState) observeCounts(now time.Time, p *judge.MemberGroup, counts v1alpha1.PresenceCounts, differ bool) {
+	if p.Subject != v1alpha1.SubjectClients {
+		return
+	}
+	if p.ClientCounts.RecentlyMoved == 0 {
+		c.settledCount = counts.Members
+	}
+	switch {
+	case !differ:
+		c.differsSince = time.Time{}
+	case c.differsSince.IsZero():
+		c.differsSince = now
+	}
+}

@@ -1,0 +1,197 @@
+// Package presence computes the status of each Presence, and decides when to write it. A status is written at
+// once if a state or a condition changes, or if another program has overwritten it. Changes of counts are
+// delayed.
+package presence
+
+import (
+	"time"
+
+	"k8s.io/apimachinery/pkg/api/meta"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/nodes"
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+// +kubebuilder:rbac:groups=rollcall.dev,resources=presences,verbs=get;list;watch
+// +kubebuilder:rbac:groups=rollcall.dev,resources=presences/status,verbs=get;patch
+// +kubebuilder:rbac:groups=events.k8s.io,resources=events,verbs=create;patch
+
+// Input is what a decision depends on.
+type Input struct {
+	Result  *judge.Result
+	Term    int64 // zero: this controller doesn't lead
+	Objects *cluster.ObjectCache
+	Nodes   *nodes.Reconciler
+	// EvictionDenied tells that the controller isn't allowed to evict pods.
+	EvictionDenied bool
+}
+
+// Reconciler keeps the statuses of Presences up to date. It remembers the statuses that this controller has
+// written.
+type Reconciler struct {
+	writers       map[types.NamespacedName]*statusWriter `snapshot:"all"`
+	lastAnnounced *judge.Result                          `snapshot:"told"` // the last result that Events were made from
+}
+
+// statusWriter decides when to write the status of one Presence.
+type statusWriter struct {
+	lastWrite        `snapshot:"written"`
+	clientCountState `snapshot:"crowd"`
+	// inflightStatus is the status that is being written, and inflightTerm the term in which the write began.
+	// overwrittenBy is the program that has overwritten the last status.
+	inflightStatus *v1alpha1.PresenceStatus `snapshot:"writing"`
+	inflightTerm   int64                    `snapshot:"leading"`
+	overwrittenBy  string                   `snapshot:"by"`
+}
+
+// lastWrite is the status that this controller wrote last, in one term.
+type lastWrite struct {
+	uid       types.UID               `snapshot:"uid"`
+	term      int64                   `snapshot:"term"` // zero before the first write
+	status    v1alpha1.PresenceStatus `snapshot:"status"`
+	writtenAt time.Time               `snapshot:"at"`
+	// resourceVersion is the resource version of the object after the write. It is empty if that isn't
+	// known.
+	resourceVersion string        `snapshot:"version"`
+	repairs         repairBackoff `snapshot:"repairs"`
+	// clientsMoving tells that clients were changing servers, so that the counts weren't exact.
+	clientsMoving bool `snapshot:"moving"`
+}
+
+// Decide returns the statuses to write and the Events to send, and when to decide again.
+func (k *Reconciler) Decide(s Input) (effects []effect.Effect, next time.Time) {
+	if k.writers == nil {
+		k.writers = map[types.NamespacedName]*statusWriter{}
+	}
+	for key := range k.writers {
+		if s.Result.Groups[key] == nil {
+			delete(k.writers, key)
+		}
+	}
+	for key, group := range s.Result.Groups {
+		object := s.Objects.Presence(key)
+		if object == nil {
+			continue
+		}
+		g := k.writers[key]
+		if s.Term == 0 {
+			if g != nil && g.term != 0 {
+				effects = append(effects, g.writeStoreUnavailable(key, object, s.Result.World, group)...)
+			}
+			continue
+		}
+		if g == nil {
+			g = &statusWriter{}
+			k.writers[key] = g
+		}
+		write, writeAt := g.decideWrite(s, key, object, group)
+		if write {
+			effects = append(effects, effect.WritePresenceStatus{Presence: key, UID: object.UID, Status: *g.inflightStatus, OverwrittenBy: g.overwrittenBy})
+		}
+		next = timing.Earliest(next, writeAt)
+		if k.lastAnnounced != nil && s.Result.World.WarmedUp {
+			effects = append(effects, stateChanges(k.lastAnnounced, s.Result, group)...)
+		}
+	}
+	k.lastAnnounced = nil
+	if s.Term != 0 {
+		k.lastAnnounced = s.Result
+	}
+	return effects, next
+}
+
+// decideWrite reports whether to write inflightStatus now. Otherwise it returns when to decide again.
+func (g *statusWriter) decideWrite(s Input, key types.NamespacedName, object *v1alpha1.Presence, group *judge.MemberGroup) (write bool, next time.Time) {
+	now, known := s.Result.World.Now, g.uid == object.UID && g.term == s.Term
+	if !known {
+		g.lastWrite = lastWrite{}
+	}
+	last := g.status
+	switch {
+	case g.inflightStatus != nil:
+		last = *g.inflightStatus
+	case !known:
+		last = object.Status
+	}
+	status := g.desiredStatus(s, key, last, group)
+	after, unchanged := writeDelay(last, status)
+	g.observeCounts(now, group, status.Counts, !unchanged)
+	if g.inflightStatus != nil {
+		if !unchanged && after == 0 { // a state or a condition has changed
+			g.inflightStatus = &status
+		}
+		return true, time.Time{}
+	}
+	if known {
+		if g.clientsMoving && group.ClientCounts.RecentlyMoved == 0 {
+			after = min(after, fastWriteInterval) // now the counts are exact
+		}
+		wait := after - now.Sub(g.writtenAt)
+		if after > 0 && !g.differsSince.IsZero() {
+			wait = max(wait, countDebounce-now.Sub(g.differsSince))
+		}
+		manager, overwritten := g.wasOverwritten(object)
+		switch backoff := g.repairs.remainingDelay(now); {
+		case !overwritten && unchanged:
+			return false, time.Time{}
+		case overwritten && backoff <= 0:
+			g.repairs, wait = g.repairs.afterRepair(now), 0
+			g.overwrittenBy = manager
+		case overwritten && (unchanged || backoff < wait):
+			wait = backoff
+		}
+		if wait > 0 {
+			return false, now.Add(wait)
+		}
+	}
+	g.inflightStatus, g.inflightTerm, g.writtenAt, g.clientsMoving = &status, s.Term, now, group.ClientCounts.RecentlyMoved > 0
+	return true, time.Time{}
+}
+
+// desiredStatus returns the new status. last is the previous one.
+func (g *statusWriter) desiredStatus(s Input, key types.NamespacedName, last v1alpha1.PresenceStatus, group *judge.MemberGroup) v1alpha1.PresenceStatus {
+	status := BuildStatus(last, s.Result, group)
+	if group.Subject == v1alpha1.SubjectNodes && group.RejectReason == "" {
+		all, reason, blocked := s.Nodes.EvacuationStatus(s.Result.World.Now, key)
+		mergeEvacuations(&status, last.Evacuations, all, blocked, s.Result)
+		if reason != "" && meta.IsStatusConditionTrue(status.Conditions, v1alpha1.ConditionReady) {
+			status.Reason = reason
+		}
+	}
+	if group.Subject == v1alpha1.SubjectServers && group.Presence.Spec.Servers.Failover.Restart != nil && s.EvictionDenied && status.Reason == "" {
+		status.Reason = v1alpha1.ReasonMayNotEvict
+	}
+	if group.Subject == v1alpha1.SubjectClients && g.settledCount > 0 {
+		status.Counts = subtractDoubleCounted(status.Counts, g.settledCount, group.ClientCounts.RecentlyMoved)
+	}
+	return status
+}
+
+// HandleWriteResult applies the result of WritePresenceStatus.
+func (k *Reconciler) HandleWriteResult(request effect.WritePresenceStatus, r effect.Result) {
+	g := k.writers[request.Presence]
+	if g == nil || g.inflightStatus == nil {
+		return
+	}
+	if sameStatus(*g.inflightStatus, request.Status) {
+		g.inflightStatus, g.overwrittenBy = nil, ""
+	}
+	switch {
+	case r.Failed():
+	case request.Status.Reason == v1alpha1.ReasonStoreAway: // the next leader writes the whole status
+		delete(k.writers, request.Presence)
+	default:
+		g.uid, g.term, g.status, g.resourceVersion = request.UID, g.inflightTerm, request.Status, r.ResourceVersion
+	}
+}
+
+// IsOwnWrite tells whether the newest version of a Presence is the one that this controller has written.
+func (k *Reconciler) IsOwnWrite(p *v1alpha1.Presence) bool {
+	g := k.writers[types.NamespacedName{Namespace: p.Namespace, Name: p.Name}]
+	return g != nil && (g.resourceVersion == p.ResourceVersion || g.inflightStatus != nil)
+}
