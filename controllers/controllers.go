@@ -149,12 +149,12 @@ func (c *Controllers) initComponents() (err error) {
 		return err
 	}
 	coreConfig := core.Config{
-		Installation: v1alpha1.Installation{Namespace: cfg.Namespace, LabelledOnly: cfg.LabelledOnly},
-		Apart:        cfg.GossipOnNodes, GatesNewPods: cfg.GatesNewPods, DivertsInSlices: cfg.DivertsInSlices,
+		Installation:        v1alpha1.Installation{Namespace: cfg.Namespace, LabelledOnly: cfg.LabelledOnly},
+		GossipOnHostNetwork: cfg.GossipOnNodes, GatesNewPods: cfg.GatesNewPods, DivertsInSlices: cfg.DivertsInSlices,
 	}
 	if cfg.Witness != nil {
 		self := cfg.Witness.Identity()
-		coreConfig.StandIn = &self
+		coreConfig.FallbackObserver = &self
 	}
 	c.loop = newControlLoop(coreConfig, recording.New(recording.Config{Time: cfg.RecordingTime, Memory: cfg.RecordingMemory, Logger: cfg.Logger}))
 	c.loop.store, c.loop.logger = cfg.Store, cfg.Logger
@@ -185,7 +185,7 @@ func (c *Controllers) initComponents() (err error) {
 	if err != nil {
 		return err
 	}
-	cfg.Store.OnDataLoss(func() { c.loop.Take(core.Rewound{}) })
+	cfg.Store.OnDataLoss(func() { c.loop.Take(core.StoreDataLost{}) })
 	starter := &readiness.Starter{Pods: readiness.Pods{API: api, Live: apiReader}, Logger: cfg.Logger, Forgotten: c}
 	return errors.Join(
 		starter.Register(c.manager),
@@ -340,10 +340,10 @@ func (c *Controllers) Begin(ctx context.Context, l *store.Leadership) {
 // Changed is called when a term has begun or ended: see lead.LeaderCallbacks.
 func (c *Controllers) Changed(t *lead.Term) {
 	if t == nil {
-		c.loop.Take(core.Lead{})
+		c.loop.Take(core.LeadershipChange{})
 		return
 	}
-	c.loop.Take(core.Lead{Term: t.Term()})
+	c.loop.Take(core.LeadershipChange{Term: t.Term()})
 	for _, terms := range []chan *lead.Term{c.termsForDefaults, c.termsForObserver} {
 		select {
 		case <-terms: // discard a term that has already ended

@@ -76,10 +76,10 @@ func (l *controlLoop) run(ctx context.Context) error {
 		case <-timer.C:
 		}
 		l.flushInputs()
-		if now := l.clock.now(); !now.Before(l.core.Due()) {
+		if now := l.clock.now(); !now.Before(l.core.NextDecisionAt()) {
 			l.decideAndExecute(ctx, now)
 		}
-		timer.Reset(time.Until(l.core.Due()))
+		timer.Reset(time.Until(l.core.NextDecisionAt()))
 	}
 }
 
@@ -91,7 +91,7 @@ func (l *controlLoop) flushInputs() {
 	l.mu.Unlock()
 	for _, a := range inputs {
 		l.recording.Input(a.receivedAt, a.input)
-		l.core.Take(a.receivedAt, a.input)
+		l.core.Apply(a.receivedAt, a.input)
 	}
 }
 

@@ -71,7 +71,7 @@ func ReadStore(ctx context.Context, s *store.Store, namespace string) error {
 	l := newControlLoop(core.Config{}, nil)
 	var watches sync.WaitGroup
 	watches.Go(func() { watchStore(ctx, s, namespace, l) })
-	for !l.core.Filled() && ctx.Err() == nil {
+	for !l.core.HasSynced() && ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
 		case <-l.wake:
@@ -116,7 +116,7 @@ func (l *controlLoop) enqueueObject(o any, deleted bool) {
 	if tombstone, ok := o.(toolscache.DeletedFinalStateUnknown); ok {
 		o = tombstone.Obj
 	}
-	in := core.Object{Deleted: deleted}
+	in := core.ObjectUpdate{Deleted: deleted}
 	switch o := o.(type) {
 	case *v1alpha1.Presence:
 		in.Presence = o
@@ -131,7 +131,7 @@ func (l *controlLoop) enqueueObject(o any, deleted bool) {
 	case *corev1.Namespace:
 		in.Namespace = o
 	case *discoveryv1.EndpointSlice:
-		l.Take(core.Slice{Slice: o, Deleted: deleted})
+		l.Take(core.EndpointSliceUpdate{Slice: o, Deleted: deleted})
 		return
 	default:
 		return
@@ -149,7 +149,7 @@ type leaseReader interface {
 func watchLeases(ctx context.Context, leases leaseReader, l *controlLoop, log *slog.Logger) error {
 	warned := false
 	for {
-		nodes, wait := l.lastResult().NodesNotAlive(), core.LeasesEvery
+		nodes, wait := l.lastResult().NodesNotAlive(), core.LeasePollInterval
 		if len(nodes) > maxSingleLeaseReads {
 			wait = leaseListInterval
 		}
@@ -207,5 +207,5 @@ func (l *controlLoop) enqueueLease(nodeLease *coordinationv1.Lease, readStartedA
 	if s := nodeLease.Spec.LeaseDurationSeconds; s != nil {
 		lease.Duration = time.Duration(*s) * time.Second
 	}
-	l.Take(core.Lease{KubeletLease: lease})
+	l.Take(core.LeaseUpdate{KubeletLease: lease})
 }

@@ -84,7 +84,7 @@ Presences stay, and so do IP addresses.`,
 				_, err = io.Copy(p.rawStdout, lines)
 			}
 			switch {
-			case errors.Is(err, core.ErrVersion):
+			case errors.Is(err, core.ErrSnapshotVersion):
 				return commandErrorf("client IDs can't be hashed: %w", err)
 			case err != nil:
 				return commandErrorf("the recording isn't complete. You can replay what is there, or download it again (%w)", unwrapURLError(err))

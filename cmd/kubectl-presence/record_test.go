@@ -28,11 +28,11 @@ func newRecordingController(id string, leading bool) *http.ServeMux {
 	decider := core.New(core.Config{Installation: v1alpha1.Installation{Namespace: "system"}}, now)
 	r.Begin(now, decider.Snapshot())
 	for range 60 {
-		in := core.Servers{Put: map[string]record.Server{
+		in := core.ServerUpdate{Put: map[string]record.Server{
 			"im/server-0": {Incarnation: id, Duplicates: []record.DuplicateClientID{{Presence: "im/apps", Client: "phone-4711"}}},
 		}}
 		r.Input(now, in)
-		decider.Take(now, in)
+		decider.Apply(now, in)
 		r.Decision(now, 0, decider.Decide(now, 0))
 		if r.NeedsNewSegment(now) {
 			r.Begin(now, decider.Snapshot())

@@ -115,7 +115,7 @@ func (x *Executor) runWithRetries(ctx context.Context, t *lead.Term, e effect.Ef
 	x.cancelByKey[e.Key()]()
 	delete(x.cancelByKey, e.Key())
 	x.mu.Unlock()
-	x.cfg.Results.Take(core.Done{Result: result})
+	x.cfg.Results.Take(core.EffectDone{Result: result})
 }
 
 // tryEffect makes one attempt at an effect.

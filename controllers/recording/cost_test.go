@@ -39,7 +39,7 @@ func serverName(n int) string {
 // nodeUpdateInput returns the input that the core gets when a kubelet updates its Node object. Each kubelet does so every five
 // minutes.
 func nodeUpdateInput(n, version int) core.Input {
-	return core.Object{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{
+	return core.ObjectUpdate{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{
 		Name: nodeName(n), UID: types.UID(nodeName(n)), ResourceVersion: fmt.Sprint(version),
 		Labels: map[string]string{corev1.LabelTopologyZone: zoneName(n), corev1.LabelHostname: nodeName(n), corev1.LabelOSStable: "linux", corev1.LabelInstanceTypeStable: "m7.large"},
 	}}}
@@ -50,10 +50,10 @@ func newLargeClusterLoop(cfg Config) *fakeLoop {
 	l := newFakeLoop(cfg, testStartTime)
 	take := func(in core.Input) {
 		l.Input(l.now, in)
-		l.core.Take(l.now, in)
+		l.core.Apply(l.now, in)
 	}
 	pod := func(namespace, name string, node int, labels map[string]string) {
-		take(core.Object{Pod: &corev1.Pod{
+		take(core.ObjectUpdate{Pod: &corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, UID: randomUID(), Labels: labels, OwnerReferences: []metav1.OwnerReference{{
 				APIVersion: "apps/v1", Kind: "ReplicaSet", Name: name[:len(name)-2], UID: types.UID(namespace + name[:len(name)-2]), Controller: new(true),
 			}}},
@@ -74,7 +74,7 @@ func newLargeClusterLoop(cfg Config) *fakeLoop {
 	}
 	for n := range benchPresences {
 		app := fmt.Sprintf("shop-%d", n)
-		take(core.Object{Presence: &v1alpha1.Presence{
+		take(core.ObjectUpdate{Presence: &v1alpha1.Presence{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "shops", Name: app, UID: types.UID(app)},
 			Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 				Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": app}},
@@ -82,7 +82,7 @@ func newLargeClusterLoop(cfg Config) *fakeLoop {
 				Overload: v1alpha1.OverloadSpec{Observers: 3}, Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic},
 			}},
 		}})
-		take(core.Object{Service: &corev1.Service{
+		take(core.ObjectUpdate{Service: &corev1.Service{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "shops", Name: app},
 			Spec: corev1.ServiceSpec{
 				ClusterIP: "10.96.0.7", Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromString("web")}},
@@ -100,16 +100,16 @@ func newLargeClusterLoop(cfg Config) *fakeLoop {
 		pod(fmt.Sprintf("team-%d", n%100), fmt.Sprintf("worker-%d-%d", n/10, n%10), n, map[string]string{"app": "worker", "pod-template-hash": "6d4cf56db6"})
 	}
 	for _, in := range []core.Input{
-		core.Servers{Reset: true},
-		core.Observations{Reset: true, Put: observations},
-		core.Suspicions{Reset: true},
-		core.Beats{Reset: true, Put: agentSessions},
-		core.Directives{Reset: true},
-		core.Pause{Reset: true},
-		core.Assignments{Reset: true},
-		core.Due{Reset: true},
-		core.Penalties{Reset: true},
-		core.Lead{Term: 1},
+		core.ServerUpdate{Reset: true},
+		core.ObservationUpdate{Reset: true, Put: observations},
+		core.SuspicionUpdate{Reset: true},
+		core.AgentSessionUpdate{Reset: true, Put: agentSessions},
+		core.DirectiveUpdate{Reset: true},
+		core.PauseUpdate{Reset: true},
+		core.AssignmentUpdate{Reset: true},
+		core.PendingFailbackUpdate{Reset: true},
+		core.PenaltyUpdate{Reset: true},
+		core.LeadershipChange{Term: 1},
 	} {
 		take(in)
 	}
@@ -142,7 +142,7 @@ func (l *fakeLoop) sendNodeUpdates() {
 		l.updateCount++
 		in := nodeUpdateInput(l.updateCount, l.updateCount)
 		l.Input(l.now, in)
-		l.core.Take(l.now, in)
+		l.core.Apply(l.now, in)
 	}
 }
 
@@ -174,11 +174,11 @@ func (l *fakeLoop) simulateZoneFailure() {
 			}
 		}
 		for _, in := range []core.Input{
-			core.Observations{Put: observations},
-			core.Suspicions{Put: suspicions},
+			core.ObservationUpdate{Put: observations},
+			core.SuspicionUpdate{Put: suspicions},
 		} {
 			l.Input(l.now, in)
-			l.core.Take(l.now, in)
+			l.core.Apply(l.now, in)
 		}
 		l.decide()
 		l.now = l.now.Add(time.Second / steps)
@@ -245,7 +245,7 @@ func BenchmarkSnapshot(b *testing.B) {
 	b.Run("write", func(b *testing.B) {
 		s, before := l.core.Snapshot(), processCPUTime(b)
 		for b.Loop() {
-			if err := core.NewRecorder(io.Discard).Begin(l.now, s); err != nil {
+			if err := core.NewRecorder(io.Discard).WriteHeader(l.now, s); err != nil {
 				b.Fatal(err)
 			}
 		}

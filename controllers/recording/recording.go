@@ -180,9 +180,9 @@ func (r *Recording) writeEntry(e pendingEntry) error {
 		r.lastFullSegment.Store(r.newestSegmentNumber)
 	}
 	if e.input != nil {
-		return current.recorder.Input(e.at, e.input)
+		return current.recorder.WriteInput(e.at, e.input)
 	}
-	return current.recorder.Decision(e.at, e.storeUnavailableFor, e.decision)
+	return current.recorder.WriteDecision(e.at, e.storeUnavailableFor, e.decision)
 }
 
 // dropOldSegments removes the oldest segments while the recording is longer or larger than it should be.

@@ -39,11 +39,11 @@ func newFakeLoop(cfg Config, now time.Time) *fakeLoop {
 func (l *fakeLoop) advanceTime(d time.Duration) {
 	for end := l.now.Add(d); l.now.Before(end); l.now = l.now.Add(10 * time.Second) {
 		l.updateCount++
-		in := core.Object{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{
+		in := core.ObjectUpdate{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{
 			Name: fmt.Sprintf("node-%d", l.updateCount%20), Labels: map[string]string{"n": rand.Text()},
 		}}}
 		l.Input(l.now, in)
-		l.core.Take(l.now, in)
+		l.core.Apply(l.now, in)
 		l.decide()
 	}
 }
@@ -134,7 +134,7 @@ func TestRecordingRestartsWhenQueueIsFull(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 3 * maxPendingEntries {
-		l.Input(l.now, core.Rewound{}) // the core doesn't take these, so a replay with some of them would differ
+		l.Input(l.now, core.StoreDataLost{}) // the core doesn't take these, so a replay with some of them would differ
 	}
 	if n := len(l.pendingEntries); n > maxPendingEntries {
 		t.Errorf("%d entries wait to be written, want at most maxWaiting", n)

@@ -28,7 +28,7 @@ func newSegment(at time.Time, snapshot core.Snapshot) (*segment, error) {
 		return nil, err
 	}
 	s := &segment{startedAt: at, lastEntryAt: at, compressor: compressor, recorder: core.NewRecorder(compressor)}
-	if err := s.recorder.Begin(at, snapshot); err != nil {
+	if err := s.recorder.WriteHeader(at, snapshot); err != nil {
 		return nil, err
 	}
 	if err := compressor.Close(); err != nil {

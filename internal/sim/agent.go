@@ -281,8 +281,8 @@ func (s *server) report(r *sealed, c *client, gen uint32, acked func()) {
 		s.w.etcd.write(s.place, func() bool { return s.life == life }, func() {
 			if e := s.w.etcd; r.stamp.after(e.reported[r.node]) {
 				e.reported[r.node] = r.stamp
-				s.w.publish(core.Observations{Put: r.observations})
-				s.w.publish(core.Suspicions{Put: r.suspicions})
+				s.w.publish(core.ObservationUpdate{Put: r.observations})
+				s.w.publish(core.SuspicionUpdate{Put: r.suspicions})
 			}
 			s.w.transfer(s.place, c.place, func() bool { return c.gen == gen }, acked)
 		})

@@ -105,17 +105,17 @@ func (a *api) server(i int, ready bool) *corev1.Pod {
 // snapshot returns all objects for a controller that starts.
 func (a *api) snapshot() (all []core.Input) {
 	for _, p := range a.presences {
-		all = append(all, core.Object{Presence: p})
+		all = append(all, core.ObjectUpdate{Presence: p})
 	}
 	for _, n := range a.nodes {
-		all = append(all, core.Object{Node: n})
+		all = append(all, core.ObjectUpdate{Node: n})
 	}
 	for _, p := range slices.Concat(a.others, a.pods) {
-		all = append(all, core.Object{Pod: p})
+		all = append(all, core.ObjectUpdate{Pod: p})
 	}
 	for _, f := range a.w.failovers {
 		if !f.deleted {
-			all = append(all, core.Object{Failover: f.object})
+			all = append(all, core.ObjectUpdate{Failover: f.object})
 		}
 	}
 	return all
@@ -125,7 +125,7 @@ func (a *api) change(i int, change func(*corev1.Pod)) {
 	p := a.pods[i].DeepCopy()
 	change(p)
 	a.pods[i] = p
-	a.w.publish(core.Object{Pod: p})
+	a.w.publish(core.ObjectUpdate{Pod: p})
 }
 
 func (a *api) label(i int, value string) {
@@ -138,9 +138,9 @@ func (a *api) terminate(i int) {
 
 // recreate replaces a server's pod by a new one, which isn't ready yet.
 func (a *api) recreate(i int) {
-	a.w.publish(core.Object{Pod: a.pods[i], Deleted: true})
+	a.w.publish(core.ObjectUpdate{Pod: a.pods[i], Deleted: true})
 	a.pods[i] = a.server(i, false)
-	a.w.publish(core.Object{Pod: a.pods[i]})
+	a.w.publish(core.ObjectUpdate{Pod: a.pods[i]})
 }
 
 func (a *api) ready(i int) {
@@ -162,7 +162,7 @@ func (a *api) create(fo *v1alpha1.Failover) *v1alpha1.Failover {
 	if !made.OfNode() {
 		a.w.failovers = append(a.w.failovers, &failoverObject{object: made, server: a.w.byName[made.Namespace+"/"+made.Spec.Server]})
 	}
-	a.w.publish(core.Object{Failover: made})
+	a.w.publish(core.ObjectUpdate{Failover: made})
 	return made
 }
 
@@ -181,7 +181,7 @@ func (a *api) update(fo *v1alpha1.Failover) *v1alpha1.Failover {
 			a.w.out.ended(f)
 		}
 	}
-	a.w.publish(core.Object{Failover: made})
+	a.w.publish(core.ObjectUpdate{Failover: made})
 	return made
 }
 
@@ -193,7 +193,7 @@ func (a *api) delete(uid types.UID) {
 	for _, f := range a.w.failovers {
 		f.deleted = f.deleted || f.object.UID == uid
 	}
-	a.w.publish(core.Object{Failover: fo, Deleted: true})
+	a.w.publish(core.ObjectUpdate{Failover: fo, Deleted: true})
 }
 
 // lease reads the Lease of a node's kubelet. began is when the controller started to read.
@@ -203,5 +203,5 @@ func (a *api) lease(node string, began time.Time) core.Input {
 	if w := a.w; !w.net.dead[n] && !w.cut(n, w.net.store()) {
 		a.renewed[node] = w.now.Truncate(leaseRenew)
 	}
-	return core.Lease{KubeletLease: evidence.KubeletLease{Node: node, RenewTime: epoch.Add(a.renewed[node]), ReadStartedAt: began}}
+	return core.LeaseUpdate{KubeletLease: evidence.KubeletLease{Node: node, RenewTime: epoch.Add(a.renewed[node]), ReadStartedAt: began}}
 }

@@ -63,12 +63,12 @@ func (c *controller) begin() {
 		c.recorder = nil // a recording ends with its process
 	}
 	c.core = core.New(core.Config{Installation: installation}, c.clock())
-	c.w.record(c.recorder.Begin(c.clock(), c.core.Snapshot()))
+	c.w.record(c.recorder.WriteHeader(c.clock(), c.core.Snapshot()))
 	c.inbox, c.reading, c.result, c.running = nil, false, nil, map[string]*work{}
 	c.away, c.term, c.leases, c.due = -1, 0, 0, 0
 	for _, in := range slices.Concat(c.w.api.snapshot(), c.w.etcd.snapshot()) {
-		c.w.record(c.recorder.Input(c.clock(), in))
-		c.core.Take(c.clock(), in)
+		c.w.record(c.recorder.WriteInput(c.clock(), in))
+		c.core.Apply(c.clock(), in)
 	}
 	c.noteStore()
 	c.plan()
@@ -116,14 +116,14 @@ func (c *controller) read() {
 
 // take gives the core an input, and decides as soon as the core wants to.
 func (c *controller) take(in core.Input) {
-	c.w.record(c.recorder.Input(c.clock(), in))
-	c.core.Take(c.clock(), in)
+	c.w.record(c.recorder.WriteInput(c.clock(), in))
+	c.core.Apply(c.clock(), in)
 	c.plan()
 }
 
 // plan sets the time of the next decision, unless an earlier one is planned.
 func (c *controller) plan() {
-	at := c.w.now + max(0, c.core.Due().Sub(c.clock()))
+	at := c.w.now + max(0, c.core.NextDecisionAt().Sub(c.clock()))
 	if c.due <= at && c.due > c.w.now {
 		return
 	}
@@ -139,7 +139,7 @@ func (c *controller) decide() {
 		away = c.w.now - c.away
 	}
 	d := c.core.Decide(c.clock(), away)
-	c.w.record(c.recorder.Decision(c.clock(), away, d))
+	c.w.record(c.recorder.WriteDecision(c.clock(), away, d))
 	c.result = d.Result
 	if c.leading() {
 		c.w.out.judged(c.result)
@@ -159,7 +159,7 @@ func (c *controller) decide() {
 // readLeases reads the Leases of the kubelets on nodes that may be dead.
 func (c *controller) readLeases() {
 	doubted := c.result.NodesNotAlive()
-	if len(doubted) == 0 || c.w.now-c.leases < core.LeasesEvery {
+	if len(doubted) == 0 || c.w.now-c.leases < core.LeasePollInterval {
 		return
 	}
 	c.leases = c.w.now
@@ -218,7 +218,7 @@ func (c *controller) seat() {
 	for _, key := range slices.Sorted(maps.Keys(c.running)) {
 		c.done(c.running[key], effect.Result{Error: "the term has ended"})
 	}
-	c.take(core.Lead{Term: int64(term)})
+	c.take(core.LeadershipChange{Term: int64(term)})
 }
 
 // done tells the core how an effect ended. Only the first call for an effect counts.
@@ -229,7 +229,7 @@ func (c *controller) done(x *work, r effect.Result) {
 	x.over = true
 	delete(c.running, x.of.Key())
 	r.Effect = effect.Envelope{Effect: x.of}
-	c.take(core.Done{Result: r})
+	c.take(core.EffectDone{Result: r})
 }
 
 // carryOut begins an effect.

@@ -149,7 +149,7 @@ func (e *etcd) do(of effect.Effect) {
 	for _, change := range e.Apply(epoch.Add(e.w.now), of) {
 		e.w.publish(change)
 		switch change := change.(type) {
-		case core.Directives:
+		case core.DirectiveUpdate:
 			for name, d := range change.Put {
 				if d.Drain {
 					e.w.out.drained(e.w.byName[name])
@@ -159,7 +159,7 @@ func (e *etcd) do(of effect.Effect) {
 			for _, name := range change.Deleted {
 				e.show(e.w.byName[name])
 			}
-		case core.Due:
+		case core.PendingFailbackUpdate:
 			for name := range change.Put {
 				e.w.out.admitted(e.w.byName[name])
 			}

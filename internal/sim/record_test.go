@@ -24,7 +24,7 @@ func TestARestoredCoreDecidesLikeTheOriginal(t *testing.T) {
 		recordings := make([]bytes.Buffer, len(w.controllers))
 		for i, c := range w.controllers {
 			c.recorder = core.NewRecorder(&recordings[i])
-			if err := c.recorder.Begin(c.clock(), c.core.Snapshot()); err != nil {
+			if err := c.recorder.WriteHeader(c.clock(), c.core.Snapshot()); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -14,36 +14,37 @@ import (
 )
 
 const (
-	// testAdmissionEvery is how long a successful test of admission is valid. retestAdmission is the time
+	// admissionTestInterval is how long a successful test of admission is valid. admissionRetryInterval is the time
 	// until the next test after a failed one.
-	testAdmissionEvery, retestAdmission = time.Minute, 3 * time.Second
-	// admissionFailures is how many tests must fail in a row before the status says so. A single call of
-	// the webhook can fail while a controller restarts.
-	admissionFailures = 3
+	admissionTestInterval, admissionRetryInterval = time.Minute, 3 * time.Second
+	// admissionFailureThreshold is how many tests must fail in a row before the status shows the problem. A
+	// single call of the webhook can fail while a controller restarts.
+	admissionFailureThreshold = 3
 )
 
-// admissionTest finds out before an incident whether an annotation takes endpoints out of service.
-type admissionTest struct {
-	due      time.Time `snapshot:"due"`
-	failures int       `snapshot:"failures"`
-	err      string    `snapshot:"err"` // the API server's last refusal; empty if it accepted the annotation
+// admissionTester finds out before an incident whether an annotation takes endpoints out of service.
+type admissionTester struct {
+	nextTestAt          time.Time `snapshot:"due"`
+	consecutiveFailures int       `snapshot:"failures"`
+	lastError           string    `snapshot:"err"` // the API server's last refusal; empty if it accepted the annotation
 }
 
-// run returns the effect that tests admission, if a test is due and a slice has an endpoint to spare.
-func (a *admissionTest) run(now time.Time, roster *cluster.Inventory, endpoints *cluster.EndpointSlices) []effect.Effect {
-	if now.Before(a.due) {
+// testEffects returns the effect that tests admission, if a test is due and a slice has more than one ready
+// pod.
+func (a *admissionTester) testEffects(now time.Time, inventory *cluster.Inventory, endpoints *cluster.EndpointSlices) []effect.Effect {
+	if now.Before(a.nextTestAt) {
 		return nil
 	}
 	allServices := false
-	for i := range roster.Presences {
-		p := &roster.Presences[i]
+	for i := range inventory.Presences {
+		p := &inventory.Presences[i]
 		d, nodes := &p.Diversion, p.Presence.Spec.Nodes
 		allServices = allServices || nodes != nil && p.RejectReason == "" && nodes.FailoverMode() == v1alpha1.ModeAutomatic
 		if d.Mode != v1alpha1.DivertEndpointSlice || d.ModeUnavailable {
 			continue
 		}
 		for _, service := range d.DivertableServices {
-			if test := testOn(slices.Values(endpoints.ForService(d.Namespace, service))); test != nil {
+			if test := firstTestableSlice(slices.Values(endpoints.ForService(d.Namespace, service))); test != nil {
 				return test
 			}
 		}
@@ -51,15 +52,16 @@ func (a *admissionTest) run(now time.Time, roster *cluster.Inventory, endpoints 
 	if !allServices {
 		return nil
 	}
-	test := testOn(endpoints.All)
+	test := firstTestableSlice(endpoints.All)
 	if test == nil {
-		a.due = now.Add(retestAdmission) // don't go through all slices in every decision
+		a.nextTestAt = now.Add(admissionRetryInterval) // don't go through all slices in every decision
 	}
 	return test
 }
 
-// testOn returns a test on the first slice, by name, that has an endpoint to spare. It is nil if none has.
-func testOn(all iter.Seq[*discoveryv1.EndpointSlice]) []effect.Effect {
+// firstTestableSlice returns an admission test on the first slice, by name, that has more than one ready pod.
+// It returns nil if no slice has.
+func firstTestableSlice(all iter.Seq[*discoveryv1.EndpointSlice]) []effect.Effect {
 	var first effect.TestAdmission
 	for slice := range all {
 		key := cluster.KeyOf(slice)
@@ -76,25 +78,26 @@ func testOn(all iter.Seq[*discoveryv1.EndpointSlice]) []effect.Effect {
 	return []effect.Effect{first}
 }
 
-// answered applies the result of a test. A test that didn't reach the API server says nothing.
-func (a *admissionTest) answered(now time.Time, r effect.Result) {
+// handleResult applies the result of a test. A test that didn't reach the API server doesn't count as a
+// failure.
+func (a *admissionTester) handleResult(now time.Time, r effect.Result) {
 	switch {
 	case r.Confirmed:
-		*a = admissionTest{due: now.Add(testAdmissionEvery)}
+		*a = admissionTester{nextTestAt: now.Add(admissionTestInterval)}
 	case r.Forbidden || !r.Failed():
-		*a = admissionTest{due: now.Add(retestAdmission), failures: a.failures + 1, err: r.Error}
+		*a = admissionTester{nextTestAt: now.Add(admissionRetryInterval), consecutiveFailures: a.consecutiveFailures + 1, lastError: r.Error}
 	default:
-		a.due = now.Add(retestAdmission)
+		a.nextTestAt = now.Add(admissionRetryInterval)
 	}
 }
 
 // problem says why endpoints can't be taken out of service. It is empty if they can, or if that isn't known.
-func (a *admissionTest) problem() string {
+func (a *admissionTester) problem() string {
 	switch {
-	case a.failures < admissionFailures:
+	case a.consecutiveFailures < admissionFailureThreshold:
 		return ""
-	case a.err != "":
-		return "the API server refuses the controller's change of an EndpointSlice (" + a.err + ")"
+	case a.lastError != "":
+		return "the API server refuses the controller's change of an EndpointSlice (" + a.lastError + ")"
 	}
 	return "the API server doesn't apply Rollcall's admission policy or webhook to EndpointSlices"
 }

@@ -24,21 +24,21 @@ func manyServices(presences int) *Core {
 	c := New(Config{Installation: ours}, benchStart)
 	take := func(inputs ...Input) {
 		for _, in := range inputs {
-			c.Take(benchStart, in)
+			c.Apply(benchStart, in)
 		}
 	}
 	observations := map[record.ObservationKey]record.Observation{}
 	beats := map[record.SessionKey]record.Session{}
 	for n := range nodes {
 		node := fmt.Sprintf("node-%d", n)
-		take(Object{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node, Labels: map[string]string{corev1.LabelTopologyZone: node}}}})
+		take(ObjectUpdate{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node, Labels: map[string]string{corev1.LabelTopologyZone: node}}}})
 		for session := range 2 {
 			beats[record.SessionKey{Namespace: ours.Namespace, Presence: "nodes", Client: fmt.Sprintf("%s:%d", node, session)}] = record.Session{Server: "rollcall-system/server-0"}
 		}
 	}
 	for i := range presences {
 		app := fmt.Sprintf("shop-%d", i)
-		take(Object{Presence: &v1alpha1.Presence{
+		take(ObjectUpdate{Presence: &v1alpha1.Presence{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "shops", Name: app, UID: types.UID(app)},
 			Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 				Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app.kubernetes.io/name": app, "app.kubernetes.io/part-of": "shop"}},
@@ -46,7 +46,7 @@ func manyServices(presences int) *Core {
 				Overload: v1alpha1.OverloadSpec{Observers: 3},
 				Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic},
 			}},
-		}}, Object{Service: &corev1.Service{
+		}}, ObjectUpdate{Service: &corev1.Service{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "shops", Name: app},
 			Spec: corev1.ServiceSpec{
 				ClusterIP: "10.96.0.7", Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromString("web")}},
@@ -68,7 +68,7 @@ func manyServices(presences int) *Core {
 					Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}},
 				},
 			}
-			take(Object{Pod: p})
+			take(ObjectUpdate{Pod: p})
 			for o := range nodes {
 				by := fmt.Sprintf("node-%d", o)
 				observations[record.ObservationKey{Server: "shops/" + p.Name, Observer: by}] = record.Observation{
@@ -78,15 +78,15 @@ func manyServices(presences int) *Core {
 		}
 	}
 	take(
-		Servers{Reset: true},
-		Observations{Reset: true, Put: observations},
-		Suspicions{Reset: true},
-		Beats{Reset: true, Put: beats},
-		Directives{Reset: true},
-		Pause{Reset: true},
-		Assignments{Reset: true},
-		Due{Reset: true},
-		Penalties{Reset: true},
+		ServerUpdate{Reset: true},
+		ObservationUpdate{Reset: true, Put: observations},
+		SuspicionUpdate{Reset: true},
+		AgentSessionUpdate{Reset: true, Put: beats},
+		DirectiveUpdate{Reset: true},
+		PauseUpdate{Reset: true},
+		AssignmentUpdate{Reset: true},
+		PendingFailbackUpdate{Reset: true},
+		PenaltyUpdate{Reset: true},
 	)
 	return c
 }
@@ -108,7 +108,7 @@ func decide(b *testing.B, c *Core, presences int) {
 
 // BenchmarkRoster measures a decision after a change of a pod, a Service or a Presence.
 func BenchmarkRoster(b *testing.B) {
-	decisions(b, func(c *Core) { c.roster = nil })
+	decisions(b, func(c *Core) { c.inventory = nil })
 }
 
 // BenchmarkJudgement measures a decision after any other change, such as a report of an observer.

@@ -14,64 +14,63 @@ import (
 )
 
 const (
-	// duplicateEvery is how often an Event names the same client ID. The API server keeps Events for
+	// duplicateEventInterval is how often an Event names the same client ID. The API server keeps Events for
 	// an hour.
-	duplicateEvery = 30 * time.Minute
-	// duplicatesAtOnce limits how many client IDs of one Presence are named by Events in that time.
-	duplicatesAtOnce = 5
-	// duplicateReason is the reason of these Events.
-	duplicateReason = "DuplicateClientID"
-	// maxClientID is how much of a client ID an Event quotes, in bytes.
-	maxClientID = 600
+	duplicateEventInterval = 30 * time.Minute
+	// maxDuplicateEvents limits how many client IDs of one Presence get an Event within
+	// duplicateEventInterval.
+	maxDuplicateEvents     = 5
+	duplicateEventReason   = "DuplicateClientID"
+	maxQuotedClientIDBytes = 600
 )
 
-// duplicates are the client IDs that several devices use, each with the time of its last Event.
-type duplicates map[duplicate]time.Time
+// duplicateEventTimes has the time of the last Event about each client ID that several devices use.
+type duplicateEventTimes map[duplicateKey]time.Time
 
-type duplicate struct {
+type duplicateKey struct {
 	presence string `snapshot:"presence"`
 	client   string `snapshot:"client"`
 }
 
-// due returns the Events to send now.
-func (d duplicates) due(r *judge.Result) (events []effect.Effect) {
+// dueEvents returns the Events to send now.
+func (d duplicateEventTimes) dueEvents(r *judge.Result) (events []effect.Effect) {
 	now := r.World.Now
-	maps.DeleteFunc(d, func(_ duplicate, at time.Time) bool { return now.Sub(at) >= duplicateEvery })
+	maps.DeleteFunc(d, func(_ duplicateKey, at time.Time) bool { return now.Sub(at) >= duplicateEventInterval })
 	if len(r.DuplicateClients) == 0 {
 		return nil
 	}
-	lately := map[string]int{} // by Presence
+	recentEvents := map[string]int{} // by Presence
 	for k := range d {
-		lately[k.presence]++
+		recentEvents[k.presence]++
 	}
-	for _, one := range r.DuplicateClients {
-		k := duplicate{one.Presence, one.Client}
-		if _, told := d[k]; told || lately[one.Presence] >= duplicatesAtOnce {
+	for _, dup := range r.DuplicateClients {
+		k := duplicateKey{dup.Presence, dup.Client}
+		if _, sent := d[k]; sent || recentEvents[dup.Presence] >= maxDuplicateEvents {
 			continue
 		}
 		d[k] = now
-		lately[one.Presence]++
-		if p := r.Groups[key(one.Presence)]; p != nil {
-			events = append(events, clientIDShared(effect.RefOf("Presence", p.Presence), one))
+		recentEvents[dup.Presence]++
+		if p := r.Groups[parseNamespacedName(dup.Presence)]; p != nil {
+			events = append(events, duplicateClientEvent(effect.RefOf("Presence", p.Presence), dup))
 		}
 	}
 	return events
 }
 
-// clientIDShared says which devices disconnect each other.
-func clientIDShared(presence effect.ObjectRef, d record.DuplicateClientID) effect.Event {
+// duplicateClientEvent returns the Event about devices that share a client ID and so disconnect each other.
+func duplicateClientEvent(presence effect.ObjectRef, d record.DuplicateClientID) effect.Event {
 	return effect.Event{
-		Regarding: presence, Type: corev1.EventTypeWarning, Reason: duplicateReason, Action: "Connect",
+		Regarding: presence, Type: corev1.EventTypeWarning, Reason: duplicateEventReason, Action: "Connect",
 		Note: fmt.Sprintf("Several devices use the client ID %s and disconnect each other. They connect from %s. Give each device an ID of its own.",
-			quote(d.Client), strings.Join(d.Addresses[:min(len(d.Addresses), 4)], " and ")),
+			quoteClientID(d.Client), strings.Join(d.Addresses[:min(len(d.Addresses), 4)], " and ")),
 	}
 }
 
-// quote escapes control characters in a client ID, and shortens it.
-func quote(client string) string {
+// quoteClientID escapes control characters in a client ID, and shortens it.
+func quoteClientID(client string) string {
 	quoted := fmt.Sprintf("%q", client)
-	if len(quoted) > maxClientID {
-		quoted = strings.ToValidUTF8(quoted[:maxClientID], "") + "…"
+	if len(quoted) > maxQuotedClientIDBytes {
+		quoted = strings.ToValidUTF8(quoted[:maxQuotedClientIDBytes], "") + "…"
 	}
 	return quoted
 }

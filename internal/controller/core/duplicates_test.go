@@ -16,7 +16,7 @@ import (
 )
 
 func TestEventsAboutSharedClientIDsAreRateLimited(t *testing.T) {
-	d := duplicates{}
+	d := duplicateEventTimes{}
 	result := &judge.Result{Groups: map[types.NamespacedName]*judge.MemberGroup{
 		{Namespace: "im", Name: "phone"}: {PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{}}},
 	}}
@@ -25,7 +25,7 @@ func TestEventsAboutSharedClientIDsAreRateLimited(t *testing.T) {
 	said := func(all ...record.DuplicateClientID) []string {
 		result.World.Now, result.DuplicateClients = now, all
 		var said []string
-		for _, e := range d.due(result) {
+		for _, e := range d.dueEvents(result) {
 			said = append(said, e.(effect.Event).Note)
 		}
 		return said
@@ -33,7 +33,7 @@ func TestEventsAboutSharedClientIDsAreRateLimited(t *testing.T) {
 	if got := said(one); len(got) != 1 || !strings.Contains(got[0], `Several devices use the client ID "phone\n1"`) || !strings.Contains(got[0], "10.0.0.1:1 and 10.0.0.2:2") {
 		t.Errorf("the first time: got Events %q, want one with the client ID and both addresses", got)
 	}
-	now = now.Add(duplicateEvery - time.Second)
+	now = now.Add(duplicateEventInterval - time.Second)
 	if got := said(one); len(got) != 0 {
 		t.Errorf("before duplicateEvery has passed: got Events %q, want none", got)
 	}
@@ -45,10 +45,10 @@ func TestEventsAboutSharedClientIDsAreRateLimited(t *testing.T) {
 	for i := range 50 {
 		many = append(many, record.DuplicateClientID{Presence: "im/phone", Client: fmt.Sprint(i)})
 	}
-	if got := said(many...); len(got) != duplicatesAtOnce-1 {
-		t.Errorf("many duplicates: got %d Events, want %d", len(got), duplicatesAtOnce-1)
+	if got := said(many...); len(got) != maxDuplicateEvents-1 {
+		t.Errorf("many duplicates: got %d Events, want %d", len(got), maxDuplicateEvents-1)
 	}
-	if long := clientIDShared(effect.ObjectRef{}, record.DuplicateClientID{Client: strings.Repeat("ö", 512)}).Note; len(long) > 900 {
+	if long := duplicateClientEvent(effect.ObjectRef{}, record.DuplicateClientID{Client: strings.Repeat("ö", 512)}).Note; len(long) > 900 {
 		t.Errorf("an Event with a long client ID has %d bytes", len(long))
 	}
 }

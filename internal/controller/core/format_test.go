@@ -65,7 +65,7 @@ func TestEveryFieldOfInputsAndEffectsHasFixedName(t *testing.T) {
 		}
 	}
 	visitStructs(reflect.TypeFor[Config](), seen, check)
-	for _, kinds := range []snapshot.TypeRegistry{inputKinds, effect.TypesByName} {
+	for _, kinds := range []snapshot.TypeRegistry{inputTypesByName, effect.TypesByName} {
 		for _, kind := range kinds {
 			visitStructs(kind, seen, check)
 		}

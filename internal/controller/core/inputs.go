@@ -14,34 +14,34 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// Input is one thing that has happened.
+// Input is an event that the Core reacts to: a change in etcd or Kubernetes, or the result of an effect.
 type Input interface {
-	// apply changes the Core, and tells how soon it should decide.
-	apply(c *Core, now time.Time) wake
+	// apply changes the Core, and returns how soon it should decide.
+	apply(c *Core, now time.Time) decisionUrgency
 }
 
-// wake says how soon to decide after an input.
-type wake int
+// decisionUrgency is how soon to decide after an input.
+type decisionUrgency int
 
 const (
-	// later means that no decision depends on the input, so it can wait for the next regular
+	// decideLater means that no decision depends on the input, so it can wait for the next regular
 	// decision.
-	later wake = iota
-	// soon means that the core decides once the gap since the last decision has passed.
-	soon
-	// atOnce means that the core decides immediately, because the next step for clients depends on
+	decideLater decisionUrgency = iota
+	// decideSoon means that the core decides once the gap since the last decision has passed.
+	decideSoon
+	// decideNow means that the core decides immediately, because the next step for clients depends on
 	// the input.
-	atOnce
+	decideNow
 )
 
-// Take applies an input that arrived now. It may bring Due forward.
-func (c *Core) Take(now time.Time, in Input) {
+// Apply applies an input that arrived now. It may bring NextDecisionAt forward.
+func (c *Core) Apply(now time.Time, in Input) {
 	switch in.apply(c, now) {
-	case atOnce:
-		c.due = now
-	case soon:
-		c.due = timing.Earliest(c.due, c.decided.Add(c.gap()))
-	case later:
+	case decideNow:
+		c.nextDecisionAt = now
+	case decideSoon:
+		c.nextDecisionAt = timing.Earliest(c.nextDecisionAt, c.lastDecisionAt.Add(c.minDecisionGap()))
+	case decideLater:
 	}
 }
 
@@ -50,22 +50,22 @@ type StoreUpdate[K comparable, V any] record.WatchUpdate[K, V]
 
 // The kinds of StoreUpdate that the core reads.
 type (
-	Servers      = StoreUpdate[string, record.Server]
-	Observations = StoreUpdate[record.ObservationKey, record.Observation]
-	Suspicions   = StoreUpdate[record.SuspicionKey, record.Suspicion]
-	Beats        = StoreUpdate[record.SessionKey, record.Session]
-	Directives   = StoreUpdate[string, record.Directive]
-	Pause        = StoreUpdate[string, record.FailoverPause]
-	Assignments  = StoreUpdate[string, record.FallbackAssignment]
-	Due          = StoreUpdate[string, record.PendingFailback]
-	Penalties    = StoreUpdate[string, record.FlapPenalty]
+	ServerUpdate          = StoreUpdate[string, record.Server]
+	ObservationUpdate     = StoreUpdate[record.ObservationKey, record.Observation]
+	SuspicionUpdate       = StoreUpdate[record.SuspicionKey, record.Suspicion]
+	AgentSessionUpdate    = StoreUpdate[record.SessionKey, record.Session]
+	DirectiveUpdate       = StoreUpdate[string, record.Directive]
+	PauseUpdate           = StoreUpdate[string, record.FailoverPause]
+	AssignmentUpdate      = StoreUpdate[string, record.FallbackAssignment]
+	PendingFailbackUpdate = StoreUpdate[string, record.PendingFailback]
+	PenaltyUpdate         = StoreUpdate[string, record.FlapPenalty]
 )
 
-// Rewound says that etcd has lost data.
-type Rewound struct{}
+// StoreDataLost reports that etcd has lost data.
+type StoreDataLost struct{}
 
-// Object is a Kubernetes object that was created, changed or deleted. One of the pointers is set.
-type Object struct {
+// ObjectUpdate is a Kubernetes object that was created, changed or deleted. One of the pointers is set.
+type ObjectUpdate struct {
 	Presence  *v1alpha1.Presence `json:"Presence,omitempty"`
 	Failover  *v1alpha1.Failover `json:"Failover,omitempty"`
 	Node      *corev1.Node       `json:"Node,omitempty"`
@@ -75,91 +75,94 @@ type Object struct {
 	Deleted   bool               `json:"Deleted,omitempty"`
 }
 
-// Slice is an EndpointSlice that was created, changed or deleted.
-type Slice struct {
+// EndpointSliceUpdate is an EndpointSlice that was created, changed or deleted.
+type EndpointSliceUpdate struct {
 	Slice   *discoveryv1.EndpointSlice `json:"Slice"`
 	Deleted bool                       `json:"Deleted,omitempty"`
 }
 
-// Lease is the Lease of a node's kubelet.
-type Lease struct{ evidence.KubeletLease }
+// LeaseUpdate is the Lease of a node's kubelet.
+type LeaseUpdate struct{ evidence.KubeletLease }
 
-// LeasesEvery is how often the Leases of nodes that may be dead must be read.
-const LeasesEvery = 2 * time.Second
+// LeasePollInterval is how often the Leases of nodes that may be dead must be read.
+const LeasePollInterval = 2 * time.Second
 
-// Lead says that this controller leads from now on, in a term. In term 0, it doesn't.
-type Lead struct {
+// LeadershipChange reports the term in which this controller leads from now on. Term 0 means that it doesn't
+// lead.
+type LeadershipChange struct {
 	Term int64 `json:"Term"`
 }
 
-// Done is the result of an effect.
-type Done struct{ effect.Result }
+// EffectDone is the result of an effect.
+type EffectDone struct{ effect.Result }
 
-func (in StoreUpdate[K, V]) apply(c *Core, now time.Time) wake {
-	c.book.Apply(now, record.WatchUpdate[K, V](in))
-	return soon
+func (in StoreUpdate[K, V]) apply(c *Core, now time.Time) decisionUrgency {
+	c.evidence.Apply(now, record.WatchUpdate[K, V](in))
+	return decideSoon
 }
 
-func (Rewound) apply(c *Core, now time.Time) wake {
-	c.rewound = now
-	return soon
+func (StoreDataLost) apply(c *Core, now time.Time) decisionUrgency {
+	c.dataLostAt = now
+	return decideSoon
 }
 
-func (in Lease) apply(c *Core, _ time.Time) wake {
-	if c.book.UpdateLease(in.KubeletLease) {
-		return soon
+func (in LeaseUpdate) apply(c *Core, _ time.Time) decisionUrgency {
+	if c.evidence.UpdateLease(in.KubeletLease) {
+		return decideSoon
 	}
-	return later
+	return decideLater
 }
 
-func (in Lead) apply(c *Core, _ time.Time) wake {
+func (in LeadershipChange) apply(c *Core, _ time.Time) decisionUrgency {
 	c.term = in.Term
-	return atOnce
+	return decideNow
 }
 
-func (in Done) apply(c *Core, now time.Time) wake { return c.done(now, in.Result) }
+func (in EffectDone) apply(c *Core, now time.Time) decisionUrgency {
+	return c.handleEffectResult(now, in.Result)
+}
 
-func (in Slice) apply(c *Core, _ time.Time) wake {
+func (in EndpointSliceUpdate) apply(c *Core, _ time.Time) decisionUrgency {
 	if in.Deleted {
 		c.endpoints.Delete(in.Slice)
 	} else {
 		c.endpoints.Put(in.Slice)
 	}
-	if len(c.book.Directives()) == 0 && len(c.endpoints.Annotated()) == 0 { // all pods are in service
-		return later
+	if len(c.evidence.Directives()) == 0 && len(c.endpoints.Annotated()) == 0 { // all pods are in service
+		return decideLater
 	}
-	return soon
+	return decideSoon
 }
 
-func (in Object) apply(c *Core, now time.Time) wake {
+func (in ObjectUpdate) apply(c *Core, now time.Time) decisionUrgency {
 	if in.Failover != nil {
 		if in.Deleted {
 			c.failovers.Delete(in.Failover)
-			return soon
+			return decideSoon
 		}
-		if c.last == nil { // the Failover existed before this controller started
-			now = c.started
+		if c.lastResult == nil { // the Failover existed before this controller started
+			now = c.startedAt
 		}
 		c.failovers.Put(now, in.Failover)
-		return soon
+		return decideSoon
 	}
 	object := in.object()
 	if in.Deleted {
 		c.objects.Delete(object)
-		c.roster = nil
-		return soon
+		c.inventory = nil
+		return decideSoon
 	}
 	if c.objects.Put(object) {
-		c.roster = nil
-		return soon
+		c.inventory = nil
+		return decideSoon
 	}
-	if in.Presence != nil && !c.presence.IsOwnWrite(in.Presence) { // somebody may have overwritten the status
-		return soon
+	if in.Presence != nil && !c.presence.IsOwnWrite(in.Presence) { // another program may have overwritten the status
+		return decideSoon
 	}
-	return later
+	return decideLater
 }
 
-func (in Object) object() metav1.Object {
+func (in ObjectUpdate) object() metav1.Object {
 	switch {
 	case in.Presence != nil:
 		return in.Presence

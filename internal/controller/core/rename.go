@@ -16,22 +16,22 @@ import (
 // RenameClients copies a recording and gives all clients other IDs. A replay then decides the same about the new IDs.
 // rename must always return the same new ID for a client. The sessions of agents keep their IDs, which name nodes.
 func RenameClients(from io.Reader, to io.Writer, rename func(client string) string) error {
-	r, err := NewReader(from)
+	r, err := NewRecordingReader(from)
 	if err != nil {
 		return err
 	}
-	x := renamer{rename: rename, quoted: map[string]string{}}
+	x := clientRenamer{rename: rename, quotedIDs: map[string]string{}}
 	recorder := NewRecorder(to)
-	if err := recorder.begin(r.At, Snapshot{r.Core}, x.codec()); err != nil {
+	if err := recorder.writeHeaderWith(r.StartedAt, Snapshot{r.Core}, x.codec()); err != nil {
 		return err
 	}
 	for e, err := range r.Entries() {
 		switch {
 		case err != nil:
 		case e.Input != nil:
-			err = recorder.Input(e.At, x.input(e.Input))
+			err = recorder.WriteInput(e.At, x.renameInput(e.Input))
 		default:
-			err = x.decision(recorder, e)
+			err = x.copyDecision(recorder, e)
 		}
 		if err != nil {
 			return err
@@ -40,46 +40,46 @@ func RenameClients(from io.Reader, to io.Writer, rename func(client string) stri
 	return nil
 }
 
-type renamer struct {
-	rename func(string) string
-	quoted map[string]string // the new IDs by the old ones, both as Events quote them
+type clientRenamer struct {
+	rename    func(string) string
+	quotedIDs map[string]string // the new IDs by the old ones, both as Events quote them
 }
 
-func (x *renamer) client(id string) string {
-	now := x.rename(id)
-	x.quoted[quote(id)] = quote(now)
-	return now
+func (x *clientRenamer) renameClient(id string) string {
+	renamed := x.rename(id)
+	x.quotedIDs[quoteClientID(id)] = quoteClientID(renamed)
+	return renamed
 }
 
-func (x *renamer) duplicate(d record.DuplicateClientID) record.DuplicateClientID {
-	d.Client = x.client(d.Client)
+func (x *clientRenamer) renameDuplicate(d record.DuplicateClientID) record.DuplicateClientID {
+	d.Client = x.renameClient(d.Client)
 	return d
 }
 
 // codec writes a snapshot with the new IDs.
-func (x *renamer) codec() snapshot.Codec {
-	c := memory
+func (x *clientRenamer) codec() snapshot.Codec {
+	c := snapshotCodec
 	c.WriteTransforms = map[reflect.Type]func(any) any{
-		reflect.TypeFor[record.DuplicateClientID](): func(v any) any { return x.duplicate(v.(record.DuplicateClientID)) },
-		reflect.TypeFor[duplicate](): func(v any) any {
-			d := v.(duplicate)
-			return duplicate{presence: d.presence, client: x.client(d.client)}
+		reflect.TypeFor[record.DuplicateClientID](): func(v any) any { return x.renameDuplicate(v.(record.DuplicateClientID)) },
+		reflect.TypeFor[duplicateKey](): func(v any) any {
+			d := v.(duplicateKey)
+			return duplicateKey{presence: d.presence, client: x.renameClient(d.client)}
 		},
 	}
 	return c
 }
 
-func (x *renamer) input(in Input) Input {
+func (x *clientRenamer) renameInput(in Input) Input {
 	switch in := in.(type) {
-	case Servers:
+	case ServerUpdate:
 		for name, s := range in.Put {
 			for i, d := range s.Duplicates {
-				s.Duplicates[i] = x.duplicate(d)
+				s.Duplicates[i] = x.renameDuplicate(d)
 			}
 			in.Put[name] = s
 		}
-	case Done:
-		if _, sweeps := in.Effect.Effect.(effect.ExpireOrphans); sweeps && in.Failed() {
+	case EffectDone:
+		if _, expiresOrphans := in.Effect.Effect.(effect.ExpireOrphans); expiresOrphans && in.Failed() {
 			in.Error = "marking clients offline failed" // the original error can contain a client ID
 			return in
 		}
@@ -87,23 +87,23 @@ func (x *renamer) input(in Input) Input {
 	return in
 }
 
-// decision copies a decision. Only Events name clients.
-func (x *renamer) decision(to *Recorder, e Entry) error {
-	if !strings.Contains(string(e.Decided), duplicateReason) {
-		return to.lines.Encode(line{At: e.At, Decision: e.Decided})
+// copyDecision copies a decision. Only Events name clients.
+func (x *clientRenamer) copyDecision(to *Recorder, e RecordingEntry) error {
+	if !strings.Contains(string(e.DecisionJSON), duplicateEventReason) {
+		return to.encoder.Encode(recordingLine{At: e.At, Decision: e.DecisionJSON})
 	}
-	var d decision
-	if err := json.Unmarshal(e.Decided, &d); err != nil {
+	var d recordedDecision
+	if err := json.Unmarshal(e.DecisionJSON, &d); err != nil {
 		return err
 	}
 	for i, n := range d.Start {
-		if event, ok := n.Effect.(effect.Event); ok && event.Reason == duplicateReason {
-			for old, now := range x.quoted {
-				event.Note = strings.Replace(event.Note, "client ID "+old+" and", "client ID "+now+" and", 1)
+		if event, ok := n.Effect.(effect.Event); ok && event.Reason == duplicateEventReason {
+			for old, renamed := range x.quotedIDs {
+				event.Note = strings.Replace(event.Note, "client ID "+old+" and", "client ID "+renamed+" and", 1)
 			}
 			d.Start[i].Effect = event
 		}
 	}
-	slices.SortStableFunc(d.Start, func(a, b effect.Envelope) int { return cmp.Compare(a.Key(), b.Key()) }) // as agenda.plan does
-	return to.decision(e.At, &d)
+	slices.SortStableFunc(d.Start, func(a, b effect.Envelope) int { return cmp.Compare(a.Key(), b.Key()) }) // as effectTracker.diff does
+	return to.encodeDecision(e.At, &d)
 }

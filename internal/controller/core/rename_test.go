@@ -21,13 +21,13 @@ func TestRecordingWithRenamedClientsReplaysTheSame(t *testing.T) {
 	var recording bytes.Buffer
 	recorder := NewRecorder(&recording)
 	take := func(in Input) {
-		if err := recorder.Input(now, in); err != nil {
+		if err := recorder.WriteInput(now, in); err != nil {
 			t.Fatal(err)
 		}
-		c.Take(now, in)
+		c.Apply(now, in)
 	}
 	decide := func() {
-		if err := recorder.Decision(now, 0, c.Decide(now, 0)); err != nil {
+		if err := recorder.WriteDecision(now, 0, c.Decide(now, 0)); err != nil {
 			t.Fatal(err)
 		}
 		now = now.Add(10 * time.Minute)
@@ -38,14 +38,14 @@ func TestRecordingWithRenamedClientsReplaysTheSame(t *testing.T) {
 		}
 		return all
 	}
-	server := func(clients ...string) Servers {
-		return Servers{Put: map[string]record.Server{"im/server-0": {Incarnation: "a", Duplicates: shared(clients...)}}}
+	server := func(clients ...string) ServerUpdate {
+		return ServerUpdate{Put: map[string]record.Server{"im/server-0": {Incarnation: "a", Duplicates: shared(clients...)}}}
 	}
-	c.Take(now, Object{Presence: &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "apps"}, Spec: v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{}}}})
-	c.Take(now, Lead{Term: 1})
-	c.Take(now, server(secrets[:2]...))
+	c.Apply(now, ObjectUpdate{Presence: &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "apps"}, Spec: v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{}}}})
+	c.Apply(now, LeadershipChange{Term: 1})
+	c.Apply(now, server(secrets[:2]...))
 	c.Decide(now, 0)
-	if err := recorder.Begin(now, c.Snapshot()); err != nil {
+	if err := recorder.WriteHeader(now, c.Snapshot()); err != nil {
 		t.Fatal(err)
 	}
 	decide()
@@ -63,7 +63,7 @@ func TestRecordingWithRenamedClientsReplaysTheSame(t *testing.T) {
 		if id == "7" {
 			id = `"client":"7"`
 		}
-		if short := strings.Trim(quote(id), `"…`); strings.Contains(renamed.String(), short[:min(len(short), 100)]) {
+		if short := strings.Trim(quoteClientID(id), `"…`); strings.Contains(renamed.String(), short[:min(len(short), 100)]) {
 			t.Errorf("the recording still has %q", short)
 		}
 	}
@@ -82,7 +82,7 @@ func TestRecordingWithRenamedClientsReplaysTheSame(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(named) != duplicatesAtOnce {
-		t.Errorf("Events name %d clients, want %d", len(named), duplicatesAtOnce)
+	if len(named) != maxDuplicateEvents {
+		t.Errorf("Events name %d clients, want %d", len(named), maxDuplicateEvents)
 	}
 }

@@ -13,64 +13,63 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/snapshot"
 )
 
-// inputKinds are the types of inputs by their names in recordings. The names must never change.
-var inputKinds = snapshot.TypeRegistry{
-	"Servers":      reflect.TypeFor[Servers](),
-	"Observations": reflect.TypeFor[Observations](),
-	"Suspicions":   reflect.TypeFor[Suspicions](),
-	"Beats":        reflect.TypeFor[Beats](),
-	"Directives":   reflect.TypeFor[Directives](),
-	"Pause":        reflect.TypeFor[Pause](),
-	"Assignments":  reflect.TypeFor[Assignments](),
-	"Due":          reflect.TypeFor[Due](),
-	"Penalties":    reflect.TypeFor[Penalties](),
-	"Rewound":      reflect.TypeFor[Rewound](),
-	"Object":       reflect.TypeFor[Object](),
-	"Slice":        reflect.TypeFor[Slice](),
-	"Lease":        reflect.TypeFor[Lease](),
-	"Lead":         reflect.TypeFor[Lead](),
-	"Done":         reflect.TypeFor[Done](),
+// inputTypesByName are the types of inputs by their names in recordings. The names must never change.
+var inputTypesByName = snapshot.TypeRegistry{
+	"Servers":      reflect.TypeFor[ServerUpdate](),
+	"Observations": reflect.TypeFor[ObservationUpdate](),
+	"Suspicions":   reflect.TypeFor[SuspicionUpdate](),
+	"Beats":        reflect.TypeFor[AgentSessionUpdate](),
+	"Directives":   reflect.TypeFor[DirectiveUpdate](),
+	"Pause":        reflect.TypeFor[PauseUpdate](),
+	"Assignments":  reflect.TypeFor[AssignmentUpdate](),
+	"Due":          reflect.TypeFor[PendingFailbackUpdate](),
+	"Penalties":    reflect.TypeFor[PenaltyUpdate](),
+	"Rewound":      reflect.TypeFor[StoreDataLost](),
+	"Object":       reflect.TypeFor[ObjectUpdate](),
+	"Slice":        reflect.TypeFor[EndpointSliceUpdate](),
+	"Lease":        reflect.TypeFor[LeaseUpdate](),
+	"Lead":         reflect.TypeFor[LeadershipChange](),
+	"Done":         reflect.TypeFor[EffectDone](),
 }
 
-// Entry is one line of a recording: an input or a decision.
-type Entry struct {
+// RecordingEntry is one line of a recording: an input or a decision.
+type RecordingEntry struct {
 	At time.Time
 	// Input is nil if the entry is a decision.
 	Input Input
-	// StoreAway belongs to a decision: how long etcd hadn't answered. See Decide.
-	StoreAway time.Duration
-	// Decided is the decision as JSON.
-	Decided json.RawMessage
+	// StoreUnavailableFor is how long etcd hadn't answered at the time of a decision. See Core.Decide.
+	StoreUnavailableFor time.Duration
+	DecisionJSON        json.RawMessage
 }
 
-// Reader reads a recording.
-type Reader struct {
-	// At is when the recording began. Core is in the state that it had then.
-	At   time.Time
-	Core *Core
+// RecordingReader reads a recording.
+type RecordingReader struct {
+	// StartedAt is when the recording began. Core is in the state that it had then.
+	StartedAt time.Time
+	Core      *Core
 
-	lines *json.Decoder
-	n     int // the current line
+	decoder    *json.Decoder
+	lineNumber int
 }
 
-// NewReader reads the first line of a recording.
-func NewReader(from io.Reader) (*Reader, error) {
-	r := &Reader{lines: json.NewDecoder(bufio.NewReader(from))}
-	l, err := r.line()
+// NewRecordingReader reads the first line of a recording.
+func NewRecordingReader(from io.Reader) (*RecordingReader, error) {
+	r := &RecordingReader{decoder: json.NewDecoder(bufio.NewReader(from))}
+	l, err := r.readLine()
 	switch {
 	case errors.Is(err, io.EOF):
 		return nil, errors.New("the recording is empty")
 	case errors.Is(err, io.ErrUnexpectedEOF):
 		return nil, errors.New("the recording ends in its first line, so there is nothing to replay")
 	case errors.As(err, new(*json.SyntaxError)), errors.As(err, new(*json.UnmarshalTypeError)), errors.As(err, new(*time.ParseError)),
-		err == nil && (l.Version == 0 || l.Version == Version && l.Config == nil):
+		err == nil && (l.Version == 0 || l.Version == RecordingVersion && l.Config == nil):
 		return nil, errors.New("this isn't a recording of Rollcall. Make one with: kubectl presence record > incident.jsonl")
 	case err != nil:
 		return nil, err
-	case l.Version != Version:
-		return nil, fmt.Errorf("the recording has format %d, and this program reads format %d. Use the version of Rollcall that recorded it", l.Version, Version)
+	case l.Version != RecordingVersion:
+		return nil, fmt.Errorf("the recording has format %d, and this program reads format %d. Use the version of Rollcall that recorded it", l.Version, RecordingVersion)
 	}
-	r.At = l.At
+	r.StartedAt = l.At
 	if l.Snapshot == nil { // the Core was new
 		r.Core = New(*l.Config, l.At)
 		return r, nil
@@ -80,10 +79,10 @@ func NewReader(from io.Reader) (*Reader, error) {
 }
 
 // Entries returns the lines after the first one. If one can't be read, its error is the last element.
-func (r *Reader) Entries() iter.Seq2[Entry, error] {
-	return func(yield func(Entry, error) bool) {
+func (r *RecordingReader) Entries() iter.Seq2[RecordingEntry, error] {
+	return func(yield func(RecordingEntry, error) bool) {
 		for {
-			e, err := r.next()
+			e, err := r.nextEntry()
 			if errors.Is(err, io.EOF) || !yield(e, err) || err != nil {
 				return
 			}
@@ -91,46 +90,46 @@ func (r *Reader) Entries() iter.Seq2[Entry, error] {
 	}
 }
 
-func (r *Reader) next() (Entry, error) {
-	l, err := r.line()
+func (r *RecordingReader) nextEntry() (RecordingEntry, error) {
+	l, err := r.readLine()
 	if err != nil {
-		return Entry{}, err
+		return RecordingEntry{}, err
 	}
-	e := Entry{At: l.At, Decided: l.Decision}
-	if e.Decided != nil {
-		var was struct {
-			StoreAway time.Duration `json:"storeAway"`
+	e := RecordingEntry{At: l.At, DecisionJSON: l.Decision}
+	if e.DecisionJSON != nil {
+		var recorded struct {
+			StoreUnavailableFor time.Duration `json:"storeAway"`
 		}
-		if err := json.Unmarshal(l.Decision, &was); err != nil {
-			return Entry{}, fmt.Errorf("line %d: %w", r.n, err)
+		if err := json.Unmarshal(l.Decision, &recorded); err != nil {
+			return RecordingEntry{}, fmt.Errorf("line %d: %w", r.lineNumber, err)
 		}
-		e.StoreAway = was.StoreAway
+		e.StoreUnavailableFor = recorded.StoreUnavailableFor
 		return e, nil
 	}
-	kind, known := inputKinds[l.Kind]
+	kind, known := inputTypesByName[l.Kind]
 	if !known {
-		return Entry{}, fmt.Errorf("line %d: unknown input %q", r.n, l.Kind)
+		return RecordingEntry{}, fmt.Errorf("line %d: unknown input %q", r.lineNumber, l.Kind)
 	}
 	if e.Input, err = unmarshalInput(kind, l.Input); err != nil {
-		return Entry{}, fmt.Errorf("line %d: %w", r.n, err)
+		return RecordingEntry{}, fmt.Errorf("line %d: %w", r.lineNumber, err)
 	}
 	return e, nil
 }
 
-func (r *Reader) line() (l line, err error) {
-	r.n++
-	if err := r.lines.Decode(&l); err != nil && !errors.Is(err, io.EOF) {
-		return l, fmt.Errorf("line %d: %w", r.n, err)
+func (r *RecordingReader) readLine() (l recordingLine, err error) {
+	r.lineNumber++
+	if err := r.decoder.Decode(&l); err != nil && !errors.Is(err, io.EOF) {
+		return l, fmt.Errorf("line %d: %w", r.lineNumber, err)
 	} else if err != nil {
 		return l, io.EOF
 	}
 	return l, nil
 }
 
-// Replay feeds a recording to a new Core. It hands each decision to compare: what the new Core has decided, and what the
-// recording says, both as JSON.
-func Replay(from io.Reader, compare func(at time.Time, now, recorded []byte) error) error {
-	r, err := NewReader(from)
+// Replay feeds a recording to a new Core. For each decision, it calls compare with the new decision and the
+// recorded one, both as JSON.
+func Replay(from io.Reader, compare func(at time.Time, replayed, recorded []byte) error) error {
+	r, err := NewRecordingReader(from)
 	if err != nil {
 		return err
 	}
@@ -139,15 +138,15 @@ func Replay(from io.Reader, compare func(at time.Time, now, recorded []byte) err
 			return err
 		}
 		if e.Input != nil {
-			r.Core.Take(e.At, e.Input)
+			r.Core.Apply(e.At, e.Input)
 			continue
 		}
-		now, err := json.Marshal(decisionLine(e.StoreAway, r.Core.Decide(e.At, e.StoreAway)))
+		replayed, err := json.Marshal(toRecordedDecision(e.StoreUnavailableFor, r.Core.Decide(e.At, e.StoreUnavailableFor)))
 		if err == nil {
-			err = compare(e.At, now, e.Decided)
+			err = compare(e.At, replayed, e.DecisionJSON)
 		}
 		if err != nil {
-			return fmt.Errorf("line %d: %w", r.n, err)
+			return fmt.Errorf("line %d: %w", r.lineNumber, err)
 		}
 	}
 	return nil

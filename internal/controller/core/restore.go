@@ -20,9 +20,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// memory describes what a Core remembers. The values of these types are replaced and never changed,
-// so a snapshot can share them with the Core.
-var memory = snapshot.Codec{
+// snapshotCodec copies, writes and reads the state of a Core. Values of its ImmutableTypes are replaced and
+// never changed, so a snapshot can share them with the Core.
+var snapshotCodec = snapshot.Codec{
 	ImmutableTypes: append(evidence.ImmutableTypes(),
 		reflect.TypeFor[corev1.Node](), reflect.TypeFor[corev1.Pod](), reflect.TypeFor[corev1.Service](), reflect.TypeFor[discoveryv1.EndpointSlice](),
 		reflect.TypeFor[v1alpha1.Presence](), reflect.TypeFor[v1alpha1.Failover](),
@@ -40,20 +40,20 @@ var memory = snapshot.Codec{
 // Snapshot is a Core at one moment. It doesn't change, so another goroutine may write it.
 type Snapshot struct{ core *Core }
 
-// Snapshot returns everything that the Core remembers.
-func (c *Core) Snapshot() Snapshot { return Snapshot{snapshot.Copy(memory, c)} }
+// Snapshot returns a copy of the Core's whole state.
+func (c *Core) Snapshot() Snapshot { return Snapshot{snapshot.Copy(snapshotCodec, c)} }
 
-// Copy returns another Core that remembers the same.
+// Copy returns an independent Core with the same state.
 func (c *Core) Copy() *Core { return c.Snapshot().core }
 
-// ErrVersion is the error for a snapshot that doesn't fit this version of the Core.
-var ErrVersion = errors.New("the snapshot is from another version of Rollcall")
+// ErrSnapshotVersion is the error for a snapshot that doesn't fit this version of the Core.
+var ErrSnapshotVersion = errors.New("the snapshot is from another version of Rollcall")
 
 // Restore makes a Core from a snapshot. It decides exactly as the original would have.
 func Restore(from []byte) (*Core, error) {
 	c := New(Config{}, time.Time{}) // creates the maps that a snapshot of an older version may lack
-	if err := snapshot.Read(memory, from, c); err != nil {
-		return nil, fmt.Errorf("%w (%w). Use the kubectl-presence of the version that recorded it", ErrVersion, err)
+	if err := snapshot.Read(snapshotCodec, from, c); err != nil {
+		return nil, fmt.Errorf("%w (%w). Use the kubectl-presence of the version that recorded it", ErrSnapshotVersion, err)
 	}
 	return c, nil
 }

@@ -18,12 +18,12 @@ func TestCoreRestoresSnapshotOfOlderVersion(t *testing.T) {
 	}
 	now := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 	for _, in := range []Input{
-		Servers{Reset: true, Put: map[string]record.Server{"ns/a": {Incarnation: "1"}}},
-		Beats{Reset: true, Put: map[record.SessionKey]record.Session{{Client: "node-a:0"}: {}}},
-		Object{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "node-a"}}},
-		Lead{Term: 1},
+		ServerUpdate{Reset: true, Put: map[string]record.Server{"ns/a": {Incarnation: "1"}}},
+		AgentSessionUpdate{Reset: true, Put: map[record.SessionKey]record.Session{{Client: "node-a:0"}: {}}},
+		ObjectUpdate{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "node-a"}}},
+		LeadershipChange{Term: 1},
 	} {
-		core.Take(now, in)
+		core.Apply(now, in)
 	}
 	if d := core.Decide(now, 0); len(d.Result.Nodes.Verdicts) != 1 {
 		t.Errorf("the restored core has %d nodes, want 1", len(d.Result.Nodes.Verdicts))

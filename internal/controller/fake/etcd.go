@@ -31,13 +31,13 @@ func NewEtcd() *Etcd {
 // AddExisting stores records that exist already.
 func (e *Etcd) AddExisting(in core.Input) {
 	switch in := in.(type) {
-	case core.Directives:
+	case core.DirectiveUpdate:
 		maps.Copy(e.Directives, in.Put)
-	case core.Due:
+	case core.PendingFailbackUpdate:
 		maps.Copy(e.PendingFailbacks, in.Put)
-	case core.Penalties:
+	case core.PenaltyUpdate:
 		maps.Copy(e.Penalties, in.Put)
-	case core.Assignments:
+	case core.AssignmentUpdate:
 		maps.Copy(e.Assignments, in.Put)
 	}
 }

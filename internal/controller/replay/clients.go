@@ -43,7 +43,7 @@ func newClientModel() *clientModel {
 }
 
 // adaptRecorded adapts recorded changes to this run.
-func (c *clientModel) adaptRecorded(u core.Servers) core.Servers {
+func (c *clientModel) adaptRecorded(u core.ServerUpdate) core.ServerUpdate {
 	put := make(map[string]record.Server, len(u.Put))
 	for name, current := range u.Put {
 		before := c.serverRecords[name]
@@ -196,7 +196,7 @@ func (c *clientModel) moveClients(now time.Time, last *judge.Result) []core.Inpu
 	if len(put) == 0 {
 		return nil
 	}
-	return []core.Input{core.Servers{Put: put}}
+	return []core.Input{core.ServerUpdate{Put: put}}
 }
 
 // splitByWeight divides n clients among the targets of a directive, by weight.

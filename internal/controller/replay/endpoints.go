@@ -28,7 +28,7 @@ func newEndpointSliceModel(installation string) endpointSliceModel {
 }
 
 // adaptRecorded adapts a recorded slice to this run. Pods that are out of service at the beginning stay out.
-func (e endpointSliceModel) adaptRecorded(input core.Slice, beginning bool) core.Slice {
+func (e endpointSliceModel) adaptRecorded(input core.EndpointSliceUpdate, beginning bool) core.EndpointSliceUpdate {
 	key := cluster.KeyOf(input.Slice)
 	if input.Deleted {
 		delete(e.baseSlices, key)
@@ -54,10 +54,10 @@ func (e endpointSliceModel) applyEffect(eff effect.SetOutOfService) []core.Input
 }
 
 // afterAdmission returns a slice as admission leaves it in this run.
-func (e endpointSliceModel) afterAdmission(key types.NamespacedName) core.Slice {
+func (e endpointSliceModel) afterAdmission(key types.NamespacedName) core.EndpointSliceUpdate {
 	slice, out := e.baseSlices[key], e.outOfServicePods[key]
 	if len(out) == 0 {
-		return core.Slice{Slice: slice}
+		return core.EndpointSliceUpdate{Slice: slice}
 	}
 	var marked []types.UID
 	if slices.ContainsFunc(cluster.ReadyPods(slice), func(pod types.UID) bool { return !slices.Contains(out, pod) }) {
@@ -69,7 +69,7 @@ func (e endpointSliceModel) afterAdmission(key types.NamespacedName) core.Slice 
 		uids[i] = string(uid)
 	}
 	metav1.SetMetaDataAnnotation(&slice.ObjectMeta, v1alpha1.OutOfServiceAnnotation(e.installation), strings.Join(uids, ","))
-	return core.Slice{Slice: slice}
+	return core.EndpointSliceUpdate{Slice: slice}
 }
 
 // withReady returns a copy of a slice in which the endpoints of some pods are ready or not.

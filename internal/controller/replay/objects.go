@@ -37,7 +37,7 @@ func newObjectModel() objectModel {
 }
 
 // adaptRecorded adapts a recorded object to this run.
-func (o *objectModel) adaptRecorded(input core.Object) core.Object {
+func (o *objectModel) adaptRecorded(input core.ObjectUpdate) core.ObjectUpdate {
 	switch {
 	case input.Presence != nil && input.Deleted:
 		delete(o.presences, cluster.KeyOf(input.Presence))
@@ -102,7 +102,7 @@ func (o *objectModel) applyEffect(now time.Time, eff effect.Effect, deliver func
 		updated := *p
 		updated.Status, updated.ResourceVersion = eff.Status, "replay-"+strconv.Itoa(o.statusWrites)
 		o.presences[eff.Presence] = &updated
-		deliver([]core.Input{core.Object{Presence: &updated}})
+		deliver([]core.Input{core.ObjectUpdate{Presence: &updated}})
 		return updated.ResourceVersion, true
 	case effect.SetAcceptingLabel:
 		server, set = eff.Server, func(m *podOverride) { m.acceptingLabel = eff.Value }
@@ -119,6 +119,6 @@ func (o *objectModel) applyEffect(now time.Time, eff effect.Effect, deliver func
 	}
 	m := o.podOverrides[pod.UID]
 	set(m)
-	deliver([]core.Input{core.Object{Pod: m.applyTo(pod)}})
+	deliver([]core.Input{core.ObjectUpdate{Pod: m.applyTo(pod)}})
 	return "", true
 }

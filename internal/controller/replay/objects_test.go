@@ -14,7 +14,7 @@ import (
 
 func TestStatusWriteDoesNotRestoreDeletedPresence(t *testing.T) {
 	o := newObjectModel()
-	input := core.Object{Presence: &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"}}}
+	input := core.ObjectUpdate{Presence: &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"}}}
 	o.adaptRecorded(input)
 	input.Deleted = true
 	o.adaptRecorded(input)

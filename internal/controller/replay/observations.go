@@ -37,7 +37,7 @@ func (r *Recording) rejudgeObservations(limitsByServer map[string]limitChange) (
 	last := map[record.ObservationKey]int{} // the last report of each observer, in all
 	unsure = map[string]bool{}
 	for _, e := range r.entries {
-		in, ok := e.Input.(core.Observations)
+		in, ok := e.Input.(core.ObservationUpdate)
 		if !ok {
 			continue
 		}

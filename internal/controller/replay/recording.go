@@ -28,7 +28,7 @@ type Recording struct {
 	// initialCore is the core at the beginning of the recording. Each replay copies it.
 	initialCore *core.Core
 	startedAt   time.Time
-	entries     []core.Entry
+	entries     []core.RecordingEntry
 	// truncationNote describes what couldn't be read. It is empty if everything could.
 	truncationNote string
 	// timelineOnce builds the timeline on first use.
@@ -46,11 +46,11 @@ func Read(from io.Reader) (*Recording, error) {
 		}
 		b = bufio.NewReaderSize(unzipped, 1<<16)
 	}
-	lines, err := core.NewReader(b)
+	lines, err := core.NewRecordingReader(b)
 	if err != nil {
 		return nil, err
 	}
-	r := &Recording{initialCore: lines.Core, startedAt: lines.At}
+	r := &Recording{initialCore: lines.Core, startedAt: lines.StartedAt}
 	r.timelineOnce = sync.OnceValue(r.buildTimeline)
 	for e, err := range lines.Entries() {
 		switch {
@@ -77,11 +77,11 @@ func (r *Recording) endTime() time.Time {
 func (r *Recording) Presences() []*v1alpha1.Presence {
 	newest := map[types.NamespacedName]*v1alpha1.Presence{}
 	see := func(in core.Input) {
-		if o, ok := in.(core.Object); ok && o.Presence != nil && !o.Deleted {
+		if o, ok := in.(core.ObjectUpdate); ok && o.Presence != nil && !o.Deleted {
 			newest[cluster.KeyOf(o.Presence)] = o.Presence
 		}
 	}
-	for _, in := range r.initialCore.Known() {
+	for _, in := range r.initialCore.StateAsInputs() {
 		see(in)
 	}
 	for _, e := range r.entries {
@@ -104,8 +104,8 @@ func (r *Recording) buildTimeline() *Timeline {
 	}
 	for _, e := range r.entries {
 		if e.Input == nil {
-			outage = storeOutage{e.StoreAway, e.At}
-			if e.StoreAway > 0 || !p.nextDecisionAt(e.At).After(e.At) {
+			outage = storeOutage{e.StoreUnavailableFor, e.At}
+			if e.StoreUnavailableFor > 0 || !p.nextDecisionAt(e.At).After(e.At) {
 				decide(e.At)
 			}
 			continue
@@ -113,8 +113,8 @@ func (r *Recording) buildTimeline() *Timeline {
 		if p.noteInput(e.At, e.Input) {
 			decide(e.At)
 		}
-		decider.Take(e.At, e.Input)
-		if done, ok := e.Input.(core.Done); ok {
+		decider.Apply(e.At, e.Input)
+		if done, ok := e.Input.(core.EffectDone); ok {
 			t.addEffectResult(e.At, done.Result)
 		}
 	}

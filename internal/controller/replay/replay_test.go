@@ -172,15 +172,15 @@ func TestObjectChangeDoesNotEndEtcdOutage(t *testing.T) {
 	b := bytes.NewBuffer(recordHungService(t, time.Minute))
 	to, now := core.NewRecorder(b), time.Date(2030, 1, 1, 12, 10, 0, 0, time.UTC)
 	for away := 10 * time.Second; away < 30*time.Second; away += time.Second {
-		if err := to.Decision(now.Add(away), away, core.Decision{}); err != nil {
+		if err := to.WriteDecision(now.Add(away), away, core.Decision{}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	// The next decision is a moment late.
-	if err := to.Input(now.Add(30010*time.Millisecond), core.Object{Node: &corev1.Node{}, Deleted: true}); err != nil {
+	if err := to.WriteInput(now.Add(30010*time.Millisecond), core.ObjectUpdate{Node: &corev1.Node{}, Deleted: true}); err != nil {
 		t.Fatal(err)
 	}
-	if err := to.Decision(now.Add(30020*time.Millisecond), 30020*time.Millisecond, core.Decision{}); err != nil {
+	if err := to.WriteDecision(now.Add(30020*time.Millisecond), 30020*time.Millisecond, core.Decision{}); err != nil {
 		t.Fatal(err)
 	}
 	stopped := 0

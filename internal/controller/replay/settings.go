@@ -36,7 +36,7 @@ func (r *Recording) prepareSettings(change func(*v1alpha1.Presence) error) (*cha
 		services[p.Namespace+"/"+p.Name] = !p.Spec.Servers.Probe.Heartbeats()
 	}
 	for _, e := range r.entries {
-		if o, ok := e.Input.(core.Object); ok && o.Failover != nil {
+		if o, ok := e.Input.(core.ObjectUpdate); ok && o.Failover != nil {
 			s.noteSeveredConnections(o.Failover, services)
 		}
 	}

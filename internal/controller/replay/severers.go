@@ -152,8 +152,8 @@ func (s *severerModel) closeConnections(now time.Time, api *fake.APIServer, dire
 			condition.Status, condition.Reason = metav1.ConditionFalse, v1alpha1.ReasonNoSurplus
 		}
 		meta.SetStatusCondition(&updated.Status.Conditions, condition)
-		reports = append(reports, core.Observations{Put: put},
-			core.Object{Failover: api.Update(updated)})
+		reports = append(reports, core.ObservationUpdate{Put: put},
+			core.ObjectUpdate{Failover: api.Update(updated)})
 	}
 	return reports
 }

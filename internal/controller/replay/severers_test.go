@@ -33,12 +33,12 @@ func recordHungService(t *testing.T, hangFor time.Duration) []byte {
 	now := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 	var b bytes.Buffer
 	to := core.NewRecorder(&b)
-	if err := to.Begin(now, core.New(core.Config{Installation: installation, DivertsInSlices: true}, now).Snapshot()); err != nil {
+	if err := to.WriteHeader(now, core.New(core.Config{Installation: installation, DivertsInSlices: true}, now).Snapshot()); err != nil {
 		t.Fatal(err)
 	}
 	take := func(all ...core.Input) {
 		for _, in := range all {
-			if err := to.Input(now, in); err != nil {
+			if err := to.WriteInput(now, in); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -50,8 +50,8 @@ func recordHungService(t *testing.T, hangFor time.Duration) []byte {
 	for n := range podCount {
 		slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{TargetRef: &corev1.ObjectReference{UID: types.UID(fmt.Sprint("web-", n))}})
 	}
-	take(core.Slice{Slice: slice})
-	take(core.Object{Presence: &v1alpha1.Presence{
+	take(core.EndpointSliceUpdate{Slice: slice})
+	take(core.ObjectUpdate{Presence: &v1alpha1.Presence{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web", UID: "web"},
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 			Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}},
@@ -59,19 +59,19 @@ func recordHungService(t *testing.T, hangFor time.Duration) []byte {
 			Overload: v1alpha1.OverloadSpec{Observers: 3, Recovery: metav1.Duration{Duration: 5 * time.Second}},
 			Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAdvise, ClientsPerSecond: 500},
 		}},
-	}}, core.Object{Service: &corev1.Service{
+	}}, core.ObjectUpdate{Service: &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"},
 		Spec:       corev1.ServiceSpec{ClusterIP: "10.96.0.7", Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromInt32(8080)}}, Selector: labels},
 	}})
 	sessions := map[record.SessionKey]record.Session{}
 	for n := range podCount + 2 {
 		node, pod := fmt.Sprint("node-", n), fmt.Sprint("web-", n)
-		take(core.Object{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node, Labels: map[string]string{corev1.LabelTopologyZone: node}}}})
+		take(core.ObjectUpdate{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node, Labels: map[string]string{corev1.LabelTopologyZone: node}}}})
 		for _, client := range []string{node, wire.KernelObserver(node)} {
 			sessions[record.SessionKey{Namespace: installation.Namespace, Presence: evidence.NodesPresence, Client: client + ":0"}] = record.Session{Server: "rollcall-system/server-0", Incarnation: "1"}
 		}
 		if n < podCount {
-			take(core.Object{Pod: &corev1.Pod{
+			take(core.ObjectUpdate{Pod: &corev1.Pod{
 				ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: pod, UID: types.UID(pod), Labels: labels}, Spec: corev1.PodSpec{NodeName: node},
 				Status: corev1.PodStatus{Phase: corev1.PodRunning, PodIP: "10.0.0.1", Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}},
 			}})
@@ -92,19 +92,19 @@ func recordHungService(t *testing.T, hangFor time.Duration) []byte {
 				put[record.ObservationKey{Server: server, Observer: node}] = record.Observation{Observation: wire.Observation{Result: result, HasAnswered: true}, Node: node, Zone: node, BootTime: 1}
 			}
 		}
-		take(core.Observations{Reset: first, Put: put})
+		take(core.ObservationUpdate{Reset: first, Put: put})
 	}
 	observe(true, wire.ProbeOK)
 	take(
-		core.Servers{Reset: true, Put: map[string]record.Server{"rollcall-system/server-0": {Incarnation: "1"}}},
-		core.Beats{Reset: true, Put: sessions},
-		core.Suspicions{Reset: true},
-		core.Directives{Reset: true},
-		core.Pause{Reset: true},
-		core.Assignments{Reset: true},
-		core.Due{Reset: true},
-		core.Penalties{Reset: true},
-		core.Lead{Term: 1},
+		core.ServerUpdate{Reset: true, Put: map[string]record.Server{"rollcall-system/server-0": {Incarnation: "1"}}},
+		core.AgentSessionUpdate{Reset: true, Put: sessions},
+		core.SuspicionUpdate{Reset: true},
+		core.DirectiveUpdate{Reset: true},
+		core.PauseUpdate{Reset: true},
+		core.AssignmentUpdate{Reset: true},
+		core.PendingFailbackUpdate{Reset: true},
+		core.PenaltyUpdate{Reset: true},
+		core.LeadershipChange{Term: 1},
 	)
 	now = now.Add(20 * time.Second)
 	observe(false, wire.ProbeHung)
@@ -167,7 +167,7 @@ func TestAPauseTakesAPodOutOfServiceAndClosesNothing(t *testing.T) {
 
 func TestReplayWithOtherSettingsIsAlwaysLeader(t *testing.T) {
 	var lost bytes.Buffer
-	if err := core.NewRecorder(&lost).Input(time.Date(2030, 1, 1, 12, 0, 10, 0, time.UTC), core.Lead{}); err != nil {
+	if err := core.NewRecorder(&lost).WriteInput(time.Date(2030, 1, 1, 12, 0, 10, 0, time.UTC), core.LeadershipChange{}); err != nil {
 		t.Fatal(err)
 	}
 	before, hangs, found := bytes.Cut(recordHungService(t, time.Minute), []byte(`{"at":"2030-01-01T12:00:20Z"`))
@@ -185,7 +185,7 @@ func TestReplayIsUnsureIfConnectionsWereClosed(t *testing.T) {
 	b := bytes.NewBuffer(recordHungService(t, time.Minute))
 	fo := &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web-1-x"}, Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-1"}}
 	fo.Status.Severed = &v1alpha1.Severed{Connections: 7}
-	if err := core.NewRecorder(b).Input(time.Date(2030, 1, 1, 13, 0, 0, 0, time.UTC), core.Object{Failover: fo}); err != nil {
+	if err := core.NewRecorder(b).WriteInput(time.Date(2030, 1, 1, 13, 0, 0, 0, time.UTC), core.ObjectUpdate{Failover: fo}); err != nil {
 		t.Fatal(err)
 	}
 	if s := replayWith(t, b.Bytes(), func(*v1alpha1.ServersSpec) {}); len(s.Caveats) != 1 || !strings.Contains(s.Caveats[0], "shop/web") {

@@ -12,24 +12,24 @@ import (
 // recordingAfter is the part of a recording after some time. It begins with a snapshot, as the recordings of controllers do.
 func recordingAfter(t *testing.T, recording []byte, after time.Duration) []byte {
 	t.Helper()
-	r, err := core.NewReader(bytes.NewReader(recording))
+	r, err := core.NewRecordingReader(bytes.NewReader(recording))
 	if err != nil {
 		t.Fatal(err)
 	}
 	var b bytes.Buffer
 	var to *core.Recorder
 	for e, err := range r.Entries() {
-		if err == nil && to == nil && e.At.Sub(r.At) >= after {
+		if err == nil && to == nil && e.At.Sub(r.StartedAt) >= after {
 			to = core.NewRecorder(&b)
-			err = to.Begin(e.At, r.Core.Snapshot())
+			err = to.WriteHeader(e.At, r.Core.Snapshot())
 		}
 		switch {
 		case err != nil:
 		case e.Input != nil:
-			err = to.Input(e.At, e.Input)
-			r.Core.Take(e.At, e.Input)
+			err = to.WriteInput(e.At, e.Input)
+			r.Core.Apply(e.At, e.Input)
 		default:
-			err = to.Decision(e.At, e.StoreAway, r.Core.Decide(e.At, e.StoreAway))
+			err = to.WriteDecision(e.At, e.StoreUnavailableFor, r.Core.Decide(e.At, e.StoreUnavailableFor))
 		}
 		if err != nil {
 			t.Fatal(err)

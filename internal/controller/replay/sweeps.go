@@ -20,7 +20,7 @@ func isSweepReport(_ record.SuspicionKey, s record.Suspicion) bool { return s.Sw
 func (r *Recording) lastSweepReports() recordedSweeps {
 	all := recordedSweeps{}
 	for _, e := range r.entries {
-		if in, ok := e.Input.(core.Suspicions); ok {
+		if in, ok := e.Input.(core.SuspicionUpdate); ok {
 			for key, s := range in.Put {
 				if isSweepReport(key, s) {
 					all[key] = s
@@ -31,7 +31,7 @@ func (r *Recording) lastSweepReports() recordedSweeps {
 	return all
 }
 
-func withoutSweeps(in core.Suspicions) core.Suspicions {
+func withoutSweeps(in core.SuspicionUpdate) core.SuspicionUpdate {
 	in.Put = maps.Clone(in.Put)
 	maps.DeleteFunc(in.Put, isSweepReport)
 	return in
@@ -49,5 +49,5 @@ func (s recordedSweeps) reportsFor(fo *v1alpha1.Failover, r *judge.Result) []cor
 		report.State, report.Sweep.FailoverUID, report.Sweep.Round = wire.NodeSweep, string(fo.UID), fo.Status.Node.Sweep.Round
 		put[key] = report
 	}
-	return []core.Input{core.Suspicions{Put: put}}
+	return []core.Input{core.SuspicionUpdate{Put: put}}
 }

@@ -54,11 +54,11 @@ func (p *decisionThrottle) noteInput(now time.Time, in core.Input) (decideFirst 
 // canChangeState reports whether an input can lead to another state of a server or a node.
 func (p *decisionThrottle) canChangeState(in core.Input) bool {
 	switch in := in.(type) {
-	case core.Servers, core.Slice, core.Done:
+	case core.ServerUpdate, core.EndpointSliceUpdate, core.EffectDone:
 		return false
-	case core.Object:
+	case core.ObjectUpdate:
 		return in.Presence != nil || in.Failover != nil || in.Deleted
-	case core.Observations:
+	case core.ObservationUpdate:
 		changed := in.Reset
 		for key, o := range in.Put {
 			bad := o.Result != wire.ProbeOK || o.Progress.State != "" || o.Pressure.Kind != "" || o.HealthPenalty > 0

@@ -79,9 +79,9 @@ func (r *Recording) ReplayWith(change func(*v1alpha1.Presence) error) (*Timeline
 		etcd: fake.NewEtcd(), api: fake.NewAPIServer(), objects: newObjectModel(), clients: newClientModel(), severers: newSevererModel(), recordedQueryResults: r.queryResults(),
 		endpointSlices: newEndpointSliceModel(decider.Installation()), sweeps: r.lastSweepReports(),
 	}
-	decider.Abandon()
-	for _, in := range decider.Known() {
-		if o, ok := in.(core.Observations); ok {
+	decider.ForgetEffects()
+	for _, in := range decider.StateAsInputs() {
+		if o, ok := in.(core.ObservationUpdate); ok {
 			x.severers.adaptRecorded(o.Put)
 			continue
 		}
@@ -89,12 +89,12 @@ func (r *Recording) ReplayWith(change func(*v1alpha1.Presence) error) (*Timeline
 		if err != nil {
 			return nil, err
 		}
-		if o, ok := in.(core.Object); ok && o.Presence != nil { // the core knows everything else
-			decider.Take(x.now, in)
+		if o, ok := in.(core.ObjectUpdate); ok && o.Presence != nil { // the core knows everything else
+			decider.Apply(x.now, in)
 		}
 	}
-	if !decider.Leads() { // with other settings, it leads all the time
-		decider.Take(x.now, core.Lead{Term: defaultTerm})
+	if !decider.IsLeader() { // with other settings, it leads all the time
+		decider.Apply(x.now, core.LeadershipChange{Term: defaultTerm})
 	}
 	for _, e := range r.entries {
 		if e.At.Sub(x.now) < clockJumpThreshold {
@@ -102,7 +102,7 @@ func (r *Recording) ReplayWith(change func(*v1alpha1.Presence) error) (*Timeline
 		}
 		x.now = e.At
 		if e.Input == nil {
-			x.storeOutage, x.recordingHasDecided = storeOutage{e.StoreAway, e.At}, true
+			x.storeOutage, x.recordingHasDecided = storeOutage{e.StoreUnavailableFor, e.At}, true
 			continue
 		}
 		in, err := x.adaptInput(e.Input)
@@ -113,7 +113,7 @@ func (r *Recording) ReplayWith(change func(*v1alpha1.Presence) error) (*Timeline
 			if x.throttle.noteInput(e.At, in) {
 				x.decide()
 			}
-			decider.Take(e.At, in)
+			decider.Apply(e.At, in)
 		}
 	}
 	x.advanceTo(r.endTime())
@@ -127,7 +127,7 @@ func (r *Recording) ReplayWith(change func(*v1alpha1.Presence) error) (*Timeline
 func (r *Recording) queryResults() map[string]effect.Result {
 	all := map[string]effect.Result{}
 	for _, e := range r.entries {
-		done, ok := e.Input.(core.Done)
+		done, ok := e.Input.(core.EffectDone)
 		if !ok {
 			continue
 		}
@@ -142,7 +142,7 @@ func (r *Recording) queryResults() map[string]effect.Result {
 // advanceTo lets time pass: effects end, clients move, and the core decides whenever it wants to.
 func (x *whatIfRun) advanceTo(end time.Time) {
 	for {
-		next := timing.Earliest(timing.Latest(x.throttle.nextDecisionAt(x.core.Due()), x.throttle.lastDecisionAt.Add(minDecisionInterval)), x.clients.nextMoveAt, x.severers.nextCloseAt)
+		next := timing.Earliest(timing.Latest(x.throttle.nextDecisionAt(x.core.NextDecisionAt()), x.throttle.lastDecisionAt.Add(minDecisionInterval)), x.clients.nextMoveAt, x.severers.nextCloseAt)
 		if len(x.pendingEffects) > 0 {
 			next = timing.Earliest(next, x.pendingEffects[0].completesAt)
 		}
@@ -158,13 +158,13 @@ func (x *whatIfRun) advanceTo(end time.Time) {
 		case len(x.pendingObservations) > 0 && !x.pendingObservations[0].receivedAt.After(next):
 			r := x.pendingObservations[0]
 			x.pendingObservations = x.pendingObservations[1:]
-			in := core.Observations{
+			in := core.ObservationUpdate{
 				Put: x.severers.adaptRecorded(map[record.ObservationKey]record.Observation{r.key: r.Observation}),
 			}
 			if x.throttle.noteInput(next, in) {
 				x.decide()
 			}
-			x.core.Take(next, in)
+			x.core.Apply(next, in)
 		case len(x.pendingEffects) > 0 && !x.pendingEffects[0].completesAt.After(next):
 			e := x.pendingEffects[0]
 			x.pendingEffects = x.pendingEffects[1:]
@@ -181,7 +181,7 @@ func (x *whatIfRun) advanceTo(end time.Time) {
 
 func (x *whatIfRun) deliverInputs(all []core.Input) {
 	for _, in := range all {
-		x.core.Take(x.now, in)
+		x.core.Apply(x.now, in)
 	}
 }
 
@@ -210,7 +210,7 @@ func (x *whatIfRun) completeEffect(e *pendingEffect) {
 		r = x.applyEffect(e.effect)
 	}
 	r.Effect = effect.Envelope{Effect: e.effect}
-	x.core.Take(x.now, core.Done{Result: r})
+	x.core.Apply(x.now, core.EffectDone{Result: r})
 }
 
 func (x *whatIfRun) applyEffect(eff effect.Effect) (r effect.Result) {
@@ -218,7 +218,7 @@ func (x *whatIfRun) applyEffect(eff effect.Effect) (r effect.Result) {
 	switch eff := eff.(type) {
 	case effect.CreateFailover:
 		r.Failover = x.api.Create(x.now, eff.Failover)
-		x.deliverInputs([]core.Input{core.Object{Failover: r.Failover}})
+		x.deliverInputs([]core.Input{core.ObjectUpdate{Failover: r.Failover}})
 	case effect.WriteFailoverStatus:
 		before := x.api.Failovers[eff.Failover.UID]
 		if r.Failover = x.api.Update(eff.Failover); r.Failover == nil {
@@ -227,11 +227,11 @@ func (x *whatIfRun) applyEffect(eff effect.Effect) (r effect.Result) {
 		if x.isService(r.Failover.Namespace + "/" + r.Failover.Spec.Server) {
 			x.severers.applyOrder(x.now, r.Failover, before)
 		}
-		x.deliverInputs([]core.Input{core.Object{Failover: r.Failover}})
+		x.deliverInputs([]core.Input{core.ObjectUpdate{Failover: r.Failover}})
 		x.deliverInputs(x.sweeps.reportsFor(r.Failover, x.lastResult))
 	case effect.DeleteFailover:
 		if fo := x.api.Delete(eff.UID); fo != nil {
-			x.deliverInputs([]core.Input{core.Object{Failover: fo, Deleted: true}})
+			x.deliverInputs([]core.Input{core.ObjectUpdate{Failover: fo, Deleted: true}})
 		}
 	case effect.PutDirective:
 		if !x.isService(eff.Server) {
@@ -263,9 +263,9 @@ func (x *whatIfRun) isService(server string) bool { return x.lastResult.Servers[
 // run, such as the results of effects.
 func (x *whatIfRun) adaptInput(in core.Input) (core.Input, error) {
 	switch input := in.(type) {
-	case core.Done, core.Lead:
+	case core.EffectDone, core.LeadershipChange:
 		return nil, nil
-	case core.Observations:
+	case core.ObservationUpdate:
 		if len(x.limitChanges) > 0 { // pendingObservations replaces the observations of these servers
 			input.Put = maps.Clone(input.Put)
 			maps.DeleteFunc(input.Put, func(key record.ObservationKey, _ record.Observation) bool {
@@ -275,18 +275,18 @@ func (x *whatIfRun) adaptInput(in core.Input) (core.Input, error) {
 		}
 		input.Put = x.severers.adaptRecorded(input.Put)
 		return input, nil
-	case core.Suspicions:
+	case core.SuspicionUpdate:
 		return withoutSweeps(input), nil
-	case core.Servers:
+	case core.ServerUpdate:
 		return x.clients.adaptRecorded(input), nil
-	case core.Directives, core.Due, core.Penalties, core.Assignments:
+	case core.DirectiveUpdate, core.PendingFailbackUpdate, core.PenaltyUpdate, core.AssignmentUpdate:
 		if x.recordingHasDecided {
 			return nil, nil
 		}
 		x.etcd.AddExisting(in)
-	case core.Slice:
+	case core.EndpointSliceUpdate:
 		return x.endpointSlices.adaptRecorded(input, !x.recordingHasDecided), nil
-	case core.Object:
+	case core.ObjectUpdate:
 		switch {
 		case input.Failover != nil:
 			return x.adaptFailover(input), nil
@@ -303,11 +303,11 @@ func (x *whatIfRun) adaptInput(in core.Input) (core.Input, error) {
 }
 
 // adaptFailover takes over the Failovers that existed at the beginning, and those that people create and delete.
-func (x *whatIfRun) adaptFailover(input core.Object) core.Input {
+func (x *whatIfRun) adaptFailover(input core.ObjectUpdate) core.Input {
 	fo, known := input.Failover, x.api.Failovers[input.Failover.UID] != nil
 	switch {
 	case input.Deleted && known:
-		return core.Object{Failover: x.api.Delete(fo.UID), Deleted: true}
+		return core.ObjectUpdate{Failover: x.api.Delete(fo.UID), Deleted: true}
 	case input.Deleted, known, x.recordingHasDecided && fo.Spec.Reason != v1alpha1.FailoverDrain:
 		return nil
 	case x.recordingHasDecided:
@@ -315,5 +315,5 @@ func (x *whatIfRun) adaptFailover(input core.Object) core.Input {
 		fo.Status = v1alpha1.FailoverStatus{}
 	}
 	x.api.AddExisting(fo)
-	return core.Object{Failover: fo}
+	return core.ObjectUpdate{Failover: fo}
 }

@@ -111,7 +111,7 @@ func TestARecordingCanBePlayedSeveralTimesAtOnce(t *testing.T) {
 func TestReplaySkipsTimeWhenClockIsSet(t *testing.T) {
 	b := bytes.NewBuffer(bytes.Clone(recordScenario(t, hungServerScenario)))
 	later := time.Date(2200, 1, 1, 0, 0, 0, 0, time.UTC)
-	if err := core.NewRecorder(b).Input(later, core.Rewound{}); err != nil {
+	if err := core.NewRecorder(b).WriteInput(later, core.StoreDataLost{}); err != nil {
 		t.Fatal(err)
 	}
 	if s := replayWith(t, b.Bytes(), setAnswerTime(2*time.Second)); len(s.Faults) != 1 || !s.EndedAt.Equal(later) { // otherwise the replay would take hours

@@ -73,10 +73,10 @@ func newRollcall(clientsPerSecond int32) func(*service) balancer {
 				ClusterIP: "10.96.0.7", Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromInt32(8080)}}, Selector: map[string]string{"app": "web"},
 			},
 		}
-		r.take(core.Object{Presence: r.presence}, core.Object{Service: r.service})
+		r.take(core.ObjectUpdate{Presence: r.presence}, core.ObjectUpdate{Service: r.service})
 		r.fill()
 		r.observe()
-		r.take(core.Lead{Term: 1})
+		r.take(core.LeadershipChange{Term: 1})
 		return r
 	}
 }
@@ -85,7 +85,7 @@ func (r *rollcall) clock() time.Time { return epoch.Add(r.s.now) }
 
 func (r *rollcall) take(inputs ...core.Input) {
 	for _, in := range inputs {
-		r.core.Take(r.clock(), in)
+		r.core.Apply(r.clock(), in)
 	}
 }
 
@@ -96,21 +96,21 @@ func (r *rollcall) fill() {
 	sessions := map[record.SessionKey]record.Session{}
 	for i := range nodes {
 		name := nodeName(i)
-		r.take(core.Object{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{corev1.LabelTopologyZone: name}}}})
+		r.take(core.ObjectUpdate{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{corev1.LabelTopologyZone: name}}}})
 		for _, client := range []string{name, wire.KernelObserver(name)} {
 			sessions[record.SessionKey{Namespace: ours.Namespace, Presence: evidence.NodesPresence, Client: client + ":0"}] = record.Session{Server: server, Incarnation: "1"}
 		}
 	}
 	r.take(
-		core.Servers{Reset: true, Put: map[string]record.Server{server: {Incarnation: "1"}}},
-		core.Beats{Reset: true, Put: sessions},
-		core.Observations{Reset: true},
-		core.Suspicions{Reset: true},
-		core.Directives{Reset: true},
-		core.Pause{Reset: true},
-		core.Assignments{Reset: true},
-		core.Due{Reset: true},
-		core.Penalties{Reset: true},
+		core.ServerUpdate{Reset: true, Put: map[string]record.Server{server: {Incarnation: "1"}}},
+		core.AgentSessionUpdate{Reset: true, Put: sessions},
+		core.ObservationUpdate{Reset: true},
+		core.SuspicionUpdate{Reset: true},
+		core.DirectiveUpdate{Reset: true},
+		core.PauseUpdate{Reset: true},
+		core.AssignmentUpdate{Reset: true},
+		core.PendingFailbackUpdate{Reset: true},
+		core.PenaltyUpdate{Reset: true},
 	)
 }
 
@@ -125,7 +125,7 @@ func (r *rollcall) act(s *service) {
 	for _, name := range slices.Sorted(maps.Keys(r.failovers)) { // in the same order in each run
 		r.sever(r.failovers[name])
 	}
-	if !r.core.Due().After(r.clock()) {
+	if !r.core.NextDecisionAt().After(r.clock()) {
 		r.decide()
 	}
 }
@@ -155,12 +155,12 @@ func (r *rollcall) watch() {
 			Spec:   corev1.PodSpec{NodeName: nodeName(p.node), Containers: []corev1.Container{{Ports: []corev1.ContainerPort{{ContainerPort: 8080}}}}},
 			Status: corev1.PodStatus{Phase: corev1.PodRunning, PodIP: "10.0.0.1", Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: status}}},
 		}
-		r.take(core.Object{Pod: r.pods[p.name]})
+		r.take(core.ObjectUpdate{Pod: r.pods[p.name]})
 	}
 	for name, p := range r.pods {
 		if !here[name] {
 			delete(r.pods, name)
-			r.take(core.Object{Pod: p, Deleted: true})
+			r.take(core.ObjectUpdate{Pod: p, Deleted: true})
 		}
 	}
 }
@@ -181,7 +181,7 @@ func (r *rollcall) observe() {
 			Observation: wire.Observation{Result: wire.ProbeOK, Incarnation: p.name, Connections: &connections}, Node: by, BootTime: 1,
 		}
 	}
-	r.take(core.Observations{Put: put})
+	r.take(core.ObservationUpdate{Put: put})
 }
 
 // carryOut carries out an effect at once.
@@ -205,26 +205,26 @@ func (r *rollcall) carryOut(e effect.Effect) {
 				meta.SetStatusCondition(&fo.Status.Conditions, *c)
 			}
 		}
-		r.take(core.Done{Result: result})
+		r.take(core.EffectDone{Result: result})
 		r.decide()
 		r.stored(fo)
 		return
 	case effect.DeleteFailover:
-		r.take(core.Object{Failover: r.failovers[e.Failover.Name], Deleted: true})
+		r.take(core.ObjectUpdate{Failover: r.failovers[e.Failover.Name], Deleted: true})
 		delete(r.failovers, e.Failover.Name)
 	case effect.PutDirective:
 		r.directives[e.Server] = e.Directive
-		r.take(core.Directives{Put: map[string]record.Directive{e.Server: e.Directive}})
+		r.take(core.DirectiveUpdate{Put: map[string]record.Directive{e.Server: e.Directive}})
 	case effect.DeleteDirective:
 		delete(r.directives, e.Server)
-		r.take(core.Directives{Deleted: []string{e.Server}})
+		r.take(core.DirectiveUpdate{Deleted: []string{e.Server}})
 	case effect.WritePresenceStatus:
 		r.presence = r.presence.DeepCopy()
 		r.presence.Status = e.Status
 	case effect.ReadWorkloadSelector:
 		result.Confirmed, result.SelectorImmutable = false, true
 	}
-	r.take(core.Done{Result: result})
+	r.take(core.EffectDone{Result: result})
 }
 
 // stored saves a Failover, and shows it to the controller.
@@ -232,7 +232,7 @@ func (r *rollcall) stored(fo *v1alpha1.Failover) *v1alpha1.Failover {
 	r.version++
 	fo.ResourceVersion = strconv.Itoa(r.version)
 	r.failovers[fo.Name] = fo
-	r.take(core.Object{Failover: fo})
+	r.take(core.ObjectUpdate{Failover: fo})
 	return fo
 }
 

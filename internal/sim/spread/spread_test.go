@@ -35,15 +35,15 @@ func TestNextLeaderContinuesRebalancing(t *testing.T) {
 		t.Fatalf("it should be in the middle: %+v", s.out)
 	}
 	r.core = core.New(core.Config{Installation: ours}, r.clock())
-	r.take(core.Object{Presence: r.presence}, core.Object{Service: r.service})
+	r.take(core.ObjectUpdate{Presence: r.presence}, core.ObjectUpdate{Service: r.service})
 	for _, p := range r.pods {
-		r.take(core.Object{Pod: p})
+		r.take(core.ObjectUpdate{Pod: p})
 	}
 	for _, fo := range r.failovers {
-		r.take(core.Object{Failover: fo})
+		r.take(core.ObjectUpdate{Failover: fo})
 	}
 	r.fill()
-	r.take(core.Directives{Reset: true, Put: r.directives}, core.Lead{Term: 2})
+	r.take(core.DirectiveUpdate{Reset: true, Put: r.directives}, core.LeadershipChange{Term: 2})
 	r.observe()
 	s.run(s.now + 15*time.Minute)
 	if s.out.Even < 0 || s.out.Most != 1 || len(r.failovers) != 3 {

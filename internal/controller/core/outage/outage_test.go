@@ -40,7 +40,7 @@ func (w *world) changeNodes(change func(*v1alpha1.Presence)) {
 	w.nodes = w.nodes.DeepCopy()
 	w.nodes.Generation++
 	change(w.nodes)
-	w.take(core.Object{Presence: w.nodes})
+	w.take(core.ObjectUpdate{Presence: w.nodes})
 }
 
 func TestADeadNodeLosesItsEndpointsThenItsConnectionsAndGetsTheEndpointsBack(t *testing.T) {
@@ -177,7 +177,7 @@ func TestWhichPodsAreMoved(t *testing.T) {
 		out, swept []string
 	}{
 		"a namespace opts out": {prepare: func(w *world) {
-			w.take(core.Object{Namespace: slim(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop", Labels: optOut}})})
+			w.take(core.ObjectUpdate{Namespace: slim(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop", Labels: optOut}})})
 		}},
 		"a Service opts out": {prepare: func(w *world) {
 			w.service("web", map[string]string{"app": "web"}, func(s *corev1.Service) { s.Labels = optOut })
@@ -186,11 +186,11 @@ func TestWhichPodsAreMoved(t *testing.T) {
 			w.service("admin", map[string]string{"app": "web"}, func(s *corev1.Service) { s.Labels = optOut })
 		}},
 		"a label doesn't override a Presence": {out: []string{"web/web-2"}, swept: []string{"web-2"}, prepare: func(w *world) {
-			w.take(core.Object{Namespace: &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop", Labels: optOut}}})
+			w.take(core.ObjectUpdate{Namespace: &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop", Labels: optOut}}})
 			w.watch("web", isAutomatic)
 		}},
 		"a Presence needs none for the nodes": {out: []string{"web/web-2"}, swept: []string{"web-2"}, prepare: func(w *world) {
-			w.take(core.Object{Presence: w.nodes, Deleted: true})
+			w.take(core.ObjectUpdate{Presence: w.nodes, Deleted: true})
 			w.watch("web", isAutomatic)
 		}},
 		"a Presence is Off": {prepare: func(w *world) { w.watch("web", v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeOff}) }},
@@ -202,7 +202,7 @@ func TestWhichPodsAreMoved(t *testing.T) {
 		}},
 		"the pod is paused": {prepare: func(w *world) { w.pod("shop", "web", 2, victim, func(p *corev1.Pod) { p.Annotations = pause }) }},
 		"the node is paused": {prepare: func(w *world) {
-			w.take(core.Object{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: victim, Annotations: pause}}})
+			w.take(core.ObjectUpdate{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: victim, Annotations: pause}}})
 		}},
 		"a Service publishes pods that aren't ready": {out: []string{"web/web-2"}, swept: []string{"web-2"}, prepare: func(w *world) {
 			w.service("peers", map[string]string{"app": "web"}, func(s *corev1.Service) { s.Spec.PublishNotReadyAddresses = true })
@@ -261,7 +261,7 @@ func TestClientsAreFreedAfterTheNodeAndItsPodsWereDeleted(t *testing.T) {
 	w.pass(settle)
 	w.powerOff()
 	w.pass(settle)
-	w.take(core.Object{Node: &corev1.Node{ObjectMeta: object("", victim)}, Deleted: true})
+	w.take(core.ObjectUpdate{Node: &corev1.Node{ObjectMeta: object("", victim)}, Deleted: true})
 	w.pass(settle)
 	w.wantSwept()
 	w.deletePod("db-0")
@@ -368,7 +368,7 @@ func TestNodesThatStillAnswerSomething(t *testing.T) {
 
 func TestTooManyFailedNodesStopIt(t *testing.T) {
 	w := shop(t, v1alpha1.ModeAutomatic)
-	w.take(core.Object{Node: &corev1.Node{ObjectMeta: object("", "node-3")}})
+	w.take(core.ObjectUpdate{Node: &corev1.Node{ObjectMeta: object("", "node-3")}})
 	w.session("node-3", true)
 	w.pass(settle)
 	w.session("node-3", false)
@@ -413,7 +413,7 @@ func TestAPauseCancelsIt(t *testing.T) {
 func TestAFailoverByHandDoesNothingToAWorkingNode(t *testing.T) {
 	w := shop(t, v1alpha1.ModeAutomatic)
 	for _, namespace := range []string{system, "shop"} {
-		w.core.Take(w.now, core.Object{Failover: w.api.Create(w.now, &v1alpha1.Failover{
+		w.core.Apply(w.now, core.ObjectUpdate{Failover: w.api.Create(w.now, &v1alpha1.Failover{
 			ObjectMeta: object(namespace, "mine"),
 			Spec:       v1alpha1.FailoverSpec{Presence: "nodes", Server: victim, Scope: v1alpha1.ScopeNode, Reason: v1alpha1.FailoverDead},
 		})})

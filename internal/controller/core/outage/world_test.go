@@ -73,26 +73,26 @@ func newWorld(t *testing.T, mode v1alpha1.FailoverMode) *world {
 		severers: map[string]wire.SweepReport{"node-0": {ClosedConnections: 7, DeletedFlows: 2}, "node-1": {ClosedConnections: 3}},
 	}
 	w.inputs = []core.Input{
-		core.Servers{Reset: true, Put: map[string]record.Server{heartbeats: {Incarnation: "1"}}},
-		core.Beats{Reset: true},
-		core.Observations{Reset: true},
-		core.Suspicions{Reset: true},
-		core.Directives{Reset: true},
-		core.Pause{Reset: true},
-		core.Assignments{Reset: true},
-		core.Due{Reset: true},
-		core.Penalties{Reset: true},
+		core.ServerUpdate{Reset: true, Put: map[string]record.Server{heartbeats: {Incarnation: "1"}}},
+		core.AgentSessionUpdate{Reset: true},
+		core.ObservationUpdate{Reset: true},
+		core.SuspicionUpdate{Reset: true},
+		core.DirectiveUpdate{Reset: true},
+		core.PauseUpdate{Reset: true},
+		core.AssignmentUpdate{Reset: true},
+		core.PendingFailbackUpdate{Reset: true},
+		core.PenaltyUpdate{Reset: true},
 	}
 	w.restart()
 	w.nodes = &v1alpha1.Presence{ObjectMeta: object(system, "nodes"), Spec: v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{
 		OnDead: v1alpha1.OnDeadPolicy{Mode: v1alpha1.OnDeadAdvise}, Failover: v1alpha1.NodeFailoverPolicy{Mode: mode},
 	}}}
-	w.take(core.Object{Presence: w.nodes})
+	w.take(core.ObjectUpdate{Presence: w.nodes})
 	for _, name := range nodeNames {
-		w.take(core.Object{Node: &corev1.Node{ObjectMeta: object("", name)}})
+		w.take(core.ObjectUpdate{Node: &corev1.Node{ObjectMeta: object("", name)}})
 		agent := &corev1.Pod{ObjectMeta: object(system, "agent-"+name), Spec: corev1.PodSpec{NodeName: name}}
 		agent.Labels = map[string]string{pods.ComponentLabel: pods.AgentComponent}
-		w.take(core.Object{Pod: agent})
+		w.take(core.ObjectUpdate{Pod: agent})
 		w.hear(name, true, wire.NodeAlive)
 		w.report(name, wire.KernelObserver(name), wire.Suspicion{State: wire.NodeSweep})
 	}
@@ -110,23 +110,23 @@ func object(namespace, name string) metav1.ObjectMeta {
 func (w *world) restart() {
 	w.core = core.New(core.Config{Installation: v1alpha1.Installation{Namespace: system}, DivertsInSlices: true}, w.now)
 	w.term++
-	for _, in := range append(slices.Clone(w.inputs), core.Lead{Term: w.term}) {
-		w.core.Take(w.now, in)
+	for _, in := range append(slices.Clone(w.inputs), core.LeadershipChange{Term: w.term}) {
+		w.core.Apply(w.now, in)
 	}
 	for _, fo := range w.api.Failovers {
-		w.core.Take(w.now, core.Object{Failover: fo})
+		w.core.Apply(w.now, core.ObjectUpdate{Failover: fo})
 	}
 }
 
 func (w *world) take(inputs ...core.Input) {
 	for _, in := range inputs {
 		w.inputs = append(w.inputs, in)
-		w.core.Take(w.now, in)
+		w.core.Apply(w.now, in)
 	}
 }
 
 func (w *world) report(about, by string, s wire.Suspicion) {
-	w.take(core.Suspicions{
+	w.take(core.SuspicionUpdate{
 		Put: map[record.SuspicionKey]record.Suspicion{{Node: about, Reporter: by}: {Suspicion: s, BootTime: 1}},
 	})
 }
@@ -144,7 +144,7 @@ func (w *world) hear(node string, beats bool, word wire.NodeState) {
 
 func (w *world) session(client string, online bool) {
 	key := record.SessionKey{Namespace: system, Presence: evidence.NodesPresence, Client: client + ":0"}
-	w.take(core.Beats{
+	w.take(core.AgentSessionUpdate{
 		Put: map[record.SessionKey]record.Session{key: {Server: heartbeats, Incarnation: "1", Offline: !online}},
 	})
 }
@@ -161,7 +161,7 @@ func (w *world) observe(node string, band wire.ProbeResult) {
 			}
 		}
 	}
-	w.take(core.Observations{Put: put})
+	w.take(core.ObservationUpdate{Put: put})
 }
 
 func (w *world) fail(word wire.NodeState, band wire.ProbeResult) {
@@ -180,7 +180,7 @@ func (w *world) powerOn() {
 
 func (w *world) presence(namespace, app string, probe v1alpha1.ProbeSpec, policy v1alpha1.FailoverPolicy) {
 	policy.ClientsPerSecond, policy.MinHealthy, policy.MaxServers = 500, intstr.FromString("50%"), intstr.FromString("10%")
-	w.take(core.Object{Presence: &v1alpha1.Presence{ObjectMeta: object(namespace, app), Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
+	w.take(core.ObjectUpdate{Presence: &v1alpha1.Presence{ObjectMeta: object(namespace, app), Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 		Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": app}}, Port: intstr.FromInt32(8080), Probe: probe,
 		Overload: v1alpha1.OverloadSpec{Observers: 2}, Failover: policy,
 	}}}})
@@ -207,7 +207,7 @@ func (w *world) pod(namespace, app string, n int, node string, changes ...func(*
 		change(p)
 	}
 	w.pods[p.Name] = p
-	w.take(core.Object{Pod: slim(p)})
+	w.take(core.ObjectUpdate{Pod: slim(p)})
 	w.syncSlices()
 }
 
@@ -217,7 +217,7 @@ func slim[T any](o *T) *T {
 }
 
 func (w *world) deletePod(name string) {
-	w.take(core.Object{Pod: w.pods[name], Deleted: true})
+	w.take(core.ObjectUpdate{Pod: w.pods[name], Deleted: true})
 	delete(w.pods, name)
 	w.syncSlices()
 }
@@ -241,7 +241,7 @@ func (w *world) service(name string, selector map[string]string, changes ...func
 		change(s)
 	}
 	w.services[name] = s
-	w.take(core.Object{Service: slim(s)})
+	w.take(core.ObjectUpdate{Service: slim(s)})
 	w.syncSlices()
 }
 
@@ -262,20 +262,20 @@ func (w *world) syncSlices() {
 			}
 		}
 		w.slices[name] = webhook.MarkOutOfService(slice, system)
-		w.take(core.Slice{Slice: w.slices[name]})
+		w.take(core.EndpointSliceUpdate{Slice: w.slices[name]})
 	}
 }
 
 // pass lets time pass. The core is then replaced by a copy, as a recording would restore it.
 func (w *world) pass(d time.Duration) {
 	for end := w.now.Add(d); w.now.Before(end); w.now = w.now.Add(tick) {
-		if w.now.UnixNano()%int64(core.LeasesEvery) == 0 {
+		if w.now.UnixNano()%int64(core.LeasePollInterval) == 0 {
 			if w.renewing {
 				w.renewed = w.now.Truncate(10 * time.Second)
 			}
-			w.core.Take(w.now, core.Lease{KubeletLease: evidence.KubeletLease{Node: victim, RenewTime: w.renewed, ReadStartedAt: w.now}})
+			w.core.Apply(w.now, core.LeaseUpdate{KubeletLease: evidence.KubeletLease{Node: victim, RenewTime: w.renewed, ReadStartedAt: w.now}})
 		}
-		if !w.core.Due().After(w.now) {
+		if !w.core.NextDecisionAt().After(w.now) {
 			for _, e := range w.core.Decide(w.now, 0).Start {
 				w.carryOut(e)
 			}
@@ -283,7 +283,7 @@ func (w *world) pass(d time.Duration) {
 	}
 	var recording bytes.Buffer
 	var first struct{ Snapshot json.RawMessage }
-	err := errors.Join(core.NewRecorder(&recording).Begin(w.now, w.core.Snapshot()), json.Unmarshal(recording.Bytes(), &first))
+	err := errors.Join(core.NewRecorder(&recording).WriteHeader(w.now, w.core.Snapshot()), json.Unmarshal(recording.Bytes(), &first))
 	if err == nil {
 		w.core, err = core.Restore(first.Snapshot)
 	}
@@ -311,9 +311,9 @@ func (w *world) carryOut(e effect.Effect) {
 	case effect.WritePresenceStatus:
 		w.statuses[e.Presence.Name] = e.Status
 	}
-	w.core.Take(w.now, core.Done{Result: result})
+	w.core.Apply(w.now, core.EffectDone{Result: result})
 	if result.Failover != nil {
-		w.core.Take(w.now, core.Object{Failover: result.Failover})
+		w.core.Apply(w.now, core.ObjectUpdate{Failover: result.Failover})
 	}
 }
 

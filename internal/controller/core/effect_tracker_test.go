@@ -19,7 +19,7 @@ func dead(n int32) effect.Effect {
 }
 
 func TestStatusOfPresenceWaitsOnlyForFailovers(t *testing.T) {
-	start, _, _ := agenda{}.plan(benchStart, []effect.Effect{
+	start, _, _ := effectTracker{}.diff(benchStart, []effect.Effect{
 		effect.PutCheckpoint{Server: "im/a", Penalty: &record.FlapPenalty{}}, effect.SetNodeCondition{Node: "node-1"}, dead(1),
 		effect.StateChanged{Server: "im/a"}, effect.SetAcceptingLabel{Server: "im/a"}, effect.PutDirective{Server: "im/a"},
 	})
@@ -34,11 +34,11 @@ func TestStatusOfPresenceWaitsOnlyForFailovers(t *testing.T) {
 }
 
 func TestStatusIsWrittenWhileItGoesOnChanging(t *testing.T) {
-	a, now := agenda{}, benchStart
+	a, now := effectTracker{}, benchStart
 	var writing effect.Effect
 	written := 0
 	for i := range 100 { // each write takes as long as ten changes
-		start, stop, _ := a.plan(now, []effect.Effect{dead(int32(i))})
+		start, stop, _ := a.diff(now, []effect.Effect{dead(int32(i))})
 		if len(stop) > 0 {
 			t.Fatalf("change %d stops the write before it", i)
 		}
@@ -46,12 +46,12 @@ func TestStatusIsWrittenWhileItGoesOnChanging(t *testing.T) {
 			writing = start[0]
 		}
 		if i%10 == 9 {
-			a.ended(now, effect.Result{Effect: effect.Envelope{Effect: writing}})
+			a.handleResult(now, effect.Result{Effect: effect.Envelope{Effect: writing}})
 			written++
 		}
 		now = now.Add(20 * time.Millisecond)
 	}
-	if start, _, _ := a.plan(now, []effect.Effect{dead(99)}); written != 10 || len(start) != 1 {
+	if start, _, _ := a.diff(now, []effect.Effect{dead(99)}); written != 10 || len(start) != 1 {
 		t.Errorf("after %d writes, the last change begins %d more, want 10 and 1", written, len(start))
 	}
 }

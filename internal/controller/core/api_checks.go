@@ -1,0 +1,120 @@
+package core
+
+import (
+	"maps"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
+)
+
+// These are permissions that not every installation gives to the controller.
+var (
+	evictPodsPermission  = effect.CheckPermission{Verb: "create", Resource: "pods", Subresource: "eviction"}
+	podStatusPermission  = effect.CheckPermission{Verb: "patch", Resource: "pods", Subresource: "status"}
+	patchNodesPermission = effect.CheckPermission{Verb: "patch", Resource: "nodes"}
+	nodeStatusPermission = effect.CheckPermission{Verb: "patch", Resource: "nodes", Subresource: "status"}
+)
+
+// permissionTTL is how long the result of a permission check is valid.
+const permissionTTL = 30 * time.Second
+
+// permissionCache holds the results of permission checks.
+type permissionCache map[effect.CheckPermission]permissionEntry
+
+type permissionEntry struct {
+	checkedAt time.Time `snapshot:"asked"` // zero forces a new check
+	allowed   bool      `snapshot:"allowed"`
+}
+
+// checkAllowed reports whether the controller is known to have a permission. If the last result has expired,
+// it adds a new check to wanted.
+func (r permissionCache) checkAllowed(now time.Time, q effect.CheckPermission, wanted *[]effect.Effect) bool {
+	if now.Sub(r[q].checkedAt) >= permissionTTL {
+		*wanted = append(*wanted, q)
+	}
+	return r[q].allowed
+}
+
+// isDenied reports whether the controller is known to lack a permission.
+func (r permissionCache) isDenied(q effect.CheckPermission) bool {
+	entry, known := r[q]
+	return known && !entry.allowed
+}
+
+func (r permissionCache) handleResult(now time.Time, q effect.CheckPermission, a effect.Result) {
+	if !a.Failed() {
+		r[q] = permissionEntry{checkedAt: now, allowed: a.Confirmed}
+	}
+}
+
+// invalidateIfForbidden makes the controller ask for a permission again after the API server has refused a change.
+func (r permissionCache) invalidateIfForbidden(q effect.CheckPermission, a effect.Result) {
+	if entry, known := r[q]; known && a.Forbidden {
+		r[q] = permissionEntry{allowed: entry.allowed}
+	}
+}
+
+const (
+	// selectorTTL is how long a mutable selector of a workload is cached. selectorRetryInterval is the time
+	// until another attempt if the controller isn't allowed to read the workload.
+	selectorTTL           = 5 * time.Minute
+	selectorRetryInterval = 15 * time.Second
+)
+
+// selectorCache records which workloads would lose a pod whose label AcceptingLabel changes.
+type selectorCache map[types.UID]selectorEntry
+
+type selectorEntry struct {
+	requiresLabel bool      `snapshot:"binds"`
+	expiresAt     time.Time `snapshot:"until"` // zero means never
+}
+
+// refreshEffects returns the effects that read the selectors of workloads.
+func (w selectorCache) refreshEffects(now time.Time, inventory *cluster.Inventory) (wanted []effect.Effect) {
+	maps.DeleteFunc(w, func(uid types.UID, _ selectorEntry) bool { _, exists := inventory.Workloads[uid]; return !exists })
+	for uid, workload := range inventory.Workloads {
+		if entry, known := w[uid]; !known || !entry.expiresAt.IsZero() && !now.Before(entry.expiresAt) {
+			wanted = append(wanted, effect.ReadWorkloadSelector{Workload: workload})
+		}
+	}
+	return wanted
+}
+
+// handleResult applies the selector of a workload. If it can't be read, the controller assumes that the
+// workload loses no pods. Only few custom workloads could lose one, because their operators choose the
+// selectors.
+func (w selectorCache) handleResult(now time.Time, request effect.ReadWorkloadSelector, a effect.Result) {
+	switch {
+	case a.Permanent:
+		w[request.UID] = selectorEntry{requiresLabel: w[request.UID].requiresLabel, expiresAt: now.Add(selectorRetryInterval)}
+	case a.Failed():
+	case a.SelectorImmutable:
+		w[request.UID] = selectorEntry{requiresLabel: a.Confirmed}
+	default:
+		w[request.UID] = selectorEntry{requiresLabel: a.Confirmed, expiresAt: now.Add(selectorTTL)}
+	}
+}
+
+// RequiresLabel reports whether a workload would lose a pod whose label changes. isKnown is false until its
+// selector has been read.
+func (w selectorCache) RequiresLabel(uid types.UID) (binds, read bool) {
+	is, known := w[uid]
+	return is.requiresLabel, known
+}
+
+// workloadsRequiringLabel returns the workloads that would lose a pod whose label changes.
+func (w selectorCache) workloadsRequiringLabel() map[types.UID]bool {
+	var all map[types.UID]bool
+	for uid, entry := range w {
+		if entry.requiresLabel {
+			if all == nil {
+				all = map[types.UID]bool{}
+			}
+			all[uid] = true
+		}
+	}
+	return all
+}

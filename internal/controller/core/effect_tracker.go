@@ -1,0 +1,128 @@
+package core
+
+import (
+	"cmp"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+// effectRepeatDelay is how long a watch may take to show a change that this controller has made. Until then, the
+// controller doesn't repeat the change. It also waits this long before it repeats a failed effect.
+const effectRepeatDelay = 2 * time.Second
+
+// effectTracker remembers which effects are in progress, by key. So the rest of the package can request the
+// same effect in every decision until it is no longer needed.
+type effectTracker map[string]*trackedEffect
+
+type trackedEffect struct {
+	effect effect.Effect `snapshot:"of"`
+	// repeatAfter is when the same effect may begin again. It is zero while the effect is in progress.
+	repeatAfter time.Time `snapshot:"until"`
+	stopped     bool      `snapshot:"stopped"`
+}
+
+// diff compares the wanted effects with those in progress. It returns the effects to start, and the keys of
+// those to stop. Effects that have just ended must wait: nextRepeatAt is when the first of them may begin
+// again.
+func (a effectTracker) diff(now time.Time, wanted []effect.Effect) (start []effect.Effect, stop []string, nextRepeatAt time.Time) {
+	wantedKeys := make(map[string]bool, len(wanted))
+	for _, e := range wanted {
+		if isNotification(e) {
+			start = append(start, e)
+			continue
+		}
+		k := e.Key()
+		if wantedKeys[k] {
+			continue
+		}
+		wantedKeys[k] = true
+		j := a[k]
+		switch {
+		case j == nil, !j.repeatAfter.IsZero() && (!now.Before(j.repeatAfter) || !reflect.DeepEqual(j.effect, e)):
+			a[k] = &trackedEffect{effect: e}
+			start = append(start, e)
+		case !j.repeatAfter.IsZero():
+			nextRepeatAt = timing.Earliest(nextRepeatAt, j.repeatAfter)
+		case !j.stopped && !reflect.DeepEqual(j.effect, e) && !isStatusWrite(e): // the new effect begins when the old one has ended
+			j.stopped = true
+			stop = append(stop, k)
+		}
+	}
+	for k, j := range a {
+		switch {
+		case wantedKeys[k]:
+		case j.repeatAfter.IsZero() && !j.stopped:
+			j.stopped = true
+			stop = append(stop, k)
+		case !j.repeatAfter.IsZero() && !now.Before(j.repeatAfter):
+			delete(a, k)
+		}
+	}
+	slices.SortStableFunc(start, func(a, b effect.Effect) int {
+		return cmp.Or(cmp.Compare(effectPriority(a), effectPriority(b)), cmp.Compare(a.Key(), b.Key()))
+	})
+	slices.Sort(stop)
+	return start, stop, nextRepeatAt
+}
+
+// handleResult records that an effect has ended.
+func (a effectTracker) handleResult(now time.Time, r effect.Result) {
+	j := a[r.Effect.Key()]
+	if j == nil {
+		return
+	}
+	if j.stopped || !r.Failed() && hasCompleteResult(r.Effect.Effect) {
+		delete(a, r.Effect.Key())
+		return
+	}
+	j.repeatAfter = now.Add(effectRepeatDelay)
+}
+
+// isStatusWrite reports whether an effect writes a status. Such an effect isn't stopped if the status changes
+// again in the meantime. While a zone fails, a status changes faster than the API server answers, so the
+// condition Frozen would only be written after the last change.
+func isStatusWrite(e effect.Effect) bool {
+	switch e.(type) {
+	case effect.WritePresenceStatus, effect.WriteFailoverStatus:
+		return true
+	}
+	return false
+}
+
+// effectPriority orders effects that begin together, the lowest value first. First come the effects that
+// clients of a failed server wait for. The status of a Presence shows whether failover is stopped, so it
+// comes before hundreds of other changes that are each about one server or node.
+func effectPriority(e effect.Effect) int {
+	switch e.(type) {
+	case effect.CreateFailover, effect.PutDirective, effect.SetAcceptingLabel, effect.SetReadinessGate, effect.SetOutOfService:
+		return 0
+	case effect.WritePresenceStatus:
+		return 1
+	}
+	return 2
+}
+
+// isNotification tells whether an effect only writes to the log or sends an Event. Such effects have no
+// result.
+func isNotification(e effect.Effect) bool {
+	switch e.(type) {
+	case effect.Event, effect.StateChanged:
+		return true
+	}
+	return false
+}
+
+// hasCompleteResult tells whether the result of an effect contains everything that the controller needs. After
+// other effects, it waits until a watch shows the change.
+func hasCompleteResult(e effect.Effect) bool {
+	switch e.(type) {
+	case effect.CreateFailover, effect.WriteFailoverStatus, effect.WritePresenceStatus, effect.CountSessions, effect.ListServerInstances, effect.ExpireOrphans,
+		effect.CheckPermission, effect.ReadWorkloadSelector, effect.TestAdmission:
+		return true
+	}
+	return false
+}
