@@ -39,7 +39,7 @@ const waitTimeout = 30 * time.Second
 func TestClusterFollowsNodesPodsAndPresences(t *testing.T) {
 	t.Parallel()
 	cp := controlplane.ForTest(t)
-	namespace := cp.Namespace(t, "agent")
+	namespace := cp.CreateNamespace(t, "agent")
 	all := runtime.NewScheme()
 	for _, add := range []func(*runtime.Scheme) error{scheme.AddToScheme, v1alpha1.AddToScheme} {
 		if err := add(all); err != nil {
@@ -161,7 +161,7 @@ type secretFixture struct {
 func newSecretFixture(t *testing.T) *secretFixture {
 	t.Helper()
 	cp := controlplane.ForTest(t)
-	namespace := cp.Namespace(t, "secrets")
+	namespace := cp.CreateNamespace(t, "secrets")
 	api, err := client.New(cp.AdminConfig(), client.Options{Scheme: scheme.Scheme})
 	if err != nil {
 		t.Fatal(err)

@@ -43,7 +43,7 @@ func ackTimeout(t testing.TB) time.Duration {
 // clientFleet is a group of simulated clients, with their events.
 type clientFleet struct {
 	*crowd.Crowd
-	site *servers.Site
+	site *servers.Cluster
 	t    *testing.T
 
 	mu     sync.Mutex
@@ -51,7 +51,7 @@ type clientFleet struct {
 }
 
 // startFleet starts simulated clients and waits until all are connected.
-func startFleet(t *testing.T, s *servers.Site) *clientFleet {
+func startFleet(t *testing.T, s *servers.Cluster) *clientFleet {
 	t.Helper()
 	p := &clientFleet{site: s, t: t}
 	c, err := crowd.New(crowd.Config{
@@ -171,11 +171,11 @@ func TestClientLeavesFaultyServer(t *testing.T) {
 	t.Parallel()
 	for _, fault := range []struct {
 		name, reasons string
-		begin         func(*testing.T, *servers.Site)
+		begin         func(*testing.T, *servers.Cluster)
 	}{
-		{"stopped", "late", func(_ *testing.T, s *servers.Site) { s.Servers[0].Stop() }},
-		{"killed", "broken", func(_ *testing.T, s *servers.Site) { s.Servers[0].Kill() }},
-		{"slow", "late", func(t *testing.T, s *servers.Site) { s.Servers[0].Delay(2 * ackTimeout(t)) }},
+		{"stopped", "late", func(_ *testing.T, s *servers.Cluster) { s.Servers[0].Pause() }},
+		{"killed", "broken", func(_ *testing.T, s *servers.Cluster) { s.Servers[0].Kill() }},
+		{"slow", "late", func(t *testing.T, s *servers.Cluster) { s.Servers[0].SetAnswerDelay(2 * ackTimeout(t)) }},
 		{"draining", "directed", drainFirstServer},
 	} {
 		t.Run(fault.name, func(t *testing.T) {
@@ -190,7 +190,7 @@ func TestClientLeavesFaultyServer(t *testing.T) {
 }
 
 // drainFirstServer moves all clients from the first server to the last one.
-func drainFirstServer(t *testing.T, s *servers.Site) {
+func drainFirstServer(t *testing.T, s *servers.Cluster) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -210,7 +210,7 @@ func TestClientStaysOnSlightlySlowServer(t *testing.T) {
 	t.Parallel()
 	s := servers.Start(t, servers.Config{Servers: 2})
 	p := startFleet(t, s)
-	s.Servers[0].Delay(ackTimeout(t) / 8)
+	s.Servers[0].SetAnswerDelay(ackTimeout(t) / 8)
 	<-time.After(faultInterval + 2*time.Second)
 	if got := p.Snapshot(); got.Moves != 0 {
 		t.Errorf("%+v", got)
@@ -319,7 +319,7 @@ func TestWatchSurvivesServerFailures(t *testing.T) {
 		return at != "" && at != name
 	})
 	_, name = ann.Server()
-	s.Recorded(t, "ann", name)
+	s.WaitForSession(t, "ann", name)
 	if err := ann.Close(); err != nil {
 		t.Error(err)
 	}

@@ -54,10 +54,10 @@ func BenchmarkLeaving(b *testing.B) {
 	for _, test := range []struct {
 		name         string
 		connectRates []float64
-		leave        func(*testing.B, *servers.Site)
+		leave        func(*testing.B, *servers.Cluster)
 	}{
-		{"stopped", []float64{0, benchMoveRate / 2, benchMoveRate / 2}, func(_ *testing.B, s *servers.Site) { s.Servers[0].Stop() }},
-		{"drained", nil, func(b *testing.B, s *servers.Site) {
+		{"stopped", []float64{0, benchMoveRate / 2, benchMoveRate / 2}, func(_ *testing.B, s *servers.Cluster) { s.Servers[0].Pause() }},
+		{"drained", nil, func(b *testing.B, s *servers.Cluster) {
 			ctx, cancel := context.WithTimeout(b.Context(), time.Minute)
 			defer cancel()
 			leader, err := s.Store.Campaign(ctx, "test")
@@ -82,7 +82,7 @@ func BenchmarkLeaving(b *testing.B) {
 	}
 }
 
-func runLeavingBenchmark(b *testing.B, s *servers.Site, name string, leave func(*testing.B, *servers.Site)) {
+func runLeavingBenchmark(b *testing.B, s *servers.Cluster, name string, leave func(*testing.B, *servers.Cluster)) {
 	registry := prometheus.NewRegistry()
 	var a moveCounter
 	before := residentBytes(b)

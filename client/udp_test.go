@@ -22,7 +22,7 @@ import (
 )
 
 // startTLSServers starts servers with TLS and UDP, and returns the TLS configuration of their clients.
-func startTLSServers(t *testing.T, count int) (*servers.Site, *tls.Config) {
+func startTLSServers(t *testing.T, count int) (*servers.Cluster, *tls.Config) {
 	t.Helper()
 	dir := t.TempDir()
 	cert, key, ca := filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.key"), filepath.Join(dir, "ca.crt")
@@ -149,7 +149,7 @@ func waitForEvent(t *testing.T, events <-chan client.Event, kind client.Kind) cl
 }
 
 // waitUntilOffline waits until the store says that a client is offline.
-func waitUntilOffline(t *testing.T, s *servers.Site, member string) {
+func waitUntilOffline(t *testing.T, s *servers.Cluster, member string) {
 	t.Helper()
 	harness.Eventually(t, member+" is offline", func() bool {
 		got, err := s.Store.ReadSessions(t.Context(), []record.SessionKey{{Namespace: "im", Presence: "android", Client: member}})
@@ -165,7 +165,7 @@ func TestUDPHeartbeatsReplaceConnection(t *testing.T) {
 	w.waitUntilUDPOnly(t)
 	before := w.datagramsReceived.Load()
 	harness.Eventually(t, "four more heartbeats are answered", func() bool { return w.datagramsReceived.Load() >= before+4 })
-	s.Recorded(t, "c", s.Servers[0].Name)
+	s.WaitForSession(t, "c", s.Servers[0].Name)
 	if waitForEvent(t, events, client.Connected); len(events) != 0 {
 		t.Errorf("got the unexpected event %+v", <-events)
 	}
@@ -223,9 +223,9 @@ func TestUDPClientLeavesFailedServer(t *testing.T) {
 		name string
 		do   func(*servers.Server)
 	}{
-		{"stopped", (*servers.Server).Stop},
+		{"stopped", (*servers.Server).Pause},
 		{"killed", (*servers.Server).Kill},
-		{"slow", func(s *servers.Server) { s.Delay(time.Minute) }},
+		{"slow", func(s *servers.Server) { s.SetAnswerDelay(time.Minute) }},
 	} {
 		t.Run(fault.name, func(t *testing.T) {
 			t.Parallel()
@@ -238,7 +238,7 @@ func TestUDPClientLeavesFailedServer(t *testing.T) {
 			if at.Server == other.Name {
 				old, other = other, old
 			}
-			s.Recorded(t, "c", old.Name)
+			s.WaitForSession(t, "c", old.Name)
 			startedAt := time.Now()
 			fault.do(old)
 			e := waitForEvent(t, events, client.Moved)
@@ -247,7 +247,7 @@ func TestUDPClientLeavesFailedServer(t *testing.T) {
 				t.Errorf("got event %+v, want a move to %s with the reason broken", e, other.Name)
 			}
 			w.waitUntilUDPOnly(t)
-			s.Recorded(t, "c", other.Name)
+			s.WaitForSession(t, "c", other.Name)
 		})
 	}
 }
@@ -259,7 +259,7 @@ func TestUDPClientMovesOffDrainedServer(t *testing.T) {
 	_, events := dialUDPClient(t, config, &w, "c", s.Addresses()[:1])
 	waitForEvent(t, events, client.Connected)
 	w.waitUntilUDPOnly(t)
-	s.Recorded(t, "c", s.Servers[0].Name)
+	s.WaitForSession(t, "c", s.Servers[0].Name)
 	leader, err := s.Store.Campaign(t.Context(), "test")
 	if err != nil {
 		t.Fatal(err)
@@ -275,7 +275,7 @@ func TestUDPClientMovesOffDrainedServer(t *testing.T) {
 	if e := waitForEvent(t, events, client.Moved); e.Server != to.Name || e.Reason != "directed" {
 		t.Errorf("got event %+v, want a directed move to %s", e, to.Name)
 	}
-	s.Recorded(t, "c", to.Name)
+	s.WaitForSession(t, "c", to.Name)
 }
 
 func TestUDPClientReconnectsForAttributesAndWatches(t *testing.T) {
@@ -336,7 +336,7 @@ func TestUDPClientReconnectsAfterSessionLoss(t *testing.T) {
 		t.Errorf("got event %+v, want ErrForgotten", e)
 	}
 	w.waitUntilUDPOnly(t)
-	s.Recorded(t, "c", s.Servers[0].Name)
+	s.WaitForSession(t, "c", s.Servers[0].Name)
 }
 
 func TestUDPNeedsTLS(t *testing.T) {

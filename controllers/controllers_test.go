@@ -72,7 +72,7 @@ func TestHungServerLosesClientsAndGetsThemBack(t *testing.T) {
 	if fo.Status.Pending != 0 || fo.Status.Moved != 100 || fo.Status.CompletedAt == nil {
 		t.Errorf("at the end its status is %+v", fo.Status)
 	}
-	wait := exec.CommandContext(t.Context(), w.controlPlane.Kubectl(), "--kubeconfig", w.controlPlane.AdminKubeconfig(), "-n", w.namespace,
+	wait := exec.CommandContext(t.Context(), w.controlPlane.KubectlPath(), "--kubeconfig", w.controlPlane.AdminKubeconfig(), "-n", w.namespace,
 		"wait", "--for=condition=Succeeded", "--timeout=60s", "failover/"+fo.Name)
 	if out, err := wait.CombinedOutput(); err != nil {
 		t.Errorf("kubectl wait: %v: %s", err, out)

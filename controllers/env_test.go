@@ -73,7 +73,7 @@ func newTestEnvWithZones(t *testing.T, servers int, zones ...string) *testEnv {
 	t.Helper()
 	cp := controlplane.ForTest(t)
 	w := &testEnv{
-		t: t, controlPlane: cp, namespace: cp.Namespace(t, "rollcall"), etcd: storetest.Start(t),
+		t: t, controlPlane: cp, namespace: cp.CreateNamespace(t, "rollcall"), etcd: storetest.Start(t),
 		agentBootTime: time.Now().UnixNano(), reportsByNode: map[string]wire.AgentReport{}, serversByPod: map[string]*fakeServer{},
 		directives: map[string]record.Directive{}, directivesChanged: make(chan struct{}),
 	}
@@ -166,7 +166,7 @@ func (w *testEnv) currentDirective(pod string) *record.Directive {
 // waitForDirective waits for a directive for a server. It also returns when the directive arrived.
 func (w *testEnv) waitForDirective(pod string) (record.Directive, time.Time) {
 	w.t.Helper()
-	deadline := time.After(harness.Patience)
+	deadline := time.After(harness.WaitTimeout)
 	for {
 		w.mu.Lock()
 		d, ok := w.directives[w.namespace+"/"+pod]
@@ -178,7 +178,7 @@ func (w *testEnv) waitForDirective(pod string) (record.Directive, time.Time) {
 		select {
 		case <-changed:
 		case <-deadline:
-			w.t.Fatalf("%s got no directive within %v", pod, harness.Patience)
+			w.t.Fatalf("%s got no directive within %v", pod, harness.WaitTimeout)
 		}
 	}
 }

@@ -49,8 +49,8 @@ func (w *testEnv) startSecondInstallation(namespace string) *Controllers {
 func TestTwoInstallationsDoNotDisturbEachOther(t *testing.T) {
 	w := newTestEnv(t, 3)
 	ours := w.createServersPresence(v1alpha1.ModeAutomatic) // It has no label, so it belongs to the default installation.
-	other := w.controlPlane.Namespace(t, "rollcall-b")
-	tenant := w.controlPlane.Namespace(t, "tenant")
+	other := w.controlPlane.CreateNamespace(t, "rollcall-b")
+	tenant := w.controlPlane.CreateNamespace(t, "tenant")
 	t.Cleanup(func() {
 		for _, namespace := range []string{other, tenant} {
 			for _, o := range []client.Object{&v1alpha1.Presence{}, &v1alpha1.Failover{}} {

@@ -41,7 +41,7 @@ func TestRefusedPresencesSayWhy(t *testing.T) {
 	younger := w.getPresence("servers").DeepCopy()
 	younger.ObjectMeta = metav1.ObjectMeta{Namespace: w.namespace, Name: "servers-too"}
 	elsewhere := &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: w.controlPlane.Namespace(t, "tenant"), Name: "nodes"},
+		ObjectMeta: metav1.ObjectMeta{Namespace: w.controlPlane.CreateNamespace(t, "tenant"), Name: "nodes"},
 		Spec:       v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{}},
 	}
 	w.create(younger)

@@ -72,7 +72,7 @@ func testLogger(t testing.TB) *slog.Logger {
 }
 
 // testTimeout is how long any step of a test may take on a busy machine.
-const testTimeout = harness.Patience
+const testTimeout = harness.WaitTimeout
 
 func openStore(t testing.TB, endpoints []string) *store.Store {
 	t.Helper()

@@ -22,7 +22,7 @@ import (
 func TestClusterFindsServersOnNodeAndObservers(t *testing.T) {
 	t.Parallel()
 	cp := controlplane.ForTest(t)
-	shop, installation := cp.Namespace(t, "sampler-shop"), cp.Namespace(t, "sampler")
+	shop, installation := cp.CreateNamespace(t, "sampler-shop"), cp.CreateNamespace(t, "sampler")
 	k, err := NewCluster(cp.AdminConfig(), v1alpha1.Installation{Namespace: installation, LabelledOnly: true}, "sampler-here")
 	if err != nil {
 		t.Fatal(err)

@@ -89,7 +89,7 @@ func TestOnlyPodsOutOfServiceAreSevered(t *testing.T) {
 func TestSeveringWaitsUntilNoServiceRoutesToPod(t *testing.T) {
 	t.Parallel()
 	cp := controlplane.ForTest(t)
-	installation := cp.Namespace(t, "sever")
+	installation := cp.CreateNamespace(t, "sever")
 	cfg := Config{RestConfig: cp.AdminConfig(), Node: "here", Namespace: installation, Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry()}
 	if err := cfg.validate(); err != nil {
 		t.Fatal(err)

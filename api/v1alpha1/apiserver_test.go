@@ -36,7 +36,7 @@ func newAPI(t *testing.T) api {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return api{Client: c, plane: plane, namespace: plane.Namespace(t, "api")}
+	return api{Client: c, plane: plane, namespace: plane.CreateNamespace(t, "api")}
 }
 
 // object returns a Presence or Failover with a spec in YAML. Without a name, the API server chooses

@@ -32,7 +32,7 @@ func TestModeOffNeedsNoQuotesInYAML(t *testing.T) {
 	a := newAPI(t)
 	home := t.TempDir() // kubectl keeps there what it knows about the API server
 	run := func(input string, args ...string) (string, error) {
-		cmd := exec.CommandContext(t.Context(), a.plane.Kubectl(), append(args, "--kubeconfig", a.plane.AdminKubeconfig(), "-n", a.namespace)...)
+		cmd := exec.CommandContext(t.Context(), a.plane.KubectlPath(), append(args, "--kubeconfig", a.plane.AdminKubeconfig(), "-n", a.namespace)...)
 		cmd.Stdin = strings.NewReader(input)
 		cmd.Env = append(os.Environ(), "HOME="+home)
 		out, err := cmd.CombinedOutput()

@@ -20,7 +20,7 @@ var age = regexp.MustCompile(`\d+s$`)
 func (a api) kubectl(t *testing.T, args ...string) string {
 	t.Helper()
 	args = append([]string{"--kubeconfig", a.plane.AdminKubeconfig(), "--namespace", a.namespace}, args...)
-	out, err := exec.CommandContext(t.Context(), a.plane.Kubectl(), args...).CombinedOutput()
+	out, err := exec.CommandContext(t.Context(), a.plane.KubectlPath(), args...).CombinedOutput()
 	if err != nil {
 		t.Fatalf("kubectl %s: %v\n%s", strings.Join(args, " "), err, out)
 	}

@@ -21,13 +21,13 @@ type (
 	// Config configures a Site.
 	Config = servers.Config
 	// Site is a group of servers with their etcd.
-	Site = servers.Site
+	Site = servers.Cluster
 	// Server is one server process.
 	Server = servers.Server
 )
 
 // Main must be called first in TestMain.
-func Main() { servers.Serve() }
+func Main() { servers.ServeIfChildProcess() }
 
 // Start runs servers until the test ends.
 func Start(t testing.TB, c Config) *Site { t.Helper(); return servers.Start(t, c) }

@@ -26,5 +26,5 @@ func TestClientConnectsToTestServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	s.Recorded(t, "phone", s.Servers[0].Name)
+	s.WaitForSession(t, "phone", s.Servers[0].Name)
 }

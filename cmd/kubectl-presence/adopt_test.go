@@ -273,7 +273,7 @@ func TestAdoptSkipsRecreatedPods(t *testing.T) {
 
 func TestAdoptNamesMissingPermissions(t *testing.T) {
 	w := newAdoptEnv(t)
-	bob, err := w.controlPlane.Kubeconfig("bob")
+	bob, err := w.controlPlane.WriteKubeconfig("bob")
 	if err != nil {
 		t.Fatal(err)
 	}

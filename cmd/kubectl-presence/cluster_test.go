@@ -39,7 +39,7 @@ type testEnv struct {
 func newTestEnv(t *testing.T) *testEnv {
 	t.Helper()
 	cp := controlplane.ForTest(t)
-	w := &testEnv{t: t, controlPlane: cp, namespace: cp.Namespace(t, "im"), systemNamespace: cp.Namespace(t, "system"), fixedNow: time.Now()}
+	w := &testEnv{t: t, controlPlane: cp, namespace: cp.CreateNamespace(t, "im"), systemNamespace: cp.CreateNamespace(t, "system"), fixedNow: time.Now()}
 	scheme := runtime.NewScheme()
 	for _, add := range []func(*runtime.Scheme) error{corev1.AddToScheme, appsv1.AddToScheme, v1alpha1.AddToScheme} {
 		if err := add(scheme); err != nil {
@@ -354,7 +354,7 @@ func TestDrainWaitsUntilFailoverEnds(t *testing.T) {
 
 func TestCommandsNameMissingPermissions(t *testing.T) {
 	w := newTestEnv(t)
-	bob, err := w.controlPlane.Kubeconfig("bob")
+	bob, err := w.controlPlane.WriteKubeconfig("bob")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -35,7 +35,7 @@ func (w *testEnv) newUIHandler(kubeconfig, server string) *uiHandler {
 func TestThePageNamesMissingPermissionsAndShowsTheRest(t *testing.T) {
 	w := newTestEnv(t)
 	w.createPresence("servers", map[string]string{"app": "broker"})
-	bob, err := w.controlPlane.Kubeconfig("bob-of-" + w.namespace)
+	bob, err := w.controlPlane.WriteKubeconfig("bob-of-" + w.namespace)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -31,7 +31,7 @@ func newTestIssuer(t *testing.T, prefix string) *secretIssuer {
 		t.Fatal(err)
 	}
 	return &secretIssuer{
-		secrets: client.CoreV1().Secrets(cp.Namespace(t, prefix)), namePrefix: prefix, issueRSA: true, labels: map[string]string{"a": "b"},
+		secrets: client.CoreV1().Secrets(cp.CreateNamespace(t, prefix)), namePrefix: prefix, issueRSA: true, labels: map[string]string{"a": "b"},
 		log: slog.New(slog.DiscardHandler), now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC),
 	}
 }

@@ -67,7 +67,7 @@ func newFakeStatefulSet(t *testing.T) *fakeStatefulSet {
 		t.Fatal(err)
 	}
 	f := &fakeStatefulSet{
-		t: t, coreClient: client.CoreV1(), namespace: cp.Namespace(t, "etcd"), etcdBinary: filepath.Join(programs, "etcd"), dir: t.TempDir(),
+		t: t, coreClient: client.CoreV1(), namespace: cp.CreateNamespace(t, "etcd"), etcdBinary: filepath.Join(programs, "etcd"), dir: t.TempDir(),
 		spawner: process.NewSpawner(), ports: map[string][2]int{}, podsByName: map[string]*podHandle{},
 	}
 	if _, err := f.coreClient.ConfigMaps(f.namespace).Create(t.Context(), &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: pause.ConfigMap}}, metav1.CreateOptions{}); err != nil {

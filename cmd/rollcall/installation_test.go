@@ -19,7 +19,7 @@ import (
 // The test needs a real API server.
 func TestPresencesOfOtherInstallationsAreForeign(t *testing.T) {
 	cp := controlplane.ForTest(t)
-	namespace := cp.Namespace(t, "im")
+	namespace := cp.CreateNamespace(t, "im")
 	scheme := runtime.NewScheme()
 	if err := v1alpha1.AddToScheme(scheme); err != nil {
 		t.Fatal(err)

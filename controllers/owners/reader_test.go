@@ -49,7 +49,7 @@ func TestSelectorsOfAllWorkloadKindsAreRead(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	namespace := cp.Namespace(t, "owners")
+	namespace := cp.CreateNamespace(t, "owners")
 	restricted := newRestrictedReader(t, cp)
 	admin, err := NewReader(cp.AdminConfig())
 	if err != nil {

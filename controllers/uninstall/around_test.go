@@ -26,7 +26,7 @@ type fakeControllers struct {
 
 func startFakeControllers(t *testing.T, home string, existingConfigMaps ...string) *fakeControllers {
 	t.Helper()
-	c := &fakeControllers{testCluster: newTestCluster(t), namespace: controlplane.ForTest(t).Namespace(t, home), stopped: make(chan struct{}), result: make(chan error, 1)}
+	c := &fakeControllers{testCluster: newTestCluster(t), namespace: controlplane.ForTest(t).CreateNamespace(t, home), stopped: make(chan struct{}), result: make(chan error, 1)}
 	for _, name := range existingConfigMaps {
 		c.mustCreate(newConfigMap(c.namespace, name))
 	}

@@ -110,7 +110,7 @@ func newTestCluster(t *testing.T) testCluster {
 
 func TestUninstallRevertsOnlyOwnChanges(t *testing.T) {
 	c, config := newTestCluster(t), controlplane.ForTest(t).AdminConfig()
-	home, tenant, foreign := controlplane.ForTest(t).Namespace(t, "home"), controlplane.ForTest(t).Namespace(t, "tenant"), controlplane.ForTest(t).Namespace(t, "foreign")
+	home, tenant, foreign := controlplane.ForTest(t).CreateNamespace(t, "home"), controlplane.ForTest(t).CreateNamespace(t, "tenant"), controlplane.ForTest(t).CreateNamespace(t, "foreign")
 	controllers := &appsv1.Deployment{
 		ObjectMeta: metav1.ObjectMeta{Namespace: home, Name: "controllers"},
 		Spec: appsv1.DeploymentSpec{

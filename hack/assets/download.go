@@ -55,7 +55,7 @@ func downloadAssets(ctx context.Context, root string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if missing := assets.Missing(dir); len(missing) > 0 {
+	if missing := assets.MissingPrograms(dir); len(missing) > 0 {
 		return "", fmt.Errorf("the release in %s has no %s", dir, strings.Join(missing, " and no "))
 	}
 	return dir, nil

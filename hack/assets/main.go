@@ -33,7 +33,7 @@ func main() {
 }
 
 func run(ctx context.Context) (string, error) {
-	root, err := assets.Root()
+	root, err := assets.RepoRoot()
 	if err != nil {
 		return "", err
 	}
@@ -45,13 +45,13 @@ func run(ctx context.Context) (string, error) {
 
 	dir, err := assets.Find(root)
 	switch {
-	case err == nil && os.Getenv(assets.Env) != "":
-		logf("using %s, from %s", dir, assets.Env)
+	case err == nil && os.Getenv(assets.DirEnvVar) != "":
+		logf("using %s, from %s", dir, assets.DirEnvVar)
 		return dir, nil
 	case err == nil:
 		logf("using %s", dir)
 		return dir, nil
-	case !errors.Is(err, assets.ErrNone):
+	case !errors.Is(err, assets.ErrNotInstalled):
 		return "", err
 	}
 
@@ -80,12 +80,12 @@ func run(ctx context.Context) (string, error) {
 
 // findDirMissingOnlyEtcd returns a directory that has everything except etcd.
 func findDirMissingOnlyEtcd(root string) string {
-	dirs, err := assets.Installed(root)
+	dirs, err := assets.InstalledDirs(root)
 	if err != nil {
 		return ""
 	}
 	for _, dir := range dirs {
-		if strings.Join(assets.Missing(dir), " ") == "etcd" {
+		if strings.Join(assets.MissingPrograms(dir), " ") == "etcd" {
 			return dir
 		}
 	}

@@ -192,10 +192,10 @@ func (m usageMeter) takeSample(ctx context.Context) (r usageSample, err error) {
 	if r.etcdMetrics, err = scrapeEtcdMetrics(ctx, m.etcd); err != nil {
 		return r, err
 	}
-	if r.judgementCount, err = process.Metric(ctx, m.controller.address, "rollcall_judgement_seconds_count"); err != nil {
+	if r.judgementCount, err = process.ScrapeMetric(ctx, m.controller.address, "rollcall_judgement_seconds_count"); err != nil {
 		return r, err
 	}
-	r.judgementSeconds, err = process.Metric(ctx, m.controller.address, "rollcall_judgement_seconds_sum")
+	r.judgementSeconds, err = process.ScrapeMetric(ctx, m.controller.address, "rollcall_judgement_seconds_sum")
 	return r, err
 }
 

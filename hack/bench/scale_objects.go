@@ -82,7 +82,7 @@ type clusterObjects struct {
 }
 
 func createClusterObjects(ctx context.Context, plane *controlplane.ControlPlane, s clusterSize) (*clusterObjects, error) {
-	root, err := assets.Root()
+	root, err := assets.RepoRoot()
 	if err != nil {
 		return nil, err
 	}
@@ -171,7 +171,7 @@ func (o *clusterObjects) createPod(ctx context.Context, k podTemplate, nodeIndex
 			Containers: []corev1.Container{{Name: k.name, Image: k.name, Ports: []corev1.ContainerPort{k.port}}},
 		},
 	}
-	err := installation.Run(ctx, o.api, pod, k.podIP(nodeIndex))
+	err := installation.CreateRunningPod(ctx, o.api, pod, k.podIP(nodeIndex))
 	return probeTarget{
 		name: k.namespace + "/" + pod.Name, address: fmt.Sprintf("%s:%d", k.podIP(nodeIndex), k.port.ContainerPort), incarnation: string(pod.UID), nodeIndex: nodeIndex,
 	}, err

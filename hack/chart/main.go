@@ -32,7 +32,7 @@ func main() {
 }
 
 func run(ctx context.Context, check bool) error {
-	root, err := assets.Root()
+	root, err := assets.RepoRoot()
 	if err != nil {
 		return err
 	}

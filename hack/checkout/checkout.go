@@ -32,7 +32,7 @@ type Checkout struct {
 
 // Find describes the working tree that contains the current directory.
 func Find(ctx context.Context) (Checkout, error) {
-	root, err := assets.Root()
+	root, err := assets.RepoRoot()
 	if err != nil {
 		return Checkout{}, err
 	}

@@ -45,8 +45,8 @@ func startDemoCluster(ctx context.Context, o options) (*demoCluster, error) {
 	w.Installation, err = installation.Start(ctx, installation.Config{
 		Servers: serverCount, Agents: agentCount, Controllers: controllerCount, Capacity: 3 * o.clientCount,
 		Clients: v1alpha1.ClientsSpec{}, Binary: o.binaryPath,
-		Step:    func(what string) { w.printSetupStep("%s", what) },
-		Waiting: func(what string) { w.timeline.printEvent(time.Now(), "…", "waiting for %s", what) },
+		OnStep:    func(what string) { w.printSetupStep("%s", what) },
+		OnWaiting: func(what string) { w.timeline.printEvent(time.Now(), "…", "waiting for %s", what) },
 	})
 	if err == nil {
 		err = w.connectClients(ctx)
@@ -68,7 +68,7 @@ func (w *demoCluster) connectClients(ctx context.Context) error {
 		return err
 	}
 	return w.WaitFor(ctx, "every client to be connected, and counted", connectTimeout, func() bool {
-		return w.clients.totalClients() == w.options.clientCount && w.Counted(ctx) >= w.options.clientCount*99/100
+		return w.clients.totalClients() == w.options.clientCount && w.ClientCount(ctx) >= w.options.clientCount*99/100
 	})
 }
 
@@ -84,7 +84,7 @@ func (w *demoCluster) startSimulatedClients() error {
 	defer write.Close()
 	go w.clients.readEvents(read)
 	return w.Spawn("crowd", write, "crowd", "--count", strconv.Itoa(w.options.clientCount), "--presence", appNamespace+"/"+appPresence,
-		"--servers", strings.Join(w.Addresses(), ","), "--token-file", w.TokenFile(), "--interval", "5s", "--ack-timeout", "1s")
+		"--servers", strings.Join(w.ServerAddresses(), ","), "--token-file", w.TokenFile(), "--interval", "5s", "--ack-timeout", "1s")
 }
 
 func serverName(i int) string { return installation.ServerName(i) }

@@ -21,7 +21,7 @@ func (w *demoCluster) saveAndReplayRecording(ctx context.Context, name string) e
 		return err
 	}
 	defer file.Close()
-	if err := w.Recording(ctx, file); err != nil {
+	if err := w.DownloadRecording(ctx, file); err != nil {
 		return fmt.Errorf("recording: %w", err)
 	}
 	if _, err := file.Seek(0, io.SeekStart); err != nil {

@@ -33,7 +33,7 @@ const (
 func runScenario(ctx context.Context, w *demoCluster, o options) error {
 	w.printSetupStep("ready: %d clients on %d servers", w.clients.totalClients(), serverCount)
 	if !o.exitWhenDone {
-		page, err := w.Page(ctx, "")
+		page, err := w.StartUI(ctx, "")
 		if err != nil {
 			return err
 		}
@@ -85,8 +85,8 @@ func runScenario(ctx context.Context, w *demoCluster, o options) error {
 	}
 	printHeading("Look further (until Ctrl-C):")
 	fmt.Printf("  export KUBECONFIG=%s\n  kubectl get presence,failovers -A\n  kubectl describe failovers -n %s\n  ETCDCTL_ENDPOINTS=%s etcdctl get --prefix /rollcall/v1/servers/\n  ls %s/*.log\n",
-		w.Plane.AdminKubeconfig(), namespace, w.Etcd.Endpoint(), w.Dir())
-	fmt.Printf("(kubectl is %s, etcdctl is anybody's.)\n", w.Plane.Kubectl())
+		w.ControlPlane.AdminKubeconfig(), namespace, w.Etcd.Endpoint(), w.Dir())
+	fmt.Printf("(kubectl is %s, etcdctl is anybody's.)\n", w.ControlPlane.KubectlPath())
 	<-ctx.Done()
 	return ctx.Err()
 }
@@ -108,12 +108,12 @@ func (w *demoCluster) injectFault(ctx context.Context) error {
 	w.timeline.printEvent(at, "fault", "%s (%d clients): %s", name, w.results.AffectedClients, what)
 	switch w.options.fault {
 	case faultStop:
-		return w.Part(name).Pause()
+		return w.Process(name).Pause()
 	case faultKill:
 		w.Kill(name)
 		return nil
 	default:
-		return w.AnswerDelay(ctx, victimIndex, slowAnswerDelay)
+		return w.SetAnswerDelay(ctx, victimIndex, slowAnswerDelay)
 	}
 }
 
@@ -200,13 +200,13 @@ func (w *demoCluster) repairVictim(ctx context.Context, watcher *clusterWatcher)
 	switch w.options.fault {
 	case faultStop:
 		w.timeline.printEvent(at, "repair", "SIGCONT: it wakes up, and does not know how long it was away")
-		return at, w.Part(name).Resume()
+		return at, w.Process(name).Resume()
 	case faultKill:
 		w.timeline.printEvent(at, "repair", "restarted, as its kubelet would: another incarnation")
 		return at, w.StartServer(ctx, victimIndex)
 	default:
 		w.timeline.printEvent(at, "repair", "its answers are in time again")
-		return at, w.AnswerDelay(ctx, victimIndex, 0)
+		return at, w.SetAnswerDelay(ctx, victimIndex, 0)
 	}
 }
 

@@ -40,7 +40,7 @@ func main() {
 }
 
 func run(check bool) error {
-	root, err := assets.Root()
+	root, err := assets.RepoRoot()
 	if err != nil {
 		return err
 	}

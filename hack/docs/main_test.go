@@ -8,7 +8,7 @@ import (
 )
 
 func TestSectionsAreGeneratedFromSource(t *testing.T) {
-	root, err := assets.Root()
+	root, err := assets.RepoRoot()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,7 +38,7 @@ func TestSectionsAreGeneratedFromSource(t *testing.T) {
 }
 
 func TestInvalidSectionErrorNamesSection(t *testing.T) {
-	root, err := assets.Root()
+	root, err := assets.RepoRoot()
 	if err != nil {
 		t.Fatal(err)
 	}

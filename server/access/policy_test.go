@@ -131,7 +131,7 @@ func TestPolicyMatchesAPIServer(t *testing.T) {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	r := rand.New(rand.NewPCG(seed, 0))
-	namespaces := []string{cp.Namespace(t, "access"), cp.Namespace(t, "access")}
+	namespaces := []string{cp.CreateNamespace(t, "access"), cp.CreateNamespace(t, "access")}
 	m := &rbacFixture{t: t, client: client, policy: newRBACPolicy()}
 	for range 40 {
 		namespace := pickOne(r, "", namespaces[0], namespaces[1])

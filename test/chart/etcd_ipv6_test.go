@@ -31,7 +31,7 @@ func TestEtcdAnswersByIPv6(t *testing.T) {
 	if len(found) < 3 {
 		t.Fatalf("etcd listens on %v", found)
 	}
-	root, err := assets.Root()
+	root, err := assets.RepoRoot()
 	if err != nil {
 		t.Fatal(err)
 	}

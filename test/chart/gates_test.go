@@ -78,7 +78,7 @@ func gating(t *testing.T, c *cluster, args ...string) (known func()) {
 	}
 	return func() {
 		t.Helper()
-		last := controlplane.ForTest(t).Namespace(t, "last") // the policy gets Presences in the order of their creation
+		last := controlplane.ForTest(t).CreateNamespace(t, "last") // the policy gets Presences in the order of their creation
 		c.watch(t, last, "last", metav1.LabelSelector{MatchLabels: map[string]string{"app": "last"}}, diverted(v1alpha1.DivertReadinessGate))
 		harness.Eventually(t, "the policy knows the Presences", func() bool { return c.gates(t, last, nil, map[string]string{"app": "last"}) == 1 })
 	}
@@ -165,10 +165,10 @@ func TestReadinessGateIsAddedOnlyToSelectedPods(t *testing.T) {
 	}
 	at := make([]string, len(tests))
 	for i, tt := range tests {
-		at[i] = controlplane.ForTest(t).Namespace(t, "gates")
+		at[i] = controlplane.ForTest(t).CreateNamespace(t, "gates")
 		c.watch(t, at[i], "web", selector, tt.presence)
 	}
-	elsewhere := controlplane.ForTest(t).Namespace(t, "gates")
+	elsewhere := controlplane.ForTest(t).CreateNamespace(t, "gates")
 	known()
 	for i, tt := range tests {
 		if got := c.gates(t, at[i], tt.pod, app); got != tt.want {
@@ -195,7 +195,7 @@ func TestWithEndpointSlicesOnlyPresencesThatAskGetTheGate(t *testing.T) {
 	known := gating(t, c)
 	app := map[string]string{"app": "web"}
 	for mode, want := range map[v1alpha1.DivertMode]int{"": 0, v1alpha1.DivertEndpointSlice: 0, v1alpha1.DivertReadinessGate: 1} {
-		home := controlplane.ForTest(t).Namespace(t, "gates")
+		home := controlplane.ForTest(t).CreateNamespace(t, "gates")
 		c.watch(t, home, "web", metav1.LabelSelector{MatchLabels: app}, diverted(mode))
 		known()
 		harness.Eventually(t, fmt.Sprintf("with divert %q, a pod gets %d gates", mode, want), func() bool { return c.gates(t, home, nil, app) == want })
@@ -205,7 +205,7 @@ func TestWithEndpointSlicesOnlyPresencesThatAskGetTheGate(t *testing.T) {
 func TestGatesOpenWithoutAController(t *testing.T) {
 	c := newCluster(t)
 	c.install(t, render(t, "--api-versions="+mutatingPolicies, "--set", small), "rollcall-open-gates."+namespace)
-	pods := c.core.CoreV1().Pods(controlplane.ForTest(t).Namespace(t, "opened"))
+	pods := c.core.CoreV1().Pods(controlplane.ForTest(t).CreateNamespace(t, "opened"))
 	// written creates a pod, and returns it after the patches of its status.
 	written := func(gate corev1.PodConditionType, patches ...string) *corev1.Pod {
 		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{GenerateName: "web-"}, Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "web", Image: "web:1"}}}}
@@ -294,7 +294,7 @@ func TestReadinessGatePolicyMatchesLabelSelectors(t *testing.T) {
 	}
 	var all []population
 	for range namespaces {
-		p := population{namespace: controlplane.ForTest(t).Namespace(t, "selectors")}
+		p := population{namespace: controlplane.ForTest(t).CreateNamespace(t, "selectors")}
 		for i := range 1 + r.IntN(presencesEach) {
 			p.selectors = append(p.selectors, random())
 			c.watch(t, p.namespace, fmt.Sprintf("p%d", i), p.selectors[i], nil)

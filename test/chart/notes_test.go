@@ -42,7 +42,7 @@ func TestPresenceInInstallNotesIsValid(t *testing.T) {
 // to dead nodes. No pods would run on such a node, and tools that power off dead nodes would go on doing so.
 func TestUpgradeNotesRemoveMarksOfNodes(t *testing.T) {
 	c, cp := newCluster(t), controlplane.ForTest(t)
-	home := cp.Namespace(t, "notes")
+	home := cp.CreateNamespace(t, "notes")
 	helm := c.helm(t, home)
 	helm("install", "rollcall", theHelm(t).Chart(), "--set", small+",controller.nodeCondition=true,controller.taintNodes=true")
 
@@ -71,7 +71,7 @@ func TestUpgradeNotesRemoveMarksOfNodes(t *testing.T) {
 		t.Fatalf("The notes have %d commands for nodes, want 2:\n%s", len(commands), notes)
 	}
 	for _, command := range commands {
-		shell := exec.CommandContext(t.Context(), "sh", "-c", strings.Replace(command, "kubectl", cp.Kubectl()+" --kubeconfig "+cp.AdminKubeconfig(), 1))
+		shell := exec.CommandContext(t.Context(), "sh", "-c", strings.Replace(command, "kubectl", cp.KubectlPath()+" --kubeconfig "+cp.AdminKubeconfig(), 1))
 		if out, err := shell.CombinedOutput(); err != nil {
 			t.Fatalf("%s: %v\n%s", command, err, out)
 		}

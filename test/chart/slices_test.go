@@ -134,7 +134,7 @@ func eachAdmission(t *testing.T, test func(*testing.T, *diverting)) {
 func newDiverting(t *testing.T, admission string) *diverting {
 	t.Helper()
 	d := &diverting{cluster: newCluster(t), objects: render(t, "--set", "endpointSlices.admission="+admission)}
-	home := controlplane.ForTest(t).Namespace(t, "slices")
+	home := controlplane.ForTest(t).CreateNamespace(t, "slices")
 	d.kubernetes, d.controller = d.core.DiscoveryV1().EndpointSlices(home), as(t, "rollcall-controller").DiscoveryV1().EndpointSlices(home)
 	if admission == "Webhook" {
 		d.serve(t, d.objects.find(t, "MutatingWebhookConfiguration", outOfService))

@@ -110,7 +110,7 @@ func TestSmallProfileSpreadsItsPodsAndLetsNodesGo(t *testing.T) {
 // The preemptionPolicy of a PriorityClass can't be changed, so an upgrade must replace the class.
 func TestPodsPreemptOthersOnlyIfAsked(t *testing.T) {
 	c := newCluster(t)
-	home := controlplane.ForTest(t).Namespace(t, "priority")
+	home := controlplane.ForTest(t).CreateNamespace(t, "priority")
 	helm := c.helm(t, home)
 	for _, tt := range []struct {
 		set  string
@@ -228,7 +228,7 @@ func TestProfileSetsSevererAndReadinessGateDefaults(t *testing.T) {
 // Users who protect a Service first and need MQTT later switch to the full profile.
 func TestUpgradeToFullProfileKeepsProtection(t *testing.T) {
 	c := newCluster(t)
-	home := controlplane.ForTest(t).Namespace(t, "switched")
+	home := controlplane.ForTest(t).CreateNamespace(t, "switched")
 	helm := c.helm(t, home)
 	protects := func() bool {
 		t.Helper()

@@ -20,7 +20,7 @@ import (
 // This works without an image for a cleanup Job.
 func TestHelmUninstallPutsPodsBackInService(t *testing.T) {
 	c, cp := newCluster(t), controlplane.ForTest(t)
-	home := cp.Namespace(t, "uninstalled")
+	home := cp.CreateNamespace(t, "uninstalled")
 	helm := c.helm(t, home)
 	helm("install", "rollcall", theHelm(t).Chart(), "--set", "etcd.storage.className=fast")
 	token, err := c.core.CoreV1().ServiceAccounts(home).CreateToken(t.Context(), "rollcall-controller", &authenticationv1.TokenRequest{}, metav1.CreateOptions{})

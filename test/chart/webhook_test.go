@@ -100,7 +100,7 @@ const caBundlePatch = `[{"op": "add", "path": "/webhooks/0/clientConfig/caBundle
 
 func TestUpgradeKeepsTheCABundle(t *testing.T) {
 	c := newCluster(t)
-	home := controlplane.ForTest(t).Namespace(t, "bundle")
+	home := controlplane.ForTest(t).CreateNamespace(t, "bundle")
 	helm, name := c.helm(t, home), "rollcall-out-of-service."+home
 	configurations := c.core.AdmissionregistrationV1().MutatingWebhookConfigurations()
 	helm("install", "rollcall", theHelm(t).Chart(), "--set", small+",endpointSlices.admission=Webhook")

@@ -108,7 +108,7 @@ func newCluster(t *testing.T, issuer *access.Issuer) *cluster {
 // kubectl runs kubectl as the cluster's administrator.
 func (c *cluster) kubectl(t *testing.T, input string, args ...string) string {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), c.cp.Kubectl(), append([]string{"--kubeconfig", c.cp.AdminKubeconfig()}, args...)...)
+	cmd := exec.CommandContext(t.Context(), c.cp.KubectlPath(), append([]string{"--kubeconfig", c.cp.AdminKubeconfig()}, args...)...)
 	cmd.Stdin = strings.NewReader(input)
 	out, err := cmd.CombinedOutput()
 	if err != nil {
@@ -121,7 +121,7 @@ func (c *cluster) kubectl(t *testing.T, input string, args ...string) string {
 func (c *cluster) shell(t *testing.T, commands string) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "bash", "-euc", commands)
-	cmd.Env = append(os.Environ(), "KUBECONFIG="+c.cp.AdminKubeconfig(), "PATH="+filepath.Dir(c.cp.Kubectl())+":"+os.Getenv("PATH"))
+	cmd.Env = append(os.Environ(), "KUBECONFIG="+c.cp.AdminKubeconfig(), "PATH="+filepath.Dir(c.cp.KubectlPath())+":"+os.Getenv("PATH"))
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s\n%s", err, out, commands)
 	}

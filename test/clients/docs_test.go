@@ -19,7 +19,7 @@ var ofClient = regexp.MustCompile(`client\.Dial\(|\bc\.Watch\(|paho\.mqtt|mqtt\.
 // blocks returns the code blocks of all pages.
 func blocks(t *testing.T) []docs.Block {
 	t.Helper()
-	root, err := assets.Root()
+	root, err := assets.RepoRoot()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -107,7 +107,7 @@ func build(t *testing.T, statements string) string {
 	if err := os.WriteFile(filepath.Join(dir, "main.go"), []byte(source), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	root, err := assets.Root()
+	root, err := assets.RepoRoot()
 	if err != nil {
 		t.Fatal(err)
 	}

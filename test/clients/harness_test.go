@@ -29,7 +29,7 @@ import (
 )
 
 // patience is how long anything may take on a busy machine.
-const patience = harness.Patience
+const patience = harness.WaitTimeout
 
 // eventually waits until something is true.
 var eventually = harness.Eventually
@@ -255,7 +255,7 @@ func node(t *testing.T, env []string, script string, args ...string) *output {
 // withModules writes a script to a directory where it can import MQTT.js.
 func withModules(t *testing.T, script string) string {
 	t.Helper()
-	root, err := assets.Root()
+	root, err := assets.RepoRoot()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -23,12 +23,12 @@ const DefaultStartTimeout = 2 * time.Minute
 
 // Config sets which programs run, and where they listen. All fields are optional.
 type Config struct {
-	// Assets is the directory with etcd, kube-apiserver and kubectl. Empty: KUBEBUILDER_ASSETS,
+	// AssetsDir is the directory with etcd, kube-apiserver and kubectl. Empty: KUBEBUILDER_ASSETS,
 	// or else the directory that `make assets` has filled.
-	Assets string
-	// Parent is where the temporary directory for data, logs and keys is created. Empty: the
+	AssetsDir string
+	// ParentDir is where the temporary directory for data, logs and keys is created. Empty: the
 	// system's directory for temporary files.
-	Parent string
+	ParentDir string
 	// EtcdPort and APIServerPort are ports on 127.0.0.1. Zero: any free port.
 	EtcdPort, APIServerPort int
 	// StartTimeout limits how long each program may take to start. Zero: DefaultStartTimeout.
@@ -37,7 +37,7 @@ type Config struct {
 	APIServerFlags []string
 }
 
-func (c *Config) complete() error {
+func (c *Config) validateAndDefault() error {
 	for name, port := range map[string]int{"EtcdPort": c.EtcdPort, "APIServerPort": c.APIServerPort} {
 		if port < 0 || port > 65535 {
 			return fmt.Errorf("%s is %d, and must be between 0 and 65535", name, port)
@@ -50,23 +50,23 @@ func (c *Config) complete() error {
 		c.StartTimeout = DefaultStartTimeout
 	}
 	var err error
-	c.Assets, err = findAssets(c.Assets)
+	c.AssetsDir, err = findAssets(c.AssetsDir)
 	return err
 }
 
-// findAssets returns dir if it contains the programs. If dir is empty, it looks in the places
-// that Config.Assets names.
+// findAssets returns dir if it contains the programs. If dir is empty, it looks in the default places of
+// Config.AssetsDir.
 func findAssets(dir string) (string, error) {
 	if dir != "" {
-		if missing := assets.Missing(dir); len(missing) > 0 {
+		if missing := assets.MissingPrograms(dir); len(missing) > 0 {
 			return "", fmt.Errorf("%s has no %s", dir, strings.Join(missing, " and no "))
 		}
 		return dir, nil
 	}
-	if os.Getenv(assets.Env) != "" {
+	if os.Getenv(assets.DirEnvVar) != "" {
 		return assets.Find("")
 	}
-	root, err := assets.Root()
+	root, err := assets.RepoRoot()
 	if err != nil {
 		return "", err
 	}
@@ -81,26 +81,26 @@ type ControlPlane struct {
 	Etcd      *Etcd
 	APIServer *Daemon
 
-	assets     string
-	dir        *process.TempDir
-	children   *process.Spawner
-	pki        *pki
-	server     string // URL of the API server
-	admin      *rest.Config
-	kubeconfig string // of the administrator
+	assetsDir       string
+	dir             *process.TempDir
+	spawner         *process.Spawner
+	pki             *pki
+	apiServerURL    string
+	adminConfig     *rest.Config
+	adminKubeconfig string
 }
 
 // Start starts both programs, and returns when the API server is ready. They run until Stop or
 // until this process ends. The context limits only the start.
 func Start(ctx context.Context, config Config) (*ControlPlane, error) {
-	if err := config.complete(); err != nil {
+	if err := config.validateAndDefault(); err != nil {
 		return nil, err
 	}
-	dir, err := process.NewTempDir(config.Parent, "rollcall-controlplane-")
+	dir, err := process.NewTempDir(config.ParentDir, "rollcall-controlplane-")
 	if err != nil {
 		return nil, err
 	}
-	cp := &ControlPlane{assets: config.Assets, dir: dir, children: process.NewSpawner()}
+	cp := &ControlPlane{assetsDir: config.AssetsDir, dir: dir, spawner: process.NewSpawner()}
 	if err := cp.start(ctx, config); err != nil {
 		return nil, errors.Join(err, cp.Stop())
 	}
@@ -108,8 +108,8 @@ func Start(ctx context.Context, config Config) (*ControlPlane, error) {
 }
 
 func (cp *ControlPlane) start(ctx context.Context, config Config) error {
-	etcd, err := startEtcd(ctx, cp.children, EtcdConfig{
-		Assets: config.Assets, Port: config.EtcdPort, StartTimeout: config.StartTimeout,
+	etcd, err := startEtcd(ctx, cp.spawner, EtcdConfig{
+		AssetsDir: config.AssetsDir, Port: config.EtcdPort, StartTimeout: config.StartTimeout,
 	}, cp.dir.Path())
 	if err != nil {
 		return err
@@ -122,13 +122,13 @@ func (cp *ControlPlane) start(ctx context.Context, config Config) error {
 	if err := cp.startAPIServer(ctx, config); err != nil {
 		return err
 	}
-	cp.kubeconfig, err = cp.Kubeconfig("admin", "system:masters")
+	cp.adminKubeconfig, err = cp.WriteKubeconfig("admin", "system:masters")
 	return err
 }
 
 // Stop kills both programs and removes their data.
 func (cp *ControlPlane) Stop() error {
-	cp.children.Close()
+	cp.spawner.Close()
 	return cp.dir.Remove()
 }
 
@@ -136,26 +136,26 @@ func (cp *ControlPlane) Stop() error {
 func (cp *ControlPlane) Dir() string { return cp.dir.Path() }
 
 // URL is the address of the API server.
-func (cp *ControlPlane) URL() string { return cp.server }
+func (cp *ControlPlane) URL() string { return cp.apiServerURL }
 
-// Kubectl is the path of kubectl.
-func (cp *ControlPlane) Kubectl() string { return filepath.Join(cp.assets, "kubectl") }
+// KubectlPath is the path of kubectl.
+func (cp *ControlPlane) KubectlPath() string { return filepath.Join(cp.assetsDir, "kubectl") }
 
 // AdminKubeconfig is the path of a kubeconfig with all permissions.
-func (cp *ControlPlane) AdminKubeconfig() string { return cp.kubeconfig }
+func (cp *ControlPlane) AdminKubeconfig() string { return cp.adminKubeconfig }
 
 // AdminConfig returns a client configuration with all permissions, and without a rate limit.
-func (cp *ControlPlane) AdminConfig() *rest.Config { return rest.CopyConfig(cp.admin) }
+func (cp *ControlPlane) AdminConfig() *rest.Config { return rest.CopyConfig(cp.adminConfig) }
 
 // RESTConfig returns a client configuration for a user, who logs in with a certificate. The
 // user has only the permissions that you grant with RBAC.
 func (cp *ControlPlane) RESTConfig(user string, groups ...string) (*rest.Config, error) {
-	cert, key, err := cp.pki.client(user, groups)
+	cert, key, err := cp.pki.issueClientCert(user, groups)
 	if err != nil {
 		return nil, err
 	}
 	return &rest.Config{
-		Host:            cp.server,
+		Host:            cp.apiServerURL,
 		TLSClientConfig: rest.TLSClientConfig{CAData: cp.pki.caPEM, CertData: cert, KeyData: key},
 		QPS:             -1,
 	}, nil

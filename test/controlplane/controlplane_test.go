@@ -18,8 +18,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 )
 
-// start starts a control plane for one test.
-func start(t *testing.T) *ControlPlane {
+// startControlPlane starts a control plane for one test.
+func startControlPlane(t *testing.T) *ControlPlane {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("starts a kube-apiserver")
@@ -40,13 +40,13 @@ func start(t *testing.T) *ControlPlane {
 }
 
 func TestControlPlaneSupportsPodsTokensAndCRDs(t *testing.T) {
-	cp := start(t)
+	cp := startControlPlane(t)
 	ctx := t.Context()
 	client, err := kubernetes.NewForConfig(cp.AdminConfig())
 	if err != nil {
 		t.Fatal(err)
 	}
-	namespace := cp.Namespace(t, "does")
+	namespace := cp.CreateNamespace(t, "does")
 
 	pod := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: "server-0"},
@@ -66,22 +66,22 @@ func TestControlPlaneSupportsPodsTokensAndCRDs(t *testing.T) {
 		t.Errorf("requesting a token for a service account: %v", err)
 	}
 
-	nobody, err := cp.RESTConfig("nobody")
+	unprivilegedConfig, err := cp.RESTConfig("nobody")
 	if err != nil {
 		t.Fatal(err)
 	}
-	powerless, err := kubernetes.NewForConfig(nobody)
+	unprivileged, err := kubernetes.NewForConfig(unprivilegedConfig)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := powerless.CoreV1().Pods(namespace).List(ctx, metav1.ListOptions{}); !apierrors.IsForbidden(err) {
+	if _, err := unprivileged.CoreV1().Pods(namespace).List(ctx, metav1.ListOptions{}); !apierrors.IsForbidden(err) {
 		t.Errorf("a user without permissions listed pods: got %v, want Forbidden", err)
 	}
 
 	if err := cp.InstallCRDs(ctx, "testdata"); err != nil {
 		t.Fatal(err)
 	}
-	kubectl := exec.CommandContext(ctx, cp.Kubectl(), "--kubeconfig", cp.AdminKubeconfig(), "get", "widgets", "-A")
+	kubectl := exec.CommandContext(ctx, cp.KubectlPath(), "--kubeconfig", cp.AdminKubeconfig(), "get", "widgets", "-A")
 	if out, err := kubectl.CombinedOutput(); err != nil || !strings.Contains(string(out), "No resources found") {
 		t.Errorf("kubectl get, for a kind that was just installed: %v: %s", err, out)
 	}
@@ -91,7 +91,7 @@ func TestControlPlaneSupportsPodsTokensAndCRDs(t *testing.T) {
 }
 
 func TestAPIServerCanBePausedAndRestarted(t *testing.T) {
-	cp := start(t)
+	cp := startControlPlane(t)
 	ctx := t.Context()
 	config := cp.AdminConfig()
 	config.Timeout = time.Minute
@@ -100,40 +100,40 @@ func TestAPIServerCanBePausedAndRestarted(t *testing.T) {
 		t.Fatal(err)
 	}
 	config.Timeout = time.Second
-	hasty, err := kubernetes.NewForConfig(config)
+	shortTimeoutClient, err := kubernetes.NewForConfig(config)
 	if err != nil {
 		t.Fatal(err)
 	}
-	namespace := cp.Namespace(t, "survives")
-	by := func(client kubernetes.Interface) error {
+	namespace := cp.CreateNamespace(t, "survives")
+	getNamespaceWith := func(client kubernetes.Interface) error {
 		_, err := client.CoreV1().Namespaces().Get(ctx, namespace, metav1.GetOptions{})
 		return err
 	}
-	found := func() error { return by(client) }
+	getNamespace := func() error { return getNamespaceWith(client) }
 
 	if err := cp.APIServer.Pause(); err != nil {
 		t.Fatal(err)
 	}
-	err = by(hasty)
+	err = getNamespaceWith(shortTimeoutClient)
 	if timeout := net.Error(nil); !errors.As(err, &timeout) || !timeout.Timeout() {
 		t.Errorf("calling a paused API server: got %v, want a timeout", err)
 	}
 	if err := cp.APIServer.Resume(); err != nil {
 		t.Fatal(err)
 	}
-	if err := found(); err != nil {
+	if err := getNamespace(); err != nil {
 		t.Errorf("calling a resumed API server: %v", err)
 	}
 
 	before := cp.APIServer.PID()
 	cp.APIServer.Kill()
-	if err := found(); err == nil || !strings.Contains(err.Error(), "connection refused") {
+	if err := getNamespace(); err == nil || !strings.Contains(err.Error(), "connection refused") {
 		t.Errorf("calling a killed API server: got %v, want connection refused", err)
 	}
 	if err := cp.APIServer.Restart(ctx); err != nil {
 		t.Fatal(err)
 	}
-	if err := found(); err != nil {
+	if err := getNamespace(); err != nil {
 		t.Errorf("reading old data from a restarted API server: %v", err)
 	}
 	if cp.APIServer.PID() == before {
@@ -174,7 +174,7 @@ func TestConfigIsChecked(t *testing.T) {
 	}{
 		{"a port out of range", Config{EtcdPort: 70000}, "EtcdPort is 70000"},
 		{"a negative time", Config{StartTimeout: -1}, "StartTimeout"},
-		{"a directory without programs", Config{Assets: t.TempDir()}, "has no etcd"},
+		{"a directory without programs", Config{AssetsDir: t.TempDir()}, "has no etcd"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if _, err := Start(context.Background(), c.config); err == nil || !strings.Contains(err.Error(), c.want) {
@@ -186,7 +186,7 @@ func TestConfigIsChecked(t *testing.T) {
 
 func TestNextPortIsTriedIfPortIsTaken(t *testing.T) {
 	var tried []int
-	err := onFreePort(0, func(port int) error {
+	err := startOnFreePort(0, func(port int) error {
 		tried = append(tried, port)
 		if len(tried) < 3 {
 			return fmt.Errorf("starting: %w", errPortTaken)
@@ -202,7 +202,7 @@ func TestNextPortIsTriedIfPortIsTaken(t *testing.T) {
 		}
 	}
 	failure := errors.New("no such file")
-	if err := onFreePort(0, func(int) error { return failure }); !errors.Is(err, failure) {
+	if err := startOnFreePort(0, func(int) error { return failure }); !errors.Is(err, failure) {
 		t.Errorf("another error: got %v, want it without a second attempt", err)
 	}
 }

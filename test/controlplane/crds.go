@@ -18,7 +18,7 @@ import (
 	"k8s.io/client-go/dynamic"
 )
 
-var crds = schema.GroupVersionResource{Group: "apiextensions.k8s.io", Version: "v1", Resource: "customresourcedefinitions"}
+var crdResource = schema.GroupVersionResource{Group: "apiextensions.k8s.io", Version: "v1", Resource: "customresourcedefinitions"}
 
 // InstallCRDs applies the CustomResourceDefinitions in the *.yaml files of dir, and waits until
 // the API server serves them.
@@ -27,17 +27,17 @@ func (cp *ControlPlane) InstallCRDs(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	client, err := dynamic.NewForConfig(cp.admin)
+	client, err := dynamic.NewForConfig(cp.adminConfig)
 	if err != nil {
 		return fmt.Errorf("creating a client for the API server: %w", err)
 	}
 	for _, d := range definitions {
-		if _, err := client.Resource(crds).Apply(ctx, d.GetName(), d, metav1.ApplyOptions{FieldManager: "rollcall-controlplane", Force: true}); err != nil {
+		if _, err := client.Resource(crdResource).Apply(ctx, d.GetName(), d, metav1.ApplyOptions{FieldManager: "rollcall-controlplane", Force: true}); err != nil {
 			return fmt.Errorf("applying %s: %w", d.GetName(), err)
 		}
 	}
 	for _, d := range definitions {
-		if err := served(ctx, client, d); err != nil {
+		if err := waitUntilServed(ctx, client, d); err != nil {
 			return fmt.Errorf("waiting for %s: %w", d.GetName(), err)
 		}
 	}
@@ -73,22 +73,22 @@ func readCRDs(dir string) ([]*unstructured.Unstructured, error) {
 	return definitions, nil
 }
 
-// served waits until objects of the new kind can be listed. That is possible shortly after the
+// waitUntilServed waits until objects of the new kind can be listed. That is possible shortly after the
 // definition's condition Established is true.
-func served(ctx context.Context, client dynamic.Interface, definition *unstructured.Unstructured) error {
+func waitUntilServed(ctx context.Context, client dynamic.Interface, definition *unstructured.Unstructured) error {
 	group, _, _ := unstructured.NestedString(definition.Object, "spec", "group")
 	plural, _, _ := unstructured.NestedString(definition.Object, "spec", "names", "plural")
 	versions, _, _ := unstructured.NestedSlice(definition.Object, "spec", "versions")
 	return wait.PollUntilContextTimeout(ctx, 50*time.Millisecond, 2*time.Minute, true, func(ctx context.Context) (bool, error) {
-		current, err := client.Resource(crds).Get(ctx, definition.GetName(), metav1.GetOptions{})
+		current, err := client.Resource(crdResource).Get(ctx, definition.GetName(), metav1.GetOptions{})
 		if err != nil {
 			return false, err
 		}
-		if !established(current) {
+		if !isEstablished(current) {
 			return false, nil
 		}
 		for _, v := range versions {
-			if !listable(ctx, client, group, plural, v) {
+			if !isListable(ctx, client, group, plural, v) {
 				return false, nil
 			}
 		}
@@ -96,7 +96,7 @@ func served(ctx context.Context, client dynamic.Interface, definition *unstructu
 	})
 }
 
-func listable(ctx context.Context, client dynamic.Interface, group, plural string, version any) bool {
+func isListable(ctx context.Context, client dynamic.Interface, group, plural string, version any) bool {
 	v, _ := version.(map[string]any)
 	if served, _, _ := unstructured.NestedBool(v, "served"); !served {
 		return true // the API server never lists this version
@@ -107,7 +107,7 @@ func listable(ctx context.Context, client dynamic.Interface, group, plural strin
 	return err == nil
 }
 
-func established(definition *unstructured.Unstructured) bool {
+func isEstablished(definition *unstructured.Unstructured) bool {
 	conditions, _, _ := unstructured.NestedSlice(definition.Object, "status", "conditions")
 	for _, c := range conditions {
 		condition, _ := c.(map[string]any)

@@ -15,29 +15,29 @@ import (
 	"github.com/rollcall-dev/rollcall/test/process"
 )
 
-// errPortTaken is returned if another process listens on the port. onFreePort then tries
+// errPortTaken is returned if another process listens on the port. startOnFreePort then tries
 // another one.
 var errPortTaken = errors.New("the port is in use")
 
 // Daemon is a running etcd or kube-apiserver. You can pause and kill it, and restart it with
 // the same port and data.
 type Daemon struct {
-	name     string
-	path     string
-	args     []string
-	port     int
-	log      string // its file
-	timeout  time.Duration
-	ready    func(context.Context) error
-	children *process.Spawner
-	child    *process.Process // the last one started
+	name         string
+	path         string
+	args         []string
+	port         int
+	logPath      string
+	startTimeout time.Duration
+	checkReady   func(context.Context) error
+	spawner      *process.Spawner
+	child        *process.Process // the process that was started last
 }
 
 // PID is the process ID. It changes with Restart.
 func (d *Daemon) PID() int { return d.child.PID() }
 
-// Log is the path of the log. Restart appends to it.
-func (d *Daemon) Log() string { return d.log }
+// LogPath is the path of the log. Restart appends to it.
+func (d *Daemon) LogPath() string { return d.logPath }
 
 // Pause suspends the process (SIGSTOP). The kernel still accepts connections for it, but
 // nothing answers.
@@ -58,30 +58,30 @@ func (d *Daemon) Restart(ctx context.Context) error {
 }
 
 func (d *Daemon) start(ctx context.Context) error {
-	// If another server listened on this port, the check below could take it for this one.
-	if err := bindable(d.port); err != nil {
-		return fmt.Errorf("starting %s on %s: %w (%w)", d.name, address(d.port), errPortTaken, err)
+	// If another server listened on this port, the readiness check below could mistake it for this daemon.
+	if err := checkPortFree(d.port); err != nil {
+		return fmt.Errorf("starting %s on %s: %w (%w)", d.name, loopbackAddress(d.port), errPortTaken, err)
 	}
-	log, err := os.OpenFile(d.log, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
+	log, err := os.OpenFile(d.logPath, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
 	if err != nil {
 		return fmt.Errorf("opening the log of %s: %w", d.name, err)
 	}
 	defer log.Close()
 	cmd := exec.Command(d.path, d.args...)
-	cmd.Dir = filepath.Dir(d.log)
+	cmd.Dir = filepath.Dir(d.logPath)
 	cmd.Stdout, cmd.Stderr = log, log
-	child, err := d.children.Start(cmd)
+	child, err := d.spawner.Start(cmd)
 	if err != nil {
 		return fmt.Errorf("starting %s: %w", d.name, err)
 	}
 	d.child = child
 
 	lastErr := errors.New("it was never checked")
-	err = wait.PollUntilContextTimeout(ctx, 50*time.Millisecond, d.timeout, true, func(ctx context.Context) (bool, error) {
+	err = wait.PollUntilContextTimeout(ctx, 50*time.Millisecond, d.startTimeout, true, func(ctx context.Context) (bool, error) {
 		if !child.Running() {
-			return false, d.died()
+			return false, d.earlyExitError()
 		}
-		if err := d.ready(ctx); err != nil {
+		if err := d.checkReady(ctx); err != nil {
 			if ctx.Err() == nil {
 				lastErr = err
 			}
@@ -94,23 +94,23 @@ func (d *Daemon) start(ctx context.Context) error {
 	}
 	child.Kill()
 	if wait.Interrupted(err) {
-		return fmt.Errorf("%s was not ready: %w (%w); its log ends with:\n%s", d.name, lastErr, err, d.tail())
+		return fmt.Errorf("%s was not ready: %w (%w); its log ends with:\n%s", d.name, lastErr, err, d.logTail())
 	}
 	return err
 }
 
-// died explains why the process has exited during its start.
-func (d *Daemon) died() error {
-	tail := d.tail()
+// earlyExitError explains why the process has exited during its start.
+func (d *Daemon) earlyExitError() error {
+	tail := d.logTail()
 	if strings.Contains(tail, "address already in use") {
-		return fmt.Errorf("starting %s on %s: %w; its log ends with:\n%s", d.name, address(d.port), errPortTaken, tail)
+		return fmt.Errorf("starting %s on %s: %w; its log ends with:\n%s", d.name, loopbackAddress(d.port), errPortTaken, tail)
 	}
 	return fmt.Errorf("%s has exited: %w; its log ends with:\n%s", d.name, d.child.Err(), tail)
 }
 
-// tail returns the last 5 lines of the log. Errors quote them, because Stop removes the file.
-func (d *Daemon) tail() string {
-	data, err := os.ReadFile(d.log)
+// logTail returns the last 5 lines of the log. Errors quote them, because Stop removes the file.
+func (d *Daemon) logTail() string {
+	data, err := os.ReadFile(d.logPath)
 	if err != nil {
 		return err.Error()
 	}

@@ -14,8 +14,8 @@ import (
 
 // EtcdConfig sets which etcd runs, and where it listens. The fields are those of Config.
 type EtcdConfig struct {
-	Assets       string
-	Parent       string
+	AssetsDir    string
+	ParentDir    string
 	Port         int
 	StartTimeout time.Duration
 }
@@ -31,22 +31,22 @@ type Etcd struct {
 // only the start.
 func StartEtcd(ctx context.Context, config EtcdConfig) (*Etcd, error) {
 	var err error
-	if config.Assets, err = findAssets(config.Assets); err != nil {
+	if config.AssetsDir, err = findAssets(config.AssetsDir); err != nil {
 		return nil, err
 	}
 	if config.StartTimeout == 0 {
 		config.StartTimeout = DefaultStartTimeout
 	}
-	dir, err := process.NewTempDir(config.Parent, "rollcall-etcd-")
+	dir, err := process.NewTempDir(config.ParentDir, "rollcall-etcd-")
 	if err != nil {
 		return nil, err
 	}
-	children := process.NewSpawner()
+	spawner := process.NewSpawner()
 	stop := func() error {
-		children.Close()
+		spawner.Close()
 		return dir.Remove()
 	}
-	etcd, err := startEtcd(ctx, children, config, dir.Path())
+	etcd, err := startEtcd(ctx, spawner, config, dir.Path())
 	if err != nil {
 		return nil, errors.Join(err, stop())
 	}
@@ -54,7 +54,7 @@ func StartEtcd(ctx context.Context, config EtcdConfig) (*Etcd, error) {
 	return etcd, nil
 }
 
-// Endpoint is its URL.
+// Endpoint returns the URL for etcd's clients.
 func (e *Etcd) Endpoint() string { return e.endpoint }
 
 // Stop kills etcd and removes its data. It does nothing if a ControlPlane started this etcd:
@@ -66,14 +66,16 @@ func (e *Etcd) Stop() error {
 	return e.stop()
 }
 
-func startEtcd(ctx context.Context, children *process.Spawner, config EtcdConfig, dir string) (*Etcd, error) {
+func startEtcd(ctx context.Context, spawner *process.Spawner, config EtcdConfig, dir string) (*Etcd, error) {
 	etcd := &Etcd{}
-	err := onFreePort(config.Port, func(port int) error {
-		etcd.endpoint = "http://" + address(port)
+	err := startOnFreePort(config.Port, func(port int) error {
+		etcd.endpoint = "http://" + loopbackAddress(port)
 		etcd.Daemon = &Daemon{
-			name: "etcd", port: port, path: filepath.Join(config.Assets, "etcd"),
-			log: filepath.Join(dir, "etcd.log"), timeout: config.StartTimeout, children: children,
-			ready: func(ctx context.Context) error { return get(ctx, http.DefaultClient, etcd.endpoint+"/health") },
+			name: "etcd", port: port, path: filepath.Join(config.AssetsDir, "etcd"),
+			logPath: filepath.Join(dir, "etcd.log"), startTimeout: config.StartTimeout, spawner: spawner,
+			checkReady: func(ctx context.Context) error {
+				return checkHTTPStatus(ctx, http.DefaultClient, etcd.endpoint+"/health")
+			},
 			args: []string{
 				"--name=default", "--data-dir=" + filepath.Join(dir, "etcd"), "--log-level=warn", "--unsafe-no-fsync",
 				"--listen-client-urls=" + etcd.endpoint, "--advertise-client-urls=" + etcd.endpoint,
@@ -89,8 +91,8 @@ func startEtcd(ctx context.Context, children *process.Spawner, config EtcdConfig
 	return etcd, nil
 }
 
-// get fails if the answer isn't 200 OK.
-func get(ctx context.Context, client *http.Client, url string) error {
+// checkHTTPStatus sends a GET request, and returns an error unless the response is 200 OK.
+func checkHTTPStatus(ctx context.Context, client *http.Client, url string) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)

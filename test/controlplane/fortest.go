@@ -14,9 +14,9 @@ import (
 	"github.com/rollcall-dev/rollcall/test/controlplane/assets"
 )
 
-// shared starts the control plane that all tests of a package use. It ends with the process.
-var shared = sync.OnceValues(func() (*ControlPlane, error) {
-	root, err := assets.Root()
+// sharedControlPlane starts the control plane that all tests of a package use. It ends with the process.
+var sharedControlPlane = sync.OnceValues(func() (*ControlPlane, error) {
+	root, err := assets.RepoRoot()
 	if err != nil {
 		return nil, err
 	}
@@ -39,18 +39,18 @@ func ForTest(t *testing.T) *ControlPlane {
 	if testing.Short() {
 		t.Skip("starts a kube-apiserver")
 	}
-	cp, err := shared()
+	cp, err := sharedControlPlane()
 	if err != nil {
 		t.Fatalf("no control plane: %v", err)
 	}
 	return cp
 }
 
-// Namespace creates a namespace for one test, and returns its name, which begins with prefix.
+// CreateNamespace creates a namespace for one test, and returns its name, which begins with prefix.
 // It stays until the control plane ends, because only a controller manager can delete it.
-func (cp *ControlPlane) Namespace(t *testing.T, prefix string) string {
+func (cp *ControlPlane) CreateNamespace(t *testing.T, prefix string) string {
 	t.Helper()
-	client, err := dynamic.NewForConfig(cp.admin)
+	client, err := dynamic.NewForConfig(cp.adminConfig)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,10 +58,10 @@ func (cp *ControlPlane) Namespace(t *testing.T, prefix string) string {
 		"apiVersion": "v1", "kind": "Namespace",
 		"metadata": map[string]any{"generateName": prefix + "-"},
 	}}
-	made, err := client.Resource(schema.GroupVersionResource{Version: "v1", Resource: "namespaces"}).
+	created, err := client.Resource(schema.GroupVersionResource{Version: "v1", Resource: "namespaces"}).
 		Create(t.Context(), namespace, metav1.CreateOptions{})
 	if err != nil {
 		t.Fatalf("creating a namespace: %v", err)
 	}
-	return made.GetName()
+	return created.GetName()
 }

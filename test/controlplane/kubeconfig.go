@@ -9,15 +9,15 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 )
 
-// Kubeconfig writes a kubeconfig for a user, who logs in with a certificate, and returns its
+// WriteKubeconfig writes a kubeconfig for a user, who logs in with a certificate, and returns its
 // path. It replaces an earlier one for the same user.
-func (cp *ControlPlane) Kubeconfig(user string, groups ...string) (string, error) {
-	cert, key, err := cp.pki.client(user, groups)
+func (cp *ControlPlane) WriteKubeconfig(user string, groups ...string) (string, error) {
+	cert, key, err := cp.pki.issueClientCert(user, groups)
 	if err != nil {
 		return "", err
 	}
 	config := clientcmdapi.NewConfig()
-	config.Clusters["rollcall"] = &clientcmdapi.Cluster{Server: cp.server, CertificateAuthorityData: cp.pki.caPEM}
+	config.Clusters["rollcall"] = &clientcmdapi.Cluster{Server: cp.apiServerURL, CertificateAuthorityData: cp.pki.caPEM}
 	config.AuthInfos[user] = &clientcmdapi.AuthInfo{ClientCertificateData: cert, ClientKeyData: key}
 	config.Contexts["rollcall"] = &clientcmdapi.Context{Cluster: "rollcall", AuthInfo: user}
 	config.CurrentContext = "rollcall"
@@ -27,14 +27,14 @@ func (cp *ControlPlane) Kubeconfig(user string, groups ...string) (string, error
 		return "", fmt.Errorf("writing the kubeconfig of %s: %w", user, err)
 	}
 	// Names of service accounts contain colons, which separate paths in KUBECONFIG.
-	path := filepath.Join(dir, fileName(user))
+	path := filepath.Join(dir, sanitizeFileName(user))
 	if err := clientcmd.WriteToFile(*config, path); err != nil {
 		return "", fmt.Errorf("writing the kubeconfig of %s: %w", user, err)
 	}
 	return path, nil
 }
 
-func fileName(user string) string {
+func sanitizeFileName(user string) string {
 	name := []rune(user)
 	for i, r := range name {
 		switch {

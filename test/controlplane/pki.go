@@ -20,7 +20,7 @@ import (
 type pki struct {
 	dir   string
 	ca    *x509.Certificate
-	key   crypto.Signer
+	caKey crypto.Signer
 	caPEM []byte
 }
 
@@ -34,7 +34,7 @@ func newPKI(dir string) (*pki, error) {
 	if err != nil {
 		return nil, fmt.Errorf("creating the authority's key: %w", err)
 	}
-	p := &pki{dir: dir, key: key}
+	p := &pki{dir: dir, caKey: key}
 	p.ca = &x509.Certificate{
 		Subject:  pkix.Name{CommonName: "rollcall-controlplane"},
 		KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
@@ -43,7 +43,7 @@ func newPKI(dir string) (*pki, error) {
 	if p.caPEM, err = p.sign(p.ca, key.Public()); err != nil {
 		return nil, err
 	}
-	cert, certKey, err := p.issue(&x509.Certificate{
+	cert, certKey, err := p.issueCert(&x509.Certificate{
 		Subject:     pkix.Name{CommonName: "kube-apiserver"},
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1), net.IPv4(10, 96, 0, 1)},
@@ -59,25 +59,25 @@ func newPKI(dir string) (*pki, error) {
 	for name, data := range map[string][]byte{
 		"ca.crt": p.caPEM, "apiserver.crt": cert, "apiserver.key": certKey, "serviceaccount.key": serviceAccountKey,
 	} {
-		if err := os.WriteFile(p.file(name), data, 0o600); err != nil {
+		if err := os.WriteFile(p.filePath(name), data, 0o600); err != nil {
 			return nil, fmt.Errorf("writing the keys: %w", err)
 		}
 	}
 	return p, nil
 }
 
-func (p *pki) file(name string) string { return filepath.Join(p.dir, name) }
+func (p *pki) filePath(name string) string { return filepath.Join(p.dir, name) }
 
-// client issues the certificate of a user. Kubernetes reads the user from the common name, and
+// issueClientCert issues the certificate of a user. Kubernetes reads the user from the common name, and
 // the groups from the organizations.
-func (p *pki) client(user string, groups []string) (cert, key []byte, err error) {
-	return p.issue(&x509.Certificate{
+func (p *pki) issueClientCert(user string, groups []string) (cert, key []byte, err error) {
+	return p.issueCert(&x509.Certificate{
 		Subject:     pkix.Name{CommonName: user, Organization: groups},
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	})
 }
 
-func (p *pki) issue(template *x509.Certificate) (cert, key []byte, err error) {
+func (p *pki) issueCert(template *x509.Certificate) (cert, key []byte, err error) {
 	signer, key, err := newKey()
 	if err != nil {
 		return nil, nil, err
@@ -95,7 +95,7 @@ func (p *pki) sign(template *x509.Certificate, public crypto.PublicKey) ([]byte,
 	template.SerialNumber = serial
 	template.NotBefore = time.Now().Add(-time.Hour)
 	template.NotAfter = time.Now().AddDate(1, 0, 0)
-	der, err := x509.CreateCertificate(rand.Reader, template, p.ca, public, p.key)
+	der, err := x509.CreateCertificate(rand.Reader, template, p.ca, public, p.caKey)
 	if err != nil {
 		return nil, fmt.Errorf("signing the certificate of %s: %w", template.Subject.CommonName, err)
 	}

@@ -7,13 +7,13 @@ import (
 	"strconv"
 )
 
-// By default, Linux uses the ports from 32768 for outgoing connections. These are lower, so
-// that no client takes the port of a server while the server is down.
+// The range of ports that FreePort chooses from. By default, Linux uses the ports from 32768 for outgoing
+// connections. This range is lower, so that no client takes the port of a server while the server is down.
 const firstPort, lastPort = 20000, 32000
 
-// onFreePort calls start with port. If port is zero, it calls start with a free one, and tries
+// startOnFreePort calls start with port. If port is zero, it calls start with a free one, and tries
 // up to 5 ports if another process takes them first.
-func onFreePort(port int, start func(port int) error) error {
+func startOnFreePort(port int, start func(port int) error) error {
 	if port != 0 {
 		return start(port)
 	}
@@ -33,19 +33,19 @@ func onFreePort(port int, start func(port int) error) error {
 func FreePort() (int, error) {
 	for range 100 {
 		port := firstPort + rand.IntN(lastPort-firstPort)
-		if bindable(port) == nil {
+		if checkPortFree(port) == nil {
 			return port, nil
 		}
 	}
 	return 0, errors.New("found no free port on 127.0.0.1 in 100 attempts")
 }
 
-func bindable(port int) error {
-	listener, err := net.Listen("tcp", address(port))
+func checkPortFree(port int) error {
+	listener, err := net.Listen("tcp", loopbackAddress(port))
 	if err != nil {
 		return err
 	}
 	return listener.Close()
 }
 
-func address(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }
+func loopbackAddress(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }

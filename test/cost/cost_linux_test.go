@@ -130,7 +130,7 @@ func started(ctx context.Context, b *testing.B) *installation.Installation {
 
 func agents(w *installation.Installation) (pids []int) {
 	for i := range nodes {
-		pids = append(pids, w.Part(installation.AgentName(i)).PID())
+		pids = append(pids, w.Process(installation.AgentName(i)).PID())
 	}
 	return pids
 }
@@ -155,9 +155,9 @@ func BenchmarkBusyNode(b *testing.B) {
 	announce(ctx, b, w)
 	web := free(b)
 	err := w.Spawn("severer", nil, "sever", "--node", installation.NodeName(0), "--zone", "zone-1", "--namespace", others,
-		"--netns", dir, "--presence", installation.Namespace+"/nodes", "--servers", strings.Join(w.Addresses(), ","),
+		"--netns", dir, "--presence", installation.Namespace+"/nodes", "--servers", strings.Join(w.ServerAddresses(), ","),
 		"--token-file", filepath.Join(w.Dir(), hex.EncodeToString([]byte(installation.NodeName(0)))+".token"),
-		"--kubeconfig", w.Plane.AdminKubeconfig(), "--http", web)
+		"--kubeconfig", w.ControlPlane.AdminKubeconfig(), "--http", web)
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -166,7 +166,7 @@ func BenchmarkBusyNode(b *testing.B) {
 		b.Fatalf("%v\nLogs:\n%s", err, w.LogTails())
 	}
 	<-time.After(settles)
-	measure(b, map[string][]int{"agent": {w.Part(installation.AgentName(0)).PID()}, "sampler": {w.Part("severer").PID()}})
+	measure(b, map[string][]int{"agent": {w.Process(installation.AgentName(0)).PID()}, "sampler": {w.Process("severer").PID()}})
 	if n := well(ctx, web); n != pods {
 		b.Errorf("at the end, the kernel reports for %d of %d pods are good, want all", n, pods)
 	}
@@ -221,7 +221,7 @@ func free(b *testing.B) string {
 
 // well returns the number of pods that the sampler's kernel reports as healthy.
 func well(ctx context.Context, address string) int {
-	n, err := process.Metric(ctx, address, `rollcall_kernel_servers{word="ok"}`)
+	n, err := process.ScrapeMetric(ctx, address, `rollcall_kernel_servers{word="ok"}`)
 	if err != nil {
 		return 0 // the sampler is still starting
 	}

@@ -31,7 +31,7 @@ func program(t *testing.T, name string) string {
 	if testing.Short() {
 		t.Skip("starts a database")
 	}
-	root, err := assets.Root()
+	root, err := assets.RepoRoot()
 	if err != nil {
 		t.Fatal(err)
 	}

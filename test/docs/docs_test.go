@@ -17,7 +17,7 @@ import (
 )
 
 func TestShellBlocksInDocsAreValid(t *testing.T) {
-	root, err := assets.Root()
+	root, err := assets.RepoRoot()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -72,7 +72,7 @@ spec: {servers: {selector: {matchLabels: {app.kubernetes.io/component: server}},
 // An API server with all objects of an installation is enough for the commands that need no nodes.
 func TestCommandsInDocsRun(t *testing.T) {
 	cp := controlplane.ForTest(t)
-	root, err := assets.Root()
+	root, err := assets.RepoRoot()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,7 +83,7 @@ func TestCommandsInDocsRun(t *testing.T) {
 		cmd := exec.CommandContext(ctx, "bash", "-ec", commands)
 		cmd.WaitDelay = time.Second // processes that it has started may keep its output open
 		cmd.Dir, cmd.Stdin = root, strings.NewReader(input)
-		cmd.Env = append(os.Environ(), "TOKEN=secret", "KUBECONFIG="+cp.AdminKubeconfig(), "PATH="+filepath.Dir(cp.Kubectl())+":"+os.Getenv("PATH"))
+		cmd.Env = append(os.Environ(), "TOKEN=secret", "KUBECONFIG="+cp.AdminKubeconfig(), "PATH="+filepath.Dir(cp.KubectlPath())+":"+os.Getenv("PATH"))
 		if out, err := cmd.CombinedOutput(); err != nil {
 			t.Errorf("%v: %s\n%s", err, out, commands)
 		}

@@ -46,7 +46,7 @@ func TestTimelineReadsMembersThatAreNotAlive(t *testing.T) {
 		t.Fatal(err)
 	}
 	p := &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Name: nodes, Namespace: cp.Namespace(t, "timeline")},
+		ObjectMeta: metav1.ObjectMeta{Name: nodes, Namespace: cp.CreateNamespace(t, "timeline")},
 		Spec:       v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{}},
 	}
 	if err := api.Create(t.Context(), p); err != nil {

@@ -62,7 +62,7 @@ type world struct {
 func newWorld(ctx context.Context) (*world, error) {
 	w := &world{spawner: process.NewSpawner(), report: &report{}}
 	var err error
-	if w.root, err = assets.Root(); err != nil {
+	if w.root, err = assets.RepoRoot(); err != nil {
 		return nil, err
 	}
 	kubeconfig := os.Getenv("KUBECONFIG")

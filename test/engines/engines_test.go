@@ -197,7 +197,7 @@ func start(t *testing.T, api client.Client, i int) *engine {
 		ObjectMeta: metav1.ObjectMeta{Namespace: installation.AppNamespace, Name: name, Labels: map[string]string{"app": "llm"}},
 		Spec:       corev1.PodSpec{NodeName: installation.NodeName(i % 4), Containers: []corev1.Container{{Name: "engine", Image: "engine"}}},
 	}
-	if err := installation.Run(t.Context(), api, pod, ip); err != nil {
+	if err := installation.CreateRunningPod(t.Context(), api, pod, ip); err != nil {
 		t.Fatal(err)
 	}
 	return &engine{name, control.Addr().String()}

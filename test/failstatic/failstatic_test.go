@@ -81,23 +81,23 @@ var table = []row{
 	},
 	{
 		name: "the Kubernetes API",
-		away: func(t *test) { t.Plane.APIServer.Kill() },
-		back: func(t *test) { t.must(t.Plane.APIServer.Restart(t.ctx)) },
+		away: func(t *test) { t.ControlPlane.APIServer.Kill() },
+		back: func(t *test) { t.must(t.ControlPlane.APIServer.Restart(t.ctx)) },
 	},
 	{
 		// Nothing observes that the server is slow, so Rollcall must not move its clients.
 		name: "all observers, and a server is slow",
 		away: func(t *test) {
 			for i := range agents {
-				t.must(t.Part(installation.AgentName(i)).Pause())
+				t.must(t.Process(installation.AgentName(i)).Pause())
 			}
 			t.wait("no server to be reported as alive", func() bool { return t.alive() == 0 })
-			t.must(t.AnswerDelay(t.ctx, victim, 800*time.Millisecond))
+			t.must(t.SetAnswerDelay(t.ctx, victim, 800*time.Millisecond))
 		},
 		back: func(t *test) {
-			t.must(t.AnswerDelay(t.ctx, victim, 0))
+			t.must(t.SetAnswerDelay(t.ctx, victim, 0))
 			for i := range agents {
-				t.must(t.Part(installation.AgentName(i)).Resume())
+				t.must(t.Process(installation.AgentName(i)).Resume())
 			}
 		},
 	},
@@ -114,8 +114,8 @@ var table = []row{
 	},
 	{
 		name:  "one heartbeat server, which hangs",
-		away:  func(t *test) { t.must(t.Part(installation.ServerName(victim)).Pause()) },
-		back:  func(t *test) { t.must(t.Part(installation.ServerName(victim)).Resume()) },
+		away:  func(t *test) { t.must(t.Process(installation.ServerName(victim)).Pause()) },
+		back:  func(t *test) { t.must(t.Process(installation.ServerName(victim)).Resume()) },
 		moves: []string{full(victim)},
 	},
 }
@@ -153,7 +153,7 @@ func start(ctx context.Context, t *testing.T) *test {
 	all.Installation, err = installation.Start(ctx, installation.Config{
 		Servers: servers, Agents: agents, Controllers: controllers, Capacity: 1000, Binary: binary,
 		Clients: v1alpha1.ClientsSpec{Grace: &metav1.Duration{Duration: grace}},
-		Etcd: func(part, endpoint string) string {
+		EtcdEndpointFor: func(part, endpoint string) string {
 			if part != installation.ServerName(cutOff) {
 				return endpoint
 			}
@@ -208,7 +208,7 @@ func (t *test) run(r row) bool {
 	r.back(t)
 	back := time.Now()
 	t.wait("a controller to lead", t.led)
-	t.wait("all servers to be alive again", func() bool { return t.Judged(t.ctx, servers) })
+	t.wait("all servers to be alive again", func() bool { return t.HasAliveServers(t.ctx, servers) })
 	t.wait("all changes to be written", func() bool { return t.waiting() == 0 })
 	t.wait("all clients to be recorded at their server", t.people.present)
 	if len(r.moves) > 0 {
@@ -253,7 +253,7 @@ func (t *test) count() (n, ended int) {
 
 // alive returns how many servers Rollcall reports as alive, or -1 if the API server is down.
 func (t *test) alive() int {
-	presence, err := t.Servers(t.ctx)
+	presence, err := t.ServersPresence(t.ctx)
 	if err != nil {
 		return -1
 	}
@@ -262,7 +262,7 @@ func (t *test) alive() int {
 
 // saysNothingIsKnown reports whether the status of the servers names etcd as down.
 func (t *test) saysNothingIsKnown() bool {
-	presence, err := t.Servers(t.ctx)
+	presence, err := t.ServersPresence(t.ctx)
 	return err == nil && presence.Status.Reason == v1alpha1.ReasonStoreAway
 }
 

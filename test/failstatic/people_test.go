@@ -58,7 +58,7 @@ func newPeople(ctx context.Context, t testing.TB, w *installation.Installation, 
 	p := &people{
 		t: t, at: map[string]string{}, recorded: map[string]record.Session{}, passed: map[string]bool{},
 		base: crowd.Config{
-			Servers: w.Addresses(), Presence: installation.AppNamespace + "/" + installation.AppPresence,
+			Servers: w.ServerAddresses(), Presence: installation.AppNamespace + "/" + installation.AppPresence,
 			Password: strings.TrimSpace(string(token)), AckTimeout: answerWithin,
 		},
 	}

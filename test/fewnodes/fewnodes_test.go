@@ -64,19 +64,19 @@ func found(t *testing.T, binary string, machines int) {
 		})
 	})
 	wait("the condition FewObservers to be false", func() bool {
-		p, err := w.Servers(ctx)
+		p, err := w.ServersPresence(ctx)
 		return err == nil && meta.IsStatusConditionFalse(p.Status.Conditions, v1alpha1.ConditionFewObservers)
 	})
 
 	for i := range servers {
 		name := installation.ServerName(i)
 		hung := time.Now()
-		if err := w.Part(name).Pause(); err != nil {
+		if err := w.Process(name).Pause(); err != nil {
 			t.Fatal(err)
 		}
 		var told v1alpha1.MemberStatus
 		wait(name+" to be reported as Overloaded", func() bool {
-			p, err := w.Servers(ctx)
+			p, err := w.ServersPresence(ctx)
 			if err != nil {
 				return false
 			}
@@ -92,10 +92,10 @@ func found(t *testing.T, binary string, machines int) {
 		if !two(told.Message) {
 			t.Errorf("%s was reported because of a single observer: %s", name, told.Message)
 		}
-		if err := w.Part(name).Resume(); err != nil {
+		if err := w.Process(name).Resume(); err != nil {
 			t.Fatal(err)
 		}
-		wait("all servers to be alive again", func() bool { return w.Judged(ctx, servers) })
+		wait("all servers to be alive again", func() bool { return w.HasAliveServers(ctx, servers) })
 	}
 }
 

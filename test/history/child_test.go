@@ -143,5 +143,5 @@ func (w *world) start(endpoint, name string) (*life, error) {
 
 // metric reads a metric of the server. The name includes the labels.
 func (l *life) metric(name string) (float64, error) {
-	return process.Metric(context.Background(), l.metrics, name)
+	return process.ScrapeMetric(context.Background(), l.metrics, name)
 }

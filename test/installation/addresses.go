@@ -6,46 +6,48 @@ import (
 	"net"
 )
 
-// block is the loopback network 127.B.0.0/16. Every pod and node has an address of its own
+// loopbackNetwork is the loopback network 127.B.0.0/16. Every pod and node has an address of its own
 // in it, as in a cluster.
-type block struct {
-	b          int
-	mqtt, http int // ports, the same on all addresses
-	gossip     int
+type loopbackNetwork struct {
+	secondOctet        int
+	mqttPort, httpPort int // the same on all addresses
+	gossipPort         int
 }
 
-func (b block) server(i int) string { return fmt.Sprintf("127.%d.1.%d", b.b, i+1) }
-func (b block) agent(i int) string  { return fmt.Sprintf("127.%d.2.%d", b.b, i+1) }
-func (b block) node(i int) string   { return fmt.Sprintf("127.%d.3.%d", b.b, i+1) }
-func (b block) controller(i int) string {
-	return fmt.Sprintf("127.%d.4.%d", b.b, i+1)
+func (b loopbackNetwork) serverIP(i int) string {
+	return fmt.Sprintf("127.%d.1.%d", b.secondOctet, i+1)
+}
+func (b loopbackNetwork) agentIP(i int) string { return fmt.Sprintf("127.%d.2.%d", b.secondOctet, i+1) }
+func (b loopbackNetwork) nodeIP(i int) string  { return fmt.Sprintf("127.%d.3.%d", b.secondOctet, i+1) }
+func (b loopbackNetwork) controllerIP(i int) string {
+	return fmt.Sprintf("127.%d.4.%d", b.secondOctet, i+1)
 }
 
-// findBlock finds a block whose ports are free.
-func findBlock(servers, agents, controllers int) (block, error) {
-	var last error
+// findFreeNetwork finds a loopback network whose ports are free.
+func findFreeNetwork(servers, agents, controllers int) (loopbackNetwork, error) {
+	var lastErr error
 	for range 50 {
-		b := block{b: 64 + rand.IntN(128), mqtt: 1883, gossip: 7946, http: 8080}
-		if last != nil { // another program may listen on the default ports of all addresses
-			b.mqtt, b.gossip, b.http = 20000+rand.IntN(3000), 23000+rand.IntN(3000), 26000+rand.IntN(3000)
+		b := loopbackNetwork{secondOctet: 64 + rand.IntN(128), mqttPort: 1883, gossipPort: 7946, httpPort: 8080}
+		if lastErr != nil { // another program may listen on the default ports of all addresses
+			b.mqttPort, b.gossipPort, b.httpPort = 20000+rand.IntN(3000), 23000+rand.IntN(3000), 26000+rand.IntN(3000)
 		}
-		if last = b.free(servers, agents, controllers); last == nil {
+		if lastErr = b.checkPortsFree(servers, agents, controllers); lastErr == nil {
 			return b, nil
 		}
 	}
-	return block{}, fmt.Errorf("finding free ports on the loopback interface: %w", last)
+	return loopbackNetwork{}, fmt.Errorf("finding free ports on the loopback interface: %w", lastErr)
 }
 
-func (b block) free(servers, agents, controllers int) error {
+func (b loopbackNetwork) checkPortsFree(servers, agents, controllers int) error {
 	var addresses []string
 	for i := range servers {
-		addresses = append(addresses, fmt.Sprintf("%s:%d", b.server(i), b.mqtt), fmt.Sprintf("%s:%d", b.server(i), b.http))
+		addresses = append(addresses, fmt.Sprintf("%s:%d", b.serverIP(i), b.mqttPort), fmt.Sprintf("%s:%d", b.serverIP(i), b.httpPort))
 	}
 	for i := range agents {
-		addresses = append(addresses, fmt.Sprintf("%s:%d", b.agent(i), b.gossip), fmt.Sprintf("%s:%d", b.agent(i), b.http))
+		addresses = append(addresses, fmt.Sprintf("%s:%d", b.agentIP(i), b.gossipPort), fmt.Sprintf("%s:%d", b.agentIP(i), b.httpPort))
 	}
 	for i := range controllers {
-		addresses = append(addresses, fmt.Sprintf("%s:%d", b.controller(i), b.http))
+		addresses = append(addresses, fmt.Sprintf("%s:%d", b.controllerIP(i), b.httpPort))
 	}
 	for _, a := range addresses {
 		l, err := net.Listen("tcp", a)
@@ -55,7 +57,7 @@ func (b block) free(servers, agents, controllers int) error {
 		_ = l.Close()
 	}
 	for i := range agents {
-		p, err := net.ListenPacket("udp", fmt.Sprintf("%s:%d", b.agent(i), b.gossip))
+		p, err := net.ListenPacket("udp", fmt.Sprintf("%s:%d", b.agentIP(i), b.gossipPort))
 		if err != nil {
 			return err
 		}

@@ -25,8 +25,8 @@ import (
 	"github.com/rollcall-dev/rollcall/test/process"
 )
 
-// startWithin limits how long Start waits until all servers are alive.
-const startWithin = 3 * time.Minute
+// startTimeout limits how long Start waits until all servers are alive.
+const startTimeout = 3 * time.Minute
 
 // Config sets the size of an installation.
 type Config struct {
@@ -39,55 +39,55 @@ type Config struct {
 	Clients v1alpha1.ClientsSpec
 	// Binary is the path of the program rollcall. Empty: bin/rollcall, which `make build` builds.
 	Binary string
-	// Etcd returns the etcd endpoint for a part, for example that of a proxy. Nil: each part
+	// EtcdEndpointFor returns the etcd endpoint for a part, for example that of a proxy. Nil: each part
 	// connects to etcd itself.
-	Etcd func(part, endpoint string) string
-	// Step is called at each step of the start, and Waiting every 3 s while WaitFor waits.
+	EtcdEndpointFor func(part, endpoint string) string
+	// OnStep is called at each step of the start, and OnWaiting every 3 s while WaitFor waits.
 	// Both are optional.
-	Step, Waiting func(what string)
+	OnStep, OnWaiting func(what string)
 }
 
 func (c *Config) validate() error {
 	if c.Servers < 1 || c.Agents < 1 || c.Controllers < 1 || c.Capacity < 1 {
 		return errors.New("installation: Servers, Agents, Controllers and Capacity are at least 1")
 	}
-	if c.Etcd == nil {
-		c.Etcd = func(_, endpoint string) string { return endpoint }
+	if c.EtcdEndpointFor == nil {
+		c.EtcdEndpointFor = func(_, endpoint string) string { return endpoint }
 	}
-	if c.Step == nil {
-		c.Step = func(string) {}
+	if c.OnStep == nil {
+		c.OnStep = func(string) {}
 	}
-	if c.Waiting == nil {
-		c.Waiting = func(string) {}
+	if c.OnWaiting == nil {
+		c.OnWaiting = func(string) {}
 	}
 	return nil
 }
 
 // Installation is a running installation. Its methods aren't safe for concurrent use.
 type Installation struct {
-	// Plane is the Kubernetes API server with its etcd. Etcd is the one that Rollcall uses.
-	Plane *controlplane.ControlPlane
-	Etcd  *controlplane.Etcd
-	// API and Store are clients of both, with all permissions.
+	// ControlPlane is the Kubernetes API server with its etcd. Etcd is the separate etcd that Rollcall uses.
+	ControlPlane *controlplane.ControlPlane
+	Etcd         *controlplane.Etcd
+	// API is a client of the API server, and Store a client of Rollcall's etcd. Both have all permissions.
 	API   client.WithWatch
 	Store *store.Store
 
-	cfg     Config
-	root    string // the repository's directory
-	temp    *process.TempDir
-	block   block
-	spawner *process.Spawner
-	uids    map[string]string // by pod
-	parts   map[string]*process.Process
-	logs    []string          // files
-	tokens  string            // the file with all credentials, for the servers
-	kube    map[string]string // kubeconfig files, by role
+	cfg               Config
+	repoRoot          string
+	tempDir           *process.TempDir
+	network           loopbackNetwork
+	spawner           *process.Spawner
+	podUIDs           map[string]string // by pod
+	processes         map[string]*process.Process
+	logFiles          []string
+	allTokensFile     string            // the file with all credentials, for the servers
+	kubeconfigsByRole map[string]string // paths
 }
 
 // Start starts all parts, and returns when the controller reports every server as alive.
 // Call Close on the result, even if Start fails.
 func Start(ctx context.Context, cfg Config) (*Installation, error) {
-	w := &Installation{cfg: cfg, spawner: process.NewSpawner(), uids: map[string]string{}, parts: map[string]*process.Process{}}
+	w := &Installation{cfg: cfg, spawner: process.NewSpawner(), podUIDs: map[string]string{}, processes: map[string]*process.Process{}}
 	if err := w.cfg.validate(); err != nil {
 		return w, err
 	}
@@ -97,40 +97,40 @@ func Start(ctx context.Context, cfg Config) (*Installation, error) {
 }
 
 func (w *Installation) start(ctx context.Context) (err error) {
-	if w.root, err = assets.Root(); err != nil {
+	if w.repoRoot, err = assets.RepoRoot(); err != nil {
 		return err
 	}
-	if w.temp, err = process.NewTempDir("", "rollcall-"); err != nil {
+	if w.tempDir, err = process.NewTempDir("", "rollcall-"); err != nil {
 		return err
 	}
-	if w.block, err = findBlock(w.cfg.Servers, w.cfg.Agents, w.cfg.Controllers); err != nil {
+	if w.network, err = findFreeNetwork(w.cfg.Servers, w.cfg.Agents, w.cfg.Controllers); err != nil {
 		return err
 	}
-	w.cfg.Step("starting etcd and kube-apiserver")
-	if w.Plane, err = controlplane.Start(ctx, controlplane.Config{Parent: w.Dir()}); err != nil {
+	w.cfg.OnStep("starting etcd and kube-apiserver")
+	if w.ControlPlane, err = controlplane.Start(ctx, controlplane.Config{ParentDir: w.Dir()}); err != nil {
 		return err
 	}
-	if w.Etcd, err = controlplane.StartEtcd(ctx, controlplane.EtcdConfig{Parent: w.Dir()}); err != nil {
+	if w.Etcd, err = controlplane.StartEtcd(ctx, controlplane.EtcdConfig{ParentDir: w.Dir()}); err != nil {
 		return err
 	}
-	if err := w.connect(ctx); err != nil {
+	if err := w.createClients(ctx); err != nil {
 		return err
 	}
-	w.cfg.Step("installing the CRDs, and creating nodes and pods")
-	if err := w.Plane.InstallCRDs(ctx, filepath.Join(w.root, "config", "crd", "bases")); err != nil {
+	w.cfg.OnStep("installing the CRDs, and creating nodes and pods")
+	if err := w.ControlPlane.InstallCRDs(ctx, filepath.Join(w.repoRoot, "config", "crd", "bases")); err != nil {
 		return err
 	}
-	var nodes []part
+	var nodes []podInfo
 	for i := range w.cfg.Agents {
-		nodes = append(nodes, part{node: NodeName(i), ip: w.block.node(i)})
+		nodes = append(nodes, podInfo{node: NodeName(i), ip: w.network.nodeIP(i)})
 	}
 	if err := w.createObjects(ctx, nodes); err != nil {
 		return err
 	}
-	if err := w.credentials(ctx); err != nil {
+	if err := w.writeCredentials(ctx); err != nil {
 		return err
 	}
-	w.cfg.Step("starting the heartbeat servers and the agents")
+	w.cfg.OnStep("starting the heartbeat servers and the agents")
 	for i := range w.cfg.Servers {
 		if err := w.StartServer(ctx, i); err != nil {
 			return err
@@ -144,41 +144,41 @@ func (w *Installation) start(ctx context.Context) (err error) {
 	// The controllers start last. A controller that starts before the agents would report most
 	// servers as failed, and stop failover. It would resume failover only after the servers
 	// have been alive for a while.
-	w.cfg.Step("starting the controllers")
+	w.cfg.OnStep("starting the controllers")
 	for i := range w.cfg.Controllers {
 		if err := w.StartController(i); err != nil {
 			return err
 		}
 	}
-	return w.WaitFor(ctx, "all servers to be alive", startWithin, func() bool { return w.Judged(ctx, w.cfg.Servers) })
+	return w.WaitFor(ctx, "all servers to be alive", startTimeout, func() bool { return w.HasAliveServers(ctx, w.cfg.Servers) })
 }
 
 // Dir is the directory with all logs and data. Close removes it.
-func (w *Installation) Dir() string { return w.temp.Path() }
+func (w *Installation) Dir() string { return w.tempDir.Path() }
 
-// connect creates API and Store.
-func (w *Installation) connect(ctx context.Context) error {
+// createClients creates API and Store.
+func (w *Installation) createClients(ctx context.Context) error {
 	scheme := runtime.NewScheme()
 	if err := errors.Join(clientgoscheme.AddToScheme(scheme), v1alpha1.AddToScheme(scheme)); err != nil {
 		return err
 	}
 	var err error
-	if w.API, err = client.NewWithWatch(w.Plane.AdminConfig(), client.Options{Scheme: scheme}); err != nil {
+	if w.API, err = client.NewWithWatch(w.ControlPlane.AdminConfig(), client.Options{Scheme: scheme}); err != nil {
 		return err
 	}
 	w.Store, err = store.Open(ctx, store.Config{Endpoints: []string{w.Etcd.Endpoint()}, Logger: slog.New(slog.DiscardHandler)})
 	return err
 }
 
-// Servers returns the Presence of the heartbeat servers.
-func (w *Installation) Servers(ctx context.Context) (*v1alpha1.Presence, error) {
+// ServersPresence returns the Presence of the heartbeat servers.
+func (w *Installation) ServersPresence(ctx context.Context) (*v1alpha1.Presence, error) {
 	presence := &v1alpha1.Presence{}
 	return presence, w.API.Get(ctx, client.ObjectKey{Namespace: Namespace, Name: "servers"}, presence)
 }
 
-// Judged reports whether the controller is ready and counts n servers as alive.
-func (w *Installation) Judged(ctx context.Context, n int) bool {
-	presence, err := w.Servers(ctx)
+// HasAliveServers reports whether the controller is ready and counts n servers as alive.
+func (w *Installation) HasAliveServers(ctx context.Context, n int) bool {
+	presence, err := w.ServersPresence(ctx)
 	if err != nil {
 		return false
 	}
@@ -189,9 +189,9 @@ func (w *Installation) Judged(ctx context.Context, n int) bool {
 	return ready && presence.Status.Counts.Alive == int32(n)
 }
 
-// Counted returns the number of clients in the status of their Presence. The controller
+// ClientCount returns the number of clients in the status of their Presence. The controller
 // updates it at once when it changes by 1 %, and otherwise within half a minute.
-func (w *Installation) Counted(ctx context.Context) int {
+func (w *Installation) ClientCount(ctx context.Context) int {
 	presence := &v1alpha1.Presence{}
 	if w.API.Get(ctx, client.ObjectKey{Namespace: AppNamespace, Name: AppPresence}, presence) != nil {
 		return 0
@@ -199,25 +199,25 @@ func (w *Installation) Counted(ctx context.Context) int {
 	return int(presence.Status.Counts.Members)
 }
 
-// WaitFor waits until done returns true. It fails after limit, or as soon as a part exits
-// without a call of Kill.
-func (w *Installation) WaitFor(ctx context.Context, what string, limit time.Duration, done func() bool) error {
+// WaitFor waits until done returns true. It fails after timeout, or as soon as a part exits without a call of
+// Kill.
+func (w *Installation) WaitFor(ctx context.Context, what string, timeout time.Duration, done func() bool) error {
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
 	begin := time.Now()
-	said := begin
+	lastReportedAt := begin
 	for !done() {
-		for name, p := range w.parts {
+		for name, p := range w.processes {
 			if !p.Running() {
 				return fmt.Errorf("%s has exited: %w", name, p.Err())
 			}
 		}
-		if time.Since(begin) > limit {
-			return fmt.Errorf("waited %s for %s", limit, what)
+		if time.Since(begin) > timeout {
+			return fmt.Errorf("waited %s for %s", timeout, what)
 		}
-		if time.Since(said) > 3*time.Second {
-			said = time.Now()
-			w.cfg.Waiting(what)
+		if time.Since(lastReportedAt) > 3*time.Second {
+			lastReportedAt = time.Now()
+			w.cfg.OnWaiting(what)
 		}
 		select {
 		case <-tick.C:
@@ -237,10 +237,10 @@ func (w *Installation) Close() {
 	if w.Etcd != nil {
 		_ = w.Etcd.Stop()
 	}
-	if w.Plane != nil {
-		_ = w.Plane.Stop()
+	if w.ControlPlane != nil {
+		_ = w.ControlPlane.Stop()
 	}
-	if w.temp != nil {
-		_ = w.temp.Remove()
+	if w.tempDir != nil {
+		_ = w.tempDir.Remove()
 	}
 }

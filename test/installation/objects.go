@@ -28,12 +28,12 @@ const (
 	AppPresence  = "app"
 )
 
-// roles are the users of the Kubernetes API, one for each kind of part. Each has only the
+// rbacRoles are the users of the Kubernetes API, one for each kind of part. Each has only the
 // permissions of the ClusterRole of the same name in config/rbac.
-var roles = []string{"rollcall-controller", "rollcall-server", "rollcall-agent"}
+var rbacRoles = []string{"rollcall-controller", "rollcall-server", "rollcall-agent"}
 
-// grant creates the ClusterRoles in the file path, and binds each to its user.
-func grant(ctx context.Context, api client.Client, path string) error {
+// createRBAC creates the ClusterRoles in the file path, and binds each to its user.
+func createRBAC(ctx context.Context, api client.Client, path string) error {
 	raw, err := os.ReadFile(path)
 	if err != nil {
 		return err
@@ -47,7 +47,7 @@ func grant(ctx context.Context, api client.Client, path string) error {
 			return fmt.Errorf("creating ClusterRole %s: %w", role.Name, err)
 		}
 	}
-	for _, name := range roles {
+	for _, name := range rbacRoles {
 		binding := &rbacv1.ClusterRoleBinding{
 			ObjectMeta: metav1.ObjectMeta{Name: name},
 			RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: name},
@@ -60,15 +60,15 @@ func grant(ctx context.Context, api client.Client, path string) error {
 	return nil
 }
 
-// part describes a pod.
-type part struct {
+// podInfo describes a pod to create. For a node, only node and ip are set.
+type podInfo struct {
 	name, component, node, ip string
 	portName                  string
 	port                      int32
 }
 
 // createObjects creates the namespaces, the nodes and the Presences.
-func (w *Installation) createObjects(ctx context.Context, nodes []part) error {
+func (w *Installation) createObjects(ctx context.Context, nodes []podInfo) error {
 	api := w.API
 	for _, name := range []string{Namespace, AppNamespace} {
 		if err := api.Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}); err != nil && !apierrors.IsAlreadyExists(err) {
@@ -109,7 +109,7 @@ func (w *Installation) createObjects(ctx context.Context, nodes []part) error {
 }
 
 // createPod creates a pod of Rollcall.
-func createPod(ctx context.Context, api client.Client, p part) (types.UID, error) {
+func createPod(ctx context.Context, api client.Client, p podInfo) (types.UID, error) {
 	pod := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
 			Namespace: Namespace, Name: p.name,
@@ -126,14 +126,14 @@ func createPod(ctx context.Context, api client.Client, p part) (types.UID, error
 	if p.component == "server" {
 		pod.Labels[v1alpha1.AcceptingLabel] = "true"
 	}
-	if err := Run(ctx, api, pod, p.ip); err != nil {
+	if err := CreateRunningPod(ctx, api, pod, p.ip); err != nil {
 		return "", err
 	}
 	return pod.UID, nil
 }
 
-// Run creates a pod with one container, and sets its status to running, as a kubelet would.
-func Run(ctx context.Context, api client.Client, pod *corev1.Pod, ip string) error {
+// CreateRunningPod creates a pod with one container, and sets its status to running, as a kubelet would.
+func CreateRunningPod(ctx context.Context, api client.Client, pod *corev1.Pod, ip string) error {
 	if err := api.Create(ctx, pod); err != nil {
 		return fmt.Errorf("creating pod %s: %w", pod.Name, err)
 	}

@@ -33,27 +33,27 @@ func AgentName(i int) string { return fmt.Sprintf("agent-%d", i+1) }
 // distributed over all nodes.
 func NodeName(i int) string { return fmt.Sprintf("node-%d", i+1) }
 
-// credentials writes a kubeconfig for each role, and the tokens for the heartbeat servers.
-func (w *Installation) credentials(ctx context.Context) (err error) {
-	if err := grant(ctx, w.API, filepath.Join(w.root, "config", "rbac", "roles.yaml")); err != nil {
+// writeCredentials writes a kubeconfig for each role, and the tokens for the heartbeat servers.
+func (w *Installation) writeCredentials(ctx context.Context) (err error) {
+	if err := createRBAC(ctx, w.API, filepath.Join(w.repoRoot, "config", "rbac", "roles.yaml")); err != nil {
 		return err
 	}
-	w.kube = map[string]string{}
-	for _, role := range roles {
-		if w.kube[role], err = w.Plane.Kubeconfig(role); err != nil {
+	w.kubeconfigsByRole = map[string]string{}
+	for _, role := range rbacRoles {
+		if w.kubeconfigsByRole[role], err = w.ControlPlane.WriteKubeconfig(role); err != nil {
 			return err
 		}
 	}
 	return w.writeTokens()
 }
 
-// crowd is the name under which all clients log in.
-const crowd = "crowd"
+// clientsPrincipal is the name under which all clients log in.
+const clientsPrincipal = "crowd"
 
 // writeTokens writes a token for each part and one for the clients, each into a file of its
 // own. The servers read all of them from one more file.
 func (w *Installation) writeTokens() error {
-	w.tokens = filepath.Join(w.Dir(), "tokens")
+	w.allTokensFile = filepath.Join(w.Dir(), "tokens")
 	var file strings.Builder
 	add := func(principal, rights string) error {
 		secret := rand.Text()
@@ -75,10 +75,10 @@ func (w *Installation) writeTokens() error {
 			return err
 		}
 	}
-	if err := add(crowd, "connect"); err != nil {
+	if err := add(clientsPrincipal, "connect"); err != nil {
 		return err
 	}
-	return os.WriteFile(w.tokens, []byte(file.String()), 0o600)
+	return os.WriteFile(w.allTokensFile, []byte(file.String()), 0o600)
 }
 
 func (w *Installation) tokenFile(principal string) string {
@@ -86,62 +86,62 @@ func (w *Installation) tokenFile(principal string) string {
 }
 
 // TokenFile is the path of the clients' token.
-func (w *Installation) TokenFile() string { return w.tokenFile(crowd) }
+func (w *Installation) TokenFile() string { return w.tokenFile(clientsPrincipal) }
 
-// Addresses are those of all servers.
-func (w *Installation) Addresses() []string {
-	var l []string
+// ServerAddresses returns the MQTT addresses of all servers.
+func (w *Installation) ServerAddresses() []string {
+	var addresses []string
 	for i := range w.cfg.Servers {
-		l = append(l, fmt.Sprintf("%s:%d", w.block.server(i), w.block.mqtt))
+		addresses = append(addresses, fmt.Sprintf("%s:%d", w.network.serverIP(i), w.network.mqttPort))
 	}
-	return l
+	return addresses
 }
 
 // StartServer starts server i. After Kill, it starts the server again in the same pod.
 func (w *Installation) StartServer(ctx context.Context, i int) error {
-	on := i % w.cfg.Agents
-	p := part{name: ServerName(i), component: "server", node: NodeName(on), ip: w.block.server(i), portName: "mqtt", port: int32(w.block.mqtt)}
-	if w.uids[p.name] == "" {
+	nodeIndex := i % w.cfg.Agents
+	p := podInfo{name: ServerName(i), component: "server", node: NodeName(nodeIndex), ip: w.network.serverIP(i), portName: "mqtt", port: int32(w.network.mqttPort)}
+	if w.podUIDs[p.name] == "" {
 		uid, err := createPod(ctx, w.API, p)
 		if err != nil {
 			return err
 		}
-		w.uids[p.name] = string(uid)
+		w.podUIDs[p.name] = string(uid)
 	}
 	address := fmt.Sprintf("%s:%d", p.ip, p.port)
 	return w.Spawn(p.name, nil, "server", "--faults",
-		"--name", p.name, "--namespace", Namespace, "--pod-uid", w.uids[p.name], "--node", p.node, "--zone", w.zone(on), "--peer-token-file", w.tokenFile(p.name),
+		"--name", p.name, "--namespace", Namespace, "--pod-uid", w.podUIDs[p.name], "--node", p.node, "--zone", w.zone(nodeIndex), "--peer-token-file", w.tokenFile(p.name),
 		"--listen", address, "--advertise", address, "--capacity", strconv.Itoa(w.cfg.Capacity),
-		"--tokens", w.tokens, "--etcd", w.cfg.Etcd(p.name, w.Etcd.Endpoint()), "--kubeconfig", w.kube["rollcall-server"],
-		"--http", w.serverHTTP(i))
+		"--tokens", w.allTokensFile, "--etcd", w.cfg.EtcdEndpointFor(p.name, w.Etcd.Endpoint()), "--kubeconfig", w.kubeconfigsByRole["rollcall-server"],
+		"--http", w.serverHTTPAddress(i))
 }
 
-func (w *Installation) serverHTTP(i int) string {
-	return fmt.Sprintf("%s:%d", w.block.server(i), w.block.http)
+func (w *Installation) serverHTTPAddress(i int) string {
+	return fmt.Sprintf("%s:%d", w.network.serverIP(i), w.network.httpPort)
 }
 
 func (w *Installation) startAgent(ctx context.Context, i int) error {
-	p := part{name: AgentName(i), component: "agent", node: NodeName(i), ip: w.block.agent(i), portName: "gossip", port: int32(w.block.gossip)}
+	p := podInfo{name: AgentName(i), component: "agent", node: NodeName(i), ip: w.network.agentIP(i), portName: "gossip", port: int32(w.network.gossipPort)}
 	if _, err := createPod(ctx, w.API, p); err != nil {
 		return err
 	}
 	return w.Spawn(p.name, nil, "agent",
-		"--node", p.node, "--zone", w.zone(i), "--namespace", Namespace, "--servers", strings.Join(w.Addresses(), ","),
+		"--node", p.node, "--zone", w.zone(i), "--namespace", Namespace, "--servers", strings.Join(w.ServerAddresses(), ","),
 		"--gossip-bind", fmt.Sprintf("%s:%d", p.ip, p.port), "--token-file", w.tokenFile(p.node),
-		"--kubeconfig", w.kube["rollcall-agent"], "--http", fmt.Sprintf("%s:%d", p.ip, w.block.http))
+		"--kubeconfig", w.kubeconfigsByRole["rollcall-agent"], "--http", fmt.Sprintf("%s:%d", p.ip, w.network.httpPort))
 }
 
 // StartController starts controller i.
 func (w *Installation) StartController(i int) error {
-	name, on := ControllerName(i), i%w.cfg.Agents
+	name, nodeIndex := ControllerName(i), i%w.cfg.Agents
 	return w.Spawn(name, nil, "controller", "--id", name, "--namespace", Namespace,
-		"--node", NodeName(on), "--zone", w.zone(on), "--token-file", w.tokenFile(name),
-		"--etcd", w.cfg.Etcd(name, w.Etcd.Endpoint()), "--kubeconfig", w.kube["rollcall-controller"],
-		"--http", w.controllerHTTP(i))
+		"--node", NodeName(nodeIndex), "--zone", w.zone(nodeIndex), "--token-file", w.tokenFile(name),
+		"--etcd", w.cfg.EtcdEndpointFor(name, w.Etcd.Endpoint()), "--kubeconfig", w.kubeconfigsByRole["rollcall-controller"],
+		"--http", w.controllerHTTPAddress(i))
 }
 
-func (w *Installation) controllerHTTP(i int) string {
-	return fmt.Sprintf("%s:%d", w.block.controller(i), w.block.http)
+func (w *Installation) controllerHTTPAddress(i int) string {
+	return fmt.Sprintf("%s:%d", w.network.controllerIP(i), w.network.httpPort)
 }
 
 // Spawn starts rollcall with args as a part called name, which logs to a file. If stdout is
@@ -149,7 +149,7 @@ func (w *Installation) controllerHTTP(i int) string {
 func (w *Installation) Spawn(name string, stdout io.Writer, args ...string) error {
 	binary := w.cfg.Binary
 	if binary == "" {
-		binary = filepath.Join(w.root, "bin", "rollcall")
+		binary = filepath.Join(w.repoRoot, "bin", "rollcall")
 	}
 	return w.spawn(name, stdout, exec.Command(binary, append(args, "--log-format", "text")...))
 }
@@ -172,25 +172,25 @@ func (w *Installation) spawn(name string, stdout io.Writer, cmd *exec.Cmd) error
 	if err != nil {
 		return fmt.Errorf("starting %s: %w (to build it, run make build)", name, err)
 	}
-	if w.parts[name] == nil {
-		w.logs = append(w.logs, path)
+	if w.processes[name] == nil {
+		w.logFiles = append(w.logFiles, path)
 	}
-	w.parts[name] = p
+	w.processes[name] = p
 	return nil
 }
 
-// Part returns the process of a part, or nil if it was never started or has been killed.
-func (w *Installation) Part(name string) *process.Process { return w.parts[name] }
+// Process returns the process of a part, or nil if it was never started or has been killed.
+func (w *Installation) Process(name string) *process.Process { return w.processes[name] }
 
 // Kill kills a part.
 func (w *Installation) Kill(name string) {
-	w.parts[name].Kill()
-	delete(w.parts, name)
+	w.processes[name].Kill()
+	delete(w.processes, name)
 }
 
-// AnswerDelay makes server i delay every answer to its clients.
-func (w *Installation) AnswerDelay(ctx context.Context, i int, delay time.Duration) error {
-	target := fmt.Sprintf("http://%s/debug/answer-delay?delay=%s", w.serverHTTP(i), url.QueryEscape(delay.String()))
+// SetAnswerDelay makes server i delay every answer to its clients.
+func (w *Installation) SetAnswerDelay(ctx context.Context, i int, delay time.Duration) error {
+	target := fmt.Sprintf("http://%s/debug/answer-delay?delay=%s", w.serverHTTPAddress(i), url.QueryEscape(delay.String()))
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodPut, target, nil)
@@ -210,17 +210,17 @@ func (w *Installation) AnswerDelay(ctx context.Context, i int, delay time.Durati
 
 // ServerMetric reads a metric of server i. The name includes the labels, as in /metrics.
 func (w *Installation) ServerMetric(ctx context.Context, i int, name string) (float64, error) {
-	return process.Metric(ctx, w.serverHTTP(i), name)
+	return process.ScrapeMetric(ctx, w.serverHTTPAddress(i), name)
 }
 
 // ControllerMetric reads a metric of controller i, like ServerMetric.
 func (w *Installation) ControllerMetric(ctx context.Context, i int, name string) (float64, error) {
-	return process.Metric(ctx, w.controllerHTTP(i), name)
+	return process.ScrapeMetric(ctx, w.controllerHTTPAddress(i), name)
 }
 
 // Kubectl runs kubectl and returns its output, or the error if there is none.
 func (w *Installation) Kubectl(ctx context.Context, args ...string) string {
-	out, err := exec.CommandContext(ctx, w.Plane.Kubectl(), append([]string{"--kubeconfig", w.Plane.AdminKubeconfig()}, args...)...).CombinedOutput()
+	out, err := exec.CommandContext(ctx, w.ControlPlane.KubectlPath(), append([]string{"--kubeconfig", w.ControlPlane.AdminKubeconfig()}, args...)...).CombinedOutput()
 	if err != nil && len(out) == 0 {
 		return err.Error() + "\n"
 	}
@@ -230,7 +230,7 @@ func (w *Installation) Kubectl(ctx context.Context, args ...string) string {
 // LogTails returns the last 8 lines of every part's log.
 func (w *Installation) LogTails() string {
 	var b strings.Builder
-	for _, path := range w.logs {
+	for _, path := range w.logFiles {
 		raw, _ := os.ReadFile(path)
 		lines := bytes.Split(bytes.TrimSpace(raw), []byte("\n"))
 		fmt.Fprintf(&b, "--- %s\n%s\n", filepath.Base(path), bytes.Join(lines[max(0, len(lines)-8):], []byte("\n")))

@@ -11,20 +11,20 @@ import (
 	"github.com/rollcall-dev/rollcall/controllers/recording"
 )
 
-// Recording writes what the leading controller has recorded.
-func (w *Installation) Recording(ctx context.Context, to io.Writer) error {
+// DownloadRecording writes what the leading controller has recorded.
+func (w *Installation) DownloadRecording(ctx context.Context, to io.Writer) error {
 	for i := range w.cfg.Controllers {
-		state, err := get(ctx, w.controllerHTTP(i), recording.StatePath)
+		state, err := httpGet(ctx, w.controllerHTTPAddress(i), recording.StatePath)
 		if err != nil {
-			continue // another one may lead
+			continue // another controller may be the leader
 		}
-		var is recording.State
-		err = json.NewDecoder(state).Decode(&is)
+		var status recording.State
+		err = json.NewDecoder(state).Decode(&status)
 		state.Close()
-		if err != nil || !is.Leading {
+		if err != nil || !status.Leading {
 			continue
 		}
-		lines, err := get(ctx, w.controllerHTTP(i), recording.Path)
+		lines, err := httpGet(ctx, w.controllerHTTPAddress(i), recording.Path)
 		if err != nil {
 			return err
 		}
@@ -35,7 +35,7 @@ func (w *Installation) Recording(ctx context.Context, to io.Writer) error {
 	return errors.New("no controller leads")
 }
 
-func get(ctx context.Context, address, path string) (io.ReadCloser, error) {
+func httpGet(ctx context.Context, address, path string) (io.ReadCloser, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+path, nil)
 	if err != nil {
 		return nil, err

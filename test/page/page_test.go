@@ -91,14 +91,14 @@ func TestAPersonDrainsAServer(t *testing.T) {
 	t.Cleanup(w.Close)
 	if err == nil {
 		err = w.Spawn("crowd", nil, "crowd", "--count", strconv.Itoa(clients), "--presence", installation.AppNamespace+"/"+installation.AppPresence,
-			"--servers", strings.Join(w.Addresses(), ","), "--token-file", w.TokenFile(), "--interval", "5s", "--ack-timeout", "5s")
+			"--servers", strings.Join(w.ServerAddresses(), ","), "--token-file", w.TokenFile(), "--interval", "5s", "--ack-timeout", "5s")
 	}
 	if err == nil {
-		err = w.WaitFor(ctx, "the clients to connect", patience, func() bool { return w.Counted(ctx) == clients })
+		err = w.WaitFor(ctx, "the clients to connect", patience, func() bool { return w.ClientCount(ctx) == clients })
 	}
 	address := ""
 	if err == nil {
-		address, err = w.Page(ctx, plugin)
+		address, err = w.StartUI(ctx, plugin)
 	}
 	if err != nil {
 		t.Fatalf("%v\nLogs:\n%s", err, w.LogTails())

@@ -11,9 +11,9 @@ import (
 	"time"
 )
 
-// Metric reads a metric that a process serves at http://address/metrics. The name includes the
-// labels, as in that text.
-func Metric(ctx context.Context, address, name string) (float64, error) {
+// ScrapeMetric reads a metric that a process serves at http://address/metrics. The name includes the labels,
+// as in the Prometheus text format.
+func ScrapeMetric(ctx context.Context, address, name string) (float64, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+"/metrics", nil)

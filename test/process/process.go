@@ -20,15 +20,15 @@ var ErrClosed = errors.New("the spawner is closed")
 // Linux can send a child a signal when its parent ends, but "parent" means the thread that
 // started it. One thread therefore starts all children, and lives until Close.
 type Spawner struct {
-	requests chan request
-	ended    chan struct{} // closed when the thread ends
+	requests     chan startRequest
+	threadExited chan struct{} // closed when the thread ends
 
 	mu       sync.Mutex
 	closed   bool
-	children map[*Process]struct{} // those that run
+	children map[*Process]struct{} // the children that are still running
 }
 
-type request struct {
+type startRequest struct {
 	cmd   *exec.Cmd
 	reply chan error
 }
@@ -36,12 +36,12 @@ type request struct {
 // NewSpawner starts the thread that starts the children. Close ends it.
 func NewSpawner() *Spawner {
 	s := &Spawner{
-		requests: make(chan request),
-		ended:    make(chan struct{}),
-		children: map[*Process]struct{}{},
+		requests:     make(chan startRequest),
+		threadExited: make(chan struct{}),
+		children:     map[*Process]struct{}{},
 	}
 	go func() {
-		defer close(s.ended)
+		defer close(s.threadExited)
 		runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
 		for r := range s.requests {
 			r.reply <- r.cmd.Start()
@@ -59,7 +59,7 @@ func (s *Spawner) Start(cmd *exec.Cmd) (*Process, error) {
 		return nil, ErrClosed
 	}
 	cmd.SysProcAttr = attributes()
-	r := request{cmd: cmd, reply: make(chan error)}
+	r := startRequest{cmd: cmd, reply: make(chan error)}
 	s.requests <- r
 	if err := <-r.reply; err != nil {
 		return nil, fmt.Errorf("starting a child: %w", err)
@@ -82,20 +82,20 @@ func (s *Spawner) Close() {
 	s.mu.Lock()
 	if s.closed {
 		s.mu.Unlock()
-		<-s.ended
+		<-s.threadExited
 		return
 	}
 	s.closed = true
-	left := make([]*Process, 0, len(s.children))
+	running := make([]*Process, 0, len(s.children))
 	for p := range s.children {
-		left = append(left, p)
+		running = append(running, p)
 	}
 	s.mu.Unlock()
-	for _, p := range left {
+	for _, p := range running {
 		p.Kill()
 	}
 	close(s.requests)
-	<-s.ended
+	<-s.threadExited
 }
 
 // Process is a child process.
@@ -121,7 +121,7 @@ func (p *Process) Err() error {
 	}
 }
 
-// Running reports whether the process still exists. That includes a paused one.
+// Running reports whether the process still exists. A paused process counts as running.
 func (p *Process) Running() bool {
 	select {
 	case <-p.done:
@@ -153,7 +153,7 @@ func (p *Process) Resume() error { return p.Signal(syscall.SIGCONT) }
 
 // Kill ends the process with SIGKILL, even if it is paused, and waits until it has ended.
 func (p *Process) Kill() {
-	// It fails only if the process has already ended.
+	// Kill fails only if the process has already ended.
 	_ = p.cmd.Process.Kill()
 	<-p.done
 }

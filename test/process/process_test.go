@@ -15,18 +15,18 @@ import (
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
 
-// asParent is an environment variable. If it is set, the test binary starts children and waits
+// parentModeEnv is an environment variable. If it is set, the test binary starts children and waits
 // to be killed.
-const asParent = "ROLLCALL_TEST_PARENT"
+const parentModeEnv = "ROLLCALL_TEST_PARENT"
 
 func TestMain(m *testing.M) {
-	if os.Getenv(asParent) != "" {
-		parent()
+	if os.Getenv(parentModeEnv) != "" {
+		runAsParent()
 	}
 	goleak.VerifyTestMain(m)
 }
 
-func parent() {
+func runAsParent() {
 	dir, err := NewTempDir("", "rollcall-process-")
 	if err != nil {
 		fmt.Println("error:", err)
@@ -48,7 +48,7 @@ func parent() {
 
 func TestKilledParentLeavesNoChildrenOrFiles(t *testing.T) {
 	cmd := exec.Command(os.Args[0])
-	cmd.Env = append(os.Environ(), asParent+"=1")
+	cmd.Env = append(os.Environ(), parentModeEnv+"=1")
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -80,7 +80,7 @@ func TestKilledParentLeavesNoChildrenOrFiles(t *testing.T) {
 		t.Fatalf("the parent printed the children %v and the directory %q, want two children and a directory", pids, dir)
 	}
 	for _, pid := range pids {
-		harness.Eventually(t, fmt.Sprintf("child %d has ended", pid), func() bool { return ended(pid) })
+		harness.Eventually(t, fmt.Sprintf("child %d has ended", pid), func() bool { return hasExited(pid) })
 	}
 	harness.Eventually(t, "the directory is removed", func() bool {
 		_, err := os.Stat(dir)
@@ -143,9 +143,9 @@ func TestTempDirRemove(t *testing.T) {
 	}
 }
 
-// ended reports whether a process has ended. It may still be in the process table, until init
+// hasExited reports whether a process has ended. It may still be in the process table, until init
 // removes it.
-func ended(pid int) bool {
+func hasExited(pid int) bool {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return true

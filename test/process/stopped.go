@@ -11,32 +11,31 @@ import (
 )
 
 const (
-	// stopWithin limits how long a process may take to stop. On a busy machine that takes a
-	// while, because one of its threads must run to receive the signal.
-	stopWithin = 30 * time.Second
-	stopEvery  = time.Millisecond
+	// stopTimeout limits how long a process may take to stop. On a busy machine that takes a while, because
+	// one of its threads must run to receive the signal.
+	stopTimeout      = 30 * time.Second
+	stopPollInterval = time.Millisecond
 )
 
 // AwaitStopped waits until all threads of a process have stopped. Call it after SIGSTOP. On
 // systems without /proc it returns at once.
 func AwaitStopped(pid int) error {
-	deadline := time.Now().Add(stopWithin)
-	tick := time.NewTicker(stopEvery)
+	deadline := time.Now().Add(stopTimeout)
+	tick := time.NewTicker(stopPollInterval)
 	defer tick.Stop()
 	for {
-		running, err := running(pid)
+		running, err := countRunningThreads(pid)
 		if err != nil || running == 0 {
 			return err
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("%d threads of process %d still run %v after SIGSTOP", running, pid, stopWithin)
+			return fmt.Errorf("%d threads of process %d still run %v after SIGSTOP", running, pid, stopTimeout)
 		}
 		<-tick.C
 	}
 }
 
-// running counts the threads that are not stopped.
-func running(pid int) (int, error) {
+func countRunningThreads(pid int) (int, error) {
 	files, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", pid))
 	if err != nil {
 		return 0, err

@@ -11,9 +11,9 @@ import (
 
 // TempDir is a temporary directory that is removed when this process ends.
 type TempDir struct {
-	path    string
-	reaper  *exec.Cmd
-	release *os.File // closing it makes the reaper remove the directory
+	path        string
+	reaper      *exec.Cmd
+	reaperStdin *os.File // closing this pipe makes the reaper remove the directory
 }
 
 // NewTempDir creates a directory in parent, or in the system's temporary directory if parent
@@ -43,7 +43,7 @@ func NewTempDir(parent, pattern string) (*TempDir, error) {
 		writer.Close()
 		return nil, errors.Join(fmt.Errorf("starting the directory's reaper: %w", err), os.RemoveAll(path))
 	}
-	return &TempDir{path: path, reaper: reaper, release: writer}, nil
+	return &TempDir{path: path, reaper: reaper, reaperStdin: writer}, nil
 }
 
 // Path is the absolute path.
@@ -51,7 +51,7 @@ func (d *TempDir) Path() string { return d.path }
 
 // Remove removes the directory with its contents. End the processes that write there first.
 func (d *TempDir) Remove() error {
-	d.release.Close()
+	d.reaperStdin.Close()
 	if err := d.reaper.Wait(); err != nil {
 		return fmt.Errorf("removing %s: %w", d.path, err)
 	}

@@ -18,11 +18,12 @@ import (
 	"github.com/rollcall-dev/rollcall/server/transport"
 )
 
-// beServer is an environment variable. It makes a process a server, and contains an order as JSON.
-const beServer = "ROLLCALL_TEST_SERVER"
+// serverConfigEnv is the environment variable that makes the test binary run as a server. It contains a
+// processConfig as JSON.
+const serverConfigEnv = "ROLLCALL_TEST_SERVER"
 
-// order configures a server process.
-type order struct {
+// processConfig configures a server process.
+type processConfig struct {
 	Endpoints   []string
 	Name        string
 	Listen      string
@@ -32,29 +33,29 @@ type order struct {
 	Cert, Key   string
 }
 
-// Main must be called first in TestMain. It calls Serve, and parses the flags.
+// Main must be called first in TestMain. It calls ServeIfChildProcess, and parses the flags.
 func Main() {
-	Serve()
-	runInParallel()
+	ServeIfChildProcess()
+	setDefaultParallelism()
 }
 
-// Serve returns at once, unless Start has started this process. Then it runs a server until its
+// ServeIfChildProcess returns at once, unless Start has started this process. Then it runs a server until its
 // standard input ends, and doesn't return.
-func Serve() {
-	value := os.Getenv(beServer)
+func ServeIfChildProcess() {
+	value := os.Getenv(serverConfigEnv)
 	if value == "" {
 		return
 	}
-	if err := serve(value); err != nil {
+	if err := runServer(value); err != nil {
 		fmt.Fprintln(os.Stderr, "server:", err)
 		os.Exit(1)
 	}
 	os.Exit(0)
 }
 
-// runInParallel runs six tests at the same time, unless the flag -parallel says otherwise. Tests with
-// servers wait most of the time, so the default, the number of processors, is too low.
-func runInParallel() {
+// setDefaultParallelism runs six tests at the same time, unless the flag -parallel is set. Tests with servers
+// wait most of the time, so Go's default, the number of processors, is too low.
+func setDefaultParallelism() {
 	flag.Parse()
 	given := false
 	flag.Visit(func(f *flag.Flag) { given = given || f.Name == "test.parallel" })
@@ -63,37 +64,37 @@ func runInParallel() {
 	}
 }
 
-func serve(value string) error {
-	var o order
-	if err := json.Unmarshal([]byte(value), &o); err != nil {
+func runServer(configJSON string) error {
+	var cfg processConfig
+	if err := json.Unmarshal([]byte(configJSON), &cfg); err != nil {
 		return err
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
-	st, err := store.Open(ctx, store.Config{Endpoints: o.Endpoints})
+	st, err := store.Open(ctx, store.Config{Endpoints: cfg.Endpoints})
 	if err != nil {
 		return err
 	}
 	defer func() { _ = st.Close() }() // an error doesn't matter when the process ends
 	faults := transport.NewFaults()
 	config := server.Config{
-		Name: o.Name, Namespace: Namespace, Incarnation: Incarnation(o.Name), Listen: o.Listen, Capacity: o.Capacity,
-		ConnectRate: o.ConnectRate, ConnectBurst: int(o.ConnectRate / 10),
-		Store: st, Presences: rules{o.Grace}, Authenticator: everybody{}, Faults: faults, Logger: slog.New(slog.DiscardHandler),
+		Name: cfg.Name, Namespace: Namespace, Incarnation: Incarnation(cfg.Name), Listen: cfg.Listen, Capacity: cfg.Capacity,
+		ConnectRate: cfg.ConnectRate, ConnectBurst: int(cfg.ConnectRate / 10),
+		Store: st, Presences: fakePresences{cfg.Grace}, Authenticator: fakeAuthenticator{}, Faults: faults, Logger: slog.New(slog.DiscardHandler),
 	}
-	if o.Cert != "" {
-		shown, err := tls.LoadX509KeyPair(o.Cert, o.Key)
+	if cfg.Cert != "" {
+		cert, err := tls.LoadX509KeyPair(cfg.Cert, cfg.Key)
 		if err != nil {
 			return err
 		}
-		config.Listen, config.ListenTLS, config.ListenUDP = "", o.Listen, o.Listen
-		config.TLS = &tls.Config{MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{shown}}
+		config.Listen, config.ListenTLS, config.ListenUDP = "", cfg.Listen, cfg.Listen
+		config.TLS = &tls.Config{MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{cert}}
 	}
 	s, err := server.New(config)
 	if err != nil {
 		return err
 	}
-	go command(faults, stop)
+	go readDelayCommands(faults, stop)
 	go func() {
 		for tick := time.NewTicker(10 * time.Millisecond); s.Ready() != nil; <-tick.C {
 		}
@@ -105,8 +106,8 @@ func serve(value string) error {
 	return nil
 }
 
-// command reads delays for answers from the standard input, one per line, until it ends.
-func command(f *transport.Faults, stop func()) {
+// readDelayCommands reads delays for answers from the standard input, one per line, until it ends.
+func readDelayCommands(f *transport.Faults, stop func()) {
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		if d, err := time.ParseDuration(lines.Text()); err == nil {
 			f.SetAnswerDelay(d)
@@ -115,18 +116,18 @@ func command(f *transport.Faults, stop func()) {
 	stop()
 }
 
-// rules knows only im/android.
-type rules struct{ grace time.Duration }
+// fakePresences contains only the Presence im/android.
+type fakePresences struct{ grace time.Duration }
 
-func (p rules) Lookup(namespace, name string) (presences.Presence, bool) {
+func (p fakePresences) Lookup(namespace, name string) (presences.Presence, bool) {
 	return presences.Presence{Kind: presences.Clients, MinInterval: time.Second, MaxInterval: time.Minute, Grace: p.grace},
 		namespace == "im" && name == "android"
 }
 
-// everybody may connect and watch, except with the password "wrong".
-type everybody struct{}
+// fakeAuthenticator lets every client connect and watch, except with the password "wrong".
+type fakeAuthenticator struct{}
 
-func (everybody) Authenticate(_ context.Context, c auth.Credentials) (auth.Principal, error) {
+func (fakeAuthenticator) Authenticate(_ context.Context, c auth.Credentials) (auth.Principal, error) {
 	if string(c.Password) == "wrong" {
 		return auth.Principal{}, auth.ErrCredentials
 	}

@@ -85,7 +85,7 @@ func TestWatched(t *testing.T) {
 func watch(t *testing.T, w *installation.Installation, ip string) {
 	t.Helper()
 	labels := map[string]string{"app": "web"}
-	if err := installation.Run(t.Context(), w.API, &corev1.Pod{
+	if err := installation.CreateRunningPod(t.Context(), w.API, &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: installation.AppNamespace, Name: "web", Labels: labels},
 		Spec:       corev1.PodSpec{NodeName: installation.NodeName(0), Containers: []corev1.Container{{Name: "web", Image: "web"}}},
 	}, ip); err != nil {

@@ -58,7 +58,7 @@ func TestAFriendComesIsMovedAndGoes(t *testing.T) {
 		}
 	}
 	_, at := bob.Server()
-	s.Recorded(t, "bob", at)
+	s.WaitForSession(t, "bob", at)
 	if err := bob.Close(); err != nil {
 		t.Error(err)
 	}

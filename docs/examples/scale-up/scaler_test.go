@@ -40,7 +40,7 @@ func init() { ctrl.SetLogger(logr.FromSlogHandler(slog.DiscardHandler)) }
 func newServers(t *testing.T, most int32, wait time.Duration) *servers {
 	t.Helper()
 	cp := controlplane.ForTest(t)
-	namespace := cp.Namespace(t, "scale-up")
+	namespace := cp.CreateNamespace(t, "scale-up")
 	scheme := runtime.NewScheme()
 	for _, add := range []func(*runtime.Scheme) error{clientgoscheme.AddToScheme, v1alpha1.AddToScheme} {
 		if err := add(scheme); err != nil {

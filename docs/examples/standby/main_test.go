@@ -34,7 +34,7 @@ func TestMain(m *testing.M) {
 }
 
 // start starts a member as a process. It runs until the test ends.
-func start(t *testing.T, s *servers.Site, id, other, ledger string) *os.Process {
+func start(t *testing.T, s *servers.Cluster, id, other, ledger string) *os.Process {
 	t.Helper()
 	cmd := exec.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), beMember+"="+strings.Join([]string{id, other, ledger, strings.Join(s.Addresses(), ",")}, " "))

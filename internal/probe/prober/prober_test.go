@@ -44,7 +44,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-const waitTimeout = harness.Patience
+const waitTimeout = harness.WaitTimeout
 
 // observationRecorder collects what a prober reports.
 type observationRecorder struct {

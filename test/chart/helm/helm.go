@@ -24,7 +24,7 @@ type Helm struct{ path, chart string }
 // Find returns the first of these: the helm that Env names, the one in bin/tools, the one on the PATH.
 // If there is none, it builds one, which takes minutes.
 func Find(ctx context.Context) (*Helm, error) {
-	root, err := assets.Root()
+	root, err := assets.RepoRoot()
 	if err != nil {
 		return nil, err
 	}

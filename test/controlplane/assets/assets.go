@@ -12,43 +12,43 @@ import (
 	"strings"
 )
 
-// Env is the environment variable that sets the directory. Other projects use the same one.
-const Env = "KUBEBUILDER_ASSETS"
+// DirEnvVar is the environment variable that sets the directory. Other projects use the same one.
+const DirEnvVar = "KUBEBUILDER_ASSETS"
 
 // KubeVersion is the version of Kubernetes that hack/kube builds. A test compares it with the
 // go.mod there.
 const KubeVersion = "1.36.3"
 
-// ErrNone is returned if no directory contains all three programs.
-var ErrNone = errors.New("kube-apiserver, kubectl and etcd aren't installed: run `make assets`, or set " + Env)
+// ErrNotInstalled is returned if no directory contains all three programs.
+var ErrNotInstalled = errors.New("kube-apiserver, kubectl and etcd aren't installed: run `make assets`, or set " + DirEnvVar)
 
-// Names are the programs that the directory must contain.
-func Names() []string { return []string{"etcd", "kube-apiserver", "kubectl"} }
+// ProgramNames returns the programs that the directory must contain.
+func ProgramNames() []string { return []string{"etcd", "kube-apiserver", "kubectl"} }
 
-// Find returns the directory that Env names. If Env isn't set, it returns the one with the
-// highest version in root/bin/k8s, or ErrNone.
+// Find returns the directory that DirEnvVar names. If DirEnvVar isn't set, it returns the one with the
+// highest version in root/bin/k8s, or ErrNotInstalled.
 func Find(root string) (string, error) {
-	if dir := os.Getenv(Env); dir != "" {
-		if missing := Missing(dir); len(missing) > 0 {
-			return "", fmt.Errorf("%s is %s, which has no %s", Env, dir, strings.Join(missing, " and no "))
+	if dir := os.Getenv(DirEnvVar); dir != "" {
+		if missing := MissingPrograms(dir); len(missing) > 0 {
+			return "", fmt.Errorf("%s is %s, which has no %s", DirEnvVar, dir, strings.Join(missing, " and no "))
 		}
 		return dir, nil
 	}
-	dirs, err := Installed(root)
+	dirs, err := InstalledDirs(root)
 	if err != nil {
 		return "", err
 	}
 	for _, dir := range dirs {
-		if len(Missing(dir)) == 0 {
+		if len(MissingPrograms(dir)) == 0 {
 			return dir, nil
 		}
 	}
-	return "", ErrNone
+	return "", ErrNotInstalled
 }
 
-// Installed returns the directories in root/bin/k8s for this platform, the highest version
+// InstalledDirs returns the directories in root/bin/k8s for this platform, the highest version
 // first. Programs may be missing in them.
-func Installed(root string) ([]string, error) {
+func InstalledDirs(root string) ([]string, error) {
 	dirs, err := filepath.Glob(filepath.Join(root, "bin", "k8s", "*-"+platform()))
 	if err != nil {
 		return nil, fmt.Errorf("looking for assets: %w", err)
@@ -57,8 +57,8 @@ func Installed(root string) ([]string, error) {
 	return dirs, nil
 }
 
-// Root returns the repository's directory. The working directory must be inside it.
-func Root() (string, error) {
+// RepoRoot returns the repository's directory. The working directory must be inside it.
+func RepoRoot() (string, error) {
 	dir, err := os.Getwd()
 	if err != nil {
 		return "", fmt.Errorf("finding the repository: %w", err)
@@ -81,10 +81,10 @@ func BuiltDir(root string) string {
 	return filepath.Join(root, "bin", "k8s", KubeVersion+"-"+platform())
 }
 
-// Missing returns the programs that are missing in dir, or aren't executable.
-func Missing(dir string) []string {
+// MissingPrograms returns the programs that are missing in dir, or aren't executable.
+func MissingPrograms(dir string) []string {
 	var missing []string
-	for _, name := range Names() {
+	for _, name := range ProgramNames() {
 		info, err := os.Stat(filepath.Join(dir, name))
 		if err != nil || info.IsDir() || info.Mode()&0o111 == 0 {
 			missing = append(missing, name)

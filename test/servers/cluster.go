@@ -36,7 +36,7 @@ const (
 // Incarnation returns the incarnation of the server with that name.
 func Incarnation(name string) string { return "uid-" + name + ".1" }
 
-// Config configures a Site.
+// Config configures a Cluster.
 type Config struct {
 	// Servers is the number of servers.
 	Servers int
@@ -55,8 +55,8 @@ type Config struct {
 	Cert, Key string
 }
 
-// Site is a group of servers with their etcd.
-type Site struct {
+// Cluster is a group of servers with their etcd.
+type Cluster struct {
 	// Store reads what the servers have stored.
 	Store   *store.Store
 	Servers []*Server
@@ -67,51 +67,51 @@ type Server struct {
 	// Name is "namespace/name". Address is host:port.
 	Name, Address string
 
-	t   testing.TB
-	cmd *exec.Cmd
-	in  io.WriteCloser
+	t     testing.TB
+	cmd   *exec.Cmd
+	stdin io.WriteCloser
 }
 
-// Start starts a Site. It runs until the test ends.
-func Start(t testing.TB, c Config) *Site {
+// Start starts a Cluster. It runs until the test ends.
+func Start(t testing.TB, c Config) *Cluster {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("runs an etcd")
 	}
 	endpoints := storetest.StartEndpoints(t)
-	ctx, cancel := context.WithTimeout(context.Background(), harness.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), harness.WaitTimeout)
 	defer cancel()
 	st, err := store.Open(ctx, store.Config{Endpoints: endpoints})
 	if err != nil {
 		t.Fatalf("open the store: %v", err)
 	}
 	t.Cleanup(func() { _ = st.Close() })
-	s := &Site{Store: st}
+	s := &Cluster{Store: st}
 	for i := range c.Servers {
-		o := order{Endpoints: endpoints, Name: fmt.Sprint("server-", i), Listen: "127.0.0.1:0", Capacity: c.Capacity, Grace: c.Grace, Cert: c.Cert, Key: c.Key}
+		cfg := processConfig{Endpoints: endpoints, Name: fmt.Sprint("server-", i), Listen: "127.0.0.1:0", Capacity: c.Capacity, Grace: c.Grace, Cert: c.Cert, Key: c.Key}
 		if i < len(c.ConnectRates) {
-			o.ConnectRate = c.ConnectRates[i]
+			cfg.ConnectRate = c.ConnectRates[i]
 		}
 		if i < len(c.Hosts) {
-			o.Listen = c.Hosts[i] + ":0"
+			cfg.Listen = c.Hosts[i] + ":0"
 		}
-		o.Capacity = cmp.Or(o.Capacity, 1000)
-		o.Grace = cmp.Or(o.Grace, 20*time.Second)
-		s.Servers = append(s.Servers, run(t, o))
+		cfg.Capacity = cmp.Or(cfg.Capacity, 1000)
+		cfg.Grace = cmp.Or(cfg.Grace, 20*time.Second)
+		s.Servers = append(s.Servers, startServerProcess(t, cfg))
 	}
 	return s
 }
 
-func run(t testing.TB, o order) *Server {
+func startServerProcess(t testing.TB, cfg processConfig) *Server {
 	t.Helper()
-	value, err := json.Marshal(o)
+	value, err := json.Marshal(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &Server{Name: Namespace + "/" + o.Name, t: t, cmd: exec.Command(os.Args[0])}
-	s.cmd.Env = append(os.Environ(), beServer+"="+string(value))
+	s := &Server{Name: Namespace + "/" + cfg.Name, t: t, cmd: exec.Command(os.Args[0])}
+	s.cmd.Env = append(os.Environ(), serverConfigEnv+"="+string(value))
 	s.cmd.Stderr = os.Stderr
-	if s.in, err = s.cmd.StdinPipe(); err != nil {
+	if s.stdin, err = s.cmd.StdinPipe(); err != nil {
 		t.Fatal(err)
 	}
 	out, err := s.cmd.StdoutPipe()
@@ -122,8 +122,8 @@ func run(t testing.TB, o order) *Server {
 		t.Fatalf("start a server: %v", err)
 	}
 	t.Cleanup(func() {
-		s.Continue() // a suspended process doesn't notice that its input ends
-		_ = s.in.Close()
+		s.Resume() // a suspended process doesn't notice that its input ends
+		_ = s.stdin.Close()
 		_ = s.cmd.Wait() // an error means that it was killed
 	})
 	line, err := bufio.NewReader(out).ReadString('\n')
@@ -135,17 +135,17 @@ func run(t testing.TB, o order) *Server {
 }
 
 // Addresses returns the addresses of all servers.
-func (s *Site) Addresses() []string {
-	var l []string
-	for _, one := range s.Servers {
-		l = append(l, one.Address)
+func (s *Cluster) Addresses() []string {
+	var addresses []string
+	for _, srv := range s.Servers {
+		addresses = append(addresses, srv.Address)
 	}
-	return l
+	return addresses
 }
 
-// Stop suspends the process (SIGSTOP), and returns when it is suspended. The kernel still accepts
+// Pause suspends the process (SIGSTOP), and returns when it is suspended. The kernel still accepts
 // connections and acknowledges data for it.
-func (s *Server) Stop() {
+func (s *Server) Pause() {
 	s.t.Helper()
 	s.signal(syscall.SIGSTOP)
 	if err := process.AwaitStopped(s.cmd.Process.Pid); err != nil {
@@ -153,24 +153,24 @@ func (s *Server) Stop() {
 	}
 }
 
-// Continue resumes a suspended process.
-func (s *Server) Continue() { s.signal(syscall.SIGCONT) }
+// Resume resumes a suspended process.
+func (s *Server) Resume() { s.signal(syscall.SIGCONT) }
 
 // Kill kills the process (SIGKILL).
 func (s *Server) Kill() { s.signal(syscall.SIGKILL) }
 
 func (s *Server) signal(sig syscall.Signal) { _ = s.cmd.Process.Signal(sig) } // an error means that it has ended
 
-// Delay delays everything that the server sends by d.
-func (s *Server) Delay(d time.Duration) {
+// SetAnswerDelay delays everything that the server sends by d.
+func (s *Server) SetAnswerDelay(d time.Duration) {
 	s.t.Helper()
-	if _, err := fmt.Fprintln(s.in, d); err != nil {
+	if _, err := fmt.Fprintln(s.stdin, d); err != nil {
 		s.t.Errorf("make %s slow: %v", s.Name, err)
 	}
 }
 
-// Recorded waits until the store says that a client is connected to a server.
-func (s *Site) Recorded(t testing.TB, member, server string) {
+// WaitForSession waits until the store has an online session of the client member on server.
+func (s *Cluster) WaitForSession(t testing.TB, member, server string) {
 	t.Helper()
 	harness.Eventually(t, member+" is recorded at "+server, func() bool {
 		got, err := s.Store.ReadSessions(t.Context(), []record.SessionKey{{Namespace: "im", Presence: "android", Client: member}})
