@@ -18,20 +18,20 @@ import (
 )
 
 // eventually waits until condition returns true. what describes the condition in the error message.
-func (w *testEnv) eventually(what string, condition func() bool) {
-	w.t.Helper()
-	harness.Eventually(w.t, what, condition)
+func (env *testEnv) eventually(what string, condition func() bool) {
+	env.t.Helper()
+	harness.Eventually(env.t, what, condition)
 }
 
 // consistently checks that condition keeps returning true for the given duration.
-func (w *testEnv) consistently(what string, duration time.Duration, condition func() bool) {
-	w.t.Helper()
+func (env *testEnv) consistently(what string, duration time.Duration, condition func() bool) {
+	env.t.Helper()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
 	end := time.After(duration)
 	for {
 		if !condition() {
-			w.t.Fatalf("this must stay true for %v, but is not: %s", duration, what)
+			env.t.Fatalf("this must stay true for %v, but is not: %s", duration, what)
 		}
 		select {
 		case <-tick.C:
@@ -44,16 +44,16 @@ func (w *testEnv) consistently(what string, duration time.Duration, condition fu
 func namedPort(name string) intstr.IntOrString { return intstr.FromString(name) }
 
 // getPresence reads a Presence. If there is none, all its fields are empty.
-func (w *testEnv) getPresence(name string) *v1alpha1.Presence {
-	return w.getPresenceIn(w.namespace, name)
+func (env *testEnv) getPresence(name string) *v1alpha1.Presence {
+	return env.getPresenceIn(env.namespace, name)
 }
 
-func (w *testEnv) getPresenceIn(namespace, name string) *v1alpha1.Presence {
-	w.t.Helper()
+func (env *testEnv) getPresenceIn(namespace, name string) *v1alpha1.Presence {
+	env.t.Helper()
 	var p v1alpha1.Presence
-	err := w.api.Get(w.t.Context(), client.ObjectKey{Namespace: namespace, Name: name}, &p)
+	err := env.api.Get(env.t.Context(), client.ObjectKey{Namespace: namespace, Name: name}, &p)
 	if err != nil && !apierrors.IsNotFound(err) {
-		w.t.Fatal(err)
+		env.t.Fatal(err)
 	}
 	return &p
 }
@@ -65,11 +65,11 @@ func hasCondition(p *v1alpha1.Presence, conditionType, status, reason string) bo
 }
 
 // listFailovers lists all Failovers of this test, the oldest first.
-func (w *testEnv) listFailovers() []v1alpha1.Failover {
-	w.t.Helper()
+func (env *testEnv) listFailovers() []v1alpha1.Failover {
+	env.t.Helper()
 	var list v1alpha1.FailoverList
-	if err := w.api.List(w.t.Context(), &list, client.InNamespace(w.namespace)); err != nil {
-		w.t.Fatal(err)
+	if err := env.api.List(env.t.Context(), &list, client.InNamespace(env.namespace)); err != nil {
+		env.t.Fatal(err)
 	}
 	slices.SortFunc(list.Items, func(a, b v1alpha1.Failover) int {
 		return a.CreationTimestamp.Compare(b.CreationTimestamp.Time)
@@ -78,9 +78,9 @@ func (w *testEnv) listFailovers() []v1alpha1.Failover {
 }
 
 // findFailover returns the Failover for a server and a reason, or nil.
-func (w *testEnv) findFailover(pod string, reason v1alpha1.FailoverReason) *v1alpha1.Failover {
-	w.t.Helper()
-	for _, fo := range w.listFailovers() {
+func (env *testEnv) findFailover(pod string, reason v1alpha1.FailoverReason) *v1alpha1.Failover {
+	env.t.Helper()
+	for _, fo := range env.listFailovers() {
 		if fo.Spec.Server == pod && fo.Spec.Reason == reason {
 			return &fo
 		}
@@ -89,55 +89,55 @@ func (w *testEnv) findFailover(pod string, reason v1alpha1.FailoverReason) *v1al
 }
 
 // waitForOutcome waits until the Failover for a server and a reason has reached a state.
-func (w *testEnv) waitForOutcome(pod string, reason v1alpha1.FailoverReason, state string) *v1alpha1.Failover {
-	w.t.Helper()
+func (env *testEnv) waitForOutcome(pod string, reason v1alpha1.FailoverReason, state string) *v1alpha1.Failover {
+	env.t.Helper()
 	var fo *v1alpha1.Failover
-	w.eventually(pod+"'s Failover is "+state, func() bool {
-		fo = w.findFailover(pod, reason)
+	env.eventually(pod+"'s Failover is "+state, func() bool {
+		fo = env.findFailover(pod, reason)
 		return fo != nil && failover.Outcome(fo) == state
 	})
 	return fo
 }
 
 // acceptingLabel returns the value of a pod's label rollcall.dev/accepting.
-func (w *testEnv) acceptingLabel(pod string) string {
-	w.t.Helper()
+func (env *testEnv) acceptingLabel(pod string) string {
+	env.t.Helper()
 	var p corev1.Pod
-	if err := w.api.Get(w.t.Context(), client.ObjectKey{Namespace: w.namespace, Name: pod}, &p); err != nil {
-		w.t.Fatal(err)
+	if err := env.api.Get(env.t.Context(), client.ObjectKey{Namespace: env.namespace, Name: pod}, &p); err != nil {
+		env.t.Fatal(err)
 	}
 	return p.Labels[v1alpha1.AcceptingLabel]
 }
 
 // blockElection prevents any controller from becoming the leader until release is called. It adds a
 // candidate to the election in etcd. Its key has no lease, so it doesn't expire in a slow test.
-func (w *testEnv) blockElection() (release func()) {
-	w.t.Helper()
-	ctx := w.t.Context()
-	leader, err := w.store.Campaign(ctx, "the test")
+func (env *testEnv) blockElection() (release func()) {
+	env.t.Helper()
+	ctx := env.t.Context()
+	leader, err := env.store.Campaign(ctx, "the test")
 	if err != nil {
-		w.t.Fatal(err)
+		env.t.Fatal(err)
 	}
-	etcd := w.etcd.Client()
+	etcd := env.etcd.Client()
 	all, err := etcd.Get(ctx, "/", clientv3.WithPrefix())
 	if err != nil {
-		w.t.Fatal(err)
+		env.t.Fatal(err)
 	}
 	for _, kv := range all.Kvs {
 		if string(kv.Value) == "the test" {
 			blockerKey := path.Dir(string(kv.Key)) + "/occupied"
 			if _, err := etcd.Put(ctx, blockerKey, "the test"); err != nil {
-				w.t.Fatal(err)
+				env.t.Fatal(err)
 			}
 			release = func() {
 				if _, err := etcd.Delete(ctx, blockerKey); err != nil {
-					w.t.Fatal(err)
+					env.t.Fatal(err)
 				}
 			}
 		}
 	}
 	if err := leader.Resign(ctx); err != nil {
-		w.t.Fatal(err)
+		env.t.Fatal(err)
 	}
 	return release
 }

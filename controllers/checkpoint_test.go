@@ -16,14 +16,14 @@ import (
 // A server that fails often is back in service, and should get clients back. Then all controllers are lost.
 // The next one finds both facts in etcd: the server's penalty, and its pending failback.
 func TestNewControllerRestoresPenaltiesAndReturningClients(t *testing.T) {
-	w := newTestEnv(t, 3)
-	w.createServersPresence(v1alpha1.ModeAutomatic)
-	back := w.serversByPod["server-2"]
+	env := newTestEnv(t, 3)
+	env.createServersPresence(v1alpha1.ModeAutomatic)
+	back := env.serversByPod["server-2"]
 	back.setClientCount(0)
-	w.serversByPod["server-0"].setClientCount(150)
-	w.serversByPod["server-1"].setClientCount(150)
+	env.serversByPod["server-0"].setClientCount(150)
+	env.serversByPod["server-1"].setClientCount(150)
 
-	earlier := w.openStore()
+	earlier := env.openStore()
 	term, err := earlier.Campaign(t.Context(), "earlier")
 	if err != nil {
 		t.Fatal(err)
@@ -31,7 +31,7 @@ func TestNewControllerRestoresPenaltiesAndReturningClients(t *testing.T) {
 	failed := time.Now().Add(-time.Minute)
 	for what, err := range map[string]error{
 		"the directive": term.PutDirective(t.Context(), back.name(), record.Directive{
-			Failover: w.namespace + "/earlier", Incarnation: back.record.Incarnation, Drain: true, Rate: 10,
+			Failover: env.namespace + "/earlier", Incarnation: back.record.Incarnation, Drain: true, Rate: 10,
 		}),
 		"the penalty": term.PutPenalty(t.Context(), back.name(), record.FlapPenalty{
 			Incarnation: back.record.Incarnation, Value: 5500, FailedAt: failed,
@@ -41,37 +41,37 @@ func TestNewControllerRestoresPenaltiesAndReturningClients(t *testing.T) {
 			t.Fatalf("%s: %v", what, err)
 		}
 	}
-	if err := term.DeleteDirective(t.Context(), back.name(), w.namespace+"/earlier"); err != nil {
+	if err := term.DeleteDirective(t.Context(), back.name(), env.namespace+"/earlier"); err != nil {
 		t.Fatal(err)
 	}
 	if err := term.Resign(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 
-	c, _ := w.startController("later")
-	w.waitUntilReady(c)
+	c, _ := env.startController("later")
+	env.waitUntilReady(c)
 	judged := func() verdict.Verdict {
-		p := c.loop.lastResult().Groups[types.NamespacedName{Namespace: w.namespace, Name: "servers"}]
+		p := c.loop.lastResult().Groups[types.NamespacedName{Namespace: env.namespace, Name: "servers"}]
 		if p == nil {
 			return verdict.Verdict{}
 		}
 		return p.Judgement.Verdicts[back.name()]
 	}
-	w.eventually("the new controller knows the server's penalty", func() bool { v := judged(); return v.Penalty == 5500 && v.PenaltyAt.Equal(failed) })
-	w.eventually("the server gets clients back", func() bool {
-		for _, fo := range w.listFailovers() {
+	env.eventually("the new controller knows the server's penalty", func() bool { v := judged(); return v.Penalty == 5500 && v.PenaltyAt.Equal(failed) })
+	env.eventually("the server gets clients back", func() bool {
+		for _, fo := range env.listFailovers() {
 			if fo.Spec.Reason == v1alpha1.FailoverReturned && fo.Spec.Targets[0].Server == "server-2" {
 				return true
 			}
 		}
 		return false
 	})
-	w.eventually("no clients are due any more", func() bool { return len(firstWatchSnapshot(t, w.store.WatchPendingFailbacks)) == 0 })
+	env.eventually("no clients are due any more", func() bool { return len(firstWatchSnapshot(t, env.store.WatchPendingFailbacks)) == 0 })
 
 	// The next failure adds to the old penalty. The new penalty is stored in etcd, too.
-	w.reportFromZones(back, wire.ProbeHung, "a", "b", "c")
-	w.eventually("the server is kept out of service because of its penalty", func() bool {
-		p := firstWatchSnapshot(t, w.store.WatchPenalties)[back.name()]
+	env.reportFromZones(back, wire.ProbeHung, "a", "b", "c")
+	env.eventually("the server is kept out of service because of its penalty", func() bool {
+		p := firstWatchSnapshot(t, env.store.WatchPenalties)[back.name()]
 		return p.Value > 6000 && p.Value < 6500 && p.SuppressedUntil.After(p.FailedAt) && !judged().SuppressedUntil.IsZero()
 	})
 }

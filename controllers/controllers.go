@@ -81,8 +81,9 @@ type Config struct {
 	// ID names this replica in the election, such as its pod's name.
 	ID     string
 	Logger *slog.Logger
-	// Witness observes servers while this replica leads and too few agents can observe them. Its name must be
-	// store.ControllerObserver of ID. It is nil if this replica observes no servers.
+	// Witness is the fallback observer. It probes servers while this replica leads and too few agents can
+	// observe them. Its name must be record.ControllerObserver of ID. It is nil if this replica observes no
+	// servers.
 	Witness *fallbackprober.Observer
 	// Registerer registers the metrics. MetricsAddress serves those that are in the registry of
 	// controller-runtime (sigs.k8s.io/controller-runtime/pkg/metrics.Registry).
@@ -185,7 +186,7 @@ func (c *Controllers) initComponents() (err error) {
 	if err != nil {
 		return err
 	}
-	cfg.Store.OnDataLoss(func() { c.loop.Take(core.StoreDataLost{}) })
+	cfg.Store.OnDataLoss(func() { c.loop.Enqueue(core.StoreDataLost{}) })
 	starter := &readiness.Starter{Pods: readiness.Pods{API: api, Live: apiReader}, Logger: cfg.Logger, Forgotten: c}
 	return errors.Join(
 		starter.Register(c.manager),
@@ -267,7 +268,7 @@ func (c *Controllers) runComponents(ctx context.Context) error {
 		return nil
 	})
 	g.Go(func() error {
-		// Without all objects, the controller must neither judge nor lead.
+		// Until the core has all Kubernetes objects, the controller must neither judge nor lead.
 		if err := watchKubernetes(groupCtx, c.manager.GetCache(), c.kindsToWatch(), c.retrier, c.loop); err != nil {
 			return err
 		}
@@ -340,10 +341,10 @@ func (c *Controllers) Begin(ctx context.Context, l *store.Leadership) {
 // Changed is called when a term has begun or ended: see lead.LeaderCallbacks.
 func (c *Controllers) Changed(t *lead.Term) {
 	if t == nil {
-		c.loop.Take(core.LeadershipChange{})
+		c.loop.Enqueue(core.LeadershipChange{})
 		return
 	}
-	c.loop.Take(core.LeadershipChange{Term: t.Term()})
+	c.loop.Enqueue(core.LeadershipChange{Term: t.Term()})
 	for _, terms := range []chan *lead.Term{c.termsForDefaults, c.termsForObserver} {
 		select {
 		case <-terms: // discard a term that has already ended

@@ -14,53 +14,53 @@ import (
 )
 
 func TestHungServerLosesClientsAndGetsThemBack(t *testing.T) {
-	w := newTestEnv(t, 3)
-	w.createServersPresence(v1alpha1.ModeAutomatic)
-	w.createClientsPresence()
-	c, _ := w.startController("one")
-	w.waitUntilReady(c)
-	hung, left, right := w.serversByPod["server-2"], w.serversByPod["server-0"], w.serversByPod["server-1"]
-	w.eventually("all servers are Alive", func() bool {
-		p := w.getPresence("servers")
+	env := newTestEnv(t, 3)
+	env.createServersPresence(v1alpha1.ModeAutomatic)
+	env.createClientsPresence()
+	c, _ := env.startController("one")
+	env.waitUntilReady(c)
+	hung, left, right := env.serversByPod["server-2"], env.serversByPod["server-0"], env.serversByPod["server-1"]
+	env.eventually("all servers are Alive", func() bool {
+		p := env.getPresence("servers")
 		return hasCondition(p, v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive) && p.Status.Counts.Alive == 3 &&
 			hasCondition(p, v1alpha1.ConditionReady, "True", v1alpha1.ReasonJudging) &&
 			hasCondition(p, v1alpha1.ConditionFrozen, "False", v1alpha1.ReasonNotFrozen) &&
 			hasCondition(p, v1alpha1.ConditionFewObservers, "False", v1alpha1.ReasonEnough)
 	})
-	w.eventually("all clients are counted", func() bool { return w.getPresence("apps").Status.Counts.Alive == 300 })
+	env.eventually("all clients are counted", func() bool { return env.getPresence("apps").Status.Counts.Alive == 300 })
 
 	// Five clients leave on their own, before a second observer reports the problem.
 	left.recordTakeovers(hung, 5, 0)
-	w.reportFromZones(hung, wire.ProbeHung, "a")
-	w.consistently("the report of one observer moves no clients", 300*time.Millisecond, func() bool { return w.currentDirective("server-2") == nil })
+	env.reportFromZones(hung, wire.ProbeHung, "a")
+	env.consistently("the report of one observer moves no clients", 300*time.Millisecond, func() bool { return env.currentDirective("server-2") == nil })
 	second := time.Now()
-	w.reportFromZones(hung, wire.ProbeHung, "b")
-	directive, seen := w.waitForDirective("server-2")
+	env.reportFromZones(hung, wire.ProbeHung, "b")
+	directive, seen := env.waitForDirective("server-2")
 	t.Logf("from the second hung observation to the directive: %v", seen.Sub(second))
 	if !directive.Drain || directive.Incarnation != hung.record.Incarnation || len(directive.Targets) != 2 || directive.Rate <= 0 {
 		t.Errorf("the directive is %+v", directive)
 	}
-	w.eventually("the pod is out of service", func() bool { return w.acceptingLabel("server-2") == "false" })
+	env.eventually("the pod is out of service", func() bool { return env.acceptingLabel("server-2") == "false" })
 	t.Logf("until the pod was out of service: %v", time.Since(second))
-	fo := w.waitForOutcome("server-2", v1alpha1.FailoverOverloaded, v1alpha1.ReasonMoving)
+	fo := env.waitForOutcome("server-2", v1alpha1.FailoverOverloaded, v1alpha1.ReasonMoving)
 	t.Logf("until the Failover had a status: %v", time.Since(second))
 	if fo.Spec.Clients != 100 || fo.Status.Receivers != 2 || fo.Spec.Evidence == "" || fo.Spec.DetectedAt == nil {
 		t.Errorf("the Failover is %+v", fo.Spec)
 	}
-	w.eventually("the Presence names the overloaded server", func() bool {
-		p := w.getPresence("servers")
+	env.eventually("the Presence names the overloaded server", func() bool {
+		p := env.getPresence("servers")
 		return hasCondition(p, v1alpha1.ConditionHealthy, "False", v1alpha1.ReasonOverloaded) && *p.Status.Counts.Overloaded == 1 &&
 			len(p.Status.NotAlive) == 1 && p.Status.NotAlive[0].Name == "server-2"
 	})
 	t.Logf("until the Presence named the server: %v", time.Since(second))
-	w.eventually("the 95 clients that are still on the server are Suspect", func() bool {
-		p := w.getPresence("apps")
+	env.eventually("the 95 clients that are still on the server are Suspect", func() bool {
+		p := env.getPresence("apps")
 		return hasCondition(p, v1alpha1.ConditionHealthy, "False", v1alpha1.ReasonOrphaned) && p.Status.Counts.Suspect == 95 && p.Status.Counts.Alive == 205
 	})
 
 	left.recordTakeovers(hung, 30, 10)
-	w.eventually("the Failover counts the moved clients", func() bool {
-		fo = w.findFailover("server-2", v1alpha1.FailoverOverloaded)
+	env.eventually("the Failover counts the moved clients", func() bool {
+		fo = env.findFailover("server-2", v1alpha1.FailoverOverloaded)
 		return fo.Status.Moved == 40 && fo.Status.Pending == 60 && fo.Status.MovedBy == v1alpha1.MovedBy{Directive: 30, OwnTimeout: 10}
 	})
 	if fo.Status.FirstMovedAt == nil {
@@ -68,187 +68,189 @@ func TestHungServerLosesClientsAndGetsThemBack(t *testing.T) {
 	}
 	hung.endLease() // The server hangs, so its lease expires.
 	right.recordTakeovers(hung, 60, 0)
-	fo = w.waitForOutcome("server-2", v1alpha1.FailoverOverloaded, v1alpha1.ReasonMoved)
+	fo = env.waitForOutcome("server-2", v1alpha1.FailoverOverloaded, v1alpha1.ReasonMoved)
 	if fo.Status.Pending != 0 || fo.Status.Moved != 100 || fo.Status.CompletedAt == nil {
 		t.Errorf("at the end its status is %+v", fo.Status)
 	}
-	wait := exec.CommandContext(t.Context(), w.controlPlane.KubectlPath(), "--kubeconfig", w.controlPlane.AdminKubeconfig(), "-n", w.namespace,
+	wait := exec.CommandContext(t.Context(), env.controlPlane.KubectlPath(), "--kubeconfig", env.controlPlane.AdminKubeconfig(), "-n", env.namespace,
 		"wait", "--for=condition=Succeeded", "--timeout=60s", "failover/"+fo.Name)
 	if out, err := wait.CombinedOutput(); err != nil {
 		t.Errorf("kubectl wait: %v: %s", err, out)
 	}
-	w.eventually("every client is counted once", func() bool {
-		p := w.getPresence("apps")
+	env.eventually("every client is counted once", func() bool {
+		p := env.getPresence("apps")
 		return p.Status.Counts.Members == 300 && p.Status.Counts.Alive == 300
 	})
-	if w.currentDirective("server-2") == nil || w.acceptingLabel("server-2") != "false" {
+	if env.currentDirective("server-2") == nil || env.acceptingLabel("server-2") != "false" {
 		t.Error("a server is back in service, although it doesn't answer")
 	}
 
 	// The server resumes without its sessions, and answers again.
 	hung.record.Sessions = nil
 	hung.register()
-	w.reportFromZones(hung, wire.ProbeOK, "a", "b", "c")
-	w.eventually("the server is back in service", func() bool { return w.currentDirective("server-2") == nil && w.acceptingLabel("server-2") == "true" })
-	w.eventually("other servers get a directive to give clients back", func() bool {
-		a, b := w.currentDirective("server-0"), w.currentDirective("server-1")
+	env.reportFromZones(hung, wire.ProbeOK, "a", "b", "c")
+	env.eventually("the server is back in service", func() bool {
+		return env.currentDirective("server-2") == nil && env.acceptingLabel("server-2") == "true"
+	})
+	env.eventually("other servers get a directive to give clients back", func() bool {
+		a, b := env.currentDirective("server-0"), env.currentDirective("server-1")
 		return a != nil && !a.Drain && a.MoveCount > 0 || b != nil && !b.Drain && b.MoveCount > 0
 	})
 	giver := left
-	if w.currentDirective("server-0") == nil {
+	if env.currentDirective("server-0") == nil {
 		giver = right
 	}
-	back := w.waitForOutcome(giver.pod.Name, v1alpha1.FailoverReturned, v1alpha1.ReasonMoving)
+	back := env.waitForOutcome(giver.pod.Name, v1alpha1.FailoverReturned, v1alpha1.ReasonMoving)
 	hung.recordTakeovers(giver, int(*back.Spec.Count), 0)
 	giver.setClientCount(giver.record.TotalSessions() - int(*back.Spec.Count))
-	w.waitForOutcome(giver.pod.Name, v1alpha1.FailoverReturned, v1alpha1.ReasonMoved)
-	w.eventually("that directive is withdrawn", func() bool { return w.currentDirective(giver.pod.Name) == nil })
-	if w.acceptingLabel(giver.pod.Name) != "true" {
+	env.waitForOutcome(giver.pod.Name, v1alpha1.FailoverReturned, v1alpha1.ReasonMoved)
+	env.eventually("that directive is withdrawn", func() bool { return env.currentDirective(giver.pod.Name) == nil })
+	if env.acceptingLabel(giver.pod.Name) != "true" {
 		t.Error("a server is out of service, although it only had to give clients back")
 	}
 }
 
 func TestAdviseModeRecordsFailoverWithoutMovingClients(t *testing.T) {
-	w := newTestEnv(t, 3)
-	w.createServersPresence(v1alpha1.ModeAdvise)
-	c, _ := w.startController("one")
-	w.waitUntilReady(c)
-	w.reportFromZones(w.serversByPod["server-1"], wire.ProbeHung, "a", "b", "c")
-	fo := w.waitForOutcome("server-1", v1alpha1.FailoverOverloaded, v1alpha1.ReasonAdvised)
+	env := newTestEnv(t, 3)
+	env.createServersPresence(v1alpha1.ModeAdvise)
+	c, _ := env.startController("one")
+	env.waitUntilReady(c)
+	env.reportFromZones(env.serversByPod["server-1"], wire.ProbeHung, "a", "b", "c")
+	fo := env.waitForOutcome("server-1", v1alpha1.FailoverOverloaded, v1alpha1.ReasonAdvised)
 	if !failover.Finished(fo) {
 		t.Error("a Failover that only advises is not finished at once")
 	}
-	w.consistently("there is one Failover, and no clients are moved", time.Second, func() bool {
-		return w.currentDirective("server-1") == nil && w.acceptingLabel("server-1") == "true" && len(w.listFailovers()) == 1
+	env.consistently("there is one Failover, and no clients are moved", time.Second, func() bool {
+		return env.currentDirective("server-1") == nil && env.acceptingLabel("server-1") == "true" && len(env.listFailovers()) == 1
 	})
 }
 
 func TestFailoverStopsWhenTwoOfThreeServersFail(t *testing.T) {
-	w := newTestEnv(t, 3)
-	w.createServersPresence(v1alpha1.ModeAutomatic)
-	c, _ := w.startController("one")
-	w.waitUntilReady(c)
-	w.reportFromZones(w.serversByPod["server-0"], wire.ProbeHung, "a")
-	w.reportFromZones(w.serversByPod["server-1"], wire.ProbeHung, "a")
+	env := newTestEnv(t, 3)
+	env.createServersPresence(v1alpha1.ModeAutomatic)
+	c, _ := env.startController("one")
+	env.waitUntilReady(c)
+	env.reportFromZones(env.serversByPod["server-0"], wire.ProbeHung, "a")
+	env.reportFromZones(env.serversByPod["server-1"], wire.ProbeHung, "a")
 	// The second observer reports both servers together, so both become Overloaded at the same time.
-	w.reportFromZone("b", wire.ProbeHung, w.serversByPod["server-0"], w.serversByPod["server-1"])
-	w.eventually("failover is stopped", func() bool {
-		p := w.getPresence("servers")
+	env.reportFromZone("b", wire.ProbeHung, env.serversByPod["server-0"], env.serversByPod["server-1"])
+	env.eventually("failover is stopped", func() bool {
+		p := env.getPresence("servers")
 		return hasCondition(p, v1alpha1.ConditionFrozen, "True", v1alpha1.ReasonTooManyLost) && *p.Status.Counts.Overloaded == 2
 	})
-	w.consistently("no clients are moved", 500*time.Millisecond, func() bool {
-		return len(w.listFailovers()) == 0 && w.currentDirective("server-0") == nil && w.currentDirective("server-1") == nil
+	env.consistently("no clients are moved", 500*time.Millisecond, func() bool {
+		return len(env.listFailovers()) == 0 && env.currentDirective("server-0") == nil && env.currentDirective("server-1") == nil
 	})
 }
 
 func TestANewLeaderContinuesAFailover(t *testing.T) {
-	w := newTestEnv(t, 3)
-	w.createServersPresence(v1alpha1.ModeAutomatic)
-	first, stop := w.startController("one")
-	w.waitUntilReady(first)
-	w.eventually("the first controller leads", first.Leading)
-	second, _ := w.startController("two")
-	w.waitUntilReady(second)
-	hung := w.serversByPod["server-2"]
-	w.reportFromZones(hung, wire.ProbeHung, "a", "b")
-	w.serversByPod["server-0"].recordTakeovers(hung, 10, 0)
-	w.eventually("ten clients have moved", func() bool {
-		fo := w.findFailover("server-2", v1alpha1.FailoverOverloaded)
+	env := newTestEnv(t, 3)
+	env.createServersPresence(v1alpha1.ModeAutomatic)
+	first, stop := env.startController("one")
+	env.waitUntilReady(first)
+	env.eventually("the first controller leads", first.Leading)
+	second, _ := env.startController("two")
+	env.waitUntilReady(second)
+	hung := env.serversByPod["server-2"]
+	env.reportFromZones(hung, wire.ProbeHung, "a", "b")
+	env.serversByPod["server-0"].recordTakeovers(hung, 10, 0)
+	env.eventually("ten clients have moved", func() bool {
+		fo := env.findFailover("server-2", v1alpha1.FailoverOverloaded)
 		return fo != nil && fo.Status.Moved == 10
 	})
 	if second.Leading() {
 		t.Fatal("both controllers lead")
 	}
 	stop()
-	w.eventually("the second controller leads", second.Leading)
-	w.serversByPod["server-1"].recordTakeovers(hung, 90, 0)
-	fo := w.waitForOutcome("server-2", v1alpha1.FailoverOverloaded, v1alpha1.ReasonMoved)
-	if fo.Status.Moved != 100 || len(w.listFailovers()) != 1 {
-		t.Errorf("there are %d Failovers, and %d clients were moved; want 1 and 100", len(w.listFailovers()), fo.Status.Moved)
+	env.eventually("the second controller leads", second.Leading)
+	env.serversByPod["server-1"].recordTakeovers(hung, 90, 0)
+	fo := env.waitForOutcome("server-2", v1alpha1.FailoverOverloaded, v1alpha1.ReasonMoved)
+	if fo.Status.Moved != 100 || len(env.listFailovers()) != 1 {
+		t.Errorf("there are %d Failovers, and %d clients were moved; want 1 and 100", len(env.listFailovers()), fo.Status.Moved)
 	}
 }
 
 func TestAReplicaThatDoesNotLeadWritesNothing(t *testing.T) {
-	w := newTestEnv(t, 3)
-	release := w.blockElection()
-	p := w.createServersPresence(v1alpha1.ModeAutomatic)
-	c, _ := w.startController("standby")
-	w.waitUntilReady(c)
-	w.reportFromZones(w.serversByPod["server-2"], wire.ProbeHung, "a", "b", "c")
-	w.eventually("the standby detects the failed server", func() bool {
-		return c.loop.lastResult().ServerState(w.serversByPod["server-2"].name()).IsFailed()
+	env := newTestEnv(t, 3)
+	release := env.blockElection()
+	p := env.createServersPresence(v1alpha1.ModeAutomatic)
+	c, _ := env.startController("standby")
+	env.waitUntilReady(c)
+	env.reportFromZones(env.serversByPod["server-2"], wire.ProbeHung, "a", "b", "c")
+	env.eventually("the standby detects the failed server", func() bool {
+		return c.loop.lastResult().ServerState(env.serversByPod["server-2"].name()).IsFailed()
 	})
-	w.consistently("the standby writes nothing", 500*time.Millisecond, func() bool {
-		return len(w.listFailovers()) == 0 && w.currentDirective("server-2") == nil && w.acceptingLabel("server-2") == "true" &&
-			w.getPresence("servers").ResourceVersion == p.ResourceVersion && w.getPresence("nodes").Name == ""
+	env.consistently("the standby writes nothing", 500*time.Millisecond, func() bool {
+		return len(env.listFailovers()) == 0 && env.currentDirective("server-2") == nil && env.acceptingLabel("server-2") == "true" &&
+			env.getPresence("servers").ResourceVersion == p.ResourceVersion && env.getPresence("nodes").Name == ""
 	})
 	// The standby has received all evidence, so it acts as soon as it leads.
 	release()
-	w.waitForDirective("server-2")
+	env.waitForDirective("server-2")
 }
 
 func TestAPersonDrainsAServer(t *testing.T) {
-	w := newTestEnv(t, 3)
-	w.createServersPresence(v1alpha1.ModeAdvise) // A Failover that a user creates works in every mode.
-	c, _ := w.startController("one")
-	w.waitUntilReady(c)
+	env := newTestEnv(t, 3)
+	env.createServersPresence(v1alpha1.ModeAdvise) // A Failover that a user creates works in every mode.
+	c, _ := env.startController("one")
+	env.waitUntilReady(c)
 	drain := &v1alpha1.Failover{
-		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: "by-hand"},
+		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "by-hand"},
 		Spec:       v1alpha1.FailoverSpec{Presence: "servers", Server: "server-1"},
 	}
-	w.create(drain)
-	d, _ := w.waitForDirective("server-1")
-	if !d.Drain || len(d.Targets) != 2 || d.Failover != w.namespace+"/by-hand" {
+	env.create(drain)
+	d, _ := env.waitForDirective("server-1")
+	if !d.Drain || len(d.Targets) != 2 || d.Failover != env.namespace+"/by-hand" {
 		t.Errorf("the directive is %+v", d)
 	}
-	w.eventually("the pod is out of service", func() bool { return w.acceptingLabel("server-1") == "false" })
-	drained := w.serversByPod["server-1"]
-	w.serversByPod["server-0"].recordTakeovers(drained, 50, 0)
-	w.serversByPod["server-2"].recordTakeovers(drained, 49, 0)
+	env.eventually("the pod is out of service", func() bool { return env.acceptingLabel("server-1") == "false" })
+	drained := env.serversByPod["server-1"]
+	env.serversByPod["server-0"].recordTakeovers(drained, 50, 0)
+	env.serversByPod["server-2"].recordTakeovers(drained, 49, 0)
 	drained.record.EndedSessions = 1 // One client has disconnected.
 	drained.setClientCount(0)
-	fo := w.waitForOutcome("server-1", v1alpha1.FailoverDrain, v1alpha1.ReasonMoved)
+	fo := env.waitForOutcome("server-1", v1alpha1.FailoverDrain, v1alpha1.ReasonMoved)
 	if fo.Status.Moved != 99 || fo.Status.Lost != 1 || fo.Status.Pending != 0 {
 		t.Errorf("at the end its status is %+v", fo.Status)
 	}
-	w.consistently("the drained server stays out of service, although it is Alive", 1500*time.Millisecond, func() bool {
-		return w.currentDirective("server-1") != nil && w.acceptingLabel("server-1") == "false"
+	env.consistently("the drained server stays out of service, although it is Alive", 1500*time.Millisecond, func() bool {
+		return env.currentDirective("server-1") != nil && env.acceptingLabel("server-1") == "false"
 	})
-	if err := w.api.Delete(t.Context(), fo); err != nil {
+	if err := env.api.Delete(t.Context(), fo); err != nil {
 		t.Fatal(err)
 	}
-	w.eventually("the server is back in service after the Failover is deleted", func() bool {
-		return w.currentDirective("server-1") == nil && w.acceptingLabel("server-1") == "true"
+	env.eventually("the server is back in service after the Failover is deleted", func() bool {
+		return env.currentDirective("server-1") == nil && env.acceptingLabel("server-1") == "true"
 	})
 }
 
 func TestAFailoverThatIsDeletedIsCancelled(t *testing.T) {
-	w := newTestEnv(t, 3)
-	p := w.createServersPresence(v1alpha1.ModeAutomatic)
-	c, _ := w.startController("one")
-	w.waitUntilReady(c)
-	w.reportFromZones(w.serversByPod["server-2"], wire.ProbeHung, "a", "b", "c")
-	w.waitForDirective("server-2")
-	w.eventually("the pod is out of service", func() bool { return w.acceptingLabel("server-2") == "false" })
+	env := newTestEnv(t, 3)
+	p := env.createServersPresence(v1alpha1.ModeAutomatic)
+	c, _ := env.startController("one")
+	env.waitUntilReady(c)
+	env.reportFromZones(env.serversByPod["server-2"], wire.ProbeHung, "a", "b", "c")
+	env.waitForDirective("server-2")
+	env.eventually("the pod is out of service", func() bool { return env.acceptingLabel("server-2") == "false" })
 	// With the mode Off, the controller doesn't create the same Failover again.
 	patch := client.MergeFrom(p.DeepCopy())
 	p.Spec.Servers.Failover.Mode = v1alpha1.ModeOff
-	if err := w.api.Patch(t.Context(), p, patch); err != nil {
+	if err := env.api.Patch(t.Context(), p, patch); err != nil {
 		t.Fatal(err)
 	}
-	w.waitForOutcome("server-2", v1alpha1.FailoverOverloaded, v1alpha1.ReasonCancelled)
-	w.eventually("the server is back in service", func() bool {
-		return w.currentDirective("server-2") == nil && w.acceptingLabel("server-2") == "true"
+	env.waitForOutcome("server-2", v1alpha1.FailoverOverloaded, v1alpha1.ReasonCancelled)
+	env.eventually("the server is back in service", func() bool {
+		return env.currentDirective("server-2") == nil && env.acceptingLabel("server-2") == "true"
 	})
-	w.create(&v1alpha1.Failover{
-		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: "by-hand"},
+	env.create(&v1alpha1.Failover{
+		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "by-hand"},
 		Spec:       v1alpha1.FailoverSpec{Presence: "servers", Server: "server-0"},
 	})
-	w.waitForDirective("server-0")
-	if err := w.api.DeleteAllOf(t.Context(), &v1alpha1.Failover{}, client.InNamespace(w.namespace)); err != nil {
+	env.waitForDirective("server-0")
+	if err := env.api.DeleteAllOf(t.Context(), &v1alpha1.Failover{}, client.InNamespace(env.namespace)); err != nil {
 		t.Fatal(err)
 	}
-	w.eventually("the second server is back in service, too", func() bool {
-		return w.currentDirective("server-0") == nil && w.acceptingLabel("server-0") == "true"
+	env.eventually("the second server is back in service, too", func() bool {
+		return env.currentDirective("server-0") == nil && env.acceptingLabel("server-0") == "true"
 	})
 }

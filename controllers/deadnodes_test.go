@@ -22,19 +22,19 @@ func (m *failableNode) findCondition(kind corev1.NodeConditionType) *corev1.Node
 }
 
 func TestADeadNodeHasAConditionForFencing(t *testing.T) {
-	w := newTestEnv(t, 3)
-	w.createServersPresence(v1alpha1.ModeAdvise)
-	w.createNodesPresence(v1alpha1.OnDeadAdvise)
-	m := w.addFailableNode()
+	env := newTestEnv(t, 3)
+	env.createServersPresence(v1alpha1.ModeAdvise)
+	env.createNodesPresence(v1alpha1.OnDeadAdvise)
+	m := env.addFailableNode()
 	n := m.getNode()
 	n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue, Reason: "KubeletReady"}}
-	if err := w.api.Status().Update(t.Context(), n); err != nil {
+	if err := env.api.Status().Update(t.Context(), n); err != nil {
 		t.Fatal(err)
 	}
-	c, _ := w.startController("one")
-	w.waitUntilReady(c)
-	w.eventually("the node is Alive", func() bool { return c.loop.lastResult().Nodes.Verdicts[m.name].State == "Alive" })
-	w.consistently("an Alive node has no condition of Rollcall", 300*time.Millisecond, func() bool { return m.findCondition(v1alpha1.NodeDead) == nil })
+	c, _ := env.startController("one")
+	env.waitUntilReady(c)
+	env.eventually("the node is Alive", func() bool { return c.loop.lastResult().Nodes.Verdicts[m.name].State == "Alive" })
+	env.consistently("an Alive node has no condition of Rollcall", 300*time.Millisecond, func() bool { return m.findCondition(v1alpha1.NodeDead) == nil })
 
 	hasDeadStatus := func(status corev1.ConditionStatus) func() bool {
 		return func() bool {
@@ -43,24 +43,24 @@ func TestADeadNodeHasAConditionForFencing(t *testing.T) {
 		}
 	}
 	m.fail()
-	w.eventually("the condition says that the node is dead", hasDeadStatus(corev1.ConditionTrue))
-	if c := m.findCondition(v1alpha1.NodeDead); c.Reason == "" || !strings.HasPrefix(c.Message, "Rollcall in namespace "+w.namespace+": ") || c.LastTransitionTime.IsZero() {
+	env.eventually("the condition says that the node is dead", hasDeadStatus(corev1.ConditionTrue))
+	if c := m.findCondition(v1alpha1.NodeDead); c.Reason == "" || !strings.HasPrefix(c.Message, "Rollcall in namespace "+env.namespace+": ") || c.LastTransitionTime.IsZero() {
 		t.Errorf("the condition is %+v", c)
 	}
 	written := m.getNode().ResourceVersion
-	w.consistently("the condition isn't written again", 3*time.Second, func() bool { return m.getNode().ResourceVersion == written })
+	env.consistently("the condition isn't written again", 3*time.Second, func() bool { return m.getNode().ResourceVersion == written })
 	m.revive()
-	w.eventually("the condition says that the node isn't dead any more", hasDeadStatus(corev1.ConditionFalse))
+	env.eventually("the condition says that the node isn't dead any more", hasDeadStatus(corev1.ConditionFalse))
 	if c := m.findCondition(corev1.NodeReady); c == nil || c.Reason != "KubeletReady" {
 		t.Errorf("the kubelet's condition has changed to %+v", c)
 	}
-	if err := (taint.Nodes{API: w.api, Live: w.api, Installation: "elsewhere"}).Unmark(t.Context()); err != nil {
+	if err := (taint.Nodes{API: env.api, Live: env.api, Installation: "elsewhere"}).Unmark(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if m.findCondition(v1alpha1.NodeDead) == nil {
 		t.Error("another installation has removed the condition")
 	}
-	if err := (taint.Nodes{API: w.api, Live: w.api, Installation: w.namespace}).Unmark(t.Context()); err != nil {
+	if err := (taint.Nodes{API: env.api, Live: env.api, Installation: env.namespace}).Unmark(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if m.findCondition(v1alpha1.NodeDead) != nil || m.findCondition(corev1.NodeReady) == nil {

@@ -40,8 +40,8 @@ type testEnv struct {
 	nodes         []string
 	agentBootTime int64
 	reportSeq     int64
-	reportsByNode map[string]wire.AgentReport // by node
-	serversByPod  map[string]*fakeServer      // by pod
+	reportsByNode map[string]wire.AgentReport
+	serversByPod  map[string]*fakeServer
 	// divertsInSlices is Config.DivertsInSlices of the controllers.
 	divertsInSlices bool
 
@@ -50,7 +50,7 @@ type testEnv struct {
 	directivesChanged chan struct{} // closed and replaced when directives changes
 }
 
-// fakeServer is a fake server. It has a real pod, but only the test writes its data into etcd.
+// fakeServer has a real pod, but no process: the test writes the server's data into etcd.
 type fakeServer struct {
 	env          *testEnv
 	pod          *corev1.Pod
@@ -72,7 +72,7 @@ func newTestEnv(t *testing.T, servers int) *testEnv {
 func newTestEnvWithZones(t *testing.T, servers int, zones ...string) *testEnv {
 	t.Helper()
 	cp := controlplane.ForTest(t)
-	w := &testEnv{
+	env := &testEnv{
 		t: t, controlPlane: cp, namespace: cp.CreateNamespace(t, "rollcall"), etcd: storetest.Start(t),
 		agentBootTime: time.Now().UnixNano(), reportsByNode: map[string]wire.AgentReport{}, serversByPod: map[string]*fakeServer{},
 		directives: map[string]record.Directive{}, directivesChanged: make(chan struct{}),
@@ -84,153 +84,153 @@ func newTestEnvWithZones(t *testing.T, servers int, zones ...string) *testEnv {
 		}
 	}
 	var err error
-	if w.api, err = client.NewWithWatch(cp.AdminConfig(), client.Options{Scheme: scheme}); err != nil {
+	if env.api, err = client.NewWithWatch(cp.AdminConfig(), client.Options{Scheme: scheme}); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(w.deleteTestObjects)
-	w.store = w.openStore()
-	go w.trackDirectives(w.store.WatchDirectives(t.Context()))
-	elsewhere, err := w.store.Register(t.Context(), w.namespace+"/elsewhere", record.Server{Incarnation: "elsewhere.1"})
+	t.Cleanup(env.deleteTestObjects)
+	env.store = env.openStore()
+	go env.trackDirectives(env.store.WatchDirectives(t.Context()))
+	elsewhere, err := env.store.Register(t.Context(), env.namespace+"/elsewhere", record.Server{Incarnation: "elsewhere.1"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = elsewhere.Close(context.Background()) }) // the server that the agents are connected to
 	for _, zone := range zones {
-		w.addAgentNode(w.namespace+"-"+zone, zone)
+		env.addAgentNode(env.namespace+"-"+zone, zone)
 	}
 	for i := range servers {
-		w.addHeartbeatServer(fmt.Sprintf("server-%d", i), 100)
+		env.addHeartbeatServer(fmt.Sprintf("server-%d", i), 100)
 	}
-	for _, s := range w.serversByPod {
-		w.reportFromZones(s, wire.ProbeOK, zones...)
+	for _, s := range env.serversByPod {
+		env.reportFromZones(s, wire.ProbeOK, zones...)
 	}
-	return w
+	return env
 }
 
 // deleteTestObjects deletes the objects of this test. All tests share an API server, so the controllers of other
 // tests would see them.
-func (w *testEnv) deleteTestObjects() {
+func (env *testEnv) deleteTestObjects() {
 	for _, o := range []client.Object{&v1alpha1.Presence{}, &v1alpha1.Failover{}, &corev1.Pod{}} {
-		err := w.api.DeleteAllOf(context.Background(), o, client.InNamespace(w.namespace), client.GracePeriodSeconds(0))
+		err := env.api.DeleteAllOf(context.Background(), o, client.InNamespace(env.namespace), client.GracePeriodSeconds(0))
 		if err != nil {
-			w.t.Errorf("deleting the objects of the test: %v", err)
+			env.t.Errorf("deleting the objects of the test: %v", err)
 		}
 	}
 }
 
 // openStore returns a new connection to etcd, as another process would have.
-func (w *testEnv) openStore() *store.Store {
-	w.t.Helper()
-	s, err := store.Open(w.t.Context(), store.Config{
-		Endpoints: w.etcd.Endpoints(), Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
+func (env *testEnv) openStore() *store.Store {
+	env.t.Helper()
+	s, err := store.Open(env.t.Context(), store.Config{
+		Endpoints: env.etcd.Endpoints(), Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
 	})
 	if err != nil {
-		w.t.Fatal(err)
+		env.t.Fatal(err)
 	}
-	w.t.Cleanup(func() {
+	env.t.Cleanup(func() {
 		if err := s.Close(); err != nil {
-			w.t.Errorf("closing the store: %v", err)
+			env.t.Errorf("closing the store: %v", err)
 		}
 	})
 	return s
 }
 
-func (w *testEnv) trackDirectives(updates <-chan record.WatchUpdate[string, record.Directive]) {
+func (env *testEnv) trackDirectives(updates <-chan record.WatchUpdate[string, record.Directive]) {
 	for u := range updates {
-		w.mu.Lock()
+		env.mu.Lock()
 		if u.Reset {
-			clear(w.directives)
+			clear(env.directives)
 		}
 		for server, d := range u.Put {
-			w.directives[server] = d
+			env.directives[server] = d
 		}
 		for _, server := range u.Deleted {
-			delete(w.directives, server)
+			delete(env.directives, server)
 		}
-		close(w.directivesChanged)
-		w.directivesChanged = make(chan struct{})
-		w.mu.Unlock()
+		close(env.directivesChanged)
+		env.directivesChanged = make(chan struct{})
+		env.mu.Unlock()
 	}
 }
 
 // currentDirective returns the current directive for a server, or nil.
-func (w *testEnv) currentDirective(pod string) *record.Directive {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if d, ok := w.directives[w.namespace+"/"+pod]; ok {
+func (env *testEnv) currentDirective(pod string) *record.Directive {
+	env.mu.Lock()
+	defer env.mu.Unlock()
+	if d, ok := env.directives[env.namespace+"/"+pod]; ok {
 		return &d
 	}
 	return nil
 }
 
 // waitForDirective waits for a directive for a server. It also returns when the directive arrived.
-func (w *testEnv) waitForDirective(pod string) (record.Directive, time.Time) {
-	w.t.Helper()
+func (env *testEnv) waitForDirective(pod string) (record.Directive, time.Time) {
+	env.t.Helper()
 	deadline := time.After(harness.WaitTimeout)
 	for {
-		w.mu.Lock()
-		d, ok := w.directives[w.namespace+"/"+pod]
-		changed := w.directivesChanged
-		w.mu.Unlock()
+		env.mu.Lock()
+		d, ok := env.directives[env.namespace+"/"+pod]
+		changed := env.directivesChanged
+		env.mu.Unlock()
 		if ok {
 			return d, time.Now()
 		}
 		select {
 		case <-changed:
 		case <-deadline:
-			w.t.Fatalf("%s got no directive within %v", pod, harness.WaitTimeout)
+			env.t.Fatalf("%s got no directive within %v", pod, harness.WaitTimeout)
 		}
 	}
 }
 
 // addAgentNode creates a node with an agent that is online.
-func (w *testEnv) addAgentNode(name, zone string) {
-	w.t.Helper()
+func (env *testEnv) addAgentNode(name, zone string) {
+	env.t.Helper()
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{
-		Name: name, Labels: map[string]string{corev1.LabelTopologyZone: zone, "world": w.namespace},
+		Name: name, Labels: map[string]string{corev1.LabelTopologyZone: zone, "world": env.namespace},
 	}}
-	w.create(node)
-	w.t.Cleanup(func() { _ = w.api.Delete(context.Background(), node) })
-	w.nodes = append(w.nodes, name)
-	w.reportsByNode[name] = wire.AgentReport{Node: name, Zone: zone, BootTime: w.agentBootTime, Observations: map[string]wire.Observation{}}
-	w.writeSessions(w.namespace+"/elsewhere", "elsewhere.1", "nodes", name+":0", name+":1")
+	env.create(node)
+	env.t.Cleanup(func() { _ = env.api.Delete(context.Background(), node) })
+	env.nodes = append(env.nodes, name)
+	env.reportsByNode[name] = wire.AgentReport{Node: name, Zone: zone, BootTime: env.agentBootTime, Observations: map[string]wire.Observation{}}
+	env.writeSessions(env.namespace+"/elsewhere", "elsewhere.1", "nodes", name+":0", name+":1")
 }
 
 // writeSessions writes the sessions of clients into etcd, as their server would.
-func (w *testEnv) writeSessions(server, incarnation, presence string, clients ...string) {
-	w.t.Helper()
-	bucket, err := w.store.NewBucket(w.t.Context(), server, incarnation)
+func (env *testEnv) writeSessions(server, incarnation, presence string, clients ...string) {
+	env.t.Helper()
+	bucket, err := env.store.NewBucket(env.t.Context(), server, incarnation)
 	if err != nil {
-		w.t.Fatal(err)
+		env.t.Fatal(err)
 	}
 	var writes []store.SessionWrite
 	for _, c := range clients {
 		writes = append(writes, store.SessionWrite{
-			Key:     record.SessionKey{Namespace: w.namespace, Presence: presence, Client: c},
+			Key:     record.SessionKey{Namespace: env.namespace, Presence: presence, Client: c},
 			Session: record.Session{Server: server, Incarnation: incarnation, Since: time.Now().UnixMilli(), Interval: 1000},
 			Bucket:  bucket.ID,
 		})
 	}
-	if _, err := w.store.WriteSessions(w.t.Context(), writes); err != nil {
-		w.t.Fatal(err)
+	if _, err := env.store.WriteSessions(env.t.Context(), writes); err != nil {
+		env.t.Fatal(err)
 	}
 }
 
 // addHeartbeatServer creates a heartbeat server: its pod, and its record in etcd.
-func (w *testEnv) addHeartbeatServer(name string, clients int) *fakeServer {
-	w.t.Helper()
+func (env *testEnv) addHeartbeatServer(name string, clients int) *fakeServer {
+	env.t.Helper()
 	pod := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: name, Labels: map[string]string{
+		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: name, Labels: map[string]string{
 			"app.kubernetes.io/name": "rollcall", "app.kubernetes.io/component": "server", v1alpha1.AcceptingLabel: "true",
 		}},
 		Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "server", Image: "none"}}},
 	}
-	w.create(pod)
-	s := &fakeServer{env: w, pod: pod, record: record.Server{
+	env.create(pod)
+	s := &fakeServer{env: env, pod: pod, record: record.Server{
 		Incarnation: string(pod.UID) + ".1", Address: name + ".example:1883", Capacity: 1000,
-		Sessions: map[string]int{w.namespace + "/apps": clients}, Takeovers: map[string]record.TakeoverCounts{},
+		Sessions: map[string]int{env.namespace + "/apps": clients}, Takeovers: map[string]record.TakeoverCounts{},
 	}}
-	w.serversByPod[name] = s
+	env.serversByPod[name] = s
 	s.register()
 	return s
 }
@@ -285,60 +285,60 @@ func (s *fakeServer) updateRecord() {
 }
 
 // reportFromZones makes the agents of some zones report a result for a server, such as wire.ProbeHung.
-func (w *testEnv) reportFromZones(s *fakeServer, result wire.ProbeResult, zones ...string) {
-	w.t.Helper()
+func (env *testEnv) reportFromZones(s *fakeServer, result wire.ProbeResult, zones ...string) {
+	env.t.Helper()
 	for _, zone := range zones {
-		w.reportFromZone(zone, result, s)
+		env.reportFromZone(zone, result, s)
 	}
 }
 
 // startController runs a controller until the test ends, or until stop is called.
-func (w *testEnv) startController(id string) (c *Controllers, stop func()) {
-	w.t.Helper()
-	return w.startControllerAs(id, w.controlPlane.AdminConfig())
+func (env *testEnv) startController(id string) (c *Controllers, stop func()) {
+	env.t.Helper()
+	return env.startControllerAs(id, env.controlPlane.AdminConfig())
 }
 
-// startControllerAs is like controller, but with the permissions of the given config.
-func (w *testEnv) startControllerAs(id string, config *rest.Config) (c *Controllers, stop func()) {
-	w.t.Helper()
+// startControllerAs is like startController, but with the permissions of the given config.
+func (env *testEnv) startControllerAs(id string, config *rest.Config) (c *Controllers, stop func()) {
+	env.t.Helper()
 	level := slog.LevelWarn
 	if testing.Verbose() {
 		level = slog.LevelInfo
 	}
 	c, err := New(Config{
-		Store: w.openStore(), RestConfig: config, Namespace: w.namespace, ID: id, DivertsInSlices: w.divertsInSlices,
+		Store: env.openStore(), RestConfig: config, Namespace: env.namespace, ID: id, DivertsInSlices: env.divertsInSlices,
 		RecordingTime: 30 * time.Second, RecordingMemory: 1 << 30, // so a segment takes 5 s
 		Logger:     slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})).With("replica", id),
 		Registerer: prometheus.NewRegistry(),
 	})
 	if err != nil {
-		w.t.Fatal(err)
+		env.t.Fatal(err)
 	}
-	ctx, cancel := context.WithCancel(w.t.Context())
+	ctx, cancel := context.WithCancel(env.t.Context())
 	done := make(chan error, 1)
 	go func() { done <- c.Run(ctx) }()
 	stop = sync.OnceFunc(func() {
 		cancel()
 		if err := <-done; err != nil {
-			w.t.Errorf("controller %s: %v", id, err)
+			env.t.Errorf("controller %s: %v", id, err)
 		}
-		w.verifyReplay(c, time.Time{})
-		w.verifyReplay(c, time.Now().Add(-5*time.Second))
+		env.verifyReplay(c, time.Time{})
+		env.verifyReplay(c, time.Now().Add(-5*time.Second))
 	})
-	w.t.Cleanup(stop)
+	env.t.Cleanup(stop)
 	return c, stop
 }
 
 // verifyReplay repeats what a controller has recorded since a time. The decisions must be the same.
-func (w *testEnv) verifyReplay(c *Controllers, since time.Time) {
+func (env *testEnv) verifyReplay(c *Controllers, since time.Time) {
 	recorded, err := c.loop.recording.Since(since)
 	if err != nil {
-		w.t.Error(err)
+		env.t.Error(err)
 		return
 	}
 	var lines bytes.Buffer
 	if err := recorded.Write(&lines); err != nil {
-		w.t.Error(err)
+		env.t.Error(err)
 	}
 	decisions := 0
 	err = core.Replay(&lines, func(at time.Time, now, recorded []byte) error {
@@ -349,21 +349,21 @@ func (w *testEnv) verifyReplay(c *Controllers, since time.Time) {
 		return nil
 	})
 	if err != nil || decisions == 0 && c.loop.lastResult() != nil { // a controller may stop before its first decision
-		w.t.Errorf("replay of %s from %v on after %d decisions: %v", c.cfg.ID, recorded.From, decisions, err)
+		env.t.Errorf("replay of %s from %v on after %d decisions: %v", c.cfg.ID, recorded.From, decisions, err)
 	}
 }
 
 // waitUntilReady waits until a controller is ready.
-func (w *testEnv) waitUntilReady(c *Controllers) {
-	w.t.Helper()
-	w.eventually("the controller is ready", func() bool { return c.Ready() == nil })
+func (env *testEnv) waitUntilReady(c *Controllers) {
+	env.t.Helper()
+	env.eventually("the controller is ready", func() bool { return c.Ready() == nil })
 }
 
 // createServersPresence creates the Presence for the heartbeat servers.
-func (w *testEnv) createServersPresence(mode v1alpha1.FailoverMode) *v1alpha1.Presence {
-	w.t.Helper()
+func (env *testEnv) createServersPresence(mode v1alpha1.FailoverMode) *v1alpha1.Presence {
+	env.t.Helper()
 	p := &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: "servers"},
+		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "servers"},
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 			Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app.kubernetes.io/component": "server"}},
 			Port:     namedPort("mqtt"), Probe: v1alpha1.ProbeSpec{MQTT: &v1alpha1.MQTTProbe{}},
@@ -371,33 +371,33 @@ func (w *testEnv) createServersPresence(mode v1alpha1.FailoverMode) *v1alpha1.Pr
 			Failover: v1alpha1.FailoverPolicy{Mode: mode},
 		}},
 	}
-	w.create(p)
+	env.create(p)
 	return p
 }
 
 // createClientsPresence creates the Presence for the clients.
-func (w *testEnv) createClientsPresence() {
-	w.t.Helper()
-	w.create(&v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: "apps"},
+func (env *testEnv) createClientsPresence() {
+	env.t.Helper()
+	env.create(&v1alpha1.Presence{
+		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "apps"},
 		Spec: v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{
 			Grace: &metav1.Duration{Duration: 500 * time.Millisecond},
 		}},
 	})
 }
 
-func (w *testEnv) create(o client.Object) {
-	w.t.Helper()
-	if err := w.api.Create(w.t.Context(), o); err != nil {
-		w.t.Fatal(err)
+func (env *testEnv) create(o client.Object) {
+	env.t.Helper()
+	if err := env.api.Create(env.t.Context(), o); err != nil {
+		env.t.Fatal(err)
 	}
 }
 
 // reportFromZone makes the agent of a zone report the same result for several servers, in a single report.
-func (w *testEnv) reportFromZone(zone string, result wire.ProbeResult, servers ...*fakeServer) {
-	w.t.Helper()
-	node := w.namespace + "-" + zone
-	r := w.reportsByNode[node]
+func (env *testEnv) reportFromZone(zone string, result wire.ProbeResult, servers ...*fakeServer) {
+	env.t.Helper()
+	node := env.namespace + "-" + zone
+	r := env.reportsByNode[node]
 	observations := map[string]wire.Observation{}
 	for server, o := range r.Observations {
 		observations[server] = o
@@ -407,10 +407,10 @@ func (w *testEnv) reportFromZone(zone string, result wire.ProbeResult, servers .
 			Result: result, Since: time.Now(), Address: s.record.Address, Incarnation: s.record.Incarnation, AnswerMicros: 1000,
 		}
 	}
-	w.reportSeq++
-	r.Seq, r.Observations = w.reportSeq, observations
-	w.reportsByNode[node] = r
-	if err := w.store.PutReport(w.t.Context(), r); err != nil {
-		w.t.Fatal(err)
+	env.reportSeq++
+	r.Seq, r.Observations = env.reportSeq, observations
+	env.reportsByNode[node] = r
+	if err := env.store.PutReport(env.t.Context(), r); err != nil {
+		env.t.Fatal(err)
 	}
 }

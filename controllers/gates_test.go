@@ -24,42 +24,42 @@ import (
 
 // createGatedPod creates a pod of an ordinary service with Rollcall's readiness gate. The condition for the
 // gate isn't set yet, so the pod isn't Ready.
-func (w *testEnv) createGatedPod(name, node string, labels map[string]string) *fakeServer {
-	w.t.Helper()
+func (env *testEnv) createGatedPod(name, node string, labels map[string]string) *fakeServer {
+	env.t.Helper()
 	pod := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: name, Labels: labels},
+		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: name, Labels: labels},
 		Spec: corev1.PodSpec{
 			NodeName: node, ReadinessGates: []corev1.PodReadinessGate{{ConditionType: v1alpha1.AcceptingGate}},
 			Containers: []corev1.Container{{Name: "web", Image: "none", Ports: []corev1.ContainerPort{{Name: "web", ContainerPort: 8080}}}},
 		},
 	}
-	w.create(pod)
+	env.create(pod)
 	before := pod.DeepCopy()
 	pod.Status.Phase = corev1.PodRunning
-	if err := w.api.Status().Patch(w.t.Context(), pod, client.MergeFrom(before)); err != nil {
-		w.t.Fatal(err)
+	if err := env.api.Status().Patch(env.t.Context(), pod, client.MergeFrom(before)); err != nil {
+		env.t.Fatal(err)
 	}
-	return &fakeServer{env: w, pod: pod, record: record.Server{Address: name + ".example:8080"}}
+	return &fakeServer{env: env, pod: pod, record: record.Server{Address: name + ".example:8080"}}
 }
 
 // gateStatus returns the status of a pod's readiness gate.
-func (w *testEnv) gateStatus(pod string) corev1.ConditionStatus {
-	w.t.Helper()
+func (env *testEnv) gateStatus(pod string) corev1.ConditionStatus {
+	env.t.Helper()
 	var p corev1.Pod
-	if err := w.api.Get(w.t.Context(), client.ObjectKey{Namespace: w.namespace, Name: pod}, &p); err != nil {
-		w.t.Fatal(err)
+	if err := env.api.Get(env.t.Context(), client.ObjectKey{Namespace: env.namespace, Name: pod}, &p); err != nil {
+		env.t.Fatal(err)
 	}
 	return v1alpha1.GateOf(&p)
 }
 
 // createServiceSelecting creates a Service that selects pods by the given labels.
-func (w *testEnv) createServiceSelecting(name string, labels map[string]string) *corev1.Service {
-	w.t.Helper()
+func (env *testEnv) createServiceSelecting(name string, labels map[string]string) *corev1.Service {
+	env.t.Helper()
 	s := &corev1.Service{
-		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: name},
+		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: name},
 		Spec:       corev1.ServiceSpec{Selector: labels, Ports: []corev1.ServicePort{{Port: 80, TargetPort: namedPort("web")}}},
 	}
-	w.create(s)
+	env.create(s)
 	return s
 }
 
@@ -72,20 +72,20 @@ type fakeKubelet struct {
 	emptiedGroups []string // groups without a Ready pod, at some moment
 }
 
-func (w *testEnv) startFakeKubelet() *fakeKubelet {
-	w.t.Helper()
-	ctx := w.t.Context()
+func (env *testEnv) startFakeKubelet() *fakeKubelet {
+	env.t.Helper()
+	ctx := env.t.Context()
 	k := &fakeKubelet{readyByPod: map[string]bool{}}
-	events, err := w.api.Watch(ctx, &corev1.PodList{}, client.InNamespace(w.namespace))
+	events, err := env.api.Watch(ctx, &corev1.PodList{}, client.InNamespace(env.namespace))
 	if err != nil {
-		w.t.Fatal(err)
+		env.t.Fatal(err)
 	}
 	done := make(chan error, 1)
-	go func() { done <- k.syncReadyConditions(ctx, w.api, events) }()
-	w.t.Cleanup(func() {
+	go func() { done <- k.syncReadyConditions(ctx, env.api, events) }()
+	env.t.Cleanup(func() {
 		events.Stop()
 		if err := <-done; err != nil {
-			w.t.Error(err)
+			env.t.Error(err)
 		}
 	})
 	return k
@@ -159,49 +159,49 @@ func (k *fakeKubelet) areAllReady(pods ...string) bool {
 func divertByReadinessGate(p *v1alpha1.FailoverPolicy) { p.Divert = v1alpha1.DivertReadinessGate }
 
 func TestAReadinessGateTakesAHungPodOutOfService(t *testing.T) {
-	w := newTestEnv(t, 0)
-	k := w.startFakeKubelet()
+	env := newTestEnv(t, 0)
+	k := env.startFakeKubelet()
 	app := map[string]string{"app": "web"}
 	var pods []*fakeServer
 	for i := range 3 {
-		pods = append(pods, w.createGatedPod(fmt.Sprintf("web-%d", i), fmt.Sprintf("far-%d", i), app))
-		w.reportFromZones(pods[i], wire.ProbeOK, agentZones...)
-		w.reportFromSeverer(fmt.Sprintf("far-%d", i), 1, pods[i], wire.ProbeOK, 100)
+		pods = append(pods, env.createGatedPod(fmt.Sprintf("web-%d", i), fmt.Sprintf("far-%d", i), app))
+		env.reportFromZones(pods[i], wire.ProbeOK, agentZones...)
+		env.reportFromSeverer(fmt.Sprintf("far-%d", i), 1, pods[i], wire.ProbeOK, 100)
 	}
-	w.createServiceSelecting("web", app)
-	w.createWebPresence(divertByReadinessGate)
-	c, _ := w.startController("one")
-	w.waitUntilReady(c)
-	w.eventually("all pods are Ready, and the Presence can take pods out of service", func() bool {
-		p := w.getPresence("web")
+	env.createServiceSelecting("web", app)
+	env.createWebPresence(divertByReadinessGate)
+	c, _ := env.startController("one")
+	env.waitUntilReady(c)
+	env.eventually("all pods are Ready, and the Presence can take pods out of service", func() bool {
+		p := env.getPresence("web")
 		return k.areAllReady("web-0", "web-1", "web-2") && hasCondition(p, v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive) &&
 			hasCondition(p, v1alpha1.ConditionDiverted, "True", v1alpha1.ReasonDiverted)
 	})
 	k.watchGroup("web-0", "web-1", "web-2")
 
-	w.reportFromSeverer("far-1", 2, pods[1], wire.ProbeInputUnread, 100)
-	w.reportFromZones(pods[1], wire.ProbeHung, "a", "b")
-	w.eventually("the hung pod isn't Ready any more", func() bool { return w.gateStatus("web-1") == corev1.ConditionFalse && !k.areAllReady("web-1") })
-	w.eventually("the severer is asked to close its connections", func() bool {
-		all := w.listFailovers()
+	env.reportFromSeverer("far-1", 2, pods[1], wire.ProbeInputUnread, 100)
+	env.reportFromZones(pods[1], wire.ProbeHung, "a", "b")
+	env.eventually("the hung pod isn't Ready any more", func() bool { return env.gateStatus("web-1") == corev1.ConditionFalse && !k.areAllReady("web-1") })
+	env.eventually("the severer is asked to close its connections", func() bool {
+		all := env.listFailovers()
 		return len(all) == 1 && all[0].Status.Sever != nil && all[0].Status.Sever.Divert == v1alpha1.DivertReadinessGate
 	})
-	if label := w.acceptingLabel("web-1"); label != "" {
+	if label := env.acceptingLabel("web-1"); label != "" {
 		t.Errorf("the pod has the label %q, want none", label)
 	}
-	w.reportFromSeverer("far-1", 3, pods[1], wire.ProbeOK, 0)
-	w.reportFromZones(pods[1], wire.ProbeOK, "a", "b")
-	w.eventually("the pod is back in service", func() bool { return w.gateStatus("web-1") == corev1.ConditionTrue && k.areAllReady("web-1") })
+	env.reportFromSeverer("far-1", 3, pods[1], wire.ProbeOK, 0)
+	env.reportFromZones(pods[1], wire.ProbeOK, "a", "b")
+	env.eventually("the pod is back in service", func() bool { return env.gateStatus("web-1") == corev1.ConditionTrue && k.areAllReady("web-1") })
 
-	w.reportFromZones(w.createGatedPod("web-3", "far-0", app), wire.ProbeOK, agentZones...)
-	w.eventually("a new pod becomes Ready", func() bool { return k.areAllReady("web-3") })
-	ungated := w.createServicePod("web-4", "far-0")
-	w.eventually("the Presence says that a pod has no readiness gate", func() bool {
-		return hasCondition(w.getPresence("web"), v1alpha1.ConditionDiverted, "False", v1alpha1.ReasonNotGated)
+	env.reportFromZones(env.createGatedPod("web-3", "far-0", app), wire.ProbeOK, agentZones...)
+	env.eventually("a new pod becomes Ready", func() bool { return k.areAllReady("web-3") })
+	ungated := env.createServicePod("web-4", "far-0")
+	env.eventually("the Presence says that a pod has no readiness gate", func() bool {
+		return hasCondition(env.getPresence("web"), v1alpha1.ConditionDiverted, "False", v1alpha1.ReasonNotGated)
 	})
-	w.reportFromZones(ungated, wire.ProbeHung, agentZones...)
-	w.eventually("the pod without a gate is watched, too", func() bool {
-		return slices.ContainsFunc(w.getPresence("web").Status.NotAlive, func(m v1alpha1.MemberStatus) bool { return m.Name == "web-4" })
+	env.reportFromZones(ungated, wire.ProbeHung, agentZones...)
+	env.eventually("the pod without a gate is watched, too", func() bool {
+		return slices.ContainsFunc(env.getPresence("web").Status.NotAlive, func(m v1alpha1.MemberStatus) bool { return m.Name == "web-4" })
 	})
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -211,40 +211,40 @@ func TestAReadinessGateTakesAHungPodOutOfService(t *testing.T) {
 }
 
 func TestNoServiceIsLeftWithoutAPodThatIsReady(t *testing.T) {
-	w := newTestEnv(t, 0)
-	k := w.startFakeKubelet()
+	env := newTestEnv(t, 0)
+	k := env.startFakeKubelet()
 	for i := range 3 {
 		kind := "later"
 		if i == 0 {
 			kind = "first"
 		}
-		s := w.createGatedPod(fmt.Sprintf("web-%d", i), fmt.Sprintf("far-%d", i), map[string]string{"app": "web", "kind": kind})
-		w.reportFromZones(s, wire.ProbeOK, agentZones...)
-		w.reportFromSeverer(fmt.Sprintf("far-%d", i), 1, s, wire.ProbeOK, 10)
+		s := env.createGatedPod(fmt.Sprintf("web-%d", i), fmt.Sprintf("far-%d", i), map[string]string{"app": "web", "kind": kind})
+		env.reportFromZones(s, wire.ProbeOK, agentZones...)
+		env.reportFromSeverer(fmt.Sprintf("far-%d", i), 1, s, wire.ProbeOK, 10)
 	}
-	w.createServiceSelecting("web", map[string]string{"app": "web"})
-	first := w.createServiceSelecting("first", map[string]string{"kind": "first"})
-	w.createWebPresence(divertByReadinessGate)
-	c, _ := w.startController("one")
-	w.waitUntilReady(c)
-	w.eventually("all pods are Ready and Alive", func() bool {
-		return k.areAllReady("web-0", "web-1", "web-2") && hasCondition(w.getPresence("web"), v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive)
+	env.createServiceSelecting("web", map[string]string{"app": "web"})
+	first := env.createServiceSelecting("first", map[string]string{"kind": "first"})
+	env.createWebPresence(divertByReadinessGate)
+	c, _ := env.startController("one")
+	env.waitUntilReady(c)
+	env.eventually("all pods are Ready and Alive", func() bool {
+		return k.areAllReady("web-0", "web-1", "web-2") && hasCondition(env.getPresence("web"), v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive)
 	})
 	k.watchGroup("web-0", "web-1", "web-2")
 	k.watchGroup("web-0")
-	w.create(&v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: "by-hand"}, Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-0"}})
-	w.waitForDirective("web-0")
-	w.consistently("the pod stays in service, because it is the only one of a Service", time.Second, func() bool { return w.gateStatus("web-0") == corev1.ConditionTrue })
+	env.create(&v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "by-hand"}, Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-0"}})
+	env.waitForDirective("web-0")
+	env.consistently("the pod stays in service, because it is the only one of a Service", time.Second, func() bool { return env.gateStatus("web-0") == corev1.ConditionTrue })
 	k.mu.Lock()
 	k.watchedGroups = k.watchedGroups[:1]
 	if len(k.emptiedGroups) > 0 {
 		t.Errorf("at some moment, none of these pods was Ready: %v", k.emptiedGroups)
 	}
 	k.mu.Unlock()
-	if err := w.api.Delete(t.Context(), first); err != nil {
+	if err := env.api.Delete(t.Context(), first); err != nil {
 		t.Fatal(err)
 	}
-	w.eventually("the pod is out of service after that Service is deleted", func() bool { return w.gateStatus("web-0") == corev1.ConditionFalse })
+	env.eventually("the pod is out of service after that Service is deleted", func() bool { return env.gateStatus("web-0") == corev1.ConditionFalse })
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if len(k.emptiedGroups) > 0 {
@@ -254,32 +254,32 @@ func TestNoServiceIsLeftWithoutAPodThatIsReady(t *testing.T) {
 
 // If a pod needed a leader to become Ready, it could wait forever.
 func TestNewPodsBecomeReadyWithoutALeader(t *testing.T) {
-	w := newTestEnv(t, 0)
-	w.blockElection()
-	k := w.startFakeKubelet()
-	w.createGatedPod("web-0", "far", map[string]string{"app": "web"})
-	w.createWebPresence(divertByReadinessGate)
-	c, _ := w.startController("one")
-	w.eventually("a pod becomes Ready without a leader", func() bool { return k.areAllReady("web-0") })
+	env := newTestEnv(t, 0)
+	env.blockElection()
+	k := env.startFakeKubelet()
+	env.createGatedPod("web-0", "far", map[string]string{"app": "web"})
+	env.createWebPresence(divertByReadinessGate)
+	c, _ := env.startController("one")
+	env.eventually("a pod becomes Ready without a leader", func() bool { return k.areAllReady("web-0") })
 	if c.Leading() {
 		t.Error("the controller leads, but must not in this test")
 	}
-	w.etcd.Stop()
-	w.createGatedPod("web-1", "far", map[string]string{"app": "web"})
-	w.eventually("a pod becomes Ready while etcd is down", func() bool { return k.areAllReady("web-1") })
-	w.etcd.Restart()
+	env.etcd.Stop()
+	env.createGatedPod("web-1", "far", map[string]string{"app": "web"})
+	env.eventually("a pod becomes Ready while etcd is down", func() bool { return k.areAllReady("web-1") })
+	env.etcd.Restart()
 }
 
 // Only Rollcall sets the readiness gate, so it must do this for every new pod: whatever the settings
 // of the pod's Presence are, and even if no Presence selects the pod.
 func TestEveryNewPodWithTheGateBecomesReady(t *testing.T) {
-	w := newTestEnv(t, 0)
-	if err := w.store.SetPause(t.Context(), record.FailoverPause{PausedBy: "ada", Reason: "a test", Since: time.Now()}); err != nil {
+	env := newTestEnv(t, 0)
+	if err := env.store.SetPause(t.Context(), record.FailoverPause{PausedBy: "ada", Reason: "a test", Since: time.Now()}); err != nil {
 		t.Fatal(err)
 	}
 	watched := func(name string, change func(*v1alpha1.Presence)) {
 		p := &v1alpha1.Presence{
-			ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: name},
+			ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: name},
 			Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 				Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": name}}, Port: namedPort("web"), Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}},
 			}},
@@ -287,7 +287,7 @@ func TestEveryNewPodWithTheGateBecomesReady(t *testing.T) {
 		if change != nil {
 			change(p)
 		}
-		w.create(p)
+		env.create(p)
 	}
 	policy := func(change func(*v1alpha1.FailoverPolicy)) func(*v1alpha1.Presence) {
 		return func(p *v1alpha1.Presence) { change(&p.Spec.Servers.Failover) }
@@ -303,33 +303,33 @@ func TestEveryNewPodWithTheGateBecomesReady(t *testing.T) {
 	watched("invalid", func(p *v1alpha1.Presence) { p.Spec.Servers.Selector.MatchLabels["not a key"] = "x" })
 	names := []string{"advise", "off", "automatic", "label", "none", "paused", "theirs", "refused", "invalid", "unwatched"}
 	for _, name := range names {
-		w.createGatedPod(name, "far", map[string]string{"app": name})
+		env.createGatedPod(name, "far", map[string]string{"app": name})
 	}
-	c, _ := w.startController("one")
-	w.eventually("all pods accept clients", func() bool {
-		return !slices.ContainsFunc(names, func(name string) bool { return w.gateStatus(name) != corev1.ConditionTrue })
+	c, _ := env.startController("one")
+	env.eventually("all pods accept clients", func() bool {
+		return !slices.ContainsFunc(names, func(name string) bool { return env.gateStatus(name) != corev1.ConditionTrue })
 	})
 
 	// A pod is out of service, but etcd has lost the reason.
-	w.waitUntilReady(c)
+	env.waitUntilReady(c)
 	var forgotten corev1.Pod
-	if err := w.api.Get(t.Context(), client.ObjectKey{Namespace: w.namespace, Name: "unwatched"}, &forgotten); err != nil {
+	if err := env.api.Get(t.Context(), client.ObjectKey{Namespace: env.namespace, Name: "unwatched"}, &forgotten); err != nil {
 		t.Fatal(err)
 	}
 	forgotten.Status.Conditions = []corev1.PodCondition{{Type: v1alpha1.AcceptingGate, Status: corev1.ConditionFalse}}
-	if err := w.api.Status().Update(t.Context(), &forgotten); err != nil {
+	if err := env.api.Status().Update(t.Context(), &forgotten); err != nil {
 		t.Fatal(err)
 	}
-	w.eventually("the pod is back in service", func() bool { return w.gateStatus("unwatched") == corev1.ConditionTrue })
+	env.eventually("the pod is back in service", func() bool { return env.gateStatus("unwatched") == corev1.ConditionTrue })
 }
 
 func TestNewPodsBecomeReadyBeforeTheStoreIsOpen(t *testing.T) {
-	w := newTestEnv(t, 0)
-	w.createGatedPod("web-0", "far", map[string]string{"app": "web"})
+	env := newTestEnv(t, 0)
+	env.createGatedPod("web-0", "far", map[string]string{"app": "web"})
 	ctx, opened := context.WithCancel(t.Context())
 	done := make(chan error, 1)
-	go func() { done <- StartPods(ctx, 0, w.controlPlane.AdminConfig(), slog.New(slog.DiscardHandler)) }()
-	w.eventually("the gate of the new pod is true", func() bool { return w.gateStatus("web-0") == corev1.ConditionTrue })
+	go func() { done <- StartPods(ctx, 0, env.controlPlane.AdminConfig(), slog.New(slog.DiscardHandler)) }()
+	env.eventually("the gate of the new pod is true", func() bool { return env.gateStatus("web-0") == corev1.ConditionTrue })
 	opened()
 	if err := <-done; err != nil {
 		t.Error(err)
@@ -338,65 +338,65 @@ func TestNewPodsBecomeReadyBeforeTheStoreIsOpen(t *testing.T) {
 
 // After Rollcall is uninstalled, no controller is left to set the readiness gates.
 func TestReleasedPodsBecomeReady(t *testing.T) {
-	w := newTestEnv(t, 0)
+	env := newTestEnv(t, 0)
 	for i := range 3 {
-		w.createGatedPod(fmt.Sprintf("web-%d", i), "far", nil)
+		env.createGatedPod(fmt.Sprintf("web-%d", i), "far", nil)
 	}
-	if err := readiness.Release(t.Context(), w.api, slog.New(slog.DiscardHandler)); err != nil {
+	if err := readiness.Release(t.Context(), env.api, slog.New(slog.DiscardHandler)); err != nil {
 		t.Fatal(err)
 	}
 	for i := range 3 {
-		if got := w.gateStatus(fmt.Sprintf("web-%d", i)); got != corev1.ConditionTrue {
+		if got := env.gateStatus(fmt.Sprintf("web-%d", i)); got != corev1.ConditionTrue {
 			t.Errorf("the readiness gate of web-%d is %q, want True", i, got)
 		}
 	}
 }
 
 func TestMissingReadinessGatePermissionIsReported(t *testing.T) {
-	w := newTestEnv(t, 0)
+	env := newTestEnv(t, 0)
 	app := map[string]string{"app": "web"}
-	w.createGatedPod("web-0", "far", app)
-	w.createServiceSelecting("web", app)
-	w.createWebPresence(divertByReadinessGate)
-	user := "controller-of-" + w.namespace
+	env.createGatedPod("web-0", "far", app)
+	env.createServiceSelecting("web", app)
+	env.createWebPresence(divertByReadinessGate)
+	user := "controller-of-" + env.namespace
 	for _, o := range controllerRBACObjects(t, user) {
-		w.create(o)
-		t.Cleanup(func() { _ = w.api.Delete(context.Background(), o) })
+		env.create(o)
+		t.Cleanup(func() { _ = env.api.Delete(context.Background(), o) })
 	}
-	config := rest.CopyConfig(w.controlPlane.AdminConfig())
+	config := rest.CopyConfig(env.controlPlane.AdminConfig())
 	config.Impersonate = rest.ImpersonationConfig{UserName: user, Groups: []string{"system:authenticated"}}
-	c, _ := w.startControllerAs("one", config)
-	w.waitUntilReady(c)
-	w.eventually("the Presence says that a permission is missing", func() bool {
-		return hasCondition(w.getPresence("web"), v1alpha1.ConditionDiverted, "False", v1alpha1.ReasonMayNotSetGates)
+	c, _ := env.startControllerAs("one", config)
+	env.waitUntilReady(c)
+	env.eventually("the Presence says that a permission is missing", func() bool {
+		return hasCondition(env.getPresence("web"), v1alpha1.ConditionDiverted, "False", v1alpha1.ReasonMayNotSetGates)
 	})
-	if got := w.gateStatus("web-0"); got != "" {
+	if got := env.gateStatus("web-0"); got != "" {
 		t.Errorf("the readiness gate is %s, although the controller has no permission to set it", got)
 	}
 }
 
 func TestNoClientsAreMovedWithDivertNone(t *testing.T) {
-	w := newTestEnv(t, 0)
+	env := newTestEnv(t, 0)
 	var pods []*fakeServer
 	for i := range 3 {
-		pods = append(pods, w.createServicePod(fmt.Sprintf("web-%d", i), fmt.Sprintf("far-%d", i)))
-		w.reportFromZones(pods[i], wire.ProbeOK, agentZones...)
-		w.reportFromSeverer(fmt.Sprintf("far-%d", i), 1, pods[i], wire.ProbeOK, 100)
+		pods = append(pods, env.createServicePod(fmt.Sprintf("web-%d", i), fmt.Sprintf("far-%d", i)))
+		env.reportFromZones(pods[i], wire.ProbeOK, agentZones...)
+		env.reportFromSeverer(fmt.Sprintf("far-%d", i), 1, pods[i], wire.ProbeOK, 100)
 	}
-	w.createServiceWithAcceptingLabel()
-	w.createWebPresence(func(p *v1alpha1.FailoverPolicy) { p.Divert = v1alpha1.DivertNone })
-	c, _ := w.startController("one")
-	w.waitUntilReady(c)
-	w.eventually("all pods are Alive, and Diverted is False", func() bool {
-		p := w.getPresence("web")
+	env.createServiceWithAcceptingLabel()
+	env.createWebPresence(func(p *v1alpha1.FailoverPolicy) { p.Divert = v1alpha1.DivertNone })
+	c, _ := env.startController("one")
+	env.waitUntilReady(c)
+	env.eventually("all pods are Alive, and Diverted is False", func() bool {
+		p := env.getPresence("web")
 		return hasCondition(p, v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive) && hasCondition(p, v1alpha1.ConditionDiverted, "False", v1alpha1.ReasonNotAsked)
 	})
-	w.reportFromZones(pods[1], wire.ProbeHung, "a", "b")
-	w.eventually("the hung pod is Overloaded", func() bool { return *w.getPresence("web").Status.Counts.Overloaded == 1 })
-	w.consistently("no clients are moved", time.Second, func() bool { return len(w.listFailovers()) == 0 && w.acceptingLabel("web-1") == "true" })
-	w.create(&v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: "by-hand"}, Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-1"}})
-	w.eventually("a Failover that a user creates is cancelled, too", func() bool {
-		all := w.listFailovers()
+	env.reportFromZones(pods[1], wire.ProbeHung, "a", "b")
+	env.eventually("the hung pod is Overloaded", func() bool { return *env.getPresence("web").Status.Counts.Overloaded == 1 })
+	env.consistently("no clients are moved", time.Second, func() bool { return len(env.listFailovers()) == 0 && env.acceptingLabel("web-1") == "true" })
+	env.create(&v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "by-hand"}, Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-1"}})
+	env.eventually("a Failover that a user creates is cancelled, too", func() bool {
+		all := env.listFailovers()
 		return len(all) == 1 && failover.Outcome(&all[0]) == v1alpha1.ReasonCancelled
 	})
 }

@@ -20,41 +20,41 @@ import (
 
 // startSecondInstallation starts another installation in the same cluster, with its own etcd and controller. It
 // uses only Presences whose label assigns them to it.
-func (w *testEnv) startSecondInstallation(namespace string) *Controllers {
-	w.t.Helper()
-	etcd := storetest.Start(w.t)
-	s, err := store.Open(w.t.Context(), store.Config{Endpoints: etcd.Endpoints(), Registerer: prometheus.NewRegistry()})
+func (env *testEnv) startSecondInstallation(namespace string) *Controllers {
+	env.t.Helper()
+	etcd := storetest.Start(env.t)
+	s, err := store.Open(env.t.Context(), store.Config{Endpoints: etcd.Endpoints(), Registerer: prometheus.NewRegistry()})
 	if err != nil {
-		w.t.Fatal(err)
+		env.t.Fatal(err)
 	}
-	w.t.Cleanup(func() { _ = s.Close() })
+	env.t.Cleanup(func() { _ = s.Close() })
 	c, err := New(Config{
-		Store: s, RestConfig: w.controlPlane.AdminConfig(), Namespace: namespace, LabelledOnly: true, ID: "second",
+		Store: s, RestConfig: env.controlPlane.AdminConfig(), Namespace: namespace, LabelledOnly: true, ID: "second",
 		Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
 	})
 	if err != nil {
-		w.t.Fatal(err)
+		env.t.Fatal(err)
 	}
-	ctx, cancel := context.WithCancel(w.t.Context())
+	ctx, cancel := context.WithCancel(env.t.Context())
 	var done sync.WaitGroup
 	done.Go(func() {
 		if err := c.Run(ctx); err != nil {
-			w.t.Errorf("the second installation: %v", err)
+			env.t.Errorf("the second installation: %v", err)
 		}
 	})
-	w.t.Cleanup(func() { cancel(); done.Wait() })
+	env.t.Cleanup(func() { cancel(); done.Wait() })
 	return c
 }
 
 func TestTwoInstallationsDoNotDisturbEachOther(t *testing.T) {
-	w := newTestEnv(t, 3)
-	ours := w.createServersPresence(v1alpha1.ModeAutomatic) // It has no label, so it belongs to the default installation.
-	other := w.controlPlane.CreateNamespace(t, "rollcall-b")
-	tenant := w.controlPlane.CreateNamespace(t, "tenant")
+	env := newTestEnv(t, 3)
+	ours := env.createServersPresence(v1alpha1.ModeAutomatic) // This Presence has no label, so it belongs to the default installation.
+	other := env.controlPlane.CreateNamespace(t, "rollcall-b")
+	tenant := env.controlPlane.CreateNamespace(t, "tenant")
 	t.Cleanup(func() {
 		for _, namespace := range []string{other, tenant} {
 			for _, o := range []client.Object{&v1alpha1.Presence{}, &v1alpha1.Failover{}} {
-				_ = w.api.DeleteAllOf(context.Background(), o, client.InNamespace(namespace))
+				_ = env.api.DeleteAllOf(context.Background(), o, client.InNamespace(namespace))
 			}
 		}
 	})
@@ -62,70 +62,70 @@ func TestTwoInstallationsDoNotDisturbEachOther(t *testing.T) {
 		ObjectMeta: metav1.ObjectMeta{Namespace: tenant, Name: "apps", Labels: map[string]string{v1alpha1.InstallationLabel: other}},
 		Spec:       v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{}},
 	}
-	w.create(theirs)
-	rival := ours.DeepCopy() // It belongs to the second installation, but selects servers of the first.
-	rival.ObjectMeta = metav1.ObjectMeta{Namespace: w.namespace, Name: "theirs", Labels: theirs.Labels}
-	w.create(rival)
+	env.create(theirs)
+	rival := ours.DeepCopy() // This Presence belongs to the second installation, but selects servers of the first.
+	rival.ObjectMeta = metav1.ObjectMeta{Namespace: env.namespace, Name: "theirs", Labels: theirs.Labels}
+	env.create(rival)
 
-	c, _ := w.startController("one")
-	b := w.startSecondInstallation(other)
-	w.waitUntilReady(c)
-	w.waitUntilReady(b)
-	w.eventually("each installation has updated its own Presences", func() bool {
-		return hasCondition(w.getPresence("servers"), v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive) &&
-			hasCondition(w.getPresenceIn(tenant, "apps"), v1alpha1.ConditionAccepted, "True", v1alpha1.ReasonHonoured) &&
-			hasCondition(w.getPresenceIn(other, "nodes"), v1alpha1.ConditionAccepted, "True", v1alpha1.ReasonHonoured) &&
-			hasCondition(w.getPresenceIn(w.namespace, "nodes"), v1alpha1.ConditionAccepted, "True", v1alpha1.ReasonHonoured)
+	c, _ := env.startController("one")
+	b := env.startSecondInstallation(other)
+	env.waitUntilReady(c)
+	env.waitUntilReady(b)
+	env.eventually("each installation has updated its own Presences", func() bool {
+		return hasCondition(env.getPresence("servers"), v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive) &&
+			hasCondition(env.getPresenceIn(tenant, "apps"), v1alpha1.ConditionAccepted, "True", v1alpha1.ReasonHonoured) &&
+			hasCondition(env.getPresenceIn(other, "nodes"), v1alpha1.ConditionAccepted, "True", v1alpha1.ReasonHonoured) &&
+			hasCondition(env.getPresenceIn(env.namespace, "nodes"), v1alpha1.ConditionAccepted, "True", v1alpha1.ReasonHonoured)
 	})
-	w.eventually("the newer of two Presences for the same servers is refused", func() bool {
-		return hasCondition(w.getPresence("theirs"), v1alpha1.ConditionAccepted, "False", v1alpha1.ReasonConflict)
+	env.eventually("the newer of two Presences for the same servers is refused", func() bool {
+		return hasCondition(env.getPresence("theirs"), v1alpha1.ConditionAccepted, "False", v1alpha1.ReasonConflict)
 	})
-	if r := c.loop.lastResult(); r.Group(tenant, "apps") != nil || r.Group(w.namespace, "theirs") != nil || r.Group(other, "nodes") != nil {
+	if r := c.loop.lastResult(); r.Group(tenant, "apps") != nil || r.Group(env.namespace, "theirs") != nil || r.Group(other, "nodes") != nil {
 		t.Error("the first installation uses a Presence of the second")
 	}
-	if r := b.loop.lastResult(); r.Group(w.namespace, "servers") != nil || r.Group(w.namespace, "nodes") != nil || len(r.Groups) != 4 {
+	if r := b.loop.lastResult(); r.Group(env.namespace, "servers") != nil || r.Group(env.namespace, "nodes") != nil || len(r.Groups) != 4 {
 		t.Errorf("the second installation uses %d Presences, want only its own four", len(r.Groups))
 	}
 	versions := func() (all []string) {
-		for _, p := range []*v1alpha1.Presence{w.getPresence("servers"), w.getPresenceIn(tenant, "apps"), w.getPresenceIn(other, "nodes")} {
+		for _, p := range []*v1alpha1.Presence{env.getPresence("servers"), env.getPresenceIn(tenant, "apps"), env.getPresenceIn(other, "nodes")} {
 			all = append(all, p.ResourceVersion)
 		}
 		return all
 	}
 	before := versions()
-	w.consistently("no installation changes a status of the other", 2*time.Second, func() bool {
+	env.consistently("no installation changes a status of the other", 2*time.Second, func() bool {
 		now := versions()
 		return now[0] == before[0] && now[1] == before[1] && now[2] == before[2]
 	})
 
 	// The installations ignore each other's Failovers.
-	w.reportFromZones(w.serversByPod["server-2"], wire.ProbeHung, "a", "b", "c")
-	fo := w.waitForOutcome("server-2", v1alpha1.FailoverOverloaded, v1alpha1.ReasonMoving)
+	env.reportFromZones(env.serversByPod["server-2"], wire.ProbeHung, "a", "b", "c")
+	fo := env.waitForOutcome("server-2", v1alpha1.FailoverOverloaded, v1alpha1.ReasonMoving)
 	drain := &v1alpha1.Failover{
-		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: "theirs-1"},
+		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "theirs-1"},
 		Spec:       v1alpha1.FailoverSpec{Presence: "theirs", Server: "server-0"},
 	}
-	w.create(drain)
-	w.eventually("the second installation cancels its Failover, because it has no such server", func() bool {
+	env.create(drain)
+	env.eventually("the second installation cancels its Failover, because it has no such server", func() bool {
 		var now v1alpha1.Failover
-		return w.api.Get(t.Context(), client.ObjectKeyFromObject(drain), &now) == nil && failover.Outcome(&now) == v1alpha1.ReasonCancelled
+		return env.api.Get(t.Context(), client.ObjectKeyFromObject(drain), &now) == nil && failover.Outcome(&now) == v1alpha1.ReasonCancelled
 	})
-	if w.acceptingLabel("server-0") != "true" || w.currentDirective("server-0") != nil {
+	if env.acceptingLabel("server-0") != "true" || env.currentDirective("server-0") != nil {
 		t.Error("a Failover of the second installation moves clients of the first")
 	}
-	w.consistently("the first installation continues its Failover", 500*time.Millisecond, func() bool {
+	env.consistently("the first installation continues its Failover", 500*time.Millisecond, func() bool {
 		var now v1alpha1.Failover
-		return w.api.Get(t.Context(), client.ObjectKeyFromObject(fo), &now) == nil && failover.Outcome(&now) == v1alpha1.ReasonMoving
+		return env.api.Get(t.Context(), client.ObjectKeyFromObject(fo), &now) == nil && failover.Outcome(&now) == v1alpha1.ReasonMoving
 	})
 
 	// If a Presence is reassigned to the second installation, the first one undoes its changes.
 	change := client.MergeFrom(ours.DeepCopy())
 	ours.Labels = map[string]string{v1alpha1.InstallationLabel: other}
-	if err := w.api.Patch(t.Context(), ours, change); err != nil {
+	if err := env.api.Patch(t.Context(), ours, change); err != nil {
 		t.Fatal(err)
 	}
-	w.eventually("the server is back in service", func() bool {
-		return w.currentDirective("server-2") == nil && w.acceptingLabel("server-2") == "true"
+	env.eventually("the server is back in service", func() bool {
+		return env.currentDirective("server-2") == nil && env.acceptingLabel("server-2") == "true"
 	})
-	w.eventually("the second installation uses the Presence", func() bool { return b.loop.lastResult().Group(w.namespace, "servers") != nil })
+	env.eventually("the second installation uses the Presence", func() bool { return b.loop.lastResult().Group(env.namespace, "servers") != nil })
 }

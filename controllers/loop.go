@@ -52,8 +52,8 @@ func newControlLoop(cfg core.Config, rec *recording.Recording) *controlLoop {
 	return l
 }
 
-// Take hands an input to the core. It doesn't wait.
-func (l *controlLoop) Take(in core.Input) {
+// Enqueue queues an input for the core. It doesn't block.
+func (l *controlLoop) Enqueue(in core.Input) {
 	l.mu.Lock()
 	l.pendingInputs = append(l.pendingInputs, pendingInput{l.clock.now(), in})
 	l.mu.Unlock()

@@ -14,52 +14,52 @@ import (
 )
 
 // readPauseCheckpoint reads the copy of the pause in Kubernetes.
-func (w *testEnv) readPauseCheckpoint() pause.Checkpoint {
-	w.t.Helper()
+func (env *testEnv) readPauseCheckpoint() pause.Checkpoint {
+	env.t.Helper()
 	var configMap corev1.ConfigMap
-	if err := w.api.Get(w.t.Context(), client.ObjectKey{Namespace: w.namespace, Name: pause.ConfigMap}, &configMap); err != nil {
-		w.t.Fatal(err)
+	if err := env.api.Get(env.t.Context(), client.ObjectKey{Namespace: env.namespace, Name: pause.ConfigMap}, &configMap); err != nil {
+		env.t.Fatal(err)
 	}
 	var n pause.Checkpoint
 	if text := configMap.Annotations[pause.Annotation]; text != "" {
 		if err := json.Unmarshal([]byte(text), &n); err != nil {
-			w.t.Fatal(err)
+			env.t.Fatal(err)
 		}
 	}
 	return n
 }
 
 func TestPauseSurvivesEtcdDataLoss(t *testing.T) {
-	w := newTestEnv(t, 0)
-	w.create(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: pause.ConfigMap}})
-	c, _ := w.startController("a")
-	w.eventually("the controller leads", c.Leading)
+	env := newTestEnv(t, 0)
+	env.create(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: pause.ConfigMap}})
+	c, _ := env.startController("a")
+	env.eventually("the controller leads", c.Leading)
 	// after changes etcd's data, and waits until the controller leads again.
 	after := func(change func()) {
 		t.Helper()
 		term := c.elector.CurrentTerm()
 		change()
-		w.eventually("the controller leads after etcd's data has changed", func() bool {
+		env.eventually("the controller leads after etcd's data has changed", func() bool {
 			now := c.elector.CurrentTerm()
 			return now != nil && now != term
 		})
 	}
-	unpaused := w.etcd.TakeBackup()
+	unpaused := env.etcd.TakeBackup()
 
 	p := record.FailoverPause{PausedBy: "ann", Reason: "network maintenance", Since: time.Now().UTC().Truncate(time.Second)}
-	if err := w.store.SetPause(t.Context(), p); err != nil {
+	if err := env.store.SetPause(t.Context(), p); err != nil {
 		t.Fatal(err)
 	}
-	w.eventually("the pause is copied to Kubernetes", func() bool { n := w.readPauseCheckpoint(); return n.Pause != nil && *n.Pause == p })
-	paused := w.etcd.TakeBackup()
+	env.eventually("the pause is copied to Kubernetes", func() bool { n := env.readPauseCheckpoint(); return n.Pause != nil && *n.Pause == p })
+	paused := env.etcd.TakeBackup()
 
 	for _, loss := range []struct {
 		name   string
 		change func()
 	}{
-		{"was wiped", w.etcd.Wipe},
-		{"was restored from a backup without the pause", func() { w.etcd.Restore(unpaused) }},
-		{"was restored from a backup with the pause", func() { w.etcd.Restore(paused) }},
+		{"was wiped", env.etcd.Wipe},
+		{"was restored from a backup without the pause", func() { env.etcd.Restore(unpaused) }},
+		{"was restored from a backup with the pause", func() { env.etcd.Restore(paused) }},
 	} {
 		after(loss.change)
 		now := c.Paused()
@@ -72,10 +72,10 @@ func TestPauseSurvivesEtcdDataLoss(t *testing.T) {
 		}
 	}
 
-	if err := w.store.ClearPause(t.Context()); err != nil {
+	if err := env.store.ClearPause(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	w.eventually("the copy in Kubernetes says that the pause has ended", func() bool { return w.readPauseCheckpoint().Pause == nil })
-	after(func() { w.etcd.Restore(paused) })
-	w.eventually("the pause that had ended doesn't apply again", func() bool { return c.Paused() == nil })
+	env.eventually("the copy in Kubernetes says that the pause has ended", func() bool { return env.readPauseCheckpoint().Pause == nil })
+	after(func() { env.etcd.Restore(paused) })
+	env.eventually("the pause that had ended doesn't apply again", func() bool { return c.Paused() == nil })
 }

@@ -10,9 +10,8 @@ import (
 	"github.com/rollcall-dev/rollcall/controllers/readiness"
 )
 
-// StartPods makes new pods with the readiness gate ready while etcd is down. Without etcd, New can't
-// be called, so no other code does this. StartPods begins after the given time and ends with the
-// context.
+// StartPods makes new pods with the readiness gate ready while etcd is down. Without etcd, New can't be
+// called, so no other code does this. StartPods begins after delay and ends with the context.
 func StartPods(ctx context.Context, delay time.Duration, config *rest.Config, log *slog.Logger) error {
 	t := time.NewTimer(delay)
 	defer t.Stop()

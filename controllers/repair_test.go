@@ -13,23 +13,23 @@ import (
 )
 
 func TestOverwrittenPresenceStatusIsRepaired(t *testing.T) {
-	w := newTestEnv(t, 3)
-	w.createServersPresence(v1alpha1.ModeAdvise)
-	c, _ := w.startController("one")
-	w.waitUntilReady(c)
+	env := newTestEnv(t, 3)
+	env.createServersPresence(v1alpha1.ModeAdvise)
+	c, _ := env.startController("one")
+	env.waitUntilReady(c)
 	isHealthy := func(p *v1alpha1.Presence) bool {
 		return hasCondition(p, v1alpha1.ConditionHealthy, "True", v1alpha1.ReasonAllAlive) && p.Status.Counts.Alive == 3
 	}
-	serversHealthy := func() bool { return isHealthy(w.getPresence("servers")) }
-	w.eventually("all servers are Alive", serversHealthy)
+	serversHealthy := func() bool { return isHealthy(env.getPresence("servers")) }
+	env.eventually("all servers are Alive", serversHealthy)
 	// corrupt overwrites the status, as another program would. No server changes its state, so only a repair
 	// can correct the status.
 	corrupt := func() (written bool) {
 		t.Helper()
-		p := w.getPresence("servers").DeepCopy()
+		p := env.getPresence("servers").DeepCopy()
 		p.Status = v1alpha1.PresenceStatus{Subject: v1alpha1.SubjectServers, Counts: v1alpha1.PresenceCounts{Members: 9, Dead: 9},
 			Conditions: []metav1.Condition{{Type: v1alpha1.ConditionHealthy, Status: metav1.ConditionFalse, Reason: "Rival", LastTransitionTime: metav1.Now()}}}
-		err := w.api.Status().Update(t.Context(), p, client.FieldOwner("rival"))
+		err := env.api.Status().Update(t.Context(), p, client.FieldOwner("rival"))
 		switch {
 		case apierrors.IsConflict(err):
 			return false // The controller has just written the status.
@@ -44,8 +44,8 @@ func TestOverwrittenPresenceStatusIsRepaired(t *testing.T) {
 	const rounds = 3 // The other program overwrites every repair.
 	repairs := func() float64 { return counterValue(t, c, "rollcall_controller_retries_total", "presenceRepair") }
 	for repairs() < rounds { // An ordinary write of the controller can also correct the status.
-		w.eventually("the status is overwritten", corrupt)
-		w.eventually("the status is repaired", serversHealthy)
+		env.eventually("the status is overwritten", corrupt)
+		env.eventually("the status is repaired", serversHealthy)
 	}
 	// The repairs come at once, after one second, and after two more. So the two programs can't keep
 	// each other busy.

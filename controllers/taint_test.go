@@ -31,13 +31,13 @@ type failableNode struct {
 	sessionRevision int64 // of the agent's session in etcd
 }
 
-func (w *testEnv) addFailableNode() *failableNode {
-	w.t.Helper()
-	m := &failableNode{env: w, name: w.namespace + "-mortal"}
+func (env *testEnv) addFailableNode() *failableNode {
+	env.t.Helper()
+	m := &failableNode{env: env, name: env.namespace + "-mortal"}
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: m.name, Labels: map[string]string{corev1.LabelTopologyZone: "d"}},
 		Spec: corev1.NodeSpec{Taints: []corev1.Taint{{Key: "someone.example/else", Effect: corev1.TaintEffectNoSchedule}}}}
-	w.create(node)
-	w.t.Cleanup(func() { _ = w.api.Delete(context.Background(), node) })
+	env.create(node)
+	env.t.Cleanup(func() { _ = env.api.Delete(context.Background(), node) })
 	m.writeAgentSession(true)
 	return m
 }
@@ -102,73 +102,73 @@ func (m *failableNode) isTainted() bool {
 
 // createNodesPresence creates the Presence of nodes. With the given mode, the controller acts as soon as a
 // node is Dead.
-func (w *testEnv) createNodesPresence(mode v1alpha1.OnDeadMode) *v1alpha1.Presence {
-	w.t.Helper()
+func (env *testEnv) createNodesPresence(mode v1alpha1.OnDeadMode) *v1alpha1.Presence {
+	env.t.Helper()
 	p := &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: "nodes"},
+		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "nodes"},
 		Spec:       v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{OnDead: v1alpha1.OnDeadPolicy{Mode: mode, After: &metav1.Duration{}}}},
 	}
-	w.create(p)
+	env.create(p)
 	return p
 }
 
 // createReplicaSetPod creates a pod that belongs to a ReplicaSet, optionally in the state Ready.
-func (w *testEnv) createReplicaSetPod(name, node string, ready bool) *corev1.Pod {
-	w.t.Helper()
+func (env *testEnv) createReplicaSetPod(name, node string, ready bool) *corev1.Pod {
+	env.t.Helper()
 	p := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: name, OwnerReferences: []metav1.OwnerReference{
-			{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: "web", UID: "web-of-" + types.UID(w.namespace), Controller: new(true)},
+		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: name, OwnerReferences: []metav1.OwnerReference{
+			{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: "web", UID: "web-of-" + types.UID(env.namespace), Controller: new(true)},
 		}},
 		Spec: corev1.PodSpec{NodeName: node, Containers: []corev1.Container{{Name: "web", Image: "none"}}},
 	}
-	w.create(p)
+	env.create(p)
 	if ready {
 		p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue, LastTransitionTime: metav1.Now()}}
-		if err := w.api.Status().Update(w.t.Context(), p); err != nil {
-			w.t.Fatal(err)
+		if err := env.api.Status().Update(env.t.Context(), p); err != nil {
+			env.t.Fatal(err)
 		}
 	}
 	return p
 }
 
 func TestADeadNodeIsTaintedUntilItIsBack(t *testing.T) {
-	w := newTestEnv(t, 3)
-	w.createServersPresence(v1alpha1.ModeAdvise)
-	w.createNodesPresence(v1alpha1.OnDeadTaint)
-	m := w.addFailableNode()
-	old := w.createReplicaSetPod("web-1", m.name, true)
-	one, stop := w.startController("one")
-	w.waitUntilReady(one)
-	w.eventually("the node is Alive", func() bool { return one.loop.lastResult().Nodes.Verdicts[m.name].State == "Alive" })
+	env := newTestEnv(t, 3)
+	env.createServersPresence(v1alpha1.ModeAdvise)
+	env.createNodesPresence(v1alpha1.OnDeadTaint)
+	m := env.addFailableNode()
+	old := env.createReplicaSetPod("web-1", m.name, true)
+	one, stop := env.startController("one")
+	env.waitUntilReady(one)
+	env.eventually("the node is Alive", func() bool { return one.loop.lastResult().Nodes.Verdicts[m.name].State == "Alive" })
 
 	m.fail()
-	w.eventually("the node is tainted", m.isTainted)
+	env.eventually("the node is tainted", m.isTainted)
 	n := m.getNode()
-	if !slices.ContainsFunc(n.Spec.Taints, isForeignTaint) || n.Annotations[v1alpha1.TaintedByAnnotation] != w.namespace {
+	if !slices.ContainsFunc(n.Spec.Taints, isForeignTaint) || n.Annotations[v1alpha1.TaintedByAnnotation] != env.namespace {
 		t.Errorf("the node has the taints %+v and the annotations %v", n.Spec.Taints, n.Annotations)
 	}
 	evacuation := func() *v1alpha1.Evacuation {
-		for _, e := range w.getPresence("nodes").Status.Evacuations {
+		for _, e := range env.getPresence("nodes").Status.Evacuations {
 			if e.Node == m.name {
 				return &e
 			}
 		}
 		return nil
 	}
-	w.eventually("the status has the evacuation of the node", func() bool {
+	env.eventually("the status has the evacuation of the node", func() bool {
 		e := evacuation()
-		return e != nil && e.Pods == 0 && e.UntaintedAt == nil && w.getPresence("nodes").Status.Mode == "Taint"
+		return e != nil && e.Pods == 0 && e.UntaintedAt == nil && env.getPresence("nodes").Status.Mode == "Taint"
 	})
 	// Delete and recreate the pod, as Kubernetes would because of the taint.
-	if err := w.api.Delete(t.Context(), old); err != nil {
+	if err := env.api.Delete(t.Context(), old); err != nil {
 		t.Fatal(err)
 	}
-	w.eventually("the status says that the pod has no replacement yet", func() bool {
+	env.eventually("the status says that the pod has no replacement yet", func() bool {
 		e := evacuation()
-		return e != nil && e.Pods == 1 && e.Elsewhere == 0 && e.Took == nil && strings.Contains(e.Message, w.namespace+"/web-1 (ReplicaSet)")
+		return e != nil && e.Pods == 1 && e.Elsewhere == 0 && e.Took == nil && strings.Contains(e.Message, env.namespace+"/web-1 (ReplicaSet)")
 	})
-	w.createReplicaSetPod("web-2", w.namespace+"-a", true)
-	w.eventually("the status says how long the replacement took", func() bool {
+	env.createReplicaSetPod("web-2", env.namespace+"-a", true)
+	env.eventually("the status says how long the replacement took", func() bool {
 		e := evacuation()
 		return e != nil && e.Elsewhere == 1 && e.Took != nil && e.Took.Duration > 0 && e.Message == ""
 	})
@@ -177,73 +177,73 @@ func TestADeadNodeIsTaintedUntilItIsBack(t *testing.T) {
 
 	// A new leader continues from the status of the Presence.
 	stop()
-	two, _ := w.startController("two")
-	w.waitUntilReady(two)
-	w.eventually("the new controller leads", two.Leading)
-	w.consistently("the taint stays while the node is dead", time.Second, m.isTainted)
+	two, _ := env.startController("two")
+	env.waitUntilReady(two)
+	env.eventually("the new controller leads", two.Leading)
+	env.consistently("the taint stays while the node is dead", time.Second, m.isTainted)
 	m.revive()
-	w.eventually("the taint is removed", func() bool { return !m.isTainted() })
+	env.eventually("the taint is removed", func() bool { return !m.isTainted() })
 	n = m.getNode()
 	if _, ours := n.Annotations[v1alpha1.TaintedByAnnotation]; ours || !slices.ContainsFunc(n.Spec.Taints, isForeignTaint) {
 		t.Errorf("the node still has the taints %+v and the annotations %v", n.Spec.Taints, n.Annotations)
 	}
-	w.eventually("the status keeps the evacuation", func() bool {
+	env.eventually("the status keeps the evacuation", func() bool {
 		e := evacuation()
 		return e != nil && e.UntaintedAt != nil && e.Took != nil && *e.Took == took
 	})
 }
 
 func TestATaintThatAUserSetStays(t *testing.T) {
-	w := newTestEnv(t, 3)
-	w.createServersPresence(v1alpha1.ModeAdvise)
-	p := w.createNodesPresence(v1alpha1.OnDeadTaint)
-	m := w.addFailableNode()
+	env := newTestEnv(t, 3)
+	env.createServersPresence(v1alpha1.ModeAdvise)
+	p := env.createNodesPresence(v1alpha1.OnDeadTaint)
+	m := env.addFailableNode()
 	n := m.getNode()
 	n.Spec.Taints = append(n.Spec.Taints, corev1.Taint{Key: v1alpha1.UnreachableTaint, Effect: corev1.TaintEffectNoExecute})
 	// The annotation of an earlier taint remains, because a user removed only the taint.
-	n.Annotations = map[string]string{v1alpha1.TaintedByAnnotation: w.namespace}
-	if err := w.api.Update(t.Context(), n); err != nil {
+	n.Annotations = map[string]string{v1alpha1.TaintedByAnnotation: env.namespace}
+	if err := env.api.Update(t.Context(), n); err != nil {
 		t.Fatal(err)
 	}
-	c, _ := w.startController("one")
-	w.waitUntilReady(c)
-	w.eventually("the node is Alive", func() bool { return c.loop.lastResult().Nodes.Verdicts[m.name].State == "Alive" })
-	w.eventually("the annotation is removed", func() bool { return m.getNode().Annotations[v1alpha1.TaintedByAnnotation] == "" })
-	w.consistently("the taint stays", time.Second, m.isTainted)
+	c, _ := env.startController("one")
+	env.waitUntilReady(c)
+	env.eventually("the node is Alive", func() bool { return c.loop.lastResult().Nodes.Verdicts[m.name].State == "Alive" })
+	env.eventually("the annotation is removed", func() bool { return m.getNode().Annotations[v1alpha1.TaintedByAnnotation] == "" })
+	env.consistently("the taint stays", time.Second, m.isTainted)
 	// Replace the user's taint by one of Rollcall. It is removed when the mode changes to Advise.
 	n = m.getNode()
 	n.Spec.Taints = slices.DeleteFunc(n.Spec.Taints, func(t corev1.Taint) bool { return t.Key == v1alpha1.UnreachableTaint })
-	if err := w.api.Update(t.Context(), n); err != nil {
+	if err := env.api.Update(t.Context(), n); err != nil {
 		t.Fatal(err)
 	}
 	m.fail()
-	w.eventually("the node is tainted", m.isTainted)
+	env.eventually("the node is tainted", m.isTainted)
 	change := client.MergeFrom(p.DeepCopy())
 	p.Spec.Nodes.OnDead.Mode = v1alpha1.OnDeadAdvise
-	if err := w.api.Patch(t.Context(), p, change); err != nil {
+	if err := env.api.Patch(t.Context(), p, change); err != nil {
 		t.Fatal(err)
 	}
-	w.eventually("the taint is removed, although the node is Dead", func() bool { return !m.isTainted() })
+	env.eventually("the taint is removed, although the node is Dead", func() bool { return !m.isTainted() })
 }
 
 func TestMissingTaintPermissionIsReported(t *testing.T) {
-	w := newTestEnv(t, 3)
-	w.createServersPresence(v1alpha1.ModeAdvise)
-	w.createNodesPresence(v1alpha1.OnDeadTaint)
-	m := w.addFailableNode()
-	user := "controller-of-" + w.namespace
+	env := newTestEnv(t, 3)
+	env.createServersPresence(v1alpha1.ModeAdvise)
+	env.createNodesPresence(v1alpha1.OnDeadTaint)
+	m := env.addFailableNode()
+	user := "controller-of-" + env.namespace
 	for _, o := range controllerRBACObjects(t, user) {
-		w.create(o)
-		t.Cleanup(func() { _ = w.api.Delete(context.Background(), o) })
+		env.create(o)
+		t.Cleanup(func() { _ = env.api.Delete(context.Background(), o) })
 	}
-	config := rest.CopyConfig(w.controlPlane.AdminConfig())
+	config := rest.CopyConfig(env.controlPlane.AdminConfig())
 	config.Impersonate = rest.ImpersonationConfig{UserName: user, Groups: []string{"system:authenticated"}}
-	c, _ := w.startControllerAs("one", config)
-	w.waitUntilReady(c)
+	c, _ := env.startControllerAs("one", config)
+	env.waitUntilReady(c)
 	m.fail()
-	w.eventually("the node is Dead", func() bool { return w.getPresence("nodes").Status.Counts.Dead == 1 })
-	w.eventually("the Presence says which Helm value to set", func() bool {
-		for _, c := range w.getPresence("nodes").Status.Conditions {
+	env.eventually("the node is Dead", func() bool { return env.getPresence("nodes").Status.Counts.Dead == 1 })
+	env.eventually("the Presence says which Helm value to set", func() bool {
+		for _, c := range env.getPresence("nodes").Status.Conditions {
 			if c.Type == v1alpha1.ConditionFrozen && strings.Contains(c.Message, "Set the Helm value controller.taintNodes=true") {
 				return true
 			}

@@ -58,14 +58,14 @@ func forwardUpdates[K comparable, V any](ctx context.Context, wg *sync.WaitGroup
 				if !ok {
 					return
 				}
-				l.Take(core.StoreUpdate[K, V](u))
+				l.Enqueue(core.StoreUpdate[K, V](u))
 			}
 		}
 	})
 }
 
-// ReadStore reads everything from etcd that a new controller needs. It returns when that is complete,
-// and is for measurements.
+// ReadStore reads everything from etcd that a new controller needs, and returns when that is complete.
+// Benchmarks use it.
 func ReadStore(ctx context.Context, s *store.Store, namespace string) error {
 	ctx, cancel := context.WithCancel(ctx)
 	l := newControlLoop(core.Config{}, nil)
@@ -131,12 +131,12 @@ func (l *controlLoop) enqueueObject(o any, deleted bool) {
 	case *corev1.Namespace:
 		in.Namespace = o
 	case *discoveryv1.EndpointSlice:
-		l.Take(core.EndpointSliceUpdate{Slice: o, Deleted: deleted})
+		l.Enqueue(core.EndpointSliceUpdate{Slice: o, Deleted: deleted})
 		return
 	default:
 		return
 	}
-	l.Take(in)
+	l.Enqueue(in)
 }
 
 // leaseReader reads Leases from the API server, and not from a cache.
@@ -207,5 +207,5 @@ func (l *controlLoop) enqueueLease(nodeLease *coordinationv1.Lease, readStartedA
 	if s := nodeLease.Spec.LeaseDurationSeconds; s != nil {
 		lease.Duration = time.Duration(*s) * time.Second
 	}
-	l.Take(core.LeaseUpdate{KubeletLease: lease})
+	l.Enqueue(core.LeaseUpdate{KubeletLease: lease})
 }

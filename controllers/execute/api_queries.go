@@ -12,15 +12,15 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/plugin/adoption"
 )
 
-// helmValueByResource are the Helm values that grant a permission, by resource. If another permission is missing,
-// there is no warning.
+// helmValueByResource maps a resource to the Helm value that grants the permission for it. If another
+// permission is missing, there is no warning.
 var helmValueByResource = map[string]string{
 	"pods/status":   "controller.readinessGates=true",
 	"pods/eviction": "controller.evictServers=true",
 	"nodes/":        "controller.taintNodes=true",
 }
 
-// checkPermission asks the Client server whether the controller has a permission.
+// checkPermission asks the API server whether the controller has a permission.
 func (x *Executor) checkPermission(ctx context.Context, e effect.CheckPermission) (bool, error) {
 	review := &authorizationv1.SelfSubjectAccessReview{Spec: authorizationv1.SelfSubjectAccessReviewSpec{
 		ResourceAttributes: &authorizationv1.ResourceAttributes{Verb: e.Verb, Resource: e.Resource, Subresource: e.Subresource},

@@ -84,7 +84,7 @@ func (x *Executor) withdrawDirective(ctx context.Context, t *lead.Term, e effect
 	return nil
 }
 
-// failoverExists reports whether the Client server has a Failover.
+// failoverExists reports whether the API server has a Failover.
 func (x *Executor) failoverExists(ctx context.Context, failover string) (bool, error) {
 	var fo v1alpha1.Failover
 	err := x.cfg.APIReader.Get(ctx, parseObjectKey(failover), &fo)

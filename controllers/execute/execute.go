@@ -1,5 +1,5 @@
-// Package execute carries out the effects that package core decides on. It calls the Client server and
-// etcd, and repeats calls that fail. It decides nothing.
+// Package execute carries out the effects that package core decides on. It calls the API server and etcd, and
+// repeats calls that fail. It decides nothing.
 package execute
 
 import (
@@ -27,7 +27,7 @@ import (
 // Config configures an Executor. Every field is required.
 type Config struct {
 	Client client.Client
-	// APIReader reads from the Client server, and not from a cache.
+	// APIReader reads from the API server, and not from a cache.
 	APIReader    client.Reader
 	Store        *store.Store
 	Installation v1alpha1.Installation
@@ -40,8 +40,8 @@ type Config struct {
 	Results ResultSink
 }
 
-// ResultSink passes the results of effects to the core as inputs. Its method must not block.
-type ResultSink interface{ Take(core.Input) }
+// ResultSink passes the results of effects to the core as inputs. Enqueue must not block.
+type ResultSink interface{ Enqueue(core.Input) }
 
 // Executor carries effects out in the background.
 type Executor struct {
@@ -115,7 +115,7 @@ func (x *Executor) runWithRetries(ctx context.Context, t *lead.Term, e effect.Ef
 	x.cancelByKey[e.Key()]()
 	delete(x.cancelByKey, e.Key())
 	x.mu.Unlock()
-	x.cfg.Results.Take(core.EffectDone{Result: result})
+	x.cfg.Results.Enqueue(core.EffectDone{Result: result})
 }
 
 // tryEffect makes one attempt at an effect.

@@ -53,7 +53,7 @@ func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
 }
 
 // observeDirectiveLatency measures the time from the detection of a failure to the first directive of the
-// Failover. For all other directives, detected is zero.
+// Failover. For all other directives, detectedAt is zero.
 func (m *metrics) observeDirectiveLatency(detectedAt time.Time) {
 	if !detectedAt.IsZero() {
 		m.firstDirectiveLatency.Observe(time.Since(detectedAt).Seconds())

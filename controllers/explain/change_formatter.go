@@ -12,34 +12,34 @@ import (
 type changeFormatter struct{ explanation Explanation }
 
 // describeAnyOf describes changes that are each enough to reach the state.
-func (w changeFormatter) describeAnyOf(state verdict.State, alternatives []evidenceChange) string {
-	return fmt.Sprintf("It would be %s if %s.", state, joinPhrases(w.formatChanges(alternatives, " or "), ", if ", ", or if "))
+func (f changeFormatter) describeAnyOf(state verdict.State, alternatives []evidenceChange) string {
+	return fmt.Sprintf("It would be %s if %s.", state, joinPhrases(f.formatChanges(alternatives, " or "), ", if ", ", or if "))
 }
 
 // describeAllOf describes changes that reach the state only together.
-func (w changeFormatter) describeAllOf(state verdict.State, set []evidenceChange) string {
-	return fmt.Sprintf("It would be %s if, for instance, %s.", state, joinPhrases(w.formatChanges(set, " and "), ", ", ", and "))
+func (f changeFormatter) describeAllOf(state verdict.State, set []evidenceChange) string {
+	return fmt.Sprintf("It would be %s if, for instance, %s.", state, joinPhrases(f.formatChanges(set, " and "), ", ", ", and "))
 }
 
 // describeRecovery describes changes that together lead to Alive. If mustLast is true, they must last for the
 // recovery time.
-func (w changeFormatter) describeRecovery(set []evidenceChange, mustLast bool) string {
-	s := fmt.Sprintf("It will be Alive once %s", joinPhrases(w.formatChanges(set, " and "), ", ", ", and "))
+func (f changeFormatter) describeRecovery(set []evidenceChange, mustLast bool) string {
+	s := fmt.Sprintf("It will be Alive once %s", joinPhrases(f.formatChanges(set, " and "), ", ", ", and "))
 	if mustLast {
-		s += fmt.Sprintf(", for %v without a break", w.explanation.Policy.RecoveryPeriod)
+		s += fmt.Sprintf(", for %v without a break", f.explanation.Policy.RecoveryPeriod)
 	}
 	return s + "."
 }
 
 // describeStateAfterRecovery describes the state of a recovering server after the recovery time.
-func (w changeFormatter) describeStateAfterRecovery(at time.Time, state verdict.State) string {
-	return fmt.Sprintf("It will be %s in %v if the reports of its observers stay the same.", state, at.Sub(w.explanation.World.Now).Round(100*time.Millisecond))
+func (f changeFormatter) describeStateAfterRecovery(at time.Time, state verdict.State) string {
+	return fmt.Sprintf("It will be %s in %v if the reports of its observers stay the same.", state, at.Sub(f.explanation.World.Now).Round(100*time.Millisecond))
 }
 
 // describeFixedLimits describes limits that no new report can change.
-func (w changeFormatter) describeFixedLimits() []string {
+func (f changeFormatter) describeFixedLimits() []string {
 	var sentences []string
-	v, e := w.explanation.Verdict, w.explanation.Evidence
+	v, e := f.explanation.Verdict, f.explanation.Evidence
 	if len(e.AssignedObservers) == 0 {
 		sentences = append(sentences, "No agent can observe it. Run an agent on at least one other node.")
 	}
@@ -56,7 +56,7 @@ func (w changeFormatter) describeFixedLimits() []string {
 }
 
 // formatChanges returns one phrase for each kind of change. It names all observers of that kind.
-func (w changeFormatter) formatChanges(changes []evidenceChange, separator string) []string {
+func (f changeFormatter) formatChanges(changes []evidenceChange, separator string) []string {
 	var phrases []string
 	for _, k := range []changeKind{observerReportsHung, observerReportsRefused, observerReportsOK, queueDelayTooLong, clientsLeaveServer, serverRecordExpires, serverRecordRenewed, queueDelayOK, clientsStopLeaving, podBecomesReady, podExemptionRemoved} {
 		var observers []string
@@ -68,13 +68,13 @@ func (w changeFormatter) formatChanges(changes []evidenceChange, separator strin
 			}
 		}
 		if found {
-			phrases = append(phrases, w.formatChange(k, observers, separator))
+			phrases = append(phrases, f.formatChange(k, observers, separator))
 		}
 	}
 	return phrases
 }
 
-func (w changeFormatter) formatChange(k changeKind, observers []string, separator string) string {
+func (f changeFormatter) formatChange(k changeKind, observers []string, separator string) string {
 	singular := len(observers) == 1 || separator == " or "
 	names := strings.Join(observers, separator)
 	if n := len(observers); n > 2 {
@@ -94,15 +94,15 @@ func (w changeFormatter) formatChange(k changeKind, observers []string, separato
 		}
 		return names + " get answers in time"
 	case queueDelayTooLong:
-		return fmt.Sprintf("requests waited longer than %v in its queue", w.explanation.Policy.AnswerTime)
+		return fmt.Sprintf("requests waited longer than %v in its queue", f.explanation.Policy.AnswerTime)
 	case clientsLeaveServer:
-		return fmt.Sprintf("%d clients left it within seconds because of late answers", leftLateThreshold(&w.explanation.Evidence))
+		return fmt.Sprintf("%d clients left it within seconds because of late answers", leftLateThreshold(&f.explanation.Evidence))
 	case serverRecordExpires:
 		return "its record in etcd expired"
 	case serverRecordRenewed:
 		return "its record in etcd is renewed"
 	case queueDelayOK:
-		return fmt.Sprintf("requests wait at most %v in its queue", w.explanation.Policy.AnswerTime)
+		return fmt.Sprintf("requests wait at most %v in its queue", f.explanation.Policy.AnswerTime)
 	case clientsStopLeaving:
 		return "clients no longer leave it because of late answers"
 	case podBecomesReady:

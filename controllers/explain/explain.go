@@ -29,7 +29,7 @@ const (
 	OverviewPath = "/overview"
 )
 
-// sessionReadTimeout is the timeout for reading sessions from etcd.
+// sessionReadTimeout limits one read of a client's sessions from etcd.
 const sessionReadTimeout = 5 * time.Second
 
 // Explanation is the controller's latest decision about one server, with everything that it
@@ -77,7 +77,7 @@ func (c Config) validate() error {
 	return nil
 }
 
-// Handler serves all paths.
+// Handler serves JudgementPath, SessionsPath and OverviewPath.
 type Handler struct{ cfg Config }
 
 // New returns a Handler.

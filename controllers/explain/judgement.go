@@ -105,8 +105,8 @@ type Sessions struct {
 type Session struct {
 	Presence string `json:"presence"`
 	Server   string `json:"server"`
-	// Online is the status stored in etcd. A client whose heartbeat is late is still online:
-	// the server stores only when a client goes offline.
+	// Online is the status stored in etcd. A client whose heartbeat is late is still online, because its
+	// server writes to etcd only once the client is offline.
 	Online bool `json:"online"`
 	// ServerState is the state of the server, or empty if no Presence selects the server. A
 	// client is Orphaned while it is Online on a server that is Overloaded or Dead.

@@ -47,7 +47,7 @@ type Member struct {
 
 // Server is a server with its load.
 type Server struct {
-	Member          // its name is "namespace/pod"
+	Member          // Name is "namespace/pod"
 	Presence string `json:"presence"`
 	Node     string `json:"node,omitempty"`
 	Zone     string `json:"zone,omitempty"`

@@ -72,7 +72,7 @@ func New(cfg Config) (*Elector, error) {
 	if cfg.Store == nil || cfg.ID == "" || cfg.Logger == nil || cfg.Registerer == nil || cfg.Callbacks == nil {
 		return nil, errors.New("lead: every field of Config is required")
 	}
-	s := &Elector{
+	e := &Elector{
 		cfg: cfg,
 		leaderGauge: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "rollcall_controller_leading", Help: "1 if this controller is the leader.",
@@ -81,34 +81,34 @@ func New(cfg Config) (*Elector, error) {
 			Name: "rollcall_controller_terms_total", Help: "How often this process has become the leader.",
 		}),
 	}
-	for _, c := range []prometheus.Collector{s.leaderGauge, s.termsTotal} {
+	for _, c := range []prometheus.Collector{e.leaderGauge, e.termsTotal} {
 		if err := cfg.Registerer.Register(c); err != nil {
 			return nil, err
 		}
 	}
-	return s, nil
+	return e, nil
 }
 
 // CurrentTerm returns the current term, or nil while this process isn't the leader.
-func (s *Elector) CurrentTerm() *Term {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return s.currentTerm
+func (e *Elector) CurrentTerm() *Term {
+	e.mu.RLock()
+	defer e.mu.RUnlock()
+	return e.currentTerm
 }
 
 // Run takes part in elections until the context ends.
-func (s *Elector) Run(ctx context.Context) error {
-	defer s.resignWG.Wait()
+func (e *Elector) Run(ctx context.Context) error {
+	defer e.resignWG.Wait()
 	backoff := minBackoff
 	for ctx.Err() == nil {
-		leadership, err := s.cfg.Store.Campaign(ctx, s.cfg.ID)
+		leadership, err := e.cfg.Store.Campaign(ctx, e.cfg.ID)
 		if err == nil {
 			backoff = minBackoff
-			s.runTerm(ctx, leadership)
+			e.runTerm(ctx, leadership)
 			continue
 		}
 		if ctx.Err() == nil {
-			s.cfg.Logger.Warn("The controller could not take part in the election", "error", err)
+			e.cfg.Logger.Warn("The controller could not take part in the election", "error", err)
 		}
 		if timing.Sleep(ctx, rand.N(backoff)) != nil {
 			return nil
@@ -119,42 +119,42 @@ func (s *Elector) Run(ctx context.Context) error {
 }
 
 // runTerm runs one term. It returns when the leadership is lost or ctx ends.
-func (s *Elector) runTerm(ctx context.Context, leadership *store.Leadership) {
+func (e *Elector) runTerm(ctx context.Context, leadership *store.Leadership) {
 	termCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	s.cfg.Callbacks.Begin(termCtx, leadership)
-	s.setCurrentTerm(&Term{Leadership: leadership, Context: termCtx, StartedAt: time.Now()})
-	s.leaderGauge.Set(1)
-	s.termsTotal.Inc()
-	s.cfg.Logger.Info("This controller is now the leader", "id", s.cfg.ID, "term", leadership.Term())
+	e.cfg.Callbacks.Begin(termCtx, leadership)
+	e.setCurrentTerm(&Term{Leadership: leadership, Context: termCtx, StartedAt: time.Now()})
+	e.leaderGauge.Set(1)
+	e.termsTotal.Inc()
+	e.cfg.Logger.Info("This controller is now the leader", "id", e.cfg.ID, "term", leadership.Term())
 	select {
 	case <-ctx.Done():
 	case <-leadership.Lost():
-		s.cfg.Logger.Warn("This controller is no longer the leader", "id", s.cfg.ID, "term", leadership.Term())
+		e.cfg.Logger.Warn("This controller is no longer the leader", "id", e.cfg.ID, "term", leadership.Term())
 	}
 	cancel()
-	s.leaderGauge.Set(0)
-	s.setCurrentTerm(nil)
+	e.leaderGauge.Set(0)
+	e.setCurrentTerm(nil)
 	if ctx.Err() != nil {
-		s.resignTerm(context.WithoutCancel(ctx), leadership, shutdownResignTimeout)
+		e.resignTerm(context.WithoutCancel(ctx), leadership, shutdownResignTimeout)
 		return
 	}
 	// No other controller can lead until this term has ended in etcd. After a change of etcd's own leader, the term could
 	// take three more seconds to expire. So this controller ends it.
-	s.resignWG.Go(func() { s.resignTerm(ctx, leadership, lostTermResignTimeout) })
+	e.resignWG.Go(func() { e.resignTerm(ctx, leadership, lostTermResignTimeout) })
 }
 
-func (s *Elector) resignTerm(ctx context.Context, leadership *store.Leadership, timeout time.Duration) {
+func (e *Elector) resignTerm(ctx context.Context, leadership *store.Leadership, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if err := leadership.Resign(ctx); err != nil {
-		s.cfg.Logger.Warn("The controller could not end its term in etcd. The term expires in a few seconds", "error", err)
+		e.cfg.Logger.Warn("The controller could not end its term in etcd. The term expires in a few seconds", "error", err)
 	}
 }
 
-func (s *Elector) setCurrentTerm(t *Term) {
-	s.mu.Lock()
-	s.currentTerm = t
-	s.mu.Unlock()
-	s.cfg.Callbacks.Changed(t)
+func (e *Elector) setCurrentTerm(t *Term) {
+	e.mu.Lock()
+	e.currentTerm = t
+	e.mu.Unlock()
+	e.cfg.Callbacks.Changed(t)
 }

@@ -32,7 +32,7 @@ const (
 	// Annotation is the annotation that holds the pause.
 	Annotation = "rollcall.dev/pause"
 
-	// retryOperation is the label of these calls in the metric of retries.
+	// retryOperation is the label of this package's calls in the metric rollcall_controller_retries_total.
 	retryOperation = "keepPause"
 	// apiTimeout limits how long a new leader waits for the Kubernetes API. Even while the API is down, the
 	// leader can move heartbeat clients, so it must not wait for long.
@@ -46,7 +46,7 @@ type Checkpoint struct {
 	// Data identifies the etcd data that the pause was copied from. Etcd stores the same ID next to the
 	// pause.
 	Data string `json:"data"`
-	// Changed is when the annotation was written, in whole seconds like store.Pause.Since.
+	// Changed is when the annotation was written, in whole seconds like record.FailoverPause.Since.
 	Changed time.Time `json:"changed"`
 	// Pause is nil if Rollcall isn't paused.
 	Pause *record.FailoverPause `json:"pause,omitempty"`
@@ -243,9 +243,8 @@ func (r *Reconciler) copyToConfigMap(ctx context.Context, l *store.Leadership) e
 	return nil
 }
 
-// LoadCheckpoint reads the annotation before this process takes part in the election. Then the process
-// usually doesn't need the API server when it becomes the leader. Errors are ignored, because SyncOnElection
-// reads again.
+// Read loads the annotation before this process takes part in the election. Then the process usually doesn't
+// need the API server when it becomes the leader. Errors are ignored, because Begin reads again.
 func (r *Reconciler) Read(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
 	defer cancel()

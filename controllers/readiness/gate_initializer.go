@@ -32,9 +32,9 @@ const (
 	podListPageSize = 500
 )
 
-// Starter sets the condition AcceptingGate of every new pod with the readiness gate. No such pod is
-// ready before that. So the Starter doesn't depend on a Presence, a leader or etcd. Every controller
-// runs one.
+// Starter sets the condition AcceptingGate of every new pod with the readiness gate. Such a pod can't become
+// ready before that, so the Starter must not depend on a Presence, a leader or etcd. Every controller runs a
+// Starter.
 type Starter struct {
 	Pods   Pods
 	Logger *slog.Logger
@@ -89,7 +89,7 @@ func (s *Starter) Reconcile(ctx context.Context, req reconcile.Request) (reconci
 	return reconcile.Result{}, client.IgnoreNotFound(err)
 }
 
-// Release sets the condition of every pod that waits for it, in all namespaces. It is for
+// Release sets the condition AcceptingGate of every pod that still lacks it, in all namespaces. It is for
 // uninstalling Rollcall, because then no controller is left to set the condition.
 func Release(ctx context.Context, api client.Client, log *slog.Logger) error {
 	s := Starter{Pods: Pods{API: api, Live: api}, Logger: log}

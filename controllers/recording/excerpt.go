@@ -13,7 +13,7 @@ import (
 type Excerpt struct {
 	// From and Until are the times of its first and of its last line.
 	From, Until time.Time
-	zstdFrames  [][]byte // compressed with Zstandard
+	zstdFrames  [][]byte
 }
 
 // Since returns what was recorded since the given time. It returns whole segments, so the excerpt
@@ -35,7 +35,7 @@ func (r *Recording) Since(at time.Time) (x Excerpt, err error) {
 	if err := newest.flush(); err != nil {
 		return x, err
 	}
-	r.dropOldSegments() // because flushing takes memory
+	r.dropOldSegments() // the flush may have exceeded the memory limit
 	first := 0
 	for i, s := range r.segments {
 		if !s.startedAt.After(at) {

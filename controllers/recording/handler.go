@@ -10,10 +10,10 @@ import (
 )
 
 const (
-	// Path returns the recording as JSON lines. The parameter since=30m limits it to the last 30 minutes.
-	// The response contains whole segments, so it begins up to a few minutes earlier.
+	// Path is the HTTP path that returns the recording as JSON lines. The parameter since=30m limits it to
+	// the last 30 minutes. The response contains whole segments, so it begins up to a few minutes earlier.
 	Path = "/recording"
-	// StatePath returns a State.
+	// StatePath is the HTTP path that returns the State of the recording.
 	StatePath = "/recording/state"
 )
 

@@ -28,16 +28,16 @@ const maxPendingEntries = 1 << 16
 
 // Config configures a Recording.
 type Config struct {
-	// Retention is how far back the recording goes, and MaxBytes limits its size. If one of them is 0,
+	// Time is how far back the recording goes, and Memory limits its size in bytes. If one of them is 0,
 	// nothing is recorded.
 	Time   time.Duration
 	Memory int64
 	Logger *slog.Logger
 }
 
-// Recording is what one controller has recorded. The controller's loop calls StartSegment, RecordInput and
-// RecordDecision, which don't block. If too many entries wait to be written, the recording restarts with the
-// next snapshot. A nil Recording records nothing.
+// Recording is what one controller has recorded. The controller's loop calls Begin, Input and Decision, which
+// don't block. If too many entries wait to be written, the recording restarts with the next snapshot. A nil
+// Recording records nothing.
 type Recording struct {
 	cfg               Config
 	nextSegmentAt     time.Time
@@ -60,8 +60,8 @@ type Recording struct {
 type pendingEntry struct {
 	at                    time.Time
 	snapshot              *core.Snapshot // if set, the entry starts a segment
-	segmentNumber         int64          // set with snapshot
-	followsDroppedEntries bool           // set with snapshot
+	segmentNumber         int64          // set only together with snapshot
+	followsDroppedEntries bool           // set only together with snapshot
 	input                 core.Input
 	decision              core.Decision
 	storeUnavailableFor   time.Duration
@@ -75,12 +75,12 @@ func New(cfg Config) *Recording {
 	return &Recording{cfg: cfg, wake: make(chan struct{}, 1)}
 }
 
-// NeedsNewSegment reports whether StartSegment should be called now. Only the controller's loop may call it.
+// NeedsNewSegment reports whether Begin should be called now. Only the controller's loop may call it.
 func (r *Recording) NeedsNewSegment(now time.Time) bool {
 	return r != nil && !r.hasFailed.Load() && (r.hasDroppedEntries || !now.Before(r.nextSegmentAt) || r.lastFullSegment.Load() == r.segmentsStarted)
 }
 
-// StartSegment starts a segment with a snapshot of the core.
+// Begin starts a segment with a snapshot of the core.
 func (r *Recording) Begin(now time.Time, snapshot core.Snapshot) {
 	if r == nil {
 		return

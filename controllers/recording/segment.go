@@ -12,7 +12,7 @@ import (
 // segment is a few minutes of a recording.
 type segment struct {
 	startedAt, lastEntryAt time.Time
-	// snapshot is the first line, and lines are the others. Both are compressed.
+	// snapshot is the segment's first line, and lines holds the remaining ones. Both are compressed.
 	snapshot   []byte
 	lines      bytes.Buffer
 	recorder   *core.Recorder // writes into lines

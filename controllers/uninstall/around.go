@@ -124,7 +124,7 @@ func watchUninstallRequest(ctx context.Context, clientset kubernetes.Interface, 
 		},
 	), &corev1.ConfigMap{}, 0, nil)
 	warned := false
-	// Both calls fail only after the informer has started.
+	// SetWatchErrorHandlerWithContext and AddEventHandler fail only after the informer has started.
 	_ = informer.SetWatchErrorHandlerWithContext(func(_ context.Context, _ *cache.Reflector, err error) {
 		if !warned {
 			cfg.Logger.Info("The controller can't detect yet whether Rollcall is being uninstalled. It tries again", "configMap", Request, "error", err)

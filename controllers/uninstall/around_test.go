@@ -69,7 +69,7 @@ func (c *fakeControllers) eventually(what string, done func() bool) {
 
 func TestUninstallPutsPodsBackInService(t *testing.T) {
 	c := startFakeControllers(t, "asked")
-	// Like Helm, delete it again at once.
+	// Like Helm, delete the ConfigMap again at once.
 	request := newConfigMap(c.namespace, Request)
 	c.mustCreate(request)
 	if err := c.Delete(t.Context(), request); err != nil {

@@ -43,7 +43,7 @@ import (
 // reports that it has stopped.
 const controllerStopTimeout = 45 * time.Second
 
-// gatesRoleBinding is the name of a RoleBinding. Only while it exists, new pods get Rollcall's readiness gate.
+// gatesRoleBinding is the name of a RoleBinding. New pods get Rollcall's readiness gate only while it exists.
 const gatesRoleBinding = "rollcall-gates"
 
 // Config describes the installation to clean up after.

@@ -32,8 +32,8 @@ func Handler(installation string) http.Handler {
 		Handler: admission.HandlerFunc(func(_ context.Context, request admission.Request) admission.Response {
 			return reviewEndpointSlice(request, installation)
 		}),
-		// Recovering would deny the request. A broken connection counts as a failed call, which the
-		// API server ignores.
+		// Recovering from a panic would deny the request. A broken connection counts as a failed call, which
+		// the API server ignores.
 		RecoverPanic: new(false),
 	})
 	return mux

@@ -12,8 +12,8 @@ import (
 const (
 	worldsPerGroup    = 40
 	simulatedDuration = 28 * 24 * time.Hour
-	// marsMargin is the Margin of mars, which never uses an interval above Max - Margin.
-	// bisect uses intervals up to Max, so its Max is lower by marsMargin.
+	// marsMargin is the Margin of the strategy mars, which never uses an interval above Max - Margin. The
+	// strategy bisect uses intervals up to Max, so its Max is lower by marsMargin.
 	marsMargin = 20 * time.Second
 )
 

@@ -12,9 +12,9 @@ type strategyStats struct {
 	meanSearchTime, meanTimeToUsefulInterval time.Duration
 	searchCount                              int
 	unfinishedSearches, uselessSearches      int
-	heartbeatsPerDay                         float64 // once stable
-	lostPerSearch                            float64 // lostPerSearch connections
-	stableLostPerWeek                        float64 // lost connections, once stable
+	heartbeatsPerDay                         float64 // after the search has ended
+	lostPerSearch                            float64 // connections lost during a search
+	stableLostPerWeek                        float64 // connections lost after the search has ended
 	needlessReconnectsPerWeek                float64 // including the search
 	totalLostConnections                     int
 	meanDistanceToTimeout                    float64

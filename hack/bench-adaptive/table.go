@@ -82,7 +82,7 @@ func formatFullReport(results []groupResult) string {
 		for _, row := range table {
 			fmt.Fprintln(w, strings.Join(row, "\t"))
 		}
-		_ = w.Flush() // it writes to memory
+		_ = w.Flush() // writing to memory can't fail
 		fmt.Fprintln(&b)
 	}
 	return b.String()

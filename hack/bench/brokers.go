@@ -37,7 +37,7 @@ var comparedBrokers = []mqttBroker{
 	{"FlashMQ", "flashmq", "--version", func(dir string, port int, secure bool) string {
 		// FlashMQ asks for a million open files by default. If that is refused, it may have only 1,024.
 		var files unix.Rlimit
-		_ = unix.Getrlimit(unix.RLIMIT_NOFILE, &files) // it never fails
+		_ = unix.Getrlimit(unix.RLIMIT_NOFILE, &files) // Getrlimit never fails here
 		config := fmt.Sprintf("allow_anonymous true\nquiet true\nlog_level error\nlog_file /dev/null\nrlimit_nofile %d\n"+
 			"listen {\n  port %d\n  inet_protocol ip4\n  inet4_bind_address 127.0.0.1\n  tcp_nodelay true\n", files.Max, port)
 		if secure {

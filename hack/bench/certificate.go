@@ -30,7 +30,7 @@ func writeSelfSignedCert(dir string) error {
 	if err != nil {
 		return err
 	}
-	// Mosquitto reads them after it has given up root's permissions.
+	// The files are readable for all, because Mosquitto reads them after it has given up root's permissions.
 	return errors.Join(
 		os.WriteFile(filepath.Join(dir, "tls.crt"), pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}), 0o644),
 		os.WriteFile(filepath.Join(dir, "tls.key"), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}), 0o644),

@@ -86,7 +86,7 @@ func runResidentProcess(server string) error {
 	}
 	var stopped atomic.Bool
 	go func() {
-		_, _ = in.ReadString('\n') // it returns at the end of the input
+		_, _ = in.ReadString('\n') // returns when the parent closes stdin
 		stopped.Store(true)
 	}()
 	var answers []time.Duration

@@ -41,7 +41,8 @@ const (
 	nodeStatusInterval = 5 * time.Minute
 	// heartbeatServerCount is the number of heartbeat servers. They are spread over the zones.
 	heartbeatServerCount = 2 * zoneCount
-	// appNamespace is the namespace of the Service whose pods are watched, and web the name of its Presence.
+	// appNamespace is the namespace of the Service whose pods are watched, and appName the name of its
+	// Presence.
 	appNamespace, appName = "shop", "web"
 )
 

@@ -21,7 +21,7 @@ import (
 type serverUnderTest struct {
 	name, version string // version is empty for Rollcall
 	start         func(context.Context, benchConfig) (*serverProcess, error)
-	// newTCPLoad creates the clients. It is nil if usesUDP is set.
+	// newLoad creates the clients. It is nil if usesUDP is set.
 	newLoad func(address string) (loadGenerator, error)
 	// usesUDP reports whether the clients send their heartbeats as datagrams.
 	usesUDP bool
@@ -94,7 +94,7 @@ func startServerDependencies(ctx context.Context) (*serverDependencies, error) {
 
 func (s *serverDependencies) stop() error { return errors.Join(s.etcd.Stop(), os.RemoveAll(s.certDir)) }
 
-// rollcallStartFunc starts a heartbeat server. onExit is called when the server has ended.
+// startRollcall starts a heartbeat server. onExit is called when the server has ended.
 func (s *serverDependencies) startRollcall(ctx context.Context, p benchConfig, serve, name string, onExit func() error) (*serverProcess, error) {
 	address, _, err := freeAddress()
 	if err != nil {

@@ -26,9 +26,8 @@ const (
 	// burstSessions is how many sessions begin or end at once, as in the other measurements.
 	burstSessions = 18_000
 	// churnPerMinute is the share of sessions that begin or end in a minute.
-	churnPerMinute = 0.05
-	// maxConcurrentBeats is how many requests are in flight.
-	maxConcurrentBeats = 16
+	churnPerMinute            = 0.05
+	maxConcurrentHTTPRequests = 16
 )
 
 // sessionBench measures the cost of very many sessions, such as a million, for etcd. The sessions begin by
@@ -64,7 +63,7 @@ func (p benchConfig) measureSessions(ctx context.Context, n int) (err error) {
 	}
 	defer func() { err = errors.Join(err, server.stop()) }()
 	m := &sessionBench{benchConfig: p, server: server, etcd: etcd, client: &http.Client{
-		Transport: &http.Transport{MaxIdleConnsPerHost: maxConcurrentBeats}, Timeout: time.Minute,
+		Transport: &http.Transport{MaxIdleConnsPerHost: maxConcurrentHTTPRequests}, Timeout: time.Minute,
 	}}
 	for _, part := range []func(context.Context, int) error{m.measureFill, m.measureIdle, m.measureBursts, m.measureChurn, m.measureControllerSync} {
 		if err := part(ctx, n); err != nil {
@@ -108,7 +107,7 @@ func (m *sessionBench) sendRequest(ctx context.Context, method string, id int) e
 // sendRequests sends one request each for n consecutive client IDs, starting at from.
 func (m *sessionBench) sendRequests(ctx context.Context, method string, from, n int) error {
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(maxConcurrentBeats)
+	group.SetLimit(maxConcurrentHTTPRequests)
 	var done atomic.Int64
 	for i := range n {
 		group.Go(func() error {

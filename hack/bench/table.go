@@ -81,7 +81,7 @@ func formatTextTable(all []*resultSeries) string {
 		}
 		fmt.Fprintln(w)
 	}
-	_ = w.Flush() // it writes to memory
+	_ = w.Flush() // writing to memory can't fail
 	return b.String()
 }
 

@@ -15,8 +15,8 @@ import (
 
 // loadGenerator is a set of clients that connect to a server and send heartbeats.
 type loadGenerator interface {
-	// connect connects n clients, maxPendingConnects of them at a time. It returns the time from the
-	// first SYN to the last CONNACK.
+	// connect connects n clients, inFlight of them at a time. It returns the time from the first SYN to the
+	// last CONNACK.
 	connect(n, inFlight int) (time.Duration, error)
 	// ping sends rate PINGREQs per second, each from the next client, and returns the latencies of the
 	// answers. It doesn't wait for answers, and skips clients whose answer is outstanding.
@@ -36,7 +36,7 @@ type tcpLoad struct {
 
 type tcpClient struct {
 	fd            int
-	receivedBytes int   // of the answer; -1 until the TCP connection is established
+	receivedBytes int   // bytes of the answer; -1 until the TCP connection is established
 	pingSentNanos int64 // when the PINGREQ was sent; 0: no answer is expected
 }
 

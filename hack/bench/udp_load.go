@@ -35,8 +35,8 @@ type udpClient struct {
 	sentOffset time.Duration // since the start, plus 1 ns; 0: no answer is expected
 }
 
-// newUDPLoad connects n clients, maxPendingConnects of them at a time, and closes their connections. It
-// returns how long that took.
+// newUDPLoad connects n clients, inFlight of them at a time, and closes their connections. It returns how
+// long that took.
 func newUDPLoad(ctx context.Context, address string, n, inFlight int) (*udpLoad, time.Duration, error) {
 	p := &udpLoad{fd: -1, clients: make([]udpClient, n), clientIndexBySlot: make(map[uint32]int32, n), buf: make([]byte, 2*datagram.Size)}
 	grants := make([]datagram.Grant, n)
@@ -153,7 +153,7 @@ func (p *udpLoad) sendHeartbeats(rate int, d time.Duration) ([]time.Duration, er
 		for {
 			n, err := unix.Read(p.fd, p.buf)
 			if err != nil {
-				break // there is nothing more
+				break // no more datagrams are queued
 			}
 			if took, ok := p.handleResponse(p.buf[:n], time.Since(start)); ok {
 				latencies = append(latencies, took)

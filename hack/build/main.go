@@ -35,7 +35,7 @@ func main() {
 	}
 }
 
-// run builds b. Its Out is relative to the working directory, not to b.Dir.
+// run builds b. Its OutputPath is relative to the working directory, not to b.Dir.
 func run(ctx context.Context, b gobuild.Build) error {
 	out, err := filepath.Abs(b.OutputPath)
 	if err != nil {

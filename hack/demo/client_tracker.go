@@ -21,7 +21,7 @@ type clientTracker struct {
 	peakClientsByServer map[string]int // since the fault
 	victimServer        string
 	faultAt             time.Time
-	clientsOnVictim     map[string]struct{} // clients that are still on the victim
+	clientsOnVictim     map[string]struct{}
 	firstMovedAt        time.Time
 	lastMovedAt         time.Time
 	victimConnectTimes  map[string][]time.Time // when each client connected to the victim after its repair

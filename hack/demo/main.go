@@ -18,7 +18,7 @@ import (
 	"time"
 )
 
-// The faults.
+// The values of --fault.
 const (
 	faultStop = "stop" // SIGSTOP: the kernel accepts and acknowledges, but the process hangs
 	faultKill = "kill" // SIGKILL, and later a restart

@@ -37,7 +37,7 @@ const (
 	maxFirstMovedSeconds     = 3.0
 	maxAllMovedSeconds       = 8.0
 	maxReceiverLoadRatio     = 1.25
-	minMovedByDirectiveRatio = 0.9 // of the clients of a slow server
+	minMovedByDirectiveRatio = 0.9 // share of a slow server's clients
 )
 
 // missedLimits lists the results that exceed their limits.

@@ -88,7 +88,7 @@ func (s crdSchema) fieldRows(path string, required bool, exclusions []string) (r
 		if s.Default != nil {
 			plain, isText := s.Default.(string)
 			if !isText {
-				encoded, _ := json.Marshal(s.Default) // it was decoded from JSON
+				encoded, _ := json.Marshal(s.Default) // can't fail: the value was decoded from JSON
 				plain = string(encoded)
 			}
 			defaultValue = "`" + plain + "`"

@@ -39,7 +39,7 @@ func metricsTable(root string, names []string) (string, error) {
 			if !ok || literal.Kind != token.STRING {
 				return true
 			}
-			text, _ := strconv.Unquote(literal.Value) // the parser has read it
+			text, _ := strconv.Unquote(literal.Value) // can't fail: the parser has accepted the literal
 			if name != "" && strings.HasSuffix(text, ".") {
 				help[name] = text
 			}

@@ -43,7 +43,7 @@ func parseAPIConstants(root, prefix string) (all []documentedConst, err error) {
 			if !ok || literal.Kind != token.STRING {
 				return true
 			}
-			value, _ := strconv.Unquote(literal.Value) // the parser has read it
+			value, _ := strconv.Unquote(literal.Value) // can't fail: the parser has accepted the literal
 			text, found := strings.CutPrefix(strings.Join(strings.Fields(spec.Doc.Text()), " "), spec.Names[0].Name+" ")
 			if !found {
 				err = fmt.Errorf("%s has no comment that begins with its name", spec.Names[0].Name)
