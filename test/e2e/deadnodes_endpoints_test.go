@@ -16,32 +16,32 @@ import (
 	toolscache "k8s.io/client-go/tools/cache"
 )
 
-// endpointWatch follows the EndpointSlices of a namespace.
-type endpointWatch struct {
-	mu    sync.Mutex
-	nodes map[string]nodeEndpoints
+// endpointWatcher follows the EndpointSlices of a namespace.
+type endpointWatcher struct {
+	mu              sync.Mutex
+	endpointsByNode map[string]nodeEndpoints
 }
 
 // nodeEndpoints counts the endpoints on a node.
 type nodeEndpoints struct {
-	ready int
-	// changed is when ready last changed.
-	changed time.Time
+	readyCount int
+	// changedAt is when readyCount last changed.
+	changedAt time.Time
 }
 
-func (w *world) watchEndpoints(t *testing.T, space string) *endpointWatch {
+func (env *testEnv) watchNodeEndpoints(t *testing.T, ns string) *endpointWatcher {
 	t.Helper()
-	config := rest.CopyConfig(w.config)
+	config := rest.CopyConfig(env.restConfig)
 	config.Timeout = 0 // A timeout would end the watch.
 	kube, err := kubernetes.NewForConfig(config)
 	if err != nil {
 		t.Fatal(err)
 	}
-	e := &endpointWatch{nodes: map[string]nodeEndpoints{}}
+	e := &endpointWatcher{endpointsByNode: map[string]nodeEndpoints{}}
 	var store toolscache.Store
-	count := func(any) { e.count(store.List()) }
+	count := func(any) { e.recount(store.List()) }
 	store, informer := toolscache.NewInformerWithOptions(toolscache.InformerOptions{
-		ListerWatcher: toolscache.NewListWatchFromClient(kube.DiscoveryV1().RESTClient(), "endpointslices", space, fields.Everything()),
+		ListerWatcher: toolscache.NewListWatchFromClient(kube.DiscoveryV1().RESTClient(), "endpointslices", ns, fields.Everything()),
 		ObjectType:    &discoveryv1.EndpointSlice{},
 		Handler:       toolscache.ResourceEventHandlerFuncs{AddFunc: count, UpdateFunc: func(_, now any) { count(now) }, DeleteFunc: count},
 	})
@@ -49,44 +49,45 @@ func (w *world) watchEndpoints(t *testing.T, space string) *endpointWatch {
 	return e
 }
 
-func (e *endpointWatch) count(all []any) {
+func (e *endpointWatcher) recount(all []any) {
 	ready := map[string]int{}
 	for _, slice := range all {
 		for _, endpoint := range slice.(*discoveryv1.EndpointSlice).Endpoints {
-			if is := endpoint.Conditions.Ready; endpoint.NodeName != nil && (is == nil || *is) {
+			if isReady := endpoint.Conditions.Ready; endpoint.NodeName != nil && (isReady == nil || *isReady) {
 				ready[*endpoint.NodeName]++
 			}
 		}
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	for _, node := range slices.AppendSeq(slices.Collect(maps.Keys(ready)), maps.Keys(e.nodes)) {
-		if e.nodes[node].ready != ready[node] {
-			e.nodes[node] = nodeEndpoints{ready: ready[node], changed: time.Now()}
+	for _, node := range slices.AppendSeq(slices.Collect(maps.Keys(ready)), maps.Keys(e.endpointsByNode)) {
+		if e.endpointsByNode[node].readyCount != ready[node] {
+			e.endpointsByNode[node] = nodeEndpoints{readyCount: ready[node], changedAt: time.Now()}
 		}
 	}
 }
 
-func (e *endpointWatch) on(node string) nodeEndpoints {
+func (e *endpointWatcher) endpointsOnNode(node string) nodeEndpoints {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.nodes[node]
+	return e.endpointsByNode[node]
 }
 
-// goneAfter returns how long after a fault the node's endpoints were gone for good.
-func (e *endpointWatch) goneAfter(node string, began time.Time) time.Duration {
-	if now := e.on(node); now.ready == 0 {
-		return now.changed.Sub(began)
+// timeToRemoval returns how long after a fault the node's endpoints were finally removed. It returns
+// notObserved if the node still has ready endpoints.
+func (e *endpointWatcher) timeToRemoval(node string, began time.Time) time.Duration {
+	if now := e.endpointsOnNode(node); now.readyCount == 0 {
+		return now.changedAt.Sub(began)
 	}
-	return notSeen
+	return notObserved
 }
 
-// awaitReady waits until a node has the given number of ready endpoints, and returns since when it has them.
-func (e *endpointWatch) awaitReady(ctx context.Context, node string, want int) (time.Time, error) {
+// waitForReadyEndpoints waits until a node has the given number of ready endpoints, and returns since when it has them.
+func (e *endpointWatcher) waitForReadyEndpoints(ctx context.Context, node string, want int) (time.Time, error) {
 	var now nodeEndpoints
-	err := poll(ctx, "the endpoints on "+node, readyWithin, func() (bool, error) {
-		now = e.on(node)
-		return now.ready == want, fmt.Errorf("%d of %d are ready", now.ready, want)
+	err := poll(ctx, "the endpoints on "+node, readyTimeout, func() (bool, error) {
+		now = e.endpointsOnNode(node)
+		return now.readyCount == want, fmt.Errorf("%d of %d are ready", now.readyCount, want)
 	})
-	return now.changed, err
+	return now.changedAt, err
 }

@@ -15,172 +15,175 @@ import (
 	"github.com/rollcall-dev/rollcall/test/e2e/service"
 )
 
-// notSeen is the duration of something that didn't happen while the test watched.
-const notSeen = time.Duration(math.MaxInt64)
+// notObserved is the duration of something that didn't happen while the test watched.
+const notObserved = time.Duration(math.MaxInt64)
 
-// outage is what a stack experienced during one fault of a node.
-type outage struct {
-	node  string
-	began time.Time
-	// pods are the servers' pods on the node before the fault, and endpoints is the number of their endpoints.
-	pods      map[string]*corev1.Pod
-	endpoints int
-	// gone is the time from the fault until the endpoints were gone. back is the time from the return of the pods
-	// until the endpoints were back.
-	gone, back time.Duration
-	// effects has an entry for each of libraries.
-	effects []effect
+// outageResult is what a serverStack experienced during one fault of a node.
+type outageResult struct {
+	node      string
+	startedAt time.Time
+	// pods are the servers' pods on the node before the fault, and endpointCount is the number of their
+	// endpoints.
+	pods          map[string]*corev1.Pod
+	endpointCount int
+	// endpointsRemovedAfter counts from the fault. endpointsRestoredAfter counts from the return of the pods.
+	endpointsRemovedAfter, endpointsRestoredAfter time.Duration
+	// impacts has an entry for each of clientLibraries.
+	impacts []libraryImpact
 }
 
-// effect is what the clients of a library experienced.
-type effect struct {
-	library
-	// served is the time until 90 % of the clients of the node's pod had an answer from another pod.
-	served time.Duration
-	// failed are all errors. lost has a request for each connection to the node's pod that ended, and others for
-	// each connection to another pod.
-	failed, lost, others service.Requests
+// libraryImpact is what the clients of a library experienced.
+type libraryImpact struct {
+	clientLibrary
+	// recoveredAfter is the time until 90 % of the clients of the node's pod had an answer from another pod.
+	recoveredAfter time.Duration
+	// failedRequests are all errors. lostToVictim has a request for each connection to the node's pod that
+	// ended, and lostToOtherPods for each connection to another pod.
+	failedRequests, lostToVictim, lostToOtherPods service.Requests
 }
 
-// expectOutage records the state of a node just before its fault.
-func (s *stack) expectOutage(t *testing.T, node string) *outage {
+// snapshotBeforeOutage records the state of a node just before its fault.
+func (s *serverStack) snapshotBeforeOutage(t *testing.T, node string) *outageResult {
 	t.Helper()
-	pods, err := s.podsOn(t.Context(), node)
+	pods, err := s.serverPodsOnNode(t.Context(), node)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &outage{node: node, pods: pods, endpoints: s.endpoints.on(node).ready}
+	return &outageResult{node: node, pods: pods, endpointCount: s.endpoints.endpointsOnNode(node).readyCount}
 }
 
-// measure fills in what has happened since the fault began, and keeps the clients' logs.
-func (s *stack) measure(t *testing.T, o *outage) {
+// measureOutage fills in what has happened since the fault began, and saves the clients' logs.
+func (s *serverStack) measureOutage(t *testing.T, o *outageResult) {
 	t.Helper()
-	o.gone = s.endpoints.goneAfter(o.node, o.began)
-	for _, l := range libraries {
-		all, err := s.requestsOf(l)
+	o.endpointsRemovedAfter = s.endpoints.timeToRemoval(o.node, o.startedAt)
+	for _, l := range clientLibraries {
+		all, err := s.libraryRequests(l)
 		if err != nil {
 			t.Fatal(err)
 		}
-		o.effects = append(o.effects, effectOn(l, all, o.pods[l.server].Name, o.began))
+		o.impacts = append(o.impacts, measureLibraryImpact(l, all, o.pods[l.server].Name, o.startedAt))
 	}
-	kept := filepath.Join(*output, t.Name(), s.space)
-	if err := os.RemoveAll(kept); err != nil {
+	logCopyDir := filepath.Join(*outputDir, t.Name(), s.namespaceName)
+	if err := os.RemoveAll(logCopyDir); err != nil {
 		t.Error(err)
 	}
-	if err := os.CopyFS(kept, os.DirFS(s.logs)); err != nil {
+	if err := os.CopyFS(logCopyDir, os.DirFS(s.clientLogDir)); err != nil {
 		t.Error(err)
 	}
 }
 
-func effectOn(l library, all service.Requests, victim string, began time.Time) effect {
-	e := effect{library: l, failed: all.Since(began).Failed()}
-	var served bool
-	if l.route == byNewSocket {
-		e.served, served = all.LastDelayedRequestAfter(began, time.Now())
+func measureLibraryImpact(l clientLibrary, all service.Requests, victim string, began time.Time) libraryImpact {
+	e := libraryImpact{clientLibrary: l, failedRequests: all.Since(began).Failed()}
+	var recovered bool
+	if l.route == routeNewUDPSocket {
+		e.recoveredAfter, recovered = all.LastDelayedRequestAfter(began, time.Now())
 	} else {
-		e.served, served = all.ExcludePod(victim).TimeToAnswer(all.ClientsConnectedTo(victim, began), answeredShare, began)
+		e.recoveredAfter, recovered = all.ExcludePod(victim).TimeToAnswer(all.ClientsConnectedTo(victim, began), requiredRecoveredShare, began)
 		ended := all.LostConnections(began)
-		e.others = ended.ExcludePod(victim)
-		e.lost = slices.DeleteFunc(ended, func(r service.Request) bool { return r.Pod != victim })
+		e.lostToOtherPods = ended.ExcludePod(victim)
+		e.lostToVictim = slices.DeleteFunc(ended, func(r service.Request) bool { return r.Pod != victim })
 	}
-	if !served {
-		e.served = notSeen
+	if !recovered {
+		e.recoveredAfter = notObserved
 	}
 	return e
 }
 
-// lostBy counts the connections to the node's pods that ended, for one route.
-func (o *outage) lostBy(r route) (n int) {
-	for _, e := range o.effects {
+// lostConnections counts the connections to the node's pods that ended, for one route.
+func (o *outageResult) lostConnections(r clientRoute) (n int) {
+	for _, e := range o.impacts {
 		if e.route == r {
-			n += len(e.lost)
+			n += len(e.lostToVictim)
 		}
 	}
 	return n
 }
 
-// others counts the connections to pods of other nodes that ended.
-func (o *outage) others() (n int) {
-	for _, e := range o.effects {
-		n += len(e.others)
+// lostToOtherPods counts the connections to pods of other nodes that ended.
+func (o *outageResult) lostToOtherPods() (n int) {
+	for _, e := range o.impacts {
+		n += len(e.lostToOtherPods)
 	}
 	return n
 }
 
-// closed counts all TCP connections that ended.
-func (o *outage) closed() int { return o.lostBy(byTCP) + o.lostBy(byNodePort) + o.others() }
+// closedTCPConnections counts all TCP connections that ended.
+func (o *outageResult) closedTCPConnections() int {
+	return o.lostConnections(routeTCP) + o.lostConnections(routeNodePort) + o.lostToOtherPods()
+}
 
-// failed counts the errors of the TCP clients. The DNS clients time out by chance.
-func (o *outage) failed() (n int) {
-	for _, e := range o.effects {
-		if e.route == byTCP || e.route == byNodePort {
-			n += len(e.failed)
+// failedTCPRequests counts the errors of the TCP clients. The DNS clients time out by chance.
+func (o *outageResult) failedTCPRequests() (n int) {
+	for _, e := range o.impacts {
+		if e.route == routeTCP || e.route == routeNodePort {
+			n += len(e.failedRequests)
 		}
 	}
 	return n
 }
 
-// served returns the time that the slowest library in the cluster needed, and that of the clients outside.
-func (o *outage) served() (inside, outside time.Duration) {
-	for _, e := range o.effects {
-		if e.route == byNodePort {
-			outside = e.served
+// recoveryTimes returns the time that the slowest library in the cluster needed to recover, and that of the
+// NodePort clients outside.
+func (o *outageResult) recoveryTimes() (inside, outside time.Duration) {
+	for _, e := range o.impacts {
+		if e.route == routeNodePort {
+			outside = e.recoveredAfter
 		} else {
-			inside = max(inside, e.served)
+			inside = max(inside, e.recoveredAfter)
 		}
 	}
 	return inside, outside
 }
 
-// serversReady returns an error unless the node's pods are Ready. With restarted, they must have new containers,
+// checkServersReady returns an error unless the node's pods are Ready. With restarted, they must have new containers,
 // because the API still has their status from before a power-off.
-func (s *stack) serversReady(ctx context.Context, o *outage, restarted bool) error {
-	pods, err := s.podsOn(ctx, o.node)
+func (s *serverStack) checkServersReady(ctx context.Context, o *outageResult, restarted bool) error {
+	pods, err := s.serverPodsOnNode(ctx, o.node)
 	if err != nil {
 		return err
 	}
 	for name, pod := range pods {
-		if !ready(pod) || restarted && restarts(pod) == restarts(o.pods[name]) {
-			return fmt.Errorf("pod %s/%s has Ready=%t after %d restarts", s.space, pod.Name, ready(pod), restarts(pod))
+		if !isPodReady(pod) || restarted && restartCount(pod) == restartCount(o.pods[name]) {
+			return fmt.Errorf("pod %s/%s has Ready=%t after %d restarts", s.namespaceName, pod.Name, isPodReady(pod), restartCount(pod))
 		}
 	}
 	return nil
 }
 
-// awaitReturn waits until the node's pods and then their endpoints are back, and records the time in between.
-func (s *stack) awaitReturn(ctx context.Context, o *outage, restarted bool) error {
-	if err := poll(ctx, "the pods on "+o.node, readyWithin, func() (bool, error) {
-		err := s.serversReady(ctx, o, restarted)
+// waitForNodeRecovery waits until the node's pods and then their endpoints are back, and records the time in between.
+func (s *serverStack) waitForNodeRecovery(ctx context.Context, o *outageResult, restarted bool) error {
+	if err := poll(ctx, "the pods on "+o.node, readyTimeout, func() (bool, error) {
+		err := s.checkServersReady(ctx, o, restarted)
 		return err == nil, err
 	}); err != nil {
 		return err
 	}
 	returned := time.Now()
-	back, err := s.endpoints.awaitReady(ctx, o.node, o.endpoints)
-	o.back = max(0, back.Sub(returned))
+	back, err := s.endpoints.waitForReadyEndpoints(ctx, o.node, o.endpointCount)
+	o.endpointsRestoredAfter = max(0, back.Sub(returned))
 	return err
 }
 
-// wantServed checks that the node's clients had answers again in time, and that no other client was disturbed.
-func (o *outage) wantServed(t *testing.T, within time.Duration) {
+// expectClientsRecovered checks that the node's clients had answers again in time, and that no other client was disturbed.
+func (o *outageResult) expectClientsRecovered(t *testing.T, within time.Duration) {
 	t.Helper()
-	for _, e := range o.effects {
-		limit := within
-		if e.route == byNodePort {
-			limit = outsideServedWithin
+	for _, e := range o.impacts {
+		maxAllowed := within
+		if e.route == routeNodePort {
+			maxAllowed = nodePortRecoveryLimit
 		}
-		if e.served > limit {
-			t.Errorf("%s: the clients were served after %s, want at most %s", e.name, waited(e.served), seconds(limit))
+		if e.recoveredAfter > maxAllowed {
+			t.Errorf("%s: the clients were served after %s, want at most %s", e.name, formatWaitTime(e.recoveredAfter), formatSeconds(maxAllowed))
 		}
-		if len(e.others) > 0 {
-			t.Errorf("%s: %d connections to other pods were closed:\n%s", e.name, len(e.others), listed(e.others))
+		if len(e.lostToOtherPods) > 0 {
+			t.Errorf("%s: %d connections to other pods were closed:\n%s", e.name, len(e.lostToOtherPods), formatRequests(e.lostToOtherPods))
 		}
 	}
 }
 
-func (o *outage) wantBack(t *testing.T) {
+func (o *outageResult) expectEndpointsRestored(t *testing.T) {
 	t.Helper()
-	if o.back > backWithin {
-		t.Errorf("the endpoints were back after %s, want at most %s", seconds(o.back), seconds(backWithin))
+	if o.endpointsRestoredAfter > endpointRestoreLimit {
+		t.Errorf("the endpoints were back after %s, want at most %s", formatSeconds(o.endpointsRestoredAfter), formatSeconds(endpointRestoreLimit))
 	}
 }

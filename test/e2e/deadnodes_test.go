@@ -16,210 +16,212 @@ import (
 
 const (
 	// The limits after a power-off: until the endpoints are gone, and until the clients have answers again.
-	powerGoneWithin, powerServedWithin = 4 * time.Second, 7 * time.Second
+	powerOffEndpointRemovalLimit, powerOffRecoveryLimit = 4 * time.Second, 7 * time.Second
 	// The limits until the clients have answers again, if the node's kubelet or kernel still answers.
-	splitServedWithin, frozenServedWithin = 20 * time.Second, 25 * time.Second
-	// outsideServedWithin is the limit for the clients of a NodePort. Rollcall can't reach their sockets, so they
+	partitionRecoveryLimit, freezeRecoveryLimit = 20 * time.Second, 25 * time.Second
+	// nodePortRecoveryLimit is the limit for the clients of a NodePort. Rollcall can't reach their sockets, so they
 	// wait until they send again: with a retransmission, or with Go's TCP keepalive after 30 s.
-	outsideServedWithin = 35 * time.Second
-	// backWithin is the limit from the return of a node's pods until their endpoints are back.
-	backWithin = 15 * time.Second
-	// blipFor is the length of a blip. blipTail is the time after it in which TCP repeats what was lost.
-	blips, blipFor, blipTail = 3, 4 * time.Second, 12 * time.Second
-	// unnoticedFor is a time in which Kubernetes doesn't notice that a node has failed.
-	unnoticedFor = 20 * time.Second
+	nodePortRecoveryLimit = 35 * time.Second
+	// endpointRestoreLimit is the limit from the return of a node's pods until their endpoints are back.
+	endpointRestoreLimit = 15 * time.Second
+	// A blip is a short loss of a node's network. blipRetransmitWait is the time after a blip in which TCP
+	// retransmits what was lost.
+	blipCount, blipDuration, blipRetransmitWait = 3, 4 * time.Second, 12 * time.Second
+	// kubernetesUnawareDuration is a time in which KubernetesReactions doesn't notice that a node has failed.
+	kubernetesUnawareDuration = 20 * time.Second
 )
 
-// deadNodes has two stacks with the same programs. Rollcall ignores the twin.
-type deadNodes struct {
-	*world
-	watched, twin *stack
+// deadNodesSuite has two stacks with the same programs. Rollcall ignores the baseline stack.
+type deadNodesSuite struct {
+	*testEnv
+	protected, baseline *serverStack
 }
 
-// outages is what both stacks experienced during the same fault.
-type outages struct{ watched, twin *outage }
+// outagePair is what both stacks experienced during the same fault.
+type outagePair struct{ protected, baseline *outageResult }
 
 // nodeAction makes or repairs the fault of a node.
 type nodeAction func(ctx context.Context, node string) error
 
 // TestDeadNodes tests that the clients of real libraries are served by other pods soon after a node has failed.
 func TestDeadNodes(t *testing.T) {
-	d := givenCluster(t).deadNodes(t)
-	defer d.keepTimeline(t, d.watched.space, time.Now())
-	t.Run("power", d.power)
+	d := requireCluster(t).setUpDeadNodes(t)
+	defer d.saveTimeline(t, d.protected.namespaceName, time.Now())
+	t.Run("power", d.testPowerOffs)
 	var report nodeFaultsReport
 	t.Run("blip", func(t *testing.T) {
-		var all []outages
-		for i := range blips {
-			t.Run(fmt.Sprint(i+1), func(t *testing.T) { all = append(all, d.blip(t)) })
+		var all []outagePair
+		for i := range blipCount {
+			t.Run(fmt.Sprint(i+1), func(t *testing.T) { all = append(all, d.testNetworkBlip(t)) })
 		}
 		report.addBlips(t, all)
 	})
 	t.Run("split", func(t *testing.T) {
-		join := func(ctx context.Context, _ string) error { return d.faults.HealPartitions(ctx) }
-		report.add(t, "cut off from the other nodes", d.unreachable(t, d.faults.Partition, join, splitServedWithin))
+		heal := func(ctx context.Context, _ string) error { return d.faults.HealPartitions(ctx) }
+		report.add(t, "cut off from the other nodes", d.testUnreachableNode(t, d.faults.Partition, heal, partitionRecoveryLimit))
 	})
 	t.Run("frozen", func(t *testing.T) {
-		report.add(t, "all processes stopped", d.unreachable(t, d.faults.Freeze, d.faults.Thaw, frozenServedWithin))
+		report.add(t, "all processes stopped", d.testUnreachableNode(t, d.faults.Freeze, d.faults.Thaw, freezeRecoveryLimit))
 	})
 	report.publish(t)
 }
 
-// deadNodes installs Rollcall, and starts the servers of both stacks.
-func (w *world) deadNodes(t *testing.T) *deadNodes {
+// setUpDeadNodes installs Rollcall, and starts the servers of both stacks.
+func (env *testEnv) setUpDeadNodes(t *testing.T) *deadNodesSuite {
 	t.Helper()
-	p := w.needPrograms(t)
-	d := &deadNodes{world: w, watched: w.newStack(t, p, "dead-nodes"), twin: w.newStack(t, p, "dead-nodes-twin")}
-	w.installBeside(t, d.watched.space)
-	if _, err := w.run(t.Context(), "", w.kubectl, "label", "--overwrite", "namespace", d.twin.space, v1alpha1.FailoverLabel+"=Off"); err != nil {
+	p := env.requireHostPrograms(t)
+	d := &deadNodesSuite{testEnv: env, protected: env.newServerStack(t, p, "dead-nodes"), baseline: env.newServerStack(t, p, "dead-nodes-twin")}
+	env.installWithTimeline(t, d.protected.namespaceName)
+	if _, err := env.runCommand(t.Context(), "", env.kubectl, "label", "--overwrite", "namespace", d.baseline.namespaceName, v1alpha1.FailoverLabel+"=Off"); err != nil {
 		t.Fatal(err)
 	}
 	var presence v1alpha1.Presence
-	presence.Namespace, presence.Name = namespace, nodes
-	if err := w.api.Patch(t.Context(), &presence, client.RawPatch(types.MergePatchType, []byte(`{"spec": {"nodes": {"failover": {"mode": "Automatic"}}}}`))); err != nil {
+	presence.Namespace, presence.Name = rollcallNamespace, nodesPresence
+	if err := env.api.Patch(t.Context(), &presence, client.RawPatch(types.MergePatchType, []byte(`{"spec": {"nodes": {"failover": {"mode": "Automatic"}}}}`))); err != nil {
 		t.Fatal(err)
 	}
-	for _, s := range []*stack{d.watched, d.twin} {
+	for _, s := range []*serverStack{d.protected, d.baseline} {
 		for _, server := range s.servers {
-			server.await(t)
+			server.waitForPodsReady(t)
 		}
 	}
 	return d
 }
 
-func (d *deadNodes) power(t *testing.T) {
-	if *rounds == 0 {
+func (d *deadNodesSuite) testPowerOffs(t *testing.T) {
+	if *powerOffRounds == 0 {
 		t.Skip("the flag -rounds is 0. Run `make e2e-nodes`")
 	}
-	var all []outages
-	for round := 1; round <= *rounds; round++ {
-		t.Run(fmt.Sprint(round), func(t *testing.T) { all = append(all, d.powerOff(t, round%2 == 1)) })
-		if round%replacedEvery == 0 {
-			for _, n := range d.nodes(t)[1:] {
-				d.replace(t, "server", n.Name)
+	var all []outagePair
+	for round := 1; round <= *powerOffRounds; round++ {
+		t.Run(fmt.Sprint(round), func(t *testing.T) { all = append(all, d.testPowerOff(t, round%2 == 1)) })
+		if round%roundsPerServerReplacement == 0 {
+			for _, n := range d.schedulableNodes(t)[1:] {
+				d.replacePods(t, "server", n.Name)
 			}
 		}
 	}
 	publishPowerOffs(t, all)
 }
 
-func (d *deadNodes) powerOff(t *testing.T, leading bool) outages {
-	o, powerOn := d.begin(t, leading, d.faults.PowerOff, d.faults.PowerOn)
-	wait(t, min(unnoticedFor, *watchFor))
-	if err := d.watched.serversReady(t.Context(), o.watched, false); err != nil {
+func (d *deadNodesSuite) testPowerOff(t *testing.T, leading bool) outagePair {
+	o, powerOn := d.injectNodeFault(t, leading, d.faults.PowerOff, d.faults.PowerOn)
+	mustSleep(t, min(kubernetesUnawareDuration, *deadNodeWatchDuration))
+	if err := d.protected.checkServersReady(t.Context(), o.protected, false); err != nil {
 		t.Errorf("Rollcall must not write the condition Ready: %v", err)
 	}
-	wait(t, *watchFor-time.Since(o.watched.began))
-	d.measure(t, o)
+	mustSleep(t, *deadNodeWatchDuration-time.Since(o.protected.startedAt))
+	d.measureOutages(t, o)
 	powerOn()
-	d.awaitReturn(t, o, true)
-	if o.watched.gone > powerGoneWithin {
-		t.Errorf("the endpoints were gone after %s, want at most %s", waited(o.watched.gone), seconds(powerGoneWithin))
+	d.waitForNodeRecovery(t, o, true)
+	if o.protected.endpointsRemovedAfter > powerOffEndpointRemovalLimit {
+		t.Errorf("the endpoints were gone after %s, want at most %s", formatWaitTime(o.protected.endpointsRemovedAfter), formatSeconds(powerOffEndpointRemovalLimit))
 	}
-	o.watched.wantServed(t, powerServedWithin)
-	d.wantMoved(t, o.watched)
+	o.protected.expectClientsRecovered(t, powerOffRecoveryLimit)
+	d.expectNodeFailover(t, o.protected)
 	return o
 }
 
-func (d *deadNodes) blip(t *testing.T) outages {
-	o, plug := d.begin(t, false, d.faults.Unplug, d.faults.Plug)
-	wait(t, blipFor)
+func (d *deadNodesSuite) testNetworkBlip(t *testing.T) outagePair {
+	o, plug := d.injectNodeFault(t, false, d.faults.Unplug, d.faults.Plug)
+	mustSleep(t, blipDuration)
 	plug()
 	plugged := time.Now()
-	wait(t, blipTail) // The endpoints may also go only now.
-	back, err := d.watched.endpoints.awaitReady(t.Context(), o.watched.node, o.watched.endpoints)
+	mustSleep(t, blipRetransmitWait) // Rollcall may remove the endpoints only after the blip.
+	back, err := d.protected.endpoints.waitForReadyEndpoints(t.Context(), o.protected.node, o.protected.endpointCount)
 	if err != nil {
 		t.Error(err)
 	}
-	o.watched.back = max(0, back.Sub(plugged))
-	o.watched.wantBack(t)
-	d.watched.awaitClients(t, o.watched.node) // None may still wait.
-	d.watched.measure(t, o.watched)
-	d.twin.measure(t, o.twin)
-	if closed := o.watched.closed(); closed > 0 || o.watched.failed() > o.twin.failed() {
-		t.Errorf("%d connections were closed and %d requests failed, want 0 and at most %d", closed, o.watched.failed(), o.twin.failed())
+	o.protected.endpointsRestoredAfter = max(0, back.Sub(plugged))
+	o.protected.expectEndpointsRestored(t)
+	d.protected.waitForClients(t, o.protected.node) // No client may still be waiting.
+	d.protected.measureOutage(t, o.protected)
+	d.baseline.measureOutage(t, o.baseline)
+	if closed := o.protected.closedTCPConnections(); closed > 0 || o.protected.failedTCPRequests() > o.baseline.failedTCPRequests() {
+		t.Errorf("%d connections were closed and %d requests failed, want 0 and at most %d", closed, o.protected.failedTCPRequests(), o.baseline.failedTCPRequests())
 	}
 	return o
 }
 
-// unreachable tests a fault after which the clients must have answers again within the given time.
-func (d *deadNodes) unreachable(t *testing.T, fail, repair nodeAction, within time.Duration) outages {
-	o, mend := d.begin(t, false, fail, repair)
-	wait(t, *watchFor-time.Since(o.watched.began))
-	d.measure(t, o)
+// testUnreachableNode tests a fault after which the clients must have answers again within the given time.
+func (d *deadNodesSuite) testUnreachableNode(t *testing.T, fail, repair nodeAction, within time.Duration) outagePair {
+	o, mend := d.injectNodeFault(t, false, fail, repair)
+	mustSleep(t, *deadNodeWatchDuration-time.Since(o.protected.startedAt))
+	d.measureOutages(t, o)
 	mend()
-	d.awaitReturn(t, o, false)
-	o.watched.wantServed(t, within)
+	d.waitForNodeRecovery(t, o, false)
+	o.protected.expectClientsRecovered(t, within)
 	return o
 }
 
-// begin makes the fault of a node that has clients of each library, and with leading also the leading controller.
-// mend repairs the fault. So does the end of the test.
-func (d *deadNodes) begin(t *testing.T, leading bool, fail, repair nodeAction) (o outages, mend func()) {
+// injectNodeFault makes a node fail that has clients of each library. If leading is true, the node also has
+// the leading controller. Call repair to undo the fault. Otherwise the end of the test undoes it.
+func (d *deadNodesSuite) injectNodeFault(t *testing.T, leading bool, fail, repair nodeAction) (o outagePair, mend func()) {
 	t.Helper()
-	if err := d.allReady(t.Context()); err != nil {
+	if err := d.waitUntilAllReady(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	node := d.chooseNode(t, leading)
-	for try, stale := 0, []*stack{d.watched, d.twin}; len(stale) > 0; try++ {
+	for try, stale := 0, []*serverStack{d.protected, d.baseline}; len(stale) > 0; try++ {
 		if try == 5 {
-			t.Fatalf("a library in %s has no clients on %s after %d restarts", stale[0].space, node, try)
+			t.Fatalf("a library in %s has no clients on %s after %d restarts", stale[0].namespaceName, node, try)
 		}
 		for _, s := range stale {
 			s.restartClients(t)
 		}
-		stale = slices.DeleteFunc(stale, func(s *stack) bool { return s.awaitClients(t, node) })
+		stale = slices.DeleteFunc(stale, func(s *serverStack) bool { return s.waitForClients(t, node) })
 	}
-	wait(t, reconnected) // Programs that have just started would keep the machine busy.
-	o = outages{d.watched.expectOutage(t, node), d.twin.expectOutage(t, node)}
-	s := &scene{world: d.world, t: t}
-	mend = s.takeAway(node, fail, repair)
-	o.watched.began, o.twin.began = s.began, s.began
-	t.Logf("%s the fault of %s begins. It has the leading controller: %t", timeOfDay(s.began), node, leading)
+	mustSleep(t, clientRequestWindow) // Programs that have just started would keep the machine busy.
+	o = outagePair{d.protected.snapshotBeforeOutage(t, node), d.baseline.snapshotBeforeOutage(t, node)}
+	s := &faultScenario{testEnv: d.testEnv, t: t}
+	mend = s.makeNodeUnreachable(node, fail, repair)
+	o.protected.startedAt, o.baseline.startedAt = s.faultStartedAt, s.faultStartedAt
+	t.Logf("%s the fault of %s begins. It has the leading controller: %t", timeOfDay(s.faultStartedAt), node, leading)
 	return o, mend
 }
 
 // chooseNode returns a node with or without the leading controller. It is never the clients' node.
-func (d *deadNodes) chooseNode(t *testing.T, leading bool) string {
+func (d *deadNodesSuite) chooseNode(t *testing.T, leading bool) string {
 	t.Helper()
 	if leading {
-		return d.moveLead(t, "controller", d.home(t))
+		return d.moveLeaderOffNode(t, "controller", d.clientNode(t))
 	}
-	others := d.nodes(t)[1:]
-	if d.moveLead(t, "controller", "") == others[0].Name {
+	others := d.schedulableNodes(t)[1:]
+	if d.moveLeaderOffNode(t, "controller", "") == others[0].Name {
 		return others[1].Name
 	}
 	return others[0].Name
 }
 
-func (d *deadNodes) measure(t *testing.T, o outages) {
+func (d *deadNodesSuite) measureOutages(t *testing.T, o outagePair) {
 	t.Helper()
-	d.watched.measure(t, o.watched)
-	d.twin.measure(t, o.twin)
-	t.Logf("with Rollcall: %s\nwithout: %s", o.watched, o.twin)
+	d.protected.measureOutage(t, o.protected)
+	d.baseline.measureOutage(t, o.baseline)
+	t.Logf("with Rollcall: %s\nwithout: %s", o.protected, o.baseline)
 }
 
-func (d *deadNodes) awaitReturn(t *testing.T, o outages, restarted bool) {
+func (d *deadNodesSuite) waitForNodeRecovery(t *testing.T, o outagePair, restarted bool) {
 	t.Helper()
-	if err := d.watched.awaitReturn(t.Context(), o.watched, restarted); err != nil {
+	if err := d.protected.waitForNodeRecovery(t.Context(), o.protected, restarted); err != nil {
 		t.Error(err)
 	}
-	if err := d.twin.awaitReturn(t.Context(), o.twin, restarted); err != nil {
+	if err := d.baseline.waitForNodeRecovery(t.Context(), o.baseline, restarted); err != nil {
 		t.Error(err)
 	}
-	o.watched.wantBack(t)
+	o.protected.expectEndpointsRestored(t)
 }
 
-// wantMoved checks that one Failover tells what happened. Its counts also include the pods of other namespaces.
-func (d *deadNodes) wantMoved(t *testing.T, o *outage) {
+// expectNodeFailover checks that exactly one Failover reports the outage. Its counts also include the pods of
+// other namespaces.
+func (d *deadNodesSuite) expectNodeFailover(t *testing.T, o *outageResult) {
 	t.Helper()
 	var list v1alpha1.FailoverList
-	if err := d.api.List(t.Context(), &list, client.InNamespace(namespace)); err != nil {
+	if err := d.api.List(t.Context(), &list, client.InNamespace(rollcallNamespace)); err != nil {
 		t.Error(err)
 		return
 	}
 	all := slices.DeleteFunc(list.Items, func(f v1alpha1.Failover) bool {
-		return !f.OfNode() || f.Spec.Server != o.node || f.CreationTimestamp.Add(time.Second).Before(o.began)
+		return !f.OfNode() || f.Spec.Server != o.node || f.CreationTimestamp.Add(time.Second).Before(o.startedAt)
 	})
 	if len(all) != 1 || all[0].Status.Node == nil {
 		t.Errorf("%s has %d Failovers, want 1 with status.node: %+v", o.node, len(all), all)
@@ -238,9 +240,9 @@ func (d *deadNodes) wantMoved(t *testing.T, o *outage) {
 		got, want int
 	}{
 		{"pods", int(status.Node.Pods), len(o.pods)},
-		{"removed endpoints", int(status.Node.EndpointsRemoved), o.endpoints},
-		{"connections", connections, o.lostBy(byTCP)},
-		{"flows", flows, o.lostBy(byNodePort)}, // kube-proxy may remove the UDP flows first.
+		{"removed endpoints", int(status.Node.EndpointsRemoved), o.endpointCount},
+		{"connections", connections, o.lostConnections(routeTCP)},
+		{"flows", flows, o.lostConnections(routeNodePort)}, // kube-proxy may remove the UDP flows first.
 	} {
 		if c.got < c.want {
 			t.Errorf("%s counts %d %s, want at least %d", name, c.got, c.what, c.want)

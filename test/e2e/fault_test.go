@@ -3,20 +3,20 @@ package e2e
 import "testing"
 
 func TestFaultIsRepairedExactlyOnce(t *testing.T) {
-	mended := 0
-	mend := func() { mended++ }
+	repairs := 0
+	repair := func() { repairs++ }
 	t.Run("by the test", func(t *testing.T) {
-		s := &scene{t: t}
-		s.fault(func() {}, mend)()
+		s := &faultScenario{t: t}
+		s.injectFault(func() {}, repair)()
 	})
-	if mended != 1 {
-		t.Errorf("the fault was repaired %d times", mended)
+	if repairs != 1 {
+		t.Errorf("the fault was repaired %d times", repairs)
 	}
 	t.Run("after the test has failed", func(t *testing.T) {
-		s := &scene{t: t}
-		s.fault(t.SkipNow, mend) // SkipNow ends the test, like a failure in the middle of the fault.
+		s := &faultScenario{t: t}
+		s.injectFault(t.SkipNow, repair) // SkipNow ends the test, like a failure in the middle of the fault.
 	})
-	if mended != 2 {
-		t.Errorf("after a failure, the fault was repaired %d times", mended-1)
+	if repairs != 2 {
+		t.Errorf("after a failure, the fault was repaired %d times", repairs-1)
 	}
 }

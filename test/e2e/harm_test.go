@@ -20,95 +20,96 @@ const (
 	harmNamespace = "harm"
 	// harmWarmUp is how long the clients run before the first fault.
 	harmWarmUp = 35 * time.Second
-	// harmFor is how long the clients run at least, and harmTail how long they run after the last fault.
-	harmFor, harmTail = 2 * time.Minute, 15 * time.Second
-	// harmGap is the time between two faults. Pauses at the same time would count as having a common cause.
-	harmGap = 2 * time.Second
-	// A garbage collection needs collectionCPU of CPU time. With the limit javaCPU, it takes 2 to 3 s.
-	collectionCPU, javaCPU = 600 * time.Millisecond, "200m"
+	// harmMinDuration is how long the clients run at least, and harmCoolDown how long they run after the last fault.
+	harmMinDuration, harmCoolDown = 2 * time.Minute, 15 * time.Second
+	// harmFaultGap is the time between two faults. Pauses at the same time would count as having a common cause.
+	harmFaultGap = 2 * time.Second
+	// A garbage collection needs gcCPUTime of CPU time. With the limit javaCPULimit, it takes 2 to 3 s.
+	gcCPUTime, javaCPULimit = 600 * time.Millisecond, "200m"
 )
 
 // harmCase is a program that works well without Rollcall, although it is slow at times.
 type harmCase struct {
-	// what describes the case for the table.
-	what string
+	// description describes the case for the table.
+	description string
 	workload
-	// clients are flags of `service post`.
-	clients string
-	faults  []harmFault
-	// delay is how long after harmWarmUp the first fault begins at the earliest.
-	delay time.Duration
-	// noticed is how long a client of the twin must have waited. Otherwise the case has tested nothing.
-	noticed time.Duration
+	// clientFlags are flags of `service post`.
+	clientFlags string
+	faults      []harmFault
+	// firstFaultDelay is how long after harmWarmUp the first fault begins at the earliest.
+	firstFaultDelay time.Duration
+	// minBaselineWait is how long a client of the baseline service must have waited. Otherwise the case has
+	// tested nothing.
+	minBaselineWait time.Duration
 }
 
 // harmFault disturbs a service, and returns a description when the fault is over. It may choose the pod victim.
-type harmFault func(ctx context.Context, s *served, victim *corev1.Pod) (string, error)
+type harmFault func(ctx context.Context, s *testService, victim *corev1.Pod) (string, error)
 
-// harmCases returns the cases. home is the clients' node.
-func harmCases(p programs, home string) []harmCase {
+// harmCases returns the cases of TestHarm.
+func harmCases(p hostPrograms, clientNode string) []harmCase {
 	const clients = "-kept-alive 15 -fresh 6"
-	short, long := eventLoopPause(2*time.Second), eventLoopPause(3800*time.Millisecond)
+	short, long := eventLoopPauseFault(2*time.Second), eventLoopPauseFault(3800*time.Millisecond)
 	return []harmCase{
 		{
-			what: "Node: the event loop pauses", workload: workload{Name: "node", Program: p.node(0)},
-			clients: clients, faults: []harmFault{short, long, long, short}, noticed: 3 * time.Second,
+			description: "Node: the event loop pauses", workload: workload{Name: "node", Program: p.nodeJSCommand(0)},
+			clientFlags: clients, faults: []harmFault{short, long, long, short}, minBaselineWait: 3 * time.Second,
 		},
 		{
 			// These pods stall at random times. On the nodes of the other faults, that would look like a common cause.
-			what: "gunicorn: two sync workers, some requests take 3 s", workload: workload{Name: "gunicorn", Program: p.gunicorn(), Node: home},
-			clients: "-kept-alive 5 -fresh 5 -slow 8", noticed: 3 * time.Second,
+			description: "gunicorn: two sync workers, some requests take 3 s", workload: workload{Name: "gunicorn", Program: p.gunicornCommand(), Node: clientNode},
+			clientFlags: "-kept-alive 5 -fresh 5 -slow 8", minBaselineWait: 3 * time.Second,
 		},
 		{
 			// A reload closes each kept-alive connection. The backoff keeps clients from reconnecting to a pod that is
 			// about to reload, so the number is the same for both services.
-			what: "nginx: a reload closes idle connections, then SIGSTOP", workload: workload{Name: "nginx", Program: p.nginx()},
-			clients: clients + " -backoff 5s", faults: []harmFault{reload, suspension(2 * time.Second), suspension(3 * time.Second)}, noticed: 2 * time.Second,
+			description: "nginx: a reload closes idle connections, then SIGSTOP", workload: workload{Name: "nginx", Program: p.nginxCommand()},
+			clientFlags: clients + " -backoff 5s", faults: []harmFault{nginxReloadFault, suspendFault(2 * time.Second), suspendFault(3 * time.Second)}, minBaselineWait: 2 * time.Second,
 		},
 		{
-			what: "JVM: full garbage collections", workload: workload{Name: "java", Program: p.java(collectionCPU), CPU: javaCPU},
-			clients: clients, faults: []harmFault{collection, collection, collection}, noticed: 1500 * time.Millisecond,
+			description: "JVM: full garbage collections", workload: workload{Name: "java", Program: p.javaCommand(gcCPUTime), CPU: javaCPULimit},
+			clientFlags: clients, faults: []harmFault{fullGCFault, fullGCFault, fullGCFault}, minBaselineWait: 1500 * time.Millisecond,
 		},
 		{
 			// 30 requests of 40 ms per second are 120 % of one pod. Rollcall needs some time to estimate that.
-			what: "Node: two pods at 60 % load, one pauses", workload: workload{Name: "busy", Program: p.node(40 * time.Millisecond), Pods: 2},
-			clients: "-kept-alive 30 -fresh 30 -every 2s", faults: []harmFault{eventLoopPause(8 * time.Second)}, delay: 30 * time.Second, noticed: 7 * time.Second,
+			description: "Node: two pods at 60 % load, one pauses", workload: workload{Name: "busy", Program: p.nodeJSCommand(40 * time.Millisecond), Pods: 2},
+			clientFlags: "-kept-alive 30 -fresh 30 -every 2s", faults: []harmFault{eventLoopPauseFault(8 * time.Second)}, firstFaultDelay: 30 * time.Second, minBaselineWait: 7 * time.Second,
 		},
 	}
 }
 
-func eventLoopPause(length time.Duration) harmFault {
-	return func(ctx context.Context, s *served, victim *corev1.Pod) (string, error) {
-		if _, err := s.blockEventLoop(ctx, victim.Name, length); err != nil {
+func eventLoopPauseFault(duration time.Duration) harmFault {
+	return func(ctx context.Context, s *testService, victim *corev1.Pod) (string, error) {
+		if _, err := s.blockEventLoop(ctx, victim.Name, duration); err != nil {
 			return "", err
 		}
-		return seconds(length), pause(ctx, length)
+		return formatSeconds(duration), sleep(ctx, duration)
 	}
 }
 
-func suspension(length time.Duration) harmFault {
-	return func(ctx context.Context, s *served, victim *corev1.Pod) (string, error) {
-		id, err := containerOf(victim)
+func suspendFault(duration time.Duration) harmFault {
+	return func(ctx context.Context, s *testService, victim *corev1.Pod) (string, error) {
+		id, err := containerID(victim)
 		if err != nil {
 			return "", err
 		}
-		return seconds(length), fault.Pause(ctx, s.faults, victim.Spec.NodeName, id, length)
+		return formatSeconds(duration), fault.Pause(ctx, s.faults, victim.Spec.NodeName, id, duration)
 	}
 }
 
-func collection(ctx context.Context, s *served, victim *corev1.Pod) (string, error) {
-	reported, err := s.stall(ctx, victim.Name, "collect")
-	return seconds(reported.length()), err
+func fullGCFault(ctx context.Context, s *testService, victim *corev1.Pod) (string, error) {
+	reported, err := s.triggerPause(ctx, victim.Name, "collect")
+	return formatSeconds(reported.duration()), err
 }
 
-// reload makes all pods of nginx replace their workers.
-func reload(ctx context.Context, s *served, _ *corev1.Pod) (string, error) {
-	pods, err := s.podsOf(ctx)
+// nginxReloadFault makes all pods of nginx replace their workers.
+func nginxReloadFault(ctx context.Context, s *testService, _ *corev1.Pod) (string, error) {
+	pods, err := s.listPods(ctx)
 	if err != nil {
 		return "", err
 	}
 	return "reload", inParallel(len(pods), func(i int) error {
-		id, err := containerOf(&pods[i])
+		id, err := containerID(&pods[i])
 		if err != nil {
 			return err
 		}
@@ -116,103 +117,105 @@ func reload(ctx context.Context, s *served, _ *corev1.Pod) (string, error) {
 	})
 }
 
-// harmPair is a service that Rollcall watches, and its twin with the same load and the same faults.
+// harmPair is a service that Rollcall protects, and an unprotected baseline with the same load and the same
+// faults.
 type harmPair struct {
 	harmCase
-	watched, twin *served
-	// happened has the descriptions of the watched service's faults.
-	happened []string
+	protected, baseline *testService
+	// faultDescriptions describe the faults of the protected service.
+	faultDescriptions []string
 }
 
-func (h *harmPair) both() []*served { return []*served{h.watched, h.twin} }
+func (h *harmPair) services() []*testService { return []*testService{h.protected, h.baseline} }
 
-// TestHarm tests that Rollcall doesn't make a working service worse. Real programs run twice, and Rollcall watches
-// one of them with the README's settings. Its clients must have no more failures than those of the twin.
+// TestHarm tests that Rollcall doesn't make a working service worse. Each real program runs twice, and
+// Rollcall protects one copy with the README's settings. Its clients must have no more failures than those of
+// the other copy, the baseline.
 func TestHarm(t *testing.T) {
-	w := givenCluster(t)
-	p := w.needPrograms(t)
-	w.space(t, harmNamespace)
+	env := requireCluster(t)
+	p := env.requireHostPrograms(t)
+	env.createNamespace(t, harmNamespace)
 	var pairs []*harmPair
-	for _, c := range harmCases(p, w.home(t)) {
-		c.Namespace, c.Probes = harmNamespace, startsListening
-		twin := c.workload
-		twin.Name += "-twin"
-		pairs = append(pairs, &harmPair{harmCase: c, watched: w.deploy(t, c.workload), twin: w.deploy(t, twin)})
+	for _, c := range harmCases(p, env.clientNode(t)) {
+		c.Namespace, c.Probes = harmNamespace, listeningStartupProbe
+		baseline := c.workload
+		baseline.Name += "-twin"
+		pairs = append(pairs, &harmPair{harmCase: c, protected: env.deployService(t, c.workload), baseline: env.deployService(t, baseline)})
 	}
-	w.installBeside(t, harmNamespace)
+	env.installWithTimeline(t, harmNamespace)
 	for _, h := range pairs {
-		h.watched.await(t)
-		h.twin.await(t)
-		h.watched.protectAs(t, filepath.Join(w.root, "README.md"))
+		h.protected.waitForPodsReady(t)
+		h.baseline.waitForPodsReady(t)
+		h.protected.createPresenceFromPage(t, filepath.Join(env.repoRoot, "README.md"))
 	}
 	for _, h := range pairs {
-		if err := h.watched.inService(t.Context()); err != nil {
+		if err := h.protected.waitUntilInService(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
 	started := time.Now()
 	for _, h := range pairs {
-		for _, s := range h.both() {
-			s.startPosting(t, s.Name, strings.Fields(h.clients)...)
+		for _, s := range h.services() {
+			s.startPostClients(t, s.Name, strings.Fields(h.clientFlags)...)
 		}
 	}
 	for _, h := range pairs {
-		h.watched.awaitAnswers(t)
-		h.twin.awaitAnswers(t)
+		h.protected.waitForFirstAnswer(t)
+		h.baseline.waitForFirstAnswer(t)
 	}
 	loaded := time.Now()
-	wait(t, harmWarmUp)
+	mustSleep(t, harmWarmUp)
 	var all sync.WaitGroup
 	for _, h := range pairs {
 		all.Go(func() {
-			if err := h.disturb(t); err != nil {
+			if err := h.injectFaults(t); err != nil {
 				t.Errorf("%s: %v", h.Name, err)
 			}
 		})
 	}
 	all.Wait()
-	wait(t, max(harmTail, harmFor-time.Since(loaded)))
+	mustSleep(t, max(harmCoolDown, harmMinDuration-time.Since(loaded)))
 
 	rows := [][]string{{"program", "faults", "failures with Rollcall", "without", "longest wait with Rollcall", "without", "Failovers", "reasons in the Presence"}}
 	for _, h := range pairs {
-		rows = append(rows, h.compare(t, started))
+		rows = append(rows, h.compareWithBaseline(t, started))
 	}
-	text := table(rows) + "\nA failure is a POST without an answer, or an idle connection that ended. Clients don't repeat requests.\n"
-	publish(t, "harm", text, text)
-	w.keepTimeline(t, harmNamespace, started)
+	text := markdownTable(rows) + "\nA failure is a POST without an answer, or an idle connection that ended. Clients don't repeat requests.\n"
+	publishResults(t, "harm", text, text)
+	env.saveTimeline(t, harmNamespace, started)
 }
 
-// disturb makes each fault in both services at the same time. Only one pair has a fault at a time.
-func (h *harmPair) disturb(t *testing.T) error {
-	ctx, both := t.Context(), h.both()
-	if err := pause(ctx, h.delay); err != nil {
+// injectFaults makes each fault in both services at the same time. Only one pair has a fault at a time.
+func (h *harmPair) injectFaults(t *testing.T) error {
+	ctx, both := t.Context(), h.services()
+	if err := sleep(ctx, h.firstFaultDelay); err != nil {
 		return err
 	}
-	for round, do := range h.faults {
-		if err := h.watched.inService(ctx); err != nil {
+	for round, inject := range h.faults {
+		if err := h.protected.waitUntilInService(ctx); err != nil {
 			return err
 		}
-		if err := pause(ctx, proxiesFollow); err != nil {
+		if err := sleep(ctx, kubeProxySyncDelay); err != nil {
 			return err
 		}
-		over := h.watched.turns(t)
+		unlock := h.protected.lockFaults(t)
 		err := inParallel(len(both), func(i int) error {
-			victims, err := both[i].victims(ctx)
+			victims, err := both[i].victimCandidates(ctx)
 			if err != nil {
 				return err
 			}
 			victim, began := &victims[round%len(victims)], time.Now()
-			what, err := do(ctx, both[i], victim)
+			what, err := inject(ctx, both[i], victim)
 			t.Logf("%s fault of %s on %s: %s", timeOfDay(began), victim.Name, victim.Spec.NodeName, what)
-			if both[i] == h.watched {
-				h.happened = append(h.happened, what)
+			if both[i] == h.protected {
+				h.faultDescriptions = append(h.faultDescriptions, what)
 			}
 			return err
 		})
 		if err == nil {
-			err = pause(ctx, harmGap)
+			err = sleep(ctx, harmFaultGap)
 		}
-		over()
+		unlock()
 		if err != nil {
 			return err
 		}
@@ -220,42 +223,43 @@ func (h *harmPair) disturb(t *testing.T) error {
 	return nil
 }
 
-// compare checks the requests of both services, and returns the row of the table.
-func (h *harmPair) compare(t *testing.T, started time.Time) []string {
+// compareWithBaseline checks the requests of both services, and returns the row of the table.
+func (h *harmPair) compareWithBaseline(t *testing.T, started time.Time) []string {
 	t.Helper()
 	var logs []service.Requests
-	for _, s := range h.both() {
-		all, err := s.requests(t.Context(), time.Time{})
+	for _, s := range h.services() {
+		all, err := s.fetchRequests(t.Context(), time.Time{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		logs = append(logs, all)
 	}
-	watched, twin := logs[0], logs[1]
-	if len(watched.Failed()) > len(twin.Failed()) {
+	protected, baseline := logs[0], logs[1]
+	if len(protected.Failed()) > len(baseline.Failed()) {
 		t.Errorf("%s had %d failures with Rollcall, and %d without. Its faults: %q\nwith Rollcall:\n%swithout:\n%s",
-			h.Name, len(watched.Failed()), len(twin.Failed()), h.happened, listed(watched.Failed()), listed(twin.Failed()))
+			h.Name, len(protected.Failed()), len(baseline.Failed()), h.faultDescriptions, formatRequests(protected.Failed()), formatRequests(baseline.Failed()))
 	}
-	if twin.LongestWait() < h.noticed {
-		t.Errorf("the faults of %s were too mild to test anything: no client of the twin waited longer than %s, want %s", h.Name, seconds(twin.LongestWait()), h.noticed)
+	if baseline.LongestWait() < h.minBaselineWait {
+		t.Errorf("the faults of %s were too mild to test anything: no client of the twin waited longer than %s, want %s", h.Name, formatSeconds(baseline.LongestWait()), h.minBaselineWait)
 	}
-	moves, reasons := h.reactions(started)
+	moves, reasons := h.failoversAndReasons(started)
 	share := func(all service.Requests) string {
 		return fmt.Sprintf("%d of %d", len(all.Failed()), len(all.Failed())+len(all.Answered()))
 	}
 	return []string{
-		h.what, joined(h.happened), share(watched), share(twin), seconds(watched.LongestWait()), seconds(twin.LongestWait()), fmt.Sprint(len(moves)), joined(reasons),
+		h.description, joinOrDash(h.faultDescriptions), share(protected), share(baseline), formatSeconds(protected.LongestWait()), formatSeconds(baseline.LongestWait()), fmt.Sprint(len(moves)), joinOrDash(reasons),
 	}
 }
 
-// reactions returns the names of the watched service's Failovers, and the reasons that its Presence has shown.
-func (h *harmPair) reactions(from time.Time) (moves, reasons []string) {
-	for _, c := range h.watched.line.since(from) {
+// failoversAndReasons returns the names of the protected service's Failovers, and the reasons that its
+// Presence has shown.
+func (h *harmPair) failoversAndReasons(from time.Time) (moves, reasons []string) {
+	for _, c := range h.protected.timeline.changesSince(from) {
 		switch {
-		case c.kind == failovers && strings.HasPrefix(c.name, h.Name+"-"):
+		case c.kind == kindFailover && strings.HasPrefix(c.name, h.Name+"-"):
 			moves = append(moves, c.name)
-		case c.kind == presences && c.name == h.Name && c.row["Reason"] != "":
-			reasons = append(reasons, c.row["Reason"])
+		case c.kind == kindPresence && c.name == h.Name && c.tableRow["Reason"] != "":
+			reasons = append(reasons, c.tableRow["Reason"])
 		}
 	}
 	slices.Sort(moves)
@@ -263,9 +267,9 @@ func (h *harmPair) reactions(from time.Time) (moves, reasons []string) {
 	return slices.Compact(moves), slices.Compact(reasons)
 }
 
-func joined(words []string) string {
-	if len(words) == 0 {
+func joinOrDash(items []string) string {
+	if len(items) == 0 {
 		return "-"
 	}
-	return strings.Join(words, ", ")
+	return strings.Join(items, ", ")
 }

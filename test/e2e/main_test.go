@@ -10,30 +10,30 @@ import (
 	"time"
 )
 
-// gate is an environment variable that must be set to run these tests. They install Rollcall and
+// enableEnvVar is an environment variable that must be set to run these tests. They install Rollcall and
 // break nodes, so KUBECONFIG alone must not start them.
-const gate = "ROLLCALL_E2E"
+const enableEnvVar = "ROLLCALL_E2E"
 
 var (
-	image        = flag.String("image", "", "Rollcall's image, `repository:tag` (default: the image that the chart names)")
-	profile      = flag.String("profile", "full", "the chart's `profile` for TestServices: full or small")
-	extraValues  = flag.String("set", "", "more `values` for each installation, as for helm's --set")
-	installed    = flag.Bool("installed", false, "use the installation that exists, and don't uninstall it")
-	mosquitto    = flag.String("mosquitto", "eclipse-mosquitto:2", "`image` with mosquitto_sub and a shell")
-	serviceImage = flag.String("service", "", "`image` with the program of test/e2e/service/cmd as its entry point")
+	rollcallImage      = flag.String("image", "", "Rollcall's image, `repository:tag` (default: the image that the chart names)")
+	chartProfile       = flag.String("profile", "full", "the chart's `profile` for TestServices: full or small")
+	extraHelmValues    = flag.String("set", "", "more `values` for each installation, as for helm's --set")
+	useExistingInstall = flag.Bool("installed", false, "use the installation that exists, and don't uninstall it")
+	mosquittoImage     = flag.String("mosquitto", "eclipse-mosquitto:2", "`image` with mosquitto_sub and a shell")
+	serviceImage       = flag.String("service", "", "`image` with the program of test/e2e/service/cmd as its entry point")
 
-	lossFor    = flag.Duration("loss", 2*time.Minute, "how long the network loses packets")
-	awayFor    = flag.Duration("away", time.Minute, "how long the API server is stopped")
-	apartFor   = flag.Duration("apart", 10*time.Minute, "time between the two unrelated failures of TestCauses")
-	outageFor  = flag.Duration("outage", 7*time.Minute, "how long the shared dependency of TestCauses is down")
-	busyFor    = flag.Duration("busy", 5*time.Minute, "how long the inference engines of TestEngines are slow")
-	rounds     = flag.Int("rounds", 0, "how many times TestPower and TestDeadNodes power a node off")
-	watchFor   = flag.Duration("watch", time.Minute, "how long TestDeadNodes watches the clients of a failed node")
-	output     = flag.String("o", "../../bin/e2e", "`directory` for the results: a file for each fault, and the tables")
-	publishing = flag.Bool("docs", false, "update the tables in docs/contributing/benchmarks.md")
-	keep       = flag.Bool("keep", false, "don't uninstall anything after a failure")
+	packetLossDuration       = flag.Duration("loss", 2*time.Minute, "how long the network loses packets")
+	apiServerPauseDuration   = flag.Duration("away", time.Minute, "how long the API server is stopped")
+	unrelatedFailureGap      = flag.Duration("apart", 10*time.Minute, "time between the two unrelated failures of TestCauses")
+	dependencyOutageDuration = flag.Duration("outage", 7*time.Minute, "how long the shared dependency of TestCauses is down")
+	engineSlowDuration       = flag.Duration("busy", 5*time.Minute, "how long the inference engines of TestEngines are slow")
+	powerOffRounds           = flag.Int("rounds", 0, "how many times TestPower and TestDeadNodes power a node off")
+	deadNodeWatchDuration    = flag.Duration("watch", time.Minute, "how long TestDeadNodes watches the clients of a failed node")
+	outputDir                = flag.String("o", "../../bin/e2e", "`directory` for the results: a file for each fault, and the tables")
+	updateDocs               = flag.Bool("docs", false, "update the tables in docs/contributing/benchmarks.md")
+	keepOnFailure            = flag.Bool("keep", false, "don't uninstall anything after a failure")
 
-	bystanderFor = flag.Duration("bystander", 0, "how long TestServices watches the healthy service at least")
+	minBystanderDuration = flag.Duration("bystander", 0, "how long TestServices watches the healthy service at least")
 )
 
 func TestMain(m *testing.M) {
@@ -41,40 +41,40 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// givenCluster connects to the cluster of KUBECONFIG. It skips the test if none was given.
-func givenCluster(t *testing.T) *world {
+// requireCluster connects to the cluster of KUBECONFIG. It skips the test if none was given.
+func requireCluster(t *testing.T) *testEnv {
 	t.Helper()
-	if os.Getenv(gate) == "" {
-		t.Skipf("%s is not set. Run `make e2e`: it uses the lab, or the cluster of KUBECONFIG", gate)
+	if os.Getenv(enableEnvVar) == "" {
+		t.Skipf("%s is not set. Run `make e2e`: it uses the lab, or the cluster of KUBECONFIG", enableEnvVar)
 	}
 	if os.Getenv("KUBECONFIG") == "" {
 		t.Fatal("set KUBECONFIG to a test cluster. The tests install Rollcall there and break nodes")
 	}
-	w, err := newWorld(t.Context())
+	env, err := newTestEnv(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := os.MkdirAll(*output, 0o755); err != nil {
+	if err := os.MkdirAll(*outputDir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	return w
+	return env
 }
 
-// needService ends a test that uses the program of test/e2e/service/cmd if the cluster can't run it.
-func needService(t *testing.T) {
+// requireServiceImage ends a test that uses the program of test/e2e/service/cmd if the cluster can't run it.
+func requireServiceImage(t *testing.T) {
 	t.Helper()
 	if *serviceImage == "" {
 		t.Fatal("-service must name an image that the cluster can pull, with the program of test/e2e/service/cmd as its entry point")
 	}
 }
 
-// lasting returns a context for cleaning up. It remains valid after the test's own context ends.
-func lasting(t *testing.T) (context.Context, context.CancelFunc) {
+// cleanupContext returns a context for cleaning up. It remains valid after the test's own context ends.
+func cleanupContext(t *testing.T) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(t.Context()), 5*time.Minute)
 }
 
-// pause waits for d, or until ctx ends.
-func pause(ctx context.Context, d time.Duration) error {
+// sleep waits for d, or until ctx ends.
+func sleep(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
@@ -85,18 +85,18 @@ func pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// wait waits for d. If the test is cancelled before that, it fails.
-func wait(t *testing.T, d time.Duration) {
+// mustSleep waits for d. If the test is cancelled before that, it fails.
+func mustSleep(t *testing.T, d time.Duration) {
 	t.Helper()
-	if err := pause(t.Context(), d); err != nil {
+	if err := sleep(t.Context(), d); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// poll calls done until it returns true. After limit, it returns an error with the text what and
-// the last error of done.
-func poll(ctx context.Context, what string, limit time.Duration, done func() (bool, error)) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
+// poll calls done until it returns true. After timeout, it returns an error with the description what and the
+// last error of done.
+func poll(ctx context.Context, what string, timeout time.Duration, done func() (bool, error)) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for {
 		ok, err := done()
@@ -106,8 +106,8 @@ func poll(ctx context.Context, what string, limit time.Duration, done func() (bo
 		if err == nil {
 			err = errors.New("it did not happen")
 		}
-		if pause(ctx, 200*time.Millisecond) != nil {
-			return fmt.Errorf("waited %s for %s: %w", limit, what, err)
+		if sleep(ctx, 200*time.Millisecond) != nil {
+			return fmt.Errorf("waited %s for %s: %w", timeout, what, err)
 		}
 	}
 }

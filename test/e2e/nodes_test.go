@@ -12,40 +12,40 @@ import (
 )
 
 const (
-	// darkFor is how long a node is powered off or disconnected. Kubernetes needs about 54 s to
+	// nodeDownDuration is how long a node is powered off or disconnected. Kubernetes needs about 54 s to
 	// notice.
-	darkFor = 65 * time.Second
-	// splitFor is how long a node can reach only the control plane. Kubernetes doesn't notice this.
-	splitFor = 40 * time.Second
+	nodeDownDuration = 65 * time.Second
+	// partitionDuration is how long a node can reach only the control plane. Kubernetes doesn't notice this.
+	partitionDuration = 40 * time.Second
 )
 
-// dead matches a member with the state Dead.
-var dead = row{"State": string(verdict.Dead)}
+// deadStateRow matches a member with the state Dead.
+var deadStateRow = tableRow{"State": string(verdict.Dead)}
 
-// poweredOff powers off a server's node.
-func poweredOff(t *testing.T, s *scene) {
-	s.needFaults(t)
-	victim := s.victim(t)
-	s.dark(victim.Spec.NodeName, victim.Name, darkFor, s.faults.PowerOff, s.faults.PowerOn)
+// testNodePoweredOff powers off a server's node.
+func testNodePoweredOff(t *testing.T, s *faultScenario) {
+	s.requireFaultInjector(t)
+	victim := s.victimServer(t)
+	s.runNodeOutage(victim.Spec.NodeName, victim.Name, nodeDownDuration, s.faults.PowerOff, s.faults.PowerOn)
 }
 
-// besideItsServer powers off a node. Before that, a firewall lets the node's agent reach only the
+// testNodeDiesWithAgentsServer powers off a node. Before that, a firewall lets the node's agent reach only the
 // heartbeat server on the same node. So no other server can report that the agent's heartbeats stopped.
-func besideItsServer(t *testing.T, s *scene) {
-	s.needFaults(t)
-	victim := s.victim(t)
+func testNodeDiesWithAgentsServer(t *testing.T, s *faultScenario) {
+	s.requireFaultInjector(t)
+	victim := s.victimServer(t)
 	node := victim.Spec.NodeName
 	t.Cleanup(func() {
-		ctx, cancel := lasting(t)
+		ctx, cancel := cleanupContext(t)
 		defer cancel()
-		if err := s.closePort(ctx, "", 0); err != nil {
+		if err := s.blockPort(ctx, "", 0); err != nil {
 			t.Error(err)
 		}
 	})
-	s.must(s.closePortFrom(t.Context(), "tcp", serverPort, node))
-	s.await("the agent to use only "+victim.Name, 3*time.Minute, func() (bool, error) {
+	s.must(s.blockPortFrom(t.Context(), "tcp", serverPort, node))
+	s.waitFor("the agent to use only "+victim.Name, 3*time.Minute, func() (bool, error) {
 		all := map[string]string{}
-		_, err := s.witness.stores[0].ListPresence(t.Context(), namespace, nodes, func(k store.KeyedSession) error {
+		_, err := s.sessions.stores[0].ListPresence(t.Context(), rollcallNamespace, nodesPresence, func(k store.KeyedSession) error {
 			if strings.HasPrefix(k.Key.Client, node+":") && !k.Session.Offline {
 				all[k.Key.Client] = k.Session.Server
 			}
@@ -55,117 +55,118 @@ func besideItsServer(t *testing.T, s *scene) {
 			return false, err
 		}
 		for _, server := range all {
-			if server != namespace+"/"+victim.Name {
+			if server != rollcallNamespace+"/"+victim.Name {
 				return false, fmt.Errorf("its sessions are %v", all)
 			}
 		}
 		return len(all) == 2, fmt.Errorf("its sessions are %v", all)
 	})
-	s.must(s.closePort(t.Context(), "", 0)) // the agent needs a few seconds to connect to other servers
-	mend := s.takeAway(node, s.faults.PowerOff, s.faults.PowerOn)
-	s.lost(node)
-	mend()
-	s.line.say("after the node was back: nodes HEALTHY after %s", s.healthy(nodes))
+	s.must(s.blockPort(t.Context(), "", 0)) // the agent needs a few seconds to connect to other servers
+	repair := s.makeNodeUnreachable(node, s.faults.PowerOff, s.faults.PowerOn)
+	s.waitForNodeDeadOrIsolated(node)
+	repair()
+	s.result.addObservation("after the node was back: nodes HEALTHY after %s", s.waitUntilPresenceHealthy(nodesPresence))
 }
 
-// unplugged disconnects the network of a server's node.
-func unplugged(t *testing.T, s *scene) {
-	s.needFaults(t)
-	victim := s.victim(t)
-	s.dark(victim.Spec.NodeName, victim.Name, darkFor, s.faults.Unplug, s.faults.Plug)
+// testNodeUnplugged disconnects the network of a server's node.
+func testNodeUnplugged(t *testing.T, s *faultScenario) {
+	s.requireFaultInjector(t)
+	victim := s.victimServer(t)
+	s.runNodeOutage(victim.Spec.NodeName, victim.Name, nodeDownDuration, s.faults.Unplug, s.faults.Plug)
 }
 
-// splitOff blocks traffic between a server's node and the other nodes. The control plane still
-// reaches the node, so Kubernetes doesn't notice.
-func splitOff(t *testing.T, s *scene) {
-	s.needFaults(t)
-	victim := s.victim(t)
-	s.dark(victim.Spec.NodeName, victim.Name, splitFor, s.faults.Partition, func(ctx context.Context, _ string) error { return s.faults.HealPartitions(ctx) })
+// testNodePartitioned blocks traffic between a server's node and the other nodes. The control plane still
+// reaches the node, so KubernetesReactions doesn't notice.
+func testNodePartitioned(t *testing.T, s *faultScenario) {
+	s.requireFaultInjector(t)
+	victim := s.victimServer(t)
+	s.runNodeOutage(victim.Spec.NodeName, victim.Name, partitionDuration, s.faults.Partition, func(ctx context.Context, _ string) error { return s.faults.HealPartitions(ctx) })
 }
 
-// sayWhoLeads records whether a leader runs on the node. If it does, detection can take twice as long.
-func (s *scene) sayWhoLeads(node string) {
-	if led := s.ledFrom(s.t.Context(), node); led != "" {
-		s.line.say("%s leader was on the node", led)
+// noteLeadersOnNode records whether a leader runs on the node. If it does, detection can take twice as long.
+func (s *faultScenario) noteLeadersOnNode(node string) {
+	if led := s.describeLeadersOn(s.t.Context(), node); led != "" {
+		s.result.addObservation("%s leader was on the node", led)
 	}
 }
 
-// takeAway makes a node unreachable for the others. The node may become Dead from now on. The
+// makeNodeUnreachable makes a node unreachable for the others. The node may become Dead from now on. The
 // returned function makes the node reachable again.
-func (s *scene) takeAway(node string, away, back func(context.Context, string) error) (mend func()) {
+func (s *faultScenario) makeNodeUnreachable(node string, inject, undo func(context.Context, string) error) (repair func()) {
 	s.t.Helper()
-	s.away = node
-	s.begin()
-	return s.fault(func() {
-		s.must(away(s.t.Context(), node))
-		if took := time.Since(s.began); took > time.Second { // A split adds many firewall rules.
-			s.line.say("the fault was complete after %s", seconds(took))
+	s.allowedDeadNode = node
+	s.markFaultStarted()
+	return s.injectFault(func() {
+		s.must(inject(s.t.Context(), node))
+		if took := time.Since(s.faultStartedAt); took > time.Second { // A split adds many firewall rules.
+			s.result.addObservation("the fault was complete after %s", formatSeconds(took))
 		}
 	}, func() {
-		ctx, cancel := lasting(s.t)
+		ctx, cancel := cleanupContext(s.t)
 		defer cancel()
-		if err := back(ctx, node); err != nil {
+		if err := undo(ctx, node); err != nil {
 			s.t.Error(err)
 		}
 	})
 }
 
-// dark makes a server's node unreachable for the given time. Rollcall must detect this and move the
+// runNodeOutage makes a server's node unreachable for the given time. Rollcall must detect this and move the
 // server's clients.
-func (s *scene) dark(node, server string, length time.Duration, away, back func(context.Context, string) error) {
+func (s *faultScenario) runNodeOutage(node, server string, duration time.Duration, inject, undo func(context.Context, string) error) {
 	s.t.Helper()
-	s.sayWhoLeads(node)
-	mend := s.takeAway(node, away, back)
-	s.lost(node)
-	s.line.say("servers: DEAD 1 after %s", seconds(s.said(members, memberOf(servers, server), time.Minute, dead)))
-	s.movedAway(server, 90*time.Second)
-	s.lasts(length)
-	s.line.kubernetes("%s", s.unready(nodeReady, node))
-	mend()
-	s.line.say("after the node was back: nodes HEALTHY after %s", s.healthy(nodes))
+	s.noteLeadersOnNode(node)
+	repair := s.makeNodeUnreachable(node, inject, undo)
+	s.waitForNodeDeadOrIsolated(node)
+	s.result.addObservation("servers: DEAD 1 after %s", formatSeconds(s.waitForRow(kindMember, timelineMemberName(serversPresence, server), time.Minute, deadStateRow)))
+	s.waitForClientsMoved(server, 90*time.Second)
+	s.holdFaultFor(duration)
+	s.result.addKubernetesReaction("%s", s.describeNotReady(kindNode, node))
+	repair()
+	s.result.addObservation("after the node was back: nodes HEALTHY after %s", s.waitUntilPresenceHealthy(nodesPresence))
 }
 
-// lost waits until a node is Dead, or Isolated if its kubelet still reaches the control plane.
-func (s *scene) lost(node string) {
+// waitForNodeDeadOrIsolated waits until a node is Dead, or Isolated if its kubelet still reaches the control
+// plane.
+func (s *faultScenario) waitForNodeDeadOrIsolated(node string) {
 	s.t.Helper()
-	name, state := memberOf(nodes, node), ""
-	so := func(r row) bool {
+	name, state := timelineMemberName(nodesPresence, node), ""
+	match := func(r tableRow) bool {
 		if r["State"] == string(verdict.Dead) || r["State"] == string(verdict.Isolated) {
 			state = r["State"]
 		}
 		return state != ""
 	}
-	s.await(node+" to be Dead or Isolated", time.Minute, func() (bool, error) {
-		return !s.world.line.first(s.began, members, name, so).IsZero(), fmt.Errorf("its status is %v", s.world.line.says(members, name))
+	s.waitFor(node+" to be Dead or Isolated", time.Minute, func() (bool, error) {
+		return !s.testEnv.timeline.firstMatchAt(s.faultStartedAt, kindMember, name, match).IsZero(), fmt.Errorf("its status is %v", s.testEnv.timeline.currentRow(kindMember, name))
 	})
-	s.line.say("nodes: %s after %s", state, seconds(s.world.line.first(s.began, members, name, so).Sub(s.began)))
+	s.result.addObservation("nodes: %s after %s", state, formatSeconds(s.testEnv.timeline.firstMatchAt(s.faultStartedAt, kindMember, name, match).Sub(s.faultStartedAt)))
 }
 
-// lossy drops packets at a server's node. No node or server may become Dead, and no client offline.
+// testPacketLoss drops packets at a server's node. No node or server may become Dead, and no client offline.
 // But clients may leave a server that answers late, and return.
-func lossy(t *testing.T, s *scene) {
-	s.needFaults(t)
-	victim := s.victim(t)
+func testPacketLoss(t *testing.T, s *faultScenario) {
+	s.requireFaultInjector(t)
+	victim := s.victimServer(t)
 	node := victim.Spec.NodeName
-	s.begin()
-	heal := s.fault(func() { s.must(s.faults.SetPacketLoss(t.Context(), node, 30)) }, func() {
-		ctx, cancel := lasting(t)
+	s.markFaultStarted()
+	heal := s.injectFault(func() { s.must(s.faults.SetPacketLoss(t.Context(), node, 30)) }, func() {
+		ctx, cancel := cleanupContext(t)
 		defer cancel()
 		if err := s.faults.SetPacketLoss(ctx, node, 0); err != nil {
 			t.Error(err)
 		}
 	})
-	s.lasts(*lossFor)
-	s.never(nodes, "Dead")
-	s.never(servers, "Dead")
-	s.never(servers, "Overloaded")
-	s.noFailover()
-	s.saidOf(nodes, "Suspect", "Dead")
-	s.saidOfServers()
-	told, err := s.people.heard(t.Context(), sdkName, s.began)
+	s.holdFaultFor(*packetLossDuration)
+	s.expectColumnAlwaysZero(nodesPresence, "Dead")
+	s.expectColumnAlwaysZero(serversPresence, "Dead")
+	s.expectColumnAlwaysZero(serversPresence, "Overloaded")
+	s.expectNoFailover()
+	s.noteNonZeroColumns(nodesPresence, "Suspect", "Dead")
+	s.noteServerStates()
+	events, err := s.heartbeatClients.countSDKEvents(t.Context(), sdkPodName, s.faultStartedAt)
 	s.must(err)
-	s.line.say("clients of the SDK moved on their own %d times", told["Moved late"]+told["Moved broken"])
-	s.line.kubernetes("%s", s.unready(nodeReady, node))
-	s.line.Fault = fmt.Sprintf("30 %% of the packets to a node are lost, for %s", *lossFor)
+	s.result.addObservation("clients of the SDK moved on their own %d times", events["Moved late"]+events["Moved broken"])
+	s.result.addKubernetesReaction("%s", s.describeNotReady(kindNode, node))
+	s.result.Fault = fmt.Sprintf("30 %% of the packets to a node are lost, for %s", *packetLossDuration)
 	heal()
 }

@@ -24,21 +24,21 @@ const kubeletPort = 10250
 // serverPort is the port of the heartbeat servers.
 const serverPort = 8883
 
-// closePort blocks a port between all nodes. With port 0, it only removes the blocks of earlier calls.
+// blockPort blocks a port between all nodes. With port 0, it only removes the blocks of earlier calls.
 // A node loses its firewall rules when it restarts, so the tests call this before each fault.
-func (w *world) closePort(ctx context.Context, protocol string, port int) error {
-	return w.closePortFrom(ctx, protocol, port, "")
+func (env *testEnv) blockPort(ctx context.Context, protocol string, port int) error {
+	return env.blockPortFrom(ctx, protocol, port, "")
 }
 
-// closePortFrom blocks a port of all nodes for packets from one other node. If only is empty, the port is
+// blockPortFrom blocks a port of all nodes for packets from sourceNode. If sourceNode is empty, the port is
 // blocked for packets from all other nodes.
-func (w *world) closePortFrom(ctx context.Context, protocol string, port int, only string) error {
-	list, err := w.kube.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
+func (env *testEnv) blockPortFrom(ctx context.Context, protocol string, port int, sourceNode string) error {
+	list, err := env.kube.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return err
 	}
 	for i := range list.Items {
-		if err := fault.UnblockPorts(ctx, w.faults, list.Items[i].Name); err != nil || port == 0 {
+		if err := fault.UnblockPorts(ctx, env.faults, list.Items[i].Name); err != nil || port == 0 {
 			if err != nil {
 				return err
 			}
@@ -46,7 +46,7 @@ func (w *world) closePortFrom(ctx context.Context, protocol string, port int, on
 		}
 		var from []string
 		for j := range list.Items {
-			if i == j || only != "" && list.Items[j].Name != only {
+			if i == j || sourceNode != "" && list.Items[j].Name != sourceNode {
 				continue
 			}
 			from = append(from, list.Items[j].Spec.PodCIDR)
@@ -59,36 +59,36 @@ func (w *world) closePortFrom(ctx context.Context, protocol string, port int, on
 		if len(from) == 0 {
 			continue
 		}
-		if err := fault.BlockPort(ctx, w.faults, list.Items[i].Name, protocol, port, from...); err != nil {
+		if err := fault.BlockPort(ctx, env.faults, list.Items[i].Name, protocol, port, from...); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// agentStopped suspends an agent while no node can reach the kubelet of another one. The node itself
+// testAgentStopped suspends an agent while no node can reach the kubelet of another one. The node itself
 // is healthy. So it must not become Dead, and must not be tainted.
-func agentStopped(t *testing.T, s *scene) {
-	s.needFaults(t)
-	s.must(s.upgrade("controller.taintNodes=true", "--wait"))
-	s.must(s.onDead(t.Context(), v1alpha1.OnDeadTaint, 2*time.Second))
-	s.must(s.closePort(t.Context(), "tcp", kubeletPort))
+func testAgentStopped(t *testing.T, s *faultScenario) {
+	s.requireFaultInjector(t)
+	s.must(s.upgradeRelease("controller.taintNodes=true", "--wait"))
+	s.must(s.setOnDeadPolicy(t.Context(), v1alpha1.OnDeadTaint, 2*time.Second))
+	s.must(s.blockPort(t.Context(), "tcp", kubeletPort))
 	t.Cleanup(func() {
-		ctx, cancel := lasting(t)
+		ctx, cancel := cleanupContext(t)
 		defer cancel()
-		if err := s.closePort(ctx, "", 0); err != nil {
+		if err := s.blockPort(ctx, "", 0); err != nil {
 			t.Error(err)
 		}
-		if err := s.onDead(ctx, v1alpha1.OnDeadAdvise, v1alpha1.DefaultTaintAfter); err != nil {
+		if err := s.setOnDeadPolicy(ctx, v1alpha1.OnDeadAdvise, v1alpha1.DefaultTaintAfter); err != nil {
 			t.Error(err)
 		}
 	})
-	s.must(s.allReady(t.Context()))
-	node := s.victim(t).Spec.NodeName
-	s.begin()
-	resume := s.fault(func() {}, func() { s.signalAgent(t, node, "CONT", "") })
+	s.must(s.waitUntilAllReady(t.Context()))
+	node := s.victimServer(t).Spec.NodeName
+	s.markFaultStarted()
+	resume := s.injectFault(func() {}, func() { s.signalAgent(t, node, "CONT", "") })
 	stopped := ""
-	for tainted := false; time.Since(s.began) < agentFor && !tainted; {
+	for tainted := false; time.Since(s.faultStartedAt) < agentStopDuration && !tainted; {
 		// The kubelet restarts a suspended agent because its probes fail. Then suspend the new one.
 		stopped = s.signalAgent(t, node, "STOP", stopped)
 		var err error
@@ -97,29 +97,29 @@ func agentStopped(t *testing.T, s *scene) {
 		if tainted {
 			s.fail("%s was tainted", node)
 		}
-		s.must(pause(t.Context(), time.Second))
+		s.must(sleep(t.Context(), time.Second))
 	}
-	s.never(nodes, "Dead")
-	s.line.say("%s: %s, neither Dead nor tainted", node, s.world.line.says(members, memberOf(nodes, node))["State"])
+	s.expectColumnAlwaysZero(nodesPresence, "Dead")
+	s.result.addObservation("%s: %s, neither Dead nor tainted", node, s.testEnv.timeline.currentRow(kindMember, timelineMemberName(nodesPresence, node))["State"])
 	resume()
-	s.line.say("after the agent resumed: nodes HEALTHY after %s", s.healthy(nodes))
+	s.result.addObservation("after the agent resumed: nodes HEALTHY after %s", s.waitUntilPresenceHealthy(nodesPresence))
 }
 
-// udpBlocked blocks the agents' UDP port between all nodes. No node may become Dead, and the Presence
+// testGossipUDPBlocked blocks the agents' UDP port between all nodes. No node may become Dead, and the Presence
 // must say which port to open.
-func udpBlocked(t *testing.T, s *scene) {
-	s.needFaults(t)
-	s.begin()
-	mend := s.fault(func() { s.must(s.closePort(t.Context(), "udp", gossip.DefaultPort)) }, func() {
-		ctx, cancel := lasting(t)
+func testGossipUDPBlocked(t *testing.T, s *faultScenario) {
+	s.requireFaultInjector(t)
+	s.markFaultStarted()
+	repair := s.injectFault(func() { s.must(s.blockPort(t.Context(), "udp", gossip.DefaultPort)) }, func() {
+		ctx, cancel := cleanupContext(t)
 		defer cancel()
-		if err := s.closePort(ctx, "", 0); err != nil {
+		if err := s.blockPort(ctx, "", 0); err != nil {
 			t.Error(err)
 		}
 	})
-	s.await("the Presence to name the port", time.Minute, func() (bool, error) {
+	s.waitFor("the Presence to name the port", time.Minute, func() (bool, error) {
 		var p v1alpha1.Presence
-		if err := s.api.Get(t.Context(), client.ObjectKey{Namespace: namespace, Name: nodes}, &p); err != nil {
+		if err := s.api.Get(t.Context(), client.ObjectKey{Namespace: rollcallNamespace, Name: nodesPresence}, &p); err != nil {
 			return false, err
 		}
 		for _, m := range p.Status.NotAlive {
@@ -129,65 +129,64 @@ func udpBlocked(t *testing.T, s *scene) {
 		}
 		return false, fmt.Errorf("its status is %+v", p.Status.NotAlive)
 	})
-	s.line.say("the message named the port after %s", seconds(time.Since(s.began)))
-	s.never(nodes, "Dead")
-	mend()
-	s.line.say("after the port was open: nodes HEALTHY after %s", s.healthy(nodes))
+	s.result.addObservation("the message named the port after %s", formatSeconds(time.Since(s.faultStartedAt)))
+	s.expectColumnAlwaysZero(nodesPresence, "Dead")
+	repair()
+	s.result.addObservation("after the port was open: nodes HEALTHY after %s", s.waitUntilPresenceHealthy(nodesPresence))
 }
 
-// missing is a patch for the agents: an image that no node has and that is never pulled.
-const missing = `{"spec":{"template":{"spec":{"containers":[{"name":"agent","image":"missing:dev","imagePullPolicy":"Never"}]}}}}`
+// missingImagePatch is a patch for the agents: an image that no node has and that is never pulled.
+const missingImagePatch = `{"spec":{"template":{"spec":{"containers":[{"name":"agent","image":"missing:dev","imagePullPolicy":"Never"}]}}}}`
 
-// agentMissing updates the agents to an image that can't be pulled. The first node to be updated then
+// testAgentImageMissing updates the agents to an image that can't be pulled. The first node to be updated then
 // has no agent. The Presence must still count this node, and say why the agent is missing.
-func agentMissing(t *testing.T, s *scene) {
-	set := "daemonset/" + release + "-agent"
-	s.begin()
-	mend := s.fault(func() {
-		_, err := s.run(t.Context(), "", s.kubectl, "patch", set, "--namespace", namespace, "--patch", missing)
+func testAgentImageMissing(t *testing.T, s *faultScenario) {
+	set := "daemonset/" + releaseName + "-agent"
+	s.markFaultStarted()
+	repair := s.injectFault(func() {
+		_, err := s.runCommand(t.Context(), "", s.kubectl, "patch", set, "--namespace", rollcallNamespace, "--patch", missingImagePatch)
 		s.must(err)
 	}, func() {
-		ctx, cancel := lasting(t)
+		ctx, cancel := cleanupContext(t)
 		defer cancel()
-		if _, err := s.run(ctx, "", s.kubectl, "rollout", "undo", set, "--namespace", namespace); err != nil {
+		if _, err := s.runCommand(ctx, "", s.kubectl, "rollout", "undo", set, "--namespace", rollcallNamespace); err != nil {
 			t.Error(err)
 		}
 	})
-	s.await("the Presence to say why a node has no agent", 3*time.Minute, func() (bool, error) {
+	s.waitFor("the Presence to say why a node has no agent", 3*time.Minute, func() (bool, error) {
 		var p v1alpha1.Presence
-		if err := s.api.Get(t.Context(), client.ObjectKey{Namespace: namespace, Name: nodes}, &p); err != nil {
+		if err := s.api.Get(t.Context(), client.ObjectKey{Namespace: rollcallNamespace, Name: nodesPresence}, &p); err != nil {
 			return false, err
 		}
 		for _, m := range p.Status.NotAlive {
 			if m.State == string(verdict.AgentDown) && strings.Contains(m.Message, "ErrImageNeverPull") {
-				s.line.say("%s", m.Message)
-				return int(p.Status.Counts.Members) == len(s.nodes(t)), fmt.Errorf("it counts %d members", p.Status.Counts.Members)
+				s.result.addObservation("%s", m.Message)
+				return int(p.Status.Counts.Members) == len(s.schedulableNodes(t)), fmt.Errorf("it counts %d members", p.Status.Counts.Members)
 			}
 		}
 		return false, fmt.Errorf("its status is %+v", p.Status.NotAlive)
 	})
-	s.line.say("the message named the reason after %s", seconds(time.Since(s.began)))
-	mend()
-	s.line.say("after the update was undone: nodes HEALTHY after %s", s.healthy(nodes))
+	s.result.addObservation("the message named the reason after %s", formatSeconds(time.Since(s.faultStartedAt)))
+	repair()
+	s.result.addObservation("after the update was undone: nodes HEALTHY after %s", s.waitUntilPresenceHealthy(nodesPresence))
 }
 
-// agentFor is how long the agent is stopped.
-const agentFor = time.Minute
+const agentStopDuration = time.Minute
 
-// signalAgent sends a signal to the agent of a node, and returns the ID of the agent's container. If the
-// container's ID equals but, it doesn't send the signal again.
-func (s *scene) signalAgent(t *testing.T, node, signal, but string) string {
+// signalAgent sends a signal to the agent of a node, and returns the ID of the agent's container. It skips
+// the container with the ID skipID, which already has the signal.
+func (s *faultScenario) signalAgent(t *testing.T, node, signal, skipID string) string {
 	t.Helper()
-	ctx, cancel := lasting(t)
+	ctx, cancel := cleanupContext(t)
 	defer cancel()
-	agents, err := s.part(ctx, "agent")
+	agents, err := s.componentPods(ctx, "agent")
 	if err != nil {
 		t.Error(err)
-		return but
+		return skipID
 	}
 	for i := range agents {
-		id, err := containerOf(&agents[i])
-		if agents[i].Spec.NodeName != node || err != nil || id == but {
+		id, err := containerID(&agents[i])
+		if agents[i].Spec.NodeName != node || err != nil || id == skipID {
 			continue
 		}
 		if err := fault.Signal(ctx, s.faults, node, id, signal); err != nil {
@@ -196,5 +195,5 @@ func (s *scene) signalAgent(t *testing.T, node, signal, but string) string {
 		}
 		return id
 	}
-	return but
+	return skipID
 }

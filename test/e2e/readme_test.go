@@ -21,9 +21,9 @@ import (
 	"github.com/rollcall-dev/rollcall/test/e2e/service"
 )
 
-// blocks returns the code blocks of a page that are in the given language. If heading isn't empty, it
+// codeBlocks returns the code blocks of a page that are in the given language. If heading isn't empty, it
 // returns only those in the section with this heading.
-func blocks(t *testing.T, page, heading, language string) []string {
+func codeBlocks(t *testing.T, page, heading, language string) []string {
 	t.Helper()
 	text, err := os.ReadFile(page)
 	if err != nil {
@@ -44,10 +44,10 @@ func blocks(t *testing.T, page, heading, language string) []string {
 	return all
 }
 
-// presenceIn returns the first Presence on a page.
-func presenceIn(t *testing.T, page string) string {
+// firstPresenceManifest returns the first Presence on a page.
+func firstPresenceManifest(t *testing.T, page string) string {
 	t.Helper()
-	all := blocks(t, page, "", "yaml")
+	all := codeBlocks(t, page, "", "yaml")
 	i := slices.IndexFunc(all, func(block string) bool { return strings.Contains(block, "kind: Presence") })
 	if i < 0 {
 		t.Fatalf("%s has no Presence", page)
@@ -55,11 +55,11 @@ func presenceIn(t *testing.T, page string) string {
 	return all[i]
 }
 
-// protectAs creates the first Presence on a page. It only changes the name, the namespace and the selector.
-func (s *served) protectAs(t *testing.T, page string) {
+// createPresenceFromPage creates the first Presence on a page. It only changes the name, the namespace and the selector.
+func (s *testService) createPresenceFromPage(t *testing.T, page string) {
 	t.Helper()
 	var p unstructured.Unstructured
-	if err := yaml.Unmarshal([]byte(presenceIn(t, page)), &p); err != nil {
+	if err := yaml.Unmarshal([]byte(firstPresenceManifest(t, page)), &p); err != nil {
 		t.Fatal(err)
 	}
 	p.SetName(s.Name)
@@ -72,137 +72,137 @@ func (s *served) protectAs(t *testing.T, page string) {
 	}
 }
 
-// hangHandledWithin is how soon the clients of a hung pod must have answers again, with the default settings.
-const hangHandledWithin = 7 * time.Second
+// hangRecoveryLimit is how soon the clients of a hung pod must have answers again, with the default settings.
+const hangRecoveryLimit = 7 * time.Second
 
 // TestReadme protects a running Deployment of WebSocket servers with the exact commands of the README, and another
 // one with the Presence of docs/services.md. To test the webhook, add the flag -set endpointSlices.admission=Webhook.
 func TestReadme(t *testing.T) {
-	w := givenCluster(t)
-	needService(t)
-	w.needFaults(t)
-	w.small = true
-	t.Cleanup(func() { w.spawner.Close() })
-	if _, err := w.run(t.Context(), "", w.helm, "status", release, "--namespace", namespace); err == nil {
-		t.Fatalf("Rollcall is installed, but this test installs it. Run: helm uninstall %s -n %s", release, namespace)
+	env := requireCluster(t)
+	requireServiceImage(t)
+	env.requireFaultInjector(t)
+	env.isSmallProfile = true
+	t.Cleanup(func() { env.spawner.Close() })
+	if _, err := env.runCommand(t.Context(), "", env.helm, "status", releaseName, "--namespace", rollcallNamespace); err == nil {
+		t.Fatalf("Rollcall is installed, but this test installs it. Run: helm uninstall %s -n %s", releaseName, rollcallNamespace)
 	}
-	var both []*served
-	for _, space := range []string{"shop", "shop-guide"} {
-		w.space(t, space)
-		both = append(both, w.deploy(t, workload{Namespace: space, Name: "web", Speech: service.WebSocket, Probes: soonNotReady}))
+	var both []*testService
+	for _, ns := range []string{"shop", "shop-guide"} {
+		env.createNamespace(t, ns)
+		both = append(both, env.deployService(t, workload{Namespace: ns, Name: "web", Speech: service.WebSocket, Probes: fastReadinessProbe}))
 	}
 	t.Cleanup(func() {
-		if !*keep || !t.Failed() {
-			w.uninstall(t)
+		if !*keepOnFailure || !t.Failed() {
+			env.uninstallChart(t)
 		}
 	})
-	text := both[0].protectThenHang(t, "The README's two commands protect", func() { w.followReadme(t) })
-	publish(t, "readme", text, text)
+	text := both[0].protectThenHang(t, "The README's two commands protect", func() { env.runReadmeCommands(t) })
+	publishResults(t, "readme", text, text)
 	t.Run("guide", func(t *testing.T) {
-		t.Log(both[1].protectThenHang(t, "The guide's Presence protects", func() { both[1].protectAs(t, filepath.Join(w.root, "docs", "services.md")) }))
+		t.Log(both[1].protectThenHang(t, "The guide's Presence protects", func() { both[1].createPresenceFromPage(t, filepath.Join(env.repoRoot, "docs", "services.md")) }))
 	})
 }
 
-// followReadme runs the commands of the README. It adds the values of the flags -image and -set to helm's.
-func (w *world) followReadme(t *testing.T) {
+// runReadmeCommands runs the commands of the README. It adds the values of the flags -image and -set to helm's.
+func (env *testEnv) runReadmeCommands(t *testing.T) {
 	t.Helper()
-	page, here := filepath.Join(w.root, "README.md"), t.TempDir()
-	if err := os.Symlink(filepath.Join(w.root, "charts"), filepath.Join(here, "charts")); err != nil {
+	page, workDir := filepath.Join(env.repoRoot, "README.md"), t.TempDir()
+	if err := os.Symlink(filepath.Join(env.repoRoot, "charts"), filepath.Join(workDir, "charts")); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join(here, "web.yaml"), []byte(presenceIn(t, page)), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(workDir, "web.yaml"), []byte(firstPresenceManifest(t, page)), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	var commands []string
 	for _, heading := range []string{"Install", "Protect a Service"} {
-		for _, block := range blocks(t, page, heading, "sh") {
+		for _, block := range codeBlocks(t, page, heading, "sh") {
 			commands = append(commands, strings.Split(strings.ReplaceAll(block, "\\\n", ""), "\n")...)
 		}
 	}
 	if len(commands) != 2 || !strings.HasPrefix(commands[0], "helm install ") {
 		t.Fatalf("the README has the commands %q, want helm install and one more", commands)
 	}
-	for _, word := range flagValues(t) {
-		commands[0] += " " + quoted(word)
+	for _, word := range helmArgsFromFlags(t) {
+		commands[0] += " " + shellQuote(word)
 	}
 	for _, command := range commands {
-		said, err := w.run(t.Context(), "", "/bin/sh", "-ec", `cd "$1" && `+command, "sh", here)
+		out, err := env.runCommand(t.Context(), "", "/bin/sh", "-ec", `cd "$1" && `+command, "sh", workDir)
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Logf("$ %s\n%s", command, said)
+		t.Logf("$ %s\n%s", command, out)
 	}
 }
 
 // protectThenHang calls protect while clients use the service. No pod may restart or change, and no connection may end.
 // Then a pod hangs, and its clients must get answers from other pods. It returns the results as a text that begins
 // with subject.
-func (s *served) protectThenHang(t *testing.T, subject string, protect func()) string {
+func (s *testService) protectThenHang(t *testing.T, subject string, protect func()) string {
 	t.Helper()
-	s.await(t)
-	s.fresh(t, serviceClients, 0, s)
-	before, err := s.podsOf(t.Context())
+	s.waitForPodsReady(t)
+	s.replaceClients(t, serviceClients, 0, s)
+	before, err := s.listPods(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer s.keepAfterFailure(t, s.Namespace)
-	fewest, began := s.watchEndpoints(t), time.Now()
+	defer s.saveArtifactsOnFailure(t, s.Namespace)
+	minEndpoints, began := s.watchMinReadyEndpoints(t), time.Now()
 	protect()
-	s.protected(t)
+	s.waitUntilProtected(t)
 	took := time.Since(began)
-	s.calm(t, serviceClients, plainCalm)
-	s.closedOnly(t)
+	s.waitUntilClientsStable(t, serviceClients, baselineStableDuration)
+	s.expectClosedOnlyTo(t)
 
-	victim, on := s.choose(t)
-	s.signal(t, victim, "STOP")
-	defer s.signal(t, victim, "CONT")
-	answered := s.answered(t, victim, on, time.Now())
-	if answered > hangHandledWithin {
-		t.Errorf("the clients of the hung pod had answers again after %s, want at most %s", seconds(answered), hangHandledWithin)
+	victim, clientIDs := s.chooseVictim(t)
+	s.signalPod(t, victim, "STOP")
+	defer s.signalPod(t, victim, "CONT")
+	answered := s.waitForClientRecovery(t, victim, clientIDs, time.Now())
+	if answered > hangRecoveryLimit {
+		t.Errorf("the clients of the hung pod had answers again after %s, want at most %s", formatSeconds(answered), hangRecoveryLimit)
 	}
-	shown, err := s.run(t.Context(), "", s.kubectl, "get", "presences,failovers", "-A")
+	shown, err := s.runCommand(t.Context(), "", s.kubectl, "get", "presences,failovers", "-A")
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Logf("$ kubectl get presences,failovers -A\n%s", shown)
-	s.closedOnly(t, victim.Name, "") // A client may reconnect to the victim before kube-proxy knows, and gets no answer there.
-	s.unchanged(t, before)
-	few := fewest()
-	if few < len(before)-1 {
-		t.Errorf("the Service had only %d endpoints at some moment, want at least %d", few, len(before)-1)
+	s.expectClosedOnlyTo(t, victim.Name, "") // A client may reconnect to the victim before kube-proxy knows, and gets no answer there.
+	s.expectPodsUnchanged(t, before)
+	lowest := minEndpoints()
+	if lowest < len(before)-1 {
+		t.Errorf("the Service had only %d endpoints at some moment, want at least %d", lowest, len(before)-1)
 	}
-	if err := s.delete(t.Context(), s.crowd()); err != nil {
+	if err := s.deletePods(t.Context(), s.clientsPodName()); err != nil {
 		t.Error(err)
 	}
 	return fmt.Sprintf("%s a running Deployment of WebSocket servers within %s, without a restart. Then a pod hung, and its %d clients had answers from other pods after %s. "+
-		"The Service always had at least %d endpoints.\n", subject, seconds(took), len(on), seconds(answered), few)
+		"The Service always had at least %d endpoints.\n", subject, formatSeconds(took), len(clientIDs), formatSeconds(answered), lowest)
 }
 
-// closedOnly checks that no connections have ended, except to the given pods.
-func (s *served) closedOnly(t *testing.T, pods ...string) {
+// expectClosedOnlyTo checks that no connections have ended, except to the given pods.
+func (s *testService) expectClosedOnlyTo(t *testing.T, pods ...string) {
 	t.Helper()
-	all, err := s.ask(t.Context(), s.crowd())
+	all, err := s.fetchClientRecords(t.Context(), s.clientsPodName())
 	if err != nil {
 		t.Fatal(err)
 	}
-	for pod, n := range closings(all) {
+	for pod, n := range brokenConnectionsByPod(all) {
 		if !slices.Contains(pods, pod) {
 			t.Errorf("%d connections to the healthy pod %q were closed", n, pod)
 		}
 	}
 }
 
-// unchanged checks that no pod was replaced or restarted, and that none has got a label or a readiness gate.
-func (s *served) unchanged(t *testing.T, before []corev1.Pod) {
+// expectPodsUnchanged checks that no pod was replaced or restarted, and that none has got a label or a readiness gate.
+func (s *testService) expectPodsUnchanged(t *testing.T, before []corev1.Pod) {
 	t.Helper()
 	describe := func(pods []corev1.Pod) (lines []string) {
 		for i := range pods {
 			p := &pods[i]
-			lines = append(lines, fmt.Sprintf("%s (%s): %d restarts, labels %v, gates %v", p.Name, p.UID, restarts(p), p.Labels, p.Spec.ReadinessGates))
+			lines = append(lines, fmt.Sprintf("%s (%s): %d restarts, labels %v, gates %v", p.Name, p.UID, restartCount(p), p.Labels, p.Spec.ReadinessGates))
 		}
 		return lines
 	}
-	now, err := s.podsOf(t.Context())
+	now, err := s.listPods(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -211,14 +211,14 @@ func (s *served) unchanged(t *testing.T, before []corev1.Pod) {
 	}
 }
 
-// protected waits until Rollcall would move the clients of a pod that hangs.
-func (s *served) protected(t *testing.T) {
+// waitUntilProtected waits until Rollcall would move the clients of a pod that hangs.
+func (s *testService) waitUntilProtected(t *testing.T) {
 	t.Helper()
-	if err := poll(t.Context(), "Rollcall to protect "+s.Name, readyWithin, func() (bool, error) {
-		if err := s.takesClients(t.Context()); err != nil {
+	if err := poll(t.Context(), "Rollcall to protect "+s.Name, readyTimeout, func() (bool, error) {
+		if err := s.checkPodsInService(t.Context()); err != nil {
 			return false, err
 		}
-		p, err := s.presence(t.Context())
+		p, err := s.getPresence(t.Context())
 		if err != nil {
 			return false, err
 		}
@@ -229,9 +229,9 @@ func (s *served) protected(t *testing.T) {
 	}
 }
 
-// answered waits until Rollcall moves the clients of a pod that hangs, and most of them have answers again.
-// It returns how long after the fault that was. on has the IDs of the clients.
-func (s *served) answered(t *testing.T, victim *corev1.Pod, on []int, hung time.Time) (took time.Duration) {
+// waitForClientRecovery waits until Rollcall moves the given clients of a hung pod, and most of them have
+// answers again. It returns how long after the fault that was.
+func (s *testService) waitForClientRecovery(t *testing.T, victim *corev1.Pod, clientIDs []int, hungAt time.Time) (took time.Duration) {
 	t.Helper()
 	moving := false
 	if err := poll(t.Context(), "the clients of "+victim.Name+" to have answers again", time.Minute, func() (bool, error) {
@@ -241,12 +241,12 @@ func (s *served) answered(t *testing.T, victim *corev1.Pod, on []int, hung time.
 			moving = slices.ContainsFunc(list.Items, func(f v1alpha1.Failover) bool { return f.Spec.Server == victim.Name })
 			return false, err
 		}
-		all, err := s.ask(t.Context(), s.crowd())
+		all, err := s.fetchClientRecords(t.Context(), s.clientsPodName())
 		if err != nil {
 			return false, err
 		}
 		var ok bool
-		took, ok = service.TimeToRecover(of(all, on), victim.Name, answeredShare, hung, time.Now())
+		took, ok = service.TimeToRecover(clientsWithIDs(all, clientIDs), victim.Name, requiredRecoveredShare, hungAt, time.Now())
 		return ok, nil
 	}); err != nil {
 		t.Fatal(err)

@@ -14,14 +14,14 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// allReady waits until everything is healthy: all nodes and pods are ready, all members of the
+// waitUntilAllReady waits until everything is healthy: all nodes and pods are ready, all members of the
 // Presences are Alive, failover isn't stopped, no Failover is in progress, and all clients are online.
-func (w *world) allReady(ctx context.Context) error {
-	return poll(ctx, "everything to be Ready", readyWithin, func() (bool, error) {
-		asking, cancel := context.WithTimeout(ctx, 10*time.Second)
+func (env *testEnv) waitUntilAllReady(ctx context.Context) error {
+	return poll(ctx, "everything to be Ready", readyTimeout, func() (bool, error) {
+		checkCtx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
-		for _, check := range []func(context.Context) error{w.nodesReady, w.podsReady, w.presencesReady, w.failoversOver, w.peopleHere, w.balanced} {
-			if err := check(asking); err != nil {
+		for _, check := range []func(context.Context) error{env.checkNodesReady, env.checkPodsReady, env.checkPresencesReady, env.checkFailoversCompleted, env.checkClientsOnline, env.checkClientsBalanced} {
+			if err := check(checkCtx); err != nil {
 				return false, err
 			}
 		}
@@ -29,8 +29,8 @@ func (w *world) allReady(ctx context.Context) error {
 	})
 }
 
-func (w *world) nodesReady(ctx context.Context) error {
-	list, err := w.kube.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
+func (env *testEnv) checkNodesReady(ctx context.Context) error {
+	list, err := env.kube.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return err
 	}
@@ -44,13 +44,13 @@ func (w *world) nodesReady(ctx context.Context) error {
 	return nil
 }
 
-func (w *world) podsReady(ctx context.Context) error {
+func (env *testEnv) checkPodsReady(ctx context.Context) error {
 	counts := map[string]int{"controller": 2, "server": 3, "etcd": 3, "agent": 0}
-	if w.small {
+	if env.isSmallProfile {
 		counts = map[string]int{"server": 3, "agent": 0}
 	}
 	for component, count := range counts {
-		pods, err := w.part(ctx, component)
+		pods, err := env.componentPods(ctx, component)
 		if err != nil {
 			return err
 		}
@@ -58,7 +58,7 @@ func (w *world) podsReady(ctx context.Context) error {
 			return fmt.Errorf("there are %d pods of %s", len(pods), component)
 		}
 		for i := range pods {
-			if !ready(&pods[i]) {
+			if !isPodReady(&pods[i]) {
 				return fmt.Errorf("pod %s is not ready", pods[i].Name)
 			}
 			if component == "server" && pods[i].Labels[v1alpha1.AcceptingLabel] != "true" {
@@ -69,12 +69,14 @@ func (w *world) podsReady(ctx context.Context) error {
 	return nil
 }
 
-func (w *world) presencesReady(ctx context.Context) error { return w.presencesReadyIn(ctx, "") }
+func (env *testEnv) checkPresencesReady(ctx context.Context) error {
+	return env.checkPresencesReadyIn(ctx, "")
+}
 
-// presencesReadyIn checks the Presences of a namespace, or of all namespaces if it is empty.
-func (w *world) presencesReadyIn(ctx context.Context, namespace string) error {
+// checkPresencesReadyIn checks the Presences of a namespace, or of all namespaces if it is empty.
+func (env *testEnv) checkPresencesReadyIn(ctx context.Context, namespace string) error {
 	var list v1alpha1.PresenceList
-	if err := w.api.List(ctx, &list, client.InNamespace(namespace)); err != nil {
+	if err := env.api.List(ctx, &list, client.InNamespace(namespace)); err != nil {
 		return err
 	}
 	seen := 0
@@ -102,9 +104,9 @@ func (w *world) presencesReadyIn(ctx context.Context, namespace string) error {
 	return nil
 }
 
-func (w *world) failoversOver(ctx context.Context) error {
+func (env *testEnv) checkFailoversCompleted(ctx context.Context) error {
 	var list v1alpha1.FailoverList
-	if err := w.api.List(ctx, &list, client.InNamespace(namespace)); err != nil {
+	if err := env.api.List(ctx, &list, client.InNamespace(rollcallNamespace)); err != nil {
 		return err
 	}
 	for i := range list.Items {
@@ -115,33 +117,33 @@ func (w *world) failoversOver(ctx context.Context) error {
 	return nil
 }
 
-func (w *world) peopleHere(context.Context) error {
-	if w.witness == nil {
+func (env *testEnv) checkClientsOnline(context.Context) error {
+	if env.sessions == nil {
 		return nil // The clients haven't started yet.
 	}
-	if n := w.witness.on(""); n != w.people.count {
-		return fmt.Errorf("%d of %d clients are online in etcd", n, w.people.count)
+	if n := env.sessions.onlineCount(""); n != env.heartbeatClients.wantOnline {
+		return fmt.Errorf("%d of %d clients are online in etcd", n, env.heartbeatClients.wantOnline)
 	}
 	return nil
 }
 
-// balanced checks that every server has its share of the clients. A server that failed gets its share
+// checkClientsBalanced checks that every server has its share of the clients. A server that failed gets its share
 // back a while after it has recovered.
-func (w *world) balanced(ctx context.Context) error {
-	if w.witness == nil {
+func (env *testEnv) checkClientsBalanced(ctx context.Context) error {
+	if env.sessions == nil {
 		return nil
 	}
-	pods, err := w.part(ctx, "server")
+	pods, err := env.componentPods(ctx, "server")
 	if err != nil {
 		return err
 	}
-	mean := float64(w.people.count) / float64(len(pods))
+	mean := float64(env.heartbeatClients.wantOnline) / float64(len(pods))
 	least := mean / 2
-	if w.people.strays {
+	if env.heartbeatClients.ignoreRedirects {
 		least = mean / 5 // About a third of the clients return.
 	}
 	for i := range pods {
-		if n := w.witness.on(pods[i].Name); float64(n) < least || float64(n) > 1.5*mean {
+		if n := env.sessions.onlineCount(pods[i].Name); float64(n) < least || float64(n) > 1.5*mean {
 			return fmt.Errorf("server %s has %d clients, but the average is %.0f", pods[i].Name, n, mean)
 		}
 	}

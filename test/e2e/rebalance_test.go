@@ -13,38 +13,39 @@ import (
 )
 
 const (
-	// listeners is the number of clients. Each keeps a WebSocket open, and asks now and then.
-	listeners, listenersAsk = 2000, 20 * time.Second
-	// evenWithin limits the time until no pod has more than evenShare times the mean.
-	evenWithin, evenShare = 5 * time.Minute, 1.1
-	// reconnectWithin limits how long a client has no connection.
-	reconnectWithin = 2 * time.Second
+	// rebalanceClients is the number of clients. Each keeps a WebSocket open, and sends a request every
+	// rebalanceRequestInterval.
+	rebalanceClients, rebalanceRequestInterval = 2000, 20 * time.Second
+	// rebalanceTimeout limits the time until no pod has more than maxLoadToMeanRatio times the mean.
+	rebalanceTimeout, maxLoadToMeanRatio = 5 * time.Minute, 1.1
+	// reconnectLimit limits how long a client has no connection.
+	reconnectLimit = 2 * time.Second
 )
 
 // TestRebalance tests that Rollcall spreads long-lived connections evenly after the pods of a Service have
 // changed. No client may be disconnected twice.
 func TestRebalance(t *testing.T) {
-	w := givenCluster(t)
-	needService(t)
-	w.small = true
-	w.installWith(t, "--set", "profile=small")
+	env := requireCluster(t)
+	requireServiceImage(t)
+	env.isSmallProfile = true
+	env.installChart(t, "--set", "profile=small")
 	text := "| change | no pod has more than 1.1 × the mean after | connections closed | of one client, at most | longest time without a connection |\n|---|---|---|---|---|\n"
 	t.Run("scale", func(t *testing.T) {
-		text += "| a fourth pod starts" + w.rebalanced(t, "shop-scale", "scale", "--replicas=4")
+		text += "| a fourth pod starts" + env.measureRebalance(t, "shop-scale", "scale", "--replicas=4")
 	})
 	t.Run("restart", func(t *testing.T) {
-		text += "| rolling restart" + w.rebalanced(t, "shop-restart", "rollout", "restart")
+		text += "| rolling restart" + env.measureRebalance(t, "shop-restart", "rollout", "restart")
 	})
-	publish(t, "rebalance", text, text)
+	publishResults(t, "rebalance", text, text)
 }
 
-// rebalanced changes the Deployment of a new service with a command of kubectl, and waits until the
+// measureRebalance changes the Deployment of a new service with a command of kubectl, and waits until the
 // connections are spread evenly. It returns the results as cells of a table.
-func (w *world) rebalanced(t *testing.T, namespace string, change ...string) string {
+func (env *testEnv) measureRebalance(t *testing.T, namespace string, change ...string) string {
 	const name = "chat"
-	w.space(t, namespace)
-	s := w.deploy(t, workload{Namespace: namespace, Name: name, Speech: service.WebSocket, Probes: soonNotReady, Every: listenersAsk})
-	if err := w.apply(t.Context(), fmt.Sprintf(`
+	env.createNamespace(t, namespace)
+	s := env.deployService(t, workload{Namespace: namespace, Name: name, Speech: service.WebSocket, Probes: fastReadinessProbe, Every: rebalanceRequestInterval})
+	if err := env.applyManifest(t.Context(), fmt.Sprintf(`
 apiVersion: rollcall.dev/v1alpha1
 kind: Presence
 metadata: {name: %s, namespace: %s}
@@ -57,95 +58,95 @@ spec:
 `, name, namespace, name)); err != nil {
 		t.Fatal(err)
 	}
-	w.fresh(t, listeners, 0, s)
-	s.counted(t)
+	env.replaceClients(t, rebalanceClients, 0, s)
+	s.waitUntilConnectionsCounted(t)
 
 	for _, args := range [][]string{append(change, "deployment/"+name), {"rollout", "status", "deployment/" + name, "--timeout=3m"}} {
-		if _, err := w.run(t.Context(), "", w.kubectl, append(args, "--namespace", namespace)...); err != nil {
+		if _, err := env.runCommand(t.Context(), "", env.kubectl, append(args, "--namespace", namespace)...); err != nil {
 			t.Fatal(err)
 		}
 	}
 	began := time.Now()
-	s.calm(t, listeners, 5*time.Second) // the last old pod may still end
-	settled, before := time.Now(), s.disconnected(t)
-	even := time.Duration(0)
-	if err := poll(t.Context(), "the connections to be even", evenWithin, func() (bool, error) {
-		most, mean, err := s.busiest(t)
-		even = time.Since(began)
-		return err == nil && float64(most) <= evenShare*mean, errors.Join(err, fmt.Errorf("a pod has %d connections, and the mean is %.0f", most, mean))
+	s.waitUntilClientsStable(t, rebalanceClients, 5*time.Second) // the last old pod may still end
+	settled, before := time.Now(), s.disconnectsPerClient(t)
+	balancedAfter := time.Duration(0)
+	if err := poll(t.Context(), "the connections to be even", rebalanceTimeout, func() (bool, error) {
+		most, mean, err := s.maxAndMeanClients(t)
+		balancedAfter = time.Since(began)
+		return err == nil && float64(most) <= maxLoadToMeanRatio*mean, errors.Join(err, fmt.Errorf("a pod has %d connections, and the mean is %.0f", most, mean))
 	}); err != nil {
 		t.Error(err)
 	}
 	if err := poll(t.Context(), "the Failovers to end", 2*time.Minute, func() (bool, error) {
-		return s.failoversOver(t.Context()) == nil, s.failoversOver(t.Context())
+		return s.checkFailoversCompleted(t.Context()) == nil, s.checkFailoversCompleted(t.Context())
 	}); err != nil {
 		t.Error(err)
 	}
-	s.calm(t, listeners, 0)
-	if most, mean, err := s.busiest(t); err != nil || float64(most) > evenShare*mean {
+	s.waitUntilClientsStable(t, rebalanceClients, 0)
+	if most, mean, err := s.maxAndMeanClients(t); err != nil || float64(most) > maxLoadToMeanRatio*mean {
 		t.Errorf("at the end, a pod has %d connections, and the mean is %.0f: %v", most, mean, err)
 	}
 	closed, most, longest := 0, 0, time.Duration(0)
-	all, err := s.ask(t.Context(), s.crowd())
+	all, err := s.fetchClientRecords(t.Context(), s.clientsPodName())
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i, n := range s.disconnected(t) {
+	for i, n := range s.disconnectsPerClient(t) {
 		closed += n - before[i]
 		most = max(most, n-before[i])
 		longest = max(longest, all[i].LongestOutage(settled, time.Now()))
 	}
-	if closed == 0 || most > 1 || longest > reconnectWithin {
+	if closed == 0 || most > 1 || longest > reconnectLimit {
 		t.Errorf("%d connections were closed, up to %d of one client, and a client had none for %s", closed, most, longest)
 	}
-	return fmt.Sprintf(" | %s | %d | %d | %s |\n", seconds(even), closed, most, seconds(longest))
+	return fmt.Sprintf(" | %s | %d | %d | %s |\n", formatSeconds(balancedAfter), closed, most, formatSeconds(longest))
 }
 
-// counted waits until Rollcall has counted the connections, and finds them even.
-func (s *served) counted(t *testing.T) {
+// waitUntilConnectionsCounted waits until Rollcall has counted the connections, and finds them even.
+func (s *testService) waitUntilConnectionsCounted(t *testing.T) {
 	t.Helper()
 	if err := poll(t.Context(), "Rollcall to count the connections", 2*time.Minute, func() (bool, error) {
-		p, err := s.presence(t.Context())
+		p, err := s.getPresence(t.Context())
 		if err != nil {
 			return false, err
 		}
 		n := p.Status.Counts.Connections
-		return n != nil && *n >= listeners && meta.IsStatusConditionTrue(p.Status.Conditions, v1alpha1.ConditionBalanced), fmt.Errorf("the status is %+v", p.Status)
+		return n != nil && *n >= rebalanceClients && meta.IsStatusConditionTrue(p.Status.Conditions, v1alpha1.ConditionBalanced), fmt.Errorf("the status is %+v", p.Status)
 	}); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// busiest returns the highest number of clients on one pod, and the mean.
-func (s *served) busiest(t *testing.T) (most int, mean float64, err error) {
-	pods, err := s.podsOf(t.Context())
+// maxAndMeanClients returns the highest number of clients on one pod, and the mean.
+func (s *testService) maxAndMeanClients(t *testing.T) (most int, mean float64, err error) {
+	pods, err := s.listPods(t.Context())
 	if err != nil {
 		return 0, 0, err
 	}
-	all, err := s.ask(t.Context(), s.crowd())
+	all, err := s.fetchClientRecords(t.Context(), s.clientsPodName())
 	if err != nil {
 		return 0, 0, err
 	}
-	on := map[string]int{}
+	clientsByPod := map[string]int{}
 	for i := range all {
-		on[all[i].Pod]++
-		most = max(most, on[all[i].Pod])
+		clientsByPod[all[i].Pod]++
+		most = max(most, clientsByPod[all[i].Pod])
 	}
 	return most, float64(len(all)) / float64(len(pods)), nil
 }
 
-// disconnected returns how often each client has lost its connection.
-func (s *served) disconnected(t *testing.T) []int {
+// disconnectsPerClient returns how often each client has lost its connection.
+func (s *testService) disconnectsPerClient(t *testing.T) []int {
 	t.Helper()
-	all, err := s.ask(t.Context(), s.crowd())
+	all, err := s.fetchClientRecords(t.Context(), s.clientsPodName())
 	if err != nil {
 		t.Fatal(err)
 	}
-	often := make([]int, len(all))
+	counts := make([]int, len(all))
 	for i := range all {
 		for _, n := range all[i].BrokenConnsByPod {
-			often[i] += n
+			counts[i] += n
 		}
 	}
-	return often
+	return counts
 }

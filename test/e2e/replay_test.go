@@ -14,12 +14,12 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core"
 )
 
-// replays downloads the leading controller's recording of the fault, and replays it on this machine. The
+// expectReplayMatches downloads the leading controller's recording of the fault, and replays it on this machine. The
 // replay must make the same decisions. If it doesn't, the test keeps the recording with its results.
-func (s *scene) replays() {
+func (s *faultScenario) expectReplayMatches() {
 	s.t.Helper()
-	name := filepath.Join(*output, strings.ReplaceAll(s.name, " ", "-")+".jsonl")
-	decisions, err := s.replay(name)
+	name := filepath.Join(*outputDir, strings.ReplaceAll(s.name, " ", "-")+".jsonl")
+	decisions, err := s.recordAndReplay(name)
 	if err != nil || decisions == 0 {
 		s.fail("the recording %s leads to other decisions, after %d that were the same: %v", name, decisions, err)
 		return
@@ -30,17 +30,17 @@ func (s *scene) replays() {
 	}
 }
 
-func (s *scene) replay(name string) (decisions int, err error) {
+func (s *faultScenario) recordAndReplay(name string) (decisions int, err error) {
 	file, err := os.Create(name)
 	if err != nil {
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, file.Close()) }()
-	var said bytes.Buffer
-	record := exec.CommandContext(s.t.Context(), filepath.Join(s.root, "bin", "kubectl-presence"), "record", "--since", time.Since(s.began).String())
-	record.Stdout, record.Stderr = file, &said
+	var stderr bytes.Buffer
+	record := exec.CommandContext(s.t.Context(), filepath.Join(s.repoRoot, "bin", "kubectl-presence"), "record", "--since", time.Since(s.faultStartedAt).String())
+	record.Stdout, record.Stderr = file, &stderr
 	if err := record.Run(); err != nil {
-		return 0, fmt.Errorf("kubectl presence record: %w: %s", err, said.String())
+		return 0, fmt.Errorf("kubectl presence record: %w: %s", err, stderr.String())
 	}
 	if _, err := file.Seek(0, 0); err != nil {
 		return 0, err

@@ -11,88 +11,89 @@ import (
 	"github.com/rollcall-dev/rollcall/hack/docs/section"
 )
 
-// line is a line of the table of faults.
-type line struct {
+// faultResult is a row of the table of faults.
+type faultResult struct {
 	Fault string
-	// Said is what `kubectl get presence` showed, and when.
-	Said []string
+	// Observations are what `kubectl get presence` showed, and when.
+	Observations []string
 	// Failovers are the results of the Failovers.
 	Failovers []string
-	// Offline is the number of clients that were marked offline although they were running.
-	Offline int
-	// Again is how long it took until everything was Ready after the fault was repaired.
-	Again string
-	// Kubernetes is what Kubernetes itself noticed, and when.
-	Kubernetes []string
-	// Failed says why the test failed. It is empty if the test passed.
-	Failed string
+	// WronglyOffline is the number of clients that were marked offline although they were running.
+	WronglyOffline int
+	// ReadyAgainAfter is how long it took until everything was Ready after the fault was repaired.
+	ReadyAgainAfter string
+	// KubernetesReactions are what KubernetesReactions itself noticed, and when.
+	KubernetesReactions []string
+	// FailureMessage is why the test failed. It is empty if the test passed.
+	FailureMessage string
 }
 
-func (l *line) say(format string, args ...any) { l.Said = append(l.Said, fmt.Sprintf(format, args...)) }
-
-func (l *line) kubernetes(format string, args ...any) {
-	l.Kubernetes = append(l.Kubernetes, fmt.Sprintf(format, args...))
+func (l *faultResult) addObservation(format string, args ...any) {
+	l.Observations = append(l.Observations, fmt.Sprintf(format, args...))
 }
 
-func (l line) cells() []string {
+func (l *faultResult) addKubernetesReaction(format string, args ...any) {
+	l.KubernetesReactions = append(l.KubernetesReactions, fmt.Sprintf(format, args...))
+}
+
+func (l faultResult) cells() []string {
 	return []string{
-		l.Fault, strings.Join(l.Said, "; "), strings.Join(l.Failovers, "; "), fmt.Sprint(l.Offline), strings.TrimSpace(l.Again + " " + l.Failed), strings.Join(l.Kubernetes, "; "),
+		l.Fault, strings.Join(l.Observations, "; "), strings.Join(l.Failovers, "; "), fmt.Sprint(l.WronglyOffline), strings.TrimSpace(l.ReadyAgainAfter + " " + l.FailureMessage), strings.Join(l.KubernetesReactions, "; "),
 	}
 }
 
-func (l line) text() string { return strings.Join(l.cells(), " | ") }
+func (l faultResult) text() string { return strings.Join(l.cells(), " | ") }
 
-// page is the page in the documentation that has the results.
-const page = "../../docs/contributing/benchmarks.md"
+// benchmarksPage is the page in the documentation that has the results.
+const benchmarksPage = "../../docs/contributing/benchmarks.md"
 
-// report is the table of all faults.
-type report struct{ lines []line }
+// faultReport is the table of all faults.
+type faultReport struct{ results []faultResult }
 
-// write publishes the table of all faults. The documentation only gets the faults that Rollcall had to
-// detect.
-func (r *report) write(t *testing.T) {
+// publish writes the table of all faults. The documentation only gets the faults that Rollcall had to detect.
+func (r *faultReport) publish(t *testing.T) {
 	t.Helper()
-	if len(r.lines) == 0 {
+	if len(r.results) == 0 {
 		return
 	}
 	all := [][]string{{"fault", "what `kubectl get presence` said, and when", "Failovers", "wrongly Offline", "all Ready again, after it was mended", "plain Kubernetes meanwhile"}}
-	for _, l := range r.lines {
+	for _, l := range r.results {
 		all = append(all, l.cells())
 	}
-	publish(t, "faults", table(all), r.brief())
+	publishResults(t, "faults", markdownTable(all), r.docsTable())
 }
 
 var (
-	detected  = regexp.MustCompile(`(?:OVERLOADED 1|DEAD 1|Dead) after ([0-9.]+ s)`)
-	elsewhere = regexp.MustCompile(`(?:all clients moved|all clients online again) after ([0-9.]+ s)`)
+	detectedAfterPattern = regexp.MustCompile(`(?:OVERLOADED 1|DEAD 1|Dead) after ([0-9.]+ s)`)
+	clientsMovedPattern  = regexp.MustCompile(`(?:all clients moved|all clients online again) after ([0-9.]+ s)`)
 )
 
-func (r *report) brief() string {
+func (r *faultReport) docsTable() string {
 	rows := [][]string{{"fault", "detected after", "clients moved after", "plain Kubernetes"}}
 	offline := 0
-	for _, l := range r.lines {
-		offline += l.Offline
-		said := strings.Join(l.Said, "; ")
-		found, moved := detected.FindStringSubmatch(said), elsewhere.FindStringSubmatch(said)
+	for _, l := range r.results {
+		offline += l.WronglyOffline
+		observations := strings.Join(l.Observations, "; ")
+		found, moved := detectedAfterPattern.FindStringSubmatch(observations), clientsMovedPattern.FindStringSubmatch(observations)
 		if found != nil && moved != nil {
-			rows = append(rows, []string{l.Fault, found[1], moved[1], strings.Join(l.Kubernetes, "; ")})
+			rows = append(rows, []string{l.Fault, found[1], moved[1], strings.Join(l.KubernetesReactions, "; ")})
 		}
 	}
-	return table(rows) + fmt.Sprintf("\nClients wrongly marked offline in all %d faults: %d.\n", len(r.lines), offline)
+	return markdownTable(rows) + fmt.Sprintf("\nClients wrongly marked offline in all %d faults: %d.\n", len(r.results), offline)
 }
 
-// publish writes the text seen into a file. With the flag -docs, it also writes the text brief into the
-// section of the documentation with the same name, unless brief is empty.
-func publish(t *testing.T, name, seen, brief string) {
+// publishResults writes fullText into a file. With the flag -docs, it also writes docsText into the section
+// of the documentation with the same name, unless docsText is empty.
+func publishResults(t *testing.T, name, fullText, docsText string) {
 	t.Helper()
-	t.Log("\n" + seen)
-	if err := os.WriteFile(filepath.Join(*output, name+".md"), []byte(seen), 0o644); err != nil {
+	t.Log("\n" + fullText)
+	if err := os.WriteFile(filepath.Join(*outputDir, name+".md"), []byte(fullText), 0o644); err != nil {
 		t.Error(err)
 	}
-	if !*publishing || brief == "" {
+	if !*updateDocs || docsText == "" {
 		return
 	}
-	if err := section.Write(page, name, brief); err != nil {
+	if err := section.Write(benchmarksPage, name, docsText); err != nil {
 		t.Error(err)
 	}
 }

@@ -21,176 +21,176 @@ import (
 // The bystander's pods take turns with the bursts and pauses.
 const (
 	bystanderName, bystanderClients = "bystander", 30
-	// bystanderCPU is the CPU limit of a pod.
-	bystanderCPU             = "300m"
-	burstEvery, burstFor     = 20 * time.Second, time.Second
-	gcPauseEvery, gcPauseFor = 7 * time.Second, 300 * time.Millisecond
-	rolloutEvery             = 5 * time.Minute
+	// bystanderCPULimit is the CPU limit of a pod.
+	bystanderCPULimit                  = "300m"
+	cpuBurstInterval, cpuBurstDuration = 20 * time.Second, time.Second
+	gcPauseInterval, gcPauseDuration   = 7 * time.Second, 300 * time.Millisecond
+	rolloutInterval                    = 5 * time.Minute
 )
 
-// bystander is a healthy service with ordinary disturbances: bursts of CPU load, pauses of the garbage
+// bystanderService is a healthy service with ordinary disturbances: bursts of CPU load, pauses of the garbage
 // collector, and rolling updates. Rollcall must not move its clients.
-type bystander struct {
-	*served
+type bystanderService struct {
+	*testService
 	bursts, pauses, rollouts int
-	// failed has the errors of disturbances, for example because a pod was just being replaced.
-	failed []error
+	// disturbanceErrors has the errors of disturbances, for example because a pod was just being replaced.
+	disturbanceErrors []error
 }
 
-// bystander watches a healthy service while the function others runs the other tests. It watches for at
-// least the time of the flag -bystander.
-func (w *world) bystander(t *testing.T, others func()) {
-	w.space(t, "shop-"+bystanderName)
-	b := &bystander{served: w.deploy(t, workload{
-		Namespace: "shop-" + bystanderName, Name: bystanderName, Speech: service.HTTP, CPU: bystanderCPU, Probes: soonNotReady,
+// testBystander watches a healthy service while runOtherTests runs. It watches for at least the time of the
+// flag -bystander.
+func (env *testEnv) testBystander(t *testing.T, runOtherTests func()) {
+	env.createNamespace(t, "shop-"+bystanderName)
+	b := &bystanderService{testService: env.deployService(t, workload{
+		Namespace: "shop-" + bystanderName, Name: bystanderName, Speech: service.HTTP, CPU: bystanderCPULimit, Probes: fastReadinessProbe,
 	})}
-	b.lookAfter(t)
-	w.fresh(t, bystanderClients, 0, b.served)
+	b.createPresence(t)
+	env.replaceClients(t, bystanderClients, 0, b.testService)
 	began := time.Now()
 	ctx, stop := context.WithCancel(t.Context())
-	lived := make(chan struct{})
+	done := make(chan struct{})
 	go func() {
-		defer close(lived)
-		b.live(ctx)
+		defer close(done)
+		b.runDisturbances(ctx)
 	}()
 	end := func() {
 		stop()
-		<-lived
+		<-done
 	}
 	defer end()
-	others()
-	if err := pause(t.Context(), *bystanderFor-time.Since(began)); err != nil {
+	runOtherTests()
+	if err := sleep(t.Context(), *minBystanderDuration-time.Since(began)); err != nil {
 		t.Fatal(err)
 	}
 	end()
 	lasted := time.Since(began)
-	if err := b.allWell(t.Context()); err != nil {
+	if err := b.waitUntilHealthy(t.Context()); err != nil {
 		t.Errorf("the service is not healthy at the end: %v", err)
 	}
-	all, err := b.ask(t.Context(), b.crowd())
+	all, err := b.fetchClientRecords(t.Context(), b.clientsPodName())
 	if err != nil {
 		t.Fatal(err)
 	}
-	pods, err := b.podsOf(t.Context())
+	pods, err := b.listPods(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	held := accused(w.line.since(began), b.Name)
-	for _, amiss := range slices.Concat(held, broken(all, pods)) {
-		t.Error(amiss)
+	wrong := wrongDecisions(env.timeline.changesSince(began), b.Name)
+	for _, problem := range slices.Concat(wrong, podDisruptions(all, pods)) {
+		t.Error(problem)
 	}
-	for _, err := range b.failed {
+	for _, err := range b.disturbanceErrors {
 		t.Log(err)
 	}
 	if b.bursts == 0 || b.pauses == 0 {
-		t.Errorf("the service had %d bursts and %d pauses, want some of both: %v", b.bursts, b.pauses, errors.Join(b.failed...))
+		t.Errorf("the service had %d bursts and %d pauses, want some of both: %v", b.bursts, b.pauses, errors.Join(b.disturbanceErrors...))
 	}
-	said := "0 Failovers, and no pod was Overloaded or Dead"
-	if len(held) > 0 {
-		said = strings.Join(held, ", ")
+	summary := "0 Failovers, and no pod was Overloaded or Dead"
+	if len(wrong) > 0 {
+		summary = strings.Join(wrong, ", ")
 	}
-	brief := fmt.Sprintf("%s with %d CPU bursts, %d pauses and %d rolling updates: %s.", lasted.Round(time.Second), b.bursts, b.pauses, b.rollouts, said)
-	publish(t, bystanderName, brief+" "+fared(all, pods)+"\n", brief)
+	brief := fmt.Sprintf("%s with %d CPU bursts, %d pauses and %d rolling updates: %s.", lasted.Round(time.Second), b.bursts, b.pauses, b.rollouts, summary)
+	publishResults(t, bystanderName, brief+" "+summarizeClients(all, pods)+"\n", brief)
 }
 
-// live disturbs the service until ctx ends.
-func (b *bystander) live(ctx context.Context) {
-	burst, gc, rollout := time.NewTicker(burstEvery), time.NewTicker(gcPauseEvery), time.NewTicker(rolloutEvery)
+// runDisturbances disturbs the service until ctx ends.
+func (b *bystanderService) runDisturbances(ctx context.Context) {
+	burst, gc, rollout := time.NewTicker(cpuBurstInterval), time.NewTicker(gcPauseInterval), time.NewTicker(rolloutInterval)
 	defer burst.Stop()
 	defer gc.Stop()
 	defer rollout.Stop()
 	for {
-		count, do := &b.rollouts, b.rollOut
+		count, disturb := &b.rollouts, b.triggerRollout
 		select {
 		case <-ctx.Done():
 			return
 		case <-burst.C:
-			count, do = &b.bursts, b.burst
+			count, disturb = &b.bursts, b.triggerCPUBurst
 		case <-gc.C:
-			count, do = &b.pauses, b.gcPause
+			count, disturb = &b.pauses, b.simulateGCPause
 		case <-rollout.C:
 		}
-		if err := do(ctx); err == nil {
+		if err := disturb(ctx); err == nil {
 			*count++
-		} else if ctx.Err() == nil && len(b.failed) < 100 {
-			b.failed = append(b.failed, err)
+		} else if ctx.Err() == nil && len(b.disturbanceErrors) < 100 {
+			b.disturbanceErrors = append(b.disturbanceErrors, err)
 		}
 	}
 }
 
-// next returns the pod for the given turn.
-func (b *bystander) next(ctx context.Context, turn int) (*corev1.Pod, error) {
-	pods, err := b.podsOf(ctx)
+// pickReadyPod chooses a ready pod, round robin by turn.
+func (b *bystanderService) pickReadyPod(ctx context.Context, turn int) (*corev1.Pod, error) {
+	pods, err := b.listPods(ctx)
 	if err != nil {
 		return nil, err
 	}
-	pods = slices.DeleteFunc(pods, func(p corev1.Pod) bool { return !ready(&p) })
+	pods = slices.DeleteFunc(pods, func(p corev1.Pod) bool { return !isPodReady(&p) })
 	if len(pods) == 0 {
 		return nil, errors.New("no pod of the service " + b.Name + " is Ready")
 	}
 	return &pods[turn%len(pods)], nil
 }
 
-func (b *bystander) burst(ctx context.Context) error {
-	pod, err := b.next(ctx, b.bursts)
+func (b *bystanderService) triggerCPUBurst(ctx context.Context) error {
+	pod, err := b.pickReadyPod(ctx, b.bursts)
 	if err != nil {
 		return err
 	}
-	return b.tell(ctx, pod.Name, "burst", burstFor.String())
+	return b.sendControlCommand(ctx, pod.Name, "burst", cpuBurstDuration.String())
 }
 
-func (b *bystander) gcPause(ctx context.Context) error {
-	pod, err := b.next(ctx, b.pauses)
+func (b *bystanderService) simulateGCPause(ctx context.Context) error {
+	pod, err := b.pickReadyPod(ctx, b.pauses)
 	if err != nil {
 		return err
 	}
-	id, err := containerOf(pod)
+	id, err := containerID(pod)
 	if err != nil {
 		return err
 	}
-	return fault.Pause(ctx, b.faults, pod.Spec.NodeName, id, gcPauseFor)
+	return fault.Pause(ctx, b.faults, pod.Spec.NodeName, id, gcPauseDuration)
 }
 
-func (b *bystander) rollOut(ctx context.Context) error {
+func (b *bystanderService) triggerRollout(ctx context.Context) error {
 	patch := fmt.Appendf(nil, `{"spec":{"template":{"metadata":{"annotations":{"rollout":"%d"}}}}}`, b.rollouts+1)
 	_, err := b.kube.AppsV1().Deployments(b.Namespace).Patch(ctx, b.Name, types.MergePatchType, patch, metav1.PatchOptions{})
 	return err
 }
 
-// accused lists the wrong decisions about healthy servers of a Presence: the states Overloaded and Dead,
+// wrongDecisions lists the wrong decisions about healthy servers of a Presence: the states Overloaded and Dead,
 // and Failovers.
-func accused(changes []change, presence string) []string {
-	var said []string
+func wrongDecisions(changes []rowChange, presence string) []string {
+	var decisions []string
 	for _, c := range changes {
-		state := c.row["State"]
+		state := c.tableRow["State"]
 		switch {
-		case c.row == nil:
-		case c.kind == members && strings.HasPrefix(c.name, memberOf(presence, "")) && (state == string(verdict.Overloaded) || state == string(verdict.Dead)):
-			said = append(said, fmt.Sprintf("%s was %s at %s", c.name, state, c.at.UTC().Format(time.TimeOnly)))
-		case c.kind == failovers && strings.HasPrefix(c.name, presence+"-"):
-			said = append(said, fmt.Sprintf("a Failover was created: %s %v at %s", c.name, c.row, c.at.UTC().Format(time.TimeOnly)))
+		case c.tableRow == nil:
+		case c.kind == kindMember && strings.HasPrefix(c.name, timelineMemberName(presence, "")) && (state == string(verdict.Overloaded) || state == string(verdict.Dead)):
+			decisions = append(decisions, fmt.Sprintf("%s was %s at %s", c.name, state, c.at.UTC().Format(time.TimeOnly)))
+		case c.kind == kindFailover && strings.HasPrefix(c.name, presence+"-"):
+			decisions = append(decisions, fmt.Sprintf("a Failover was created: %s %v at %s", c.name, c.tableRow, c.at.UTC().Format(time.TimeOnly)))
 		}
 	}
-	return said
+	return decisions
 }
 
-// broken lists closed connections and restarts of the current pods. Only a rolling update may end a
+// podDisruptions lists closed connections and restarts of the current pods. Only a rolling update may end a
 // pod and its connections.
-func broken(all []service.ClientRecord, pods []corev1.Pod) []string {
-	var said []string
+func podDisruptions(all []service.ClientRecord, pods []corev1.Pod) []string {
+	var disruptions []string
 	for i := range pods {
-		if n := brokenOf(all, pods[i].Name); n > 0 {
-			said = append(said, fmt.Sprintf("%d connections of %s were closed", n, pods[i].Name))
+		if n := brokenConnectionsTo(all, pods[i].Name); n > 0 {
+			disruptions = append(disruptions, fmt.Sprintf("%d connections of %s were closed", n, pods[i].Name))
 		}
-		if n := restarts(&pods[i]); n > 0 {
-			said = append(said, fmt.Sprintf("%s was restarted %d times", pods[i].Name, n))
+		if n := restartCount(&pods[i]); n > 0 {
+			disruptions = append(disruptions, fmt.Sprintf("%s was restarted %d times", pods[i].Name, n))
 		}
 	}
-	return said
+	return disruptions
 }
 
-// brokenOf counts the connections to a pod that were closed, but not by the clients.
-func brokenOf(all []service.ClientRecord, pod string) int {
+// brokenConnectionsTo counts the connections to a pod that were closed, but not by the clients.
+func brokenConnectionsTo(all []service.ClientRecord, pod string) int {
 	n := 0
 	for _, c := range all {
 		n += c.BrokenConnsByPod[pod]
@@ -198,12 +198,12 @@ func brokenOf(all []service.ClientRecord, pod string) int {
 	return n
 }
 
-// fared summarizes what the clients experienced.
-func fared(all []service.ClientRecord, pods []corev1.Pod) string {
-	unknown, stayed, total := brokenOf(all, ""), 0, sum(all)
+// summarizeClients summarizes what the clients experienced.
+func summarizeClients(all []service.ClientRecord, pods []corev1.Pod) string {
+	unknown, stayed, total := brokenConnectionsTo(all, ""), 0, totalImpact(all)
 	for i := range pods {
-		stayed += brokenOf(all, pods[i].Name)
+		stayed += brokenConnectionsTo(all, pods[i].Name)
 	}
 	return fmt.Sprintf("Its %d clients had %d answers and %d failed requests. Connections that the clients didn't close themselves: %d to pods that a rolling update replaced, %d to other pods, %d before the first answer.",
-		len(all), total.Answered, total.Failed, total.Ended-unknown-stayed, stayed, unknown)
+		len(all), total.Answers, total.FailedRequests, total.ClosedConnections-unknown-stayed, stayed, unknown)
 }

@@ -10,124 +10,124 @@ import (
 
 // A flood is more load than all three pods of a service can handle.
 const (
-	// floodClients is the number of additional clients, and floodUnits the work that each answer costs.
-	floodClients, floodUnits = 60, 2000
-	// floodQuota limits the CPU of a pod, in microseconds per second. floodCPU is the same limit, in
-	// the notation of Kubernetes.
-	floodQuota, floodCPU = 200_000, "200m"
+	// floodClients is the number of additional clients, and floodWorkUnits the work that each answer costs.
+	floodClients, floodWorkUnits = 60, 2000
+	// floodCPUQuotaMicros limits the CPU of a pod, in microseconds per second. floodCPULimit is the same limit, in
+	// the notation of KubernetesReactions.
+	floodCPUQuotaMicros, floodCPULimit = 200_000, "200m"
 )
 
-// toll counts the effects of a flood: restarts, closed connections, failed requests and answers.
-type toll struct{ Restarts, Ended, Failed, Answered int }
+// clientImpact counts what the clients of a service experienced, for example during a flood.
+type clientImpact struct{ Restarts, ClosedConnections, FailedRequests, Answers int }
 
-// tollOf compares the clients before and after a flood.
-func tollOf(before, after []service.ClientRecord) toll {
-	a, b := sum(before), sum(after)
-	return toll{Ended: b.Ended - a.Ended, Failed: b.Failed - a.Failed, Answered: b.Answered - a.Answered}
+// impactBetween returns what happened between two snapshots of the clients' records.
+func impactBetween(before, after []service.ClientRecord) clientImpact {
+	a, b := totalImpact(before), totalImpact(after)
+	return clientImpact{ClosedConnections: b.ClosedConnections - a.ClosedConnections, FailedRequests: b.FailedRequests - a.FailedRequests, Answers: b.Answers - a.Answers}
 }
 
-func sum(all []service.ClientRecord) (t toll) {
+func totalImpact(all []service.ClientRecord) (t clientImpact) {
 	for _, c := range all {
-		t.Failed += c.Failures
+		t.FailedRequests += c.Failures
 		for _, n := range c.BrokenConnsByPod {
-			t.Ended += n
+			t.ClosedConnections += n
 		}
 		for _, n := range c.AnswersByPod {
-			t.Answered += n
+			t.Answers += n
 		}
 	}
 	return t
 }
 
-// flood returns the name of the pod with the additional clients.
-func (s *served) flood() string { return s.Name + "-flood" }
+// floodPodName returns the name of the pod with the additional clients.
+func (s *testService) floodPodName() string { return s.Name + "-flood" }
 
-// flood overloads all pods of the service. Rollcall must not move clients, because no pod has free
+// testFlood overloads all pods of the service. Rollcall must not move clients, because no pod has free
 // capacity.
-func (s *serviceScene) flood(r *servicesReport) {
-	s.victim, s.line.On = nil, serviceClients // No pod may lose its connections.
-	before := s.clients()
-	s.begin()
-	stop := s.fault(func() {
+func (s *serviceScenario) testFlood(r *servicesReport) {
+	s.victim, s.result.VictimClients = nil, serviceClients // No pod may lose its connections.
+	before := s.clientRecords()
+	s.markFaultStarted()
+	stop := s.injectFault(func() {
 		for i := range s.svc.pods {
-			s.svc.quota(s.t, &s.svc.pods[i], floodQuota)
+			s.svc.setCPUQuota(s.t, &s.svc.pods[i], floodCPUQuotaMicros)
 		}
-		s.must(s.apply(s.t.Context(), s.svc.clientsPod(s.svc.flood(), floodClients, floodUnits)))
+		s.must(s.applyManifest(s.t.Context(), s.svc.clientsPodManifest(s.svc.floodPodName(), floodClients, floodWorkUnits)))
 	}, func() {
-		ctx, cancel := lasting(s.t)
+		ctx, cancel := cleanupContext(s.t)
 		defer cancel()
-		s.must(s.svc.delete(ctx, s.svc.flood()))
+		s.must(s.svc.deletePods(ctx, s.svc.floodPodName()))
 		for i := range s.svc.pods {
-			s.svc.quota(s.t, &s.svc.pods[i], 0)
+			s.svc.setCPUQuota(s.t, &s.svc.pods[i], 0)
 		}
 	})
 	var why string
-	said := s.await("Rollcall to say why it moves no clients", time.Minute, func() (bool, error) {
+	reasonAfter := s.waitFor("Rollcall to say why it moves no clients", time.Minute, func() (bool, error) {
 		var err error
-		why, err = s.held()
+		why, err = s.failoverBlockedReason()
 		return why != "", err
 	})
-	s.line.Answered = fmt.Sprintf("%s after %s", why, seconds(said))
-	s.lasts(stoppedFor)
-	list, err := s.allFailovers()
+	s.result.RecoveredAfter = fmt.Sprintf("%s after %s", why, formatSeconds(reasonAfter))
+	s.holdFaultFor(serverStopDuration)
+	list, err := s.failoversSinceFault()
 	s.must(err)
 	for i := range list {
-		s.note(&list[i])
+		s.noteServiceFailover(&list[i])
 		if st := list[i].Status; st.Severed != nil && st.Severed.Connections > 0 {
 			s.t.Errorf("Failover %s closed %d connections, want none", list[i].Name, st.Severed.Connections)
 		}
 	}
 	if len(list) == 0 {
-		s.line.Failovers = append(s.line.Failovers, "none")
+		s.result.Failovers = append(s.result.Failovers, "none")
 	}
-	s.spared()
-	cost := tollOf(before, s.clients())
-	cost.Restarts, err = s.svc.restarts(s.t.Context())
+	s.checkClientImpact()
+	impact := impactBetween(before, s.clientRecords())
+	impact.Restarts, err = s.svc.totalRestarts(s.t.Context())
 	s.must(err)
-	r.addToll("Rollcall: "+why, cost)
+	r.addFloodResult("Rollcall: "+why, impact)
 	stop()
 }
 
-// floodPlain overloads a service that Rollcall doesn't watch. Its liveness probe reacts quickly.
-func (w *world) floodPlain(t *testing.T, r *servicesReport) {
+// testBaselineFlood overloads a service that Rollcall doesn't watch. Its liveness probe reacts quickly.
+func (env *testEnv) testBaselineFlood(t *testing.T, r *servicesReport) {
 	kind := probeKinds[len(probeKinds)-1]
-	over := w.turns(t)
-	s := w.deploy(t, workload{Namespace: plainNamespace, Name: "flooded", Speech: service.HTTP, CPU: floodCPU, Probes: kind.yaml})
-	s.await(t)
-	w.fresh(t, serviceClients, 0, s)
-	over()
-	s.calm(t, serviceClients, plainCalm)
-	over = w.turns(t)
-	s.calm(t, serviceClients, plainCalm)
-	before, err := s.ask(t.Context(), s.crowd())
+	unlock := env.lockFaults(t)
+	s := env.deployService(t, workload{Namespace: baselineNamespace, Name: "flooded", Speech: service.HTTP, CPU: floodCPULimit, Probes: kind.yaml})
+	s.waitForPodsReady(t)
+	env.replaceClients(t, serviceClients, 0, s)
+	unlock()
+	s.waitUntilClientsStable(t, serviceClients, baselineStableDuration)
+	unlock = env.lockFaults(t)
+	s.waitUntilClientsStable(t, serviceClients, baselineStableDuration)
+	before, err := s.fetchClientRecords(t.Context(), s.clientsPodName())
 	if err != nil {
 		t.Fatal(err)
 	}
 	began := time.Now()
 	t.Cleanup(func() {
-		ctx, cancel := lasting(t)
+		ctx, cancel := cleanupContext(t)
 		defer cancel()
-		if err := s.delete(ctx, s.flood(), s.crowd()); err != nil {
+		if err := s.deletePods(ctx, s.floodPodName(), s.clientsPodName()); err != nil {
 			t.Error(err)
 		}
-		over()
+		unlock()
 	})
-	if err := w.apply(t.Context(), s.clientsPod(s.flood(), floodClients, floodUnits)); err != nil {
+	if err := env.applyManifest(t.Context(), s.clientsPodManifest(s.floodPodName(), floodClients, floodWorkUnits)); err != nil {
 		t.Fatal(err)
 	}
-	if err := pause(t.Context(), stoppedFor-time.Since(began)); err != nil {
+	if err := sleep(t.Context(), serverStopDuration-time.Since(began)); err != nil {
 		t.Fatal(err)
 	}
-	after, err := s.ask(t.Context(), s.crowd())
+	after, err := s.fetchClientRecords(t.Context(), s.clientsPodName())
 	if err != nil {
 		t.Fatal(err)
 	}
-	cost := tollOf(before, after)
-	if cost.Restarts, err = s.restarts(t.Context()); err != nil {
+	impact := impactBetween(before, after)
+	if impact.Restarts, err = s.totalRestarts(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if cost.Failed == 0 {
+	if impact.FailedRequests == 0 {
 		t.Error("no request failed, so the service was not overloaded")
 	}
-	r.addToll("plain Kubernetes: "+kind.what, cost)
+	r.addFloodResult("plain Kubernetes: "+kind.description, impact)
 }

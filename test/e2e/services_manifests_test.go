@@ -38,13 +38,13 @@ type workload struct {
 	Every time.Duration
 }
 
-// soonNotReady is a readiness probe with a shorter period than the default.
-const soonNotReady = "readinessProbe: {tcpSocket: {port: app}, periodSeconds: 2}"
+// fastReadinessProbe is a readiness probe with a shorter period than the default.
+const fastReadinessProbe = "readinessProbe: {tcpSocket: {port: app}, periodSeconds: 2}"
 
-// startsListening is a probe that makes a pod ready when its program listens, and does nothing after that.
-const startsListening = "startupProbe: {tcpSocket: {port: app}, periodSeconds: 1, failureThreshold: 300}"
+// listeningStartupProbe is a probe that makes a pod ready when its program listens, and does nothing after that.
+const listeningStartupProbe = "startupProbe: {tcpSocket: {port: app}, periodSeconds: 1, failureThreshold: 300}"
 
-var workloadManifest = template.Must(template.New("workload").Parse(`
+var workloadTemplate = template.Must(template.New("workload").Parse(`
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: {{.Name}}, namespace: {{.Namespace}}}
@@ -97,14 +97,14 @@ func (l workload) Replicas() int { return cmp.Or(l.Pods, 3) }
 
 func (l workload) manifest(image string) (string, error) {
 	var b bytes.Buffer
-	err := workloadManifest.Execute(&b, struct {
+	err := workloadTemplate.Execute(&b, struct {
 		workload
 		Image string
 	}{l, image})
 	return b.String(), err
 }
 
-var servicePresence = template.Must(template.New("presence").Parse(`
+var servicePresenceTemplate = template.Must(template.New("presence").Parse(`
 apiVersion: rollcall.dev/v1alpha1
 kind: Presence
 metadata: {name: {{.Name}}, namespace: {{.Namespace}}}
@@ -123,22 +123,22 @@ const fixedSeverAfter = 4 * time.Second
 // presenceManifest returns the Presence for the workload, with typical settings.
 func (l workload) presenceManifest() (string, error) {
 	var b bytes.Buffer
-	err := servicePresence.Execute(&b, struct {
+	err := servicePresenceTemplate.Execute(&b, struct {
 		workload
 		SeverAfter time.Duration
 	}{l, fixedSeverAfter})
 	return b.String(), err
 }
 
-// clientsPod returns the manifest of a pod with count clients. units is the work that the server does for
+// clientsPodManifest returns the manifest of a pod with count clients. units is the work that the server does for
 // each answer. 0 is the default.
-func (s *served) clientsPod(name string, count, units int) string {
-	return s.podWith(name, "use", "-speech", string(s.Speech), "-address", s.Name+":8080", "-count", fmt.Sprint(count), "-units", fmt.Sprint(units),
+func (s *testService) clientsPodManifest(name string, count, units int) string {
+	return s.podManifest(name, "use", "-speech", string(s.Speech), "-address", s.Name+":8080", "-count", fmt.Sprint(count), "-units", fmt.Sprint(units),
 		"-every", cmp.Or(s.Every, time.Second).String())
 }
 
-// podWith returns the manifest of a pod on the clients' node. args are for the program of test/e2e/service/cmd.
-func (s *served) podWith(name string, args ...string) string {
+// podManifest returns the manifest of a pod on the clients' node. args are for the program of test/e2e/service/cmd.
+func (s *testService) podManifest(name string, args ...string) string {
 	list, _ := json.Marshal(args) // Strings always marshal.
 	return fmt.Sprintf(`
 apiVersion: v1
@@ -154,5 +154,5 @@ spec:
       image: %s
       imagePullPolicy: IfNotPresent
       args: %s
-`, name, s.Namespace, s.node, *serviceImage, list)
+`, name, s.Namespace, s.clientNodeName, *serviceImage, list)
 }

@@ -11,182 +11,182 @@ import (
 	"github.com/rollcall-dev/rollcall/test/e2e/service"
 )
 
-// serviceLine is a line of the table of services.
-type serviceLine struct {
+// serviceResult is a row of the table of services.
+type serviceResult struct {
 	Service, Fault string
-	// On is the number of clients that the hung pod had.
-	On int
-	// Detected and Decided are the times from the fault until the Failover's detectedAt and decidedAt.
-	Detected, Decided string
-	// Answered is the time from the fault until 90 % of the pod's clients had answers again. If no
-	// clients were moved, it says why.
-	Answered string
-	// Ended counts closed connections to the hung pod, and Wrongly those to other pods. Unknown counts
-	// connections that were closed before the first answer, so their pod is unknown.
-	Ended, Wrongly, Unknown int
-	Failovers               []string
-	// Again is the time until everything was healthy after the fault was repaired.
-	Again string
-	// Readiness says when the pod's readiness probe failed.
-	Readiness string
-	// Failed has the errors of the test.
-	Failed string
+	// VictimClients is the number of clients that the hung pod had.
+	VictimClients int
+	// DetectedAfter and DecidedAfter are the times from the fault until the Failover's detectedAt and decidedAt.
+	DetectedAfter, DecidedAfter string
+	// RecoveredAfter is the time from the fault until 90 % of the pod's clients had answers again. If no
+	// clients were moved, it is the reason.
+	RecoveredAfter string
+	// These count closed connections. The pod of a connection is unknown if it was closed before the first
+	// answer.
+	ClosedToVictim, ClosedToOtherPods, ClosedToUnknownPods int
+	Failovers                                              []string
+	// HealthyAgainAfter is the time until everything was healthy after the fault was repaired.
+	HealthyAgainAfter string
+	// ReadinessOutcome describes when the pod's readiness probe failed.
+	ReadinessOutcome string
+	// FailureMessage has the errors of the test.
+	FailureMessage string
 }
 
-func (l *serviceLine) cells() []string {
+func (l *serviceResult) cells() []string {
 	verdict := "-"
-	if l.Decided != "" {
-		verdict = l.Detected + ", " + l.Decided
+	if l.DecidedAfter != "" {
+		verdict = l.DetectedAfter + ", " + l.DecidedAfter
 	}
-	ended := fmt.Sprint(l.Ended)
-	if l.Unknown > 0 {
-		ended += fmt.Sprintf(" (and %d to unknown pods)", l.Unknown)
+	ended := fmt.Sprint(l.ClosedToVictim)
+	if l.ClosedToUnknownPods > 0 {
+		ended += fmt.Sprintf(" (and %d to unknown pods)", l.ClosedToUnknownPods)
 	}
 	return []string{
-		l.Service, l.Fault, fmt.Sprint(l.On), verdict, l.Answered, ended, fmt.Sprint(l.Wrongly), strings.Join(l.Failovers, "; "), strings.TrimSpace(l.Again + " " + l.Failed), l.Readiness,
+		l.Service, l.Fault, fmt.Sprint(l.VictimClients), verdict, l.RecoveredAfter, ended, fmt.Sprint(l.ClosedToOtherPods), strings.Join(l.Failovers, "; "), strings.TrimSpace(l.HealthyAgainAfter + " " + l.FailureMessage), l.ReadinessOutcome,
 	}
 }
 
-func (l *serviceLine) text() string { return strings.Join(l.cells(), " | ") }
+func (l *serviceResult) text() string { return strings.Join(l.cells(), " | ") }
 
 // servicesReport collects the results of all services for the tables. The tests of the services run in
 // parallel.
 type servicesReport struct {
-	mu    sync.Mutex
-	lines []serviceLine
-	// plain has the results without Rollcall, by fault and by the name of the probe's kind.
-	plain map[string]map[string]string
-	// tolls has the effects of floods, with and without Rollcall.
-	tolls []tollLine
+	mu      sync.Mutex
+	results []serviceResult
+	// baselineOutcomes has the results without Rollcall, by fault and by the name of the probe's kind.
+	baselineOutcomes map[string]map[string]string
+	// floodResults has the effects of floods, with and without Rollcall.
+	floodResults []floodResult
 }
 
-type tollLine struct {
-	who string
-	toll
+type floodResult struct {
+	label string
+	clientImpact
 }
 
-func (r *servicesReport) add(l serviceLine) {
+func (r *servicesReport) add(l serviceResult) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.lines = append(r.lines, l)
+	r.results = append(r.results, l)
 	// The sort is stable, so the lines of one service stay in order.
-	slices.SortStableFunc(r.lines, func(a, b serviceLine) int {
-		return cmp.Compare(slices.Index(speeches, service.Protocol(a.Service)), slices.Index(speeches, service.Protocol(b.Service)))
+	slices.SortStableFunc(r.results, func(a, b serviceResult) int {
+		return cmp.Compare(slices.Index(serviceProtocols, service.Protocol(a.Service)), slices.Index(serviceProtocols, service.Protocol(b.Service)))
 	})
 }
 
-func (r *servicesReport) addPlain(fault string, kind probeKind, text string) {
+func (r *servicesReport) addBaselineOutcome(fault string, kind probeKind, text string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.plain == nil {
-		r.plain = map[string]map[string]string{}
+	if r.baselineOutcomes == nil {
+		r.baselineOutcomes = map[string]map[string]string{}
 	}
-	if r.plain[fault] == nil {
-		r.plain[fault] = map[string]string{}
+	if r.baselineOutcomes[fault] == nil {
+		r.baselineOutcomes[fault] = map[string]string{}
 	}
-	r.plain[fault][kind.name] = text
+	r.baselineOutcomes[fault][kind.name] = text
 }
 
-func (r *servicesReport) addToll(who string, cost toll) {
+func (r *servicesReport) addFloodResult(label string, impact clientImpact) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.tolls = append(r.tolls, tollLine{who, cost})
+	r.floodResults = append(r.floodResults, floodResult{label, impact})
 }
 
-var servicesHead = []string{
+var servicesTableHeader = []string{
 	"service", "fault of one pod of three", "clients on it", "detected, decided after", "90 % of them have answers again after", "closed connections to this pod",
 	"to other pods", "Failover", "healthy again after the repair", "its tcpSocket readiness",
 }
 
-// write publishes the tables that have results.
-func (r *servicesReport) write(t *testing.T) {
+// publish publishes the tables that have results.
+func (r *servicesReport) publish(t *testing.T) {
 	t.Helper()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.lines) > 0 {
-		rows := [][]string{servicesHead}
-		for i := range r.lines {
-			rows = append(rows, r.lines[i].cells())
+	if len(r.results) > 0 {
+		rows := [][]string{servicesTableHeader}
+		for i := range r.results {
+			rows = append(rows, r.results[i].cells())
 		}
-		publish(t, "services", table(rows), r.brief())
+		publishResults(t, "services", markdownTable(rows), r.docsTable())
 	}
-	if len(r.plain) > 0 {
-		publish(t, "kubernetes", r.beside(), "")
+	if len(r.baselineOutcomes) > 0 {
+		publishResults(t, "kubernetes", r.comparisonTable(), "")
 	}
-	if len(r.tolls) > 0 {
-		publish(t, "floods", r.floods(), r.floods())
+	if len(r.floodResults) > 0 {
+		publishResults(t, "floods", r.floodTable(), r.floodTable())
 	}
 }
 
-// beside returns a table that compares the results with and without Rollcall.
-func (r *servicesReport) beside() string {
+// comparisonTable returns a table that compares the results with and without Rollcall.
+func (r *servicesReport) comparisonTable() string {
 	rows := [][]string{{"HTTP: one pod of three", "Rollcall"}}
 	for _, k := range probeKinds {
-		rows[0] = append(rows[0], k.what)
+		rows[0] = append(rows[0], k.description)
 	}
 	for _, f := range serviceFaults {
-		if r.plain[f.name] == nil {
+		if r.baselineOutcomes[f.name] == nil {
 			continue
 		}
-		cells := []string{f.name, r.moved(f.name)}
+		cells := []string{f.name, r.httpOutcome(f.name)}
 		for _, k := range probeKinds {
-			cells = append(cells, cmp.Or(r.plain[f.name][k.name], "-"))
+			cells = append(cells, cmp.Or(r.baselineOutcomes[f.name][k.name], "-"))
 		}
 		rows = append(rows, cells)
 	}
-	return table(rows)
+	return markdownTable(rows)
 }
 
-// brief returns the table for the documentation. It shows after which time clients have answers again, for
+// docsTable returns the table for the documentation. It shows after which time clients have answers again, for
 // each protocol with Rollcall, and for HTTP without Rollcall.
-func (r *servicesReport) brief() string {
+func (r *servicesReport) docsTable() string {
 	rows := [][]string{{"fault of one pod"}}
-	for _, speech := range speeches {
-		rows[0] = append(rows[0], string(speech))
+	for _, protocol := range serviceProtocols {
+		rows[0] = append(rows[0], string(protocol))
 	}
 	for _, k := range probeKinds {
-		rows[0] = append(rows[0], "http, only "+k.what)
+		rows[0] = append(rows[0], "http, only "+k.description)
 	}
 	for _, f := range serviceFaults {
 		cells := []string{f.name}
-		for _, speech := range speeches {
-			at := slices.IndexFunc(r.lines, func(l serviceLine) bool { return l.Service == string(speech) && l.Fault == f.name })
+		for _, protocol := range serviceProtocols {
+			at := slices.IndexFunc(r.results, func(l serviceResult) bool { return l.Service == string(protocol) && l.Fault == f.name })
 			if at < 0 {
 				cells = append(cells, "-")
 				continue
 			}
-			cells = append(cells, r.lines[at].Answered)
+			cells = append(cells, r.results[at].RecoveredAfter)
 		}
 		for _, k := range probeKinds {
-			_, answers, _ := strings.Cut(r.plain[f.name][k.name], "answers ")
+			_, answers, _ := strings.Cut(r.baselineOutcomes[f.name][k.name], "answers ")
 			cells = append(cells, cmp.Or(strings.TrimPrefix(answers, "after "), "-"))
 		}
 		rows = append(rows, cells)
 	}
-	return table(rows)
+	return markdownTable(rows)
 }
 
-// moved returns the result with Rollcall for a fault of the HTTP service.
-func (r *servicesReport) moved(fault string) string {
-	for i := range r.lines {
-		if l := &r.lines[i]; l.Service == string(service.HTTP) && l.Fault == fault && l.Answered != "" {
-			return "decided after " + l.Decided + "; answers after " + l.Answered
+// httpOutcome returns the result with Rollcall for a fault of the HTTP service.
+func (r *servicesReport) httpOutcome(fault string) string {
+	for i := range r.results {
+		if l := &r.results[i]; l.Service == string(service.HTTP) && l.Fault == fault && l.RecoveredAfter != "" {
+			return "decided after " + l.DecidedAfter + "; answers after " + l.RecoveredAfter
 		}
 	}
 	return "-"
 }
 
-// floods returns the table with the effects of floods.
-func (r *servicesReport) floods() string {
+// floodTable returns the table with the effects of floods.
+func (r *servicesReport) floodTable() string {
 	rows := [][]string{{"all three overloaded by load", "restarts", "closed connections", "failed requests", "answers"}}
-	for _, l := range r.tolls {
-		rows = append(rows, []string{l.who, fmt.Sprint(l.Restarts), fmt.Sprint(l.Ended), fmt.Sprint(l.Failed), fmt.Sprint(l.Answered)})
+	for _, l := range r.floodResults {
+		rows = append(rows, []string{l.label, fmt.Sprint(l.Restarts), fmt.Sprint(l.ClosedConnections), fmt.Sprint(l.FailedRequests), fmt.Sprint(l.Answers)})
 	}
-	return table(rows)
+	return markdownTable(rows)
 }
 
-// table returns a Markdown table. The first row is the header.
-func table(rows [][]string) string {
+// markdownTable returns a Markdown table. The first row is the header.
+func markdownTable(rows [][]string) string {
 	var b strings.Builder
 	for i, cells := range rows {
 		b.WriteString("| " + strings.Join(cells, " | ") + " |\n")

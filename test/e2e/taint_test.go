@@ -15,11 +15,11 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// lodgers are ordinary pods, with the default tolerations. They use Rollcall's image, because every
-// node has it, and run a client without a server.
-const lodgers, lodgersCount = "lodgers", 4
+// Evictees are ordinary pods with the default tolerations, which the taint must evict. They use Rollcall's
+// image, because every node has it, and run a client without a server.
+const evicteeDeployment, evicteeReplicas = "lodgers", 4
 
-var lodging = template.Must(template.New("lodgers").Parse(`
+var evicteeTemplate = template.Must(template.New("lodgers").Parse(`
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: {{.Name}}, namespace: {{.Namespace}}}
@@ -41,52 +41,52 @@ spec:
           args: [crowd, --count=1, --presence=im/apps, "--servers=localhost:1"]
 `))
 
-// tainted powers off a node. Rollcall must taint it, so that its pods are replaced on other nodes.
-// Without Rollcall, Kubernetes would wait another 300 s after it has noticed the failure.
-func tainted(t *testing.T, s *scene) {
-	s.needFaults(t)
-	s.must(s.upgrade("controller.taintNodes=true", "--wait"))
-	s.must(s.onDead(t.Context(), v1alpha1.OnDeadTaint, time.Second))
+// testNodeTainted powers off a node. Rollcall must taint it, so that its pods are replaced on other nodes.
+// Without Rollcall, KubernetesReactions would wait another 300 s after it has noticed the failure.
+func testNodeTainted(t *testing.T, s *faultScenario) {
+	s.requireFaultInjector(t)
+	s.must(s.upgradeRelease("controller.taintNodes=true", "--wait"))
+	s.must(s.setOnDeadPolicy(t.Context(), v1alpha1.OnDeadTaint, time.Second))
 	t.Cleanup(func() {
-		ctx, cancel := lasting(t)
+		ctx, cancel := cleanupContext(t)
 		defer cancel()
-		if err := s.onDead(ctx, v1alpha1.OnDeadAdvise, v1alpha1.DefaultTaintAfter); err != nil {
+		if err := s.setOnDeadPolicy(ctx, v1alpha1.OnDeadAdvise, v1alpha1.DefaultTaintAfter); err != nil {
 			t.Error(err)
 		}
 	})
-	node := s.victim(t).Spec.NodeName
-	s.lodge(t, node)
-	s.must(s.allReady(t.Context()))
+	node := s.victimServer(t).Spec.NodeName
+	s.deployEvictees(t, node)
+	s.must(s.waitUntilAllReady(t.Context()))
 
-	s.sayWhoLeads(node)
-	mend := s.takeAway(node, s.faults.PowerOff, s.faults.PowerOn)
-	s.line.say("nodes: DEAD 1 after %s", seconds(s.said(members, memberOf(nodes, node), time.Minute, dead)))
-	s.line.say("tainted after %s", seconds(s.await(node+" to be tainted", time.Minute, func() (bool, error) {
+	s.noteLeadersOnNode(node)
+	repair := s.makeNodeUnreachable(node, s.faults.PowerOff, s.faults.PowerOn)
+	s.result.addObservation("nodes: DEAD 1 after %s", formatSeconds(s.waitForRow(kindMember, timelineMemberName(nodesPresence, node), time.Minute, deadStateRow)))
+	s.result.addObservation("tainted after %s", formatSeconds(s.waitFor(node+" to be tainted", time.Minute, func() (bool, error) {
 		return s.hasTaint(node)
 	})))
-	s.line.say("its pods Ready on other nodes after %s", seconds(s.await("the pods of "+node+" to be replaced on other nodes", 2*time.Minute, func() (bool, error) {
-		away, well, err := s.lodgersOn(t.Context(), node)
+	s.result.addObservation("its pods Ready on other nodes after %s", formatSeconds(s.waitFor("the pods of "+node+" to be replaced on other nodes", 2*time.Minute, func() (bool, error) {
+		elsewhere, readyPods, err := s.countEvictees(t.Context(), node)
 		if err != nil {
 			return false, err
 		}
-		return away == lodgersCount && well == lodgersCount, fmt.Errorf("of %d, %d are elsewhere, and %d are Ready", lodgersCount, away, well)
+		return elsewhere == evicteeReplicas && readyPods == evicteeReplicas, fmt.Errorf("of %d, %d are elsewhere, and %d are Ready", evicteeReplicas, elsewhere, readyPods)
 	})))
-	s.lasts(darkFor)
-	s.line.kubernetes("%s, and its pods would be deleted 300 s later", s.unready(nodeReady, node))
-	mend()
-	s.await("the taint of "+node+" to be removed", 2*time.Minute, func() (bool, error) {
+	s.holdFaultFor(nodeDownDuration)
+	s.result.addKubernetesReaction("%s, and its pods would be deleted 300 s later", s.describeNotReady(kindNode, node))
+	repair()
+	s.waitFor("the taint of "+node+" to be removed", 2*time.Minute, func() (bool, error) {
 		has, err := s.hasTaint(node)
 		return err == nil && !has, err
 	})
-	s.line.say("after the node was back: taint removed after %s", seconds(time.Since(s.mended)))
-	s.await("the Presence to show the evacuation", time.Minute, func() (bool, error) {
+	s.result.addObservation("after the node was back: taint removed after %s", formatSeconds(time.Since(s.repairedAt)))
+	s.waitFor("the Presence to show the evacuation", time.Minute, func() (bool, error) {
 		var p v1alpha1.Presence
-		if err := s.api.Get(t.Context(), client.ObjectKey{Namespace: namespace, Name: nodes}, &p); err != nil {
+		if err := s.api.Get(t.Context(), client.ObjectKey{Namespace: rollcallNamespace, Name: nodesPresence}, &p); err != nil {
 			return false, err
 		}
 		for _, e := range p.Status.Evacuations {
-			if e.Node == node && e.UntaintedAt != nil && e.Pods >= lodgersCount {
-				s.line.say("status.evacuations: %d of %d pods elsewhere", e.Elsewhere, e.Pods)
+			if e.Node == node && e.UntaintedAt != nil && e.Pods >= evicteeReplicas {
+				s.result.addObservation("status.evacuations: %d of %d pods elsewhere", e.Elsewhere, e.Pods)
 				return true, nil
 			}
 		}
@@ -94,43 +94,43 @@ func tainted(t *testing.T, s *scene) {
 	})
 }
 
-// onDead changes what Rollcall does with nodes that have been Dead for the time after.
-func (w *world) onDead(ctx context.Context, mode v1alpha1.OnDeadMode, after time.Duration) error {
+// setOnDeadPolicy changes what Rollcall does with nodes that have been Dead for the time after.
+func (env *testEnv) setOnDeadPolicy(ctx context.Context, mode v1alpha1.OnDeadMode, after time.Duration) error {
 	var p v1alpha1.Presence
-	if err := w.api.Get(ctx, client.ObjectKey{Namespace: namespace, Name: nodes}, &p); err != nil {
+	if err := env.api.Get(ctx, client.ObjectKey{Namespace: rollcallNamespace, Name: nodesPresence}, &p); err != nil {
 		return err
 	}
 	old := p.DeepCopy()
 	p.Spec.Nodes.OnDead = v1alpha1.OnDeadPolicy{Mode: mode, After: &metav1.Duration{Duration: after}}
-	return w.api.Patch(ctx, &p, client.MergeFrom(old))
+	return env.api.Patch(ctx, &p, client.MergeFrom(old))
 }
 
-// lodge starts ordinary pods on a node.
-func (s *scene) lodge(t *testing.T, node string) {
+// deployEvictees starts ordinary pods on a node.
+func (s *faultScenario) deployEvictees(t *testing.T, node string) {
 	t.Helper()
 	var b bytes.Buffer
-	s.must(lodging.Execute(&b, map[string]any{"Name": lodgers, "Namespace": peopleNamespace, "Count": lodgersCount, "Node": node, "Image": s.image(t)}))
-	s.must(s.apply(t.Context(), b.String()))
+	s.must(evicteeTemplate.Execute(&b, map[string]any{"Name": evicteeDeployment, "Namespace": clientsNamespace, "Count": evicteeReplicas, "Node": node, "Image": s.installedImage(t)}))
+	s.must(s.applyManifest(t.Context(), b.String()))
 	t.Cleanup(func() {
-		ctx, cancel := lasting(t)
+		ctx, cancel := cleanupContext(t)
 		defer cancel()
-		if _, err := s.run(ctx, "", s.kubectl, "delete", "deployment", lodgers, "--namespace", peopleNamespace); err != nil {
+		if _, err := s.runCommand(ctx, "", s.kubectl, "delete", "deployment", evicteeDeployment, "--namespace", clientsNamespace); err != nil {
 			t.Error(err)
 		}
 	})
-	s.await("pods to run on "+node, time.Minute, func() (bool, error) {
-		away, well, err := s.lodgersOn(t.Context(), node)
+	s.waitFor("pods to run on "+node, time.Minute, func() (bool, error) {
+		elsewhere, readyPods, err := s.countEvictees(t.Context(), node)
 		if err != nil {
 			return false, err
 		}
-		return away == 0 && well == lodgersCount, fmt.Errorf("of %d, %d are elsewhere, and %d are Ready", lodgersCount, away, well)
+		return elsewhere == 0 && readyPods == evicteeReplicas, fmt.Errorf("of %d, %d are elsewhere, and %d are Ready", evicteeReplicas, elsewhere, readyPods)
 	})
 }
 
-// lodgersOn counts the pods that run on other nodes, and all pods that are Ready. It ignores pods that
+// countEvictees counts the pods that run on other nodes, and all pods that are Ready. It ignores pods that
 // are being deleted, because they stay in the list while their node is down.
-func (s *scene) lodgersOn(ctx context.Context, node string) (away, well int, err error) {
-	pods, err := s.kube.CoreV1().Pods(peopleNamespace).List(ctx, metav1.ListOptions{LabelSelector: "app=" + lodgers})
+func (s *faultScenario) countEvictees(ctx context.Context, node string) (elsewhere, readyPods int, err error) {
+	pods, err := s.kube.CoreV1().Pods(clientsNamespace).List(ctx, metav1.ListOptions{LabelSelector: "app=" + evicteeDeployment})
 	if err != nil {
 		return 0, 0, err
 	}
@@ -140,16 +140,16 @@ func (s *scene) lodgersOn(ctx context.Context, node string) (away, well int, err
 			continue
 		}
 		if p.Spec.NodeName != node {
-			away++
+			elsewhere++
 		}
-		if ready(p) {
-			well++
+		if isPodReady(p) {
+			readyPods++
 		}
 	}
-	return away, well, nil
+	return elsewhere, readyPods, nil
 }
 
-func (s *scene) hasTaint(name string) (bool, error) {
+func (s *faultScenario) hasTaint(name string) (bool, error) {
 	node, err := s.kube.CoreV1().Nodes().Get(s.t.Context(), name, metav1.GetOptions{})
 	if err != nil {
 		return false, err

@@ -20,78 +20,77 @@ import (
 
 // The kinds of objects in the timeline.
 const (
-	presences = "presence"
-	members   = "member" // a member of a Presence that isn't Alive; memberOf makes its name
-	failovers = "failover"
-	nodeReady = "node"
-	podReady  = "pod"
+	kindPresence = "presence"
+	kindMember   = "member" // a member of a Presence that isn't Alive; timelineMemberName makes its name
+	kindFailover = "failover"
+	kindNode     = "node"
+	kindPod      = "pod"
 )
 
 const (
-	// lookEvery is how often the timeline reads the objects.
-	lookEvery = 150 * time.Millisecond
-	// askWithin is the timeout for reading them.
-	askWithin = 2 * time.Second
+	// timelinePollInterval is how often the timeline reads the objects.
+	timelinePollInterval = 150 * time.Millisecond
+	timelineReadTimeout  = 2 * time.Second
 )
 
-// subject identifies an object in the timeline.
-type subject struct{ kind, name string }
+// timelineKey identifies an object in the timeline.
+type timelineKey struct{ kind, name string }
 
-// memberOf returns the name of a member in the timeline.
-func memberOf(presence, member string) string { return presence + "/" + member }
+// timelineMemberName returns the name of a member in the timeline.
+func timelineMemberName(presence, member string) string { return presence + "/" + member }
 
-// row is a row of the table that kubectl prints for an object, by column. It has no age.
-type row map[string]string
+// tableRow is a row of the table that kubectl prints for an object, by column. It has no age.
+type tableRow map[string]string
 
-// change is a new or changed row. If row is nil, the object is gone.
-type change struct {
+// rowChange is a new or changed row. If row is nil, the object is gone.
+type rowChange struct {
 	at time.Time
-	subject
-	row
+	timelineKey
+	tableRow
 }
 
 // timeline records all changes in the output of `kubectl get presence` and `kubectl get failovers`, and
 // the state of each member that isn't Alive. To compare, it also records which nodes and pods are ready.
 type timeline struct {
-	w *world
+	env *testEnv
 
-	mu      sync.Mutex
-	columns map[string][]string // columns by kind, in kubectl's order
-	now     map[subject]row
-	changes []change
-	// tenants are further namespaces whose pods are recorded.
-	tenants []string
-	// silent is when the API server stopped answering, or zero while it answers.
-	silent time.Time
+	mu            sync.Mutex
+	columnsByKind map[string][]string // in kubectl's order
+	currentRows   map[timelineKey]tableRow
+	changes       []rowChange
+	// extraPodNamespaces are further namespaces whose pods are recorded.
+	extraPodNamespaces []string
+	// apiDownSince is when the API server stopped answering, or zero while it answers.
+	apiDownSince time.Time
 }
 
-func follow(ctx context.Context, w *world) *timeline {
-	l := &timeline{w: w, columns: map[string][]string{members: {"State"}, nodeReady: {"Ready"}, podReady: {"Node", "Ready", "Restarts"}}, now: map[subject]row{}}
+func startTimeline(ctx context.Context, env *testEnv) *timeline {
+	l := &timeline{env: env, columnsByKind: map[string][]string{kindMember: {"State"}, kindNode: {"Ready"}, kindPod: {"Node", "Ready", "Restarts"}}, currentRows: map[timelineKey]tableRow{}}
 	go func() {
-		for pause(ctx, lookEvery) == nil {
-			l.look(ctx)
+		for sleep(ctx, timelinePollInterval) == nil {
+			l.pollOnce(ctx)
 		}
 	}()
 	return l
 }
 
-func (l *timeline) look(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, askWithin)
+func (l *timeline) pollOnce(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, timelineReadTimeout)
 	defer cancel()
-	seen := map[subject]row{}
-	for _, read := range []func(context.Context, map[subject]row) error{
-		func(ctx context.Context, seen map[subject]row) error {
-			return l.table(ctx, presences, "presences", seen)
+	seen := map[timelineKey]tableRow{}
+	for _, read := range []func(context.Context, map[timelineKey]tableRow) error{
+		func(ctx context.Context, seen map[timelineKey]tableRow) error {
+			return l.readTable(ctx, kindPresence, "presences", seen)
 		},
-		func(ctx context.Context, seen map[subject]row) error {
-			return l.table(ctx, failovers, "failovers", seen)
+		func(ctx context.Context, seen map[timelineKey]tableRow) error {
+			return l.readTable(ctx, kindFailover, "failovers", seen)
 		},
-		l.nodes, l.servers,
+		l.readNodes, l.readPods,
 	} {
 		if read(ctx, seen) != nil {
 			l.mu.Lock()
-			if l.silent.IsZero() {
-				l.silent = time.Now()
+			if l.apiDownSince.IsZero() {
+				l.apiDownSince = time.Now()
 			}
 			l.mu.Unlock()
 			return
@@ -100,23 +99,23 @@ func (l *timeline) look(ctx context.Context) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	at := time.Now()
-	l.silent = time.Time{}
+	l.apiDownSince = time.Time{}
 	for s, r := range seen {
-		if !maps.Equal(l.now[s], r) {
-			l.changes = append(l.changes, change{at: at, subject: s, row: r})
+		if !maps.Equal(l.currentRows[s], r) {
+			l.changes = append(l.changes, rowChange{at: at, timelineKey: s, tableRow: r})
 		}
 	}
-	for s := range l.now {
+	for s := range l.currentRows {
 		if _, still := seen[s]; !still {
-			l.changes = append(l.changes, change{at: at, subject: s})
+			l.changes = append(l.changes, rowChange{at: at, timelineKey: s})
 		}
 	}
-	l.now = seen
+	l.currentRows = seen
 }
 
-// table reads objects as a table, like `kubectl get -o wide`.
-func (l *timeline) table(ctx context.Context, kind, resource string, seen map[subject]row) error {
-	raw, err := l.w.kube.CoreV1().RESTClient().Get().AbsPath("/apis/rollcall.dev/v1alpha1/"+resource).
+// readTable reads objects as a table, like `kubectl get -o wide`.
+func (l *timeline) readTable(ctx context.Context, kind, resource string, seen map[timelineKey]tableRow) error {
+	raw, err := l.env.kube.CoreV1().RESTClient().Get().AbsPath("/apis/rollcall.dev/v1alpha1/"+resource).
 		SetHeader("Accept", "application/json;as=Table;v=v1;g=meta.k8s.io").Param("includeObject", "Object").DoRaw(ctx)
 	if err != nil {
 		return err
@@ -132,37 +131,37 @@ func (l *timeline) table(ctx context.Context, kind, resource string, seen map[su
 		}
 	}
 	l.mu.Lock()
-	l.columns[kind] = columns
+	l.columnsByKind[kind] = columns
 	l.mu.Unlock()
 	for _, line := range t.Rows {
-		var o object
+		var o tableObject
 		if err := json.Unmarshal(line.Object.Raw, &o); err != nil {
 			return err
 		}
 		for _, m := range o.Status.NotAlive {
-			seen[subject{members, memberOf(o.Name, m.Name)}] = row{"State": m.State}
+			seen[timelineKey{kindMember, timelineMemberName(o.Name, m.Name)}] = tableRow{"State": m.State}
 		}
-		r := row{}
+		r := tableRow{}
 		for i, c := range t.ColumnDefinitions {
 			if slices.Contains(columns, c.Name) && i < len(line.Cells) && line.Cells[i] != nil {
 				r[c.Name] = fmt.Sprint(line.Cells[i])
 			}
 		}
-		seen[subject{kind, o.Name}] = r
+		seen[timelineKey{kind, o.Name}] = r
 	}
 	return nil
 }
 
-// object has the fields of a Presence or Failover that are needed in addition to its row.
-type object struct {
+// tableObject has the fields of a Presence or Failover that are needed in addition to its row.
+type tableObject struct {
 	metav1.ObjectMeta `json:"metadata"`
 	Status            struct {
 		NotAlive []v1alpha1.MemberStatus `json:"notAlive"`
 	} `json:"status"`
 }
 
-func (l *timeline) nodes(ctx context.Context, seen map[subject]row) error {
-	list, err := l.w.kube.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
+func (l *timeline) readNodes(ctx context.Context, seen map[timelineKey]tableRow) error {
+	list, err := l.env.kube.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return err
 	}
@@ -173,42 +172,42 @@ func (l *timeline) nodes(ctx context.Context, seen map[subject]row) error {
 				ready = string(c.Status)
 			}
 		}
-		seen[subject{nodeReady, n.Name}] = row{"Ready": ready}
+		seen[timelineKey{kindNode, n.Name}] = tableRow{"Ready": ready}
 	}
 	return nil
 }
 
-func (l *timeline) servers(ctx context.Context, seen map[subject]row) error {
-	pods, err := l.w.part(ctx, "server")
+func (l *timeline) readPods(ctx context.Context, seen map[timelineKey]tableRow) error {
+	pods, err := l.env.componentPods(ctx, "server")
 	if err != nil {
 		return err
 	}
 	l.mu.Lock()
-	tenants := slices.Clone(l.tenants)
+	namespaces := slices.Clone(l.extraPodNamespaces)
 	l.mu.Unlock()
-	for _, tenant := range tenants {
-		list, err := l.w.kube.CoreV1().Pods(tenant).List(ctx, metav1.ListOptions{})
+	for _, ns := range namespaces {
+		list, err := l.env.kube.CoreV1().Pods(ns).List(ctx, metav1.ListOptions{})
 		if err != nil {
 			return err
 		}
 		pods = append(pods, list.Items...)
 	}
 	for i := range pods {
-		seen[subject{podReady, pods[i].Name}] = row{
-			"Node": pods[i].Spec.NodeName, "Ready": fmt.Sprint(ready(&pods[i])), "Restarts": fmt.Sprint(restarts(&pods[i])),
+		seen[timelineKey{kindPod, pods[i].Name}] = tableRow{
+			"Node": pods[i].Spec.NodeName, "Ready": fmt.Sprint(isPodReady(&pods[i])), "Restarts": fmt.Sprint(restartCount(&pods[i])),
 		}
 	}
 	return nil
 }
 
-// alsoPodsOf adds the pods of a namespace to the timeline.
-func (l *timeline) alsoPodsOf(namespace string) {
+// addPodNamespace adds the pods of a namespace to the timeline.
+func (l *timeline) addPodNamespace(namespace string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.tenants = append(l.tenants, namespace)
+	l.extraPodNamespaces = append(l.extraPodNamespaces, namespace)
 }
 
-func ready(p *corev1.Pod) bool {
+func isPodReady(p *corev1.Pod) bool {
 	for _, c := range p.Status.Conditions {
 		if c.Type == corev1.PodReady {
 			return c.Status == corev1.ConditionTrue && p.DeletionTimestamp == nil
@@ -217,7 +216,7 @@ func ready(p *corev1.Pod) bool {
 	return false
 }
 
-func restarts(p *corev1.Pod) int {
+func restartCount(p *corev1.Pod) int {
 	n := 0
 	for _, c := range p.Status.ContainerStatuses {
 		n += int(c.RestartCount)
@@ -225,22 +224,22 @@ func restarts(p *corev1.Pod) int {
 	return n
 }
 
-// says returns the current row of an object, or nil if it doesn't exist.
-func (l *timeline) says(kind, name string) row {
+// currentRow returns the current row of an object, or nil if it doesn't exist.
+func (l *timeline) currentRow(kind, name string) tableRow {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.now[subject{kind, name}]
+	return l.currentRows[timelineKey{kind, name}]
 }
 
-// away returns when the API server stopped answering, or zero while it answers.
-func (l *timeline) away() time.Time {
+// apiUnavailableSince returns when the API server stopped answering, or zero while it answers.
+func (l *timeline) apiUnavailableSince() time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.silent
+	return l.apiDownSince
 }
 
-// since returns the changes from time t on.
-func (l *timeline) since(t time.Time) []change {
+// changesSince returns the changes from time t on.
+func (l *timeline) changesSince(t time.Time) []rowChange {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	i := len(l.changes)
@@ -250,23 +249,23 @@ func (l *timeline) since(t time.Time) []change {
 	return slices.Clone(l.changes[i:])
 }
 
-// first returns when so was first true for a row of the object, from the given time on. It returns zero
-// if it never was.
-func (l *timeline) first(from time.Time, kind, name string, so func(row) bool) time.Time {
-	for _, c := range l.since(from) {
-		if c.kind == kind && c.name == name && c.row != nil && so(c.row) {
+// firstMatchAt returns when match was first true for a row of the object, from the given time on. It returns
+// zero if it never was.
+func (l *timeline) firstMatchAt(from time.Time, kind, name string, match func(tableRow) bool) time.Time {
+	for _, c := range l.changesSince(from) {
+		if c.kind == kind && c.name == name && c.tableRow != nil && match(c.tableRow) {
 			return c.at
 		}
 	}
 	return time.Time{}
 }
 
-// heldDead returns the names of all nodes that were Dead at some time.
-func heldDead(changes []change) []string {
+// nodesEverDead returns the names of all nodes that were Dead at some time.
+func nodesEverDead(changes []rowChange) []string {
 	var names []string
 	for _, c := range changes {
-		name, ok := strings.CutPrefix(c.name, memberOf(nodes, ""))
-		if c.kind == members && ok && c.row["State"] == string(verdict.Dead) && !slices.Contains(names, name) {
+		name, ok := strings.CutPrefix(c.name, timelineMemberName(nodesPresence, ""))
+		if c.kind == kindMember && ok && c.tableRow["State"] == string(verdict.Dead) && !slices.Contains(names, name) {
 			names = append(names, name)
 		}
 	}
@@ -275,8 +274,8 @@ func heldDead(changes []change) []string {
 
 // text lists the changes since from, one per line. Each line begins with the seconds since then.
 func (l *timeline) text(from time.Time) string {
-	changes := l.since(from)
-	slices.SortStableFunc(changes, func(a, b change) int {
+	changes := l.changesSince(from)
+	slices.SortStableFunc(changes, func(a, b rowChange) int {
 		return cmp.Or(a.at.Compare(b.at), cmp.Compare(a.kind, b.kind), cmp.Compare(a.name, b.name))
 	})
 	l.mu.Lock()
@@ -284,13 +283,13 @@ func (l *timeline) text(from time.Time) string {
 	var b strings.Builder
 	for _, c := range changes {
 		fmt.Fprintf(&b, "+%7.2fs  %-8s  %-24s", c.at.Sub(from).Seconds(), c.kind, c.name)
-		if c.row == nil {
+		if c.tableRow == nil {
 			b.WriteString("  gone\n")
 			continue
 		}
-		for _, name := range l.columns[c.kind] {
-			if v := c.row[name]; v != "" {
-				fmt.Fprintf(&b, "  %s=%s", strings.ToUpper(name), v)
+		for _, name := range l.columnsByKind[c.kind] {
+			if value := c.tableRow[name]; value != "" {
+				fmt.Fprintf(&b, "  %s=%s", strings.ToUpper(name), value)
 			}
 		}
 		b.WriteString("\n")

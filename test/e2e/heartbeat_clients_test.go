@@ -24,28 +24,28 @@ import (
 //   - Eclipse Paho, for the test in which one server has all clients. 500 processes of mosquitto_sub
 //     would need more CPU than the servers.
 const (
-	peopleNamespace, peoplePresence = "im", "apps"
+	clientsNamespace, clientsPresence = "im", "apps"
 
-	sdkName, sdkClients         = "crowd", 960
-	mosquittoName, mosquittos   = "mosquitto", 40
-	patientName, patients       = "patient", 500
-	idleName                    = "idle"
-	sdkInterval, mosquittoAlive = 5, 10 // seconds
-	patientAlive                = 60
+	sdkPodName, sdkClientCount                    = "crowd", 960
+	mosquittoPodName, mosquittoClientCount        = "mosquitto", 40
+	pahoPodName, pahoClientCount                  = "patient", 500
+	idlePodName                                   = "idle"
+	sdkIntervalSeconds, mosquittoKeepAliveSeconds = 5, 10
+	pahoKeepAliveSeconds                          = 60
 )
 
-// people manages the pods of heartbeat clients.
-type people struct {
-	w *world
-	// count is the number of clients that should be online.
-	count int
-	// strays is true if the clients ignore the server that Rollcall sends them to, and use the
-	// Service instead. Then only about a third of the clients that should return to a server
-	// arrive there. With 500 clients, that is about 55 of 167.
-	strays bool
+// heartbeatClients manages the pods of heartbeat clients.
+type heartbeatClients struct {
+	env *testEnv
+	// wantOnline is the number of clients that should be online.
+	wantOnline int
+	// ignoreRedirects is true if the clients ignore the server that Rollcall sends them to, and use the
+	// Service instead. Then only about a third of the clients that should return to a server arrive there.
+	// With 500 clients, that is about 55 of 167.
+	ignoreRedirects bool
 }
 
-var manifest = template.Must(template.New("people").Parse(`
+var clientPodsTemplate = template.Must(template.New("people").Parse(`
 apiVersion: v1
 kind: Namespace
 metadata: {name: {{.Namespace}}}
@@ -123,10 +123,10 @@ spec:
 {{- end}}
 `))
 
-// ordinary is a shell script that runs one process of mosquitto_sub for each client. It starts
+// mosquittoScript is a shell script that runs one process of mosquitto_sub for each client. It starts
 // twenty per second. If a process exits, the script logs this and restarts the process after a
 // second, as a service manager would.
-const ordinary = `host=%s i=0
+const mosquittoScript = `host=%s i=0
 while [ $i -lt %d ]; do
 	[ $((i %% 20)) != 0 ] || sleep 1
 	version=mqttv5
@@ -149,14 +149,14 @@ type clientPod struct {
 	Args                string // a JSON list; empty with a Script
 }
 
-// firstServer is the address of the Service that clients connect to first.
-const firstServer = release + "." + namespace + ".svc.cluster.local:8883"
+// serversServiceAddress is the address of the Service that clients connect to first.
+const serversServiceAddress = releaseName + "." + rollcallNamespace + ".svc.cluster.local:8883"
 
 func sdkPod(name, image string, count int) clientPod {
 	args, err := json.Marshal([]string{
-		"crowd", fmt.Sprintf("--count=%d", count), "--prefix=" + name, "--presence=" + peopleNamespace + "/" + peoplePresence,
-		"--servers=" + firstServer, "--tls", "--tls-ca=/etc/rollcall/tls/ca.crt", "--token-file=/var/run/rollcall/token",
-		fmt.Sprintf("--interval=%ds", sdkInterval), "--start-rate=200",
+		"crowd", fmt.Sprintf("--count=%d", count), "--prefix=" + name, "--presence=" + clientsNamespace + "/" + clientsPresence,
+		"--servers=" + serversServiceAddress, "--tls", "--tls-ca=/etc/rollcall/tls/ca.crt", "--token-file=/var/run/rollcall/token",
+		fmt.Sprintf("--interval=%ds", sdkIntervalSeconds), "--start-rate=200",
 	})
 	if err != nil {
 		panic(err) // can't happen with strings
@@ -166,40 +166,40 @@ func sdkPod(name, image string, count int) clientPod {
 
 // mosquittoPod returns a pod of mosquitto_sub clients. The keepalive is in seconds.
 func mosquittoPod(name string, count, keepalive int) clientPod {
-	return clientPod{Count: count, Name: name, Image: *mosquitto, Script: fmt.Sprintf(ordinary, firstServer, count, name, peopleNamespace+"/"+peoplePresence, keepalive)}
+	return clientPod{Count: count, Name: name, Image: *mosquittoImage, Script: fmt.Sprintf(mosquittoScript, serversServiceAddress, count, name, clientsNamespace+"/"+clientsPresence, keepalive)}
 }
 
-// patientPod returns a pod of Eclipse Paho clients, which only subscribe and wait.
-func patientPod(name string, count, keepalive int) clientPod {
+// pahoPod returns a pod of Eclipse Paho clients, which only subscribe and wait.
+func pahoPod(name string, count, keepalive int) clientPod {
 	return clientPod{Count: count, Name: name, Image: *serviceImage, Args: fmt.Sprintf(
-		`[wait, -address=%s, -name=%s, -user=%s/%s, "-count=%d", "-keepalive=%d"]`, firstServer, name, peopleNamespace, peoplePresence, count, keepalive)}
+		`[wait, -address=%s, -name=%s, -user=%s/%s, "-count=%d", "-keepalive=%d"]`, serversServiceAddress, name, clientsNamespace, clientsPresence, count, keepalive)}
 }
 
-// idlePod returns a pod without clients. It keeps the image of patientPod in use, because the kubelet
+// idlePod returns a pod without clients. It keeps the image of pahoPod in use, because the kubelet
 // deletes unused images when its disk is 85 % full.
-func idlePod() clientPod { return clientPod{Name: idleName, Image: *serviceImage, Args: "[serve]"} }
+func idlePod() clientPod { return clientPod{Name: idlePodName, Image: *serviceImage, Args: "[serve]"} }
 
-// come creates pods of clients on a node, and waits until they run.
-func (p *people) come(ctx context.Context, node string, pods ...clientPod) error {
-	secret, err := p.w.kube.CoreV1().Secrets(namespace).Get(ctx, release+"-server-tls", metav1.GetOptions{})
+// startPods creates pods of clients on a node, and waits until they run.
+func (p *heartbeatClients) startPods(ctx context.Context, node string, pods ...clientPod) error {
+	secret, err := p.env.kube.CoreV1().Secrets(rollcallNamespace).Get(ctx, releaseName+"-server-tls", metav1.GetOptions{})
 	if err != nil {
 		return err
 	}
 	var b bytes.Buffer
-	if err := manifest.Execute(&b, map[string]any{
-		"Namespace": peopleNamespace, "Presence": peoplePresence, "Authority": string(secret.Data["ca.crt"]), "Node": node, "Pods": pods,
+	if err := clientPodsTemplate.Execute(&b, map[string]any{
+		"Namespace": clientsNamespace, "Presence": clientsPresence, "Authority": string(secret.Data["ca.crt"]), "Node": node, "Pods": pods,
 	}); err != nil {
 		return err
 	}
 	for _, pod := range pods {
-		p.count += pod.Count
+		p.wantOnline += pod.Count
 	}
-	if err := p.w.apply(ctx, b.String()); err != nil {
+	if err := p.env.applyManifest(ctx, b.String()); err != nil {
 		return err
 	}
 	for _, pod := range pods {
 		if err := poll(ctx, "pod "+pod.Name+" to run", 2*time.Minute, func() (bool, error) {
-			found, err := p.w.kube.CoreV1().Pods(peopleNamespace).Get(ctx, pod.Name, metav1.GetOptions{})
+			found, err := p.env.kube.CoreV1().Pods(clientsNamespace).Get(ctx, pod.Name, metav1.GetOptions{})
 			if err != nil {
 				return false, err
 			}
@@ -211,44 +211,44 @@ func (p *people) come(ctx context.Context, node string, pods ...clientPod) error
 	return nil
 }
 
-// leave deletes the pods of clients, and waits until all clients are offline in etcd.
-func (p *people) leave(t *testing.T) {
+// deletePods deletes the pods of clients, and waits until all clients are offline in etcd.
+func (p *heartbeatClients) deletePods(t *testing.T) {
 	t.Helper()
-	pods := p.w.kube.CoreV1().Pods(peopleNamespace)
-	if err := pods.DeleteCollection(t.Context(), metav1.DeleteOptions{}, metav1.ListOptions{LabelSelector: "app!=" + idleName}); err != nil {
+	pods := p.env.kube.CoreV1().Pods(clientsNamespace)
+	if err := pods.DeleteCollection(t.Context(), metav1.DeleteOptions{}, metav1.ListOptions{LabelSelector: "app!=" + idlePodName}); err != nil {
 		t.Fatal(err)
 	}
-	p.count, p.strays = 0, false
+	p.wantOnline, p.ignoreRedirects = 0, false
 	if err := poll(t.Context(), "the clients to be gone", time.Minute, func() (bool, error) {
-		n := p.w.witness.on("")
+		n := p.env.sessions.onlineCount("")
 		return n == 0, fmt.Errorf("%d clients are still online in etcd", n)
 	}); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// heard counts the events that the SDK clients in a pod have logged since from. The keys are the
+// countSDKEvents counts the events that the SDK clients in a pod have logged since from. The keys are the
 // kinds of events, such as "Moved". For "Moved" there is also a key with the reason: "Moved late".
-func (p *people) heard(ctx context.Context, pod string, from time.Time) (map[string]int, error) {
+func (p *heartbeatClients) countSDKEvents(ctx context.Context, pod string, from time.Time) (map[string]int, error) {
 	since := metav1.NewTime(from)
-	logs, err := p.w.kube.CoreV1().Pods(peopleNamespace).GetLogs(pod, &corev1.PodLogOptions{SinceTime: &since}).Stream(ctx)
+	logs, err := p.env.kube.CoreV1().Pods(clientsNamespace).GetLogs(pod, &corev1.PodLogOptions{SinceTime: &since}).Stream(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("reading the clients' log: %w", err)
 	}
 	defer logs.Close()
-	told := map[string]int{}
+	counts := map[string]int{}
 	lines := bufio.NewReader(logs)
 	for {
 		text, err := lines.ReadBytes('\n')
 		var l crowd.Line
 		if json.Unmarshal(text, &l) == nil && l.Client != "" && !l.At.Before(from) {
-			told[string(l.Kind)]++
+			counts[string(l.Kind)]++
 			if l.Kind == "Moved" {
-				told["Moved "+l.Reason]++
+				counts["Moved "+l.Reason]++
 			}
 		}
 		if err == io.EOF {
-			return told, nil
+			return counts, nil
 		}
 		if err != nil {
 			return nil, fmt.Errorf("reading the clients' log: %w", err)

@@ -15,15 +15,17 @@ import (
 )
 
 func TestTimelineListsDeadNodes(t *testing.T) {
-	says := func(kind, name string, r row) change { return change{subject: subject{kind, name}, row: r} }
-	got := heldDead([]change{
-		says(presences, nodes, row{"Dead": "1"}),
-		says(members, "nodes/a", row{"State": "Suspect"}),
-		says(members, "nodes/b", row{"State": "Dead"}),
-		says(members, "servers/c", row{"State": "Dead"}),
-		says(members, "nodes/b", nil),
-		says(members, "nodes/d", row{"State": "Dead"}),
-		says(members, "nodes/b", row{"State": "Dead"}),
+	newChange := func(kind, name string, r tableRow) rowChange {
+		return rowChange{timelineKey: timelineKey{kind, name}, tableRow: r}
+	}
+	got := nodesEverDead([]rowChange{
+		newChange(kindPresence, nodesPresence, tableRow{"Dead": "1"}),
+		newChange(kindMember, "nodes/a", tableRow{"State": "Suspect"}),
+		newChange(kindMember, "nodes/b", tableRow{"State": "Dead"}),
+		newChange(kindMember, "servers/c", tableRow{"State": "Dead"}),
+		newChange(kindMember, "nodes/b", nil),
+		newChange(kindMember, "nodes/d", tableRow{"State": "Dead"}),
+		newChange(kindMember, "nodes/b", tableRow{"State": "Dead"}),
 	})
 	if want := []string{"b", "d"}; !slices.Equal(got, want) {
 		t.Errorf("the dead nodes are %v, want %v", got, want)
@@ -41,12 +43,12 @@ func TestTimelineReadsMembersThatAreNotAlive(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &world{}
-	if w.kube, err = kubernetes.NewForConfig(cp.AdminConfig()); err != nil {
+	env := &testEnv{}
+	if env.kube, err = kubernetes.NewForConfig(cp.AdminConfig()); err != nil {
 		t.Fatal(err)
 	}
 	p := &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Name: nodes, Namespace: cp.CreateNamespace(t, "timeline")},
+		ObjectMeta: metav1.ObjectMeta{Name: nodesPresence, Namespace: cp.CreateNamespace(t, "timeline")},
 		Spec:       v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{}},
 	}
 	if err := api.Create(t.Context(), p); err != nil {
@@ -57,16 +59,16 @@ func TestTimelineReadsMembersThatAreNotAlive(t *testing.T) {
 	if err := api.Status().Update(t.Context(), p); err != nil {
 		t.Fatal(err)
 	}
-	l := &timeline{w: w, columns: map[string][]string{}}
-	seen := map[subject]row{}
-	if err := l.table(t.Context(), presences, "presences", seen); err != nil {
+	l := &timeline{env: env, columnsByKind: map[string][]string{}}
+	seen := map[timelineKey]tableRow{}
+	if err := l.readTable(t.Context(), kindPresence, "presences", seen); err != nil {
 		t.Fatal(err)
 	}
-	if got := seen[subject{presences, nodes}]["Dead"]; got != "1" {
+	if got := seen[timelineKey{kindPresence, nodesPresence}]["Dead"]; got != "1" {
 		t.Errorf("the column Dead is %q, want 1: %v", got, seen)
 	}
 	for name, state := range map[string]verdict.State{"node-1": verdict.Dead, "node-2": verdict.Suspect} {
-		if got := seen[subject{members, memberOf(nodes, name)}]["State"]; got != string(state) {
+		if got := seen[timelineKey{kindMember, timelineMemberName(nodesPresence, name)}]["State"]; got != string(state) {
 			t.Errorf("%s is %q, want %s: %v", name, got, state, seen)
 		}
 	}
