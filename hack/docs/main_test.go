@@ -22,7 +22,7 @@ func TestSectionsAreGeneratedFromSource(t *testing.T) {
 		{"reasons Processing", "| `Moved` | `Processing=False` | ", "NoHeadroom"},
 		{"metrics store_away_seconds", "| `rollcall_store_away_seconds` | How long", "revision"},
 		{"limits internal/controller/verdict HungAfter", "| `HungAfter` | 1.4s | How long", "Flap"},
-		{"limits internal/controller/plan RebalanceAfter MaxOver", "| `MaxOver` | 1.25 | ", "1m0s"},
+		{"limits internal/controller/plan RebalanceDelay MaxLoadRatio", "| `MaxLoadRatio` | 1.25 | ", "1m0s"},
 		{"costs", "| the defaults | ", "%!"},
 	} {
 		page, err := regeneratePage(root, "<!-- begin "+c.section+" -->\n<!-- end -->\n")
