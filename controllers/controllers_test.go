@@ -117,7 +117,7 @@ func TestAdviseModeRecordsFailoverWithoutMovingClients(t *testing.T) {
 	env.waitUntilReady(c)
 	env.reportFromZones(env.serversByPod["server-1"], wire.ProbeHung, "a", "b", "c")
 	fo := env.waitForOutcome("server-1", v1alpha1.FailoverOverloaded, v1alpha1.ReasonAdvised)
-	if !failover.Finished(fo) {
+	if !failover.IsFinished(fo) {
 		t.Error("a Failover that only advises is not finished at once")
 	}
 	env.consistently("there is one Failover, and no clients are moved", time.Second, func() bool {

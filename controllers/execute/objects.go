@@ -93,11 +93,11 @@ func (x *Executor) applyFailoverStatus(ctx context.Context, e effect.WriteFailov
 	}
 	// The outcome Advised raises a critical alert. It isn't counted for nodes, because they get only advice
 	// by default, and their failures are routine.
-	if outcome := failover.Outcome(updated); failover.Finished(updated) && !e.AlreadyEnded && (!updated.OfNode() || outcome != v1alpha1.ReasonAdvised) {
+	if outcome := failover.StateReason(updated); failover.IsFinished(updated) && !e.AlreadyEnded && (!updated.OfNode() || outcome != v1alpha1.ReasonAdvised) {
 		x.metrics.failoversFinished.WithLabelValues(outcome).Inc()
 	}
 	if e.Urgent {
-		x.cfg.Logger.Info("Failover changed", "failover", fo.Namespace+"/"+fo.Name, "state", failover.Outcome(updated),
+		x.cfg.Logger.Info("Failover changed", "failover", fo.Namespace+"/"+fo.Name, "state", failover.StateReason(updated),
 			"moved", s.Moved, "pending", s.Pending, "lost", s.Lost)
 	}
 	return effect.Result{Failover: updated}, nil

@@ -154,8 +154,8 @@ type failoverObject struct {
 	deleted bool // the object is deleted, but the outcome still counts it
 }
 
-func (f *failoverObject) drains() bool   { return failover.Drains(f.object) }
-func (f *failoverObject) finished() bool { return failover.Finished(f.object) }
+func (f *failoverObject) drains() bool   { return failover.DrainsServer(f.object) }
+func (f *failoverObject) finished() bool { return failover.IsFinished(f.object) }
 
 func (a *api) create(fo *v1alpha1.Failover) *v1alpha1.Failover {
 	made := a.Create(epoch.Add(a.w.now), fo)

@@ -284,7 +284,7 @@ func (o *outcome) admitted(server int) {
 
 // ended is called when a Failover has ended.
 func (o *outcome) ended(f *failoverObject) {
-	outcome, word := failover.Outcome(f.object), ""
+	outcome, word := failover.StateReason(f.object), ""
 	if outcome == v1alpha1.ReasonMoved {
 		word = "all moved"
 	}

@@ -77,7 +77,7 @@ type Core struct {
 	objects     *cluster.ObjectCache    `snapshot:"objects"`
 	endpoints   *cluster.EndpointSlices `snapshot:"endpoints"`
 	inventory   *cluster.Inventory      `snapshot:"roster"` // nil after objects have changed
-	failovers   *failover.Failovers     `snapshot:"failovers"`
+	failovers   *failover.Tracker       `snapshot:"failovers"`
 	judge       *judge.Judge            `snapshot:"judge"`
 	serving     serving.Reconciler      `snapshot:"serving"`
 	nodes       nodes.Reconciler        `snapshot:"nodes"`
@@ -174,7 +174,7 @@ func (c *Core) desiredEffects(r *judge.Result) (wanted []effect.Effect, next tim
 	}
 	for _, group := range r.Groups {
 		for _, m := range group.Decision.Moves {
-			c.failovers.Open(now, group.Presence, m, moveBaseline(r, m))
+			c.failovers.QueueCreation(now, group.Presence, m, moveBaseline(r, m))
 		}
 	}
 	var outages outage.Decision
@@ -182,9 +182,9 @@ func (c *Core) desiredEffects(r *judge.Result) (wanted []effect.Effect, next tim
 		outages = c.outages.Decide(failedNodes)
 		add(outages.Effects, outages.RequeueAt)
 	}
-	add(c.failovers.Create(now), time.Time{})
+	add(c.failovers.CreateEffects(now), time.Time{})
 	for _, fo := range r.Failovers {
-		if failover.Finished(fo) {
+		if failover.IsFinished(fo) {
 			continue
 		}
 		if input, known := c.judge.StepInput(r, fo); known {
@@ -218,7 +218,7 @@ func (c *Core) effectsAfterWarmup(r *judge.Result, outages outage.Decision) (wan
 		canSetGates = c.permissions.checkAllowed(now, podStatusPermission, &wanted)
 	}
 	wanted = append(wanted, c.serving.Decide(serving.Input{
-		Result: r, Directives: c.evidence.Directives(), PendingDrains: c.failovers.Draining(), PendingCreations: c.failovers.Creating(),
+		Result: r, Directives: c.evidence.Directives(), PendingDrains: c.failovers.PendingDrains(), PendingCreations: c.failovers.PendingCreations(),
 		Workloads: c.selectors, CanSetGates: canSetGates, FailoverExists: c.failovers.Exists,
 		Endpoints: c.endpoints, PodsOnFailedNodes: outages.OutOfService, Installation: c.cfg.Installation.Namespace,
 	})...)
@@ -227,7 +227,7 @@ func (c *Core) effectsAfterWarmup(r *judge.Result, outages outage.Decision) (wan
 	wanted = append(wanted, c.failovers.Prune(r.Failovers, func(fo *v1alpha1.Failover) bool {
 		return c.evidence.Directives()[fo.Namespace+"/"+fo.Spec.Server].Failover == fo.Namespace+"/"+fo.Name
 	})...)
-	wanted = append(wanted, c.failovers.Prune(r.NodeFailovers, func(fo *v1alpha1.Failover) bool { return !failover.Returned(fo) })...)
+	wanted = append(wanted, c.failovers.Prune(r.NodeFailovers, func(fo *v1alpha1.Failover) bool { return !failover.IsNodeBackInService(fo) })...)
 	s := nodes.Input{Result: r, Term: c.term, Pods: c.objects.Pods}
 	if nodes.WantsTaints(r) {
 		s.CanTaint = c.permissions.checkAllowed(now, patchNodesPermission, &wanted)
@@ -297,17 +297,17 @@ func (c *Core) handleEffectResult(now time.Time, r effect.Result) decisionUrgenc
 	c.effects.handleResult(now, r)
 	switch request := r.Effect.Effect.(type) {
 	case effect.CreateFailover:
-		c.pendingEvents = append(c.pendingEvents, c.failovers.Created(now, r, request)...)
+		c.pendingEvents = append(c.pendingEvents, c.failovers.HandleCreateResult(now, r, request)...)
 		return decideNow
 	case effect.PutDirective:
-		c.failovers.Directed(request.Server, request.Directive.Failover, r)
+		c.failovers.HandleDirectiveResult(request.Server, request.Directive.Failover, r)
 		return decideNow
 	case effect.DeleteDirective:
-		c.failovers.Directed(request.Server, request.Failover, r)
+		c.failovers.HandleDirectiveResult(request.Server, request.Failover, r)
 	case effect.WriteFailoverStatus:
-		c.pendingEvents = append(c.pendingEvents, c.failovers.Wrote(r, request)...)
+		c.pendingEvents = append(c.pendingEvents, c.failovers.HandleStatusResult(r, request)...)
 	case effect.CountSessions:
-		c.failovers.Counted(request, r)
+		c.failovers.HandleCountResult(request, r)
 	case effect.WritePresenceStatus:
 		c.presence.HandleWriteResult(request, r)
 		return decideLater

@@ -93,7 +93,7 @@ func (s *severerModel) applyOrder(now time.Time, fo, before *v1alpha1.Failover) 
 	if c := meta.FindStatusCondition(before.Status.Conditions, v1alpha1.ConditionSevering); c != nil {
 		meta.SetStatusCondition(&fo.Status.Conditions, *c)
 	}
-	if fo.Status.Sever == nil || failover.Finished(fo) {
+	if fo.Status.Sever == nil || failover.IsFinished(fo) {
 		delete(s.orders, fo.UID)
 		return
 	}

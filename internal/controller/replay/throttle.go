@@ -77,7 +77,7 @@ func (p *decisionThrottle) canChangeState(in core.Input) bool {
 // noteDecision records a decision, and whether it changed anything in the timeline.
 func (p *decisionThrottle) noteDecision(now time.Time, d core.Decision, changed bool) {
 	p.lastDecisionAt, p.nextStateChangeAt = now, d.Result.RequeueAt()
-	if changed || slices.ContainsFunc(d.Result.Failovers, func(fo *v1alpha1.Failover) bool { return !failover.Finished(fo) }) {
+	if changed || slices.ContainsFunc(d.Result.Failovers, func(fo *v1alpha1.Failover) bool { return !failover.IsFinished(fo) }) {
 		p.lastEventAt = now
 	}
 }

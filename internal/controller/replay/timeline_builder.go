@@ -215,7 +215,7 @@ func (t *timelineBuilder) addFailoverChanges(r *judge.Result) {
 		f := FailoverProgress{
 			Name: fo.Namespace + "/" + fo.Name, Presence: fo.Namespace + "/" + fo.Spec.Presence, Server: failoverSubject(fo),
 			Reason: string(fo.Spec.Reason), Evidence: fo.Spec.Evidence, Clients: int(fo.Spec.Clients),
-			ArrivedClients: int(fo.Status.Moved), LostClients: int(fo.Status.Lost), Finished: failover.Finished(fo),
+			ArrivedClients: int(fo.Status.Moved), LostClients: int(fo.Status.Lost), Finished: failover.IsFinished(fo),
 		}
 		if fo.Spec.Count != nil {
 			f.Clients = int(*fo.Spec.Count)

@@ -237,4 +237,4 @@ func (r *rollcall) stored(fo *v1alpha1.Failover) *v1alpha1.Failover {
 }
 
 // finished tells whether a Failover has ended.
-func finished(fo *v1alpha1.Failover) bool { return failover.Finished(fo) }
+func finished(fo *v1alpha1.Failover) bool { return failover.IsFinished(fo) }

@@ -15,8 +15,8 @@ func TestRollcallEvensConnectionsAndMovesNoClientTwice(t *testing.T) {
 			s := newService(sc.pods, clients, seed, newRollcall(50))
 			out := sc.play(s, 6*time.Minute)
 			for name, fo := range s.by.(*rollcall).failovers {
-				if took := fo.Status.CompletedAt.Sub(fo.CreationTimestamp.Time); failover.Outcome(fo) != v1alpha1.ReasonMoved || took > time.Minute {
-					t.Errorf("%s, seed %d: Failover %s is %s after %v: %+v", sc.Name, seed, name, failover.Outcome(fo), took, fo.Status.Conditions)
+				if took := fo.Status.CompletedAt.Sub(fo.CreationTimestamp.Time); failover.StateReason(fo) != v1alpha1.ReasonMoved || took > time.Minute {
+					t.Errorf("%s, seed %d: Failover %s is %s after %v: %+v", sc.Name, seed, name, failover.StateReason(fo), took, fo.Status.Conditions)
 				}
 			}
 			if out.Even < 0 || out.Even > 5*time.Minute || out.Most != 1 {

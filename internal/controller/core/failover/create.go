@@ -16,49 +16,49 @@ import (
 )
 
 const (
-	// stale is how long a decision is valid. If it isn't recorded by then, the controller
+	// decisionTTL is how long a decision is valid. If it isn't recorded by then, the controller
 	// decides again on newer evidence.
-	stale = 10 * time.Second
-	// again is how long the controller waits after it couldn't create a Failover, before it
+	decisionTTL = 10 * time.Second
+	// createRetryDelay is how long the controller waits after it couldn't create a Failover, before it
 	// decides about the server again.
-	again = 5 * time.Second
-	// maxEvidence is the API's limit for spec.evidence, in characters.
-	maxEvidence = 1024
-	// maxNamePrefix leaves room for the suffix in a name of 253 characters.
-	maxNamePrefix = 247
+	createRetryDelay = 5 * time.Second
+	// maxEvidenceLength is the API's limit for spec.evidence, in characters.
+	maxEvidenceLength = 1024
+	// maxNamePrefixLength leaves room for the suffix in a name of 253 characters.
+	maxNamePrefixLength = 247
 )
 
-// creation is a decision whose Failover object doesn't exist yet.
-type creation struct {
-	object *v1alpha1.Failover  `snapshot:"object"`
-	choice Choice              `snapshot:"choice"`
-	active plan.ActiveFailover `snapshot:"active"` // the move, as package plan counts it
-	until  time.Time           `snapshot:"until"`  // when it is given up
-	failed bool                `snapshot:"failed"`
-	advise bool                `snapshot:"advise"`
+// pendingCreation is a decision whose Failover object doesn't exist yet.
+type pendingCreation struct {
+	object     *v1alpha1.Failover  `snapshot:"object"`
+	receivers  ReceiverChoice      `snapshot:"choice"`
+	move       plan.ActiveFailover `snapshot:"active"` // the move, as package plan counts it
+	expiresAt  time.Time           `snapshot:"until"`
+	failed     bool                `snapshot:"failed"`
+	adviseOnly bool                `snapshot:"advise"`
 }
 
-// Open records a decision to move clients of a server. base is what the server held when the
-// move was decided. If an earlier decision about the server is still being recorded, Open does
-// nothing.
-func (f *Failovers) Open(now time.Time, presence *v1alpha1.Presence, m plan.ClientMove, base evidence.Baseline) {
-	if c := f.creations[m.Server]; c != nil && now.Before(c.until) {
+// QueueCreation records a decision to move clients of a server. base has the server's client counts at the
+// time of the decision. If the Failover of an earlier decision about the server is still being created,
+// QueueCreation does nothing.
+func (f *Tracker) QueueCreation(now time.Time, presence *v1alpha1.Presence, m plan.ClientMove, base evidence.Baseline) {
+	if c := f.pendingCreations[m.Server]; c != nil && now.Before(c.expiresAt) {
 		return
 	}
-	f.creations[m.Server] = &creation{
-		object: failoverForMove(now, presence, m, base),
-		choice: Choice{Targets: m.Targets, Rate: m.Rate, FirstWave: m.FirstWaveSize},
-		active: plan.ActiveFailover{Server: m.Server, Reason: m.Reason, StartedAt: now, PendingClients: m.TotalClients, Targets: m.Targets},
-		until:  now.Add(stale), advise: m.AdviseOnly,
+	f.pendingCreations[m.Server] = &pendingCreation{
+		object:    failoverForMove(now, presence, m, base),
+		receivers: ReceiverChoice{Targets: m.Targets, Rate: m.Rate, FirstWave: m.FirstWaveSize},
+		move:      plan.ActiveFailover{Server: m.Server, Reason: m.Reason, StartedAt: now, PendingClients: m.TotalClients, Targets: m.Targets},
+		expiresAt: now.Add(decisionTTL), adviseOnly: m.AdviseOnly,
 	}
 }
 
-// Create returns the effects that create objects for all decisions.
-func (f *Failovers) Create(now time.Time) (effects []effect.Effect) {
-	for server, c := range f.creations {
+// CreateEffects returns the effects that create the Failover objects of all queued decisions.
+func (f *Tracker) CreateEffects(now time.Time) (effects []effect.Effect) {
+	for server, c := range f.pendingCreations {
 		switch {
-		case !now.Before(c.until):
-			delete(f.creations, server)
+		case !now.Before(c.expiresAt):
+			delete(f.pendingCreations, server)
 		case !c.failed:
 			effects = append(effects, effect.CreateFailover{Failover: c.object})
 		}
@@ -66,27 +66,27 @@ func (f *Failovers) Create(now time.Time) (effects []effect.Effect) {
 	return effects
 }
 
-// Created applies the result of CreateFailover. It returns the Event that announces the Failover.
-func (f *Failovers) Created(now time.Time, r effect.Result, of effect.CreateFailover) []effect.Effect {
-	server := of.Failover.Namespace + "/" + of.Failover.Spec.Server
-	c := f.creations[server]
+// HandleCreateResult applies the result of CreateFailover. It returns the Event that announces the Failover.
+func (f *Tracker) HandleCreateResult(now time.Time, r effect.Result, request effect.CreateFailover) []effect.Effect {
+	server := request.Failover.Namespace + "/" + request.Failover.Spec.Server
+	c := f.pendingCreations[server]
 	if r.Failed() {
-		if c != nil && c.object.Name == of.Failover.Name {
-			c.failed, c.until = true, now.Add(again)
+		if c != nil && c.object.Name == request.Failover.Name {
+			c.failed, c.expiresAt = true, now.Add(createRetryDelay)
 		}
 		return nil
 	}
 	key := cluster.KeyOf(r.Failover)
-	if e := f.all[key]; e == nil || e.object.UID != r.Failover.UID {
-		f.all[key] = &entry{object: r.Failover, made: now, seen: now}
+	if e := f.entries[key]; e == nil || e.object.UID != r.Failover.UID {
+		f.entries[key] = &trackedFailover{object: r.Failover, createdAt: now, firstSeenAt: now}
 	}
 	if c == nil || c.object.Name != r.Failover.Name {
 		return nil
 	}
-	delete(f.creations, server)
-	f.all[key].life.choice = &c.choice
+	delete(f.pendingCreations, server)
+	f.entries[key].run.receivers = &c.receivers
 	if p := f.objects.Presence(types.NamespacedName{Namespace: key.Namespace, Name: r.Failover.Spec.Presence}); p != nil {
-		return []effect.Effect{created(p, r.Failover, c.advise)}
+		return []effect.Effect{createdEvent(p, r.Failover, c.adviseOnly)}
 	}
 	return nil
 }
@@ -95,7 +95,7 @@ func (f *Failovers) Created(now time.Time, r effect.Result, of effect.CreateFail
 func failoverForMove(now time.Time, presence *v1alpha1.Presence, m plan.ClientMove, base evidence.Baseline) *v1alpha1.Failover {
 	_, pod, _ := strings.Cut(m.Server, "/")
 	fo := newFailover(now, presence, pod)
-	fo.Spec.Incarnation, fo.Spec.Reason, fo.Spec.Evidence = m.Incarnation, v1alpha1.FailoverReason(m.Reason), shorten(m.Evidence, maxEvidence)
+	fo.Spec.Incarnation, fo.Spec.Reason, fo.Spec.Evidence = m.Incarnation, v1alpha1.FailoverReason(m.Reason), truncate(m.Evidence, maxEvidenceLength)
 	fo.Spec.Clients, fo.Spec.TakenOver = int32(base.Clients), int32(base.TakenOver.Total())
 	if m.MoveCount > 0 {
 		count := int32(m.MoveCount)
@@ -115,9 +115,10 @@ func failoverForMove(now time.Time, presence *v1alpha1.Presence, m plan.ClientMo
 	return fo
 }
 
-// newFailover makes the object for a pod or a node, with the name of its Presence and of itself.
+// newFailover returns a Failover object for a pod or a node, with only its own name, the server and the
+// Presence set.
 func newFailover(now time.Time, presence *v1alpha1.Presence, server string) *v1alpha1.Failover {
-	name := strings.TrimRight(server[:min(len(server), maxNamePrefix)], ".-") + "-" + suffix(presence.Namespace+"/"+server, now)
+	name := strings.TrimRight(server[:min(len(server), maxNamePrefixLength)], ".-") + "-" + nameSuffix(presence.Namespace+"/"+server, now)
 	fo := &v1alpha1.Failover{
 		ObjectMeta: metav1.ObjectMeta{Namespace: presence.Namespace, Name: name},
 		Spec:       v1alpha1.FailoverSpec{Presence: presence.Name, Server: server},
@@ -133,9 +134,9 @@ func newFailover(now time.Time, presence *v1alpha1.Presence, server string) *v1a
 	return fo
 }
 
-// suffix makes the name of a Failover unique. Like the names that Kubernetes generates, it has
-// no vowels, and so forms no words.
-func suffix(server string, now time.Time) string {
+// nameSuffix makes the name of a Failover unique. Like the names that Kubernetes generates, it has no vowels,
+// and so forms no words.
+func nameSuffix(server string, now time.Time) string {
 	const letters = "bcdfghjklmnpqrstvwxz2456789"
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(server + now.Format(time.RFC3339Nano)))
@@ -148,8 +149,8 @@ func suffix(server string, now time.Time) string {
 	return string(name[:])
 }
 
-// shorten cuts a text to at most n characters.
-func shorten(s string, n int) string {
+// truncate cuts a text to at most n characters.
+func truncate(s string, n int) string {
 	r := []rune(s)
 	if len(r) <= n {
 		return s

@@ -10,40 +10,40 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 )
 
-// maxNote is how much of a message an Event quotes, in characters.
-const maxNote = 700
+// maxEventNoteLength is how much of a message an Event quotes, in characters.
+const maxEventNoteLength = 700
 
-// created announces a decision on the Presence.
-func created(presence *v1alpha1.Presence, fo *v1alpha1.Failover, advised bool) effect.Event {
+// createdEvent returns the Event that announces a new Failover on its Presence.
+func createdEvent(presence *v1alpha1.Presence, fo *v1alpha1.Failover, adviseOnly bool) effect.Event {
 	e := effect.Event{
 		Regarding: effect.RefOf("Presence", presence), Related: effect.RefOf("Failover", fo),
 		Type: corev1.EventTypeNormal, Reason: "FailoverCreated", Action: "Failover",
 	}
-	if faulty(fo) {
+	if isForFailedServer(fo) {
 		e.Type = corev1.EventTypeWarning
 	}
-	does, who := "moves", "the clients"
-	if advised {
-		does = "would move"
+	verb, object := "moves", "the clients"
+	if adviseOnly {
+		verb = "would move"
 	}
 	if fo.OfNode() {
-		who = "the clients of the pods"
+		object = "the clients of the pods"
 	} else if fo.Trims() {
-		does, who = "closes", fmt.Sprintf("up to %d connections", *fo.Spec.Count)
+		verb, object = "closes", fmt.Sprintf("up to %d connections", *fo.Spec.Count)
 	} else if fo.Spec.Count != nil {
-		who = fmt.Sprintf("%d clients", *fo.Spec.Count)
+		object = fmt.Sprintf("%d clients", *fo.Spec.Count)
 	} else if fo.Spec.Clients > 0 { // 0: the severer hasn't counted them yet
-		who = fmt.Sprintf("%d clients", fo.Spec.Clients)
+		object = fmt.Sprintf("%d clients", fo.Spec.Clients)
 	}
-	e.Note = fmt.Sprintf("%s: Failover %s %s %s of %s", fo.Spec.Reason, fo.Name, does, who, fo.Spec.Server)
+	e.Note = fmt.Sprintf("%s: Failover %s %s %s of %s", fo.Spec.Reason, fo.Name, verb, object, fo.Spec.Server)
 	return e
 }
 
-// ended returns the Event about the outcome of a Failover. There is none if the Failover only
-// advises, because the Event about its creation says everything.
-func ended(fo *v1alpha1.Failover) []effect.Effect {
+// endedEvents returns the Event about the outcome of a Failover. A Failover that only advises gets none,
+// because the Event about its creation is enough.
+func endedEvents(fo *v1alpha1.Failover) []effect.Effect {
 	e := effect.Event{Regarding: effect.RefOf("Failover", fo), Action: "Failover"}
-	switch Outcome(fo) {
+	switch StateReason(fo) {
 	case v1alpha1.ReasonAdvised:
 		return nil
 	case v1alpha1.ReasonMoved, v1alpha1.ReasonRecovered:
@@ -53,7 +53,7 @@ func ended(fo *v1alpha1.Failover) []effect.Effect {
 	}
 	c := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing)
 	if fo.OfNode() {
-		e.Note = fmt.Sprintf("%s, node %s: %s", c.Reason, fo.Spec.Server, shorten(c.Message, maxNote))
+		e.Note = fmt.Sprintf("%s, node %s: %s", c.Reason, fo.Spec.Server, truncate(c.Message, maxEventNoteLength))
 		return []effect.Effect{e}
 	}
 	e.Note = fmt.Sprintf("%s, server %s, %d moved: %s", c.Reason, fo.Spec.Server, fo.Status.Moved, c.Message)

@@ -23,15 +23,15 @@ func TestOnlyUrgentChangesOfStatusAreWrittenAtOnce(t *testing.T) {
 		{"the severer must stop", v1alpha1.FailoverStatus{Moved: 10}, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			l := life{written: severing(10, 500), wrote: wrote, status: c.status}
-			write, due := l.write(&v1alpha1.Failover{}, wrote.Add(time.Millisecond))
+			l := runState{writtenStatus: severing(10, 500), lastWriteAt: wrote, status: c.status}
+			write, due := l.statusWriteEffect(&v1alpha1.Failover{}, wrote.Add(time.Millisecond))
 			if atOnce := write != nil; atOnce != c.atOnce {
 				t.Fatalf("written at once: %t, want %t", atOnce, c.atOnce)
 			}
 			if c.atOnce {
 				return
 			}
-			if write, _ = l.write(&v1alpha1.Failover{}, due); write == nil || due.Sub(wrote) != time.Second {
+			if write, _ = l.statusWriteEffect(&v1alpha1.Failover{}, due); write == nil || due.Sub(wrote) != time.Second {
 				t.Errorf("written after %v: %t, want that after a second", due.Sub(wrote), write != nil)
 			}
 		})

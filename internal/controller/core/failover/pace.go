@@ -9,12 +9,12 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// pace adapts the rate and the receivers of a Failover in progress.
-func (s Step) pace(fo *v1alpha1.Failover, f Facts) Step {
-	if s.Put != nil || !f.directs(fo) || len(f.Plan.Fleet) == 0 {
+// adjustPace adapts the rate and the receivers of a Failover in progress.
+func (s Step) adjustPace(fo *v1alpha1.Failover, f StepInput) Step {
+	if s.PutDirective != nil || !f.hasDirectiveOf(fo) || len(f.Plan.Servers) == 0 {
 		return s
 	}
-	last := s.Memory.Pace
+	last := s.Progress.Pace
 	if last.AdjustedAt.IsZero() { // another leader wrote the directive
 		last = paceOf(f.Directive, f.Now)
 	}
@@ -22,29 +22,29 @@ func (s Step) pace(fo *v1alpha1.Failover, f Facts) Step {
 		Name: fo.Name, Server: fo.Namespace + "/" + fo.Spec.Server, Reason: string(fo.Spec.Reason),
 		PendingClients: int(s.Status.Pending), Targets: last.Targets, Pace: last,
 	}
-	now := plan.AdjustPace(f.Now, f.Plan.Policy, f.Plan.Brake, move, f.Plan.Fleet, f.Plan.Active)
-	if last.PauseReason != "" && f.obeyed(fo) { // if the server doesn't obey, its clients leave on their own during a pause, too
-		s.Memory.Stood += now.AdjustedAt.Sub(last.AdjustedAt)
+	adjusted := plan.AdjustPace(f.Now, f.Plan.Policy, f.Plan.Brake, move, f.Plan.Servers, f.Plan.ActiveMoves)
+	if last.PauseReason != "" && f.serverFollowsDirective(fo) { // if the server ignores the directive, its clients leave on their own during a pause, too
+		s.Progress.PausedFor += adjusted.AdjustedAt.Sub(last.AdjustedAt)
 	}
-	s.Memory.Pace = now
-	s.Memory.slow(now.Rate)
-	s.After = min(s.After, now.NextAdjustAt.Sub(f.Now))
-	if now.PauseReason != last.PauseReason {
+	s.Progress.Pace = adjusted
+	s.Progress.trackSlowestRate(adjusted.Rate)
+	s.RequeueAfter = min(s.RequeueAfter, adjusted.NextAdjustAt.Sub(f.Now))
+	if adjusted.PauseReason != last.PauseReason {
 		message := movingMessage
-		if now.PauseReason != "" {
-			message = "Paused: " + now.PauseReason + "."
+		if adjusted.PauseReason != "" {
+			message = "Paused: " + adjusted.PauseReason + "."
 		}
-		s.state(fo, f, v1alpha1.ReasonMoving, message)
+		s.setState(fo, f, v1alpha1.ReasonMoving, message)
 	}
-	if now.Rate == last.Rate && slices.Equal(now.Targets, last.Targets) {
+	if adjusted.Rate == last.Rate && slices.Equal(adjusted.Targets, last.Targets) {
 		return s
 	}
 	put := *f.Directive
-	put.Rate, put.Targets = now.Rate, nil
-	for _, t := range now.Targets {
+	put.Rate, put.Targets = adjusted.Rate, nil
+	for _, t := range adjusted.Targets {
 		put.Targets = append(put.Targets, record.MoveTarget{Server: t.Server, Address: t.Address, Weight: t.Weight})
 	}
-	s.Put, s.Paced = &put, true
+	s.PutDirective, s.PaceChangeOnly = &put, true
 	s.Status.Receivers = int32(len(put.Targets))
 	return s
 }

@@ -23,28 +23,28 @@ func TestFailoverPaceFollowsStateOfReceivers(t *testing.T) {
 		return plan.ServerState{Name: name, Address: name + ":1", Sessions: 100, AnswerTime: time.Millisecond, Verdict: verdict.Verdict{State: verdict.Alive}}
 	}
 	fleet := []plan.ServerState{{Name: "im/a", Sessions: 1000, OutOfService: true, Verdict: verdict.Verdict{State: verdict.Overloaded}}, receiver("im/b"), receiver("im/c")}
-	f := Facts{
-		Now: start, Mode: v1alpha1.ModeAutomatic, Rate: 400, State: verdict.Overloaded,
+	f := StepInput{
+		Now: start, Mode: v1alpha1.ModeAutomatic, ClientsPerSecond: 400, ServerState: verdict.Overloaded,
 		Server: evidence.ServerInfo{Known: true, Live: true, Record: record.Server{
 			Incarnation: "now", Sessions: map[string]int{"im/apps": 1000}, Drain: &record.DrainProgress{Failover: "im/fo"},
 		}},
-		TakenOver: func(string) record.TakeoverCounts { return record.TakeoverCounts{} },
-		Choice: Choice{Rate: 400, FirstWave: 50, Targets: []plan.MoveTarget{
+		TakeoversOf: func(string) record.TakeoverCounts { return record.TakeoverCounts{} },
+		Receivers: ReceiverChoice{Rate: 400, FirstWave: 50, Targets: []plan.MoveTarget{
 			{Server: "im/b", Address: "im/b:1", Weight: 500}, {Server: "im/c", Address: "im/c:1", Weight: 500},
 		}},
-		Plan: Plan{Policy: plan.Policy{Rate: 400}, Fleet: fleet, Active: []plan.ActiveFailover{{Server: "im/a", Reason: plan.ReasonOverloaded}}},
+		Plan: PlanInput{Policy: plan.Policy{Rate: 400}, Servers: fleet, ActiveMoves: []plan.ActiveFailover{{Server: "im/a", Reason: plan.ReasonOverloaded}}},
 	}
-	memory := Memory{Incarnation: "now", Clients: 1000, Remaining: -1}
+	memory := Progress{Incarnation: "now", ClientsToMove: 1000, RemainingSessions: -1}
 	step := func(after time.Duration) Step {
 		t.Helper()
 		f.Now = f.Now.Add(after)
-		s := Advance(fo, memory, f)
-		fo.Status, memory = s.Status, s.Memory
-		if s.Put != nil {
-			f.Directive = s.Put
+		s := NextStep(fo, memory, f)
+		fo.Status, memory = s.Status, s.Progress
+		if s.PutDirective != nil {
+			f.Directive = s.PutDirective
 		}
-		if Finished(fo) {
-			t.Fatalf("the failover has ended: %s", Outcome(fo))
+		if IsFinished(fo) {
+			t.Fatalf("the failover has ended: %s", StateReason(fo))
 		}
 		return s
 	}
@@ -52,38 +52,38 @@ func TestFailoverPaceFollowsStateOfReceivers(t *testing.T) {
 		return meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing).Message
 	}
 
-	if s := step(0); s.Put == nil || s.Paced || s.Put.Rate != 400 {
-		t.Fatalf("the first directive is %+v, want 400 clients a second", s.Put)
+	if s := step(0); s.PutDirective == nil || s.PaceChangeOnly || s.PutDirective.Rate != 400 {
+		t.Fatalf("the first directive is %+v, want 400 clients a second", s.PutDirective)
 	}
-	if s := step(900 * time.Millisecond); s.Put != nil || s.After > 100*time.Millisecond {
-		t.Errorf("within the first second: got directive %+v and the next step after %v, want none and the rest of the second", s.Put, s.After)
+	if s := step(900 * time.Millisecond); s.PutDirective != nil || s.RequeueAfter > 100*time.Millisecond {
+		t.Errorf("within the first second: got directive %+v and the next step after %v, want none and the rest of the second", s.PutDirective, s.RequeueAfter)
 	}
 	step(100 * time.Millisecond)
-	if s := step(time.Second); s.Put == nil || !s.Paced || s.Put.Rate != 480 || s.Put.Failover != "im/fo" || !s.Put.Drain || s.Put.FirstWaveSize != 50 {
-		t.Errorf("fast receivers: got directive %+v, want 480 clients a second", s.Put)
+	if s := step(time.Second); s.PutDirective == nil || !s.PaceChangeOnly || s.PutDirective.Rate != 480 || s.PutDirective.Failover != "im/fo" || !s.PutDirective.Drain || s.PutDirective.FirstWaveSize != 50 {
+		t.Errorf("fast receivers: got directive %+v, want 480 clients a second", s.PutDirective)
 	}
 	fleet[1].QueueDelay = 512 * time.Millisecond
-	if s := step(time.Second); s.Put == nil || s.Put.Rate != 0 || len(s.Put.Targets) != 2 {
-		t.Errorf("a slow receiver: got directive %+v, want a rate of 0", s.Put)
+	if s := step(time.Second); s.PutDirective == nil || s.PutDirective.Rate != 0 || len(s.PutDirective.Targets) != 2 {
+		t.Errorf("a slow receiver: got directive %+v, want a rate of 0", s.PutDirective)
 	}
 	if got := message(); got != "Paused: another server answers later than 250ms." {
 		t.Errorf("got message %q", got)
 	}
-	for range 2 * MinDeadline / time.Second {
+	for range 2 * MinMoveTimeout / time.Second {
 		step(time.Second) // a Failover doesn't end during a pause
 	}
 	fleet[1].QueueDelay = 0
 
 	// Another leader goes on from what the directive says.
-	memory = Recall(fo, f)
-	if s := step(time.Second); s.Put != nil {
-		t.Errorf("a new leader's first directive is %+v, want none", s.Put)
+	memory = RestoreProgress(fo, f)
+	if s := step(time.Second); s.PutDirective != nil {
+		t.Errorf("a new leader's first directive is %+v, want none", s.PutDirective)
 	}
-	if s := step(time.Second); s.Put == nil || s.Put.Rate != 200 || message() != "Clients are being moved." {
-		t.Errorf("got directive %+v with message %q, want 200 clients a second", s.Put, message())
+	if s := step(time.Second); s.PutDirective == nil || s.PutDirective.Rate != 200 || message() != "Clients are being moved." {
+		t.Errorf("got directive %+v with message %q, want 200 clients a second", s.PutDirective, message())
 	}
 	fleet[1].Verdict.State = verdict.Dead
-	if s := step(time.Second); s.Put == nil || len(s.Put.Targets) != 1 || s.Put.Targets[0].Address != "im/c:1" || s.Status.Receivers != 1 {
-		t.Errorf("after a receiver failed: got directive %+v, want only the other one as the target", s.Put)
+	if s := step(time.Second); s.PutDirective == nil || len(s.PutDirective.Targets) != 1 || s.PutDirective.Targets[0].Address != "im/c:1" || s.Status.Receivers != 1 {
+		t.Errorf("after a receiver failed: got directive %+v, want only the other one as the target", s.PutDirective)
 	}
 }

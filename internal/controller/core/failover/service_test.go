@@ -18,7 +18,7 @@ func TestFailoverStatusFollowsConnectionCounts(t *testing.T) {
 		after            time.Duration
 		left, elsewhere  int // as the kernels report; left below 0: not known
 		ended, remaining int // as the severer reports; remaining below 0: it has reported nothing
-		change           func(*Facts)
+		change           func(*StepInput)
 		held             bool
 
 		outcome             string
@@ -27,7 +27,7 @@ func TestFailoverStatusFollowsConnectionCounts(t *testing.T) {
 		message             string
 	}
 	quietly := func(l look) look { l.remaining = -1; return l }
-	recovered := func(f *Facts) { f.State, f.Proven = verdict.Alive, false }
+	recovered := func(f *StepInput) { f.ServerState, f.StateProven = verdict.Alive, false }
 	for _, c := range []struct {
 		name  string
 		looks []look
@@ -37,19 +37,19 @@ func TestFailoverStatusFollowsConnectionCounts(t *testing.T) {
 			{after: time.Second, left: 100, elsewhere: 205, ended: 20, remaining: 80, outcome: v1alpha1.ReasonMoving, moved: 5, pending: 80, severed: 5},
 			{after: time.Second, left: 100, elsewhere: 290, ended: 100, remaining: 0, outcome: v1alpha1.ReasonMoving, moved: 90, severed: 90},
 			{after: time.Second, left: 0, elsewhere: 300, ended: 100, remaining: 0, outcome: v1alpha1.ReasonMoving, moved: 100, severed: 100},
-			{after: arriveWithin, left: 0, elsewhere: 300, ended: 100, remaining: 0, outcome: v1alpha1.ReasonMoved, moved: 100, severed: 100,
+			{after: noConnectionsPeriod, left: 0, elsewhere: 300, ended: 100, remaining: 0, outcome: v1alpha1.ReasonMoved, moved: 100, severed: 100,
 				message: "The server has no connections left. It had 100: the severer closed 100, and the other servers gained 100."},
 		}},
 		{"some clients don't reconnect", []look{
 			quietly(look{left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
 			{after: time.Second, elsewhere: 230, ended: 100, outcome: v1alpha1.ReasonMoving, moved: 30, severed: 30},
-			{after: arriveWithin - 1, elsewhere: 230, ended: 100, outcome: v1alpha1.ReasonMoving, moved: 30, severed: 30},
+			{after: noConnectionsPeriod - 1, elsewhere: 230, ended: 100, outcome: v1alpha1.ReasonMoving, moved: 30, severed: 30},
 			{after: 1, elsewhere: 230, ended: 100, outcome: v1alpha1.ReasonMoved, moved: 30, severed: 30},
 		}},
 		{"some clients reconnect to the same server before its Services have changed", []look{
 			quietly(look{left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
 			{after: time.Second, elsewhere: 290, ended: 100, outcome: v1alpha1.ReasonMoving, moved: 90, severed: 90},
-			{after: arriveWithin - 1, elsewhere: 290, ended: 100, remaining: 3, outcome: v1alpha1.ReasonMoving, moved: 90, pending: 3, severed: 90},
+			{after: noConnectionsPeriod - 1, elsewhere: 290, ended: 100, remaining: 3, outcome: v1alpha1.ReasonMoving, moved: 90, pending: 3, severed: 90},
 			{after: 1, elsewhere: 293, ended: 103, outcome: v1alpha1.ReasonMoving, moved: 93, severed: 93},
 		}},
 		{"many clients connected after the last count", []look{
@@ -68,11 +68,11 @@ func TestFailoverStatusFollowsConnectionCounts(t *testing.T) {
 		}},
 		{"new clients of other servers don't count as moved", []look{
 			quietly(look{left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
-			quietly(look{after: settleWithin, left: 97, elsewhere: 290, outcome: v1alpha1.ReasonMoving, moved: 3, pending: 97, ownTimeout: 3}),
+			quietly(look{after: maxInitialCountAge, left: 97, elsewhere: 290, outcome: v1alpha1.ReasonMoving, moved: 3, pending: 97, ownTimeout: 3}),
 		}},
 		{"the number of moved clients never decreases", []look{
 			quietly(look{left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
-			quietly(look{after: settleWithin, left: 50, elsewhere: 250, outcome: v1alpha1.ReasonMoving, moved: 50, pending: 50, ownTimeout: 50}),
+			quietly(look{after: maxInitialCountAge, left: 50, elsewhere: 250, outcome: v1alpha1.ReasonMoving, moved: 50, pending: 50, ownTimeout: 50}),
 			quietly(look{after: time.Second, left: 50, elsewhere: 210, outcome: v1alpha1.ReasonMoving, moved: 50, pending: 50, ownTimeout: 50}),
 		}},
 		{"a server that answers again keeps its other clients", []look{
@@ -82,83 +82,83 @@ func TestFailoverStatusFollowsConnectionCounts(t *testing.T) {
 		}},
 		{"the pod is deleted", []look{
 			quietly(look{left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
-			quietly(look{after: settleWithin, left: -1, elsewhere: 300, change: func(f *Facts) { f.Server.Known = false }, outcome: v1alpha1.ReasonMoving, moved: 100, ownTimeout: 100}),
-			quietly(look{after: arriveWithin, left: -1, elsewhere: 300, outcome: v1alpha1.ReasonMoved, moved: 100, ownTimeout: 100}),
+			quietly(look{after: maxInitialCountAge, left: -1, elsewhere: 300, change: func(f *StepInput) { f.Server.Known = false }, outcome: v1alpha1.ReasonMoving, moved: 100, ownTimeout: 100}),
+			quietly(look{after: noConnectionsPeriod, left: -1, elsewhere: 300, outcome: v1alpha1.ReasonMoved, moved: 100, ownTimeout: 100}),
 		}},
 		{"another pod with the same name doesn't answer yet", []look{
 			quietly(look{left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
-			quietly(look{after: settleWithin, left: 7, elsewhere: 300, change: func(f *Facts) { f.Server.Record.Incarnation = "later" }, outcome: v1alpha1.ReasonMoving, moved: 100, ownTimeout: 100}),
+			quietly(look{after: maxInitialCountAge, left: 7, elsewhere: 300, change: func(f *StepInput) { f.Server.Record.Incarnation = "later" }, outcome: v1alpha1.ReasonMoving, moved: 100, ownTimeout: 100}),
 		}},
 		{"the node fails, and with it the severer", []look{
 			quietly(look{left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
 			{after: time.Second, left: 100, elsewhere: 210, ended: 10, remaining: 90, outcome: v1alpha1.ReasonMoving, moved: 10, pending: 90, severed: 10},
-			{after: time.Second, left: -1, elsewhere: 280, ended: 10, remaining: 90, change: func(f *Facts) { f.State = verdict.Dead }, outcome: v1alpha1.ReasonMoving, moved: 80, pending: 20, severed: 10, ownTimeout: 70},
+			{after: time.Second, left: -1, elsewhere: 280, ended: 10, remaining: 90, change: func(f *StepInput) { f.ServerState = verdict.Dead }, outcome: v1alpha1.ReasonMoving, moved: 80, pending: 20, severed: 10, ownTimeout: 70},
 			{after: time.Second, left: -1, elsewhere: 310, ended: 10, remaining: 90, outcome: v1alpha1.ReasonMoving, moved: 100, severed: 10, ownTimeout: 90},
-			{after: arriveWithin, left: -1, elsewhere: 310, ended: 10, remaining: 90, outcome: v1alpha1.ReasonMoved, moved: 100, severed: 10, ownTimeout: 90},
+			{after: noConnectionsPeriod, left: -1, elsewhere: 310, ended: 10, remaining: 90, outcome: v1alpha1.ReasonMoved, moved: 100, severed: 10, ownTimeout: 90},
 		}},
 		{"the estimates for a dead server differ", []look{
 			quietly(look{left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
-			quietly(look{after: settleWithin, left: -1, elsewhere: 280, change: func(f *Facts) { f.State, f.Sever.NodeFailed = verdict.Dead, true },
+			quietly(look{after: maxInitialCountAge, left: -1, elsewhere: 280, change: func(f *StepInput) { f.ServerState, f.Sever.NodeFailed = verdict.Dead, true },
 				outcome: v1alpha1.ReasonMoving, moved: 80, pending: 20, ownTimeout: 80}),
-			quietly(look{after: MinDeadline, left: -1, elsewhere: 280, outcome: v1alpha1.ReasonNotCounted, moved: 80, pending: 20, ownTimeout: 80}),
+			quietly(look{after: MinMoveTimeout, left: -1, elsewhere: 280, outcome: v1alpha1.ReasonNotCounted, moved: 80, pending: 20, ownTimeout: 80}),
 		}},
 		{"the severer of a hung server stops reporting for a while", []look{
 			quietly(look{left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
-			quietly(look{after: settleWithin, left: -1, elsewhere: 900, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			quietly(look{after: maxInitialCountAge, left: -1, elsewhere: 900, outcome: v1alpha1.ReasonMoving, pending: 100}),
 		}},
 		{"severing is off, and the connections stay", []look{
-			quietly(look{left: 100, elsewhere: 200, change: func(f *Facts) { f.Sever.Policy.Mode = v1alpha1.SeverOff }, outcome: v1alpha1.ReasonMoving, pending: 100}),
-			quietly(look{after: MinDeadline - 1, left: 99, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 99}),
-			quietly(look{after: MinDeadline - 1, left: 99, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 99}),
+			quietly(look{left: 100, elsewhere: 200, change: func(f *StepInput) { f.Sever.Policy.Mode = v1alpha1.SeverOff }, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			quietly(look{after: MinMoveTimeout - 1, left: 99, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 99}),
+			quietly(look{after: MinMoveTimeout - 1, left: 99, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 99}),
 			quietly(look{after: 1, left: 99, elsewhere: 200, outcome: v1alpha1.ReasonTimedOut, pending: 99,
 				message: "Connections left: 99. None closed in the last 1m0s. To have them closed, set servers.failover.sever.mode to Paced"}),
 		}},
 		{"connections that come and go don't extend the deadline", []look{
-			quietly(look{left: 100, elsewhere: 200, change: func(f *Facts) { f.Sever.Policy.Mode = v1alpha1.SeverOff }, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			quietly(look{left: 100, elsewhere: 200, change: func(f *StepInput) { f.Sever.Policy.Mode = v1alpha1.SeverOff }, outcome: v1alpha1.ReasonMoving, pending: 100}),
 			quietly(look{after: time.Second, left: 101, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 101}),
-			quietly(look{after: MinDeadline / 2, left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
-			quietly(look{after: MinDeadline / 2, left: 101, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 101}),
-			quietly(look{after: MinDeadline / 2, left: 100, elsewhere: 200, outcome: v1alpha1.ReasonTimedOut, pending: 100}),
+			quietly(look{after: MinMoveTimeout / 2, left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			quietly(look{after: MinMoveTimeout / 2, left: 101, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 101}),
+			quietly(look{after: MinMoveTimeout / 2, left: 100, elsewhere: 200, outcome: v1alpha1.ReasonTimedOut, pending: 100}),
 		}},
 		{"the controller couldn't run for a while", []look{
 			quietly(look{left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
 			quietly(look{after: 2 * time.Second, left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
-			quietly(look{after: 2 * MinDeadline, left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			quietly(look{after: 2 * MinMoveTimeout, left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
 			quietly(look{after: v1alpha1.SeverOrderGood, left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
 		}},
 		{"Services still route to the server", []look{
-			quietly(look{left: 100, elsewhere: 200, change: func(f *Facts) { f.Sever.Out = false }, outcome: v1alpha1.ReasonMoving, pending: 100}),
-			quietly(look{after: MinDeadline, left: 100, elsewhere: 200, outcome: v1alpha1.ReasonTimedOut, pending: 100,
+			quietly(look{left: 100, elsewhere: 200, change: func(f *StepInput) { f.Sever.OutOfService = false }, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			quietly(look{after: MinMoveTimeout, left: 100, elsewhere: 200, outcome: v1alpha1.ReasonTimedOut, pending: 100,
 				message: "Connections left: 100. None closed in the last 1m0s: Services still route new connections to the server"}),
 		}},
 		{"a move that is held because of slow receivers doesn't time out", []look{
 			quietly(look{left: 100, elsewhere: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
-			quietly(look{after: 2 * MinDeadline, left: 100, elsewhere: 200, held: true, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			quietly(look{after: 2 * MinMoveTimeout, left: 100, elsewhere: 200, held: true, outcome: v1alpha1.ReasonMoving, pending: 100}),
 		}},
 		{"Rollcall is paused", []look{
-			quietly(look{left: 100, elsewhere: 200, change: func(f *Facts) { f.Forbidden = "Paused." }, outcome: v1alpha1.ReasonCancelled}),
+			quietly(look{left: 100, elsewhere: 200, change: func(f *StepInput) { f.CancelReason = "Paused." }, outcome: v1alpha1.ReasonCancelled}),
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			fo, memory, facts := stuck()
-			memory.Began = facts.Now
+			fo, memory, input := stuck()
+			memory.StartedAt = input.Now
 			for i, l := range c.looks {
-				facts.Now = facts.Now.Add(l.after)
-				facts.Service = &Service{Left: l.left, Elsewhere: l.elsewhere}
+				input.Now = input.Now.Add(l.after)
+				input.Connections = &ConnectionCounts{OnServer: l.left, OnOtherServers: l.elsewhere}
 				if l.remaining >= 0 {
-					facts.Severed = &v1alpha1.Severed{Port: 8080, Connections: int32(l.ended), Remaining: int32(l.remaining)}
+					input.SevererReport = &v1alpha1.Severed{Port: 8080, Connections: int32(l.ended), Remaining: int32(l.remaining)}
 				}
 				if l.change != nil {
-					l.change(&facts)
+					l.change(&input)
 				}
 				if l.held {
 					memory.Pace.PauseReason = "a receiver is slow"
 				}
-				step := Advance(fo, memory, facts)
-				memory, fo.Status = step.Memory, step.Status
-				if Outcome(fo) != l.outcome || fo.Status.Moved != l.moved || fo.Status.Pending != l.pending || step.Stalled ||
+				step := NextStep(fo, memory, input)
+				memory, fo.Status = step.Progress, step.Status
+				if StateReason(fo) != l.outcome || fo.Status.Moved != l.moved || fo.Status.Pending != l.pending || step.NeedsSessionCount ||
 					fo.Status.MovedBy != (v1alpha1.MovedBy{Severed: l.severed, OwnTimeout: l.ownTimeout}) {
-					t.Fatalf("step %d: got %s, moved %d, pending %d, moved by %+v; want %s, %d, %d", i, Outcome(fo), fo.Status.Moved, fo.Status.Pending, fo.Status.MovedBy, l.outcome, l.moved, l.pending)
+					t.Fatalf("step %d: got %s, moved %d, pending %d, moved by %+v; want %s, %d, %d", i, StateReason(fo), fo.Status.Moved, fo.Status.Pending, fo.Status.MovedBy, l.outcome, l.moved, l.pending)
 				}
 				if said := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing).Message; !strings.Contains(said, l.message) {
 					t.Errorf("step %d: got message %q, want %q", i, said, l.message)
@@ -179,26 +179,26 @@ func TestUncountedConnectionsAreReportedAsUnknown(t *testing.T) {
 		outcome string
 		says    []string
 	}{
-		{"a drain waits for a severer", v1alpha1.FailoverDrain, verdict.Alive, countWithin - 1, v1alpha1.ReasonMoving, nil},
-		{"a drain ends, and its message says how to put the server back in service", v1alpha1.FailoverDrain, verdict.Alive, countWithin, v1alpha1.ReasonNotCounted,
+		{"a drain waits for a severer", v1alpha1.FailoverDrain, verdict.Alive, firstCountTimeout - 1, v1alpha1.ReasonMoving, nil},
+		{"a drain ends, and its message says how to put the server back in service", v1alpha1.FailoverDrain, verdict.Alive, firstCountTimeout, v1alpha1.ReasonNotCounted,
 			[]string{"gets no new connections", "is unknown", "agent.sever.enabled", "stays out of service", "kubectl delete failover drain-1 -n im"}},
-		{"a failover waits for a hung server to recover", v1alpha1.FailoverOverloaded, verdict.Overloaded, MinDeadline - 1, v1alpha1.ReasonMoving, nil},
-		{"the hung server has recovered", v1alpha1.FailoverOverloaded, verdict.Alive, countWithin, v1alpha1.ReasonRecovered, nil},
-		{"the hung server hasn't recovered", v1alpha1.FailoverOverloaded, verdict.Overloaded, MinDeadline, v1alpha1.ReasonNotCounted, []string{"is unknown"}},
-		{"the machine is off", v1alpha1.FailoverDead, verdict.Dead, MinDeadline, v1alpha1.ReasonNotCounted, []string{"their own timeout"}},
+		{"a failover waits for a hung server to recover", v1alpha1.FailoverOverloaded, verdict.Overloaded, MinMoveTimeout - 1, v1alpha1.ReasonMoving, nil},
+		{"the hung server has recovered", v1alpha1.FailoverOverloaded, verdict.Alive, firstCountTimeout, v1alpha1.ReasonRecovered, nil},
+		{"the hung server hasn't recovered", v1alpha1.FailoverOverloaded, verdict.Overloaded, MinMoveTimeout, v1alpha1.ReasonNotCounted, []string{"is unknown"}},
+		{"the machine is off", v1alpha1.FailoverDead, verdict.Dead, MinMoveTimeout, v1alpha1.ReasonNotCounted, []string{"their own timeout"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			fo, memory, facts := stuck()
+			fo, memory, input := stuck()
 			fo.Name, fo.Namespace, fo.Spec.Reason = "drain-1", "im", c.reason
-			facts.Directive.Failover = "im/drain-1"
-			memory.Clients, memory.Began = 0, facts.Now
-			facts.Now, facts.State = facts.Now.Add(c.after), c.state
-			facts.Service = &Service{Left: -1}
-			step := Advance(fo, memory, facts)
+			input.Directive.Failover = "im/drain-1"
+			memory.ClientsToMove, memory.StartedAt = 0, input.Now
+			input.Now, input.ServerState = input.Now.Add(c.after), c.state
+			input.Connections = &ConnectionCounts{OnServer: -1}
+			step := NextStep(fo, memory, input)
 			fo.Status = step.Status
 			said := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing).Message
-			if Outcome(fo) != c.outcome || step.Withdraw {
-				t.Errorf("got %s, withdrawn %t: %s", Outcome(fo), step.Withdraw, said)
+			if StateReason(fo) != c.outcome || step.DeleteDirective {
+				t.Errorf("got %s, withdrawn %t: %s", StateReason(fo), step.DeleteDirective, said)
 			}
 			for _, s := range c.says {
 				if !strings.Contains(said, s) {
@@ -211,25 +211,25 @@ func TestUncountedConnectionsAreReportedAsUnknown(t *testing.T) {
 
 func TestNewPodWithSameNameIsNotSevered(t *testing.T) {
 	for incarnation, want := range map[string]bool{"now": true, "later": false} {
-		fo, memory, facts := stuck()
-		facts.Service = &Service{Left: 100, Elsewhere: 200}
-		facts.Server.Record.Incarnation = incarnation
-		if step := Advance(fo, memory, facts); (step.Status.Sever != nil) != want {
+		fo, memory, input := stuck()
+		input.Connections = &ConnectionCounts{OnServer: 100, OnOtherServers: 200}
+		input.Server.Record.Incarnation = incarnation
+		if step := NextStep(fo, memory, input); (step.Status.Sever != nil) != want {
 			t.Errorf("incarnation %s: got the order %+v for the severer", incarnation, step.Status.Sever)
 		}
 	}
 }
 
 func TestNewLeaderContinuesConnectionCount(t *testing.T) {
-	fo, _, facts := stuck()
+	fo, _, input := stuck()
 	fo.Spec.Incarnation, fo.Spec.Clients, fo.Status.Moved = "now", 100, 30
-	facts.Directive.Incarnation = "now"
-	facts.Service = &Service{Left: 70, Elsewhere: 230}
-	memory := Recall(fo, facts)
+	input.Directive.Incarnation = "now"
+	input.Connections = &ConnectionCounts{OnServer: 70, OnOtherServers: 230}
+	memory := RestoreProgress(fo, input)
 	for _, elsewhere := range []int{230, 240} {
-		facts.Service.Elsewhere, facts.Service.Left = elsewhere, 300-elsewhere
-		step := Advance(fo, memory, facts)
-		if memory, fo.Status = step.Memory, step.Status; int(step.Status.Moved) != elsewhere-200 {
+		input.Connections.OnOtherServers, input.Connections.OnServer = elsewhere, 300-elsewhere
+		step := NextStep(fo, memory, input)
+		if memory, fo.Status = step.Progress, step.Status; int(step.Status.Moved) != elsewhere-200 {
 			t.Errorf("with %d connections to other servers, %d clients are moved, want the growth since 200", elsewhere, step.Status.Moved)
 		}
 	}

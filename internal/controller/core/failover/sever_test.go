@@ -17,22 +17,22 @@ import (
 )
 
 // stuck returns a Failover whose directive was written ten seconds ago. The server has ignored it.
-func stuck() (*v1alpha1.Failover, Memory, Facts) {
+func stuck() (*v1alpha1.Failover, Progress, StepInput) {
 	fo := &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "fo", Generation: 1}}
 	fo.Spec = v1alpha1.FailoverSpec{Presence: "servers", Server: "server-2", Reason: v1alpha1.FailoverOverloaded}
 	fo.Status.DecidedAt = new(cluster.APIMicroTime(start))
 	meta.SetStatusCondition(&fo.Status.Conditions, metav1.Condition{
 		Type: v1alpha1.ConditionProcessing, Status: metav1.ConditionTrue, Reason: v1alpha1.ReasonMoving,
 	})
-	m := Memory{Incarnation: "now", Clients: 100, Remaining: -1, Put: start, Began: start}
-	f := Facts{
-		Now: start.Add(10 * time.Second), Mode: v1alpha1.ModeAutomatic, Rate: 500, State: verdict.Overloaded, Proven: true,
-		Server:    evidence.ServerInfo{Known: true, Record: record.Server{Incarnation: "now", Sessions: map[string]int{"im/apps": 100}}},
-		TakenOver: func(string) record.TakeoverCounts { return record.TakeoverCounts{} },
-		Directive: &record.Directive{Failover: "im/fo", Drain: true, Rate: 400, FirstWaveSize: 20},
-		Sever: Severing{
+	m := Progress{Incarnation: "now", ClientsToMove: 100, RemainingSessions: -1, DirectiveWrittenAt: start, StartedAt: start}
+	f := StepInput{
+		Now: start.Add(10 * time.Second), Mode: v1alpha1.ModeAutomatic, ClientsPerSecond: 500, ServerState: verdict.Overloaded, StateProven: true,
+		Server:      evidence.ServerInfo{Known: true, Record: record.Server{Incarnation: "now", Sessions: map[string]int{"im/apps": 100}}},
+		TakeoversOf: func(string) record.TakeoverCounts { return record.TakeoverCounts{} },
+		Directive:   &record.Directive{Failover: "im/fo", Drain: true, Rate: 400, FirstWaveSize: 20},
+		Sever: SeverInput{
 			Policy: v1alpha1.SeverPolicy{Mode: v1alpha1.SeverPaced}, Installation: "rollcall",
-			Port: intstr.FromString("mqtt"), Node: "node-1", PodUID: "pod-1", Out: true,
+			Port: intstr.FromString("mqtt"), Node: "node-1", PodUID: "pod-1", OutOfService: true,
 		},
 	}
 	return fo, m, f
@@ -43,53 +43,57 @@ func TestSeverOrderNeedsAllConditions(t *testing.T) {
 	count := int32(3)
 	for _, c := range []struct {
 		name   string
-		change func(*v1alpha1.Failover, *Memory, *Facts)
+		change func(*v1alpha1.Failover, *Progress, *StepInput)
 		rate   int32 // of the order to the severer; 0: there is no order
 	}{
-		{"a hung server", func(*v1alpha1.Failover, *Memory, *Facts) {}, 400},
-		{"a dead server", func(_ *v1alpha1.Failover, _ *Memory, f *Facts) { f.State = verdict.Dead }, 400},
-		{"at the rate set for severing", func(_ *v1alpha1.Failover, _ *Memory, f *Facts) { f.Sever.Policy.ClientsPerSecond = &slower }, 50},
-		{"at the last adjusted rate", func(_ *v1alpha1.Failover, m *Memory, _ *Facts) {
+		{"a hung server", func(*v1alpha1.Failover, *Progress, *StepInput) {}, 400},
+		{"a dead server", func(_ *v1alpha1.Failover, _ *Progress, f *StepInput) { f.ServerState = verdict.Dead }, 400},
+		{"at the rate set for severing", func(_ *v1alpha1.Failover, _ *Progress, f *StepInput) { f.Sever.Policy.ClientsPerSecond = &slower }, 50},
+		{"at the last adjusted rate", func(_ *v1alpha1.Failover, m *Progress, _ *StepInput) {
 			m.Pace = plan.MovePace{Rate: 123.4, AdjustedAt: start}
 		}, 123},
-		{"not while receivers are slow", func(_ *v1alpha1.Failover, m *Memory, _ *Facts) {
+		{"not while receivers are slow", func(_ *v1alpha1.Failover, m *Progress, _ *StepInput) {
 			m.Pace = plan.MovePace{PauseReason: "a receiver is slow", AdjustedAt: start}
 		}, 0},
-		{"not with mode Off", func(_ *v1alpha1.Failover, _ *Memory, f *Facts) { f.Sever.Policy.Mode = v1alpha1.SeverOff }, 0},
-		{"not without a severing policy", func(_ *v1alpha1.Failover, _ *Memory, f *Facts) { f.Sever = Severing{} }, 0},
-		{"not while Services route to the server", func(_ *v1alpha1.Failover, _ *Memory, f *Facts) { f.Sever.Out = false }, 0},
-		{"not after the server answers again", func(_ *v1alpha1.Failover, _ *Memory, f *Facts) { f.Proven = false }, 0},
-		{"not if the server is only Suspect", func(_ *v1alpha1.Failover, _ *Memory, f *Facts) { f.State, f.Proven = verdict.Suspect, false }, 0},
-		{"not during a user's drain of a healthy server", func(fo *v1alpha1.Failover, _ *Memory, f *Facts) {
-			fo.Spec.Reason, f.State, f.Proven = v1alpha1.FailoverDrain, verdict.Alive, false
+		{"not with mode Off", func(_ *v1alpha1.Failover, _ *Progress, f *StepInput) { f.Sever.Policy.Mode = v1alpha1.SeverOff }, 0},
+		{"not without a severing policy", func(_ *v1alpha1.Failover, _ *Progress, f *StepInput) { f.Sever = SeverInput{} }, 0},
+		{"not while Services route to the server", func(_ *v1alpha1.Failover, _ *Progress, f *StepInput) { f.Sever.OutOfService = false }, 0},
+		{"not after the server answers again", func(_ *v1alpha1.Failover, _ *Progress, f *StepInput) { f.StateProven = false }, 0},
+		{"not if the server is only Suspect", func(_ *v1alpha1.Failover, _ *Progress, f *StepInput) {
+			f.ServerState, f.StateProven = verdict.Suspect, false
 		}, 0},
-		{"during a user's drain of a hung server", func(fo *v1alpha1.Failover, _ *Memory, _ *Facts) { fo.Spec.Reason = v1alpha1.FailoverDrain }, 400},
-		{"not if only some clients are moved", func(fo *v1alpha1.Failover, _ *Memory, f *Facts) {
-			fo.Spec.Count, fo.Spec.Reason, f.State = &count, v1alpha1.FailoverReturned, verdict.Alive
+		{"not during a user's drain of a healthy server", func(fo *v1alpha1.Failover, _ *Progress, f *StepInput) {
+			fo.Spec.Reason, f.ServerState, f.StateProven = v1alpha1.FailoverDrain, verdict.Alive, false
 		}, 0},
-		{"not before the directive is written", func(_ *v1alpha1.Failover, m *Memory, f *Facts) { f.Directive, m.Put = nil, f.Now }, 0},
-		{"not within half a second of the directive", func(_ *v1alpha1.Failover, m *Memory, f *Facts) { m.Put = f.Now.Add(-400 * time.Millisecond) }, 0},
-		{"not while the server itself moves its clients", func(_ *v1alpha1.Failover, _ *Memory, f *Facts) {
+		{"during a user's drain of a hung server", func(fo *v1alpha1.Failover, _ *Progress, _ *StepInput) { fo.Spec.Reason = v1alpha1.FailoverDrain }, 400},
+		{"not if only some clients are moved", func(fo *v1alpha1.Failover, _ *Progress, f *StepInput) {
+			fo.Spec.Count, fo.Spec.Reason, f.ServerState = &count, v1alpha1.FailoverReturned, verdict.Alive
+		}, 0},
+		{"not before the directive is written", func(_ *v1alpha1.Failover, m *Progress, f *StepInput) { f.Directive, m.DirectiveWrittenAt = nil, f.Now }, 0},
+		{"not within half a second of the directive", func(_ *v1alpha1.Failover, m *Progress, f *StepInput) {
+			m.DirectiveWrittenAt = f.Now.Add(-400 * time.Millisecond)
+		}, 0},
+		{"not while the server itself moves its clients", func(_ *v1alpha1.Failover, _ *Progress, f *StepInput) {
 			f.Server.Record.Drain = &record.DrainProgress{Failover: "im/fo", Redirected: 5}
 		}, 0},
-		{"after the server has stopped moving its clients", func(_ *v1alpha1.Failover, m *Memory, f *Facts) {
+		{"after the server has stopped moving its clients", func(_ *v1alpha1.Failover, m *Progress, f *StepInput) {
 			f.Server.Record.Drain = &record.DrainProgress{Failover: "im/fo", Redirected: 5}
-			m.Told, m.Acted = 5, f.Now.Add(-unmoved)
+			m.DisconnectedClients, m.LastDisconnectAt = 5, f.Now.Add(-directiveGracePeriod)
 		}, 400},
-		{"not yet at a rate of less than one client a second", func(_ *v1alpha1.Failover, _ *Memory, f *Facts) { f.Directive.Rate = 0.25 }, 0},
-		{"later, at one client a second at least", func(_ *v1alpha1.Failover, m *Memory, f *Facts) {
-			f.Directive.Rate, m.Put = 0.5, f.Now.Add(-6*time.Second)
+		{"not yet at a rate of less than one client a second", func(_ *v1alpha1.Failover, _ *Progress, f *StepInput) { f.Directive.Rate = 0.25 }, 0},
+		{"later, at one client a second at least", func(_ *v1alpha1.Failover, m *Progress, f *StepInput) {
+			f.Directive.Rate, m.DirectiveWrittenAt = 0.5, f.Now.Add(-6*time.Second)
 		}, 1},
-		{"not while Rollcall is paused", func(_ *v1alpha1.Failover, _ *Memory, f *Facts) { f.Forbidden = "Paused." }, 0},
-		{"not if all clients have moved", func(_ *v1alpha1.Failover, _ *Memory, f *Facts) {
-			f.TakenOver = func(string) record.TakeoverCounts { return record.TakeoverCounts{Severed: 100} }
+		{"not while Rollcall is paused", func(_ *v1alpha1.Failover, _ *Progress, f *StepInput) { f.CancelReason = "Paused." }, 0},
+		{"not if all clients have moved", func(_ *v1alpha1.Failover, _ *Progress, f *StepInput) {
+			f.TakeoversOf = func(string) record.TakeoverCounts { return record.TakeoverCounts{Severed: 100} }
 		}, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			fo, m, f := stuck()
 			fo.Status.Sever = &v1alpha1.SeverOrder{Node: "node-0"} // the previous order
 			c.change(fo, &m, &f)
-			got := Advance(fo, m, f).Status.Sever
+			got := NextStep(fo, m, f).Status.Sever
 			if (got != nil) != (c.rate > 0) {
 				t.Fatalf("got order %+v, want the rate %d", got, c.rate)
 			}
@@ -104,20 +108,20 @@ func TestSeverOrderNeedsAllConditions(t *testing.T) {
 func TestSeverOrderIsRenewedInTime(t *testing.T) {
 	fo, m, f := stuck()
 	for range 50 {
-		s := Advance(fo, m, f)
+		s := NextStep(fo, m, f)
 		order := s.Status.Sever
 		if order == nil {
 			t.Fatal("got no order for the severer")
 		}
-		if age := f.Now.Sub(order.RenewedAt.Time); age >= renewSever {
+		if age := f.Now.Sub(order.RenewedAt.Time); age >= severOrderRenewInterval {
 			t.Fatalf("the order is %v old, want it renewed", age)
 		}
-		if next := f.Now.Add(s.After).Sub(order.RenewedAt.Time); next > renewSever || s.After <= 0 {
+		if next := f.Now.Add(s.RequeueAfter).Sub(order.RenewedAt.Time); next > severOrderRenewInterval || s.RequeueAfter <= 0 {
 			t.Fatalf("the next step is when the order is %v old, want at most renewSever", next)
 		}
-		fo.Status, m = s.Status, s.Memory
-		f.Now = f.Now.Add(min(s.After, 300*time.Millisecond))
-		if f.Now.Sub(start) > MinDeadline-2*time.Second {
+		fo.Status, m = s.Status, s.Progress
+		f.Now = f.Now.Add(min(s.RequeueAfter, 300*time.Millisecond))
+		if f.Now.Sub(start) > MinMoveTimeout-2*time.Second {
 			return
 		}
 	}
@@ -126,8 +130,8 @@ func TestSeverOrderIsRenewedInTime(t *testing.T) {
 // When the server has ignored its directive for long enough, the leader must act at once.
 func TestNextCheckIsWhenDirectiveTimesOut(t *testing.T) {
 	fo, m, f := stuck()
-	m.Put = f.Now.Add(300*time.Millisecond - unmoved)
-	if s := Advance(fo, m, f); s.Status.Sever != nil || s.After != 300*time.Millisecond {
-		t.Errorf("got order %+v and the next step after %v, want none and 300ms", s.Status.Sever, s.After)
+	m.DirectiveWrittenAt = f.Now.Add(300*time.Millisecond - directiveGracePeriod)
+	if s := NextStep(fo, m, f); s.Status.Sever != nil || s.RequeueAfter != 300*time.Millisecond {
+		t.Errorf("got order %+v and the next step after %v, want none and 300ms", s.Status.Sever, s.RequeueAfter)
 	}
 }

@@ -77,7 +77,7 @@ func (p *MemberGroup) uncountedBlocker() plan.BalanceStatus {
 }
 
 // surplusProgress returns the progress of all Failovers that close surplus connections of the Presence.
-func (p *MemberGroup) surplusProgress(r *Result, creating []plan.ActiveFailover) failover.Surplus {
+func (p *MemberGroup) surplusProgress(r *Result, creating []plan.ActiveFailover) failover.SurplusProgress {
 	var failovers []*v1alpha1.Failover
 	for _, fo := range r.Failovers {
 		if fo.Namespace == p.Presence.Namespace && fo.Spec.Presence == p.Presence.Name {
@@ -91,7 +91,7 @@ func (p *MemberGroup) surplusProgress(r *Result, creating []plan.ActiveFailover)
 			connections[short] = max(0, e.Kernel.Connections)
 		}
 	}
-	return failover.SurplusOf(r.World.Now, failovers, slices.ContainsFunc(creating, func(a plan.ActiveFailover) bool {
+	return failover.SurplusProgressOf(r.World.Now, failovers, slices.ContainsFunc(creating, func(a plan.ActiveFailover) bool {
 		return a.Reason == plan.ReasonRebalance && slices.Contains(p.Members, a.Server)
 	}), connections)
 }

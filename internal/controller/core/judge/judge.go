@@ -28,7 +28,7 @@ const Warmup = 2 * time.Second
 type Config struct {
 	Evidence     *evidence.Cache         `snapshot:"Evidence"`
 	Endpoints    *cluster.EndpointSlices `snapshot:"Endpoints"`
-	Failovers    *failover.Failovers     `snapshot:"Failovers"`
+	Failovers    *failover.Tracker       `snapshot:"Failovers"`
 	Installation v1alpha1.Installation   `snapshot:"Installation"`
 	// GossipOnHostNetwork tells that agents gossip over the nodes' network and send heartbeats over the pod
 	// network.
@@ -111,7 +111,7 @@ func (j *Judge) Evaluate(s Input) *Result {
 	j.observers.refreshPool(s.Inventory, j.cfg.Evidence)
 	j.nodeJudgement = j.judgeNodes(r.World)
 	r.Nodes = j.nodeJudgement
-	for _, fo := range j.cfg.Failovers.Ours(s.Now) {
+	for _, fo := range j.cfg.Failovers.Owned(s.Now) {
 		if fo.OfNode() {
 			r.NodeFailovers = append(r.NodeFailovers, fo)
 		} else {

@@ -38,7 +38,7 @@ func (j *Judge) judgeOutages(r *Result) {
 	// drops the endpoints of pods without a Node, so the outage can end with the Failover.
 	for _, fo := range r.NodeFailovers {
 		o, known := before[fo.Spec.Server]
-		if _, exists := r.Inventory.Nodes[fo.Spec.Server]; known && !exists && !failover.Finished(fo) {
+		if _, exists := r.Inventory.Nodes[fo.Spec.Server]; known && !exists && !failover.IsFinished(fo) {
 			o.Cause, o.Proven = verdict.OutageDead, true
 			r.Outages[fo.Spec.Server] = o
 		}
@@ -53,7 +53,7 @@ func (j *Judge) previousOutages(r *Result) map[string]verdict.Outage {
 	}
 	known := map[string]verdict.Outage{}
 	for _, fo := range r.NodeFailovers {
-		if at := fo.Spec.DetectedAt; at != nil && !failover.Returned(fo) && at.After(known[fo.Spec.Server].Since) {
+		if at := fo.Spec.DetectedAt; at != nil && !failover.IsNodeBackInService(fo) && at.After(known[fo.Spec.Server].Since) {
 			known[fo.Spec.Server] = verdict.Outage{Cause: verdict.OutageDead, Since: at.Time, ProvenAt: r.World.Now}
 		}
 	}
@@ -85,7 +85,7 @@ func (j *Judge) SevererReports(r *Result, subjectNode string) []failover.Severer
 		if subjectNode == "" {
 			node = c.Name
 		}
-		s.SweepReport, s.Reports = j.cfg.Evidence.SweepReport(r.World.Now, node, c.Name)
+		s.SweepReport, s.IsReporting = j.cfg.Evidence.SweepReport(r.World.Now, node, c.Name)
 		all = append(all, s)
 	}
 	return all
@@ -104,8 +104,8 @@ func (j *Judge) HasSeverers(r *Result) bool {
 func (j *Judge) impairedSeverers(r *Result) []failover.SevererReport {
 	return slices.DeleteFunc(j.SevererReports(r, ""), func(s failover.SevererReport) bool {
 		node := r.Nodes.Verdicts[s.Node]
-		starting := !s.Reports && r.World.Now.Sub(node.Since) < severerStartupGrace
-		return s.Reports && s.Problem == "" || node.State != verdict.Alive || starting
+		starting := !s.IsReporting && r.World.Now.Sub(node.Since) < severerStartupGrace
+		return s.IsReporting && s.Problem == "" || node.State != verdict.Alive || starting
 	})
 }
 

@@ -23,7 +23,7 @@ func (j *Judge) planMoves(r *Result, group *MemberGroup, all []verdict.ServerEvi
 		server.IsNewestRevision = p.Revision == newest
 		group.PlanServers = append(group.PlanServers, server)
 	}
-	for _, a := range j.cfg.Failovers.Creating() {
+	for _, a := range j.cfg.Failovers.PendingCreations() {
 		if slices.ContainsFunc(group.Pods, func(p cluster.Pod) bool { return p.Name == a.Server }) {
 			group.ActiveMoves = append(group.ActiveMoves, a)
 		}
@@ -31,8 +31,8 @@ func (j *Judge) planMoves(r *Result, group *MemberGroup, all []verdict.ServerEvi
 	group.planPolicy = policyOf(group.Presence.Spec.Servers)
 	group.planPolicy.SurplusClosing, group.planPolicy.History = group.spreadPolicy(), j.planStates[group.Key()]
 	for _, fo := range failovers {
-		seen := j.cfg.Failovers.Seen(fo)
-		if !failover.Finished(fo) {
+		seen := j.cfg.Failovers.FirstSeenAt(fo)
+		if !failover.IsFinished(fo) {
 			group.ActiveMoves = append(group.ActiveMoves, toActiveMove(r, fo, seen))
 		}
 		if (fo.Spec.Reason == v1alpha1.FailoverRebalance || group.planPolicy.SurplusClosing.Mode != "" && hasSeveredConnections(fo)) && group.planPolicy.History.LastRebalanceAt.Before(seen) {
@@ -118,7 +118,7 @@ func (j *Judge) wereClientsMoved(failovers []*v1alpha1.Failover, server, incarna
 		return j.wasOnlyAdvised(failovers, server, incarnation)
 	}
 	return !slices.ContainsFunc(failovers, func(fo *v1alpha1.Failover) bool {
-		return fo.Namespace+"/"+fo.Spec.Server == server && !failover.Finished(fo)
+		return fo.Namespace+"/"+fo.Spec.Server == server && !failover.IsFinished(fo)
 	})
 }
 
@@ -142,8 +142,8 @@ func (j *Judge) needsFailback(failovers []*v1alpha1.Failover, server string, rea
 			!slices.ContainsFunc(fo.Spec.Targets, func(t v1alpha1.FailoverTarget) bool { return t.Server == pod }) {
 			return false
 		}
-		seen := j.cfg.Failovers.Seen(fo)
-		return !failover.Finished(fo) || seen.After(j.startedAt) && !seen.Before(readmittedAt)
+		seen := j.cfg.Failovers.FirstSeenAt(fo)
+		return !failover.IsFinished(fo) || seen.After(j.startedAt) && !seen.Before(readmittedAt)
 	})
 }
 
@@ -157,7 +157,7 @@ func (j *Judge) wasOnlyAdvised(failovers []*v1alpha1.Failover, server, incarnati
 			newest = fo
 		}
 	}
-	return newest != nil && failover.Outcome(newest) == v1alpha1.ReasonAdvised && j.cfg.Failovers.Seen(newest).After(j.lastAliveAt[server])
+	return newest != nil && failover.StateReason(newest) == v1alpha1.ReasonAdvised && j.cfg.Failovers.FirstSeenAt(newest).After(j.lastAliveAt[server])
 }
 
 // toActiveMove describes a Failover for package plan.
@@ -167,7 +167,7 @@ func toActiveMove(r *Result, fo *v1alpha1.Failover, seen time.Time) plan.ActiveF
 		Reason: string(fo.Spec.Reason), StartedAt: seen,
 		PendingClients: int(fo.Status.Pending),
 	}
-	switch failover.Outcome(fo) {
+	switch failover.StateReason(fo) {
 	case "":
 		a.PendingClients = int(fo.Spec.Clients)
 	case v1alpha1.ReasonPending, v1alpha1.ReasonNoHeadroom:

@@ -15,74 +15,74 @@ import (
 
 // StepInput returns what the next step of a Failover depends on. known is false while the controller warms up
 // or etcd doesn't answer.
-func (j *Judge) StepInput(r *Result, fo *v1alpha1.Failover) (f failover.Facts, known bool) {
+func (j *Judge) StepInput(r *Result, fo *v1alpha1.Failover) (f failover.StepInput, known bool) {
 	if !r.World.WarmedUp || r.World.StoreUnavailableFor >= verdict.StoreOutageLimit {
 		return f, false
 	}
 	server := fo.Namespace + "/" + fo.Spec.Server
-	f = failover.Facts{
-		Now: r.World.Now, Server: r.Servers[server], TakenOver: j.cfg.Evidence.Takeovers, State: verdict.Unknown, Severed: fo.Status.Severed,
+	f = failover.StepInput{
+		Now: r.World.Now, Server: r.Servers[server], TakeoversOf: j.cfg.Evidence.Takeovers, ServerState: verdict.Unknown, SevererReport: fo.Status.Severed,
 	}
 	if d, ok := j.cfg.Evidence.Directives()[server]; ok && !d.RefuseNewClients {
 		f.Directive = &d
 	}
 	group := r.Group(fo.Namespace, fo.Spec.Presence)
 	if group == nil || group.Subject != v1alpha1.SubjectServers || group.RejectReason != "" {
-		f.Forbidden = fmt.Sprintf("Namespace %s has no Presence %q for servers, or Rollcall doesn't apply it.", fo.Namespace, fo.Spec.Presence)
+		f.CancelReason = fmt.Sprintf("Namespace %s has no Presence %q for servers, or Rollcall doesn't apply it.", fo.Namespace, fo.Spec.Presence)
 		return f, true
 	}
 	policy := group.Presence.Spec.Servers.Failover
-	f.Mode, f.Rate = policy.Mode, float64(policy.ClientsPerSecond)
+	f.Mode, f.ClientsPerSecond = policy.Mode, float64(policy.ClientsPerSecond)
 	v := group.Judgement.Verdicts[server]
-	f.State, f.Proven = v.State, v.Proven
+	f.ServerState, f.StateProven = v.State, v.Proven
 	rebalance := group.Presence.Spec.Servers.Rebalance
 	if fo.Trims() {
-		f.Mode, f.Surplus = v1alpha1.ModeAutomatic, group.surplusProgress(r, j.cfg.Failovers.Creating())
+		f.Mode, f.Surplus = v1alpha1.ModeAutomatic, group.surplusProgress(r, j.cfg.Failovers.PendingCreations())
 		if rebalance != nil {
-			f.Rate = float64(rebalance.ClientsPerSecond)
+			f.ClientsPerSecond = float64(rebalance.ClientsPerSecond)
 		}
 	}
-	f.Plan = failover.Plan{Policy: group.planPolicy, Brake: group.Brake(r), Fleet: group.PlanServers, Active: group.ActiveMoves}
+	f.Plan = failover.PlanInput{Policy: group.planPolicy, Brake: group.Brake(r), Servers: group.PlanServers, ActiveMoves: group.ActiveMoves}
 	pod, exists := r.Pod(server)
 	canDivert, outOfService := true, pod.AcceptingValue == "false"
 	if !group.Presence.Spec.Servers.Probe.Heartbeats() {
-		f.Service, f.NodeSweep = group.connectionCounts(server), j.cfg.Failovers.SweepOf(r.NodeFailovers, types.UID(fo.Spec.Incarnation))
+		f.Connections, f.NodeSweep = group.connectionCounts(server), j.cfg.Failovers.NodeSweepFor(r.NodeFailovers, types.UID(fo.Spec.Incarnation))
 		canDivert, outOfService = group.Diversion.CanDivertFrom(pod), group.Diversion.IsOutOfService(pod, j.cfg.Endpoints)
 	}
 	if exists && (!pod.Terminating || pod.HasLongGracePeriod) {
-		f.Sever = failover.Severing{
+		f.Sever = failover.SeverInput{
 			Policy: policy.Sever, Installation: j.cfg.Installation.Namespace, Port: group.Presence.Spec.Servers.Port,
-			Node: pod.Node, PodUID: pod.UID, Divert: group.Diversion.Mode, Out: outOfService,
-			After: group.SeverAfter(v), Stalled: v.StalledSince, ByMetrics: v.Reason == verdict.ReasonStalled, Restarts: policy.Restart != nil,
-			Progresses: failover.Progresses(fo), NodeFailed: r.Outages[pod.Node].Cause != "",
+			Node: pod.Node, PodUID: pod.UID, Divert: group.Diversion.Mode, OutOfService: outOfService,
+			SeverAfter: group.SeverAfter(v), StalledSince: v.StalledSince, StalledByMetrics: v.Reason == verdict.ReasonStalled, RestartEnabled: policy.Restart != nil,
+			MakesProgress: failover.ServerMakesProgress(fo), NodeFailed: r.Outages[pod.Node].Cause != "",
 		}
 	}
 	_, paused := group.Presence.Annotations[v1alpha1.PausedAnnotation]
-	isMoving := failover.Begun(fo)
+	isMoving := failover.IsMoving(fo)
 	switch {
 	case r.Pause != nil:
-		f.Forbidden = strings.TrimSuffix(fmt.Sprintf("Rollcall is paused by %s: %s", r.Pause.PausedBy, r.Pause.Reason), ": ") + "."
+		f.CancelReason = strings.TrimSuffix(fmt.Sprintf("Rollcall is paused by %s: %s", r.Pause.PausedBy, r.Pause.Reason), ": ") + "."
 	case paused:
-		f.Forbidden = "The Presence is paused. To end this, run: kubectl presence resume " + group.Presence.Name + " -n " + group.Presence.Namespace
+		f.CancelReason = "The Presence is paused. To end this, run: kubectl presence resume " + group.Presence.Name + " -n " + group.Presence.Namespace
 	case exists && pod.Paused:
-		f.Forbidden = "The server is paused. To end this, run: kubectl presence resume pod/" + fo.Spec.Server + " -n " + fo.Namespace
+		f.CancelReason = "The server is paused. To end this, run: kubectl presence resume pod/" + fo.Spec.Server + " -n " + fo.Namespace
 	case !exists && !isMoving:
-		f.Forbidden = "The Presence selects no pod of this name."
-	case fo.Trims() && f.Service == nil:
-		f.Forbidden = "spec.keep doesn't work for heartbeat servers. Remove it."
+		f.CancelReason = "The Presence selects no pod of this name."
+	case fo.Trims() && f.Connections == nil:
+		f.CancelReason = "spec.keep doesn't work for heartbeat servers. Remove it."
 	case fo.Trims() && fo.Spec.Reason == v1alpha1.FailoverRebalance && (rebalance == nil || rebalance.Mode != v1alpha1.ModeAutomatic):
-		f.Forbidden = "The Presence no longer has servers.rebalance.mode Automatic."
+		f.CancelReason = "The Presence no longer has servers.rebalance.mode Automatic."
 	case !canDivert && !isMoving && !fo.Trims():
-		_, _, f.Forbidden = group.Diversion.Condition()
-	case failover.Drains(fo) && !isMoving:
+		_, _, f.CancelReason = group.Diversion.Condition()
+	case failover.DrainsServer(fo) && !isMoving:
 		if o := earlierDrainName(r.Failovers, fo); o != "" {
-			f.Forbidden = "Failover " + o + " is moving the clients of this server already."
+			f.CancelReason = "Failover " + o + " is moving the clients of this server already."
 		}
 	}
 	// Before a Failover has begun, the directive may belong to an earlier Failover with the same
 	// name.
-	if f.Forbidden == "" && (f.Directive == nil || f.Directive.Failover != fo.Namespace+"/"+fo.Name || !isMoving) {
-		f.Choice = chooseReceivers(r, group, fo)
+	if f.CancelReason == "" && (f.Directive == nil || f.Directive.Failover != fo.Namespace+"/"+fo.Name || !isMoving) {
+		f.Receivers = chooseReceivers(r, group, fo)
 	}
 	return f, true
 }
@@ -91,11 +91,11 @@ func (j *Judge) StepInput(r *Result, fo *v1alpha1.Failover) (f failover.Facts, k
 // "".
 func earlierDrainName(all []*v1alpha1.Failover, fo *v1alpha1.Failover) string {
 	for _, o := range all {
-		if o.Namespace != fo.Namespace || o.Spec.Server != fo.Spec.Server || o.UID == fo.UID || failover.Finished(o) || !failover.Drains(o) {
+		if o.Namespace != fo.Namespace || o.Spec.Server != fo.Spec.Server || o.UID == fo.UID || failover.IsFinished(o) || !failover.DrainsServer(o) {
 			continue
 		}
 		before := o.CreationTimestamp.Compare(fo.CreationTimestamp.Time)
-		if failover.Begun(o) || before < 0 || before == 0 && o.Name < fo.Name {
+		if failover.IsMoving(o) || before < 0 || before == 0 && o.Name < fo.Name {
 			return o.Name
 		}
 	}
@@ -104,7 +104,7 @@ func earlierDrainName(all []*v1alpha1.Failover, fo *v1alpha1.Failover) string {
 
 // chooseReceivers returns the servers that receive the clients of a Failover now. These are the targets in
 // its spec or, if none of them can receive any, the servers that the plan finds.
-func chooseReceivers(r *Result, group *MemberGroup, fo *v1alpha1.Failover) failover.Choice {
+func chooseReceivers(r *Result, group *MemberGroup, fo *v1alpha1.Failover) failover.ReceiverChoice {
 	server := fo.Namespace + "/" + fo.Spec.Server
 	clients := int(fo.Spec.Clients)
 	if clients == 0 {
@@ -113,7 +113,7 @@ func chooseReceivers(r *Result, group *MemberGroup, fo *v1alpha1.Failover) failo
 	if fo.Spec.Count != nil {
 		clients = int(*fo.Spec.Count)
 	}
-	fromSpec := failover.Choice{
+	fromSpec := failover.ReceiverChoice{
 		Rate:      group.planPolicy.InitialRate(string(fo.Spec.Reason)),
 		FirstWave: max(1, clients*plan.FirstWavePercent/100),
 	}
@@ -133,18 +133,18 @@ func chooseReceivers(r *Result, group *MemberGroup, fo *v1alpha1.Failover) failo
 		}
 	}
 	m, blocked := plan.DrainMove(group.planPolicy, server, servers, group.ActiveMoves)
-	return failover.Choice{Targets: m.Targets, Rate: m.Rate, FirstWave: m.FirstWaveSize, Blocked: blocked}
+	return failover.ReceiverChoice{Targets: m.Targets, Rate: m.Rate, FirstWave: m.FirstWaveSize, BlockedReason: blocked}
 }
 
 // connectionCounts counts the connections of a server and of the others of its Presence.
-func (p *MemberGroup) connectionCounts(server string) *failover.Service {
-	s := &failover.Service{Left: -1}
+func (p *MemberGroup) connectionCounts(server string) *failover.ConnectionCounts {
+	s := &failover.ConnectionCounts{OnServer: -1}
 	for name, e := range p.Evidence {
 		switch {
 		case name == server && e.Kernel.Online:
-			s.Left = e.Kernel.Connections
+			s.OnServer = e.Kernel.Connections
 		case name != server && e.Kernel.Connections > 0:
-			s.Elsewhere += e.Kernel.Connections
+			s.OnOtherServers += e.Kernel.Connections
 		}
 	}
 	return s

@@ -199,10 +199,10 @@ func clientPolicies(r *judge.Result) map[string]effect.ClientPolicy {
 // failoverActivity tells whether a Failover moves the clients of a server, and when the last one ended.
 func failoverActivity(failovers []*v1alpha1.Failover, server string) (moving bool, ended time.Time) {
 	for _, fo := range failovers {
-		if fo.Namespace+"/"+fo.Spec.Server != server || !failover.Drains(fo) {
+		if fo.Namespace+"/"+fo.Spec.Server != server || !failover.DrainsServer(fo) {
 			continue
 		}
-		if !failover.Finished(fo) {
+		if !failover.IsFinished(fo) {
 			moving = true
 		} else if at := fo.Status.CompletedAt; at != nil {
 			ended = timing.Latest(ended, at.Time)

@@ -66,7 +66,7 @@ func TestADeadNodeLosesItsEndpointsThenItsConnectionsAndGetsTheEndpointsBack(t *
 	w.pass(4 * second)
 	w.wantOut("web/web-2")
 	w.pass(2 * second)
-	if w.wantOut(); !failover.Returned(w.wantStates("Moved")) {
+	if w.wantOut(); !failover.IsNodeBackInService(w.wantStates("Moved")) {
 		t.Error("The Failover doesn't say that the node is back")
 	}
 	w.powerOff()
@@ -241,7 +241,7 @@ func TestClientsOfAnOnlyPodKeepTheirConnectionsUntilAnotherTakesOver(t *testing.
 	}
 	w.wantSwept("web-2")
 	w.wantStates("Moving", "Connections to Service shop/any-db, Service shop/db, Service shop/primary stay open")
-	if pods := w.failovers(false); len(pods) != 1 || failover.Finished(pods[0]) {
+	if pods := w.failovers(false); len(pods) != 1 || failover.IsFinished(pods[0]) {
 		t.Fatalf("The pod has the Failovers %+v, want one that waits for the clients of Service primary", pods)
 	}
 	w.pod("shop", "db", 1, "node-0")
@@ -266,7 +266,7 @@ func TestClientsAreFreedAfterTheNodeAndItsPodsWereDeleted(t *testing.T) {
 	w.wantSwept()
 	w.deletePod("db-0")
 	w.pass(settle)
-	if w.wantSwept("10.0.2.1"); !failover.Returned(w.wantStates("Moved")) {
+	if w.wantSwept("10.0.2.1"); !failover.IsNodeBackInService(w.wantStates("Moved")) {
 		t.Error("The Failover still waits for the node")
 	}
 }

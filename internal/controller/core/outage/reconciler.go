@@ -29,7 +29,7 @@ type Input struct {
 	Term      int64
 	Objects   *cluster.ObjectCache
 	Endpoints *cluster.EndpointSlices
-	Failovers *failover.Failovers
+	Failovers *failover.Tracker
 	// Installation is the namespace of this installation.
 	Installation string
 	// DivertsInSlices tells that the controller sees EndpointSlices and Namespaces, and that admission
@@ -61,7 +61,7 @@ func (k *Reconciler) Decide(s Input) Decision {
 		open[node] = nil
 	}
 	for _, fo := range r.NodeFailovers {
-		if !failover.Returned(fo) {
+		if !failover.IsNodeBackInService(fo) {
 			open[fo.Spec.Server] = append(open[fo.Spec.Server], fo)
 		}
 	}
@@ -79,12 +79,12 @@ func (k *Reconciler) Decide(s Input) Decision {
 
 // stepFailover takes the next step of one Failover.
 func (d *Decision) stepFailover(s Input, fo *v1alpha1.Failover, survey nodeSurvey) {
-	input := survey.NodeFacts
+	input := survey.NodeStepInput
 	switch {
 	case fo.Namespace != s.Installation:
-		input.Forbidden = "spec.scope Node works only in Rollcall's own namespace, " + s.Installation + "."
-	case !failover.Finished(fo):
-		input.Severers = s.Judge.SevererReports(s.Result, fo.Spec.Server)
+		input.CancelReason = "spec.scope Node works only in Rollcall's own namespace, " + s.Installation + "."
+	case !failover.IsFinished(fo):
+		input.SevererReports = s.Judge.SevererReports(s.Result, fo.Spec.Server)
 	}
 	effects, out, next := s.Failovers.StepNode(fo, s.Term, input)
 	d.Effects, d.RequeueAt = append(d.Effects, effects...), timing.Earliest(d.RequeueAt, next)
@@ -110,8 +110,8 @@ func openFailover(s Input, survey nodeSurvey, existing []*v1alpha1.Failover) {
 	if slices.ContainsFunc(existing, func(fo *v1alpha1.Failover) bool { return fo.Namespace == s.Installation && coversOutage(fo, survey) }) {
 		return
 	}
-	if survey.Forbidden == "" && len(survey.Pods)+survey.Advised > 0 {
-		s.Failovers.OpenNode(survey.Now, survey.presence, survey.node, survey.Outage, len(survey.Pods) == 0)
+	if survey.CancelReason == "" && len(survey.Pods)+survey.AdviseOnlyPods > 0 {
+		s.Failovers.QueueNodeCreation(survey.Now, survey.presence, survey.node, survey.Outage, len(survey.Pods) == 0)
 	}
 }
 
@@ -119,7 +119,7 @@ func openFailover(s Input, survey nodeSurvey, existing []*v1alpha1.Failover) {
 // node has failed again, or if more pods are to be moved now.
 func coversOutage(fo *v1alpha1.Failover, survey nodeSurvey) bool {
 	status := fo.Status
-	if !failover.Finished(fo) || status.Node == nil || status.CompletedAt == nil {
+	if !failover.IsFinished(fo) || status.Node == nil || status.CompletedAt == nil {
 		return true
 	}
 	return len(survey.Pods) <= int(status.Node.Pods) && !survey.Outage.Since.After(status.CompletedAt.Time)

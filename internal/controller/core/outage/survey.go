@@ -21,7 +21,7 @@ import (
 
 // nodeSurvey is the state of a failed node's pods and their Services.
 type nodeSurvey struct {
-	failover.NodeFacts
+	failover.NodeStepInput
 	node     string
 	presence *v1alpha1.Presence
 	// podsBySlice are the pods to take out of service in each EndpointSlice.
@@ -37,18 +37,18 @@ type podRouting struct {
 // surveyNode chooses the pods of a node, and looks at their Services. Without an outage, there are no pods.
 func (k *Reconciler) surveyNode(s Input, node string) nodeSurvey {
 	r, all := s.Result, k.podsByNode[node]
-	survey := nodeSurvey{node: node, NodeFacts: failover.NodeFacts{Now: r.World.Now, Outage: r.Outages[node], Brake: r.OutageBrake}}
+	survey := nodeSurvey{node: node, NodeStepInput: failover.NodeStepInput{Now: r.World.Now, Outage: r.Outages[node], Brake: r.OutageBrake}}
 	if all == nil {
 		return survey
 	}
 	survey.presence, survey.podsBySlice = all.presence, map[*discoveryv1.EndpointSlice][]types.UID{}
 	switch {
 	case r.Pause != nil:
-		survey.Forbidden = "Rollcall is paused by " + r.Pause.PausedBy + "."
+		survey.CancelReason = "Rollcall is paused by " + r.Pause.PausedBy + "."
 	case isPaused(all.presence):
-		survey.Forbidden = "The Presence is paused. To end this, run: kubectl presence resume " + all.presence.Name + " -n " + all.presence.Namespace
+		survey.CancelReason = "The Presence is paused. To end this, run: kubectl presence resume " + all.presence.Name + " -n " + all.presence.Namespace
 	case r.Inventory.Nodes[node].Paused:
-		survey.Forbidden = "The node is paused. To end this, run: kubectl annotate node " + node + " " + v1alpha1.PausedAnnotation + "-"
+		survey.CancelReason = "The node is paused. To end this, run: kubectl annotate node " + node + " " + v1alpha1.PausedAnnotation + "-"
 	}
 	chosen, namespaces := map[types.UID]*failedPod{}, map[string]bool{}
 	for uid, entry := range all.pods {
@@ -57,7 +57,7 @@ func (k *Reconciler) surveyNode(s Input, node string) nodeSurvey {
 			chosen[uid], namespaces[entry.pod.Namespace] = entry, true
 			entry.optedOut = entry.optedOut && entry.deleted
 		case v1alpha1.ModeAdvise:
-			survey.Advised++
+			survey.AdviseOnlyPods++
 		}
 	}
 	routed := map[types.UID]podRouting{}
@@ -69,8 +69,8 @@ func (k *Reconciler) surveyNode(s Input, node string) nodeSurvey {
 	for _, uid := range slices.Sorted(maps.Keys(chosen)) {
 		survey.addPod(s, chosen[uid], routed[uid], all.reusedIPs)
 	}
-	slices.Sort(survey.Stuck)
-	slices.Sort(survey.Except)
+	slices.Sort(survey.StuckServices)
+	slices.Sort(survey.ExemptClusterIPs)
 	return survey
 }
 
@@ -136,10 +136,10 @@ func (f *nodeSurvey) addService(s Input, service *corev1.Service, chosen map[typ
 		routed[uid] = podRouting{canMove: routed[uid].canMove || !stuck, isStuck: routed[uid].isStuck || stuck}
 	}
 	if stuck && !headless {
-		f.Except = append(f.Except, service.Spec.ClusterIPs...)
+		f.ExemptClusterIPs = append(f.ExemptClusterIPs, service.Spec.ClusterIPs...)
 	}
 	if stuck {
-		f.Stuck = append(f.Stuck, "Service "+service.Namespace+"/"+service.Name)
+		f.StuckServices = append(f.StuckServices, "Service "+service.Namespace+"/"+service.Name)
 	}
 }
 
@@ -155,10 +155,10 @@ func (f *nodeSurvey) addEndpoint(s Input, slice *discoveryv1.EndpointSlice, pod 
 }
 
 func (f *nodeSurvey) addPod(s Input, entry *failedPod, routed podRouting, reused map[string]bool) {
-	p := failover.NodePod{UID: entry.pod.UID, After: f.severAfter(entry), Stuck: routed.isStuck && !routed.canMove, PartlyStuck: routed.isStuck}
+	p := failover.NodePod{UID: entry.pod.UID, SeverAfter: f.severAfter(entry), Stuck: routed.isStuck && !routed.canMove, PartlyStuck: routed.isStuck}
 	if pod := cluster.PodOf(entry.pod); !s.DivertsInSlices && !entry.deleted && pod.Ready && pod.AcceptingValue != "false" {
 		p.Stuck = true // only the pod tells whether Services route to it
-		f.Stuck = append(f.Stuck, "pod "+pod.Name)
+		f.StuckServices = append(f.StuckServices, "pod "+pod.Name)
 	}
 	if !entry.optedOut && (entry.presence == nil || entry.presence.Spec.Servers.Failover.Sever.Severs()) {
 		p.Addresses = sweepAddresses(entry.pod, reused)

@@ -43,7 +43,7 @@ func setNodeFailoverConditions(s *v1alpha1.PresenceStatus, r *judge.Result, p *j
 
 	const consequence = "If another node fails, clients there wait for their own timeout."
 	impaired, nodes := p.ImpairedSeverers, len(r.Inventory.Nodes)
-	switch reporting := slices.IndexFunc(impaired, func(s failover.SevererReport) bool { return s.Reports }); {
+	switch reporting := slices.IndexFunc(impaired, func(s failover.SevererReport) bool { return s.IsReporting }); {
 	case reporting >= 0:
 		first := impaired[reporting]
 		set(v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, problemReason(first.Problem),

@@ -124,7 +124,7 @@ func (s Input) drainedServers() map[string]bool {
 func (s Input) serversAboutToDrain() map[string]bool {
 	leaving := map[string]bool{}
 	for _, fo := range s.Result.Failovers {
-		if failover.Drains(fo) && !failover.Finished(fo) {
+		if failover.DrainsServer(fo) && !failover.IsFinished(fo) {
 			leaving[fo.Namespace+"/"+fo.Spec.Server] = true
 		}
 	}
@@ -238,7 +238,7 @@ func (s Input) deleteStaleDirectives() (effects []effect.Effect) {
 				Server: server, Failover: d.Failover, Reason: "its Failover was deleted",
 				VerifyFailoverGone: !s.FailoverExists(types.NamespacedName{Namespace: namespace, Name: name}),
 			})
-		case failover.Finished(fo) && (!selected || pod.IsForeignIncarnation(d.Incarnation) && (pod.HasGate || s.divertsInSlices(fo))):
+		case failover.IsFinished(fo) && (!selected || pod.IsForeignIncarnation(d.Incarnation) && (pod.HasGate || s.divertsInSlices(fo))):
 			// A new pod with the readiness gate can't become ready before the directive is gone. In
 			// EndpointSlices, a new pod is in service from the start.
 			effects = append(effects, effect.DeleteDirective{Server: server, Failover: d.Failover, Reason: "its pod is gone"})

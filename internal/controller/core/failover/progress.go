@@ -1,0 +1,72 @@
+package failover
+
+import (
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/record"
+)
+
+// RestoreProgress rebuilds the progress of a Failover that another leader or a user has started. It uses the
+// object and the records in etcd.
+func RestoreProgress(fo *v1alpha1.Failover, f StepInput) Progress {
+	m := Progress{Incarnation: fo.Spec.Incarnation, ClientsToMove: int(fo.Spec.Clients), RemainingSessions: -1}
+	hasDirective := f.hasDirectiveOf(fo)
+	if m.Incarnation == "" {
+		m.Incarnation = f.Server.Record.Incarnation
+		// Before the Failover has begun, the directive may belong to an earlier Failover with the
+		// same name.
+		if hasDirective && (IsMoving(fo) || !f.Server.Known) {
+			m.Incarnation = f.Directive.Incarnation
+		}
+	}
+	status, taken := fo.Status, f.TakeoversOf(m.Incarnation)
+	switch {
+	case isAutomatic(fo) || fo.Spec.Clients > 0:
+		m.InitialTakeovers = scaleTakeovers(taken, int(fo.Spec.TakenOver))
+	case IsMoving(fo):
+		// The spec of a user's Failover has no client count, so derive the count from the status.
+		m.ClientsToMove = int(status.Moved + status.Pending + status.Lost)
+		m.InitialTakeovers = scaleTakeovers(taken, max(0, taken.Total()-int(status.Moved)))
+	default:
+		m.ClientsToMove = f.Server.Record.TotalSessions()
+		m.InitialTakeovers = taken
+	}
+	if fo.Spec.Count != nil && (m.ClientsToMove == 0 || int(*fo.Spec.Count) < m.ClientsToMove) {
+		m.ClientsToMove = int(*fo.Spec.Count)
+	}
+	m.InitialOffline = -1
+	m.initOfflineBaseline(f)
+	m.InitialLost = int(status.Lost)
+	if IsMoving(fo) {
+		m.DirectiveWrittenAt, m.StartedAt = f.Now, f.Now
+		if hasDirective {
+			m.trackSlowestRate(f.Directive.Rate)
+		}
+	}
+	return m
+}
+
+// initOfflineBaseline sets InitialOffline to the number of clients that the server has declared offline so
+// far, as soon as its record is known.
+func (m *Progress) initOfflineBaseline(f StepInput) {
+	if m.InitialOffline < 0 && f.Server.Known && f.Server.Record.Incarnation == m.Incarnation {
+		m.InitialOffline = f.Server.Record.EndedSessions
+	}
+}
+
+// scaleTakeovers splits n takeovers by their cause, in the same proportions as t. The object contains only
+// their sum.
+func scaleTakeovers(t record.TakeoverCounts, n int) record.TakeoverCounts {
+	total := t.Total()
+	if n >= total {
+		return t
+	}
+	b := record.TakeoverCounts{Directed: t.Directed * n / total, Late: t.Late * n / total, Broken: t.Broken * n / total, Severed: t.Severed * n / total}
+	// Add what rounding has left over.
+	for _, part := range []struct {
+		count *int
+		limit int
+	}{{&b.Severed, t.Severed}, {&b.Directed, t.Directed}, {&b.Late, t.Late}, {&b.Broken, t.Broken}} {
+		*part.count += min(n-b.Total(), part.limit-*part.count)
+	}
+	return b
+}

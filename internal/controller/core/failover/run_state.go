@@ -1,0 +1,228 @@
+package failover
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"k8s.io/apimachinery/pkg/api/equality"
+	"k8s.io/apimachinery/pkg/api/meta"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
+	"github.com/rollcall-dev/rollcall/internal/record"
+)
+
+const (
+	// statusWriteInterval is the shortest time between two writes of a status in which only counts change.
+	// Each write costs the API server tens of milliseconds, and every severer receives it.
+	statusWriteInterval = time.Second
+	// surplusWriteInterval replaces statusWriteInterval for Failovers that close surplus connections. There
+	// can be one for each server.
+	surplusWriteInterval = 2 * time.Second
+	// directiveWriteTimeout is how long etcd may take to accept a directive. After that, the controller decides
+	// on the step again.
+	directiveWriteTimeout = 5 * time.Second
+)
+
+// runState is the leader's in-memory state of a Failover that it carries out.
+type runState struct {
+	term     int64         `snapshot:"term"` // the leader's term; zero until this controller takes a step
+	progress Progress      `snapshot:"memory"`
+	sweep    sweepProgress `snapshot:"sweep"` // replaces progress in the Failover of a node
+	// status is the newest status, writtenStatus is the one that the API server has, and inflightStatus is
+	// the one that is being written.
+	status         v1alpha1.FailoverStatus  `snapshot:"status"`
+	writtenStatus  v1alpha1.FailoverStatus  `snapshot:"written"`
+	inflightStatus *v1alpha1.FailoverStatus `snapshot:"writing"`
+	inflightUrgent bool                     `snapshot:"news"`  // inflightStatus changes more than counts
+	lastWriteAt    time.Time                `snapshot:"wrote"` // when the last write began
+	// receivers are the servers that were chosen to receive the clients. It is nil if another leader or a
+	// user created the Failover.
+	receivers *ReceiverChoice `snapshot:"choice"`
+	// pendingStep is a step whose directive isn't in etcd yet.
+	pendingStep  *Step     `snapshot:"pending"`
+	pendingSince time.Time `snapshot:"since"`
+}
+
+// Step takes the next step of a Failover and returns its effects. next is when to take another
+// one, even if nothing changes.
+func (f *Tracker) Step(fo *v1alpha1.Failover, term int64, input StepInput) (effects []effect.Effect, next time.Time) {
+	e := f.entries[cluster.KeyOf(fo)]
+	l := &e.run
+	if l.term != term {
+		*l = runState{
+			term: term, receivers: l.receivers,
+			status: fo.Status, writtenStatus: fo.Status, progress: RestoreProgress(fo, input),
+		}
+	}
+	if l.pendingStep != nil && input.Now.Sub(l.pendingSince) < directiveWriteTimeout {
+		return []effect.Effect{l.pendingStep.directiveEffect(fo)}, l.pendingSince.Add(directiveWriteTimeout)
+	}
+	current := fo.DeepCopy()
+	current.Status = *l.status.DeepCopy()
+	if l.receivers != nil {
+		input.Receivers = *l.receivers
+	}
+	step := NextStep(current, l.progress, input)
+	if step.PutDirective != nil || step.DeleteDirective {
+		l.pendingStep, l.pendingSince = &step, input.Now
+		return []effect.Effect{step.directiveEffect(fo)}, input.Now.Add(directiveWriteTimeout)
+	}
+	l.commitStep(step)
+	if step.RequeueAfter > 0 {
+		next = input.Now.Add(step.RequeueAfter)
+	}
+	if step.NeedsSessionCount {
+		effects = append(effects, effect.CountSessions{
+			Failover: cluster.KeyOf(fo), Server: serverOf(fo), Incarnation: l.progress.Incarnation, LastMovedAt: l.progress.LastMovedAt,
+		})
+	}
+	write, writeAt := l.statusWriteEffect(fo, input.Now)
+	if write != nil {
+		effects = append(effects, *write)
+	}
+	if !writeAt.IsZero() && (next.IsZero() || writeAt.Before(next)) {
+		next = writeAt
+	}
+	return effects, next
+}
+
+// commitStep makes a step the current state of the Failover.
+func (l *runState) commitStep(s Step) {
+	l.progress, l.status = s.Progress, s.Status
+	l.receivers, l.pendingStep = nil, nil // by now the receivers are in etcd, or out of date
+}
+
+// directiveEffect returns the effect that writes or deletes the directive.
+func (s *Step) directiveEffect(fo *v1alpha1.Failover) effect.Effect {
+	if s.DeleteDirective {
+		return effect.DeleteDirective{Server: serverOf(fo), Failover: fo.Namespace + "/" + fo.Name, Reason: "the Failover has ended"}
+	}
+	d := effect.PutDirective{Server: serverOf(fo), Directive: *s.PutDirective}
+	if fo.Spec.DetectedAt != nil && !s.PaceChangeOnly {
+		d.DetectedAt = fo.Spec.DetectedAt.Time
+	}
+	return d
+}
+
+// HandleDirectiveResult applies the result of PutDirective or DeleteDirective. The pending step counts only
+// if the effect succeeded.
+func (f *Tracker) HandleDirectiveResult(server, failover string, r effect.Result) {
+	namespace, name, _ := strings.Cut(failover, "/")
+	e := f.entries[types.NamespacedName{Namespace: namespace, Name: name}]
+	if e == nil || e.run.pendingStep == nil || serverOf(e.object) != server {
+		return
+	}
+	if r.Failed() {
+		e.run.pendingStep = nil
+		return
+	}
+	e.run.commitStep(*e.run.pendingStep)
+}
+
+// PendingDrains returns the directives that drain a server and are being written to etcd, by server.
+func (f *Tracker) PendingDrains() map[string]record.Directive {
+	all := map[string]record.Directive{}
+	for _, e := range f.entries {
+		if s := e.run.pendingStep; s != nil && s.PutDirective != nil && s.PutDirective.Drain {
+			all[serverOf(e.object)] = *s.PutDirective
+		}
+	}
+	return all
+}
+
+// HandleCountResult applies the result of CountSessions. It ignores the result if a client has moved since.
+func (f *Tracker) HandleCountResult(request effect.CountSessions, r effect.Result) {
+	e := f.entries[request.Failover]
+	if e != nil && !r.Failed() && e.run.progress.Incarnation == request.Incarnation && e.run.progress.LastMovedAt.Equal(request.LastMovedAt) {
+		e.run.progress.RemainingSessions = r.SessionCount
+	}
+}
+
+// statusWriteEffect returns the effect that writes the status. If the write has to wait, it returns the time
+// of the write instead.
+func (l *runState) statusWriteEffect(fo *v1alpha1.Failover, now time.Time) (e *effect.WriteFailoverStatus, writeAt time.Time) {
+	previous := l.writtenStatus
+	if l.inflightStatus != nil {
+		previous = *l.inflightStatus
+	}
+	interval := statusWriteInterval
+	if fo.Trims() {
+		interval = surplusWriteInterval
+	}
+	same, urgent := compareStatus(previous, l.status)
+	switch {
+	case same, l.inflightStatus != nil && !urgent:
+	case !urgent && now.Sub(l.lastWriteAt) < interval:
+		return nil, l.lastWriteAt.Add(interval)
+	default:
+		status := l.status
+		l.inflightStatus, l.inflightUrgent, l.lastWriteAt = &status, urgent, now
+	}
+	if l.inflightStatus == nil {
+		return nil, time.Time{}
+	}
+	object := fo.DeepCopy()
+	object.Status = *l.inflightStatus.DeepCopy()
+	return &effect.WriteFailoverStatus{Failover: object, Urgent: l.inflightUrgent, AlreadyEnded: meta.IsStatusConditionFalse(l.writtenStatus.Conditions, v1alpha1.ConditionProcessing)}, time.Time{}
+}
+
+// HandleStatusResult applies the result of WriteFailover. It returns the Event that announces the end.
+func (f *Tracker) HandleStatusResult(r effect.Result, request effect.WriteFailoverStatus) []effect.Effect {
+	e := f.entries[cluster.KeyOf(request.Failover)]
+	if e == nil || e.object.UID != request.Failover.UID || e.run.inflightStatus == nil {
+		return nil
+	}
+	if r.Failed() {
+		e.run.inflightStatus = nil
+		return nil
+	}
+	if equality.Semantic.DeepEqual(*e.run.inflightStatus, request.Failover.Status) {
+		e.run.inflightStatus = nil
+	}
+	before := e.run.writtenStatus
+	e.run.writtenStatus = request.Failover.Status
+	if resourceVersion(r.Failover) > resourceVersion(e.object) {
+		updated := *r.Failover
+		// The severer writes Severed and the condition SeverInput, so keep the latest known values.
+		updated.Status.Severed = e.object.Status.Severed
+		if c := meta.FindStatusCondition(e.object.Status.Conditions, v1alpha1.ConditionSevering); c != nil {
+			updated.Status.Conditions = slices.Clone(updated.Status.Conditions)
+			meta.SetStatusCondition(&updated.Status.Conditions, *c)
+		}
+		e.object = &updated
+	}
+	if IsFinished(r.Failover) && !meta.IsStatusConditionFalse(before.Conditions, v1alpha1.ConditionProcessing) {
+		return endedEvents(r.Failover)
+	}
+	return nil
+}
+
+// compareStatus tells whether two statuses are the same, and whether they differ in more than counts.
+func compareStatus(old, updated v1alpha1.FailoverStatus) (same, urgent bool) {
+	if equality.Semantic.DeepEqual(old, updated) {
+		return true, false
+	}
+	if (old.FirstMovedAt == nil) != (updated.FirstMovedAt == nil) || (old.Sever == nil) != (updated.Sever == nil) {
+		return false, true
+	}
+	if old.Sever != nil && updated.Sever.ClientsPerSecond < old.Sever.ClientsPerSecond {
+		return false, true // the receivers need the lower rate now
+	}
+	if old.Sever != nil && old.Sever.ClientsPerSecond == 0 && updated.Sever.ClientsPerSecond > 0 {
+		return false, true // clients wait for the severer to begin
+	}
+	if updated.Node != nil && (old.Node == nil || !equality.Semantic.DeepEqual(old.Node.Sweep, updated.Node.Sweep) || old.Node.ReturnedAt == nil && updated.Node.ReturnedAt != nil) {
+		return false, true // severers only sweep when their order changes
+	}
+	for _, c := range updated.Conditions {
+		oldCondition := meta.FindStatusCondition(old.Conditions, c.Type)
+		if oldCondition == nil || oldCondition.Status != c.Status || oldCondition.Reason != c.Reason {
+			return false, true
+		}
+	}
+	return false, false
+}

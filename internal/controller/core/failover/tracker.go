@@ -1,0 +1,169 @@
+// Package failover carries Failovers from the decision to the end. Each decision becomes a
+// Failover object before anything else happens. Any leader can go on from the object and from
+// what is in etcd.
+//
+// The package is pure: it returns what to do as effects.
+package failover
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strconv"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
+	"github.com/rollcall-dev/rollcall/internal/controller/plan"
+)
+
+// +kubebuilder:rbac:groups=rollcall.dev,resources=failovers,verbs=get;list;watch;create;delete
+// +kubebuilder:rbac:groups=rollcall.dev,resources=failovers/status,verbs=get;patch
+// +kubebuilder:rbac:groups=events.k8s.io,resources=events,verbs=create;patch
+
+const (
+	// cacheSyncTimeout is how long an object that this controller has created may be missing in its cache.
+	// After that, the object counts as deleted.
+	cacheSyncTimeout = 10 * time.Second
+	// HistoryLimit is how many finished Failovers of each Presence are kept.
+	HistoryLimit = 20
+)
+
+// Tracker holds all Failovers that this controller knows, and their progress.
+type Tracker struct {
+	installation v1alpha1.Installation                     `snapshot:"ours"`
+	objects      *cluster.ObjectCache                      `snapshot:"objects"`
+	entries      map[types.NamespacedName]*trackedFailover `snapshot:"all"`
+	// pendingCreations are the decisions whose Failover objects don't exist yet, by server.
+	pendingCreations map[string]*pendingCreation `snapshot:"creations"`
+}
+
+type trackedFailover struct {
+	// object is the newest known version. It is shared with the cache, so it is replaced and
+	// never changed.
+	object *v1alpha1.Failover `snapshot:"object"`
+	// createdAt is when this controller created the object. It is zero once the cache has shown it.
+	createdAt time.Time `snapshot:"made"`
+	// firstSeenAt is when this controller first knew of the Failover.
+	firstSeenAt time.Time `snapshot:"seen"`
+	run         runState  `snapshot:"life"`
+}
+
+// New returns an empty Tracker for an installation. The Presences in objects determine which Failovers belong
+// to the installation.
+func New(installation v1alpha1.Installation, objects *cluster.ObjectCache) *Tracker {
+	return &Tracker{installation: installation, objects: objects, entries: map[types.NamespacedName]*trackedFailover{}, pendingCreations: map[string]*pendingCreation{}}
+}
+
+// Put adds or replaces an object that the cache shows.
+func (f *Tracker) Put(now time.Time, fo *v1alpha1.Failover) {
+	key := cluster.KeyOf(fo)
+	e := f.entries[key]
+	switch {
+	case e == nil || e.object.UID != fo.UID:
+		f.entries[key] = &trackedFailover{object: fo, firstSeenAt: now}
+	case resourceVersion(fo) >= resourceVersion(e.object):
+		e.object, e.createdAt = fo, time.Time{}
+	default: // this controller has written a newer version
+		e.createdAt = time.Time{}
+	}
+}
+
+// Delete removes an object.
+func (f *Tracker) Delete(fo *v1alpha1.Failover) { delete(f.entries, cluster.KeyOf(fo)) }
+
+// resourceVersion returns the resource version as a number, to order the versions of one object.
+func resourceVersion(fo *v1alpha1.Failover) uint64 {
+	v, err := strconv.ParseUint(fo.ResourceVersion, 10, 64)
+	if err != nil {
+		return 0
+	}
+	return v
+}
+
+// All iterates over the Failovers of every installation, in no order.
+func (f *Tracker) All(yield func(*v1alpha1.Failover) bool) {
+	for _, e := range f.entries {
+		if !yield(e.object) {
+			return
+		}
+	}
+}
+
+// Exists tells whether there is a Failover, of this installation or another.
+func (f *Tracker) Exists(key types.NamespacedName) bool { return f.entries[key] != nil }
+
+// Owned returns the Failovers of this installation, sorted by name.
+func (f *Tracker) Owned(now time.Time) []*v1alpha1.Failover {
+	maps.DeleteFunc(f.entries, func(_ types.NamespacedName, e *trackedFailover) bool {
+		return !e.createdAt.IsZero() && now.Sub(e.createdAt) > cacheSyncTimeout
+	})
+	owned := make([]*v1alpha1.Failover, 0, len(f.entries))
+	for _, e := range f.entries {
+		if f.owns(e.object) {
+			owned = append(owned, e.object)
+		}
+	}
+	slices.SortFunc(owned, compareByName)
+	return owned
+}
+
+func compareByName(a, b *v1alpha1.Failover) int {
+	return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
+}
+
+// owns tells whether a Failover belongs to this installation. Its Presence decides, or the
+// Failover's own label if the Presence is gone.
+func (f *Tracker) owns(fo *v1alpha1.Failover) bool {
+	if p := f.objects.Presence(types.NamespacedName{Namespace: fo.Namespace, Name: fo.Spec.Presence}); p != nil {
+		return f.installation.Owns(p)
+	}
+	return f.installation.Owns(fo)
+}
+
+// FirstSeenAt returns when this controller first knew of a Failover.
+func (f *Tracker) FirstSeenAt(fo *v1alpha1.Failover) time.Time {
+	if e := f.entries[cluster.KeyOf(fo)]; e != nil {
+		return e.firstSeenAt
+	}
+	return time.Time{}
+}
+
+// PendingCreations returns the moves whose Failover is being created, sorted by server. It leaves out
+// Failovers of nodes.
+func (f *Tracker) PendingCreations() []plan.ActiveFailover {
+	all := make([]plan.ActiveFailover, 0, len(f.pendingCreations))
+	for _, server := range slices.Sorted(maps.Keys(f.pendingCreations)) {
+		if c := f.pendingCreations[server]; !c.object.OfNode() {
+			all = append(all, c.move)
+		}
+	}
+	return all
+}
+
+// Prune returns effects that delete the oldest finished Failovers of each Presence. Failovers that still keep
+// pods out of service stay, because they show the reason.
+func (f *Tracker) Prune(owned []*v1alpha1.Failover, keepsPodsOut func(fo *v1alpha1.Failover) bool) (effects []effect.Effect) {
+	finished := map[types.NamespacedName][]*v1alpha1.Failover{}
+	for _, fo := range owned {
+		if IsFinished(fo) && fo.Status.CompletedAt != nil {
+			presence := types.NamespacedName{Namespace: fo.Namespace, Name: fo.Spec.Presence}
+			finished[presence] = append(finished[presence], fo)
+		}
+	}
+	for _, group := range finished {
+		if len(group) <= HistoryLimit {
+			continue
+		}
+		slices.SortStableFunc(group, func(a, b *v1alpha1.Failover) int { return b.Status.CompletedAt.Compare(a.Status.CompletedAt.Time) })
+		for _, fo := range group[HistoryLimit:] {
+			if !keepsPodsOut(fo) {
+				effects = append(effects, effect.DeleteFailover{Failover: cluster.KeyOf(fo), UID: fo.UID})
+			}
+		}
+	}
+	return effects
+}
