@@ -132,7 +132,7 @@ func (c *childServer) signal(s syscall.Signal) {
 	c.t.Helper()
 	err := c.process.Signal(s)
 	if err == nil && s == syscall.SIGSTOP {
-		err = process.AwaitStopped(c.process.Pid)
+		err = process.WaitUntilStopped(c.process.Pid)
 	}
 	if err != nil {
 		c.t.Errorf("signal the child: %v", err)

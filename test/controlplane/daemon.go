@@ -78,7 +78,7 @@ func (d *Daemon) start(ctx context.Context) error {
 
 	lastErr := errors.New("it was never checked")
 	err = wait.PollUntilContextTimeout(ctx, 50*time.Millisecond, d.startTimeout, true, func(ctx context.Context) (bool, error) {
-		if !child.Running() {
+		if !child.IsRunning() {
 			return false, d.earlyExitError()
 		}
 		if err := d.checkReady(ctx); err != nil {

@@ -75,7 +75,7 @@ func run(t *testing.T, port string, command ...string) *database {
 		t.Fatal(err)
 	}
 	harness.Eventually(t, command[0]+" is ready", func() bool {
-		if !d.Running() {
+		if !d.IsRunning() {
 			t.Fatalf("%s ended: %v\n%s", command[0], d.Err(), d.logged(t))
 		}
 		return ready.MatchString(d.logged(t))

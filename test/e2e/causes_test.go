@@ -17,8 +17,9 @@ import (
 	"github.com/rollcall-dev/rollcall/test/e2e/service"
 )
 
-// outageOnsetDuration is how long no other fault begins after the outage of the dependency has begun. Pods of several Presences
-// that stall together on one node have a common cause, so the tests take turns.
+// outageOnsetDuration is how long no other fault begins after the outage of the dependency has begun.
+// Rollcall assumes a common cause if pods of several Presences stall together on one node, so the tests take
+// turns.
 const outageOnsetDuration = 15 * time.Second
 
 // TestCauses tests that Rollcall distinguishes unrelated failures from failures with a common cause.
@@ -112,10 +113,10 @@ func (env *testEnv) testSharedDependency(t *testing.T) {
 // long each service took.
 func (env *testEnv) waitUntilServing(t *testing.T, from time.Time, services ...*testService) []time.Duration {
 	t.Helper()
-	ready, took := make([]time.Duration, len(services)), make([]time.Duration, len(services))
+	ready, durations := make([]time.Duration, len(services)), make([]time.Duration, len(services))
 	if err := poll(t.Context(), "all pods to serve again", 15*time.Minute, func() (bool, error) {
 		for i, s := range services {
-			if took[i] > 0 {
+			if durations[i] > 0 {
 				continue
 			}
 			if err := s.checkPodsInService(t.Context()); err != nil {
@@ -130,14 +131,14 @@ func (env *testEnv) waitUntilServing(t *testing.T, from time.Time, services ...*
 				return false, err
 			}
 			if answered, ok := service.TimeToAnswer(all, 1, from, time.Now()); ok {
-				took[i] = max(ready[i], answered)
+				durations[i] = max(ready[i], answered)
 			}
 		}
-		return !slices.Contains(took, 0), fmt.Errorf("they took %v, and 0s means not yet", took)
+		return !slices.Contains(durations, 0), fmt.Errorf("they took %v, and 0s means not yet", durations)
 	}); err != nil {
 		t.Fatal(err)
 	}
-	return took
+	return durations
 }
 
 // testHangDuringDeletion makes a pod hang while KubernetesReactions deletes it, with a grace period of an hour. Its clients must get

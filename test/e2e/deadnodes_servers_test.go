@@ -76,14 +76,14 @@ func (s *serverStack) serviceBinaryPath() string {
 	return filepath.Join(s.repoRoot, "bin", "e2e-service")
 }
 
-// redisCommand runs a Redis server whose setting dbfilename is the name of its pod.
+// redisCommand returns the command for a Redis server whose setting dbfilename is the name of its pod.
 func (p hostPrograms) redisCommand(scratchDir string) string {
 	return fmt.Sprintf(`exec %s --port 8080 --protected-mode no --save '' --dir %s --dbfilename "$HOSTNAME"`, p.executablePath("redis-server"), shellQuote(scratchDir))
 }
 
-// postgresCommand runs a PostgreSQL server whose setting cluster_name is the name of its pod. The server
-// starts with a new database each time. It uses no socket file and no POSIX shared memory, because all pods
-// share /run and /dev/shm.
+// postgresCommand returns the command for a PostgreSQL server whose setting cluster_name is the name of its
+// pod. The server starts with a new database each time. It uses no socket file and no POSIX shared memory,
+// because all pods share /run and /dev/shm.
 func (p hostPrograms) postgresCommand(scratchDir string) string {
 	return fmt.Sprintf(`set -e
 cd "$(ls -d /usr/lib/postgresql/*/bin | tail -1)"

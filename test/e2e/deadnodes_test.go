@@ -144,8 +144,8 @@ func (d *deadNodesSuite) testNetworkBlip(t *testing.T) outagePair {
 }
 
 // testUnreachableNode tests a fault after which the clients must have answers again within the given time.
-func (d *deadNodesSuite) testUnreachableNode(t *testing.T, fail, repair nodeAction, within time.Duration) outagePair {
-	o, mend := d.injectNodeFault(t, false, fail, repair)
+func (d *deadNodesSuite) testUnreachableNode(t *testing.T, inject, undo nodeAction, within time.Duration) outagePair {
+	o, mend := d.injectNodeFault(t, false, inject, undo)
 	mustSleep(t, *deadNodeWatchDuration-time.Since(o.protected.startedAt))
 	d.measureOutages(t, o)
 	mend()
@@ -156,7 +156,7 @@ func (d *deadNodesSuite) testUnreachableNode(t *testing.T, fail, repair nodeActi
 
 // injectNodeFault makes a node fail that has clients of each library. If leading is true, the node also has
 // the leading controller. Call repair to undo the fault. Otherwise the end of the test undoes it.
-func (d *deadNodesSuite) injectNodeFault(t *testing.T, leading bool, fail, repair nodeAction) (o outagePair, mend func()) {
+func (d *deadNodesSuite) injectNodeFault(t *testing.T, leading bool, inject, undo nodeAction) (o outagePair, mend func()) {
 	t.Helper()
 	if err := d.waitUntilAllReady(t.Context()); err != nil {
 		t.Fatal(err)
@@ -174,7 +174,7 @@ func (d *deadNodesSuite) injectNodeFault(t *testing.T, leading bool, fail, repai
 	mustSleep(t, clientRequestWindow) // Programs that have just started would keep the machine busy.
 	o = outagePair{d.protected.snapshotBeforeOutage(t, node), d.baseline.snapshotBeforeOutage(t, node)}
 	s := &faultScenario{testEnv: d.testEnv, t: t}
-	mend = s.makeNodeUnreachable(node, fail, repair)
+	mend = s.makeNodeUnreachable(node, inject, undo)
 	o.protected.startedAt, o.baseline.startedAt = s.faultStartedAt, s.faultStartedAt
 	t.Logf("%s the fault of %s begins. It has the leading controller: %t", timeOfDay(s.faultStartedAt), node, leading)
 	return o, mend

@@ -17,9 +17,9 @@ import (
 const (
 	// engineCount is the number of inference engines that hang, one shortly after the other.
 	engineCount = 20
-	// clientsPerEngine is the number of clients of each engine. They always wait for an answer, and are more than
-	// an engine serves at a time, so it always has a queue. The Service would spread them at random. Then the
-	// engines that hang last would have no clients, because all wait for those that hang already.
+	// clientsPerEngine is more than an engine serves at a time, and each client always has a request open, so
+	// the engine always has a queue. The clients connect directly to their engine. Through the Service, all
+	// would end up waiting for the engines that hang first, and the others would have no clients.
 	clientsPerEngine = 8
 	// stalledAfter is the value in the engines' Presence. hangDetectionMargin is how much later Rollcall must
 	// have detected a hang.
@@ -115,7 +115,6 @@ func (env *testEnv) testEngines(t *testing.T) {
 	publishResults(t, "engines", text, text)
 }
 
-// setAllServerModes changes the mode of all engines.
 func (s *testService) setAllServerModes(t *testing.T, m service.Mode) {
 	t.Helper()
 	pods, err := s.listPods(t.Context())

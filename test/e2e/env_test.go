@@ -91,7 +91,7 @@ func newTestEnv(ctx context.Context) (*testEnv, error) {
 			return nil, err
 		}
 	}
-	// Assign only a Lab that isn't nil. Otherwise w.faults == nil would be false.
+	// Assign only a Lab that isn't nil. Otherwise env.faults == nil would be false.
 	if lab, err := fault.FindLab(ctx, env.repoRoot, kubeconfig); err != nil {
 		env.noFaultsReason = err
 	} else {
@@ -180,7 +180,7 @@ func containerID(pod *corev1.Pod) (string, error) {
 	return id, nil
 }
 
-// lockFaults locks w.turn, and returns a function that unlocks it. The end of the test unlocks it, too.
+// lockFaults locks faultMu, and returns a function that unlocks it. The end of the test unlocks it, too.
 func (env *testEnv) lockFaults(t *testing.T) (unlock func()) {
 	env.faultMu.Lock()
 	unlock = sync.OnceFunc(env.faultMu.Unlock)

@@ -30,7 +30,7 @@ const (
 
 // harmCase is a program that works well without Rollcall, although it is slow at times.
 type harmCase struct {
-	// description describes the case for the table.
+	// description is the case's label in the table.
 	description string
 	workload
 	// clientFlags are flags of `service post`.
@@ -43,7 +43,8 @@ type harmCase struct {
 	minBaselineWait time.Duration
 }
 
-// harmFault disturbs a service, and returns a description when the fault is over. It may choose the pod victim.
+// harmFault disturbs a service, and returns a description when the fault is over. A fault of a single pod
+// uses victim.
 type harmFault func(ctx context.Context, s *testService, victim *corev1.Pod) (string, error)
 
 // harmCases returns the cases of TestHarm.

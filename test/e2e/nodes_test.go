@@ -98,7 +98,7 @@ func (s *faultScenario) makeNodeUnreachable(node string, inject, undo func(conte
 	s.markFaultStarted()
 	return s.injectFault(func() {
 		s.must(inject(s.t.Context(), node))
-		if took := time.Since(s.faultStartedAt); took > time.Second { // A split adds many firewall rules.
+		if took := time.Since(s.faultStartedAt); took > time.Second { // A partition adds many firewall rules.
 			s.result.addObservation("the fault was complete after %s", formatSeconds(took))
 		}
 	}, func() {

@@ -174,7 +174,7 @@ func testAgentImageMissing(t *testing.T, s *faultScenario) {
 const agentStopDuration = time.Minute
 
 // signalAgent sends a signal to the agent of a node, and returns the ID of the agent's container. It skips
-// the container with the ID skipID, which already has the signal.
+// the container with the ID skipID, which has already received the signal.
 func (s *faultScenario) signalAgent(t *testing.T, node, signal, skipID string) string {
 	t.Helper()
 	ctx, cancel := cleanupContext(t)

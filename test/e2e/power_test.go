@@ -240,7 +240,7 @@ func (s *faultScenario) measurePowerOff(t *testing.T, round int, node string) po
 	s.result.addObservation("DEAD 1 after %.2f s; leaders on the node: %s", p.detectedAfter.Seconds(), cmp.Or(p.leadersOnNode, "none"))
 	powerOn()
 	if p.detectedAfter > powerOffDetectionTarget {
-		s.saveAllLogs() // to find the reason later
+		s.saveAllLogs() // The logs help to find the reason for the delay.
 	}
 	return p
 }

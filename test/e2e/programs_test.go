@@ -55,7 +55,8 @@ func (p hostPrograms) filePath(name string) string { return shellQuote(filepath.
 
 func shellQuote(word string) string { return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'" }
 
-// nodeJSCommand runs a Node server. Each request occupies its event loop for the time cost.
+// nodeJSCommand returns the command for a Node.js server. Each request occupies its event loop for the time
+// cost.
 func (p hostPrograms) nodeJSCommand(impact time.Duration) string {
 	return fmt.Sprintf("exec %s %s 8080 8081 %d", p.executablePath("node"), p.filePath("server.js"), impact.Milliseconds())
 }
@@ -69,7 +70,7 @@ func (p hostPrograms) nginxCommand() string {
 	return fmt.Sprintf(`exec %s -e stderr -c %s -g "pid /dev/shm/$HOSTNAME.pid;"`, p.executablePath("nginx"), p.filePath("nginx.conf"))
 }
 
-// javaCommand runs a Java server whose full garbage collection needs the given CPU time.
+// javaCommand returns the command for a Java server whose full garbage collection needs the given CPU time.
 func (p hostPrograms) javaCommand(gcTime time.Duration) string {
 	// In a chroot, the JVM can't find its cgroup, and all pods share /tmp. Without nodelay, each answer on a
 	// kept-alive connection waits for an acknowledgement. The server would close idle connections after 30 s.
@@ -78,7 +79,8 @@ func (p hostPrograms) javaCommand(gcTime time.Duration) string {
 		p.executablePath("java"), flags, p.filePath(""), gcTime.Milliseconds())
 }
 
-// haproxyCommand runs HAProxy in front of three pods. config is the name of its configuration file.
+// haproxyCommand returns the command for HAProxy in front of three pods. config is the name of its
+// configuration file.
 func (p hostPrograms) haproxyCommand(config string, pods []corev1.Pod) string {
 	var env strings.Builder
 	for i := range pods {

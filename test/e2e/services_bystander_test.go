@@ -20,8 +20,7 @@ import (
 
 // The bystander's pods take turns with the bursts and pauses.
 const (
-	bystanderName, bystanderClients = "bystander", 30
-	// bystanderCPULimit is the CPU limit of a pod.
+	bystanderName, bystanderClients    = "bystander", 30
 	bystanderCPULimit                  = "300m"
 	cpuBurstInterval, cpuBurstDuration = 20 * time.Second, time.Second
 	gcPauseInterval, gcPauseDuration   = 7 * time.Second, 300 * time.Millisecond
@@ -198,7 +197,6 @@ func brokenConnectionsTo(all []service.ClientRecord, pod string) int {
 	return n
 }
 
-// summarizeClients summarizes what the clients experienced.
 func summarizeClients(all []service.ClientRecord, pods []corev1.Pod) string {
 	unknown, stayed, total := brokenConnectionsTo(all, ""), 0, totalImpact(all)
 	for i := range pods {

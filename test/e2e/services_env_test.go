@@ -28,7 +28,6 @@ type testService struct {
 	pods           []corev1.Pod
 }
 
-// clientsPodName returns the name of the pod with the clients.
 func (s *testService) clientsPodName() string { return s.Name + "-clients" }
 
 // createNamespace creates a namespace, and deletes it when the test ends.
@@ -54,32 +53,32 @@ func (env *testEnv) createNamespace(t *testing.T, name string) {
 // deployProtectedService creates a service in a new namespace, and its Presence. divert is how Rollcall takes its pods out of service.
 func (env *testEnv) deployProtectedService(t *testing.T, protocol service.Protocol, divert v1alpha1.DivertMode) *testService {
 	t.Helper()
-	l := workload{Name: string(protocol), Speech: protocol, Probes: fastReadinessProbe}
+	wl := workload{Name: string(protocol), Speech: protocol, Probes: fastReadinessProbe}
 	switch divert {
 	case v1alpha1.DivertLabel:
-		l.Name, l.Accepting = l.Name+"-labelled", true
+		wl.Name, wl.Accepting = wl.Name+"-labelled", true
 	case v1alpha1.DivertReadinessGate:
-		l.Name, l.Gated = l.Name+"-gated", true
+		wl.Name, wl.Gated = wl.Name+"-gated", true
 	}
-	l.Namespace = "shop-" + l.Name
-	env.createNamespace(t, l.Namespace)
-	env.timeline.addPodNamespace(l.Namespace)
-	s := env.deployService(t, l)
+	wl.Namespace = "shop-" + wl.Name
+	env.createNamespace(t, wl.Namespace)
+	env.timeline.addPodNamespace(wl.Namespace)
+	s := env.deployService(t, wl)
 	s.createPresence(t)
 	return s
 }
 
 // deployService creates a service without a Presence.
-func (env *testEnv) deployService(t *testing.T, l workload) *testService {
+func (env *testEnv) deployService(t *testing.T, wl workload) *testService {
 	t.Helper()
-	text, err := l.manifest(*serviceImage)
+	text, err := wl.manifest(*serviceImage)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := env.applyManifest(t.Context(), text); err != nil {
 		t.Fatal(err)
 	}
-	return &testService{testEnv: env, workload: l, clientNodeName: env.clientNode(t)}
+	return &testService{testEnv: env, workload: wl, clientNodeName: env.clientNode(t)}
 }
 
 // createPresence creates the Presence, and waits until Rollcall can detect failures and move clients.
@@ -208,7 +207,7 @@ func (s *testService) sendControlCommand(ctx context.Context, pod string, pathPa
 	return nil
 }
 
-// setServerMode changes the mode of a server, for example to Slow.
+// setServerMode changes the mode of a server, for example to service.ModeSlow.
 func (s *testService) setServerMode(t *testing.T, pod *corev1.Pod, m service.Mode) {
 	t.Helper()
 	ctx, cancel := cleanupContext(t)

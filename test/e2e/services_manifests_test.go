@@ -93,14 +93,14 @@ spec:
 `))
 
 // Replicas returns the number of pods.
-func (l workload) Replicas() int { return cmp.Or(l.Pods, 3) }
+func (wl workload) Replicas() int { return cmp.Or(wl.Pods, 3) }
 
-func (l workload) manifest(image string) (string, error) {
+func (wl workload) manifest(image string) (string, error) {
 	var b bytes.Buffer
 	err := workloadTemplate.Execute(&b, struct {
 		workload
 		Image string
-	}{l, image})
+	}{wl, image})
 	return b.String(), err
 }
 
@@ -121,12 +121,12 @@ spec:
 const fixedSeverAfter = 4 * time.Second
 
 // presenceManifest returns the Presence for the workload, with typical settings.
-func (l workload) presenceManifest() (string, error) {
+func (wl workload) presenceManifest() (string, error) {
 	var b bytes.Buffer
 	err := servicePresenceTemplate.Execute(&b, struct {
 		workload
 		SeverAfter time.Duration
-	}{l, fixedSeverAfter})
+	}{wl, fixedSeverAfter})
 	return b.String(), err
 }
 

@@ -21,8 +21,8 @@ type serviceResult struct {
 	// RecoveredAfter is the time from the fault until 90 % of the pod's clients had answers again. If no
 	// clients were moved, it is the reason.
 	RecoveredAfter string
-	// These count closed connections. The pod of a connection is unknown if it was closed before the first
-	// answer.
+	// The numbers of closed connections, by their pod. The pod is unknown if a connection was closed before
+	// the first answer.
 	ClosedToVictim, ClosedToOtherPods, ClosedToUnknownPods int
 	Failovers                                              []string
 	// HealthyAgainAfter is the time until everything was healthy after the fault was repaired.
@@ -69,7 +69,7 @@ func (r *servicesReport) add(l serviceResult) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.results = append(r.results, l)
-	// The sort is stable, so the lines of one service stay in order.
+	// The sort is stable, so the results of one service stay in order.
 	slices.SortStableFunc(r.results, func(a, b serviceResult) int {
 		return cmp.Compare(slices.Index(serviceProtocols, service.Protocol(a.Service)), slices.Index(serviceProtocols, service.Protocol(b.Service)))
 	})
@@ -98,7 +98,7 @@ var servicesTableHeader = []string{
 	"to other pods", "Failover", "healthy again after the repair", "its tcpSocket readiness",
 }
 
-// publish publishes the tables that have results.
+// publish writes the tables that have results.
 func (r *servicesReport) publish(t *testing.T) {
 	t.Helper()
 	r.mu.Lock()
@@ -176,7 +176,6 @@ func (r *servicesReport) httpOutcome(fault string) string {
 	return "-"
 }
 
-// floodTable returns the table with the effects of floods.
 func (r *servicesReport) floodTable() string {
 	rows := [][]string{{"all three overloaded by load", "restarts", "closed connections", "failed requests", "answers"}}
 	for _, l := range r.floodResults {

@@ -25,7 +25,8 @@ type serviceScenario struct {
 	svc             *testService
 	victim          *corev1.Pod // the pod with the fault
 	victimClientIDs []int
-	// recoveredAfter is after how long most of these clients had answers again. It is nil until the test has seen that.
+	// recoveredAfter is the time until most of the victim's clients had answers again. It is nil until the
+	// test has seen that.
 	recoveredAfter *time.Duration
 	result         serviceResult
 }
@@ -152,7 +153,6 @@ func (s *serviceScenario) failoversSinceFault() ([]v1alpha1.Failover, error) {
 	return slices.DeleteFunc(list.Items, func(f v1alpha1.Failover) bool { return f.CreationTimestamp.Add(time.Second).Before(s.faultStartedAt) }), nil
 }
 
-// victimFailover returns the victim's Failover.
 func (s *serviceScenario) victimFailover() (*v1alpha1.Failover, error) {
 	list, err := s.failoversSinceFault()
 	if err != nil {

@@ -166,7 +166,6 @@ func (watcher *sessionWatcher) relistSessions(ctx context.Context, member *store
 	}
 }
 
-// recordChanges records changed sessions.
 func (watcher *sessionWatcher) recordChanges(changes []store.KeyedSession) {
 	watcher.mu.Lock()
 	defer watcher.mu.Unlock()

@@ -90,7 +90,6 @@ func (env *testEnv) updateFailoverPolicy(ctx context.Context, change func(*v1alp
 	return env.api.Patch(ctx, &p, client.MergeFrom(old))
 }
 
-// deleteClientsNamespace deletes the clients' namespace.
 func (env *testEnv) deleteClientsNamespace(t *testing.T) {
 	if *keepOnFailure && t.Failed() {
 		return

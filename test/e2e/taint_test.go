@@ -94,7 +94,7 @@ func testNodeTainted(t *testing.T, s *faultScenario) {
 	})
 }
 
-// setOnDeadPolicy changes what Rollcall does with nodes that have been Dead for the time after.
+// setOnDeadPolicy sets what Rollcall does with a node that has been Dead for the given time.
 func (env *testEnv) setOnDeadPolicy(ctx context.Context, mode v1alpha1.OnDeadMode, after time.Duration) error {
 	var p v1alpha1.Presence
 	if err := env.api.Get(ctx, client.ObjectKey{Namespace: rollcallNamespace, Name: nodesPresence}, &p); err != nil {

@@ -208,7 +208,7 @@ func (w *Installation) WaitFor(ctx context.Context, what string, timeout time.Du
 	lastReportedAt := begin
 	for !done() {
 		for name, p := range w.processes {
-			if !p.Running() {
+			if !p.IsRunning() {
 				return fmt.Errorf("%s has exited: %w", name, p.Err())
 			}
 		}

@@ -121,8 +121,8 @@ func (p *Process) Err() error {
 	}
 }
 
-// Running reports whether the process still exists. A paused process counts as running.
-func (p *Process) Running() bool {
+// IsRunning reports whether the process still exists. A paused process counts as running.
+func (p *Process) IsRunning() bool {
 	select {
 	case <-p.done:
 		return false
@@ -145,7 +145,7 @@ func (p *Process) Pause() error {
 	if err := p.Signal(syscall.SIGSTOP); err != nil {
 		return err
 	}
-	return AwaitStopped(p.PID())
+	return WaitUntilStopped(p.PID())
 }
 
 // Resume resumes a paused process with SIGCONT.

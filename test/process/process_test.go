@@ -115,11 +115,11 @@ func TestSpawnerStartsPausesAndEndsChildren(t *testing.T) {
 	if err := paused.Pause(); err != nil {
 		t.Error(err)
 	}
-	if !paused.Running() || paused.Err() != nil {
+	if !paused.IsRunning() || paused.Err() != nil {
 		t.Error("a paused child is reported as ended")
 	}
 	s.Close()
-	if paused.Running() {
+	if paused.IsRunning() {
 		t.Error("a paused child still runs after Close")
 	}
 	if _, err := s.Start(exec.Command("true")); !errors.Is(err, ErrClosed) {

@@ -17,9 +17,9 @@ const (
 	stopPollInterval = time.Millisecond
 )
 
-// AwaitStopped waits until all threads of a process have stopped. Call it after SIGSTOP. On
+// WaitUntilStopped waits until all threads of a process have stopped. Call it after SIGSTOP. On
 // systems without /proc it returns at once.
-func AwaitStopped(pid int) error {
+func WaitUntilStopped(pid int) error {
 	deadline := time.Now().Add(stopTimeout)
 	tick := time.NewTicker(stopPollInterval)
 	defer tick.Stop()

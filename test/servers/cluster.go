@@ -148,7 +148,7 @@ func (s *Cluster) Addresses() []string {
 func (s *Server) Pause() {
 	s.t.Helper()
 	s.signal(syscall.SIGSTOP)
-	if err := process.AwaitStopped(s.cmd.Process.Pid); err != nil {
+	if err := process.WaitUntilStopped(s.cmd.Process.Pid); err != nil {
 		s.t.Error(err)
 	}
 }

@@ -17,7 +17,7 @@ const (
 	maxBatchSize = 4
 	// healthCheckDuration is how long the health check takes.
 	healthCheckDuration = 150 * time.Millisecond
-	// slowdownFactor is the factor by which everything takes longer in the mode Slow.
+	// slowdownFactor is how many times longer everything takes in ModeSlow.
 	slowdownFactor = 10
 )
 

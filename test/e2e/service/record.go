@@ -31,7 +31,7 @@ type ClientRecord struct {
 	// Failures counts failed requests and connections. It doesn't count those that the client's library
 	// repeated successfully.
 	Failures int `json:"failures,omitempty"`
-	// Events are the latest events.
+	// Events are the client's latest failures and notable answers, at most maxClientEvents.
 	Events []ClientEvent `json:"turns,omitempty"`
 }
 
@@ -118,7 +118,7 @@ func (c *ClientRecord) isWaitingTooLong(now time.Time) bool {
 	return !c.WaitingSince.IsZero() && now.Sub(c.WaitingSince) > LateThreshold
 }
 
-// TimeToRecover is like TimeToAnswer, for the clients of the pod victim. It uses Client.RecoveredAt.
+// TimeToRecover is like TimeToAnswer, for the clients of the pod victim. It uses ClientRecord.RecoveredAt.
 func TimeToRecover(clients []ClientRecord, victim string, share float64, from, now time.Time) (time.Duration, bool) {
 	var times []time.Duration
 	for i := range clients {

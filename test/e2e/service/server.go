@@ -36,7 +36,7 @@ type ServerConfig struct {
 	Protocol Protocol
 	// Listener is for clients and probes. ControlListener is for the tests, which make the server hang.
 	Listener, ControlListener net.Listener
-	// SlowAnswerDelay is how long an answer takes in the mode SlowAnswerDelay.
+	// SlowAnswerDelay is how long an answer takes in ModeSlow.
 	SlowAnswerDelay time.Duration
 	// DependencyAddress is the host:port of another HTTP server that must answer before each answer of this
 	// server. If it doesn't, the clients get no answers. Empty: no dependency.

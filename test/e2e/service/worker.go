@@ -132,7 +132,7 @@ func (w *worker) burnCPU(ctx context.Context, duration time.Duration) {
 	wg.Wait()
 }
 
-// gatedListener is a listener that returns no connections in the mode ModeNotAccepting.
+// gatedListener is a listener that returns no connections in ModeNotAccepting.
 type gatedListener struct {
 	net.Listener
 	worker    *worker
