@@ -100,9 +100,9 @@ func (w selectorCache) handleResult(now time.Time, request effect.ReadWorkloadSe
 
 // RequiresLabel reports whether a workload would lose a pod whose label changes. isKnown is false until its
 // selector has been read.
-func (w selectorCache) RequiresLabel(uid types.UID) (binds, read bool) {
-	is, known := w[uid]
-	return is.requiresLabel, known
+func (w selectorCache) RequiresLabel(uid types.UID) (requiresLabel, isKnown bool) {
+	entry, known := w[uid]
+	return entry.requiresLabel, known
 }
 
 // workloadsRequiringLabel returns the workloads that would lose a pod whose label changes.

@@ -16,29 +16,29 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// manyServices returns the Core of a leader with the given number of Presences in one namespace.
+// newCoreWithPresences returns the Core of a leader with the given number of Presences in one namespace.
 // Each Presence has its own Service and three pods. All pods answer three agents in time.
-func manyServices(presences int) *Core {
+func newCoreWithPresences(presences int) *Core {
 	const pods, nodes = 3, 3
-	ours := v1alpha1.Installation{Namespace: "rollcall-system"}
-	c := New(Config{Installation: ours}, benchStart)
-	take := func(inputs ...Input) {
+	installation := v1alpha1.Installation{Namespace: "rollcall-system"}
+	c := New(Config{Installation: installation}, benchStart)
+	apply := func(inputs ...Input) {
 		for _, in := range inputs {
 			c.Apply(benchStart, in)
 		}
 	}
 	observations := map[record.ObservationKey]record.Observation{}
-	beats := map[record.SessionKey]record.Session{}
+	sessions := map[record.SessionKey]record.Session{}
 	for n := range nodes {
 		node := fmt.Sprintf("node-%d", n)
-		take(ObjectUpdate{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node, Labels: map[string]string{corev1.LabelTopologyZone: node}}}})
+		apply(ObjectUpdate{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node, Labels: map[string]string{corev1.LabelTopologyZone: node}}}})
 		for session := range 2 {
-			beats[record.SessionKey{Namespace: ours.Namespace, Presence: "nodes", Client: fmt.Sprintf("%s:%d", node, session)}] = record.Session{Server: "rollcall-system/server-0"}
+			sessions[record.SessionKey{Namespace: installation.Namespace, Presence: "nodes", Client: fmt.Sprintf("%s:%d", node, session)}] = record.Session{Server: "rollcall-system/server-0"}
 		}
 	}
 	for i := range presences {
 		app := fmt.Sprintf("shop-%d", i)
-		take(ObjectUpdate{Presence: &v1alpha1.Presence{
+		apply(ObjectUpdate{Presence: &v1alpha1.Presence{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "shops", Name: app, UID: types.UID(app)},
 			Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 				Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app.kubernetes.io/name": app, "app.kubernetes.io/part-of": "shop"}},
@@ -68,20 +68,20 @@ func manyServices(presences int) *Core {
 					Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}},
 				},
 			}
-			take(ObjectUpdate{Pod: p})
+			apply(ObjectUpdate{Pod: p})
 			for o := range nodes {
-				by := fmt.Sprintf("node-%d", o)
-				observations[record.ObservationKey{Server: "shops/" + p.Name, Observer: by}] = record.Observation{
-					Observation: wire.Observation{Result: wire.ProbeOK, HasAnswered: true, AnswerMicros: 900}, Node: by, Zone: by, BootTime: 1, Seq: 1,
+				observer := fmt.Sprintf("node-%d", o)
+				observations[record.ObservationKey{Server: "shops/" + p.Name, Observer: observer}] = record.Observation{
+					Observation: wire.Observation{Result: wire.ProbeOK, HasAnswered: true, AnswerMicros: 900}, Node: observer, Zone: observer, BootTime: 1, Seq: 1,
 				}
 			}
 		}
 	}
-	take(
+	apply(
 		ServerUpdate{Reset: true},
 		ObservationUpdate{Reset: true, Put: observations},
 		SuspicionUpdate{Reset: true},
-		AgentSessionUpdate{Reset: true, Put: beats},
+		AgentSessionUpdate{Reset: true, Put: sessions},
 		DirectiveUpdate{Reset: true},
 		PauseUpdate{Reset: true},
 		AssignmentUpdate{Reset: true},
@@ -94,8 +94,8 @@ func manyServices(presences int) *Core {
 // benchStart is when the benchmarks begin.
 var benchStart = time.Unix(1_800_000_000, 0)
 
-// decide makes one decision, in which all servers are healthy.
-func decide(b *testing.B, c *Core, presences int) {
+// decideAndCheck makes one decision, in which all servers are healthy.
+func decideAndCheck(b *testing.B, c *Core, presences int) {
 	r := c.Decide(benchStart, 0).Result
 	if len(r.Groups) != presences {
 		b.Fatalf("got %d Presences, want all", len(r.Groups))
@@ -106,26 +106,26 @@ func decide(b *testing.B, c *Core, presences int) {
 	}
 }
 
-// BenchmarkRoster measures a decision after a change of a pod, a Service or a Presence.
-func BenchmarkRoster(b *testing.B) {
-	decisions(b, func(c *Core) { c.inventory = nil })
+// BenchmarkInventory measures a decision after a change of a pod, a Service or a Presence.
+func BenchmarkInventory(b *testing.B) {
+	benchmarkDecisions(b, func(c *Core) { c.inventory = nil })
 }
 
 // BenchmarkJudgement measures a decision after any other change, such as a report of an observer.
 func BenchmarkJudgement(b *testing.B) {
-	decisions(b, func(*Core) {})
+	benchmarkDecisions(b, func(*Core) {})
 }
 
-// decisions measures decisions with different numbers of Presences. It makes a change before each
+// benchmarkDecisions measures decisions with different numbers of Presences. It makes a change before each
 // decision.
-func decisions(b *testing.B, change func(*Core)) {
+func benchmarkDecisions(b *testing.B, change func(*Core)) {
 	for _, presences := range []int{1, 10, 100, 1000} {
 		b.Run(fmt.Sprintf("presences=%d", presences), func(b *testing.B) {
-			c := manyServices(presences)
-			decide(b, c, presences)
+			c := newCoreWithPresences(presences)
+			decideAndCheck(b, c, presences)
 			for b.Loop() {
 				change(c)
-				decide(b, c, presences)
+				decideAndCheck(b, c, presences)
 			}
 		})
 	}

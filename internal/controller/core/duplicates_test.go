@@ -20,32 +20,32 @@ func TestEventsAboutSharedClientIDsAreRateLimited(t *testing.T) {
 	result := &judge.Result{Groups: map[types.NamespacedName]*judge.MemberGroup{
 		{Namespace: "im", Name: "phone"}: {PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{}}},
 	}}
-	one := record.DuplicateClientID{Presence: "im/phone", Client: "phone\n1", Addresses: []string{"10.0.0.1:1", "10.0.0.2:2"}}
+	dup := record.DuplicateClientID{Presence: "im/phone", Client: "phone\n1", Addresses: []string{"10.0.0.1:1", "10.0.0.2:2"}}
 	now := time.Unix(1000, 0)
-	said := func(all ...record.DuplicateClientID) []string {
+	eventNotes := func(all ...record.DuplicateClientID) []string {
 		result.World.Now, result.DuplicateClients = now, all
-		var said []string
+		var eventNotes []string
 		for _, e := range d.dueEvents(result) {
-			said = append(said, e.(effect.Event).Note)
+			eventNotes = append(eventNotes, e.(effect.Event).Note)
 		}
-		return said
+		return eventNotes
 	}
-	if got := said(one); len(got) != 1 || !strings.Contains(got[0], `Several devices use the client ID "phone\n1"`) || !strings.Contains(got[0], "10.0.0.1:1 and 10.0.0.2:2") {
+	if got := eventNotes(dup); len(got) != 1 || !strings.Contains(got[0], `Several devices use the client ID "phone\n1"`) || !strings.Contains(got[0], "10.0.0.1:1 and 10.0.0.2:2") {
 		t.Errorf("the first time: got Events %q, want one with the client ID and both addresses", got)
 	}
 	now = now.Add(duplicateEventInterval - time.Second)
-	if got := said(one); len(got) != 0 {
+	if got := eventNotes(dup); len(got) != 0 {
 		t.Errorf("before duplicateEvery has passed: got Events %q, want none", got)
 	}
 	now = now.Add(time.Second)
-	if got := said(one); len(got) != 1 {
+	if got := eventNotes(dup); len(got) != 1 {
 		t.Errorf("after duplicateEvery: got Events %q, want one", got)
 	}
 	many := []record.DuplicateClientID{{Presence: "im/unknown", Client: "c"}}
 	for i := range 50 {
 		many = append(many, record.DuplicateClientID{Presence: "im/phone", Client: fmt.Sprint(i)})
 	}
-	if got := said(many...); len(got) != maxDuplicateEvents-1 {
+	if got := eventNotes(many...); len(got) != maxDuplicateEvents-1 {
 		t.Errorf("many duplicates: got %d Events, want %d", len(got), maxDuplicateEvents-1)
 	}
 	if long := duplicateClientEvent(effect.ObjectRef{}, record.DuplicateClientID{Client: strings.Repeat("ö", 512)}).Note; len(long) > 900 {

@@ -12,22 +12,22 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-var servers = types.NamespacedName{Namespace: "rollcall-system", Name: "servers"}
+var serversPresenceKey = types.NamespacedName{Namespace: "rollcall-system", Name: "servers"}
 
-func dead(n int32) effect.Effect {
-	return effect.WritePresenceStatus{Presence: servers, Status: v1alpha1.PresenceStatus{Counts: v1alpha1.PresenceCounts{Dead: n}}}
+func statusWriteWithDead(n int32) effect.Effect {
+	return effect.WritePresenceStatus{Presence: serversPresenceKey, Status: v1alpha1.PresenceStatus{Counts: v1alpha1.PresenceCounts{Dead: n}}}
 }
 
 func TestStatusOfPresenceWaitsOnlyForFailovers(t *testing.T) {
 	start, _, _ := effectTracker{}.diff(benchStart, []effect.Effect{
-		effect.PutCheckpoint{Server: "im/a", Penalty: &record.FlapPenalty{}}, effect.SetNodeCondition{Node: "node-1"}, dead(1),
+		effect.PutCheckpoint{Server: "im/a", Penalty: &record.FlapPenalty{}}, effect.SetNodeCondition{Node: "node-1"}, statusWriteWithDead(1),
 		effect.StateChanged{Server: "im/a"}, effect.SetAcceptingLabel{Server: "im/a"}, effect.PutDirective{Server: "im/a"},
 	})
 	var got []string
 	for _, e := range start {
 		got = append(got, e.Key())
 	}
-	want := []string{"directive im/a", "label im/a", dead(1).Key()}
+	want := []string{"directive im/a", "label im/a", statusWriteWithDead(1).Key()}
 	if len(got) != 6 || !slices.Equal(got[:3], want) {
 		t.Errorf("got %q, want %q first", got, want)
 	}
@@ -38,7 +38,7 @@ func TestStatusIsWrittenWhileItGoesOnChanging(t *testing.T) {
 	var writing effect.Effect
 	written := 0
 	for i := range 100 { // each write takes as long as ten changes
-		start, stop, _ := a.diff(now, []effect.Effect{dead(int32(i))})
+		start, stop, _ := a.diff(now, []effect.Effect{statusWriteWithDead(int32(i))})
 		if len(stop) > 0 {
 			t.Fatalf("change %d stops the write before it", i)
 		}
@@ -51,7 +51,7 @@ func TestStatusIsWrittenWhileItGoesOnChanging(t *testing.T) {
 		}
 		now = now.Add(20 * time.Millisecond)
 	}
-	if start, _, _ := a.diff(now, []effect.Effect{dead(99)}); written != 10 || len(start) != 1 {
+	if start, _, _ := a.diff(now, []effect.Effect{statusWriteWithDead(99)}); written != 10 || len(start) != 1 {
 		t.Errorf("after %d writes, the last change begins %d more, want 10 and 1", written, len(start))
 	}
 }

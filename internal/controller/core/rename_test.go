@@ -16,11 +16,11 @@ import (
 
 func TestRecordingWithRenamedClientsReplaysTheSame(t *testing.T) {
 	secrets := []string{"alice", "bob\n\"x\"", strings.Repeat("long", 200), "a and disconnect", "7", "<é>", "zoe"}
-	c := manyServices(1)
+	c := newCoreWithPresences(1)
 	now := benchStart
 	var recording bytes.Buffer
 	recorder := NewRecorder(&recording)
-	take := func(in Input) {
+	apply := func(in Input) {
 		if err := recorder.WriteInput(now, in); err != nil {
 			t.Fatal(err)
 		}
@@ -32,24 +32,24 @@ func TestRecordingWithRenamedClientsReplaysTheSame(t *testing.T) {
 		}
 		now = now.Add(10 * time.Minute)
 	}
-	shared := func(clients ...string) (all []record.DuplicateClientID) {
+	duplicatesOf := func(clients ...string) (all []record.DuplicateClientID) {
 		for i, id := range clients {
 			all = append(all, record.DuplicateClientID{Presence: "im/apps", Client: id, Addresses: []string{"192.0.2.1:1", "192.0.2.2:2"}, Since: benchStart.Add(-time.Duration(i) * time.Second)})
 		}
 		return all
 	}
-	server := func(clients ...string) ServerUpdate {
-		return ServerUpdate{Put: map[string]record.Server{"im/server-0": {Incarnation: "a", Duplicates: shared(clients...)}}}
+	serverUpdate := func(clients ...string) ServerUpdate {
+		return ServerUpdate{Put: map[string]record.Server{"im/server-0": {Incarnation: "a", Duplicates: duplicatesOf(clients...)}}}
 	}
 	c.Apply(now, ObjectUpdate{Presence: &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "apps"}, Spec: v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{}}}})
 	c.Apply(now, LeadershipChange{Term: 1})
-	c.Apply(now, server(secrets[:2]...))
+	c.Apply(now, serverUpdate(secrets[:2]...))
 	c.Decide(now, 0)
 	if err := recorder.WriteHeader(now, c.Snapshot()); err != nil {
 		t.Fatal(err)
 	}
 	decide()
-	take(server(secrets...))
+	apply(serverUpdate(secrets...))
 	for range 5 {
 		decide()
 	}

@@ -16,7 +16,7 @@ func TestMessageExplainsMissingAgentOfNode(t *testing.T) {
 			Spec:       corev1.PodSpec{NodeName: node}, Status: status,
 		}
 	}
-	waits := func(reason, message string) corev1.PodStatus {
+	waitingStatus := func(reason, message string) corev1.PodStatus {
 		return corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{{State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: reason, Message: message}}}}}
 	}
 	unscheduled := pod("agent-4", "", corev1.PodStatus{Conditions: []corev1.PodCondition{
@@ -31,12 +31,12 @@ func TestMessageExplainsMissingAgentOfNode(t *testing.T) {
 	all := map[string]*corev1.Pod{}
 	for _, p := range []*corev1.Pod{
 		pod("agent-1", "n1", corev1.PodStatus{Phase: corev1.PodRunning}),
-		pod("agent-2", "n2", waits("ImagePullBackOff", `Back-off pulling image "x"`)), unscheduled,
-		pod("agent-5", "n5", waits("ContainerCreating", "")),
+		pod("agent-2", "n2", waitingStatus("ImagePullBackOff", `Back-off pulling image "x"`)), unscheduled,
+		pod("agent-5", "n5", waitingStatus("ContainerCreating", "")),
 	} {
 		all[p.Name] = p
 	}
-	ailing := agentProblems(nodes, "rc", all)
+	problems := agentProblems(nodes, "rc", all)
 	for name, want := range map[string]string{
 		"n1": "",
 		"n2": "Its agent, pod rc/agent-2, doesn't run: ImagePullBackOff: Back-off pulling image \"x\". Run: kubectl describe pod agent-2 -n rc",
@@ -44,7 +44,7 @@ func TestMessageExplainsMissingAgentOfNode(t *testing.T) {
 		"n4": "Its agent, pod rc/agent-4, doesn't run: Unschedulable: insufficient cpu. Run: kubectl describe pod agent-4 -n rc",
 		"n5": "",
 	} {
-		if got := ailing[name]; got != want {
+		if got := problems[name]; got != want {
 			t.Errorf("%s:\n got %s\nwant %s", name, got, want)
 		}
 	}

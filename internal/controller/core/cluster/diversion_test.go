@@ -27,12 +27,12 @@ func TestLabelModeNeedsServicesThatSelectLabel(t *testing.T) {
 		}
 		return p
 	}
-	service := func(name string, follows bool, target intstr.IntOrString) corev1.Service {
+	service := func(name string, selectsLabel bool, target intstr.IntOrString) corev1.Service {
 		s := corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.ServiceSpec{
 			ClusterIP: "10.96.0.7", Selector: map[string]string{"app": "web"},
 			Ports: []corev1.ServicePort{{Port: 8080, TargetPort: target}},
 		}}
-		if follows {
+		if selectsLabel {
 			s.Spec.Selector[v1alpha1.AcceptingLabel] = "true"
 		}
 		return s
@@ -46,11 +46,11 @@ func TestLabelModeNeedsServicesThatSelectLabel(t *testing.T) {
 	external.Spec.Selector = nil
 	both := []corev1.Pod{pod("web-0", "true"), pod("web-1", "false")}
 	for _, c := range []struct {
-		name     string
-		pods     []corev1.Pod
-		services []corev1.Service
-		holds    bool // whether clients can be moved off pods with the label
-		reason   string
+		name      string
+		pods      []corev1.Pod
+		services  []corev1.Service
+		canDivert bool // whether clients can be moved off pods with the label
+		reason    string
 	}{
 		{"the Service selects the label", both, []corev1.Service{service("web", true, web)}, true, v1alpha1.ReasonDiverted},
 		{"the Service uses the number of the port", both, []corev1.Service{service("web", true, intstr.FromInt32(8080))}, true, v1alpha1.ReasonDiverted},
@@ -70,9 +70,9 @@ func TestLabelModeNeedsServicesThatSelectLabel(t *testing.T) {
 		{"a pod doesn't have the label", []corev1.Pod{pod("web-0", "true"), pod("web-1", "")}, []corev1.Service{service("web", true, web)}, true, v1alpha1.ReasonNotLabelled},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			d := diversionForMode(v1alpha1.DivertLabel, pointers(c.pods), pointers(c.services), web)
-			if _, reason, message := d.Condition(); d.CanDivert() != c.holds || reason != c.reason || message == "" {
-				t.Errorf("got possible %v with %s: %s; want %v with %s", d.CanDivert(), reason, message, c.holds, c.reason)
+			d := diversionForMode(v1alpha1.DivertLabel, pointersTo(c.pods), pointersTo(c.services), web)
+			if _, reason, message := d.Condition(); d.CanDivert() != c.canDivert || reason != c.reason || message == "" {
+				t.Errorf("got possible %v with %s: %s; want %v with %s", d.CanDivert(), reason, message, c.canDivert, c.reason)
 			}
 			if c.reason == v1alpha1.ReasonNotLabelled && !slices.Equal(d.UnpreparedPods, []string{"web-1"}) {
 				t.Errorf("got pods without the label %v, want web-1", d.UnpreparedPods)
@@ -94,7 +94,7 @@ func TestServicesWithSessionAffinityAreFound(t *testing.T) {
 		all = append(all, s)
 	}
 	for _, mode := range []v1alpha1.DivertMode{v1alpha1.DivertLabel, v1alpha1.DivertReadinessGate, v1alpha1.DivertNone} {
-		if d := diversionForMode(mode, []*corev1.Pod{&pod}, pointers(all), intstr.FromInt32(8080)); !slices.Equal(d.StickyServices, []string{"web"}) {
+		if d := diversionForMode(mode, []*corev1.Pod{&pod}, pointersTo(all), intstr.FromInt32(8080)); !slices.Equal(d.StickyServices, []string{"web"}) {
 			t.Errorf("%s: %v", mode, d.StickyServices)
 		}
 	}
@@ -135,7 +135,7 @@ func TestReadinessGateModeNeedsGatesAndServices(t *testing.T) {
 		forbidden bool
 		pods      []corev1.Pod
 		services  []corev1.Service
-		holds     bool // whether clients can be moved off pods with the gate
+		canDivert bool // whether clients can be moved off pods with the gate
 		reason    string
 	}{
 		{"all Services use the readiness of pods", v1alpha1.DivertReadinessGate, false, both, []corev1.Service{web, blue}, true, v1alpha1.ReasonDiverted},
@@ -153,18 +153,18 @@ func TestReadinessGateModeNeedsGatesAndServices(t *testing.T) {
 		{"the mode is None, and a Service has no endpoints", v1alpha1.DivertNone, false, both, []corev1.Service{web, following}, false, v1alpha1.ReasonNoEndpoints},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			d := diversionForMode(c.mode, pointers(c.pods), pointers(c.services), intstr.FromString("web"))
+			d := diversionForMode(c.mode, pointersTo(c.pods), pointersTo(c.services), intstr.FromString("web"))
 			d.ModeUnavailable = c.forbidden
 			diverted, reason, message := d.Condition()
-			if d.CanDivert() != c.holds || reason != c.reason || message == "" || diverted != (reason == v1alpha1.ReasonDiverted || reason == v1alpha1.ReasonHeadlessService) {
-				t.Errorf("got possible %v with %s: %s; want %v with %s", d.CanDivert(), reason, message, c.holds, c.reason)
+			if d.CanDivert() != c.canDivert || reason != c.reason || message == "" || diverted != (reason == v1alpha1.ReasonDiverted || reason == v1alpha1.ReasonHeadlessService) {
+				t.Errorf("got possible %v with %s: %s; want %v with %s", d.CanDivert(), reason, message, c.canDivert, c.reason)
 			}
 			if c.reason == v1alpha1.ReasonNotGated && !slices.Equal(d.UnpreparedPods, []string{"web-1"}) {
 				t.Errorf("got pods without the gate %v, want web-1", d.UnpreparedPods)
 			}
 		})
 	}
-	d := diversionForMode(v1alpha1.DivertReadinessGate, pointers(append(both, labelled)), pointers([]corev1.Service{web, metrics, blue, unready, following}), intstr.FromString("web"))
+	d := diversionForMode(v1alpha1.DivertReadinessGate, pointersTo(append(both, labelled)), pointersTo([]corev1.Service{web, metrics, blue, unready, following}), intstr.FromString("web"))
 	three := []string{"shop/web-0", "shop/web-1", "shop/web-3"}
 	want := map[string][]string{"web": three, "metrics": three, "blue": {"shop/web-0"}, "following": {"shop/web-3"}}
 	if diff := cmp.Diff(want, d.PodsByService); diff != "" {
@@ -175,9 +175,9 @@ func TestReadinessGateModeNeedsGatesAndServices(t *testing.T) {
 func TestMessageNamesPortThatNoPodHas(t *testing.T) {
 	named := corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Ports: []corev1.ContainerPort{{Name: "web", ContainerPort: 80}}}}}}
 	for _, mode := range []v1alpha1.DivertMode{"", v1alpha1.DivertLabel, v1alpha1.DivertReadinessGate} {
-		for port, said := range map[string]bool{"web": false, "wbe": true} {
+		for port, wantNamed := range map[string]bool{"web": false, "wbe": true} {
 			_, reason, message := diversionForMode(mode, []*corev1.Pod{&named, {}}, nil, intstr.FromString(port)).Condition()
-			if (reason == v1alpha1.ReasonNoPort) != said || strings.Contains(message, strconv.Quote(port)) != said {
+			if (reason == v1alpha1.ReasonNoPort) != wantNamed || strings.Contains(message, strconv.Quote(port)) != wantNamed {
 				t.Errorf("mode %s, port %s: got %s: %s", mode, port, reason, message)
 			}
 		}
@@ -186,8 +186,8 @@ func TestMessageNamesPortThatNoPodHas(t *testing.T) {
 
 func TestPodsLeaveServiceByLabelOrReadinessGate(t *testing.T) {
 	label := Diversion{Mode: v1alpha1.DivertLabel, DivertableServices: []string{"web"}}
-	gate, none, unsaid := label, label, label
-	gate.Mode, none.Mode, unsaid.Mode = v1alpha1.DivertReadinessGate, v1alpha1.DivertNone, ""
+	gate, none, unset := label, label, label
+	gate.Mode, none.Mode, unset.Mode = v1alpha1.DivertReadinessGate, v1alpha1.DivertNone, ""
 	forbidden := gate
 	forbidden.ModeUnavailable = true
 	in := Pod{HasAcceptingLabel: true, AcceptingValue: "true", HasGate: true, GateStatus: corev1.ConditionTrue}
@@ -195,16 +195,16 @@ func TestPodsLeaveServiceByLabelOrReadinessGate(t *testing.T) {
 	byLabel.AcceptingValue, byGate.GateStatus = "false", corev1.ConditionFalse
 	neither.HasAcceptingLabel, neither.AcceptingValue, neither.HasGate, neither.GateStatus = false, "", false, ""
 	for _, c := range []struct {
-		name           string
-		d              Diversion
-		pod            Pod
-		from, past, to bool
+		name                                  string
+		d                                     Diversion
+		pod                                   Pod
+		canDivertFrom, outOfService, routable bool
 	}{
 		{"mode Label, in service", label, in, true, false, true},
 		{"mode Label, out of service", label, byLabel, true, true, true},
 		{"mode Label, with a gate that is false", label, byGate, true, false, true},
 		{"mode Label, without the label", label, neither, false, false, false},
-		{"without a mode, out of service by its label", unsaid, byLabel, true, true, true},
+		{"without a mode, out of service by its label", unset, byLabel, true, true, true},
 		{"mode ReadinessGate, in service", gate, in, true, false, true},
 		{"mode ReadinessGate, out of service", gate, byGate, true, true, true},
 		{"mode ReadinessGate, with a label that is false", gate, byLabel, true, false, true},
@@ -214,8 +214,8 @@ func TestPodsLeaveServiceByLabelOrReadinessGate(t *testing.T) {
 		{"mode None, without the label", none, neither, false, false, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if from, past, to := c.d.CanDivertFrom(c.pod), c.d.IsOutOfService(c.pod, NewEndpointSlices()), c.d.IsRoutable(c.pod); from != c.from || past != c.past || to != c.to {
-				t.Errorf("got From %v, Past %v, To %v", from, past, to)
+			if canDivertFrom, outOfService, routable := c.d.CanDivertFrom(c.pod), c.d.IsOutOfService(c.pod, NewEndpointSlices()), c.d.IsRoutable(c.pod); canDivertFrom != c.canDivertFrom || outOfService != c.outOfService || routable != c.routable {
+				t.Errorf("got From %v, Past %v, To %v", canDivertFrom, outOfService, routable)
 			}
 		})
 	}

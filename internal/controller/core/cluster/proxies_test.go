@@ -24,10 +24,10 @@ func TestEndpointSlicesAreTheDefaultWhereTheyWork(t *testing.T) {
 	}
 	headless := func(_ *corev1.Pod, s *corev1.Service) { s.Spec.ClusterIP = corev1.ClusterIPNone }
 	for _, c := range []struct {
-		name         string
-		changes      []change
-		mode         v1alpha1.DivertMode
-		reason, says string
+		name                string
+		changes             []change
+		mode                v1alpha1.DivertMode
+		reason, wantMessage string
 	}{
 		{"an ordinary Service", nil, inSlices, v1alpha1.ReasonDiverted, "its endpoints aren't ready"},
 		{"all pods have the readiness gate", []change{gated}, byGate, v1alpha1.ReasonDiverted, ""},
@@ -36,7 +36,7 @@ func TestEndpointSlicesAreTheDefaultWhereTheyWork(t *testing.T) {
 				gated(p, s)
 			}
 		}}, inSlices, v1alpha1.ReasonDiverted, ""},
-		{"a Service that selects the label", []change{func(_ *corev1.Pod, s *corev1.Service) { *s = routing("web", true) }}, v1alpha1.DivertLabel, v1alpha1.ReasonDiverted, ""},
+		{"a Service that selects the label", []change{func(_ *corev1.Pod, s *corev1.Service) { *s = newService("web", true) }}, v1alpha1.DivertLabel, v1alpha1.ReasonDiverted, ""},
 		{"a headless Service", []change{headless}, inSlices, v1alpha1.ReasonDiverted, ""},
 		{"a headless Service that gives pods their names", []change{headless, func(p *corev1.Pod, _ *corev1.Service) { p.Spec.Hostname, p.Spec.Subdomain = p.Name, "web" }},
 			inSlices, v1alpha1.ReasonNoService, "DNS names"},
@@ -49,9 +49,9 @@ func TestEndpointSlicesAreTheDefaultWhereTheyWork(t *testing.T) {
 		{"targets of AWS", []change{aws}, inSlices, v1alpha1.ReasonDiverted, "v2.14"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			service := routing("web", false)
+			service := newService("web", false)
 			var pods []*corev1.Pod
-			for _, pod := range pointers(fleet("")) {
+			for _, pod := range pointersTo(workloadWithTwoPods("")) {
 				for _, change := range c.changes {
 					change(pod, &service)
 				}
@@ -59,8 +59,8 @@ func TestEndpointSlicesAreTheDefaultWhereTheyWork(t *testing.T) {
 			}
 			d := chooseDiversion(&v1alpha1.ServersSpec{Port: intstr.FromInt32(80)}, AdmissionFeatures{DivertsInSlices: true, GatesNewPods: true}, pods, []*corev1.Service{slimService(&service)})
 			canDivert, reason, message := d.Condition()
-			if d.Mode != c.mode || reason != c.reason || !strings.Contains(message, c.says) || canDivert != d.CanDivert() {
-				t.Errorf("got %s, %s, %t: %s; want %s, %s, and %q", d.Mode, reason, canDivert, message, c.mode, c.reason, c.says)
+			if d.Mode != c.mode || reason != c.reason || !strings.Contains(message, c.wantMessage) || canDivert != d.CanDivert() {
+				t.Errorf("got %s, %s, %t: %s; want %s, %s, and %q", d.Mode, reason, canDivert, message, c.mode, c.reason, c.wantMessage)
 			}
 		})
 	}
@@ -68,7 +68,7 @@ func TestEndpointSlicesAreTheDefaultWhereTheyWork(t *testing.T) {
 
 func TestEndpointSlicesNeedAdmission(t *testing.T) {
 	spec := &v1alpha1.ServersSpec{Port: intstr.FromInt32(80), Failover: v1alpha1.FailoverPolicy{Divert: v1alpha1.DivertEndpointSlice}}
-	d := chooseDiversion(spec, AdmissionFeatures{}, pointers(fleet("")), pointers([]corev1.Service{routing("web", false)}))
+	d := chooseDiversion(spec, AdmissionFeatures{}, pointersTo(workloadWithTwoPods("")), pointersTo([]corev1.Service{newService("web", false)}))
 	if _, reason, message := d.Condition(); d.CanDivert() || reason != v1alpha1.ReasonNoAdmission || !strings.Contains(message, "endpointSlices.admission") {
 		t.Errorf("got %s: %s", reason, message)
 	}

@@ -17,10 +17,10 @@ import (
 // If the cache dropped a field of a pod that the controller reads, the controller would take it for
 // empty.
 func TestCacheKeepsPodFieldsThatControllerReads(t *testing.T) {
-	begun := metav1.NewTime(time.Unix(1_000_000, 0))
+	started := metav1.NewTime(time.Unix(1_000_000, 0))
 	pod := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
-			Namespace: "im", Name: "chat-0", UID: "7", CreationTimestamp: begun, DeletionTimestamp: &begun,
+			Namespace: "im", Name: "chat-0", UID: "7", CreationTimestamp: started, DeletionTimestamp: &started,
 			Labels:      map[string]string{v1alpha1.AcceptingLabel: "true", appsv1.ControllerRevisionHashLabelKey: "1"},
 			Annotations: map[string]string{v1alpha1.PausedAnnotation: ""},
 		},
@@ -30,9 +30,9 @@ func TestCacheKeepsPodFieldsThatControllerReads(t *testing.T) {
 			Conditions: []corev1.PodCondition{
 				{Type: v1alpha1.AcceptingGate, Status: corev1.ConditionTrue},
 				// The pod was Ready once, because it became NotReady after its containers started.
-				{Type: corev1.PodReady, Status: corev1.ConditionFalse, LastTransitionTime: metav1.NewTime(begun.Add(time.Hour))},
+				{Type: corev1.PodReady, Status: corev1.ConditionFalse, LastTransitionTime: metav1.NewTime(started.Add(time.Hour))},
 			},
-			ContainerStatuses: []corev1.ContainerStatus{{RestartCount: 2, State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: begun}}}},
+			ContainerStatuses: []corev1.ContainerStatus{{RestartCount: 2, State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: started}}}},
 		},
 	}
 	if got, want := PodOf(slimPod(pod)), PodOf(pod); got != want || !want.WasReady {

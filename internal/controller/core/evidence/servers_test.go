@@ -9,13 +9,13 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// clock is a time that the test moves.
-type clock struct{ now time.Time }
+// fakeClock is a time that the test moves.
+type fakeClock struct{ now time.Time }
 
-func (c *clock) pass(d time.Duration) { c.now = c.now.Add(d) }
+func (c *fakeClock) advance(d time.Duration) { c.now = c.now.Add(d) }
 
-func newBook() (*Cache, *clock) {
-	c := &clock{now: time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)}
+func newTestCache() (*Cache, *fakeClock) {
+	c := &fakeClock{now: time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)}
 	return New(), c
 }
 
@@ -23,41 +23,41 @@ func serverRecord(incarnation string, sessions int, takeovers map[string]record.
 	return record.Server{Incarnation: incarnation, Sessions: map[string]int{"im/apps": sessions}, Takeovers: takeovers}
 }
 
-func put(b *Cache, c *clock, servers map[string]record.Server, deleted ...string) {
+func updateServers(b *Cache, c *fakeClock, servers map[string]record.Server, deleted ...string) {
 	b.UpdateServers(c.now, record.WatchUpdate[string, record.Server]{Put: servers, Deleted: deleted})
 }
 
 func TestBaselineIsFromLastTimeServerWasHealthy(t *testing.T) {
-	b, c := newBook()
+	b, c := newTestCache()
 	b.UpdateServers(c.now, record.WatchUpdate[string, record.Server]{Reset: true, Put: map[string]record.Server{
 		"im/a": serverRecord("a1", 100, nil), "im/b": serverRecord("b1", 50, map[string]record.TakeoverCounts{"a1": {Directed: 4}}),
 	}})
-	check := func(what string, clients, taken, left int) {
+	check := func(name string, clients, taken, left int) {
 		t.Helper()
 		s := b.Server(c.now, "im/a")
 		if s.LastHealthy.Clients != clients || s.LastHealthy.TakenOver.Total() != taken || s.TakenOverSinceWrite != left {
-			t.Errorf("%s: got %d clients, %d taken over and %d left, want %d, %d and %d", what,
+			t.Errorf("%s: got %d clients, %d taken over and %d left, want %d, %d and %d", name,
 				s.LastHealthy.Clients, s.LastHealthy.TakenOver.Total(), s.TakenOverSinceWrite, clients, taken, left)
 		}
 	}
 	b.UpdateBaseline(c.now, "im/a")
 	check("changes before the first snapshot don't count", 100, 4, 0)
 
-	put(b, c, map[string]record.Server{"im/b": serverRecord("b1", 53, map[string]record.TakeoverCounts{"a1": {Directed: 4, Late: 3}})})
+	updateServers(b, c, map[string]record.Server{"im/b": serverRecord("b1", 53, map[string]record.TakeoverCounts{"a1": {Directed: 4, Late: 3}})})
 	b.UpdateBaseline(c.now, "im/a")
 	check("a client that left counts until the server's record is written again", 100, 4, 3)
-	c.pass(baselineLag)
+	c.advance(baselineLag)
 	b.UpdateBaseline(c.now, "im/a")
 	check("a client that left no longer counts if no others follow", 100, 7, 3)
 
-	put(b, c, map[string]record.Server{"im/a": serverRecord("a1", 97, nil)})
+	updateServers(b, c, map[string]record.Server{"im/a": serverRecord("a1", 97, nil)})
 	b.UpdateBaseline(c.now, "im/a")
 	check("clients that left no longer count after the server has written its record", 97, 7, 0)
 
 	// From here on, the server isn't healthy, so the test doesn't call UpdateBaseline.
-	put(b, c, map[string]record.Server{"im/b": serverRecord("b1", 60, map[string]record.TakeoverCounts{"a1": {Directed: 4, Late: 10}})})
-	c.pass(time.Minute)
-	put(b, c, map[string]record.Server{"im/b": serverRecord("b2", 1, map[string]record.TakeoverCounts{"a1": {Late: 1}})}, "im/a")
+	updateServers(b, c, map[string]record.Server{"im/b": serverRecord("b1", 60, map[string]record.TakeoverCounts{"a1": {Directed: 4, Late: 10}})})
+	c.advance(time.Minute)
+	updateServers(b, c, map[string]record.Server{"im/b": serverRecord("b2", 1, map[string]record.TakeoverCounts{"a1": {Late: 1}})}, "im/a")
 	check("clients that left still count after the server that took them over restarts", 97, 7, 8)
 	if s := b.Server(c.now, "im/a"); s.LeaseState() != verdict.LeaseGone || s.Record.TotalSessions() != 97 {
 		t.Errorf("a server without a record: got %+v, want its last record and LeaseGone", s)
@@ -65,30 +65,30 @@ func TestBaselineIsFromLastTimeServerWasHealthy(t *testing.T) {
 }
 
 func TestLeftLateCountsOnlyRecentClients(t *testing.T) {
-	b, c := newBook()
+	b, c := newTestCache()
 	b.UpdateServers(c.now, record.WatchUpdate[string, record.Server]{Reset: true, Put: map[string]record.Server{
 		"im/a": serverRecord("a1", 100, nil), "im/b": serverRecord("b1", 0, map[string]record.TakeoverCounts{"a1": {Late: 9}}),
 	}})
-	late := func(want int) {
+	wantLeftLate := func(want int) {
 		t.Helper()
 		if got := b.Server(c.now, "im/a").LeftAfterLateAnswer; got != want {
 			t.Errorf("%d clients left because of late answers, want %d", got, want)
 		}
 	}
-	late(0)
-	put(b, c, map[string]record.Server{"im/b": serverRecord("b1", 2, map[string]record.TakeoverCounts{"a1": {Late: 11, Directed: 5}})})
-	late(2)
-	c.pass(DepartureWindow / 2)
-	put(b, c, map[string]record.Server{"im/b": serverRecord("b1", 3, map[string]record.TakeoverCounts{"a1": {Late: 12, Directed: 5}})})
-	late(3)
-	c.pass(DepartureWindow/2 + time.Millisecond)
-	late(1)
-	c.pass(DepartureWindow)
-	late(0)
+	wantLeftLate(0)
+	updateServers(b, c, map[string]record.Server{"im/b": serverRecord("b1", 2, map[string]record.TakeoverCounts{"a1": {Late: 11, Directed: 5}})})
+	wantLeftLate(2)
+	c.advance(DepartureWindow / 2)
+	updateServers(b, c, map[string]record.Server{"im/b": serverRecord("b1", 3, map[string]record.TakeoverCounts{"a1": {Late: 12, Directed: 5}})})
+	wantLeftLate(3)
+	c.advance(DepartureWindow/2 + time.Millisecond)
+	wantLeftLate(1)
+	c.advance(DepartureWindow)
+	wantLeftLate(0)
 }
 
 func TestObserverIsOfflineIfAllItsServersAreLost(t *testing.T) {
-	b, c := newBook()
+	b, c := newTestCache()
 	b.UpdateServers(c.now, record.WatchUpdate[string, record.Server]{Reset: true, Put: map[string]record.Server{
 		"im/a": serverRecord("a1", 1, nil), "im/b": serverRecord("b1", 1, nil),
 	}})
@@ -98,44 +98,44 @@ func TestObserverIsOfflineIfAllItsServersAreLost(t *testing.T) {
 	b.UpdateObservations(c.now, record.WatchUpdate[record.ObservationKey, record.Observation]{Reset: true, Put: map[record.ObservationKey]record.Observation{
 		{Server: "im/c", Observer: "n1"}: {Observation: wire.Observation{Result: wire.ProbeOK}},
 	}})
-	online := func(what string, want bool) {
+	wantOnline := func(name string, want bool) {
 		t.Helper()
 		if o := b.Observations(c.now, "im/c", []verdict.Observer{{Name: "n1"}}, neverFailing); o[0].Online != want {
-			t.Errorf("%s: got online %v", what, o[0].Online)
+			t.Errorf("%s: got online %v", name, o[0].Online)
 		}
 	}
-	online("both of the agent's servers are live", true)
-	put(b, c, nil, "im/a")
-	c.pass(time.Minute)
-	online("one of the agent's servers is live", true)
-	put(b, c, map[string]record.Server{"im/b": serverRecord("b2", 0, nil)})
-	online("the other server has just restarted", true)
-	c.pass(lostServerGrace)
-	online("the agent hasn't reconnected after that", false)
+	wantOnline("both of the agent's servers are live", true)
+	updateServers(b, c, nil, "im/a")
+	c.advance(time.Minute)
+	wantOnline("one of the agent's servers is live", true)
+	updateServers(b, c, map[string]record.Server{"im/b": serverRecord("b2", 0, nil)})
+	wantOnline("the other server has just restarted", true)
+	c.advance(lostServerGrace)
+	wantOnline("the agent hasn't reconnected after that", false)
 	b.UpdateAgentSessions(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{
 		{Client: "n1:1"}: {Server: "im/b", Incarnation: "b2"},
 	}})
-	online("the agent has reconnected", true)
+	wantOnline("the agent has reconnected", true)
 	b.UpdateAgentSessions(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{
 		{Client: "n1:1"}: {Server: "im/d", Incarnation: "d1"},
 	}})
-	online("the agent is on a server whose record may arrive soon", true)
-	c.pass(lostServerGrace)
-	online("the record of this server never arrived", false)
+	wantOnline("the agent is on a server whose record may arrive soon", true)
+	c.advance(lostServerGrace)
+	wantOnline("the record of this server never arrived", false)
 }
 
 // If a zone fails, agents there would otherwise seem to report until the records of its servers expire.
 func TestObserverIsOfflineIfOnlyFailingServersHaveItsSession(t *testing.T) {
-	b, c := newBook()
+	b, c := newTestCache()
 	b.UpdateServers(c.now, record.WatchUpdate[string, record.Server]{Reset: true, Put: map[string]record.Server{"im/a": serverRecord("1", 1, nil), "im/b": serverRecord("1", 1, nil)}})
 	online, left := record.Session{Server: "im/b", Incarnation: "1"}, record.Session{Server: "im/b", Incarnation: "1", Offline: true, Since: 9, LastSeen: 9}
 	silent := left
 	silent.LastSeen = 7
-	for _, is := range []struct {
-		what  string
-		fails bool           // what ServerFailingFunc says about im/a
-		on    record.Session // the agent's session on im/b
-		wants bool
+	for _, tc := range []struct {
+		what         string
+		fails        bool           // what ServerFailingFunc says about im/a
+		otherSession record.Session // the agent's session on im/b
+		wantOnline   bool
 	}{
 		{"the other server has a session, too", true, online, true},
 		{"the other server says that the agent left", true, left, true},
@@ -143,31 +143,31 @@ func TestObserverIsOfflineIfOnlyFailingServersHaveItsSession(t *testing.T) {
 		{"the same, but this server works, or only the agent says that it doesn't", false, silent, true},
 	} {
 		b.UpdateAgentSessions(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{
-			{Client: "n1:0"}: {Server: "im/a", Incarnation: "1"}, {Client: "n1:1"}: is.on,
+			{Client: "n1:0"}: {Server: "im/a", Incarnation: "1"}, {Client: "n1:1"}: tc.otherSession,
 		}})
 		got := b.NodeReports(c.now, "n2", []verdict.Observer{{Name: "n1"}}, func(server, agent string) bool {
-			return server == "im/a" && agent == "n1" && is.fails
+			return server == "im/a" && agent == "n1" && tc.fails
 		})
-		if online := len(got) == 0; online != is.wants { // an observer that is offline has an empty word
-			t.Errorf("%s: got online %v", is.what, online)
+		if online := len(got) == 0; online != tc.wantOnline { // an observer that is offline has an empty word
+			t.Errorf("%s: got online %v", tc.what, online)
 		}
 	}
 }
 
 func TestSessionIsDesertedIfItsServerIsGone(t *testing.T) {
-	b, c := newBook()
-	on := func(node string) record.Server { r := serverRecord("1", 1, nil); r.Node = node; return r }
-	b.UpdateServers(c.now, record.WatchUpdate[string, record.Server]{Reset: true, Put: map[string]record.Server{"im/a": on("n1"), "im/b": on("n2")}})
+	b, c := newTestCache()
+	serverOn := func(node string) record.Server { r := serverRecord("1", 1, nil); r.Node = node; return r }
+	b.UpdateServers(c.now, record.WatchUpdate[string, record.Server]{Reset: true, Put: map[string]record.Server{"im/a": serverOn("n1"), "im/b": serverOn("n2")}})
 	b.UpdateAgentSessions(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Reset: true, Put: map[record.SessionKey]record.Session{
 		{Client: "n1:0"}: {Server: "im/a", Incarnation: "1"}, {Client: "n3:0"}: {Server: "im/a", Incarnation: "1"},
 	}})
 	states := map[string]verdict.State{"im/a": verdict.Alive}
-	expect := func(what string, beside, elsewhere bool) {
+	expect := func(name string, wantSameNode, wantOtherNode bool) {
 		t.Helper()
-		for node, want := range map[string]bool{"n1": beside, "n3": elsewhere} {
+		for node, want := range map[string]bool{"n1": wantSameNode, "n3": wantOtherNode} {
 			got := b.AgentSessions(c.now, node, func(server string) verdict.State { return states[server] })
 			if len(got) != 1 || got[0].Abandoned != want {
-				t.Errorf("%s: the session of %s is %+v, want deserted: %v", what, node, got, want)
+				t.Errorf("%s: the session of %s is %+v, want deserted: %v", name, node, got, want)
 			}
 		}
 	}
@@ -175,9 +175,9 @@ func TestSessionIsDesertedIfItsServerIsGone(t *testing.T) {
 	states["im/a"] = verdict.Suspect
 	expect("the server doesn't answer, and one agent runs on the same node", true, false)
 	states["im/a"] = verdict.Dead
-	put(b, c, nil, "im/a")
+	updateServers(b, c, nil, "im/a")
 	expect("the server's record has just expired", true, false)
-	c.pass(lostServerGrace)
+	c.advance(lostServerGrace)
 	expect("the agents had time to connect to another server", true, true)
 	b.UpdateAgentSessions(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{
 		{Client: "n1:0"}: {Server: "im/a", Incarnation: "1", Offline: true}, {Client: "n3:0"}: {Server: "im/b", Incarnation: "1"},
@@ -187,20 +187,20 @@ func TestSessionIsDesertedIfItsServerIsGone(t *testing.T) {
 }
 
 func TestKernelReportMustMatchNodeAndPod(t *testing.T) {
-	b, c := newBook()
+	b, c := newTestCache()
 	b.UpdateServers(c.now, record.WatchUpdate[string, record.Server]{Reset: true, Put: map[string]record.Server{"im/a": serverRecord("a1", 1, nil)}})
 	three := 3
-	tell := func(node, pod string, band wire.ProbeResult, connections *int) {
+	putReport := func(node, pod string, result wire.ProbeResult, connections *int) {
 		b.UpdateObservations(c.now, record.WatchUpdate[record.ObservationKey, record.Observation]{Put: map[record.ObservationKey]record.Observation{
 			{Server: "shop/web-0", Observer: wire.KernelObserver(node)}: {
-				Observation: wire.Observation{Result: band, Incarnation: pod, Connections: connections, Detail: "why"}, BootTime: 1,
+				Observation: wire.Observation{Result: result, Incarnation: pod, Connections: connections, Detail: "why"}, BootTime: 1,
 			},
 		}})
 	}
 	if k := b.KernelReport(c.now, "shop/web-0", "n1", "u"); k.Result != "" || k.Connections >= 0 {
 		t.Errorf("without a report: got %+v, want no band", k)
 	}
-	tell("n1", "u", wire.ProbeInputUnread, &three)
+	putReport("n1", "u", wire.ProbeInputUnread, &three)
 	seen := c.now
 	if k := b.KernelReport(c.now, "shop/web-0", "n1", "u"); k.Result != string(wire.ProbeInputUnread) || k.Connections != 3 || k.Online || k.Detail != "why" || !k.ObserverStartedAt.Equal(seen) {
 		t.Errorf("from a severer without a session: got %+v, want the report, offline", k)
@@ -208,8 +208,8 @@ func TestKernelReportMustMatchNodeAndPod(t *testing.T) {
 	b.UpdateAgentSessions(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Reset: true, Put: map[record.SessionKey]record.Session{
 		{Client: "kernel:n1:1"}: {Server: "im/a", Incarnation: "a1"},
 	}})
-	c.pass(time.Second)
-	tell("n1", "u", wire.ProbeInputUnread, nil)
+	c.advance(time.Second)
+	putReport("n1", "u", wire.ProbeInputUnread, nil)
 	if k := b.KernelReport(c.now, "shop/web-0", "n1", "u"); !k.Online || !k.FirstSeenAt.Equal(seen) || k.Connections >= 0 {
 		t.Errorf("from a severer with a session, without a number of connections: got %+v, want it online", k)
 	}
@@ -224,7 +224,7 @@ func TestKernelReportMustMatchNodeAndPod(t *testing.T) {
 }
 
 func TestLoadsOfObserverAndKernelAreEvidence(t *testing.T) {
-	b, c := newBook()
+	b, c := newTestCache()
 	b.UpdateObservations(c.now, record.WatchUpdate[record.ObservationKey, record.Observation]{Put: map[record.ObservationKey]record.Observation{
 		{Server: "shop/web-0", Observer: "n2"}:                      {Observation: wire.Observation{Result: wire.ProbeOK, Load: 60}},
 		{Server: "shop/web-0", Observer: wire.KernelObserver("n1")}: {Observation: wire.Observation{Result: wire.ProbeOK, Incarnation: "u", Load: 40}},
@@ -235,13 +235,13 @@ func TestLoadsOfObserverAndKernelAreEvidence(t *testing.T) {
 	}
 }
 
-func TestSeenIsTimeOfLastBandChange(t *testing.T) {
-	b, c := newBook()
+func TestSeenIsTimeOfLastProbeResultChange(t *testing.T) {
+	b, c := newTestCache()
 	key := record.ObservationKey{Server: "im/a", Observer: "n1"}
 	boot := int64(1)
-	tell := func(band wire.ProbeResult, health int) {
+	putReport := func(result wire.ProbeResult, health int) {
 		b.UpdateObservations(c.now, record.WatchUpdate[record.ObservationKey, record.Observation]{Put: map[record.ObservationKey]record.Observation{
-			key: {Observation: wire.Observation{Result: band, Incarnation: "a1", Since: c.now.Add(-time.Hour)}, HealthPenalty: health, BootTime: boot},
+			key: {Observation: wire.Observation{Result: result, Incarnation: "a1", Since: c.now.Add(-time.Hour)}, HealthPenalty: health, BootTime: boot},
 		}})
 	}
 	report := func() verdict.Observation {
@@ -252,24 +252,24 @@ func TestSeenIsTimeOfLastBandChange(t *testing.T) {
 		}
 		return all[0]
 	}
-	tell(wire.ProbeOK, 0)
+	putReport(wire.ProbeOK, 0)
 	isInitialSync := c.now
-	c.pass(time.Second)
-	tell(wire.ProbeOK, 0)
+	c.advance(time.Second)
+	putReport(wire.ProbeOK, 0)
 	if o := report(); !o.FirstSeenAt.Equal(isInitialSync) || !o.Healthy || o.Online {
 		t.Errorf("the same band again: got %+v, want the first time", o)
 	}
-	tell(wire.ProbeHung, 2)
+	putReport(wire.ProbeHung, 2)
 	b.UpdateAgentSessions(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{{Client: "n1:1"}: {}}})
 	if o := report(); !o.FirstSeenAt.Equal(c.now) || o.Healthy || !o.Online {
 		t.Errorf("another band from an unhealthy agent that is online: got %+v", o)
 	}
 	boot = 2
-	c.pass(time.Second)
-	tell(wire.ProbeHung, 0)
+	c.advance(time.Second)
+	putReport(wire.ProbeHung, 0)
 	restarted := c.now
-	c.pass(time.Second)
-	tell(wire.ProbeSlow, 0)
+	c.advance(time.Second)
+	putReport(wire.ProbeSlow, 0)
 	if o := report(); !o.ObserverStartedAt.Equal(restarted) {
 		t.Errorf("an agent that was restarted at %v: got %+v", restarted, o)
 	}

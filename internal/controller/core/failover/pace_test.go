@@ -22,7 +22,7 @@ func TestFailoverPaceFollowsStateOfReceivers(t *testing.T) {
 	receiver := func(name string) plan.ServerState {
 		return plan.ServerState{Name: name, Address: name + ":1", Sessions: 100, AnswerTime: time.Millisecond, Verdict: verdict.Verdict{State: verdict.Alive}}
 	}
-	fleet := []plan.ServerState{{Name: "im/a", Sessions: 1000, OutOfService: true, Verdict: verdict.Verdict{State: verdict.Overloaded}}, receiver("im/b"), receiver("im/c")}
+	servers := []plan.ServerState{{Name: "im/a", Sessions: 1000, OutOfService: true, Verdict: verdict.Verdict{State: verdict.Overloaded}}, receiver("im/b"), receiver("im/c")}
 	f := StepInput{
 		Now: start, Mode: v1alpha1.ModeAutomatic, ClientsPerSecond: 400, ServerState: verdict.Overloaded,
 		Server: evidence.ServerInfo{Known: true, Live: true, Record: record.Server{
@@ -32,14 +32,14 @@ func TestFailoverPaceFollowsStateOfReceivers(t *testing.T) {
 		Receivers: ReceiverChoice{Rate: 400, FirstWave: 50, Targets: []plan.MoveTarget{
 			{Server: "im/b", Address: "im/b:1", Weight: 500}, {Server: "im/c", Address: "im/c:1", Weight: 500},
 		}},
-		Plan: PlanInput{Policy: plan.Policy{Rate: 400}, Servers: fleet, ActiveMoves: []plan.ActiveFailover{{Server: "im/a", Reason: plan.ReasonOverloaded}}},
+		Plan: PlanInput{Policy: plan.Policy{Rate: 400}, Servers: servers, ActiveMoves: []plan.ActiveFailover{{Server: "im/a", Reason: plan.ReasonOverloaded}}},
 	}
-	memory := Progress{Incarnation: "now", ClientsToMove: 1000, RemainingSessions: -1}
+	progress := Progress{Incarnation: "now", ClientsToMove: 1000, RemainingSessions: -1}
 	step := func(after time.Duration) Step {
 		t.Helper()
 		f.Now = f.Now.Add(after)
-		s := NextStep(fo, memory, f)
-		fo.Status, memory = s.Status, s.Progress
+		s := NextStep(fo, progress, f)
+		fo.Status, progress = s.Status, s.Progress
 		if s.PutDirective != nil {
 			f.Directive = s.PutDirective
 		}
@@ -62,7 +62,7 @@ func TestFailoverPaceFollowsStateOfReceivers(t *testing.T) {
 	if s := step(time.Second); s.PutDirective == nil || !s.PaceChangeOnly || s.PutDirective.Rate != 480 || s.PutDirective.Failover != "im/fo" || !s.PutDirective.Drain || s.PutDirective.FirstWaveSize != 50 {
 		t.Errorf("fast receivers: got directive %+v, want 480 clients a second", s.PutDirective)
 	}
-	fleet[1].QueueDelay = 512 * time.Millisecond
+	servers[1].QueueDelay = 512 * time.Millisecond
 	if s := step(time.Second); s.PutDirective == nil || s.PutDirective.Rate != 0 || len(s.PutDirective.Targets) != 2 {
 		t.Errorf("a slow receiver: got directive %+v, want a rate of 0", s.PutDirective)
 	}
@@ -72,17 +72,17 @@ func TestFailoverPaceFollowsStateOfReceivers(t *testing.T) {
 	for range 2 * MinMoveTimeout / time.Second {
 		step(time.Second) // a Failover doesn't end during a pause
 	}
-	fleet[1].QueueDelay = 0
+	servers[1].QueueDelay = 0
 
 	// Another leader goes on from what the directive says.
-	memory = RestoreProgress(fo, f)
+	progress = RestoreProgress(fo, f)
 	if s := step(time.Second); s.PutDirective != nil {
 		t.Errorf("a new leader's first directive is %+v, want none", s.PutDirective)
 	}
 	if s := step(time.Second); s.PutDirective == nil || s.PutDirective.Rate != 200 || message() != "Clients are being moved." {
 		t.Errorf("got directive %+v with message %q, want 200 clients a second", s.PutDirective, message())
 	}
-	fleet[1].Verdict.State = verdict.Dead
+	servers[1].Verdict.State = verdict.Dead
 	if s := step(time.Second); s.PutDirective == nil || len(s.PutDirective.Targets) != 1 || s.PutDirective.Targets[0].Address != "im/c:1" || s.Status.Receivers != 1 {
 		t.Errorf("after a receiver failed: got directive %+v, want only the other one as the target", s.PutDirective)
 	}

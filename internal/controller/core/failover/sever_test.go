@@ -16,8 +16,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// stuck returns a Failover whose directive was written ten seconds ago. The server has ignored it.
-func stuck() (*v1alpha1.Failover, Progress, StepInput) {
+// ignoredFailover returns a Failover whose directive was written ten seconds ago. The server has ignored it.
+func ignoredFailover() (*v1alpha1.Failover, Progress, StepInput) {
 	fo := &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "fo", Generation: 1}}
 	fo.Spec = v1alpha1.FailoverSpec{Presence: "servers", Server: "server-2", Reason: v1alpha1.FailoverOverloaded}
 	fo.Status.DecidedAt = new(cluster.APIMicroTime(start))
@@ -90,7 +90,7 @@ func TestSeverOrderNeedsAllConditions(t *testing.T) {
 		}, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			fo, m, f := stuck()
+			fo, m, f := ignoredFailover()
 			fo.Status.Sever = &v1alpha1.SeverOrder{Node: "node-0"} // the previous order
 			c.change(fo, &m, &f)
 			got := NextStep(fo, m, f).Status.Sever
@@ -106,7 +106,7 @@ func TestSeverOrderNeedsAllConditions(t *testing.T) {
 }
 
 func TestSeverOrderIsRenewedInTime(t *testing.T) {
-	fo, m, f := stuck()
+	fo, m, f := ignoredFailover()
 	for range 50 {
 		s := NextStep(fo, m, f)
 		order := s.Status.Sever
@@ -129,7 +129,7 @@ func TestSeverOrderIsRenewedInTime(t *testing.T) {
 
 // When the server has ignored its directive for long enough, the leader must act at once.
 func TestNextCheckIsWhenDirectiveTimesOut(t *testing.T) {
-	fo, m, f := stuck()
+	fo, m, f := ignoredFailover()
 	m.DirectiveWrittenAt = f.Now.Add(300*time.Millisecond - directiveGracePeriod)
 	if s := NextStep(fo, m, f); s.Status.Sever != nil || s.RequeueAfter != 300*time.Millisecond {
 		t.Errorf("got order %+v and the next step after %v, want none and 300ms", s.Status.Sever, s.RequeueAfter)

@@ -18,200 +18,200 @@ import (
 
 var start = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 
-// scene is one step: the situation, and the expected result.
-type scene struct {
+// stepTestCase is one step: the situation, and the expected result.
+type stepTestCase struct {
 	name string
 	// These fields describe the Failover. By default, its server has failed, and it began ten
 	// seconds ago.
-	reason v1alpha1.FailoverReason
-	count  int32
-	fresh  bool // not begun
-	was    v1alpha1.FailoverStatus
+	reason        v1alpha1.FailoverReason
+	count         int32
+	notStarted    bool // not begun
+	initialStatus v1alpha1.FailoverStatus
 	// change changes the rest of the situation.
 	change func(*StepInput, *Progress)
 
-	outcome         string
-	moved, pending  int32
-	lost            int32
-	put, withdrawn  bool
-	stalled, firsts bool
+	wantReason                         string
+	wantMoved, wantPending             int32
+	wantLost                           int32
+	wantPut, wantDelete                bool
+	wantSessionCount, wantFirstMovedAt bool
 }
 
-func TestAdvanceSetsFailoverOutcome(t *testing.T) {
-	live := func(f *StepInput, sessions int) {
+func TestNextStepSetsFailoverOutcome(t *testing.T) {
+	setLive := func(f *StepInput, sessions int) {
 		f.Server.Live = true
 		f.Server.Record.Sessions = map[string]int{"im/apps": sessions}
 	}
-	taken := func(f *StepInput, t record.TakeoverCounts) {
+	setTakeovers := func(f *StepInput, t record.TakeoverCounts) {
 		f.TakeoversOf = func(string) record.TakeoverCounts { return t }
 	}
-	for _, s := range []scene{
-		{name: "a new failover writes a directive", fresh: true, outcome: v1alpha1.ReasonMoving, put: true, pending: 100},
-		{name: "clients that left before the failover count as moved", fresh: true,
-			change:  func(f *StepInput, _ *Progress) { taken(f, record.TakeoverCounts{Late: 7}) },
-			outcome: v1alpha1.ReasonMoving, put: true, moved: 7, pending: 93, firsts: true},
-		{name: "mode Advise moves no clients", fresh: true, change: func(f *StepInput, _ *Progress) { f.Mode = v1alpha1.ModeAdvise },
-			outcome: v1alpha1.ReasonAdvised},
-		{name: "a user's drain moves clients in every mode", fresh: true, reason: v1alpha1.FailoverDrain,
-			change:  func(f *StepInput, _ *Progress) { f.Mode = v1alpha1.ModeOff; f.ServerState = verdict.Alive },
-			outcome: v1alpha1.ReasonMoving, put: true, pending: 100},
-		{name: "a new failover is cancelled while Rollcall is paused", fresh: true, change: func(f *StepInput, _ *Progress) { f.CancelReason = "Paused." },
-			outcome: v1alpha1.ReasonCancelled},
-		{name: "a new failover waits without receivers", fresh: true, change: func(f *StepInput, _ *Progress) { f.Receivers = ReceiverChoice{BlockedReason: "full"} },
-			outcome: v1alpha1.ReasonNoHeadroom, pending: 100},
-		{name: "a new failover does nothing if the server answers again", fresh: true, change: func(f *StepInput, _ *Progress) { f.ServerState = verdict.Alive },
-			outcome: v1alpha1.ReasonRecovered, pending: 100},
-		{name: "a new failover waits while failover is stopped", fresh: true, change: func(f *StepInput, _ *Progress) { f.Plan.Brake.Frozen = true },
-			outcome: v1alpha1.ReasonPending, pending: 100},
-		{name: "a user's drain doesn't wait while failover is stopped", fresh: true, reason: v1alpha1.FailoverDrain,
-			change:  func(f *StepInput, _ *Progress) { f.Plan.Brake.Frozen = true },
-			outcome: v1alpha1.ReasonMoving, put: true, pending: 100},
-		{name: "a new leader continues a directive that isn't in the status yet", fresh: true,
+	for _, s := range []stepTestCase{
+		{name: "a new failover writes a directive", notStarted: true, wantReason: v1alpha1.ReasonMoving, wantPut: true, wantPending: 100},
+		{name: "clients that left before the failover count as moved", notStarted: true,
+			change:     func(f *StepInput, _ *Progress) { setTakeovers(f, record.TakeoverCounts{Late: 7}) },
+			wantReason: v1alpha1.ReasonMoving, wantPut: true, wantMoved: 7, wantPending: 93, wantFirstMovedAt: true},
+		{name: "mode Advise moves no clients", notStarted: true, change: func(f *StepInput, _ *Progress) { f.Mode = v1alpha1.ModeAdvise },
+			wantReason: v1alpha1.ReasonAdvised},
+		{name: "a user's drain moves clients in every mode", notStarted: true, reason: v1alpha1.FailoverDrain,
+			change:     func(f *StepInput, _ *Progress) { f.Mode = v1alpha1.ModeOff; f.ServerState = verdict.Alive },
+			wantReason: v1alpha1.ReasonMoving, wantPut: true, wantPending: 100},
+		{name: "a new failover is cancelled while Rollcall is paused", notStarted: true, change: func(f *StepInput, _ *Progress) { f.CancelReason = "Paused." },
+			wantReason: v1alpha1.ReasonCancelled},
+		{name: "a new failover waits without receivers", notStarted: true, change: func(f *StepInput, _ *Progress) { f.Receivers = ReceiverChoice{BlockedReason: "full"} },
+			wantReason: v1alpha1.ReasonNoHeadroom, wantPending: 100},
+		{name: "a new failover does nothing if the server answers again", notStarted: true, change: func(f *StepInput, _ *Progress) { f.ServerState = verdict.Alive },
+			wantReason: v1alpha1.ReasonRecovered, wantPending: 100},
+		{name: "a new failover waits while failover is stopped", notStarted: true, change: func(f *StepInput, _ *Progress) { f.Plan.Brake.Frozen = true },
+			wantReason: v1alpha1.ReasonPending, wantPending: 100},
+		{name: "a user's drain doesn't wait while failover is stopped", notStarted: true, reason: v1alpha1.FailoverDrain,
+			change:     func(f *StepInput, _ *Progress) { f.Plan.Brake.Frozen = true },
+			wantReason: v1alpha1.ReasonMoving, wantPut: true, wantPending: 100},
+		{name: "a new leader continues a directive that isn't in the status yet", notStarted: true,
 			change: func(f *StepInput, _ *Progress) {
 				f.Directive, f.Receivers = &record.Directive{Failover: "im/fo", Incarnation: "now", Rate: 400}, ReceiverChoice{}
-				taken(f, record.TakeoverCounts{Late: 20})
+				setTakeovers(f, record.TakeoverCounts{Late: 20})
 			},
-			outcome: v1alpha1.ReasonMoving, moved: 20, pending: 80, firsts: true},
-		{name: "a directive to an earlier process of the server is replaced", fresh: true,
+			wantReason: v1alpha1.ReasonMoving, wantMoved: 20, wantPending: 80, wantFirstMovedAt: true},
+		{name: "a directive to an earlier process of the server is replaced", notStarted: true,
 			change: func(f *StepInput, _ *Progress) {
 				f.Directive = &record.Directive{Failover: "im/fo", Incarnation: "before", Rate: 400}
 			},
-			outcome: v1alpha1.ReasonMoving, put: true, pending: 100},
-		{name: "a directive that isn't in the status yet is withdrawn while Rollcall is paused", fresh: true,
+			wantReason: v1alpha1.ReasonMoving, wantPut: true, wantPending: 100},
+		{name: "a directive that isn't in the status yet is withdrawn while Rollcall is paused", notStarted: true,
 			change: func(f *StepInput, _ *Progress) {
 				f.Directive, f.Receivers, f.CancelReason = &record.Directive{Failover: "im/fo", Incarnation: "now"}, ReceiverChoice{}, "Paused."
 			},
-			outcome: v1alpha1.ReasonCancelled, withdrawn: true},
-		{name: "a new failover is cancelled if the server has restarted and is healthy", fresh: true,
-			change:  func(f *StepInput, m *Progress) { f.ServerState = verdict.Alive; m.Incarnation = "before" },
-			outcome: v1alpha1.ReasonCancelled},
+			wantReason: v1alpha1.ReasonCancelled, wantDelete: true},
+		{name: "a new failover is cancelled if the server has restarted and is healthy", notStarted: true,
+			change:     func(f *StepInput, m *Progress) { f.ServerState = verdict.Alive; m.Incarnation = "before" },
+			wantReason: v1alpha1.ReasonCancelled},
 
 		{name: "only clients that moved after the start count",
 			change: func(f *StepInput, m *Progress) {
 				m.InitialTakeovers = record.TakeoverCounts{Directed: 10}
-				taken(f, record.TakeoverCounts{Directed: 30, Late: 5})
+				setTakeovers(f, record.TakeoverCounts{Directed: 30, Late: 5})
 			},
-			outcome: v1alpha1.ReasonMoving, moved: 25, pending: 75, firsts: true},
-		{name: "the number of moved clients never decreases", was: v1alpha1.FailoverStatus{Moved: 40, FirstMovedAt: new(cluster.APIMicroTime(start))},
-			outcome: v1alpha1.ReasonMoving, moved: 40, pending: 60, stalled: true},
+			wantReason: v1alpha1.ReasonMoving, wantMoved: 25, wantPending: 75, wantFirstMovedAt: true},
+		{name: "the number of moved clients never decreases", initialStatus: v1alpha1.FailoverStatus{Moved: 40, FirstMovedAt: new(cluster.APIMicroTime(start))},
+			wantReason: v1alpha1.ReasonMoving, wantMoved: 40, wantPending: 60, wantSessionCount: true},
 		{name: "no clients are pending if more have moved than expected",
-			change:  func(f *StepInput, _ *Progress) { taken(f, record.TakeoverCounts{Directed: 120}) },
-			outcome: v1alpha1.ReasonMoved, moved: 120, firsts: true},
+			change:     func(f *StepInput, _ *Progress) { setTakeovers(f, record.TakeoverCounts{Directed: 120}) },
+			wantReason: v1alpha1.ReasonMoved, wantMoved: 120, wantFirstMovedAt: true},
 		{name: "the failover ends when the server reports no clients",
-			change: func(f *StepInput, _ *Progress) { live(f, 0); taken(f, record.TakeoverCounts{Directed: 90}) },
-			was:    v1alpha1.FailoverStatus{Moved: 90, FirstMovedAt: new(cluster.APIMicroTime(start))}, outcome: v1alpha1.ReasonMoved, moved: 90},
+			change:        func(f *StepInput, _ *Progress) { setLive(f, 0); setTakeovers(f, record.TakeoverCounts{Directed: 90}) },
+			initialStatus: v1alpha1.FailoverStatus{Moved: 90, FirstMovedAt: new(cluster.APIMicroTime(start))}, wantReason: v1alpha1.ReasonMoved, wantMoved: 90},
 		{name: "clients that went offline on the server count as lost", change: func(f *StepInput, m *Progress) {
-			live(f, 0)
-			taken(f, record.TakeoverCounts{Directed: 90})
+			setLive(f, 0)
+			setTakeovers(f, record.TakeoverCounts{Directed: 90})
 			f.Server.Record.EndedSessions, m.InitialOffline = 47, 40
-		}, was: v1alpha1.FailoverStatus{Moved: 90, FirstMovedAt: new(cluster.APIMicroTime(start))}, outcome: v1alpha1.ReasonMoved, moved: 90, lost: 7},
+		}, initialStatus: v1alpha1.FailoverStatus{Moved: 90, FirstMovedAt: new(cluster.APIMicroTime(start))}, wantReason: v1alpha1.ReasonMoved, wantMoved: 90, wantLost: 7},
 		{name: "no client counts as both lost and moved", change: func(f *StepInput, _ *Progress) {
-			taken(f, record.TakeoverCounts{Directed: 98})
+			setTakeovers(f, record.TakeoverCounts{Directed: 98})
 			f.Server.Record.EndedSessions = 5
-		}, outcome: v1alpha1.ReasonMoved, moved: 98, lost: 2, firsts: true},
+		}, wantReason: v1alpha1.ReasonMoved, wantMoved: 98, wantLost: 2, wantFirstMovedAt: true},
 		{name: "clients that went offline on another process don't count as lost", change: func(f *StepInput, _ *Progress) {
 			f.Server.Record.Incarnation, f.Server.Record.EndedSessions = "later", 5
 		},
-			outcome: v1alpha1.ReasonMoving, pending: 100, stalled: true},
-		{name: "the failover doesn't end while the server's empty record is new", change: func(f *StepInput, _ *Progress) { live(f, 0); f.Server.WrittenAt = f.Now },
-			outcome: v1alpha1.ReasonMoving, pending: 100, stalled: true},
-		{name: "the last record of a dead server doesn't end the failover", change: func(f *StepInput, _ *Progress) { live(f, 0); f.Server.Live = false },
-			outcome: v1alpha1.ReasonMoving, pending: 100, stalled: true},
+			wantReason: v1alpha1.ReasonMoving, wantPending: 100, wantSessionCount: true},
+		{name: "the failover doesn't end while the server's empty record is new", change: func(f *StepInput, _ *Progress) { setLive(f, 0); f.Server.WrittenAt = f.Now },
+			wantReason: v1alpha1.ReasonMoving, wantPending: 100, wantSessionCount: true},
+		{name: "the last record of a dead server doesn't end the failover", change: func(f *StepInput, _ *Progress) { setLive(f, 0); f.Server.Live = false },
+			wantReason: v1alpha1.ReasonMoving, wantPending: 100, wantSessionCount: true},
 		{name: "clients without a session on the server or in etcd aren't pending", change: func(_ *StepInput, m *Progress) { m.RemainingSessions = 4 },
-			outcome: v1alpha1.ReasonMoving, pending: 4},
-		{name: "a server that answers again keeps its other clients", change: func(f *StepInput, _ *Progress) { live(f, 30); f.ServerState = verdict.Alive },
-			outcome: v1alpha1.ReasonRecovered, pending: 100},
+			wantReason: v1alpha1.ReasonMoving, wantPending: 4},
+		{name: "a server that answers again keeps its other clients", change: func(f *StepInput, _ *Progress) { setLive(f, 30); f.ServerState = verdict.Alive },
+			wantReason: v1alpha1.ReasonRecovered, wantPending: 100},
 		{name: "the drain of a healthy server continues", reason: v1alpha1.FailoverDrain,
-			change:  func(f *StepInput, _ *Progress) { live(f, 30); f.ServerState = verdict.Alive },
-			outcome: v1alpha1.ReasonMoving, pending: 100, stalled: true},
+			change:     func(f *StepInput, _ *Progress) { setLive(f, 30); f.ServerState = verdict.Alive },
+			wantReason: v1alpha1.ReasonMoving, wantPending: 100, wantSessionCount: true},
 		{name: "a failover ends at its deadline, and the directive stays",
-			change:  func(f *StepInput, _ *Progress) { f.Now = start.Add(MinMoveTimeout) },
-			outcome: v1alpha1.ReasonTimedOut, pending: 100},
+			change:     func(f *StepInput, _ *Progress) { f.Now = start.Add(MinMoveTimeout) },
+			wantReason: v1alpha1.ReasonTimedOut, wantPending: 100},
 		{name: "a failover of many clients has a later deadline",
-			change:  func(f *StepInput, m *Progress) { f.Now = start.Add(MinMoveTimeout); m.ClientsToMove = 20000 },
-			outcome: v1alpha1.ReasonMoving, pending: 20000, stalled: true},
+			change:     func(f *StepInput, m *Progress) { f.Now = start.Add(MinMoveTimeout); m.ClientsToMove = 20000 },
+			wantReason: v1alpha1.ReasonMoving, wantPending: 20000, wantSessionCount: true},
 		{name: "a failover that was held has a later deadline",
-			change:  func(f *StepInput, m *Progress) { f.Now, m.PausedFor = start.Add(2*MinMoveTimeout-1), MinMoveTimeout },
-			outcome: v1alpha1.ReasonMoving, pending: 100, stalled: true},
+			change:     func(f *StepInput, m *Progress) { f.Now, m.PausedFor = start.Add(2*MinMoveTimeout-1), MinMoveTimeout },
+			wantReason: v1alpha1.ReasonMoving, wantPending: 100, wantSessionCount: true},
 		{name: "a failover at a low rate has a later deadline", reason: v1alpha1.FailoverReturned, count: 10000,
 			change: func(f *StepInput, m *Progress) {
 				f.Now, f.ServerState, m.SlowestRate = start.Add(3000*time.Second-1), verdict.Alive, 10
 			},
-			outcome: v1alpha1.ReasonMoving, pending: 10000, stalled: true},
+			wantReason: v1alpha1.ReasonMoving, wantPending: 10000, wantSessionCount: true},
 		{name: "a failover at a low rate ends at its deadline", reason: v1alpha1.FailoverReturned, count: 10000,
 			change: func(f *StepInput, m *Progress) {
 				f.Now, f.ServerState, m.SlowestRate = start.Add(3000*time.Second), verdict.Alive, 10
 			},
-			outcome: v1alpha1.ReasonTimedOut, pending: 10000, withdrawn: true},
-		{name: "the last clients get a minute after the last progress", was: v1alpha1.FailoverStatus{Moved: 15990, FirstMovedAt: new(cluster.APIMicroTime(start))},
+			wantReason: v1alpha1.ReasonTimedOut, wantPending: 10000, wantDelete: true},
+		{name: "the last clients get a minute after the last progress", initialStatus: v1alpha1.FailoverStatus{Moved: 15990, FirstMovedAt: new(cluster.APIMicroTime(start))},
 			change: func(f *StepInput, m *Progress) {
 				m.ClientsToMove, m.SlowestRate, m.LastMovedAt = 16000, 10, start.Add(time.Minute)
 				f.Now = m.LastMovedAt.Add(MinMoveTimeout - 1)
 			},
-			outcome: v1alpha1.ReasonMoving, moved: 15990, pending: 10, stalled: true},
-		{name: "a failover ends a minute after the last progress", was: v1alpha1.FailoverStatus{Moved: 15990, FirstMovedAt: new(cluster.APIMicroTime(start))},
+			wantReason: v1alpha1.ReasonMoving, wantMoved: 15990, wantPending: 10, wantSessionCount: true},
+		{name: "a failover ends a minute after the last progress", initialStatus: v1alpha1.FailoverStatus{Moved: 15990, FirstMovedAt: new(cluster.APIMicroTime(start))},
 			change: func(f *StepInput, m *Progress) {
 				m.ClientsToMove, m.SlowestRate, m.LastMovedAt = 16000, 10, start.Add(time.Minute)
 				f.Now = m.LastMovedAt.Add(MinMoveTimeout)
 			},
-			outcome: v1alpha1.ReasonTimedOut, moved: 15990, pending: 10},
+			wantReason: v1alpha1.ReasonTimedOut, wantMoved: 15990, wantPending: 10},
 		{name: "a pause withdraws the directive", change: func(f *StepInput, _ *Progress) { f.CancelReason = "Paused." },
-			outcome: v1alpha1.ReasonCancelled, withdrawn: true},
+			wantReason: v1alpha1.ReasonCancelled, wantDelete: true},
 		{name: "a directive that etcd has lost is written again", change: func(f *StepInput, _ *Progress) { f.Directive = nil },
-			outcome: v1alpha1.ReasonMoving, put: true, pending: 100},
+			wantReason: v1alpha1.ReasonMoving, wantPut: true, wantPending: 100},
 		{name: "a lost directive isn't written again while failover is stopped", change: func(f *StepInput, _ *Progress) { f.Directive, f.Plan.Brake.Frozen = nil, true },
-			outcome: v1alpha1.ReasonMoving, pending: 100, stalled: true},
+			wantReason: v1alpha1.ReasonMoving, wantPending: 100, wantSessionCount: true},
 		{name: "a new directive isn't written again before the watch shows it",
-			change:  func(f *StepInput, m *Progress) { f.Directive = nil; m.DirectiveWrittenAt = f.Now },
-			outcome: v1alpha1.ReasonMoving, pending: 100},
+			change:     func(f *StepInput, m *Progress) { f.Directive = nil; m.DirectiveWrittenAt = f.Now },
+			wantReason: v1alpha1.ReasonMoving, wantPending: 100},
 		{name: "a directive of another failover ends this one",
-			change:  func(f *StepInput, _ *Progress) { f.Directive = &record.Directive{Failover: "im/other"} },
-			outcome: v1alpha1.ReasonCancelled},
+			change:     func(f *StepInput, _ *Progress) { f.Directive = &record.Directive{Failover: "im/other"} },
+			wantReason: v1alpha1.ReasonCancelled},
 		{name: "an old directive in the watch doesn't end the failover that has just replaced it",
 			change: func(f *StepInput, m *Progress) {
 				f.Directive = &record.Directive{Failover: "im/other"}
 				m.DirectiveWrittenAt = f.Now
 			},
-			outcome: v1alpha1.ReasonMoving, pending: 100},
+			wantReason: v1alpha1.ReasonMoving, wantPending: 100},
 
 		{name: "a move of some clients ends when they have moved", reason: v1alpha1.FailoverReturned, count: 20,
 			change: func(f *StepInput, _ *Progress) {
-				taken(f, record.TakeoverCounts{Directed: 20})
+				setTakeovers(f, record.TakeoverCounts{Directed: 20})
 				f.ServerState = verdict.Alive
 			},
-			outcome: v1alpha1.ReasonMoved, moved: 20, withdrawn: true, firsts: true},
+			wantReason: v1alpha1.ReasonMoved, wantMoved: 20, wantDelete: true, wantFirstMovedAt: true},
 		{name: "a move of some clients doesn't count others that go offline as lost", reason: v1alpha1.FailoverReturned, count: 10,
 			change: func(f *StepInput, _ *Progress) {
-				live(f, 80)
-				taken(f, record.TakeoverCounts{Directed: 4})
+				setLive(f, 80)
+				setTakeovers(f, record.TakeoverCounts{Directed: 4})
 				f.ServerState, f.Server.Record.EndedSessions = verdict.Alive, 50
 			},
-			outcome: v1alpha1.ReasonMoving, moved: 4, pending: 6, firsts: true},
+			wantReason: v1alpha1.ReasonMoving, wantMoved: 4, wantPending: 6, wantFirstMovedAt: true},
 		{name: "a move of some clients ends when the server has asked all it can", reason: v1alpha1.FailoverReturned, count: 20,
-			was: v1alpha1.FailoverStatus{Moved: 15, FirstMovedAt: new(cluster.APIMicroTime(start))},
+			initialStatus: v1alpha1.FailoverStatus{Moved: 15, FirstMovedAt: new(cluster.APIMicroTime(start))},
 			change: func(f *StepInput, _ *Progress) {
-				live(f, 80)
+				setLive(f, 80)
 				f.ServerState = verdict.Alive
 				f.Server.Record.Drain = &record.DrainProgress{Failover: "im/fo", Redirected: 15, Done: true}
 			},
-			outcome: v1alpha1.ReasonMoved, moved: 15, withdrawn: true},
+			wantReason: v1alpha1.ReasonMoved, wantMoved: 15, wantDelete: true},
 		{name: "a move of some clients is cancelled when the server fails", reason: v1alpha1.FailoverReturned, count: 20,
-			outcome: v1alpha1.ReasonCancelled, withdrawn: true},
+			wantReason: v1alpha1.ReasonCancelled, wantDelete: true},
 	} {
-		t.Run(s.name, s.play)
+		t.Run(s.name, s.run)
 	}
 }
 
-func (s scene) play(t *testing.T) {
-	fo := &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "fo", Generation: 1}, Status: s.was}
+func (s stepTestCase) run(t *testing.T) {
+	fo := &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "fo", Generation: 1}, Status: s.initialStatus}
 	fo.Spec = v1alpha1.FailoverSpec{Presence: "servers", Server: "server-2", Reason: s.reason}
 	if s.reason == "" {
 		fo.Spec.Reason = v1alpha1.FailoverOverloaded
 	}
-	memory := Progress{Incarnation: "now", ClientsToMove: 100, RemainingSessions: -1}
+	progress := Progress{Incarnation: "now", ClientsToMove: 100, RemainingSessions: -1}
 	if s.count > 0 {
 		fo.Spec.Count = &s.count
-		memory.ClientsToMove = int(s.count)
+		progress.ClientsToMove = int(s.count)
 	}
 	f := StepInput{
 		Now: start.Add(10 * time.Second), Mode: v1alpha1.ModeAutomatic, ClientsPerSecond: 500, ServerState: verdict.Overloaded,
@@ -219,32 +219,32 @@ func (s scene) play(t *testing.T) {
 		TakeoversOf: func(string) record.TakeoverCounts { return record.TakeoverCounts{} },
 		Receivers:   ReceiverChoice{Targets: []plan.MoveTarget{{Server: "im/server-0", Address: "a:1", Weight: 1}}, Rate: 400},
 	}
-	if !s.fresh {
+	if !s.notStarted {
 		meta.SetStatusCondition(&fo.Status.Conditions, metav1.Condition{
 			Type: v1alpha1.ConditionProcessing, Status: metav1.ConditionTrue, Reason: v1alpha1.ReasonMoving,
 		})
 		fo.Status.DecidedAt = new(cluster.APIMicroTime(start))
-		memory.DirectiveWrittenAt, memory.StartedAt = start, start
+		progress.DirectiveWrittenAt, progress.StartedAt = start, start
 		f.Directive = &record.Directive{Failover: "im/fo"}
 	}
 	if s.change != nil {
-		s.change(&f, &memory)
+		s.change(&f, &progress)
 	}
 
-	got := NextStep(fo, memory, f)
+	got := NextStep(fo, progress, f)
 	after := fo.DeepCopy()
 	after.Status = got.Status
-	if StateReason(after) != s.outcome {
-		t.Fatalf("got %s, want %s", StateReason(after), s.outcome)
+	if StateReason(after) != s.wantReason {
+		t.Fatalf("got %s, want %s", StateReason(after), s.wantReason)
 	}
-	if got.Status.Moved != s.moved || got.Status.Pending != s.pending || got.Status.Lost != s.lost {
+	if got.Status.Moved != s.wantMoved || got.Status.Pending != s.wantPending || got.Status.Lost != s.wantLost {
 		t.Errorf("got moved %d, pending %d, lost %d, want %d, %d, %d",
-			got.Status.Moved, got.Status.Pending, got.Status.Lost, s.moved, s.pending, s.lost)
+			got.Status.Moved, got.Status.Pending, got.Status.Lost, s.wantMoved, s.wantPending, s.wantLost)
 	}
-	if (got.PutDirective != nil) != s.put || got.DeleteDirective != s.withdrawn || got.NeedsSessionCount != s.stalled {
-		t.Errorf("got put %v, withdraw %v, stalled %v, want %v, %v, %v", got.PutDirective != nil, got.DeleteDirective, got.NeedsSessionCount, s.put, s.withdrawn, s.stalled)
+	if (got.PutDirective != nil) != s.wantPut || got.DeleteDirective != s.wantDelete || got.NeedsSessionCount != s.wantSessionCount {
+		t.Errorf("got put %v, withdraw %v, stalled %v, want %v, %v, %v", got.PutDirective != nil, got.DeleteDirective, got.NeedsSessionCount, s.wantPut, s.wantDelete, s.wantSessionCount)
 	}
-	if first := got.Status.FirstMovedAt; s.firsts && (first == nil || !first.Time.Equal(f.Now)) {
+	if first := got.Status.FirstMovedAt; s.wantFirstMovedAt && (first == nil || !first.Time.Equal(f.Now)) {
 		t.Errorf("got FirstMovedAt %v, want now", first)
 	}
 	if IsFinished(after) != (got.Status.CompletedAt != nil) || IsFinished(after) && got.RequeueAfter != 0 {
@@ -323,14 +323,14 @@ func TestNewLeaderCountsLostClientsOnceRecordIsBack(t *testing.T) {
 	}
 	step := Step{Status: fo.Status, Progress: RestoreProgress(fo, input)}
 	for _, c := range []struct {
-		what, process string
+		name, process string
 		ended         int
 		lost          int32
 	}{
-		{what: "no record", lost: 3},
-		{what: "another process", process: "other", ended: 400, lost: 3},
-		{what: "the process has counted 5000 offline clients since its start", process: "now", ended: 5000, lost: 3},
-		{what: "the process counts two more offline clients", process: "now", ended: 5002, lost: 5},
+		{name: "no record", lost: 3},
+		{name: "another process", process: "other", ended: 400, lost: 3},
+		{name: "the process has counted 5000 offline clients since its start", process: "now", ended: 5000, lost: 3},
+		{name: "the process counts two more offline clients", process: "now", ended: 5002, lost: 5},
 	} {
 		input.Server = evidence.ServerInfo{Known: c.process != "", Record: record.Server{
 			Incarnation: c.process, EndedSessions: c.ended, Sessions: map[string]int{"im/apps": 90},
@@ -338,7 +338,7 @@ func TestNewLeaderCountsLostClientsOnceRecordIsBack(t *testing.T) {
 		fo.Status = step.Status
 		step = NextStep(fo, step.Progress, input)
 		if fo.Status = step.Status; step.Status.Lost != c.lost || IsFinished(fo) {
-			t.Fatalf("%s: got %d lost clients and %s, want %d and Moving", c.what, step.Status.Lost, StateReason(fo), c.lost)
+			t.Fatalf("%s: got %d lost clients and %s, want %d and Moving", c.name, step.Status.Lost, StateReason(fo), c.lost)
 		}
 	}
 }
@@ -350,7 +350,7 @@ func TestMovedClientsCountAsSeveredOnlyIfSevererClosedThem(t *testing.T) {
 		15: {Directive: 30, OwnTimeout: 15, Severed: 15},
 		90: {Directive: 30, OwnTimeout: 10, Severed: 20}, // the others were probes, or reconnected to the same server
 	} {
-		fo, m, f := stuck()
+		fo, m, f := ignoredFailover()
 		if closed > 0 {
 			f.SevererReport = &v1alpha1.Severed{Connections: closed - 5, Remaining: 5} // its last report hasn't come yet
 		}

@@ -12,9 +12,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// trimmed returns a Failover that leaves 525 of a server's 667 connections. The arguments are the
+// surplusFailover returns a Failover that leaves 525 of a server's 667 connections. The arguments are the
 // severer's report.
-func trimmed(reason string, closed, left int32) *v1alpha1.Failover {
+func surplusFailover(reason string, closed, left int32) *v1alpha1.Failover {
 	fo := &v1alpha1.Failover{Spec: v1alpha1.FailoverSpec{
 		Server: "web-1", Reason: v1alpha1.FailoverRebalance, Incarnation: "now", Clients: 667, Count: new(int32(629)), Keep: new(int32(525)),
 	}}
@@ -26,7 +26,7 @@ func trimmed(reason string, closed, left int32) *v1alpha1.Failover {
 }
 
 func TestRebalancingWaitsForAllSeverers(t *testing.T) {
-	waiting, done := trimmed(v1alpha1.ReasonWaiting, 0, 667), trimmed(v1alpha1.ReasonNoSurplus, 300, 520)
+	waiting, done := surplusFailover(v1alpha1.ReasonWaiting, 0, 667), surplusFailover(v1alpha1.ReasonNoSurplus, 300, 520)
 	for _, c := range []struct {
 		name     string
 		all      []*v1alpha1.Failover
@@ -34,7 +34,7 @@ func TestRebalancingWaitsForAllSeverers(t *testing.T) {
 		want     SurplusProgress
 	}{
 		{"all severers have counted", []*v1alpha1.Failover{waiting, waiting}, false, SurplusProgress{AllSelected: true, HasSurplus: true}},
-		{"one severer hasn't counted", []*v1alpha1.Failover{waiting, trimmed("", 0, 0)}, false, SurplusProgress{HasSurplus: true}},
+		{"one severer hasn't counted", []*v1alpha1.Failover{waiting, surplusFailover("", 0, 0)}, false, SurplusProgress{HasSurplus: true}},
 		{"another Failover is being created", []*v1alpha1.Failover{waiting}, true, SurplusProgress{HasSurplus: true}},
 		{"no server has a surplus", []*v1alpha1.Failover{done, done}, false, SurplusProgress{AllSelected: true, ClosedConnections: 600}},
 		{"one server has a surplus", []*v1alpha1.Failover{done, waiting}, false, SurplusProgress{AllSelected: true, HasSurplus: true, ClosedConnections: 300}},
@@ -49,19 +49,19 @@ func TestRebalancingWaitsForAllSeverers(t *testing.T) {
 // With four servers, a random choice gives the new server a quarter of the clients.
 func TestClientsThatComeBackAreNotDisconnectedForever(t *testing.T) {
 	for _, c := range []struct {
-		name  string
-		after time.Duration
-		has   int
-		want  bool
+		name                 string
+		after                time.Duration
+		newServerConnections int
+		want                 bool
 	}{
 		{"the new server gets no clients", stickyCheckDelay, 0, true},
 		{"the new server gets clients", stickyCheckDelay, 60, false},
 		{"the clients had no time to reconnect yet", stickyCheckDelay - 1, 0, false},
 	} {
-		fo := trimmed(v1alpha1.ReasonSevering, 200, 667)
+		fo := surplusFailover(v1alpha1.ReasonSevering, 200, 667)
 		fo.Spec.Targets = []v1alpha1.FailoverTarget{{Server: "web-4", Weight: 525}}
 		fo.Status.Severed.FirstAt = new(metav1.NewMicroTime(start))
-		got := SurplusProgressOf(start.Add(c.after), []*v1alpha1.Failover{fo}, false, map[string]int{"web-1": 667, "web-2": 667, "web-3": 667, "web-4": c.has})
+		got := SurplusProgressOf(start.Add(c.after), []*v1alpha1.Failover{fo}, false, map[string]int{"web-1": 667, "web-2": 667, "web-3": 667, "web-4": c.newServerConnections})
 		if got.ClientsSticky != c.want {
 			t.Errorf("%s: %+v", c.name, got)
 		}
@@ -69,12 +69,12 @@ func TestClientsThatComeBackAreNotDisconnectedForever(t *testing.T) {
 }
 
 func TestSurplusConnectionsAreClosedStepByStep(t *testing.T) {
-	type look struct {
-		after        time.Duration
-		severing     string
-		closed, left int32
-		surplus      SurplusProgress
-		held         string
+	type surplusStep struct {
+		after          time.Duration
+		severingReason string
+		closed, left   int32
+		surplus        SurplusProgress
+		pauseReason    string
 
 		rate           int32 // of the order; -1: there is none
 		moved, pending int32
@@ -82,21 +82,21 @@ func TestSurplusConnectionsAreClosedStepByStep(t *testing.T) {
 		message        string
 	}
 	const moving = v1alpha1.ReasonMoving
-	chosen, over := SurplusProgress{AllSelected: true}, SurplusProgress{AllSelected: true, HasSurplus: true}
-	for name, looks := range map[string][]look{
+	allSelected, withSurplus := SurplusProgress{AllSelected: true}, SurplusProgress{AllSelected: true, HasSurplus: true}
+	for name, steps := range map[string][]surplusStep{
 		"until no server has a surplus": {
 			{rate: 0, pending: 142, outcome: moving},
-			{after: time.Second, severing: v1alpha1.ReasonWaiting, left: 667, surplus: SurplusProgress{HasSurplus: true}, rate: 0, pending: 142, outcome: moving},
-			{after: time.Second, severing: v1alpha1.ReasonWaiting, left: 667, surplus: over, rate: 16, pending: 142, outcome: moving},
-			{after: 10 * time.Second, severing: v1alpha1.ReasonSevering, closed: 160, left: 547, surplus: over, rate: 16, moved: 120, pending: 22, outcome: moving},
-			{after: time.Second, severing: v1alpha1.ReasonNoSurplus, closed: 500, left: 525, surplus: chosen, rate: 16, moved: 142, outcome: moving},
-			{after: noSurplusPeriod, severing: v1alpha1.ReasonNoSurplus, closed: 500, left: 525, surplus: chosen, rate: -1, moved: 142, outcome: v1alpha1.ReasonMoved,
+			{after: time.Second, severingReason: v1alpha1.ReasonWaiting, left: 667, surplus: SurplusProgress{HasSurplus: true}, rate: 0, pending: 142, outcome: moving},
+			{after: time.Second, severingReason: v1alpha1.ReasonWaiting, left: 667, surplus: withSurplus, rate: 16, pending: 142, outcome: moving},
+			{after: 10 * time.Second, severingReason: v1alpha1.ReasonSevering, closed: 160, left: 547, surplus: withSurplus, rate: 16, moved: 120, pending: 22, outcome: moving},
+			{after: time.Second, severingReason: v1alpha1.ReasonNoSurplus, closed: 500, left: 525, surplus: allSelected, rate: 16, moved: 142, outcome: moving},
+			{after: noSurplusPeriod, severingReason: v1alpha1.ReasonNoSurplus, closed: 500, left: 525, surplus: allSelected, rate: -1, moved: 142, outcome: v1alpha1.ReasonMoved,
 				message: "closed 500 connections, and the server has 525 left"},
 		},
 		"a held move closes no connections, and is cancelled in the end": {
-			{severing: v1alpha1.ReasonSevering, closed: 100, left: 600, surplus: over, rate: 16, moved: 67, pending: 75, outcome: moving},
-			{after: MinMoveTimeout - 1, held: "web-2 is Suspect", severing: v1alpha1.ReasonWaiting, closed: 100, left: 600, surplus: over, rate: 0, moved: 67, pending: 75, outcome: moving},
-			{after: 1, held: "web-2 is Suspect", severing: v1alpha1.ReasonWaiting, closed: 100, left: 600, surplus: over, rate: -1, moved: 67, pending: 75, outcome: v1alpha1.ReasonCancelled,
+			{severingReason: v1alpha1.ReasonSevering, closed: 100, left: 600, surplus: withSurplus, rate: 16, moved: 67, pending: 75, outcome: moving},
+			{after: MinMoveTimeout - 1, pauseReason: "web-2 is Suspect", severingReason: v1alpha1.ReasonWaiting, closed: 100, left: 600, surplus: withSurplus, rate: 0, moved: 67, pending: 75, outcome: moving},
+			{after: 1, pauseReason: "web-2 is Suspect", severingReason: v1alpha1.ReasonWaiting, closed: 100, left: 600, surplus: withSurplus, rate: -1, moved: 67, pending: 75, outcome: v1alpha1.ReasonCancelled,
 				message: "Paused for 1m0s: web-2 is Suspect."},
 		},
 		"a severer is missing": {
@@ -104,23 +104,23 @@ func TestSurplusConnectionsAreClosedStepByStep(t *testing.T) {
 			{after: MinMoveTimeout, rate: -1, pending: 142, outcome: v1alpha1.ReasonNotCounted, message: "a severer hasn't reported"},
 		},
 		"the kernel refuses": {
-			{severing: v1alpha1.ReasonNotPermitted, left: 667, surplus: over, rate: 16, pending: 142, outcome: moving},
-			{after: MinMoveTimeout, severing: v1alpha1.ReasonNotPermitted, left: 667, surplus: over, rate: -1, pending: 142, outcome: v1alpha1.ReasonTimedOut, message: "The condition Severing says why"},
+			{severingReason: v1alpha1.ReasonNotPermitted, left: 667, surplus: withSurplus, rate: 16, pending: 142, outcome: moving},
+			{after: MinMoveTimeout, severingReason: v1alpha1.ReasonNotPermitted, left: 667, surplus: withSurplus, rate: -1, pending: 142, outcome: v1alpha1.ReasonTimedOut, message: "The condition Severing says why"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			begun, memory, input := stuck()
-			fo := trimmed("", 0, 0)
+			begun, progress, input := ignoredFailover()
+			fo := surplusFailover("", 0, 0)
 			fo.Status = begun.Status
 			fo.Namespace, fo.Name = "im", "trim-1"
 			input.Directive.Failover, input.ServerState, input.StateProven, input.ClientsPerSecond = "im/trim-1", verdict.Alive, false, 50
-			memory.Pace.Rate, memory.Pace.AdjustedAt = 16, input.Now
-			for i, l := range looks {
-				input.Now, input.Surplus, memory.Pace.PauseReason = input.Now.Add(l.after), l.surplus, l.held
+			progress.Pace.Rate, progress.Pace.AdjustedAt = 16, input.Now
+			for i, l := range steps {
+				input.Now, input.Surplus, progress.Pace.PauseReason = input.Now.Add(l.after), l.surplus, l.pauseReason
 				input.Surplus.ClosedConnections = int(l.closed)
-				input.Connections, input.SevererReport = &ConnectionCounts{}, trimmed(l.severing, l.closed, l.left).Status.Severed
-				step := NextStep(fo, memory, input)
-				memory, fo.Status = step.Progress, step.Status
+				input.Connections, input.SevererReport = &ConnectionCounts{}, surplusFailover(l.severingReason, l.closed, l.left).Status.Severed
+				step := NextStep(fo, progress, input)
+				progress, fo.Status = step.Progress, step.Status
 				rate := int32(-1)
 				if o := step.Status.Sever; o != nil {
 					rate = o.ClientsPerSecond
@@ -128,8 +128,8 @@ func TestSurplusConnectionsAreClosedStepByStep(t *testing.T) {
 				if rate != l.rate || step.Status.Moved != l.moved || step.Status.Pending != l.pending || StateReason(fo) != l.outcome {
 					t.Errorf("step %d: got rate %d, moved %d, pending %d, outcome %s; want %+v", i, rate, step.Status.Moved, step.Status.Pending, StateReason(fo), l)
 				}
-				if said := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing).Message; !strings.Contains(said, l.message) {
-					t.Errorf("step %d: got message %q, want %q", i, said, l.message)
+				if message := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing).Message; !strings.Contains(message, l.message) {
+					t.Errorf("step %d: got message %q, want %q", i, message, l.message)
 				}
 			}
 		})

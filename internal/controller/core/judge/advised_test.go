@@ -10,7 +10,7 @@ import (
 )
 
 func TestShortestIntervalOfLiveServersIsAdvised(t *testing.T) {
-	says := func(live bool, presence string, networks map[string]int64) evidence.ServerInfo {
+	advisingServer := func(live bool, presence string, networks map[string]int64) evidence.ServerInfo {
 		return evidence.ServerInfo{Live: live, Record: record.Server{AdvisedIntervals: map[string]map[string]int64{presence: networks}}}
 	}
 	for _, c := range []struct {
@@ -20,13 +20,13 @@ func TestShortestIntervalOfLiveServersIsAdvised(t *testing.T) {
 	}{
 		{"no server advises", map[string]evidence.ServerInfo{"a": {Live: true}}, nil},
 		{"the shortest interval counts", map[string]evidence.ServerInfo{
-			"a": says(true, "im/phone", map[string]int64{"cell": 300_000, "wifi": 600_000}),
-			"b": says(true, "im/phone", map[string]int64{"cell": 270_000}),
+			"a": advisingServer(true, "im/phone", map[string]int64{"cell": 300_000, "wifi": 600_000}),
+			"b": advisingServer(true, "im/phone", map[string]int64{"cell": 270_000}),
 		}, map[string]time.Duration{"cell": 270 * time.Second, "wifi": 10 * time.Minute}},
-		{"advice for another Presence doesn't count", map[string]evidence.ServerInfo{"a": says(true, "im/other", map[string]int64{"cell": 300_000})}, nil},
+		{"advice for another Presence doesn't count", map[string]evidence.ServerInfo{"a": advisingServer(true, "im/other", map[string]int64{"cell": 300_000})}, nil},
 		{"advice of a server that is gone doesn't count", map[string]evidence.ServerInfo{
-			"a": says(false, "im/phone", map[string]int64{"cell": 60_000}),
-			"b": says(true, "im/phone", map[string]int64{"cell": 300_000}),
+			"a": advisingServer(false, "im/phone", map[string]int64{"cell": 60_000}),
+			"b": advisingServer(true, "im/phone", map[string]int64{"cell": 300_000}),
 		}, map[string]time.Duration{"cell": 5 * time.Minute}},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -14,27 +14,27 @@ import (
 
 func TestConditionsThatBlockRebalancing(t *testing.T) {
 	for _, c := range []struct {
-		name         string
-		change       func(*MemberGroup)
-		barred, busy string
-		off          bool
+		name                            string
+		change                          func(*MemberGroup)
+		wantBlockReason, wantBusyReason string
+		off                             bool
 	}{
 		{name: "all pods are ready", change: func(*MemberGroup) {}},
 		{name: "rebalancing isn't set", change: func(p *MemberGroup) { p.Presence.Spec.Servers.Rebalance = nil }, off: true},
 		{name: "rebalancing is off", change: func(p *MemberGroup) { p.Presence.Spec.Servers.Rebalance.Mode = v1alpha1.ModeOff }, off: true},
-		{name: "the Service has affinity", change: func(p *MemberGroup) { p.Diversion.StickyServices = []string{"web"} }, barred: v1alpha1.ReasonSessionAffinity},
-		{name: "no severer reports", change: func(p *MemberGroup) { delete(p.Evidence, "shop/web-1") }, barred: v1alpha1.ReasonConnectionsUnknown},
+		{name: "the Service has affinity", change: func(p *MemberGroup) { p.Diversion.StickyServices = []string{"web"} }, wantBlockReason: v1alpha1.ReasonSessionAffinity},
+		{name: "no severer reports", change: func(p *MemberGroup) { delete(p.Evidence, "shop/web-1") }, wantBlockReason: v1alpha1.ReasonConnectionsUnknown},
 		{name: "a kernel can't close connections", change: func(p *MemberGroup) {
 			p.Evidence["shop/web-1"] = verdict.ServerEvidence{Kernel: verdict.KernelObservation{Online: true, Result: string(wire.ProbeOK), CannotClose: true}}
-		}, barred: v1alpha1.ReasonConnectionsUnknown},
+		}, wantBlockReason: v1alpha1.ReasonConnectionsUnknown},
 		{name: "a pod isn't ready, and not counted yet", change: func(p *MemberGroup) {
 			p.Pods[1].Ready = false
 			delete(p.Evidence, "shop/web-1")
-		}, busy: v1alpha1.ReasonRolloutInProgress},
+		}, wantBusyReason: v1alpha1.ReasonRolloutInProgress},
 		{name: "a pod is out of service", change: func(p *MemberGroup) { p.Pods[1].Ready, p.Pods[1].GateStatus = false, corev1.ConditionFalse }},
 		{name: "a pod has another revision", change: func(p *MemberGroup) {
 			p.Pods[1].Revision, p.Pods[1].Owner.Name = "b", "web-b"
-		}, busy: v1alpha1.ReasonRolloutInProgress},
+		}, wantBusyReason: v1alpha1.ReasonRolloutInProgress},
 		{name: "the old pod is being deleted", change: func(p *MemberGroup) {
 			p.Pods[1].Revision, p.Pods[1].Owner.Name, p.Pods[1].Terminating = "b", "web-b", true
 		}},
@@ -53,8 +53,8 @@ func TestConditionsThatBlockRebalancing(t *testing.T) {
 			}
 			c.change(p)
 			got := p.spreadPolicy()
-			if (got == plan.SurplusPolicy{}) != c.off || got.PermanentBlocker.Reason != c.barred || got.TemporaryBlocker.Reason != c.busy {
-				t.Errorf("got %+v, want off %v, barred %q, busy %q", got, c.off, c.barred, c.busy)
+			if (got == plan.SurplusPolicy{}) != c.off || got.PermanentBlocker.Reason != c.wantBlockReason || got.TemporaryBlocker.Reason != c.wantBusyReason {
+				t.Errorf("got %+v, want off %v, barred %q, busy %q", got, c.off, c.wantBlockReason, c.wantBusyReason)
 			}
 		})
 	}

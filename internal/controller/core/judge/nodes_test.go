@@ -13,25 +13,25 @@ import (
 func TestMessageTellsWhenDeadNodeWillBeTainted(t *testing.T) {
 	now := time.Unix(10_000, 0)
 	for _, c := range []struct {
-		name           string
-		dead, storeFor time.Duration // how long the node has been Dead, and how long etcd has answered again; 0: etcd wasn't down
-		mode           v1alpha1.OnDeadMode
-		want           string
+		name                string
+		deadFor, storeUpFor time.Duration // how long the node has been Dead, and how long etcd has answered again; 0: etcd wasn't down
+		mode                v1alpha1.OnDeadMode
+		want                string
 	}{
-		{name: "the time is in whole minutes", dead: 30 * time.Second, want: "in 5m unless"},
-		{name: "the time is more exact near the end", dead: 4*time.Minute + 35*time.Second, want: "in 30s unless"},
-		{name: "the taint is due", dead: 5 * time.Minute, want: "as soon as"},
-		{name: "the time of an outage of etcd doesn't count", dead: time.Hour, storeFor: time.Minute, want: "in 4m unless"},
-		{name: "no taint is announced in mode Advise", dead: time.Minute, mode: v1alpha1.OnDeadAdvise},
+		{name: "the time is in whole minutes", deadFor: 30 * time.Second, want: "in 5m unless"},
+		{name: "the time is more exact near the end", deadFor: 4*time.Minute + 35*time.Second, want: "in 30s unless"},
+		{name: "the taint is due", deadFor: 5 * time.Minute, want: "as soon as"},
+		{name: "the time of an outage of etcd doesn't count", deadFor: time.Hour, storeUpFor: time.Minute, want: "in 4m unless"},
+		{name: "no taint is announced in mode Advise", deadFor: time.Minute, mode: v1alpha1.OnDeadAdvise},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if c.mode == "" {
 				c.mode = v1alpha1.OnDeadTaint
 			}
-			v := map[string]verdict.Verdict{"n1": {State: verdict.Dead, Since: now.Add(-c.dead)}}
+			v := map[string]verdict.Verdict{"n1": {State: verdict.Dead, Since: now.Add(-c.deadFor)}}
 			r := &Result{World: verdict.ControllerState{Now: now}, Nodes: verdict.Judgement{Verdicts: v}, Inventory: &cluster.Inventory{Nodes: map[string]cluster.Node{"n1": {}}}}
-			if c.storeFor > 0 {
-				r.World.StoreRecoveredAt = now.Add(-c.storeFor)
+			if c.storeUpFor > 0 {
+				r.World.StoreRecoveredAt = now.Add(-c.storeUpFor)
 			}
 			p := &MemberGroup{Members: []string{"n1"}, Judgement: filterJudgement(r.Nodes, []string{"n1"}), PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{
 				Spec: v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{OnDead: v1alpha1.OnDeadPolicy{Mode: c.mode}}},

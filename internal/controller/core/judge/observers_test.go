@@ -9,13 +9,13 @@ import (
 
 func TestRestartedObserverKeepsAnsweredState(t *testing.T) {
 	var e observerAssigner
-	says := func(incarnation string, band wire.ProbeResult) bool {
-		o := verdict.Observation{Observer: verdict.Observer{Name: "node-1"}, Result: string(band)}
+	isAnswered := func(incarnation string, result wire.ProbeResult) bool {
+		o := verdict.Observation{Observer: verdict.Observer{Name: "node-1"}, Result: string(result)}
 		return e.markAnswered("shop/web-0", incarnation, []verdict.Observation{o})[0].HasAnswered
 	}
 	for _, c := range []struct {
 		name, incarnation string
-		band              wire.ProbeResult
+		result            wire.ProbeResult
 		want              bool
 	}{
 		{"the observer never got an answer", "a", wire.ProbeHung, false},
@@ -23,7 +23,7 @@ func TestRestartedObserverKeepsAnsweredState(t *testing.T) {
 		{"the observer got an answer before it restarted", "a", wire.ProbeHung, true},
 		{"another pod has the name", "b", wire.ProbeHung, false},
 	} {
-		if got := says(c.incarnation, c.band); got != c.want {
+		if got := isAnswered(c.incarnation, c.result); got != c.want {
 			t.Errorf("%s: got answered %v", c.name, got)
 		}
 	}

@@ -32,9 +32,9 @@ func TestServerBehindEtcdGetsNoClients(t *testing.T) {
 // be Alive. Then the complaint would count again.
 func TestServerFailsAccordingToOthersThanTheAgent(t *testing.T) {
 	for _, c := range []struct {
-		what  string
-		v     verdict.Verdict
-		fails bool
+		name        string
+		v           verdict.Verdict
+		wantFailing bool
 	}{
 		{"only the agent says so", verdict.Verdict{State: verdict.Suspect, EvidenceSources: []string{"n1"}}, false},
 		{"another agent says so", verdict.Verdict{State: verdict.Suspect, EvidenceSources: []string{"n2"}}, true},
@@ -42,8 +42,8 @@ func TestServerFailsAccordingToOthersThanTheAgent(t *testing.T) {
 		{"the server answers", verdict.Verdict{State: verdict.Alive}, false},
 	} {
 		j := &Judge{lastResult: &Result{verdicts: map[string]verdict.Verdict{"im/a": c.v}}}
-		if got := j.isServerFailing("im/a", "n1"); got != c.fails {
-			t.Errorf("%s: got %v, want %v", c.what, got, c.fails)
+		if got := j.isServerFailing("im/a", "n1"); got != c.wantFailing {
+			t.Errorf("%s: got %v, want %v", c.name, got, c.wantFailing)
 		}
 	}
 	if new(Judge).isServerFailing("im/a", "n1") {

@@ -12,59 +12,59 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-func dead(name string) TaintInput {
+func deadNode(name string) TaintInput {
 	return TaintInput{Name: name, TaintEnabled: true, Verdict: verdict.Verdict{State: verdict.Dead, Proven: true}}
 }
 
-func tainted(name string, s verdict.State) TaintInput {
+func taintedNode(name string, s verdict.State) TaintInput {
 	return TaintInput{Name: name, TaintEnabled: true, Tainted: true, TaintedByUs: true, Verdict: verdict.Verdict{State: s}}
 }
 
-// with changes one thing of a node.
-func with(n TaintInput, change func(*TaintInput)) TaintInput { change(&n); return n }
+// modified changes one thing of a node.
+func modified(n TaintInput, change func(*TaintInput)) TaintInput { change(&n); return n }
 
 func TestDecideAddsAndRemovesTaints(t *testing.T) {
 	frozen := verdict.Brake{Frozen: true, Reason: verdict.BrakeTooManyLost}
 	for _, c := range []struct {
-		name            string
-		nodes           []TaintInput
-		brake           verdict.Brake
-		put, take, held string
-		disown          string
+		name                 string
+		nodes                []TaintInput
+		brake                verdict.Brake
+		put, take, overLimit string
+		disown               string
 	}{
-		{name: "a dead one", nodes: []TaintInput{dead("a"), {Name: "b", TaintEnabled: true, Verdict: verdict.Verdict{State: verdict.Alive}}}, put: "a"},
-		{name: "no taint without a policy", nodes: []TaintInput{with(dead("a"), func(n *TaintInput) { n.TaintEnabled = false })}},
-		{name: "no taint if the node was Dead earlier without new evidence", nodes: []TaintInput{with(dead("a"), func(n *TaintInput) { n.Verdict.Proven = false })}},
-		{name: "no taint before the delay has passed", nodes: []TaintInput{with(dead("a"), func(n *TaintInput) { n.TaintAfter, n.DeadFor = 5*time.Minute, 5*time.Minute-1 })}},
-		{name: "a taint after the delay has passed", nodes: []TaintInput{with(dead("a"), func(n *TaintInput) { n.TaintAfter, n.DeadFor = 5*time.Minute, 5*time.Minute })}, put: "a"},
-		{name: "a node that isn't due yet doesn't delay others", nodes: []TaintInput{with(dead("a"), func(n *TaintInput) { n.TaintAfter = time.Minute }), dead("b")}, put: "b"},
-		{name: "no taint on an exempt node", nodes: []TaintInput{with(dead("a"), func(n *TaintInput) { n.Exempt = true })}},
-		{name: "no second taint", nodes: []TaintInput{with(dead("a"), func(n *TaintInput) { n.Tainted, n.TaintedByUs = true, true })}},
-		{name: "no taint on a node that a user has tainted", nodes: []TaintInput{with(dead("a"), func(n *TaintInput) { n.Tainted = true })}},
-		{name: "no changes while many other nodes are suspected", nodes: []TaintInput{dead("a"), tainted("b", verdict.Alive)}, brake: verdict.Brake{HoldUntil: start.Add(1)}},
-		{name: "a taint once they have been suspected for long enough", nodes: []TaintInput{dead("a")}, brake: verdict.Brake{HoldUntil: start}, put: "a"},
-		{name: "no changes while failover is stopped", nodes: []TaintInput{dead("a"), tainted("b", verdict.Alive)}, brake: frozen},
-		{name: "no more taints than nodes may fail", nodes: []TaintInput{dead("a"), dead("b"), dead("c")}, put: "a", held: "b c"},
-		{name: "nodes with a taint count towards the limit", nodes: []TaintInput{tainted("a", verdict.Dead), dead("b")}, held: "b"},
+		{name: "a dead one", nodes: []TaintInput{deadNode("a"), {Name: "b", TaintEnabled: true, Verdict: verdict.Verdict{State: verdict.Alive}}}, put: "a"},
+		{name: "no taint without a policy", nodes: []TaintInput{modified(deadNode("a"), func(n *TaintInput) { n.TaintEnabled = false })}},
+		{name: "no taint if the node was Dead earlier without new evidence", nodes: []TaintInput{modified(deadNode("a"), func(n *TaintInput) { n.Verdict.Proven = false })}},
+		{name: "no taint before the delay has passed", nodes: []TaintInput{modified(deadNode("a"), func(n *TaintInput) { n.TaintAfter, n.DeadFor = 5*time.Minute, 5*time.Minute-1 })}},
+		{name: "a taint after the delay has passed", nodes: []TaintInput{modified(deadNode("a"), func(n *TaintInput) { n.TaintAfter, n.DeadFor = 5*time.Minute, 5*time.Minute })}, put: "a"},
+		{name: "a node that isn't due yet doesn't delay others", nodes: []TaintInput{modified(deadNode("a"), func(n *TaintInput) { n.TaintAfter = time.Minute }), deadNode("b")}, put: "b"},
+		{name: "no taint on an exempt node", nodes: []TaintInput{modified(deadNode("a"), func(n *TaintInput) { n.Exempt = true })}},
+		{name: "no second taint", nodes: []TaintInput{modified(deadNode("a"), func(n *TaintInput) { n.Tainted, n.TaintedByUs = true, true })}},
+		{name: "no taint on a node that a user has tainted", nodes: []TaintInput{modified(deadNode("a"), func(n *TaintInput) { n.Tainted = true })}},
+		{name: "no changes while many other nodes are suspected", nodes: []TaintInput{deadNode("a"), taintedNode("b", verdict.Alive)}, brake: verdict.Brake{HoldUntil: start.Add(1)}},
+		{name: "a taint once they have been suspected for long enough", nodes: []TaintInput{deadNode("a")}, brake: verdict.Brake{HoldUntil: start}, put: "a"},
+		{name: "no changes while failover is stopped", nodes: []TaintInput{deadNode("a"), taintedNode("b", verdict.Alive)}, brake: frozen},
+		{name: "no more taints than nodes may fail", nodes: []TaintInput{deadNode("a"), deadNode("b"), deadNode("c")}, put: "a", overLimit: "b c"},
+		{name: "nodes with a taint count towards the limit", nodes: []TaintInput{taintedNode("a", verdict.Dead), deadNode("b")}, overLimit: "b"},
 		{name: "nodes that a user has tainted count towards the limit",
-			nodes: []TaintInput{with(tainted("a", verdict.Dead), func(n *TaintInput) { n.TaintedByUs = false }), dead("b")}, held: "b"},
-		{name: "a node that is alive again doesn't count towards the limit", nodes: []TaintInput{tainted("a", verdict.Alive), dead("b")}, put: "b", take: "a"},
-		{name: "the taint is removed from an Alive node", nodes: []TaintInput{tainted("a", verdict.Alive)}, take: "a"},
-		{name: "the taint is removed from an Isolated node", nodes: []TaintInput{tainted("a", verdict.Isolated)}, take: "a"},
-		{name: "the taint is removed if only the agent is down", nodes: []TaintInput{tainted("a", verdict.AgentDown)}, take: "a"},
-		{name: "the taint is removed from a node that has left", nodes: []TaintInput{tainted("a", verdict.Left)}, take: "a"},
-		{name: "the taint stays on an Unknown node", nodes: []TaintInput{tainted("a", verdict.Unknown)}},
-		{name: "the taint stays on a Suspect node", nodes: []TaintInput{tainted("a", verdict.Suspect)}},
-		{name: "the taint stays on a Silent node", nodes: []TaintInput{tainted("a", verdict.Silent)}},
-		{name: "the taint is removed without a policy", nodes: []TaintInput{with(tainted("a", verdict.Dead), func(n *TaintInput) { n.TaintEnabled = false })}, take: "a"},
-		{name: "a user's taint stays", nodes: []TaintInput{with(tainted("a", verdict.Alive), func(n *TaintInput) { n.TaintedByUs = false })}},
+			nodes: []TaintInput{modified(taintedNode("a", verdict.Dead), func(n *TaintInput) { n.TaintedByUs = false }), deadNode("b")}, overLimit: "b"},
+		{name: "a node that is alive again doesn't count towards the limit", nodes: []TaintInput{taintedNode("a", verdict.Alive), deadNode("b")}, put: "b", take: "a"},
+		{name: "the taint is removed from an Alive node", nodes: []TaintInput{taintedNode("a", verdict.Alive)}, take: "a"},
+		{name: "the taint is removed from an Isolated node", nodes: []TaintInput{taintedNode("a", verdict.Isolated)}, take: "a"},
+		{name: "the taint is removed if only the agent is down", nodes: []TaintInput{taintedNode("a", verdict.AgentDown)}, take: "a"},
+		{name: "the taint is removed from a node that has left", nodes: []TaintInput{taintedNode("a", verdict.Left)}, take: "a"},
+		{name: "the taint stays on an Unknown node", nodes: []TaintInput{taintedNode("a", verdict.Unknown)}},
+		{name: "the taint stays on a Suspect node", nodes: []TaintInput{taintedNode("a", verdict.Suspect)}},
+		{name: "the taint stays on a Silent node", nodes: []TaintInput{taintedNode("a", verdict.Silent)}},
+		{name: "the taint is removed without a policy", nodes: []TaintInput{modified(taintedNode("a", verdict.Dead), func(n *TaintInput) { n.TaintEnabled = false })}, take: "a"},
+		{name: "a user's taint stays", nodes: []TaintInput{modified(taintedNode("a", verdict.Alive), func(n *TaintInput) { n.TaintedByUs = false })}},
 		{name: "what is claimed without a taint is disowned", nodes: []TaintInput{{Name: "a", AnnotatedByUs: true, Verdict: verdict.Verdict{State: verdict.Alive}}}, disown: "a"},
 		{name: "the annotation is removed from a node with a user's taint",
-			nodes: []TaintInput{with(tainted("a", verdict.Dead), func(n *TaintInput) { n.TaintedByUs, n.AnnotatedByUs = false, true })}, disown: "a"},
-		{name: "the annotation stays with Rollcall's taint", nodes: []TaintInput{with(tainted("a", verdict.Dead), func(n *TaintInput) { n.AnnotatedByUs = true })}},
-		{name: "the annotation stays on a node that gets the taint now", nodes: []TaintInput{with(dead("a"), func(n *TaintInput) { n.AnnotatedByUs = true })}, put: "a"},
-		{name: "the annotation stays on an exempt node", nodes: []TaintInput{with(dead("a"), func(n *TaintInput) { n.AnnotatedByUs, n.Exempt = true, true })}},
-		{name: "the taint stays on an exempt node", nodes: []TaintInput{with(tainted("a", verdict.Alive), func(n *TaintInput) { n.Exempt = true })}},
+			nodes: []TaintInput{modified(taintedNode("a", verdict.Dead), func(n *TaintInput) { n.TaintedByUs, n.AnnotatedByUs = false, true })}, disown: "a"},
+		{name: "the annotation stays with Rollcall's taint", nodes: []TaintInput{modified(taintedNode("a", verdict.Dead), func(n *TaintInput) { n.AnnotatedByUs = true })}},
+		{name: "the annotation stays on a node that gets the taint now", nodes: []TaintInput{modified(deadNode("a"), func(n *TaintInput) { n.AnnotatedByUs = true })}, put: "a"},
+		{name: "the annotation stays on an exempt node", nodes: []TaintInput{modified(deadNode("a"), func(n *TaintInput) { n.AnnotatedByUs, n.Exempt = true, true })}},
+		{name: "the taint stays on an exempt node", nodes: []TaintInput{modified(taintedNode("a", verdict.Alive), func(n *TaintInput) { n.Exempt = true })}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			d := DecideTaints(start, c.nodes, c.brake)
@@ -77,8 +77,8 @@ func TestDecideAddsAndRemovesTaints(t *testing.T) {
 			if got := strings.Join(d.RemoveAnnotation, " "); got != c.disown {
 				t.Errorf("got annotations removed from %q, want %q", got, c.disown)
 			}
-			if got := strings.Join(d.OverLimit, " "); got != c.held {
-				t.Errorf("got nodes over the limit %q, want %q", got, c.held)
+			if got := strings.Join(d.OverLimit, " "); got != c.overLimit {
+				t.Errorf("got nodes over the limit %q, want %q", got, c.overLimit)
 			}
 		})
 	}
@@ -103,26 +103,26 @@ func TestTaintedNodesNeverExceedLimit(t *testing.T) {
 			if rapid.IntRange(0, 4).Draw(t, "by hand") == 0 { // somebody adds or removes the taint, and leaves the annotation
 				n.Tainted, n.TaintedByUs = !n.Tainted, false
 			}
-			carryOut(t, nodes, verdict.Brake{Frozen: rapid.IntRange(0, 3).Draw(t, "frozen") == 0})
+			applyDecision(t, nodes, verdict.Brake{Frozen: rapid.IntRange(0, 3).Draw(t, "frozen") == 0})
 		}
-		var theirs []string
+		var foreignTaints []string
 		for i := range nodes {
 			if n := &nodes[i]; n.Tainted && !n.TaintedByUs {
-				theirs = append(theirs, n.Name)
+				foreignTaints = append(foreignTaints, n.Name)
 			}
 			nodes[i].Verdict, nodes[i].Exempt = verdict.Verdict{State: verdict.Alive}, false
 		}
-		carryOut(t, nodes, verdict.Brake{})
+		applyDecision(t, nodes, verdict.Brake{})
 		for _, n := range nodes {
-			if n.TaintedByUs || n.AnnotatedByUs || n.Tainted != slices.Contains(theirs, n.Name) {
+			if n.TaintedByUs || n.AnnotatedByUs || n.Tainted != slices.Contains(foreignTaints, n.Name) {
 				t.Fatalf("in the end, got node %+v, want only users' taints left", n)
 			}
 		}
 	})
 }
 
-// carryOut applies a decision, and checks that each change was allowed.
-func carryOut(t *rapid.T, nodes []TaintInput, brake verdict.Brake) {
+// applyDecision applies a decision, and checks that each change was allowed.
+func applyDecision(t *rapid.T, nodes []TaintInput, brake verdict.Brake) {
 	d := DecideTaints(start, nodes, brake)
 	if brake.Frozen && len(d.AddTaint)+len(d.RemoveTaint)+len(d.RemoveAnnotation) > 0 {
 		t.Fatalf("got changes while failover is stopped: %+v", d)
@@ -130,16 +130,16 @@ func carryOut(t *rapid.T, nodes []TaintInput, brake verdict.Brake) {
 	tainted := 0
 	for i := range nodes {
 		n := &nodes[i]
-		put, take, disown := slices.Contains(d.AddTaint, n.Name), slices.Contains(d.RemoveTaint, n.Name), slices.Contains(d.RemoveAnnotation, n.Name)
+		add, remove, unannotate := slices.Contains(d.AddTaint, n.Name), slices.Contains(d.RemoveTaint, n.Name), slices.Contains(d.RemoveAnnotation, n.Name)
 		switch {
-		case put && (n.Tainted || n.Exempt || !n.TaintEnabled || n.Verdict.State != verdict.Dead || !n.Verdict.Proven),
-			take && (!n.TaintedByUs || n.Exempt), disown && (n.TaintedByUs || n.Exempt || !n.AnnotatedByUs), put && take, put && disown, take && disown:
-			t.Fatalf("wrong change (put %v, take %v, disown %v) of node %+v", put, take, disown, *n)
-		case put:
+		case add && (n.Tainted || n.Exempt || !n.TaintEnabled || n.Verdict.State != verdict.Dead || !n.Verdict.Proven),
+			remove && (!n.TaintedByUs || n.Exempt), unannotate && (n.TaintedByUs || n.Exempt || !n.AnnotatedByUs), add && remove, add && unannotate, remove && unannotate:
+			t.Fatalf("wrong change (put %v, take %v, disown %v) of node %+v", add, remove, unannotate, *n)
+		case add:
 			n.Tainted, n.TaintedByUs, n.AnnotatedByUs = true, true, true
-		case take:
+		case remove:
 			n.Tainted, n.TaintedByUs, n.AnnotatedByUs = false, false, false
-		case disown:
+		case unannotate:
 			n.AnnotatedByUs = false
 		}
 		if n.Tainted {
@@ -152,68 +152,68 @@ func carryOut(t *rapid.T, nodes []TaintInput, brake verdict.Brake) {
 }
 
 func TestEvacuationMeasuresTimeUntilPodsAreReplaced(t *testing.T) {
-	began := time.Date(2030, 1, 1, 12, 0, 0, 300e6, time.UTC)
-	at := func(s float64) time.Time { return began.Add(time.Duration(s * float64(time.Second))) }
+	taintedAt := time.Date(2030, 1, 1, 12, 0, 0, 300e6, time.UTC)
+	at := func(s float64) time.Time { return taintedAt.Add(time.Duration(s * float64(time.Second))) }
 	web := func(uid, node string, created time.Time, ready, terminating bool) ManagedPod {
 		return ManagedPod{UID: uid, Name: "im/" + uid, OwnerUID: "rs", OwnerKind: "ReplicaSet", Node: node, Ready: ready, Terminating: terminating, CreatedAt: created.Truncate(time.Second)}
 	}
 	old := at(-3600)
-	e := NewEvacuation("n1", began)
-	see := func(s float64, pods ...ManagedPod) {
+	e := NewEvacuation("n1", taintedAt)
+	observe := func(s float64, pods ...ManagedPod) {
 		UpdateEvacuations(at(s), []*Evacuation{e}, append(pods, web("other", "n2", old, true, false)))
 	}
 
-	see(0.1, web("a", "n1", old, true, false), web("b", "n1", old, true, false))
+	observe(0.1, web("a", "n1", old, true, false), web("b", "n1", old, true, false))
 	if e.EvictedCount() != 0 {
 		t.Fatal("a running pod counts as evicted")
 	}
 	gone := []ManagedPod{web("a", "n1", old, true, true), web("b", "n1", old, true, true)}
-	see(1, append(gone, web("c", "n2", at(1), false, false), web("d", "n3", at(1), false, false))...)
+	observe(1, append(gone, web("c", "n2", at(1), false, false), web("d", "n3", at(1), false, false))...)
 	if e.EvictedCount() != 2 || e.ReplacedCount() != 0 {
 		t.Fatalf("%d of %d pods run elsewhere, want 0 of 2", e.ReplacedCount(), e.EvictedCount())
 	}
 	if m := e.Message(); m != "Not running elsewhere yet: im/a (ReplicaSet), im/b (ReplicaSet)." {
 		t.Error(m)
 	}
-	see(3, append(gone, web("c", "n2", at(1), true, false), web("d", "n3", at(1), false, false))...)
+	observe(3, append(gone, web("c", "n2", at(1), true, false), web("d", "n3", at(1), false, false))...)
 	if _, all := e.Duration(at(3)); all || e.ReplacedCount() != 1 {
 		t.Errorf("%d of %d pods run elsewhere, all: %v; want 1 of 2", e.ReplacedCount(), e.EvictedCount(), all)
 	}
-	see(4.5, web("b", "n1", old, true, true), web("c", "n2", at(1), true, false), web("d", "n3", at(1), true, false)) // pod a is deleted
-	see(9, web("c", "n2", at(1), true, false), web("d", "n3", at(1), true, false))
+	observe(4.5, web("b", "n1", old, true, true), web("c", "n2", at(1), true, false), web("d", "n3", at(1), true, false)) // pod a is deleted
+	observe(9, web("c", "n2", at(1), true, false), web("d", "n3", at(1), true, false))
 	if took, all := e.Duration(at(9)); !all || took != 4500*time.Millisecond || e.Message() != "" {
 		t.Errorf("got %v, all %v, message %q; want 4.5s, true and none", took, all, e.Message())
 	}
 
 	db := ManagedPod{UID: "db", Name: "im/db-0", OwnerUID: "sts", OwnerKind: "StatefulSet", Node: "n1", Terminating: true}
-	see(10, db, web("c", "n2", at(1), true, false), web("d", "n3", at(1), true, false))
+	observe(10, db, web("c", "n2", at(1), true, false), web("d", "n3", at(1), true, false))
 	if _, all := e.Duration(at(10)); all || !strings.Contains(e.Message(), "im/db-0 (StatefulSet)") || !strings.Contains(e.Message(), "out-of-service") {
 		t.Errorf("got message %q, want that the pod of the StatefulSet isn't running elsewhere", e.Message())
 	}
 }
 
 func TestNewPodReplacesOnlyOneEvacuatedPod(t *testing.T) {
-	began := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
-	at := func(s int) time.Time { return began.Add(time.Duration(s) * time.Second) }
+	taintedAt := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
+	at := func(s int) time.Time { return taintedAt.Add(time.Duration(s) * time.Second) }
 	web := func(uid, node string, created int, ready bool) ManagedPod {
 		return ManagedPod{UID: uid, Name: "im/" + uid, OwnerUID: "rs", OwnerKind: "ReplicaSet", Node: node, Ready: ready, Terminating: !ready, CreatedAt: at(created)}
 	}
 	one, two := NewEvacuation("n1", at(0)), NewEvacuation("n2", at(0))
-	see := func(s int, what string, of1, of2 int, pods ...ManagedPod) {
+	observe := func(s int, what string, wantFirst, wantSecond int, pods ...ManagedPod) {
 		t.Helper()
 		UpdateEvacuations(at(s), []*Evacuation{two, one}, pods)
-		if one.ReplacedCount() != of1 || two.ReplacedCount() != of2 {
-			t.Errorf("%s: %d and %d pods run elsewhere, want %d and %d", what, one.ReplacedCount(), two.ReplacedCount(), of1, of2)
+		if one.ReplacedCount() != wantFirst || two.ReplacedCount() != wantSecond {
+			t.Errorf("%s: %d and %d pods run elsewhere, want %d and %d", what, one.ReplacedCount(), two.ReplacedCount(), wantFirst, wantSecond)
 		}
 	}
 	a, b := web("a", "n1", -60, false), web("b", "n2", -60, false)
 	c, d, e := web("c", "n3", 2, true), web("d", "n4", 3, true), web("e", "n4", 9, true)
-	see(1, "two nodes are tainted", 0, 0, a, b)
-	see(3, "one new pod runs", 1, 0, a, b, c)
+	observe(1, "two nodes are tainted", 0, 0, a, b)
+	observe(3, "one new pod runs", 1, 0, a, b, c)
 	if _, all := two.Duration(at(3)); all || two.Message() != "Not running elsewhere yet: im/b (ReplicaSet)." {
 		t.Errorf("got message %q for the second node, want that im/b isn't running elsewhere", two.Message())
 	}
-	see(4, "a second new pod runs", 1, 1, a, b, c, d)
+	observe(4, "a second new pod runs", 1, 1, a, b, c, d)
 
 	// The node of pod c is tainted, too. This pod had replaced pod a.
 	three := NewEvacuation("n3", at(8))

@@ -21,9 +21,9 @@ const installation = "rollcall"
 
 var start = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 
-// judged returns a judgement in which all nodes have the same state. It has a Presence for each
+// resultWithNodes returns a judgement in which all nodes have the same state. It has a Presence for each
 // mode, with the mode as its name.
-func judged(now time.Time, state verdict.State, nodes map[string]cluster.Node, modes ...v1alpha1.OnDeadMode) *judge.Result {
+func resultWithNodes(now time.Time, state verdict.State, nodes map[string]cluster.Node, modes ...v1alpha1.OnDeadMode) *judge.Result {
 	r := &judge.Result{
 		World: verdict.ControllerState{Now: now, WarmedUp: true}, Nodes: verdict.Judgement{Verdicts: map[string]verdict.Verdict{}},
 		Inventory: &cluster.Inventory{Nodes: nodes}, Groups: map[types.NamespacedName]*judge.MemberGroup{},
@@ -34,17 +34,17 @@ func judged(now time.Time, state verdict.State, nodes map[string]cluster.Node, m
 		r.Nodes.Verdicts[name] = verdict.Verdict{State: state, Proven: true}
 	}
 	for _, mode := range modes {
-		of := group
-		of.Presence = &v1alpha1.Presence{
+		presenceGroup := group
+		presenceGroup.Presence = &v1alpha1.Presence{
 			ObjectMeta: metav1.ObjectMeta{Namespace: installation, Name: string(mode)},
 			Spec:       v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{OnDead: v1alpha1.OnDeadPolicy{Mode: mode, After: &metav1.Duration{}}}},
 		}
-		r.Groups[of.Key()] = &of
+		r.Groups[presenceGroup.Key()] = &presenceGroup
 	}
 	return r
 }
 
-func taintsOf(effects []effect.Effect) (all []effect.TaintOp) {
+func taintOpsOf(effects []effect.Effect) (all []effect.TaintOp) {
 	for _, e := range effects {
 		if t, ok := e.(effect.UpdateTaint); ok {
 			all = append(all, t.Op)
@@ -59,10 +59,10 @@ func TestBlockedTaintIsReportedOnlyInTaintMode(t *testing.T) {
 	two := map[string]cluster.Node{"a": {}, "b": {}}
 	for _, c := range []struct {
 		what    string
-		refused bool
+		denied  bool
 		state   verdict.State
 		modes   []v1alpha1.OnDeadMode
-		deeds   []effect.TaintOp
+		wantOps []effect.TaintOp
 		blocked bool
 	}{
 		{"all nodes are alive", false, verdict.Alive, []v1alpha1.OnDeadMode{taint, advise}, nil, false},
@@ -71,10 +71,10 @@ func TestBlockedTaintIsReportedOnlyInTaintMode(t *testing.T) {
 		{"the controller has no permission", true, verdict.Dead, []v1alpha1.OnDeadMode{taint, advise}, nil, true},
 		{"no Presence has the mode Taint any more", true, verdict.Dead, []v1alpha1.OnDeadMode{advise}, nil, false},
 	} {
-		r := judged(start, c.state, two, c.modes...)
-		effects, _ := k.Decide(Input{Result: r, Term: 1, Pods: func(func(*corev1.Pod) bool) {}, CanTaint: !c.refused, TaintDenied: c.refused})
-		if got := taintsOf(effects); !slices.Equal(got, c.deeds) {
-			t.Errorf("%s: got taint changes %v, want %v", c.what, got, c.deeds)
+		r := resultWithNodes(start, c.state, two, c.modes...)
+		effects, _ := k.Decide(Input{Result: r, Term: 1, Pods: func(func(*corev1.Pod) bool) {}, CanTaint: !c.denied, TaintDenied: c.denied})
+		if got := taintOpsOf(effects); !slices.Equal(got, c.wantOps) {
+			t.Errorf("%s: got taint changes %v, want %v", c.what, got, c.wantOps)
 		}
 		for mode, want := range map[v1alpha1.OnDeadMode]bool{taint: c.blocked, advise: false} {
 			if _, _, blocked := k.EvacuationStatus(start, types.NamespacedName{Namespace: installation, Name: string(mode)}); (blocked != "") != want {
@@ -107,7 +107,7 @@ func TestPodsOfATaintedNodeAreCounted(t *testing.T) {
 	counted := 0
 	pods := []*corev1.Pod{pod(strings.Repeat("b", 253), "a", false, true)}
 	decide := func(after time.Duration) (events []effect.Effect, next time.Duration) {
-		effects, at := k.Decide(Input{Result: judged(start.Add(after), verdict.Dead, a, v1alpha1.OnDeadTaint), Term: 1, CanTaint: true, Pods: func(yield func(*corev1.Pod) bool) {
+		effects, at := k.Decide(Input{Result: resultWithNodes(start.Add(after), verdict.Dead, a, v1alpha1.OnDeadTaint), Term: 1, CanTaint: true, Pods: func(yield func(*corev1.Pod) bool) {
 			counted++
 			for _, p := range pods {
 				if !yield(p) {

@@ -19,45 +19,45 @@ func TestServerIsLostIfItsProcessIsGone(t *testing.T) {
 	const process, later = "uid-1.1", "uid-1.2"
 	at := func(minute int) time.Time { return time.Date(2030, 1, 1, 12, minute, 0, 0, time.UTC) }
 	noticed, ended, registered, judged := at(1), at(2), at(3), at(4)
-	of := func(incarnation string, live bool) evidence.ServerInfo {
+	serverInfo := func(incarnation string, live bool) evidence.ServerInfo {
 		return evidence.ServerInfo{Known: true, Live: live, LiveChangedAt: ended, RegisteredAt: registered, Record: record.Server{Incarnation: incarnation}}
 	}
 	pod := func(uid types.UID, terminating bool) *cluster.Pod {
 		return &cluster.Pod{Name: "im/a", UID: uid, Terminating: terminating}
 	}
-	is := func(state verdict.State, reason string) verdict.Verdict {
+	newVerdict := func(state verdict.State, reason string) verdict.Verdict {
 		return verdict.Verdict{State: state, Reason: reason, Since: judged}
 	}
 	held := verdict.Verdict{State: verdict.Suspect, Reason: verdict.ReasonTerminating, ExemptedState: verdict.Dead, Since: judged}
-	nobody := evidence.ServerInfo{}
+	unknownServer := evidence.ServerInfo{}
 	for _, c := range []struct {
-		name   string
-		server evidence.ServerInfo
-		pod    *cluster.Pod
-		v      verdict.Verdict
-		since  time.Time
-		mute   bool
+		name             string
+		server           evidence.ServerInfo
+		pod              *cluster.Pod
+		v                verdict.Verdict
+		wantLostAt       time.Time
+		wantUnregistered bool
 	}{
-		{"a server with a record isn't lost", of(process, true), pod("uid-1", false), is(verdict.Overloaded, verdict.ReasonNotAnswering), time.Time{}, false},
-		{"a server without a pod is lost", of(process, false), nil, is(verdict.Unknown, ""), ended, false},
-		{"a server without a pod and without a known record is lost", nobody, nil, is(verdict.Unknown, ""), noticed, false},
-		{"a server is lost if another pod has its name", nobody, pod("uid-2", false), is(verdict.Alive, verdict.ReasonAnswering), noticed, false},
-		{"a process is lost if a later one has registered", of(later, true), pod("uid-1", false), is(verdict.Alive, verdict.ReasonAnswering), registered, false},
-		{"a Dead server without a record is lost", of(process, false), pod("uid-1", false), is(verdict.Dead, verdict.ReasonUnreachable), judged, false},
-		{"a Dead server is lost while its pod is being deleted", of(process, false), pod("uid-1", true), held, judged, false},
-		{"a Suspect server isn't lost while its pod is being deleted", of(process, false), pod("uid-1", true), is(verdict.Suspect, verdict.ReasonInsufficientEvidence), time.Time{}, false},
-		{"a server that isn't Ready and has no known record is lost", nobody, pod("uid-1", false), is(verdict.Suspect, verdict.ReasonStarting), noticed, false},
-		{"a server that answers and has no known record isn't lost", nobody, pod("uid-1", false), is(verdict.Alive, verdict.ReasonAnswering), time.Time{}, true},
-		{"an Unknown server is lost while its pod is being deleted", of(process, false), pod("uid-1", true), is(verdict.Unknown, ""), ended, false},
-		{"a server that answers isn't lost without a record", of(process, false), pod("uid-1", false), is(verdict.Alive, verdict.ReasonAnswering), time.Time{}, true},
-		{"a server that answers late isn't lost without a record", of(process, false), pod("uid-1", false), is(verdict.Overloaded, verdict.ReasonAnswersLate), time.Time{}, true},
-		{"a server that doesn't answer is lost without a record", of(process, false), pod("uid-1", false), is(verdict.Overloaded, verdict.ReasonNotAnswering), judged, false},
-		{"a server that no Presence selects isn't lost", of(process, false), pod("uid-1", false), is(verdict.Unknown, ""), time.Time{}, false},
+		{"a server with a record isn't lost", serverInfo(process, true), pod("uid-1", false), newVerdict(verdict.Overloaded, verdict.ReasonNotAnswering), time.Time{}, false},
+		{"a server without a pod is lost", serverInfo(process, false), nil, newVerdict(verdict.Unknown, ""), ended, false},
+		{"a server without a pod and without a known record is lost", unknownServer, nil, newVerdict(verdict.Unknown, ""), noticed, false},
+		{"a server is lost if another pod has its name", unknownServer, pod("uid-2", false), newVerdict(verdict.Alive, verdict.ReasonAnswering), noticed, false},
+		{"a process is lost if a later one has registered", serverInfo(later, true), pod("uid-1", false), newVerdict(verdict.Alive, verdict.ReasonAnswering), registered, false},
+		{"a Dead server without a record is lost", serverInfo(process, false), pod("uid-1", false), newVerdict(verdict.Dead, verdict.ReasonUnreachable), judged, false},
+		{"a Dead server is lost while its pod is being deleted", serverInfo(process, false), pod("uid-1", true), held, judged, false},
+		{"a Suspect server isn't lost while its pod is being deleted", serverInfo(process, false), pod("uid-1", true), newVerdict(verdict.Suspect, verdict.ReasonInsufficientEvidence), time.Time{}, false},
+		{"a server that isn't Ready and has no known record is lost", unknownServer, pod("uid-1", false), newVerdict(verdict.Suspect, verdict.ReasonStarting), noticed, false},
+		{"a server that answers and has no known record isn't lost", unknownServer, pod("uid-1", false), newVerdict(verdict.Alive, verdict.ReasonAnswering), time.Time{}, true},
+		{"an Unknown server is lost while its pod is being deleted", serverInfo(process, false), pod("uid-1", true), newVerdict(verdict.Unknown, ""), ended, false},
+		{"a server that answers isn't lost without a record", serverInfo(process, false), pod("uid-1", false), newVerdict(verdict.Alive, verdict.ReasonAnswering), time.Time{}, true},
+		{"a server that answers late isn't lost without a record", serverInfo(process, false), pod("uid-1", false), newVerdict(verdict.Overloaded, verdict.ReasonAnswersLate), time.Time{}, true},
+		{"a server that doesn't answer is lost without a record", serverInfo(process, false), pod("uid-1", false), newVerdict(verdict.Overloaded, verdict.ReasonNotAnswering), judged, false},
+		{"a server that no Presence selects isn't lost", serverInfo(process, false), pod("uid-1", false), newVerdict(verdict.Unknown, ""), time.Time{}, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			since, mute := instanceLostAt(record.ServerInstance{Server: "im/a", Incarnation: process}, noticed, c.server, c.pod, c.v)
-			if !since.Equal(c.since) || mute != c.mute {
-				t.Errorf("got lost since %v, mute %v; want %v, %v", since, mute, c.since, c.mute)
+			wantLostAt, wantUnregistered := instanceLostAt(record.ServerInstance{Server: "im/a", Incarnation: process}, noticed, c.server, c.pod, c.v)
+			if !wantLostAt.Equal(c.wantLostAt) || wantUnregistered != c.wantUnregistered {
+				t.Errorf("got lost since %v, mute %v; want %v, %v", wantLostAt, wantUnregistered, c.wantLostAt, c.wantUnregistered)
 			}
 		})
 	}
@@ -84,30 +84,30 @@ func TestClientsOfALostServerAreReadSeldomWhileFailoverIsStopped(t *testing.T) {
 	var k Reconciler
 	// sweeps makes decisions for a while, as often as a controller may, and returns the number of sweeps. Each ends
 	// at once, and one client is left.
-	sweeps := func(during time.Duration) (n int) {
+	countExpiries := func(during time.Duration) (n int) {
 		for end := r.World.Now.Add(during); r.World.Now.Before(end); r.World.Now = r.World.Now.Add(20 * time.Millisecond) {
 			effects, _ := k.Decide(s)
 			for _, e := range effects {
-				of, ok := e.(effect.ExpireOrphans)
+				request, ok := e.(effect.ExpireOrphans)
 				if !ok {
 					continue
 				}
 				n++
-				offline, _, next := DecideSession(r.World.Now, of, "rollcall-system", record.SessionKey{Namespace: "im", Presence: "phones", Client: "1"}, time.Hour)
+				offline, _, next := DecideSession(r.World.Now, request, "rollcall-system", record.SessionKey{Namespace: "im", Presence: "phones", Client: "1"}, time.Hour)
 				if offline {
 					t.Fatalf("the client is offline at %v", r.World.Now)
 				}
-				k.HandleExpireResult(r.World.Now, of, effect.Result{NextExpiryCheck: next})
+				k.HandleExpireResult(r.World.Now, request, effect.Result{NextExpiryCheck: next})
 			}
 		}
 		return n
 	}
 	r.World.Now = start
-	if n := sweeps(time.Minute); n != 2 {
+	if n := countExpiries(time.Minute); n != 2 {
 		t.Errorf("its clients were read %d times in a minute, want 2", n)
 	}
 	r.Nodes.Brake = verdict.Brake{Since: r.World.Now}
-	if n := sweeps(2 * time.Second); n != 1 {
+	if n := countExpiries(2 * time.Second); n != 1 {
 		t.Errorf("its clients were read %d times within 2 s after failover has resumed, want 1", n)
 	}
 }

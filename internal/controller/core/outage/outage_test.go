@@ -18,225 +18,227 @@ import (
 
 const (
 	second = time.Second
-	// settle is enough for the controller to warm up, and for a Failover to end.
-	settle = 15 * second
+	// settleTime is enough for the controller to warm up, and for a Failover to end.
+	settleTime = 15 * second
 )
 
 var (
-	isAutomatic = v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic}
-	optOut      = map[string]string{v1alpha1.FailoverLabel: "off"}
-	pause       = map[string]string{v1alpha1.PausedAnnotation: ""}
+	isAutomatic      = v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic}
+	optOutLabels     = map[string]string{v1alpha1.FailoverLabel: "off"}
+	pauseAnnotations = map[string]string{v1alpha1.PausedAnnotation: ""}
 )
 
-// shop has the app web on all nodes, in a cluster that works.
-func shop(t *testing.T, mode v1alpha1.FailoverMode) *world {
-	w := newWorld(t, mode)
-	w.deploy("web", nodeNames...)
-	w.pass(settle)
+// newShopCluster has the app web on all nodes, in a cluster that works.
+func newShopCluster(t *testing.T, mode v1alpha1.FailoverMode) *testCluster {
+	w := newTestCluster(t, mode)
+	w.deployApp("web", nodeNames...)
+	w.runFor(settleTime)
 	return w
 }
 
-func (w *world) changeNodes(change func(*v1alpha1.Presence)) {
-	w.nodes = w.nodes.DeepCopy()
-	w.nodes.Generation++
-	change(w.nodes)
-	w.take(core.ObjectUpdate{Presence: w.nodes})
+func (w *testCluster) updateNodesPresence(change func(*v1alpha1.Presence)) {
+	w.nodesPresence = w.nodesPresence.DeepCopy()
+	w.nodesPresence.Generation++
+	change(w.nodesPresence)
+	w.apply(core.ObjectUpdate{Presence: w.nodesPresence})
 }
 
 func TestADeadNodeLosesItsEndpointsThenItsConnectionsAndGetsTheEndpointsBack(t *testing.T) {
-	w := shop(t, v1alpha1.ModeAutomatic)
-	w.pod("shop", "job", 0, victim) // no Service selects it
+	w := newShopCluster(t, v1alpha1.ModeAutomatic)
+	w.createPod("shop", "job", 0, failingNode) // no Service selects it
 	w.powerOff()
-	w.pass(5 * tick)
-	w.wantOut("web/web-2")
-	w.pass(2500 * time.Millisecond) // real proof comes 1.5 s after the failure, or later
+	w.runFor(5 * tickInterval)
+	w.wantOutOfService("web/web-2")
+	w.runFor(2500 * time.Millisecond) // real proof comes 1.5 s after the failure, or later
 	w.wantSwept()
-	w.pass(10 * tick)
+	w.runFor(10 * tickInterval)
 	w.wantSwept("job-0", "web-2")
-	w.pass(5 * second)
+	w.runFor(5 * second)
 	fo := w.wantStates("Moved", "removed 1 endpoint of 2 pods from Services, and closed 10 connections")
 	if want := []v1alpha1.NodeSevered{{Node: "node-0", Connections: 7, Flows: 2}, {Node: "node-1", Connections: 3}}; !slices.Equal(fo.Status.Node.Severed, want) || fo.Status.Node.Sweep != nil {
 		t.Errorf("The status is %+v, want no order and %+v", fo.Status.Node, want)
 	}
-	w.orders = nil
-	w.pass(time.Minute)
+	w.sweepOrders = nil
+	w.runFor(time.Minute)
 	w.wantSwept()
-	w.wantOut("web/web-2")
+	w.wantOutOfService("web/web-2")
 	w.powerOn()
-	w.pass(4 * second)
-	w.wantOut("web/web-2")
-	w.pass(2 * second)
-	if w.wantOut(); !failover.IsNodeBackInService(w.wantStates("Moved")) {
+	w.runFor(4 * second)
+	w.wantOutOfService("web/web-2")
+	w.runFor(2 * second)
+	if w.wantOutOfService(); !failover.IsNodeBackInService(w.wantStates("Moved")) {
 		t.Error("The Failover doesn't say that the node is back")
 	}
 	w.powerOff()
-	w.pass(settle)
+	w.runFor(settleTime)
 	w.wantStates("Moved Moved")
 }
 
 func TestABlipClosesNothing(t *testing.T) {
-	w := newWorld(t, v1alpha1.ModeAutomatic)
-	w.watch("web", isAutomatic)
-	w.deploy("web", nodeNames...)
-	w.pass(settle)
+	w := newTestCluster(t, v1alpha1.ModeAutomatic)
+	w.createAppPresence("web", isAutomatic)
+	w.deployApp("web", nodeNames...)
+	w.runFor(settleTime)
 	w.powerOff()
-	w.pass(2700 * time.Millisecond) // a blip of 4.2 s, because real proof comes 1.5 s after the failure, or later
-	w.wantOut("web/web-2")
+	w.runFor(2700 * time.Millisecond) // a blip of 4.2 s, because real proof comes 1.5 s after the failure, or later
+	w.wantOutOfService("web/web-2")
 	w.powerOn()
-	w.pass(7 * second)
+	w.runFor(7 * second)
 	w.wantSwept()
-	w.wantOut()
+	w.wantOutOfService()
 	w.wantStates("Recovered", "closed 0 connections")
 }
 
 func TestTwoBlipsDoNotAddUp(t *testing.T) {
-	w := shop(t, v1alpha1.ModeAutomatic)
+	w := newShopCluster(t, v1alpha1.ModeAutomatic)
 	for range 2 {
 		w.powerOff()
-		w.pass(2500 * time.Millisecond)
+		w.runFor(2500 * time.Millisecond)
 		w.powerOn()
-		w.pass(2 * second)
+		w.runFor(2 * second)
 	}
-	w.pass(settle)
+	w.runFor(settleTime)
 	w.wantSwept()
 	w.wantStates("Recovered")
 }
 
 func TestANodeThatFailsAgainIsSweptAgain(t *testing.T) {
-	w := shop(t, v1alpha1.ModeAutomatic)
+	w := newShopCluster(t, v1alpha1.ModeAutomatic)
 	w.powerOff()
-	w.pass(settle)
-	w.restart() // a new controller alone is no reason
-	w.pass(settle)
+	w.runFor(settleTime)
+	w.restartController() // a new controller alone is no reason
+	w.runFor(settleTime)
 	w.wantStates("Moved")
 	w.wantSwept("web-2")
 	w.powerOn()
-	w.pass(2 * second)
+	w.runFor(2 * second)
 	w.powerOff()
-	w.pass(settle)
+	w.runFor(settleTime)
 	w.wantStates("Moved Moved")
 	w.wantSwept("web-2")
 	w.powerOn()
-	w.pass(settle)
-	w.wantOut()
+	w.runFor(settleTime)
+	w.wantOutOfService()
 }
 
 func TestMovedIsOnlySaidAfterASweep(t *testing.T) {
-	w := shop(t, v1alpha1.ModeAutomatic)
+	w := newShopCluster(t, v1alpha1.ModeAutomatic)
 	w.powerOff()
-	w.pass(second)
-	w.changeNodes(func(p *v1alpha1.Presence) { p.Spec.Nodes.Failover.Mode = v1alpha1.ModeOff })
-	w.pass(settle)
+	w.runFor(second)
+	w.updateNodesPresence(func(p *v1alpha1.Presence) { p.Spec.Nodes.Failover.Mode = v1alpha1.ModeOff })
+	w.runFor(settleTime)
 	w.wantStates("Cancelled", "a mode or a label has changed")
-	w.wantOut()
-	w.watch("web", v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic, Sever: v1alpha1.SeverPolicy{Mode: v1alpha1.SeverOff}})
-	w.pass(settle)
+	w.wantOutOfService()
+	w.createAppPresence("web", v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic, Sever: v1alpha1.SeverPolicy{Mode: v1alpha1.SeverOff}})
+	w.runFor(settleTime)
 	w.wantStates("Cancelled NotCounted", "are to stay open")
-	w.wantOut("web/web-2")
+	w.wantOutOfService("web/web-2")
 }
 
 func TestAdviseMovesOnlyThePodsOfAutomaticPresences(t *testing.T) {
-	w := shop(t, "")
+	w := newShopCluster(t, "")
 	w.powerOff()
-	w.pass(settle)
+	w.runFor(settleTime)
 	w.wantStates("Advised", "would move the clients of 1 pod.")
-	w.wantOut()
+	w.wantOutOfService()
 	w.wantSwept()
 	w.powerOn()
-	w.watch("chat", isAutomatic)
-	w.deploy("chat", nodeNames...)
-	w.pass(settle)
+	w.createAppPresence("chat", isAutomatic)
+	w.deployApp("chat", nodeNames...)
+	w.runFor(settleTime)
 	w.powerOff()
-	w.pass(settle)
+	w.runFor(settleTime)
 	w.wantStates("Advised Moved", "The clients of 1 other pod stay")
-	w.wantOut("chat/chat-2")
+	w.wantOutOfService("chat/chat-2")
 	w.wantSwept("chat-2")
 
-	w.changeNodes(func(p *v1alpha1.Presence) { p.Spec.Nodes.Failover.Mode = v1alpha1.ModeAutomatic })
-	w.pass(settle)
+	w.updateNodesPresence(func(p *v1alpha1.Presence) { p.Spec.Nodes.Failover.Mode = v1alpha1.ModeAutomatic })
+	w.runFor(settleTime)
 	w.wantStates("Advised Moved Moved")
-	w.wantOut("chat/chat-2", "web/web-2")
+	w.wantOutOfService("chat/chat-2", "web/web-2")
 	w.wantSwept("chat-2", "web-2")
 }
 
 func TestAnInstallationWithoutSeverersOnlyAdvises(t *testing.T) {
-	w := shop(t, "")
-	w.presence(system, "server", v1alpha1.ProbeSpec{MQTT: &v1alpha1.MQTTProbe{}}, isAutomatic)
-	w.pod(system, "server", 2, victim)
+	w := newShopCluster(t, "")
+	w.createPresence(systemNamespace, "server", v1alpha1.ProbeSpec{MQTT: &v1alpha1.MQTTProbe{}}, isAutomatic)
+	w.createPod(systemNamespace, "server", 2, failingNode)
 	for _, node := range nodeNames {
-		w.session(wire.KernelObserver(node), false)
+		w.setSession(wire.KernelObserver(node), false)
 	}
 	w.powerOff()
-	w.pass(settle)
+	w.runFor(settleTime)
 	w.wantStates("Advised")
 }
 
 func TestWhichPodsAreMoved(t *testing.T) {
 	for name, c := range map[string]struct {
-		prepare    func(*world)
-		out, swept []string
+		prepare                     func(*testCluster)
+		wantOutOfService, wantSwept []string
 	}{
-		"a namespace opts out": {prepare: func(w *world) {
-			w.take(core.ObjectUpdate{Namespace: slim(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop", Labels: optOut}})})
+		"a namespace opts out": {prepare: func(w *testCluster) {
+			w.apply(core.ObjectUpdate{Namespace: stripped(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop", Labels: optOutLabels}})})
 		}},
-		"a Service opts out": {prepare: func(w *world) {
-			w.service("web", map[string]string{"app": "web"}, func(s *corev1.Service) { s.Labels = optOut })
+		"a Service opts out": {prepare: func(w *testCluster) {
+			w.createService("web", map[string]string{"app": "web"}, func(s *corev1.Service) { s.Labels = optOutLabels })
 		}},
-		"one of two Services opts out": {out: []string{"web/web-2"}, prepare: func(w *world) {
-			w.service("admin", map[string]string{"app": "web"}, func(s *corev1.Service) { s.Labels = optOut })
+		"one of two Services opts out": {wantOutOfService: []string{"web/web-2"}, prepare: func(w *testCluster) {
+			w.createService("admin", map[string]string{"app": "web"}, func(s *corev1.Service) { s.Labels = optOutLabels })
 		}},
-		"a label doesn't override a Presence": {out: []string{"web/web-2"}, swept: []string{"web-2"}, prepare: func(w *world) {
-			w.take(core.ObjectUpdate{Namespace: &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop", Labels: optOut}}})
-			w.watch("web", isAutomatic)
+		"a label doesn't override a Presence": {wantOutOfService: []string{"web/web-2"}, wantSwept: []string{"web-2"}, prepare: func(w *testCluster) {
+			w.apply(core.ObjectUpdate{Namespace: &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop", Labels: optOutLabels}}})
+			w.createAppPresence("web", isAutomatic)
 		}},
-		"a Presence needs none for the nodes": {out: []string{"web/web-2"}, swept: []string{"web-2"}, prepare: func(w *world) {
-			w.take(core.ObjectUpdate{Presence: w.nodes, Deleted: true})
-			w.watch("web", isAutomatic)
+		"a Presence needs none for the nodes": {wantOutOfService: []string{"web/web-2"}, wantSwept: []string{"web-2"}, prepare: func(w *testCluster) {
+			w.apply(core.ObjectUpdate{Presence: w.nodesPresence, Deleted: true})
+			w.createAppPresence("web", isAutomatic)
 		}},
-		"a Presence is Off": {prepare: func(w *world) { w.watch("web", v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeOff}) }},
-		"a Presence leaves connections open": {out: []string{"web/web-2"}, prepare: func(w *world) {
-			w.watch("web", v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic, Sever: v1alpha1.SeverPolicy{Mode: v1alpha1.SeverOff}})
+		"a Presence is Off": {prepare: func(w *testCluster) { w.createAppPresence("web", v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeOff}) }},
+		"a Presence leaves connections open": {wantOutOfService: []string{"web/web-2"}, prepare: func(w *testCluster) {
+			w.createAppPresence("web", v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic, Sever: v1alpha1.SeverPolicy{Mode: v1alpha1.SeverOff}})
 		}},
-		"a Presence waits longer": {out: []string{"web/web-2"}, prepare: func(w *world) {
-			w.watch("web", v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic, Sever: v1alpha1.SeverPolicy{After: &metav1.Duration{Duration: time.Minute}}})
+		"a Presence waits longer": {wantOutOfService: []string{"web/web-2"}, prepare: func(w *testCluster) {
+			w.createAppPresence("web", v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic, Sever: v1alpha1.SeverPolicy{After: &metav1.Duration{Duration: time.Minute}}})
 		}},
-		"the pod is paused": {prepare: func(w *world) { w.pod("shop", "web", 2, victim, func(p *corev1.Pod) { p.Annotations = pause }) }},
-		"the node is paused": {prepare: func(w *world) {
-			w.take(core.ObjectUpdate{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: victim, Annotations: pause}}})
+		"the pod is paused": {prepare: func(w *testCluster) {
+			w.createPod("shop", "web", 2, failingNode, func(p *corev1.Pod) { p.Annotations = pauseAnnotations })
 		}},
-		"a Service publishes pods that aren't ready": {out: []string{"web/web-2"}, swept: []string{"web-2"}, prepare: func(w *world) {
-			w.service("peers", map[string]string{"app": "web"}, func(s *corev1.Service) { s.Spec.PublishNotReadyAddresses = true })
+		"the node is paused": {prepare: func(w *testCluster) {
+			w.apply(core.ObjectUpdate{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: failingNode, Annotations: pauseAnnotations}}})
 		}},
-		"another pod has the address": {out: []string{"web/web-2"}, prepare: func(w *world) {
-			w.pod("shop", "new", 0, "node-0", func(p *corev1.Pod) { p.Status = w.pods["web-2"].Status })
+		"a Service publishes pods that aren't ready": {wantOutOfService: []string{"web/web-2"}, wantSwept: []string{"web-2"}, prepare: func(w *testCluster) {
+			w.createService("peers", map[string]string{"app": "web"}, func(s *corev1.Service) { s.Spec.PublishNotReadyAddresses = true })
 		}},
-		"a pod uses its node's network": {out: []string{"web/web-2"}, swept: []string{"10.0.2.4:8080"}, prepare: func(w *world) {
-			w.pod("shop", "web", 2, victim, func(p *corev1.Pod) { p.Spec.HostNetwork = true })
+		"another pod has the address": {wantOutOfService: []string{"web/web-2"}, prepare: func(w *testCluster) {
+			w.createPod("shop", "new", 0, "node-0", func(p *corev1.Pod) { p.Status = w.pods["web-2"].Status })
+		}},
+		"a pod uses its node's network": {wantOutOfService: []string{"web/web-2"}, wantSwept: []string{"10.0.2.4:8080"}, prepare: func(w *testCluster) {
+			w.createPod("shop", "web", 2, failingNode, func(p *corev1.Pod) { p.Spec.HostNetwork = true })
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := shop(t, v1alpha1.ModeAutomatic)
+			w := newShopCluster(t, v1alpha1.ModeAutomatic)
 			c.prepare(w)
-			w.pass(settle)
+			w.runFor(settleTime)
 			w.powerOff()
-			w.pass(settle)
-			w.wantOut(c.out...)
-			w.wantSwept(c.swept...)
+			w.runFor(settleTime)
+			w.wantOutOfService(c.wantOutOfService...)
+			w.wantSwept(c.wantSwept...)
 		})
 	}
 }
 
 func TestClientsOfAnOnlyPodKeepTheirConnectionsUntilAnotherTakesOver(t *testing.T) {
-	w := shop(t, v1alpha1.ModeAutomatic)
-	w.deploy("db", victim)
-	w.service("primary", map[string]string{"pod": "web-2"})
-	w.service("any-db", map[string]string{"app": "db"}, func(s *corev1.Service) { s.Spec.PublishNotReadyAddresses = true })
-	w.watch("web", isAutomatic)
-	w.pass(settle)
+	w := newShopCluster(t, v1alpha1.ModeAutomatic)
+	w.deployApp("db", failingNode)
+	w.createService("primary", map[string]string{"pod": "web-2"})
+	w.createService("any-db", map[string]string{"app": "db"}, func(s *corev1.Service) { s.Spec.PublishNotReadyAddresses = true })
+	w.createAppPresence("web", isAutomatic)
+	w.runFor(settleTime)
 	w.powerOff()
-	w.pass(time.Minute)
-	w.wantOut("web/web-2")
-	if except := w.orders[0].Except; !slices.Equal(except, []string{"10.96.0.2", "10.96.0.3", "10.96.0.4"}) {
+	w.runFor(time.Minute)
+	w.wantOutOfService("web/web-2")
+	if except := w.sweepOrders[0].Except; !slices.Equal(except, []string{"10.96.0.2", "10.96.0.3", "10.96.0.4"}) {
 		t.Errorf("The order spares %v, want the Services db, primary and any-db", except)
 	}
 	w.wantSwept("web-2")
@@ -244,11 +246,11 @@ func TestClientsOfAnOnlyPodKeepTheirConnectionsUntilAnotherTakesOver(t *testing.
 	if pods := w.failovers(false); len(pods) != 1 || failover.IsFinished(pods[0]) {
 		t.Fatalf("The pod has the Failovers %+v, want one that waits for the clients of Service primary", pods)
 	}
-	w.pod("shop", "db", 1, "node-0")
-	w.service("primary", map[string]string{"pod": "web-0"})
-	w.pass(settle)
-	w.wantOut("db/db-0", "web/web-2")
-	if except := w.orders[0].Except; len(except) > 0 {
+	w.createPod("shop", "db", 1, "node-0")
+	w.createService("primary", map[string]string{"pod": "web-0"})
+	w.runFor(settleTime)
+	w.wantOutOfService("db/db-0", "web/web-2")
+	if except := w.sweepOrders[0].Except; len(except) > 0 {
 		t.Errorf("The order still spares %v", except)
 	}
 	w.wantSwept("db-0", "web-2")
@@ -256,29 +258,29 @@ func TestClientsOfAnOnlyPodKeepTheirConnectionsUntilAnotherTakesOver(t *testing.
 }
 
 func TestClientsAreFreedAfterTheNodeAndItsPodsWereDeleted(t *testing.T) {
-	w := newWorld(t, v1alpha1.ModeAutomatic)
-	w.deploy("db", victim)
-	w.pass(settle)
+	w := newTestCluster(t, v1alpha1.ModeAutomatic)
+	w.deployApp("db", failingNode)
+	w.runFor(settleTime)
 	w.powerOff()
-	w.pass(settle)
-	w.take(core.ObjectUpdate{Node: &corev1.Node{ObjectMeta: object("", victim)}, Deleted: true})
-	w.pass(settle)
+	w.runFor(settleTime)
+	w.apply(core.ObjectUpdate{Node: &corev1.Node{ObjectMeta: objectMeta("", failingNode)}, Deleted: true})
+	w.runFor(settleTime)
 	w.wantSwept()
 	w.deletePod("db-0")
-	w.pass(settle)
+	w.runFor(settleTime)
 	if w.wantSwept("10.0.2.1"); !failover.IsNodeBackInService(w.wantStates("Moved")) {
 		t.Error("The Failover still waits for the node")
 	}
 }
 
 func TestPodsOfOneNodeAreOneFailureAndTheirFailoversFollowIts(t *testing.T) {
-	w := newWorld(t, v1alpha1.ModeAdvise)
-	w.watch("web", isAutomatic)
-	w.deploy("web", slices.Concat(nodeNames, nodeNames)...)
-	w.pass(settle)
+	w := newTestCluster(t, v1alpha1.ModeAdvise)
+	w.createAppPresence("web", isAutomatic)
+	w.deployApp("web", slices.Concat(nodeNames, nodeNames)...)
+	w.runFor(settleTime)
 	w.powerOff()
-	w.pass(settle)
-	w.wantOut("web/web-2", "web/web-5")
+	w.runFor(settleTime)
+	w.wantOutOfService("web/web-2", "web/web-5")
 	node := w.wantStates("Moved")
 	if frozen := meta.FindStatusCondition(w.statuses["web"].Conditions, v1alpha1.ConditionFrozen); frozen.Status != metav1.ConditionFalse || len(w.failovers(false)) != 2 {
 		t.Fatalf("Frozen is %+v, and the pods have %d Failovers; want False and 2", frozen, len(w.failovers(false)))
@@ -291,92 +293,92 @@ func TestPodsOfOneNodeAreOneFailureAndTheirFailoversFollowIts(t *testing.T) {
 }
 
 func TestFailoverSaysWhichConnectionsItMayHaveMissed(t *testing.T) {
-	for says, prepare := range map[string]func(*world){
-		"No severer has reported from node-1": func(w *world) { delete(w.severers, "node-1") },
-		"problem on node-1: no table": func(w *world) {
-			w.severers["node-1"] = wire.SweepReport{Problem: v1alpha1.ReasonNoConntrack, Detail: "no table"}
+	for phrases, prepare := range map[string]func(*testCluster){
+		"No severer has reported from node-1": func(w *testCluster) { delete(w.severerReports, "node-1") },
+		"problem on node-1: no table": func(w *testCluster) {
+			w.severerReports["node-1"] = wire.SweepReport{Problem: v1alpha1.ReasonNoConntrack, Detail: "no table"}
 		},
-		"Some of the pods answer node-1": func(w *world) { w.severers["node-1"] = wire.SweepReport{AnsweringAddresses: 1} },
+		"Some of the pods answer node-1": func(w *testCluster) { w.severerReports["node-1"] = wire.SweepReport{AnsweringAddresses: 1} },
 	} {
-		t.Run(says, func(t *testing.T) {
-			w := shop(t, v1alpha1.ModeAutomatic)
+		t.Run(phrases, func(t *testing.T) {
+			w := newShopCluster(t, v1alpha1.ModeAutomatic)
 			prepare(w)
 			w.powerOff()
-			w.pass(40 * second)
-			w.wantStates("NotCounted", "closed 7 connections", says)
-			w.wantOut("web/web-2")
+			w.runFor(40 * second)
+			w.wantStates("NotCounted", "closed 7 connections", phrases)
+			w.wantOutOfService("web/web-2")
 		})
 	}
 }
 
 func TestNodesThatStillAnswerSomething(t *testing.T) {
-	freeze := func(w *world) { w.fail(wire.NodeAgentDown, wire.ProbeHung) }
+	freeze := func(w *testCluster) { w.failNode(wire.NodeAgentDown, wire.ProbeHung) }
 	for name, c := range map[string]struct {
-		watched bool
-		fail    func(*world)
-		// out and swept are when the endpoint is gone and the order is given. Zero: never.
-		out, swept time.Duration
-		cause      string
+		hasPresence bool
+		fail        func(*testCluster)
+		// outAfter and sweptAfter are when the endpoint is gone and the order is given. Zero: never.
+		outAfter, sweptAfter time.Duration
+		cause                string
 	}{
-		"cut off, and its kubelet works": {fail: func(w *world) { w.powerOff(); w.renewing = true }, out: second, swept: 5 * second, cause: "dead"},
-		"frozen":                         {fail: freeze, out: 15 * second, swept: 15 * second, cause: "frozen"},
-		"frozen, with a watched pod":     {watched: true, fail: freeze, out: second, swept: 9 * second, cause: "frozen"},
-		"only Rollcall's pods fail":      {fail: func(w *world) { freeze(w); w.renewing = true }},
-		"its severer still works":        {fail: func(w *world) { freeze(w); w.session(wire.KernelObserver(victim), true) }},
-		"its severer has stopped long before": {fail: func(w *world) {
-			w.session(wire.KernelObserver(victim), false)
-			w.pass(time.Minute)
+		"cut off, and its kubelet works": {fail: func(w *testCluster) { w.powerOff(); w.kubeletRenews = true }, outAfter: second, sweptAfter: 5 * second, cause: "dead"},
+		"frozen":                         {fail: freeze, outAfter: 15 * second, sweptAfter: 15 * second, cause: "frozen"},
+		"frozen, with a watched pod":     {hasPresence: true, fail: freeze, outAfter: second, sweptAfter: 9 * second, cause: "frozen"},
+		"only Rollcall's pods fail":      {fail: func(w *testCluster) { freeze(w); w.kubeletRenews = true }},
+		"its severer still works":        {fail: func(w *testCluster) { freeze(w); w.setSession(wire.KernelObserver(failingNode), true) }},
+		"its severer has stopped long before": {fail: func(w *testCluster) {
+			w.setSession(wire.KernelObserver(failingNode), false)
+			w.runFor(time.Minute)
 			freeze(w)
 		}},
-		"a watched pod still answers": {watched: true, fail: func(w *world) { w.fail(wire.NodeAgentDown, wire.ProbeOK) }},
-		"its kubelet stops long after its agent": {fail: func(w *world) {
+		"a watched pod still answers": {hasPresence: true, fail: func(w *testCluster) { w.failNode(wire.NodeAgentDown, wire.ProbeOK) }},
+		"its kubelet stops long after its agent": {fail: func(w *testCluster) {
 			freeze(w)
-			w.renewing = true
-			w.pass(time.Minute)
-			w.renewing = false
+			w.kubeletRenews = true
+			w.runFor(time.Minute)
+			w.kubeletRenews = false
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := shop(t, v1alpha1.ModeAutomatic)
-			if c.watched {
-				w.watch("web", v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAdvise})
-				w.pass(settle)
+			w := newShopCluster(t, v1alpha1.ModeAutomatic)
+			if c.hasPresence {
+				w.createAppPresence("web", v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAdvise})
+				w.runFor(settleTime)
 			}
 			c.fail(w)
-			if c.out == 0 {
-				w.pass(time.Minute)
+			if c.outAfter == 0 {
+				w.runFor(time.Minute)
 				w.wantStates("")
 				return
 			}
-			w.pass(c.out)
-			w.wantOut("web/web-2")
-			w.pass(c.swept - c.out)
-			if len(w.orders) == 0 || w.orders[0].Frozen != (c.cause == "frozen") {
-				t.Fatalf("The orders are %+v", w.orders)
+			w.runFor(c.outAfter)
+			w.wantOutOfService("web/web-2")
+			w.runFor(c.sweptAfter - c.outAfter)
+			if len(w.sweepOrders) == 0 || w.sweepOrders[0].Frozen != (c.cause == "frozen") {
+				t.Fatalf("The orders are %+v", w.sweepOrders)
 			}
-			w.pass(time.Minute)
-			w.wantOut("web/web-2")
+			w.runFor(time.Minute)
+			w.wantOutOfService("web/web-2")
 			if fo := w.wantStates("Moved"); !strings.HasPrefix(fo.Spec.Evidence, "The node is "+c.cause) {
 				t.Errorf("The evidence is: %s", fo.Spec.Evidence)
 			}
 			w.powerOn()
-			w.pass(7 * second)
-			w.wantOut()
+			w.runFor(7 * second)
+			w.wantOutOfService()
 		})
 	}
 }
 
 func TestTooManyFailedNodesStopIt(t *testing.T) {
-	w := shop(t, v1alpha1.ModeAutomatic)
-	w.take(core.ObjectUpdate{Node: &corev1.Node{ObjectMeta: object("", "node-3")}})
-	w.session("node-3", true)
-	w.pass(settle)
-	w.session("node-3", false)
+	w := newShopCluster(t, v1alpha1.ModeAutomatic)
+	w.apply(core.ObjectUpdate{Node: &corev1.Node{ObjectMeta: objectMeta("", "node-3")}})
+	w.setSession("node-3", true)
+	w.runFor(settleTime)
+	w.setSession("node-3", false)
 	for _, by := range nodeNames[:2] {
-		w.report("node-3", by, wire.Suspicion{State: wire.NodeDead})
+		w.reportNode("node-3", by, wire.Suspicion{State: wire.NodeDead})
 	}
 	w.powerOff()
-	w.pass(time.Minute)
+	w.runFor(time.Minute)
 	w.wantStates("")
 	if got := meta.FindStatusCondition(w.statuses["nodes"].Conditions, v1alpha1.ConditionFrozen); got.Reason != v1alpha1.ReasonTooManyLost {
 		t.Errorf("Frozen is %+v", got)
@@ -384,62 +386,62 @@ func TestTooManyFailedNodesStopIt(t *testing.T) {
 }
 
 func TestANewControllerGoesOn(t *testing.T) {
-	w := shop(t, v1alpha1.ModeAutomatic)
+	w := newShopCluster(t, v1alpha1.ModeAutomatic)
 	w.powerOff()
-	w.pass(5 * second)
-	w.restart()
+	w.runFor(5 * second)
+	w.restartController()
 	for range 30 {
-		w.pass(second / 2)
-		w.wantOut("web/web-2")
+		w.runFor(second / 2)
+		w.wantOutOfService("web/web-2")
 	}
 	w.wantStates("Moved", "closed 10 connections")
 	w.powerOn()
-	w.restart()
-	w.pass(8 * second)
-	w.wantOut()
+	w.restartController()
+	w.runFor(8 * second)
+	w.wantOutOfService()
 }
 
 func TestAPauseCancelsIt(t *testing.T) {
-	w := shop(t, v1alpha1.ModeAutomatic)
+	w := newShopCluster(t, v1alpha1.ModeAutomatic)
 	w.powerOff()
-	w.pass(second)
-	w.changeNodes(func(p *v1alpha1.Presence) { p.Annotations = pause })
-	w.pass(settle)
+	w.runFor(second)
+	w.updateNodesPresence(func(p *v1alpha1.Presence) { p.Annotations = pauseAnnotations })
+	w.runFor(settleTime)
 	w.wantStates("Cancelled", "kubectl presence resume nodes")
-	w.wantOut()
+	w.wantOutOfService()
 	w.wantSwept()
 }
 
 func TestAFailoverByHandDoesNothingToAWorkingNode(t *testing.T) {
-	w := shop(t, v1alpha1.ModeAutomatic)
-	for _, namespace := range []string{system, "shop"} {
+	w := newShopCluster(t, v1alpha1.ModeAutomatic)
+	for _, namespace := range []string{systemNamespace, "shop"} {
 		w.core.Apply(w.now, core.ObjectUpdate{Failover: w.api.Create(w.now, &v1alpha1.Failover{
-			ObjectMeta: object(namespace, "mine"),
-			Spec:       v1alpha1.FailoverSpec{Presence: "nodes", Server: victim, Scope: v1alpha1.ScopeNode, Reason: v1alpha1.FailoverDead},
+			ObjectMeta: objectMeta(namespace, "mine"),
+			Spec:       v1alpha1.FailoverSpec{Presence: "nodes", Server: failingNode, Scope: v1alpha1.ScopeNode, Reason: v1alpha1.FailoverDead},
 		})})
-		w.pass(settle)
+		w.runFor(settleTime)
 	}
 	w.wantStates("Recovered Cancelled", "only in Rollcall's own namespace")
-	w.wantOut()
+	w.wantOutOfService()
 	w.wantSwept()
 }
 
 func TestStatusSaysBeforehandWhatWouldNotWork(t *testing.T) {
-	w := shop(t, v1alpha1.ModeAutomatic)
-	want := func(mode, reason, says string) {
+	w := newShopCluster(t, v1alpha1.ModeAutomatic)
+	want := func(mode, reason, phrases string) {
 		t.Helper()
-		w.pass(5 * second)
+		w.runFor(5 * second)
 		s := w.statuses["nodes"]
-		if c := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionKernelAsked); s.Mode != mode || s.Reason != reason || !strings.Contains(c.Message, says) {
-			t.Errorf("MODE %s, REASON %q: %s\nwant %s, %q: %s", s.Mode, s.Reason, c.Message, mode, reason, says)
+		if c := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionKernelAsked); s.Mode != mode || s.Reason != reason || !strings.Contains(c.Message, phrases) {
+			t.Errorf("MODE %s, REASON %q: %s\nwant %s, %q: %s", s.Mode, s.Reason, c.Message, mode, reason, phrases)
 		}
 	}
 	want("Automatic", "", "every node")
-	w.session(wire.KernelObserver("node-1"), false)
+	w.setSession(wire.KernelObserver("node-1"), false)
 	want("Automatic", v1alpha1.ReasonNoSeverer, "1 of 3 nodes, for example node-1")
-	w.session(wire.KernelObserver("node-1"), true)
-	w.report("node-1", wire.KernelObserver("node-1"), wire.Suspicion{State: wire.NodeSweep, Sweep: wire.SweepReport{Problem: v1alpha1.ReasonNoConntrack, Detail: "load the module"}})
+	w.setSession(wire.KernelObserver("node-1"), true)
+	w.reportNode("node-1", wire.KernelObserver("node-1"), wire.Suspicion{State: wire.NodeSweep, Sweep: wire.SweepReport{Problem: v1alpha1.ReasonNoConntrack, Detail: "load the module"}})
 	want("Automatic", v1alpha1.ReasonNoConntrack, "node-1: load the module")
-	w.changeNodes(func(p *v1alpha1.Presence) { p.Spec.Nodes.Failover.Mode = "" })
+	w.updateNodesPresence(func(p *v1alpha1.Presence) { p.Spec.Nodes.Failover.Mode = "" })
 	want("Advise", v1alpha1.ReasonModeAdvise, "node-1: load the module")
 }

@@ -15,24 +15,24 @@ func TestStatusSortsAdvisedIntervalsByNetwork(t *testing.T) {
 	p := &judge.MemberGroup{PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{}, Subject: v1alpha1.SubjectClients}, AdvisedIntervals: map[string]time.Duration{
 		"wifi": 10 * time.Minute, "cell": 270 * time.Second,
 	}}
-	s := BuildStatus(v1alpha1.PresenceStatus{}, judged(world()), p)
+	s := BuildStatus(v1alpha1.PresenceStatus{}, resultIn(warmWorld()), p)
 	if fmt.Sprint(s.AdvisedIntervals) != "[{cell {4m30s}} {wifi {10m0s}}]" {
 		t.Errorf("got advised intervals %v", s.AdvisedIntervals)
 	}
-	if again := BuildStatus(s, judged(world()), p); fmt.Sprint(again.AdvisedIntervals) != fmt.Sprint(s.AdvisedIntervals) {
+	if again := BuildStatus(s, resultIn(warmWorld()), p); fmt.Sprint(again.AdvisedIntervals) != fmt.Sprint(s.AdvisedIntervals) {
 		t.Errorf("the second time: got advised intervals %v, want the same", again.AdvisedIntervals)
 	}
-	away := world()
-	away.StoreUnavailableFor = verdict.StoreOutageLimit
+	storeDown := warmWorld()
+	storeDown.StoreUnavailableFor = verdict.StoreOutageLimit
 	p.AdvisedIntervals = nil
-	if blind := BuildStatus(s, judged(away), p); len(blind.AdvisedIntervals) != 2 {
-		t.Errorf("while etcd is away: got advised intervals %v, want the last ones", blind.AdvisedIntervals)
+	if status := BuildStatus(s, resultIn(storeDown), p); len(status.AdvisedIntervals) != 2 {
+		t.Errorf("while etcd is away: got advised intervals %v, want the last ones", status.AdvisedIntervals)
 	}
 	p.AdvisedIntervals = map[string]time.Duration{}
 	for i := range 2 * v1alpha1.MaxAdvised {
 		p.AdvisedIntervals[fmt.Sprintf("n%03d", i)] = time.Minute
 	}
-	if s := BuildStatus(s, judged(world()), p); len(s.AdvisedIntervals) != v1alpha1.MaxAdvised {
+	if s := BuildStatus(s, resultIn(warmWorld()), p); len(s.AdvisedIntervals) != v1alpha1.MaxAdvised {
 		t.Errorf("got %d advised intervals, want MaxAdvised", len(s.AdvisedIntervals))
 	}
 }

@@ -12,12 +12,12 @@ import (
 )
 
 func TestKernelAskedConditionNamesServersWithProblem(t *testing.T) {
-	said := func(band wire.ProbeResult, connections int) verdict.KernelObservation {
-		return verdict.KernelObservation{Result: string(band), Online: true, Connections: connections, Detail: "why it is so"}
+	kernelReport := func(result wire.ProbeResult, connections int) verdict.KernelObservation {
+		return verdict.KernelObservation{Result: string(result), Online: true, Connections: connections, Detail: "why it is so"}
 	}
-	offline := said(wire.ProbeOK, 40)
+	offline := kernelReport(wire.ProbeOK, 40)
 	offline.Online = false
-	unable := said(wire.ProbeOK, 5)
+	unable := kernelReport(wire.ProbeOK, 5)
 	unable.CannotClose = true
 	for _, tt := range []struct {
 		name        string
@@ -28,13 +28,13 @@ func TestKernelAskedConditionNamesServersWithProblem(t *testing.T) {
 		connections int    // below 0: absent
 	}{
 		{"heartbeat servers", nil, "", "", "", -1},
-		{"all severers report", map[string]verdict.KernelObservation{"s/a": said(wire.ProbeOK, 3), "s/b": said(wire.ProbeInputUnread, 4)}, "True", v1alpha1.ReasonKernelAsked, "every server's", 7},
-		{"no server has clients", map[string]verdict.KernelObservation{"s/a": said(wire.ProbeOK, 0)}, "True", v1alpha1.ReasonKernelAsked, "", 0},
+		{"all severers report", map[string]verdict.KernelObservation{"s/a": kernelReport(wire.ProbeOK, 3), "s/b": kernelReport(wire.ProbeInputUnread, 4)}, "True", v1alpha1.ReasonKernelAsked, "every server's", 7},
+		{"no server has clients", map[string]verdict.KernelObservation{"s/a": kernelReport(wire.ProbeOK, 0)}, "True", v1alpha1.ReasonKernelAsked, "", 0},
 		{"no severer reports", map[string]verdict.KernelObservation{"s/a": {Connections: -1}, "s/b": {Connections: -1}}, "False", v1alpha1.ReasonNoSeverer, "2 of 2 servers, for example s/a", -1},
-		{"a severer is offline", map[string]verdict.KernelObservation{"s/a": said(wire.ProbeOK, 3), "s/b": offline}, "False", v1alpha1.ReasonNoSeverer, "example s/b", 3},
-		{"a severer can't see the connections", map[string]verdict.KernelObservation{"s/a": said(wire.ProbeOK, 3), "s/b": said(wire.ProbeSocketsUnreadable, -1), "s/c": offline}, "False", v1alpha1.ReasonKernelBlind, "example s/b: why it is so", 3},
-		{"a kernel that can't close connections", map[string]verdict.KernelObservation{"s/a": said(wire.ProbeOK, 3), "s/b": unable}, "False", v1alpha1.ReasonCannotClose, "1 of 2 servers, for example s/b", 8},
-		{"a port without a listening process", map[string]verdict.KernelObservation{"s/a": said(wire.ProbePortClosed, 0), "s/b": said(wire.ProbeOK, 2)}, "True", v1alpha1.ReasonPortClosed, "example s/a", 2},
+		{"a severer is offline", map[string]verdict.KernelObservation{"s/a": kernelReport(wire.ProbeOK, 3), "s/b": offline}, "False", v1alpha1.ReasonNoSeverer, "example s/b", 3},
+		{"a severer can't see the connections", map[string]verdict.KernelObservation{"s/a": kernelReport(wire.ProbeOK, 3), "s/b": kernelReport(wire.ProbeSocketsUnreadable, -1), "s/c": offline}, "False", v1alpha1.ReasonKernelBlind, "example s/b: why it is so", 3},
+		{"a kernel that can't close connections", map[string]verdict.KernelObservation{"s/a": kernelReport(wire.ProbeOK, 3), "s/b": unable}, "False", v1alpha1.ReasonCannotClose, "1 of 2 servers, for example s/b", 8},
+		{"a port without a listening process", map[string]verdict.KernelObservation{"s/a": kernelReport(wire.ProbePortClosed, 0), "s/b": kernelReport(wire.ProbeOK, 2)}, "True", v1alpha1.ReasonPortClosed, "example s/a", 2},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var s v1alpha1.PresenceStatus

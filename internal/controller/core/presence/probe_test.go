@@ -26,15 +26,15 @@ func TestProbeAcceptedConditionExplainsRefusedProbe(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := v1alpha1.PresenceStatus{Conditions: []metav1.Condition{{Type: v1alpha1.ConditionReady, Status: metav1.ConditionTrue}}}
-			said := 0
+			calls := 0
 			setProbeCondition(&s, tt.refusals, tt.unmeasured, 3, func(kind string, status metav1.ConditionStatus, _, message string) {
-				said++
+				calls++
 				if kind != v1alpha1.ConditionProbeAccepted || status != tt.status || !strings.HasSuffix(message, tt.message) {
 					t.Errorf("%s=%s: %s", kind, status, message)
 				}
 			})
-			if said != 1 {
-				t.Errorf("the condition was set %d times, want once", said)
+			if calls != 1 {
+				t.Errorf("the condition was set %d times, want once", calls)
 			}
 		})
 	}

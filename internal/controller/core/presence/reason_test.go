@@ -10,21 +10,21 @@ import (
 )
 
 func TestReasonShowsWhyClientsWillNotBeMoved(t *testing.T) {
-	is := func(kind string, status metav1.ConditionStatus, reason string) metav1.Condition {
+	condition := func(kind string, status metav1.ConditionStatus, reason string) metav1.Condition {
 		return metav1.Condition{Type: kind, Status: status, Reason: reason}
 	}
 	var (
-		ready      = is(v1alpha1.ConditionReady, metav1.ConditionTrue, v1alpha1.ReasonJudging)
-		alive      = is(v1alpha1.ConditionHealthy, metav1.ConditionTrue, v1alpha1.ReasonAllAlive)
-		overloaded = is(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonOverloaded)
-		straying   = is(v1alpha1.ConditionDiverted, metav1.ConditionFalse, v1alpha1.ReasonNotFollowing)
-		unlabelled = is(v1alpha1.ConditionDiverted, metav1.ConditionFalse, v1alpha1.ReasonNotLabelled)
-		notAsked   = is(v1alpha1.ConditionDiverted, metav1.ConditionFalse, v1alpha1.ReasonNotAsked)
-		paused     = is(v1alpha1.ConditionFrozen, metav1.ConditionTrue, v1alpha1.ReasonPaused)
-		oneSource  = is(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonOneSource)
-		unknown    = is(v1alpha1.ConditionHealthy, metav1.ConditionUnknown, "Unknown")
-		refused    = is(v1alpha1.ConditionProbeAccepted, metav1.ConditionFalse, v1alpha1.ReasonProbeRefused)
-		noSeverer  = is(v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, v1alpha1.ReasonNoSeverer)
+		ready        = condition(v1alpha1.ConditionReady, metav1.ConditionTrue, v1alpha1.ReasonJudging)
+		alive        = condition(v1alpha1.ConditionHealthy, metav1.ConditionTrue, v1alpha1.ReasonAllAlive)
+		overloaded   = condition(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonOverloaded)
+		notFollowing = condition(v1alpha1.ConditionDiverted, metav1.ConditionFalse, v1alpha1.ReasonNotFollowing)
+		unlabelled   = condition(v1alpha1.ConditionDiverted, metav1.ConditionFalse, v1alpha1.ReasonNotLabelled)
+		notAsked     = condition(v1alpha1.ConditionDiverted, metav1.ConditionFalse, v1alpha1.ReasonNotAsked)
+		paused       = condition(v1alpha1.ConditionFrozen, metav1.ConditionTrue, v1alpha1.ReasonPaused)
+		oneSource    = condition(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonOneSource)
+		unknown      = condition(v1alpha1.ConditionHealthy, metav1.ConditionUnknown, "Unknown")
+		refused      = condition(v1alpha1.ConditionProbeAccepted, metav1.ConditionFalse, v1alpha1.ReasonProbeRefused)
+		noSeverer    = condition(v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, v1alpha1.ReasonNoSeverer)
 	)
 	for _, c := range []struct {
 		name       string
@@ -34,17 +34,17 @@ func TestReasonShowsWhyClientsWillNotBeMoved(t *testing.T) {
 		want       string
 	}{
 		{"nothing is wrong", v1alpha1.ModeAutomatic, "", []metav1.Condition{ready, alive}, ""},
-		{"a Service would send clients back", v1alpha1.ModeAutomatic, "", []metav1.Condition{ready, alive, straying}, v1alpha1.ReasonNotFollowing},
-		{"a Service would send clients back, and a server hangs", v1alpha1.ModeAutomatic, "", []metav1.Condition{ready, overloaded, straying}, v1alpha1.ReasonNotFollowing},
+		{"a Service would send clients back", v1alpha1.ModeAutomatic, "", []metav1.Condition{ready, alive, notFollowing}, v1alpha1.ReasonNotFollowing},
+		{"a Service would send clients back, and a server hangs", v1alpha1.ModeAutomatic, "", []metav1.Condition{ready, overloaded, notFollowing}, v1alpha1.ReasonNotFollowing},
 		{"some servers lack the label, and another hangs", v1alpha1.ModeAutomatic, "", []metav1.Condition{ready, overloaded, unlabelled}, v1alpha1.ReasonOverloaded},
 		{"some servers lack the label", v1alpha1.ModeAutomatic, "", []metav1.Condition{ready, alive, unlabelled}, v1alpha1.ReasonNotLabelled},
-		{"the controller can't tell", v1alpha1.ModeAutomatic, "", []metav1.Condition{is(v1alpha1.ConditionReady, metav1.ConditionFalse, v1alpha1.ReasonStoreAway), overloaded, straying}, v1alpha1.ReasonStoreAway},
+		{"the controller can't tell", v1alpha1.ModeAutomatic, "", []metav1.Condition{condition(v1alpha1.ConditionReady, metav1.ConditionFalse, v1alpha1.ReasonStoreAway), overloaded, notFollowing}, v1alpha1.ReasonStoreAway},
 		{"Rollcall is paused", v1alpha1.ModeAutomatic, "", []metav1.Condition{ready, alive, paused}, v1alpha1.ReasonPaused},
-		{"mode Advise, and automatic failover wouldn't work", v1alpha1.ModeAdvise, "", []metav1.Condition{ready, alive, straying}, v1alpha1.ReasonNotFollowing},
-		{"mode Advise, and a server hangs", v1alpha1.ModeAdvise, "", []metav1.Condition{ready, overloaded, straying}, v1alpha1.ReasonOverloaded},
+		{"mode Advise, and automatic failover wouldn't work", v1alpha1.ModeAdvise, "", []metav1.Condition{ready, alive, notFollowing}, v1alpha1.ReasonNotFollowing},
+		{"mode Advise, and a server hangs", v1alpha1.ModeAdvise, "", []metav1.Condition{ready, overloaded, notFollowing}, v1alpha1.ReasonOverloaded},
 		{"mode Advise, and pods aren't taken out of service", v1alpha1.ModeAdvise, "", []metav1.Condition{ready, alive, notAsked}, v1alpha1.ReasonModeAdvise},
 		{"mode Automatic, and pods aren't taken out of service", v1alpha1.ModeAutomatic, "", []metav1.Condition{ready, alive, notAsked}, v1alpha1.ReasonNotAsked},
-		{"mode Off wants no failover", v1alpha1.ModeOff, "", []metav1.Condition{ready, alive, straying, paused}, v1alpha1.ReasonModeOff},
+		{"mode Off wants no failover", v1alpha1.ModeOff, "", []metav1.Condition{ready, alive, notFollowing, paused}, v1alpha1.ReasonModeOff},
 		{"only one source reports on a server", v1alpha1.ModeAutomatic, "", []metav1.Condition{ready, overloaded, oneSource}, v1alpha1.ReasonOneSource},
 		{"the servers refuse the probe", v1alpha1.ModeAutomatic, "", []metav1.Condition{ready, unknown, refused}, v1alpha1.ReasonProbeRefused},
 		{"one server refuses the probe, and another hangs", v1alpha1.ModeAutomatic, "", []metav1.Condition{ready, overloaded, refused}, v1alpha1.ReasonOverloaded},
@@ -64,9 +64,9 @@ func TestReasonShowsWhyClientsWillNotBeMoved(t *testing.T) {
 
 func TestFewObserversConditionAllowsSmallClusters(t *testing.T) {
 	for _, c := range []struct {
-		name    string
-		watched judge.ObserverCoverage
-		few     metav1.ConditionStatus
+		name       string
+		coverage   judge.ObserverCoverage
+		wantStatus metav1.ConditionStatus
 	}{
 		{"every server has all observers", judge.ObserverCoverage{WantedObservers: 3, NodeCount: 9}, metav1.ConditionFalse},
 		{"three nodes, with two observers per server", judge.ObserverCoverage{WantedObservers: 3, NodeCount: 3, LimitedByClusterSize: true}, metav1.ConditionFalse},
@@ -78,9 +78,9 @@ func TestFewObserversConditionAllowsSmallClusters(t *testing.T) {
 		{"one node without an agent", judge.ObserverCoverage{WantedObservers: 3, NodeCount: 1, UndecidableServers: []string{"im/server-1"}}, metav1.ConditionTrue},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			setObserversCondition(servers(), c.watched, func(kind string, status metav1.ConditionStatus, _, message string) {
-				if kind != v1alpha1.ConditionFewObservers || status != c.few || message == "" {
-					t.Errorf("got condition %s %s: %q, want %s", kind, status, message, c.few)
+			setObserversCondition(serverGroup(), c.coverage, func(kind string, status metav1.ConditionStatus, _, message string) {
+				if kind != v1alpha1.ConditionFewObservers || status != c.wantStatus || message == "" {
+					t.Errorf("got condition %s %s: %q, want %s", kind, status, message, c.wantStatus)
 				}
 			})
 		})

@@ -14,17 +14,17 @@ import (
 
 func TestStatusRepairsSlowDownIfOverwrittenRepeatedly(t *testing.T) {
 	var r repairBackoff
-	at, made := now, 0
+	at, repairs := now, 0
 	for at.Before(now.Add(time.Hour)) { // another program overwrites every repair at once
 		if wait := r.remainingDelay(at); wait > 0 {
 			at = at.Add(wait)
 			continue
 		}
 		r = r.afterRepair(at)
-		made++
+		repairs++
 	}
-	if made < 10 || made > 30 {
-		t.Errorf("got %d repairs in an hour, want 10 to 30", made)
+	if repairs < 10 || repairs > 30 {
+		t.Errorf("got %d repairs in an hour, want 10 to 30", repairs)
 	}
 	if r.remainingDelay(at.Add(repairBackoffReset)) > 0 || (repairBackoff{}).remainingDelay(now) > 0 {
 		t.Error("after a time without conflicts, the first repair must wait")
@@ -35,14 +35,14 @@ func TestStatusRepairsSlowDownIfOverwrittenRepeatedly(t *testing.T) {
 }
 
 func TestOverwrittenStatusIsDetected(t *testing.T) {
-	ours := BuildStatus(v1alpha1.PresenceStatus{}, judged(world()), servers(verdict.Alive, verdict.Overloaded))
-	ours.NotAlive[0].Since = metav1.NewMicroTime(now.Add(123456789)) // finer than the API's times
-	w := lastWrite{uid: "u", resourceVersion: "100", status: ours}
+	written := BuildStatus(v1alpha1.PresenceStatus{}, resultIn(warmWorld()), serverGroup(verdict.Alive, verdict.Overloaded))
+	written.NotAlive[0].Since = metav1.NewMicroTime(now.Add(123456789)) // finer than the API's times
+	w := lastWrite{uid: "u", resourceVersion: "100", status: written}
 	for _, c := range []struct {
-		name    string
-		version string
-		change  func(*v1alpha1.PresenceStatus)
-		spoilt  bool
+		name            string
+		version         string
+		change          func(*v1alpha1.PresenceStatus)
+		wantOverwritten bool
 	}{
 		{"the status is unchanged", "101", func(*v1alpha1.PresenceStatus) {}, false},
 		{"the cache is older than the last write", "99", func(s *v1alpha1.PresenceStatus) { *s = v1alpha1.PresenceStatus{} }, false},
@@ -56,7 +56,7 @@ func TestOverwrittenStatusIsDetected(t *testing.T) {
 		}, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p := &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{UID: "u", ResourceVersion: c.version}, Status: *ours.DeepCopy()}
+			p := &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{UID: "u", ResourceVersion: c.version}, Status: *written.DeepCopy()}
 			p.Status.NotAlive[0].Since = metav1.NewMicroTime(p.Status.NotAlive[0].Since.Truncate(time.Microsecond))
 			early, late := metav1.NewTime(now), metav1.NewTime(now.Add(time.Second))
 			p.ManagedFields = []metav1.ManagedFieldsEntry{
@@ -64,9 +64,9 @@ func TestOverwrittenStatusIsDetected(t *testing.T) {
 				{Manager: effect.FieldManager, Subresource: "status", Time: &late}, {Manager: "person", Time: &late},
 			}
 			c.change(&p.Status)
-			by, yes := w.wasOverwritten(p)
-			if yes != c.spoilt || yes && by != "rival" {
-				t.Errorf("got overwritten %v by %q", yes, by)
+			by, overwritten := w.wasOverwritten(p)
+			if overwritten != c.wantOverwritten || overwritten && by != "rival" {
+				t.Errorf("got overwritten %v by %q", overwritten, by)
 			}
 		})
 	}

@@ -17,14 +17,14 @@ import (
 
 var now = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 
-func world() verdict.ControllerState { return verdict.ControllerState{Now: now, WarmedUp: true} }
+func warmWorld() verdict.ControllerState { return verdict.ControllerState{Now: now, WarmedUp: true} }
 
-func judged(w verdict.ControllerState) *judge.Result {
+func resultIn(w verdict.ControllerState) *judge.Result {
 	return &judge.Result{World: w, Inventory: &cluster.Inventory{}}
 }
 
-// servers is a population of servers in some states.
-func servers(states ...verdict.State) *judge.MemberGroup {
+// serverGroup is a population of servers in some states.
+func serverGroup(states ...verdict.State) *judge.MemberGroup {
 	p := &judge.MemberGroup{
 		PresenceSelection: cluster.PresenceSelection{Subject: v1alpha1.SubjectServers, Presence: &v1alpha1.Presence{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "servers", Generation: 3},
@@ -42,47 +42,47 @@ func servers(states ...verdict.State) *judge.MemberGroup {
 
 func TestStatusHasConditionsAndCountsOfAllStates(t *testing.T) {
 	for _, c := range []struct {
-		name                string
-		population          *judge.MemberGroup
-		change              func(*judge.MemberGroup, *verdict.ControllerState)
-		healthy, reason     string
-		ready, frozen, word string // reasons of Ready and Frozen; status.reason
-		dead, overloaded    int32
-		suspect             int32
+		name                         string
+		group                        *judge.MemberGroup
+		change                       func(*judge.MemberGroup, *verdict.ControllerState)
+		healthy, reason              string
+		ready, frozen, summaryReason string // reasons of Ready and Frozen; status.reason
+		dead, overloaded             int32
+		suspect                      int32
 	}{
-		{name: "all servers are alive", population: servers(verdict.Alive, verdict.Alive),
+		{name: "all servers are alive", group: serverGroup(verdict.Alive, verdict.Alive),
 			healthy: "True", reason: v1alpha1.ReasonAllAlive, ready: v1alpha1.ReasonJudging, frozen: v1alpha1.ReasonNotFrozen,
-			word: v1alpha1.ReasonModeAdvise},
+			summaryReason: v1alpha1.ReasonModeAdvise},
 		{name: "the worst state gives the reason",
-			population: servers(verdict.Suspect, verdict.Overloaded, verdict.Dead, verdict.Unknown),
-			healthy:    "False", reason: v1alpha1.ReasonDead, ready: v1alpha1.ReasonJudging, frozen: v1alpha1.ReasonNotFrozen,
-			word: v1alpha1.ReasonDead, dead: 1, overloaded: 1, suspect: 2},
-		{name: "Unknown is not a fault", population: servers(verdict.Alive, verdict.Unknown),
+			group:   serverGroup(verdict.Suspect, verdict.Overloaded, verdict.Dead, verdict.Unknown),
+			healthy: "False", reason: v1alpha1.ReasonDead, ready: v1alpha1.ReasonJudging, frozen: v1alpha1.ReasonNotFrozen,
+			summaryReason: v1alpha1.ReasonDead, dead: 1, overloaded: 1, suspect: 2},
+		{name: "Unknown is not a fault", group: serverGroup(verdict.Alive, verdict.Unknown),
 			healthy: "Unknown", reason: v1alpha1.ReasonUnknown, ready: v1alpha1.ReasonJudging, frozen: v1alpha1.ReasonNotFrozen,
-			word: v1alpha1.ReasonUnknown, suspect: 1},
-		{name: "no server is selected", population: servers(),
+			summaryReason: v1alpha1.ReasonUnknown, suspect: 1},
+		{name: "no server is selected", group: serverGroup(),
 			healthy: "Unknown", reason: v1alpha1.ReasonNoMembers, ready: v1alpha1.ReasonJudging, frozen: v1alpha1.ReasonNotFrozen,
-			word: v1alpha1.ReasonNoMembers},
-		{name: "failover is stopped without free capacity", population: servers(verdict.Overloaded),
+			summaryReason: v1alpha1.ReasonNoMembers},
+		{name: "failover is stopped without free capacity", group: serverGroup(verdict.Overloaded),
 			change: func(p *judge.MemberGroup, _ *verdict.ControllerState) {
 				p.Decision = plan.Decision{NoHeadroom: true, BlockedMessage: "full"}
 			},
 			healthy: "False", reason: v1alpha1.ReasonOverloaded, ready: v1alpha1.ReasonJudging, frozen: v1alpha1.ReasonNoHeadroom,
-			word: v1alpha1.ReasonOverloaded, overloaded: 1},
-		{name: "etcd is away", population: servers(verdict.Alive),
+			summaryReason: v1alpha1.ReasonOverloaded, overloaded: 1},
+		{name: "etcd is away", group: serverGroup(verdict.Alive),
 			change: func(p *judge.MemberGroup, w *verdict.ControllerState) {
 				w.StoreUnavailableFor = verdict.StoreOutageLimit
 				p.Judgement.Brake = verdict.Brake{Frozen: true, Reason: v1alpha1.ReasonStoreAway}
 			},
 			healthy: "True", reason: v1alpha1.ReasonAllAlive, ready: v1alpha1.ReasonStoreAway, frozen: v1alpha1.ReasonStoreAway,
-			word: v1alpha1.ReasonStoreAway},
+			summaryReason: v1alpha1.ReasonStoreAway},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			w := world()
+			w := warmWorld()
 			if c.change != nil {
-				c.change(c.population, &w)
+				c.change(c.group, &w)
 			}
-			s := BuildStatus(v1alpha1.PresenceStatus{}, judged(w), c.population)
+			s := BuildStatus(v1alpha1.PresenceStatus{}, resultIn(w), c.group)
 			for kind, want := range map[string]string{
 				v1alpha1.ConditionHealthy: c.reason, v1alpha1.ConditionReady: c.ready, v1alpha1.ConditionFrozen: c.frozen,
 			} {
@@ -94,7 +94,7 @@ func TestStatusHasConditionsAndCountsOfAllStates(t *testing.T) {
 				t.Errorf("got condition Healthy %s, want %s", got.Status, c.healthy)
 			}
 			n := s.Counts
-			if s.Reason != c.word || n.Dead != c.dead || *n.Overloaded != c.overloaded || n.Suspect != c.suspect ||
+			if s.Reason != c.summaryReason || n.Dead != c.dead || *n.Overloaded != c.overloaded || n.Suspect != c.suspect ||
 				n.Members != n.Alive+n.Suspect+n.Dead+*n.Overloaded {
 				t.Errorf("got reason %q and counts %+v", s.Reason, n)
 			}
@@ -106,19 +106,19 @@ func TestStatusHasConditionsAndCountsOfAllStates(t *testing.T) {
 }
 
 func TestServersAreFrozenIfNodesAreFrozen(t *testing.T) {
-	r := judged(world())
+	r := resultIn(warmWorld())
 	r.Nodes.Brake = verdict.Brake{Frozen: true, Reason: v1alpha1.ReasonTooManyLost}
-	s := BuildStatus(v1alpha1.PresenceStatus{}, r, servers(verdict.Alive, verdict.Dead))
+	s := BuildStatus(v1alpha1.PresenceStatus{}, r, serverGroup(verdict.Alive, verdict.Dead))
 	if c := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionFrozen); c.Reason != v1alpha1.ReasonTooManyLost {
 		t.Errorf("got condition Frozen %+v, want the reason TooManyLost", c)
 	}
 }
 
 func TestStatusKeepsLastStatesDuringWarmUp(t *testing.T) {
-	known := BuildStatus(v1alpha1.PresenceStatus{}, judged(world()), servers(verdict.Alive, verdict.Dead))
-	w := world()
+	known := BuildStatus(v1alpha1.PresenceStatus{}, resultIn(warmWorld()), serverGroup(verdict.Alive, verdict.Dead))
+	w := warmWorld()
 	w.WarmedUp = false
-	s := BuildStatus(known, judged(w), servers(verdict.Unknown, verdict.Unknown))
+	s := BuildStatus(known, resultIn(w), serverGroup(verdict.Unknown, verdict.Unknown))
 	if s.Counts.Dead != 1 || s.NotAlive[0].State != string(verdict.Dead) || s.Reason != v1alpha1.ReasonWarmingUp {
 		t.Errorf("after the start: got %+v, want the last counts", s)
 	}
@@ -130,7 +130,7 @@ func TestNotAliveListIsLimitedAndStartsWithWorst(t *testing.T) {
 		states[i] = verdict.Suspect
 	}
 	states[49] = verdict.Dead
-	s := BuildStatus(v1alpha1.PresenceStatus{}, judged(world()), servers(states...))
+	s := BuildStatus(v1alpha1.PresenceStatus{}, resultIn(warmWorld()), serverGroup(states...))
 	if len(s.NotAlive) != v1alpha1.MaxNotAlive || s.NotAlive[0].Name != "server-49" || s.Counts.Suspect != 49 {
 		t.Errorf("%d members are listed, the first is %s; want MaxNotAlive, and the dead one first", len(s.NotAlive), s.NotAlive[0].Name)
 	}
@@ -144,10 +144,10 @@ func TestStatusWriteDelayDependsOnChange(t *testing.T) {
 		}
 	}
 	for _, c := range []struct {
-		name   string
-		change func(*v1alpha1.PresenceStatus)
-		after  time.Duration
-		never  bool
+		name      string
+		change    func(*v1alpha1.PresenceStatus)
+		after     time.Duration
+		unchanged bool
 	}{
 		{"never, if nothing differs", func(*v1alpha1.PresenceStatus) {}, 0, true},
 		{"at once, if a condition differs", func(s *v1alpha1.PresenceStatus) { s.Conditions[0].Status = metav1.ConditionFalse }, 0, false},
@@ -160,8 +160,8 @@ func TestStatusWriteDelayDependsOnChange(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			s := base()
 			c.change(&s)
-			if after, never := writeDelay(base(), s); after != c.after || never != c.never {
-				t.Errorf("got due after %v, never %v", after, never)
+			if after, unchanged := writeDelay(base(), s); after != c.after || unchanged != c.unchanged {
+				t.Errorf("got due after %v, never %v", after, unchanged)
 			}
 		})
 	}
@@ -176,10 +176,10 @@ func TestCalibratingConditionComparesAnswerTime(t *testing.T) {
 		{3 * time.Millisecond, "False", v1alpha1.ReasonCalibrated},
 		{400 * time.Millisecond, "True", v1alpha1.ReasonAnswerTimeTooShort},
 	} {
-		p := servers(verdict.Alive)
+		p := serverGroup(verdict.Alive)
 		p.Presence.Spec.Servers.Overload.AnswerTime.Duration = 500 * time.Millisecond
 		p.Calibration.UsualAnswerTime = c.usual
-		s := BuildStatus(v1alpha1.PresenceStatus{}, judged(world()), p)
+		s := BuildStatus(v1alpha1.PresenceStatus{}, resultIn(warmWorld()), p)
 		got := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionCalibrating)
 		if got == nil || string(got.Status) != c.status || got.Reason != c.reason {
 			t.Errorf("usual answer time %v: got condition %+v", c.usual, got)

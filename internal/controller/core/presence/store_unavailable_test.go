@@ -13,9 +13,9 @@ import (
 )
 
 func TestStatusReportsEtcdOutageOnce(t *testing.T) {
-	p := servers(verdict.Alive, verdict.Dead)
-	known := BuildStatus(v1alpha1.PresenceStatus{}, judged(world()), p)
-	w := world()
+	p := serverGroup(verdict.Alive, verdict.Dead)
+	known := BuildStatus(v1alpha1.PresenceStatus{}, resultIn(warmWorld()), p)
+	w := warmWorld()
 	if _, changed := storeUnavailableStatus(known, w, p); changed {
 		t.Error("the status is written while etcd answers")
 	}
@@ -34,12 +34,12 @@ func TestStatusReportsEtcdOutageOnce(t *testing.T) {
 	if _, changed := storeUnavailableStatus(s, w, p); changed {
 		t.Error("an unchanged status is written again")
 	}
-	for name, spoil := range map[string]func(*judge.MemberGroup, *v1alpha1.PresenceStatus){
+	for name, change := range map[string]func(*judge.MemberGroup, *v1alpha1.PresenceStatus){
 		"a refused Presence":          func(p *judge.MemberGroup, _ *v1alpha1.PresenceStatus) { p.RejectReason = v1alpha1.ReasonForeign },
 		"a Presence without a status": func(_ *judge.MemberGroup, s *v1alpha1.PresenceStatus) { s.Conditions = nil },
 	} {
-		p, last := servers(verdict.Alive), *known.DeepCopy()
-		spoil(p, &last)
+		p, last := serverGroup(verdict.Alive), *known.DeepCopy()
+		change(p, &last)
 		if _, changed := storeUnavailableStatus(last, w, p); changed {
 			t.Error("the status is written for " + name)
 		}

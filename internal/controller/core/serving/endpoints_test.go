@@ -18,9 +18,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// slice returns an EndpointSlice of a Service. Each letter in pods is an endpoint, which is ready if it is
+// newSlice returns an EndpointSlice of a Service. Each letter in pods is an endpoint, which is ready if it is
 // a capital. annotated is the annotation of the installation "rc".
-func slice(service, name, pods, annotated string) *discoveryv1.EndpointSlice {
+func newSlice(service, name, pods, annotated string) *discoveryv1.EndpointSlice {
 	s := &discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, Labels: map[string]string{
 		discoveryv1.LabelServiceName: service, discoveryv1.LabelManagedBy: "endpointslice-controller.k8s.io",
 	}}}
@@ -36,31 +36,31 @@ func slice(service, name, pods, annotated string) *discoveryv1.EndpointSlice {
 }
 
 func TestAnnotationsNameThePodsThatAreOutOfService(t *testing.T) {
-	foreign := slice("web", "web-1", "aBC", "")
+	foreign := newSlice("web", "web-1", "aBC", "")
 	foreign.Annotations = map[string]string{v1alpha1.OutOfServiceAnnotation("other"): "a"}
-	custom := slice("web", "web-1", "ABC", "")
+	custom := newSlice("web", "web-1", "ABC", "")
 	custom.Labels[discoveryv1.LabelManagedBy] = "example.com"
-	type some = []*discoveryv1.EndpointSlice
+	type sliceList = []*discoveryv1.EndpointSlice
 	for _, c := range []struct {
-		name        string
-		slices      some
-		out         map[string]string // the incarnation in the directive, by pod
-		relief      []string
-		want, stays []string
+		name             string
+		slices           sliceList
+		out              map[string]string // the incarnation in the directive, by pod
+		relief           []string
+		want, wantEvents []string
 	}{
-		{name: "all pods are in service", slices: some{slice("web", "web-1", "ABC", "")}},
+		{name: "all pods are in service", slices: sliceList{newSlice("web", "web-1", "ABC", "")}},
 		{name: "a pod leaves each slice that lists it", out: map[string]string{"a": "a"},
-			slices: some{slice("web", "web-1", "AB", ""), slice("web", "web-2", "C", ""), slice("metrics", "metrics-1", "ABC", "")},
+			slices: sliceList{newSlice("web", "web-1", "AB", ""), newSlice("web", "web-2", "C", ""), newSlice("metrics", "metrics-1", "ABC", "")},
 			want:   []string{"metrics-1 [a]", "web-1 [a]"}},
-		{name: "it is out", out: map[string]string{"a": "a"}, slices: some{slice("web", "web-1", "aBC", "a")}},
-		{name: "the webhook has missed a write", out: map[string]string{"a": "a"}, slices: some{slice("web", "web-1", "ABC", "a")}, want: []string{"web-1 [a]"}},
-		{name: "the last ready endpoint stays", out: map[string]string{"a": "a"}, slices: some{slice("web", "web-1", "Abc", "a")}, stays: []string{"ServerStays"}},
-		{name: "one of two pods returns", out: map[string]string{"b": "b"}, slices: some{slice("web", "web-1", "abC", "a,b")}, want: []string{"web-1 [b] resync"}},
-		{name: "the other pods need its help", out: map[string]string{"a": "a"}, relief: []string{"a"}, slices: some{slice("web", "web-1", "aBC", "a")}, want: []string{"web-1 [] resync"}},
-		{name: "no Presence selects the pods any more", slices: some{slice("old", "old-1", "xY", "x")}, want: []string{"old-1 [] resync"}},
-		{name: "a new pod has the name of the failed one", out: map[string]string{"a": "z"}, slices: some{slice("web", "web-1", "ABC", "")}},
-		{name: "another installation has taken a pod out", slices: some{foreign}},
-		{name: "another controller manages the slice", out: map[string]string{"a": "a"}, slices: some{custom}},
+		{name: "it is out", out: map[string]string{"a": "a"}, slices: sliceList{newSlice("web", "web-1", "aBC", "a")}},
+		{name: "the webhook has missed a write", out: map[string]string{"a": "a"}, slices: sliceList{newSlice("web", "web-1", "ABC", "a")}, want: []string{"web-1 [a]"}},
+		{name: "the last ready endpoint stays", out: map[string]string{"a": "a"}, slices: sliceList{newSlice("web", "web-1", "Abc", "a")}, wantEvents: []string{"ServerStays"}},
+		{name: "one of two pods returns", out: map[string]string{"b": "b"}, slices: sliceList{newSlice("web", "web-1", "abC", "a,b")}, want: []string{"web-1 [b] resync"}},
+		{name: "the other pods need its help", out: map[string]string{"a": "a"}, relief: []string{"a"}, slices: sliceList{newSlice("web", "web-1", "aBC", "a")}, want: []string{"web-1 [] resync"}},
+		{name: "no Presence selects the pods any more", slices: sliceList{newSlice("old", "old-1", "xY", "x")}, want: []string{"old-1 [] resync"}},
+		{name: "a new pod has the name of the failed one", out: map[string]string{"a": "z"}, slices: sliceList{newSlice("web", "web-1", "ABC", "")}},
+		{name: "another installation has taken a pod out", slices: sliceList{foreign}},
+		{name: "another controller manages the slice", out: map[string]string{"a": "a"}, slices: sliceList{custom}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			group := &judge.MemberGroup{PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{}, Diversion: cluster.Diversion{
@@ -89,8 +89,8 @@ func TestAnnotationsNameThePodsThatAreOutOfService(t *testing.T) {
 					events = append(events, e.Reason)
 				}
 			}
-			if slices.Sort(got); !slices.Equal(got, c.want) || !slices.Equal(events, c.stays) {
-				t.Errorf("got %q and the Events %q, want %q and %q", got, events, c.want, c.stays)
+			if slices.Sort(got); !slices.Equal(got, c.want) || !slices.Equal(events, c.wantEvents) {
+				t.Errorf("got %q and the Events %q, want %q and %q", got, events, c.want, c.wantEvents)
 			}
 		})
 	}

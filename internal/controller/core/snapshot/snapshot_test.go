@@ -19,85 +19,85 @@ type square struct {
 func (square) Sides() int { return 4 }
 
 type node struct {
-	name  string           `snapshot:"name"`
-	next  *node            `snapshot:"next"`
-	tags  map[key][]string `snapshot:"tags"`
-	seen  time.Time        `snapshot:"seen"`
-	form  shape            `snapshot:"form"`
-	fixed *frozen          `snapshot:"fixed"`
-	do    func()
-	list  [2]int8 `snapshot:"list"`
+	name      string              `snapshot:"name"`
+	next      *node               `snapshot:"next"`
+	tags      map[tagKey][]string `snapshot:"tags"`
+	seenAt    time.Time           `snapshot:"seen"`
+	shape     shape               `snapshot:"form"`
+	immutable *immutableValue     `snapshot:"fixed"`
+	callback  func()
+	array     [2]int8 `snapshot:"list"`
 }
 
-type key struct {
+type tagKey struct {
 	a string `snapshot:"a"`
 	b uint8  `snapshot:"b"`
 }
 
-type frozen struct {
+type immutableValue struct {
 	text string `snapshot:"text"`
 }
 
-var codec = Codec{
-	ImmutableTypes: []reflect.Type{reflect.TypeFor[frozen]()},
+var testCodec = Codec{
+	ImmutableTypes: []reflect.Type{reflect.TypeFor[immutableValue]()},
 	InterfaceTypes: TypeRegistry{"square": reflect.TypeFor[square]()},
 }
 
-// ring returns two nodes that refer to each other, and share a slice.
-func ring() *node {
+// newNodeRing returns two nodes that refer to each other, and share a slice.
+func newNodeRing() *node {
 	tags := []string{"a\n\"b\"", "<ü>", ""}
 	one := &node{
-		name: "one", tags: map[key][]string{{"x", 1}: tags, {"x", 2}: tags, {"y", 0}: {}, {"z", 0}: nil},
-		seen: time.Date(2030, 1, 2, 3, 4, 5, 6, time.UTC), form: square{math.Inf(1)}, fixed: &frozen{"f"}, list: [2]int8{-1, 2},
+		name: "one", tags: map[tagKey][]string{{"x", 1}: tags, {"x", 2}: tags, {"y", 0}: {}, {"z", 0}: nil},
+		seenAt: time.Date(2030, 1, 2, 3, 4, 5, 6, time.UTC), shape: square{math.Inf(1)}, immutable: &immutableValue{"f"}, array: [2]int8{-1, 2},
 	}
-	one.next = &node{name: "two", seen: one.seen.Local(), next: one, tags: map[key][]string{}, fixed: one.fixed}
+	one.next = &node{name: "two", seenAt: one.seenAt.Local(), next: one, tags: map[tagKey][]string{}, immutable: one.immutable}
 	return one
 }
 
 func TestSnapshotRoundTripKeepsValues(t *testing.T) {
-	was := ring()
-	was.do = func() {}
+	original := newNodeRing()
+	original.callback = func() {}
 	var text bytes.Buffer
-	if err := Write(codec, &text, was); err != nil {
+	if err := Write(testCodec, &text, original); err != nil {
 		t.Fatal(err)
 	}
-	var is node
-	if err := Read(codec, text.Bytes(), &is); err != nil {
+	var restored node
+	if err := Read(testCodec, text.Bytes(), &restored); err != nil {
 		t.Fatalf("%v in %s", err, text.String())
 	}
-	if is.do != nil {
+	if restored.callback != nil {
 		t.Error("a function was restored, want nil")
 	}
-	was.do = nil
-	if !reflect.DeepEqual(*was.next, *is.next) {
-		t.Errorf("read %+v, want %+v", is, was)
+	original.callback = nil
+	if !reflect.DeepEqual(*original.next, *restored.next) {
+		t.Errorf("read %+v, want %+v", restored, original)
 	}
-	if is.next.next.next != is.next || is.next.fixed != is.fixed {
+	if restored.next.next.next != restored.next || restored.next.immutable != restored.immutable {
 		t.Error("two references to the same object refer to different ones now")
 	}
-	if is.tags[key{"y", 0}] == nil || is.tags[key{"z", 0}] != nil {
+	if restored.tags[tagKey{"y", 0}] == nil || restored.tags[tagKey{"z", 0}] != nil {
 		t.Error("an empty slice isn't nil, and nil isn't an empty slice")
 	}
 }
 
 func TestCopySharesNoMutableData(t *testing.T) {
-	was := ring()
-	is := Copy(codec, was)
-	if !reflect.DeepEqual(was, is) || is.next.next != is {
-		t.Fatalf("the copy is %+v, want %+v", is, was)
+	original := newNodeRing()
+	copied := Copy(testCodec, original)
+	if !reflect.DeepEqual(original, copied) || copied.next.next != copied {
+		t.Fatalf("the copy is %+v, want %+v", copied, original)
 	}
-	if is.fixed != was.fixed {
+	if copied.immutable != original.immutable {
 		t.Error("an object that never changes was copied")
 	}
-	is.next.name, is.tags[key{"x", 1}][0] = "changed", "changed"
-	is.tags[key{"new", 0}] = nil
-	if want := ring(); !reflect.DeepEqual(was, want) {
-		t.Errorf("the original is %+v, want %+v", was, want)
+	copied.next.name, copied.tags[tagKey{"x", 1}][0] = "changed", "changed"
+	copied.tags[tagKey{"new", 0}] = nil
+	if want := newNodeRing(); !reflect.DeepEqual(original, want) {
+		t.Errorf("the original is %+v, want %+v", original, want)
 	}
 }
 
 func TestInvalidSnapshotIsRefused(t *testing.T) {
-	for text, why := range map[string]string{
+	for text, wantError := range map[string]string{
 		`{"nome":"x"}`:               "no field nome",
 		`{"name":7}`:                 "isn't a string",
 		`{"name":"x"`:                "EOF",
@@ -111,8 +111,8 @@ func TestInvalidSnapshotIsRefused(t *testing.T) {
 		`[]`:                         "isn't a snapshot.node",
 		`{"next":[1,{"name":true}]}`: "isn't a string",
 	} {
-		if err := Read(codec, []byte(text), &node{}); err == nil || !strings.Contains(err.Error(), why) || strings.Contains(err.Error(), "%!") {
-			t.Errorf("%s: got error %v, want one with %q", text, err, why)
+		if err := Read(testCodec, []byte(text), &node{}); err == nil || !strings.Contains(err.Error(), wantError) || strings.Contains(err.Error(), "%!") {
+			t.Errorf("%s: got error %v, want one with %q", text, err, wantError)
 		}
 	}
 }
@@ -127,18 +127,18 @@ func TestRenamedFieldReadsOlderSnapshot(t *testing.T) {
 		Total int    `json:"Count"`
 	}
 	var text bytes.Buffer
-	if err := Write(codec, &text, &before{"a", 7}); err != nil {
+	if err := Write(testCodec, &text, &before{"a", 7}); err != nil {
 		t.Fatal(err)
 	}
 	var got after
-	if err := Read(codec, text.Bytes(), &got); err != nil || got != (after{"a", 7}) {
+	if err := Read(testCodec, text.Bytes(), &got); err != nil || got != (after{"a", 7}) {
 		t.Errorf("read %+v from %s, error %v", got, text.String(), err)
 	}
 }
 
 func TestFieldWithoutTagIsRefused(t *testing.T) {
 	type untagged struct{ size int }
-	if err := Write(codec, io.Discard, &untagged{1}); err == nil || !strings.Contains(err.Error(), "needs the tag") {
+	if err := Write(testCodec, io.Discard, &untagged{1}); err == nil || !strings.Contains(err.Error(), "needs the tag") {
 		t.Errorf("got error %v, want one that asks for a tag", err)
 	}
 }

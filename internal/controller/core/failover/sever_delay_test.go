@@ -8,10 +8,10 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// stalledService returns a Failover of a service with 100 connections, which has been out of service for
+// stalledServiceFailover returns a Failover of a service with 100 connections, which has been out of service for
 // a second.
-func stalledService() (*v1alpha1.Failover, Progress, StepInput) {
-	fo, m, f := stuck()
+func stalledServiceFailover() (*v1alpha1.Failover, Progress, StepInput) {
+	fo, m, f := ignoredFailover()
 	m.StartedAt, m.DirectiveWrittenAt = f.Now.Add(-time.Second), f.Now.Add(-time.Second)
 	f.Connections, f.SevererReport = &ConnectionCounts{OnServer: 100, OnOtherServers: 200}, &v1alpha1.Severed{Port: 8080, Remaining: 100}
 	f.Sever.SeverAfter, f.Sever.StalledSince = 4*time.Second, f.Now.Add(-3*time.Second)
@@ -20,11 +20,11 @@ func stalledService() (*v1alpha1.Failover, Progress, StepInput) {
 
 func TestAServiceKeepsItsConnectionsUntilItHasStalledForLong(t *testing.T) {
 	for _, c := range []struct {
-		name               string
-		later              time.Duration
-		change             func(*SeverInput)
-		rate, wave, gentle int32
-		checks             bool
+		name                        string
+		elapsed                     time.Duration
+		change                      func(*SeverInput)
+		rate, firstWave, gentleRate int32
+		checksProgress              bool
 	}{
 		{"after 3 s, the severer only watches", 0, nil, 0, 0, 0, true},
 		{"after 4 s, too", time.Second, nil, 0, 0, 0, true},
@@ -36,20 +36,20 @@ func TestAServiceKeepsItsConnectionsUntilItHasStalledForLong(t *testing.T) {
 		{"the kernel can't overrule the server's metrics", 2 * time.Second, func(s *SeverInput) { s.StalledByMetrics = true }, 400, 20, 0, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			fo, m, f := stalledService()
-			if f.Now = f.Now.Add(c.later); c.change != nil {
+			fo, m, f := stalledServiceFailover()
+			if f.Now = f.Now.Add(c.elapsed); c.change != nil {
 				c.change(&f.Sever)
 			}
 			o := NextStep(fo, m, f).Status.Sever
-			if o == nil || o.ClientsPerSecond != c.rate || o.FirstWave != c.wave || o.GentlePerSecond != c.gentle || (o.After != nil) != c.checks {
-				t.Errorf("got %+v, want the rate %d, the first wave %d, the gentle rate %d, and checks: %t", o, c.rate, c.wave, c.gentle, c.checks)
+			if o == nil || o.ClientsPerSecond != c.rate || o.FirstWave != c.firstWave || o.GentlePerSecond != c.gentleRate || (o.After != nil) != c.checksProgress {
+				t.Errorf("got %+v, want the rate %d, the first wave %d, the gentle rate %d, and checks: %t", o, c.rate, c.firstWave, c.gentleRate, c.checksProgress)
 			}
 		})
 	}
 }
 
 func TestAServerThatAnswersProbesMustShowNoProgressForLonger(t *testing.T) {
-	fo, m, f := stalledService()
+	fo, m, f := stalledServiceFailover()
 	f.Sever.StalledSince = time.Time{}
 	if o := NextStep(fo, m, f).Status.Sever; o == nil || o.After.Duration != 12*time.Second {
 		t.Errorf("got %+v, want an order that asks for 12s without progress", o)
@@ -57,7 +57,7 @@ func TestAServerThatAnswersProbesMustShowNoProgressForLonger(t *testing.T) {
 }
 
 func TestTheOrderToCloseIsWrittenWhenTheWaitEnds(t *testing.T) {
-	fo, m, f := stalledService()
+	fo, m, f := stalledServiceFailover()
 	f.Now = f.Now.Add(time.Second)
 	waiting := NextStep(fo, m, f)
 	if waiting.RequeueAfter != verdict.PauseTolerance {
@@ -80,7 +80,7 @@ func TestAFailoverDoesNotTimeOutWhileConnectionsAreSpared(t *testing.T) {
 		{"a slow server that is to be restarted", func(s *SeverInput) { s.MakesProgress, s.RestartEnabled = true, true }, v1alpha1.ReasonTimedOut},
 		{"a hung server whose connections can't be closed", func(*SeverInput) {}, v1alpha1.ReasonTimedOut},
 	} {
-		fo, m, f := stalledService()
+		fo, m, f := stalledServiceFailover()
 		c.change(&f.Sever)
 		for range 2 * MinMoveTimeout / time.Second {
 			s := NextStep(fo, m, f)
@@ -93,7 +93,7 @@ func TestAFailoverDoesNotTimeOutWhileConnectionsAreSpared(t *testing.T) {
 }
 
 func TestHeartbeatServersWaitOnlyIfThePresenceSaysSo(t *testing.T) {
-	fo, m, f := stuck()
+	fo, m, f := ignoredFailover()
 	if o := NextStep(fo, m, f).Status.Sever; o == nil || o.After != nil || o.GentlePerSecond != 0 {
 		t.Errorf("got %+v, want an order without checks", o)
 	}

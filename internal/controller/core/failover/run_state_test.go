@@ -8,7 +8,7 @@ import (
 )
 
 func TestOnlyUrgentChangesOfStatusAreWrittenAtOnce(t *testing.T) {
-	wrote := time.Unix(1000, 0)
+	lastWriteAt := time.Unix(1000, 0)
 	severing := func(moved, pace int32) v1alpha1.FailoverStatus {
 		return v1alpha1.FailoverStatus{Moved: moved, Sever: &v1alpha1.SeverOrder{ClientsPerSecond: pace}}
 	}
@@ -23,16 +23,16 @@ func TestOnlyUrgentChangesOfStatusAreWrittenAtOnce(t *testing.T) {
 		{"the severer must stop", v1alpha1.FailoverStatus{Moved: 10}, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			l := runState{writtenStatus: severing(10, 500), lastWriteAt: wrote, status: c.status}
-			write, due := l.statusWriteEffect(&v1alpha1.Failover{}, wrote.Add(time.Millisecond))
+			l := runState{writtenStatus: severing(10, 500), lastWriteAt: lastWriteAt, status: c.status}
+			write, writeAt := l.statusWriteEffect(&v1alpha1.Failover{}, lastWriteAt.Add(time.Millisecond))
 			if atOnce := write != nil; atOnce != c.atOnce {
 				t.Fatalf("written at once: %t, want %t", atOnce, c.atOnce)
 			}
 			if c.atOnce {
 				return
 			}
-			if write, _ = l.statusWriteEffect(&v1alpha1.Failover{}, due); write == nil || due.Sub(wrote) != time.Second {
-				t.Errorf("written after %v: %t, want that after a second", due.Sub(wrote), write != nil)
+			if write, _ = l.statusWriteEffect(&v1alpha1.Failover{}, writeAt); write == nil || writeAt.Sub(lastWriteAt) != time.Second {
+				t.Errorf("written after %v: %t, want that after a second", writeAt.Sub(lastWriteAt), write != nil)
 			}
 		})
 	}

@@ -11,12 +11,12 @@ import (
 )
 
 // One server runs on each node.
-func TestWatchedListsServersWithTooFewObservers(t *testing.T) {
+func TestCoverageListsServersWithTooFewObservers(t *testing.T) {
 	for _, c := range []struct {
 		name                  string
 		nodes, agents, wanted int
-		small                 bool
-		short                 []string
+		wantLimited           bool
+		wantUnderobserved     []string
 	}{
 		{"two nodes", 2, 2, 3, true, nil},
 		{"three nodes are enough", 3, 3, 3, true, nil},
@@ -51,8 +51,8 @@ func TestWatchedListsServersWithTooFewObservers(t *testing.T) {
 					p.Judgement.UnderObserved = append(p.Judgement.UnderObserved, name)
 				}
 			}
-			if w := p.ObserverCoverage(r); w.LimitedByClusterSize != c.small || !slices.Equal(w.UnderobservedServers, c.short) {
-				t.Errorf("got %+v, want small %t and short %v", w, c.small, c.short)
+			if w := p.ObserverCoverage(r); w.LimitedByClusterSize != c.wantLimited || !slices.Equal(w.UnderobservedServers, c.wantUnderobserved) {
+				t.Errorf("got %+v, want small %t and short %v", w, c.wantLimited, c.wantUnderobserved)
 			}
 		})
 	}
@@ -63,12 +63,12 @@ func TestFailoverOfServiceNeedsTwoSources(t *testing.T) {
 	const server = "shop/web-0"
 	severer := verdict.KernelObservation{Online: true, Result: "ok", Connections: 3}
 	for _, c := range []struct {
-		name    string
-		nodes   int
-		agents  []string
-		kernel  verdict.KernelObservation
-		small   bool
-		blocked bool
+		name            string
+		nodes           int
+		agents          []string
+		kernel          verdict.KernelObservation
+		wantLimited     bool
+		wantUndecidable bool
 	}{
 		{"one node", 1, []string{"node-0"}, verdict.KernelObservation{}, false, true},
 		{"one node, with the severer", 1, []string{"node-0"}, severer, true, false},
@@ -94,8 +94,8 @@ func TestFailoverOfServiceNeedsTwoSources(t *testing.T) {
 				Evidence: map[string]verdict.ServerEvidence{server: e},
 			}
 			p.Judgement.UnderObserved = []string{server}
-			if w := p.ObserverCoverage(r); w.LimitedByClusterSize != c.small || len(w.UndecidableServers) == 1 != c.blocked || len(w.UnderobservedServers) == 1 == (c.small || c.blocked) {
-				t.Errorf("got %+v, want small %t and blocked %t", w, c.small, c.blocked)
+			if w := p.ObserverCoverage(r); w.LimitedByClusterSize != c.wantLimited || len(w.UndecidableServers) == 1 != c.wantUndecidable || len(w.UnderobservedServers) == 1 == (c.wantLimited || c.wantUndecidable) {
+				t.Errorf("got %+v, want small %t and blocked %t", w, c.wantLimited, c.wantUndecidable)
 			}
 		})
 	}

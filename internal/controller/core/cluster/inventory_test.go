@@ -46,11 +46,11 @@ func TestPodCountsAsStartedIfItWasReady(t *testing.T) {
 	}
 	waiting := corev1.ContainerStatus{State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{}}}
 	for _, c := range []struct {
-		name       string
-		ready      corev1.ConditionStatus
-		turned     int64
-		containers []corev1.ContainerStatus
-		want       bool
+		name           string
+		ready          corev1.ConditionStatus
+		transitionTime int64
+		containers     []corev1.ContainerStatus
+		want           bool
 	}{
 		{"the pod is Ready", corev1.ConditionTrue, 12, []corev1.ContainerStatus{running(10)}, true},
 		{"the pod was Ready before", corev1.ConditionFalse, 100, []corev1.ContainerStatus{running(10), running(11)}, true},
@@ -61,7 +61,7 @@ func TestPodCountsAsStartedIfItWasReady(t *testing.T) {
 		{"the pod has no containers yet", corev1.ConditionFalse, 5, nil, false},
 	} {
 		p := PodOf(&corev1.Pod{Status: corev1.PodStatus{
-			Conditions:        []corev1.PodCondition{{Type: corev1.PodReady, Status: c.ready, LastTransitionTime: at(c.turned)}},
+			Conditions:        []corev1.PodCondition{{Type: corev1.PodReady, Status: c.ready, LastTransitionTime: at(c.transitionTime)}},
 			ContainerStatuses: c.containers,
 		}})
 		if p.WasReady != c.want {

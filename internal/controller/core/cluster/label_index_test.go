@@ -18,8 +18,8 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// labelling draws from few labels and values, so that many pods and Services have some in common.
-func labelling(t *rapid.T, name string, accepting bool) map[string]string {
+// drawLabels draws from few labels and values, so that many pods and Services have some in common.
+func drawLabels(t *rapid.T, name string, accepting bool) map[string]string {
 	drawn := map[string]string{}
 	for _, key := range []string{"app", "part-of", "tier"} {
 		if v := rapid.SampledFrom([]string{"", "a", "b"}).Draw(t, name+" "+key); v != "" {
@@ -32,7 +32,7 @@ func labelling(t *rapid.T, name string, accepting bool) map[string]string {
 	return drawn
 }
 
-func requirement(t *rapid.T, key string, operator selection.Operator, values ...string) labels.Requirement {
+func newRequirement(t *rapid.T, key string, operator selection.Operator, values ...string) labels.Requirement {
 	r, err := labels.NewRequirement(key, operator, values)
 	if err != nil {
 		t.Fatal(err)
@@ -40,7 +40,7 @@ func requirement(t *rapid.T, key string, operator selection.Operator, values ...
 	return *r
 }
 
-func namesOf(pods []*corev1.Pod) []string {
+func sortedPodNames(pods []*corev1.Pod) []string {
 	var names []string
 	for _, p := range pods {
 		names = append(names, p.Name)
@@ -50,12 +50,12 @@ func namesOf(pods []*corev1.Pod) []string {
 }
 
 // A directory uses its index only after a few searches. The test makes enough to check both ways.
-func TestDirectoryFindsSameObjectsAsFullSearch(t *testing.T) {
+func TestLabelIndexFindsSameObjectsAsFullSearch(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		objects := NewObjectCache()
 		for i := range rapid.IntRange(0, 12).Draw(t, "pods") {
 			objects.Put(&corev1.Pod{
-				ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: fmt.Sprint("pod-", i), Labels: labelling(t, "pod", true)},
+				ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: fmt.Sprint("pod-", i), Labels: drawLabels(t, "pod", true)},
 				Spec:       corev1.PodSpec{Containers: []corev1.Container{{Ports: []corev1.ContainerPort{{Name: "web", ContainerPort: 80}}}}},
 			})
 		}
@@ -63,7 +63,7 @@ func TestDirectoryFindsSameObjectsAsFullSearch(t *testing.T) {
 			objects.Put(&corev1.Service{
 				ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: fmt.Sprint("service-", i)},
 				Spec: corev1.ServiceSpec{
-					Selector: labelling(t, "service", true), ClusterIP: rapid.SampledFrom([]string{"10.0.0.1", corev1.ClusterIPNone}).Draw(t, "address"),
+					Selector: drawLabels(t, "service", true), ClusterIP: rapid.SampledFrom([]string{"10.0.0.1", corev1.ClusterIPNone}).Draw(t, "address"),
 					Ports: []corev1.ServicePort{{Port: 80}},
 				},
 			})
@@ -75,17 +75,17 @@ func TestDirectoryFindsSameObjectsAsFullSearch(t *testing.T) {
 			Spec:       corev1.ServiceSpec{Selector: map[string]string{"app": "a"}, Ports: []corev1.ServicePort{{Port: 80}}},
 		})
 		d := newLabelIndex(objects)
-		for ask := range maxUnindexedLookups + 4 {
-			selector := labels.SelectorFromSet(labelling(t, "selector", false))
+		for query := range maxUnindexedLookups + 4 {
+			selector := labels.SelectorFromSet(drawLabels(t, "selector", false))
 			switch rapid.IntRange(0, 4).Draw(t, "kind") {
 			case 0:
 				selector = labels.Nothing() // like that of a Presence with an invalid selector
 			case 1:
-				selector = selector.Add(requirement(t, "app", selection.In, "a", "b"))
+				selector = selector.Add(newRequirement(t, "app", selection.In, "a", "b"))
 			case 2:
-				selector = selector.Add(requirement(t, "tier", selection.NotIn, "a"))
+				selector = selector.Add(newRequirement(t, "tier", selection.NotIn, "a"))
 			case 3:
-				selector = selector.Add(requirement(t, "app", selection.DoesNotExist))
+				selector = selector.Add(newRequirement(t, "app", selection.DoesNotExist))
 			}
 			var want []*corev1.Pod
 			for _, p := range objects.pods["shop"] {
@@ -94,17 +94,17 @@ func TestDirectoryFindsSameObjectsAsFullSearch(t *testing.T) {
 				}
 			}
 			got := d.matchingPods("shop", selector)
-			if !slices.Equal(namesOf(got), namesOf(want)) {
-				t.Fatalf("query %d: %s selects %v, want %v", ask, selector, namesOf(got), namesOf(want))
+			if !slices.Equal(sortedPodNames(got), sortedPodNames(want)) {
+				t.Fatalf("query %d: %s selects %v, want %v", query, selector, sortedPodNames(got), sortedPodNames(want))
 			}
-			some, all := d.candidateServices("shop", got), slices.Collect(maps.Values(objects.services["shop"]))
+			candidates, all := d.candidateServices("shop", got), slices.Collect(maps.Values(objects.services["shop"]))
 			byName := func(a, b *corev1.Pod) int { return strings.Compare(a.Name, b.Name) }
 			slices.SortFunc(got, byName)
 			slices.SortFunc(want, byName)
 			port := intstr.FromString("web")
 			for _, mode := range []v1alpha1.DivertMode{v1alpha1.DivertLabel, v1alpha1.DivertReadinessGate} {
-				if got, want := diversionForMode(mode, got, some, port), diversionForMode(mode, want, all, port); !reflect.DeepEqual(got, want) {
-					t.Fatalf("query %d: with mode %s, got %+v, want %+v", ask, mode, got, want)
+				if got, want := diversionForMode(mode, got, candidates, port), diversionForMode(mode, want, all, port); !reflect.DeepEqual(got, want) {
+					t.Fatalf("query %d: with mode %s, got %+v, want %+v", query, mode, got, want)
 				}
 			}
 		}

@@ -11,7 +11,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-func TestOnlyHealthyServersStandInAsObservers(t *testing.T) {
+func TestOnlyHealthyServersAreFallbackObservers(t *testing.T) {
 	server := func(change func(*evidence.ServerInfo)) evidence.ServerInfo {
 		s := evidence.ServerInfo{Known: true, Live: true, Record: record.Server{ObserverBootTime: 7}}
 		if change != nil {
