@@ -51,8 +51,8 @@ exit status is 1 if one was exceeded that the scenario doesn't list as known.`,
 			result := sim.Run(sc, o.seed, false)
 			fmt.Fprintln(out)
 			result.Write(out)
-			for _, m := range result.Misses() {
-				if m.Why == "" {
+			for _, m := range result.MissedLimits() {
+				if m.KnownReason == "" {
 					return commandError{fmt.Errorf("%s has exceeded a limit", args[0])}
 				}
 			}
@@ -68,7 +68,7 @@ exit status is 1 if one was exceeded that the scenario doesn't list as known.`,
 func readScenario(name string) (*sim.Scenario, error) {
 	f, err := os.Open(name)
 	if errors.Is(err, fs.ErrNotExist) {
-		sc, lerr := sim.Named(name)
+		sc, lerr := sim.BuiltinScenario(name)
 		if lerr != nil {
 			return nil, fmt.Errorf("there is no file %s, and %w", name, lerr)
 		}

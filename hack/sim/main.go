@@ -38,14 +38,14 @@ func run(seed uint64, only, docs string, withAlternatives bool) error {
 			return err
 		}
 	}
-	names := sim.Names()
+	names := sim.ScenarioNames()
 	if only != "" {
 		names = strings.Split(only, ",")
 	}
 	scenarios := make([]*sim.Scenario, len(names))
 	for i, name := range names {
 		var err error
-		if scenarios[i], err = sim.Named(name); err != nil {
+		if scenarios[i], err = sim.BuiltinScenario(name); err != nil {
 			return err
 		}
 	}
@@ -53,22 +53,22 @@ func run(seed uint64, only, docs string, withAlternatives bool) error {
 	results := runScenarios(names, scenarios, seed, withAlternatives)
 	events := uint64(0)
 	for _, r := range results {
-		events += r.Events
+		events += r.EventCount
 	}
 	fmt.Println()
 	sim.WriteTable(os.Stdout, names, results)
 	if withAlternatives {
 		fmt.Println()
-		sim.WriteRivals(os.Stdout, names, results)
+		sim.WriteBaselineTable(os.Stdout, names, results)
 	}
 	fmt.Println()
-	sim.WriteDemo(os.Stdout, names, results)
+	sim.WriteDemoTable(os.Stdout, names, results)
 	fmt.Printf("\n%d scenarios, %.0f million events in %s.\n", len(names), float64(events)/1e6, time.Since(began).Round(time.Second))
 	unexpectedMisses := 0
 	for i, r := range results {
-		for _, m := range r.Misses() {
+		for _, m := range r.MissedLimits() {
 			fmt.Printf("MISSED %s: %s\n", names[i], m)
-			if m.Why == "" {
+			if m.KnownReason == "" {
 				unexpectedMisses++
 			}
 		}
@@ -107,7 +107,7 @@ func runScenarios(names []string, scenarios []*sim.Scenario, seed uint64, withAl
 		order[i] = i
 	}
 	estimatedCost := func(i int) float64 {
-		s := scenarios[i].Setting
+		s := scenarios[i].Cluster
 		return scenarios[i].End.Seconds() * float64(scenarios[i].Repeat) * float64(20*s.Servers+12*s.Nodes+s.Clients/10)
 	}
 	slices.SortFunc(order, func(a, b int) int { return cmp.Compare(estimatedCost(b), estimatedCost(a)) })
@@ -147,11 +147,11 @@ func updateDocs(dir string, names []string, results []*sim.Result, seed uint64) 
 			docNames, docResults = append(docNames, name), append(docResults, results[i])
 		}
 	}
-	sim.WriteRivals(&b, docNames, docResults)
+	sim.WriteBaselineTable(&b, docNames, docResults)
 	wrongDecisions, missed := 0.0, []string{"none"}
 	for i, r := range results {
 		wrongDecisions += r.Figures["false.verdicts"] + r.Figures["false.nodes"] + r.Figures["false.failovers"] + r.Figures["false.offline"]
-		for _, m := range r.Misses() {
+		for _, m := range r.MissedLimits() {
 			missed = append(missed, names[i]+": "+m.Limit.Text)
 		}
 	}
@@ -162,7 +162,7 @@ func updateDocs(dir string, names []string, results []*sim.Result, seed uint64) 
 	if err := section.Write(filepath.Join(dir, "contributing", "benchmarks.md"), "simulator", b.String()); err != nil {
 		return err
 	}
-	sc, err := sim.Named("stop")
+	sc, err := sim.BuiltinScenario("stop")
 	if err != nil {
 		return err
 	}

@@ -13,128 +13,129 @@ import (
 )
 
 const (
-	// gossipEvery is the time between two probes of memberlist, by the agent's default.
-	gossipEvery = 400 * time.Millisecond
-	// healthEvery and tolerated are as in package agent. maxScore is memberlist's highest health score.
-	healthEvery = 200 * time.Millisecond
-	tolerated   = 1
-	maxScore    = 7
+	// gossipInterval is the time between two probes of memberlist, by the agent's default.
+	gossipInterval = 400 * time.Millisecond
+	// healthCheckInterval and maxHealthyScore are as in package agent. maxHealthScore is memberlist's highest
+	// health score.
+	healthCheckInterval = 200 * time.Millisecond
+	maxHealthyScore     = 1
+	maxHealthScore      = 7
 )
 
-// agent observes some servers and nodes, and reports on them through two heartbeat servers. It gossips to
+// simAgent observes some servers and nodes, and reports on them through two heartbeat servers. It gossips to
 // find out whether its own network works.
-type agent struct {
-	process
-	name     string
-	watch    *pausedetector.Detector
-	board    *report.Collector
-	probers  []*prober
-	subjects []*subject
-	sessions [2]*client
+type simAgent struct {
+	simProcess
+	name          string
+	pauseDetector *pausedetector.Detector
+	collector     *report.Collector
+	probers       []*serverProber
+	nodeWatchers  []*nodeWatcher
+	sessions      [2]*simClient
 
-	score   int           // memberlist's health score. 0 is healthy
-	heard   time.Duration // when gossip last reached another agent
-	ill     time.Duration // when the network of the agent was last bad
-	looking bool          // an event to check the health is queued
+	healthScore       int           // memberlist's health score. 0 is healthy
+	lastGossipAt      time.Duration // when gossip last reached another agent
+	lastUnhealthyAt   time.Duration // when the network of the agent was last bad
+	healthCheckQueued bool
 
-	boot     int  // number of starts
-	seq      int  // number of the last report
-	sealing  bool // an event to make the next report is queued
-	latest   *sealed
-	accepted int // number of the newest report that a server has acknowledged
+	bootCount    int
+	reportSeq    int // number of the last report
+	reportQueued bool
+	latestReport *agentReport
+	ackedSeq     int // number of the newest report that a server has acknowledged
 }
 
-// sealed is a report about everything that an agent observes.
-type sealed struct {
-	node         int
-	stamp        stamp
-	at           time.Duration
-	about        map[string]bool // the servers whose observations have changed since the last report
-	observations map[record.ObservationKey]record.Observation
-	suspicions   map[record.SuspicionKey]record.Suspicion
+// agentReport is a report about everything that an agent observes.
+type agentReport struct {
+	node           int
+	version        reportVersion
+	createdAt      time.Duration
+	changedServers map[string]bool // since the last report
+	observations   map[record.ObservationKey]record.Observation
+	suspicions     map[record.SuspicionKey]record.Suspicion
 }
 
 // These are the events of an agent.
 const (
-	agentGossip = iota
-	agentHealth
-	agentSeal
+	eventAgentGossip = iota
+	eventAgentHealthCheck
+	eventAgentReport
 )
 
-func (w *world) newAgent(i int) *agent {
-	a := &agent{name: nodeName(i)}
-	a.process = process{w: w, place: i}
+func (w *simCluster) newAgent(i int) *simAgent {
+	a := &simAgent{name: nodeName(i)}
+	a.simProcess = simProcess{w: w, location: i}
 	return a
 }
 
 func nodeName(i int) string { return "node-" + strconv.Itoa(i) }
 
-// begin starts the process.
-func (a *agent) begin() {
+// startAgent starts the process.
+func (a *simAgent) startAgent() {
 	a.start()
-	a.boot++
-	a.watch = &pausedetector.Detector{}
-	a.board = report.NewCollector()
-	a.score, a.heard, a.ill, a.looking = 0, a.w.now, -time.Hour, false
-	a.seq, a.sealing, a.latest, a.accepted = 0, false, nil, 0
+	a.bootCount++
+	a.pauseDetector = &pausedetector.Detector{}
+	a.collector = report.NewCollector()
+	a.healthScore, a.lastGossipAt, a.lastUnhealthyAt, a.healthCheckQueued = 0, a.w.now, -time.Hour, false
+	a.reportSeq, a.reportQueued, a.latestReport, a.ackedSeq = 0, false, nil, 0
 	for _, p := range a.probers {
-		p.begin()
+		p.start()
 	}
-	for _, s := range a.subjects {
-		s.begin()
+	for _, s := range a.nodeWatchers {
+		s.start()
 	}
-	a.w.at(a.w.now+time.Duration(a.w.rnd.Int64N(int64(gossipEvery))), a, agentGossip, int64(a.life))
+	a.w.scheduleAt(a.w.now+time.Duration(a.w.rnd.Int64N(int64(gossipInterval))), a, eventAgentGossip, int64(a.instance))
 }
 
-func (a *agent) end() {
+func (a *simAgent) stopAgent() {
 	a.die()
-	a.life++ // so that events in progress are ignored
+	a.instance++ // so that events in progress are ignored
 	for _, p := range a.probers {
-		p.drop()
+		p.closeAll()
 	}
 }
 
-func (a *agent) handle(kind int, arg int64) {
-	if int(arg) != a.life || !a.runs(a, kind, arg) {
+func (a *simAgent) handle(kind int, arg int64) {
+	if int(arg) != a.instance || !a.runOrDefer(a, kind, arg) {
 		return
 	}
 	switch kind {
-	case agentGossip:
-		a.gossip()
-		a.w.at(a.w.now+gossipEvery, a, agentGossip, arg)
-	case agentHealth:
-		a.looking = false
-		a.look()
-	case agentSeal:
-		a.seal()
+	case eventAgentGossip:
+		a.gossipOnce()
+		a.w.scheduleAt(a.w.now+gossipInterval, a, eventAgentGossip, arg)
+	case eventAgentHealthCheck:
+		a.healthCheckQueued = false
+		a.checkHealth()
+	case eventAgentReport:
+		a.buildAndSendReport()
 	}
 }
 
-// gossip probes another agent as memberlist does: directly, through three others, and by TCP. Failures
+// gossipOnce probes another agent as memberlist does: directly, through three others, and by TCP. Failures
 // raise the health score, because the agent's own network may be the reason.
-func (a *agent) gossip() {
+func (a *simAgent) gossipOnce() {
 	w := a.w
 	n := len(w.agents)
 	if n < 2 {
 		return
 	}
-	other := func() *agent {
+	other := func() *simAgent {
 		i := w.rnd.IntN(n - 1)
-		if i >= a.place {
+		if i >= a.location {
 			i++
 		}
 		return w.agents[i]
 	}
-	hears := func(from, to *agent) bool {
-		return to.running() && w.passes(from.place, to.place) && w.passes(to.place, from.place)
+	reaches := func(from, to *simAgent) bool {
+		return to.isRunning() && w.packetArrives(from.location, to.location) && w.packetArrives(to.location, from.location)
 	}
 	target := other()
-	if target.dead && w.now-target.died > 3*time.Second {
+	if target.dead && w.now-target.diedAt > 3*time.Second {
 		return // memberlist doesn't probe members that it knows to be dead
 	}
-	if hears(a, target) {
-		a.score, a.heard = max(0, a.score-1), w.now
-		a.look()
+	if reaches(a, target) {
+		a.healthScore, a.lastGossipAt = max(0, a.healthScore-1), w.now
+		a.checkHealth()
 		return
 	}
 	asked, answered, ok := 0, 0, false
@@ -147,72 +148,70 @@ func (a *agent) gossip() {
 			continue
 		}
 		asked++
-		if !hears(a, h) {
+		if !reaches(a, h) {
 			continue
 		}
 		answered++
-		a.heard = w.now
-		ok = ok || hears(h, target)
+		a.lastGossipAt = w.now
+		ok = ok || reaches(h, target)
 	}
-	ok = ok || hears(a, target) // memberlist also tries TCP
+	ok = ok || reaches(a, target) // memberlist also tries TCP
 	switch {
 	case ok:
-		a.score = max(0, a.score-1)
+		a.healthScore = max(0, a.healthScore-1)
 	case asked > 0:
-		a.score = min(maxScore, a.score+asked-answered)
+		a.healthScore = min(maxHealthScore, a.healthScore+asked-answered)
 	default:
-		a.score = min(maxScore, a.score+1)
+		a.healthScore = min(maxHealthScore, a.healthScore+1)
 	}
-	a.look()
+	a.checkHealth()
 }
 
-// stalledAt is called when the agent notices that it had no CPU time.
-func (a *agent) stalledAt() {
-	if !a.looking {
-		a.looking = true
-		a.w.at(a.w.now+time.Duration(a.w.rnd.Int64N(int64(healthEvery))), a, agentHealth, int64(a.life))
+// onPauseDetected is called when the agent notices that it had no CPU time.
+func (a *simAgent) onPauseDetected() {
+	if !a.healthCheckQueued {
+		a.healthCheckQueued = true
+		a.w.scheduleAt(a.w.now+time.Duration(a.w.rnd.Int64N(int64(healthCheckInterval))), a, eventAgentHealthCheck, int64(a.instance))
 	}
 }
 
-// look checks whether the agent is healthy.
-func (a *agent) look() {
+func (a *simAgent) checkHealth() {
 	w := a.w
-	if isolated := len(w.agents) > 2 && w.now-a.heard > 5*time.Second; a.score > tolerated || isolated {
-		a.ill = w.now
+	if isolated := len(w.agents) > 2 && w.now-a.lastGossipAt > 5*time.Second; a.healthScore > maxHealthyScore || isolated {
+		a.lastUnhealthyAt = w.now
 	}
-	deaf := 0
-	if w.now-a.ill < pausedetector.DistrustPeriod {
-		deaf = 1
+	networkPenalty := 0
+	if w.now-a.lastUnhealthyAt < pausedetector.DistrustPeriod {
+		networkPenalty = 1
 	}
-	a.board.SetHealth(max(deaf, a.watch.HealthPenalty(a.clock())))
-	a.board.SetGossipHealth(deaf)
-	a.tell()
+	a.collector.SetHealth(max(networkPenalty, a.pauseDetector.HealthPenalty(a.clock())))
+	a.collector.SetGossipHealth(networkPenalty)
+	a.scheduleReport()
 }
 
-// tell makes a new report soon if the board has news.
-func (a *agent) tell() {
+// scheduleReport makes a new report soon if the collector has changes.
+func (a *simAgent) scheduleReport() {
 	select {
-	case <-a.board.Changed():
+	case <-a.collector.Changed():
 	default:
 		return
 	}
-	if !a.sealing {
-		a.sealing = true
-		a.w.at(a.w.now+report.CoalesceDelay, a, agentSeal, int64(a.life))
+	if !a.reportQueued {
+		a.reportQueued = true
+		a.w.scheduleAt(a.w.now+report.CoalesceDelay, a, eventAgentReport, int64(a.instance))
 	}
 }
 
-// seal makes a report, and sends it.
-func (a *agent) seal() {
-	a.sealing = false
-	a.seq++
+func (a *simAgent) buildAndSendReport() {
+	a.reportQueued = false
+	a.reportSeq++
 	var all wire.AgentReport
-	about, _ := a.board.TakeReport(&all)
-	r := &sealed{
-		node: a.place, stamp: stamp{a.boot, a.seq}, at: a.w.now, about: about,
+	changedServers, _ := a.collector.TakeReport(&all)
+	r := &agentReport{
+		node: a.location, version: reportVersion{a.bootCount, a.reportSeq}, createdAt: a.w.now, changedServers: changedServers,
 		observations: map[record.ObservationKey]record.Observation{}, suspicions: map[record.SuspicionKey]record.Suspicion{},
 	}
-	zone, boot, seq := zoneName(a.w.net.zone(a.place)), int64(a.boot), int64(a.seq)
+	zone, boot, seq := zoneName(a.w.net.zoneOf(a.location)), int64(a.bootCount), int64(a.reportSeq)
 	for server, o := range all.Observations {
 		r.observations[record.ObservationKey{Server: server, Observer: a.name}] = record.Observation{
 			Observation: o, Node: a.name, Zone: zone, BootTime: boot, Seq: seq, HealthPenalty: all.HealthPenalty,
@@ -223,79 +222,79 @@ func (a *agent) seal() {
 			Suspicion: s, Zone: zone, BootTime: boot, Seq: seq, HealthPenalty: all.GossipHealthPenalty,
 		}
 	}
-	if a.latest != nil && a.accepted < a.latest.stamp.seq {
-		maps.Copy(r.about, a.latest.about)
+	if a.latestReport != nil && a.ackedSeq < a.latestReport.version.seq {
+		maps.Copy(r.changedServers, a.latestReport.changedServers)
 	}
-	a.latest = r
-	for half := range a.sessions {
-		a.publish(half, r, false)
-	}
-}
-
-// connected is called when a session has a new server. It sends the latest report again.
-func (a *agent) connected(half int) {
-	if a.latest != nil {
-		a.publish(half, a.latest, true)
+	a.latestReport = r
+	for sessionIndex := range a.sessions {
+		a.sendReport(sessionIndex, r, false)
 	}
 }
 
-// publish sends a report through one session, until a server has acknowledged it or a newer one. With
-// again, it sends the report even if another server has acknowledged it.
-func (a *agent) publish(half int, r *sealed, again bool) {
-	c, other := a.sessions[half], a.sessions[1-half]
-	life := a.life
+// onSessionConnected is called when a session has a new server. It sends the latest report again.
+func (a *simAgent) onSessionConnected(sessionIndex int) {
+	if a.latestReport != nil {
+		a.sendReport(sessionIndex, a.latestReport, true)
+	}
+}
+
+// sendReport sends a report through one session, until a server has acknowledged it or a newer one. With
+// resend, it sends the report even if another server has acknowledged it.
+func (a *simAgent) sendReport(sessionIndex int, r *agentReport, resend bool) {
+	c, other := a.sessions[sessionIndex], a.sessions[1-sessionIndex]
+	instance := a.instance
 	stale := func() bool {
-		return a.life != life || a.latest != r || a.accepted >= r.stamp.seq && !again
+		return a.instance != instance || a.latestReport != r || a.ackedSeq >= r.version.seq && !resend
 	}
 	if c.state != clientOnline || stale() {
-		return // the method connected sends the report later
+		return // onSessionConnected sends the report later
 	}
-	if wait := report.SameServerDelay - (a.w.now - r.at); wait > 0 && !again && r.about[serverName(int(c.server))] && other.state == clientOnline && other.server != c.server {
-		a.w.after(wait, func() { a.publish(half, r, false) })
+	if wait := report.SameServerDelay - (a.w.now - r.createdAt); wait > 0 && !resend && r.changedServers[serverName(int(c.server))] && other.state == clientOnline && other.server != c.server {
+		a.w.scheduleAfter(wait, func() { a.sendReport(sessionIndex, r, false) })
 		return
 	}
-	s, gen := a.w.servers[c.server], c.gen
+	s, gen := a.w.servers[c.server], c.stateVersion
 	acked := false
-	a.w.transfer(a.place, s.place, func() bool { return c.gen == gen }, func() {
-		s.report(r, c, gen, func() { acked, a.accepted = true, max(a.accepted, r.stamp.seq) })
+	a.w.sendTCP(a.location, s.location, func() bool { return c.stateVersion == gen }, func() {
+		s.handleReport(r, c, gen, func() { acked, a.ackedSeq = true, max(a.ackedSeq, r.version.seq) })
 	})
-	a.w.after(report.SendTimeout+time.Duration(a.w.rnd.Int64N(int64(report.MaxRetryBackoff))), func() {
-		if !acked && c.gen == gen && !stale() {
-			a.publish(half, r, again)
+	a.w.scheduleAfter(report.SendTimeout+time.Duration(a.w.rnd.Int64N(int64(report.MaxRetryBackoff))), func() {
+		if !acked && c.stateVersion == gen && !stale() {
+			a.sendReport(sessionIndex, r, resend)
 		}
 	})
 }
 
-// report receives an agent's report. The server writes it to etcd, and then acknowledges it.
-func (s *server) report(r *sealed, c *client, gen uint32, acked func()) {
-	if c.gen != gen || s.life != c.on {
+// handleReport receives an agent's report. The server writes it to etcd, and then acknowledges it.
+func (s *simServer) handleReport(r *agentReport, c *simClient, gen uint32, acked func()) {
+	if c.stateVersion != gen || s.instance != c.connectedInstance {
 		return
 	}
-	if !s.responds() {
-		s.hold(func() { s.report(r, c, gen, acked) })
+	if !s.isResponsive() {
+		s.deferUntilResponsive(func() { s.handleReport(r, c, gen, acked) })
 		return
 	}
-	c.seen = s.w.now
-	life := s.life
-	s.answer(costPing, func() bool { return c.gen == gen }, func() {
-		s.w.etcd.write(s.place, func() bool { return s.life == life }, func() {
-			if e := s.w.etcd; r.stamp.after(e.reported[r.node]) {
-				e.reported[r.node] = r.stamp
-				s.w.publish(core.ObservationUpdate{Put: r.observations})
-				s.w.publish(core.SuspicionUpdate{Put: r.suspicions})
+	c.lastHeartbeatAt = s.w.now
+	instance := s.instance
+	s.processPacket(costPing, func() bool { return c.stateVersion == gen }, func() {
+		s.w.etcd.write(s.location, func() bool { return s.instance == instance }, func() {
+			if e := s.w.etcd; r.version.isNewerThan(e.reportVersions[r.node]) {
+				e.reportVersions[r.node] = r.version
+				s.w.publishToControllers(core.ObservationUpdate{Put: r.observations})
+				s.w.publishToControllers(core.SuspicionUpdate{Put: r.suspicions})
 			}
-			s.w.transfer(s.place, c.place, func() bool { return c.gen == gen }, acked)
+			s.w.sendTCP(s.location, c.location, func() bool { return c.stateVersion == gen }, acked)
 		})
 	})
 }
 
-// rank says how good a server is for one of the agent's sessions. 0 is best.
-func (a *agent) rank(server, half int) int {
+// rankServer returns how good a server is for one of the agent's sessions. 0 is best.
+func (a *simAgent) rankServer(server, sessionIndex int) int {
 	s, other := a.w.servers[server], ""
-	if o := a.sessions[1-half]; o.state == clientOnline {
+	if o := a.sessions[1-sessionIndex]; o.state == clientOnline {
 		other = serverName(int(o.server))
-	} else if o.state == clientDialling && len(o.tried) > 0 {
-		other = serverName(int(o.dialled()))
+	} else if o.state == clientDialling && len(o.triedServers) > 0 {
+		other = serverName(int(o.lastDialedServer()))
 	}
-	return report.RankEndpoint(report.ServerEndpoint{Server: s.name, IsOnLocalNode: s.place == a.place}, other, a.board.IsUnhealthy)
+	return report.RankEndpoint(report.ServerEndpoint{Server: s.name, IsOnLocalNode: s.location == a.location}, other, a.collector.IsUnhealthy)
 }

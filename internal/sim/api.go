@@ -23,60 +23,60 @@ import (
 var installation = v1alpha1.Installation{Namespace: "ns"}
 
 // These are the names of the Presences that select the heartbeat servers and their clients.
-const serversName, clientsName = "servers", "clients"
+const serversPresence, clientsPresence = "servers", "clients"
 
-// api is the Kubernetes API server, with the objects that controllers watch.
-type api struct {
+// simAPIServer is the Kubernetes API server, with the objects that controllers watch.
+type simAPIServer struct {
 	*fake.APIServer
-	w         *world
-	presences []*v1alpha1.Presence
-	nodes     []*corev1.Node
-	others    []*corev1.Pod // pods of agents and controllers
-	pods      []*corev1.Pod // pods of servers, by the number of the server
-	made      []int         // number of pods that each server has had
-	renewed   map[string]time.Duration
+	w              *simCluster
+	presences      []*v1alpha1.Presence
+	nodes          []*corev1.Node
+	otherPods      []*corev1.Pod // pods of agents and controllers
+	serverPods     []*corev1.Pod // serverPods of servers, by the number of the server
+	podCounts      []int         // number of pods that each server has had
+	leaseRenewedAt map[string]time.Duration
 }
 
-func newAPI(w *world) *api {
-	a := &api{APIServer: fake.NewAPIServer(), w: w, made: make([]int, w.set.Servers), pods: make([]*corev1.Pod, w.set.Servers), renewed: map[string]time.Duration{}}
+func newSimAPIServer(w *simCluster) *simAPIServer {
+	a := &simAPIServer{APIServer: fake.NewAPIServer(), w: w, podCounts: make([]int, w.cfg.Servers), serverPods: make([]*corev1.Pod, w.cfg.Servers), leaseRenewedAt: map[string]time.Duration{}}
 	created := metav1.NewTime(epoch)
 	meta := func(name string) metav1.ObjectMeta {
 		return metav1.ObjectMeta{Namespace: installation.Namespace, Name: name, UID: types.UID(name), CreationTimestamp: created}
 	}
 	// Settings that the scenario doesn't contain are the defaults of the API.
 	a.presences = []*v1alpha1.Presence{
-		{ObjectMeta: meta(serversName), Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
+		{ObjectMeta: meta(serversPresence), Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 			Selector: metav1.LabelSelector{MatchLabels: map[string]string{pods.ComponentLabel: "server"}},
 			Port:     intstr.FromInt32(1883), Probe: v1alpha1.ProbeSpec{MQTT: &v1alpha1.MQTTProbe{}},
 			Overload: v1alpha1.OverloadSpec{
-				AnswerTime: metav1.Duration{Duration: w.set.AnswerTime}, Window: metav1.Duration{Duration: time.Second},
+				AnswerTime: metav1.Duration{Duration: w.cfg.AnswerTime}, Window: metav1.Duration{Duration: time.Second},
 				Recovery: metav1.Duration{Duration: 5 * time.Second}, Observers: 3,
 			},
 			Failover: v1alpha1.FailoverPolicy{
-				Mode: v1alpha1.FailoverMode(w.set.Mode), ClientsPerSecond: int32(max(1, w.set.Rate)),
+				Mode: v1alpha1.FailoverMode(w.cfg.Mode), ClientsPerSecond: int32(max(1, w.cfg.Rate)),
 				MaxServers: intstr.FromString("10%"), MaxFailed: intstr.FromString("15%"), MinHealthy: intstr.FromString("50%"),
 			},
 		}}},
-		{ObjectMeta: meta(clientsName), Spec: v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{
-			MissesUntilLate: 1, MissesUntilOffline: 1, Grace: &metav1.Duration{Duration: w.set.Grace}, Retention: metav1.Duration{Duration: 24 * time.Hour},
+		{ObjectMeta: meta(clientsPresence), Spec: v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{
+			MissesUntilLate: 1, MissesUntilOffline: 1, Grace: &metav1.Duration{Duration: w.cfg.Grace}, Retention: metav1.Duration{Duration: 24 * time.Hour},
 		}}},
 	}
-	for i := range w.set.Nodes {
+	for i := range w.cfg.Nodes {
 		n := &corev1.Node{ObjectMeta: meta(nodeName(i))}
-		n.Namespace, n.Labels = "", map[string]string{corev1.LabelTopologyZone: zoneName(w.net.zone(i))}
+		n.Namespace, n.Labels = "", map[string]string{corev1.LabelTopologyZone: zoneName(w.net.zoneOf(i))}
 		a.nodes = append(a.nodes, n)
-		a.others = append(a.others, a.pod("agent-"+strconv.Itoa(i), pods.AgentComponent, i, true))
+		a.otherPods = append(a.otherPods, a.newPod("agent-"+strconv.Itoa(i), pods.AgentComponent, i, true))
 	}
-	for i := range w.set.Controllers {
-		a.others = append(a.others, a.pod("controller-"+strconv.Itoa(i), "controller", i%w.set.Nodes, true))
+	for i := range w.cfg.Controllers {
+		a.otherPods = append(a.otherPods, a.newPod("controller-"+strconv.Itoa(i), "controller", i%w.cfg.Nodes, true))
 	}
-	for i := range w.set.Servers {
-		a.pods[i] = a.server(i, true)
+	for i := range w.cfg.Servers {
+		a.serverPods[i] = a.newServerPod(i, true)
 	}
 	return a
 }
 
-func (a *api) pod(name, component string, node int, ready bool) *corev1.Pod {
+func (a *simAPIServer) newPod(name, component string, node int, ready bool) *corev1.Pod {
 	status := corev1.ConditionFalse
 	if ready {
 		status = corev1.ConditionTrue
@@ -93,24 +93,24 @@ func (a *api) pod(name, component string, node int, ready bool) *corev1.Pod {
 	}
 }
 
-// server returns a new pod for a server.
-func (a *api) server(i int, ready bool) *corev1.Pod {
-	a.made[i]++
-	p := a.pod("server-"+strconv.Itoa(i), "server", i%a.w.set.Nodes, ready)
-	p.UID = types.UID(fmt.Sprintf("pod-%04d-%06d", i, a.made[i]))
+// newServerPod returns a new pod for a server.
+func (a *simAPIServer) newServerPod(i int, ready bool) *corev1.Pod {
+	a.podCounts[i]++
+	p := a.newPod("server-"+strconv.Itoa(i), "server", i%a.w.cfg.Nodes, ready)
+	p.UID = types.UID(fmt.Sprintf("pod-%04d-%06d", i, a.podCounts[i]))
 	p.Labels[v1alpha1.AcceptingLabel] = "true"
 	return p
 }
 
 // snapshot returns all objects for a controller that starts.
-func (a *api) snapshot() (all []core.Input) {
+func (a *simAPIServer) snapshot() (all []core.Input) {
 	for _, p := range a.presences {
 		all = append(all, core.ObjectUpdate{Presence: p})
 	}
 	for _, n := range a.nodes {
 		all = append(all, core.ObjectUpdate{Node: n})
 	}
-	for _, p := range slices.Concat(a.others, a.pods) {
+	for _, p := range slices.Concat(a.otherPods, a.serverPods) {
 		all = append(all, core.ObjectUpdate{Pod: p})
 	}
 	for _, f := range a.w.failovers {
@@ -121,71 +121,71 @@ func (a *api) snapshot() (all []core.Input) {
 	return all
 }
 
-func (a *api) change(i int, change func(*corev1.Pod)) {
-	p := a.pods[i].DeepCopy()
+func (a *simAPIServer) updatePod(i int, change func(*corev1.Pod)) {
+	p := a.serverPods[i].DeepCopy()
 	change(p)
-	a.pods[i] = p
-	a.w.publish(core.ObjectUpdate{Pod: p})
+	a.serverPods[i] = p
+	a.w.publishToControllers(core.ObjectUpdate{Pod: p})
 }
 
-func (a *api) label(i int, value string) {
-	a.change(i, func(p *corev1.Pod) { p.Labels[v1alpha1.AcceptingLabel] = value })
+func (a *simAPIServer) setAcceptingLabel(i int, value string) {
+	a.updatePod(i, func(p *corev1.Pod) { p.Labels[v1alpha1.AcceptingLabel] = value })
 }
 
-func (a *api) terminate(i int) {
-	a.change(i, func(p *corev1.Pod) { p.DeletionTimestamp = &metav1.Time{Time: epoch.Add(a.w.now)} })
+func (a *simAPIServer) terminatePod(i int) {
+	a.updatePod(i, func(p *corev1.Pod) { p.DeletionTimestamp = &metav1.Time{Time: epoch.Add(a.w.now)} })
 }
 
-// recreate replaces a server's pod by a new one, which isn't ready yet.
-func (a *api) recreate(i int) {
-	a.w.publish(core.ObjectUpdate{Pod: a.pods[i], Deleted: true})
-	a.pods[i] = a.server(i, false)
-	a.w.publish(core.ObjectUpdate{Pod: a.pods[i]})
+// recreatePod replaces a server's pod by a new one, which isn't ready yet.
+func (a *simAPIServer) recreatePod(i int) {
+	a.w.publishToControllers(core.ObjectUpdate{Pod: a.serverPods[i], Deleted: true})
+	a.serverPods[i] = a.newServerPod(i, false)
+	a.w.publishToControllers(core.ObjectUpdate{Pod: a.serverPods[i]})
 }
 
-func (a *api) ready(i int) {
-	a.change(i, func(p *corev1.Pod) { p.Status.Conditions[0].Status = corev1.ConditionTrue })
+func (a *simAPIServer) markPodReady(i int) {
+	a.updatePod(i, func(p *corev1.Pod) { p.Status.Conditions[0].Status = corev1.ConditionTrue })
 }
 
-// failoverObject is a Failover and the number of its server.
-type failoverObject struct {
+// trackedFailover is a Failover and the number of its server.
+type trackedFailover struct {
 	object  *v1alpha1.Failover
 	server  int
-	deleted bool // the object is deleted, but the outcome still counts it
+	deleted bool // the object is deleted, but the results still count it
 }
 
-func (f *failoverObject) drains() bool   { return failover.DrainsServer(f.object) }
-func (f *failoverObject) finished() bool { return failover.IsFinished(f.object) }
+func (f *trackedFailover) drainsServer() bool { return failover.DrainsServer(f.object) }
+func (f *trackedFailover) isFinished() bool   { return failover.IsFinished(f.object) }
 
-func (a *api) create(fo *v1alpha1.Failover) *v1alpha1.Failover {
-	made := a.Create(epoch.Add(a.w.now), fo)
-	if !made.OfNode() {
-		a.w.failovers = append(a.w.failovers, &failoverObject{object: made, server: a.w.byName[made.Namespace+"/"+made.Spec.Server]})
+func (a *simAPIServer) createFailover(fo *v1alpha1.Failover) *v1alpha1.Failover {
+	created := a.Create(epoch.Add(a.w.now), fo)
+	if !created.OfNode() {
+		a.w.failovers = append(a.w.failovers, &trackedFailover{object: created, server: a.w.serverIndex[created.Namespace+"/"+created.Spec.Server]})
 	}
-	a.w.publish(core.ObjectUpdate{Failover: made})
-	return made
+	a.w.publishToControllers(core.ObjectUpdate{Failover: created})
+	return created
 }
 
-func (a *api) update(fo *v1alpha1.Failover) *v1alpha1.Failover {
-	made := a.Update(fo)
-	if made == nil {
+func (a *simAPIServer) updateFailover(fo *v1alpha1.Failover) *v1alpha1.Failover {
+	updated := a.Update(fo)
+	if updated == nil {
 		return fo
 	}
 	for _, f := range a.w.failovers {
 		if f.object.UID != fo.UID {
 			continue
 		}
-		over := fo.Status.CompletedAt != nil && f.object.Status.CompletedAt == nil
-		f.object = made
-		if over {
-			a.w.out.ended(f)
+		justEnded := fo.Status.CompletedAt != nil && f.object.Status.CompletedAt == nil
+		f.object = updated
+		if justEnded {
+			a.w.checker.noteFailoverEnded(f)
 		}
 	}
-	a.w.publish(core.ObjectUpdate{Failover: made})
-	return made
+	a.w.publishToControllers(core.ObjectUpdate{Failover: updated})
+	return updated
 }
 
-func (a *api) delete(uid types.UID) {
+func (a *simAPIServer) deleteFailover(uid types.UID) {
 	fo := a.Delete(uid)
 	if fo == nil {
 		return
@@ -193,15 +193,15 @@ func (a *api) delete(uid types.UID) {
 	for _, f := range a.w.failovers {
 		f.deleted = f.deleted || f.object.UID == uid
 	}
-	a.w.publish(core.ObjectUpdate{Failover: fo, Deleted: true})
+	a.w.publishToControllers(core.ObjectUpdate{Failover: fo, Deleted: true})
 }
 
-// lease reads the Lease of a node's kubelet. began is when the controller started to read.
-func (a *api) lease(node string, began time.Time) core.Input {
+// readKubeletLease reads the Lease of a node's kubelet. began is when the controller started to read.
+func (a *simAPIServer) readKubeletLease(node string, began time.Time) core.Input {
 	var n int
 	_, _ = fmt.Sscanf(node, "node-%d", &n)
-	if w := a.w; !w.net.dead[n] && !w.cut(n, w.net.store()) {
-		a.renewed[node] = w.now.Truncate(leaseRenew)
+	if w := a.w; !w.net.nodeOff[n] && !w.isPartitioned(n, w.net.storeLocation()) {
+		a.leaseRenewedAt[node] = w.now.Truncate(leaseRenewInterval)
 	}
-	return core.LeaseUpdate{KubeletLease: evidence.KubeletLease{Node: node, RenewTime: epoch.Add(a.renewed[node]), ReadStartedAt: began}}
+	return core.LeaseUpdate{KubeletLease: evidence.KubeletLease{Node: node, RenewTime: epoch.Add(a.leaseRenewedAt[node]), ReadStartedAt: began}}
 }

@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// reason is why a client left its last server. It tells the next one.
-type reason uint8
+// leaveReason is why a client left its last server. The client reports it to the next server.
+type leaveReason uint8
 
 const (
-	leftUnknown reason = iota
+	leftUnknown leaveReason = iota
 	leftLate
 	leftBroken
 	leftDirected
@@ -26,435 +26,433 @@ const (
 
 // clientConfig has the settings that all clients, or all agents, have in common.
 type clientConfig struct {
-	interval, ack          time.Duration // between heartbeats, and until an answer is late
+	interval, ackTimeout   time.Duration
 	jitter                 float64       // each interval varies at random by up to this share
-	misses                 int           // late answers in a row until the client leaves
-	avoid                  time.Duration // how long it avoids a server that it has left
+	maxMisses              int           // late answers in a row until the client leaves
+	avoidFor               time.Duration // how long it avoids a server that it has left
 	minBackoff, maxBackoff time.Duration
-	lease                  time.Duration // silence after which a server declares the client offline
+	leaseDuration          time.Duration // silence after which a server declares the client offline
 }
 
-func (c *clientConfig) settle(grace time.Duration) {
+func (c *clientConfig) computeLease(grace time.Duration) {
 	declared := max(math.Ceil(c.interval.Seconds()*(1+c.jitter)-1e-6), 1)
-	c.lease = time.Duration(declared*1.5*float64(time.Second)) + grace
+	c.leaseDuration = time.Duration(declared*1.5*float64(time.Second)) + grace
 }
 
-// client follows the rules of the Go SDK in package client, but without a goroutine and with little
+// simClient follows the rules of the Go SDK in package client, but without a goroutine and with little
 // memory. Agents use such clients to send their reports.
-type client struct {
-	w     *world
-	id    int32
-	cfg   *clientConfig
-	place int
-	// An agent on a node has two clients, the halves 0 and 1. host is the agent's process.
-	agent      bool
-	node, half int32
-	host       *process
+type simClient struct {
+	w        *simCluster
+	id       int32
+	cfg      *clientConfig
+	location int
+	// An isAgent has two clients, with the sessionIndex 0 and 1.
+	isAgent            bool
+	node, sessionIndex int32
+	agentProcess       *simProcess
 
 	state clientState
-	// gen changes with state, so that events for an earlier state can be ignored.
-	gen    uint32
-	server int32 // the current or last server. -1: none
-	on     int   // life of that server. See world.lifeOf
-	since  time.Duration
-	why    reason
+	// stateVersion changes with state, so that events for an earlier state can be ignored.
+	stateVersion      uint32
+	server            int32 // the current or last server. -1: none
+	connectedInstance int   // instance of that server. See simCluster.serverOfInstance
+	connectedAt       time.Duration
+	leaveReason       leaveReason
 
-	// What the client knows about servers. See the method next.
-	refs    []int32 // servers that its last server told it to use
-	hints   []hint
-	marks   []mark
-	tried   []int32       // servers tried in this round
-	running []int32       // the servers of running attempts
-	nextAt  time.Duration // when another attempt begins
-	rounds  int           // number of rounds without success
-	seeking time.Duration // when it left its last server
+	// What the client knows about servers. See nextServer.
+	redirectTargets []int32 // from its last server
+	hints           []serverHint
+	serverBackoffs  []serverBackoff
+	triedServers    []int32 // servers tried in this round
+	dialingServers  []int32
+	nextAttemptAt   time.Duration
+	failedRounds    int           // number of rounds without success
+	disconnectedAt  time.Duration // when it left its last server
 
 	// Heartbeats.
-	sent     []time.Duration // when heartbeats without an answer were sent, the oldest first
-	deadline time.Duration   // when the next answer is late. 0: there is none
-	missed   int
-	excused  bool // one late answer didn't count, because the client itself was late
+	unansweredSentAt []time.Duration // when heartbeats without an answer were sent, the oldest first
+	ackDeadline      time.Duration   // when the next answer is late. 0: there is none
+	missedAcks       int
+	missForgiven     bool // one late answer didn't count, because the client itself was late
 
 	// What servers and etcd know about the client.
-	table   int           // life of the server that has the session. 0: none
-	slot    int32         // index in that server's sessions. -1: none
-	seen    time.Duration // when that server last heard of it
-	arrival int32         // number of times that it has connected
-	counted []int         // the lives of servers that count its session
-	owner   int           // life of the server that has the session according to etcd
-	offline bool
-	leaving bool // it was told to use another server
+	sessionInstance    int           // instance of the server that has the session. 0: none
+	sessionSlot        int32         // index in that server's sessions. -1: none
+	lastHeartbeatAt    time.Duration // when that server last heard of it
+	connectCount       int32         // number of times that it has connected
+	countedByInstances []int         // the server instances that count its session
+	ownerInEtcd        int           // instance of the server that has the session according to etcd
+	offline            bool
+	redirected         bool // its server asked it to use another one
 
-	moves   int
-	movedAt time.Duration
-	victim  bool // it was on a server when that failed
+	moveCount         int
+	movedAt           time.Duration
+	wasOnFailedServer bool
 }
 
-// mark is what a client remembers of a server. Times in the past have no effect.
-type mark struct {
-	server                                   int32
-	avoidUntil, failedAt, failUntil, waitFor time.Duration
+// serverBackoff holds the times until which a client doesn't use a server. Times in the past have no effect.
+type serverBackoff struct {
+	server                                     int32
+	avoidUntil, failedAt, failedUntil, retryAt time.Duration
 }
 
 // These are the events of a client.
 const (
-	clientBeat = iota
-	clientDeadline
-	clientRetry
-	clientNext   // another attempt begins, although one is running
-	clientGiveUp // an attempt ends. Bits 32 and up are its server
+	eventClientHeartbeat = iota
+	eventClientAckDeadline
+	eventClientRetry
+	eventClientNextAttempt // another attempt begins, although one is running
+	eventClientDialTimeout // an attempt ends. Bits 32 and up are its server
 )
 
 // These are the values of package client.
 const (
-	maxAttempts  = 3
-	attemptEvery = 2500 * time.Millisecond
+	maxParallelDials = 3
+	dialInterval     = 2500 * time.Millisecond
 )
 
-func (c *client) handle(kind int, arg int64) {
-	if uint32(arg) != c.gen {
+func (c *simClient) handle(kind int, arg int64) {
+	if uint32(arg) != c.stateVersion {
 		return
 	}
-	if c.host != nil && !c.host.runs(c, kind, arg) {
+	if c.agentProcess != nil && !c.agentProcess.runOrDefer(c, kind, arg) {
 		return
 	}
 	switch kind {
-	case clientBeat:
-		c.schedule()
-		c.send()
-	case clientDeadline:
-		c.late()
-	case clientRetry:
-		c.tried = c.tried[:0]
-		c.seek()
-	case clientNext:
-		if c.w.now == c.nextAt {
-			c.seek()
+	case eventClientHeartbeat:
+		c.scheduleHeartbeat()
+		c.sendHeartbeat()
+	case eventClientAckDeadline:
+		c.handleAckTimeout()
+	case eventClientRetry:
+		c.triedServers = c.triedServers[:0]
+		c.dialNextServer()
+	case eventClientNextAttempt:
+		if c.w.now == c.nextAttemptAt {
+			c.dialNextServer()
 		}
-	case clientGiveUp:
-		c.failed(int32(arg >> 32))
+	case eventClientDialTimeout:
+		c.handleDialFailed(int32(arg >> 32))
 	}
 }
 
-// suspended reports whether the client is part of an agent that can't run now. In that case, retry is called as
+// deferIfSuspended reports whether the client is part of an agent that can't run now. In that case, retry is called as
 // soon as the agent runs.
-func (c *client) suspended(retry func()) bool {
-	return c.host != nil && !c.host.runs(call(retry), 0, 0)
+func (c *simClient) deferIfSuspended(retry func()) bool {
+	return c.agentProcess != nil && !c.agentProcess.runOrDefer(funcHandler(retry), 0, 0)
 }
 
-// dialled returns the server of the last attempt.
-func (c *client) dialled() int32 { return c.tried[len(c.tried)-1] }
+func (c *simClient) lastDialedServer() int32 { return c.triedServers[len(c.triedServers)-1] }
 
-func (c *client) schedule() {
+func (c *simClient) scheduleHeartbeat() {
 	share := 1 + c.cfg.jitter*(2*c.w.rnd.Float64()-1)
-	c.w.at(c.w.now+time.Duration(float64(c.cfg.interval)*share), c, clientBeat, int64(c.gen))
+	c.w.scheduleAt(c.w.now+time.Duration(float64(c.cfg.interval)*share), c, eventClientHeartbeat, int64(c.stateVersion))
 }
 
-// send sends a heartbeat. If nothing is wrong, it handles the answer at once, to save events.
-func (c *client) send() {
+// sendHeartbeat sends a heartbeat. If nothing is wrong, it handles the answer at once, to save events.
+func (c *simClient) sendHeartbeat() {
 	s, w := c.w.servers[c.server], c.w
-	if len(c.sent) == 0 && w.net.calm() && s.life == c.on && s.responds() && c.table == s.life && s.quick(costPing) {
-		c.seen = w.now
-		c.missed, c.excused = 0, false
+	if len(c.unansweredSentAt) == 0 && w.net.isLossless() && s.instance == c.connectedInstance && s.isResponsive() && c.sessionInstance == s.instance && s.tryFastPath(costPing) {
+		c.lastHeartbeatAt = w.now
+		c.missedAcks, c.missForgiven = 0, false
 		return
 	}
-	c.sent = append(c.sent, w.now)
-	if c.deadline == 0 {
-		c.waitUntil(w.now + c.cfg.ack)
+	c.unansweredSentAt = append(c.unansweredSentAt, w.now)
+	if c.ackDeadline == 0 {
+		c.setAckDeadline(w.now + c.cfg.ackTimeout)
 	}
-	gen, on := c.gen, c.on
-	w.transfer(c.place, s.place, nil, func() { s.beat(c, gen, on) }) // the kernel sends it even if the client closes the connection
+	gen, instance := c.stateVersion, c.connectedInstance
+	w.sendTCP(c.location, s.location, nil, func() { s.handleHeartbeat(c, gen, instance) }) // the kernel sends it even if the client closes the connection
 }
 
-func (c *client) waitUntil(t time.Duration) {
-	c.deadline = t
-	c.w.at(t, c, clientDeadline, int64(c.gen))
+func (c *simClient) setAckDeadline(t time.Duration) {
+	c.ackDeadline = t
+	c.w.scheduleAt(t, c, eventClientAckDeadline, int64(c.stateVersion))
 }
 
-// beat receives a heartbeat. on is the life of the server to which the client connected.
-func (s *server) beat(c *client, gen uint32, on int) {
+// handleHeartbeat receives a heartbeat. instance is the server instance to which the client connected.
+func (s *simServer) handleHeartbeat(c *simClient, gen uint32, instance int) {
 	switch {
-	case s.life == on && !s.responds():
-		s.hold(func() { s.beat(c, gen, on) })
-	case s.life != on || c.table != s.life:
-		if c.gen == gen {
-			c.reset(s)
+	case s.instance == instance && !s.isResponsive():
+		s.deferUntilResponsive(func() { s.handleHeartbeat(c, gen, instance) })
+	case s.instance != instance || c.sessionInstance != s.instance:
+		if c.stateVersion == gen {
+			c.resetConnection(s)
 		}
-	case c.gen != gen: // the client has closed the connection since, but its heartbeat counts
-		c.seen = s.w.now
+	case c.stateVersion != gen: // the client has closed the connection since, but its heartbeat counts
+		c.lastHeartbeatAt = s.w.now
 	default:
-		s.answer(costPing, func() bool { return c.gen == gen }, func() {
-			c.seen = s.w.now
-			s.w.transfer(s.place, c.place, func() bool { return c.gen == gen }, func() { c.pong(gen) })
+		s.processPacket(costPing, func() bool { return c.stateVersion == gen }, func() {
+			c.lastHeartbeatAt = s.w.now
+			s.w.sendTCP(s.location, c.location, func() bool { return c.stateVersion == gen }, func() { c.handleHeartbeatAck(gen) })
 		})
 	}
 }
 
-// pong receives the answer to a heartbeat. A late answer doesn't reset the number of late answers.
-func (c *client) pong(gen uint32) {
-	if c.gen != gen || c.state != clientOnline || len(c.sent) == 0 || c.suspended(func() { c.pong(gen) }) {
+// handleHeartbeatAck receives the answer to a heartbeat. A late answer doesn't reset the number of late answers.
+func (c *simClient) handleHeartbeatAck(gen uint32) {
+	if c.stateVersion != gen || c.state != clientOnline || len(c.unansweredSentAt) == 0 || c.deferIfSuspended(func() { c.handleHeartbeatAck(gen) }) {
 		return
 	}
-	if c.w.now-c.sent[0] <= c.cfg.ack {
-		c.missed, c.excused = 0, false
+	if c.w.now-c.unansweredSentAt[0] <= c.cfg.ackTimeout {
+		c.missedAcks, c.missForgiven = 0, false
 	}
-	c.sent = c.sent[1:]
-	c.deadline = 0
-	if len(c.sent) > 0 {
-		c.waitUntil(c.sent[0] + c.cfg.ack)
+	c.unansweredSentAt = c.unansweredSentAt[1:]
+	c.ackDeadline = 0
+	if len(c.unansweredSentAt) > 0 {
+		c.setAckDeadline(c.unansweredSentAt[0] + c.cfg.ackTimeout)
 	}
 }
 
-// late counts a late answer. Enough of them make the client leave.
-func (c *client) late() {
-	if c.state != clientOnline || c.deadline == 0 || c.w.now < c.deadline {
+// handleAckTimeout counts a late answer. Enough of them make the client leave.
+func (c *simClient) handleAckTimeout() {
+	if c.state != clientOnline || c.ackDeadline == 0 || c.w.now < c.ackDeadline {
 		return
 	}
-	if c.w.now-c.deadline > c.cfg.ack/2 && !c.excused {
-		c.excused, c.deadline = true, 0
-		c.send()
+	if c.w.now-c.ackDeadline > c.cfg.ackTimeout/2 && !c.missForgiven {
+		c.missForgiven, c.ackDeadline = true, 0
+		c.sendHeartbeat()
 		return
 	}
-	c.missed++
-	c.deadline = 0
-	if c.missed >= c.cfg.misses {
-		c.leave(leftLate)
+	c.missedAcks++
+	c.ackDeadline = 0
+	if c.missedAcks >= c.cfg.maxMisses {
+		c.leaveServer(leftLate)
 		return
 	}
-	c.send()
+	c.sendHeartbeat()
 }
 
-// direct tells the client to use another server. to is that server, or -1 for any.
-func (c *client) direct(s *server, to int) {
-	gen := c.gen
-	s.send(s.delay, func() {
-		c.w.transfer(s.place, c.place, func() bool { return c.gen == gen }, func() {
-			if c.gen != gen || c.state != clientOnline {
+// redirect asks the client to use another server. to is that server, or -1 for any.
+func (c *simClient) redirect(s *simServer, to int) {
+	gen := c.stateVersion
+	s.sendAfter(s.answerDelay, func() {
+		c.w.sendTCP(s.location, c.location, func() bool { return c.stateVersion == gen }, func() {
+			if c.stateVersion != gen || c.state != clientOnline {
 				return
 			}
-			c.refs = c.refs[:0]
+			c.redirectTargets = c.redirectTargets[:0]
 			if to >= 0 {
-				c.refs = append(c.refs, int32(to))
-				c.mark(int32(to)).avoidUntil = 0
+				c.redirectTargets = append(c.redirectTargets, int32(to))
+				c.backoffEntry(int32(to)).avoidUntil = 0
 			}
-			c.leave(leftDirected)
+			c.leaveServer(leftDirected)
 		})
 	})
 }
 
-// reset closes the connection from the server's node.
-func (c *client) reset(s *server) {
-	gen := c.gen
-	c.w.transfer(s.place, c.place, func() bool { return c.gen == gen }, func() { c.broken(int32(s.id), gen) })
+// resetConnection closes the connection from the server's node.
+func (c *simClient) resetConnection(s *simServer) {
+	gen := c.stateVersion
+	c.w.sendTCP(s.location, c.location, func() bool { return c.stateVersion == gen }, func() { c.handleConnBroken(int32(s.id), gen) })
 }
 
-// broken tells the client that its connection to a server is closed.
-func (c *client) broken(server int32, gen uint32) {
-	if c.gen != gen || c.suspended(func() { c.broken(server, gen) }) {
+// handleConnBroken is called when the client's connection to a server is closed.
+func (c *simClient) handleConnBroken(server int32, gen uint32) {
+	if c.stateVersion != gen || c.deferIfSuspended(func() { c.handleConnBroken(server, gen) }) {
 		return
 	}
 	switch c.state {
 	case clientOnline:
-		c.refs = c.refs[:0]
-		c.leave(leftBroken)
+		c.redirectTargets = c.redirectTargets[:0]
+		c.leaveServer(leftBroken)
 	case clientDialling:
-		c.failed(server)
+		c.handleDialFailed(server)
 	}
 }
 
-func (c *client) leave(why reason) {
-	c.why = why
-	c.mark(c.server).avoidUntil = c.w.now + c.cfg.avoid
-	c.tried = c.tried[:0]
-	c.seeking = c.w.now
-	if c.w.now-c.since >= c.cfg.maxBackoff {
-		c.rounds = 0
+func (c *simClient) leaveServer(why leaveReason) {
+	c.leaveReason = why
+	c.backoffEntry(c.server).avoidUntil = c.w.now + c.cfg.avoidFor
+	c.triedServers = c.triedServers[:0]
+	c.disconnectedAt = c.w.now
+	if c.w.now-c.connectedAt >= c.cfg.maxBackoff {
+		c.failedRounds = 0
 	}
-	if c.rounds == 0 {
-		c.rounds = 1
-		c.seek()
+	if c.failedRounds == 0 {
+		c.failedRounds = 1
+		c.dialNextServer()
 		return
 	}
-	c.pause()
+	c.waitForNextRound()
 }
 
-// pause waits before the next round.
-func (c *client) pause() {
-	c.become(clientWaiting)
-	c.w.at(c.resume()+c.backoff(), c, clientRetry, int64(c.gen))
-	c.rounds++
+func (c *simClient) waitForNextRound() {
+	c.setState(clientWaiting)
+	c.w.scheduleAt(c.nextRoundAt()+c.backoff(), c, eventClientRetry, int64(c.stateVersion))
+	c.failedRounds++
 }
 
-func (c *client) backoff() time.Duration {
+func (c *simClient) backoff() time.Duration {
 	ceiling := c.cfg.maxBackoff
-	if c.rounds < 30 {
-		ceiling = min(ceiling, c.cfg.minBackoff<<c.rounds)
+	if c.failedRounds < 30 {
+		ceiling = min(ceiling, c.cfg.minBackoff<<c.failedRounds)
 	}
 	return time.Duration(c.w.rnd.Int64N(int64(ceiling)))
 }
 
-func (c *client) become(s clientState) {
-	c.gen++
+func (c *simClient) setState(s clientState) {
+	c.stateVersion++
 	c.state = s
-	c.sent, c.deadline, c.missed, c.excused, c.running = nil, 0, 0, false, nil
+	c.unansweredSentAt, c.ackDeadline, c.missedAcks, c.missForgiven, c.dialingServers = nil, 0, 0, false, nil
 }
 
-// detach removes the session from the server that has it.
-func (c *client) detach() {
-	if c.slot < 0 || c.table == 0 {
+// detachSession removes the session from the server that has it.
+func (c *simClient) detachSession() {
+	if c.sessionSlot < 0 || c.sessionInstance == 0 {
 		return
 	}
-	if s := c.w.ofLife(c.table); s != nil {
+	if s := c.w.liveServerOf(c.sessionInstance); s != nil {
 		last := s.sessions[len(s.sessions)-1]
-		s.sessions[c.slot], last.slot = last, c.slot
+		s.sessions[c.sessionSlot], last.sessionSlot = last, c.sessionSlot
 		s.sessions = s.sessions[:len(s.sessions)-1]
 	}
-	c.table, c.slot = 0, -1
+	c.sessionInstance, c.sessionSlot = 0, -1
 }
 
-// seek tries the next server. If there is none and no attempt is running, the round is over.
-func (c *client) seek() {
-	if len(c.running) == maxAttempts {
+// dialNextServer tries the next server. If there is none and no attempt is running, the round is over.
+func (c *simClient) dialNextServer() {
+	if len(c.dialingServers) == maxParallelDials {
 		return
 	}
-	to, ok := c.next()
+	to, ok := c.nextServer()
 	if !ok {
-		if len(c.running) == 0 {
-			c.pause()
+		if len(c.dialingServers) == 0 {
+			c.waitForNextRound()
 		}
 		return
 	}
 	if c.state != clientDialling {
-		c.become(clientDialling)
+		c.setState(clientDialling)
 	}
-	c.tried, c.running = append(c.tried, to), append(c.running, to)
-	every := min(attemptEvery, max(2*c.cfg.ack, time.Second))
-	every <<= min(max(c.rounds-1, 0), 2)
-	if c.nextAt = 0; len(c.running) < maxAttempts {
-		c.nextAt = c.w.now + every
-		c.w.at(c.nextAt, c, clientNext, int64(c.gen))
+	c.triedServers, c.dialingServers = append(c.triedServers, to), append(c.dialingServers, to)
+	every := min(dialInterval, max(2*c.cfg.ackTimeout, time.Second))
+	every <<= min(max(c.failedRounds-1, 0), 2)
+	if c.nextAttemptAt = 0; len(c.dialingServers) < maxParallelDials {
+		c.nextAttemptAt = c.w.now + every
+		c.w.scheduleAt(c.nextAttemptAt, c, eventClientNextAttempt, int64(c.stateVersion))
 	}
-	gen, s := c.gen, c.w.servers[to]
-	c.w.at(c.w.now+maxAttempts*every, c, clientGiveUp, int64(gen)|int64(to)<<32)
-	if wait := c.w.shared.take(c.w.now, costArrival); wait > 0 {
-		c.w.after(wait, func() { c.syn(s, gen, synRTO) })
+	gen, s := c.stateVersion, c.w.servers[to]
+	c.w.scheduleAt(c.w.now+maxParallelDials*every, c, eventClientDialTimeout, int64(gen)|int64(to)<<32)
+	if wait := c.w.sharedCPUs.schedule(c.w.now, costNewConnection); wait > 0 {
+		c.w.scheduleAfter(wait, func() { c.sendSYN(s, gen, synRTO) })
 		return
 	}
-	c.syn(s, gen, synRTO)
+	c.sendSYN(s, gen, synRTO)
 }
 
-// over ends an attempt. It returns false if the attempt has already ended.
-func (c *client) over(server int32) bool {
-	i := slices.Index(c.running, server)
+// endAttempt ends an attempt. It returns false if the attempt has already ended.
+func (c *simClient) endAttempt(server int32) bool {
+	i := slices.Index(c.dialingServers, server)
 	if i < 0 {
 		return false
 	}
-	c.running = slices.Delete(c.running, i, i+1)
+	c.dialingServers = slices.Delete(c.dialingServers, i, i+1)
 	return true
 }
 
-// syn opens a TCP connection. It tries again until the client gives up.
-func (c *client) syn(s *server, gen uint32, rto time.Duration) {
+// sendSYN opens a TCP connection. It tries again until the client gives up.
+func (c *simClient) sendSYN(s *simServer, gen uint32, rto time.Duration) {
 	w := c.w
-	if c.gen != gen || !slices.Contains(c.running, int32(s.id)) {
+	if c.stateVersion != gen || !slices.Contains(c.dialingServers, int32(s.id)) {
 		return
 	}
-	if !w.passes(c.place, s.place) || !w.passes(s.place, c.place) {
-		w.after(rto, func() { c.syn(s, gen, 2*rto) })
+	if !w.packetArrives(c.location, s.location) || !w.packetArrives(s.location, c.location) {
+		w.scheduleAfter(rto, func() { c.sendSYN(s, gen, 2*rto) })
 		return
 	}
-	trip := w.delay(c.place, s.place)
+	trip := w.packetLatency(c.location, s.location)
 	if s.dead {
-		w.after(2*trip, func() { c.broken(int32(s.id), gen) })
+		w.scheduleAfter(2*trip, func() { c.handleConnBroken(int32(s.id), gen) })
 		return
 	}
-	w.after(2*trip, func() {
-		w.transfer(c.place, s.place, func() bool { return c.gen == gen }, func() {
+	w.scheduleAfter(2*trip, func() {
+		w.sendTCP(c.location, s.location, func() bool { return c.stateVersion == gen }, func() {
 			if s.dead {
-				c.reset(s)
+				c.resetConnection(s)
 				return
 			}
-			s.admit(c, gen)
+			s.handleConnect(c, gen)
 		})
 	})
 }
 
-// reply sends the server's answer to a CONNECT.
-func (c *client) reply(s *server, gen uint32, a connack) {
-	life := s.life
-	c.w.transfer(s.place, c.place, func() bool { return c.gen == gen }, func() {
-		if c.gen != gen || c.state != clientDialling || c.suspended(func() { c.reply(s, gen, a) }) {
+// sendConnack sends the server's answer to a CONNECT.
+func (c *simClient) sendConnack(s *simServer, gen uint32, a connack) {
+	instance := s.instance
+	c.w.sendTCP(s.location, c.location, func() bool { return c.stateVersion == gen }, func() {
+		if c.stateVersion != gen || c.state != clientDialling || c.deferIfSuspended(func() { c.sendConnack(s, gen, a) }) {
 			return
 		}
-		if !c.over(int32(s.id)) {
+		if !c.endAttempt(int32(s.id)) {
 			return
 		}
 		if !a.refused {
-			c.connected(s, life)
+			c.handleConnected(s, instance)
 			return
 		}
-		m := c.mark(int32(s.id))
-		if a.wait > 0 {
-			m.waitFor = c.w.now + a.wait
+		m := c.backoffEntry(int32(s.id))
+		if a.retryAfter > 0 {
+			m.retryAt = c.w.now + a.retryAfter
 		} else {
-			m.failedAt, m.failUntil = c.w.now, c.w.now+c.cfg.avoid
-			if a.reference >= 0 {
-				c.refs = append(c.refs, int32(a.reference))
+			m.failedAt, m.failedUntil = c.w.now, c.w.now+c.cfg.avoidFor
+			if a.redirectTo >= 0 {
+				c.redirectTargets = append(c.redirectTargets, int32(a.redirectTo))
 			}
 		}
-		c.seek()
+		c.dialNextServer()
 	})
 }
 
-func (c *client) connected(s *server, life int) {
-	c.become(clientOnline)
-	if c.table != life && s.life == life {
-		s.attach(c) // another server got the session later, and the client closes that connection
+func (c *simClient) handleConnected(s *simServer, instance int) {
+	c.setState(clientOnline)
+	if c.sessionInstance != instance && s.instance == instance {
+		s.attachSession(c) // another server got the session later, and the client closes that connection
 	}
-	if !c.agent && c.server != int32(s.id) {
-		c.w.out.moved(c, s)
+	if !c.isAgent && c.server != int32(s.id) {
+		c.w.checker.noteClientMoved(c, s)
 	}
-	c.server, c.on, c.since, c.why, c.leaving = int32(s.id), life, c.w.now, leftUnknown, false
-	c.refs = c.refs[:0]
+	c.server, c.connectedInstance, c.connectedAt, c.leaveReason, c.redirected = int32(s.id), instance, c.w.now, leftUnknown, false
+	c.redirectTargets = c.redirectTargets[:0]
 	c.hints = c.w.hints.list(c.w)
-	c.marks = slices.DeleteFunc(c.marks, func(m mark) bool {
-		return m.server == c.server || max(m.avoidUntil, m.failUntil, m.waitFor) <= c.w.now
+	c.serverBackoffs = slices.DeleteFunc(c.serverBackoffs, func(m serverBackoff) bool {
+		return m.server == c.server || max(m.avoidUntil, m.failedUntil, m.retryAt) <= c.w.now
 	})
-	c.schedule()
-	c.send()
-	if c.host != nil {
-		c.w.agents[c.node].connected(int(c.half))
+	c.scheduleHeartbeat()
+	c.sendHeartbeat()
+	if c.agentProcess != nil {
+		c.w.agents[c.node].onSessionConnected(int(c.sessionIndex))
 	}
 }
 
-// failed ends an attempt to which the server hasn't answered, and tries the next server.
-func (c *client) failed(server int32) {
-	if !c.over(server) {
+// handleDialFailed ends an attempt to which the server hasn't answered, and tries the next server.
+func (c *simClient) handleDialFailed(server int32) {
+	if !c.endAttempt(server) {
 		return
 	}
-	m := c.mark(server)
-	m.failedAt, m.failUntil = c.w.now, c.w.now+c.cfg.avoid
-	c.seek()
+	m := c.backoffEntry(server)
+	m.failedAt, m.failedUntil = c.w.now, c.w.now+c.cfg.avoidFor
+	c.dialNextServer()
 }
 
 // declareOffline marks the client offline in etcd. Simulated clients never end, so this is normally a mistake
 // of Rollcall. It isn't one if the client may have been unable to connect: some server was unreachable for it
 // during its lease, or no healthy server accepted clients.
-func (c *client) declareOffline() {
+func (c *simClient) declareOffline() {
 	c.offline = true
 	w := c.w
-	if c.agent {
-		w.etcd.beat(int(c.node), int(c.half), c.owner, true)
+	if c.isAgent {
+		w.etcd.putAgentSession(int(c.node), int(c.sessionIndex), c.ownerInEtcd, true)
 		return
 	}
-	cut := w.now-w.healed < c.cfg.lease || w.out.unservedWithin(c.cfg.lease)
+	cut := w.now-w.networkHealedAt < c.cfg.leaseDuration || w.checker.unservedWithin(c.cfg.leaseDuration)
 	for _, s := range w.servers {
-		cut = cut || !s.dead && (w.cut(c.place, s.place) || w.cut(s.place, c.place))
+		cut = cut || !s.dead && (w.isPartitioned(c.location, s.location) || w.isPartitioned(s.location, c.location))
 	}
 	if cut {
-		w.out.offline++
+		w.checker.offlineClients++
 		return
 	}
-	w.out.wrongOffline++
-	w.out.breach(NoFalseOffline, "a running client is marked offline")
+	w.checker.falseOfflineClients++
+	w.checker.noteViolation(PropertyNoFalseOffline, "a running client is marked offline")
 }

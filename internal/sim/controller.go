@@ -13,320 +13,321 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
-// writeAPI is how long a call of the Kubernetes API takes.
-const writeAPI = 10 * time.Millisecond
+// apiCallLatency is how long a call of the Kubernetes API takes.
+const apiCallLatency = 10 * time.Millisecond
 
-// controller runs the real decision core. It gives the core inputs, and carries out its effects.
-type controller struct {
-	process
+// simController runs the real decision core. It gives the core inputs, and carries out its effects.
+type simController struct {
+	simProcess
 	id   int
 	core *core.Core
 	// recorder is nil, except for the first controller of a run that is recorded.
 	recorder *core.Recorder
 
-	inbox   []core.Input  // changes that the watches have yet to show
-	reading bool          // an event to show them is queued
-	due     time.Duration // when the next decision is
-	plans   int64         // how often due has changed, so that events for earlier plans can be ignored
-	result  *judge.Result
-	running map[string]*work // effects in progress, by key
+	pendingInputs   []core.Input // changes that the watches have yet to show
+	readQueued      bool         // an event to show them is queued
+	nextDecisionAt  time.Duration
+	scheduleVersion int64 // changes with nextDecisionAt, so that outdated events can be ignored
+	lastResult      *judge.Result
+	runningEffects  map[string]*runningEffect // effects in progress, by key
 
-	away     time.Duration // when this controller lost its connection to etcd. -1: etcd is available
-	lastLead time.Duration // when its term was last renewed
-	term     int           // the term that the core knows. 0: this controller doesn't lead
-	leases   time.Duration // when the Leases of kubelets were last read
+	storeLostAt   time.Duration // when this controller lost its connection to etcd. -1: etcd is available
+	termRenewedAt time.Duration // when its term was last renewed
+	term          int           // the term that the core knows. 0: this controller doesn't lead
+	leasesReadAt  time.Duration // when the Leases of kubelets were last read
 }
 
-// work is an effect in progress.
-type work struct {
-	of   effect.Effect
-	over bool
+type runningEffect struct {
+	effect   effect.Effect
+	finished bool
 }
 
 // These are the events of a controller.
 const (
-	controllerRead   = iota
-	controllerDecide // the argument is the number of the plan
-	controllerLead
+	eventControllerRead   = iota
+	eventControllerDecide // the argument is the scheduleVersion
+	eventControllerRenewTerm
 )
 
-func (w *world) newController(i int) *controller {
-	c := &controller{id: i}
-	c.process = process{w: w, place: i % w.net.nodes}
+func (w *simCluster) newController(i int) *simController {
+	c := &simController{id: i}
+	c.simProcess = simProcess{w: w, location: i % w.net.nodes}
 	return c
 }
 
-// begin starts the process.
-func (c *controller) begin() {
+// startController starts the process.
+func (c *simController) startController() {
 	c.start()
 	if c.core != nil {
 		c.recorder = nil // a recording ends with its process
 	}
 	c.core = core.New(core.Config{Installation: installation}, c.clock())
-	c.w.record(c.recorder.WriteHeader(c.clock(), c.core.Snapshot()))
-	c.inbox, c.reading, c.result, c.running = nil, false, nil, map[string]*work{}
-	c.away, c.term, c.leases, c.due = -1, 0, 0, 0
+	c.w.noteRecordingError(c.recorder.WriteHeader(c.clock(), c.core.Snapshot()))
+	c.pendingInputs, c.readQueued, c.lastResult, c.runningEffects = nil, false, nil, map[string]*runningEffect{}
+	c.storeLostAt, c.term, c.leasesReadAt, c.nextDecisionAt = -1, 0, 0, 0
 	for _, in := range slices.Concat(c.w.api.snapshot(), c.w.etcd.snapshot()) {
-		c.w.record(c.recorder.WriteInput(c.clock(), in))
+		c.w.noteRecordingError(c.recorder.WriteInput(c.clock(), in))
 		c.core.Apply(c.clock(), in)
 	}
-	c.noteStore()
-	c.plan()
-	c.handle(controllerLead, int64(c.life))
+	c.checkStoreReachable()
+	c.scheduleDecision()
+	c.handle(eventControllerRenewTerm, int64(c.instance))
 }
 
-func (c *controller) handle(kind int, arg int64) {
-	if kind == controllerDecide && arg != c.plans || kind != controllerDecide && int(arg) != c.life || !c.runs(c, kind, arg) {
+func (c *simController) handle(kind int, arg int64) {
+	if kind == eventControllerDecide && arg != c.scheduleVersion || kind != eventControllerDecide && int(arg) != c.instance || !c.runOrDefer(c, kind, arg) {
 		return
 	}
 	switch kind {
-	case controllerRead:
-		c.read()
-	case controllerDecide:
+	case eventControllerRead:
+		c.readInputs()
+	case eventControllerDecide:
 		c.decide()
-	case controllerLead:
-		c.lead()
+	case eventControllerRenewTerm:
+		c.acquireOrRenewTerm()
 	}
 }
 
-// watch receives a change in etcd or in the Kubernetes API.
-func (c *controller) watch(in core.Input) {
+// enqueueInput receives a change in etcd or in the Kubernetes API.
+func (c *simController) enqueueInput(in core.Input) {
 	if c.dead {
 		return
 	}
-	c.inbox = append(c.inbox, in)
-	if !c.reading {
-		c.reading = true
-		c.w.at(c.w.now+c.w.delay(c.w.net.store(), c.place), c, controllerRead, int64(c.life))
+	c.pendingInputs = append(c.pendingInputs, in)
+	if !c.readQueued {
+		c.readQueued = true
+		c.w.scheduleAt(c.w.now+c.w.packetLatency(c.w.net.storeLocation(), c.location), c, eventControllerRead, int64(c.instance))
 	}
 }
 
-func (c *controller) read() {
-	if !c.w.passes(c.w.net.store(), c.place) {
-		c.w.at(c.w.now+firstRTO, c, controllerRead, int64(c.life))
+func (c *simController) readInputs() {
+	if !c.w.packetArrives(c.w.net.storeLocation(), c.location) {
+		c.w.scheduleAt(c.w.now+minRTO, c, eventControllerRead, int64(c.instance))
 		return
 	}
-	c.reading = false
-	inbox := c.inbox
-	c.inbox = nil
+	c.readQueued = false
+	inbox := c.pendingInputs
+	c.pendingInputs = nil
 	for _, in := range inbox {
-		c.take(in)
+		c.deliverInput(in)
 	}
 }
 
-// take gives the core an input, and decides as soon as the core wants to.
-func (c *controller) take(in core.Input) {
-	c.w.record(c.recorder.WriteInput(c.clock(), in))
+// deliverInput gives the core an input, and decides as soon as the core wants to.
+func (c *simController) deliverInput(in core.Input) {
+	c.w.noteRecordingError(c.recorder.WriteInput(c.clock(), in))
 	c.core.Apply(c.clock(), in)
-	c.plan()
+	c.scheduleDecision()
 }
 
-// plan sets the time of the next decision, unless an earlier one is planned.
-func (c *controller) plan() {
+// scheduleDecision sets the time of the next decision, unless an earlier one is planned.
+func (c *simController) scheduleDecision() {
 	at := c.w.now + max(0, c.core.NextDecisionAt().Sub(c.clock()))
-	if c.due <= at && c.due > c.w.now {
+	if c.nextDecisionAt <= at && c.nextDecisionAt > c.w.now {
 		return
 	}
-	c.plans++
-	c.due = at
-	c.w.at(at, c, controllerDecide, c.plans)
+	c.scheduleVersion++
+	c.nextDecisionAt = at
+	c.w.scheduleAt(at, c, eventControllerDecide, c.scheduleVersion)
 }
 
-func (c *controller) decide() {
-	c.due = 0
-	away := time.Duration(0)
-	if c.away >= 0 {
-		away = c.w.now - c.away
+func (c *simController) decide() {
+	c.nextDecisionAt = 0
+	unavailableFor := time.Duration(0)
+	if c.storeLostAt >= 0 {
+		unavailableFor = c.w.now - c.storeLostAt
 	}
-	d := c.core.Decide(c.clock(), away)
-	c.w.record(c.recorder.WriteDecision(c.clock(), away, d))
-	c.result = d.Result
-	if c.leading() {
-		c.w.out.judged(c.result)
+	d := c.core.Decide(c.clock(), unavailableFor)
+	c.w.noteRecordingError(c.recorder.WriteDecision(c.clock(), unavailableFor, d))
+	c.lastResult = d.Result
+	if c.isLeader() {
+		c.w.checker.noteDecision(c.lastResult)
 	}
 	for _, key := range d.Stop {
-		if x := c.running[key]; x != nil {
-			c.done(x, effect.Result{Error: "it isn't needed any more"})
+		if x := c.runningEffects[key]; x != nil {
+			c.completeEffect(x, effect.Result{Error: "it isn't needed any more"})
 		}
 	}
 	for _, e := range d.Start {
-		c.carryOut(e)
+		c.startEffect(e)
 	}
 	c.readLeases()
-	c.plan()
+	c.scheduleDecision()
 }
 
 // readLeases reads the Leases of the kubelets on nodes that may be dead.
-func (c *controller) readLeases() {
-	doubted := c.result.NodesNotAlive()
-	if len(doubted) == 0 || c.w.now-c.leases < core.LeasePollInterval {
+func (c *simController) readLeases() {
+	doubted := c.lastResult.NodesNotAlive()
+	if len(doubted) == 0 || c.w.now-c.leasesReadAt < core.LeasePollInterval {
 		return
 	}
-	c.leases = c.w.now
-	began, life := c.clock(), c.life
-	c.w.after(writeAPI, func() {
+	c.leasesReadAt = c.w.now
+	began, instance := c.clock(), c.instance
+	c.w.scheduleAfter(apiCallLatency, func() {
 		for _, name := range doubted {
-			if c.life == life && !c.dead {
-				c.take(c.w.api.lease(name, began))
+			if c.instance == instance && !c.dead {
+				c.deliverInput(c.w.api.readKubeletLease(name, began))
 			}
 		}
 	})
 }
 
-// noteStore checks whether this controller can reach etcd.
-func (c *controller) noteStore() {
-	away := c.w.etcd.away || c.w.cut(c.place, c.w.net.store()) || c.w.cut(c.w.net.store(), c.place)
+// checkStoreReachable updates storeLostAt and the term.
+func (c *simController) checkStoreReachable() {
+	unreachable := c.w.etcd.unavailable || c.w.isPartitioned(c.location, c.w.net.storeLocation()) || c.w.isPartitioned(c.w.net.storeLocation(), c.location)
 	switch {
-	case !away:
-		c.away = -1
-	case c.away < 0:
-		c.away = c.w.now
+	case !unreachable:
+		c.storeLostAt = -1
+	case c.storeLostAt < 0:
+		c.storeLostAt = c.w.now
 	}
-	c.seat()
+	c.syncTerm()
 }
 
-// lead renews the term of this controller, or begins one if no other controller leads.
-func (c *controller) lead() {
+// acquireOrRenewTerm renews the term of this controller, or begins one if no other controller leads.
+func (c *simController) acquireOrRenewTerm() {
 	e, w := c.w.etcd, c.w
-	if c.away < 0 {
+	if c.storeLostAt < 0 {
 		switch {
 		case e.leader == c.id:
-			c.lastLead = w.now
-		case e.leader < 0 || w.now-w.controllers[e.leader].lastLead > store.LeaderTTL+store.LeaderTTL/4:
-			e.leader, c.lastLead = c.id, w.now
+			c.termRenewedAt = w.now
+		case e.leader < 0 || w.now-w.controllers[e.leader].termRenewedAt > store.LeaderTTL+store.LeaderTTL/4:
+			e.leader, c.termRenewedAt = c.id, w.now
 			e.term++
 		}
 	}
-	c.seat()
-	c.w.at(w.now+store.LeaderTTL/8, c, controllerLead, int64(c.life))
+	c.syncTerm()
+	c.w.scheduleAt(w.now+store.LeaderTTL/8, c, eventControllerRenewTerm, int64(c.instance))
 }
 
-func (c *controller) leading() bool {
-	return c.w.etcd.leader == c.id && c.away < 0 && c.w.now-c.lastLead <= store.LeaderTTL
+func (c *simController) isLeader() bool {
+	return c.w.etcd.leader == c.id && c.storeLostAt < 0 && c.w.now-c.termRenewedAt <= store.LeaderTTL
 }
 
-// seat tells the core when a term has begun or ended. Effects in progress end with the term.
-func (c *controller) seat() {
+// syncTerm informs the core when a term has begun or ended. Effects in progress end with the term.
+func (c *simController) syncTerm() {
 	term := 0
-	if c.leading() {
+	if c.isLeader() {
 		term = c.w.etcd.term
 	}
 	if term == c.term || c.dead {
 		return
 	}
 	c.term = term
-	for _, key := range slices.Sorted(maps.Keys(c.running)) {
-		c.done(c.running[key], effect.Result{Error: "the term has ended"})
+	for _, key := range slices.Sorted(maps.Keys(c.runningEffects)) {
+		c.completeEffect(c.runningEffects[key], effect.Result{Error: "the term has ended"})
 	}
-	c.take(core.LeadershipChange{Term: int64(term)})
+	c.deliverInput(core.LeadershipChange{Term: int64(term)})
 }
 
-// done tells the core how an effect ended. Only the first call for an effect counts.
-func (c *controller) done(x *work, r effect.Result) {
-	if x.over {
+// completeEffect passes the result of an effect to the core. Only the first call for an effect counts.
+func (c *simController) completeEffect(x *runningEffect, r effect.Result) {
+	if x.finished {
 		return
 	}
-	x.over = true
-	delete(c.running, x.of.Key())
-	r.Effect = effect.Envelope{Effect: x.of}
-	c.take(core.EffectDone{Result: r})
+	x.finished = true
+	delete(c.runningEffects, x.effect.Key())
+	r.Effect = effect.Envelope{Effect: x.effect}
+	c.deliverInput(core.EffectDone{Result: r})
 }
 
-// carryOut begins an effect.
-func (c *controller) carryOut(e effect.Effect) {
-	w, x, life := c.w, &work{of: e}, c.life
+// startEffect begins an effect.
+func (c *simController) startEffect(e effect.Effect) {
+	w, x, instance := c.w, &runningEffect{effect: e}, c.instance
 	switch e.(type) {
 	case effect.Event, effect.StateChanged:
 		return // these effects only inform people
 	}
-	c.running[e.Key()] = x
-	// api calls the Kubernetes API. It fails together with the network path to etcd.
-	api := func(do func() effect.Result) {
-		w.after(writeAPI, func() {
-			if c.life != life || c.dead || x.over {
+	c.runningEffects[e.Key()] = x
+	// callAPI calls the Kubernetes API. It fails together with the network path to etcd.
+	callAPI := func(do func() effect.Result) {
+		w.scheduleAfter(apiCallLatency, func() {
+			if c.instance != instance || c.dead || x.finished {
 				return
 			}
-			if !w.passes(c.place, w.net.store()) {
-				c.done(x, effect.Result{Error: "the API server doesn't answer"})
+			if !w.packetArrives(c.location, w.net.storeLocation()) {
+				c.completeEffect(x, effect.Result{Error: "the API server doesn't answer"})
 				return
 			}
-			c.done(x, do())
+			c.completeEffect(x, do())
 		})
 	}
-	// etcd writes to etcd, which refuses that if the term has ended.
+	// callEtcd writes to etcd, which refuses the write if the term has ended.
 	term := w.etcd.term
-	etcd := func(do func() effect.Result) {
-		w.etcd.write(c.place, func() bool { return c.running[e.Key()] == x && c.life == life }, func() {
-			if x.over || w.etcd.leader != c.id || w.etcd.term != term {
+	callEtcd := func(do func() effect.Result) {
+		w.etcd.write(c.location, func() bool { return c.runningEffects[e.Key()] == x && c.instance == instance }, func() {
+			if x.finished || w.etcd.leader != c.id || w.etcd.term != term {
 				return
 			}
 			r := do()
-			w.transfer(w.net.store(), c.place, func() bool { return c.life == life }, func() { c.done(x, r) })
+			w.sendTCP(w.net.storeLocation(), c.location, func() bool { return c.instance == instance }, func() { c.completeEffect(x, r) })
 		})
-		w.after(effect.Timeout, func() {
-			if c.life == life && !c.dead {
-				c.done(x, effect.Result{Error: "etcd doesn't answer"})
+		w.scheduleAfter(effect.Timeout, func() {
+			if c.instance == instance && !c.dead {
+				c.completeEffect(x, effect.Result{Error: "etcd doesn't answer"})
 			}
 		})
 	}
 	// These effects have no result other than their end.
-	plain := func(do func()) func() effect.Result {
+	noResult := func(do func()) func() effect.Result {
 		return func() effect.Result { do(); return effect.Result{} }
 	}
 	switch e := e.(type) {
 	case effect.CreateFailover:
 		if !e.Failover.OfNode() { // the simulated nodes have no severers
-			w.out.opened(c.result, e.Failover)
+			w.checker.checkNewFailover(c.lastResult, e.Failover)
 		}
-		api(func() effect.Result { return effect.Result{Failover: w.api.create(e.Failover)} })
+		callAPI(func() effect.Result { return effect.Result{Failover: w.api.createFailover(e.Failover)} })
 	case effect.WriteFailoverStatus:
-		api(func() effect.Result { return effect.Result{Failover: w.api.update(e.Failover)} })
+		callAPI(func() effect.Result { return effect.Result{Failover: w.api.updateFailover(e.Failover)} })
 	case effect.DeleteFailover:
-		api(plain(func() { w.api.delete(e.UID) }))
+		callAPI(noResult(func() { w.api.deleteFailover(e.UID) }))
 	case effect.SetAcceptingLabel:
-		api(plain(func() { w.api.label(w.byName[e.Server], e.Value) }))
+		callAPI(noResult(func() { w.api.setAcceptingLabel(w.serverIndex[e.Server], e.Value) }))
 	case effect.CheckPermission:
-		api(func() effect.Result { return effect.Result{Confirmed: true} })
+		callAPI(func() effect.Result { return effect.Result{Confirmed: true} })
 	case effect.PutDirective, effect.DeleteDirective, effect.PutCheckpoint, effect.DeleteCheckpoint:
-		etcd(plain(func() { w.etcd.do(e) }))
+		callEtcd(noResult(func() { w.etcd.applyEffect(e) }))
 	case effect.CountSessions:
-		etcd(func() effect.Result { return effect.Result{SessionCount: w.owned[w.lifeBy[e.Incarnation]]} })
+		callEtcd(func() effect.Result {
+			return effect.Result{SessionCount: w.clientsByInstance[w.instanceByIncarnation[e.Incarnation]]}
+		})
 	case effect.ListServerInstances:
-		etcd(func() effect.Result { return effect.Result{ServerInstances: w.etcd.lives()} })
+		callEtcd(func() effect.Result { return effect.Result{ServerInstances: w.etcd.serverInstances()} })
 	case effect.ExpireOrphans:
-		etcd(func() effect.Result { return effect.Result{NextExpiryCheck: c.sweep(e)} })
+		callEtcd(func() effect.Result { return effect.Result{NextExpiryCheck: c.expireOrphans(e)} })
 	case effect.RevokeLeadership:
-		w.etcd.write(c.place, func() bool { return !x.over && c.life == life }, func() {
-			if l := w.etcd.leader; l >= 0 && nodeName(w.controllers[l].place) == e.Node {
+		w.etcd.write(c.location, func() bool { return !x.finished && c.instance == instance }, func() {
+			if l := w.etcd.leader; l >= 0 && nodeName(w.controllers[l].location) == e.Node {
 				w.etcd.leader = -1
 			}
-			c.done(x, effect.Result{})
+			c.completeEffect(x, effect.Result{})
 		})
 	default: // nothing in the simulation depends on other effects
-		api(plain(func() {}))
+		callAPI(noResult(func() {}))
 	}
 }
 
-// sweep marks clients of a lost server offline. It returns when to check the remaining clients.
-func (c *controller) sweep(e effect.ExpireOrphans) (next time.Time) {
-	w, life := c.w, c.w.lifeBy[e.Incarnation]
-	if w.owned[life] == 0 {
+// expireOrphans marks clients of a lost server offline. It returns when to check the remaining clients.
+func (c *simController) expireOrphans(e effect.ExpireOrphans) (next time.Time) {
+	w, instance := c.w, c.w.instanceByIncarnation[e.Incarnation]
+	if w.clientsByInstance[instance] == 0 {
 		return next
 	}
 	now := c.clock()
 	for _, x := range w.clients {
-		if x.owner != life || x.offline {
+		if x.ownerInEtcd != instance || x.offline {
 			continue
 		}
-		key := record.SessionKey{Namespace: installation.Namespace, Presence: clientsName}
-		if x.agent {
-			key = agentKey(int(x.node), int(x.half))
+		key := record.SessionKey{Namespace: installation.Namespace, Presence: clientsPresence}
+		if x.isAgent {
+			key = agentSessionKey(int(x.node), int(x.sessionIndex))
 		}
 		offline, _, again := orphans.DecideSession(now, e, installation.Namespace, key, x.cfg.interval)
 		switch {
 		case offline:
 			x.declareOffline()
-			w.owned[life]--
+			w.clientsByInstance[instance]--
 		case next.IsZero() || again.Before(next):
 			next = again
 		}

@@ -9,81 +9,83 @@ import (
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 
-// members is the session.Class of all clients.
-var members = session.Class{Namespace: installation.Namespace, Presence: clientsName}
+// clientClass is the session.Class of all clients.
+var clientClass = session.Class{Namespace: installation.Namespace, Presence: clientsPresence}
 
-// directed makes the server follow its directive in etcd.
-func (s *server) directed(life int) {
-	if s.life != life || !s.runs(call(func() { s.directed(life) }), 0, 0) {
+// applyDirective makes the server follow its directive in etcd.
+func (s *simServer) applyDirective(instance int) {
+	if s.instance != instance || !s.runOrDefer(funcHandler(func() { s.applyDirective(instance) }), 0, 0) {
 		return
 	}
 	var d *record.Directive
-	if is, exists := s.w.etcd.Directives[s.name]; exists && is.Incarnation == s.w.incarnations[life] {
-		d = &is
+	if stored, exists := s.w.etcd.Directives[s.name]; exists && stored.Incarnation == s.w.incarnations[instance] {
+		d = &stored
 	}
-	s.drain.Follow(s.w.time(), d)
-	s.touch()
-	if !s.telling {
-		s.telling = true
-		s.w.at(s.w.now, s, serverDrain, int64(s.life))
+	s.drain.Follow(s.w.trueTime(), d)
+	s.scheduleRecordWrite()
+	if !s.redirectQueued {
+		s.redirectQueued = true
+		s.w.scheduleAt(s.w.now, s, eventServerDrain, int64(s.instance))
 	}
 }
 
-// tell tells the next clients to use other servers.
-func (s *server) tell() {
+// redirectNextClients asks the next clients to use other servers.
+func (s *simServer) redirectNextClients() {
 	before := s.drain.Progress()
 	if before == nil {
-		s.telling = false
+		s.redirectQueued = false
 		return
 	}
-	s.w.at(s.w.now+drain.MoveEvery, s, serverDrain, int64(s.life))
+	s.w.scheduleAt(s.w.now+drain.MoveEvery, s, eventServerDrain, int64(s.instance))
 	if s.hung {
 		return
 	}
-	for _, m := range s.drain.Next(s.w.time(), s.movable) {
-		c := m.Connection.(link).client
-		c.leaving = true
-		c.direct(s, s.w.target(m.Target))
+	for _, m := range s.drain.Next(s.w.trueTime(), s.movableClients) {
+		c := m.Connection.(clientLink).simClient
+		c.redirected = true
+		c.redirect(s, s.w.targetIndex(m.Target))
 	}
 	if *s.drain.Progress() != *before {
-		s.touch()
+		s.scheduleRecordWrite()
 	}
 }
 
-// movable returns the clients that can be told. If everyone must go, agents are among them.
-func (s *server) movable(everyone bool) []drain.Client {
+// movableClients returns the clients that can be redirected. With everyone, agents are among them.
+func (s *simServer) movableClients(everyone bool) []drain.Client {
 	var l []drain.Client
 	for _, c := range s.sessions {
-		if k := (link{c, s.life}); (everyone || !c.agent) && !k.Leaving() {
-			l = append(l, drain.Client{Connection: k, Class: &members, ID: c.key().Client})
+		if k := (clientLink{c, s.instance}); (everyone || !c.isAgent) && !k.Leaving() {
+			l = append(l, drain.Client{Connection: k, Class: &clientClass, ID: c.sessionKey().Client})
 		}
 	}
 	return l
 }
 
-// link is a client's connection to one life of a server.
-type link struct {
-	*client
-	to int
+// clientLink is a client's connection to one server instance.
+type clientLink struct {
+	*simClient
+	instance int
 }
 
-func (l link) Leaving() bool { return l.leaving || l.table != l.to || l.state != clientOnline }
-
-// key is the client's key in etcd.
-func (c *client) key() record.SessionKey {
-	return record.SessionKey{Namespace: members.Namespace, Presence: members.Presence, Client: strconv.Itoa(int(c.id))}
+func (l clientLink) Leaving() bool {
+	return l.redirected || l.sessionInstance != l.instance || l.state != clientOnline
 }
 
-// lease is how long the client may be silent.
-func (c *client) lease() session.Lease { return session.Lease{Offline: c.cfg.lease} }
+// sessionKey is the client's key in etcd.
+func (c *simClient) sessionKey() record.SessionKey {
+	return record.SessionKey{Namespace: clientClass.Namespace, Presence: clientClass.Presence, Client: strconv.Itoa(int(c.id))}
+}
 
-// target returns the number of a server, or -1 for an empty target.
-func (w *world) target(t record.MoveTarget) int {
+// sessionLease is how long the client may be silent.
+func (c *simClient) sessionLease() session.Lease { return session.Lease{Offline: c.cfg.leaseDuration} }
+
+// targetIndex returns the number of a server, or -1 for an empty target.
+func (w *simCluster) targetIndex(t record.MoveTarget) int {
 	if t.Server == "" {
 		return -1
 	}
-	return w.byName[t.Server]
+	return w.serverIndex[t.Server]
 }
 
-// time returns the true time. The clocks of processes can differ from it.
-func (w *world) time() time.Time { return epoch.Add(w.now) }
+// trueTime returns the simulated time. The clocks of processes can differ from it.
+func (w *simCluster) trueTime() time.Time { return epoch.Add(w.now) }

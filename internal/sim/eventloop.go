@@ -11,107 +11,107 @@ const (
 	costClosed = 5 * time.Microsecond
 )
 
-// job is a packet that waits for the event loop.
-type job struct {
-	cost   time.Duration
-	came   time.Duration
-	wanted func() bool // returns false if the connection is closed
-	f      func()      // sends the answer
+// queuedPacket is a packet that waits for the event loop.
+type queuedPacket struct {
+	cost       time.Duration
+	arrivedAt  time.Duration
+	isConnOpen func() bool
+	respond    func() // sends the answer
 }
 
-// responds reports whether the event loop runs.
-func (s *server) responds() bool { return s.running() && !s.hung }
+// isResponsive reports whether the event loop runs.
+func (s *simServer) isResponsive() bool { return s.isRunning() && !s.hung }
 
-// hold calls f when the event loop runs again.
-func (s *server) hold(f func()) {
-	if s.running() {
-		s.held = append(s.held, f)
+// deferUntilResponsive calls f when the event loop runs again.
+func (s *simServer) deferUntilResponsive(f func()) {
+	if s.isRunning() {
+		s.blockedCalls = append(s.blockedCalls, f)
 		return
 	}
-	s.parked = append(s.parked, event{h: call(f)})
+	s.deferredEvents = append(s.deferredEvents, queuedEvent{handler: funcHandler(f)})
 }
 
-// unhang lets the event loop run again.
-func (s *server) unhang() {
+// endHang lets the event loop run again.
+func (s *simServer) endHang() {
 	s.hung = false
-	held := s.held
-	s.held = nil
+	held := s.blockedCalls
+	s.blockedCalls = nil
 	for _, f := range held {
-		s.w.at(s.w.now, call(f), 0, 0)
+		s.w.scheduleAt(s.w.now, funcHandler(f), 0, 0)
 	}
 }
 
-// quick reports whether a packet can be answered at once, without further events. It can unless the server is
-// busy or slow.
-func (s *server) quick(cost time.Duration) bool {
-	if s.factor != 1 || s.delay > 0 || len(s.jobs) > 0 || s.working || s.busy > s.w.now+time.Millisecond {
+// tryFastPath accounts for a packet and returns true if it can be answered at once, without further events.
+// It returns false if the server is busy or slow.
+func (s *simServer) tryFastPath(cost time.Duration) bool {
+	if s.costFactor != 1 || s.answerDelay > 0 || len(s.packetQueue) > 0 || s.processingQueued || s.busyUntil > s.w.now+time.Millisecond {
 		return false
 	}
-	s.busy = max(s.busy, s.w.now) + cost
+	s.busyUntil = max(s.busyUntil, s.w.now) + cost
 	return true
 }
 
-// answer calls f when the event loop has handled a packet. If wanted returns false by then, f is never
+// processPacket calls f when the event loop has handled a packet. If wanted returns false by then, f is never
 // called.
-func (s *server) answer(cost time.Duration, wanted func() bool, f func()) {
-	if s.quick(cost) {
+func (s *simServer) processPacket(cost time.Duration, wanted func() bool, f func()) {
+	if s.tryFastPath(cost) {
 		f()
 		return
 	}
-	s.jobs = append(s.jobs, job{cost, s.w.now, wanted, f})
-	if !s.working {
-		s.working = true
-		s.w.at(max(s.busy, s.w.now), s, serverWork, int64(s.life))
+	s.packetQueue = append(s.packetQueue, queuedPacket{cost, s.w.now, wanted, f})
+	if !s.processingQueued {
+		s.processingQueued = true
+		s.w.scheduleAt(max(s.busyUntil, s.w.now), s, eventServerProcessPacket, int64(s.instance))
 	}
 }
 
-// work handles the next packet.
-func (s *server) work() {
+// processNextPacket handles the next packet.
+func (s *simServer) processNextPacket() {
 	if s.hung {
-		s.held = append(s.held, s.work)
+		s.blockedCalls = append(s.blockedCalls, s.processNextPacket)
 		return
 	}
-	if len(s.jobs) == 0 {
-		s.working = false
+	if len(s.packetQueue) == 0 {
+		s.processingQueued = false
 		return
 	}
-	j := s.jobs[0]
-	s.jobs = s.jobs[1:]
-	wanted, took := j.wanted(), costClosed
+	j := s.packetQueue[0]
+	s.packetQueue = s.packetQueue[1:]
+	wanted, took := j.isConnOpen(), costClosed
 	if wanted {
-		took = time.Duration(float64(j.cost) * s.factor)
+		took = time.Duration(float64(j.cost) * s.costFactor)
 	}
-	s.busy = s.w.now + took
-	s.w.at(s.busy, s, serverWork, int64(s.life))
+	s.busyUntil = s.w.now + took
+	s.w.scheduleAt(s.busyUntil, s, eventServerProcessPacket, int64(s.instance))
 	if !wanted {
 		return
 	}
-	late := s.busy - j.came + s.delay
-	s.send(took+s.delay, func() {
+	late := s.busyUntil - j.arrivedAt + s.answerDelay
+	s.sendAfter(took+s.answerDelay, func() {
 		if late >= time.Millisecond {
-			s.observe(late)
+			s.observeAnswerTime(late)
 		}
-		j.f()
+		j.respond()
 	})
 }
 
-// send calls f after a time, or later if the event loop doesn't run then. If the server ends before that,
+// sendAfter calls f after a time, or later if the event loop doesn't run then. If the server ends before that,
 // f is never called.
-func (s *server) send(after time.Duration, f func()) {
+func (s *simServer) sendAfter(after time.Duration, f func()) {
 	if after == 0 {
 		f()
 		return
 	}
-	life := s.life
-	var leaves func()
-	leaves = func() {
+	instance := s.instance
+	var trySend func()
+	trySend = func() {
 		switch {
-		case s.life != life:
-		case s.responds():
+		case s.instance != instance:
+		case s.isResponsive():
 			f()
 		default:
-			s.hold(leaves)
+			s.deferUntilResponsive(trySend)
 		}
 	}
-	s.w.after(after, leaves)
+	s.w.scheduleAfter(after, trySend)
 }

@@ -8,58 +8,58 @@ import (
 	"strings"
 )
 
-// Miss is a figure that isn't within its limit.
-type Miss struct {
-	Limit Limit
-	// Is says what the value is, for example "it is 3".
-	Is string
-	// Why explains it if it is known.
-	Why string
-	// Seen are the violations or undetected faults that the figure counts.
-	Seen []string
+// MissedLimit is a figure that isn't within its limit.
+type MissedLimit struct {
+	Limit FigureLimit
+	// Actual describes the value, for example "it is 3".
+	Actual string
+	// KnownReason is set if the scenario lists the miss as known.
+	KnownReason string
+	// Details are the violations or undetected faults that the figure counts.
+	Details []string
 }
 
-// Misses returns the figures that aren't within their limits. If nothing was measured, only
+// MissedLimits returns the figures that aren't within their limits. If nothing was measured, only
 // the limit "= 0" holds.
-func (r *Result) Misses() []Miss {
-	var l []Miss
+func (r *Result) MissedLimits() []MissedLimit {
+	var l []MissedLimit
 	for _, b := range r.Scenario.Limits {
 		v, ok := r.Figures[b.Figure]
 		if ok && b.Holds(v) || !ok && b.Op == "=" && b.Holds(0) {
 			continue
 		}
-		m := Miss{Limit: b, Is: "it is " + number(v), Why: r.Scenario.Known[b.Figure]}
+		m := MissedLimit{Limit: b, Actual: "it is " + formatNumber(v), KnownReason: r.Scenario.KnownMisses[b.Figure]}
 		if !ok {
-			m.Is = "there is no value"
+			m.Actual = "there is no value"
 		}
 		switch b.Figure {
 		case "missed":
-			m.Seen = r.Unseen
+			m.Details = r.UndetectedFaults
 		case "violations":
-			m.Seen = r.Violations
+			m.Details = r.Violations
 		}
 		l = append(l, m)
 	}
 	return l
 }
 
-func (m Miss) String() string {
-	s := fmt.Sprintf("expected %s, but %s", m.Limit.Text, m.Is)
-	for i, x := range m.Seen {
+func (m MissedLimit) String() string {
+	s := fmt.Sprintf("expected %s, but %s", m.Limit.Text, m.Actual)
+	for i, x := range m.Details {
 		if i == 3 {
-			s += fmt.Sprintf(", and %d more", len(m.Seen)-i)
+			s += fmt.Sprintf(", and %d more", len(m.Details)-i)
 			break
 		}
 		s += "; " + x
 	}
-	if m.Why != "" {
-		s += " (known: " + m.Why + ")"
+	if m.KnownReason != "" {
+		s += " (known: " + m.KnownReason + ")"
 	}
 	return s
 }
 
-// number formats whole numbers without decimals, and others with two.
-func number(v float64) string {
+// formatNumber formats whole numbers without decimals, and others with two.
+func formatNumber(v float64) string {
 	if v == math.Trunc(v) {
 		return strconv.FormatFloat(v, 'f', 0, 64)
 	}
@@ -70,23 +70,23 @@ func number(v float64) string {
 func (r *Result) Write(w io.Writer) {
 	for _, name := range figureNames {
 		if v, ok := r.Figures[name]; ok {
-			fmt.Fprintf(w, "%-16s %s\n", name, number(v))
+			fmt.Fprintf(w, "%-16s %s\n", name, formatNumber(v))
 		}
 	}
-	for _, m := range r.Misses() {
+	for _, m := range r.MissedLimits() {
 		fmt.Fprintf(w, "MISSED %s\n", m)
 	}
 }
 
-// figure formats one or more figures for a table.
-func (r *Result) figure(names ...string) string {
+// formatFigures formats one or more figures for a table.
+func (r *Result) formatFigures(names ...string) string {
 	var l []string
 	for _, name := range names {
 		v, ok := r.Figures[name]
 		if !ok {
 			return "–"
 		}
-		l = append(l, number(v))
+		l = append(l, formatNumber(v))
 	}
 	return strings.Join(l, " / ")
 }
@@ -99,7 +99,7 @@ func WriteTable(w io.Writer, names []string, results []*Result) {
 	}}
 	for i, r := range results {
 		limits := "met"
-		if misses := r.Misses(); len(misses) > 0 {
+		if misses := r.MissedLimits(); len(misses) > 0 {
 			var l []string
 			for _, m := range misses {
 				l = append(l, m.Limit.Figure)
@@ -107,54 +107,54 @@ func WriteTable(w io.Writer, names []string, results []*Result) {
 			limits = "MISSED: " + strings.Join(l, ", ")
 		}
 		rows = append(rows, []string{
-			names[i], r.figure("verdict.p50", "verdict.p99", "verdict.max"), r.figure("node.p50", "node.p99", "node.max"),
-			r.figure("missed"), number(r.Figures["false.verdicts"] + r.Figures["false.nodes"]), r.figure("false.failovers"),
-			r.figure("first.moved", "all.moved"), r.figure("peak"), r.figure("twice"), r.figure("offline"), r.figure("unevenness"), limits,
+			names[i], r.formatFigures("verdict.p50", "verdict.p99", "verdict.max"), r.formatFigures("node.p50", "node.p99", "node.max"),
+			r.formatFigures("missed"), formatNumber(r.Figures["false.verdicts"] + r.Figures["false.nodes"]), r.formatFigures("false.failovers"),
+			r.formatFigures("first.moved", "all.moved"), r.formatFigures("peak"), r.formatFigures("twice"), r.formatFigures("offline"), r.formatFigures("unevenness"), limits,
 		})
 	}
 	writeRows(w, rows)
 }
 
-// WriteRivals prints a Markdown table that compares Rollcall with other detectors.
-func WriteRivals(w io.Writer, names []string, results []*Result) {
-	rows := [][]string{append([]string{"scenario", own}, RivalNames...)}
+// WriteBaselineTable prints a Markdown table that compares Rollcall with other detectors.
+func WriteBaselineTable(w io.Writer, names []string, results []*Result) {
+	rows := [][]string{append([]string{"scenario", rollcallDetector}, BaselineNames...)}
 	for i, r := range results {
-		if len(r.Rivals) == 0 {
+		if len(r.Baselines) == 0 {
 			continue
 		}
-		detected := r.figure("verdict.p50", "verdict.p99")
+		detected := r.formatFigures("verdict.p50", "verdict.p99")
 		if detected == "–" {
-			detected = r.figure("node.p50", "node.p99")
+			detected = r.formatFigures("node.p50", "node.p99")
 		}
 		if n := r.Figures["false.verdicts"] + r.Figures["false.nodes"]; n > 0 {
-			detected += fmt.Sprintf("; %s wrong for %.0f s", number(n), r.Figures["mistaken"])
+			detected += fmt.Sprintf("; %s wrong for %.0f s", formatNumber(n), r.Figures["mistaken"])
 		}
 		row := []string{names[i], detected}
-		for _, name := range RivalNames {
-			row = append(row, r.Rivals[name].String())
+		for _, name := range BaselineNames {
+			row = append(row, r.Baselines[name].String())
 		}
 		rows = append(rows, row)
 	}
 	writeRows(w, rows)
 }
 
-// String says how long the detector took (p50 and p99 in seconds), and what it did wrong.
-func (r Rival) String() string {
+// String returns how long the detector took (p50 and p99 in seconds), and its mistakes.
+func (r BaselineResult) String() string {
 	var l []string
 	switch {
 	case r.Faults == 0:
-	case r.Found == 0:
+	case r.Detected == 0:
 		l = append(l, "never")
-	case r.Found < r.Faults:
-		l = append(l, fmt.Sprintf("%.1f / %.1f (%d of %d)", r.P50, r.P99, r.Found, r.Faults))
+	case r.Detected < r.Faults:
+		l = append(l, fmt.Sprintf("%.1f / %.1f (%d of %d)", r.P50, r.P99, r.Detected, r.Faults))
 	default:
 		l = append(l, fmt.Sprintf("%.1f / %.1f", r.P50, r.P99))
 	}
-	if r.Mistakes > 0 {
-		l = append(l, fmt.Sprintf("%d wrong for %.0f s", r.Mistakes, r.Mistaken))
+	if r.FalsePositives > 0 {
+		l = append(l, fmt.Sprintf("%d wrong for %.0f s", r.FalsePositives, r.FalsePositiveSeconds))
 	}
-	if r.Kills > 0 {
-		l = append(l, fmt.Sprintf("%d killed", r.Kills))
+	if r.Restarts > 0 {
+		l = append(l, fmt.Sprintf("%d killed", r.Restarts))
 	}
 	if len(l) == 0 {
 		return "–"
@@ -184,9 +184,9 @@ func writeRows(w io.Writer, rows [][]string) {
 	}
 }
 
-// WriteDemo prints a Markdown table that compares the scenarios of the demo with measurements. In these
+// WriteDemoTable prints a Markdown table that compares the scenarios of the demo with measurements. In these
 // scenarios, the value of a limit with "~" is a measured one.
-func WriteDemo(w io.Writer, names []string, results []*Result) {
+func WriteDemoTable(w io.Writer, names []string, results []*Result) {
 	rows := [][]string{{"fault", "figure", "simulated", "measured", "difference"}}
 	for i, r := range results {
 		fault, ok := strings.CutPrefix(names[i], "demo_")
@@ -198,10 +198,10 @@ func WriteDemo(w io.Writer, names []string, results []*Result) {
 				continue
 			}
 			v := r.Figures[l.Figure]
-			apart := math.Abs(v - l.Value)
-			difference := fmt.Sprintf("%.0f %%", 100*apart/l.Value)
-			if apart <= aboutLeast {
-				difference = fmt.Sprintf("%.2f s", apart)
+			diff := math.Abs(v - l.Value)
+			difference := fmt.Sprintf("%.0f %%", 100*diff/l.Value)
+			if diff <= approxAbsTolerance {
+				difference = fmt.Sprintf("%.2f s", diff)
 			}
 			rows = append(rows, []string{fault, l.Figure, fmt.Sprintf("%.2f", v), fmt.Sprintf("%.2f", l.Value), difference})
 		}

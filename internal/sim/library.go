@@ -8,11 +8,11 @@ import (
 )
 
 //go:embed scenarios/*.txt
-var library embed.FS
+var builtinScenarios embed.FS
 
-// Names returns the names of the built-in scenarios, in alphabetical order.
-func Names() []string {
-	files, _ := library.ReadDir("scenarios") // this can't fail, because the files are part of the binary
+// ScenarioNames returns the names of the built-in scenarios, in alphabetical order.
+func ScenarioNames() []string {
+	files, _ := builtinScenarios.ReadDir("scenarios") // this can't fail, because the files are part of the binary
 	var l []string
 	for _, f := range files {
 		l = append(l, strings.TrimSuffix(f.Name(), ".txt"))
@@ -20,11 +20,11 @@ func Names() []string {
 	return l
 }
 
-// Named returns a built-in scenario.
-func Named(name string) (*Scenario, error) {
-	b, err := library.ReadFile("scenarios/" + name + ".txt")
+// BuiltinScenario returns a built-in scenario.
+func BuiltinScenario(name string) (*Scenario, error) {
+	b, err := builtinScenarios.ReadFile("scenarios/" + name + ".txt")
 	if err != nil {
-		return nil, fmt.Errorf("no built-in scenario is called %q. There are %s", name, strings.Join(Names(), ", "))
+		return nil, fmt.Errorf("no built-in scenario is called %q. There are %s", name, strings.Join(ScenarioNames(), ", "))
 	}
 	sc, err := ParseScenario(bytes.NewReader(b))
 	if err != nil {

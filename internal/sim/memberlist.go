@@ -5,133 +5,134 @@ import (
 	"time"
 )
 
-// memberlist models hashicorp/memberlist with its LAN defaults. Each member probes another one every
+// memberlistModel models hashicorp/memberlist with its LAN defaults. Each member probes another one every
 // second: directly, then through three others and by TCP. A member that doesn't answer is suspected. It
 // counts as dead after 4 to 24 s, or longer in large clusters, unless it refutes that. The time is shorter if
 // several members suspect it. How news spreads is modelled only by the time that it takes.
-type memberlist struct {
-	w       *world
-	kind    kindOf
-	members []*process
-	score   []int // health score of each member
-	state   []suspected
+type memberlistModel struct {
+	w            *simCluster
+	kind         subjectKind
+	members      []*simProcess
+	healthScores []int // health score of each member
+	suspicions   []memberSuspicion
 }
 
-// suspected is what the members believe about one of them.
-type suspected struct {
-	suspected bool
-	dead      bool
-	start     time.Duration
-	by        map[int]bool
-	gen       int64 // changes with the other fields, so that earlier deadlines can be ignored
+// memberSuspicion is the state of one member, as the others see it.
+type memberSuspicion struct {
+	suspected   bool
+	dead        bool
+	startedAt   time.Duration
+	suspectedBy map[int]bool
+	version     int64 // changes with the other fields, so that earlier deadlines can be ignored
 }
 
 // These are the events of a member. Its number is in the low 32 bits of the argument.
 const (
-	memberProbe    = iota
-	memberDeadline // the high bits of the argument are suspected.gen
-	memberRefutes
+	eventMemberProbe    = iota
+	eventMemberDeadline // the high bits of the argument are memberSuspicion.version
+	eventMemberRefute
 )
 
-// pools is one memberlist of the servers and one of the nodes.
-type pools []*memberlist
+// memberlistDetector is one memberlist of the servers and one of the nodes.
+type memberlistDetector []*memberlistModel
 
-func newPools(w *world) pools {
-	servers, nodes := &memberlist{w: w, kind: kindServer}, &memberlist{w: w, kind: kindNode}
+func newMemberlistDetector(w *simCluster) memberlistDetector {
+	servers, nodes := &memberlistModel{w: w, kind: kindServer}, &memberlistModel{w: w, kind: kindNode}
 	for _, s := range w.servers {
-		servers.members = append(servers.members, &s.process)
+		servers.members = append(servers.members, &s.simProcess)
 	}
 	for _, a := range w.agents {
-		nodes.members = append(nodes.members, &a.process)
+		nodes.members = append(nodes.members, &a.simProcess)
 	}
-	return pools{servers, nodes}
+	return memberlistDetector{servers, nodes}
 }
 
-func (p pools) name() string { return rivalMemberlist }
+func (p memberlistDetector) name() string { return baselineMemberlist }
 
-func (p pools) begin() {
+func (p memberlistDetector) start() {
 	for _, m := range p {
-		m.score, m.state = make([]int, len(m.members)), make([]suspected, len(m.members))
+		m.healthScores, m.suspicions = make([]int, len(m.members)), make([]memberSuspicion, len(m.members))
 		for i := range m.members {
-			m.w.at(time.Duration(m.w.rnd.Int64N(int64(time.Second))), m, memberProbe, int64(i))
+			m.w.scheduleAt(time.Duration(m.w.rnd.Int64N(int64(time.Second))), m, eventMemberProbe, int64(i))
 		}
 	}
 }
 
-func (m *memberlist) handle(kind int, arg int64) {
+func (m *memberlistModel) handle(kind int, arg int64) {
 	i := int(arg & 0xffffffff)
-	x := &m.state[i]
+	x := &m.suspicions[i]
 	switch kind {
-	case memberProbe:
+	case eventMemberProbe:
 		m.probe(i)
-	case memberDeadline:
-		if x.suspected && arg>>32 == x.gen {
+	case eventMemberDeadline:
+		if x.suspected && arg>>32 == x.version {
 			x.suspected, x.dead = false, true
-			m.w.out.verdict(rivalMemberlist, m.kind, i, true)
-			m.refute(i)
+			m.w.checker.noteVerdict(baselineMemberlist, m.kind, i, true)
+			m.scheduleRefutation(i)
 		}
-	case memberRefutes:
+	case eventMemberRefute:
 		if !x.suspected && !x.dead {
 			return
 		}
-		if !m.members[i].running() || !m.heard(i) {
-			m.refute(i)
+		if !m.members[i].isRunning() || !m.reachesAnyMember(i) {
+			m.scheduleRefutation(i)
 			return
 		}
 		x.suspected, x.dead = false, false
-		x.gen++
-		m.w.out.verdict(rivalMemberlist, m.kind, i, false)
-		m.worse(i, 1)
+		x.version++
+		m.w.checker.noteVerdict(baselineMemberlist, m.kind, i, false)
+		m.raiseScore(i, 1)
 	}
 }
 
-// worse raises the health score of a member, and better lowers it. A member with a high score probes less
+// raiseScore and lowerScore change the health score of a member. A member with a high score probes less
 // often.
-func (m *memberlist) worse(i, by int) { m.score[i] = min(7, m.score[i]+by) }
-func (m *memberlist) better(i int)    { m.score[i] = max(0, m.score[i]-1) }
+func (m *memberlistModel) raiseScore(i, by int) { m.healthScores[i] = min(7, m.healthScores[i]+by) }
+func (m *memberlistModel) lowerScore(i int)     { m.healthScores[i] = max(0, m.healthScores[i]-1) }
 
-// heard reports whether a member can talk to any of a few others.
-func (m *memberlist) heard(i int) bool {
+// reachesAnyMember reports whether a member can talk to any of a few others.
+func (m *memberlistModel) reachesAnyMember(i int) bool {
 	for range 6 {
-		if o := m.w.rnd.IntN(len(m.members)); o != i && m.hears(o, i) {
+		if o := m.w.rnd.IntN(len(m.members)); o != i && m.canReach(o, i) {
 			return true
 		}
 	}
 	return false
 }
 
-func (m *memberlist) hears(from, to int) bool {
+func (m *memberlistModel) canReach(from, to int) bool {
 	a, b := m.members[from], m.members[to]
-	return a.running() && b.running() && m.w.passes(a.place, b.place) && m.w.passes(b.place, a.place)
+	return a.isRunning() && b.isRunning() && m.w.packetArrives(a.location, b.location) && m.w.packetArrives(b.location, a.location)
 }
 
-// spread returns how long news takes to reach a member. Every 200 ms, each member tells three others.
-func (m *memberlist) spread() time.Duration {
+// gossipDelay returns how long a message takes to reach a member. Every 200 ms, each member sends it to three
+// others.
+func (m *memberlistModel) gossipDelay() time.Duration {
 	rounds := math.Ceil(math.Log(float64(len(m.members)+1))/math.Log(4)) + 1
 	return time.Duration(rounds * m.w.rnd.Float64() * float64(200*time.Millisecond))
 }
 
-// refute lets a member answer that it is alive, as soon as it knows what the others believe.
-func (m *memberlist) refute(i int) {
-	m.w.at(m.w.now+m.spread()+50*time.Millisecond, m, memberRefutes, int64(i))
+// scheduleRefutation lets a member announce that it is alive, as soon as the suspicion has reached it.
+func (m *memberlistModel) scheduleRefutation(i int) {
+	m.w.scheduleAt(m.w.now+m.gossipDelay()+50*time.Millisecond, m, eventMemberRefute, int64(i))
 }
 
-func (m *memberlist) probe(i int) {
+func (m *memberlistModel) probe(i int) {
 	w, n := m.w, len(m.members)
-	interval := time.Second * time.Duration(m.score[i]+1)
-	w.at(w.now+interval, m, memberProbe, int64(i))
-	if n < 2 || !m.members[i].running() {
+	interval := time.Second * time.Duration(m.healthScores[i]+1)
+	w.scheduleAt(w.now+interval, m, eventMemberProbe, int64(i))
+	if n < 2 || !m.members[i].isRunning() {
 		return
 	}
 	to := w.rnd.IntN(n - 1)
 	if to >= i {
 		to++
 	}
-	if m.state[to].dead {
+	if m.suspicions[to].dead {
 		return
 	}
-	if m.hears(i, to) {
-		m.better(i)
+	if m.canReach(i, to) {
+		m.lowerScore(i)
 		return
 	}
 	asked, answered := 0, 0
@@ -141,45 +142,45 @@ func (m *memberlist) probe(i int) {
 			continue
 		}
 		asked++
-		if m.hears(i, h) {
+		if m.canReach(i, h) {
 			answered++
-			if m.hears(h, to) {
-				m.better(i)
+			if m.canReach(h, to) {
+				m.lowerScore(i)
 				return
 			}
 		}
 	}
-	if m.hears(i, to) { // memberlist also tries TCP
-		m.better(i)
+	if m.canReach(i, to) { // memberlist also tries TCP
+		m.lowerScore(i)
 		return
 	}
 	if asked > 0 {
-		m.worse(i, asked-answered)
+		m.raiseScore(i, asked-answered)
 	} else {
-		m.worse(i, 1)
+		m.raiseScore(i, 1)
 	}
-	w.after(interval, func() { m.suspect(to, i) })
+	w.scheduleAfter(interval, func() { m.suspect(to, i) })
 }
 
 // suspect notes that one more member got no answer from i.
-func (m *memberlist) suspect(i, by int) {
-	x := &m.state[i]
+func (m *memberlistModel) suspect(i, by int) {
+	x := &m.suspicions[i]
 	if x.dead {
 		return
 	}
 	if !x.suspected {
-		*x = suspected{suspected: true, start: m.w.now, by: map[int]bool{}, gen: x.gen + 1}
-		m.refute(i)
+		*x = memberSuspicion{suspected: true, startedAt: m.w.now, suspectedBy: map[int]bool{}, version: x.version + 1}
+		m.scheduleRefutation(i)
 	}
-	x.by[by] = true
+	x.suspectedBy[by] = true
 	n := len(m.members)
 	least := time.Duration(4 * max(1, math.Log10(float64(n))) * float64(time.Second))
 	timeout := least
 	if n >= 4 { // two other members can confirm the suspicion
 		most := 6 * least
-		share := math.Log(float64(min(len(x.by)-1, 2))+1) / math.Log(3)
+		share := math.Log(float64(min(len(x.suspectedBy)-1, 2))+1) / math.Log(3)
 		timeout = max(least, most-time.Duration(share*float64(most-least)))
 	}
-	x.gen++
-	m.w.at(x.start+timeout, m, memberDeadline, int64(i)|x.gen<<32)
+	x.version++
+	m.w.scheduleAt(x.startedAt+timeout, m, eventMemberDeadline, int64(i)|x.version<<32)
 }

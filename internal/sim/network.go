@@ -3,40 +3,39 @@ package sim
 import "time"
 
 const (
-	// A packet takes the time "near" within a zone, and "far" between two zones. A random time of up to
-	// "wobble" is added.
-	near   = 200 * time.Microsecond
-	far    = 600 * time.Microsecond
-	wobble = 200 * time.Microsecond
+	// The one-way latencies of a packet. A random time of up to latencyJitter is added.
+	sameZoneLatency  = 200 * time.Microsecond
+	crossZoneLatency = 600 * time.Microsecond
+	latencyJitter    = 200 * time.Microsecond
 
-	// TCP sends a lost segment again after firstRTO. Then the time doubles up to lastRTO. These are
+	// TCP sends a lost segment again after minRTO. Then the time doubles up to maxRTO. These are
 	// Linux's TCP_RTO_MIN and TCP_RTO_MAX.
-	firstRTO = 200 * time.Millisecond
-	lastRTO  = 120 * time.Second
-	// synRTO replaces firstRTO for the first packet of a connection (RFC 6298).
+	minRTO = 200 * time.Millisecond
+	maxRTO = 120 * time.Second
+	// synRTO replaces minRTO for the first packet of a connection (RFC 6298).
 	synRTO = time.Second
 )
 
-// network decides which packets are lost. A place is a number: first the nodes, then etcd, then the
+// simNetwork decides which packets are lost. A location is a number: first the nodes, then etcd, then the
 // clients outside the cluster, by zone.
-type network struct {
-	nodes, zones int
-	rules        []*rule
-	dead         []bool // nodes that are switched off
-	anyDead      int    // number of nodes that are switched off
+type simNetwork struct {
+	nodes, zones  int
+	lossRules     []*lossRule
+	nodeOff       []bool // by node
+	nodesOffCount int
 }
 
-// rule loses a share of the packets between some places, in one direction.
-type rule struct {
+// lossRule drops a share of the packets between some locations, in one direction.
+type lossRule struct {
 	from, to func(place int) bool
-	loss     float64
+	lossRate float64
 }
 
-func (n *network) store() int           { return n.nodes }
-func (n *network) outside(zone int) int { return n.nodes + 1 + zone }
+func (n *simNetwork) storeLocation() int            { return n.nodes }
+func (n *simNetwork) externalLocation(zone int) int { return n.nodes + 1 + zone }
 
-// zone returns the zone of a place. Etcd isn't in one, because it keeps its majority when a zone fails.
-func (n *network) zone(place int) int {
+// zoneOf returns the zone of a location. Etcd isn't in one, because it keeps its majority when a zone fails.
+func (n *simNetwork) zoneOf(place int) int {
 	switch {
 	case place < n.nodes:
 		return place % n.zones
@@ -46,35 +45,35 @@ func (n *network) zone(place int) int {
 	return place - n.nodes - 1
 }
 
-// calm reports whether no packet at all can be lost.
-func (n *network) calm() bool { return len(n.rules) == 0 && n.anyDead == 0 }
+// isLossless reports whether no packet at all can be lost.
+func (n *simNetwork) isLossless() bool { return len(n.lossRules) == 0 && n.nodesOffCount == 0 }
 
-// loss returns the share of packets that are lost between two places.
-func (n *network) loss(from, to int) float64 {
+// lossRate returns the share of packets that are lost between two locations.
+func (n *simNetwork) lossRate(from, to int) float64 {
 	if from == to {
-		if from < n.nodes && n.dead[from] {
+		if from < n.nodes && n.nodeOff[from] {
 			return 1
 		}
 		return 0
 	}
-	if n.anyDead > 0 && (from < n.nodes && n.dead[from] || to < n.nodes && n.dead[to]) {
+	if n.nodesOffCount > 0 && (from < n.nodes && n.nodeOff[from] || to < n.nodes && n.nodeOff[to]) {
 		return 1
 	}
 	pass := 1.0
-	for _, r := range n.rules {
+	for _, r := range n.lossRules {
 		if r.from(from) && r.to(to) {
-			pass *= 1 - r.loss
+			pass *= 1 - r.lossRate
 		}
 	}
 	return 1 - pass
 }
 
-// passes decides whether one packet arrives.
-func (w *world) passes(from, to int) bool {
-	if w.net.calm() {
+// packetArrives decides whether one packet arrives.
+func (w *simCluster) packetArrives(from, to int) bool {
+	if w.net.isLossless() {
 		return true
 	}
-	switch l := w.net.loss(from, to); l {
+	switch l := w.net.lossRate(from, to); l {
 	case 0:
 		return true
 	case 1:
@@ -84,44 +83,46 @@ func (w *world) passes(from, to int) bool {
 	}
 }
 
-// cut reports whether all packets are lost.
-func (w *world) cut(from, to int) bool { return !w.net.calm() && w.net.loss(from, to) == 1 }
+// isPartitioned reports whether all packets are lost.
+func (w *simCluster) isPartitioned(from, to int) bool {
+	return !w.net.isLossless() && w.net.lossRate(from, to) == 1
+}
 
-// delay returns how long one packet takes.
-func (w *world) delay(from, to int) time.Duration {
-	d := far
+// packetLatency returns how long one packet takes.
+func (w *simCluster) packetLatency(from, to int) time.Duration {
+	d := crossZoneLatency
 	if from == to {
-		d = near / 4
-	} else if w.net.zone(from) == w.net.zone(to) {
-		d = near
+		d = sameZoneLatency / 4
+	} else if w.net.zoneOf(from) == w.net.zoneOf(to) {
+		d = sameZoneLatency
 	}
-	return d + time.Duration(w.rnd.Uint64()%uint64(wobble))
+	return d + time.Duration(w.rnd.Uint64()%uint64(latencyJitter))
 }
 
-// transfer is a message on an open TCP connection.
-type transfer struct {
-	w        *world
-	from, to int
-	rto      time.Duration
-	wanted   func() bool
-	arrived  func()
+// tcpTransfer is a message on an open TCP connection.
+type tcpTransfer struct {
+	w           *simCluster
+	from, to    int
+	rto         time.Duration
+	stillWanted func() bool
+	onArrival   func()
 }
 
-// transfer sends a message by TCP, and calls arrived when it arrives. It sends the message again while
+// sendTCP sends a message by TCP, and calls arrived when it arrives. It sends the message again while
 // wanted returns true. A nil wanted means always.
-func (w *world) transfer(from, to int, wanted func() bool, arrived func()) {
-	t := &transfer{w: w, from: from, to: to, rto: firstRTO, wanted: wanted, arrived: arrived}
+func (w *simCluster) sendTCP(from, to int, wanted func() bool, arrived func()) {
+	t := &tcpTransfer{w: w, from: from, to: to, rto: minRTO, stillWanted: wanted, onArrival: arrived}
 	t.handle(0, 0)
 }
 
-func (t *transfer) handle(int, int64) {
-	if t.wanted != nil && !t.wanted() {
+func (t *tcpTransfer) handle(int, int64) {
+	if t.stillWanted != nil && !t.stillWanted() {
 		return
 	}
-	if t.w.passes(t.from, t.to) {
-		t.w.after(t.w.delay(t.from, t.to), t.arrived)
+	if t.w.packetArrives(t.from, t.to) {
+		t.w.scheduleAfter(t.w.packetLatency(t.from, t.to), t.onArrival)
 		return
 	}
-	t.w.at(t.w.now+t.rto, t, 0, 0)
-	t.rto = min(2*t.rto, lastRTO)
+	t.w.scheduleAt(t.w.now+t.rto, t, 0, 0)
+	t.rto = min(2*t.rto, maxRTO)
 }

@@ -14,12 +14,12 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 )
 
-// longest limits how long a scenario lasts.
-const longest = 31 * 24 * time.Hour
+// maxScenarioDuration limits how long a scenario lasts.
+const maxScenarioDuration = 31 * 24 * time.Hour
 
 // ParseScenario reads a scenario. Its errors contain the line number.
 func ParseScenario(r io.Reader) (*Scenario, error) {
-	sc := &Scenario{Setting: DefaultSetting(), Repeat: 1, End: time.Minute}
+	sc := &Scenario{Cluster: DefaultClusterConfig(), Repeat: 1, End: time.Minute}
 	lines := bufio.NewScanner(r)
 	empty := true
 	var at []int // the line of each step
@@ -32,7 +32,7 @@ func ParseScenario(r io.Reader) (*Scenario, error) {
 			continue
 		}
 		empty = false
-		if err := sc.line(strings.Fields(text)); err != nil {
+		if err := sc.parseLine(strings.Fields(text)); err != nil {
 			return nil, fmt.Errorf("line %d: %w", n, err)
 		}
 		for len(at) < len(sc.Steps) {
@@ -45,12 +45,12 @@ func ParseScenario(r io.Reader) (*Scenario, error) {
 	if empty {
 		return nil, errors.New("the scenario is empty. Describe the cluster (world servers=3), the faults (10s stop server-1 for=20s) and the end (end 60s)")
 	}
-	if err := sc.Setting.validate(); err != nil {
+	if err := sc.Cluster.validate(); err != nil {
 		return nil, fmt.Errorf("world: %w", err)
 	}
 	for i, s := range sc.Steps {
-		err := s.check(&sc.Setting)
-		if err == nil && s.At+s.Spread > sc.End {
+		err := s.validate(&sc.Cluster)
+		if err == nil && s.At+s.Jitter > sc.End {
 			err = fmt.Errorf("the scenario ends before that, at %v", sc.End)
 		}
 		if err != nil {
@@ -60,13 +60,13 @@ func ParseScenario(r io.Reader) (*Scenario, error) {
 	return sc, nil
 }
 
-// line reads the words of one line.
-func (sc *Scenario) line(f []string) (err error) {
+// parseLine reads the words of one line.
+func (sc *Scenario) parseLine(f []string) (err error) {
 	switch f[0] {
 	case "world":
 		for _, a := range f[1:] {
 			key, value, _ := strings.Cut(a, "=")
-			if err := sc.Setting.set(key, value); err != nil {
+			if err := sc.Cluster.setField(key, value); err != nil {
 				return fmt.Errorf("%s: %w", a, err)
 			}
 		}
@@ -74,40 +74,40 @@ func (sc *Scenario) line(f []string) (err error) {
 		if len(f) < 3 {
 			return errors.New("known needs a figure and a reason")
 		}
-		if sc.Known == nil {
-			sc.Known = map[string]string{}
+		if sc.KnownMisses == nil {
+			sc.KnownMisses = map[string]string{}
 		}
-		sc.Known[f[1]] = strings.Join(f[2:], " ")
+		sc.KnownMisses[f[1]] = strings.Join(f[2:], " ")
 	case "alone":
-		sc.Alone = true
+		sc.SkipBaselines = true
 	case "repeat", "end":
 		if len(f) != 2 {
 			return fmt.Errorf("%s needs one value", f[0])
 		}
 		if f[0] == "end" {
-			sc.End, err = duration(f[1])
-			if err == nil && (sc.End <= 0 || sc.End > longest) {
-				err = fmt.Errorf("end %v must be above 0 and at most %v", sc.End, longest)
+			sc.End, err = parseDuration(f[1])
+			if err == nil && (sc.End <= 0 || sc.End > maxScenarioDuration) {
+				err = fmt.Errorf("end %v must be above 0 and at most %v", sc.End, maxScenarioDuration)
 			}
 			return err
 		}
-		sc.Repeat, err = whole(f[1])
+		sc.Repeat, err = parseInt(f[1])
 		if err == nil && sc.Repeat < 1 {
 			err = fmt.Errorf("repeat %d is less than 1", sc.Repeat)
 		}
 	case "expect":
-		var l Limit
+		var l FigureLimit
 		l, err = parseLimit(f[1:])
 		sc.Limits = append(sc.Limits, l)
 	default:
-		var s Step
+		var s FaultStep
 		s, err = parseStep(f)
 		sc.Steps = append(sc.Steps, s)
 	}
 	return err
 }
 
-func duration(s string) (time.Duration, error) {
+func parseDuration(s string) (time.Duration, error) {
 	d, err := time.ParseDuration(s)
 	if err != nil {
 		return 0, fmt.Errorf("%q is not a duration like 1.5s", s)
@@ -115,7 +115,7 @@ func duration(s string) (time.Duration, error) {
 	return d, nil
 }
 
-func whole(s string) (int, error) {
+func parseInt(s string) (int, error) {
 	n, err := strconv.Atoi(s)
 	if err != nil {
 		return 0, fmt.Errorf("%q is not a whole number", s)
@@ -123,7 +123,7 @@ func whole(s string) (int, error) {
 	return n, nil
 }
 
-func float(s string) (float64, error) {
+func parseFloat(s string) (float64, error) {
 	v, err := strconv.ParseFloat(s, 64)
 	if err != nil || math.IsNaN(v) {
 		return 0, fmt.Errorf("%q is not a number", s)
@@ -131,47 +131,47 @@ func float(s string) (float64, error) {
 	return v, nil
 }
 
-// set sets one field by its name in scenarios.
-func (s *Setting) set(key, value string) (err error) {
+// setField sets one field by its name in scenarios.
+func (s *ClusterConfig) setField(key, value string) (err error) {
 	fields := map[string]any{
 		"servers": &s.Servers, "nodes": &s.Nodes, "zones": &s.Zones, "clients": &s.Clients, "controllers": &s.Controllers,
-		"capacity": &s.Capacity, "processors": &s.Processors, "cgroups": &s.Cgroups,
-		"interval": &s.Interval, "ack": &s.Ack, "misses": &s.Misses, "grace": &s.Grace,
+		"capacity": &s.Capacity, "processors": &s.Processors, "cgroups": &s.ReportThrottling,
+		"interval": &s.HeartbeatInterval, "ack": &s.AckTimeout, "misses": &s.MaxMisses, "grace": &s.Grace,
 		"answerTime": &s.AnswerTime, "mode": &s.Mode, "rate": &s.Rate,
 	}
 	switch f := fields[key].(type) {
 	case *int:
-		*f, err = whole(value)
+		*f, err = parseInt(value)
 	case *float64:
-		*f, err = float(value)
+		*f, err = parseFloat(value)
 	case *bool:
 		*f, err = strconv.ParseBool(value)
 	case *time.Duration:
-		*f, err = duration(value)
+		*f, err = parseDuration(value)
 	case *plan.Mode:
 		*f = plan.Mode(value)
 	default:
-		err = fmt.Errorf("unknown setting. There are %s", names(fields))
+		err = fmt.Errorf("unknown setting. There are %s", joinKeys(fields))
 	}
 	return err
 }
 
-func parseStep(f []string) (Step, error) {
-	s := Step{Args: map[string]string{}}
+func parseStep(f []string) (FaultStep, error) {
+	s := FaultStep{Args: map[string]string{}}
 	if len(f) < 2 {
 		return s, fmt.Errorf("%q is not TIME VERB [SUBJECT] [KEY=VALUE…]", strings.Join(f, " "))
 	}
 	at, spread, random := strings.Cut(f[0], "~")
 	var err error
-	if s.At, err = duration(at); err != nil {
+	if s.At, err = parseDuration(at); err != nil {
 		return s, fmt.Errorf("a line begins with world, repeat, end, expect, known, alone, or a time: %w", err)
 	}
 	if random {
-		if s.Spread, err = duration(spread); err != nil {
+		if s.Jitter, err = parseDuration(spread); err != nil {
 			return s, err
 		}
 	}
-	if s.At < 0 || s.Spread < 0 {
+	if s.At < 0 || s.Jitter < 0 {
 		return s, fmt.Errorf("%s is negative", f[0])
 	}
 	s.Verb = f[1]
@@ -189,8 +189,8 @@ func parseStep(f []string) (Step, error) {
 	return s, nil
 }
 
-func parseLimit(f []string) (Limit, error) {
-	l := Limit{Text: strings.Join(f, " ")}
+func parseLimit(f []string) (FigureLimit, error) {
+	l := FigureLimit{Text: strings.Join(f, " ")}
 	if len(f) != 3 || !slices.Contains([]string{"<=", ">=", "=", "~"}, f[1]) {
 		return l, fmt.Errorf("%q is not FIGURE OPERATOR VALUE, with one of the operators <=, >=, = and ~", l.Text)
 	}
@@ -202,7 +202,7 @@ func parseLimit(f []string) (Limit, error) {
 		l.Value = d.Seconds()
 		return l, nil
 	}
-	v, err := float(f[2])
+	v, err := parseFloat(f[2])
 	l.Value = v
 	return l, err
 }

@@ -7,81 +7,82 @@ import (
 
 // Plot is the course of one run.
 type Plot struct {
-	w     *world
+	w     *simCluster
 	title string
 	end   time.Duration
 	// These are samples, each with the number of clients by server.
-	every time.Duration
-	times []time.Duration
-	loads [][]int
+	sampleInterval time.Duration
+	sampleTimes    []time.Duration
+	clientCounts   [][]int
 
-	notes  []note
-	failed []span // when any server or node was detected as failed
-	reason string // why the controller last did nothing
+	notes             []plotNote
+	failureSpans      []timeSpan // when any server or node was detected as failed
+	lastBlockedReason string     // why the controller last did nothing
 }
 
-// note is an event. word is short enough for the picture. Without it, the event is only in the text.
-type note struct {
-	at         time.Duration
-	text, word string
+// plotNote is an event of a run. label is short enough for the picture. Without a label, the event is only in
+// the text.
+type plotNote struct {
+	at          time.Duration
+	text, label string
 }
 
-type span struct{ begin, end time.Duration }
+type timeSpan struct{ begin, end time.Duration }
 
 // Trace runs a scenario once.
 func Trace(sc *Scenario, seed uint64) *Plot {
-	w := newWorld(sc.Setting, seed, true)
-	w.out.plot = &Plot{w: w, title: sc.Title, end: sc.End, every: max(sc.End/600, 50*time.Millisecond)}
-	w.out.plot.sample()
-	w.play(sc.Steps)
-	w.run(sc.End)
-	return w.out.plot
+	w := newSimCluster(sc.Cluster, seed, true)
+	w.checker.plot = &Plot{w: w, title: sc.Title, end: sc.End, sampleInterval: max(sc.End/600, 50*time.Millisecond)}
+	w.checker.plot.takeSample()
+	w.scheduleSteps(sc.Steps)
+	w.runUntil(sc.End)
+	return w.checker.plot
 }
 
-func (p *Plot) sample() {
+func (p *Plot) takeSample() {
 	loads := make([]int, len(p.w.servers))
 	for _, c := range p.w.clients {
-		if !c.agent && c.state == clientOnline {
+		if !c.isAgent && c.state == clientOnline {
 			loads[c.server]++
 		}
 	}
-	p.times, p.loads = append(p.times, p.w.now), append(p.loads, loads)
-	p.w.after(p.every, p.sample)
+	p.sampleTimes, p.clientCounts = append(p.sampleTimes, p.w.now), append(p.clientCounts, loads)
+	p.w.scheduleAfter(p.sampleInterval, p.takeSample)
 }
 
-// note adds an event. Like detected and blocked, it does nothing if p is nil.
-func (p *Plot) note(word, format string, args ...any) {
+// addNote adds an event. Like trackDetection and noteBlocked, it does nothing if p is nil.
+func (p *Plot) addNote(label, format string, args ...any) {
 	if p != nil {
-		p.notes = append(p.notes, note{p.w.now, fmt.Sprintf(format, args...), word})
+		p.notes = append(p.notes, plotNote{p.w.now, fmt.Sprintf(format, args...), label})
 	}
 }
 
-// detected notes whether any server or node is detected as failed now.
-func (p *Plot) detected(failed bool) {
+// trackDetection notes whether any server or node is detected as failed now.
+func (p *Plot) trackDetection(failed bool) {
 	if p == nil {
 		return
 	}
-	last := len(p.failed) - 1
-	open := last >= 0 && p.failed[last].end < 0
+	last := len(p.failureSpans) - 1
+	open := last >= 0 && p.failureSpans[last].end < 0
 	switch {
 	case failed && !open:
-		p.failed = append(p.failed, span{p.w.now, -1})
+		p.failureSpans = append(p.failureSpans, timeSpan{p.w.now, -1})
 	case !failed && open:
-		p.failed[last].end = p.w.now
+		p.failureSpans[last].end = p.w.now
 	}
 }
 
-// blocked notes why the controller does nothing. The reason is empty if it does something.
-func (p *Plot) blocked(stopped bool, reason string) {
-	if p == nil || reason == "" || reason == p.reason {
+// noteBlocked notes why the controller does nothing. The reason is empty if it does something.
+func (p *Plot) noteBlocked(stopped bool, reason string) {
+	if p == nil || reason == "" || reason == p.lastBlockedReason {
 		return
 	}
-	p.reason = reason
-	word := ""
+	p.lastBlockedReason = reason
+	label := ""
 	if stopped {
-		word = "failover stopped"
+		label = "failover stopped"
 	}
-	p.note(word, "Nothing done: %s", reason)
+	p.addNote(label, "Nothing done: %s", reason)
 }
 
 // Notes returns the events, one per line.

@@ -2,93 +2,93 @@ package sim
 
 import "time"
 
-// process is a program on a node. It can be suspended, get no CPU time, end and start again. While it
+// simProcess is a program on a node. It can be suspended, get no CPU time, end and start again. While it
 // can't run, its events wait, as packets wait in the kernel's buffers.
-type process struct {
-	w     *world
-	place int // see network
-	// life changes at each start, so that events for an earlier run can be ignored.
-	life int
-	dead bool
-	died time.Duration // when it last ended
+type simProcess struct {
+	w        *simCluster
+	location int // see simNetwork
+	// instance changes at each start, so that events for an earlier run can be ignored.
+	instance int
+	dead     bool
+	diedAt   time.Duration
 
-	stopped bool          // suspended by SIGSTOP
-	stalled time.Duration // the process gets no CPU time until this time
-	kept    time.Duration // total time without CPU, including the rest of the current stall
-	waking  bool          // the queue has an event for the end of the stall
-	parked  []event       // events that wait until the process can run
+	stopped        bool          // suspended by SIGSTOP
+	pausedUntil    time.Duration // the process gets no CPU time until this time
+	totalPauseTime time.Duration // total time without CPU, including the rest of the current pause
+	wakeupQueued   bool          // the queue has an event for the end of the pause
+	deferredEvents []queuedEvent // events that wait until the process can run
 
-	skew time.Duration // how far its clock is ahead
+	clockSkew time.Duration // how far its clock is ahead
 }
 
-// running reports whether the process can run now.
-func (p *process) running() bool { return !p.dead && !p.stopped && p.stalled <= p.w.now }
+// isRunning reports whether the process can run now.
+func (p *simProcess) isRunning() bool { return !p.dead && !p.stopped && p.pausedUntil <= p.w.now }
 
-// runs reports whether the process can handle an event now. If it is suspended, the event comes again
-// later. If it is dead, the event is lost.
-func (p *process) runs(h handler, kind int, arg int64) bool {
+// runOrDefer reports whether the process can handle an event now. If it is suspended, the event is deferred.
+// If it is dead, the event is lost.
+func (p *simProcess) runOrDefer(h eventHandler, kind int, arg int64) bool {
 	switch {
 	case p.dead:
 		return false
-	case p.running():
+	case p.isRunning():
 		return true
 	}
-	p.parked = append(p.parked, event{h: h, kind: kind, arg: arg})
+	p.deferredEvents = append(p.deferredEvents, queuedEvent{handler: h, kind: kind, arg: arg})
 	return false
 }
 
 // clock returns the time that the process reads.
-func (p *process) clock() time.Time { return epoch.Add(p.w.now + p.skew) }
+func (p *simProcess) clock() time.Time { return epoch.Add(p.w.now + p.clockSkew) }
 
-func (p *process) stop() { p.stopped = true }
+func (p *simProcess) suspend() { p.stopped = true }
 
-func (p *process) resume() {
+func (p *simProcess) resume() {
 	p.stopped = false
-	p.wake()
+	p.replayDeferredEvents()
 }
 
-// stall gives the process no CPU time for the time d.
-func (p *process) stall(d time.Duration) {
-	if until := p.w.now + d; until > p.stalled {
-		p.kept += until - max(p.stalled, p.w.now)
-		p.stalled = until
+// pauseFor gives the process no CPU time for the time d.
+func (p *simProcess) pauseFor(d time.Duration) {
+	if until := p.w.now + d; until > p.pausedUntil {
+		p.totalPauseTime += until - max(p.pausedUntil, p.w.now)
+		p.pausedUntil = until
 	}
-	if !p.waking {
-		p.waking = true
-		p.w.at(p.stalled, (*waker)(p), 0, 0)
+	if !p.wakeupQueued {
+		p.wakeupQueued = true
+		p.w.scheduleAt(p.pausedUntil, (*pauseEndHandler)(p), 0, 0)
 	}
 }
 
-// waker handles the end of a stall.
-type waker process
+// pauseEndHandler wakes a process at the end of a pause.
+type pauseEndHandler simProcess
 
-func (k *waker) handle(int, int64) {
-	p := (*process)(k)
-	if p.stalled > p.w.now {
-		p.w.at(p.stalled, k, 0, 0)
+func (k *pauseEndHandler) handle(int, int64) {
+	p := (*simProcess)(k)
+	if p.pausedUntil > p.w.now {
+		p.w.scheduleAt(p.pausedUntil, k, 0, 0)
 		return
 	}
-	p.waking = false
-	p.wake()
+	p.wakeupQueued = false
+	p.replayDeferredEvents()
 }
 
-// wake repeats the events that waited, in their order.
-func (p *process) wake() {
-	if !p.running() {
+// replayDeferredEvents repeats the events that waited, in their order.
+func (p *simProcess) replayDeferredEvents() {
+	if !p.isRunning() {
 		return
 	}
-	parked := p.parked
-	p.parked = nil
+	parked := p.deferredEvents
+	p.deferredEvents = nil
 	for _, e := range parked {
-		p.w.at(p.w.now, e.h, e.kind, e.arg)
+		p.w.scheduleAt(p.w.now, e.handler, e.kind, e.arg)
 	}
 }
 
-func (p *process) die() {
-	p.dead, p.died, p.stopped, p.stalled, p.parked = true, p.w.now, false, 0, nil
+func (p *simProcess) die() {
+	p.dead, p.diedAt, p.stopped, p.pausedUntil, p.deferredEvents = true, p.w.now, false, 0, nil
 }
 
-func (p *process) start() {
+func (p *simProcess) start() {
 	p.dead = false
-	p.life++
+	p.instance++
 }

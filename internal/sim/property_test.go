@@ -21,18 +21,18 @@ import (
 // does.
 func drawScenario(t *rapid.T) *Scenario {
 	nodes := rapid.IntRange(3, 10).Draw(t, "nodes")
-	sc := &Scenario{Setting: DefaultSetting(), Repeat: 1}
-	set := &sc.Setting
-	set.Nodes, set.Zones = nodes, rapid.IntRange(1, 3).Draw(t, "zones")
-	set.Servers = rapid.IntRange(2, min(nodes, 6)).Draw(t, "servers")
-	set.Clients = set.Servers * rapid.SampledFrom([]int{5, 40, 200}).Draw(t, "share")
-	set.Controllers = rapid.IntRange(1, 2).Draw(t, "controllers")
-	set.Interval = rapid.SampledFrom([]time.Duration{2 * time.Second, 5 * time.Second}).Draw(t, "interval")
+	sc := &Scenario{Cluster: DefaultClusterConfig(), Repeat: 1}
+	cfg := &sc.Cluster
+	cfg.Nodes, cfg.Zones = nodes, rapid.IntRange(1, 3).Draw(t, "zones")
+	cfg.Servers = rapid.IntRange(2, min(nodes, 6)).Draw(t, "servers")
+	cfg.Clients = cfg.Servers * rapid.SampledFrom([]int{5, 40, 200}).Draw(t, "share")
+	cfg.Controllers = rapid.IntRange(1, 2).Draw(t, "controllers")
+	cfg.HeartbeatInterval = rapid.SampledFrom([]time.Duration{2 * time.Second, 5 * time.Second}).Draw(t, "interval")
 	one := func(kind string, n int) string {
 		return fmt.Sprintf("%s-%d", kind, rapid.IntRange(0, n-1).Draw(t, kind))
 	}
 	place := func(label string) string {
-		return rapid.SampledFrom([]string{one("zone", set.Zones), one("node", nodes), "store", "nodes", "clients", one("server", set.Servers)}).Draw(t, label)
+		return rapid.SampledFrom([]string{one("zone", cfg.Zones), one("node", nodes), "store", "nodes", "clients", one("server", cfg.Servers)}).Draw(t, label)
 	}
 	last := time.Duration(0)
 	for range rapid.IntRange(0, 4).Draw(t, "faults") {
@@ -41,18 +41,18 @@ func drawScenario(t *rapid.T) *Scenario {
 		verb := rapid.SampledFrom([]string{
 			"stop", "hang", "crash", "slow", "kill", "cut", "cut", "lose", "stall", "starve", "bursts", "away", "unseat", "jump", "herd", "restart", "pause", "load",
 		}).Draw(t, "verb")
-		s := Step{At: at, Verb: verb, Args: map[string]string{"for": lasts.String()}}
+		s := FaultStep{At: at, Verb: verb, Args: map[string]string{"for": lasts.String()}}
 		switch verb {
 		case "stop", "hang":
-			s.Subject = one("server", set.Servers)
+			s.Subject = one("server", cfg.Servers)
 		case "slow":
-			s.Subject, s.Args["by"] = one("server", set.Servers), fmt.Sprintf("%dms", rapid.IntRange(100, 3000).Draw(t, "by"))
+			s.Subject, s.Args["by"] = one("server", cfg.Servers), fmt.Sprintf("%dms", rapid.IntRange(100, 3000).Draw(t, "by"))
 		case "load":
-			s.Subject, s.Args["factor"] = one("server", set.Servers), fmt.Sprint(rapid.IntRange(10, 20000).Draw(t, "factor"))
+			s.Subject, s.Args["factor"] = one("server", cfg.Servers), fmt.Sprint(rapid.IntRange(10, 20000).Draw(t, "factor"))
 		case "crash":
-			s.Subject, s.Args = one("server", set.Servers), map[string]string{"restart": lasts.String()}
+			s.Subject, s.Args = one("server", cfg.Servers), map[string]string{"restart": lasts.String()}
 		case "restart":
-			s.Subject, s.Args = one("server", set.Servers), map[string]string{"down": lasts.String()}
+			s.Subject, s.Args = one("server", cfg.Servers), map[string]string{"down": lasts.String()}
 		case "kill":
 			s.Subject = one("node", nodes)
 		case "stall":
@@ -62,7 +62,7 @@ func drawScenario(t *rapid.T) *Scenario {
 		case "bursts":
 			s.Subject, s.Args["every"], s.Args["last"] = "nodes", "10s", "1s"
 		case "jump":
-			s.Subject, s.Args = rapid.SampledFrom([]string{one("agent", nodes), one("server", set.Servers)}).Draw(t, "whose"), map[string]string{"by": "20s"}
+			s.Subject, s.Args = rapid.SampledFrom([]string{one("agent", nodes), one("server", cfg.Servers)}).Draw(t, "whose"), map[string]string{"by": "20s"}
 		case "herd":
 			s.Args = map[string]string{"share": "0.5"}
 		case "cut", "lose":
@@ -78,11 +78,11 @@ func drawScenario(t *rapid.T) *Scenario {
 		sc.Steps = append(sc.Steps, s)
 	}
 	sc.End = max(last, 5*time.Second) + 180*time.Second
-	if err := sc.Setting.validate(); err != nil {
+	if err := sc.Cluster.validate(); err != nil {
 		t.Fatal(err)
 	}
 	for i := range sc.Steps {
-		if err := sc.Steps[i].check(&sc.Setting); err != nil {
+		if err := sc.Steps[i].validate(&sc.Cluster); err != nil {
 			t.Fatalf("%s: %v", sc.Steps[i], err)
 		}
 	}
@@ -92,7 +92,7 @@ func drawScenario(t *rapid.T) *Scenario {
 // TestProperties checks all Properties in random scenarios. By default, these are the same 3 × 50 each time.
 // `make sim` checks 3 × 1,000 new ones.
 func TestProperties(t *testing.T) {
-	sameScenarios(t)
+	useFixedSeed(t)
 	for n := range 3 {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			t.Parallel()
@@ -106,9 +106,9 @@ func TestProperties(t *testing.T) {
 	}
 }
 
-// sameScenarios draws the same 50 random scenarios each time, unless -rapid.checks or RAPID_CHECKS is set.
+// useFixedSeed draws the same 50 random scenarios each time, unless -rapid.checks or RAPID_CHECKS is set.
 // With the race detector, a scenario takes a second.
-func sameScenarios(t *testing.T) {
+func useFixedSeed(t *testing.T) {
 	t.Helper()
 	if f := flag.Lookup("rapid.checks"); f.Value.String() == f.DefValue && os.Getenv("RAPID_CHECKS") == "" {
 		if err := errors.Join(flag.Set("rapid.checks", "50"), flag.Set("rapid.seed", "1")); err != nil {
@@ -120,83 +120,83 @@ func sameScenarios(t *testing.T) {
 func checkProperties(t *rapid.T) {
 	sc := drawScenario(t)
 	seed := rapid.Uint64().Draw(t, "seed")
-	w := newWorld(sc.Setting, seed, true)
-	w.play(sc.Steps)
-	w.run(sc.End)
-	w.out.settled()
-	if len(w.out.violations) > 0 {
+	w := newSimCluster(sc.Cluster, seed, true)
+	w.scheduleSteps(sc.Steps)
+	w.runUntil(sc.End)
+	w.checker.checkFinalState()
+	if len(w.checker.violations) > 0 {
 		var steps []string
 		for _, s := range sc.Steps {
 			steps = append(steps, s.String())
 		}
-		t.Fatalf("%s\nin %+v\n%s\nend %v\n%s", strings.Join(w.out.violations, "\n"), sc.Setting, strings.Join(steps, "\n"), sc.End,
+		t.Fatalf("%s\nin %+v\n%s\nend %v\n%s", strings.Join(w.checker.violations, "\n"), sc.Cluster, strings.Join(steps, "\n"), sc.End,
 			strings.Join(Trace(sc, seed).Notes(), "\n")) // runs the same scenario again to print its events
 	}
 }
 
 // TestPropertyChecksDetectViolations violates each Property, to test the checks themselves.
 func TestPropertyChecksDetectViolations(t *testing.T) {
-	set := DefaultSetting()
-	set.Clients = 300
-	if err := set.validate(); err != nil {
+	cfg := DefaultClusterConfig()
+	cfg.Clients = 300
+	if err := cfg.validate(); err != nil {
 		t.Fatal(err)
 	}
-	fresh := func() (*world, *controller) {
-		w := newWorld(set, 1, true)
-		w.run(5 * time.Second)
+	fresh := func() (*simCluster, *simController) {
+		w := newSimCluster(cfg, 1, true)
+		w.runUntil(5 * time.Second)
 		return w, w.controllers[0]
 	}
 	// move returns a Failover that violates nothing.
-	move := func(w *world, c *controller) (*judge.MemberGroup, *v1alpha1.Failover) {
-		w.out.fault(kindServer, 0, true)
-		by, pop := w.observers[0], c.result.Group(installation.Namespace, serversName)
+	move := func(w *simCluster, c *simController) (*judge.MemberGroup, *v1alpha1.Failover) {
+		w.checker.beginFault(kindServer, 0, true)
+		by, pop := w.observers[0], c.lastResult.Group(installation.Namespace, serversPresence)
 		pop.Judgement.Verdicts[serverName(0)] = verdict.Verdict{State: verdict.Overloaded, Proven: true, EvidenceSources: []string{by[0].Name, by[1].Name}}
 		return pop, &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: installation.Namespace}, Spec: v1alpha1.FailoverSpec{
 			Server: "server-0", Reason: v1alpha1.FailoverOverloaded, Clients: 20,
 			Targets: []v1alpha1.FailoverTarget{{Server: "server-1", Weight: 10}, {Server: "server-2", Weight: 10}},
 		}}
 	}
-	breaks := map[Property]func(w *world, c *controller){
-		TwoWitnesses: func(w *world, c *controller) {
+	breaks := map[Property]func(w *simCluster, c *simController){
+		PropertyTwoSources: func(w *simCluster, c *simController) {
 			pop, fo := move(w, c)
 			v := pop.Judgement.Verdicts[serverName(0)]
 			v.EvidenceSources = v.EvidenceSources[:1]
 			pop.Judgement.Verdicts[serverName(0)] = v
-			w.out.opened(c.result, fo)
+			w.checker.checkNewFailover(c.lastResult, fo)
 		},
-		BrakeHolds: func(w *world, c *controller) {
+		PropertyBrakeHolds: func(w *simCluster, c *simController) {
 			pop, fo := move(w, c)
 			pop.Judgement.Brake.Frozen = true
-			w.out.opened(c.result, fo)
+			w.checker.checkNewFailover(c.lastResult, fo)
 		},
-		FewOut: func(w *world, c *controller) {
+		PropertyFewOutOfService: func(w *simCluster, c *simController) {
 			pop, fo := move(w, c)
 			pop.PlanServers[1].OutOfService, pop.PlanServers[2].OutOfService = true, true
 			fo.Spec.Targets = nil
-			w.out.opened(c.result, fo)
+			w.checker.checkNewFailover(c.lastResult, fo)
 		},
-		HalfServe: func(w *world, c *controller) {
+		PropertyHalfInService: func(w *simCluster, c *simController) {
 			pop, fo := move(w, c)
 			pop.PlanServers[1].OutOfService, pop.PlanServers[1].Verdict.IsOldFailure = true, true
 			fo.Spec.Targets = fo.Spec.Targets[1:]
-			w.out.opened(c.result, fo)
+			w.checker.checkNewFailover(c.lastResult, fo)
 		},
-		BelowCap: func(w *world, c *controller) {
+		PropertyBelowCapacity: func(w *simCluster, c *simController) {
 			_, fo := move(w, c)
 			fo.Spec.Targets[0].Weight = 200
-			w.out.opened(c.result, fo)
+			w.checker.checkNewFailover(c.lastResult, fo)
 		},
-		NotMovedTwice: func(w *world, _ *controller) {
+		PropertyNotMovedTwice: func(w *simCluster, _ *simController) {
 			x := w.clients[0]
-			x.why, x.moves, x.movedAt = leftDirected, 1, w.now-time.Second
-			w.out.moved(x, w.servers[1])
+			x.leaveReason, x.moveCount, x.movedAt = leftDirected, 1, w.now-time.Second
+			w.checker.noteClientMoved(x, w.servers[1])
 		},
-		NoFalseOffline: func(w *world, _ *controller) { w.clients[0].declareOffline() },
-		FailoversEnd: func(w *world, _ *controller) {
-			w.failovers = append(w.failovers, &failoverObject{object: &v1alpha1.Failover{}})
+		PropertyNoFalseOffline: func(w *simCluster, _ *simController) { w.clients[0].declareOffline() },
+		PropertyFailoversEnd: func(w *simCluster, _ *simController) {
+			w.failovers = append(w.failovers, &trackedFailover{object: &v1alpha1.Failover{}})
 		},
-		AllOnline: func(w *world, _ *controller) { w.clients[0].state = clientWaiting },
-		LoadEven: func(w *world, _ *controller) {
+		PropertyAllOnline: func(w *simCluster, _ *simController) { w.clients[0].state = clientWaiting },
+		PropertyLoadEven: func(w *simCluster, _ *simController) {
 			for _, x := range w.clients[:40] {
 				x.server = 0
 			}
@@ -205,17 +205,17 @@ func TestPropertyChecksDetectViolations(t *testing.T) {
 	for _, p := range Properties {
 		t.Run(string(p), func(t *testing.T) {
 			w, c := fresh()
-			w.out.settled()
+			w.checker.checkFinalState()
 			_, fo := move(w, c)
-			w.out.opened(c.result, fo)
-			if len(w.out.violations) > 0 {
-				t.Fatalf("violated from the start: %v", w.out.violations)
+			w.checker.checkNewFailover(c.lastResult, fo)
+			if len(w.checker.violations) > 0 {
+				t.Fatalf("violated from the start: %v", w.checker.violations)
 			}
 			w, c = fresh()
 			breaks[p](w, c)
-			w.out.settled()
-			if !w.out.breached[p] {
-				t.Errorf("the check found only %v", w.out.violations)
+			w.checker.checkFinalState()
+			if !w.checker.violated[p] {
+				t.Errorf("the check found only %v", w.checker.violations)
 			}
 		})
 	}

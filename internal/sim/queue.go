@@ -2,38 +2,40 @@ package sim
 
 import "time"
 
-// handler reacts to events. kind and arg say what has happened. Most events need nothing else, so
+// eventHandler reacts to events. kind and arg describe what has happened. Most events need nothing else, so
 // they cost no allocation.
-type handler interface{ handle(kind int, arg int64) }
+type eventHandler interface{ handle(kind int, arg int64) }
 
-// call is a handler that calls a function.
-type call func()
+// funcHandler is a handler that calls a function.
+type funcHandler func()
 
-func (c call) handle(int, int64) { c() }
+func (c funcHandler) handle(int, int64) { c() }
 
-type event struct {
-	at   time.Duration
-	seq  uint64 // events of the same time happen in the order in which they were added
-	kind int
-	arg  int64
-	h    handler
+type queuedEvent struct {
+	at      time.Duration
+	seq     uint64 // events of the same time happen in the order in which they were added
+	kind    int
+	arg     int64
+	handler eventHandler
 }
 
-func (e *event) before(o *event) bool { return e.at < o.at || e.at == o.at && e.seq < o.seq }
+func (e *queuedEvent) before(o *queuedEvent) bool {
+	return e.at < o.at || e.at == o.at && e.seq < o.seq
+}
 
-// queue holds future events in a heap in which each element has four children. That is faster than
+// eventQueue holds future events in a heap in which each element has four children. That is faster than
 // a binary heap, because most of the time goes into reading memory.
-type queue struct {
-	now  time.Duration // simulated time since the start
-	seq  uint64
-	heap []event
-	done uint64 // number of events so far
+type eventQueue struct {
+	now           time.Duration // simulated time since the start
+	nextSeq       uint64
+	heap          []queuedEvent
+	handledEvents uint64
 }
 
-// at adds an event. If its time has passed, it happens now.
-func (q *queue) at(at time.Duration, h handler, kind int, arg int64) {
-	e := event{at: max(at, q.now), seq: q.seq, kind: kind, arg: arg, h: h}
-	q.seq++
+// scheduleAt adds an event. If its time has passed, it happens now.
+func (q *eventQueue) scheduleAt(at time.Duration, h eventHandler, kind int, arg int64) {
+	e := queuedEvent{at: max(at, q.now), seq: q.nextSeq, kind: kind, arg: arg, handler: h}
+	q.nextSeq++
 	q.heap = append(q.heap, e)
 	i := len(q.heap) - 1
 	for i > 0 {
@@ -47,25 +49,27 @@ func (q *queue) at(at time.Duration, h handler, kind int, arg int64) {
 	q.heap[i] = e
 }
 
-// after calls f after the time d.
-func (q *queue) after(d time.Duration, f func()) { q.at(q.now+d, call(f), 0, 0) }
+// scheduleAfter calls f after the time d.
+func (q *eventQueue) scheduleAfter(d time.Duration, f func()) {
+	q.scheduleAt(q.now+d, funcHandler(f), 0, 0)
+}
 
-// run handles all events until a time, and sets the clock to that time.
-func (q *queue) run(until time.Duration) {
+// runUntil handles all events until a time, and sets the clock to that time.
+func (q *eventQueue) runUntil(until time.Duration) {
 	for len(q.heap) > 0 && q.heap[0].at <= until {
 		e := q.pop()
 		q.now = e.at
-		q.done++
-		e.h.handle(e.kind, e.arg)
+		q.handledEvents++
+		e.handler.handle(e.kind, e.arg)
 	}
 	q.now = until
 }
 
-func (q *queue) pop() event {
+func (q *eventQueue) pop() queuedEvent {
 	top := q.heap[0]
 	n := len(q.heap) - 1
 	e := q.heap[n]
-	q.heap[n] = event{}
+	q.heap[n] = queuedEvent{}
 	q.heap = q.heap[:n]
 	if n == 0 {
 		return top

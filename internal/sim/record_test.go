@@ -14,13 +14,13 @@ import (
 // TestARestoredCoreDecidesLikeTheOriginal takes a snapshot of each controller at a random moment of random scenarios. The
 // restored core must make all decisions that the original has made in the 20 seconds afterwards.
 func TestARestoredCoreDecidesLikeTheOriginal(t *testing.T) {
-	sameScenarios(t)
+	useFixedSeed(t)
 	effects := 0
 	rapid.Check(t, func(t *rapid.T) {
 		sc := drawScenario(t)
-		w := newWorld(sc.Setting, rapid.Uint64().Draw(t, "seed"), true)
-		w.play(sc.Steps)
-		w.run(time.Duration(rapid.IntRange(1, 45000).Draw(t, "moment")) * time.Millisecond)
+		w := newSimCluster(sc.Cluster, rapid.Uint64().Draw(t, "seed"), true)
+		w.scheduleSteps(sc.Steps)
+		w.runUntil(time.Duration(rapid.IntRange(1, 45000).Draw(t, "moment")) * time.Millisecond)
 		recordings := make([]bytes.Buffer, len(w.controllers))
 		for i, c := range w.controllers {
 			c.recorder = core.NewRecorder(&recordings[i])
@@ -28,7 +28,7 @@ func TestARestoredCoreDecidesLikeTheOriginal(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		w.run(w.now + 20*time.Second)
+		w.runUntil(w.now + 20*time.Second)
 		for i := range recordings {
 			err := core.Replay(&recordings[i], func(at time.Time, now, recorded []byte) error {
 				effects += bytes.Count(recorded, []byte(`"kind"`))

@@ -11,29 +11,29 @@ type Result struct {
 	Scenario *Scenario
 	// Figures has the values that were measured, by the names in figureNames.
 	Figures map[string]float64
-	// Violations say when a Property didn't hold.
+	// Violations describe when a Property didn't hold.
 	Violations []string
-	// Unseen are the faults that Rollcall should have detected and didn't.
-	Unseen []string
-	// Rivals are the results of other detectors, by name.
-	Rivals map[string]Rival
-	// Events is the number of simulated events.
-	Events uint64
+	// UndetectedFaults are the faults that Rollcall should have detected and didn't.
+	UndetectedFaults []string
+	// Baselines are the results of other detectors, by name.
+	Baselines map[string]BaselineResult
+	// EventCount is the number of simulated events.
+	EventCount uint64
 }
 
-// Rival is the result of another detector.
-type Rival struct {
-	// Faults is the number of faults that the detector should have found, and Found the number that it
-	// has found.
-	Faults, Found int
+// BaselineResult is the result of another detector.
+type BaselineResult struct {
+	// Faults is the number of faults that the detector should have detected, and Detected the number that it
+	// has.
+	Faults, Detected int
 	// P50 and P99 are quantiles of the time until the detector found a fault, in seconds.
 	P50, P99 float64
-	// Mistakes is how often the detector reported something healthy as failed. Mistaken is how long
-	// these mistakes lasted in all, in seconds.
-	Mistakes int
-	Mistaken float64
-	// Kills is the number of processes that the detector restarted.
-	Kills int
+	// FalsePositives is how often the detector reported something healthy as failed. FalsePositiveSeconds is
+	// how long these reports lasted in all.
+	FalsePositives       int
+	FalsePositiveSeconds float64
+	// Restarts is the number of processes that the detector restarted.
+	Restarts int
 }
 
 // figureNames are the figures for which a scenario can have limits. Times are in seconds.
@@ -57,44 +57,44 @@ var figureNames = []string{
 	"violations", // how often a Property did not hold
 }
 
-// sums adds up the results of runs.
-type sums struct {
+// resultAccumulator adds up the results of runs.
+type resultAccumulator struct {
 	*Result
-	took map[string][]float64 // times to detect faults, by figure or rival
+	detectionTimes map[string][]float64 // by figure or baseline
 }
 
-// Run runs a scenario as often as it says. With rivals, it also runs it for other detectors.
-func Run(sc *Scenario, seed uint64, rivals bool) *Result {
-	s := &sums{&Result{Scenario: sc, Figures: map[string]float64{}, Rivals: map[string]Rival{}}, map[string][]float64{}}
+// Run runs a scenario Repeat times. If withBaselines is true, it also runs it for other detectors.
+func Run(sc *Scenario, seed uint64, withBaselines bool) *Result {
+	s := &resultAccumulator{&Result{Scenario: sc, Figures: map[string]float64{}, Baselines: map[string]BaselineResult{}}, map[string][]float64{}}
 	for n := range sc.Repeat {
 		seed := seed + uint64(n)*0x9e3779b97f4a7c15
-		w := newWorld(sc.Setting, seed, true)
-		w.play(sc.Steps)
-		w.run(sc.End)
-		s.take(w)
-		if !rivals || sc.Alone {
+		w := newSimCluster(sc.Cluster, seed, true)
+		w.scheduleSteps(sc.Steps)
+		w.runUntil(sc.End)
+		s.addRollcallRun(w)
+		if !withBaselines || sc.SkipBaselines {
 			continue
 		}
-		for _, group := range rivalGroups {
-			w := newWorld(sc.Setting, seed, false)
+		for _, group := range baselineGroups {
+			w := newSimCluster(sc.Cluster, seed, false)
 			for _, d := range group(w) {
-				w.out.tallies[d.name()] = newTally()
-				d.begin()
+				w.checker.statsByDetector[d.name()] = newDetectorStats()
+				d.start()
 			}
-			w.play(sc.Steps)
-			w.run(sc.End)
-			s.takeRivals(w)
+			w.scheduleSteps(sc.Steps)
+			w.runUntil(sc.End)
+			s.addBaselineRun(w)
 		}
 	}
 	for _, figure := range []string{"verdict", "node"} {
-		if took := s.took[figure]; len(took) > 0 {
+		if took := s.detectionTimes[figure]; len(took) > 0 {
 			s.Figures[figure+".p50"], s.Figures[figure+".p99"], s.Figures[figure+".max"] = quantile(took, 0.5), quantile(took, 0.99), slices.Max(took)
 		}
 	}
-	for name, r := range s.Rivals {
-		if took := s.took[name]; len(took) > 0 {
-			r.Found, r.P50, r.P99 = len(took), quantile(took, 0.5), quantile(took, 0.99)
-			s.Rivals[name] = r
+	for name, r := range s.Baselines {
+		if took := s.detectionTimes[name]; len(took) > 0 {
+			r.Detected, r.P50, r.P99 = len(took), quantile(took, 0.5), quantile(took, 0.99)
+			s.Baselines[name] = r
 		}
 	}
 	return s.Result
@@ -102,79 +102,79 @@ func Run(sc *Scenario, seed uint64, rivals bool) *Result {
 
 // Record runs a scenario once, and records what its first controller takes and decides.
 func Record(sc *Scenario, seed uint64, to io.Writer) error {
-	w := newRecordedWorld(sc.Setting, seed, true, to)
-	w.play(sc.Steps)
-	w.run(sc.End)
-	return w.unrecorded
+	w := newRecordedSimCluster(sc.Cluster, seed, true, to)
+	w.scheduleSteps(sc.Steps)
+	w.runUntil(sc.End)
+	return w.recordingErr
 }
 
-// record notes the first error of the recording.
-func (w *world) record(err error) {
-	if w.unrecorded == nil {
-		w.unrecorded = err
+// noteRecordingError notes the first error of the recording.
+func (w *simCluster) noteRecordingError(err error) {
+	if w.recordingErr == nil {
+		w.recordingErr = err
 	}
 }
 
-// take adds the results of a run with Rollcall.
-func (s *sums) take(w *world) {
-	o, t := w.out, w.out.tallies[own]
+// addRollcallRun adds the results of a run with Rollcall.
+func (s *resultAccumulator) addRollcallRun(w *simCluster) {
+	o, t := w.checker, w.checker.statsByDetector[rollcallDetector]
 	add := func(name string, n int) { s.Figures[name] += float64(n) }
 	most := func(name string, v float64) { s.Figures[name] = max(s.Figures[name], v) }
 	for _, f := range o.faults {
-		if !f.required {
+		if !f.mustBeDetected {
 			continue
 		}
-		if at, found := f.found[own]; !found {
+		if at, found := f.detectedAt[rollcallDetector]; !found {
 			add("missed", 1)
-			s.Unseen = append(s.Unseen, f.String())
+			s.UndetectedFaults = append(s.UndetectedFaults, f.String())
 		} else {
 			figure := "verdict"
 			if f.kind == kindNode {
 				figure = "node"
 			}
-			s.took[figure] = append(s.took[figure], (at - f.begin).Seconds())
+			s.detectionTimes[figure] = append(s.detectionTimes[figure], (at - f.beganAt).Seconds())
 		}
-		if f.victims == 0 {
+		if f.affectedClients == 0 {
 			continue
 		}
-		if f.firstGone >= 0 {
-			most("first.moved", (f.firstGone - f.begin).Seconds())
+		if f.firstDepartureAt >= 0 {
+			most("first.moved", (f.firstDepartureAt - f.beganAt).Seconds())
 		}
-		if f.allOut >= 0 {
-			most("all.moved", (f.allOut - f.begin).Seconds())
+		if f.lastDepartureAt >= 0 {
+			most("all.moved", (f.lastDepartureAt - f.beganAt).Seconds())
 		} else {
-			add("left.behind", f.victims-f.gone)
+			add("left.behind", f.affectedClients-f.departedClients)
 		}
 	}
 	drains := 0
 	for _, f := range w.failovers {
-		if f.drains() {
+		if f.drainsServer() {
 			drains++
 		}
 	}
-	lost, unfinished, uneven := w.balance()
+	lost, unfinished, uneven := w.finalCounts()
 	for name, n := range map[string]int{
-		"false.verdicts": t.mistakes - o.wrongNodes, "false.nodes": o.wrongNodes, "false.failovers": o.wrongFailovers,
+		"false.verdicts": t.falsePositives - o.falseNodeVerdicts, "false.nodes": o.falseNodeVerdicts, "false.failovers": o.falseFailovers,
 		"failovers": drains, "levelled": len(w.failovers) - drains, "unfinished": unfinished,
-		"offline": o.offline + o.wrongOffline, "false.offline": o.wrongOffline, "lost": lost,
-		"moves": o.moves, "twice": o.twice, "frozen": o.brakes, "violations": len(o.violations),
+		"offline": o.offlineClients + o.falseOfflineClients, "false.offline": o.falseOfflineClients, "lost": lost,
+		"moves": o.clientMoves, "twice": o.clientsMovedTwice, "frozen": o.frozenDecisions, "violations": len(o.violations),
 	} {
 		add(name, n)
 	}
-	s.Figures["mistaken"] += t.total(w.now).Seconds()
-	most("peak", o.peak)
+	s.Figures["mistaken"] += t.totalFalsePositiveTime(w.now).Seconds()
+	most("peak", o.peakLoadRatio)
 	most("unevenness", uneven)
 	s.Violations = append(s.Violations, o.violations...)
-	s.Events += w.done
+	s.EventCount += w.handledEvents
 }
 
-// balance returns the number of clients that aren't online, the number of Failovers in progress, and the
+// finalCounts returns the number of clients that aren't online, the number of Failovers in progress, and the
 // highest load of a server relative to the mean.
-func (w *world) balance() (lost, unfinished int, uneven float64) {
+func (w *simCluster) finalCounts() (lost, unfinished int, uneven float64) {
 	loads := make([]int, len(w.servers))
 	for _, c := range w.clients {
 		switch {
-		case c.agent:
+		case c.isAgent:
 		case c.state != clientOnline || c.offline:
 			lost++
 		default:
@@ -182,38 +182,38 @@ func (w *world) balance() (lost, unfinished int, uneven float64) {
 		}
 	}
 	for _, f := range w.failovers {
-		if !f.finished() {
+		if !f.isFinished() {
 			unfinished++
 		}
 	}
-	if w.set.Clients > 0 {
-		uneven = float64(slices.Max(loads)) * float64(len(loads)) / float64(w.set.Clients)
+	if w.cfg.Clients > 0 {
+		uneven = float64(slices.Max(loads)) * float64(len(loads)) / float64(w.cfg.Clients)
 	}
 	return lost, unfinished, uneven
 }
 
-// takeRivals adds the results of a run with other detectors.
-func (s *sums) takeRivals(w *world) {
-	for name, t := range w.out.tallies {
-		if name == own {
+// addBaselineRun adds the results of a run with other detectors.
+func (s *resultAccumulator) addBaselineRun(w *simCluster) {
+	for name, t := range w.checker.statsByDetector {
+		if name == rollcallDetector {
 			continue
 		}
-		r := s.Rivals[name]
-		for _, f := range w.out.faults {
-			if !f.required || !detects(name, f) {
+		r := s.Baselines[name]
+		for _, f := range w.checker.faults {
+			if !f.mustBeDetected || !shouldDetect(name, f) {
 				continue
 			}
 			r.Faults++
-			if at, found := f.found[name]; found {
-				s.took[name] = append(s.took[name], (at - f.begin).Seconds())
+			if at, found := f.detectedAt[name]; found {
+				s.detectionTimes[name] = append(s.detectionTimes[name], (at - f.beganAt).Seconds())
 			}
 		}
-		r.Mistakes += t.mistakes
-		r.Mistaken += t.total(w.now).Seconds()
-		r.Kills += t.killed
-		s.Rivals[name] = r
+		r.FalsePositives += t.falsePositives
+		r.FalsePositiveSeconds += t.totalFalsePositiveTime(w.now).Seconds()
+		r.Restarts += t.restarts
+		s.Baselines[name] = r
 	}
-	s.Events += w.done
+	s.EventCount += w.handledEvents
 }
 
 // quantile returns the smallest value that a share of all values doesn't exceed.

@@ -8,20 +8,20 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// strainedWorld runs a scenario with cgroups. Ten times per second, it calls the function each with what
+// runWithCgroups runs a scenario with cgroups. Ten times per second, it calls the function each with what
 // the controller knows about server-0.
-func strainedWorld(t *testing.T, lines string, each func(at time.Duration, k verdict.KernelObservation, v verdict.Verdict)) *world {
+func runWithCgroups(t *testing.T, lines string, each func(at time.Duration, k verdict.KernelObservation, v verdict.Verdict)) *simCluster {
 	t.Helper()
 	sc, err := ParseScenario(strings.NewReader("# Strained.\nworld servers=6 nodes=12 zones=3 clients=3000 controllers=1 cgroups=true\n" + lines + "\nend 60s\nexpect failovers = 0\n"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := newWorld(sc.Setting, 7, true)
-	w.play(sc.Steps)
+	w := newSimCluster(sc.Cluster, 7, true)
+	w.scheduleSteps(sc.Steps)
 	for at := time.Duration(0); at <= sc.End; at += 100 * time.Millisecond {
-		w.run(at)
+		w.runUntil(at)
 		c := w.controllers[0]
-		pop := c.result.Group(installation.Namespace, serversName)
+		pop := c.lastResult.Group(installation.Namespace, serversPresence)
 		each(at, pop.Evidence[w.servers[0].name].Kernel, pop.Judgement.Verdicts[w.servers[0].name])
 	}
 	return w
@@ -38,7 +38,7 @@ func TestThrottledServerThatAnswersInTimeIsHealthy(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			strained := false
-			w := strainedWorld(t, tt.lines, func(at time.Duration, k verdict.KernelObservation, v verdict.Verdict) {
+			w := runWithCgroups(t, tt.lines, func(at time.Duration, k verdict.KernelObservation, v verdict.Verdict) {
 				strained = strained || k.Pressure != ""
 				if v.State == verdict.Overloaded {
 					t.Fatalf("after %v, the server is %s: %s", at, v.State, v.Message)
@@ -58,7 +58,7 @@ func TestThrottledServerThatAnswersInTimeIsHealthy(t *testing.T) {
 // names it as the reason.
 func TestThrottledServerThatAnswersLateIsOverloaded(t *testing.T) {
 	var found verdict.Verdict
-	strainedWorld(t, "10s starve server-0 run=50ms period=2500ms for=20s", func(at time.Duration, _ verdict.KernelObservation, v verdict.Verdict) {
+	runWithCgroups(t, "10s starve server-0 run=50ms period=2500ms for=20s", func(at time.Duration, _ verdict.KernelObservation, v verdict.Verdict) {
 		if v.Proven && strings.Contains(v.Message, "throttled") && found.State == "" {
 			found = v
 		}

@@ -22,33 +22,33 @@ import (
 type Scenario struct {
 	// Title is the first comment.
 	Title   string
-	Setting Setting
-	Steps   []Step
+	Cluster ClusterConfig
+	Steps   []FaultStep
 	// End is how long a run lasts. Repeat is the number of runs, each with a seed of its own.
 	End    time.Duration
 	Repeat int
 	// Limits are the expected results.
-	Limits []Limit
-	// Known says why a figure is known to exceed its limit.
-	Known map[string]string
-	// Alone means that Run doesn't compare Rollcall with other detectors here.
-	Alone bool
+	Limits []FigureLimit
+	// KnownMisses has the reasons why figures are known to exceed their limits, by figure.
+	KnownMisses map[string]string
+	// SkipBaselines means that Run doesn't compare Rollcall with other detectors here.
+	SkipBaselines bool
 }
 
-// Setting describes the cluster.
-type Setting struct {
+// ClusterConfig describes the cluster.
+type ClusterConfig struct {
 	Servers, Nodes, Zones, Clients, Controllers int
 	// Capacity is the number of clients for which a server is sized. 0 means three times its share.
 	Capacity int
 	// Processors is how many processors everything shares, as in the demo. 0 means that CPU time is
 	// unlimited.
 	Processors int
-	// Cgroups means that severers report servers that their CPU limit throttles.
-	Cgroups bool
-	// Interval is the time between two heartbeats of a client. The client leaves its server when Misses
-	// answers in a row take longer than Ack.
-	Interval, Ack time.Duration
-	Misses        int
+	// ReportThrottling means that severers report servers that their CPU limit throttles.
+	ReportThrottling bool
+	// HeartbeatInterval is the time between two heartbeats of a client. The client leaves its server when MaxMisses
+	// answers in a row take longer than AckTimeout.
+	HeartbeatInterval, AckTimeout time.Duration
+	MaxMisses                     int
 	// Grace is spec.clients.grace in the clients' Presence.
 	Grace time.Duration
 	// AnswerTime is overload.answerTime in the servers' Presence. Mode and Rate are failover.mode and
@@ -58,17 +58,17 @@ type Setting struct {
 	Rate       float64
 }
 
-// Step is one fault. Its text is "10s~1s stop server-3 for=20s".
-type Step struct {
-	// The step happens at a random time between At and At+Spread.
-	At, Spread time.Duration
+// FaultStep is one fault. Its text is "10s~1s stop server-3 for=20s".
+type FaultStep struct {
+	// The step happens at a random time between At and At+Jitter.
+	At, Jitter time.Duration
 	Verb       string
 	Subject    string
 	Args       map[string]string
 }
 
-// Limit is the expected value of one figure.
-type Limit struct {
+// FigureLimit is the expected value of one figure.
+type FigureLimit struct {
 	Figure string
 	Op     string // "<=", ">=", "=", or "~" for approximately
 	Value  float64
@@ -77,15 +77,15 @@ type Limit struct {
 
 // With "~", a figure may differ from the expected value by 20 %, or by 0.1 if that is more.
 const (
-	aboutShare = 0.2
-	aboutLeast = 0.1
+	approxRelTolerance = 0.2
+	approxAbsTolerance = 0.1
 )
 
 // Holds reports whether a figure has the expected value.
-func (l Limit) Holds(v float64) bool {
+func (l FigureLimit) Holds(v float64) bool {
 	switch l.Op {
 	case "~":
-		return math.Abs(v-l.Value) <= max(aboutShare*l.Value, aboutLeast)
+		return math.Abs(v-l.Value) <= max(approxRelTolerance*l.Value, approxAbsTolerance)
 	case "<=":
 		return v <= l.Value
 	case ">=":
@@ -94,29 +94,29 @@ func (l Limit) Holds(v float64) bool {
 	return v == l.Value
 }
 
-// DefaultSetting is the cluster of a scenario that sets nothing.
-func DefaultSetting() Setting {
-	return Setting{
+// DefaultClusterConfig is the cluster of a scenario that sets nothing.
+func DefaultClusterConfig() ClusterConfig {
+	return ClusterConfig{
 		Servers: 3, Nodes: 5, Zones: 3, Clients: 2000, Controllers: 1,
-		Interval: 5 * time.Second, Ack: time.Second, Misses: 1, Grace: 5 * time.Second,
+		HeartbeatInterval: 5 * time.Second, AckTimeout: time.Second, MaxMisses: 1, Grace: 5 * time.Second,
 		AnswerTime: 500 * time.Millisecond, Mode: plan.ModeAutomatic, Rate: plan.DefaultMoveRate,
 	}
 }
 
-func (s *Setting) validate() error {
+func (s *ClusterConfig) validate() error {
 	for _, n := range []struct {
-		name            string
-		is, least, most int
+		name               string
+		value, least, most int
 	}{
 		{"servers", s.Servers, 1, 1000}, {"nodes", s.Nodes, 1, 5000}, {"zones", s.Zones, 1, s.Nodes},
-		{"clients", s.Clients, 0, 200_000}, {"controllers", s.Controllers, 1, 5}, {"misses", s.Misses, 1, 10},
+		{"clients", s.Clients, 0, 200_000}, {"controllers", s.Controllers, 1, 5}, {"misses", s.MaxMisses, 1, 10},
 		{"processors", s.Processors, 0, 1024}, {"capacity", s.Capacity, 0, 1_000_000},
 	} {
-		if n.is < n.least || n.is > n.most {
-			return fmt.Errorf("%s=%d is not between %d and %d", n.name, n.is, n.least, n.most)
+		if n.value < n.least || n.value > n.most {
+			return fmt.Errorf("%s=%d is not between %d and %d", n.name, n.value, n.least, n.most)
 		}
 	}
-	for name, d := range map[string]time.Duration{"interval": s.Interval, "ack": s.Ack, "answerTime": s.AnswerTime} {
+	for name, d := range map[string]time.Duration{"interval": s.HeartbeatInterval, "ack": s.AckTimeout, "answerTime": s.AnswerTime} {
 		if d < 10*time.Millisecond {
 			return fmt.Errorf("%s=%v is less than 10ms", name, d)
 		}
@@ -134,10 +134,10 @@ func (s *Setting) validate() error {
 }
 
 // String returns the step as in a scenario.
-func (s Step) String() string {
+func (s FaultStep) String() string {
 	at := s.At.String()
-	if s.Spread > 0 {
-		at += "~" + s.Spread.String()
+	if s.Jitter > 0 {
+		at += "~" + s.Jitter.String()
 	}
 	parts := []string{at, s.Verb}
 	if s.Subject != "" {

@@ -9,147 +9,146 @@ import (
 	"github.com/rollcall-dev/rollcall/server/vitals"
 )
 
-// server is a heartbeat server. One event loop answers all packets.
-type server struct {
-	process // life is an index of world.lifeOf here, and 0 while the server is dead
-	id      int
-	name    string // "namespace/pod"
+// simServer is a heartbeat server. One event loop answers all packets.
+type simServer struct {
+	simProcess // instance is an index of simCluster.serverOfInstance here, and 0 while the server is dead
+	id         int
+	name       string // "namespace/pod"
 
 	// The event loop.
-	hung    bool          // the event loop is blocked, but the rest of the process works
-	held    []func()      // what has arrived since the event loop was blocked
-	delay   time.Duration // every answer is sent this much later
-	factor  float64       // packets cost this many times their normal CPU time
-	busy    time.Duration // when the event loop has finished its current work
-	jobs    []job         // packets that wait for the event loop
-	working bool          // an event to take the next job is queued
+	hung             bool          // the event loop is blocked, but the rest of the process works
+	blockedCalls     []func()      // what has arrived since the event loop was blocked
+	answerDelay      time.Duration // every answer is sent this much later
+	costFactor       float64       // packets cost this many times their normal CPU time
+	busyUntil        time.Duration // when the event loop has finished its current work
+	packetQueue      []queuedPacket
+	processingQueued bool // an event to process the next packet is queued
 
 	// Sessions.
-	sessions []*client
-	count    int // number of sessions, as far as the server knows
-	ended    int // number of clients that it has declared offline
-	admitted bucket
-	from     map[string]record.TakeoverCounts
-	woke     time.Duration // when it last resumed after a suspension. No session expires within a lease after that.
+	sessions       []*simClient
+	sessionCount   int // number of sessions, as far as the server knows
+	endedSessions  int // number of clients that it has declared offline
+	connectLimiter tokenBucket
+	takeovers      map[string]record.TakeoverCounts
+	resumedAt      time.Duration // when it last resumed after a suspension. No session expires within a lease after that.
 
 	// The record in etcd.
-	answers   vitals.Answers
-	band      vitals.Band   // rounds the queue delay for the record
-	announced record.Server // the record as last written
-	wrote     time.Duration // when the record was last written
-	writes    int           // number of writes of the record
-	written   int           // number of the last write that has reached etcd
-	touched   bool          // an event to write the record is queued
+	answerTimes     vitals.Answers
+	delayBucket     vitals.Band   // rounds the queue delay for the record
+	lastRecord      record.Server // the record as last written
+	lastWriteAt     time.Duration // when the record was last written
+	writeSeq        int           // number of writes of the record
+	appliedWriteSeq int           // number of the last write that has reached etcd
+	writeQueued     bool          // an event to write the record is queued
 
 	// The directive.
-	drain   *drain.Drain
-	telling bool // an event to tell the next clients is queued
+	drain          *drain.Drain
+	redirectQueued bool // an event to redirect the next clients is queued
 }
 
 // These are the events of a server.
 const (
-	serverKeepAlive = iota
-	serverAnnounce
-	serverExpire // the argument has the number of the client and its arrival
-	serverDrain
-	serverWork
+	eventServerKeepAlive = iota
+	eventServerWriteRecord
+	eventServerExpireSession // the argument has the number of the client and its connectCount
+	eventServerDrain
+	eventServerProcessPacket
 )
 
-func (w *world) newServer(i int) *server {
-	s := &server{id: i, name: serverName(i), factor: 1}
-	s.process = process{w: w, place: i % w.net.nodes}
-	s.begin()
+func (w *simCluster) newServer(i int) *simServer {
+	s := &simServer{id: i, name: serverName(i), costFactor: 1}
+	s.simProcess = simProcess{w: w, location: i % w.net.nodes}
+	s.startServer()
 	return s
 }
 
-// begin starts the process with an empty state. Only the load from outside
-// continues. See doLoad.
-func (s *server) begin() {
+// startServer starts the process with an empty state. Only the load from outside continues. See injectLoad.
+func (s *simServer) startServer() {
 	s.start()
-	s.life = s.w.newLife(s.id)
-	s.hung, s.held, s.delay, s.busy, s.jobs, s.working = false, nil, 0, 0, nil, false
-	s.count, s.ended, s.sessions = 0, 0, nil
-	s.admitted = bucket{rate: connectRate, level: connectRate, burst: connectRate}
-	s.from = map[string]record.TakeoverCounts{}
-	s.answers, s.band = vitals.Answers{}, vitals.Band{}
-	s.drain, s.telling = drain.New(), false
-	s.announced, s.touched, s.woke = record.Server{}, false, s.w.now
-	s.handle(serverKeepAlive, int64(s.life))
+	s.instance = s.w.newInstance(s.id)
+	s.hung, s.blockedCalls, s.answerDelay, s.busyUntil, s.packetQueue, s.processingQueued = false, nil, 0, 0, nil, false
+	s.sessionCount, s.endedSessions, s.sessions = 0, 0, nil
+	s.connectLimiter = tokenBucket{rate: connectRate, tokens: connectRate, burst: connectRate}
+	s.takeovers = map[string]record.TakeoverCounts{}
+	s.answerTimes, s.delayBucket = vitals.Answers{}, vitals.Band{}
+	s.drain, s.redirectQueued = drain.New(), false
+	s.lastRecord, s.writeQueued, s.resumedAt = record.Server{}, false, s.w.now
+	s.handle(eventServerKeepAlive, int64(s.instance))
 }
 
-// startAgain starts the process if it is dead and its node is running.
-func (s *server) startAgain() {
-	if s.dead && !s.w.net.dead[s.place] {
-		s.begin()
+// restartIfDead starts the process if it is dead and its node is running.
+func (s *simServer) restartIfDead() {
+	if s.dead && !s.w.net.nodeOff[s.location] {
+		s.startServer()
 	}
 }
 
-// end ends the process, and returns its sessions.
-func (s *server) end() []*client {
+// stopServer ends the process, and returns its sessions.
+func (s *simServer) stopServer() []*simClient {
 	sessions := s.sessions
 	s.die()
-	s.life, s.sessions, s.count, s.held = 0, nil, 0, nil
+	s.instance, s.sessions, s.sessionCount, s.blockedCalls = 0, nil, 0, nil
 	for _, c := range sessions {
-		c.slot = -1
+		c.sessionSlot = -1
 	}
 	return sessions
 }
 
 // crash ends the process. The kernel resets its connections.
-func (s *server) crash() {
-	for _, c := range s.end() {
-		c.reset(s)
+func (s *simServer) crash() {
+	for _, c := range s.stopServer() {
+		c.resetConnection(s)
 	}
 	s.w.hints.stale = true
 	for _, a := range s.w.agents {
 		for _, p := range a.probers {
 			if p.server == s {
-				p.severed()
+				p.resetAll()
 			}
 		}
 	}
 }
 
-func (s *server) handle(kind int, arg int64) {
-	life := int(arg)
-	if kind == serverExpire {
-		life = s.life
+func (s *simServer) handle(kind int, arg int64) {
+	instance := int(arg)
+	if kind == eventServerExpireSession {
+		instance = s.instance
 	}
-	if life != s.life || !s.runs(s, kind, arg) {
+	if instance != s.instance || !s.runOrDefer(s, kind, arg) {
 		return
 	}
 	switch kind {
-	case serverKeepAlive:
-		s.w.transfer(s.place, s.w.net.store(), func() bool { return s.life == life }, func() { s.w.etcd.renew(s) })
-		s.w.at(s.w.now+keepAlive, s, serverKeepAlive, arg)
-	case serverAnnounce:
-		s.touched = false
-		s.announce()
-	case serverExpire:
-		s.expire(int32(arg), int32(arg>>32))
-	case serverDrain:
-		s.tell()
-	case serverWork:
-		s.work()
+	case eventServerKeepAlive:
+		s.w.sendTCP(s.location, s.w.net.storeLocation(), func() bool { return s.instance == instance }, func() { s.w.etcd.renewLease(s) })
+		s.w.scheduleAt(s.w.now+leaseKeepAliveInterval, s, eventServerKeepAlive, arg)
+	case eventServerWriteRecord:
+		s.writeQueued = false
+		s.writeRecord()
+	case eventServerExpireSession:
+		s.expireSession(int32(arg), int32(arg>>32))
+	case eventServerDrain:
+		s.redirectNextClients()
+	case eventServerProcessPacket:
+		s.processNextPacket()
 	}
 }
 
-// asked receives a packet of a probe.
-func (s *server) asked(c *conn, m message) {
-	if s.life != c.life {
-		c.reset()
+// handleProbe receives a packet of a probe.
+func (s *simServer) handleProbe(c *probeConn, m probeMessage) {
+	if s.instance != c.serverInstance {
+		c.sendReset()
 		return
 	}
-	if !s.responds() {
-		s.hold(func() { s.asked(c, m) })
+	if !s.isResponsive() {
+		s.deferUntilResponsive(func() { s.handleProbe(c, m) })
 		return
 	}
 	cost := costPing
 	if m.kind == probe.KindConnect {
 		cost = costConnect
 	}
-	s.answer(cost, func() bool { return !c.closed }, func() {
-		m.delay = s.queueDelay()
-		c.down.send(m, 4)
+	s.processPacket(cost, func() bool { return !c.closed }, func() {
+		m.queueDelay = s.queueDelay()
+		c.toProber.send(m, 4)
 	})
 }

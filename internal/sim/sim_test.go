@@ -12,26 +12,26 @@ import (
 	"time"
 )
 
-func named(t testing.TB, name string) *Scenario {
+func mustLoadScenario(t testing.TB, name string) *Scenario {
 	t.Helper()
-	sc, err := Named(name)
+	sc, err := BuiltinScenario(name)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return sc
 }
 
-// quickOnes take a few seconds. `make sim` runs all scenarios.
-var quickOnes = []string{"demo_stop", "demo_kill", "demo_slow", "node_3", "oneway", "partition", "clocks", "starved", "etcd_away", "leader_change", "observers", "unrelated", "spreading"}
+// quickScenarios take a few seconds. `make sim` runs all scenarios.
+var quickScenarios = []string{"demo_stop", "demo_kill", "demo_slow", "node_3", "oneway", "partition", "clocks", "starved", "etcd_away", "leader_change", "observers", "unrelated", "spreading"}
 
 func TestLibraryScenariosStayWithinLimits(t *testing.T) {
-	for _, name := range quickOnes {
+	for _, name := range quickScenarios {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			sc := named(t, name)
+			sc := mustLoadScenario(t, name)
 			sc.Repeat = min(sc.Repeat, 3)
-			for _, m := range Run(sc, 7, false).Misses() {
-				if m.Why == "" {
+			for _, m := range Run(sc, 7, false).MissedLimits() {
+				if m.KnownReason == "" {
 					t.Error(m)
 				}
 			}
@@ -40,12 +40,12 @@ func TestLibraryScenariosStayWithinLimits(t *testing.T) {
 }
 
 func TestEveryScenarioOfTheLibraryCanBeRead(t *testing.T) {
-	names := Names()
+	names := ScenarioNames()
 	if len(names) < 20 {
 		t.Errorf("the library has %d scenarios", len(names))
 	}
 	for _, name := range names {
-		sc := named(t, name)
+		sc := mustLoadScenario(t, name)
 		if sc.Title == "" || len(sc.Limits) == 0 {
 			t.Errorf("%s has no title or no limits", name)
 		}
@@ -59,13 +59,13 @@ func TestEveryScenarioOfTheLibraryCanBeRead(t *testing.T) {
 }
 
 func TestSameSeedGivesSameRun(t *testing.T) {
-	sc := named(t, "demo_stop")
+	sc := mustLoadScenario(t, "demo_stop")
 	sc.Repeat = 1
 	a, b, c := Run(sc, 3, true), Run(sc, 3, true), Run(sc, 4, true)
-	if !maps.Equal(a.Figures, b.Figures) || !maps.Equal(a.Rivals, b.Rivals) || a.Events != b.Events {
-		t.Errorf("two runs of one seed:\n%v %v\n%v %v", a.Figures, a.Rivals, b.Figures, b.Rivals)
+	if !maps.Equal(a.Figures, b.Figures) || !maps.Equal(a.Baselines, b.Baselines) || a.EventCount != b.EventCount {
+		t.Errorf("two runs of one seed:\n%v %v\n%v %v", a.Figures, a.Baselines, b.Figures, b.Baselines)
 	}
-	if a.Events == c.Events {
+	if a.EventCount == c.EventCount {
 		t.Error("another seed leads to the same run")
 	}
 }
@@ -84,17 +84,17 @@ end 280s
 	}
 	r := Run(sc, 1, true)
 	for name, want := range map[string][2]float64{
-		rivalHTTP:       {20, 31},
-		rivalTuned:      {1, 3.1},
-		rivalMemberlist: {4, 9},
-		rivalPhi:        {0.5, 2.7},
-		rivalLease:      {40, 56},
+		baselineHTTP:          {20, 31},
+		baselineTunedLiveness: {1, 3.1},
+		baselineMemberlist:    {4, 9},
+		baselinePhi:           {0.5, 2.7},
+		baselineNodeLease:     {40, 56},
 	} {
-		if got := r.Rivals[name]; got.Found != got.Faults || got.P50 < want[0] || got.P99 > want[1] {
+		if got := r.Baselines[name]; got.Detected != got.Faults || got.P50 < want[0] || got.P99 > want[1] {
 			t.Errorf("%s: %+v, want %v s", name, got, want)
 		}
 	}
-	if got := r.Rivals[rivalTCP]; got.Found != 0 {
+	if got := r.Baselines[baselineTCP]; got.Detected != 0 {
 		t.Errorf("a TCP probe has found a stopped server: %+v", got)
 	}
 }
@@ -142,7 +142,7 @@ func TestParseScenarioExplainsErrors(t *testing.T) {
 
 func TestPlotIsValidSVG(t *testing.T) {
 	var b bytes.Buffer
-	p := Trace(named(t, "demo_slow"), 1)
+	p := Trace(mustLoadScenario(t, "demo_slow"), 1)
 	if err := p.WriteSVG(&b); err != nil {
 		t.Fatal(err)
 	}
@@ -168,16 +168,16 @@ func TestPlotIsValidSVG(t *testing.T) {
 }
 
 func TestTheQueueKeepsTheOrderOfEvents(t *testing.T) {
-	var q queue
+	var q eventQueue
 	var got []string
 	for i, at := range []int{5, 1, 3, 1, 5, 2, 4} {
-		q.at(time.Duration(at), call(func() { got = append(got, fmt.Sprintf("%d.%d", at, i)) }), 0, 0)
+		q.scheduleAt(time.Duration(at), funcHandler(func() { got = append(got, fmt.Sprintf("%d.%d", at, i)) }), 0, 0)
 	}
-	q.run(4)
+	q.runUntil(4)
 	if s := strings.Join(got, " "); s != "1.1 1.3 2.5 3.2 4.6" || q.now != 4 {
 		t.Errorf("up to 4: %s, now %v", s, q.now)
 	}
-	q.run(9)
+	q.runUntil(9)
 	if s := strings.Join(got[5:], " "); s != "5.0 5.4" {
 		t.Errorf("then: %s", s)
 	}
@@ -185,15 +185,15 @@ func TestTheQueueKeepsTheOrderOfEvents(t *testing.T) {
 
 // BenchmarkDecision measures one decision of package core about 1,000 servers and 5,000 nodes.
 func BenchmarkDecision(b *testing.B) {
-	set := DefaultSetting()
-	set.Servers, set.Nodes, set.Clients = 1000, 5000, 0
-	if err := set.validate(); err != nil {
+	cfg := DefaultClusterConfig()
+	cfg.Servers, cfg.Nodes, cfg.Clients = 1000, 5000, 0
+	if err := cfg.validate(); err != nil {
 		b.Fatal(err)
 	}
-	w := newWorld(set, 1, true)
-	w.run(4 * time.Second)
+	w := newSimCluster(cfg, 1, true)
+	w.runUntil(4 * time.Second)
 	c := w.controllers[0]
-	if !c.leading() || c.result.Nodes.Brake.Frozen {
+	if !c.isLeader() || c.lastResult.Nodes.Brake.Frozen {
 		b.Fatal("the controller is not ready")
 	}
 	b.ReportAllocs()

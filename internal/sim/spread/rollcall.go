@@ -23,38 +23,37 @@ import (
 )
 
 const (
-	// nodes is how many nodes the cluster has.
-	nodes = 4
-	// countEvery is how often severers report the number of connections, as in package sampler while
+	nodeCount = 4
+	// countReportInterval is how often severers report the number of connections, as in package sampler while
 	// clients move.
-	countEvery = 2 * time.Second
+	countReportInterval = 2 * time.Second
 )
 
 // epoch is the time on all clocks when a run begins.
 var epoch = time.Unix(1_700_000_000, 0)
 
-// ours is the simulated installation of Rollcall.
-var ours = v1alpha1.Installation{Namespace: "rollcall-system"}
+// installation is the simulated installation of Rollcall.
+var installation = v1alpha1.Installation{Namespace: "rollcall-system"}
 
-// rollcall is a controller, its severers, and the objects that they exchange.
-type rollcall struct {
-	s          *service
-	core       *core.Core
-	version    int
-	pods       map[string]*corev1.Pod
-	presence   *v1alpha1.Presence
-	service    *corev1.Service
-	directives map[string]record.Directive
-	failovers  map[string]*v1alpha1.Failover
-	severers   map[string]*severer // by Failover
+// rollcallBalancer is a controller, its severers, and the objects that they exchange.
+type rollcallBalancer struct {
+	sim             *simService
+	core            *core.Core
+	resourceVersion int
+	pods            map[string]*corev1.Pod
+	presence        *v1alpha1.Presence
+	service         *corev1.Service
+	directives      map[string]record.Directive
+	failovers       map[string]*v1alpha1.Failover
+	severers        map[string]*simSeverer // by Failover
 }
 
-// newRollcall installs Rollcall with servers.rebalance at a pace.
-func newRollcall(clientsPerSecond int32) func(*service) balancer {
-	return func(s *service) balancer {
-		r := &rollcall{
-			s: s, core: core.New(core.Config{Installation: ours}, epoch),
-			pods: map[string]*corev1.Pod{}, failovers: map[string]*v1alpha1.Failover{}, severers: map[string]*severer{},
+// newRollcallBalancer installs Rollcall with servers.rebalance at a pace.
+func newRollcallBalancer(clientsPerSecond int32) func(*simService) connBalancer {
+	return func(s *simService) connBalancer {
+		r := &rollcallBalancer{
+			sim: s, core: core.New(core.Config{Installation: installation}, epoch),
+			pods: map[string]*corev1.Pod{}, failovers: map[string]*v1alpha1.Failover{}, severers: map[string]*simSeverer{},
 		}
 		r.presence = &v1alpha1.Presence{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web", UID: "web"},
@@ -73,35 +72,35 @@ func newRollcall(clientsPerSecond int32) func(*service) balancer {
 				ClusterIP: "10.96.0.7", Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromInt32(8080)}}, Selector: map[string]string{"app": "web"},
 			},
 		}
-		r.take(core.ObjectUpdate{Presence: r.presence}, core.ObjectUpdate{Service: r.service})
-		r.fill()
-		r.observe()
-		r.take(core.LeadershipChange{Term: 1})
+		r.deliverInputs(core.ObjectUpdate{Presence: r.presence}, core.ObjectUpdate{Service: r.service})
+		r.seedStore()
+		r.reportObservations()
+		r.deliverInputs(core.LeadershipChange{Term: 1})
 		return r
 	}
 }
 
-func (r *rollcall) clock() time.Time { return epoch.Add(r.s.now) }
+func (r *rollcallBalancer) clock() time.Time { return epoch.Add(r.sim.now) }
 
-func (r *rollcall) take(inputs ...core.Input) {
+func (r *rollcallBalancer) deliverInputs(inputs ...core.Input) {
 	for _, in := range inputs {
 		r.core.Apply(r.clock(), in)
 	}
 }
 
-// fill tells a new controller what is in etcd: each node has an agent and a severer, with sessions on a heartbeat
-// server.
-func (r *rollcall) fill() {
+// seedStore gives a new controller the contents of etcd: each node has an agent and a severer, with sessions
+// on a heartbeat server.
+func (r *rollcallBalancer) seedStore() {
 	const server = "rollcall-system/server-0"
 	sessions := map[record.SessionKey]record.Session{}
-	for i := range nodes {
+	for i := range nodeCount {
 		name := nodeName(i)
-		r.take(core.ObjectUpdate{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{corev1.LabelTopologyZone: name}}}})
+		r.deliverInputs(core.ObjectUpdate{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{corev1.LabelTopologyZone: name}}}})
 		for _, client := range []string{name, wire.KernelObserver(name)} {
-			sessions[record.SessionKey{Namespace: ours.Namespace, Presence: evidence.NodesPresence, Client: client + ":0"}] = record.Session{Server: server, Incarnation: "1"}
+			sessions[record.SessionKey{Namespace: installation.Namespace, Presence: evidence.NodesPresence, Client: client + ":0"}] = record.Session{Server: server, Incarnation: "1"}
 		}
 	}
-	r.take(
+	r.deliverInputs(
 		core.ServerUpdate{Reset: true, Put: map[string]record.Server{server: {Incarnation: "1"}}},
 		core.AgentSessionUpdate{Reset: true, Put: sessions},
 		core.ObservationUpdate{Reset: true},
@@ -116,33 +115,33 @@ func (r *rollcall) fill() {
 
 func nodeName(i int) string { return "node-" + strconv.Itoa(i) }
 
-// act lets the severers and the controller work.
-func (r *rollcall) act(s *service) {
-	r.watch()
-	if s.now%countEvery == 0 {
-		r.observe()
+// tick lets the severers and the controller work.
+func (r *rollcallBalancer) tick(s *simService) {
+	r.syncPods()
+	if s.now%countReportInterval == 0 {
+		r.reportObservations()
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.failovers)) { // in the same order in each run
-		r.sever(r.failovers[name])
+		r.runSeverer(r.failovers[name])
 	}
 	if !r.core.NextDecisionAt().After(r.clock()) {
 		r.decide()
 	}
 }
 
-func (r *rollcall) decide() {
+func (r *rollcallBalancer) decide() {
 	for _, e := range r.core.Decide(r.clock(), 0).Start {
-		r.carryOut(e)
+		r.applyEffect(e)
 	}
 }
 
-// watch shows changes of the pods to the controller.
-func (r *rollcall) watch() {
-	here := map[string]bool{}
-	for _, p := range r.s.pods {
-		here[p.name] = true
+// syncPods shows changes of the pods to the controller.
+func (r *rollcallBalancer) syncPods() {
+	present := map[string]bool{}
+	for _, p := range r.sim.pods {
+		present[p.name] = true
 		status := corev1.ConditionFalse
-		if p.ready <= r.s.now {
+		if p.readyAt <= r.sim.now {
 			status = corev1.ConditionTrue
 		}
 		if known := r.pods[p.name]; known != nil && known.Status.Conditions[0].Status == status {
@@ -155,22 +154,22 @@ func (r *rollcall) watch() {
 			Spec:   corev1.PodSpec{NodeName: nodeName(p.node), Containers: []corev1.Container{{Ports: []corev1.ContainerPort{{ContainerPort: 8080}}}}},
 			Status: corev1.PodStatus{Phase: corev1.PodRunning, PodIP: "10.0.0.1", Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: status}}},
 		}
-		r.take(core.ObjectUpdate{Pod: r.pods[p.name]})
+		r.deliverInputs(core.ObjectUpdate{Pod: r.pods[p.name]})
 	}
 	for name, p := range r.pods {
-		if !here[name] {
+		if !present[name] {
 			delete(r.pods, name)
-			r.take(core.ObjectUpdate{Pod: p, Deleted: true})
+			r.deliverInputs(core.ObjectUpdate{Pod: p, Deleted: true})
 		}
 	}
 }
 
-// observe reports that each pod answers, and how many connections it has.
-func (r *rollcall) observe() {
+// reportObservations reports that each pod answers, and how many connections it has.
+func (r *rollcallBalancer) reportObservations() {
 	put := map[record.ObservationKey]record.Observation{}
-	for _, p := range r.s.pods {
+	for _, p := range r.sim.pods {
 		server, connections := "shop/"+p.name, len(p.clients)
-		for i := range nodes {
+		for i := range nodeCount {
 			name := nodeName(i)
 			put[record.ObservationKey{Server: server, Observer: name}] = record.Observation{
 				Observation: wire.Observation{Result: wire.ProbeOK, HasAnswered: true, AnswerMicros: 900}, Node: name, Zone: name, BootTime: 1,
@@ -181,11 +180,11 @@ func (r *rollcall) observe() {
 			Observation: wire.Observation{Result: wire.ProbeOK, Incarnation: p.name, Connections: &connections}, Node: by, BootTime: 1,
 		}
 	}
-	r.take(core.ObservationUpdate{Put: put})
+	r.deliverInputs(core.ObservationUpdate{Put: put})
 }
 
-// carryOut carries out an effect at once.
-func (r *rollcall) carryOut(e effect.Effect) {
+// applyEffect carries out an effect at once.
+func (r *rollcallBalancer) applyEffect(e effect.Effect) {
 	result := effect.Result{Effect: effect.Envelope{Effect: e}, Confirmed: true}
 	switch e := e.(type) {
 	case effect.Event, effect.StateChanged:
@@ -193,11 +192,11 @@ func (r *rollcall) carryOut(e effect.Effect) {
 	case effect.CreateFailover:
 		fo := e.Failover.DeepCopy()
 		fo.UID, fo.CreationTimestamp = types.UID(fo.Name), metav1.NewTime(r.clock())
-		result.Failover = r.stored(fo)
+		result.Failover = r.saveFailover(fo)
 	case effect.WriteFailoverStatus:
 		// The result has only what the controller writes. The watch shows the whole object a moment later.
 		result.Failover = e.Failover.DeepCopy()
-		result.Failover.ResourceVersion = strconv.Itoa(r.version + 1)
+		result.Failover.ResourceVersion = strconv.Itoa(r.resourceVersion + 1)
 		fo := e.Failover.DeepCopy()
 		if was := r.failovers[fo.Name]; was != nil { // what the severer has written stays
 			fo.Status.Severed = was.Status.Severed
@@ -205,36 +204,35 @@ func (r *rollcall) carryOut(e effect.Effect) {
 				meta.SetStatusCondition(&fo.Status.Conditions, *c)
 			}
 		}
-		r.take(core.EffectDone{Result: result})
+		r.deliverInputs(core.EffectDone{Result: result})
 		r.decide()
-		r.stored(fo)
+		r.saveFailover(fo)
 		return
 	case effect.DeleteFailover:
-		r.take(core.ObjectUpdate{Failover: r.failovers[e.Failover.Name], Deleted: true})
+		r.deliverInputs(core.ObjectUpdate{Failover: r.failovers[e.Failover.Name], Deleted: true})
 		delete(r.failovers, e.Failover.Name)
 	case effect.PutDirective:
 		r.directives[e.Server] = e.Directive
-		r.take(core.DirectiveUpdate{Put: map[string]record.Directive{e.Server: e.Directive}})
+		r.deliverInputs(core.DirectiveUpdate{Put: map[string]record.Directive{e.Server: e.Directive}})
 	case effect.DeleteDirective:
 		delete(r.directives, e.Server)
-		r.take(core.DirectiveUpdate{Deleted: []string{e.Server}})
+		r.deliverInputs(core.DirectiveUpdate{Deleted: []string{e.Server}})
 	case effect.WritePresenceStatus:
 		r.presence = r.presence.DeepCopy()
 		r.presence.Status = e.Status
 	case effect.ReadWorkloadSelector:
 		result.Confirmed, result.SelectorImmutable = false, true
 	}
-	r.take(core.EffectDone{Result: result})
+	r.deliverInputs(core.EffectDone{Result: result})
 }
 
-// stored saves a Failover, and shows it to the controller.
-func (r *rollcall) stored(fo *v1alpha1.Failover) *v1alpha1.Failover {
-	r.version++
-	fo.ResourceVersion = strconv.Itoa(r.version)
+// saveFailover saves a Failover, and shows it to the controller.
+func (r *rollcallBalancer) saveFailover(fo *v1alpha1.Failover) *v1alpha1.Failover {
+	r.resourceVersion++
+	fo.ResourceVersion = strconv.Itoa(r.resourceVersion)
 	r.failovers[fo.Name] = fo
-	r.take(core.ObjectUpdate{Failover: fo})
+	r.deliverInputs(core.ObjectUpdate{Failover: fo})
 	return fo
 }
 
-// finished tells whether a Failover has ended.
-func finished(fo *v1alpha1.Failover) bool { return failover.IsFinished(fo) }
+func isFinished(fo *v1alpha1.Failover) bool { return failover.IsFinished(fo) }

@@ -15,160 +15,159 @@ import (
 )
 
 const (
-	// step is the resolution of the simulation.
-	step = 100 * time.Millisecond
-	// backWithin is how long a client takes to reconnect, at most.
-	backWithin = time.Second
-	// startsIn is how long a new pod takes to be ready.
-	startsIn = 5 * time.Second
-	// even is the highest number of connections of a pod that still counts as even, relative to the mean.
-	even = 1.1
+	// timeStep is the resolution of the simulation.
+	timeStep = 100 * time.Millisecond
+	// maxReconnectDelay is how long a client takes to reconnect, at most.
+	maxReconnectDelay = time.Second
+	// podStartupTime is how long a new pod takes to be ready.
+	podStartupTime = 5 * time.Second
+	// maxEvenRatio is the highest number of connections of a pod that still counts as even, relative to the mean.
+	maxEvenRatio = 1.1
 )
 
-// service is the pods of a Service and their clients.
-type service struct {
-	now     time.Duration
-	random  *rand.Rand
-	pods    []*pod
-	made    int // number of pods so far
-	clients []client
-	coming  map[time.Duration][]int // clients that reconnect, by time
-	sticky  bool                    // something in front of the Service sends clients back to the same pod
-	by      balancer
-	out     Outcome
-	// changed is when a pod was last added or deleted.
-	changed time.Duration
+// simService is the pods of a Service and their clients.
+type simService struct {
+	now              time.Duration
+	random           *rand.Rand
+	pods             []*simPod
+	podsCreated      int
+	clients          []simClient
+	reconnectsByTime map[time.Duration][]int // clients that reconnect, by time
+	hasAffinity      bool                    // something in front of the Service sends clients back to the same pod
+	balancer         connBalancer
+	outcome          Outcome
+	// podsChangedAt is when a pod was last added or deleted.
+	podsChangedAt time.Duration
 }
 
-// pod is a pod that exists.
-type pod struct {
+type simPod struct {
 	name     string
 	node     int
 	revision int
-	ready    time.Duration // when the pod becomes ready
+	readyAt  time.Duration
 	clients  []int
 }
 
-// client is a long-lived connection, and the client that opens it again.
-type client struct {
-	pod    *pod // nil while it reconnects
-	last   *pod
-	place  int // index in pod.clients
-	opened time.Duration
-	closed time.Duration // when a balancer last closed its connection
-	times  int           // how often balancers have closed its connection
+// simClient is a long-lived connection, and the client that opens it again.
+type simClient struct {
+	pod          *simPod // nil while it reconnects
+	lastPod      *simPod
+	indexInPod   int
+	openedAt     time.Duration
+	lastClosedAt time.Duration // when a balancer last closed its connection
+	closeCount   int           // how often balancers have closed its connection
 }
 
-// balancer closes connections to even them.
-type balancer interface {
-	// act is called in each step.
-	act(s *service)
+// connBalancer closes connections to even them.
+type connBalancer interface {
+	// tick is called in each step.
+	tick(s *simService)
 }
 
 // Outcome is the result of one run.
 type Outcome struct {
-	// Even is the time from the last change of the pods until no pod had more than 1.1 times the mean. Below
+	// TimeToEven is the time from the last change of the pods until no pod had more than 1.1 times the mean. Below
 	// 0: some pod always had more.
-	Even time.Duration
-	// Closed is how many connections were closed to even them. Most is the highest number of them for one
-	// client.
-	Closed, Most int
-	// Twice is how many connections were closed less than ten minutes after the client's previous one was
+	TimeToEven time.Duration
+	// ClosedConnections is how many connections were closed to even them. MaxClosesPerClient is the highest
+	// number of them for one client.
+	ClosedConnections, MaxClosesPerClient int
+	// RepeatedCloses is how many connections were closed less than ten minutes after the client's previous one was
 	// closed.
-	Twice int
+	RepeatedCloses int
 }
 
 func (o Outcome) String() string {
-	if o.Even < 0 {
-		return fmt.Sprintf("never, %d closed", o.Closed)
+	if o.TimeToEven < 0 {
+		return fmt.Sprintf("never, %d closed", o.ClosedConnections)
 	}
-	return fmt.Sprintf("%v, %d closed", o.Even.Round(time.Second), o.Closed)
+	return fmt.Sprintf("%v, %d closed", o.TimeToEven.Round(time.Second), o.ClosedConnections)
 }
 
-func newService(pods, clients int, seed uint64, by func(*service) balancer) *service {
-	s := &service{random: rand.New(rand.NewPCG(seed, 0)), coming: map[time.Duration][]int{}, clients: make([]client, clients), out: Outcome{Even: -1}}
+func newSimService(pods, clients int, seed uint64, newBalancer func(*simService) connBalancer) *simService {
+	s := &simService{random: rand.New(rand.NewPCG(seed, 0)), reconnectsByTime: map[time.Duration][]int{}, clients: make([]simClient, clients), outcome: Outcome{TimeToEven: -1}}
 	for range pods {
-		s.add(1).ready = 0
+		s.addPod(1).readyAt = 0
 	}
 	for i := range s.clients {
-		s.clients[i].closed = -time.Hour
+		s.clients[i].lastClosedAt = -time.Hour
 		s.connect(i)
 	}
-	s.by = by(s)
+	s.balancer = newBalancer(s)
 	return s
 }
 
-// add starts a pod.
-func (s *service) add(revision int) *pod {
-	p := &pod{name: fmt.Sprint("web-", s.made), node: s.made % nodes, revision: revision, ready: s.now + startsIn}
-	s.made++
-	s.pods, s.changed = append(s.pods, p), s.now
+// addPod starts a pod.
+func (s *simService) addPod(revision int) *simPod {
+	p := &simPod{name: fmt.Sprint("web-", s.podsCreated), node: s.podsCreated % nodeCount, revision: revision, readyAt: s.now + podStartupTime}
+	s.podsCreated++
+	s.pods, s.podsChangedAt = append(s.pods, p), s.now
 	return p
 }
 
-// remove deletes a pod. Its clients reconnect.
-func (s *service) remove(p *pod) {
-	s.pods, s.changed = slices.DeleteFunc(s.pods, func(o *pod) bool { return o == p }), s.now
+// removePod deletes a pod. Its clients reconnect.
+func (s *simService) removePod(p *simPod) {
+	s.pods, s.podsChangedAt = slices.DeleteFunc(s.pods, func(o *simPod) bool { return o == p }), s.now
 	for len(p.clients) > 0 {
 		s.disconnect(p.clients[0])
 	}
 }
 
 // connect opens a client's connection to a random pod.
-func (s *service) connect(i int) {
-	var ready []*pod
+func (s *simService) connect(i int) {
+	var ready []*simPod
 	for _, p := range s.pods {
-		if p.ready <= s.now {
+		if p.readyAt <= s.now {
 			ready = append(ready, p)
 		}
 	}
 	p, c := ready[s.random.IntN(len(ready))], &s.clients[i]
-	if s.sticky && slices.Contains(ready, c.last) {
-		p = c.last
+	if s.hasAffinity && slices.Contains(ready, c.lastPod) {
+		p = c.lastPod
 	}
-	c.pod, c.last, c.place, c.opened = p, p, len(p.clients), s.now
+	c.pod, c.lastPod, c.indexInPod, c.openedAt = p, p, len(p.clients), s.now
 	p.clients = append(p.clients, i)
 }
 
 // disconnect ends a client's connection. The client soon opens another one.
-func (s *service) disconnect(i int) {
+func (s *simService) disconnect(i int) {
 	c := &s.clients[i]
 	all := c.pod.clients
 	last := all[len(all)-1]
-	all[c.place], s.clients[last].place = last, c.place
+	all[c.indexInPod], s.clients[last].indexInPod = last, c.indexInPod
 	c.pod.clients, c.pod = all[:len(all)-1], nil
-	at := s.now + step + time.Duration(s.random.Int64N(int64(backWithin))).Truncate(step)
-	s.coming[at] = append(s.coming[at], i)
+	at := s.now + timeStep + time.Duration(s.random.Int64N(int64(maxReconnectDelay))).Truncate(timeStep)
+	s.reconnectsByTime[at] = append(s.reconnectsByTime[at], i)
 }
 
-// closes is called by a balancer to close a client's connection.
-func (s *service) closes(i int) {
+// closeConnection is called by a balancer to close a client's connection.
+func (s *simService) closeConnection(i int) {
 	c := &s.clients[i]
-	if s.now-c.closed < 10*time.Minute {
-		s.out.Twice++
+	if s.now-c.lastClosedAt < 10*time.Minute {
+		s.outcome.RepeatedCloses++
 	}
-	c.closed = s.now
-	c.times++
-	s.out.Closed++
-	s.out.Most = max(s.out.Most, c.times)
+	c.lastClosedAt = s.now
+	c.closeCount++
+	s.outcome.ClosedConnections++
+	s.outcome.MaxClosesPerClient = max(s.outcome.MaxClosesPerClient, c.closeCount)
 	s.disconnect(i)
 }
 
-// run continues until the given time.
-func (s *service) run(until time.Duration) {
-	for ; s.now < until; s.now += step {
-		for _, i := range s.coming[s.now] {
+// runUntil continues until the given time.
+func (s *simService) runUntil(until time.Duration) {
+	for ; s.now < until; s.now += timeStep {
+		for _, i := range s.reconnectsByTime[s.now] {
 			s.connect(i)
 		}
-		delete(s.coming, s.now)
-		s.by.act(s)
-		if s.out.Even < 0 && s.isEven() {
-			s.out.Even = s.now - s.changed
+		delete(s.reconnectsByTime, s.now)
+		s.balancer.tick(s)
+		if s.outcome.TimeToEven < 0 && s.isEven() {
+			s.outcome.TimeToEven = s.now - s.podsChangedAt
 		}
 	}
 }
 
-func (s *service) isEven() bool {
+func (s *simService) isEven() bool {
 	connected := 0
 	for _, p := range s.pods {
 		connected += len(p.clients)
@@ -176,6 +175,6 @@ func (s *service) isEven() bool {
 	if connected*100 < len(s.clients)*99 { // the others are about to reconnect
 		return false
 	}
-	most := even * float64(len(s.clients)) / float64(len(s.pods))
-	return !slices.ContainsFunc(s.pods, func(p *pod) bool { return p.ready > s.now || float64(len(p.clients)) > most })
+	most := maxEvenRatio * float64(len(s.clients)) / float64(len(s.pods))
+	return !slices.ContainsFunc(s.pods, func(p *simPod) bool { return p.readyAt > s.now || float64(len(p.clients)) > most })
 }

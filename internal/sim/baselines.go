@@ -1,0 +1,203 @@
+package sim
+
+import "time"
+
+// baselineDetector is another way to detect failures, for comparison with Rollcall.
+type baselineDetector interface {
+	name() string
+	start()
+}
+
+// These are the names of the detectors in tables. The liveness probes also restart servers.
+const (
+	baselineTCP           = "tcpSocket"
+	baselineHTTP          = "httpGet readiness"
+	baselineLiveness      = "liveness"
+	baselineTunedLiveness = "liveness, tuned"
+	baselineMemberlist    = "memberlist"
+	baselinePhi           = "phi-accrual 8"
+	baselineNodeLease     = "node lease"
+)
+
+// BaselineNames are the detectors that Rollcall is compared with, in the order of the table.
+var BaselineNames = []string{baselineTCP, baselineHTTP, baselineLiveness, baselineTunedLiveness, baselineMemberlist, baselinePhi, baselineNodeLease}
+
+// baselineGroups create detectors. Those of one group watch the same run. Detectors that restart servers need a
+// run of their own.
+var baselineGroups = []func(w *simCluster) []baselineDetector{
+	func(w *simCluster) []baselineDetector {
+		return []baselineDetector{
+			&kubeletProber{w: w, detectorName: baselineTCP, period: 10 * time.Second, failureThreshold: 3},
+			&kubeletProber{w: w, detectorName: baselineHTTP, period: 10 * time.Second, failureThreshold: 3, isHTTP: true},
+			newMemberlistDetector(w), &phiDetector{w: w}, &nodeLeaseDetector{w: w},
+		}
+	},
+	func(w *simCluster) []baselineDetector {
+		return []baselineDetector{&kubeletProber{w: w, detectorName: baselineLiveness, period: 10 * time.Second, failureThreshold: 3, isHTTP: true, isLiveness: true, gracePeriod: 30 * time.Second}}
+	},
+	func(w *simCluster) []baselineDetector {
+		return []baselineDetector{&kubeletProber{w: w, detectorName: baselineTunedLiveness, period: time.Second, failureThreshold: 2, isHTTP: true, isLiveness: true}}
+	},
+}
+
+// shouldDetect reports whether a detector should find a fault. A kubelet can't report that its own node is off.
+func shouldDetect(name string, f *injectedFault) bool {
+	switch name {
+	case baselineTCP, baselineHTTP, baselineLiveness, baselineTunedLiveness:
+		return f.kind == kindServer && !f.nodeOff
+	case baselineNodeLease:
+		return f.kind == kindNode
+	}
+	return true
+}
+
+// kubeletProber probes the servers on all nodes, with timeoutSeconds: 1 and successThreshold: 1. The HTTP handler
+// is assumed to answer only if the server can answer its clients.
+type kubeletProber struct {
+	w                   *simCluster
+	detectorName        string
+	period              time.Duration // periodSeconds
+	failureThreshold    int
+	isHTTP              bool          // an HTTP probe needs a working process. The kernel alone answers a TCP probe
+	isLiveness          bool          // a liveness probe restarts the server
+	gracePeriod         time.Duration // terminationGracePeriodSeconds
+	consecutiveFailures []int         // by server
+	restarts            []int
+	restarting          []bool
+}
+
+func (k *kubeletProber) name() string { return k.detectorName }
+
+func (k *kubeletProber) start() {
+	k.consecutiveFailures, k.restarts, k.restarting = make([]int, len(k.w.servers)), make([]int, len(k.w.servers)), make([]bool, len(k.w.servers))
+	for i := range k.w.servers {
+		k.w.scheduleAt(time.Duration(k.w.rnd.Int64N(int64(k.period))), k, 0, int64(i))
+	}
+}
+
+// handle probes one server.
+func (k *kubeletProber) handle(_ int, server int64) {
+	w, i := k.w, int(server)
+	s := w.servers[i]
+	w.scheduleAt(w.now+k.period, k, 0, server)
+	switch {
+	case w.net.nodeOff[s.location] || k.restarting[i]:
+	case s.dead:
+		k.noteProbeResult(i, false)
+	case !k.isHTTP:
+		k.noteProbeResult(i, true)
+	default:
+		done, instance := false, s.instance
+		end := func(ok bool) {
+			if !done {
+				done = true
+				k.noteProbeResult(i, ok)
+			}
+		}
+		var ask func()
+		ask = func() {
+			switch {
+			case s.instance != instance || done:
+			case !s.isResponsive():
+				s.deferUntilResponsive(ask)
+			default:
+				s.processPacket(costPing, func() bool { return !done }, func() { end(true) })
+			}
+		}
+		ask()
+		w.scheduleAfter(time.Second, func() { end(false) })
+	}
+}
+
+// noteProbeResult counts the result of a probe.
+func (k *kubeletProber) noteProbeResult(i int, ok bool) {
+	if ok {
+		k.consecutiveFailures[i] = 0
+		k.w.checker.noteVerdict(k.detectorName, kindServer, i, false)
+		return
+	}
+	if k.consecutiveFailures[i]++; k.consecutiveFailures[i] < k.failureThreshold {
+		return
+	}
+	k.w.checker.noteVerdict(k.detectorName, kindServer, i, true)
+	if k.isLiveness && !k.restarting[i] {
+		k.restartContainer(i)
+	}
+}
+
+// restartContainer restarts a container. The kubelet waits for 1 s the first time, then 10 s, and then twice as long
+// each time, up to 5 minutes.
+func (k *kubeletProber) restartContainer(i int) {
+	w, s := k.w, k.w.servers[i]
+	k.restarting[i] = true
+	wait := time.Duration(0)
+	if !s.isResponsive() { // a server that hangs doesn't end on SIGTERM either
+		wait = k.gracePeriod
+	}
+	w.scheduleAfter(wait, func() {
+		k.restarting[i] = false
+		k.consecutiveFailures[i] = 0
+		if s.dead {
+			return
+		}
+		w.checker.statsByDetector[k.detectorName].restarts++
+		backoff := time.Second
+		if n := k.restarts[i]; n > 0 {
+			backoff = min(10*time.Second<<min(n-1, 6), 5*time.Minute)
+		}
+		k.restarts[i]++
+		s.crash()
+		w.scheduleAfter(backoff, func() {
+			s.restartIfDead()
+			w.checker.noteVerdict(k.detectorName, kindServer, i, false)
+		})
+	})
+}
+
+const (
+	leaseRenewInterval     = 10 * time.Second // how often a kubelet renews its Lease
+	nodeMonitorGracePeriod = 50 * time.Second // --node-monitor-grace-period
+	nodeMonitorPeriod      = 5 * time.Second  // --node-monitor-period
+)
+
+// nodeLeaseDetector is what Kubernetes does itself: the controller manager marks a node NotReady if its kubelet
+// hasn't renewed its Lease for nodeMonitorGracePeriod.
+type nodeLeaseDetector struct {
+	w         *simCluster
+	renewedAt []time.Duration // when each kubelet last renewed its Lease, by node
+}
+
+// These are the events of a nodeLeaseDetector.
+const (
+	eventLeaseCheck = iota
+	eventLeaseRenew // the argument is the node
+)
+
+func (l *nodeLeaseDetector) name() string { return baselineNodeLease }
+
+func (l *nodeLeaseDetector) start() {
+	l.renewedAt = make([]time.Duration, len(l.w.agents))
+	for i := range l.renewedAt {
+		l.w.scheduleAt(time.Duration(l.w.rnd.Int64N(int64(leaseRenewInterval))), l, eventLeaseRenew, int64(i))
+	}
+	l.w.scheduleAt(nodeMonitorPeriod, l, eventLeaseCheck, 0)
+}
+
+func (l *nodeLeaseDetector) handle(kind int, arg int64) {
+	w := l.w
+	if kind == eventLeaseRenew {
+		if a := w.agents[arg]; !a.dead {
+			w.sendTCP(a.location, w.net.storeLocation(), func() bool { return !a.dead }, func() {
+				if !w.etcd.unavailable {
+					l.renewedAt[arg] = w.now
+				}
+			})
+		}
+		w.scheduleAt(w.now+leaseRenewInterval, l, eventLeaseRenew, arg)
+		return
+	}
+	for i, at := range l.renewedAt {
+		w.checker.noteVerdict(baselineNodeLease, kindNode, i, w.now-at > nodeMonitorGracePeriod)
+	}
+	w.scheduleAt(w.now+nodeMonitorPeriod, l, eventLeaseCheck, 0)
+}

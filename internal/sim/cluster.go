@@ -1,0 +1,227 @@
+// Package sim simulates a cluster: heartbeat servers, clients, agents, controllers, the network, etcd and the
+// Kubernetes API. The same seed always gives the same run.
+//
+// All decisions are made by the real code: the controllers run package core, and the agents run packages
+// probe, suspicion and pausedetector. Sockets, MQTT, etcd and Kubernetes are models. So the simulator finds
+// wrong decisions, but no faults in I/O or concurrent code.
+package sim
+
+import (
+	"io"
+	"math/rand/v2"
+	"strconv"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/controller/core"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/orphans"
+	"github.com/rollcall-dev/rollcall/internal/controller/fake"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/probe"
+	"github.com/rollcall-dev/rollcall/internal/record"
+)
+
+// epoch is the time on all clocks when a run begins.
+var epoch = time.Unix(1_700_000_000, 0)
+
+// reportersPerNode is how many agents observe each node, by the agent's default.
+const reportersPerNode = 3
+
+// simCluster is the state of one run.
+type simCluster struct {
+	eventQueue
+	rnd        *rand.Rand
+	cfg        ClusterConfig
+	net        simNetwork
+	etcd       *simEtcd
+	api        *simAPIServer
+	sharedCPUs cpuPool
+	checker    *runChecker
+
+	servers         []*simServer
+	agents          []*simAgent
+	clients         []*simClient // clients of agents come last
+	controllers     []*simController
+	failovers       []*trackedFailover
+	serverIndex     map[string]int       // number of each server, by name
+	observers       [][]verdict.Observer // observers of each server
+	withRollcall    bool                 // false: agents do nothing, and there are no controllers
+	paused          bool                 // failover is stopped by `rollcall pause`
+	networkHealedAt time.Duration        // when a network fault last ended
+	recording       io.Writer            // nil: nothing is recorded
+	recordingErr    error                // why the recording isn't complete
+
+	clientConfig, agentConfig clientConfig
+	hints                     hintCache
+	hintScratch               []serverHint // memory that simClient.nextServer reuses
+
+	// An instance is one run of a server's process. Instances are numbered from 1. These fields use that
+	// number.
+	serverOfInstance      []int       // number of the server
+	incarnations          []string    // the name in etcd
+	clientsByInstance     map[int]int // number of clients according to etcd
+	instanceByIncarnation map[string]int
+}
+
+func zoneName(i int) string   { return "zone-" + strconv.Itoa(i) }
+func serverName(i int) string { return installation.Namespace + "/server-" + strconv.Itoa(i) }
+
+// newSimCluster starts a run. All clients are connected already, and all servers have the same number of them.
+func newSimCluster(cfg ClusterConfig, seed uint64, rollcall bool) *simCluster {
+	return newRecordedSimCluster(cfg, seed, rollcall, nil)
+}
+
+func newRecordedSimCluster(cfg ClusterConfig, seed uint64, rollcall bool, recording io.Writer) *simCluster {
+	w := &simCluster{
+		rnd: rand.New(rand.NewPCG(seed, 0x726f6c6c63616c6c)), cfg: cfg, withRollcall: rollcall, networkHealedAt: -time.Hour, recording: recording,
+		net:         simNetwork{nodes: cfg.Nodes, zones: cfg.Zones, nodeOff: make([]bool, cfg.Nodes)},
+		sharedCPUs:  make(cpuPool, cfg.Processors),
+		serverIndex: map[string]int{}, serverOfInstance: []int{-1}, incarnations: []string{""}, clientsByInstance: map[int]int{}, instanceByIncarnation: map[string]int{},
+	}
+	w.etcd = &simEtcd{
+		Etcd: fake.NewEtcd(), w: w, leader: -1, leases: make([]serverLease, cfg.Servers), serverRecords: make([]record.Server, cfg.Servers),
+		reportVersions: make([]reportVersion, cfg.Nodes),
+	}
+	w.checker = newRunChecker(w)
+	w.api = newSimAPIServer(w)
+	w.clientConfig = clientConfig{
+		interval: cfg.HeartbeatInterval, ackTimeout: cfg.AckTimeout, jitter: 0.1, maxMisses: cfg.MaxMisses, avoidFor: 30 * time.Second,
+		minBackoff: 50 * time.Millisecond, maxBackoff: 5 * time.Second,
+	}
+	w.clientConfig.computeLease(cfg.Grace)
+	w.agentConfig = w.clientConfig
+	w.agentConfig.interval, w.agentConfig.ackTimeout, w.agentConfig.maxMisses = 500*time.Millisecond, 500*time.Millisecond, 2
+	w.agentConfig.computeLease(orphans.AgentGrace)
+
+	for i := range cfg.Servers {
+		w.servers = append(w.servers, w.newServer(i))
+		w.serverIndex[serverName(i)] = i
+	}
+	for i := range cfg.Clients {
+		c := &simClient{w: w, id: int32(i), cfg: &w.clientConfig, location: w.net.externalLocation(i % cfg.Zones)}
+		w.clients = append(w.clients, c)
+		c.preconnect(w.servers[i%cfg.Servers])
+	}
+	for i := range cfg.Nodes {
+		w.agents = append(w.agents, w.newAgent(i))
+	}
+	if rollcall {
+		w.installRollcall()
+	} else {
+		for _, a := range w.agents {
+			a.start()
+		}
+	}
+	w.runUntil(0)
+	return w
+}
+
+// preconnect connects a client to a server an hour before the run begins.
+func (c *simClient) preconnect(s *simServer) {
+	c.sessionSlot, c.server, c.connectedInstance, c.ownerInEtcd, c.sessionInstance, c.state = int32(len(s.sessions)), int32(s.id), s.instance, s.instance, s.instance, clientOnline
+	s.sessions = append(s.sessions, c)
+	s.sessionCount++
+	c.countedByInstances = []int{s.instance}
+	c.connectCount, c.connectedAt = 1, -time.Hour
+	c.w.clientsByInstance[s.instance]++
+	beat := time.Duration(c.w.rnd.Int64N(int64(c.cfg.interval)))
+	c.lastHeartbeatAt = beat - c.cfg.interval
+	c.w.scheduleAt(beat, c, eventClientHeartbeat, int64(c.stateVersion))
+	s.scheduleExpiry(c.lastHeartbeatAt+c.cfg.leaseDuration, c)
+	c.w.scheduleAfter(time.Duration(c.w.rnd.Int64N(int64(time.Second))), func() { c.hints = c.w.hints.list(c.w) })
+}
+
+// installRollcall starts the agents and controllers.
+func (w *simCluster) installRollcall() {
+	cfg := w.cfg
+	var candidates []verdict.ObserverCandidate
+	byNode := make(map[string]*simAgent, cfg.Nodes)
+	for _, a := range w.agents {
+		candidates = append(candidates, verdict.ObserverCandidate{Observer: verdict.Observer{Name: a.name, Zone: zoneName(w.net.zoneOf(a.location))}})
+		byNode[a.name] = a
+	}
+	pool := verdict.NewObserverPool(candidates)
+	limits := probe.Limits{AnswerTime: cfg.AnswerTime, Window: time.Second}
+	for _, s := range w.servers {
+		observers := pool.Assign(s.name, nodeName(s.location), verdict.DefaultObservers)
+		for _, o := range observers {
+			a := byNode[o.Name]
+			a.probers = append(a.probers, &serverProber{agent: a, server: s, limits: limits})
+		}
+		w.observers = append(w.observers, observers)
+	}
+	for i := range cfg.Nodes {
+		for _, o := range pool.Assign(nodeName(i), nodeName(i), reportersPerNode) {
+			a := byNode[o.Name]
+			a.nodeWatchers = append(a.nodeWatchers, &nodeWatcher{agent: a, node: i})
+		}
+	}
+	for i := range cfg.Controllers {
+		w.controllers = append(w.controllers, w.newController(i))
+	}
+	if w.recording != nil {
+		w.controllers[0].recorder = core.NewRecorder(w.recording)
+	}
+	for _, c := range w.controllers {
+		c.startController()
+	}
+	for _, s := range w.servers {
+		w.etcd.renewLease(s)
+		s.lastRecord = s.buildRecord()
+		if cfg.ReportThrottling {
+			w.scheduleAt(time.Duration(s.id)*137*time.Millisecond%samplerInterval, &cgroupSampler{server: s}, 0, 0)
+		}
+	}
+	for _, a := range w.agents {
+		next := a.location // the sessions go to servers on other nodes
+		for sessionIndex := range a.sessions {
+			for w.servers[next%cfg.Servers].location == a.location && cfg.Servers > 1 {
+				next++
+			}
+			s := w.servers[next%cfg.Servers]
+			next++
+			c := &simClient{
+				w: w, id: int32(len(w.clients)), cfg: &w.agentConfig, location: a.location,
+				isAgent: true, node: int32(a.location), sessionIndex: int32(sessionIndex), agentProcess: &a.simProcess,
+			}
+			w.clients = append(w.clients, c)
+			a.sessions[sessionIndex] = c
+			c.preconnect(s)
+			w.etcd.putAgentSession(a.location, sessionIndex, s.instance, false)
+		}
+		a.startAgent()
+	}
+}
+
+// newInstance numbers the next run of a server's process.
+func (w *simCluster) newInstance(server int) int {
+	instance := len(w.serverOfInstance)
+	incarnation := string(w.api.serverPods[server].UID) + "." + strconv.Itoa(instance)
+	w.serverOfInstance, w.incarnations = append(w.serverOfInstance, server), append(w.incarnations, incarnation)
+	w.instanceByIncarnation[incarnation] = instance
+	return instance
+}
+
+// liveServerOf returns the server whose current process has this number, or nil if that process has ended.
+func (w *simCluster) liveServerOf(instance int) *simServer {
+	if instance <= 0 {
+		return nil
+	}
+	if s := w.servers[w.serverOfInstance[instance]]; s.instance == instance {
+		return s
+	}
+	return nil
+}
+
+// publishToControllers shows a change in etcd or in the Kubernetes API to all controllers.
+func (w *simCluster) publishToControllers(in core.Input) {
+	for _, c := range w.controllers {
+		c.enqueueInput(in)
+	}
+}
+
+// checkStoreReachable is called when etcd may have become available or unavailable to controllers.
+func (w *simCluster) checkStoreReachable() {
+	for _, c := range w.controllers {
+		c.checkStoreReachable()
+	}
+}

@@ -1,0 +1,239 @@
+package sim
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// faultVerb is a kind of fault. All verbs have these arguments:
+//
+//   - "for" is how long the fault lasts. By default, it lasts until the end of the run.
+//   - "pick" is the number of subjects to choose at random.
+//   - "each" is the time between two subjects. By default, all fail together.
+//   - "expect=no" means that Rollcall may detect the fault, but doesn't have to.
+type faultVerb struct {
+	subjectKinds string   // the possible kinds of subject. Empty: the verb has no subject.
+	extraArgs    []string // further arguments
+	inject       func(w *simCluster, s *FaultStep, subjectIDs []int)
+}
+
+// faultVerbs is filled by init, because the functions in it refer to faultVerbs themselves.
+var faultVerbs map[string]faultVerb
+
+func init() {
+	faultVerbs = map[string]faultVerb{
+		"stop":    {"server", nil, (*simCluster).injectStop},
+		"hang":    {"server", nil, (*simCluster).injectHang},
+		"crash":   {"server", []string{"restart"}, (*simCluster).injectCrash},
+		"restart": {"server", []string{"down"}, (*simCluster).injectPodRestart},
+		"roll":    {"server", []string{"down", "every"}, (*simCluster).injectRollout},
+		"slow":    {"server", []string{"by"}, (*simCluster).injectSlowAnswers},
+		"load":    {"server", []string{"factor"}, (*simCluster).injectLoad},
+		"starve":  {"server node agent", []string{"run", "period"}, (*simCluster).injectCPUStarvation},
+		"bursts":  {"node", []string{"every", "last"}, (*simCluster).injectCPUBursts},
+		"stall":   {"agent", nil, (*simCluster).injectAgentPause},
+		"kill":    {"node", nil, (*simCluster).injectNodePowerOff},
+		"cut":     {"", []string{"from", "to", "oneway"}, (*simCluster).injectPacketLoss},
+		"lose":    {"", []string{"from", "to", "share", "oneway"}, (*simCluster).injectPacketLoss},
+		"jump":    {"server agent controller", []string{"by"}, (*simCluster).injectClockJump},
+		"away":    {"", nil, (*simCluster).injectEtcdOutage},
+		"unseat":  {"", nil, (*simCluster).injectLeaderCrash},
+		"herd":    {"", []string{"share"}, (*simCluster).injectMassReconnect},
+		"pause":   {"", nil, (*simCluster).injectFailoverPause},
+	}
+}
+
+// validate returns an error if the step can't happen in this cluster.
+func (s *FaultStep) validate(cfg *ClusterConfig) error {
+	v, ok := faultVerbs[s.Verb]
+	if !ok {
+		return fmt.Errorf("unknown verb. There are %s", joinKeys(faultVerbs))
+	}
+	known := append([]string{"for", "pick", "each", "expect"}, v.extraArgs...)
+	for k, value := range s.Args {
+		if !slices.Contains(known, k) {
+			return fmt.Errorf("unknown argument %s. There are %s", k, strings.Join(known, ", "))
+		}
+		var err error
+		switch k {
+		case "expect", "oneway":
+		case "from", "to":
+			_, err = parseLocations(value, cfg)
+		case "share":
+			if n, ferr := parseFloat(value); ferr != nil || n < 0 || n > 1 {
+				err = fmt.Errorf("share=%s is not a number from 0 to 1", value)
+			}
+		case "factor":
+			if n, ferr := parseFloat(value); ferr != nil || n < 0 {
+				err = fmt.Errorf("factor=%s is not a number, 0 or more", value)
+			}
+		case "pick":
+			if n, nerr := parseInt(value); nerr != nil || n < 1 {
+				err = fmt.Errorf("pick=%s is not a whole number above 0", value)
+			}
+		case "every", "last", "period":
+			if d, derr := parseDuration(value); derr != nil || d < 0 || d == 0 && s.Verb != "roll" { // with 0, the fault would repeat forever
+				err = fmt.Errorf("%s=%s is not a duration above 0", k, value)
+			}
+		default:
+			if d, derr := parseDuration(value); derr != nil || d < 0 {
+				err = fmt.Errorf("%s=%s is not a duration like 1.5s", k, value)
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	for _, k := range v.extraArgs {
+		if _, ok := s.Args[k]; !ok && k != "oneway" && k != "restart" {
+			return fmt.Errorf("the argument %s= is missing", k)
+		}
+	}
+	if v.subjectKinds == "" {
+		return nil
+	}
+	if s.Subject == "" {
+		return errors.New("the subject is missing: a " + strings.ReplaceAll(v.subjectKinds, " ", " or ") + ", or several")
+	}
+	_, err := parseSubjects(s.Subject, v.subjectKinds, cfg)
+	return err
+}
+
+// joinKeys returns the keys of a map as a list for people.
+func joinKeys[V any](m map[string]V) string { return strings.Join(slices.Sorted(maps.Keys(m)), ", ") }
+
+// parseSubjects returns the numbers of the subjects in a list like "server-3,server-4", "servers" or "zone-1".
+// A zone stands for everything in the zone that has the first kind in kinds.
+func parseSubjects(list, kinds string, cfg *ClusterConfig) ([]int, error) {
+	var subjectIDs []int
+	for name := range strings.SplitSeq(list, ",") {
+		kind, number, _ := strings.Cut(name, "-")
+		n, err := strconv.Atoi(number)
+		count := map[string]int{"server": cfg.Servers, "node": cfg.Nodes, "agent": cfg.Nodes, "controller": cfg.Controllers, "zone": cfg.Zones}
+		singular := strings.TrimSuffix(kind, "s")
+		first, _, _ := strings.Cut(kinds, " ")
+		switch {
+		case kind != singular && strings.Contains(kinds, singular) && number == "":
+			for i := range count[singular] {
+				subjectIDs = append(subjectIDs, i)
+			}
+		case err != nil || n < 0 || n >= count[kind]:
+			return nil, fmt.Errorf("there is no %q", name)
+		case kind == "zone":
+			for i := range count[first] {
+				if i%cfg.Nodes%cfg.Zones == n {
+					subjectIDs = append(subjectIDs, i)
+				}
+			}
+		case strings.Contains(kinds, kind):
+			subjectIDs = append(subjectIDs, n)
+		default:
+			return nil, fmt.Errorf("%q is not a %s", name, strings.ReplaceAll(kinds, " ", " or "))
+		}
+	}
+	return subjectIDs, nil
+}
+
+// parseLocations returns a function that reports whether a location is in a list. The list can contain "all",
+// "nodes", "node-3", "server-2" (its node), "zone-1" (its nodes), "store" (etcd), "clients" and
+// "clients/zone-1".
+func parseLocations(list string, cfg *ClusterConfig) (func(place int) bool, error) {
+	member := make([]bool, cfg.Nodes+1+cfg.Zones)
+	for name := range strings.SplitSeq(list, ",") {
+		kind, number, _ := strings.Cut(name, "-")
+		n, err := strconv.Atoi(number)
+		switch {
+		case name == "all":
+			for i := range member {
+				member[i] = true
+			}
+		case name == "nodes":
+			for i := range cfg.Nodes {
+				member[i] = true
+			}
+		case name == "store":
+			member[cfg.Nodes] = true
+		case name == "clients":
+			for i := range cfg.Zones {
+				member[cfg.Nodes+1+i] = true
+			}
+		case err != nil || n < 0:
+			return nil, fmt.Errorf("there is no place %q", name)
+		case kind == "zone" && n < cfg.Zones:
+			for i := n; i < cfg.Nodes; i += cfg.Zones {
+				member[i] = true
+			}
+		case kind == "node" && n < cfg.Nodes:
+			member[n] = true
+		case kind == "server" && n < cfg.Servers:
+			member[n%cfg.Nodes] = true
+		case kind == "clients/zone" && n < cfg.Zones:
+			member[cfg.Nodes+1+n] = true
+		default:
+			return nil, fmt.Errorf("there is no place %q", name)
+		}
+	}
+	return func(p int) bool { return member[p] }, nil
+}
+
+// durationArg returns the value of an argument, or the default if the step doesn't have it.
+func (s *FaultStep) durationArg(key string, byDefault time.Duration) time.Duration {
+	if d, err := time.ParseDuration(s.Args[key]); err == nil {
+		return d
+	}
+	return byDefault
+}
+
+// floatArg returns the value of a numeric argument, or the default if the step doesn't have it.
+func (s *FaultStep) floatArg(key string, byDefault float64) float64 {
+	if v, err := strconv.ParseFloat(s.Args[key], 64); err == nil {
+		return v
+	}
+	return byDefault
+}
+
+// faultDuration returns how long the fault lasts. By default, that is longer than any scenario.
+func (s *FaultStep) faultDuration() time.Duration { return s.durationArg("for", math.MaxInt64/4) }
+
+// mustBeDetected reports whether Rollcall should detect the fault.
+func (s *FaultStep) mustBeDetected() bool { return s.Args["expect"] != "no" }
+
+// scheduleSteps adds the steps to the queue.
+func (w *simCluster) scheduleSteps(steps []FaultStep) {
+	for i := range steps {
+		s := &steps[i]
+		at := s.At
+		if s.Jitter > 0 {
+			at += time.Duration(w.rnd.Int64N(int64(s.Jitter)))
+		}
+		v := faultVerbs[s.Verb]
+		var subjectIDs []int
+		if v.subjectKinds != "" {
+			subjectIDs, _ = parseSubjects(s.Subject, v.subjectKinds, &w.cfg) // FaultStep.validate has already reported errors
+		}
+		if n, err := strconv.Atoi(s.Args["pick"]); err == nil {
+			w.rnd.Shuffle(len(subjectIDs), func(i, j int) { subjectIDs[i], subjectIDs[j] = subjectIDs[j], subjectIDs[i] })
+			subjectIDs = subjectIDs[:min(n, len(subjectIDs))]
+		}
+		do := func(at time.Duration, subjectIDs []int) {
+			w.scheduleAt(at, funcHandler(func() {
+				w.checker.noteStep(s)
+				v.inject(w, s, subjectIDs)
+			}), 0, 0)
+		}
+		each := s.durationArg("each", 0)
+		if each == 0 {
+			do(at, subjectIDs)
+			continue
+		}
+		for n := range subjectIDs {
+			do(at+time.Duration(n)*each+time.Duration(w.rnd.Int64N(int64(each)/4+1)), subjectIDs[n:n+1])
+		}
+	}
+}

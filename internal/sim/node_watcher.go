@@ -1,0 +1,107 @@
+package sim
+
+import (
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/agent/suspicion"
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+// pingTimeout is how long gossip waits for the answer to a ping.
+const pingTimeout = gossipInterval * 3 / 8
+
+// nodeWatcher observes one node for an agent. The agent's real rules decide when to ping the node and what to
+// report. Only pings and connections are simulated.
+type nodeWatcher struct {
+	agent *simAgent
+	node  int
+	*suspicion.NodeTracker
+
+	nextWakeup    time.Time // when the agent should wake up for this node
+	queuedWakeup  time.Time // time of the event in the queue. Zero: there is none
+	wakeupVersion int64     // changes with queuedWakeup, so that outdated events can be ignored
+}
+
+func (s *nodeWatcher) start() {
+	rnd := s.agent.w.rnd
+	first, jitter := time.Duration(rnd.Int64N(int64(suspicion.PingInterval))), time.Duration(rnd.Int64N(int64(suspicion.PortCheckInterval/4)))
+	s.NodeTracker, s.queuedWakeup = suspicion.NewNodeTracker(s.agent.clock().Add(first), jitter), time.Time{}
+	s.scheduleWakeup()
+}
+
+// These are the events of a nodeWatcher.
+const (
+	eventWatcherWake = iota
+	eventPingAnswered
+	eventPingTimeout
+	eventDialResult // the suspicion.DialResult is added to this kind
+)
+
+// handle follows the loop of package peers. arg is when a ping or connection began.
+func (s *nodeWatcher) handle(kind int, arg int64) {
+	if kind == eventWatcherWake && arg != s.wakeupVersion || !s.agent.runOrDefer(s, kind, arg) {
+		return
+	}
+	now := s.agent.clock()
+	if s.agent.pauseDetector.CheckForPause(s.nextWakeup, now) {
+		for _, o := range s.agent.nodeWatchers {
+			o.RecordPause(now)
+		}
+		s.agent.onPauseDetected()
+	}
+	sent := epoch.Add(time.Duration(arg))
+	switch kind {
+	case eventWatcherWake:
+		s.queuedWakeup = time.Time{}
+	case eventPingAnswered, eventPingTimeout:
+		s.RecordPingResult(kind == eventPingAnswered, sent, now)
+	default:
+		for w := range suspicion.NumPorts { // the network loses packets to all ports, or to none
+			s.RecordDialResult(w, suspicion.DialResult(kind-eventDialResult), sent, now)
+		}
+	}
+	ping, dial := s.NextPingAndDial()
+	if !ping.After(now) {
+		s.RecordPingSent(now)
+		s.ping(now)
+	}
+	if !dial.IsZero() && !dial.After(now) {
+		s.RecordDialStarted(now)
+		s.dial(now)
+	}
+	if w, ok := s.Suspicion(); ok {
+		s.agent.collector.SetSuspicion(nodeName(s.node), w)
+		s.agent.scheduleReport()
+	}
+	s.scheduleWakeup()
+}
+
+// scheduleWakeup adds an event for the next ping or connection.
+func (s *nodeWatcher) scheduleWakeup() {
+	s.nextWakeup = timing.Earliest(s.NextPingAndDial())
+	if s.nextWakeup.Equal(s.queuedWakeup) {
+		return
+	}
+	s.wakeupVersion++
+	s.queuedWakeup = s.nextWakeup
+	s.agent.w.scheduleAt(s.agent.w.now+s.nextWakeup.Sub(s.agent.clock()), s, eventWatcherWake, s.wakeupVersion)
+}
+
+func (s *nodeWatcher) ping(now time.Time) {
+	w, to := s.agent.w, s.agent.w.agents[s.node]
+	sent := int64(now.Sub(epoch))
+	if to.isRunning() && w.packetArrives(s.agent.location, to.location) && w.packetArrives(to.location, s.agent.location) {
+		w.scheduleAt(w.now+2*w.packetLatency(s.agent.location, to.location), s, eventPingAnswered, sent)
+		return
+	}
+	w.scheduleAt(w.now+pingTimeout, s, eventPingTimeout, sent)
+}
+
+func (s *nodeWatcher) dial(now time.Time) {
+	w, sent := s.agent.w, int64(now.Sub(epoch))
+	if w.packetArrives(s.agent.location, s.node) && w.packetArrives(s.node, s.agent.location) {
+		w.scheduleAt(w.now+2*w.packetLatency(s.agent.location, s.node), s, eventDialResult+int(suspicion.DialAccepted), sent)
+		return
+	}
+	w.scheduleAt(w.now+suspicion.DialTimeout, s, eventDialResult+int(suspicion.DialNoAnswer), sent)
+}

@@ -1,0 +1,200 @@
+package sim
+
+import (
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/probe"
+)
+
+// probeConn is the TCP connection of a probe. It models what the kernel at each end knows, because that shows
+// whether a server hangs or packets are lost. Connections of clients are simpler: see tcpTransfer.
+type probeConn struct {
+	w                  *simCluster
+	id                 int
+	prober             *serverProber
+	server             *simServer
+	serverInstance     int // when the prober connected
+	toServer, toProber tcpFlow
+	closed             bool
+	lastSentAt         time.Duration // when the prober last sent something
+}
+
+// probeMessage is a probe or its answer.
+type probeMessage struct {
+	kind       probe.RequestKind
+	id         uint16
+	endOffset  uint64        // position of its last byte in the flow
+	queueDelay time.Duration // of the server, in the answer to a heartbeat
+}
+
+// tcpFlow is one direction of a connection.
+type tcpFlow struct {
+	conn         *probeConn
+	from, to     int
+	bytesWritten uint64
+	// inFlight are the messages on their way, in the order of their arrival. awaitingRetransmit are those
+	// that must be sent again, or that wait for such a message.
+	inFlight, awaitingRetransmit []probeMessage
+	rto                          time.Duration // until the next attempt to send them
+	// bytesDelivered is how many bytes have arrived, and bytesAcked how many of them the sender knows of.
+	bytesDelivered, bytesAcked uint64
+	pendingAcks                []tcpAck      // acknowledgements on their way, or not counted yet
+	ackRetryQueued             bool          // an event to repeat a lost acknowledgement is queued
+	ackRetryDelay              time.Duration // time until that event
+	retransmits                uint64
+	outOfOrderPackets          uint64 // number of packets that arrived twice or in the wrong order
+}
+
+// tcpAck acknowledges all bytes up to endOffset.
+type tcpAck struct {
+	arrivesAt time.Duration
+	endOffset uint64
+}
+
+// These are the events of a flow.
+const (
+	eventFlowDeliver = iota
+	eventFlowRetransmit
+	eventFlowAckRetry
+)
+
+func newProbeConn(p *serverProber, id int, s *simServer) *probeConn {
+	c := &probeConn{w: p.agent.w, id: id, prober: p, server: s, serverInstance: s.instance}
+	c.toServer = tcpFlow{conn: c, from: p.agent.location, to: s.location, rto: minRTO}
+	c.toProber = tcpFlow{conn: c, from: s.location, to: p.agent.location, rto: minRTO}
+	return c
+}
+
+// send writes a message to the socket.
+func (f *tcpFlow) send(m probeMessage, size uint64) {
+	if f.conn.closed {
+		return
+	}
+	f.bytesWritten += size
+	m.endOffset = f.bytesWritten
+	w := f.conn.w
+	ok := w.packetArrives(f.from, f.to)
+	switch {
+	case len(f.awaitingRetransmit) > 0:
+		f.awaitingRetransmit = append(f.awaitingRetransmit, m)
+		if ok {
+			f.outOfOrderPackets++
+		}
+	case ok:
+		f.transmit(m)
+	default:
+		f.awaitingRetransmit = append(f.awaitingRetransmit, m)
+		w.scheduleAt(w.now+f.rto, f, eventFlowRetransmit, 0)
+	}
+}
+
+func (f *tcpFlow) transmit(m probeMessage) {
+	w := f.conn.w
+	f.inFlight = append(f.inFlight, m)
+	w.scheduleAt(w.now+w.packetLatency(f.from, f.to), f, eventFlowDeliver, 0)
+}
+
+func (f *tcpFlow) handle(kind int, _ int64) {
+	if f.conn.closed {
+		return
+	}
+	w := f.conn.w
+	switch kind {
+	case eventFlowDeliver:
+		m := f.inFlight[0]
+		f.inFlight = f.inFlight[1:]
+		f.bytesDelivered = m.endOffset
+		f.acknowledge()
+		if f == &f.conn.toServer {
+			f.conn.server.handleProbe(f.conn, m)
+		} else {
+			f.conn.prober.handleAnswer(f.conn, m)
+		}
+	case eventFlowRetransmit:
+		f.retransmits++
+		if !w.packetArrives(f.from, f.to) {
+			f.rto = min(2*f.rto, maxRTO)
+			w.scheduleAt(w.now+f.rto, f, eventFlowRetransmit, 0)
+			return
+		}
+		f.rto = minRTO
+		for _, m := range f.awaitingRetransmit {
+			f.transmit(m)
+		}
+		f.awaitingRetransmit = nil
+	case eventFlowAckRetry:
+		f.ackRetryQueued = false
+		if f.processAcks(); f.bytesAcked >= f.bytesDelivered {
+			return
+		}
+		// Without an acknowledgement, the sender sends the data again.
+		f.retransmits++
+		if w.packetArrives(f.from, f.to) {
+			f.outOfOrderPackets++
+			f.acknowledge()
+			return
+		}
+		f.scheduleAckRetry()
+	}
+}
+
+// acknowledge sends an acknowledgement of all bytes that have arrived.
+func (f *tcpFlow) acknowledge() {
+	w := f.conn.w
+	if w.packetArrives(f.to, f.from) {
+		f.pendingAcks = append(f.pendingAcks, tcpAck{w.now + w.packetLatency(f.to, f.from), f.bytesDelivered})
+		f.ackRetryDelay = minRTO
+		if len(f.pendingAcks) > 32 {
+			f.processAcks()
+		}
+		return
+	}
+	f.scheduleAckRetry()
+}
+
+func (f *tcpFlow) scheduleAckRetry() {
+	if f.ackRetryQueued {
+		return
+	}
+	f.ackRetryQueued = true
+	f.ackRetryDelay = min(max(2*f.ackRetryDelay, minRTO), maxRTO)
+	f.conn.w.scheduleAt(f.conn.w.now+f.ackRetryDelay, f, eventFlowAckRetry, 0)
+}
+
+// processAcks counts the acknowledgements that have arrived.
+func (f *tcpFlow) processAcks() {
+	n := 0
+	for n < len(f.pendingAcks) && f.pendingAcks[n].arrivesAt <= f.conn.w.now {
+		f.bytesAcked = max(f.bytesAcked, f.pendingAcks[n].endOffset)
+		n++
+	}
+	if n > 0 {
+		f.pendingAcks = append(f.pendingAcks[:0], f.pendingAcks[n:]...)
+	}
+}
+
+// tcpStats returns what the prober's kernel knows about the connection.
+func (c *probeConn) tcpStats() probe.TCPStats {
+	c.toServer.processAcks()
+	return probe.TCPStats{BytesAcked: c.toServer.bytesAcked, LossEvents: c.toServer.retransmits + c.toProber.outOfOrderPackets}
+}
+
+// sendReset resets the connection, because the server's process has ended.
+func (c *probeConn) sendReset() {
+	if !c.closed {
+		c.w.sendTCP(c.server.location, c.prober.agent.location, func() bool { return !c.closed }, func() { c.prober.handleConnReset(c) })
+	}
+}
+
+// sendKeepAlive sends a TCP keepalive if the connection was idle for long. If the server has restarted since, its
+// kernel resets the connection.
+func (c *probeConn) sendKeepAlive() {
+	w := c.w
+	if w.now-c.lastSentAt < probe.TCPKeepAliveIdle {
+		return
+	}
+	c.lastSentAt = w.now
+	if s := c.server; w.packetArrives(c.prober.agent.location, s.location) && s.instance != c.serverInstance {
+		c.sendReset()
+	}
+}

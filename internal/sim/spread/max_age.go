@@ -1,0 +1,53 @@
+package spread
+
+import "time"
+
+// noopBalancer closes no connections.
+type noopBalancer struct{}
+
+func (noopBalancer) tick(*simService) {}
+
+// maxAgeBalancer is the keepalive parameter MaxConnectionAge of a gRPC server. The server closes each connection at this
+// age, give or take 10 %. A client that follows the protocol finishes its calls first.
+type maxAgeBalancer struct {
+	maxAge        time.Duration
+	closesByTime  map[time.Duration][]connRef // connections to close, by time
+	knownOpenedAt []time.Duration             // when each client's known connection was opened
+}
+
+// connRef identifies one connection of a client, by the time at which it was opened. If the client has a
+// newer connection by the time it is due, nothing is closed.
+type connRef struct {
+	client   int
+	openedAt time.Duration
+}
+
+func newMaxAgeBalancer(age time.Duration) func(*simService) connBalancer {
+	return func(s *simService) connBalancer {
+		a := &maxAgeBalancer{maxAge: age, closesByTime: map[time.Duration][]connRef{}, knownOpenedAt: make([]time.Duration, len(s.clients))}
+		for i := range s.clients { // these connections were opened at different times
+			a.scheduleClose(i, 0, time.Duration(s.random.Int64N(int64(age))))
+		}
+		return a
+	}
+}
+
+func (a *maxAgeBalancer) scheduleClose(client int, opened, at time.Duration) {
+	at = at.Truncate(timeStep)
+	a.knownOpenedAt[client] = opened
+	a.closesByTime[at] = append(a.closesByTime[at], connRef{client, opened})
+}
+
+func (a *maxAgeBalancer) tick(s *simService) {
+	for _, e := range a.closesByTime[s.now] {
+		if c := &s.clients[e.client]; c.pod != nil && c.openedAt == e.openedAt {
+			s.closeConnection(e.client)
+		}
+	}
+	delete(a.closesByTime, s.now)
+	for i := range s.clients {
+		if c := &s.clients[i]; c.pod != nil && c.openedAt != a.knownOpenedAt[i] {
+			a.scheduleClose(i, c.openedAt, c.openedAt+time.Duration((0.9+0.2*s.random.Float64())*float64(a.maxAge)))
+		}
+	}
+}
