@@ -145,10 +145,10 @@ func (d *deadNodesSuite) testNetworkBlip(t *testing.T) outagePair {
 
 // testUnreachableNode tests a fault after which the clients must have answers again within the given time.
 func (d *deadNodesSuite) testUnreachableNode(t *testing.T, inject, undo nodeAction, within time.Duration) outagePair {
-	o, mend := d.injectNodeFault(t, false, inject, undo)
+	o, repair := d.injectNodeFault(t, false, inject, undo)
 	mustSleep(t, *deadNodeWatchDuration-time.Since(o.protected.startedAt))
 	d.measureOutages(t, o)
-	mend()
+	repair()
 	d.waitForNodeRecovery(t, o, false)
 	o.protected.expectClientsRecovered(t, within)
 	return o
@@ -156,7 +156,7 @@ func (d *deadNodesSuite) testUnreachableNode(t *testing.T, inject, undo nodeActi
 
 // injectNodeFault makes a node fail that has clients of each library. If leading is true, the node also has
 // the leading controller. Call repair to undo the fault. Otherwise the end of the test undoes it.
-func (d *deadNodesSuite) injectNodeFault(t *testing.T, leading bool, inject, undo nodeAction) (o outagePair, mend func()) {
+func (d *deadNodesSuite) injectNodeFault(t *testing.T, leading bool, inject, undo nodeAction) (o outagePair, repair func()) {
 	t.Helper()
 	if err := d.waitUntilAllReady(t.Context()); err != nil {
 		t.Fatal(err)
@@ -174,10 +174,10 @@ func (d *deadNodesSuite) injectNodeFault(t *testing.T, leading bool, inject, und
 	mustSleep(t, clientRequestWindow) // Programs that have just started would keep the machine busy.
 	o = outagePair{d.protected.snapshotBeforeOutage(t, node), d.baseline.snapshotBeforeOutage(t, node)}
 	s := &faultScenario{testEnv: d.testEnv, t: t}
-	mend = s.makeNodeUnreachable(node, inject, undo)
+	repair = s.makeNodeUnreachable(node, inject, undo)
 	o.protected.startedAt, o.baseline.startedAt = s.faultStartedAt, s.faultStartedAt
 	t.Logf("%s the fault of %s begins. It has the leading controller: %t", timeOfDay(s.faultStartedAt), node, leading)
-	return o, mend
+	return o, repair
 }
 
 // chooseNode returns a node with or without the leading controller. It is never the clients' node.
