@@ -141,7 +141,7 @@ func (env *testEnv) waitUntilServing(t *testing.T, from time.Time, services ...*
 	return durations
 }
 
-// testHangDuringDeletion makes a pod hang while KubernetesReactions deletes it, with a grace period of an hour. Its clients must get
+// testHangDuringDeletion makes a pod hang while Kubernetes deletes it, with a grace period of an hour. Its clients must get
 // answers from other pods.
 func (env *testEnv) testHangDuringDeletion(t *testing.T) {
 	env.createNamespace(t, "shop-deleted")

@@ -71,7 +71,7 @@ func testEtcdLost(t *testing.T, s *faultScenario) {
 		return err == nil && len(members) == 0, fmt.Errorf("%d are left: %w", len(members), err)
 	})
 	s.must(sleep(t.Context(), etcdDownDuration))
-	if at := s.testEnv.timeline.firstMatchAt(scaledDownAt, kindPresence, serversPresence, func(r tableRow) bool { return r["Ready"] == "False" }); at.IsZero() {
+	if at := s.timeline.firstMatchAt(scaledDownAt, kindPresence, serversPresence, func(r tableRow) bool { return r["Ready"] == "False" }); at.IsZero() {
 		s.result.addObservation("all members: no status changed while etcd was down, because no controller leads")
 	} else {
 		s.result.addObservation("all members: READY False after %s", formatSeconds(at.Sub(scaledDownAt)))
@@ -108,12 +108,12 @@ func testAPIServerPaused(t *testing.T, s *faultScenario) {
 		}
 	})
 	s.holdFaultFor(*apiServerPauseDuration)
-	if s.testEnv.timeline.apiUnavailableSince().IsZero() {
+	if s.timeline.apiUnavailableSince().IsZero() {
 		t.Error("the API server still answered, so the fault had no effect")
 	}
 	resume()
 	s.waitFor("the API server to answer", time.Minute, func() (bool, error) {
-		return s.testEnv.timeline.apiUnavailableSince().IsZero(), errors.New("it still doesn't")
+		return s.timeline.apiUnavailableSince().IsZero(), errors.New("it still doesn't")
 	})
 	s.result.addObservation("the API server didn't answer for %s", formatSeconds(time.Since(s.faultStartedAt)))
 	s.must(s.waitUntilAllReady(t.Context()))

@@ -27,7 +27,7 @@ const (
 	// A blip is a short loss of a node's network. blipRetransmitWait is the time after a blip in which TCP
 	// retransmits what was lost.
 	blipCount, blipDuration, blipRetransmitWait = 3, 4 * time.Second, 12 * time.Second
-	// kubernetesUnawareDuration is a time in which KubernetesReactions doesn't notice that a node has failed.
+	// kubernetesUnawareDuration is a time in which Kubernetes doesn't notice that a node has failed.
 	kubernetesUnawareDuration = 20 * time.Second
 )
 

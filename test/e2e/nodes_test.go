@@ -76,7 +76,7 @@ func testNodeUnplugged(t *testing.T, s *faultScenario) {
 }
 
 // testNodePartitioned blocks traffic between a server's node and the other nodes. The control plane still
-// reaches the node, so KubernetesReactions doesn't notice.
+// reaches the node, so Kubernetes doesn't notice.
 func testNodePartitioned(t *testing.T, s *faultScenario) {
 	s.requireFaultInjector(t)
 	victim := s.victimServer(t)
@@ -137,9 +137,9 @@ func (s *faultScenario) waitForNodeDeadOrIsolated(node string) {
 		return state != ""
 	}
 	s.waitFor(node+" to be Dead or Isolated", time.Minute, func() (bool, error) {
-		return !s.testEnv.timeline.firstMatchAt(s.faultStartedAt, kindMember, name, match).IsZero(), fmt.Errorf("its status is %v", s.testEnv.timeline.currentRow(kindMember, name))
+		return !s.timeline.firstMatchAt(s.faultStartedAt, kindMember, name, match).IsZero(), fmt.Errorf("its status is %v", s.timeline.currentRow(kindMember, name))
 	})
-	s.result.addObservation("nodes: %s after %s", state, formatSeconds(s.testEnv.timeline.firstMatchAt(s.faultStartedAt, kindMember, name, match).Sub(s.faultStartedAt)))
+	s.result.addObservation("nodes: %s after %s", state, formatSeconds(s.timeline.firstMatchAt(s.faultStartedAt, kindMember, name, match).Sub(s.faultStartedAt)))
 }
 
 // testPacketLoss drops packets at a server's node. No node or server may become Dead, and no client offline.

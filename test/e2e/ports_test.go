@@ -100,7 +100,7 @@ func testAgentStopped(t *testing.T, s *faultScenario) {
 		s.must(sleep(t.Context(), time.Second))
 	}
 	s.expectColumnAlwaysZero(nodesPresence, "Dead")
-	s.result.addObservation("%s: %s, neither Dead nor tainted", node, s.testEnv.timeline.currentRow(kindMember, timelineMemberName(nodesPresence, node))["State"])
+	s.result.addObservation("%s: %s, neither Dead nor tainted", node, s.timeline.currentRow(kindMember, timelineMemberName(nodesPresence, node))["State"])
 	resume()
 	s.result.addObservation("after the agent resumed: nodes HEALTHY after %s", s.waitUntilPresenceHealthy(nodesPresence))
 }

@@ -22,7 +22,7 @@ type faultResult struct {
 	WronglyOffline int
 	// ReadyAgainAfter is how long it took until everything was Ready after the fault was repaired.
 	ReadyAgainAfter string
-	// KubernetesReactions are what KubernetesReactions itself noticed, and when.
+	// KubernetesReactions are what Kubernetes itself noticed, and when.
 	KubernetesReactions []string
 	// FailureMessage is why the test failed. It is empty if the test passed.
 	FailureMessage string

@@ -112,12 +112,12 @@ func (s *faultScenario) waitForRow(kind, name string, timeout time.Duration, col
 		return true
 	}
 	s.waitFor(fmt.Sprintf("%s %s to show %v", kind, name, columns), timeout, func() (bool, error) {
-		if s.testEnv.timeline.firstMatchAt(s.faultStartedAt, kind, name, match).IsZero() {
-			return false, fmt.Errorf("it shows %v", s.testEnv.timeline.currentRow(kind, name))
+		if s.timeline.firstMatchAt(s.faultStartedAt, kind, name, match).IsZero() {
+			return false, fmt.Errorf("it shows %v", s.timeline.currentRow(kind, name))
 		}
 		return true, nil
 	})
-	return s.testEnv.timeline.firstMatchAt(s.faultStartedAt, kind, name, match).Sub(s.faultStartedAt)
+	return s.timeline.firstMatchAt(s.faultStartedAt, kind, name, match).Sub(s.faultStartedAt)
 }
 
 // latestFailover returns the newest Failover of a server since the fault began. It ignores those that only
@@ -198,7 +198,7 @@ func (s *faultScenario) noteFailover(f *v1alpha1.Failover) {
 // expectNoFailover checks that the fault caused no Failover.
 func (s *faultScenario) expectNoFailover() {
 	s.t.Helper()
-	for _, c := range s.testEnv.timeline.changesSince(s.faultStartedAt) {
+	for _, c := range s.timeline.changesSince(s.faultStartedAt) {
 		if c.kind == kindFailover && c.tableRow != nil && c.tableRow["Reason"] != "Rebalance" && c.tableRow["Reason"] != "Returned" {
 			s.fail("there must be no Failover, but there is %s: %v", c.name, c.tableRow)
 			return
@@ -210,7 +210,7 @@ func (s *faultScenario) expectNoFailover() {
 // expectColumnAlwaysZero checks that a column of a Presence, such as "Dead", has always been 0 since the fault began.
 func (s *faultScenario) expectColumnAlwaysZero(presence, column string) {
 	s.t.Helper()
-	at := s.testEnv.timeline.firstMatchAt(s.faultStartedAt, kindPresence, presence, func(r tableRow) bool { return r[column] != "" && r[column] != "0" })
+	at := s.timeline.firstMatchAt(s.faultStartedAt, kindPresence, presence, func(r tableRow) bool { return r[column] != "" && r[column] != "0" })
 	if !at.IsZero() {
 		s.fail("presence %s counted a member as %s after %s", presence, column, formatSeconds(at.Sub(s.faultStartedAt)))
 	}
@@ -250,7 +250,7 @@ func (s *faultScenario) expectNoClientOffline(from time.Time) {
 // expectNoOtherNodeDead checks that no node became Dead, except the one that the test made unreachable.
 func (s *faultScenario) expectNoOtherNodeDead(from time.Time) {
 	s.t.Helper()
-	for _, node := range nodesEverDead(s.testEnv.timeline.changesSince(from)) {
+	for _, node := range nodesEverDead(s.timeline.changesSince(from)) {
 		if node != s.allowedDeadNode {
 			s.fail("node %s was Dead, but only this node may be: %q", node, s.allowedDeadNode)
 		}
@@ -266,7 +266,7 @@ func (s *faultScenario) saveResults(started time.Time) {
 	s.result.FailureMessage = s.failureSummary()
 	s.report.results = append(s.report.results, s.result)
 	text := fmt.Sprintf("%s\nfault at %s, repaired %s later\n%s\nevents of the SDK clients: %v\nwrongly offline: %q\n", s.result.text(),
-		s.faultStartedAt.UTC().Format(time.RFC3339Nano), s.repairedAt.Sub(s.faultStartedAt).Round(time.Millisecond), s.testEnv.timeline.text(s.faultStartedAt), events, s.sessions.describeOfflineSince(started))
+		s.faultStartedAt.UTC().Format(time.RFC3339Nano), s.repairedAt.Sub(s.faultStartedAt).Round(time.Millisecond), s.timeline.text(s.faultStartedAt), events, s.sessions.describeOfflineSince(started))
 	s.t.Log("\n" + s.result.text())
 	name := filepath.Join(*outputDir, strings.ReplaceAll(s.name, " ", "-")+".txt")
 	if err := os.WriteFile(name, []byte(text), 0o644); err != nil {

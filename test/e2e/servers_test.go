@@ -127,7 +127,7 @@ func testServerKilled(t *testing.T, s *faultScenario) {
 	s.markFaultStarted()
 	s.signalPod(t, victim, "KILL")
 	s.waitFor(victim.Name+" to be restarted", time.Minute, func() (bool, error) {
-		r := s.testEnv.timeline.currentRow(kindPod, victim.Name)
+		r := s.timeline.currentRow(kindPod, victim.Name)
 		return r["Restarts"] == fmt.Sprint(before+1) && r["Ready"] == "true", fmt.Errorf("its status is %v", r)
 	})
 	s.markRepaired()
@@ -205,7 +205,7 @@ func (s *faultScenario) upgradeRelease(value string, flags ...string) error {
 func (s *faultScenario) waitUntilPresenceHealthy(presence string) string {
 	s.t.Helper()
 	s.waitFor(presence+" to be healthy", 2*time.Minute, func() (bool, error) {
-		r := s.testEnv.timeline.currentRow(kindPresence, presence)
+		r := s.timeline.currentRow(kindPresence, presence)
 		return r["Healthy"] == "True" && r["Ready"] == "True", fmt.Errorf("it shows %v", r)
 	})
 	return formatSeconds(time.Since(s.repairedAt))
@@ -233,14 +233,14 @@ func (s *faultScenario) injectFault(inject, repair func()) func() {
 	return once
 }
 
-// notePodReadiness records whether KubernetesReactions noticed that a server failed.
+// notePodReadiness records whether Kubernetes noticed that a server failed.
 func (s *faultScenario) notePodReadiness(name string) {
 	s.result.addKubernetesReaction("%s", s.describeNotReady(kindPod, name))
 }
 
 // describeNotReady describes when a node or a pod became not ready.
 func (s *faultScenario) describeNotReady(kind, name string) string {
-	at := s.testEnv.timeline.firstMatchAt(s.faultStartedAt, kind, name, func(r tableRow) bool { return r["Ready"] != "True" && r["Ready"] != "true" })
+	at := s.timeline.firstMatchAt(s.faultStartedAt, kind, name, func(r tableRow) bool { return r["Ready"] != "True" && r["Ready"] != "true" })
 	what := map[string]string{kindNode: "the node", kindPod: "the pod (httpGet, every 2 s, 3 failures)"}[kind]
 	if at.IsZero() {
 		return what + " stayed Ready"
@@ -257,7 +257,7 @@ func (s *faultScenario) noteServerStates() {
 func (s *faultScenario) noteNonZeroColumns(presence string, columns ...string) {
 	quiet := true
 	for _, column := range columns {
-		at := s.testEnv.timeline.firstMatchAt(s.faultStartedAt, kindPresence, presence, func(r tableRow) bool { return r[column] != "" && r[column] != "0" })
+		at := s.timeline.firstMatchAt(s.faultStartedAt, kindPresence, presence, func(r tableRow) bool { return r[column] != "" && r[column] != "0" })
 		if !at.IsZero() {
 			quiet = false
 			s.result.addObservation("%s: %s after %s", presence, column, formatSeconds(at.Sub(s.faultStartedAt)))

@@ -13,7 +13,7 @@ const (
 	// floodClients is the number of additional clients, and floodWorkUnits the work that each answer costs.
 	floodClients, floodWorkUnits = 60, 2000
 	// floodCPUQuotaMicros limits the CPU of a pod, in microseconds per second. floodCPULimit is the same limit, in
-	// the notation of KubernetesReactions.
+	// the notation of Kubernetes.
 	floodCPUQuotaMicros, floodCPULimit = 200_000, "200m"
 )
 

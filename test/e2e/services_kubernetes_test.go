@@ -24,14 +24,14 @@ const (
 	baselineWatchDuration, baselineExclusiveDuration = time.Minute, 35 * time.Second
 )
 
-// probeKind is a kind of probe with which KubernetesReactions checks a pod.
+// probeKind is a kind of probe with which Kubernetes checks a pod.
 type probeKind struct {
 	// name is the name of the service with this probe. description is the probe's label in the table. yaml is
 	// its line in the container's manifest.
 	name, description, yaml string
 }
 
-// probeKinds have KubernetesReactions' defaults (period 10 s, timeout 1 s, 3 failures), except the last one.
+// probeKinds have Kubernetes' defaults (period 10 s, timeout 1 s, 3 failures), except the last one.
 var probeKinds = []probeKind{
 	{"tcp-readiness", "`tcpSocket` readiness", "readinessProbe: {tcpSocket: {port: app}}"},
 	{"http-readiness", "`httpGet` readiness", "readinessProbe: {httpGet: {path: /healthz, port: app}}"},
@@ -113,7 +113,7 @@ func (env *testEnv) runBaselineRound(t *testing.T, r *servicesReport, all []*bas
 	}
 }
 
-// describeOutcome describes what KubernetesReactions did with the victim, and when its clients got answers again.
+// describeOutcome describes what Kubernetes did with the victim, and when its clients got answers again.
 func (p *baselineService) describeOutcome(ctx context.Context) (string, error) {
 	first := func(match func(tableRow) bool) time.Time {
 		return p.timeline.firstMatchAt(p.faultStartedAt, kindPod, p.victim.Name, match)

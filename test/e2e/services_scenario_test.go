@@ -226,7 +226,7 @@ func (s *serviceScenario) noteServiceFailover(f *v1alpha1.Failover) {
 // noteVictimReadiness records when the readiness probe of the victim failed.
 func (s *serviceScenario) noteVictimReadiness() {
 	text := "stayed Ready"
-	at := s.testEnv.timeline.firstMatchAt(s.faultStartedAt, kindPod, s.victim.Name, func(r tableRow) bool { return r["Ready"] != "true" })
+	at := s.timeline.firstMatchAt(s.faultStartedAt, kindPod, s.victim.Name, func(r tableRow) bool { return r["Ready"] != "true" })
 	if !at.IsZero() {
 		text = "not Ready after " + formatSeconds(at.Sub(s.faultStartedAt))
 	}
@@ -251,7 +251,7 @@ func (s *serviceScenario) saveServiceResults(r *servicesReport) {
 		s.t.Error(err)
 	}
 	text := fmt.Sprintf("%s\nfault of %s at %s, repaired %s later\n%s\n%s\n%s\n", s.result.text(), victimName(s.victim), s.faultStartedAt.UTC().Format(time.RFC3339Nano),
-		s.repairedAt.Sub(s.faultStartedAt).Round(time.Millisecond), s.testEnv.timeline.text(s.faultStartedAt), clients, objects)
+		s.repairedAt.Sub(s.faultStartedAt).Round(time.Millisecond), s.timeline.text(s.faultStartedAt), clients, objects)
 	name := filepath.Join(*outputDir, "services-"+strings.ReplaceAll(s.name, " ", "-")+".txt")
 	if err := os.WriteFile(name, []byte(text), 0o644); err != nil {
 		s.t.Error(err)

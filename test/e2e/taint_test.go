@@ -42,7 +42,7 @@ spec:
 `))
 
 // testNodeTainted powers off a node. Rollcall must taint it, so that its pods are replaced on other nodes.
-// Without Rollcall, KubernetesReactions would wait another 300 s after it has noticed the failure.
+// Without Rollcall, Kubernetes would wait another 300 s after it has noticed the failure.
 func testNodeTainted(t *testing.T, s *faultScenario) {
 	s.requireFaultInjector(t)
 	s.must(s.upgradeRelease("controller.taintNodes=true", "--wait"))

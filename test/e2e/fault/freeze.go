@@ -13,11 +13,11 @@ import (
 // Freeze implements Injector.
 func (l *Lab) Freeze(_ context.Context, node string) error {
 	// A process can start a child between the first search and its signal.
-	return errors.Join(l.signalNode(node, stop), l.signalNode(node, stop))
+	return errors.Join(l.signalNode(node, stopProcess), l.signalNode(node, stopProcess))
 }
 
 // Thaw implements Injector.
-func (l *Lab) Thaw(_ context.Context, node string) error { return l.signalNode(node, resume) }
+func (l *Lab) Thaw(_ context.Context, node string) error { return l.signalNode(node, resumeProcess) }
 
 // signalNode sends a signal to all descendants of a node's first process, which itself only reaps them.
 func (l *Lab) signalNode(node string, signal func(*os.Process) error) error {

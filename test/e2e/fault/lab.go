@@ -126,10 +126,10 @@ func (l *Lab) SetPacketLoss(ctx context.Context, node string, percent int) error
 }
 
 // PauseAPIServer implements Injector.
-func (l *Lab) PauseAPIServer(context.Context) error { return l.signalAPIServer(stop) }
+func (l *Lab) PauseAPIServer(context.Context) error { return l.signalAPIServer(stopProcess) }
 
 // ResumeAPIServer implements Injector.
-func (l *Lab) ResumeAPIServer(context.Context) error { return l.signalAPIServer(resume) }
+func (l *Lab) ResumeAPIServer(context.Context) error { return l.signalAPIServer(resumeProcess) }
 
 // signalAPIServer sends a signal to the API server. The lab stores its process ID in a file.
 func (l *Lab) signalAPIServer(signal func(*os.Process) error) error {

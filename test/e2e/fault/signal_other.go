@@ -7,5 +7,5 @@ import (
 	"os"
 )
 
-func stop(*os.Process) error   { return errors.ErrUnsupported }
-func resume(*os.Process) error { return errors.ErrUnsupported }
+func stopProcess(*os.Process) error   { return errors.ErrUnsupported }
+func resumeProcess(*os.Process) error { return errors.ErrUnsupported }

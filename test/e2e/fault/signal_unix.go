@@ -7,5 +7,5 @@ import (
 	"syscall"
 )
 
-func stop(p *os.Process) error   { return p.Signal(syscall.SIGSTOP) }
-func resume(p *os.Process) error { return p.Signal(syscall.SIGCONT) }
+func stopProcess(p *os.Process) error   { return p.Signal(syscall.SIGSTOP) }
+func resumeProcess(p *os.Process) error { return p.Signal(syscall.SIGCONT) }

@@ -7,5 +7,5 @@ import (
 	"net"
 )
 
-// Shorten works only on Unix. The tests call it only in Linux containers.
-func Shorten(*net.TCPListener, int) error { return errors.ErrUnsupported }
+// SetListenBacklog works only on Unix. The tests call it only in Linux containers.
+func SetListenBacklog(*net.TCPListener, int) error { return errors.ErrUnsupported }

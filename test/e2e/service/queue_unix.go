@@ -9,19 +9,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Shorten limits how many connections can wait in the kernel until the server accepts them. Go's default is
+// SetListenBacklog limits how many connections can wait in the kernel until the server accepts them. Go's default is
 // so high that a few hundred clients would never reach it.
-func Shorten(l *net.TCPListener, queue int) error {
+func SetListenBacklog(l *net.TCPListener, queue int) error {
 	raw, err := l.SyscallConn()
 	if err != nil {
 		return fmt.Errorf("the queue of %s: %w", l.Addr(), err)
 	}
-	var listened error
-	if err := raw.Control(func(fd uintptr) { listened = unix.Listen(int(fd), queue) }); err != nil {
+	var listenErr error
+	if err := raw.Control(func(fd uintptr) { listenErr = unix.Listen(int(fd), queue) }); err != nil {
 		return fmt.Errorf("the queue of %s: %w", l.Addr(), err)
 	}
-	if listened != nil {
-		return fmt.Errorf("the queue of %s: listen: %w", l.Addr(), listened)
+	if listenErr != nil {
+		return fmt.Errorf("the queue of %s: listen: %w", l.Addr(), listenErr)
 	}
 	return nil
 }

@@ -103,7 +103,7 @@ func newServeCommand(flags *flag.FlagSet) func(context.Context, service.Protocol
 		if err != nil {
 			return err
 		}
-		if err := service.Shorten(l.(*net.TCPListener), *queue); err != nil {
+		if err := service.SetListenBacklog(l.(*net.TCPListener), *queue); err != nil {
 			return err
 		}
 		return service.Serve(ctx, service.ServerConfig{Name: name, Protocol: protocol, Listener: l, ControlListener: control, SlowAnswerDelay: *slow, DependencyAddress: *needs})
