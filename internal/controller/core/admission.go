@@ -91,7 +91,7 @@ func (a *admissionTester) handleResult(now time.Time, r effect.Result) {
 	}
 }
 
-// problem says why endpoints can't be taken out of service. It is empty if they can, or if that isn't known.
+// problem explains why endpoints can't be taken out of service. It is empty if they can, or if that isn't known.
 func (a *admissionTester) problem() string {
 	switch {
 	case a.consecutiveFailures < admissionFailureThreshold:

@@ -54,12 +54,12 @@ const (
 // Config configures a Core. Only Installation is required.
 type Config struct {
 	Installation v1alpha1.Installation `json:"Installation"`
-	// GossipOnHostNetwork tells that agents gossip over the nodes' network and send heartbeats over the pod
+	// GossipOnHostNetwork is true if agents gossip over the nodes' network and send heartbeats over the pod
 	// network. Then a message about a node can name the network that has failed.
 	GossipOnHostNetwork bool `json:"Apart"`
-	// GatesNewPods tells that an admission policy adds the readiness gate to new pods.
+	// GatesNewPods is true if an admission policy adds the readiness gate to new pods.
 	GatesNewPods bool `json:"GatesNewPods"`
-	// DivertsInSlices tells that admission keeps the pods out of service that the annotation of an
+	// DivertsInSlices is true if admission keeps the pods out of service that the annotation of an
 	// EndpointSlice names.
 	DivertsInSlices bool `json:"DivertsInSlices,omitempty"`
 	// FallbackObserver is this controller as an observer of servers. It is nil if it can't observe any.
@@ -97,7 +97,7 @@ type Core struct {
 	pendingEvents   []effect.Effect     `snapshot:"events"` // caused by results, and not sent yet
 }
 
-// New makes the Core of a controller that starts now.
+// New returns the Core of a controller that starts now.
 func New(cfg Config, now time.Time) *Core {
 	cache, objects, endpoints := evidence.New(), cluster.NewObjectCache(), cluster.NewEndpointSlices()
 	failovers := failover.New(cfg.Installation, objects)
@@ -111,7 +111,7 @@ func New(cfg Config, now time.Time) *Core {
 	}
 }
 
-// HasSynced tells whether the core has received everything from etcd once.
+// HasSynced reports whether the core has received everything from etcd once.
 func (c *Core) HasSynced() bool { return !c.evidence.SyncedAt().IsZero() }
 
 // Decision is what to do now.
@@ -241,7 +241,7 @@ func (c *Core) effectsAfterWarmup(r *judge.Result, outages outage.Decision) (wan
 	return slices.Concat(wanted, effects, orphanEffects), timing.Earliest(next, requeueAt)
 }
 
-// wantsEvictions tells whether any Presence wants pods to be evicted.
+// wantsEvictions reports whether any Presence wants pods to be evicted.
 func wantsEvictions(r *judge.Result) bool {
 	for _, group := range r.Groups {
 		if group.Subject == v1alpha1.SubjectServers && group.Presence.Spec.Servers.Failover.Restart != nil {

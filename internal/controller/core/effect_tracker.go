@@ -106,7 +106,7 @@ func effectPriority(e effect.Effect) int {
 	return 2
 }
 
-// isNotification tells whether an effect only writes to the log or sends an Event. Such effects have no
+// isNotification reports whether an effect only writes to the log or sends an Event. Such effects have no
 // result.
 func isNotification(e effect.Effect) bool {
 	switch e.(type) {
@@ -116,7 +116,7 @@ func isNotification(e effect.Effect) bool {
 	return false
 }
 
-// hasCompleteResult tells whether the result of an effect contains everything that the controller needs. After
+// hasCompleteResult reports whether the result of an effect contains everything that the controller needs. After
 // other effects, it waits until a watch shows the change.
 func hasCompleteResult(e effect.Effect) bool {
 	switch e.(type) {

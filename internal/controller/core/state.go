@@ -36,7 +36,7 @@ func fullUpdate[V any](records map[string]V) StoreUpdate[string, V] {
 // Installation returns the namespace of this installation.
 func (c *Core) Installation() string { return c.cfg.Installation.Namespace }
 
-// IsLeader tells whether this controller leads.
+// IsLeader reports whether this controller leads.
 func (c *Core) IsLeader() bool { return c.term != 0 }
 
 // ForgetEffects forgets the effects in progress. Those that are still needed begin again.

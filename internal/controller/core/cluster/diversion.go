@@ -24,7 +24,7 @@ type Diversion struct {
 	// Mode is failover.divert of the Presence. If that isn't set, chooseDiversion picks the mode. Empty means
 	// Label.
 	Mode v1alpha1.DivertMode `snapshot:"Mode"`
-	// GatesNewPods tells that new pods of the Presence get the readiness gate from an admission
+	// GatesNewPods is true if new pods of the Presence get the readiness gate from an admission
 	// policy.
 	GatesNewPods bool `snapshot:"Gating"`
 	// PodCount is the number of pods. UnpreparedPods are the names of those without AcceptingLabel or, with
@@ -56,10 +56,10 @@ type Diversion struct {
 	// only set with the modes EndpointSlice and ReadinessGate. Services for other ports are included, because
 	// they can lose their last endpoint, too.
 	PodsByService map[string][]string `snapshot:"Ready"`
-	// ModeUnavailable tells that the installation can't use the mode: the controller isn't allowed to
+	// ModeUnavailable is true if the installation can't use the mode: the controller isn't allowed to
 	// write the status of pods, or there is no admission for EndpointSlices.
 	ModeUnavailable bool `snapshot:"Forbidden"`
-	// AdmissionProblem says why the last tests of admission for EndpointSlices have failed. Rollcall
+	// AdmissionProblem explains why the last tests of admission for EndpointSlices have failed. Rollcall
 	// still tries to take pods out of service.
 	AdmissionProblem string `snapshot:"AdmissionProblem"`
 	// LabelPinnedPods are the pods ("namespace/pod") whose label must not change, because the selector of
@@ -83,7 +83,7 @@ func (d Diversion) CanDivert() bool {
 	return d.Mode != v1alpha1.DivertNone && !d.ModeUnavailable && !d.UsesIstioAmbient && len(d.DivertableServices) > 0 && len(d.UndivertableServices) == 0
 }
 
-// CanDivertFrom tells whether clients can be moved off a pod.
+// CanDivertFrom reports whether clients can be moved off a pod.
 func (d Diversion) CanDivertFrom(p Pod) bool {
 	switch d.Mode {
 	case v1alpha1.DivertEndpointSlice:
@@ -95,7 +95,7 @@ func (d Diversion) CanDivertFrom(p Pod) bool {
 	return d.CanDivert() && p.HasAcceptingLabel && !pinned
 }
 
-// IsOutOfService tells whether a pod is out of service, so that no Service routes to it, or none will in
+// IsOutOfService reports whether a pod is out of service, so that no Service routes to it, or none will in
 // a moment.
 func (d Diversion) IsOutOfService(p Pod, endpoints *EndpointSlices) bool {
 	switch d.Mode {
@@ -107,13 +107,13 @@ func (d Diversion) IsOutOfService(p Pod, endpoints *EndpointSlices) bool {
 	return d.CanDivertFrom(p) && p.AcceptingValue == "false"
 }
 
-// IsRoutable tells whether new clients reach a pod while it is in service. If no Service selects the label, the
+// IsRoutable reports whether new clients reach a pod while it is in service. If no Service selects the label, the
 // pod doesn't need it.
 func (d Diversion) IsRoutable(p Pod) bool {
 	return p.HasAcceptingLabel || len(d.DivertableServices) == 0 || !d.UsesLabel()
 }
 
-// UsesLabel tells whether the label AcceptingLabel takes pods out of service.
+// UsesLabel reports whether the label AcceptingLabel takes pods out of service.
 func (d Diversion) UsesLabel() bool { return d.Mode == "" || d.Mode == v1alpha1.DivertLabel }
 
 // SetLabelPinnedPods fills LabelPinnedPods. requiresLabel contains the workloads whose selector requires the
@@ -139,7 +139,7 @@ func (d *Diversion) SetLabelPinnedPods(requiresLabel map[types.UID]bool) {
 
 // AdmissionFeatures describes what the installation's admission policies or webhook do.
 type AdmissionFeatures struct {
-	// DivertsInSlices tells that the annotation of an EndpointSlice takes endpoints out of service.
+	// DivertsInSlices is true if the annotation of an EndpointSlice takes endpoints out of service.
 	DivertsInSlices bool
 	// GatesNewPods is true if new pods get the readiness gate when their Presence asks for it. Without
 	// DivertsInSlices, they also get it if failover.divert isn't set.

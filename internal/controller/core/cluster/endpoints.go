@@ -24,7 +24,7 @@ type EndpointSlices struct {
 	annotated map[types.NamespacedName]*discoveryv1.EndpointSlice `snapshot:"annotated"`
 }
 
-// NewEndpointSlices makes an empty collection.
+// NewEndpointSlices returns an empty collection.
 func NewEndpointSlices() *EndpointSlices {
 	return &EndpointSlices{
 		byService: map[types.NamespacedName]map[string]*discoveryv1.EndpointSlice{},
@@ -96,12 +96,12 @@ func OutOfServicePods(s *discoveryv1.EndpointSlice, installation string) (pods [
 	return pods
 }
 
-// HasEndpoint tells whether a slice has an endpoint for a pod, ready or not.
+// HasEndpoint reports whether a slice has an endpoint for a pod, ready or not.
 func HasEndpoint(s *discoveryv1.EndpointSlice, pod types.UID) bool {
 	return slices.ContainsFunc(s.Endpoints, func(e discoveryv1.Endpoint) bool { return e.TargetRef != nil && e.TargetRef.UID == pod })
 }
 
-// IsReady tells whether an endpoint is ready. A missing condition counts as ready.
+// IsReady reports whether an endpoint is ready. A missing condition counts as ready.
 func IsReady(e *discoveryv1.Endpoint) bool { return e.Conditions.Ready == nil || *e.Conditions.Ready }
 
 // ReadyPods returns the pods with a ready endpoint in a slice.
@@ -114,7 +114,7 @@ func ReadyPods(s *discoveryv1.EndpointSlice) (pods []types.UID) {
 	return pods
 }
 
-// routesToPod tells whether a Service sends new clients to a pod.
+// routesToPod reports whether a Service sends new clients to a pod.
 func (e *EndpointSlices) routesToPod(namespace, service string, pod types.UID) bool {
 	return slices.ContainsFunc(e.ForService(namespace, service), func(s *discoveryv1.EndpointSlice) bool { return slices.Contains(ReadyPods(s), pod) })
 }

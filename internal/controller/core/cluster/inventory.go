@@ -32,7 +32,7 @@ type Inventory struct {
 	PresenceByPod map[string]string `snapshot:"Taken"`
 	// Workloads own the pods whose label AcceptingLabel Rollcall may change, by UID.
 	Workloads map[types.UID]Workload `snapshot:"Workloads"`
-	// AgentProblems says why the agent of a node doesn't work, by node.
+	// AgentProblems explains why the agent of a node doesn't work, by node.
 	AgentProblems map[string]string `snapshot:"Ailing"`
 }
 
@@ -157,7 +157,7 @@ func (s *PresenceSelection) parseSelector(spec *metav1.LabelSelector) labels.Sel
 	return selector
 }
 
-// SelectsNode tells whether Rollcall applies the Presence to a node.
+// SelectsNode reports whether Rollcall applies the Presence to a node.
 func (s *PresenceSelection) SelectsNode(name string) bool {
 	_, found := slices.BinarySearch(s.Nodes, name)
 	return found && s.RejectReason == ""

@@ -26,7 +26,7 @@ type ObjectCache struct {
 	optedOutNamespaces map[string]bool                             `snapshot:"optedOut"` // the namespaces whose label opts out of the failover of nodes
 }
 
-// NewObjectCache makes an empty collection.
+// NewObjectCache returns an empty collection.
 func NewObjectCache() *ObjectCache {
 	return &ObjectCache{
 		presences: map[types.NamespacedName]*v1alpha1.Presence{}, nodes: map[string]*corev1.Node{},
@@ -94,7 +94,7 @@ func setEntry[V any](all map[string]V, key string, value V) map[string]V {
 	return all
 }
 
-// IsOptedOut tells whether a namespace has opted out of the failover of nodes.
+// IsOptedOut reports whether a namespace has opted out of the failover of nodes.
 func (o *ObjectCache) IsOptedOut(namespace string) bool { return o.optedOutNamespaces[namespace] }
 
 // Services iterates over the Services of a namespace, in no order.

@@ -26,7 +26,7 @@ type Pod struct {
 	// isn't known, or can't be reached.
 	IP      string `snapshot:"IP"`
 	Address string `snapshot:"Address"`
-	// AcceptingValue is the value of AcceptingLabel, and HasAcceptingLabel tells whether the pod has the label.
+	// AcceptingValue is the value of AcceptingLabel, and HasAcceptingLabel reports whether the pod has the label.
 	AcceptingValue    string `snapshot:"Accepting"`
 	HasAcceptingLabel bool   `snapshot:"Labelled"`
 	// GateStatus is the status of the condition AcceptingGate, and empty if the condition isn't set. HasGate
@@ -34,9 +34,9 @@ type Pod struct {
 	GateStatus corev1.ConditionStatus `snapshot:"Gate"`
 	HasGate    bool                   `snapshot:"Gated"`
 	Ready      bool                   `snapshot:"Ready"`
-	// WasReady tells whether the pod was ready at least once since its containers started.
+	// WasReady reports whether the pod was ready at least once since its containers started.
 	WasReady bool `snapshot:"Begun"`
-	// Running tells whether all containers run. Restarts is how often they were restarted.
+	// Running reports whether all containers run. Restarts is how often they were restarted.
 	Running     bool  `snapshot:"Running"`
 	Restarts    int32 `snapshot:"Restarts"`
 	Terminating bool  `snapshot:"Terminating"`
@@ -94,7 +94,7 @@ func PodOf(p *corev1.Pod) Pod {
 	return s
 }
 
-// containersRunningBefore tells whether all containers of a pod were running before a time, and still are. If a pod
+// containersRunningBefore reports whether all containers of a pod were running before a time, and still are. If a pod
 // isn't ready, and its condition Ready is older than its running containers, it has never been
 // ready.
 func containersRunningBefore(p *corev1.Pod, at metav1.Time) bool {
@@ -112,10 +112,10 @@ func (p Pod) WorkloadName() string {
 	return p.Owner.Kind + " " + strings.TrimSuffix(p.Owner.Name, "-"+p.Revision)
 }
 
-// IsPodFinished tells whether all containers of a pod have ended for good.
+// IsPodFinished reports whether all containers of a pod have ended for good.
 func IsPodFinished(p *corev1.Pod) bool { return pods.IsFinished(p) }
 
-// IsForeignIncarnation tells whether an incarnation belongs to another pod with the same name. A heartbeat
+// IsForeignIncarnation reports whether an incarnation belongs to another pod with the same name. A heartbeat
 // server's incarnation begins with the UID of its pod.
 func (p Pod) IsForeignIncarnation(incarnation string) bool {
 	uid, _, _ := strings.Cut(incarnation, ".")

@@ -15,7 +15,7 @@ const (
 	// ambientAnnotation is "enabled" on pods in Istio's ambient mode, which reads the readiness of pods.
 	ambientAnnotation = "ambient.istio.io/redirection"
 	// awsGatePrefix begins the readiness gates of the UsesAWSLoadBalancer Load Balancer Controller. Before v2.14, that
-	// controller reads EndpointSlices by default. It registers a Service's pods if nlbTargetTypeAnnotation or albTargetTypeAnnotation is "ip".
+	// controller reads Endpoints by default. It registers a Service's pods if nlbTargetTypeAnnotation or albTargetTypeAnnotation is "ip".
 	awsGatePrefix           = "target-health."
 	nlbTargetTypeAnnotation = "service.beta.kubernetes.io/aws-load-balancer-nlb-target-type"
 	albTargetTypeAnnotation = "alb.ingress.kubernetes.io/target-type"
@@ -38,7 +38,7 @@ func (d *Diversion) detectBypassingProxies(s *corev1.Service, pod *corev1.Pod) {
 	}
 }
 
-// isNodeLocal tells whether a Service sends clients only to the pods on their own node.
+// isNodeLocal reports whether a Service sends clients only to the pods on their own node.
 func isNodeLocal(s *corev1.Service) bool {
 	return s.Spec.InternalTrafficPolicy != nil && *s.Spec.InternalTrafficPolicy == corev1.ServiceInternalTrafficPolicyLocal
 }

@@ -58,7 +58,7 @@ func TestCacheDropsUnusedFieldsOfPresence(t *testing.T) {
 	}
 }
 
-// People share recordings, and these contain the cached objects.
+// Users share recordings, and these contain the cached objects.
 func TestCacheHidesPasswordsOfProbes(t *testing.T) {
 	p := &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Probe: v1alpha1.ProbeSpec{
 		HTTP: &v1alpha1.HTTPProbe{Path: "/", Headers: []v1alpha1.HTTPHeader{{Name: "Authorization", Value: "Bearer password"}}},

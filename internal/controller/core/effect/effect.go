@@ -56,7 +56,7 @@ type Result struct {
 	SelectorImmutable bool `json:"Fixed,omitempty"`
 }
 
-// Failed tells whether the effect failed.
+// Failed reports whether the effect failed.
 func (r Result) Failed() bool { return r.Error != "" }
 
 // CreateFailover records a decision, before anything else is done about it.

@@ -18,7 +18,7 @@ const NodesPresence = "nodes"
 // connected to another server by then.
 const lostServerGrace = 2 * time.Second
 
-// IsAgentSession tells whether a session belongs to an agent of the installation in the given namespace. Agents
+// IsAgentSession reports whether a session belongs to an agent of the installation in the given namespace. Agents
 // are not clients: they end with their node, and find another server by themselves.
 func IsAgentSession(namespace string, key record.SessionKey) bool {
 	return key.Namespace == namespace && key.Presence == NodesPresence
@@ -118,7 +118,7 @@ func (b *Cache) AgentSessions(now time.Time, node string, stateOf func(server st
 	return all
 }
 
-// serverRunsOn tells whether a server runs on a node. If both fail together, etcd shows the agent's session on
+// serverRunsOn reports whether a server runs on a node. If both fail together, etcd shows the agent's session on
 // the server as online until the server's record expires.
 func (b *Cache) serverRunsOn(server, node string) bool {
 	holder := b.servers[server]
@@ -128,7 +128,7 @@ func (b *Cache) serverRunsOn(server, node string) bool {
 // AgentsGeneration is a number that changes whenever HasAgent changes for a node.
 func (b *Cache) AgentsGeneration() int { return b.agentsGeneration }
 
-// HasAgent tells whether etcd has a session of a node's agent, online or not.
+// HasAgent reports whether etcd has a session of a node's agent, online or not.
 func (b *Cache) HasAgent(node string) bool { return b.sessionsByNode[node] != nil }
 
 // ServerFailingFunc reports whether a server is failing and the agent isn't among the observers that report

@@ -54,7 +54,7 @@ type Cache struct {
 	pause            *record.FailoverPause                `snapshot:"pause"`
 }
 
-// New makes an empty Cache.
+// New returns an empty Cache.
 func New() *Cache {
 	return &Cache{
 		servers:           map[string]*cachedServer{},

@@ -37,7 +37,7 @@ type leaseHistory struct {
 	renewalNoticedAt time.Time `snapshot:"noticed"`
 }
 
-// UpdateLease applies a read of a Lease. It tells whether the kubelet has renewed the Lease
+// UpdateLease applies a read of a Lease. It reports whether the kubelet has renewed the Lease
 // since the read before.
 func (b *Cache) UpdateLease(l KubeletLease) (renewed bool) {
 	k, known := b.kubeletLeases[l.Node]

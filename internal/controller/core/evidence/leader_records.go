@@ -74,7 +74,7 @@ func (b *Cache) PendingFailbacks() map[string]record.PendingFailback { return b.
 // Penalties are the servers' penalties for frequent failures, by server.
 func (b *Cache) Penalties() map[string]record.FlapPenalty { return b.penalties }
 
-// isObserverOnline tells whether the observer that sent a report about a server still runs. An agent must be
+// isObserverOnline reports whether the observer that sent a report about a server still runs. An agent must be
 // online. Any other observer must be assigned to the server, with the process that sent the report.
 func (b *Cache) isObserverOnline(now time.Time, observer verdict.Observer, server string, boot int64, isFailing ServerFailingFunc) bool {
 	if observer.IsAgent() {

@@ -211,7 +211,7 @@ func (s ServerInfo) LeaseState() verdict.LeaseState {
 	}
 }
 
-// AcceptsClients tells whether the server itself is ready for more clients.
+// AcceptsClients reports whether the server itself is ready for more clients.
 func (s ServerInfo) AcceptsClients() bool { return s.Live && !s.Record.CatchingUp }
 
 // Server returns what is known about a server now.

@@ -31,7 +31,7 @@ type ConnectionCounts struct {
 
 // ConnectionProgress is what the leader remembers of the connection counts between two steps.
 type ConnectionProgress struct {
-	// Initialized tells whether the other fields are set.
+	// Initialized reports whether the other fields are set.
 	Initialized bool `snapshot:"Known"`
 	// InitialOnOthers is how many connections the other servers had before the Failover. MinOnServer is the
 	// lowest number that the server itself has had.

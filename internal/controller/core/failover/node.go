@@ -19,7 +19,7 @@ import (
 // NodeStepInput is everything that a step of a node's Failover depends on, besides the Failover itself.
 type NodeStepInput struct {
 	Now time.Time
-	// CancelReason says why the Failover must not go on. It is empty if it may.
+	// CancelReason explains why the Failover must not go on. It is empty if it may.
 	CancelReason string
 	// Outage has no Cause if the node works again, or if it was deleted and the Failover has ended.
 	Outage verdict.Outage
@@ -50,7 +50,7 @@ type NodePod struct {
 	Stuck, PartlyStuck bool
 }
 
-// IsNodeBackInService tells whether the pods of a node's Failover are no longer kept out of service.
+// IsNodeBackInService reports whether the pods of a node's Failover are no longer kept out of service.
 func IsNodeBackInService(fo *v1alpha1.Failover) bool {
 	return fo.Status.Node != nil && fo.Status.Node.ReturnedAt != nil
 }
@@ -96,7 +96,7 @@ type nodeStep struct {
 	requeueAt time.Time
 }
 
-// keepsPodsOutOfService tells whether the Failover has begun, and the node isn't back yet.
+// keepsPodsOutOfService reports whether the Failover has begun, and the node isn't back yet.
 func (s *nodeStep) keepsPodsOutOfService() bool {
 	return !IsNodeBackInService(s.failover) && slices.Contains([]string{v1alpha1.ReasonMoving, v1alpha1.ReasonMoved, v1alpha1.ReasonNotCounted}, StateReason(s.failover))
 }

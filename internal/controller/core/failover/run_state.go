@@ -201,7 +201,7 @@ func (f *Tracker) HandleStatusResult(r effect.Result, request effect.WriteFailov
 	return nil
 }
 
-// compareStatus tells whether two statuses are the same, and whether they differ in more than counts.
+// compareStatus reports whether two statuses are the same, and whether they differ in more than counts.
 func compareStatus(old, updated v1alpha1.FailoverStatus) (same, urgent bool) {
 	if equality.Semantic.DeepEqual(old, updated) {
 		return true, false

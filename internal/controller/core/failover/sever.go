@@ -44,7 +44,7 @@ type SeverInput struct {
 	PodUID types.UID
 	// Divert is how the pod is taken out of service. Empty means by its label.
 	Divert v1alpha1.DivertMode
-	// OutOfService tells that no Service routes to the pod, or that none will in a moment.
+	// OutOfService is true if no Service routes to the pod, or that none will in a moment.
 	OutOfService bool
 	// SeverAfter is how long the server may make no progress before its connections are closed. StalledSince
 	// is since when it has answered no probe, and zero while it answers.
@@ -53,16 +53,16 @@ type SeverInput struct {
 	// StalledByMetrics is true if the server's own metrics show no progress. They take precedence over its
 	// kernel.
 	StalledByMetrics bool
-	// MakesProgress tells that the severer sees the server finish requests.
+	// MakesProgress is true if the severer sees the server finish requests.
 	MakesProgress bool
 	// NodeFailed is true if the server's node has failed. If the node returns, its severer must find no
 	// order.
 	NodeFailed bool
-	// RestartEnabled tells that a server that stays Overloaded is evicted after its Failover has ended.
+	// RestartEnabled is true if a server that stays Overloaded is evicted after its Failover has ended.
 	RestartEnabled bool
 }
 
-// ServerMakesProgress tells whether the severer reports that the server of a Failover finishes requests.
+// ServerMakesProgress reports whether the severer reports that the server of a Failover finishes requests.
 func ServerMakesProgress(fo *v1alpha1.Failover) bool {
 	c := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionSevering)
 	return c != nil && c.Reason == v1alpha1.ReasonServerProgresses

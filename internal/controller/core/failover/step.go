@@ -80,7 +80,7 @@ type ReceiverChoice struct {
 	Targets   []plan.MoveTarget `snapshot:"Targets"`
 	Rate      float64           `snapshot:"Rate"`
 	FirstWave int               `snapshot:"FirstWave"`
-	// BlockedReason says why no server can receive clients. It is empty if there are Targets.
+	// BlockedReason explains why no server can receive clients. It is empty if there are Targets.
 	BlockedReason string `snapshot:"Blocked"`
 }
 
@@ -134,10 +134,10 @@ type Step struct {
 	RequeueAfter time.Duration `snapshot:"After"`
 }
 
-// DrainsServer tells whether a Failover moves all clients, and so takes its server out of service.
+// DrainsServer reports whether a Failover moves all clients, and so takes its server out of service.
 func DrainsServer(fo *v1alpha1.Failover) bool { return fo.Spec.Count == nil }
 
-// IsFinished tells whether a Failover has come to its end.
+// IsFinished reports whether a Failover has come to its end.
 func IsFinished(fo *v1alpha1.Failover) bool {
 	return meta.IsStatusConditionFalse(fo.Status.Conditions, v1alpha1.ConditionProcessing)
 }
@@ -151,7 +151,7 @@ func StateReason(fo *v1alpha1.Failover) string {
 	return ""
 }
 
-// IsMoving tells whether a Failover is moving clients.
+// IsMoving reports whether a Failover is moving clients.
 func IsMoving(fo *v1alpha1.Failover) bool { return StateReason(fo) == v1alpha1.ReasonMoving }
 
 // isAutomatic reports whether the controller, and not a user, has created a Failover.
@@ -177,7 +177,7 @@ func NextStep(fo *v1alpha1.Failover, m Progress, f StepInput) Step {
 	return s.startMove(fo, f)
 }
 
-// hasDirectiveOf tells whether the server's directive names this Failover. An earlier Failover may have
+// hasDirectiveOf reports whether the server's directive names this Failover. An earlier Failover may have
 // had the same name.
 func (f StepInput) hasDirectiveOf(fo *v1alpha1.Failover) bool {
 	return f.Directive != nil && f.Directive.Failover == fo.Namespace+"/"+fo.Name
@@ -244,7 +244,7 @@ func (s Step) waitToStart(fo *v1alpha1.Failover, f StepInput, reason, message st
 	return s
 }
 
-// serverFollowsDirective tells whether the server reports that it follows the directive of the Failover.
+// serverFollowsDirective reports whether the server reports that it follows the directive of the Failover.
 func (f StepInput) serverFollowsDirective(fo *v1alpha1.Failover) bool {
 	d := f.Server.Record.Drain
 	return f.Server.Live && d != nil && d.Failover == fo.Namespace+"/"+fo.Name
@@ -400,7 +400,7 @@ func setStateConditions(status *v1alpha1.FailoverStatus, generation int64, now t
 	meta.SetStatusCondition(&status.Conditions, condition)
 }
 
-// isForFailedServer tells whether the reason of a Failover is that its server has failed.
+// isForFailedServer reports whether the reason of a Failover is that its server has failed.
 func isForFailedServer(fo *v1alpha1.Failover) bool {
 	return fo.Spec.Reason == v1alpha1.FailoverOverloaded || fo.Spec.Reason == v1alpha1.FailoverDead
 }

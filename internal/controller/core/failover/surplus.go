@@ -31,15 +31,15 @@ const (
 type SurplusProgress struct {
 	// AllSelected is true once every severer has selected the connections that it may close.
 	AllSelected bool
-	// HasSurplus tells that a server may still have surplus connections.
+	// HasSurplus is true if a server may still have surplus connections.
 	HasSurplus bool
 	// ClosedConnections is how many connections the severers have closed.
 	ClosedConnections int
-	// ClientsSticky tells that the clients reconnect to the same servers.
+	// ClientsSticky is true if the clients reconnect to the same servers.
 	ClientsSticky bool
 }
 
-// SurplusProgressOf combines the Failovers of a Presence that close surplus connections. creating tells that more
+// SurplusProgressOf combines the Failovers of a Presence that close surplus connections. creating is true if more
 // such Failovers are being created. connections has the number of connections of each server in service,
 // by pod.
 func SurplusProgressOf(now time.Time, all []*v1alpha1.Failover, creating bool, connections map[string]int) SurplusProgress {

@@ -93,7 +93,7 @@ func (f *Tracker) All(yield func(*v1alpha1.Failover) bool) {
 	}
 }
 
-// Exists tells whether there is a Failover, of this installation or another.
+// Exists reports whether there is a Failover, of this installation or another.
 func (f *Tracker) Exists(key types.NamespacedName) bool { return f.entries[key] != nil }
 
 // Owned returns the Failovers of this installation, sorted by name.
@@ -115,7 +115,7 @@ func compareByName(a, b *v1alpha1.Failover) int {
 	return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 }
 
-// owns tells whether a Failover belongs to this installation. Its Presence decides, or the
+// owns reports whether a Failover belongs to this installation. Its Presence decides, or the
 // Failover's own label if the Presence is gone.
 func (f *Tracker) owns(fo *v1alpha1.Failover) bool {
 	if p := f.objects.Presence(types.NamespacedName{Namespace: fo.Namespace, Name: fo.Spec.Presence}); p != nil {

@@ -20,10 +20,10 @@ type ObserverCoverage struct {
 	// ExampleAgentCount is how many agents observe the first of UndecidableServers, or else the first of
 	// UnderobservedServers.
 	ExampleAgentCount int
-	// LimitedByClusterSize tells that some servers have fewer agents than wanted only because the cluster has no
+	// LimitedByClusterSize is true if some servers have fewer agents than wanted only because the cluster has no
 	// more nodes. Rollcall can act on them.
 	LimitedByClusterSize bool
-	// FilledByFallback tells that heartbeat servers and the controller observe in place of missing agents.
+	// FilledByFallback is true if heartbeat servers and the controller observe in place of missing agents.
 	FilledByFallback bool
 }
 
@@ -70,7 +70,7 @@ func (p *MemberGroup) ObserverCoverage(r *Result) ObserverCoverage {
 	return w
 }
 
-// hasKernelReport tells whether the severer reports on a server.
+// hasKernelReport reports whether the severer reports on a server.
 func hasKernelReport(k verdict.KernelObservation) bool {
 	return k.Online && k.Result != "" && k.Result != string(wire.ProbeSocketsUnreadable)
 }

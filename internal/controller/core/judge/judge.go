@@ -30,7 +30,7 @@ type Config struct {
 	Endpoints    *cluster.EndpointSlices `snapshot:"Endpoints"`
 	Failovers    *failover.Tracker       `snapshot:"Failovers"`
 	Installation v1alpha1.Installation   `snapshot:"Installation"`
-	// GossipOnHostNetwork tells that agents gossip over the nodes' network and send heartbeats over the pod
+	// GossipOnHostNetwork is true if agents gossip over the nodes' network and send heartbeats over the pod
 	// network.
 	GossipOnHostNetwork bool `snapshot:"Apart"`
 	// FallbackObserver is this controller as an observer of servers. It is nil if it can't observe any.
@@ -60,7 +60,7 @@ type Judge struct {
 	storeRecoveredAt time.Time `snapshot:"back"`
 }
 
-// New makes a Judge for a controller that starts now.
+// New returns a Judge for a controller that starts now.
 func New(cfg Config, now time.Time) *Judge {
 	return &Judge{
 		cfg: cfg, startedAt: now,
@@ -81,9 +81,9 @@ type Input struct {
 	// StoreUnavailableFor is how long etcd hasn't answered.
 	StoreUnavailableFor time.Duration
 	Inventory           *cluster.Inventory
-	// GatesForbidden tells that the controller may not write the status of pods.
+	// GatesForbidden is true if the controller may not write the status of pods.
 	GatesForbidden bool
-	// AdmissionProblem says why EndpointSlices can't take pods out of service. Empty: none is known.
+	// AdmissionProblem explains why EndpointSlices can't take pods out of service. Empty: none is known.
 	AdmissionProblem string
 	// SelectorRequiresLabel has the workloads whose selector requires the label AcceptingLabel, by UID.
 	SelectorRequiresLabel map[types.UID]bool
@@ -212,7 +212,7 @@ func (j *Judge) isServerFailing(server, agent string) bool {
 	return (state == verdict.Suspect || state.IsFailed()) && !slices.Contains(j.lastResult.verdicts[server].EvidenceSources, agent)
 }
 
-// hasPodStarted tells whether a pod was ready, or had a record, at least once.
+// hasPodStarted reports whether a pod was ready, or had a record, at least once.
 func (j *Judge) hasPodStarted(p cluster.Pod, s evidence.ServerInfo) bool {
 	if j.startedPods[p.UID] {
 		return true

@@ -68,7 +68,7 @@ func (r *Result) verdictsByNode() map[string][]verdict.Verdict {
 	return byNode
 }
 
-// hasNodeFailed tells whether a node is dead, cut off or frozen. Only the last judgement knows frozen nodes.
+// hasNodeFailed reports whether a node is dead, cut off or frozen. Only the last judgement knows frozen nodes.
 func (j *Judge) hasNodeFailed(r *Result, node string) bool {
 	return r.Nodes.Verdicts[node].StateForClients() == verdict.Dead || j.lastResult != nil && j.lastResult.Outages[node].Cause != ""
 }
@@ -91,7 +91,7 @@ func (j *Judge) SevererReports(r *Result, subjectNode string) []failover.Severer
 	return all
 }
 
-// HasSeverers tells whether any severer reports.
+// HasSeverers reports whether any severer reports.
 func (j *Judge) HasSeverers(r *Result) bool {
 	return slices.ContainsFunc(r.Inventory.ObserverCandidates, func(c verdict.ObserverCandidate) bool {
 		_, reports := j.cfg.Evidence.SweepReport(r.World.Now, c.Name, c.Name)

@@ -43,7 +43,7 @@ func (j *Judge) planMoves(r *Result, group *MemberGroup, all []verdict.ServerEvi
 	j.planStates[group.Key()] = group.Decision.History
 }
 
-// hasSeveredConnections tells whether a Failover has closed connections.
+// hasSeveredConnections reports whether a Failover has closed connections.
 func hasSeveredConnections(fo *v1alpha1.Failover) bool {
 	return fo.Status.Severed != nil && fo.Status.Severed.Connections > 0
 }
@@ -111,7 +111,7 @@ func (j *Judge) toPlanServer(r *Result, group *MemberGroup, p cluster.Pod, e ver
 	return server
 }
 
-// wereClientsMoved tells whether Rollcall has moved the clients of a server: a Failover has taken the server out
+// wereClientsMoved reports whether Rollcall has moved the clients of a server: a Failover has taken the server out
 // of service and has ended. In mode Advise, a Failover that only advises is enough.
 func (j *Judge) wereClientsMoved(failovers []*v1alpha1.Failover, server, incarnation string) bool {
 	if !j.cfg.Evidence.Directives()[server].Drain {
@@ -147,7 +147,7 @@ func (j *Judge) needsFailback(failovers []*v1alpha1.Failover, server string, rea
 	})
 }
 
-// wasOnlyAdvised tells whether the last Failover of a server only advised, and the server has failed
+// wasOnlyAdvised reports whether the last Failover of a server only advised, and the server has failed
 // ever since.
 func (j *Judge) wasOnlyAdvised(failovers []*v1alpha1.Failover, server, incarnation string) bool {
 	var newest *v1alpha1.Failover

@@ -87,7 +87,7 @@ func DecideTaints(now time.Time, nodes []TaintInput, brake verdict.Brake) TaintD
 	return d
 }
 
-// isRunningOrLeft tells whether a node runs, or has left on purpose.
+// isRunningOrLeft reports whether a node runs, or has left on purpose.
 func isRunningOrLeft(s verdict.State) bool {
 	return s == verdict.Alive || s == verdict.Isolated || s == verdict.AgentDown || s == verdict.Left
 }

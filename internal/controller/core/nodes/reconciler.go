@@ -59,7 +59,7 @@ type trackedEvacuation struct {
 	eventSent   bool             `snapshot:"told"`    // the Event about the duration was sent
 }
 
-// WantsTaints tells whether a Presence wants dead nodes tainted.
+// WantsTaints reports whether a Presence wants dead nodes tainted.
 func WantsTaints(r *judge.Result) bool { return len(presenceByNode(r, isTaintMode)) > 0 }
 
 func isTaintMode(m v1alpha1.OnDeadMode) bool   { return m == v1alpha1.OnDeadTaint }
@@ -133,7 +133,7 @@ func isPaused(p *v1alpha1.Presence) bool {
 	return paused
 }
 
-// NeedsConditionUpdates tells whether the condition v1alpha1.NodeDead of any node has to change.
+// NeedsConditionUpdates reports whether the condition v1alpha1.NodeDead of any node has to change.
 func (k *Reconciler) NeedsConditionUpdates(r *judge.Result) bool {
 	return len(k.syncDeadConditions(r)) > 0
 }

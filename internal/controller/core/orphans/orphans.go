@@ -196,7 +196,7 @@ func clientPolicies(r *judge.Result) map[string]effect.ClientPolicy {
 	return all
 }
 
-// failoverActivity tells whether a Failover moves the clients of a server, and when the last one ended.
+// failoverActivity reports whether a Failover moves the clients of a server, and when the last one ended.
 func failoverActivity(failovers []*v1alpha1.Failover, server string) (moving bool, ended time.Time) {
 	for _, fo := range failovers {
 		if fo.Namespace+"/"+fo.Spec.Server != server || !failover.DrainsServer(fo) {

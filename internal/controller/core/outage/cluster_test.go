@@ -60,7 +60,7 @@ type testCluster struct {
 	// severerReports says what each severer reports after a sweep. orders are those that the controller has given.
 	severerReports map[string]wire.SweepReport
 	sweepOrders    []v1alpha1.SweepOrder
-	// kubeletRenews tells whether the victim's kubelet renews its Lease.
+	// kubeletRenews reports whether the victim's kubelet renews its Lease.
 	kubeletRenews  bool
 	leaseRenewedAt time.Time
 }

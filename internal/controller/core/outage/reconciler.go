@@ -32,7 +32,7 @@ type Input struct {
 	Failovers *failover.Tracker
 	// Installation is the namespace of this installation.
 	Installation string
-	// DivertsInSlices tells that the controller sees EndpointSlices and Namespaces, and that admission
+	// DivertsInSlices is true if the controller sees EndpointSlices and Namespaces, and that admission
 	// takes endpoints out of service.
 	DivertsInSlices bool
 }
@@ -95,7 +95,7 @@ func (d *Decision) stepFailover(s Input, fo *v1alpha1.Failover, survey nodeSurve
 	}
 }
 
-// canOpenFailover tells whether the evidence and the brake allow a new Failover for a node.
+// canOpenFailover reports whether the evidence and the brake allow a new Failover for a node.
 func (d *Decision) canOpenFailover(s Input, node string) bool {
 	brake := s.Result.OutageBrake
 	if s.Result.World.Now.Before(brake.HoldUntil) {

@@ -79,7 +79,7 @@ func isPaused(o metav1.Object) bool {
 	return paused
 }
 
-// hasAutomaticPresence tells whether a Presence in mode Automatic selects a pod. Labels can't opt such a pod out.
+// hasAutomaticPresence reports whether a Presence in mode Automatic selects a pod. Labels can't opt such a pod out.
 func (r *failedPod) hasAutomaticPresence() bool {
 	return r.presence != nil && r.presence.Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 )
 
-// movesNodeClients tells whether a Presence of nodes has the clients of failed nodes moved.
+// movesNodeClients reports whether a Presence of nodes has the clients of failed nodes moved.
 func movesNodeClients(p *v1alpha1.Presence) bool {
 	return p.Spec.Nodes != nil && p.Spec.Nodes.FailoverMode() == v1alpha1.ModeAutomatic
 }

@@ -68,7 +68,7 @@ func inactiveModeReason(p *v1alpha1.Presence) string {
 	return v1alpha1.ReasonModeAdvise
 }
 
-// affectsSomeServers tells whether a reason of Diverted concerns only some of the servers.
+// affectsSomeServers reports whether a reason of Diverted concerns only some of the servers.
 func affectsSomeServers(reason string) bool {
 	switch reason {
 	case v1alpha1.ReasonNotLabelled, v1alpha1.ReasonNotGated, v1alpha1.ReasonLabelInSelector:
@@ -77,13 +77,13 @@ func affectsSomeServers(reason string) bool {
 	return false
 }
 
-// isEnabled tells whether the mode isn't Off.
+// isEnabled reports whether the mode isn't Off.
 func isEnabled(p *v1alpha1.Presence) bool {
 	return p.Spec.Servers != nil && p.Spec.Servers.Failover.Mode != v1alpha1.ModeOff ||
 		p.Spec.Nodes != nil && p.Spec.Nodes.OnDead.Mode != v1alpha1.OnDeadOff || movesNodeClients(p)
 }
 
-// isAutomatic tells whether Rollcall moves clients.
+// isAutomatic reports whether Rollcall moves clients.
 func isAutomatic(p *v1alpha1.Presence) bool {
 	return p.Spec.Servers != nil && p.Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic || movesNodeClients(p)
 }

@@ -27,7 +27,7 @@ type Input struct {
 	Term    int64 // zero: this controller doesn't lead
 	Objects *cluster.ObjectCache
 	Nodes   *nodes.Reconciler
-	// EvictionDenied tells that the controller isn't allowed to evict pods.
+	// EvictionDenied is true if the controller isn't allowed to evict pods.
 	EvictionDenied bool
 }
 
@@ -59,7 +59,7 @@ type lastWrite struct {
 	// known.
 	resourceVersion string        `snapshot:"version"`
 	repairs         repairBackoff `snapshot:"repairs"`
-	// clientsMoving tells that clients were changing servers, so that the counts weren't exact.
+	// clientsMoving is true if clients were changing servers, so that the counts weren't exact.
 	clientsMoving bool `snapshot:"moving"`
 }
 
@@ -190,7 +190,7 @@ func (k *Reconciler) HandleWriteResult(request effect.WritePresenceStatus, r eff
 	}
 }
 
-// IsOwnWrite tells whether the newest version of a Presence is the one that this controller has written.
+// IsOwnWrite reports whether the newest version of a Presence is the one that this controller has written.
 func (k *Reconciler) IsOwnWrite(p *v1alpha1.Presence) bool {
 	g := k.writers[types.NamespacedName{Namespace: p.Namespace, Name: p.Name}]
 	return g != nil && (g.resourceVersion == p.ResourceVersion || g.inflightStatus != nil)

@@ -35,7 +35,7 @@ func writeDelay(old, updated v1alpha1.PresenceStatus) (after time.Duration, unch
 	}
 }
 
-// hasUrgentChange tells whether a state or a condition differs.
+// hasUrgentChange reports whether a state or a condition differs.
 func hasUrgentChange(old, updated v1alpha1.PresenceStatus) bool {
 	if old.ObservedGeneration != updated.ObservedGeneration || old.Mode != updated.Mode || old.Reason != updated.Reason ||
 		len(old.Conditions) != len(updated.Conditions) || len(old.NotAlive) != len(updated.NotAlive) ||

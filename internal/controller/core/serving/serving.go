@@ -39,9 +39,9 @@ type Input struct {
 	PodsOnFailedNodes map[*discoveryv1.EndpointSlice][]types.UID
 	// Installation is the namespace of this installation.
 	Installation string
-	// CanSetGates tells that the controller may write the status of pods.
+	// CanSetGates is true if the controller may write the status of pods.
 	CanSetGates bool
-	// FailoverExists tells whether there is a Failover, of this installation or another.
+	// FailoverExists reports whether there is a Failover, of this installation or another.
 	FailoverExists func(types.NamespacedName) bool
 }
 
@@ -51,7 +51,7 @@ type Reconciler struct {
 	retainedPods map[types.NamespacedName][]string `snapshot:"stay"` // by Presence
 }
 
-// NeedsGates tells whether any Presence uses readiness gates. Pods can have the gate before
+// NeedsGates reports whether any Presence uses readiness gates. Pods can have the gate before
 // failover.divert says so, and keep it afterwards.
 func NeedsGates(r *judge.Result) bool {
 	for _, group := range r.Groups {
@@ -150,7 +150,7 @@ func syncLabels(group *judge.MemberGroup, out, leaving map[string]bool, workload
 	return effects
 }
 
-// canChangeLabel tells whether the workload of a pod keeps the pod when the label becomes "false".
+// canChangeLabel reports whether the workload of a pod keeps the pod when the label becomes "false".
 // Otherwise the workload would start another pod, and delete a healthy one later.
 func canChangeLabel(pod cluster.Pod, workloads WorkloadSelectors) bool {
 	if pod.Owner.UID == "" {
@@ -247,7 +247,7 @@ func (s Input) deleteStaleDirectives() (effects []effect.Effect) {
 	return effects
 }
 
-// divertsInSlices tells whether the server of a Failover is taken out of service in its EndpointSlices.
+// divertsInSlices reports whether the server of a Failover is taken out of service in its EndpointSlices.
 func (s Input) divertsInSlices(fo *v1alpha1.Failover) bool {
 	group := s.Result.Group(fo.Namespace, fo.Spec.Presence)
 	return group != nil && group.Diversion.Mode == v1alpha1.DivertEndpointSlice
