@@ -278,16 +278,16 @@ func TestHTTPProbeSendsTokenFromSecret(t *testing.T) {
 			case <-timeout:
 				t.Fatalf("got band %q with %q, want %q with %q", last.Result, last.Detail, result, detail)
 			}
-			if last.Result != wire.ProbeOK && last.Result != wire.ProbeNotSent {
+			if last.Result != wire.ProbeOK && last.Result != wire.ProbeMisconfigured {
 				t.Fatalf("the server was reported as failed: %+v", last)
 			}
 		}
 	}
-	waitUntil(wire.ProbeNotSent, "no permission to read")
+	waitUntil(wire.ProbeMisconfigured, "no permission to read")
 	g.grantAccess(t, g.secret.Name)
 	waitUntil(wire.ProbeOK, "")
 	token.Store(new("Bearer two"))
-	waitUntil(wire.ProbeNotSent, "it answers 401 to the headers of Secret "+g.secret.Namespace+"/web-probe")
+	waitUntil(wire.ProbeMisconfigured, "it answers 401 to the headers of Secret "+g.secret.Namespace+"/web-probe")
 	g.secret.Data["Authorization"] = []byte("Bearer two\n")
 	if err := g.adminClient.Update(t.Context(), g.secret); err != nil {
 		t.Fatal(err)

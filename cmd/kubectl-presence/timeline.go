@@ -74,12 +74,12 @@ func timelineRows(s *replay.Timeline) [][]string {
 			}
 		}
 		for _, n := range m.Nodes {
-			if from, ok := changed(n.Name, n.State); ok && !isInitialTransition(from, n.State) && !n.Gone {
+			if from, ok := changed(n.Name, n.State); ok && !isInitialTransition(from, n.State) && !n.Deleted {
 				addRow(n.Name, "is "+n.State, n.Message)
 			}
 		}
 		for _, v := range m.Servers {
-			if from, ok := changed(v.Name, v.State); ok && !isInitialTransition(from, v.State) && !v.Gone {
+			if from, ok := changed(v.Name, v.State); ok && !isInitialTransition(from, v.State) && !v.Deleted {
 				addRow(v.Name, "is "+v.State, v.Message)
 			}
 		}

@@ -39,7 +39,7 @@ exit status is 1 if one was exceeded that the scenario doesn't list as known.`,
 			// Exit on a signal: the simulation takes no context, and has nothing to clean up.
 			defer context.AfterFunc(cmd.Context(), func() { os.Exit(exitInterrupted) })()
 			out := cmd.OutOrStdout()
-			trace := sim.Trace(sc, o.seed)
+			trace := sim.TraceScenario(sc, o.seed)
 			for _, n := range trace.Notes() {
 				fmt.Fprintln(out, n)
 			}
@@ -50,7 +50,7 @@ exit status is 1 if one was exceeded that the scenario doesn't list as known.`,
 			}
 			result := sim.Run(sc, o.seed, false)
 			fmt.Fprintln(out)
-			result.Write(out)
+			result.WriteFigures(out)
 			for _, m := range result.MissedLimits() {
 				if m.KnownReason == "" {
 					return commandError{fmt.Errorf("%s has exceeded a limit", args[0])}

@@ -27,7 +27,7 @@ var testObservers = []verdict.Observer{{Name: "node-4", Zone: "a"}, {Name: "node
 func explainAfterReports(change func(*verdict.ServerEvidence), results ...string) Explanation {
 	e := verdict.ServerEvidence{
 		Name: "im/server-2", Incarnation: "u.1", Node: "node-2", Zone: "a", AssignedObservers: testObservers,
-		Lease: verdict.LeaseLive, NodeState: verdict.Alive, Sessions: 1000,
+		Lease: verdict.LeaseLive, NodeState: verdict.Alive, LastHealthySessions: 1000,
 	}
 	healthy := e
 	for _, o := range testObservers {

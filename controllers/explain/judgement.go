@@ -135,13 +135,13 @@ func Of(x Explanation) Judgement {
 			Observers: make([]Observer, 0, len(e.AssignedObservers)), Incarnation: e.Incarnation,
 			Record: describeLease(e.Lease), Node: e.Node, NodeState: string(e.NodeState), Zone: e.Zone,
 			QueueDelay: metav1.Duration{Duration: maxQueueDelay(&e)},
-			LeftLate:   e.TimedOutClients, LeftLateLimit: leftLateThreshold(&e), Sessions: e.Sessions,
+			LeftLate:   e.TimedOutClients, LeftLateLimit: leftLateThreshold(&e), Sessions: e.LastHealthySessions,
 			AnswerTime: metav1.Duration{Duration: x.Policy.AnswerTime}, Recovery: metav1.Duration{Duration: x.Policy.RecoveryPeriod},
 		},
 		Changes: describeStateChanges(x),
 	}
 	if x.Brake.Frozen {
-		j.Frozen = &Frozen{Reason: x.Brake.Reason, Message: x.Brake.Message, Since: x.Brake.Since}
+		j.Frozen = &Frozen{Reason: x.Brake.Reason, Message: x.Brake.Message, Since: x.Brake.ChangedAt}
 	}
 	for _, a := range e.AssignedObservers {
 		o := findObservation(a.Name, &e)
@@ -204,7 +204,7 @@ func ignoreReason(o *verdict.Observation, e *verdict.ServerEvidence) string {
 		return ""
 	case wire.ProbeLossy:
 		return "the network between them loses packets"
-	case wire.ProbeNotSent:
+	case wire.ProbeMisconfigured:
 		return "it can't probe the server: " + o.Detail
 	}
 	return "this controller doesn't know the result " + o.Result
@@ -243,5 +243,5 @@ func maxQueueDelay(e *verdict.ServerEvidence) time.Duration {
 // leftLateThreshold returns how many clients must leave because of late answers before this counts as
 // evidence.
 func leftLateThreshold(e *verdict.ServerEvidence) int {
-	return max(verdict.MinLeavingClients, (e.Sessions*verdict.MinLeavingPercent+99)/100)
+	return max(verdict.MinLeavingClients, (e.LastHealthySessions*verdict.MinLeavingPercent+99)/100)
 }

@@ -108,7 +108,7 @@ func runScenarios(names []string, scenarios []*sim.Scenario, seed uint64, withAl
 	}
 	estimatedCost := func(i int) float64 {
 		s := scenarios[i].Cluster
-		return scenarios[i].End.Seconds() * float64(scenarios[i].Repeat) * float64(20*s.Servers+12*s.Nodes+s.Clients/10)
+		return scenarios[i].Duration.Seconds() * float64(scenarios[i].RunCount) * float64(20*s.Servers+12*s.Nodes+s.Clients/10)
 	}
 	slices.SortFunc(order, func(a, b int) int { return cmp.Compare(estimatedCost(b), estimatedCost(a)) })
 	results := make([]*sim.Result, len(names))
@@ -170,5 +170,5 @@ func updateDocs(dir string, names []string, results []*sim.Result, seed uint64) 
 	if err != nil {
 		return err
 	}
-	return errors.Join(sim.Trace(sc, seed).WriteSVG(f), f.Close())
+	return errors.Join(sim.TraceScenario(sc, seed).WriteSVG(f), f.Close())
 }

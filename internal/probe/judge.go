@@ -106,7 +106,7 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 		if prev.Detail != e.abstainReason {
 			prev.Result = "" // report the new reason, although the result stays the same
 		}
-		return withResult(wire.ProbeNotSent, "%s", e.abstainReason)
+		return withResult(wire.ProbeMisconfigured, "%s", e.abstainReason)
 	}
 
 	lastAnswerAt := timing.Latest(e.lastTimelyAnswerAt, e.lastLateAnswerAt)

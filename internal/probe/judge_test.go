@@ -364,7 +364,7 @@ func TestNewReasonForSkippedProbeIsReported(t *testing.T) {
 	}{{"no Secret", 0}, {"no Secret", 0}, {"no right", 2}, {"no right", 2}} {
 		e.RecordInconclusive(&InconclusiveError{Reason: c.why}, begun.Add(time.Duration(i)*time.Second))
 		j = e.Judge(testLimits, j, begun.Add(time.Duration(i)*time.Second))
-		if want := begun.Add(time.Duration(c.since) * time.Second); j.Result != wire.ProbeNotSent || j.Detail != c.why || !j.Since.Equal(want) {
+		if want := begun.Add(time.Duration(c.since) * time.Second); j.Result != wire.ProbeMisconfigured || j.Detail != c.why || !j.Since.Equal(want) {
 			t.Errorf("after %d s: %+v, want %q since %v", i, j, c.why, want)
 		}
 	}

@@ -39,5 +39,5 @@ type FailoverPause struct {
 	RestoreID string `json:"restored,omitempty"`
 }
 
-// PauseKey is the only key in an WatchUpdate of the FailoverPause.
+// PauseKey is the only key in a WatchUpdate of the FailoverPause.
 const PauseKey = "pause"

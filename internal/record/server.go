@@ -11,7 +11,7 @@ type Server struct {
 	Address string `json:"address"`
 	// HTTPAddress is the server's address for heartbeats by HTTP. Empty: the server doesn't accept them.
 	HTTPAddress string `json:"beats,omitempty"`
-	// WebSocketAddress is the server's address for MQTT over WebSocketAddress. Empty: unknown.
+	// WebSocketAddress is the server's address for MQTT clients that use a web socket. Empty: unknown.
 	WebSocketAddress string `json:"webSocket,omitempty"`
 	Zone             string `json:"zone,omitempty"`
 	Node             string `json:"node,omitempty"`
@@ -29,7 +29,7 @@ type Server struct {
 	Takeovers map[string]TakeoverCounts `json:"takeovers,omitempty"`
 	// Drain is the progress of the current directive. nil: there is none.
 	Drain *DrainProgress `json:"drain,omitempty"`
-	// ShuttingDown means that the server is shutting down and accepts no new clients.
+	// ShuttingDown means that the server accepts no new clients, because its process is about to end.
 	ShuttingDown bool `json:"leaving,omitempty"`
 	// CatchingUp means that the server was suspended or cut off, and is still reading what changed
 	// in etcd since then. It can't record new clients yet, so none are sent there.

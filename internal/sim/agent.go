@@ -64,7 +64,7 @@ const (
 
 func (w *simCluster) newAgent(i int) *simAgent {
 	a := &simAgent{name: nodeName(i)}
-	a.simProcess = simProcess{w: w, location: i}
+	a.simProcess = simProcess{cluster: w, location: i}
 	return a
 }
 
@@ -72,11 +72,11 @@ func nodeName(i int) string { return "node-" + strconv.Itoa(i) }
 
 // startAgent starts the process.
 func (a *simAgent) startAgent() {
-	a.start()
+	a.markStarted()
 	a.bootCount++
 	a.pauseDetector = &pausedetector.Detector{}
 	a.collector = report.NewCollector()
-	a.healthScore, a.lastGossipAt, a.lastUnhealthyAt, a.healthCheckQueued = 0, a.w.now, -time.Hour, false
+	a.healthScore, a.lastGossipAt, a.lastUnhealthyAt, a.healthCheckQueued = 0, a.cluster.now, -time.Hour, false
 	a.reportSeq, a.reportQueued, a.latestReport, a.ackedSeq = 0, false, nil, 0
 	for _, p := range a.probers {
 		p.start()
@@ -84,11 +84,11 @@ func (a *simAgent) startAgent() {
 	for _, s := range a.nodeWatchers {
 		s.start()
 	}
-	a.w.scheduleAt(a.w.now+time.Duration(a.w.rnd.Int64N(int64(gossipInterval))), a, eventAgentGossip, int64(a.instance))
+	a.cluster.scheduleAt(a.cluster.now+time.Duration(a.cluster.rnd.Int64N(int64(gossipInterval))), a, eventAgentGossip, int64(a.instance))
 }
 
 func (a *simAgent) stopAgent() {
-	a.die()
+	a.markDead()
 	a.instance++ // so that events in progress are ignored
 	for _, p := range a.probers {
 		p.closeAll()
@@ -102,7 +102,7 @@ func (a *simAgent) handle(kind int, arg int64) {
 	switch kind {
 	case eventAgentGossip:
 		a.gossipOnce()
-		a.w.scheduleAt(a.w.now+gossipInterval, a, eventAgentGossip, arg)
+		a.cluster.scheduleAt(a.cluster.now+gossipInterval, a, eventAgentGossip, arg)
 	case eventAgentHealthCheck:
 		a.healthCheckQueued = false
 		a.checkHealth()
@@ -114,7 +114,7 @@ func (a *simAgent) handle(kind int, arg int64) {
 // gossipOnce probes another agent as memberlist does: directly, through three others, and by TCP. Failures
 // raise the health score, because the agent's own network may be the reason.
 func (a *simAgent) gossipOnce() {
-	w := a.w
+	w := a.cluster
 	n := len(w.agents)
 	if n < 2 {
 		return
@@ -171,12 +171,12 @@ func (a *simAgent) gossipOnce() {
 func (a *simAgent) onPauseDetected() {
 	if !a.healthCheckQueued {
 		a.healthCheckQueued = true
-		a.w.scheduleAt(a.w.now+time.Duration(a.w.rnd.Int64N(int64(healthCheckInterval))), a, eventAgentHealthCheck, int64(a.instance))
+		a.cluster.scheduleAt(a.cluster.now+time.Duration(a.cluster.rnd.Int64N(int64(healthCheckInterval))), a, eventAgentHealthCheck, int64(a.instance))
 	}
 }
 
 func (a *simAgent) checkHealth() {
-	w := a.w
+	w := a.cluster
 	if isolated := len(w.agents) > 2 && w.now-a.lastGossipAt > 5*time.Second; a.healthScore > maxHealthyScore || isolated {
 		a.lastUnhealthyAt = w.now
 	}
@@ -198,7 +198,7 @@ func (a *simAgent) scheduleReport() {
 	}
 	if !a.reportQueued {
 		a.reportQueued = true
-		a.w.scheduleAt(a.w.now+report.CoalesceDelay, a, eventAgentReport, int64(a.instance))
+		a.cluster.scheduleAt(a.cluster.now+report.CoalesceDelay, a, eventAgentReport, int64(a.instance))
 	}
 }
 
@@ -208,10 +208,10 @@ func (a *simAgent) buildAndSendReport() {
 	var all wire.AgentReport
 	changedServers, _ := a.collector.TakeReport(&all)
 	r := &agentReport{
-		node: a.location, version: reportVersion{a.bootCount, a.reportSeq}, createdAt: a.w.now, changedServers: changedServers,
+		node: a.location, version: reportVersion{a.bootCount, a.reportSeq}, createdAt: a.cluster.now, changedServers: changedServers,
 		observations: map[record.ObservationKey]record.Observation{}, suspicions: map[record.SuspicionKey]record.Suspicion{},
 	}
-	zone, boot, seq := zoneName(a.w.net.zoneOf(a.location)), int64(a.bootCount), int64(a.reportSeq)
+	zone, boot, seq := zoneName(a.cluster.net.zoneOf(a.location)), int64(a.bootCount), int64(a.reportSeq)
 	for server, o := range all.Observations {
 		r.observations[record.ObservationKey{Server: server, Observer: a.name}] = record.Observation{
 			Observation: o, Node: a.name, Zone: zone, BootTime: boot, Seq: seq, HealthPenalty: all.HealthPenalty,
@@ -249,48 +249,48 @@ func (a *simAgent) sendReport(sessionIndex int, r *agentReport, resend bool) {
 	if c.state != clientOnline || stale() {
 		return // onSessionConnected sends the report later
 	}
-	if wait := report.SameServerDelay - (a.w.now - r.createdAt); wait > 0 && !resend && r.changedServers[serverName(int(c.server))] && other.state == clientOnline && other.server != c.server {
-		a.w.scheduleAfter(wait, func() { a.sendReport(sessionIndex, r, false) })
+	if wait := report.SameServerDelay - (a.cluster.now - r.createdAt); wait > 0 && !resend && r.changedServers[serverName(int(c.server))] && other.state == clientOnline && other.server != c.server {
+		a.cluster.scheduleAfter(wait, func() { a.sendReport(sessionIndex, r, false) })
 		return
 	}
-	s, gen := a.w.servers[c.server], c.stateVersion
+	s, version := a.cluster.servers[c.server], c.stateVersion
 	acked := false
-	a.w.sendTCP(a.location, s.location, func() bool { return c.stateVersion == gen }, func() {
-		s.handleReport(r, c, gen, func() { acked, a.ackedSeq = true, max(a.ackedSeq, r.version.seq) })
+	a.cluster.sendTCP(a.location, s.location, func() bool { return c.stateVersion == version }, func() {
+		s.handleReport(r, c, version, func() { acked, a.ackedSeq = true, max(a.ackedSeq, r.version.seq) })
 	})
-	a.w.scheduleAfter(report.SendTimeout+time.Duration(a.w.rnd.Int64N(int64(report.MaxRetryBackoff))), func() {
-		if !acked && c.stateVersion == gen && !stale() {
+	a.cluster.scheduleAfter(report.SendTimeout+time.Duration(a.cluster.rnd.Int64N(int64(report.MaxRetryBackoff))), func() {
+		if !acked && c.stateVersion == version && !stale() {
 			a.sendReport(sessionIndex, r, resend)
 		}
 	})
 }
 
 // handleReport receives an agent's report. The server writes it to etcd, and then acknowledges it.
-func (s *simServer) handleReport(r *agentReport, c *simClient, gen uint32, acked func()) {
-	if c.stateVersion != gen || s.instance != c.connectedInstance {
+func (s *simServer) handleReport(r *agentReport, c *simClient, version uint32, acked func()) {
+	if c.stateVersion != version || s.instance != c.connectedInstance {
 		return
 	}
 	if !s.isResponsive() {
-		s.deferUntilResponsive(func() { s.handleReport(r, c, gen, acked) })
+		s.deferUntilResponsive(func() { s.handleReport(r, c, version, acked) })
 		return
 	}
-	c.lastHeartbeatAt = s.w.now
+	c.lastHeartbeatAt = s.cluster.now
 	instance := s.instance
-	s.processPacket(costPing, func() bool { return c.stateVersion == gen }, func() {
-		s.w.etcd.write(s.location, func() bool { return s.instance == instance }, func() {
-			if e := s.w.etcd; r.version.isNewerThan(e.reportVersions[r.node]) {
+	s.processPacket(costPing, func() bool { return c.stateVersion == version }, func() {
+		s.cluster.etcd.write(s.location, func() bool { return s.instance == instance }, func() {
+			if e := s.cluster.etcd; r.version.isNewerThan(e.reportVersions[r.node]) {
 				e.reportVersions[r.node] = r.version
-				s.w.publishToControllers(core.ObservationUpdate{Put: r.observations})
-				s.w.publishToControllers(core.SuspicionUpdate{Put: r.suspicions})
+				s.cluster.publishToControllers(core.ObservationUpdate{Put: r.observations})
+				s.cluster.publishToControllers(core.SuspicionUpdate{Put: r.suspicions})
 			}
-			s.w.sendTCP(s.location, c.location, func() bool { return c.stateVersion == gen }, acked)
+			s.cluster.sendTCP(s.location, c.location, func() bool { return c.stateVersion == version }, acked)
 		})
 	})
 }
 
 // rankServer returns how good a server is for one of the agent's sessions. 0 is best.
 func (a *simAgent) rankServer(server, sessionIndex int) int {
-	s, other := a.w.servers[server], ""
+	s, other := a.cluster.servers[server], ""
 	if o := a.sessions[1-sessionIndex]; o.state == clientOnline {
 		other = serverName(int(o.server))
 	} else if o.state == clientDialling && len(o.triedServers) > 0 {

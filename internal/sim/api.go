@@ -28,17 +28,17 @@ const serversPresence, clientsPresence = "servers", "clients"
 // simAPIServer is the Kubernetes API server, with the objects that controllers watch.
 type simAPIServer struct {
 	*fake.APIServer
-	w              *simCluster
+	cluster        *simCluster
 	presences      []*v1alpha1.Presence
 	nodes          []*corev1.Node
 	otherPods      []*corev1.Pod // pods of agents and controllers
-	serverPods     []*corev1.Pod // serverPods of servers, by the number of the server
+	serverPods     []*corev1.Pod // by the number of the server
 	podCounts      []int         // number of pods that each server has had
 	leaseRenewedAt map[string]time.Duration
 }
 
 func newSimAPIServer(w *simCluster) *simAPIServer {
-	a := &simAPIServer{APIServer: fake.NewAPIServer(), w: w, podCounts: make([]int, w.cfg.Servers), serverPods: make([]*corev1.Pod, w.cfg.Servers), leaseRenewedAt: map[string]time.Duration{}}
+	a := &simAPIServer{APIServer: fake.NewAPIServer(), cluster: w, podCounts: make([]int, w.cfg.Servers), serverPods: make([]*corev1.Pod, w.cfg.Servers), leaseRenewedAt: map[string]time.Duration{}}
 	created := metav1.NewTime(epoch)
 	meta := func(name string) metav1.ObjectMeta {
 		return metav1.ObjectMeta{Namespace: installation.Namespace, Name: name, UID: types.UID(name), CreationTimestamp: created}
@@ -53,7 +53,7 @@ func newSimAPIServer(w *simCluster) *simAPIServer {
 				Recovery: metav1.Duration{Duration: 5 * time.Second}, Observers: 3,
 			},
 			Failover: v1alpha1.FailoverPolicy{
-				Mode: v1alpha1.FailoverMode(w.cfg.Mode), ClientsPerSecond: int32(max(1, w.cfg.Rate)),
+				Mode: v1alpha1.FailoverMode(w.cfg.Mode), ClientsPerSecond: int32(max(1, w.cfg.MoveRate)),
 				MaxServers: intstr.FromString("10%"), MaxFailed: intstr.FromString("15%"), MinHealthy: intstr.FromString("50%"),
 			},
 		}}},
@@ -83,7 +83,7 @@ func (a *simAPIServer) newPod(name, component string, node int, ready bool) *cor
 	}
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
-			Namespace: installation.Namespace, Name: name, UID: types.UID(name), CreationTimestamp: metav1.NewTime(epoch.Add(a.w.now)),
+			Namespace: installation.Namespace, Name: name, UID: types.UID(name), CreationTimestamp: metav1.NewTime(epoch.Add(a.cluster.now)),
 			Labels: map[string]string{pods.ComponentLabel: component},
 		},
 		Spec: corev1.PodSpec{NodeName: nodeName(node)},
@@ -96,7 +96,7 @@ func (a *simAPIServer) newPod(name, component string, node int, ready bool) *cor
 // newServerPod returns a new pod for a server.
 func (a *simAPIServer) newServerPod(i int, ready bool) *corev1.Pod {
 	a.podCounts[i]++
-	p := a.newPod("server-"+strconv.Itoa(i), "server", i%a.w.cfg.Nodes, ready)
+	p := a.newPod("server-"+strconv.Itoa(i), "server", i%a.cluster.cfg.Nodes, ready)
 	p.UID = types.UID(fmt.Sprintf("pod-%04d-%06d", i, a.podCounts[i]))
 	p.Labels[v1alpha1.AcceptingLabel] = "true"
 	return p
@@ -113,7 +113,7 @@ func (a *simAPIServer) snapshot() (all []core.Input) {
 	for _, p := range slices.Concat(a.otherPods, a.serverPods) {
 		all = append(all, core.ObjectUpdate{Pod: p})
 	}
-	for _, f := range a.w.failovers {
+	for _, f := range a.cluster.failovers {
 		if !f.deleted {
 			all = append(all, core.ObjectUpdate{Failover: f.object})
 		}
@@ -125,7 +125,7 @@ func (a *simAPIServer) updatePod(i int, change func(*corev1.Pod)) {
 	p := a.serverPods[i].DeepCopy()
 	change(p)
 	a.serverPods[i] = p
-	a.w.publishToControllers(core.ObjectUpdate{Pod: p})
+	a.cluster.publishToControllers(core.ObjectUpdate{Pod: p})
 }
 
 func (a *simAPIServer) setAcceptingLabel(i int, value string) {
@@ -133,14 +133,14 @@ func (a *simAPIServer) setAcceptingLabel(i int, value string) {
 }
 
 func (a *simAPIServer) terminatePod(i int) {
-	a.updatePod(i, func(p *corev1.Pod) { p.DeletionTimestamp = &metav1.Time{Time: epoch.Add(a.w.now)} })
+	a.updatePod(i, func(p *corev1.Pod) { p.DeletionTimestamp = &metav1.Time{Time: epoch.Add(a.cluster.now)} })
 }
 
 // recreatePod replaces a server's pod by a new one, which isn't ready yet.
 func (a *simAPIServer) recreatePod(i int) {
-	a.w.publishToControllers(core.ObjectUpdate{Pod: a.serverPods[i], Deleted: true})
+	a.cluster.publishToControllers(core.ObjectUpdate{Pod: a.serverPods[i], Deleted: true})
 	a.serverPods[i] = a.newServerPod(i, false)
-	a.w.publishToControllers(core.ObjectUpdate{Pod: a.serverPods[i]})
+	a.cluster.publishToControllers(core.ObjectUpdate{Pod: a.serverPods[i]})
 }
 
 func (a *simAPIServer) markPodReady(i int) {
@@ -158,11 +158,11 @@ func (f *trackedFailover) drainsServer() bool { return failover.DrainsServer(f.o
 func (f *trackedFailover) isFinished() bool   { return failover.IsFinished(f.object) }
 
 func (a *simAPIServer) createFailover(fo *v1alpha1.Failover) *v1alpha1.Failover {
-	created := a.Create(epoch.Add(a.w.now), fo)
+	created := a.Create(epoch.Add(a.cluster.now), fo)
 	if !created.OfNode() {
-		a.w.failovers = append(a.w.failovers, &trackedFailover{object: created, server: a.w.serverIndex[created.Namespace+"/"+created.Spec.Server]})
+		a.cluster.failovers = append(a.cluster.failovers, &trackedFailover{object: created, server: a.cluster.serverIndex[created.Namespace+"/"+created.Spec.Server]})
 	}
-	a.w.publishToControllers(core.ObjectUpdate{Failover: created})
+	a.cluster.publishToControllers(core.ObjectUpdate{Failover: created})
 	return created
 }
 
@@ -171,17 +171,17 @@ func (a *simAPIServer) updateFailover(fo *v1alpha1.Failover) *v1alpha1.Failover 
 	if updated == nil {
 		return fo
 	}
-	for _, f := range a.w.failovers {
+	for _, f := range a.cluster.failovers {
 		if f.object.UID != fo.UID {
 			continue
 		}
 		justEnded := fo.Status.CompletedAt != nil && f.object.Status.CompletedAt == nil
 		f.object = updated
 		if justEnded {
-			a.w.checker.noteFailoverEnded(f)
+			a.cluster.checker.noteFailoverEnded(f)
 		}
 	}
-	a.w.publishToControllers(core.ObjectUpdate{Failover: updated})
+	a.cluster.publishToControllers(core.ObjectUpdate{Failover: updated})
 	return updated
 }
 
@@ -190,17 +190,17 @@ func (a *simAPIServer) deleteFailover(uid types.UID) {
 	if fo == nil {
 		return
 	}
-	for _, f := range a.w.failovers {
+	for _, f := range a.cluster.failovers {
 		f.deleted = f.deleted || f.object.UID == uid
 	}
-	a.w.publishToControllers(core.ObjectUpdate{Failover: fo, Deleted: true})
+	a.cluster.publishToControllers(core.ObjectUpdate{Failover: fo, Deleted: true})
 }
 
 // readKubeletLease reads the Lease of a node's kubelet. began is when the controller started to read.
 func (a *simAPIServer) readKubeletLease(node string, began time.Time) core.Input {
 	var n int
 	_, _ = fmt.Sscanf(node, "node-%d", &n)
-	if w := a.w; !w.net.nodeOff[n] && !w.isPartitioned(n, w.net.storeLocation()) {
+	if w := a.cluster; !w.net.nodeOff[n] && !w.isPartitioned(n, w.net.storeLocation()) {
 		a.leaseRenewedAt[node] = w.now.Truncate(leaseRenewInterval)
 	}
 	return core.LeaseUpdate{KubeletLease: evidence.KubeletLease{Node: node, RenewTime: epoch.Add(a.leaseRenewedAt[node]), ReadStartedAt: began}}

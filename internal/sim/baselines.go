@@ -27,16 +27,16 @@ var BaselineNames = []string{baselineTCP, baselineHTTP, baselineLiveness, baseli
 var baselineGroups = []func(w *simCluster) []baselineDetector{
 	func(w *simCluster) []baselineDetector {
 		return []baselineDetector{
-			&kubeletProber{w: w, detectorName: baselineTCP, period: 10 * time.Second, failureThreshold: 3},
-			&kubeletProber{w: w, detectorName: baselineHTTP, period: 10 * time.Second, failureThreshold: 3, isHTTP: true},
-			newMemberlistDetector(w), &phiDetector{w: w}, &nodeLeaseDetector{w: w},
+			&kubeletProber{cluster: w, detectorName: baselineTCP, period: 10 * time.Second, failureThreshold: 3},
+			&kubeletProber{cluster: w, detectorName: baselineHTTP, period: 10 * time.Second, failureThreshold: 3, isHTTP: true},
+			newMemberlistDetector(w), &phiDetector{cluster: w}, &nodeLeaseDetector{cluster: w},
 		}
 	},
 	func(w *simCluster) []baselineDetector {
-		return []baselineDetector{&kubeletProber{w: w, detectorName: baselineLiveness, period: 10 * time.Second, failureThreshold: 3, isHTTP: true, isLiveness: true, gracePeriod: 30 * time.Second}}
+		return []baselineDetector{&kubeletProber{cluster: w, detectorName: baselineLiveness, period: 10 * time.Second, failureThreshold: 3, isHTTP: true, isLiveness: true, gracePeriod: 30 * time.Second}}
 	},
 	func(w *simCluster) []baselineDetector {
-		return []baselineDetector{&kubeletProber{w: w, detectorName: baselineTunedLiveness, period: time.Second, failureThreshold: 2, isHTTP: true, isLiveness: true}}
+		return []baselineDetector{&kubeletProber{cluster: w, detectorName: baselineTunedLiveness, period: time.Second, failureThreshold: 2, isHTTP: true, isLiveness: true}}
 	},
 }
 
@@ -54,7 +54,7 @@ func shouldDetect(name string, f *injectedFault) bool {
 // kubeletProber probes the servers on all nodes, with timeoutSeconds: 1 and successThreshold: 1. The HTTP handler
 // is assumed to answer only if the server can answer its clients.
 type kubeletProber struct {
-	w                   *simCluster
+	cluster             *simCluster
 	detectorName        string
 	period              time.Duration // periodSeconds
 	failureThreshold    int
@@ -69,15 +69,15 @@ type kubeletProber struct {
 func (k *kubeletProber) name() string { return k.detectorName }
 
 func (k *kubeletProber) start() {
-	k.consecutiveFailures, k.restarts, k.restarting = make([]int, len(k.w.servers)), make([]int, len(k.w.servers)), make([]bool, len(k.w.servers))
-	for i := range k.w.servers {
-		k.w.scheduleAt(time.Duration(k.w.rnd.Int64N(int64(k.period))), k, 0, int64(i))
+	k.consecutiveFailures, k.restarts, k.restarting = make([]int, len(k.cluster.servers)), make([]int, len(k.cluster.servers)), make([]bool, len(k.cluster.servers))
+	for i := range k.cluster.servers {
+		k.cluster.scheduleAt(time.Duration(k.cluster.rnd.Int64N(int64(k.period))), k, 0, int64(i))
 	}
 }
 
 // handle probes one server.
 func (k *kubeletProber) handle(_ int, server int64) {
-	w, i := k.w, int(server)
+	w, i := k.cluster, int(server)
 	s := w.servers[i]
 	w.scheduleAt(w.now+k.period, k, 0, server)
 	switch {
@@ -113,13 +113,13 @@ func (k *kubeletProber) handle(_ int, server int64) {
 func (k *kubeletProber) noteProbeResult(i int, ok bool) {
 	if ok {
 		k.consecutiveFailures[i] = 0
-		k.w.checker.noteVerdict(k.detectorName, kindServer, i, false)
+		k.cluster.checker.noteVerdict(k.detectorName, kindServer, i, false)
 		return
 	}
 	if k.consecutiveFailures[i]++; k.consecutiveFailures[i] < k.failureThreshold {
 		return
 	}
-	k.w.checker.noteVerdict(k.detectorName, kindServer, i, true)
+	k.cluster.checker.noteVerdict(k.detectorName, kindServer, i, true)
 	if k.isLiveness && !k.restarting[i] {
 		k.restartContainer(i)
 	}
@@ -128,7 +128,7 @@ func (k *kubeletProber) noteProbeResult(i int, ok bool) {
 // restartContainer restarts a container. The kubelet waits for 1 s the first time, then 10 s, and then twice as long
 // each time, up to 5 minutes.
 func (k *kubeletProber) restartContainer(i int) {
-	w, s := k.w, k.w.servers[i]
+	w, s := k.cluster, k.cluster.servers[i]
 	k.restarting[i] = true
 	wait := time.Duration(0)
 	if !s.isResponsive() { // a server that hangs doesn't end on SIGTERM either
@@ -163,7 +163,7 @@ const (
 // nodeLeaseDetector is what Kubernetes does itself: the controller manager marks a node NotReady if its kubelet
 // hasn't renewed its Lease for nodeMonitorGracePeriod.
 type nodeLeaseDetector struct {
-	w         *simCluster
+	cluster   *simCluster
 	renewedAt []time.Duration // when each kubelet last renewed its Lease, by node
 }
 
@@ -176,15 +176,15 @@ const (
 func (l *nodeLeaseDetector) name() string { return baselineNodeLease }
 
 func (l *nodeLeaseDetector) start() {
-	l.renewedAt = make([]time.Duration, len(l.w.agents))
+	l.renewedAt = make([]time.Duration, len(l.cluster.agents))
 	for i := range l.renewedAt {
-		l.w.scheduleAt(time.Duration(l.w.rnd.Int64N(int64(leaseRenewInterval))), l, eventLeaseRenew, int64(i))
+		l.cluster.scheduleAt(time.Duration(l.cluster.rnd.Int64N(int64(leaseRenewInterval))), l, eventLeaseRenew, int64(i))
 	}
-	l.w.scheduleAt(nodeMonitorPeriod, l, eventLeaseCheck, 0)
+	l.cluster.scheduleAt(nodeMonitorPeriod, l, eventLeaseCheck, 0)
 }
 
 func (l *nodeLeaseDetector) handle(kind int, arg int64) {
-	w := l.w
+	w := l.cluster
 	if kind == eventLeaseRenew {
 		if a := w.agents[arg]; !a.dead {
 			w.sendTCP(a.location, w.net.storeLocation(), func() bool { return !a.dead }, func() {

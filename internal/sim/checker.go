@@ -64,7 +64,7 @@ func (k subjectKey) String() string {
 	return serverName(k.subject)
 }
 
-// detectorStats counts the mistakes of one detector.
+// detectorStats counts the false positives of one detector.
 type detectorStats struct {
 	reportedFailed     map[subjectKey]bool
 	falsePositiveSince map[subjectKey]time.Duration // healthy subjects in reportedFailed, and since when the detector has reported them
@@ -77,7 +77,7 @@ func newDetectorStats() *detectorStats {
 	return &detectorStats{reportedFailed: map[subjectKey]bool{}, falsePositiveSince: map[subjectKey]time.Duration{}}
 }
 
-// totalFalsePositiveTime returns how long all mistakes have lasted until now.
+// totalFalsePositiveTime returns how long all false positives have lasted until now.
 func (t *detectorStats) totalFalsePositiveTime(now time.Duration) time.Duration {
 	sum := t.falsePositiveTime
 	for _, since := range t.falsePositiveSince {
@@ -88,7 +88,7 @@ func (t *detectorStats) totalFalsePositiveTime(now time.Duration) time.Duration 
 
 // runChecker compares what detectors report with the real faults, and checks the Properties.
 type runChecker struct {
-	w                 *simCluster
+	cluster           *simCluster
 	faults            []*injectedFault
 	statsByDetector   map[string]*detectorStats
 	lastFaultChangeAt time.Duration // when a fault last began or ended
@@ -100,7 +100,7 @@ type runChecker struct {
 	frozenDecisions                     int
 
 	outOfService   []bool        // the servers that Rollcall has taken out of service
-	healthyServers int           // number of healthy servers in service
+	healthyServers int           // in service
 	lastUnservedAt time.Duration // when there last was no healthy server in service
 
 	violations []string
@@ -110,18 +110,18 @@ type runChecker struct {
 
 func newRunChecker(w *simCluster) *runChecker {
 	return &runChecker{
-		w: w, statsByDetector: map[string]*detectorStats{rollcallDetector: newDetectorStats()}, healthyServers: w.cfg.Servers, outOfService: make([]bool, w.cfg.Servers), lastFaultChangeAt: -time.Hour, lastUnservedAt: -time.Hour,
+		cluster: w, statsByDetector: map[string]*detectorStats{rollcallDetector: newDetectorStats()}, healthyServers: w.cfg.Servers, outOfService: make([]bool, w.cfg.Servers), lastFaultChangeAt: -time.Hour, lastUnservedAt: -time.Hour,
 		violated: map[Property]bool{},
 	}
 }
 
 // beginFault notes that a fault begins.
 func (o *runChecker) beginFault(kind subjectKind, subject int, required bool) *injectedFault {
-	f := &injectedFault{kind: kind, subject: subject, beganAt: o.w.now, endedAt: -1, mustBeDetected: required, detectedAt: map[string]time.Duration{}, firstDepartureAt: -1, lastDepartureAt: -1}
+	f := &injectedFault{kind: kind, subject: subject, beganAt: o.cluster.now, endedAt: -1, mustBeDetected: required, detectedAt: map[string]time.Duration{}, firstDepartureAt: -1, lastDepartureAt: -1}
 	o.faults = append(o.faults, f)
-	o.lastFaultChangeAt = o.w.now
+	o.lastFaultChangeAt = o.cluster.now
 	if kind == kindServer {
-		for _, c := range o.w.clients {
+		for _, c := range o.cluster.clients {
 			if !c.isAgent && c.server == int32(subject) && c.state == clientOnline {
 				c.wasOnFailedServer = true
 				f.affectedClients++
@@ -134,9 +134,9 @@ func (o *runChecker) beginFault(kind subjectKind, subject int, required bool) *i
 
 // endFault notes that a fault has ended.
 func (o *runChecker) endFault(f *injectedFault) {
-	f.endedAt, o.lastFaultChangeAt = o.w.now, o.w.now
+	f.endedAt, o.lastFaultChangeAt = o.cluster.now, o.cluster.now
 	if f.kind == kindServer {
-		for _, c := range o.w.clients {
+		for _, c := range o.cluster.clients {
 			if c.server == int32(f.subject) {
 				c.wasOnFailedServer = false
 			}
@@ -147,16 +147,15 @@ func (o *runChecker) endFault(f *injectedFault) {
 
 // hasRecentFault reports whether a server or node has a fault, or had one a moment ago.
 func (o *runChecker) hasRecentFault(kind subjectKind, subject int) bool {
-	return slices.ContainsFunc(o.faults, func(f *injectedFault) bool { return f.matches(o.w.now, kind, subject) })
+	return slices.ContainsFunc(o.faults, func(f *injectedFault) bool { return f.matches(o.cluster.now, kind, subject) })
 }
 
-// countHealthyServers updates healthyServers.
 func (o *runChecker) countHealthyServers() {
 	if o.healthyServers == 0 {
-		o.lastUnservedAt = o.w.now
+		o.lastUnservedAt = o.cluster.now
 	}
 	o.healthyServers = 0
-	for i := range o.w.servers {
+	for i := range o.cluster.servers {
 		if !o.outOfService[i] && !slices.ContainsFunc(o.faults, func(f *injectedFault) bool { return f.kind == kindServer && f.subject == i && f.endedAt < 0 }) {
 			o.healthyServers++
 		}
@@ -165,18 +164,18 @@ func (o *runChecker) countHealthyServers() {
 
 // unservedWithin reports whether there was a moment within the last d without a healthy server in service.
 func (o *runChecker) unservedWithin(d time.Duration) bool {
-	return o.healthyServers == 0 || o.w.now-o.lastUnservedAt < d
+	return o.healthyServers == 0 || o.cluster.now-o.lastUnservedAt < d
 }
 
 // trackPeakLoad is called when a server has accepted a client.
 func (o *runChecker) trackPeakLoad(s *simServer) {
-	if o.healthyServers == 0 || len(o.w.clients) == 0 || o.lastFaultChangeAt < 0 {
+	if o.healthyServers == 0 || len(o.cluster.clients) == 0 || o.lastFaultChangeAt < 0 {
 		return
 	}
-	mean := float64(o.w.cfg.Clients) / float64(o.healthyServers)
+	mean := float64(o.cluster.cfg.Clients) / float64(o.healthyServers)
 	n := len(s.sessions)
-	if o.w.withRollcall {
-		n -= 2 * len(o.w.agents) / len(o.w.servers)
+	if o.cluster.withRollcall {
+		n -= 2 * len(o.cluster.agents) / len(o.cluster.servers)
 	}
 	if mean >= 50 { // random differences would dominate a smaller mean
 		o.peakLoadRatio = max(o.peakLoadRatio, float64(n)/mean)
@@ -185,7 +184,7 @@ func (o *runChecker) trackPeakLoad(s *simServer) {
 
 // noteClientMoved is called when a client has connected to another server than before.
 func (o *runChecker) noteClientMoved(c *simClient, to *simServer) {
-	now := o.w.now
+	now := o.cluster.now
 	o.clientMoves++
 	c.moveCount++
 	if c.moveCount == 2 {
@@ -214,7 +213,7 @@ func (o *runChecker) noteClientMoved(c *simClient, to *simServer) {
 
 // noteVerdict notes what a detector reports about a server or node.
 func (o *runChecker) noteVerdict(detector string, kind subjectKind, subject int, failed bool) {
-	now, t, k := o.w.now, o.statsByDetector[detector], subjectKey{kind, subject}
+	now, t, k := o.cluster.now, o.statsByDetector[detector], subjectKey{kind, subject}
 	if failed == t.reportedFailed[k] {
 		return
 	}
@@ -254,11 +253,11 @@ func (o *runChecker) noteDecision(r *judge.Result) {
 		}
 		o.noteVerdict(rollcallDetector, k.kind, k.subject, failed)
 	}
-	for i, s := range o.w.servers {
+	for i, s := range o.cluster.servers {
 		v := pop.Judgement.Verdicts[s.name]
 		take(subjectKey{kindServer, i}, v, v.State.IsFailed())
 	}
-	for i, a := range o.w.agents {
+	for i, a := range o.cluster.agents {
 		v := r.Nodes.Verdicts[a.name]
 		take(subjectKey{kindNode, i}, v, v.State == verdict.Dead)
 	}
@@ -280,7 +279,7 @@ func (o *runChecker) noteOutOfService(server int) {
 
 func (o *runChecker) noteBackInService(server int) {
 	o.outOfService[server] = false
-	o.lastFaultChangeAt = o.w.now
+	o.lastFaultChangeAt = o.cluster.now
 	o.countHealthyServers()
 }
 
@@ -295,7 +294,7 @@ func (o *runChecker) noteFailoverEnded(f *trackedFailover) {
 
 // noteStep notes that a step of the scenario begins.
 func (o *runChecker) noteStep(s *FaultStep) {
-	o.lastFaultChangeAt = o.w.now
+	o.lastFaultChangeAt = o.cluster.now
 	label := s.Verb + " " + s.Subject
 	o.plot.addNote(label, "%s", label)
 }
@@ -304,6 +303,6 @@ func (o *runChecker) noteStep(s *FaultStep) {
 func (o *runChecker) noteViolation(p Property, how string) {
 	if !o.violated[p] {
 		o.violated[p] = true
-		o.violations = append(o.violations, fmt.Sprintf("%.3fs: %s: %s", o.w.now.Seconds(), p, how))
+		o.violations = append(o.violations, fmt.Sprintf("%.3fs: %s: %s", o.cluster.now.Seconds(), p, how))
 	}
 }

@@ -42,11 +42,11 @@ func (c *clientConfig) computeLease(grace time.Duration) {
 // simClient follows the rules of the Go SDK in package client, but without a goroutine and with little
 // memory. Agents use such clients to send their reports.
 type simClient struct {
-	w        *simCluster
+	cluster  *simCluster
 	id       int32
 	cfg      *clientConfig
 	location int
-	// An isAgent has two clients, with the sessionIndex 0 and 1.
+	// The next fields are only set for the two clients of an agent, which have the sessionIndex 0 and 1.
 	isAgent            bool
 	node, sessionIndex int32
 	agentProcess       *simProcess
@@ -128,7 +128,7 @@ func (c *simClient) handle(kind int, arg int64) {
 		c.triedServers = c.triedServers[:0]
 		c.dialNextServer()
 	case eventClientNextAttempt:
-		if c.w.now == c.nextAttemptAt {
+		if c.cluster.now == c.nextAttemptAt {
 			c.dialNextServer()
 		}
 	case eventClientDialTimeout:
@@ -145,13 +145,13 @@ func (c *simClient) deferIfSuspended(retry func()) bool {
 func (c *simClient) lastDialedServer() int32 { return c.triedServers[len(c.triedServers)-1] }
 
 func (c *simClient) scheduleHeartbeat() {
-	share := 1 + c.cfg.jitter*(2*c.w.rnd.Float64()-1)
-	c.w.scheduleAt(c.w.now+time.Duration(float64(c.cfg.interval)*share), c, eventClientHeartbeat, int64(c.stateVersion))
+	share := 1 + c.cfg.jitter*(2*c.cluster.rnd.Float64()-1)
+	c.cluster.scheduleAt(c.cluster.now+time.Duration(float64(c.cfg.interval)*share), c, eventClientHeartbeat, int64(c.stateVersion))
 }
 
 // sendHeartbeat sends a heartbeat. If nothing is wrong, it handles the answer at once, to save events.
 func (c *simClient) sendHeartbeat() {
-	s, w := c.w.servers[c.server], c.w
+	s, w := c.cluster.servers[c.server], c.cluster
 	if len(c.unansweredSentAt) == 0 && w.net.isLossless() && s.instance == c.connectedInstance && s.isResponsive() && c.sessionInstance == s.instance && s.tryFastPath(costPing) {
 		c.lastHeartbeatAt = w.now
 		c.missedAcks, c.missForgiven = 0, false
@@ -161,40 +161,40 @@ func (c *simClient) sendHeartbeat() {
 	if c.ackDeadline == 0 {
 		c.setAckDeadline(w.now + c.cfg.ackTimeout)
 	}
-	gen, instance := c.stateVersion, c.connectedInstance
-	w.sendTCP(c.location, s.location, nil, func() { s.handleHeartbeat(c, gen, instance) }) // the kernel sends it even if the client closes the connection
+	version, instance := c.stateVersion, c.connectedInstance
+	w.sendTCP(c.location, s.location, nil, func() { s.handleHeartbeat(c, version, instance) }) // the kernel sends it even if the client closes the connection
 }
 
 func (c *simClient) setAckDeadline(t time.Duration) {
 	c.ackDeadline = t
-	c.w.scheduleAt(t, c, eventClientAckDeadline, int64(c.stateVersion))
+	c.cluster.scheduleAt(t, c, eventClientAckDeadline, int64(c.stateVersion))
 }
 
 // handleHeartbeat receives a heartbeat. instance is the server instance to which the client connected.
-func (s *simServer) handleHeartbeat(c *simClient, gen uint32, instance int) {
+func (s *simServer) handleHeartbeat(c *simClient, version uint32, instance int) {
 	switch {
 	case s.instance == instance && !s.isResponsive():
-		s.deferUntilResponsive(func() { s.handleHeartbeat(c, gen, instance) })
+		s.deferUntilResponsive(func() { s.handleHeartbeat(c, version, instance) })
 	case s.instance != instance || c.sessionInstance != s.instance:
-		if c.stateVersion == gen {
+		if c.stateVersion == version {
 			c.resetConnection(s)
 		}
-	case c.stateVersion != gen: // the client has closed the connection since, but its heartbeat counts
-		c.lastHeartbeatAt = s.w.now
+	case c.stateVersion != version: // the client has closed the connection since, but its heartbeat counts
+		c.lastHeartbeatAt = s.cluster.now
 	default:
-		s.processPacket(costPing, func() bool { return c.stateVersion == gen }, func() {
-			c.lastHeartbeatAt = s.w.now
-			s.w.sendTCP(s.location, c.location, func() bool { return c.stateVersion == gen }, func() { c.handleHeartbeatAck(gen) })
+		s.processPacket(costPing, func() bool { return c.stateVersion == version }, func() {
+			c.lastHeartbeatAt = s.cluster.now
+			s.cluster.sendTCP(s.location, c.location, func() bool { return c.stateVersion == version }, func() { c.handleHeartbeatAck(version) })
 		})
 	}
 }
 
 // handleHeartbeatAck receives the answer to a heartbeat. A late answer doesn't reset the number of late answers.
-func (c *simClient) handleHeartbeatAck(gen uint32) {
-	if c.stateVersion != gen || c.state != clientOnline || len(c.unansweredSentAt) == 0 || c.deferIfSuspended(func() { c.handleHeartbeatAck(gen) }) {
+func (c *simClient) handleHeartbeatAck(version uint32) {
+	if c.stateVersion != version || c.state != clientOnline || len(c.unansweredSentAt) == 0 || c.deferIfSuspended(func() { c.handleHeartbeatAck(version) }) {
 		return
 	}
-	if c.w.now-c.unansweredSentAt[0] <= c.cfg.ackTimeout {
+	if c.cluster.now-c.unansweredSentAt[0] <= c.cfg.ackTimeout {
 		c.missedAcks, c.missForgiven = 0, false
 	}
 	c.unansweredSentAt = c.unansweredSentAt[1:]
@@ -206,10 +206,10 @@ func (c *simClient) handleHeartbeatAck(gen uint32) {
 
 // handleAckTimeout counts a late answer. Enough of them make the client leave.
 func (c *simClient) handleAckTimeout() {
-	if c.state != clientOnline || c.ackDeadline == 0 || c.w.now < c.ackDeadline {
+	if c.state != clientOnline || c.ackDeadline == 0 || c.cluster.now < c.ackDeadline {
 		return
 	}
-	if c.w.now-c.ackDeadline > c.cfg.ackTimeout/2 && !c.missForgiven {
+	if c.cluster.now-c.ackDeadline > c.cfg.ackTimeout/2 && !c.missForgiven {
 		c.missForgiven, c.ackDeadline = true, 0
 		c.sendHeartbeat()
 		return
@@ -225,10 +225,10 @@ func (c *simClient) handleAckTimeout() {
 
 // redirect asks the client to use another server. to is that server, or -1 for any.
 func (c *simClient) redirect(s *simServer, to int) {
-	gen := c.stateVersion
+	version := c.stateVersion
 	s.sendAfter(s.answerDelay, func() {
-		c.w.sendTCP(s.location, c.location, func() bool { return c.stateVersion == gen }, func() {
-			if c.stateVersion != gen || c.state != clientOnline {
+		c.cluster.sendTCP(s.location, c.location, func() bool { return c.stateVersion == version }, func() {
+			if c.stateVersion != version || c.state != clientOnline {
 				return
 			}
 			c.redirectTargets = c.redirectTargets[:0]
@@ -243,13 +243,13 @@ func (c *simClient) redirect(s *simServer, to int) {
 
 // resetConnection closes the connection from the server's node.
 func (c *simClient) resetConnection(s *simServer) {
-	gen := c.stateVersion
-	c.w.sendTCP(s.location, c.location, func() bool { return c.stateVersion == gen }, func() { c.handleConnBroken(int32(s.id), gen) })
+	version := c.stateVersion
+	c.cluster.sendTCP(s.location, c.location, func() bool { return c.stateVersion == version }, func() { c.handleConnBroken(int32(s.id), version) })
 }
 
 // handleConnBroken is called when the client's connection to a server is closed.
-func (c *simClient) handleConnBroken(server int32, gen uint32) {
-	if c.stateVersion != gen || c.deferIfSuspended(func() { c.handleConnBroken(server, gen) }) {
+func (c *simClient) handleConnBroken(server int32, version uint32) {
+	if c.stateVersion != version || c.deferIfSuspended(func() { c.handleConnBroken(server, version) }) {
 		return
 	}
 	switch c.state {
@@ -263,10 +263,10 @@ func (c *simClient) handleConnBroken(server int32, gen uint32) {
 
 func (c *simClient) leaveServer(why leaveReason) {
 	c.leaveReason = why
-	c.backoffEntry(c.server).avoidUntil = c.w.now + c.cfg.avoidFor
+	c.backoffEntry(c.server).avoidUntil = c.cluster.now + c.cfg.avoidFor
 	c.triedServers = c.triedServers[:0]
-	c.disconnectedAt = c.w.now
-	if c.w.now-c.connectedAt >= c.cfg.maxBackoff {
+	c.disconnectedAt = c.cluster.now
+	if c.cluster.now-c.connectedAt >= c.cfg.maxBackoff {
 		c.failedRounds = 0
 	}
 	if c.failedRounds == 0 {
@@ -279,7 +279,7 @@ func (c *simClient) leaveServer(why leaveReason) {
 
 func (c *simClient) waitForNextRound() {
 	c.setState(clientWaiting)
-	c.w.scheduleAt(c.nextRoundAt()+c.backoff(), c, eventClientRetry, int64(c.stateVersion))
+	c.cluster.scheduleAt(c.nextRoundAt()+c.backoff(), c, eventClientRetry, int64(c.stateVersion))
 	c.failedRounds++
 }
 
@@ -288,7 +288,7 @@ func (c *simClient) backoff() time.Duration {
 	if c.failedRounds < 30 {
 		ceiling = min(ceiling, c.cfg.minBackoff<<c.failedRounds)
 	}
-	return time.Duration(c.w.rnd.Int64N(int64(ceiling)))
+	return time.Duration(c.cluster.rnd.Int64N(int64(ceiling)))
 }
 
 func (c *simClient) setState(s clientState) {
@@ -302,7 +302,7 @@ func (c *simClient) detachSession() {
 	if c.sessionSlot < 0 || c.sessionInstance == 0 {
 		return
 	}
-	if s := c.w.liveServerOf(c.sessionInstance); s != nil {
+	if s := c.cluster.liveServerOf(c.sessionInstance); s != nil {
 		last := s.sessions[len(s.sessions)-1]
 		s.sessions[c.sessionSlot], last.sessionSlot = last, c.sessionSlot
 		s.sessions = s.sessions[:len(s.sessions)-1]
@@ -329,16 +329,16 @@ func (c *simClient) dialNextServer() {
 	every := min(dialInterval, max(2*c.cfg.ackTimeout, time.Second))
 	every <<= min(max(c.failedRounds-1, 0), 2)
 	if c.nextAttemptAt = 0; len(c.dialingServers) < maxParallelDials {
-		c.nextAttemptAt = c.w.now + every
-		c.w.scheduleAt(c.nextAttemptAt, c, eventClientNextAttempt, int64(c.stateVersion))
+		c.nextAttemptAt = c.cluster.now + every
+		c.cluster.scheduleAt(c.nextAttemptAt, c, eventClientNextAttempt, int64(c.stateVersion))
 	}
-	gen, s := c.stateVersion, c.w.servers[to]
-	c.w.scheduleAt(c.w.now+maxParallelDials*every, c, eventClientDialTimeout, int64(gen)|int64(to)<<32)
-	if wait := c.w.sharedCPUs.schedule(c.w.now, costNewConnection); wait > 0 {
-		c.w.scheduleAfter(wait, func() { c.sendSYN(s, gen, synRTO) })
+	version, s := c.stateVersion, c.cluster.servers[to]
+	c.cluster.scheduleAt(c.cluster.now+maxParallelDials*every, c, eventClientDialTimeout, int64(version)|int64(to)<<32)
+	if wait := c.cluster.sharedCPUs.schedule(c.cluster.now, costNewConnection); wait > 0 {
+		c.cluster.scheduleAfter(wait, func() { c.sendSYN(s, version, synRTO) })
 		return
 	}
-	c.sendSYN(s, gen, synRTO)
+	c.sendSYN(s, version, synRTO)
 }
 
 // endAttempt ends an attempt. It returns false if the attempt has already ended.
@@ -352,36 +352,36 @@ func (c *simClient) endAttempt(server int32) bool {
 }
 
 // sendSYN opens a TCP connection. It tries again until the client gives up.
-func (c *simClient) sendSYN(s *simServer, gen uint32, rto time.Duration) {
-	w := c.w
-	if c.stateVersion != gen || !slices.Contains(c.dialingServers, int32(s.id)) {
+func (c *simClient) sendSYN(s *simServer, version uint32, rto time.Duration) {
+	w := c.cluster
+	if c.stateVersion != version || !slices.Contains(c.dialingServers, int32(s.id)) {
 		return
 	}
 	if !w.packetArrives(c.location, s.location) || !w.packetArrives(s.location, c.location) {
-		w.scheduleAfter(rto, func() { c.sendSYN(s, gen, 2*rto) })
+		w.scheduleAfter(rto, func() { c.sendSYN(s, version, 2*rto) })
 		return
 	}
 	trip := w.packetLatency(c.location, s.location)
 	if s.dead {
-		w.scheduleAfter(2*trip, func() { c.handleConnBroken(int32(s.id), gen) })
+		w.scheduleAfter(2*trip, func() { c.handleConnBroken(int32(s.id), version) })
 		return
 	}
 	w.scheduleAfter(2*trip, func() {
-		w.sendTCP(c.location, s.location, func() bool { return c.stateVersion == gen }, func() {
+		w.sendTCP(c.location, s.location, func() bool { return c.stateVersion == version }, func() {
 			if s.dead {
 				c.resetConnection(s)
 				return
 			}
-			s.handleConnect(c, gen)
+			s.handleConnect(c, version)
 		})
 	})
 }
 
 // sendConnack sends the server's answer to a CONNECT.
-func (c *simClient) sendConnack(s *simServer, gen uint32, a connack) {
+func (c *simClient) sendConnack(s *simServer, version uint32, a connack) {
 	instance := s.instance
-	c.w.sendTCP(s.location, c.location, func() bool { return c.stateVersion == gen }, func() {
-		if c.stateVersion != gen || c.state != clientDialling || c.deferIfSuspended(func() { c.sendConnack(s, gen, a) }) {
+	c.cluster.sendTCP(s.location, c.location, func() bool { return c.stateVersion == version }, func() {
+		if c.stateVersion != version || c.state != clientDialling || c.deferIfSuspended(func() { c.sendConnack(s, version, a) }) {
 			return
 		}
 		if !c.endAttempt(int32(s.id)) {
@@ -393,9 +393,9 @@ func (c *simClient) sendConnack(s *simServer, gen uint32, a connack) {
 		}
 		m := c.backoffEntry(int32(s.id))
 		if a.retryAfter > 0 {
-			m.retryAt = c.w.now + a.retryAfter
+			m.retryAt = c.cluster.now + a.retryAfter
 		} else {
-			m.failedAt, m.failedUntil = c.w.now, c.w.now+c.cfg.avoidFor
+			m.failedAt, m.failedUntil = c.cluster.now, c.cluster.now+c.cfg.avoidFor
 			if a.redirectTo >= 0 {
 				c.redirectTargets = append(c.redirectTargets, int32(a.redirectTo))
 			}
@@ -410,18 +410,18 @@ func (c *simClient) handleConnected(s *simServer, instance int) {
 		s.attachSession(c) // another server got the session later, and the client closes that connection
 	}
 	if !c.isAgent && c.server != int32(s.id) {
-		c.w.checker.noteClientMoved(c, s)
+		c.cluster.checker.noteClientMoved(c, s)
 	}
-	c.server, c.connectedInstance, c.connectedAt, c.leaveReason, c.redirected = int32(s.id), instance, c.w.now, leftUnknown, false
+	c.server, c.connectedInstance, c.connectedAt, c.leaveReason, c.redirected = int32(s.id), instance, c.cluster.now, leftUnknown, false
 	c.redirectTargets = c.redirectTargets[:0]
-	c.hints = c.w.hints.list(c.w)
+	c.hints = c.cluster.hints.list(c.cluster)
 	c.serverBackoffs = slices.DeleteFunc(c.serverBackoffs, func(m serverBackoff) bool {
-		return m.server == c.server || max(m.avoidUntil, m.failedUntil, m.retryAt) <= c.w.now
+		return m.server == c.server || max(m.avoidUntil, m.failedUntil, m.retryAt) <= c.cluster.now
 	})
 	c.scheduleHeartbeat()
 	c.sendHeartbeat()
 	if c.agentProcess != nil {
-		c.w.agents[c.node].onSessionConnected(int(c.sessionIndex))
+		c.cluster.agents[c.node].onSessionConnected(int(c.sessionIndex))
 	}
 }
 
@@ -431,7 +431,7 @@ func (c *simClient) handleDialFailed(server int32) {
 		return
 	}
 	m := c.backoffEntry(server)
-	m.failedAt, m.failedUntil = c.w.now, c.w.now+c.cfg.avoidFor
+	m.failedAt, m.failedUntil = c.cluster.now, c.cluster.now+c.cfg.avoidFor
 	c.dialNextServer()
 }
 
@@ -440,7 +440,7 @@ func (c *simClient) handleDialFailed(server int32) {
 // during its lease, or no healthy server accepted clients.
 func (c *simClient) declareOffline() {
 	c.offline = true
-	w := c.w
+	w := c.cluster
 	if c.isAgent {
 		w.etcd.putAgentSession(int(c.node), int(c.sessionIndex), c.ownerInEtcd, true)
 		return

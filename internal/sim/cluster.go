@@ -78,7 +78,7 @@ func newRecordedSimCluster(cfg ClusterConfig, seed uint64, rollcall bool, record
 		serverIndex: map[string]int{}, serverOfInstance: []int{-1}, incarnations: []string{""}, clientsByInstance: map[int]int{}, instanceByIncarnation: map[string]int{},
 	}
 	w.etcd = &simEtcd{
-		Etcd: fake.NewEtcd(), w: w, leader: -1, leases: make([]serverLease, cfg.Servers), serverRecords: make([]record.Server, cfg.Servers),
+		Etcd: fake.NewEtcd(), cluster: w, leader: -1, leases: make([]serverLease, cfg.Servers), serverRecords: make([]record.Server, cfg.Servers),
 		reportVersions: make([]reportVersion, cfg.Nodes),
 	}
 	w.checker = newRunChecker(w)
@@ -97,7 +97,7 @@ func newRecordedSimCluster(cfg ClusterConfig, seed uint64, rollcall bool, record
 		w.serverIndex[serverName(i)] = i
 	}
 	for i := range cfg.Clients {
-		c := &simClient{w: w, id: int32(i), cfg: &w.clientConfig, location: w.net.externalLocation(i % cfg.Zones)}
+		c := &simClient{cluster: w, id: int32(i), cfg: &w.clientConfig, location: w.net.externalLocation(i % cfg.Zones)}
 		w.clients = append(w.clients, c)
 		c.preconnect(w.servers[i%cfg.Servers])
 	}
@@ -108,7 +108,7 @@ func newRecordedSimCluster(cfg ClusterConfig, seed uint64, rollcall bool, record
 		w.installRollcall()
 	} else {
 		for _, a := range w.agents {
-			a.start()
+			a.markStarted()
 		}
 	}
 	w.runUntil(0)
@@ -122,12 +122,12 @@ func (c *simClient) preconnect(s *simServer) {
 	s.sessionCount++
 	c.countedByInstances = []int{s.instance}
 	c.connectCount, c.connectedAt = 1, -time.Hour
-	c.w.clientsByInstance[s.instance]++
-	beat := time.Duration(c.w.rnd.Int64N(int64(c.cfg.interval)))
+	c.cluster.clientsByInstance[s.instance]++
+	beat := time.Duration(c.cluster.rnd.Int64N(int64(c.cfg.interval)))
 	c.lastHeartbeatAt = beat - c.cfg.interval
-	c.w.scheduleAt(beat, c, eventClientHeartbeat, int64(c.stateVersion))
+	c.cluster.scheduleAt(beat, c, eventClientHeartbeat, int64(c.stateVersion))
 	s.scheduleExpiry(c.lastHeartbeatAt+c.cfg.leaseDuration, c)
-	c.w.scheduleAfter(time.Duration(c.w.rnd.Int64N(int64(time.Second))), func() { c.hints = c.w.hints.list(c.w) })
+	c.cluster.scheduleAfter(time.Duration(c.cluster.rnd.Int64N(int64(time.Second))), func() { c.hints = c.cluster.hints.list(c.cluster) })
 }
 
 // installRollcall starts the agents and controllers.
@@ -180,7 +180,7 @@ func (w *simCluster) installRollcall() {
 			s := w.servers[next%cfg.Servers]
 			next++
 			c := &simClient{
-				w: w, id: int32(len(w.clients)), cfg: &w.agentConfig, location: a.location,
+				cluster: w, id: int32(len(w.clients)), cfg: &w.agentConfig, location: a.location,
 				isAgent: true, node: int32(a.location), sessionIndex: int32(sessionIndex), agentProcess: &a.simProcess,
 			}
 			w.clients = append(w.clients, c)

@@ -51,22 +51,22 @@ const (
 
 func (w *simCluster) newController(i int) *simController {
 	c := &simController{id: i}
-	c.simProcess = simProcess{w: w, location: i % w.net.nodes}
+	c.simProcess = simProcess{cluster: w, location: i % w.net.nodes}
 	return c
 }
 
 // startController starts the process.
 func (c *simController) startController() {
-	c.start()
+	c.markStarted()
 	if c.core != nil {
 		c.recorder = nil // a recording ends with its process
 	}
 	c.core = core.New(core.Config{Installation: installation}, c.clock())
-	c.w.noteRecordingError(c.recorder.WriteHeader(c.clock(), c.core.Snapshot()))
+	c.cluster.noteRecordingError(c.recorder.WriteHeader(c.clock(), c.core.Snapshot()))
 	c.pendingInputs, c.readQueued, c.lastResult, c.runningEffects = nil, false, nil, map[string]*runningEffect{}
 	c.storeLostAt, c.term, c.leasesReadAt, c.nextDecisionAt = -1, 0, 0, 0
-	for _, in := range slices.Concat(c.w.api.snapshot(), c.w.etcd.snapshot()) {
-		c.w.noteRecordingError(c.recorder.WriteInput(c.clock(), in))
+	for _, in := range slices.Concat(c.cluster.api.snapshot(), c.cluster.etcd.snapshot()) {
+		c.cluster.noteRecordingError(c.recorder.WriteInput(c.clock(), in))
 		c.core.Apply(c.clock(), in)
 	}
 	c.checkStoreReachable()
@@ -96,13 +96,13 @@ func (c *simController) enqueueInput(in core.Input) {
 	c.pendingInputs = append(c.pendingInputs, in)
 	if !c.readQueued {
 		c.readQueued = true
-		c.w.scheduleAt(c.w.now+c.w.packetLatency(c.w.net.storeLocation(), c.location), c, eventControllerRead, int64(c.instance))
+		c.cluster.scheduleAt(c.cluster.now+c.cluster.packetLatency(c.cluster.net.storeLocation(), c.location), c, eventControllerRead, int64(c.instance))
 	}
 }
 
 func (c *simController) readInputs() {
-	if !c.w.packetArrives(c.w.net.storeLocation(), c.location) {
-		c.w.scheduleAt(c.w.now+minRTO, c, eventControllerRead, int64(c.instance))
+	if !c.cluster.packetArrives(c.cluster.net.storeLocation(), c.location) {
+		c.cluster.scheduleAt(c.cluster.now+minRTO, c, eventControllerRead, int64(c.instance))
 		return
 	}
 	c.readQueued = false
@@ -115,33 +115,33 @@ func (c *simController) readInputs() {
 
 // deliverInput gives the core an input, and decides as soon as the core wants to.
 func (c *simController) deliverInput(in core.Input) {
-	c.w.noteRecordingError(c.recorder.WriteInput(c.clock(), in))
+	c.cluster.noteRecordingError(c.recorder.WriteInput(c.clock(), in))
 	c.core.Apply(c.clock(), in)
 	c.scheduleDecision()
 }
 
 // scheduleDecision sets the time of the next decision, unless an earlier one is planned.
 func (c *simController) scheduleDecision() {
-	at := c.w.now + max(0, c.core.NextDecisionAt().Sub(c.clock()))
-	if c.nextDecisionAt <= at && c.nextDecisionAt > c.w.now {
+	at := c.cluster.now + max(0, c.core.NextDecisionAt().Sub(c.clock()))
+	if c.nextDecisionAt <= at && c.nextDecisionAt > c.cluster.now {
 		return
 	}
 	c.scheduleVersion++
 	c.nextDecisionAt = at
-	c.w.scheduleAt(at, c, eventControllerDecide, c.scheduleVersion)
+	c.cluster.scheduleAt(at, c, eventControllerDecide, c.scheduleVersion)
 }
 
 func (c *simController) decide() {
 	c.nextDecisionAt = 0
 	unavailableFor := time.Duration(0)
 	if c.storeLostAt >= 0 {
-		unavailableFor = c.w.now - c.storeLostAt
+		unavailableFor = c.cluster.now - c.storeLostAt
 	}
 	d := c.core.Decide(c.clock(), unavailableFor)
-	c.w.noteRecordingError(c.recorder.WriteDecision(c.clock(), unavailableFor, d))
+	c.cluster.noteRecordingError(c.recorder.WriteDecision(c.clock(), unavailableFor, d))
 	c.lastResult = d.Result
 	if c.isLeader() {
-		c.w.checker.noteDecision(c.lastResult)
+		c.cluster.checker.noteDecision(c.lastResult)
 	}
 	for _, key := range d.Stop {
 		if x := c.runningEffects[key]; x != nil {
@@ -158,15 +158,15 @@ func (c *simController) decide() {
 // readLeases reads the Leases of the kubelets on nodes that may be dead.
 func (c *simController) readLeases() {
 	doubted := c.lastResult.NodesNotAlive()
-	if len(doubted) == 0 || c.w.now-c.leasesReadAt < core.LeasePollInterval {
+	if len(doubted) == 0 || c.cluster.now-c.leasesReadAt < core.LeasePollInterval {
 		return
 	}
-	c.leasesReadAt = c.w.now
+	c.leasesReadAt = c.cluster.now
 	began, instance := c.clock(), c.instance
-	c.w.scheduleAfter(apiCallLatency, func() {
+	c.cluster.scheduleAfter(apiCallLatency, func() {
 		for _, name := range doubted {
 			if c.instance == instance && !c.dead {
-				c.deliverInput(c.w.api.readKubeletLease(name, began))
+				c.deliverInput(c.cluster.api.readKubeletLease(name, began))
 			}
 		}
 	})
@@ -174,19 +174,19 @@ func (c *simController) readLeases() {
 
 // checkStoreReachable updates storeLostAt and the term.
 func (c *simController) checkStoreReachable() {
-	unreachable := c.w.etcd.unavailable || c.w.isPartitioned(c.location, c.w.net.storeLocation()) || c.w.isPartitioned(c.w.net.storeLocation(), c.location)
+	unreachable := c.cluster.etcd.unavailable || c.cluster.isPartitioned(c.location, c.cluster.net.storeLocation()) || c.cluster.isPartitioned(c.cluster.net.storeLocation(), c.location)
 	switch {
 	case !unreachable:
 		c.storeLostAt = -1
 	case c.storeLostAt < 0:
-		c.storeLostAt = c.w.now
+		c.storeLostAt = c.cluster.now
 	}
 	c.syncTerm()
 }
 
 // acquireOrRenewTerm renews the term of this controller, or begins one if no other controller leads.
 func (c *simController) acquireOrRenewTerm() {
-	e, w := c.w.etcd, c.w
+	e, w := c.cluster.etcd, c.cluster
 	if c.storeLostAt < 0 {
 		switch {
 		case e.leader == c.id:
@@ -197,18 +197,18 @@ func (c *simController) acquireOrRenewTerm() {
 		}
 	}
 	c.syncTerm()
-	c.w.scheduleAt(w.now+store.LeaderTTL/8, c, eventControllerRenewTerm, int64(c.instance))
+	c.cluster.scheduleAt(w.now+store.LeaderTTL/8, c, eventControllerRenewTerm, int64(c.instance))
 }
 
 func (c *simController) isLeader() bool {
-	return c.w.etcd.leader == c.id && c.storeLostAt < 0 && c.w.now-c.termRenewedAt <= store.LeaderTTL
+	return c.cluster.etcd.leader == c.id && c.storeLostAt < 0 && c.cluster.now-c.termRenewedAt <= store.LeaderTTL
 }
 
 // syncTerm informs the core when a term has begun or ended. Effects in progress end with the term.
 func (c *simController) syncTerm() {
 	term := 0
 	if c.isLeader() {
-		term = c.w.etcd.term
+		term = c.cluster.etcd.term
 	}
 	if term == c.term || c.dead {
 		return
@@ -231,9 +231,8 @@ func (c *simController) completeEffect(x *runningEffect, r effect.Result) {
 	c.deliverInput(core.EffectDone{Result: r})
 }
 
-// startEffect begins an effect.
 func (c *simController) startEffect(e effect.Effect) {
-	w, x, instance := c.w, &runningEffect{effect: e}, c.instance
+	w, x, instance := c.cluster, &runningEffect{effect: e}, c.instance
 	switch e.(type) {
 	case effect.Event, effect.StateChanged:
 		return // these effects only inform people
@@ -310,7 +309,7 @@ func (c *simController) startEffect(e effect.Effect) {
 
 // expireOrphans marks clients of a lost server offline. It returns when to check the remaining clients.
 func (c *simController) expireOrphans(e effect.ExpireOrphans) (next time.Time) {
-	w, instance := c.w, c.w.instanceByIncarnation[e.Incarnation]
+	w, instance := c.cluster, c.cluster.instanceByIncarnation[e.Incarnation]
 	if w.clientsByInstance[instance] == 0 {
 		return next
 	}

@@ -7,7 +7,7 @@ import "time"
 // 679 clients came back after the fault "kill".
 const costNewConnection = 760 * time.Microsecond
 
-// cpuPool are the processors of one machine. Each element is the time until which one of them is busy.
+// cpuPool models the processors of one machine. Each element is the time until which one of them is busy.
 // Without elements, CPU time is unlimited.
 type cpuPool []time.Duration
 

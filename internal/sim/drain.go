@@ -18,14 +18,14 @@ func (s *simServer) applyDirective(instance int) {
 		return
 	}
 	var d *record.Directive
-	if stored, exists := s.w.etcd.Directives[s.name]; exists && stored.Incarnation == s.w.incarnations[instance] {
+	if stored, exists := s.cluster.etcd.Directives[s.name]; exists && stored.Incarnation == s.cluster.incarnations[instance] {
 		d = &stored
 	}
-	s.drain.Follow(s.w.trueTime(), d)
+	s.drain.Follow(s.cluster.trueTime(), d)
 	s.scheduleRecordWrite()
 	if !s.redirectQueued {
 		s.redirectQueued = true
-		s.w.scheduleAt(s.w.now, s, eventServerDrain, int64(s.instance))
+		s.cluster.scheduleAt(s.cluster.now, s, eventServerDrain, int64(s.instance))
 	}
 }
 
@@ -36,21 +36,21 @@ func (s *simServer) redirectNextClients() {
 		s.redirectQueued = false
 		return
 	}
-	s.w.scheduleAt(s.w.now+drain.MoveEvery, s, eventServerDrain, int64(s.instance))
+	s.cluster.scheduleAt(s.cluster.now+drain.MoveEvery, s, eventServerDrain, int64(s.instance))
 	if s.hung {
 		return
 	}
-	for _, m := range s.drain.Next(s.w.trueTime(), s.movableClients) {
+	for _, m := range s.drain.Next(s.cluster.trueTime(), s.movableClients) {
 		c := m.Connection.(clientLink).simClient
 		c.redirected = true
-		c.redirect(s, s.w.targetIndex(m.Target))
+		c.redirect(s, s.cluster.targetIndex(m.Target))
 	}
 	if *s.drain.Progress() != *before {
 		s.scheduleRecordWrite()
 	}
 }
 
-// movableClients returns the clients that can be redirected. With everyone, agents are among them.
+// movableClients returns the clients that can be redirected. If everyone is true, that includes agents.
 func (s *simServer) movableClients(everyone bool) []drain.Client {
 	var l []drain.Client
 	for _, c := range s.sessions {

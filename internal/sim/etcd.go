@@ -23,7 +23,7 @@ const (
 // simEtcd applies writes in the order of their arrival, and shows every change to all controllers.
 type simEtcd struct {
 	*fake.Etcd
-	w             *simCluster
+	cluster       *simCluster
 	unavailable   bool
 	blockedWrites []func() // writes that wait until etcd is available again
 
@@ -68,7 +68,7 @@ func resetUpdate[K comparable, V any](values map[K]V) core.StoreUpdate[K, V] {
 // write sends a write from a location to etcd, which calls f to apply it. If a packet is lost, the writer
 // tries again while wanted returns true.
 func (e *simEtcd) write(from int, wanted func() bool, f func()) {
-	e.w.sendTCP(from, e.w.net.storeLocation(), wanted, func() { e.w.scheduleAfter(commit, func() { e.commit(f) }) })
+	e.cluster.sendTCP(from, e.cluster.net.storeLocation(), wanted, func() { e.cluster.scheduleAfter(commit, func() { e.commit(f) }) })
 }
 
 func (e *simEtcd) commit(f func()) {
@@ -82,7 +82,7 @@ func (e *simEtcd) commit(f func()) {
 // beginOutage makes etcd unavailable.
 func (e *simEtcd) beginOutage() {
 	e.unavailable = true
-	e.w.checkStoreReachable()
+	e.cluster.checkStoreReachable()
 }
 
 // endOutage makes etcd available again. Its new leader starts all leases from the beginning.
@@ -90,8 +90,8 @@ func (e *simEtcd) endOutage() {
 	e.unavailable = false
 	for i := range e.leases {
 		if e.leases[i].live {
-			e.leases[i].expiresAt = e.w.now + store.ServerTTL
-			e.w.scheduleAt(e.leases[i].expiresAt, e, 0, int64(i))
+			e.leases[i].expiresAt = e.cluster.now + store.ServerTTL
+			e.cluster.scheduleAt(e.leases[i].expiresAt, e, 0, int64(i))
 		}
 	}
 	waiting := e.blockedWrites
@@ -99,9 +99,9 @@ func (e *simEtcd) endOutage() {
 	for _, f := range waiting {
 		f()
 	}
-	e.w.checkStoreReachable()
+	e.cluster.checkStoreReachable()
 	if e.leader >= 0 {
-		e.w.controllers[e.leader].termRenewedAt = e.w.now
+		e.cluster.controllers[e.leader].termRenewedAt = e.cluster.now
 	}
 }
 
@@ -110,8 +110,8 @@ func (e *simEtcd) handle(_ int, server int64) {
 	l := &e.leases[server]
 	switch {
 	case e.unavailable || !l.live:
-	case l.expiresAt > e.w.now:
-		e.w.scheduleAt(l.expiresAt, e, 0, server)
+	case l.expiresAt > e.cluster.now:
+		e.cluster.scheduleAt(l.expiresAt, e, 0, server)
 	default:
 		e.expireLease(int(server))
 	}
@@ -120,7 +120,7 @@ func (e *simEtcd) handle(_ int, server int64) {
 // expireLease removes a server's record.
 func (e *simEtcd) expireLease(server int) {
 	e.leases[server].live = false
-	e.w.publishToControllers(deleteUpdate[record.Server](serverName(server)))
+	e.cluster.publishToControllers(deleteUpdate[record.Server](serverName(server)))
 }
 
 // renewLease renews a server's lease. If there is none, it registers the server.
@@ -130,10 +130,10 @@ func (e *simEtcd) renewLease(s *simServer) {
 	}
 	l := &e.leases[s.id]
 	registered := l.live && l.instance == s.instance
-	l.expiresAt = e.w.now + store.ServerTTL
+	l.expiresAt = e.cluster.now + store.ServerTTL
 	if !registered {
 		l.live, l.instance = true, s.instance
-		e.w.scheduleAt(l.expiresAt, e, 0, int64(s.id))
+		e.cluster.scheduleAt(l.expiresAt, e, 0, int64(s.id))
 		s.appliedWriteSeq = s.writeSeq
 		e.putServerRecord(s.id, s.buildRecord())
 	}
@@ -142,28 +142,28 @@ func (e *simEtcd) renewLease(s *simServer) {
 // putServerRecord writes a server's record.
 func (e *simEtcd) putServerRecord(server int, r record.Server) {
 	e.serverRecords[server] = r
-	e.w.hints.stale = true
-	e.w.publishToControllers(putUpdate(serverName(server), r))
+	e.cluster.hints.stale = true
+	e.cluster.publishToControllers(putUpdate(serverName(server), r))
 }
 
 // applyEffect carries out an effect of a controller.
 func (e *simEtcd) applyEffect(eff effect.Effect) {
-	for _, change := range e.Apply(epoch.Add(e.w.now), eff) {
-		e.w.publishToControllers(change)
+	for _, change := range e.Apply(epoch.Add(e.cluster.now), eff) {
+		e.cluster.publishToControllers(change)
 		switch change := change.(type) {
 		case core.DirectiveUpdate:
 			for name, d := range change.Put {
 				if d.Drain {
-					e.w.checker.noteOutOfService(e.w.serverIndex[name])
+					e.cluster.checker.noteOutOfService(e.cluster.serverIndex[name])
 				}
-				e.sendDirective(e.w.serverIndex[name])
+				e.sendDirective(e.cluster.serverIndex[name])
 			}
 			for _, name := range change.Deleted {
-				e.sendDirective(e.w.serverIndex[name])
+				e.sendDirective(e.cluster.serverIndex[name])
 			}
 		case core.PendingFailbackUpdate:
 			for name := range change.Put {
-				e.w.checker.noteBackInService(e.w.serverIndex[name])
+				e.cluster.checker.noteBackInService(e.cluster.serverIndex[name])
 			}
 		}
 	}
@@ -171,17 +171,17 @@ func (e *simEtcd) applyEffect(eff effect.Effect) {
 
 // sendDirective sends a server its directive.
 func (e *simEtcd) sendDirective(server int) {
-	e.w.hints.stale = true
-	s := e.w.servers[server]
+	e.cluster.hints.stale = true
+	s := e.cluster.servers[server]
 	instance := s.instance
-	e.w.sendTCP(e.w.net.storeLocation(), s.location, func() bool { return s.instance == instance && !s.dead }, func() { s.applyDirective(instance) })
+	e.cluster.sendTCP(e.cluster.net.storeLocation(), s.location, func() bool { return s.instance == instance && !s.dead }, func() { s.applyDirective(instance) })
 }
 
 // serverInstances returns the server processes that have clients according to etcd.
 func (e *simEtcd) serverInstances() (all []record.ServerInstance) {
-	for instance, server := range e.w.serverOfInstance {
-		if instance > 0 && e.w.clientsByInstance[instance] > 0 {
-			all = append(all, record.ServerInstance{Server: serverName(server), Incarnation: e.w.incarnations[instance]})
+	for instance, server := range e.cluster.serverOfInstance {
+		if instance > 0 && e.cluster.clientsByInstance[instance] > 0 {
+			all = append(all, record.ServerInstance{Server: serverName(server), Incarnation: e.cluster.incarnations[instance]})
 		}
 	}
 	return all
@@ -197,19 +197,19 @@ func (e *simEtcd) snapshot() []core.Input {
 	}
 	observations, suspicions := map[record.ObservationKey]record.Observation{}, map[record.SuspicionKey]record.Suspicion{}
 	agentSessions := map[record.SessionKey]record.Session{}
-	for i, a := range e.w.agents {
+	for i, a := range e.cluster.agents {
 		if a.latestReport != nil && e.reportVersions[i] != (reportVersion{}) {
 			maps.Copy(observations, a.latestReport.observations)
 			maps.Copy(suspicions, a.latestReport.suspicions)
 		}
 		for sessionIndex, s := range a.sessions {
 			if s != nil && s.ownerInEtcd > 0 {
-				agentSessions[agentSessionKey(i, sessionIndex)] = e.w.agentSessionRecord(s.ownerInEtcd, s.offline)
+				agentSessions[agentSessionKey(i, sessionIndex)] = e.cluster.agentSessionRecord(s.ownerInEtcd, s.offline)
 			}
 		}
 	}
 	pause := map[string]record.FailoverPause{}
-	if e.w.paused {
+	if e.cluster.paused {
 		pause[record.PauseKey] = record.FailoverPause{PausedBy: "somebody"}
 	}
 	return []core.Input{
@@ -237,5 +237,5 @@ func (w *simCluster) agentSessionRecord(instance int, offline bool) record.Sessi
 
 // putAgentSession writes the record of an agent's session.
 func (e *simEtcd) putAgentSession(node, sessionIndex, instance int, offline bool) {
-	e.w.publishToControllers(putUpdate(agentSessionKey(node, sessionIndex), e.w.agentSessionRecord(instance, offline)))
+	e.cluster.publishToControllers(putUpdate(agentSessionKey(node, sessionIndex), e.cluster.agentSessionRecord(instance, offline)))
 }

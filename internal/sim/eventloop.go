@@ -37,17 +37,17 @@ func (s *simServer) endHang() {
 	held := s.blockedCalls
 	s.blockedCalls = nil
 	for _, f := range held {
-		s.w.scheduleAt(s.w.now, funcHandler(f), 0, 0)
+		s.cluster.scheduleAt(s.cluster.now, funcHandler(f), 0, 0)
 	}
 }
 
 // tryFastPath accounts for a packet and returns true if it can be answered at once, without further events.
 // It returns false if the server is busy or slow.
 func (s *simServer) tryFastPath(cost time.Duration) bool {
-	if s.costFactor != 1 || s.answerDelay > 0 || len(s.packetQueue) > 0 || s.processingQueued || s.busyUntil > s.w.now+time.Millisecond {
+	if s.costFactor != 1 || s.answerDelay > 0 || len(s.packetQueue) > 0 || s.processingQueued || s.busyUntil > s.cluster.now+time.Millisecond {
 		return false
 	}
-	s.busyUntil = max(s.busyUntil, s.w.now) + cost
+	s.busyUntil = max(s.busyUntil, s.cluster.now) + cost
 	return true
 }
 
@@ -58,10 +58,10 @@ func (s *simServer) processPacket(cost time.Duration, wanted func() bool, f func
 		f()
 		return
 	}
-	s.packetQueue = append(s.packetQueue, queuedPacket{cost, s.w.now, wanted, f})
+	s.packetQueue = append(s.packetQueue, queuedPacket{cost, s.cluster.now, wanted, f})
 	if !s.processingQueued {
 		s.processingQueued = true
-		s.w.scheduleAt(max(s.busyUntil, s.w.now), s, eventServerProcessPacket, int64(s.instance))
+		s.cluster.scheduleAt(max(s.busyUntil, s.cluster.now), s, eventServerProcessPacket, int64(s.instance))
 	}
 }
 
@@ -81,8 +81,8 @@ func (s *simServer) processNextPacket() {
 	if wanted {
 		took = time.Duration(float64(j.cost) * s.costFactor)
 	}
-	s.busyUntil = s.w.now + took
-	s.w.scheduleAt(s.busyUntil, s, eventServerProcessPacket, int64(s.instance))
+	s.busyUntil = s.cluster.now + took
+	s.cluster.scheduleAt(s.busyUntil, s, eventServerProcessPacket, int64(s.instance))
 	if !wanted {
 		return
 	}
@@ -113,5 +113,5 @@ func (s *simServer) sendAfter(after time.Duration, f func()) {
 			s.deferUntilResponsive(trySend)
 		}
 	}
-	s.w.scheduleAfter(after, trySend)
+	s.cluster.scheduleAfter(after, trySend)
 }

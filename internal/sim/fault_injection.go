@@ -237,7 +237,7 @@ func (w *simCluster) injectNodePowerOff(s *FaultStep, subjectIDs []int) {
 		}
 		for _, c := range w.controllers {
 			if c.location == i {
-				c.die()
+				c.markDead()
 			}
 		}
 		w.scheduleAfter(s.faultDuration(), func() { w.powerOn(i, faults) })
@@ -263,7 +263,7 @@ func (w *simCluster) powerOn(node int, faults []*injectedFault) {
 			c.dialNextServer()
 		}
 	} else {
-		a.start()
+		a.markStarted()
 	}
 	for _, c := range w.controllers {
 		if c.location == node && c.dead {
@@ -321,7 +321,7 @@ func (w *simCluster) injectLeaderCrash(s *FaultStep, _ []int) {
 		return
 	}
 	c := w.controllers[w.etcd.leader]
-	c.die()
+	c.markDead()
 	w.scheduleAfter(s.faultDuration(), func() {
 		if c.dead && !w.net.nodeOff[c.location] {
 			c.startController()

@@ -18,8 +18,8 @@ import (
 //   - "each" is the time between two subjects. By default, all fail together.
 //   - "expect=no" means that Rollcall may detect the fault, but doesn't have to.
 type faultVerb struct {
-	subjectKinds string   // the possible kinds of subject. Empty: the verb has no subject.
-	extraArgs    []string // further arguments
+	subjectKinds string // the possible kinds of subject. Empty: the verb has no subject.
+	extraArgs    []string
 	inject       func(w *simCluster, s *FaultStep, subjectIDs []int)
 }
 
@@ -143,7 +143,7 @@ func parseSubjects(list, kinds string, cfg *ClusterConfig) ([]int, error) {
 // parseLocations returns a function that reports whether a location is in a list. The list can contain "all",
 // "nodes", "node-3", "server-2" (its node), "zone-1" (its nodes), "store" (etcd), "clients" and
 // "clients/zone-1".
-func parseLocations(list string, cfg *ClusterConfig) (func(place int) bool, error) {
+func parseLocations(list string, cfg *ClusterConfig) (func(location int) bool, error) {
 	member := make([]bool, cfg.Nodes+1+cfg.Zones)
 	for name := range strings.SplitSeq(list, ",") {
 		kind, number, _ := strings.Cut(name, "-")

@@ -66,15 +66,15 @@ func formatNumber(v float64) string {
 	return strconv.FormatFloat(v, 'f', 2, 64)
 }
 
-// Write prints all figures, and then those that aren't within their limits.
-func (r *Result) Write(w io.Writer) {
+// WriteFigures prints all figures, and then those that aren't within their limits.
+func (r *Result) WriteFigures(out io.Writer) {
 	for _, name := range figureNames {
 		if v, ok := r.Figures[name]; ok {
-			fmt.Fprintf(w, "%-16s %s\n", name, formatNumber(v))
+			fmt.Fprintf(out, "%-16s %s\n", name, formatNumber(v))
 		}
 	}
 	for _, m := range r.MissedLimits() {
-		fmt.Fprintf(w, "MISSED %s\n", m)
+		fmt.Fprintf(out, "MISSED %s\n", m)
 	}
 }
 
@@ -92,7 +92,7 @@ func (r *Result) formatFigures(names ...string) string {
 }
 
 // WriteTable prints the results of Rollcall in each scenario as a Markdown table.
-func WriteTable(w io.Writer, names []string, results []*Result) {
+func WriteTable(out io.Writer, names []string, results []*Result) {
 	rows := [][]string{{
 		"scenario", "server detected after (p50 / p99 / max)", "node detected after (p50 / p99 / max)", "not detected", "wrongly detected",
 		"false failovers", "first / last client moved", "peak load", "moved twice", "offline", "final load", "limits",
@@ -112,11 +112,11 @@ func WriteTable(w io.Writer, names []string, results []*Result) {
 			r.formatFigures("first.moved", "all.moved"), r.formatFigures("peak"), r.formatFigures("twice"), r.formatFigures("offline"), r.formatFigures("unevenness"), limits,
 		})
 	}
-	writeRows(w, rows)
+	writeRows(out, rows)
 }
 
 // WriteBaselineTable prints a Markdown table that compares Rollcall with other detectors.
-func WriteBaselineTable(w io.Writer, names []string, results []*Result) {
+func WriteBaselineTable(out io.Writer, names []string, results []*Result) {
 	rows := [][]string{append([]string{"scenario", rollcallDetector}, BaselineNames...)}
 	for i, r := range results {
 		if len(r.Baselines) == 0 {
@@ -135,7 +135,7 @@ func WriteBaselineTable(w io.Writer, names []string, results []*Result) {
 		}
 		rows = append(rows, row)
 	}
-	writeRows(w, rows)
+	writeRows(out, rows)
 }
 
 // String returns how long the detector took (p50 and p99 in seconds), and its mistakes.
@@ -163,7 +163,7 @@ func (r BaselineResult) String() string {
 }
 
 // writeRows prints a Markdown table. The first row has the headings.
-func writeRows(w io.Writer, rows [][]string) {
+func writeRows(out io.Writer, rows [][]string) {
 	widths := make([]int, len(rows[0]))
 	for _, r := range rows {
 		for i, c := range r {
@@ -172,21 +172,21 @@ func writeRows(w io.Writer, rows [][]string) {
 	}
 	for n, r := range rows {
 		for i, c := range r {
-			fmt.Fprintf(w, "| %s%s ", c, strings.Repeat(" ", widths[i]-len([]rune(c))))
+			fmt.Fprintf(out, "| %s%s ", c, strings.Repeat(" ", widths[i]-len([]rune(c))))
 		}
-		fmt.Fprintln(w, "|")
+		fmt.Fprintln(out, "|")
 		if n == 0 {
 			for _, width := range widths {
-				fmt.Fprintf(w, "| %s ", strings.Repeat("-", width))
+				fmt.Fprintf(out, "| %s ", strings.Repeat("-", width))
 			}
-			fmt.Fprintln(w, "|")
+			fmt.Fprintln(out, "|")
 		}
 	}
 }
 
 // WriteDemoTable prints a Markdown table that compares the scenarios of the demo with measurements. In these
 // scenarios, the value of a limit with "~" is a measured one.
-func WriteDemoTable(w io.Writer, names []string, results []*Result) {
+func WriteDemoTable(out io.Writer, names []string, results []*Result) {
 	rows := [][]string{{"fault", "figure", "simulated", "measured", "difference"}}
 	for i, r := range results {
 		fault, ok := strings.CutPrefix(names[i], "demo_")
@@ -207,6 +207,6 @@ func WriteDemoTable(w io.Writer, names []string, results []*Result) {
 		}
 	}
 	if len(rows) > 1 {
-		writeRows(w, rows)
+		writeRows(out, rows)
 	}
 }

@@ -10,10 +10,10 @@ import (
 // counts as dead after 4 to 24 s, or longer in large clusters, unless it refutes that. The time is shorter if
 // several members suspect it. How news spreads is modelled only by the time that it takes.
 type memberlistModel struct {
-	w            *simCluster
+	cluster      *simCluster
 	kind         subjectKind
 	members      []*simProcess
-	healthScores []int // health score of each member
+	healthScores []int // by member
 	suspicions   []memberSuspicion
 }
 
@@ -37,7 +37,7 @@ const (
 type memberlistDetector []*memberlistModel
 
 func newMemberlistDetector(w *simCluster) memberlistDetector {
-	servers, nodes := &memberlistModel{w: w, kind: kindServer}, &memberlistModel{w: w, kind: kindNode}
+	servers, nodes := &memberlistModel{cluster: w, kind: kindServer}, &memberlistModel{cluster: w, kind: kindNode}
 	for _, s := range w.servers {
 		servers.members = append(servers.members, &s.simProcess)
 	}
@@ -53,7 +53,7 @@ func (p memberlistDetector) start() {
 	for _, m := range p {
 		m.healthScores, m.suspicions = make([]int, len(m.members)), make([]memberSuspicion, len(m.members))
 		for i := range m.members {
-			m.w.scheduleAt(time.Duration(m.w.rnd.Int64N(int64(time.Second))), m, eventMemberProbe, int64(i))
+			m.cluster.scheduleAt(time.Duration(m.cluster.rnd.Int64N(int64(time.Second))), m, eventMemberProbe, int64(i))
 		}
 	}
 }
@@ -67,7 +67,7 @@ func (m *memberlistModel) handle(kind int, arg int64) {
 	case eventMemberDeadline:
 		if x.suspected && arg>>32 == x.version {
 			x.suspected, x.dead = false, true
-			m.w.checker.noteVerdict(baselineMemberlist, m.kind, i, true)
+			m.cluster.checker.noteVerdict(baselineMemberlist, m.kind, i, true)
 			m.scheduleRefutation(i)
 		}
 	case eventMemberRefute:
@@ -80,7 +80,7 @@ func (m *memberlistModel) handle(kind int, arg int64) {
 		}
 		x.suspected, x.dead = false, false
 		x.version++
-		m.w.checker.noteVerdict(baselineMemberlist, m.kind, i, false)
+		m.cluster.checker.noteVerdict(baselineMemberlist, m.kind, i, false)
 		m.raiseScore(i, 1)
 	}
 }
@@ -93,7 +93,7 @@ func (m *memberlistModel) lowerScore(i int)     { m.healthScores[i] = max(0, m.h
 // reachesAnyMember reports whether a member can talk to any of a few others.
 func (m *memberlistModel) reachesAnyMember(i int) bool {
 	for range 6 {
-		if o := m.w.rnd.IntN(len(m.members)); o != i && m.canReach(o, i) {
+		if o := m.cluster.rnd.IntN(len(m.members)); o != i && m.canReach(o, i) {
 			return true
 		}
 	}
@@ -102,23 +102,23 @@ func (m *memberlistModel) reachesAnyMember(i int) bool {
 
 func (m *memberlistModel) canReach(from, to int) bool {
 	a, b := m.members[from], m.members[to]
-	return a.isRunning() && b.isRunning() && m.w.packetArrives(a.location, b.location) && m.w.packetArrives(b.location, a.location)
+	return a.isRunning() && b.isRunning() && m.cluster.packetArrives(a.location, b.location) && m.cluster.packetArrives(b.location, a.location)
 }
 
 // gossipDelay returns how long a message takes to reach a member. Every 200 ms, each member sends it to three
 // others.
 func (m *memberlistModel) gossipDelay() time.Duration {
 	rounds := math.Ceil(math.Log(float64(len(m.members)+1))/math.Log(4)) + 1
-	return time.Duration(rounds * m.w.rnd.Float64() * float64(200*time.Millisecond))
+	return time.Duration(rounds * m.cluster.rnd.Float64() * float64(200*time.Millisecond))
 }
 
 // scheduleRefutation lets a member announce that it is alive, as soon as the suspicion has reached it.
 func (m *memberlistModel) scheduleRefutation(i int) {
-	m.w.scheduleAt(m.w.now+m.gossipDelay()+50*time.Millisecond, m, eventMemberRefute, int64(i))
+	m.cluster.scheduleAt(m.cluster.now+m.gossipDelay()+50*time.Millisecond, m, eventMemberRefute, int64(i))
 }
 
 func (m *memberlistModel) probe(i int) {
-	w, n := m.w, len(m.members)
+	w, n := m.cluster, len(m.members)
 	interval := time.Second * time.Duration(m.healthScores[i]+1)
 	w.scheduleAt(w.now+interval, m, eventMemberProbe, int64(i))
 	if n < 2 || !m.members[i].isRunning() {
@@ -169,7 +169,7 @@ func (m *memberlistModel) suspect(i, by int) {
 		return
 	}
 	if !x.suspected {
-		*x = memberSuspicion{suspected: true, startedAt: m.w.now, suspectedBy: map[int]bool{}, version: x.version + 1}
+		*x = memberSuspicion{suspected: true, startedAt: m.cluster.now, suspectedBy: map[int]bool{}, version: x.version + 1}
 		m.scheduleRefutation(i)
 	}
 	x.suspectedBy[by] = true
@@ -182,5 +182,5 @@ func (m *memberlistModel) suspect(i, by int) {
 		timeout = max(least, most-time.Duration(share*float64(most-least)))
 	}
 	x.version++
-	m.w.scheduleAt(x.startedAt+timeout, m, eventMemberDeadline, int64(i)|x.version<<32)
+	m.cluster.scheduleAt(x.startedAt+timeout, m, eventMemberDeadline, int64(i)|x.version<<32)
 }

@@ -27,7 +27,7 @@ type simNetwork struct {
 
 // lossRule drops a share of the packets between some locations, in one direction.
 type lossRule struct {
-	from, to func(place int) bool
+	from, to func(location int) bool
 	lossRate float64
 }
 
@@ -35,14 +35,14 @@ func (n *simNetwork) storeLocation() int            { return n.nodes }
 func (n *simNetwork) externalLocation(zone int) int { return n.nodes + 1 + zone }
 
 // zoneOf returns the zone of a location. Etcd isn't in one, because it keeps its majority when a zone fails.
-func (n *simNetwork) zoneOf(place int) int {
+func (n *simNetwork) zoneOf(location int) int {
 	switch {
-	case place < n.nodes:
-		return place % n.zones
-	case place == n.nodes:
+	case location < n.nodes:
+		return location % n.zones
+	case location == n.nodes:
 		return -1
 	}
-	return place - n.nodes - 1
+	return location - n.nodes - 1
 }
 
 // isLossless reports whether no packet at all can be lost.
@@ -101,7 +101,7 @@ func (w *simCluster) packetLatency(from, to int) time.Duration {
 
 // tcpTransfer is a message on an open TCP connection.
 type tcpTransfer struct {
-	w           *simCluster
+	cluster     *simCluster
 	from, to    int
 	rto         time.Duration
 	stillWanted func() bool
@@ -111,7 +111,7 @@ type tcpTransfer struct {
 // sendTCP sends a message by TCP, and calls arrived when it arrives. It sends the message again while
 // wanted returns true. A nil wanted means always.
 func (w *simCluster) sendTCP(from, to int, wanted func() bool, arrived func()) {
-	t := &tcpTransfer{w: w, from: from, to: to, rto: minRTO, stillWanted: wanted, onArrival: arrived}
+	t := &tcpTransfer{cluster: w, from: from, to: to, rto: minRTO, stillWanted: wanted, onArrival: arrived}
 	t.handle(0, 0)
 }
 
@@ -119,10 +119,10 @@ func (t *tcpTransfer) handle(int, int64) {
 	if t.stillWanted != nil && !t.stillWanted() {
 		return
 	}
-	if t.w.packetArrives(t.from, t.to) {
-		t.w.scheduleAfter(t.w.packetLatency(t.from, t.to), t.onArrival)
+	if t.cluster.packetArrives(t.from, t.to) {
+		t.cluster.scheduleAfter(t.cluster.packetLatency(t.from, t.to), t.onArrival)
 		return
 	}
-	t.w.scheduleAt(t.w.now+t.rto, t, 0, 0)
+	t.cluster.scheduleAt(t.cluster.now+t.rto, t, 0, 0)
 	t.rto = min(2*t.rto, maxRTO)
 }

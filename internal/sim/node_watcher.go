@@ -23,7 +23,7 @@ type nodeWatcher struct {
 }
 
 func (s *nodeWatcher) start() {
-	rnd := s.agent.w.rnd
+	rnd := s.agent.cluster.rnd
 	first, jitter := time.Duration(rnd.Int64N(int64(suspicion.PingInterval))), time.Duration(rnd.Int64N(int64(suspicion.PortCheckInterval/4)))
 	s.NodeTracker, s.queuedWakeup = suspicion.NewNodeTracker(s.agent.clock().Add(first), jitter), time.Time{}
 	s.scheduleWakeup()
@@ -56,8 +56,8 @@ func (s *nodeWatcher) handle(kind int, arg int64) {
 	case eventPingAnswered, eventPingTimeout:
 		s.RecordPingResult(kind == eventPingAnswered, sent, now)
 	default:
-		for w := range suspicion.NumPorts { // the network loses packets to all ports, or to none
-			s.RecordDialResult(w, suspicion.DialResult(kind-eventDialResult), sent, now)
+		for v := range suspicion.NumPorts { // the network loses packets to all ports, or to none
+			s.RecordDialResult(v, suspicion.DialResult(kind-eventDialResult), sent, now)
 		}
 	}
 	ping, dial := s.NextPingAndDial()
@@ -69,8 +69,8 @@ func (s *nodeWatcher) handle(kind int, arg int64) {
 		s.RecordDialStarted(now)
 		s.dial(now)
 	}
-	if w, ok := s.Suspicion(); ok {
-		s.agent.collector.SetSuspicion(nodeName(s.node), w)
+	if v, ok := s.Suspicion(); ok {
+		s.agent.collector.SetSuspicion(nodeName(s.node), v)
 		s.agent.scheduleReport()
 	}
 	s.scheduleWakeup()
@@ -84,11 +84,11 @@ func (s *nodeWatcher) scheduleWakeup() {
 	}
 	s.wakeupVersion++
 	s.queuedWakeup = s.nextWakeup
-	s.agent.w.scheduleAt(s.agent.w.now+s.nextWakeup.Sub(s.agent.clock()), s, eventWatcherWake, s.wakeupVersion)
+	s.agent.cluster.scheduleAt(s.agent.cluster.now+s.nextWakeup.Sub(s.agent.clock()), s, eventWatcherWake, s.wakeupVersion)
 }
 
 func (s *nodeWatcher) ping(now time.Time) {
-	w, to := s.agent.w, s.agent.w.agents[s.node]
+	w, to := s.agent.cluster, s.agent.cluster.agents[s.node]
 	sent := int64(now.Sub(epoch))
 	if to.isRunning() && w.packetArrives(s.agent.location, to.location) && w.packetArrives(to.location, s.agent.location) {
 		w.scheduleAt(w.now+2*w.packetLatency(s.agent.location, to.location), s, eventPingAnswered, sent)
@@ -98,7 +98,7 @@ func (s *nodeWatcher) ping(now time.Time) {
 }
 
 func (s *nodeWatcher) dial(now time.Time) {
-	w, sent := s.agent.w, int64(now.Sub(epoch))
+	w, sent := s.agent.cluster, int64(now.Sub(epoch))
 	if w.packetArrives(s.agent.location, s.node) && w.packetArrives(s.node, s.agent.location) {
 		w.scheduleAt(w.now+2*w.packetLatency(s.agent.location, s.node), s, eventDialResult+int(suspicion.DialAccepted), sent)
 		return

@@ -19,7 +19,7 @@ const maxScenarioDuration = 31 * 24 * time.Hour
 
 // ParseScenario reads a scenario. Its errors contain the line number.
 func ParseScenario(r io.Reader) (*Scenario, error) {
-	sc := &Scenario{Cluster: DefaultClusterConfig(), Repeat: 1, End: time.Minute}
+	sc := &Scenario{Cluster: DefaultClusterConfig(), RunCount: 1, Duration: time.Minute}
 	lines := bufio.NewScanner(r)
 	empty := true
 	var at []int // the line of each step
@@ -50,8 +50,8 @@ func ParseScenario(r io.Reader) (*Scenario, error) {
 	}
 	for i, s := range sc.Steps {
 		err := s.validate(&sc.Cluster)
-		if err == nil && s.At+s.Jitter > sc.End {
-			err = fmt.Errorf("the scenario ends before that, at %v", sc.End)
+		if err == nil && s.At+s.Jitter > sc.Duration {
+			err = fmt.Errorf("the scenario ends before that, at %v", sc.Duration)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("line %d: %v %s: %w", at[i], s.At, s.Verb, err)
@@ -85,15 +85,15 @@ func (sc *Scenario) parseLine(f []string) (err error) {
 			return fmt.Errorf("%s needs one value", f[0])
 		}
 		if f[0] == "end" {
-			sc.End, err = parseDuration(f[1])
-			if err == nil && (sc.End <= 0 || sc.End > maxScenarioDuration) {
-				err = fmt.Errorf("end %v must be above 0 and at most %v", sc.End, maxScenarioDuration)
+			sc.Duration, err = parseDuration(f[1])
+			if err == nil && (sc.Duration <= 0 || sc.Duration > maxScenarioDuration) {
+				err = fmt.Errorf("end %v must be above 0 and at most %v", sc.Duration, maxScenarioDuration)
 			}
 			return err
 		}
-		sc.Repeat, err = parseInt(f[1])
-		if err == nil && sc.Repeat < 1 {
-			err = fmt.Errorf("repeat %d is less than 1", sc.Repeat)
+		sc.RunCount, err = parseInt(f[1])
+		if err == nil && sc.RunCount < 1 {
+			err = fmt.Errorf("repeat %d is less than 1", sc.RunCount)
 		}
 	case "expect":
 		var l FigureLimit
@@ -137,7 +137,7 @@ func (s *ClusterConfig) setField(key, value string) (err error) {
 		"servers": &s.Servers, "nodes": &s.Nodes, "zones": &s.Zones, "clients": &s.Clients, "controllers": &s.Controllers,
 		"capacity": &s.Capacity, "processors": &s.Processors, "cgroups": &s.ReportThrottling,
 		"interval": &s.HeartbeatInterval, "ack": &s.AckTimeout, "misses": &s.MaxMisses, "grace": &s.Grace,
-		"answerTime": &s.AnswerTime, "mode": &s.Mode, "rate": &s.Rate,
+		"answerTime": &s.AnswerTime, "mode": &s.Mode, "rate": &s.MoveRate,
 	}
 	switch f := fields[key].(type) {
 	case *int:

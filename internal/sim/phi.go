@@ -10,7 +10,7 @@ import (
 // heartbeats and the smallest standard deviation are Akka's defaults. Akka's acceptable pause of 3 s isn't
 // added.
 type phiDetector struct {
-	w               *simCluster
+	cluster         *simCluster
 	monitorLocation int
 	processes       []phiHistory
 }
@@ -46,20 +46,20 @@ const (
 func (p *phiDetector) name() string { return baselinePhi }
 
 func (p *phiDetector) start() {
-	for i, s := range p.w.servers {
+	for i, s := range p.cluster.servers {
 		p.processes = append(p.processes, phiHistory{key: subjectKey{kindServer, i}, process: &s.simProcess})
 	}
-	for i, a := range p.w.agents {
+	for i, a := range p.cluster.agents {
 		p.processes = append(p.processes, phiHistory{key: subjectKey{kindNode, i}, process: &a.simProcess})
 	}
 	for i := range p.processes {
-		p.w.scheduleAt(time.Duration(p.w.rnd.Int64N(int64(phiHeartbeatInterval))), p, eventPhiSend, int64(i))
+		p.cluster.scheduleAt(time.Duration(p.cluster.rnd.Int64N(int64(phiHeartbeatInterval))), p, eventPhiSend, int64(i))
 	}
 }
 
 func (p *phiDetector) handle(kind int, arg int64) {
 	i := int(arg & 0xffffffff)
-	x, w := &p.processes[i], p.w
+	x, w := &p.processes[i], p.cluster
 	switch kind {
 	case eventPhiSend:
 		w.scheduleAt(max(w.now+phiHeartbeatInterval, x.process.pausedUntil), p, eventPhiSend, arg)
@@ -77,7 +77,7 @@ func (p *phiDetector) handle(kind int, arg int64) {
 
 // handleHeartbeat receives a heartbeat, and sets the alarm for the next one.
 func (p *phiDetector) handleHeartbeat(x *phiHistory, i int) {
-	w := p.w
+	w := p.cluster
 	if x.lastArrivalAt > 0 {
 		gap := (w.now - x.lastArrivalAt).Seconds()
 		if len(x.intervals) < phiWindowSize {

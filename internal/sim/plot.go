@@ -7,9 +7,9 @@ import (
 
 // Plot is the course of one run.
 type Plot struct {
-	w     *simCluster
-	title string
-	end   time.Duration
+	cluster  *simCluster
+	title    string
+	duration time.Duration
 	// These are samples, each with the number of clients by server.
 	sampleInterval time.Duration
 	sampleTimes    []time.Duration
@@ -29,31 +29,31 @@ type plotNote struct {
 
 type timeSpan struct{ begin, end time.Duration }
 
-// Trace runs a scenario once.
-func Trace(sc *Scenario, seed uint64) *Plot {
+// TraceScenario runs a scenario once.
+func TraceScenario(sc *Scenario, seed uint64) *Plot {
 	w := newSimCluster(sc.Cluster, seed, true)
-	w.checker.plot = &Plot{w: w, title: sc.Title, end: sc.End, sampleInterval: max(sc.End/600, 50*time.Millisecond)}
+	w.checker.plot = &Plot{cluster: w, title: sc.Title, duration: sc.Duration, sampleInterval: max(sc.Duration/600, 50*time.Millisecond)}
 	w.checker.plot.takeSample()
 	w.scheduleSteps(sc.Steps)
-	w.runUntil(sc.End)
+	w.runUntil(sc.Duration)
 	return w.checker.plot
 }
 
 func (p *Plot) takeSample() {
-	loads := make([]int, len(p.w.servers))
-	for _, c := range p.w.clients {
+	loads := make([]int, len(p.cluster.servers))
+	for _, c := range p.cluster.clients {
 		if !c.isAgent && c.state == clientOnline {
 			loads[c.server]++
 		}
 	}
-	p.sampleTimes, p.clientCounts = append(p.sampleTimes, p.w.now), append(p.clientCounts, loads)
-	p.w.scheduleAfter(p.sampleInterval, p.takeSample)
+	p.sampleTimes, p.clientCounts = append(p.sampleTimes, p.cluster.now), append(p.clientCounts, loads)
+	p.cluster.scheduleAfter(p.sampleInterval, p.takeSample)
 }
 
 // addNote adds an event. Like trackDetection and noteBlocked, it does nothing if p is nil.
 func (p *Plot) addNote(label, format string, args ...any) {
 	if p != nil {
-		p.notes = append(p.notes, plotNote{p.w.now, fmt.Sprintf(format, args...), label})
+		p.notes = append(p.notes, plotNote{p.cluster.now, fmt.Sprintf(format, args...), label})
 	}
 }
 
@@ -66,9 +66,9 @@ func (p *Plot) trackDetection(failed bool) {
 	open := last >= 0 && p.failureSpans[last].end < 0
 	switch {
 	case failed && !open:
-		p.failureSpans = append(p.failureSpans, timeSpan{p.w.now, -1})
+		p.failureSpans = append(p.failureSpans, timeSpan{p.cluster.now, -1})
 	case !failed && open:
-		p.failureSpans[last].end = p.w.now
+		p.failureSpans[last].end = p.cluster.now
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 // probeConn is the TCP connection of a probe. It models what the kernel at each end knows, because that shows
 // whether a server hangs or packets are lost. Connections of clients are simpler: see tcpTransfer.
 type probeConn struct {
-	w                  *simCluster
+	cluster            *simCluster
 	id                 int
 	prober             *serverProber
 	server             *simServer
@@ -59,7 +59,7 @@ const (
 )
 
 func newProbeConn(p *serverProber, id int, s *simServer) *probeConn {
-	c := &probeConn{w: p.agent.w, id: id, prober: p, server: s, serverInstance: s.instance}
+	c := &probeConn{cluster: p.agent.cluster, id: id, prober: p, server: s, serverInstance: s.instance}
 	c.toServer = tcpFlow{conn: c, from: p.agent.location, to: s.location, rto: minRTO}
 	c.toProber = tcpFlow{conn: c, from: s.location, to: p.agent.location, rto: minRTO}
 	return c
@@ -72,7 +72,7 @@ func (f *tcpFlow) send(m probeMessage, size uint64) {
 	}
 	f.bytesWritten += size
 	m.endOffset = f.bytesWritten
-	w := f.conn.w
+	w := f.conn.cluster
 	ok := w.packetArrives(f.from, f.to)
 	switch {
 	case len(f.awaitingRetransmit) > 0:
@@ -89,7 +89,7 @@ func (f *tcpFlow) send(m probeMessage, size uint64) {
 }
 
 func (f *tcpFlow) transmit(m probeMessage) {
-	w := f.conn.w
+	w := f.conn.cluster
 	f.inFlight = append(f.inFlight, m)
 	w.scheduleAt(w.now+w.packetLatency(f.from, f.to), f, eventFlowDeliver, 0)
 }
@@ -98,7 +98,7 @@ func (f *tcpFlow) handle(kind int, _ int64) {
 	if f.conn.closed {
 		return
 	}
-	w := f.conn.w
+	w := f.conn.cluster
 	switch kind {
 	case eventFlowDeliver:
 		m := f.inFlight[0]
@@ -140,7 +140,7 @@ func (f *tcpFlow) handle(kind int, _ int64) {
 
 // acknowledge sends an acknowledgement of all bytes that have arrived.
 func (f *tcpFlow) acknowledge() {
-	w := f.conn.w
+	w := f.conn.cluster
 	if w.packetArrives(f.to, f.from) {
 		f.pendingAcks = append(f.pendingAcks, tcpAck{w.now + w.packetLatency(f.to, f.from), f.bytesDelivered})
 		f.ackRetryDelay = minRTO
@@ -158,13 +158,13 @@ func (f *tcpFlow) scheduleAckRetry() {
 	}
 	f.ackRetryQueued = true
 	f.ackRetryDelay = min(max(2*f.ackRetryDelay, minRTO), maxRTO)
-	f.conn.w.scheduleAt(f.conn.w.now+f.ackRetryDelay, f, eventFlowAckRetry, 0)
+	f.conn.cluster.scheduleAt(f.conn.cluster.now+f.ackRetryDelay, f, eventFlowAckRetry, 0)
 }
 
 // processAcks counts the acknowledgements that have arrived.
 func (f *tcpFlow) processAcks() {
 	n := 0
-	for n < len(f.pendingAcks) && f.pendingAcks[n].arrivesAt <= f.conn.w.now {
+	for n < len(f.pendingAcks) && f.pendingAcks[n].arrivesAt <= f.conn.cluster.now {
 		f.bytesAcked = max(f.bytesAcked, f.pendingAcks[n].endOffset)
 		n++
 	}
@@ -182,14 +182,14 @@ func (c *probeConn) tcpStats() probe.TCPStats {
 // sendReset resets the connection, because the server's process has ended.
 func (c *probeConn) sendReset() {
 	if !c.closed {
-		c.w.sendTCP(c.server.location, c.prober.agent.location, func() bool { return !c.closed }, func() { c.prober.handleConnReset(c) })
+		c.cluster.sendTCP(c.server.location, c.prober.agent.location, func() bool { return !c.closed }, func() { c.prober.handleConnReset(c) })
 	}
 }
 
 // sendKeepAlive sends a TCP keepalive if the connection was idle for long. If the server has restarted since, its
 // kernel resets the connection.
 func (c *probeConn) sendKeepAlive() {
-	w := c.w
+	w := c.cluster
 	if w.now-c.lastSentAt < probe.TCPKeepAliveIdle {
 		return
 	}

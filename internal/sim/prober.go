@@ -20,14 +20,14 @@ type serverProber struct {
 	judgement      probe.Judgement
 	serverInstance int           // when the server last answered a CONNECT
 	queueDelay     time.Duration // queue delay that the server last reported
-	conns          []*probeConn  // open connections
+	conns          []*probeConn
 
 	wakeupAt      time.Time // time of the event that runs step. Zero: there is none
 	wakeupVersion int64     // changes with wakeupAt, so that outdated events can be ignored
 }
 
 func (p *serverProber) start() {
-	now, random := p.agent.clock(), p.agent.w.rnd
+	now, random := p.agent.clock(), p.agent.cluster.rnd
 	p.evidence, p.judgement = probe.NewEvidence(now), probe.Judgement{}
 	p.conns, p.serverInstance, p.queueDelay = nil, 0, 0
 	p.sessions = &probe.SessionManager{
@@ -35,7 +35,7 @@ func (p *serverProber) start() {
 	}
 	p.sessions.Start(now, now.Add(time.Duration(random.Int64N(int64(probe.Interval)))))
 	p.wakeupAt = time.Time{}
-	p.step(nil)
+	p.runLoopStep(nil)
 }
 
 // closeAll closes all connections, because the agent has ended.
@@ -47,12 +47,12 @@ func (p *serverProber) closeAll() {
 	p.conns = nil
 }
 
-func (p *serverProber) handle(_ int, gen int64) {
-	if gen != p.wakeupVersion || !p.agent.runOrDefer(p, 0, gen) {
+func (p *serverProber) handle(_ int, version int64) {
+	if version != p.wakeupVersion || !p.agent.runOrDefer(p, 0, version) {
 		return
 	}
 	p.wakeupAt = time.Time{}
-	p.step(nil)
+	p.runLoopStep(nil)
 }
 
 // stepWhenRunnable calls step with f as soon as the agent can run.
@@ -64,12 +64,12 @@ func (p *serverProber) stepWhenRunnable(f func(now time.Time)) {
 		}
 	}
 	if p.agent.runOrDefer(funcHandler(again), 0, 0) {
-		p.step(f)
+		p.runLoopStep(f)
 	}
 }
 
-// step does what the agent's loop does each time that it wakes up. f is what woke it up, or nil.
-func (p *serverProber) step(f func(now time.Time)) {
+// runLoopStep does what the agent's loop does each time that it wakes up. f is what woke it up, or nil.
+func (p *serverProber) runLoopStep(f func(now time.Time)) {
 	now := p.agent.clock()
 	if p.agent.pauseDetector.CheckForPause(p.sessions.NextWakeup(), now) {
 		p.agent.onPauseDetected()
@@ -97,7 +97,7 @@ func (p *serverProber) scheduleWakeup() {
 	}
 	p.wakeupVersion++
 	p.wakeupAt = due
-	p.agent.w.scheduleAt(p.agent.w.now+due.Sub(p.agent.clock()), p, 0, p.wakeupVersion)
+	p.agent.cluster.scheduleAt(p.agent.cluster.now+due.Sub(p.agent.clock()), p, 0, p.wakeupVersion)
 }
 
 // connByID returns the open connection with a number, or nil.
@@ -113,7 +113,7 @@ func (p *serverProber) connByID(id int) *probeConn {
 // SendRequest implements probe.SessionTransport.
 func (p *serverProber) SendRequest(id int, kind probe.RequestKind, packet uint16, _ time.Time) {
 	c, size := p.connByID(id), map[probe.RequestKind]uint64{probe.KindConnect: 60, probe.KindPing: 2, probe.KindHeartbeat: 19}[kind]
-	c.lastSentAt = p.agent.w.now
+	c.lastSentAt = p.agent.cluster.now
 	c.toServer.send(probeMessage{kind: kind, id: packet}, size)
 	p.evidence.RecordBytesWritten(id, c.toServer.bytesWritten)
 }
@@ -130,11 +130,11 @@ func (p *serverProber) Close(id int, _ bool) {
 }
 
 // Dial implements probe.SessionTransport.
-func (p *serverProber) Dial(id int, now time.Time) { p.sendSYN(id, now, p.agent.w.now, synRTO) }
+func (p *serverProber) Dial(id int, now time.Time) { p.sendSYN(id, now, p.agent.cluster.now, synRTO) }
 
 // sendSYN opens a TCP connection. If that fails, it tries again until probe.DialTimeout has passed.
 func (p *serverProber) sendSYN(id int, began time.Time, start, rto time.Duration) {
-	w, s, instance := p.agent.w, p.server, p.agent.instance
+	w, s, instance := p.agent.cluster, p.server, p.agent.instance
 	end := func(after time.Duration, r probe.DialResult) {
 		w.scheduleAfter(after, func() {
 			if p.agent.instance == instance {
@@ -212,7 +212,7 @@ func (p *serverProber) updateObservation(now time.Time) {
 		return
 	}
 	p.agent.collector.SetObservation(p.server.name, p.limits.AnswerTime, wire.Observation{
-		Result: j.Result, Detail: j.Detail, Incarnation: p.agent.w.incarnations[p.serverInstance], QueueDelay: p.queueDelay.Microseconds(),
+		Result: j.Result, Detail: j.Detail, Incarnation: p.agent.cluster.incarnations[p.serverInstance], QueueDelay: p.queueDelay.Microseconds(),
 		AnswerMicros: p.evidence.MedianLatency(max(p.limits.Window, time.Second), now).Microseconds(),
 	})
 	p.agent.scheduleReport()

@@ -5,14 +5,14 @@ import "time"
 // simProcess is a program on a node. It can be suspended, get no CPU time, end and start again. While it
 // can't run, its events wait, as packets wait in the kernel's buffers.
 type simProcess struct {
-	w        *simCluster
+	cluster  *simCluster
 	location int // see simNetwork
 	// instance changes at each start, so that events for an earlier run can be ignored.
 	instance int
 	dead     bool
 	diedAt   time.Duration
 
-	stopped        bool          // suspended by SIGSTOP
+	suspended      bool          // suspended by SIGSTOP
 	pausedUntil    time.Duration // the process gets no CPU time until this time
 	totalPauseTime time.Duration // total time without CPU, including the rest of the current pause
 	wakeupQueued   bool          // the queue has an event for the end of the pause
@@ -22,7 +22,9 @@ type simProcess struct {
 }
 
 // isRunning reports whether the process can run now.
-func (p *simProcess) isRunning() bool { return !p.dead && !p.stopped && p.pausedUntil <= p.w.now }
+func (p *simProcess) isRunning() bool {
+	return !p.dead && !p.suspended && p.pausedUntil <= p.cluster.now
+}
 
 // runOrDefer reports whether the process can handle an event now. If it is suspended, the event is deferred.
 // If it is dead, the event is lost.
@@ -38,24 +40,24 @@ func (p *simProcess) runOrDefer(h eventHandler, kind int, arg int64) bool {
 }
 
 // clock returns the time that the process reads.
-func (p *simProcess) clock() time.Time { return epoch.Add(p.w.now + p.clockSkew) }
+func (p *simProcess) clock() time.Time { return epoch.Add(p.cluster.now + p.clockSkew) }
 
-func (p *simProcess) suspend() { p.stopped = true }
+func (p *simProcess) suspend() { p.suspended = true }
 
 func (p *simProcess) resume() {
-	p.stopped = false
+	p.suspended = false
 	p.replayDeferredEvents()
 }
 
 // pauseFor gives the process no CPU time for the time d.
 func (p *simProcess) pauseFor(d time.Duration) {
-	if until := p.w.now + d; until > p.pausedUntil {
-		p.totalPauseTime += until - max(p.pausedUntil, p.w.now)
+	if until := p.cluster.now + d; until > p.pausedUntil {
+		p.totalPauseTime += until - max(p.pausedUntil, p.cluster.now)
 		p.pausedUntil = until
 	}
 	if !p.wakeupQueued {
 		p.wakeupQueued = true
-		p.w.scheduleAt(p.pausedUntil, (*pauseEndHandler)(p), 0, 0)
+		p.cluster.scheduleAt(p.pausedUntil, (*pauseEndHandler)(p), 0, 0)
 	}
 }
 
@@ -64,8 +66,8 @@ type pauseEndHandler simProcess
 
 func (k *pauseEndHandler) handle(int, int64) {
 	p := (*simProcess)(k)
-	if p.pausedUntil > p.w.now {
-		p.w.scheduleAt(p.pausedUntil, k, 0, 0)
+	if p.pausedUntil > p.cluster.now {
+		p.cluster.scheduleAt(p.pausedUntil, k, 0, 0)
 		return
 	}
 	p.wakeupQueued = false
@@ -80,15 +82,15 @@ func (p *simProcess) replayDeferredEvents() {
 	parked := p.deferredEvents
 	p.deferredEvents = nil
 	for _, e := range parked {
-		p.w.scheduleAt(p.w.now, e.handler, e.kind, e.arg)
+		p.cluster.scheduleAt(p.cluster.now, e.handler, e.kind, e.arg)
 	}
 }
 
-func (p *simProcess) die() {
-	p.dead, p.diedAt, p.stopped, p.pausedUntil, p.deferredEvents = true, p.w.now, false, 0, nil
+func (p *simProcess) markDead() {
+	p.dead, p.diedAt, p.suspended, p.pausedUntil, p.deferredEvents = true, p.cluster.now, false, 0, nil
 }
 
-func (p *simProcess) start() {
+func (p *simProcess) markStarted() {
 	p.dead = false
 	p.instance++
 }

@@ -36,15 +36,15 @@ var Properties = []Property{PropertyTwoSources, PropertyBrakeHolds, PropertyFewO
 
 // checkFinalState checks what must hold once all faults have been over for a while.
 func (o *runChecker) checkFinalState() {
-	lost, unfinished, _ := o.w.finalCounts()
+	lost, unfinished, _ := o.cluster.finalCounts()
 	if unfinished > 0 {
 		o.noteViolation(PropertyFailoversEnd, fmt.Sprintf("%d haven't", unfinished))
 	}
 	if lost > 0 {
 		o.noteViolation(PropertyAllOnline, fmt.Sprintf("%d aren't", lost))
 	}
-	loads, total := make([]int, len(o.w.servers)), 0
-	for _, c := range o.w.clients {
+	loads, total := make([]int, len(o.cluster.servers)), 0
+	for _, c := range o.cluster.clients {
 		if c.state == clientOnline && !c.offline {
 			loads[c.server]++
 			total++
@@ -59,7 +59,7 @@ func (o *runChecker) checkFinalState() {
 
 // checkNewFailover checks a Failover that the controller is about to create.
 func (o *runChecker) checkNewFailover(r *judge.Result, fo *v1alpha1.Failover) {
-	server := o.w.serverIndex[fo.Namespace+"/"+fo.Spec.Server]
+	server := o.cluster.serverIndex[fo.Namespace+"/"+fo.Spec.Server]
 	label := map[v1alpha1.FailoverReason]string{v1alpha1.FailoverReturned: "clients return", v1alpha1.FailoverRebalance: "load balanced"}[fo.Spec.Reason]
 	o.plot.addNote(label, "Failover of %s begins: %s", serverName(server), fo.Spec.Reason)
 	pop := r.Group(installation.Namespace, serversPresence)
@@ -72,7 +72,7 @@ func (o *runChecker) checkNewFailover(r *judge.Result, fo *v1alpha1.Failover) {
 	if !o.hasRecentFault(kindServer, server) {
 		o.falseFailovers++
 	}
-	if v := pop.Judgement.Verdicts[serverName(server)]; !o.w.hasTwoSources(server, &v) {
+	if v := pop.Judgement.Verdicts[serverName(server)]; !o.cluster.hasTwoSources(server, &v) {
 		o.noteViolation(PropertyTwoSources, fmt.Sprintf("only %v do", v.EvidenceSources))
 	}
 	out, old := 1, 0 // out includes the server of this Failover
@@ -80,15 +80,15 @@ func (o *runChecker) checkNewFailover(r *judge.Result, fo *v1alpha1.Failover) {
 		switch {
 		case x.OutOfService && x.Verdict.IsOldFailure:
 			old++
-		case x.OutOfService || i != server && slices.ContainsFunc(o.w.failovers, func(f *trackedFailover) bool { return f.server == i && !f.isFinished() && f.drainsServer() }):
+		case x.OutOfService || i != server && slices.ContainsFunc(o.cluster.failovers, func(f *trackedFailover) bool { return f.server == i && !f.isFinished() && f.drainsServer() }):
 			out++
 		}
 	}
-	if allowed := max(1, len(o.w.servers)/10); out > allowed {
+	if allowed := max(1, len(o.cluster.servers)/10); out > allowed {
 		o.noteViolation(PropertyFewOutOfService, fmt.Sprintf("%d are", out))
 	}
-	if out+old > max(1, len(o.w.servers)/2) {
-		o.noteViolation(PropertyHalfInService, fmt.Sprintf("%d of %d would be", out+old, len(o.w.servers)))
+	if out+old > max(1, len(o.cluster.servers)/2) {
+		o.noteViolation(PropertyHalfInService, fmt.Sprintf("%d of %d would be", out+old, len(o.cluster.servers)))
 	}
 	if !o.targetsHaveRoom(pop, fo) {
 		o.noteViolation(PropertyBelowCapacity, fmt.Sprintf("the Failover of %s moves too many", serverName(server)))
@@ -116,7 +116,7 @@ func (o *runChecker) targetsHaveRoom(pop *judge.MemberGroup, fo *v1alpha1.Failov
 	clients := float64(byName[fo.Namespace+"/"+fo.Spec.Server].Sessions) // clients that haven't left yet
 	total, receivers := clients, 0.0
 	for _, x := range byName {
-		if x.Verdict.State == verdict.Alive && !x.OutOfService && !x.Exempt && x.Address != "" && max(x.QueueDelay, x.AnswerTime) < o.w.cfg.AnswerTime/2 && !leaving[x.Name] {
+		if x.Verdict.State == verdict.Alive && !x.OutOfService && !x.Exempt && x.Address != "" && max(x.QueueDelay, x.AnswerTime) < o.cluster.cfg.AnswerTime/2 && !leaving[x.Name] {
 			total += float64(x.Sessions) + incoming[x.Name]
 			receivers++
 		}
@@ -129,7 +129,7 @@ func (o *runChecker) targetsHaveRoom(pop *judge.MemberGroup, fo *v1alpha1.Failov
 		x := byName[fo.Namespace+"/"+t.Server]
 		share := clients * float64(t.Weight) / float64(weights)
 		after := float64(x.Sessions) + share + incoming[x.Name]
-		if receivers == 0 || after > plan.MaxLoadRatio*total/receivers+2 && share > 1 || after > float64(o.w.cfg.Capacity)+2 {
+		if receivers == 0 || after > plan.MaxLoadRatio*total/receivers+2 && share > 1 || after > float64(o.cluster.cfg.Capacity)+2 {
 			return false
 		}
 	}

@@ -21,7 +21,7 @@ import (
 // does.
 func drawScenario(t *rapid.T) *Scenario {
 	nodes := rapid.IntRange(3, 10).Draw(t, "nodes")
-	sc := &Scenario{Cluster: DefaultClusterConfig(), Repeat: 1}
+	sc := &Scenario{Cluster: DefaultClusterConfig(), RunCount: 1}
 	cfg := &sc.Cluster
 	cfg.Nodes, cfg.Zones = nodes, rapid.IntRange(1, 3).Draw(t, "zones")
 	cfg.Servers = rapid.IntRange(2, min(nodes, 6)).Draw(t, "servers")
@@ -31,7 +31,7 @@ func drawScenario(t *rapid.T) *Scenario {
 	one := func(kind string, n int) string {
 		return fmt.Sprintf("%s-%d", kind, rapid.IntRange(0, n-1).Draw(t, kind))
 	}
-	place := func(label string) string {
+	location := func(label string) string {
 		return rapid.SampledFrom([]string{one("zone", cfg.Zones), one("node", nodes), "store", "nodes", "clients", one("server", cfg.Servers)}).Draw(t, label)
 	}
 	last := time.Duration(0)
@@ -66,7 +66,7 @@ func drawScenario(t *rapid.T) *Scenario {
 		case "herd":
 			s.Args = map[string]string{"share": "0.5"}
 		case "cut", "lose":
-			s.Args["from"], s.Args["to"] = place("from"), place("to")
+			s.Args["from"], s.Args["to"] = location("from"), location("to")
 			if verb == "lose" {
 				s.Args["share"] = "0.3"
 			}
@@ -77,7 +77,7 @@ func drawScenario(t *rapid.T) *Scenario {
 		last = max(last, at+lasts)
 		sc.Steps = append(sc.Steps, s)
 	}
-	sc.End = max(last, 5*time.Second) + 180*time.Second
+	sc.Duration = max(last, 5*time.Second) + 180*time.Second
 	if err := sc.Cluster.validate(); err != nil {
 		t.Fatal(err)
 	}
@@ -122,15 +122,15 @@ func checkProperties(t *rapid.T) {
 	seed := rapid.Uint64().Draw(t, "seed")
 	w := newSimCluster(sc.Cluster, seed, true)
 	w.scheduleSteps(sc.Steps)
-	w.runUntil(sc.End)
+	w.runUntil(sc.Duration)
 	w.checker.checkFinalState()
 	if len(w.checker.violations) > 0 {
 		var steps []string
 		for _, s := range sc.Steps {
 			steps = append(steps, s.String())
 		}
-		t.Fatalf("%s\nin %+v\n%s\nend %v\n%s", strings.Join(w.checker.violations, "\n"), sc.Cluster, strings.Join(steps, "\n"), sc.End,
-			strings.Join(Trace(sc, seed).Notes(), "\n")) // runs the same scenario again to print its events
+		t.Fatalf("%s\nin %+v\n%s\nend %v\n%s", strings.Join(w.checker.violations, "\n"), sc.Cluster, strings.Join(steps, "\n"), sc.Duration,
+			strings.Join(TraceScenario(sc, seed).Notes(), "\n")) // runs the same scenario again to print its events
 	}
 }
 

@@ -63,14 +63,14 @@ type resultAccumulator struct {
 	detectionTimes map[string][]float64 // by figure or baseline
 }
 
-// Run runs a scenario Repeat times. If withBaselines is true, it also runs it for other detectors.
+// Run runs a scenario RunCount times. If withBaselines is true, it also runs it for other detectors.
 func Run(sc *Scenario, seed uint64, withBaselines bool) *Result {
 	s := &resultAccumulator{&Result{Scenario: sc, Figures: map[string]float64{}, Baselines: map[string]BaselineResult{}}, map[string][]float64{}}
-	for n := range sc.Repeat {
+	for n := range sc.RunCount {
 		seed := seed + uint64(n)*0x9e3779b97f4a7c15
 		w := newSimCluster(sc.Cluster, seed, true)
 		w.scheduleSteps(sc.Steps)
-		w.runUntil(sc.End)
+		w.runUntil(sc.Duration)
 		s.addRollcallRun(w)
 		if !withBaselines || sc.SkipBaselines {
 			continue
@@ -82,7 +82,7 @@ func Run(sc *Scenario, seed uint64, withBaselines bool) *Result {
 				d.start()
 			}
 			w.scheduleSteps(sc.Steps)
-			w.runUntil(sc.End)
+			w.runUntil(sc.Duration)
 			s.addBaselineRun(w)
 		}
 	}
@@ -104,7 +104,7 @@ func Run(sc *Scenario, seed uint64, withBaselines bool) *Result {
 func Record(sc *Scenario, seed uint64, to io.Writer) error {
 	w := newRecordedSimCluster(sc.Cluster, seed, true, to)
 	w.scheduleSteps(sc.Steps)
-	w.runUntil(sc.End)
+	w.runUntil(sc.Duration)
 	return w.recordingErr
 }
 

@@ -27,7 +27,7 @@ type cgroupSampler struct {
 }
 
 func (k *cgroupSampler) handle(int, int64) {
-	w := k.server.w
+	w := k.server.cluster
 	throttled := k.server.totalPauseTime - max(k.server.pausedUntil-w.now, 0)
 	pressure := k.meter.Observe(epoch.Add(w.now), cgroup.Counters{CPUUsed: w.now - throttled, CPUThrottled: throttled}, samplerWindow, k.lastPressure.Kind)
 	if pressure.Kind != k.lastPressure.Kind {
@@ -45,14 +45,14 @@ func (k *cgroupSampler) handle(int, int64) {
 func (e *simEtcd) putPressureReport(s *simServer, pressure cgroup.Pressure) {
 	by := wire.KernelObserver(nodeName(s.location))
 	o := record.Observation{Node: nodeName(s.location), BootTime: 1, Observation: wire.Observation{
-		Result: wire.ProbeOK, Incarnation: string(e.w.api.serverPods[s.id].UID), Pressure: wire.ResourcePressure{Kind: string(pressure.Kind)},
+		Result: wire.ProbeOK, Incarnation: string(e.cluster.api.serverPods[s.id].UID), Pressure: wire.ResourcePressure{Kind: string(pressure.Kind)},
 	}}
 	if pressure.Kind != "" {
 		o.Pressure.Detail = pressure.String()
 	}
-	e.w.publishToControllers(putUpdate(record.ObservationKey{Server: s.name, Observer: by}, o))
+	e.cluster.publishToControllers(putUpdate(record.ObservationKey{Server: s.name, Observer: by}, o))
 	// The severer reports through another server.
-	through := e.w.servers[(s.id+1)%len(e.w.servers)].instance
+	through := e.cluster.servers[(s.id+1)%len(e.cluster.servers)].instance
 	key := record.SessionKey{Namespace: installation.Namespace, Presence: evidence.NodesPresence, Client: by + ":0"}
-	e.w.publishToControllers(putUpdate(key, e.w.agentSessionRecord(through, false)))
+	e.cluster.publishToControllers(putUpdate(key, e.cluster.agentSessionRecord(through, false)))
 }

@@ -18,7 +18,7 @@ func runWithCgroups(t *testing.T, lines string, each func(at time.Duration, k ve
 	}
 	w := newSimCluster(sc.Cluster, 7, true)
 	w.scheduleSteps(sc.Steps)
-	for at := time.Duration(0); at <= sc.End; at += 100 * time.Millisecond {
+	for at := time.Duration(0); at <= sc.Duration; at += 100 * time.Millisecond {
 		w.runUntil(at)
 		c := w.controllers[0]
 		pop := c.lastResult.Group(installation.Namespace, serversPresence)

@@ -24,9 +24,9 @@ type Scenario struct {
 	Title   string
 	Cluster ClusterConfig
 	Steps   []FaultStep
-	// End is how long a run lasts. Repeat is the number of runs, each with a seed of its own.
-	End    time.Duration
-	Repeat int
+	// Duration is how long a run lasts. RunCount is the number of runs, each with a seed of its own.
+	Duration time.Duration
+	RunCount int
 	// Limits are the expected results.
 	Limits []FigureLimit
 	// KnownMisses has the reasons why figures are known to exceed their limits, by figure.
@@ -51,11 +51,11 @@ type ClusterConfig struct {
 	MaxMisses                     int
 	// Grace is spec.clients.grace in the clients' Presence.
 	Grace time.Duration
-	// AnswerTime is overload.answerTime in the servers' Presence. Mode and Rate are failover.mode and
+	// AnswerTime is overload.answerTime in the servers' Presence. Mode and MoveRate are failover.mode and
 	// failover.clientsPerSecond there.
 	AnswerTime time.Duration
 	Mode       plan.Mode
-	Rate       float64
+	MoveRate   float64
 }
 
 // FaultStep is one fault. Its text is "10s~1s stop server-3 for=20s".
@@ -99,7 +99,7 @@ func DefaultClusterConfig() ClusterConfig {
 	return ClusterConfig{
 		Servers: 3, Nodes: 5, Zones: 3, Clients: 2000, Controllers: 1,
 		HeartbeatInterval: 5 * time.Second, AckTimeout: time.Second, MaxMisses: 1, Grace: 5 * time.Second,
-		AnswerTime: 500 * time.Millisecond, Mode: plan.ModeAutomatic, Rate: plan.DefaultMoveRate,
+		AnswerTime: 500 * time.Millisecond, Mode: plan.ModeAutomatic, MoveRate: plan.DefaultMoveRate,
 	}
 }
 

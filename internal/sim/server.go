@@ -34,12 +34,12 @@ type simServer struct {
 
 	// The record in etcd.
 	answerTimes     vitals.Answers
-	delayBucket     vitals.Band   // rounds the queue delay for the record
-	lastRecord      record.Server // the record as last written
-	lastWriteAt     time.Duration // when the record was last written
-	writeSeq        int           // number of writes of the record
-	appliedWriteSeq int           // number of the last write that has reached etcd
-	writeQueued     bool          // an event to write the record is queued
+	delayBucket     vitals.Band // rounds the queue delay for the record
+	lastRecord      record.Server
+	lastWriteAt     time.Duration
+	writeSeq        int  // number of writes of the record
+	appliedWriteSeq int  // number of the last write that has reached etcd
+	writeQueued     bool // an event to write the record is queued
 
 	// The directive.
 	drain          *drain.Drain
@@ -57,28 +57,28 @@ const (
 
 func (w *simCluster) newServer(i int) *simServer {
 	s := &simServer{id: i, name: serverName(i), costFactor: 1}
-	s.simProcess = simProcess{w: w, location: i % w.net.nodes}
+	s.simProcess = simProcess{cluster: w, location: i % w.net.nodes}
 	s.startServer()
 	return s
 }
 
 // startServer starts the process with an empty state. Only the load from outside continues. See injectLoad.
 func (s *simServer) startServer() {
-	s.start()
-	s.instance = s.w.newInstance(s.id)
+	s.markStarted()
+	s.instance = s.cluster.newInstance(s.id)
 	s.hung, s.blockedCalls, s.answerDelay, s.busyUntil, s.packetQueue, s.processingQueued = false, nil, 0, 0, nil, false
 	s.sessionCount, s.endedSessions, s.sessions = 0, 0, nil
 	s.connectLimiter = tokenBucket{rate: connectRate, tokens: connectRate, burst: connectRate}
 	s.takeovers = map[string]record.TakeoverCounts{}
 	s.answerTimes, s.delayBucket = vitals.Answers{}, vitals.Band{}
 	s.drain, s.redirectQueued = drain.New(), false
-	s.lastRecord, s.writeQueued, s.resumedAt = record.Server{}, false, s.w.now
+	s.lastRecord, s.writeQueued, s.resumedAt = record.Server{}, false, s.cluster.now
 	s.handle(eventServerKeepAlive, int64(s.instance))
 }
 
 // restartIfDead starts the process if it is dead and its node is running.
 func (s *simServer) restartIfDead() {
-	if s.dead && !s.w.net.nodeOff[s.location] {
+	if s.dead && !s.cluster.net.nodeOff[s.location] {
 		s.startServer()
 	}
 }
@@ -86,7 +86,7 @@ func (s *simServer) restartIfDead() {
 // stopServer ends the process, and returns its sessions.
 func (s *simServer) stopServer() []*simClient {
 	sessions := s.sessions
-	s.die()
+	s.markDead()
 	s.instance, s.sessions, s.sessionCount, s.blockedCalls = 0, nil, 0, nil
 	for _, c := range sessions {
 		c.sessionSlot = -1
@@ -99,8 +99,8 @@ func (s *simServer) crash() {
 	for _, c := range s.stopServer() {
 		c.resetConnection(s)
 	}
-	s.w.hints.stale = true
-	for _, a := range s.w.agents {
+	s.cluster.hints.stale = true
+	for _, a := range s.cluster.agents {
 		for _, p := range a.probers {
 			if p.server == s {
 				p.resetAll()
@@ -119,8 +119,8 @@ func (s *simServer) handle(kind int, arg int64) {
 	}
 	switch kind {
 	case eventServerKeepAlive:
-		s.w.sendTCP(s.location, s.w.net.storeLocation(), func() bool { return s.instance == instance }, func() { s.w.etcd.renewLease(s) })
-		s.w.scheduleAt(s.w.now+leaseKeepAliveInterval, s, eventServerKeepAlive, arg)
+		s.cluster.sendTCP(s.location, s.cluster.net.storeLocation(), func() bool { return s.instance == instance }, func() { s.cluster.etcd.renewLease(s) })
+		s.cluster.scheduleAt(s.cluster.now+leaseKeepAliveInterval, s, eventServerKeepAlive, arg)
 	case eventServerWriteRecord:
 		s.writeQueued = false
 		s.writeRecord()

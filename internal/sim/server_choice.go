@@ -11,7 +11,7 @@ type serverHint struct {
 	loadPercent int // of its capacity
 }
 
-// maxHints is the length of that list, as in package server.
+// maxHints is how many servers a client's list has at most, as in package server.
 const maxHints = 16
 
 // hintCache is what servers know of each other. All servers share one, which is at most recordWriteInterval old.
@@ -65,7 +65,7 @@ func (c *simClient) backoffFor(server int32) serverBackoff {
 // nextServer returns the server to try now, by the rules of the Go SDK. First come servers that the last server
 // has named, then those in its list, then all others.
 func (c *simClient) nextServer() (int32, bool) {
-	now := c.w.now
+	now := c.cluster.now
 	for len(c.redirectTargets) > 0 {
 		a := c.redirectTargets[0]
 		c.redirectTargets = c.redirectTargets[1:]
@@ -74,7 +74,7 @@ func (c *simClient) nextServer() (int32, bool) {
 			return a, true
 		}
 	}
-	fresh := c.w.hintScratch[:0]
+	fresh := c.cluster.hintScratch[:0]
 	var failed, avoided []serverBackoff
 	pending := false // a server has asked the client to wait
 	classify := func(h serverHint) {
@@ -97,13 +97,13 @@ func (c *simClient) nextServer() (int32, bool) {
 		classify(h)
 	}
 	if len(fresh) == 0 {
-		for i := range c.w.servers {
+		for i := range c.cluster.servers {
 			if !slices.ContainsFunc(c.hints, func(h serverHint) bool { return h.server == int32(i) }) {
 				classify(serverHint{server: int32(i)})
 			}
 		}
 	}
-	c.w.hintScratch = fresh[:0]
+	c.cluster.hintScratch = fresh[:0]
 	switch {
 	case len(fresh) > 0:
 		return c.pickOfTwo(fresh), true
@@ -121,12 +121,12 @@ func (c *simClient) pickOfTwo(from []serverHint) int32 {
 	if n == 1 {
 		return from[0].server
 	}
-	i, j := c.w.rnd.IntN(n), c.w.rnd.IntN(n-1)
+	i, j := c.cluster.rnd.IntN(n), c.cluster.rnd.IntN(n-1)
 	if j >= i {
 		j++
 	}
 	a, b := 101-from[i].loadPercent, 101-from[j].loadPercent
-	if c.w.rnd.IntN(a+b) < a {
+	if c.cluster.rnd.IntN(a+b) < a {
 		return from[i].server
 	}
 	return from[j].server
@@ -134,14 +134,14 @@ func (c *simClient) pickOfTwo(from []serverHint) int32 {
 
 // nextRoundAt returns when the next round may begin at the earliest.
 func (c *simClient) nextRoundAt() time.Duration {
-	now := c.w.now
+	now := c.cluster.now
 	if !slices.ContainsFunc(c.serverBackoffs, func(m serverBackoff) bool {
 		return m.retryAt > now && m.avoidUntil <= now && !c.isExcluded(m.server)
 	}) {
 		return now
 	}
 	var at time.Duration
-	for i := range c.w.servers {
+	for i := range c.cluster.servers {
 		if c.isExcluded(int32(i)) {
 			continue
 		}
@@ -160,15 +160,15 @@ func (c *simClient) nextRoundAt() time.Duration {
 // isExcluded reports whether an agent's client must not use a server, because there is a better one. After a
 // second without a server, it may use any.
 func (c *simClient) isExcluded(server int32) bool {
-	if !c.isAgent || c.w.now-c.disconnectedAt >= time.Second {
+	if !c.isAgent || c.cluster.now-c.disconnectedAt >= time.Second {
 		return false
 	}
-	a := c.w.agents[c.node]
+	a := c.cluster.agents[c.node]
 	mine := a.rankServer(int(server), int(c.sessionIndex))
 	if mine == 0 {
 		return false
 	}
-	for i := range c.w.servers {
+	for i := range c.cluster.servers {
 		if a.rankServer(i, int(c.sessionIndex)) < mine {
 			return true
 		}

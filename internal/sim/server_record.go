@@ -18,33 +18,33 @@ func (s *simServer) scheduleRecordWrite() {
 		return
 	}
 	s.writeQueued = true
-	s.w.scheduleAt(max(s.w.now, s.lastWriteAt+recordWriteInterval), s, eventServerWriteRecord, int64(s.instance))
+	s.cluster.scheduleAt(max(s.cluster.now, s.lastWriteAt+recordWriteInterval), s, eventServerWriteRecord, int64(s.instance))
 }
 
 // writeRecord writes the record if it has changed.
 func (s *simServer) writeRecord() {
 	r := s.buildRecord()
 	if r.QueueDelay > 0 { // check later whether the queue delay has fallen
-		s.w.scheduleAfter(time.Second, s.scheduleRecordWrite)
+		s.cluster.scheduleAfter(time.Second, s.scheduleRecordWrite)
 	}
 	if reflect.DeepEqual(r, s.lastRecord) {
 		return
 	}
-	s.lastRecord, s.lastWriteAt = r, s.w.now
+	s.lastRecord, s.lastWriteAt = r, s.cluster.now
 	s.writeSeq++
 	instance, write := s.instance, s.writeSeq
-	s.w.etcd.write(s.location, func() bool { return s.instance == instance }, func() {
-		if l := s.w.etcd.leases[s.id]; l.live && l.instance == instance && write > s.appliedWriteSeq { // writes use one connection, so they arrive in order
+	s.cluster.etcd.write(s.location, func() bool { return s.instance == instance }, func() {
+		if l := s.cluster.etcd.leases[s.id]; l.live && l.instance == instance && write > s.appliedWriteSeq { // writes use one connection, so they arrive in order
 			s.appliedWriteSeq = write
-			s.w.etcd.putServerRecord(s.id, r)
+			s.cluster.etcd.putServerRecord(s.id, r)
 		}
 	})
 }
 
 func (s *simServer) buildRecord() record.Server {
 	r := record.Server{
-		Incarnation: s.w.incarnations[s.instance], Address: s.name, Node: nodeName(s.location), Zone: zoneName(s.w.net.zoneOf(s.location)),
-		Capacity: s.w.cfg.Capacity, Sessions: map[string]int{installation.Namespace + "/" + clientsPresence: max(0, s.sessionCount)},
+		Incarnation: s.cluster.incarnations[s.instance], Address: s.name, Node: nodeName(s.location), Zone: zoneName(s.cluster.net.zoneOf(s.location)),
+		Capacity: s.cluster.cfg.Capacity, Sessions: map[string]int{installation.Namespace + "/" + clientsPresence: max(0, s.sessionCount)},
 		QueueDelay: s.delayBucket.Of(s.queueDelay(), s.currentTick()), EndedSessions: s.endedSessions, Takeovers: maps.Clone(s.takeovers), Drain: s.drain.Progress(),
 	}
 	return r
@@ -63,4 +63,6 @@ func (s *simServer) queueDelay() time.Duration {
 	return s.answerTimes.Worst()
 }
 
-func (s *simServer) currentTick() session.Tick { return session.Tick(s.w.now / session.TickLength) }
+func (s *simServer) currentTick() session.Tick {
+	return session.Tick(s.cluster.now / session.TickLength)
+}

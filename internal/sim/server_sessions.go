@@ -39,40 +39,40 @@ type connack struct {
 }
 
 // handleConnect receives a CONNECT.
-func (s *simServer) handleConnect(c *simClient, gen uint32) {
+func (s *simServer) handleConnect(c *simClient, version uint32) {
 	if !s.isResponsive() {
 		instance := s.instance
 		s.deferUntilResponsive(func() {
 			if s.instance == instance {
-				s.handleConnect(c, gen)
+				s.handleConnect(c, version)
 			}
 		})
 		return
 	}
 	var a connack
-	if to, all := s.drain.RedirectTarget(); all && !s.drain.Stranded(s.w.trueTime(), c.sessionKey(), c.sessionLease()) {
-		a = connack{refused: true, redirectTo: s.w.targetIndex(to)}
-	} else if wait := s.drain.RetryAfter(s.w.rnd.Float64()); wait > 0 {
+	if to, all := s.drain.RedirectTarget(); all && !s.drain.Stranded(s.cluster.trueTime(), c.sessionKey(), c.sessionLease()) {
+		a = connack{refused: true, redirectTo: s.cluster.targetIndex(to)}
+	} else if wait := s.drain.RetryAfter(s.cluster.rnd.Float64()); wait > 0 {
 		a = connack{refused: true, retryAfter: wait}
-	} else if wait, ok := s.connectLimiter.take(s.w.now); !ok {
+	} else if wait, ok := s.connectLimiter.take(s.cluster.now); !ok {
 		a = connack{refused: true, retryAfter: wait}
-	} else if s.sessionCount >= s.w.cfg.Capacity+s.w.cfg.Capacity/4 {
+	} else if s.sessionCount >= s.cluster.cfg.Capacity+s.cluster.cfg.Capacity/4 {
 		a = connack{refused: true, retryAfter: 5 * time.Second}
-	} else if c.stateVersion != gen || c.state != clientDialling {
+	} else if c.stateVersion != version || c.state != clientDialling {
 		return // the client has given up
 	} else {
 		s.attachSession(c)
 	}
-	s.processPacket(costConnect, func() bool { return c.stateVersion == gen }, func() { c.sendConnack(s, gen, a) })
+	s.processPacket(costConnect, func() bool { return c.stateVersion == version }, func() { c.sendConnack(s, version, a) })
 }
 
 // attachSession gives a client a session, and records that in etcd.
 func (s *simServer) attachSession(c *simClient) {
 	if c.sessionInstance == s.instance && c.sessionSlot >= 0 {
-		c.lastHeartbeatAt = s.w.now
+		c.lastHeartbeatAt = s.cluster.now
 	} else {
 		c.detachSession()
-		c.sessionInstance, c.sessionSlot, c.lastHeartbeatAt = s.instance, int32(len(s.sessions)), s.w.now
+		c.sessionInstance, c.sessionSlot, c.lastHeartbeatAt = s.instance, int32(len(s.sessions)), s.cluster.now
 		s.sessions = append(s.sessions, c)
 		if !slices.Contains(c.countedByInstances, s.instance) {
 			c.countedByInstances = append(c.countedByInstances, s.instance)
@@ -80,13 +80,13 @@ func (s *simServer) attachSession(c *simClient) {
 		}
 		s.scheduleRecordWrite()
 		if !c.isAgent {
-			s.w.checker.trackPeakLoad(s)
+			s.cluster.checker.trackPeakLoad(s)
 		}
 	}
 	c.connectCount++
 	connectCount, instance, why := c.connectCount, s.instance, c.leaveReason
 	s.scheduleExpiry(c.lastHeartbeatAt+c.cfg.leaseDuration, c)
-	s.w.etcd.write(s.location, func() bool { return s.instance == instance }, func() { s.onSessionRecorded(c, connectCount, instance, why) })
+	s.cluster.etcd.write(s.location, func() bool { return s.instance == instance }, func() { s.onSessionRecorded(c, connectCount, instance, why) })
 }
 
 // onSessionRecorded is called when etcd has the record of a session.
@@ -99,12 +99,12 @@ func (s *simServer) onSessionRecorded(c *simClient, connectCount int32, instance
 	}
 	prevOwner := c.ownerInEtcd
 	c.ownerInEtcd = instance
-	s.w.clientsByInstance[prevOwner]--
-	s.w.clientsByInstance[instance]++
+	s.cluster.clientsByInstance[prevOwner]--
+	s.cluster.clientsByInstance[instance]++
 	if c.offline {
 		c.offline = false
 	} else if prevOwner != 0 && prevOwner != instance {
-		from := s.w.incarnations[prevOwner]
+		from := s.cluster.incarnations[prevOwner]
 		t := s.takeovers[from]
 		if c.isAgent && why == leftLate {
 			why = leftBroken // the agent has already reported the late answers as an observer
@@ -121,19 +121,19 @@ func (s *simServer) onSessionRecorded(c *simClient, connectCount int32, instance
 		}
 		s.takeovers[from] = t
 		s.scheduleRecordWrite()
-		if old := s.w.liveServerOf(prevOwner); old != nil {
+		if old := s.cluster.liveServerOf(prevOwner); old != nil {
 			old.onSessionTakenOver(c)
 		}
 	}
 	if c.isAgent {
-		s.w.etcd.putAgentSession(int(c.node), int(c.sessionIndex), instance, false)
+		s.cluster.etcd.putAgentSession(int(c.node), int(c.sessionIndex), instance, false)
 	}
 }
 
 // onSessionTakenOver is called when another server has taken over a session. The watch of etcd shows that to this server.
 func (s *simServer) onSessionTakenOver(c *simClient) {
 	instance := s.instance
-	s.w.scheduleAfter(time.Millisecond, func() {
+	s.cluster.scheduleAfter(time.Millisecond, func() {
 		if s.instance != instance || c.sessionInstance == instance || !s.runOrDefer(funcHandler(func() { s.onSessionTakenOver(c) }), 0, 0) { // the client may be back
 			return
 		}
@@ -152,26 +152,26 @@ func (s *simServer) uncountSession(c *simClient) {
 
 // scheduleExpiry adds an event that checks whether a client was silent for too long.
 func (s *simServer) scheduleExpiry(at time.Duration, c *simClient) {
-	s.w.scheduleAt(at, s, eventServerExpireSession, int64(c.id)|int64(c.connectCount)<<32)
+	s.cluster.scheduleAt(at, s, eventServerExpireSession, int64(c.id)|int64(c.connectCount)<<32)
 }
 
 // expireSession marks a client offline if it was silent for too long.
 func (s *simServer) expireSession(id, connectCount int32) {
-	c := s.w.clients[id]
+	c := s.cluster.clients[id]
 	if c.connectCount != connectCount || c.sessionInstance != s.instance || c.ownerInEtcd != s.instance {
 		return
 	}
 	due := max(c.lastHeartbeatAt, s.resumedAt) + c.cfg.leaseDuration
 	switch {
 	case s.hung:
-		s.scheduleExpiry(s.w.now+time.Second, c)
-	case due > s.w.now:
+		s.scheduleExpiry(s.cluster.now+time.Second, c)
+	case due > s.cluster.now:
 		s.scheduleExpiry(due, c)
-	case s.w.etcd.unavailable || s.w.isPartitioned(s.location, s.w.net.storeLocation()):
-		s.scheduleExpiry(s.w.now+time.Second, c)
+	case s.cluster.etcd.unavailable || s.cluster.isPartitioned(s.location, s.cluster.net.storeLocation()):
+		s.scheduleExpiry(s.cluster.now+time.Second, c)
 	default:
 		instance := s.instance
-		s.w.etcd.write(s.location, func() bool { return s.instance == instance }, func() {
+		s.cluster.etcd.write(s.location, func() bool { return s.instance == instance }, func() {
 			if c.connectCount != connectCount || c.ownerInEtcd != instance {
 				return
 			}

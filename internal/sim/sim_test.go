@@ -29,7 +29,7 @@ func TestLibraryScenariosStayWithinLimits(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			sc := mustLoadScenario(t, name)
-			sc.Repeat = min(sc.Repeat, 3)
+			sc.RunCount = min(sc.RunCount, 3)
 			for _, m := range Run(sc, 7, false).MissedLimits() {
 				if m.KnownReason == "" {
 					t.Error(m)
@@ -60,7 +60,7 @@ func TestEveryScenarioOfTheLibraryCanBeRead(t *testing.T) {
 
 func TestSameSeedGivesSameRun(t *testing.T) {
 	sc := mustLoadScenario(t, "demo_stop")
-	sc.Repeat = 1
+	sc.RunCount = 1
 	a, b, c := Run(sc, 3, true), Run(sc, 3, true), Run(sc, 4, true)
 	if !maps.Equal(a.Figures, b.Figures) || !maps.Equal(a.Baselines, b.Baselines) || a.EventCount != b.EventCount {
 		t.Errorf("two runs of one seed:\n%v %v\n%v %v", a.Figures, a.Baselines, b.Figures, b.Baselines)
@@ -142,7 +142,7 @@ func TestParseScenarioExplainsErrors(t *testing.T) {
 
 func TestPlotIsValidSVG(t *testing.T) {
 	var b bytes.Buffer
-	p := Trace(mustLoadScenario(t, "demo_slow"), 1)
+	p := TraceScenario(mustLoadScenario(t, "demo_slow"), 1)
 	if err := p.WriteSVG(&b); err != nil {
 		t.Fatal(err)
 	}

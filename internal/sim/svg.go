@@ -25,7 +25,7 @@ var curveColours = []string{"#0072b2", "#e69f00", "#009e73", "#cc79a7", "#56b4e9
 
 // WriteSVG draws the number of clients of each server over time, with the most important events.
 func (p *Plot) WriteSVG(out io.Writer) error {
-	w := bufio.NewWriter(out)
+	buf := bufio.NewWriter(out)
 	most := 1
 	for _, l := range p.clientCounts {
 		most = max(most, slices.Max(l))
@@ -33,45 +33,45 @@ func (p *Plot) WriteSVG(out io.Writer) error {
 	rise := yAxisStep(most)
 	most += most / 20
 	width, height := float64(plotWidth-plotMarginLeft-plotMarginRight), float64(plotHeight-plotMarginTop-plotMarginBottom)
-	x := func(at time.Duration) float64 { return plotMarginLeft + width*at.Seconds()/p.end.Seconds() }
+	x := func(at time.Duration) float64 { return plotMarginLeft + width*at.Seconds()/p.duration.Seconds() }
 	y := func(n int) float64 { return plotMarginTop + height*(1-float64(n)/float64(most)) }
 	text := func(px, py float64, anchor, colour, s string) {
-		fmt.Fprintf(w, `<text x="%.1f" y="%.1f" text-anchor="%s" fill="%s">%s</text>`+"\n", px, py, anchor, colour, html.EscapeString(s))
+		fmt.Fprintf(buf, `<text x="%.1f" y="%.1f" text-anchor="%s" fill="%s">%s</text>`+"\n", px, py, anchor, colour, html.EscapeString(s))
 	}
 
-	fmt.Fprintf(w, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="12">`+"\n", plotWidth, plotHeight)
-	fmt.Fprintf(w, `<rect width="%d" height="%d" fill="%s"/>`+"\n", plotWidth, plotHeight, colourBackground)
+	fmt.Fprintf(buf, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="12">`+"\n", plotWidth, plotHeight)
+	fmt.Fprintf(buf, `<rect width="%d" height="%d" fill="%s"/>`+"\n", plotWidth, plotHeight, colourBackground)
 	title, _, _ := strings.Cut(strings.TrimSuffix(p.title, "."), ". ")
-	fmt.Fprintf(w, `<text x="%d" y="22" font-size="15" fill="%s">%s</text>`+"\n", plotMarginLeft, colourText, html.EscapeString(title))
+	fmt.Fprintf(buf, `<text x="%d" y="22" font-size="15" fill="%s">%s</text>`+"\n", plotMarginLeft, colourText, html.EscapeString(title))
 
 	for n := 0; n <= most; n += rise {
-		fmt.Fprintf(w, `<line x1="%d" x2="%.1f" y1="%.1f" y2="%.1f" stroke="%s"/>`+"\n", plotMarginLeft, plotMarginLeft+width, y(n), y(n), colourGrid)
+		fmt.Fprintf(buf, `<line x1="%d" x2="%.1f" y1="%.1f" y2="%.1f" stroke="%s"/>`+"\n", plotMarginLeft, plotMarginLeft+width, y(n), y(n), colourGrid)
 		text(plotMarginLeft-8, y(n)+4, "end", colourText, fmt.Sprint(n))
 	}
-	step := timeAxisStep(p.end)
-	for at := time.Duration(0); at <= p.end; at += step {
+	step := timeAxisStep(p.duration)
+	for at := time.Duration(0); at <= p.duration; at += step {
 		text(x(at), plotMarginTop+height+18, "middle", colourText, at.String())
 	}
 	text(plotMarginLeft+width/2, plotHeight-12, "middle", colourText, "clients of each server over simulated time")
 
 	for _, f := range p.failureSpans {
 		if f.end < 0 {
-			f.end = p.end
+			f.end = p.duration
 		}
-		fmt.Fprintf(w, `<rect x="%.1f" y="%d" width="%.1f" height="%.1f" fill="%s" fill-opacity="0.07"/>`+"\n", x(f.begin), plotMarginTop, max(1, x(f.end)-x(f.begin)), height, colourFailure)
+		fmt.Fprintf(buf, `<rect x="%.1f" y="%d" width="%.1f" height="%.1f" fill="%s" fill-opacity="0.07"/>`+"\n", x(f.begin), plotMarginTop, max(1, x(f.end)-x(f.begin)), height, colourFailure)
 	}
 	curve := func(s int, colour string, thick float64) {
 		var points strings.Builder
 		for i, at := range p.sampleTimes {
 			fmt.Fprintf(&points, "%.1f,%.1f ", x(at), y(p.clientCounts[i][s]))
 		}
-		fmt.Fprintf(w, `<polyline points="%s" fill="none" stroke="%s" stroke-width="%.1f"/>`+"\n", strings.TrimSpace(points.String()), colour, thick)
+		fmt.Fprintf(buf, `<polyline points="%s" fill="none" stroke="%s" stroke-width="%.1f"/>`+"\n", strings.TrimSpace(points.String()), colour, thick)
 	}
 	row := 0
 	legend := func(colour, name string) {
 		py := float64(plotMarginTop + 8 + plotLineHeight*row)
 		row++
-		fmt.Fprintf(w, `<line x1="%.1f" x2="%.1f" y1="%.1f" y2="%.1f" stroke="%s" stroke-width="3"/>`+"\n", plotMarginLeft+width+14, plotMarginLeft+width+34, py, py, colour)
+		fmt.Fprintf(buf, `<line x1="%.1f" x2="%.1f" y1="%.1f" y2="%.1f" stroke="%s" stroke-width="3"/>`+"\n", plotMarginLeft+width+14, plotMarginLeft+width+34, py, py, colour)
 		text(plotMarginLeft+width+40, py+4, "start", colourText, name)
 	}
 	named := p.highlightedServers()
@@ -92,7 +92,7 @@ func (p *Plot) WriteSVG(out io.Writer) error {
 	var ends [3]float64 // where the last text in each line ends
 	for _, n := range p.labelledNotes() {
 		px := x(n.at)
-		fmt.Fprintf(w, `<line x1="%.1f" x2="%.1f" y1="%d" y2="%.1f" stroke="%s" stroke-dasharray="3 3"/>`+"\n", px, px, plotMarginTop, plotMarginTop+height, colourGrey)
+		fmt.Fprintf(buf, `<line x1="%.1f" x2="%.1f" y1="%d" y2="%.1f" stroke="%s" stroke-dasharray="3 3"/>`+"\n", px, px, plotMarginTop, plotMarginTop+height, colourGrey)
 		line := 0
 		for line < len(ends) && px < ends[line] {
 			line++
@@ -103,8 +103,8 @@ func (p *Plot) WriteSVG(out io.Writer) error {
 		ends[line] = px + 7*float64(len(n.label)) + 8
 		text(px+3, float64(plotMarginTop-28+12*line), "start", colourText, n.label)
 	}
-	fmt.Fprintln(w, "</svg>")
-	return w.Flush()
+	fmt.Fprintln(buf, "</svg>")
+	return buf.Flush()
 }
 
 // highlightedServers returns the servers whose curves get a colour of their own. If there are too many servers, these
@@ -127,7 +127,7 @@ func (p *Plot) highlightedServers() []int {
 func (p *Plot) labelledNotes() []plotNote {
 	var l []plotNote
 	for _, n := range p.notes {
-		if n.label != "" && !slices.ContainsFunc(l, func(o plotNote) bool { return o.label == n.label && n.at-o.at < p.end/6 }) {
+		if n.label != "" && !slices.ContainsFunc(l, func(o plotNote) bool { return o.label == n.label && n.at-o.at < p.duration/6 }) {
 			l = append(l, n)
 		}
 	}

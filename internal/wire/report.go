@@ -79,9 +79,10 @@ const (
 	ProbeRefused ProbeResult = "refused"
 	// ProbeUnreachable means that not even the kernel answers.
 	ProbeUnreachable ProbeResult = "unreachable"
-	// ProbeNotSent means that the observer is connected, but lacks something that the Presence names for the
-	// probe. Detail names what is missing. It is no evidence about the server.
-	ProbeNotSent ProbeResult = "unasked"
+	// ProbeMisconfigured means that the observer is connected, but lacks something that the Presence names
+	// for the probe, or that the server rejects the probe. Detail gives the cause. It is no evidence about
+	// the server.
+	ProbeMisconfigured ProbeResult = "unasked"
 )
 
 // The results of a KernelObserver, which reads the server's sockets on its own node. It also uses ProbeOK, if

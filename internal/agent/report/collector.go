@@ -140,7 +140,7 @@ func (c *Collector) TakeReport(r *wire.AgentReport) (changedServers map[string]b
 func hasSignificantChange(a, b wire.Observation, latencyLimit time.Duration) bool {
 	limitMicros := latencyLimit.Microseconds()
 	return a.Result != b.Result || a.Address != b.Address || a.Incarnation != b.Incarnation || a.Pressure.Kind != b.Pressure.Kind || a.Progress != b.Progress || a.Load != b.Load ||
-		(b.Result == wire.ProbeSocketsUnreadable || b.Result == wire.ProbeNotSent) && a.Detail != b.Detail ||
+		(b.Result == wire.ProbeSocketsUnreadable || b.Result == wire.ProbeMisconfigured) && a.Detail != b.Detail ||
 		(wire.AnsweredError(a.Result, a.Detail) == "") != (wire.AnsweredError(b.Result, b.Detail) == "") ||
 		(a.Connections == nil) != (b.Connections == nil) || a.Connections != nil && *a.Connections != *b.Connections ||
 		wire.CrossedLimit(a.AnswerMicros, b.AnswerMicros, limitMicros/2) || wire.AnswerTimeChanged(durationFromMicros(a.AnswerMicros), durationFromMicros(b.AnswerMicros)) || wire.CrossedLimit(a.QueueDelay, b.QueueDelay, limitMicros)

@@ -126,7 +126,7 @@ func TestCollectorReportsConnectionsOrWhyTheyAreUnknown(t *testing.T) {
 	for _, o := range []wire.Observation{
 		{Result: wire.ProbeOK}, {Result: wire.ProbeOK, Connections: count(0)}, {Result: wire.ProbeOK, Connections: count(0), Detail: "idle"},
 		{Result: wire.ProbeOK, Connections: count(7)}, {Result: wire.ProbeSocketsUnreadable, Detail: "why"}, {Result: wire.ProbeSocketsUnreadable, Detail: "why"}, {Result: wire.ProbeSocketsUnreadable, Detail: "another"},
-		{Result: wire.ProbeNotSent, Detail: "why"}, {Result: wire.ProbeNotSent, Detail: "why"}, {Result: wire.ProbeNotSent, Detail: "another"},
+		{Result: wire.ProbeMisconfigured, Detail: "why"}, {Result: wire.ProbeMisconfigured, Detail: "why"}, {Result: wire.ProbeMisconfigured, Detail: "another"},
 	} {
 		b.SetObservation("s", time.Second, o)
 		if _, ok := b.TakeReport(&wire.AgentReport{}); ok {

@@ -10,7 +10,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// APIServer holds the Failovers of a Kubernetes APIServer server.
+// APIServer holds the Failovers of a Kubernetes API server.
 type APIServer struct {
 	Failovers           map[types.UID]*v1alpha1.Failover
 	lastResourceVersion int
@@ -19,7 +19,7 @@ type APIServer struct {
 // NewAPIServer returns an APIServer without Failovers.
 func NewAPIServer() *APIServer { return &APIServer{Failovers: map[types.UID]*v1alpha1.Failover{}} }
 
-// Create stores a new Failover, and returns it as the APIServer server would.
+// Create stores a new Failover, and returns it as a real API server would.
 func (a *APIServer) Create(now time.Time, fo *v1alpha1.Failover) *v1alpha1.Failover {
 	stored := a.withNextVersion(fo)
 	stored.UID = types.UID("failover-" + stored.ResourceVersion)

@@ -88,7 +88,7 @@ const (
 // isn't evened while a server comes back, because that server gets its share soon.
 func Decide(now time.Time, p Policy, brake verdict.Brake, servers []ServerState, active []ActiveFailover) Decision {
 	p = p.withDefaults()
-	f := newFleet(p, servers, active)
+	f := newFleetState(p, servers, active)
 	d := Decision{History: f.nextHistory(now, p.History, brake, active)}
 	failed := f.failedServers(p.Mode)
 	readmit, flapping := f.recoveredServers(p.Mode)
@@ -132,7 +132,7 @@ func Decide(now time.Time, p Policy, brake verdict.Brake, servers []ServerState,
 // they don't, blocked explains why. Otherwise blocked is empty.
 func DrainMove(p Policy, server string, servers []ServerState, active []ActiveFailover) (m ClientMove, blocked string) {
 	p = p.withDefaults()
-	f := newFleet(p, servers, slices.DeleteFunc(slices.Clone(active), func(a ActiveFailover) bool { return a.Server == server }))
+	f := newFleetState(p, servers, slices.DeleteFunc(slices.Clone(active), func(a ActiveFailover) bool { return a.Server == server }))
 	i := slices.IndexFunc(f.servers, func(s *ServerState) bool { return s.Name == server })
 	if i < 0 {
 		return ClientMove{}, "there is no server " + server
@@ -149,8 +149,8 @@ func DrainMove(p Policy, server string, servers []ServerState, active []ActiveFa
 	}, ""
 }
 
-// fleet is all servers, with the effects of the Failovers in progress.
-type fleet struct {
+// fleetState is all servers, with the effects of the Failovers in progress.
+type fleetState struct {
 	slowThreshold      time.Duration   // a server with this answer time is too slow to receive clients
 	servers            []*ServerState  // sorted by name. Never changed.
 	beingRemoved       map[string]bool // the servers that a Failover takes out of service
@@ -162,8 +162,8 @@ type fleet struct {
 	closesSurplus      bool // see Policy.closesSurplus
 }
 
-func newFleet(p Policy, servers []ServerState, active []ActiveFailover) *fleet {
-	f := &fleet{slowThreshold: p.AnswerTime / 2, servers: make([]*ServerState, len(servers)), beingRemoved: map[string]bool{}, countedFailedNodes: map[string]bool{}, incomingClients: map[string]int{}, activeFailovers: len(active), closesSurplus: p.closesSurplus()}
+func newFleetState(p Policy, servers []ServerState, active []ActiveFailover) *fleetState {
+	f := &fleetState{slowThreshold: p.AnswerTime / 2, servers: make([]*ServerState, len(servers)), beingRemoved: map[string]bool{}, countedFailedNodes: map[string]bool{}, incomingClients: map[string]int{}, activeFailovers: len(active), closesSurplus: p.closesSurplus()}
 	for i := range servers {
 		f.servers[i] = &servers[i]
 	}
@@ -196,7 +196,7 @@ func newFleet(p Policy, servers []ServerState, active []ActiveFailover) *fleet {
 }
 
 // countOutOfService counts a server as out of service, unless another server of the same failed node is.
-func (f *fleet) countOutOfService(s *ServerState) {
+func (f *fleetState) countOutOfService(s *ServerState) {
 	if !f.countedFailedNodes[s.FailedNode] {
 		f.outOfServiceCount++
 	}
@@ -206,7 +206,7 @@ func (f *fleet) countOutOfService(s *ServerState) {
 }
 
 // failedServers returns the failed servers that clients should leave. The oldest failure comes first.
-func (f *fleet) failedServers(m Mode) []*ServerState {
+func (f *fleetState) failedServers(m Mode) []*ServerState {
 	if m != ModeAutomatic && m != ModeAdvise {
 		return nil
 	}
@@ -232,7 +232,7 @@ func movesAllClients(reason string) bool {
 //
 // Servers come back in every mode. Otherwise a server that Rollcall has taken out of service would stay out
 // when failover is switched off.
-func (f *fleet) recoveredServers(m Mode) (stable []string, flapping []*ServerState) {
+func (f *fleetState) recoveredServers(m Mode) (stable []string, flapping []*ServerState) {
 	for _, s := range f.servers {
 		switch {
 		case !s.OutOfService || s.Verdict.State != verdict.Alive || s.Exempt || s.Drained || f.beingRemoved[s.Name]:
@@ -251,7 +251,7 @@ func isFlapping(s *ServerState) bool { return !s.Verdict.SuppressedUntil.IsZero(
 // readmitFlapping puts one server back in service although it fails too often, if it is needed. It is needed
 // if no other server is in service, or if stuck is true because clients of a failed server can't move. It
 // chooses the flapping server that would be back first anyway.
-func (d *Decision) readmitFlapping(f *fleet, flapping []*ServerState, stuck bool) {
+func (d *Decision) readmitFlapping(f *fleetState, flapping []*ServerState, stuck bool) {
 	if len(flapping) == 0 {
 		return
 	}
@@ -267,7 +267,7 @@ func (d *Decision) readmitFlapping(f *fleet, flapping []*ServerState, stuck bool
 }
 
 // hasHealthyServer reports whether a healthy server is in service.
-func (f *fleet) hasHealthyServer() bool {
+func (f *fleetState) hasHealthyServer() bool {
 	return slices.ContainsFunc(f.servers, func(s *ServerState) bool {
 		return s.Verdict.State == verdict.Alive && !s.Exempt && !s.OutOfService && !f.beingRemoved[s.Name]
 	})
@@ -275,7 +275,7 @@ func (f *fleet) hasHealthyServer() bool {
 
 // planFailovers plans a move for each failed server, as far as the limits allow. stuck is true if the clients of a
 // failed server can't move, and one more server in service could help.
-func (d *Decision) planFailovers(now time.Time, p Policy, f *fleet, failed []*ServerState) (stuck bool) {
+func (d *Decision) planFailovers(now time.Time, p Policy, f *fleetState, failed []*ServerState) (stuck bool) {
 	allowed := max(1, p.MaxOutOfService(len(f.servers)))
 	r, load := f.receivers(), f.forecastLoad(now, p.Mode)
 	for _, s := range failed {
@@ -325,7 +325,7 @@ func (d *Decision) planFailovers(now time.Time, p Policy, f *fleet, failed []*Se
 // listen any more. If a process has ended, Kubernetes restarts it.
 //
 // Only one server restarts at a time, so none is chosen while another one is being replaced.
-func (d *Decision) planRestart(now time.Time, p Policy, f *fleet) {
+func (d *Decision) planRestart(now time.Time, p Policy, f *fleetState) {
 	if p.Mode != ModeAutomatic || p.RestartAfter <= 0 || slices.ContainsFunc(f.servers, func(s *ServerState) bool { return s.BeingReplaced }) {
 		return
 	}
@@ -353,7 +353,7 @@ func (d *Decision) addShed(s *ServerState, reason string) {
 
 // keepShedding renews the ShedOrder of servers that refuse new clients, until they have recovered or their
 // clients move.
-func (d *Decision) keepShedding(m Mode, f *fleet) {
+func (d *Decision) keepShedding(m Mode, f *fleetState) {
 	for _, s := range f.servers {
 		decided := func(move ClientMove) bool { return move.Server == s.Name }
 		listed := func(shed ShedOrder) bool { return shed.Server == s.Name }

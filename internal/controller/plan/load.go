@@ -11,7 +11,8 @@ import (
 const (
 	// DefaultMaxLoad is the default of Policy.MaxLoad, in percent.
 	DefaultMaxLoad = 90
-	// loadReportLag is how long it takes until Server.Load includes the work that comes from a failed server.
+	// loadReportLag is how long it takes until ServerState.Load includes the work that comes from a failed
+	// server.
 	loadReportLag = 30 * time.Second
 )
 
@@ -34,7 +35,7 @@ type loadForecast struct {
 }
 
 // forecastLoad returns the forecast before any Overloaded server of this decision goes out of service.
-func (f *fleet) forecastLoad(now time.Time, m Mode) loadForecast {
+func (f *fleetState) forecastLoad(now time.Time, m Mode) loadForecast {
 	var l loadForecast
 	for _, s := range f.servers {
 		switch v := &s.Verdict; {
@@ -81,7 +82,7 @@ func (l loadForecast) overloadMessage(maxLoad int) string {
 
 // reliefServers returns the servers that must get clients again because a forecast was too low. If all
 // servers in service have failed, those that are out of service and answer, even if late, have to help.
-func (f *fleet) reliefServers() (names []string) {
+func (f *fleetState) reliefServers() (names []string) {
 	for _, s := range f.servers {
 		switch v := &s.Verdict; {
 		case s.Exempt || s.Drained:

@@ -64,7 +64,7 @@ func AdjustPace(now time.Time, p Policy, brake verdict.Brake, m ActiveFailover, 
 	}
 	p = p.withDefaults()
 	others := slices.DeleteFunc(slices.Clone(active), func(a ActiveFailover) bool { return a.Server == m.Server })
-	f := newFleet(p, servers, others)
+	f := newFleetState(p, servers, others)
 	f.beingRemoved[m.Server] = f.beingRemoved[m.Server] || movesAllClients(m.Reason)
 
 	next := MovePace{Targets: last.Targets, DesiredRate: last.DesiredRate, AdjustedAt: now, NextAdjustAt: now.Add(PaceAdjustInterval)}
@@ -140,7 +140,7 @@ func (p Policy) InitialRate(reason string) float64 {
 }
 
 // targetsAvailable reports whether clients may still move to all targets. It ignores whether they are slow.
-func (f *fleet) targetsAvailable(targets []MoveTarget) bool {
+func (f *fleetState) targetsAvailable(targets []MoveTarget) bool {
 	return len(targets) > 0 && !slices.ContainsFunc(targets, func(t MoveTarget) bool {
 		s := f.serverByName(t.Server)
 		return t.Weight > 0 && (s == nil || !f.isAvailable(s))
@@ -148,7 +148,7 @@ func (f *fleet) targetsAvailable(targets []MoveTarget) bool {
 }
 
 // replacementTargets returns new targets for the clients that haven't moved yet, or the reason to pause.
-func (f *fleet) replacementTargets(m ActiveFailover) (targets []MoveTarget, pauseReason string) {
+func (f *fleetState) replacementTargets(m ActiveFailover) (targets []MoveTarget, pauseReason string) {
 	if !movesAllClients(m.Reason) {
 		return nil, "a receiver can't take clients now"
 	}
@@ -158,7 +158,7 @@ func (f *fleet) replacementTargets(m ActiveFailover) (targets []MoveTarget, paus
 
 // targetStats returns the answer time of the slowest target, whether the answer times of all targets are known,
 // and how many more clients they can have. If the capacity of one isn't known, there is no limit.
-func (f *fleet) targetStats(targets []MoveTarget) (worst time.Duration, known bool, room int) {
+func (f *fleetState) targetStats(targets []MoveTarget) (worst time.Duration, known bool, room int) {
 	known = true
 	for _, t := range targets {
 		s := f.serverByName(t.Server)
@@ -176,7 +176,7 @@ func (f *fleet) targetStats(targets []MoveTarget) (worst time.Duration, known bo
 }
 
 // serverByName returns nil for an unknown name.
-func (f *fleet) serverByName(name string) *ServerState {
+func (f *fleetState) serverByName(name string) *ServerState {
 	for _, s := range f.servers {
 		if s.Name == name {
 			return s

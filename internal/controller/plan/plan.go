@@ -56,7 +56,7 @@ type Policy struct {
 	CannotRedirect bool `snapshot:"Stay"`
 	// SurplusClosing has the settings for closing surplus connections if CannotRedirect is true.
 	SurplusClosing SurplusPolicy `snapshot:"Spread"`
-	// MaxLoad is the highest Server.Load, in percent, that the other servers may reach if an Overloaded
+	// MaxLoad is the highest ServerState.Load, in percent, that the other servers may reach if an Overloaded
 	// server goes out of service. It only applies if CannotRedirect is true. Zero: DefaultMaxLoad.
 	MaxLoad int `snapshot:"MaxLoad"`
 	// RestartAfter is how long a server must have been Overloaded until its process is restarted. The
@@ -210,7 +210,7 @@ type Decision struct {
 	NoHeadroom bool `snapshot:"NoHeadroom"`
 	// ShedOrders are the servers that should refuse new clients now. All others should accept them.
 	ShedOrders []ShedOrder `snapshot:"Shed"`
-	// Balance is for the condition ReasonBalanced. It is empty without Policy.SurplusClosing.
+	// Balance is for the condition Balanced. It is empty without Policy.SurplusClosing.
 	Balance BalanceStatus `snapshot:"Balance"`
 	// History is for Policy.History of the next decision.
 	History DecisionHistory `snapshot:"Memory"`

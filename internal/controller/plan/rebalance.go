@@ -13,7 +13,7 @@ import (
 
 // nextHistory returns the history for the next decision. It leaves EvenSince and UnevenSince to
 // planRebalance.
-func (f *fleet) nextHistory(now time.Time, m DecisionHistory, brake verdict.Brake, active []ActiveFailover) DecisionHistory {
+func (f *fleetState) nextHistory(now time.Time, m DecisionHistory, brake verdict.Brake, active []ActiveFailover) DecisionHistory {
 	failbackStartedAt := map[string]time.Time{} // by server: when the last move started that gives it its share of clients
 	lastFailbackAt := m.LastFailbackAt
 	for _, a := range active {
@@ -52,13 +52,13 @@ func (f *fleet) nextHistory(now time.Time, m DecisionHistory, brake verdict.Brak
 // isFailedOrRemoved reports whether a server is known to be out of service or to have failed. An Unknown
 // server doesn't count: all servers are Unknown when the controller starts, and a server that loses its
 // connection to etcd keeps its clients.
-func (f *fleet) isFailedOrRemoved(s *ServerState) bool {
+func (f *fleetState) isFailedOrRemoved(s *ServerState) bool {
 	return s.Exempt || s.OutOfService || f.beingRemoved[s.Name] || s.Verdict.State.IsFailed()
 }
 
 // planFailback plans the moves that give their share of clients to servers that are back in service. The
 // clients come from all servers above the mean load.
-func (d *Decision) planFailback(now time.Time, p Policy, f *fleet) {
+func (d *Decision) planFailback(now time.Time, p Policy, f *fleetState) {
 	available, mean := f.availableServers()
 	var cooldownEnd time.Time // when the clients of the last such move may move again
 	if !d.History.LastFailbackAt.IsZero() {
@@ -94,7 +94,7 @@ func (d *Decision) planFailback(now time.Time, p Policy, f *fleet) {
 }
 
 // planRebalance plans moves that even the load, if it has been uneven for RebalanceDelay.
-func (d *Decision) planRebalance(now time.Time, p Policy, f *fleet) {
+func (d *Decision) planRebalance(now time.Time, p Policy, f *fleetState) {
 	available, mean := f.availableServers()
 	most, least := 0, math.MaxInt
 	var to []*ServerState
@@ -167,7 +167,7 @@ func timeOrNow(at, now time.Time) time.Time {
 }
 
 // availableServers returns the healthy servers in service, and their mean load.
-func (f *fleet) availableServers() (available []*ServerState, mean float64) {
+func (f *fleetState) availableServers() (available []*ServerState, mean float64) {
 	total := 0
 	for _, s := range f.servers {
 		if f.isAvailable(s) {
@@ -180,7 +180,7 @@ func (f *fleet) availableServers() (available []*ServerState, mean float64) {
 
 // hasUnhealthyServer reports whether a server in service isn't Alive. Then the load can change soon, and
 // evening it would be too early.
-func (f *fleet) hasUnhealthyServer() bool {
+func (f *fleetState) hasUnhealthyServer() bool {
 	return slices.ContainsFunc(f.servers, func(s *ServerState) bool {
 		return s.Verdict.State != verdict.Alive && !s.Exempt && !s.OutOfService
 	})

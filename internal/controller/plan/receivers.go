@@ -20,7 +20,7 @@ type receiver struct {
 // receivers returns the servers that can take clients. They are Alive, in service and not slow. Suspect
 // servers receive none, because they may fail next. Servers that fail too often receive clients only if
 // there are no others.
-func (f *fleet) receivers() receiverList {
+func (f *fleetState) receivers() receiverList {
 	var r, flapping receiverList
 	for _, s := range f.servers {
 		switch one := (receiver{s, s.Sessions + f.incomingClients[s.Name]}); {
@@ -39,12 +39,12 @@ func (f *fleet) receivers() receiverList {
 
 // isAvailable reports whether a server is healthy and in service. It can still be too slow to receive
 // clients.
-func (f *fleet) isAvailable(s *ServerState) bool {
+func (f *fleetState) isAvailable(s *ServerState) bool {
 	return s.Verdict.State == verdict.Alive && !s.Exempt && !s.OutOfService && !f.beingRemoved[s.Name] && s.Address != ""
 }
 
-// isSlow returns true if a server is too slow to receive clients.
-func (f *fleet) isSlow(s *ServerState) bool {
+// isSlow reports whether a server is too slow to receive clients.
+func (f *fleetState) isSlow(s *ServerState) bool {
 	return max(s.QueueDelay, s.AnswerTime) >= f.slowThreshold
 }
 

@@ -30,11 +30,11 @@ type SurplusPolicy struct {
 
 // BalanceStatus describes how even the connections are, or why Rollcall doesn't even them.
 type BalanceStatus struct {
-	Reason  string `snapshot:"Reason"` // reason of the condition ReasonBalanced in the API
+	Reason  string `snapshot:"Reason"` // reason of the condition Balanced in the API
 	Message string `snapshot:"Message"`
 }
 
-// Reasons of a Balance.
+// Reasons of a BalanceStatus.
 const (
 	ReasonBalanced           = "Balanced"
 	ReasonUneven             = "Uneven"
@@ -68,7 +68,7 @@ func (p Policy) closesSurplus() bool {
 }
 
 // planSurplusClosing plans moves that close surplus connections, if the load has been uneven for RebalanceDelay.
-func (d *Decision) planSurplusClosing(now time.Time, p Policy, f *fleet, brake verdict.Brake, active []ActiveFailover) {
+func (d *Decision) planSurplusClosing(now time.Time, p Policy, f *fleetState, brake verdict.Brake, active []ActiveFailover) {
 	if !p.closesSurplus() {
 		return
 	}
@@ -143,7 +143,7 @@ func allowedExcess(mean float64) float64 {
 }
 
 // closingBlocker returns why no connections may be closed now. It is empty if they may.
-func (f *fleet) closingBlocker(p Policy, brake verdict.Brake) BalanceStatus {
+func (f *fleetState) closingBlocker(p Policy, brake verdict.Brake) BalanceStatus {
 	if brake.Frozen {
 		return BalanceStatus{ReasonFailoverStopped, "failover is stopped (" + brake.Reason + ")"}
 	}
@@ -163,7 +163,7 @@ func surplusMoves(available []*ServerState, mean float64) (moves []ClientMove) {
 	keep := max(math.Ceil(SurplusKeepRatio*mean), mean+1)
 	available = slices.Clone(available)
 	slices.SortStableFunc(available, func(a, b *ServerState) int { return b.Sessions - a.Sessions })
-	k, excess, returning := 0, 0.0, 0.0 // the k busiest servers have excess too many connections; each server gets returning of them
+	k, excess, returning := 0, 0.0, 0.0 // excess is the surplus of the k busiest servers, and returning how many clients come back to each server
 	for ; k < len(available) && float64(available[k].Sessions)+returning > keep; k++ {
 		excess += float64(available[k].Sessions) - keep
 		returning = excess / float64(len(available)-k-1)

@@ -37,7 +37,7 @@ func describeEffect(e effect.Effect) (ControllerAction, bool) {
 		return serviceMembershipAction(e.Server, e.Value != "false"), true
 	case effect.SetReadinessGate:
 		return serviceMembershipAction(e.Server, e.Status != corev1.ConditionFalse), true
-	case effect.SetOutOfService: // only if it has failed: see addEndpointActions
+	case effect.SetOutOfService: // reached only if the effect has failed: see addEndpointActions
 		return ControllerAction{Subject: e.Slice.String(), Description: "changes the EndpointSlice"}, true
 	case effect.EvictPod:
 		return ControllerAction{Subject: e.Server, Description: "evicts the pod", Reason: "it hung for failover.restart.after"}, true

@@ -21,10 +21,10 @@ type faultSubject struct {
 	isNode bool
 }
 
-// faultTracker collects all detected failures. Both maps hold indexes into all: of the failures that haven't
-// ended, and of the failure that each Failover belongs to.
+// faultTracker collects all detected failures. Both maps hold indexes into faults: of the failures that
+// haven't ended, and of the failure that each Failover belongs to.
 type faultTracker struct {
-	all             []Fault
+	faults          []Fault
 	openBySubject   map[faultSubject]int
 	indexByFailover map[string]int
 }
@@ -37,16 +37,16 @@ func (f *faultTracker) observeVerdict(subj faultSubject, now time.Time, v verdic
 		if v.DetectedAt.IsZero() { // a node may have none
 			v.DetectedAt = v.Since
 		}
-		f.openBySubject[subj] = len(f.all)
-		f.all = append(f.all, Fault{
+		f.openBySubject[subj] = len(f.faults)
+		f.faults = append(f.faults, Fault{
 			Subject: subj.name, IsNode: subj.isNode, BeganAt: v.DetectedAt, DetectedAt: v.Since, State: string(v.State), Reason: v.Reason, Message: v.Message,
 			incarnation: v.Incarnation,
 		})
 	case !open:
 	case !v.State.IsFailed():
 		f.endFault(subj, now)
-	case !v.RecoveringSince.IsZero() && f.all[i].FalseAlarmReason == "":
-		f.all[i].checkFalseAlarm(v)
+	case !v.RecoveringSince.IsZero() && f.faults[i].FalseAlarmReason == "":
+		f.faults[i].checkFalseAlarm(v)
 	}
 }
 
@@ -62,7 +62,7 @@ func (f *Fault) checkFalseAlarm(v verdict.Verdict) {
 // endFault notes that a server or a node has recovered, or is gone.
 func (f *faultTracker) endFault(subj faultSubject, now time.Time) {
 	if i, open := f.openBySubject[subj]; open {
-		f.all[i].EndedAt = now
+		f.faults[i].EndedAt = now
 		delete(f.openBySubject, subj)
 	}
 }
@@ -75,16 +75,16 @@ func (f *faultTracker) countMovedClients(fo, before FailoverProgress) {
 			return
 		}
 		f.indexByFailover[fo.Name] = i
-		f.all[i].Clients += fo.Clients
+		f.faults[i].Clients += fo.Clients
 	}
-	f.all[i].MovedClients += fo.ArrivedClients - before.ArrivedClients
-	f.all[i].clientsLeft = f.all[i].clientsLeft || fo.LeftClients > 0
+	f.faults[i].MovedClients += fo.ArrivedClients - before.ArrivedClients
+	f.faults[i].clientsLeft = f.faults[i].clientsLeft || fo.LeftClients > 0
 }
 
 // backdateStart sets when a server began to fail, which is earlier than the first report about it.
 func (f *faultTracker) backdateStart(server string, at time.Time) {
-	if i, open := f.openBySubject[faultSubject{server, false}]; open && !at.IsZero() && at.Before(f.all[i].BeganAt) {
-		f.all[i].BeganAt = at
+	if i, open := f.openBySubject[faultSubject{server, false}]; open && !at.IsZero() && at.Before(f.faults[i].BeganAt) {
+		f.faults[i].BeganAt = at
 	}
 }
 

@@ -50,8 +50,8 @@ type ServerState struct {
 	Message  string `json:"message,omitempty"`
 	// Clients is how many clients the server has. A small change alone isn't shown.
 	Clients int `json:"clients"`
-	// Gone is true if its pod is gone, or if no Presence selects it any more.
-	Gone bool `json:"gone,omitempty"`
+	// Deleted is true if its pod is gone, or if no Presence selects it any more.
+	Deleted bool `json:"gone,omitempty"`
 }
 
 // NodeState is the state of one node.
@@ -61,7 +61,7 @@ type NodeState struct {
 	State   string `json:"state"`
 	Reason  string `json:"reason,omitempty"`
 	Message string `json:"message,omitempty"`
-	Gone    bool   `json:"gone,omitempty"`
+	Deleted bool   `json:"gone,omitempty"`
 }
 
 // ObserverReport is what one observer sees of a server.
@@ -123,7 +123,8 @@ type Fault struct {
 	Reason     string    `json:"reason"`
 	// Message is the evidence at DetectedAt.
 	Message string `json:"message"`
-	// Clients is how many clients Failovers moved because of it, or would have moved in the mode Advise.
+	// Clients is how many clients Failovers moved because of this fault, or would have moved in the mode
+	// Advise.
 	Clients int `json:"clients"`
 	// MovedClients is how many of them have reached another server.
 	MovedClients int `json:"moved"`

@@ -37,7 +37,7 @@ type timelineBuilder struct {
 
 func newTimelineBuilder(began time.Time) *timelineBuilder {
 	return &timelineBuilder{
-		timeline: Timeline{StartedAt: began, Entries: []TimelineEntry{}}, faults: faultTracker{all: []Fault{}, openBySubject: map[faultSubject]int{}, indexByFailover: map[string]int{}},
+		timeline: Timeline{StartedAt: began, Entries: []TimelineEntry{}}, faults: faultTracker{faults: []Fault{}, openBySubject: map[faultSubject]int{}, indexByFailover: map[string]int{}},
 		presences: map[types.NamespacedName]PresenceState{}, servers: map[string]ServerState{}, nodes: map[string]NodeState{},
 		reports: map[string][]ObserverReport{}, failovers: map[string]FailoverProgress{}, canceledEffects: map[string]bool{}, lastActions: map[string]string{},
 		outOfService: map[types.UID]types.NamespacedName{},
@@ -63,7 +63,7 @@ func (t *timelineBuilder) addDecision(d core.Decision) (changed bool) {
 	pruneMissing(t.presences, func(key types.NamespacedName, _ PresenceState) bool { return r.Groups[key] != nil }, nil)
 	pruneMissing(t.servers, func(name string, _ ServerState) bool { _, ok := r.Pod(name); return ok }, func(s ServerState) {
 		delete(t.reports, s.Name)
-		t.current.Servers = append(t.current.Servers, ServerState{Name: s.Name, Presence: s.Presence, Gone: true})
+		t.current.Servers = append(t.current.Servers, ServerState{Name: s.Name, Presence: s.Presence, Deleted: true})
 		t.faults.endFault(faultSubject{s.Name, false}, r.World.Now)
 	})
 	t.addFailoverChanges(r)
@@ -113,10 +113,10 @@ func (t *timelineBuilder) addEffectResult(at time.Time, r effect.Result) {
 }
 
 func (t *timelineBuilder) finish(at time.Time, truncationNote string) *Timeline {
-	slices.SortFunc(t.faults.all, func(a, b Fault) int {
+	slices.SortFunc(t.faults.faults, func(a, b Fault) int {
 		return cmp.Or(a.DetectedAt.Compare(b.DetectedAt), cmp.Compare(a.Subject, b.Subject))
 	})
-	t.timeline.EndedAt, t.timeline.TruncationNote, t.timeline.Faults = at, truncationNote, t.faults.all
+	t.timeline.EndedAt, t.timeline.TruncationNote, t.timeline.Faults = at, truncationNote, t.faults.faults
 	return &t.timeline
 }
 
@@ -146,7 +146,7 @@ func (t *timelineBuilder) addNodeChanges(r *judge.Result) {
 		}
 	}
 	pruneMissing(t.nodes, func(name string, _ NodeState) bool { _, ok := r.Nodes.Verdicts[name]; return ok }, func(n NodeState) {
-		t.current.Nodes = append(t.current.Nodes, NodeState{Name: n.Name, Gone: true})
+		t.current.Nodes = append(t.current.Nodes, NodeState{Name: n.Name, Deleted: true})
 		t.faults.endFault(faultSubject{n.Name, true}, r.World.Now)
 	})
 }

@@ -16,7 +16,7 @@ func BenchmarkJudgement(b *testing.B) {
 	nodes := newCandidates(5000, 3)
 	var servers []verdict.ServerEvidence
 	for i := range 1000 {
-		e := verdict.ServerEvidence{Name: fmt.Sprint("im/server-", i), Incarnation: "1", Lease: verdict.LeaseLive, Sessions: 2000}
+		e := verdict.ServerEvidence{Name: fmt.Sprint("im/server-", i), Incarnation: "1", Lease: verdict.LeaseLive, LastHealthySessions: 2000}
 		e.AssignedObservers = verdict.AssignObservers(e.Name, "", nodes[:50], 3)
 		for _, o := range e.AssignedObservers {
 			result := "ok"

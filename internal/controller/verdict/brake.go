@@ -13,7 +13,7 @@ import (
 // Frozen.
 func (b Brake) Combine(other Brake) Brake {
 	if b.Frozen || !other.Frozen {
-		b.Since = timing.Latest(b.Since, other.Since)
+		b.ChangedAt = timing.Latest(b.ChangedAt, other.ChangedAt)
 		return b
 	}
 	other.HoldUntil = b.HoldUntil // clients of a failed server don't wait for verdicts on nodes
@@ -72,7 +72,7 @@ func (c *memberCounts) brakeReason() (reason, message string) {
 // before. While the controller starts or etcd is down, it ignores the counts, because healthy members can
 // then seem to have failed.
 func (w ControllerState) nextBrake(prev Brake, c *memberCounts) (Brake, time.Time) {
-	b := Brake{LatchedReason: prev.LatchedReason, CauseClearedAt: prev.CauseClearedAt, StartupDone: prev.StartupDone, Since: prev.Since}
+	b := Brake{LatchedReason: prev.LatchedReason, CauseClearedAt: prev.CauseClearedAt, StartupDone: prev.StartupDone, ChangedAt: prev.ChangedAt}
 	var latchedMessage string
 	if w.WarmedUp && w.isStoreTrusted() {
 		latchedMessage = b.updateLatch(w.Now, c)
@@ -91,7 +91,7 @@ func (w ControllerState) nextBrake(prev Brake, c *memberCounts) (Brake, time.Tim
 	}
 	b.Frozen = b.Reason != ""
 	if b.Frozen != prev.Frozen {
-		b.Since = w.Now
+		b.ChangedAt = w.Now
 	}
 	next := w.nextStoreTrustChange()
 	if resumeAt := b.CauseClearedAt.Add(b.resumeDelay()); !b.CauseClearedAt.IsZero() && resumeAt.After(w.Now) {
@@ -108,7 +108,7 @@ func (w ControllerState) nextBrake(prev Brake, c *memberCounts) (Brake, time.Tim
 // was stopped, but not before MinBrakeReleaseDelay and not later than BrakeReleaseDelay.
 func (b *Brake) resumeDelay() time.Duration {
 	if b.LatchedReason == BrakeTooFewHealthy {
-		return min(max(b.CauseClearedAt.Sub(b.Since), MinBrakeReleaseDelay), BrakeReleaseDelay)
+		return min(max(b.CauseClearedAt.Sub(b.ChangedAt), MinBrakeReleaseDelay), BrakeReleaseDelay)
 	}
 	return BrakeReleaseDelay
 }

@@ -93,7 +93,7 @@ func judgeOrphan(now time.Time, p ClientPolicy, s ClientEvidence, brake Brake) (
 		v.Message = "Its server has failed. It announced no heartbeat interval, so it never becomes Offline"
 		return v, time.Time{}
 	}
-	offlineAt := timing.Latest(s.ServerFailedAt, s.FailoverEndedAt, brake.Since).Add(p.ReconnectTimeout(s.Interval))
+	offlineAt := timing.Latest(s.ServerFailedAt, s.FailoverEndedAt, brake.ChangedAt).Add(p.ReconnectTimeout(s.Interval))
 	if now.Before(offlineAt) {
 		v.Message = fmt.Sprintf("Its server has failed. It has %v to connect to another server (interval %v)", p.ReconnectTimeout(s.Interval), s.Interval)
 		return v, offlineAt

@@ -28,14 +28,14 @@ func TestClientIsOfflineOnlyAfterFullLease(t *testing.T) {
 			Interval:         time.Duration(rapid.IntRange(0, 20).Draw(t, "interval")) * time.Second,
 			ClosedGracefully: drawRareBool(t, "goodbye"), ServerFailedAt: at("lost"), InFailover: drawRareBool(t, "failover"), FailoverEndedAt: at("ended"),
 		}
-		brake := verdict.Brake{Frozen: drawRareBool(t, "frozen"), Since: at("thawed")}
+		brake := verdict.Brake{Frozen: drawRareBool(t, "frozen"), ChangedAt: at("thawed")}
 		now := epoch
 		v, next := verdict.JudgeClient(now, p, s, brake)
 
 		if v.State == verdict.Offline && !s.ClosedGracefully {
 			fair := []time.Time{s.LastHeartbeatAt}
 			if !s.ServerFailedAt.IsZero() {
-				fair = []time.Time{s.ServerFailedAt, s.FailoverEndedAt, brake.Since}
+				fair = []time.Time{s.ServerFailedAt, s.FailoverEndedAt, brake.ChangedAt}
 				if brake.Frozen || s.InFailover {
 					t.Fatalf("got Offline while failover is stopped, or the client is moving: %+v", v)
 				}

@@ -142,7 +142,7 @@ func OutageBrake(now time.Time, nodes Brake, outages map[string]Outage, total in
 		}
 	}
 	if reason, message := c.brakeReason(); reason != "" && !nodes.Frozen {
-		nodes.Frozen, nodes.Reason, nodes.Message, nodes.Since = true, reason, message, since
+		nodes.Frozen, nodes.Reason, nodes.Message, nodes.ChangedAt = true, reason, message, since
 	}
 	return nodes
 }

@@ -41,7 +41,7 @@ func drawServer(t *rapid.T, name string, now time.Time) verdict.ServerEvidence {
 		NodeState:           rapid.SampledFrom(verdictStates).Draw(t, "node"),
 		TimedOutClients:     rapid.SampledFrom([]int{0, 0, 0, 2, 3, 40}).Draw(t, "left"),
 		DisconnectedClients: rapid.SampledFrom([]int{0, 0, 0, 2, 3, 40}).Draw(t, "broken"),
-		Sessions:            rapid.SampledFrom([]int{0, 100, 2000}).Draw(t, "sessions"),
+		LastHealthySessions: rapid.SampledFrom([]int{0, 100, 2000}).Draw(t, "sessions"),
 		QueueDelay:          rapid.SampledFrom([]time.Duration{0, 0, 0, 100 * time.Millisecond, time.Second}).Draw(t, "queue"),
 		AssignedObservers:   drawObservers(t, "observers"),
 	}

@@ -86,7 +86,7 @@ func (b *scenarioJudge) applyServer(l scenario.EvidenceLine, now time.Time) erro
 		case "leftBroken":
 			e.DisconnectedClients, err = strconv.Atoi(a.Value)
 		case "sessions":
-			e.Sessions, err = strconv.Atoi(a.Value)
+			e.LastHealthySessions, err = strconv.Atoi(a.Value)
 		case "queueDelay":
 			e.QueueDelay, err = time.ParseDuration(a.Value)
 		case "kernel":

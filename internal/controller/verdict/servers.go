@@ -290,7 +290,7 @@ func (j *serverJudge) describeSource(source string, e *ServerEvidence) string {
 
 // enoughClientsLeft reports whether so many clients have left a server that this counts as evidence.
 func enoughClientsLeft(clients int, e *ServerEvidence) bool {
-	return clients >= max(MinLeavingClients, (e.Sessions*MinLeavingPercent+99)/100)
+	return clients >= max(MinLeavingClients, (e.LastHealthySessions*MinLeavingPercent+99)/100)
 }
 
 // trackRecovery reports whether a server that was Overloaded or Dead has recovered: most observers have had

@@ -67,9 +67,9 @@ func TestServiceThatCannotBeProbedIsUnknown(t *testing.T) {
 		want    verdict.State
 		message string
 	}{
-		{"no observer can judge it", []wire.ProbeResult{wire.ProbeNotSent, wire.ProbeNotSent, wire.ProbeNotSent}, verdict.Unknown, "3 of 3 observers can't judge it: Secret im/web-probe does not exist"},
-		{"one observer gets answers", []wire.ProbeResult{wire.ProbeNotSent, wire.ProbeOK, wire.ProbeNotSent}, verdict.Alive, "1 of 3 observers get answers in time"},
-		{"one observer gets no answer", []wire.ProbeResult{wire.ProbeNotSent, wire.ProbeHung, wire.ProbeNotSent}, verdict.Suspect, "that is not enough to act"},
+		{"no observer can judge it", []wire.ProbeResult{wire.ProbeMisconfigured, wire.ProbeMisconfigured, wire.ProbeMisconfigured}, verdict.Unknown, "3 of 3 observers can't judge it: Secret im/web-probe does not exist"},
+		{"one observer gets answers", []wire.ProbeResult{wire.ProbeMisconfigured, wire.ProbeOK, wire.ProbeMisconfigured}, verdict.Alive, "1 of 3 observers get answers in time"},
+		{"one observer gets no answer", []wire.ProbeResult{wire.ProbeMisconfigured, wire.ProbeHung, wire.ProbeMisconfigured}, verdict.Suspect, "that is not enough to act"},
 	} {
 		if v := judge(tt.bands...); v.State != tt.want || !strings.Contains(v.Message, tt.message) {
 			t.Errorf("%s: %s, %q; want %s, %q", tt.name, v.State, v.Message, tt.want, tt.message)
@@ -94,7 +94,7 @@ func TestServiceStateFollowsItsAnswers(t *testing.T) {
 	said := func(result wire.ProbeResult, detail string) verdict.Observation {
 		return verdict.Observation{Result: string(result), Detail: detail, HasAnswered: true}
 	}
-	ok, hung, refuses := said(wire.ProbeOK, ""), said(wire.ProbeHung, "no answer"), said(wire.ProbeNotSent, "it answers 401")
+	ok, hung, refuses := said(wire.ProbeOK, ""), said(wire.ProbeHung, "no answer"), said(wire.ProbeMisconfigured, "it answers 401")
 	fails, late := said(wire.ProbeSlow, wire.ErrorAnswerPrefix+"503"), said(wire.ProbeSlow, "every answer took longer than 500ms")
 	neverAnswered, broken := hung, fails
 	neverAnswered.HasAnswered, broken.HasAnswered = false, false
@@ -129,7 +129,7 @@ func TestAServiceThatRefusesTheProbeRecovers(t *testing.T) {
 	now := time.Now()
 	who := verdict.Observer{Name: "node-a", Zone: "a"}
 	e := verdict.ServerEvidence{Name: "im/web-0", IsService: true, AssignedObservers: []verdict.Observer{who}, Observations: []verdict.Observation{{
-		Observer: who, Result: string(wire.ProbeNotSent), Detail: "it answers 401", FirstSeenAt: now, Healthy: true, Online: true, HasAnswered: true,
+		Observer: who, Result: string(wire.ProbeMisconfigured), Detail: "it answers 401", FirstSeenAt: now, Healthy: true, Online: true, HasAnswered: true,
 	}}}
 	prev := map[string]verdict.Verdict{e.Name: {State: verdict.Overloaded, HasAnswered: true, Since: now.Add(-time.Minute), DetectedAt: now.Add(-time.Minute)}}
 	for _, after := range []time.Duration{0, verdict.DefaultRecoveryPeriod} {

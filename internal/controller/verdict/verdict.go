@@ -152,7 +152,7 @@ func (v Verdict) MayHaveClients() bool {
 // LeaseState is the state of a server's lease in etcd.
 type LeaseState string
 
-// The values of Lease.
+// The values of LeaseState.
 const (
 	LeaseUnknown LeaseState = "" // never seen, or etcd is down
 	LeaseLive    LeaseState = "live"
@@ -301,9 +301,9 @@ type ServerEvidence struct {
 	// DisconnectedClients counts the clients that recently left because their connection broke. The cause can
 	// also be the client's own network.
 	DisconnectedClients int `snapshot:"LeftBroken"`
-	// Sessions is the number of clients when the server was last healthy. Zero: not known.
+	// LastHealthySessions is the number of clients when the server was last healthy. Zero: not known.
 	// TimedOutClients and DisconnectedClients count only if they are at least MinLeavingPercent of it.
-	Sessions int `snapshot:"Sessions"`
+	LastHealthySessions int `snapshot:"Sessions"`
 	// QueueDelay is how long the server's work queue delays requests, according to the server's
 	// record in etcd. Zero: not known. If an Observation has a higher value, that one is used.
 	QueueDelay time.Duration     `snapshot:"QueueDelay"`
@@ -406,8 +406,8 @@ type Brake struct {
 	Frozen  bool   `json:"Frozen"`
 	Reason  string `json:"Reason"` // a reason of the condition Frozen in the API
 	Message string `json:"Message"`
-	// Since is when Frozen last changed. Zero: never.
-	Since time.Time `json:"Since"`
+	// ChangedAt is when Frozen last changed. Zero: never.
+	ChangedAt time.Time `json:"Since"`
 	// HoldUntil is set if so many members have just become Suspect that they may have a common cause.
 	// Failover isn't stopped, but no new failover should begin before this time. For nodes, no taint or
 	// condition should change before it.

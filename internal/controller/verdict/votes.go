@@ -109,7 +109,7 @@ func (v *voteTally) tally(now time.Time, e *ServerEvidence) {
 			v.unreachable = append(v.unreachable, cast)
 		case wire.ProbeLossy:
 			v.lossyCount++
-		case wire.ProbeNotSent:
+		case wire.ProbeMisconfigured:
 			if v.cannotProbe = append(v.cannotProbe, cast); len(v.cannotProbe) == 1 {
 				v.cannotProbeDetail = o.Detail
 			}

@@ -240,13 +240,13 @@ func TestRateLimitedProbeDoesNotMeanOverload(t *testing.T) {
 		respondWith("HTTP/1.1 429 Too Many Requests\r\nContent-Length: 0\r\n\r\n")(conn)
 	})
 	w := startServiceProber(t, address, &HTTPProbe{Address: "web", Path: "/", SuccessCodes: StatusCodes{{200, 399}}}, 1)
-	w.waitFor("the login is refused", func(o wire.Observation) bool { return o.Result == wire.ProbeNotSent && o.HasAnswered })
-	began, changes, last := time.Now(), 0, wire.ProbeNotSent
+	w.waitFor("the login is refused", func(o wire.Observation) bool { return o.Result == wire.ProbeMisconfigured && o.HasAnswered })
+	began, changes, last := time.Now(), 0, wire.ProbeMisconfigured
 	w.waitFor("some more questions", func(o wire.Observation) bool {
 		if o.Result != last {
 			changes, last = changes+1, o.Result
 		}
-		if o.Result != wire.ProbeOK && o.Result != wire.ProbeNotSent {
+		if o.Result != wire.ProbeOK && o.Result != wire.ProbeMisconfigured {
 			t.Errorf("%s: %s", o.Result, o.Detail)
 		}
 		return time.Since(began) > 3*time.Second
@@ -275,7 +275,7 @@ func TestAServiceThatResetsConnectionsIsNotGone(t *testing.T) {
 	w := startServiceProber(t, address, &HTTPProbe{Address: "web", Path: "/", SuccessCodes: StatusCodes{{200, 399}}}, 3)
 	w.waitForResult(wire.ProbeOK)
 	mode.Store(1)
-	if o := w.waitFor("it is noticed", func(o wire.Observation) bool { return o.Result != wire.ProbeOK }); o.Result != wire.ProbeNotSent || !strings.Contains(o.Detail, "mutual TLS") {
+	if o := w.waitFor("it is noticed", func(o wire.Observation) bool { return o.Result != wire.ProbeOK }); o.Result != wire.ProbeMisconfigured || !strings.Contains(o.Detail, "mutual TLS") {
 		t.Errorf("%s: %s", o.Result, o.Detail)
 	}
 	mode.Store(2)
@@ -376,7 +376,7 @@ func TestGRPCServerMayCloseOldConnections(t *testing.T) {
 	w.waitForResult(wire.ProbeOK)
 	began := time.Now()
 	w.waitFor("some connections have ended", func(o wire.Observation) bool {
-		if o.Result == wire.ProbeNotSent || o.Result == wire.ProbeRefused { // the server may be slow on a busy machine
+		if o.Result == wire.ProbeMisconfigured || o.Result == wire.ProbeRefused { // the server may be slow on a busy machine
 			t.Errorf("%s: %s", o.Result, o.Detail)
 		}
 		return time.Since(began) > 4*time.Second

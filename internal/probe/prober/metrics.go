@@ -40,7 +40,7 @@ func NewMetrics(r prometheus.Registerer) (*Metrics, error) {
 		m.sessionAttempts.WithLabelValues(dialOutcomeLabel(r))
 	}
 	m.sessionAttempts.WithLabelValues("notAdmitted")
-	for _, b := range []wire.ProbeResult{wire.ProbeOK, wire.ProbeSlow, wire.ProbeHung, wire.ProbeLossy, wire.ProbeRefused, wire.ProbeUnreachable, wire.ProbeNotSent} {
+	for _, b := range []wire.ProbeResult{wire.ProbeOK, wire.ProbeSlow, wire.ProbeHung, wire.ProbeLossy, wire.ProbeRefused, wire.ProbeUnreachable, wire.ProbeMisconfigured} {
 		m.resultChanges.WithLabelValues(string(b))
 	}
 	for _, c := range []prometheus.Collector{m.requestsSent, m.answerSeconds, m.sessionAttempts, m.resultChanges} {

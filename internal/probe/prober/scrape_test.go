@@ -173,7 +173,7 @@ func TestUnusableMetricsDoNotCountAsFailure(t *testing.T) {
 			t.Parallel()
 			e := newFakeMetricsServer(t, c.start)
 			c.change(e)
-			if o := e.startProbers(t, false).waitForResult(wire.ProbeNotSent); !strings.Contains(o.Detail, c.want) {
+			if o := e.startProbers(t, false).waitForResult(wire.ProbeMisconfigured); !strings.Contains(o.Detail, c.want) {
 				t.Errorf("alone: %q, want %q in it", o.Detail, c.want)
 			}
 			if c.want[0] == 'b' {

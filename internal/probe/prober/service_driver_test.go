@@ -152,7 +152,7 @@ func TestUntrustedCertificateDoesNotCountAsFailure(t *testing.T) {
 	trusting := s.Client().Transport.(*http.Transport).TLSClientConfig.Clone()
 	trusting.RootCAs, trusting.ServerName = nil, "web.example"
 	protocol.TLS = trusting
-	o := startServiceProber(t, s.address(), protocol, 3).waitForResult(wire.ProbeNotSent)
+	o := startServiceProber(t, s.address(), protocol, 3).waitForResult(wire.ProbeMisconfigured)
 	if !strings.Contains(o.Detail, "certificate is not trusted") || !strings.Contains(o.Detail, "caBundle") {
 		t.Errorf("got detail %q, want it to say what to do about the certificate", o.Detail)
 	}
@@ -198,7 +198,7 @@ func TestMissingCredentialsDoNotCountAsFailure(t *testing.T) {
 	protocol.Credentials = d
 	d.unavailable.Store(&probe.InconclusiveError{Reason: "there is none"})
 	w := startServiceProber(t, s.address(), protocol, 3)
-	if o := w.waitForResult(wire.ProbeNotSent); o.Detail != "there is none" || o.HasAnswered {
+	if o := w.waitForResult(wire.ProbeMisconfigured); o.Detail != "there is none" || o.HasAnswered {
 		t.Errorf("without them: %+v", o)
 	}
 	if n := s.requests.Load(); n != 0 {
@@ -214,7 +214,7 @@ func TestMissingCredentialsDoNotCountAsFailure(t *testing.T) {
 	s.mu.Unlock()
 
 	s.statusCode.Store(http.StatusForbidden)
-	if o := w.waitForResult(wire.ProbeNotSent); o.Detail != "it answers 403 to that" || !o.HasAnswered || d.rejections.Load() == 0 {
+	if o := w.waitForResult(wire.ProbeMisconfigured); o.Detail != "it answers 403 to that" || !o.HasAnswered || d.rejections.Load() == 0 {
 		t.Errorf("where they are refused: %+v", o)
 	}
 	s.statusCode.Store(http.StatusOK)
@@ -232,7 +232,7 @@ func TestClosedPortIsDetectedWithoutCredentials(t *testing.T) {
 	protocol.Credentials = d
 	d.unavailable.Store(&probe.InconclusiveError{Reason: "there is none"})
 	w := startServiceProber(t, s.address(), protocol, 3)
-	w.waitForResult(wire.ProbeNotSent)
+	w.waitForResult(wire.ProbeMisconfigured)
 	s.Listener.Close()
 	w.waitForResult(wire.ProbeRefused)
 }
@@ -333,7 +333,7 @@ func TestGRPCServiceReportsHealthStatus(t *testing.T) {
 	w.waitForResult(wire.ProbeOK)
 
 	other := startServiceProber(t, l.Addr().String(), &GRPCProbe{Address: l.Addr().String(), Service: "voice"}, 3)
-	if o := other.waitForResult(wire.ProbeNotSent); !strings.Contains(o.Detail, `doesn't know service "voice"`) {
+	if o := other.waitForResult(wire.ProbeMisconfigured); !strings.Contains(o.Detail, `doesn't know service "voice"`) {
 		t.Errorf("detail %q", o.Detail)
 	}
 }

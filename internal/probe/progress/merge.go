@@ -12,7 +12,7 @@ func ObserveMetricsOnly(metrics wire.Observation) wire.Observation {
 	o := metrics
 	o.AnswerMicros = 0 // answers to clients may take a different time
 	if isDown(o.Result) && !o.HasAnswered {
-		o.Result, o.Detail = wire.ProbeNotSent, missingMetricsReason(metrics)
+		o.Result, o.Detail = wire.ProbeMisconfigured, missingMetricsReason(metrics)
 	}
 	return o
 }
@@ -32,7 +32,7 @@ func Merge(health, metrics wire.Observation, work WorkStatus, now time.Time) wir
 	switch {
 	case isDown(o.Result):
 		// The process has ended, or the machine is unreachable. Its last metrics are out of date.
-	case work.State == WorkStalled && !isDown(metrics.Result) && metrics.Result != wire.ProbeNotSent:
+	case work.State == WorkStalled && !isDown(metrics.Result) && metrics.Result != wire.ProbeMisconfigured:
 		o.Result, o.Detail, o.HasAnswered = wire.ProbeHung, work.Detail, true
 		o.Progress.State = wire.ProgressStalled
 	case (late || o.Result == wire.ProbeOK) && (metrics.Result == "" || metrics.Result == wire.ProbeOK && work.State == WorkUnknown):
@@ -56,7 +56,7 @@ func isDown(result wire.ProbeResult) bool {
 func missingMetricsReason(metrics wire.Observation) string {
 	const portAdvice = "set servers.probe.progress.port to the port of its metrics"
 	switch metrics.Result {
-	case wire.ProbeNotSent:
+	case wire.ProbeMisconfigured:
 		return metrics.Detail
 	case wire.ProbeRefused:
 		return "nothing listens on " + metrics.Address + " for metrics: " + portAdvice

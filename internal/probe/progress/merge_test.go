@@ -48,7 +48,7 @@ func TestMergeCombinesHealthCheckAndMetrics(t *testing.T) {
 
 func TestServerThatNeverHadMetricsIsNotJudged(t *testing.T) {
 	refused := wire.Observation{Result: wire.ProbeRefused, Address: "10.0.0.1:9090"}
-	if o := ObserveMetricsOnly(refused); o.Result != wire.ProbeNotSent || !strings.Contains(o.Detail, "set servers.probe.progress.port") {
+	if o := ObserveMetricsOnly(refused); o.Result != wire.ProbeMisconfigured || !strings.Contains(o.Detail, "set servers.probe.progress.port") {
 		t.Errorf("never had metrics: %+v", o)
 	}
 	refused.HasAnswered = true

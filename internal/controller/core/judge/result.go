@@ -170,7 +170,7 @@ func (p *MemberGroup) KernelReports() map[string]verdict.KernelObservation {
 // probe. For each server, it has the first observer's reason.
 func (p *MemberGroup) ProbeRefusals() map[string]string {
 	return p.firstReasonByServer(func(o *verdict.Observation) string {
-		if o.Result != string(wire.ProbeNotSent) {
+		if o.Result != string(wire.ProbeMisconfigured) {
 			return ""
 		}
 		return o.Detail

@@ -82,7 +82,7 @@ func (j *Judge) gatherEvidence(r *Result, s Input, spec *v1alpha1.ServersSpec, p
 		Starting:  !j.hasPodStarted(p, server), Terminating: p.Terminating, LongGracePeriod: p.HasLongGracePeriod, Exempt: p.Paused,
 		AssignedObservers: assigned, Observations: j.discountFallbackObservers(cache.Observations(r.World.Now, p.Name, assigned, j.isServerFailing), s.IsLeader),
 		Lease: server.LeaseState(), NodeState: r.Nodes.Verdicts[node].StateForClients(), NodeFailed: j.hasNodeFailed(r, node),
-		TimedOutClients: server.LeftAfterLateAnswer, DisconnectedClients: server.LeftAfterDisconnect, Sessions: server.LastHealthy.Clients,
+		TimedOutClients: server.LeftAfterLateAnswer, DisconnectedClients: server.LeftAfterDisconnect, LastHealthySessions: server.LastHealthy.Clients,
 		QueueDelay: queueDelay(server), StoredPenalty: j.failureHistory(p.Name),
 		Kernel: cache.KernelReport(r.World.Now, p.Name, node, string(p.UID)),
 	}

@@ -106,7 +106,7 @@ func TestClientsOfALostServerAreReadSeldomWhileFailoverIsStopped(t *testing.T) {
 	if n := countExpiries(time.Minute); n != 2 {
 		t.Errorf("its clients were read %d times in a minute, want 2", n)
 	}
-	r.Nodes.Brake = verdict.Brake{Since: r.World.Now}
+	r.Nodes.Brake = verdict.Brake{ChangedAt: r.World.Now}
 	if n := countExpiries(2 * time.Second); n != 1 {
 		t.Errorf("its clients were read %d times within 2 s after failover has resumed, want 1", n)
 	}
