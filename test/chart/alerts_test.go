@@ -13,9 +13,9 @@ import (
 
 // Each alert links to its runbook, and there is no runbook without an alert.
 func TestEveryAlertHasARunbook(t *testing.T) {
-	const where = "https://example.com/runbooks"
-	r := render(t, "--api-versions", "monitoring.coreos.com/v1", "--set", "monitoring.runbooks="+where)
-	groups, _, err := unstructured.NestedSlice(r.find(t, "PrometheusRule", "rollcall-alerts").Object, "spec", "groups")
+	const runbooksURL = "https://example.com/runbooks"
+	r := renderChart(t, "--api-versions", "monitoring.coreos.com/v1", "--set", "monitoring.runbooks="+runbooksURL)
+	groups, _, err := unstructured.NestedSlice(r.mustFind(t, "PrometheusRule", "rollcall-alerts").Object, "spec", "groups")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -25,7 +25,7 @@ func TestEveryAlertHasARunbook(t *testing.T) {
 		for _, rule := range rules {
 			name, _, _ := unstructured.NestedString(rule.(map[string]any), "alert")
 			url, _, _ := unstructured.NestedString(rule.(map[string]any), "annotations", "runbook_url")
-			if want := where + "/" + name + ".md"; url != want {
+			if want := runbooksURL + "/" + name + ".md"; url != want {
 				t.Errorf("%s has its runbook at %q, want %q", name, url, want)
 			}
 			if _, err := os.Stat("../../docs/runbooks/" + name + ".md"); err != nil {
@@ -48,9 +48,9 @@ func TestEveryAlertHasARunbook(t *testing.T) {
 // The alerts, the dashboard and the docs name only metrics that exist in the code.
 func TestMentionedMetricsExist(t *testing.T) {
 	literals := map[string]bool{}
-	quoted := regexp.MustCompile(`"([a-z_]+)"`)
-	read(t, "../..", ".go", func(_, text string) {
-		for _, m := range quoted.FindAllStringSubmatch(text, -1) {
+	stringLiteral := regexp.MustCompile(`"([a-z_]+)"`)
+	forEachFile(t, "../..", ".go", func(_, text string) {
+		for _, m := range stringLiteral.FindAllStringSubmatch(text, -1) {
 			literals[m[1]] = true
 		}
 	})
@@ -65,11 +65,11 @@ func TestMentionedMetricsExist(t *testing.T) {
 		}
 		return false
 	}
-	named := regexp.MustCompile(`\brollcall_[a-z_]+[a-z]\b`)
+	metricName := regexp.MustCompile(`\brollcall_[a-z_]+[a-z]\b`)
 	found := 0
-	for _, from := range []struct{ dir, extension string }{{"../../charts/rollcall/files", ".yaml"}, {"../../charts/rollcall/files", ".json"}, {"../../docs", ".md"}} {
-		read(t, from.dir, from.extension, func(path, text string) {
-			for _, name := range named.FindAllString(text, -1) {
+	for _, source := range []struct{ dir, extension string }{{"../../charts/rollcall/files", ".yaml"}, {"../../charts/rollcall/files", ".json"}, {"../../docs", ".md"}} {
+		forEachFile(t, source.dir, source.extension, func(path, text string) {
+			for _, name := range metricName.FindAllString(text, -1) {
 				found++
 				if !exists(strings.TrimSuffix(strings.TrimSuffix(strings.TrimSuffix(name, "_bucket"), "_sum"), "_count")) && !exists(name) {
 					t.Errorf("%s names %s: there is no such metric", path, name)
@@ -82,8 +82,8 @@ func TestMentionedMetricsExist(t *testing.T) {
 	}
 }
 
-// read calls each with all files in dir that have an extension.
-func read(t *testing.T, dir, extension string, each func(path, text string)) {
+// forEachFile calls visit for each file below dir that has the extension.
+func forEachFile(t *testing.T, dir, extension string, visit func(path, text string)) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -96,7 +96,7 @@ func read(t *testing.T, dir, extension string, each func(path, text string)) {
 			return nil
 		}
 		text, err := os.ReadFile(path)
-		each(path, string(text))
+		visit(path, string(text))
 		return err
 	})
 	if err != nil {

@@ -18,40 +18,39 @@ import (
 	"github.com/rollcall-dev/rollcall/test/chart/helm"
 )
 
-// namespace is the one that helm.Template sets for the release.
-const namespace = "rollcall-system"
+// releaseNamespace is the namespace that helm.Template renders the chart for.
+const releaseNamespace = "rollcall-system"
 
-var find = sync.OnceValues(func() (*helm.Helm, error) { return helm.Find(context.Background()) })
+var findHelmOnce = sync.OnceValues(func() (*helm.Helm, error) { return helm.Find(context.Background()) })
 
-// theHelm returns Helm, and skips the test with -short, because Helm may have to be built first.
-func theHelm(t *testing.T) *helm.Helm {
+// requireHelm returns Helm, and skips the test with -short, because Helm may have to be built first.
+func requireHelm(t *testing.T) *helm.Helm {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("runs Helm")
 	}
-	h, err := find()
+	h, err := findHelmOnce()
 	if err != nil {
 		t.Fatal(err)
 	}
 	return h
 }
 
-// rendering holds the objects that Helm rendered.
-type rendering []*unstructured.Unstructured
+type renderedObjects []*unstructured.Unstructured
 
-// render renders the chart with arguments for Helm.
-func render(t *testing.T, args ...string) rendering {
+// renderChart runs `helm template` with additional arguments, and parses the output.
+func renderChart(t *testing.T, args ...string) renderedObjects {
 	t.Helper()
-	out, err := theHelm(t).Template(t.Context(), args...)
+	out, err := requireHelm(t).Template(t.Context(), args...)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return parse(t, out)
+	return parseManifests(t, out)
 }
 
-func parse(t *testing.T, text string) rendering {
+func parseManifests(t *testing.T, text string) renderedObjects {
 	t.Helper()
-	var all rendering
+	var all renderedObjects
 	for _, document := range strings.Split("\n"+text, "\n---\n") {
 		object := &unstructured.Unstructured{}
 		if err := yaml.UnmarshalStrict([]byte(document), &object.Object); err != nil {
@@ -67,7 +66,7 @@ func parse(t *testing.T, text string) rendering {
 	return all
 }
 
-func (r rendering) find(t *testing.T, kind, name string) *unstructured.Unstructured {
+func (r renderedObjects) mustFind(t *testing.T, kind, name string) *unstructured.Unstructured {
 	t.Helper()
 	for _, o := range r {
 		if o.GetKind() == kind && o.GetName() == name {
@@ -78,7 +77,7 @@ func (r rendering) find(t *testing.T, kind, name string) *unstructured.Unstructu
 	return nil
 }
 
-func (r rendering) has(kind, name string) bool {
+func (r renderedObjects) hasObject(kind, name string) bool {
 	for _, o := range r {
 		if o.GetKind() == kind && o.GetName() == name {
 			return true
@@ -115,16 +114,16 @@ func podTemplate(t *testing.T, o *unstructured.Unstructured) *corev1.PodTemplate
 	return template
 }
 
-// args returns the arguments of the first container in a workload's pods.
-func (r rendering) args(t *testing.T, kind, name string) []string {
+// containerArgs returns the arguments of the first container in a workload's pods.
+func (r renderedObjects) containerArgs(t *testing.T, kind, name string) []string {
 	t.Helper()
-	return podTemplate(t, r.find(t, kind, name)).Spec.Containers[0].Args
+	return podTemplate(t, r.mustFind(t, kind, name)).Spec.Containers[0].Args
 }
 
-// setting returns an environment variable of the first container in a workload's pods.
-func (r rendering) setting(t *testing.T, kind, name, variable string) string {
+// envValue returns an environment variable of the first container in a workload's pods.
+func (r renderedObjects) envValue(t *testing.T, kind, name, variable string) string {
 	t.Helper()
-	for _, e := range podTemplate(t, r.find(t, kind, name)).Spec.Containers[0].Env {
+	for _, e := range podTemplate(t, r.mustFind(t, kind, name)).Spec.Containers[0].Env {
 		if e.Name == variable {
 			return e.Value
 		}
@@ -133,8 +132,7 @@ func (r rendering) setting(t *testing.T, kind, name, variable string) string {
 	return ""
 }
 
-// flag returns the value of a flag.
-func flag(t *testing.T, args []string, name string) string {
+func flagValue(t *testing.T, args []string, name string) string {
 	t.Helper()
 	for _, a := range args {
 		if v, ok := strings.CutPrefix(a, "--"+name+"="); ok {
@@ -145,8 +143,8 @@ func flag(t *testing.T, args []string, name string) string {
 	return ""
 }
 
-// valuesFile writes a values file, and returns its path.
-func valuesFile(t *testing.T, text string) string {
+// writeValuesFile writes a values file, and returns its path.
+func writeValuesFile(t *testing.T, text string) string {
 	t.Helper()
 	name := fmt.Sprintf("%s/values.yaml", t.TempDir())
 	if err := os.WriteFile(name, []byte(text), 0o600); err != nil {

@@ -23,21 +23,21 @@ import (
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
 
-// cluster holds clients for a real API server.
-type cluster struct {
-	api    dynamic.Interface
-	core   kubernetes.Interface
-	mapper meta.RESTMapper
+// testCluster holds clients for a real API server.
+type testCluster struct {
+	dynamicClient dynamic.Interface
+	clientset     kubernetes.Interface
+	mapper        meta.RESTMapper
 }
 
-func newCluster(t *testing.T) *cluster {
+func newTestCluster(t *testing.T) *testCluster {
 	t.Helper()
 	config := controlplane.ForTest(t).AdminConfig()
-	api, err := dynamic.NewForConfig(config)
+	dynamicClient, err := dynamic.NewForConfig(config)
 	if err != nil {
 		t.Fatal(err)
 	}
-	core, err := kubernetes.NewForConfig(config)
+	clientset, err := kubernetes.NewForConfig(config)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,19 +45,19 @@ func newCluster(t *testing.T) *cluster {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &cluster{api, core, restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(d))}
+	return &testCluster{dynamicClient, clientset, restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(d))}
 }
 
-// helm returns a function that runs Helm in the given namespace. It installs nothing that a cluster has only
-// once, because other tests share the cluster.
-func (c *cluster) helm(t *testing.T, namespace string) func(args ...string) (out string) {
+// helmRunner returns a function that runs Helm in the given namespace. It skips the CRDs and the default
+// installation, which a cluster has only once, because other tests share the cluster.
+func (c *testCluster) helmRunner(t *testing.T, namespace string) func(args ...string) (out string) {
 	return func(args ...string) string {
 		t.Helper()
 		args = append(args, "--namespace", namespace, "--kubeconfig", controlplane.ForTest(t).AdminKubeconfig())
 		if args[0] != "uninstall" {
 			args = append(args, "--set", "crds.enabled=false,installation.default=false")
 		}
-		out, err := theHelm(t).Run(t.Context(), args...)
+		out, err := requireHelm(t).Run(t.Context(), args...)
 		if err != nil {
 			t.Fatalf("%v: %v\n%s", args, err, out)
 		}
@@ -65,17 +65,17 @@ func (c *cluster) helm(t *testing.T, namespace string) func(args ...string) (out
 	}
 }
 
-// namespace creates a namespace that accepts only pods of the security level "restricted".
-func (c *cluster) namespace(t *testing.T, name string) {
+// createRestrictedNamespace creates a namespace that accepts only pods of the security level "restricted".
+func (c *testCluster) createRestrictedNamespace(t *testing.T, name string) {
 	t.Helper()
 	n := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{"pod-security.kubernetes.io/enforce": "restricted"}}}
-	if _, err := c.core.CoreV1().Namespaces().Create(t.Context(), n, metav1.CreateOptions{}); err != nil && !apierrors.IsAlreadyExists(err) {
+	if _, err := c.clientset.CoreV1().Namespaces().Create(t.Context(), n, metav1.CreateOptions{}); err != nil && !apierrors.IsAlreadyExists(err) {
 		t.Fatal(err)
 	}
 }
 
 // apply sends an object as `kubectl apply --server-side --validate=strict` does.
-func (c *cluster) apply(t *testing.T, o *unstructured.Unstructured, dryRun ...string) error {
+func (c *testCluster) apply(t *testing.T, o *unstructured.Unstructured, dryRun ...string) error {
 	t.Helper()
 	gvk := o.GroupVersionKind()
 	mapping, err := c.mapper.RESTMapping(gvk.GroupKind(), gvk.Version)
@@ -88,16 +88,16 @@ func (c *cluster) apply(t *testing.T, o *unstructured.Unstructured, dryRun ...st
 	}
 	force := true
 	options := metav1.PatchOptions{FieldManager: "test", FieldValidation: metav1.FieldValidationStrict, Force: &force, DryRun: dryRun}
-	var resource dynamic.ResourceInterface = c.api.Resource(mapping.Resource)
+	var resource dynamic.ResourceInterface = c.dynamicClient.Resource(mapping.Resource)
 	if mapping.Scope.Name() == meta.RESTScopeNameNamespace {
-		resource = c.api.Resource(mapping.Resource).Namespace(o.GetNamespace())
+		resource = c.dynamicClient.Resource(mapping.Resource).Namespace(o.GetNamespace())
 	}
 	_, err = resource.Patch(t.Context(), o.GetName(), types.ApplyPatchType, raw, options)
 	return err
 }
 
-// sets are values that together render every line of the templates.
-var sets = map[string]string{
+// valueSets are Helm values that together render every line of the templates.
+var valueSets = map[string]string{
 	"defaults":              `{}`,
 	"to try it out":         `{etcd: {ephemeral: true}, server: {replicas: 1}, controller: {replicas: 1}}`,
 	"small with one pod":    `{profile: small, small: {replicas: 1}, endpointSlices: {admission: Policy}, admissionPolicy: {readinessGates: true}}`,
@@ -164,16 +164,16 @@ etcd: {defragmentation: {enabled: false}}
 }
 
 func TestAPIServerAcceptsRenderedChart(t *testing.T) {
-	c := newCluster(t)
-	c.namespace(t, namespace)
-	c.operators(t)
-	for name, values := range sets {
+	c := newTestCluster(t)
+	c.createRestrictedNamespace(t, releaseNamespace)
+	c.installOperatorCRDs(t)
+	for name, values := range valueSets {
 		for _, provider := range []string{"job", "certManager"} {
 			t.Run(name+" with certificates by "+provider, func(t *testing.T) {
-				for _, o := range render(t, "--values", valuesFile(t, values), "--set", "certificates.provider="+provider,
+				for _, o := range renderChart(t, "--values", writeValuesFile(t, values), "--set", "certificates.provider="+provider,
 					"--api-versions", "monitoring.coreos.com/v1", "--api-versions", "cert-manager.io/v1") {
 					if err := c.apply(t, o, metav1.DryRunAll); err != nil {
-						t.Errorf("%s: %v", key(o), err)
+						t.Errorf("%s: %v", objectKey(o), err)
 					}
 				}
 			})
@@ -184,9 +184,9 @@ func TestAPIServerAcceptsRenderedChart(t *testing.T) {
 // The API server accepts the pods of each workload in a namespace with the security level
 // "restricted".
 func TestPodsMeetRestrictedSecurityStandard(t *testing.T) {
-	c := newCluster(t)
-	c.namespace(t, namespace)
-	for _, o := range append(render(t), render(t, "--set", "profile=small,agent.sever.enabled=false")...) {
+	c := newTestCluster(t)
+	c.createRestrictedNamespace(t, releaseNamespace)
+	for _, o := range append(renderChart(t), renderChart(t, "--set", "profile=small,agent.sever.enabled=false")...) {
 		template := podTemplate(t, o)
 		if template == nil {
 			continue
@@ -200,28 +200,28 @@ func TestPodsMeetRestrictedSecurityStandard(t *testing.T) {
 		if o.GetKind() == "StatefulSet" && o.GetName() == "rollcall-etcd" {
 			pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{Name: "data", VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}})
 		}
-		if _, err := c.core.CoreV1().Pods(namespace).Create(t.Context(), pod, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}); err != nil {
+		if _, err := c.clientset.CoreV1().Pods(releaseNamespace).Create(t.Context(), pod, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}); err != nil {
 			t.Errorf("%s %s: %v", o.GetKind(), o.GetName(), err)
 		}
 	}
 }
 
 func TestNodePresencesNeedInstallationNamespace(t *testing.T) {
-	c := newCluster(t)
-	c.namespace(t, namespace)
-	c.namespace(t, "tenant")
-	r := render(t)
+	c := newTestCluster(t)
+	c.createRestrictedNamespace(t, releaseNamespace)
+	c.createRestrictedNamespace(t, "tenant")
+	r := renderChart(t)
 	for _, o := range []*unstructured.Unstructured{
-		r.find(t, "Role", "rollcall-installation"), r.find(t, "RoleBinding", "rollcall-installation"),
-		r.find(t, "ValidatingAdmissionPolicy", "rollcall-nodes."+namespace), r.find(t, "ValidatingAdmissionPolicyBinding", "rollcall-nodes."+namespace),
+		r.mustFind(t, "Role", "rollcall-installation"), r.mustFind(t, "RoleBinding", "rollcall-installation"),
+		r.mustFind(t, "ValidatingAdmissionPolicy", "rollcall-nodes."+releaseNamespace), r.mustFind(t, "ValidatingAdmissionPolicyBinding", "rollcall-nodes."+releaseNamespace),
 	} {
 		if err := c.apply(t, o); err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() { c.remove(t, o) })
+		t.Cleanup(func() { c.deleteObject(t, o) })
 	}
 	create := func(namespace string, spec map[string]any) error {
-		_, err := c.api.Resource(presences).Namespace(namespace).Create(t.Context(), &unstructured.Unstructured{Object: map[string]any{
+		_, err := c.dynamicClient.Resource(presenceResource).Namespace(namespace).Create(t.Context(), &unstructured.Unstructured{Object: map[string]any{
 			"apiVersion": "rollcall.dev/v1alpha1", "kind": "Presence", "metadata": map[string]any{"name": "try"}, "spec": spec,
 		}}, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 		return err
@@ -237,13 +237,13 @@ func TestNodePresencesNeedInstallationNamespace(t *testing.T) {
 	if err := create("tenant", clients); err != nil {
 		t.Errorf("a tenant's Presence of clients: %v", err)
 	}
-	harness.Eventually(t, "the API server knows the permission of the installation", func() bool { return create(namespace, nodes) == nil })
+	harness.Eventually(t, "the API server knows the permission of the installation", func() bool { return create(releaseNamespace, nodes) == nil })
 }
 
-var presences = schema.GroupVersionResource{Group: "rollcall.dev", Version: "v1alpha1", Resource: "presences"}
+var presenceResource = schema.GroupVersionResource{Group: "rollcall.dev", Version: "v1alpha1", Resource: "presences"}
 
-// remove deletes an object that apply has created, because all tests share the API server.
-func (c *cluster) remove(t *testing.T, o *unstructured.Unstructured) {
+// deleteObject deletes an object that apply has created, because all tests share the API server.
+func (c *testCluster) deleteObject(t *testing.T, o *unstructured.Unstructured) {
 	t.Helper()
 	gvk := o.GroupVersionKind()
 	mapping, err := c.mapper.RESTMapping(gvk.GroupKind(), gvk.Version)
@@ -251,7 +251,7 @@ func (c *cluster) remove(t *testing.T, o *unstructured.Unstructured) {
 		t.Error(err)
 		return
 	}
-	err = c.api.Resource(mapping.Resource).Namespace(o.GetNamespace()).Delete(context.WithoutCancel(t.Context()), o.GetName(), metav1.DeleteOptions{})
+	err = c.dynamicClient.Resource(mapping.Resource).Namespace(o.GetNamespace()).Delete(context.WithoutCancel(t.Context()), o.GetName(), metav1.DeleteOptions{})
 	if err != nil {
 		t.Error(err)
 	}

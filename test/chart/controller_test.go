@@ -17,44 +17,46 @@ import (
 
 // The controller needs to patch pods, but it must never be able to change what runs in them.
 func TestControllerCanPatchOnlyAcceptingLabelOfPods(t *testing.T) {
-	c := newCluster(t)
-	c.namespace(t, namespace)
-	r := render(t)
+	c := newTestCluster(t)
+	c.createRestrictedNamespace(t, releaseNamespace)
+	r := renderChart(t)
 	for _, kind := range []string{"ClusterRole", "ClusterRoleBinding", "ValidatingAdmissionPolicy", "ValidatingAdmissionPolicyBinding"} {
-		o := r.find(t, kind, "rollcall-controller."+namespace)
+		o := r.mustFind(t, kind, "rollcall-controller."+releaseNamespace)
 		if err := c.apply(t, o); err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() { c.remove(t, o) })
+		t.Cleanup(func() { c.deleteObject(t, o) })
 	}
-	off := false
-	yes, no := true, int64(0)
-	pod, err := c.core.CoreV1().Pods(namespace).Create(t.Context(), &corev1.Pod{
+	disabled := false
+	enabled, noGracePeriod := true, int64(0)
+	pod, err := c.clientset.CoreV1().Pods(releaseNamespace).Create(t.Context(), &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{GenerateName: "labelled-", Labels: map[string]string{"app": "chat"}},
 		Spec: corev1.PodSpec{
-			AutomountServiceAccountToken:  &off,
-			TerminationGracePeriodSeconds: &no,
-			SecurityContext:               &corev1.PodSecurityContext{RunAsNonRoot: &yes, SeccompProfile: &corev1.SeccompProfile{Type: corev1.SeccompProfileTypeRuntimeDefault}},
+			AutomountServiceAccountToken:  &disabled,
+			TerminationGracePeriodSeconds: &noGracePeriod,
+			SecurityContext:               &corev1.PodSecurityContext{RunAsNonRoot: &enabled, SeccompProfile: &corev1.SeccompProfile{Type: corev1.SeccompProfileTypeRuntimeDefault}},
 			Containers: []corev1.Container{{Name: "chat", Image: "chat:1", SecurityContext: &corev1.SecurityContext{
-				AllowPrivilegeEscalation: &off, Capabilities: &corev1.Capabilities{Drop: []corev1.Capability{"ALL"}},
+				AllowPrivilegeEscalation: &disabled, Capabilities: &corev1.Capabilities{Drop: []corev1.Capability{"ALL"}},
 			}}},
 		},
 	}, metav1.CreateOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = c.core.CoreV1().Pods(namespace).Delete(t.Context(), pod.Name, metav1.DeleteOptions{}) })
+	t.Cleanup(func() {
+		_ = c.clientset.CoreV1().Pods(releaseNamespace).Delete(t.Context(), pod.Name, metav1.DeleteOptions{})
+	})
 	config := rest.CopyConfig(controlplane.ForTest(t).AdminConfig())
 	config.Impersonate = rest.ImpersonationConfig{
-		UserName: "system:serviceaccount:" + namespace + ":rollcall-controller",
-		Groups:   []string{"system:serviceaccounts", "system:serviceaccounts:" + namespace, "system:authenticated"},
+		UserName: "system:serviceaccount:" + releaseNamespace + ":rollcall-controller",
+		Groups:   []string{"system:serviceaccounts", "system:serviceaccounts:" + releaseNamespace, "system:authenticated"},
 	}
 	controller, err := kubernetes.NewForConfig(config)
 	if err != nil {
 		t.Fatal(err)
 	}
 	refused := func(patch string) bool {
-		_, err := controller.CoreV1().Pods(namespace).Patch(t.Context(), pod.Name, types.StrategicMergePatchType, []byte(patch), metav1.PatchOptions{})
+		_, err := controller.CoreV1().Pods(releaseNamespace).Patch(t.Context(), pod.Name, types.StrategicMergePatchType, []byte(patch), metav1.PatchOptions{})
 		if err != nil && !strings.Contains(err.Error(), "may change the label rollcall.dev/accepting only") {
 			t.Errorf("%s: %v", patch, err)
 		}

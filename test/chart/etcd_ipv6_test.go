@@ -19,17 +19,17 @@ import (
 // For Go, and so for etcd, 0.0.0.0 means all IPv4 and IPv6 addresses. Unlike [::], it also works
 // on nodes whose kernel has no IPv6.
 func TestEtcdAnswersByIPv6(t *testing.T) {
-	out, err := theHelm(t).Template(t.Context())
+	out, err := requireHelm(t).Template(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	found := regexp.MustCompile(`listen-(?:client|peer|metrics)-urls[=:] ?https?://([^ ]+):\d+`).FindAllStringSubmatch(out, -1)
+	matches := regexp.MustCompile(`listen-(?:client|peer|metrics)-urls[=:] ?https?://([^ ]+):\d+`).FindAllStringSubmatch(out, -1)
 	hosts := map[string]bool{}
-	for _, f := range found {
+	for _, f := range matches {
 		hosts[f[1]] = true
 	}
-	if len(found) < 3 {
-		t.Fatalf("etcd listens on %v", found)
+	if len(matches) < 3 {
+		t.Fatalf("etcd listens on %v", matches)
 	}
 	root, err := assets.RepoRoot()
 	if err != nil {
@@ -54,10 +54,10 @@ func TestEtcdAnswersByIPv6(t *testing.T) {
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() { _ = cmd.Wait() }) // the test's context has ended it
-		web := &http.Client{Timeout: time.Second}
+		t.Cleanup(func() { _ = cmd.Wait() }) // the end of the test's context has killed etcd
+		httpClient := &http.Client{Timeout: time.Second}
 		harness.Eventually(t, "etcd answers by IPv6", func() bool {
-			resp, err := web.Get(fmt.Sprintf("http://[::1]:%d/health", client))
+			resp, err := httpClient.Get(fmt.Sprintf("http://[::1]:%d/health", client))
 			if err != nil {
 				return false
 			}

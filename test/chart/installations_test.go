@@ -18,21 +18,21 @@ import (
 
 func TestAllComponentsGetDefaultInstallationFlag(t *testing.T) {
 	for set, want := range map[string]string{"true": "true", "false": "false"} {
-		r := render(t, "--set", "installation.default="+set)
+		r := renderChart(t, "--set", "installation.default="+set)
 		for kind, name := range map[string]string{"Deployment": "rollcall-controller", "StatefulSet": "rollcall-server", "DaemonSet": "rollcall-agent"} {
-			if got := flag(t, r.args(t, kind, name), "default-installation"); got != want {
+			if got := flagValue(t, r.containerArgs(t, kind, name), "default-installation"); got != want {
 				t.Errorf("%s: --default-installation=%s, want %s", name, got, want)
 			}
 		}
-		if r.has("ClusterRole", "rollcall-default-installation") != (want == "true") {
+		if r.hasObject("ClusterRole", "rollcall-default-installation") != (want == "true") {
 			t.Errorf("with installation.default=%s, the ClusterRole rollcall-default-installation exists: %v", set, want != "true")
 		}
 	}
 }
 
-// withCluster returns a function that renders the chart for a namespace of the cluster. The
+// serverDryRunner returns a function that renders the chart for a namespace of the cluster. The
 // templates can look up objects in the cluster, which has no StorageClass.
-func withCluster(t *testing.T, namespace string, always ...string) func(args ...string) (string, error) {
+func serverDryRunner(t *testing.T, namespace string, baseArgs ...string) func(args ...string) (string, error) {
 	t.Helper()
 	kubeconfig := filepath.Join(t.TempDir(), "kubeconfig")
 	raw, err := os.ReadFile(controlplane.ForTest(t).AdminKubeconfig())
@@ -42,18 +42,18 @@ func withCluster(t *testing.T, namespace string, always ...string) func(args ...
 	if err := os.WriteFile(kubeconfig, raw, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	always = append([]string{"template", "rollcall", theHelm(t).Chart(), "--namespace", namespace,
-		"--dry-run=server", "--kubeconfig", kubeconfig, "--set", "crds.enabled=false,etcd.storage.className=fast"}, always...)
+	baseArgs = append([]string{"template", "rollcall", requireHelm(t).ChartDir(), "--namespace", namespace,
+		"--dry-run=server", "--kubeconfig", kubeconfig, "--set", "crds.enabled=false,etcd.storage.className=fast"}, baseArgs...)
 	return func(args ...string) (string, error) {
-		return theHelm(t).Run(t.Context(), slices.Concat(always, args)...)
+		return requireHelm(t).Run(t.Context(), slices.Concat(baseArgs, args)...)
 	}
 }
 
-// upgrades returns a function that renders the chart for a namespace, and returns the error if
-// the chart refuses.
-func upgrades(t *testing.T, namespace string, always ...string) func(args ...string) error {
+// installChecker returns a function that renders the chart for a namespace of the cluster, and returns only
+// the error.
+func installChecker(t *testing.T, namespace string, baseArgs ...string) func(args ...string) error {
 	t.Helper()
-	install := withCluster(t, namespace, always...)
+	install := serverDryRunner(t, namespace, baseArgs...)
 	return func(args ...string) error {
 		_, err := install(args...)
 		return err
@@ -62,21 +62,21 @@ func upgrades(t *testing.T, namespace string, always ...string) func(args ...str
 
 // Two default installations would manage the same Presences.
 func TestSecondDefaultInstallationIsRefused(t *testing.T) {
-	c := newCluster(t)
-	claim := render(t).find(t, "ClusterRole", "rollcall-default-installation")
-	claim.SetAnnotations(map[string]string{"meta.helm.sh/release-name": "rollcall", "meta.helm.sh/release-namespace": namespace}) // as Helm does
+	c := newTestCluster(t)
+	claim := renderChart(t).mustFind(t, "ClusterRole", "rollcall-default-installation")
+	claim.SetAnnotations(map[string]string{"meta.helm.sh/release-name": "rollcall", "meta.helm.sh/release-namespace": releaseNamespace}) // as Helm does
 	if err := c.apply(t, claim); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { c.remove(t, claim) })
+	t.Cleanup(func() { c.deleteObject(t, claim) })
 	const want = "namespace rollcall-system has the cluster's default installation of Rollcall already, and both would look after the same Presences: set installation.default=false"
-	if err := upgrades(t, "rollcall-b")(); err == nil || !strings.Contains(err.Error(), want) {
+	if err := installChecker(t, "rollcall-b")(); err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("got %v\nwant it to say %q", err, want)
 	}
-	if err := upgrades(t, "rollcall-b")("--set", "installation.default=false"); err != nil {
+	if err := installChecker(t, "rollcall-b")("--set", "installation.default=false"); err != nil {
 		t.Errorf("an installation that isn't the default: %v", err)
 	}
-	if err := upgrades(t, namespace)(); err != nil {
+	if err := installChecker(t, releaseNamespace)(); err != nil {
 		t.Errorf("an upgrade of the default installation: %v", err)
 	}
 }
@@ -84,22 +84,22 @@ func TestSecondDefaultInstallationIsRefused(t *testing.T) {
 // If the number of members changed, the new members would wait for members that don't know
 // them.
 func TestUpgradeCantChangeNumberOfEtcdMembers(t *testing.T) {
-	c := newCluster(t)
-	c.namespace(t, "rollcall-members")
-	install := upgrades(t, "rollcall-members", "--set", "installation.default=false")
+	c := newTestCluster(t)
+	c.createRestrictedNamespace(t, "rollcall-members")
+	install := installChecker(t, "rollcall-members", "--set", "installation.default=false")
 	if err := install("--set", "etcd.members=5"); err != nil {
 		t.Errorf("the first installation: %v", err)
 	}
-	out, err := theHelm(t).Run(t.Context(), "template", "rollcall", theHelm(t).Chart(), "--namespace", "rollcall-members")
+	out, err := requireHelm(t).Run(t.Context(), "template", "rollcall", requireHelm(t).ChartDir(), "--namespace", "rollcall-members")
 	if err != nil {
 		t.Fatal(err)
 	}
-	etcd := parse(t, out).find(t, "StatefulSet", "rollcall-etcd")
+	etcd := parseManifests(t, out).mustFind(t, "StatefulSet", "rollcall-etcd")
 	etcd.SetAnnotations(map[string]string{"meta.helm.sh/release-name": "rollcall", "meta.helm.sh/release-namespace": "rollcall-members"}) // as Helm does
 	if err := c.apply(t, etcd); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { c.remove(t, etcd) })
+	t.Cleanup(func() { c.deleteObject(t, etcd) })
 	for args, want := range map[string]string{
 		"etcd.members=3": "", "etcd.members=5": "etcd has 3 members, and would have 5", "etcd.ephemeral=true": "etcd has 3 members, and would have 1",
 		"etcd.endpoints={https://a:2379}": "",
@@ -111,25 +111,25 @@ func TestUpgradeCantChangeNumberOfEtcdMembers(t *testing.T) {
 }
 
 func TestPresenceBelongsToInstallationOfItsNamespace(t *testing.T) {
-	c := newCluster(t)
+	c := newTestCluster(t)
 	for name, isDefault := range map[string]bool{"rollcall-one": true, "rollcall-two": false} {
-		c.namespace(t, name)
-		out, err := theHelm(t).Run(t.Context(), "template", "rollcall", theHelm(t).Chart(), "--namespace", name,
+		c.createRestrictedNamespace(t, name)
+		out, err := requireHelm(t).Run(t.Context(), "template", "rollcall", requireHelm(t).ChartDir(), "--namespace", name,
 			"--set", "crds.enabled=false,installation.default="+strconv.FormatBool(isDefault))
 		if err != nil {
 			t.Fatal(err)
 		}
-		r := parse(t, out)
+		r := parseManifests(t, out)
 		for _, o := range []*unstructured.Unstructured{
-			r.find(t, "ValidatingAdmissionPolicy", "rollcall-installation."+name), r.find(t, "ValidatingAdmissionPolicyBinding", "rollcall-installation."+name),
+			r.mustFind(t, "ValidatingAdmissionPolicy", "rollcall-installation."+name), r.mustFind(t, "ValidatingAdmissionPolicyBinding", "rollcall-installation."+name),
 		} {
 			if err := c.apply(t, o); err != nil {
 				t.Fatal(err)
 			}
-			t.Cleanup(func() { c.remove(t, o) })
+			t.Cleanup(func() { c.deleteObject(t, o) })
 		}
 		create := func(labels map[string]any) error {
-			_, err := c.api.Resource(presences).Namespace(name).Create(t.Context(), &unstructured.Unstructured{Object: map[string]any{
+			_, err := c.dynamicClient.Resource(presenceResource).Namespace(name).Create(t.Context(), &unstructured.Unstructured{Object: map[string]any{
 				"apiVersion": "rollcall.dev/v1alpha1", "kind": "Presence",
 				"metadata": map[string]any{"name": "try", "labels": labels}, "spec": map[string]any{"clients": map[string]any{}},
 			}}, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
@@ -159,19 +159,19 @@ func TestExtraControllerPermissionsAreOptIn(t *testing.T) {
 		{"readinessGates", "rollcall-gatekeeper", "pods/status", "patch"},
 	} {
 		for set, want := range map[string]bool{"false": false, "true": true} {
-			r := render(t, "--set", "controller."+tt.value+"="+set)
+			r := renderChart(t, "--set", "controller."+tt.value+"="+set)
 			for _, o := range r {
 				rules, _, _ := unstructured.NestedSlice(o.Object, "rules")
 				for _, rule := range rules {
 					resources, _, _ := unstructured.NestedStringSlice(rule.(map[string]any), "resources")
 					verbs, _, _ := unstructured.NestedStringSlice(rule.(map[string]any), "verbs")
-					if slices.Contains(resources, tt.resource) && slices.Contains(verbs, tt.verb) && (!want || o.GetName() != tt.role+"."+namespace) {
+					if slices.Contains(resources, tt.resource) && slices.Contains(verbs, tt.verb) && (!want || o.GetName() != tt.role+"."+releaseNamespace) {
 						t.Errorf("controller.%s=%s: %s has the permission to %s %s", tt.value, set, o.GetName(), tt.verb, tt.resource)
 					}
 				}
 			}
 			for _, kind := range []string{"ClusterRole", "ClusterRoleBinding"} {
-				if r.has(kind, tt.role+"."+namespace) != want {
+				if r.hasObject(kind, tt.role+"."+releaseNamespace) != want {
 					t.Errorf("controller.%s=%s: the chart has the %s %s: %v, want %v", tt.value, set, kind, tt.role, !want, want)
 				}
 			}
@@ -180,10 +180,10 @@ func TestExtraControllerPermissionsAreOptIn(t *testing.T) {
 }
 
 func TestAgentGossipCanUseHostNetwork(t *testing.T) {
-	r := render(t, "--set", "agent.gossip.hostNetwork=true,agent.gossip.port=7000")
-	pod := podTemplate(t, r.find(t, "DaemonSet", "rollcall-agent")).Spec
-	args := r.args(t, "DaemonSet", "rollcall-agent")
-	if !pod.HostNetwork || pod.DNSPolicy != "ClusterFirstWithHostNet" || flag(t, args, "gossip-bind") != "[$(POD_IP)]:7000" || flag(t, args, "http") != "[$(POD_IP)]:17946" {
+	r := renderChart(t, "--set", "agent.gossip.hostNetwork=true,agent.gossip.port=7000")
+	pod := podTemplate(t, r.mustFind(t, "DaemonSet", "rollcall-agent")).Spec
+	args := r.containerArgs(t, "DaemonSet", "rollcall-agent")
+	if !pod.HostNetwork || pod.DNSPolicy != "ClusterFirstWithHostNet" || flagValue(t, args, "gossip-bind") != "[$(POD_IP)]:7000" || flagValue(t, args, "http") != "[$(POD_IP)]:17946" {
 		t.Errorf("hostNetwork %v, dnsPolicy %s, %q", pod.HostNetwork, pod.DNSPolicy, args)
 	}
 	for _, p := range pod.Containers[0].Ports {
@@ -192,11 +192,11 @@ func TestAgentGossipCanUseHostNetwork(t *testing.T) {
 			t.Errorf("port %s is %d, want %d", p.Name, p.ContainerPort, want)
 		}
 	}
-	if !slices.Contains(r.args(t, "Deployment", "rollcall-controller"), "--gossip-on-nodes") {
+	if !slices.Contains(r.containerArgs(t, "Deployment", "rollcall-controller"), "--gossip-on-nodes") {
 		t.Error("the controller doesn't have the flag --gossip-on-nodes")
 	}
-	r = render(t)
-	if podTemplate(t, r.find(t, "DaemonSet", "rollcall-agent")).Spec.HostNetwork || slices.Contains(r.args(t, "Deployment", "rollcall-controller"), "--gossip-on-nodes") {
+	r = renderChart(t)
+	if podTemplate(t, r.mustFind(t, "DaemonSet", "rollcall-agent")).Spec.HostNetwork || slices.Contains(r.containerArgs(t, "Deployment", "rollcall-controller"), "--gossip-on-nodes") {
 		t.Error("agents use the nodes' network by default")
 	}
 }

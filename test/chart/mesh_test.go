@@ -9,12 +9,12 @@ import (
 // Every pod must opt out of sidecars. This includes Jobs, CronJobs and the pod of `helm test`,
 // which might never end with a sidecar.
 func TestAllPodsOptOutOfServiceMeshes(t *testing.T) {
-	out, err := withCluster(t, "mesh")("--set", "agent.sever.enabled=true,certificates.provider=job,installation.default=false")
+	out, err := serverDryRunner(t, "mesh")("--set", "agent.sever.enabled=true,certificates.provider=job,installation.default=false")
 	if err != nil {
 		t.Fatal(err)
 	}
 	pods := map[string]int{}
-	for _, o := range parse(t, out) {
+	for _, o := range parseManifests(t, out) {
 		template := podTemplate(t, o)
 		if template == nil {
 			continue
@@ -39,21 +39,21 @@ func TestAllPodsOptOutOfServiceMeshes(t *testing.T) {
 }
 
 func TestUserAnnotationsOverrideChartAnnotations(t *testing.T) {
-	r := render(t, "--set-string", `server.podAnnotations.sidecar\.istio\.io/inject=true,server.podAnnotations.team=im`)
-	template := podTemplate(t, r.find(t, "StatefulSet", "rollcall-server"))
+	r := renderChart(t, "--set-string", `server.podAnnotations.sidecar\.istio\.io/inject=true,server.podAnnotations.team=im`)
+	template := podTemplate(t, r.mustFind(t, "StatefulSet", "rollcall-server"))
 	if template.Annotations["team"] != "im" || template.Annotations["sidecar.istio.io/inject"] != "true" || template.Labels["sidecar.istio.io/inject"] != "true" {
 		t.Errorf("Annotations %v, labels %v", template.Annotations, template.Labels)
 	}
-	if other := podTemplate(t, r.find(t, "Deployment", "rollcall-controller")); other.Labels["sidecar.istio.io/inject"] != "false" {
+	if other := podTemplate(t, r.mustFind(t, "Deployment", "rollcall-controller")); other.Labels["sidecar.istio.io/inject"] != "false" {
 		t.Errorf("Another part has %v", other.Labels)
 	}
 }
 
 func TestSevererIsRefusedInRestrictedNamespace(t *testing.T) {
 	const strict = "strict"
-	c := newCluster(t)
-	c.namespace(t, strict)
-	install := upgrades(t, strict, "--set", "installation.default=false")
+	c := newTestCluster(t)
+	c.createRestrictedNamespace(t, strict)
+	install := installChecker(t, strict, "--set", "installation.default=false")
 	if err := install(); err != nil {
 		t.Errorf("Without privileged pods: %v", err)
 	}
@@ -64,12 +64,12 @@ func TestSevererIsRefusedInRestrictedNamespace(t *testing.T) {
 	}
 	// If the severer already runs in the namespace, the cluster must have allowed that in
 	// another way, so the chart must accept an upgrade.
-	severer := render(t, "--set", "agent.sever.enabled=true").find(t, "DaemonSet", "rollcall-sever")
+	severer := renderChart(t, "--set", "agent.sever.enabled=true").mustFind(t, "DaemonSet", "rollcall-sever")
 	severer.SetNamespace(strict)
 	if err := c.apply(t, severer); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { c.remove(t, severer) })
+	t.Cleanup(func() { c.deleteObject(t, severer) })
 	if err := install("--is-upgrade", "--set", "agent.sever.enabled=true"); err != nil {
 		t.Errorf("An upgrade is refused: %v", err)
 	}

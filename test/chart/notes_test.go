@@ -18,7 +18,7 @@ import (
 
 // The notes after an installation contain a Presence to apply.
 func TestPresenceInInstallNotesIsValid(t *testing.T) {
-	out, err := theHelm(t).Run(t.Context(), "install", "rollcall", theHelm(t).Chart(), "--namespace", namespace, "--dry-run=client", "--set", small)
+	out, err := requireHelm(t).Run(t.Context(), "install", "rollcall", requireHelm(t).ChartDir(), "--namespace", releaseNamespace, "--dry-run=client", "--set", smallProfile)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,9 +27,9 @@ func TestPresenceInInstallNotesIsValid(t *testing.T) {
 	if manifest == "" || !strings.Contains(notes, "kubectl apply -f web.yaml") {
 		t.Fatalf("the notes have no Presence or no kubectl apply:\n%s", notes)
 	}
-	c := newCluster(t)
-	c.namespace(t, "shop")
-	presence := parse(t, regexp.MustCompile(`(?m)^  `).ReplaceAllString(manifest, ""))[0]
+	c := newTestCluster(t)
+	c.createRestrictedNamespace(t, "shop")
+	presence := parseManifests(t, regexp.MustCompile(`(?m)^  `).ReplaceAllString(manifest, ""))[0]
 	if err := c.apply(t, presence, metav1.DryRunAll); err != nil {
 		t.Errorf("%v in\n%s", err, manifest)
 	}
@@ -41,15 +41,15 @@ func TestPresenceInInstallNotesIsValid(t *testing.T) {
 // Without controller.taintNodes and controller.nodeCondition, the controllers may not undo what they did
 // to dead nodes. No pods would run on such a node, and tools that power off dead nodes would go on doing so.
 func TestUpgradeNotesRemoveMarksOfNodes(t *testing.T) {
-	c, cp := newCluster(t), controlplane.ForTest(t)
-	home := cp.CreateNamespace(t, "notes")
-	helm := c.helm(t, home)
-	helm("install", "rollcall", theHelm(t).Chart(), "--set", small+",controller.nodeCondition=true,controller.taintNodes=true")
+	c, cp := newTestCluster(t), controlplane.ForTest(t)
+	ns := cp.CreateNamespace(t, "notes")
+	helm := c.helmRunner(t, ns)
+	helm("install", "rollcall", requireHelm(t).ChartDir(), "--set", smallProfile+",controller.nodeCondition=true,controller.taintNodes=true")
 
-	nodes := c.core.CoreV1().Nodes()
-	for name, by := range map[string]string{"left": home, "other-installation": "elsewhere"} {
+	nodes := c.clientset.CoreV1().Nodes()
+	for name, installation := range map[string]string{"left": ns, "other-installation": "elsewhere"} {
 		node, err := nodes.Create(t.Context(), &corev1.Node{
-			ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{v1alpha1.TaintedByAnnotation: by}},
+			ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{v1alpha1.TaintedByAnnotation: installation}},
 			Spec:       corev1.NodeSpec{Taints: []corev1.Taint{{Key: v1alpha1.UnreachableTaint, Effect: corev1.TaintEffectNoExecute}}},
 		}, metav1.CreateOptions{})
 		if err != nil {
@@ -58,14 +58,14 @@ func TestUpgradeNotesRemoveMarksOfNodes(t *testing.T) {
 		t.Cleanup(func() { _ = nodes.Delete(context.WithoutCancel(t.Context()), name, metav1.DeleteOptions{}) })
 		node.Status.Conditions = []corev1.NodeCondition{
 			{Type: corev1.NodeReady, Status: corev1.ConditionTrue},
-			{Type: v1alpha1.NodeDead, Status: corev1.ConditionTrue, Message: control.ConditionMessagePrefix(by) + "15 pings weren't answered"},
+			{Type: v1alpha1.NodeDead, Status: corev1.ConditionTrue, Message: control.ConditionMessagePrefix(installation) + "15 pings weren't answered"},
 		}
 		if _, err := nodes.UpdateStatus(t.Context(), node, metav1.UpdateOptions{}); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	notes := helm("upgrade", "rollcall", theHelm(t).Chart(), "--set", small)
+	notes := helm("upgrade", "rollcall", requireHelm(t).ChartDir(), "--set", smallProfile)
 	commands := regexp.MustCompile(`(?m)^  kubectl (patch|taint) node.*`).FindAllString(notes, -1)
 	if len(commands) != 2 {
 		t.Fatalf("The notes have %d commands for nodes, want 2:\n%s", len(commands), notes)

@@ -9,8 +9,8 @@ import (
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 
-// operators installs the CRDs of the operators that the chart supports.
-func (c *cluster) operators(t *testing.T) {
+// installOperatorCRDs installs the CRDs of the operators that the chart supports.
+func (c *testCluster) installOperatorCRDs(t *testing.T) {
 	t.Helper()
 	for _, o := range []struct{ module, crds string }{
 		{"github.com/prometheus-operator/prometheus-operator@v0.93.0", "example/prometheus-operator-crd"},

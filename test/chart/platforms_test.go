@@ -11,14 +11,14 @@ import (
 	"k8s.io/apimachinery/pkg/selection"
 )
 
-const everything = "agent.sever.enabled=true,agent.gossip.hostNetwork=true,certificates.provider=job"
+const allWorkloadsValues = "agent.sever.enabled=true,agent.gossip.hostNetwork=true,certificates.provider=job"
 
 // OpenShift's constraint restricted-v2 accepts only user and group IDs in the range of the namespace.
 func TestOpenShiftAssignsUserIDs(t *testing.T) {
 	for _, args := range [][]string{
 		{"--api-versions", "security.openshift.io/v1"}, {"--set", "openshift=true"},
 	} {
-		r := render(t, append(args, "--set", everything)...)
+		r := renderChart(t, append(args, "--set", allWorkloadsValues)...)
 		for _, o := range r {
 			template := podTemplate(t, o)
 			if template == nil || o.GetName() == "rollcall-sever" {
@@ -33,9 +33,9 @@ func TestOpenShiftAssignsUserIDs(t *testing.T) {
 				}
 			}
 		}
-		r.find(t, "RoleBinding", "rollcall-agent-host-network")
-		constraint := r.find(t, "SecurityContextConstraints", "rollcall-sever."+namespace)
-		severer := podTemplate(t, r.find(t, "DaemonSet", "rollcall-sever")).Spec
+		r.mustFind(t, "RoleBinding", "rollcall-agent-host-network")
+		constraint := r.mustFind(t, "SecurityContextConstraints", "rollcall-sever."+releaseNamespace)
+		severer := podTemplate(t, r.mustFind(t, "DaemonSet", "rollcall-sever")).Spec
 		capabilities, _, _ := unstructured.NestedStringSlice(constraint.Object, "allowedCapabilities")
 		for _, c := range severer.Containers[0].SecurityContext.Capabilities.Add {
 			if !slices.Contains(capabilities, string(c)) {
@@ -49,7 +49,7 @@ func TestOpenShiftAssignsUserIDs(t *testing.T) {
 			}
 		}
 	}
-	for _, o := range render(t, "--api-versions", "security.openshift.io/v1", "--set", "openshift=false") {
+	for _, o := range renderChart(t, "--api-versions", "security.openshift.io/v1", "--set", "openshift=false") {
 		if template := podTemplate(t, o); template != nil && *template.Spec.SecurityContext.RunAsUser != 65532 || o.GetKind() == "SecurityContextConstraints" {
 			t.Errorf("with openshift=false, %s %s is for OpenShift", o.GetKind(), o.GetName())
 		}
@@ -58,13 +58,13 @@ func TestOpenShiftAssignsUserIDs(t *testing.T) {
 
 func TestImageRegistryAppliesToAllImages(t *testing.T) {
 	const digest = "sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
-	out, err := withCluster(t, "mirrored")("--set", everything+",installation.default=false,image.registry=registry.example:5000/mirror,image.repository=ghcr.io/rollcall-dev/rollcall,image.pullSecrets[0].name=login",
+	out, err := serverDryRunner(t, "mirrored")("--set", allWorkloadsValues+",installation.default=false,image.registry=registry.example:5000/mirror,image.repository=ghcr.io/rollcall-dev/rollcall,image.pullSecrets[0].name=login",
 		"--set", "etcd.image.digest="+digest)
 	if err != nil {
 		t.Fatal(err)
 	}
 	images := map[string]bool{}
-	for _, o := range parse(t, out) {
+	for _, o := range parseManifests(t, out) {
 		template := podTemplate(t, o)
 		if template == nil {
 			continue
@@ -87,8 +87,8 @@ func TestImageRegistryAppliesToAllImages(t *testing.T) {
 	for repository, want := range map[string]string{
 		"rollcall-dev/rollcall": "r.example/rollcall-dev/rollcall:v1", "localhost/rollcall": "r.example/rollcall:v1", "a:5000/b/c": "r.example/b/c:v1",
 	} {
-		r := render(t, "--set", "image.registry=r.example/,image.tag=v1,image.repository="+repository)
-		if got := podTemplate(t, r.find(t, "DaemonSet", "rollcall-agent")).Spec.Containers[0].Image; got != want {
+		r := renderChart(t, "--set", "image.registry=r.example/,image.tag=v1,image.repository="+repository)
+		if got := podTemplate(t, r.mustFind(t, "DaemonSet", "rollcall-agent")).Spec.Containers[0].Image; got != want {
 			t.Errorf("%s becomes %s, want %s", repository, got, want)
 		}
 	}
@@ -96,13 +96,13 @@ func TestImageRegistryAppliesToAllImages(t *testing.T) {
 
 // All images exist for amd64 and arm64, so no pod may require one of them.
 func TestPodsRunOnEveryArchitecture(t *testing.T) {
-	for _, o := range render(t, "--set", everything) {
+	for _, o := range renderChart(t, "--set", allWorkloadsValues) {
 		template := podTemplate(t, o)
 		if template == nil {
 			continue
 		}
 		for _, label := range []string{corev1.LabelArchStable, "beta.kubernetes.io/arch"} {
-			if _, asks := template.Spec.NodeSelector[label]; asks {
+			if _, required := template.Spec.NodeSelector[label]; required {
 				t.Errorf("%s %s needs nodes with the label %s", o.GetKind(), o.GetName(), label)
 			}
 		}
@@ -110,9 +110,9 @@ func TestPodsRunOnEveryArchitecture(t *testing.T) {
 }
 
 func TestAgentsAvoidVirtualNodes(t *testing.T) {
-	r := render(t, "--set", "agent.sever.enabled=true,agent.nodeSelector.pool=web")
+	r := renderChart(t, "--set", "agent.sever.enabled=true,agent.nodeSelector.pool=web")
 	for _, name := range []string{"rollcall-agent", "rollcall-sever"} {
-		pod := podTemplate(t, r.find(t, "DaemonSet", name)).Spec
+		pod := podTemplate(t, r.mustFind(t, "DaemonSet", name)).Spec
 		for _, tt := range []struct {
 			name   string
 			labels map[string]string
@@ -126,20 +126,20 @@ func TestAgentsAvoidVirtualNodes(t *testing.T) {
 			{"a node that the user leaves out", map[string]string{"pool": "batch"}, false},
 		} {
 			node := labels.Merge(labels.Set{"pool": "web", corev1.LabelOSStable: "linux"}, tt.labels)
-			if runs := selector(t, pod).Matches(node); runs != tt.runs {
+			if runs := nodeSelectorOf(t, pod).Matches(node); runs != tt.runs {
 				t.Errorf("%s runs on %s: %t, want %t", name, tt.name, runs, tt.runs)
 			}
 		}
 	}
-	own := render(t, "--set", "agent.affinity.podAntiAffinity.x=y").find(t, "DaemonSet", "rollcall-agent")
-	if affinity, _, _ := unstructured.NestedMap(own.Object, "spec", "template", "spec", "affinity"); len(affinity) != 1 || affinity["podAntiAffinity"] == nil {
+	customized := renderChart(t, "--set", "agent.affinity.podAntiAffinity.x=y").mustFind(t, "DaemonSet", "rollcall-agent")
+	if affinity, _, _ := unstructured.NestedMap(customized.Object, "spec", "template", "spec", "affinity"); len(affinity) != 1 || affinity["podAntiAffinity"] == nil {
 		t.Errorf("with agent.affinity set, got %v, want only this", affinity)
 	}
 }
 
-// selector returns the label selector for nodes on which a pod can run. It supports only the
+// nodeSelectorOf returns the label selector for nodes on which a pod can run. It supports only the
 // operator NotIn.
-func selector(t *testing.T, pod corev1.PodSpec) labels.Selector {
+func nodeSelectorOf(t *testing.T, pod corev1.PodSpec) labels.Selector {
 	t.Helper()
 	all := labels.SelectorFromSet(pod.NodeSelector)
 	for _, term := range pod.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms {

@@ -12,11 +12,12 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// operatorsKnown are Helm's flags for a cluster with these operators. Some values need them.
-var operatorsKnown = []string{"--api-versions", "monitoring.coreos.com/v1", "--api-versions", "cert-manager.io/v1"}
+// operatorAPIArgs tell Helm that the cluster has the Prometheus operator and cert-manager. Some values need
+// these operators.
+var operatorAPIArgs = []string{"--api-versions", "monitoring.coreos.com/v1", "--api-versions", "cert-manager.io/v1"}
 
-// others sets each value of the released charts at least once to something else than its default.
-// Never remove one, because users have it in their values files.
+// others are Helm values that set each value of the released charts at least once to something other than its
+// default. Never remove a value, because users have it in their values files.
 var others = map[string]string{
 	"inside the cluster": `
 nameOverride: rc
@@ -144,8 +145,8 @@ etcd: {endpoints: ["https://a.example.com:2379"], tls: {secretName: mine}}
 `,
 }
 
-// released returns the default values of the released charts, by file.
-func released(t *testing.T) map[string]map[string]any {
+// releasedDefaults returns the default values of the released charts, by file.
+func releasedDefaults(t *testing.T) map[string]map[string]any {
 	t.Helper()
 	files, err := filepath.Glob("../../charts/released/*.yaml")
 	if err != nil || len(files) == 0 {
@@ -166,15 +167,15 @@ func released(t *testing.T) map[string]map[string]any {
 	return all
 }
 
-// reusing returns a function that renders today's chart with the default values of a released one,
+// reuseValuesRenderer returns a function that renders today's chart with the default values of a released one,
 // as `helm upgrade --reuse-values` does.
-func reusing(t *testing.T, values string) func(args ...string) (string, error) {
+func reuseValuesRenderer(t *testing.T, valuesPath string) func(args ...string) (string, error) {
 	t.Helper()
 	dir := t.TempDir()
-	if err := os.CopyFS(dir, os.DirFS(theHelm(t).Chart())); err != nil {
+	if err := os.CopyFS(dir, os.DirFS(requireHelm(t).ChartDir())); err != nil {
 		t.Fatal(err)
 	}
-	text, err := os.ReadFile(values)
+	text, err := os.ReadFile(valuesPath)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -182,20 +183,20 @@ func reusing(t *testing.T, values string) func(args ...string) (string, error) {
 		t.Fatal(err)
 	}
 	return func(args ...string) (string, error) {
-		always := append([]string{"template", "rollcall", dir, "--namespace", namespace}, operatorsKnown...)
-		return theHelm(t).Run(t.Context(), append(always, args...)...)
+		baseArgs := append([]string{"template", "rollcall", dir, "--namespace", releaseNamespace}, operatorAPIArgs...)
+		return requireHelm(t).Run(t.Context(), append(baseArgs, args...)...)
 	}
 }
 
 // If this fails with a nil pointer, run `make chart`: it writes files/defaults.yaml.
 func TestReuseValuesAddsNewDefaults(t *testing.T) {
-	for name := range released(t) {
-		got, err := reusing(t, name)()
+	for name := range releasedDefaults(t) {
+		got, err := reuseValuesRenderer(t, name)()
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 			continue
 		}
-		want, err := theHelm(t).Template(t.Context(), append(operatorsKnown, "--values", name)...)
+		want, err := requireHelm(t).Template(t.Context(), append(operatorAPIArgs, "--values", name)...)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -212,14 +213,14 @@ func TestEveryReleasedValueStillWorks(t *testing.T) {
 		if err := yaml.UnmarshalStrict([]byte(text), &values); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
-		maps.Copy(changed, leaves("", values))
-		for chart := range released(t) {
-			out, err := reusing(t, chart)("--values", valuesFile(t, text))
+		maps.Copy(changed, flattenValues("", values))
+		for chart := range releasedDefaults(t) {
+			out, err := reuseValuesRenderer(t, chart)("--values", writeValuesFile(t, text))
 			if err != nil {
 				t.Errorf("%s, %s: %v", chart, name, err)
 				continue
 			}
-			for path, value := range leaves("", values) {
+			for path, value := range flattenValues("", values) {
 				// The name of the profile is in no object.
 				if s, ok := value.(string); ok && path != "profile" && !strings.Contains(out, s) {
 					t.Errorf("%s, %s: %s=%s changes nothing", chart, name, path, s)
@@ -227,24 +228,24 @@ func TestEveryReleasedValueStillWorks(t *testing.T) {
 			}
 		}
 	}
-	for chart, values := range released(t) {
-		for path, value := range leaves("", values) {
-			other := slices.ContainsFunc(slices.Collect(maps.Keys(changed)), func(p string) bool {
+	for chart, values := range releasedDefaults(t) {
+		for path, value := range flattenValues("", values) {
+			isCovered := slices.ContainsFunc(slices.Collect(maps.Keys(changed)), func(p string) bool {
 				return (p == path || strings.HasPrefix(p, path+".")) && fmt.Sprint(changed[p]) != fmt.Sprint(value)
 			})
-			if !other {
+			if !isCovered {
 				t.Errorf("%s has the new value %s: add it to others, with another value than its default", chart, path)
 			}
 		}
 	}
 }
 
-// leaves returns all single values, by path.
-func leaves(prefix string, values map[string]any) map[string]any {
+// flattenValues returns the leaves of nested Helm values, by their dotted path.
+func flattenValues(prefix string, values map[string]any) map[string]any {
 	all := map[string]any{}
 	for key, value := range values {
 		if section, ok := value.(map[string]any); ok && len(section) > 0 {
-			maps.Copy(all, leaves(prefix+key+".", section))
+			maps.Copy(all, flattenValues(prefix+key+".", section))
 			continue
 		}
 		all[prefix+key] = value

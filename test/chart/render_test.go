@@ -14,7 +14,7 @@ import (
 
 // kubectl presence and the agents use these labels and ports to find pods.
 func TestPodsHaveExpectedLabelsAndPorts(t *testing.T) {
-	r := render(t)
+	r := renderChart(t)
 	for _, c := range []struct {
 		kind, name, component, port string
 	}{
@@ -23,7 +23,7 @@ func TestPodsHaveExpectedLabelsAndPorts(t *testing.T) {
 		{"DaemonSet", "rollcall-agent", "agent", "gossip"},
 		{"StatefulSet", "rollcall-etcd", "etcd", "client"},
 	} {
-		template := podTemplate(t, r.find(t, c.kind, c.name))
+		template := podTemplate(t, r.mustFind(t, c.kind, c.name))
 		want := labels.Set{"app.kubernetes.io/name": "rollcall", "app.kubernetes.io/instance": "rollcall", "app.kubernetes.io/component": c.component}
 		if !want.AsSelector().Matches(labels.Set(template.Labels)) {
 			t.Errorf("%s has labels %v, want %v", c.name, template.Labels, want)
@@ -39,11 +39,11 @@ func TestPodsHaveExpectedLabelsAndPorts(t *testing.T) {
 
 func TestEachSelectorMatchesOneWorkload(t *testing.T) {
 	for _, profile := range []string{"full", "small"} {
-		selectorsPickOnePart(t, render(t, "--set", "server.perPod.type=NodePort,profile="+profile))
+		checkSelectorsMatchOneWorkload(t, renderChart(t, "--set", "server.perPod.type=NodePort,profile="+profile))
 	}
 }
 
-func selectorsPickOnePart(t *testing.T, r rendering) {
+func checkSelectorsMatchOneWorkload(t *testing.T, r renderedObjects) {
 	t.Helper()
 	for _, o := range r {
 		var raw map[string]string
@@ -74,7 +74,7 @@ func selectorsPickOnePart(t *testing.T, r rendering) {
 // Kubernetes adds variables such as ROLLCALL_PORT for a Service called rollcall. Rollcall would read
 // them as settings.
 func TestPodsDisableServiceLinks(t *testing.T) {
-	for _, o := range render(t) {
+	for _, o := range renderChart(t) {
 		template := podTemplate(t, o)
 		if template == nil {
 			continue
@@ -87,44 +87,44 @@ func TestPodsDisableServiceLinks(t *testing.T) {
 
 func TestInstallationsShareOnlyCRDs(t *testing.T) {
 	names := map[string]bool{}
-	for _, o := range render(t) {
-		names[key(o)] = true
+	for _, o := range renderChart(t) {
+		names[objectKey(o)] = true
 	}
 	for _, args := range [][]string{
 		{"template", "rollcall", "--namespace", "elsewhere"},
 		{"template", "other", "--namespace", "other"},
 	} {
-		args = slices.Insert(args, 2, theHelm(t).Chart())
-		out, err := theHelm(t).Run(t.Context(), append(args, "--set", "crds.enabled=false,installation.default=false")...)
+		args = slices.Insert(args, 2, requireHelm(t).ChartDir())
+		out, err := requireHelm(t).Run(t.Context(), append(args, "--set", "crds.enabled=false,installation.default=false")...)
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, o := range parse(t, out) {
-			if names[key(o)] {
-				t.Errorf("%s is in both installations", key(o))
+		for _, o := range parseManifests(t, out) {
+			if names[objectKey(o)] {
+				t.Errorf("%s is in both installations", objectKey(o))
 			}
-			names[key(o)] = true
+			names[objectKey(o)] = true
 		}
 	}
 }
 
-func key(o *unstructured.Unstructured) string {
+func objectKey(o *unstructured.Unstructured) string {
 	return strings.Join([]string{o.GetKind(), o.GetNamespace(), o.GetName()}, " ")
 }
 
 // The certificates for connections to heartbeat servers give no access to etcd.
 func TestOnlyEtcdClientsMountItsCertificate(t *testing.T) {
-	for _, o := range render(t) {
+	for _, o := range renderChart(t) {
 		template := podTemplate(t, o)
 		if template == nil {
 			continue
 		}
-		may := slices.Contains([]string{"rollcall-controller", "rollcall-server", "rollcall-etcd-defragmentation"}, o.GetName())
-		has := slices.ContainsFunc(template.Spec.Volumes, func(v corev1.Volume) bool {
+		isEtcdClient := slices.Contains([]string{"rollcall-controller", "rollcall-server", "rollcall-etcd-defragmentation"}, o.GetName())
+		hasCertificate := slices.ContainsFunc(template.Spec.Volumes, func(v corev1.Volume) bool {
 			return v.Secret != nil && v.Secret.SecretName == "rollcall-etcd-client"
 		})
-		if has != may {
-			t.Errorf("%s %s has etcd's client certificate: %v", o.GetKind(), o.GetName(), has)
+		if hasCertificate != isEtcdClient {
+			t.Errorf("%s %s has etcd's client certificate: %v", o.GetKind(), o.GetName(), hasCertificate)
 		}
 		for _, v := range template.Spec.Volumes {
 			if v.Secret != nil && strings.HasSuffix(v.Secret.SecretName, "ca-key") {
@@ -135,7 +135,7 @@ func TestOnlyEtcdClientsMountItsCertificate(t *testing.T) {
 }
 
 func TestCertificateJobCanAccessOnlyItsSecrets(t *testing.T) {
-	role := render(t).find(t, "Role", "rollcall-certificates")
+	role := renderChart(t).mustFind(t, "Role", "rollcall-certificates")
 	rules, _, _ := unstructured.NestedSlice(role.Object, "rules")
 	for _, r := range rules {
 		names, _, _ := unstructured.NestedStringSlice(r.(map[string]any), "resourceNames")
@@ -156,11 +156,11 @@ func TestAdvertisedAddressMatchesServerCertificate(t *testing.T) {
 		{"by an address that the user sets", `server: {advertise: "mqtt-$(POD_INDEX).example.com:8883"}`, "mqtt-$(POD_INDEX).example.com:8883", "*.example.com"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			r := render(t, "--values", valuesFile(t, c.values))
-			if got := flag(t, r.args(t, "StatefulSet", "rollcall-server"), "advertise"); got != c.advertise {
+			r := renderChart(t, "--values", writeValuesFile(t, c.values))
+			if got := flagValue(t, r.containerArgs(t, "StatefulSet", "rollcall-server"), "advertise"); got != c.advertise {
 				t.Errorf("a server advertises %s, want %s", got, c.advertise)
 			}
-			names := strings.Split(flag(t, r.args(t, "CronJob", "rollcall-certificates"), "server-names"), ",")
+			names := strings.Split(flagValue(t, r.containerArgs(t, "CronJob", "rollcall-certificates"), "server-names"), ",")
 			if c.certificate != "" && !slices.Contains(names, c.certificate) {
 				t.Errorf("the certificate is for %v, want %s", names, c.certificate)
 			}
@@ -169,17 +169,17 @@ func TestAdvertisedAddressMatchesServerCertificate(t *testing.T) {
 }
 
 func TestEtcdCanBePersistentEphemeralOrExternal(t *testing.T) {
-	own := render(t)
-	endpoints := own.setting(t, "StatefulSet", "rollcall-server", "ROLLCALL_ETCD")
+	persistent := renderChart(t)
+	endpoints := persistent.envValue(t, "StatefulSet", "rollcall-server", "ROLLCALL_ETCD")
 	if strings.Count(endpoints, "https://rollcall-etcd-") != 3 {
 		t.Errorf("servers use the etcd endpoints %s", endpoints)
 	}
-	if n, _, _ := unstructured.NestedNumberAsFloat64(own.find(t, "StatefulSet", "rollcall-etcd").Object, "spec", "replicas"); n != 3 {
+	if n, _, _ := unstructured.NestedNumberAsFloat64(persistent.mustFind(t, "StatefulSet", "rollcall-etcd").Object, "spec", "replicas"); n != 3 {
 		t.Errorf("etcd has %v members, want 3", n)
 	}
 
-	ephemeral := render(t, "--set", "etcd.ephemeral=true")
-	set := ephemeral.find(t, "StatefulSet", "rollcall-etcd").Object
+	ephemeral := renderChart(t, "--set", "etcd.ephemeral=true")
+	set := ephemeral.mustFind(t, "StatefulSet", "rollcall-etcd").Object
 	if n, _, _ := unstructured.NestedNumberAsFloat64(set, "spec", "replicas"); n != 1 {
 		t.Errorf("the ephemeral etcd has %v members, want 1", n)
 	}
@@ -187,16 +187,16 @@ func TestEtcdCanBePersistentEphemeralOrExternal(t *testing.T) {
 		t.Error("an ephemeral member has a volume")
 	}
 
-	users := render(t, "--set", "etcd.endpoints={https://etcd.example.com:2379}", "--set", "etcd.tls.secretName=mine")
+	external := renderChart(t, "--set", "etcd.endpoints={https://etcd.example.com:2379}", "--set", "etcd.tls.secretName=mine")
 	for _, kind := range []string{"StatefulSet", "Service", "ServiceAccount", "PodDisruptionBudget", "NetworkPolicy"} {
-		if users.has(kind, "rollcall-etcd") {
+		if external.hasObject(kind, "rollcall-etcd") {
 			t.Errorf("with etcd.endpoints set, there is still a %s for the chart's etcd", kind)
 		}
 	}
-	if got := users.setting(t, "Deployment", "rollcall-controller", "ROLLCALL_ETCD"); got != "https://etcd.example.com:2379" {
+	if got := external.envValue(t, "Deployment", "rollcall-controller", "ROLLCALL_ETCD"); got != "https://etcd.example.com:2379" {
 		t.Errorf("controllers use the etcd endpoints %s, want the user's", got)
 	}
-	if slices.ContainsFunc(users.args(t, "CronJob", "rollcall-certificates"), func(a string) bool { return strings.HasPrefix(a, "--etcd-names") }) {
+	if slices.ContainsFunc(external.containerArgs(t, "CronJob", "rollcall-certificates"), func(a string) bool { return strings.HasPrefix(a, "--etcd-names") }) {
 		t.Error("certificates are created for the user's etcd")
 	}
 }
@@ -204,13 +204,13 @@ func TestEtcdCanBePersistentEphemeralOrExternal(t *testing.T) {
 func TestCRDsAreKeptOnUninstall(t *testing.T) {
 	const crd, policy = "presences.rollcall.dev", "helm.sh/resource-policy"
 	kind := "CustomResourceDefinition"
-	if got := render(t).find(t, kind, crd).GetAnnotations()[policy]; got != "keep" {
+	if got := renderChart(t).mustFind(t, kind, crd).GetAnnotations()[policy]; got != "keep" {
 		t.Errorf("by default, the CRD has the resource policy %q", got)
 	}
-	if got := render(t, "--set", "crds.keep=false").find(t, kind, crd).GetAnnotations()[policy]; got != "" {
+	if got := renderChart(t, "--set", "crds.keep=false").mustFind(t, kind, crd).GetAnnotations()[policy]; got != "" {
 		t.Errorf("with crds.keep=false, the CRD has the resource policy %q, want none", got)
 	}
-	if render(t, "--set", "crds.enabled=false").has(kind, crd) {
+	if renderChart(t, "--set", "crds.enabled=false").hasObject(kind, crd) {
 		t.Error("the CRDs are rendered with crds.enabled=false")
 	}
 }
@@ -221,23 +221,23 @@ func TestExtraFlagsKeepNumberFormat(t *testing.T) {
 	if err := os.WriteFile(values, []byte(`server: {extraFlags: {a: 8000000, b: 0.25, c: true, d: 10s, e: 3}}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	args := render(t, "--values", values).args(t, "StatefulSet", "rollcall-server")
+	args := renderChart(t, "--values", values).containerArgs(t, "StatefulSet", "rollcall-server")
 	for name, want := range map[string]string{"a": "8000000", "b": "0.25", "c": "true", "d": "10s", "e": "3"} {
-		if got := flag(t, args, name); got != want {
+		if got := flagValue(t, args, name); got != want {
 			t.Errorf("--%s=%s, want %s", name, got, want)
 		}
 	}
 }
 
 func TestPodsRunOnLinux(t *testing.T) {
-	r := render(t, "--set", "server.nodeSelector.disk=fast")
+	r := renderChart(t, "--set", "server.nodeSelector.disk=fast")
 	for _, o := range r {
 		template := podTemplate(t, o)
 		if template != nil && template.Spec.NodeSelector[corev1.LabelOSStable] != "linux" {
 			t.Errorf("%s %s runs on nodes with %v", o.GetKind(), o.GetName(), template.Spec.NodeSelector)
 		}
 	}
-	if s := podTemplate(t, r.find(t, "StatefulSet", "rollcall-server")).Spec.NodeSelector; s["disk"] != "fast" {
+	if s := podTemplate(t, r.mustFind(t, "StatefulSet", "rollcall-server")).Spec.NodeSelector; s["disk"] != "fast" {
 		t.Errorf("the node selector lacks the user's label: %v", s)
 	}
 }
@@ -246,15 +246,15 @@ func TestGracePeriodDependsOnCapacityAndConnectRate(t *testing.T) {
 	for args, want := range map[string]int64{
 		"": 80, "server.capacity=1000000": 530, "server.connectRate=500": 230, "server.terminationGracePeriodSeconds=7": 7,
 	} {
-		r := render(t, "--set", args)
-		if got := podTemplate(t, r.find(t, "StatefulSet", "rollcall-server")).Spec.TerminationGracePeriodSeconds; *got != want {
+		r := renderChart(t, "--set", args)
+		if got := podTemplate(t, r.mustFind(t, "StatefulSet", "rollcall-server")).Spec.TerminationGracePeriodSeconds; *got != want {
 			t.Errorf("%s: %d s, want %d s", args, *got, want)
 		}
 	}
 }
 
 func TestAgentsRunOnEveryNode(t *testing.T) {
-	template := podTemplate(t, render(t).find(t, "DaemonSet", "rollcall-agent"))
+	template := podTemplate(t, renderChart(t).mustFind(t, "DaemonSet", "rollcall-agent"))
 	if !slices.Contains(template.Spec.Tolerations, corev1.Toleration{Operator: corev1.TolerationOpExists}) {
 		t.Errorf("agents have the tolerations %v", template.Spec.Tolerations)
 	}
@@ -265,26 +265,26 @@ func TestAgentsRunOnEveryNode(t *testing.T) {
 }
 
 func TestOperatorResourcesNeedInstalledOperators(t *testing.T) {
-	bare := render(t)
-	full := render(t, "--api-versions", "monitoring.coreos.com/v1", "--api-versions", "cert-manager.io/v1")
+	bare := renderChart(t)
+	full := renderChart(t, "--api-versions", "monitoring.coreos.com/v1", "--api-versions", "cert-manager.io/v1")
 	for _, c := range []struct{ kind, name string }{
 		{"PodMonitor", "rollcall-server"}, {"PodMonitor", "rollcall-agent"}, {"PodMonitor", "rollcall-controller"},
 		{"ServiceMonitor", "rollcall-etcd"}, {"PrometheusRule", "rollcall-alerts"},
 		{"Certificate", "rollcall-server-tls"}, {"Certificate", "rollcall-etcd-client"}, {"Issuer", "rollcall-ca"},
 	} {
-		if bare.has(c.kind, c.name) {
+		if bare.hasObject(c.kind, c.name) {
 			t.Errorf("%s %s is rendered without its operator", c.kind, c.name)
 		}
-		if !full.has(c.kind, c.name) {
+		if !full.hasObject(c.kind, c.name) {
 			t.Errorf("%s %s isn't rendered with its operator", c.kind, c.name)
 		}
 	}
-	args := full.args(t, "CronJob", "rollcall-certificates")
+	args := full.containerArgs(t, "CronJob", "rollcall-certificates")
 	if !slices.Contains(args, "--gossip-only") {
 		t.Errorf("with cert-manager, the Job still creates certificates: %v", args)
 	}
-	off := render(t, "--api-versions", "monitoring.coreos.com/v1", "--set", "monitoring.podMonitors=false")
-	if off.has("PodMonitor", "rollcall-server") {
+	off := renderChart(t, "--api-versions", "monitoring.coreos.com/v1", "--set", "monitoring.podMonitors=false")
+	if off.hasObject("PodMonitor", "rollcall-server") {
 		t.Error("PodMonitors are rendered with monitoring.podMonitors=false")
 	}
 }
@@ -292,9 +292,9 @@ func TestOperatorResourcesNeedInstalledOperators(t *testing.T) {
 // cert-manager doesn't delete the Secrets of its Certificates. The Job makes each Certificate the
 // owner of its Secret, so that Kubernetes deletes both.
 func TestCertificateJobCanUpdateCertManagerSecrets(t *testing.T) {
-	r := render(t, "--api-versions", "cert-manager.io/v1")
-	issued := strings.Split(flag(t, r.args(t, "CronJob", "rollcall-certificates"), "issued"), ",")
-	rules, _, _ := unstructured.NestedSlice(r.find(t, "Role", "rollcall-certificates").Object, "rules")
+	r := renderChart(t, "--api-versions", "cert-manager.io/v1")
+	issued := strings.Split(flagValue(t, r.containerArgs(t, "CronJob", "rollcall-certificates"), "issued"), ",")
+	rules, _, _ := unstructured.NestedSlice(r.mustFind(t, "Role", "rollcall-certificates").Object, "rules")
 	var changeable, readable []string
 	for _, rule := range rules {
 		resources, _, _ := unstructured.NestedStringSlice(rule.(map[string]any), "resources")
@@ -322,13 +322,13 @@ func TestConfigDefaultMatchesChart(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	there := map[string]bool{}
-	for _, o := range parse(t, string(raw)) {
-		there[key(o)] = true
+	inConfigDefault := map[string]bool{}
+	for _, o := range parseManifests(t, string(raw)) {
+		inConfigDefault[objectKey(o)] = true
 	}
-	for _, o := range render(t) {
-		if !there[key(o)] {
-			t.Errorf("%s is not in config/default", key(o))
+	for _, o := range renderChart(t) {
+		if !inConfigDefault[objectKey(o)] {
+			t.Errorf("%s is not in config/default", objectKey(o))
 		}
 	}
 }

@@ -14,20 +14,20 @@ import (
 
 // The examples must also route to ports of the Service.
 func TestIngressAndGatewayExamplesAreValid(t *testing.T) {
-	c := newCluster(t)
-	c.namespace(t, namespace)
-	c.operators(t)
-	r := render(t, "--set", "server.webSocket.enabled=true,server.http.enabled=true")
-	service := decode[corev1.Service](t, r.find(t, "Service", "rollcall"))
+	c := newTestCluster(t)
+	c.createRestrictedNamespace(t, releaseNamespace)
+	c.installOperatorCRDs(t)
+	r := renderChart(t, "--set", "server.webSocket.enabled=true,server.http.enabled=true")
+	service := decodeObject[corev1.Service](t, r.mustFind(t, "Service", "rollcall"))
 	backend := regexp.MustCompile(`name: rollcall, port: (?:\{name: )?([a-z0-9-]+)`)
 	for _, file := range []string{"ingress", "gateway"} {
 		text, err := os.ReadFile("testdata/" + file + ".yaml")
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, o := range parse(t, string(text)) {
+		for _, o := range parseManifests(t, string(text)) {
 			if err := c.apply(t, o, metav1.DryRunAll); err != nil {
-				t.Errorf("%s: %v", key(o), err)
+				t.Errorf("%s: %v", objectKey(o), err)
 			}
 		}
 		backends := backend.FindAllStringSubmatch(string(text), -1)
@@ -40,7 +40,7 @@ func TestIngressAndGatewayExamplesAreValid(t *testing.T) {
 			}
 		}
 	}
-	if names := flag(t, r.args(t, "CronJob", "rollcall-certificates"), "server-names"); !strings.Contains(names, "rollcall.rollcall-system.svc.cluster.local") {
+	if names := flagValue(t, r.containerArgs(t, "CronJob", "rollcall-certificates"), "server-names"); !strings.Contains(names, "rollcall.rollcall-system.svc.cluster.local") {
 		t.Errorf("the certificate is for %s, want the host in BackendTLSPolicy as well", names)
 	}
 }

@@ -17,23 +17,23 @@ import (
 )
 
 func TestSevererIsInstalledOnlyIfEnabled(t *testing.T) {
-	for _, o := range render(t) {
+	for _, o := range renderChart(t) {
 		if strings.HasPrefix(o.GetName(), "rollcall-sever") && !strings.HasPrefix(o.GetName(), "rollcall-server") {
 			t.Errorf("the severer is off, but there is a %s %s", o.GetKind(), o.GetName())
 		}
 	}
-	r := render(t, "--set", "agent.sever.enabled=true")
+	r := renderChart(t, "--set", "agent.sever.enabled=true")
 	for _, kind := range []string{"DaemonSet", "ServiceAccount", "NetworkPolicy"} {
-		r.find(t, kind, "rollcall-sever")
+		r.mustFind(t, kind, "rollcall-sever")
 	}
 	for _, kind := range []string{"ClusterRole", "ClusterRoleBinding", "ValidatingAdmissionPolicy", "ValidatingAdmissionPolicyBinding"} {
-		r.find(t, kind, "rollcall-sever."+namespace)
+		r.mustFind(t, kind, "rollcall-sever."+releaseNamespace)
 	}
 }
 
 func TestSevererHasMinimalPrivileges(t *testing.T) {
-	r := render(t, "--set", "agent.sever.enabled=true", "--set", "agent.sever.extraFlags.log-level=debug")
-	spec := podTemplate(t, r.find(t, "DaemonSet", "rollcall-sever")).Spec
+	r := renderChart(t, "--set", "agent.sever.enabled=true", "--set", "agent.sever.extraFlags.log-level=debug")
+	spec := podTemplate(t, r.mustFind(t, "DaemonSet", "rollcall-sever")).Spec
 	if spec.HostNetwork || spec.HostPID || spec.HostIPC || spec.ServiceAccountName != "rollcall-sever" || len(spec.Containers) != 1 {
 		t.Errorf("got the pod %+v for the severer", spec)
 	}
@@ -62,33 +62,33 @@ func TestSevererHasMinimalPrivileges(t *testing.T) {
 			t.Errorf("the severer has the mount %+v", m)
 		}
 	}
-	if flag(t, c.Args[slices.Index(c.Args, "--log-format=json"):], "log-level") != "debug" {
+	if flagValue(t, c.Args[slices.Index(c.Args, "--log-format=json"):], "log-level") != "debug" {
 		t.Errorf("the severer has the flags %q", c.Args)
 	}
-	agent := podTemplate(t, r.find(t, "DaemonSet", "rollcall-agent")).Spec
+	agent := podTemplate(t, r.mustFind(t, "DaemonSet", "rollcall-agent")).Spec
 	if len(agent.Containers[0].SecurityContext.Capabilities.Add) > 0 || slices.ContainsFunc(agent.Volumes, func(v corev1.Volume) bool { return v.HostPath != nil }) {
 		t.Error("the agent is privileged too")
 	}
 }
 
 func TestSevererNeedsLessWithoutTheNodesNamespaces(t *testing.T) {
-	r := render(t, "--set", "agent.sever.enabled=true", "--set", "agent.sever.nodeNamespaces=")
-	c := podTemplate(t, r.find(t, "DaemonSet", "rollcall-sever")).Spec.Containers[0]
+	r := renderChart(t, "--set", "agent.sever.enabled=true", "--set", "agent.sever.nodeNamespaces=")
+	c := podTemplate(t, r.mustFind(t, "DaemonSet", "rollcall-sever")).Spec.Containers[0]
 	if s := c.SecurityContext; s.AppArmorProfile != nil || slices.Contains(s.Capabilities.Add, "SYS_PTRACE") || slices.Contains(c.Args, "--node-netns=/host/ns/net") {
 		t.Errorf("the severer has the security context %+v and the flags %q", s, c.Args)
 	}
 }
 
-// The flag only affects a new Presence, so upgrades go on advising.
+// The flag --node-failover only affects a new Presence, so an upgraded installation stays in the mode Advise.
 func TestOnlyTheSmallProfileMovesTheClientsOfNodes(t *testing.T) {
-	moves := func(kind, name string, flags ...string) bool {
-		containers := podTemplate(t, render(t, flags...).find(t, kind, name)).Spec.Containers
+	hasNodeFailover := func(kind, name string, flags ...string) bool {
+		containers := podTemplate(t, renderChart(t, flags...).mustFind(t, kind, name)).Spec.Containers
 		return slices.ContainsFunc(containers, func(c corev1.Container) bool { return slices.Contains(c.Args, "--node-failover") })
 	}
-	if !moves("StatefulSet", "rollcall-server", "--set", "profile=small") {
+	if !hasNodeFailover("StatefulSet", "rollcall-server", "--set", "profile=small") {
 		t.Error("the small profile only advises")
 	}
-	if moves("StatefulSet", "rollcall-server", "--set", "profile=small,agent.sever.enabled=false") || moves("Deployment", "rollcall-controller") {
+	if hasNodeFailover("StatefulSet", "rollcall-server", "--set", "profile=small,agent.sever.enabled=false") || hasNodeFailover("Deployment", "rollcall-controller") {
 		t.Error("an installation without severers moves the clients of nodes")
 	}
 }
@@ -96,30 +96,30 @@ func TestOnlyTheSmallProfileMovesTheClientsOfNodes(t *testing.T) {
 // The severer sends kernel reports to the heartbeat servers. If you switch the reports off, it gets
 // no token for the servers.
 func TestSevererGetsServerTokenOnlyForKernelReports(t *testing.T) {
-	reports := func(r rendering) bool {
-		subjects, _, err := unstructured.NestedSlice(r.find(t, "RoleBinding", "rollcall-reporter").Object, "subjects")
+	canReport := func(r renderedObjects) bool {
+		subjects, _, err := unstructured.NestedSlice(r.mustFind(t, "RoleBinding", "rollcall-reporter").Object, "subjects")
 		if err != nil {
 			t.Fatal(err)
 		}
 		return slices.ContainsFunc(subjects, func(s any) bool { return s.(map[string]any)["name"] == "rollcall-sever" })
 	}
-	with := render(t, "--set", "agent.sever.enabled=true")
-	c := podTemplate(t, with.find(t, "DaemonSet", "rollcall-sever")).Spec.Containers[0]
-	if flag(t, c.Args, "servers") == "" || flag(t, c.Args, "token-file") != "/var/run/secrets/rollcall/token" || flag(t, c.Args, "tls-ca") == "" {
+	with := renderChart(t, "--set", "agent.sever.enabled=true")
+	c := podTemplate(t, with.mustFind(t, "DaemonSet", "rollcall-sever")).Spec.Containers[0]
+	if flagValue(t, c.Args, "servers") == "" || flagValue(t, c.Args, "token-file") != "/var/run/secrets/rollcall/token" || flagValue(t, c.Args, "tls-ca") == "" {
 		t.Errorf("the severer has the flags %q", c.Args)
 	}
-	if !reports(with) {
+	if !canReport(with) {
 		t.Error("the severer has no permission to report")
 	}
-	without := render(t, "--set", "agent.sever.enabled=true", "--set", "agent.sever.askKernel=false", "--set", "agent.sever.nodeNamespaces=")
-	spec := podTemplate(t, without.find(t, "DaemonSet", "rollcall-sever")).Spec
+	without := renderChart(t, "--set", "agent.sever.enabled=true", "--set", "agent.sever.askKernel=false", "--set", "agent.sever.nodeNamespaces=")
+	spec := podTemplate(t, without.mustFind(t, "DaemonSet", "rollcall-sever")).Spec
 	if len(spec.Volumes) != 1 || len(spec.Containers[0].VolumeMounts) != 1 || slices.ContainsFunc(spec.Containers[0].Args, func(a string) bool { return strings.HasPrefix(a, "--servers") }) {
 		t.Errorf("with askKernel=false, the severer has the volumes %+v and the flags %q", spec.Volumes, spec.Containers[0].Args)
 	}
 	if slices.ContainsFunc(spec.Containers[0].Args, func(a string) bool { return strings.HasPrefix(a, "--cgroups") }) {
 		t.Errorf("with askKernel=false, the severer still reads cgroups: %q", spec.Containers[0].Args)
 	}
-	if reports(render(t)) || reports(without) {
+	if canReport(renderChart(t)) || canReport(without) {
 		t.Error("a severer that is off, or has askKernel=false, has the permission to report")
 	}
 }
@@ -127,14 +127,14 @@ func TestSevererGetsServerTokenOnlyForKernelReports(t *testing.T) {
 // The severer reads cgroups from the directory that the chart sets, or not at all.
 func TestSevererMountsConfiguredCgroups(t *testing.T) {
 	for _, tt := range []struct {
-		set  string
-		host string // empty: none
+		set      string
+		hostPath string // empty if no directory is mounted
 	}{{"agent.sever.askKernel=true", "/sys/fs/cgroup"}, {"agent.sever.cgroups=/cgroups", "/cgroups"}, {"agent.sever.cgroups=", ""}} {
-		spec := podTemplate(t, render(t, "--set", "agent.sever.enabled=true", "--set", tt.set).find(t, "DaemonSet", "rollcall-sever")).Spec
-		c, host, mount := spec.Containers[0], "", ""
+		spec := podTemplate(t, renderChart(t, "--set", "agent.sever.enabled=true", "--set", tt.set).mustFind(t, "DaemonSet", "rollcall-sever")).Spec
+		c, hostPath, mount := spec.Containers[0], "", ""
 		for _, v := range spec.Volumes {
 			if v.Name == "cgroups" {
-				host = v.HostPath.Path
+				hostPath = v.HostPath.Path
 			}
 		}
 		for _, m := range c.VolumeMounts {
@@ -142,11 +142,11 @@ func TestSevererMountsConfiguredCgroups(t *testing.T) {
 				mount = m.MountPath
 			}
 		}
-		if host != tt.host || (mount == "") != (tt.host == "") {
-			t.Errorf("with %s, the severer mounts %q at %q", tt.set, host, mount)
+		if hostPath != tt.hostPath || (mount == "") != (tt.hostPath == "") {
+			t.Errorf("with %s, the severer mounts %q at %q", tt.set, hostPath, mount)
 		}
-		looks := slices.Contains(c.Args, "--cgroups="+mount)
-		if looks != (tt.host != "") {
+		readsCgroups := slices.Contains(c.Args, "--cgroups="+mount)
+		if readsCgroups != (tt.hostPath != "") {
 			t.Errorf("with %s, the severer has the flags %q", tt.set, c.Args)
 		}
 	}
@@ -155,41 +155,41 @@ func TestSevererMountsConfiguredCgroups(t *testing.T) {
 // With agent.sever.enabled, the API server accepts all rendered objects. The severer may write
 // only the field severed and the condition Severing in the status of a Failover.
 func TestSevererCanWriteOnlyItsFailoverStatus(t *testing.T) {
-	c := newCluster(t)
-	c.namespace(t, namespace)
-	r := render(t, "--set", "agent.sever.enabled=true")
+	c := newTestCluster(t)
+	c.createRestrictedNamespace(t, releaseNamespace)
+	r := renderChart(t, "--set", "agent.sever.enabled=true")
 	for _, o := range r {
 		if err := c.apply(t, o, metav1.DryRunAll); err != nil {
-			t.Errorf("%s: %v", key(o), err)
+			t.Errorf("%s: %v", objectKey(o), err)
 		}
 	}
 	for _, kind := range []string{"ClusterRole", "ClusterRoleBinding", "ValidatingAdmissionPolicy", "ValidatingAdmissionPolicyBinding"} {
-		o := r.find(t, kind, "rollcall-sever."+namespace)
+		o := r.mustFind(t, kind, "rollcall-sever."+releaseNamespace)
 		if err := c.apply(t, o); err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() { c.remove(t, o) })
+		t.Cleanup(func() { c.deleteObject(t, o) })
 	}
 	failovers := schema.GroupVersionResource{Group: "rollcall.dev", Version: "v1alpha1", Resource: "failovers"}
-	fo, err := c.api.Resource(failovers).Namespace(namespace).Create(t.Context(), &unstructured.Unstructured{Object: map[string]any{
+	fo, err := c.dynamicClient.Resource(failovers).Namespace(releaseNamespace).Create(t.Context(), &unstructured.Unstructured{Object: map[string]any{
 		"apiVersion": "rollcall.dev/v1alpha1", "kind": "Failover", "metadata": map[string]any{"generateName": "severed-"},
 		"spec": map[string]any{"presence": "servers", "server": "server-2"},
 	}}, metav1.CreateOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { c.remove(t, fo) })
+	t.Cleanup(func() { c.deleteObject(t, fo) })
 	config := rest.CopyConfig(controlplane.ForTest(t).AdminConfig())
 	config.Impersonate = rest.ImpersonationConfig{
-		UserName: "system:serviceaccount:" + namespace + ":rollcall-sever",
-		Groups:   []string{"system:serviceaccounts", "system:serviceaccounts:" + namespace, "system:authenticated"},
+		UserName: "system:serviceaccount:" + releaseNamespace + ":rollcall-sever",
+		Groups:   []string{"system:serviceaccounts", "system:serviceaccounts:" + releaseNamespace, "system:authenticated"},
 	}
 	severer, err := dynamic.NewForConfig(config)
 	if err != nil {
 		t.Fatal(err)
 	}
-	say := func(api dynamic.Interface, manager string, status map[string]any) error {
-		_, err := api.Resource(failovers).Namespace(namespace).ApplyStatus(t.Context(), fo.GetName(), &unstructured.Unstructured{Object: map[string]any{
+	applyStatus := func(api dynamic.Interface, manager string, status map[string]any) error {
+		_, err := api.Resource(failovers).Namespace(releaseNamespace).ApplyStatus(t.Context(), fo.GetName(), &unstructured.Unstructured{Object: map[string]any{
 			"apiVersion": "rollcall.dev/v1alpha1", "kind": "Failover", "metadata": map[string]any{"name": fo.GetName()}, "status": status,
 		}}, metav1.ApplyOptions{FieldManager: manager, Force: true})
 		return err
@@ -197,41 +197,41 @@ func TestSevererCanWriteOnlyItsFailoverStatus(t *testing.T) {
 	condition := func(kind string) []any {
 		return []any{map[string]any{"type": kind, "status": "True", "reason": "Test", "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"}}
 	}
-	const only = "the severer may write"
+	const refusalMessage = "the severer may write"
 	moved := int64(0)
 	harness.Eventually(t, "the API server applies the policy", func() bool {
 		moved++ // the policy accepts a status that changes nothing
-		err := say(severer, "another", map[string]any{"moved": moved})
-		return err != nil && strings.Contains(err.Error(), only)
+		err := applyStatus(severer, "another", map[string]any{"moved": moved})
+		return err != nil && strings.Contains(err.Error(), refusalMessage)
 	})
-	if err := say(severer, "rollcall-sever", map[string]any{"conditions": condition("Processing")}); err == nil || !strings.Contains(err.Error(), only) {
+	if err := applyStatus(severer, "rollcall-sever", map[string]any{"conditions": condition("Processing")}); err == nil || !strings.Contains(err.Error(), refusalMessage) {
 		t.Errorf("the severer writes a condition of the controller: got error %v", err)
 	}
-	own := map[string]any{
+	severerStatus := map[string]any{
 		"severed":    map[string]any{"node": "n", "connections": int64(3), "remaining": int64(0)},
 		"conditions": condition("Severing"),
 	}
-	if err := say(severer, "rollcall-sever", own); err != nil {
+	if err := applyStatus(severer, "rollcall-sever", severerStatus); err != nil {
 		t.Errorf("the severer writes its own fields first: %v", err)
 	}
-	order := map[string]any{"moved": int64(5), "conditions": condition("Processing"), "sever": map[string]any{
-		"installation": namespace, "node": "n", "podUID": "u", "port": "mqtt", "clientsPerSecond": int64(5), "renewedAt": "2026-01-01T00:00:00.000000Z",
+	controllerStatus := map[string]any{"moved": int64(5), "conditions": condition("Processing"), "sever": map[string]any{
+		"installation": releaseNamespace, "node": "n", "podUID": "u", "port": "mqtt", "clientsPerSecond": int64(5), "renewedAt": "2026-01-01T00:00:00.000000Z",
 	}}
-	if err := say(c.api, "rollcall-controller", order); err != nil {
+	if err := applyStatus(c.dynamicClient, "rollcall-controller", controllerStatus); err != nil {
 		t.Fatalf("the controller writes its fields: %v", err)
 	}
-	own["severed"].(map[string]any)["connections"] = int64(4)
-	if err := say(severer, "rollcall-sever", own); err != nil {
+	severerStatus["severed"].(map[string]any)["connections"] = int64(4)
+	if err := applyStatus(severer, "rollcall-sever", severerStatus); err != nil {
 		t.Errorf("the severer writes its own fields after the controller: %v", err)
 	}
-	now, err := c.api.Resource(failovers).Namespace(namespace).Get(t.Context(), fo.GetName(), metav1.GetOptions{})
+	current, err := c.dynamicClient.Resource(failovers).Namespace(releaseNamespace).Get(t.Context(), fo.GetName(), metav1.GetOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	connections, _, _ := unstructured.NestedInt64(now.Object, "status", "severed", "connections")
-	moved, _, _ = unstructured.NestedInt64(now.Object, "status", "moved")
-	conditions, _, _ := unstructured.NestedSlice(now.Object, "status", "conditions")
+	connections, _, _ := unstructured.NestedInt64(current.Object, "status", "severed", "connections")
+	moved, _, _ = unstructured.NestedInt64(current.Object, "status", "moved")
+	conditions, _, _ := unstructured.NestedSlice(current.Object, "status", "conditions")
 	if connections != 4 || moved != 5 || len(conditions) != 2 {
-		t.Errorf("in the end, got status %v, want the fields of both", now.Object["status"])
+		t.Errorf("in the end, got status %v, want the fields of both", current.Object["status"])
 	}
 }

@@ -19,27 +19,27 @@ import (
 // Helm deletes the controllers' permissions at once, so the controllers must clean up before that.
 // This works without an image for a cleanup Job.
 func TestHelmUninstallPutsPodsBackInService(t *testing.T) {
-	c, cp := newCluster(t), controlplane.ForTest(t)
-	home := cp.CreateNamespace(t, "uninstalled")
-	helm := c.helm(t, home)
-	helm("install", "rollcall", theHelm(t).Chart(), "--set", "etcd.storage.className=fast")
-	token, err := c.core.CoreV1().ServiceAccounts(home).CreateToken(t.Context(), "rollcall-controller", &authenticationv1.TokenRequest{}, metav1.CreateOptions{})
+	c, cp := newTestCluster(t), controlplane.ForTest(t)
+	ns := cp.CreateNamespace(t, "uninstalled")
+	helm := c.helmRunner(t, ns)
+	helm("install", "rollcall", requireHelm(t).ChartDir(), "--set", "etcd.storage.className=fast")
+	token, err := c.clientset.CoreV1().ServiceAccounts(ns).CreateToken(t.Context(), "rollcall-controller", &authenticationv1.TokenRequest{}, metav1.CreateOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	account := rest.AnonymousClientConfig(cp.AdminConfig())
 	account.BearerToken = token.Status.Token
 
-	_, err = c.api.Resource(presences).Namespace(home).Create(t.Context(), &unstructured.Unstructured{Object: map[string]any{
+	_, err = c.dynamicClient.Resource(presenceResource).Namespace(ns).Create(t.Context(), &unstructured.Unstructured{Object: map[string]any{
 		"apiVersion": "rollcall.dev/v1alpha1", "kind": "Presence",
-		"metadata": map[string]any{"name": "chat", "labels": map[string]any{v1alpha1.InstallationLabel: home}},
+		"metadata": map[string]any{"name": "chat", "labels": map[string]any{v1alpha1.InstallationLabel: ns}},
 		"spec":     map[string]any{"servers": map[string]any{"selector": map[string]any{"matchLabels": map[string]any{"app": "chat"}}, "port": int64(80), "probe": map[string]any{"http": map[string]any{}}}},
 	}}, metav1.CreateOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	template := podTemplate(t, render(t).find(t, "DaemonSet", "rollcall-agent"))
-	pods := c.core.CoreV1().Pods(home)
+	template := podTemplate(t, renderChart(t).mustFind(t, "DaemonSet", "rollcall-agent"))
+	pods := c.clientset.CoreV1().Pods(ns)
 	for _, name := range []string{"chat-0", "chat-1", "chat-2"} {
 		pod := &corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{"app": "chat", v1alpha1.AcceptingLabel: "false"}},
@@ -52,21 +52,21 @@ func TestHelmUninstallPutsPodsBackInService(t *testing.T) {
 		}
 	}
 
-	ctx, terminated := context.WithCancel(t.Context())
-	defer terminated()
-	begun, ended := make(chan struct{}), make(chan error, 1)
+	ctx, terminate := context.WithCancel(t.Context())
+	defer terminate()
+	started, ended := make(chan struct{}), make(chan error, 1)
 	go func() {
 		ended <- uninstall.Around(ctx, uninstall.Config{
-			RestConfig: account, Installation: v1alpha1.Installation{Namespace: home, LabelledOnly: true}, Logger: slog.New(slog.DiscardHandler),
+			RestConfig: account, Installation: v1alpha1.Installation{Namespace: ns, LabelledOnly: true}, Logger: slog.New(slog.DiscardHandler),
 		}, func(ctx context.Context) error {
-			close(begun)
+			close(started)
 			<-ctx.Done()
 			return nil
 		})
 	}()
-	<-begun
+	<-started
 	helm("uninstall", "rollcall")
-	terminated()
+	terminate()
 	if err := <-ended; err != nil {
 		t.Error(err)
 	}
@@ -74,14 +74,14 @@ func TestHelmUninstallPutsPodsBackInService(t *testing.T) {
 	if err != nil || len(all.Items) != 3 {
 		t.Errorf("%d of 3 pods are back in service (%v)", len(all.Items), err)
 	}
-	p, err := c.api.Resource(presences).Namespace(home).Get(t.Context(), "chat", metav1.GetOptions{})
+	p, err := c.dynamicClient.Resource(presenceResource).Namespace(ns).Get(t.Context(), "chat", metav1.GetOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if reason, _, _ := unstructured.NestedString(p.Object, "status", "reason"); reason != v1alpha1.ReasonNotRunning {
 		t.Errorf("the Presence gives the reason %q", reason)
 	}
-	releases, err := c.core.CoreV1().Secrets(home).List(t.Context(), metav1.ListOptions{LabelSelector: "owner=helm"})
+	releases, err := c.clientset.CoreV1().Secrets(ns).List(t.Context(), metav1.ListOptions{LabelSelector: "owner=helm"})
 	if err != nil || len(releases.Items) > 0 {
 		t.Errorf("Helm still has the release (%v)", err)
 	}

@@ -18,7 +18,7 @@ import (
 func TestValuesAndClusterChooseTheAdmission(t *testing.T) {
 	for _, tt := range []struct {
 		name, values string
-		served       bool // the cluster has MutatingAdmissionPolicies
+		hasPolicyAPI bool // the cluster has MutatingAdmissionPolicies
 		want         string
 	}{
 		{"Kubernetes 1.36 gets the policy", `{}`, true, "Policy"},
@@ -31,22 +31,22 @@ func TestValuesAndClusterChooseTheAdmission(t *testing.T) {
 		{"the webhook can be forced without policies", `{admissionPolicy: {enabled: false}, endpointSlices: {admission: Webhook}}`, true, "Webhook"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			args := []string{"--values", valuesFile(t, tt.values)}
-			if tt.served {
-				args = append(args, "--api-versions="+mutatingPolicies)
+			args := []string{"--values", writeValuesFile(t, tt.values)}
+			if tt.hasPolicyAPI {
+				args = append(args, "--api-versions="+mutatingPolicyAPI)
 			}
-			r := render(t, args...)
-			flags := r.args(t, "Deployment", "rollcall-controller")
-			for what, is := range map[string][2]bool{
-				"the policy":              {r.has("MutatingAdmissionPolicy", outOfService), tt.want == "Policy"},
-				"the webhook":             {r.has("MutatingWebhookConfiguration", outOfService), tt.want == "Webhook"},
+			r := renderChart(t, args...)
+			flags := r.containerArgs(t, "Deployment", "rollcall-controller")
+			for what, gotAndWant := range map[string][2]bool{
+				"the policy":              {r.hasObject("MutatingAdmissionPolicy", sliceAdmissionName), tt.want == "Policy"},
+				"the webhook":             {r.hasObject("MutatingWebhookConfiguration", sliceAdmissionName), tt.want == "Webhook"},
 				"--webhook-listen":        {slices.Contains(flags, "--webhook-listen=:9443"), tt.want == "Webhook"},
-				"the Job's permission":    {r.has("ClusterRole", "rollcall-certificates."+namespace), tt.want == "Webhook"},
+				"the Job's permission":    {r.hasObject("ClusterRole", "rollcall-certificates."+releaseNamespace), tt.want == "Webhook"},
 				"--divert-in-slices":      {slices.Contains(flags, "--divert-in-slices"), tt.want != ""},
-				"the permission to patch": {r.has("ClusterRoleBinding", "rollcall-diverter."+namespace), tt.want != ""},
+				"the permission to patch": {r.hasObject("ClusterRoleBinding", "rollcall-diverter."+releaseNamespace), tt.want != ""},
 			} {
-				if is[0] != is[1] {
-					t.Errorf("%s is rendered: %v, want %v", what, is[0], is[1])
+				if gotAndWant[0] != gotAndWant[1] {
+					t.Errorf("%s is rendered: %v, want %v", what, gotAndWant[0], gotAndWant[1])
 				}
 			}
 		})
@@ -57,35 +57,35 @@ func TestAPIServerCanReachAndTrustTheWebhook(t *testing.T) {
 	for profile, workload := range map[string][2]string{"full": {"Deployment", "rollcall-controller"}, "small": {"StatefulSet", "rollcall-server"}} {
 		for _, provider := range []string{"job", "certManager"} {
 			t.Run(profile+" with certificates by "+provider, func(t *testing.T) {
-				r := render(t, "--api-versions=cert-manager.io/v1", "--set", "endpointSlices.webhookPort=10250,profile="+profile+",certificates.provider="+provider)
-				controller := inPods(t, r, workload[0], workload[1])["controller"]
-				if !slices.Contains(controller.Ports, corev1.ContainerPort{Name: "webhook", ContainerPort: 10250}) || flag(t, controller.Args, "webhook-listen") != ":10250" {
+				r := renderChart(t, "--api-versions=cert-manager.io/v1", "--set", "endpointSlices.webhookPort=10250,profile="+profile+",certificates.provider="+provider)
+				controller := longRunningContainers(t, r, workload[0], workload[1])["controller"]
+				if !slices.Contains(controller.Ports, corev1.ContainerPort{Name: "webhook", ContainerPort: 10250}) || flagValue(t, controller.Args, "webhook-listen") != ":10250" {
 					t.Errorf("the controller has the ports %v and the flags %v", controller.Ports, controller.Args)
 				}
-				ingress, _, _ := unstructured.NestedSlice(r.find(t, "NetworkPolicy", "rollcall-controller").Object, "spec", "ingress")
+				ingress, _, _ := unstructured.NestedSlice(r.mustFind(t, "NetworkPolicy", "rollcall-controller").Object, "spec", "ingress")
 				if !strings.Contains(fmt.Sprint(ingress), "map[ports:[map[port:webhook]]]") {
 					t.Errorf("the NetworkPolicy allows only %v", ingress)
 				}
 
-				configuration := r.find(t, "MutatingWebhookConfiguration", outOfService)
+				configuration := r.mustFind(t, "MutatingWebhookConfiguration", sliceAdmissionName)
 				var names []string
-				var writes bool
-				if job := r.args(t, "CronJob", "rollcall-certificates"); provider == "job" {
-					names, writes = strings.Split(flag(t, job, "webhook-names"), ","), flag(t, job, "webhook-configuration") == outOfService
+				var writesCABundle bool
+				if job := r.containerArgs(t, "CronJob", "rollcall-certificates"); provider == "job" {
+					names, writesCABundle = strings.Split(flagValue(t, job, "webhook-names"), ","), flagValue(t, job, "webhook-configuration") == sliceAdmissionName
 				} else {
-					names, _, _ = unstructured.NestedStringSlice(r.find(t, "Certificate", "rollcall-webhook-tls").Object, "spec", "dnsNames")
-					writes = configuration.GetAnnotations()["cert-manager.io/inject-ca-from"] == namespace+"/rollcall-webhook-tls"
+					names, _, _ = unstructured.NestedStringSlice(r.mustFind(t, "Certificate", "rollcall-webhook-tls").Object, "spec", "dnsNames")
+					writesCABundle = configuration.GetAnnotations()["cert-manager.io/inject-ca-from"] == releaseNamespace+"/rollcall-webhook-tls"
 				}
-				if !writes {
+				if !writesCABundle {
 					t.Error("nothing writes the caBundle")
 				}
 				var notReady []bool
 				for _, w := range configuration.Object["webhooks"].([]any) {
 					name, _, _ := unstructured.NestedString(w.(map[string]any), "clientConfig", "service", "name")
-					if !slices.Contains(names, name+"."+namespace+".svc") {
+					if !slices.Contains(names, name+"."+releaseNamespace+".svc") {
 						t.Errorf("the certificate is for %v, and not for the Service %s", names, name)
 					}
-					publishes, _, _ := unstructured.NestedBool(r.find(t, "Service", name).Object, "spec", "publishNotReadyAddresses")
+					publishes, _, _ := unstructured.NestedBool(r.mustFind(t, "Service", name).Object, "spec", "publishNotReadyAddresses")
 					notReady = append(notReady, publishes)
 				}
 				if !slices.Equal(notReady, []bool{false, true}) {
@@ -99,15 +99,15 @@ func TestAPIServerCanReachAndTrustTheWebhook(t *testing.T) {
 const caBundlePatch = `[{"op": "add", "path": "/webhooks/0/clientConfig/caBundle", "value": "YQ=="}]`
 
 func TestUpgradeKeepsTheCABundle(t *testing.T) {
-	c := newCluster(t)
-	home := controlplane.ForTest(t).CreateNamespace(t, "bundle")
-	helm, name := c.helm(t, home), "rollcall-out-of-service."+home
-	configurations := c.core.AdmissionregistrationV1().MutatingWebhookConfigurations()
-	helm("install", "rollcall", theHelm(t).Chart(), "--set", small+",endpointSlices.admission=Webhook")
+	c := newTestCluster(t)
+	ns := controlplane.ForTest(t).CreateNamespace(t, "bundle")
+	helm, name := c.helmRunner(t, ns), "rollcall-out-of-service."+ns
+	configurations := c.clientset.AdmissionregistrationV1().MutatingWebhookConfigurations()
+	helm("install", "rollcall", requireHelm(t).ChartDir(), "--set", smallProfile+",endpointSlices.admission=Webhook")
 	if _, err := configurations.Patch(t.Context(), name, types.JSONPatchType, []byte(caBundlePatch), metav1.PatchOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	helm("upgrade", "rollcall", theHelm(t).Chart(), "--reuse-values", "--set", "logLevel=debug")
+	helm("upgrade", "rollcall", requireHelm(t).ChartDir(), "--reuse-values", "--set", "logLevel=debug")
 	got, err := configurations.Get(t.Context(), name, metav1.GetOptions{})
 	if err != nil || string(got.Webhooks[0].ClientConfig.CABundle) != "a" {
 		t.Errorf("after the upgrade, the configuration is %v (%v)", got, err)
@@ -117,11 +117,11 @@ func TestUpgradeKeepsTheCABundle(t *testing.T) {
 
 // With other rules or another address, a webhook could change every object of the cluster.
 func TestCertificateJobCanChangeOnlyTheCABundle(t *testing.T) {
-	c := newCluster(t)
-	c.install(t, render(t), outOfService, "rollcall-certificates."+namespace)
-	configurations := as(t, "rollcall-certificates").AdmissionregistrationV1().MutatingWebhookConfigurations()
+	c := newTestCluster(t)
+	c.applyNamedObjects(t, renderChart(t), sliceAdmissionName, "rollcall-certificates."+releaseNamespace)
+	configurations := serviceAccountClient(t, "rollcall-certificates").AdmissionregistrationV1().MutatingWebhookConfigurations()
 	patch := func(text string) error {
-		_, err := configurations.Patch(t.Context(), outOfService, types.JSONPatchType, []byte(text), dryRun)
+		_, err := configurations.Patch(t.Context(), sliceAdmissionName, types.JSONPatchType, []byte(text), dryRunPatchOptions)
 		return err
 	}
 	refused := func(path, value string) bool {

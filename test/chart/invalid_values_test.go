@@ -70,7 +70,7 @@ func TestInvalidValuesAreRefused(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			_, err := theHelm(t).Template(t.Context(), "--values", valuesFile(t, c.values))
+			_, err := requireHelm(t).Template(t.Context(), "--values", writeValuesFile(t, c.values))
 			if err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("got %v\nwant it to say %q", err, c.want)
 			}

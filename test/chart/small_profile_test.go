@@ -14,13 +14,12 @@ import (
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 
-const small = "profile=small"
+const smallProfile = "profile=small"
 
-// inPods returns all containers of a workload's pods that keep running, by name. That includes
-// sidecars.
-func inPods(t *testing.T, r rendering, kind, name string) map[string]corev1.Container {
+// longRunningContainers returns the containers and sidecars of a workload's pods, by name.
+func longRunningContainers(t *testing.T, r renderedObjects, kind, name string) map[string]corev1.Container {
 	t.Helper()
-	spec := podTemplate(t, r.find(t, kind, name)).Spec
+	spec := podTemplate(t, r.mustFind(t, kind, name)).Spec
 	all := map[string]corev1.Container{}
 	for _, c := range spec.InitContainers {
 		if c.RestartPolicy != nil && *c.RestartPolicy == corev1.ContainerRestartPolicyAlways {
@@ -34,7 +33,7 @@ func inPods(t *testing.T, r rendering, kind, name string) map[string]corev1.Cont
 }
 
 func TestSmallProfileRunsAllPartsInEachPod(t *testing.T) {
-	r := render(t, "--set", small)
+	r := renderChart(t, "--set", smallProfile)
 	var workloads []string
 	for _, o := range r {
 		if slices.Contains([]string{"Deployment", "StatefulSet", "DaemonSet"}, o.GetKind()) {
@@ -49,23 +48,23 @@ func TestSmallProfileRunsAllPartsInEachPod(t *testing.T) {
 		t.Errorf("the workloads are %v, want %v", workloads, want)
 	}
 	for set, want := range map[string]float64{
-		small: 3, small + ",small.replicas=1": 1, small + ",server.replicas=5": 3,
-		small + ",server.advertise=$(POD_NAME).example.com:8883":                              3,
-		small + ",server.perPod.type=NodePort":                                                3,
-		small + ",server.perPod.type=LoadBalancer,server.perPod.host=$(POD_NAME).example.com": 3,
+		smallProfile: 3, smallProfile + ",small.replicas=1": 1, smallProfile + ",server.replicas=5": 3,
+		smallProfile + ",server.advertise=$(POD_NAME).example.com:8883":                              3,
+		smallProfile + ",server.perPod.type=NodePort":                                                3,
+		smallProfile + ",server.perPod.type=LoadBalancer,server.perPod.host=$(POD_NAME).example.com": 3,
 		// These values have an address for only one server.
-		small + ",server.advertise=mqtt.example.com:8883":                                                 1,
-		small + ",server.http.enabled=true,server.http.advertise=beats.example.com:443":                   1,
-		small + ",server.perPod.type=LoadBalancer,server.perPod.host=mqtt.example.com":                    1,
-		small + ",server.perPod.type=NodePort,server.service.type=NodePort,server.service.nodePort=31881": 1,
+		smallProfile + ",server.advertise=mqtt.example.com:8883":                                                 1,
+		smallProfile + ",server.http.enabled=true,server.http.advertise=beats.example.com:443":                   1,
+		smallProfile + ",server.perPod.type=LoadBalancer,server.perPod.host=mqtt.example.com":                    1,
+		smallProfile + ",server.perPod.type=NodePort,server.service.type=NodePort,server.service.nodePort=31881": 1,
 	} {
-		servers := render(t, "--set", set).find(t, "StatefulSet", "rollcall-server")
+		servers := renderChart(t, "--set", set).mustFind(t, "StatefulSet", "rollcall-server")
 		if got, _, _ := unstructured.NestedNumberAsFloat64(servers.Object, "spec", "replicas"); got != want {
 			t.Errorf("%v: %v pods, want %v", set, got, want)
 		}
 	}
 
-	containers := inPods(t, r, "StatefulSet", "rollcall-server")
+	containers := longRunningContainers(t, r, "StatefulSet", "rollcall-server")
 	var cpu, memory resource.Quantity
 	ports := map[string]string{}
 	numbers := map[int32]string{}
@@ -88,8 +87,8 @@ func TestSmallProfileRunsAllPartsInEachPod(t *testing.T) {
 }
 
 func TestSmallProfileSpreadsItsPodsAndLetsNodesGo(t *testing.T) {
-	r := render(t, "--set", small)
-	pod := podTemplate(t, r.find(t, "StatefulSet", "rollcall-server"))
+	r := renderChart(t, "--set", smallProfile)
+	pod := podTemplate(t, r.mustFind(t, "StatefulSet", "rollcall-server"))
 	// With minDomains, pods would stay Pending on one node. With matchLabelKeys, they could share a node after an upgrade.
 	if !slices.ContainsFunc(pod.Spec.TopologySpreadConstraints, func(c corev1.TopologySpreadConstraint) bool {
 		return c.TopologyKey == corev1.LabelHostname && c.MaxSkew == 1 && c.WhenUnsatisfiable == corev1.DoNotSchedule && c.MinDomains == nil && len(c.MatchLabelKeys) == 0
@@ -102,29 +101,29 @@ func TestSmallProfileSpreadsItsPodsAndLetsNodesGo(t *testing.T) {
 			t.Errorf("the volume %s keeps the cluster autoscaler from removing the node", v.Name)
 		}
 	}
-	if n, _, _ := unstructured.NestedNumberAsFloat64(r.find(t, "PodDisruptionBudget", "rollcall-server").Object, "spec", "maxUnavailable"); n != 1 {
+	if n, _, _ := unstructured.NestedNumberAsFloat64(r.mustFind(t, "PodDisruptionBudget", "rollcall-server").Object, "spec", "maxUnavailable"); n != 1 {
 		t.Errorf("%v pods can be evicted at once, want 1", n)
 	}
 }
 
 // The preemptionPolicy of a PriorityClass can't be changed, so an upgrade must replace the class.
 func TestPodsPreemptOthersOnlyIfAsked(t *testing.T) {
-	c := newCluster(t)
-	home := controlplane.ForTest(t).CreateNamespace(t, "priority")
-	helm := c.helm(t, home)
+	c := newTestCluster(t)
+	ns := controlplane.ForTest(t).CreateNamespace(t, "priority")
+	helm := c.helmRunner(t, ns)
 	for _, tt := range []struct {
 		set  string
 		want corev1.PreemptionPolicy
 	}{
-		{small + ",priorityClass.preemptionPolicy=PreemptLowerPriority", corev1.PreemptLowerPriority},
-		{small, corev1.PreemptNever},
+		{smallProfile + ",priorityClass.preemptionPolicy=PreemptLowerPriority", corev1.PreemptLowerPriority},
+		{smallProfile, corev1.PreemptNever},
 	} {
-		helm("upgrade", "--install", "rollcall", theHelm(t).Chart(), "--set", tt.set)
-		agents, err := c.core.AppsV1().DaemonSets(home).Get(t.Context(), "rollcall-agent", metav1.GetOptions{})
+		helm("upgrade", "--install", "rollcall", requireHelm(t).ChartDir(), "--set", tt.set)
+		agents, err := c.clientset.AppsV1().DaemonSets(ns).Get(t.Context(), "rollcall-agent", metav1.GetOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		class, err := c.core.SchedulingV1().PriorityClasses().Get(t.Context(), agents.Spec.Template.Spec.PriorityClassName, metav1.GetOptions{})
+		class, err := c.clientset.SchedulingV1().PriorityClasses().Get(t.Context(), agents.Spec.Template.Spec.PriorityClassName, metav1.GetOptions{})
 		if err != nil || *class.PreemptionPolicy != tt.want {
 			t.Errorf("with %s, the PriorityClass is %v (%v), want %s", tt.set, class, err, tt.want)
 		}
@@ -133,8 +132,8 @@ func TestPodsPreemptOthersOnlyIfAsked(t *testing.T) {
 
 // Volumes, ports and ServiceAccounts that pods refer to must exist, or the pods wouldn't start.
 func TestPodReferencesExist(t *testing.T) {
-	for _, set := range []string{"profile=full", small, small + ",small.replicas=1", small + ",server.tls.enabled=false", small + ",etcd.endpoints={https://etcd.example.com:2379}"} {
-		r := render(t, "--set", set)
+	for _, set := range []string{"profile=full", smallProfile, smallProfile + ",small.replicas=1", smallProfile + ",server.tls.enabled=false", smallProfile + ",etcd.endpoints={https://etcd.example.com:2379}"} {
+		r := renderChart(t, "--set", set)
 		for _, o := range r {
 			template := podTemplate(t, o)
 			if template == nil {
@@ -163,7 +162,7 @@ func TestPodReferencesExist(t *testing.T) {
 				}
 			}
 			account := template.Spec.ServiceAccountName
-			if account != "" && !r.has("ServiceAccount", account) {
+			if account != "" && !r.hasObject("ServiceAccount", account) {
 				t.Errorf("%s: %s needs the ServiceAccount %s", set, o.GetName(), account)
 			}
 		}
@@ -172,10 +171,10 @@ func TestPodReferencesExist(t *testing.T) {
 
 // All parts in a pod share one ServiceAccount, so it needs the permissions of each.
 func TestSmallProfilePodHasPermissionsOfAllComponents(t *testing.T) {
-	r := render(t, "--set", small)
-	account := podTemplate(t, r.find(t, "StatefulSet", "rollcall-server")).Spec.ServiceAccountName
+	r := renderChart(t, "--set", smallProfile)
+	account := podTemplate(t, r.mustFind(t, "StatefulSet", "rollcall-server")).Spec.ServiceAccountName
 	for _, part := range []string{"controller", "server", "gatekeeper"} {
-		subjects, _, _ := unstructured.NestedSlice(r.find(t, "ClusterRoleBinding", "rollcall-"+part+"."+namespace).Object, "subjects")
+		subjects, _, _ := unstructured.NestedSlice(r.mustFind(t, "ClusterRoleBinding", "rollcall-"+part+"."+releaseNamespace).Object, "subjects")
 		if len(subjects) != 1 || subjects[0].(map[string]any)["name"] != account {
 			t.Errorf("the permissions of the %s go to %v, want its ServiceAccount %s", part, subjects, account)
 		}
@@ -184,22 +183,22 @@ func TestSmallProfilePodHasPermissionsOfAllComponents(t *testing.T) {
 
 // The command rollcall etcd can read the settings that the chart writes.
 func TestEtcdMemberSettingsAreReadable(t *testing.T) {
-	for set, members := range map[string]int{small: 3, small + ",small.replicas=1": 1} {
-		spec := podTemplate(t, render(t, "--set", set).find(t, "StatefulSet", "rollcall-server")).Spec
+	for set, members := range map[string]int{smallProfile: 3, smallProfile + ",small.replicas=1": 1} {
+		spec := podTemplate(t, renderChart(t, "--set", set).mustFind(t, "StatefulSet", "rollcall-server")).Spec
 		i := slices.IndexFunc(spec.InitContainers, func(c corev1.Container) bool { return c.Name == "etcd-member" })
 		if i < 0 {
 			t.Fatalf("%s: no init container prepares etcd", set)
 		}
 		args := spec.InitContainers[i].Args
-		settings, err := etcdbootstrap.ParseSettings(strings.ReplaceAll(flag(t, args, "settings"), "$(POD_NAME)", "rollcall-server-0"))
+		settings, err := etcdbootstrap.ParseSettings(strings.ReplaceAll(flagValue(t, args, "settings"), "$(POD_NAME)", "rollcall-server-0"))
 		if err != nil {
 			t.Fatalf("%s: %v", set, err)
 		}
-		if len(settings.PeerURLs) != members || settings.CertFile == "" || strings.Count(flag(t, args, "client-urls"), "=https://rollcall-server-") != members {
+		if len(settings.PeerURLs) != members || settings.CertFile == "" || strings.Count(flagValue(t, args, "client-urls"), "=https://rollcall-server-") != members {
 			t.Errorf("%s: %+v %v", set, settings, args)
 		}
 		etcd := spec.InitContainers[i+1]
-		if etcd.Name != "etcd" || !slices.Contains(etcd.Args, "--config-file="+flag(t, args, "out")) {
+		if etcd.Name != "etcd" || !slices.Contains(etcd.Args, "--config-file="+flagValue(t, args, "out")) {
 			t.Errorf("%s: %s is started with %v", set, etcd.Name, etcd.Args)
 		}
 	}
@@ -213,13 +212,13 @@ func TestProfileSetsSevererAndReadinessGateDefaults(t *testing.T) {
 		want bool
 	}{
 		{"profile=full", false},
-		{small, true},
+		{smallProfile, true},
 		{"agent.sever.enabled=true,controller.readinessGates=true", true},
-		{small + ",agent.sever.enabled=false,controller.readinessGates=false", false},
-		{small + ",agent.sever.enabled=auto,controller.readinessGates=auto", true},
+		{smallProfile + ",agent.sever.enabled=false,controller.readinessGates=false", false},
+		{smallProfile + ",agent.sever.enabled=auto,controller.readinessGates=auto", true},
 	} {
-		r := render(t, "--set", tt.set)
-		if r.has("DaemonSet", "rollcall-sever") != tt.want || r.has("ClusterRoleBinding", "rollcall-gatekeeper."+namespace) != tt.want {
+		r := renderChart(t, "--set", tt.set)
+		if r.hasObject("DaemonSet", "rollcall-sever") != tt.want || r.hasObject("ClusterRoleBinding", "rollcall-gatekeeper."+releaseNamespace) != tt.want {
 			t.Errorf("with %s, the DaemonSet and the ClusterRoleBinding exist: %v", tt.set, !tt.want)
 		}
 	}
@@ -227,20 +226,20 @@ func TestProfileSetsSevererAndReadinessGateDefaults(t *testing.T) {
 
 // Users who protect a Service first and need MQTT later switch to the full profile.
 func TestUpgradeToFullProfileKeepsProtection(t *testing.T) {
-	c := newCluster(t)
-	home := controlplane.ForTest(t).CreateNamespace(t, "switched")
-	helm := c.helm(t, home)
-	protects := func() bool {
+	c := newTestCluster(t)
+	ns := controlplane.ForTest(t).CreateNamespace(t, "switched")
+	helm := c.helmRunner(t, ns)
+	isProtected := func() bool {
 		t.Helper()
-		_, severer := c.core.AppsV1().DaemonSets(home).Get(t.Context(), "rollcall-sever", metav1.GetOptions{})
-		_, gates := c.core.RbacV1().ClusterRoleBindings().Get(t.Context(), "rollcall-gatekeeper."+home, metav1.GetOptions{})
-		if (severer == nil) != (gates == nil) {
-			t.Fatalf("Only one of the severer (%v) and the permission for readiness gates (%v) is there", severer, gates)
+		_, severerErr := c.clientset.AppsV1().DaemonSets(ns).Get(t.Context(), "rollcall-sever", metav1.GetOptions{})
+		_, gatesErr := c.clientset.RbacV1().ClusterRoleBindings().Get(t.Context(), "rollcall-gatekeeper."+ns, metav1.GetOptions{})
+		if (severerErr == nil) != (gatesErr == nil) {
+			t.Fatalf("Only one of the severer (%v) and the permission for readiness gates (%v) is there", severerErr, gatesErr)
 		}
-		return severer == nil
+		return severerErr == nil
 	}
 	full := "profile=full,etcd.storage.className=fast"
-	helm("install", "rollcall", theHelm(t).Chart(), "--set", small)
+	helm("install", "rollcall", requireHelm(t).ChartDir(), "--set", smallProfile)
 	for _, tt := range []struct {
 		set  string
 		want bool
@@ -250,15 +249,15 @@ func TestUpgradeToFullProfileKeepsProtection(t *testing.T) {
 		{full + ",agent.sever.enabled=false,controller.readinessGates=false", false},
 		{full, false},
 	} {
-		helm("upgrade", "rollcall", theHelm(t).Chart(), "--set", tt.set)
-		if got := protects(); got != tt.want {
+		helm("upgrade", "rollcall", requireHelm(t).ChartDir(), "--set", tt.set)
+		if got := isProtected(); got != tt.want {
 			t.Fatalf("After an upgrade with %s, Rollcall can move clients off hung pods: %v, want %v", tt.set, got, tt.want)
 		}
 	}
 }
 
 func TestSmallProfileAppliesComponentValues(t *testing.T) {
-	r := render(t, "--values", valuesFile(t, `
+	r := renderChart(t, "--values", writeValuesFile(t, `
 profile: small
 image: {repository: example.com/rollcall, tag: v1}
 server: {extraFlags: {gc-percent: 50}, podAnnotations: {team: im}, nodeSelector: {disk: fast}, priorityClassName: high}
@@ -266,8 +265,8 @@ controller: {extraFlags: {log-level: debug}}
 etcd: {image: {repository: example.com/etcd, tag: v3.6.1}, quota: 1Gi}
 small: {resources: {controller: {limits: {memory: 1Gi}}}}
 `))
-	containers := inPods(t, r, "StatefulSet", "rollcall-server")
-	if c := containers["server"]; c.Image != "example.com/rollcall:v1" || flag(t, c.Args, "gc-percent") != "50" {
+	containers := longRunningContainers(t, r, "StatefulSet", "rollcall-server")
+	if c := containers["server"]; c.Image != "example.com/rollcall:v1" || flagValue(t, c.Args, "gc-percent") != "50" {
 		t.Errorf("The server is %s %v", c.Image, c.Args)
 	}
 	if c := containers["controller"]; c.Image != "example.com/rollcall:v1" || !slices.Contains(c.Args, "--log-level=debug") || c.Resources.Limits.Memory().String() != "1Gi" {
@@ -276,8 +275,8 @@ small: {resources: {controller: {limits: {memory: 1Gi}}}}
 	if c := containers["etcd"]; c.Image != "example.com/etcd:v3.6.1" {
 		t.Errorf("etcd is %s", c.Image)
 	}
-	pod := podTemplate(t, r.find(t, "StatefulSet", "rollcall-server"))
-	if settings := flag(t, pod.Spec.InitContainers[1].Args, "settings"); !strings.Contains(settings, `"quota-backend-bytes":1073741824`) {
+	pod := podTemplate(t, r.mustFind(t, "StatefulSet", "rollcall-server"))
+	if settings := flagValue(t, pod.Spec.InitContainers[1].Args, "settings"); !strings.Contains(settings, `"quota-backend-bytes":1073741824`) {
 		t.Errorf("etcd's settings are %s", settings)
 	}
 	if pod.Annotations["team"] != "im" || pod.Spec.NodeSelector["disk"] != "fast" || pod.Spec.PriorityClassName != "high" {
@@ -287,20 +286,20 @@ small: {resources: {controller: {limits: {memory: 1Gi}}}}
 
 // Without this check, etcd's pods would stay Pending without an explanation.
 func TestInstallWithoutStorageClassIsRefused(t *testing.T) {
-	c := newCluster(t)
+	c := newTestCluster(t)
 	const name = "rollcall-storage"
-	c.namespace(t, name)
-	install := upgrades(t, name, "--set", "installation.default=false,etcd.storage.className=")
+	c.createRestrictedNamespace(t, name)
+	install := installChecker(t, name, "--set", "installation.default=false,etcd.storage.className=")
 	err := install()
 	if err == nil || !strings.Contains(err.Error(), "--set profile=small") || !strings.Contains(err.Error(), "--set etcd.storage.className=NAME") {
 		t.Errorf("Without a StorageClass: %v", err)
 	}
-	for _, set := range []string{small + ",agent.sever.enabled=false", "etcd.storage.className=fast", "etcd.ephemeral=true", "etcd.endpoints={https://a:2379}"} {
+	for _, set := range []string{smallProfile + ",agent.sever.enabled=false", "etcd.storage.className=fast", "etcd.ephemeral=true", "etcd.endpoints={https://a:2379}"} {
 		if err := install("--set", set); err != nil {
 			t.Errorf("With %s: %v", set, err)
 		}
 	}
-	class := func(name, isDefault string) {
+	createStorageClass := func(name, isDefault string) {
 		o := &unstructured.Unstructured{Object: map[string]any{
 			"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "provisioner": "example.com/disk",
 			"metadata": map[string]any{"name": name, "annotations": map[string]any{"storageclass.kubernetes.io/is-default-class": isDefault}},
@@ -308,23 +307,23 @@ func TestInstallWithoutStorageClassIsRefused(t *testing.T) {
 		if err := c.apply(t, o); err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() { c.remove(t, o) })
+		t.Cleanup(func() { c.deleteObject(t, o) })
 	}
-	class("slow", "false")
+	createStorageClass("slow", "false")
 	if err := install(); err == nil || !strings.Contains(err.Error(), "this cluster has slow") {
 		t.Errorf("With a class that isn't the default: %v", err)
 	}
-	class("standard", "true")
+	createStorageClass("standard", "true")
 	if err := install(); err != nil {
 		t.Errorf("With a default StorageClass: %v", err)
 	}
 }
 
 func TestExistingVolumesNeedNoStorageClass(t *testing.T) {
-	c := newCluster(t)
+	c := newTestCluster(t)
 	const name = "rollcall-volumes"
-	c.namespace(t, name)
-	volume, err := c.core.CoreV1().PersistentVolumes().Create(t.Context(), &corev1.PersistentVolume{
+	c.createRestrictedNamespace(t, name)
+	volume, err := c.clientset.CoreV1().PersistentVolumes().Create(t.Context(), &corev1.PersistentVolume{
 		ObjectMeta: metav1.ObjectMeta{GenerateName: "by-hand-"},
 		Spec: corev1.PersistentVolumeSpec{
 			AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}, Capacity: corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("10Gi")},
@@ -335,13 +334,13 @@ func TestExistingVolumesNeedNoStorageClass(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		_ = c.core.CoreV1().PersistentVolumes().Delete(t.Context(), volume.Name, metav1.DeleteOptions{})
+		_ = c.clientset.CoreV1().PersistentVolumes().Delete(t.Context(), volume.Name, metav1.DeleteOptions{})
 	})
 	volume.Status.Phase = corev1.VolumeAvailable
-	if _, err := c.core.CoreV1().PersistentVolumes().UpdateStatus(t.Context(), volume, metav1.UpdateOptions{}); err != nil {
+	if _, err := c.clientset.CoreV1().PersistentVolumes().UpdateStatus(t.Context(), volume, metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	if err := upgrades(t, name, "--set", "installation.default=false,etcd.storage.className=")(); err != nil {
+	if err := installChecker(t, name, "--set", "installation.default=false,etcd.storage.className=")(); err != nil {
 		t.Error(err)
 	}
 }

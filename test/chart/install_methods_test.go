@@ -11,7 +11,7 @@ import (
 // The chart works with `helm install` and Flux, and also if you apply the output of `helm template`
 // with kubectl or Argo CD. kubectl ignores Helm's hooks, and Argo CD runs them at other times.
 
-func hooks(r rendering) (names []string) {
+func helmHooks(r renderedObjects) (names []string) {
 	for _, o := range r {
 		if hook := o.GetAnnotations()["helm.sh/hook"]; hook != "" {
 			names = append(names, hook+": "+o.GetKind()+" "+o.GetName())
@@ -22,29 +22,29 @@ func hooks(r rendering) (names []string) {
 }
 
 func TestHelmTemplateRendersNoHooks(t *testing.T) {
-	with, err := theHelm(t).Template(t.Context())
+	with, err := requireHelm(t).Template(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if found := hooks(parse(t, with)); len(found) > 0 {
+	if found := helmHooks(parseManifests(t, with)); len(found) > 0 {
 		t.Errorf("kubectl would create %q with everything else", found)
 	}
-	if without, err := theHelm(t).Template(t.Context(), "--no-hooks"); err != nil || with != without {
+	if without, err := requireHelm(t).Template(t.Context(), "--no-hooks"); err != nil || with != without {
 		t.Errorf("--no-hooks changes other objects (error %v)", err)
 	}
 }
 
 func TestHelmInstallRendersHooks(t *testing.T) {
-	out, err := withCluster(t, "hooked")("--set", "installation.default=false")
+	out, err := serverDryRunner(t, "hooked")("--set", "installation.default=false")
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := parse(t, out)
+	r := parseManifests(t, out)
 	want := []string{
 		"pre-delete: ConfigMap rollcall-uninstall", "test: Pod rollcall-test", "test: Presence rollcall-test",
 		"test: Role rollcall-test", "test: RoleBinding rollcall-test", "test: ServiceAccount rollcall-test",
 	}
-	if got := hooks(r); !slices.Equal(got, want) {
+	if got := helmHooks(r); !slices.Equal(got, want) {
 		t.Errorf("hooks are %q, want %q", got, want)
 	}
 	for _, o := range r {
@@ -54,7 +54,7 @@ func TestHelmInstallRendersHooks(t *testing.T) {
 	}
 }
 
-func certificatesJob(t *testing.T, r rendering) string {
+func certificatesJobName(t *testing.T, r renderedObjects) string {
 	t.Helper()
 	for _, o := range r {
 		if o.GetKind() == "Job" && strings.HasPrefix(o.GetName(), "rollcall-certificates-") {
@@ -67,12 +67,12 @@ func certificatesJob(t *testing.T, r rendering) string {
 
 // Kubernetes can't change a Job, so a Job with other settings needs another name.
 func TestJobNameChangesWithItsSettings(t *testing.T) {
-	before := certificatesJob(t, render(t))
-	if again := certificatesJob(t, render(t, "--set", "server.replicas=5")); again != before {
+	before := certificatesJobName(t, renderChart(t))
+	if again := certificatesJobName(t, renderChart(t, "--set", "server.replicas=5")); again != before {
 		t.Errorf("the Job is %s, and %s after a change that doesn't concern it", before, again)
 	}
 	for _, set := range []string{"image.tag=next", "certificates.serverNames={mqtt.example.com}", "controller.nodeSelector.pool=system"} {
-		if after := certificatesJob(t, render(t, "--set", set)); after == before {
+		if after := certificatesJobName(t, renderChart(t, "--set", set)); after == before {
 			t.Errorf("with %s the Job keeps its name", set)
 		}
 	}
@@ -82,25 +82,25 @@ func TestJobNameChangesWithItsSettings(t *testing.T) {
 // their permissions until then, to undo their changes.
 func TestArgoCDDeletesControllerPermissionsLast(t *testing.T) {
 	const account = "rollcall-controller"
-	r := render(t, "--set", "controller.taintNodes=true,controller.evictServers=true,controller.readinessGates=true")
-	early := map[string]bool{"ServiceAccount " + account: true}
+	r := renderChart(t, "--set", "controller.taintNodes=true,controller.evictServers=true,controller.readinessGates=true")
+	deletedLast := map[string]bool{"ServiceAccount " + account: true}
 	for _, o := range r {
 		subjects, _, _ := unstructured.NestedSlice(o.Object, "subjects")
 		if slices.ContainsFunc(subjects, func(s any) bool { return s.(map[string]any)["name"] == account }) {
 			role, _, _ := unstructured.NestedStringMap(o.Object, "roleRef")
-			early[o.GetKind()+" "+o.GetName()] = true
-			early[role["kind"]+" "+role["name"]] = true
+			deletedLast[o.GetKind()+" "+o.GetName()] = true
+			deletedLast[role["kind"]+" "+role["name"]] = true
 		}
 	}
 	for _, o := range r {
 		name := o.GetKind() + " " + o.GetName()
-		if wave := o.GetAnnotations()["argocd.argoproj.io/sync-wave"]; early[name] && wave != "-1" {
+		if wave := o.GetAnnotations()["argocd.argoproj.io/sync-wave"]; deletedLast[name] && wave != "-1" {
 			t.Errorf("%s has the sync wave %q, want -1", name, wave)
-		} else if !early[name] && podTemplate(t, o) != nil && wave != "" {
+		} else if !deletedLast[name] && podTemplate(t, o) != nil && wave != "" {
 			t.Errorf("%s has the sync wave %q, want none", name, wave)
 		}
 	}
-	if len(early) < 12 {
-		t.Errorf("only these give the controllers permissions: %v", early)
+	if len(deletedLast) < 12 {
+		t.Errorf("only these give the controllers permissions: %v", deletedLast)
 	}
 }
