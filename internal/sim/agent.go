@@ -62,9 +62,9 @@ const (
 	eventAgentReport
 )
 
-func (w *simCluster) newAgent(i int) *simAgent {
+func (cl *simCluster) newAgent(i int) *simAgent {
 	a := &simAgent{name: nodeName(i)}
-	a.simProcess = simProcess{cluster: w, location: i}
+	a.simProcess = simProcess{cluster: cl, location: i}
 	return a
 }
 
@@ -114,27 +114,27 @@ func (a *simAgent) handle(kind int, arg int64) {
 // gossipOnce probes another agent as memberlist does: directly, through three others, and by TCP. Failures
 // raise the health score, because the agent's own network may be the reason.
 func (a *simAgent) gossipOnce() {
-	w := a.cluster
-	n := len(w.agents)
+	cl := a.cluster
+	n := len(cl.agents)
 	if n < 2 {
 		return
 	}
 	other := func() *simAgent {
-		i := w.rnd.IntN(n - 1)
+		i := cl.rnd.IntN(n - 1)
 		if i >= a.location {
 			i++
 		}
-		return w.agents[i]
+		return cl.agents[i]
 	}
 	reaches := func(from, to *simAgent) bool {
-		return to.isRunning() && w.packetArrives(from.location, to.location) && w.packetArrives(to.location, from.location)
+		return to.isRunning() && cl.packetArrives(from.location, to.location) && cl.packetArrives(to.location, from.location)
 	}
 	target := other()
-	if target.dead && w.now-target.diedAt > 3*time.Second {
+	if target.dead && cl.now-target.diedAt > 3*time.Second {
 		return // memberlist doesn't probe members that it knows to be dead
 	}
 	if reaches(a, target) {
-		a.healthScore, a.lastGossipAt = max(0, a.healthScore-1), w.now
+		a.healthScore, a.lastGossipAt = max(0, a.healthScore-1), cl.now
 		a.checkHealth()
 		return
 	}
@@ -152,7 +152,7 @@ func (a *simAgent) gossipOnce() {
 			continue
 		}
 		answered++
-		a.lastGossipAt = w.now
+		a.lastGossipAt = cl.now
 		ok = ok || reaches(h, target)
 	}
 	ok = ok || reaches(a, target) // memberlist also tries TCP
@@ -176,12 +176,12 @@ func (a *simAgent) onPauseDetected() {
 }
 
 func (a *simAgent) checkHealth() {
-	w := a.cluster
-	if isolated := len(w.agents) > 2 && w.now-a.lastGossipAt > 5*time.Second; a.healthScore > maxHealthyScore || isolated {
-		a.lastUnhealthyAt = w.now
+	cl := a.cluster
+	if isolated := len(cl.agents) > 2 && cl.now-a.lastGossipAt > 5*time.Second; a.healthScore > maxHealthyScore || isolated {
+		a.lastUnhealthyAt = cl.now
 	}
 	networkPenalty := 0
-	if w.now-a.lastUnhealthyAt < pausedetector.DistrustPeriod {
+	if cl.now-a.lastUnhealthyAt < pausedetector.DistrustPeriod {
 		networkPenalty = 1
 	}
 	a.collector.SetHealth(max(networkPenalty, a.pauseDetector.HealthPenalty(a.clock())))

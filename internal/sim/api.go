@@ -37,8 +37,8 @@ type simAPIServer struct {
 	leaseRenewedAt map[string]time.Duration
 }
 
-func newSimAPIServer(w *simCluster) *simAPIServer {
-	a := &simAPIServer{APIServer: fake.NewAPIServer(), cluster: w, podCounts: make([]int, w.cfg.Servers), serverPods: make([]*corev1.Pod, w.cfg.Servers), leaseRenewedAt: map[string]time.Duration{}}
+func newSimAPIServer(cl *simCluster) *simAPIServer {
+	a := &simAPIServer{APIServer: fake.NewAPIServer(), cluster: cl, podCounts: make([]int, cl.cfg.Servers), serverPods: make([]*corev1.Pod, cl.cfg.Servers), leaseRenewedAt: map[string]time.Duration{}}
 	created := metav1.NewTime(epoch)
 	meta := func(name string) metav1.ObjectMeta {
 		return metav1.ObjectMeta{Namespace: installation.Namespace, Name: name, UID: types.UID(name), CreationTimestamp: created}
@@ -49,28 +49,28 @@ func newSimAPIServer(w *simCluster) *simAPIServer {
 			Selector: metav1.LabelSelector{MatchLabels: map[string]string{pods.ComponentLabel: "server"}},
 			Port:     intstr.FromInt32(1883), Probe: v1alpha1.ProbeSpec{MQTT: &v1alpha1.MQTTProbe{}},
 			Overload: v1alpha1.OverloadSpec{
-				AnswerTime: metav1.Duration{Duration: w.cfg.AnswerTime}, Window: metav1.Duration{Duration: time.Second},
+				AnswerTime: metav1.Duration{Duration: cl.cfg.AnswerTime}, Window: metav1.Duration{Duration: time.Second},
 				Recovery: metav1.Duration{Duration: 5 * time.Second}, Observers: 3,
 			},
 			Failover: v1alpha1.FailoverPolicy{
-				Mode: v1alpha1.FailoverMode(w.cfg.Mode), ClientsPerSecond: int32(max(1, w.cfg.MoveRate)),
+				Mode: v1alpha1.FailoverMode(cl.cfg.Mode), ClientsPerSecond: int32(max(1, cl.cfg.MoveRate)),
 				MaxServers: intstr.FromString("10%"), MaxFailed: intstr.FromString("15%"), MinHealthy: intstr.FromString("50%"),
 			},
 		}}},
 		{ObjectMeta: meta(clientsPresence), Spec: v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{
-			MissesUntilLate: 1, MissesUntilOffline: 1, Grace: &metav1.Duration{Duration: w.cfg.Grace}, Retention: metav1.Duration{Duration: 24 * time.Hour},
+			MissesUntilLate: 1, MissesUntilOffline: 1, Grace: &metav1.Duration{Duration: cl.cfg.Grace}, Retention: metav1.Duration{Duration: 24 * time.Hour},
 		}}},
 	}
-	for i := range w.cfg.Nodes {
+	for i := range cl.cfg.Nodes {
 		n := &corev1.Node{ObjectMeta: meta(nodeName(i))}
-		n.Namespace, n.Labels = "", map[string]string{corev1.LabelTopologyZone: zoneName(w.net.zoneOf(i))}
+		n.Namespace, n.Labels = "", map[string]string{corev1.LabelTopologyZone: zoneName(cl.net.zoneOf(i))}
 		a.nodes = append(a.nodes, n)
 		a.otherPods = append(a.otherPods, a.newPod("agent-"+strconv.Itoa(i), pods.AgentComponent, i, true))
 	}
-	for i := range w.cfg.Controllers {
-		a.otherPods = append(a.otherPods, a.newPod("controller-"+strconv.Itoa(i), "controller", i%w.cfg.Nodes, true))
+	for i := range cl.cfg.Controllers {
+		a.otherPods = append(a.otherPods, a.newPod("controller-"+strconv.Itoa(i), "controller", i%cl.cfg.Nodes, true))
 	}
-	for i := range w.cfg.Servers {
+	for i := range cl.cfg.Servers {
 		a.serverPods[i] = a.newServerPod(i, true)
 	}
 	return a
@@ -200,8 +200,8 @@ func (a *simAPIServer) deleteFailover(uid types.UID) {
 func (a *simAPIServer) readKubeletLease(node string, began time.Time) core.Input {
 	var n int
 	_, _ = fmt.Sscanf(node, "node-%d", &n)
-	if w := a.cluster; !w.net.nodeOff[n] && !w.isPartitioned(n, w.net.storeLocation()) {
-		a.leaseRenewedAt[node] = w.now.Truncate(leaseRenewInterval)
+	if cl := a.cluster; !cl.net.nodeOff[n] && !cl.isPartitioned(n, cl.net.storeLocation()) {
+		a.leaseRenewedAt[node] = cl.now.Truncate(leaseRenewInterval)
 	}
 	return core.LeaseUpdate{KubeletLease: evidence.KubeletLease{Node: node, RenewTime: epoch.Add(a.leaseRenewedAt[node]), ReadStartedAt: began}}
 }

@@ -24,19 +24,19 @@ var BaselineNames = []string{baselineTCP, baselineHTTP, baselineLiveness, baseli
 
 // baselineGroups create detectors. Those of one group watch the same run. Detectors that restart servers need a
 // run of their own.
-var baselineGroups = []func(w *simCluster) []baselineDetector{
-	func(w *simCluster) []baselineDetector {
+var baselineGroups = []func(cl *simCluster) []baselineDetector{
+	func(cl *simCluster) []baselineDetector {
 		return []baselineDetector{
-			&kubeletProber{cluster: w, detectorName: baselineTCP, period: 10 * time.Second, failureThreshold: 3},
-			&kubeletProber{cluster: w, detectorName: baselineHTTP, period: 10 * time.Second, failureThreshold: 3, isHTTP: true},
-			newMemberlistDetector(w), &phiDetector{cluster: w}, &nodeLeaseDetector{cluster: w},
+			&kubeletProber{cluster: cl, detectorName: baselineTCP, period: 10 * time.Second, failureThreshold: 3},
+			&kubeletProber{cluster: cl, detectorName: baselineHTTP, period: 10 * time.Second, failureThreshold: 3, isHTTP: true},
+			newMemberlistDetector(cl), &phiDetector{cluster: cl}, &nodeLeaseDetector{cluster: cl},
 		}
 	},
-	func(w *simCluster) []baselineDetector {
-		return []baselineDetector{&kubeletProber{cluster: w, detectorName: baselineLiveness, period: 10 * time.Second, failureThreshold: 3, isHTTP: true, isLiveness: true, gracePeriod: 30 * time.Second}}
+	func(cl *simCluster) []baselineDetector {
+		return []baselineDetector{&kubeletProber{cluster: cl, detectorName: baselineLiveness, period: 10 * time.Second, failureThreshold: 3, isHTTP: true, isLiveness: true, gracePeriod: 30 * time.Second}}
 	},
-	func(w *simCluster) []baselineDetector {
-		return []baselineDetector{&kubeletProber{cluster: w, detectorName: baselineTunedLiveness, period: time.Second, failureThreshold: 2, isHTTP: true, isLiveness: true}}
+	func(cl *simCluster) []baselineDetector {
+		return []baselineDetector{&kubeletProber{cluster: cl, detectorName: baselineTunedLiveness, period: time.Second, failureThreshold: 2, isHTTP: true, isLiveness: true}}
 	},
 }
 
@@ -77,11 +77,11 @@ func (k *kubeletProber) start() {
 
 // handle probes one server.
 func (k *kubeletProber) handle(_ int, server int64) {
-	w, i := k.cluster, int(server)
-	s := w.servers[i]
-	w.scheduleAt(w.now+k.period, k, 0, server)
+	cl, i := k.cluster, int(server)
+	s := cl.servers[i]
+	cl.scheduleAt(cl.now+k.period, k, 0, server)
 	switch {
-	case w.net.nodeOff[s.location] || k.restarting[i]:
+	case cl.net.nodeOff[s.location] || k.restarting[i]:
 	case s.dead:
 		k.noteProbeResult(i, false)
 	case !k.isHTTP:
@@ -105,7 +105,7 @@ func (k *kubeletProber) handle(_ int, server int64) {
 			}
 		}
 		ask()
-		w.scheduleAfter(time.Second, func() { end(false) })
+		cl.scheduleAfter(time.Second, func() { end(false) })
 	}
 }
 
@@ -128,28 +128,28 @@ func (k *kubeletProber) noteProbeResult(i int, ok bool) {
 // restartContainer restarts a container. The kubelet waits for 1 s the first time, then 10 s, and then twice as long
 // each time, up to 5 minutes.
 func (k *kubeletProber) restartContainer(i int) {
-	w, s := k.cluster, k.cluster.servers[i]
+	cl, s := k.cluster, k.cluster.servers[i]
 	k.restarting[i] = true
 	wait := time.Duration(0)
 	if !s.isResponsive() { // a server that hangs doesn't end on SIGTERM either
 		wait = k.gracePeriod
 	}
-	w.scheduleAfter(wait, func() {
+	cl.scheduleAfter(wait, func() {
 		k.restarting[i] = false
 		k.consecutiveFailures[i] = 0
 		if s.dead {
 			return
 		}
-		w.checker.statsByDetector[k.detectorName].restarts++
+		cl.checker.statsByDetector[k.detectorName].restarts++
 		backoff := time.Second
 		if n := k.restarts[i]; n > 0 {
 			backoff = min(10*time.Second<<min(n-1, 6), 5*time.Minute)
 		}
 		k.restarts[i]++
 		s.crash()
-		w.scheduleAfter(backoff, func() {
+		cl.scheduleAfter(backoff, func() {
 			s.restartIfDead()
-			w.checker.noteVerdict(k.detectorName, kindServer, i, false)
+			cl.checker.noteVerdict(k.detectorName, kindServer, i, false)
 		})
 	})
 }
@@ -184,20 +184,20 @@ func (l *nodeLeaseDetector) start() {
 }
 
 func (l *nodeLeaseDetector) handle(kind int, arg int64) {
-	w := l.cluster
+	cl := l.cluster
 	if kind == eventLeaseRenew {
-		if a := w.agents[arg]; !a.dead {
-			w.sendTCP(a.location, w.net.storeLocation(), func() bool { return !a.dead }, func() {
-				if !w.etcd.unavailable {
-					l.renewedAt[arg] = w.now
+		if a := cl.agents[arg]; !a.dead {
+			cl.sendTCP(a.location, cl.net.storeLocation(), func() bool { return !a.dead }, func() {
+				if !cl.etcd.unavailable {
+					l.renewedAt[arg] = cl.now
 				}
 			})
 		}
-		w.scheduleAt(w.now+leaseRenewInterval, l, eventLeaseRenew, arg)
+		cl.scheduleAt(cl.now+leaseRenewInterval, l, eventLeaseRenew, arg)
 		return
 	}
 	for i, at := range l.renewedAt {
-		w.checker.noteVerdict(baselineNodeLease, kindNode, i, w.now-at > nodeMonitorGracePeriod)
+		cl.checker.noteVerdict(baselineNodeLease, kindNode, i, cl.now-at > nodeMonitorGracePeriod)
 	}
-	w.scheduleAt(w.now+nodeMonitorPeriod, l, eventLeaseCheck, 0)
+	cl.scheduleAt(cl.now+nodeMonitorPeriod, l, eventLeaseCheck, 0)
 }

@@ -108,9 +108,9 @@ type runChecker struct {
 	plot       *Plot // nil: nothing is drawn
 }
 
-func newRunChecker(w *simCluster) *runChecker {
+func newRunChecker(cl *simCluster) *runChecker {
 	return &runChecker{
-		cluster: w, statsByDetector: map[string]*detectorStats{rollcallDetector: newDetectorStats()}, healthyServers: w.cfg.Servers, outOfService: make([]bool, w.cfg.Servers), lastFaultChangeAt: -time.Hour, lastUnservedAt: -time.Hour,
+		cluster: cl, statsByDetector: map[string]*detectorStats{rollcallDetector: newDetectorStats()}, healthyServers: cl.cfg.Servers, outOfService: make([]bool, cl.cfg.Servers), lastFaultChangeAt: -time.Hour, lastUnservedAt: -time.Hour,
 		violated: map[Property]bool{},
 	}
 }

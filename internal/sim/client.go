@@ -151,18 +151,18 @@ func (c *simClient) scheduleHeartbeat() {
 
 // sendHeartbeat sends a heartbeat. If nothing is wrong, it handles the answer at once, to save events.
 func (c *simClient) sendHeartbeat() {
-	s, w := c.cluster.servers[c.server], c.cluster
-	if len(c.unansweredSentAt) == 0 && w.net.isLossless() && s.instance == c.connectedInstance && s.isResponsive() && c.sessionInstance == s.instance && s.tryFastPath(costPing) {
-		c.lastHeartbeatAt = w.now
+	s, cl := c.cluster.servers[c.server], c.cluster
+	if len(c.unansweredSentAt) == 0 && cl.net.isLossless() && s.instance == c.connectedInstance && s.isResponsive() && c.sessionInstance == s.instance && s.tryFastPath(costPing) {
+		c.lastHeartbeatAt = cl.now
 		c.missedAcks, c.missForgiven = 0, false
 		return
 	}
-	c.unansweredSentAt = append(c.unansweredSentAt, w.now)
+	c.unansweredSentAt = append(c.unansweredSentAt, cl.now)
 	if c.ackDeadline == 0 {
-		c.setAckDeadline(w.now + c.cfg.ackTimeout)
+		c.setAckDeadline(cl.now + c.cfg.ackTimeout)
 	}
 	version, instance := c.stateVersion, c.connectedInstance
-	w.sendTCP(c.location, s.location, nil, func() { s.handleHeartbeat(c, version, instance) }) // the kernel sends it even if the client closes the connection
+	cl.sendTCP(c.location, s.location, nil, func() { s.handleHeartbeat(c, version, instance) }) // the kernel sends it even if the client closes the connection
 }
 
 func (c *simClient) setAckDeadline(t time.Duration) {
@@ -353,21 +353,21 @@ func (c *simClient) endAttempt(server int32) bool {
 
 // sendSYN opens a TCP connection. It tries again until the client gives up.
 func (c *simClient) sendSYN(s *simServer, version uint32, rto time.Duration) {
-	w := c.cluster
+	cl := c.cluster
 	if c.stateVersion != version || !slices.Contains(c.dialingServers, int32(s.id)) {
 		return
 	}
-	if !w.packetArrives(c.location, s.location) || !w.packetArrives(s.location, c.location) {
-		w.scheduleAfter(rto, func() { c.sendSYN(s, version, 2*rto) })
+	if !cl.packetArrives(c.location, s.location) || !cl.packetArrives(s.location, c.location) {
+		cl.scheduleAfter(rto, func() { c.sendSYN(s, version, 2*rto) })
 		return
 	}
-	trip := w.packetLatency(c.location, s.location)
+	trip := cl.packetLatency(c.location, s.location)
 	if s.dead {
-		w.scheduleAfter(2*trip, func() { c.handleConnBroken(int32(s.id), version) })
+		cl.scheduleAfter(2*trip, func() { c.handleConnBroken(int32(s.id), version) })
 		return
 	}
-	w.scheduleAfter(2*trip, func() {
-		w.sendTCP(c.location, s.location, func() bool { return c.stateVersion == version }, func() {
+	cl.scheduleAfter(2*trip, func() {
+		cl.sendTCP(c.location, s.location, func() bool { return c.stateVersion == version }, func() {
 			if s.dead {
 				c.resetConnection(s)
 				return
@@ -440,19 +440,19 @@ func (c *simClient) handleDialFailed(server int32) {
 // during its lease, or no healthy server accepted clients.
 func (c *simClient) declareOffline() {
 	c.offline = true
-	w := c.cluster
+	cl := c.cluster
 	if c.isAgent {
-		w.etcd.putAgentSession(int(c.node), int(c.sessionIndex), c.ownerInEtcd, true)
+		cl.etcd.putAgentSession(int(c.node), int(c.sessionIndex), c.ownerInEtcd, true)
 		return
 	}
-	cut := w.now-w.networkHealedAt < c.cfg.leaseDuration || w.checker.unservedWithin(c.cfg.leaseDuration)
-	for _, s := range w.servers {
-		cut = cut || !s.dead && (w.isPartitioned(c.location, s.location) || w.isPartitioned(s.location, c.location))
+	cut := cl.now-cl.networkHealedAt < c.cfg.leaseDuration || cl.checker.unservedWithin(c.cfg.leaseDuration)
+	for _, s := range cl.servers {
+		cut = cut || !s.dead && (cl.isPartitioned(c.location, s.location) || cl.isPartitioned(s.location, c.location))
 	}
 	if cut {
-		w.checker.offlineClients++
+		cl.checker.offlineClients++
 		return
 	}
-	w.checker.falseOfflineClients++
-	w.checker.noteViolation(PropertyNoFalseOffline, "a running client is marked offline")
+	cl.checker.falseOfflineClients++
+	cl.checker.noteViolation(PropertyNoFalseOffline, "a running client is marked offline")
 }

@@ -71,48 +71,48 @@ func newSimCluster(cfg ClusterConfig, seed uint64, rollcall bool) *simCluster {
 }
 
 func newRecordedSimCluster(cfg ClusterConfig, seed uint64, rollcall bool, recording io.Writer) *simCluster {
-	w := &simCluster{
+	cl := &simCluster{
 		rnd: rand.New(rand.NewPCG(seed, 0x726f6c6c63616c6c)), cfg: cfg, withRollcall: rollcall, networkHealedAt: -time.Hour, recording: recording,
 		net:         simNetwork{nodes: cfg.Nodes, zones: cfg.Zones, nodeOff: make([]bool, cfg.Nodes)},
 		sharedCPUs:  make(cpuPool, cfg.Processors),
 		serverIndex: map[string]int{}, serverOfInstance: []int{-1}, incarnations: []string{""}, clientsByInstance: map[int]int{}, instanceByIncarnation: map[string]int{},
 	}
-	w.etcd = &simEtcd{
-		Etcd: fake.NewEtcd(), cluster: w, leader: -1, leases: make([]serverLease, cfg.Servers), serverRecords: make([]record.Server, cfg.Servers),
+	cl.etcd = &simEtcd{
+		Etcd: fake.NewEtcd(), cluster: cl, leader: -1, leases: make([]serverLease, cfg.Servers), serverRecords: make([]record.Server, cfg.Servers),
 		reportVersions: make([]reportVersion, cfg.Nodes),
 	}
-	w.checker = newRunChecker(w)
-	w.api = newSimAPIServer(w)
-	w.clientConfig = clientConfig{
+	cl.checker = newRunChecker(cl)
+	cl.api = newSimAPIServer(cl)
+	cl.clientConfig = clientConfig{
 		interval: cfg.HeartbeatInterval, ackTimeout: cfg.AckTimeout, jitter: 0.1, maxMisses: cfg.MaxMisses, avoidFor: 30 * time.Second,
 		minBackoff: 50 * time.Millisecond, maxBackoff: 5 * time.Second,
 	}
-	w.clientConfig.computeLease(cfg.Grace)
-	w.agentConfig = w.clientConfig
-	w.agentConfig.interval, w.agentConfig.ackTimeout, w.agentConfig.maxMisses = 500*time.Millisecond, 500*time.Millisecond, 2
-	w.agentConfig.computeLease(orphans.AgentGrace)
+	cl.clientConfig.computeLease(cfg.Grace)
+	cl.agentConfig = cl.clientConfig
+	cl.agentConfig.interval, cl.agentConfig.ackTimeout, cl.agentConfig.maxMisses = 500*time.Millisecond, 500*time.Millisecond, 2
+	cl.agentConfig.computeLease(orphans.AgentGrace)
 
 	for i := range cfg.Servers {
-		w.servers = append(w.servers, w.newServer(i))
-		w.serverIndex[serverName(i)] = i
+		cl.servers = append(cl.servers, cl.newServer(i))
+		cl.serverIndex[serverName(i)] = i
 	}
 	for i := range cfg.Clients {
-		c := &simClient{cluster: w, id: int32(i), cfg: &w.clientConfig, location: w.net.externalLocation(i % cfg.Zones)}
-		w.clients = append(w.clients, c)
-		c.preconnect(w.servers[i%cfg.Servers])
+		c := &simClient{cluster: cl, id: int32(i), cfg: &cl.clientConfig, location: cl.net.externalLocation(i % cfg.Zones)}
+		cl.clients = append(cl.clients, c)
+		c.preconnect(cl.servers[i%cfg.Servers])
 	}
 	for i := range cfg.Nodes {
-		w.agents = append(w.agents, w.newAgent(i))
+		cl.agents = append(cl.agents, cl.newAgent(i))
 	}
 	if rollcall {
-		w.installRollcall()
+		cl.installRollcall()
 	} else {
-		for _, a := range w.agents {
+		for _, a := range cl.agents {
 			a.markStarted()
 		}
 	}
-	w.runUntil(0)
-	return w
+	cl.runUntil(0)
+	return cl
 }
 
 // preconnect connects a client to a server an hour before the run begins.
@@ -131,23 +131,23 @@ func (c *simClient) preconnect(s *simServer) {
 }
 
 // installRollcall starts the agents and controllers.
-func (w *simCluster) installRollcall() {
-	cfg := w.cfg
+func (cl *simCluster) installRollcall() {
+	cfg := cl.cfg
 	var candidates []verdict.ObserverCandidate
 	byNode := make(map[string]*simAgent, cfg.Nodes)
-	for _, a := range w.agents {
-		candidates = append(candidates, verdict.ObserverCandidate{Observer: verdict.Observer{Name: a.name, Zone: zoneName(w.net.zoneOf(a.location))}})
+	for _, a := range cl.agents {
+		candidates = append(candidates, verdict.ObserverCandidate{Observer: verdict.Observer{Name: a.name, Zone: zoneName(cl.net.zoneOf(a.location))}})
 		byNode[a.name] = a
 	}
 	pool := verdict.NewObserverPool(candidates)
 	limits := probe.Limits{AnswerTime: cfg.AnswerTime, Window: time.Second}
-	for _, s := range w.servers {
+	for _, s := range cl.servers {
 		observers := pool.Assign(s.name, nodeName(s.location), verdict.DefaultObservers)
 		for _, o := range observers {
 			a := byNode[o.Name]
 			a.probers = append(a.probers, &serverProber{agent: a, server: s, limits: limits})
 		}
-		w.observers = append(w.observers, observers)
+		cl.observers = append(cl.observers, observers)
 	}
 	for i := range cfg.Nodes {
 		for _, o := range pool.Assign(nodeName(i), nodeName(i), reportersPerNode) {
@@ -156,72 +156,72 @@ func (w *simCluster) installRollcall() {
 		}
 	}
 	for i := range cfg.Controllers {
-		w.controllers = append(w.controllers, w.newController(i))
+		cl.controllers = append(cl.controllers, cl.newController(i))
 	}
-	if w.recording != nil {
-		w.controllers[0].recorder = core.NewRecorder(w.recording)
+	if cl.recording != nil {
+		cl.controllers[0].recorder = core.NewRecorder(cl.recording)
 	}
-	for _, c := range w.controllers {
+	for _, c := range cl.controllers {
 		c.startController()
 	}
-	for _, s := range w.servers {
-		w.etcd.renewLease(s)
+	for _, s := range cl.servers {
+		cl.etcd.renewLease(s)
 		s.lastRecord = s.buildRecord()
 		if cfg.ReportThrottling {
-			w.scheduleAt(time.Duration(s.id)*137*time.Millisecond%samplerInterval, &cgroupSampler{server: s}, 0, 0)
+			cl.scheduleAt(time.Duration(s.id)*137*time.Millisecond%samplerInterval, &cgroupSampler{server: s}, 0, 0)
 		}
 	}
-	for _, a := range w.agents {
+	for _, a := range cl.agents {
 		next := a.location // the sessions go to servers on other nodes
 		for sessionIndex := range a.sessions {
-			for w.servers[next%cfg.Servers].location == a.location && cfg.Servers > 1 {
+			for cl.servers[next%cfg.Servers].location == a.location && cfg.Servers > 1 {
 				next++
 			}
-			s := w.servers[next%cfg.Servers]
+			s := cl.servers[next%cfg.Servers]
 			next++
 			c := &simClient{
-				cluster: w, id: int32(len(w.clients)), cfg: &w.agentConfig, location: a.location,
+				cluster: cl, id: int32(len(cl.clients)), cfg: &cl.agentConfig, location: a.location,
 				isAgent: true, node: int32(a.location), sessionIndex: int32(sessionIndex), agentProcess: &a.simProcess,
 			}
-			w.clients = append(w.clients, c)
+			cl.clients = append(cl.clients, c)
 			a.sessions[sessionIndex] = c
 			c.preconnect(s)
-			w.etcd.putAgentSession(a.location, sessionIndex, s.instance, false)
+			cl.etcd.putAgentSession(a.location, sessionIndex, s.instance, false)
 		}
 		a.startAgent()
 	}
 }
 
 // newInstance numbers the next run of a server's process.
-func (w *simCluster) newInstance(server int) int {
-	instance := len(w.serverOfInstance)
-	incarnation := string(w.api.serverPods[server].UID) + "." + strconv.Itoa(instance)
-	w.serverOfInstance, w.incarnations = append(w.serverOfInstance, server), append(w.incarnations, incarnation)
-	w.instanceByIncarnation[incarnation] = instance
+func (cl *simCluster) newInstance(server int) int {
+	instance := len(cl.serverOfInstance)
+	incarnation := string(cl.api.serverPods[server].UID) + "." + strconv.Itoa(instance)
+	cl.serverOfInstance, cl.incarnations = append(cl.serverOfInstance, server), append(cl.incarnations, incarnation)
+	cl.instanceByIncarnation[incarnation] = instance
 	return instance
 }
 
 // liveServerOf returns the server whose current process has this number, or nil if that process has ended.
-func (w *simCluster) liveServerOf(instance int) *simServer {
+func (cl *simCluster) liveServerOf(instance int) *simServer {
 	if instance <= 0 {
 		return nil
 	}
-	if s := w.servers[w.serverOfInstance[instance]]; s.instance == instance {
+	if s := cl.servers[cl.serverOfInstance[instance]]; s.instance == instance {
 		return s
 	}
 	return nil
 }
 
 // publishToControllers shows a change in etcd or in the Kubernetes API to all controllers.
-func (w *simCluster) publishToControllers(in core.Input) {
-	for _, c := range w.controllers {
+func (cl *simCluster) publishToControllers(in core.Input) {
+	for _, c := range cl.controllers {
 		c.enqueueInput(in)
 	}
 }
 
 // checkStoreReachable is called when etcd may have become available or unavailable to controllers.
-func (w *simCluster) checkStoreReachable() {
-	for _, c := range w.controllers {
+func (cl *simCluster) checkStoreReachable() {
+	for _, c := range cl.controllers {
 		c.checkStoreReachable()
 	}
 }

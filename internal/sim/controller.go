@@ -49,9 +49,9 @@ const (
 	eventControllerRenewTerm
 )
 
-func (w *simCluster) newController(i int) *simController {
+func (cl *simCluster) newController(i int) *simController {
 	c := &simController{id: i}
-	c.simProcess = simProcess{cluster: w, location: i % w.net.nodes}
+	c.simProcess = simProcess{cluster: cl, location: i % cl.net.nodes}
 	return c
 }
 
@@ -186,18 +186,18 @@ func (c *simController) checkStoreReachable() {
 
 // acquireOrRenewTerm renews the term of this controller, or begins one if no other controller leads.
 func (c *simController) acquireOrRenewTerm() {
-	e, w := c.cluster.etcd, c.cluster
+	e, cl := c.cluster.etcd, c.cluster
 	if c.storeLostAt < 0 {
 		switch {
 		case e.leader == c.id:
-			c.termRenewedAt = w.now
-		case e.leader < 0 || w.now-w.controllers[e.leader].termRenewedAt > store.LeaderTTL+store.LeaderTTL/4:
-			e.leader, c.termRenewedAt = c.id, w.now
+			c.termRenewedAt = cl.now
+		case e.leader < 0 || cl.now-cl.controllers[e.leader].termRenewedAt > store.LeaderTTL+store.LeaderTTL/4:
+			e.leader, c.termRenewedAt = c.id, cl.now
 			e.term++
 		}
 	}
 	c.syncTerm()
-	c.cluster.scheduleAt(w.now+store.LeaderTTL/8, c, eventControllerRenewTerm, int64(c.instance))
+	c.cluster.scheduleAt(cl.now+store.LeaderTTL/8, c, eventControllerRenewTerm, int64(c.instance))
 }
 
 func (c *simController) isLeader() bool {
@@ -232,7 +232,7 @@ func (c *simController) completeEffect(x *runningEffect, r effect.Result) {
 }
 
 func (c *simController) startEffect(e effect.Effect) {
-	w, x, instance := c.cluster, &runningEffect{effect: e}, c.instance
+	cl, x, instance := c.cluster, &runningEffect{effect: e}, c.instance
 	switch e.(type) {
 	case effect.Event, effect.StateChanged:
 		return // these effects only inform people
@@ -240,11 +240,11 @@ func (c *simController) startEffect(e effect.Effect) {
 	c.runningEffects[e.Key()] = x
 	// callAPI calls the Kubernetes API. It fails together with the network path to etcd.
 	callAPI := func(do func() effect.Result) {
-		w.scheduleAfter(apiCallLatency, func() {
+		cl.scheduleAfter(apiCallLatency, func() {
 			if c.instance != instance || c.dead || x.finished {
 				return
 			}
-			if !w.packetArrives(c.location, w.net.storeLocation()) {
+			if !cl.packetArrives(c.location, cl.net.storeLocation()) {
 				c.completeEffect(x, effect.Result{Error: "the API server doesn't answer"})
 				return
 			}
@@ -252,16 +252,16 @@ func (c *simController) startEffect(e effect.Effect) {
 		})
 	}
 	// callEtcd writes to etcd, which refuses the write if the term has ended.
-	term := w.etcd.term
+	term := cl.etcd.term
 	callEtcd := func(do func() effect.Result) {
-		w.etcd.write(c.location, func() bool { return c.runningEffects[e.Key()] == x && c.instance == instance }, func() {
-			if x.finished || w.etcd.leader != c.id || w.etcd.term != term {
+		cl.etcd.write(c.location, func() bool { return c.runningEffects[e.Key()] == x && c.instance == instance }, func() {
+			if x.finished || cl.etcd.leader != c.id || cl.etcd.term != term {
 				return
 			}
 			r := do()
-			w.sendTCP(w.net.storeLocation(), c.location, func() bool { return c.instance == instance }, func() { c.completeEffect(x, r) })
+			cl.sendTCP(cl.net.storeLocation(), c.location, func() bool { return c.instance == instance }, func() { c.completeEffect(x, r) })
 		})
-		w.scheduleAfter(effect.Timeout, func() {
+		cl.scheduleAfter(effect.Timeout, func() {
 			if c.instance == instance && !c.dead {
 				c.completeEffect(x, effect.Result{Error: "etcd doesn't answer"})
 			}
@@ -274,31 +274,31 @@ func (c *simController) startEffect(e effect.Effect) {
 	switch e := e.(type) {
 	case effect.CreateFailover:
 		if !e.Failover.OfNode() { // the simulated nodes have no severers
-			w.checker.checkNewFailover(c.lastResult, e.Failover)
+			cl.checker.checkNewFailover(c.lastResult, e.Failover)
 		}
-		callAPI(func() effect.Result { return effect.Result{Failover: w.api.createFailover(e.Failover)} })
+		callAPI(func() effect.Result { return effect.Result{Failover: cl.api.createFailover(e.Failover)} })
 	case effect.WriteFailoverStatus:
-		callAPI(func() effect.Result { return effect.Result{Failover: w.api.updateFailover(e.Failover)} })
+		callAPI(func() effect.Result { return effect.Result{Failover: cl.api.updateFailover(e.Failover)} })
 	case effect.DeleteFailover:
-		callAPI(noResult(func() { w.api.deleteFailover(e.UID) }))
+		callAPI(noResult(func() { cl.api.deleteFailover(e.UID) }))
 	case effect.SetAcceptingLabel:
-		callAPI(noResult(func() { w.api.setAcceptingLabel(w.serverIndex[e.Server], e.Value) }))
+		callAPI(noResult(func() { cl.api.setAcceptingLabel(cl.serverIndex[e.Server], e.Value) }))
 	case effect.CheckPermission:
 		callAPI(func() effect.Result { return effect.Result{Confirmed: true} })
 	case effect.PutDirective, effect.DeleteDirective, effect.PutCheckpoint, effect.DeleteCheckpoint:
-		callEtcd(noResult(func() { w.etcd.applyEffect(e) }))
+		callEtcd(noResult(func() { cl.etcd.applyEffect(e) }))
 	case effect.CountSessions:
 		callEtcd(func() effect.Result {
-			return effect.Result{SessionCount: w.clientsByInstance[w.instanceByIncarnation[e.Incarnation]]}
+			return effect.Result{SessionCount: cl.clientsByInstance[cl.instanceByIncarnation[e.Incarnation]]}
 		})
 	case effect.ListServerInstances:
-		callEtcd(func() effect.Result { return effect.Result{ServerInstances: w.etcd.serverInstances()} })
+		callEtcd(func() effect.Result { return effect.Result{ServerInstances: cl.etcd.serverInstances()} })
 	case effect.ExpireOrphans:
 		callEtcd(func() effect.Result { return effect.Result{NextExpiryCheck: c.expireOrphans(e)} })
 	case effect.RevokeLeadership:
-		w.etcd.write(c.location, func() bool { return !x.finished && c.instance == instance }, func() {
-			if l := w.etcd.leader; l >= 0 && nodeName(w.controllers[l].location) == e.Node {
-				w.etcd.leader = -1
+		cl.etcd.write(c.location, func() bool { return !x.finished && c.instance == instance }, func() {
+			if l := cl.etcd.leader; l >= 0 && nodeName(cl.controllers[l].location) == e.Node {
+				cl.etcd.leader = -1
 			}
 			c.completeEffect(x, effect.Result{})
 		})
@@ -309,12 +309,12 @@ func (c *simController) startEffect(e effect.Effect) {
 
 // expireOrphans marks clients of a lost server offline. It returns when to check the remaining clients.
 func (c *simController) expireOrphans(e effect.ExpireOrphans) (next time.Time) {
-	w, instance := c.cluster, c.cluster.instanceByIncarnation[e.Incarnation]
-	if w.clientsByInstance[instance] == 0 {
+	cl, instance := c.cluster, c.cluster.instanceByIncarnation[e.Incarnation]
+	if cl.clientsByInstance[instance] == 0 {
 		return next
 	}
 	now := c.clock()
-	for _, x := range w.clients {
+	for _, x := range cl.clients {
 		if x.ownerInEtcd != instance || x.offline {
 			continue
 		}
@@ -326,7 +326,7 @@ func (c *simController) expireOrphans(e effect.ExpireOrphans) (next time.Time) {
 		switch {
 		case offline:
 			x.declareOffline()
-			w.clientsByInstance[instance]--
+			cl.clientsByInstance[instance]--
 		case next.IsZero() || again.Before(next):
 			next = again
 		}

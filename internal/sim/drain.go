@@ -80,12 +80,12 @@ func (c *simClient) sessionKey() record.SessionKey {
 func (c *simClient) sessionLease() session.Lease { return session.Lease{Offline: c.cfg.leaseDuration} }
 
 // targetIndex returns the number of a server, or -1 for an empty target.
-func (w *simCluster) targetIndex(t record.MoveTarget) int {
+func (cl *simCluster) targetIndex(t record.MoveTarget) int {
 	if t.Server == "" {
 		return -1
 	}
-	return w.serverIndex[t.Server]
+	return cl.serverIndex[t.Server]
 }
 
 // trueTime returns the simulated time. The clocks of processes can differ from it.
-func (w *simCluster) trueTime() time.Time { return epoch.Add(w.now) }
+func (cl *simCluster) trueTime() time.Time { return epoch.Add(cl.now) }

@@ -231,8 +231,8 @@ func agentSessionKey(node, sessionIndex int) record.SessionKey {
 }
 
 // agentSessionRecord is the record of an agent's session with a server.
-func (w *simCluster) agentSessionRecord(instance int, offline bool) record.Session {
-	return record.Session{Server: serverName(w.serverOfInstance[instance]), Incarnation: w.incarnations[instance], Offline: offline, Interval: 1000}
+func (cl *simCluster) agentSessionRecord(instance int, offline bool) record.Session {
+	return record.Session{Server: serverName(cl.serverOfInstance[instance]), Incarnation: cl.incarnations[instance], Offline: offline, Interval: 1000}
 }
 
 // putAgentSession writes the record of an agent's session.

@@ -20,7 +20,7 @@ import (
 type faultVerb struct {
 	subjectKinds string // the possible kinds of subject. Empty: the verb has no subject.
 	extraArgs    []string
-	inject       func(w *simCluster, s *FaultStep, subjectIDs []int)
+	inject       func(cl *simCluster, s *FaultStep, subjectIDs []int)
 }
 
 // faultVerbs is filled by init, because the functions in it refer to faultVerbs themselves.
@@ -205,26 +205,26 @@ func (s *FaultStep) faultDuration() time.Duration { return s.durationArg("for", 
 func (s *FaultStep) mustBeDetected() bool { return s.Args["expect"] != "no" }
 
 // scheduleSteps adds the steps to the queue.
-func (w *simCluster) scheduleSteps(steps []FaultStep) {
+func (cl *simCluster) scheduleSteps(steps []FaultStep) {
 	for i := range steps {
 		s := &steps[i]
 		at := s.At
 		if s.Jitter > 0 {
-			at += time.Duration(w.rnd.Int64N(int64(s.Jitter)))
+			at += time.Duration(cl.rnd.Int64N(int64(s.Jitter)))
 		}
 		v := faultVerbs[s.Verb]
 		var subjectIDs []int
 		if v.subjectKinds != "" {
-			subjectIDs, _ = parseSubjects(s.Subject, v.subjectKinds, &w.cfg) // FaultStep.validate has already reported errors
+			subjectIDs, _ = parseSubjects(s.Subject, v.subjectKinds, &cl.cfg) // FaultStep.validate has already reported errors
 		}
 		if n, err := strconv.Atoi(s.Args["pick"]); err == nil {
-			w.rnd.Shuffle(len(subjectIDs), func(i, j int) { subjectIDs[i], subjectIDs[j] = subjectIDs[j], subjectIDs[i] })
+			cl.rnd.Shuffle(len(subjectIDs), func(i, j int) { subjectIDs[i], subjectIDs[j] = subjectIDs[j], subjectIDs[i] })
 			subjectIDs = subjectIDs[:min(n, len(subjectIDs))]
 		}
 		do := func(at time.Duration, subjectIDs []int) {
-			w.scheduleAt(at, funcHandler(func() {
-				w.checker.noteStep(s)
-				v.inject(w, s, subjectIDs)
+			cl.scheduleAt(at, funcHandler(func() {
+				cl.checker.noteStep(s)
+				v.inject(cl, s, subjectIDs)
 			}), 0, 0)
 		}
 		each := s.durationArg("each", 0)
@@ -233,7 +233,7 @@ func (w *simCluster) scheduleSteps(steps []FaultStep) {
 			continue
 		}
 		for n := range subjectIDs {
-			do(at+time.Duration(n)*each+time.Duration(w.rnd.Int64N(int64(each)/4+1)), subjectIDs[n:n+1])
+			do(at+time.Duration(n)*each+time.Duration(cl.rnd.Int64N(int64(each)/4+1)), subjectIDs[n:n+1])
 		}
 	}
 }

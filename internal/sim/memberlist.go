@@ -36,12 +36,12 @@ const (
 // memberlistDetector is one memberlist of the servers and one of the nodes.
 type memberlistDetector []*memberlistModel
 
-func newMemberlistDetector(w *simCluster) memberlistDetector {
-	servers, nodes := &memberlistModel{cluster: w, kind: kindServer}, &memberlistModel{cluster: w, kind: kindNode}
-	for _, s := range w.servers {
+func newMemberlistDetector(cl *simCluster) memberlistDetector {
+	servers, nodes := &memberlistModel{cluster: cl, kind: kindServer}, &memberlistModel{cluster: cl, kind: kindNode}
+	for _, s := range cl.servers {
 		servers.members = append(servers.members, &s.simProcess)
 	}
-	for _, a := range w.agents {
+	for _, a := range cl.agents {
 		nodes.members = append(nodes.members, &a.simProcess)
 	}
 	return memberlistDetector{servers, nodes}
@@ -118,13 +118,13 @@ func (m *memberlistModel) scheduleRefutation(i int) {
 }
 
 func (m *memberlistModel) probe(i int) {
-	w, n := m.cluster, len(m.members)
+	cl, n := m.cluster, len(m.members)
 	interval := time.Second * time.Duration(m.healthScores[i]+1)
-	w.scheduleAt(w.now+interval, m, eventMemberProbe, int64(i))
+	cl.scheduleAt(cl.now+interval, m, eventMemberProbe, int64(i))
 	if n < 2 || !m.members[i].isRunning() {
 		return
 	}
-	to := w.rnd.IntN(n - 1)
+	to := cl.rnd.IntN(n - 1)
 	if to >= i {
 		to++
 	}
@@ -137,7 +137,7 @@ func (m *memberlistModel) probe(i int) {
 	}
 	asked, answered := 0, 0
 	for range min(3, n-2) {
-		h := w.rnd.IntN(n)
+		h := cl.rnd.IntN(n)
 		if h == i || h == to {
 			continue
 		}
@@ -159,7 +159,7 @@ func (m *memberlistModel) probe(i int) {
 	} else {
 		m.raiseScore(i, 1)
 	}
-	w.scheduleAfter(interval, func() { m.suspect(to, i) })
+	cl.scheduleAfter(interval, func() { m.suspect(to, i) })
 }
 
 // suspect notes that one more member got no answer from i.

@@ -69,34 +69,34 @@ func (n *simNetwork) lossRate(from, to int) float64 {
 }
 
 // packetArrives decides whether one packet arrives.
-func (w *simCluster) packetArrives(from, to int) bool {
-	if w.net.isLossless() {
+func (cl *simCluster) packetArrives(from, to int) bool {
+	if cl.net.isLossless() {
 		return true
 	}
-	switch l := w.net.lossRate(from, to); l {
+	switch l := cl.net.lossRate(from, to); l {
 	case 0:
 		return true
 	case 1:
 		return false
 	default:
-		return w.rnd.Float64() >= l
+		return cl.rnd.Float64() >= l
 	}
 }
 
 // isPartitioned reports whether all packets are lost.
-func (w *simCluster) isPartitioned(from, to int) bool {
-	return !w.net.isLossless() && w.net.lossRate(from, to) == 1
+func (cl *simCluster) isPartitioned(from, to int) bool {
+	return !cl.net.isLossless() && cl.net.lossRate(from, to) == 1
 }
 
 // packetLatency returns how long one packet takes.
-func (w *simCluster) packetLatency(from, to int) time.Duration {
+func (cl *simCluster) packetLatency(from, to int) time.Duration {
 	d := crossZoneLatency
 	if from == to {
 		d = sameZoneLatency / 4
-	} else if w.net.zoneOf(from) == w.net.zoneOf(to) {
+	} else if cl.net.zoneOf(from) == cl.net.zoneOf(to) {
 		d = sameZoneLatency
 	}
-	return d + time.Duration(w.rnd.Uint64()%uint64(latencyJitter))
+	return d + time.Duration(cl.rnd.Uint64()%uint64(latencyJitter))
 }
 
 // tcpTransfer is a message on an open TCP connection.
@@ -110,8 +110,8 @@ type tcpTransfer struct {
 
 // sendTCP sends a message by TCP, and calls arrived when it arrives. It sends the message again while
 // wanted returns true. A nil wanted means always.
-func (w *simCluster) sendTCP(from, to int, wanted func() bool, arrived func()) {
-	t := &tcpTransfer{cluster: w, from: from, to: to, rto: minRTO, stillWanted: wanted, onArrival: arrived}
+func (cl *simCluster) sendTCP(from, to int, wanted func() bool, arrived func()) {
+	t := &tcpTransfer{cluster: cl, from: from, to: to, rto: minRTO, stillWanted: wanted, onArrival: arrived}
 	t.handle(0, 0)
 }
 

@@ -88,20 +88,20 @@ func (s *nodeWatcher) scheduleWakeup() {
 }
 
 func (s *nodeWatcher) ping(now time.Time) {
-	w, to := s.agent.cluster, s.agent.cluster.agents[s.node]
+	cl, to := s.agent.cluster, s.agent.cluster.agents[s.node]
 	sent := int64(now.Sub(epoch))
-	if to.isRunning() && w.packetArrives(s.agent.location, to.location) && w.packetArrives(to.location, s.agent.location) {
-		w.scheduleAt(w.now+2*w.packetLatency(s.agent.location, to.location), s, eventPingAnswered, sent)
+	if to.isRunning() && cl.packetArrives(s.agent.location, to.location) && cl.packetArrives(to.location, s.agent.location) {
+		cl.scheduleAt(cl.now+2*cl.packetLatency(s.agent.location, to.location), s, eventPingAnswered, sent)
 		return
 	}
-	w.scheduleAt(w.now+pingTimeout, s, eventPingTimeout, sent)
+	cl.scheduleAt(cl.now+pingTimeout, s, eventPingTimeout, sent)
 }
 
 func (s *nodeWatcher) dial(now time.Time) {
-	w, sent := s.agent.cluster, int64(now.Sub(epoch))
-	if w.packetArrives(s.agent.location, s.node) && w.packetArrives(s.node, s.agent.location) {
-		w.scheduleAt(w.now+2*w.packetLatency(s.agent.location, s.node), s, eventDialResult+int(suspicion.DialAccepted), sent)
+	cl, sent := s.agent.cluster, int64(now.Sub(epoch))
+	if cl.packetArrives(s.agent.location, s.node) && cl.packetArrives(s.node, s.agent.location) {
+		cl.scheduleAt(cl.now+2*cl.packetLatency(s.agent.location, s.node), s, eventDialResult+int(suspicion.DialAccepted), sent)
 		return
 	}
-	w.scheduleAt(w.now+suspicion.DialTimeout, s, eventDialResult+int(suspicion.DialNoAnswer), sent)
+	cl.scheduleAt(cl.now+suspicion.DialTimeout, s, eventDialResult+int(suspicion.DialNoAnswer), sent)
 }

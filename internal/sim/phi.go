@@ -59,27 +59,27 @@ func (p *phiDetector) start() {
 
 func (p *phiDetector) handle(kind int, arg int64) {
 	i := int(arg & 0xffffffff)
-	x, w := &p.processes[i], p.cluster
+	x, cl := &p.processes[i], p.cluster
 	switch kind {
 	case eventPhiSend:
-		w.scheduleAt(max(w.now+phiHeartbeatInterval, x.process.pausedUntil), p, eventPhiSend, arg)
-		if x.process.isRunning() && w.packetArrives(x.process.location, p.monitorLocation) {
-			w.scheduleAt(w.now+w.packetLatency(x.process.location, p.monitorLocation), p, eventPhiArrive, arg)
+		cl.scheduleAt(max(cl.now+phiHeartbeatInterval, x.process.pausedUntil), p, eventPhiSend, arg)
+		if x.process.isRunning() && cl.packetArrives(x.process.location, p.monitorLocation) {
+			cl.scheduleAt(cl.now+cl.packetLatency(x.process.location, p.monitorLocation), p, eventPhiArrive, arg)
 		}
 	case eventPhiArrive:
 		p.handleHeartbeat(x, i)
 	case eventPhiAlarm:
 		if arg>>32 == x.alarmVersion {
-			w.checker.noteVerdict(baselinePhi, x.key.kind, x.key.subject, true)
+			cl.checker.noteVerdict(baselinePhi, x.key.kind, x.key.subject, true)
 		}
 	}
 }
 
 // handleHeartbeat receives a heartbeat, and sets the alarm for the next one.
 func (p *phiDetector) handleHeartbeat(x *phiHistory, i int) {
-	w := p.cluster
+	cl := p.cluster
 	if x.lastArrivalAt > 0 {
-		gap := (w.now - x.lastArrivalAt).Seconds()
+		gap := (cl.now - x.lastArrivalAt).Seconds()
 		if len(x.intervals) < phiWindowSize {
 			x.intervals = append(x.intervals, gap)
 		} else {
@@ -90,8 +90,8 @@ func (p *phiDetector) handleHeartbeat(x *phiHistory, i int) {
 		}
 		x.intervalSum, x.intervalSquareSum = x.intervalSum+gap, x.intervalSquareSum+gap*gap
 	}
-	x.lastArrivalAt = w.now
-	w.checker.noteVerdict(baselinePhi, x.key.kind, x.key.subject, false)
+	x.lastArrivalAt = cl.now
+	cl.checker.noteVerdict(baselinePhi, x.key.kind, x.key.subject, false)
 	mean, deviation := phiHeartbeatInterval.Seconds(), phiHeartbeatInterval.Seconds()/4
 	if n := float64(len(x.intervals)); n > 0 {
 		mean = x.intervalSum / n
@@ -99,5 +99,5 @@ func (p *phiDetector) handleHeartbeat(x *phiHistory, i int) {
 	}
 	x.alarmVersion++
 	limit := mean + phiThresholdStdDevs*max(deviation, phiMinStdDev)
-	w.scheduleAt(w.now+time.Duration(limit*float64(time.Second)), p, eventPhiAlarm, int64(i)|x.alarmVersion<<32)
+	cl.scheduleAt(cl.now+time.Duration(limit*float64(time.Second)), p, eventPhiAlarm, int64(i)|x.alarmVersion<<32)
 }

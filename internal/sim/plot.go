@@ -31,12 +31,12 @@ type timeSpan struct{ begin, end time.Duration }
 
 // TraceScenario runs a scenario once.
 func TraceScenario(sc *Scenario, seed uint64) *Plot {
-	w := newSimCluster(sc.Cluster, seed, true)
-	w.checker.plot = &Plot{cluster: w, title: sc.Title, duration: sc.Duration, sampleInterval: max(sc.Duration/600, 50*time.Millisecond)}
-	w.checker.plot.takeSample()
-	w.scheduleSteps(sc.Steps)
-	w.runUntil(sc.Duration)
-	return w.checker.plot
+	cl := newSimCluster(sc.Cluster, seed, true)
+	cl.checker.plot = &Plot{cluster: cl, title: sc.Title, duration: sc.Duration, sampleInterval: max(sc.Duration/600, 50*time.Millisecond)}
+	cl.checker.plot.takeSample()
+	cl.scheduleSteps(sc.Steps)
+	cl.runUntil(sc.Duration)
+	return cl.checker.plot
 }
 
 func (p *Plot) takeSample() {

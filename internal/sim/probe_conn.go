@@ -72,8 +72,8 @@ func (f *tcpFlow) send(m probeMessage, size uint64) {
 	}
 	f.bytesWritten += size
 	m.endOffset = f.bytesWritten
-	w := f.conn.cluster
-	ok := w.packetArrives(f.from, f.to)
+	cl := f.conn.cluster
+	ok := cl.packetArrives(f.from, f.to)
 	switch {
 	case len(f.awaitingRetransmit) > 0:
 		f.awaitingRetransmit = append(f.awaitingRetransmit, m)
@@ -84,21 +84,21 @@ func (f *tcpFlow) send(m probeMessage, size uint64) {
 		f.transmit(m)
 	default:
 		f.awaitingRetransmit = append(f.awaitingRetransmit, m)
-		w.scheduleAt(w.now+f.rto, f, eventFlowRetransmit, 0)
+		cl.scheduleAt(cl.now+f.rto, f, eventFlowRetransmit, 0)
 	}
 }
 
 func (f *tcpFlow) transmit(m probeMessage) {
-	w := f.conn.cluster
+	cl := f.conn.cluster
 	f.inFlight = append(f.inFlight, m)
-	w.scheduleAt(w.now+w.packetLatency(f.from, f.to), f, eventFlowDeliver, 0)
+	cl.scheduleAt(cl.now+cl.packetLatency(f.from, f.to), f, eventFlowDeliver, 0)
 }
 
 func (f *tcpFlow) handle(kind int, _ int64) {
 	if f.conn.closed {
 		return
 	}
-	w := f.conn.cluster
+	cl := f.conn.cluster
 	switch kind {
 	case eventFlowDeliver:
 		m := f.inFlight[0]
@@ -112,9 +112,9 @@ func (f *tcpFlow) handle(kind int, _ int64) {
 		}
 	case eventFlowRetransmit:
 		f.retransmits++
-		if !w.packetArrives(f.from, f.to) {
+		if !cl.packetArrives(f.from, f.to) {
 			f.rto = min(2*f.rto, maxRTO)
-			w.scheduleAt(w.now+f.rto, f, eventFlowRetransmit, 0)
+			cl.scheduleAt(cl.now+f.rto, f, eventFlowRetransmit, 0)
 			return
 		}
 		f.rto = minRTO
@@ -129,7 +129,7 @@ func (f *tcpFlow) handle(kind int, _ int64) {
 		}
 		// Without an acknowledgement, the sender sends the data again.
 		f.retransmits++
-		if w.packetArrives(f.from, f.to) {
+		if cl.packetArrives(f.from, f.to) {
 			f.outOfOrderPackets++
 			f.acknowledge()
 			return
@@ -140,9 +140,9 @@ func (f *tcpFlow) handle(kind int, _ int64) {
 
 // acknowledge sends an acknowledgement of all bytes that have arrived.
 func (f *tcpFlow) acknowledge() {
-	w := f.conn.cluster
-	if w.packetArrives(f.to, f.from) {
-		f.pendingAcks = append(f.pendingAcks, tcpAck{w.now + w.packetLatency(f.to, f.from), f.bytesDelivered})
+	cl := f.conn.cluster
+	if cl.packetArrives(f.to, f.from) {
+		f.pendingAcks = append(f.pendingAcks, tcpAck{cl.now + cl.packetLatency(f.to, f.from), f.bytesDelivered})
 		f.ackRetryDelay = minRTO
 		if len(f.pendingAcks) > 32 {
 			f.processAcks()
@@ -189,12 +189,12 @@ func (c *probeConn) sendReset() {
 // sendKeepAlive sends a TCP keepalive if the connection was idle for long. If the server has restarted since, its
 // kernel resets the connection.
 func (c *probeConn) sendKeepAlive() {
-	w := c.cluster
-	if w.now-c.lastSentAt < probe.TCPKeepAliveIdle {
+	cl := c.cluster
+	if cl.now-c.lastSentAt < probe.TCPKeepAliveIdle {
 		return
 	}
-	c.lastSentAt = w.now
-	if s := c.server; w.packetArrives(c.prober.agent.location, s.location) && s.instance != c.serverInstance {
+	c.lastSentAt = cl.now
+	if s := c.server; cl.packetArrives(c.prober.agent.location, s.location) && s.instance != c.serverInstance {
 		c.sendReset()
 	}
 }

@@ -134,16 +134,16 @@ func (p *serverProber) Dial(id int, now time.Time) { p.sendSYN(id, now, p.agent.
 
 // sendSYN opens a TCP connection. If that fails, it tries again until probe.DialTimeout has passed.
 func (p *serverProber) sendSYN(id int, began time.Time, start, rto time.Duration) {
-	w, s, instance := p.agent.cluster, p.server, p.agent.instance
+	cl, s, instance := p.agent.cluster, p.server, p.agent.instance
 	end := func(after time.Duration, r probe.DialResult) {
-		w.scheduleAfter(after, func() {
+		cl.scheduleAfter(after, func() {
 			if p.agent.instance == instance {
 				p.stepWhenRunnable(func(now time.Time) { p.handleDialResult(id, began, r, now) })
 			}
 		})
 	}
-	if w.packetArrives(p.agent.location, s.location) && w.packetArrives(s.location, p.agent.location) {
-		trip := 2 * w.packetLatency(p.agent.location, s.location)
+	if cl.packetArrives(p.agent.location, s.location) && cl.packetArrives(s.location, p.agent.location) {
+		trip := 2 * cl.packetLatency(p.agent.location, s.location)
 		if s.dead {
 			end(trip, probe.DialRefused)
 		} else {
@@ -151,11 +151,11 @@ func (p *serverProber) sendSYN(id int, began time.Time, start, rto time.Duration
 		}
 		return
 	}
-	if w.now+rto-start >= probe.DialTimeout {
-		end(start+probe.DialTimeout-w.now, probe.DialFailed)
+	if cl.now+rto-start >= probe.DialTimeout {
+		end(start+probe.DialTimeout-cl.now, probe.DialFailed)
 		return
 	}
-	w.scheduleAfter(rto, func() {
+	cl.scheduleAfter(rto, func() {
 		if p.agent.instance == instance {
 			p.sendSYN(id, began, start, 2*rto)
 		}

@@ -139,9 +139,9 @@ func (o *runChecker) targetsHaveRoom(pop *judge.MemberGroup, fo *v1alpha1.Failov
 // hasTwoSources reports whether a verdict on a server has two independent sources of evidence. These are a
 // severer and an observer, or observers in two zones. If all observers of the server are in one zone, two
 // nodes are enough.
-func (w *simCluster) hasTwoSources(server int, v *verdict.Verdict) bool {
+func (cl *simCluster) hasTwoSources(server int, v *verdict.Verdict) bool {
 	assigned, zones, names := map[string]bool{}, map[int]bool{}, 0
-	for _, a := range w.observers[server] {
+	for _, a := range cl.observers[server] {
 		assigned[a.Zone] = true
 	}
 	for _, x := range v.EvidenceSources {
@@ -149,7 +149,7 @@ func (w *simCluster) hasTwoSources(server int, v *verdict.Verdict) bool {
 		if _, err := fmt.Sscanf(x, "node-%d", &n); err != nil { // this source isn't an observer
 			return len(v.EvidenceSources) >= 2
 		}
-		zones[w.net.zoneOf(n)] = true
+		zones[cl.net.zoneOf(n)] = true
 		names++
 	}
 	return len(zones) >= 2 || names >= 2 && len(assigned) == 1

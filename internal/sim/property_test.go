@@ -120,16 +120,16 @@ func useFixedSeed(t *testing.T) {
 func checkProperties(t *rapid.T) {
 	sc := drawScenario(t)
 	seed := rapid.Uint64().Draw(t, "seed")
-	w := newSimCluster(sc.Cluster, seed, true)
-	w.scheduleSteps(sc.Steps)
-	w.runUntil(sc.Duration)
-	w.checker.checkFinalState()
-	if len(w.checker.violations) > 0 {
+	cl := newSimCluster(sc.Cluster, seed, true)
+	cl.scheduleSteps(sc.Steps)
+	cl.runUntil(sc.Duration)
+	cl.checker.checkFinalState()
+	if len(cl.checker.violations) > 0 {
 		var steps []string
 		for _, s := range sc.Steps {
 			steps = append(steps, s.String())
 		}
-		t.Fatalf("%s\nin %+v\n%s\nend %v\n%s", strings.Join(w.checker.violations, "\n"), sc.Cluster, strings.Join(steps, "\n"), sc.Duration,
+		t.Fatalf("%s\nin %+v\n%s\nend %v\n%s", strings.Join(cl.checker.violations, "\n"), sc.Cluster, strings.Join(steps, "\n"), sc.Duration,
 			strings.Join(TraceScenario(sc, seed).Notes(), "\n")) // runs the same scenario again to print its events
 	}
 }
@@ -142,80 +142,80 @@ func TestPropertyChecksDetectViolations(t *testing.T) {
 		t.Fatal(err)
 	}
 	fresh := func() (*simCluster, *simController) {
-		w := newSimCluster(cfg, 1, true)
-		w.runUntil(5 * time.Second)
-		return w, w.controllers[0]
+		cl := newSimCluster(cfg, 1, true)
+		cl.runUntil(5 * time.Second)
+		return cl, cl.controllers[0]
 	}
 	// move returns a Failover that violates nothing.
-	move := func(w *simCluster, c *simController) (*judge.MemberGroup, *v1alpha1.Failover) {
-		w.checker.beginFault(kindServer, 0, true)
-		by, pop := w.observers[0], c.lastResult.Group(installation.Namespace, serversPresence)
+	move := func(cl *simCluster, c *simController) (*judge.MemberGroup, *v1alpha1.Failover) {
+		cl.checker.beginFault(kindServer, 0, true)
+		by, pop := cl.observers[0], c.lastResult.Group(installation.Namespace, serversPresence)
 		pop.Judgement.Verdicts[serverName(0)] = verdict.Verdict{State: verdict.Overloaded, Proven: true, EvidenceSources: []string{by[0].Name, by[1].Name}}
 		return pop, &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: installation.Namespace}, Spec: v1alpha1.FailoverSpec{
 			Server: "server-0", Reason: v1alpha1.FailoverOverloaded, Clients: 20,
 			Targets: []v1alpha1.FailoverTarget{{Server: "server-1", Weight: 10}, {Server: "server-2", Weight: 10}},
 		}}
 	}
-	breaks := map[Property]func(w *simCluster, c *simController){
-		PropertyTwoSources: func(w *simCluster, c *simController) {
-			pop, fo := move(w, c)
+	breaks := map[Property]func(cl *simCluster, c *simController){
+		PropertyTwoSources: func(cl *simCluster, c *simController) {
+			pop, fo := move(cl, c)
 			v := pop.Judgement.Verdicts[serverName(0)]
 			v.EvidenceSources = v.EvidenceSources[:1]
 			pop.Judgement.Verdicts[serverName(0)] = v
-			w.checker.checkNewFailover(c.lastResult, fo)
+			cl.checker.checkNewFailover(c.lastResult, fo)
 		},
-		PropertyBrakeHolds: func(w *simCluster, c *simController) {
-			pop, fo := move(w, c)
+		PropertyBrakeHolds: func(cl *simCluster, c *simController) {
+			pop, fo := move(cl, c)
 			pop.Judgement.Brake.Frozen = true
-			w.checker.checkNewFailover(c.lastResult, fo)
+			cl.checker.checkNewFailover(c.lastResult, fo)
 		},
-		PropertyFewOutOfService: func(w *simCluster, c *simController) {
-			pop, fo := move(w, c)
+		PropertyFewOutOfService: func(cl *simCluster, c *simController) {
+			pop, fo := move(cl, c)
 			pop.PlanServers[1].OutOfService, pop.PlanServers[2].OutOfService = true, true
 			fo.Spec.Targets = nil
-			w.checker.checkNewFailover(c.lastResult, fo)
+			cl.checker.checkNewFailover(c.lastResult, fo)
 		},
-		PropertyHalfInService: func(w *simCluster, c *simController) {
-			pop, fo := move(w, c)
+		PropertyHalfInService: func(cl *simCluster, c *simController) {
+			pop, fo := move(cl, c)
 			pop.PlanServers[1].OutOfService, pop.PlanServers[1].Verdict.IsOldFailure = true, true
 			fo.Spec.Targets = fo.Spec.Targets[1:]
-			w.checker.checkNewFailover(c.lastResult, fo)
+			cl.checker.checkNewFailover(c.lastResult, fo)
 		},
-		PropertyBelowCapacity: func(w *simCluster, c *simController) {
-			_, fo := move(w, c)
+		PropertyBelowCapacity: func(cl *simCluster, c *simController) {
+			_, fo := move(cl, c)
 			fo.Spec.Targets[0].Weight = 200
-			w.checker.checkNewFailover(c.lastResult, fo)
+			cl.checker.checkNewFailover(c.lastResult, fo)
 		},
-		PropertyNotMovedTwice: func(w *simCluster, _ *simController) {
-			x := w.clients[0]
-			x.leaveReason, x.moveCount, x.movedAt = leftDirected, 1, w.now-time.Second
-			w.checker.noteClientMoved(x, w.servers[1])
+		PropertyNotMovedTwice: func(cl *simCluster, _ *simController) {
+			x := cl.clients[0]
+			x.leaveReason, x.moveCount, x.movedAt = leftDirected, 1, cl.now-time.Second
+			cl.checker.noteClientMoved(x, cl.servers[1])
 		},
-		PropertyNoFalseOffline: func(w *simCluster, _ *simController) { w.clients[0].declareOffline() },
-		PropertyFailoversEnd: func(w *simCluster, _ *simController) {
-			w.failovers = append(w.failovers, &trackedFailover{object: &v1alpha1.Failover{}})
+		PropertyNoFalseOffline: func(cl *simCluster, _ *simController) { cl.clients[0].declareOffline() },
+		PropertyFailoversEnd: func(cl *simCluster, _ *simController) {
+			cl.failovers = append(cl.failovers, &trackedFailover{object: &v1alpha1.Failover{}})
 		},
-		PropertyAllOnline: func(w *simCluster, _ *simController) { w.clients[0].state = clientWaiting },
-		PropertyLoadEven: func(w *simCluster, _ *simController) {
-			for _, x := range w.clients[:40] {
+		PropertyAllOnline: func(cl *simCluster, _ *simController) { cl.clients[0].state = clientWaiting },
+		PropertyLoadEven: func(cl *simCluster, _ *simController) {
+			for _, x := range cl.clients[:40] {
 				x.server = 0
 			}
 		},
 	}
 	for _, p := range Properties {
 		t.Run(string(p), func(t *testing.T) {
-			w, c := fresh()
-			w.checker.checkFinalState()
-			_, fo := move(w, c)
-			w.checker.checkNewFailover(c.lastResult, fo)
-			if len(w.checker.violations) > 0 {
-				t.Fatalf("violated from the start: %v", w.checker.violations)
+			cl, c := fresh()
+			cl.checker.checkFinalState()
+			_, fo := move(cl, c)
+			cl.checker.checkNewFailover(c.lastResult, fo)
+			if len(cl.checker.violations) > 0 {
+				t.Fatalf("violated from the start: %v", cl.checker.violations)
 			}
-			w, c = fresh()
-			breaks[p](w, c)
-			w.checker.checkFinalState()
-			if !w.checker.violated[p] {
-				t.Errorf("the check found only %v", w.checker.violations)
+			cl, c = fresh()
+			breaks[p](cl, c)
+			cl.checker.checkFinalState()
+			if !cl.checker.violated[p] {
+				t.Errorf("the check found only %v", cl.checker.violations)
 			}
 		})
 	}

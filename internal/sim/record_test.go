@@ -18,17 +18,17 @@ func TestARestoredCoreDecidesLikeTheOriginal(t *testing.T) {
 	effects := 0
 	rapid.Check(t, func(t *rapid.T) {
 		sc := drawScenario(t)
-		w := newSimCluster(sc.Cluster, rapid.Uint64().Draw(t, "seed"), true)
-		w.scheduleSteps(sc.Steps)
-		w.runUntil(time.Duration(rapid.IntRange(1, 45000).Draw(t, "moment")) * time.Millisecond)
-		recordings := make([]bytes.Buffer, len(w.controllers))
-		for i, c := range w.controllers {
+		cl := newSimCluster(sc.Cluster, rapid.Uint64().Draw(t, "seed"), true)
+		cl.scheduleSteps(sc.Steps)
+		cl.runUntil(time.Duration(rapid.IntRange(1, 45000).Draw(t, "moment")) * time.Millisecond)
+		recordings := make([]bytes.Buffer, len(cl.controllers))
+		for i, c := range cl.controllers {
 			c.recorder = core.NewRecorder(&recordings[i])
 			if err := c.recorder.WriteHeader(c.clock(), c.core.Snapshot()); err != nil {
 				t.Fatal(err)
 			}
 		}
-		w.runUntil(w.now + 20*time.Second)
+		cl.runUntil(cl.now + 20*time.Second)
 		for i := range recordings {
 			err := core.Replay(&recordings[i], func(at time.Time, now, recorded []byte) error {
 				effects += bytes.Count(recorded, []byte(`"kind"`))

@@ -68,22 +68,22 @@ func Run(sc *Scenario, seed uint64, withBaselines bool) *Result {
 	s := &resultAccumulator{&Result{Scenario: sc, Figures: map[string]float64{}, Baselines: map[string]BaselineResult{}}, map[string][]float64{}}
 	for n := range sc.RunCount {
 		seed := seed + uint64(n)*0x9e3779b97f4a7c15
-		w := newSimCluster(sc.Cluster, seed, true)
-		w.scheduleSteps(sc.Steps)
-		w.runUntil(sc.Duration)
-		s.addRollcallRun(w)
+		cl := newSimCluster(sc.Cluster, seed, true)
+		cl.scheduleSteps(sc.Steps)
+		cl.runUntil(sc.Duration)
+		s.addRollcallRun(cl)
 		if !withBaselines || sc.SkipBaselines {
 			continue
 		}
 		for _, group := range baselineGroups {
-			w := newSimCluster(sc.Cluster, seed, false)
-			for _, d := range group(w) {
-				w.checker.statsByDetector[d.name()] = newDetectorStats()
+			cl := newSimCluster(sc.Cluster, seed, false)
+			for _, d := range group(cl) {
+				cl.checker.statsByDetector[d.name()] = newDetectorStats()
 				d.start()
 			}
-			w.scheduleSteps(sc.Steps)
-			w.runUntil(sc.Duration)
-			s.addBaselineRun(w)
+			cl.scheduleSteps(sc.Steps)
+			cl.runUntil(sc.Duration)
+			s.addBaselineRun(cl)
 		}
 	}
 	for _, figure := range []string{"verdict", "node"} {
@@ -102,22 +102,22 @@ func Run(sc *Scenario, seed uint64, withBaselines bool) *Result {
 
 // Record runs a scenario once, and records what its first controller takes and decides.
 func Record(sc *Scenario, seed uint64, to io.Writer) error {
-	w := newRecordedSimCluster(sc.Cluster, seed, true, to)
-	w.scheduleSteps(sc.Steps)
-	w.runUntil(sc.Duration)
-	return w.recordingErr
+	cl := newRecordedSimCluster(sc.Cluster, seed, true, to)
+	cl.scheduleSteps(sc.Steps)
+	cl.runUntil(sc.Duration)
+	return cl.recordingErr
 }
 
 // noteRecordingError notes the first error of the recording.
-func (w *simCluster) noteRecordingError(err error) {
-	if w.recordingErr == nil {
-		w.recordingErr = err
+func (cl *simCluster) noteRecordingError(err error) {
+	if cl.recordingErr == nil {
+		cl.recordingErr = err
 	}
 }
 
 // addRollcallRun adds the results of a run with Rollcall.
-func (s *resultAccumulator) addRollcallRun(w *simCluster) {
-	o, t := w.checker, w.checker.statsByDetector[rollcallDetector]
+func (s *resultAccumulator) addRollcallRun(cl *simCluster) {
+	o, t := cl.checker, cl.checker.statsByDetector[rollcallDetector]
 	add := func(name string, n int) { s.Figures[name] += float64(n) }
 	most := func(name string, v float64) { s.Figures[name] = max(s.Figures[name], v) }
 	for _, f := range o.faults {
@@ -147,32 +147,32 @@ func (s *resultAccumulator) addRollcallRun(w *simCluster) {
 		}
 	}
 	drains := 0
-	for _, f := range w.failovers {
+	for _, f := range cl.failovers {
 		if f.drainsServer() {
 			drains++
 		}
 	}
-	lost, unfinished, uneven := w.finalCounts()
+	lost, unfinished, uneven := cl.finalCounts()
 	for name, n := range map[string]int{
 		"false.verdicts": t.falsePositives - o.falseNodeVerdicts, "false.nodes": o.falseNodeVerdicts, "false.failovers": o.falseFailovers,
-		"failovers": drains, "levelled": len(w.failovers) - drains, "unfinished": unfinished,
+		"failovers": drains, "levelled": len(cl.failovers) - drains, "unfinished": unfinished,
 		"offline": o.offlineClients + o.falseOfflineClients, "false.offline": o.falseOfflineClients, "lost": lost,
 		"moves": o.clientMoves, "twice": o.clientsMovedTwice, "frozen": o.frozenDecisions, "violations": len(o.violations),
 	} {
 		add(name, n)
 	}
-	s.Figures["mistaken"] += t.totalFalsePositiveTime(w.now).Seconds()
+	s.Figures["mistaken"] += t.totalFalsePositiveTime(cl.now).Seconds()
 	most("peak", o.peakLoadRatio)
 	most("unevenness", uneven)
 	s.Violations = append(s.Violations, o.violations...)
-	s.EventCount += w.handledEvents
+	s.EventCount += cl.handledEvents
 }
 
 // finalCounts returns the number of clients that aren't online, the number of Failovers in progress, and the
 // highest load of a server relative to the mean.
-func (w *simCluster) finalCounts() (lost, unfinished int, uneven float64) {
-	loads := make([]int, len(w.servers))
-	for _, c := range w.clients {
+func (cl *simCluster) finalCounts() (lost, unfinished int, uneven float64) {
+	loads := make([]int, len(cl.servers))
+	for _, c := range cl.clients {
 		switch {
 		case c.isAgent:
 		case c.state != clientOnline || c.offline:
@@ -181,25 +181,25 @@ func (w *simCluster) finalCounts() (lost, unfinished int, uneven float64) {
 			loads[c.server]++
 		}
 	}
-	for _, f := range w.failovers {
+	for _, f := range cl.failovers {
 		if !f.isFinished() {
 			unfinished++
 		}
 	}
-	if w.cfg.Clients > 0 {
-		uneven = float64(slices.Max(loads)) * float64(len(loads)) / float64(w.cfg.Clients)
+	if cl.cfg.Clients > 0 {
+		uneven = float64(slices.Max(loads)) * float64(len(loads)) / float64(cl.cfg.Clients)
 	}
 	return lost, unfinished, uneven
 }
 
 // addBaselineRun adds the results of a run with other detectors.
-func (s *resultAccumulator) addBaselineRun(w *simCluster) {
-	for name, t := range w.checker.statsByDetector {
+func (s *resultAccumulator) addBaselineRun(cl *simCluster) {
+	for name, t := range cl.checker.statsByDetector {
 		if name == rollcallDetector {
 			continue
 		}
 		r := s.Baselines[name]
-		for _, f := range w.checker.faults {
+		for _, f := range cl.checker.faults {
 			if !f.mustBeDetected || !shouldDetect(name, f) {
 				continue
 			}
@@ -209,11 +209,11 @@ func (s *resultAccumulator) addBaselineRun(w *simCluster) {
 			}
 		}
 		r.FalsePositives += t.falsePositives
-		r.FalsePositiveSeconds += t.totalFalsePositiveTime(w.now).Seconds()
+		r.FalsePositiveSeconds += t.totalFalsePositiveTime(cl.now).Seconds()
 		r.Restarts += t.restarts
 		s.Baselines[name] = r
 	}
-	s.EventCount += w.handledEvents
+	s.EventCount += cl.handledEvents
 }
 
 // quantile returns the smallest value that a share of all values doesn't exceed.

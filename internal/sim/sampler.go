@@ -27,18 +27,18 @@ type cgroupSampler struct {
 }
 
 func (k *cgroupSampler) handle(int, int64) {
-	w := k.server.cluster
-	throttled := k.server.totalPauseTime - max(k.server.pausedUntil-w.now, 0)
-	pressure := k.meter.Observe(epoch.Add(w.now), cgroup.Counters{CPUUsed: w.now - throttled, CPUThrottled: throttled}, samplerWindow, k.lastPressure.Kind)
+	cl := k.server.cluster
+	throttled := k.server.totalPauseTime - max(k.server.pausedUntil-cl.now, 0)
+	pressure := k.meter.Observe(epoch.Add(cl.now), cgroup.Counters{CPUUsed: cl.now - throttled, CPUThrottled: throttled}, samplerWindow, k.lastPressure.Kind)
 	if pressure.Kind != k.lastPressure.Kind {
-		w.scheduleAfter(samplerReportLatency, func() { w.etcd.putPressureReport(k.server, pressure) })
+		cl.scheduleAfter(samplerReportLatency, func() { cl.etcd.putPressureReport(k.server, pressure) })
 	}
 	k.lastPressure = pressure
 	wait := samplerInterval
 	if pressure.NeedsRecheck {
 		wait = samplerRecheckInterval
 	}
-	w.scheduleAt(w.now+wait, k, 0, 0)
+	cl.scheduleAt(cl.now+wait, k, 0, 0)
 }
 
 // putPressureReport writes the severer's report about a server's cgroup.

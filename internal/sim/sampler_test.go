@@ -16,15 +16,15 @@ func runWithCgroups(t *testing.T, lines string, each func(at time.Duration, k ve
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := newSimCluster(sc.Cluster, 7, true)
-	w.scheduleSteps(sc.Steps)
+	cl := newSimCluster(sc.Cluster, 7, true)
+	cl.scheduleSteps(sc.Steps)
 	for at := time.Duration(0); at <= sc.Duration; at += 100 * time.Millisecond {
-		w.runUntil(at)
-		c := w.controllers[0]
+		cl.runUntil(at)
+		c := cl.controllers[0]
 		pop := c.lastResult.Group(installation.Namespace, serversPresence)
-		each(at, pop.Evidence[w.servers[0].name].Kernel, pop.Judgement.Verdicts[w.servers[0].name])
+		each(at, pop.Evidence[cl.servers[0].name].Kernel, pop.Judgement.Verdicts[cl.servers[0].name])
 	}
-	return w
+	return cl
 }
 
 func TestThrottledServerThatAnswersInTimeIsHealthy(t *testing.T) {
@@ -38,7 +38,7 @@ func TestThrottledServerThatAnswersInTimeIsHealthy(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			strained := false
-			w := runWithCgroups(t, tt.lines, func(at time.Duration, k verdict.KernelObservation, v verdict.Verdict) {
+			cl := runWithCgroups(t, tt.lines, func(at time.Duration, k verdict.KernelObservation, v verdict.Verdict) {
 				strained = strained || k.Pressure != ""
 				if v.State == verdict.Overloaded {
 					t.Fatalf("after %v, the server is %s: %s", at, v.State, v.Message)
@@ -47,8 +47,8 @@ func TestThrottledServerThatAnswersInTimeIsHealthy(t *testing.T) {
 			if strained != tt.strained {
 				t.Errorf("reported as throttled: %v", strained)
 			}
-			if len(w.failovers) > 0 {
-				t.Errorf("got %d Failovers", len(w.failovers))
+			if len(cl.failovers) > 0 {
+				t.Errorf("got %d Failovers", len(cl.failovers))
 			}
 		})
 	}

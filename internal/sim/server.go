@@ -55,9 +55,9 @@ const (
 	eventServerProcessPacket
 )
 
-func (w *simCluster) newServer(i int) *simServer {
+func (cl *simCluster) newServer(i int) *simServer {
 	s := &simServer{id: i, name: serverName(i), costFactor: 1}
-	s.simProcess = simProcess{cluster: w, location: i % w.net.nodes}
+	s.simProcess = simProcess{cluster: cl, location: i % cl.net.nodes}
 	s.startServer()
 	return s
 }

@@ -22,21 +22,21 @@ type hintCache struct {
 }
 
 // list returns the servers that accept clients, the least loaded first.
-func (d *hintCache) list(w *simCluster) []serverHint {
-	if d.hints != nil && (!d.stale || w.now-d.builtAt < recordWriteInterval) {
+func (d *hintCache) list(cl *simCluster) []serverHint {
+	if d.hints != nil && (!d.stale || cl.now-d.builtAt < recordWriteInterval) {
 		return d.hints
 	}
-	all := make([]serverHint, 0, len(w.servers))
-	for i, s := range w.servers {
-		r, x := &w.etcd.serverRecords[i], w.etcd.Directives[s.name]
-		if !w.etcd.leases[i].live || x.Drain && x.Incarnation == r.Incarnation {
+	all := make([]serverHint, 0, len(cl.servers))
+	for i, s := range cl.servers {
+		r, x := &cl.etcd.serverRecords[i], cl.etcd.Directives[s.name]
+		if !cl.etcd.leases[i].live || x.Drain && x.Incarnation == r.Incarnation {
 			continue
 		}
-		all = append(all, serverHint{int32(i), min(100, 100*r.TotalSessions()/w.cfg.Capacity)})
+		all = append(all, serverHint{int32(i), min(100, 100*r.TotalSessions()/cl.cfg.Capacity)})
 	}
 	slices.SortStableFunc(all, func(a, b serverHint) int { return a.loadPercent - b.loadPercent })
 	// The list has one more server, because it may contain the client's own.
-	d.hints, d.stale, d.builtAt = all[:min(len(all), maxHints+1)], false, w.now
+	d.hints, d.stale, d.builtAt = all[:min(len(all), maxHints+1)], false, cl.now
 	return d.hints
 }
 

@@ -190,9 +190,9 @@ func BenchmarkDecision(b *testing.B) {
 	if err := cfg.validate(); err != nil {
 		b.Fatal(err)
 	}
-	w := newSimCluster(cfg, 1, true)
-	w.runUntil(4 * time.Second)
-	c := w.controllers[0]
+	cl := newSimCluster(cfg, 1, true)
+	cl.runUntil(4 * time.Second)
+	c := cl.controllers[0]
 	if !c.isLeader() || c.lastResult.Nodes.Brake.Frozen {
 		b.Fatal("the controller is not ready")
 	}
