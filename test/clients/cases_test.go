@@ -9,16 +9,16 @@ import (
 	"github.com/rollcall-dev/rollcall/server/transport"
 )
 
-const beat = "$rollcall/beat"
+const heartbeatTopic = "$rollcall/beat"
 
 func TestMosquittoPubCanUseAnyClientID(t *testing.T) {
-	r := serve(t)
-	to := roadTo(t, r.Addr())
+	r := startServer(t)
+	proxy := startCountingProxy(t, r.Addr())
 	for _, id := range []string{"mosqsub|1234-host", "device/17", "sensor 7", "werkstatt-ö", "{8c0c2c4e-7a52-4d0e-9a43-1b9c2c7c6f10}", "+", "#", "$current", "a%2Fb"} {
 		t.Run(id, func(t *testing.T) {
-			run(t, nil, "mosquitto_pub", append(to.flags("im/app", "secret"), "-i", id, "-t", beat, "-q", "1", "--repeat", "1000", "--repeat-delay", "0.1", "-m", `{"attributes":{"battery":80,"mains":false}}`)...)
+			startProgram(t, nil, "mosquitto_pub", append(proxy.clientFlags("im/app", "secret"), "-i", id, "-t", heartbeatTopic, "-q", "1", "--repeat", "1000", "--repeat-delay", "0.1", "-m", `{"attributes":{"battery":80,"mains":false}}`)...)
 			eventually(t, id+" is recorded", func() bool {
-				s, _ := r.online(t, "app", id)
+				s, _ := r.readSession(t, "app", id)
 				return s.Attributes["battery"] == "80" && s.Attributes["mains"] == "false"
 			})
 		})
@@ -27,7 +27,7 @@ func TestMosquittoPubCanUseAnyClientID(t *testing.T) {
 
 // Rollcall drops what is published to the topics of another broker, and logs a warning.
 func TestPublishToOtherTopicKeepsConnection(t *testing.T) {
-	r := serve(t)
+	r := startServer(t)
 	for _, c := range []struct {
 		name string
 		args []string
@@ -40,10 +40,10 @@ func TestPublishToOtherTopicKeepsConnection(t *testing.T) {
 		{"with a retained will of QoS 2", []string{"--will-topic", "home/plug-1/status", "--will-payload", "off", "--will-retain", "--will-qos", "2"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			to := roadTo(t, r.Addr())
-			args := append(to.flags("im/app", "secret"), "-i", "plug-1", "-t", "home/plug-1/status", "--repeat", "3", "-m", "on")
-			run(t, nil, "mosquitto_pub", append(args, c.args...)...).says("^it ended well")
-			if n := to.made.Load(); n != 1 {
+			proxy := startCountingProxy(t, r.Addr())
+			args := append(proxy.clientFlags("im/app", "secret"), "-i", "plug-1", "-t", "home/plug-1/status", "--repeat", "3", "-m", "on")
+			startProgram(t, nil, "mosquitto_pub", append(args, c.args...)...).waitForLine("^it ended well")
+			if n := proxy.connections.Load(); n != 1 {
 				t.Errorf("the client has connected %d times, want 1", n)
 			}
 		})
@@ -55,12 +55,12 @@ func TestPublishToOtherTopicKeepsConnection(t *testing.T) {
 	}
 }
 
-// In MQTT 5, the server says what it doesn't support, and its answers have a reason.
+// In MQTT 5, the server announces what it doesn't support, and its responses have a reason code.
 func TestMQTT5PublishToOtherTopicGetsReason(t *testing.T) {
-	r := serve(t)
-	to := roadTo(t, r.Addr())
-	args := append(to.flags("im/app", "secret"), "-V", "5", "-i", "plug-1", "-t", "home/plug-1/status", "-q", "1", "-m", "on")
-	run(t, nil, "mosquitto_pub", args...).says("(?i)topic name invalid")
+	r := startServer(t)
+	proxy := startCountingProxy(t, r.Addr())
+	args := append(proxy.clientFlags("im/app", "secret"), "-V", "5", "-i", "plug-1", "-t", "home/plug-1/status", "-q", "1", "-m", "on")
+	startProgram(t, nil, "mosquitto_pub", args...).waitForLine("(?i)topic name invalid")
 	script := `
 import mqtt from 'mqtt'
 const [url, topic, qos, retain] = process.argv.slice(2)
@@ -70,14 +70,14 @@ client.on('connect', () => client.publish(topic, 'on', { qos: +qos, retain: reta
   client.publish('$rollcall/beat', '{}', { qos: 1 }, (err) => { console.log('beat:', err?.message); client.end() })
 }))
 `
-	for _, how := range [][]string{{"0", "false"}, {"1", "false"}, {"2", "false"}, {"1", "true"}} {
-		t.Run("QoS "+how[0]+", retained "+how[1], func(t *testing.T) {
-			to := roadTo(t, r.Addr())
-			o := node(t, nil, script, append([]string{to.url("mqtt"), "home/plug-2/status"}, how...)...)
-			o.says("^published:")
-			o.says("^beat: undefined")
-			o.says("^it ended well")
-			if n := to.made.Load(); n != 1 {
+	for _, qosAndRetain := range [][]string{{"0", "false"}, {"1", "false"}, {"2", "false"}, {"1", "true"}} {
+		t.Run("QoS "+qosAndRetain[0]+", retained "+qosAndRetain[1], func(t *testing.T) {
+			proxy := startCountingProxy(t, r.Addr())
+			o := startNodeJS(t, nil, script, append([]string{proxy.url("mqtt"), "home/plug-2/status"}, qosAndRetain...)...)
+			o.waitForLine("^published:")
+			o.waitForLine("^beat: undefined")
+			o.waitForLine("^it ended well")
+			if n := proxy.connections.Load(); n != 1 {
 				t.Errorf("the client has connected %d times, want 1", n)
 			}
 		})
@@ -86,45 +86,45 @@ client.on('connect', () => client.publish(topic, 'on', { qos: +qos, retain: reta
 
 // paho C pings at its own interval, even if the server asks for a shorter one.
 func TestClientIgnoringServerKeepAliveStaysOnline(t *testing.T) {
-	r := serve(t)
-	to := roadTo(t, r.Addr())
-	run(t, nil, "paho_c_sub", append(to.flags("im/short", "secret"), "-V", "5", "-k", "5", "-i", "x", "-t", "$rollcall/presence/im/short/+")...).says(`"state":"current"`)
-	eventually(t, "the client is online", func() bool { _, ok := r.online(t, "short", "x"); return ok })
+	r := startServer(t)
+	proxy := startCountingProxy(t, r.Addr())
+	startProgram(t, nil, "paho_c_sub", append(proxy.clientFlags("im/short", "secret"), "-V", "5", "-k", "5", "-i", "x", "-t", "$rollcall/presence/im/short/+")...).waitForLine(`"state":"current"`)
+	eventually(t, "the client is online", func() bool { _, ok := r.readSession(t, "short", "x"); return ok })
 	began := time.Now()
 	eventually(t, "the client has stayed online for longer than its interval", func() bool {
-		if s, ok := r.online(t, "short", "x"); !ok {
+		if s, ok := r.readSession(t, "short", "x"); !ok {
 			t.Fatalf("the client went offline after %v: %+v", time.Since(began), s)
 		}
 		return time.Since(began) > 7*time.Second
 	})
-	if n := to.made.Load(); n != 1 {
+	if n := proxy.connections.Load(); n != 1 {
 		t.Errorf("the client has connected %d times, want 1", n)
 	}
 }
 
 // A client that only subscribes isn't a member, even if its library assigns it an ID.
 func TestSubscriberWithoutClientIDIsNotCounted(t *testing.T) {
-	r := serve(t)
-	o := run(t, nil, "mosquitto_sub", append(roadTo(t, r.Addr()).flags("im/app", "secret"), "-v", "-t", everyone)...)
-	if line := o.says(`"state":"current"`); strings.Contains(line, `"online":`) {
+	r := startServer(t)
+	o := startProgram(t, nil, "mosquitto_sub", append(startCountingProxy(t, r.Addr()).clientFlags("im/app", "secret"), "-v", "-t", allClientsTopic)...)
+	if line := o.waitForLine(`"state":"current"`); strings.Contains(line, `"online":`) {
 		t.Errorf("got %s, want no clients online", line)
 	}
-	r.visit(t, "member")
-	if line := o.says(`"state":`); !strings.Contains(line, "/member ") {
+	r.sendHTTPHeartbeat(t, "member")
+	if line := o.waitForLine(`"state":`); !strings.Contains(line, "/member ") {
 		t.Errorf("got %s, want the client member", line)
 	}
 }
 
 // With bad credentials paho C tries MQTT 3.1 next, and reports only that answer.
 func TestPahoReportsBadCredentials(t *testing.T) {
-	r := serve(t)
-	to := roadTo(t, r.Addr())
-	run(t, nil, "paho_cs_pub", append(to.flags("im/app", "wrong"), "-i", "w", "-t", beat, "-m", "{}")...).says(`(?i)bad user ?name or password|code 4\b`)
+	r := startServer(t)
+	proxy := startCountingProxy(t, r.Addr())
+	startProgram(t, nil, "paho_cs_pub", append(proxy.clientFlags("im/app", "wrong"), "-i", "w", "-t", heartbeatTopic, "-m", "{}")...).waitForLine(`(?i)bad user ?name or password|code 4\b`)
 }
 
 func TestOrdinaryHTTPClientsCanSendHeartbeats(t *testing.T) {
-	r := serve(t)
-	at := "http://" + r.AddrOf(transport.HTTP).String() + "/v1/beats/im/app/"
+	r := startServer(t)
+	baseURL := "http://" + r.AddrOf(transport.HTTP).String() + "/v1/beats/im/app/"
 	const bearer = "Authorization: Bearer secret"
 	for _, c := range []struct {
 		client  string
@@ -144,9 +144,9 @@ requests.put(sys.argv[1], auth=("im/app", "secret")).raise_for_status()`, "%s"}}
 	} {
 		t.Run(c.client, func(t *testing.T) {
 			args := append([]string(nil), c.command[1:]...)
-			args[len(args)-1] = at + url.PathEscape(c.client)
-			run(t, nil, c.command[0], args...).says("^it ended well")
-			eventually(t, "the client is online", func() bool { _, ok := r.online(t, "app", c.client); return ok })
+			args[len(args)-1] = baseURL + url.PathEscape(c.client)
+			startProgram(t, nil, c.command[0], args...).waitForLine("^it ended well")
+			eventually(t, "the client is online", func() bool { _, ok := r.readSession(t, "app", c.client); return ok })
 		})
 	}
 }

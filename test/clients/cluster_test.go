@@ -21,9 +21,9 @@ import (
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
 
-// prepared is what the documentation expects in a cluster: the ClusterRole for clients,
+// prerequisiteManifests is what the documentation expects in a cluster: the ClusterRole for clients,
 // namespaces and ServiceAccounts.
-const prepared = `
+const prerequisiteManifests = `
 apiVersion: v1
 kind: Namespace
 metadata: {name: im}
@@ -47,28 +47,29 @@ rules:
   - {apiGroups: [rollcall.dev], resources: [presences/clients], verbs: [connect]}
 `
 
-// names are the DNS names of the servers' Service.
-var names = []string{"rollcall.rollcall-system", "rollcall.rollcall-system.svc", "rollcall.rollcall-system.svc.cluster.local"}
+// serviceDNSNames are the DNS names of the servers' Service.
+var serviceDNSNames = []string{"rollcall.rollcall-system", "rollcall.rollcall-system.svc", "rollcall.rollcall-system.svc.cluster.local"}
 
-// cluster is a Kubernetes API server, and a heartbeat server with TLS whose clients log in
+// testCluster is a Kubernetes API server, and a heartbeat server with TLS whose clients log in
 // with tokens of its ServiceAccounts.
-type cluster struct {
-	*rollcall
-	cp        *controlplane.ControlPlane
-	access    *access.Access
-	address   string
-	authority []byte
+type testCluster struct {
+	*testServer
+	controlPlane *controlplane.ControlPlane
+	access       *access.Access
+	address      string
+	caCert       []byte
 }
 
-// newCluster starts a cluster. issuer makes tokens outside the cluster, and may be nil.
-func newCluster(t *testing.T, issuer *access.Issuer) *cluster {
+// newTestCluster starts the API server and the heartbeat server. issuer is an identity provider outside the
+// cluster, and may be nil.
+func newTestCluster(t *testing.T, issuer *access.Issuer) *testCluster {
 	t.Helper()
-	c := &cluster{cp: controlplane.ForTest(t), address: freeAddress(t, "8883", "8443")}
-	c.kubectl(t, prepared, "apply", "-f", "-")
+	c := &testCluster{controlPlane: controlplane.ForTest(t), address: freeLoopbackAddress(t, "8883", "8443")}
+	c.kubectl(t, prerequisiteManifests, "apply", "-f", "-")
 	var err error
 	c.access, err = access.New(access.Config{
-		Kubernetes: c.cp.AdminConfig(), Namespace: "rollcall-system", ServiceAccounts: true, Outside: issuer,
-		Others: tokens(t, "secret phones connect"), Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
+		Kubernetes: c.controlPlane.AdminConfig(), Namespace: "rollcall-system", ServiceAccounts: true, Outside: issuer,
+		Others: tokenAuthenticator(t, "secret phones connect"), Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -80,8 +81,8 @@ func newCluster(t *testing.T, issuer *access.Issuer) *cluster {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.authority = authority.Cert
-	pair, err := authority.EnsureLeaf(pki.KeyPair{}, pki.LeafSpec{CommonName: "rollcall", AltNames: names}, time.Now())
+	c.caCert = authority.Cert
+	pair, err := authority.EnsureLeaf(pki.KeyPair{}, pki.LeafSpec{CommonName: "rollcall", AltNames: serviceDNSNames}, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -92,23 +93,23 @@ func newCluster(t *testing.T, issuer *access.Issuer) *cluster {
 			t.Fatal(err)
 		}
 	}
-	shown, err := certificate.NewReloader(files)
+	reloader, err := certificate.NewReloader(files)
 	if err != nil {
 		t.Fatal(err)
 	}
-	members := ofClients(time.Second, time.Minute)
-	c.rollcall = serve(t, func(config *server.Config) {
+	presence := clientsPresence(time.Second, time.Minute)
+	c.testServer = startServer(t, func(config *server.Config) {
 		config.ListenTLS, config.ListenBeatsTLS = c.address+":8883", c.address+":8443"
-		config.TLS = shown.ServerConfig(false)
-		config.Authenticator, config.Presences = c.access, rules{"im/workers": members, "im/android": members}
+		config.TLS = reloader.ServerConfig(false)
+		config.Authenticator, config.Presences = c.access, staticPresences{"im/workers": presence, "im/android": presence}
 	})
 	return c
 }
 
 // kubectl runs kubectl as the cluster's administrator.
-func (c *cluster) kubectl(t *testing.T, input string, args ...string) string {
+func (c *testCluster) kubectl(t *testing.T, input string, args ...string) string {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), c.cp.KubectlPath(), append([]string{"--kubeconfig", c.cp.AdminKubeconfig()}, args...)...)
+	cmd := exec.CommandContext(t.Context(), c.controlPlane.KubectlPath(), append([]string{"--kubeconfig", c.controlPlane.AdminKubeconfig()}, args...)...)
 	cmd.Stdin = strings.NewReader(input)
 	out, err := cmd.CombinedOutput()
 	if err != nil {
@@ -117,41 +118,41 @@ func (c *cluster) kubectl(t *testing.T, input string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// shell runs commands from the documentation as the cluster's administrator.
-func (c *cluster) shell(t *testing.T, commands string) {
+// runShell runs commands from the documentation as the cluster's administrator.
+func (c *testCluster) runShell(t *testing.T, commands string) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "bash", "-euc", commands)
-	cmd.Env = append(os.Environ(), "KUBECONFIG="+c.cp.AdminKubeconfig(), "PATH="+filepath.Dir(c.cp.KubectlPath())+":"+os.Getenv("PATH"))
+	cmd.Env = append(os.Environ(), "KUBECONFIG="+c.controlPlane.AdminKubeconfig(), "PATH="+filepath.Dir(c.controlPlane.KubectlPath())+":"+os.Getenv("PATH"))
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s\n%s", err, out, commands)
 	}
 }
 
-func (c *cluster) token(t *testing.T, account string) string {
+func (c *testCluster) createToken(t *testing.T, account string) string {
 	t.Helper()
 	return c.kubectl(t, "", "create", "token", account, "-n", "im", "--audience", "rollcall")
 }
 
-// await waits until the server knows that a ServiceAccount may connect.
-func (c *cluster) await(t *testing.T, presence, account, client string) {
+// waitUntilAuthorized waits until the server knows that a ServiceAccount may connect.
+func (c *testCluster) waitUntilAuthorized(t *testing.T, presence, account, client string) {
 	t.Helper()
-	password := []byte(c.token(t, account))
+	password := []byte(c.createToken(t, account))
 	eventually(t, account+" may connect", func() bool {
 		p, err := c.access.Authenticate(t.Context(), auth.Credentials{Namespace: "im", Presence: presence, Kind: presences.Clients, ClientID: client, Password: password})
 		return err == nil && p.Rights.Has(auth.Connect)
 	})
 }
 
-// world returns the world of a pod with a ServiceAccount.
-func (c *cluster) world(t *testing.T, account, pod string) world {
+// newPodSandbox returns the files and environment variables of a pod with a ServiceAccount.
+func (c *testCluster) newPodSandbox(t *testing.T, account, pod string) podSandbox {
 	t.Helper()
-	w := world{files: t.TempDir()}
-	w.env = []string{"ROLLCALL_FILES=" + w.files, "HOSTNAME=" + pod}
+	w := podSandbox{filesDir: t.TempDir()}
+	w.env = []string{"ROLLCALL_FILES=" + w.filesDir, "HOSTNAME=" + pod}
 	for name, text := range map[string]string{
-		"token": c.token(t, account) + "\n", "ca.crt": string(c.authority),
-		"hosts": "127.0.0.1 localhost\n" + c.address + " " + strings.Join(names, " ") + "\n",
+		"token": c.createToken(t, account) + "\n", "ca.crt": string(c.caCert),
+		"hosts": "127.0.0.1 localhost\n" + c.address + " " + strings.Join(serviceDNSNames, " ") + "\n",
 	} {
-		if err := os.WriteFile(filepath.Join(w.files, name), []byte(text), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(w.filesDir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -13,17 +13,17 @@ import (
 	"github.com/rollcall-dev/rollcall/test/docs"
 )
 
-// ofClient matches code blocks that connect to a heartbeat server.
-var ofClient = regexp.MustCompile(`client\.Dial\(|\bc\.Watch\(|paho\.mqtt|mqtt\.connect\(|(?m)^\s*mosquitto_|(?m)^\s*curl .*`)
+// clientCodePattern matches code blocks that connect to a heartbeat server.
+var clientCodePattern = regexp.MustCompile(`client\.Dial\(|\bc\.Watch\(|paho\.mqtt|mqtt\.connect\(|(?m)^\s*mosquitto_|(?m)^\s*curl .*`)
 
-// blocks returns the code blocks of all pages.
-func blocks(t *testing.T) []docs.Block {
+// readCodeBlocks returns the code blocks of all pages.
+func readCodeBlocks(t *testing.T) []docs.CodeBlock {
 	t.Helper()
 	root, err := assets.RepoRoot()
 	if err != nil {
 		t.Fatal(err)
 	}
-	all, err := docs.Blocks(root)
+	all, err := docs.ReadCodeBlocks(root)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,53 +34,53 @@ func blocks(t *testing.T) []docs.Block {
 // that the documentation grants, at the names and ports that it mentions, and with the files
 // that it mounts.
 func TestClientExamplesInDocsWork(t *testing.T) {
-	c := newCluster(t, nil)
-	all := blocks(t)
+	c := newTestCluster(t, nil)
+	all := readCodeBlocks(t)
 	for _, b := range all {
 		switch {
 		case strings.HasPrefix(b.Page, "docs/mqtt-clients") && strings.Contains(b.Code, "kind: RoleBinding"):
 			c.kubectl(t, b.Code, "apply", "-f", "-")
 		case b.Page == "docs/reference/access.md" && strings.Contains(b.Code, "create rolebinding"):
-			c.shell(t, b.Code)
+			c.runShell(t, b.Code)
 		}
 	}
-	c.await(t, "workers", "worker", "worker-1")
-	c.await(t, "android", "app", "app-1")
+	c.waitUntilAuthorized(t, "workers", "worker", "worker-1")
+	c.waitUntilAuthorized(t, "android", "app", "app-1")
 
 	goProgram := ""
 	for _, x := range []struct {
 		page, language string
-		account        string // its token is mounted
-		host           string // the name of the pod
-		says           string
-		run            func(t *testing.T, code string, w world) *output
+		account        string // the ServiceAccount whose token is mounted
+		podName        string
+		wantOutput     string
+		run            func(t *testing.T, code string, w podSandbox) *programOutput
 	}{
-		{"docs/mqtt-clients.md", "python", "worker", "worker-1", `^worker-1 online`, func(t *testing.T, code string, w world) *output {
-			return w.run(t, "/usr/bin/python3", "-c", code)
+		{"docs/mqtt-clients.md", "python", "worker", "worker-1", `^worker-1 online`, func(t *testing.T, code string, w podSandbox) *programOutput {
+			return w.startProgram(t, "/usr/bin/python3", "-c", code)
 		}},
-		{"docs/mqtt-clients.md", "js", "worker", "worker-2", `^worker-2 online`, func(t *testing.T, code string, w world) *output {
-			return w.run(t, "node", withModules(t, code))
+		{"docs/mqtt-clients.md", "js", "worker", "worker-2", `^worker-2 online`, func(t *testing.T, code string, w podSandbox) *programOutput {
+			return w.startProgram(t, "node", writeNodeScript(t, code))
 		}},
-		{"docs/go-sdk.md", "go", "worker", "worker-7d4f-x2x", `^worker-7d4f-x2x true \d+`, func(t *testing.T, code string, w world) *output {
+		{"docs/go-sdk.md", "go", "worker", "worker-7d4f-x2x", `^worker-7d4f-x2x true \d+`, func(t *testing.T, code string, w podSandbox) *programOutput {
 			goProgram += code // the second block uses the client of the first
 			if !strings.Contains(goProgram, "client.Dial") || !strings.Contains(goProgram, "c.Watch") {
 				return nil
 			}
-			return w.run(t, build(t, goProgram))
+			return w.startProgram(t, buildSDKProgram(t, goProgram))
 		}},
-		{"docs/reference/mqtt.md", "sh", "app", "phone-1", `"server":"rollcall-system/server-0"`, func(t *testing.T, code string, w world) *output {
-			return w.run(t, "sh", "-c", "cd /run/rollcall && TOKEN=secret && "+code)
+		{"docs/reference/mqtt.md", "sh", "app", "phone-1", `"server":"rollcall-system/server-0"`, func(t *testing.T, code string, w podSandbox) *programOutput {
+			return w.startProgram(t, "sh", "-c", "cd /run/rollcall && TOKEN=secret && "+code)
 		}},
 	} {
 		t.Run(x.page+" "+x.language, func(t *testing.T) {
-			w := c.world(t, x.account, x.host)
+			w := c.newPodSandbox(t, x.account, x.podName)
 			ran := 0
-			all = slices.DeleteFunc(all, func(b docs.Block) bool {
-				if b.Page != x.page || b.Language != x.language || !ofClient.MatchString(b.Code) {
+			all = slices.DeleteFunc(all, func(b docs.CodeBlock) bool {
+				if b.Page != x.page || b.Language != x.language || !clientCodePattern.MatchString(b.Code) {
 					return false
 				}
 				if o := x.run(t, b.Code, w); o != nil {
-					o.says(x.says)
+					o.waitForLine(x.wantOutput)
 					ran++
 				}
 				return true
@@ -91,14 +91,14 @@ func TestClientExamplesInDocsWork(t *testing.T) {
 		})
 	}
 	for _, b := range all {
-		if ofClient.MatchString(b.Code) {
+		if clientCodePattern.MatchString(b.Code) {
 			t.Errorf("no test runs this client of %s:\n%s", b, b.Code)
 		}
 	}
 }
 
-// build compiles statements that use the SDK.
-func build(t *testing.T, statements string) string {
+// buildSDKProgram compiles statements that use the SDK.
+func buildSDKProgram(t *testing.T, statements string) string {
 	t.Helper()
 	dir := t.TempDir()
 	source := "package main\n\nimport (\n\t\"context\"\n\t\"fmt\"\n\t\"os\"\n\n\t\"github.com/rollcall-dev/rollcall/client\"\n)\n\n" +
@@ -112,26 +112,27 @@ func build(t *testing.T, statements string) string {
 		t.Fatal(err)
 	}
 	program := filepath.Join(dir, "program")
-	run(t, []string{"CGO_ENABLED=0"}, "go", "build", "-C", root, "-o", program, filepath.Join(dir, "main.go")).says("^it ended well")
+	startProgram(t, []string{"CGO_ENABLED=0"}, "go", "build", "-C", root, "-o", program, filepath.Join(dir, "main.go")).waitForLine("^it ended well")
 	return program
 }
 
-// world is what a pod sees of its cluster: names of Services and mounted files.
-type world struct {
-	files string // a directory with ca.crt, token and hosts
-	env   []string
+// podSandbox imitates what a pod sees of its cluster: the DNS names of Services, and mounted files.
+type podSandbox struct {
+	filesDir string // a directory with ca.crt, token and hosts
+	env      []string
 }
 
-// enter starts a mount namespace, so that the mounts don't change this machine.
-const enter = `mount -t tmpfs tmpfs /run && mkdir /run/rollcall && cp "$ROLLCALL_FILES"/* /run/rollcall/ && mount --bind "$ROLLCALL_FILES/hosts" /etc/hosts && exec "$@"`
+// enterSandboxScript mounts the files of a podSandbox and runs a program. It runs in a new mount namespace,
+// so that the mounts don't change this machine.
+const enterSandboxScript = `mount -t tmpfs tmpfs /run && mkdir /run/rollcall && cp "$ROLLCALL_FILES"/* /run/rollcall/ && mount --bind "$ROLLCALL_FILES/hosts" /etc/hosts && exec "$@"`
 
-func (w world) run(t *testing.T, program string, args ...string) *output {
+func (w podSandbox) startProgram(t *testing.T, program string, args ...string) *programOutput {
 	t.Helper()
-	return run(t, w.env, "unshare", append([]string{"--mount", "sh", "-c", enter, "sh", program}, args...)...)
+	return startProgram(t, w.env, "unshare", append([]string{"--mount", "sh", "-c", enterSandboxScript, "sh", program}, args...)...)
 }
 
-// freeAddress returns a loopback address on which the ports are free.
-func freeAddress(t *testing.T, ports ...string) string {
+// freeLoopbackAddress returns a loopback address on which the ports are free.
+func freeLoopbackAddress(t *testing.T, ports ...string) string {
 	t.Helper()
 	for _, last := range "123456789" {
 		address, free := "127.88.83."+string(last), true

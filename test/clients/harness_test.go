@@ -28,39 +28,38 @@ import (
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
 
-// patience is how long anything may take on a busy machine.
-const patience = harness.WaitTimeout
+// waitTimeout limits each wait. It is long, because the machine may be busy.
+const waitTimeout = harness.WaitTimeout
 
-// eventually waits until something is true.
 var eventually = harness.Eventually
 
-// rules are the Presences of the tests.
-type rules map[string]presences.Presence
+// staticPresences holds the Presences of a test, by namespace/name.
+type staticPresences map[string]presences.Presence
 
-func (p rules) Lookup(namespace, name string) (presences.Presence, bool) {
+func (p staticPresences) Lookup(namespace, name string) (presences.Presence, bool) {
 	found, ok := p[namespace+"/"+name]
 	return found, ok
 }
 
-func ofClients(least, most time.Duration) presences.Presence {
-	return presences.Presence{Kind: presences.Clients, MinInterval: least, MaxInterval: most, Grace: time.Second}
+func clientsPresence(minInterval, maxInterval time.Duration) presences.Presence {
+	return presences.Presence{Kind: presences.Clients, MinInterval: minInterval, MaxInterval: maxInterval, Grace: time.Second}
 }
 
-// rollcall is a heartbeat server with its own etcd.
-type rollcall struct {
+// testServer is a heartbeat server with its own etcd.
+type testServer struct {
 	*server.Server
 	store    *store.Store
 	registry *prometheus.Registry
-	log      *journal
+	log      *logBuffer
 }
 
-// serve runs a server until the test ends. Its only token is "secret".
-func serve(t *testing.T, change ...func(*server.Config)) *rollcall {
+// startServer runs a server until the test ends. Its only token is "secret".
+func startServer(t *testing.T, options ...func(*server.Config)) *testServer {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("needs etcd and the clients that hack/clients installs, and -short asks for none")
 	}
-	r := &rollcall{registry: prometheus.NewRegistry(), log: &journal{}}
+	r := &testServer{registry: prometheus.NewRegistry(), log: &logBuffer{}}
 	logger := slog.New(slog.NewTextHandler(r.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	var err error
 	r.store, err = store.Open(t.Context(), store.Config{Endpoints: storetest.StartEndpoints(t), Logger: logger, Registerer: prometheus.NewRegistry()})
@@ -71,10 +70,10 @@ func serve(t *testing.T, change ...func(*server.Config)) *rollcall {
 	config := server.Config{
 		Name: "server-0", Namespace: "rollcall-system", Incarnation: "server-0.1", Capacity: 1000,
 		Listen: "127.0.0.1:0", ListenWebSocket: "127.0.0.1:0", ListenBeats: "127.0.0.1:0",
-		Store: r.store, Authenticator: tokens(t, "secret eve connect,watch"), Logger: logger, Registerer: r.registry,
-		Presences: rules{"im/app": ofClients(time.Second, time.Minute), "im/short": ofClients(time.Second, time.Second)},
+		Store: r.store, Authenticator: tokenAuthenticator(t, "secret eve connect,watch"), Logger: logger, Registerer: r.registry,
+		Presences: staticPresences{"im/app": clientsPresence(time.Second, time.Minute), "im/short": clientsPresence(time.Second, time.Second)},
 	}
-	for _, c := range change {
+	for _, c := range options {
 		c(&config)
 	}
 	if r.Server, err = server.New(config); err != nil {
@@ -90,8 +89,8 @@ func serve(t *testing.T, change ...func(*server.Config)) *rollcall {
 	return r
 }
 
-// tokens returns the Authenticator for a tokens file with these lines.
-func tokens(t *testing.T, lines string) auth.Authenticator {
+// tokenAuthenticator returns the Authenticator for a tokens file with these lines.
+func tokenAuthenticator(t *testing.T, lines string) auth.Authenticator {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "tokens")
 	if err := os.WriteFile(file, []byte(lines+"\n"), 0o600); err != nil {
@@ -104,26 +103,26 @@ func tokens(t *testing.T, lines string) auth.Authenticator {
 	return a
 }
 
-// journal collects the log of a server.
-type journal struct {
-	mu sync.Mutex
-	b  strings.Builder
+// logBuffer collects the log of a server.
+type logBuffer struct {
+	mu   sync.Mutex
+	text strings.Builder
 }
 
-func (j *journal) Write(b []byte) (int, error) {
+func (j *logBuffer) Write(b []byte) (int, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return j.b.Write(b)
+	return j.text.Write(b)
 }
 
-func (j *journal) String() string {
+func (j *logBuffer) String() string {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return j.b.String()
+	return j.text.String()
 }
 
-// online returns a client's record, and whether the client is online.
-func (r *rollcall) online(t *testing.T, presence, client string) (record.Session, bool) {
+// readSession returns a client's record, and whether the client is online.
+func (r *testServer) readSession(t *testing.T, presence, client string) (record.Session, bool) {
 	t.Helper()
 	got, err := r.store.ReadSessions(t.Context(), []record.SessionKey{{Namespace: "im", Presence: presence, Client: client}})
 	if err != nil {
@@ -135,79 +134,81 @@ func (r *rollcall) online(t *testing.T, presence, client string) (record.Session
 	return *got[0].Current, !got[0].Current.Offline
 }
 
-// road is a listener of a server. It counts the connections.
-type road struct {
-	host, port string
-	made       atomic.Int32
+// countingProxy is a TCP proxy in front of a server's listener. It counts the connections.
+type countingProxy struct {
+	host, port  string
+	connections atomic.Int32
 }
 
-func roadTo(t *testing.T, to net.Addr) *road {
+func startCountingProxy(t *testing.T, backend net.Addr) *countingProxy {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &road{}
+	r := &countingProxy{}
 	r.host, r.port, _ = net.SplitHostPort(l.Addr().String())
-	var open sync.WaitGroup
-	t.Cleanup(open.Wait)
+	var wg sync.WaitGroup
+	t.Cleanup(wg.Wait)
 	t.Cleanup(func() { l.Close() })
-	open.Go(func() {
+	wg.Go(func() {
 		for {
-			near, err := l.Accept()
+			clientConn, err := l.Accept()
 			if err != nil {
 				return
 			}
-			r.made.Add(1)
-			far, err := net.Dial("tcp", to.String())
+			r.connections.Add(1)
+			serverConn, err := net.Dial("tcp", backend.String())
 			if err != nil {
-				near.Close()
+				clientConn.Close()
 				continue
 			}
-			open.Go(func() { _, _ = io.Copy(far, near); far.Close() })
-			open.Go(func() { _, _ = io.Copy(near, far); near.Close() })
+			wg.Go(func() { _, _ = io.Copy(serverConn, clientConn); serverConn.Close() })
+			wg.Go(func() { _, _ = io.Copy(clientConn, serverConn); clientConn.Close() })
 		}
 	})
 	return r
 }
 
-// output has the lines that a program prints.
-type output struct {
-	t     *testing.T
-	lines chan string
-	all   []string
+// programOutput holds the lines that a program prints.
+type programOutput struct {
+	t         *testing.T
+	lines     chan string
+	seenLines []string
 }
 
-func newOutput(t *testing.T) *output { return &output{t: t, lines: make(chan string, 4096)} }
+func newProgramOutput(t *testing.T) *programOutput {
+	return &programOutput{t: t, lines: make(chan string, 4096)}
+}
 
-// says waits for a line that matches.
-func (o *output) says(what string) string {
+// waitForLine waits for a line that matches the regular expression, and returns the line.
+func (o *programOutput) waitForLine(pattern string) string {
 	o.t.Helper()
-	wanted, deadline := regexp.MustCompile(what), time.After(patience)
+	wanted, deadline := regexp.MustCompile(pattern), time.After(waitTimeout)
 	for {
 		select {
 		case line, ok := <-o.lines:
 			if !ok {
-				o.t.Fatalf("the client ended without printing %q: %q", what, o.all)
+				o.t.Fatalf("the client ended without printing %q: %q", pattern, o.seenLines)
 			}
-			o.all = append(o.all, line)
+			o.seenLines = append(o.seenLines, line)
 			if wanted.MatchString(line) {
 				return line
 			}
 		case <-deadline:
-			o.t.Fatalf("the client didn't print %q, but %q", what, o.all)
+			o.t.Fatalf("the client didn't print %q, but %q", pattern, o.seenLines)
 		}
 	}
 }
 
-// run starts a program. It ends with the test at the latest.
-func run(t *testing.T, env []string, program string, args ...string) *output {
+// startProgram starts a program, which is killed when the test ends.
+func startProgram(t *testing.T, env []string, program string, args ...string) *programOutput {
 	t.Helper()
 	path, err := exec.LookPath(program)
 	if err != nil {
 		t.Fatalf("%s is missing: run hack/clients", program)
 	}
-	o := newOutput(t)
+	o := newProgramOutput(t)
 	cmd := exec.CommandContext(t.Context(), path, args...)
 	cmd.Env = append(os.Environ(), env...)
 	cmd.Dir = t.TempDir() // wget writes files
@@ -233,27 +234,27 @@ func run(t *testing.T, env []string, program string, args ...string) *output {
 		}
 	}()
 	t.Cleanup(func() {
-		for range o.lines { // otherwise a full pipe would keep it from ending
+		for range o.lines { // otherwise a full pipe would keep the program from ending
 		}
 		<-ended
 	})
 	return o
 }
 
-// python runs a script with Debian's Python, which has the libraries from hack/clients.
-func python(t *testing.T, script string, args ...string) *output {
+// startPython runs a script with Debian's Python, which has the libraries from hack/clients.
+func startPython(t *testing.T, script string, args ...string) *programOutput {
 	t.Helper()
-	return run(t, []string{"PYTHONUNBUFFERED=1"}, "/usr/bin/python3", append([]string{"-c", script}, args...)...)
+	return startProgram(t, []string{"PYTHONUNBUFFERED=1"}, "/usr/bin/python3", append([]string{"-c", script}, args...)...)
 }
 
-// node runs a script that can import MQTT.js.
-func node(t *testing.T, env []string, script string, args ...string) *output {
+// startNodeJS runs a script that can import MQTT.js.
+func startNodeJS(t *testing.T, env []string, script string, args ...string) *programOutput {
 	t.Helper()
-	return run(t, env, "node", append([]string{withModules(t, script)}, args...)...)
+	return startProgram(t, env, "node", append([]string{writeNodeScript(t, script)}, args...)...)
 }
 
-// withModules writes a script to a directory where it can import MQTT.js.
-func withModules(t *testing.T, script string) string {
+// writeNodeScript writes a script to a directory where it can import MQTT.js.
+func writeNodeScript(t *testing.T, script string) string {
 	t.Helper()
 	root, err := assets.RepoRoot()
 	if err != nil {
@@ -274,9 +275,11 @@ func withModules(t *testing.T, script string) string {
 	return file
 }
 
-// flags returns the flags that mosquitto_sub and similar programs share.
-func (r *road) flags(user, password string) []string {
+// clientFlags returns the flags that mosquitto_sub and similar programs share.
+func (r *countingProxy) clientFlags(user, password string) []string {
 	return []string{"-h", r.host, "-p", r.port, "-u", user, "-P", password}
 }
 
-func (r *road) url(scheme string) string { return fmt.Sprintf("%s://%s:%s", scheme, r.host, r.port) }
+func (r *countingProxy) url(scheme string) string {
+	return fmt.Sprintf("%s://%s:%s", scheme, r.host, r.port)
+}

@@ -17,14 +17,14 @@ import (
 )
 
 const (
-	everyone  = "$rollcall/presence/im/app/+"
-	watchWith = "im/app" // the user name of subscribers
+	allClientsTopic = "$rollcall/presence/im/app/+"
+	subscriberUser  = "im/app"
 
-	// badCredentials matches how the libraries report bad credentials. paho_c_sub prints only
+	// badCredentialsPattern matches how the libraries report bad credentials. paho_c_sub prints only
 	// the code of CONNACK, others also the reason string.
-	badCredentials = `(?i)bad user ?name or password|Connect failed, rc Unknown error code (4|134)\b|not a valid token`
+	badCredentialsPattern = `(?i)bad user ?name or password|Connect failed, rc Unknown error code (4|134)\b|not a valid token`
 
-	pythonWatcher = `
+	pythonSubscriberScript = `
 import sys, paho.mqtt.client as mqtt
 host, port, user, password, version, topic = sys.argv[1:]
 five = version == "5"
@@ -41,7 +41,7 @@ client.on_message = lambda client, userdata, message: print(message.topic, messa
 client.connect(host, int(port))
 client.loop_forever()
 `
-	nodeWatcher = `
+	nodeSubscriberScript = `
 import mqtt from 'mqtt'
 const [url, username, password, version, topic] = process.argv.slice(2)
 const client = mqtt.connect(url, { username, password, ...(version === '5' && { protocolVersion: 5 }) })
@@ -51,69 +51,70 @@ client.on('error', (err) => console.log(err.message))
 `
 )
 
-// A watcher is a program that subscribes, prints the messages, and prints why it is refused.
-type watcher struct {
-	name     string
-	versions []string
-	listener transport.Listener
-	start    func(t *testing.T, to *road, version, password string) *output
+// A subscriberProgram subscribes with one MQTT library. It prints the messages, or the reason why the server
+// refuses it.
+type subscriberProgram struct {
+	name         string
+	mqttVersions []string
+	listener     transport.Listener
+	start        func(t *testing.T, proxy *countingProxy, version, password string) *programOutput
 }
 
-var watchers = []watcher{
-	{"mosquitto_sub", []string{"3.1.1", "5"}, transport.Plain, func(t *testing.T, to *road, version, password string) *output {
-		args := append(to.flags(watchWith, password), "-v", "-t", everyone)
+var subscriberPrograms = []subscriberProgram{
+	{"mosquitto_sub", []string{"3.1.1", "5"}, transport.Plain, func(t *testing.T, proxy *countingProxy, version, password string) *programOutput {
+		args := append(proxy.clientFlags(subscriberUser, password), "-v", "-t", allClientsTopic)
 		if version == "5" {
 			args = append(args, "-V", "5")
 		}
-		return run(t, nil, "mosquitto_sub", args...)
+		return startProgram(t, nil, "mosquitto_sub", args...)
 	}},
-	{"paho C", []string{"3.1.1", "5"}, transport.Plain, func(t *testing.T, to *road, version, password string) *output {
-		args := append(to.flags(watchWith, password), "-t", everyone)
+	{"paho C", []string{"3.1.1", "5"}, transport.Plain, func(t *testing.T, proxy *countingProxy, version, password string) *programOutput {
+		args := append(proxy.clientFlags(subscriberUser, password), "-t", allClientsTopic)
 		if version == "5" {
 			args = append(args, "-V", "5")
 		}
-		return run(t, nil, "paho_c_sub", args...)
+		return startProgram(t, nil, "paho_c_sub", args...)
 	}},
-	{"paho Python", []string{"3.1.1", "5"}, transport.Plain, func(t *testing.T, to *road, version, password string) *output {
-		return python(t, pythonWatcher, to.host, to.port, watchWith, password, version, everyone)
+	{"paho Python", []string{"3.1.1", "5"}, transport.Plain, func(t *testing.T, proxy *countingProxy, version, password string) *programOutput {
+		return startPython(t, pythonSubscriberScript, proxy.host, proxy.port, subscriberUser, password, version, allClientsTopic)
 	}},
-	{"MQTT.js", []string{"3.1.1", "5"}, transport.Plain, func(t *testing.T, to *road, version, password string) *output {
-		return node(t, nil, nodeWatcher, to.url("mqtt"), watchWith, password, version, everyone)
+	{"MQTT.js", []string{"3.1.1", "5"}, transport.Plain, func(t *testing.T, proxy *countingProxy, version, password string) *programOutput {
+		return startNodeJS(t, nil, nodeSubscriberScript, proxy.url("mqtt"), subscriberUser, password, version, allClientsTopic)
 	}},
-	{"MQTT.js over WebSocket", []string{"3.1.1", "5"}, transport.WebSocket, func(t *testing.T, to *road, version, password string) *output {
-		return node(t, nil, nodeWatcher, to.url("ws"), watchWith, password, version, everyone)
+	{"MQTT.js over WebSocket", []string{"3.1.1", "5"}, transport.WebSocket, func(t *testing.T, proxy *countingProxy, version, password string) *programOutput {
+		return startNodeJS(t, nil, nodeSubscriberScript, proxy.url("ws"), subscriberUser, password, version, allClientsTopic)
 	}},
-	{"paho Go", []string{"3.1.1"}, transport.Plain, pahoGo3},
-	{"paho Go", []string{"5"}, transport.Plain, pahoGo5},
-	{"autopaho", []string{"5"}, transport.Plain, autopahoGo},
+	{"paho Go", []string{"3.1.1"}, transport.Plain, startPahoGo3},
+	{"paho Go", []string{"5"}, transport.Plain, startPahoGo5},
+	{"autopaho", []string{"5"}, transport.Plain, startAutopaho},
 }
 
-func pahoGo3(t *testing.T, to *road, _, password string) *output {
-	o := newOutput(t)
-	c := mqtt3.NewClient(mqtt3.NewClientOptions().AddBroker(to.url("tcp")).SetUsername(watchWith).SetPassword(password))
+func startPahoGo3(t *testing.T, proxy *countingProxy, _, password string) *programOutput {
+	o := newProgramOutput(t)
+	c := mqtt3.NewClient(mqtt3.NewClientOptions().AddBroker(proxy.url("tcp")).SetUsername(subscriberUser).SetPassword(password))
 	t.Cleanup(func() { c.Disconnect(0) })
 	if token := c.Connect(); token.Wait() && token.Error() != nil {
 		o.lines <- token.Error().Error()
 		return o
 	}
-	token := c.Subscribe(everyone, 0, func(_ mqtt3.Client, m mqtt3.Message) { o.lines <- m.Topic() + " " + string(m.Payload()) })
+	token := c.Subscribe(allClientsTopic, 0, func(_ mqtt3.Client, m mqtt3.Message) { o.lines <- m.Topic() + " " + string(m.Payload()) })
 	if token.Wait() && token.Error() != nil {
 		o.lines <- token.Error().Error()
 	}
 	return o
 }
 
-func pahoGo5(t *testing.T, to *road, _, password string) *output {
-	o := newOutput(t)
-	conn, err := net.Dial("tcp", net.JoinHostPort(to.host, to.port))
+func startPahoGo5(t *testing.T, proxy *countingProxy, _, password string) *programOutput {
+	o := newProgramOutput(t)
+	conn, err := net.Dial("tcp", net.JoinHostPort(proxy.host, proxy.port))
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	c := paho.NewClient(paho.ClientConfig{Conn: conn, OnPublishReceived: []func(paho.PublishReceived) (bool, error){o.received}})
-	_, err = c.Connect(t.Context(), &paho.Connect{KeepAlive: 30, CleanStart: true, UsernameFlag: true, Username: watchWith, PasswordFlag: true, Password: []byte(password)})
+	c := paho.NewClient(paho.ClientConfig{Conn: conn, OnPublishReceived: []func(paho.PublishReceived) (bool, error){o.onPublish}})
+	_, err = c.Connect(t.Context(), &paho.Connect{KeepAlive: 30, CleanStart: true, UsernameFlag: true, Username: subscriberUser, PasswordFlag: true, Password: []byte(password)})
 	if err == nil {
-		_, err = c.Subscribe(t.Context(), &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{{Topic: everyone}}})
+		_, err = c.Subscribe(t.Context(), &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{{Topic: allClientsTopic}}})
 	}
 	if err != nil {
 		o.lines <- err.Error()
@@ -121,22 +122,22 @@ func pahoGo5(t *testing.T, to *road, _, password string) *output {
 	return o
 }
 
-func autopahoGo(t *testing.T, to *road, _, password string) *output {
-	o := newOutput(t)
-	at, err := url.Parse(to.url("mqtt"))
+func startAutopaho(t *testing.T, proxy *countingProxy, _, password string) *programOutput {
+	o := newProgramOutput(t)
+	serverURL, err := url.Parse(proxy.url("mqtt"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	c, err := autopaho.NewConnection(ctx, autopaho.ClientConfig{
-		ServerUrls: []*url.URL{at}, KeepAlive: 30, ConnectUsername: watchWith, ConnectPassword: []byte(password),
+		ServerUrls: []*url.URL{serverURL}, KeepAlive: 30, ConnectUsername: subscriberUser, ConnectPassword: []byte(password),
 		OnConnectionUp: func(c *autopaho.ConnectionManager, _ *paho.Connack) {
-			if _, err := c.Subscribe(ctx, &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{{Topic: everyone}}}); err != nil {
+			if _, err := c.Subscribe(ctx, &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{{Topic: allClientsTopic}}}); err != nil {
 				o.lines <- err.Error()
 			}
 		},
 		OnConnectError: func(err error) { o.lines <- err.Error() },
-		ClientConfig:   paho.ClientConfig{OnPublishReceived: []func(paho.PublishReceived) (bool, error){o.received}},
+		ClientConfig:   paho.ClientConfig{OnPublishReceived: []func(paho.PublishReceived) (bool, error){o.onPublish}},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -145,16 +146,17 @@ func autopahoGo(t *testing.T, to *road, _, password string) *output {
 	return o
 }
 
-func (o *output) received(r paho.PublishReceived) (bool, error) {
+func (o *programOutput) onPublish(r paho.PublishReceived) (bool, error) {
 	o.lines <- r.Packet.Topic + " " + string(r.Packet.Payload)
 	return true, nil
 }
 
-// visit sends a heartbeat with an attribute, which watchers wait for.
-func (r *rollcall) visit(t *testing.T, name string) {
+// sendHTTPHeartbeat sends a heartbeat with the attribute "visitor", which the tests look for in the output of
+// subscribers.
+func (r *testServer) sendHTTPHeartbeat(t *testing.T, name string) {
 	t.Helper()
-	at := fmt.Sprintf("http://%s/v1/beats/im/app/%s", r.AddrOf(transport.HTTP), name)
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodPut, at, strings.NewReader(`{"attributes":{"visitor":"`+name+`"}}`))
+	target := fmt.Sprintf("http://%s/v1/beats/im/app/%s", r.AddrOf(transport.HTTP), name)
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodPut, target, strings.NewReader(`{"attributes":{"visitor":"`+name+`"}}`))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -172,27 +174,27 @@ func (r *rollcall) visit(t *testing.T, name string) {
 // With the right password each library connects and stays connected. With a wrong one it prints
 // the reason.
 func TestMQTTLibrariesWorkWithDefaultSettings(t *testing.T) {
-	r := serve(t)
+	r := startServer(t)
 	visitors := 0
-	for _, w := range watchers {
-		for _, version := range w.versions {
+	for _, w := range subscriberPrograms {
+		for _, version := range w.mqttVersions {
 			t.Run(w.name+", MQTT "+version+", right password", func(t *testing.T) {
-				to := roadTo(t, r.AddrOf(w.listener))
-				o := w.start(t, to, version, "secret")
-				o.says(`"state":"current"`)
+				proxy := startCountingProxy(t, r.AddrOf(w.listener))
+				o := w.start(t, proxy, version, "secret")
+				o.waitForLine(`"state":"current"`)
 				for range 2 {
 					visitors++
 					name := fmt.Sprintf("visitor-%d", visitors)
-					r.visit(t, name)
-					o.says(`"visitor":"` + name + `"`)
+					r.sendHTTPHeartbeat(t, name)
+					o.waitForLine(`"visitor":"` + name + `"`)
 				}
-				if n := to.made.Load(); n != 1 {
+				if n := proxy.connections.Load(); n != 1 {
 					t.Errorf("the client has connected %d times, want 1", n)
 				}
 			})
 			t.Run(w.name+", MQTT "+version+", wrong password", func(t *testing.T) {
-				o := w.start(t, roadTo(t, r.AddrOf(w.listener)), version, "wrong")
-				o.says(badCredentials)
+				o := w.start(t, startCountingProxy(t, r.AddrOf(w.listener)), version, "wrong")
+				o.waitForLine(badCredentialsPattern)
 			})
 		}
 	}

@@ -21,8 +21,8 @@ import (
 	"github.com/rollcall-dev/rollcall/server/presences"
 )
 
-// outsiders grants clients with a token of the issuer the right to connect to im/android.
-const outsiders = `
+// jwtRoleBinding grants clients with a token of the issuer the right to connect to im/android.
+const jwtRoleBinding = `
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata: {name: outsiders-connect, namespace: im}
@@ -31,13 +31,13 @@ subjects:
   - {kind: Group, apiGroup: rbac.authorization.k8s.io, name: "rollcall:jwts"}
 `
 
-// issuer makes tokens like an identity provider.
-type issuer struct {
+// fakeIssuer signs JWTs as an identity provider does.
+type fakeIssuer struct {
 	access.Issuer
 	key *ecdsa.PrivateKey
 }
 
-func newIssuer(t *testing.T) *issuer {
+func newFakeIssuer(t *testing.T) *fakeIssuer {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -47,17 +47,17 @@ func newIssuer(t *testing.T) *issuer {
 	if err != nil {
 		t.Fatal(err)
 	}
-	i := &issuer{access.Issuer{Name: "https://idp.test/", Audience: "rollcall", Keys: filepath.Join(t.TempDir(), "jwks.json")}, key}
-	keys := fmt.Sprintf(`{"keys":[{"kty":"EC","crv":"P-256","kid":"1","alg":"ES256","use":"sig","x":%q,"y":%q}]}`, encoded(public[1:33]), encoded(public[33:]))
+	i := &fakeIssuer{access.Issuer{Name: "https://idp.test/", Audience: "rollcall", Keys: filepath.Join(t.TempDir(), "jwks.json")}, key}
+	keys := fmt.Sprintf(`{"keys":[{"kty":"EC","crv":"P-256","kid":"1","alg":"ES256","use":"sig","x":%q,"y":%q}]}`, base64URL(public[1:33]), base64URL(public[33:]))
 	if err := os.WriteFile(i.Keys, []byte(keys), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	return i
 }
 
-func encoded(b []byte) string { return base64.RawURLEncoding.EncodeToString(b) }
+func base64URL(b []byte) string { return base64.RawURLEncoding.EncodeToString(b) }
 
-func (i *issuer) token(t *testing.T, subject string, groups int) string {
+func (i *fakeIssuer) signToken(t *testing.T, subject string, groups int) string {
 	t.Helper()
 	claims := map[string]any{"iss": i.Name, "aud": i.Audience, "sub": subject, "iat": time.Now().Unix(), "exp": time.Now().Add(time.Hour).Unix()}
 	var all []string
@@ -69,23 +69,23 @@ func (i *issuer) token(t *testing.T, subject string, groups int) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	text := encoded([]byte(`{"alg":"ES256","kid":"1","typ":"JWT"}`)) + "." + encoded(body)
+	text := base64URL([]byte(`{"alg":"ES256","kid":"1","typ":"JWT"}`)) + "." + base64URL(body)
 	hash := sha256.Sum256([]byte(text))
 	r, s, err := ecdsa.Sign(rand.Reader, i.key, hash[:])
 	if err != nil {
 		t.Fatal(err)
 	}
-	both := func(n *big.Int) []byte { return n.FillBytes(make([]byte, 32)) }
-	return text + "." + encoded(append(both(r), both(s)...))
+	toBytes32 := func(n *big.Int) []byte { return n.FillBytes(make([]byte, 32)) }
+	return text + "." + base64URL(append(toBytes32(r), toBytes32(s)...))
 }
 
 func TestIdentityProviderTokensWorkAsPasswords(t *testing.T) {
-	login := newIssuer(t)
-	c := newCluster(t, &login.Issuer)
-	c.kubectl(t, outsiders, "apply", "-f", "-")
+	issuer := newFakeIssuer(t)
+	c := newTestCluster(t, &issuer.Issuer)
+	c.kubectl(t, jwtRoleBinding, "apply", "-f", "-")
 	eventually(t, "outsiders may connect", func() bool {
 		p, err := c.access.Authenticate(t.Context(), auth.Credentials{
-			Namespace: "im", Presence: "android", Kind: presences.Clients, ClientID: "dev-1", Password: []byte(login.token(t, "dev-1", 0)),
+			Namespace: "im", Presence: "android", Kind: presences.Clients, ClientID: "dev-1", Password: []byte(issuer.signToken(t, "dev-1", 0)),
 		})
 		return err == nil && p.Rights.Has(auth.Connect)
 	})
@@ -99,10 +99,10 @@ func TestIdentityProviderTokensWorkAsPasswords(t *testing.T) {
 		{"75 groups", "dev-1", 75},
 		{"130 groups", "dev-1", 130},
 	} {
-		token := login.token(t, x.subject, x.groups)
+		token := issuer.signToken(t, x.subject, x.groups)
 		for _, version := range []string{"311", "5"} {
 			t.Run(x.name+", MQTT "+version, func(t *testing.T) {
-				run(t, nil, "mosquitto_pub", append(roadTo(t, c.Addr()).flags("im/android", token), "-V", version, "-i", x.subject, "-t", beat, "-q", "1", "-n")...).says("^it ended well")
+				startProgram(t, nil, "mosquitto_pub", append(startCountingProxy(t, c.Addr()).clientFlags("im/android", token), "-V", version, "-i", x.subject, "-t", heartbeatTopic, "-q", "1", "-n")...).waitForLine("^it ended well")
 			})
 		}
 	}
@@ -112,8 +112,8 @@ func TestIdentityProviderTokensWorkAsPasswords(t *testing.T) {
 		dir := t.TempDir()
 		cert, key := filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.key")
 		certificatetest.New(t, "manufacturer").Issue("device-1", cert, key)
-		w := c.world(t, "app", "app-1")
-		w.run(t, "mosquitto_pub", "-h", strings.Fields(names[0])[0], "-p", "8883", "--cafile", "/run/rollcall/ca.crt", "--cert", cert, "--key", key,
-			"-u", "im/android", "-P", login.token(t, "dev-2", 0), "-i", "dev-2", "-t", beat, "-q", "1", "-n").says("^it ended well")
+		w := c.newPodSandbox(t, "app", "app-1")
+		w.startProgram(t, "mosquitto_pub", "-h", strings.Fields(serviceDNSNames[0])[0], "-p", "8883", "--cafile", "/run/rollcall/ca.crt", "--cert", cert, "--key", key,
+			"-u", "im/android", "-P", issuer.signToken(t, "dev-2", 0), "-i", "dev-2", "-t", heartbeatTopic, "-q", "1", "-n").waitForLine("^it ended well")
 	})
 }

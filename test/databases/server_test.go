@@ -16,17 +16,17 @@ import (
 	"github.com/rollcall-dev/rollcall/test/process"
 )
 
-// database is a running server.
-type database struct {
+// databaseServer is a running database process.
+type databaseServer struct {
 	*process.Process
-	address string
-	from    net.IP // of the probe; nil: the kernel's choice
-	log     string // its file
+	address       string
+	probeSourceIP net.IP // nil lets the kernel choose
+	logPath       string
 }
 
-// program returns the path of a program from hack/databases, or from PATH. Without it, the test is
+// findProgram returns the path of a program from hack/databases, or from PATH. Without it, the test is
 // skipped.
-func program(t *testing.T, name string) string {
+func findProgram(t *testing.T, name string) string {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("starts a database")
@@ -47,22 +47,22 @@ func program(t *testing.T, name string) string {
 	return ""
 }
 
-// prepare runs a program that creates the files of a database.
-func prepare(t *testing.T, command ...string) {
+// runSetupCommand runs a program that creates the files of a database.
+func runSetupCommand(t *testing.T, command ...string) {
 	t.Helper()
 	if out, err := exec.CommandContext(t.Context(), command[0], command[1:]...).CombinedOutput(); err != nil {
 		t.Fatalf("%s: %v\n%s", strings.Join(command, " "), err, out)
 	}
 }
 
-// ready is what all databases log when they accept logins.
-var ready = regexp.MustCompile("(?i)ready (to accept|for) connections")
+// readyLogPattern matches the line that all databases log when they accept logins.
+var readyLogPattern = regexp.MustCompile("(?i)ready (to accept|for) connections")
 
-// run starts a database that listens on a port, and waits until it is ready. It ends with the test.
-func run(t *testing.T, port string, command ...string) *database {
+// startDatabase starts a database that listens on a port, and waits until it is ready. It ends with the test.
+func startDatabase(t *testing.T, port string, command ...string) *databaseServer {
 	t.Helper()
-	d := &database{address: net.JoinHostPort("127.0.0.1", port), log: filepath.Join(t.TempDir(), "log")}
-	log, err := os.Create(d.log)
+	d := &databaseServer{address: net.JoinHostPort("127.0.0.1", port), logPath: filepath.Join(t.TempDir(), "log")}
+	log, err := os.Create(d.logPath)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -76,17 +76,16 @@ func run(t *testing.T, port string, command ...string) *database {
 	}
 	harness.Eventually(t, command[0]+" is ready", func() bool {
 		if !d.IsRunning() {
-			t.Fatalf("%s ended: %v\n%s", command[0], d.Err(), d.logged(t))
+			t.Fatalf("%s ended: %v\n%s", command[0], d.Err(), d.readLog(t))
 		}
-		return ready.MatchString(d.logged(t))
+		return readyLogPattern.MatchString(d.readLog(t))
 	})
 	return d
 }
 
-// logged returns what the database has logged.
-func (d *database) logged(t *testing.T) string {
+func (d *databaseServer) readLog(t *testing.T) string {
 	t.Helper()
-	text, err := os.ReadFile(d.log)
+	text, err := os.ReadFile(d.logPath)
 	if err != nil {
 		t.Fatal(err)
 	}

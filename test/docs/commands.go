@@ -5,9 +5,9 @@ import (
 	"strings"
 )
 
-// Prepared are the objects that the commands in the docs expect in the cluster, in addition to an
+// PrerequisiteManifests are the objects that the commands in the docs expect in the cluster, in addition to an
 // installation.
-const Prepared = `
+const PrerequisiteManifests = `
 apiVersion: v1
 kind: Namespace
 metadata: {name: im}
@@ -46,15 +46,15 @@ metadata: {name: drained, namespace: rollcall-system}
 spec: {presence: servers, server: rollcall-server-1}
 `
 
-// A Page has commands for a cluster.
-type Page struct {
+// A CommandPage is a page of the docs with commands that run against a cluster.
+type CommandPage struct {
 	Path string
-	// Words replaces placeholders, such as NAME, as readers would.
-	Words map[string]string
+	// Placeholders maps placeholders, such as NAME, to the values that a reader would fill in.
+	Placeholders map[string]string
 }
 
-// Pages are in the order in which their commands can run.
-var Pages = []Page{
+// CommandPages lists the pages in the order in which their commands can run.
+var CommandPages = []CommandPage{
 	{Path: "docs/reference/access.md"},
 	{Path: "docs/reference/presence.md"},
 	{"docs/reference/failover.md", map[string]string{"NAME": "drained"}},
@@ -77,26 +77,26 @@ var Pages = []Page{
 	{Path: "docs/operations.md"},
 }
 
-// everywhere replaces placeholders on all pages.
-var everywhere = map[string]string{"SERVER": "rollcall-system/rollcall-server-2", "NAMESPACE": "rollcall-system", "PRESENCE": "servers -n rollcall-system", "N": "0"}
+// commonPlaceholders has the values of the placeholders that all pages use.
+var commonPlaceholders = map[string]string{"SERVER": "rollcall-system/rollcall-server-2", "NAMESPACE": "rollcall-system", "PRESENCE": "servers -n rollcall-system", "N": "0"}
 
-// ofCluster matches commands for a cluster. test/clients runs the others.
-var ofCluster = regexp.MustCompile(`(?m)^(kubectl|helm|ctl) `)
+// clusterCommandPattern matches commands for a cluster. test/clients runs the others.
+var clusterCommandPattern = regexp.MustCompile(`(?m)^(kubectl|helm|ctl) `)
 
-// mention matches texts that only name a command or show its syntax. It also matches the command that
+// skippedCommandPattern matches texts that only name a command or show its syntax. It also matches the command that
 // serves a web page, because that command doesn't end by itself.
-var mention = regexp.MustCompile(`^(helm \w+( --\S+)*|kubectl presence( adopt( SERVICE)?| who( CLIENT)?| why| ui.*)?|.* \\\| .*)\n$`)
+var skippedCommandPattern = regexp.MustCompile(`^(helm \w+( --\S+)*|kubectl presence( adopt( SERVICE)?| who( CLIENT)?| why| ui.*)?|.* \\\| .*)\n$`)
 
 // Commands returns the page's commands from all blocks, with the placeholders replaced.
-func (p Page) Commands(blocks []Block) (all []string) {
+func (p CommandPage) Commands(blocks []CodeBlock) (all []string) {
 	for _, b := range blocks {
-		if b.Page != p.Path || b.Language != "sh" || !ofCluster.MatchString(b.Code) || strings.HasPrefix(b.Code, "ctl() {") || mention.MatchString(b.Code) {
+		if b.Page != p.Path || b.Language != "sh" || !clusterCommandPattern.MatchString(b.Code) || strings.HasPrefix(b.Code, "ctl() {") || skippedCommandPattern.MatchString(b.Code) {
 			continue
 		}
 		code := b.Code
-		for _, words := range []map[string]string{p.Words, everywhere} {
-			for word, with := range words {
-				code = regexp.MustCompile(`\b`+word+`\b`).ReplaceAllLiteralString(code, with)
+		for _, placeholders := range []map[string]string{p.Placeholders, commonPlaceholders} {
+			for placeholder, replacement := range placeholders {
+				code = regexp.MustCompile(`\b`+placeholder+`\b`).ReplaceAllLiteralString(code, replacement)
 			}
 		}
 		all = append(all, code)

@@ -10,22 +10,22 @@ import (
 	"strings"
 )
 
-// A Block is a fenced code block of a page, or a command in its text.
-type Block struct {
+// A CodeBlock is a fenced code block of a page, or an inline command.
+type CodeBlock struct {
 	// Page is the path of the page in the repository.
 	Page string
-	// Language is the one that the fence names. For a command in the text, it is "sh".
+	// Language is the language after the opening fence. For an inline command, it is "sh".
 	Language string
 	Code     string
 }
 
-func (b Block) String() string { return b.Page + " (" + b.Language + ")" }
+func (b CodeBlock) String() string { return b.Page + " (" + b.Language + ")" }
 
-// code matches a fenced block, which can be indented in a list, and a command in the text.
-var code = regexp.MustCompile("(?ms)^( *)```(\\w*)\n(.*?)^ *```$|`((?:kubectl|helm|ctl) [^`\n]+)`")
+// codePattern matches a fenced block, which can be indented in a list, or an inline command.
+var codePattern = regexp.MustCompile("(?ms)^( *)```(\\w*)\n(.*?)^ *```$|`((?:kubectl|helm|ctl) [^`\n]+)`")
 
-// Blocks returns the blocks of the README and of all pages in docs/, in their order on the page.
-func Blocks(root string) (all []Block, err error) {
+// ReadCodeBlocks returns the blocks of the README and of all pages in docs/, in their order on the page.
+func ReadCodeBlocks(root string) (all []CodeBlock, err error) {
 	pages := []string{filepath.Join(root, "README.md")}
 	err = filepath.WalkDir(filepath.Join(root, "docs"), func(path string, _ fs.DirEntry, err error) error {
 		if filepath.Ext(path) == ".md" {
@@ -45,8 +45,8 @@ func Blocks(root string) (all []Block, err error) {
 		if err != nil {
 			return nil, err
 		}
-		for _, m := range code.FindAllStringSubmatch(string(text), -1) {
-			b := Block{Page: filepath.ToSlash(name), Language: m[2], Code: strings.ReplaceAll("\n"+m[3], "\n"+m[1], "\n")[1:]}
+		for _, m := range codePattern.FindAllStringSubmatch(string(text), -1) {
+			b := CodeBlock{Page: filepath.ToSlash(name), Language: m[2], Code: strings.ReplaceAll("\n"+m[3], "\n"+m[1], "\n")[1:]}
 			if m[4] != "" {
 				b.Language, b.Code = "sh", m[4]+"\n"
 			}

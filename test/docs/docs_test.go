@@ -21,7 +21,7 @@ func TestShellBlocksInDocsAreValid(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	all, err := docs.Blocks(root)
+	all, err := docs.ReadCodeBlocks(root)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -29,7 +29,7 @@ func TestShellBlocksInDocsAreValid(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	made := strings.Fields(strings.ReplaceAll(string(targets), ":", ""))
+	makeTargets := strings.Fields(strings.ReplaceAll(string(targets), ":", ""))
 	found := 0
 	for _, b := range all {
 		if b.Language != "sh" {
@@ -42,7 +42,7 @@ func TestShellBlocksInDocsAreValid(t *testing.T) {
 			t.Errorf("%s: %v: %s%s", b, err, out, b.Code)
 		}
 		for _, m := range regexp.MustCompile(`(?m)\bmake ([a-z0-9-]+)`).FindAllStringSubmatch(b.Code, -1) {
-			if !slices.Contains(made, m[1]) {
+			if !slices.Contains(makeTargets, m[1]) {
 				t.Errorf("%s: the Makefile has no target %s", b, m[1])
 			}
 		}
@@ -52,12 +52,12 @@ func TestShellBlocksInDocsAreValid(t *testing.T) {
 	}
 }
 
-// needsNodes matches the commands that need a cluster with nodes and controllers. TestDocs in
+// needsNodesPattern matches the commands that need a cluster with nodes and controllers. TestDocs in
 // test/e2e runs them.
-var needsNodes = regexp.MustCompile(`(?m)^(helm|ctl) |kubectl (exec|logs|wait|presence|rollout)|deployment/|get jobs|--cascade=orphan`)
+var needsNodesPattern = regexp.MustCompile(`(?m)^(helm|ctl) |kubectl (exec|logs|wait|presence|rollout)|deployment/|get jobs|--cascade=orphan`)
 
-// made are the objects that Rollcall's controllers create.
-const made = `---
+// builtinPresences are the objects that Rollcall's controllers create.
+const builtinPresences = `---
 apiVersion: rollcall.dev/v1alpha1
 kind: Presence
 metadata: {name: nodes, namespace: rollcall-system}
@@ -76,30 +76,30 @@ func TestCommandsInDocsRun(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	types := func(t *testing.T, commands, input string) {
+	runShell := func(t *testing.T, commands, input string) {
 		t.Helper()
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 		defer cancel()
 		cmd := exec.CommandContext(ctx, "bash", "-ec", commands)
-		cmd.WaitDelay = time.Second // processes that it has started may keep its output open
+		cmd.WaitDelay = time.Second // child processes of the shell may keep its output open
 		cmd.Dir, cmd.Stdin = root, strings.NewReader(input)
 		cmd.Env = append(os.Environ(), "TOKEN=secret", "KUBECONFIG="+cp.AdminKubeconfig(), "PATH="+filepath.Dir(cp.KubectlPath())+":"+os.Getenv("PATH"))
 		if out, err := cmd.CombinedOutput(); err != nil {
 			t.Errorf("%v: %s\n%s", err, out, commands)
 		}
 	}
-	types(t, "kubectl create namespace rollcall-system; kubectl apply --server-side --force-conflicts -f config/crd/bases; kubectl wait --for=condition=Established crd --all; kubectl apply --server-side --force-conflicts -k config/default", "")
-	types(t, "kubectl apply --server-side -f -", docs.Prepared+made)
-	blocks, err := docs.Blocks(root)
+	runShell(t, "kubectl create namespace rollcall-system; kubectl apply --server-side --force-conflicts -f config/crd/bases; kubectl wait --for=condition=Established crd --all; kubectl apply --server-side --force-conflicts -k config/default", "")
+	runShell(t, "kubectl apply --server-side -f -", docs.PrerequisiteManifests+builtinPresences)
+	blocks, err := docs.ReadCodeBlocks(root)
 	if err != nil {
 		t.Fatal(err)
 	}
 	ran := map[string]bool{} // some commands are on several pages
-	for _, p := range docs.Pages {
+	for _, p := range docs.CommandPages {
 		for _, commands := range p.Commands(blocks) {
-			if !needsNodes.MatchString(commands) && !ran[commands] {
+			if !needsNodesPattern.MatchString(commands) && !ran[commands] {
 				ran[commands] = true
-				types(t, commands, "")
+				runShell(t, commands, "")
 			}
 		}
 	}
@@ -109,14 +109,14 @@ func TestCommandsInDocsRun(t *testing.T) {
 }
 
 func TestIncompleteCommandsInDocsAreSkipped(t *testing.T) {
-	p := docs.Page{Path: "docs/page.md"}
+	p := docs.CommandPage{Path: "docs/page.md"}
 	for code, runs := range map[string]bool{
 		"helm upgrade": false, "helm upgrade --reuse-values": false, "helm test rollcall -n rollcall-system --logs": true,
 		"kubectl presence": false, "kubectl presence adopt": false, "kubectl presence adopt SERVICE": false, "kubectl presence adopt web -n shop": true,
 		"kubectl presence why": false, "kubectl presence why web-0": true, "kubectl presence ui incident.jsonl": false, "kubectl presence record": true,
 		`kubectl presence pause web \| pause pod/web-0`: false, "kubectl get presence -A": true,
 	} {
-		if got := len(p.Commands([]docs.Block{{Page: p.Path, Language: "sh", Code: code + "\n"}})) > 0; got != runs {
+		if got := len(p.Commands([]docs.CodeBlock{{Page: p.Path, Language: "sh", Code: code + "\n"}})) > 0; got != runs {
 			t.Errorf("%s: runs %t, want %t", code, got, runs)
 		}
 	}

@@ -42,10 +42,10 @@ func TestDocs(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	if err := env.applyManifest(t.Context(), docs.Prepared); err != nil {
+	if err := env.applyManifest(t.Context(), docs.PrerequisiteManifests); err != nil {
 		t.Fatal(err)
 	}
-	blocks, err := docs.Blocks(env.repoRoot)
+	blocks, err := docs.ReadCodeBlocks(env.repoRoot)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -56,7 +56,7 @@ func TestDocs(t *testing.T) {
 		}
 	}
 	ran := map[string]bool{}
-	for _, p := range docs.Pages {
+	for _, p := range docs.CommandPages {
 		t.Run(strings.TrimSuffix(strings.TrimPrefix(p.Path, "docs/"), ".md"), func(t *testing.T) {
 			for _, commands := range p.Commands(blocks) {
 				if !ran[commands] { // some are on several pages
@@ -68,7 +68,7 @@ func TestDocs(t *testing.T) {
 			if err := env.api.DeleteAllOf(t.Context(), &v1alpha1.Failover{}, client.InNamespace(rollcallNamespace)); err != nil {
 				t.Error(err)
 			}
-			if err := env.applyManifest(t.Context(), docs.Prepared); err != nil {
+			if err := env.applyManifest(t.Context(), docs.PrerequisiteManifests); err != nil {
 				t.Error(err)
 			}
 		})
