@@ -24,49 +24,48 @@ import (
 )
 
 const (
-	nodes = 3
-	// settles is the time before the measurement, because the sampler at first counts connections
-	// more often than every 30 s. measured is the length of the measurement.
-	settles  = 75 * time.Second
-	measured = time.Minute
-	patience = 2 * time.Minute
+	nodeCount = 3
+	// warmupDuration is the time before the measurement, because the sampler at first counts connections more
+	// often than every 30 s.
+	warmupDuration  = 75 * time.Second
+	measureDuration = time.Minute
+	waitTimeout     = 2 * time.Minute
 
-	// others is the name of a second installation, to which the pods belong. So the agents
-	// don't probe these pods. They couldn't reach them, because only the pods' own node can
-	// here.
-	others = "cost"
-	// binaryEnv is the environment variable with the path of the rollcall to measure. The default
+	// otherInstallation is the name of a second installation, to which the pods belong, so that the agents
+	// don't probe them. In this benchmark, only the pods' own node can reach them.
+	otherInstallation = "cost"
+	// binaryEnvVar is the environment variable with the path of the rollcall to measure. The default
 	// is bin/rollcall.
-	binaryEnv = "COST_BINARY"
+	binaryEnvVar = "COST_BINARY"
 )
 
-// usage is what a process has used since its start.
-type usage struct {
-	at       time.Time
-	cpu      time.Duration // in user and in kernel mode, all threads
-	switches int64         // how often one of its threads began to wait
+// processUsage is what a process has used since its start.
+type processUsage struct {
+	sampledAt         time.Time
+	cpuTime           time.Duration // in user and in kernel mode, all threads
+	voluntarySwitches int64         // how often one of its threads began to wait
 }
 
-func used(b *testing.B, pid int) usage {
+func readUsage(b *testing.B, pid int) processUsage {
 	b.Helper()
 	var ts unix.Timespec
 	const schedClock = 2 // clock_getcpuclockid(3)
 	if err := unix.ClockGettime(int32(^pid<<3|schedClock), &ts); err != nil {
 		b.Fatalf("read the CPU clock of process %d: %v", pid, err)
 	}
-	u := usage{at: time.Now(), cpu: time.Duration(ts.Nano())}
+	u := processUsage{sampledAt: time.Now(), cpuTime: time.Duration(ts.Nano())}
 	tasks, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", pid))
 	if err != nil {
 		b.Fatal(err)
 	}
 	for _, task := range tasks {
-		u.switches += field(task, "voluntary_ctxt_switches:")
+		u.voluntarySwitches += readStatusField(task, "voluntary_ctxt_switches:")
 	}
 	return u
 }
 
-// field reads a number from a status file in /proc. It returns 0 if the process has ended.
-func field(path, name string) int64 {
+// readStatusField reads a number from a status file in /proc. It returns 0 if the process has ended.
+func readStatusField(path, name string) int64 {
 	f, err := os.Open(path)
 	if err != nil {
 		return 0
@@ -81,56 +80,57 @@ func field(path, name string) int64 {
 	return 0
 }
 
-// measure measures processes for a minute, and reports the mean of each kind.
-func measure(b *testing.B, kinds map[string][]int) {
+// measureAndReport measures the CPU and memory of processes for a minute, and reports the mean for each kind
+// of process.
+func measureAndReport(b *testing.B, pidsByKind map[string][]int) {
 	b.Helper()
-	before := map[int]usage{}
-	for _, pids := range kinds {
+	before := map[int]processUsage{}
+	for _, pids := range pidsByKind {
 		for _, pid := range pids {
-			before[pid] = used(b, pid)
+			before[pid] = readUsage(b, pid)
 		}
 	}
-	<-time.After(measured)
+	<-time.After(measureDuration)
 	sum := 0.0
-	for kind, pids := range kinds {
-		var core, wakes, resident, private float64
+	for kind, pids := range pidsByKind {
+		var corePercent, wakes, resident, private float64
 		for _, pid := range pids {
-			now, was := used(b, pid), before[pid]
-			took := now.at.Sub(was.at)
-			core += 100 * float64(now.cpu-was.cpu) / float64(took)
-			wakes += float64(now.switches-was.switches) / took.Seconds()
+			end, start := readUsage(b, pid), before[pid]
+			took := end.sampledAt.Sub(start.sampledAt)
+			corePercent += 100 * float64(end.cpuTime-start.cpuTime) / float64(took)
+			wakes += float64(end.voluntarySwitches-start.voluntarySwitches) / took.Seconds()
 			status := fmt.Sprintf("/proc/%d/status", pid)
-			resident += float64(field(status, "VmRSS:")) / 1024
-			private += float64(field(status, "RssAnon:")) / 1024
+			resident += float64(readStatusField(status, "VmRSS:")) / 1024
+			private += float64(readStatusField(status, "RssAnon:")) / 1024
 		}
 		n := float64(len(pids))
-		sum += core / n
-		b.ReportMetric(core/n, kind+"-%core")
+		sum += corePercent / n
+		b.ReportMetric(corePercent/n, kind+"-%core")
 		b.ReportMetric(wakes/n, kind+"-waits/s")
 		b.ReportMetric(resident/n, kind+"-MiB")
 		b.ReportMetric(private/n, kind+"-anon-MiB")
 	}
-	if len(kinds) > 1 {
+	if len(pidsByKind) > 1 {
 		b.ReportMetric(sum, "node-%core")
 	}
 	b.ReportMetric(0, "ns/op")
 }
 
-// started starts an installation with three nodes, each with a heartbeat server and an agent.
-func started(ctx context.Context, b *testing.B) *installation.Installation {
-	w, err := installation.Start(ctx, installation.Config{
-		Servers: nodes, Agents: nodes, Controllers: 1, Capacity: 1000, Binary: os.Getenv(binaryEnv),
+// startInstallation starts an installation with three nodes, each with a heartbeat server and an agent.
+func startInstallation(ctx context.Context, b *testing.B) *installation.Installation {
+	inst, err := installation.Start(ctx, installation.Config{
+		Servers: nodeCount, Agents: nodeCount, Controllers: 1, Capacity: 1000, Binary: os.Getenv(binaryEnvVar),
 	})
-	b.Cleanup(w.Close)
+	b.Cleanup(inst.Close)
 	if err != nil {
-		b.Fatalf("%v (make bench-agent builds all that this needs)\nLogs:\n%s", err, w.LogTails())
+		b.Fatalf("%v (make bench-agent builds all that this needs)\nLogs:\n%s", err, inst.LogTails())
 	}
-	return w
+	return inst
 }
 
-func agents(w *installation.Installation) (pids []int) {
-	for i := range nodes {
-		pids = append(pids, w.Process(installation.AgentName(i)).PID())
+func agentPIDs(inst *installation.Installation) (pids []int) {
+	for i := range nodeCount {
+		pids = append(pids, inst.Process(installation.AgentName(i)).PID())
 	}
 	return pids
 }
@@ -138,9 +138,9 @@ func agents(w *installation.Installation) (pids []int) {
 // BenchmarkIdleNode measures one of three agents while nothing changes. Run it with
 // -benchtime 1x: a single round takes a minute.
 func BenchmarkIdleNode(b *testing.B) {
-	w := started(b.Context(), b)
-	<-time.After(settles / 5)
-	measure(b, map[string][]int{"agent": agents(w)})
+	inst := startInstallation(b.Context(), b)
+	<-time.After(warmupDuration / 5)
+	measureAndReport(b, map[string][]int{"agent": agentPIDs(inst)})
 }
 
 // BenchmarkBusyNode measures the agent and the sampler (which runs in the severer) of a node with
@@ -150,55 +150,55 @@ func BenchmarkBusyNode(b *testing.B) {
 		b.Skip("creating network namespaces needs root")
 	}
 	ctx := b.Context()
-	dir := populate(ctx, b)
-	w := started(ctx, b)
-	announce(ctx, b, w)
-	web := free(b)
-	err := w.Spawn("severer", nil, "sever", "--node", installation.NodeName(0), "--zone", "zone-1", "--namespace", others,
-		"--netns", dir, "--presence", installation.Namespace+"/nodes", "--servers", strings.Join(w.ServerAddresses(), ","),
-		"--token-file", filepath.Join(w.Dir(), hex.EncodeToString([]byte(installation.NodeName(0)))+".token"),
-		"--kubeconfig", w.ControlPlane.AdminKubeconfig(), "--http", web)
+	dir := startPodNetworks(ctx, b)
+	inst := startInstallation(ctx, b)
+	createPodsAndPresence(ctx, b, inst)
+	metricsAddress := freeAddress(b)
+	err := inst.Spawn("severer", nil, "sever", "--node", installation.NodeName(0), "--zone", "zone-1", "--namespace", otherInstallation,
+		"--netns", dir, "--presence", installation.Namespace+"/nodes", "--servers", strings.Join(inst.ServerAddresses(), ","),
+		"--token-file", filepath.Join(inst.Dir(), hex.EncodeToString([]byte(installation.NodeName(0)))+".token"),
+		"--kubeconfig", inst.ControlPlane.AdminKubeconfig(), "--http", metricsAddress)
 	if err != nil {
 		b.Fatal(err)
 	}
-	err = w.WaitFor(ctx, "a kernel report about every pod", patience, func() bool { return well(ctx, web) == pods })
+	err = inst.WaitFor(ctx, "a kernel report about every pod", waitTimeout, func() bool { return healthyPodCount(ctx, metricsAddress) == podCount })
 	if err != nil {
-		b.Fatalf("%v\nLogs:\n%s", err, w.LogTails())
+		b.Fatalf("%v\nLogs:\n%s", err, inst.LogTails())
 	}
-	<-time.After(settles)
-	measure(b, map[string][]int{"agent": {w.Process(installation.AgentName(0)).PID()}, "sampler": {w.Process("severer").PID()}})
-	if n := well(ctx, web); n != pods {
-		b.Errorf("at the end, the kernel reports for %d of %d pods are good, want all", n, pods)
+	<-time.After(warmupDuration)
+	measureAndReport(b, map[string][]int{"agent": {inst.Process(installation.AgentName(0)).PID()}, "sampler": {inst.Process("severer").PID()}})
+	if n := healthyPodCount(ctx, metricsAddress); n != podCount {
+		b.Errorf("at the end, the kernel reports for %d of %d pods are good, want all", n, podCount)
 	}
 }
 
-// announce creates the pods in the Kubernetes API, and a Presence that selects them.
-func announce(ctx context.Context, b *testing.B, w *installation.Installation) {
+// createPodsAndPresence creates the pods in the Kubernetes API, and a Presence that selects them.
+func createPodsAndPresence(ctx context.Context, b *testing.B, inst *installation.Installation) {
 	label := map[string]string{"app": "cost"}
-	if err := w.API.Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: others}}); err != nil {
+	if err := inst.API.Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: otherInstallation}}); err != nil {
 		b.Fatal(err)
 	}
-	for pod := range pods {
+	for pod := range podCount {
 		p := &corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{Namespace: others, Name: fmt.Sprintf("pod-%d", pod), Labels: label},
+			ObjectMeta: metav1.ObjectMeta{Namespace: otherInstallation, Name: fmt.Sprintf("pod-%d", pod), Labels: label},
 			Spec: corev1.PodSpec{NodeName: installation.NodeName(0), Containers: []corev1.Container{{
-				Name: "web", Image: "web", Ports: []corev1.ContainerPort{{Name: "web", ContainerPort: port}},
+				Name: "web", Image: "web", Ports: []corev1.ContainerPort{{Name: "web", ContainerPort: podPort}},
 			}}},
 		}
-		if err := w.API.Create(ctx, p); err != nil {
+		if err := inst.API.Create(ctx, p); err != nil {
 			b.Fatal(err)
 		}
-		address, _ := addressOf(pod)
+		address, _ := podAddresses(pod)
 		p.Status = corev1.PodStatus{
 			Phase: corev1.PodRunning, PodIP: address.String(), PodIPs: []corev1.PodIP{{IP: address.String()}},
 			Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue, LastTransitionTime: metav1.Now()}},
 		}
-		if err := w.API.Status().Update(ctx, p); err != nil {
+		if err := inst.API.Status().Update(ctx, p); err != nil {
 			b.Fatal(err)
 		}
 	}
-	err := w.API.Create(ctx, &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: others, Name: "web", Labels: map[string]string{v1alpha1.InstallationLabel: others}},
+	err := inst.API.Create(ctx, &v1alpha1.Presence{
+		ObjectMeta: metav1.ObjectMeta{Namespace: otherInstallation, Name: "web", Labels: map[string]string{v1alpha1.InstallationLabel: otherInstallation}},
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 			Selector: metav1.LabelSelector{MatchLabels: label}, Port: intstr.FromString("web"),
 			Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}},
@@ -209,8 +209,8 @@ func announce(ctx context.Context, b *testing.B, w *installation.Installation) {
 	}
 }
 
-// free returns a free address on the loopback interface.
-func free(b *testing.B) string {
+// freeAddress returns a free address on the loopback interface.
+func freeAddress(b *testing.B) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		b.Fatal(err)
@@ -219,8 +219,8 @@ func free(b *testing.B) string {
 	return l.Addr().String()
 }
 
-// well returns the number of pods that the sampler's kernel reports as healthy.
-func well(ctx context.Context, address string) int {
+// healthyPodCount returns the number of pods whose sockets the sampler reports as healthy.
+func healthyPodCount(ctx context.Context, address string) int {
 	n, err := process.ScrapeMetric(ctx, address, `rollcall_kernel_servers{word="ok"}`)
 	if err != nil {
 		return 0 // the sampler is still starting

@@ -18,21 +18,20 @@ import (
 )
 
 const (
-	// A node has this many pods, and each pod this many connections. Each connection carries a
-	// byte every asksEvery.
-	pods, connections = 100, 100
-	asksEvery         = 10 * time.Second
-	port              = 8080
+	// The measured node has podCount pods. Each of their connections carries one byte per sendInterval.
+	podCount, connectionsPerPod = 100, 100
+	sendInterval                = 10 * time.Second
+	podPort                     = 8080
 
-	// If serveEnv names a directory, this test binary is the server in all network namespaces
+	// If serveEnvVar names a directory, this test binary is the server in all network namespaces
 	// there. The servers need a process of their own, because each connection takes a file at
 	// both ends, and a process can open only 20,000.
-	serveEnv = "ROLLCALL_TEST_SERVE"
+	serveEnvVar = "ROLLCALL_TEST_SERVE"
 )
 
 func TestMain(m *testing.M) {
-	if dir := os.Getenv(serveEnv); dir != "" {
-		if err := serve(dir); err != nil {
+	if dir := os.Getenv(serveEnvVar); dir != "" {
+		if err := serveInNamespaces(dir); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
@@ -41,9 +40,9 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// serve listens in every namespace of dir, and reads from all connections until its standard
+// serveInNamespaces listens in every namespace of dir, and reads from all connections until its standard
 // input is closed.
-func serve(dir string) error {
+func serveInNamespaces(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return err
@@ -55,7 +54,7 @@ func serve(dir string) error {
 		}
 		var l net.Listener
 		err = sockets.RunInNamespace(ns, func() (err error) {
-			l, err = net.Listen("tcp", fmt.Sprintf("[::]:%d", port))
+			l, err = net.Listen("tcp", fmt.Sprintf("[::]:%d", podPort))
 			return err
 		})
 		if err != nil {
@@ -84,25 +83,25 @@ func serve(dir string) error {
 	return err
 }
 
-// addressOf returns the address of a pod and that of its clients. Nothing else on this machine
+// podAddresses returns the address of a pod and that of its clients. Nothing else on this machine
 // uses these networks.
-func addressOf(pod int) (server, clients netip.Addr) {
+func podAddresses(pod int) (server, clients netip.Addr) {
 	return netip.AddrFrom4([4]byte{10, 201, byte(pod / 250), byte(pod%250 + 1)}), netip.AddrFrom4([4]byte{10, 202, byte(pod / 250), byte(pod%250 + 1)})
 }
 
-// populate creates the pods and their connections, and returns the directory of the namespaces.
-// Clients send on the connections until the benchmark ends.
-func populate(ctx context.Context, b *testing.B) string {
+// startPodNetworks creates a network namespace with connections for each pod, and returns the directory of
+// the namespaces. Clients send on the connections until the benchmark ends.
+func startPodNetworks(ctx context.Context, b *testing.B) string {
 	dir := b.TempDir()
 	var namespaces []*os.File
-	for pod := range pods {
-		server, clients := addressOf(pod)
+	for pod := range podCount {
+		server, clients := podAddresses(pod)
 		ns := namespacetest.New(b, server.String()+"/32", clients.String()+"/32")
 		namespacetest.BindMount(b, ns, dir, fmt.Sprintf("cni-%03d", pod))
 		namespaces = append(namespaces, ns)
 	}
 	cmd := exec.Command(os.Args[0])
-	cmd.Env = append(os.Environ(), serveEnv+"="+dir)
+	cmd.Env = append(os.Environ(), serveEnvVar+"="+dir)
 	cmd.Stderr = os.Stderr
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
@@ -126,9 +125,9 @@ func populate(ctx context.Context, b *testing.B) string {
 	}
 	var all []*net.TCPConn
 	for pod, ns := range namespaces {
-		server, clients := addressOf(pod)
-		for range connections {
-			all = append(all, namespacetest.Dial(b, ns, clients.String(), netip.AddrPortFrom(server, port).String()))
+		server, clients := podAddresses(pod)
+		for range connectionsPerPod {
+			all = append(all, namespacetest.Dial(b, ns, clients.String(), netip.AddrPortFrom(server, podPort).String()))
 		}
 	}
 	ended := make(chan struct{})
@@ -139,16 +138,16 @@ func populate(ctx context.Context, b *testing.B) string {
 	})
 	go func() {
 		defer close(ended)
-		const atOnce = 10
-		tick := time.NewTicker(asksEvery * atOnce / time.Duration(len(all)))
+		const batchSize = 10
+		tick := time.NewTicker(sendInterval * batchSize / time.Duration(len(all)))
 		defer tick.Stop()
-		for next := 0; ; next += atOnce {
+		for next := 0; ; next += batchSize {
 			select {
 			case <-ctx.Done():
 				return
 			case <-tick.C:
 			}
-			for i := range atOnce {
+			for i := range batchSize {
 				if _, err := all[(next+i)%len(all)].Write([]byte("?")); err != nil {
 					b.Errorf("writing to a pod: %v", err)
 					return

@@ -26,85 +26,85 @@ import (
 )
 
 var (
-	count   = flag.Int("engines", 5, "number of engines")
-	busyFor = flag.Duration("busy", 15*time.Second, "how long the engines are ten times slower than usual")
+	engineCount  = flag.Int("engines", 5, "number of engines")
+	busyDuration = flag.Duration("busy", 15*time.Second, "how long the engines are ten times slower than usual")
 )
 
 const (
-	// stalledAfter is the shortest time that the API accepts. within is how much later Rollcall should
-	// find a hang. The test only logs how many hangs were found in time, because the machine may be busy.
-	// The end-to-end tests measure it.
-	stalledAfter = 10 * time.Second
-	within       = 3 * time.Second
-	patience     = 2 * time.Minute
+	// stalledAfter is the shortest time that the API accepts. Rollcall should detect a hang at most
+	// detectionMargin later. The test only logs how many hangs were detected in time, because the machine may
+	// be busy. The end-to-end tests measure the detection time.
+	stalledAfter    = 10 * time.Second
+	detectionMargin = 3 * time.Second
+	waitTimeout     = 2 * time.Minute
 )
 
-// engine is a server in this process, with a pod in the Kubernetes API.
-type engine struct{ name, control string }
+// fakeEngine is a server in this process, with a pod in the Kubernetes API.
+type fakeEngine struct{ name, controlAddress string }
 
-func (e *engine) become(t *testing.T, m service.Mode) {
+func (e *fakeEngine) setMode(t *testing.T, m service.Mode) {
 	t.Helper()
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodPut, "http://"+e.control+"/mode/"+string(m), http.NoBody)
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodPut, "http://"+e.controlAddress+"/mode/"+string(m), http.NoBody)
 	if err != nil {
 		t.Fatal(err)
 	}
-	answer, err := http.DefaultClient.Do(r)
+	resp, err := http.DefaultClient.Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
-	answer.Body.Close()
+	resp.Body.Close()
 }
 
 func TestEngines(t *testing.T) {
 	if testing.Short() {
 		t.Skip("runs a complete installation")
 	}
-	w, err := installation.Start(t.Context(), installation.Config{
+	inst, err := installation.Start(t.Context(), installation.Config{
 		Servers: 2, Agents: 4, Controllers: 1, Capacity: 1000, Binary: harness.Build(t, "cmd/rollcall"),
 	})
-	t.Cleanup(w.Close)
+	t.Cleanup(inst.Close)
 	if err != nil {
-		t.Fatalf("%v\nLogs:\n%s", err, w.LogTails())
+		t.Fatalf("%v\nLogs:\n%s", err, inst.LogTails())
 	}
-	engines := make([]*engine, *count)
+	engines := make([]*fakeEngine, *engineCount)
 	for i := range engines {
-		engines[i] = start(t, w.API, i)
+		engines[i] = startEngine(t, inst.API, i)
 	}
 	p := &v1alpha1.Presence{
 		ObjectMeta: metav1.ObjectMeta{Namespace: installation.AppNamespace, Name: "llm"},
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
-			Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": "llm"}}, Port: intstr.FromInt32(port),
+			Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": "llm"}}, Port: intstr.FromInt32(enginePort),
 			Probe: v1alpha1.ProbeSpec{
 				HTTP:     &v1alpha1.HTTPProbe{Path: "/health"},
 				Progress: &v1alpha1.ProgressProbe{Preset: "vllm", StalledAfter: metav1.Duration{Duration: stalledAfter}},
 			},
 		}},
 	}
-	if err := w.API.Create(t.Context(), p); err != nil {
+	if err := inst.API.Create(t.Context(), p); err != nil {
 		t.Fatal(err)
 	}
-	look := func() *v1alpha1.Presence {
-		if err := w.API.Get(t.Context(), client.ObjectKeyFromObject(p), p); err != nil {
+	getPresence := func() *v1alpha1.Presence {
+		if err := inst.API.Get(t.Context(), client.ObjectKeyFromObject(p), p); err != nil {
 			t.Fatal(err)
 		}
 		return p
 	}
 	wait := func(what string, done func() bool) {
 		t.Helper()
-		if err := w.WaitFor(t.Context(), what, patience+*busyFor, done); err != nil {
-			t.Fatalf("%v: %+v\nLogs:\n%s", err, p.Status, w.LogTails())
+		if err := inst.WaitFor(t.Context(), what, waitTimeout+*busyDuration, done); err != nil {
+			t.Fatalf("%v: %+v\nLogs:\n%s", err, p.Status, inst.LogTails())
 		}
 	}
 	wait("all engines to be alive", func() bool {
-		return int(look().Status.Counts.Alive) == *count && meta.IsStatusConditionTrue(p.Status.Conditions, v1alpha1.ConditionProbeAccepted)
+		return int(getPresence().Status.Counts.Alive) == *engineCount && meta.IsStatusConditionTrue(p.Status.Conditions, v1alpha1.ConditionProbeAccepted)
 	})
 
 	for _, e := range engines {
-		e.become(t, service.ModeSlow)
+		e.setMode(t, service.ModeSlow)
 	}
-	until := time.Now().Add(*busyFor)
+	until := time.Now().Add(*busyDuration)
 	wait("the busy time to end", func() bool {
-		for _, m := range look().Status.NotAlive {
+		for _, m := range getPresence().Status.NotAlive {
 			if verdict.State(m.State).IsFailed() {
 				t.Fatalf("%s is only busy, but Rollcall reports it as %s: %s", m.Name, m.State, m.Message)
 			}
@@ -112,62 +112,61 @@ func TestEngines(t *testing.T) {
 		return time.Now().After(until)
 	})
 	for _, e := range engines {
-		e.become(t, service.ModeHealthy)
+		e.setMode(t, service.ModeHealthy)
 	}
-	wait("all engines to be alive", func() bool { return int(look().Status.Counts.Alive) == *count })
+	wait("all engines to be alive", func() bool { return int(getPresence().Status.Counts.Alive) == *engineCount })
 
-	set := func(done ...string) {
-		old := look().DeepCopy()
+	setDoneMetrics := func(done ...string) {
+		old := getPresence().DeepCopy()
 		p.Spec.Servers.Probe.Progress.Done = done
-		if err := w.API.Patch(t.Context(), p, client.MergeFrom(old)); err != nil {
+		if err := inst.API.Patch(t.Context(), p, client.MergeFrom(old)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	set("vllm:tokens_total")
+	setDoneMetrics("vllm:tokens_total")
 	wait("the condition to name the metric that doesn't exist", func() bool {
-		c := meta.FindStatusCondition(look().Status.Conditions, v1alpha1.ConditionProbeAccepted)
+		c := meta.FindStatusCondition(getPresence().Status.Conditions, v1alpha1.ConditionProbeAccepted)
 		return c != nil && c.Reason == v1alpha1.ReasonProgressUnknown && strings.Contains(c.Message, "its metrics have no vllm:tokens_total: correct servers.probe.progress.done")
 	})
-	if int(p.Status.Counts.Alive) != *count || p.Status.Reason != v1alpha1.ReasonProgressUnknown {
+	if int(p.Status.Counts.Alive) != *engineCount || p.Status.Reason != v1alpha1.ReasonProgressUnknown {
 		t.Errorf("a metric that doesn't exist changes more than the condition: %+v", p.Status)
 	}
-	set()
+	setDoneMetrics()
 	wait("the metrics to be read again", func() bool {
-		return meta.IsStatusConditionTrue(look().Status.Conditions, v1alpha1.ConditionProbeAccepted)
+		return meta.IsStatusConditionTrue(getPresence().Status.Conditions, v1alpha1.ConditionProbeAccepted)
 	})
 
-	hung, found := map[string]time.Time{}, map[string]time.Duration{}
+	hungAt, detectedAfter := map[string]time.Time{}, map[string]time.Duration{}
 	wait("all hangs to be found", func() bool {
-		if i := len(hung); i < len(engines) {
-			hung[engines[i].name] = time.Now()
-			engines[i].become(t, service.ModeDeadlocked)
+		if i := len(hungAt); i < len(engines) {
+			hungAt[engines[i].name] = time.Now()
+			engines[i].setMode(t, service.ModeDeadlocked)
 		}
-		for _, m := range look().Status.NotAlive {
-			if began, ok := hung[m.Name]; ok && found[m.Name] == 0 && verdict.State(m.State).IsFailed() {
-				found[m.Name] = m.Since.Sub(began)
-				t.Logf("%s: %s after %v: %s", m.Name, m.State, found[m.Name].Round(time.Millisecond), m.Message)
+		for _, m := range getPresence().Status.NotAlive {
+			if began, ok := hungAt[m.Name]; ok && detectedAfter[m.Name] == 0 && verdict.State(m.State).IsFailed() {
+				detectedAfter[m.Name] = m.Since.Sub(began)
+				t.Logf("%s: %s after %v: %s", m.Name, m.State, detectedAfter[m.Name].Round(time.Millisecond), m.Message)
 			}
 		}
-		return len(found) == len(engines)
+		return len(detectedAfter) == len(engines)
 	})
-	times := slices.Sorted(maps.Values(found))
-	in := 0
+	times := slices.Sorted(maps.Values(detectedAfter))
+	inTime := 0
 	for _, took := range times {
-		if took <= stalledAfter+within {
-			in++
+		if took <= stalledAfter+detectionMargin {
+			inTime++
 		}
 	}
-	t.Logf("%d of %d hangs were found within %v + %v, the last one after %v", in, len(times), stalledAfter, within, times[len(times)-1])
+	t.Logf("%d of %d hangs were found within %v + %v, the last one after %v", inTime, len(times), stalledAfter, detectionMargin, times[len(times)-1])
 	if times[0] < stalledAfter*9/10 {
 		t.Errorf("a hang was detected after only %v", times[0])
 	}
 }
 
-// port is the port of all engines.
-const port = 18000
+const enginePort = 18000
 
-// start starts an engine with some clients, and creates its pod. It runs until the test ends.
-func start(t *testing.T, api client.Client, i int) *engine {
+// startEngine starts an engine with some clients, and creates its pod. It runs until the test ends.
+func startEngine(t *testing.T, api client.Client, i int) *fakeEngine {
 	t.Helper()
 	ctx, stop := context.WithCancel(context.Background())
 	name, ip := fmt.Sprintf("llm-%d", i), fmt.Sprintf("127.200.0.%d", i+1)
@@ -178,7 +177,7 @@ func start(t *testing.T, api client.Client, i int) *engine {
 		}
 		return l
 	}
-	address := fmt.Sprintf("%s:%d", ip, port)
+	address := fmt.Sprintf("%s:%d", ip, enginePort)
 	control := listen("127.0.0.1:0")
 	ended := make(chan error, 2)
 	server := service.ServerConfig{Name: name, Protocol: service.Engine, Listener: listen(address), ControlListener: control, SlowAnswerDelay: time.Second}
@@ -200,5 +199,5 @@ func start(t *testing.T, api client.Client, i int) *engine {
 	if err := installation.CreateRunningPod(t.Context(), api, pod, ip); err != nil {
 		t.Fatal(err)
 	}
-	return &engine{name, control.Addr().String()}
+	return &fakeEngine{name, control.Addr().String()}
 }

@@ -18,109 +18,111 @@ import (
 )
 
 var (
-	// Rollcall marks a steady client as Offline 12.5 s after its last heartbeat, so a part must be
+	// Rollcall marks a frequent client as Offline 12.5 s after its last heartbeat, so a component must be
 	// down for longer.
-	away = flag.Duration("for", 15*time.Second, "how long each part is down; `make failstatic` sets 5m")
-	only = flag.String("rows", "", "run only the rows whose name matches this regular expression")
+	downtime  = flag.Duration("for", 15*time.Second, "how long each part is down; `make failstatic` sets 5m")
+	rowFilter = flag.String("rows", "", "run only the rows whose name matches this regular expression")
 )
 
 const (
-	servers, agents, controllers = 3, 5, 2
-	// recoverWithin limits each wait for a recovery. It is long, because the machine may be busy.
-	recoverWithin = 3 * time.Minute
-	// grace is long, so that no client is marked as Offline because the machine is busy.
-	grace = 5 * time.Second
-	// cutOff is the server that loses its connection to etcd. victim is the server that is
-	// killed, paused and slowed down.
-	cutOff, victim = 1, 2
+	serverCount, agentCount, controllerCount = 3, 5, 2
+	// recoveryTimeout limits each wait for a recovery. It is long, because the machine may be busy.
+	recoveryTimeout = 3 * time.Minute
+	// clientGrace is long, so that no client is marked as Offline because the machine is busy.
+	clientGrace = 5 * time.Second
+	// partitionedServer is the index of the server that loses its connection to etcd. faultyServer is the
+	// index of the server that is killed, paused and slowed down.
+	partitionedServer, faultyServer = 1, 2
 )
 
-// test is an installation with its clients.
-type test struct {
+// testEnv is an installation with its clients.
+type testEnv struct {
 	*testing.T
 	*installation.Installation
-	ctx    context.Context
-	way    *storetest.Proxy // between cutOff and etcd
-	people *people
+	ctx       context.Context
+	etcdProxy *storetest.Proxy // between partitionedServer and etcd
+	clients   *clientTracker
 }
 
-// row is one part that fails.
-type row struct {
+// failureCase is the failure of one component.
+type failureCase struct {
 	name string
-	// away stops the part, and back starts it again.
-	away, back func(t *test)
-	// during is a condition that must become true while the part is down. Optional.
-	during func(t *test) (what string, done func() bool)
-	// moves are the servers whose clients may move away and return.
-	moves []string
+	// inject stops the component, and repair starts it again.
+	inject, repair func(t *testEnv)
+	// whileDown returns a condition that must become true while the component is down. Optional.
+	whileDown func(t *testEnv) (what string, done func() bool)
+	// movableServers are the servers whose clients may move away and return.
+	movableServers []string
 }
 
-var table = []row{
+var failureCases = []failureCase{
 	{
 		name: "the controllers",
-		away: func(t *test) {
-			for i := range controllers {
+		inject: func(t *testEnv) {
+			for i := range controllerCount {
 				t.Kill(installation.ControllerName(i))
 			}
 		},
-		back: func(t *test) {
-			for i := range controllers {
+		repair: func(t *testEnv) {
+			for i := range controllerCount {
 				t.must(t.StartController(i))
 			}
 		},
 	},
 	{
-		name: "etcd",
-		away: func(t *test) { t.Etcd.Kill() },
-		back: func(t *test) { t.must(t.Etcd.Restart(t.ctx)) },
-		during: func(t *test) (string, func() bool) {
+		name:   "etcd",
+		inject: func(t *testEnv) { t.Etcd.Kill() },
+		repair: func(t *testEnv) { t.must(t.Etcd.Restart(t.ctx)) },
+		whileDown: func(t *testEnv) (string, func() bool) {
 			return "servers to count changes that wait for etcd, and the Presence to report that etcd is down", func() bool {
-				return t.waiting() > 0 && t.storeAway() && t.saysNothingIsKnown()
+				return t.pendingWrites() > 0 && t.haveServersLostEtcd() && t.isEtcdReportedDown()
 			}
 		},
 	},
 	{
-		name: "the Kubernetes API",
-		away: func(t *test) { t.ControlPlane.APIServer.Kill() },
-		back: func(t *test) { t.must(t.ControlPlane.APIServer.Restart(t.ctx)) },
+		name:   "the Kubernetes API",
+		inject: func(t *testEnv) { t.ControlPlane.APIServer.Kill() },
+		repair: func(t *testEnv) { t.must(t.ControlPlane.APIServer.Restart(t.ctx)) },
 	},
 	{
 		// Nothing observes that the server is slow, so Rollcall must not move its clients.
 		name: "all observers, and a server is slow",
-		away: func(t *test) {
-			for i := range agents {
+		inject: func(t *testEnv) {
+			for i := range agentCount {
 				t.must(t.Process(installation.AgentName(i)).Pause())
 			}
-			t.wait("no server to be reported as alive", func() bool { return t.alive() == 0 })
-			t.must(t.SetAnswerDelay(t.ctx, victim, 800*time.Millisecond))
+			t.waitFor("no server to be reported as alive", func() bool { return t.aliveServerCount() == 0 })
+			t.must(t.SetAnswerDelay(t.ctx, faultyServer, 800*time.Millisecond))
 		},
-		back: func(t *test) {
-			t.must(t.SetAnswerDelay(t.ctx, victim, 0))
-			for i := range agents {
+		repair: func(t *testEnv) {
+			t.must(t.SetAnswerDelay(t.ctx, faultyServer, 0))
+			for i := range agentCount {
 				t.must(t.Process(installation.AgentName(i)).Resume())
 			}
 		},
 	},
 	{
-		name: "etcd, for one server",
-		away: func(t *test) { t.way.Disconnect() },
-		back: func(t *test) { t.way.Heal() },
+		name:   "etcd, for one server",
+		inject: func(t *testEnv) { t.etcdProxy.Disconnect() },
+		repair: func(t *testEnv) { t.etcdProxy.Heal() },
 	},
 	{
-		name:  "one heartbeat server",
-		away:  func(t *test) { t.Kill(installation.ServerName(victim)) },
-		back:  func(t *test) { t.must(t.StartServer(t.ctx, victim)) },
-		moves: []string{full(victim)},
+		name:           "one heartbeat server",
+		inject:         func(t *testEnv) { t.Kill(installation.ServerName(faultyServer)) },
+		repair:         func(t *testEnv) { t.must(t.StartServer(t.ctx, faultyServer)) },
+		movableServers: []string{qualifiedServerName(faultyServer)},
 	},
 	{
-		name:  "one heartbeat server, which hangs",
-		away:  func(t *test) { t.must(t.Process(installation.ServerName(victim)).Pause()) },
-		back:  func(t *test) { t.must(t.Process(installation.ServerName(victim)).Resume()) },
-		moves: []string{full(victim)},
+		name:           "one heartbeat server, which hangs",
+		inject:         func(t *testEnv) { t.must(t.Process(installation.ServerName(faultyServer)).Pause()) },
+		repair:         func(t *testEnv) { t.must(t.Process(installation.ServerName(faultyServer)).Resume()) },
+		movableServers: []string{qualifiedServerName(faultyServer)},
 	},
 }
 
-func full(i int) string { return installation.Namespace + "/" + installation.ServerName(i) }
+func qualifiedServerName(i int) string {
+	return installation.Namespace + "/" + installation.ServerName(i)
+}
 
 func TestClientsStayOnlineIfAComponentIsDown(t *testing.T) {
 	if testing.Short() {
@@ -128,117 +130,116 @@ func TestClientsStayOnlineIfAComponentIsDown(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	rows := regexp.MustCompile(*only)
-	all := start(ctx, t)
-	for _, r := range table {
-		if rows.MatchString(r.name) && !all.run(r) {
+	rows := regexp.MustCompile(*rowFilter)
+	env := startTestEnv(ctx, t)
+	for _, r := range failureCases {
+		if rows.MatchString(r.name) && !env.runCase(r) {
 			break
 		}
 	}
-	all.people.noMore()
+	env.clients.stopTransient()
 	if !t.Failed() {
-		all.wait("all clients that disconnected to be recorded as offline", all.people.left)
+		env.waitFor("all clients that disconnected to be recorded as offline", env.clients.areTransientOffline)
 	}
 	cancel() // disconnects the other clients
-	all.people.group.Wait()
+	env.clients.wg.Wait()
 	if t.Failed() {
-		t.Logf("Logs:\n%s", all.LogTails())
+		t.Logf("Logs:\n%s", env.LogTails())
 	}
 }
 
-func start(ctx context.Context, t *testing.T) *test {
+func startTestEnv(ctx context.Context, t *testing.T) *testEnv {
 	binary := harness.Build(t, "cmd/rollcall")
-	all := &test{T: t, ctx: ctx}
+	env := &testEnv{T: t, ctx: ctx}
 	var err error
-	all.Installation, err = installation.Start(ctx, installation.Config{
-		Servers: servers, Agents: agents, Controllers: controllers, Capacity: 1000, Binary: binary,
-		Clients: v1alpha1.ClientsSpec{Grace: &metav1.Duration{Duration: grace}},
+	env.Installation, err = installation.Start(ctx, installation.Config{
+		Servers: serverCount, Agents: agentCount, Controllers: controllerCount, Capacity: 1000, Binary: binary,
+		Clients: v1alpha1.ClientsSpec{Grace: &metav1.Duration{Duration: clientGrace}},
 		EtcdEndpointFor: func(part, endpoint string) string {
-			if part != installation.ServerName(cutOff) {
+			if part != installation.ServerName(partitionedServer) {
 				return endpoint
 			}
-			if all.way == nil {
-				all.way = storetest.NewProxyTo(t, strings.TrimPrefix(endpoint, "http://"))
+			if env.etcdProxy == nil {
+				env.etcdProxy = storetest.NewProxyTo(t, strings.TrimPrefix(endpoint, "http://"))
 			}
-			return "http://" + all.way.Endpoints()[0]
+			return "http://" + env.etcdProxy.Endpoints()[0]
 		},
 	})
-	t.Cleanup(all.Close)
+	t.Cleanup(env.Close)
 	if err != nil {
-		t.Fatalf("%v\nLogs:\n%s", err, all.LogTails())
+		t.Fatalf("%v\nLogs:\n%s", err, env.LogTails())
 	}
-	all.people = newPeople(ctx, t, all.Installation, max(*away, 30*time.Second))
-	all.wait("all clients to be recorded at their server", all.people.present)
-	all.people.judge("the start")
-	return all
+	env.clients = newClientTracker(ctx, t, env.Installation, max(*downtime, 30*time.Second))
+	env.waitFor("all clients to be recorded at their server", env.clients.areAllRecorded)
+	env.clients.checkUndisturbed("the start")
+	return env
 }
 
-func (t *test) must(err error) {
+func (t *testEnv) must(err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
 	}
 }
 
-func (t *test) wait(what string, done func() bool) {
+func (t *testEnv) waitFor(what string, done func() bool) {
 	t.Helper()
-	if err := t.WaitFor(t.ctx, what, recoverWithin, done); err != nil {
+	if err := t.WaitFor(t.ctx, what, recoveryTimeout, done); err != nil {
 		t.Logf("Logs:\n%s", t.LogTails())
-		t.Fatalf("%v\n%s\n%s\n%s", err, strings.Join(t.people.absent(), "\n"), t.seats(),
+		t.Fatalf("%v\n%s\n%s\n%s", err, strings.Join(t.clients.describeMismatches(), "\n"), t.describeSessions(),
 			t.Kubectl(t.ctx, "get", "presences,failovers", "-A"))
 	}
 }
 
-// run stops a part, starts it again, and checks what happens to the clients.
-func (t *test) run(r row) bool {
-	before := t.failovers()
-	begin := time.Now()
-	r.away(t)
-	if r.during != nil {
-		t.wait(r.during(t))
+// runCase stops a component, starts it again, and checks what happens to the clients.
+func (t *testEnv) runCase(r failureCase) bool {
+	before := t.failoverCount()
+	injectedAt := time.Now()
+	r.inject(t)
+	if r.whileDown != nil {
+		t.waitFor(r.whileDown(t))
 	}
-	hold := time.NewTimer(*away - time.Since(begin))
+	hold := time.NewTimer(*downtime - time.Since(injectedAt))
 	defer hold.Stop()
 	select {
 	case <-hold.C:
 	case <-t.ctx.Done():
 	}
-	waiting := t.waiting()
-	t.Logf("%s: down for %s; %.0f changes wait for etcd", r.name, time.Since(begin).Round(time.Second), waiting)
-	r.back(t)
-	back := time.Now()
-	t.wait("a controller to lead", t.led)
-	t.wait("all servers to be alive again", func() bool { return t.HasAliveServers(t.ctx, servers) })
-	t.wait("all changes to be written", func() bool { return t.waiting() == 0 })
-	t.wait("all clients to be recorded at their server", t.people.present)
-	if len(r.moves) > 0 {
-		t.wait("the server to get its share of the clients back", func() bool {
-			return t.people.on(full(victim)) >= (steadyCount+patientCount)/servers/2 && t.settled()
+	waiting := t.pendingWrites()
+	t.Logf("%s: down for %s; %.0f changes wait for etcd", r.name, time.Since(injectedAt).Round(time.Second), waiting)
+	r.repair(t)
+	repairedAt := time.Now()
+	t.waitFor("a controller to lead", t.hasLeader)
+	t.waitFor("all servers to be alive again", func() bool { return t.HasAliveServers(t.ctx, serverCount) })
+	t.waitFor("all changes to be written", func() bool { return t.pendingWrites() == 0 })
+	t.waitFor("all clients to be recorded at their server", t.clients.areAllRecorded)
+	if len(r.movableServers) > 0 {
+		t.waitFor("the server to get its share of the clients back", func() bool {
+			return t.clients.clientsOnServer(qualifiedServerName(faultyServer)) >= (frequentClientCount+infrequentClientCount)/serverCount/2 && t.haveFailoversEnded()
 		})
 	} else {
-		if now := t.failovers(); now != before {
+		if now := t.failoverCount(); now != before {
 			t.Errorf("%s: Rollcall created %d Failovers, want none\n%s", r.name, now-before, t.Kubectl(t.ctx, "get", "failovers", "-A"))
 		}
 	}
-	t.people.judge(r.name, r.moves...)
-	t.Logf("%s: recovered within %s", r.name, time.Since(back).Round(100*time.Millisecond))
+	t.clients.checkUndisturbed(r.name, r.movableServers...)
+	t.Logf("%s: recovered within %s", r.name, time.Since(repairedAt).Round(100*time.Millisecond))
 	return !t.Failed()
 }
 
-// failovers returns the number of Failovers.
-func (t *test) failovers() int {
+func (t *testEnv) failoverCount() int {
 	t.Helper()
-	n, _ := t.count()
+	n, _ := t.countFailovers()
 	return n
 }
 
-// settled reports whether there are Failovers, and all of them have ended.
-func (t *test) settled() bool {
-	n, ended := t.count()
+// haveFailoversEnded reports whether there are Failovers, and all of them have ended.
+func (t *testEnv) haveFailoversEnded() bool {
+	n, ended := t.countFailovers()
 	return n > 0 && n == ended
 }
 
-func (t *test) count() (n, ended int) {
+func (t *testEnv) countFailovers() (n, ended int) {
 	t.Helper()
 	var list v1alpha1.FailoverList
 	t.must(t.API.List(t.ctx, &list))
@@ -251,8 +252,8 @@ func (t *test) count() (n, ended int) {
 	return n, ended
 }
 
-// alive returns how many servers Rollcall reports as alive, or -1 if the API server is down.
-func (t *test) alive() int {
+// aliveServerCount returns how many servers Rollcall reports as alive, or -1 if the API server is down.
+func (t *testEnv) aliveServerCount() int {
 	presence, err := t.ServersPresence(t.ctx)
 	if err != nil {
 		return -1
@@ -260,15 +261,15 @@ func (t *test) alive() int {
 	return int(presence.Status.Counts.Alive)
 }
 
-// saysNothingIsKnown reports whether the status of the servers names etcd as down.
-func (t *test) saysNothingIsKnown() bool {
+// isEtcdReportedDown reports whether the status of the servers' Presence gives an unavailable etcd as its
+// reason.
+func (t *testEnv) isEtcdReportedDown() bool {
 	presence, err := t.ServersPresence(t.ctx)
 	return err == nil && presence.Status.Reason == v1alpha1.ReasonStoreAway
 }
 
-// led reports whether a controller is the leader.
-func (t *test) led() bool {
-	for i := range controllers {
+func (t *testEnv) hasLeader() bool {
+	for i := range controllerCount {
 		if n, err := t.ControllerMetric(t.ctx, i, "rollcall_controller_leading"); err == nil && n == 1 {
 			return true
 		}
@@ -276,10 +277,10 @@ func (t *test) led() bool {
 	return false
 }
 
-// waiting returns the number of clients whose changes the servers still have to write to etcd.
-func (t *test) waiting() float64 {
+// pendingWrites returns the number of clients whose changes the servers still have to write to etcd.
+func (t *testEnv) pendingWrites() float64 {
 	sum := 0.0
-	for i := range servers {
+	for i := range serverCount {
 		n, err := t.ServerMetric(t.ctx, i, "rollcall_recorder_waiting")
 		if err == nil { // otherwise the server is down
 			sum += n
@@ -288,20 +289,20 @@ func (t *test) waiting() float64 {
 	return sum
 }
 
-// seats describes how many sessions each server counts, and how many permanent clients are
+// describeSessions describes how many sessions each server counts, and how many permanent clients are
 // connected to it.
-func (t *test) seats() string {
+func (t *testEnv) describeSessions() string {
 	var b strings.Builder
-	for i := range servers {
+	for i := range serverCount {
 		n, err := t.ServerMetric(t.ctx, i, `rollcall_server_sessions{kind="client"}`)
-		fmt.Fprintf(&b, "%s counts %.0f sessions (error: %v); %d permanent clients are connected to it\n", full(i), n, err, t.people.on(full(i)))
+		fmt.Fprintf(&b, "%s counts %.0f sessions (error: %v); %d permanent clients are connected to it\n", qualifiedServerName(i), n, err, t.clients.clientsOnServer(qualifiedServerName(i)))
 	}
 	return b.String()
 }
 
-// storeAway reports whether every server has been without etcd for more than 5 s.
-func (t *test) storeAway() bool {
-	for i := range servers {
+// haveServersLostEtcd reports whether every server has been without etcd for more than 5 s.
+func (t *testEnv) haveServersLostEtcd() bool {
+	for i := range serverCount {
 		if s, err := t.ServerMetric(t.ctx, i, "rollcall_store_away_seconds"); err != nil || s <= 5 {
 			return false
 		}

@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	servers = 3
-	// patience limits each wait. It is long, because the machine may be busy.
-	patience = 2 * time.Minute
+	serverCount = 3
+	// waitTimeout limits each wait. It is long, because the machine may be busy.
+	waitTimeout = 2 * time.Minute
 )
 
 func TestHungServerIsDetectedWithFewAgents(t *testing.T) {
@@ -27,36 +27,36 @@ func TestHungServerIsDetectedWithFewAgents(t *testing.T) {
 		t.Skip("runs complete installations")
 	}
 	binary := harness.Build(t, "cmd/rollcall")
-	for _, machines := range []int{2, 1} {
-		t.Run(fmt.Sprintf("%d machines", machines), func(t *testing.T) { found(t, binary, machines) })
+	for _, nodes := range []int{2, 1} {
+		t.Run(fmt.Sprintf("%d machines", nodes), func(t *testing.T) { checkHangsAreDetected(t, binary, nodes) })
 	}
 }
 
-// found pauses each server in turn, and checks that Rollcall detects it.
-func found(t *testing.T, binary string, machines int) {
+// checkHangsAreDetected pauses each server in turn, and checks that Rollcall detects it.
+func checkHangsAreDetected(t *testing.T, binary string, nodes int) {
 	ctx := t.Context()
-	w, err := installation.Start(ctx, installation.Config{
-		Servers: servers, Agents: machines, Controllers: 1, Capacity: 1000, Binary: binary,
+	inst, err := installation.Start(ctx, installation.Config{
+		Servers: serverCount, Agents: nodes, Controllers: 1, Capacity: 1000, Binary: binary,
 	})
-	t.Cleanup(w.Close)
+	t.Cleanup(inst.Close)
 	if err != nil {
-		t.Fatalf("%v\nLogs:\n%s", err, w.LogTails())
+		t.Fatalf("%v\nLogs:\n%s", err, inst.LogTails())
 	}
 	wait := func(what string, done func() bool) {
 		t.Helper()
-		if err := w.WaitFor(ctx, what, patience, done); err != nil {
-			t.Fatalf("%v\nLogs:\n%s", err, w.LogTails())
+		if err := inst.WaitFor(ctx, what, waitTimeout, done); err != nil {
+			t.Fatalf("%v\nLogs:\n%s", err, inst.LogTails())
 		}
 	}
-	view := watch(ctx, w.Store)
+	view := watchObservers(ctx, inst.Store)
 	wait("other parts to observe the servers in place of agents", func() bool {
-		return view.observed(func(a record.FallbackAssignment, said map[string]record.Observation) bool {
+		return view.allServersSatisfy(func(a record.FallbackAssignment, observations map[string]record.Observation) bool {
 			// Each server needs three observers. The agent on its own node doesn't count.
-			if len(a.Observers) != min(3-(machines-1), servers) {
+			if len(a.Observers) != min(3-(nodes-1), serverCount) {
 				return false
 			}
 			for _, s := range a.Observers {
-				if o := said[s.Name]; o.BootTime != s.BootTime || o.Result != wire.ProbeOK {
+				if o := observations[s.Name]; o.BootTime != s.BootTime || o.Result != wire.ProbeOK {
 					return false
 				}
 			}
@@ -64,66 +64,66 @@ func found(t *testing.T, binary string, machines int) {
 		})
 	})
 	wait("the condition FewObservers to be false", func() bool {
-		p, err := w.ServersPresence(ctx)
+		p, err := inst.ServersPresence(ctx)
 		return err == nil && meta.IsStatusConditionFalse(p.Status.Conditions, v1alpha1.ConditionFewObservers)
 	})
 
-	for i := range servers {
+	for i := range serverCount {
 		name := installation.ServerName(i)
-		hung := time.Now()
-		if err := w.Process(name).Pause(); err != nil {
+		pausedAt := time.Now()
+		if err := inst.Process(name).Pause(); err != nil {
 			t.Fatal(err)
 		}
-		var told v1alpha1.MemberStatus
+		var status v1alpha1.MemberStatus
 		wait(name+" to be reported as Overloaded", func() bool {
-			p, err := w.ServersPresence(ctx)
+			p, err := inst.ServersPresence(ctx)
 			if err != nil {
 				return false
 			}
 			for _, m := range p.Status.NotAlive {
 				if m.Name == name && m.State == "Overloaded" {
-					told = m
+					status = m
 					return true
 				}
 			}
 			return false
 		})
-		t.Logf("%s was detected after %s: %s", name, time.Since(hung).Round(100*time.Millisecond), told.Message)
-		if !two(told.Message) {
-			t.Errorf("%s was reported because of a single observer: %s", name, told.Message)
+		t.Logf("%s was detected after %s: %s", name, time.Since(pausedAt).Round(100*time.Millisecond), status.Message)
+		if !hasTwoSources(status.Message) {
+			t.Errorf("%s was reported because of a single observer: %s", name, status.Message)
 		}
-		if err := w.Process(name).Resume(); err != nil {
+		if err := inst.Process(name).Resume(); err != nil {
 			t.Fatal(err)
 		}
-		wait("all servers to be alive again", func() bool { return w.HasAliveServers(ctx, servers) })
+		wait("all servers to be alive again", func() bool { return inst.HasAliveServers(ctx, serverCount) })
 	}
 }
 
 var (
-	// voices matches the observers, which a status message names in parentheses.
-	voices = regexp.MustCompile(`observers? \(([^)]*)\)`)
-	// others are messages about evidence that doesn't come from observers.
-	others = []string{"its record in etcd has expired", "clients leave it", "its own work queue delays requests", "is dead"}
+	// observerListPattern matches the observers, which a status message names in parentheses.
+	observerListPattern = regexp.MustCompile(`observers? \(([^)]*)\)`)
+	// otherEvidenceMessages are messages about evidence that doesn't come from observers.
+	otherEvidenceMessages = []string{"its record in etcd has expired", "clients leave it", "its own work queue delays requests", "is dead"}
 )
 
-// two reports whether a status message names observers on two nodes, or other evidence.
-func two(message string) bool {
-	for _, o := range others {
+// hasTwoSources reports whether a status message names observers on two nodes, or other evidence.
+func hasTwoSources(message string) bool {
+	for _, o := range otherEvidenceMessages {
 		if strings.Contains(message, o) {
 			return true
 		}
 	}
-	machines := map[string]bool{}
-	for _, m := range voices.FindAllStringSubmatch(message, -1) {
+	nodes := map[string]bool{}
+	for _, m := range observerListPattern.FindAllStringSubmatch(message, -1) {
 		for v := range strings.SplitSeq(m[1], ", ") {
-			name, machine, standsIn := strings.Cut(v, " on ")
-			if !standsIn {
-				machine = name
+			name, node, isFallback := strings.Cut(v, " on ")
+			if !isFallback {
+				node = name
 			}
-			machines[machine] = true
+			nodes[node] = true
 		}
 	}
-	return len(machines) >= 2
+	return len(nodes) >= 2
 }
 
 func TestObserversOnOneNodeDontCountAsTwo(t *testing.T) {
@@ -133,7 +133,7 @@ func TestObserversOnOneNodeDontCountAsTwo(t *testing.T) {
 		"3 of 3 observers (a on node-1, b on node-1, c on node-1) wait":        false,
 		"1 of 1 observers (a on node-1) waits; its record in etcd has expired": true,
 	} {
-		if got := two(message); got != want {
+		if got := hasTwoSources(message); got != want {
 			t.Errorf("%q: %v", message, got)
 		}
 	}

@@ -20,20 +20,20 @@ import (
 )
 
 const (
-	servers = 3
-	clients = 60
-	// patience limits each wait. It is long, because the machine may be busy.
-	patience = 2 * time.Minute
+	serverCount = 3
+	clientCount = 60
+	// waitTimeout limits each wait. It is long, because the machine may be busy.
+	waitTimeout = 2 * time.Minute
 )
 
-// person uses the page in a browser.
-type person struct {
+// browserSession drives the web page in Chromium.
+type browserSession struct {
 	t   testing.TB
 	ctx context.Context
 }
 
-// newPerson starts Chromium, or skips the test if it isn't installed.
-func newPerson(t testing.TB) *person {
+// newBrowserSession starts Chromium, or skips the test if it isn't installed.
+func newBrowserSession(t testing.TB) *browserSession {
 	t.Helper()
 	var program string
 	for _, name := range []string{"chromium", "chromium-browser", "google-chrome"} {
@@ -45,7 +45,7 @@ func newPerson(t testing.TB) *person {
 	if program == "" {
 		t.Skip("Chromium is missing, and the web page can't be tested. Install it: apt-get install chromium")
 	}
-	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(program), chromedp.NoSandbox, chromedp.WSURLReadTimeout(patience))
+	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(program), chromedp.NoSandbox, chromedp.WSURLReadTimeout(waitTimeout))
 	ctx, cancel := chromedp.NewExecAllocator(t.Context(), options...)
 	t.Cleanup(cancel)
 	ctx, cancel = chromedp.NewContext(ctx)
@@ -53,13 +53,14 @@ func newPerson(t testing.TB) *person {
 	if err := chromedp.Do(ctx); err != nil {
 		t.Fatalf("starting %s: %v", program, err)
 	}
-	return &person{t, ctx}
+	return &browserSession{t, ctx}
 }
 
-// does carries out an action. If that doesn't succeed within patience, it reports what the page shows.
-func does[T any](p *person, what string, action chromedp.Action[T]) T {
+// runAction runs a browser action. If the action doesn't succeed within waitTimeout, the test fails with the
+// text of the page.
+func runAction[T any](p *browserSession, what string, action chromedp.Action[T]) T {
 	p.t.Helper()
-	ctx, cancel := context.WithTimeout(p.ctx, patience)
+	ctx, cancel := context.WithTimeout(p.ctx, waitTimeout)
 	defer cancel()
 	result, err := chromedp.Run(ctx, action)
 	if err != nil {
@@ -69,68 +70,68 @@ func does[T any](p *person, what string, action chromedp.Action[T]) T {
 	return result
 }
 
-// reads waits until the page shows a text.
-func (p *person) reads(text string) {
+// waitForText waits until the page shows a text.
+func (p *browserSession) waitForText(text string) {
 	p.t.Helper()
-	does(p, "reading "+text, chromedp.WaitVisible(fmt.Sprintf(`//main//*[contains(normalize-space(.), %q)] | //dialog//*[contains(normalize-space(.), %[1]q)]`, text)))
+	runAction(p, "reading "+text, chromedp.WaitVisible(fmt.Sprintf(`//main//*[contains(normalize-space(.), %q)] | //dialog//*[contains(normalize-space(.), %[1]q)]`, text)))
 }
 
-// presses clicks the first button or link whose text begins like this.
-func (p *person) presses(text string) {
+// click clicks the first button or link whose label begins with text.
+func (p *browserSession) click(text string) {
 	p.t.Helper()
-	does(p, "pressing "+text, chromedp.Click(fmt.Sprintf(`//*[self::button or self::a][starts-with(normalize-space(.), %q)]`, text)))
+	runAction(p, "pressing "+text, chromedp.Click(fmt.Sprintf(`//*[self::button or self::a][starts-with(normalize-space(.), %q)]`, text)))
 }
 
 func TestAPersonDrainsAServer(t *testing.T) {
 	if testing.Short() {
 		t.Skip("runs a complete installation and a browser")
 	}
-	p, ctx := newPerson(t), t.Context()
+	p, ctx := newBrowserSession(t), t.Context()
 	plugin := harness.Build(t, "cmd/kubectl-presence")
-	w, err := installation.Start(ctx, installation.Config{Servers: servers, Agents: 4, Controllers: 1, Capacity: 1000, Binary: harness.Build(t, "cmd/rollcall")})
-	t.Cleanup(w.Close)
+	inst, err := installation.Start(ctx, installation.Config{Servers: serverCount, Agents: 4, Controllers: 1, Capacity: 1000, Binary: harness.Build(t, "cmd/rollcall")})
+	t.Cleanup(inst.Close)
 	if err == nil {
-		err = w.Spawn("crowd", nil, "crowd", "--count", strconv.Itoa(clients), "--presence", installation.AppNamespace+"/"+installation.AppPresence,
-			"--servers", strings.Join(w.ServerAddresses(), ","), "--token-file", w.TokenFile(), "--interval", "5s", "--ack-timeout", "5s")
+		err = inst.Spawn("crowd", nil, "crowd", "--count", strconv.Itoa(clientCount), "--presence", installation.AppNamespace+"/"+installation.AppPresence,
+			"--servers", strings.Join(inst.ServerAddresses(), ","), "--token-file", inst.TokenFile(), "--interval", "5s", "--ack-timeout", "5s")
 	}
 	if err == nil {
-		err = w.WaitFor(ctx, "the clients to connect", patience, func() bool { return w.ClientCount(ctx) == clients })
+		err = inst.WaitFor(ctx, "the clients to connect", waitTimeout, func() bool { return inst.ClientCount(ctx) == clientCount })
 	}
 	address := ""
 	if err == nil {
-		address, err = w.StartUI(ctx, plugin)
+		address, err = inst.StartUI(ctx, plugin)
 	}
 	if err != nil {
-		t.Fatalf("%v\nLogs:\n%s", err, w.LogTails())
+		t.Fatalf("%v\nLogs:\n%s", err, inst.LogTails())
 	}
 
-	does(p, "opening the page", chromedp.Navigate(address))
-	p.reads("Everything is alive")
-	p.reads("3 servers and 4 nodes")
-	p.presses("The last hour")
-	p.reads("Nothing failed in")
-	p.presses("Now")
+	runAction(p, "opening the page", chromedp.Navigate(address))
+	p.waitForText("Everything is alive")
+	p.waitForText("3 servers and 4 nodes")
+	p.click("The last hour")
+	p.waitForText("Nothing failed in")
+	p.click("Now")
 
 	const text = `<img src="x" onerror="document.title='attacked'"> hangs`
-	foreign(t, w.API, text)
-	p.reads("Server broker-0 doesn't answer in time")
-	evidence, title := does(p, "reading the evidence", chromedp.Text(".evidence")), does(p, "reading the title", chromedp.Title())
+	createForeignPresence(t, inst.API, text)
+	p.waitForText("Server broker-0 doesn't answer in time")
+	evidence, title := runAction(p, "reading the evidence", chromedp.Text(".evidence")), runAction(p, "reading the title", chromedp.Title())
 	if !strings.Contains(evidence, text) || title != "Rollcall" {
 		t.Errorf("the page titled %q shows %s", title, evidence)
 	}
 
-	p.presses("server-2")
-	p.reads("server-2 is Alive")
-	p.reads("What its observers report")
-	p.presses("Drain")
-	p.reads("kubectl presence drain server-2 -n rollcall-system")
-	p.presses("Drain server-2")
-	p.reads("created")
-	p.presses("Close")
-	p.reads("The pod is out of service")
+	p.click("server-2")
+	p.waitForText("server-2 is Alive")
+	p.waitForText("What its observers report")
+	p.click("Drain")
+	p.waitForText("kubectl presence drain server-2 -n rollcall-system")
+	p.click("Drain server-2")
+	p.waitForText("created")
+	p.click("Close")
+	p.waitForText("The pod is out of service")
 	var all v1alpha1.FailoverList
-	err = w.WaitFor(ctx, "all clients to leave the server", patience, func() bool {
-		return w.API.List(ctx, &all, client.InNamespace(installation.Namespace)) == nil && len(all.Items) == 1 && all.Items[0].Status.CompletedAt != nil
+	err = inst.WaitFor(ctx, "all clients to leave the server", waitTimeout, func() bool {
+		return inst.API.List(ctx, &all, client.InNamespace(installation.Namespace)) == nil && len(all.Items) == 1 && all.Items[0].Status.CompletedAt != nil
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -139,13 +140,13 @@ func TestAPersonDrainsAServer(t *testing.T) {
 		t.Errorf("the Failover is %+v", fo)
 	}
 
-	w.Kill("page")
-	p.reads("kubectl presence ui has ended")
+	inst.Kill("page")
+	p.waitForText("kubectl presence ui has ended")
 }
 
-// foreign creates a Presence of another installation. No controller manages it, so its status keeps the
+// createForeignPresence creates a Presence of another installation. No controller manages it, so its status keeps the
 // text for the page.
-func foreign(t *testing.T, api client.Client, text string) {
+func createForeignPresence(t *testing.T, api client.Client, text string) {
 	t.Helper()
 	one, now := int32(1), metav1.Now()
 	p := &v1alpha1.Presence{

@@ -16,9 +16,9 @@ import (
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 )
 
-// crowded returns the state of a large cluster, in which one node of a hundred isn't alive. The clients
-// change with each call.
-func crowded(call int) map[string]any {
+// largeClusterState returns the state of a large cluster, in which one node in a hundred isn't alive. The
+// numbers of clients change with each call.
+func largeClusterState(call int) map[string]any {
 	const servers, nodes, zones = 1000, 5000, 5
 	o := explain.Overview{At: time.Now(), Leading: true, Moves: []explain.Move{}}
 	for i := range zones {
@@ -37,9 +37,9 @@ func crowded(call int) map[string]any {
 	return map[string]any{"at": o.At, "cluster": "large", "presences": []any{}, "failovers": []any{}, "concerns": []any{}, "missing": []any{}, "overviews": []any{o}}
 }
 
-// busy returns how long the browser's main thread has worked, in milliseconds. Other programs on the machine
+// mainThreadMillis returns how long the browser's main thread has worked, in milliseconds. Other programs on the machine
 // don't change this.
-func (p *person) busy() float64 {
+func (p *browserSession) mainThreadMillis() float64 {
 	p.t.Helper()
 	all, err := chromedp.Call(p.ctx, performance.GetMetrics, cdp.Empty{})
 	if err != nil {
@@ -54,9 +54,9 @@ func (p *person) busy() float64 {
 	return 0
 }
 
-// use filters and scrolls for 10 s, while the page receives new data, and returns the longest time between
+// filterAndScrollScript filters and scrolls for 10 s, while the page receives new data, and returns the longest time between
 // two frames, in milliseconds.
-const use = `new Promise(done => {
+const filterAndScrollScript = `new Promise(done => {
 	const began = performance.now(), filter = document.querySelector('input[type=search]'), gaps = []
 	let last = began
 	const frame = now => {
@@ -75,30 +75,30 @@ const use = `new Promise(done => {
 
 // BenchmarkLargeCluster measures the page with 1,000 servers and 5,000 nodes.
 func BenchmarkLargeCluster(b *testing.B) {
-	p, calls := newPerson(b), 0
+	p, calls := newBrowserSession(b), 0
 	web := page.New(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		calls++
-		_ = json.NewEncoder(w).Encode(crowded(calls))
+		_ = json.NewEncoder(w).Encode(largeClusterState(calls))
 	}))
 	s := httptest.NewServer(web)
 	defer s.Close()
 	if _, err := chromedp.Call(p.ctx, performance.Enable, performance.EnableParams{TimeDomain: performance.EnableTimeDomainThreadTicks}); err != nil {
 		b.Fatal(err)
 	}
-	var appears, using, longest float64
+	var loadMillis, workMillis, longestFrame float64
 	for b.Loop() {
 		began := time.Now()
-		does(p, "opening the page", chromedp.Navigate(web.URL(s.Listener.Addr().String())))
-		does(p, "waiting for the table", chromedp.WaitVisible("table", chromedp.RetryInterval(5*time.Millisecond)))
-		appears += 1000 * time.Since(began).Seconds()
-		p.presses("Show more")
-		idle := p.busy()
-		longest = max(longest, does(p, "using the page", chromedp.Evaluate[float64](use, chromedp.EvalAwaitPromise)))
-		using += p.busy() - idle
+		runAction(p, "opening the page", chromedp.Navigate(web.URL(s.Listener.Addr().String())))
+		runAction(p, "waiting for the table", chromedp.WaitVisible("table", chromedp.RetryInterval(5*time.Millisecond)))
+		loadMillis += 1000 * time.Since(began).Seconds()
+		p.click("Show more")
+		workBefore := p.mainThreadMillis()
+		longestFrame = max(longestFrame, runAction(p, "using the page", chromedp.Evaluate[float64](filterAndScrollScript, chromedp.EvalAwaitPromise)))
+		workMillis += p.mainThreadMillis() - workBefore
 	}
 	n := float64(b.N)
-	b.ReportMetric(appears/n, "ms-to-appear")
-	b.ReportMetric(using/n/10, "ms-work-per-second")
-	b.ReportMetric(longest, "ms-longest-frame")
+	b.ReportMetric(loadMillis/n, "ms-to-appear")
+	b.ReportMetric(workMillis/n/10, "ms-work-per-second")
+	b.ReportMetric(longestFrame, "ms-longest-frame")
 	b.ReportMetric(0, "ns/op")
 }

@@ -22,157 +22,157 @@ import (
 )
 
 var (
-	measured = flag.Duration("for", 0, "how long to measure")
-	page     = flag.String("o", "", "`page` of the docs to update")
+	measureDuration = flag.Duration("for", 0, "how long to measure")
+	outputPage      = flag.String("o", "", "`page` of the docs to update")
 )
 
 const (
-	port = 18100
-	// asksEvery is the time between two requests to a server.
-	asksEvery = 20 * time.Millisecond
-	patience  = time.Minute
+	serverPort = 18100
+	// requestInterval is the time between two requests to a server.
+	requestInterval = 20 * time.Millisecond
+	waitTimeout     = time.Minute
 )
 
-// TestWatched compares the answer times of two equal servers. Rollcall watches one of them. Their clients ask
-// at the same time, so a busy machine slows down both.
+// TestWatched compares the response times of two equal servers. Rollcall probes one of them. Their clients
+// send requests at the same time, so a busy machine slows down both.
 func TestWatched(t *testing.T) {
-	if *measured == 0 {
+	if *measureDuration == 0 {
 		t.Skip("the flag -for is 0. Run `make bench-watched`")
 	}
-	w, err := installation.Start(t.Context(), installation.Config{
+	inst, err := installation.Start(t.Context(), installation.Config{
 		Servers: 2, Agents: 3, Controllers: 1, Capacity: 1000, Binary: harness.Build(t, "cmd/rollcall"),
 	})
-	t.Cleanup(w.Close)
+	t.Cleanup(inst.Close)
 	if err != nil {
-		t.Fatalf("%v\nLogs:\n%s", err, w.LogTails())
+		t.Fatalf("%v\nLogs:\n%s", err, inst.LogTails())
 	}
 	servers := [2]string{"127.201.0.1", "127.201.0.2"}
 	for _, ip := range servers {
-		serve(t, ip)
+		startSerialServer(t, ip)
 	}
-	watch(t, w, servers[0])
+	createPodAndPresence(t, inst, servers[0])
 
-	var took [2][]time.Duration
+	var latencies [2][]time.Duration
 	var clients sync.WaitGroup
 	for i, ip := range servers {
-		clients.Go(func() { took[i] = ask(t, ip) })
+		clients.Go(func() { latencies[i] = measureLatencies(t, ip) })
 	}
 	clients.Wait()
-	text := fmt.Sprintf("| for %v | answers | median | p99 | p99.9 |\n|---|---|---|---|---|\n", *measured)
-	for i, who := range []string{"watched by three agents", "not watched"} {
-		slices.Sort(took[i])
-		n := len(took[i])
+	text := fmt.Sprintf("| for %v | answers | median | p99 | p99.9 |\n|---|---|---|---|---|\n", *measureDuration)
+	for i, label := range []string{"watched by three agents", "not watched"} {
+		slices.Sort(latencies[i])
+		n := len(latencies[i])
 		if n == 0 {
-			t.Fatalf("%s: no answers", who)
+			t.Fatalf("%s: no answers", label)
 		}
-		at := func(share float64) time.Duration {
-			return took[i][int(share*float64(n))].Round(10 * time.Microsecond)
+		quantile := func(share float64) time.Duration {
+			return latencies[i][int(share*float64(n))].Round(10 * time.Microsecond)
 		}
-		text += fmt.Sprintf("| %s | %d | %v | %v | %v |\n", who, n, at(0.5), at(0.99), at(0.999))
+		text += fmt.Sprintf("| %s | %d | %v | %v | %v |\n", label, n, quantile(0.5), quantile(0.99), quantile(0.999))
 	}
 	t.Log("\n" + text)
-	if *page != "" {
-		if err := section.Write(*page, "watched", text); err != nil {
+	if *outputPage != "" {
+		if err := section.Write(*outputPage, "watched", text); err != nil {
 			t.Error(err)
 		}
 	}
-	if p := presence(t, w); p.Status.Counts.Alive != 1 {
+	if p := getPresence(t, inst); p.Status.Counts.Alive != 1 {
 		t.Errorf("the watched server isn't alive: %+v", p.Status)
 	}
 }
 
-// watch creates the pod and the Presence of a server, and waits until Rollcall gets answers.
-func watch(t *testing.T, w *installation.Installation, ip string) {
+// createPodAndPresence creates the pod and the Presence of a server, and waits until Rollcall gets answers.
+func createPodAndPresence(t *testing.T, inst *installation.Installation, ip string) {
 	t.Helper()
 	labels := map[string]string{"app": "web"}
-	if err := installation.CreateRunningPod(t.Context(), w.API, &corev1.Pod{
+	if err := installation.CreateRunningPod(t.Context(), inst.API, &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: installation.AppNamespace, Name: "web", Labels: labels},
 		Spec:       corev1.PodSpec{NodeName: installation.NodeName(0), Containers: []corev1.Container{{Name: "web", Image: "web"}}},
 	}, ip); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.API.Create(t.Context(), &v1alpha1.Presence{
+	if err := inst.API.Create(t.Context(), &v1alpha1.Presence{
 		ObjectMeta: metav1.ObjectMeta{Namespace: installation.AppNamespace, Name: "web"},
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
-			Selector: metav1.LabelSelector{MatchLabels: labels}, Port: intstr.FromInt32(port), Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{Path: "/"}},
+			Selector: metav1.LabelSelector{MatchLabels: labels}, Port: intstr.FromInt32(serverPort), Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{Path: "/"}},
 		}},
 	}); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.WaitFor(t.Context(), "the server to be alive", patience, func() bool {
-		return presence(t, w).Status.Counts.Alive == 1
+	if err := inst.WaitFor(t.Context(), "the server to be alive", waitTimeout, func() bool {
+		return getPresence(t, inst).Status.Counts.Alive == 1
 	}); err != nil {
-		t.Fatalf("%v\nLogs:\n%s", err, w.LogTails())
+		t.Fatalf("%v\nLogs:\n%s", err, inst.LogTails())
 	}
 }
 
-func presence(t *testing.T, w *installation.Installation) *v1alpha1.Presence {
+func getPresence(t *testing.T, inst *installation.Installation) *v1alpha1.Presence {
 	t.Helper()
 	var p v1alpha1.Presence
-	if err := w.API.Get(t.Context(), client.ObjectKey{Namespace: installation.AppNamespace, Name: "web"}, &p); err != nil {
+	if err := inst.API.Get(t.Context(), client.ObjectKey{Namespace: installation.AppNamespace, Name: "web"}, &p); err != nil {
 		t.Fatal(err)
 	}
 	return &p
 }
 
-// serve runs a web server that handles one connection at a time, until the client closes it.
-func serve(t *testing.T, ip string) {
+// startSerialServer runs a web server that handles one connection at a time, until the client closes it.
+func startSerialServer(t *testing.T, ip string) {
 	t.Helper()
 	l, err := net.Listen("tcp", net.JoinHostPort(ip, "18100"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	one := &single{Listener: l, free: make(chan struct{}, 1)}
-	s := &http.Server{ReadHeaderTimeout: patience, ConnState: one.state, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	listener := &serialListener{Listener: l, slot: make(chan struct{}, 1)}
+	s := &http.Server{ReadHeaderTimeout: waitTimeout, ConnState: listener.onConnState, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = w.Write([]byte("ok"))
 	})}
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		_ = s.Serve(one)
+		_ = s.Serve(listener)
 	}()
 	t.Cleanup(func() {
 		_ = s.Close()
-		one.state(nil, http.StateClosed)
+		listener.onConnState(nil, http.StateClosed)
 		<-ended
 	})
 }
 
-// single accepts a connection only when the last one has ended.
-type single struct {
+// serialListener accepts a connection only after the previous one has ended.
+type serialListener struct {
 	net.Listener
-	free chan struct{} // has an element while a connection is open
+	slot chan struct{} // has an element while a connection is open
 }
 
-func (s *single) Accept() (net.Conn, error) {
-	s.free <- struct{}{}
+func (s *serialListener) Accept() (net.Conn, error) {
+	s.slot <- struct{}{}
 	return s.Listener.Accept()
 }
 
-func (s *single) state(_ net.Conn, now http.ConnState) {
-	if now == http.StateClosed {
+func (s *serialListener) onConnState(_ net.Conn, state http.ConnState) {
+	if state == http.StateClosed {
 		select {
-		case <-s.free:
+		case <-s.slot:
 		default:
 		}
 	}
 }
 
-// ask sends requests, each over a new connection, and returns the answer times.
-func ask(t *testing.T, ip string) []time.Duration {
-	took := make([]time.Duration, 0, *measured/asksEvery)
-	c := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: patience}
-	tick := time.NewTicker(asksEvery)
+// measureLatencies sends requests, each over a new connection, and returns the answer times.
+func measureLatencies(t *testing.T, ip string) []time.Duration {
+	latencies := make([]time.Duration, 0, *measureDuration/requestInterval)
+	c := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: waitTimeout}
+	tick := time.NewTicker(requestInterval)
 	defer tick.Stop()
-	for began := time.Now(); time.Since(began) < *measured; <-tick.C {
-		asked := time.Now()
+	for began := time.Now(); time.Since(began) < *measureDuration; <-tick.C {
+		sentAt := time.Now()
 		resp, err := c.Get("http://" + net.JoinHostPort(ip, "18100"))
 		if err != nil {
 			t.Error(err)
-			return took
+			return latencies
 		}
 		_ = resp.Body.Close()
-		took = append(took, time.Since(asked))
+		latencies = append(latencies, time.Since(sentAt))
 	}
-	return took
+	return latencies
 }
