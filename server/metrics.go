@@ -64,7 +64,7 @@ func newMetrics(s *Server, reg prometheus.Registerer) *metrics {
 	gauge("rollcall_server_scheduler_latency_seconds", "How long goroutines wait for a processor: the 99th percentile of the last second.", nil, func() float64 { return s.schedulerMonitor.Latency().Seconds() })
 	gauge("rollcall_server_connections", "Connections, including those without a session.", nil, func() float64 { return float64(s.listeners.Connections()) })
 	gauge("rollcall_server_addresses", "Client addresses with a connection, if connections are limited by address.", nil, func() float64 { return float64(s.listeners.Addresses()) })
-	gauge("rollcall_server_subscriptions", "Subscriptions to presence topics.", nil, func() float64 { return float64(s.watchHub.Subscribers()) })
+	gauge("rollcall_server_subscriptions", "Subscriptions to presence topics.", nil, func() float64 { return float64(s.watchHub.SubscriberCount()) })
 	return m
 }
 

@@ -60,7 +60,7 @@ func (w *sendWindow) acquire(ctx context.Context) (uint16, error) {
 		case <-ctx.Done():
 			return 0, ctx.Err()
 		case <-timeout.C:
-			return 0, watch.ErrBehind
+			return 0, watch.ErrSubscriberTooSlow
 		case <-w.slotFreed:
 		}
 	}

@@ -114,7 +114,7 @@ func (p *clientPeer) addSubscription(f mqtt.TopicFilter, subscriptionID int) (re
 		principal: p.session.Principal(), subscriberID: key.Client, watchesOwnPresence: key.Namespace == namespace && key.Presence == presence,
 	}
 	var err error
-	if s.membership, err = p.server.watchHub.Join(s.topic); err != nil {
+	if s.membership, err = p.server.watchHub.Subscribe(s.topic); err != nil {
 		return mqtt.QuotaExceeded, refusals.Subscriptions, nil
 	}
 	s.setOptions(f, subscriptionID)

@@ -64,8 +64,8 @@ var errClientGone = errors.New("the client is gone")
 
 // run sends messages until the subscription ends.
 func (s *subscription) run(ctx context.Context, sendCurrentState bool) {
-	defer s.membership.Leave()
-	s.finish(ctx, s.membership.Follow(ctx, sendCurrentState, s))
+	defer s.membership.Close()
+	s.finish(ctx, s.membership.Stream(ctx, sendCurrentState, s))
 }
 
 // finish releases the packet identifiers of messages that weren't sent. If the subscription has
@@ -78,7 +78,7 @@ func (s *subscription) finish(ctx context.Context, err error) {
 		return
 	}
 	cause, text := refusals.Store, "the store can't be read now: subscribe again"
-	if errors.Is(err, watch.ErrBehind) {
+	if errors.Is(err, watch.ErrSubscriberTooSlow) {
 		cause, text = refusals.Slow, "the client reads its messages too slowly"
 	}
 	s.peer.server.refusals.Count(cause)
@@ -93,10 +93,10 @@ func (s *subscription) Send(ctx context.Context, m watch.Message) error {
 	s.mu.Unlock()
 	out := mqtt.ServerPublish{
 		Topic:   wire.PresenceTopic(s.topic.Namespace, s.topic.Presence, m.Client),
-		Payload: m.Payload, Retain: m.Current || asPublished && m.Will == 0, SubscriptionID: subscriptionID,
+		Payload: m.Payload, Retain: m.IsSnapshot || asPublished && m.WillRevision == 0, SubscriptionID: subscriptionID,
 	}
-	if m.Will != 0 {
-		out.UserProperties = []mqtt.UserProperty{{Name: wire.PropWill, Value: strconv.FormatInt(m.Will, 10)}}
+	if m.WillRevision != 0 {
+		out.UserProperties = []mqtt.UserProperty{{Name: wire.PropWill, Value: strconv.FormatInt(m.WillRevision, 10)}}
 	}
 	if qos > 0 {
 		id, ok := s.clientSubs.window.tryAcquire()
@@ -139,7 +139,7 @@ func (s *subscription) Flush(ctx context.Context) error {
 			retry, blockedSince = time.NewTicker(writeRetryInterval), time.Now()
 			defer retry.Stop()
 		case time.Since(blockedSince) > slowSubscriberTimeout:
-			return watch.ErrBehind
+			return watch.ErrSubscriberTooSlow
 		}
 		select {
 		case <-ctx.Done():

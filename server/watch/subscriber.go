@@ -15,114 +15,114 @@ import (
 
 // Message is one message to a subscriber.
 type Message struct {
-	// Client is the client that it is about, or wire.EndOfClientList.
+	// Client is the client that the message is about, or wire.EndOfClientList.
 	Client string
 	// Payload is a wire.PresenceState, or the client's will.
 	Payload []byte
-	// Current: this is the current state, and not a change.
-	Current bool
-	// Will is 0 unless Payload is the client's will. Then it is the revision at which the
-	// client went offline.
-	Will int64
+	// IsSnapshot reports that the message is part of the current state, and not a change.
+	IsSnapshot bool
+	// WillRevision is 0 unless Payload is the client's will. Then it is the revision at which the client went
+	// offline.
+	WillRevision int64
 }
 
-// Sink receives messages. Send may block until there is room. Flush means that no message
-// follows for now. After an error, Follow ends.
+// Sink receives a subscription's messages. Send may block until there is room. Flush means that no message
+// follows for now. An error ends Subscription.Stream.
 type Sink interface {
 	Send(ctx context.Context, m Message) error
 	Flush(ctx context.Context) error
 }
 
-var errGap = errors.New("changes may have been missed")
+var errWatchGap = errors.New("changes may have been missed")
 
-// Follow sends the current state, unless current is false, and then every change, until the
-// context ends or the sink fails. After a gap it starts again.
-func (p *Subscription) Follow(ctx context.Context, current bool, sink Sink) error {
-	at, err := p.feed.now(ctx)
+// Stream sends the current state if withSnapshot is true, and then every change, until ctx ends or the sink
+// fails. After a gap in the store's watch, it sends the current state again.
+func (p *Subscription) Stream(ctx context.Context, withSnapshot bool, sink Sink) error {
+	pos, err := p.changeLog.endPosition(ctx)
 	if err != nil {
 		return err
 	}
-	known := int64(0) // the sink knows all changes up to this revision
+	sentRevision := int64(0) // the sink has all changes up to this revision
 	for {
-		if current {
-			if known, err = p.tell(ctx, sink); err != nil {
+		if withSnapshot {
+			if sentRevision, err = p.sendSnapshot(ctx, sink); err != nil {
 				return err
 			}
 		}
-		err = p.changes(ctx, at, known, sink)
-		if !errors.Is(err, errGap) {
+		err = p.sendChanges(ctx, pos, sentRevision, sink)
+		if !errors.Is(err, errWatchGap) {
 			return err
 		}
-		current = true
-		history := at.history
-		if at, err = p.feed.now(ctx); err != nil {
+		withSnapshot = true
+		historyID := pos.historyID
+		if pos, err = p.changeLog.endPosition(ctx); err != nil {
 			return err
 		}
-		if at.history != history {
-			if err := p.settle(ctx); err != nil {
+		if pos.historyID != historyID {
+			if err := p.waitAfterRestore(ctx); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-// settle waits until the servers have written their sessions to a restored store.
-func (p *Subscription) settle(ctx context.Context) error {
+// waitAfterRestore waits until the servers have written their sessions to a restored store.
+func (p *Subscription) waitAfterRestore(ctx context.Context) error {
 	p.hub.cfg.Logger.Warn("The store was restored from a backup, subscribers get the current state again soon",
-		"presence", p.topic.Namespace+"/"+p.topic.Presence, "after", p.hub.cfg.Settle)
-	return timing.Sleep(ctx, p.hub.cfg.Settle)
+		"presence", p.topic.Namespace+"/"+p.topic.Presence, "after", p.hub.cfg.RestoreDelay)
+	return timing.Sleep(ctx, p.hub.cfg.RestoreDelay)
 }
 
-// changes sends the changes from a position on, without those up to the revision known.
-func (p *Subscription) changes(ctx context.Context, at position, known int64, sink Sink) error {
+// sendChanges sends the changes from pos on, and skips those up to sentRevision.
+func (p *Subscription) sendChanges(ctx context.Context, pos logPosition, sentRevision int64, sink Sink) error {
 	for {
-		changes, next, err := p.feed.after(at)
+		changes, next, err := p.changeLog.changesAfter(pos)
 		if err != nil {
 			return err
 		}
 		for _, c := range changes {
-			if c.Session == nil || c.Revision <= known || p.topic.Client != "" && c.Key.Client != p.topic.Client {
+			if c.Session == nil || c.Revision <= sentRevision || p.topic.Client != "" && c.Key.Client != p.topic.Client {
 				continue // the record of an offline client was deleted, so nothing has changed
 			}
-			if err := send(ctx, sink, c.Key.Client, stateOf(c.Session, c.Revision), false); err != nil {
+			if err := sendState(ctx, sink, c.Key.Client, toPresenceState(c.Session, c.Revision), false); err != nil {
 				return err
 			}
 			if c.Session.Offline && c.Session.Will != nil {
-				if err := sink.Send(ctx, Message{Client: c.Key.Client, Payload: c.Session.Will, Will: c.Revision}); err != nil {
+				if err := sink.Send(ctx, Message{Client: c.Key.Client, Payload: c.Session.Will, WillRevision: c.Revision}); err != nil {
 					return err
 				}
 			}
 		}
-		at = next
+		pos = next
 		if len(changes) > 0 {
 			continue
 		}
 		if err := sink.Flush(ctx); err != nil {
 			return err
 		}
-		if at, err = p.feed.await(ctx, at, p.topic.Client); err != nil {
+		if pos, err = p.changeLog.waitForChange(ctx, pos, p.topic.Client); err != nil {
 			return err
 		}
 	}
 }
 
-// tell sends the current state and returns its revision.
-func (p *Subscription) tell(ctx context.Context, sink Sink) (int64, error) {
+// sendSnapshot sends the current state and returns its revision.
+func (p *Subscription) sendSnapshot(ctx context.Context, sink Sink) (int64, error) {
 	if p.topic.Client != "" {
-		return p.tellOne(ctx, sink)
+		return p.sendOneClient(ctx, sink)
 	}
 	for {
-		revision, err := p.tellAll(ctx, sink)
-		var of *sinkError
+		revision, err := p.sendAllClients(ctx, sink)
+		var sinkErr *sinkError
 		switch {
 		case err == nil, ctx.Err() != nil:
 			return revision, err
-		case errors.As(err, &of):
-			return 0, of.error
+		case errors.As(err, &sinkErr):
+			return 0, sinkErr.error
 		}
 		p.hub.cfg.Logger.Warn("Can't list clients for a subscriber, trying again",
 			"presence", p.topic.Namespace+"/"+p.topic.Presence, "error", err)
-		if err := timing.Sleep(ctx, tryEvery); err != nil {
+		if err := timing.Sleep(ctx, listRetryInterval); err != nil {
 			return 0, err
 		}
 	}
@@ -131,10 +131,10 @@ func (p *Subscription) tell(ctx context.Context, sink Sink) (int64, error) {
 // sinkError marks an error of the sink, and not of the store.
 type sinkError struct{ error }
 
-func (p *Subscription) tellAll(ctx context.Context, sink Sink) (int64, error) {
+func (p *Subscription) sendAllClients(ctx context.Context, sink Sink) (int64, error) {
 	select {
-	case p.hub.listing <- struct{}{}:
-		defer func() { <-p.hub.listing }()
+	case p.hub.snapshotSlots <- struct{}{}:
+		defer func() { <-p.hub.snapshotSlots }()
 	case <-ctx.Done():
 		return 0, ctx.Err()
 	}
@@ -144,10 +144,10 @@ func (p *Subscription) tellAll(ctx context.Context, sink Sink) (int64, error) {
 			return nil
 		}
 		online++
-		begun := time.Now()
-		err := send(ctx, sink, k.Key.Client, stateOf(k.Session, k.Revision), true)
-		if waited += time.Since(begun); err == nil && waited > takenWithin {
-			err = ErrBehind
+		startedAt := time.Now()
+		err := sendState(ctx, sink, k.Key.Client, toPresenceState(k.Session, k.Revision), true)
+		if waited += time.Since(startedAt); err == nil && waited > snapshotSendTimeout {
+			err = ErrSubscriberTooSlow
 		}
 		if err != nil {
 			return &sinkError{err}
@@ -157,35 +157,35 @@ func (p *Subscription) tellAll(ctx context.Context, sink Sink) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	all := wire.PresenceState{State: wire.StateCurrent, Revision: revision, OnlineClients: online}
-	if err := send(ctx, sink, wire.EndOfClientList, all, true); err != nil {
+	endOfList := wire.PresenceState{State: wire.StateCurrent, Revision: revision, OnlineClients: online}
+	if err := sendState(ctx, sink, wire.EndOfClientList, endOfList, true); err != nil {
 		return 0, &sinkError{err}
 	}
 	return revision, nil
 }
 
-func (p *Subscription) tellOne(ctx context.Context, sink Sink) (int64, error) {
+func (p *Subscription) sendOneClient(ctx context.Context, sink Sink) (int64, error) {
 	key := record.SessionKey{Namespace: p.topic.Namespace, Presence: p.topic.Presence, Client: p.topic.Client}
-	r, err := p.feed.reader.read(ctx, key)
+	r, err := p.changeLog.reader.readSession(ctx, key)
 	if err != nil {
 		return 0, fmt.Errorf("read: %w", err)
 	}
 	state := wire.PresenceState{State: wire.StateOffline, Revision: r.AsOfRevision}
 	if r.Current != nil && r.Current.Incarnation != "" {
-		state = stateOf(r.Current, r.Revision)
+		state = toPresenceState(r.Current, r.Revision)
 	}
-	return r.AsOfRevision, send(ctx, sink, key.Client, state, true)
+	return r.AsOfRevision, sendState(ctx, sink, key.Client, state, true)
 }
 
-func send(ctx context.Context, sink Sink, client string, state wire.PresenceState, current bool) error {
+func sendState(ctx context.Context, sink Sink, client string, state wire.PresenceState, isSnapshot bool) error {
 	payload, err := json.Marshal(state)
 	if err != nil {
 		return fmt.Errorf("encode: %w", err)
 	}
-	return sink.Send(ctx, Message{Client: client, Payload: payload, Current: current})
+	return sink.Send(ctx, Message{Client: client, Payload: payload, IsSnapshot: isSnapshot})
 }
 
-func stateOf(s *record.Session, revision int64) wire.PresenceState {
+func toPresenceState(s *record.Session, revision int64) wire.PresenceState {
 	state := wire.PresenceState{
 		State: wire.StateOnline, Revision: revision, Server: s.Server, Since: s.Since,
 		Interval: s.Interval, Attributes: s.Attributes,

@@ -22,45 +22,45 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// fake is a store with one Presence.
-type fake struct {
-	mu        sync.Mutex
-	revision  int64
-	history   uint32
-	records   map[string]store.KeyedSession
-	followers map[int]func(store.SessionEvents)
-	next      int
-	lists     int
-	reads     int
-	away      bool
+// fakeStore is a store with one Presence.
+type fakeStore struct {
+	mu            sync.Mutex
+	revision      int64
+	historyID     uint32
+	records       map[string]store.KeyedSession
+	watchers      map[int]func(store.SessionEvents)
+	nextWatcherID int
+	listCalls     int
+	readCalls     int
+	unavailable   bool
 }
 
-func newFake() *fake {
-	return &fake{records: map[string]store.KeyedSession{}, followers: map[int]func(store.SessionEvents){}}
+func newFakeStore() *fakeStore {
+	return &fakeStore{records: map[string]store.KeyedSession{}, watchers: map[int]func(store.SessionEvents){}}
 }
 
-var errAway = errors.New("away")
+var errUnavailable = errors.New("away")
 
-func (f *fake) FollowPresence(ctx context.Context, _, _ string, tell func(store.SessionEvents)) {
+func (f *fakeStore) FollowPresence(ctx context.Context, _, _ string, onEvents func(store.SessionEvents)) {
 	f.mu.Lock()
-	n := f.next
-	f.next++
-	f.followers[n] = tell
-	tell(store.SessionEvents{Revision: f.revision, HasGap: true, HistoryID: f.history})
+	n := f.nextWatcherID
+	f.nextWatcherID++
+	f.watchers[n] = onEvents
+	onEvents(store.SessionEvents{Revision: f.revision, HasGap: true, HistoryID: f.historyID})
 	f.mu.Unlock()
 	<-ctx.Done()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	delete(f.followers, n)
+	delete(f.watchers, n)
 }
 
-func (f *fake) ListPresence(_ context.Context, _, _ string, each func(store.KeyedSession) error) (int64, error) {
+func (f *fakeStore) ListPresence(_ context.Context, _, _ string, each func(store.KeyedSession) error) (int64, error) {
 	f.mu.Lock()
-	if f.away {
+	if f.unavailable {
 		f.mu.Unlock()
-		return 0, errAway
+		return 0, errUnavailable
 	}
-	f.lists++
+	f.listCalls++
 	revision := f.revision
 	var all []store.KeyedSession
 	for _, r := range f.records {
@@ -75,13 +75,13 @@ func (f *fake) ListPresence(_ context.Context, _, _ string, each func(store.Keye
 	return revision, nil
 }
 
-func (f *fake) ReadSessions(_ context.Context, keys []record.SessionKey) ([]store.SessionResult, error) {
+func (f *fakeStore) ReadSessions(_ context.Context, keys []record.SessionKey) ([]store.SessionResult, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.away {
-		return nil, errAway
+	if f.unavailable {
+		return nil, errUnavailable
 	}
-	f.reads++
+	f.readCalls++
 	var found []store.SessionResult
 	for _, key := range keys {
 		k := f.records[key.Client]
@@ -90,40 +90,40 @@ func (f *fake) ReadSessions(_ context.Context, keys []record.SessionKey) ([]stor
 	return found, nil
 }
 
-// put writes a record. The watch reports it if told is true.
-func (f *fake) put(client string, s record.Session, told bool) int64 {
+// putSession writes a record. The watch reports the write only if notify is true.
+func (f *fakeStore) putSession(client string, s record.Session, notify bool) int64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.revision++
 	s.Incarnation = "i"
 	k := store.KeyedSession{Key: record.SessionKey{Namespace: "im", Presence: "phone", Client: client}, Session: &s, Revision: f.revision}
 	f.records[client] = k
-	if told {
-		for _, tell := range f.followers {
-			tell(store.SessionEvents{Revision: f.revision, Changes: []store.KeyedSession{k}, HistoryID: f.history})
+	if notify {
+		for _, onEvents := range f.watchers {
+			onEvents(store.SessionEvents{Revision: f.revision, Changes: []store.KeyedSession{k}, HistoryID: f.historyID})
 		}
 	}
 	return f.revision
 }
 
-func (f *fake) gap(history uint32) {
+func (f *fakeStore) sendGap(history uint32) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.history = history
-	for _, tell := range f.followers {
-		tell(store.SessionEvents{Revision: f.revision, HasGap: true, HistoryID: history})
+	f.historyID = history
+	for _, onEvents := range f.watchers {
+		onEvents(store.SessionEvents{Revision: f.revision, HasGap: true, HistoryID: history})
 	}
 }
 
-// sink keeps the messages that it receives. While it is blocked, it accepts none.
-type sink struct {
-	mu      sync.Mutex
-	got     []string
-	flushes int
-	blocked chan struct{} // nil: it isn't blocked
+// fakeSink keeps the messages that it receives. While it is blocked, it accepts none.
+type fakeSink struct {
+	mu       sync.Mutex
+	messages []string
+	flushes  int
+	blocked  chan struct{} // nil: it isn't blocked
 }
 
-func (s *sink) Send(ctx context.Context, m watch.Message) error {
+func (s *fakeSink) Send(ctx context.Context, m watch.Message) error {
 	if s.blocked != nil {
 		select {
 		case <-s.blocked:
@@ -133,8 +133,8 @@ func (s *sink) Send(ctx context.Context, m watch.Message) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if m.Will != 0 {
-		s.got = append(s.got, fmt.Sprintf("%s will %s %d", m.Client, m.Payload, m.Will))
+	if m.WillRevision != 0 {
+		s.messages = append(s.messages, fmt.Sprintf("%s will %s %d", m.Client, m.Payload, m.WillRevision))
 		return nil
 	}
 	var p wire.PresenceState
@@ -145,35 +145,35 @@ func (s *sink) Send(ctx context.Context, m watch.Message) error {
 	if client == wire.EndOfClientList {
 		client = "$current"
 	}
-	word := fmt.Sprintf("%s %s %d", client, p.State, p.Revision)
-	if m.Current {
-		word += " current"
+	line := fmt.Sprintf("%s %s %d", client, p.State, p.Revision)
+	if m.IsSnapshot {
+		line += " current"
 	}
-	s.got = append(s.got, word)
+	s.messages = append(s.messages, line)
 	return nil
 }
 
-func (s *sink) Flush(context.Context) error {
+func (s *fakeSink) Flush(context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.flushes++
 	return nil
 }
 
-// take returns the messages since the last call.
-func (s *sink) take() []string {
+// drainMessages returns the messages since the last call.
+func (s *fakeSink) drainMessages() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	got := s.got
-	s.got = nil
+	got := s.messages
+	s.messages = nil
 	return got
 }
 
-// follow subscribes a sink to a client until the test ends. ended receives the error if it ends
+// subscribe subscribes a sink to a client until the test ends. ended receives the error if it ends
 // before.
-func follow(t *testing.T, h *watch.Hub, client string, current bool, s *sink) (ended <-chan error) {
+func subscribe(t *testing.T, h *watch.Hub, client string, withSnapshot bool, s *fakeSink) (ended <-chan error) {
 	t.Helper()
-	place, err := h.Join(watch.Topic{Namespace: "im", Presence: "phone", Client: client})
+	sub, err := h.Subscribe(watch.Topic{Namespace: "im", Presence: "phone", Client: client})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -181,14 +181,14 @@ func follow(t *testing.T, h *watch.Hub, client string, current bool, s *sink) (e
 	t.Cleanup(cancel)
 	end := make(chan error, 1)
 	go func() {
-		defer place.Leave()
-		end <- place.Follow(ctx, current, s)
+		defer sub.Close()
+		end <- sub.Stream(ctx, withSnapshot, s)
 	}()
 	synctest.Wait()
 	return end
 }
 
-func newHub(t *testing.T, f *fake, change ...func(*watch.Config)) *watch.Hub {
+func newHub(t *testing.T, f *fakeStore, change ...func(*watch.Config)) *watch.Hub {
 	t.Helper()
 	c := watch.Config{Store: f, Logger: slog.New(slog.DiscardHandler)}
 	for _, f := range change {
@@ -201,54 +201,54 @@ func newHub(t *testing.T, f *fake, change ...func(*watch.Config)) *watch.Hub {
 	return h
 }
 
-func (s *sink) expect(t *testing.T, want ...string) {
+func (s *fakeSink) expectMessages(t *testing.T, want ...string) {
 	t.Helper()
 	synctest.Wait()
-	if got := s.take(); !slices.Equal(got, want) {
+	if got := s.drainMessages(); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
 func TestSubscribersGetCurrentStateThenChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, s := newFake(), &sink{}
-		f.put("a", record.Session{}, true)
-		f.put("b", record.Session{Offline: true}, true)
+		f, s := newFakeStore(), &fakeSink{}
+		f.putSession("a", record.Session{}, true)
+		f.putSession("b", record.Session{Offline: true}, true)
 		h := newHub(t, f)
-		follow(t, h, "", true, s)
-		s.expect(t, "a online 1 current", "$current current 2 current")
-		f.put("a", record.Session{Server: "elsewhere"}, true)
-		f.put("a", record.Session{Offline: true, Will: []byte("farewell")}, true)
-		f.put("b", record.Session{}, true)
-		s.expect(t, "a online 3", "a offline 4", "a will farewell 4", "b online 5")
+		subscribe(t, h, "", true, s)
+		s.expectMessages(t, "a online 1 current", "$current current 2 current")
+		f.putSession("a", record.Session{Server: "elsewhere"}, true)
+		f.putSession("a", record.Session{Offline: true, Will: []byte("farewell")}, true)
+		f.putSession("b", record.Session{}, true)
+		s.expectMessages(t, "a online 3", "a offline 4", "a will farewell 4", "b online 5")
 		// A later subscriber gets the current state, and not earlier changes.
-		late := &sink{}
-		follow(t, h, "", true, late)
-		late.expect(t, "b online 5 current", "$current current 5 current")
-		f.put("b", record.Session{Offline: true}, true)
-		late.expect(t, "b offline 6")
-		s.expect(t, "b offline 6")
-		if len(f.followers) != 1 {
-			t.Errorf("got %d watches of the store, want one for all subscribers", len(f.followers))
+		late := &fakeSink{}
+		subscribe(t, h, "", true, late)
+		late.expectMessages(t, "b online 5 current", "$current current 5 current")
+		f.putSession("b", record.Session{Offline: true}, true)
+		late.expectMessages(t, "b offline 6")
+		s.expectMessages(t, "b offline 6")
+		if len(f.watchers) != 1 {
+			t.Errorf("got %d watches of the store, want one for all subscribers", len(f.watchers))
 		}
 	})
 }
 
 func TestSubscriptionToOneClientListsNoOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake()
-		f.put("b", record.Session{Offline: true}, true)
+		f := newFakeStore()
+		f.putSession("b", record.Session{Offline: true}, true)
 		h := newHub(t, f)
-		a, b, only := &sink{}, &sink{}, &sink{}
-		follow(t, h, "a", true, a)
-		follow(t, h, "b", true, b)
-		follow(t, h, "a", false, only)
-		f.put("a", record.Session{}, true)
-		f.put("c", record.Session{}, true)
-		a.expect(t, "a offline 1 current", "a online 2")
-		b.expect(t, "b offline 1 current")
-		only.expect(t, "a online 2")
-		if f.lists > 0 {
+		a, b, only := &fakeSink{}, &fakeSink{}, &fakeSink{}
+		subscribe(t, h, "a", true, a)
+		subscribe(t, h, "b", true, b)
+		subscribe(t, h, "a", false, only)
+		f.putSession("a", record.Session{}, true)
+		f.putSession("c", record.Session{}, true)
+		a.expectMessages(t, "a offline 1 current", "a online 2")
+		b.expectMessages(t, "b offline 1 current")
+		only.expectMessages(t, "a online 2")
+		if f.listCalls > 0 {
 			t.Error("all clients were listed for a subscription to one")
 		}
 	})
@@ -256,65 +256,65 @@ func TestSubscriptionToOneClientListsNoOthers(t *testing.T) {
 
 func TestChangesDuringInitialListAreSentOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, s := newFake(), &sink{blocked: make(chan struct{})}
-		f.put("a", record.Session{}, true)
+		f, s := newFakeStore(), &fakeSink{blocked: make(chan struct{})}
+		f.putSession("a", record.Session{}, true)
 		h := newHub(t, f)
-		follow(t, h, "", true, s) // it sends the current state, and waits for the sink
-		f.put("a", record.Session{Offline: true}, true)
-		f.put("b", record.Session{}, true)
+		subscribe(t, h, "", true, s) // it sends the current state, and waits for the sink
+		f.putSession("a", record.Session{Offline: true}, true)
+		f.putSession("b", record.Session{}, true)
 		close(s.blocked)
-		s.expect(t, "a online 1 current", "$current current 1 current", "a offline 2", "b online 3")
+		s.expectMessages(t, "a online 1 current", "$current current 1 current", "a offline 2", "b online 3")
 	})
 }
 
 func TestStateIsSentAgainAfterWatchGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, s := newFake(), &sink{}
+		f, s := newFakeStore(), &fakeSink{}
 		h := newHub(t, f)
-		follow(t, h, "", true, s)
-		s.expect(t, "$current current 0 current")
-		f.put("a", record.Session{}, false)
-		f.gap(0)
-		s.expect(t, "a online 1 current", "$current current 1 current")
+		subscribe(t, h, "", true, s)
+		s.expectMessages(t, "$current current 0 current")
+		f.putSession("a", record.Session{}, false)
+		f.sendGap(0)
+		s.expectMessages(t, "a online 1 current", "$current current 1 current")
 		// After a restore, the servers write their sessions again.
 		f.revision, f.records = 0, map[string]store.KeyedSession{}
-		f.gap(1)
-		s.expect(t)
-		f.put("a", record.Session{}, true)
+		f.sendGap(1)
+		s.expectMessages(t)
+		f.putSession("a", record.Session{}, true)
 		time.Sleep(29 * time.Second)
-		s.expect(t)
+		s.expectMessages(t)
 		time.Sleep(2 * time.Second)
-		s.expect(t, "a online 1 current", "$current current 1 current")
+		s.expectMessages(t, "a online 1 current", "$current current 1 current")
 	})
 }
 
 func TestUnavailableStoreIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, s := newFake(), &sink{}
-		f.away = true
+		f, s := newFakeStore(), &fakeSink{}
+		f.unavailable = true
 		h := newHub(t, f)
-		follow(t, h, "", true, s)
-		s.expect(t)
+		subscribe(t, h, "", true, s)
+		s.expectMessages(t)
 		f.mu.Lock()
-		f.away = false
+		f.unavailable = false
 		f.mu.Unlock()
 		time.Sleep(2 * time.Second)
-		s.expect(t, "$current current 0 current")
+		s.expectMessages(t, "$current current 0 current")
 	})
 }
 
-func TestSlowSubscriberGetsErrBehind(t *testing.T) {
+func TestSlowSubscriberGetsErrSubscriberTooSlow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, s := newFake(), &sink{}
-		h := newHub(t, f, func(c *watch.Config) { c.Log = 8 })
-		ended := follow(t, h, "", true, s)
+		f, s := newFakeStore(), &fakeSink{}
+		h := newHub(t, f, func(c *watch.Config) { c.MaxBufferedChanges = 8 })
+		ended := subscribe(t, h, "", true, s)
 		s.blocked = make(chan struct{})
 		for range 64 {
-			f.put("a", record.Session{}, true)
+			f.putSession("a", record.Session{}, true)
 		}
 		close(s.blocked)
 		synctest.Wait()
-		if err := <-ended; !errors.Is(err, watch.ErrBehind) {
+		if err := <-ended; !errors.Is(err, watch.ErrSubscriberTooSlow) {
 			t.Errorf("the subscription ended with %v, want ErrBehind", err)
 		}
 	})
@@ -322,30 +322,30 @@ func TestSlowSubscriberGetsErrBehind(t *testing.T) {
 
 func TestSubscribersAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newHub(t, newFake(), func(c *watch.Config) { c.Subscribers, c.Listeners = 3, 1 })
+		h := newHub(t, newFakeStore(), func(c *watch.Config) { c.MaxSubscribers, c.MaxWildcardSubscribers = 3, 1 })
 		all, one := watch.Topic{Namespace: "im", Presence: "phone"}, watch.Topic{Namespace: "im", Presence: "phone", Client: "a"}
-		var places []*watch.Subscription
+		var subs []*watch.Subscription
 		for i, c := range []struct {
 			topic watch.Topic
 			want  error
-		}{{all, nil}, {all, watch.ErrFull}, {one, nil}, {one, nil}, {one, watch.ErrFull}} {
-			p, err := h.Join(c.topic)
+		}{{all, nil}, {all, watch.ErrTooManySubscribers}, {one, nil}, {one, nil}, {one, watch.ErrTooManySubscribers}} {
+			p, err := h.Subscribe(c.topic)
 			if !errors.Is(err, c.want) {
 				t.Errorf("join %d: %v", i, err)
 			}
 			if err == nil {
-				places = append(places, p)
+				subs = append(subs, p)
 			}
 		}
-		if h.Subscribers() != 3 {
-			t.Errorf("got %d subscribers", h.Subscribers())
+		if h.SubscriberCount() != 3 {
+			t.Errorf("got %d subscribers", h.SubscriberCount())
 		}
-		for _, p := range places {
-			p.Leave()
-			p.Leave()
+		for _, p := range subs {
+			p.Close()
+			p.Close()
 		}
-		if h.Subscribers() != 0 {
-			t.Errorf("%d subscribers are left", h.Subscribers())
+		if h.SubscriberCount() != 0 {
+			t.Errorf("%d subscribers are left", h.SubscriberCount())
 		}
 	})
 }
