@@ -363,10 +363,10 @@ func (c *Controllers) Ready() error {
 	switch {
 	case r == nil:
 		return errors.New("the API server or etcd hasn't sent everything that is needed yet")
-	case !r.World.WarmedUp:
+	case !r.Controller.WarmedUp:
 		return errors.New("warming up")
-	case r.World.StoreUnavailableFor > 0:
-		return fmt.Errorf("etcd hasn't answered for %v", r.World.StoreUnavailableFor.Round(time.Millisecond))
+	case r.Controller.StoreUnavailableFor > 0:
+		return fmt.Errorf("etcd hasn't answered for %v", r.Controller.StoreUnavailableFor.Round(time.Millisecond))
 	}
 	return nil
 }

@@ -25,7 +25,7 @@ func (c *Controllers) Explain(server string) (explain.Explanation, bool) {
 		if e, ok := p.Evidence[server]; ok {
 			return explain.Explanation{
 				Presence: key.String(), Mode: string(p.Presence.Spec.Servers.Failover.Mode),
-				World: p.World, Policy: p.Policy, Evidence: e, Verdict: p.Judgement.Verdicts[server],
+				World: p.Controller, Policy: p.Policy, Evidence: e, Verdict: p.Judgement.Verdicts[server],
 				Brake: p.Brake(r),
 			}, true
 		}
@@ -73,5 +73,5 @@ func (c *Controllers) Forgotten(server string) bool {
 		return false
 	}
 	_, hasDirective := r.Directives[server]
-	return r.World.WarmedUp && r.World.StoreUnavailableFor == 0 && r.Inventory.PresenceByPod[server] == "" && !hasDirective
+	return r.Controller.WarmedUp && r.Controller.StoreUnavailableFor == 0 && r.Inventory.PresenceByPod[server] == "" && !hasDirective
 }

@@ -104,7 +104,7 @@ func (x *Executor) runWithRetries(ctx context.Context, t *lead.Term, e effect.Ef
 		result, err = x.tryEffect(ctx, t, e)
 		return err
 	})
-	result.Effect = effect.Envelope{Effect: e}
+	result.Request = effect.Envelope{Effect: e}
 	if err != nil {
 		result.Error, result.Forbidden, result.Permanent = err.Error(), apierrors.IsForbidden(err), retry.Final(err)
 		if !errors.Is(err, context.Canceled) {

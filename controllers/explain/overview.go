@@ -78,7 +78,7 @@ type Receiver struct {
 
 // OverviewOf summarizes a judgement.
 func OverviewOf(r *judge.Result) Overview {
-	o := Overview{At: r.World.Now, Zones: summarizeZones(r), Servers: []Server{}, Moves: []Move{}}
+	o := Overview{At: r.Controller.Now, Zones: summarizeZones(r), Servers: []Server{}, Moves: []Move{}}
 	for key, group := range r.Groups {
 		for _, s := range group.PlanServers {
 			o.Servers = append(o.Servers, summarizeServer(key.String(), s, group.Evidence[s.Name]))

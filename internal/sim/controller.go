@@ -227,7 +227,7 @@ func (c *simController) completeEffect(x *runningEffect, r effect.Result) {
 	}
 	x.finished = true
 	delete(c.runningEffects, x.effect.Key())
-	r.Effect = effect.Envelope{Effect: x.effect}
+	r.Request = effect.Envelope{Effect: x.effect}
 	c.deliverInput(core.EffectDone{Result: r})
 }
 

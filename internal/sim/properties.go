@@ -99,7 +99,7 @@ func (o *runChecker) checkNewFailover(r *judge.Result, fo *v1alpha1.Failover) {
 // Failovers in progress. They must stay below their capacity and below plan.MaxLoadRatio times the mean.
 func (o *runChecker) targetsHaveRoom(pop *judge.MemberGroup, fo *v1alpha1.Failover) bool {
 	incoming, leaving := map[string]float64{}, map[string]bool{fo.Namespace + "/" + fo.Spec.Server: true}
-	for _, a := range pop.ActiveMoves {
+	for _, a := range pop.ActiveFailovers {
 		leaving[a.Server] = leaving[a.Server] || a.Reason != plan.ReasonReturned && a.Reason != plan.ReasonRebalance
 		weights := 0
 		for _, t := range a.Targets {

@@ -44,7 +44,7 @@ func (a *admissionTester) testEffects(now time.Time, inventory *cluster.Inventor
 			continue
 		}
 		for _, service := range d.DivertableServices {
-			if test := firstTestableSlice(slices.Values(endpoints.ForService(d.Namespace, service))); test != nil {
+			if test := testOnFirstSlice(slices.Values(endpoints.ForService(d.Namespace, service))); test != nil {
 				return test
 			}
 		}
@@ -52,16 +52,16 @@ func (a *admissionTester) testEffects(now time.Time, inventory *cluster.Inventor
 	if !allServices {
 		return nil
 	}
-	test := firstTestableSlice(endpoints.All)
+	test := testOnFirstSlice(endpoints.All)
 	if test == nil {
 		a.nextTestAt = now.Add(admissionRetryInterval) // don't go through all slices in every decision
 	}
 	return test
 }
 
-// firstTestableSlice returns an admission test on the first slice, by name, that has more than one ready pod.
+// testOnFirstSlice returns an admission test on the first slice, by name, that has more than one ready pod.
 // It returns nil if no slice has.
-func firstTestableSlice(all iter.Seq[*discoveryv1.EndpointSlice]) []effect.Effect {
+func testOnFirstSlice(all iter.Seq[*discoveryv1.EndpointSlice]) []effect.Effect {
 	var first effect.TestAdmission
 	for slice := range all {
 		key := cluster.KeyOf(slice)

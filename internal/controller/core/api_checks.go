@@ -83,8 +83,8 @@ func (w selectorCache) refreshEffects(now time.Time, inventory *cluster.Inventor
 	return wanted
 }
 
-// handleResult applies the selector of a workload. If it can't be read, the controller assumes that the
-// workload loses no pods. Only few custom workloads could lose one, because their operators choose the
+// handleResult caches the selector of a workload. If the selector can't be read, the controller assumes that
+// the workload loses no pods. Only few custom workloads could lose one, because their operators choose the
 // selectors.
 func (w selectorCache) handleResult(now time.Time, request effect.ReadWorkloadSelector, a effect.Result) {
 	switch {

@@ -54,7 +54,7 @@ const (
 // Config configures a Core. Only Installation is required.
 type Config struct {
 	Installation v1alpha1.Installation `json:"Installation"`
-	// GossipOnHostNetwork is true if agents gossip over the nodes' network and send heartbeats over the pod
+	// GossipOnHostNetwork is true if agents gossip over the host network and send heartbeats over the pod
 	// network. Then a message about a node can name the network that has failed.
 	GossipOnHostNetwork bool `json:"Apart"`
 	// GatesNewPods is true if an admission policy adds the readiness gate to new pods.
@@ -114,9 +114,9 @@ func New(cfg Config, now time.Time) *Core {
 // HasSynced reports whether the core has received everything from etcd once.
 func (c *Core) HasSynced() bool { return !c.evidence.SyncedAt().IsZero() }
 
-// Decision is what to do now.
+// Decision lists the effects to start and to stop now.
 type Decision struct {
-	// Result is what the decision is based on.
+	// Result is the judgement that the decision is based on.
 	Result *judge.Result
 	// Start are the effects to begin. Those in progress are not among them.
 	Start []effect.Effect
@@ -124,7 +124,7 @@ type Decision struct {
 	Stop []string
 }
 
-// NextDecisionAt is when to decide next. Inputs can bring it forward.
+// NextDecisionAt returns when to call Decide next. Inputs can bring the time forward.
 func (c *Core) NextDecisionAt() time.Time { return c.nextDecisionAt }
 
 func (c *Core) minDecisionGap() time.Duration {
@@ -148,7 +148,7 @@ func (c *Core) Decide(now time.Time, storeUnavailableFor time.Duration) Decision
 	wanted, next := c.desiredEffects(r)
 	start, stop, nextRepeatAt := c.effects.diff(now, wanted)
 	next = timing.Earliest(next, r.RequeueAt(), nextRepeatAt, now.Add(maxDecisionInterval))
-	if syncedAt := c.evidence.SyncedAt(); !r.World.WarmedUp && !syncedAt.IsZero() {
+	if syncedAt := c.evidence.SyncedAt(); !r.Controller.WarmedUp && !syncedAt.IsZero() {
 		next = timing.Earliest(next, syncedAt.Add(judge.Warmup))
 	}
 	c.lastDecisionAt, c.nextDecisionAt = now, timing.Latest(next, now.Add(c.minDecisionGap()))
@@ -157,7 +157,7 @@ func (c *Core) Decide(now time.Time, storeUnavailableFor time.Duration) Decision
 
 // desiredEffects collects everything that should be done now. If two effects have the same key, the first counts.
 func (c *Core) desiredEffects(r *judge.Result) (wanted []effect.Effect, next time.Time) {
-	now := r.World.Now
+	now := r.Controller.Now
 	statuses := presence.Input{Result: r, Term: c.term, Objects: c.objects, Nodes: &c.nodes, EvictionDenied: c.permissions.isDenied(evictPodsPermission)}
 	failedNodes := outage.Input{
 		Result: r, Judge: c.judge, Term: c.term, Objects: c.objects, Endpoints: c.endpoints, Failovers: c.failovers,
@@ -178,7 +178,7 @@ func (c *Core) desiredEffects(r *judge.Result) (wanted []effect.Effect, next tim
 		}
 	}
 	var outages outage.Decision
-	if r.World.WarmedUp {
+	if r.Controller.WarmedUp {
 		outages = c.outages.Decide(failedNodes)
 		add(outages.Effects, outages.RequeueAt)
 	}
@@ -191,7 +191,7 @@ func (c *Core) desiredEffects(r *judge.Result) (wanted []effect.Effect, next tim
 			add(c.failovers.Step(fo, c.term, input))
 		}
 	}
-	if r.World.WarmedUp {
+	if r.Controller.WarmedUp {
 		add(c.effectsAfterWarmup(r, outages))
 	}
 	add(c.duplicateEvents.dueEvents(r), time.Time{})
@@ -209,7 +209,7 @@ func (c *Core) desiredEffects(r *judge.Result) (wanted []effect.Effect, next tim
 
 // effectsAfterWarmup returns the effects that a leader may want only after it has received all evidence.
 func (c *Core) effectsAfterWarmup(r *judge.Result, outages outage.Decision) (wanted []effect.Effect, next time.Time) {
-	now := r.World.Now
+	now := r.Controller.Now
 	if wantsEvictions(r) {
 		c.permissions.checkAllowed(now, evictPodsPermission, &wanted)
 	}
@@ -251,9 +251,9 @@ func wantsEvictions(r *judge.Result) bool {
 	return false
 }
 
-// moveBaseline returns the clients that a server has when a move begins. If all its clients move,
-// because the server has failed, it counts them from when the server was last healthy. Otherwise it
-// counts the current ones.
+// moveBaseline returns the client counts of a server at the start of a move. If all its clients move, because
+// the server has failed, these are the counts from when it was last healthy. Otherwise they are the current
+// counts.
 func moveBaseline(r *judge.Result, m plan.ClientMove) evidence.Baseline {
 	s := r.Servers[m.Server]
 	if m.MoveCount == 0 {
@@ -278,11 +278,11 @@ func (c *Core) lookupPod(server string) *cluster.Pod {
 // the leader would. While failover is stopped, the judgement may be wrong, so the standby waits
 // until the leader's lease expires.
 func (c *Core) preemptDeadLeader(r *judge.Result) (wanted []effect.Effect) {
-	if !r.World.WarmedUp || r.Nodes.Brake.Frozen {
+	if !r.Controller.WarmedUp || r.Nodes.Brake.Frozen {
 		return nil
 	}
 	for name, v := range r.Nodes.Verdicts {
-		if v.State != verdict.Dead || !v.Proven || r.World.Now.Sub(v.Since) > preemptWindow {
+		if v.State != verdict.Dead || !v.Proven || r.Controller.Now.Sub(v.Since) > preemptWindow {
 			continue
 		}
 		if pods := c.objects.PodNamesOnNode(c.cfg.Installation.Namespace, name); len(pods) > 0 {
@@ -295,7 +295,7 @@ func (c *Core) preemptDeadLeader(r *judge.Result) (wanted []effect.Effect) {
 // handleEffectResult applies the result of an effect, and returns how soon to decide again.
 func (c *Core) handleEffectResult(now time.Time, r effect.Result) decisionUrgency {
 	c.effects.handleResult(now, r)
-	switch request := r.Effect.Effect.(type) {
+	switch request := r.Request.Effect.(type) {
 	case effect.CreateFailover:
 		c.pendingEvents = append(c.pendingEvents, c.failovers.HandleCreateResult(now, r, request)...)
 		return decideNow

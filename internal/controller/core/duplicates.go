@@ -34,7 +34,7 @@ type duplicateKey struct {
 
 // dueEvents returns the Events to send now.
 func (d duplicateEventTimes) dueEvents(r *judge.Result) (events []effect.Effect) {
-	now := r.World.Now
+	now := r.Controller.Now
 	maps.DeleteFunc(d, func(_ duplicateKey, at time.Time) bool { return now.Sub(at) >= duplicateEventInterval })
 	if len(r.DuplicateClients) == 0 {
 		return nil

@@ -23,7 +23,7 @@ func TestEventsAboutSharedClientIDsAreRateLimited(t *testing.T) {
 	dup := record.DuplicateClientID{Presence: "im/phone", Client: "phone\n1", Addresses: []string{"10.0.0.1:1", "10.0.0.2:2"}}
 	now := time.Unix(1000, 0)
 	eventNotes := func(all ...record.DuplicateClientID) []string {
-		result.World.Now, result.DuplicateClients = now, all
+		result.Controller.Now, result.DuplicateClients = now, all
 		var eventNotes []string
 		for _, e := range d.dueEvents(result) {
 			eventNotes = append(eventNotes, e.(effect.Event).Note)

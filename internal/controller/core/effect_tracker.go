@@ -71,12 +71,12 @@ func (a effectTracker) diff(now time.Time, wanted []effect.Effect) (start []effe
 
 // handleResult records that an effect has ended.
 func (a effectTracker) handleResult(now time.Time, r effect.Result) {
-	j := a[r.Effect.Key()]
+	j := a[r.Request.Key()]
 	if j == nil {
 		return
 	}
-	if j.stopped || !r.Failed() && hasCompleteResult(r.Effect.Effect) {
-		delete(a, r.Effect.Key())
+	if j.stopped || !r.Failed() && hasCompleteResult(r.Request.Effect) {
+		delete(a, r.Request.Key())
 		return
 	}
 	j.repeatAfter = now.Add(effectRepeatDelay)

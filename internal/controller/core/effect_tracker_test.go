@@ -46,7 +46,7 @@ func TestStatusIsWrittenWhileItGoesOnChanging(t *testing.T) {
 			writing = start[0]
 		}
 		if i%10 == 9 {
-			a.handleResult(now, effect.Result{Effect: effect.Envelope{Effect: writing}})
+			a.handleResult(now, effect.Result{Request: effect.Envelope{Effect: writing}})
 			written++
 		}
 		now = now.Add(20 * time.Millisecond)

@@ -61,7 +61,7 @@ type (
 	PenaltyUpdate         = StoreUpdate[string, record.FlapPenalty]
 )
 
-// StoreDataLost reports that etcd has lost data.
+// StoreDataLost signals that etcd has lost data.
 type StoreDataLost struct{}
 
 // ObjectUpdate is a Kubernetes object that was created, changed or deleted. One of the pointers is set.
@@ -87,7 +87,7 @@ type LeaseUpdate struct{ evidence.KubeletLease }
 // LeasePollInterval is how often the Leases of nodes that may be dead must be read.
 const LeasePollInterval = 2 * time.Second
 
-// LeadershipChange reports the term in which this controller leads from now on. Term 0 means that it doesn't
+// LeadershipChange carries the term in which this controller leads from now on. Term 0 means that it doesn't
 // lead.
 type LeadershipChange struct {
 	Term int64 `json:"Term"`

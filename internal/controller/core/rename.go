@@ -56,7 +56,7 @@ func (x *clientRenamer) renameDuplicate(d record.DuplicateClientID) record.Dupli
 	return d
 }
 
-// codec writes a snapshot with the new IDs.
+// codec returns a snapshot codec that writes the new client IDs.
 func (x *clientRenamer) codec() snapshot.Codec {
 	c := snapshotCodec
 	c.WriteTransforms = map[reflect.Type]func(any) any{
@@ -79,7 +79,7 @@ func (x *clientRenamer) renameInput(in Input) Input {
 			in.Put[name] = s
 		}
 	case EffectDone:
-		if _, expiresOrphans := in.Effect.Effect.(effect.ExpireOrphans); expiresOrphans && in.Failed() {
+		if _, expiresOrphans := in.Request.Effect.(effect.ExpireOrphans); expiresOrphans && in.Failed() {
 			in.Error = "marking clients offline failed" // the original error can contain a client ID
 			return in
 		}

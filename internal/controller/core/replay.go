@@ -13,7 +13,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/snapshot"
 )
 
-// inputTypesByName are the types of inputs by their names in recordings. The names must never change.
+// inputTypesByName maps the names in recordings to the types of inputs. The names are the stored format and
+// must never change.
 var inputTypesByName = snapshot.TypeRegistry{
 	"Servers":      reflect.TypeFor[ServerUpdate](),
 	"Observations": reflect.TypeFor[ObservationUpdate](),

@@ -49,7 +49,7 @@ func newTimelineBuilder(began time.Time) *timelineBuilder {
 func (t *timelineBuilder) addDecision(d core.Decision) (changed bool) {
 	r := d.Result
 	t.serverStateChanges = 0
-	t.current.At = r.World.Now
+	t.current.At = r.Controller.Now
 	t.addNodeChanges(r)
 	for key, pop := range r.Groups {
 		if pop.RejectReason != "" || pop.Subject == v1alpha1.SubjectClients {
@@ -64,7 +64,7 @@ func (t *timelineBuilder) addDecision(d core.Decision) (changed bool) {
 	pruneMissing(t.servers, func(name string, _ ServerState) bool { _, ok := r.Pod(name); return ok }, func(s ServerState) {
 		delete(t.reports, s.Name)
 		t.current.Servers = append(t.current.Servers, ServerState{Name: s.Name, Presence: s.Presence, Deleted: true})
-		t.faults.endFault(faultSubject{s.Name, false}, r.World.Now)
+		t.faults.endFault(faultSubject{s.Name, false}, r.Controller.Now)
 	})
 	t.addFailoverChanges(r)
 	for _, e := range d.Start {
@@ -103,9 +103,9 @@ func (t *timelineBuilder) flush() {
 
 // addEffectResult adds an action with an error, if the effect has failed.
 func (t *timelineBuilder) addEffectResult(at time.Time, r effect.Result) {
-	stopped := t.canceledEffects[r.Effect.Key()]
-	delete(t.canceledEffects, r.Effect.Key())
-	if action, ok := describeEffect(r.Effect.Effect); ok && r.Failed() && !stopped {
+	stopped := t.canceledEffects[r.Request.Key()]
+	delete(t.canceledEffects, r.Request.Key())
+	if action, ok := describeEffect(r.Request.Effect); ok && r.Failed() && !stopped {
 		action.Error = r.Error
 		t.current.At, t.current.Actions = at, append(t.current.Actions, action)
 		t.flush()
@@ -142,12 +142,12 @@ func (t *timelineBuilder) addNodeChanges(r *judge.Result) {
 		if t.nodes[name] != n {
 			t.nodes[name] = n
 			t.current.Nodes = append(t.current.Nodes, n)
-			t.faults.observeVerdict(faultSubject{name, true}, r.World.Now, v)
+			t.faults.observeVerdict(faultSubject{name, true}, r.Controller.Now, v)
 		}
 	}
 	pruneMissing(t.nodes, func(name string, _ NodeState) bool { _, ok := r.Nodes.Verdicts[name]; return ok }, func(n NodeState) {
 		t.current.Nodes = append(t.current.Nodes, NodeState{Name: n.Name, Deleted: true})
-		t.faults.endFault(faultSubject{n.Name, true}, r.World.Now)
+		t.faults.endFault(faultSubject{n.Name, true}, r.Controller.Now)
 	})
 }
 
@@ -169,7 +169,7 @@ func (t *timelineBuilder) addServerChanges(r *judge.Result, key types.Namespaced
 			}
 			t.servers[name] = s
 			t.current.Servers = append(t.current.Servers, s)
-			t.faults.observeVerdict(faultSubject{name, false}, r.World.Now, v)
+			t.faults.observeVerdict(faultSubject{name, false}, r.Controller.Now, v)
 			if v.State.IsFailed() {
 				t.faults.backdateStart(name, estimateFailureStart(&e, pop.Presence.Spec.Servers.Overload))
 			}

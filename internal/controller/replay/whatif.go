@@ -131,9 +131,9 @@ func (r *Recording) queryResults() map[string]effect.Result {
 		if !ok {
 			continue
 		}
-		switch done.Effect.Effect.(type) {
+		switch done.Request.Effect.(type) {
 		case effect.CheckPermission, effect.TestAdmission, effect.ReadWorkloadSelector:
-			all[done.Effect.Key()] = done.Result
+			all[done.Request.Key()] = done.Result
 		}
 	}
 	return all
@@ -209,7 +209,7 @@ func (x *whatIfRun) completeEffect(e *pendingEffect) {
 	if !e.canceled {
 		r = x.applyEffect(e.effect)
 	}
-	r.Effect = effect.Envelope{Effect: e.effect}
+	r.Request = effect.Envelope{Effect: e.effect}
 	x.core.Apply(x.now, core.EffectDone{Result: r})
 }
 

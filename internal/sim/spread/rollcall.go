@@ -185,7 +185,7 @@ func (r *rollcallBalancer) reportObservations() {
 
 // applyEffect carries out an effect at once.
 func (r *rollcallBalancer) applyEffect(e effect.Effect) {
-	result := effect.Result{Effect: effect.Envelope{Effect: e}, Confirmed: true}
+	result := effect.Result{Request: effect.Envelope{Effect: e}, Confirmed: true}
 	switch e := e.(type) {
 	case effect.Event, effect.StateChanged:
 		return // these effects only inform people

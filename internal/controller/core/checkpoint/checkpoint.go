@@ -40,12 +40,12 @@ func (k *Reconciler) syncAssignments(r *judge.Result, stored map[string]record.F
 	})
 	for server, wanted := range r.Assignments {
 		if _, tracked := k.underobservedSince[server]; !tracked {
-			k.underobservedSince[server] = r.World.Now
+			k.underobservedSince[server] = r.Controller.Now
 		}
 		current, exists := stored[server]
 		switch {
 		case exists && current.Term == k.term && equalAssignments(current, wanted):
-		case !exists && (len(wanted.Observers) == 0 || r.World.Now.Sub(k.underobservedSince[server]) < fallbackDelay):
+		case !exists && (len(wanted.Observers) == 0 || r.Controller.Now.Sub(k.underobservedSince[server]) < fallbackDelay):
 		default:
 			effects = append(effects, effect.PutCheckpoint{Server: server, Assignment: &wanted})
 		}
@@ -87,7 +87,7 @@ func syncPenalties(r *judge.Result, stored map[string]record.FlapPenalty) (effec
 			continue
 		}
 		for server, v := range p.Judgement.Verdicts {
-			if v.PenaltyExpired(r.World.Now) {
+			if v.PenaltyExpired(r.Controller.Now) {
 				continue
 			}
 			delete(expired, server)

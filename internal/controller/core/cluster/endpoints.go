@@ -63,7 +63,7 @@ func serviceOf(s *discoveryv1.EndpointSlice) types.NamespacedName {
 	return types.NamespacedName{Namespace: s.Namespace, Name: s.Labels[discoveryv1.LabelServiceName]}
 }
 
-// ForService returns the slices of a Service, by name.
+// ForService returns the slices of a Service, sorted by name.
 func (e *EndpointSlices) ForService(namespace, service string) []*discoveryv1.EndpointSlice {
 	return slices.SortedFunc(maps.Values(e.byService[types.NamespacedName{Namespace: namespace, Name: service}]),
 		func(a, b *discoveryv1.EndpointSlice) int { return cmp.Compare(a.Name, b.Name) })

@@ -22,7 +22,7 @@ import (
 // Inventory lists the nodes of the cluster, and the members that each Presence selects. It is immutable.
 type Inventory struct {
 	Nodes map[string]Node `snapshot:"Nodes"`
-	// ObserverCandidates are the nodes that may observe servers and other nodes, by name.
+	// ObserverCandidates are the nodes that may observe servers and other nodes, sorted by name.
 	ObserverCandidates []verdict.ObserverCandidate `snapshot:"Candidates"`
 	// Presences are the Presences of this installation, the oldest first.
 	Presences []PresenceSelection `snapshot:"Presences"`
@@ -39,13 +39,13 @@ type Inventory struct {
 // PresenceSelection is a Presence and its members.
 type PresenceSelection struct {
 	Presence *v1alpha1.Presence `snapshot:"Presence"`
-	Subject  string             `snapshot:"Subject"` // as status.subject names it
+	Subject  string             `snapshot:"Subject"` // the value of status.subject
 	// RejectReason and RejectMessage are the reason and the message of Accepted=False. Both are empty if
 	// Rollcall applies the Presence.
 	RejectReason  string    `snapshot:"Refused"`
 	RejectMessage string    `snapshot:"Why"`
-	Pods          []Pod     `snapshot:"Pods"`  // of servers, by name
-	Nodes         []string  `snapshot:"Nodes"` // of nodes, by name
+	Pods          []Pod     `snapshot:"Pods"`  // for a Presence of servers, sorted by name
+	Nodes         []string  `snapshot:"Nodes"` // for a Presence of nodes, sorted by name
 	Diversion     Diversion `snapshot:"Diversion"`
 }
 

@@ -49,7 +49,7 @@ func sortedPodNames(pods []*corev1.Pod) []string {
 	return names
 }
 
-// A directory uses its index only after a few searches. The test makes enough to check both ways.
+// A labelIndex uses its index only after a few lookups. The test makes enough to check both paths.
 func TestLabelIndexFindsSameObjectsAsFullSearch(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		objects := NewObjectCache()
@@ -68,7 +68,7 @@ func TestLabelIndexFindsSameObjectsAsFullSearch(t *testing.T) {
 				},
 			})
 		}
-		// The directory must never return objects of another namespace.
+		// The labelIndex must never return objects of another namespace.
 		objects.Put(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "other", Name: "other", Labels: map[string]string{"app": "a"}}})
 		objects.Put(&corev1.Service{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "other", Name: "other"},

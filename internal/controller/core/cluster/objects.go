@@ -23,7 +23,7 @@ type ObjectCache struct {
 	nodes              map[string]*corev1.Node                     `snapshot:"nodes"`
 	pods               map[string]map[string]*corev1.Pod           `snapshot:"pods"` // by namespace and name
 	services           map[string]map[string]*corev1.Service       `snapshot:"services"`
-	optedOutNamespaces map[string]bool                             `snapshot:"optedOut"` // the namespaces whose label opts out of the failover of nodes
+	optedOutNamespaces map[string]bool                             `snapshot:"optedOut"` // by the label that opts out of node failover
 }
 
 // NewObjectCache returns an empty collection.

@@ -31,7 +31,7 @@ type Effect interface {
 
 // Result is the outcome of an effect.
 type Result struct {
-	Effect Envelope `json:"Of"`
+	Request Envelope `json:"Of"`
 	// Error is why the effect failed, and empty if it succeeded. Forbidden is true if the controller lacks a
 	// permission.
 	Error     string `json:"Error,omitempty"`

@@ -17,7 +17,8 @@ type envelopeJSON struct {
 	Value json.RawMessage `json:"value"`
 }
 
-// TypesByName are the types of effects by their names in recordings. The names must never change.
+// TypesByName maps the names in recordings to the types of effects. The names are the stored format and must
+// never change.
 var TypesByName = snapshot.TypeRegistry{
 	"CreateFailover":  reflect.TypeFor[CreateFailover](),
 	"WriteFailover":   reflect.TypeFor[WriteFailoverStatus](),

@@ -104,19 +104,19 @@ func applyUpdate[K comparable, V, H any](cached map[K]H, u record.WatchUpdate[K,
 // observerProcess is the current process of an observer: of an agent, a heartbeat server or a
 // controller.
 type observerProcess struct {
-	bootID int64 `snapshot:"boot"`
+	bootTime int64 `snapshot:"boot"`
 	// firstReportAt is when the controller first received a report from this process. It is zero if that
 	// report was in the first snapshot.
 	firstReportAt time.Time `snapshot:"since"`
 }
 
-// trackObserverProcess records which process of an observer has sent a report. boot identifies the process.
-// isInitialSync is true if the report is part of a source's first snapshot.
-func (b *Cache) trackObserverProcess(observer string, boot int64, now time.Time, isInitialSync bool) {
-	if a, known := b.observerProcesses[observer]; known && a.bootID == boot {
+// trackObserverProcess records which process of an observer has sent a report. bootTime identifies the
+// process. isInitialSync is true if the report is part of a source's first snapshot.
+func (b *Cache) trackObserverProcess(observer string, bootTime int64, now time.Time, isInitialSync bool) {
+	if a, known := b.observerProcesses[observer]; known && a.bootTime == bootTime {
 		return
 	}
-	a := observerProcess{bootID: boot}
+	a := observerProcess{bootTime: bootTime}
 	if !isInitialSync {
 		a.firstReportAt = now
 	}
@@ -129,7 +129,7 @@ type cachedObservation struct {
 	firstSeenAt        time.Time `snapshot:"seen"` // when the observer first reported this probe result for this incarnation
 }
 
-// Apply applies a record.Update. It ignores kinds of records that the controller doesn't read.
+// Apply applies a record.WatchUpdate. It ignores kinds of records that the controller doesn't read.
 func (b *Cache) Apply(now time.Time, update any) {
 	switch u := update.(type) {
 	case record.WatchUpdate[string, record.Server]:

@@ -22,8 +22,8 @@ func (b *Cache) UpdateAssignments(now time.Time, u record.WatchUpdate[string, re
 	b.markSynced(now, sourceAssignments, u.Reset)
 }
 
-// UpdatePendingFailbacks applies changes of which servers should get clients back. The clock of the leader that
-// wrote them may be ahead, so UpdatePendingFailbacks replaces times in the future by the current time.
+// UpdatePendingFailbacks applies changes of the records about servers that should get clients back. The clock
+// of the leader that wrote them may be ahead, so times in the future are replaced by the current time.
 func (b *Cache) UpdatePendingFailbacks(now time.Time, u record.WatchUpdate[string, record.PendingFailback]) {
 	applyUpdate(b.pendingFailbacks, u, func(_ string, _ record.PendingFailback, _ bool, d record.PendingFailback) record.PendingFailback {
 		if d.RecoveredAt.After(now) {
@@ -59,10 +59,10 @@ func (b *Cache) UpdatePause(now time.Time, u record.WatchUpdate[string, record.F
 	b.markSynced(now, sourcePause, u.Reset)
 }
 
-// ActivePause returns the record with which a user has stopped all actions, or nil.
+// Paused returns the record with which a user has stopped all actions, or nil.
 func (b *Cache) Paused() *record.FailoverPause { return b.pause }
 
-// Directives are the directives in etcd, by server.
+// Directives returns the directives in etcd, by server.
 func (b *Cache) Directives() map[string]record.Directive { return b.directives }
 
 // Assignments returns the fallback observers, by server.
@@ -71,17 +71,17 @@ func (b *Cache) Assignments() map[string]record.FallbackAssignment { return b.as
 // PendingFailbacks returns the servers that should get clients back.
 func (b *Cache) PendingFailbacks() map[string]record.PendingFailback { return b.pendingFailbacks }
 
-// Penalties are the servers' penalties for frequent failures, by server.
+// Penalties returns the servers' penalties for frequent failures, by server.
 func (b *Cache) Penalties() map[string]record.FlapPenalty { return b.penalties }
 
 // isObserverOnline reports whether the observer that sent a report about a server still runs. An agent must be
 // online. Any other observer must be assigned to the server, with the process that sent the report.
-func (b *Cache) isObserverOnline(now time.Time, observer verdict.Observer, server string, boot int64, isFailing ServerFailingFunc) bool {
+func (b *Cache) isObserverOnline(now time.Time, observer verdict.Observer, server string, bootTime int64, isFailing ServerFailingFunc) bool {
 	if observer.IsAgent() {
 		return b.isAgentOnline(now, observer.Name, isFailing)
 	}
 	for _, s := range b.assignments[server].Observers {
-		if s.Name != observer.Name || s.BootTime != boot {
+		if s.Name != observer.Name || s.BootTime != bootTime {
 			continue
 		}
 		name, isServer := record.ParseServerObserver(s.Name)
@@ -89,7 +89,7 @@ func (b *Cache) isObserverOnline(now time.Time, observer verdict.Observer, serve
 			return true // a controller: package judge checks whether it leads
 		}
 		observing := b.servers[name]
-		return observing != nil && observing.live && observing.record.ObserverBootTime == boot
+		return observing != nil && observing.live && observing.record.ObserverBootTime == bootTime
 	}
 	return false
 }

@@ -41,7 +41,7 @@ type cachedServer struct {
 // Baseline holds the client counts of a server at the time when it was last healthy.
 type Baseline struct {
 	Clients int `snapshot:"Clients"`
-	// TakenOver counts the clients that other servers had taken over from it by then.
+	// TakenOver counts the clients that other servers had taken over from the server by then.
 	TakenOver record.TakeoverCounts `snapshot:"TakenOver"`
 }
 
@@ -150,7 +150,7 @@ func (b *Cache) storeServer(name string, latest record.Server, now time.Time, is
 	s.record, s.writtenAt = latest, now
 	s.writeCount++
 	taken := b.Takeovers(latest.Incarnation)
-	if isNewIncarnation || !latest.CatchingUp { // a server that is behind still counts clients that left while it was stopped
+	if isNewIncarnation || !latest.CatchingUp { // a server that is catching up still counts clients that left while it was stopped
 		s.takenOverAtWrite = taken.Total()
 	}
 	if !isNewIncarnation {

@@ -133,7 +133,7 @@ func TestObserverIsOfflineIfOnlyFailingServersHaveItsSession(t *testing.T) {
 	silent.LastSeen = 7
 	for _, tc := range []struct {
 		what         string
-		fails        bool           // what ServerFailingFunc says about im/a
+		fails        bool           // what the ServerFailingFunc returns for im/a
 		otherSession record.Session // the agent's session on im/b
 		wantOnline   bool
 	}{
@@ -148,7 +148,7 @@ func TestObserverIsOfflineIfOnlyFailingServersHaveItsSession(t *testing.T) {
 		got := b.NodeReports(c.now, "n2", []verdict.Observer{{Name: "n1"}}, func(server, agent string) bool {
 			return server == "im/a" && agent == "n1" && tc.fails
 		})
-		if online := len(got) == 0; online != tc.wantOnline { // an observer that is offline has an empty word
+		if online := len(got) == 0; online != tc.wantOnline { // an offline observer has an empty report
 			t.Errorf("%s: got online %v", tc.what, online)
 		}
 	}
@@ -238,10 +238,10 @@ func TestLoadsOfObserverAndKernelAreEvidence(t *testing.T) {
 func TestSeenIsTimeOfLastProbeResultChange(t *testing.T) {
 	b, c := newTestCache()
 	key := record.ObservationKey{Server: "im/a", Observer: "n1"}
-	boot := int64(1)
+	bootTime := int64(1)
 	putReport := func(result wire.ProbeResult, health int) {
 		b.UpdateObservations(c.now, record.WatchUpdate[record.ObservationKey, record.Observation]{Put: map[record.ObservationKey]record.Observation{
-			key: {Observation: wire.Observation{Result: result, Incarnation: "a1", Since: c.now.Add(-time.Hour)}, HealthPenalty: health, BootTime: boot},
+			key: {Observation: wire.Observation{Result: result, Incarnation: "a1", Since: c.now.Add(-time.Hour)}, HealthPenalty: health, BootTime: bootTime},
 		}})
 	}
 	report := func() verdict.Observation {
@@ -264,7 +264,7 @@ func TestSeenIsTimeOfLastProbeResultChange(t *testing.T) {
 	if o := report(); !o.FirstSeenAt.Equal(c.now) || o.Healthy || !o.Online {
 		t.Errorf("another band from an unhealthy agent that is online: got %+v", o)
 	}
-	boot = 2
+	bootTime = 2
 	c.advance(time.Second)
 	putReport(wire.ProbeHung, 0)
 	restarted := c.now

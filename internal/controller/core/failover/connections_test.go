@@ -11,13 +11,13 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// Each case is a Failover of a server with 100 connections. A look contains what the kernels and
-// the severer count at that time, and the expected status.
+// Each case is a Failover of a server with 100 connections. A countStep contains what the kernels and the
+// severer count at that time, and the expected status.
 func TestFailoverStatusFollowsConnectionCounts(t *testing.T) {
 	type countStep struct {
 		after              time.Duration
-		onServer, onOthers int // as the kernels report; left below 0: not known
-		closed, remaining  int // as the severer reports; remaining below 0: it has reported nothing
+		onServer, onOthers int // as the kernels report; a negative onServer means unknown
+		closed, remaining  int // as the severer reports; a negative remaining means no report
 		change             func(*StepInput)
 		paused             bool
 

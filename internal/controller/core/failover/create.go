@@ -32,7 +32,7 @@ const (
 type pendingCreation struct {
 	object     *v1alpha1.Failover  `snapshot:"object"`
 	receivers  ReceiverChoice      `snapshot:"choice"`
-	move       plan.ActiveFailover `snapshot:"active"` // the move, as package plan counts it
+	move       plan.ActiveFailover `snapshot:"active"` // for package plan
 	expiresAt  time.Time           `snapshot:"until"`
 	failed     bool                `snapshot:"failed"`
 	adviseOnly bool                `snapshot:"advise"`
@@ -47,7 +47,7 @@ func (f *Tracker) QueueCreation(now time.Time, presence *v1alpha1.Presence, m pl
 	}
 	f.pendingCreations[m.Server] = &pendingCreation{
 		object:    failoverForMove(now, presence, m, base),
-		receivers: ReceiverChoice{Targets: m.Targets, Rate: m.Rate, FirstWave: m.FirstWaveSize},
+		receivers: ReceiverChoice{Targets: m.Targets, Rate: m.Rate, FirstWaveSize: m.FirstWaveSize},
 		move:      plan.ActiveFailover{Server: m.Server, Reason: m.Reason, StartedAt: now, PendingClients: m.TotalClients, Targets: m.Targets},
 		expiresAt: now.Add(decisionTTL), adviseOnly: m.AdviseOnly,
 	}
@@ -115,8 +115,7 @@ func failoverForMove(now time.Time, presence *v1alpha1.Presence, m plan.ClientMo
 	return fo
 }
 
-// newFailover returns a Failover object for a pod or a node, with only its own name, the server and the
-// Presence set.
+// newFailover returns a Failover object for a pod or a node. Its spec has only the server and the Presence.
 func newFailover(now time.Time, presence *v1alpha1.Presence, server string) *v1alpha1.Failover {
 	name := strings.TrimRight(server[:min(len(server), maxNamePrefixLength)], ".-") + "-" + nameSuffix(presence.Namespace+"/"+server, now)
 	fo := &v1alpha1.Failover{

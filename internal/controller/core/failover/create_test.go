@@ -24,7 +24,7 @@ func TestReplayDelaysRetryOfFailedFailoverCreation(t *testing.T) {
 		t.Fatalf("got %d effects, want 1", len(started))
 	}
 	read := effect.CreateFailover{Failover: started[0].(effect.CreateFailover).Failover.DeepCopy()}
-	f.HandleCreateResult(now, effect.Result{Effect: effect.Envelope{Effect: read}, Error: "no"}, read)
+	f.HandleCreateResult(now, effect.Result{Request: effect.Envelope{Effect: read}, Error: "no"}, read)
 	if again := f.CreateEffects(now.Add(time.Second)); len(again) != 0 {
 		t.Errorf("a failed creation is repeated within a second: %v", again)
 	}

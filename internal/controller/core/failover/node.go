@@ -19,7 +19,7 @@ import (
 // NodeStepInput is everything that a step of a node's Failover depends on, besides the Failover itself.
 type NodeStepInput struct {
 	Now time.Time
-	// CancelReason explains why the Failover must not go on. It is empty if it may.
+	// CancelReason is why the Failover must not go on. It is empty if the Failover may go on.
 	CancelReason string
 	// Outage has no Cause if the node works again, or if it was deleted and the Failover has ended.
 	Outage verdict.Outage
@@ -73,15 +73,15 @@ func (f *Tracker) QueueNodeCreation(now time.Time, presence *v1alpha1.Presence, 
 // StepNode takes the next step of a node's Failover. outOfService is true if the node's pods must be out of
 // service. next is when to take another step, even if nothing changes.
 func (f *Tracker) StepNode(fo *v1alpha1.Failover, term int64, input NodeStepInput) (effects []effect.Effect, outOfService bool, next time.Time) {
-	l := &f.entries[cluster.KeyOf(fo)].run
-	if l.term != term {
-		*l = runState{term: term, status: fo.Status, writtenStatus: fo.Status}
+	run := &f.entries[cluster.KeyOf(fo)].run
+	if run.term != term {
+		*run = runState{term: term, status: fo.Status, writtenStatus: fo.Status}
 	}
-	s := nodeStep{NodeStepInput: input, failover: fo.DeepCopy(), sweep: &l.sweep}
-	s.failover.Status = *l.status.DeepCopy()
+	s := nodeStep{NodeStepInput: input, failover: fo.DeepCopy(), sweep: &run.sweep}
+	s.failover.Status = *run.status.DeepCopy()
 	s.advance()
-	l.status = s.failover.Status
-	write, writeAt := l.statusWriteEffect(fo, input.Now)
+	run.status = s.failover.Status
+	write, writeAt := run.statusWriteEffect(fo, input.Now)
 	if write != nil {
 		effects = append(effects, *write)
 	}

@@ -22,7 +22,7 @@ func (s Step) adjustPace(fo *v1alpha1.Failover, f StepInput) Step {
 		Name: fo.Name, Server: fo.Namespace + "/" + fo.Spec.Server, Reason: string(fo.Spec.Reason),
 		PendingClients: int(s.Status.Pending), Targets: last.Targets, Pace: last,
 	}
-	adjusted := plan.AdjustPace(f.Now, f.Plan.Policy, f.Plan.Brake, move, f.Plan.Servers, f.Plan.ActiveMoves)
+	adjusted := plan.AdjustPace(f.Now, f.Plan.Policy, f.Plan.Brake, move, f.Plan.Servers, f.Plan.ActiveFailovers)
 	if last.PauseReason != "" && f.serverFollowsDirective(fo) { // if the server ignores the directive, its clients leave on their own during a pause, too
 		s.Progress.PausedFor += adjusted.AdjustedAt.Sub(last.AdjustedAt)
 	}

@@ -29,10 +29,10 @@ func TestFailoverPaceFollowsStateOfReceivers(t *testing.T) {
 			Incarnation: "now", Sessions: map[string]int{"im/apps": 1000}, Drain: &record.DrainProgress{Failover: "im/fo"},
 		}},
 		TakeoversOf: func(string) record.TakeoverCounts { return record.TakeoverCounts{} },
-		Receivers: ReceiverChoice{Rate: 400, FirstWave: 50, Targets: []plan.MoveTarget{
+		Receivers: ReceiverChoice{Rate: 400, FirstWaveSize: 50, Targets: []plan.MoveTarget{
 			{Server: "im/b", Address: "im/b:1", Weight: 500}, {Server: "im/c", Address: "im/c:1", Weight: 500},
 		}},
-		Plan: PlanInput{Policy: plan.Policy{Rate: 400}, Servers: servers, ActiveMoves: []plan.ActiveFailover{{Server: "im/a", Reason: plan.ReasonOverloaded}}},
+		Plan: PlanInput{Policy: plan.Policy{Rate: 400}, Servers: servers, ActiveFailovers: []plan.ActiveFailover{{Server: "im/a", Reason: plan.ReasonOverloaded}}},
 	}
 	progress := Progress{Incarnation: "now", ClientsToMove: 1000, RemainingSessions: -1}
 	step := func(after time.Duration) Step {
@@ -74,7 +74,7 @@ func TestFailoverPaceFollowsStateOfReceivers(t *testing.T) {
 	}
 	servers[1].QueueDelay = 0
 
-	// Another leader goes on from what the directive says.
+	// Another leader continues from the directive.
 	progress = RestoreProgress(fo, f)
 	if s := step(time.Second); s.PutDirective != nil {
 		t.Errorf("a new leader's first directive is %+v, want none", s.PutDirective)

@@ -8,41 +8,41 @@ import (
 // RestoreProgress rebuilds the progress of a Failover that another leader or a user has started. It uses the
 // object and the records in etcd.
 func RestoreProgress(fo *v1alpha1.Failover, f StepInput) Progress {
-	m := Progress{Incarnation: fo.Spec.Incarnation, ClientsToMove: int(fo.Spec.Clients), RemainingSessions: -1}
+	progress := Progress{Incarnation: fo.Spec.Incarnation, ClientsToMove: int(fo.Spec.Clients), RemainingSessions: -1}
 	hasDirective := f.hasDirectiveOf(fo)
-	if m.Incarnation == "" {
-		m.Incarnation = f.Server.Record.Incarnation
+	if progress.Incarnation == "" {
+		progress.Incarnation = f.Server.Record.Incarnation
 		// Before the Failover has begun, the directive may belong to an earlier Failover with the
 		// same name.
 		if hasDirective && (IsMoving(fo) || !f.Server.Known) {
-			m.Incarnation = f.Directive.Incarnation
+			progress.Incarnation = f.Directive.Incarnation
 		}
 	}
-	status, taken := fo.Status, f.TakeoversOf(m.Incarnation)
+	status, taken := fo.Status, f.TakeoversOf(progress.Incarnation)
 	switch {
 	case isAutomatic(fo) || fo.Spec.Clients > 0:
-		m.InitialTakeovers = scaleTakeovers(taken, int(fo.Spec.TakenOver))
+		progress.InitialTakeovers = scaleTakeovers(taken, int(fo.Spec.TakenOver))
 	case IsMoving(fo):
 		// The spec of a user's Failover has no client count, so derive the count from the status.
-		m.ClientsToMove = int(status.Moved + status.Pending + status.Lost)
-		m.InitialTakeovers = scaleTakeovers(taken, max(0, taken.Total()-int(status.Moved)))
+		progress.ClientsToMove = int(status.Moved + status.Pending + status.Lost)
+		progress.InitialTakeovers = scaleTakeovers(taken, max(0, taken.Total()-int(status.Moved)))
 	default:
-		m.ClientsToMove = f.Server.Record.TotalSessions()
-		m.InitialTakeovers = taken
+		progress.ClientsToMove = f.Server.Record.TotalSessions()
+		progress.InitialTakeovers = taken
 	}
-	if fo.Spec.Count != nil && (m.ClientsToMove == 0 || int(*fo.Spec.Count) < m.ClientsToMove) {
-		m.ClientsToMove = int(*fo.Spec.Count)
+	if fo.Spec.Count != nil && (progress.ClientsToMove == 0 || int(*fo.Spec.Count) < progress.ClientsToMove) {
+		progress.ClientsToMove = int(*fo.Spec.Count)
 	}
-	m.InitialOffline = -1
-	m.initOfflineBaseline(f)
-	m.InitialLost = int(status.Lost)
+	progress.InitialOffline = -1
+	progress.initOfflineBaseline(f)
+	progress.InitialLost = int(status.Lost)
 	if IsMoving(fo) {
-		m.DirectiveWrittenAt, m.StartedAt = f.Now, f.Now
+		progress.DirectiveWrittenAt, progress.StartedAt = f.Now, f.Now
 		if hasDirective {
-			m.trackSlowestRate(f.Directive.Rate)
+			progress.trackSlowestRate(f.Directive.Rate)
 		}
 	}
-	return m
+	return progress
 }
 
 // initOfflineBaseline sets InitialOffline to the number of clients that the server has declared offline so
@@ -53,8 +53,8 @@ func (m *Progress) initOfflineBaseline(f StepInput) {
 	}
 }
 
-// scaleTakeovers splits n takeovers by their cause, in the same proportions as t. The object contains only
-// their sum.
+// scaleTakeovers splits n takeovers by their cause, in the same proportions as t. The Failover object
+// contains only their sum.
 func scaleTakeovers(t record.TakeoverCounts, n int) record.TakeoverCounts {
 	total := t.Total()
 	if n >= total {

@@ -51,36 +51,36 @@ type runState struct {
 // one, even if nothing changes.
 func (f *Tracker) Step(fo *v1alpha1.Failover, term int64, input StepInput) (effects []effect.Effect, next time.Time) {
 	e := f.entries[cluster.KeyOf(fo)]
-	l := &e.run
-	if l.term != term {
-		*l = runState{
-			term: term, receivers: l.receivers,
+	run := &e.run
+	if run.term != term {
+		*run = runState{
+			term: term, receivers: run.receivers,
 			status: fo.Status, writtenStatus: fo.Status, progress: RestoreProgress(fo, input),
 		}
 	}
-	if l.pendingStep != nil && input.Now.Sub(l.pendingSince) < directiveWriteTimeout {
-		return []effect.Effect{l.pendingStep.directiveEffect(fo)}, l.pendingSince.Add(directiveWriteTimeout)
+	if run.pendingStep != nil && input.Now.Sub(run.pendingSince) < directiveWriteTimeout {
+		return []effect.Effect{run.pendingStep.directiveEffect(fo)}, run.pendingSince.Add(directiveWriteTimeout)
 	}
 	current := fo.DeepCopy()
-	current.Status = *l.status.DeepCopy()
-	if l.receivers != nil {
-		input.Receivers = *l.receivers
+	current.Status = *run.status.DeepCopy()
+	if run.receivers != nil {
+		input.Receivers = *run.receivers
 	}
-	step := NextStep(current, l.progress, input)
+	step := NextStep(current, run.progress, input)
 	if step.PutDirective != nil || step.DeleteDirective {
-		l.pendingStep, l.pendingSince = &step, input.Now
+		run.pendingStep, run.pendingSince = &step, input.Now
 		return []effect.Effect{step.directiveEffect(fo)}, input.Now.Add(directiveWriteTimeout)
 	}
-	l.commitStep(step)
+	run.commitStep(step)
 	if step.RequeueAfter > 0 {
 		next = input.Now.Add(step.RequeueAfter)
 	}
 	if step.NeedsSessionCount {
 		effects = append(effects, effect.CountSessions{
-			Failover: cluster.KeyOf(fo), Server: serverOf(fo), Incarnation: l.progress.Incarnation, LastMovedAt: l.progress.LastMovedAt,
+			Failover: cluster.KeyOf(fo), Server: serverOf(fo), Incarnation: run.progress.Incarnation, LastMovedAt: run.progress.LastMovedAt,
 		})
 	}
-	write, writeAt := l.statusWriteEffect(fo, input.Now)
+	write, writeAt := run.statusWriteEffect(fo, input.Now)
 	if write != nil {
 		effects = append(effects, *write)
 	}
@@ -170,7 +170,8 @@ func (l *runState) statusWriteEffect(fo *v1alpha1.Failover, now time.Time) (e *e
 	return &effect.WriteFailoverStatus{Failover: object, Urgent: l.inflightUrgent, AlreadyEnded: meta.IsStatusConditionFalse(l.writtenStatus.Conditions, v1alpha1.ConditionProcessing)}, time.Time{}
 }
 
-// HandleStatusResult applies the result of WriteFailover. It returns the Event that announces the end.
+// HandleStatusResult applies the result of WriteFailoverStatus. If the write has ended the Failover, it
+// returns the Event that announces the end.
 func (f *Tracker) HandleStatusResult(r effect.Result, request effect.WriteFailoverStatus) []effect.Effect {
 	e := f.entries[cluster.KeyOf(request.Failover)]
 	if e == nil || e.object.UID != request.Failover.UID || e.run.inflightStatus == nil {
@@ -187,7 +188,7 @@ func (f *Tracker) HandleStatusResult(r effect.Result, request effect.WriteFailov
 	e.run.writtenStatus = request.Failover.Status
 	if resourceVersion(r.Failover) > resourceVersion(e.object) {
 		updated := *r.Failover
-		// The severer writes Severed and the condition SeverInput, so keep the latest known values.
+		// The severer writes status.severed and the condition Severing, so keep the latest known values.
 		updated.Status.Severed = e.object.Status.Severed
 		if c := meta.FindStatusCondition(e.object.Status.Conditions, v1alpha1.ConditionSevering); c != nil {
 			updated.Status.Conditions = slices.Clone(updated.Status.Conditions)

@@ -44,7 +44,7 @@ type SeverInput struct {
 	PodUID types.UID
 	// Divert is how the pod is taken out of service. Empty means by its label.
 	Divert v1alpha1.DivertMode
-	// OutOfService is true if no Service routes to the pod, or that none will in a moment.
+	// OutOfService is true if no Service routes to the pod, or none will in a moment.
 	OutOfService bool
 	// SeverAfter is how long the server may make no progress before its connections are closed. StalledSince
 	// is since when it has answered no probe, and zero while it answers.
@@ -62,7 +62,7 @@ type SeverInput struct {
 	RestartEnabled bool
 }
 
-// ServerMakesProgress reports whether the severer reports that the server of a Failover finishes requests.
+// ServerMakesProgress reports whether the severer sees the server of a Failover finish requests.
 func ServerMakesProgress(fo *v1alpha1.Failover) bool {
 	c := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionSevering)
 	return c != nil && c.Reason == v1alpha1.ReasonServerProgresses

@@ -69,17 +69,17 @@ type StepInput struct {
 
 // PlanInput is the input of the last plan. If Servers is empty, the rate stays as it is.
 type PlanInput struct {
-	Policy      plan.Policy
-	Brake       verdict.Brake
-	Servers     []plan.ServerState
-	ActiveMoves []plan.ActiveFailover
+	Policy          plan.Policy
+	Brake           verdict.Brake
+	Servers         []plan.ServerState
+	ActiveFailovers []plan.ActiveFailover
 }
 
 // ReceiverChoice lists the servers that receive the clients, and the rate of the move.
 type ReceiverChoice struct {
-	Targets   []plan.MoveTarget `snapshot:"Targets"`
-	Rate      float64           `snapshot:"Rate"`
-	FirstWave int               `snapshot:"FirstWave"`
+	Targets       []plan.MoveTarget `snapshot:"Targets"`
+	Rate          float64           `snapshot:"Rate"`
+	FirstWaveSize int               `snapshot:"FirstWave"`
 	// BlockedReason explains why no server can receive clients. It is empty if there are Targets.
 	BlockedReason string `snapshot:"Blocked"`
 }
@@ -158,8 +158,8 @@ func IsMoving(fo *v1alpha1.Failover) bool { return StateReason(fo) == v1alpha1.R
 func isAutomatic(fo *v1alpha1.Failover) bool { return fo.Spec.Reason != v1alpha1.FailoverDrain }
 
 // NextStep decides the next step of a Failover. It is pure.
-func NextStep(fo *v1alpha1.Failover, m Progress, f StepInput) Step {
-	s := Step{Status: *fo.Status.DeepCopy(), Progress: m}
+func NextStep(fo *v1alpha1.Failover, progress Progress, f StepInput) Step {
+	s := Step{Status: *fo.Status.DeepCopy(), Progress: progress}
 	s.Status.ObservedGeneration = fo.Generation
 	s.Status.DetectedAt = fo.Spec.DetectedAt
 	if IsFinished(fo) {
@@ -219,7 +219,7 @@ func (s Step) startMove(fo *v1alpha1.Failover, f StepInput) Step {
 	}
 	s.PutDirective = &record.Directive{
 		Failover: fo.Namespace + "/" + fo.Name, Incarnation: s.Progress.Incarnation,
-		Drain: DrainsServer(fo), Rate: f.Receivers.Rate, FirstWaveSize: f.Receivers.FirstWave,
+		Drain: DrainsServer(fo), Rate: f.Receivers.Rate, FirstWaveSize: f.Receivers.FirstWaveSize,
 	}
 	if fo.Spec.Count != nil {
 		s.PutDirective.MoveCount = int(*fo.Spec.Count)
@@ -244,7 +244,7 @@ func (s Step) waitToStart(fo *v1alpha1.Failover, f StepInput, reason, message st
 	return s
 }
 
-// serverFollowsDirective reports whether the server reports that it follows the directive of the Failover.
+// serverFollowsDirective reports whether the server's record shows that it follows the Failover's directive.
 func (f StepInput) serverFollowsDirective(fo *v1alpha1.Failover) bool {
 	d := f.Server.Record.Drain
 	return f.Server.Live && d != nil && d.Failover == fo.Namespace+"/"+fo.Name

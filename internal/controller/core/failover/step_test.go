@@ -25,7 +25,7 @@ type stepTestCase struct {
 	// seconds ago.
 	reason        v1alpha1.FailoverReason
 	count         int32
-	notStarted    bool // not begun
+	notStarted    bool
 	initialStatus v1alpha1.FailoverStatus
 	// change changes the rest of the situation.
 	change func(*StepInput, *Progress)

@@ -33,7 +33,7 @@ type SurplusProgress struct {
 	AllSelected bool
 	// HasSurplus is true if a server may still have surplus connections.
 	HasSurplus bool
-	// ClosedConnections is how many connections the severers have closed.
+	// ClosedConnections is the total of all severers.
 	ClosedConnections int
 	// ClientsSticky is true if the clients reconnect to the same servers.
 	ClientsSticky bool

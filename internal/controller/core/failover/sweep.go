@@ -45,7 +45,7 @@ type sweepProgress struct {
 	StartedAt        time.Time `snapshot:"Began"`
 	LastFlowFoundAt  time.Time `snapshot:"Found"`
 	Done             bool      `snapshot:"Done"`
-	// GapsMessage says which connections the last finished round may have missed.
+	// GapsMessage describes which connections the last finished round may have missed.
 	GapsMessage string `snapshot:"Gaps"`
 	// SweptPods has the pods whose connections are to be closed. The value is true once a round has done that.
 	SweptPods map[types.UID]bool `snapshot:"Swept"`
@@ -131,7 +131,8 @@ func containsAll(list, wanted []string) bool {
 	})
 }
 
-// describeGaps says which connections the present round may have missed. final is false if waiting could help.
+// describeGaps describes which connections the current round may have missed. final is false if waiting could
+// help.
 func (s *nodeStep) describeGaps() (text string, final bool) {
 	var silent, unable, answered []string
 	var detail string

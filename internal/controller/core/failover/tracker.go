@@ -1,6 +1,5 @@
-// Package failover carries Failovers from the decision to the end. Each decision becomes a
-// Failover object before anything else happens. Any leader can go on from the object and from
-// what is in etcd.
+// Package failover runs Failovers from the decision to their end. Each decision becomes a Failover object
+// before anything else happens. Any leader can continue from the object and from the records in etcd.
 //
 // The package is pure: it returns what to do as effects.
 package failover

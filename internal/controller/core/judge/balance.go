@@ -14,9 +14,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// spreadPolicy returns how the plan may balance the connections of a Presence. It is empty for heartbeat
+// surplusPolicy returns how the plan may balance the connections of a Presence. It is empty for heartbeat
 // servers, and without servers.rebalance.
-func (p *MemberGroup) spreadPolicy() plan.SurplusPolicy {
+func (p *MemberGroup) surplusPolicy() plan.SurplusPolicy {
 	spec := p.Presence.Spec.Servers
 	if spec.Rebalance == nil || spec.Probe.Heartbeats() || spec.Rebalance.Mode == v1alpha1.ModeOff {
 		return plan.SurplusPolicy{}
@@ -36,7 +36,7 @@ func (p *MemberGroup) spreadPolicy() plan.SurplusPolicy {
 // rolloutBlocker returns the reason not to rebalance while a rollout is in progress. It ignores terminating
 // pods, because termination can take hours.
 func rolloutBlocker(pods []cluster.Pod) plan.BalanceStatus {
-	podByWorkload := map[string]cluster.Pod{} // by workload
+	podByWorkload := map[string]cluster.Pod{}
 	for _, p := range pods {
 		if p.Terminating {
 			continue
@@ -91,7 +91,7 @@ func (p *MemberGroup) surplusProgress(r *Result, creating []plan.ActiveFailover)
 			connections[short] = max(0, e.Kernel.Connections)
 		}
 	}
-	return failover.SurplusProgressOf(r.World.Now, failovers, slices.ContainsFunc(creating, func(a plan.ActiveFailover) bool {
+	return failover.SurplusProgressOf(r.Controller.Now, failovers, slices.ContainsFunc(creating, func(a plan.ActiveFailover) bool {
 		return a.Reason == plan.ReasonRebalance && slices.Contains(p.Members, a.Server)
 	}), connections)
 }

@@ -52,7 +52,7 @@ func TestConditionsThatBlockRebalancing(t *testing.T) {
 				p.Evidence[name] = verdict.ServerEvidence{Kernel: verdict.KernelObservation{Online: true, Result: string(wire.ProbeOK)}}
 			}
 			c.change(p)
-			got := p.spreadPolicy()
+			got := p.surplusPolicy()
 			if (got == plan.SurplusPolicy{}) != c.off || got.PermanentBlocker.Reason != c.wantBlockReason || got.TemporaryBlocker.Reason != c.wantBusyReason {
 				t.Errorf("got %+v, want off %v, barred %q, busy %q", got, c.off, c.wantBlockReason, c.wantBusyReason)
 			}

@@ -70,7 +70,7 @@ func (p *MemberGroup) ObserverCoverage(r *Result) ObserverCoverage {
 	return w
 }
 
-// hasKernelReport reports whether the severer reports on a server.
+// hasKernelReport reports whether the severer is online and can read the server's sockets.
 func hasKernelReport(k verdict.KernelObservation) bool {
 	return k.Online && k.Result != "" && k.Result != string(wire.ProbeSocketsUnreadable)
 }

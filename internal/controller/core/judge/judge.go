@@ -47,7 +47,7 @@ type Judge struct {
 	nodeJudgement    verdict.Judgement                                   `snapshot:"nodes"`
 	serverJudgements map[types.NamespacedName]verdict.Judgement          `snapshot:"servers"` // this and the next three by Presence
 	calibrations     map[types.NamespacedName]verdict.AnswerTimeBaseline `snapshot:"usual"`
-	planStates       map[types.NamespacedName]plan.DecisionHistory       `snapshot:"memory"`
+	planHistories    map[types.NamespacedName]plan.DecisionHistory       `snapshot:"memory"`
 	expectedPauses   map[types.NamespacedName]verdict.ExpectedPause      `snapshot:"pauses"`
 	lastResult       *Result                                             `snapshot:"last"`
 
@@ -65,7 +65,7 @@ func New(cfg Config, now time.Time) *Judge {
 	return &Judge{
 		cfg: cfg, startedAt: now,
 		serverJudgements:  map[types.NamespacedName]verdict.Judgement{},
-		planStates:        map[types.NamespacedName]plan.DecisionHistory{},
+		planHistories:     map[types.NamespacedName]plan.DecisionHistory{},
 		calibrations:      map[types.NamespacedName]verdict.AnswerTimeBaseline{},
 		expectedPauses:    map[types.NamespacedName]verdict.ExpectedPause{},
 		startedPods:       map[types.UID]bool{},
@@ -83,7 +83,8 @@ type Input struct {
 	Inventory           *cluster.Inventory
 	// GatesForbidden is true if the controller may not write the status of pods.
 	GatesForbidden bool
-	// AdmissionProblem explains why EndpointSlices can't take pods out of service. Empty: none is known.
+	// AdmissionProblem explains why EndpointSlices can't take pods out of service. It is empty if no problem
+	// is known.
 	AdmissionProblem string
 	// SelectorRequiresLabel has the workloads whose selector requires the label AcceptingLabel, by UID.
 	SelectorRequiresLabel map[types.UID]bool
@@ -96,7 +97,7 @@ func (j *Judge) Evaluate(s Input) *Result {
 		j.cfg.Evidence.Prune(s.Now, func(server string) bool { return s.Inventory.SelectedPods[server] })
 	}
 	r := &Result{
-		World:            j.controllerState(s),
+		Controller:       j.controllerState(s),
 		Inventory:        s.Inventory,
 		Groups:           make(map[types.NamespacedName]*MemberGroup, len(s.Inventory.Presences)),
 		Servers:          j.cfg.Evidence.Servers(s.Now),
@@ -109,7 +110,7 @@ func (j *Judge) Evaluate(s Input) *Result {
 		stalledByNode:    map[string][]stalledServer{},
 	}
 	j.observers.refreshPool(s.Inventory, j.cfg.Evidence)
-	j.nodeJudgement = j.judgeNodes(r.World)
+	j.nodeJudgement = j.judgeNodes(r.Controller)
 	r.Nodes = j.nodeJudgement
 	for _, fo := range j.cfg.Failovers.Owned(s.Now) {
 		if fo.OfNode() {
@@ -173,7 +174,7 @@ func (j *Judge) pruneDeleted(r *Result) {
 	maps.DeleteFunc(j.restartsWhenAlive, func(server string, _ int32) bool { _, ok := r.pods[server]; return !ok })
 	maps.DeleteFunc(j.serverJudgements, func(key types.NamespacedName, _ verdict.Judgement) bool { return r.Groups[key] == nil })
 	maps.DeleteFunc(j.calibrations, func(key types.NamespacedName, _ verdict.AnswerTimeBaseline) bool { return r.Groups[key] == nil })
-	maps.DeleteFunc(j.planStates, func(key types.NamespacedName, _ plan.DecisionHistory) bool { return r.Groups[key] == nil })
+	maps.DeleteFunc(j.planHistories, func(key types.NamespacedName, _ plan.DecisionHistory) bool { return r.Groups[key] == nil })
 	maps.DeleteFunc(j.expectedPauses, func(key types.NamespacedName, _ verdict.ExpectedPause) bool { return r.Groups[key] == nil })
 }
 
@@ -194,8 +195,8 @@ func (j *Judge) controllerState(s Input) verdict.ControllerState {
 	}
 }
 
-// lastState returns the state of a server in the last judgement. If the server has failed, but
-// Rollcall takes no action for it, lastState returns the failed state from ServerVerdict.ExemptedState.
+// lastState returns the state of a server in the last judgement. If the server has failed, but Rollcall takes
+// no action for it, lastState returns the failed state from Verdict.ExemptedState.
 func (j *Judge) lastState(server string) verdict.State {
 	if j.lastResult == nil {
 		return verdict.Unknown

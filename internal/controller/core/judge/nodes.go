@@ -15,7 +15,7 @@ import (
 
 const reportersPerNode = 3
 
-// judgeNodes judges all nodes, and those that were deleted one last time.
+// judgeNodes judges all nodes. It judges a deleted node one last time.
 func (j *Judge) judgeNodes(w verdict.ControllerState) verdict.Judgement {
 	cache, servers := j.cfg.Evidence, j.observationsByNode(w.Now)
 	all := make([]verdict.NodeEvidence, 0, len(j.inventory.Nodes))
@@ -120,7 +120,7 @@ func (r *Result) NodeDeadFor(node string) time.Duration {
 	if v.State != verdict.Dead || !v.RecoveringSince.IsZero() {
 		return 0
 	}
-	return max(0, r.World.Now.Sub(timing.Latest(v.Since, r.World.StoreRecoveredAt)))
+	return max(0, r.Controller.Now.Sub(timing.Latest(v.Since, r.Controller.StoreRecoveredAt)))
 }
 
 // appendTaintNotices extends the message of each dead node by the time until Rollcall taints it.

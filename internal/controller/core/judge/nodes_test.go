@@ -29,9 +29,9 @@ func TestMessageTellsWhenDeadNodeWillBeTainted(t *testing.T) {
 				c.mode = v1alpha1.OnDeadTaint
 			}
 			v := map[string]verdict.Verdict{"n1": {State: verdict.Dead, Since: now.Add(-c.deadFor)}}
-			r := &Result{World: verdict.ControllerState{Now: now}, Nodes: verdict.Judgement{Verdicts: v}, Inventory: &cluster.Inventory{Nodes: map[string]cluster.Node{"n1": {}}}}
+			r := &Result{Controller: verdict.ControllerState{Now: now}, Nodes: verdict.Judgement{Verdicts: v}, Inventory: &cluster.Inventory{Nodes: map[string]cluster.Node{"n1": {}}}}
 			if c.storeUpFor > 0 {
-				r.World.StoreRecoveredAt = now.Add(-c.storeUpFor)
+				r.Controller.StoreRecoveredAt = now.Add(-c.storeUpFor)
 			}
 			p := &MemberGroup{Members: []string{"n1"}, Judgement: filterJudgement(r.Nodes, []string{"n1"}), PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{
 				Spec: v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{OnDead: v1alpha1.OnDeadPolicy{Mode: c.mode}}},

@@ -14,7 +14,7 @@ const severerStartupGrace = 10 * time.Second
 
 // judgeOutages finds the nodes whose pods don't serve their clients. It needs the verdicts on nodes and servers.
 func (j *Judge) judgeOutages(r *Result) {
-	now, before := r.World.Now, j.previousOutages(r)
+	now, before := r.Controller.Now, j.previousOutages(r)
 	r.Outages = map[string]verdict.Outage{}
 	var servers map[string][]verdict.Verdict // by node; most judgements don't need it
 	for name, v := range r.Nodes.Verdicts {
@@ -48,13 +48,13 @@ func (j *Judge) judgeOutages(r *Result) {
 // previousOutages returns the outages of the last judgement. A controller that has just started takes them from the
 // Failovers, so that pods stay out of service until it sees their node work.
 func (j *Judge) previousOutages(r *Result) map[string]verdict.Outage {
-	if r.World.WarmedUp && j.lastResult != nil {
+	if r.Controller.WarmedUp && j.lastResult != nil {
 		return j.lastResult.Outages
 	}
 	known := map[string]verdict.Outage{}
 	for _, fo := range r.NodeFailovers {
 		if at := fo.Spec.DetectedAt; at != nil && !failover.IsNodeBackInService(fo) && at.After(known[fo.Spec.Server].Since) {
-			known[fo.Spec.Server] = verdict.Outage{Cause: verdict.OutageDead, Since: at.Time, ProvenAt: r.World.Now}
+			known[fo.Spec.Server] = verdict.Outage{Cause: verdict.OutageDead, Since: at.Time, ProvenAt: r.Controller.Now}
 		}
 	}
 	return known
@@ -85,16 +85,16 @@ func (j *Judge) SevererReports(r *Result, subjectNode string) []failover.Severer
 		if subjectNode == "" {
 			node = c.Name
 		}
-		s.SweepReport, s.IsReporting = j.cfg.Evidence.SweepReport(r.World.Now, node, c.Name)
+		s.SweepReport, s.IsReporting = j.cfg.Evidence.SweepReport(r.Controller.Now, node, c.Name)
 		all = append(all, s)
 	}
 	return all
 }
 
-// HasSeverers reports whether any severer reports.
+// HasSeverers reports whether any severer is online and has sent a report.
 func (j *Judge) HasSeverers(r *Result) bool {
 	return slices.ContainsFunc(r.Inventory.ObserverCandidates, func(c verdict.ObserverCandidate) bool {
-		_, reports := j.cfg.Evidence.SweepReport(r.World.Now, c.Name, c.Name)
+		_, reports := j.cfg.Evidence.SweepReport(r.Controller.Now, c.Name, c.Name)
 		return reports
 	})
 }
@@ -104,7 +104,7 @@ func (j *Judge) HasSeverers(r *Result) bool {
 func (j *Judge) impairedSeverers(r *Result) []failover.SevererReport {
 	return slices.DeleteFunc(j.SevererReports(r, ""), func(s failover.SevererReport) bool {
 		node := r.Nodes.Verdicts[s.Node]
-		starting := !s.IsReporting && r.World.Now.Sub(node.Since) < severerStartupGrace
+		starting := !s.IsReporting && r.Controller.Now.Sub(node.Since) < severerStartupGrace
 		return s.IsReporting && s.Problem == "" || node.State != verdict.Alive || starting
 	})
 }

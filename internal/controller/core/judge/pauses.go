@@ -64,7 +64,7 @@ func (p *MemberGroup) SeverAfter(v verdict.Verdict) time.Duration {
 	switch spec := p.Presence.Spec.Servers; {
 	case spec.Failover.Sever.After != nil:
 		return spec.Failover.Sever.After.Duration
-	case spec.Probe.Heartbeats(): // their clients lose no requests
+	case spec.Probe.Heartbeats(): // the clients of heartbeat servers lose no requests
 		return 0
 	}
 	return p.ExpectedPause.StallTimeout(v)

@@ -25,22 +25,22 @@ func (j *Judge) planMoves(r *Result, group *MemberGroup, all []verdict.ServerEvi
 	}
 	for _, a := range j.cfg.Failovers.PendingCreations() {
 		if slices.ContainsFunc(group.Pods, func(p cluster.Pod) bool { return p.Name == a.Server }) {
-			group.ActiveMoves = append(group.ActiveMoves, a)
+			group.ActiveFailovers = append(group.ActiveFailovers, a)
 		}
 	}
 	group.planPolicy = policyOf(group.Presence.Spec.Servers)
-	group.planPolicy.SurplusClosing, group.planPolicy.History = group.spreadPolicy(), j.planStates[group.Key()]
+	group.planPolicy.SurplusClosing, group.planPolicy.History = group.surplusPolicy(), j.planHistories[group.Key()]
 	for _, fo := range failovers {
 		seen := j.cfg.Failovers.FirstSeenAt(fo)
 		if !failover.IsFinished(fo) {
-			group.ActiveMoves = append(group.ActiveMoves, toActiveMove(r, fo, seen))
+			group.ActiveFailovers = append(group.ActiveFailovers, toActiveFailover(r, fo, seen))
 		}
 		if (fo.Spec.Reason == v1alpha1.FailoverRebalance || group.planPolicy.SurplusClosing.Mode != "" && hasSeveredConnections(fo)) && group.planPolicy.History.LastRebalanceAt.Before(seen) {
 			group.planPolicy.History.LastRebalanceAt = seen
 		}
 	}
-	group.Decision = plan.Decide(r.World.Now, group.planPolicy, group.Brake(r), group.PlanServers, group.ActiveMoves)
-	j.planStates[group.Key()] = group.Decision.History
+	group.Decision = plan.Decide(r.Controller.Now, group.planPolicy, group.Brake(r), group.PlanServers, group.ActiveFailovers)
+	j.planHistories[group.Key()] = group.Decision.History
 }
 
 // hasSeveredConnections reports whether a Failover has closed connections.
@@ -103,7 +103,7 @@ func (j *Judge) toPlanServer(r *Result, group *MemberGroup, p cluster.Pod, e ver
 		server.Drained = d.Incarnation == s.Record.Incarnation && isManualDrain(failovers, d.Failover)
 	}
 	if failback, ok := j.cfg.Evidence.PendingFailbacks()[p.Name]; ok {
-		if server.FailbackPending = !e.IsService && j.needsFailback(failovers, p.Name, failback.RecoveredAt, r.World.Now); !server.FailbackPending {
+		if server.FailbackPending = !e.IsService && j.needsFailback(failovers, p.Name, failback.RecoveredAt, r.Controller.Now); !server.FailbackPending {
 			group.FailbackCleared = append(group.FailbackCleared, p.Name)
 		}
 	}
@@ -147,8 +147,8 @@ func (j *Judge) needsFailback(failovers []*v1alpha1.Failover, server string, rea
 	})
 }
 
-// wasOnlyAdvised reports whether the last Failover of a server only advised, and the server has failed
-// ever since.
+// wasOnlyAdvised reports whether the last Failover of a server only advised, and the server hasn't been Alive
+// since.
 func (j *Judge) wasOnlyAdvised(failovers []*v1alpha1.Failover, server, incarnation string) bool {
 	var newest *v1alpha1.Failover
 	for _, fo := range failovers {
@@ -160,11 +160,11 @@ func (j *Judge) wasOnlyAdvised(failovers []*v1alpha1.Failover, server, incarnati
 	return newest != nil && failover.StateReason(newest) == v1alpha1.ReasonAdvised && j.cfg.Failovers.FirstSeenAt(newest).After(j.lastAliveAt[server])
 }
 
-// toActiveMove describes a Failover for package plan.
-func toActiveMove(r *Result, fo *v1alpha1.Failover, seen time.Time) plan.ActiveFailover {
+// toActiveFailover describes a Failover for package plan.
+func toActiveFailover(r *Result, fo *v1alpha1.Failover, firstSeenAt time.Time) plan.ActiveFailover {
 	a := plan.ActiveFailover{
 		Name: fo.Name, Server: fo.Namespace + "/" + fo.Spec.Server,
-		Reason: string(fo.Spec.Reason), StartedAt: seen,
+		Reason: string(fo.Spec.Reason), StartedAt: firstSeenAt,
 		PendingClients: int(fo.Status.Pending),
 	}
 	switch failover.StateReason(fo) {

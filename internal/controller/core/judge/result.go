@@ -20,8 +20,8 @@ import (
 
 // Result is one judgement of all nodes and servers. It is immutable, so any goroutine may read it.
 type Result struct {
-	World     verdict.ControllerState `snapshot:"World"`
-	Inventory *cluster.Inventory      `snapshot:"Roster"`
+	Controller verdict.ControllerState `snapshot:"World"`
+	Inventory  *cluster.Inventory      `snapshot:"Roster"`
 	// Nodes is the judgement of all nodes, whether or not a Presence selects them.
 	Nodes   verdict.Judgement                     `snapshot:"Nodes"`
 	Groups  map[types.NamespacedName]*MemberGroup `snapshot:"Populations"` // by Presence
@@ -54,10 +54,10 @@ type MemberGroup struct {
 	Members   []string          `snapshot:"Members"`
 	Judgement verdict.Judgement `snapshot:"Judgement"`
 
-	// Evidence, World and Policy are what servers were judged on. Calibration is how long they
-	// usually take to answer, and Decision what to do about them.
+	// Evidence, Controller and Policy are the input of the servers' judgement. Calibration is how long the
+	// servers usually take to answer, and Decision what to do about them.
 	Evidence    map[string]verdict.ServerEvidence `snapshot:"Evidence"`
-	World       verdict.ControllerState           `snapshot:"World"`
+	Controller  verdict.ControllerState           `snapshot:"World"`
 	Policy      verdict.ServerPolicy              `snapshot:"Policy"`
 	Calibration verdict.AnswerTimeBaseline        `snapshot:"Calibration"`
 	Decision    plan.Decision                     `snapshot:"Decision"`
@@ -65,10 +65,10 @@ type MemberGroup struct {
 	ExpectedPause verdict.ExpectedPause `snapshot:"ExpectedPause"`
 	// FailbackCleared are the servers whose pending failback is done or has expired.
 	FailbackCleared []string `snapshot:"Paid"`
-	// planPolicy, PlanServers and ActiveMoves are the input of the plan.
-	planPolicy  plan.Policy           `snapshot:"plans"`
-	PlanServers []plan.ServerState    `snapshot:"Fleet"`
-	ActiveMoves []plan.ActiveFailover `snapshot:"Active"`
+	// planPolicy, PlanServers and ActiveFailovers are the input of the plan.
+	planPolicy      plan.Policy           `snapshot:"plans"`
+	PlanServers     []plan.ServerState    `snapshot:"Fleet"`
+	ActiveFailovers []plan.ActiveFailover `snapshot:"Active"`
 
 	// ImpairedSeverers would be unable to close the connections to a failed node. It is set for Presences of
 	// nodes.
@@ -118,7 +118,7 @@ func (r *Result) Pod(server string) (cluster.Pod, bool) {
 	return p, ok
 }
 
-// ServerState is the state of a server, and Unknown if no Presence selects it.
+// ServerState returns the state of a server, and Unknown if no Presence selects it.
 func (r *Result) ServerState(server string) verdict.State {
 	if v, judged := r.verdicts[server]; judged {
 		return v.State
@@ -126,7 +126,7 @@ func (r *Result) ServerState(server string) verdict.State {
 	return verdict.Unknown
 }
 
-// ServerVerdict is the verdict on a server, and Unknown if no Presence selects it.
+// ServerVerdict returns the verdict on a server. Its state is Unknown if no Presence selects the server.
 func (r *Result) ServerVerdict(server string) verdict.Verdict {
 	if v, judged := r.verdicts[server]; judged {
 		return v

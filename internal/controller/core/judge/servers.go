@@ -17,7 +17,7 @@ import (
 // judgeServers judges the servers of one Presence, and plans what to do about them. failovers are the
 // Failovers of the Presence.
 func (j *Judge) judgeServers(r *Result, s Input, group *MemberGroup, failovers []*v1alpha1.Failover) {
-	w, spec := r.World, group.Presence.Spec.Servers
+	w, spec := r.Controller, group.Presence.Spec.Servers
 	if _, paused := group.Presence.Annotations[v1alpha1.PausedAnnotation]; paused {
 		w.Paused = true
 	}
@@ -42,7 +42,7 @@ func (j *Judge) judgeServers(r *Result, s Input, group *MemberGroup, failovers [
 		policy.MaxFailed = func(total int) int { return scaleIntOrPercent(maxFailed, total, false) }
 	}
 	group.Judgement = verdict.JudgeServers(w, policy, all, last.Verdicts, last.Brake)
-	group.World, group.Policy, group.Evidence = w, policy, make(map[string]verdict.ServerEvidence, len(all))
+	group.Controller, group.Policy, group.Evidence = w, policy, make(map[string]verdict.ServerEvidence, len(all))
 	for _, e := range all {
 		group.Evidence[e.Name] = e
 	}
@@ -80,11 +80,11 @@ func (j *Judge) gatherEvidence(r *Result, s Input, spec *v1alpha1.ServersSpec, p
 		Name: p.Name, Incarnation: server.Record.Incarnation, RegisteredAt: server.RegisteredAt, Zone: zone, Node: node,
 		IsService: service,
 		Starting:  !j.hasPodStarted(p, server), Terminating: p.Terminating, LongGracePeriod: p.HasLongGracePeriod, Exempt: p.Paused,
-		AssignedObservers: assigned, Observations: j.discountFallbackObservers(cache.Observations(r.World.Now, p.Name, assigned, j.isServerFailing), s.IsLeader),
+		AssignedObservers: assigned, Observations: j.discountFallbackObservers(cache.Observations(r.Controller.Now, p.Name, assigned, j.isServerFailing), s.IsLeader),
 		Lease: server.LeaseState(), NodeState: r.Nodes.Verdicts[node].StateForClients(), NodeFailed: j.hasNodeFailed(r, node),
 		TimedOutClients: server.LeftAfterLateAnswer, DisconnectedClients: server.LeftAfterDisconnect, LastHealthySessions: server.LastHealthy.Clients,
-		QueueDelay: queueDelay(server), StoredPenalty: j.failureHistory(p.Name),
-		Kernel: cache.KernelReport(r.World.Now, p.Name, node, string(p.UID)),
+		QueueDelay: queueDelay(server), StoredPenalty: j.storedPenalty(p.Name),
+		Kernel: cache.KernelReport(r.Controller.Now, p.Name, node, string(p.UID)),
 	}
 	if service {
 		e.Incarnation = string(p.UID)
@@ -93,8 +93,8 @@ func (j *Judge) gatherEvidence(r *Result, s Input, spec *v1alpha1.ServersSpec, p
 	return e
 }
 
-// failureHistory returns what etcd has recorded about earlier failures of a server.
-func (j *Judge) failureHistory(server string) verdict.PenaltyCheckpoint {
+// storedPenalty returns what etcd has recorded about earlier failures of a server.
+func (j *Judge) storedPenalty(server string) verdict.PenaltyCheckpoint {
 	p := j.cfg.Evidence.Penalties()[server]
 	return verdict.PenaltyCheckpoint{Incarnation: p.Incarnation, Penalty: p.Value, PenaltyAt: p.FailedAt, SuppressedUntil: p.SuppressedUntil}
 }

@@ -28,8 +28,8 @@ func TestServerBehindEtcdGetsNoClients(t *testing.T) {
 	}
 }
 
-// If an agent's own complaint made its session doubtful, the complaint wouldn't count, and the server would
-// be Alive. Then the complaint would count again.
+// If an agent's own failure report invalidated its session, the report wouldn't count, and the server would
+// be Alive. Then the report would count again.
 func TestServerFailsAccordingToOthersThanTheAgent(t *testing.T) {
 	for _, c := range []struct {
 		name        string

@@ -16,12 +16,12 @@ import (
 // StepInput returns what the next step of a Failover depends on. known is false while the controller warms up
 // or etcd doesn't answer.
 func (j *Judge) StepInput(r *Result, fo *v1alpha1.Failover) (f failover.StepInput, known bool) {
-	if !r.World.WarmedUp || r.World.StoreUnavailableFor >= verdict.StoreOutageLimit {
+	if !r.Controller.WarmedUp || r.Controller.StoreUnavailableFor >= verdict.StoreOutageLimit {
 		return f, false
 	}
 	server := fo.Namespace + "/" + fo.Spec.Server
 	f = failover.StepInput{
-		Now: r.World.Now, Server: r.Servers[server], TakeoversOf: j.cfg.Evidence.Takeovers, ServerState: verdict.Unknown, SevererReport: fo.Status.Severed,
+		Now: r.Controller.Now, Server: r.Servers[server], TakeoversOf: j.cfg.Evidence.Takeovers, ServerState: verdict.Unknown, SevererReport: fo.Status.Severed,
 	}
 	if d, ok := j.cfg.Evidence.Directives()[server]; ok && !d.RefuseNewClients {
 		f.Directive = &d
@@ -42,7 +42,7 @@ func (j *Judge) StepInput(r *Result, fo *v1alpha1.Failover) (f failover.StepInpu
 			f.ClientsPerSecond = float64(rebalance.ClientsPerSecond)
 		}
 	}
-	f.Plan = failover.PlanInput{Policy: group.planPolicy, Brake: group.Brake(r), Servers: group.PlanServers, ActiveMoves: group.ActiveMoves}
+	f.Plan = failover.PlanInput{Policy: group.planPolicy, Brake: group.Brake(r), Servers: group.PlanServers, ActiveFailovers: group.ActiveFailovers}
 	pod, exists := r.Pod(server)
 	canDivert, outOfService := true, pod.AcceptingValue == "false"
 	if !group.Presence.Spec.Servers.Probe.Heartbeats() {
@@ -114,8 +114,8 @@ func chooseReceivers(r *Result, group *MemberGroup, fo *v1alpha1.Failover) failo
 		clients = int(*fo.Spec.Count)
 	}
 	fromSpec := failover.ReceiverChoice{
-		Rate:      group.planPolicy.InitialRate(string(fo.Spec.Reason)),
-		FirstWave: max(1, clients*plan.FirstWavePercent/100),
+		Rate:          group.planPolicy.InitialRate(string(fo.Spec.Reason)),
+		FirstWaveSize: max(1, clients*plan.FirstWavePercent/100),
 	}
 	for _, t := range fo.Spec.Targets {
 		name := fo.Namespace + "/" + t.Server
@@ -132,8 +132,8 @@ func chooseReceivers(r *Result, group *MemberGroup, fo *v1alpha1.Failover) failo
 			servers[i].Sessions = clients
 		}
 	}
-	m, blocked := plan.DrainMove(group.planPolicy, server, servers, group.ActiveMoves)
-	return failover.ReceiverChoice{Targets: m.Targets, Rate: m.Rate, FirstWave: m.FirstWaveSize, BlockedReason: blocked}
+	m, blocked := plan.DrainMove(group.planPolicy, server, servers, group.ActiveFailovers)
+	return failover.ReceiverChoice{Targets: m.Targets, Rate: m.Rate, FirstWaveSize: m.FirstWaveSize, BlockedReason: blocked}
 }
 
 // connectionCounts counts the connections of a server and of the others of its Presence.

@@ -20,7 +20,7 @@ func taintedNode(name string, s verdict.State) TaintInput {
 	return TaintInput{Name: name, TaintEnabled: true, Tainted: true, TaintedByUs: true, Verdict: verdict.Verdict{State: s}}
 }
 
-// modified changes one thing of a node.
+// modified returns a copy of a node with one change.
 func modified(n TaintInput, change func(*TaintInput)) TaintInput { change(&n); return n }
 
 func TestDecideAddsAndRemovesTaints(t *testing.T) {
@@ -100,7 +100,7 @@ func TestTaintedNodesNeverExceedLimit(t *testing.T) {
 			n.Verdict.Proven = n.Verdict.State == verdict.Dead && rapid.Bool().Draw(t, "proven")
 			n.TaintEnabled = rapid.IntRange(0, 9).Draw(t, "wanted") > 0
 			n.Exempt = rapid.IntRange(0, 4).Draw(t, "exempt") == 0
-			if rapid.IntRange(0, 4).Draw(t, "by hand") == 0 { // somebody adds or removes the taint, and leaves the annotation
+			if rapid.IntRange(0, 4).Draw(t, "by hand") == 0 { // a user adds or removes the taint, and leaves the annotation
 				n.Tainted, n.TaintedByUs = !n.Tainted, false
 			}
 			applyDecision(t, nodes, verdict.Brake{Frozen: rapid.IntRange(0, 3).Draw(t, "frozen") == 0})

@@ -55,8 +55,8 @@ type Reconciler struct {
 type trackedEvacuation struct {
 	*Evacuation `snapshot:"Evacuation"`
 	presence    effect.ObjectRef `snapshot:"presence"`
-	wasCounted  bool             `snapshot:"counted"` // pods were counted at least once
-	eventSent   bool             `snapshot:"told"`    // the Event about the duration was sent
+	wasCounted  bool             `snapshot:"counted"`
+	eventSent   bool             `snapshot:"told"` // the Event about the duration was sent
 }
 
 // WantsTaints reports whether a Presence wants dead nodes tainted.
@@ -65,8 +65,8 @@ func WantsTaints(r *judge.Result) bool { return len(presenceByNode(r, isTaintMod
 func isTaintMode(m v1alpha1.OnDeadMode) bool   { return m == v1alpha1.OnDeadTaint }
 func isEnabledMode(m v1alpha1.OnDeadMode) bool { return m != v1alpha1.OnDeadOff }
 
-// presenceByNode returns the Presence that selects each node. It ignores Presences whose onDead.mode
-// acceptMode rejects. If several are left, it returns the first by name.
+// presenceByNode returns the Presence that selects each node. It ignores a Presence if acceptMode rejects its
+// onDead.mode. If several are left, it returns the first by name.
 func presenceByNode(r *judge.Result, acceptMode func(v1alpha1.OnDeadMode) bool) map[string]*v1alpha1.Presence {
 	all := map[string]*v1alpha1.Presence{}
 	for _, group := range r.Groups {
@@ -101,7 +101,7 @@ func (k *Reconciler) Decide(s Input) (effects []effect.Effect, next time.Time) {
 		}
 		nodes = append(nodes, input)
 	}
-	d := DecideTaints(r.World.Now, nodes, r.Nodes.Brake)
+	d := DecideTaints(r.Controller.Now, nodes, r.Nodes.Brake)
 	if len(wanted) > 0 && !s.CanTaint {
 		d = TaintDecision{}
 	}
@@ -122,8 +122,8 @@ func (k *Reconciler) Decide(s Input) (effects []effect.Effect, next time.Time) {
 		effects = append(effects, k.syncDeadConditions(r)...)
 	}
 	events, next := k.countReplacedPods(s, wanted)
-	if doubt := r.Nodes.Brake.HoldUntil; r.World.Now.Before(doubt) {
-		next = timing.Earliest(next, doubt)
+	if holdUntil := r.Nodes.Brake.HoldUntil; r.Controller.Now.Before(holdUntil) {
+		next = timing.Earliest(next, holdUntil)
 	}
 	return append(effects, events...), next
 }
@@ -152,7 +152,7 @@ func (k *Reconciler) syncDeadConditions(r *judge.Result) (effects []effect.Effec
 			Tainted: n.MarkedDeadBy != "", TaintedByUs: n.MarkedDeadBy == k.Installation,
 		})
 	}
-	d := DecideTaints(r.World.Now, nodes, r.Nodes.Brake)
+	d := DecideTaints(r.Controller.Now, nodes, r.Nodes.Brake)
 	for _, n := range d.AddTaint {
 		v := r.Nodes.Verdicts[n]
 		effects = append(effects, effect.SetNodeCondition{Node: n, Dead: true, Reason: v.Reason, Message: cluster.ConditionMessagePrefix(k.Installation) + v.Message})
@@ -196,7 +196,7 @@ func (k *Reconciler) countReplacedPods(s Input, wanted map[string]*v1alpha1.Pres
 	if len(k.evacuations) == 0 {
 		return nil, time.Time{}
 	}
-	now, interval := s.Result.World.Now, idleCountInterval
+	now, interval := s.Result.Controller.Now, idleCountInterval
 	all := make([]*Evacuation, 0, len(k.evacuations))
 	for _, e := range k.evacuations {
 		all = append(all, e.Evacuation)

@@ -25,7 +25,7 @@ var start = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 // mode, with the mode as its name.
 func resultWithNodes(now time.Time, state verdict.State, nodes map[string]cluster.Node, modes ...v1alpha1.OnDeadMode) *judge.Result {
 	r := &judge.Result{
-		World: verdict.ControllerState{Now: now, WarmedUp: true}, Nodes: verdict.Judgement{Verdicts: map[string]verdict.Verdict{}},
+		Controller: verdict.ControllerState{Now: now, WarmedUp: true}, Nodes: verdict.Judgement{Verdicts: map[string]verdict.Verdict{}},
 		Inventory: &cluster.Inventory{Nodes: nodes}, Groups: map[types.NamespacedName]*judge.MemberGroup{},
 	}
 	group := judge.MemberGroup{PresenceSelection: cluster.PresenceSelection{Subject: v1alpha1.SubjectNodes}}

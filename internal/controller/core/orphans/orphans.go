@@ -46,7 +46,7 @@ type Input struct {
 // still have client sessions in etcd.
 type Reconciler struct {
 	instances   map[record.ServerInstance]*instanceState `snapshot:"lives"`
-	lastCheckAt time.Time                                `snapshot:"looked"` // when Decide last looked for lost servers
+	lastCheckAt time.Time                                `snapshot:"looked"`
 	// lastListAt is when the instances were last listed from etcd. The Reconciler starts again in a new term,
 	// and after etcd has lost data.
 	lastListAt time.Time `snapshot:"read"`
@@ -68,7 +68,7 @@ type instanceState struct {
 
 // Decide returns what to do, and when to decide again.
 func (k *Reconciler) Decide(s Input) ([]effect.Effect, time.Time) {
-	now := s.Result.World.Now
+	now := s.Result.Controller.Now
 	if k.instances == nil || k.term != s.Term || !k.dataLostAt.Equal(s.DataLostAt) {
 		*k = Reconciler{instances: map[record.ServerInstance]*instanceState{}, term: s.Term, dataLostAt: s.DataLostAt}
 	}
@@ -95,7 +95,7 @@ func (k *Reconciler) Decide(s Input) ([]effect.Effect, time.Time) {
 	}
 	// A client may have reached another server that couldn't write to etcd yet: while etcd was down, after it
 	// lost data, or while that server had no connection to it. Give the client more time.
-	graceStart := timing.Latest(timing.Latest(s.Result.World.StoreRecoveredAt, k.dataLostAt), k.lastUnregisteredAt)
+	graceStart := timing.Latest(timing.Latest(s.Result.Controller.StoreRecoveredAt, k.dataLostAt), k.lastUnregisteredAt)
 	var policies map[string]effect.ClientPolicy
 	for l, f := range k.instances {
 		if f.nextCheckAt.IsZero() {
@@ -164,7 +164,7 @@ func instanceLostAt(l record.ServerInstance, firstSeenAt time.Time, s evidence.S
 	}
 	switch {
 	case latest && s.Live:
-		return time.Time{}, false // it has its clients, or a Failover moves them
+		return time.Time{}, false // the instance has its clients, or a Failover moves them
 	case s.Known && !latest, pod == nil, pod.IsForeignIncarnation(l.Incarnation):
 		return since, false
 	case !pod.Ready && !s.Known && v.State != verdict.Alive, !pod.Ready && pod.Terminating && v.State == verdict.Unknown:

@@ -82,10 +82,10 @@ func TestClientsOfALostServerAreReadSeldomWhileFailoverIsStopped(t *testing.T) {
 	r.Nodes.Brake.Frozen = true
 	s := Input{Result: r, Term: 1, LookupPod: func(string) *cluster.Pod { return nil }}
 	var k Reconciler
-	// sweeps makes decisions for a while, as often as a controller may, and returns the number of sweeps. Each ends
-	// at once, and one client is left.
+	// countExpiries makes decisions for a while, as often as a controller may, and returns the number of
+	// ExpireOrphans effects. Each ends at once, and one client is left.
 	countExpiries := func(during time.Duration) (n int) {
-		for end := r.World.Now.Add(during); r.World.Now.Before(end); r.World.Now = r.World.Now.Add(20 * time.Millisecond) {
+		for end := r.Controller.Now.Add(during); r.Controller.Now.Before(end); r.Controller.Now = r.Controller.Now.Add(20 * time.Millisecond) {
 			effects, _ := k.Decide(s)
 			for _, e := range effects {
 				request, ok := e.(effect.ExpireOrphans)
@@ -93,20 +93,20 @@ func TestClientsOfALostServerAreReadSeldomWhileFailoverIsStopped(t *testing.T) {
 					continue
 				}
 				n++
-				offline, _, next := DecideSession(r.World.Now, request, "rollcall-system", record.SessionKey{Namespace: "im", Presence: "phones", Client: "1"}, time.Hour)
+				offline, _, next := DecideSession(r.Controller.Now, request, "rollcall-system", record.SessionKey{Namespace: "im", Presence: "phones", Client: "1"}, time.Hour)
 				if offline {
-					t.Fatalf("the client is offline at %v", r.World.Now)
+					t.Fatalf("the client is offline at %v", r.Controller.Now)
 				}
-				k.HandleExpireResult(r.World.Now, request, effect.Result{NextExpiryCheck: next})
+				k.HandleExpireResult(r.Controller.Now, request, effect.Result{NextExpiryCheck: next})
 			}
 		}
 		return n
 	}
-	r.World.Now = start
+	r.Controller.Now = start
 	if n := countExpiries(time.Minute); n != 2 {
 		t.Errorf("its clients were read %d times in a minute, want 2", n)
 	}
-	r.Nodes.Brake = verdict.Brake{ChangedAt: r.World.Now}
+	r.Nodes.Brake = verdict.Brake{ChangedAt: r.Controller.Now}
 	if n := countExpiries(2 * time.Second); n != 1 {
 		t.Errorf("its clients were read %d times within 2 s after failover has resumed, want 1", n)
 	}

@@ -39,8 +39,8 @@ const (
 
 var nodeNames = []string{"node-0", "node-1", failingNode}
 
-// testCluster is a controller's core with three nodes. It carries out effects at once, and stands in for agents, severers,
-// admission and Kubernetes' EndpointSlice controller. The lab tests the real ones.
+// testCluster is a controller's core with three nodes. It carries out effects at once, and fakes agents,
+// severers, admission and Kubernetes' EndpointSlice controller. The lab tests the real ones.
 type testCluster struct {
 	t    *testing.T
 	now  time.Time
@@ -57,10 +57,11 @@ type testCluster struct {
 	annotatedPods map[string][]types.UID // by Service
 	slices        map[string]*discoveryv1.EndpointSlice
 	statuses      map[string]v1alpha1.PresenceStatus
-	// severerReports says what each severer reports after a sweep. orders are those that the controller has given.
+	// severerReports is what each severer reports after a sweep. sweepOrders are the orders that the
+	// controller has given.
 	severerReports map[string]wire.SweepReport
 	sweepOrders    []v1alpha1.SweepOrder
-	// kubeletRenews reports whether the victim's kubelet renews its Lease.
+	// kubeletRenews is true while the kubelet of failingNode renews its Lease.
 	kubeletRenews  bool
 	leaseRenewedAt time.Time
 }
@@ -131,7 +132,8 @@ func (w *testCluster) reportNode(node, reporter string, s wire.Suspicion) {
 	})
 }
 
-// setNodeState sets whether the agent and the severer of a node send heartbeats, and what the other agents say about it.
+// setNodeState sets whether the agent and the severer of a node send heartbeats, and what the other agents
+// report about the node.
 func (w *testCluster) setNodeState(node string, online bool, state wire.NodeState) {
 	w.setSession(node, online)
 	w.setSession(wire.KernelObserver(node), online)
@@ -293,7 +295,7 @@ func (w *testCluster) runFor(d time.Duration) {
 }
 
 func (w *testCluster) execute(e effect.Effect) {
-	result := effect.Result{Effect: effect.Envelope{Effect: e}, Confirmed: true}
+	result := effect.Result{Request: effect.Envelope{Effect: e}, Confirmed: true}
 	w.apply(w.etcd.Apply(w.now, e)...)
 	switch e := e.(type) {
 	case effect.Event, effect.StateChanged:

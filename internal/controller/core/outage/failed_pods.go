@@ -91,8 +91,8 @@ func (k *Reconciler) findReusedIPs(s Input) {
 
 // podPresence returns the Presence of this installation that selects a pod, or nil.
 func podPresence(s Input, pod *corev1.Pod) *v1alpha1.Presence {
-	if pop := s.Result.GroupOfServer(pod.Namespace + "/" + pod.Name); pop != nil {
-		return pop.Presence
+	if group := s.Result.GroupOfServer(pod.Namespace + "/" + pod.Name); group != nil {
+		return group.Presence
 	}
 	return nil
 }

@@ -32,8 +32,8 @@ type Input struct {
 	Failovers *failover.Tracker
 	// Installation is the namespace of this installation.
 	Installation string
-	// DivertsInSlices is true if the controller sees EndpointSlices and Namespaces, and that admission
-	// takes endpoints out of service.
+	// DivertsInSlices is true if the controller watches EndpointSlices and Namespaces, and admission takes
+	// endpoints out of service.
 	DivertsInSlices bool
 }
 
@@ -48,7 +48,7 @@ type Decision struct {
 
 // Reconciler opens and advances the Failovers of failed nodes. It remembers the pods of those nodes.
 type Reconciler struct {
-	podsByNode map[string]*failedNodePods `snapshot:"residents"` // by node
+	podsByNode map[string]*failedNodePods `snapshot:"residents"`
 }
 
 // Decide opens Failovers for nodes that have failed, and takes the next step of all others.
@@ -98,7 +98,7 @@ func (d *Decision) stepFailover(s Input, fo *v1alpha1.Failover, survey nodeSurve
 // canOpenFailover reports whether the evidence and the brake allow a new Failover for a node.
 func (d *Decision) canOpenFailover(s Input, node string) bool {
 	brake := s.Result.OutageBrake
-	if s.Result.World.Now.Before(brake.HoldUntil) {
+	if s.Result.Controller.Now.Before(brake.HoldUntil) {
 		d.RequeueAt = timing.Earliest(d.RequeueAt, brake.HoldUntil)
 		return false
 	}

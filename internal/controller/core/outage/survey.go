@@ -37,7 +37,7 @@ type podRouting struct {
 // surveyNode chooses the pods of a node, and looks at their Services. Without an outage, there are no pods.
 func (k *Reconciler) surveyNode(s Input, node string) nodeSurvey {
 	r, all := s.Result, k.podsByNode[node]
-	survey := nodeSurvey{node: node, NodeStepInput: failover.NodeStepInput{Now: r.World.Now, Outage: r.Outages[node], Brake: r.OutageBrake}}
+	survey := nodeSurvey{node: node, NodeStepInput: failover.NodeStepInput{Now: r.Controller.Now, Outage: r.Outages[node], Brake: r.OutageBrake}}
 	if all == nil {
 		return survey
 	}
@@ -157,7 +157,7 @@ func (f *nodeSurvey) addEndpoint(s Input, slice *discoveryv1.EndpointSlice, pod 
 func (f *nodeSurvey) addPod(s Input, entry *failedPod, routed podRouting, reused map[string]bool) {
 	p := failover.NodePod{UID: entry.pod.UID, SeverAfter: f.severAfter(entry), Stuck: routed.isStuck && !routed.canMove, PartlyStuck: routed.isStuck}
 	if pod := cluster.PodOf(entry.pod); !s.DivertsInSlices && !entry.deleted && pod.Ready && pod.AcceptingValue != "false" {
-		p.Stuck = true // only the pod tells whether Services route to it
+		p.Stuck = true // without EndpointSlices, only the pod shows whether Services route to it
 		f.StuckServices = append(f.StuckServices, "pod "+pod.Name)
 	}
 	if !entry.optedOut && (entry.presence == nil || entry.presence.Spec.Servers.Failover.Sever.Severs()) {

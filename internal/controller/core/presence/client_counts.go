@@ -28,7 +28,7 @@ type clientCountState struct {
 	differsSince time.Time `snapshot:"differs"`
 }
 
-// observeCounts notes the counts of a Presence. differ reports whether they differ from the written ones.
+// observeCounts records the counts of a Presence. differ is true if they differ from the written ones.
 func (c *clientCountState) observeCounts(now time.Time, p *judge.MemberGroup, counts v1alpha1.PresenceCounts, differ bool) {
 	if p.Subject != v1alpha1.SubjectClients {
 		return

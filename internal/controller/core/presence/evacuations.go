@@ -23,7 +23,7 @@ func mergeEvacuations(s *v1alpha1.PresenceStatus, last, current []v1alpha1.Evacu
 		case i < 0:
 			m := r.Inventory.Nodes[previous.Node]
 			if stillTainted := m.HasTaint && m.TaintedAt.Unix() == previous.TaintedAt.Unix(); previous.UntaintedAt == nil && !stillTainted {
-				previous.UntaintedAt = new(cluster.APIMicroTime(r.World.Now))
+				previous.UntaintedAt = new(cluster.APIMicroTime(r.Controller.Now))
 				previous.Message = ""
 			}
 			all = append(all, previous)

@@ -17,7 +17,8 @@ func movesNodeClients(p *v1alpha1.Presence) bool {
 	return p.Spec.Nodes != nil && p.Spec.Nodes.FailoverMode() == v1alpha1.ModeAutomatic
 }
 
-// nodesMode is the column MODE of a Presence of nodes: the strongest thing that Rollcall does.
+// nodesMode returns the column MODE of a Presence of nodes: the mode of the strongest action that Rollcall
+// takes.
 func nodesMode(p *v1alpha1.Presence) string {
 	if movesNodeClients(p) && p.Spec.Nodes.OnDead.Mode != v1alpha1.OnDeadTaint {
 		return string(v1alpha1.ModeAutomatic)

@@ -33,7 +33,7 @@ func SummaryReason(p *v1alpha1.Presence, conditions []metav1.Condition) string {
 		return healthy.Reason
 	}
 	if probe != nil && probe.Status != metav1.ConditionTrue && isEnabled(p) {
-		return probe.Reason // it may be why the servers' state isn't known
+		return probe.Reason // a refused probe may be why the servers' state isn't known
 	}
 	if healthy != nil && healthy.Status != metav1.ConditionTrue {
 		return healthy.Reason

@@ -81,7 +81,7 @@ func (k *Reconciler) Decide(s Input) (effects []effect.Effect, next time.Time) {
 		g := k.writers[key]
 		if s.Term == 0 {
 			if g != nil && g.term != 0 {
-				effects = append(effects, g.writeStoreUnavailable(key, object, s.Result.World, group)...)
+				effects = append(effects, g.writeStoreUnavailable(key, object, s.Result.Controller, group)...)
 			}
 			continue
 		}
@@ -94,7 +94,7 @@ func (k *Reconciler) Decide(s Input) (effects []effect.Effect, next time.Time) {
 			effects = append(effects, effect.WritePresenceStatus{Presence: key, UID: object.UID, Status: *g.inflightStatus, OverwrittenBy: g.overwrittenBy})
 		}
 		next = timing.Earliest(next, writeAt)
-		if k.lastAnnounced != nil && s.Result.World.WarmedUp {
+		if k.lastAnnounced != nil && s.Result.Controller.WarmedUp {
 			effects = append(effects, stateChanges(k.lastAnnounced, s.Result, group)...)
 		}
 	}
@@ -107,7 +107,7 @@ func (k *Reconciler) Decide(s Input) (effects []effect.Effect, next time.Time) {
 
 // decideWrite reports whether to write inflightStatus now. Otherwise it returns when to decide again.
 func (g *statusWriter) decideWrite(s Input, key types.NamespacedName, object *v1alpha1.Presence, group *judge.MemberGroup) (write bool, next time.Time) {
-	now, known := s.Result.World.Now, g.uid == object.UID && g.term == s.Term
+	now, known := s.Result.Controller.Now, g.uid == object.UID && g.term == s.Term
 	if !known {
 		g.lastWrite = lastWrite{}
 	}
@@ -157,7 +157,7 @@ func (g *statusWriter) decideWrite(s Input, key types.NamespacedName, object *v1
 func (g *statusWriter) desiredStatus(s Input, key types.NamespacedName, last v1alpha1.PresenceStatus, group *judge.MemberGroup) v1alpha1.PresenceStatus {
 	status := BuildStatus(last, s.Result, group)
 	if group.Subject == v1alpha1.SubjectNodes && group.RejectReason == "" {
-		all, reason, blocked := s.Nodes.EvacuationStatus(s.Result.World.Now, key)
+		all, reason, blocked := s.Nodes.EvacuationStatus(s.Result.Controller.Now, key)
 		mergeEvacuations(&status, last.Evacuations, all, blocked, s.Result)
 		if reason != "" && meta.IsStatusConditionTrue(status.Conditions, v1alpha1.ConditionReady) {
 			status.Reason = reason

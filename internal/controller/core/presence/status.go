@@ -22,7 +22,7 @@ const maxMessageLength = 1024
 
 // BuildStatus returns the current status of a Presence. last is the previous one.
 func BuildStatus(last v1alpha1.PresenceStatus, r *judge.Result, p *judge.MemberGroup) v1alpha1.PresenceStatus {
-	w := r.World
+	w := r.Controller
 	s := v1alpha1.PresenceStatus{
 		ObservedGeneration: p.Presence.Generation,
 		Subject:            p.Subject,

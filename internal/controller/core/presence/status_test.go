@@ -20,10 +20,10 @@ var now = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 func warmWorld() verdict.ControllerState { return verdict.ControllerState{Now: now, WarmedUp: true} }
 
 func resultIn(w verdict.ControllerState) *judge.Result {
-	return &judge.Result{World: w, Inventory: &cluster.Inventory{}}
+	return &judge.Result{Controller: w, Inventory: &cluster.Inventory{}}
 }
 
-// serverGroup is a population of servers in some states.
+// serverGroup returns a member group of servers in the given states.
 func serverGroup(states ...verdict.State) *judge.MemberGroup {
 	p := &judge.MemberGroup{
 		PresenceSelection: cluster.PresenceSelection{Subject: v1alpha1.SubjectServers, Presence: &v1alpha1.Presence{

@@ -20,9 +20,9 @@ type sliceAnnotation struct {
 // syncEndpointSlices makes the annotation of each EndpointSlice name exactly its pods that are out of
 // service. It is stateless, so it also cleans up after a deleted Presence and after etcd has lost its data.
 // lastEndpoints are the pods that admission leaves in service, because a slice has no other ready endpoint.
-func (s Input) syncEndpointSlices(out, leaving map[string]bool) (effects []effect.Effect, lastEndpoints map[types.UID]bool) {
+func (s Input) syncEndpointSlices(drained, aboutToDrain map[string]bool) (effects []effect.Effect, lastEndpoints map[types.UID]bool) {
 	lastEndpoints = map[types.UID]bool{}
-	for key, a := range s.desiredAnnotations(out, leaving) {
+	for key, a := range s.desiredAnnotations(drained, aboutToDrain) {
 		slices.Sort(a.pods)
 		a.pods = slices.Compact(a.pods)
 		annotated := cluster.OutOfServicePods(a.slice, s.Installation)
@@ -42,7 +42,7 @@ func (s Input) syncEndpointSlices(out, leaving map[string]bool) (effects []effec
 }
 
 // desiredAnnotations returns the wanted annotation of each slice that has one or needs one.
-func (s Input) desiredAnnotations(out, leaving map[string]bool) map[types.NamespacedName]sliceAnnotation {
+func (s Input) desiredAnnotations(drained, aboutToDrain map[string]bool) map[types.NamespacedName]sliceAnnotation {
 	all := map[types.NamespacedName]sliceAnnotation{}
 	for key, slice := range s.Endpoints.Annotated() {
 		all[key] = sliceAnnotation{slice: slice}
@@ -53,7 +53,7 @@ func (s Input) desiredAnnotations(out, leaving map[string]bool) map[types.Namesp
 	for _, group := range s.Result.Groups {
 		if d := &group.Diversion; d.Mode == v1alpha1.DivertEndpointSlice && !d.ModeUnavailable {
 			for _, pod := range group.Pods {
-				if out[pod.Name] || leaving[pod.Name] {
+				if drained[pod.Name] || aboutToDrain[pod.Name] {
 					s.addPodToAnnotations(all, d, pod)
 				}
 			}
@@ -69,11 +69,11 @@ func (s Input) addPodToAnnotations(all map[types.NamespacedName]sliceAnnotation,
 	if !writing {
 		directive = s.Directives[pod.Name]
 	}
-	out := directive.Drain && !pod.IsForeignIncarnation(directive.Incarnation) // a new pod with the same name hasn't failed
+	drained := directive.Drain && !pod.IsForeignIncarnation(directive.Incarnation) // a new pod with the same name hasn't failed
 	for service := range d.PodsByService {
 		for _, slice := range s.Endpoints.ForService(d.Namespace, service) {
 			annotated := slices.Contains(cluster.OutOfServicePods(slice, s.Installation), pod.UID)
-			if cluster.HasEndpoint(slice, pod.UID) && (out || annotated) {
+			if cluster.HasEndpoint(slice, pod.UID) && (drained || annotated) {
 				key := cluster.KeyOf(slice)
 				all[key] = sliceAnnotation{slice, append(all[key].pods, pod.UID)}
 			}

@@ -51,8 +51,8 @@ type Reconciler struct {
 	retainedPods map[types.NamespacedName][]string `snapshot:"stay"` // by Presence
 }
 
-// NeedsGates reports whether any Presence uses readiness gates. Pods can have the gate before
-// failover.divert says so, and keep it afterwards.
+// NeedsGates reports whether any Presence uses readiness gates. Pods can have the gate before failover.divert
+// is set to ReadinessGate, and keep it afterwards.
 func NeedsGates(r *judge.Result) bool {
 	for _, group := range r.Groups {
 		if group.Diversion.Mode == v1alpha1.DivertReadinessGate || slices.ContainsFunc(group.Pods, func(p cluster.Pod) bool { return p.HasGate }) {
@@ -65,21 +65,21 @@ func NeedsGates(r *judge.Result) bool {
 // Decide returns what to change now.
 func (k *Reconciler) Decide(s Input) (effects []effect.Effect) {
 	r := s.Result
-	out, leaving := s.drainedServers(), s.serversAboutToDrain()
+	drained, aboutToDrain := s.drainedServers(), s.serversAboutToDrain()
 	for _, group := range r.Groups {
 		for _, server := range group.Decision.ReliefServers {
-			delete(out, server)
-			delete(leaving, server)
+			delete(drained, server)
+			delete(aboutToDrain, server)
 		}
 	}
 	retainedByPresence := map[types.NamespacedName][]string{}
-	effects, lastEndpoints := s.syncEndpointSlices(out, leaving)
+	effects, lastEndpoints := s.syncEndpointSlices(drained, aboutToDrain)
 	for key, group := range r.Groups {
-		effects = append(effects, syncLabels(group, out, leaving, s.Workloads)...)
+		effects = append(effects, syncLabels(group, drained, aboutToDrain, s.Workloads)...)
 		var changes []effect.Effect
 		var retained []string
 		if s.CanSetGates {
-			changes, retained = syncReadinessGates(group.Diversion, group.Pods, out, leaving)
+			changes, retained = syncReadinessGates(group.Diversion, group.Pods, drained, aboutToDrain)
 		}
 		effects = append(effects, changes...)
 		for _, pod := range group.Pods {
@@ -97,7 +97,7 @@ func (k *Reconciler) Decide(s Input) (effects []effect.Effect) {
 				effects = append(effects, effect.DeleteDirective{Server: server, Failover: d.Failover, Reason: "the server may serve again"})
 			}
 		}
-		if pod, ok := r.Pod(group.Decision.RestartServer); ok && s.canEvict(group.Diversion, pod, out[pod.Name]) {
+		if pod, ok := r.Pod(group.Decision.RestartServer); ok && s.canEvict(group.Diversion, pod, drained[pod.Name]) {
 			effects = append(effects, effect.EvictPod{Server: pod.Name, UID: pod.UID, Presence: effect.RefOf("Presence", group.Presence)})
 		}
 	}
@@ -108,42 +108,42 @@ func (k *Reconciler) Decide(s Input) (effects []effect.Effect) {
 
 // drainedServers returns the servers that a directive takes out of service.
 func (s Input) drainedServers() map[string]bool {
-	out := map[string]bool{}
+	drained := map[string]bool{}
 	for server, d := range s.Directives {
 		if d.Drain {
-			out[server] = true
+			drained[server] = true
 		}
 	}
 	for server := range s.PendingDrains {
-		out[server] = true
+		drained[server] = true
 	}
-	return out
+	return drained
 }
 
 // serversAboutToDrain returns the servers that a Failover is about to take out of service.
 func (s Input) serversAboutToDrain() map[string]bool {
-	leaving := map[string]bool{}
+	aboutToDrain := map[string]bool{}
 	for _, fo := range s.Result.Failovers {
 		if failover.DrainsServer(fo) && !failover.IsFinished(fo) {
-			leaving[fo.Namespace+"/"+fo.Spec.Server] = true
+			aboutToDrain[fo.Namespace+"/"+fo.Spec.Server] = true
 		}
 	}
 	for _, a := range s.PendingCreations {
-		leaving[a.Server] = true
+		aboutToDrain[a.Server] = true
 	}
-	return leaving
+	return aboutToDrain
 }
 
 // syncLabels sets the label of each pod to "false" while the pod is out of service, and otherwise to
 // "true". A pod that was created without the label never gets it.
-func syncLabels(group *judge.MemberGroup, out, leaving map[string]bool, workloads WorkloadSelectors) (effects []effect.Effect) {
+func syncLabels(group *judge.MemberGroup, drained, aboutToDrain map[string]bool, workloads WorkloadSelectors) (effects []effect.Effect) {
 	byLabel := group.Diversion.UsesLabel()
 	for _, pod := range group.Pods {
 		switch {
 		case !pod.HasAcceptingLabel || pod.Terminating && !pod.HasLongGracePeriod:
-		case out[pod.Name] && pod.AcceptingValue != "false" && byLabel && canChangeLabel(pod, workloads):
+		case drained[pod.Name] && pod.AcceptingValue != "false" && byLabel && canChangeLabel(pod, workloads):
 			effects = append(effects, effect.SetAcceptingLabel{Server: pod.Name, UID: pod.UID, Value: "false"})
-		case !out[pod.Name] && !leaving[pod.Name] && pod.AcceptingValue == "false":
+		case !drained[pod.Name] && !aboutToDrain[pod.Name] && pod.AcceptingValue == "false":
 			effects = append(effects, effect.SetAcceptingLabel{Server: pod.Name, UID: pod.UID, Value: "true"})
 		}
 	}
@@ -163,23 +163,23 @@ func canChangeLabel(pod cluster.Pod, workloads WorkloadSelectors) bool {
 // syncReadinessGates sets the condition of each pod with the readiness gate. It is False while the pod is out
 // of service. retained are the pods that stay in service, because one of their Services would have no other
 // pod. New pods get the condition from package controllers.
-func syncReadinessGates(d cluster.Diversion, pods []cluster.Pod, out, leaving map[string]bool) (effects []effect.Effect, retained []string) {
+func syncReadinessGates(d cluster.Diversion, pods []cluster.Pod, drained, aboutToDrain map[string]bool) (effects []effect.Effect, retained []string) {
 	inService := map[string]bool{}
 	for _, p := range pods {
-		if p.Ready && !p.Terminating && p.GateStatus != corev1.ConditionFalse && !out[p.Name] {
+		if p.Ready && !p.Terminating && p.GateStatus != corev1.ConditionFalse && !drained[p.Name] {
 			inService[p.Name] = true
 		}
 	}
 	for _, p := range pods {
 		switch {
 		case !p.HasGate || p.Terminating && !p.HasLongGracePeriod:
-		case out[p.Name] && d.Mode == v1alpha1.DivertReadinessGate && p.GateStatus != corev1.ConditionFalse:
+		case drained[p.Name] && d.Mode == v1alpha1.DivertReadinessGate && p.GateStatus != corev1.ConditionFalse:
 			if !hasOtherEndpoints(d.PodsByService, p.Name, inService) {
 				retained = append(retained, p.Name)
 				continue
 			}
 			effects = append(effects, effect.SetReadinessGate{Server: p.Name, UID: p.UID, Status: corev1.ConditionFalse})
-		case !out[p.Name] && !leaving[p.Name] && p.GateStatus == corev1.ConditionFalse:
+		case !drained[p.Name] && !aboutToDrain[p.Name] && p.GateStatus == corev1.ConditionFalse:
 			effects = append(effects, effect.SetReadinessGate{Server: p.Name, UID: p.UID, Status: corev1.ConditionTrue})
 		}
 	}
@@ -206,13 +206,13 @@ func serverStaysEvent(presence *v1alpha1.Presence, retained []string) effect.Eve
 
 // canEvict reports whether a pod may be evicted. A pod that should be out of service isn't evicted while it
 // is the last endpoint of a Service.
-func (s Input) canEvict(d cluster.Diversion, pod cluster.Pod, out bool) bool {
+func (s Input) canEvict(d cluster.Diversion, pod cluster.Pod, drained bool) bool {
 	switch {
 	case pod.Terminating:
 		return false
-	case out && d.Mode == v1alpha1.DivertEndpointSlice:
+	case drained && d.Mode == v1alpha1.DivertEndpointSlice:
 		return d.IsOutOfService(pod, s.Endpoints)
-	case out && d.Mode == v1alpha1.DivertReadinessGate:
+	case drained && d.Mode == v1alpha1.DivertReadinessGate:
 		return pod.GateStatus == corev1.ConditionFalse
 	}
 	return true
