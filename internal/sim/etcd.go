@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// commit is how long etcd needs for a write, without the network.
-	commit = 2 * time.Millisecond
+	// commitLatency is how long etcd needs for a write, without the network.
+	commitLatency = 2 * time.Millisecond
 	// leaseKeepAliveInterval is the time between two renewals of a server's lease.
 	leaseKeepAliveInterval = 1700 * time.Millisecond
 )
@@ -68,7 +68,7 @@ func resetUpdate[K comparable, V any](values map[K]V) core.StoreUpdate[K, V] {
 // write sends a write from a location to etcd, which calls f to apply it. If a packet is lost, the writer
 // tries again while wanted returns true.
 func (e *simEtcd) write(from int, wanted func() bool, f func()) {
-	e.cluster.sendTCP(from, e.cluster.net.storeLocation(), wanted, func() { e.cluster.scheduleAfter(commit, func() { e.commit(f) }) })
+	e.cluster.sendTCP(from, e.cluster.net.storeLocation(), wanted, func() { e.cluster.scheduleAfter(commitLatency, func() { e.commit(f) }) })
 }
 
 func (e *simEtcd) commit(f func()) {

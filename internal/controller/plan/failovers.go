@@ -65,22 +65,23 @@ const (
 	MinRebalanceInterval = 10 * time.Minute
 )
 
-// Decide decides what to do now. brake combines the brakes of servers and nodes (see verdict.Brake.Combine).
-// active are all Failovers in progress.
+// Decide returns what to do now. brake combines the brakes of servers and nodes (see
+// verdict.Brake.Combine). active are all Failovers in progress.
 //
 // Clients leave a server if all of these are true:
 //
 //   - Its state is Overloaded or Dead, and Proven.
 //   - It isn't exempt or out of service.
-//   - No more than MaxOutOfService are then out of service. Old failures (verdict.Verdict.IsOldFailure) don't count.
+//   - No more than Policy.MaxOutOfService are then out of service. Old failures
+//     (verdict.Verdict.IsOldFailure) don't count.
 //   - The receivers have enough free capacity, after all moves that are in progress or decided before.
-//   - With Policy.CannotRedirect, the load of the other servers stays within Policy.MaxLoad. This doesn't apply to a
-//     Dead server, because its clients go to the others anyway.
+//   - With Policy.CannotRedirect, the load of the other servers stays within Policy.MaxLoad. This
+//     doesn't apply to a Dead server, because its clients go to the others anyway.
 //
 // If so many servers have just become Suspect that the failures may have a common cause, clients stay for
 // a moment (verdict.Brake.HoldUntil).
 //
-// While failover is stopped, Failovers does nothing, with one exception. With Policy.CannotRedirect, a healthy
+// While failover is stopped, Decide does nothing, with one exception. With Policy.CannotRedirect, a healthy
 // server comes back in service if too many servers have failed. The servers in service can't refuse
 // clients, so they could fail as well if they had to serve its clients, too.
 //

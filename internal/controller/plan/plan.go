@@ -7,8 +7,8 @@
 //
 //   - Clients leave a server that is Overloaded or Dead, if the receivers have enough free capacity.
 //     Otherwise they stay, and an overloaded server refuses new clients for a while.
-//   - An Overloaded server that can't refuse clients (Policy.CannotRedirect) stays in service if the other servers
-//     would otherwise be busier than Policy.MaxLoad.
+//   - An Overloaded server that can't refuse clients (Policy.CannotRedirect) stays in service if the
+//     other servers would otherwise be busier than Policy.MaxLoad.
 //   - While clients move, AdjustPace adapts the pace to the receivers. The move pauses while failover is
 //     stopped and while a receiver is slow. A move that only evens the load also pauses while clients
 //     leave a failed server.
@@ -18,7 +18,7 @@
 //   - A server that is new or back in service gets its share of the clients, whatever the reason was
 //     for its absence. The pace is slow at first.
 //   - In the mode Automatic, and only while no server has failed, Rollcall evens the load if it has
-//     been uneven for RebalanceDelay. Servers that can't tell their clients to move lose their surplus
+//     been uneven for RebalanceDelay. Servers that can't redirect their clients lose their surplus
 //     connections instead, if Policy.SurplusClosing allows it.
 package plan
 

@@ -75,7 +75,7 @@ func (b *scenarioJudge) Judge(at time.Duration) (lines []string, next time.Durat
 		now := plan.AdjustPace(epoch.Add(at), b.policy, b.brake, m, servers, active)
 		b.paces[name] = now
 		if now.Rate != last.Rate || now.PauseReason != last.PauseReason || !slices.Equal(now.Targets, last.Targets) {
-			lines = append(lines, fmt.Sprintf("%s goes on at %v/s to %s %s", name, now.Rate, receiverList(now.Targets), now.PauseReason))
+			lines = append(lines, fmt.Sprintf("%s goes on at %v/s to %s %s", name, now.Rate, formatTargets(now.Targets), now.PauseReason))
 		}
 		d.NextDecisionAt = timing.Earliest(d.NextDecisionAt, now.NextAdjustAt)
 	}
@@ -125,10 +125,10 @@ func formatMove(m plan.ClientMove) string {
 		what += fmt.Sprintf(", until %d are left,", m.KeepConnections)
 	}
 	return fmt.Sprintf("%s %s of %d from %s (%s) to %s, %d at once, then %v/s: %s",
-		verb, what, m.TotalClients, m.Server, m.Reason, receiverList(m.Targets), m.FirstWaveSize, m.Rate, m.Evidence)
+		verb, what, m.TotalClients, m.Server, m.Reason, formatTargets(m.Targets), m.FirstWaveSize, m.Rate, m.Evidence)
 }
 
-func receiverList(l []plan.MoveTarget) string {
+func formatTargets(l []plan.MoveTarget) string {
 	var to []string
 	for _, t := range l {
 		to = append(to, fmt.Sprintf("%s:%d", t.Server, t.Weight))

@@ -21,13 +21,13 @@ import (
 //	world     cold | warm | paused | resumed | storeAway | storeBack
 //	server S  node=N observers=N/ZONE,… incarnation=I lease=live|gone nodeState=STATE
 //	          starting terminating lingers paused moved leftLate=N leftBroken=N sessions=N queueDelay=D deleted
-//	          kernel=BAND:WORDS strain=KIND:WORDS kernelOffline kernelHealthy kernelBooted
-//	sees S    OBSERVER=BAND[/ANSWER][@INCARNATION] …; OBSERVER=nothing removes its report,
+//	          kernel=RESULT:DETAIL strain=KIND:DETAIL kernelOffline kernelHealthy kernelBooted
+//	sees S    OBSERVER=RESULT[/ANSWER][@INCARNATION] …; OBSERVER=nothing removes its report,
 //	         and OBSERVER=stalled or working is a report from the server's metrics
 //	observer N  offline | online | unwell | well | restarted     (reporters too)
 //	node N    reporters=N/ZONE,… goodbye deleted
 //	beats N   SERVER=online|offline[@STATE] …        (STATE is that of the server. Default: Alive)
-//	word N    REPORTER=WORD …
+//	word N    REPORTER=STATE …
 //	clients   late=N offline=N grace=D
 //	client C  interval=D beat goodbye serverLost failover=true|false
 func TestScenarios(t *testing.T) {

@@ -44,7 +44,7 @@ type Judge interface {
 	// Apply adds one line of evidence.
 	Apply(EvidenceLine) error
 	// Judge returns the results that are new, one per line, and when to call it again. Zero: never.
-	Judge(at time.Duration) (news []string, next time.Duration)
+	Judge(at time.Duration) (results []string, next time.Duration)
 }
 
 // RunAll runs every file that matches the pattern, each with a new judge.
