@@ -23,18 +23,18 @@ import (
 	"github.com/rollcall-dev/rollcall/test/process"
 )
 
-// childVariable makes this test binary a server or a candidate in the leader election, so that a
+// childEnvVar makes this test binary a server or a candidate in the leader election, so that a
 // test can pause a whole process. Its value is "ENDPOINT NAME INCARNATION" for a server, and
 // "leader ENDPOINT NAME" for a candidate. ENDPOINT is that of etcd.
-const childVariable = "ROLLCALL_HISTORY_CHILD"
+const childEnvVar = "ROLLCALL_HISTORY_CHILD"
 
 func TestMain(m *testing.M) {
-	if what := os.Getenv(childVariable); what != "" {
-		child := serve
-		if strings.HasPrefix(what, leaderChild) {
-			child = govern
+	if childArgs := os.Getenv(childEnvVar); childArgs != "" {
+		child := runServerProcess
+		if strings.HasPrefix(childArgs, leaderChildPrefix) {
+			child = runCandidateProcess
 		}
-		if err := child(context.Background(), strings.Fields(what)); err != nil {
+		if err := child(context.Background(), strings.Fields(childArgs)); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
@@ -43,16 +43,16 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// spawn starts this test binary with a value of childVariable. It returns the process, which runs
+// spawnChild starts this test binary with a value of childEnvVar. It returns the process, which runs
 // until it is killed, and its standard output.
-func spawn(spawner *process.Spawner, what string) (*process.Process, *os.File, error) {
+func spawnChild(spawner *process.Spawner, childArgs string) (*process.Process, *os.File, error) {
 	read, write, err := os.Pipe()
 	if err != nil {
 		return nil, nil, err
 	}
 	defer write.Close()
 	cmd := exec.Command(os.Args[0])
-	cmd.Env = append(os.Environ(), childVariable+"="+what)
+	cmd.Env = append(os.Environ(), childEnvVar+"="+childArgs)
 	cmd.Stdout, cmd.Stderr = write, os.Stderr
 	p, err := spawner.Start(cmd)
 	if err != nil {
@@ -62,29 +62,29 @@ func spawn(spawner *process.Spawner, what string) (*process.Process, *os.File, e
 	return p, read, nil
 }
 
-type rules struct{}
+type singlePresence struct{}
 
 // Lookup knows one Presence. For a client that sends a heartbeat every 2 s, it gives a lease of
 // 3.5 s.
-func (rules) Lookup(namespace, name string) (presences.Presence, bool) {
+func (singlePresence) Lookup(namespace, name string) (presences.Presence, bool) {
 	return presences.Presence{
 		Kind: presences.Clients, MinInterval: time.Second, MaxInterval: 10 * time.Second, Grace: 500 * time.Millisecond,
-	}, namespace+"/"+name == presence
+	}, namespace+"/"+name == presenceName
 }
 
 const (
-	namespace = "rollcall-system"
-	presence  = "im/phone"
+	serverNamespace = "rollcall-system"
+	presenceName    = "im/phone"
 )
 
-type everybody struct{}
+type allowAllAuthenticator struct{}
 
-func (everybody) Authenticate(context.Context, auth.Credentials) (auth.Principal, error) {
+func (allowAllAuthenticator) Authenticate(context.Context, auth.Credentials) (auth.Principal, error) {
 	return auth.Principal{Name: "anyone", Rights: auth.Connect}, nil
 }
 
-// serve runs a heartbeat server. It prints the server's address and that of its metrics.
-func serve(ctx context.Context, fields []string) error {
+// runServerProcess runs a heartbeat server. It prints the server's address and that of its metrics.
+func runServerProcess(ctx context.Context, fields []string) error {
 	log := slog.New(slog.DiscardHandler)
 	if os.Getenv("ROLLCALL_TEST_LOG") != "" {
 		log = slog.New(slog.NewTextHandler(os.Stderr, nil)).With("life", fields[2])
@@ -96,8 +96,8 @@ func serve(ctx context.Context, fields []string) error {
 	}
 	defer st.Close()
 	s, err := server.New(server.Config{
-		Name: fields[1], Namespace: namespace, Incarnation: fields[2], Listen: "127.0.0.1:0", Capacity: 1000,
-		Store: st, Presences: rules{}, Authenticator: everybody{}, Logger: log, Registerer: registry,
+		Name: fields[1], Namespace: serverNamespace, Incarnation: fields[2], Listen: "127.0.0.1:0", Capacity: 1000,
+		Store: st, Presences: singlePresence{}, Authenticator: allowAllAuthenticator{}, Logger: log, Registerer: registry,
 	})
 	if err != nil {
 		return err
@@ -106,26 +106,26 @@ func serve(ctx context.Context, fields []string) error {
 	if err != nil {
 		return err
 	}
-	web := &http.Server{Handler: promhttp.HandlerFor(registry, promhttp.HandlerOpts{}), ReadHeaderTimeout: time.Second}
-	go func() { _ = web.Serve(l) }()
-	defer web.Close()
+	metricsServer := &http.Server{Handler: promhttp.HandlerFor(registry, promhttp.HandlerOpts{}), ReadHeaderTimeout: time.Second}
+	go func() { _ = metricsServer.Serve(l) }()
+	defer metricsServer.Close()
 	fmt.Println(s.Addr(), l.Addr())
 	return s.Run(ctx)
 }
 
-// life is one process of a server. A server that is killed and started again has a new one.
-type life struct {
-	number  int
-	process *process.Process
-	addr    string
-	metrics string
+// serverInstance is one process of a server. A server that is killed and started again has a new instance.
+type serverInstance struct {
+	id          int
+	process     *process.Process
+	addr        string
+	metricsAddr string
 }
 
-// start starts a server that connects to etcd at endpoint.
-func (w *world) start(endpoint, name string) (*life, error) {
-	l := &life{number: w.record.born(name)}
-	incarnation := w.record.incarnation(l.number)
-	p, read, err := spawn(w.spawner, endpoint+" "+name+" "+incarnation)
+// spawnServer starts a server that connects to etcd at endpoint.
+func (w *testCluster) spawnServer(endpoint, name string) (*serverInstance, error) {
+	l := &serverInstance{id: w.recorder.registerInstance(name)}
+	incarnation := w.recorder.incarnation(l.id)
+	p, read, err := spawnChild(w.spawner, endpoint+" "+name+" "+incarnation)
 	if err != nil {
 		return nil, err
 	}
@@ -135,13 +135,13 @@ func (w *world) start(endpoint, name string) (*life, error) {
 	if err != nil {
 		return nil, fmt.Errorf("reading the addresses of %s: %w", incarnation, err)
 	}
-	if _, err := fmt.Sscan(line, &l.addr, &l.metrics); err != nil {
+	if _, err := fmt.Sscan(line, &l.addr, &l.metricsAddr); err != nil {
 		return nil, fmt.Errorf("reading the addresses of %s from %q: %w", incarnation, line, err)
 	}
 	return l, nil
 }
 
-// metric reads a metric of the server. The name includes the labels.
-func (l *life) metric(name string) (float64, error) {
-	return process.ScrapeMetric(context.Background(), l.metrics, name)
+// readMetric reads a metric of the server. The name includes the labels.
+func (l *serverInstance) readMetric(name string) (float64, error) {
+	return process.ScrapeMetric(context.Background(), l.metricsAddr, name)
 }

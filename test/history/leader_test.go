@@ -21,77 +21,77 @@ import (
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
 
-// elected is the beginning of a leader's term. directed is a directive of a term that etcd
-// accepted.
+// electionOp is the beginning of a leader's term. directiveOp is a directive that etcd accepted, with the
+// term of its writer.
 type (
-	elected  struct{ term int64 }
-	directed struct{ term int64 }
+	electionOp  struct{ term int64 }
+	directiveOp struct{ term int64 }
 )
 
-// oneLeader holds the rule for leaders: after the next term has begun, etcd accepts no directive
+// singleLeaderModel holds the rule for leaders: after the next term has begun, etcd accepts no directive
 // of an earlier one.
-func oneLeader() porcupine.Model {
+func singleLeaderModel() porcupine.Model {
 	return porcupine.Model{
 		Init: func() any { return int64(0) },
-		Step: func(was, input, _ any) (bool, any) {
-			term := was.(int64)
+		Step: func(previous, input, _ any) (bool, any) {
+			term := previous.(int64)
 			switch op := input.(type) {
-			case elected:
+			case electionOp:
 				return op.term > term, op.term
-			case directed:
+			case directiveOp:
 				return op.term == term, term
 			}
-			return false, was
+			return false, previous
 		},
 		DescribeOperation: func(input, _ any) string { return fmt.Sprintf("%T %+v", input, input) },
 	}
 }
 
 const (
-	candidates = 3
+	candidateCount = 3
 	// directedServer is the server to which all directives apply.
 	directedServer = "rollcall-system/server-0"
 )
 
-// parliament runs the candidates of a leader election. Each leader writes directives as fast as it
-// can. It records which of them etcd accepts.
-type parliament struct {
-	t    *testing.T
-	zero time.Time
+// electionRunner runs the candidates of a leader election, and records which directives etcd accepts. Each
+// leader writes directives as fast as it can.
+type electionRunner struct {
+	t         *testing.T
+	startedAt time.Time
 
-	mu      sync.Mutex
-	leader  int // the candidate that was elected last
-	terms   int
-	refused int
-	ops     []porcupine.Operation
-	begun   map[string]int64 // when the leader began to write each directive, by its Failover
+	mu             sync.Mutex
+	leader         int // the candidate that was elected last
+	termCount      int
+	refusedLeaders int
+	ops            []porcupine.Operation
+	writeStartedAt map[string]int64 // when the leader began to write each directive, by its Failover
 }
 
-func (p *parliament) now() int64 { return int64(time.Since(p.zero)) }
+func (p *electionRunner) elapsedNanos() int64 { return int64(time.Since(p.startedAt)) }
 
-// rule runs candidate i until the context ends.
-func (p *parliament) rule(ctx context.Context, i int, s *store.Store) {
+// runCandidate runs candidate i until the context ends.
+func (p *electionRunner) runCandidate(ctx context.Context, i int, s *store.Store) {
 	for ctx.Err() == nil {
-		call := p.now()
+		call := p.elapsedNanos()
 		l, err := s.Campaign(ctx, fmt.Sprint("candidate-", i))
 		if err != nil {
 			continue
 		}
 		p.mu.Lock()
-		p.leader, p.terms = i, p.terms+1
-		p.ops = append(p.ops, porcupine.Operation{ClientId: i, Input: elected{l.Term()}, Call: call, Return: p.now()})
+		p.leader, p.termCount = i, p.termCount+1
+		p.ops = append(p.ops, porcupine.Operation{ClientId: i, Input: electionOp{l.Term()}, Call: call, Return: p.elapsedNanos()})
 		p.mu.Unlock()
-		// It never checks whether it still leads, because a leader that was paused wouldn't know that
-		// its term has ended.
+		// The candidate never checks whether it still leads, because a leader that was paused wouldn't know
+		// that its term has ended.
 		for n := 0; ctx.Err() == nil; n++ {
 			failover := fmt.Sprintf("f/%d-%d", l.Term(), n)
 			p.mu.Lock()
-			p.begun[failover] = p.now()
+			p.writeStartedAt[failover] = p.elapsedNanos()
 			p.mu.Unlock()
 			err := l.PutDirective(ctx, directedServer, record.Directive{Failover: failover})
 			if errors.Is(err, store.ErrNotLeader) {
 				p.mu.Lock()
-				p.refused++
+				p.refusedLeaders++
 				p.mu.Unlock()
 				break
 			}
@@ -100,8 +100,8 @@ func (p *parliament) rule(ctx context.Context, i int, s *store.Store) {
 	}
 }
 
-// watch records the directives that etcd has accepted.
-func (p *parliament) watch(ctx context.Context, client *clientv3.Client) {
+// watchDirectives records the directives that etcd has accepted.
+func (p *electionRunner) watchDirectives(ctx context.Context, client *clientv3.Client) {
 	for response := range client.Watch(ctx, "/rollcall/v1/directives/"+directedServer, clientv3.WithRev(1)) {
 		for _, event := range response.Events {
 			var d record.Directive
@@ -109,7 +109,7 @@ func (p *parliament) watch(ctx context.Context, client *clientv3.Client) {
 				p.t.Errorf("the directive %s: %v", event.Kv.Value, err)
 			}
 			p.mu.Lock()
-			p.ops = append(p.ops, porcupine.Operation{Input: directed{d.Term}, Call: p.begun[d.Failover], Return: p.now()})
+			p.ops = append(p.ops, porcupine.Operation{Input: directiveOp{d.Term}, Call: p.writeStartedAt[d.Failover], Return: p.elapsedNanos()})
 			p.mu.Unlock()
 		}
 	}
@@ -124,73 +124,73 @@ func TestReplacedLeaderCantWrite(t *testing.T) {
 	chooseSeed(t)
 	random := rand.New(rand.NewPCG(*seed, 2<<32))
 	etcd := storetest.Start(t)
-	p := &parliament{t: t, zero: time.Now(), leader: -1, begun: map[string]int64{}}
+	p := &electionRunner{t: t, startedAt: time.Now(), leader: -1, writeStartedAt: map[string]int64{}}
 	ctx, cancel := context.WithCancel(context.Background())
-	var all sync.WaitGroup
-	defer all.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	defer cancel()
 	client := etcd.Client()
-	all.Go(func() { p.watch(ctx, client) })
-	var ways []*storetest.Proxy
-	for i := range candidates {
-		ways = append(ways, etcd.NewProxy())
-		s, err := store.Open(ctx, store.Config{Endpoints: ways[i].Endpoints(), Logger: slog.New(slog.DiscardHandler)})
+	wg.Go(func() { p.watchDirectives(ctx, client) })
+	var proxies []*storetest.Proxy
+	for i := range candidateCount {
+		proxies = append(proxies, etcd.NewProxy())
+		s, err := store.Open(ctx, store.Config{Endpoints: proxies[i].Endpoints(), Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)
 		}
-		all.Go(func() {
-			p.rule(ctx, i, s)
+		wg.Go(func() {
+			p.runCandidate(ctx, i, s)
 			_ = s.Close() // the test has ended
 		})
 	}
-	judge, err := store.Open(ctx, store.Config{Endpoints: etcd.Endpoints(), Logger: slog.New(slog.DiscardHandler)})
+	adminStore, err := store.Open(ctx, store.Config{Endpoints: etcd.Endpoints(), Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer judge.Close()
-	look := func() (leader, terms, refused int) {
+	defer adminStore.Close()
+	snapshot := func() (leader, terms, refused int) {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		return p.leader, p.terms, p.refused
+		return p.leader, p.termCount, p.refusedLeaders
 	}
-	const changes = 6
-	for n := range changes {
-		harness.Eventually(t, "a candidate leads", func() bool { leader, _, _ := look(); return leader >= 0 })
-		leader, terms, refused := look()
-		way := ways[leader]
-		how := []string{"is cut off", "isn't answered", "is unseated", "isn't answered and is unseated"}[random.IntN(4)]
-		t.Logf("change %d: candidate %d %s in term %d", n, leader, how, terms)
-		switch how {
+	const leaderChanges = 6
+	for n := range leaderChanges {
+		harness.Eventually(t, "a candidate leads", func() bool { leader, _, _ := snapshot(); return leader >= 0 })
+		leader, terms, refused := snapshot()
+		proxy := proxies[leader]
+		fault := []string{"is cut off", "isn't answered", "is unseated", "isn't answered and is unseated"}[random.IntN(4)]
+		t.Logf("change %d: candidate %d %s in term %d", n, leader, fault, terms)
+		switch fault {
 		case "is cut off":
-			way.Disconnect()
+			proxy.Disconnect()
 		case "isn't answered", "isn't answered and is unseated":
-			way.HoldResponses() // etcd receives its directives, but the leader gets no answer
+			proxy.HoldResponses() // etcd receives its directives, but the leader gets no answer
 		}
-		if strings.HasSuffix(how, "unseated") {
-			unseated, err := judge.RevokeLeadership(ctx, func(id string) bool { return id == fmt.Sprint("candidate-", leader) })
+		if strings.HasSuffix(fault, "unseated") {
+			revoked, err := adminStore.RevokeLeadership(ctx, func(id string) bool { return id == fmt.Sprint("candidate-", leader) })
 			if err != nil {
 				t.Fatal(err)
 			}
-			t.Logf("unseated: %v", unseated)
+			t.Logf("unseated: %v", revoked)
 		}
-		harness.Eventually(t, "another candidate leads", func() bool { now, _, _ := look(); return now != leader })
-		way.Heal()
-		harness.Eventually(t, "etcd refuses the former leader", func() bool { _, _, now := look(); return now > refused })
+		harness.Eventually(t, "another candidate leads", func() bool { current, _, _ := snapshot(); return current != leader })
+		proxy.Heal()
+		harness.Eventually(t, "etcd refuses the former leader", func() bool { _, _, current := snapshot(); return current > refused })
 	}
 	cancel()
-	all.Wait()
+	wg.Wait()
 	directives := 0
 	for _, op := range p.ops {
-		if _, is := op.Input.(directed); is {
+		if _, ok := op.Input.(directiveOp); ok {
 			directives++
 		}
 	}
-	_, terms, refused := look()
+	_, terms, refused := snapshot()
 	t.Logf("%d terms, %d directives accepted, %d leaders refused", terms, directives, refused)
-	if directives < changes {
+	if directives < leaderChanges {
 		t.Errorf("%d accepted directives are too few to prove anything", directives)
 	}
-	if result := porcupine.CheckOperationsTimeout(oneLeader(), p.ops, patience); result != porcupine.Ok {
+	if result := porcupine.CheckOperationsTimeout(singleLeaderModel(), p.ops, checkTimeout); result != porcupine.Ok {
 		t.Errorf("etcd accepted a directive from a former leader (porcupine: %s)", result)
 	}
 }

@@ -14,38 +14,38 @@ func TestEtcdRestoreKeepsClientsOnline(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts and stops etcd several times")
 	}
-	const rare = 10 // seconds between heartbeats, which gives a lease of 15.5 s
-	w := newWorld(t)
-	come := func(client string, l *life) *conn {
+	const keepaliveSeconds = 10 // seconds between heartbeats, which gives a lease of 15.5 s
+	w := newTestCluster(t)
+	connectClient := func(client string, l *serverInstance) *recordedConn {
 		t.Helper()
-		c, err := dial(w.record, l, client, rare)
+		c, err := dialServer(w.recorder, l, client, keepaliveSeconds)
 		if err != nil {
 			t.Fatalf("%s: %v", client, err)
 		}
 		t.Cleanup(func() { c.Close() })
 		harness.Eventually(t, client+" is recorded at its server", func() bool {
-			_ = c.beat(client) // a restored etcd makes the server ignore the first heartbeat
-			return w.isAt(client, l)
+			_ = c.sendHeartbeat(client) // a restored etcd makes the server ignore the first heartbeat
+			return w.isOnlineAt(client, l)
 		})
 		return c
 	}
-	first, second := w.life(0), w.life(1)
-	come("wanderer", first).Close()
-	saved := w.save()
-	wanderer := come("wanderer", second)
-	w.restore(saved, func() { w.etcd.Restore(saved) })
-	// When the first server has written this record, it has also written all that it would write
-	// about the wanderer.
-	come("stranger", first)
-	if err := wanderer.beat("wanderer"); err != nil {
+	first, second := w.instance(0), w.instance(1)
+	connectClient("wanderer", first).Close()
+	backup := w.takeBackup()
+	movedConn := connectClient("wanderer", second)
+	w.restoreEtcd(backup, func() { w.etcd.Restore(backup) })
+	// When the first server has written this record, it has also written all that it would write about the
+	// client that moved.
+	connectClient("stranger", first)
+	if err := movedConn.sendHeartbeat("wanderer"); err != nil {
 		t.Fatalf("a heartbeat of the wanderer: %v", err)
 	}
 	harness.Eventually(t, "the wanderer is recorded at its server", func() bool {
-		_ = wanderer.beat("wanderer")
-		return w.isAt("wanderer", second)
+		_ = movedConn.sendHeartbeat("wanderer")
+		return w.isOnlineAt("wanderer", second)
 	})
-	w.unwatch()
-	for _, p := range w.record.puts {
+	w.stopRecording()
+	for _, p := range w.recorder.puts {
 		if p.Offline {
 			t.Errorf("Server %d has marked %s as offline", p.Server, p.Client)
 		}

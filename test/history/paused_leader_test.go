@@ -24,22 +24,22 @@ import (
 )
 
 const (
-	leaderChild = "leader "
-	// pace is the time between two directives of a leader. It is short, so that each term has many.
-	pace = 5 * time.Millisecond
+	leaderChildPrefix = "leader "
+	// directiveInterval is the time between two directives of a leader. It is short, so that each term has many.
+	directiveInterval = 5 * time.Millisecond
 )
 
-// govern runs a candidate in the leader election. While it leads, it writes directives until
+// runCandidateProcess runs a candidate in the leader election. While it leads, it writes directives until
 // etcd refuses one. It prints "elected TERM" when its term begins, and "refused TERM" when etcd
 // has refused a directive. It never checks whether it still leads, because a leader that was
 // paused wouldn't know that its term has ended.
-func govern(ctx context.Context, fields []string) error {
+func runCandidateProcess(ctx context.Context, fields []string) error {
 	s, err := store.Open(ctx, store.Config{Endpoints: fields[1:2], Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return err
 	}
 	defer s.Close()
-	tick := time.NewTicker(pace)
+	tick := time.NewTicker(directiveInterval)
 	defer tick.Stop()
 	for {
 		l, err := s.Campaign(ctx, fields[2])
@@ -56,65 +56,65 @@ func govern(ctx context.Context, fields []string) error {
 	}
 }
 
-// chronicle holds the terms and directives in the order of etcd's revisions, which doesn't depend
+// electionLog holds the terms and directives in the order of etcd's revisions, which doesn't depend
 // on any clock.
-type chronicle struct {
-	stands map[string]int64 // the revision that created each candidate's key
-	leads  int64            // that of the leader
-	ops    []porcupine.Operation
+type electionLog struct {
+	candidateRevisions map[string]int64 // the revision that created each candidate's key
+	leaderRevision     int64            // the revision that created the leader's key
+	ops                []porcupine.Operation
 }
 
-// note adds a change in etcd.
-func (c *chronicle) note(t *testing.T, e *clientv3.Event) {
+// addEvent records a change of an election key or a directive in etcd.
+func (c *electionLog) addEvent(t *testing.T, e *clientv3.Event) {
 	const election, directive = "/rollcall/v1/election/", "/rollcall/v1/directives/"
-	at := int64(len(c.ops))
+	index := int64(len(c.ops))
 	add := func(input any) {
-		c.ops = append(c.ops, porcupine.Operation{Input: input, Call: 2 * at, Return: 2*at + 1})
+		c.ops = append(c.ops, porcupine.Operation{Input: input, Call: 2 * index, Return: 2*index + 1})
 	}
 	switch key := string(e.Kv.Key); {
 	case strings.HasPrefix(key, election):
-		delete(c.stands, key)
+		delete(c.candidateRevisions, key)
 		if e.Type == clientv3.EventTypePut {
-			c.stands[key] = e.Kv.CreateRevision
+			c.candidateRevisions[key] = e.Kv.CreateRevision
 		}
-		first := int64(0) // the candidate with the oldest key leads
-		for _, created := range c.stands {
-			if first == 0 || created < first {
-				first = created
+		oldest := int64(0) // the candidate with the oldest key leads
+		for _, created := range c.candidateRevisions {
+			if oldest == 0 || created < oldest {
+				oldest = created
 			}
 		}
-		if first != 0 && first != c.leads {
-			c.leads = first
-			add(elected{first})
+		if oldest != 0 && oldest != c.leaderRevision {
+			c.leaderRevision = oldest
+			add(electionOp{oldest})
 		}
 	case strings.HasPrefix(key, directive) && e.Type == clientv3.EventTypePut:
 		var d record.Directive
 		if err := json.Unmarshal(e.Kv.Value, &d); err != nil {
 			t.Errorf("the directive %s: %v", e.Kv.Value, err)
 		}
-		add(directed{d.Term})
+		add(directiveOp{d.Term})
 	}
 }
 
-// said holds what the candidates have printed.
-type said struct {
-	mu      sync.Mutex
-	leader  int // the candidate that was elected last, or -1 if there was none
-	refused map[int64]bool
-	term    int64
+// candidateOutput holds what the candidates have printed.
+type candidateOutput struct {
+	mu           sync.Mutex
+	leader       int // the candidate that was elected last, or -1 if there was none
+	refusedTerms map[int64]bool
+	term         int64
 }
 
-// listen reads the output of candidate i.
-func (s *said) listen(i int, from io.Reader) {
+// readFrom reads the output of candidate i.
+func (s *candidateOutput) readFrom(i int, from io.Reader) {
 	for lines := bufio.NewScanner(from); lines.Scan(); {
-		var what string
+		var event string
 		var term int64
-		if _, err := fmt.Sscan(lines.Text(), &what, &term); err != nil {
+		if _, err := fmt.Sscan(lines.Text(), &event, &term); err != nil {
 			continue
 		}
 		s.mu.Lock()
-		if what == "refused" {
-			s.refused[term] = true
+		if event == "refused" {
+			s.refusedTerms[term] = true
 		} else if term > s.term {
 			s.leader, s.term = i, term
 		}
@@ -122,7 +122,7 @@ func (s *said) listen(i int, from io.Reader) {
 	}
 }
 
-func (s *said) now() (leader int, term int64) {
+func (s *candidateOutput) currentLeader() (leader int, term int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.leader, s.term
@@ -136,45 +136,45 @@ func TestResumedFormerLeaderCantWrite(t *testing.T) {
 	etcd := storetest.Start(t)
 	spawner := process.NewSpawner()
 	t.Cleanup(spawner.Close)
-	heard := &said{leader: -1, refused: map[int64]bool{}}
-	var parliament []*process.Process
-	var listening sync.WaitGroup
-	for i := range candidates {
-		p, read, err := spawn(spawner, fmt.Sprintf("%s%s candidate-%d", leaderChild, etcd.Endpoints()[0], i))
+	output := &candidateOutput{leader: -1, refusedTerms: map[int64]bool{}}
+	var processes []*process.Process
+	var readers sync.WaitGroup
+	for i := range candidateCount {
+		p, read, err := spawnChild(spawner, fmt.Sprintf("%s%s candidate-%d", leaderChildPrefix, etcd.Endpoints()[0], i))
 		if err != nil {
 			t.Fatal(err)
 		}
-		parliament = append(parliament, p)
-		listening.Go(func() { heard.listen(i, read); read.Close() })
+		processes = append(processes, p)
+		readers.Go(func() { output.readFrom(i, read); read.Close() })
 	}
 
-	const changes = 4
-	for n := range changes {
-		harness.Eventually(t, "a candidate leads", func() bool { leader, _ := heard.now(); return leader >= 0 })
-		leader, term := heard.now()
-		if err := parliament[leader].Pause(); err != nil {
+	const leaderChanges = 4
+	for n := range leaderChanges {
+		harness.Eventually(t, "a candidate leads", func() bool { leader, _ := output.currentLeader(); return leader >= 0 })
+		leader, term := output.currentLeader()
+		if err := processes[leader].Pause(); err != nil {
 			t.Fatal(err)
 		}
 		t.Logf("change %d: candidate %d is paused in term %d", n, leader, term)
-		harness.Eventually(t, "another candidate leads", func() bool { now, _ := heard.now(); return now != leader })
-		if err := parliament[leader].Resume(); err != nil {
+		harness.Eventually(t, "another candidate leads", func() bool { current, _ := output.currentLeader(); return current != leader })
+		if err := processes[leader].Resume(); err != nil {
 			t.Fatal(err)
 		}
 		harness.Eventually(t, "etcd refuses the former leader", func() bool {
-			heard.mu.Lock()
-			defer heard.mu.Unlock()
-			return heard.refused[term]
+			output.mu.Lock()
+			defer output.mu.Unlock()
+			return output.refusedTerms[term]
 		})
 	}
 	spawner.Close()
-	listening.Wait()
+	readers.Wait()
 
 	end, err := etcd.Client().Get(t.Context(), "/rollcall/v1/nothing")
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := &chronicle{stands: map[string]int64{}}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	c := &electionLog{candidateRevisions: map[string]int64{}}
+	ctx, cancel := context.WithTimeout(t.Context(), checkTimeout)
 	defer cancel()
 	directives := 0
 	for response := range etcd.Client().Watch(ctx, "/rollcall/v1/", clientv3.WithPrefix(), clientv3.WithRev(1), clientv3.WithProgressNotify()) {
@@ -182,7 +182,7 @@ func TestResumedFormerLeaderCantWrite(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, e := range response.Events {
-			c.note(t, e)
+			c.addEvent(t, e)
 		}
 		if response.Header.Revision >= end.Header.Revision {
 			break
@@ -190,17 +190,17 @@ func TestResumedFormerLeaderCantWrite(t *testing.T) {
 	}
 	terms := 0
 	for _, op := range c.ops {
-		if _, is := op.Input.(directed); is {
+		if _, ok := op.Input.(directiveOp); ok {
 			directives++
 		} else {
 			terms++
 		}
 	}
 	t.Logf("%d terms, %d directives accepted", terms, directives)
-	if terms <= changes || directives < changes {
+	if terms <= leaderChanges || directives < leaderChanges {
 		t.Errorf("%d terms and %d directives are too few to prove anything", terms, directives)
 	}
-	if !porcupine.CheckOperations(oneLeader(), c.ops) {
+	if !porcupine.CheckOperations(singleLeaderModel(), c.ops) {
 		t.Error("etcd accepted a directive from a former leader")
 	}
 }
