@@ -76,7 +76,7 @@ func (p *clientPeer) canUseDatagrams(c mqtt.Connect) bool {
 }
 
 // keyGrantProperty returns the user property of CONNACK with the key for datagrams.
-func (d *datagramHandler) keyGrantProperty(place session.Place, arrival uint64, now session.Tick) mqtt.UserProperty {
+func (d *datagramHandler) keyGrantProperty(place session.Slot, arrival uint64, now session.Tick) mqtt.UserProperty {
 	sessionID := datagram.SessionID{Slot: uint32(place), Arrival: arrival}
 	return mqtt.UserProperty{Name: wire.PropUDP, Value: datagram.Grant{
 		Address: d.advertisedAddress, Session: sessionID, Key: d.sealer.SessionKey(sessionID), TimeMillis: tickToMillis(now),
@@ -105,13 +105,13 @@ func (d *datagramHandler) handle(b []byte, from netip.AddrPort, m transport.Mome
 	}
 	now := tickToMillis(m.Stamp.Tick)
 	// Trust a datagram only if the client sent it a moment ago, and after the last pause of this process.
-	m.Trusted = request.TimeMillis > tickToMillis(d.server.clock.Woke()) && int64(now-request.TimeMillis) <= session.GapAfter.Milliseconds()
+	m.Trusted = request.TimeMillis > tickToMillis(d.server.clock.LastGapEnd()) && int64(now-request.TimeMillis) <= session.GapAfter.Milliseconds()
 	answer := datagram.Message{Session: request.Session, Counter: request.Counter, TimeMillis: now}
 	var outcome session.Outcome
 	switch skew := int64(now - request.TimeMillis); {
 	case skew > maxDatagramSkew.Milliseconds() || skew < -maxDatagramSkew.Milliseconds():
 		answer.Kind = datagram.KindClockSkew
-		outcome = d.server.sessions.Spend(session.Place(request.Session.Slot), request.Session.Arrival, request.Counter)
+		outcome = d.server.sessions.ConsumeCounter(session.Slot(request.Session.Slot), request.Session.Arrival, request.Counter)
 	case request.Kind == datagram.KindLeave:
 		answer.Kind = datagram.KindOK
 		outcome = d.handleLeave(request)
@@ -136,11 +136,11 @@ func (d *datagramHandler) handle(b []byte, from netip.AddrPort, m transport.Mome
 // address, but knows the session only after seeing the client's datagrams.
 func (d *datagramHandler) namesLiveSession(b []byte) bool {
 	sessionID, counter, ok := datagram.PeekRequest(b)
-	return ok && d.server.sessions.Expects(session.Place(sessionID.Slot), sessionID.Arrival, counter)
+	return ok && d.server.sessions.Expects(session.Slot(sessionID.Slot), sessionID.Arrival, counter)
 }
 
 func (d *datagramHandler) handleHeartbeat(request datagram.Message, m transport.Moment) (answer datagram.Kind, interval uint32, o session.Outcome) {
-	s, place := d.server, session.Place(request.Session.Slot)
+	s, place := d.server, session.Slot(request.Session.Slot)
 	h, o := s.sessions.Datagram(place, request.Session.Arrival, request.Counter, m.Stamp.Tick, m.Trusted)
 	if o != session.Accepted {
 		return 0, 0, o
@@ -155,22 +155,22 @@ func (d *datagramHandler) handleHeartbeat(request datagram.Message, m transport.
 	answer = datagram.KindOK
 	if s.isRedirectActive(h.Told) {
 		answer = datagram.KindDraining
-		if s.sessions.HasHeard(place, request.Session.Arrival) {
+		if s.sessions.MarkMoveRequestSent(place, request.Session.Arrival) {
 			s.drain.MarkRedirected(time.Now(), sessionKeyOf(h.Class, h.Client))
 		}
 	} else if h.Told != 0 { // the directive was withdrawn
-		s.sessions.Tell(h.Class, h.Client, request.Session.Arrival, 0)
+		s.sessions.RequestMove(h.Class, h.Client, request.Session.Arrival, 0)
 	}
 	return answer, uint32(h.Interval / time.Millisecond), o
 }
 
 // changeInterval applies a client's request for another interval, and returns the interval that now applies.
 // A datagram has no network or region, so the new interval must be allowed in all of them.
-func (d *datagramHandler) changeInterval(request datagram.Message, h session.Heard, requested time.Duration) time.Duration {
+func (d *datagramHandler) changeInterval(request datagram.Message, h session.DatagramHeartbeat, requested time.Duration) time.Duration {
 	presence, known := d.server.cfg.Presences.Lookup(h.Class.Namespace, h.Class.Presence)
 	interval := presence.Anywhere().Interval(requested, false)
 	if !known || requested > interval || interval == h.Interval || !d.intervalChanges.take(time.Now()) ||
-		!d.server.sessions.RenewAt(session.Place(request.Session.Slot), request.Session.Arrival, presence.Lease(interval)) {
+		!d.server.sessions.RenewAt(session.Slot(request.Session.Slot), request.Session.Arrival, presence.Lease(interval)) {
 		return h.Interval
 	}
 	d.server.recorder.Renew(sessionKeyOf(h.Class, h.Client), request.Session.Arrival, interval)
@@ -179,7 +179,7 @@ func (d *datagramHandler) changeInterval(request datagram.Message, h session.Hea
 
 // handleLeave ends the session of a client that leaves on purpose.
 func (d *datagramHandler) handleLeave(request datagram.Message) session.Outcome {
-	v, o := d.server.sessions.Depart(session.Place(request.Session.Slot), request.Session.Arrival, request.Counter)
+	v, o := d.server.sessions.LeaveByDatagram(session.Slot(request.Session.Slot), request.Session.Arrival, request.Counter)
 	if o != session.Accepted {
 		return o
 	}

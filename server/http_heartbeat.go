@@ -109,7 +109,7 @@ func (p *httpPeer) handleHeartbeat(r *http.Request) *refusal {
 		return refused
 	}
 	principal := p.extras.connecting.principal.Name
-	if recorderNeedsPacket, ok := s.sessions.BeatAlone(class, key.Client, principal, p.interval, s.clock.Stamp().Tick); ok {
+	if recorderNeedsPacket, ok := s.sessions.BeatWithoutConn(class, key.Client, principal, p.interval, s.clock.Stamp().Tick); ok {
 		s.metrics.heartbeats.Inc()
 		if recorderNeedsPacket && m.Trusted {
 			s.recorder.Packet(key, m.Revision, m.Stamp.Gaps)

@@ -76,7 +76,7 @@ func (s *Server) redirectClients(moves []drain.Move) {
 	for _, m := range moves {
 		p, connected := m.Connection.(*clientPeer)
 		if !connected {
-			if s.sessions.Tell(m.Class, m.ID, m.Arrival, m.By) {
+			if s.sessions.RequestMove(m.Class, m.ID, m.Arrival, m.By) {
 				s.metrics.redirectedClients.Inc()
 			}
 			continue

@@ -39,7 +39,7 @@ func (s *Server) maintainRegistration(ctx context.Context, registered chan<- str
 			s.unregister(r)
 			return nil
 		}
-		s.clock.Distrust() // without the record, other servers may have taken over sessions
+		s.clock.ForceGap() // without the record, other servers may have taken over sessions
 		s.log.Warn("The server's registration in etcd has expired")
 		// If etcd was restored from a backup, the other process may be an earlier one, which has ended.
 		if other := s.registeredIncarnation(ctx); other != "" && other != s.cfg.Incarnation && s.cfg.Store.Rewinds() == restoreCount {
@@ -88,7 +88,7 @@ func (s *Server) currentRecord() record.Server {
 	tick := s.clock.Stamp().Tick
 	r := record.Server{
 		Incarnation: s.cfg.Incarnation, Address: s.cfg.Advertise, Zone: s.cfg.Zone, Node: s.cfg.Node, Capacity: s.cfg.Capacity,
-		QueueDelay: s.queueDelayBucket.Of(s.queueDelay(), tick),
+		QueueDelay: s.queueDelayBucket.Update(s.queueDelay(), tick),
 		Takeovers:  s.recorder.Takeovers(), Drain: s.drain.Progress(), ShuttingDown: s.isShuttingDown.Load(), CatchingUp: s.recorder.Behind(),
 		EndedSessions: int(s.endedSessions.Load()), ObserverBootTime: s.cfg.Observes, AdvisedIntervals: s.intervalAdvisor.currentAdvice(), Duplicates: s.duplicateIDs.currentDuplicates(time.Now()),
 	}

@@ -63,9 +63,9 @@ type Server struct {
 	watchHub  *watch.Hub
 	drain     *drain.Drain
 
-	answerDelays     vitals.Answers
+	answerDelays     vitals.ResponseTimes
 	schedulerMonitor *vitals.Scheduler
-	queueDelayBucket vitals.Band // only maintainRegistration uses it
+	queueDelayBucket vitals.LatencyBucket // only maintainRegistration uses it
 
 	connectLimiter *connectLimiter
 	directory      serverDirectory
@@ -102,7 +102,7 @@ func New(cfg Config) (*Server, error) {
 		schedulerMonitor: vitals.NewScheduler(),
 	}
 	if cfg.GapAfter > 0 {
-		s.clock.Tolerate(cfg.GapAfter)
+		s.clock.SetGapThreshold(cfg.GapAfter)
 	}
 	s.directory.ownName = s.name
 	if a, ok := cfg.Authenticator.(auth.Instant); ok {
@@ -132,7 +132,7 @@ func New(cfg Config) (*Server, error) {
 	if s.watchHub, err = watch.New(watch.Config{Store: cfg.Store, Logger: cfg.Logger}); err != nil {
 		return nil, err
 	}
-	cfg.Store.OnDataLoss(s.clock.Distrust) // after a restore, older packets don't prove that a client is still here
+	cfg.Store.OnDataLoss(s.clock.ForceGap) // after a restore, older packets don't prove that a client is still here
 	if err := s.openListeners(); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
@@ -385,9 +385,9 @@ func (s *Server) runSessionExpiry(ctx context.Context) error {
 		s.answerDelays.Advance(now.Tick)
 		if now.Tick-sampledAt >= vitals.Second {
 			sampledAt = now.Tick
-			s.schedulerMonitor.Look()
+			s.schedulerMonitor.Sample()
 		}
-		silent = s.sessions.Patrol(now.Tick, s.clock.Woke(), silent)
+		silent = s.sessions.ExpireSilent(now.Tick, s.clock.LastGapEnd(), silent)
 		at := time.Now()
 		for _, v := range silent {
 			s.expireSession(v, at, now.Tick)

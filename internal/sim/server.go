@@ -33,8 +33,8 @@ type simServer struct {
 	resumedAt      time.Duration // when it last resumed after a suspension. No session expires within a lease after that.
 
 	// The record in etcd.
-	answerTimes     vitals.Answers
-	delayBucket     vitals.Band // rounds the queue delay for the record
+	answerTimes     vitals.ResponseTimes
+	delayBucket     vitals.LatencyBucket // rounds the queue delay for the record
 	lastRecord      record.Server
 	lastWriteAt     time.Duration
 	writeSeq        int  // number of writes of the record
@@ -70,7 +70,7 @@ func (s *simServer) startServer() {
 	s.sessionCount, s.endedSessions, s.sessions = 0, 0, nil
 	s.connectLimiter = tokenBucket{rate: connectRate, tokens: connectRate, burst: connectRate}
 	s.takeovers = map[string]record.TakeoverCounts{}
-	s.answerTimes, s.delayBucket = vitals.Answers{}, vitals.Band{}
+	s.answerTimes, s.delayBucket = vitals.ResponseTimes{}, vitals.LatencyBucket{}
 	s.drain, s.redirectQueued = drain.New(), false
 	s.lastRecord, s.writeQueued, s.resumedAt = record.Server{}, false, s.cluster.now
 	s.handle(eventServerKeepAlive, int64(s.instance))

@@ -45,7 +45,7 @@ func (s *simServer) buildRecord() record.Server {
 	r := record.Server{
 		Incarnation: s.cluster.incarnations[s.instance], Address: s.name, Node: nodeName(s.location), Zone: zoneName(s.cluster.net.zoneOf(s.location)),
 		Capacity: s.cluster.cfg.Capacity, Sessions: map[string]int{installation.Namespace + "/" + clientsPresence: max(0, s.sessionCount)},
-		QueueDelay: s.delayBucket.Of(s.queueDelay(), s.currentTick()), EndedSessions: s.endedSessions, Takeovers: maps.Clone(s.takeovers), Drain: s.drain.Progress(),
+		QueueDelay: s.delayBucket.Update(s.queueDelay(), s.currentTick()), EndedSessions: s.endedSessions, Takeovers: maps.Clone(s.takeovers), Drain: s.drain.Progress(),
 	}
 	return r
 }

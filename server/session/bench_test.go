@@ -7,16 +7,16 @@ import (
 	"time"
 )
 
-// million returns a table with n sessions that send heartbeats at this interval, in random
+// newFilledTable returns a table with n sessions that send heartbeats at this interval, in random
 // order.
-func million(b *testing.B, n int, interval time.Duration) (*Table[line], []*Session[line], Tick) {
+func newFilledTable(b *testing.B, n int, interval time.Duration) (*Table[fakeLink], []*Session[fakeLink], Tick) {
 	b.Helper()
 	now := Tick(1)
-	table := NewTable[line]()
-	class, link := table.Class("im", "phone", false), &line{}
-	all := make([]*Session[line], n)
+	table := NewTable[fakeLink]()
+	class, link := table.Class("im", "phone", false), &fakeLink{}
+	all := make([]*Session[fakeLink], n)
 	for i := range all {
-		got, err := table.Attach(Arrival[line]{
+		got, err := table.Attach(Arrival[fakeLink]{
 			Class: class, Client: fmt.Sprintf("client-%07d", i), Principal: "alice", Link: link, Now: now,
 			Lease: Lease{Interval: interval, Late: interval * 5 / 4, Offline: interval*3/2 + 5*time.Second},
 		})
@@ -31,7 +31,7 @@ func million(b *testing.B, n int, interval time.Duration) (*Table[line], []*Sess
 
 // BenchmarkBeat measures a heartbeat of one of a million sessions, in random order.
 func BenchmarkBeat(b *testing.B) {
-	_, all, now := million(b, 1_000_000, 10*time.Second)
+	_, all, now := newFilledTable(b, 1_000_000, 10*time.Second)
 	b.ReportAllocs()
 	i := 0
 	for b.Loop() {
@@ -45,7 +45,7 @@ func BenchmarkBeat(b *testing.B) {
 
 // BenchmarkStampAndBeat also reads the clock, as a server does before each read.
 func BenchmarkStampAndBeat(b *testing.B) {
-	_, all, _ := million(b, 1_000_000, 10*time.Second)
+	_, all, _ := newFilledTable(b, 1_000_000, 10*time.Second)
 	clock := NewClock(nil)
 	b.ReportAllocs()
 	i := 0
@@ -59,8 +59,8 @@ func BenchmarkStampAndBeat(b *testing.B) {
 
 // BenchmarkPatrol measures a tick over a million sessions with an interval of 10 s.
 func BenchmarkPatrol(b *testing.B) {
-	table, all, now := million(b, 1_000_000, 10*time.Second)
-	var silent []View[line]
+	table, all, now := newFilledTable(b, 1_000_000, 10*time.Second)
+	var silent []View[fakeLink]
 	next := 0
 	tick := func() {
 		now++
@@ -70,12 +70,12 @@ func BenchmarkPatrol(b *testing.B) {
 				next = 0
 			}
 		}
-		silent = table.Patrol(now, 0, silent)
+		silent = table.ExpireSilent(now, 0, silent)
 		if len(silent) > 0 {
 			b.Fatalf("%d were silent", len(silent))
 		}
 	}
-	for range 300 { // so that not all chunks are looked at in the same tick
+	for range 300 { // so that not all chunks are scanned in the same tick
 		tick()
 	}
 	b.ReportAllocs()
@@ -89,17 +89,17 @@ func BenchmarkPatrol(b *testing.B) {
 			}
 		}
 		b.StartTimer()
-		silent = table.Patrol(now, 0, silent)
+		silent = table.ExpireSilent(now, 0, silent)
 	}
 }
 
 // BenchmarkAttach measures the beginning and the end of a session.
 func BenchmarkAttach(b *testing.B) {
-	table := NewTable[line]()
-	class, link := table.Class("im", "phone", false), &line{}
+	table := NewTable[fakeLink]()
+	class, link := table.Class("im", "phone", false), &fakeLink{}
 	b.ReportAllocs()
 	for b.Loop() {
-		got, err := table.Attach(Arrival[line]{Class: class, Client: "c", Principal: "alice", Link: link, Now: 1, Lease: Lease{Offline: time.Second}})
+		got, err := table.Attach(Arrival[fakeLink]{Class: class, Client: "c", Principal: "alice", Link: link, Now: 1, Lease: Lease{Offline: time.Second}})
 		if err != nil {
 			b.Fatal(err)
 		}

@@ -13,87 +13,88 @@ type Tick uint32
 // TickLength is the resolution of heartbeats and deadlines.
 const TickLength = 100 * time.Millisecond
 
-// GapAfter is how long this process may stand still before it counts as suspended.
+// GapAfter is how long this process may be paused before the pause counts as a gap.
 const GapAfter = time.Second
 
 // Ticks returns how many ticks d takes, rounded up.
 func Ticks(d time.Duration) Tick { return Tick((d + TickLength - 1) / TickLength) }
 
-// Clock is a process's own clock. It also notices gaps: times in which the process was
-// suspended. It is safe for concurrent use. Stamp takes about 50 ns.
+// Clock is a process's monotonic clock. It also detects gaps: times in which the process was paused. It is
+// safe for concurrent use. Stamp takes about 50 ns.
 type Clock struct {
-	now      func() time.Duration // monotonic
-	gapAfter time.Duration
+	now          func() time.Duration // monotonic
+	gapThreshold time.Duration
 
-	// seen is when somebody looked at the clock last, in ns.
-	seen atomic.Int64
+	// lastSeenNanos is the last time at which the process was known to be running.
+	lastSeenNanos atomic.Int64
 
-	mu sync.Mutex // serialises gaps
-	// gaps is incremented before seen passes a gap. A goroutine that reads the new seen
-	// therefore also reads the new gaps.
+	mu sync.Mutex // serialises recordGap
+	// gaps is incremented before lastSeenNanos moves past a gap. A goroutine that reads the new time
+	// therefore also reads the new count.
 	gaps atomic.Uint32
-	// woke is the tick when the last gap ended.
-	woke atomic.Uint32
+	// lastGapEnd is the Tick at which the last gap ended.
+	lastGapEnd atomic.Uint32
 }
 
-// Stamp is a time, and the number of gaps before it.
+// Stamp is a time, and the number of gaps (pauses of this process) before it.
 type Stamp struct {
 	Tick Tick
 	Gaps uint32
 }
 
-// NewClock makes a Clock that reads now, which must be monotonic. If it is nil, that is the
-// process's own clock.
+// NewClock returns a Clock that reads the time from now, which must be monotonic. If now is nil, the Clock
+// uses the process's monotonic clock.
 func NewClock(now func() time.Duration) *Clock {
 	if now == nil {
 		start := time.Now()
 		now = func() time.Duration { return time.Since(start) + TickLength }
 	}
-	c := &Clock{now: now, gapAfter: GapAfter}
-	c.seen.Store(int64(now()))
+	c := &Clock{now: now, gapThreshold: GapAfter}
+	c.lastSeenNanos.Store(int64(now()))
 	return c
 }
 
-// Tolerate replaces GapAfter. Call it before the clock is in use.
-func (c *Clock) Tolerate(gap time.Duration) { c.gapAfter = gap }
+// SetGapThreshold replaces the default, GapAfter. Call it before the clock is in use.
+func (c *Clock) SetGapThreshold(gap time.Duration) { c.gapThreshold = gap }
 
-// Stamp returns the current time. Take it before a read, not after it: then what is read can't
-// be older than the stamp says.
-func (c *Clock) Stamp() Stamp { return c.stamp(c.now()) }
+// Stamp returns the current time. Call it before a read, not after it, so that the data can't be older than
+// the stamp.
+func (c *Clock) Stamp() Stamp { return c.stampAt(c.now()) }
 
-func (c *Clock) stamp(now time.Duration) Stamp {
-	if now-time.Duration(c.seen.Load()) > c.gapAfter {
-		c.gap(now, false)
+func (c *Clock) stampAt(now time.Duration) Stamp {
+	if now-time.Duration(c.lastSeenNanos.Load()) > c.gapThreshold {
+		c.recordGap(now, false)
 	}
 	return Stamp{Tick(now / TickLength), c.gaps.Load()}
 }
 
-// Advance must be called every TickLength, and shows that the process isn't suspended. It notes
-// the time before the call, so that a suspension during the call is a gap as well.
+// Advance must be called every TickLength, to show that the process isn't paused. It records the time before
+// the call, so that a pause during the call is a gap as well.
 func (c *Clock) Advance() Stamp {
-	seen, now := c.seen.Load(), c.now()
-	s := c.stamp(now)
-	c.seen.CompareAndSwap(seen, int64(now)) // otherwise somebody else has noticed a gap
+	seen, now := c.lastSeenNanos.Load(), c.now()
+	s := c.stampAt(now)
+	c.lastSeenNanos.CompareAndSwap(seen, int64(now)) // fails if another goroutine has recorded a gap
 	return s
 }
 
-// Distrust counts as a gap. It is for other reasons to doubt what the process knows.
-func (c *Clock) Distrust() { c.gap(c.now(), true) }
+// ForceGap records a gap although the process wasn't paused. Use it when the process's knowledge may be stale
+// for another reason.
+func (c *Clock) ForceGap() { c.recordGap(c.now(), true) }
 
-func (c *Clock) gap(now time.Duration, certain bool) {
+func (c *Clock) recordGap(now time.Duration, force bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !certain && now-time.Duration(c.seen.Load()) <= c.gapAfter {
-		return // somebody else has noticed it
+	if !force && now-time.Duration(c.lastSeenNanos.Load()) <= c.gapThreshold {
+		return // another goroutine has recorded the gap
 	}
-	c.woke.Store(uint32(now / TickLength))
+	c.lastGapEnd.Store(uint32(now / TickLength))
 	c.gaps.Add(1)
-	c.seen.Store(int64(now))
+	c.lastSeenNanos.Store(int64(now))
 }
 
-// Gaps returns the number of gaps.
+// Gaps returns the number of gaps (pauses of this process) so far.
 func (c *Clock) Gaps() uint32 { return c.gaps.Load() }
 
-// Woke returns when the last gap ended, or 0. Before that, clients may have sent heartbeats
-// that this process didn't read, so they don't count as silent.
-func (c *Clock) Woke() Tick { return Tick(c.woke.Load()) }
+// LastGapEnd returns when the last gap ended, or 0. Before that time, clients may have sent heartbeats that
+// this process didn't read, so they don't count as silent.
+func (c *Clock) LastGapEnd() Tick { return Tick(c.lastGapEnd.Load()) }

@@ -6,12 +6,12 @@ import (
 	"unsafe"
 )
 
-// beating returns a table with one session, whose client may send datagrams.
-func beating(t testing.TB, datagrams bool) (*Table[line], Attached[line], Arrival[line]) {
+// newTableWithSession returns a table with one session. datagrams sets whether its client may send datagrams.
+func newTableWithSession(t testing.TB, datagrams bool) (*Table[fakeLink], Attached[fakeLink], Arrival[fakeLink]) {
 	t.Helper()
-	table := NewTable[line]()
-	a := Arrival[line]{
-		Class: table.Class("im", "phone", false), Client: "c", Principal: "alice", Link: &line{}, Now: 1,
+	table := NewTable[fakeLink]()
+	a := Arrival[fakeLink]{
+		Class: table.Class("im", "phone", false), Client: "c", Principal: "alice", Link: &fakeLink{}, Now: 1,
 		Lease: Lease{Interval: time.Second, Late: time.Second, Offline: 2 * time.Second}, Datagrams: datagrams,
 	}
 	got, err := table.Attach(a)
@@ -22,17 +22,17 @@ func beating(t testing.TB, datagrams bool) (*Table[line], Attached[line], Arriva
 }
 
 func TestDatagramsKeepSessionWithoutConnection(t *testing.T) {
-	table, s, a := beating(t, true)
+	table, s, a := newTableWithSession(t, true)
 	table.Release(s.Session, a.Link)
 	for now := Tick(1); now < 200; now++ {
 		if h, o := table.Datagram(s.Place, s.Arrival, uint32(now), now, true); o != Accepted || h.Client != "c" || h.Class != a.Class || h.Interval != time.Second {
 			t.Fatalf("tick %d: got %+v with outcome %v, want client c and Accepted", now, h, o)
 		}
-		if silent := table.Patrol(now, 0, nil); len(silent) != 0 {
+		if silent := table.ExpireSilent(now, 0, nil); len(silent) != 0 {
 			t.Fatalf("tick %d: the session ended, though its client sends heartbeats", now)
 		}
 	}
-	if silent := table.Patrol(300, 0, nil); len(silent) != 1 {
+	if silent := table.ExpireSilent(300, 0, nil); len(silent) != 1 {
 		t.Fatal("the session didn't end after the heartbeats stopped")
 	}
 	if _, o := table.Datagram(s.Place, s.Arrival, 1000, 301, true); o != Ended {
@@ -41,10 +41,10 @@ func TestDatagramsKeepSessionWithoutConnection(t *testing.T) {
 }
 
 func TestInvalidDatagramsAreRefused(t *testing.T) {
-	table, s, a := beating(t, true)
+	table, s, a := newTableWithSession(t, true)
 	for _, c := range []struct {
 		name    string
-		place   Place
+		place   Slot
 		arrival uint64
 		counter uint32
 		want    Outcome
@@ -65,7 +65,7 @@ func TestInvalidDatagramsAreRefused(t *testing.T) {
 		if _, o := table.Datagram(c.place, c.arrival, c.counter, 1, true); o != c.want {
 			t.Errorf("%s: got outcome %v, want %v", c.name, o, c.want)
 		}
-		if _, o := table.Depart(c.place, c.arrival, min(c.counter, 6)); o == Accepted {
+		if _, o := table.LeaveByDatagram(c.place, c.arrival, min(c.counter, 6)); o == Accepted {
 			t.Errorf("%s: the client could leave with a number that was already used", c.name)
 		}
 	}
@@ -90,26 +90,26 @@ func TestInvalidDatagramsAreRefused(t *testing.T) {
 }
 
 func TestClientLeavesByDatagram(t *testing.T) {
-	table, s, _ := beating(t, true)
-	v, o := table.Depart(s.Place, s.Arrival, 1)
+	table, s, _ := newTableWithSession(t, true)
+	v, o := table.LeaveByDatagram(s.Place, s.Arrival, 1)
 	if o != Accepted || v.Client != "c" || table.Live() != 0 {
 		t.Errorf("got %+v with outcome %v and %d sessions, want client c, Accepted and none", v, o, table.Live())
 	}
-	if _, o := table.Depart(s.Place, s.Arrival, 2); o != Ended {
+	if _, o := table.LeaveByDatagram(s.Place, s.Arrival, 2); o != Ended {
 		t.Errorf("a second goodbye: got outcome %v, want Ended", o)
 	}
 }
 
 func TestMoveRequestIsDeliveredByDatagram(t *testing.T) {
-	table, s, a := beating(t, true)
-	if table.Tell(a.Class, "c", s.Arrival+1, 7) {
+	table, s, a := newTableWithSession(t, true)
+	if table.RequestMove(a.Class, "c", s.Arrival+1, 7) {
 		t.Error("a move request for another connection was accepted")
 	}
-	if !table.Tell(a.Class, "c", s.Arrival, 7) {
+	if !table.RequestMove(a.Class, "c", s.Arrival, 7) {
 		t.Fatal("the move request was refused")
 	}
-	view := func() (v View[line]) {
-		table.Each(func(one View[line]) bool { v = one; return true })
+	view := func() (v View[fakeLink]) {
+		table.Each(func(one View[fakeLink]) bool { v = one; return true })
 		return v
 	}
 	if v := view(); v.ByDatagram {
@@ -118,17 +118,17 @@ func TestMoveRequestIsDeliveredByDatagram(t *testing.T) {
 	if h, _ := table.Datagram(s.Place, s.Arrival, 1, 1, true); h.Told != 7 || view().Heard {
 		t.Errorf("%+v, %+v", h, view())
 	}
-	if !table.HasHeard(s.Place, s.Arrival) || table.HasHeard(s.Place, s.Arrival) {
+	if !table.MarkMoveRequestSent(s.Place, s.Arrival) || table.MarkMoveRequestSent(s.Place, s.Arrival) {
 		t.Error("HasHeard must return true only the first time")
 	}
 	if v := view(); v.Told != 7 || !v.Heard || !v.Datagrams || !v.ByDatagram {
 		t.Errorf("%+v", v)
 	}
-	table.Tell(a.Class, "c", s.Arrival, 0)
+	table.RequestMove(a.Class, "c", s.Arrival, 0)
 	if h, _ := table.Datagram(s.Place, s.Arrival, 2, 1, true); h.Told != 0 || view().Heard {
 		t.Errorf("the client got a withdrawn move request: %+v, %+v", h, view())
 	}
-	table.Tell(a.Class, "c", s.Arrival, 1<<16-1)
+	table.RequestMove(a.Class, "c", s.Arrival, 1<<16-1)
 	again, err := table.Attach(a)
 	if err != nil {
 		t.Fatal(err)
@@ -138,10 +138,10 @@ func TestMoveRequestIsDeliveredByDatagram(t *testing.T) {
 	}
 }
 
-// The rights share a word with the bits for datagrams, and must not change with them.
+// The rights share an integer with the flags for datagrams, and must not change with them.
 func TestDatagramFlagsDontChangeRights(t *testing.T) {
-	table, s, a := beating(t, true)
-	view := func() View[line] { v, _ := table.Find(a.Class, "c"); return v }
+	table, s, a := newTableWithSession(t, true)
+	view := func() View[fakeLink] { v, _ := table.Find(a.Class, "c"); return v }
 	if view().Rights != 0 {
 		t.Errorf("%+v", view())
 	}
@@ -151,9 +151,9 @@ func TestDatagramFlagsDontChangeRights(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.Session.Attend(true)
-	table.Tell(a.Class, "c", again.Arrival, 3)
-	table.HasHeard(again.Place, again.Arrival)
-	table.Tell(a.Class, "c", again.Arrival, 0)
+	table.RequestMove(a.Class, "c", again.Arrival, 3)
+	table.MarkMoveRequestSent(again.Place, again.Arrival)
+	table.RequestMove(a.Class, "c", again.Arrival, 0)
 	if h, _ := table.Datagram(again.Place, again.Arrival, 1, 1, true); !h.Attend || h.Told != 0 || view().Rights != 0xff {
 		t.Errorf("%+v, %+v", h, view())
 	}
@@ -164,20 +164,20 @@ func TestDatagramFlagsDontChangeRights(t *testing.T) {
 }
 
 func TestSpentCounterDoesntRenewLease(t *testing.T) {
-	table, s, a := beating(t, true)
-	if o := table.Spend(s.Place, s.Arrival, 5); o != Accepted {
+	table, s, a := newTableWithSession(t, true)
+	if o := table.ConsumeCounter(s.Place, s.Arrival, 5); o != Accepted {
 		t.Errorf("got outcome %v, want Accepted", o)
 	}
-	if o := table.Spend(s.Place, s.Arrival, 5); o != Replayed {
+	if o := table.ConsumeCounter(s.Place, s.Arrival, 5); o != Replayed {
 		t.Errorf("the same number again: got outcome %v, want Replayed", o)
 	}
-	if o := table.Spend(s.Place, s.Arrival+1, 6); o != Ended {
+	if o := table.ConsumeCounter(s.Place, s.Arrival+1, 6); o != Ended {
 		t.Errorf("the number of another connection: got outcome %v, want Ended", o)
 	}
 	if v, _ := table.Find(a.Class, "c"); v.LastBeat != 1 {
 		t.Errorf("a spent number counted as a heartbeat: %+v", v)
 	}
-	if silent := table.Patrol(100, 0, nil); len(silent) != 1 {
+	if silent := table.ExpireSilent(100, 0, nil); len(silent) != 1 {
 		t.Error("a spent number renewed the lease")
 	}
 }
@@ -186,36 +186,36 @@ func TestSpentCounterDoesntRenewLease(t *testing.T) {
 // datagram.
 func TestOnlyUnprovenSessionsAreAbandoned(t *testing.T) {
 	for _, c := range []struct {
-		name    string
-		beats   bool // it has sent a datagram
-		proves  bool
-		abandon bool
+		name           string
+		sentDatagram   bool
+		provesPresence bool
+		wantAbandoned  bool
 	}{
 		{"no datagram", false, false, true},
 		{"a datagram that may be old", true, false, true},
 		{"a datagram that is certainly new", true, true, false},
 	} {
-		table, s, a := beating(t, true)
-		if c.beats {
-			table.Datagram(s.Place, s.Arrival, 1, 1, c.proves)
+		table, s, a := newTableWithSession(t, true)
+		if c.sentDatagram {
+			table.Datagram(s.Place, s.Arrival, 1, 1, c.provesPresence)
 		}
-		if _, ok := table.Abandon(s.Session, a.Link); ok != c.abandon || table.Has(a.Class, "c") == c.abandon {
-			t.Errorf("%s: abandoned %v, want %v", c.name, ok, c.abandon)
+		if _, ok := table.Abandon(s.Session, a.Link); ok != c.wantAbandoned || table.Has(a.Class, "c") == c.wantAbandoned {
+			t.Errorf("%s: abandoned %v, want %v", c.name, ok, c.wantAbandoned)
 		}
 	}
 }
 
-// Somebody who hasn't seen a client's datagrams can't guess the number of its arrival.
+// An attacker who hasn't seen a client's datagrams can't guess the number of its arrival.
 func TestArrivalNumbersAreRandom(t *testing.T) {
-	_, a, _ := beating(t, true)
-	_, b, _ := beating(t, true)
+	_, a, _ := newTableWithSession(t, true)
+	_, b, _ := newTableWithSession(t, true)
 	if a.Arrival < 1<<32 && b.Arrival < 1<<32 {
 		t.Errorf("the first arrivals have the numbers %d and %d, want large random ones", a.Arrival, b.Arrival)
 	}
 }
 
 func TestRenewChangesLeaseAndInterval(t *testing.T) {
-	table, s, _ := beating(t, true)
+	table, s, _ := newTableWithSession(t, true)
 	if !table.RenewAt(s.Place, s.Arrival, Lease{Interval: time.Minute, Late: time.Minute, Offline: 2 * time.Minute}) {
 		t.Fatal("the session wasn't found")
 	}
@@ -226,7 +226,7 @@ func TestRenewChangesLeaseAndInterval(t *testing.T) {
 	if table.RenewAt(s.Place, s.Arrival+1, Lease{}) {
 		t.Error("the lease was changed with the number of another connection")
 	}
-	if silent := table.Patrol(1000, 0, nil); len(silent) != 0 {
+	if silent := table.ExpireSilent(1000, 0, nil); len(silent) != 0 {
 		t.Error("the session ended by its earlier lease")
 	}
 	same.Interval = time.Second
@@ -237,7 +237,7 @@ func TestRenewChangesLeaseAndInterval(t *testing.T) {
 
 // Every client has a session, whether it sends datagrams or not.
 func TestSessionUsesLittleMemory(t *testing.T) {
-	if size := unsafe.Sizeof(Session[line]{}); size > 80 {
+	if size := unsafe.Sizeof(Session[fakeLink]{}); size > 80 {
 		t.Errorf("a session has %d bytes, want at most 80", size)
 	}
 }
@@ -245,12 +245,12 @@ func TestSessionUsesLittleMemory(t *testing.T) {
 // BenchmarkDatagram measures a heartbeat by datagram of one of a million sessions, in random
 // order.
 func BenchmarkDatagram(b *testing.B) {
-	table, all, now := million(b, 1_000_000, 10*time.Second)
-	places := make([]Place, len(all))
+	table, all, now := newFilledTable(b, 1_000_000, 10*time.Second)
+	places := make([]Slot, len(all))
 	for i, s := range all {
-		_, hash := table.of(s)
-		places[i] = placeOf(s, hash)
-		s.grant(true, 0)
+		_, hash := table.shardOfSession(s)
+		places[i] = slotOf(s, hash)
+		s.resetForArrival(true, 0)
 	}
 	b.ReportAllocs()
 	n := 0

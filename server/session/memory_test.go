@@ -10,14 +10,14 @@ import (
 func BenchmarkMemory(b *testing.B) {
 	const n = 1_000_000
 	for b.Loop() {
-		before := live()
-		table, _, _ := million(b, n, 10*time.Second)
-		b.ReportMetric(float64(live()-before)/n, "B/session")
+		before := liveHeapBytes()
+		table, _, _ := newFilledTable(b, n, 10*time.Second)
+		b.ReportMetric(float64(liveHeapBytes()-before)/n, "B/session")
 		runtime.KeepAlive(table)
 	}
 }
 
-func live() uint64 {
+func liveHeapBytes() uint64 {
 	runtime.GC()
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)

@@ -12,34 +12,34 @@ import (
 	"time"
 )
 
-// Class is what the sessions of one Presence have in common. Its probes and its viewers have a
-// Class of their own. Table.Class and Table.Viewers return the same Class for the same name.
+// Class is what the sessions of one Presence have in common. The probes and the viewers of a Presence each
+// have their own Class. Table.Class and Table.Viewers always return the same pointer for the same arguments.
 type Class struct {
 	Namespace, Presence string
-	// Probe: these are agents' probes, and not members of the Presence.
+	// Probe reports that the sessions are agents' probes, and not members of the Presence.
 	Probe bool
-	// Viewer: these clients only subscribe. Probe is true as well.
+	// Viewer reports that the clients only subscribe. Probe is then true as well.
 	Viewer bool
 
-	id    uint32
-	live  atomic.Int64
-	late  atomic.Int64
-	owner atomic.Pointer[owner] // the last one that was needed
+	id          uint32
+	liveCount   atomic.Int64
+	lateCount   atomic.Int64
+	cachedOwner atomic.Pointer[sessionOwner] // the last result of ownerFor
 }
 
-// owner is shared by the sessions of a Class that have the same principal. If principals
-// alternate, there may be several for one principal.
-type owner struct {
+// sessionOwner is shared by the sessions of a Class that have the same principal, to save memory. If
+// principals alternate, one principal may have several.
+type sessionOwner struct {
 	class     *Class
 	principal string
 }
 
-// ownedBy returns the owner with a principal.
-func (c *Class) ownedBy(principal string) *owner {
-	o := c.owner.Load()
+// ownerFor returns a sessionOwner for a principal, and reuses the last one if it matches.
+func (c *Class) ownerFor(principal string) *sessionOwner {
+	o := c.cachedOwner.Load()
 	if o == nil || o.principal != principal {
-		o = &owner{c, principal}
-		c.owner.Store(o)
+		o = &sessionOwner{c, principal}
+		c.cachedOwner.Store(o)
 	}
 	return o
 }
@@ -47,14 +47,14 @@ func (c *Class) ownedBy(principal string) *owner {
 // Name returns "namespace/presence".
 func (c *Class) Name() string { return c.Namespace + "/" + c.Presence }
 
-// LogValue returns the name, but only if it is logged.
+// LogValue implements slog.LogValuer, so that the name is built only if it is logged.
 func (c *Class) LogValue() slog.Value { return slog.StringValue(c.Name()) }
 
 // Live returns the number of sessions.
-func (c *Class) Live() int { return int(c.live.Load()) }
+func (c *Class) Live() int { return int(c.liveCount.Load()) }
 
-// Late returns how many of them have missed a heartbeat.
-func (c *Class) Late() int { return int(c.late.Load()) }
+// Late returns how many sessions have missed a heartbeat.
+func (c *Class) Late() int { return int(c.lateCount.Load()) }
 
 // Lease is how long a session lasts without a heartbeat.
 type Lease struct {
@@ -71,77 +71,78 @@ type Lease struct {
 // After Attach, the caller may use the session until it calls Release. Then its memory may be
 // reused. Beat, Extend, Attend, Key and Principal are safe for concurrent use.
 type Session[L any] struct {
-	*stamp
-	bits atomic.Uint32
+	*heartbeatState
+	flags atomic.Uint32
 
-	next uint32 // the next free session, if this one is free
-	self uint32 // index + 1 of the session in its shard
+	nextFree   uint32 // the next free session, if this one is free
+	shardIndex uint32 // index + 1 of the session in its shard
 
-	interval uint32
-	holders  uint32 // links that haven't called Release
-	// counter is the number of the last accepted datagram.
-	counter uint32
+	intervalMillis uint32
+	refCount       uint32 // links that haven't called Release
+	// lastCounter is the counter of the last accepted datagram.
+	lastCounter uint32
 
-	owner   *owner
-	client  string
-	link    *L // nil: the client has no connection
-	began   int64
-	arrival uint64
+	owner       *sessionOwner
+	client      string
+	link        *L // nil: the client has no connection
+	beganMillis int64
+	arrival     uint64
 }
 
-// stamp is what Patrol reads. The stamps of a shard are next to each other in memory.
-type stamp struct {
-	beat          atomic.Uint32 // tick of the last heartbeat
-	late, offline Tick          // how long the client may be silent
-	live          bool          // the session hasn't ended
-	isLate        bool
+// heartbeatState is the part of a session that ExpireSilent reads. The states of a chunk are next to each
+// other in memory.
+type heartbeatState struct {
+	lastBeat                atomic.Uint32 // a Tick
+	lateAfter, offlineAfter Tick          // how long the client may be silent
+	isLive                  bool
+	isLate                  bool
 }
 
-// The bits of a session. All but attended change with each arrival, under the shard's lock.
+// The flags of a session. All but flagNotifyRecorder are reset at each arrival, under the shard's lock.
 const (
-	attended  = 1 << iota
-	datagrams // the client may send datagrams
-	answered  // it was told by one to use another server
-	proven    // it has proved by one that it is there
+	flagNotifyRecorder = 1 << iota
+	flagDatagramsAllowed
+	flagMoveRequestSent // a datagram has asked the client to use another server
+	flagPresenceProven  // a datagram has proved that the client is there
 
-	rightsAt = 8  // 8 bits: View.Rights
-	toldAt   = 16 // 16 bits: View.Told
+	rightsShift        = 8  // 8 bits: View.Rights
+	moveDirectiveShift = 16 // 16 bits: View.Told
 )
 
-// Beat records a heartbeat that was read at t or later. It returns what Attend has set: whether the
-// recorder wants to know of this packet.
+// Beat records a heartbeat that was read at t or later. It reports whether the recorder wants to be notified
+// of this packet, as set by Attend.
 func (s *Session[L]) Beat(t Tick) (attend bool) {
-	s.beat.Store(uint32(t))
-	return s.bits.Load()&attended != 0
+	s.lastBeat.Store(uint32(t))
+	return s.flags.Load()&flagNotifyRecorder != 0
 }
 
-// Extend is Beat for another sign that the client was there at t. It does nothing if a later
-// heartbeat has come.
+// Extend is Beat for any other sign that the client was there at t. It does nothing if a later heartbeat was
+// recorded.
 func (s *Session[L]) Extend(t Tick) {
 	for {
-		last := s.beat.Load()
-		if !before(Tick(last), t) || s.beat.CompareAndSwap(last, uint32(t)) {
+		last := s.lastBeat.Load()
+		if !isTickBefore(Tick(last), t) || s.lastBeat.CompareAndSwap(last, uint32(t)) {
 			return
 		}
 	}
 }
 
-// Attend sets what Beat returns.
+// Attend sets whether the recorder wants to be notified of the client's packets. Beat returns this value.
 func (s *Session[L]) Attend(on bool) {
 	if on {
-		s.bits.Or(attended)
+		s.flags.Or(flagNotifyRecorder)
 	} else {
-		s.bits.And(^uint32(attended))
+		s.flags.And(^uint32(flagNotifyRecorder))
 	}
 }
 
-// Key identifies the client.
+// Key returns the class and the ID that together identify the client.
 func (s *Session[L]) Key() (c *Class, client string) { return s.owner.class, s.client }
 
-// Principal returns the owner of the session.
+// Principal returns the authenticated identity that owns the session.
 func (s *Session[L]) Principal() string { return s.owner.principal }
 
-// View is a copy of a session.
+// View is a snapshot of a session.
 type View[L any] struct {
 	Class     *Class
 	Client    string
@@ -154,35 +155,36 @@ type View[L any] struct {
 	// Arrival is the number of the client's last arrival.
 	Arrival uint64
 	Link    *L
-	// Rights are those of the last arrival.
+	// Rights is the value of Arrival.Rights at the client's last arrival.
 	Rights uint8
-	// Datagrams: the client may send datagrams. ByDatagram: it has sent one. Told is the
-	// directive by which it must use another server, or 0. Heard: it was told so.
+	// Datagrams reports that the client may send datagrams, and ByDatagram that it has sent one. Told is the
+	// number of the directive that moves the client to another server, or 0. Heard reports that this move
+	// request was sent to the client.
 	Datagrams, ByDatagram, Heard bool
 	Told                         uint16
 }
 
 func (s *Session[L]) view() View[L] {
-	bits := s.bits.Load()
+	bits := s.flags.Load()
 	return View[L]{
 		Class: s.owner.class, Client: s.client, Principal: s.owner.principal,
-		Interval: time.Duration(s.interval) * time.Millisecond,
-		Began:    s.began, LastBeat: Tick(s.beat.Load()), Arrival: s.arrival, Link: s.link,
-		Rights: uint8(bits >> rightsAt), Told: uint16(bits >> toldAt),
-		Datagrams: bits&datagrams != 0, ByDatagram: s.counter > 0, Heard: bits&answered != 0,
+		Interval: time.Duration(s.intervalMillis) * time.Millisecond,
+		Began:    s.beganMillis, LastBeat: Tick(s.lastBeat.Load()), Arrival: s.arrival, Link: s.link,
+		Rights: uint8(bits >> rightsShift), Told: uint16(bits >> moveDirectiveShift),
+		Datagrams: bits&flagDatagramsAllowed != 0, ByDatagram: s.lastCounter > 0, Heard: bits&flagMoveRequestSent != 0,
 	}
 }
 
-// due returns when the session becomes late, and when it ends, without another heartbeat.
-// Nobody counts as silent before floor. Both are a tick later than the silence, because the
-// heartbeat may have come at the end of its tick.
-func (s *stamp) due(floor Tick) (late, offline Tick) {
-	last := Tick(s.beat.Load())
-	if before(last, floor) {
-		last = floor
+// deadlines returns when the session becomes late, and when it ends, without another heartbeat. Silence
+// before notBefore doesn't count. Both deadlines include an extra tick, because the heartbeat may have come
+// at the end of its tick.
+func (s *heartbeatState) deadlines(notBefore Tick) (late, offline Tick) {
+	last := Tick(s.lastBeat.Load())
+	if isTickBefore(last, notBefore) {
+		last = notBefore
 	}
-	return last + s.late + 1, last + s.offline + 1
+	return last + s.lateAfter + 1, last + s.offlineAfter + 1
 }
 
-// before compares two ticks, which may have overflowed.
-func before(a, b Tick) bool { return int32(a-b) < 0 }
+// isTickBefore reports whether a is earlier than b, even if the ticks have wrapped around.
+func isTickBefore(a, b Tick) bool { return int32(a-b) < 0 }

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	shards = 64 // a power of two
+	numShards = 64 // a power of two
 	// chunkSize is how many sessions a shard allocates at once.
 	chunkSize = 32
 )
@@ -23,53 +23,53 @@ var ErrPrincipal = errors.New("the session belongs to another principal")
 // Table has the sessions of one server. It is safe for concurrent use.
 type Table[L any] struct {
 	seed   maphash.Seed
-	shards [shards]shard[L]
+	shards [numShards]tableShard[L]
 
 	mu      sync.Mutex
 	classes []*Class
 }
 
-// shard is a part of the table with its own lock and memory.
-type shard[L any] struct {
-	mu     sync.Mutex
-	byKey  index.Index // the sessions by Session.self
-	chunks []*[chunkSize]Session[L]
-	stamps []*[chunkSize]stamp // one for each chunk
-	looks  []Tick              // when Patrol must look at each chunk
-	free   uint32              // Session.self of a free session; 0: there is none
+// tableShard is a part of the table with its own lock and memory.
+type tableShard[L any] struct {
+	mu         sync.Mutex
+	byKey      index.Index // the sessions by Session.shardIndex
+	chunks     []*[chunkSize]Session[L]
+	heartbeats []*[chunkSize]heartbeatState // one for each chunk
+	nextScanAt []Tick                       // when ExpireSilent must scan each chunk next
+	firstFree  uint32                       // Session.shardIndex of a free session; 0: there is none
 
-	arrivals uint64
-	_        [64]byte
+	lastArrival uint64
+	_           [64]byte
 }
 
-type key struct {
-	class  uint32
-	client string
+type sessionKey struct {
+	classID uint32
+	client  string
 }
 
-// NewTable makes an empty table. The numbers of arrivals start at a random value, so that
-// nobody can guess the one that a datagram must contain.
+// NewTable returns an empty table. Arrival numbers start at a random value, so that an attacker can't guess
+// the number that a datagram must contain.
 func NewTable[L any]() *Table[L] {
 	t := &Table[L]{seed: maphash.MakeSeed()}
 	var b [8]byte
 	for i := range t.shards {
-		_, _ = rand.Read(b[:])                                       // never fails
-		t.shards[i].arrivals = binary.NativeEndian.Uint64(b[:]) >> 1 // so that the numbers can't overflow
+		_, _ = rand.Read(b[:])                                          // never fails
+		t.shards[i].lastArrival = binary.NativeEndian.Uint64(b[:]) >> 1 // so that the numbers can't overflow
 	}
 	return t
 }
 
 // Class returns the class of a Presence's members, or of its probes.
 func (t *Table[L]) Class(namespace, presence string, probe bool) *Class {
-	return t.class(namespace, presence, probe, false)
+	return t.getOrCreateClass(namespace, presence, probe, false)
 }
 
 // Viewers returns the class of a Presence's viewers.
 func (t *Table[L]) Viewers(namespace, presence string) *Class {
-	return t.class(namespace, presence, true, true)
+	return t.getOrCreateClass(namespace, presence, true, true)
 }
 
-func (t *Table[L]) class(namespace, presence string, probe, viewer bool) *Class {
+func (t *Table[L]) getOrCreateClass(namespace, presence string, probe, viewer bool) *Class {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, c := range t.classes {
@@ -102,37 +102,37 @@ func (t *Table[L]) Live() int {
 	return n
 }
 
-// shard returns the shard and the hash of a key.
-func (t *Table[L]) shard(k key) (*shard[L], uint64) {
+// shardOfKey returns the shard and the hash of a key.
+func (t *Table[L]) shardOfKey(k sessionKey) (*tableShard[L], uint64) {
 	hash := maphash.Comparable(t.seed, k)
-	return &t.shards[hash&(shards-1)], hash
+	return &t.shards[hash&(numShards-1)], hash
 }
 
-// of returns the shard and the hash of a session.
-func (t *Table[L]) of(s *Session[L]) (*shard[L], uint64) {
-	return t.shard(key{s.owner.class.id, s.client})
+// shardOfSession returns the shard and the hash of a session.
+func (t *Table[L]) shardOfSession(s *Session[L]) (*tableShard[L], uint64) {
+	return t.shardOfKey(sessionKey{s.owner.class.id, s.client})
 }
 
-func (t *Table[L]) hash(sh *shard[L]) func(uint32) uint64 {
+func (t *Table[L]) hashFunc(sh *tableShard[L]) func(uint32) uint64 {
 	return func(i uint32) uint64 {
-		_, hash := t.of(sh.at(i))
+		_, hash := t.shardOfSession(sh.sessionAt(i))
 		return hash
 	}
 }
 
 // find returns the session with a key, or nil.
-func (sh *shard[L]) find(k key, hash uint64) *Session[L] {
+func (sh *tableShard[L]) find(k sessionKey, hash uint64) *Session[L] {
 	i := sh.byKey.Find(hash, func(i uint32) bool {
-		s := sh.at(i)
-		return s.client == k.client && s.owner.class.id == k.class
+		s := sh.sessionAt(i)
+		return s.client == k.client && s.owner.class.id == k.classID
 	})
 	if i == 0 {
 		return nil
 	}
-	return sh.at(i)
+	return sh.sessionAt(i)
 }
 
-// Arrival is a client that has connected.
+// Arrival describes a client that has just connected.
 type Arrival[L any] struct {
 	Class             *Class
 	Client, Principal string
@@ -141,165 +141,164 @@ type Arrival[L any] struct {
 	// Now is when the client's packet was read. WallClock is the same in Unix milliseconds.
 	Now       Tick
 	WallClock int64
-	// Datagrams: the client may send datagrams. Those of earlier arrivals aren't accepted any
-	// more.
+	// Datagrams allows the client to send datagrams. Datagrams of earlier arrivals aren't accepted any more.
 	Datagrams bool
-	// Rights are kept for the caller.
+	// Rights is an opaque value that the table stores for the caller.
 	Rights uint8
 }
 
-// Attached is the result of an arrival.
+// Attached is the result of Table.Attach.
 type Attached[L any] struct {
 	Session *Session[L]
 	// Arrival is higher than the number of any earlier arrival of this client.
 	Arrival uint64
-	// Began is when the session began, in Unix milliseconds. New: it began with this arrival.
+	// Began is when the session began, in Unix milliseconds. New reports that it began with this arrival.
 	Began int64
 	New   bool
-	// Before is the connection that the session had, which the caller must close; nil: it had
-	// none.
+	// Before is the session's previous connection, which the caller must close; nil: there was none.
 	Before *L
-	// Place is for datagrams.
-	Place Place
+	// Place is the session's slot, by which datagrams identify the session.
+	Place Slot
 }
 
 // Attach begins a session, or continues the client's session with another link. The caller must
 // call Release later.
 func (t *Table[L]) Attach(a Arrival[L]) (Attached[L], error) {
-	k := key{a.Class.id, a.Client}
-	sh, hash := t.shard(k)
+	k := sessionKey{a.Class.id, a.Client}
+	sh, hash := t.shardOfKey(k)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	if s := sh.find(k, hash); s != nil {
 		if s.owner.principal != a.Principal {
 			return Attached[L]{}, ErrPrincipal
 		}
-		before := s.link
+		previousLink := s.link
 		s.link = a.Link
-		s.holders++
-		s.arrival = sh.arrive()
-		s.beat.Store(uint32(a.Now))
-		s.grant(a.Datagrams, a.Rights)
-		sh.lease(s, a.Lease)
-		return Attached[L]{s, s.arrival, s.began, false, before, placeOf(s, hash)}, nil
+		s.refCount++
+		s.arrival = sh.nextArrival()
+		s.lastBeat.Store(uint32(a.Now))
+		s.resetForArrival(a.Datagrams, a.Rights)
+		sh.setLease(s, a.Lease)
+		return Attached[L]{s, s.arrival, s.beganMillis, false, previousLink, slotOf(s, hash)}, nil
 	}
-	s := sh.take()
-	s.beat.Store(uint32(a.Now))
-	s.bits.Store(0)
-	s.grant(a.Datagrams, a.Rights)
-	s.owner, s.client, s.link, s.began = a.Class.ownedBy(a.Principal), a.Client, a.Link, a.WallClock
-	s.live, s.isLate, s.holders = true, false, 1
-	sh.lease(s, a.Lease)
-	sh.byKey.Put(s.self, hash, t.hash(sh))
-	a.Class.live.Add(1)
-	s.arrival = sh.arrive()
-	return Attached[L]{s, s.arrival, s.began, true, nil, placeOf(s, hash)}, nil
+	s := sh.allocate()
+	s.lastBeat.Store(uint32(a.Now))
+	s.flags.Store(0)
+	s.resetForArrival(a.Datagrams, a.Rights)
+	s.owner, s.client, s.link, s.beganMillis = a.Class.ownerFor(a.Principal), a.Client, a.Link, a.WallClock
+	s.isLive, s.isLate, s.refCount = true, false, 1
+	sh.setLease(s, a.Lease)
+	sh.byKey.Put(s.shardIndex, hash, t.hashFunc(sh))
+	a.Class.liveCount.Add(1)
+	s.arrival = sh.nextArrival()
+	return Attached[L]{s, s.arrival, s.beganMillis, true, nil, slotOf(s, hash)}, nil
 }
 
-// grant sets what belongs to an arrival.
-func (s *Session[L]) grant(on bool, rights uint8) {
-	s.counter = 0
-	s.bits.And(attended)
-	s.bits.Or(uint32(rights) << rightsAt)
-	if on {
-		s.bits.Or(datagrams)
+// resetForArrival resets the datagram counter and the flags for a new connection of the client.
+func (s *Session[L]) resetForArrival(allowDatagrams bool, rights uint8) {
+	s.lastCounter = 0
+	s.flags.And(flagNotifyRecorder)
+	s.flags.Or(uint32(rights) << rightsShift)
+	if allowDatagrams {
+		s.flags.Or(flagDatagramsAllowed)
 	}
 }
 
-// lease sets a session's lease, which begins with its last heartbeat.
-func (sh *shard[L]) lease(s *Session[L], l Lease) {
-	s.interval = uint32(l.Interval / time.Millisecond)
-	s.late, s.offline = Ticks(l.Late), Ticks(l.Offline)
-	late, offline := s.due(Tick(s.beat.Load()))
-	look := &sh.looks[(s.self-1)/chunkSize]
-	*look = earlier(*look, earlier(late, offline))
+// setLease sets a session's lease, which begins with its last heartbeat.
+func (sh *tableShard[L]) setLease(s *Session[L], l Lease) {
+	s.intervalMillis = uint32(l.Interval / time.Millisecond)
+	s.lateAfter, s.offlineAfter = Ticks(l.Late), Ticks(l.Offline)
+	late, offline := s.deadlines(Tick(s.lastBeat.Load()))
+	scanAt := &sh.nextScanAt[(s.shardIndex-1)/chunkSize]
+	*scanAt = minTick(*scanAt, minTick(late, offline))
 }
 
 // Renew sets a session's lease, which begins with its last heartbeat. It returns true if the
 // interval has changed.
 func (t *Table[L]) Renew(s *Session[L], l Lease) (changed bool) {
-	sh, _ := t.of(s)
+	sh, _ := t.shardOfSession(s)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	before := s.interval
-	sh.lease(s, l)
-	return s.interval != before
+	oldInterval := s.intervalMillis
+	sh.setLease(s, l)
+	return s.intervalMillis != oldInterval
 }
 
 // Interval returns the session's interval.
 func (t *Table[L]) Interval(s *Session[L]) time.Duration {
-	sh, _ := t.of(s)
+	sh, _ := t.shardOfSession(s)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	return time.Duration(s.interval) * time.Millisecond
+	return time.Duration(s.intervalMillis) * time.Millisecond
 }
 
 // Release ends a link's use of a session. The session lasts until its lease ends, so that the
 // client can reconnect.
 func (t *Table[L]) Release(s *Session[L], link *L) {
-	sh, _ := t.of(s)
+	sh, _ := t.shardOfSession(s)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	if s.link == link {
 		s.link = nil
 	}
-	s.holders--
-	sh.reuse(s)
+	s.refCount--
+	sh.freeIfUnused(s)
 }
 
 // Leave ends a session because its client leaves on purpose. It does nothing and returns false
 // if the session has another link by now.
-func (t *Table[L]) Leave(s *Session[L], link *L) (View[L], bool) { return t.leave(s, link, 0) }
+func (t *Table[L]) Leave(s *Session[L], link *L) (View[L], bool) { return t.leaveUnless(s, link, 0) }
 
-// Abandon is Leave for a client whose connection ended before anything proved that it was
-// there. If it has proved that by datagram, the session goes on.
-func (t *Table[L]) Abandon(s *Session[L], link *L) (View[L], bool) { return t.leave(s, link, proven) }
+// Abandon is Leave for a client whose connection ended before anything proved that the client was there. If a
+// datagram has proved it, the session continues.
+func (t *Table[L]) Abandon(s *Session[L], link *L) (View[L], bool) {
+	return t.leaveUnless(s, link, flagPresenceProven)
+}
 
-func (t *Table[L]) leave(s *Session[L], link *L, unless uint32) (View[L], bool) {
-	sh, _ := t.of(s)
+func (t *Table[L]) leaveUnless(s *Session[L], link *L, keepFlags uint32) (View[L], bool) {
+	sh, _ := t.shardOfSession(s)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	if !s.live || s.link != link || s.bits.Load()&unless != 0 {
+	if !s.isLive || s.link != link || s.flags.Load()&keepFlags != 0 {
 		return View[L]{}, false
 	}
-	return t.end(sh, s), true
+	return t.endSession(sh, s), true
 }
 
 // Drop ends a client's session, unless the client has connected again since that arrival.
 func (t *Table[L]) Drop(c *Class, client string, arrival uint64) (View[L], bool) {
-	k := key{c.id, client}
-	sh, hash := t.shard(k)
+	k := sessionKey{c.id, client}
+	sh, hash := t.shardOfKey(k)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	s := sh.find(k, hash)
 	if s == nil || s.arrival != arrival {
 		return View[L]{}, false
 	}
-	return t.end(sh, s), true
+	return t.endSession(sh, s), true
 }
 
-// Holds reports whether a session goes on, and its client hasn't connected again since that
-// arrival.
+// Holds reports whether a session is still live, and its client hasn't connected again since that arrival.
 func (t *Table[L]) Holds(s *Session[L], arrival uint64) bool {
-	sh, _ := t.of(s)
+	sh, _ := t.shardOfSession(s)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	return s.live && s.arrival == arrival
+	return s.isLive && s.arrival == arrival
 }
 
 // Has reports whether a client has a session.
 func (t *Table[L]) Has(c *Class, client string) bool {
-	k := key{c.id, client}
-	sh, hash := t.shard(k)
+	k := sessionKey{c.id, client}
+	sh, hash := t.shardOfKey(k)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	return sh.find(k, hash) != nil
 }
 
-// Attend sets what Session.Beat returns for a client. It returns false if there is no session.
+// Attend is Session.Attend for a client's session. It returns false if there is no session.
 func (t *Table[L]) Attend(c *Class, client string, on bool) bool {
-	k := key{c.id, client}
-	sh, hash := t.shard(k)
+	k := sessionKey{c.id, client}
+	sh, hash := t.shardOfKey(k)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	s := sh.find(k, hash)
@@ -319,7 +318,7 @@ func (t *Table[L]) Each(f func(View[L]) bool) {
 		sh.mu.Lock()
 		for _, chunk := range sh.chunks {
 			for i := range chunk {
-				if s := &chunk[i]; s.live {
+				if s := &chunk[i]; s.isLive {
 					views = append(views, s.view())
 				}
 			}
@@ -333,49 +332,49 @@ func (t *Table[L]) Each(f func(View[L]) bool) {
 	}
 }
 
-// arrive returns the number of a new arrival.
-func (sh *shard[L]) arrive() uint64 {
-	sh.arrivals++
-	return sh.arrivals
+// nextArrival returns the number for a new arrival.
+func (sh *tableShard[L]) nextArrival() uint64 {
+	sh.lastArrival++
+	return sh.lastArrival
 }
 
-func (sh *shard[L]) at(i uint32) *Session[L] {
+func (sh *tableShard[L]) sessionAt(i uint32) *Session[L] {
 	return &sh.chunks[(i-1)/chunkSize][(i-1)%chunkSize]
 }
 
-func (sh *shard[L]) take() *Session[L] {
-	if sh.free == 0 {
+func (sh *tableShard[L]) allocate() *Session[L] {
+	if sh.firstFree == 0 {
 		first := uint32(len(sh.chunks)*chunkSize) + 1
-		chunk, stamps := new([chunkSize]Session[L]), new([chunkSize]stamp)
-		sh.chunks, sh.stamps, sh.looks = append(sh.chunks, chunk), append(sh.stamps, stamps), append(sh.looks, 0)
+		chunk, heartbeats := new([chunkSize]Session[L]), new([chunkSize]heartbeatState)
+		sh.chunks, sh.heartbeats, sh.nextScanAt = append(sh.chunks, chunk), append(sh.heartbeats, heartbeats), append(sh.nextScanAt, 0)
 		for i := range uint32(chunkSize) {
-			chunk[i].stamp, chunk[i].self, chunk[i].next = &stamps[i], first+i, first+i+1
+			chunk[i].heartbeatState, chunk[i].shardIndex, chunk[i].nextFree = &heartbeats[i], first+i, first+i+1
 		}
-		chunk[chunkSize-1].next = 0
-		sh.free = first
+		chunk[chunkSize-1].nextFree = 0
+		sh.firstFree = first
 	}
-	s := sh.at(sh.free)
-	sh.free, s.next = s.next, 0
+	s := sh.sessionAt(sh.firstFree)
+	sh.firstFree, s.nextFree = s.nextFree, 0
 	return s
 }
 
-// end removes a session from the table.
-func (t *Table[L]) end(sh *shard[L], s *Session[L]) View[L] {
+// endSession removes a session from the table.
+func (t *Table[L]) endSession(sh *tableShard[L], s *Session[L]) View[L] {
 	v := s.view()
-	_, hash := t.of(s)
-	sh.byKey.Remove(s.self, hash, t.hash(sh))
-	s.owner.class.live.Add(-1)
+	_, hash := t.shardOfSession(s)
+	sh.byKey.Remove(s.shardIndex, hash, t.hashFunc(sh))
+	s.owner.class.liveCount.Add(-1)
 	if s.isLate {
-		s.owner.class.count(false)
+		s.owner.class.updateLateCount(false)
 	}
-	s.live, s.link = false, nil
-	sh.reuse(s)
+	s.isLive, s.link = false, nil
+	sh.freeIfUnused(s)
 	return v
 }
 
-func (sh *shard[L]) reuse(s *Session[L]) {
-	if !s.live && s.holders == 0 {
+func (sh *tableShard[L]) freeIfUnused(s *Session[L]) {
+	if !s.isLive && s.refCount == 0 {
 		s.client, s.owner, s.link = "", nil, nil
-		s.next, sh.free = sh.free, s.self
+		s.nextFree, sh.firstFree = sh.firstFree, s.shardIndex
 	}
 }

@@ -10,55 +10,55 @@ import (
 	"pgregory.net/rapid"
 )
 
-type line struct{ name string }
+type fakeLink struct{ name string }
 
-// holding is a link that hasn't called Release.
-type holding struct {
-	link *line
-	s    *Session[line]
+// attachedLink is a link that hasn't called Release.
+type attachedLink struct {
+	link    *fakeLink
+	session *Session[fakeLink]
 }
 
-// model is a simple and slow table of sessions.
-type model map[string]*modelSession
+// tableModel is a simple and slow table of sessions.
+type tableModel map[string]*modelSession
 
 type modelSession struct {
 	principal     string
-	link          *line
-	beat          Tick
+	link          *fakeLink
+	lastBeat      Tick
 	late, offline Tick
 }
 
-func (m model) silence(client string, now, floor Tick) Tick {
-	return now - max(m[client].beat, floor)
+func (m tableModel) silence(client string, now, notBefore Tick) Tick {
+	return now - max(m[client].lastBeat, notBefore)
 }
 
 // The table and a simple model see the same arrivals, heartbeats, departures and gaps. After
 // every tick they must have the same sessions.
 func TestTableMatchesModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		now, floor := Tick(rapid.Uint32Range(1, 5000).Draw(t, "start")), Tick(0)
-		table := NewTable[line]()
+		now, notBefore := Tick(rapid.Uint32Range(1, 5000).Draw(t, "start")), Tick(0)
+		table := NewTable[fakeLink]()
 		class := table.Class("im", "phone", false)
-		m := model{}
-		var held []holding
-		var ended []View[line]
+		m := tableModel{}
+		var held []attachedLink
+		var ended []View[fakeLink]
 
 		client := rapid.Custom(func(t *rapid.T) string { return fmt.Sprint("c", rapid.IntRange(0, 5).Draw(t, "client")) })
 		lease := rapid.Custom(func(t *rapid.T) Lease {
 			interval := time.Duration(rapid.IntRange(1, 300).Draw(t, "interval")) * TickLength
 			if rapid.IntRange(0, 9).Draw(t, "long") == 0 {
-				interval *= 200 // longer than the horizon
+				interval *= 200 // longer than maxScanDelayTicks
 			}
 			return Lease{Interval: interval, Late: interval + interval/4, Offline: interval*3/2 + TickLength}
 		})
 		patrol := func() {
-			ended = table.Patrol(now, floor, ended)
+			ended = table.ExpireSilent(now, notBefore, ended)
 			for _, v := range ended {
 				s := m[v.Client]
 				if s == nil {
 					t.Fatalf("tick %d: %s ended twice", now, v.Client)
 				}
-				if silence := m.silence(v.Client, now, floor); silence <= s.offline {
+				if silence := m.silence(v.Client, now, notBefore); silence <= s.offline {
 					t.Fatalf("tick %d: %s ended after a silence of %d, its lease is %d", now, v.Client, silence, s.offline)
 				}
 				if v.Link != s.link {
@@ -68,11 +68,11 @@ func TestTableMatchesModel(t *testing.T) {
 			}
 			lates := 0
 			for name, s := range m {
-				silence := m.silence(name, now, floor)
+				silence := m.silence(name, now, notBefore)
 				if silence > s.offline+1 {
 					t.Fatalf("tick %d: %s is there after a silence of %d, its lease is %d", now, name, silence, s.offline)
 				}
-				if silence > s.late+lookAgain {
+				if silence > s.late+lateRecheckTicks {
 					lates++
 				}
 			}
@@ -87,8 +87,8 @@ func TestTableMatchesModel(t *testing.T) {
 			"arrive": func(t *rapid.T) {
 				name, l := client.Draw(t, "name"), lease.Draw(t, "lease")
 				principal := rapid.SampledFrom([]string{"alice", "alice", "alice", "bob"}).Draw(t, "principal")
-				link := &line{name}
-				got, err := table.Attach(Arrival[line]{
+				link := &fakeLink{name}
+				got, err := table.Attach(Arrival[fakeLink]{
 					Class: class, Client: name, Principal: principal, Lease: l, Link: link, Now: now, WallClock: int64(now),
 				})
 				old := m[name]
@@ -101,36 +101,36 @@ func TestTableMatchesModel(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				var before *line
+				var before *fakeLink
 				if old != nil {
 					before = old.link
 				}
 				if got.Before != before {
 					t.Fatalf("%s: Before isn't the earlier link", name)
 				}
-				held = append(held, holding{link, got.Session})
+				held = append(held, attachedLink{link, got.Session})
 				m[name] = &modelSession{principal, link, now, Ticks(l.Late), Ticks(l.Offline)}
 			},
 			"beat": func(t *rapid.T) {
 				for _, h := range held {
 					if x := m[h.link.name]; x != nil && x.link == h.link && rapid.Bool().Draw(t, "beats") {
-						h.s.Beat(now)
-						x.beat = now
+						h.session.Beat(now)
+						x.lastBeat = now
 					}
 				}
 			},
 			"renew": func(t *rapid.T) {
-				h := pick(t, held)
+				h := pickLink(t, held)
 				if x := m[h.link.name]; x != nil && x.link == h.link {
 					l := lease.Draw(t, "lease")
-					h.s.Beat(now)
-					table.Renew(h.s, l)
-					x.beat, x.late, x.offline = now, Ticks(l.Late), Ticks(l.Offline)
+					h.session.Beat(now)
+					table.Renew(h.session, l)
+					x.lastBeat, x.late, x.offline = now, Ticks(l.Late), Ticks(l.Offline)
 				}
 			},
 			"leave": func(t *rapid.T) {
-				h := pick(t, held)
-				_, ok := table.Leave(h.s, h.link)
+				h := pickLink(t, held)
+				_, ok := table.Leave(h.session, h.link)
 				if x := m[h.link.name]; ok != (x != nil && x.link == h.link) {
 					t.Fatalf("%s left: %v", h.link.name, ok)
 				}
@@ -141,7 +141,7 @@ func TestTableMatchesModel(t *testing.T) {
 			"drop": func(t *rapid.T) {
 				name := client.Draw(t, "name")
 				var arrival uint64
-				table.Each(func(v View[line]) bool {
+				table.Each(func(v View[fakeLink]) bool {
 					if v.Client == name {
 						arrival = v.Arrival
 					}
@@ -156,9 +156,9 @@ func TestTableMatchesModel(t *testing.T) {
 				delete(m, name)
 			},
 			"hang up": func(t *rapid.T) {
-				h := pick(t, held)
-				table.Release(h.s, h.link)
-				held = slices.DeleteFunc(held, func(x holding) bool { return x == h })
+				h := pickLink(t, held)
+				table.Release(h.session, h.link)
+				held = slices.DeleteFunc(held, func(x attachedLink) bool { return x == h })
 				if x := m[h.link.name]; x != nil && x.link == h.link {
 					x.link = nil
 				}
@@ -171,14 +171,14 @@ func TestTableMatchesModel(t *testing.T) {
 			},
 			"stop": func(t *rapid.T) {
 				now += Tick(rapid.IntRange(11, 3000).Draw(t, "ticks"))
-				floor = now
+				notBefore = now
 				patrol()
 			},
 			"": func(t *rapid.T) {
 				live := map[string]bool{}
-				table.Each(func(v View[line]) bool {
+				table.Each(func(v View[fakeLink]) bool {
 					live[v.Client] = true
-					if x := m[v.Client]; x == nil || v.Link != x.link || v.LastBeat != x.beat {
+					if x := m[v.Client]; x == nil || v.Link != x.link || v.LastBeat != x.lastBeat {
 						t.Fatalf("%s has the session %+v, want %+v", v.Client, v, x)
 					}
 					return true
@@ -191,7 +191,7 @@ func TestTableMatchesModel(t *testing.T) {
 	})
 }
 
-func pick(t *rapid.T, held []holding) holding {
+func pickLink(t *rapid.T, held []attachedLink) attachedLink {
 	if len(held) == 0 {
 		t.Skip("nobody is connected")
 	}
@@ -199,27 +199,27 @@ func pick(t *rapid.T, held []holding) holding {
 }
 
 func TestSessionIsReusedOnlyAfterRelease(t *testing.T) {
-	table := NewTable[line]()
+	table := NewTable[fakeLink]()
 	class := table.Class("im", "phone", false)
-	attach := func(name string, l *line) *Session[line] {
-		got, err := table.Attach(Arrival[line]{Class: class, Client: name, Link: l, Now: 1, Lease: Lease{Offline: time.Second}})
+	attach := func(name string, l *fakeLink) *Session[fakeLink] {
+		got, err := table.Attach(Arrival[fakeLink]{Class: class, Client: name, Link: l, Now: 1, Lease: Lease{Offline: time.Second}})
 		if err != nil {
 			t.Fatal(err)
 		}
 		return got.Session
 	}
-	first, l := &line{"a"}, &line{"b"}
+	first, l := &fakeLink{"a"}, &fakeLink{"b"}
 	held := attach("a", first)
 	if _, ok := table.Leave(held, first); !ok {
 		t.Fatal("a could not leave")
 	}
-	for i := range 3 * chunkSize * shards / 2 {
+	for i := range 3 * chunkSize * numShards / 2 {
 		if s := attach(fmt.Sprint("b", i), l); s == held {
 			t.Fatal("a session was reused while a link still holds it")
 		}
 	}
 	table.Release(held, first)
-	for i := range chunkSize * shards * 4 {
+	for i := range chunkSize * numShards * 4 {
 		if attach(fmt.Sprint("c", i), l) == held {
 			return
 		}
@@ -230,21 +230,21 @@ func TestSessionIsReusedOnlyAfterRelease(t *testing.T) {
 func TestSuspendedTimeDoesntEndSessions(t *testing.T) {
 	now := time.Duration(0)
 	clock := NewClock(func() time.Duration { return now })
-	table := NewTable[line]()
+	table := NewTable[fakeLink]()
 	class := table.Class("im", "phone", false)
-	if _, err := table.Attach(Arrival[line]{Class: class, Client: "c", Link: &line{}, Now: 0, Lease: Lease{Late: time.Second, Offline: 2 * time.Second}}); err != nil {
+	if _, err := table.Attach(Arrival[fakeLink]{Class: class, Client: "c", Link: &fakeLink{}, Now: 0, Lease: Lease{Late: time.Second, Offline: 2 * time.Second}}); err != nil {
 		t.Fatal(err)
 	}
 	patrol := func() int {
-		return len(table.Patrol(clock.Advance().Tick, clock.Woke(), nil))
+		return len(table.ExpireSilent(clock.Advance().Tick, clock.LastGapEnd(), nil))
 	}
 	now = 800 * time.Millisecond // the process was busy, but not suspended
 	if patrol(); clock.Gaps() != 0 {
 		t.Fatal("a gap of 0.8 s counts as a suspension")
 	}
 	now += time.Minute
-	if s := clock.Stamp(); s.Gaps != 1 || clock.Woke() != s.Tick {
-		t.Fatalf("a gap of a minute doesn't count as a suspension: %+v, woke at %d", s, clock.Woke())
+	if s := clock.Stamp(); s.Gaps != 1 || clock.LastGapEnd() != s.Tick {
+		t.Fatalf("a gap of a minute doesn't count as a suspension: %+v, woke at %d", s, clock.LastGapEnd())
 	}
 	woke := now
 	for now < woke+2*time.Second {

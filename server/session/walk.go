@@ -10,13 +10,13 @@ type Position uint64
 // visited exactly once. f may use the table.
 func (t *Table[L]) Walk(from Position, n int, f func(View[L]) bool) Position {
 	var views [chunkSize]View[L]
-	for i := int(from >> 32); i < shards; i++ {
+	for i := int(from >> 32); i < numShards; i++ {
 		for at := uint32(from); ; {
 			if n <= 0 {
 				return Position(i)<<32 | Position(at)
 			}
-			got, positions, more := t.shards[i].some(at, &views)
-			if !more {
+			got, positions, ok := t.shards[i].chunkViews(at, &views)
+			if !ok {
 				break
 			}
 			for k, v := range got {
@@ -34,9 +34,9 @@ func (t *Table[L]) Walk(from Position, n int, f func(View[L]) bool) Position {
 	return 0
 }
 
-// some returns the sessions of one chunk from position at on, and their positions. more is
-// false if there is no such chunk.
-func (sh *shard[L]) some(at uint32, into *[chunkSize]View[L]) (views []View[L], positions [chunkSize]uint32, more bool) {
+// chunkViews returns the sessions of one chunk from position at on, and their positions. ok is false if there
+// is no such chunk.
+func (sh *tableShard[L]) chunkViews(at uint32, into *[chunkSize]View[L]) (views []View[L], positions [chunkSize]uint32, ok bool) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	if int(at/chunkSize) >= len(sh.chunks) {
@@ -44,7 +44,7 @@ func (sh *shard[L]) some(at uint32, into *[chunkSize]View[L]) (views []View[L], 
 	}
 	chunk, n := sh.chunks[at/chunkSize], 0
 	for i := at % chunkSize; i < chunkSize; i++ {
-		if s := &chunk[i]; s.live {
+		if s := &chunk[i]; s.isLive {
 			into[n], positions[n] = s.view(), at-at%chunkSize+i
 			n++
 		}
@@ -54,8 +54,8 @@ func (sh *shard[L]) some(at uint32, into *[chunkSize]View[L]) (views []View[L], 
 
 // Find returns a client's session.
 func (t *Table[L]) Find(c *Class, client string) (View[L], bool) {
-	k := key{c.id, client}
-	sh, hash := t.shard(k)
+	k := sessionKey{c.id, client}
+	sh, hash := t.shardOfKey(k)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	if s := sh.find(k, hash); s != nil {
@@ -64,15 +64,16 @@ func (t *Table[L]) Find(c *Class, client string) (View[L], bool) {
 	return View[L]{}, false
 }
 
-// BeatAlone records a heartbeat of a client without a connection. ok is false if it has none,
-// or another principal or interval. attend is the result of Session.Beat.
-func (t *Table[L]) BeatAlone(c *Class, client, principal string, interval time.Duration, now Tick) (attend, ok bool) {
-	k := key{c.id, client}
-	sh, hash := t.shard(k)
+// BeatWithoutConn records a heartbeat of a client that has no connection. ok is false if the client has no
+// session, or if the session has a connection, another principal or another interval. attend is the result of
+// Session.Beat.
+func (t *Table[L]) BeatWithoutConn(c *Class, client, principal string, interval time.Duration, now Tick) (attend, ok bool) {
+	k := sessionKey{c.id, client}
+	sh, hash := t.shardOfKey(k)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	s := sh.find(k, hash)
-	if s == nil || s.link != nil || s.owner.principal != principal || time.Duration(s.interval)*time.Millisecond != interval {
+	if s == nil || s.link != nil || s.owner.principal != principal || time.Duration(s.intervalMillis)*time.Millisecond != interval {
 		return false, false
 	}
 	return s.Beat(now), true

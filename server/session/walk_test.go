@@ -7,35 +7,35 @@ import (
 )
 
 func TestWalkVisitsEachSessionOnce(t *testing.T) {
-	table := NewTable[line]()
+	table := NewTable[fakeLink]()
 	class := table.Class("im", "phone", false)
-	attach := func(name string) Attached[line] {
-		got, err := table.Attach(Arrival[line]{Class: class, Client: name, Principal: "p", Link: &line{}, Now: 1, Lease: Lease{Offline: time.Hour}})
+	attach := func(name string) Attached[fakeLink] {
+		got, err := table.Attach(Arrival[fakeLink]{Class: class, Client: name, Principal: "p", Link: &fakeLink{}, Now: 1, Lease: Lease{Offline: time.Hour}})
 		if err != nil {
 			t.Fatal(err)
 		}
 		return got
 	}
 	want := map[string]bool{}
-	var some []Attached[line]
+	var replaced []Attached[fakeLink]
 	for i := range 5000 {
 		name := fmt.Sprintf("c%d", i)
 		got := attach(name)
 		if want[name] = i%3 != 0; i%3 == 0 {
-			some = append(some, got)
+			replaced = append(replaced, got)
 		}
 	}
-	for _, cut := range []struct{ looked, taken int }{{1 << 20, 1 << 20}, {1, 1}, {7, 3}, {1000, 33}, {32, 1000}} {
-		met := map[string]int{}
+	for _, cut := range []struct{ limit, taken int }{{1 << 20, 1 << 20}, {1, 1}, {7, 3}, {1000, 33}, {32, 1000}} {
+		visits := map[string]int{}
 		walks, changed := 0, false
 		for at := Position(0); ; {
 			taken := 0
-			at = table.Walk(at, cut.looked, func(v View[line]) bool {
-				met[v.Client]++
+			at = table.Walk(at, cut.limit, func(v View[fakeLink]) bool {
+				visits[v.Client]++
 				taken++
 				return taken < cut.taken
 			})
-			if taken > min(cut.looked, cut.taken) {
+			if taken > min(cut.limit, cut.taken) {
 				t.Fatalf("%+v: one call visited %d sessions, which is too many", cut, taken)
 			}
 			if walks++; at == 0 {
@@ -43,40 +43,40 @@ func TestWalkVisitsEachSessionOnce(t *testing.T) {
 			}
 			if !changed && walks == 3 { // some sessions end during the walk, and others begin in their place
 				changed = true
-				for _, a := range some {
+				for _, a := range replaced {
 					view, _ := table.Find(class, a.Session.client)
 					table.Drop(class, view.Client, view.Arrival)
 				}
-				for i := range some {
-					some[i] = attach(fmt.Sprintf("c%d", 3*i))
+				for i := range replaced {
+					replaced[i] = attach(fmt.Sprintf("c%d", 3*i))
 				}
 			}
 		}
 		for name, stays := range want {
-			if n := met[name]; stays && n != 1 {
+			if n := visits[name]; stays && n != 1 {
 				t.Fatalf("%+v: %s was visited %d times, want once", cut, name, n)
 			}
 		}
 	}
-	if at := NewTable[line]().Walk(0, 10, func(View[line]) bool { t.Error("visited a session of an empty table"); return true }); at != 0 {
+	if at := NewTable[fakeLink]().Walk(0, 10, func(View[fakeLink]) bool { t.Error("visited a session of an empty table"); return true }); at != 0 {
 		t.Errorf("an empty table: the next position is %d, want 0", at)
 	}
-	if at := table.Walk(1<<62, 10, func(View[line]) bool { t.Error("visited a session beyond the end"); return true }); at != 0 {
+	if at := table.Walk(1<<62, 10, func(View[fakeLink]) bool { t.Error("visited a session beyond the end"); return true }); at != 0 {
 		t.Errorf("beyond the end: the next position is %d, want 0", at)
 	}
 }
 
-func TestBeatAloneNeedsSessionWithoutConnection(t *testing.T) {
-	table := NewTable[line]()
+func TestBeatWithoutConnNeedsSessionWithoutConnection(t *testing.T) {
+	table := NewTable[fakeLink]()
 	class := table.Class("im", "phone", false)
 	lease := Lease{Interval: time.Second, Late: time.Second, Offline: 2 * time.Second}
-	held := &line{}
-	got, err := table.Attach(Arrival[line]{Class: class, Client: "c", Principal: "alice", Link: held, Now: 1, Lease: lease})
+	held := &fakeLink{}
+	got, err := table.Attach(Arrival[fakeLink]{Class: class, Client: "c", Principal: "alice", Link: held, Now: 1, Lease: lease})
 	if err != nil {
 		t.Fatal(err)
 	}
 	beat := func(client, principal string, interval time.Duration) bool {
-		_, ok := table.BeatAlone(class, client, principal, interval, 5)
+		_, ok := table.BeatWithoutConn(class, client, principal, interval, 5)
 		return ok
 	}
 	if beat("c", "alice", time.Second) {
@@ -100,7 +100,7 @@ func TestBeatAloneNeedsSessionWithoutConnection(t *testing.T) {
 		t.Errorf("got a last heartbeat at tick %d", v.LastBeat)
 	}
 	table.Attend(class, "c", true)
-	if attend, ok := table.BeatAlone(class, "c", "alice", time.Second, 6); !attend || !ok {
+	if attend, ok := table.BeatWithoutConn(class, "c", "alice", time.Second, 6); !attend || !ok {
 		t.Error("BeatAlone must report a heartbeat that the recorder waits for")
 	}
 }

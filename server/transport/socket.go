@@ -60,7 +60,7 @@ func newSocket(at *listener, c *net.TCPConn, raw syscall.RawConn, e *entry) *soc
 // fresh reports whether a connection that is accepted now can't have waited since before the
 // last stop of this process.
 func fresh(now session.Stamp, clock *session.Clock) bool {
-	return now.Gaps == 0 || now.Tick-clock.Woke() > session.Ticks(doubtAfterGap)
+	return now.Gaps == 0 || now.Tick-clock.LastGapEnd() > session.Ticks(doubtAfterGap)
 }
 
 // read waits for bytes from the client. A PROXY protocol header isn't among them.

@@ -24,7 +24,7 @@ func TestSchedulerLatencyUsesOnlyNewSamples(t *testing.T) {
 		{"two of a hundred are late", []uint64{7, 0, 9, 0}, []uint64{105, 0, 11, 0}, 500 * time.Millisecond},
 		{"later than any bound", []uint64{1, 1, 1, 1}, []uint64{1, 1, 1, 2}, 500 * time.Millisecond},
 	} {
-		if got := quantile(&runtimemetrics.Float64Histogram{Buckets: buckets, Counts: c.now}, c.before, 0.99); got != c.want {
+		if got := quantileSince(&runtimemetrics.Float64Histogram{Buckets: buckets, Counts: c.now}, c.before, 0.99); got != c.want {
 			t.Errorf("%s: %v, want %v", c.name, got, c.want)
 		}
 	}
@@ -32,7 +32,7 @@ func TestSchedulerLatencyUsesOnlyNewSamples(t *testing.T) {
 
 func TestSchedulerLatencyIsMeasured(t *testing.T) {
 	x := NewScheduler()
-	x.Look()
+	x.Sample()
 	done := make(chan struct{})
 	for range 1000 {
 		go func() { runtime.Gosched(); done <- struct{}{} }()
@@ -40,14 +40,14 @@ func TestSchedulerLatencyIsMeasured(t *testing.T) {
 	for range 1000 {
 		<-done
 	}
-	x.Look()
-	if len(x.before) == 0 || x.Latency() <= 0 {
+	x.Sample()
+	if len(x.lastCounts) == 0 || x.Latency() <= 0 {
 		t.Errorf("after starting a thousand goroutines: got latency %v, want more than 0", x.Latency())
 	}
 }
 
-func TestLoadBandRisesAtOnceAndFallsLater(t *testing.T) {
-	var b Band
+func TestLatencyBucketRisesAtOnceAndFallsLater(t *testing.T) {
+	var b LatencyBucket
 	tick := session.Ticks(time.Second)
 	for i, c := range []struct {
 		at   session.Tick
@@ -57,22 +57,22 @@ func TestLoadBandRisesAtOnceAndFallsLater(t *testing.T) {
 		{0, 63 * time.Millisecond, 0}, {0, 64 * time.Millisecond, 64}, {1, 600 * time.Millisecond, 512},
 		{tick, 0, 512}, {2 * tick, 0, 512}, {3 * tick, 100 * time.Millisecond, 64}, {4 * tick, 200 * time.Millisecond, 128}, {7 * tick, 0, 0},
 	} {
-		if got := b.Of(c.took, c.at); got != c.want {
+		if got := b.Update(c.took, c.at); got != c.want {
 			t.Errorf("step %d: got band %d, want %d", i, got, c.want)
 		}
 	}
 }
 
-func TestTheLoadBandDoesNotFlap(t *testing.T) {
-	var v Answers
-	var b Band
+func TestLatencyBucketDoesNotFlap(t *testing.T) {
+	var v ResponseTimes
+	var b LatencyBucket
 	now := session.Tick(100)
 	v.Advance(now)
 	step := func(delay time.Duration) int {
 		now++
 		v.Advance(now)
 		v.Observe(delay)
-		return b.Of(v.Worst(), now)
+		return b.Update(v.Worst(), now)
 	}
 	for _, delay := range []time.Duration{0, 3 * time.Millisecond, 50 * time.Millisecond} {
 		if got := step(delay); got != 0 {
@@ -82,7 +82,7 @@ func TestTheLoadBandDoesNotFlap(t *testing.T) {
 	if got := step(300 * time.Millisecond); got != 256 {
 		t.Errorf("band %d, want 256", got)
 	}
-	for ticks := 1; ; ticks++ { // the last second counts, and the band falls two seconds later
+	for ticks := 1; ; ticks++ { // the last second counts, and the bucket falls two seconds later
 		got := step(0)
 		if got == 0 && ticks >= 20 && ticks <= 32 {
 			break

@@ -9,20 +9,20 @@ import (
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 
-// Second is how many ticks Answers.Worst looks back.
+// Second is one second in ticks: the window that ResponseTimes.Worst covers.
 const Second = session.Tick(time.Second / session.TickLength)
 
-// Answers measures how long answers take, from reading a packet to writing the answer. The
-// zero value is ready to use. All methods are safe for concurrent use, but only one goroutine
-// may call Advance.
-type Answers struct {
-	recent [16]atomic.Int64 // the worst of each of the last ticks, in ns
-	now    atomic.Uint32
+// ResponseTimes tracks the longest recent response time, from reading a packet to writing the response. The
+// zero value is ready to use. All methods are safe for concurrent use, but only one goroutine may call
+// Advance.
+type ResponseTimes struct {
+	maxByTick   [16]atomic.Int64 // a ring buffer, in ns
+	currentTick atomic.Uint32
 }
 
-// Observe takes how long an answer took.
-func (a *Answers) Observe(d time.Duration) {
-	slot := &a.recent[a.now.Load()%uint32(len(a.recent))]
+// Observe records one response time.
+func (a *ResponseTimes) Observe(d time.Duration) {
+	slot := &a.maxByTick[a.currentTick.Load()%uint32(len(a.maxByTick))]
 	for old := slot.Load(); int64(d) > old; old = slot.Load() {
 		if slot.CompareAndSwap(old, int64(d)) {
 			return
@@ -31,47 +31,48 @@ func (a *Answers) Observe(d time.Duration) {
 }
 
 // Advance begins a new tick.
-func (a *Answers) Advance(now session.Tick) {
-	for t := max(session.Tick(a.now.Load()), now-min(now, session.Tick(len(a.recent)))); t != now; {
+func (a *ResponseTimes) Advance(now session.Tick) {
+	for t := max(session.Tick(a.currentTick.Load()), now-min(now, session.Tick(len(a.maxByTick)))); t != now; {
 		t++
-		a.recent[uint32(t)%uint32(len(a.recent))].Store(0)
+		a.maxByTick[uint32(t)%uint32(len(a.maxByTick))].Store(0)
 	}
-	a.now.Store(uint32(now))
+	a.currentTick.Store(uint32(now))
 }
 
-// Worst returns the longest time of the last second.
-func (a *Answers) Worst() time.Duration {
-	now, worst := a.now.Load(), int64(0)
+// Worst returns the longest response time of the last second.
+func (a *ResponseTimes) Worst() time.Duration {
+	now, worst := a.currentTick.Load(), int64(0)
 	for i := range uint32(Second) {
-		worst = max(worst, a.recent[(now-i)%uint32(len(a.recent))].Load())
+		worst = max(worst, a.maxByTick[(now-i)%uint32(len(a.maxByTick))].Load())
 	}
 	return time.Duration(worst)
 }
 
 const (
-	// quietBelow is more than garbage collection or other processes usually cause. Band reports
-	// shorter delays as 0, so that an idle server writes nothing. With the default limit for
-	// answers (500 ms), the controller doesn't act on delays below 125 ms.
-	quietBelow = 64 * time.Millisecond
-	// lowerAfter is how long a delay must be lower before Band reports the lower value.
-	lowerAfter = 2 * time.Second
+	// minReportedLatency is more than garbage collection or other processes usually cause. LatencyBucket
+	// reports lower latencies as 0, so that an idle server writes nothing. With the default limit for
+	// responses (500 ms), the controller doesn't act on latencies below 125 ms.
+	minReportedLatency = 64 * time.Millisecond
+	// decreaseDelay is how long the latency must stay lower before LatencyBucket reports the lower value.
+	decreaseDelay = 2 * time.Second
 )
 
-// Band rounds a delay for the server's record, so that it rarely changes. It rises at once
-// and falls after a while.
-type Band struct {
-	told    int
-	lowered session.Tick // when the delay last reached the reported value
+// LatencyBucket rounds a latency for the server's record, so that the record rarely changes. The value rises
+// at once, and falls only after two seconds.
+type LatencyBucket struct {
+	reportedMillis int
+	lastReachedAt  session.Tick // when the latency last reached reportedMillis
 }
 
-// Of returns d in milliseconds, rounded down to a power of two; 0 for short delays.
-func (b *Band) Of(d time.Duration, now session.Tick) int {
+// Update records the latency d, and returns the value to report: milliseconds, rounded down to a power of
+// two, or 0 for low latencies.
+func (b *LatencyBucket) Update(d time.Duration, now session.Tick) int {
 	ms := 0
-	if d >= quietBelow {
+	if d >= minReportedLatency {
 		ms = 1 << (bits.Len(uint(d/time.Millisecond)) - 1)
 	}
-	if ms >= b.told || now-b.lowered >= session.Ticks(lowerAfter) {
-		b.told, b.lowered = ms, now
+	if ms >= b.reportedMillis || now-b.lastReachedAt >= session.Ticks(decreaseDelay) {
+		b.reportedMillis, b.lastReachedAt = ms, now
 	}
-	return b.told
+	return b.reportedMillis
 }
