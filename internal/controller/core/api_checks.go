@@ -31,29 +31,29 @@ type permissionEntry struct {
 
 // checkAllowed reports whether the controller is known to have a permission. If the last result has expired,
 // it adds a new check to wanted.
-func (r permissionCache) checkAllowed(now time.Time, q effect.CheckPermission, wanted *[]effect.Effect) bool {
-	if now.Sub(r[q].checkedAt) >= permissionTTL {
+func (c permissionCache) checkAllowed(now time.Time, q effect.CheckPermission, wanted *[]effect.Effect) bool {
+	if now.Sub(c[q].checkedAt) >= permissionTTL {
 		*wanted = append(*wanted, q)
 	}
-	return r[q].allowed
+	return c[q].allowed
 }
 
 // isDenied reports whether the controller is known to lack a permission.
-func (r permissionCache) isDenied(q effect.CheckPermission) bool {
-	entry, known := r[q]
+func (c permissionCache) isDenied(q effect.CheckPermission) bool {
+	entry, known := c[q]
 	return known && !entry.allowed
 }
 
-func (r permissionCache) handleResult(now time.Time, q effect.CheckPermission, a effect.Result) {
+func (c permissionCache) handleResult(now time.Time, q effect.CheckPermission, a effect.Result) {
 	if !a.Failed() {
-		r[q] = permissionEntry{checkedAt: now, allowed: a.Confirmed}
+		c[q] = permissionEntry{checkedAt: now, allowed: a.Confirmed}
 	}
 }
 
 // invalidateIfForbidden makes the controller ask for a permission again after the API server has refused a change.
-func (r permissionCache) invalidateIfForbidden(q effect.CheckPermission, a effect.Result) {
-	if entry, known := r[q]; known && a.Forbidden {
-		r[q] = permissionEntry{allowed: entry.allowed}
+func (c permissionCache) invalidateIfForbidden(q effect.CheckPermission, a effect.Result) {
+	if entry, known := c[q]; known && a.Forbidden {
+		c[q] = permissionEntry{allowed: entry.allowed}
 	}
 }
 
@@ -73,10 +73,10 @@ type selectorEntry struct {
 }
 
 // refreshEffects returns the effects that read the selectors of workloads.
-func (w selectorCache) refreshEffects(now time.Time, inventory *cluster.Inventory) (wanted []effect.Effect) {
-	maps.DeleteFunc(w, func(uid types.UID, _ selectorEntry) bool { _, exists := inventory.Workloads[uid]; return !exists })
+func (c selectorCache) refreshEffects(now time.Time, inventory *cluster.Inventory) (wanted []effect.Effect) {
+	maps.DeleteFunc(c, func(uid types.UID, _ selectorEntry) bool { _, exists := inventory.Workloads[uid]; return !exists })
 	for uid, workload := range inventory.Workloads {
-		if entry, known := w[uid]; !known || !entry.expiresAt.IsZero() && !now.Before(entry.expiresAt) {
+		if entry, known := c[uid]; !known || !entry.expiresAt.IsZero() && !now.Before(entry.expiresAt) {
 			wanted = append(wanted, effect.ReadWorkloadSelector{Workload: workload})
 		}
 	}
@@ -86,29 +86,29 @@ func (w selectorCache) refreshEffects(now time.Time, inventory *cluster.Inventor
 // handleResult caches the selector of a workload. If the selector can't be read, the controller assumes that
 // the workload loses no pods. Only few custom workloads could lose one, because their operators choose the
 // selectors.
-func (w selectorCache) handleResult(now time.Time, request effect.ReadWorkloadSelector, a effect.Result) {
+func (c selectorCache) handleResult(now time.Time, request effect.ReadWorkloadSelector, a effect.Result) {
 	switch {
 	case a.Permanent:
-		w[request.UID] = selectorEntry{requiresLabel: w[request.UID].requiresLabel, expiresAt: now.Add(selectorRetryInterval)}
+		c[request.UID] = selectorEntry{requiresLabel: c[request.UID].requiresLabel, expiresAt: now.Add(selectorRetryInterval)}
 	case a.Failed():
 	case a.SelectorImmutable:
-		w[request.UID] = selectorEntry{requiresLabel: a.Confirmed}
+		c[request.UID] = selectorEntry{requiresLabel: a.Confirmed}
 	default:
-		w[request.UID] = selectorEntry{requiresLabel: a.Confirmed, expiresAt: now.Add(selectorTTL)}
+		c[request.UID] = selectorEntry{requiresLabel: a.Confirmed, expiresAt: now.Add(selectorTTL)}
 	}
 }
 
 // RequiresLabel reports whether a workload would lose a pod whose label changes. isKnown is false until its
 // selector has been read.
-func (w selectorCache) RequiresLabel(uid types.UID) (requiresLabel, isKnown bool) {
-	entry, known := w[uid]
+func (c selectorCache) RequiresLabel(uid types.UID) (requiresLabel, isKnown bool) {
+	entry, known := c[uid]
 	return entry.requiresLabel, known
 }
 
 // workloadsRequiringLabel returns the workloads that would lose a pod whose label changes.
-func (w selectorCache) workloadsRequiringLabel() map[types.UID]bool {
+func (c selectorCache) workloadsRequiringLabel() map[types.UID]bool {
 	var all map[types.UID]bool
-	for uid, entry := range w {
+	for uid, entry := range c {
 		if entry.requiresLabel {
 			if all == nil {
 				all = map[types.UID]bool{}

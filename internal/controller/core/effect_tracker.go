@@ -28,7 +28,7 @@ type trackedEffect struct {
 // diff compares the wanted effects with those in progress. It returns the effects to start, and the keys of
 // those to stop. Effects that have just ended must wait: nextRepeatAt is when the first of them may begin
 // again.
-func (a effectTracker) diff(now time.Time, wanted []effect.Effect) (start []effect.Effect, stop []string, nextRepeatAt time.Time) {
+func (t effectTracker) diff(now time.Time, wanted []effect.Effect) (start []effect.Effect, stop []string, nextRepeatAt time.Time) {
 	wantedKeys := make(map[string]bool, len(wanted))
 	for _, e := range wanted {
 		if isNotification(e) {
@@ -40,10 +40,10 @@ func (a effectTracker) diff(now time.Time, wanted []effect.Effect) (start []effe
 			continue
 		}
 		wantedKeys[k] = true
-		j := a[k]
+		j := t[k]
 		switch {
 		case j == nil, !j.repeatAfter.IsZero() && (!now.Before(j.repeatAfter) || !reflect.DeepEqual(j.effect, e)):
-			a[k] = &trackedEffect{effect: e}
+			t[k] = &trackedEffect{effect: e}
 			start = append(start, e)
 		case !j.repeatAfter.IsZero():
 			nextRepeatAt = timing.Earliest(nextRepeatAt, j.repeatAfter)
@@ -52,31 +52,31 @@ func (a effectTracker) diff(now time.Time, wanted []effect.Effect) (start []effe
 			stop = append(stop, k)
 		}
 	}
-	for k, j := range a {
+	for k, j := range t {
 		switch {
 		case wantedKeys[k]:
 		case j.repeatAfter.IsZero() && !j.stopped:
 			j.stopped = true
 			stop = append(stop, k)
 		case !j.repeatAfter.IsZero() && !now.Before(j.repeatAfter):
-			delete(a, k)
+			delete(t, k)
 		}
 	}
-	slices.SortStableFunc(start, func(a, b effect.Effect) int {
-		return cmp.Or(cmp.Compare(effectPriority(a), effectPriority(b)), cmp.Compare(a.Key(), b.Key()))
+	slices.SortStableFunc(start, func(t, b effect.Effect) int {
+		return cmp.Or(cmp.Compare(effectPriority(t), effectPriority(b)), cmp.Compare(t.Key(), b.Key()))
 	})
 	slices.Sort(stop)
 	return start, stop, nextRepeatAt
 }
 
 // handleResult records that an effect has ended.
-func (a effectTracker) handleResult(now time.Time, r effect.Result) {
-	j := a[r.Request.Key()]
+func (t effectTracker) handleResult(now time.Time, r effect.Result) {
+	j := t[r.Request.Key()]
 	if j == nil {
 		return
 	}
 	if j.stopped || !r.Failed() && hasCompleteResult(r.Request.Effect) {
-		delete(a, r.Request.Key())
+		delete(t, r.Request.Key())
 		return
 	}
 	j.repeatAfter = now.Add(effectRepeatDelay)

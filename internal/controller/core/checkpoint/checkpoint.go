@@ -25,27 +25,27 @@ type Reconciler struct {
 }
 
 // Decide returns what to change in etcd now.
-func (k *Reconciler) Decide(r *judge.Result, term int64, cache *evidence.Cache) []effect.Effect {
-	if k.underobservedSince == nil || k.term != term {
-		k.underobservedSince, k.term = map[string]time.Time{}, term
+func (rec *Reconciler) Decide(r *judge.Result, term int64, cache *evidence.Cache) []effect.Effect {
+	if rec.underobservedSince == nil || rec.term != term {
+		rec.underobservedSince, rec.term = map[string]time.Time{}, term
 	}
-	return slices.Concat(k.syncAssignments(r, cache.Assignments()), clearFailbacks(r, cache.PendingFailbacks()), syncPenalties(r, cache.Penalties()))
+	return slices.Concat(rec.syncAssignments(r, cache.Assignments()), clearFailbacks(r, cache.PendingFailbacks()), syncPenalties(r, cache.Penalties()))
 }
 
 // syncAssignments assigns fallback observers to the servers that too few agents can observe.
-func (k *Reconciler) syncAssignments(r *judge.Result, stored map[string]record.FallbackAssignment) (effects []effect.Effect) {
-	maps.DeleteFunc(k.underobservedSince, func(server string, _ time.Time) bool {
+func (rec *Reconciler) syncAssignments(r *judge.Result, stored map[string]record.FallbackAssignment) (effects []effect.Effect) {
+	maps.DeleteFunc(rec.underobservedSince, func(server string, _ time.Time) bool {
 		_, underobserved := r.Assignments[server]
 		return !underobserved
 	})
 	for server, wanted := range r.Assignments {
-		if _, tracked := k.underobservedSince[server]; !tracked {
-			k.underobservedSince[server] = r.Controller.Now
+		if _, tracked := rec.underobservedSince[server]; !tracked {
+			rec.underobservedSince[server] = r.Controller.Now
 		}
 		current, exists := stored[server]
 		switch {
-		case exists && current.Term == k.term && equalAssignments(current, wanted):
-		case !exists && (len(wanted.Observers) == 0 || r.Controller.Now.Sub(k.underobservedSince[server]) < fallbackDelay):
+		case exists && current.Term == rec.term && equalAssignments(current, wanted):
+		case !exists && (len(wanted.Observers) == 0 || r.Controller.Now.Sub(rec.underobservedSince[server]) < fallbackDelay):
 		default:
 			effects = append(effects, effect.PutCheckpoint{Server: server, Assignment: &wanted})
 		}

@@ -107,7 +107,7 @@ func compareByAge(a, b *v1alpha1.Presence) int {
 
 // selectMembers finds the members of a Presence. r.PresenceByPod already contains the pods of older
 // Presences.
-func (r *Inventory) selectMembers(index *labelIndex, p *v1alpha1.Presence, installation v1alpha1.Installation, admission AdmissionFeatures) PresenceSelection {
+func (inv *Inventory) selectMembers(index *labelIndex, p *v1alpha1.Presence, installation v1alpha1.Installation, admission AdmissionFeatures) PresenceSelection {
 	s := PresenceSelection{Presence: p, Subject: SubjectOf(p)}
 	switch s.Subject {
 	case v1alpha1.SubjectNodes:
@@ -117,7 +117,7 @@ func (r *Inventory) selectMembers(index *labelIndex, p *v1alpha1.Presence, insta
 			return s
 		}
 		selector := s.parseSelector(&p.Spec.Nodes.Selector)
-		for _, n := range r.Nodes {
+		for _, n := range inv.Nodes {
 			if selector.Matches(n.labels) {
 				s.Nodes = append(s.Nodes, n.Name)
 			}
@@ -134,7 +134,7 @@ func (r *Inventory) selectMembers(index *labelIndex, p *v1alpha1.Presence, insta
 			s.Pods = append(s.Pods, server)
 		}
 		for _, pod := range s.Pods {
-			if owner := r.PresenceByPod[pod.Name]; owner != "" {
+			if owner := inv.PresenceByPod[pod.Name]; owner != "" {
 				s.RejectReason, s.Pods = v1alpha1.ReasonConflict, nil
 				s.RejectMessage = fmt.Sprintf("Presence %s is older and selects the same servers, for example %s. Change one of the selectors.", owner, pod.Name)
 				return s

@@ -36,22 +36,22 @@ func newLabelIndex(objects *ObjectCache) *labelIndex {
 	return &labelIndex{objects: objects, namespaces: map[string]*namespaceIndex{}}
 }
 
-func (d *labelIndex) forNamespace(namespace string) *namespaceIndex {
-	n := d.namespaces[namespace]
+func (idx *labelIndex) forNamespace(namespace string) *namespaceIndex {
+	n := idx.namespaces[namespace]
 	if n == nil {
 		n = &namespaceIndex{}
-		d.namespaces[namespace] = n
+		idx.namespaces[namespace] = n
 	}
 	return n
 }
 
 // matchingPods returns the pods of a namespace that a selector matches, in no order.
-func (d *labelIndex) matchingPods(namespace string, selector labels.Selector) []*corev1.Pod {
-	n := d.forNamespace(namespace)
+func (idx *labelIndex) matchingPods(namespace string, selector labels.Selector) []*corev1.Pod {
+	n := idx.forNamespace(namespace)
 	var selected []*corev1.Pod
 	if n.podLookups++; n.podLookups > maxUnindexedLookups {
 		if n.podsByLabel == nil {
-			n.podsByLabel = indexPods(d.objects.pods[namespace])
+			n.podsByLabel = indexPods(idx.objects.pods[namespace])
 		}
 		if candidates, found := n.candidatePods(selector); found {
 			for _, p := range candidates {
@@ -62,7 +62,7 @@ func (d *labelIndex) matchingPods(namespace string, selector labels.Selector) []
 			return selected
 		}
 	}
-	for _, p := range d.objects.pods[namespace] {
+	for _, p := range idx.objects.pods[namespace] {
 		if selector.Matches(labels.Set(p.Labels)) {
 			selected = append(selected, p)
 		}
@@ -98,10 +98,10 @@ func (n *namespaceIndex) candidatePods(selector labels.Selector) (pods []*corev1
 
 // candidateServices returns the Services of a namespace that may select any of the given pods, in no
 // order.
-func (d *labelIndex) candidateServices(namespace string, pods []*corev1.Pod) []*corev1.Service {
-	n := d.forNamespace(namespace)
+func (idx *labelIndex) candidateServices(namespace string, pods []*corev1.Pod) []*corev1.Service {
+	n := idx.forNamespace(namespace)
 	if n.servicesByLabel == nil {
-		n.servicesByLabel = indexServices(d.objects.services[namespace])
+		n.servicesByLabel = indexServices(idx.objects.services[namespace])
 	}
 	candidates := append([]*corev1.Service(nil), n.servicesByLabel[labelPair{}]...)
 	seen := map[labelPair]bool{}

@@ -8,13 +8,13 @@ type Workload struct {
 
 // addLabelledWorkloads adds the workloads of the pods whose label AcceptingLabel Rollcall may change. If the
 // selector of such a workload requires the label, the workload would lose the pod.
-func (r *Inventory) addLabelledWorkloads(s *PresenceSelection) {
+func (inv *Inventory) addLabelledWorkloads(s *PresenceSelection) {
 	if !s.Diversion.UsesLabel() {
 		return
 	}
 	for _, p := range s.Pods {
 		if p.Owner.UID != "" {
-			r.Workloads[p.Owner.UID] = Workload{s.Presence.Namespace, p.Owner}
+			inv.Workloads[p.Owner.UID] = Workload{s.Presence.Namespace, p.Owner}
 		}
 	}
 }

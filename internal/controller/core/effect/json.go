@@ -46,12 +46,12 @@ var TypesByName = snapshot.TypeRegistry{
 }
 
 // MarshalJSON implements json.Marshaler.
-func (n Envelope) MarshalJSON() ([]byte, error) {
-	value, err := json.Marshal(n.Effect)
+func (env Envelope) MarshalJSON() ([]byte, error) {
+	value, err := json.Marshal(env.Effect)
 	if err != nil {
 		return nil, err
 	}
-	kind, err := TypesByName.NameOf(reflect.TypeOf(n.Effect))
+	kind, err := TypesByName.NameOf(reflect.TypeOf(env.Effect))
 	if err != nil {
 		return nil, err
 	}
@@ -59,7 +59,7 @@ func (n Envelope) MarshalJSON() ([]byte, error) {
 }
 
 // UnmarshalJSON implements json.Unmarshaler.
-func (n *Envelope) UnmarshalJSON(text []byte) error {
+func (env *Envelope) UnmarshalJSON(text []byte) error {
 	var raw envelopeJSON
 	if err := json.Unmarshal(text, &raw); err != nil {
 		return err
@@ -72,6 +72,6 @@ func (n *Envelope) UnmarshalJSON(text []byte) error {
 	if err := json.Unmarshal(raw.Value, e.Interface()); err != nil {
 		return err
 	}
-	n.Effect = e.Elem().Interface().(Effect)
+	env.Effect = e.Elem().Interface().(Effect)
 	return nil
 }

@@ -53,23 +53,23 @@ func nodeOfClientID(client string) string {
 }
 
 // UpdateAgentSessions applies changes of the agents' sessions.
-func (b *Cache) UpdateAgentSessions(now time.Time, u record.WatchUpdate[record.SessionKey, record.Session]) {
+func (c *Cache) UpdateAgentSessions(now time.Time, u record.WatchUpdate[record.SessionKey, record.Session]) {
 	if u.Reset {
 		present := make(map[string]bool, len(u.Put))
 		for k := range u.Put {
 			present[k.Client] = true
 		}
-		for node, sessions := range b.sessionsByNode {
+		for node, sessions := range c.sessionsByNode {
 			for client := range sessions {
 				if !present[client] {
-					b.removeAgentSession(node, client)
+					c.removeAgentSession(node, client)
 				}
 			}
 		}
 	}
 	for k, s := range u.Put {
 		node := nodeOfClientID(k.Client)
-		old, known := b.sessionsByNode[node][k.Client]
+		old, known := c.sessionsByNode[node][k.Client]
 		session := agentSession{online: !s.Offline, timedOut: s.Offline && s.LastSeen < s.Since, onlineChangedAt: now, server: s.Server, incarnation: s.Incarnation, acquiredAt: now}
 		if known && old.online == session.online {
 			session.onlineChangedAt = old.onlineChangedAt
@@ -77,42 +77,42 @@ func (b *Cache) UpdateAgentSessions(now time.Time, u record.WatchUpdate[record.S
 		if known && old.incarnation == session.incarnation {
 			session.acquiredAt = old.acquiredAt
 		}
-		sessions := maps.Clone(b.sessionsByNode[node])
+		sessions := maps.Clone(c.sessionsByNode[node])
 		if sessions == nil {
 			sessions = agentSessions{}
-			b.agentsGeneration++
+			c.agentsGeneration++
 		}
 		sessions[k.Client] = session
-		b.sessionsByNode[node] = sessions
+		c.sessionsByNode[node] = sessions
 	}
 	for _, k := range u.Deleted {
-		b.removeAgentSession(nodeOfClientID(k.Client), k.Client)
+		c.removeAgentSession(nodeOfClientID(k.Client), k.Client)
 	}
-	b.markSynced(now, sourceAgentSessions, u.Reset)
+	c.markSynced(now, sourceAgentSessions, u.Reset)
 }
 
-func (b *Cache) removeAgentSession(node, client string) {
-	if _, known := b.sessionsByNode[node][client]; !known {
+func (c *Cache) removeAgentSession(node, client string) {
+	if _, known := c.sessionsByNode[node][client]; !known {
 		return
 	}
-	if len(b.sessionsByNode[node]) == 1 {
-		delete(b.sessionsByNode, node)
-		b.agentsGeneration++
+	if len(c.sessionsByNode[node]) == 1 {
+		delete(c.sessionsByNode, node)
+		c.agentsGeneration++
 		return
 	}
-	b.sessionsByNode[node] = maps.Clone(b.sessionsByNode[node])
-	delete(b.sessionsByNode[node], client)
+	c.sessionsByNode[node] = maps.Clone(c.sessionsByNode[node])
+	delete(c.sessionsByNode[node], client)
 }
 
 // AgentSessions returns the sessions of a node's agent. stateOf returns the state of a server.
-func (b *Cache) AgentSessions(now time.Time, node string, stateOf func(server string) verdict.State) []verdict.AgentSession {
-	all := make([]verdict.AgentSession, 0, len(b.sessionsByNode[node]))
-	for _, s := range b.sessionsByNode[node] {
+func (c *Cache) AgentSessions(now time.Time, node string, stateOf func(server string) verdict.State) []verdict.AgentSession {
+	all := make([]verdict.AgentSession, 0, len(c.sessionsByNode[node]))
+	for _, s := range c.sessionsByNode[node] {
 		session := verdict.AgentSession{Online: s.online, FirstSeenAt: s.onlineChangedAt, ServerState: stateOf(s.server)}
-		lostAt := b.serverLostAt(s)
+		lostAt := c.serverLostAt(s)
 		gone := !lostAt.IsZero() && now.Sub(lostAt) >= lostServerGrace
 		serverFailing := session.ServerState == verdict.Suspect || session.ServerState.IsFailed()
-		session.Abandoned = gone && (s.online || session.ServerState != verdict.Alive) || serverFailing && b.serverRunsOn(s.server, node)
+		session.Abandoned = gone && (s.online || session.ServerState != verdict.Alive) || serverFailing && c.serverRunsOn(s.server, node)
 		all = append(all, session)
 	}
 	return all
@@ -120,16 +120,16 @@ func (b *Cache) AgentSessions(now time.Time, node string, stateOf func(server st
 
 // serverRunsOn reports whether a server runs on a node. If both fail together, etcd shows the agent's session on
 // the server as online until the server's record expires.
-func (b *Cache) serverRunsOn(server, node string) bool {
-	holder := b.servers[server]
+func (c *Cache) serverRunsOn(server, node string) bool {
+	holder := c.servers[server]
 	return holder != nil && holder.record.Node == node
 }
 
 // AgentsGeneration is a number that changes whenever HasAgent changes for a node.
-func (b *Cache) AgentsGeneration() int { return b.agentsGeneration }
+func (c *Cache) AgentsGeneration() int { return c.agentsGeneration }
 
 // HasAgent reports whether etcd has a session of a node's agent, online or not.
-func (b *Cache) HasAgent(node string) bool { return b.sessionsByNode[node] != nil }
+func (c *Cache) HasAgent(node string) bool { return c.sessionsByNode[node] != nil }
 
 // ServerFailingFunc reports whether a server is failing and the agent isn't among the observers that report
 // the failure.
@@ -141,13 +141,13 @@ type ServerFailingFunc func(server, agent string) bool
 // A failing server can't end a session. So if another server has timed the agent out, sessions on failing
 // servers don't count either. But an agent that reports such a failure works, and is about to connect to
 // another server.
-func (b *Cache) isAgentOnline(now time.Time, node string, isFailing ServerFailingFunc) bool {
+func (c *Cache) isAgentOnline(now time.Time, node string, isFailing ServerFailingFunc) bool {
 	timedOut := false
-	for _, s := range b.sessionsByNode[node] {
+	for _, s := range c.sessionsByNode[node] {
 		timedOut = timedOut || s.timedOut
 	}
-	for _, s := range b.sessionsByNode[node] {
-		lostAt := b.serverLostAt(s)
+	for _, s := range c.sessionsByNode[node] {
+		lostAt := c.serverLostAt(s)
 		if s.online && (lostAt.IsZero() || now.Sub(lostAt) < lostServerGrace) && (!timedOut || !isFailing(s.server, node)) {
 			return true
 		}
@@ -156,8 +156,8 @@ func (b *Cache) isAgentOnline(now time.Time, node string, isFailing ServerFailin
 }
 
 // serverLostAt returns when the server of a session was lost. It returns zero if the server is live.
-func (b *Cache) serverLostAt(s agentSession) time.Time {
-	holder := b.servers[s.server]
+func (c *Cache) serverLostAt(s agentSession) time.Time {
+	holder := c.servers[s.server]
 	switch {
 	case holder == nil: // the server's record is about to arrive, or the server ended before this controller started
 		return s.acquiredAt

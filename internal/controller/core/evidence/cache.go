@@ -73,16 +73,16 @@ func New() *Cache {
 
 // SyncedAt returns when the last source delivered its first snapshot. It returns zero while a snapshot is
 // missing.
-func (b *Cache) SyncedAt() time.Time { return b.syncedAt }
+func (c *Cache) SyncedAt() time.Time { return c.syncedAt }
 
 // markSynced records that a source has delivered its first snapshot.
-func (b *Cache) markSynced(now time.Time, s sourceMask, reset bool) {
-	if !reset || b.syncedSources&s != 0 {
+func (c *Cache) markSynced(now time.Time, s sourceMask, reset bool) {
+	if !reset || c.syncedSources&s != 0 {
 		return
 	}
-	b.syncedSources |= s
-	if b.syncedSources == allSources {
-		b.syncedAt = now
+	c.syncedSources |= s
+	if c.syncedSources == allSources {
+		c.syncedAt = now
 	}
 }
 
@@ -112,15 +112,15 @@ type observerProcess struct {
 
 // trackObserverProcess records which process of an observer has sent a report. bootTime identifies the
 // process. isInitialSync is true if the report is part of a source's first snapshot.
-func (b *Cache) trackObserverProcess(observer string, bootTime int64, now time.Time, isInitialSync bool) {
-	if a, known := b.observerProcesses[observer]; known && a.bootTime == bootTime {
+func (c *Cache) trackObserverProcess(observer string, bootTime int64, now time.Time, isInitialSync bool) {
+	if a, known := c.observerProcesses[observer]; known && a.bootTime == bootTime {
 		return
 	}
 	a := observerProcess{bootTime: bootTime}
 	if !isInitialSync {
 		a.firstReportAt = now
 	}
-	b.observerProcesses[observer] = a
+	c.observerProcesses[observer] = a
 }
 
 // cachedObservation is what one observer reports about one server.
@@ -130,56 +130,56 @@ type cachedObservation struct {
 }
 
 // Apply applies a record.WatchUpdate. It ignores kinds of records that the controller doesn't read.
-func (b *Cache) Apply(now time.Time, update any) {
+func (c *Cache) Apply(now time.Time, update any) {
 	switch u := update.(type) {
 	case record.WatchUpdate[string, record.Server]:
-		b.UpdateServers(now, u)
+		c.UpdateServers(now, u)
 	case record.WatchUpdate[record.ObservationKey, record.Observation]:
-		b.UpdateObservations(now, u)
+		c.UpdateObservations(now, u)
 	case record.WatchUpdate[record.SuspicionKey, record.Suspicion]:
-		b.UpdateSuspicions(now, u)
+		c.UpdateSuspicions(now, u)
 	case record.WatchUpdate[record.SessionKey, record.Session]:
-		b.UpdateAgentSessions(now, u)
+		c.UpdateAgentSessions(now, u)
 	case record.WatchUpdate[string, record.Directive]:
-		b.UpdateDirectives(now, u)
+		c.UpdateDirectives(now, u)
 	case record.WatchUpdate[string, record.FailoverPause]:
-		b.UpdatePause(now, u)
+		c.UpdatePause(now, u)
 	case record.WatchUpdate[string, record.FallbackAssignment]:
-		b.UpdateAssignments(now, u)
+		c.UpdateAssignments(now, u)
 	case record.WatchUpdate[string, record.PendingFailback]:
-		b.UpdatePendingFailbacks(now, u)
+		c.UpdatePendingFailbacks(now, u)
 	case record.WatchUpdate[string, record.FlapPenalty]:
-		b.UpdatePenalties(now, u)
+		c.UpdatePenalties(now, u)
 	}
 }
 
 // UpdateObservations applies what observers report about servers.
-func (b *Cache) UpdateObservations(now time.Time, u record.WatchUpdate[record.ObservationKey, record.Observation]) {
-	isInitialSync := u.Reset && b.syncedSources&sourceObservations == 0
-	applyUpdate(b.observations, u, func(k record.ObservationKey, old cachedObservation, known bool, o record.Observation) cachedObservation {
-		b.trackObserverProcess(k.Observer, o.BootTime, now, isInitialSync)
+func (c *Cache) UpdateObservations(now time.Time, u record.WatchUpdate[record.ObservationKey, record.Observation]) {
+	isInitialSync := u.Reset && c.syncedSources&sourceObservations == 0
+	applyUpdate(c.observations, u, func(k record.ObservationKey, old cachedObservation, known bool, o record.Observation) cachedObservation {
+		c.trackObserverProcess(k.Observer, o.BootTime, now, isInitialSync)
 		if known && old.Result == o.Result && old.Incarnation == o.Incarnation {
 			return cachedObservation{o, old.firstSeenAt}
 		}
 		return cachedObservation{o, now}
 	})
-	b.markSynced(now, sourceObservations, u.Reset)
+	c.markSynced(now, sourceObservations, u.Reset)
 }
 
 // AllObservations returns the newest reports about all servers, in a new map.
-func (b *Cache) AllObservations() map[record.ObservationKey]record.Observation {
-	all := make(map[record.ObservationKey]record.Observation, len(b.observations))
-	for k, o := range b.observations {
+func (c *Cache) AllObservations() map[record.ObservationKey]record.Observation {
+	all := make(map[record.ObservationKey]record.Observation, len(c.observations))
+	for k, o := range c.observations {
 		all[k] = o.Observation
 	}
 	return all
 }
 
 // Observations returns the reports about a server by the observers that are assigned to it.
-func (b *Cache) Observations(now time.Time, server string, assigned []verdict.Observer, isFailing ServerFailingFunc) []verdict.Observation {
+func (c *Cache) Observations(now time.Time, server string, assigned []verdict.Observer, isFailing ServerFailingFunc) []verdict.Observation {
 	all := make([]verdict.Observation, 0, len(assigned))
 	for _, o := range assigned {
-		report, ok := b.observations[record.ObservationKey{Server: server, Observer: o.Name}]
+		report, ok := c.observations[record.ObservationKey{Server: server, Observer: o.Name}]
 		if !ok {
 			continue
 		}
@@ -187,11 +187,11 @@ func (b *Cache) Observations(now time.Time, server string, assigned []verdict.Ob
 			Observer:          o,
 			Result:            string(report.Result),
 			FirstSeenAt:       report.firstSeenAt,
-			ObserverStartedAt: b.observerProcesses[o.Name].firstReportAt,
+			ObserverStartedAt: c.observerProcesses[o.Name].firstReportAt,
 			Incarnation:       report.Incarnation,
 			HasAnswered:       report.HasAnswered,
 			Healthy:           report.HealthPenalty == 0,
-			Online:            b.isObserverOnline(now, o, server, report.BootTime, isFailing),
+			Online:            c.isObserverOnline(now, o, server, report.BootTime, isFailing),
 			AnswerTime:        time.Duration(report.AnswerMicros) * time.Microsecond,
 			QueueDelay:        time.Duration(report.QueueDelay) * time.Microsecond,
 			Detail:            report.Detail,
@@ -204,14 +204,14 @@ func (b *Cache) Observations(now time.Time, server string, assigned []verdict.Ob
 
 // KernelReport returns what the severer on a node reports about the connections of a pod there. The
 // incarnation is the pod's UID.
-func (b *Cache) KernelReport(now time.Time, server, node, incarnation string) verdict.KernelObservation {
+func (c *Cache) KernelReport(now time.Time, server, node, incarnation string) verdict.KernelObservation {
 	severer := wire.KernelObserver(node)
-	report, ok := b.observations[record.ObservationKey{Server: server, Observer: severer}]
+	report, ok := c.observations[record.ObservationKey{Server: server, Observer: severer}]
 	if !ok || report.Incarnation != incarnation {
 		return verdict.KernelObservation{Connections: -1}
 	}
 	k := verdict.KernelObservation{
-		Result: string(report.Result), FirstSeenAt: report.firstSeenAt, ObserverStartedAt: b.observerProcesses[severer].firstReportAt, Healthy: report.HealthPenalty == 0, Online: b.isAgentOnline(now, severer, neverFailing),
+		Result: string(report.Result), FirstSeenAt: report.firstSeenAt, ObserverStartedAt: c.observerProcesses[severer].firstReportAt, Healthy: report.HealthPenalty == 0, Online: c.isAgentOnline(now, severer, neverFailing),
 		Connections: -1, Detail: report.Detail, Pressure: report.Pressure.Kind, PressureDetail: report.Pressure.Detail,
 		CannotClose: report.CannotClose, Load: report.Load,
 	}
@@ -232,29 +232,29 @@ type cachedNodeReport struct {
 }
 
 // UpdateSuspicions applies what agents report about other nodes.
-func (b *Cache) UpdateSuspicions(now time.Time, u record.WatchUpdate[record.SuspicionKey, record.Suspicion]) {
-	isInitialSync := u.Reset && b.syncedSources&sourceSuspicions == 0
-	applyUpdate(b.nodeReports, u, func(k record.SuspicionKey, old cachedNodeReport, known bool, s record.Suspicion) cachedNodeReport {
-		b.trackObserverProcess(k.Reporter, s.BootTime, now, isInitialSync)
+func (c *Cache) UpdateSuspicions(now time.Time, u record.WatchUpdate[record.SuspicionKey, record.Suspicion]) {
+	isInitialSync := u.Reset && c.syncedSources&sourceSuspicions == 0
+	applyUpdate(c.nodeReports, u, func(k record.SuspicionKey, old cachedNodeReport, known bool, s record.Suspicion) cachedNodeReport {
+		c.trackObserverProcess(k.Reporter, s.BootTime, now, isInitialSync)
 		if known && old.State == s.State {
 			return cachedNodeReport{s, old.firstSeenAt}
 		}
 		return cachedNodeReport{s, now}
 	})
-	b.markSynced(now, sourceSuspicions, u.Reset)
+	c.markSynced(now, sourceSuspicions, u.Reset)
 }
 
 // NodeReports returns the reports of the given agents about a node. An agent that is offline and has reported
 // nothing gets an empty report, so that it doesn't count as silent.
-func (b *Cache) NodeReports(now time.Time, node string, reporters []verdict.Observer, isFailing ServerFailingFunc) []verdict.NodeReport {
+func (c *Cache) NodeReports(now time.Time, node string, reporters []verdict.Observer, isFailing ServerFailingFunc) []verdict.NodeReport {
 	all := make([]verdict.NodeReport, 0, len(reporters))
 	for _, r := range reporters {
-		report, ok := b.nodeReports[record.SuspicionKey{Node: node, Reporter: r.Name}]
-		online := b.isAgentOnline(now, r.Name, isFailing)
+		report, ok := c.nodeReports[record.SuspicionKey{Node: node, Reporter: r.Name}]
+		online := c.isAgentOnline(now, r.Name, isFailing)
 		switch {
 		case ok:
 			all = append(all, verdict.NodeReport{
-				Reporter: r, State: string(report.State), FirstSeenAt: report.firstSeenAt, ReporterStartedAt: b.observerProcesses[r.Name].firstReportAt,
+				Reporter: r, State: string(report.State), FirstSeenAt: report.firstSeenAt, ReporterStartedAt: c.observerProcesses[r.Name].firstReportAt,
 				Healthy: report.HealthPenalty == 0, Online: online, Detail: report.Detail,
 			})
 		case !online:
@@ -266,8 +266,8 @@ func (b *Cache) NodeReports(now time.Time, node string, reporters []verdict.Obse
 
 // SweepReport returns what the severer on one node reports about the connections to another, or about itself. It
 // returns false if the severer isn't online or has sent no such report.
-func (b *Cache) SweepReport(now time.Time, subjectNode, severerNode string) (wire.SweepReport, bool) {
+func (c *Cache) SweepReport(now time.Time, subjectNode, severerNode string) (wire.SweepReport, bool) {
 	severer := wire.KernelObserver(severerNode)
-	report, ok := b.nodeReports[record.SuspicionKey{Node: subjectNode, Reporter: severer}]
-	return report.Sweep, ok && b.isAgentOnline(now, severer, neverFailing)
+	report, ok := c.nodeReports[record.SuspicionKey{Node: subjectNode, Reporter: severer}]
+	return report.Sweep, ok && c.isAgentOnline(now, severer, neverFailing)
 }

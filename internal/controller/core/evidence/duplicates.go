@@ -10,9 +10,9 @@ import (
 // DuplicateClients returns the client IDs that several devices use at the same time, sorted by Presence and
 // then by start time. If the devices are on different servers, it merges the addresses that each server
 // reports.
-func (b *Cache) DuplicateClients() []record.DuplicateClientID {
+func (c *Cache) DuplicateClients() []record.DuplicateClientID {
 	var all []record.DuplicateClientID
-	for _, s := range b.servers {
+	for _, s := range c.servers {
 		if !s.live {
 			continue
 		}
@@ -34,8 +34,8 @@ func (b *Cache) DuplicateClients() []record.DuplicateClientID {
 		slices.Sort(all[i].Addresses)
 		all[i].Addresses = slices.Compact(all[i].Addresses)
 	}
-	slices.SortFunc(all, func(a, b record.DuplicateClientID) int {
-		return cmp.Or(cmp.Compare(a.Presence, b.Presence), a.Since.Compare(b.Since), cmp.Compare(a.Client, b.Client))
+	slices.SortFunc(all, func(a, c record.DuplicateClientID) int {
+		return cmp.Or(cmp.Compare(a.Presence, c.Presence), a.Since.Compare(c.Since), cmp.Compare(a.Client, c.Client))
 	})
 	return all
 }

@@ -39,8 +39,8 @@ type leaseHistory struct {
 
 // UpdateLease applies a read of a Lease. It reports whether the kubelet has renewed the Lease
 // since the read before.
-func (b *Cache) UpdateLease(l KubeletLease) (renewed bool) {
-	k, known := b.kubeletLeases[l.Node]
+func (c *Cache) UpdateLease(l KubeletLease) (renewed bool) {
+	k, known := c.kubeletLeases[l.Node]
 	if !known || l.ReadStartedAt.Sub(k.lastRead.ReadStartedAt) > maxLeaseReadAge {
 		k = leaseHistory{lastRead: l, watchedSince: l.ReadStartedAt}
 	}
@@ -48,14 +48,14 @@ func (b *Cache) UpdateLease(l KubeletLease) (renewed bool) {
 		k.renewedAfter, k.renewalNoticedAt = k.lastRead.ReadStartedAt, l.ReadStartedAt
 	}
 	k.lastRead = l
-	b.kubeletLeases[l.Node] = k
+	c.kubeletLeases[l.Node] = k
 	return renewed
 }
 
 // KubeletReport derives a report about a node from the Lease of its kubelet. It returns false if the Lease
 // allows no conclusion.
-func (b *Cache) KubeletReport(now time.Time, node string) (verdict.NodeReport, bool) {
-	k, known := b.kubeletLeases[node]
+func (c *Cache) KubeletReport(now time.Time, node string) (verdict.NodeReport, bool) {
+	k, known := c.kubeletLeases[node]
 	if !known || now.Sub(k.lastRead.ReadStartedAt) > maxLeaseReadAge {
 		return verdict.NodeReport{}, false
 	}
@@ -77,8 +77,8 @@ func (b *Cache) KubeletReport(now time.Time, node string) (verdict.NodeReport, b
 
 // KubeletRenewal returns a time after which a node's kubelet has renewed its Lease, and for how long reads have
 // shown no renewal since. Both are zero if that isn't known.
-func (b *Cache) KubeletRenewal(now time.Time, node string) (renewedAfter time.Time, silentFor time.Duration) {
-	k, known := b.kubeletLeases[node]
+func (c *Cache) KubeletRenewal(now time.Time, node string) (renewedAfter time.Time, silentFor time.Duration) {
+	k, known := c.kubeletLeases[node]
 	if !known || now.Sub(k.lastRead.ReadStartedAt) > maxLeaseReadAge {
 		return time.Time{}, 0
 	}

@@ -11,32 +11,32 @@ import (
 func storeUnchanged[V any](_ string, _ V, _ bool, v V) V { return v }
 
 // UpdateDirectives applies changes of the directives to servers.
-func (b *Cache) UpdateDirectives(now time.Time, u record.WatchUpdate[string, record.Directive]) {
-	applyUpdate(b.directives, u, storeUnchanged)
-	b.markSynced(now, sourceDirectives, u.Reset)
+func (c *Cache) UpdateDirectives(now time.Time, u record.WatchUpdate[string, record.Directive]) {
+	applyUpdate(c.directives, u, storeUnchanged)
+	c.markSynced(now, sourceDirectives, u.Reset)
 }
 
 // UpdateAssignments applies changes of the fallback observers, which replace missing agents.
-func (b *Cache) UpdateAssignments(now time.Time, u record.WatchUpdate[string, record.FallbackAssignment]) {
-	applyUpdate(b.assignments, u, storeUnchanged)
-	b.markSynced(now, sourceAssignments, u.Reset)
+func (c *Cache) UpdateAssignments(now time.Time, u record.WatchUpdate[string, record.FallbackAssignment]) {
+	applyUpdate(c.assignments, u, storeUnchanged)
+	c.markSynced(now, sourceAssignments, u.Reset)
 }
 
 // UpdatePendingFailbacks applies changes of the records about servers that should get clients back. The clock
 // of the leader that wrote them may be ahead, so times in the future are replaced by the current time.
-func (b *Cache) UpdatePendingFailbacks(now time.Time, u record.WatchUpdate[string, record.PendingFailback]) {
-	applyUpdate(b.pendingFailbacks, u, func(_ string, _ record.PendingFailback, _ bool, d record.PendingFailback) record.PendingFailback {
+func (c *Cache) UpdatePendingFailbacks(now time.Time, u record.WatchUpdate[string, record.PendingFailback]) {
+	applyUpdate(c.pendingFailbacks, u, func(_ string, _ record.PendingFailback, _ bool, d record.PendingFailback) record.PendingFailback {
 		if d.RecoveredAt.After(now) {
 			d.RecoveredAt = now
 		}
 		return d
 	})
-	b.markSynced(now, sourcePendingFailbacks, u.Reset)
+	c.markSynced(now, sourcePendingFailbacks, u.Reset)
 }
 
 // UpdatePenalties applies changes of the servers' penalties. It corrects times in the future, too.
-func (b *Cache) UpdatePenalties(now time.Time, u record.WatchUpdate[string, record.FlapPenalty]) {
-	applyUpdate(b.penalties, u, func(_ string, _ record.FlapPenalty, _ bool, p record.FlapPenalty) record.FlapPenalty {
+func (c *Cache) UpdatePenalties(now time.Time, u record.WatchUpdate[string, record.FlapPenalty]) {
+	applyUpdate(c.penalties, u, func(_ string, _ record.FlapPenalty, _ bool, p record.FlapPenalty) record.FlapPenalty {
 		if ahead := p.FailedAt.Sub(now); ahead > 0 {
 			p.FailedAt = now
 			if !p.SuppressedUntil.IsZero() {
@@ -45,42 +45,42 @@ func (b *Cache) UpdatePenalties(now time.Time, u record.WatchUpdate[string, reco
 		}
 		return p
 	})
-	b.markSynced(now, sourcePenalties, u.Reset)
+	c.markSynced(now, sourcePenalties, u.Reset)
 }
 
 // UpdatePause applies a change of the pause that `rollcall pause` sets.
-func (b *Cache) UpdatePause(now time.Time, u record.WatchUpdate[string, record.FailoverPause]) {
+func (c *Cache) UpdatePause(now time.Time, u record.WatchUpdate[string, record.FailoverPause]) {
 	if u.Reset || len(u.Deleted) > 0 {
-		b.pause = nil
+		c.pause = nil
 	}
 	for _, p := range u.Put {
-		b.pause = &p
+		c.pause = &p
 	}
-	b.markSynced(now, sourcePause, u.Reset)
+	c.markSynced(now, sourcePause, u.Reset)
 }
 
 // Paused returns the record with which a user has stopped all actions, or nil.
-func (b *Cache) Paused() *record.FailoverPause { return b.pause }
+func (c *Cache) Paused() *record.FailoverPause { return c.pause }
 
 // Directives returns the directives in etcd, by server.
-func (b *Cache) Directives() map[string]record.Directive { return b.directives }
+func (c *Cache) Directives() map[string]record.Directive { return c.directives }
 
 // Assignments returns the fallback observers, by server.
-func (b *Cache) Assignments() map[string]record.FallbackAssignment { return b.assignments }
+func (c *Cache) Assignments() map[string]record.FallbackAssignment { return c.assignments }
 
 // PendingFailbacks returns the servers that should get clients back.
-func (b *Cache) PendingFailbacks() map[string]record.PendingFailback { return b.pendingFailbacks }
+func (c *Cache) PendingFailbacks() map[string]record.PendingFailback { return c.pendingFailbacks }
 
 // Penalties returns the servers' penalties for frequent failures, by server.
-func (b *Cache) Penalties() map[string]record.FlapPenalty { return b.penalties }
+func (c *Cache) Penalties() map[string]record.FlapPenalty { return c.penalties }
 
 // isObserverOnline reports whether the observer that sent a report about a server still runs. An agent must be
 // online. Any other observer must be assigned to the server, with the process that sent the report.
-func (b *Cache) isObserverOnline(now time.Time, observer verdict.Observer, server string, bootTime int64, isFailing ServerFailingFunc) bool {
+func (c *Cache) isObserverOnline(now time.Time, observer verdict.Observer, server string, bootTime int64, isFailing ServerFailingFunc) bool {
 	if observer.IsAgent() {
-		return b.isAgentOnline(now, observer.Name, isFailing)
+		return c.isAgentOnline(now, observer.Name, isFailing)
 	}
-	for _, s := range b.assignments[server].Observers {
+	for _, s := range c.assignments[server].Observers {
 		if s.Name != observer.Name || s.BootTime != bootTime {
 			continue
 		}
@@ -88,7 +88,7 @@ func (b *Cache) isObserverOnline(now time.Time, observer verdict.Observer, serve
 		if !isServer {
 			return true // a controller: package judge checks whether it leads
 		}
-		observing := b.servers[name]
+		observing := c.servers[name]
 		return observing != nil && observing.live && observing.record.ObserverBootTime == bootTime
 	}
 	return false

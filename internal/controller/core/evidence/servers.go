@@ -58,12 +58,12 @@ type takeoverSample struct {
 }
 
 // totalAt returns the total at an earlier time.
-func (o *takeoverHistory) totalAt(at time.Time) record.TakeoverCounts {
+func (h *takeoverHistory) totalAt(at time.Time) record.TakeoverCounts {
 	total := record.TakeoverCounts{}
-	if o == nil {
+	if h == nil {
 		return total
 	}
-	for _, g := range o.samples {
+	for _, g := range h.samples {
 		if g.at.After(at) {
 			break
 		}
@@ -73,38 +73,38 @@ func (o *takeoverHistory) totalAt(at time.Time) record.TakeoverCounts {
 }
 
 // add counts more clients. at is zero if it isn't known when they moved.
-func (o *takeoverHistory) add(added record.TakeoverCounts, at, now time.Time) {
-	o.total = o.total.Plus(added)
-	o.samples = append(o.samples, takeoverSample{at: at, total: o.total})
+func (h *takeoverHistory) add(added record.TakeoverCounts, at, now time.Time) {
+	h.total = h.total.Plus(added)
+	h.samples = append(h.samples, takeoverSample{at: at, total: h.total})
 	cutoff := now.Add(-max(baselineLag, DepartureWindow) - time.Second)
-	for len(o.samples) > 1 && o.samples[1].at.Before(cutoff) {
-		o.samples = o.samples[1:]
+	for len(h.samples) > 1 && h.samples[1].at.Before(cutoff) {
+		h.samples = h.samples[1:]
 	}
 }
 
 // UpdateServers applies changes of the servers' records.
-func (b *Cache) UpdateServers(now time.Time, u record.WatchUpdate[string, record.Server]) {
+func (c *Cache) UpdateServers(now time.Time, u record.WatchUpdate[string, record.Server]) {
 	if u.Reset {
-		for name, s := range b.servers {
+		for name, s := range c.servers {
 			if _, ok := u.Put[name]; !ok {
 				s.markGone(now)
 			}
 		}
 	}
-	isInitialSync := b.syncedSources&sourceServers == 0
+	isInitialSync := c.syncedSources&sourceServers == 0
 	for name, latest := range u.Put { // first, because storeServer needs the counts from all records
-		b.countTakeovers(name, latest, now, isInitialSync)
+		c.countTakeovers(name, latest, now, isInitialSync)
 	}
 	for name, latest := range u.Put {
-		b.storeServer(name, latest, now, isInitialSync)
+		c.storeServer(name, latest, now, isInitialSync)
 	}
 	for _, name := range u.Deleted {
-		if s := b.servers[name]; s != nil {
+		if s := c.servers[name]; s != nil {
 			s.markGone(now)
 		}
 	}
-	maps.DeleteFunc(b.takeoverHistories, func(_ string, o *takeoverHistory) bool { return now.Sub(o.lastMentionedAt) > takeoverRetention })
-	b.markSynced(now, sourceServers, u.Reset)
+	maps.DeleteFunc(c.takeoverHistories, func(_ string, o *takeoverHistory) bool { return now.Sub(o.lastMentionedAt) > takeoverRetention })
+	c.markSynced(now, sourceServers, u.Reset)
 }
 
 func (s *cachedServer) markGone(now time.Time) {
@@ -115,9 +115,9 @@ func (s *cachedServer) markGone(now time.Time) {
 
 // countTakeovers adds the clients that a server has taken over from others since its last record. They
 // stay counted when the server restarts.
-func (b *Cache) countTakeovers(name string, latest record.Server, now time.Time, isInitialSync bool) {
+func (c *Cache) countTakeovers(name string, latest record.Server, now time.Time, isInitialSync bool) {
 	var before map[string]record.TakeoverCounts
-	if s := b.servers[name]; s != nil && s.record.Incarnation == latest.Incarnation {
+	if s := c.servers[name]; s != nil && s.record.Incarnation == latest.Incarnation {
 		before = s.record.Takeovers
 	}
 	at := now
@@ -125,10 +125,10 @@ func (b *Cache) countTakeovers(name string, latest record.Server, now time.Time,
 		at = time.Time{}
 	}
 	for from, t := range latest.Takeovers {
-		o := b.takeoverHistories[from]
+		o := c.takeoverHistories[from]
 		if o == nil {
 			o = &takeoverHistory{}
-			b.takeoverHistories[from] = o
+			c.takeoverHistories[from] = o
 		}
 		o.lastMentionedAt = now
 		if grown := t.Since(before[from]); grown.Total() > 0 {
@@ -137,11 +137,11 @@ func (b *Cache) countTakeovers(name string, latest record.Server, now time.Time,
 	}
 }
 
-func (b *Cache) storeServer(name string, latest record.Server, now time.Time, isInitialSync bool) {
-	s := b.servers[name]
+func (c *Cache) storeServer(name string, latest record.Server, now time.Time, isInitialSync bool) {
+	s := c.servers[name]
 	if s == nil {
 		s = &cachedServer{}
-		b.servers[name] = s
+		c.servers[name] = s
 	}
 	if !s.live {
 		s.live, s.liveChangedAt = true, now
@@ -149,7 +149,7 @@ func (b *Cache) storeServer(name string, latest record.Server, now time.Time, is
 	isNewIncarnation := s.record.Incarnation != latest.Incarnation
 	s.record, s.writtenAt = latest, now
 	s.writeCount++
-	taken := b.Takeovers(latest.Incarnation)
+	taken := c.Takeovers(latest.Incarnation)
 	if isNewIncarnation || !latest.CatchingUp { // a server that is catching up still counts clients that left while it was stopped
 		s.takenOverAtWrite = taken.Total()
 	}
@@ -163,8 +163,8 @@ func (b *Cache) storeServer(name string, latest record.Server, now time.Time, is
 }
 
 // Takeovers counts the clients that other servers have taken over from an incarnation.
-func (b *Cache) Takeovers(incarnation string) record.TakeoverCounts {
-	if o := b.takeoverHistories[incarnation]; o != nil {
+func (c *Cache) Takeovers(incarnation string) record.TakeoverCounts {
+	if o := c.takeoverHistories[incarnation]; o != nil {
 		return o.total
 	}
 	return record.TakeoverCounts{}
@@ -215,13 +215,13 @@ func (s ServerInfo) LeaseState() verdict.LeaseState {
 func (s ServerInfo) AcceptsClients() bool { return s.Live && !s.Record.CatchingUp }
 
 // Server returns what is known about a server now.
-func (b *Cache) Server(now time.Time, name string) ServerInfo {
-	s := b.servers[name]
+func (c *Cache) Server(now time.Time, name string) ServerInfo {
+	s := c.servers[name]
 	if s == nil {
 		return ServerInfo{}
 	}
-	total := b.Takeovers(s.record.Incarnation)
-	recent := total.Since(b.takeoverHistories[s.record.Incarnation].totalAt(now.Add(-DepartureWindow)))
+	total := c.Takeovers(s.record.Incarnation)
+	recent := total.Since(c.takeoverHistories[s.record.Incarnation].totalAt(now.Add(-DepartureWindow)))
 	return ServerInfo{
 		Record: s.record, Known: true, Live: s.live, LiveChangedAt: s.liveChangedAt, WrittenAt: s.writtenAt,
 		RegisteredAt:        s.registeredAt,
@@ -234,9 +234,9 @@ func (b *Cache) Server(now time.Time, name string) ServerInfo {
 }
 
 // ServerRecords returns the records that are in etcd, by server.
-func (b *Cache) ServerRecords() map[string]record.Server {
-	all := make(map[string]record.Server, len(b.servers))
-	for name, s := range b.servers {
+func (c *Cache) ServerRecords() map[string]record.Server {
+	all := make(map[string]record.Server, len(c.servers))
+	for name, s := range c.servers {
 		if s.live {
 			all[name] = s.record
 		}
@@ -245,10 +245,10 @@ func (b *Cache) ServerRecords() map[string]record.Server {
 }
 
 // Servers returns what is known about all servers now, in a new map.
-func (b *Cache) Servers(now time.Time) map[string]ServerInfo {
-	all := make(map[string]ServerInfo, len(b.servers))
-	for name := range b.servers {
-		all[name] = b.Server(now, name)
+func (c *Cache) Servers(now time.Time) map[string]ServerInfo {
+	all := make(map[string]ServerInfo, len(c.servers))
+	for name := range c.servers {
+		all[name] = c.Server(now, name)
 	}
 	return all
 }
@@ -256,41 +256,41 @@ func (b *Cache) Servers(now time.Time) map[string]ServerInfo {
 // UpdateBaseline updates the baseline of a healthy server. If the server has written its record since the
 // last call, the baseline is the record. Otherwise only TakenOver changes: it then includes the clients that
 // left at least baselineLag ago.
-func (b *Cache) UpdateBaseline(now time.Time, name string) {
-	s := b.servers[name]
+func (c *Cache) UpdateBaseline(now time.Time, name string) {
+	s := c.servers[name]
 	if s == nil || !s.live {
 		return
 	}
 	inc := s.record.Incarnation
 	if s.lastHealthyWrite != s.writeCount {
-		s.lastHealthy, s.lastHealthyWrite = Baseline{Clients: s.record.TotalSessions(), TakenOver: b.Takeovers(inc)}, s.writeCount
+		s.lastHealthy, s.lastHealthyWrite = Baseline{Clients: s.record.TotalSessions(), TakenOver: c.Takeovers(inc)}, s.writeCount
 		return
 	}
-	if old := b.takeoverHistories[inc].totalAt(now.Add(-baselineLag)); old.Total() > s.lastHealthy.TakenOver.Total() {
+	if old := c.takeoverHistories[inc].totalAt(now.Add(-baselineLag)); old.Total() > s.lastHealthy.TakenOver.Total() {
 		s.lastHealthy.TakenOver = old
 	}
 }
 
 // ClearSessions records that a lost incarnation has no sessions left.
-func (b *Cache) ClearSessions(name, incarnation string) {
-	if s := b.servers[name]; s != nil && !s.live && s.record.Incarnation == incarnation {
+func (c *Cache) ClearSessions(name, incarnation string) {
+	if s := c.servers[name]; s != nil && !s.live && s.record.Incarnation == incarnation {
 		s.record.Sessions, s.record.LateSessions = nil, nil
 	}
 }
 
 // Prune removes servers that were lost long ago and have no pod, and the processes of observers that are
 // gone.
-func (b *Cache) Prune(now time.Time, hasPod func(server string) bool) {
-	maps.DeleteFunc(b.servers, func(name string, s *cachedServer) bool {
+func (c *Cache) Prune(now time.Time, hasPod func(server string) bool) {
+	maps.DeleteFunc(c.servers, func(name string, s *cachedServer) bool {
 		return !s.live && !hasPod(name) && now.Sub(s.liveChangedAt) > lostServerRetention
 	})
 	fallbackObservers := map[string]bool{}
-	for _, a := range b.assignments {
+	for _, a := range c.assignments {
 		for _, s := range a.Observers {
 			fallbackObservers[s.Name] = true
 		}
 	}
-	maps.DeleteFunc(b.observerProcesses, func(observer string, _ observerProcess) bool {
-		return b.sessionsByNode[observer] == nil && !fallbackObservers[observer]
+	maps.DeleteFunc(c.observerProcesses, func(observer string, _ observerProcess) bool {
+		return c.sessionsByNode[observer] == nil && !fallbackObservers[observer]
 	})
 }

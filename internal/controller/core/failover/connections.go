@@ -44,161 +44,161 @@ type ConnectionProgress struct {
 	LastProgressAt time.Time `snapshot:"Progress"`
 }
 
-func (f StepInput) severedConnections() int {
-	if f.SevererReport == nil {
+func (in StepInput) severedConnections() int {
+	if in.SevererReport == nil {
 		return 0
 	}
-	return int(f.SevererReport.Connections)
+	return int(in.SevererReport.Connections)
 }
 
 // remainingConnections returns how many connections the server has, or a negative number if that isn't known.
-func (s Step) remainingConnections(f StepInput) int {
-	switch d := f.SevererReport; {
-	case !f.Server.Known || f.Server.Record.Incarnation != s.Progress.Incarnation:
+func (s Step) remainingConnections(in StepInput) int {
+	switch d := in.SevererReport; {
+	case !in.Server.Known || in.Server.Record.Incarnation != s.Progress.Incarnation:
 		return 0 // the connections ended with their pod
-	case s.Status.Sever != nil && d != nil && d.Port != 0 && f.ServerState != verdict.Dead:
+	case s.Status.Sever != nil && d != nil && d.Port != 0 && in.ServerState != verdict.Dead:
 		return int(d.Remaining)
 	}
-	return f.Connections.OnServer
+	return in.Connections.OnServer
 }
 
 // trackConnections counts the server's connections until none is left. New connections of the other
 // servers count as moved, up to the number that this server has lost.
-func (s Step) trackConnections(fo *v1alpha1.Failover, f StepInput) Step {
-	c, left := &s.Progress.Connections, s.remainingConnections(f)
-	if left < 0 && s.Progress.ClientsToMove == 0 && f.severedConnections() == 0 && s.Status.Moved == 0 && f.NodeSweep.Failover == "" {
-		return s.handleUncounted(fo, f)
+func (s Step) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
+	c, left := &s.Progress.Connections, s.remainingConnections(in)
+	if left < 0 && s.Progress.ClientsToMove == 0 && in.severedConnections() == 0 && s.Status.Moved == 0 && in.NodeSweep.Failover == "" {
+		return s.handleUncounted(fo, in)
 	}
 	// Clients may have come since the connections were last counted.
-	clients := max(s.Progress.ClientsToMove, left+f.severedConnections())
+	clients := max(s.Progress.ClientsToMove, left+in.severedConnections())
 	hasNewClients := clients > s.Progress.ClientsToMove
 	s.Progress.ClientsToMove = clients
-	justStarted := f.Now.Sub(s.Progress.StartedAt) < maxInitialCountAge && f.severedConnections() == 0 && s.Status.Moved == 0
+	justStarted := in.Now.Sub(s.Progress.StartedAt) < maxInitialCountAge && in.severedConnections() == 0 && s.Status.Moved == 0
 	if !c.Initialized || justStarted {
-		c.InitialOnOthers = f.Connections.OnOtherServers - int(s.Status.Moved)
+		c.InitialOnOthers = in.Connections.OnOtherServers - int(s.Status.Moved)
 	}
 	// A connection that opens and closes, like that of a probe, is no progress.
 	if fewer := left >= 0 && (left < c.MinOnServer || c.MinOnServer < 0); !c.Initialized || fewer || hasNewClients {
-		c.MinOnServer, c.LastProgressAt = left, f.Now
+		c.MinOnServer, c.LastProgressAt = left, in.Now
 	}
 	// While the API server is down, the severer gets no orders.
-	orderExpired := s.Status.Sever != nil && f.Now.Sub(s.Status.Sever.RenewedAt.Time) > v1alpha1.SeverOrderGood
-	if orderExpired || s.Progress.Pace.PauseReason != "" || s.isSparingConnections(f) {
-		c.LastProgressAt = f.Now
+	orderExpired := s.Status.Sever != nil && in.Now.Sub(s.Status.Sever.RenewedAt.Time) > v1alpha1.SeverOrderGood
+	if orderExpired || s.Progress.Pace.PauseReason != "" || s.isSparingConnections(in) {
+		c.LastProgressAt = in.Now
 	}
 	c.Initialized = true
 	if left != 0 {
 		c.EmptySince = time.Time{}
 	} else if c.EmptySince.IsZero() {
-		c.EmptySince = f.Now
+		c.EmptySince = in.Now
 	}
 
 	gone := 0
 	switch {
 	case left >= 0:
 		gone = max(0, clients-left)
-	case f.ServerState == verdict.Dead || f.NodeSweep.Failover != "":
+	case in.ServerState == verdict.Dead || in.NodeSweep.Failover != "":
 		gone = clients
 	}
-	moved := max(int(s.Status.Moved), min(gone, f.Connections.OnOtherServers-c.InitialOnOthers))
+	moved := max(int(s.Status.Moved), min(gone, in.Connections.OnOtherServers-c.InitialOnOthers))
 	if moved > int(s.Status.Moved) {
 		if s.Status.Moved == 0 {
-			s.Status.FirstMovedAt = new(cluster.APIMicroTime(f.Now))
+			s.Status.FirstMovedAt = new(cluster.APIMicroTime(in.Now))
 		}
-		s.Progress.LastMovedAt = f.Now
+		s.Progress.LastMovedAt = in.Now
 	}
 	pending := left
 	if left < 0 {
 		pending = max(0, clients-moved)
 	}
-	severed := min(moved, f.severedConnections())
+	severed := min(moved, in.severedConnections())
 	s.Status.Moved, s.Status.Pending = int32(moved), int32(pending)
 	s.Status.MovedBy = v1alpha1.MovedBy{Severed: int32(severed), OwnTimeout: int32(moved - severed)}
 
-	if f.NodeSweep.Failover != "" && f.ServerState != verdict.Alive {
-		return s.followNodeSweep(fo, f)
+	if in.NodeSweep.Failover != "" && in.ServerState != verdict.Alive {
+		return s.followNodeSweep(fo, in)
 	}
 
 	deadline := c.LastProgressAt.Add(MinMoveTimeout)
-	switch isSettled := f.Now.Sub(timing.Latest(c.EmptySince, s.Progress.LastMovedAt, s.Progress.StartedAt)) >= noConnectionsPeriod; {
+	switch isSettled := in.Now.Sub(timing.Latest(c.EmptySince, s.Progress.LastMovedAt, s.Progress.StartedAt)) >= noConnectionsPeriod; {
 	case left == 0 && isSettled:
-		return s.finish(fo, f, v1alpha1.ReasonMoved, fmt.Sprintf(
-			"The server has no connections left. It had %d: the severer closed %d, and the other servers gained %d.", clients, f.severedConnections(), moved))
-	case left < 0 && f.ServerState == verdict.Dead && clients > 0 && pending == 0 && isSettled:
-		return s.finish(fo, f, v1alpha1.ReasonMoved, fmt.Sprintf("The other servers gained %d connections, as many as the failed server had.", moved))
-	case isForFailedServer(fo) && f.ServerState == verdict.Alive:
-		return s.finish(fo, f, v1alpha1.ReasonRecovered, fmt.Sprintf("The server answers again and keeps its clients. Connections left: %d.", pending))
-	case !f.Now.Before(deadline) && left < 0:
+		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf(
+			"The server has no connections left. It had %d: the severer closed %d, and the other servers gained %d.", clients, in.severedConnections(), moved))
+	case left < 0 && in.ServerState == verdict.Dead && clients > 0 && pending == 0 && isSettled:
+		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The other servers gained %d connections, as many as the failed server had.", moved))
+	case isForFailedServer(fo) && in.ServerState == verdict.Alive:
+		return s.finish(fo, in, v1alpha1.ReasonRecovered, fmt.Sprintf("The server answers again and keeps its clients. Connections left: %d.", pending))
+	case !in.Now.Before(deadline) && left < 0:
 		reason := v1alpha1.ReasonTimedOut
-		if f.ServerState == verdict.Dead { // pending is only the difference of two estimates
+		if in.ServerState == verdict.Dead { // pending is only the difference of two estimates
 			reason = v1alpha1.ReasonNotCounted
 		}
-		return s.finish(fo, f, reason, fmt.Sprintf(
+		return s.finish(fo, in, reason, fmt.Sprintf(
 			"Connections left when last counted: %d. No severer has reported from the server's node for %v.", pending, MinMoveTimeout))
-	case !f.Now.Before(deadline):
-		return s.finish(fo, f, v1alpha1.ReasonTimedOut, fmt.Sprintf("Connections left: %d. None closed in the last %v%s.", pending, MinMoveTimeout, f.notSeveringReason()))
+	case !in.Now.Before(deadline):
+		return s.finish(fo, in, v1alpha1.ReasonTimedOut, fmt.Sprintf("Connections left: %d. None closed in the last %v%s.", pending, MinMoveTimeout, in.notSeveringReason()))
 	}
-	s.RequeueAfter = min(recheckInterval, deadline.Sub(f.Now))
-	return s.adjustPace(fo, f).updateSeverOrder(fo, f)
+	s.RequeueAfter = min(recheckInterval, deadline.Sub(in.Now))
+	return s.adjustPace(fo, in).updateSeverOrder(fo, in)
 }
 
 // followNodeSweep ends the Failover when the sweep of the server's failed node ends. The server's own severer
 // can't count anything.
-func (s Step) followNodeSweep(fo *v1alpha1.Failover, f StepInput) Step {
+func (s Step) followNodeSweep(fo *v1alpha1.Failover, in StepInput) Step {
 	const failed = "The server's node has failed. "
-	sweep := f.NodeSweep
+	sweep := in.NodeSweep
 	switch {
 	case !sweep.Done:
-		s.Progress.Connections.LastProgressAt, s.Status.Sever, s.RequeueAfter = f.Now, nil, recheckInterval
-		s.setState(fo, f, v1alpha1.ReasonMoving, failed+"Failover "+sweep.Failover+" closes the connections to all its pods.")
+		s.Progress.Connections.LastProgressAt, s.Status.Sever, s.RequeueAfter = in.Now, nil, recheckInterval
+		s.setState(fo, in, v1alpha1.ReasonMoving, failed+"Failover "+sweep.Failover+" closes the connections to all its pods.")
 		return s
 	case sweep.GapsMessage != "":
-		return s.finish(fo, f, v1alpha1.ReasonNotCounted, failed+"Failover "+sweep.Failover+" may have missed connections. "+sweep.GapsMessage)
+		return s.finish(fo, in, v1alpha1.ReasonNotCounted, failed+"Failover "+sweep.Failover+" may have missed connections. "+sweep.GapsMessage)
 	}
 	s.Status.Pending, s.Status.MovedBy = 0, v1alpha1.MovedBy{Severed: s.Status.Moved}
-	return s.finish(fo, f, v1alpha1.ReasonMoved, failed+"Failover "+sweep.Failover+" has closed the connections to all its pods, and counts them.")
+	return s.finish(fo, in, v1alpha1.ReasonMoved, failed+"Failover "+sweep.Failover+" has closed the connections to all its pods, and counts them.")
 }
 
 // handleUncounted handles a server whose connections were never counted. A user's drain ends soon, because
 // waiting doesn't help. After a failure, the server may still recover, or a severer may start.
-func (s Step) handleUncounted(fo *v1alpha1.Failover, f StepInput) Step {
+func (s Step) handleUncounted(fo *v1alpha1.Failover, in StepInput) Step {
 	wait := firstCountTimeout
 	if isForFailedServer(fo) {
 		wait = MinMoveTimeout
 	}
-	switch left := s.Progress.StartedAt.Add(wait).Sub(f.Now); {
-	case isForFailedServer(fo) && f.ServerState == verdict.Alive:
-		return s.finish(fo, f, v1alpha1.ReasonRecovered, "The server answers again and keeps its clients.")
+	switch left := s.Progress.StartedAt.Add(wait).Sub(in.Now); {
+	case isForFailedServer(fo) && in.ServerState == verdict.Alive:
+		return s.finish(fo, in, v1alpha1.ReasonRecovered, "The server answers again and keeps its clients.")
 	case left > 0:
 		s.RequeueAfter = min(recheckInterval, left)
-		return s.adjustPace(fo, f).updateSeverOrder(fo, f)
+		return s.adjustPace(fo, in).updateSeverOrder(fo, in)
 	}
 	message := "The server gets no new connections."
-	if !f.Sever.OutOfService {
+	if !in.Sever.OutOfService {
 		message = "Services still route new connections to the server."
 	}
 	unknown := " How many it still has is unknown, because no severer reports from its node (Helm value agent.sever.enabled)."
-	if f.ServerState == verdict.Dead {
+	if in.ServerState == verdict.Dead {
 		unknown = " How many clients it had is unknown, because no severer reports from its node. If the node is off, they reconnect after their own timeout."
 	}
-	return s.finish(fo, f, v1alpha1.ReasonNotCounted, message+unknown)
+	return s.finish(fo, in, v1alpha1.ReasonNotCounted, message+unknown)
 }
 
 // notSeveringReason returns the end of a sentence that explains why the severer closes no connections. It is
 // empty if the reason isn't known.
-func (f StepInput) notSeveringReason() string {
+func (in StepInput) notSeveringReason() string {
 	switch {
-	case !f.ServerState.IsFailed():
+	case !in.ServerState.IsFailed():
 		return ", and Rollcall closes none while the server answers"
-	case f.Sever.Node == "":
+	case in.Sever.Node == "":
 		return ": its pod is being deleted"
-	case !f.Sever.Policy.Severs():
+	case !in.Sever.Policy.Severs():
 		return ". To have them closed, set servers.failover.sever.mode to " + string(v1alpha1.SeverPaced)
-	case !f.Sever.OutOfService:
+	case !in.Sever.OutOfService:
 		return ": Services still route new connections to the server"
-	case f.SevererReport == nil:
+	case in.SevererReport == nil:
 		return ": no severer has acted on its node (Helm value agent.sever.enabled)"
-	case f.Sever.MakesProgress:
+	case in.Sever.MakesProgress:
 		return ": the server is slow, but finishes their requests"
 	}
 	return ""

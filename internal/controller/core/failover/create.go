@@ -41,11 +41,11 @@ type pendingCreation struct {
 // QueueCreation records a decision to move clients of a server. base has the server's client counts at the
 // time of the decision. If the Failover of an earlier decision about the server is still being created,
 // QueueCreation does nothing.
-func (f *Tracker) QueueCreation(now time.Time, presence *v1alpha1.Presence, m plan.ClientMove, base evidence.Baseline) {
-	if c := f.pendingCreations[m.Server]; c != nil && now.Before(c.expiresAt) {
+func (t *Tracker) QueueCreation(now time.Time, presence *v1alpha1.Presence, m plan.ClientMove, base evidence.Baseline) {
+	if c := t.pendingCreations[m.Server]; c != nil && now.Before(c.expiresAt) {
 		return
 	}
-	f.pendingCreations[m.Server] = &pendingCreation{
+	t.pendingCreations[m.Server] = &pendingCreation{
 		object:    failoverForMove(now, presence, m, base),
 		receivers: ReceiverChoice{Targets: m.Targets, Rate: m.Rate, FirstWaveSize: m.FirstWaveSize},
 		move:      plan.ActiveFailover{Server: m.Server, Reason: m.Reason, StartedAt: now, PendingClients: m.TotalClients, Targets: m.Targets},
@@ -54,11 +54,11 @@ func (f *Tracker) QueueCreation(now time.Time, presence *v1alpha1.Presence, m pl
 }
 
 // CreateEffects returns the effects that create the Failover objects of all queued decisions.
-func (f *Tracker) CreateEffects(now time.Time) (effects []effect.Effect) {
-	for server, c := range f.pendingCreations {
+func (t *Tracker) CreateEffects(now time.Time) (effects []effect.Effect) {
+	for server, c := range t.pendingCreations {
 		switch {
 		case !now.Before(c.expiresAt):
-			delete(f.pendingCreations, server)
+			delete(t.pendingCreations, server)
 		case !c.failed:
 			effects = append(effects, effect.CreateFailover{Failover: c.object})
 		}
@@ -67,9 +67,9 @@ func (f *Tracker) CreateEffects(now time.Time) (effects []effect.Effect) {
 }
 
 // HandleCreateResult applies the result of CreateFailover. It returns the Event that announces the Failover.
-func (f *Tracker) HandleCreateResult(now time.Time, r effect.Result, request effect.CreateFailover) []effect.Effect {
+func (t *Tracker) HandleCreateResult(now time.Time, r effect.Result, request effect.CreateFailover) []effect.Effect {
 	server := request.Failover.Namespace + "/" + request.Failover.Spec.Server
-	c := f.pendingCreations[server]
+	c := t.pendingCreations[server]
 	if r.Failed() {
 		if c != nil && c.object.Name == request.Failover.Name {
 			c.failed, c.expiresAt = true, now.Add(createRetryDelay)
@@ -77,15 +77,15 @@ func (f *Tracker) HandleCreateResult(now time.Time, r effect.Result, request eff
 		return nil
 	}
 	key := cluster.KeyOf(r.Failover)
-	if e := f.entries[key]; e == nil || e.object.UID != r.Failover.UID {
-		f.entries[key] = &trackedFailover{object: r.Failover, createdAt: now, firstSeenAt: now}
+	if e := t.entries[key]; e == nil || e.object.UID != r.Failover.UID {
+		t.entries[key] = &trackedFailover{object: r.Failover, createdAt: now, firstSeenAt: now}
 	}
 	if c == nil || c.object.Name != r.Failover.Name {
 		return nil
 	}
-	delete(f.pendingCreations, server)
-	f.entries[key].run.receivers = &c.receivers
-	if p := f.objects.Presence(types.NamespacedName{Namespace: key.Namespace, Name: r.Failover.Spec.Presence}); p != nil {
+	delete(t.pendingCreations, server)
+	t.entries[key].run.receivers = &c.receivers
+	if p := t.objects.Presence(types.NamespacedName{Namespace: key.Namespace, Name: r.Failover.Spec.Presence}); p != nil {
 		return []effect.Effect{createdEvent(p, r.Failover, c.adviseOnly)}
 	}
 	return nil

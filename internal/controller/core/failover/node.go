@@ -56,9 +56,9 @@ func IsNodeBackInService(fo *v1alpha1.Failover) bool {
 }
 
 // QueueNodeCreation records the decision to move the clients of a failed node. The UID of presence may be empty.
-func (f *Tracker) QueueNodeCreation(now time.Time, presence *v1alpha1.Presence, node string, outage verdict.Outage, adviseOnly bool) {
+func (t *Tracker) QueueNodeCreation(now time.Time, presence *v1alpha1.Presence, node string, outage verdict.Outage, adviseOnly bool) {
 	key := presence.Namespace + "/" + node
-	if c := f.pendingCreations[key]; c != nil && now.Before(c.expiresAt) {
+	if c := t.pendingCreations[key]; c != nil && now.Before(c.expiresAt) {
 		return
 	}
 	fo := newFailover(now, presence, node)
@@ -67,13 +67,13 @@ func (f *Tracker) QueueNodeCreation(now time.Time, presence *v1alpha1.Presence, 
 	if outage.Cause == verdict.OutageFrozen {
 		fo.Spec.Reason = v1alpha1.FailoverOverloaded
 	}
-	f.pendingCreations[key] = &pendingCreation{object: fo, expiresAt: now.Add(decisionTTL), adviseOnly: adviseOnly}
+	t.pendingCreations[key] = &pendingCreation{object: fo, expiresAt: now.Add(decisionTTL), adviseOnly: adviseOnly}
 }
 
 // StepNode takes the next step of a node's Failover. outOfService is true if the node's pods must be out of
 // service. next is when to take another step, even if nothing changes.
-func (f *Tracker) StepNode(fo *v1alpha1.Failover, term int64, input NodeStepInput) (effects []effect.Effect, outOfService bool, next time.Time) {
-	run := &f.entries[cluster.KeyOf(fo)].run
+func (t *Tracker) StepNode(fo *v1alpha1.Failover, term int64, input NodeStepInput) (effects []effect.Effect, outOfService bool, next time.Time) {
+	run := &t.entries[cluster.KeyOf(fo)].run
 	if run.term != term {
 		*run = runState{term: term, status: fo.Status, writtenStatus: fo.Status}
 	}

@@ -10,36 +10,36 @@ import (
 )
 
 // adjustPace adapts the rate and the receivers of a Failover in progress.
-func (s Step) adjustPace(fo *v1alpha1.Failover, f StepInput) Step {
-	if s.PutDirective != nil || !f.hasDirectiveOf(fo) || len(f.Plan.Servers) == 0 {
+func (s Step) adjustPace(fo *v1alpha1.Failover, in StepInput) Step {
+	if s.PutDirective != nil || !in.hasDirectiveOf(fo) || len(in.Plan.Servers) == 0 {
 		return s
 	}
 	last := s.Progress.Pace
 	if last.AdjustedAt.IsZero() { // another leader wrote the directive
-		last = paceOf(f.Directive, f.Now)
+		last = paceOf(in.Directive, in.Now)
 	}
 	move := plan.ActiveFailover{
 		Name: fo.Name, Server: fo.Namespace + "/" + fo.Spec.Server, Reason: string(fo.Spec.Reason),
 		PendingClients: int(s.Status.Pending), Targets: last.Targets, Pace: last,
 	}
-	adjusted := plan.AdjustPace(f.Now, f.Plan.Policy, f.Plan.Brake, move, f.Plan.Servers, f.Plan.ActiveFailovers)
-	if last.PauseReason != "" && f.serverFollowsDirective(fo) { // if the server ignores the directive, its clients leave on their own during a pause, too
+	adjusted := plan.AdjustPace(in.Now, in.Plan.Policy, in.Plan.Brake, move, in.Plan.Servers, in.Plan.ActiveFailovers)
+	if last.PauseReason != "" && in.serverFollowsDirective(fo) { // if the server ignores the directive, its clients leave on their own during a pause, too
 		s.Progress.PausedFor += adjusted.AdjustedAt.Sub(last.AdjustedAt)
 	}
 	s.Progress.Pace = adjusted
 	s.Progress.trackSlowestRate(adjusted.Rate)
-	s.RequeueAfter = min(s.RequeueAfter, adjusted.NextAdjustAt.Sub(f.Now))
+	s.RequeueAfter = min(s.RequeueAfter, adjusted.NextAdjustAt.Sub(in.Now))
 	if adjusted.PauseReason != last.PauseReason {
 		message := movingMessage
 		if adjusted.PauseReason != "" {
 			message = "Paused: " + adjusted.PauseReason + "."
 		}
-		s.setState(fo, f, v1alpha1.ReasonMoving, message)
+		s.setState(fo, in, v1alpha1.ReasonMoving, message)
 	}
 	if adjusted.Rate == last.Rate && slices.Equal(adjusted.Targets, last.Targets) {
 		return s
 	}
-	put := *f.Directive
+	put := *in.Directive
 	put.Rate, put.Targets = adjusted.Rate, nil
 	for _, t := range adjusted.Targets {
 		put.Targets = append(put.Targets, record.MoveTarget{Server: t.Server, Address: t.Address, Weight: t.Weight})

@@ -7,18 +7,18 @@ import (
 
 // RestoreProgress rebuilds the progress of a Failover that another leader or a user has started. It uses the
 // object and the records in etcd.
-func RestoreProgress(fo *v1alpha1.Failover, f StepInput) Progress {
+func RestoreProgress(fo *v1alpha1.Failover, in StepInput) Progress {
 	progress := Progress{Incarnation: fo.Spec.Incarnation, ClientsToMove: int(fo.Spec.Clients), RemainingSessions: -1}
-	hasDirective := f.hasDirectiveOf(fo)
+	hasDirective := in.hasDirectiveOf(fo)
 	if progress.Incarnation == "" {
-		progress.Incarnation = f.Server.Record.Incarnation
+		progress.Incarnation = in.Server.Record.Incarnation
 		// Before the Failover has begun, the directive may belong to an earlier Failover with the
 		// same name.
-		if hasDirective && (IsMoving(fo) || !f.Server.Known) {
-			progress.Incarnation = f.Directive.Incarnation
+		if hasDirective && (IsMoving(fo) || !in.Server.Known) {
+			progress.Incarnation = in.Directive.Incarnation
 		}
 	}
-	status, taken := fo.Status, f.TakeoversOf(progress.Incarnation)
+	status, taken := fo.Status, in.TakeoversOf(progress.Incarnation)
 	switch {
 	case isAutomatic(fo) || fo.Spec.Clients > 0:
 		progress.InitialTakeovers = scaleTakeovers(taken, int(fo.Spec.TakenOver))
@@ -27,19 +27,19 @@ func RestoreProgress(fo *v1alpha1.Failover, f StepInput) Progress {
 		progress.ClientsToMove = int(status.Moved + status.Pending + status.Lost)
 		progress.InitialTakeovers = scaleTakeovers(taken, max(0, taken.Total()-int(status.Moved)))
 	default:
-		progress.ClientsToMove = f.Server.Record.TotalSessions()
+		progress.ClientsToMove = in.Server.Record.TotalSessions()
 		progress.InitialTakeovers = taken
 	}
 	if fo.Spec.Count != nil && (progress.ClientsToMove == 0 || int(*fo.Spec.Count) < progress.ClientsToMove) {
 		progress.ClientsToMove = int(*fo.Spec.Count)
 	}
 	progress.InitialOffline = -1
-	progress.initOfflineBaseline(f)
+	progress.initOfflineBaseline(in)
 	progress.InitialLost = int(status.Lost)
 	if IsMoving(fo) {
-		progress.DirectiveWrittenAt, progress.StartedAt = f.Now, f.Now
+		progress.DirectiveWrittenAt, progress.StartedAt = in.Now, in.Now
 		if hasDirective {
-			progress.trackSlowestRate(f.Directive.Rate)
+			progress.trackSlowestRate(in.Directive.Rate)
 		}
 	}
 	return progress
@@ -47,9 +47,9 @@ func RestoreProgress(fo *v1alpha1.Failover, f StepInput) Progress {
 
 // initOfflineBaseline sets InitialOffline to the number of clients that the server has declared offline so
 // far, as soon as its record is known.
-func (m *Progress) initOfflineBaseline(f StepInput) {
-	if m.InitialOffline < 0 && f.Server.Known && f.Server.Record.Incarnation == m.Incarnation {
-		m.InitialOffline = f.Server.Record.EndedSessions
+func (p *Progress) initOfflineBaseline(in StepInput) {
+	if p.InitialOffline < 0 && in.Server.Known && in.Server.Record.Incarnation == p.Incarnation {
+		p.InitialOffline = in.Server.Record.EndedSessions
 	}
 }
 

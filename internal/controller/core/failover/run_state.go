@@ -49,8 +49,8 @@ type runState struct {
 
 // Step takes the next step of a Failover and returns its effects. next is when to take another
 // one, even if nothing changes.
-func (f *Tracker) Step(fo *v1alpha1.Failover, term int64, input StepInput) (effects []effect.Effect, next time.Time) {
-	e := f.entries[cluster.KeyOf(fo)]
+func (t *Tracker) Step(fo *v1alpha1.Failover, term int64, input StepInput) (effects []effect.Effect, next time.Time) {
+	e := t.entries[cluster.KeyOf(fo)]
 	run := &e.run
 	if run.term != term {
 		*run = runState{
@@ -91,9 +91,9 @@ func (f *Tracker) Step(fo *v1alpha1.Failover, term int64, input StepInput) (effe
 }
 
 // commitStep makes a step the current state of the Failover.
-func (l *runState) commitStep(s Step) {
-	l.progress, l.status = s.Progress, s.Status
-	l.receivers, l.pendingStep = nil, nil // by now the receivers are in etcd, or out of date
+func (run *runState) commitStep(s Step) {
+	run.progress, run.status = s.Progress, s.Status
+	run.receivers, run.pendingStep = nil, nil // by now the receivers are in etcd, or out of date
 }
 
 // directiveEffect returns the effect that writes or deletes the directive.
@@ -110,9 +110,9 @@ func (s *Step) directiveEffect(fo *v1alpha1.Failover) effect.Effect {
 
 // HandleDirectiveResult applies the result of PutDirective or DeleteDirective. The pending step counts only
 // if the effect succeeded.
-func (f *Tracker) HandleDirectiveResult(server, failover string, r effect.Result) {
+func (t *Tracker) HandleDirectiveResult(server, failover string, r effect.Result) {
 	namespace, name, _ := strings.Cut(failover, "/")
-	e := f.entries[types.NamespacedName{Namespace: namespace, Name: name}]
+	e := t.entries[types.NamespacedName{Namespace: namespace, Name: name}]
 	if e == nil || e.run.pendingStep == nil || serverOf(e.object) != server {
 		return
 	}
@@ -124,9 +124,9 @@ func (f *Tracker) HandleDirectiveResult(server, failover string, r effect.Result
 }
 
 // PendingDrains returns the directives that drain a server and are being written to etcd, by server.
-func (f *Tracker) PendingDrains() map[string]record.Directive {
+func (t *Tracker) PendingDrains() map[string]record.Directive {
 	all := map[string]record.Directive{}
-	for _, e := range f.entries {
+	for _, e := range t.entries {
 		if s := e.run.pendingStep; s != nil && s.PutDirective != nil && s.PutDirective.Drain {
 			all[serverOf(e.object)] = *s.PutDirective
 		}
@@ -135,8 +135,8 @@ func (f *Tracker) PendingDrains() map[string]record.Directive {
 }
 
 // HandleCountResult applies the result of CountSessions. It ignores the result if a client has moved since.
-func (f *Tracker) HandleCountResult(request effect.CountSessions, r effect.Result) {
-	e := f.entries[request.Failover]
+func (t *Tracker) HandleCountResult(request effect.CountSessions, r effect.Result) {
+	e := t.entries[request.Failover]
 	if e != nil && !r.Failed() && e.run.progress.Incarnation == request.Incarnation && e.run.progress.LastMovedAt.Equal(request.LastMovedAt) {
 		e.run.progress.RemainingSessions = r.SessionCount
 	}
@@ -144,36 +144,36 @@ func (f *Tracker) HandleCountResult(request effect.CountSessions, r effect.Resul
 
 // statusWriteEffect returns the effect that writes the status. If the write has to wait, it returns the time
 // of the write instead.
-func (l *runState) statusWriteEffect(fo *v1alpha1.Failover, now time.Time) (e *effect.WriteFailoverStatus, writeAt time.Time) {
-	previous := l.writtenStatus
-	if l.inflightStatus != nil {
-		previous = *l.inflightStatus
+func (run *runState) statusWriteEffect(fo *v1alpha1.Failover, now time.Time) (e *effect.WriteFailoverStatus, writeAt time.Time) {
+	previous := run.writtenStatus
+	if run.inflightStatus != nil {
+		previous = *run.inflightStatus
 	}
 	interval := statusWriteInterval
 	if fo.Trims() {
 		interval = surplusWriteInterval
 	}
-	same, urgent := compareStatus(previous, l.status)
+	same, urgent := compareStatus(previous, run.status)
 	switch {
-	case same, l.inflightStatus != nil && !urgent:
-	case !urgent && now.Sub(l.lastWriteAt) < interval:
-		return nil, l.lastWriteAt.Add(interval)
+	case same, run.inflightStatus != nil && !urgent:
+	case !urgent && now.Sub(run.lastWriteAt) < interval:
+		return nil, run.lastWriteAt.Add(interval)
 	default:
-		status := l.status
-		l.inflightStatus, l.inflightUrgent, l.lastWriteAt = &status, urgent, now
+		status := run.status
+		run.inflightStatus, run.inflightUrgent, run.lastWriteAt = &status, urgent, now
 	}
-	if l.inflightStatus == nil {
+	if run.inflightStatus == nil {
 		return nil, time.Time{}
 	}
 	object := fo.DeepCopy()
-	object.Status = *l.inflightStatus.DeepCopy()
-	return &effect.WriteFailoverStatus{Failover: object, Urgent: l.inflightUrgent, AlreadyEnded: meta.IsStatusConditionFalse(l.writtenStatus.Conditions, v1alpha1.ConditionProcessing)}, time.Time{}
+	object.Status = *run.inflightStatus.DeepCopy()
+	return &effect.WriteFailoverStatus{Failover: object, Urgent: run.inflightUrgent, AlreadyEnded: meta.IsStatusConditionFalse(run.writtenStatus.Conditions, v1alpha1.ConditionProcessing)}, time.Time{}
 }
 
 // HandleStatusResult applies the result of WriteFailoverStatus. If the write has ended the Failover, it
 // returns the Event that announces the end.
-func (f *Tracker) HandleStatusResult(r effect.Result, request effect.WriteFailoverStatus) []effect.Effect {
-	e := f.entries[cluster.KeyOf(request.Failover)]
+func (t *Tracker) HandleStatusResult(r effect.Result, request effect.WriteFailoverStatus) []effect.Effect {
+	e := t.entries[cluster.KeyOf(request.Failover)]
 	if e == nil || e.object.UID != request.Failover.UID || e.run.inflightStatus == nil {
 		return nil
 	}

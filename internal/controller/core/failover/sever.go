@@ -76,18 +76,18 @@ func (s SeverInput) slowServerGrace() time.Duration {
 // severAllAt returns from when the severer may close all connections, and for how long the kernel must have
 // shown no progress then. A server that answers probes late or with errors gets more time. Its handlers
 // may still be stuck.
-func (s Step) severAllAt(f StepInput) (at time.Time, noProgressFor time.Duration) {
-	if f.Sever.StalledSince.IsZero() {
-		return s.Progress.StartedAt.Add(f.Sever.slowServerGrace()), f.Sever.slowServerGrace()
+func (s Step) severAllAt(in StepInput) (at time.Time, noProgressFor time.Duration) {
+	if in.Sever.StalledSince.IsZero() {
+		return s.Progress.StartedAt.Add(in.Sever.slowServerGrace()), in.Sever.slowServerGrace()
 	}
-	return f.Sever.StalledSince.Add(f.Sever.SeverAfter + verdict.PauseTolerance), f.Sever.SeverAfter
+	return in.Sever.StalledSince.Add(in.Sever.SeverAfter + verdict.PauseTolerance), in.Sever.SeverAfter
 }
 
 // isSparingConnections reports whether Rollcall leaves connections open on purpose, so that the Failover must
 // not time out. If a slow server is to be restarted, the usual timeout applies.
-func (s Step) isSparingConnections(f StepInput) bool {
-	severAt, _ := s.severAllAt(f)
-	return s.Status.Sever != nil && (f.Now.Before(severAt) || f.Sever.MakesProgress && !f.Sever.RestartEnabled)
+func (s Step) isSparingConnections(in StepInput) bool {
+	severAt, _ := s.severAllAt(in)
+	return s.Status.Sever != nil && (in.Now.Before(severAt) || in.Sever.MakesProgress && !in.Sever.RestartEnabled)
 }
 
 // updateSeverOrder gives the severer an order while all of this is true:
@@ -98,76 +98,76 @@ func (s Step) isSparingConnections(f StepInput) bool {
 //   - It has ignored its directive for a while.
 //
 // For a service, the order may only be to watch: see limitSeverOrder.
-func (s Step) updateSeverOrder(fo *v1alpha1.Failover, f StepInput) Step {
-	if d := f.Server.Record.Drain; d != nil && d.Failover == fo.Namespace+"/"+fo.Name && d.Redirected > s.Progress.DisconnectedClients {
-		s.Progress.DisconnectedClients, s.Progress.LastDisconnectAt = d.Redirected, f.Now
+func (s Step) updateSeverOrder(fo *v1alpha1.Failover, in StepInput) Step {
+	if d := in.Server.Record.Drain; d != nil && d.Failover == fo.Namespace+"/"+fo.Name && d.Redirected > s.Progress.DisconnectedClients {
+		s.Progress.DisconnectedClients, s.Progress.LastDisconnectAt = d.Redirected, in.Now
 	}
-	hasDirective := f.hasDirectiveOf(fo)
+	hasDirective := in.hasDirectiveOf(fo)
 	rate := s.Progress.Pace.Rate
 	if s.Progress.Pace.AdjustedAt.IsZero() && hasDirective {
-		rate = f.Directive.Rate // another leader wrote the directive
+		rate = in.Directive.Rate // another leader wrote the directive
 	}
-	canSever := f.Sever.Policy.Severs() && f.Sever.Node != "" && f.Sever.PodUID != "" && f.Sever.OutOfService && !f.Sever.NodeFailed &&
-		DrainsServer(fo) && f.StateProven && f.ServerState.IsFailed() && hasDirective && rate > 0 &&
-		(f.Connections == nil || f.Server.Record.Incarnation == s.Progress.Incarnation)
+	canSever := in.Sever.Policy.Severs() && in.Sever.Node != "" && in.Sever.PodUID != "" && in.Sever.OutOfService && !in.Sever.NodeFailed &&
+		DrainsServer(fo) && in.StateProven && in.ServerState.IsFailed() && hasDirective && rate > 0 &&
+		(in.Connections == nil || in.Server.Record.Incarnation == s.Progress.Incarnation)
 	if !canSever {
 		s.Status.Sever = nil
 		return s
 	}
 	severFrom := s.Progress.DirectiveWrittenAt.Add(proxyUpdateDelay)
-	if f.Connections == nil {
+	if in.Connections == nil {
 		grace := max(directiveGracePeriod, time.Duration(directiveGraceClients/rate*float64(time.Second)))
-		severFrom = timing.Latest(timing.Latest(s.Progress.DirectiveWrittenAt, s.Progress.LastDisconnectAt).Add(grace), s.Progress.StartedAt.Add(f.Sever.SeverAfter))
+		severFrom = timing.Latest(timing.Latest(s.Progress.DirectiveWrittenAt, s.Progress.LastDisconnectAt).Add(grace), s.Progress.StartedAt.Add(in.Sever.SeverAfter))
 	}
-	if wait := severFrom.Sub(f.Now); wait > 0 {
+	if wait := severFrom.Sub(in.Now); wait > 0 {
 		s.Status.Sever = nil
 		s.RequeueAfter = min(s.RequeueAfter, wait)
 		return s
 	}
-	if p := f.Sever.Policy.ClientsPerSecond; p != nil {
+	if p := in.Sever.Policy.ClientsPerSecond; p != nil {
 		rate = min(rate, float64(*p))
 	}
-	order := v1alpha1.SeverOrder{ClientsPerSecond: int32(max(1, math.Round(rate))), FirstWave: int32(f.Directive.FirstWaveSize)}
-	if f.Connections != nil {
-		return s.limitSeverOrder(fo, f, order)
+	order := v1alpha1.SeverOrder{ClientsPerSecond: int32(max(1, math.Round(rate))), FirstWave: int32(in.Directive.FirstWaveSize)}
+	if in.Connections != nil {
+		return s.limitSeverOrder(fo, in, order)
 	}
-	return s.setSeverOrder(f, order)
+	return s.setSeverOrder(in, order)
 }
 
 // limitSeverOrder limits an order, because closing a connection destroys its requests. All connections are
 // closed only after severAllAt, and while the severer sees no progress either. A server that stays slow loses
 // its long-lived connections at a low rate.
-func (s Step) limitSeverOrder(fo *v1alpha1.Failover, f StepInput, order v1alpha1.SeverOrder) Step {
-	severAt, noProgressFor := s.severAllAt(f)
-	if !f.Sever.StalledByMetrics {
+func (s Step) limitSeverOrder(fo *v1alpha1.Failover, in StepInput, order v1alpha1.SeverOrder) Step {
+	severAt, noProgressFor := s.severAllAt(in)
+	if !in.Sever.StalledByMetrics {
 		order.After = &metav1.Duration{Duration: noProgressFor}
 	}
-	if !f.Now.Before(s.Progress.StartedAt.Add(f.Sever.slowServerGrace())) {
+	if !in.Now.Before(s.Progress.StartedAt.Add(in.Sever.slowServerGrace())) {
 		order.GentlePerSecond = min(order.ClientsPerSecond, int32(max(1, float64(s.Progress.ClientsToMove)/gentleSeverDuration.Seconds())))
 	}
 	message := movingMessage
-	if wait := severAt.Sub(f.Now); wait > 0 {
+	if wait := severAt.Sub(in.Now); wait > 0 {
 		order.ClientsPerSecond, order.FirstWave, s.RequeueAfter = 0, 0, min(s.RequeueAfter, wait)
 		message = fmt.Sprintf("The server is out of service. Rollcall closes its connections if it makes no progress for %v.", noProgressFor)
 	}
-	if f.Sever.MakesProgress {
-		message = fmt.Sprintf("The server is out of service, but finishes requests. Rollcall moves its long-lived connections if it stays slow for %v.", f.Sever.slowServerGrace())
+	if in.Sever.MakesProgress {
+		message = fmt.Sprintf("The server is out of service, but finishes requests. Rollcall moves its long-lived connections if it stays slow for %v.", in.Sever.slowServerGrace())
 	}
-	s.setState(fo, f, v1alpha1.ReasonMoving, message)
-	return s.setSeverOrder(f, order)
+	s.setState(fo, in, v1alpha1.ReasonMoving, message)
+	return s.setSeverOrder(in, order)
 }
 
 // setSeverOrder completes an order to the severer, renews it if needed, and puts it into the status. The
 // caller sets its rate.
-func (s Step) setSeverOrder(f StepInput, order v1alpha1.SeverOrder) Step {
-	order.Installation, order.Node, order.PodUID = f.Sever.Installation, f.Sever.Node, f.Sever.PodUID
-	order.Port, order.Divert = f.Sever.Port, f.Sever.Divert
-	if last := s.Status.Sever; last != nil && f.Now.Sub(last.RenewedAt.Time) < severOrderRenewInterval && !last.RenewedAt.After(f.Now) {
+func (s Step) setSeverOrder(in StepInput, order v1alpha1.SeverOrder) Step {
+	order.Installation, order.Node, order.PodUID = in.Sever.Installation, in.Sever.Node, in.Sever.PodUID
+	order.Port, order.Divert = in.Sever.Port, in.Sever.Divert
+	if last := s.Status.Sever; last != nil && in.Now.Sub(last.RenewedAt.Time) < severOrderRenewInterval && !last.RenewedAt.After(in.Now) {
 		order.RenewedAt = last.RenewedAt
 	} else {
-		order.RenewedAt = cluster.APIMicroTime(f.Now)
+		order.RenewedAt = cluster.APIMicroTime(in.Now)
 	}
 	s.Status.Sever = &order
-	s.RequeueAfter = min(s.RequeueAfter, order.RenewedAt.Add(severOrderRenewInterval).Sub(f.Now))
+	s.RequeueAfter = min(s.RequeueAfter, order.RenewedAt.Add(severOrderRenewInterval).Sub(in.Now))
 	return s
 }

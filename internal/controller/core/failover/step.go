@@ -158,7 +158,7 @@ func IsMoving(fo *v1alpha1.Failover) bool { return StateReason(fo) == v1alpha1.R
 func isAutomatic(fo *v1alpha1.Failover) bool { return fo.Spec.Reason != v1alpha1.FailoverDrain }
 
 // NextStep decides the next step of a Failover. It is pure.
-func NextStep(fo *v1alpha1.Failover, progress Progress, f StepInput) Step {
+func NextStep(fo *v1alpha1.Failover, progress Progress, in StepInput) Step {
 	s := Step{Status: *fo.Status.DeepCopy(), Progress: progress}
 	s.Status.ObservedGeneration = fo.Generation
 	s.Status.DetectedAt = fo.Spec.DetectedAt
@@ -166,141 +166,141 @@ func NextStep(fo *v1alpha1.Failover, progress Progress, f StepInput) Step {
 		return s
 	}
 	if s.Status.DecidedAt == nil {
-		s.Status.DecidedAt = new(cluster.APIMicroTime(f.Now))
+		s.Status.DecidedAt = new(cluster.APIMicroTime(in.Now))
 	}
 	switch {
 	case IsMoving(fo):
-		return s.continueMove(fo, f)
-	case f.hasDirectiveOf(fo) && f.Directive.Incarnation == s.Progress.Incarnation:
-		return s.adoptDirective(fo, f)
+		return s.continueMove(fo, in)
+	case in.hasDirectiveOf(fo) && in.Directive.Incarnation == s.Progress.Incarnation:
+		return s.adoptDirective(fo, in)
 	}
-	return s.startMove(fo, f)
+	return s.startMove(fo, in)
 }
 
 // hasDirectiveOf reports whether the server's directive names this Failover. An earlier Failover may have
 // had the same name.
-func (f StepInput) hasDirectiveOf(fo *v1alpha1.Failover) bool {
-	return f.Directive != nil && f.Directive.Failover == fo.Namespace+"/"+fo.Name
+func (in StepInput) hasDirectiveOf(fo *v1alpha1.Failover) bool {
+	return in.Directive != nil && in.Directive.Failover == fo.Namespace+"/"+fo.Name
 }
 
 // adoptDirective goes on with a directive that the status doesn't mention yet. The leader that wrote it
 // ended before it could write the status, or the API server was down.
-func (s Step) adoptDirective(fo *v1alpha1.Failover, f StepInput) Step {
-	s.Progress.DirectiveWrittenAt, s.Progress.StartedAt = f.Now, f.Now
-	s.Progress.trackSlowestRate(f.Directive.Rate)
-	s.Status.Receivers = int32(len(f.Directive.Targets))
-	s.setState(fo, f, v1alpha1.ReasonMoving, movingMessage)
-	return s.continueMove(fo, f)
+func (s Step) adoptDirective(fo *v1alpha1.Failover, in StepInput) Step {
+	s.Progress.DirectiveWrittenAt, s.Progress.StartedAt = in.Now, in.Now
+	s.Progress.trackSlowestRate(in.Directive.Rate)
+	s.Status.Receivers = int32(len(in.Directive.Targets))
+	s.setState(fo, in, v1alpha1.ReasonMoving, movingMessage)
+	return s.continueMove(fo, in)
 }
 
 // startMove writes the directive, or ends a Failover that must not begin.
-func (s Step) startMove(fo *v1alpha1.Failover, f StepInput) Step {
+func (s Step) startMove(fo *v1alpha1.Failover, in StepInput) Step {
 	switch {
-	case f.CancelReason != "":
-		return s.finish(fo, f, v1alpha1.ReasonCancelled, f.CancelReason)
-	case isAutomatic(fo) && f.Mode == v1alpha1.ModeAdvise:
-		return s.finish(fo, f, v1alpha1.ReasonAdvised, "The mode of the Presence is Advise, so Rollcall moved no clients. To have them moved, set servers.failover.mode to Automatic.")
-	case isAutomatic(fo) && f.Mode == v1alpha1.ModeOff:
-		return s.finish(fo, f, v1alpha1.ReasonCancelled, "The mode of the Presence is Off, so Rollcall moves no clients.")
-	case !f.Server.Known:
-		return s.finish(fo, f, v1alpha1.ReasonCancelled, "No heartbeat server with this name is registered. Check spec.server and that the server runs.")
-	case s.Progress.Incarnation != f.Server.Record.Incarnation && f.ServerState == verdict.Alive:
-		return s.finish(fo, f, v1alpha1.ReasonCancelled, "The server restarted and answers again.")
+	case in.CancelReason != "":
+		return s.finish(fo, in, v1alpha1.ReasonCancelled, in.CancelReason)
+	case isAutomatic(fo) && in.Mode == v1alpha1.ModeAdvise:
+		return s.finish(fo, in, v1alpha1.ReasonAdvised, "The mode of the Presence is Advise, so Rollcall moved no clients. To have them moved, set servers.failover.mode to Automatic.")
+	case isAutomatic(fo) && in.Mode == v1alpha1.ModeOff:
+		return s.finish(fo, in, v1alpha1.ReasonCancelled, "The mode of the Presence is Off, so Rollcall moves no clients.")
+	case !in.Server.Known:
+		return s.finish(fo, in, v1alpha1.ReasonCancelled, "No heartbeat server with this name is registered. Check spec.server and that the server runs.")
+	case s.Progress.Incarnation != in.Server.Record.Incarnation && in.ServerState == verdict.Alive:
+		return s.finish(fo, in, v1alpha1.ReasonCancelled, "The server restarted and answers again.")
 	}
 	s.Status.Pending = int32(s.Progress.ClientsToMove)
 	// The server may have recovered while the decision was recorded.
-	switch brake := f.Plan.Brake; {
-	case isForFailedServer(fo) && f.ServerState == verdict.Alive:
-		return s.finish(fo, f, v1alpha1.ReasonRecovered, "The server answers again and keeps its clients.")
-	case f.isBlockedByBrake(fo):
-		return s.waitToStart(fo, f, v1alpha1.ReasonPending, "Failover is stopped ("+brake.Reason+"): "+brake.Message)
-	case len(f.Receivers.Targets) == 0:
-		return s.waitToStart(fo, f, v1alpha1.ReasonNoHeadroom, f.Receivers.BlockedReason)
+	switch brake := in.Plan.Brake; {
+	case isForFailedServer(fo) && in.ServerState == verdict.Alive:
+		return s.finish(fo, in, v1alpha1.ReasonRecovered, "The server answers again and keeps its clients.")
+	case in.isBlockedByBrake(fo):
+		return s.waitToStart(fo, in, v1alpha1.ReasonPending, "Failover is stopped ("+brake.Reason+"): "+brake.Message)
+	case len(in.Receivers.Targets) == 0:
+		return s.waitToStart(fo, in, v1alpha1.ReasonNoHeadroom, in.Receivers.BlockedReason)
 	}
 	s.PutDirective = &record.Directive{
 		Failover: fo.Namespace + "/" + fo.Name, Incarnation: s.Progress.Incarnation,
-		Drain: DrainsServer(fo), Rate: f.Receivers.Rate, FirstWaveSize: f.Receivers.FirstWaveSize,
+		Drain: DrainsServer(fo), Rate: in.Receivers.Rate, FirstWaveSize: in.Receivers.FirstWaveSize,
 	}
 	if fo.Spec.Count != nil {
 		s.PutDirective.MoveCount = int(*fo.Spec.Count)
 	}
-	for _, t := range f.Receivers.Targets {
+	for _, t := range in.Receivers.Targets {
 		s.PutDirective.Targets = append(s.PutDirective.Targets, record.MoveTarget{Server: t.Server, Address: t.Address, Weight: t.Weight})
 	}
-	s.Progress.DirectiveWrittenAt, s.Progress.Pace = f.Now, paceOf(s.PutDirective, f.Now)
+	s.Progress.DirectiveWrittenAt, s.Progress.Pace = in.Now, paceOf(s.PutDirective, in.Now)
 	s.Progress.trackSlowestRate(s.PutDirective.Rate)
 	if s.Progress.StartedAt.IsZero() {
-		s.Progress.StartedAt = f.Now
+		s.Progress.StartedAt = in.Now
 	}
 	s.Status.Receivers = int32(len(s.PutDirective.Targets))
-	s.setState(fo, f, v1alpha1.ReasonMoving, movingMessage)
-	return s.trackMovedClients(fo, f)
+	s.setState(fo, in, v1alpha1.ReasonMoving, movingMessage)
+	return s.trackMovedClients(fo, in)
 }
 
 // waitToStart sets the state of a Failover that can't start yet, and schedules the next check.
-func (s Step) waitToStart(fo *v1alpha1.Failover, f StepInput, reason, message string) Step {
-	s.setState(fo, f, reason, message)
+func (s Step) waitToStart(fo *v1alpha1.Failover, in StepInput, reason, message string) Step {
+	s.setState(fo, in, reason, message)
 	s.RequeueAfter = recheckInterval
 	return s
 }
 
 // serverFollowsDirective reports whether the server's record shows that it follows the Failover's directive.
-func (f StepInput) serverFollowsDirective(fo *v1alpha1.Failover) bool {
-	d := f.Server.Record.Drain
-	return f.Server.Live && d != nil && d.Failover == fo.Namespace+"/"+fo.Name
+func (in StepInput) serverFollowsDirective(fo *v1alpha1.Failover) bool {
+	d := in.Server.Record.Drain
+	return in.Server.Live && d != nil && d.Failover == fo.Namespace+"/"+fo.Name
 }
 
 // isBlockedByBrake reports whether a Failover must wait because failover is stopped. Failovers that users
 // create go on.
-func (f StepInput) isBlockedByBrake(fo *v1alpha1.Failover) bool {
-	return isAutomatic(fo) && f.Plan.Brake.Frozen
+func (in StepInput) isBlockedByBrake(fo *v1alpha1.Failover) bool {
+	return isAutomatic(fo) && in.Plan.Brake.Frozen
 }
 
 // continueMove waits until all clients have reached another server, or can't any more.
-func (s Step) continueMove(fo *v1alpha1.Failover, f StepInput) Step {
-	hasDirective := f.hasDirectiveOf(fo)
+func (s Step) continueMove(fo *v1alpha1.Failover, in StepInput) Step {
+	hasDirective := in.hasDirectiveOf(fo)
 	switch {
-	case f.CancelReason != "":
-		return s.finish(fo, f, v1alpha1.ReasonCancelled, f.CancelReason)
-	case isAutomatic(fo) && f.Mode != v1alpha1.ModeAutomatic:
-		return s.finish(fo, f, v1alpha1.ReasonCancelled, "The mode of the Presence is no longer Automatic.")
-	case !DrainsServer(fo) && f.ServerState.IsFailed():
-		return s.finish(fo, f, v1alpha1.ReasonCancelled, "The server has become "+string(f.ServerState)+". Another Failover moves all its clients.")
-	case f.Directive != nil && !hasDirective && f.Now.Sub(s.Progress.DirectiveWrittenAt) > maxWatchDelay:
-		return s.finish(fo, f, v1alpha1.ReasonCancelled, "Failover "+f.Directive.Failover+" has taken over.")
-	case !hasDirective && f.Now.Sub(s.Progress.DirectiveWrittenAt) > maxWatchDelay:
+	case in.CancelReason != "":
+		return s.finish(fo, in, v1alpha1.ReasonCancelled, in.CancelReason)
+	case isAutomatic(fo) && in.Mode != v1alpha1.ModeAutomatic:
+		return s.finish(fo, in, v1alpha1.ReasonCancelled, "The mode of the Presence is no longer Automatic.")
+	case !DrainsServer(fo) && in.ServerState.IsFailed():
+		return s.finish(fo, in, v1alpha1.ReasonCancelled, "The server has become "+string(in.ServerState)+". Another Failover moves all its clients.")
+	case in.Directive != nil && !hasDirective && in.Now.Sub(s.Progress.DirectiveWrittenAt) > maxWatchDelay:
+		return s.finish(fo, in, v1alpha1.ReasonCancelled, "Failover "+in.Directive.Failover+" has taken over.")
+	case !hasDirective && in.Now.Sub(s.Progress.DirectiveWrittenAt) > maxWatchDelay:
 		// The directive was lost with etcd's data, or never written.
-		if len(f.Receivers.Targets) > 0 && !f.isBlockedByBrake(fo) {
-			return s.startMove(fo, f)
+		if len(in.Receivers.Targets) > 0 && !in.isBlockedByBrake(fo) {
+			return s.startMove(fo, in)
 		}
 	}
-	return s.trackMovedClients(fo, f)
+	return s.trackMovedClients(fo, in)
 }
 
 // trackMovedClients reads from the other servers' records how many clients have arrived. It ends the
 // Failover when all have.
-func (s Step) trackMovedClients(fo *v1alpha1.Failover, f StepInput) Step {
+func (s Step) trackMovedClients(fo *v1alpha1.Failover, in StepInput) Step {
 	switch {
-	case f.Connections != nil && fo.Trims():
-		return s.trackSurplus(fo, f)
-	case f.Connections != nil:
-		return s.trackConnections(fo, f)
+	case in.Connections != nil && fo.Trims():
+		return s.trackSurplus(fo, in)
+	case in.Connections != nil:
+		return s.trackConnections(fo, in)
 	}
-	takeovers := f.TakeoversOf(s.Progress.Incarnation).Since(s.Progress.InitialTakeovers)
+	takeovers := in.TakeoversOf(s.Progress.Incarnation).Since(s.Progress.InitialTakeovers)
 	moved := max(takeovers.Total(), int(s.Status.Moved)) // a server whose record was lost may count less
 	if moved > int(s.Status.Moved) {
 		if s.Status.Moved == 0 {
-			s.Status.FirstMovedAt = new(cluster.APIMicroTime(f.Now))
+			s.Status.FirstMovedAt = new(cluster.APIMicroTime(in.Now))
 		}
-		s.Progress.LastMovedAt, s.Progress.RemainingSessions = f.Now, -1
+		s.Progress.LastMovedAt, s.Progress.RemainingSessions = in.Now, -1
 	}
 	if takeovers.Total() == moved {
-		s.Status.MovedBy = movedBy(takeovers, f.SevererReport)
+		s.Status.MovedBy = movedBy(takeovers, in.SevererReport)
 	}
 	s.Status.Moved = int32(moved)
-	s.Progress.initOfflineBaseline(f)
+	s.Progress.initOfflineBaseline(in)
 	unmoved := max(0, s.Progress.ClientsToMove-moved)
-	s.Status.Lost = int32(min(unmoved, s.offlineClients(fo, f)))
+	s.Status.Lost = int32(min(unmoved, s.offlineClients(fo, in)))
 	pending := unmoved - int(s.Status.Lost)
 	if r := s.Progress.RemainingSessions; r >= 0 && r < pending {
 		// Some clients have left the server, but no other server has counted them. For example,
@@ -309,35 +309,35 @@ func (s Step) trackMovedClients(fo *v1alpha1.Failover, f StepInput) Step {
 	}
 	s.Status.Pending = int32(pending)
 
-	idle := f.Now.Sub(timing.Latest(s.Progress.LastMovedAt, s.Progress.DirectiveWrittenAt, f.Server.WrittenAt))
-	isSameInstance := f.Server.Live && f.Server.Record.Incarnation == s.Progress.Incarnation
-	directiveDone := isSameInstance && f.serverFollowsDirective(fo) && f.Server.Record.Drain.Done
+	idle := in.Now.Sub(timing.Latest(s.Progress.LastMovedAt, s.Progress.DirectiveWrittenAt, in.Server.WrittenAt))
+	isSameInstance := in.Server.Live && in.Server.Record.Incarnation == s.Progress.Incarnation
+	directiveDone := isSameInstance && in.serverFollowsDirective(fo) && in.Server.Record.Drain.Done
 	switch {
 	case pending == 0:
-		return s.finish(fo, f, v1alpha1.ReasonMoved, fmt.Sprintf("The server has no clients left. Moved: %d. Offline: %d.", moved, s.Status.Lost))
-	case DrainsServer(fo) && isSameInstance && f.Server.Record.TotalSessions() == 0 && idle >= quietPeriod:
+		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The server has no clients left. Moved: %d. Offline: %d.", moved, s.Status.Lost))
+	case DrainsServer(fo) && isSameInstance && in.Server.Record.TotalSessions() == 0 && idle >= quietPeriod:
 		s.Status.Pending = 0
-		return s.finish(fo, f, v1alpha1.ReasonMoved, "The server has no clients left.")
+		return s.finish(fo, in, v1alpha1.ReasonMoved, "The server has no clients left.")
 	case !DrainsServer(fo) && directiveDone && idle >= quietPeriod:
 		s.Status.Pending = 0
-		return s.finish(fo, f, v1alpha1.ReasonMoved, "The server has sent away as many clients as it could.")
-	case isForFailedServer(fo) && f.ServerState == verdict.Alive && f.Server.Record.Incarnation != s.Progress.Incarnation:
-		return s.finish(fo, f, v1alpha1.ReasonRecovered, fmt.Sprintf("The server restarted and answers again. Clients that haven't reconnected to any server: %d.", pending))
-	case isForFailedServer(fo) && f.ServerState == verdict.Alive:
-		return s.finish(fo, f, v1alpha1.ReasonRecovered, fmt.Sprintf("The server answers again and keeps its clients. Clients left: %d.", pending))
+		return s.finish(fo, in, v1alpha1.ReasonMoved, "The server has sent away as many clients as it could.")
+	case isForFailedServer(fo) && in.ServerState == verdict.Alive && in.Server.Record.Incarnation != s.Progress.Incarnation:
+		return s.finish(fo, in, v1alpha1.ReasonRecovered, fmt.Sprintf("The server restarted and answers again. Clients that haven't reconnected to any server: %d.", pending))
+	case isForFailedServer(fo) && in.ServerState == verdict.Alive:
+		return s.finish(fo, in, v1alpha1.ReasonRecovered, fmt.Sprintf("The server answers again and keeps its clients. Clients left: %d.", pending))
 	}
-	rate := f.ClientsPerSecond
+	rate := in.ClientsPerSecond
 	if s.Progress.SlowestRate > 0 {
 		rate = min(rate, s.Progress.SlowestRate)
 	}
 	// Clients that ended together with their server never arrive.
 	deadline := timing.Earliest(s.Progress.StartedAt.Add(MoveTimeout(s.Progress.ClientsToMove, rate)), timing.Latest(s.Progress.StartedAt, s.Progress.LastMovedAt).Add(MoveTimeout(pending, rate))).Add(s.Progress.PausedFor)
-	if !f.Now.Before(deadline) {
-		return s.finish(fo, f, v1alpha1.ReasonTimedOut, fmt.Sprintf("Clients that haven't reached another server in time: %d.", pending))
+	if !in.Now.Before(deadline) {
+		return s.finish(fo, in, v1alpha1.ReasonTimedOut, fmt.Sprintf("Clients that haven't reached another server in time: %d.", pending))
 	}
-	s.NeedsSessionCount = s.Progress.RemainingSessions < 0 && f.Now.Sub(timing.Latest(s.Progress.LastMovedAt, s.Progress.DirectiveWrittenAt)) >= 3*quietPeriod
-	s.RequeueAfter = min(recheckInterval, deadline.Sub(f.Now))
-	return s.adjustPace(fo, f).updateSeverOrder(fo, f)
+	s.NeedsSessionCount = s.Progress.RemainingSessions < 0 && in.Now.Sub(timing.Latest(s.Progress.LastMovedAt, s.Progress.DirectiveWrittenAt)) >= 3*quietPeriod
+	s.RequeueAfter = min(recheckInterval, deadline.Sub(in.Now))
+	return s.adjustPace(fo, in).updateSeverOrder(fo, in)
 }
 
 // movedBy attributes the moved clients to causes. Clients without the SDK give no reason: either the severer
@@ -353,35 +353,35 @@ func movedBy(t record.TakeoverCounts, report *v1alpha1.Severed) v1alpha1.MovedBy
 
 // offlineClients returns how many clients the server has declared offline since the Failover began. If the
 // Failover moves only some clients, the count doesn't change: only the server knows which clients those are.
-func (s Step) offlineClients(fo *v1alpha1.Failover, f StepInput) int {
-	if !DrainsServer(fo) || f.Server.Record.Incarnation != s.Progress.Incarnation {
+func (s Step) offlineClients(fo *v1alpha1.Failover, in StepInput) int {
+	if !DrainsServer(fo) || in.Server.Record.Incarnation != s.Progress.Incarnation {
 		return int(s.Status.Lost)
 	}
-	return s.Progress.InitialLost + max(0, f.Server.Record.EndedSessions-s.Progress.InitialOffline)
+	return s.Progress.InitialLost + max(0, in.Server.Record.EndedSessions-s.Progress.InitialOffline)
 }
 
-func (m *Progress) trackSlowestRate(rate float64) {
-	if rate > 0 && (m.SlowestRate == 0 || rate < m.SlowestRate) {
-		m.SlowestRate = rate
+func (p *Progress) trackSlowestRate(rate float64) {
+	if rate > 0 && (p.SlowestRate == 0 || rate < p.SlowestRate) {
+		p.SlowestRate = rate
 	}
 }
 
 // finish ends a Failover. A drained server stays out of service until package plan readmits it. The server
 // accepts clients again at once if the Failover moved only some clients, or is cancelled.
-func (s Step) finish(fo *v1alpha1.Failover, f StepInput, reason, message string) Step {
+func (s Step) finish(fo *v1alpha1.Failover, in StepInput, reason, message string) Step {
 	if fo.Spec.Reason == v1alpha1.FailoverDrain && DrainsServer(fo) && reason != v1alpha1.ReasonCancelled {
 		message += fmt.Sprintf(" The server stays out of service. To put it back: kubectl delete failover %s -n %s", fo.Name, fo.Namespace)
 	}
-	s.setState(fo, f, reason, message)
-	s.Status.CompletedAt = new(cluster.APIMicroTime(f.Now))
+	s.setState(fo, in, reason, message)
+	s.Status.CompletedAt = new(cluster.APIMicroTime(in.Now))
 	s.Status.Sever = nil
-	s.DeleteDirective = f.hasDirectiveOf(fo) && (!DrainsServer(fo) || reason == v1alpha1.ReasonCancelled)
+	s.DeleteDirective = in.hasDirectiveOf(fo) && (!DrainsServer(fo) || reason == v1alpha1.ReasonCancelled)
 	s.RequeueAfter = 0
 	return s
 }
 
-func (s *Step) setState(fo *v1alpha1.Failover, f StepInput, reason, message string) {
-	setStateConditions(&s.Status, fo.Generation, f.Now, reason, message)
+func (s *Step) setState(fo *v1alpha1.Failover, in StepInput, reason, message string) {
+	setStateConditions(&s.Status, fo.Generation, in.Now, reason, message)
 }
 
 // setStateConditions sets the conditions Processing and Succeeded, which both follow from the reason.

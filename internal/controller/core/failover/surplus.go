@@ -80,55 +80,55 @@ func gainedConnections(fo *v1alpha1.Failover, connections map[string]int) (n int
 }
 
 // trackSurplus closes surplus connections until no server has any, or nothing more can be closed.
-func (s Step) trackSurplus(fo *v1alpha1.Failover, f StepInput) Step {
-	closed, left := f.severedConnections(), int(fo.Spec.Clients)
-	if d := f.SevererReport; d != nil && d.Port != 0 {
+func (s Step) trackSurplus(fo *v1alpha1.Failover, in StepInput) Step {
+	closed, left := in.severedConnections(), int(fo.Spec.Clients)
+	if d := in.SevererReport; d != nil && d.Port != 0 {
 		left = int(d.Remaining)
 	}
 	keep := int(*fo.Spec.Keep)
 	if moved := min(closed, int(fo.Spec.Clients)-left); moved > int(s.Status.Moved) {
 		if s.Status.Moved == 0 {
-			s.Status.FirstMovedAt = new(cluster.APIMicroTime(f.Now))
+			s.Status.FirstMovedAt = new(cluster.APIMicroTime(in.Now))
 		}
 		s.Status.Moved, s.Status.MovedBy.Severed = int32(moved), int32(moved)
 	}
 	s.Status.Pending = int32(max(0, left-keep))
-	if f.Surplus.ClosedConnections > s.Progress.DisconnectedClients || s.Progress.LastDisconnectAt.IsZero() {
-		s.Progress.DisconnectedClients, s.Progress.LastDisconnectAt = f.Surplus.ClosedConnections, f.Now
+	if in.Surplus.ClosedConnections > s.Progress.DisconnectedClients || s.Progress.LastDisconnectAt.IsZero() {
+		s.Progress.DisconnectedClients, s.Progress.LastDisconnectAt = in.Surplus.ClosedConnections, in.Now
 	}
-	if f.Surplus.HasSurplus || !f.Surplus.AllSelected {
-		s.Progress.LastMovedAt = f.Now
+	if in.Surplus.HasSurplus || !in.Surplus.AllSelected {
+		s.Progress.LastMovedAt = in.Now
 	}
 	deadline := s.Progress.LastDisconnectAt.Add(MinMoveTimeout)
 	switch pauseReason := s.Progress.Pace.PauseReason; {
-	case f.Surplus.AllSelected && !f.Surplus.HasSurplus && f.Now.Sub(s.Progress.LastMovedAt) >= noSurplusPeriod:
-		return s.finish(fo, f, v1alpha1.ReasonMoved, fmt.Sprintf("The severer closed %d connections, and the server has %d left.", closed, left))
-	case f.Surplus.ClientsSticky:
-		return s.finish(fo, f, v1alpha1.ReasonCancelled, fmt.Sprintf(
+	case in.Surplus.AllSelected && !in.Surplus.HasSurplus && in.Now.Sub(s.Progress.LastMovedAt) >= noSurplusPeriod:
+		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The severer closed %d connections, and the server has %d left.", closed, left))
+	case in.Surplus.ClientsSticky:
+		return s.finish(fo, in, v1alpha1.ReasonCancelled, fmt.Sprintf(
 			"The severer closed %d connections, but the clients reconnected to the same servers. Look for affinity in a proxy or in the clients.", closed))
-	case f.Now.Before(deadline):
-	case !f.Surplus.AllSelected:
-		return s.finish(fo, f, v1alpha1.ReasonNotCounted, fmt.Sprintf(
+	case in.Now.Before(deadline):
+	case !in.Surplus.AllSelected:
+		return s.finish(fo, in, v1alpha1.ReasonNotCounted, fmt.Sprintf(
 			"No connections were closed, because a severer hasn't reported within %v. The condition Severing of the Failovers says why. If it is missing, check the severers.", MinMoveTimeout))
 	case pauseReason != "":
-		return s.finish(fo, f, v1alpha1.ReasonCancelled, fmt.Sprintf("Paused for %v: %s. The severer had closed %d connections.", MinMoveTimeout, pauseReason, closed))
+		return s.finish(fo, in, v1alpha1.ReasonCancelled, fmt.Sprintf("Paused for %v: %s. The severer had closed %d connections.", MinMoveTimeout, pauseReason, closed))
 	default:
-		return s.finish(fo, f, v1alpha1.ReasonTimedOut, fmt.Sprintf("The severer closed %d connections, and the server has %d left. No severer has closed any in the last %v. The condition Severing says why.", closed, left, MinMoveTimeout))
+		return s.finish(fo, in, v1alpha1.ReasonTimedOut, fmt.Sprintf("The severer closed %d connections, and the server has %d left. No severer has closed any in the last %v. The condition Severing says why.", closed, left, MinMoveTimeout))
 	}
-	s.RequeueAfter = min(recheckInterval, deadline.Sub(f.Now))
-	return s.adjustPace(fo, f).orderSurplusClose(fo, f)
+	s.RequeueAfter = min(recheckInterval, deadline.Sub(in.Now))
+	return s.adjustPace(fo, in).orderSurplusClose(fo, in)
 }
 
 // orderSurplusClose orders the severer to close surplus connections. The rate is zero until all severers have
 // selected their connections, and during a pause.
-func (s Step) orderSurplusClose(fo *v1alpha1.Failover, f StepInput) Step {
-	if f.Sever.Node == "" || f.Sever.PodUID == "" || !f.hasDirectiveOf(fo) {
+func (s Step) orderSurplusClose(fo *v1alpha1.Failover, in StepInput) Step {
+	if in.Sever.Node == "" || in.Sever.PodUID == "" || !in.hasDirectiveOf(fo) {
 		s.Status.Sever = nil
 		return s
 	}
 	rate := 0.0
-	if s.Progress.Pace.PauseReason == "" && f.Surplus.AllSelected {
-		rate = max(1, min(s.Progress.Pace.Rate, f.ClientsPerSecond))
+	if s.Progress.Pace.PauseReason == "" && in.Surplus.AllSelected {
+		rate = max(1, min(s.Progress.Pace.Rate, in.ClientsPerSecond))
 	}
-	return s.setSeverOrder(f, v1alpha1.SeverOrder{ClientsPerSecond: int32(math.Floor(rate))})
+	return s.setSeverOrder(in, v1alpha1.SeverOrder{ClientsPerSecond: int32(math.Floor(rate))})
 }

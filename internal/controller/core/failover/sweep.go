@@ -54,14 +54,14 @@ type sweepProgress struct {
 }
 
 // setPods sets the pods whose connections are to be closed, and keeps the progress of known pods.
-func (m *sweepProgress) setPods(pods []NodePod) {
+func (sp *sweepProgress) setPods(pods []NodePod) {
 	swept := make(map[types.UID]bool, len(pods))
 	for _, p := range pods {
 		if len(p.Addresses) > 0 {
-			swept[p.UID] = m.SweptPods[p.UID]
+			swept[p.UID] = sp.SweptPods[p.UID]
 		}
 	}
-	m.SweptPods = swept
+	sp.SweptPods = swept
 }
 
 // runSweep starts or continues a round of sweeps that closes the connections of the given pods. It returns
@@ -205,9 +205,9 @@ type NodeSweepStatus struct {
 }
 
 // NodeSweepFor returns what this leader knows about the sweep that closes the connections of a pod.
-func (f *Tracker) NodeSweepFor(nodeFailovers []*v1alpha1.Failover, pod types.UID) (s NodeSweepStatus) {
+func (t *Tracker) NodeSweepFor(nodeFailovers []*v1alpha1.Failover, pod types.UID) (s NodeSweepStatus) {
 	for _, fo := range nodeFailovers {
-		m := &f.entries[cluster.KeyOf(fo)].run.sweep
+		m := &t.entries[cluster.KeyOf(fo)].run.sweep
 		if done, covered := m.SweptPods[pod]; covered && !IsNodeBackInService(fo) && !s.Done {
 			s = NodeSweepStatus{Failover: cluster.KeyOf(fo).String(), Done: done, GapsMessage: m.GapsMessage}
 		}

@@ -58,12 +58,12 @@ func New(installation v1alpha1.Installation, objects *cluster.ObjectCache) *Trac
 }
 
 // Put adds or replaces an object that the cache shows.
-func (f *Tracker) Put(now time.Time, fo *v1alpha1.Failover) {
+func (t *Tracker) Put(now time.Time, fo *v1alpha1.Failover) {
 	key := cluster.KeyOf(fo)
-	e := f.entries[key]
+	e := t.entries[key]
 	switch {
 	case e == nil || e.object.UID != fo.UID:
-		f.entries[key] = &trackedFailover{object: fo, firstSeenAt: now}
+		t.entries[key] = &trackedFailover{object: fo, firstSeenAt: now}
 	case resourceVersion(fo) >= resourceVersion(e.object):
 		e.object, e.createdAt = fo, time.Time{}
 	default: // this controller has written a newer version
@@ -72,7 +72,7 @@ func (f *Tracker) Put(now time.Time, fo *v1alpha1.Failover) {
 }
 
 // Delete removes an object.
-func (f *Tracker) Delete(fo *v1alpha1.Failover) { delete(f.entries, cluster.KeyOf(fo)) }
+func (t *Tracker) Delete(fo *v1alpha1.Failover) { delete(t.entries, cluster.KeyOf(fo)) }
 
 // resourceVersion returns the resource version as a number, to order the versions of one object.
 func resourceVersion(fo *v1alpha1.Failover) uint64 {
@@ -84,8 +84,8 @@ func resourceVersion(fo *v1alpha1.Failover) uint64 {
 }
 
 // All iterates over the Failovers of every installation, in no order.
-func (f *Tracker) All(yield func(*v1alpha1.Failover) bool) {
-	for _, e := range f.entries {
+func (t *Tracker) All(yield func(*v1alpha1.Failover) bool) {
+	for _, e := range t.entries {
 		if !yield(e.object) {
 			return
 		}
@@ -93,16 +93,16 @@ func (f *Tracker) All(yield func(*v1alpha1.Failover) bool) {
 }
 
 // Exists reports whether there is a Failover, of this installation or another.
-func (f *Tracker) Exists(key types.NamespacedName) bool { return f.entries[key] != nil }
+func (t *Tracker) Exists(key types.NamespacedName) bool { return t.entries[key] != nil }
 
 // Owned returns the Failovers of this installation, sorted by name.
-func (f *Tracker) Owned(now time.Time) []*v1alpha1.Failover {
-	maps.DeleteFunc(f.entries, func(_ types.NamespacedName, e *trackedFailover) bool {
+func (t *Tracker) Owned(now time.Time) []*v1alpha1.Failover {
+	maps.DeleteFunc(t.entries, func(_ types.NamespacedName, e *trackedFailover) bool {
 		return !e.createdAt.IsZero() && now.Sub(e.createdAt) > cacheSyncTimeout
 	})
-	owned := make([]*v1alpha1.Failover, 0, len(f.entries))
-	for _, e := range f.entries {
-		if f.owns(e.object) {
+	owned := make([]*v1alpha1.Failover, 0, len(t.entries))
+	for _, e := range t.entries {
+		if t.owns(e.object) {
 			owned = append(owned, e.object)
 		}
 	}
@@ -116,16 +116,16 @@ func compareByName(a, b *v1alpha1.Failover) int {
 
 // owns reports whether a Failover belongs to this installation. Its Presence decides, or the
 // Failover's own label if the Presence is gone.
-func (f *Tracker) owns(fo *v1alpha1.Failover) bool {
-	if p := f.objects.Presence(types.NamespacedName{Namespace: fo.Namespace, Name: fo.Spec.Presence}); p != nil {
-		return f.installation.Owns(p)
+func (t *Tracker) owns(fo *v1alpha1.Failover) bool {
+	if p := t.objects.Presence(types.NamespacedName{Namespace: fo.Namespace, Name: fo.Spec.Presence}); p != nil {
+		return t.installation.Owns(p)
 	}
-	return f.installation.Owns(fo)
+	return t.installation.Owns(fo)
 }
 
 // FirstSeenAt returns when this controller first knew of a Failover.
-func (f *Tracker) FirstSeenAt(fo *v1alpha1.Failover) time.Time {
-	if e := f.entries[cluster.KeyOf(fo)]; e != nil {
+func (t *Tracker) FirstSeenAt(fo *v1alpha1.Failover) time.Time {
+	if e := t.entries[cluster.KeyOf(fo)]; e != nil {
 		return e.firstSeenAt
 	}
 	return time.Time{}
@@ -133,10 +133,10 @@ func (f *Tracker) FirstSeenAt(fo *v1alpha1.Failover) time.Time {
 
 // PendingCreations returns the moves whose Failover is being created, sorted by server. It leaves out
 // Failovers of nodes.
-func (f *Tracker) PendingCreations() []plan.ActiveFailover {
-	all := make([]plan.ActiveFailover, 0, len(f.pendingCreations))
-	for _, server := range slices.Sorted(maps.Keys(f.pendingCreations)) {
-		if c := f.pendingCreations[server]; !c.object.OfNode() {
+func (t *Tracker) PendingCreations() []plan.ActiveFailover {
+	all := make([]plan.ActiveFailover, 0, len(t.pendingCreations))
+	for _, server := range slices.Sorted(maps.Keys(t.pendingCreations)) {
+		if c := t.pendingCreations[server]; !c.object.OfNode() {
 			all = append(all, c.move)
 		}
 	}
@@ -145,7 +145,7 @@ func (f *Tracker) PendingCreations() []plan.ActiveFailover {
 
 // Prune returns effects that delete the oldest finished Failovers of each Presence. Failovers that still keep
 // pods out of service stay, because they show the reason.
-func (f *Tracker) Prune(owned []*v1alpha1.Failover, keepsPodsOut func(fo *v1alpha1.Failover) bool) (effects []effect.Effect) {
+func (t *Tracker) Prune(owned []*v1alpha1.Failover, keepsPodsOut func(fo *v1alpha1.Failover) bool) (effects []effect.Effect) {
 	finished := map[types.NamespacedName][]*v1alpha1.Failover{}
 	for _, fo := range owned {
 		if IsFinished(fo) && fo.Status.CompletedAt != nil {

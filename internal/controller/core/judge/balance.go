@@ -16,19 +16,19 @@ import (
 
 // surplusPolicy returns how the plan may balance the connections of a Presence. It is empty for heartbeat
 // servers, and without servers.rebalance.
-func (p *MemberGroup) surplusPolicy() plan.SurplusPolicy {
-	spec := p.Presence.Spec.Servers
+func (g *MemberGroup) surplusPolicy() plan.SurplusPolicy {
+	spec := g.Presence.Spec.Servers
 	if spec.Rebalance == nil || spec.Probe.Heartbeats() || spec.Rebalance.Mode == v1alpha1.ModeOff {
 		return plan.SurplusPolicy{}
 	}
-	s := plan.SurplusPolicy{Mode: plan.Mode(spec.Rebalance.Mode), Rate: float64(spec.Rebalance.ClientsPerSecond), TemporaryBlocker: rolloutBlocker(p.Pods)}
+	s := plan.SurplusPolicy{Mode: plan.Mode(spec.Rebalance.Mode), Rate: float64(spec.Rebalance.ClientsPerSecond), TemporaryBlocker: rolloutBlocker(g.Pods)}
 	switch {
-	case len(p.Diversion.StickyServices) > 0:
+	case len(g.Diversion.StickyServices) > 0:
 		s.PermanentBlocker = plan.BalanceStatus{Reason: v1alpha1.ReasonSessionAffinity, Message: fmt.Sprintf(
 			"Service %s has sessionAffinity, so clients would reconnect to the same pod. To have their connections rebalanced, remove it from the Service.",
-			p.Presence.Namespace+"/"+p.Diversion.StickyServices[0])}
+			g.Presence.Namespace+"/"+g.Diversion.StickyServices[0])}
 	case s.TemporaryBlocker.Reason == "": // a severer takes a moment to count the connections of a new pod
-		s.PermanentBlocker = p.uncountedBlocker()
+		s.PermanentBlocker = g.uncountedBlocker()
 	}
 	return s
 }
@@ -56,9 +56,9 @@ func rolloutBlocker(pods []cluster.Pod) plan.BalanceStatus {
 
 // uncountedBlocker returns the reason not to rebalance if the connections of a server can't be counted or
 // closed. Otherwise the result is empty.
-func (p *MemberGroup) uncountedBlocker() plan.BalanceStatus {
-	for _, pod := range p.Pods {
-		k := p.Evidence[pod.Name].Kernel
+func (g *MemberGroup) uncountedBlocker() plan.BalanceStatus {
+	for _, pod := range g.Pods {
+		k := g.Evidence[pod.Name].Kernel
 		why := ""
 		switch {
 		case pod.Terminating:
@@ -77,21 +77,21 @@ func (p *MemberGroup) uncountedBlocker() plan.BalanceStatus {
 }
 
 // surplusProgress returns the progress of all Failovers that close surplus connections of the Presence.
-func (p *MemberGroup) surplusProgress(r *Result, creating []plan.ActiveFailover) failover.SurplusProgress {
+func (g *MemberGroup) surplusProgress(r *Result, creating []plan.ActiveFailover) failover.SurplusProgress {
 	var failovers []*v1alpha1.Failover
 	for _, fo := range r.Failovers {
-		if fo.Namespace == p.Presence.Namespace && fo.Spec.Presence == p.Presence.Name {
+		if fo.Namespace == g.Presence.Namespace && fo.Spec.Presence == g.Presence.Name {
 			failovers = append(failovers, fo)
 		}
 	}
 	connections := map[string]int{}
-	for _, pod := range p.Pods {
-		if e := p.Evidence[pod.Name]; !pod.Terminating {
+	for _, pod := range g.Pods {
+		if e := g.Evidence[pod.Name]; !pod.Terminating {
 			_, short, _ := strings.Cut(pod.Name, "/")
 			connections[short] = max(0, e.Kernel.Connections)
 		}
 	}
 	return failover.SurplusProgressOf(r.Controller.Now, failovers, slices.ContainsFunc(creating, func(a plan.ActiveFailover) bool {
-		return a.Reason == plan.ReasonRebalance && slices.Contains(p.Members, a.Server)
+		return a.Reason == plan.ReasonRebalance && slices.Contains(g.Members, a.Server)
 	}), connections)
 }

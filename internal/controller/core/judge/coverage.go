@@ -28,19 +28,19 @@ type ObserverCoverage struct {
 }
 
 // ObserverCoverage counts the agents that observe the servers of a Presence.
-func (p *MemberGroup) ObserverCoverage(r *Result) ObserverCoverage {
-	if p.Subject != v1alpha1.SubjectServers {
+func (g *MemberGroup) ObserverCoverage(r *Result) ObserverCoverage {
+	if g.Subject != v1alpha1.SubjectServers {
 		return ObserverCoverage{}
 	}
-	spec := p.Presence.Spec.Servers
+	spec := g.Presence.Spec.Servers
 	w := ObserverCoverage{WantedObservers: int(spec.Overload.Observers), NodeCount: len(r.Inventory.Nodes), FilledByFallback: true}
 	possible := w.NodeCount - 1
 	if !spec.Probe.Heartbeats() { // without two other agents, the agent on the server's own node observes it, too
 		possible = max(possible, min(w.NodeCount, minEvidenceSources))
 	}
 	agentCounts := map[string]int{}
-	for _, server := range p.Judgement.UnderObserved {
-		e := p.Evidence[server]
+	for _, server := range g.Judgement.UnderObserved {
+		e := g.Evidence[server]
 		agents := 0
 		for _, o := range e.AssignedObservers {
 			if o.IsAgent() {

@@ -91,16 +91,16 @@ type Input struct {
 }
 
 // Evaluate judges all nodes and servers once, and plans which clients to move.
-func (j *Judge) Evaluate(s Input) *Result {
-	if j.inventory != s.Inventory {
-		j.inventory = s.Inventory
-		j.cfg.Evidence.Prune(s.Now, func(server string) bool { return s.Inventory.SelectedPods[server] })
+func (j *Judge) Evaluate(in Input) *Result {
+	if j.inventory != in.Inventory {
+		j.inventory = in.Inventory
+		j.cfg.Evidence.Prune(in.Now, func(server string) bool { return in.Inventory.SelectedPods[server] })
 	}
 	r := &Result{
-		Controller:       j.controllerState(s),
-		Inventory:        s.Inventory,
-		Groups:           make(map[types.NamespacedName]*MemberGroup, len(s.Inventory.Presences)),
-		Servers:          j.cfg.Evidence.Servers(s.Now),
+		Controller:       j.controllerState(in),
+		Inventory:        in.Inventory,
+		Groups:           make(map[types.NamespacedName]*MemberGroup, len(in.Inventory.Presences)),
+		Servers:          j.cfg.Evidence.Servers(in.Now),
 		Assignments:      map[string]record.FallbackAssignment{},
 		Pause:            j.cfg.Evidence.Paused(),
 		DuplicateClients: j.cfg.Evidence.DuplicateClients(),
@@ -109,10 +109,10 @@ func (j *Judge) Evaluate(s Input) *Result {
 		verdicts:         map[string]verdict.Verdict{},
 		stalledByNode:    map[string][]stalledServer{},
 	}
-	j.observers.refreshPool(s.Inventory, j.cfg.Evidence)
+	j.observers.refreshPool(in.Inventory, j.cfg.Evidence)
 	j.nodeJudgement = j.judgeNodes(r.Controller)
 	r.Nodes = j.nodeJudgement
-	for _, fo := range j.cfg.Failovers.Owned(s.Now) {
+	for _, fo := range j.cfg.Failovers.Owned(in.Now) {
 		if fo.OfNode() {
 			r.NodeFailovers = append(r.NodeFailovers, fo)
 		} else {
@@ -120,8 +120,8 @@ func (j *Judge) Evaluate(s Input) *Result {
 		}
 	}
 	failoversByPresence := groupByPresence(r.Failovers)
-	for i := range s.Inventory.Presences {
-		selection := &s.Inventory.Presences[i]
+	for i := range in.Inventory.Presences {
+		selection := &in.Inventory.Presences[i]
 		group := &MemberGroup{PresenceSelection: *selection}
 		key := selection.Key()
 		r.Groups[key] = group
@@ -132,19 +132,19 @@ func (j *Judge) Evaluate(s Input) *Result {
 		case v1alpha1.SubjectNodes:
 			group.Members = group.Nodes
 			group.Judgement = filterJudgement(r.Nodes, group.Nodes)
-			group.Diversion.AdmissionProblem = s.AdmissionProblem
+			group.Diversion.AdmissionProblem = in.AdmissionProblem
 			r.appendTaintNotices(group)
 		case v1alpha1.SubjectServers:
 			if group.Diversion.Mode == v1alpha1.DivertReadinessGate {
-				group.Diversion.ModeUnavailable = s.GatesForbidden
+				group.Diversion.ModeUnavailable = in.GatesForbidden
 			}
-			group.Diversion.AdmissionProblem = s.AdmissionProblem
-			group.Diversion.SetLabelPinnedPods(s.SelectorRequiresLabel)
+			group.Diversion.AdmissionProblem = in.AdmissionProblem
+			group.Diversion.SetLabelPinnedPods(in.SelectorRequiresLabel)
 			for _, pod := range group.Pods {
 				group.Members = append(group.Members, pod.Name)
 				r.pods[pod.Name] = pod
 			}
-			j.judgeServers(r, s, group, failoversByPresence[key])
+			j.judgeServers(r, in, group, failoversByPresence[key])
 			j.serverJudgements[key] = group.Judgement
 			maps.Copy(r.verdicts, group.Judgement.Verdicts)
 		}
@@ -179,18 +179,18 @@ func (j *Judge) pruneDeleted(r *Result) {
 }
 
 // controllerState returns the controller's own situation, for example whether etcd answers.
-func (j *Judge) controllerState(s Input) verdict.ControllerState {
-	if unavailable := s.StoreUnavailableFor >= verdict.StoreOutageLimit; unavailable != j.storeUnavailable {
+func (j *Judge) controllerState(in Input) verdict.ControllerState {
+	if unavailable := in.StoreUnavailableFor >= verdict.StoreOutageLimit; unavailable != j.storeUnavailable {
 		if j.storeUnavailable {
-			j.storeRecoveredAt = s.Now
+			j.storeRecoveredAt = in.Now
 		}
 		j.storeUnavailable = unavailable
 	}
 	syncedAt := j.cfg.Evidence.SyncedAt()
 	return verdict.ControllerState{
-		Now: s.Now, LeaderSince: j.startedAt,
-		WarmedUp:            !syncedAt.IsZero() && !s.Now.Before(timing.Latest(syncedAt, j.startedAt).Add(Warmup)),
-		StoreUnavailableFor: s.StoreUnavailableFor, StoreRecoveredAt: j.storeRecoveredAt,
+		Now: in.Now, LeaderSince: j.startedAt,
+		WarmedUp:            !syncedAt.IsZero() && !in.Now.Before(timing.Latest(syncedAt, j.startedAt).Add(Warmup)),
+		StoreUnavailableFor: in.StoreUnavailableFor, StoreRecoveredAt: j.storeRecoveredAt,
 		Paused: j.cfg.Evidence.Paused() != nil, GossipOnHostNetwork: j.cfg.GossipOnHostNetwork,
 	}
 }

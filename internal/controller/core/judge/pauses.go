@@ -60,12 +60,12 @@ func (j *Judge) learnPauses(now time.Time, group *MemberGroup, before map[string
 }
 
 // SeverAfter returns how long a server may make no progress before its connections are closed.
-func (p *MemberGroup) SeverAfter(v verdict.Verdict) time.Duration {
-	switch spec := p.Presence.Spec.Servers; {
+func (g *MemberGroup) SeverAfter(v verdict.Verdict) time.Duration {
+	switch spec := g.Presence.Spec.Servers; {
 	case spec.Failover.Sever.After != nil:
 		return spec.Failover.Sever.After.Duration
 	case spec.Probe.Heartbeats(): // the clients of heartbeat servers lose no requests
 		return 0
 	}
-	return p.ExpectedPause.StallTimeout(v)
+	return g.ExpectedPause.StallTimeout(v)
 }

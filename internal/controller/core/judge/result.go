@@ -147,20 +147,20 @@ func (r *Result) ClientPresences() (all []string) {
 
 // Brake returns the brake that applies to the members of a Presence. Failed servers and failed nodes can both
 // engage it.
-func (p *MemberGroup) Brake(r *Result) verdict.Brake {
-	if p.Subject == v1alpha1.SubjectNodes {
+func (g *MemberGroup) Brake(r *Result) verdict.Brake {
+	if g.Subject == v1alpha1.SubjectNodes {
 		return r.OutageBrake
 	}
-	return p.Judgement.Brake.Combine(r.Nodes.Brake)
+	return g.Judgement.Brake.Combine(r.Nodes.Brake)
 }
 
 // KernelReports returns the severers' reports by server. It returns nil for heartbeat servers.
-func (p *MemberGroup) KernelReports() map[string]verdict.KernelObservation {
-	if p.Subject != v1alpha1.SubjectServers || p.Presence.Spec.Servers.Probe.Heartbeats() {
+func (g *MemberGroup) KernelReports() map[string]verdict.KernelObservation {
+	if g.Subject != v1alpha1.SubjectServers || g.Presence.Spec.Servers.Probe.Heartbeats() {
 		return nil
 	}
-	all := make(map[string]verdict.KernelObservation, len(p.Evidence))
-	for name, e := range p.Evidence {
+	all := make(map[string]verdict.KernelObservation, len(g.Evidence))
+	for name, e := range g.Evidence {
 		all[name] = e.Kernel
 	}
 	return all
@@ -168,8 +168,8 @@ func (p *MemberGroup) KernelReports() map[string]verdict.KernelObservation {
 
 // ProbeRefusals returns why observers can't judge a server by its answers, for example because it refuses the
 // probe. For each server, it has the first observer's reason.
-func (p *MemberGroup) ProbeRefusals() map[string]string {
-	return p.firstReasonByServer(func(o *verdict.Observation) string {
+func (g *MemberGroup) ProbeRefusals() map[string]string {
+	return g.firstReasonByServer(func(o *verdict.Observation) string {
 		if o.Result != string(wire.ProbeMisconfigured) {
 			return ""
 		}
@@ -179,15 +179,15 @@ func (p *MemberGroup) ProbeRefusals() map[string]string {
 
 // ProgressProblems returns why the metrics of a server don't show whether it makes progress. For each server,
 // it has the first observer's reason.
-func (p *MemberGroup) ProgressProblems() map[string]string {
-	return p.firstReasonByServer(func(o *verdict.Observation) string { return o.Progress.Detail })
+func (g *MemberGroup) ProgressProblems() map[string]string {
+	return g.firstReasonByServer(func(o *verdict.Observation) string { return o.Progress.Detail })
 }
 
 // firstReasonByServer returns the first reason that an observer gives for each server. It ignores missing metrics
 // of a pod that has never been ready, because they may come later.
-func (p *MemberGroup) firstReasonByServer(reasonOf func(*verdict.Observation) string) map[string]string {
+func (g *MemberGroup) firstReasonByServer(reasonOf func(*verdict.Observation) string) map[string]string {
 	all := map[string]string{}
-	for name, e := range p.Evidence {
+	for name, e := range g.Evidence {
 		for i := range e.Observations {
 			o := &e.Observations[i]
 			if why := reasonOf(o); why != "" && o.Online && (!e.Starting || o.Progress.Detail == "") {

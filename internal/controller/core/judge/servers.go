@@ -16,14 +16,14 @@ import (
 
 // judgeServers judges the servers of one Presence, and plans what to do about them. failovers are the
 // Failovers of the Presence.
-func (j *Judge) judgeServers(r *Result, s Input, group *MemberGroup, failovers []*v1alpha1.Failover) {
+func (j *Judge) judgeServers(r *Result, in Input, group *MemberGroup, failovers []*v1alpha1.Failover) {
 	w, spec := r.Controller, group.Presence.Spec.Servers
 	if _, paused := group.Presence.Annotations[v1alpha1.PausedAnnotation]; paused {
 		w.Paused = true
 	}
 	all := make([]verdict.ServerEvidence, 0, len(group.Pods))
 	for _, p := range group.Pods {
-		all = append(all, j.gatherEvidence(r, s, spec, p))
+		all = append(all, j.gatherEvidence(r, in, spec, p))
 		e := &all[len(all)-1]
 		if e.IsService {
 			r.Servers[p.Name] = serverFromConnections(group.Key().String(), p, e.Kernel)
@@ -61,7 +61,7 @@ func (j *Judge) judgeServers(r *Result, s Input, group *MemberGroup, failovers [
 }
 
 // gatherEvidence collects everything that is known about one server.
-func (j *Judge) gatherEvidence(r *Result, s Input, spec *v1alpha1.ServersSpec, p cluster.Pod) verdict.ServerEvidence {
+func (j *Judge) gatherEvidence(r *Result, in Input, spec *v1alpha1.ServersSpec, p cluster.Pod) verdict.ServerEvidence {
 	cache, server, service := j.cfg.Evidence, r.Servers[p.Name], !spec.Probe.Heartbeats()
 	node, wanted := p.Node, int(spec.Overload.Observers)
 	if node == "" {
@@ -80,7 +80,7 @@ func (j *Judge) gatherEvidence(r *Result, s Input, spec *v1alpha1.ServersSpec, p
 		Name: p.Name, Incarnation: server.Record.Incarnation, RegisteredAt: server.RegisteredAt, Zone: zone, Node: node,
 		IsService: service,
 		Starting:  !j.hasPodStarted(p, server), Terminating: p.Terminating, LongGracePeriod: p.HasLongGracePeriod, Exempt: p.Paused,
-		AssignedObservers: assigned, Observations: j.discountFallbackObservers(cache.Observations(r.Controller.Now, p.Name, assigned, j.isServerFailing), s.IsLeader),
+		AssignedObservers: assigned, Observations: j.discountFallbackObservers(cache.Observations(r.Controller.Now, p.Name, assigned, j.isServerFailing), in.IsLeader),
 		Lease: server.LeaseState(), NodeState: r.Nodes.Verdicts[node].StateForClients(), NodeFailed: j.hasNodeFailed(r, node),
 		TimedOutClients: server.LeftAfterLateAnswer, DisconnectedClients: server.LeftAfterDisconnect, LastHealthySessions: server.LastHealthy.Clients,
 		QueueDelay: queueDelay(server), StoredPenalty: j.storedPenalty(p.Name),

@@ -15,42 +15,42 @@ import (
 
 // StepInput returns what the next step of a Failover depends on. known is false while the controller warms up
 // or etcd doesn't answer.
-func (j *Judge) StepInput(r *Result, fo *v1alpha1.Failover) (f failover.StepInput, known bool) {
+func (j *Judge) StepInput(r *Result, fo *v1alpha1.Failover) (in failover.StepInput, known bool) {
 	if !r.Controller.WarmedUp || r.Controller.StoreUnavailableFor >= verdict.StoreOutageLimit {
-		return f, false
+		return in, false
 	}
 	server := fo.Namespace + "/" + fo.Spec.Server
-	f = failover.StepInput{
+	in = failover.StepInput{
 		Now: r.Controller.Now, Server: r.Servers[server], TakeoversOf: j.cfg.Evidence.Takeovers, ServerState: verdict.Unknown, SevererReport: fo.Status.Severed,
 	}
 	if d, ok := j.cfg.Evidence.Directives()[server]; ok && !d.RefuseNewClients {
-		f.Directive = &d
+		in.Directive = &d
 	}
 	group := r.Group(fo.Namespace, fo.Spec.Presence)
 	if group == nil || group.Subject != v1alpha1.SubjectServers || group.RejectReason != "" {
-		f.CancelReason = fmt.Sprintf("Namespace %s has no Presence %q for servers, or Rollcall doesn't apply it.", fo.Namespace, fo.Spec.Presence)
-		return f, true
+		in.CancelReason = fmt.Sprintf("Namespace %s has no Presence %q for servers, or Rollcall doesn't apply it.", fo.Namespace, fo.Spec.Presence)
+		return in, true
 	}
 	policy := group.Presence.Spec.Servers.Failover
-	f.Mode, f.ClientsPerSecond = policy.Mode, float64(policy.ClientsPerSecond)
+	in.Mode, in.ClientsPerSecond = policy.Mode, float64(policy.ClientsPerSecond)
 	v := group.Judgement.Verdicts[server]
-	f.ServerState, f.StateProven = v.State, v.Proven
+	in.ServerState, in.StateProven = v.State, v.Proven
 	rebalance := group.Presence.Spec.Servers.Rebalance
 	if fo.Trims() {
-		f.Mode, f.Surplus = v1alpha1.ModeAutomatic, group.surplusProgress(r, j.cfg.Failovers.PendingCreations())
+		in.Mode, in.Surplus = v1alpha1.ModeAutomatic, group.surplusProgress(r, j.cfg.Failovers.PendingCreations())
 		if rebalance != nil {
-			f.ClientsPerSecond = float64(rebalance.ClientsPerSecond)
+			in.ClientsPerSecond = float64(rebalance.ClientsPerSecond)
 		}
 	}
-	f.Plan = failover.PlanInput{Policy: group.planPolicy, Brake: group.Brake(r), Servers: group.PlanServers, ActiveFailovers: group.ActiveFailovers}
+	in.Plan = failover.PlanInput{Policy: group.planPolicy, Brake: group.Brake(r), Servers: group.PlanServers, ActiveFailovers: group.ActiveFailovers}
 	pod, exists := r.Pod(server)
 	canDivert, outOfService := true, pod.AcceptingValue == "false"
 	if !group.Presence.Spec.Servers.Probe.Heartbeats() {
-		f.Connections, f.NodeSweep = group.connectionCounts(server), j.cfg.Failovers.NodeSweepFor(r.NodeFailovers, types.UID(fo.Spec.Incarnation))
+		in.Connections, in.NodeSweep = group.connectionCounts(server), j.cfg.Failovers.NodeSweepFor(r.NodeFailovers, types.UID(fo.Spec.Incarnation))
 		canDivert, outOfService = group.Diversion.CanDivertFrom(pod), group.Diversion.IsOutOfService(pod, j.cfg.Endpoints)
 	}
 	if exists && (!pod.Terminating || pod.HasLongGracePeriod) {
-		f.Sever = failover.SeverInput{
+		in.Sever = failover.SeverInput{
 			Policy: policy.Sever, Installation: j.cfg.Installation.Namespace, Port: group.Presence.Spec.Servers.Port,
 			Node: pod.Node, PodUID: pod.UID, Divert: group.Diversion.Mode, OutOfService: outOfService,
 			SeverAfter: group.SeverAfter(v), StalledSince: v.StalledSince, StalledByMetrics: v.Reason == verdict.ReasonStalled, RestartEnabled: policy.Restart != nil,
@@ -61,30 +61,30 @@ func (j *Judge) StepInput(r *Result, fo *v1alpha1.Failover) (f failover.StepInpu
 	isMoving := failover.IsMoving(fo)
 	switch {
 	case r.Pause != nil:
-		f.CancelReason = strings.TrimSuffix(fmt.Sprintf("Rollcall is paused by %s: %s", r.Pause.PausedBy, r.Pause.Reason), ": ") + "."
+		in.CancelReason = strings.TrimSuffix(fmt.Sprintf("Rollcall is paused by %s: %s", r.Pause.PausedBy, r.Pause.Reason), ": ") + "."
 	case paused:
-		f.CancelReason = "The Presence is paused. To end this, run: kubectl presence resume " + group.Presence.Name + " -n " + group.Presence.Namespace
+		in.CancelReason = "The Presence is paused. To end this, run: kubectl presence resume " + group.Presence.Name + " -n " + group.Presence.Namespace
 	case exists && pod.Paused:
-		f.CancelReason = "The server is paused. To end this, run: kubectl presence resume pod/" + fo.Spec.Server + " -n " + fo.Namespace
+		in.CancelReason = "The server is paused. To end this, run: kubectl presence resume pod/" + fo.Spec.Server + " -n " + fo.Namespace
 	case !exists && !isMoving:
-		f.CancelReason = "The Presence selects no pod of this name."
-	case fo.Trims() && f.Connections == nil:
-		f.CancelReason = "spec.keep doesn't work for heartbeat servers. Remove it."
+		in.CancelReason = "The Presence selects no pod of this name."
+	case fo.Trims() && in.Connections == nil:
+		in.CancelReason = "spec.keep doesn't work for heartbeat servers. Remove it."
 	case fo.Trims() && fo.Spec.Reason == v1alpha1.FailoverRebalance && (rebalance == nil || rebalance.Mode != v1alpha1.ModeAutomatic):
-		f.CancelReason = "The Presence no longer has servers.rebalance.mode Automatic."
+		in.CancelReason = "The Presence no longer has servers.rebalance.mode Automatic."
 	case !canDivert && !isMoving && !fo.Trims():
-		_, _, f.CancelReason = group.Diversion.Condition()
+		_, _, in.CancelReason = group.Diversion.Condition()
 	case failover.DrainsServer(fo) && !isMoving:
 		if o := earlierDrainName(r.Failovers, fo); o != "" {
-			f.CancelReason = "Failover " + o + " is moving the clients of this server already."
+			in.CancelReason = "Failover " + o + " is moving the clients of this server already."
 		}
 	}
 	// Before a Failover has begun, the directive may belong to an earlier Failover with the same
 	// name.
-	if f.CancelReason == "" && (f.Directive == nil || f.Directive.Failover != fo.Namespace+"/"+fo.Name || !isMoving) {
-		f.Receivers = chooseReceivers(r, group, fo)
+	if in.CancelReason == "" && (in.Directive == nil || in.Directive.Failover != fo.Namespace+"/"+fo.Name || !isMoving) {
+		in.Receivers = chooseReceivers(r, group, fo)
 	}
-	return f, true
+	return in, true
 }
 
 // earlierDrainName returns the name of an earlier Failover that is taking the same server out of service, or
@@ -137,9 +137,9 @@ func chooseReceivers(r *Result, group *MemberGroup, fo *v1alpha1.Failover) failo
 }
 
 // connectionCounts counts the connections of a server and of the others of its Presence.
-func (p *MemberGroup) connectionCounts(server string) *failover.ConnectionCounts {
+func (g *MemberGroup) connectionCounts(server string) *failover.ConnectionCounts {
 	s := &failover.ConnectionCounts{OnServer: -1}
-	for name, e := range p.Evidence {
+	for name, e := range g.Evidence {
 		switch {
 		case name == server && e.Kernel.Online:
 			s.OnServer = e.Kernel.Connections

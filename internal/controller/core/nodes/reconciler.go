@@ -83,18 +83,18 @@ func presenceByNode(r *judge.Result, acceptMode func(v1alpha1.OnDeadMode) bool) 
 }
 
 // Decide returns what to change, and when to count pods again.
-func (k *Reconciler) Decide(s Input) (effects []effect.Effect, next time.Time) {
-	r := s.Result
+func (rec *Reconciler) Decide(in Input) (effects []effect.Effect, next time.Time) {
+	r := in.Result
 	wanted := presenceByNode(r, isTaintMode)
-	k.taintEnabled = map[types.NamespacedName]bool{}
+	rec.taintEnabled = map[types.NamespacedName]bool{}
 	for key, group := range r.Groups {
-		k.taintEnabled[key] = group.Subject == v1alpha1.SubjectNodes && group.RejectReason == "" && isTaintMode(group.Presence.Spec.Nodes.OnDead.Mode)
+		rec.taintEnabled[key] = group.Subject == v1alpha1.SubjectNodes && group.RejectReason == "" && isTaintMode(group.Presence.Spec.Nodes.OnDead.Mode)
 	}
 	nodes := make([]TaintInput, 0, len(r.Inventory.Nodes))
 	for name, n := range r.Inventory.Nodes {
 		input := TaintInput{
 			Name: name, Verdict: r.Nodes.Verdicts[name], DeadFor: r.NodeDeadFor(name), Exempt: n.Paused,
-			Tainted: n.HasTaint, TaintedByUs: n.IsTaintedBy(k.Installation), AnnotatedByUs: n.TaintedBy == k.Installation,
+			Tainted: n.HasTaint, TaintedByUs: n.IsTaintedBy(rec.Installation), AnnotatedByUs: n.TaintedBy == rec.Installation,
 		}
 		if p := wanted[name]; p != nil {
 			input.TaintEnabled, input.TaintAfter, input.Exempt = true, p.Spec.Nodes.OnDead.TaintAfter(), n.Paused || isPaused(p)
@@ -102,10 +102,10 @@ func (k *Reconciler) Decide(s Input) (effects []effect.Effect, next time.Time) {
 		nodes = append(nodes, input)
 	}
 	d := DecideTaints(r.Controller.Now, nodes, r.Nodes.Brake)
-	if len(wanted) > 0 && !s.CanTaint {
+	if len(wanted) > 0 && !in.CanTaint {
 		d = TaintDecision{}
 	}
-	k.nodesOverLimit, k.taintDenied = d.OverLimit, s.TaintDenied
+	rec.nodesOverLimit, rec.taintDenied = d.OverLimit, in.TaintDenied
 	for _, change := range []struct {
 		op    effect.TaintOp
 		nodes []string
@@ -118,10 +118,10 @@ func (k *Reconciler) Decide(s Input) (effects []effect.Effect, next time.Time) {
 			effects = append(effects, e)
 		}
 	}
-	if s.CanSetCondition {
-		effects = append(effects, k.syncDeadConditions(r)...)
+	if in.CanSetCondition {
+		effects = append(effects, rec.syncDeadConditions(r)...)
 	}
-	events, next := k.countReplacedPods(s, wanted)
+	events, next := rec.countReplacedPods(in, wanted)
 	if holdUntil := r.Nodes.Brake.HoldUntil; r.Controller.Now.Before(holdUntil) {
 		next = timing.Earliest(next, holdUntil)
 	}
@@ -134,14 +134,14 @@ func isPaused(p *v1alpha1.Presence) bool {
 }
 
 // NeedsConditionUpdates reports whether the condition v1alpha1.NodeDead of any node has to change.
-func (k *Reconciler) NeedsConditionUpdates(r *judge.Result) bool {
-	return len(k.syncDeadConditions(r)) > 0
+func (rec *Reconciler) NeedsConditionUpdates(r *judge.Result) bool {
+	return len(rec.syncDeadConditions(r)) > 0
 }
 
 // syncDeadConditions sets the condition v1alpha1.NodeDead, which other tools read to turn a node off. The
 // rules are those of the taint, but without a delay: such tools have their own. A node has the condition from
 // its first death on. It is False once the node is back.
-func (k *Reconciler) syncDeadConditions(r *judge.Result) (effects []effect.Effect) {
+func (rec *Reconciler) syncDeadConditions(r *judge.Result) (effects []effect.Effect) {
 	watched := presenceByNode(r, isEnabledMode)
 	nodes := make([]TaintInput, 0, len(r.Inventory.Nodes))
 	for name, n := range r.Inventory.Nodes {
@@ -149,67 +149,67 @@ func (k *Reconciler) syncDeadConditions(r *judge.Result) (effects []effect.Effec
 		nodes = append(nodes, TaintInput{
 			Name: name, Verdict: r.Nodes.Verdicts[name], TaintEnabled: p != nil,
 			Exempt:  n.Paused || p != nil && isPaused(p),
-			Tainted: n.MarkedDeadBy != "", TaintedByUs: n.MarkedDeadBy == k.Installation,
+			Tainted: n.MarkedDeadBy != "", TaintedByUs: n.MarkedDeadBy == rec.Installation,
 		})
 	}
 	d := DecideTaints(r.Controller.Now, nodes, r.Nodes.Brake)
 	for _, n := range d.AddTaint {
 		v := r.Nodes.Verdicts[n]
-		effects = append(effects, effect.SetNodeCondition{Node: n, Dead: true, Reason: v.Reason, Message: cluster.ConditionMessagePrefix(k.Installation) + v.Message})
+		effects = append(effects, effect.SetNodeCondition{Node: n, Dead: true, Reason: v.Reason, Message: cluster.ConditionMessagePrefix(rec.Installation) + v.Message})
 	}
 	for _, n := range d.RemoveTaint {
 		v, message := r.Nodes.Verdicts[n], "The node answers again."
 		if v.State == verdict.Dead {
 			message = "No Presence selects the node any more."
 		}
-		effects = append(effects, effect.SetNodeCondition{Node: n, Reason: v.Reason, Message: cluster.ConditionMessagePrefix(k.Installation) + message})
+		effects = append(effects, effect.SetNodeCondition{Node: n, Reason: v.Reason, Message: cluster.ConditionMessagePrefix(rec.Installation) + message})
 	}
 	return effects
 }
 
 // countReplacedPods counts the pods of tainted nodes that run elsewhere.
-func (k *Reconciler) countReplacedPods(s Input, wanted map[string]*v1alpha1.Presence) (events []effect.Effect, next time.Time) {
-	if k.term != s.Term || k.evacuations == nil {
-		k.term, k.evacuations = s.Term, map[string]*trackedEvacuation{}
+func (rec *Reconciler) countReplacedPods(in Input, wanted map[string]*v1alpha1.Presence) (events []effect.Effect, next time.Time) {
+	if rec.term != in.Term || rec.evacuations == nil {
+		rec.term, rec.evacuations = in.Term, map[string]*trackedEvacuation{}
 	}
-	for name, n := range s.Result.Inventory.Nodes {
-		e, p := k.evacuations[name], wanted[name]
+	for name, n := range in.Result.Inventory.Nodes {
+		e, p := rec.evacuations[name], wanted[name]
 		switch {
-		case !n.IsTaintedBy(k.Installation):
-			delete(k.evacuations, name)
+		case !n.IsTaintedBy(rec.Installation):
+			delete(rec.evacuations, name)
 			continue
 		case e == nil && p == nil:
 			continue
 		case e == nil:
 			e = &trackedEvacuation{Evacuation: NewEvacuation(name, n.TaintedAt)}
-			k.evacuations[name] = e
+			rec.evacuations[name] = e
 		}
 		if p != nil {
 			e.presence = effect.RefOf("Presence", p)
 		}
 	}
-	for name := range k.evacuations {
-		if _, exists := s.Result.Inventory.Nodes[name]; !exists {
-			delete(k.evacuations, name)
+	for name := range rec.evacuations {
+		if _, exists := in.Result.Inventory.Nodes[name]; !exists {
+			delete(rec.evacuations, name)
 		}
 	}
-	if len(k.evacuations) == 0 {
+	if len(rec.evacuations) == 0 {
 		return nil, time.Time{}
 	}
-	now, interval := s.Result.Controller.Now, idleCountInterval
-	all := make([]*Evacuation, 0, len(k.evacuations))
-	for _, e := range k.evacuations {
+	now, interval := in.Result.Controller.Now, idleCountInterval
+	all := make([]*Evacuation, 0, len(rec.evacuations))
+	for _, e := range rec.evacuations {
 		all = append(all, e.Evacuation)
 		if !e.eventSent {
 			interval = activeCountInterval
 		}
 	}
-	if now.Sub(k.lastCountAt) < interval {
-		return nil, k.lastCountAt.Add(interval)
+	if now.Sub(rec.lastCountAt) < interval {
+		return nil, rec.lastCountAt.Add(interval)
 	}
-	k.lastCountAt = now
-	UpdateEvacuations(now, all, managedPods(s.Pods))
-	for _, e := range k.evacuations {
+	rec.lastCountAt = now
+	UpdateEvacuations(now, all, managedPods(in.Pods))
+	for _, e := range rec.evacuations {
 		first := !e.wasCounted
 		e.wasCounted = true
 		took, done := e.Duration(now)
@@ -243,8 +243,8 @@ func managedPods(pods iter.Seq[*corev1.Pod]) []ManagedPod {
 
 // EvacuationStatus returns the status of a Presence's tainted nodes. reason and blocked explain why dead
 // nodes aren't tainted. They are empty if nothing prevents it.
-func (k *Reconciler) EvacuationStatus(now time.Time, presence types.NamespacedName) (all []v1alpha1.Evacuation, reason, blocked string) {
-	for _, e := range k.evacuations {
+func (rec *Reconciler) EvacuationStatus(now time.Time, presence types.NamespacedName) (all []v1alpha1.Evacuation, reason, blocked string) {
+	for _, e := range rec.evacuations {
 		if e.presence.Namespace != presence.Namespace || e.presence.Name != presence.Name {
 			continue
 		}
@@ -258,12 +258,12 @@ func (k *Reconciler) EvacuationStatus(now time.Time, presence types.NamespacedNa
 	}
 	slices.SortFunc(all, func(a, b v1alpha1.Evacuation) int { return strings.Compare(a.Node, b.Node) })
 	switch {
-	case !k.taintEnabled[presence]:
+	case !rec.taintEnabled[presence]:
 		return all, "", ""
-	case k.taintDenied:
+	case rec.taintDenied:
 		return all, v1alpha1.ReasonMayNotTaint, "Dead nodes aren't tainted, because the controller isn't allowed to patch nodes. Set the Helm value controller.taintNodes=true."
-	case len(k.nodesOverLimit) > 0:
-		return all, verdict.BrakeTooManyLost, fmt.Sprintf("%s isn't tainted, because too many nodes are tainted already.", strings.Join(k.nodesOverLimit[:min(len(k.nodesOverLimit), 5)], ", "))
+	case len(rec.nodesOverLimit) > 0:
+		return all, verdict.BrakeTooManyLost, fmt.Sprintf("%s isn't tainted, because too many nodes are tainted already.", strings.Join(rec.nodesOverLimit[:min(len(rec.nodesOverLimit), 5)], ", "))
 	}
 	return all, "", ""
 }

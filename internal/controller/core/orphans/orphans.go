@@ -67,27 +67,27 @@ type instanceState struct {
 }
 
 // Decide returns what to do, and when to decide again.
-func (k *Reconciler) Decide(s Input) ([]effect.Effect, time.Time) {
-	now := s.Result.Controller.Now
-	if k.instances == nil || k.term != s.Term || !k.dataLostAt.Equal(s.DataLostAt) {
-		*k = Reconciler{instances: map[record.ServerInstance]*instanceState{}, term: s.Term, dataLostAt: s.DataLostAt}
+func (rec *Reconciler) Decide(in Input) ([]effect.Effect, time.Time) {
+	now := in.Result.Controller.Now
+	if rec.instances == nil || rec.term != in.Term || !rec.dataLostAt.Equal(in.DataLostAt) {
+		*rec = Reconciler{instances: map[record.ServerInstance]*instanceState{}, term: in.Term, dataLostAt: in.DataLostAt}
 	}
-	if now.Sub(k.lastCheckAt) < CheckInterval {
-		return k.effects, k.lastCheckAt.Add(CheckInterval)
+	if now.Sub(rec.lastCheckAt) < CheckInterval {
+		return rec.effects, rec.lastCheckAt.Add(CheckInterval)
 	}
-	k.lastCheckAt, k.effects = now, nil
-	if now.Sub(k.lastListAt) >= resyncInterval {
-		k.effects = append(k.effects, effect.ListServerInstances{})
+	rec.lastCheckAt, rec.effects = now, nil
+	if now.Sub(rec.lastListAt) >= resyncInterval {
+		rec.effects = append(rec.effects, effect.ListServerInstances{})
 	}
-	for name, server := range s.Result.Servers {
+	for name, server := range in.Result.Servers {
 		if server.Known && !server.IsService {
-			k.trackInstance(record.ServerInstance{Server: name, Incarnation: server.Record.Incarnation}, now)
+			rec.trackInstance(record.ServerInstance{Server: name, Incarnation: server.Record.Incarnation}, now)
 		}
 	}
-	for l, f := range k.instances {
-		since, unregistered := instanceLostAt(l, f.firstSeenAt, s.Result.Servers[l.Server], s.LookupPod(l.Server), s.Result.ServerVerdict(l.Server))
+	for l, f := range rec.instances {
+		since, unregistered := instanceLostAt(l, f.firstSeenAt, in.Result.Servers[l.Server], in.LookupPod(l.Server), in.Result.ServerVerdict(l.Server))
 		if unregistered {
-			k.lastUnregisteredAt = now
+			rec.lastUnregisteredAt = now
 		}
 		if since.IsZero() != f.lostAt.IsZero() {
 			f.lostAt, f.nextCheckAt = since, since
@@ -95,56 +95,56 @@ func (k *Reconciler) Decide(s Input) ([]effect.Effect, time.Time) {
 	}
 	// A client may have reached another server that couldn't write to etcd yet: while etcd was down, after it
 	// lost data, or while that server had no connection to it. Give the client more time.
-	graceStart := timing.Latest(timing.Latest(s.Result.Controller.StoreRecoveredAt, k.dataLostAt), k.lastUnregisteredAt)
+	graceStart := timing.Latest(timing.Latest(in.Result.Controller.StoreRecoveredAt, rec.dataLostAt), rec.lastUnregisteredAt)
 	var policies map[string]effect.ClientPolicy
-	for l, f := range k.instances {
+	for l, f := range rec.instances {
 		if f.nextCheckAt.IsZero() {
 			continue
 		}
-		brake := brakeOf(s.Result, l.Server)
+		brake := brakeOf(in.Result, l.Server)
 		if resumed := f.wasFrozen && !brake.Frozen; now.Before(f.nextCheckAt) && !resumed {
 			continue
 		}
 		if policies == nil {
-			policies = clientPolicies(s.Result)
+			policies = clientPolicies(in.Result)
 		}
-		moving, failoverEndedAt := failoverActivity(s.Result.Failovers, l.Server)
-		k.effects = append(k.effects, effect.ExpireOrphans{
+		moving, failoverEndedAt := failoverActivity(in.Result.Failovers, l.Server)
+		rec.effects = append(rec.effects, effect.ExpireOrphans{
 			Server: l.Server, Incarnation: l.Incarnation, ServerLostAt: f.lostAt, GraceStart: timing.Latest(f.lostAt, graceStart),
 			FailoverActive: moving, FailoverEndedAt: failoverEndedAt, Brake: brake, Policies: policies,
 		})
 	}
-	return k.effects, now.Add(CheckInterval)
+	return rec.effects, now.Add(CheckInterval)
 }
 
-func (k *Reconciler) trackInstance(l record.ServerInstance, now time.Time) {
-	if k.instances[l] == nil {
-		k.instances[l] = &instanceState{firstSeenAt: now}
+func (rec *Reconciler) trackInstance(l record.ServerInstance, now time.Time) {
+	if rec.instances[l] == nil {
+		rec.instances[l] = &instanceState{firstSeenAt: now}
 	}
 }
 
 // HandleListResult applies the result of ListServerInstances.
-func (k *Reconciler) HandleListResult(now time.Time, r effect.Result, servers func(name string) evidence.ServerInfo) {
-	if r.Failed() || k.instances == nil {
+func (rec *Reconciler) HandleListResult(now time.Time, r effect.Result, servers func(name string) evidence.ServerInfo) {
+	if r.Failed() || rec.instances == nil {
 		return
 	}
-	k.lastListAt, k.lastCheckAt = now, time.Time{}
+	rec.lastListAt, rec.lastCheckAt = now, time.Time{}
 	found := map[record.ServerInstance]bool{}
 	for _, l := range r.ServerInstances {
 		found[l] = true
-		k.trackInstance(l, now)
+		rec.trackInstance(l, now)
 	}
-	maps.DeleteFunc(k.instances, func(l record.ServerInstance, _ *instanceState) bool {
+	maps.DeleteFunc(rec.instances, func(l record.ServerInstance, _ *instanceState) bool {
 		return !found[l] && servers(l.Server).Record.Incarnation != l.Incarnation
 	})
 }
 
 // HandleExpireResult applies the result of ExpireOrphans. It reports whether no client is left.
-func (k *Reconciler) HandleExpireResult(now time.Time, request effect.ExpireOrphans, r effect.Result) (empty bool) {
+func (rec *Reconciler) HandleExpireResult(now time.Time, request effect.ExpireOrphans, r effect.Result) (empty bool) {
 	// Remove the effect, or the next decision would repeat it at once. Decide has returned the old slice, so
 	// that must stay unchanged.
-	k.effects = slices.DeleteFunc(slices.Clone(k.effects), func(e effect.Effect) bool { return e.Key() == request.Key() })
-	f := k.instances[record.ServerInstance{Server: request.Server, Incarnation: request.Incarnation}]
+	rec.effects = slices.DeleteFunc(slices.Clone(rec.effects), func(e effect.Effect) bool { return e.Key() == request.Key() })
+	f := rec.instances[record.ServerInstance{Server: request.Server, Incarnation: request.Incarnation}]
 	if f == nil {
 		return false
 	}

@@ -35,54 +35,54 @@ type failedPod struct {
 
 // TrackPods records the pods of failed nodes. A standby calls it too, so that it knows deleted pods when it
 // takes over. It goes through all pods of the cluster, but only during an outage and after pods have changed.
-func (k *Reconciler) TrackPods(s Input) {
-	r := s.Result
-	maps.DeleteFunc(k.podsByNode, func(node string, _ *failedNodePods) bool { return r.Outages[node].Cause == "" })
+func (rec *Reconciler) TrackPods(in Input) {
+	r := in.Result
+	maps.DeleteFunc(rec.podsByNode, func(node string, _ *failedNodePods) bool { return r.Outages[node].Cause == "" })
 	stale := false
 	for node := range r.Outages {
-		if k.podsByNode == nil {
-			k.podsByNode = map[string]*failedNodePods{}
+		if rec.podsByNode == nil {
+			rec.podsByNode = map[string]*failedNodePods{}
 		}
-		if k.podsByNode[node] == nil {
-			k.podsByNode[node] = &failedNodePods{pods: map[types.UID]*failedPod{}}
+		if rec.podsByNode[node] == nil {
+			rec.podsByNode[node] = &failedNodePods{pods: map[types.UID]*failedPod{}}
 		}
-		stale = stale || k.podsByNode[node].inventory != r.Inventory
+		stale = stale || rec.podsByNode[node].inventory != r.Inventory
 	}
 	if !stale {
 		return
 	}
-	for node, all := range k.podsByNode {
+	for node, all := range rec.podsByNode {
 		if _, exists := r.Inventory.Nodes[node]; exists || all.presence == nil {
-			all.presence = nodePresence(s, node)
+			all.presence = nodePresence(in, node)
 		}
 		all.inventory, all.reusedIPs = r.Inventory, map[string]bool{}
 		for _, entry := range all.pods {
 			entry.deleted = true
 		}
 	}
-	for pod := range s.Objects.Pods {
-		if all := k.podsByNode[pod.Spec.NodeName]; all != nil && !cluster.IsPodFinished(pod) && pod.Status.PodIP != "" {
-			all.pods[pod.UID] = &failedPod{pod: pod, presence: podPresence(s, pod)}
+	for pod := range in.Objects.Pods {
+		if all := rec.podsByNode[pod.Spec.NodeName]; all != nil && !cluster.IsPodFinished(pod) && pod.Status.PodIP != "" {
+			all.pods[pod.UID] = &failedPod{pod: pod, presence: podPresence(in, pod)}
 		}
 	}
-	k.findReusedIPs(s)
+	rec.findReusedIPs(in)
 }
 
 // findReusedIPs records which addresses of the failed nodes' pods now belong to pods on other nodes.
-func (k *Reconciler) findReusedIPs(s Input) {
+func (rec *Reconciler) findReusedIPs(in Input) {
 	nodes := map[string][]string{} // by address
-	for node, all := range k.podsByNode {
+	for node, all := range rec.podsByNode {
 		for _, entry := range all.pods {
 			for _, ip := range entry.pod.Status.PodIPs {
 				nodes[ip.IP] = append(nodes[ip.IP], node)
 			}
 		}
 	}
-	for pod := range s.Objects.Pods {
+	for pod := range in.Objects.Pods {
 		for _, ip := range pod.Status.PodIPs {
 			for _, node := range nodes[ip.IP] {
 				if node != pod.Spec.NodeName && !cluster.IsPodFinished(pod) {
-					k.podsByNode[node].reusedIPs[ip.IP] = true
+					rec.podsByNode[node].reusedIPs[ip.IP] = true
 				}
 			}
 		}
@@ -90,8 +90,8 @@ func (k *Reconciler) findReusedIPs(s Input) {
 }
 
 // podPresence returns the Presence of this installation that selects a pod, or nil.
-func podPresence(s Input, pod *corev1.Pod) *v1alpha1.Presence {
-	if group := s.Result.GroupOfServer(pod.Namespace + "/" + pod.Name); group != nil {
+func podPresence(in Input, pod *corev1.Pod) *v1alpha1.Presence {
+	if group := in.Result.GroupOfServer(pod.Namespace + "/" + pod.Name); group != nil {
 		return group.Presence
 	}
 	return nil

@@ -52,9 +52,9 @@ type Reconciler struct {
 }
 
 // Decide opens Failovers for nodes that have failed, and takes the next step of all others.
-func (k *Reconciler) Decide(s Input) Decision {
-	r := s.Result
-	k.TrackPods(s)
+func (rec *Reconciler) Decide(in Input) Decision {
+	r := in.Result
+	rec.TrackPods(in)
 	d := Decision{OutOfService: map[*discoveryv1.EndpointSlice][]types.UID{}}
 	open := map[string][]*v1alpha1.Failover{} // by node
 	for node := range r.Outages {
@@ -66,27 +66,27 @@ func (k *Reconciler) Decide(s Input) Decision {
 		}
 	}
 	for node, failovers := range open {
-		survey := k.surveyNode(s, node)
+		survey := rec.surveyNode(in, node)
 		for _, fo := range failovers {
-			d.stepFailover(s, fo, survey)
+			d.stepFailover(in, fo, survey)
 		}
-		if d.canOpenFailover(s, node) {
-			openFailover(s, survey, failovers)
+		if d.canOpenFailover(in, node) {
+			openFailover(in, survey, failovers)
 		}
 	}
 	return d
 }
 
 // stepFailover takes the next step of one Failover.
-func (d *Decision) stepFailover(s Input, fo *v1alpha1.Failover, survey nodeSurvey) {
+func (d *Decision) stepFailover(in Input, fo *v1alpha1.Failover, survey nodeSurvey) {
 	input := survey.NodeStepInput
 	switch {
-	case fo.Namespace != s.Installation:
-		input.CancelReason = "spec.scope Node works only in Rollcall's own namespace, " + s.Installation + "."
+	case fo.Namespace != in.Installation:
+		input.CancelReason = "spec.scope Node works only in Rollcall's own namespace, " + in.Installation + "."
 	case !failover.IsFinished(fo):
-		input.SevererReports = s.Judge.SevererReports(s.Result, fo.Spec.Server)
+		input.SevererReports = in.Judge.SevererReports(in.Result, fo.Spec.Server)
 	}
-	effects, out, next := s.Failovers.StepNode(fo, s.Term, input)
+	effects, out, next := in.Failovers.StepNode(fo, in.Term, input)
 	d.Effects, d.RequeueAt = append(d.Effects, effects...), timing.Earliest(d.RequeueAt, next)
 	if out {
 		for slice, pods := range survey.podsBySlice {
@@ -96,22 +96,22 @@ func (d *Decision) stepFailover(s Input, fo *v1alpha1.Failover, survey nodeSurve
 }
 
 // canOpenFailover reports whether the evidence and the brake allow a new Failover for a node.
-func (d *Decision) canOpenFailover(s Input, node string) bool {
-	brake := s.Result.OutageBrake
-	if s.Result.Controller.Now.Before(brake.HoldUntil) {
+func (d *Decision) canOpenFailover(in Input, node string) bool {
+	brake := in.Result.OutageBrake
+	if in.Result.Controller.Now.Before(brake.HoldUntil) {
 		d.RequeueAt = timing.Earliest(d.RequeueAt, brake.HoldUntil)
 		return false
 	}
-	return s.Result.Outages[node].Proven && !brake.Frozen
+	return in.Result.Outages[node].Proven && !brake.Frozen
 }
 
 // openFailover opens a Failover for a node, unless one of the existing ones is enough.
-func openFailover(s Input, survey nodeSurvey, existing []*v1alpha1.Failover) {
-	if slices.ContainsFunc(existing, func(fo *v1alpha1.Failover) bool { return fo.Namespace == s.Installation && coversOutage(fo, survey) }) {
+func openFailover(in Input, survey nodeSurvey, existing []*v1alpha1.Failover) {
+	if slices.ContainsFunc(existing, func(fo *v1alpha1.Failover) bool { return fo.Namespace == in.Installation && coversOutage(fo, survey) }) {
 		return
 	}
 	if survey.CancelReason == "" && len(survey.Pods)+survey.AdviseOnlyPods > 0 {
-		s.Failovers.QueueNodeCreation(survey.Now, survey.presence, survey.node, survey.Outage, len(survey.Pods) == 0)
+		in.Failovers.QueueNodeCreation(survey.Now, survey.presence, survey.node, survey.Outage, len(survey.Pods) == 0)
 	}
 }
 
@@ -127,10 +127,10 @@ func coversOutage(fo *v1alpha1.Failover, survey nodeSurvey) bool {
 
 // nodePresence returns the Presence that selects a node. Of several, it prefers mode Automatic, and then the oldest.
 // Without one, only the pods of other Presences are moved, and the result has mode Off.
-func nodePresence(s Input, node string) *v1alpha1.Presence {
+func nodePresence(in Input, node string) *v1alpha1.Presence {
 	var best *v1alpha1.Presence
-	for i := range s.Result.Inventory.Presences {
-		p := &s.Result.Inventory.Presences[i]
+	for i := range in.Result.Inventory.Presences {
+		p := &in.Result.Inventory.Presences[i]
 		if p.SelectsNode(node) && (best == nil || !isAutomatic(best) && isAutomatic(p.Presence)) {
 			best = p.Presence
 		}
@@ -140,7 +140,7 @@ func nodePresence(s Input, node string) *v1alpha1.Presence {
 	}
 	return &v1alpha1.Presence{
 		ObjectMeta: metav1.ObjectMeta{
-			Namespace: s.Installation, Name: evidence.NodesPresence, Labels: map[string]string{v1alpha1.InstallationLabel: s.Installation},
+			Namespace: in.Installation, Name: evidence.NodesPresence, Labels: map[string]string{v1alpha1.InstallationLabel: in.Installation},
 		},
 		Spec: v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{Failover: v1alpha1.NodeFailoverPolicy{Mode: v1alpha1.ModeOff}}},
 	}

@@ -35,8 +35,8 @@ type podRouting struct {
 }
 
 // surveyNode chooses the pods of a node, and looks at their Services. Without an outage, there are no pods.
-func (k *Reconciler) surveyNode(s Input, node string) nodeSurvey {
-	r, all := s.Result, k.podsByNode[node]
+func (rec *Reconciler) surveyNode(in Input, node string) nodeSurvey {
+	r, all := in.Result, rec.podsByNode[node]
 	survey := nodeSurvey{node: node, NodeStepInput: failover.NodeStepInput{Now: r.Controller.Now, Outage: r.Outages[node], Brake: r.OutageBrake}}
 	if all == nil {
 		return survey
@@ -52,7 +52,7 @@ func (k *Reconciler) surveyNode(s Input, node string) nodeSurvey {
 	}
 	chosen, namespaces := map[types.UID]*failedPod{}, map[string]bool{}
 	for uid, entry := range all.pods {
-		switch failoverModeOf(s, entry, all.presence) {
+		switch failoverModeOf(in, entry, all.presence) {
 		case v1alpha1.ModeAutomatic:
 			chosen[uid], namespaces[entry.pod.Namespace] = entry, true
 			entry.optedOut = entry.optedOut && entry.deleted
@@ -62,12 +62,12 @@ func (k *Reconciler) surveyNode(s Input, node string) nodeSurvey {
 	}
 	routed := map[types.UID]podRouting{}
 	for namespace := range namespaces {
-		for service := range s.Objects.Services(namespace) {
-			survey.addService(s, service, chosen, routed)
+		for service := range in.Objects.Services(namespace) {
+			survey.addService(in, service, chosen, routed)
 		}
 	}
 	for _, uid := range slices.Sorted(maps.Keys(chosen)) {
-		survey.addPod(s, chosen[uid], routed[uid], all.reusedIPs)
+		survey.addPod(in, chosen[uid], routed[uid], all.reusedIPs)
 	}
 	slices.Sort(survey.StuckServices)
 	slices.Sort(survey.ExemptClusterIPs)
@@ -80,13 +80,13 @@ func isPaused(o metav1.Object) bool {
 }
 
 // hasAutomaticPresence reports whether a Presence in mode Automatic selects a pod. Labels can't opt such a pod out.
-func (r *failedPod) hasAutomaticPresence() bool {
-	return r.presence != nil && r.presence.Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic
+func (p *failedPod) hasAutomaticPresence() bool {
+	return p.presence != nil && p.presence.Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic
 }
 
 // failoverModeOf returns the failover mode for the clients of a pod. presence is the Presence of the pod's
 // node.
-func failoverModeOf(s Input, entry *failedPod, presence *v1alpha1.Presence) v1alpha1.FailoverMode {
+func failoverModeOf(in Input, entry *failedPod, presence *v1alpha1.Presence) v1alpha1.FailoverMode {
 	if p := entry.presence; p != nil {
 		if policy := p.Spec.Servers.Failover; isPaused(p) || policy.Mode == v1alpha1.ModeOff || policy.Divert == v1alpha1.DivertNone {
 			return v1alpha1.ModeOff
@@ -95,10 +95,10 @@ func failoverModeOf(s Input, entry *failedPod, presence *v1alpha1.Presence) v1al
 	switch {
 	case isPaused(entry.pod):
 		return v1alpha1.ModeOff
-	case entry.hasAutomaticPresence() && (!entry.presence.Spec.Servers.Probe.Heartbeats() || s.Judge.HasSeverers(s.Result)):
+	case entry.hasAutomaticPresence() && (!entry.presence.Spec.Servers.Probe.Heartbeats() || in.Judge.HasSeverers(in.Result)):
 		// Without severers, the Failover of a heartbeat server does all that can be done.
 		return v1alpha1.ModeAutomatic
-	case !s.DivertsInSlices || s.Objects.IsOptedOut(entry.pod.Namespace):
+	case !in.DivertsInSlices || in.Objects.IsOptedOut(entry.pod.Namespace):
 		return v1alpha1.ModeOff
 	}
 	return presence.Spec.Nodes.FailoverMode()
@@ -107,10 +107,10 @@ func failoverModeOf(s Input, entry *failedPod, presence *v1alpha1.Presence) v1al
 // addService notes the endpoints that a Service has among the chosen pods. If the Service still routes to one of
 // them, or has no other pod, its clients would gain nothing from a new connection. They keep their old one, which
 // works again if the node returns.
-func (f *nodeSurvey) addService(s Input, service *corev1.Service, chosen map[types.UID]*failedPod, routed map[types.UID]podRouting) {
+func (n *nodeSurvey) addService(in Input, service *corev1.Service, chosen map[types.UID]*failedPod, routed map[types.UID]podRouting) {
 	var members []types.UID
 	stillRoutes, hasOthers, headless := false, false, service.Spec.ClusterIP == corev1.ClusterIPNone
-	for _, slice := range s.Endpoints.ForService(service.Namespace, service.Name) {
+	for _, slice := range in.Endpoints.ForService(service.Namespace, service.Name) {
 		for i := range slice.Endpoints {
 			e := &slice.Endpoints[i]
 			if e.TargetRef == nil {
@@ -127,7 +127,7 @@ func (f *nodeSurvey) addService(s Input, service *corev1.Service, chosen map[typ
 				members = append(members, uid)
 			default:
 				members, stillRoutes = append(members, uid), stillRoutes || ready
-				f.addEndpoint(s, slice, uid, ready)
+				n.addEndpoint(in, slice, uid, ready)
 			}
 		}
 	}
@@ -136,40 +136,40 @@ func (f *nodeSurvey) addService(s Input, service *corev1.Service, chosen map[typ
 		routed[uid] = podRouting{canMove: routed[uid].canMove || !stuck, isStuck: routed[uid].isStuck || stuck}
 	}
 	if stuck && !headless {
-		f.ExemptClusterIPs = append(f.ExemptClusterIPs, service.Spec.ClusterIPs...)
+		n.ExemptClusterIPs = append(n.ExemptClusterIPs, service.Spec.ClusterIPs...)
 	}
 	if stuck {
-		f.StuckServices = append(f.StuckServices, "Service "+service.Namespace+"/"+service.Name)
+		n.StuckServices = append(n.StuckServices, "Service "+service.Namespace+"/"+service.Name)
 	}
 }
 
 // addEndpoint takes an endpoint out of service, unless it isn't ready for another reason.
-func (f *nodeSurvey) addEndpoint(s Input, slice *discoveryv1.EndpointSlice, pod types.UID, ready bool) {
-	annotated := slices.Contains(cluster.OutOfServicePods(slice, s.Installation), pod)
+func (n *nodeSurvey) addEndpoint(in Input, slice *discoveryv1.EndpointSlice, pod types.UID, ready bool) {
+	annotated := slices.Contains(cluster.OutOfServicePods(slice, in.Installation), pod)
 	if ready || annotated {
-		f.podsBySlice[slice] = append(f.podsBySlice[slice], pod)
+		n.podsBySlice[slice] = append(n.podsBySlice[slice], pod)
 	}
 	if annotated && !ready {
-		f.EndpointsRemoved++
+		n.EndpointsRemoved++
 	}
 }
 
-func (f *nodeSurvey) addPod(s Input, entry *failedPod, routed podRouting, reused map[string]bool) {
-	p := failover.NodePod{UID: entry.pod.UID, SeverAfter: f.severAfter(entry), Stuck: routed.isStuck && !routed.canMove, PartlyStuck: routed.isStuck}
-	if pod := cluster.PodOf(entry.pod); !s.DivertsInSlices && !entry.deleted && pod.Ready && pod.AcceptingValue != "false" {
+func (n *nodeSurvey) addPod(in Input, entry *failedPod, routed podRouting, reused map[string]bool) {
+	p := failover.NodePod{UID: entry.pod.UID, SeverAfter: n.severAfter(entry), Stuck: routed.isStuck && !routed.canMove, PartlyStuck: routed.isStuck}
+	if pod := cluster.PodOf(entry.pod); !in.DivertsInSlices && !entry.deleted && pod.Ready && pod.AcceptingValue != "false" {
 		p.Stuck = true // without EndpointSlices, only the pod shows whether Services route to it
-		f.StuckServices = append(f.StuckServices, "pod "+pod.Name)
+		n.StuckServices = append(n.StuckServices, "pod "+pod.Name)
 	}
 	if !entry.optedOut && (entry.presence == nil || entry.presence.Spec.Servers.Failover.Sever.Severs()) {
 		p.Addresses = sweepAddresses(entry.pod, reused)
 	}
-	f.Pods = append(f.Pods, p)
+	n.Pods = append(n.Pods, p)
 }
 
 // severAfter returns how long the node must be silent before the connections of a pod are closed.
-func (f *nodeSurvey) severAfter(entry *failedPod) time.Duration {
-	after := verdict.ExpectedPause{}.StallTimeout(verdict.Verdict{StalledWithNode: f.Outage.Cause == verdict.OutageFrozen})
-	if set := f.presence.Spec.Nodes.Failover.SeverAfter; set != nil {
+func (n *nodeSurvey) severAfter(entry *failedPod) time.Duration {
+	after := verdict.ExpectedPause{}.StallTimeout(verdict.Verdict{StalledWithNode: n.Outage.Cause == verdict.OutageFrozen})
+	if set := n.presence.Spec.Nodes.Failover.SeverAfter; set != nil {
 		after = set.Duration
 	}
 	if entry.presence != nil {

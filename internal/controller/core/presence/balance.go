@@ -9,8 +9,8 @@ import (
 )
 
 // setBalancedCondition sets the condition Balanced. Without servers.rebalance, there is none.
-func setBalancedCondition(s *v1alpha1.PresenceStatus, p *judge.MemberGroup, set conditionSetter) {
-	switch b := p.Decision.Balance; b.Reason {
+func setBalancedCondition(s *v1alpha1.PresenceStatus, group *judge.MemberGroup, set conditionSetter) {
+	switch b := group.Decision.Balance; b.Reason {
 	case "":
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionBalanced)
 	case v1alpha1.ReasonBalanced:

@@ -29,11 +29,11 @@ type clientCountState struct {
 }
 
 // observeCounts records the counts of a Presence. differ is true if they differ from the written ones.
-func (c *clientCountState) observeCounts(now time.Time, p *judge.MemberGroup, counts v1alpha1.PresenceCounts, differ bool) {
-	if p.Subject != v1alpha1.SubjectClients {
+func (c *clientCountState) observeCounts(now time.Time, group *judge.MemberGroup, counts v1alpha1.PresenceCounts, differ bool) {
+	if group.Subject != v1alpha1.SubjectClients {
 		return
 	}
-	if p.ClientCounts.RecentlyMoved == 0 {
+	if group.ClientCounts.RecentlyMoved == 0 {
 		c.settledCount = counts.Members
 	}
 	switch {

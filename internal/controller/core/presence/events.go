@@ -16,23 +16,23 @@ import (
 const maxEvidenceBytes = 900
 
 // stateChanges returns an effect for each server of a Presence whose state has changed since the last result.
-func stateChanges(last, current *judge.Result, p *judge.MemberGroup) (effects []effect.Effect) {
-	if p.Subject != v1alpha1.SubjectServers {
+func stateChanges(last, current *judge.Result, group *judge.MemberGroup) (effects []effect.Effect) {
+	if group.Subject != v1alpha1.SubjectServers {
 		return nil
 	}
-	before := last.Groups[p.Key()]
+	before := last.Groups[group.Key()]
 	if before == nil {
 		return nil
 	}
-	for name, v := range p.Judgement.Verdicts {
+	for name, v := range group.Judgement.Verdicts {
 		previous, known := before.Judgement.Verdicts[name]
 		if !known || previous.State == v.State {
 			continue
 		}
-		e := effect.StateChanged{Presence: p.Key().String(), Server: name, From: string(previous.State), To: string(v.State), Reason: v.Reason, Evidence: v.Message}
+		e := effect.StateChanged{Presence: group.Key().String(), Server: name, From: string(previous.State), To: string(v.State), Reason: v.Reason, Evidence: v.Message}
 		if pod, ok := current.Pod(name); ok {
 			_, short, _ := strings.Cut(name, "/")
-			e.Event = stateChangeEvent(p.Presence, effect.ObjectRef{Kind: "Pod", Namespace: p.Presence.Namespace, Name: short, UID: pod.UID}, previous, v)
+			e.Event = stateChangeEvent(group.Presence, effect.ObjectRef{Kind: "Pod", Namespace: group.Presence.Namespace, Name: short, UID: pod.UID}, previous, v)
 		}
 		effects = append(effects, e)
 	}

@@ -66,14 +66,14 @@ func setKernelCondition(s *v1alpha1.PresenceStatus, all map[string]verdict.Kerne
 }
 
 // setDivertedCondition sets the conditions Diverted and ProbeAccepted. Heartbeat servers have neither.
-func setDivertedCondition(s *v1alpha1.PresenceStatus, p *judge.MemberGroup, set conditionSetter) {
-	if p.Subject != v1alpha1.SubjectServers || p.Presence.Spec.Servers.Probe.Heartbeats() {
+func setDivertedCondition(s *v1alpha1.PresenceStatus, group *judge.MemberGroup, set conditionSetter) {
+	if group.Subject != v1alpha1.SubjectServers || group.Presence.Spec.Servers.Probe.Heartbeats() {
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionDiverted)
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionProbeAccepted)
 		return
 	}
-	setProbeCondition(s, p.ProbeRefusals(), p.ProgressProblems(), len(p.Members), set)
-	canDivert, reason, message := p.Diversion.Condition()
+	setProbeCondition(s, group.ProbeRefusals(), group.ProgressProblems(), len(group.Members), set)
+	canDivert, reason, message := group.Diversion.Condition()
 	status := metav1.ConditionFalse
 	if canDivert {
 		status = metav1.ConditionTrue

@@ -28,28 +28,28 @@ func nodesMode(p *v1alpha1.Presence) string {
 
 // setNodeFailoverConditions sets the conditions Diverted and KernelAsked of a Presence of nodes. They show
 // before an incident whether the clients of a failed node could be moved.
-func setNodeFailoverConditions(s *v1alpha1.PresenceStatus, r *judge.Result, p *judge.MemberGroup, set conditionSetter) {
+func setNodeFailoverConditions(s *v1alpha1.PresenceStatus, r *judge.Result, group *judge.MemberGroup, set conditionSetter) {
 	switch {
-	case !movesNodeClients(p.Presence):
+	case !movesNodeClients(group.Presence):
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionDiverted)
-	case p.Diversion.ModeUnavailable:
+	case group.Diversion.ModeUnavailable:
 		set(v1alpha1.ConditionDiverted, metav1.ConditionFalse, v1alpha1.ReasonNoAdmission,
 			"The pods of a failed node stay in their Services, because Rollcall may not change EndpointSlices. Set the Helm value endpointSlices.admission=auto.")
-	case p.Diversion.AdmissionProblem != "":
+	case group.Diversion.AdmissionProblem != "":
 		set(v1alpha1.ConditionDiverted, metav1.ConditionFalse, v1alpha1.ReasonNoAdmission,
-			truncateMessage("The pods of a failed node would stay in their Services: "+p.Diversion.AdmissionProblem+". Check the Helm value endpointSlices.admission."))
+			truncateMessage("The pods of a failed node would stay in their Services: "+group.Diversion.AdmissionProblem+". Check the Helm value endpointSlices.admission."))
 	default:
 		set(v1alpha1.ConditionDiverted, metav1.ConditionTrue, v1alpha1.ReasonDiverted, "Services stop routing to the pods of a failed node.")
 	}
 
 	const consequence = "If another node fails, clients there wait for their own timeout."
-	impaired, nodes := p.ImpairedSeverers, len(r.Inventory.Nodes)
+	impaired, nodes := group.ImpairedSeverers, len(r.Inventory.Nodes)
 	switch reporting := slices.IndexFunc(impaired, func(s failover.SevererReport) bool { return s.IsReporting }); {
 	case reporting >= 0:
 		first := impaired[reporting]
 		set(v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, problemReason(first.Problem),
 			truncateMessage(fmt.Sprintf("Severers can't close all connections on %d of %d nodes. %s For example %s: %s.", len(impaired), nodes, consequence, first.Node, first.Detail)))
-	case !movesNodeClients(p.Presence): // the severer is optional
+	case !movesNodeClients(group.Presence): // the severer is optional
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionKernelAsked)
 	case len(impaired) > 0:
 		set(v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, v1alpha1.ReasonNoSeverer,

@@ -92,18 +92,18 @@ func isAutomatic(p *v1alpha1.Presence) bool {
 const checkAgentsAdvice = "Check that an agent runs on every node: kubectl get pods -A -o wide -l app.kubernetes.io/name=rollcall,app.kubernetes.io/component=agent"
 
 // setObserversCondition sets the condition FewObservers.
-func setObserversCondition(p *judge.MemberGroup, w judge.ObserverCoverage, set conditionSetter) {
-	if p.Subject != v1alpha1.SubjectServers {
+func setObserversCondition(group *judge.MemberGroup, w judge.ObserverCoverage, set conditionSetter) {
+	if group.Subject != v1alpha1.SubjectServers {
 		return
 	}
 	switch {
 	case len(w.UndecidableServers) > 0 && w.ExampleAgentCount == 0:
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonOneSource, fmt.Sprintf(
-			"No agent observes %d of %d servers, for example %s, so Rollcall can't tell whether they hang. %s", len(w.UndecidableServers), len(p.Members), w.UndecidableServers[0], checkAgentsAdvice))
+			"No agent observes %d of %d servers, for example %s, so Rollcall can't tell whether they hang. %s", len(w.UndecidableServers), len(group.Members), w.UndecidableServers[0], checkAgentsAdvice))
 	case len(w.UndecidableServers) > 0:
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonOneSource, fmt.Sprintf(
 			"Only one agent observes %d of %d servers, for example %s. Rollcall needs a second source of evidence before it moves clients. Run the severer (Helm value agent.sever.enabled=true), or agents on more nodes.",
-			len(w.UndecidableServers), len(p.Members), w.UndecidableServers[0]))
+			len(w.UndecidableServers), len(group.Members), w.UndecidableServers[0]))
 	case len(w.UnderobservedServers) > 0 && w.WantedObservers > w.NodeCount && w.ExampleAgentCount >= w.NodeCount-1:
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonFewNodes, fmt.Sprintf(
 			"%d of %d wanted agents can observe %s: the cluster has %d nodes. That is enough for failover. Set servers.overload.observers to %d, or add nodes.",
@@ -111,14 +111,14 @@ func setObserversCondition(p *judge.MemberGroup, w judge.ObserverCoverage, set c
 	case len(w.UnderobservedServers) > 0:
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonFewNodes, fmt.Sprintf(
 			"%d of %d wanted agents can observe %s, though the cluster has %d nodes. This affects %d of %d servers. %s",
-			w.ExampleAgentCount, w.WantedObservers, w.UnderobservedServers[0], w.NodeCount, len(w.UnderobservedServers), len(p.Members), checkAgentsAdvice))
-	case w.LimitedByClusterSize && w.NodeCount == 1 && p.Presence.Spec.Servers.Probe.Heartbeats():
+			w.ExampleAgentCount, w.WantedObservers, w.UnderobservedServers[0], w.NodeCount, len(w.UnderobservedServers), len(group.Members), checkAgentsAdvice))
+	case w.LimitedByClusterSize && w.NodeCount == 1 && group.Presence.Spec.Servers.Probe.Heartbeats():
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough,
 			"The cluster has one node, so the heartbeat servers and the controller observe each server. With its record in etcd, that is enough for failover.")
 	case w.LimitedByClusterSize && w.NodeCount == 1:
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough,
 			"The cluster has one node, so its agent and its severer observe each server. That is enough for failover.")
-	case w.LimitedByClusterSize && w.NodeCount == 2 && !p.Presence.Spec.Servers.Probe.Heartbeats():
+	case w.LimitedByClusterSize && w.NodeCount == 2 && !group.Presence.Spec.Servers.Probe.Heartbeats():
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough,
 			"The agents on both nodes observe each server. That is enough for failover.")
 	case w.LimitedByClusterSize && w.FilledByFallback:
@@ -133,10 +133,10 @@ func setObserversCondition(p *judge.MemberGroup, w judge.ObserverCoverage, set c
 }
 
 // noMembersMessage explains why a Presence has no members.
-func noMembersMessage(p *judge.MemberGroup) string {
-	if p.Subject == v1alpha1.SubjectNodes {
+func noMembersMessage(group *judge.MemberGroup) string {
+	if group.Subject == v1alpha1.SubjectNodes {
 		return "No node has the labels of nodes.selector, so Rollcall watches none. List the labels: kubectl get nodes --show-labels"
 	}
 	return fmt.Sprintf("No pod in namespace %s has the labels of servers.selector, so Rollcall watches none. List the labels: kubectl get pods -n %s --show-labels",
-		p.Presence.Namespace, p.Presence.Namespace)
+		group.Presence.Namespace, group.Presence.Namespace)
 }

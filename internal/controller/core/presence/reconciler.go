@@ -64,84 +64,84 @@ type lastWrite struct {
 }
 
 // Decide returns the statuses to write and the Events to send, and when to decide again.
-func (k *Reconciler) Decide(s Input) (effects []effect.Effect, next time.Time) {
-	if k.writers == nil {
-		k.writers = map[types.NamespacedName]*statusWriter{}
+func (rec *Reconciler) Decide(in Input) (effects []effect.Effect, next time.Time) {
+	if rec.writers == nil {
+		rec.writers = map[types.NamespacedName]*statusWriter{}
 	}
-	for key := range k.writers {
-		if s.Result.Groups[key] == nil {
-			delete(k.writers, key)
+	for key := range rec.writers {
+		if in.Result.Groups[key] == nil {
+			delete(rec.writers, key)
 		}
 	}
-	for key, group := range s.Result.Groups {
-		object := s.Objects.Presence(key)
+	for key, group := range in.Result.Groups {
+		object := in.Objects.Presence(key)
 		if object == nil {
 			continue
 		}
-		g := k.writers[key]
-		if s.Term == 0 {
+		g := rec.writers[key]
+		if in.Term == 0 {
 			if g != nil && g.term != 0 {
-				effects = append(effects, g.writeStoreUnavailable(key, object, s.Result.Controller, group)...)
+				effects = append(effects, g.writeStoreUnavailable(key, object, in.Result.Controller, group)...)
 			}
 			continue
 		}
 		if g == nil {
 			g = &statusWriter{}
-			k.writers[key] = g
+			rec.writers[key] = g
 		}
-		write, writeAt := g.decideWrite(s, key, object, group)
+		write, writeAt := g.decideWrite(in, key, object, group)
 		if write {
 			effects = append(effects, effect.WritePresenceStatus{Presence: key, UID: object.UID, Status: *g.inflightStatus, OverwrittenBy: g.overwrittenBy})
 		}
 		next = timing.Earliest(next, writeAt)
-		if k.lastAnnounced != nil && s.Result.Controller.WarmedUp {
-			effects = append(effects, stateChanges(k.lastAnnounced, s.Result, group)...)
+		if rec.lastAnnounced != nil && in.Result.Controller.WarmedUp {
+			effects = append(effects, stateChanges(rec.lastAnnounced, in.Result, group)...)
 		}
 	}
-	k.lastAnnounced = nil
-	if s.Term != 0 {
-		k.lastAnnounced = s.Result
+	rec.lastAnnounced = nil
+	if in.Term != 0 {
+		rec.lastAnnounced = in.Result
 	}
 	return effects, next
 }
 
 // decideWrite reports whether to write inflightStatus now. Otherwise it returns when to decide again.
-func (g *statusWriter) decideWrite(s Input, key types.NamespacedName, object *v1alpha1.Presence, group *judge.MemberGroup) (write bool, next time.Time) {
-	now, known := s.Result.Controller.Now, g.uid == object.UID && g.term == s.Term
+func (sw *statusWriter) decideWrite(in Input, key types.NamespacedName, object *v1alpha1.Presence, group *judge.MemberGroup) (write bool, next time.Time) {
+	now, known := in.Result.Controller.Now, sw.uid == object.UID && sw.term == in.Term
 	if !known {
-		g.lastWrite = lastWrite{}
+		sw.lastWrite = lastWrite{}
 	}
-	last := g.status
+	last := sw.status
 	switch {
-	case g.inflightStatus != nil:
-		last = *g.inflightStatus
+	case sw.inflightStatus != nil:
+		last = *sw.inflightStatus
 	case !known:
 		last = object.Status
 	}
-	status := g.desiredStatus(s, key, last, group)
+	status := sw.desiredStatus(in, key, last, group)
 	after, unchanged := writeDelay(last, status)
-	g.observeCounts(now, group, status.Counts, !unchanged)
-	if g.inflightStatus != nil {
+	sw.observeCounts(now, group, status.Counts, !unchanged)
+	if sw.inflightStatus != nil {
 		if !unchanged && after == 0 { // a state or a condition has changed
-			g.inflightStatus = &status
+			sw.inflightStatus = &status
 		}
 		return true, time.Time{}
 	}
 	if known {
-		if g.clientsMoving && group.ClientCounts.RecentlyMoved == 0 {
+		if sw.clientsMoving && group.ClientCounts.RecentlyMoved == 0 {
 			after = min(after, fastWriteInterval) // now the counts are exact
 		}
-		wait := after - now.Sub(g.writtenAt)
-		if after > 0 && !g.differsSince.IsZero() {
-			wait = max(wait, countDebounce-now.Sub(g.differsSince))
+		wait := after - now.Sub(sw.writtenAt)
+		if after > 0 && !sw.differsSince.IsZero() {
+			wait = max(wait, countDebounce-now.Sub(sw.differsSince))
 		}
-		manager, overwritten := g.wasOverwritten(object)
-		switch backoff := g.repairs.remainingDelay(now); {
+		manager, overwritten := sw.wasOverwritten(object)
+		switch backoff := sw.repairs.remainingDelay(now); {
 		case !overwritten && unchanged:
 			return false, time.Time{}
 		case overwritten && backoff <= 0:
-			g.repairs, wait = g.repairs.afterRepair(now), 0
-			g.overwrittenBy = manager
+			sw.repairs, wait = sw.repairs.afterRepair(now), 0
+			sw.overwrittenBy = manager
 		case overwritten && (unchanged || backoff < wait):
 			wait = backoff
 		}
@@ -149,32 +149,32 @@ func (g *statusWriter) decideWrite(s Input, key types.NamespacedName, object *v1
 			return false, now.Add(wait)
 		}
 	}
-	g.inflightStatus, g.inflightTerm, g.writtenAt, g.clientsMoving = &status, s.Term, now, group.ClientCounts.RecentlyMoved > 0
+	sw.inflightStatus, sw.inflightTerm, sw.writtenAt, sw.clientsMoving = &status, in.Term, now, group.ClientCounts.RecentlyMoved > 0
 	return true, time.Time{}
 }
 
 // desiredStatus returns the new status. last is the previous one.
-func (g *statusWriter) desiredStatus(s Input, key types.NamespacedName, last v1alpha1.PresenceStatus, group *judge.MemberGroup) v1alpha1.PresenceStatus {
-	status := BuildStatus(last, s.Result, group)
+func (sw *statusWriter) desiredStatus(in Input, key types.NamespacedName, last v1alpha1.PresenceStatus, group *judge.MemberGroup) v1alpha1.PresenceStatus {
+	status := BuildStatus(last, in.Result, group)
 	if group.Subject == v1alpha1.SubjectNodes && group.RejectReason == "" {
-		all, reason, blocked := s.Nodes.EvacuationStatus(s.Result.Controller.Now, key)
-		mergeEvacuations(&status, last.Evacuations, all, blocked, s.Result)
+		all, reason, blocked := in.Nodes.EvacuationStatus(in.Result.Controller.Now, key)
+		mergeEvacuations(&status, last.Evacuations, all, blocked, in.Result)
 		if reason != "" && meta.IsStatusConditionTrue(status.Conditions, v1alpha1.ConditionReady) {
 			status.Reason = reason
 		}
 	}
-	if group.Subject == v1alpha1.SubjectServers && group.Presence.Spec.Servers.Failover.Restart != nil && s.EvictionDenied && status.Reason == "" {
+	if group.Subject == v1alpha1.SubjectServers && group.Presence.Spec.Servers.Failover.Restart != nil && in.EvictionDenied && status.Reason == "" {
 		status.Reason = v1alpha1.ReasonMayNotEvict
 	}
-	if group.Subject == v1alpha1.SubjectClients && g.settledCount > 0 {
-		status.Counts = subtractDoubleCounted(status.Counts, g.settledCount, group.ClientCounts.RecentlyMoved)
+	if group.Subject == v1alpha1.SubjectClients && sw.settledCount > 0 {
+		status.Counts = subtractDoubleCounted(status.Counts, sw.settledCount, group.ClientCounts.RecentlyMoved)
 	}
 	return status
 }
 
 // HandleWriteResult applies the result of WritePresenceStatus.
-func (k *Reconciler) HandleWriteResult(request effect.WritePresenceStatus, r effect.Result) {
-	g := k.writers[request.Presence]
+func (rec *Reconciler) HandleWriteResult(request effect.WritePresenceStatus, r effect.Result) {
+	g := rec.writers[request.Presence]
 	if g == nil || g.inflightStatus == nil {
 		return
 	}
@@ -184,14 +184,14 @@ func (k *Reconciler) HandleWriteResult(request effect.WritePresenceStatus, r eff
 	switch {
 	case r.Failed():
 	case request.Status.Reason == v1alpha1.ReasonStoreAway: // the next leader writes the whole status
-		delete(k.writers, request.Presence)
+		delete(rec.writers, request.Presence)
 	default:
 		g.uid, g.term, g.status, g.resourceVersion = request.UID, g.inflightTerm, request.Status, r.ResourceVersion
 	}
 }
 
 // IsOwnWrite reports whether the newest version of a Presence is the one that this controller has written.
-func (k *Reconciler) IsOwnWrite(p *v1alpha1.Presence) bool {
-	g := k.writers[types.NamespacedName{Namespace: p.Namespace, Name: p.Name}]
+func (rec *Reconciler) IsOwnWrite(p *v1alpha1.Presence) bool {
+	g := rec.writers[types.NamespacedName{Namespace: p.Namespace, Name: p.Name}]
 	return g != nil && (g.resourceVersion == p.ResourceVersion || g.inflightStatus != nil)
 }

@@ -21,32 +21,32 @@ import (
 const maxMessageLength = 1024
 
 // BuildStatus returns the current status of a Presence. last is the previous one.
-func BuildStatus(last v1alpha1.PresenceStatus, r *judge.Result, p *judge.MemberGroup) v1alpha1.PresenceStatus {
+func BuildStatus(last v1alpha1.PresenceStatus, r *judge.Result, group *judge.MemberGroup) v1alpha1.PresenceStatus {
 	w := r.Controller
 	s := v1alpha1.PresenceStatus{
-		ObservedGeneration: p.Presence.Generation,
-		Subject:            p.Subject,
+		ObservedGeneration: group.Presence.Generation,
+		Subject:            group.Subject,
 		Conditions:         slices.Clone(last.Conditions),
 	}
 	set := func(kind string, status metav1.ConditionStatus, reason, message string) {
 		meta.SetStatusCondition(&s.Conditions, metav1.Condition{
 			Type: kind, Status: status, Reason: reason, Message: message,
-			ObservedGeneration: p.Presence.Generation, LastTransitionTime: cluster.APITime(w.Now),
+			ObservedGeneration: group.Presence.Generation, LastTransitionTime: cluster.APITime(w.Now),
 		})
 	}
-	switch p.Subject {
+	switch group.Subject {
 	case v1alpha1.SubjectServers:
-		s.Mode = string(p.Presence.Spec.Servers.Failover.Mode)
+		s.Mode = string(group.Presence.Spec.Servers.Failover.Mode)
 	case v1alpha1.SubjectNodes:
-		s.Mode = nodesMode(p.Presence)
+		s.Mode = nodesMode(group.Presence)
 	}
-	if p.RejectReason != "" {
-		set(v1alpha1.ConditionAccepted, metav1.ConditionFalse, p.RejectReason, p.RejectMessage)
-		set(v1alpha1.ConditionReady, metav1.ConditionFalse, p.RejectReason, p.RejectMessage)
+	if group.RejectReason != "" {
+		set(v1alpha1.ConditionAccepted, metav1.ConditionFalse, group.RejectReason, group.RejectMessage)
+		set(v1alpha1.ConditionReady, metav1.ConditionFalse, group.RejectReason, group.RejectMessage)
 		s.Conditions = slices.DeleteFunc(s.Conditions, func(c metav1.Condition) bool {
 			return c.Type != v1alpha1.ConditionAccepted && c.Type != v1alpha1.ConditionReady // the others aren't known
 		})
-		s.Reason = p.RejectReason
+		s.Reason = group.RejectReason
 		return s
 	}
 	set(v1alpha1.ConditionAccepted, metav1.ConditionTrue, v1alpha1.ReasonHonoured, "Rollcall applies the spec.")
@@ -61,39 +61,39 @@ func BuildStatus(last v1alpha1.PresenceStatus, r *judge.Result, p *judge.MemberG
 	default:
 		set(v1alpha1.ConditionReady, metav1.ConditionTrue, v1alpha1.ReasonJudging, "The controller receives reports and detects failures.")
 	}
-	setFrozenCondition(p, p.Brake(r), set)
-	setObserversCondition(p, p.ObserverCoverage(r), set)
-	setCalibratingCondition(&s, p, set)
-	if p.Subject != v1alpha1.SubjectNodes {
-		setDivertedCondition(&s, p, set)
+	setFrozenCondition(group, group.Brake(r), set)
+	setObserversCondition(group, group.ObserverCoverage(r), set)
+	setCalibratingCondition(&s, group, set)
+	if group.Subject != v1alpha1.SubjectNodes {
+		setDivertedCondition(&s, group, set)
 	}
-	s.Sever = severStatus(p)
+	s.Sever = severStatus(group)
 	if !ready && meta.FindStatusCondition(last.Conditions, v1alpha1.ConditionHealthy) != nil {
 		// Keep the last known state.
 		s.Counts, s.NotAlive, s.AdvisedIntervals = last.Counts, last.NotAlive, last.AdvisedIntervals
 	} else {
-		setHealthStatus(&s, p, set)
-		if p.Subject == v1alpha1.SubjectNodes {
-			setNodeFailoverConditions(&s, r, p, set)
+		setHealthStatus(&s, group, set)
+		if group.Subject == v1alpha1.SubjectNodes {
+			setNodeFailoverConditions(&s, r, group, set)
 		} else {
-			setKernelCondition(&s, p.KernelReports(), set)
+			setKernelCondition(&s, group.KernelReports(), set)
 		}
-		setBalancedCondition(&s, p, set)
+		setBalancedCondition(&s, group, set)
 	}
-	if why, message := p.Diversion.NoEndpointsCondition(); why != "" { // the servers may be alive, but no client reaches them
+	if why, message := group.Diversion.NoEndpointsCondition(); why != "" { // the servers may be alive, but no client reaches them
 		set(v1alpha1.ConditionHealthy, metav1.ConditionFalse, why, truncateMessage(message))
 	}
-	s.Reason = SummaryReason(p.Presence, s.Conditions)
+	s.Reason = SummaryReason(group.Presence, s.Conditions)
 	return s
 }
 
 // severStatus shows how long servers may pause. It is nil if Rollcall doesn't wait for them.
-func severStatus(p *judge.MemberGroup) *v1alpha1.SeverStatus {
-	if spec := p.Presence.Spec.Servers; spec == nil || spec.Probe.Heartbeats() || !spec.Failover.Sever.Severs() {
+func severStatus(group *judge.MemberGroup) *v1alpha1.SeverStatus {
+	if spec := group.Presence.Spec.Servers; spec == nil || spec.Probe.Heartbeats() || !spec.Failover.Sever.Severs() {
 		return nil
 	}
-	s := &v1alpha1.SeverStatus{After: metav1.Duration{Duration: p.SeverAfter(verdict.Verdict{})}}
-	if at := p.ExpectedPause.LearnedAt; !at.IsZero() {
+	s := &v1alpha1.SeverStatus{After: metav1.Duration{Duration: group.SeverAfter(verdict.Verdict{})}}
+	if at := group.ExpectedPause.LearnedAt; !at.IsZero() {
 		s.LearnedAt = new(cluster.APITime(at))
 	}
 	return s
@@ -102,16 +102,16 @@ func severStatus(p *judge.MemberGroup) *v1alpha1.SeverStatus {
 type conditionSetter = func(kind string, status metav1.ConditionStatus, reason, message string)
 
 // notFrozenMessage is the message of Frozen while failover isn't stopped. The mode may still forbid it.
-func notFrozenMessage(p *judge.MemberGroup) string {
+func notFrozenMessage(group *judge.MemberGroup) string {
 	switch {
-	case !isEnabled(p.Presence):
+	case !isEnabled(group.Presence):
 		return "Failover isn't stopped, but the mode is Off: Rollcall takes no action."
-	case p.Subject == v1alpha1.SubjectNodes && p.Presence.Spec.Nodes.OnDead.Mode == v1alpha1.OnDeadTaint:
+	case group.Subject == v1alpha1.SubjectNodes && group.Presence.Spec.Nodes.OnDead.Mode == v1alpha1.OnDeadTaint:
 		return "Nothing stops Rollcall from tainting a dead node."
-	case movesNodeClients(p.Presence):
+	case movesNodeClients(group.Presence):
 		return "Nothing stops Rollcall from moving the clients of a failed node."
-	case p.Subject == v1alpha1.SubjectServers && p.Presence.Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic:
-		if !p.Presence.Spec.Servers.Probe.Heartbeats() && !p.Diversion.CanDivert() {
+	case group.Subject == v1alpha1.SubjectServers && group.Presence.Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic:
+		if !group.Presence.Spec.Servers.Probe.Heartbeats() && !group.Diversion.CanDivert() {
 			return "Failover isn't stopped, but the condition Diverted says why clients can't be moved."
 		}
 		return "Nothing stops a failover."
@@ -120,30 +120,30 @@ func notFrozenMessage(p *judge.MemberGroup) string {
 }
 
 // setFrozenCondition sets the condition Frozen.
-func setFrozenCondition(p *judge.MemberGroup, brake verdict.Brake, set conditionSetter) {
+func setFrozenCondition(group *judge.MemberGroup, brake verdict.Brake, set conditionSetter) {
 	switch {
-	case p.Subject == v1alpha1.SubjectClients:
+	case group.Subject == v1alpha1.SubjectClients:
 		set(v1alpha1.ConditionFrozen, metav1.ConditionFalse, v1alpha1.ReasonNotFrozen, "Rollcall takes no action on a Presence of clients. The Presence of their servers says whether clients are moved.")
 	case brake.Frozen:
 		set(v1alpha1.ConditionFrozen, metav1.ConditionTrue, brake.Reason, "Failover is stopped. "+brake.Message)
-	case p.Decision.NoHeadroom:
-		set(v1alpha1.ConditionFrozen, metav1.ConditionTrue, v1alpha1.ReasonNoHeadroom, p.Decision.BlockedMessage)
+	case group.Decision.NoHeadroom:
+		set(v1alpha1.ConditionFrozen, metav1.ConditionTrue, v1alpha1.ReasonNoHeadroom, group.Decision.BlockedMessage)
 	default:
-		message := notFrozenMessage(p)
-		if p.Decision.BlockedMessage != "" {
-			message += " Not now: " + p.Decision.BlockedMessage
+		message := notFrozenMessage(group)
+		if group.Decision.BlockedMessage != "" {
+			message += " Not now: " + group.Decision.BlockedMessage
 		}
 		set(v1alpha1.ConditionFrozen, metav1.ConditionFalse, v1alpha1.ReasonNotFrozen, message)
 	}
 }
 
 // setCalibratingCondition sets the condition Calibrating. Servers without a health check don't have it.
-func setCalibratingCondition(s *v1alpha1.PresenceStatus, p *judge.MemberGroup, set conditionSetter) {
-	if p.Subject != v1alpha1.SubjectServers || p.Presence.Spec.Servers.Probe.OnlyProgress() {
+func setCalibratingCondition(s *v1alpha1.PresenceStatus, group *judge.MemberGroup, set conditionSetter) {
+	if group.Subject != v1alpha1.SubjectServers || group.Presence.Spec.Servers.Probe.OnlyProgress() {
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionCalibrating)
 		return
 	}
-	c, limit := p.Calibration, p.Presence.Spec.Servers.Overload.AnswerTime.Duration
+	c, limit := group.Calibration, group.Presence.Spec.Servers.Overload.AnswerTime.Duration
 	usual := c.UsualAnswerTime.Round(100 * time.Microsecond)
 	switch {
 	case c.UsualAnswerTime == 0:
@@ -166,10 +166,10 @@ var statesBySeverity = []verdict.State{
 }
 
 // setHealthStatus sets the counts, the list NotAlive and the condition Healthy.
-func setHealthStatus(s *v1alpha1.PresenceStatus, p *judge.MemberGroup, set conditionSetter) {
-	if p.Subject == v1alpha1.SubjectClients {
-		c := p.ClientCounts
-		s.AdvisedIntervals = advisedIntervals(p.AdvisedIntervals)
+func setHealthStatus(s *v1alpha1.PresenceStatus, group *judge.MemberGroup, set conditionSetter) {
+	if group.Subject == v1alpha1.SubjectClients {
+		c := group.ClientCounts
+		s.AdvisedIntervals = advisedIntervals(group.AdvisedIntervals)
 		s.Counts = v1alpha1.PresenceCounts{
 			Members: clampInt32(c.Online + c.Late + c.Orphaned), Alive: clampInt32(c.Online), Suspect: clampInt32(c.Late + c.Orphaned),
 		}
@@ -182,8 +182,8 @@ func setHealthStatus(s *v1alpha1.PresenceStatus, p *judge.MemberGroup, set condi
 		return
 	}
 	countByState := map[verdict.State]int{}
-	for _, name := range p.Members {
-		v := p.Judgement.Verdicts[name]
+	for _, name := range group.Members {
+		v := group.Judgement.Verdicts[name]
 		if v.State == "" {
 			v.State = verdict.Unknown
 		}
@@ -209,7 +209,7 @@ func setHealthStatus(s *v1alpha1.PresenceStatus, p *judge.MemberGroup, set condi
 			Name: name, State: string(v.State), Since: cluster.APIMicroTime(v.Since), Message: truncateMessage(v.Message),
 		})
 	}
-	if p.Subject == v1alpha1.SubjectServers {
+	if group.Subject == v1alpha1.SubjectServers {
 		overloaded := int32(countByState[verdict.Overloaded])
 		s.Counts.Overloaded = &overloaded
 	}
@@ -219,7 +219,7 @@ func setHealthStatus(s *v1alpha1.PresenceStatus, p *judge.MemberGroup, set condi
 	})
 	s.NotAlive = s.NotAlive[:min(len(s.NotAlive), v1alpha1.MaxNotAlive)]
 	if s.Counts.Members == 0 {
-		set(v1alpha1.ConditionHealthy, metav1.ConditionUnknown, v1alpha1.ReasonNoMembers, noMembersMessage(p))
+		set(v1alpha1.ConditionHealthy, metav1.ConditionUnknown, v1alpha1.ReasonNoMembers, noMembersMessage(group))
 		return
 	}
 	for _, state := range statesBySeverity {
@@ -231,10 +231,10 @@ func setHealthStatus(s *v1alpha1.PresenceStatus, p *judge.MemberGroup, set condi
 			status = metav1.ConditionUnknown
 		}
 		set(v1alpha1.ConditionHealthy, status, string(state),
-			fmt.Sprintf("%d of %d %s are %s, for example %s. status.notAlive says why.", countByState[state], s.Counts.Members, strings.ToLower(p.Subject), state, s.NotAlive[0].Name))
+			fmt.Sprintf("%d of %d %s are %s, for example %s. status.notAlive says why.", countByState[state], s.Counts.Members, strings.ToLower(group.Subject), state, s.NotAlive[0].Name))
 		return
 	}
-	set(v1alpha1.ConditionHealthy, metav1.ConditionTrue, v1alpha1.ReasonAllAlive, "All "+strings.ToLower(p.Subject)+" are alive.")
+	set(v1alpha1.ConditionHealthy, metav1.ConditionTrue, v1alpha1.ReasonAllAlive, "All "+strings.ToLower(group.Subject)+" are alive.")
 }
 
 // advisedIntervals converts the intervals for the status, sorted by network.

@@ -15,26 +15,26 @@ import (
 // writeStoreUnavailable lets the last leader write that no state is known, because etcd is down and no
 // controller can lead. If only this controller can't reach etcd, another one leads by now, and corrects the
 // status.
-func (g *statusWriter) writeStoreUnavailable(key types.NamespacedName, object *v1alpha1.Presence, w verdict.ControllerState, p *judge.MemberGroup) []effect.Effect {
+func (sw *statusWriter) writeStoreUnavailable(key types.NamespacedName, object *v1alpha1.Presence, w verdict.ControllerState, group *judge.MemberGroup) []effect.Effect {
 	if w.StoreUnavailableFor < verdict.StoreOutageLimit {
 		return nil
 	}
-	if g.inflightStatus == nil || g.inflightStatus.Reason != v1alpha1.ReasonStoreAway {
-		status, changed := storeUnavailableStatus(object.Status, w, p)
+	if sw.inflightStatus == nil || sw.inflightStatus.Reason != v1alpha1.ReasonStoreAway {
+		status, changed := storeUnavailableStatus(object.Status, w, group)
 		if !changed {
-			g.term = 0
+			sw.term = 0
 			return nil
 		}
-		g.inflightStatus = &status
+		sw.inflightStatus = &status
 	}
-	return []effect.Effect{effect.WritePresenceStatus{Presence: key, UID: object.UID, Status: *g.inflightStatus}}
+	return []effect.Effect{effect.WritePresenceStatus{Presence: key, UID: object.UID, Status: *sw.inflightStatus}}
 }
 
 // storeUnavailableStatus returns the last known status, changed to show that etcd is down. changed is false
 // if the status shows that already, or if Rollcall doesn't apply the Presence.
-func storeUnavailableStatus(last v1alpha1.PresenceStatus, w verdict.ControllerState, p *judge.MemberGroup) (s v1alpha1.PresenceStatus, changed bool) {
+func storeUnavailableStatus(last v1alpha1.PresenceStatus, w verdict.ControllerState, group *judge.MemberGroup) (s v1alpha1.PresenceStatus, changed bool) {
 	ready := meta.FindStatusCondition(last.Conditions, v1alpha1.ConditionReady)
-	if w.StoreUnavailableFor < verdict.StoreOutageLimit || p.RejectReason != "" || ready == nil || ready.Reason == v1alpha1.ReasonStoreAway {
+	if w.StoreUnavailableFor < verdict.StoreOutageLimit || group.RejectReason != "" || ready == nil || ready.Reason == v1alpha1.ReasonStoreAway {
 		return v1alpha1.PresenceStatus{}, false
 	}
 	s = *last.DeepCopy()
@@ -42,11 +42,11 @@ func storeUnavailableStatus(last v1alpha1.PresenceStatus, w verdict.ControllerSt
 	set := func(kind string, status metav1.ConditionStatus) {
 		meta.SetStatusCondition(&s.Conditions, metav1.Condition{
 			Type: kind, Status: status, Reason: v1alpha1.ReasonStoreAway, Message: "Rollcall's etcd doesn't answer, so Rollcall moves no clients. The rest of this status is the last known.",
-			ObservedGeneration: p.Presence.Generation, LastTransitionTime: cluster.APITime(w.Now),
+			ObservedGeneration: group.Presence.Generation, LastTransitionTime: cluster.APITime(w.Now),
 		})
 	}
 	set(v1alpha1.ConditionReady, metav1.ConditionFalse)
-	if p.Subject != v1alpha1.SubjectClients { // Rollcall never acts on clients
+	if group.Subject != v1alpha1.SubjectClients { // Rollcall never acts on clients
 		set(v1alpha1.ConditionFrozen, metav1.ConditionTrue)
 	}
 	return s, true

@@ -20,12 +20,12 @@ type sliceAnnotation struct {
 // syncEndpointSlices makes the annotation of each EndpointSlice name exactly its pods that are out of
 // service. It is stateless, so it also cleans up after a deleted Presence and after etcd has lost its data.
 // lastEndpoints are the pods that admission leaves in service, because a slice has no other ready endpoint.
-func (s Input) syncEndpointSlices(drained, aboutToDrain map[string]bool) (effects []effect.Effect, lastEndpoints map[types.UID]bool) {
+func (in Input) syncEndpointSlices(drained, aboutToDrain map[string]bool) (effects []effect.Effect, lastEndpoints map[types.UID]bool) {
 	lastEndpoints = map[types.UID]bool{}
-	for key, a := range s.desiredAnnotations(drained, aboutToDrain) {
+	for key, a := range in.desiredAnnotations(drained, aboutToDrain) {
 		slices.Sort(a.pods)
 		a.pods = slices.Compact(a.pods)
-		annotated := cluster.OutOfServicePods(a.slice, s.Installation)
+		annotated := cluster.OutOfServicePods(a.slice, in.Installation)
 		ready := cluster.ReadyPods(a.slice)
 		inService := slices.DeleteFunc(slices.Clone(a.pods), func(pod types.UID) bool { return !slices.Contains(ready, pod) })
 		hasOtherReady := slices.ContainsFunc(ready, func(pod types.UID) bool { return !slices.Contains(a.pods, pod) })
@@ -42,19 +42,19 @@ func (s Input) syncEndpointSlices(drained, aboutToDrain map[string]bool) (effect
 }
 
 // desiredAnnotations returns the wanted annotation of each slice that has one or needs one.
-func (s Input) desiredAnnotations(drained, aboutToDrain map[string]bool) map[types.NamespacedName]sliceAnnotation {
+func (in Input) desiredAnnotations(drained, aboutToDrain map[string]bool) map[types.NamespacedName]sliceAnnotation {
 	all := map[types.NamespacedName]sliceAnnotation{}
-	for key, slice := range s.Endpoints.Annotated() {
+	for key, slice := range in.Endpoints.Annotated() {
 		all[key] = sliceAnnotation{slice: slice}
 	}
-	for slice, pods := range s.PodsOnFailedNodes {
+	for slice, pods := range in.PodsOnFailedNodes {
 		all[cluster.KeyOf(slice)] = sliceAnnotation{slice, pods}
 	}
-	for _, group := range s.Result.Groups {
+	for _, group := range in.Result.Groups {
 		if d := &group.Diversion; d.Mode == v1alpha1.DivertEndpointSlice && !d.ModeUnavailable {
 			for _, pod := range group.Pods {
 				if drained[pod.Name] || aboutToDrain[pod.Name] {
-					s.addPodToAnnotations(all, d, pod)
+					in.addPodToAnnotations(all, d, pod)
 				}
 			}
 		}
@@ -64,15 +64,15 @@ func (s Input) desiredAnnotations(drained, aboutToDrain map[string]bool) map[typ
 
 // addPodToAnnotations adds a pod to the annotations of its slices if a directive takes it out of service. While a
 // Failover is about to write that directive, the pod stays as it is.
-func (s Input) addPodToAnnotations(all map[types.NamespacedName]sliceAnnotation, d *cluster.Diversion, pod cluster.Pod) {
-	directive, writing := s.PendingDrains[pod.Name]
+func (in Input) addPodToAnnotations(all map[types.NamespacedName]sliceAnnotation, d *cluster.Diversion, pod cluster.Pod) {
+	directive, writing := in.PendingDrains[pod.Name]
 	if !writing {
-		directive = s.Directives[pod.Name]
+		directive = in.Directives[pod.Name]
 	}
 	drained := directive.Drain && !pod.IsForeignIncarnation(directive.Incarnation) // a new pod with the same name hasn't failed
 	for service := range d.PodsByService {
-		for _, slice := range s.Endpoints.ForService(d.Namespace, service) {
-			annotated := slices.Contains(cluster.OutOfServicePods(slice, s.Installation), pod.UID)
+		for _, slice := range in.Endpoints.ForService(d.Namespace, service) {
+			annotated := slices.Contains(cluster.OutOfServicePods(slice, in.Installation), pod.UID)
 			if cluster.HasEndpoint(slice, pod.UID) && (drained || annotated) {
 				key := cluster.KeyOf(slice)
 				all[key] = sliceAnnotation{slice, append(all[key].pods, pod.UID)}

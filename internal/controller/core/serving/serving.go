@@ -63,9 +63,9 @@ func NeedsGates(r *judge.Result) bool {
 }
 
 // Decide returns what to change now.
-func (k *Reconciler) Decide(s Input) (effects []effect.Effect) {
-	r := s.Result
-	drained, aboutToDrain := s.drainedServers(), s.serversAboutToDrain()
+func (rec *Reconciler) Decide(in Input) (effects []effect.Effect) {
+	r := in.Result
+	drained, aboutToDrain := in.drainedServers(), in.serversAboutToDrain()
 	for _, group := range r.Groups {
 		for _, server := range group.Decision.ReliefServers {
 			delete(drained, server)
@@ -73,62 +73,62 @@ func (k *Reconciler) Decide(s Input) (effects []effect.Effect) {
 		}
 	}
 	retainedByPresence := map[types.NamespacedName][]string{}
-	effects, lastEndpoints := s.syncEndpointSlices(drained, aboutToDrain)
+	effects, lastEndpoints := in.syncEndpointSlices(drained, aboutToDrain)
 	for key, group := range r.Groups {
-		effects = append(effects, syncLabels(group, drained, aboutToDrain, s.Workloads)...)
+		effects = append(effects, syncLabels(group, drained, aboutToDrain, in.Workloads)...)
 		var changes []effect.Effect
 		var retained []string
-		if s.CanSetGates {
+		if in.CanSetGates {
 			changes, retained = syncReadinessGates(group.Diversion, group.Pods, drained, aboutToDrain)
 		}
 		effects = append(effects, changes...)
 		for _, pod := range group.Pods {
-			if lastEndpoints[pod.UID] && !group.Diversion.IsOutOfService(pod, s.Endpoints) {
+			if lastEndpoints[pod.UID] && !group.Diversion.IsOutOfService(pod, in.Endpoints) {
 				retained = append(retained, pod.Name)
 			}
 		}
 		if len(retained) > 0 {
-			if retainedByPresence[key] = retained; !slices.Equal(retained, k.retainedPods[key]) {
+			if retainedByPresence[key] = retained; !slices.Equal(retained, rec.retainedPods[key]) {
 				effects = append(effects, serverStaysEvent(group.Presence, retained))
 			}
 		}
 		for _, server := range group.Decision.ReadmitServers {
-			if d, ok := s.Directives[server]; ok {
+			if d, ok := in.Directives[server]; ok {
 				effects = append(effects, effect.DeleteDirective{Server: server, Failover: d.Failover, Reason: "the server may serve again"})
 			}
 		}
-		if pod, ok := r.Pod(group.Decision.RestartServer); ok && s.canEvict(group.Diversion, pod, drained[pod.Name]) {
+		if pod, ok := r.Pod(group.Decision.RestartServer); ok && in.canEvict(group.Diversion, pod, drained[pod.Name]) {
 			effects = append(effects, effect.EvictPod{Server: pod.Name, UID: pod.UID, Presence: effect.RefOf("Presence", group.Presence)})
 		}
 	}
-	k.retainedPods = retainedByPresence
-	effects = append(effects, s.deleteStaleDirectives()...)
-	return append(effects, s.syncLoadShedding()...)
+	rec.retainedPods = retainedByPresence
+	effects = append(effects, in.deleteStaleDirectives()...)
+	return append(effects, in.syncLoadShedding()...)
 }
 
 // drainedServers returns the servers that a directive takes out of service.
-func (s Input) drainedServers() map[string]bool {
+func (in Input) drainedServers() map[string]bool {
 	drained := map[string]bool{}
-	for server, d := range s.Directives {
+	for server, d := range in.Directives {
 		if d.Drain {
 			drained[server] = true
 		}
 	}
-	for server := range s.PendingDrains {
+	for server := range in.PendingDrains {
 		drained[server] = true
 	}
 	return drained
 }
 
 // serversAboutToDrain returns the servers that a Failover is about to take out of service.
-func (s Input) serversAboutToDrain() map[string]bool {
+func (in Input) serversAboutToDrain() map[string]bool {
 	aboutToDrain := map[string]bool{}
-	for _, fo := range s.Result.Failovers {
+	for _, fo := range in.Result.Failovers {
 		if failover.DrainsServer(fo) && !failover.IsFinished(fo) {
 			aboutToDrain[fo.Namespace+"/"+fo.Spec.Server] = true
 		}
 	}
-	for _, a := range s.PendingCreations {
+	for _, a := range in.PendingCreations {
 		aboutToDrain[a.Server] = true
 	}
 	return aboutToDrain
@@ -206,12 +206,12 @@ func serverStaysEvent(presence *v1alpha1.Presence, retained []string) effect.Eve
 
 // canEvict reports whether a pod may be evicted. A pod that should be out of service isn't evicted while it
 // is the last endpoint of a Service.
-func (s Input) canEvict(d cluster.Diversion, pod cluster.Pod, drained bool) bool {
+func (in Input) canEvict(d cluster.Diversion, pod cluster.Pod, drained bool) bool {
 	switch {
 	case pod.Terminating:
 		return false
 	case drained && d.Mode == v1alpha1.DivertEndpointSlice:
-		return d.IsOutOfService(pod, s.Endpoints)
+		return d.IsOutOfService(pod, in.Endpoints)
 	case drained && d.Mode == v1alpha1.DivertReadinessGate:
 		return pod.GateStatus == corev1.ConditionFalse
 	}
@@ -220,25 +220,25 @@ func (s Input) canEvict(d cluster.Diversion, pod cluster.Pod, drained bool) bool
 
 // deleteStaleDirectives deletes directives whose pod is gone, and directives whose Failover was deleted,
 // which cancels the Failover.
-func (s Input) deleteStaleDirectives() (effects []effect.Effect) {
+func (in Input) deleteStaleDirectives() (effects []effect.Effect) {
 	failoversByName := map[string]*v1alpha1.Failover{}
-	for _, fo := range s.Result.Failovers {
+	for _, fo := range in.Result.Failovers {
 		failoversByName[fo.Namespace+"/"+fo.Name] = fo
 	}
-	for server, d := range s.Directives {
+	for server, d := range in.Directives {
 		if d.RefuseNewClients {
 			continue // a directive that sheds load has no Failover
 		}
 		fo := failoversByName[d.Failover]
-		pod, selected := s.Result.Pod(server)
+		pod, selected := in.Result.Pod(server)
 		switch {
 		case fo == nil:
 			namespace, name, _ := strings.Cut(d.Failover, "/")
 			effects = append(effects, effect.DeleteDirective{
 				Server: server, Failover: d.Failover, Reason: "its Failover was deleted",
-				VerifyFailoverGone: !s.FailoverExists(types.NamespacedName{Namespace: namespace, Name: name}),
+				VerifyFailoverGone: !in.FailoverExists(types.NamespacedName{Namespace: namespace, Name: name}),
 			})
-		case failover.IsFinished(fo) && (!selected || pod.IsForeignIncarnation(d.Incarnation) && (pod.HasGate || s.divertsInSlices(fo))):
+		case failover.IsFinished(fo) && (!selected || pod.IsForeignIncarnation(d.Incarnation) && (pod.HasGate || in.divertsInSlices(fo))):
 			// A new pod with the readiness gate can't become ready before the directive is gone. In
 			// EndpointSlices, a new pod is in service from the start.
 			effects = append(effects, effect.DeleteDirective{Server: server, Failover: d.Failover, Reason: "its pod is gone"})
@@ -248,20 +248,20 @@ func (s Input) deleteStaleDirectives() (effects []effect.Effect) {
 }
 
 // divertsInSlices reports whether the server of a Failover is taken out of service in its EndpointSlices.
-func (s Input) divertsInSlices(fo *v1alpha1.Failover) bool {
-	group := s.Result.Group(fo.Namespace, fo.Spec.Presence)
+func (in Input) divertsInSlices(fo *v1alpha1.Failover) bool {
+	group := in.Result.Group(fo.Namespace, fo.Spec.Presence)
 	return group != nil && group.Diversion.Mode == v1alpha1.DivertEndpointSlice
 }
 
 // syncLoadShedding makes overloaded servers refuse new clients while no other server has room for the clients
 // that they have. No client is moved, so there is no Failover. Meanwhile, the condition Frozen has the reason
 // NoHeadroom.
-func (s Input) syncLoadShedding() (effects []effect.Effect) {
+func (in Input) syncLoadShedding() (effects []effect.Effect) {
 	wanted := map[string]bool{}
-	for _, group := range s.Result.Groups {
+	for _, group := range in.Result.Groups {
 		for _, shed := range group.Decision.ShedOrders {
 			wanted[shed.Server] = true
-			d, exists := s.Directives[shed.Server]
+			d, exists := in.Directives[shed.Server]
 			want := record.Directive{Incarnation: shed.Incarnation, RefuseNewClients: true, RetryAfter: int(shed.RetryAfter.Milliseconds())}
 			if exists && (!d.RefuseNewClients || d.Incarnation == want.Incarnation && d.RetryAfter == want.RetryAfter) {
 				continue
@@ -269,7 +269,7 @@ func (s Input) syncLoadShedding() (effects []effect.Effect) {
 			effects = append(effects, effect.PutDirective{Server: shed.Server, Directive: want})
 		}
 	}
-	for server, d := range s.Directives {
+	for server, d := range in.Directives {
 		if d.RefuseNewClients && !wanted[server] {
 			effects = append(effects, effect.DeleteDirective{Server: server, Reason: "the server accepts new clients again"})
 		}

@@ -32,8 +32,8 @@ type Codec struct {
 type TypeRegistry map[string]reflect.Type
 
 // NameOf returns the name of a type.
-func (k TypeRegistry) NameOf(t reflect.Type) (string, error) {
-	for name, kind := range k {
+func (r TypeRegistry) NameOf(t reflect.Type) (string, error) {
+	for name, kind := range r {
 		if kind == t {
 			return name, nil
 		}
