@@ -34,7 +34,7 @@ const (
 //  1. precheckConnect runs the checks that need no I/O.
 //  2. authenticateOrRefund checks the credential, which may take a while.
 //  3. finishConnect checks whether the server has room, starts the session and answers.
-func (p *clientPeer) handleConnect(frame []byte, m transport.Moment) {
+func (p *clientPeer) handleConnect(frame []byte, m transport.ReadInfo) {
 	c, err := mqtt.ParseConnect(frame)
 	p.version, p.maxOutgoingBytes, p.omitProblemInfo = c.Version, c.MaximumPacketSize, c.NoProblemInfo
 	if err != nil {
@@ -54,7 +54,7 @@ func (p *clientPeer) handleConnect(frame []byte, m transport.Moment) {
 }
 
 // authenticateAsync checks a credential in the background, so that other clients needn't wait.
-func (p *clientPeer) authenticateAsync(c mqtt.Connect, m transport.Moment) {
+func (p *clientPeer) authenticateAsync(c mqtt.Connect, m transport.ReadInfo) {
 	c.Password = bytes.Clone(c.Password) // the read buffer is reused for the next read
 	p.isAuthenticating = true
 	var r *refusal
@@ -241,7 +241,7 @@ func (p *clientPeer) authenticate(c mqtt.Connect) *refusal {
 
 // finishConnect admits or refuses a client, and answers CONNECT. r is the refusal if authentication has
 // failed, and otherwise nil.
-func (p *clientPeer) finishConnect(c mqtt.Connect, m transport.Moment, r *refusal) {
+func (p *clientPeer) finishConnect(c mqtt.Connect, m transport.ReadInfo, r *refusal) {
 	switch requested := time.Duration(c.KeepAlive) * time.Second; {
 	case r != nil || p.isProbeOrViewer:
 	case p.isViewer:
@@ -317,7 +317,7 @@ func (s *Server) checkSessionLimit(sessions int) *refusal {
 }
 
 // startSession starts the session, or continues it on this connection, and appends CONNACK to the output.
-func (p *clientPeer) startSession(c mqtt.Connect, m transport.Moment) *refusal {
+func (p *clientPeer) startSession(c mqtt.Connect, m transport.ReadInfo) *refusal {
 	s, e := p.server, p.extras.connecting
 	requested, tick, now := time.Duration(c.KeepAlive)*time.Second, s.clock.Stamp().Tick, time.Now()
 	interval, lease, tcpKeepAlive := p.negotiateLease(requested, tick)

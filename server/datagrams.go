@@ -90,7 +90,7 @@ func tickToMillis(t session.Tick) uint64 {
 
 // handle handles one datagram and overwrites b with the answer. It returns false if there is no answer,
 // because the datagram was sealed without a valid key, or is a replay.
-func (d *datagramHandler) handle(b []byte, from netip.AddrPort, m transport.Moment) bool {
+func (d *datagramHandler) handle(b []byte, from netip.AddrPort, m transport.ReadInfo) bool {
 	forged := d.forgeries.counterFor(sourceKey(from.Addr()), m.Stamp.Tick)
 	if *forged >= maxForgedPerSecond && !d.namesLiveSession(b) {
 		return d.drop(from, refusals.DatagramFlood)
@@ -139,7 +139,7 @@ func (d *datagramHandler) namesLiveSession(b []byte) bool {
 	return ok && d.server.sessions.Expects(session.Slot(sessionID.Slot), sessionID.Arrival, counter)
 }
 
-func (d *datagramHandler) handleHeartbeat(request datagram.Message, m transport.Moment) (answer datagram.Kind, interval uint32, o session.Outcome) {
+func (d *datagramHandler) handleHeartbeat(request datagram.Message, m transport.ReadInfo) (answer datagram.Kind, interval uint32, o session.Outcome) {
 	s, place := d.server, session.Slot(request.Session.Slot)
 	h, o := s.sessions.Datagram(place, request.Session.Arrival, request.Counter, m.Stamp.Tick, m.Trusted)
 	if o != session.Accepted {

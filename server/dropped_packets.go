@@ -62,7 +62,7 @@ type oversizedPublish struct {
 // discardOversizedPublish drops the beginning of b if it belongs to a PUBLISH that is too long, and returns
 // the number of dropped bytes. It returns false if b has another kind of packet, or a PUBLISH that is longer
 // than maxDroppedPublishBytes.
-func (p *clientPeer) discardOversizedPublish(b []byte, m transport.Moment) (used int, ok bool) {
+func (p *clientPeer) discardOversizedPublish(b []byte, m transport.ReadInfo) (used int, ok bool) {
 	if p.extras == nil || p.extras.oversized == nil {
 		if p.session == nil || mqtt.TypeOf(b[0]) != mqtt.PUBLISH {
 			return 0, false

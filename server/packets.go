@@ -31,7 +31,7 @@ type heartbeatPayload struct {
 }
 
 // handlePacket handles a packet from a client with a session.
-func (p *clientPeer) handlePacket(frame []byte, m transport.Moment) {
+func (p *clientPeer) handlePacket(frame []byte, m transport.ReadInfo) {
 	var err error
 	switch t := mqtt.TypeOf(frame[0]); t {
 	case mqtt.PINGREQ:
@@ -68,7 +68,7 @@ func (p *clientPeer) handlePacket(frame []byte, m transport.Moment) {
 
 // handleDisconnect ends the session of a client that disconnects on purpose. Its will is published
 // unless the reason is success [MQTT-3.14.4-3].
-func (p *clientPeer) handleDisconnect(m transport.Moment, reasonCode mqtt.ReasonCode) {
+func (p *clientPeer) handleDisconnect(m transport.ReadInfo, reasonCode mqtt.ReasonCode) {
 	p.flush()
 	if v, ok := p.server.sessions.Leave(p.session, p); ok && !p.isProbeOrViewer {
 		p.server.recordUpdates(p.server.updateThrottle.takeForClient(p.sessionKey()))
@@ -86,7 +86,7 @@ func (p *clientPeer) handleDisconnect(m transport.Moment, reasonCode mqtt.Reason
 }
 
 // handlePublish dispatches a PUBLISH by its topic. Every PUBLISH counts as a heartbeat, whatever its topic.
-func (p *clientPeer) handlePublish(frame []byte, m transport.Moment) error {
+func (p *clientPeer) handlePublish(frame []byte, m transport.ReadInfo) error {
 	pub, err := mqtt.ParsePublish(frame, p.version)
 	if err != nil {
 		return err
@@ -171,7 +171,7 @@ func (p *clientPeer) appendPuback(pub mqtt.Publish, reason mqtt.ReasonCode, text
 
 // checkSignature checks the signature of a heartbeat, if the Presence requires one. Such a heartbeat renews
 // the lease only if its signature is valid.
-func (p *clientPeer) checkSignature(pub *mqtt.Publish, m transport.Moment) *refusal {
+func (p *clientPeer) checkSignature(pub *mqtt.Publish, m transport.ReadInfo) *refusal {
 	if p.extras == nil || p.extras.verifier == nil {
 		return nil
 	}
@@ -183,7 +183,7 @@ func (p *clientPeer) checkSignature(pub *mqtt.Publish, m transport.Moment) *refu
 }
 
 // applyHeartbeatPayload applies the payload of a heartbeat. If any part of it is invalid, nothing changes.
-func (p *clientPeer) applyHeartbeatPayload(payload []byte, m transport.Moment) *refusal {
+func (p *clientPeer) applyHeartbeatPayload(payload []byte, m transport.ReadInfo) *refusal {
 	if len(payload) == 0 {
 		return nil
 	}
@@ -258,7 +258,7 @@ func (p *clientPeer) applyOutcomeReport(rules *presences.Presence, all []wire.Id
 }
 
 // applyKeepAlivePayload handles the payload of wire.TopicKeepAlive.
-func (p *clientPeer) applyKeepAlivePayload(payload []byte, m transport.Moment) *refusal {
+func (p *clientPeer) applyKeepAlivePayload(payload []byte, m transport.ReadInfo) *refusal {
 	seconds, err := strconv.ParseUint(string(payload), 10, 16)
 	if err != nil {
 		return &refusal{cause: refusals.Payload, reasonCode: mqtt.PayloadFormatInvalid, detail: "a keep-alive is a number of seconds"}
@@ -282,7 +282,7 @@ func (p *clientPeer) checkInterval(rules *presences.Presence, requested time.Dur
 
 // updateSession records new attributes, unless they are nil, and a new interval, unless it is 0. The interval
 // applies at once.
-func (p *clientPeer) updateSession(attributes map[string]string, interval time.Duration, m transport.Moment) {
+func (p *clientPeer) updateSession(attributes map[string]string, interval time.Duration, m transport.ReadInfo) {
 	before := p.server.sessions.Interval(p.session)
 	renewed := interval != 0 && p.server.sessions.Renew(p.session, p.presenceRules.Lease(interval))
 	if p.isProbeOrViewer {

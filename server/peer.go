@@ -160,7 +160,7 @@ func (p *clientPeer) Gone() {
 }
 
 // Feed implements transport.Peer.
-func (p *clientPeer) Feed(b []byte, m transport.Moment) (used int, ok bool) {
+func (p *clientPeer) Feed(b []byte, m transport.ReadInfo) (used int, ok bool) {
 	if p.session != nil && mqtt.IsPingReq(b) && !p.isClosing.Load() && (p.extras == nil || p.extras.oversized == nil) {
 		p.countHeartbeat(m, true) // the hot path
 		p.write(mqtt.PingResp, false)
@@ -180,7 +180,7 @@ func (p *clientPeer) Feed(b []byte, m transport.Moment) (used int, ok bool) {
 
 // handleNextPacket handles the packet at the beginning of b, and returns its length, or 0 if it is
 // incomplete.
-func (p *clientPeer) handleNextPacket(b []byte, m transport.Moment) int {
+func (p *clientPeer) handleNextPacket(b []byte, m transport.ReadInfo) int {
 	if p.session == nil && len(b) > 0 && mqtt.TypeOf(b[0]) != mqtt.CONNECT {
 		p.refuse(refusal{cause: refusals.NotConnect, reasonCode: mqtt.ProtocolError, detail: "the first packet is not CONNECT"})
 		return 0
@@ -257,7 +257,7 @@ func (p *clientPeer) maxIncomingBytesFor(b []byte) int {
 }
 
 // countHeartbeat counts a packet as a heartbeat, and renews the lease unless heartbeats must be signed.
-func (p *clientPeer) countHeartbeat(m transport.Moment, isPing bool) {
+func (p *clientPeer) countHeartbeat(m transport.ReadInfo, isPing bool) {
 	p.server.metrics.heartbeats.Inc()
 	if p.extras != nil {
 		if p.extras.tcpKeepAlive != nil {
@@ -273,7 +273,7 @@ func (p *clientPeer) countHeartbeat(m transport.Moment, isPing bool) {
 // renewLease renews the session's lease after a heartbeat. The first heartbeat after a pause of this process
 // doesn't prove that the client is still connected. But it renews the lease, because a client with a long
 // interval would otherwise count as offline.
-func (p *clientPeer) renewLease(m transport.Moment) {
+func (p *clientPeer) renewLease(m transport.ReadInfo) {
 	recorderNeedsPacket := p.session.Beat(m.Stamp.Tick)
 	if !m.Trusted {
 		return

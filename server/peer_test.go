@@ -38,7 +38,7 @@ func newConnectedPeer(t testing.TB) (*clientPeer, *countingLink) {
 
 func TestPingNeedsNoAllocation(t *testing.T) { // AllocsPerRun doesn't allow t.Parallel
 	p, l := newConnectedPeer(t)
-	m := transport.Moment{Stamp: p.server.clock.Stamp(), Trusted: true}
+	m := transport.ReadInfo{Stamp: p.server.clock.Stamp(), Trusted: true}
 	if n := testing.AllocsPerRun(1000, func() { p.Feed(mqtt.PingReq, m) }); n != 0 {
 		t.Errorf("a ping needs %v allocations, want none", n)
 	}
@@ -60,7 +60,7 @@ func TestConnectOfClientThatHungUpIsIgnored(t *testing.T) {
 	l := &abortRecordingLink{}
 	p := &clientPeer{server: &Server{log: slog.New(slog.DiscardHandler)}, link: l}
 	connect := []byte{0x10, 13, 0, 4, 'M', 'Q', 'T', 'T', 4, 2, 0, 60, 0, 1, 'c'}
-	if _, ok := p.Feed(connect, transport.Moment{Last: true}); ok || !l.aborted || p.Connected() {
+	if _, ok := p.Feed(connect, transport.ReadInfo{Last: true}); ok || !l.aborted || p.Connected() {
 		t.Errorf("the connection goes on: %t, was aborted: %t, has a session: %t; want only that it was aborted", ok, l.aborted, p.Connected())
 	}
 }
@@ -76,7 +76,7 @@ func (a *abortRecordingLink) Abort() { a.aborted = true }
 // BenchmarkFeed measures what a server does for a PINGREQ, without the transport.
 func BenchmarkFeed(b *testing.B) {
 	p, _ := newConnectedPeer(b)
-	m := transport.Moment{Stamp: p.server.clock.Stamp(), Trusted: true}
+	m := transport.ReadInfo{Stamp: p.server.clock.Stamp(), Trusted: true}
 	b.ReportAllocs()
 	for b.Loop() {
 		p.Feed(mqtt.PingReq, m)

@@ -25,7 +25,7 @@ type clientSubscriptions struct {
 }
 
 // handleSubscribe handles SUBSCRIBE, which is also a heartbeat.
-func (p *clientPeer) handleSubscribe(frame []byte, m transport.Moment) error {
+func (p *clientPeer) handleSubscribe(frame []byte, m transport.ReadInfo) error {
 	sub, err := mqtt.ParseSubscribe(frame, p.version)
 	if err != nil {
 		return err
@@ -154,7 +154,7 @@ func (p *clientPeer) ensureSubscriptions() *clientSubscriptions {
 	return x.subscriptions
 }
 
-func (p *clientPeer) handleUnsubscribe(frame []byte, m transport.Moment) error {
+func (p *clientPeer) handleUnsubscribe(frame []byte, m transport.ReadInfo) error {
 	u, err := mqtt.ParseUnsubscribe(frame, p.version)
 	if err != nil {
 		return err
@@ -177,7 +177,7 @@ func (p *clientPeer) handleUnsubscribe(frame []byte, m transport.Moment) error {
 }
 
 // handlePuback frees the packet identifier that a PUBACK acknowledges. The packet is also a heartbeat.
-func (p *clientPeer) handlePuback(frame []byte, m transport.Moment) error {
+func (p *clientPeer) handlePuback(frame []byte, m transport.ReadInfo) error {
 	id, err := mqtt.ParseAck(frame, p.version)
 	if err != nil {
 		return err

@@ -10,53 +10,54 @@ import (
 	"github.com/rollcall-dev/rollcall/server/refusals"
 )
 
-// conn is one connection of an event loop, and its client's Link. There is one for every
-// client, so it is kept small: 80 bytes.
-type conn struct {
-	loop *loop
+// loopConn is one connection of an event loop, and its client's Link. There is one for every client, so it is
+// kept small: 80 bytes.
+type loopConn struct {
+	loop *eventLoop
 	peer Peer
-	// held is the beginning of an incomplete packet; nil: there is none.
-	held  *[]byte
-	extra *extra // nil for most connections
-	slot  int32
+	// partialPacket holds the bytes that the Peer hasn't consumed yet; nil: there are none.
+	partialPacket *[]byte
+	extras        *connExtras // nil for most connections
+	slot          int32
 
-	// What follows belongs to the loop.
+	// Only the loop's goroutine uses the fields from generation to discardedReads.
 
 	generation uint32
-	// emptied is 1 + the number of this process's stops when nothing was left to read; 0:
-	// there was always something.
-	emptied   uint32
-	gone      bool  // it is closed
-	waiting   bool  // its first packet is being checked, and nothing is read
-	connected bool  // its client has a session
-	discarded uint8 // how many reads were thrown away since the Peer wanted nothing more
+	// drainedEpoch is 1 + the clock's gap count when the socket was last read empty; 0: it never was. If a
+	// gap came later, the next bytes may be stale.
+	drainedEpoch   uint32
+	isClosed       bool
+	readsSuspended bool // while Link.Aside checks the first packet
+	hasSession     bool
+	discardedReads uint8 // counts the reads since the Peer refused more data
 
-	outbox
+	sendBuffer
 }
 
-// extra is what some connections need: those of a listener with limits, and those with TLS.
-type extra struct {
-	entry *entry
-	tls   *tls.Conn // nil: there is no TLS
-	below below
+// connExtras holds the state that only some connections need: those of a listener with limits, and those with
+// TLS.
+type connExtras struct {
+	admission  *admission
+	tls        *tls.Conn // nil: there is no TLS
+	underlying underlyingConn
 }
 
 // Write implements Link.
-func (c *conn) Write(b []byte) error {
-	if c.extra != nil && c.extra.tls != nil {
-		_, err := c.extra.tls.Write(b)
+func (c *loopConn) Write(b []byte) error {
+	if c.extras != nil && c.extras.tls != nil {
+		_, err := c.extras.tls.Write(b)
 		return err
 	}
-	return c.write(b)
+	return c.writeRaw(b)
 }
 
-// write sends bytes below TLS.
-func (c *conn) write(b []byte) error {
-	_, err := c.outbox.write(c, b) // an event tells the loop when the kernel takes the rest
+// writeRaw sends bytes to the socket, bypassing TLS.
+func (c *loopConn) writeRaw(b []byte) error {
+	_, err := c.sendBuffer.write(c, b) // an epoll event wakes the loop when the kernel can take the rest
 	return err
 }
 
-func (c *conn) send(b []byte) (int, error) {
+func (c *loopConn) writeNonblocking(b []byte) (int, error) {
 	n, errno := rawWrite(c.fd, b)
 	switch errno {
 	case 0:
@@ -67,100 +68,102 @@ func (c *conn) send(b []byte) (int, error) {
 	return 0, errno
 }
 
-func (c *conn) closeWrite() error { return unix.Shutdown(int(c.fd), unix.SHUT_WR) }
+func (c *loopConn) closeWrite() error { return unix.Shutdown(int(c.fd), unix.SHUT_WR) }
 
 // Finish implements Link.
-func (c *conn) Finish() {
-	c.loop.limits.pending.end(c)
-	if c.extra != nil && c.extra.tls != nil && c.extra.tls.CloseWrite() != nil || !c.outbox.finish(c) {
+func (c *loopConn) Finish() {
+	c.loop.limits.pending.remove(c)
+	if c.extras != nil && c.extras.tls != nil && c.extras.tls.CloseWrite() != nil || !c.sendBuffer.closeWriteAfterFlush(c) {
 		c.Abort()
 		return
 	}
-	c.loop.post(func() { c.loop.leaving = append(c.loop.leaving, c.deadline(time.Now().Add(FinishWithin))) })
+	c.loop.post(func() {
+		c.loop.closeDeadlines = append(c.loop.closeDeadlines, c.deadlineAt(time.Now().Add(FinishWithin)))
+	})
 }
 
 // Abort implements Link.
-func (c *conn) Abort() {
+func (c *loopConn) Abort() {
 	c.mu.Lock()
-	c.ended = true
-	if !c.closed {
-		reset(int(c.fd))
+	c.writeClosed = true
+	if !c.fdClosed {
+		setResetOnClose(int(c.fd))
 	}
 	c.mu.Unlock()
-	c.loop.post(func() { c.loop.close(c) })
+	c.loop.post(func() { c.loop.closeConn(c) })
 }
 
-// reset makes closing a socket reset its connection.
-func reset(fd int) {
+// setResetOnClose makes closing a socket send a TCP reset.
+func setResetOnClose(fd int) {
 	_ = unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
 }
 
 // Aside implements Link.
-func (c *conn) Aside(work, done func()) {
-	c.waiting = true
-	l, m := c.loop, c.loop.m
-	l.limits.pending.keep(c)
-	l.workers.do(func() {
+func (c *loopConn) Aside(work, done func()) {
+	c.readsSuspended = true
+	l, m := c.loop, c.loop.readInfo
+	l.limits.pending.protectFromEviction(c)
+	l.workers.submit(func() {
 		work()
-		l.post(func() { l.resume(c, m, done) })
+		l.post(func() { l.resumeAfterAside(c, m, done) })
 	})
 }
 
 // Remote implements Link.
-func (c *conn) Remote() string {
-	if a := c.entry().remote(); a != "" {
+func (c *loopConn) Remote() string {
+	if a := c.admission().proxiedAddr(); a != "" {
 		return a
 	}
 	var from netip.AddrPort
-	if !c.Control(func(fd int) { from = remoteOf(fd) }) || !from.IsValid() {
+	if !c.Control(func(fd int) { from = peerAddr(fd) }) || !from.IsValid() {
 		return ""
 	}
 	return from.String()
 }
 
 // TLS implements Link.
-func (c *conn) TLS() *tls.ConnectionState {
-	if c.extra == nil || c.extra.tls == nil {
+func (c *loopConn) TLS() *tls.ConnectionState {
+	if c.extras == nil || c.extras.tls == nil {
 		return nil
 	}
-	state := c.extra.tls.ConnectionState()
+	state := c.extras.tls.ConnectionState()
 	return &state
 }
 
 // WebSocket implements Link.
-func (c *conn) WebSocket() bool { return false }
+func (c *loopConn) WebSocket() bool { return false }
 
 // Exceeded implements Link.
-func (c *conn) Exceeded() refusals.Reason { return c.entry().limit() }
+func (c *loopConn) Exceeded() refusals.Reason { return c.admission().exceededReason() }
 
 // Control implements Link.
-func (c *conn) Control(f func(fd int)) bool {
+func (c *loopConn) Control(f func(fd int)) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.closed {
+	if !c.fdClosed {
 		f(int(c.fd))
 	}
-	return !c.closed
+	return !c.fdClosed
 }
 
-func (c *conn) entry() *entry {
-	if c.extra == nil {
+func (c *loopConn) admission() *admission {
+	if c.extras == nil {
 		return nil
 	}
-	return c.extra.entry
+	return c.extras.admission
 }
 
-func (c *conn) deadline(due time.Time) deadline {
-	return deadline{c.slot, c.generation, due.Sub(c.loop.start)}
+func (c *loopConn) deadlineAt(due time.Time) connDeadline {
+	return connDeadline{c.slot, c.generation, due.Sub(c.loop.startedAt)}
 }
 
-// shut closes the descriptor.
-func (c *conn) shut() {
+// closeFD closes the socket's descriptor, unless it is closed already.
+func (c *loopConn) closeFD() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.closed {
-		c.closed = true
-		c.rest.Store(nil)
+	if !c.fdClosed {
+		c.fdClosed = true
+		c.unsent.Store(nil)
 		unix.Close(int(c.fd))
 	}
 }

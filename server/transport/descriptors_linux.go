@@ -2,8 +2,8 @@ package transport
 
 import "golang.org/x/sys/unix"
 
-// maxReserved limits reserveDescriptors. The kernel takes 8 bytes for each descriptor.
-const maxReserved = 1 << 20
+// maxReservedDescriptors limits reserveDescriptors. The kernel takes 8 bytes for each descriptor.
+const maxReservedDescriptors = 1 << 20
 
 // reserveDescriptors makes room for n descriptors in the kernel's table of this process, or for as
 // many as the process may open.
@@ -23,7 +23,7 @@ func reserveDescriptors(n int) {
 		return
 	}
 	defer unix.Close(low)
-	last := int(min(uint64(n), files.Cur, maxReserved)) - 1
+	last := int(min(uint64(n), files.Cur, maxReservedDescriptors)) - 1
 	if high, err := unix.FcntlInt(uintptr(low), unix.F_DUPFD_CLOEXEC, last); err == nil {
 		unix.Close(high)
 	}

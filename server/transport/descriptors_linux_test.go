@@ -16,18 +16,18 @@ func TestKernelHasRoomForAllConnectionsFromTheStart(t *testing.T) {
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &files); err != nil {
 		t.Fatal(err)
 	}
-	for _, connections := range []int{3000, maxReserved} { // the second is often more than a process may open
-		cfg := config(session.NewClock(nil))
+	for _, connections := range []int{3000, maxReservedDescriptors} { // the second is often more than a process may open
+		cfg := testConfig(session.NewClock(nil))
 		cfg.MaxConnections = connections
 		New(cfg)
-		if got, want := descriptorTable(t), min(uint64(connections), files.Cur); got < want {
+		if got, want := descriptorTableSize(t), min(uint64(connections), files.Cur); got < want {
 			t.Errorf("with %d connections, the table has room for %d descriptors, want at least %d", connections, got, want)
 		}
 	}
 }
 
-// descriptorTable returns how many descriptors fit into the kernel's table of this process.
-func descriptorTable(t *testing.T) (size uint64) {
+// descriptorTableSize returns how many descriptors fit into the kernel's table of this process.
+func descriptorTableSize(t *testing.T) (size uint64) {
 	t.Helper()
 	status, err := os.ReadFile("/proc/self/status")
 	if err != nil {

@@ -22,24 +22,24 @@ func NewFaults() *Faults { return &Faults{} }
 // handled without delay.
 func (f *Faults) SetAnswerDelay(d time.Duration) { f.delay.Store(int64(d)) }
 
-// delayed sends late what is due.
-type delayed struct {
+// delayQueue runs send functions in order, each after the configured delay.
+type delayQueue struct {
 	faults *Faults
 	stop   func()
 
-	mu    sync.Mutex
-	queue []late // in the order of due
-	wake  chan struct{}
+	mu      sync.Mutex
+	pending []delayedSend // sorted by sendAt
+	wake    chan struct{}
 }
 
-type late struct {
-	due  time.Time
-	send func()
+type delayedSend struct {
+	sendAt time.Time
+	send   func()
 }
 
-// queue returns a running queue. stop ends it.
-func (f *Faults) queue() *delayed {
-	d := &delayed{faults: f, wake: make(chan struct{}, 1)}
+// startDelayQueue returns a running queue. Its stop function ends it.
+func (f *Faults) startDelayQueue() *delayQueue {
+	d := &delayQueue{faults: f, wake: make(chan struct{}, 1)}
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { d.run(ctx) })
@@ -47,36 +47,36 @@ func (f *Faults) queue() *delayed {
 	return d
 }
 
-// do calls send after the delay, or at once if there is none and nothing waits.
-func (d *delayed) do(send func()) {
+// schedule calls send after the delay, or at once if there is no delay and the queue is empty.
+func (d *delayQueue) schedule(send func()) {
 	delay := time.Duration(d.faults.delay.Load())
 	d.mu.Lock()
-	if delay <= 0 && len(d.queue) == 0 {
+	if delay <= 0 && len(d.pending) == 0 {
 		d.mu.Unlock()
 		send()
 		return
 	}
 	defer d.mu.Unlock()
 	due := time.Now().Add(delay)
-	if n := len(d.queue); n > 0 && due.Before(d.queue[n-1].due) {
-		due = d.queue[n-1].due
+	if n := len(d.pending); n > 0 && due.Before(d.pending[n-1].sendAt) {
+		due = d.pending[n-1].sendAt
 	}
-	d.queue = append(d.queue, late{due, send})
-	if len(d.queue) == 1 {
+	d.pending = append(d.pending, delayedSend{due, send})
+	if len(d.pending) == 1 {
 		timing.Wake(d.wake)
 	}
 }
 
-func (d *delayed) run(ctx context.Context) {
+func (d *delayQueue) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		d.mu.Lock()
 		now, n, wait := time.Now(), 0, time.Hour
-		for n < len(d.queue) && !d.queue[n].due.After(now) {
+		for n < len(d.pending) && !d.pending[n].sendAt.After(now) {
 			n++
 		}
-		due := slices.Clone(d.queue[:n])
-		if n < len(d.queue) {
-			wait = d.queue[n].due.Sub(now)
+		due := slices.Clone(d.pending[:n])
+		if n < len(d.pending) {
+			wait = d.pending[n].sendAt.Sub(now)
 		}
 		d.mu.Unlock()
 		for _, l := range due {
@@ -84,7 +84,7 @@ func (d *delayed) run(ctx context.Context) {
 		}
 		if n > 0 {
 			d.mu.Lock()
-			d.queue = slices.Delete(d.queue, 0, n) // only now, so that nothing overtakes it
+			d.pending = slices.Delete(d.pending, 0, n) // only after sending, so that no later send overtakes these
 			d.mu.Unlock()
 			continue
 		}
@@ -98,42 +98,42 @@ func (d *delayed) run(ctx context.Context) {
 	}
 }
 
-// slow makes accept use links that send late.
-func (d *delayed) slow(accept accept, observe func(time.Duration)) accept {
-	return func(l Link) Peer { return accept(&slowLink{l, d, observe}) }
+// wrapAccept returns an acceptFunc whose Links delay their writes.
+func (d *delayQueue) wrapAccept(accept acceptFunc, observe func(time.Duration)) acceptFunc {
+	return func(l Link) Peer { return accept(&delayedLink{l, d, observe}) }
 }
 
-type slowLink struct {
+type delayedLink struct {
 	Link
-	late    *delayed
+	queue   *delayQueue
 	observe func(time.Duration)
 }
 
-func (l *slowLink) Write(b []byte) error {
-	asked, kept := time.Now(), slices.Clone(b)
-	l.late.do(func() {
-		if l.Link.Write(kept) != nil {
+func (l *delayedLink) Write(b []byte) error {
+	writtenAt, data := time.Now(), slices.Clone(b)
+	l.queue.schedule(func() {
+		if l.Link.Write(data) != nil {
 			l.Link.Abort()
 		}
-		l.observe(time.Since(asked))
+		l.observe(time.Since(writtenAt))
 	})
 	return nil
 }
 
-func (l *slowLink) Finish() { l.late.do(l.Link.Finish) }
+func (l *delayedLink) Finish() { l.queue.schedule(l.Link.Finish) }
 
-// slowBatch answers datagrams late.
-type slowBatch struct {
-	*single
-	late *delayed
+// delayedUDPBatch delays the responses to datagrams.
+type delayedUDPBatch struct {
+	*portableUDPBatch
+	queue *delayQueue
 }
 
-func (b *slowBatch) answer(int) {
-	kept, to := slices.Clone(b.buf[:datagram.Size]), b.remote
-	b.late.do(func() { _, _ = b.socket.WriteToUDPAddrPort(kept, to) })
+func (b *delayedUDPBatch) reply(int) {
+	data, to := slices.Clone(b.buf[:datagram.Size]), b.remote
+	b.queue.schedule(func() { _, _ = b.socket.WriteToUDPAddrPort(data, to) })
 }
 
-func (b *slowBatch) close() error {
-	b.late.stop()
-	return b.single.close()
+func (b *delayedUDPBatch) close() error {
+	b.queue.stop()
+	return b.portableUDPBatch.close()
 }

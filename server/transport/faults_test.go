@@ -9,12 +9,12 @@ import (
 func TestDelayedAnswersKeepTheirOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		faults := NewFaults()
-		late := faults.queue()
-		defer late.stop()
+		queue := faults.startDelayQueue()
+		defer queue.stop()
 		begun := time.Now()
 		var sent []int
 		send := func(i int, after time.Duration) {
-			late.do(func() {
+			queue.schedule(func() {
 				if took := time.Since(begun); took != after {
 					t.Errorf("message %d was sent after %v, want %v", i, took, after)
 				}

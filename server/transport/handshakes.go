@@ -10,65 +10,65 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/tls/handshakelimit"
 )
 
-// turnWithin is how long a connection waits for its turn in all. A client that waits longer
-// has usually given up.
-const turnWithin = 15 * time.Second
+// handshakeSlotTimeout is how long a connection waits in total for a slot of the handshake limiter. A client
+// that waits longer has usually given up.
+const handshakeSlotTimeout = 15 * time.Second
 
-// newHandshakes limits the TLS handshakes that use the processors at the same time, so that many new
-// clients don't delay the answers to others. It leaves one processor for everything else if there are
-// several. hack/bench/change.go measures how long the answers take.
-func newHandshakes() *handshakelimit.Limiter {
+// newHandshakeLimiter limits the TLS handshakes that use the processors at the same time, so that many new
+// clients don't delay the responses to others. It leaves one processor for everything else if there are
+// several. hack/bench/change.go measures the response times.
+func newHandshakeLimiter() *handshakelimit.Limiter {
 	return handshakelimit.New(max(1, runtime.GOMAXPROCS(0)-1))
 }
 
-// handshake is one connection's TLS handshake. It needs a turn from reading the client's
-// first message until the answer is written: that is when the keys are made.
-type handshake struct {
-	all *handshakelimit.Limiter
-	// due is when the client must have connected. Waiting for a turn postpones it, because
-	// that isn't the client's fault. giveUp is when the connection stops waiting.
-	due, giveUp time.Time
-	working     atomic.Bool // it has a turn
-	done        bool        // it needs none any more
+// handshakeState tracks one connection's TLS handshake. The handshake needs a slot of the limiter from
+// reading the client's first message until writing the response, because the keys are computed in that time.
+type handshakeState struct {
+	limiter *handshakelimit.Limiter
+	// connectDeadline is when the client must have connected. Waiting for a slot postpones it, because the
+	// wait isn't the client's fault. slotDeadline is when the connection stops waiting for a slot.
+	connectDeadline, slotDeadline time.Time
+	holdsSlot                     atomic.Bool
+	done                          bool // the handshake needs no slot any more
 }
 
-func newHandshake(all *handshakelimit.Limiter) handshake {
+func newHandshakeState(limiter *handshakelimit.Limiter) handshakeState {
 	now := time.Now()
-	return handshake{all: all, due: now.Add(ConnectWithin), giveUp: now.Add(turnWithin)}
+	return handshakeState{limiter: limiter, connectDeadline: now.Add(ConnectWithin), slotDeadline: now.Add(handshakeSlotTimeout)}
 }
 
-// work waits for a turn if the handshake needs one. It reports whether due has changed.
-func (h *handshake) work() (postponed bool, err error) {
+// acquireSlot waits for a slot if the handshake needs one. It reports whether connectDeadline has moved.
+func (h *handshakeState) acquireSlot() (postponed bool, err error) {
 	if h.done {
 		return false, nil
 	}
-	asked := time.Now()
-	ctx, cancel := context.WithDeadlineCause(context.Background(), h.giveUp, os.ErrDeadlineExceeded)
+	startedAt := time.Now()
+	ctx, cancel := context.WithDeadlineCause(context.Background(), h.slotDeadline, os.ErrDeadlineExceeded)
 	defer cancel()
-	if err := h.all.Acquire(ctx); err != nil {
+	if err := h.limiter.Acquire(ctx); err != nil {
 		return false, err
 	}
-	h.working.Store(true)
-	waited := time.Since(asked)
-	h.due = h.due.Add(waited)
+	h.holdsSlot.Store(true)
+	waited := time.Since(startedAt)
+	h.connectDeadline = h.connectDeadline.Add(waited)
 	return waited > time.Millisecond, nil
 }
 
-// rest gives the turn back. It is safe for concurrent use.
-func (h *handshake) rest() {
-	if h.working.Swap(false) {
-		h.all.Release()
+// releaseSlot frees the slot if the handshake holds one. It is safe for concurrent use.
+func (h *handshakeState) releaseSlot() {
+	if h.holdsSlot.Swap(false) {
+		h.limiter.Release()
 	}
 }
 
-// answered is called for everything that is written.
-func (h *handshake) answered() {
-	if !h.done { // once it is set, others read it at the same time
+// markDone records that the handshake needs no more slots. It is called for every write.
+func (h *handshakeState) markDone() {
+	if !h.done { // write only once: afterwards other goroutines read done concurrently
 		h.done = true
 	}
 }
 
-func (h *handshake) end() {
-	h.rest()
-	h.answered()
+func (h *handshakeState) finish() {
+	h.releaseSlot()
+	h.markDone()
 }

@@ -13,17 +13,17 @@ import (
 // The client isn't late if it was the server that made it wait.
 func TestHandshakeWaitExtendsConnectTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		all := handshakelimit.New(0)
-		h := newHandshake(all)
-		due := h.due
-		time.AfterFunc(2*ConnectWithin, all.Release)
-		postponed, err := h.work()
-		if err != nil || !postponed || !h.due.Equal(due.Add(2*ConnectWithin)) {
-			t.Errorf("the deadline moved by %v (postponed %t, error %v), want by %v", h.due.Sub(due), postponed, err, 2*ConnectWithin)
+		limiter := handshakelimit.New(0)
+		h := newHandshakeState(limiter)
+		due := h.connectDeadline
+		time.AfterFunc(2*ConnectWithin, limiter.Release)
+		postponed, err := h.acquireSlot()
+		if err != nil || !postponed || !h.connectDeadline.Equal(due.Add(2*ConnectWithin)) {
+			t.Errorf("the deadline moved by %v (postponed %t, error %v), want by %v", h.connectDeadline.Sub(due), postponed, err, 2*ConnectWithin)
 		}
-		late := newHandshake(all)
-		if _, err := late.work(); !errors.Is(err, os.ErrDeadlineExceeded) || time.Until(late.giveUp) != 0 {
-			t.Errorf("a handshake without a turn ended with %v, %v before its deadline", err, time.Until(late.giveUp))
+		late := newHandshakeState(limiter)
+		if _, err := late.acquireSlot(); !errors.Is(err, os.ErrDeadlineExceeded) || time.Until(late.slotDeadline) != 0 {
+			t.Errorf("a handshake without a turn ended with %v, %v before its deadline", err, time.Until(late.slotDeadline))
 		}
 	})
 }

@@ -13,126 +13,128 @@ import (
 )
 
 const (
-	// maxHeader limits the header of a request, in bytes. Most of it is a token.
-	maxHeader = 16 << 10
-	// idleWithin is how long a connection may stay open without a request.
-	idleWithin = time.Minute
+	// maxHTTPHeaderBytes limits the header of a request, in bytes. Most of it is a token.
+	maxHTTPHeaderBytes = 16 << 10
+	// httpIdleTimeout is how long a connection may stay open without a request.
+	httpIdleTimeout = time.Minute
 )
 
-// requests carries heartbeats by HTTP.
-type requests struct {
-	*listener
-	config  *tls.Config // nil: there is no TLS
-	handler http.Handler
+// httpTransport serves heartbeats by HTTP.
+type httpTransport struct {
+	*tcpListener
+	tlsConfig *tls.Config // nil: there is no TLS
+	handler   http.Handler
 }
 
-func newRequests(at *listener, secure bool, handler http.Handler) *requests {
-	return &requests{at, at.httpConfig(secure), handler}
+func newHTTPTransport(at *tcpListener, secure bool, handler http.Handler) *httpTransport {
+	return &httpTransport{at, at.httpTLSConfig(secure), handler}
 }
 
-func (r *requests) Run(ctx context.Context, _ accept) error {
-	return r.serveHTTP(ctx, r.config, true, &http.Server{
-		ReadHeaderTimeout: ConnectWithin, ReadTimeout: ConnectWithin, WriteTimeout: 3 * ConnectWithin, IdleTimeout: idleWithin,
-		MaxHeaderBytes: maxHeader, Handler: r.handler,
+func (r *httpTransport) Run(ctx context.Context, _ acceptFunc) error {
+	return r.serveHTTP(ctx, r.tlsConfig, true, &http.Server{
+		ReadHeaderTimeout: ConnectWithin, ReadTimeout: ConnectWithin, WriteTimeout: 3 * ConnectWithin, IdleTimeout: httpIdleTimeout,
+		MaxHeaderBytes: maxHTTPHeaderBytes, Handler: r.handler,
 	})
 }
 
-// httpConfig returns nil without TLS.
-func (l *Listeners) httpConfig(secure bool) *tls.Config {
+// httpTLSConfig returns the TLS settings for HTTP, or nil if secure is false.
+func (l *Listeners) httpTLSConfig(secure bool) *tls.Config {
 	if !secure {
 		return nil
 	}
-	return l.config("http/1.1")
+	return l.tlsConfigFor("http/1.1")
 }
 
 // serveHTTP answers requests until the context ends and no handler is running.
-func (l *listener) serveHTTP(ctx context.Context, config *tls.Config, waits bool, web *http.Server) error {
-	var running gate
-	defer running.close()
-	handler := web.Handler
-	web.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if running.enter() {
+func (l *tcpListener) serveHTTP(ctx context.Context, config *tls.Config, blockingWrites bool, srv *http.Server) error {
+	var running shutdownGate
+	defer running.closeAndWait()
+	handler := srv.Handler
+	srv.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if running.tryEnter() {
 			defer running.leave()
 			handler.ServeHTTP(w, r)
 		}
 	})
-	web.ErrorLog = log.New(io.Discard, "", 0) // failed handshakes and the like are counted
-	web.ConnContext, web.ConnState = withConn, established
-	web.DisableGeneralOptionsHandler = true
-	var at net.Listener = &httpListener{l, ctx, config != nil, waits}
+	srv.ErrorLog = log.New(io.Discard, "", 0) // failed handshakes and the like are counted
+	srv.ConnContext, srv.ConnState = contextWithConn, onConnState
+	srv.DisableGeneralOptionsHandler = true
+	var ln net.Listener = &httpListener{l, ctx, config != nil, blockingWrites}
 	if config != nil {
-		at = tls.NewListener(at, config)
+		ln = tls.NewListener(ln, config)
 	}
-	stop := context.AfterFunc(ctx, func() { _ = web.Close() })
+	stop := context.AfterFunc(ctx, func() { _ = srv.Close() })
 	defer stop()
-	if err := web.Serve(at); !errors.Is(err, http.ErrServerClosed) {
+	if err := srv.Serve(ln); !errors.Is(err, http.ErrServerClosed) {
 		return fmt.Errorf("server: HTTP: %w", err)
 	}
 	return nil
 }
 
-// httpListener gives net/http connections that know when their requests arrived. It fails
-// only when it is closed, because net/http would end for good after most errors.
+// httpListener gives net/http connections that record when their requests arrived. Accept fails only when the
+// listener is closed, because net/http would stop serving after most errors.
 type httpListener struct {
-	*listener
-	ctx    context.Context // because Accept has none
-	secure bool            // for TLS
-	waits  bool
+	*tcpListener
+	ctx            context.Context // because Accept has none
+	usesTLS        bool
+	blockingWrites bool
 }
 
 func (l *httpListener) Accept() (net.Conn, error) {
-	s, err := l.accept(l.ctx)
+	s, err := l.acceptSocket(l.ctx)
 	if err != nil {
 		return nil, err
 	}
-	c := newNetConn(s, l.secure, l.waits)
-	s.left.Add(maxHeader)
+	c := newStreamConn(s, l.usesTLS, l.blockingWrites)
+	s.readLimit.Add(maxHTTPHeaderBytes)
 	return c, nil
 }
 
-// connKey is the context key of the netConn below a request.
-type connKey struct{}
+// connContextKey is the context key of a request's underlying streamConn.
+type connContextKey struct{}
 
-func withConn(ctx context.Context, c net.Conn) context.Context {
-	return context.WithValue(ctx, connKey{}, belowTLS(c))
+func contextWithConn(ctx context.Context, c net.Conn) context.Context {
+	return context.WithValue(ctx, connContextKey{}, unwrapTLS(c))
 }
 
-func belowTLS(c net.Conn) net.Conn {
+func unwrapTLS(c net.Conn) net.Conn {
 	if t, ok := c.(*tls.Conn); ok {
 		return t.NetConn()
 	}
 	return c
 }
 
-// established is called when a request has begun: from now on net/http limits its size.
-func established(c net.Conn, state http.ConnState) {
-	if n, ok := belowTLS(c).(*netConn); ok && state == http.StateActive {
-		n.established()
+// onConnState lifts the read limit when a request has begun, because from then on net/http limits the
+// request's size.
+func onConnState(c net.Conn, state http.ConnState) {
+	if n, ok := unwrapTLS(c).(*streamConn); ok && state == http.StateActive {
+		n.markEstablished()
 	}
 }
 
 // Request is the connection of an HTTP request, as a Link. Nothing can be written to it,
 // because net/http sends the answer.
 type Request struct {
-	*socket
-	state  *tls.ConnectionState
-	moment Moment
+	*tcpSocket
+	tlsState *tls.ConnectionState
+	readInfo ReadInfo
 }
 
-// RequestOf returns the connection of a request that came through ListenHTTP. Only the first
-// call for a request returns the right Moment.
+// RequestOf returns the connection of a request that came through ListenHTTP. Only the first call for a
+// request has the right ReadInfo.
 func RequestOf(r *http.Request) *Request {
-	c := r.Context().Value(connKey{}).(*netConn)
-	q := &Request{socket: c.socket, state: r.TLS, moment: c.moment()}
-	c.begin() // the next request may be read already
+	c := r.Context().Value(connContextKey{}).(*streamConn)
+	q := &Request{tcpSocket: c.socket, tlsState: r.TLS, readInfo: c.messageReadInfo()}
+	c.beginMessage() // the next request may be read already
 	return q
 }
 
-// Moment returns when the request began to arrive.
-func (r *Request) Moment() Moment { return r.moment }
+// Moment returns the ReadInfo of the request's first bytes.
+func (r *Request) Moment() ReadInfo { return r.readInfo }
 
-// Keep lets the connection carry more requests. Until then it is a pending one.
-func (r *Request) Keep() { r.at.limits.pending.end(r.socket) }
+// Keep lets the connection carry more requests. Until Keep is called, the connection counts as pending and
+// may be closed in favour of a newer one.
+func (r *Request) Keep() { r.listener.limits.pending.remove(r.tcpSocket) }
 
 // Write implements Link.
 func (*Request) Write([]byte) error { return net.ErrClosed }
@@ -144,4 +146,4 @@ func (*Request) Finish() {}
 func (*Request) Abort() {}
 
 // TLS implements Link.
-func (r *Request) TLS() *tls.ConnectionState { return r.state }
+func (r *Request) TLS() *tls.ConnectionState { return r.tlsState }

@@ -12,19 +12,19 @@ import (
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 
-// listening returns a listener for requests.
-func listening(t *testing.T, waits bool) *httpListener {
+// newTestHTTPListener returns a listener for requests.
+func newTestHTTPListener(t *testing.T, blockingWrites bool) *httpListener {
 	t.Helper()
-	at, err := New(config(session.NewClock(nil))).listen(HTTP, "127.0.0.1:0", Options{})
+	at, err := New(testConfig(session.NewClock(nil))).listen(HTTP, "127.0.0.1:0", Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { at.Close() })
-	return &httpListener{at, t.Context(), false, waits}
+	return &httpListener{at, t.Context(), false, blockingWrites}
 }
 
 func TestLongHTTPAnswerIsSentCompletely(t *testing.T) {
-	l := listening(t, true)
+	l := newTestHTTPListener(t, true)
 	client, err := net.Dial("tcp", l.Addr().String())
 	if err != nil {
 		t.Fatal(err)
@@ -49,11 +49,11 @@ func TestLongHTTPAnswerIsSentCompletely(t *testing.T) {
 }
 
 func TestOnlyFirstHTTPRequestIsLimitedInSize(t *testing.T) {
-	for name, l := range map[string]net.Listener{"HTTP": listening(t, true), "WebSocket": listening(t, false)} {
+	for name, l := range map[string]net.Listener{"HTTP": newTestHTTPListener(t, true), "WebSocket": newTestHTTPListener(t, false)} {
 		t.Run(name, func(t *testing.T) {
-			web := &http.Server{ConnContext: withConn, ConnState: established, ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-				if n, err := io.Copy(io.Discard, r.Body); n != 4*maxHeader || err != nil {
-					t.Errorf("got %d bytes, error %v, want %d", n, err, 4*maxHeader)
+			web := &http.Server{ConnContext: contextWithConn, ConnState: onConnState, ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+				if n, err := io.Copy(io.Discard, r.Body); n != 4*maxHTTPHeaderBytes || err != nil {
+					t.Errorf("got %d bytes, error %v, want %d", n, err, 4*maxHTTPHeaderBytes)
 				}
 			})}
 			defer web.Close()
@@ -61,7 +61,7 @@ func TestOnlyFirstHTTPRequestIsLimitedInSize(t *testing.T) {
 			client := &http.Client{Transport: &http.Transport{MaxConnsPerHost: 1}}
 			defer client.CloseIdleConnections()
 			for range 4 {
-				got, err := client.Post("http://"+l.Addr().String(), "", bytes.NewReader(make([]byte, 4*maxHeader)))
+				got, err := client.Post("http://"+l.Addr().String(), "", bytes.NewReader(make([]byte, 4*maxHTTPHeaderBytes)))
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -73,7 +73,7 @@ func TestOnlyFirstHTTPRequestIsLimitedInSize(t *testing.T) {
 
 // http.Server ends after any error that it doesn't take for temporary.
 func TestHTTPListenerSurvivesAcceptErrors(t *testing.T) {
-	l := listening(t, true)
+	l := newTestHTTPListener(t, true)
 	client, err := net.Dial("tcp", l.Addr().String())
 	if err != nil {
 		t.Fatal(err)
@@ -82,8 +82,8 @@ func TestHTTPListenerSurvivesAcceptErrors(t *testing.T) {
 	if err := l.socket.SetDeadline(time.Unix(1, 0)); err != nil { // it fails from now on
 		t.Fatal(err)
 	}
-	well := time.AfterFunc(50*time.Millisecond, func() { _ = l.socket.SetDeadline(time.Time{}) })
-	defer well.Stop()
+	recovery := time.AfterFunc(50*time.Millisecond, func() { _ = l.socket.SetDeadline(time.Time{}) })
+	defer recovery.Stop()
 	c, err := l.Accept()
 	if err != nil {
 		t.Fatalf("Accept failed after temporary errors: %v", err)

@@ -6,16 +6,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// KeepAlive has the kernel probe an idle connection this often.
+// KeepAlive sets the interval of TCP keepalive probes on an idle connection.
 func KeepAlive(l Link, every time.Duration) {
-	seconds := int(min(max(every, time.Second), keepAliveEvery) / time.Second)
+	seconds := int(min(max(every, time.Second), keepAliveIdle) / time.Second)
 	l.Control(func(fd int) {
 		_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_KEEPINTVL, seconds)
 		_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_KEEPIDLE, seconds)
 	})
 }
 
-// LastAnswer returns how long ago the client's kernel last answered. It returns false if the
+// LastAnswer returns how long ago the client's kernel last sent an ACK or data. It returns false if the
 // connection is closed.
 func LastAnswer(l Link) (ago time.Duration, ok bool) {
 	l.Control(func(fd int) {

@@ -8,52 +8,52 @@ import (
 	"github.com/rollcall-dev/rollcall/server/refusals"
 )
 
-// limits count all connections of a server, and those of each client address.
-type limits struct {
-	most, perAddress int // 0: no limit
-	refusals         *refusals.Log
-	open             atomic.Int64
-	pending          pending
+// connLimits counts and limits all connections of a server, and those of each client address.
+type connLimits struct {
+	maxTotal, maxPerAddress int // 0: no limit
+	refusals                *refusals.Log
+	openCount               atomic.Int64
+	pending                 pendingConns
 
-	mu        sync.Mutex
-	byAddress map[netip.Addr]int // only addresses with a connection
+	mu             sync.Mutex
+	countByAddress map[netip.Addr]int // only addresses with a connection
 }
 
-// enter counts a connection, unless there are too many.
-func (l *limits) enter(from netip.AddrPort) bool {
-	if n := l.open.Add(1); l.most > 0 && int(n) > l.most {
-		l.open.Add(-1)
+// tryAdd counts a connection, unless there are too many.
+func (l *connLimits) tryAdd(from netip.AddrPort) bool {
+	if n := l.openCount.Add(1); l.maxTotal > 0 && int(n) > l.maxTotal {
+		l.openCount.Add(-1)
 		l.refusals.Closed(refusals.Connections, from.String())
 		return false
 	}
 	return true
 }
 
-// count changes how many connections a client address has, and returns the result.
-func (l *limits) count(a netip.Addr, change int) int {
+// addForAddress changes how many connections a client address has, and returns the result.
+func (l *connLimits) addForAddress(a netip.Addr, delta int) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.byAddress == nil {
-		l.byAddress = map[netip.Addr]int{}
+	if l.countByAddress == nil {
+		l.countByAddress = map[netip.Addr]int{}
 	}
-	n := l.byAddress[a] + change
+	n := l.countByAddress[a] + delta
 	if n > 0 {
-		l.byAddress[a] = n
+		l.countByAddress[a] = n
 	} else {
-		delete(l.byAddress, a)
+		delete(l.countByAddress, a)
 	}
 	return n
 }
 
-func (l *limits) addresses() int {
+func (l *connLimits) addressCount() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return len(l.byAddress)
+	return len(l.countByAddress)
 }
 
-// network returns what counts as one client address: an IPv4 address, or an IPv6 network of
+// addressKey returns what counts as one client address: an IPv4 address, or an IPv6 network of
 // 64 bits, because one machine may use all addresses in it.
-func network(a netip.Addr) netip.Addr {
+func addressKey(a netip.Addr) netip.Addr {
 	a = a.Unmap().WithZone("")
 	if a.Is6() {
 		p, _ := a.Prefix(64)

@@ -15,28 +15,28 @@ import (
 )
 
 const (
-	// keepAliveEvery is the period of the kernel's keepalive probes. They find connections
-	// whose client has vanished if its heartbeats don't.
-	keepAliveEvery = 2 * time.Minute
-	keepAliveRetry = 15 * time.Second
-	keepAliveCount = 4
+	// keepAliveIdle is how long a connection is idle before the kernel sends TCP keepalive probes. The probes
+	// find the connections of vanished clients that heartbeats don't find.
+	keepAliveIdle     = 2 * time.Minute
+	keepAliveInterval = 15 * time.Second
+	keepAliveCount    = 4
 )
 
-// listener accepts connections on one address, within the limits.
-type listener struct {
+// tcpListener accepts connections on one address, within the limits.
+type tcpListener struct {
 	*Listeners
-	name    Listener
-	options Options
-	socket  *net.TCPListener
-	open    atomic.Int64 // connections, if options limit them
+	name      Listener
+	options   Options
+	socket    *net.TCPListener
+	openCount atomic.Int64 // counted only if options limit the connections
 }
 
-func (l *Listeners) listen(name Listener, address string, o Options) (*listener, error) {
-	if errPlatform != nil {
-		return nil, errPlatform
+func (l *Listeners) listen(name Listener, address string, o Options) (*tcpListener, error) {
+	if errUnsupportedOS != nil {
+		return nil, errUnsupportedOS
 	}
 	config := net.ListenConfig{KeepAliveConfig: net.KeepAliveConfig{
-		Enable: true, Idle: keepAliveEvery, Interval: keepAliveRetry, Count: keepAliveCount,
+		Enable: true, Idle: keepAliveIdle, Interval: keepAliveInterval, Count: keepAliveCount,
 	}}
 	// Go uses Multipath TCP by default. Older kernels reject TCP_KEEPIDLE on such sockets, and
 	// then the event loops can't start.
@@ -47,16 +47,16 @@ func (l *Listeners) listen(name Listener, address string, o Options) (*listener,
 	} else if err != nil {
 		return nil, fmt.Errorf("server: listen: %w", err)
 	}
-	return &listener{Listeners: l, name: name, options: o, socket: s.(*net.TCPListener)}, nil
+	return &tcpListener{Listeners: l, name: name, options: o, socket: s.(*net.TCPListener)}, nil
 }
 
-func (l *listener) Addr() net.Addr { return l.socket.Addr() }
+func (l *tcpListener) Addr() net.Addr { return l.socket.Addr() }
 
-func (l *listener) Close() error { return l.socket.Close() }
+func (l *tcpListener) Close() error { return l.socket.Close() }
 
-// accept waits for a connection that is within the limits. It fails only after Close:
+// acceptSocket waits for a connection that is within the limits. It fails only after Close:
 // temporary errors, such as too many open files, end by themselves.
-func (l *listener) accept(ctx context.Context) (*socket, error) {
+func (l *tcpListener) acceptSocket(ctx context.Context) (*tcpSocket, error) {
 	for {
 		c, err := l.socket.AcceptTCP()
 		switch {
@@ -75,7 +75,7 @@ func (l *listener) accept(ctx context.Context) (*socket, error) {
 }
 
 // admitConn returns nil for a connection that exceeds a limit.
-func (l *listener) admitConn(c *net.TCPConn) *socket {
+func (l *tcpListener) admitConn(c *net.TCPConn) *tcpSocket {
 	raw, err := c.SyscallConn()
 	if err != nil {
 		return nil
@@ -86,23 +86,22 @@ func (l *listener) admitConn(c *net.TCPConn) *socket {
 	if !ok {
 		return nil
 	}
-	s := newSocket(l, c, raw, e)
+	s := newTCPSocket(l, c, raw, e)
 	if !l.limits.pending.add(s, from) {
-		l.leave(e)
+		l.release(e)
 		return nil
 	}
 	return s
 }
 
-// each serves every connection from a goroutine of its own, until the context ends and all
-// are closed.
-func (l *listener) each(ctx context.Context, serve func(*socket)) error {
+// serveEach serves every connection in its own goroutine, until ctx ends and all connections are closed.
+func (l *tcpListener) serveEach(ctx context.Context, serve func(*tcpSocket)) error {
 	stop := context.AfterFunc(ctx, func() { _ = l.Close() })
 	defer stop()
 	var connections sync.WaitGroup
 	defer connections.Wait()
 	for {
-		s, err := l.accept(ctx)
+		s, err := l.acceptSocket(ctx)
 		switch {
 		case err == nil:
 			connections.Go(func() {

@@ -9,7 +9,7 @@ import (
 // Go uses Multipath TCP by default. Older kernels reject options of the event loops on such
 // sockets.
 func TestListenersDoNotUseMultipathTCP(t *testing.T) {
-	raw, err := listening(t, true).socket.SyscallConn()
+	raw, err := newTestHTTPListener(t, true).socket.SyscallConn()
 	if err != nil {
 		t.Fatal(err)
 	}

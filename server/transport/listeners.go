@@ -44,12 +44,11 @@ type Options struct {
 	// them and begin with a PROXY protocol v2 header, which names the client. If it is
 	// empty, clients connect directly.
 	Proxied []netip.Prefix
-	// PreservesAddress: the load balancer forwards connections under the clients' own
-	// addresses. A connection from outside Proxied is then accepted if its header names the
-	// address that it comes from.
+	// PreservesAddress means that the load balancer forwards connections under the clients' own addresses. A
+	// connection from outside Proxied is then accepted if its header names the address that it comes from.
 	PreservesAddress bool
-	// Connections limits the open connections; 0: no limit. A client that exceeds the limit
-	// by up to a quarter is told so when it connects. Further ones are closed unread.
+	// Connections limits the open connections; 0: no limit. A client that exceeds the limit by up to a
+	// quarter gets an error when it connects. Further connections are closed unread.
 	Connections int
 }
 
@@ -92,22 +91,19 @@ type Config struct {
 	// Revision returns the highest revision of the store that is known.
 	Revision func() int64
 	Refusals *refusals.Log
-	// Observe is told how long answers take after their question was read.
+	// Observe receives response times, measured from the read of the request.
 	Observe func(time.Duration)
 	// TLS is needed by listeners with TLS.
 	TLS *tls.Config
-	// Loops is the number of event loops for each listener of MQTT over TCP, on Linux; 0:
-	// one for every two processors. If it is negative, and on other systems, each connection
-	// has a goroutine.
+	// Loops is the number of event loops for each listener of MQTT over TCP, on Linux; 0: one for every two
+	// processors. If Loops is negative, and on other systems, each connection has a goroutine.
 	Loops int
-	// MaxConnections and PerAddress limit all connections, and those of one client address
-	// (IPv6: of one /64 network); 0: no limit. PerAddress is exceeded like
-	// Options.Connections.
+	// MaxConnections limits all connections, and PerAddress those of one client address (IPv6: of one /64
+	// network); 0: no limit. PerAddress has the same margin of a quarter as Options.Connections.
 	MaxConnections, PerAddress int
 	// WebSocketPing is the time between two pings of a WebSocket; 0: none are sent.
 	WebSocketPing time.Duration
-	// AllowPage reports whether a web page may open a WebSocket, and answers the request if
-	// not.
+	// AllowPage reports whether a web page may open a WebSocket. If not, it also writes the response.
 	AllowPage func(http.ResponseWriter, *http.Request) bool
 	// Faults delay what is sent, for demonstrations and tests; nil: never.
 	Faults *Faults
@@ -115,83 +111,85 @@ type Config struct {
 
 // Listeners are all addresses that one server listens on.
 type Listeners struct {
-	cfg        Config
-	limits     limits
-	handshakes *handshakelimit.Limiter
-	carriers   map[Listener]carrier
-	order      []carrier
-	// busy return how long an event loop has been busy with what it read last.
-	busy []func(now time.Time) time.Duration
+	cfg              Config
+	limits           connLimits
+	handshakeLimiter *handshakelimit.Limiter
+	transportsByName map[Listener]listenerTransport
+	transports       []listenerTransport
+	// busyTimeFuncs each return the longest time that a listener's event loops have spent on their current
+	// batch.
+	busyTimeFuncs []func(now time.Time) time.Duration
 }
 
-// New returns Listeners without an address.
+// New returns Listeners that don't listen on any address yet.
 func New(cfg Config) *Listeners {
 	reserveDescriptors(cfg.MaxConnections)
 	return &Listeners{
-		cfg: cfg, handshakes: newHandshakes(), carriers: map[Listener]carrier{},
-		limits: limits{
-			most: cfg.MaxConnections, perAddress: cfg.PerAddress, refusals: cfg.Refusals, pending: pending{refusals: cfg.Refusals},
+		cfg: cfg, handshakeLimiter: newHandshakeLimiter(), transportsByName: map[Listener]listenerTransport{},
+		limits: connLimits{
+			maxTotal: cfg.MaxConnections, maxPerAddress: cfg.PerAddress, refusals: cfg.Refusals, pending: pendingConns{refusals: cfg.Refusals},
 		},
 	}
 }
 
-// Listen takes an address for MQTT over TCP, with TLS or without.
+// Listen binds an address for MQTT over TCP, with TLS if secure is true.
 func (l *Listeners) Listen(name Listener, address string, o Options, secure bool) error {
 	if secure {
-		return l.add(name, address, o, l.listenTLS)
+		return l.addListener(name, address, o, l.listenTLS)
 	}
-	return l.add(name, address, o, l.listenPlain)
+	return l.addListener(name, address, o, l.listenPlain)
 }
 
-// ListenWebSocket takes an address for MQTT over WebSocket.
+// ListenWebSocket binds an address for MQTT over WebSocket.
 func (l *Listeners) ListenWebSocket(name Listener, address string, o Options, secure bool) error {
-	return l.add(name, address, o, func(at *listener) (carrier, error) { return newWebSocket(at, secure), nil })
+	return l.addListener(name, address, o, func(at *tcpListener) (listenerTransport, error) { return newWebSocketTransport(at, secure), nil })
 }
 
-// ListenHTTP takes an address for requests that handler answers. RequestOf returns the
-// connection of a request.
+// ListenHTTP binds an address for HTTP requests, which handler serves. RequestOf returns the connection of a
+// request.
 func (l *Listeners) ListenHTTP(name Listener, address string, o Options, secure bool, handler http.Handler) error {
-	return l.add(name, address, o, func(at *listener) (carrier, error) { return newRequests(at, secure, handler), nil })
+	return l.addListener(name, address, o, func(at *tcpListener) (listenerTransport, error) { return newHTTPTransport(at, secure, handler), nil })
 }
 
-func (l *Listeners) add(name Listener, address string, o Options, carry func(*listener) (carrier, error)) error {
+func (l *Listeners) addListener(name Listener, address string, o Options, newTransport func(*tcpListener) (listenerTransport, error)) error {
 	at, err := l.listen(name, address, o)
 	if err != nil {
 		return err
 	}
-	c, err := carry(at)
+	c, err := newTransport(at)
 	if err != nil {
 		_ = at.Close() // it may be closed already
 		return err
 	}
-	l.carriers[name] = c
-	l.order = append(l.order, c)
+	l.transportsByName[name] = c
+	l.transports = append(l.transports, c)
 	return nil
 }
 
-// Addr returns where a Listener listens, or nil. For an empty name it is the first one.
+// Addr returns the address of the named Listener, or nil. For an empty name, it returns the address of the
+// first listener.
 func (l *Listeners) Addr(name Listener) net.Addr {
-	if c := l.carriers[name]; c != nil {
+	if c := l.transportsByName[name]; c != nil {
 		return c.Addr()
 	}
-	if name == "" && len(l.order) > 0 {
-		return l.order[0].Addr()
+	if name == "" && len(l.transports) > 0 {
+		return l.transports[0].Addr()
 	}
 	return nil
 }
 
-// Run accepts connections until the context ends, and returns when all are closed. Those
-// that are still pending are closed then; the server has to end the others.
+// Run accepts connections until ctx ends, and returns when all are closed. When ctx ends, Run closes the
+// pending connections, and the server must close the others.
 func (l *Listeners) Run(ctx context.Context, accept func(Link) Peer) error {
 	if l.cfg.Faults != nil {
-		late := l.cfg.Faults.queue()
-		defer late.stop()
-		accept = late.slow(accept, l.cfg.Observe)
+		queue := l.cfg.Faults.startDelayQueue()
+		defer queue.stop()
+		accept = queue.wrapAccept(accept, l.cfg.Observe)
 	}
 	group, ctx := errgroup.WithContext(ctx)
-	stop := context.AfterFunc(ctx, l.limits.pending.finish)
+	stop := context.AfterFunc(ctx, l.limits.pending.closeAll)
 	defer stop()
-	for _, c := range l.order {
+	for _, c := range l.transports {
 		group.Go(func() error { return c.Run(ctx, accept) })
 	}
 	return group.Wait()
@@ -200,31 +198,31 @@ func (l *Listeners) Run(ctx context.Context, accept func(Link) Peer) error {
 // Close releases the addresses if Run was never called.
 func (l *Listeners) Close() error {
 	var errs []error
-	for _, c := range l.order {
+	for _, c := range l.transports {
 		errs = append(errs, c.Close())
 	}
 	return errors.Join(errs...)
 }
 
-// Busy returns how long the slowest event loop has been busy with what it read last: a loop
-// that hangs doesn't answer late, but never.
+// Busy returns how long the slowest event loop has spent on its current batch of events. This reveals a hung
+// loop, which never reports a response time.
 func (l *Listeners) Busy(now time.Time) time.Duration {
 	worst := time.Duration(0)
-	for _, busy := range l.busy {
+	for _, busy := range l.busyTimeFuncs {
 		worst = max(worst, busy(now))
 	}
 	return worst
 }
 
-// Connections returns how many connections are open, and Addresses from how many client
-// addresses, if these are limited.
-func (l *Listeners) Connections() int { return int(l.limits.open.Load()) }
+// Connections returns how many connections are open.
+func (l *Listeners) Connections() int { return int(l.limits.openCount.Load()) }
 
-// Addresses returns how many client addresses have a connection, if these are limited.
-func (l *Listeners) Addresses() int { return l.limits.addresses() }
+// Addresses returns how many client addresses have a connection. It returns 0 unless Config.PerAddress is
+// set.
+func (l *Listeners) Addresses() int { return l.limits.addressCount() }
 
-// config returns the TLS configuration for a protocol; it isn't set for MQTT.
-func (l *Listeners) config(protocols ...string) *tls.Config {
+// tlsConfigFor returns the TLS settings with the given ALPN protocols. MQTT passes none.
+func (l *Listeners) tlsConfigFor(protocols ...string) *tls.Config {
 	c := l.cfg.TLS.Clone()
 	c.MinVersion = max(c.MinVersion, tls.VersionTLS12)
 	if len(protocols) > 0 {

@@ -13,13 +13,12 @@ import (
 )
 
 const (
-	// eventsAtOnce is how many events are taken from the kernel at once. Deadlines and posted
-	// functions wait for a whole batch, which should take a few milliseconds at most.
-	eventsAtOnce = 256
-	// readBuffer is the size of the buffer that all connections of a loop share, in bytes.
-	readBuffer = 64 << 10
-	// loopTick is the time between two looks at the deadlines.
-	loopTick = session.TickLength
+	// maxEventsPerBatch limits one call of epoll_wait. Deadlines and posted functions wait for a whole batch,
+	// which should take a few milliseconds at most.
+	maxEventsPerBatch = 256
+	// readBufferSize is the size of the buffer that all connections of a loop share, in bytes.
+	readBufferSize        = 64 << 10
+	deadlineCheckInterval = session.TickLength
 )
 
 // Slots of events that don't belong to a connection.
@@ -28,91 +27,92 @@ const (
 	slotWake     int32 = -2
 )
 
-// loop is one event loop. Its fields belong to the goroutine that runs it, if their comment
-// doesn't say otherwise.
-type loop struct {
-	*loops
+// eventLoop serves many connections with epoll. Only the goroutine that runs the loop may use its fields,
+// unless their comment states otherwise.
+type eventLoop struct {
+	*eventLoopGroup
 
-	epoll, wake int     // descriptors
-	slots       []*conn // nil: free
-	vacant      []int32
-	// generation tells events of a connection from those of an earlier one in its slot.
+	epollFD, wakeFD int
+	connsBySlot     []*loopConn // nil: free
+	freeSlots       []int32
+	// generation distinguishes the events of a connection from those of an earlier connection in the same
+	// slot.
 	generation uint32
 	buf        []byte
 	events     []unix.EpollEvent
-	// more are connections that may have more to read, without another event.
-	more []*conn
-	// connecting must have connected, and leaving must have ended, at their deadline. Both
-	// are in the order of their deadlines.
-	connecting, leaving []deadline
-	nextTick            time.Time
-	listening           bool      // the listening socket is registered
-	resting             bool      // there are no free descriptors, so nothing is accepted until the next tick
-	endBy               time.Time // zero: the loop isn't ending
+	// readAgain has the connections that may have more to read without another event.
+	readAgain []*loopConn
+	// A client must have connected by its deadline in connectDeadlines. A finishing connection is closed at
+	// its deadline in closeDeadlines. Both lists are sorted by time.
+	connectDeadlines, closeDeadlines []connDeadline
+	nextDeadlineCheck                time.Time
+	isListening                      bool      // the listening socket is registered
+	acceptSuspended                  bool      // there are no free descriptors, so nothing is accepted until the next deadline check
+	shutdownDeadline                 time.Time // zero: the loop isn't shutting down
 
-	m Moment // of the current batch
+	readInfo ReadInfo // of the current batch
 
-	count atomic.Int32 // connections; safe for concurrent use
-	// since is when the current batch began, in ns since loops.start; 0: the loop is idle.
-	// Safe for concurrent use.
-	since atomic.Int64
+	connCount atomic.Int32 // safe for concurrent use
+	// batchStartNanos is when the current batch began, relative to eventLoopGroup.startedAt; 0: the loop is
+	// idle. Safe for concurrent use.
+	batchStartNanos atomic.Int64
 
-	mu     sync.Mutex
-	posted []func() // guarded by mu
-	awake  bool     // the loop will call posted before it waits; guarded by mu
+	mu      sync.Mutex
+	posted  []func() // guarded by mu
+	isAwake bool     // the loop will run the posted functions before it waits; guarded by mu
 }
 
-// deadline belongs to a connection without keeping its memory in use.
-type deadline struct {
+// connDeadline refers to a connection by its slot, so that it doesn't keep a closed connection in memory.
+type connDeadline struct {
 	slot       int32
 	generation uint32
-	due        time.Duration // since loops.start
+	expiresAt  time.Duration // relative to eventLoopGroup.startedAt
 }
 
-func newLoop(ls *loops) (*loop, error) {
-	l := &loop{loops: ls, epoll: -1, wake: -1}
+func newEventLoop(group *eventLoopGroup) (*eventLoop, error) {
+	l := &eventLoop{eventLoopGroup: group, epollFD: -1, wakeFD: -1}
 	var err error
-	if l.epoll, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC); err != nil {
+	if l.epollFD, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC); err != nil {
 		return nil, err
 	}
-	if l.wake, err = unix.Eventfd(0, unix.EFD_NONBLOCK|unix.EFD_CLOEXEC); err != nil {
-		l.free()
+	if l.wakeFD, err = unix.Eventfd(0, unix.EFD_NONBLOCK|unix.EFD_CLOEXEC); err != nil {
+		l.closeFDs()
 		return nil, err
 	}
 	return l, nil
 }
 
-// open prepares a loop to run.
-func (l *loop) open() error {
-	l.buf, l.events = make([]byte, readBuffer), make([]unix.EpollEvent, eventsAtOnce)
-	if err := l.register(l.wake, unix.EPOLLIN, slotWake, 0); err != nil {
+// prepare allocates the loop's buffers, and registers its eventfd and the listening socket with epoll.
+func (l *eventLoop) prepare() error {
+	l.buf, l.events = make([]byte, readBufferSize), make([]unix.EpollEvent, maxEventsPerBatch)
+	if err := l.register(l.wakeFD, unix.EPOLLIN, slotWake, 0); err != nil {
 		return err
 	}
-	return l.listen()
+	return l.startListening()
 }
 
-func (l *loop) listen() error {
-	if l.fd < 0 {
+func (l *eventLoop) startListening() error {
+	if l.listenFD < 0 {
 		return nil
 	}
-	l.listening = true
-	return l.register(l.fd, unix.EPOLLIN|unix.EPOLLEXCLUSIVE, slotListener, 0)
+	l.isListening = true
+	return l.register(l.listenFD, unix.EPOLLIN|unix.EPOLLEXCLUSIVE, slotListener, 0)
 }
 
-func (l *loop) stopListening() {
-	if l.listening {
-		l.listening = false
-		_ = unix.EpollCtl(l.epoll, unix.EPOLL_CTL_DEL, l.fd, nil)
+func (l *eventLoop) stopListening() {
+	if l.isListening {
+		l.isListening = false
+		_ = unix.EpollCtl(l.epollFD, unix.EPOLL_CTL_DEL, l.listenFD, nil)
 	}
 }
 
-func (l *loop) register(fd int, events uint32, slot int32, generation uint32) error {
-	return unix.EpollCtl(l.epoll, unix.EPOLL_CTL_ADD, fd, &unix.EpollEvent{Events: events, Fd: slot, Pad: int32(generation)})
+func (l *eventLoop) register(fd int, events uint32, slot int32, generation uint32) error {
+	return unix.EpollCtl(l.epollFD, unix.EPOLL_CTL_ADD, fd, &unix.EpollEvent{Events: events, Fd: slot, Pad: int32(generation)})
 }
 
-// free closes the loop's own descriptors.
-func (l *loop) free() {
-	for _, fd := range []*int{&l.epoll, &l.wake} {
+// closeFDs closes the loop's own descriptors.
+func (l *eventLoop) closeFDs() {
+	for _, fd := range []*int{&l.epollFD, &l.wakeFD} {
 		if *fd >= 0 {
 			unix.Close(*fd)
 			*fd = -1
@@ -120,104 +120,103 @@ func (l *loop) free() {
 	}
 }
 
-// run handles events until the loop is shut and its last connection is closed.
-func (l *loop) run() error {
-	l.nextTick = time.Now().Add(loopTick)
-	timeout := int(loopTick / time.Millisecond)
-	var y yielder
+// run handles events until the loop is shutting down and its last connection is closed.
+func (l *eventLoop) run() error {
+	l.nextDeadlineCheck = time.Now().Add(deadlineCheckInterval)
+	timeout := int(deadlineCheckInterval / time.Millisecond)
+	var y schedulerYielder
 	for {
-		n, err := unix.EpollWait(l.epoll, l.events, timeout)
+		n, err := unix.EpollWait(l.epollFD, l.events, timeout)
 		if err != nil && !errors.Is(err, unix.EINTR) {
 			l.closeAll()
 			return err
 		}
-		l.begin()
-		again := l.more
-		l.more = nil
+		l.beginBatch()
+		again := l.readAgain
+		l.readAgain = nil
 		for i := range max(n, 0) {
-			l.handle(&l.events[i])
+			l.handleEvent(&l.events[i])
 		}
 		for _, c := range again {
-			l.read(c)
+			l.readConn(c)
 		}
-		posted := l.receive()
+		posted := l.runPosted()
 		now := time.Now()
 		if n > 0 || posted || len(again) > 0 {
-			l.cfg.Observe(now.Sub(l.m.Read)) // the last answer of a batch is the latest
+			l.cfg.Observe(now.Sub(l.readInfo.Read)) // the last response of a batch has waited longest
 		}
-		if l.tick(now) {
+		if l.checkDeadlines(now) {
 			return nil
 		}
-		y.yield(now)
-		timeout = l.end(now)
+		y.yieldIfDue(now)
+		timeout = l.endBatch(now)
 	}
 }
 
-// begin starts a batch. Its Moment is from before the reads, so that what is read can't be
-// older than it says.
-func (l *loop) begin() {
-	l.m = Moment{Stamp: l.cfg.Clock.Stamp(), Revision: l.cfg.Revision(), Read: time.Now()}
-	l.since.Store(int64(l.m.Read.Sub(l.start)))
+// beginBatch takes the batch's ReadInfo before the reads, so that the data can't be older than the ReadInfo.
+func (l *eventLoop) beginBatch() {
+	l.readInfo = ReadInfo{Stamp: l.cfg.Clock.Stamp(), Revision: l.cfg.Revision(), Read: time.Now()}
+	l.batchStartNanos.Store(int64(l.readInfo.Read.Sub(l.startedAt)))
 	l.mu.Lock()
-	l.awake = true
+	l.isAwake = true
 	l.mu.Unlock()
 }
 
-// end ends a batch. It returns how many milliseconds the loop may wait for the next one.
-func (l *loop) end(now time.Time) int {
-	l.since.Store(0)
+// endBatch returns how many milliseconds the loop may wait for the next batch.
+func (l *eventLoop) endBatch(now time.Time) int {
+	l.batchStartNanos.Store(0)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.posted) > 0 || len(l.more) > 0 {
+	if len(l.posted) > 0 || len(l.readAgain) > 0 {
 		return 0
 	}
-	l.awake = false
-	return int((max(l.nextTick.Sub(now), 0) + time.Millisecond - 1) / time.Millisecond)
+	l.isAwake = false
+	return int((max(l.nextDeadlineCheck.Sub(now), 0) + time.Millisecond - 1) / time.Millisecond)
 }
 
-func (l *loop) handle(ev *unix.EpollEvent) {
+func (l *eventLoop) handleEvent(ev *unix.EpollEvent) {
 	switch ev.Fd {
 	case slotListener:
-		l.acceptSome()
+		l.acceptBatch()
 		return
 	case slotWake:
 		var b [8]byte
-		_, _ = unix.Read(l.wake, b[:])
-		return // what was posted is called after every batch
+		_, _ = unix.Read(l.wakeFD, b[:])
+		return // posted functions run after every batch
 	}
-	c := l.slots[ev.Fd]
+	c := l.connsBySlot[ev.Fd]
 	if c == nil || c.generation != uint32(ev.Pad) {
-		return // it was closed earlier in this batch
+		return // the connection was closed earlier in this batch
 	}
-	if ev.Events&unix.EPOLLOUT != 0 && c.rest.Load() != nil {
+	if ev.Events&unix.EPOLLOUT != 0 && c.unsent.Load() != nil {
 		c.flush(c)
 	}
 	ended := ev.Events&(unix.EPOLLRDHUP|unix.EPOLLHUP|unix.EPOLLERR) != 0
 	if ended || ev.Events&unix.EPOLLIN != 0 {
-		l.m.Last = ended
-		l.read(c)
-		l.m.Last = false
+		l.readInfo.Last = ended
+		l.readConn(c)
+		l.readInfo.Last = false
 	}
 	if ended {
-		l.more = append(l.more, c) // there is no second event for the end of a connection
+		l.readAgain = append(l.readAgain, c) // there is no second event for the end of a connection
 	}
 }
 
-// post has the loop call f soon. It is safe for concurrent use.
-func (l *loop) post(f func()) {
+// post schedules f to run soon on the loop's goroutine. It is safe for concurrent use.
+func (l *eventLoop) post(f func()) {
 	l.mu.Lock()
 	l.posted = append(l.posted, f)
-	wake := !l.awake
-	l.awake = true
+	wake := !l.isAwake
+	l.isAwake = true
 	l.mu.Unlock()
 	if wake {
 		one := [8]byte{1}
-		_, _ = unix.Write(l.wake, one[:]) // fails only if the loop is about to wake anyway
+		_, _ = unix.Write(l.wakeFD, one[:]) // fails only if the loop is about to wake anyway
 	}
 }
 
-// receive calls what was posted, and reports whether there was anything.
-func (l *loop) receive() bool {
+// runPosted runs the posted functions, and reports whether there were any.
+func (l *eventLoop) runPosted() bool {
 	l.mu.Lock()
 	posted := l.posted
 	l.posted = nil
@@ -228,62 +227,63 @@ func (l *loop) receive() bool {
 	return len(posted) > 0
 }
 
-// tick looks at the deadlines every loopTick. It returns true when the loop has ended.
-func (l *loop) tick(now time.Time) (done bool) {
-	if now.Before(l.nextTick) {
-		return !l.endBy.IsZero() && l.count.Load() == 0
+// checkDeadlines handles expired deadlines, once per deadlineCheckInterval. It returns true when the loop has
+// shut down.
+func (l *eventLoop) checkDeadlines(now time.Time) (done bool) {
+	if now.Before(l.nextDeadlineCheck) {
+		return !l.shutdownDeadline.IsZero() && l.connCount.Load() == 0
 	}
-	l.cfg.Observe(now.Sub(l.nextTick)) // events have waited as long as the tick is late
-	l.nextTick = now.Add(loopTick)
-	l.connecting = l.expire(l.connecting, now, l.expireConnecting)
-	l.leaving = l.expire(l.leaving, now, l.close)
-	if l.resting && l.endBy.IsZero() {
-		l.listening = l.listen() == nil
-		l.resting = !l.listening
+	l.cfg.Observe(now.Sub(l.nextDeadlineCheck)) // events have waited as long as this check is late
+	l.nextDeadlineCheck = now.Add(deadlineCheckInterval)
+	l.connectDeadlines = l.expireDeadlines(l.connectDeadlines, now, l.closeIfNotConnected)
+	l.closeDeadlines = l.expireDeadlines(l.closeDeadlines, now, l.closeConn)
+	if l.acceptSuspended && l.shutdownDeadline.IsZero() {
+		l.isListening = l.startListening() == nil
+		l.acceptSuspended = !l.isListening
 	}
-	if l.endBy.IsZero() {
+	if l.shutdownDeadline.IsZero() {
 		return false
 	}
-	if now.After(l.endBy) {
+	if now.After(l.shutdownDeadline) {
 		l.closeAll()
 	}
-	return l.count.Load() == 0
+	return l.connCount.Load() == 0
 }
 
-// expire calls f for each open connection whose deadline has passed, and returns the other
+// expireDeadlines calls f for each open connection whose deadline has passed, and returns the other
 // deadlines.
-func (l *loop) expire(all []deadline, now time.Time, f func(*conn)) []deadline {
-	for len(all) > 0 && all[0].due <= now.Sub(l.start) {
-		if c := l.slots[all[0].slot]; c != nil && c.generation == all[0].generation {
+func (l *eventLoop) expireDeadlines(deadlines []connDeadline, now time.Time, f func(*loopConn)) []connDeadline {
+	for len(deadlines) > 0 && deadlines[0].expiresAt <= now.Sub(l.startedAt) {
+		if c := l.connsBySlot[deadlines[0].slot]; c != nil && c.generation == deadlines[0].generation {
 			f(c)
 		}
-		all = all[1:]
+		deadlines = deadlines[1:]
 	}
-	if len(all) == 0 {
+	if len(deadlines) == 0 {
 		return nil
 	}
-	return all
+	return deadlines
 }
 
-func (l *loop) expireConnecting(c *conn) {
-	if c.waiting || c.connected || c.hasEnded() {
+func (l *eventLoop) closeIfNotConnected(c *loopConn) {
+	if c.readsSuspended || c.hasSession || c.isWriteClosed() {
 		return
 	}
 	l.cfg.Refusals.Closed(refusals.Timeout, c.Remote())
-	c.discarded = 1
+	c.discardedReads = 1
 	c.Finish()
 }
 
-// shut ends the loop once its connections are closed, or have had time for that.
-func (l *loop) shut() {
+// beginShutdown makes the loop end once its connections are closed, or have had time to close.
+func (l *eventLoop) beginShutdown() {
 	l.stopListening()
-	l.endBy = time.Now().Add(EndWithin + FinishWithin)
+	l.shutdownDeadline = time.Now().Add(EndWithin + FinishWithin)
 }
 
-func (l *loop) closeAll() {
-	for _, c := range l.slots {
+func (l *eventLoop) closeAll() {
+	for _, c := range l.connsBySlot {
 		if c != nil {
-			l.close(c)
+			l.closeConn(c)
 		}
 	}
 }

@@ -14,118 +14,118 @@ import (
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 
-// ponger is a Peer that answers every PINGREQ.
-type ponger struct {
-	link             Link
-	waiting, unknown bool // the client hasn't connected
-	ended            bool
-	m                Moment // of the last packet
-	out              []byte
+// pingPeer is a Peer that answers every PINGREQ.
+type pingPeer struct {
+	link                    Link
+	suspended, notConnected bool
+	ended                   bool
+	lastRead                ReadInfo
+	responses               []byte
 }
 
-func (p *ponger) Connected() bool { return !p.unknown }
-func (p *ponger) Gone()           {}
+func (p *pingPeer) Connected() bool { return !p.notConnected }
+func (p *pingPeer) Gone()           {}
 
-func (p *ponger) Feed(b []byte, m Moment) (used int, ok bool) {
-	p.m, p.out = m, p.out[:0]
-	for !p.waiting && !p.ended && len(b)-used >= len(mqtt.PingReq) {
+func (p *pingPeer) Feed(b []byte, m ReadInfo) (used int, ok bool) {
+	p.lastRead, p.responses = m, p.responses[:0]
+	for !p.suspended && !p.ended && len(b)-used >= len(mqtt.PingReq) {
 		if !mqtt.IsPingReq(b[used : used+len(mqtt.PingReq)]) {
 			p.ended = true
 			break
 		}
 		used += len(mqtt.PingReq)
-		p.out = append(p.out, mqtt.PingResp...)
+		p.responses = append(p.responses, mqtt.PingResp...)
 	}
-	if len(p.out) > 0 && p.link.Write(p.out) != nil {
+	if len(p.responses) > 0 && p.link.Write(p.responses) != nil {
 		p.ended = true
 		p.link.Abort()
 	}
 	return used, !p.ended
 }
 
-func config(clock *session.Clock) Config {
+func testConfig(clock *session.Clock) Config {
 	return Config{
 		Clock: clock, Revision: func() int64 { return 1 }, Observe: func(time.Duration) {}, Loops: 1,
 		Refusals: refusals.New(slog.New(slog.DiscardHandler), nil),
 	}
 }
 
-// looped returns a loop with one connection, and the client's end of it. The loop doesn't run:
+// newTestLoop returns a loop with one connection, and the client's end of it. The loop doesn't run:
 // the test calls its methods.
-func looped(t testing.TB, clock *session.Clock) (*loop, *conn, int) {
+func newTestLoop(t testing.TB, clock *session.Clock) (*eventLoop, *loopConn, int) {
 	t.Helper()
-	ls, err := newLoops(&listener{Listeners: New(config(clock))})
+	group, err := newEventLoopGroup(&tcpListener{Listeners: New(testConfig(clock))})
 	if err != nil {
 		t.Fatal(err)
 	}
-	ls.accept = func(l Link) Peer { return &ponger{link: l} }
-	l := ls.all[0]
-	l.buf, l.events = make([]byte, readBuffer), make([]unix.EpollEvent, eventsAtOnce)
-	l.m = Moment{Stamp: clock.Stamp(), Read: time.Now()}
-	client := pair(t, l)
+	group.newPeer = func(l Link) Peer { return &pingPeer{link: l} }
+	l := group.eventLoops[0]
+	l.buf, l.events = make([]byte, readBufferSize), make([]unix.EpollEvent, maxEventsPerBatch)
+	l.readInfo = ReadInfo{Stamp: clock.Stamp(), Read: time.Now()}
+	client := addSocketPair(t, l)
 	t.Cleanup(func() {
 		l.closeAll()
-		l.receive()
-		l.free()
+		l.runPosted()
+		l.closeFDs()
 	})
-	c := l.slots[0]
-	c.connected = true
+	c := l.connsBySlot[0]
+	c.hasSession = true
 	return l, c, client
 }
 
-// pair adds a connection to a loop, and returns the client's end.
-func pair(t testing.TB, l *loop) int {
+// addSocketPair adds a connection to a loop, and returns the client's end.
+func addSocketPair(t testing.TB, l *eventLoop) int {
 	t.Helper()
 	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { unix.Close(ends[1]) })
-	l.add(ends[0], remoteOf(ends[0]))
+	l.admitFD(ends[0], peerAddr(ends[0]))
 	return ends[1]
 }
 
 func TestLoopAnswersPingWithoutAllocation(t *testing.T) {
-	l, c, client := looped(t, session.NewClock(nil))
+	l, c, client := newTestLoop(t, session.NewClock(nil))
 	answer := make([]byte, 16)
 	if n := testing.AllocsPerRun(1000, func() {
 		unix.Write(client, mqtt.PingReq)
-		l.read(c)
+		l.readConn(c)
 		if n, err := unix.Read(client, answer); err != nil || !bytes.Equal(answer[:n], mqtt.PingResp) {
 			t.Fatalf("got answer % x, error %v, want PINGRESP", answer[:max(n, 0)], err)
 		}
 	}); n != 0 {
 		t.Errorf("a ping needs %v allocations, want none", n)
 	}
-	if c.held != nil || c.rest.Load() != nil {
+	if c.partialPacket != nil || c.unsent.Load() != nil {
 		t.Errorf("an idle connection holds a buffer: %+v", c)
 	}
 }
 
 func TestSplitPacketsAreAnsweredAndFreed(t *testing.T) {
-	l, c, client := looped(t, session.NewClock(nil))
+	l, c, client := newTestLoop(t, session.NewClock(nil))
 	three := bytes.Repeat(mqtt.PingReq, 3)
 	for cut := range len(three) + 1 {
 		unix.Write(client, three[:cut])
-		l.read(c)
+		l.readConn(c)
 		unix.Write(client, three[cut:])
-		l.read(c)
+		l.readConn(c)
 		got := make([]byte, 16)
 		if n, _ := unix.Read(client, got); !bytes.Equal(got[:max(n, 0)], bytes.Repeat(mqtt.PingResp, 3)) {
 			t.Errorf("cut after %d bytes: got answer % x, want three PINGRESP", cut, got[:max(n, 0)])
 		}
-		if c.held != nil {
-			t.Errorf("cut after %d bytes: % x is still held", cut, *c.held)
+		if c.partialPacket != nil {
+			t.Errorf("cut after %d bytes: % x is still held", cut, *c.partialPacket)
 		}
 	}
 }
 
-// gapSteps are packets at different times. After this process was suspended, the first one may
+// pauseTestSteps are packets at different times. After this process was suspended, the first one may
 // have waited in the socket for long.
-var gapSteps = []struct {
-	name   string
-	passes time.Duration
-	want   bool
+var pauseTestSteps = []struct {
+	name    string
+	elapsed time.Duration
+	want    bool
 }{
 	{"at the start", 0, true},
 	{"later", time.Second / 2, true},
@@ -135,13 +135,13 @@ var gapSteps = []struct {
 
 func TestFirstReadAfterSuspensionIsNotTrusted(t *testing.T) {
 	now := time.Second
-	l, c, client := looped(t, session.NewClock(func() time.Duration { return now }))
-	for _, step := range gapSteps {
-		now += step.passes
-		l.begin()
+	l, c, client := newTestLoop(t, session.NewClock(func() time.Duration { return now }))
+	for _, step := range pauseTestSteps {
+		now += step.elapsed
+		l.beginBatch()
 		unix.Write(client, mqtt.PingReq)
-		l.read(c)
-		m := c.peer.(*ponger).m
+		l.readConn(c)
+		m := c.peer.(*pingPeer).lastRead
 		if m.Trusted != step.want {
 			t.Errorf("%s: got trusted %v, want %v", step.name, m.Trusted, step.want)
 		}
@@ -153,21 +153,21 @@ func TestFirstReadAfterSuspensionIsNotTrusted(t *testing.T) {
 
 // While a client's credential is checked, only little of what it sends is read.
 func TestDataBehindUncheckedConnectIsLimited(t *testing.T) {
-	l, c, client := looped(t, session.NewClock(nil))
-	p := c.peer.(*ponger)
-	c.connected, p.unknown, p.waiting = false, true, true
+	l, c, client := newTestLoop(t, session.NewClock(nil))
+	p := c.peer.(*pingPeer)
+	c.hasSession, p.notConnected, p.suspended = false, true, true
 	const n = 20 << 10
 	if _, err := unix.Write(client, bytes.Repeat(mqtt.PingReq, n)); err != nil {
 		t.Fatal(err)
 	}
-	l.read(c)
-	if held := len(*c.held); held > MaxFirstPacket {
+	l.readConn(c)
+	if held := len(*c.partialPacket); held > MaxFirstPacket {
 		t.Errorf("%d bytes are held before CONNECT, want at most %d", held, MaxFirstPacket)
 	}
-	p.unknown, p.waiting = false, false
-	for len(l.more) > 0 {
-		l.more = nil
-		l.read(c)
+	p.notConnected, p.suspended = false, false
+	for len(l.readAgain) > 0 {
+		l.readAgain = nil
+		l.readConn(c)
 	}
 	got := make([]byte, 4*n)
 	if all, _ := unix.Read(client, got); !bytes.Equal(got[:max(all, 0)], bytes.Repeat(mqtt.PingResp, n)) {
@@ -176,31 +176,31 @@ func TestDataBehindUncheckedConnectIsLimited(t *testing.T) {
 }
 
 func TestEventOfClosedConnectionIsIgnored(t *testing.T) {
-	l, c, _ := looped(t, session.NewClock(nil))
+	l, c, _ := newTestLoop(t, session.NewClock(nil))
 	stale := unix.EpollEvent{Events: unix.EPOLLIN, Fd: c.slot, Pad: int32(c.generation)}
-	l.close(c)
-	client := pair(t, l)
-	if l.slots[0] == nil || l.slots[0] == c {
+	l.closeConn(c)
+	client := addSocketPair(t, l)
+	if l.connsBySlot[0] == nil || l.connsBySlot[0] == c {
 		t.Fatal("the slot wasn't reused")
 	}
 	unix.Write(client, []byte{0xff, 0xff}) // not a ping
-	l.handle(&stale)
-	if l.slots[0].peer.(*ponger).ended {
+	l.handleEvent(&stale)
+	if l.connsBySlot[0].peer.(*pingPeer).ended {
 		t.Error("an event of the closed connection was handled for its successor")
 	}
 }
 
 func TestClientThatDoesntReadIsDisconnected(t *testing.T) {
-	l, c, client := looped(t, session.NewClock(nil))
+	l, c, client := newTestLoop(t, session.NewClock(nil))
 	pings := bytes.Repeat(mqtt.PingReq, 1024)
-	for sent := 0; !c.gone; sent += len(pings) {
+	for sent := 0; !c.isClosed; sent += len(pings) {
 		if sent > 64<<20 {
 			t.Fatal("a client that doesn't read is still connected after 64 MB")
 		}
 		unix.Write(client, pings)
-		l.begin()
-		l.read(c)
-		l.receive()
+		l.beginBatch()
+		l.readConn(c)
+		l.runPosted()
 		if n := c.Unsent(); n > MaxUnsent {
 			t.Fatalf("%d bytes wait for the client, want at most MaxUnsent", n)
 		}
@@ -208,13 +208,13 @@ func TestClientThatDoesntReadIsDisconnected(t *testing.T) {
 }
 
 func TestSlowReaderGetsAllAnswersInOrder(t *testing.T) {
-	l, c, client := looped(t, session.NewClock(nil))
+	l, c, client := newTestLoop(t, session.NewClock(nil))
 	want := 0
-	for c.rest.Load() == nil {
+	for c.unsent.Load() == nil {
 		pings := bytes.Repeat(mqtt.PingReq, 256)
 		unix.Write(client, pings)
-		l.begin()
-		l.read(c)
+		l.beginBatch()
+		l.readConn(c)
 		want += len(pings)
 	}
 	got, buf := 0, make([]byte, 1<<16)
@@ -229,51 +229,51 @@ func TestSlowReaderGetsAllAnswersInOrder(t *testing.T) {
 			}
 		}
 		got += n
-		l.handle(&unix.EpollEvent{Events: unix.EPOLLOUT, Fd: c.slot, Pad: int32(c.generation)})
+		l.handleEvent(&unix.EpollEvent{Events: unix.EPOLLOUT, Fd: c.slot, Pad: int32(c.generation)})
 	}
-	if c.gone || c.rest.Load() != nil {
+	if c.isClosed || c.unsent.Load() != nil {
 		t.Error("the connection is closed, or has unsent data left")
 	}
 }
 
 // The kernel reports only once that it takes more. That may happen before the rest is kept.
 func TestKeptDataIsSentIfSocketIsWritableAgain(t *testing.T) {
-	l, c, client := looped(t, session.NewClock(nil))
-	full := &once{sender: c}
-	if wait, err := c.outbox.write(full, []byte("left")); wait || err != nil {
+	l, c, client := newTestLoop(t, session.NewClock(nil))
+	full := &blockOnceWriter{socketWriter: c}
+	if wait, err := c.sendBuffer.write(full, []byte("left")); wait || err != nil {
 		t.Errorf("write returned waiting %v and error %v, want false and none", wait, err)
 	}
 	buf := make([]byte, 16)
 	if n, _ := unix.Read(client, buf); string(buf[:max(n, 0)]) != "left" {
 		t.Errorf("the client got %q, want \"left\"", buf[:max(n, 0)])
 	}
-	if c.rest.Load() != nil || len(l.more) > 0 {
+	if c.unsent.Load() != nil || len(l.readAgain) > 0 {
 		t.Error("sent data is still kept")
 	}
 }
 
-// once is a sender that takes nothing the first time.
-type once struct {
-	sender
+// blockOnceWriter is a socketWriter that takes nothing in its first call.
+type blockOnceWriter struct {
+	socketWriter
 	called bool
 }
 
-func (o *once) send(b []byte) (int, error) {
+func (o *blockOnceWriter) writeNonblocking(b []byte) (int, error) {
 	if !o.called {
 		o.called = true
 		return 0, nil
 	}
-	return o.sender.send(b)
+	return o.socketWriter.writeNonblocking(b)
 }
 
 func TestHungLoopReportsBusyTime(t *testing.T) {
-	l, _, _ := looped(t, session.NewClock(nil))
-	l.start = time.Now().Add(-time.Minute)
-	l.since.Store(int64(55 * time.Second))
+	l, _, _ := newTestLoop(t, session.NewClock(nil))
+	l.startedAt = time.Now().Add(-time.Minute)
+	l.batchStartNanos.Store(int64(55 * time.Second))
 	if got := l.Busy(time.Now()); got < 5*time.Second {
 		t.Errorf("the loop is busy for %v, want at least 5 s", got)
 	}
-	l.since.Store(0)
+	l.batchStartNanos.Store(0)
 	if got := l.Busy(time.Now()); got != 0 {
 		t.Errorf("an idle loop is busy for %v, want 0", got)
 	}
@@ -282,18 +282,18 @@ func TestHungLoopReportsBusyTime(t *testing.T) {
 // BenchmarkPing measures what a loop does for a PINGREQ, including the client's write and read
 // on a socket pair.
 func BenchmarkPing(b *testing.B) {
-	l, c, client := looped(b, session.NewClock(nil))
+	l, c, client := newTestLoop(b, session.NewClock(nil))
 	answer := make([]byte, 16)
 	b.ReportAllocs()
 	for b.Loop() {
 		unix.Write(client, mqtt.PingReq)
-		l.read(c)
+		l.readConn(c)
 		unix.Read(client, answer)
 	}
 }
 
 func TestConnectionUsesLittleMemory(t *testing.T) {
-	if n := unsafe.Sizeof(conn{}); n > 80 {
+	if n := unsafe.Sizeof(loopConn{}); n > 80 {
 		t.Errorf("a connection has %d bytes, want at most 80, because every client has one", n)
 	}
 }

@@ -10,160 +10,160 @@ import (
 	"github.com/rollcall-dev/rollcall/server/refusals"
 )
 
-// maxPending limits the connections whose client hasn't connected yet.
-const maxPending = 8192
+// maxPendingConns limits the connections whose client hasn't connected yet.
+const maxPendingConns = 8192
 
-// pending are the connections whose client hasn't connected yet. When there are too many, a
-// new one replaces the oldest silent one of the address with the most silent ones. So
-// neither one address nor connections that never send anything keep clients out.
-type pending struct {
+// pendingConns tracks the connections whose client hasn't connected yet. A connection is silent until its
+// first packet arrives. When there are too many, a new connection evicts the oldest silent connection of the
+// address that has the most. So neither one address nor connections that never send anything can keep clients
+// out.
+type pendingConns struct {
 	refusals *refusals.Log
 
-	mu    sync.Mutex
-	ended bool // nothing is added any more
-	all   map[closer]*waiting
-	// crowds group the silent ones by address, the largest group first.
-	crowds    crowds
-	byAddress map[netip.Addr]*crowd
+	mu     sync.Mutex
+	closed bool // nothing is added any more
+	conns  map[closableConn]*pendingConn
+	// silentGroups has the silent connections by address, the largest group first.
+	silentGroups    silentGroupHeap
+	groupsByAddress map[netip.Addr]*silentGroup
 }
 
-// closer is a connection at any stage.
-type closer interface {
+// closableConn is a connection at any stage, with any transport.
+type closableConn interface {
 	Finish()
 	Abort()
 }
 
-// waiting is one pending connection.
-type waiting struct {
-	conn closer
-	// crowd is the group of silent connections that it is in; nil once its first packet has
-	// come, after which it isn't replaced.
-	crowd *crowd
-	// before and next are its neighbours in that group, which is in the order of since.
-	before, next *waiting
-	since        time.Time
+// pendingConn is one entry of pendingConns.
+type pendingConn struct {
+	conn closableConn
+	// group has the silent connections of the same address. It is nil once the first packet has arrived,
+	// after which the connection can't be evicted.
+	group *silentGroup
+	// prev and next link the group's connections in the order of silentSince.
+	prev, next  *pendingConn
+	silentSince time.Time
 }
 
-// crowd are the silent connections of one address.
-type crowd struct {
-	address      netip.Addr
-	oldest, last *waiting
-	n, index     int
+// silentGroup is a linked list of the silent connections of one address.
+type silentGroup struct {
+	address         netip.Addr
+	oldest, newest  *pendingConn
+	size, heapIndex int
 }
 
-// crowds is a heap.
-type crowds []*crowd
+// silentGroupHeap implements heap.Interface. The largest group is first.
+type silentGroupHeap []*silentGroup
 
-func (c crowds) Len() int { return len(c) }
+func (c silentGroupHeap) Len() int { return len(c) }
 
-func (c crowds) Less(i, j int) bool {
-	return cmp.Or(cmp.Compare(c[j].n, c[i].n), c[i].oldest.since.Compare(c[j].oldest.since)) < 0
+func (c silentGroupHeap) Less(i, j int) bool {
+	return cmp.Or(cmp.Compare(c[j].size, c[i].size), c[i].oldest.silentSince.Compare(c[j].oldest.silentSince)) < 0
 }
 
-func (c crowds) Swap(i, j int) {
+func (c silentGroupHeap) Swap(i, j int) {
 	c[i], c[j] = c[j], c[i]
-	c[i].index, c[j].index = i, j
+	c[i].heapIndex, c[j].heapIndex = i, j
 }
 
-func (c *crowds) Push(x any) {
-	x.(*crowd).index = len(*c)
-	*c = append(*c, x.(*crowd))
+func (c *silentGroupHeap) Push(x any) {
+	x.(*silentGroup).heapIndex = len(*c)
+	*c = append(*c, x.(*silentGroup))
 }
 
-func (c *crowds) Pop() any {
+func (c *silentGroupHeap) Pop() any {
 	last := (*c)[len(*c)-1]
 	(*c)[len(*c)-1] = nil
 	*c = (*c)[:len(*c)-1]
 	return last
 }
 
-// add adds a new connection, and closes another one if there are too many. It returns false
-// if none can be closed, because the first packets of all of them are being checked.
-func (p *pending) add(c closer, from netip.AddrPort) bool {
+// add tracks a new connection, and evicts another one if there are too many. It returns false if none can be
+// evicted, because the first packets of all of them are being checked.
+func (p *pendingConns) add(c closableConn, from netip.AddrPort) bool {
 	p.mu.Lock()
-	if p.ended {
+	if p.closed {
 		p.mu.Unlock()
 		return false
 	}
-	var replaced *waiting
-	if len(p.all) >= maxPending {
-		if len(p.crowds) == 0 {
+	var evicted *pendingConn
+	if len(p.conns) >= maxPendingConns {
+		if len(p.silentGroups) == 0 {
 			p.mu.Unlock()
 			p.refusals.Count(refusals.Strangers)
 			return false
 		}
-		replaced = p.crowds[0].oldest
-		p.remove(replaced)
+		evicted = p.silentGroups[0].oldest
+		p.removeLocked(evicted)
 	}
-	if p.all == nil {
-		p.all, p.byAddress = map[closer]*waiting{}, map[netip.Addr]*crowd{}
+	if p.conns == nil {
+		p.conns, p.groupsByAddress = map[closableConn]*pendingConn{}, map[netip.Addr]*silentGroup{}
 	}
-	w := &waiting{conn: c, since: time.Now()}
-	p.all[c] = w
-	p.join(w, network(from.Addr()))
+	w := &pendingConn{conn: c, silentSince: time.Now()}
+	p.conns[c] = w
+	p.addToGroup(w, addressKey(from.Addr()))
 	p.mu.Unlock()
-	if replaced == nil {
+	if evicted == nil {
 		return true
 	}
 	p.refusals.Count(refusals.Strangers)
 	if log := p.refusals.Warner(refusals.Strangers, ""); log != nil {
 		log.Warn("Too many connections haven't sent a CONNECT, the oldest are closed. Limit the connections of one address with --connections-per-address (Helm value server.limits.connectionsPerAddress)",
-			"remote", from.String(), "limit", maxPending)
+			"remote", from.String(), "limit", maxPendingConns)
 	}
-	replaced.conn.Abort()
+	evicted.conn.Abort()
 	return true
 }
 
-// end is called once a client has connected or was refused, and when its connection ends.
-func (p *pending) end(c closer) {
+// remove is called once a client has connected or was refused, and when its connection ends.
+func (p *pendingConns) remove(c closableConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if w := p.all[c]; w != nil {
-		p.remove(w)
+	if w := p.conns[c]; w != nil {
+		p.removeLocked(w)
 	}
 }
 
-// keep is called when the first packet has come: from now on the connection isn't replaced.
-func (p *pending) keep(c closer) {
+// protectFromEviction is called when a connection's first packet has arrived.
+func (p *pendingConns) protectFromEviction(c closableConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if w := p.all[c]; w != nil {
-		p.leave(w)
+	if w := p.conns[c]; w != nil {
+		p.removeFromGroup(w)
 	}
 }
 
-// renew is called when a request has begun: the connection counts as the newest of its
-// address.
-func (p *pending) renew(c closer) {
+// markNewest makes a connection the last of its address to be evicted. It is called when a request has begun.
+func (p *pendingConns) markNewest(c closableConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if w := p.all[c]; w != nil && w.crowd != nil {
-		address := w.crowd.address
-		p.leave(w)
-		w.since = time.Now()
-		p.join(w, address)
+	if w := p.conns[c]; w != nil && w.group != nil {
+		address := w.group.address
+		p.removeFromGroup(w)
+		w.silentSince = time.Now()
+		p.addToGroup(w, address)
 	}
 }
 
-// become notes that after carries on the connection before. It returns false if that isn't
-// pending any more.
-func (p *pending) become(before, after closer) bool {
+// replaceConn gives the entry of oldConn to newConn, which continues the same TCP connection. It returns
+// false if oldConn isn't pending any more.
+func (p *pendingConns) replaceConn(oldConn, newConn closableConn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	w := p.all[before]
+	w := p.conns[oldConn]
 	if w != nil {
-		delete(p.all, before)
-		w.conn, p.all[after] = after, w
+		delete(p.conns, oldConn)
+		w.conn, p.conns[newConn] = newConn, w
 	}
 	return w != nil
 }
 
-// finish closes all pending connections.
-func (p *pending) finish() {
+// closeAll closes all pending connections.
+func (p *pendingConns) closeAll() {
 	p.mu.Lock()
-	p.ended = true
-	all := make([]closer, 0, len(p.all))
-	for c := range p.all {
+	p.closed = true
+	all := make([]closableConn, 0, len(p.conns))
+	for c := range p.conns {
 		all = append(all, c)
 	}
 	p.mu.Unlock()
@@ -172,56 +172,56 @@ func (p *pending) finish() {
 	}
 }
 
-// patience returns how long a new connection may take to send its first packet. It is less
-// than ConnectWithin when many are pending.
-func (p *pending) patience() time.Duration {
+// connectTimeout returns how long a new connection may take to send its first packet. It is less than
+// ConnectWithin when many connections are pending.
+func (p *pendingConns) connectTimeout() time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if free := maxPending - len(p.all); free < maxPending/2 {
-		return max(ConnectWithin*time.Duration(free)/(maxPending/2), ConnectWithin*2/5)
+	if free := maxPendingConns - len(p.conns); free < maxPendingConns/2 {
+		return max(ConnectWithin*time.Duration(free)/(maxPendingConns/2), ConnectWithin*2/5)
 	}
 	return ConnectWithin
 }
 
-func (p *pending) remove(w *waiting) {
-	delete(p.all, w.conn)
-	p.leave(w)
+func (p *pendingConns) removeLocked(w *pendingConn) {
+	delete(p.conns, w.conn)
+	p.removeFromGroup(w)
 }
 
-func (p *pending) join(w *waiting, address netip.Addr) {
-	c := p.byAddress[address]
+func (p *pendingConns) addToGroup(w *pendingConn, address netip.Addr) {
+	c := p.groupsByAddress[address]
 	if c == nil {
-		c = &crowd{address: address, oldest: w, last: w, n: 1}
-		p.byAddress[address], w.crowd = c, c
-		heap.Push(&p.crowds, c)
+		c = &silentGroup{address: address, oldest: w, newest: w, size: 1}
+		p.groupsByAddress[address], w.group = c, c
+		heap.Push(&p.silentGroups, c)
 		return
 	}
-	w.crowd, w.before, c.last.next = c, c.last, w
-	c.last = w
-	c.n++
-	heap.Fix(&p.crowds, c.index)
+	w.group, w.prev, c.newest.next = c, c.newest, w
+	c.newest = w
+	c.size++
+	heap.Fix(&p.silentGroups, c.heapIndex)
 }
 
-func (p *pending) leave(w *waiting) {
-	c := w.crowd
+func (p *pendingConns) removeFromGroup(w *pendingConn) {
+	c := w.group
 	if c == nil {
 		return
 	}
-	if w.before != nil {
-		w.before.next = w.next
+	if w.prev != nil {
+		w.prev.next = w.next
 	} else {
 		c.oldest = w.next
 	}
 	if w.next != nil {
-		w.next.before = w.before
+		w.next.prev = w.prev
 	} else {
-		c.last = w.before
+		c.newest = w.prev
 	}
-	w.crowd, w.before, w.next = nil, nil, nil
-	if c.n--; c.n == 0 {
-		heap.Remove(&p.crowds, c.index)
-		delete(p.byAddress, c.address)
+	w.group, w.prev, w.next = nil, nil, nil
+	if c.size--; c.size == 0 {
+		heap.Remove(&p.silentGroups, c.heapIndex)
+		delete(p.groupsByAddress, c.address)
 		return
 	}
-	heap.Fix(&p.crowds, c.index)
+	heap.Fix(&p.silentGroups, c.heapIndex)
 }

@@ -11,27 +11,27 @@ import (
 	"github.com/rollcall-dev/rollcall/server/refusals"
 )
 
-// dropped has the names of connections that were closed.
-type dropped struct{ all []string }
+// abortLog records the names of aborted connections.
+type abortLog struct{ names []string }
 
-type fake struct {
-	name string
-	to   *dropped
+type fakeConn struct {
+	name    string
+	aborted *abortLog
 }
 
-func (f *fake) Finish() {}
-func (f *fake) Abort()  { f.to.all = append(f.to.all, f.name) }
+func (f *fakeConn) Finish() {}
+func (f *fakeConn) Abort()  { f.aborted.names = append(f.aborted.names, f.name) }
 
-func newPending() *pending {
-	return &pending{refusals: refusals.New(slog.New(slog.DiscardHandler), nil)}
+func newTestPendingConns() *pendingConns {
+	return &pendingConns{refusals: refusals.New(slog.New(slog.DiscardHandler), nil)}
 }
 
-// fill adds as many connections as possible. Their addresses take turns.
-func fill(t *testing.T, p *pending, addresses ...string) (*dropped, []*fake) {
+// fillPendingConns adds as many connections as possible. Their addresses take turns.
+func fillPendingConns(t *testing.T, p *pendingConns, addresses ...string) (*abortLog, []*fakeConn) {
 	t.Helper()
-	d, all := &dropped{}, []*fake(nil)
-	for i := range maxPending {
-		c := &fake{fmt.Sprintf("%s:%d", addresses[i%len(addresses)], i+1), d}
+	d, all := &abortLog{}, []*fakeConn(nil)
+	for i := range maxPendingConns {
+		c := &fakeConn{fmt.Sprintf("%s:%d", addresses[i%len(addresses)], i+1), d}
 		if !p.add(c, netip.MustParseAddrPort(c.name)) {
 			t.Fatalf("there is no room for %s", c.name)
 		}
@@ -52,40 +52,40 @@ func TestFullPendingListDropsOldestOfBusiestAddress(t *testing.T) {
 		{"an IPv6 network counts as one address", []string{"192.0.2.7", "[2001:db8::1]", "[2001:db8::2]"}, "[2001:db8::1]:2 [2001:db8::2]:3"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p := newPending()
-			d, _ := fill(t, p, c.addresses...)
+			p := newTestPendingConns()
+			d, _ := fillPendingConns(t, p, c.addresses...)
 			for i := range 2 {
-				if !p.add(&fake{fmt.Sprint("new ", i), d}, netip.MustParseAddrPort("198.51.100.1:1")) {
+				if !p.add(&fakeConn{fmt.Sprint("new ", i), d}, netip.MustParseAddrPort("198.51.100.1:1")) {
 					t.Fatal("there is no room for a new connection")
 				}
 			}
-			if got := strings.Join(d.all, " "); got != c.want {
+			if got := strings.Join(d.names, " "); got != c.want {
 				t.Errorf("closed %s, want %s", got, c.want)
 			}
-			if len(p.all) != maxPending {
-				t.Errorf("%d connections are pending", len(p.all))
+			if len(p.conns) != maxPendingConns {
+				t.Errorf("%d connections are pending", len(p.conns))
 			}
 		})
 	}
 }
 
 func TestConnectionIsNotDroppedDuringConnectCheck(t *testing.T) {
-	p := newPending()
-	d, all := fill(t, p, "192.0.2.1")
+	p := newTestPendingConns()
+	d, all := fillPendingConns(t, p, "192.0.2.1")
 	for _, c := range all {
-		p.keep(c)
+		p.protectFromEviction(c)
 	}
-	if p.add(&fake{"new", d}, netip.MustParseAddrPort("192.0.2.2:1")) || len(d.all) != 0 {
-		t.Errorf("a connection beyond the limit was accepted, or closed others: %v", d.all)
+	if p.add(&fakeConn{"new", d}, netip.MustParseAddrPort("192.0.2.2:1")) || len(d.names) != 0 {
+		t.Errorf("a connection beyond the limit was accepted, or closed others: %v", d.names)
 	}
-	if got := p.patience(); got >= ConnectWithin || got < time.Second {
+	if got := p.connectTimeout(); got >= ConnectWithin || got < time.Second {
 		t.Errorf("a new connection may take %v for its first packet, want at least 1 s, and less than usual", got)
 	}
 	for _, c := range all {
-		p.end(c)
-		p.end(c)
+		p.remove(c)
+		p.remove(c)
 	}
-	if len(p.all) != 0 || len(p.crowds) != 0 || len(p.byAddress) != 0 || p.patience() != ConnectWithin {
-		t.Errorf("%d connections are pending at the end", len(p.all))
+	if len(p.conns) != 0 || len(p.silentGroups) != 0 || len(p.groupsByAddress) != 0 || p.connectTimeout() != ConnectWithin {
+		t.Errorf("%d connections are pending at the end", len(p.conns))
 	}
 }

@@ -8,9 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// These system calls never block, because the descriptors are non-blocking. So the Go
-// runtime needn't be told about them. recvfrom and sendto skip the checks that read and write make
-// for files.
+// These system calls never block, because the descriptors are non-blocking. So they can bypass the Go
+// scheduler. recvfrom and sendto skip the checks that read and write make for files.
 
 func rawRead(fd int32, b []byte) (int, unix.Errno) {
 	for {
@@ -44,26 +43,25 @@ func rawAccept(fd int) (int, netip.AddrPort, unix.Errno) {
 		n, _, errno := unix.RawSyscall6(unix.SYS_ACCEPT4, uintptr(fd), uintptr(unsafe.Pointer(&from)), uintptr(unsafe.Pointer(&size)),
 			unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0, 0)
 		if errno != unix.EINTR {
-			return int(n), addressOf(&from), errno
+			return int(n), parseSockaddr(&from), errno
 		}
 	}
 }
 
-// remoteOf returns the address of a socket's other end. It isn't valid if the connection has
-// ended.
-func remoteOf(fd int) netip.AddrPort {
+// peerAddr returns the address of a socket's other end, or the zero AddrPort if the connection has ended.
+func peerAddr(fd int) netip.AddrPort {
 	var from unix.RawSockaddrAny
 	size := uint32(unsafe.Sizeof(from))
 	_, _, errno := unix.RawSyscall(unix.SYS_GETPEERNAME, uintptr(fd), uintptr(unsafe.Pointer(&from)), uintptr(unsafe.Pointer(&size)))
 	if errno != 0 {
 		return netip.AddrPort{}
 	}
-	return addressOf(&from)
+	return parseSockaddr(&from)
 }
 
-// addressOf reads an address as the kernel writes it. package unix would ask for the socket's
+// parseSockaddr reads an address as the kernel writes it. package unix would ask for the socket's
 // protocol each time, which is another system call.
-func addressOf(a *unix.RawSockaddrAny) netip.AddrPort {
+func parseSockaddr(a *unix.RawSockaddrAny) netip.AddrPort {
 	port := func(p *uint16) uint16 { return binary.BigEndian.Uint16((*[2]byte)(unsafe.Pointer(p))[:]) }
 	switch a.Addr.Family {
 	case unix.AF_INET:

@@ -10,228 +10,231 @@ import (
 )
 
 const (
-	// acceptAtOnce is how many connections are accepted before others are read again.
-	acceptAtOnce = 64
-	// maxDiscards is how many reads are thrown away before a connection is reset whose client
-	// goes on sending.
-	maxDiscards = 64
+	// maxAcceptsPerBatch is how many connections are accepted before others are read again.
+	maxAcceptsPerBatch = 64
+	// maxDiscardedReads is how many reads are discarded before the connection of a client that keeps sending
+	// is reset.
+	maxDiscardedReads = 64
 )
 
-// acceptSome accepts connections, each for the loop with the fewest.
-func (l *loop) acceptSome() {
-	for range acceptAtOnce {
-		fd, from, errno := rawAccept(l.fd)
+// acceptBatch accepts waiting connections, and gives each to the loop with the fewest.
+func (l *eventLoop) acceptBatch() {
+	for range maxAcceptsPerBatch {
+		fd, from, errno := rawAccept(l.listenFD)
 		switch {
 		case errno == unix.EAGAIN:
 			return
 		case errno == unix.EMFILE || errno == unix.ENFILE || errno == unix.ENOBUFS || errno == unix.ENOMEM:
 			l.stopListening() // otherwise the listening socket would wake the loop again and again
-			l.resting = true
+			l.acceptSuspended = true
 			return
 		case errno != 0:
 			continue // the connection has ended already
 		}
-		to := l.least(l)
+		to := l.leastLoaded(l)
 		if to == l {
-			l.add(fd, from)
+			l.admitFD(fd, from)
 			continue
 		}
-		to.count.Add(1)
-		to.post(func() { to.count.Add(-1); to.add(fd, from) })
+		to.connCount.Add(1)
+		to.post(func() { to.connCount.Add(-1); to.admitFD(fd, from) })
 	}
 }
 
-// add takes a new connection. from is the address of its other end.
-func (l *loop) add(fd int, from netip.AddrPort) {
+// admitFD checks the limits for a new connection, and starts serving it. from is the address of its other
+// end.
+func (l *eventLoop) admitFD(fd int, from netip.AddrPort) {
 	e, ok := l.admit(from)
 	if !ok {
-		reset(fd)
+		setResetOnClose(fd)
 		unix.Close(fd)
 		return
 	}
-	c := &conn{loop: l, outbox: outbox{fd: int32(fd)}}
+	c := &loopConn{loop: l, sendBuffer: sendBuffer{fd: int32(fd)}}
 	if e != nil {
-		c.extra = &extra{entry: e}
+		c.extras = &connExtras{admission: e}
 	}
-	if !l.endBy.IsZero() || !l.limits.pending.add(c, from) {
-		l.leave(e)
-		reset(fd)
+	if !l.shutdownDeadline.IsZero() || !l.limits.pending.add(c, from) {
+		l.release(e)
+		setResetOnClose(fd)
 		unix.Close(fd)
 		return
 	}
-	if fresh(l.m.Stamp, l.cfg.Clock) {
-		c.emptied = l.m.Stamp.Gaps + 1
+	if isAcceptTrusted(l.readInfo.Stamp, l.cfg.Clock) {
+		c.drainedEpoch = l.readInfo.Stamp.Gaps + 1
 	}
-	l.hold(c, l.m.Read.Add(l.limits.pending.patience()))
+	l.registerConn(c, l.readInfo.Read.Add(l.limits.pending.connectTimeout()))
 }
 
-// hold begins to serve a connection, whose client must have connected by due.
-func (l *loop) hold(c *conn, due time.Time) {
+// registerConn gives a connection a slot and a Peer, and adds it to epoll. Its client must have connected by
+// connectDeadline.
+func (l *eventLoop) registerConn(c *loopConn, connectDeadline time.Time) {
 	l.generation++
 	c.generation = l.generation
-	if n := len(l.vacant); n > 0 {
-		c.slot = l.vacant[n-1]
-		l.vacant = l.vacant[:n-1]
-		l.slots[c.slot] = c
+	if n := len(l.freeSlots); n > 0 {
+		c.slot = l.freeSlots[n-1]
+		l.freeSlots = l.freeSlots[:n-1]
+		l.connsBySlot[c.slot] = c
 	} else {
-		c.slot = int32(len(l.slots))
-		l.slots = append(l.slots, c)
+		c.slot = int32(len(l.connsBySlot))
+		l.connsBySlot = append(l.connsBySlot, c)
 	}
-	l.count.Add(1)
-	c.peer = l.accept(c)
+	l.connCount.Add(1)
+	c.peer = l.newPeer(c)
 	const events = unix.EPOLLIN | unix.EPOLLOUT | unix.EPOLLRDHUP | unix.EPOLLET
 	if l.register(int(c.fd), events&0xffffffff, c.slot, c.generation) != nil {
-		l.close(c)
+		l.closeConn(c)
 		return
 	}
-	d, i := c.deadline(due), len(l.connecting)
-	for i > 0 && l.connecting[i-1].due > d.due { // its TLS handshake took long
+	d, i := c.deadlineAt(connectDeadline), len(l.connectDeadlines)
+	for i > 0 && l.connectDeadlines[i-1].expiresAt > d.expiresAt { // its TLS handshake took long
 		i--
 	}
-	l.connecting = slices.Insert(l.connecting, i, d)
+	l.connectDeadlines = slices.Insert(l.connectDeadlines, i, d)
 }
 
-// read reads a connection once, and has its Peer handle what came.
-func (l *loop) read(c *conn) {
-	if c.waiting || c.gone {
+// readConn reads a connection once, and passes the data to its Peer.
+func (l *eventLoop) readConn(c *loopConn) {
+	if c.readsSuspended || c.isClosed {
 		return
 	}
-	if c.extra != nil && c.extra.tls != nil {
+	if c.extras != nil && c.extras.tls != nil {
 		l.readTLS(c)
 		return
 	}
-	buf := l.room(c)
+	buf := l.readBufferFor(c)
 	n, errno := rawRead(c.fd, buf)
 	switch {
 	case errno == unix.EAGAIN:
-		c.emptied = l.m.Stamp.Gaps + 1
+		c.drainedEpoch = l.readInfo.Stamp.Gaps + 1
 		return
 	case errno != 0 || n == 0:
-		l.close(c)
+		l.closeConn(c)
 		return
 	}
-	l.m.Trusted = c.emptied == l.m.Stamp.Gaps+1
+	l.readInfo.Trusted = c.drainedEpoch == l.readInfo.Stamp.Gaps+1
 	if n < len(buf) {
-		c.emptied = l.m.Stamp.Gaps + 1 // what comes now causes another event
+		c.drainedEpoch = l.readInfo.Stamp.Gaps + 1 // later data causes another event
 	} else {
-		l.m.Last = false
-		l.more = append(l.more, c)
+		l.readInfo.Last = false
+		l.readAgain = append(l.readAgain, c)
 	}
-	l.feed(c, buf[:n])
+	l.feedPeer(c, buf[:n])
 }
 
-// room returns the buffer for a connection. It is small until the client has connected,
-// because what follows the first packet is held while that is checked.
-func (l *loop) room(c *conn) []byte {
-	if c.connected {
+// readBufferFor returns the buffer to read a connection into. It is small until the client has connected,
+// because the data after the first packet is kept in memory while that packet is checked.
+func (l *eventLoop) readBufferFor(c *loopConn) []byte {
+	if c.hasSession {
 		return l.buf
 	}
 	return l.buf[:MaxFirstPacket]
 }
 
-// feed passes on what was read, and keeps what is incomplete.
-func (l *loop) feed(c *conn, b []byte) {
-	if c.discarded > 0 {
-		if c.discarded++; c.discarded > maxDiscards {
+// feedPeer passes data to the connection's Peer, and saves the bytes that the Peer doesn't consume.
+func (l *eventLoop) feedPeer(c *loopConn, b []byte) {
+	if c.discardedReads > 0 {
+		if c.discardedReads++; c.discardedReads > maxDiscardedReads {
 			c.Abort()
 		}
 		return
 	}
-	if c.extra != nil && c.extra.entry != nil && c.extra.entry.awaitsHeader {
-		if b = l.header(c, b); len(b) == 0 {
+	if c.extras != nil && c.extras.admission != nil && c.extras.admission.awaitsProxyHeader {
+		if b = l.consumeProxyHeader(c, b); len(b) == 0 {
 			return
 		}
 	}
-	held := c.held
-	if held != nil {
-		b = append(*held, b...)
+	partial := c.partialPacket
+	if partial != nil {
+		b = append(*partial, b...)
 	}
-	used, ok := c.peer.Feed(b, l.m)
-	l.note(c)
+	used, ok := c.peer.Feed(b, l.readInfo)
+	l.checkConnected(c)
 	rest := b[used:]
 	switch {
 	case !ok:
-		c.held, c.discarded = nil, 1
+		c.partialPacket, c.discardedReads = nil, 1
 	case len(rest) == 0:
-		c.held = nil
-	case held != nil && used == 0:
-		*held = b
-	case held != nil && cap(b) <= 4*len(rest):
-		*held = append(b[:0], rest...)
+		c.partialPacket = nil
+	case partial != nil && used == 0:
+		*partial = b
+	case partial != nil && cap(b) <= 4*len(rest):
+		*partial = append(b[:0], rest...)
 	default:
-		c.keep(rest)
+		c.savePartialPacket(rest)
 	}
 }
 
-// keep is a function of its own, because feed would otherwise always allocate.
-func (c *conn) keep(b []byte) {
-	kept := bytes.Clone(b)
-	c.held = &kept
+// savePartialPacket copies b into the connection. It is a separate function, because feedPeer would otherwise
+// always allocate.
+func (c *loopConn) savePartialPacket(b []byte) {
+	saved := bytes.Clone(b)
+	c.partialPacket = &saved
 }
 
-// note notes when a client has connected.
-func (l *loop) note(c *conn) {
-	if !c.connected && c.peer.Connected() {
-		c.connected = true
-		l.limits.pending.end(c)
+// checkConnected stops treating a connection as pending once its client has a session.
+func (l *eventLoop) checkConnected(c *loopConn) {
+	if !c.hasSession && c.peer.Connected() {
+		c.hasSession = true
+		l.limits.pending.remove(c)
 	}
 }
 
-// header takes the PROXY protocol header that a connection begins with, and returns what
-// follows it.
-func (l *loop) header(c *conn, b []byte) []byte {
-	if c.held != nil {
-		b = append(*c.held, b...)
-		c.held = nil
+// consumeProxyHeader parses the PROXY protocol header at the start of a connection, and returns the bytes
+// after it.
+func (l *eventLoop) consumeProxyHeader(c *loopConn, b []byte) []byte {
+	if c.partialPacket != nil {
+		b = append(*c.partialPacket, b...)
+		c.partialPacket = nil
 	}
-	n, err := c.extra.entry.header(b, c.Remote())
+	n, err := c.extras.admission.parseProxyHeader(b, c.Remote())
 	switch {
 	case err != nil:
-		c.discarded = 1
+		c.discardedReads = 1
 		c.Abort()
 		return nil
 	case n == 0:
-		c.keep(b)
+		c.savePartialPacket(b)
 		return nil
 	}
 	return b[n:]
 }
 
-// resume goes on with a connection after Link.Aside. m is the Moment of the packet that was
-// checked.
-func (l *loop) resume(c *conn, m Moment, done func()) {
-	c.waiting = false
-	if c.gone {
+// resumeAfterAside continues reading a connection after Link.Aside. m describes the read of the packet that
+// was checked.
+func (l *eventLoop) resumeAfterAside(c *loopConn, m ReadInfo, done func()) {
+	c.readsSuspended = false
+	if c.isClosed {
 		c.peer.Gone()
 		return
 	}
-	now := l.m
-	l.m = m
+	batchInfo := l.readInfo
+	l.readInfo = m
 	done()
-	l.note(c)
-	if c.held != nil && !c.gone {
-		held := *c.held
-		c.held = nil
-		l.feed(c, held)
+	l.checkConnected(c)
+	if c.partialPacket != nil && !c.isClosed {
+		held := *c.partialPacket
+		c.partialPacket = nil
+		l.feedPeer(c, held)
 	}
-	l.m = now
+	l.readInfo = batchInfo
 	l.cfg.Observe(time.Since(m.Read))
-	l.more = append(l.more, c) // events that came meanwhile were ignored
+	l.readAgain = append(l.readAgain, c) // events that came meanwhile were ignored
 }
 
-// close closes a connection.
-func (l *loop) close(c *conn) {
-	if c.gone {
+// closeConn closes a connection, and frees its slot.
+func (l *eventLoop) closeConn(c *loopConn) {
+	if c.isClosed {
 		return
 	}
-	c.gone, c.held = true, nil
-	c.shut()
-	l.slots[c.slot] = nil
-	l.vacant = append(l.vacant, c.slot)
-	l.count.Add(-1)
-	l.limits.pending.end(c)
-	l.leave(c.entry())
-	if !c.waiting {
+	c.isClosed, c.partialPacket = true, nil
+	c.closeFD()
+	l.connsBySlot[c.slot] = nil
+	l.freeSlots = append(l.freeSlots, c.slot)
+	l.connCount.Add(-1)
+	l.limits.pending.remove(c)
+	l.release(c.admission())
+	if !c.readsSuspended {
 		c.peer.Gone()
 	}
 }

@@ -16,127 +16,128 @@ import (
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 
-// doubtAfterGap is how long after a stop of this process new connections may still have
-// waited in the kernel since before the stop.
-const doubtAfterGap = 5 * time.Second
+// distrustAfterGap is how long after a pause of this process a newly accepted connection may still have
+// waited in the kernel since before the pause.
+const distrustAfterGap = 5 * time.Second
 
-// socket is a TCP connection that a goroutine reads. It is also the Link of a client that
+// tcpSocket is a TCP connection that a goroutine reads. It is also the Link of a client that
 // uses plain TCP. The Links for TLS and WebSocket embed it.
-type socket struct {
-	at   *listener
-	conn *net.TCPConn
-	raw  syscall.RawConn
-	outbox
-	entry *entry // nil: its listener has no limits
-	// finishing: Finish was called.
+type tcpSocket struct {
+	listener *tcpListener
+	conn     *net.TCPConn
+	raw      syscall.RawConn
+	sendBuffer
+	admission *admission // nil: its listener has no limits
+	// finishing reports that Finish was called.
 	finishing atomic.Bool
-	once      sync.Once // for close and release
+	closeOnce sync.Once // shared by close and closeAfterHandOver
 
-	// What follows belongs to the reader, except left.
+	// Only the reading goroutine uses the fields below, except readLimit.
 
-	// left is how many more bytes may be read.
-	left atomic.Int64
-	// emptied is the number of this process's stops when nothing was left to read; -1: there
-	// was always something.
-	emptied int64
-	preface []byte // an incomplete PROXY protocol header
-	attempt func(fd uintptr) bool
-	buf     []byte // arguments and results of attempt
-	n       int
-	err     error
-	m       Moment
+	// readLimit is how many more bytes may be read.
+	readLimit atomic.Int64
+	// drainedAtGap is the clock's gap count when the socket was last read empty; -1: it never was. If a gap
+	// came later, the next bytes may be stale.
+	drainedAtGap       int64
+	partialProxyHeader []byte
+	tryReadFunc        func(fd uintptr) bool
+	readBuf            []byte // arguments and results of tryRead
+	readN              int
+	readErr            error
+	readInfo           ReadInfo
 }
 
-func newSocket(at *listener, c *net.TCPConn, raw syscall.RawConn, e *entry) *socket {
-	s := &socket{at: at, conn: c, raw: raw, entry: e, emptied: -1}
-	s.attempt = s.tryRead // one closure for the life of the connection
-	s.left.Store(math.MaxInt64)
-	if now := at.cfg.Clock.Stamp(); fresh(now, at.cfg.Clock) {
-		s.emptied = int64(now.Gaps)
+func newTCPSocket(at *tcpListener, c *net.TCPConn, raw syscall.RawConn, e *admission) *tcpSocket {
+	s := &tcpSocket{listener: at, conn: c, raw: raw, admission: e, drainedAtGap: -1}
+	s.tryReadFunc = s.tryRead // one closure for the life of the connection
+	s.readLimit.Store(math.MaxInt64)
+	if now := at.cfg.Clock.Stamp(); isAcceptTrusted(now, at.cfg.Clock) {
+		s.drainedAtGap = int64(now.Gaps)
 	}
 	return s
 }
 
-// fresh reports whether a connection that is accepted now can't have waited since before the
-// last stop of this process.
-func fresh(now session.Stamp, clock *session.Clock) bool {
-	return now.Gaps == 0 || now.Tick-clock.LastGapEnd() > session.Ticks(doubtAfterGap)
+// isAcceptTrusted reports whether a connection that is accepted now can't have waited since before the last
+// pause of this process.
+func isAcceptTrusted(now session.Stamp, clock *session.Clock) bool {
+	return now.Gaps == 0 || now.Tick-clock.LastGapEnd() > session.Ticks(distrustAfterGap)
 }
 
 // read waits for bytes from the client. A PROXY protocol header isn't among them.
-func (s *socket) read(b []byte) (int, Moment, error) {
-	if e := s.entry; e != nil && (e.awaitsHeader || e.err != nil) {
-		if err := s.header(e); err != nil {
-			return 0, Moment{}, err
+func (s *tcpSocket) read(b []byte) (int, ReadInfo, error) {
+	if e := s.admission; e != nil && (e.awaitsProxyHeader || e.headerErr != nil) {
+		if err := s.readProxyHeader(e); err != nil {
+			return 0, ReadInfo{}, err
 		}
 	}
-	left := s.left.Load()
+	left := s.readLimit.Load()
 	if left <= 0 {
-		return 0, Moment{}, errTooMuch
+		return 0, ReadInfo{}, errReadLimitExceeded
 	}
-	n, m, err := s.receive(b[:min(int64(len(b)), left)])
-	s.left.Add(int64(-n))
+	n, m, err := s.readFromKernel(b[:min(int64(len(b)), left)])
+	s.readLimit.Add(int64(-n))
 	return n, m, err
 }
 
-// header reads the PROXY protocol header, and nothing behind it.
-func (s *socket) header(e *entry) error {
-	for e.awaitsHeader && e.err == nil {
-		have := len(s.preface)
-		s.preface = append(s.preface, make([]byte, proxyproto.BytesNeeded(s.preface))...)
-		n, _, err := s.receive(s.preface[have:])
-		s.preface = s.preface[:have+n]
+// readProxyHeader reads the PROXY protocol header, and nothing behind it.
+func (s *tcpSocket) readProxyHeader(e *admission) error {
+	for e.awaitsProxyHeader && e.headerErr == nil {
+		buffered := len(s.partialProxyHeader)
+		s.partialProxyHeader = append(s.partialProxyHeader, make([]byte, proxyproto.BytesNeeded(s.partialProxyHeader))...)
+		n, _, err := s.readFromKernel(s.partialProxyHeader[buffered:])
+		s.partialProxyHeader = s.partialProxyHeader[:buffered+n]
 		if err != nil {
 			return err
 		}
-		_, _ = e.header(s.preface, s.conn.RemoteAddr().String()) // sets e.err
+		_, _ = e.parseProxyHeader(s.partialProxyHeader, s.conn.RemoteAddr().String()) // sets e.headerErr
 	}
-	s.preface = nil
-	if e.err != nil { // net/http doesn't answer a connection with such an error
-		return &net.OpError{Op: "read", Net: "tcp", Err: e.err}
+	s.partialProxyHeader = nil
+	if e.headerErr != nil { // net/http doesn't answer a connection with such an error
+		return &net.OpError{Op: "read", Net: "tcp", Err: e.headerErr}
 	}
 	return nil
 }
 
-func (s *socket) receive(b []byte) (int, Moment, error) {
-	s.buf = b
-	if err := s.raw.Read(s.attempt); err != nil {
-		return 0, Moment{}, err
+func (s *tcpSocket) readFromKernel(b []byte) (int, ReadInfo, error) {
+	s.readBuf = b
+	if err := s.raw.Read(s.tryReadFunc); err != nil {
+		return 0, ReadInfo{}, err
 	}
-	if s.err != nil {
-		return 0, Moment{}, s.err
+	if s.readErr != nil {
+		return 0, ReadInfo{}, s.readErr
 	}
-	if s.n <= 0 {
-		return 0, Moment{}, io.EOF
+	if s.readN <= 0 {
+		return 0, ReadInfo{}, io.EOF
 	}
-	s.m.Trusted = s.emptied == int64(s.m.Stamp.Gaps)
-	s.m.Read = time.Now()
-	return s.n, s.m, nil
+	s.readInfo.Trusted = s.drainedAtGap == int64(s.readInfo.Stamp.Gaps)
+	s.readInfo.Read = time.Now()
+	return s.readN, s.readInfo, nil
 }
 
-// tryRead reads once. If it returns false, the runtime calls it again when there is more.
-func (s *socket) tryRead(fd uintptr) bool {
-	s.m.Stamp, s.m.Revision = s.at.cfg.Clock.Stamp(), s.at.cfg.Revision()
-	if s.n, s.err = readNow(fd, s.buf); errors.Is(s.err, syscall.EAGAIN) {
-		s.emptied = int64(s.m.Stamp.Gaps)
+// tryRead reads once without blocking. If it returns false, the runtime calls it again when the socket is
+// readable.
+func (s *tcpSocket) tryRead(fd uintptr) bool {
+	s.readInfo.Stamp, s.readInfo.Revision = s.listener.cfg.Clock.Stamp(), s.listener.cfg.Revision()
+	if s.readN, s.readErr = readNonblocking(fd, s.readBuf); errors.Is(s.readErr, syscall.EAGAIN) {
+		s.drainedAtGap = int64(s.readInfo.Stamp.Gaps)
 		return false
 	}
 	return true
 }
 
 // Write implements Link.
-func (s *socket) Write(b []byte) error {
-	wait, err := s.outbox.write(s, b)
+func (s *tcpSocket) Write(b []byte) error {
+	wait, err := s.sendBuffer.write(s, b)
 	if wait {
 		go func() { // it ends at the latest when the connection is closed
-			_ = s.raw.Write(func(uintptr) bool { return s.outbox.flush(s) })
+			_ = s.raw.Write(func(uintptr) bool { return s.sendBuffer.flush(s) })
 		}()
 	}
 	return err
 }
 
-func (s *socket) send(b []byte) (n int, err error) {
-	if closed := s.raw.Control(func(fd uintptr) { n, err = writeNow(fd, b) }); closed != nil {
+func (s *tcpSocket) writeNonblocking(b []byte) (n int, err error) {
+	if closed := s.raw.Control(func(fd uintptr) { n, err = writeNonblocking(fd, b) }); closed != nil {
 		return 0, closed
 	}
 	if errors.Is(err, syscall.EAGAIN) {
@@ -145,68 +146,69 @@ func (s *socket) send(b []byte) (n int, err error) {
 	return max(n, 0), err
 }
 
-func (s *socket) closeWrite() error { return s.conn.CloseWrite() }
+func (s *tcpSocket) closeWrite() error { return s.conn.CloseWrite() }
 
 // Finish implements Link.
-func (s *socket) Finish() {
-	if s.lastRead(); !s.outbox.finish(s) {
+func (s *tcpSocket) Finish() {
+	if s.startFinishTimeout(); !s.sendBuffer.closeWriteAfterFlush(s) {
 		s.Abort()
 	}
 }
 
-// lastRead limits how long the connection is still read.
-func (s *socket) lastRead() {
-	s.at.limits.pending.end(s)
+// startFinishTimeout limits how much longer the connection is read, and stops treating it as pending.
+func (s *tcpSocket) startFinishTimeout() {
+	s.listener.limits.pending.remove(s)
 	s.finishing.Store(true)
 	_ = s.conn.SetReadDeadline(time.Now().Add(FinishWithin))
 }
 
 // Abort implements Link.
-func (s *socket) Abort() {
+func (s *tcpSocket) Abort() {
 	_ = s.conn.SetLinger(0)
 	_ = s.conn.Close()
 }
 
 // Aside implements Link. The connection has a goroutine of its own, which may block.
-func (s *socket) Aside(work, done func()) {
-	s.at.limits.pending.keep(s)
+func (s *tcpSocket) Aside(work, done func()) {
+	s.listener.limits.pending.protectFromEviction(s)
 	work()
 	done()
 }
 
 // Remote implements Link.
-func (s *socket) Remote() string {
-	if a := s.entry.remote(); a != "" {
+func (s *tcpSocket) Remote() string {
+	if a := s.admission.proxiedAddr(); a != "" {
 		return a
 	}
 	return s.conn.RemoteAddr().String()
 }
 
 // TLS implements Link.
-func (s *socket) TLS() *tls.ConnectionState { return nil }
+func (s *tcpSocket) TLS() *tls.ConnectionState { return nil }
 
 // WebSocket implements Link.
-func (s *socket) WebSocket() bool { return false }
+func (s *tcpSocket) WebSocket() bool { return false }
 
 // Exceeded implements Link.
-func (s *socket) Exceeded() refusals.Reason { return s.entry.limit() }
+func (s *tcpSocket) Exceeded() refusals.Reason { return s.admission.exceededReason() }
 
 // Control implements Link.
-func (s *socket) Control(f func(fd int)) bool {
+func (s *tcpSocket) Control(f func(fd int)) bool {
 	return s.raw.Control(func(fd uintptr) { f(int(fd)) }) == nil
 }
 
 // close closes the connection and stops counting it.
-func (s *socket) close() {
+func (s *tcpSocket) close() {
 	_ = s.conn.Close()
-	s.once.Do(func() {
-		s.at.limits.pending.end(s)
-		s.at.leave(s.entry)
+	s.closeOnce.Do(func() {
+		s.listener.limits.pending.remove(s)
+		s.listener.release(s.admission)
 	})
 }
 
-// release closes this descriptor of a connection that somebody else carries on and counts.
-func (s *socket) release() {
-	s.once.Do(func() {})
+// closeAfterHandOver closes this descriptor after an event loop has taken over the connection. The connection
+// stays counted.
+func (s *tcpSocket) closeAfterHandOver() {
+	s.closeOnce.Do(func() {})
 	_ = s.conn.Close()
 }

@@ -7,10 +7,10 @@ import (
 	"runtime"
 )
 
-var errPlatform = errors.New("server: a heartbeat server doesn't run on " + runtime.GOOS + ": use Linux or macOS")
+var errUnsupportedOS = errors.New("server: a heartbeat server doesn't run on " + runtime.GOOS + ": use Linux or macOS")
 
-func readNow(uintptr, []byte) (int, error) { return 0, errPlatform }
+func readNonblocking(uintptr, []byte) (int, error) { return 0, errUnsupportedOS }
 
-func atEnd(uintptr) bool { return false }
+func isAtEOF(uintptr) bool { return false }
 
-func writeNow(uintptr, []byte) (int, error) { return 0, errPlatform }
+func writeNonblocking(uintptr, []byte) (int, error) { return 0, errUnsupportedOS }

@@ -7,11 +7,11 @@ import (
 	"syscall"
 )
 
-// errPlatform is nil because connections work on this operating system.
-var errPlatform error
+// errUnsupportedOS is nil because connections work on this operating system.
+var errUnsupportedOS error
 
-// readNow reads what has arrived, without waiting. syscall.EAGAIN: nothing has.
-func readNow(fd uintptr, b []byte) (n int, err error) {
+// readNonblocking reads the bytes that have arrived. It returns syscall.EAGAIN if there are none.
+func readNonblocking(fd uintptr, b []byte) (n int, err error) {
 	for {
 		if n, err = syscall.Read(int(fd), b); !errors.Is(err, syscall.EINTR) {
 			return n, err
@@ -19,15 +19,15 @@ func readNow(fd uintptr, b []byte) (n int, err error) {
 	}
 }
 
-// atEnd reports whether everything was read, and the other end has closed the connection.
-func atEnd(fd uintptr) bool {
+// isAtEOF reports whether everything was read, and the other end has closed the connection.
+func isAtEOF(fd uintptr) bool {
 	var next [1]byte
 	n, _, err := syscall.Recvfrom(int(fd), next[:], syscall.MSG_PEEK|syscall.MSG_DONTWAIT)
 	return err == nil && n == 0 || errors.Is(err, syscall.ECONNRESET)
 }
 
-// writeNow writes what the kernel takes without waiting. syscall.EAGAIN: nothing.
-func writeNow(fd uintptr, b []byte) (n int, err error) {
+// writeNonblocking writes as much as the kernel takes at once. It returns syscall.EAGAIN if that is nothing.
+func writeNonblocking(fd uintptr, b []byte) (n int, err error) {
 	for {
 		if n, err = syscall.Write(int(fd), b); !errors.Is(err, syscall.EINTR) {
 			return n, err

@@ -10,114 +10,114 @@ import (
 	"github.com/rollcall-dev/rollcall/server/refusals"
 )
 
-// smallBuffer is what a goroutine reads an idle connection into, in bytes.
-const smallBuffer = 256
+// idleBufferSize is the size of the read buffer of an idle connection that a goroutine serves, in bytes.
+const idleBufferSize = 256
 
-// source is what a client sends.
-type source interface {
-	read(b []byte) (int, Moment, error)
+// streamReader reads the bytes that a client sends, with their ReadInfo.
+type streamReader interface {
+	read(b []byte) (int, ReadInfo, error)
 }
 
-// plainStreams carries MQTT over TCP with a goroutine for each connection.
-type plainStreams struct{ *listener }
+// tcpStreamTransport serves MQTT over TCP with a goroutine for each connection.
+type tcpStreamTransport struct{ *tcpListener }
 
-func (p plainStreams) Run(ctx context.Context, accept accept) error {
-	return p.each(ctx, func(s *socket) {
+func (p tcpStreamTransport) Run(ctx context.Context, accept acceptFunc) error {
+	return p.serveEach(ctx, func(s *tcpSocket) {
 		_ = s.conn.SetReadDeadline(time.Now().Add(ConnectWithin))
-		serve(s, s, s, accept)
+		serveStream(s, s, s, accept)
 	})
 }
 
-// tlsStreams carries MQTT over TLS with a goroutine for each connection.
-type tlsStreams struct {
-	*listener
-	config *tls.Config
+// tlsStreamTransport serves MQTT over TLS with a goroutine for each connection.
+type tlsStreamTransport struct {
+	*tcpListener
+	tlsConfig *tls.Config
 }
 
-func (t *tlsStreams) Run(ctx context.Context, accept accept) error {
-	return t.each(ctx, func(s *socket) {
-		c, secure, err := t.shake(s)
+func (t *tlsStreamTransport) Run(ctx context.Context, accept acceptFunc) error {
+	return t.serveEach(ctx, func(s *tcpSocket) {
+		c, secure, err := t.handshake(s)
 		if err == nil {
-			serve(s, &tlsSource{secure, c}, &tlsLink{s, secure}, accept)
+			serveStream(s, &tlsReader{secure, c}, &tlsLink{s, secure}, accept)
 		}
 	})
 }
 
-// shake makes a connection's TLS handshake. If that fails, it is counted.
-func (t *tlsStreams) shake(s *socket) (*netConn, *tls.Conn, error) {
-	c := newNetConn(s, true, false)
-	_ = s.conn.SetReadDeadline(c.handshake.due)
-	secure := tls.Server(c, t.config)
+// handshake performs a connection's TLS handshake, and counts a failure.
+func (t *tlsStreamTransport) handshake(s *tcpSocket) (*streamConn, *tls.Conn, error) {
+	c := newStreamConn(s, true, false)
+	_ = s.conn.SetReadDeadline(c.handshake.connectDeadline)
+	secure := tls.Server(c, t.tlsConfig)
 	err := secure.Handshake()
-	c.established()
-	t.countFailure(s, err)
+	c.markEstablished()
+	t.countHandshakeFailure(s, err)
 	return c, secure, err
 }
 
-// countFailure counts a failed handshake, unless the server itself ended the connection.
-func (t *tlsStreams) countFailure(s *socket, err error) {
-	if err != nil && !s.entry.refused() && !s.finishing.Load() {
+// countHandshakeFailure counts a failed handshake, unless the server itself ended the connection.
+func (t *tlsStreamTransport) countHandshakeFailure(s *tcpSocket, err error) {
+	if err != nil && !s.admission.wasHeaderRefused() && !s.finishing.Load() {
 		t.cfg.Refusals.Closed(refusals.TLS, s.Remote(), "error", err)
 	}
 }
 
-// serve passes what a client sends to its Peer, until the connection ends.
-func serve(s *socket, from source, back Link, accept accept) {
-	p := accept(back)
+// serveStream passes what a client sends to its Peer, until the connection ends.
+func serveStream(s *tcpSocket, reader streamReader, link Link, accept acceptFunc) {
+	p := accept(link)
 	defer p.Gone()
-	buf, have, connected := make([]byte, smallBuffer), 0, false
+	buf, buffered, connected := make([]byte, idleBufferSize), 0, false
 	for {
-		n, m, err := from.read(buf[have:])
+		n, m, err := reader.read(buf[buffered:])
 		if err != nil {
 			if !connected && errors.Is(err, os.ErrDeadlineExceeded) && !s.finishing.Load() {
-				s.at.cfg.Refusals.Closed(refusals.Timeout, s.Remote())
-				back.Finish()
+				s.listener.cfg.Refusals.Closed(refusals.Timeout, s.Remote())
+				link.Finish()
 			}
 			break
 		}
-		have += n
-		used, ok := p.Feed(buf[:have], m)
-		s.at.cfg.Observe(time.Since(m.Read))
+		buffered += n
+		used, ok := p.Feed(buf[:buffered], m)
+		s.listener.cfg.Observe(time.Since(m.Read))
 		if !ok {
 			break
 		}
 		if !connected && p.Connected() {
 			connected = true
-			s.at.limits.pending.end(s)
+			s.listener.limits.pending.remove(s)
 			_ = s.conn.SetReadDeadline(time.Time{})
-			if s.finishing.Load() { // meanwhile, so that its deadline was just removed
+			if s.finishing.Load() { // Finish was called meanwhile, and its deadline was just removed
 				_ = s.conn.SetReadDeadline(time.Now().Add(FinishWithin))
 			}
 		}
-		have = copy(buf, buf[used:have])
-		buf = resize(buf, have)
+		buffered = copy(buf, buf[used:buffered])
+		buf = resizeBuffer(buf, buffered)
 	}
-	discard(from, buf)
+	discardInput(reader, buf)
 }
 
-// resize returns a larger buffer if buf is full, and a small one if little is left in a large
+// resizeBuffer returns a larger buffer if buf is full, and a small one if little is left in a large
 // one.
-func resize(buf []byte, have int) []byte {
+func resizeBuffer(buf []byte, buffered int) []byte {
 	size := len(buf)
 	switch {
-	case have == len(buf):
+	case buffered == len(buf):
 		size *= 2
-	case have <= smallBuffer/2 && len(buf) > 4*smallBuffer:
-		size = smallBuffer
+	case buffered <= idleBufferSize/2 && len(buf) > 4*idleBufferSize:
+		size = idleBufferSize
 	default:
 		return buf
 	}
 	resized := make([]byte, size)
-	copy(resized, buf[:have])
+	copy(resized, buf[:buffered])
 	return resized
 }
 
-// discard reads what a client still sends. If the connection was closed before that, the
+// discardInput reads what a client still sends. If the connection was closed before that, the
 // kernel would reset it, and the client might never read the last answer. Finish has set a
 // deadline.
-func discard(from source, buf []byte) {
+func discardInput(reader streamReader, buf []byte) {
 	for total := 0; total < 1<<16; {
-		n, _, err := from.read(buf)
+		n, _, err := reader.read(buf)
 		if err != nil {
 			return
 		}
@@ -125,24 +125,24 @@ func discard(from source, buf []byte) {
 	}
 }
 
-// tlsSource is what a client sends over TLS.
-type tlsSource struct {
-	conn  *tls.Conn
-	below *netConn
+// tlsReader is the streamReader of a TLS connection.
+type tlsReader struct {
+	conn       *tls.Conn
+	underlying *streamConn
 }
 
-func (t *tlsSource) read(b []byte) (int, Moment, error) {
-	t.below.begin()
+func (t *tlsReader) read(b []byte) (int, ReadInfo, error) {
+	t.underlying.beginMessage()
 	n, err := t.conn.Read(b)
 	if n > 0 {
-		err = nil // it comes again with the next read
+		err = nil // the next read returns the error again
 	}
-	return n, t.below.moment(), err
+	return n, t.underlying.messageReadInfo(), err
 }
 
 // tlsLink writes to a TLS connection.
 type tlsLink struct {
-	*socket
+	*tcpSocket
 	conn *tls.Conn
 }
 
@@ -156,7 +156,7 @@ func (l *tlsLink) Finish() {
 		l.Abort()
 		return
 	}
-	l.socket.Finish()
+	l.tcpSocket.Finish()
 }
 
 func (l *tlsLink) TLS() *tls.ConnectionState {

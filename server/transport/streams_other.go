@@ -2,6 +2,10 @@
 
 package transport
 
-func (*Listeners) listenPlain(at *listener) (carrier, error) { return plainStreams{at}, nil }
+func (*Listeners) listenPlain(at *tcpListener) (listenerTransport, error) {
+	return tcpStreamTransport{at}, nil
+}
 
-func (l *Listeners) listenTLS(at *listener) (carrier, error) { return &tlsStreams{at, l.config()}, nil }
+func (l *Listeners) listenTLS(at *tcpListener) (listenerTransport, error) {
+	return &tlsStreamTransport{at, l.tlsConfigFor()}, nil
+}

@@ -13,198 +13,199 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// tlsLoops carries MQTT over TLS. A goroutine makes the handshake, and then an event loop
-// takes the connection. Without a goroutine for each connection, a client takes 8.5 KB
-// instead of 19.5 KB, and a ping 22 µs of CPU time instead of 31 µs.
-type tlsLoops struct {
-	tlsStreams
-	loops *loops
+// tlsLoopTransport serves MQTT over TLS. A goroutine performs the handshake, and then an event loop takes the
+// connection. Without a goroutine for each connection, a client takes 8.5 KB instead of 19.5 KB, and a ping
+// 22 µs of CPU time instead of 31 µs.
+type tlsLoopTransport struct {
+	tlsStreamTransport
+	loops *eventLoopGroup
 }
 
 // listenTLS uses event loops unless Config.Loops is negative.
-func (l *Listeners) listenTLS(at *listener) (carrier, error) {
-	streams := tlsStreams{at, l.config()}
+func (l *Listeners) listenTLS(at *tcpListener) (listenerTransport, error) {
+	streams := tlsStreamTransport{at, l.tlsConfigFor()}
 	if l.cfg.Loops < 0 {
 		return &streams, nil
 	}
-	ls, err := newLoops(at)
+	group, err := newEventLoopGroup(at)
 	if err != nil {
 		return nil, err
 	}
-	return &tlsLoops{streams, ls}, nil
+	return &tlsLoopTransport{streams, group}, nil
 }
 
-func (t *tlsLoops) Close() error { return t.loops.Close() }
+func (t *tlsLoopTransport) Close() error { return t.loops.Close() }
 
-// Run ends the loops after the last handshake, because they take the connections then.
-func (t *tlsLoops) Run(ctx context.Context, accept accept) error {
+// Run stops the loops only after the last handshake, because each handshake hands its connection to a loop.
+func (t *tlsLoopTransport) Run(ctx context.Context, accept acceptFunc) error {
 	group, ctx := errgroup.WithContext(ctx)
 	loops, stop := context.WithCancel(context.WithoutCancel(ctx))
 	group.Go(func() error {
 		defer stop()
-		return t.each(ctx, t.enter)
+		return t.serveEach(ctx, t.handshakeAndHandOver)
 	})
 	group.Go(func() error { return t.loops.Run(loops, accept) })
 	return group.Wait()
 }
 
-// enter makes a connection's handshake and hands it over to a loop.
-func (t *tlsLoops) enter(s *socket) {
-	h := newNetConn(s, true, false)
-	_ = s.conn.SetReadDeadline(h.handshake.due)
-	c := &conn{extra: &extra{entry: s.entry, below: below{Conn: h}}}
-	c.extra.tls = tls.Server(&c.extra.below, t.config)
-	err := c.extra.tls.Handshake()
-	h.established()
+// handshakeAndHandOver performs a connection's TLS handshake, and hands the connection over to an event loop.
+func (t *tlsLoopTransport) handshakeAndHandOver(s *tcpSocket) {
+	h := newStreamConn(s, true, false)
+	_ = s.conn.SetReadDeadline(h.handshake.connectDeadline)
+	c := &loopConn{extras: &connExtras{admission: s.admission, underlying: underlyingConn{Conn: h}}}
+	c.extras.tls = tls.Server(&c.extras.underlying, t.tlsConfig)
+	err := c.extras.tls.Handshake()
+	h.markEstablished()
 	if err == nil && s.Unsent() > 0 {
-		err = errTooSlow
+		err = errClientTooSlow
 	}
 	if err == nil {
-		err = c.takeOver(h)
+		err = c.takeFromRuntime(h)
 	}
 	if err != nil {
-		t.countFailure(s, err)
+		t.countHandshakeFailure(s, err)
 		return
 	}
-	s.release()
-	to := t.loops.least(t.loops.all[0])
+	s.closeAfterHandOver()
+	to := t.loops.leastLoaded(t.loops.eventLoops[0])
 	c.loop = to
-	to.count.Add(1)
+	to.connCount.Add(1)
 	to.post(func() {
-		to.count.Add(-1)
-		// After become, other goroutines can close c, which only works once the loop holds it.
-		if !to.limits.pending.become(s, c) { // it was closed, perhaps in favour of a newer connection
+		to.connCount.Add(-1)
+		// After replaceConn, other goroutines can close c, which only works once c is registered with the
+		// loop.
+		if !to.limits.pending.replaceConn(s, c) { // it was closed, perhaps in favour of a newer connection
 			unix.Close(int(c.fd))
-			to.leave(c.entry())
+			to.release(c.admission())
 			return
 		}
-		to.hold(c, h.handshake.due)
-		to.m.Last = hasHungUp(c.fd)
-		to.read(c)
-		to.m.Last = false
+		to.registerConn(c, h.handshake.connectDeadline)
+		to.readInfo.Last = hasHungUp(c.fd)
+		to.readConn(c)
+		to.readInfo.Last = false
 	})
 }
 
-// takeOver takes the descriptor from the Go runtime. The last read may have brought more
+// takeFromRuntime takes the descriptor from the Go runtime. The last read may have brought more
 // than the end of the handshake.
-func (c *conn) takeOver(h *netConn) error {
+func (c *loopConn) takeFromRuntime(h *streamConn) error {
 	fd := -1
-	var dup error
-	if err := h.socket.raw.Control(func(own uintptr) { fd, dup = unix.FcntlInt(own, unix.F_DUPFD_CLOEXEC, 0) }); err != nil || dup != nil {
-		return fmt.Errorf("hand over: %w", errors.Join(err, dup))
+	var dupErr error
+	if err := h.socket.raw.Control(func(own uintptr) { fd, dupErr = unix.FcntlInt(own, unix.F_DUPFD_CLOEXEC, 0) }); err != nil || dupErr != nil {
+		return fmt.Errorf("hand over: %w", errors.Join(err, dupErr))
 	}
-	c.fd, c.emptied = int32(fd), uint32(h.socket.emptied+1)
-	c.extra.below = below{c: c, m: h.first}
+	c.fd, c.drainedEpoch = int32(fd), uint32(h.socket.drainedAtGap+1)
+	c.extras.underlying = underlyingConn{loopConn: c, lastRead: h.firstRead}
 	return nil
 }
 
-// recordsAtOnce is how many TLS records of one connection are handled before others are read.
-const recordsAtOnce = 16
+// maxTLSRecordsPerRead is how many TLS records of one connection are handled before others are read.
+const maxTLSRecordsPerRead = 16
 
-// readTLS is read for a connection with TLS.
-func (l *loop) readTLS(c *conn) {
-	x, now := c.extra, l.m
-	x.below.emptied = false
-	if now.Last && !c.connected {
-		l.readRest(c)
+// readTLS is readConn for a connection with TLS.
+func (l *eventLoop) readTLS(c *loopConn) {
+	x, batchInfo := c.extras, l.readInfo
+	x.underlying.drained = false
+	if batchInfo.Last && !c.hasSession {
+		l.readTLSUntilEOF(c)
 		return
 	}
-	for range recordsAtOnce {
-		n, err := x.tls.Read(l.room(c))
+	for range maxTLSRecordsPerRead {
+		n, err := x.tls.Read(l.readBufferFor(c))
 		if n > 0 {
-			l.m = x.below.m // of the read that brought these bytes
-			l.feed(c, l.buf[:n])
-			l.m = now
+			l.readInfo = x.underlying.lastRead // of the read that brought these bytes
+			l.feedPeer(c, l.buf[:n])
+			l.readInfo = batchInfo
 		}
 		switch {
-		case c.gone, c.waiting, errors.Is(err, errNothing):
+		case c.isClosed, c.readsSuspended, errors.Is(err, errWouldBlock):
 			return
 		case err != nil:
-			l.close(c)
+			l.closeConn(c)
 			return
 		}
 	}
-	l.more = append(l.more, c)
+	l.readAgain = append(l.readAgain, c)
 }
 
-// readRest reads everything from a client that hung up before it had connected, so that its Peer sees
+// readTLSUntilEOF reads everything from a client that hung up before it had connected, so that its Peer sees
 // that nothing follows.
-func (l *loop) readRest(c *conn) {
-	b, have, now := l.room(c), 0, l.m
+func (l *eventLoop) readTLSUntilEOF(c *loopConn) {
+	b, buffered, batchInfo := l.readBufferFor(c), 0, l.readInfo
 	var err error
-	for err == nil && have < len(b) {
+	for err == nil && buffered < len(b) {
 		var n int
-		n, err = c.extra.tls.Read(b[have:])
-		have += n
+		n, err = c.extras.tls.Read(b[buffered:])
+		buffered += n
 	}
-	if have > 0 {
-		l.m = c.extra.below.m
-		l.m.Last = have < len(b)
-		l.feed(c, b[:have])
-		l.m = now
+	if buffered > 0 {
+		l.readInfo = c.extras.underlying.lastRead
+		l.readInfo.Last = buffered < len(b)
+		l.feedPeer(c, b[:buffered])
+		l.readInfo = batchInfo
 	}
-	l.more = append(l.more, c)
+	l.readAgain = append(l.readAgain, c)
 }
 
-// below is the connection below TLS: first the one that carries the handshake, then that of a
-// loop, which never waits.
-type below struct {
-	net.Conn       // nil once a loop has the connection
-	c        *conn // nil until then
-	// emptied: nothing was left to read since readTLS began.
-	emptied bool
-	// m is the Moment of the last read. It brought the last bytes of everything that
-	// crypto/tls still has.
-	m Moment
+// underlyingConn is the connection beneath crypto/tls. It uses the blocking streamConn during the handshake,
+// and the non-blocking loopConn afterwards.
+type underlyingConn struct {
+	net.Conn           // nil once a loop has the connection
+	loopConn *loopConn // nil until then
+	// drained reports that the socket was read empty since readTLS began.
+	drained bool
+	// startFinishTimeout describes the last read from the socket, which completed all the records that crypto/tls still
+	// buffers.
+	lastRead ReadInfo
 }
 
-// errNothing is a temporary error for crypto/tls, which keeps what it has of a record.
-var errNothing net.Error = nothing{}
+// errWouldBlock is a temporary error for crypto/tls, which keeps what it has of a record.
+var errWouldBlock net.Error = wouldBlockError{}
 
-type nothing struct{}
+type wouldBlockError struct{}
 
-func (nothing) Error() string   { return "there is nothing more to read" }
-func (nothing) Timeout() bool   { return true }
-func (nothing) Temporary() bool { return true }
+func (wouldBlockError) Error() string   { return "there is nothing more to read" }
+func (wouldBlockError) Timeout() bool   { return true }
+func (wouldBlockError) Temporary() bool { return true }
 
-func (b *below) Read(p []byte) (int, error) {
-	if b.c == nil {
-		h := b.Conn.(*netConn)
-		h.begin() // so that its moment is that of the last read
+func (b *underlyingConn) Read(p []byte) (int, error) {
+	if b.loopConn == nil {
+		h := b.Conn.(*streamConn)
+		h.beginMessage() // so that firstRead describes the latest read
 		return h.Read(p)
 	}
-	if b.emptied {
-		return 0, errNothing
+	if b.drained {
+		return 0, errWouldBlock
 	}
-	n, errno := rawRead(b.c.fd, p)
-	now := b.c.loop.m
+	n, errno := rawRead(b.loopConn.fd, p)
+	now := b.loopConn.loop.readInfo
 	gaps := now.Stamp.Gaps + 1
 	switch {
 	case errno == unix.EAGAIN:
-		b.emptied, b.c.emptied = true, gaps
-		return 0, errNothing
+		b.drained, b.loopConn.drainedEpoch = true, gaps
+		return 0, errWouldBlock
 	case errno != 0:
 		return 0, errno
 	case n == 0:
 		return 0, io.EOF
 	}
-	b.m = now
-	b.m.Trusted = b.c.emptied == gaps
+	b.lastRead = now
+	b.lastRead.Trusted = b.loopConn.drainedEpoch == gaps
 	if n < len(p) {
-		b.emptied, b.c.emptied = true, gaps
+		b.drained, b.loopConn.drainedEpoch = true, gaps
 	}
 	return n, nil
 }
 
-func (b *below) Write(p []byte) (int, error) {
-	if b.c == nil {
+func (b *underlyingConn) Write(p []byte) (int, error) {
+	if b.loopConn == nil {
 		return b.Conn.Write(p)
 	}
-	if err := b.c.write(p); err != nil {
+	if err := b.loopConn.writeRaw(p); err != nil {
 		return 0, err
 	}
 	return len(p), nil
 }
 
 // SetWriteDeadline does nothing, because writing never waits. crypto/tls calls it.
-func (*below) SetWriteDeadline(time.Time) error { return nil }
+func (*underlyingConn) SetWriteDeadline(time.Time) error { return nil }

@@ -19,22 +19,22 @@ import (
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 
-// secured returns a loop with a connection after its TLS handshake, and the client.
-func secured(t testing.TB, clock *session.Clock) (*loop, *conn, *tls.Conn) {
+// newTLSTestLoop returns a loop with a connection after its TLS handshake, and the client.
+func newTLSTestLoop(t testing.TB, clock *session.Clock) (*eventLoop, *loopConn, *tls.Conn) {
 	t.Helper()
-	l, client := shaken(t, clock)
-	l.receive()
-	c := l.slots[len(l.slots)-1]
-	if c == nil || c.extra == nil || c.gone {
+	l, client := newLoopBeforeHandOver(t, clock)
+	l.runPosted()
+	c := l.connsBySlot[len(l.connsBySlot)-1]
+	if c == nil || c.extras == nil || c.isClosed {
 		t.Fatal("the loop doesn't have the connection")
 	}
 	return l, c, client
 }
 
-// shaken returns a loop that is about to get a connection after its TLS handshake, and the client.
-func shaken(t testing.TB, clock *session.Clock) (*loop, *tls.Conn) {
+// newLoopBeforeHandOver returns a loop that is about to get a connection after its TLS handshake, and the client.
+func newLoopBeforeHandOver(t testing.TB, clock *session.Clock) (*eventLoop, *tls.Conn) {
 	t.Helper()
-	l, _, _ := looped(t, clock)
+	l, _, _ := newTestLoop(t, clock)
 	dir := t.TempDir()
 	cert, key := filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.key")
 	certificatetest.New(t, "test").Issue("rollcall", cert, key)
@@ -42,11 +42,11 @@ func shaken(t testing.TB, clock *session.Clock) (*loop, *tls.Conn) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, dialled := accepted(t, l.Listeners)
-	client := tls.Client(&tapped{Conn: dialled}, &tls.Config{InsecureSkipVerify: true}) //nolint:gosec // it is the test's own
+	s, dialled := acceptTestSocket(t, l.Listeners)
+	client := tls.Client(&bufferingConn{Conn: dialled}, &tls.Config{InsecureSkipVerify: true}) //nolint:gosec // it is the test's own
 	done := make(chan error, 1)
 	go func() { done <- client.Handshake() }()
-	(&tlsLoops{tlsStreams{l.listener, &tls.Config{Certificates: []tls.Certificate{pair}}}, l.loops}).enter(s)
+	(&tlsLoopTransport{tlsStreamTransport{l.tcpListener, &tls.Config{Certificates: []tls.Certificate{pair}}}, l.eventLoopGroup}).handshakeAndHandOver(s)
 	if err := <-done; err != nil {
 		t.Fatal(err)
 	}
@@ -54,19 +54,19 @@ func shaken(t testing.TB, clock *session.Clock) (*loop, *tls.Conn) {
 }
 
 func TestConnectionClosedBeforeLoopIsReleased(t *testing.T) {
-	l, client := shaken(t, session.NewClock(nil))
-	l.limits.pending.finish()
-	l.receive()
-	if len(l.slots) != 1 || l.slots[0] == nil || l.count.Load() != 1 || l.Connections() != 1 {
-		t.Errorf("the loop has %d connections and %d are counted, want only the first one", l.count.Load(), l.Connections())
+	l, client := newLoopBeforeHandOver(t, session.NewClock(nil))
+	l.limits.pending.closeAll()
+	l.runPosted()
+	if len(l.connsBySlot) != 1 || l.connsBySlot[0] == nil || l.connCount.Load() != 1 || l.Connections() != 1 {
+		t.Errorf("the loop has %d connections and %d are counted, want only the first one", l.connCount.Load(), l.Connections())
 	}
 	if _, err := client.Read(make([]byte, 1)); err == nil {
 		t.Error("the client is still connected")
 	}
 }
 
-// accepted returns a new connection, and the client's end of it.
-func accepted(t testing.TB, l *Listeners) (*socket, net.Conn) {
+// acceptTestSocket returns a new connection, and the client's end of it.
+func acceptTestSocket(t testing.TB, l *Listeners) (*tcpSocket, net.Conn) {
 	t.Helper()
 	at, err := l.listen(TLS, "127.0.0.1:0", Options{})
 	if err != nil {
@@ -78,7 +78,7 @@ func accepted(t testing.TB, l *Listeners) (*socket, net.Conn) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { dialled.Close() })
-	s, err := at.accept(t.Context())
+	s, err := at.acceptSocket(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,19 +88,19 @@ func accepted(t testing.TB, l *Listeners) (*socket, net.Conn) {
 
 // crypto/tls would read and keep up to 256 KiB.
 func TestTLSHandshakeSizeIsLimited(t *testing.T) {
-	s, client := accepted(t, New(config(session.NewClock(nil))))
-	h := newNetConn(s, true, false)
-	if _, err := client.Write(make([]byte, 2*maxHandshake)); err != nil {
+	s, client := acceptTestSocket(t, New(testConfig(session.NewClock(nil))))
+	h := newStreamConn(s, true, false)
+	if _, err := client.Write(make([]byte, 2*maxHandshakeBytes)); err != nil {
 		t.Fatal(err)
 	}
 	client.Close()
-	if n, err := io.Copy(io.Discard, h); n != maxHandshake || !errors.Is(err, errTooMuch) {
-		t.Errorf("read %d bytes of the handshake, want %d, then errTooMuch; got error %v", n, maxHandshake, err)
+	if n, err := io.Copy(io.Discard, h); n != maxHandshakeBytes || !errors.Is(err, errReadLimitExceeded) {
+		t.Errorf("read %d bytes of the handshake, want %d, then errTooMuch; got error %v", n, maxHandshakeBytes, err)
 	}
 }
 
-// pings sends n PINGREQs, each in its own TLS record. pongs reads n answers.
-func pings(t testing.TB, client *tls.Conn, n int) {
+// sendPings sends n PINGREQs, each in its own TLS record.
+func sendPings(t testing.TB, client *tls.Conn, n int) {
 	t.Helper()
 	for range n {
 		if _, err := client.Write(mqtt.PingReq); err != nil {
@@ -109,7 +109,7 @@ func pings(t testing.TB, client *tls.Conn, n int) {
 	}
 }
 
-func pongs(t testing.TB, client *tls.Conn, n int) {
+func expectPongs(t testing.TB, client *tls.Conn, n int) {
 	t.Helper()
 	got := make([]byte, n*len(mqtt.PingResp))
 	if err := client.SetReadDeadline(time.Now().Add(time.Minute)); err != nil {
@@ -122,42 +122,42 @@ func pongs(t testing.TB, client *tls.Conn, n int) {
 
 // No event comes for records that were read but not handled. They are as old as the read.
 func TestRemainingTLSRecordsAreHandledLater(t *testing.T) {
-	l, c, client := secured(t, session.NewClock(nil))
-	l.begin()
-	first := l.m.Read
-	tcp := client.NetConn().(*tapped)
-	tcp.holds = true
-	pings(t, client, recordsAtOnce+2)
-	if _, err := tcp.Conn.Write(tcp.sent); err != nil { // they have arrived when Write returns
+	l, c, client := newTLSTestLoop(t, session.NewClock(nil))
+	l.beginBatch()
+	first := l.readInfo.Read
+	tcp := client.NetConn().(*bufferingConn)
+	tcp.holdWrites = true
+	sendPings(t, client, maxTLSRecordsPerRead+2)
+	if _, err := tcp.Conn.Write(tcp.held); err != nil { // they have arrived when Write returns
 		t.Fatal(err)
 	}
-	l.read(c)
-	if len(l.more) != 1 || l.more[0] != c {
-		t.Fatalf("%d connections have more data to read, want this one", len(l.more))
+	l.readConn(c)
+	if len(l.readAgain) != 1 || l.readAgain[0] != c {
+		t.Fatalf("%d connections have more data to read, want this one", len(l.readAgain))
 	}
-	if !c.extra.below.m.Read.Equal(first) {
-		t.Errorf("the data's time is %v after the read, want that of the read", c.extra.below.m.Read.Sub(first))
+	if !c.extras.underlying.lastRead.Read.Equal(first) {
+		t.Errorf("the data's time is %v after the read, want that of the read", c.extras.underlying.lastRead.Read.Sub(first))
 	}
-	l.begin()
-	l.read(c)
-	pongs(t, client, recordsAtOnce+2)
-	if c.held != nil || c.rest.Load() != nil {
+	l.beginBatch()
+	l.readConn(c)
+	expectPongs(t, client, maxTLSRecordsPerRead+2)
+	if c.partialPacket != nil || c.unsent.Load() != nil {
 		t.Errorf("an idle connection holds a buffer: %+v", c)
 	}
-	if c.gone {
+	if c.isClosed {
 		t.Error("the connection was closed")
 	}
 }
 
 // The loop must not wait for the rest of a record.
 func TestSplitTLSRecordDoesntBlockLoop(t *testing.T) {
-	l, c, client := secured(t, session.NewClock(nil))
-	tcp := client.NetConn().(*tapped)
+	l, c, client := newTLSTestLoop(t, session.NewClock(nil))
+	tcp := client.NetConn().(*bufferingConn)
 	for cut := 1; ; cut++ {
-		tcp.holds = true
-		pings(t, client, 1)
-		record := tcp.sent
-		tcp.holds, tcp.sent = false, nil
+		tcp.holdWrites = true
+		sendPings(t, client, 1)
+		record := tcp.held
+		tcp.holdWrites, tcp.held = false, nil
 		if cut >= len(record) {
 			break
 		}
@@ -165,14 +165,14 @@ func TestSplitTLSRecordDoesntBlockLoop(t *testing.T) {
 			if _, err := tcp.Write(piece); err != nil {
 				t.Fatal(err)
 			}
-			l.begin()
-			l.read(c)
+			l.beginBatch()
+			l.readConn(c)
 		}
-		if len(l.more) > 0 || c.gone {
-			t.Fatalf("cut after %d bytes: %d connections have more data to read, closed: %v", cut, len(l.more), c.gone)
+		if len(l.readAgain) > 0 || c.isClosed {
+			t.Fatalf("cut after %d bytes: %d connections have more data to read, closed: %v", cut, len(l.readAgain), c.isClosed)
 		}
-		pongs(t, client, 1)
-		if !c.extra.below.m.Read.Equal(l.m.Read) {
+		expectPongs(t, client, 1)
+		if !c.extras.underlying.lastRead.Read.Equal(l.readInfo.Read) {
 			t.Fatalf("cut after %d bytes: the record's time isn't that of its last byte", cut)
 		}
 	}
@@ -181,42 +181,43 @@ func TestSplitTLSRecordDoesntBlockLoop(t *testing.T) {
 // As with plain TCP, what was in the socket when the process resumed may be old.
 func TestFirstTLSReadAfterSuspensionIsNotTrusted(t *testing.T) {
 	now := time.Second
-	l, c, client := secured(t, session.NewClock(func() time.Duration { return now }))
-	for _, step := range gapSteps {
-		now += step.passes
-		l.begin()
-		pings(t, client, 1)
-		l.read(c)
-		pongs(t, client, 1)
-		if m := c.peer.(*ponger).m; m.Trusted != step.want {
+	l, c, client := newTLSTestLoop(t, session.NewClock(func() time.Duration { return now }))
+	for _, step := range pauseTestSteps {
+		now += step.elapsed
+		l.beginBatch()
+		sendPings(t, client, 1)
+		l.readConn(c)
+		expectPongs(t, client, 1)
+		if m := c.peer.(*pingPeer).lastRead; m.Trusted != step.want {
 			t.Errorf("%s: got trusted %v, want %v", step.name, m.Trusted, step.want)
 		}
 	}
 }
 
 func TestTLSCloseEndsConnection(t *testing.T) {
-	l, c, client := secured(t, session.NewClock(nil))
-	pings(t, client, 1)
+	l, c, client := newTLSTestLoop(t, session.NewClock(nil))
+	sendPings(t, client, 1)
 	if err := client.CloseWrite(); err != nil {
 		t.Fatal(err)
 	}
-	l.read(c)
-	pongs(t, client, 1)
-	if !c.gone {
+	l.readConn(c)
+	expectPongs(t, client, 1)
+	if !c.isClosed {
 		t.Error("the connection is still open")
 	}
 }
 
-// tapped is a client's TCP connection. If holds is set, it keeps what is written.
-type tapped struct {
+// bufferingConn is a client's TCP connection. While holdWrites is set, it keeps the written bytes instead of
+// sending them.
+type bufferingConn struct {
 	net.Conn
-	holds bool
-	sent  []byte
+	holdWrites bool
+	held       []byte
 }
 
-func (h *tapped) Write(b []byte) (int, error) {
-	if h.holds {
-		h.sent = append(h.sent, b...)
+func (h *bufferingConn) Write(b []byte) (int, error) {
+	if h.holdWrites {
+		h.held = append(h.held, b...)
 		return len(b), nil
 	}
 	return h.Conn.Write(b)
@@ -224,12 +225,12 @@ func (h *tapped) Write(b []byte) (int, error) {
 
 // BenchmarkPingOverTLS is BenchmarkPing with TLS over a TCP connection.
 func BenchmarkPingOverTLS(b *testing.B) {
-	l, c, client := secured(b, session.NewClock(nil))
+	l, c, client := newTLSTestLoop(b, session.NewClock(nil))
 	answer := make([]byte, 16)
 	b.ReportAllocs()
 	for b.Loop() {
-		pings(b, client, 1)
-		l.read(c)
+		sendPings(b, client, 1)
+		l.readConn(c)
 		if _, err := client.Read(answer); err != nil {
 			b.Fatal(err)
 		}
@@ -238,16 +239,16 @@ func BenchmarkPingOverTLS(b *testing.B) {
 
 // Otherwise many new clients would delay the answers to others.
 func TestConcurrentTLSHandshakesAreLimited(t *testing.T) {
-	for name, waits := range map[string]bool{"MQTT": false, "HTTP": true} {
-		t.Run(name, func(t *testing.T) { waitsForItsTurn(t, waits) })
+	for name, blockingWrites := range map[string]bool{"MQTT": false, "HTTP": true} {
+		t.Run(name, func(t *testing.T) { testHandshakeWaitsForSlot(t, blockingWrites) })
 	}
 }
 
-func waitsForItsTurn(t *testing.T, waits bool) {
-	s, client := accepted(t, New(config(session.NewClock(nil))))
-	c := newNetConn(s, true, waits)
-	all := handshakelimit.New(0) // another connection has the only turn
-	c.handshake.all = all
+func testHandshakeWaitsForSlot(t *testing.T, blockingWrites bool) {
+	s, client := acceptTestSocket(t, New(testConfig(session.NewClock(nil))))
+	c := newStreamConn(s, true, blockingWrites)
+	limiter := handshakelimit.New(0) // another connection has the only slot
+	c.handshake.limiter = limiter
 	if _, err := client.Write([]byte("hello")); err != nil {
 		t.Fatal(err)
 	}
@@ -262,26 +263,26 @@ func waitsForItsTurn(t *testing.T, waits bool) {
 			t.Fatalf("the handshake continued without a turn: %v", err)
 		default:
 		}
-		_, waiting = all.Stats()
+		_, waiting = limiter.Stats()
 	}
-	all.Release()
+	limiter.Release()
 	if err := <-read; err != nil {
 		t.Fatal(err)
 	}
-	if free, _ := all.Stats(); free != 0 {
+	if free, _ := limiter.Stats(); free != 0 {
 		t.Error("the turn was returned before the end of the handshake")
 	}
 	if _, err := c.Write([]byte("hello")); err != nil {
 		t.Fatal(err)
 	}
-	for range 2 { // the rest of the handshake needs no turn
+	for range 2 { // the rest of the handshake needs no slot
 		if _, err := client.Write([]byte("hello")); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := c.Read(make([]byte, 5)); err != nil {
 			t.Fatal(err)
 		}
-		if free, _ := all.Stats(); free != 1 {
+		if free, _ := limiter.Stats(); free != 1 {
 			t.Fatalf("%d turns are free after the answer, want 1", free)
 		}
 	}
@@ -293,24 +294,24 @@ func TestNoKeysAreMadeForClientsThatHaveHungUp(t *testing.T) {
 		"reset":  func(c *net.TCPConn) error { return errors.Join(c.SetLinger(0), c.Close()) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			s, client := accepted(t, New(config(session.NewClock(nil))))
+			s, client := acceptTestSocket(t, New(testConfig(session.NewClock(nil))))
 			if _, err := client.Write([]byte("hello")); err != nil {
 				t.Fatal(err)
 			}
 			if err := hangUp(client.(*net.TCPConn)); err != nil {
 				t.Fatal(err)
 			}
-			for !hasHungUp(descriptor(t, s)) { // the kernel hasn't delivered it yet
+			for !hasHungUp(socketFD(t, s)) { // the kernel hasn't delivered it yet
 				runtime.Gosched()
 			}
-			if _, err := newNetConn(s, true, false).Read(make([]byte, 5)); err == nil {
+			if _, err := newStreamConn(s, true, false).Read(make([]byte, 5)); err == nil {
 				t.Error("the handshake would continue")
 			}
 		})
 	}
 }
 
-func descriptor(t testing.TB, s *socket) (fd int32) {
+func socketFD(t testing.TB, s *tcpSocket) (fd int32) {
 	t.Helper()
 	if !s.Control(func(n int) { fd = int32(n) }) {
 		t.Fatal("the connection is closed")
@@ -320,17 +321,17 @@ func descriptor(t testing.TB, s *socket) (fd int32) {
 
 // The Peer must be able to tell a client that connects, publishes and leaves from one that has given up.
 func TestPeerGetsEverythingFromClientThatHungUp(t *testing.T) {
-	for name, prepare := range map[string]func(*testing.T) (*loop, *conn){
-		"TCP": func(t *testing.T) (*loop, *conn) {
-			l, c, client := looped(t, session.NewClock(nil))
+	for name, prepare := range map[string]func(*testing.T) (*eventLoop, *loopConn){
+		"TCP": func(t *testing.T) (*eventLoop, *loopConn) {
+			l, c, client := newTestLoop(t, session.NewClock(nil))
 			unix.Write(client, bytes.Repeat(mqtt.PingReq, 2))
 			unix.Shutdown(client, unix.SHUT_WR)
 			return l, c
 		},
-		"TLS": func(t *testing.T) (*loop, *conn) {
-			l, c, client := secured(t, session.NewClock(nil))
-			pings(t, client, 2)
-			if err := errors.Join(client.CloseWrite(), client.NetConn().(*tapped).Conn.(*net.TCPConn).CloseWrite()); err != nil {
+		"TLS": func(t *testing.T) (*eventLoop, *loopConn) {
+			l, c, client := newTLSTestLoop(t, session.NewClock(nil))
+			sendPings(t, client, 2)
+			if err := errors.Join(client.CloseWrite(), client.NetConn().(*bufferingConn).Conn.(*net.TCPConn).CloseWrite()); err != nil {
 				t.Fatal(err)
 			}
 			return l, c
@@ -338,14 +339,14 @@ func TestPeerGetsEverythingFromClientThatHungUp(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			l, c := prepare(t)
-			p := c.peer.(*ponger)
-			c.connected, p.unknown = false, true
+			p := c.peer.(*pingPeer)
+			c.hasSession, p.notConnected = false, true
 			for !hasHungUp(c.fd) { // the kernel hasn't delivered it yet
 				runtime.Gosched()
 			}
-			l.handle(&unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLRDHUP, Fd: c.slot, Pad: int32(c.generation)})
-			if len(p.out) != 2*len(mqtt.PingResp) || !p.m.Last {
-				t.Errorf("the last call had %d answers and Last %t, want 2 and true", len(p.out)/len(mqtt.PingResp), p.m.Last)
+			l.handleEvent(&unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLRDHUP, Fd: c.slot, Pad: int32(c.generation)})
+			if len(p.responses) != 2*len(mqtt.PingResp) || !p.lastRead.Last {
+				t.Errorf("the last call had %d answers and Last %t, want 2 and true", len(p.responses)/len(mqtt.PingResp), p.lastRead.Last)
 			}
 		})
 	}

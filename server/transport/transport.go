@@ -30,31 +30,31 @@ const (
 	// ConnectWithin is how long a client may take from the start of its connection to the
 	// end of its first packet.
 	ConnectWithin = 5 * time.Second
-	// FinishWithin is how long a client may take to read what it was sent last.
+	// FinishWithin is how long a client may take to read its last data after Link.Finish.
 	FinishWithin = time.Second
 	// EndWithin is how long open connections may take to end once a server stops.
 	EndWithin = 3 * time.Second
 	// MaxFirstPacket limits what is read from a client that hasn't connected yet, in bytes.
 	// The largest part is a token, which may name hundreds of groups.
 	MaxFirstPacket = 16 << 10
-	// MaxUnsent limits what waits for a slow client in addition to the kernel's buffer, in
-	// bytes. A client for which more would wait is disconnected.
+	// MaxUnsent limits the bytes that are buffered for a slow client in addition to the kernel's buffer. A
+	// client that would need more is disconnected.
 	MaxUnsent = 64 << 10
 )
 
 // Peer is the server's side of one connection. It is called by one goroutine at a time.
 type Peer interface {
-	// Feed handles what was read. The bytes that it doesn't use come again, followed by
-	// more. It returns false when nothing more is to be read.
-	Feed(b []byte, m Moment) (used int, ok bool)
+	// Feed handles bytes from the client, and returns how many it has used. The next call gets the unused
+	// bytes again, followed by new ones. ok is false when nothing more is to be read.
+	Feed(b []byte, m ReadInfo) (used int, ok bool)
 	// Connected reports whether the client has a session.
 	Connected() bool
 	// Gone is the last call: the connection is closed.
 	Gone()
 }
 
-// Link leads back to one client. Its methods never block. All but Aside are safe for
-// concurrent use, but Write must not be called twice at the same time.
+// Link is the handle with which a Peer writes to its client and closes the connection. Its methods never
+// block. All but Aside are safe for concurrent use, but Write must not be called twice at the same time.
 type Link interface {
 	// Write sends b. After an error the client is gone, or reads too slowly.
 	Write(b []byte) error
@@ -65,8 +65,8 @@ type Link interface {
 	Finish()
 	// Abort closes the connection at once.
 	Abort()
-	// Aside runs work, which may block, and then done. The Peer isn't fed in between. Only
-	// Feed may call it.
+	// Aside runs work, which may block, without holding up other connections, and then calls done. Peer.Feed
+	// isn't called in between. Only Feed may call Aside.
 	Aside(work, done func())
 
 	// Remote returns the client's address. Behind a load balancer that is the one in the
@@ -76,50 +76,50 @@ type Link interface {
 	TLS() *tls.ConnectionState
 	// WebSocket reports whether the client uses a WebSocket.
 	WebSocket() bool
-	// Exceeded names a limit that the connection exceeds by so little that the client is
-	// told so. It is usually empty.
+	// Exceeded returns a limit that the connection exceeds by so little that its client gets an error instead
+	// of a reset. It is usually empty.
 	Exceeded() refusals.Reason
 	// Control calls f with the socket's descriptor. It returns false if that is closed.
 	Control(f func(fd int)) bool
 }
 
-// Moment says when bytes were read, and what that proves.
-type Moment struct {
+// ReadInfo records when bytes were read, and whether they prove that the client is still there.
+type ReadInfo struct {
 	// Stamp and Revision, the highest known revision of the store, are from before the read.
 	Stamp    session.Stamp
 	Revision int64
-	// Trusted: the bytes arrived after this process last resumed from a stop. Bytes that
-	// waited in the kernel meanwhile don't prove that their client is still there.
+	// Trusted reports that the bytes arrived after this process last resumed from a pause. Bytes that waited
+	// in the kernel during a pause don't prove that their client is still there.
 	Trusted bool
-	// Last: the client has hung up, and these are the last bytes that it sent. Only the event loops
-	// notice that.
+	// Last reports that the client has hung up, and that these are the last bytes it sent. Only the event
+	// loops detect that.
 	Last bool
 	// Read is the time after the read.
 	Read time.Time
 }
 
 // Proof returns the revision of the store at which the client was certainly there, or 0.
-func (m Moment) Proof() int64 {
+func (m ReadInfo) Proof() int64 {
 	if !m.Trusted {
 		return 0
 	}
 	return m.Revision
 }
 
-// accept makes the server's side of a new connection.
-type accept = func(Link) Peer
+// acceptFunc creates the server's side of a new connection.
+type acceptFunc = func(Link) Peer
 
-// carrier is one way to carry bytes, on one address.
-type carrier interface {
+// listenerTransport serves the connections of one address with one protocol.
+type listenerTransport interface {
 	Addr() net.Addr
 	// Run accepts connections until the context ends, and returns when all are closed.
-	Run(ctx context.Context, accept accept) error
+	Run(ctx context.Context, accept acceptFunc) error
 	// Close releases the address if Run was never called.
 	Close() error
 }
 
 var (
-	errTooSlow = errors.New("the client reads too slowly")
-	errTooMuch = errors.New("the client sent too much before its first request or packet was complete")
-	errHungUp  = errors.New("the client hung up before its TLS handshake")
+	errClientTooSlow     = errors.New("the client reads too slowly")
+	errReadLimitExceeded = errors.New("the client sent too much before its first request or packet was complete")
+	errClientHungUp      = errors.New("the client hung up before its TLS handshake")
 )

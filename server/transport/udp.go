@@ -13,11 +13,12 @@ import (
 )
 
 const (
-	// udpRoom is the buffer for one datagram, in bytes. A longer one than ours is malformed.
-	udpRoom = datagram.Size + 1
-	// udpBuffer is how much the kernel may keep while the server is busy, in bytes: thousands
-	// of heartbeats, for a few milliseconds.
-	udpBuffer = 4 << 20
+	// udpReadSize is the buffer size for one datagram, in bytes. The extra byte reveals a datagram that is
+	// too long.
+	udpReadSize = datagram.Size + 1
+	// udpSocketBufferSize is how much the kernel may buffer while the server is busy, in bytes: thousands of
+	// heartbeats, for a few milliseconds.
+	udpSocketBufferSize = 4 << 20
 )
 
 // UDP receives datagrams on one address and answers them.
@@ -27,14 +28,14 @@ type UDP struct {
 	addr   netip.AddrPort
 }
 
-// ListenUDP takes an address for datagrams.
+// ListenUDP binds an address for datagrams.
 func (l *Listeners) ListenUDP(address string) (*UDP, error) {
 	at, err := net.ListenPacket("udp", address)
 	if err != nil {
 		return nil, fmt.Errorf("server: ListenUDP: %w", err)
 	}
 	u := &UDP{cfg: &l.cfg, socket: at.(*net.UDPConn)}
-	_ = u.socket.SetReadBuffer(udpBuffer) // as far as the system allows it
+	_ = u.socket.SetReadBuffer(udpSocketBufferSize) // as far as the system allows it
 	u.addr = u.socket.LocalAddr().(*net.UDPAddr).AddrPort()
 	return u, nil
 }
@@ -45,26 +46,26 @@ func (u *UDP) Addr() netip.AddrPort { return u.addr }
 // Close releases the address.
 func (u *UDP) Close() error { return u.socket.Close() }
 
-// batch is some datagrams that were received together. The next read overwrites them.
-type batch interface {
-	// read waits for datagrams, or for a while: n may be 0. It calls before when the wait is
-	// over and before it reads.
-	read(before func() Moment) (n int, m Moment, err error)
-	// at returns one as it came, with room for an answer.
-	at(i int) []byte
-	from(i int) netip.AddrPort
-	// answer sends the beginning of one back, at the latest when flush is called.
-	answer(i int)
+// udpBatchSize holds datagrams that were received together. The next read overwrites them.
+type udpBatch interface {
+	// read waits for datagrams, and may time out with n = 0. It calls newReadInfo after the wait and before
+	// it reads.
+	read(newReadInfo func() ReadInfo) (n int, m ReadInfo, err error)
+	// payload returns datagram i. The caller may overwrite it with a reply.
+	payload(i int) []byte
+	sourceAddr(i int) netip.AddrPort
+	// reply sends the first datagram.Size bytes of datagram i back, at the latest when flush is called.
+	reply(i int)
 	flush()
 	close() error
 }
 
 // Run passes each datagram to handle until the context ends. If handle returns true, it has
 // replaced the datagram by an answer.
-func (u *UDP) Run(ctx context.Context, handle func(b []byte, from netip.AddrPort, m Moment) bool) error {
+func (u *UDP) Run(ctx context.Context, handle func(b []byte, from netip.AddrPort, m ReadInfo) bool) error {
 	stop := context.AfterFunc(ctx, func() { _ = u.socket.Close() })
 	defer stop()
-	in, err := u.open()
+	in, err := u.openBatch()
 	switch {
 	case ctx.Err() != nil:
 		return nil
@@ -72,9 +73,9 @@ func (u *UDP) Run(ctx context.Context, handle func(b []byte, from netip.AddrPort
 		return fmt.Errorf("server: UDP: %w", err)
 	}
 	defer func() { _ = in.close() }()
-	before := func() Moment { return Moment{Stamp: u.cfg.Clock.Stamp(), Revision: u.cfg.Revision()} }
+	newReadInfo := func() ReadInfo { return ReadInfo{Stamp: u.cfg.Clock.Stamp(), Revision: u.cfg.Revision()} }
 	for {
-		n, m, err := in.read(before)
+		n, m, err := in.read(newReadInfo)
 		switch {
 		case ctx.Err() != nil:
 			return nil
@@ -87,8 +88,8 @@ func (u *UDP) Run(ctx context.Context, handle func(b []byte, from netip.AddrPort
 			continue
 		}
 		for i := range n {
-			if handle(in.at(i), in.from(i), m) {
-				in.answer(i)
+			if handle(in.payload(i), in.sourceAddr(i), m) {
+				in.reply(i)
 			}
 		}
 		in.flush()
@@ -96,34 +97,36 @@ func (u *UDP) Run(ctx context.Context, handle func(b []byte, from netip.AddrPort
 	}
 }
 
-func (u *UDP) open() (batch, error) {
+func (u *UDP) openBatch() (udpBatch, error) {
 	if f := u.cfg.Faults; f != nil {
-		return &slowBatch{&single{socket: u.socket}, f.queue()}, nil
+		return &delayedUDPBatch{&portableUDPBatch{socket: u.socket}, f.startDelayQueue()}, nil
 	}
 	if u.cfg.Loops < 0 {
-		return &single{socket: u.socket}, nil
+		return &portableUDPBatch{socket: u.socket}, nil
 	}
-	return newBatch(u.socket)
+	return newUDPBatch(u.socket)
 }
 
-// single receives one datagram at a time, on every system.
-type single struct {
+// portableUDPBatch receives one datagram at a time. It works on every operating system.
+type portableUDPBatch struct {
 	socket *net.UDPConn
 	n      int
 	remote netip.AddrPort
-	buf    [udpRoom]byte
+	buf    [udpReadSize]byte
 }
 
-func (s *single) read(before func() Moment) (int, Moment, error) {
+func (s *portableUDPBatch) read(newReadInfo func() ReadInfo) (int, ReadInfo, error) {
 	var err error
 	s.n, s.remote, err = s.socket.ReadFromUDPAddrPort(s.buf[:])
-	m := before() // it is from after the read, but a datagram itself says when it was sent
+	m := newReadInfo() // taken after the read, which is safe because a datagram contains the time at which it was sent
 	m.Read = time.Now()
 	return 1, m, err
 }
 
-func (s *single) at(int) []byte           { return s.buf[:s.n] }
-func (s *single) from(int) netip.AddrPort { return s.remote }
-func (s *single) answer(int)              { _, _ = s.socket.WriteToUDPAddrPort(s.buf[:datagram.Size], s.remote) }
-func (s *single) flush()                  {}
-func (s *single) close() error            { return s.socket.Close() }
+func (s *portableUDPBatch) payload(int) []byte            { return s.buf[:s.n] }
+func (s *portableUDPBatch) sourceAddr(int) netip.AddrPort { return s.remote }
+func (s *portableUDPBatch) reply(int) {
+	_, _ = s.socket.WriteToUDPAddrPort(s.buf[:datagram.Size], s.remote)
+}
+func (s *portableUDPBatch) flush()       {}
+func (s *portableUDPBatch) close() error { return s.socket.Close() }

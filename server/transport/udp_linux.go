@@ -15,93 +15,93 @@ import (
 )
 
 const (
-	// udpBatch is how many datagrams are taken from the kernel at once.
-	udpBatch = 64
-	// gather is the time between two reads, except after a full batch. Datagrams that arrive
+	// udpBatchSize limits the datagrams of one recvmmsg call.
+	udpBatchSize = 64
+	// udpReadInterval is the time between two reads, except after a full batch. Datagrams that arrive
 	// meanwhile are read together: 10 µs of CPU time per heartbeat instead of 24 µs. The median
 	// answer then takes 0.75 ms instead of 0.1 ms, which doesn't matter to a heartbeat.
-	gather = time.Millisecond
+	udpReadInterval = time.Millisecond
 )
 
-// udpMessage is the kernel's struct mmsghdr.
-type udpMessage struct {
+// mmsghdr is the kernel's struct mmsghdr.
+type mmsghdr struct {
 	unix.Msghdr
 	n uint32 // bytes that were received or sent
 }
 
-// multiple receives and answers many datagrams with one system call each. The kernel writes
-// to where its headers point, so it must not be copied.
-type multiple struct {
-	ready [1]unix.PollFd // the socket
-	next  time.Time      // the earliest time to read again
-	due   int            // how many answers wait for flush
-	yielder
+// mmsgBatch receives many datagrams with one recvmmsg call, and replies with one sendmmsg call. Its headers
+// point into the struct itself, so it must not be copied.
+type mmsgBatch struct {
+	pollFDs        [1]unix.PollFd // the socket
+	nextReadAt     time.Time      // the earliest time to read again
+	pendingReplies int            // replies that wait for flush
+	schedulerYielder
 
-	in, out         [udpBatch]udpMessage
-	inRoom, outRoom [udpBatch]unix.Iovec
-	names           [udpBatch]unix.RawSockaddrInet6 // an IPv4 address is shorter
-	bufs            [udpBatch][udpRoom]byte
+	in, out             [udpBatchSize]mmsghdr
+	inIovecs, outIovecs [udpBatchSize]unix.Iovec
+	addrs               [udpBatchSize]unix.RawSockaddrInet6 // an IPv4 address is shorter
+	bufs                [udpBatchSize][udpReadSize]byte
 }
 
-// newBatch takes the socket from the Go runtime, which would wake for every datagram.
-func newBatch(socket *net.UDPConn) (batch, error) {
+// newUDPBatch takes the socket from the Go runtime, which would wake for every datagram.
+func newUDPBatch(socket *net.UDPConn) (udpBatch, error) {
 	raw, err := socket.SyscallConn()
 	if err != nil {
 		return nil, err
 	}
 	fd := -1
-	var dup error
-	if err := raw.Control(func(own uintptr) { fd, dup = unix.FcntlInt(own, unix.F_DUPFD_CLOEXEC, 0) }); err != nil || dup != nil {
-		return nil, errors.Join(err, dup)
+	var dupErr error
+	if err := raw.Control(func(own uintptr) { fd, dupErr = unix.FcntlInt(own, unix.F_DUPFD_CLOEXEC, 0) }); err != nil || dupErr != nil {
+		return nil, errors.Join(err, dupErr)
 	}
-	l := &multiple{ready: [1]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}}
+	l := &mmsgBatch{pollFDs: [1]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}}
 	if err := socket.Close(); err != nil {
 		return nil, errors.Join(err, l.close())
 	}
-	for i := range udpBatch {
-		l.inRoom[i].Base = &l.bufs[i][0]
-		l.inRoom[i].SetLen(udpRoom)
-		l.in[i].Name, l.in[i].Iov = (*byte)(unsafe.Pointer(&l.names[i])), &l.inRoom[i]
+	for i := range udpBatchSize {
+		l.inIovecs[i].Base = &l.bufs[i][0]
+		l.inIovecs[i].SetLen(udpReadSize)
+		l.in[i].Name, l.in[i].Iov = (*byte)(unsafe.Pointer(&l.addrs[i])), &l.inIovecs[i]
 		l.in[i].SetIovlen(1)
-		l.outRoom[i].SetLen(datagram.Size)
-		l.out[i].Iov = &l.outRoom[i]
+		l.outIovecs[i].SetLen(datagram.Size)
+		l.out[i].Iov = &l.outIovecs[i]
 		l.out[i].SetIovlen(1)
 	}
 	return l, nil
 }
 
-func (l *multiple) close() error { return unix.Close(int(l.ready[0].Fd)) }
+func (l *mmsgBatch) close() error { return unix.Close(int(l.pollFDs[0].Fd)) }
 
-// read waits for a datagram, for at most loopTick, and then for those that follow closely.
-func (l *multiple) read(before func() Moment) (int, Moment, error) {
-	l.yield(time.Now())
-	if n, err := unix.Poll(l.ready[:], int(loopTick/time.Millisecond)); n <= 0 {
+// read waits for a datagram, for at most deadlineCheckInterval, and then for those that follow closely.
+func (l *mmsgBatch) read(newReadInfo func() ReadInfo) (int, ReadInfo, error) {
+	l.yieldIfDue(time.Now())
+	if n, err := unix.Poll(l.pollFDs[:], int(deadlineCheckInterval/time.Millisecond)); n <= 0 {
 		if errors.Is(err, unix.EINTR) {
 			err = nil
 		}
-		return 0, Moment{}, err
+		return 0, ReadInfo{}, err
 	}
-	if wait := time.Until(l.next); wait > 0 {
+	if wait := time.Until(l.nextReadAt); wait > 0 {
 		ts := unix.NsecToTimespec(int64(wait))
 		_ = unix.Nanosleep(&ts, nil) // it may end early, which does no harm
 	}
-	m := before()
-	n, err := l.receive()
+	m := newReadInfo()
+	n, err := l.recvmmsg()
 	m.Read = time.Now()
-	l.next = m.Read.Add(gather)
-	if n == udpBatch {
-		l.next = m.Read
+	l.nextReadAt = m.Read.Add(udpReadInterval)
+	if n == udpBatchSize {
+		l.nextReadAt = m.Read
 	}
 	return n, m, err
 }
 
-// receive reads the datagrams that are there, if any.
-func (l *multiple) receive() (int, error) {
+// recvmmsg reads the datagrams that have arrived, without blocking.
+func (l *mmsgBatch) recvmmsg() (int, error) {
 	for i := range l.in {
 		l.in[i].Namelen = unix.SizeofSockaddrInet6
 	}
 	for {
-		n, _, errno := syscall.Syscall6(unix.SYS_RECVMMSG, uintptr(l.ready[0].Fd), uintptr(unsafe.Pointer(&l.in)), udpBatch, unix.MSG_DONTWAIT, 0, 0)
+		n, _, errno := syscall.Syscall6(unix.SYS_RECVMMSG, uintptr(l.pollFDs[0].Fd), uintptr(unsafe.Pointer(&l.in)), udpBatchSize, unix.MSG_DONTWAIT, 0, 0)
 		switch errno {
 		case 0:
 			return int(n), nil
@@ -114,43 +114,43 @@ func (l *multiple) receive() (int, error) {
 	}
 }
 
-func (l *multiple) at(i int) []byte { return l.bufs[i][:min(l.in[i].n, udpRoom)] }
+func (l *mmsgBatch) payload(i int) []byte { return l.bufs[i][:min(l.in[i].n, udpReadSize)] }
 
-func (l *multiple) from(i int) netip.AddrPort {
-	if name := &l.names[i]; name.Family == unix.AF_INET6 {
-		return netip.AddrPortFrom(netip.AddrFrom16(name.Addr), bigEndian(name.Port))
+func (l *mmsgBatch) sourceAddr(i int) netip.AddrPort {
+	if name := &l.addrs[i]; name.Family == unix.AF_INET6 {
+		return netip.AddrPortFrom(netip.AddrFrom16(name.Addr), ntohs(name.Port))
 	}
-	name := (*unix.RawSockaddrInet4)(unsafe.Pointer(&l.names[i]))
-	return netip.AddrPortFrom(netip.AddrFrom4(name.Addr), bigEndian(name.Port))
+	name := (*unix.RawSockaddrInet4)(unsafe.Pointer(&l.addrs[i]))
+	return netip.AddrPortFrom(netip.AddrFrom4(name.Addr), ntohs(name.Port))
 }
 
-// bigEndian converts a port from the kernel's byte order.
-func bigEndian(port uint16) uint16 {
+// ntohs converts a port from network byte order.
+func ntohs(port uint16) uint16 {
 	var b [2]byte
 	binary.NativeEndian.PutUint16(b[:], port)
 	return binary.BigEndian.Uint16(b[:])
 }
 
-func (l *multiple) answer(i int) {
-	l.out[l.due].Name, l.out[l.due].Namelen = l.in[i].Name, l.in[i].Namelen
-	l.outRoom[l.due].Base = &l.bufs[i][0]
-	l.due++
+func (l *mmsgBatch) reply(i int) {
+	l.out[l.pendingReplies].Name, l.out[l.pendingReplies].Namelen = l.in[i].Name, l.in[i].Namelen
+	l.outIovecs[l.pendingReplies].Base = &l.bufs[i][0]
+	l.pendingReplies++
 }
 
 // flush sends the answers that wait. Those that the kernel doesn't take at once are lost, as
 // if the network had lost them.
-func (l *multiple) flush() {
-	for sent := 0; sent < l.due; {
-		n, _, errno := syscall.Syscall6(unix.SYS_SENDMMSG, uintptr(l.ready[0].Fd), uintptr(unsafe.Pointer(&l.out[sent])), uintptr(l.due-sent), unix.MSG_DONTWAIT, 0, 0)
+func (l *mmsgBatch) flush() {
+	for sent := 0; sent < l.pendingReplies; {
+		n, _, errno := syscall.Syscall6(unix.SYS_SENDMMSG, uintptr(l.pollFDs[0].Fd), uintptr(unsafe.Pointer(&l.out[sent])), uintptr(l.pendingReplies-sent), unix.MSG_DONTWAIT, 0, 0)
 		switch errno {
 		case 0:
 			sent += int(n)
 		case syscall.EINTR:
 		case syscall.EAGAIN, syscall.ENOBUFS:
-			sent = l.due
+			sent = l.pendingReplies
 		default: // the first answer, or an earlier one, can't be delivered
 			sent++
 		}
 	}
-	l.due = 0
+	l.pendingReplies = 0
 }

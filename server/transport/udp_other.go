@@ -4,4 +4,6 @@ package transport
 
 import "net"
 
-func newBatch(socket *net.UDPConn) (batch, error) { return &single{socket: socket}, nil }
+func newUDPBatch(socket *net.UDPConn) (udpBatch, error) {
+	return &portableUDPBatch{socket: socket}, nil
+}

@@ -17,31 +17,31 @@ import (
 // The subprotocols of MQTT [MQTT-6.0.0-3]. Clients of version 3.1 use the second one.
 const subprotocol, subprotocol31 = "mqtt", "mqttv3.1"
 
-// minPongWithin is the least time that a client has to answer a WebSocket ping: while its
-// credentials are checked, it isn't read.
-const minPongWithin = 2 * ConnectWithin
+// minPongTimeout is the least time that a client has to answer a WebSocket ping. It is long because a
+// connection isn't read while its credentials are checked.
+const minPongTimeout = 2 * ConnectWithin
 
-// webSockets carries MQTT over WebSocket, on every path.
-type webSockets struct {
-	*listener
-	config *tls.Config // nil: there is no TLS
+// webSocketTransport serves MQTT over WebSocket, on every URL path.
+type webSocketTransport struct {
+	*tcpListener
+	tlsConfig *tls.Config // nil: there is no TLS
 }
 
-func newWebSocket(at *listener, secure bool) *webSockets {
-	return &webSockets{at, at.httpConfig(secure)}
+func newWebSocketTransport(at *tcpListener, secure bool) *webSocketTransport {
+	return &webSocketTransport{at, at.httpTLSConfig(secure)}
 }
 
-func (w *webSockets) Run(ctx context.Context, accept accept) error {
+func (w *webSocketTransport) Run(ctx context.Context, accept acceptFunc) error {
 	web := &http.Server{
-		ReadHeaderTimeout: ConnectWithin, IdleTimeout: ConnectWithin, MaxHeaderBytes: maxHeader,
+		ReadHeaderTimeout: ConnectWithin, IdleTimeout: ConnectWithin, MaxHeaderBytes: maxHTTPHeaderBytes,
 		Handler: http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) { w.serve(rw, r, accept) }),
 	}
 	web.SetKeepAlivesEnabled(false) // other requests are answered once
-	return w.serveHTTP(ctx, w.config, false, web)
+	return w.serveHTTP(ctx, w.tlsConfig, false, web)
 }
 
 // serve serves one client until it disconnects.
-func (w *webSockets) serve(rw http.ResponseWriter, r *http.Request, accept accept) {
+func (w *webSocketTransport) serve(rw http.ResponseWriter, r *http.Request, accept acceptFunc) {
 	if !w.cfg.AllowPage(rw, r) {
 		return
 	}
@@ -51,45 +51,45 @@ func (w *webSockets) serve(rw http.ResponseWriter, r *http.Request, accept accep
 	}
 	defer func() { _ = conn.CloseNow() }()
 	conn.SetReadLimit(-1) // a frame may contain many packets, and is read in pieces
-	below := r.Context().Value(connKey{}).(*netConn)
-	l := &webLink{socket: below.socket, conn: conn, state: r.TLS}
+	underlying := r.Context().Value(connContextKey{}).(*streamConn)
+	l := &webSocketLink{tcpSocket: underlying.socket, conn: conn, tlsState: r.TLS}
 	if conn.Subprotocol() == "" {
 		w.cfg.Refusals.Closed(refusals.Subprotocol, l.Remote())
-		l.lastRead()
+		l.startFinishTimeout()
 		_ = conn.Close(websocket.StatusProtocolError, "use the subprotocol mqtt")
 		return
 	}
-	_ = below.SetReadDeadline(below.handshake.due)
-	defer l.closing.close()
+	_ = underlying.SetReadDeadline(underlying.handshake.connectDeadline)
+	defer l.closing.closeAndWait()
 	if every := w.cfg.WebSocketPing; every > 0 {
 		ctx, stop := context.WithCancel(context.Background())
 		var pinging sync.WaitGroup
 		defer pinging.Wait()
 		defer stop()
-		pinging.Go(func() { l.ping(ctx, every) })
+		pinging.Go(func() { l.runPings(ctx, every) })
 	}
-	serve(l.socket, &frames{conn: conn, below: below}, l, accept)
+	serveStream(l.tcpSocket, &webSocketReader{conn: conn, underlying: underlying}, l, accept)
 }
 
-// frames is what a client sends, wherever the frames are cut.
-type frames struct {
-	conn  *websocket.Conn
-	below *netConn
-	frame io.Reader // the current one; nil: there is none
+// webSocketReader reads a client's frames as one stream of bytes.
+type webSocketReader struct {
+	conn       *websocket.Conn
+	underlying *streamConn
+	frame      io.Reader // the current one; nil: there is none
 }
 
-var errText = errors.New("MQTT needs binary frames") // [MQTT-6.0.0-1]
+var errTextFrame = errors.New("MQTT needs binary frames") // [MQTT-6.0.0-1]
 
-func (f *frames) read(b []byte) (int, Moment, error) {
-	f.below.begin()
+func (f *webSocketReader) read(b []byte) (int, ReadInfo, error) {
+	f.underlying.beginMessage()
 	for {
 		if f.frame == nil {
 			kind, r, err := f.conn.Reader(context.Background())
 			if err == nil && kind != websocket.MessageBinary {
-				err = errText
+				err = errTextFrame
 			}
 			if err != nil {
-				return 0, Moment{}, f.below.cause(err)
+				return 0, ReadInfo{}, f.underlying.underlyingError(err)
 			}
 			f.frame = r
 		}
@@ -98,27 +98,27 @@ func (f *frames) read(b []byte) (int, Moment, error) {
 			f.frame, err = nil, nil
 		}
 		if n > 0 || err != nil {
-			return n, f.below.moment(), f.below.cause(err)
+			return n, f.underlying.messageReadInfo(), f.underlying.underlyingError(err)
 		}
 	}
 }
 
-// webLink writes to a WebSocket. That doesn't block, because the socket below doesn't.
-type webLink struct {
-	*socket
-	conn    *websocket.Conn
-	state   *tls.ConnectionState
-	closing gate
+// webSocketLink writes to a WebSocket. Writes don't block, because the underlying socket buffers them.
+type webSocketLink struct {
+	*tcpSocket
+	conn     *websocket.Conn
+	tlsState *tls.ConnectionState
+	closing  shutdownGate
 }
 
-func (l *webLink) Write(b []byte) error {
+func (l *webSocketLink) Write(b []byte) error {
 	return l.conn.Write(context.Background(), websocket.MessageBinary, b)
 }
 
 // Finish closes the WebSocket, which waits for the client's answer.
-func (l *webLink) Finish() {
-	l.lastRead()
-	if l.closing.enter() {
+func (l *webSocketLink) Finish() {
+	l.startFinishTimeout()
+	if l.closing.tryEnter() {
 		go func() {
 			defer l.closing.leave()
 			_ = l.conn.Close(websocket.StatusNormalClosure, "")
@@ -126,14 +126,14 @@ func (l *webLink) Finish() {
 	}
 }
 
-func (l *webLink) TLS() *tls.ConnectionState { return l.state }
+func (l *webSocketLink) TLS() *tls.ConnectionState { return l.tlsState }
 
-func (l *webLink) WebSocket() bool { return true }
+func (l *webSocketLink) WebSocket() bool { return true }
 
-// ping pings the client until the context ends, and disconnects it if it doesn't answer. Its
+// runPings pings the client until the context ends, and disconnects it if it doesn't answer. Its
 // session lasts until the lease ends, as after any broken connection.
-func (l *webLink) ping(ctx context.Context, every time.Duration) {
-	tick := time.NewTicker(every)
+func (l *webSocketLink) runPings(ctx context.Context, interval time.Duration) {
+	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for {
 		select {
@@ -141,15 +141,15 @@ func (l *webLink) ping(ctx context.Context, every time.Duration) {
 			return
 		case <-tick.C:
 		}
-		answered, cancel := context.WithTimeout(ctx, max(every, minPongWithin))
-		err := l.conn.Ping(answered)
+		pingCtx, cancel := context.WithTimeout(ctx, max(interval, minPongTimeout))
+		err := l.conn.Ping(pingCtx)
 		cancel()
 		switch {
 		case err == nil:
 		case ctx.Err() != nil, l.finishing.Load():
 			return
 		default:
-			l.at.cfg.Refusals.Closed(refusals.Pong, l.Remote())
+			l.listener.cfg.Refusals.Closed(refusals.Pong, l.Remote())
 			l.Abort()
 			return
 		}

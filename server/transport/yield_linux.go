@@ -5,19 +5,19 @@ import (
 	"time"
 )
 
-// yieldEvery is well below the 10 ms after which the Go runtime preempts a goroutine.
-const yieldEvery = 7 * time.Millisecond
+// yieldInterval is well below the 10 ms after which the Go runtime preempts a goroutine.
+const yieldInterval = 7 * time.Millisecond
 
-// yielder lets a goroutine that only waits in system calls pass through Go's scheduler now and then.
+// schedulerYielder lets a goroutine that only waits in system calls pass through Go's scheduler now and then.
 //
 // Otherwise the runtime assumes that the goroutine computes all the time. Every 10 ms it sends it a
 // signal and takes its processor away. After that, the runtime's monitor thread wakes about 50 times
 // in a row. All of this delays answers and costs more CPU time than yielding.
-type yielder struct{ next time.Time }
+type schedulerYielder struct{ nextYieldAt time.Time }
 
-func (y *yielder) yield(now time.Time) {
-	if now.After(y.next) {
-		y.next = now.Add(yieldEvery)
+func (y *schedulerYielder) yieldIfDue(now time.Time) {
+	if now.After(y.nextYieldAt) {
+		y.nextYieldAt = now.Add(yieldInterval)
 		runtime.Gosched()
 	}
 }

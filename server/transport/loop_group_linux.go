@@ -1,0 +1,183 @@
+package transport
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// eventLoopGroup serves MQTT over TCP with a few event loops. Each connection belongs to one loop, which
+// reads it and answers its client. An idle connection has no goroutine and no buffer.
+type eventLoopGroup struct {
+	*tcpListener
+	listenFD   int // -1: connections come from TLS handshakes
+	startedAt  time.Time
+	eventLoops []*eventLoop
+	workers    workerPool
+	newPeer    acceptFunc
+}
+
+// listenPlain uses event loops unless Config.Loops is negative.
+func (l *Listeners) listenPlain(at *tcpListener) (listenerTransport, error) {
+	if l.cfg.Loops < 0 {
+		return tcpStreamTransport{at}, nil
+	}
+	group, err := newEventLoopGroup(at)
+	if err != nil {
+		return nil, err
+	}
+	if err := group.takeFromRuntime(); err != nil {
+		return nil, errors.Join(fmt.Errorf("server: event loops: %w", err), group.Close())
+	}
+	return group, nil
+}
+
+// newEventLoopGroup creates event loops that don't accept connections yet. By default there is one for two
+// processors: on two busy processors a PINGREQ costs 15 µs of CPU time with one loop, and 23 µs with two.
+func newEventLoopGroup(at *tcpListener) (*eventLoopGroup, error) {
+	n := at.cfg.Loops
+	if n == 0 {
+		n = (runtime.GOMAXPROCS(0) + 1) / 2
+	}
+	group := &eventLoopGroup{tcpListener: at, listenFD: -1, startedAt: time.Now(), workers: workerPool{tasks: make(chan func(), maxPendingConns)}}
+	for range n {
+		l, err := newEventLoop(group)
+		if err != nil {
+			return nil, errors.Join(fmt.Errorf("server: event loops: %w", err), group.Close())
+		}
+		group.eventLoops = append(group.eventLoops, l)
+	}
+	at.busyTimeFuncs = append(at.busyTimeFuncs, group.longestBusyTime)
+	return group, nil
+}
+
+// takeFromRuntime takes the listening socket from the Go runtime. On Linux, accepted connections
+// inherit the options that are set here.
+func (group *eventLoopGroup) takeFromRuntime() error {
+	raw, err := group.socket.SyscallConn()
+	if err != nil {
+		return err
+	}
+	var setErr error
+	err = raw.Control(func(fd uintptr) {
+		if group.listenFD, setErr = unix.FcntlInt(fd, unix.F_DUPFD_CLOEXEC, 0); setErr != nil {
+			return
+		}
+		setErr = errors.Join(
+			unix.SetsockoptInt(group.listenFD, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1),
+			unix.SetsockoptInt(group.listenFD, unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1),
+			unix.SetsockoptInt(group.listenFD, unix.IPPROTO_TCP, unix.TCP_KEEPIDLE, int(keepAliveIdle/time.Second)),
+			unix.SetsockoptInt(group.listenFD, unix.IPPROTO_TCP, unix.TCP_KEEPINTVL, int(keepAliveInterval/time.Second)),
+			unix.SetsockoptInt(group.listenFD, unix.IPPROTO_TCP, unix.TCP_KEEPCNT, keepAliveCount),
+		)
+	})
+	return errors.Join(err, setErr, group.socket.Close())
+}
+
+func (group *eventLoopGroup) Close() error {
+	for _, l := range group.eventLoops {
+		l.closeFDs()
+	}
+	if group.listenFD >= 0 {
+		unix.Close(group.listenFD)
+		group.listenFD = -1
+		return nil
+	}
+	return group.tcpListener.Close()
+}
+
+func (group *eventLoopGroup) Run(ctx context.Context, accept acceptFunc) error {
+	group.newPeer = accept
+	failed := make(chan error, len(group.eventLoops))
+	for _, l := range group.eventLoops {
+		if err := l.prepare(); err != nil {
+			return fmt.Errorf("server: event loop: %w", err)
+		}
+	}
+	var running sync.WaitGroup
+	for _, l := range group.eventLoops {
+		running.Go(func() {
+			if err := l.run(); err != nil {
+				failed <- fmt.Errorf("server: event loop: %w", err)
+			}
+		})
+	}
+	var err error
+	select {
+	case <-ctx.Done():
+	case err = <-failed:
+	}
+	for _, l := range group.eventLoops {
+		l.post(l.beginShutdown)
+	}
+	running.Wait()
+	group.workers.running.Wait()
+	for _, l := range group.eventLoops {
+		l.runPosted() // functions that were posted after the loop ended
+	}
+	return err
+}
+
+// leastLoaded returns the loop with the fewest connections, preferably l.
+func (group *eventLoopGroup) leastLoaded(l *eventLoop) *eventLoop {
+	best, n := l, l.connCount.Load()
+	for _, other := range group.eventLoops {
+		if m := other.connCount.Load(); m < n {
+			best, n = other, m
+		}
+	}
+	return best
+}
+
+func (group *eventLoopGroup) longestBusyTime(now time.Time) time.Duration {
+	worst := time.Duration(0)
+	for _, l := range group.eventLoops {
+		if since := l.batchStartNanos.Load(); since != 0 {
+			worst = max(worst, time.Duration(int64(now.Sub(group.startedAt))-since))
+		}
+	}
+	return worst
+}
+
+// maxWorkers limits the goroutines of a workerPool.
+const maxWorkers = 512
+
+// workerPool runs tasks that may block, such as authentication, so that the event loops never wait. Idle
+// workers exit.
+type workerPool struct {
+	tasks       chan func() // has room for all pending connections
+	workerCount atomic.Int32
+	running     sync.WaitGroup
+}
+
+func (w *workerPool) submit(task func()) {
+	w.tasks <- task
+	if w.workerCount.Add(1) > maxWorkers {
+		w.workerCount.Add(-1) // each running worker looks for tasks before it ends
+		return
+	}
+	w.running.Go(w.runWorker)
+}
+
+func (w *workerPool) runWorker() {
+	for {
+		select {
+		case task := <-w.tasks:
+			task()
+			continue
+		default:
+		}
+		w.workerCount.Add(-1)
+		// A task may have been added since the select, and submit may have counted on this worker.
+		if len(w.tasks) == 0 {
+			return
+		}
+		w.workerCount.Add(1)
+	}
+}

@@ -1,0 +1,119 @@
+package transport
+
+import (
+	"math"
+	"net"
+	"sync"
+)
+
+// maxHandshakeBytes limits what a client may send before its TLS handshake is done, in bytes. A
+// ClientHello with post-quantum keys has 2 KiB, a chain of four large certificates 8 KiB.
+// Without this limit, crypto/tls would keep up to 256 KiB for each pending connection.
+const maxHandshakeBytes = 16 << 10
+
+// streamConn adapts a socket to the net.Conn that crypto/tls and net/http use. It records when the bytes that
+// they have read arrived.
+type streamConn struct {
+	net.Conn  // the socket's
+	socket    *tcpSocket
+	handshake handshakeState
+	usesTLS   bool
+	// blockingWrites makes Write block until the kernel has taken everything, as net/http expects.
+	blockingWrites bool
+
+	mu sync.Mutex // guards the fields below
+	// firstRead describes the first read since beginMessage was called, or the last read if there was none
+	// since. A message can't be newer than its first byte.
+	firstRead       ReadInfo
+	awaitsFirstRead bool
+	readErr         error // of the last read
+}
+
+func newStreamConn(s *tcpSocket, secure, blockingWrites bool) *streamConn {
+	c := &streamConn{Conn: s.conn, socket: s, handshake: newHandshakeState(s.listener.handshakeLimiter), usesTLS: secure, blockingWrites: blockingWrites, awaitsFirstRead: true}
+	s.readLimit.Store(maxHandshakeBytes)
+	return c
+}
+
+// markEstablished is called after the TLS handshake, or when an HTTP request has begun. From now
+// on the caller limits what is read.
+func (c *streamConn) markEstablished() {
+	c.socket.readLimit.Store(math.MaxInt64)
+	c.handshake.finish()
+	c.socket.listener.limits.pending.markNewest(c.socket)
+}
+
+// beginMessage is called before a new message is read.
+func (c *streamConn) beginMessage() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.awaitsFirstRead = true
+}
+
+// messageReadInfo describes the first read of the message that began with beginMessage.
+func (c *streamConn) messageReadInfo() ReadInfo {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.firstRead
+}
+
+// underlyingError returns the socket's read error if there is one behind err, and otherwise err.
+func (c *streamConn) underlyingError(err error) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if err != nil && c.readErr != nil {
+		return c.readErr
+	}
+	return err
+}
+
+// isHandshakeAbandoned reports whether the client has hung up before the server computes the keys of their
+// TLS connection. Clients of a busy server give up and try another one. If the server still computed all
+// those keys, it would stay busy.
+func (c *streamConn) isHandshakeAbandoned() (hungUp bool) {
+	return c.usesTLS && c.handshake.holdsSlot.Load() && c.socket.Control(func(fd int) { hungUp = isAtEOF(uintptr(fd)) }) && hungUp
+}
+
+// Read reads from the socket. During a TLS handshake, it then waits for a slot of the handshake limiter.
+func (c *streamConn) Read(b []byte) (int, error) {
+	c.handshake.releaseSlot()
+	n, m, err := c.socket.read(b)
+	if err == nil {
+		var postponed bool
+		if postponed, err = c.handshake.acquireSlot(); postponed {
+			_ = c.SetReadDeadline(c.handshake.connectDeadline)
+		}
+	}
+	if err == nil && c.isHandshakeAbandoned() {
+		err = errClientHungUp
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.readErr = err
+	switch {
+	case err != nil:
+	case c.awaitsFirstRead:
+		c.firstRead, c.awaitsFirstRead = m, false
+	default:
+		c.firstRead.Trusted = c.firstRead.Trusted && m.Trusted
+	}
+	return n, err
+}
+
+func (c *streamConn) Write(b []byte) (int, error) {
+	c.handshake.markDone()
+	if c.blockingWrites {
+		return c.Conn.Write(b)
+	}
+	if err := c.socket.Write(b); err != nil {
+		return 0, err
+	}
+	return len(b), nil
+}
+
+// Close closes the connection.
+func (c *streamConn) Close() error {
+	c.handshake.releaseSlot()
+	c.socket.close()
+	return nil
+}
