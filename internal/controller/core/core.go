@@ -1,15 +1,15 @@
-// Package core decides everything that Rollcall's controller does. It is a state machine: Take
-// tells it what has happened, and Decide returns what to do. It has no clock, no locks and no I/O,
+// Package core decides everything that Rollcall's controller does. It is a state machine: Apply
+// takes an input, and Decide returns what to do. It has no clock, no locks and no I/O,
 // so the simulator runs it too, and the same inputs always lead to the same effects.
 //
 // The packages below it have one subject each:
 //
-//   - evidence and cluster hold what etcd and the Kubernetes API say.
+//   - evidence and cluster hold the data from etcd and the Kubernetes API.
 //   - judge finds the state of nodes and servers, and plans which clients to move.
 //   - failover carries the moves out, serving takes servers out of service, outage moves the clients
 //     of failed nodes, nodes taints dead nodes, and orphans finds clients that are offline.
-//   - presence writes all of this into the statuses of Presences, and kept stores what the next
-//     leader must know.
+//   - presence writes all of this into the statuses of Presences, and checkpoint stores what the
+//     next leader must know.
 package core
 
 import (

@@ -48,7 +48,7 @@ type Diversion struct {
 	StickyServices []string `snapshot:"Affine"`
 	// NodeLocalServices are the UndivertableServices that send clients only to pods on their own node.
 	// UsesIstioAmbient is true if the pods are in Istio's ambient mode, and UsesAWSLoadBalancer if they are
-	// targets of an UsesAWSLoadBalancer load balancer. These three are only set with the mode EndpointSlice.
+	// targets of an AWS load balancer. These three are only set with the mode EndpointSlice.
 	NodeLocalServices   []string `snapshot:"NodeLocal"`
 	UsesIstioAmbient    bool     `snapshot:"Ambient"`
 	UsesAWSLoadBalancer bool     `snapshot:"AWS"`

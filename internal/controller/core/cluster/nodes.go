@@ -68,7 +68,7 @@ func NodeMarkersOf(n *corev1.Node) NodeMarkers {
 	return m
 }
 
-// canRunAgent reports whether agents can run on a node. No pod of a DaemonSet can run on UsesAWSLoadBalancer
+// canRunAgent reports whether agents can run on a node. No pod of a DaemonSet can run on AWS
 // Fargate or on a virtual node, and the chart excludes both (rollcall.agentAffinity).
 func canRunAgent(n *corev1.Node) bool {
 	return n.Labels["eks.amazonaws.com/compute-type"] != "fargate" && n.Labels["type"] != "virtual-kubelet"

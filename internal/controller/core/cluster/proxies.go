@@ -14,7 +14,7 @@ import (
 const (
 	// ambientAnnotation is "enabled" on pods in Istio's ambient mode, which reads the readiness of pods.
 	ambientAnnotation = "ambient.istio.io/redirection"
-	// awsGatePrefix begins the readiness gates of the UsesAWSLoadBalancer Load Balancer Controller. Before v2.14, that
+	// awsGatePrefix begins the readiness gates of the AWS Load Balancer Controller. Before v2.14, that
 	// controller reads Endpoints by default. It registers a Service's pods if nlbTargetTypeAnnotation or albTargetTypeAnnotation is "ip".
 	awsGatePrefix           = "target-health."
 	nlbTargetTypeAnnotation = "service.beta.kubernetes.io/aws-load-balancer-nlb-target-type"

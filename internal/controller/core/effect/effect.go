@@ -31,6 +31,7 @@ type Effect interface {
 
 // Result is the outcome of an effect.
 type Result struct {
+	// Request is the effect that has ended.
 	Request Envelope `json:"Of"`
 	// Error is why the effect failed, and empty if it succeeded. Forbidden is true if the controller lacks a
 	// permission.
@@ -48,9 +49,12 @@ type Result struct {
 	ServerInstances []record.ServerInstance `json:"Lives,omitempty"`
 	// NextExpiryCheck is when to repeat ExpireOrphans. It is zero if no client is left.
 	NextExpiryCheck time.Time `json:"Next,omitzero"`
-	// Confirmed is the answer of the effects that have a boolean result. CheckPermission confirms that the
-	// action is allowed, ReadWorkloadSelector that the selector requires the label, and TestAdmission that
-	// admission works. UpdateTaint and EvictPod confirm that they changed the object.
+	// Confirmed is the result of the effects that have a yes-or-no outcome. They share one field,
+	// because recordings have only one. It is true after:
+	//   - CheckPermission, if the action is allowed.
+	//   - ReadWorkloadSelector, if the selector requires the label AcceptingLabel.
+	//   - TestAdmission, if admission works.
+	//   - UpdateTaint and EvictPod, if the object was changed.
 	Confirmed bool `json:"Yes,omitempty"`
 	// SelectorImmutable is set by ReadWorkloadSelector if the API server rejects changes of the selector.
 	SelectorImmutable bool `json:"Fixed,omitempty"`

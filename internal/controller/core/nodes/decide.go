@@ -1,16 +1,16 @@
 // Package nodes decides what to do about dead nodes: whether to taint them, so that their pods
-// run elsewhere, and what to say on their Node objects. It also counts how many of their pods run
+// run elsewhere, and which condition to set on them. It also counts how many of their pods run
 // elsewhere.
 //
 // If in doubt, it does less:
 //
 //   - While failover is stopped or in doubt (verdict.Brake.HoldUntil), no taint is added or removed.
 //   - Only current evidence adds a taint. A node that merely was Dead keeps the taint that it has.
-//   - A node is tainted after it was Dead without a break for the time that the Presence says. Most
+//   - A node is tainted after it was Dead without a break for the time set in the Presence. Most
 //     nodes are back before that.
 //   - Only a sign of life removes a taint (Alive, Isolated, AgentDown, Left), or the end of the
 //     Presence that asked for it.
-//   - Rollcall never removes a taint that somebody else has added.
+//   - Rollcall never removes a taint that a user or another tool has added.
 //   - It never taints more nodes than may fail at once.
 package nodes
 

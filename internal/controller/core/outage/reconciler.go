@@ -1,5 +1,5 @@
 // Package outage moves the clients of all pods of a node that is dead, frozen or cut off. It opens one Failover for
-// the node, chooses the pods, and says which endpoints must be out of service. Package failover has the steps of
+// the node, chooses the pods, and decides which endpoints must be out of service. Package failover has the steps of
 // that Failover, and package serving changes the EndpointSlices.
 //
 // It never changes a pod: database operators start their own failovers when a pod isn't Ready.

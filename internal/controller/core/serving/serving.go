@@ -23,7 +23,7 @@ import (
 // WorkloadSelectors reports whether a workload's selector requires the label AcceptingLabel. The second
 // result is false while that isn't known.
 type WorkloadSelectors interface {
-	RequiresLabel(uid types.UID) (binds, read bool)
+	RequiresLabel(uid types.UID) (requiresLabel, isKnown bool)
 }
 
 // Input is what a decision depends on.
