@@ -19,13 +19,13 @@ import (
 )
 
 // api is a real API server with the CRDs of config/crd/bases. Each test has its own namespace.
-type api struct {
+type testAPIServer struct {
 	client.Client
-	plane     *controlplane.ControlPlane
-	namespace string
+	controlPlane *controlplane.ControlPlane
+	namespace    string
 }
 
-func newAPI(t *testing.T) api {
+func newTestAPIServer(t *testing.T) testAPIServer {
 	t.Helper()
 	plane := controlplane.ForTest(t)
 	scheme := runtime.NewScheme()
@@ -36,12 +36,12 @@ func newAPI(t *testing.T) api {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return api{Client: c, plane: plane, namespace: plane.CreateNamespace(t, "api")}
+	return testAPIServer{Client: c, controlPlane: plane, namespace: plane.CreateNamespace(t, "api")}
 }
 
 // object returns a Presence or Failover with a spec in YAML. Without a name, the API server chooses
 // one.
-func (a api) object(t *testing.T, kind, name, spec string) *unstructured.Unstructured {
+func (a testAPIServer) newObject(t *testing.T, kind, name, spec string) *unstructured.Unstructured {
 	t.Helper()
 	o := &unstructured.Unstructured{Object: map[string]any{"spec": fromYAML(t, spec)}}
 	o.SetGroupVersionKind(v1alpha1.GroupVersion.WithKind(kind))
@@ -60,18 +60,18 @@ func fromYAML(t *testing.T, text string) map[string]any {
 	return o
 }
 
-// refusal is one reason why the API server refuses an object. If the field is the object itself, it
-// is called root.
-type refusal struct{ field, message string }
+// validationError is one reason why the API server refuses an object. For an error about the whole object,
+// field is rootField.
+type validationError struct{ field, message string }
 
 const (
-	root = "<nil>"
-	// unchecked is an error that the API server adds to others.
-	unchecked = "some validation rules were not checked because the object was invalid; correct the existing errors to complete validation"
+	rootField = "<nil>"
+	// msgRulesSkipped is a message that the API server adds to other validation errors.
+	msgRulesSkipped = "some validation rules were not checked because the object was invalid; correct the existing errors to complete validation"
 )
 
 // checkRefused fails unless err contains exactly these reasons. Without reasons, err must be nil.
-func checkRefused(t *testing.T, err error, want ...refusal) {
+func checkRefused(t *testing.T, err error, want ...validationError) {
 	t.Helper()
 	if len(want) == 0 {
 		if err != nil {
@@ -84,19 +84,19 @@ func checkRefused(t *testing.T, err error, want ...refusal) {
 		t.Fatalf("got %v, want it refused as invalid: %v", err, want)
 	}
 	causes := slices.DeleteFunc(status.Status().Details.Causes, func(c metav1.StatusCause) bool {
-		return strings.HasSuffix(c.Message, unchecked)
+		return strings.HasSuffix(c.Message, msgRulesSkipped)
 	})
 	if len(causes) != len(want) {
 		t.Errorf("refused for %d reasons, want %d: %v", len(causes), len(want), err)
 	}
 	for _, w := range want {
-		if !holds(causes, w) {
+		if !containsCause(causes, w) {
 			t.Errorf("not refused for %s: %q, but: %v", w.field, w.message, err)
 		}
 	}
 }
 
-func holds(causes []metav1.StatusCause, want refusal) bool {
+func containsCause(causes []metav1.StatusCause, want validationError) bool {
 	for _, c := range causes {
 		if c.Field == want.field && strings.HasSuffix(c.Message, want.message) {
 			return true

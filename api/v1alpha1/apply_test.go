@@ -17,11 +17,11 @@ import (
 )
 
 const (
-	controller = client.FieldOwner("controller")
-	person     = client.FieldOwner("person")
+	controllerOwner = client.FieldOwner("controller")
+	userOwner       = client.FieldOwner("person")
 )
 
-func (a api) presence(t *testing.T, name string) *v1alpha1.Presence {
+func (a testAPIServer) getPresence(t *testing.T, name string) *v1alpha1.Presence {
 	t.Helper()
 	p := &v1alpha1.Presence{}
 	if err := a.Get(t.Context(), client.ObjectKey{Namespace: a.namespace, Name: name}, p); err != nil {
@@ -30,31 +30,31 @@ func (a api) presence(t *testing.T, name string) *v1alpha1.Presence {
 	return p
 }
 
-func check(t *testing.T, err error) {
+func requireNoError(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
 	}
 }
 
-func (a api) serversSpec() *rollcallac.PresenceSpecApplyConfiguration {
+func (a testAPIServer) serversSpec() *rollcallac.PresenceSpecApplyConfiguration {
 	return rollcallac.PresenceSpec().WithServers(rollcallac.ServersSpec().
 		WithSelector(metav1ac.LabelSelector().WithMatchLabels(map[string]string{"app": "broker"})).
 		WithPort(intstr.FromString("mqtt")).
 		WithProbe(rollcallac.ProbeSpec().WithMQTT(v1alpha1.MQTTProbe{})).
-		WithOverload(rollcallac.OverloadSpec().WithAnswerTime(duration(300 * time.Millisecond))))
+		WithOverload(rollcallac.OverloadSpec().WithAnswerTime(metaDuration(300 * time.Millisecond))))
 }
 
 func TestApplyKeepsPresenceFieldsOfOtherManagers(t *testing.T) {
-	a := newAPI(t)
-	mine := rollcallac.Presence("servers", a.namespace).WithSpec(a.serversSpec())
-	check(t, a.Apply(t.Context(), mine, controller))
-	check(t, a.Apply(t.Context(), rollcallac.Presence("servers", a.namespace).WithSpec(rollcallac.PresenceSpec().
-		WithServers(rollcallac.ServersSpec().WithFailover(rollcallac.FailoverPolicy().WithMode(v1alpha1.ModeAutomatic)))), person))
+	a := newTestAPIServer(t)
+	first := rollcallac.Presence("servers", a.namespace).WithSpec(a.serversSpec())
+	requireNoError(t, a.Apply(t.Context(), first, controllerOwner))
+	requireNoError(t, a.Apply(t.Context(), rollcallac.Presence("servers", a.namespace).WithSpec(rollcallac.PresenceSpec().
+		WithServers(rollcallac.ServersSpec().WithFailover(rollcallac.FailoverPolicy().WithMode(v1alpha1.ModeAutomatic)))), userOwner))
 	again := rollcallac.Presence("servers", a.namespace).WithSpec(a.serversSpec())
-	check(t, a.Apply(t.Context(), again, controller))
+	requireNoError(t, a.Apply(t.Context(), again, controllerOwner))
 
-	got := a.presence(t, "servers").Spec.Servers
+	got := a.getPresence(t, "servers").Spec.Servers
 	if got.Failover.Mode != v1alpha1.ModeAutomatic {
 		t.Errorf("got mode %s, want the one that the user set", got.Failover.Mode)
 	}
@@ -63,13 +63,13 @@ func TestApplyKeepsPresenceFieldsOfOtherManagers(t *testing.T) {
 	}
 }
 
-func (a api) servers(t *testing.T) {
+func (a testAPIServer) applyServersPresence(t *testing.T) {
 	t.Helper()
-	check(t, a.Apply(t.Context(), rollcallac.Presence("servers", a.namespace).WithSpec(a.serversSpec()), controller))
+	requireNoError(t, a.Apply(t.Context(), rollcallac.Presence("servers", a.namespace).WithSpec(a.serversSpec()), controllerOwner))
 }
 
 // overloaded returns the status of a Presence with three servers. One of them is overloaded.
-func (a api) overloaded() *rollcallac.PresenceApplyConfiguration {
+func (a testAPIServer) overloadedStatus() *rollcallac.PresenceApplyConfiguration {
 	since := metav1.NewMicroTime(time.UnixMicro(1_700_000_000_123_456))
 	return rollcallac.Presence("servers", a.namespace).WithStatus(rollcallac.PresenceStatus().
 		WithObservedGeneration(1).
@@ -84,9 +84,9 @@ func (a api) overloaded() *rollcallac.PresenceApplyConfiguration {
 }
 
 func TestApplyWritesAPresencesStatus(t *testing.T) {
-	a := newAPI(t)
-	a.servers(t)
-	check(t, a.Status().Apply(t.Context(), a.overloaded(), controller, client.ForceOwnership))
+	a := newTestAPIServer(t)
+	a.applyServersPresence(t)
+	requireNoError(t, a.Status().Apply(t.Context(), a.overloadedStatus(), controllerOwner, client.ForceOwnership))
 
 	one := int32(1)
 	want := v1alpha1.PresenceStatus{
@@ -105,77 +105,77 @@ func TestApplyWritesAPresencesStatus(t *testing.T) {
 			LastTransitionTime: metav1.Unix(1_700_000_000, 0),
 		}},
 	}
-	if diff := cmp.Diff(want, a.presence(t, "servers").Status, cmpopts.EquateApproxTime(0)); diff != "" {
+	if diff := cmp.Diff(want, a.getPresence(t, "servers").Status, cmpopts.EquateApproxTime(0)); diff != "" {
 		t.Errorf("status (-want +got):\n%s", diff)
 	}
 }
 
 func TestApplyingTheSameStatusWritesNothing(t *testing.T) {
-	a := newAPI(t)
-	a.servers(t)
-	check(t, a.Status().Apply(t.Context(), a.overloaded(), controller, client.ForceOwnership))
-	before := a.presence(t, "servers").ResourceVersion
-	check(t, a.Status().Apply(t.Context(), a.overloaded(), controller, client.ForceOwnership))
-	if after := a.presence(t, "servers").ResourceVersion; after != before {
+	a := newTestAPIServer(t)
+	a.applyServersPresence(t)
+	requireNoError(t, a.Status().Apply(t.Context(), a.overloadedStatus(), controllerOwner, client.ForceOwnership))
+	before := a.getPresence(t, "servers").ResourceVersion
+	requireNoError(t, a.Status().Apply(t.Context(), a.overloadedStatus(), controllerOwner, client.ForceOwnership))
+	if after := a.getPresence(t, "servers").ResourceVersion; after != before {
 		t.Errorf("the revision went from %s to %s", before, after)
 	}
 }
 
 func TestApplyRemovesOmittedStatusFields(t *testing.T) {
-	a := newAPI(t)
-	a.servers(t)
-	check(t, a.Status().Apply(t.Context(), a.overloaded(), controller, client.ForceOwnership))
-	well := a.overloaded()
-	well.Status.Reason, well.Status.NotAlive = nil, nil
-	check(t, a.Status().Apply(t.Context(), well, controller, client.ForceOwnership))
-	if got := a.presence(t, "servers").Status; got.Reason != "" || len(got.NotAlive) != 0 {
+	a := newTestAPIServer(t)
+	a.applyServersPresence(t)
+	requireNoError(t, a.Status().Apply(t.Context(), a.overloadedStatus(), controllerOwner, client.ForceOwnership))
+	healthy := a.overloadedStatus()
+	healthy.Status.Reason, healthy.Status.NotAlive = nil, nil
+	requireNoError(t, a.Status().Apply(t.Context(), healthy, controllerOwner, client.ForceOwnership))
+	if got := a.getPresence(t, "servers").Status; got.Reason != "" || len(got.NotAlive) != 0 {
 		t.Errorf("got reason %q and notAlive %v, want both removed", got.Reason, got.NotAlive)
 	}
 }
 
 func TestApplyStatusDoesNotRecreateDeletedPresence(t *testing.T) {
-	a := newAPI(t)
-	if err := a.Status().Apply(t.Context(), a.overloaded(), controller, client.ForceOwnership); !apierrors.IsNotFound(err) {
+	a := newTestAPIServer(t)
+	if err := a.Status().Apply(t.Context(), a.overloadedStatus(), controllerOwner, client.ForceOwnership); !apierrors.IsNotFound(err) {
 		t.Errorf("got %v, want not found", err)
 	}
 }
 
 func TestApplyWritesFailoverSpecAndStatus(t *testing.T) {
-	a := newAPI(t)
+	a := newTestAPIServer(t)
 	detected := metav1.NewMicroTime(time.UnixMicro(1_700_000_000_000_001))
-	decision := func(incarnation string) *rollcallac.FailoverApplyConfiguration {
+	failover := func(incarnation string) *rollcallac.FailoverApplyConfiguration {
 		return rollcallac.Failover("servers-2-k7x", a.namespace).WithSpec(rollcallac.FailoverSpec().
 			WithPresence("servers").WithServer("server-2").WithIncarnation(incarnation).WithReason(v1alpha1.FailoverOverloaded).
 			WithClients(700).WithDetectedAt(detected).
 			WithTargets(rollcallac.FailoverTarget().WithServer("server-0").WithWeight(1), rollcallac.FailoverTarget().WithServer("server-1").WithWeight(1)))
 	}
-	check(t, a.Apply(t.Context(), decision("4f2a-1"), controller))
-	check(t, a.Apply(t.Context(), decision("4f2a-1"), controller))
-	checkRefused(t, a.Apply(t.Context(), decision("4f2a-2"), controller), refusal{"spec", msgImmutable})
+	requireNoError(t, a.Apply(t.Context(), failover("4f2a-1"), controllerOwner))
+	requireNoError(t, a.Apply(t.Context(), failover("4f2a-1"), controllerOwner))
+	checkRefused(t, a.Apply(t.Context(), failover("4f2a-2"), controllerOwner), validationError{"spec", msgImmutable})
 
-	check(t, a.Status().Apply(t.Context(), rollcallac.Failover("servers-2-k7x", a.namespace).WithStatus(rollcallac.FailoverStatus().
+	requireNoError(t, a.Status().Apply(t.Context(), rollcallac.Failover("servers-2-k7x", a.namespace).WithStatus(rollcallac.FailoverStatus().
 		WithReceivers(2).WithMoved(688).WithPending(12).WithLost(0).WithDetectedAt(detected).
-		WithMovedBy(rollcallac.MovedBy().WithDirective(0).WithOwnTimeout(688).WithSevered(0))), controller, client.ForceOwnership))
+		WithMovedBy(rollcallac.MovedBy().WithDirective(0).WithOwnTimeout(688).WithSevered(0))), controllerOwner, client.ForceOwnership))
 
 	got := &v1alpha1.Failover{}
-	check(t, a.Get(t.Context(), client.ObjectKey{Namespace: a.namespace, Name: "servers-2-k7x"}, got))
+	requireNoError(t, a.Get(t.Context(), client.ObjectKey{Namespace: a.namespace, Name: "servers-2-k7x"}, got))
 	if got.Status.Moved != 688 || got.Status.MovedBy.OwnTimeout != 688 || !got.Status.DetectedAt.Time.Equal(got.Spec.DetectedAt.Time) {
 		t.Errorf("status is %+v", got.Status)
 	}
-	mine, err := rollcallac.ExtractFailoverStatus(got, string(controller))
-	check(t, err)
-	if mine.Status == nil || mine.Status.Pending == nil || *mine.Status.Pending != 12 {
-		t.Errorf("extracted %+v, want what the controller had applied", mine.Status)
+	extracted, err := rollcallac.ExtractFailoverStatus(got, string(controllerOwner))
+	requireNoError(t, err)
+	if extracted.Status == nil || extracted.Status.Pending == nil || *extracted.Status.Pending != 12 {
+		t.Errorf("extracted %+v, want what the controller had applied", extracted.Status)
 	}
 }
 
 func TestNotAliveListAboveLimitIsRefused(t *testing.T) {
-	a := newAPI(t)
-	a.servers(t)
+	a := newTestAPIServer(t)
+	a.applyServersPresence(t)
 	status := rollcallac.PresenceStatus()
 	for i := range v1alpha1.MaxNotAlive + 1 {
 		status.WithNotAlive(rollcallac.MemberStatus().WithName("server-" + string(rune('A'+i))).WithState("Dead"))
 	}
-	err := a.Status().Apply(t.Context(), rollcallac.Presence("servers", a.namespace).WithStatus(status), controller)
-	checkRefused(t, err, refusal{"status.notAlive", "must have at most 32 items"})
+	err := a.Status().Apply(t.Context(), rollcallac.Presence("servers", a.namespace).WithStatus(status), controllerOwner)
+	checkRefused(t, err, validationError{"status.notAlive", "must have at most 32 items"})
 }

@@ -12,13 +12,13 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-func duration(d time.Duration) metav1.Duration { return metav1.Duration{Duration: d} }
+func metaDuration(d time.Duration) metav1.Duration { return metav1.Duration{Duration: d} }
 
 // Go programs leave out zero values, and the API server fills in the defaults.
 func TestPresenceDefaults(t *testing.T) {
-	a := newAPI(t)
+	a := newTestAPIServer(t)
 	selector := metav1.LabelSelector{MatchLabels: map[string]string{"app": "broker"}}
-	grace, none := duration(5*time.Second), duration(0)
+	grace, none := metaDuration(5*time.Second), metaDuration(0)
 	tests := []struct {
 		name        string
 		given, want v1alpha1.PresenceSpec
@@ -30,9 +30,9 @@ func TestPresenceDefaults(t *testing.T) {
 			Port:     intstr.FromString("mqtt"),
 			Probe:    v1alpha1.ProbeSpec{MQTT: &v1alpha1.MQTTProbe{}},
 			Overload: v1alpha1.OverloadSpec{
-				AnswerTime: duration(500 * time.Millisecond),
-				Window:     duration(time.Second),
-				Recovery:   duration(5 * time.Second),
+				AnswerTime: metaDuration(500 * time.Millisecond),
+				Window:     metaDuration(time.Second),
+				Recovery:   metaDuration(5 * time.Second),
 				Observers:  3,
 			},
 			Failover: v1alpha1.FailoverPolicy{
@@ -48,7 +48,7 @@ func TestPresenceDefaults(t *testing.T) {
 		v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 			Selector: selector,
 			Port:     intstr.FromInt32(1883),
-			Overload: v1alpha1.OverloadSpec{AnswerTime: duration(1500 * time.Millisecond)},
+			Overload: v1alpha1.OverloadSpec{AnswerTime: metaDuration(1500 * time.Millisecond)},
 			Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic, MaxServers: intstr.FromInt32(2)},
 		}},
 		v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
@@ -56,9 +56,9 @@ func TestPresenceDefaults(t *testing.T) {
 			Port:     intstr.FromInt32(1883),
 			Probe:    v1alpha1.ProbeSpec{MQTT: &v1alpha1.MQTTProbe{}},
 			Overload: v1alpha1.OverloadSpec{
-				AnswerTime: duration(1500 * time.Millisecond),
-				Window:     duration(time.Second),
-				Recovery:   duration(5 * time.Second),
+				AnswerTime: metaDuration(1500 * time.Millisecond),
+				Window:     metaDuration(time.Second),
+				Recovery:   metaDuration(5 * time.Second),
 				Observers:  3,
 			},
 			Failover: v1alpha1.FailoverPolicy{
@@ -72,26 +72,26 @@ func TestPresenceDefaults(t *testing.T) {
 	}, {
 		"every node is watched, and dead ones are reported",
 		v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{}},
-		v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{OnDead: v1alpha1.OnDeadPolicy{Mode: v1alpha1.OnDeadAdvise, After: new(duration(5 * time.Minute))}}},
+		v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{OnDead: v1alpha1.OnDeadPolicy{Mode: v1alpha1.OnDeadAdvise, After: new(metaDuration(5 * time.Minute))}}},
 	}, {
 		"clients have an interval from one second to ten minutes",
 		v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{}},
 		v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{
-			Interval:           v1alpha1.IntervalBounds{Min: duration(time.Second), Max: duration(10 * time.Minute)},
+			Interval:           v1alpha1.IntervalBounds{Min: metaDuration(time.Second), Max: metaDuration(10 * time.Minute)},
 			MissesUntilLate:    1,
 			MissesUntilOffline: 1,
 			Grace:              &grace,
-			Retention:          duration(24 * time.Hour),
+			Retention:          metaDuration(24 * time.Hour),
 		}},
 	}, {
 		"a grace of 0s isn't replaced by the default",
-		v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{Grace: &none, Interval: v1alpha1.IntervalBounds{Min: duration(time.Minute)}}},
+		v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{Grace: &none, Interval: v1alpha1.IntervalBounds{Min: metaDuration(time.Minute)}}},
 		v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{
-			Interval:           v1alpha1.IntervalBounds{Min: duration(time.Minute), Max: duration(10 * time.Minute)},
+			Interval:           v1alpha1.IntervalBounds{Min: metaDuration(time.Minute), Max: metaDuration(10 * time.Minute)},
 			MissesUntilLate:    1,
 			MissesUntilOffline: 1,
 			Grace:              &none,
-			Retention:          duration(24 * time.Hour),
+			Retention:          metaDuration(24 * time.Hour),
 		}},
 	}}
 	for _, tt := range tests {
@@ -111,7 +111,7 @@ func TestPresenceDefaults(t *testing.T) {
 }
 
 func TestFailoverReasonDefaultsToDrain(t *testing.T) {
-	a := newAPI(t)
+	a := newTestAPIServer(t)
 	f := &v1alpha1.Failover{
 		ObjectMeta: metav1.ObjectMeta{GenerateName: "any-", Namespace: a.namespace},
 		Spec:       v1alpha1.FailoverSpec{Presence: "servers", Server: "server-2"},

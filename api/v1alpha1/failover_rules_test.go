@@ -20,45 +20,45 @@ const (
 	msgTargetServer = "targets.server must be the name of a pod in this namespace, such as server-1"
 )
 
-var failoverRules = []struct {
+var failoverCreateCases = []struct {
 	name string
 	spec string
-	want []refusal // empty: accepted
+	want []validationError // empty: accepted
 }{
 	{"a Presence and a server are enough", `{presence: servers, server: server-2}`, nil},
 	{"names of pods may hold dots", `{presence: servers.im, server: server.im-2}`, nil},
-	{"a Failover without a server is refused", `{presence: servers, server: ""}`, []refusal{{"spec.server", msgServer}}},
-	{"a Failover without a Presence is refused", `{presence: "", server: server-2}`, []refusal{{"spec.presence", msgPresence}}},
-	{"a slash in a server's name is refused", `{presence: servers, server: im/server-2}`, []refusal{{"spec.server", msgServer}}},
-	{"a slash in a Presence's name is refused", `{presence: im/servers, server: server-2}`, []refusal{{"spec.presence", msgPresence}}},
-	{"a slash in a target's name is refused", `{presence: servers, server: server-2, targets: [{server: a/b, weight: 1}]}`, []refusal{{"spec.targets[0].server", msgTargetServer}}},
-	{"a reason that doesn't exist is refused", `{presence: servers, server: server-2, reason: Bored}`, []refusal{{"spec.reason", `supported values: "Overloaded", "Dead", "Returned", "Rebalance", "Drain"`}}},
-	{"a count of 0 is refused", `{presence: servers, server: server-2, count: 0}`, []refusal{{"spec.count", "should be greater than or equal to 1"}}},
+	{"a Failover without a server is refused", `{presence: servers, server: ""}`, []validationError{{"spec.server", msgServer}}},
+	{"a Failover without a Presence is refused", `{presence: "", server: server-2}`, []validationError{{"spec.presence", msgPresence}}},
+	{"a slash in a server's name is refused", `{presence: servers, server: im/server-2}`, []validationError{{"spec.server", msgServer}}},
+	{"a slash in a Presence's name is refused", `{presence: im/servers, server: server-2}`, []validationError{{"spec.presence", msgPresence}}},
+	{"a slash in a target's name is refused", `{presence: servers, server: server-2, targets: [{server: a/b, weight: 1}]}`, []validationError{{"spec.targets[0].server", msgTargetServer}}},
+	{"a reason that doesn't exist is refused", `{presence: servers, server: server-2, reason: Bored}`, []validationError{{"spec.reason", `supported values: "Overloaded", "Dead", "Returned", "Rebalance", "Drain"`}}},
+	{"a count of 0 is refused", `{presence: servers, server: server-2, count: 0}`, []validationError{{"spec.count", "should be greater than or equal to 1"}}},
 	{"a server may keep some connections", `{presence: web, server: web-2, count: 100, keep: 500}`, nil},
-	{"a node can't be drained", `{presence: nodes, server: node-2, scope: Node}`, []refusal{{"spec.scope", "spec.scope Node is for nodes that have failed: to empty a node that works, run kubectl drain"}}},
-	{"keep without a count is refused", `{presence: web, server: web-2, keep: 500}`, []refusal{{"spec.keep", "spec.keep needs spec.count: set how many connections may be closed at most"}}},
-	{"a negative number of clients is refused", `{presence: servers, server: server-2, clients: -1}`, []refusal{{"spec.clients", "should be greater than or equal to 0"}}},
-	{"a negative baseline is refused", `{presence: servers, server: server-2, takenOver: -1}`, []refusal{{"spec.takenOver", "should be greater than or equal to 0"}}},
+	{"a node can't be drained", `{presence: nodes, server: node-2, scope: Node}`, []validationError{{"spec.scope", "spec.scope Node is for nodes that have failed: to empty a node that works, run kubectl drain"}}},
+	{"keep without a count is refused", `{presence: web, server: web-2, keep: 500}`, []validationError{{"spec.keep", "spec.keep needs spec.count: set how many connections may be closed at most"}}},
+	{"a negative number of clients is refused", `{presence: servers, server: server-2, clients: -1}`, []validationError{{"spec.clients", "should be greater than or equal to 0"}}},
+	{"a negative baseline is refused", `{presence: servers, server: server-2, takenOver: -1}`, []validationError{{"spec.takenOver", "should be greater than or equal to 0"}}},
 	{"targets have weights", `{presence: servers, server: server-2, targets: [{server: server-0, weight: 1}, {server: server-1, weight: 0}]}`, nil},
 	{"an empty list of targets is accepted", `{presence: servers, server: server-2, targets: []}`, nil},
-	{"targets with only weight 0 are refused", `{presence: servers, server: server-2, targets: [{server: server-0, weight: 0}]}`, []refusal{{"spec.targets", msgWeights}}},
-	{"a server that receives its own clients is refused", `{presence: servers, server: server-2, targets: [{server: server-2, weight: 1}]}`, []refusal{{"spec.targets", msgSelfTarget}}},
-	{"a negative weight is refused", `{presence: servers, server: server-2, targets: [{server: server-0, weight: -1}, {server: server-1, weight: 1}]}`, []refusal{{"spec.targets[0].weight", "should be greater than or equal to 0"}}},
-	{"a weight over a million is refused", `{presence: servers, server: server-2, targets: [{server: server-0, weight: 1000001}]}`, []refusal{{"spec.targets[0].weight", "should be less than or equal to 1000000"}}},
+	{"targets with only weight 0 are refused", `{presence: servers, server: server-2, targets: [{server: server-0, weight: 0}]}`, []validationError{{"spec.targets", msgWeights}}},
+	{"a server that receives its own clients is refused", `{presence: servers, server: server-2, targets: [{server: server-2, weight: 1}]}`, []validationError{{"spec.targets", msgSelfTarget}}},
+	{"a negative weight is refused", `{presence: servers, server: server-2, targets: [{server: server-0, weight: -1}, {server: server-1, weight: 1}]}`, []validationError{{"spec.targets[0].weight", "should be greater than or equal to 0"}}},
+	{"a weight over a million is refused", `{presence: servers, server: server-2, targets: [{server: server-0, weight: 1000001}]}`, []validationError{{"spec.targets[0].weight", "should be less than or equal to 1000000"}}},
 }
 
 func TestFailoverRules(t *testing.T) {
-	a := newAPI(t)
-	for _, tt := range failoverRules {
+	a := newTestAPIServer(t)
+	for _, tt := range failoverCreateCases {
 		t.Run(tt.name, func(t *testing.T) {
-			o := a.object(t, "Failover", "", tt.spec)
+			o := a.newObject(t, "Failover", "", tt.spec)
 			checkRefused(t, a.Create(t.Context(), o, client.DryRunAll, client.FieldValidation("Strict")), tt.want...)
 		})
 	}
 }
 
 func TestFailoverNamesAreBounded(t *testing.T) {
-	a := newAPI(t)
+	a := newTestAPIServer(t)
 	for name, tt := range map[string]struct {
 		spec  string
 		field string
@@ -69,30 +69,30 @@ func TestFailoverNamesAreBounded(t *testing.T) {
 		"evidence has at most 1024 characters": {`{presence: p, server: s, evidence: ` + strings.Repeat("a", 1025) + `}`, "spec.evidence", "1024"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			err := a.Create(t.Context(), a.object(t, "Failover", "", tt.spec), client.DryRunAll)
-			checkRefused(t, err, refusal{tt.field, "may not be more than " + tt.max + " bytes"})
+			err := a.Create(t.Context(), a.newObject(t, "Failover", "", tt.spec), client.DryRunAll)
+			checkRefused(t, err, validationError{tt.field, "may not be more than " + tt.max + " bytes"})
 		})
 	}
 }
 
-var failoverChanges = []struct {
+var failoverUpdateCases = []struct {
 	name     string
 	from, to string
-	want     []refusal
+	want     []validationError
 }{
 	{"the same spec may be written again", `{presence: servers, server: server-2}`, `{presence: servers, server: server-2, reason: Drain}`, nil},
-	{"changing the server is refused", `{presence: servers, server: server-2}`, `{presence: servers, server: server-1}`, []refusal{{"spec", msgImmutable}}},
-	{"adding a count is refused", `{presence: servers, server: server-2}`, `{presence: servers, server: server-2, count: 5}`, []refusal{{"spec", msgImmutable}}},
-	{"changing the targets is refused", `{presence: servers, server: server-2, targets: [{server: server-0, weight: 1}]}`, `{presence: servers, server: server-2, targets: [{server: server-0, weight: 2}]}`, []refusal{{"spec", msgImmutable}}},
-	{"removing the targets is refused", `{presence: servers, server: server-2, targets: [{server: server-0, weight: 1}]}`, `{presence: servers, server: server-2}`, []refusal{{"spec", msgImmutable}}},
-	{"changing the time is refused", `{presence: servers, server: server-2, detectedAt: "2026-01-01T00:00:00.000001Z"}`, `{presence: servers, server: server-2, detectedAt: "2026-01-01T00:00:00.000002Z"}`, []refusal{{"spec", msgImmutable}}},
+	{"changing the server is refused", `{presence: servers, server: server-2}`, `{presence: servers, server: server-1}`, []validationError{{"spec", msgImmutable}}},
+	{"adding a count is refused", `{presence: servers, server: server-2}`, `{presence: servers, server: server-2, count: 5}`, []validationError{{"spec", msgImmutable}}},
+	{"changing the targets is refused", `{presence: servers, server: server-2, targets: [{server: server-0, weight: 1}]}`, `{presence: servers, server: server-2, targets: [{server: server-0, weight: 2}]}`, []validationError{{"spec", msgImmutable}}},
+	{"removing the targets is refused", `{presence: servers, server: server-2, targets: [{server: server-0, weight: 1}]}`, `{presence: servers, server: server-2}`, []validationError{{"spec", msgImmutable}}},
+	{"changing the time is refused", `{presence: servers, server: server-2, detectedAt: "2026-01-01T00:00:00.000001Z"}`, `{presence: servers, server: server-2, detectedAt: "2026-01-01T00:00:00.000002Z"}`, []validationError{{"spec", msgImmutable}}},
 }
 
 func TestFailoverSpecIsImmutable(t *testing.T) {
-	a := newAPI(t)
-	for _, tt := range failoverChanges {
+	a := newTestAPIServer(t)
+	for _, tt := range failoverUpdateCases {
 		t.Run(tt.name, func(t *testing.T) {
-			o := a.object(t, "Failover", "", tt.from)
+			o := a.newObject(t, "Failover", "", tt.from)
 			checkRefused(t, a.Create(t.Context(), o))
 			o.Object["spec"] = fromYAML(t, tt.to)
 			checkRefused(t, a.Update(t.Context(), o), tt.want...)
@@ -102,26 +102,26 @@ func TestFailoverSpecIsImmutable(t *testing.T) {
 
 // Each validation rule must refuse something in a test. Otherwise it may have no effect.
 func TestEveryValidationRuleHasFailingExample(t *testing.T) {
-	seen := map[string]bool{msgName: true}
-	see := func(refusals []refusal) {
+	seen := map[string]bool{msgNameLength: true}
+	markSeen := func(refusals []validationError) {
 		for _, r := range refusals {
 			seen[r.message] = true
 		}
 	}
-	for _, tt := range presenceRules {
-		see(tt.want)
+	for _, tt := range presenceCreateCases {
+		markSeen(tt.want)
 	}
-	for _, tt := range presenceChanges {
-		see(tt.want)
+	for _, tt := range presenceUpdateCases {
+		markSeen(tt.want)
 	}
-	for _, tt := range probeRules {
-		see(tt.want)
+	for _, tt := range probeCreateCases {
+		markSeen(tt.want)
 	}
-	for _, tt := range failoverRules {
-		see(tt.want)
+	for _, tt := range failoverCreateCases {
+		markSeen(tt.want)
 	}
-	for _, tt := range failoverChanges {
-		see(tt.want)
+	for _, tt := range failoverUpdateCases {
+		markSeen(tt.want)
 	}
 	messages := ruleMessages(t)
 	if len(messages) == 0 {
@@ -147,7 +147,7 @@ func ruleMessages(t *testing.T) []string {
 		if err != nil {
 			t.Fatal(err)
 		}
-		walk(fromYAML(t, strings.TrimPrefix(string(text), "---\n")), func(node map[string]any) {
+		walkYAML(fromYAML(t, strings.TrimPrefix(string(text), "---\n")), func(node map[string]any) {
 			rules, _ := node["x-kubernetes-validations"].([]any)
 			for _, r := range rules {
 				message, _ := r.(map[string]any)["message"].(string)
@@ -160,16 +160,16 @@ func ruleMessages(t *testing.T) []string {
 }
 
 // walk visits every object in a YAML document.
-func walk(node any, visit func(map[string]any)) {
+func walkYAML(node any, visit func(map[string]any)) {
 	switch node := node.(type) {
 	case map[string]any:
 		visit(node)
 		for _, child := range node {
-			walk(child, visit)
+			walkYAML(child, visit)
 		}
 	case []any:
 		for _, child := range node {
-			walk(child, visit)
+			walkYAML(child, visit)
 		}
 	}
 }

@@ -10,15 +10,15 @@ import (
 // "Off".
 
 // UnmarshalJSON reads false as ModeOff.
-func (m *FailoverMode) UnmarshalJSON(raw []byte) error { return readMode(m, raw, ModeOff) }
+func (m *FailoverMode) UnmarshalJSON(raw []byte) error { return unmarshalMode(m, raw, ModeOff) }
 
 // UnmarshalJSON reads false as OnDeadOff.
-func (m *OnDeadMode) UnmarshalJSON(raw []byte) error { return readMode(m, raw, OnDeadOff) }
+func (m *OnDeadMode) UnmarshalJSON(raw []byte) error { return unmarshalMode(m, raw, OnDeadOff) }
 
 // UnmarshalJSON reads false as SeverOff.
-func (m *SeverMode) UnmarshalJSON(raw []byte) error { return readMode(m, raw, SeverOff) }
+func (m *SeverMode) UnmarshalJSON(raw []byte) error { return unmarshalMode(m, raw, SeverOff) }
 
-func readMode[M ~string](mode *M, raw []byte, off M) error {
+func unmarshalMode[M ~string](mode *M, raw []byte, off M) error {
 	if string(raw) == "false" {
 		*mode = off
 		return nil

@@ -16,7 +16,7 @@ import (
 )
 
 // off contains every mode that can be Off, without quotes.
-const off = `
+const modeOffManifests = `
 apiVersion: rollcall.dev/v1alpha1
 kind: Presence
 metadata: {name: servers}
@@ -29,23 +29,23 @@ spec: {nodes: {onDead: {mode: Off}}}
 `
 
 func TestModeOffNeedsNoQuotesInYAML(t *testing.T) {
-	a := newAPI(t)
-	home := t.TempDir() // kubectl keeps there what it knows about the API server
+	a := newTestAPIServer(t)
+	home := t.TempDir() // for kubectl's discovery cache
 	run := func(input string, args ...string) (string, error) {
-		cmd := exec.CommandContext(t.Context(), a.plane.KubectlPath(), append(args, "--kubeconfig", a.plane.AdminKubeconfig(), "-n", a.namespace)...)
+		cmd := exec.CommandContext(t.Context(), a.controlPlane.KubectlPath(), append(args, "--kubeconfig", a.controlPlane.AdminKubeconfig(), "-n", a.namespace)...)
 		cmd.Stdin = strings.NewReader(input)
 		cmd.Env = append(os.Environ(), "HOME="+home)
 		out, err := cmd.CombinedOutput()
 		return string(out), err
 	}
-	for _, text := range []string{off, strings.ReplaceAll(off, "Off", `"Off"`), strings.ReplaceAll(off, "Off", "off")} {
+	for _, text := range []string{modeOffManifests, strings.ReplaceAll(modeOffManifests, "Off", `"Off"`), strings.ReplaceAll(modeOffManifests, "Off", "off")} {
 		for _, args := range [][]string{{"apply", "-f", "-"}, {"apply", "--server-side", "--force-conflicts", "-f", "-"}} {
 			if out, err := run(text, args...); err != nil {
 				t.Fatalf("kubectl %v: %s", args, out)
 			}
 			var servers, nodes v1alpha1.Presence
-			check(t, a.Get(t.Context(), client.ObjectKey{Namespace: a.namespace, Name: "servers"}, &servers))
-			check(t, a.Get(t.Context(), client.ObjectKey{Namespace: a.namespace, Name: "nodes"}, &nodes))
+			requireNoError(t, a.Get(t.Context(), client.ObjectKey{Namespace: a.namespace, Name: "servers"}, &servers))
+			requireNoError(t, a.Get(t.Context(), client.ObjectKey{Namespace: a.namespace, Name: "nodes"}, &nodes))
 			if f := servers.Spec.Servers.Failover; f.Mode != v1alpha1.ModeOff || f.Sever.Mode != v1alpha1.SeverOff || nodes.Spec.Nodes.OnDead.Mode != v1alpha1.OnDeadOff {
 				t.Errorf("%v: read as %q, %q and %q", args, f.Mode, f.Sever.Mode, nodes.Spec.Nodes.OnDead.Mode)
 			}
@@ -60,12 +60,12 @@ func TestModeOffNeedsNoQuotesInYAML(t *testing.T) {
 }
 
 func TestApplyReplacesModeFalseWithOff(t *testing.T) {
-	a := newAPI(t)
-	o := a.object(t, "Presence", "servers", `servers: {selector: {matchLabels: {a: b}}, port: mqtt, failover: {mode: false}}`)
-	check(t, a.Create(t.Context(), o))
-	check(t, a.Apply(t.Context(), ac.Presence("servers", a.namespace).WithSpec(ac.PresenceSpec().WithServers(
+	a := newTestAPIServer(t)
+	o := a.newObject(t, "Presence", "servers", `servers: {selector: {matchLabels: {a: b}}, port: mqtt, failover: {mode: false}}`)
+	requireNoError(t, a.Create(t.Context(), o))
+	requireNoError(t, a.Apply(t.Context(), ac.Presence("servers", a.namespace).WithSpec(ac.PresenceSpec().WithServers(
 		ac.ServersSpec().WithFailover(ac.FailoverPolicy().WithMode(v1alpha1.ModeOff)))), client.FieldOwner("test"), client.ForceOwnership))
-	check(t, a.Get(t.Context(), client.ObjectKeyFromObject(o), o))
+	requireNoError(t, a.Get(t.Context(), client.ObjectKeyFromObject(o), o))
 	if mode, _, _ := unstructured.NestedFieldNoCopy(o.Object, "spec", "servers", "failover", "mode"); mode != "Off" {
 		t.Errorf("it is stored as %v", mode)
 	}
@@ -91,7 +91,7 @@ func TestFailoverModeIsReadFromJSON(t *testing.T) {
 			t.Errorf("%s is read as %q, %v", c.json, p.Mode, err)
 		}
 		var o map[string]any
-		check(t, json.Unmarshal([]byte(c.json), &o))
+		requireNoError(t, json.Unmarshal([]byte(c.json), &o))
 		var q v1alpha1.FailoverPolicy
 		if err := runtime.DefaultUnstructuredConverter.FromUnstructured(o, &q); (err != nil) != (c.err != "") || q.Mode != c.want {
 			t.Errorf("%s is converted to %q, %v", c.json, q.Mode, err)

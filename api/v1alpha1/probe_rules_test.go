@@ -20,9 +20,9 @@ const (
 	msgExpect      = `probe.tcp.expect: after a backslash comes one of r, n, t, \ and xNN (a byte in hexadecimal), such as +PONG`
 )
 
-var probeRules = []struct {
+var probeCreateCases = []struct {
 	name, probe string
-	want        []refusal // empty: accepted
+	want        []validationError // empty: accepted
 }{
 	{"http needs nothing more", `http: {}`, nil},
 	{"http with everything", `http: {path: "/healthz?deep=1", host: "web.example:8080", headers: [{name: X-Probe, value: "1"}], codes: ["200", "300-399"], tls: {serverName: web.example}}`, nil},
@@ -30,39 +30,39 @@ var probeRules = []struct {
 	{"grpc with everything", `grpc: {service: chat.v1, tls: {}}`, nil},
 	{"tcp with a question and its answer", `tcp: {send: 'PING\r\n', expect: +PONG}`, nil},
 	{"tcp with bytes", `tcp: {send: '\x00\xFFa\\', expect: '\x01', once: true}`, nil},
-	{"two kinds are refused", `{http: {}, grpc: {}}`, []refusal{{"spec.servers.probe", msgProbe}}},
-	{"a path without a slash is refused", `http: {path: healthz}`, []refusal{{"spec.servers.probe.http.path", msgPath}}},
-	{"a path with a space is refused", `http: {path: "/a b"}`, []refusal{{"spec.servers.probe.http.path", msgPath}}},
-	{"a host with a line break is refused", `http: {host: "a\r\nX: y"}`, []refusal{{"spec.servers.probe.http.host", msgHost}}},
-	{"the Host header is refused", `http: {headers: [{name: hOst, value: a}]}`, []refusal{{"spec.servers.probe.http.headers[0].name", msgHeader}}},
-	{"a header's value with a line break is refused", `http: {headers: [{name: A, value: "a\nB: c"}]}`, []refusal{{"spec.servers.probe.http.headers[0].value", "probe.http.headers.value must be printable"}}},
-	{"a status code of another kind is refused", `http: {codes: [ok]}`, []refusal{{"spec.servers.probe.http.codes", msgCodes}}},
-	{"a status code without quotes is refused", `http: {codes: [200]}`, []refusal{{"spec.servers.probe.http.codes", `probe.http.codes: put each code in quotes, such as "200", because YAML reads it as a number otherwise`}}},
-	{"a header's value without quotes is refused", `http: {headers: [{name: X-Probe, value: 1}]}`, []refusal{{"spec.servers.probe.http.headers[0].value", `probe.http.headers.value: put the number in quotes, such as "1"`}}},
-	{"a server name with a slash is refused", `http: {tls: {serverName: "a/b"}}`, []refusal{{"spec.servers.probe.http.tls.serverName", msgServerName}}},
+	{"two kinds are refused", `{http: {}, grpc: {}}`, []validationError{{"spec.servers.probe", msgProbe}}},
+	{"a path without a slash is refused", `http: {path: healthz}`, []validationError{{"spec.servers.probe.http.path", msgPath}}},
+	{"a path with a space is refused", `http: {path: "/a b"}`, []validationError{{"spec.servers.probe.http.path", msgPath}}},
+	{"a host with a line break is refused", `http: {host: "a\r\nX: y"}`, []validationError{{"spec.servers.probe.http.host", msgHost}}},
+	{"the Host header is refused", `http: {headers: [{name: hOst, value: a}]}`, []validationError{{"spec.servers.probe.http.headers[0].name", msgHeader}}},
+	{"a header's value with a line break is refused", `http: {headers: [{name: A, value: "a\nB: c"}]}`, []validationError{{"spec.servers.probe.http.headers[0].value", "probe.http.headers.value must be printable"}}},
+	{"a status code of another kind is refused", `http: {codes: [ok]}`, []validationError{{"spec.servers.probe.http.codes", msgCodes}}},
+	{"a status code without quotes is refused", `http: {codes: [200]}`, []validationError{{"spec.servers.probe.http.codes", `probe.http.codes: put each code in quotes, such as "200", because YAML reads it as a number otherwise`}}},
+	{"a header's value without quotes is refused", `http: {headers: [{name: X-Probe, value: 1}]}`, []validationError{{"spec.servers.probe.http.headers[0].value", `probe.http.headers.value: put the number in quotes, such as "1"`}}},
+	{"a server name with a slash is refused", `http: {tls: {serverName: "a/b"}}`, []validationError{{"spec.servers.probe.http.tls.serverName", msgServerName}}},
 	{"a caBundle with a serverName", `http: {tls: {serverName: web.example, caBundle: PEM}}`, nil},
-	{"a caBundle without a serverName is refused", `http: {tls: {caBundle: PEM}}`, []refusal{{"spec.servers.probe.http.tls", msgCABundle}}},
-	{"authorities with an empty name are refused", `grpc: {tls: {serverName: "", caBundle: PEM}}`, []refusal{{"spec.servers.probe.grpc.tls", msgCABundle}}},
+	{"a caBundle without a serverName is refused", `http: {tls: {caBundle: PEM}}`, []validationError{{"spec.servers.probe.http.tls", msgCABundle}}},
+	{"authorities with an empty name are refused", `grpc: {tls: {serverName: "", caBundle: PEM}}`, []validationError{{"spec.servers.probe.grpc.tls", msgCABundle}}},
 	{"headers from a Secret with a serverName", `http: {headersFrom: {secretRef: {name: web-probe}}, tls: {serverName: web.example}}`, nil},
-	{"headers from a Secret without TLS are refused", `http: {headersFrom: {secretRef: {name: web-probe}}}`, []refusal{{"spec.servers.probe.http", msgHeadersFrom}}},
-	{"headers from a Secret without a serverName are refused", `http: {headersFrom: {secretRef: {name: web-probe}}, tls: {}}`, []refusal{{"spec.servers.probe.http", msgHeadersFrom}}},
-	{"headers from a Secret of another namespace are refused", `http: {headersFrom: {secretRef: {name: other/web-probe}}, tls: {serverName: web.example}}`, []refusal{{"spec.servers.probe.http.headersFrom.secretRef.name", msgSecretRef}}},
-	{"an unknown escape is refused", `tcp: {send: '\q', expect: a}`, []refusal{{"spec.servers.probe.tcp.send", msgSend}}},
-	{"half a byte is refused", `tcp: {send: a, expect: '\x1'}`, []refusal{{"spec.servers.probe.tcp.expect", msgExpect}}},
+	{"headers from a Secret without TLS are refused", `http: {headersFrom: {secretRef: {name: web-probe}}}`, []validationError{{"spec.servers.probe.http", msgHeadersFrom}}},
+	{"headers from a Secret without a serverName are refused", `http: {headersFrom: {secretRef: {name: web-probe}}, tls: {}}`, []validationError{{"spec.servers.probe.http", msgHeadersFrom}}},
+	{"headers from a Secret of another namespace are refused", `http: {headersFrom: {secretRef: {name: other/web-probe}}, tls: {serverName: web.example}}`, []validationError{{"spec.servers.probe.http.headersFrom.secretRef.name", msgSecretRef}}},
+	{"an unknown escape is refused", `tcp: {send: '\q', expect: a}`, []validationError{{"spec.servers.probe.tcp.send", msgSend}}},
+	{"half a byte is refused", `tcp: {send: a, expect: '\x1'}`, []validationError{{"spec.servers.probe.tcp.expect", msgExpect}}},
 }
 
 func TestProbeRules(t *testing.T) {
-	a := newAPI(t)
-	for _, tt := range probeRules {
+	a := newTestAPIServer(t)
+	for _, tt := range probeCreateCases {
 		t.Run(tt.name, func(t *testing.T) {
-			o := a.object(t, "Presence", "", `servers: {selector: {matchLabels: {a: b}}, port: web, probe: {`+trimmed(tt.probe)+`}}`)
+			o := a.newObject(t, "Presence", "", `servers: {selector: {matchLabels: {a: b}}, port: web, probe: {`+trimBraces(tt.probe)+`}}`)
 			checkRefused(t, a.Create(t.Context(), o, client.DryRunAll, client.FieldValidation("Strict")), tt.want...)
 		})
 	}
 }
 
 // trimmed returns a YAML flow mapping without its braces.
-func trimmed(s string) string {
+func trimBraces(s string) string {
 	if s[0] == '{' {
 		return s[1 : len(s)-1]
 	}

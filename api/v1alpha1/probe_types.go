@@ -27,13 +27,13 @@ type ProbeSpec struct {
 
 // Heartbeats reports whether the servers are Rollcall's own heartbeat servers. Only these record
 // their clients and can tell them to leave.
-func (p *ProbeSpec) Heartbeats() bool { return !p.checks() && p.Progress == nil }
+func (p *ProbeSpec) Heartbeats() bool { return !p.hasHealthCheck() && p.Progress == nil }
 
 // OnlyProgress reports whether the servers have no health check, so that only their metrics tell how
 // they are.
-func (p *ProbeSpec) OnlyProgress() bool { return !p.checks() && p.Progress != nil }
+func (p *ProbeSpec) OnlyProgress() bool { return !p.hasHealthCheck() && p.Progress != nil }
 
-func (p *ProbeSpec) checks() bool { return p.HTTP != nil || p.GRPC != nil || p.TCP != nil }
+func (p *ProbeSpec) hasHealthCheck() bool { return p.HTTP != nil || p.GRPC != nil || p.TCP != nil }
 
 // MQTTProbe has no settings yet.
 type MQTTProbe struct{}

@@ -11,7 +11,7 @@ import (
 )
 
 func TestSamplesAreAccepted(t *testing.T) {
-	a := newAPI(t)
+	a := newTestAPIServer(t)
 	for _, pattern := range []string{"../../config/samples/*.yaml", "../../docs/examples/*.yaml", "../../docs/examples/services/*.yaml"} {
 		files, err := filepath.Glob(pattern)
 		if err != nil || len(files) == 0 {
@@ -20,11 +20,11 @@ func TestSamplesAreAccepted(t *testing.T) {
 		for _, file := range files {
 			t.Run(filepath.Base(file), func(t *testing.T) {
 				text, err := os.ReadFile(file)
-				check(t, err)
+				requireNoError(t, err)
 				for document := range strings.SplitSeq(string(text), "\n---\n") {
 					o := &unstructured.Unstructured{Object: fromYAML(t, document)}
 					o.SetNamespace(a.namespace) // the namespace in the sample doesn't exist
-					check(t, a.Create(t.Context(), o, client.DryRunAll, client.FieldValidation("Strict")))
+					requireNoError(t, a.Create(t.Context(), o, client.DryRunAll, client.FieldValidation("Strict")))
 				}
 			})
 		}

@@ -13,20 +13,20 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// age replaces the last column, which changes with time.
-var age = regexp.MustCompile(`\d+s$`)
+// agePattern matches the last column of a table, which changes with time.
+var agePattern = regexp.MustCompile(`\d+s$`)
 
 // kubectl returns the table that kubectl prints, without ages and trailing blanks.
-func (a api) kubectl(t *testing.T, args ...string) string {
+func (a testAPIServer) kubectl(t *testing.T, args ...string) string {
 	t.Helper()
-	args = append([]string{"--kubeconfig", a.plane.AdminKubeconfig(), "--namespace", a.namespace}, args...)
-	out, err := exec.CommandContext(t.Context(), a.plane.KubectlPath(), args...).CombinedOutput()
+	args = append([]string{"--kubeconfig", a.controlPlane.AdminKubeconfig(), "--namespace", a.namespace}, args...)
+	out, err := exec.CommandContext(t.Context(), a.controlPlane.KubectlPath(), args...).CombinedOutput()
 	if err != nil {
 		t.Fatalf("kubectl %s: %v\n%s", strings.Join(args, " "), err, out)
 	}
 	lines := strings.Split(strings.TrimSpace(string(out)), "\n")
 	for i, line := range lines {
-		lines[i] = strings.TrimRight(age.ReplaceAllString(strings.TrimRight(line, " "), "AGE"), " ")
+		lines[i] = strings.TrimRight(agePattern.ReplaceAllString(strings.TrimRight(line, " "), "AGE"), " ")
 	}
 	return strings.Join(lines, "\n")
 }
@@ -38,11 +38,11 @@ func checkTable(t *testing.T, got, want string) {
 	}
 }
 
-func condition(kind string, status metav1.ConditionStatus, reason string) metav1.Condition {
+func newCondition(kind string, status metav1.ConditionStatus, reason string) metav1.Condition {
 	return metav1.Condition{Type: kind, Status: status, Reason: reason, LastTransitionTime: metav1.NewTime(time.Unix(1, 0))}
 }
 
-func (a api) makePresence(t *testing.T, name string, spec v1alpha1.PresenceSpec, status v1alpha1.PresenceStatus) {
+func (a testAPIServer) createPresence(t *testing.T, name string, spec v1alpha1.PresenceSpec, status v1alpha1.PresenceStatus) {
 	t.Helper()
 	p := &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: a.namespace}, Spec: spec}
 	if err := a.Create(t.Context(), p); err != nil {
@@ -54,7 +54,7 @@ func (a api) makePresence(t *testing.T, name string, spec v1alpha1.PresenceSpec,
 	}
 }
 
-func (a api) makeFailover(t *testing.T, name string, spec v1alpha1.FailoverSpec, status v1alpha1.FailoverStatus) {
+func (a testAPIServer) createFailover(t *testing.T, name string, spec v1alpha1.FailoverSpec, status v1alpha1.FailoverStatus) {
 	t.Helper()
 	f := &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: a.namespace}, Spec: spec}
 	if err := a.Create(t.Context(), f); err != nil {
@@ -67,28 +67,28 @@ func (a api) makeFailover(t *testing.T, name string, spec v1alpha1.FailoverSpec,
 }
 
 func TestPresenceTable(t *testing.T) {
-	a := newAPI(t)
+	a := newTestAPIServer(t)
 	one := int32(1)
-	ready := condition(v1alpha1.ConditionReady, metav1.ConditionTrue, v1alpha1.ReasonJudging)
-	healthy := condition(v1alpha1.ConditionHealthy, metav1.ConditionTrue, v1alpha1.ReasonAllAlive)
+	ready := newCondition(v1alpha1.ConditionReady, metav1.ConditionTrue, v1alpha1.ReasonJudging)
+	healthy := newCondition(v1alpha1.ConditionHealthy, metav1.ConditionTrue, v1alpha1.ReasonAllAlive)
 	selector := metav1.LabelSelector{MatchLabels: map[string]string{"app": "broker"}}
-	a.makePresence(t, "nodes", v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{}}, v1alpha1.PresenceStatus{
+	a.createPresence(t, "nodes", v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{}}, v1alpha1.PresenceStatus{
 		Subject: v1alpha1.SubjectNodes, Mode: string(v1alpha1.OnDeadAdvise), Reason: v1alpha1.ReasonModeAdvise,
 		Counts:     v1alpha1.PresenceCounts{Members: 12, Alive: 12},
 		Conditions: []metav1.Condition{ready, healthy},
 	})
-	a.makePresence(t, "servers", v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Selector: selector, Port: intstr.FromString("mqtt")}}, v1alpha1.PresenceStatus{
+	a.createPresence(t, "servers", v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Selector: selector, Port: intstr.FromString("mqtt")}}, v1alpha1.PresenceStatus{
 		Subject: v1alpha1.SubjectServers, Mode: string(v1alpha1.ModeAutomatic),
 		Reason:     v1alpha1.ReasonOverloaded,
 		Counts:     v1alpha1.PresenceCounts{Members: 3, Alive: 2, Overloaded: &one},
-		Conditions: []metav1.Condition{ready, condition(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonOverloaded)},
+		Conditions: []metav1.Condition{ready, newCondition(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonOverloaded)},
 	})
-	a.makePresence(t, "android", v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{}}, v1alpha1.PresenceStatus{
+	a.createPresence(t, "android", v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{}}, v1alpha1.PresenceStatus{
 		Subject:    v1alpha1.SubjectClients,
 		Counts:     v1alpha1.PresenceCounts{Members: 48211, Alive: 48071, Suspect: 140},
 		Conditions: []metav1.Condition{ready, healthy},
 	})
-	a.makePresence(t, "unseen", v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{}}, v1alpha1.PresenceStatus{})
+	a.createPresence(t, "unseen", v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{}}, v1alpha1.PresenceStatus{})
 	const want = `
 NAME      MODE        MEMBERS   ALIVE   HEALTHY   REASON       AGE
 android               48211     48071   True                   AGE
@@ -105,11 +105,11 @@ unseen                                                         AGE`
 }
 
 func TestThePresenceTableFitsIntoATerminal(t *testing.T) {
-	a := newAPI(t)
+	a := newTestAPIServer(t)
 	const namespace, name, reason, age = "rollcall-system", "payment-gateway", v1alpha1.ReasonMayNotSetGates, "365d"
-	a.makePresence(t, name, v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{}}, v1alpha1.PresenceStatus{
+	a.createPresence(t, name, v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{}}, v1alpha1.PresenceStatus{
 		Mode: string(v1alpha1.ModeAutomatic), Reason: reason, Counts: v1alpha1.PresenceCounts{Members: 3000, Alive: 3000},
-		Conditions: []metav1.Condition{condition(v1alpha1.ConditionHealthy, metav1.ConditionTrue, v1alpha1.ReasonAllAlive)},
+		Conditions: []metav1.Condition{newCondition(v1alpha1.ConditionHealthy, metav1.ConditionTrue, v1alpha1.ReasonAllAlive)},
 	})
 	for line := range strings.Lines(a.kubectl(t, "get", "presence")) {
 		line = strings.TrimSuffix(strings.TrimSpace(line), "AGE") + age
@@ -120,15 +120,15 @@ func TestThePresenceTableFitsIntoATerminal(t *testing.T) {
 }
 
 func TestFailoverTable(t *testing.T) {
-	a := newAPI(t)
-	a.makeFailover(t, "servers-2-k7x", v1alpha1.FailoverSpec{Presence: "servers", Server: "server-2", Reason: v1alpha1.FailoverOverloaded}, v1alpha1.FailoverStatus{
+	a := newTestAPIServer(t)
+	a.createFailover(t, "servers-2-k7x", v1alpha1.FailoverSpec{Presence: "servers", Server: "server-2", Reason: v1alpha1.FailoverOverloaded}, v1alpha1.FailoverStatus{
 		Receivers: 2, Moved: 16021, Pending: 12,
 		Conditions: []metav1.Condition{
-			condition(v1alpha1.ConditionProcessing, metav1.ConditionTrue, v1alpha1.ReasonMoving),
-			condition(v1alpha1.ConditionSucceeded, metav1.ConditionUnknown, v1alpha1.ReasonMoving),
+			newCondition(v1alpha1.ConditionProcessing, metav1.ConditionTrue, v1alpha1.ReasonMoving),
+			newCondition(v1alpha1.ConditionSucceeded, metav1.ConditionUnknown, v1alpha1.ReasonMoving),
 		},
 	})
-	a.makeFailover(t, "unseen", v1alpha1.FailoverSpec{Presence: "servers", Server: "server-1"}, v1alpha1.FailoverStatus{})
+	a.createFailover(t, "unseen", v1alpha1.FailoverSpec{Presence: "servers", Server: "server-1"}, v1alpha1.FailoverStatus{})
 	const want = `
 NAME            FROM       REASON       TO    MOVED   PENDING   LOST   STATE    AGE
 servers-2-k7x   server-2   Overloaded   2     16021   12        0      Moving   AGE
@@ -138,9 +138,9 @@ unseen          server-1   Drain                                                
 }
 
 func TestRollcallCategoryListsPresencesAndFailovers(t *testing.T) {
-	a := newAPI(t)
-	a.makePresence(t, "android", v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{}}, v1alpha1.PresenceStatus{})
-	a.makeFailover(t, "drain", v1alpha1.FailoverSpec{Presence: "servers", Server: "server-2"}, v1alpha1.FailoverStatus{})
+	a := newTestAPIServer(t)
+	a.createPresence(t, "android", v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{}}, v1alpha1.PresenceStatus{})
+	a.createFailover(t, "drain", v1alpha1.FailoverSpec{Presence: "servers", Server: "server-2"}, v1alpha1.FailoverStatus{})
 	got := a.kubectl(t, "get", "rollcall", "--output", "name")
 	if want := "failover.rollcall.dev/drain\npresence.rollcall.dev/android"; got != want {
 		t.Errorf("kubectl get rollcall prints %q, want %q", got, want)

@@ -23,11 +23,11 @@ type Checkout struct {
 	Root string
 	// Version is 0.2.0 on the tag v0.2.0, and otherwise a pre-release that names the commit.
 	Version string
-	// Commit and Time are zero if the tree isn't in Git.
-	Commit string
-	Time   time.Time
-	// Repository and Tag are the repository and tag of the image in this tree's chart.
-	Repository, Tag string
+	// Commit and CommitTime are zero if the tree isn't in Git.
+	Commit     string
+	CommitTime time.Time
+	// ImageRepository and ImageTag name the image in this tree's chart.
+	ImageRepository, ImageTag string
 }
 
 // Find describes the working tree that contains the current directory.
@@ -51,46 +51,46 @@ func Find(ctx context.Context) (Checkout, error) {
 	if chart.Version != chart.AppVersion {
 		return Checkout{}, fmt.Errorf("charts/rollcall/Chart.yaml has version %s and appVersion %s: set both to the same", chart.Version, chart.AppVersion)
 	}
-	c.Repository, c.Tag = values.Image.Repository, chart.AppVersion
+	c.ImageRepository, c.ImageTag = values.Image.Repository, chart.AppVersion
 	if _, err := os.Stat(filepath.Join(root, ".git")); errors.Is(err, os.ErrNotExist) {
 		c.Version = chart.Version + "-dev"
 		return c, nil
 	}
 	var seconds int64
-	head, err := git(ctx, root, "log", "-1", "--format=%H %ct")
+	head, err := runGit(ctx, root, "log", "-1", "--format=%H %ct")
 	if err != nil {
 		return Checkout{}, err
 	}
 	if _, err := fmt.Sscan(head, &c.Commit, &seconds); err != nil {
 		return Checkout{}, fmt.Errorf("reading the last commit from %q: %w", head, err)
 	}
-	c.Time = time.Unix(seconds, 0).UTC()
-	tags, err := git(ctx, root, "tag", "--points-at", "HEAD", "v[0-9]*")
+	c.CommitTime = time.Unix(seconds, 0).UTC()
+	tags, err := runGit(ctx, root, "tag", "--points-at", "HEAD", "v[0-9]*")
 	if err != nil {
 		return Checkout{}, err
 	}
-	changes, err := git(ctx, root, "status", "--porcelain")
+	changes, err := runGit(ctx, root, "status", "--porcelain")
 	if err != nil {
 		return Checkout{}, err
 	}
-	c.Version, err = version(chart.Version, strings.Fields(tags), c.Commit, changes != "")
+	c.Version, err = releaseVersion(chart.Version, strings.Fields(tags), c.Commit, changes != "")
 	return c, err
 }
 
-// version returns the version of a commit, from the chart's version and the commit's tags.
-func version(chart string, tags []string, commit string, changed bool) (string, error) {
+// releaseVersion returns the version of a commit, from the chart's version and the commit's tags.
+func releaseVersion(chartVersion string, tags []string, commit string, isDirty bool) (string, error) {
 	switch {
-	case changed:
-		return fmt.Sprintf("%s-dev.g%.12s.changed", chart, commit), nil
+	case isDirty:
+		return fmt.Sprintf("%s-dev.g%.12s.changed", chartVersion, commit), nil
 	case len(tags) == 0:
-		return fmt.Sprintf("%s-dev.g%.12s", chart, commit), nil
-	case slices.Contains(tags, "v"+chart):
-		return chart, nil
+		return fmt.Sprintf("%s-dev.g%.12s", chartVersion, commit), nil
+	case slices.Contains(tags, "v"+chartVersion):
+		return chartVersion, nil
 	}
-	return "", fmt.Errorf("this commit has the tag %s, but the chart has version %s. Set version and appVersion in charts/rollcall/Chart.yaml, run make chart, commit, and move the tag", tags[0], chart)
+	return "", fmt.Errorf("this commit has the tag %s, but the chart has version %s. Set version and appVersion in charts/rollcall/Chart.yaml, run make chart, commit, and move the tag", tags[0], chartVersion)
 }
 
-func git(ctx context.Context, dir string, args ...string) (string, error) {
+func runGit(ctx context.Context, dir string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, "git", args...)
 	cmd.Dir = dir
 	cmd.Stderr = os.Stderr
@@ -104,11 +104,11 @@ func git(ctx context.Context, dir string, args ...string) (string, error) {
 // Build builds a program in cmd/ for a platform such as linux/arm64. The same commit and Go version
 // give the same file on every machine.
 func (c Checkout) Build(ctx context.Context, program, platform, out string) error {
-	system, arch, _ := strings.Cut(platform, "/")
+	goos, arch, _ := strings.Cut(platform, "/")
 	return gobuild.Run(ctx, gobuild.Build{
 		Description: program + " for " + platform, Dir: c.Root, OutputPath: out, Packages: []string{"./cmd/" + program},
 		LDFlags: "-s -w -X github.com/rollcall-dev/rollcall/internal/version.number=v" + c.Version,
 		// These variables would change the result.
-		Env: []string{"GOOS=" + system, "GOARCH=" + arch, "GOFLAGS=-trimpath -buildvcs=auto", "GOAMD64=v1", "GOARM64=v8.0", "GOEXPERIMENT="},
+		Env: []string{"GOOS=" + goos, "GOARCH=" + arch, "GOFLAGS=-trimpath -buildvcs=auto", "GOAMD64=v1", "GOARM64=v8.0", "GOEXPERIMENT="},
 	})
 }

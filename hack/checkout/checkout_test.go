@@ -10,19 +10,19 @@ func TestTheVersionIsTheTagOrNamesTheCommit(t *testing.T) {
 	for name, test := range map[string]struct {
 		chart   string
 		tags    []string
-		changed bool
+		isDirty bool
 		want    string
-		says    string
+		wantErr string
 	}{
 		"no tag":                             {chart: "0.1.0", want: "0.1.0-dev.g7de0500c0ffe"},
 		"the chart's tag":                    {chart: "0.2.0", tags: []string{"v0.2.0"}, want: "0.2.0"},
 		"a second tag":                       {chart: "0.2.0", tags: []string{"v0.2.0-rc.1", "v0.2.0"}, want: "0.2.0"},
-		"files that differ from the tag's":   {chart: "0.2.0", tags: []string{"v0.2.0"}, changed: true, want: "0.2.0-dev.g7de0500c0ffe.changed"},
-		"a tag that the chart doesn't match": {chart: "0.1.0", tags: []string{"v0.2.0"}, says: "the tag v0.2.0, but the chart has version 0.1.0"},
+		"files that differ from the tag's":   {chart: "0.2.0", tags: []string{"v0.2.0"}, isDirty: true, want: "0.2.0-dev.g7de0500c0ffe.changed"},
+		"a tag that the chart doesn't match": {chart: "0.1.0", tags: []string{"v0.2.0"}, wantErr: "the tag v0.2.0, but the chart has version 0.1.0"},
 	} {
-		got, err := version(test.chart, test.tags, commit, test.changed)
-		if got != test.want || (err == nil) != (test.says == "") || err != nil && !strings.Contains(err.Error(), test.says) {
-			t.Errorf("%s: got %q, %v; want %q, %q", name, got, err, test.want, test.says)
+		got, err := releaseVersion(test.chart, test.tags, commit, test.isDirty)
+		if got != test.want || (err == nil) != (test.wantErr == "") || err != nil && !strings.Contains(err.Error(), test.wantErr) {
+			t.Errorf("%s: got %q, %v; want %q, %q", name, got, err, test.want, test.wantErr)
 		}
 	}
 }
@@ -32,7 +32,7 @@ func TestFindReadsImageOfChart(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if c.Repository == "" || !strings.HasPrefix(c.Version, c.Tag) {
+	if c.ImageRepository == "" || !strings.HasPrefix(c.Version, c.ImageTag) {
 		t.Errorf("got %+v: the chart's image has no repository, or another version", c)
 	}
 }

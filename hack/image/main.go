@@ -36,7 +36,7 @@ func run(ctx context.Context, out, imageName string, archs []string) error {
 	if err != nil {
 		return err
 	}
-	tag, err := name.NewTag(cmp.Or(imageName, c.Repository+":"+c.Tag))
+	tag, err := name.NewTag(cmp.Or(imageName, c.ImageRepository+":"+c.ImageTag))
 	if err != nil {
 		return fmt.Errorf("-t: %w", err)
 	}
@@ -71,7 +71,7 @@ func buildImage(ctx context.Context, c checkout.Checkout, arch string) (v1.Image
 	if err != nil {
 		return nil, err
 	}
-	return newImage(binary, arch, c.Time, map[string]string{
+	return newImage(binary, arch, c.CommitTime, map[string]string{
 		"org.opencontainers.image.source":   "https://github.com/rollcall-dev/rollcall",
 		"org.opencontainers.image.version":  c.Version,
 		"org.opencontainers.image.revision": c.Commit,

@@ -15,54 +15,54 @@ import (
 	"github.com/rollcall-dev/rollcall/hack/checkout"
 )
 
-var try = flag.Bool("try", false, "test the release in dist/")
+var runReleaseTests = flag.Bool("try", false, "test the release in dist/")
 
-// release is the release in dist/.
-type release struct {
+// builtRelease describes the files that `make release` has built in dist/.
+type builtRelease struct {
 	checkout.Checkout
-	dist      string
+	distDir   string
 	platforms []string // such as linux/arm64
 }
 
-func find(t *testing.T) release {
+func findRelease(t *testing.T) builtRelease {
 	t.Helper()
-	if !*try {
+	if !*runReleaseTests {
 		t.Skip("run make verify-release to test the release in dist/")
 	}
 	c, err := checkout.Find(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := release{Checkout: c, dist: filepath.Join(c.Root, "dist")}
-	if _, err := os.Stat(filepath.Join(r.dist, "rollcall-"+r.Version+".tgz")); err != nil {
+	r := builtRelease{Checkout: c, distDir: filepath.Join(c.Root, "dist")}
+	if _, err := os.Stat(filepath.Join(r.distDir, "rollcall-"+r.Version+".tgz")); err != nil {
 		t.Fatalf("dist/ has no release %s: commit your changes and run make release", r.Version)
 	}
-	lists, err := filepath.Glob(r.name("kubectl-presence", "*/*") + ".cdx.json")
-	if err != nil || len(lists) == 0 {
+	sboms, err := filepath.Glob(r.archiveBasePath("kubectl-presence", "*/*") + ".cdx.json")
+	if err != nil || len(sboms) == 0 {
 		t.Fatalf("dist/ has no programs: %v", err)
 	}
-	for _, list := range lists {
-		name := strings.Split(strings.TrimSuffix(filepath.Base(list), ".cdx.json"), "_")
+	for _, sbom := range sboms {
+		name := strings.Split(strings.TrimSuffix(filepath.Base(sbom), ".cdx.json"), "_")
 		r.platforms = append(r.platforms, name[len(name)-2]+"/"+name[len(name)-1])
 	}
 	return r
 }
 
-// name returns the path of a program's archive without the extension.
-func (r release) name(program, platform string) string {
-	return filepath.Join(r.dist, program+"_"+r.Version+"_"+strings.ReplaceAll(platform, "/", "_"))
+// archiveBasePath returns the path of a program's archive without the extension.
+func (r builtRelease) archiveBasePath(program, platform string) string {
+	return filepath.Join(r.distDir, program+"_"+r.Version+"_"+strings.ReplaceAll(platform, "/", "_"))
 }
 
-// archive returns the path of a program's archive.
-func (r release) archive(program, platform string) string {
+// archivePath returns the path of a program's archive.
+func (r builtRelease) archivePath(program, platform string) string {
 	if strings.HasPrefix(platform, "windows/") {
-		return r.name(program, platform) + ".zip"
+		return r.archiveBasePath(program, platform) + ".zip"
 	}
-	return r.name(program, platform) + ".tar.gz"
+	return r.archiveBasePath(program, platform) + ".tar.gz"
 }
 
-// run runs a program with additional environment variables, and returns its standard output.
-func run(t *testing.T, dir string, env []string, program string, args ...string) string {
+// runCommand runs a program with additional environment variables, and returns its standard output.
+func runCommand(t *testing.T, dir string, env []string, program string, args ...string) string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), program, args...)
 	cmd.Dir = dir
@@ -76,25 +76,27 @@ func run(t *testing.T, dir string, env []string, program string, args ...string)
 	return string(out)
 }
 
-// tool returns the path of a program that `make verify-release` has built.
-func (r release) tool(name string) string { return filepath.Join(r.Root, "bin", "tools", name) }
+// toolPath returns the path of a program that `make verify-release` has built.
+func (r builtRelease) toolPath(name string) string {
+	return filepath.Join(r.Root, "bin", "tools", name)
+}
 
 func TestReleaseChecksumsMatch(t *testing.T) {
-	r := find(t)
-	run(t, r.dist, nil, "sha256sum", "--check", "--strict", "SHA256SUMS")
+	r := findRelease(t)
+	runCommand(t, r.distDir, nil, "sha256sum", "--check", "--strict", "SHA256SUMS")
 }
 
 func TestArchivesContainProgramForTheirPlatform(t *testing.T) {
-	r := find(t)
+	r := findRelease(t)
 	for _, program := range []string{"rollcall", "kubectl-presence"} {
 		for _, platform := range r.platforms {
-			system, arch, _ := strings.Cut(platform, "/")
-			archive, dir, file := r.archive(program, platform), t.TempDir(), program
-			if system == "windows" {
+			goos, arch, _ := strings.Cut(platform, "/")
+			archive, dir, file := r.archivePath(program, platform), t.TempDir(), program
+			if goos == "windows" {
 				file += ".exe"
-				run(t, dir, nil, "unzip", "-q", archive)
+				runCommand(t, dir, nil, "unzip", "-q", archive)
 			} else {
-				run(t, dir, nil, "tar", "-xzf", archive)
+				runCommand(t, dir, nil, "tar", "-xzf", archive)
 			}
 			if _, err := os.Stat(filepath.Join(dir, "LICENSE")); err != nil {
 				t.Errorf("%s has no license: %v", archive, err)
@@ -104,17 +106,17 @@ func TestArchivesContainProgramForTheirPlatform(t *testing.T) {
 				t.Errorf("%s: %v", archive, err)
 				continue
 			}
-			is := map[string]string{}
+			settings := map[string]string{}
 			for _, s := range info.Settings {
-				is[s.Key] = s.Value
+				settings[s.Key] = s.Value
 			}
-			if is["GOOS"] != system || is["GOARCH"] != arch || is["vcs.revision"] != r.Commit {
-				t.Errorf("%s has a program for %s/%s from commit %s", archive, is["GOOS"], is["GOARCH"], is["vcs.revision"])
+			if settings["GOOS"] != goos || settings["GOARCH"] != arch || settings["vcs.revision"] != r.Commit {
+				t.Errorf("%s has a program for %s/%s from commit %s", archive, settings["GOOS"], settings["GOARCH"], settings["vcs.revision"])
 			}
-			if system != runtime.GOOS || arch != runtime.GOARCH {
+			if goos != runtime.GOOS || arch != runtime.GOARCH {
 				continue
 			}
-			out := run(t, dir, nil, filepath.Join(dir, file), "version")
+			out := runCommand(t, dir, nil, filepath.Join(dir, file), "version")
 			if !strings.Contains(out, "v"+r.Version+" (commit "+r.Commit) {
 				t.Errorf("%s version prints %q", program, out)
 			}
@@ -124,17 +126,17 @@ func TestArchivesContainProgramForTheirPlatform(t *testing.T) {
 
 // The test installs the plugin for every platform, and runs the one for this machine.
 func TestKrewInstallsPluginOnEveryPlatform(t *testing.T) {
-	r := find(t)
+	r := findRelease(t)
 	for _, platform := range r.platforms {
-		system, arch, _ := strings.Cut(platform, "/")
+		goos, arch, _ := strings.Cut(platform, "/")
 		root := t.TempDir()
-		run(t, root, []string{"KREW_ROOT=" + root, "KREW_OS=" + system, "KREW_ARCH=" + arch},
-			r.tool("krew"), "install", "--manifest", filepath.Join(r.dist, "presence.yaml"), "--archive", r.archive("kubectl-presence", platform))
-		if system != runtime.GOOS || arch != runtime.GOARCH {
+		runCommand(t, root, []string{"KREW_ROOT=" + root, "KREW_OS=" + goos, "KREW_ARCH=" + arch},
+			r.toolPath("krew"), "install", "--manifest", filepath.Join(r.distDir, "presence.yaml"), "--archive", r.archivePath("kubectl-presence", platform))
+		if goos != runtime.GOOS || arch != runtime.GOARCH {
 			continue
 		}
 		kubectl := filepath.Join(os.Getenv("KUBEBUILDER_ASSETS"), "kubectl")
-		out := run(t, root, []string{"PATH=" + filepath.Join(root, "bin") + ":" + os.Getenv("PATH")}, kubectl, "presence", "version")
+		out := runCommand(t, root, []string{"PATH=" + filepath.Join(root, "bin") + ":" + os.Getenv("PATH")}, kubectl, "presence", "version")
 		if !strings.HasPrefix(out, "kubectl presence version v"+r.Version) {
 			t.Errorf("kubectl presence version prints %q", out)
 		}
@@ -142,14 +144,14 @@ func TestKrewInstallsPluginOnEveryPlatform(t *testing.T) {
 }
 
 func TestReleaseBuildIsReproducible(t *testing.T) {
-	r := find(t)
+	r := findRelease(t)
 	clone := filepath.Join(t.TempDir(), "elsewhere")
-	run(t, r.Root, nil, "git", "clone", "--quiet", r.Root, clone)
-	run(t, clone, nil, "git", "checkout", "--quiet", r.Commit)
-	run(t, clone, nil, "mkdir", "bin")
-	run(t, clone, nil, "ln", "-s", r.tool(""), "bin/tools")
-	run(t, clone, nil, "hack/release/build", strings.Join(r.platforms, ","))
-	first, err := os.ReadFile(filepath.Join(r.dist, "SHA256SUMS"))
+	runCommand(t, r.Root, nil, "git", "clone", "--quiet", r.Root, clone)
+	runCommand(t, clone, nil, "git", "checkout", "--quiet", r.Commit)
+	runCommand(t, clone, nil, "mkdir", "bin")
+	runCommand(t, clone, nil, "ln", "-s", r.toolPath(""), "bin/tools")
+	runCommand(t, clone, nil, "hack/release/build", strings.Join(r.platforms, ","))
+	first, err := os.ReadFile(filepath.Join(r.distDir, "SHA256SUMS"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -162,8 +164,8 @@ func TestReleaseBuildIsReproducible(t *testing.T) {
 	}
 }
 
-// registry starts an image registry on a free port, and returns its address.
-func registry(t *testing.T, crane string) string {
+// startRegistry starts an image registry on a free port, and returns its address.
+func startRegistry(t *testing.T, crane string) string {
 	t.Helper()
 	ctx, stop := context.WithCancel(t.Context())
 	cmd := exec.CommandContext(ctx, crane, "registry", "serve", "--address", "127.0.0.1:0", "--disk", t.TempDir())
@@ -178,17 +180,17 @@ func registry(t *testing.T, crane string) string {
 		stop()
 		_ = cmd.Wait()
 	})
-	const mark = "serving on port "
-	var said []byte
+	const portPrefix = "serving on port "
+	var output []byte
 	for b := make([]byte, 1024); ; {
 		n, err := stderr.Read(b)
-		said = append(said, b[:n]...)
-		if _, port, ok := strings.Cut(string(said), mark); ok && strings.HasSuffix(port, "\n") {
+		output = append(output, b[:n]...)
+		if _, port, ok := strings.Cut(string(output), portPrefix); ok && strings.HasSuffix(port, "\n") {
 			go func() { _, _ = io.Copy(io.Discard, stderr) }()
 			return "127.0.0.1:" + strings.TrimSpace(port)
 		}
 		if err != nil {
-			t.Fatalf("the registry didn't start: %v\n%s", err, said)
+			t.Fatalf("the registry didn't start: %v\n%s", err, output)
 		}
 	}
 }

@@ -13,44 +13,45 @@ import (
 	"unicode"
 )
 
-// parts contains templates. Their links are relative to the pages that a program generates from them.
-const parts = "hack/bench-adaptive/"
+// templatesDir contains templates of pages. Their links are relative to the pages that a program generates
+// from them.
+const templatesDir = "hack/bench-adaptive/"
 
 var (
-	fence   = regexp.MustCompile("^\\s*(`{3,}|~{3,})")
-	heading = regexp.MustCompile(`^ {0,3}#{1,6}[ \t]+(.*?)(?:[ \t]+#+)?[ \t]*$`)
-	code    = regexp.MustCompile("`[^`]*`")
-	// link matches the target of a link or an image. defined matches it in a line such as
-	// "[name]: target".
-	link    = regexp.MustCompile(`\]\(\s*<?([^)\s>]+)`)
-	defined = regexp.MustCompile(`^ {0,3}\[[^\]^][^\]]*\]:\s*<?([^\s>]+)`)
-	linked  = regexp.MustCompile(`!?\[([^\]]*)\]\([^)]*\)`)
-	scheme  = regexp.MustCompile(`^([a-zA-Z][a-zA-Z0-9+.-]*:|//)`)
+	fencePattern      = regexp.MustCompile("^\\s*(`{3,}|~{3,})")
+	headingPattern    = regexp.MustCompile(`^ {0,3}#{1,6}[ \t]+(.*?)(?:[ \t]+#+)?[ \t]*$`)
+	inlineCodePattern = regexp.MustCompile("`[^`]*`")
+	// linkTargetPattern matches the target of a link or an image. linkDefinitionPattern matches the target in
+	// a line such as "[name]: target".
+	linkTargetPattern     = regexp.MustCompile(`\]\(\s*<?([^)\s>]+)`)
+	linkDefinitionPattern = regexp.MustCompile(`^ {0,3}\[[^\]^][^\]]*\]:\s*<?([^\s>]+)`)
+	linkTextPattern       = regexp.MustCompile(`!?\[([^\]]*)\]\([^)]*\)`)
+	urlSchemePattern      = regexp.MustCompile(`^([a-zA-Z][a-zA-Z0-9+.-]*:|//)`)
 )
 
-// prose calls each with every line outside code blocks, and with its number.
-func prose(text string, each func(number int, line string)) {
-	open, number := "", 0
+// forEachProseLine calls visit for every line outside code blocks, with its line number.
+func forEachProseLine(text string, visit func(number int, line string)) {
+	openFence, number := "", 0
 	for line := range strings.Lines(text) {
 		number++
 		line = strings.TrimRight(line, "\r\n")
-		mark := fence.FindStringSubmatch(line)
+		fence := fencePattern.FindStringSubmatch(line)
 		switch {
-		case open == "" && mark != nil:
-			open = mark[1]
-		case open == "":
-			each(number, line)
-		case mark != nil && strings.HasPrefix(mark[1], open) && strings.Trim(line, " \t"+open[:1]) == "":
-			open = ""
+		case openFence == "" && fence != nil:
+			openFence = fence[1]
+		case openFence == "":
+			visit(number, line)
+		case fence != nil && strings.HasPrefix(fence[1], openFence) && strings.Trim(line, " \t"+openFence[:1]) == "":
+			openFence = ""
 		}
 	}
 }
 
-// anchors returns the anchors that GitHub gives to the headings of a page.
-func anchors(text string) map[string]bool {
+// headingAnchors returns the anchors that GitHub gives to the headings of a page.
+func headingAnchors(text string) map[string]bool {
 	all := map[string]bool{}
-	prose(text, func(_ int, line string) {
-		m := heading.FindStringSubmatch(line)
+	forEachProseLine(text, func(_ int, line string) {
+		m := headingPattern.FindStringSubmatch(line)
 		if m == nil {
 			return
 		}
@@ -62,12 +63,12 @@ func anchors(text string) map[string]bool {
 				return unicode.ToLower(r)
 			}
 			return -1
-		}, linked.ReplaceAllString(m[1], "$1"))
-		again := name
-		for n := 1; all[again]; n++ {
-			again = name + "-" + strconv.Itoa(n)
+		}, linkTextPattern.ReplaceAllString(m[1], "$1"))
+		unique := name
+		for n := 1; all[unique]; n++ {
+			unique = name + "-" + strconv.Itoa(n)
 		}
-		all[again] = true
+		all[unique] = true
 	})
 	return all
 }
@@ -84,57 +85,57 @@ func TestHeadingAnchorsMatchGitHub(t *testing.T) {
 		"## Twice\n\n## Twice":              "twice-1",
 		"```sh\n# a comment\n```\n## Code":  "code",
 	} {
-		if got := anchors(text); !got[anchor] {
+		if got := headingAnchors(text); !got[anchor] {
 			t.Errorf("%q has the anchors %v, and GitHub names it %q", text, got, anchor)
 		}
 	}
-	if got := anchors("```sh\n# a comment\n```"); len(got) > 0 {
+	if got := headingAnchors("```sh\n# a comment\n```"); len(got) > 0 {
 		t.Errorf("a comment in a code block has the anchors %v", got)
 	}
 }
 
 func TestRelativeLinksLeadToFilesAndHeadings(t *testing.T) {
 	cmd := exec.Command("git", "ls-files", "-co", "--exclude-standard", "-z", "*.md")
-	cmd.Dir = root
+	cmd.Dir = repoRoot
 	out, err := cmd.Output()
 	if err != nil {
 		t.Fatalf("listing the repository's pages: %v", err)
 	}
 	read := func(name string) string {
-		text, err := os.ReadFile(filepath.Join(root, filepath.FromSlash(name)))
+		text, err := os.ReadFile(filepath.Join(repoRoot, filepath.FromSlash(name)))
 		if err != nil && !os.IsNotExist(err) { // Git lists deleted files until the deletion is staged
 			t.Fatal(err)
 		}
 		return string(text)
 	}
 	exists := func(name string) bool {
-		_, err := os.Stat(filepath.Join(root, filepath.FromSlash(name)))
+		_, err := os.Stat(filepath.Join(repoRoot, filepath.FromSlash(name)))
 		return err == nil && filepath.IsLocal(name)
 	}
 	found := 0
 	for _, page := range strings.Split(strings.TrimSuffix(string(out), "\x00"), "\x00") {
-		if strings.HasPrefix(page, parts) {
+		if strings.HasPrefix(page, templatesDir) {
 			continue
 		}
-		prose(read(page), func(number int, line string) {
-			line = code.ReplaceAllString(line, "")
-			for _, m := range append(link.FindAllStringSubmatch(line, -1), defined.FindAllStringSubmatch(line, -1)...) {
-				if scheme.MatchString(m[1]) {
+		forEachProseLine(read(page), func(number int, line string) {
+			line = inlineCodePattern.ReplaceAllString(line, "")
+			for _, m := range append(linkTargetPattern.FindAllStringSubmatch(line, -1), linkDefinitionPattern.FindAllStringSubmatch(line, -1)...) {
+				if urlSchemePattern.MatchString(m[1]) {
 					continue
 				}
 				found++
-				to, err := url.Parse(m[1])
+				link, err := url.Parse(m[1])
 				if err != nil {
 					t.Errorf("%s:%d: %v", page, number, err)
 					continue
 				}
 				target := page
-				if to.Path != "" {
-					target = path.Join(path.Dir(page), to.Path)
+				if link.Path != "" {
+					target = path.Join(path.Dir(page), link.Path)
 				}
 				if !exists(target) {
 					t.Errorf("%s:%d links to %s: there is no file %s", page, number, m[1], target)
-				} else if to.Fragment != "" && path.Ext(target) == ".md" && !anchors(read(target))[to.Fragment] {
+				} else if link.Fragment != "" && path.Ext(target) == ".md" && !headingAnchors(read(target))[link.Fragment] {
 					t.Errorf("%s:%d links to %s: %s has no such heading", page, number, m[1], target)
 				}
 			}

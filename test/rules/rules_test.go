@@ -19,41 +19,41 @@ import (
 )
 
 const (
-	module   = "github.com/rollcall-dev/rollcall"
-	maxLines = 500
+	modulePath   = "github.com/rollcall-dev/rollcall"
+	maxFileLines = 500
 )
 
-// A file is a Go file of this module.
-type file struct {
-	name      string // relative to the root, with slashes
-	source    []byte
-	syntax    *ast.File
-	generated bool
+// A goFile is a Go file of this module.
+type goFile struct {
+	name        string // relative to the root, with slashes
+	source      []byte
+	syntax      *ast.File
+	isGenerated bool
 }
 
-func (f file) test() bool { return strings.HasSuffix(f.name, "_test.go") }
+func (f goFile) isTest() bool { return strings.HasSuffix(f.name, "_test.go") }
 
-func (f file) imports(pkg string) bool {
+func (f goFile) imports(pkg string) bool {
 	return slices.ContainsFunc(f.syntax.Imports, func(i *ast.ImportSpec) bool { return i.Path.Value == `"`+pkg+`"` })
 }
 
-const root = "../.."
+const repoRoot = "../.."
 
-// files returns all Go files that Git tracks or doesn't ignore.
-func files(t *testing.T) []file {
+// listGoFiles returns all Go files that Git tracks or doesn't ignore.
+func listGoFiles(t *testing.T) []goFile {
 	t.Helper()
 	cmd := exec.Command("git", "ls-files", "-co", "--exclude-standard", "*.go")
-	cmd.Dir = root
+	cmd.Dir = repoRoot
 	out, err := cmd.Output()
 	if err != nil {
 		t.Fatalf("listing the repository's files: %v", err)
 	}
-	var all []file
+	var all []goFile
 	for _, name := range strings.Fields(string(out)) {
 		if strings.HasPrefix(name, "hack/kube/") || strings.HasPrefix(name, "hack/tools/") {
 			continue
 		}
-		source, err := os.ReadFile(filepath.Join(root, name))
+		source, err := os.ReadFile(filepath.Join(repoRoot, name))
 		if errors.Is(err, os.ErrNotExist) {
 			continue // Git lists deleted files until the deletion is staged
 		}
@@ -64,7 +64,7 @@ func files(t *testing.T) []file {
 		if err != nil {
 			t.Fatal(err)
 		}
-		all = append(all, file{name: name, source: source, syntax: syntax, generated: ast.IsGenerated(syntax)})
+		all = append(all, goFile{name: name, source: source, syntax: syntax, isGenerated: ast.IsGenerated(syntax)})
 	}
 	if len(all) == 0 {
 		t.Fatal("there are no files")
@@ -73,17 +73,17 @@ func files(t *testing.T) []file {
 }
 
 func TestNoFileIsLongerThan500Lines(t *testing.T) {
-	for _, f := range files(t) {
-		if lines := bytes.Count(f.source, []byte("\n")); lines > maxLines && !f.generated {
-			t.Errorf("%s has %d lines, and at most %d are allowed: split it", f.name, lines, maxLines)
+	for _, f := range listGoFiles(t) {
+		if lines := bytes.Count(f.source, []byte("\n")); lines > maxFileLines && !f.isGenerated {
+			t.Errorf("%s has %d lines, and at most %d are allowed: split it", f.name, lines, maxFileLines)
 		}
 	}
 }
 
 // Tests with testing/synctest may sleep, because they use a fake clock.
 func TestNoTestSleeps(t *testing.T) {
-	for _, f := range files(t) {
-		if !f.test() || !f.imports("time") || f.imports("testing/synctest") {
+	for _, f := range listGoFiles(t) {
+		if !f.isTest() || !f.imports("time") || f.imports("testing/synctest") {
 			continue
 		}
 		ast.Inspect(f.syntax, func(n ast.Node) bool {
@@ -99,8 +99,8 @@ func TestNoTestSleeps(t *testing.T) {
 
 func TestPackagesHaveCommentAndSpecificName(t *testing.T) {
 	commented := map[string]bool{} // by directory; those with only tests or generated code are missing
-	for _, f := range files(t) {
-		if f.test() || f.generated {
+	for _, f := range listGoFiles(t) {
+		if f.isTest() || f.isGenerated {
 			continue
 		}
 		dir := path.Dir(f.name)
@@ -116,67 +116,67 @@ func TestPackagesHaveCommentAndSpecificName(t *testing.T) {
 	}
 }
 
-// A layer is a set of packages that must not import others, either directly or through other
-// packages of this module. Tests may import all. Each path includes the packages below it.
-type layer struct {
-	name      string
-	of        []string // the packages of the layer
-	but       []string // exceptions from of
-	forbidden []string // packages that they must not import
-	allowed   []string // exceptions from forbidden
+// A layerRule forbids a set of packages to import others, either directly or through other packages of this
+// module. It doesn't apply to tests. Each path includes the packages below it.
+type layerRule struct {
+	name             string
+	packages         []string // the packages of the layer
+	exemptPackages   []string // exceptions from packages
+	forbiddenImports []string // packages that the layer must not import
+	allowedImports   []string // exceptions from forbiddenImports
 }
 
-var inputOutput = []string{"os", "net", "syscall", "log", "k8s.io", "sigs.k8s.io", "go.etcd.io", "golang.org/x/sys", "golang.org/x/net", "github.com/hashicorp", "github.com/prometheus"}
+var ioPackages = []string{"os", "net", "syscall", "log", "k8s.io", "sigs.k8s.io", "go.etcd.io", "golang.org/x/sys", "golang.org/x/net", "github.com/hashicorp", "github.com/prometheus"}
 
-// scenarios is the package that reads scenario files for tests.
-const scenarios = module + "/internal/controller/verdict/scenario"
+// scenarioPackage is the package that reads scenario files for tests.
+const scenarioPackage = modulePath + "/internal/controller/verdict/scenario"
 
-var layers = []layer{
+var layerRules = []layerRule{
 	{
-		name: "api imports nothing of ours", of: []string{module + "/api"},
-		forbidden: []string{module}, allowed: []string{module + "/api"},
+		name: "api imports nothing of ours", packages: []string{modulePath + "/api"},
+		forbiddenImports: []string{modulePath}, allowedImports: []string{modulePath + "/api"},
 	},
 	{
-		name:      "pure packages do no I/O",
-		of:        []string{module + "/internal/controller/verdict", module + "/internal/controller/plan", module + "/internal/record", module + "/internal/severer/sockethealth", module + "/internal/mqtt"},
-		but:       []string{scenarios},
-		forbidden: inputOutput, allowed: []string{"net/netip", "net/url"},
+		name:             "pure packages do no I/O",
+		packages:         []string{modulePath + "/internal/controller/verdict", modulePath + "/internal/controller/plan", modulePath + "/internal/record", modulePath + "/internal/severer/sockethealth", modulePath + "/internal/mqtt"},
+		exemptPackages:   []string{scenarioPackage},
+		forbiddenImports: ioPackages, allowedImports: []string{"net/netip", "net/url"},
 	},
 	{
-		name: "the core and replays need neither etcd nor the plugin", of: []string{module + "/internal/controller"},
-		forbidden: []string{"go.etcd.io", module + "/internal/store", module + "/internal/plugin"},
+		name: "the core and replays need neither etcd nor the plugin", packages: []string{modulePath + "/internal/controller"},
+		forbiddenImports: []string{"go.etcd.io", modulePath + "/internal/store", modulePath + "/internal/plugin"},
 	},
 	{
-		name: "internal packages import neither the SDK nor the server", of: []string{module + "/internal"},
-		but:       []string{module + "/internal/client", module + "/internal/sim"}, // these run the real ones, for tests
-		forbidden: []string{module + "/client", module + "/server"},
+		name: "internal packages import neither the SDK nor the server", packages: []string{modulePath + "/internal"},
+		exemptPackages:   []string{modulePath + "/internal/client", modulePath + "/internal/sim"}, // these run the real SDK and server, for tests
+		forbiddenImports: []string{modulePath + "/client", modulePath + "/server"},
 	},
 	{
-		name: "nothing under internal knows the Kubernetes client", of: []string{module + "/internal"},
-		forbidden: []string{"k8s.io/client-go", "sigs.k8s.io/controller-runtime"},
+		name: "nothing under internal knows the Kubernetes client", packages: []string{modulePath + "/internal"},
+		forbiddenImports: []string{"k8s.io/client-go", "sigs.k8s.io/controller-runtime"},
 	},
 	{
-		name: "transports know no MQTT", of: []string{module + "/server/transport"},
-		forbidden: []string{module + "/internal/mqtt"},
+		name: "transports know no MQTT", packages: []string{modulePath + "/server/transport"},
+		forbiddenImports: []string{modulePath + "/internal/mqtt"},
 	},
 }
 
-type pkg struct {
+type listedPackage struct {
 	ImportPath string
 	Imports    []string
 }
 
-func packages(t *testing.T) map[string]pkg {
+func listPackages(t *testing.T) map[string]listedPackage {
 	t.Helper()
 	cmd := exec.Command("go", "list", "-e", "-json=ImportPath,Imports", "./...")
-	cmd.Dir = root
+	cmd.Dir = repoRoot
 	out, err := cmd.Output()
 	if err != nil {
 		t.Fatalf("listing the packages: %v", err)
 	}
-	all := map[string]pkg{}
+	all := map[string]listedPackage{}
 	for d := json.NewDecoder(bytes.NewReader(out)); ; {
-		var p pkg
+		var p listedPackage
 		if err := d.Decode(&p); errors.Is(err, io.EOF) {
 			return all
 		} else if err != nil {
@@ -187,16 +187,16 @@ func packages(t *testing.T) map[string]pkg {
 }
 
 func TestLayersHaveOnlyAllowedImports(t *testing.T) {
-	all := packages(t)
-	for _, l := range layers {
+	all := listPackages(t)
+	for _, l := range layerRules {
 		t.Run(l.name, func(t *testing.T) {
 			for _, from := range all {
-				if !within(from.ImportPath, l.of) || within(from.ImportPath, l.but) {
+				if !isWithin(from.ImportPath, l.packages) || isWithin(from.ImportPath, l.exemptPackages) {
 					continue
 				}
-				for _, p := range reachable(all, from) {
+				for _, p := range transitiveImports(all, from) {
 					for _, i := range p.Imports {
-						if within(i, l.forbidden) && !within(i, l.allowed) {
+						if isWithin(i, l.forbiddenImports) && !isWithin(i, l.allowedImports) {
 							t.Errorf("%s imports %s (for %s)", p.ImportPath, i, from.ImportPath)
 						}
 					}
@@ -207,39 +207,39 @@ func TestLayersHaveOnlyAllowedImports(t *testing.T) {
 }
 
 func TestServerSubpackagesDontImportServer(t *testing.T) {
-	for _, p := range packages(t) {
-		if strings.HasPrefix(p.ImportPath, module+"/server/") && slices.Contains(p.Imports, module+"/server") {
-			t.Errorf("%s imports %s/server", p.ImportPath, module)
+	for _, p := range listPackages(t) {
+		if strings.HasPrefix(p.ImportPath, modulePath+"/server/") && slices.Contains(p.Imports, modulePath+"/server") {
+			t.Errorf("%s imports %s/server", p.ImportPath, modulePath)
 		}
 	}
 }
 
 func TestOnlyTestsImportScenarios(t *testing.T) {
-	for _, p := range packages(t) {
-		if slices.Contains(p.Imports, scenarios) {
-			t.Errorf("%s imports %s, which is for tests", p.ImportPath, scenarios)
+	for _, p := range listPackages(t) {
+		if slices.Contains(p.Imports, scenarioPackage) {
+			t.Errorf("%s imports %s, which is for tests", p.ImportPath, scenarioPackage)
 		}
 	}
 }
 
 func TestOnlyStoreImportsEtcd(t *testing.T) {
-	may := []string{module + "/internal/store", module + "/test"}
-	for _, p := range packages(t) {
-		if within(p.ImportPath, may) {
+	allowed := []string{modulePath + "/internal/store", modulePath + "/test"}
+	for _, p := range listPackages(t) {
+		if isWithin(p.ImportPath, allowed) {
 			continue
 		}
 		for _, i := range p.Imports {
-			if within(i, []string{"go.etcd.io"}) {
+			if isWithin(i, []string{"go.etcd.io"}) {
 				t.Errorf("%s imports %s", p.ImportPath, i)
 			}
 		}
 	}
 }
 
-// reachable returns p, and all packages of this module that it imports directly or indirectly.
-func reachable(all map[string]pkg, p pkg) []pkg {
+// transitiveImports returns p, and all packages of this module that it imports directly or indirectly.
+func transitiveImports(all map[string]listedPackage, p listedPackage) []listedPackage {
 	seen := map[string]bool{p.ImportPath: true}
-	found := []pkg{p}
+	found := []listedPackage{p}
 	for i := 0; i < len(found); i++ {
 		for _, name := range found[i].Imports {
 			if next, ours := all[name]; ours && !seen[name] {
@@ -251,7 +251,7 @@ func reachable(all map[string]pkg, p pkg) []pkg {
 	return found
 }
 
-// within reports whether a package is one of roots, or below one.
-func within(name string, roots []string) bool {
+// isWithin reports whether a package is one of roots, or below one.
+func isWithin(name string, roots []string) bool {
 	return slices.ContainsFunc(roots, func(r string) bool { return name == r || strings.HasPrefix(name, r+"/") })
 }

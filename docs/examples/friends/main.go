@@ -30,10 +30,10 @@ func main() {
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	trusted, err := client.TrustFile(*ca)
+	tlsConfig, err := client.TrustFile(*ca)
 	if err == nil {
 		err = run(ctx, client.Config{
-			Servers: strings.Split(*servers, ","), Presence: *presence, ClientID: *id, Token: client.TokenFile(*token), TLS: trusted,
+			Servers: strings.Split(*servers, ","), Presence: *presence, ClientID: *id, Token: client.TokenFile(*token), TLS: tlsConfig,
 		}, flag.Args(), os.Stdout)
 	}
 	if err != nil {
@@ -42,7 +42,7 @@ func main() {
 	}
 }
 
-// run stays online and prints news about friends, until ctx ends.
+// run stays online and prints when friends come and go, until ctx ends.
 func run(ctx context.Context, cfg client.Config, friends []string, out io.Writer) error {
 	heartbeat, err := adaptive.NewBisect(adaptive.BisectSettings{}) // saves battery on phones
 	if err != nil {
@@ -56,7 +56,7 @@ func run(ctx context.Context, cfg client.Config, friends []string, out io.Writer
 	lines := make(chan string)
 	group, ctx := errgroup.WithContext(ctx) // ends if one of the friends can't be watched
 	for _, friend := range friends {
-		group.Go(func() error { return watch(ctx, c, cfg.Presence, friend, lines) })
+		group.Go(func() error { return watchFriend(ctx, c, cfg.Presence, friend, lines) })
 	}
 	go func() { _ = group.Wait(); close(lines) }()
 	for line := range lines {
@@ -65,14 +65,14 @@ func run(ctx context.Context, cfg client.Config, friends []string, out io.Writer
 	return errors.Join(group.Wait(), c.Close())
 }
 
-// watch reports when one friend comes and goes, until ctx ends.
-func watch(ctx context.Context, c *client.Client, presence, friend string, lines chan<- string) error {
-	was := false
+// watchFriend reports when one friend comes and goes, until ctx ends.
+func watchFriend(ctx context.Context, c *client.Client, presence, friend string, lines chan<- string) error {
+	wasOnline := false
 	for change, err := range c.Watch(ctx, presence, friend) {
 		switch {
 		case err != nil:
 			return err
-		case change.Online == was:
+		case change.Online == wasOnline:
 			continue // the friend may have moved to another server
 		case change.Online:
 			lines <- friend + " is here"
@@ -81,7 +81,7 @@ func watch(ctx context.Context, c *client.Client, presence, friend string, lines
 		default:
 			lines <- friend + " is gone, last seen " + change.LastSeen.Format(time.TimeOnly)
 		}
-		was = change.Online
+		wasOnline = change.Online
 	}
 	return nil
 }

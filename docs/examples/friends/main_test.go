@@ -20,17 +20,17 @@ func TestMain(m *testing.M) {
 func TestAFriendComesIsMovedAndGoes(t *testing.T) {
 	t.Parallel()
 	s := servers.Start(t, servers.Config{Servers: 2})
-	limit, done := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer done()
+	testCtx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
 	cfg := client.Config{Servers: s.Addresses(), Presence: servers.Presence}
-	ctx, stop := context.WithCancel(limit)
+	ctx, stop := context.WithCancel(testCtx)
 	defer stop()
 	out, in := io.Pipe()
 	ended := make(chan error, 1)
 	go func() {
-		mine := cfg
-		mine.ClientID = "ann"
-		err := run(ctx, mine, []string{"bob", "cid"}, in)
+		annConfig := cfg
+		annConfig.ClientID = "ann"
+		err := run(ctx, annConfig, []string{"bob", "cid"}, in)
 		_ = in.CloseWithError(err)
 		ended <- err
 	}()
@@ -42,10 +42,10 @@ func TestAFriendComesIsMovedAndGoes(t *testing.T) {
 		}
 	}
 	moved := make(chan client.Event, 10)
-	bobs := cfg
-	bobs.ClientID, bobs.AckTimeout = "bob", 10*time.Second
-	bobs.OnEvent = func(_ *client.Client, e client.Event) { moved <- e }
-	bob, err := client.Dial(limit, bobs)
+	bobConfig := cfg
+	bobConfig.ClientID, bobConfig.AckTimeout = "bob", 10*time.Second
+	bobConfig.OnEvent = func(_ *client.Client, e client.Event) { moved <- e }
+	bob, err := client.Dial(testCtx, bobConfig)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,8 +57,8 @@ func TestAFriendComesIsMovedAndGoes(t *testing.T) {
 			break
 		}
 	}
-	_, at := bob.Server()
-	s.WaitForSession(t, "bob", at)
+	_, server := bob.Server()
+	s.WaitForSession(t, "bob", server)
 	if err := bob.Close(); err != nil {
 		t.Error(err)
 	}

@@ -23,14 +23,14 @@ import (
 )
 
 func main() {
-	most := flag.Int("most", 10, "maximum number of replicas of a StatefulSet")
-	wait := flag.Duration("wait", 2*time.Minute, "time between two new replicas")
+	maxReplicas := flag.Int("most", 10, "maximum number of replicas of a StatefulSet")
+	cooldown := flag.Duration("wait", 2*time.Minute, "time between two new replicas")
 	flag.Parse()
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
 	ctrl.SetLogger(logr.FromSlogHandler(log.Handler()))
 	config, err := ctrl.GetConfig()
 	if err == nil {
-		err = run(ctrl.SetupSignalHandler(), config, scaler{most: int32(min(*most, 1<<20)), wait: *wait, log: log}, ctrl.Options{})
+		err = run(ctrl.SetupSignalHandler(), config, scaler{maxReplicas: int32(min(*maxReplicas, 1<<20)), cooldown: *cooldown, log: log}, ctrl.Options{})
 	}
 	if err != nil {
 		log.Error("Ended", "error", err)
@@ -51,11 +51,11 @@ func run(ctx context.Context, config *rest.Config, s scaler, options ctrl.Option
 		return err
 	}
 	s.Client = mgr.GetClient()
-	err = ctrl.NewControllerManagedBy(mgr).Named("failovers").For(&v1alpha1.Failover{}).Complete(reconcile.Func(s.failover))
+	err = ctrl.NewControllerManagedBy(mgr).Named("failovers").For(&v1alpha1.Failover{}).Complete(reconcile.Func(s.reconcileFailover))
 	if err != nil {
 		return err
 	}
-	err = ctrl.NewControllerManagedBy(mgr).Named("presences").For(&v1alpha1.Presence{}).Complete(reconcile.Func(s.presence))
+	err = ctrl.NewControllerManagedBy(mgr).Named("presences").For(&v1alpha1.Presence{}).Complete(reconcile.Func(s.reconcilePresence))
 	if err != nil {
 		return err
 	}

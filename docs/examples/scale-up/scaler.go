@@ -17,78 +17,78 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// scaledAt is an annotation with the time of the last change, so that the operator can restart.
-const scaledAt = "example.rollcall.dev/scaled-at"
+// scaledAtAnnotation is an annotation with the time of the last change, so that the operator can restart.
+const scaledAtAnnotation = "example.rollcall.dev/scaled-at"
 
 // scaler adds a replica to a StatefulSet of servers when they have no capacity left.
 type scaler struct {
 	client.Client
-	most int32         // maximum number of replicas
-	wait time.Duration // between two new replicas, because a server needs time to start
-	log  *slog.Logger
+	maxReplicas int32
+	cooldown    time.Duration // time between two new replicas, because a server needs time to start
+	log         *slog.Logger
 }
 
-// failover checks a Failover: the capacity can run out while it moves clients.
-func (s *scaler) failover(ctx context.Context, req ctrl.Request) (ctrl.Result, error) {
+// reconcileFailover checks a Failover: the capacity can run out while it moves clients.
+func (s *scaler) reconcileFailover(ctx context.Context, req ctrl.Request) (ctrl.Result, error) {
 	var fo v1alpha1.Failover
 	if err := s.Get(ctx, req.NamespacedName, &fo); err != nil {
 		return ctrl.Result{}, client.IgnoreNotFound(err)
 	}
-	if !says(fo.Status.Conditions, v1alpha1.ConditionProcessing) {
+	if !reportsNoHeadroom(fo.Status.Conditions, v1alpha1.ConditionProcessing) {
 		return ctrl.Result{}, nil
 	}
-	return s.grow(ctx, fo.Namespace, fo.Spec.Presence, "Failover "+fo.Name)
+	return s.scaleUp(ctx, fo.Namespace, fo.Spec.Presence, "Failover "+fo.Name)
 }
 
-// presence checks a Presence: there can be too little capacity to start a Failover.
-func (s *scaler) presence(ctx context.Context, req ctrl.Request) (ctrl.Result, error) {
+// reconcilePresence checks a Presence: there can be too little capacity to start a Failover.
+func (s *scaler) reconcilePresence(ctx context.Context, req ctrl.Request) (ctrl.Result, error) {
 	var p v1alpha1.Presence
 	if err := s.Get(ctx, req.NamespacedName, &p); err != nil {
 		return ctrl.Result{}, client.IgnoreNotFound(err)
 	}
-	if !says(p.Status.Conditions, v1alpha1.ConditionFrozen) {
+	if !reportsNoHeadroom(p.Status.Conditions, v1alpha1.ConditionFrozen) {
 		return ctrl.Result{}, nil
 	}
-	return s.grow(ctx, p.Namespace, p.Name, "Presence "+p.Name)
+	return s.scaleUp(ctx, p.Namespace, p.Name, "Presence "+p.Name)
 }
 
-func says(conditions []metav1.Condition, kind string) bool {
-	c := meta.FindStatusCondition(conditions, kind)
+func reportsNoHeadroom(conditions []metav1.Condition, conditionType string) bool {
+	c := meta.FindStatusCondition(conditions, conditionType)
 	return c != nil && c.Status == metav1.ConditionTrue && c.Reason == v1alpha1.ReasonNoHeadroom
 }
 
-// grow adds a replica, unless it added one recently. It runs again later to check whether that was
+// scaleUp adds a replica, unless it added one recently. It runs again later to check whether that was
 // enough.
-func (s *scaler) grow(ctx context.Context, namespace, presence, because string) (ctrl.Result, error) {
+func (s *scaler) scaleUp(ctx context.Context, namespace, presence, cause string) (ctrl.Result, error) {
 	var wait time.Duration
 	err := retry.RetryOnConflict(retry.DefaultRetry, func() error {
-		set, err := s.setOf(ctx, namespace, presence)
+		set, err := s.statefulSetOf(ctx, namespace, presence)
 		if err != nil {
 			return err
 		}
-		last, _ := time.Parse(time.RFC3339, set.Annotations[scaledAt]) // without the annotation this is the year 1
-		if wait = time.Until(last.Add(s.wait)); wait > 0 {
-			s.log.Debug("A replica was added recently", "statefulSet", set.Name, "because", because)
+		last, _ := time.Parse(time.RFC3339, set.Annotations[scaledAtAnnotation]) // without the annotation this is the year 1
+		if wait = time.Until(last.Add(s.cooldown)); wait > 0 {
+			s.log.Debug("A replica was added recently", "statefulSet", set.Name, "because", cause)
 			return nil
 		}
-		wait = s.wait
-		if *set.Spec.Replicas >= s.most {
-			s.log.Warn("No capacity left, and the maximum number of replicas is reached", "statefulSet", set.Name, "replicas", *set.Spec.Replicas, "because", because)
+		wait = s.cooldown
+		if *set.Spec.Replicas >= s.maxReplicas {
+			s.log.Warn("No capacity left, and the maximum number of replicas is reached", "statefulSet", set.Name, "replicas", *set.Spec.Replicas, "because", cause)
 			return nil
 		}
 		*set.Spec.Replicas++
-		metav1.SetMetaDataAnnotation(&set.ObjectMeta, scaledAt, time.Now().UTC().Format(time.RFC3339))
-		if err := s.Update(ctx, set); err != nil { // fails if somebody else has changed it
+		metav1.SetMetaDataAnnotation(&set.ObjectMeta, scaledAtAnnotation, time.Now().UTC().Format(time.RFC3339))
+		if err := s.Update(ctx, set); err != nil { // fails if another writer has changed the StatefulSet
 			return err
 		}
-		s.log.Info("Scaled up", "statefulSet", set.Name, "replicas", *set.Spec.Replicas, "because", because)
+		s.log.Info("Scaled up", "statefulSet", set.Name, "replicas", *set.Spec.Replicas, "because", cause)
 		return nil
 	})
 	return ctrl.Result{RequeueAfter: wait}, err
 }
 
-// setOf returns the StatefulSet of a Presence's servers.
-func (s *scaler) setOf(ctx context.Context, namespace, presence string) (*appsv1.StatefulSet, error) {
+// statefulSetOf returns the StatefulSet of a Presence's servers.
+func (s *scaler) statefulSetOf(ctx context.Context, namespace, presence string) (*appsv1.StatefulSet, error) {
 	var p v1alpha1.Presence
 	if err := s.Get(ctx, client.ObjectKey{Namespace: namespace, Name: presence}, &p); err != nil {
 		return nil, err

@@ -26,18 +26,18 @@ import (
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 
-// servers is a StatefulSet with two replicas, one of its pods, and their Presence.
-type servers struct {
-	t        *testing.T
-	api      client.Client
-	set      *appsv1.StatefulSet
-	presence *v1alpha1.Presence
-	log      *lines
+// scalerFixture is a StatefulSet with two replicas, one of its pods, and their Presence.
+type scalerFixture struct {
+	t           *testing.T
+	api         client.Client
+	statefulSet *appsv1.StatefulSet
+	presence    *v1alpha1.Presence
+	log         *logBuffer
 }
 
 func init() { ctrl.SetLogger(logr.FromSlogHandler(slog.DiscardHandler)) }
 
-func newServers(t *testing.T, most int32, wait time.Duration) *servers {
+func newScalerFixture(t *testing.T, maxReplicas int32, cooldown time.Duration) *scalerFixture {
 	t.Helper()
 	cp := controlplane.ForTest(t)
 	namespace := cp.CreateNamespace(t, "scale-up")
@@ -56,15 +56,15 @@ func newServers(t *testing.T, most int32, wait time.Duration) *servers {
 		ObjectMeta: metav1.ObjectMeta{Labels: labels},
 		Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "server", Image: "none"}}},
 	}
-	s := &servers{t: t, api: api, log: &lines{}}
-	s.set = &appsv1.StatefulSet{
+	s := &scalerFixture{t: t, api: api, log: &logBuffer{}}
+	s.statefulSet = &appsv1.StatefulSet{
 		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "server"},
 		Spec: appsv1.StatefulSetSpec{
 			Replicas: new(int32(2)), Selector: &metav1.LabelSelector{MatchLabels: labels}, Template: template,
 		},
 	}
-	s.create(s.set)
-	owner := *metav1.NewControllerRef(s.set, appsv1.SchemeGroupVersion.WithKind("StatefulSet"))
+	s.create(s.statefulSet)
+	owner := *metav1.NewControllerRef(s.statefulSet, appsv1.SchemeGroupVersion.WithKind("StatefulSet"))
 	s.create(&corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "server-0", Labels: labels, OwnerReferences: []metav1.OwnerReference{owner}},
 		Spec:       template.Spec,
@@ -72,7 +72,7 @@ func newServers(t *testing.T, most int32, wait time.Duration) *servers {
 	s.presence = &v1alpha1.Presence{
 		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "servers"},
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
-			Selector: *s.set.Spec.Selector, Port: intstr.FromString("mqtt"), Probe: v1alpha1.ProbeSpec{MQTT: &v1alpha1.MQTTProbe{}},
+			Selector: *s.statefulSet.Spec.Selector, Port: intstr.FromString("mqtt"), Probe: v1alpha1.ProbeSpec{MQTT: &v1alpha1.MQTTProbe{}},
 		}},
 	}
 	s.create(s.presence)
@@ -80,7 +80,7 @@ func newServers(t *testing.T, most int32, wait time.Duration) *servers {
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() {
-		ended <- run(ctx, cp.AdminConfig(), scaler{most: most, wait: wait, log: slog.New(slog.NewTextHandler(s.log, &slog.HandlerOptions{Level: slog.LevelDebug}))}, ctrl.Options{
+		ended <- run(ctx, cp.AdminConfig(), scaler{maxReplicas: maxReplicas, cooldown: cooldown, log: slog.New(slog.NewTextHandler(s.log, &slog.HandlerOptions{Level: slog.LevelDebug}))}, ctrl.Options{
 			Metrics:    server.Options{BindAddress: "0"},
 			Cache:      cache.Options{DefaultNamespaces: map[string]cache.Config{namespace: {}}},
 			Controller: config.Controller{SkipNameValidation: new(true)},
@@ -95,46 +95,46 @@ func newServers(t *testing.T, most int32, wait time.Duration) *servers {
 	return s
 }
 
-func (s *servers) create(o client.Object) {
+func (s *scalerFixture) create(o client.Object) {
 	s.t.Helper()
 	if err := s.api.Create(s.t.Context(), o); err != nil {
 		s.t.Fatal(err)
 	}
 }
 
-// condition returns a condition as Rollcall's controller sets it.
-func condition(kind string, status metav1.ConditionStatus) []metav1.Condition {
+// noHeadroomConditions returns one condition with the reason NoHeadroom, as Rollcall's controller sets it.
+func noHeadroomConditions(conditionType string, status metav1.ConditionStatus) []metav1.Condition {
 	return []metav1.Condition{{
-		Type: kind, Status: status, Reason: v1alpha1.ReasonNoHeadroom, Message: "no room", LastTransitionTime: metav1.Now(),
+		Type: conditionType, Status: status, Reason: v1alpha1.ReasonNoHeadroom, Message: "no room", LastTransitionTime: metav1.Now(),
 	}}
 }
 
-// freeze sets the condition that no server has capacity left.
-func (s *servers) freeze() {
+// setFrozenCondition sets the condition that no server has capacity left.
+func (s *scalerFixture) setFrozenCondition() {
 	s.t.Helper()
-	s.presence.Status.Conditions = condition(v1alpha1.ConditionFrozen, metav1.ConditionTrue)
+	s.presence.Status.Conditions = noHeadroomConditions(v1alpha1.ConditionFrozen, metav1.ConditionTrue)
 	if err := s.api.Status().Update(s.t.Context(), s.presence); err != nil {
 		s.t.Fatal(err)
 	}
 }
 
-func (s *servers) replicas() int32 {
+func (s *scalerFixture) replicas() int32 {
 	s.t.Helper()
-	if err := s.api.Get(s.t.Context(), client.ObjectKeyFromObject(s.set), s.set); err != nil {
+	if err := s.api.Get(s.t.Context(), client.ObjectKeyFromObject(s.statefulSet), s.statefulSet); err != nil {
 		s.t.Fatal(err)
 	}
-	return *s.set.Spec.Replicas
+	return *s.statefulSet.Spec.Replicas
 }
 
-func (s *servers) eventually(what string, holds func() bool) {
+func (s *scalerFixture) eventually(what string, condition func() bool) {
 	s.t.Helper()
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
-	limit := time.After(time.Minute)
-	for !holds() {
+	timeout := time.After(time.Minute)
+	for !condition() {
 		select {
 		case <-tick.C:
-		case <-limit:
+		case <-timeout:
 			s.t.Fatalf("timed out waiting until %s; the log is\n%s", what, s.log)
 		}
 	}
@@ -142,19 +142,19 @@ func (s *servers) eventually(what string, holds func() bool) {
 
 func TestOneReplicaMoreWhereAFailoverHasNoHeadroom(t *testing.T) {
 	t.Parallel()
-	s := newServers(t, 10, time.Hour)
+	s := newScalerFixture(t, 10, time.Hour)
 	fo := &v1alpha1.Failover{
-		ObjectMeta: metav1.ObjectMeta{Namespace: s.set.Namespace, Name: "server-1-a"},
+		ObjectMeta: metav1.ObjectMeta{Namespace: s.statefulSet.Namespace, Name: "server-1-a"},
 		Spec:       v1alpha1.FailoverSpec{Presence: "servers", Server: "server-1"},
 	}
 	s.create(fo)
-	fo.Status.Conditions = condition(v1alpha1.ConditionProcessing, metav1.ConditionTrue)
+	fo.Status.Conditions = noHeadroomConditions(v1alpha1.ConditionProcessing, metav1.ConditionTrue)
 	if err := s.api.Status().Update(t.Context(), fo); err != nil {
 		t.Fatal(err)
 	}
 	s.eventually("3 replicas", func() bool { return s.replicas() == 3 })
 	// A moment later, the Presence reports the same. The operator must not add another replica.
-	s.freeze()
+	s.setFrozenCondition()
 	s.eventually("the operator has seen the condition of the Presence", func() bool {
 		return strings.Contains(s.log.String(), `"A replica was added recently" statefulSet=server because="Presence servers"`)
 	})
@@ -165,27 +165,27 @@ func TestOneReplicaMoreWhereAFailoverHasNoHeadroom(t *testing.T) {
 
 func TestAPresenceWithoutHeadroomGrowsUntilTheLimit(t *testing.T) {
 	t.Parallel()
-	s := newServers(t, 4, time.Second)
-	s.freeze()
+	s := newScalerFixture(t, 4, time.Second)
+	s.setFrozenCondition()
 	s.eventually("the operator has logged that the maximum is reached", func() bool { return strings.Contains(s.log.String(), "the maximum number of replicas is reached") })
 	if got := s.replicas(); got != 4 {
 		t.Errorf("got %d replicas, want 4", got)
 	}
 }
 
-// lines collects log lines.
-type lines struct {
+// logBuffer collects log lines. It is safe for concurrent use.
+type logBuffer struct {
 	mu  sync.Mutex
 	buf bytes.Buffer
 }
 
-func (l *lines) Write(p []byte) (int, error) {
+func (l *logBuffer) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.buf.Write(p)
 }
 
-func (l *lines) String() string {
+func (l *logBuffer) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.buf.String()

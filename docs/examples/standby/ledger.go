@@ -10,14 +10,14 @@ import (
 // ledger is the storage of the primary. It refuses writes with an old token. Only the storage can
 // do this, because a primary that was suspended doesn't know that the standby has taken over.
 type ledger struct {
-	mu      sync.Mutex
-	token   int64
-	holder  string
-	entries []entry
-	refused map[string]int // how many writes were refused, by member
+	mu            sync.Mutex
+	latestToken   int64
+	holder        string
+	entries       []ledgerEntry
+	refusedWrites map[string]int // how many writes were refused, by member
 }
 
-type entry struct {
+type ledgerEntry struct {
 	holder, value string
 	token         int64
 }
@@ -27,15 +27,15 @@ type entry struct {
 func (l *ledger) write(holder string, token int64, value string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if token < l.token || token == l.token && holder != l.holder && l.holder != "" {
-		if l.refused == nil {
-			l.refused = map[string]int{}
+	if token < l.latestToken || token == l.latestToken && holder != l.holder && l.holder != "" {
+		if l.refusedWrites == nil {
+			l.refusedWrites = map[string]int{}
 		}
-		l.refused[holder]++
+		l.refusedWrites[holder]++
 		return false
 	}
-	l.token, l.holder = token, holder
-	l.entries = append(l.entries, entry{holder, value, token})
+	l.latestToken, l.holder = token, holder
+	l.entries = append(l.entries, ledgerEntry{holder, value, token})
 	return true
 }
 

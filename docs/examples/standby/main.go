@@ -35,11 +35,11 @@ func main() {
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	trusted, err := client.TrustFile(*ca)
+	tlsConfig, err := client.TrustFile(*ca)
 	if err == nil {
-		m := member{role: role{other: *other}, ledger: *ledger, out: os.Stdout, config: client.Config{
+		m := pairMember{role: roleState{peerID: *other}, ledgerURL: *ledger, out: os.Stdout, config: client.Config{
 			Servers: strings.Split(*servers, ","), Presence: *presence, ClientID: *id, Interval: time.Second,
-			Token: client.TokenFile(*token), TLS: trusted,
+			Token: client.TokenFile(*token), TLS: tlsConfig,
 		}}
 		err = m.run(ctx)
 	}
@@ -49,23 +49,23 @@ func main() {
 	}
 }
 
-// member is one of the two processes.
-type member struct {
-	role   role
-	config client.Config
-	ledger string
-	out    io.Writer
+// pairMember is one of the two processes: the primary or the standby.
+type pairMember struct {
+	role      roleState
+	config    client.Config
+	ledgerURL string
+	out       io.Writer
 }
 
-// writeEvery is the time between two writes of the primary. again is the wait after a watch has
+// writeInterval is the time between two writes of the primary. watchRetryDelay is the wait after a watch has
 // ended.
 const (
-	writeEvery = 100 * time.Millisecond
-	again      = time.Second
+	writeInterval   = 100 * time.Millisecond
+	watchRetryDelay = time.Second
 )
 
 // run runs a member until ctx ends. Only this goroutine uses the role.
-func (m *member) run(ctx context.Context) error {
+func (m *pairMember) run(ctx context.Context) error {
 	offline := make(chan struct{}, 1)
 	m.config.OnEvent = func(_ *client.Client, e client.Event) {
 		if e.Kind == client.Offline { // others see this member offline, so the standby may take over
@@ -80,41 +80,41 @@ func (m *member) run(ctx context.Context) error {
 		return err
 	}
 	defer func() { _ = c.Close() }() // if this fails, the member goes offline a little later
-	tick := time.NewTicker(writeEvery)
+	tick := time.NewTicker(writeInterval)
 	defer tick.Stop()
 	for ctx.Err() == nil {
-		m.role.begin()
-		watching, end := context.WithCancel(ctx)
-		changes := m.watch(watching, c)
-		for m.turn(ctx, changes, offline, tick.C) {
+		m.role.resetWatch()
+		watchCtx, stopWatch := context.WithCancel(ctx)
+		changes := m.watch(watchCtx, c)
+		for m.handleNextEvent(ctx, changes, offline, tick.C) {
 		}
-		end() // then start a new watch
+		stopWatch() // then start a new watch
 		for range changes {
 		}
 	}
 	return nil
 }
 
-// turn handles the next event. It returns false if a new watch is needed.
-func (m *member) turn(ctx context.Context, changes <-chan client.Change, offline <-chan struct{}, tick <-chan time.Time) bool {
-	was := m.role.token
+// handleNextEvent waits for an event and handles it. It returns false if a new watch is needed.
+func (m *pairMember) handleNextEvent(ctx context.Context, changes <-chan client.Change, offline <-chan struct{}, tick <-chan time.Time) bool {
+	token := m.role.fencingToken
 	select {
 	case change, ok := <-changes:
 		if !ok {
 			return false
 		}
-		m.role.see(change)
-		if was == 0 && m.role.token != 0 {
-			fmt.Fprintln(m.out, "primary, token", m.role.token)
+		m.role.applyChange(change)
+		if token == 0 && m.role.fencingToken != 0 {
+			fmt.Fprintln(m.out, "primary, token", m.role.fencingToken)
 		}
 	case <-offline:
 		m.stepDown()
 		return false
 	case <-tick:
-		if was == 0 {
+		if token == 0 {
 			return true
 		}
-		switch err := m.write(ctx, was); {
+		switch err := m.writeToLedger(ctx, token); {
 		case errors.Is(err, errFenced):
 			m.stepDown()
 			return false
@@ -129,15 +129,15 @@ func (m *member) turn(ctx context.Context, changes <-chan client.Change, offline
 
 // stepDown makes this member a standby. It then needs a new watch, because what it knows about the
 // other member may be out of date.
-func (m *member) stepDown() {
-	if m.role.token != 0 {
+func (m *pairMember) stepDown() {
+	if m.role.fencingToken != 0 {
 		fmt.Fprintln(m.out, "standby")
 	}
 	m.role.stepDown()
 }
 
 // watch reports changes of both members until ctx ends.
-func (m *member) watch(ctx context.Context, c *client.Client) <-chan client.Change {
+func (m *pairMember) watch(ctx context.Context, c *client.Client) <-chan client.Change {
 	changes := make(chan client.Change)
 	go func() {
 		defer close(changes)
@@ -153,7 +153,7 @@ func (m *member) watch(ctx context.Context, c *client.Client) <-chan client.Chan
 			}
 		}
 		select { // wait before the next attempt
-		case <-time.After(again):
+		case <-time.After(watchRetryDelay):
 		case <-ctx.Done():
 		}
 	}()
@@ -162,24 +162,24 @@ func (m *member) watch(ctx context.Context, c *client.Client) <-chan client.Chan
 
 var errFenced = errors.New("another member is the primary now")
 
-func (m *member) write(ctx context.Context, token int64) error {
+func (m *pairMember) writeToLedger(ctx context.Context, token int64) error {
 	q := url.Values{"holder": {m.config.ClientID}, "token": {fmt.Sprint(token)}, "value": {time.Now().Format(time.TimeOnly)}}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	r, err := http.NewRequestWithContext(ctx, http.MethodPut, m.ledger+"?"+q.Encode(), nil)
+	r, err := http.NewRequestWithContext(ctx, http.MethodPut, m.ledgerURL+"?"+q.Encode(), nil)
 	if err != nil {
 		return err
 	}
-	answer, err := http.DefaultClient.Do(r)
+	resp, err := http.DefaultClient.Do(r)
 	if err != nil {
 		return err
 	}
-	defer answer.Body.Close()
-	switch answer.StatusCode {
+	defer resp.Body.Close()
+	switch resp.StatusCode {
 	case http.StatusOK:
 		return nil
 	case http.StatusConflict:
 		return errFenced
 	}
-	return fmt.Errorf("the ledger answers %s", answer.Status)
+	return fmt.Errorf("the ledger answers %s", resp.Status)
 }

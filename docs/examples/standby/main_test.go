@@ -15,16 +15,16 @@ import (
 	"github.com/rollcall-dev/rollcall/test/servers"
 )
 
-// beMember is an environment variable. It makes a process a member, and contains the client IDs of
-// both members, the URL of the ledger, and the addresses of the servers.
-const beMember = "ROLLCALL_TEST_MEMBER"
+// memberEnvVar makes the test binary run as a member. Its value has the client IDs of both members, the URL
+// of the ledger, and the addresses of the servers.
+const memberEnvVar = "ROLLCALL_TEST_MEMBER"
 
 func TestMain(m *testing.M) {
-	if be := strings.Fields(os.Getenv(beMember)); len(be) == 4 {
-		one := member{role: role{other: be[1]}, ledger: be[2], out: os.Stdout, config: client.Config{
-			Servers: strings.Split(be[3], ","), Presence: servers.Presence, ClientID: be[0], Interval: time.Second,
+	if args := strings.Fields(os.Getenv(memberEnvVar)); len(args) == 4 {
+		member := pairMember{role: roleState{peerID: args[1]}, ledgerURL: args[2], out: os.Stdout, config: client.Config{
+			Servers: strings.Split(args[3], ","), Presence: servers.Presence, ClientID: args[0], Interval: time.Second,
 		}}
-		if err := one.run(context.Background()); err != nil {
+		if err := member.run(context.Background()); err != nil {
 			panic(err)
 		}
 		return
@@ -33,11 +33,11 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// start starts a member as a process. It runs until the test ends.
-func start(t *testing.T, s *servers.Cluster, id, other, ledger string) *os.Process {
+// startMember starts a member as a process. It runs until the test ends.
+func startMember(t *testing.T, s *servers.Cluster, id, other, ledger string) *os.Process {
 	t.Helper()
 	cmd := exec.Command(os.Args[0])
-	cmd.Env = append(os.Environ(), beMember+"="+strings.Join([]string{id, other, ledger, strings.Join(s.Addresses(), ",")}, " "))
+	cmd.Env = append(os.Environ(), memberEnvVar+"="+strings.Join([]string{id, other, ledger, strings.Join(s.Addresses(), ",")}, " "))
 	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -55,7 +55,7 @@ func TestAStoppedPrimaryThatWakesUpWritesNothing(t *testing.T) {
 	var l ledger
 	web := httptest.NewServer(&l)
 	defer web.Close()
-	writes := func(holder string, since int) func() bool {
+	hasWritten := func(holder string, since int) func() bool {
 		return func() bool {
 			l.mu.Lock()
 			defer l.mu.Unlock()
@@ -68,44 +68,44 @@ func TestAStoppedPrimaryThatWakesUpWritesNothing(t *testing.T) {
 			return n >= 5
 		}
 	}
-	length := func() int {
+	entryCount := func() int {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		return len(l.entries)
 	}
-	first := start(t, s, "a", "b", web.URL)
-	harness.Eventually(t, "a is the primary", writes("a", 0))
-	second := start(t, s, "b", "a", web.URL)
+	first := startMember(t, s, "a", "b", web.URL)
+	harness.Eventually(t, "a is the primary", hasWritten("a", 0))
+	second := startMember(t, s, "b", "a", web.URL)
 
-	begun := time.Now()
+	stoppedAt := time.Now()
 	_ = first.Signal(syscall.SIGSTOP)
-	harness.Eventually(t, "b has taken over", writes("b", 0))
-	t.Logf("b wrote %v after a was stopped, with a lease of 1.5 × 1 s + 3 s", time.Since(begun).Round(time.Millisecond))
-	taken := length()
+	harness.Eventually(t, "b has taken over", hasWritten("b", 0))
+	t.Logf("b wrote %v after a was stopped, with a lease of 1.5 × 1 s + 3 s", time.Since(stoppedAt).Round(time.Millisecond))
+	entriesBefore := entryCount()
 	_ = first.Signal(syscall.SIGCONT)
-	harness.Eventually(t, "b still writes", writes("b", taken))
+	harness.Eventually(t, "b still writes", hasWritten("b", entriesBefore))
 
-	begun, taken = time.Now(), length()
+	stoppedAt, entriesBefore = time.Now(), entryCount()
 	_ = second.Signal(syscall.SIGSTOP)
-	harness.Eventually(t, "a has taken over", writes("a", taken))
-	t.Logf("a wrote %v after b was stopped", time.Since(begun).Round(time.Millisecond))
+	harness.Eventually(t, "a has taken over", hasWritten("a", entriesBefore))
+	t.Logf("a wrote %v after b was stopped", time.Since(stoppedAt).Round(time.Millisecond))
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	token, turns := int64(0), []string{}
+	token, primaries := int64(0), []string{}
 	for _, e := range l.entries {
 		if e.token < token {
 			t.Errorf("got an entry with the token %d after one with %d", e.token, token)
 		}
 		token = e.token
-		if len(turns) == 0 || turns[len(turns)-1] != e.holder {
-			turns = append(turns, e.holder)
+		if len(primaries) == 0 || primaries[len(primaries)-1] != e.holder {
+			primaries = append(primaries, e.holder)
 		}
 	}
-	if got := strings.Join(turns, " "); got != "a b a" {
+	if got := strings.Join(primaries, " "); got != "a b a" {
 		t.Errorf("turns %q, want a b a", got)
 	}
-	t.Logf("refused: %v", l.refused)
+	t.Logf("refused: %v", l.refusedWrites)
 }
 
 func TestTheLedgerRefusesWhoWasOvertaken(t *testing.T) {
@@ -122,7 +122,7 @@ func TestTheLedgerRefusesWhoWasOvertaken(t *testing.T) {
 }
 
 func TestWhoBecomesThePrimary(t *testing.T) {
-	r := role{other: "b"}
+	r := roleState{peerID: "b"}
 	for i, step := range []struct {
 		change client.Change
 		token  int64
@@ -133,17 +133,17 @@ func TestWhoBecomesThePrimary(t *testing.T) {
 		{client.Change{Client: "b", Revision: 9}, 9},
 		{client.Change{Client: "b", Online: true, Revision: 12}, 9}, // the other member is the standby now
 	} {
-		if r.see(step.change); r.token != step.token {
-			t.Errorf("step %d: token %d, want %d", i, r.token, step.token)
+		if r.applyChange(step.change); r.fencingToken != step.token {
+			t.Errorf("step %d: token %d, want %d", i, r.fencingToken, step.token)
 		}
 	}
 	r.stepDown()
-	r.see(client.Change{Client: "b", Revision: 15})
-	if r.token != 0 {
+	r.applyChange(client.Change{Client: "b", Revision: 15})
+	if r.fencingToken != 0 {
 		t.Error("became the primary again before the new list of members was complete")
 	}
-	r.see(client.Change{Revision: 15})
-	if r.token != 15 {
-		t.Errorf("token %d, want 15", r.token)
+	r.applyChange(client.Change{Revision: 15})
+	if r.fencingToken != 15 {
+		t.Errorf("token %d, want 15", r.fencingToken)
 	}
 }

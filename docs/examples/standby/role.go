@@ -2,41 +2,41 @@ package main
 
 import "github.com/rollcall-dev/rollcall/client"
 
-// role decides whether this member is the primary. It becomes the primary when the other one is
-// offline. This can be wrong for a short time, because news travel over a network. The ledger is
+// roleState decides whether this member is the primary. The member becomes the primary when its peer is
+// offline. That decision can be wrong for a short time, because changes arrive over a network. The ledger is
 // always right.
-type role struct {
-	other string
+type roleState struct {
+	peerID string
 
-	// told is true when the watch has reported everybody who is online. here is true if the other
-	// member is online.
-	told, here bool
-	// seen is the latest revision. It becomes the fencing token of the next primary, because later
-	// ones are greater.
-	seen int64
-	// token is the fencing token of the primary. 0: this member is the standby.
-	token int64
+	// hasSynced is true when the watch has reported all members that are online. isPeerOnline is true if the
+	// other member is online.
+	hasSynced, isPeerOnline bool
+	// lastRevision is the latest revision from the watch. It becomes the fencing token of the next primary,
+	// because revisions only increase.
+	lastRevision int64
+	// fencingToken is what the primary sends with each write. It is 0 while this member is the standby.
+	fencingToken int64
 }
 
-// see handles a change from the watch.
-func (r *role) see(c client.Change) {
-	r.seen = max(r.seen, c.Revision)
+// applyChange handles a change from the watch.
+func (r *roleState) applyChange(c client.Change) {
+	r.lastRevision = max(r.lastRevision, c.Revision)
 	switch c.Client {
 	case "":
-		r.told = true
-	case r.other:
-		r.here = c.Online
+		r.hasSynced = true
+	case r.peerID:
+		r.isPeerOnline = c.Online
 	}
-	if r.told && !r.here && r.token == 0 {
-		r.token = r.seen
+	if r.hasSynced && !r.isPeerOnline && r.fencingToken == 0 {
+		r.fencingToken = r.lastRevision
 	}
 }
 
-// begin prepares for a new watch.
-func (r *role) begin() { r.told, r.here = false, false }
+// resetWatch prepares for a new watch.
+func (r *roleState) resetWatch() { r.hasSynced, r.isPeerOnline = false, false }
 
 // stepDown makes this member the standby, until a new watch reports that the other one is offline.
-func (r *role) stepDown() {
-	r.begin()
-	r.token = 0
+func (r *roleState) stepDown() {
+	r.resetWatch()
+	r.fencingToken = 0
 }

@@ -28,11 +28,11 @@ func main() {
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	trusted, err := client.TrustFile(*ca)
+	tlsConfig, err := client.TrustFile(*ca)
 	if err == nil {
 		err = run(ctx, client.Config{
 			Servers: strings.Split(*servers, ","), Presence: *presence, ClientID: *id, Interval: 5 * time.Second,
-			Token: client.TokenFile(*token), TLS: trusted,
+			Token: client.TokenFile(*token), TLS: tlsConfig,
 		}, os.Stdout)
 	}
 	if err != nil {
@@ -41,7 +41,7 @@ func main() {
 	}
 }
 
-// run works until ctx ends.
+// run stays online until ctx ends.
 func run(ctx context.Context, cfg client.Config, out io.Writer) error {
 	cfg.Attributes = map[string]string{"doing": "starting"}
 	cfg.OnEvent = func(_ *client.Client, e client.Event) { fmt.Fprintln(out, e.Kind, e.Server, e.Reason) }

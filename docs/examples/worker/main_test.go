@@ -18,21 +18,21 @@ func TestMain(m *testing.M) {
 func TestOthersSeeTheWorkerComeWorkAndGo(t *testing.T) {
 	t.Parallel()
 	s := servers.Start(t, servers.Config{Servers: 1})
-	limit, done := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer done()
+	testCtx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
 	cfg := client.Config{Servers: s.Addresses(), Presence: servers.Presence, ClientID: "boss", AckTimeout: 10 * time.Second}
-	boss, err := client.Dial(limit, cfg)
+	watcher, err := client.Dial(testCtx, cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer boss.Close()
-	ctx, stop := context.WithCancel(limit)
+	defer watcher.Close()
+	ctx, stop := context.WithCancel(testCtx)
 	defer stop()
 	ended := make(chan error, 1)
 	cfg.ClientID = "worker-1"
 	go func() { ended <- run(ctx, cfg, io.Discard) }()
 	worked, gone := false, false
-	for change, err := range boss.Watch(limit, servers.Presence, "worker-1") {
+	for change, err := range watcher.Watch(testCtx, servers.Presence, "worker-1") {
 		if err != nil {
 			t.Fatal(err)
 		}
