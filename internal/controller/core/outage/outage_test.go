@@ -23,7 +23,7 @@ const (
 )
 
 var (
-	isAutomatic      = v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic}
+	automaticPolicy  = v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic}
 	optOutLabels     = map[string]string{v1alpha1.FailoverLabel: "off"}
 	pauseAnnotations = map[string]string{v1alpha1.PausedAnnotation: ""}
 )
@@ -76,7 +76,7 @@ func TestADeadNodeLosesItsEndpointsThenItsConnectionsAndGetsTheEndpointsBack(t *
 
 func TestABlipClosesNothing(t *testing.T) {
 	w := newTestCluster(t, v1alpha1.ModeAutomatic)
-	w.createAppPresence("web", isAutomatic)
+	w.createAppPresence("web", automaticPolicy)
 	w.deployApp("web", nodeNames...)
 	w.runFor(settleTime)
 	w.powerOff()
@@ -143,7 +143,7 @@ func TestAdviseMovesOnlyThePodsOfAutomaticPresences(t *testing.T) {
 	w.wantOutOfService()
 	w.wantSwept()
 	w.powerOn()
-	w.createAppPresence("chat", isAutomatic)
+	w.createAppPresence("chat", automaticPolicy)
 	w.deployApp("chat", nodeNames...)
 	w.runFor(settleTime)
 	w.powerOff()
@@ -161,7 +161,7 @@ func TestAdviseMovesOnlyThePodsOfAutomaticPresences(t *testing.T) {
 
 func TestAnInstallationWithoutSeverersOnlyAdvises(t *testing.T) {
 	w := newShopCluster(t, "")
-	w.createPresence(systemNamespace, "server", v1alpha1.ProbeSpec{MQTT: &v1alpha1.MQTTProbe{}}, isAutomatic)
+	w.createPresence(systemNamespace, "server", v1alpha1.ProbeSpec{MQTT: &v1alpha1.MQTTProbe{}}, automaticPolicy)
 	w.createPod(systemNamespace, "server", 2, failingNode)
 	for _, node := range nodeNames {
 		w.setSession(wire.KernelObserver(node), false)
@@ -187,11 +187,11 @@ func TestWhichPodsAreMoved(t *testing.T) {
 		}},
 		"a label doesn't override a Presence": {wantOutOfService: []string{"web/web-2"}, wantSwept: []string{"web-2"}, prepare: func(w *testCluster) {
 			w.apply(core.ObjectUpdate{Namespace: &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop", Labels: optOutLabels}}})
-			w.createAppPresence("web", isAutomatic)
+			w.createAppPresence("web", automaticPolicy)
 		}},
 		"a Presence needs none for the nodes": {wantOutOfService: []string{"web/web-2"}, wantSwept: []string{"web-2"}, prepare: func(w *testCluster) {
 			w.apply(core.ObjectUpdate{Presence: w.nodesPresence, Deleted: true})
-			w.createAppPresence("web", isAutomatic)
+			w.createAppPresence("web", automaticPolicy)
 		}},
 		"a Presence is Off": {prepare: func(w *testCluster) { w.createAppPresence("web", v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeOff}) }},
 		"a Presence leaves connections open": {wantOutOfService: []string{"web/web-2"}, prepare: func(w *testCluster) {
@@ -233,7 +233,7 @@ func TestClientsOfAnOnlyPodKeepTheirConnectionsUntilAnotherTakesOver(t *testing.
 	w.deployApp("db", failingNode)
 	w.createService("primary", map[string]string{"pod": "web-2"})
 	w.createService("any-db", map[string]string{"app": "db"}, func(s *corev1.Service) { s.Spec.PublishNotReadyAddresses = true })
-	w.createAppPresence("web", isAutomatic)
+	w.createAppPresence("web", automaticPolicy)
 	w.runFor(settleTime)
 	w.powerOff()
 	w.runFor(time.Minute)
@@ -275,7 +275,7 @@ func TestClientsAreFreedAfterTheNodeAndItsPodsWereDeleted(t *testing.T) {
 
 func TestPodsOfOneNodeAreOneFailureAndTheirFailoversFollowIts(t *testing.T) {
 	w := newTestCluster(t, v1alpha1.ModeAdvise)
-	w.createAppPresence("web", isAutomatic)
+	w.createAppPresence("web", automaticPolicy)
 	w.deployApp("web", slices.Concat(nodeNames, nodeNames)...)
 	w.runFor(settleTime)
 	w.powerOff()
