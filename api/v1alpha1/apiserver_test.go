@@ -18,7 +18,7 @@ import (
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 
-// api is a real API server with the CRDs of config/crd/bases. Each test has its own namespace.
+// testAPIServer is a real API server with the CRDs of config/crd/bases. Each test has its own namespace.
 type testAPIServer struct {
 	client.Client
 	controlPlane *controlplane.ControlPlane
@@ -39,8 +39,7 @@ func newTestAPIServer(t *testing.T) testAPIServer {
 	return testAPIServer{Client: c, controlPlane: plane, namespace: plane.CreateNamespace(t, "api")}
 }
 
-// object returns a Presence or Failover with a spec in YAML. Without a name, the API server chooses
-// one.
+// newObject returns a Presence or Failover with a spec in YAML. Without a name, the API server chooses one.
 func (a testAPIServer) newObject(t *testing.T, kind, name, spec string) *unstructured.Unstructured {
 	t.Helper()
 	o := &unstructured.Unstructured{Object: map[string]any{"spec": fromYAML(t, spec)}}

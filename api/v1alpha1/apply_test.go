@@ -68,7 +68,7 @@ func (a testAPIServer) applyServersPresence(t *testing.T) {
 	requireNoError(t, a.Apply(t.Context(), rollcallac.Presence("servers", a.namespace).WithSpec(a.serversSpec()), controllerOwner))
 }
 
-// overloaded returns the status of a Presence with three servers. One of them is overloaded.
+// overloadedStatus returns the status of a Presence with three servers. One of them is overloaded.
 func (a testAPIServer) overloadedStatus() *rollcallac.PresenceApplyConfiguration {
 	since := metav1.NewMicroTime(time.UnixMicro(1_700_000_000_123_456))
 	return rollcallac.Presence("servers", a.namespace).WithStatus(rollcallac.PresenceStatus().

@@ -159,7 +159,7 @@ func ruleMessages(t *testing.T) []string {
 	return slices.Compact(messages)
 }
 
-// walk visits every object in a YAML document.
+// walkYAML visits every object in a YAML document.
 func walkYAML(node any, visit func(map[string]any)) {
 	switch node := node.(type) {
 	case map[string]any:

@@ -15,7 +15,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// off contains every mode that can be Off, without quotes.
+// modeOffManifests sets every mode that can be Off to Off, without quotes.
 const modeOffManifests = `
 apiVersion: rollcall.dev/v1alpha1
 kind: Presence

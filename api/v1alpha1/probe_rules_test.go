@@ -61,7 +61,7 @@ func TestProbeRules(t *testing.T) {
 	}
 }
 
-// trimmed returns a YAML flow mapping without its braces.
+// trimBraces returns a YAML flow mapping without its braces.
 func trimBraces(s string) string {
 	if s[0] == '{' {
 		return s[1 : len(s)-1]

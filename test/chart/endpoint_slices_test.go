@@ -263,7 +263,8 @@ func TestAdmissionMarksNamedEndpoints(t *testing.T) {
 
 func TestEndpointsComeBack(t *testing.T) {
 	forEachAdmission(t, func(t *testing.T, d *sliceAdmissionFixture) {
-		// rewritten takes the first of two pods out of service, and lets Kubernetes write the slice after a change.
+		// lettersAfterRewrite takes the first of two pods out of service, and calls change. Then it writes
+		// the unmarked endpoints as Kubernetes does, and returns their condition letters.
 		lettersAfterRewrite := func(change func(name string), unmarked string) string {
 			t.Helper()
 			slice, err := d.controllerSlices.Patch(t.Context(), d.createSlice(t, endpointsFromLetters("RR")).Name, types.MergePatchType, annotationPatch(outOfServiceAnnotation, podUIDs(0)), metav1.PatchOptions{})
@@ -304,7 +305,7 @@ func TestEndpointsComeBack(t *testing.T) {
 		}, "RR"); got != "RR" {
 			t.Errorf("without the installation, the endpoints are %s", got)
 		}
-		if err := d.apply(t, binding); err != nil { // the cleanup expects it
+		if err := d.apply(t, binding); err != nil { // the cleanup deletes the RoleBinding, so it must exist
 			t.Fatal(err)
 		}
 	})

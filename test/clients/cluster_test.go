@@ -21,8 +21,8 @@ import (
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
 
-// prerequisiteManifests is what the documentation expects in a cluster: the ClusterRole for clients,
-// namespaces and ServiceAccounts.
+// prerequisiteManifests are the objects that the documentation expects in a cluster: the ClusterRole for
+// clients, namespaces and ServiceAccounts.
 const prerequisiteManifests = `
 apiVersion: v1
 kind: Namespace

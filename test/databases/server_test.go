@@ -38,7 +38,7 @@ func findProgram(t *testing.T, name string) string {
 	if path := filepath.Join(root, "bin", "databases", "bin", name); exec.Command(path, "--version").Run() == nil {
 		return path
 	}
-	for _, path := range []string{name, "/usr/sbin/" + name} { // Debian has servers there
+	for _, path := range []string{name, "/usr/sbin/" + name} { // Debian installs servers in /usr/sbin
 		if path, err := exec.LookPath(path); err == nil {
 			return path
 		}

@@ -14,7 +14,7 @@ import (
 type CodeBlock struct {
 	// Page is the path of the page in the repository.
 	Page string
-	// Language is the language after the opening fence. For an inline command, it is "sh".
+	// Language is the tag after the opening fence, such as "go". For an inline command, it is "sh".
 	Language string
 	Code     string
 }

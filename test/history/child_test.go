@@ -64,8 +64,7 @@ func spawnChild(spawner *process.Spawner, childArgs string) (*process.Process, *
 
 type singlePresence struct{}
 
-// Lookup knows one Presence. For a client that sends a heartbeat every 2 s, it gives a lease of
-// 3.5 s.
+// Lookup finds only presenceName. A client that sends a heartbeat every 2 s gets a lease of 3.5 s.
 func (singlePresence) Lookup(namespace, name string) (presences.Presence, bool) {
 	return presences.Presence{
 		Kind: presences.Clients, MinInterval: time.Second, MaxInterval: 10 * time.Second, Grace: 500 * time.Millisecond,

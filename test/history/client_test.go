@@ -144,12 +144,12 @@ func (c *recordedConn) sendHeartbeat(client string) error {
 	return errors.Join(c.send(client, pingPacket), c.readResponse([]byte{0xd0, 0}))
 }
 
-// closeAndRecord closes the connection, and records the time in its pending packets. partitionByClient is false if the
-// server has closed the connection.
-func (c *recordedConn) closeAndRecord(byClient bool) {
+// closeAndRecord closes the connection, and records the time in its pending packets. closedByClient is false
+// if the server has closed the connection.
+func (c *recordedConn) closeAndRecord(closedByClient bool) {
 	c.Close()
 	for _, b := range c.pending {
-		if byClient {
+		if closedByClient {
 			c.recorder.setToNow(&b.closedAt)
 		} else {
 			c.recorder.setToNow(&b.answeredAt)

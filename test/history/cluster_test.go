@@ -141,7 +141,7 @@ func (w *testCluster) takeBackup() storetest.Backup {
 		w.recorder.mu.Lock()
 		defer w.recorder.mu.Unlock()
 		for client, revision := range revisions {
-			if w.recorder.seqByRevision[client][revision] == 0 {
+			if w.recorder.putNumbers[client][revision] == 0 {
 				return false
 			}
 		}

@@ -19,13 +19,13 @@ const MaxServerProcesses = 16
 // and the return of the operation, or never.
 type HeartbeatOp struct {
 	Client string
-	Server int // the number of the server process, from 0
+	Server int // the ID of the server process, from 0
 }
 
 // PutOp is a write of a client's record that etcd accepted.
 type PutOp struct {
 	Client string
-	// Seq numbers all puts, from 1. PrevSeq is the Seq of the record that this put replaced, or 0 if there
+	// Number counts all puts, from 1. Base is the Number of the record that this put replaced, or 0 if there
 	// was none.
 	Number, Base int
 	Server       int
@@ -35,8 +35,8 @@ type PutOp struct {
 // RestoreOp is a restart of etcd from a backup.
 type RestoreOp struct {
 	Client string
-	// RestoredSeq is the Seq of the client's record in the backup, or 0 if there is none. Server and Offline
-	// are those of that record.
+	// To is the Number of the client's record in the backup, or 0 if there is none. Server and Offline are
+	// those of that record.
 	To      int
 	Server  int
 	Offline bool
@@ -44,12 +44,12 @@ type RestoreOp struct {
 
 // sessionState is the model's state for one client.
 type sessionState struct {
-	recordSeq   int // the Seq of the client's record in etcd, or 0 if there is none
-	ownerServer int
-	isOffline   bool
-	// lastHeardSeq has, for each server, the record that etcd had when the server last read a packet from the
-	// client. The value is the record's Seq plus 1, or 0 if the server never read a packet.
-	lastHeardSeq [MaxServerProcesses]int
+	recordNumber int // the Number of the client's record in etcd, or 0 if there is none
+	ownerServer  int
+	isOffline    bool
+	// lastHeardRecord has, for each server, the record that etcd had when the server last read a packet from
+	// the client. The value is the record's Number plus 1, or 0 if the server never read a packet.
+	lastHeardRecord [MaxServerProcesses]int
 }
 
 // SessionModel returns the rules for session records. Another server may replace a record only if it has read
@@ -63,18 +63,18 @@ func SessionModel() porcupine.Model {
 			s := previous.(sessionState)
 			switch op := input.(type) {
 			case HeartbeatOp:
-				s.lastHeardSeq[op.Server] = s.recordSeq + 1
+				s.lastHeardRecord[op.Server] = s.recordNumber + 1
 			case RestoreOp:
-				s.recordSeq, s.ownerServer, s.isOffline = op.To, op.Server, op.Offline
+				s.recordNumber, s.ownerServer, s.isOffline = op.To, op.Server, op.Offline
 				// A server that read a packet after the restored record was written may still use it.
-				for i, h := range s.lastHeardSeq {
-					s.lastHeardSeq[i] = min(h, op.To+1)
+				for i, h := range s.lastHeardRecord {
+					s.lastHeardRecord[i] = min(h, op.To+1)
 				}
 			case PutOp:
 				if !s.allowsPut(op) {
 					return false, previous
 				}
-				s.recordSeq, s.ownerServer, s.isOffline = op.Number, op.Server, op.Offline
+				s.recordNumber, s.ownerServer, s.isOffline = op.Number, op.Server, op.Offline
 			}
 			return true, s
 		},
@@ -84,16 +84,16 @@ func SessionModel() porcupine.Model {
 }
 
 func (s sessionState) allowsPut(op PutOp) bool {
-	isOwner := s.recordSeq != 0 && s.ownerServer == op.Server
+	isOwner := s.recordNumber != 0 && s.ownerServer == op.Server
 	switch {
-	case op.Base != s.recordSeq:
+	case op.Base != s.recordNumber:
 		return false
 	case op.Offline:
 		return isOwner && !s.isOffline
 	case isOwner:
 		return true
 	}
-	return s.lastHeardSeq[op.Server] > s.recordSeq
+	return s.lastHeardRecord[op.Server] > s.recordNumber
 }
 
 func partitionByClient(all []porcupine.Operation) [][]porcupine.Operation {

@@ -42,9 +42,9 @@ type historyRecorder struct {
 	revisionSamples []revisionSample
 	// restoreEpoch increases by 1 when a restore of etcd begins, and again when it ends. It is odd in between.
 	restoreEpoch int
-	// seqByRevision has the PutOp.Seq of the records in etcd, by client and revision.
-	seqByRevision map[string]map[int64]int
-	lastSeq       int // the Seq of the last PutOp
+	// putNumbers has the PutOp.Number of the records in etcd, by client and revision.
+	putNumbers    map[string]map[int64]int
+	lastPutNumber int
 }
 
 type recordedHeartbeat struct {
@@ -76,7 +76,7 @@ type revisionSample struct {
 }
 
 func newHistoryRecorder(t testing.TB, client *clientv3.Client) *historyRecorder {
-	return &historyRecorder{t: t, startedAt: time.Now(), client: client, seqByRevision: map[string]map[int64]int{}}
+	return &historyRecorder{t: t, startedAt: time.Now(), client: client, putNumbers: map[string]map[int64]int{}}
 }
 
 func (r *historyRecorder) elapsedNanos() int64 { return int64(time.Since(r.startedAt)) }
@@ -197,22 +197,22 @@ func (r *historyRecorder) recordWrite(event *clientv3.Event) {
 		r.t.Errorf("Reading the record of %s: %v", client, err)
 		return
 	}
-	r.lastSeq++
-	p := &recordedPut{PutOp: PutOp{Client: client, Number: r.lastSeq, Offline: session.Offline}, restoreEpoch: r.restoreEpoch, revision: revision, seenAt: r.elapsedNanos()}
+	r.lastPutNumber++
+	p := &recordedPut{PutOp: PutOp{Client: client, Number: r.lastPutNumber, Offline: session.Offline}, restoreEpoch: r.restoreEpoch, revision: revision, seenAt: r.elapsedNanos()}
 	if _, err := fmt.Sscanf(session.Incarnation, "life.%d", &p.Server); err != nil {
 		r.t.Errorf("The record of %s names an unknown incarnation %q", client, session.Incarnation)
 	}
 	if event.PrevKv != nil {
-		base, known := r.seqByRevision[client][event.PrevKv.ModRevision]
+		base, known := r.putNumbers[client][event.PrevKv.ModRevision]
 		if !known {
 			r.t.Errorf("The record of %s at revision %d replaces one at revision %d, which the watch has missed", client, revision, event.PrevKv.ModRevision)
 		}
 		p.Base = base
 	}
-	if r.seqByRevision[client] == nil {
-		r.seqByRevision[client] = map[int64]int{}
+	if r.putNumbers[client] == nil {
+		r.putNumbers[client] = map[int64]int{}
 	}
-	r.seqByRevision[client][revision] = p.Number
+	r.putNumbers[client][revision] = p.Number
 	r.puts = append(r.puts, p)
 }
 
@@ -220,14 +220,14 @@ func (r *historyRecorder) recordWrite(event *clientv3.Event) {
 func (r *historyRecorder) recordRestore(begin, revision int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for client, seqs := range r.seqByRevision {
+	for client, numbers := range r.putNumbers {
 		op, last := RestoreOp{Client: client}, int64(0)
-		for rev, seq := range seqs {
+		for rev, number := range numbers {
 			switch {
 			case rev > revision:
-				delete(seqs, rev)
+				delete(numbers, rev)
 			case rev > last:
-				last, op.To = rev, seq
+				last, op.To = rev, number
 			}
 		}
 		for _, p := range r.puts {

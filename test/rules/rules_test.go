@@ -121,7 +121,7 @@ func TestPackagesHaveCommentAndSpecificName(t *testing.T) {
 type layerRule struct {
 	name             string
 	packages         []string // the packages of the layer
-	exemptPackages   []string // exceptions from packages
+	exemptPackages   []string // packages of the layer to which the rule doesn't apply
 	forbiddenImports []string // packages that the layer must not import
 	allowedImports   []string // exceptions from forbiddenImports
 }

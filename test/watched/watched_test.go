@@ -27,8 +27,7 @@ var (
 )
 
 const (
-	serverPort = 18100
-	// requestInterval is the time between two requests to a server.
+	serverPort      = 18100
 	requestInterval = 20 * time.Millisecond
 	waitTimeout     = time.Minute
 )
